@@ -14,7 +14,7 @@ type ballot struct{ voter, term uint64 }
 func (v *voteCheck) sent(n *node, m *raftpb.Message) {
 	candidate := m.GetTo()
 	switch m.GetType() {
-	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp:
+	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow:
 		return // of a term that may never be
 	case raftpb.MsgVote:
 		candidate = m.GetFrom()

@@ -193,10 +193,13 @@ func (d *disk) stored(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
 // mayBeSent takes what raft sends, and returns what of it may be sent.
 func (e *Engine) mayBeSent(msgs []*raftpb.Message) []*raftpb.Message {
 	d := e.disk
-	for _, m := range msgs {
+	for i, m := range msgs {
 		switch m.GetType() {
 		case raftpb.MsgPreVote, raftpb.MsgPreVoteResp: // of a term that may never be
 			continue
+		case raftpb.MsgTimeoutNow:
+			msgs = slices.Clone(msgs)
+			msgs[i] = &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: new(e.handoverTerm(m.GetTerm()))}
 		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 			d.leads, d.commit = max(d.leads, m.GetTerm()), max(d.commit, m.GetCommit())
 			e.noteLeader(m.GetTerm())

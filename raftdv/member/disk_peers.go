@@ -11,6 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/wire"
 )
 
@@ -66,7 +67,12 @@ func (r *remembered) judge(start wire.Spot, known uint64) {
 // heardOf takes the term of a peer's message: its row may have been lost.
 func (e *Engine) heardOf(from fabric.MemberID, m *raftpb.Message) {
 	p := e.peer(from)
-	if p == nil || uint64(from) != m.GetFrom() || m.GetType() == raftpb.MsgPreVote || m.GetType() == raftpb.MsgPreVoteResp {
+	switch t := m.GetType(); {
+	case p == nil || uint64(from) != m.GetFrom():
+		return
+	case t == raftpb.MsgPreVote || t == raftpb.MsgPreVoteResp || t == raftpb.MsgTimeoutNow: // not in the sender's own term
+		return
+	case m.GetTerm() >= e.disk.spot.Term+election.MaxTermLift: // no handover would get beyond it
 		return
 	}
 	r := p.remembered
@@ -221,6 +227,16 @@ func (e *Engine) handOver() {
 		r.staysAt = r.incarnation
 		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskStays, Member: back.id, Other: next, Lacks: d.commit - min(has, d.commit)})
 	}
+}
+
+// handoverTerm is the term in which a leader tells its successor to campaign: raft takes it, and campaigns for the next one. A member
+// may have forgotten campaigns in terms that nobody else ever was in, and only a leader above all of them mends it.
+func (e *Engine) handoverTerm(own uint64) uint64 {
+	term := own
+	for _, p := range e.peers {
+		term = max(term, p.remembered.said.Bar)
+	}
+	return min(term, own+election.MaxTermLift-1)
 }
 
 // Absent: nobody answers under a peer's URL. Its process is not there, and need not be waited for.

@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/wire"
 )
 
@@ -397,6 +398,25 @@ func TestFirstWords(t *testing.T) {
 		}
 		if r := p.peer(1).remembered; r.bar != 0 {
 			t.Errorf("after a former process (%v): its disk has what it had, and counts as one that went back: %+v", former, r)
+		}
+	}
+}
+
+// TestForgottenCampaigns: one handover mends a member that has forgotten terms far above the cluster's. The term that it names
+// is not taken for the leader's own, which would look like a disk that went back at its next start.
+func TestForgottenCampaigns(t *testing.T) {
+	for bar, want := range map[uint64]uint64{0: 6, 6: 6, 900: 900, 1 << 60: 5 + election.MaxTermLift} {
+		p := returning(t, before, 1, 2)
+		p.remembers(1, before, before)
+		p.remembers(2, before, before)
+		p.says(1, 2, wire.Memory{Spot: after, Back: true, Bar: bar, Had: before, Start: after})
+		if got := p.send(of(raftpb.MsgTimeoutNow, 3, 2, 6, nil)).M.GetTerm(); got != want || p.disk.spot.Term != 6 {
+			t.Errorf("bar %d: the successor is told term %d, want %d; the leader is in term %d", bar, got, want, p.disk.spot.Term)
+		}
+		p.hears(of(raftpb.MsgTimeoutNow, 2, 3, 900, nil))
+		p.hears(vote(2, 1<<60, 5, 139))
+		if s, _ := p.Disk(2); s.Spot != before {
+			t.Errorf("member 2 is believed to have %+v", s.Spot)
 		}
 	}
 }

@@ -79,7 +79,7 @@ var options = []option{
 	{roundTripName, "on|off", string(defaultRoundTrip),
 		"on: writes and reads of a member's clients take one round trip wherever the leader is, as far as members have this switched on; off: two, as in etcd.",
 		func(s *Settings, v string) error { s.OneRoundTrip = Switch(v); return nil }},
-	{mendName, "on|off", string(SwitchOff),
+	{mendName, "on|off", string(SwitchOn),
 		"on: a member that comes back with less on its disk than it had is named and mended, among members that have this switched on; off: as in etcd, it ends at each start.",
 		func(s *Settings, v string) error { s.MendDisks = Switch(v); return nil }},
 	{"beat", "duration", defaultBeat.String(),

@@ -97,7 +97,7 @@ func TestPosition(t *testing.T) {
 		want   [3]uint64
 	}{{noRaft{}, [3]uint64{3, 2, 139}}, {nil, [3]uint64{}}} {
 		var got [3]uint64
-		if f := replace(Settings{MendDisks: SwitchOn}.WithDefaults(), config.ServerConfig{}, &rafthttp.Transport{Raft: c.server}).Config.Position; f != nil {
+		if f := replace(Settings{}.WithDefaults(), config.ServerConfig{}, &rafthttp.Transport{Raft: c.server}).Config.Position; f != nil {
 			got[0], got[1], got[2] = f()
 		}
 		if got != c.want {
@@ -111,11 +111,11 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 	if got.Members == nil {
 		t.Error("nobody tells the members")
 	}
-	got.Members, got.Copied, got.KnownAs = nil, nil, nil // functions cannot be compared
+	got.Members = nil // functions cannot be compared
 	want := raftdv.Config{
 		Elections: election.Observe, CheckQuorum: true, PreVote: true, ElectionTimeout: 1500 * time.Millisecond,
 		Require: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: everything.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
-		TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation", PeersFile: "d/member/dv-peers",
+		TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
 		ViewFile: "d/member/dv-view", Delivery: raftdv.DeliveryAgreed, NoRelays: true, Beat: 5 * time.Millisecond,
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -123,8 +123,8 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 	}
 	if got := replace(Settings{}.WithDefaults(), config.ServerConfig{DataDir: "d"}, &rafthttp.Transport{}).Config; !got.OneRoundTrip {
 		t.Error("one round trip is switched on, and does not reach the transport")
-	} else if got.PeersFile != "" || got.Position != nil || got.Copied != nil {
-		t.Error("nobody asked for disks to be mended")
+	} else if got.PeersFile != "d/member/dv-peers" || got.Copied == nil {
+		t.Error("disks are not mended by default")
 	}
 }
 

@@ -107,9 +107,9 @@ type Settings struct {
 	// Default on.
 	Relays Switch
 	// OneRoundTrip says whether writes and reads take one round trip at every member.
-	// Default off. See raftdv.Config.
+	// Default on. See raftdv.Config.
 	OneRoundTrip Switch
-	// MendDisks says whether members whose disks went back are found out and mended.
+	// MendDisks says whether members whose disks went back are found out and mended. Default on.
 	MendDisks Switch
 	// Beat is how often a member publishes its row at least while agreed frames are
 	// under way or a view changes. Default 10ms.
@@ -163,7 +163,7 @@ func (s Settings) WithDefaults() Settings {
 		s.OneRoundTrip = defaultRoundTrip
 	}
 	if s.MendDisks == "" {
-		s.MendDisks = SwitchOff
+		s.MendDisks = SwitchOn
 	}
 	if s.Beat == 0 {
 		s.Beat = defaultBeat
