@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"slices"
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -65,13 +66,34 @@ func checkHeader(h *Header, has Sections, patch, body int) error {
 // that of body. It panics on a header that no frame has: what callers
 // can get wrong is found by CheckOutgoing.
 func AppendFrame(dst []byte, h *Header, patch, body []byte) []byte {
+	start := len(dst)
+	if dst = AppendUnsummed(dst, h, patch, body); h.Has&HasCRC != 0 {
+		SetChecksums(dst[start:])
+	}
+	return dst
+}
+
+// SetChecksums fills in the checksums of whole frames that this process has encoded, all with HasCRC.
+func SetChecksums(frames []byte) {
+	for le := binary.LittleEndian; len(frames) > 0; {
+		head := int(le.Uint16(frames[4:]))
+		end, sum := head+int(le.Uint32(frames[12:])), frames[head-8:]
+		le.PutUint32(sum, 0)
+		le.PutUint32(sum, crc32.Checksum(frames[:end], castagnoli))
+		frames = frames[end:]
+	}
+}
+
+// AppendUnsummed is AppendFrame, but leaves the checksum to SetChecksums.
+func AppendUnsummed(dst []byte, h *Header, patch, body []byte) []byte {
 	has := sectionsOf(h, patch)
 	if err := checkHeader(h, has, len(patch), len(body)); err != nil {
 		panic("fabric: cannot encode: " + err.Error())
 	}
 	start := len(dst)
 	le := binary.LittleEndian
-	var p [preludeLen]byte
+	dst = slices.Grow(dst, preludeLen)[:start+preludeLen]
+	p := (*[preludeLen]byte)(dst[start:])
 	le.PutUint16(p[:], magic)
 	p[2], p[3] = Major, h.Minor
 	le.PutUint16(p[4:], uint16(headerSize(has, len(patch))))
@@ -80,7 +102,6 @@ func AppendFrame(dst []byte, h *Header, patch, body []byte) []byte {
 	le.PutUint32(p[12:], uint32(len(body)))
 	le.PutUint64(p[16:], h.Link)
 	le.PutUint64(p[24:], h.Stream)
-	dst = append(dst, p[:]...)
 	if has&HasStamp != 0 {
 		dst = le.AppendUint64(dst, uint64(h.Stamp.Time))
 		dst = le.AppendUint64(dst, uint64(h.Stamp.Logical))
@@ -95,12 +116,8 @@ func AppendFrame(dst []byte, h *Header, patch, body []byte) []byte {
 		dst = append(dst, patch...)
 		dst = append(dst, padding[:pad8(2+len(patch))-2-len(patch)]...)
 	}
-	if has&HasCRC == 0 {
-		return append(dst, body...)
+	if has&HasCRC != 0 {
+		dst = le.AppendUint64(dst, 0)
 	}
-	crcAt := len(dst)
-	dst = le.AppendUint64(dst, 0)
-	dst = append(dst, body...)
-	le.PutUint32(dst[crcAt:], crc32.Checksum(dst[start:], castagnoli))
-	return dst
+	return append(dst, body...)
 }

@@ -300,15 +300,22 @@ type reader struct {
 
 func (r *reader) run() {
 	p := r.port
-	for {
+	for busy := false; ; {
 		seen := p.medium.Rings()
 		worked := r.sweep()
 		if r.retired.Load() || p.isClosed() { // not before value: Close rings once
 			break
 		}
 		if worked {
+			// Frames come as fast as they are taken. Whom they were handed to may run now, and the next ones gather: to follow
+			// the sender slot by slot costs both sides a cache miss for each.
+			if busy {
+				runtime.Gosched()
+			}
+			busy = true
 			continue
 		}
+		busy = false
 		changed := func() bool { return p.medium.Rings() != seen }
 		if r.spin.spin(p.now, changed) {
 			continue

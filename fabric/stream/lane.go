@@ -10,11 +10,12 @@ import (
 
 // chunk is a run of whole wire frames of one lane.
 type chunk struct {
-	b     []byte // capacity chunkLen
-	off   int    // what was written or given up
-	next  *chunk
-	begun uint64 // sequence after the last frame whose first byte is in here; 0: none
-	ended uint64 // sequence after the last frame whose last byte is in here; 0: none
+	b      []byte // capacity chunkLen
+	off    int    // what was written or given up
+	next   *chunk
+	begun  uint64 // sequence after the last frame whose first byte is in here; 0: none
+	ended  uint64 // sequence after the last frame whose last byte is in here; 0: none
+	summed bool   // its frames have their checksums
 }
 
 func (k *chunk) len() int { return len(k.b) - k.off }
@@ -92,7 +93,7 @@ func (l *sendLane) append(h *fabric.Header, patch, body []byte, e entry) {
 	if len(body) <= pieceLen {
 		k := l.room(fabric.FrameSize(h, patch, body))
 		before := len(k.b)
-		k.b = fabric.AppendFrame(k.b, h, patch, body)
+		k.b = fabric.AppendUnsummed(k.b, h, patch, body)
 		k.begun, k.ended = l.next, l.next
 		e.wire = len(k.b) - before
 	} else {
@@ -110,7 +111,7 @@ func (l *sendLane) appendPieces(h *fabric.Header, patch, body []byte) (wire int)
 		n := min(pieceLen, len(body))
 		k := l.room(fabric.FrameSize(h, patch, body[:n]))
 		before := len(k.b)
-		k.b = fabric.AppendFrame(k.b, h, patch, body[:n])
+		k.b = fabric.AppendUnsummed(k.b, h, patch, body[:n])
 		wire += len(k.b) - before
 		if h.Fragment.Index == 0 {
 			k.begun = l.next

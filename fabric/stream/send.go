@@ -133,7 +133,7 @@ func (c *sendConn) writeInline(k *chunk) {
 	var n int
 	var err error
 	if k.len() <= inlineMax {
-		n, err = c.raw.write(k.b[k.off:])
+		n, err = c.raw.write(c.summed(k))
 		c.q.stats.BytesSent.Add(uint64(n))
 	}
 	c.mu.Lock()
@@ -154,6 +154,16 @@ func (c *sendConn) writeInline(k *chunk) {
 	c.wake <- struct{}{}
 }
 
+// summed returns what is to be written of a chunk. Who writes makes the checksums: outside of the lock, and under load not in
+// the caller of Send.
+func (c *sendConn) summed(k *chunk) []byte {
+	if c.session.Checksum && !k.summed {
+		fabric.SetChecksums(k.b[k.off:])
+		k.summed = true
+	}
+	return k.b[k.off:]
+}
+
 // writeLoop is the writer goroutine.
 func (c *sendConn) writeLoop() {
 	for range c.wake {
@@ -170,7 +180,7 @@ func (c *sendConn) writeLoop() {
 }
 
 func (c *sendConn) write(k *chunk) error {
-	n, err := c.conn.Write(k.b[k.off:])
+	n, err := c.conn.Write(c.summed(k))
 	c.busy.Store(0)
 	c.q.stats.BytesSent.Add(uint64(n))
 	k.free()
