@@ -287,9 +287,7 @@ func (e *Engine) mayHearOf(m *raftpb.Message) bool {
 	case m.GetTerm() > d.bar:
 		return e.mayVote(m)
 	case m.GetType() == raftpb.MsgPreVote && p != nil: // or it would never come beyond that term
-		f := Frame{To: p.id, By: ByNothing}
-		e.carry(p, &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), From: m.To, To: m.From, Term: new(d.bar), Reject: new(true)}, &f)
-		e.actions = append(e.actions, Action{Frame: &f})
+		e.sendOwn(p, &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), From: m.To, To: m.From, Term: new(d.bar), Reject: new(true)})
 	}
 	return false
 }

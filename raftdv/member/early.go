@@ -288,9 +288,7 @@ func (e *Engine) releaseAnswers() {
 		if m.GetIndex() > y.commit {
 			return false
 		}
-		f := Frame{To: p.id, By: ByNothing}
-		e.carry(p, m, &f)
-		e.actions = append(e.actions, Action{Frame: &f})
+		e.sendOwn(p, m)
 		return true
 	})
 }

@@ -188,9 +188,7 @@ func (e *Engine) repeatAck(p *peer) {
 		return
 	}
 	e.rows.resent = seq
-	f := Frame{To: p.id, By: ByNothing}
-	e.carry(p, m, &f)
-	e.actions = append(e.actions, Action{Frame: &f})
+	e.sendOwn(p, m)
 }
 
 // Row takes a peer's row, and appends the messages for raft that it stands for to dst. direct: it came by no

@@ -117,10 +117,10 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 			dst = append(dst, Frame{To: to, By: ByTransfer, M: m})
 		case e.cfg.Agreed && e.inOrder(p, m):
 			dst = append(dst, Frame{To: to, By: ByOrder, M: m})
-		case p.can.Rows && e.rows.take(e.now.Mono, p, m):
+		case p.can.Rows && len(m.Entries) == 0 && e.rows.take(e.now.Mono, p, m):
 			dst = append(dst, Frame{To: to, By: ByRow, M: m})
 		default:
-			dst = append(dst, Frame{To: to, By: ByNothing})
+			dst = append(dst, Frame{})
 			if !e.carry(p, m, &dst[len(dst)-1]) {
 				dst = dst[:len(dst)-1]
 			}
@@ -148,6 +148,7 @@ func (e *Engine) inOrder(p *peer, m *raftpb.Message) bool {
 
 // carry makes a frame of m. It reports whether the peer needs anything of m.
 func (e *Engine) carry(p *peer, m *raftpb.Message, f *Frame) bool {
+	f.To, f.By = p.id, ByNothing
 	size, entries := wire.MaxSize(m)
 	if p.route != None && entries {
 		next := p.appends.next(m)
@@ -176,6 +177,13 @@ func (e *Engine) carry(p *peer, m *raftpb.Message, f *Frame) bool {
 		p.appends.sent()
 	}
 	return true
+}
+
+// sendOwn sends a message that is not in what raft hands out now.
+func (e *Engine) sendOwn(p *peer, m *raftpb.Message) {
+	f := new(Frame)
+	e.carry(p, m, f)
+	e.actions = append(e.actions, Action{Frame: f})
 }
 
 // number gives a frame its place: all that a member sends has one among its agreed frames, while it takes part in views.

@@ -20,7 +20,8 @@ func AppendPatch(dst []byte, m *raftpb.Message) []byte {
 
 func appendPatch(dst []byte, m *raftpb.Message, asProto bool) []byte {
 	le := binary.LittleEndian
-	var fixed [patchFixed]byte
+	dst = append(dst, make([]byte, patchFixed)...)
+	fixed := (*[patchFixed]byte)(dst[len(dst)-patchFixed:]) // written in place: a copy would wait for each of the small stores
 	var flags uint16
 	put := func(at int, v *uint64, flag uint16) {
 		if v != nil {
@@ -58,7 +59,6 @@ func appendPatch(dst []byte, m *raftpb.Message, asProto bool) []byte {
 	fixed[1] = patchTypeOf(m)
 	le.PutUint16(fixed[2:], flags)
 	le.PutUint16(fixed[4:], uint16(len(context)))
-	dst = append(dst, fixed[:]...)
 	if m.RejectHint != nil {
 		dst = le.AppendUint64(dst, *m.RejectHint)
 	}
@@ -292,7 +292,9 @@ func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (s
 	if shareable {
 		for i := len(b.Out) - 1; i >= max(0, len(b.Out)-joinWithin); i-- {
 			if f := &b.Out[i]; b.msgs[i] != nil && sameEntries(b.msgs[i], m) && f.Ticket == l.Ticket && !slices.Contains(f.To, to) {
-				f.To, f.Patch, b.refs[i] = append(f.To, to), append(f.Patch, patch), append(b.refs[i], ref)
+				f.To = append(f.To, to)
+				f.Patch = append(f.Patch, patch)
+				b.refs[i] = append(b.refs[i], ref)
 				return len(patch) + len(f.Body)
 			}
 		}

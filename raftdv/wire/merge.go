@@ -48,7 +48,7 @@ const (
 // slice is valid until Merge or Release is called, the messages as long as anybody
 // wants them.
 func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
-	if len(msgs) < 2 {
+	if !mayRepeat(msgs) {
 		return msgs
 	}
 	g.Release()
@@ -75,10 +75,22 @@ func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
 	return g.out
 }
 
+// mayRepeat reports whether a member may get more than one of the messages. raft sends to its followers in the order of their ids.
+func mayRepeat(msgs []*raftpb.Message) bool {
+	for i := 1; i < len(msgs); i++ {
+		if msgs[i].GetTo() <= msgs[i-1].GetTo() {
+			return true
+		}
+	}
+	return false
+}
+
 // Release lets go of the messages of the last call.
 func (g *Merger) Release() {
-	clear(g.out)
-	g.out, g.runs = g.out[:0], g.runs[:0]
+	if len(g.out) > 0 {
+		clear(g.out)
+		g.out, g.runs = g.out[:0], g.runs[:0]
+	}
 }
 
 func (g *Merger) run(to uint64) *mergeRun {
