@@ -81,6 +81,7 @@ func (n *Network) Resume(id fabric.MemberID) {
 			n.mended(p, m.port)
 		}
 	}
+	n.drainAll(p) // a stall may have ended meanwhile
 }
 
 // hold keeps an event for a paused member.
@@ -105,7 +106,13 @@ func (n *Network) Unstall(id fabric.MemberID) {
 	if p.stalls == 0 {
 		return
 	}
-	if p.stalls--; p.stalls > 0 || p.dead || p.paused {
+	p.stalls--
+	n.drainAll(p)
+}
+
+// drainAll delivers what is in a member's memory, if it takes anything.
+func (n *Network) drainAll(p *Port) {
+	if p.stalls > 0 || p.dead || p.paused {
 		return
 	}
 	for _, l := range p.out {

@@ -262,6 +262,17 @@ func TestPauseStallKill(t *testing.T) {
 			t.Errorf("%d of 5 delivered after Unstall", len(rs[2].frames))
 		}
 	})
+	t.Run("a stall ends in a pause", func(t *testing.T) {
+		n, rs := pair(t, cfg)
+		n.Stall(2)
+		sendN(t, n, 5, 0, 10)
+		n.Advance(20 * time.Millisecond)
+		n.Pause(2)
+		n.Unstall(2)
+		if n.Resume(2); len(rs[2].frames) != 5 {
+			t.Errorf("%d of 5 delivered", len(rs[2].frames))
+		}
+	})
 	t.Run("paused members are silent and then catch up", func(t *testing.T) {
 		n, rs := pair(t, cfg)
 		fired := time.Duration(0)
