@@ -41,6 +41,8 @@ const (
 	SectionEarly = 4
 	// SectionMemory holds how far a raft member has come, and what it knows of others' earlier processes.
 	SectionMemory = 5
+	// SectionClaims holds a summary of the signed claims that a raft member has.
+	SectionClaims = 6
 )
 
 // Newer reports whether r replaces old.
