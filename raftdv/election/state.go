@@ -69,3 +69,11 @@ func (a *Arbiter) Abstain(now time.Duration, why string) {
 
 // Hears reports whether a peer is heard, and not suspected.
 func (a *Arbiter) Hears(id fabric.MemberID) bool { return a.hears(id) }
+
+// Endorsement is the last one that a peer's row has shown; nominee 0: none.
+func (a *Arbiter) Endorsement(id fabric.MemberID) (term uint64, attempt uint32, nominee fabric.MemberID) {
+	if p := a.peer(id); p != nil && p.seen {
+		return p.row.endorsement.term, p.row.endorsement.attempt, p.row.endorsement.nominee
+	}
+	return 0, 0, 0
+}

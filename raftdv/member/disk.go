@@ -199,7 +199,7 @@ func (e *Engine) mayBeSent(msgs []*raftpb.Message) []*raftpb.Message {
 			continue
 		case raftpb.MsgTimeoutNow:
 			msgs = slices.Clone(msgs)
-			msgs[i] = &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: new(e.handoverTerm(m.GetTerm()))}
+			msgs[i] = e.toSuccessor(m)
 		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 			d.leads, d.commit = max(d.leads, m.GetTerm()), max(d.commit, m.GetCommit())
 			e.noteLeader(m.GetTerm())
@@ -273,7 +273,7 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		return e.mayHearOf(m)
 	case raftpb.MsgTimeoutNow:
-		return e.isWhole()
+		return e.succeeds(m) && e.isWhole()
 	}
 	return true
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
-	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -67,12 +66,10 @@ func (r *remembered) judge(start wire.Spot, known uint64) {
 // heardOf takes the term of a peer's message: its row may have been lost.
 func (e *Engine) heardOf(from fabric.MemberID, m *raftpb.Message) {
 	p := e.peer(from)
-	switch t := m.GetType(); {
-	case p == nil || uint64(from) != m.GetFrom():
+	if p == nil || uint64(from) != m.GetFrom() || !wire.ShowsTerm(m) {
 		return
-	case t == raftpb.MsgPreVote || t == raftpb.MsgPreVoteResp || t == raftpb.MsgTimeoutNow: // not in the sender's own term
-		return
-	case m.GetTerm() >= e.disk.spot.Term+election.MaxTermLift: // no handover would get beyond it
+	}
+	if m.GetTerm() >= e.disk.spot.Term+election.MaxTermLift { // no handover would get beyond it
 		return
 	}
 	r := p.remembered
@@ -104,7 +101,9 @@ func (e *Engine) rowMemory(p *peer, row *fabric.Row) error {
 	case !s.Asks || s.Back:
 		r.bar = s.Bar
 	case !r.said.Asks:
-		r.judge(s.Start, d.spot.Term)
+		if r.judge(s.Start, d.spot.Term); r.bar != 0 { // this member may be the only one that knows, and may end
+			d.saveAt = e.now.Mono + 1
+		}
 	}
 	if s.Asks && (!r.said.Asks || e.now.Mono >= r.answerAt+e.cfg.ElectionTimeout/(2*repeats)) {
 		r.answerAt = e.now.Mono
@@ -125,7 +124,7 @@ func (e *Engine) rowMemory(p *peer, row *fabric.Row) error {
 	r.spot, r.said = s.Spot, *s
 	r.said.Answers = nil
 	e.judge()
-	e.handOver()
+	e.handOver(p)
 	return nil
 }
 
@@ -198,17 +197,13 @@ func (e *Engine) hearStock(m *raftpb.Message) {
 	}
 }
 
-// handOver has this member's raft hand over, if it leads, and somebody waits for another leader.
-func (e *Engine) handOver() {
-	d := e.disk
-	if d.leads == 0 || d.leads != d.spot.Term || !e.isWhole() {
+// handOver has this member's raft hand over, if it leads, and a peer has just said that it waits for another leader.
+func (e *Engine) handOver(back *peer) {
+	d, r := e.disk, back.remembered
+	if d.leads == 0 || d.leads != d.spot.Term || !e.isWhole() || r.said.Bar < d.leads || e.now.Mono < r.calmUntil || e.isHeld(back.id) {
 		return
 	}
-	i := slices.IndexFunc(e.peers, func(p *peer) bool { return p.remembered.said.Bar >= d.leads && e.now.Mono >= p.remembered.calmUntil })
-	if i < 0 {
-		return
-	}
-	back, next, has := e.peers[i], fabric.MemberID(0), uint64(0)
+	next, has := fabric.MemberID(0), uint64(0)
 	for _, id := range e.otherVoters() {
 		p := e.peer(id)
 		if p == nil || p.route == None || p.remembered.bar != 0 || p.remembered.said.Asks || e.arbiter != nil && !e.arbiter.Hears(id) {
@@ -218,7 +213,7 @@ func (e *Engine) handOver() {
 			next, has = id, s.LastIndex
 		}
 	}
-	switch r := back.remembered; {
+	switch {
 	case next != 0 && has >= d.commit:
 		r.calmUntil = e.now.Mono + calmTimeouts*e.cfg.ElectionTimeout
 		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskHandover, Member: back.id, Other: next})
@@ -229,14 +224,35 @@ func (e *Engine) handOver() {
 	}
 }
 
-// handoverTerm is the term in which a leader tells its successor to campaign: raft takes it, and campaigns for the next one. A member
-// may have forgotten campaigns in terms that nobody else ever was in, and only a leader above all of them mends it.
-func (e *Engine) handoverTerm(own uint64) uint64 {
-	term := own
+// toSuccessor returns a leader's word to campaign with what the successor has to know of members that wait for it.
+//
+// One may have forgotten campaigns in terms that nobody else ever was in, and only a leader above those mends it: raft takes the
+// term of this message, and campaigns for the next. Its context, which raft ignores, has the leader's own term, and their ids, as
+// the successor may not have heard them.
+func (e *Engine) toSuccessor(m *raftpb.Message) *raftpb.Message {
+	term, ids := m.GetTerm(), binary.LittleEndian.AppendUint64(nil, m.GetTerm())
 	for _, p := range e.peers {
-		term = max(term, p.remembered.said.Bar)
+		if bar := p.remembered.said.Bar; bar != 0 {
+			term, ids = max(term, bar), binary.LittleEndian.AppendUint64(ids, uint64(p.id))
+		}
 	}
-	return min(term, own+election.MaxTermLift-1)
+	return &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: new(min(term, m.GetTerm()+election.MaxTermLift-1)), Context: ids}
+}
+
+// succeeds takes that word, unless its term is over: for the members that it names there has been a handover.
+func (e *Engine) succeeds(m *raftpb.Message) bool {
+	if len(m.Context) < 8 {
+		return true
+	}
+	if binary.LittleEndian.Uint64(m.Context) < e.disk.spot.Term {
+		return false
+	}
+	for ids := m.Context[8:]; len(ids) >= 8; ids = ids[8:] {
+		if p := e.peer(fabric.MemberID(binary.LittleEndian.Uint64(ids))); p != nil {
+			p.remembered.calmUntil = e.now.Mono + calmTimeouts*e.cfg.ElectionTimeout
+		}
+	}
+	return true
 }
 
 // Absent: nobody answers under a peer's URL. Its process is not there, and need not be waited for.
@@ -248,7 +264,7 @@ func (e *Engine) Absent(now ordered.Instant, id fabric.MemberID) {
 	}
 }
 
-// saveEvery is how often what is known of others is saved at most.
+// saveEvery is how often what is known of others is saved at most, unless one has come back with less.
 const saveEvery = 10 * time.Second
 
 var (

@@ -420,3 +420,37 @@ func TestForgottenCampaigns(t *testing.T) {
 		}
 	}
 }
+
+// TestHandoverKeepsFloor: nor does that term end the leader's duty to wait for what others have committed early.
+func TestHandoverKeepsFloor(t *testing.T) {
+	p := returning(t, before, 1, 2)
+	p.Engine.early = &early{timeout: electionTimeout, shown: 6, leads: 6, floor: floor{6, 150}}
+	p.says(1, 2, wire.Memory{Spot: after, Back: true, Bar: 900, Had: before, Start: after})
+	if p.send(of(raftpb.MsgTimeoutNow, 3, 2, 6, nil)); p.Floor() != 150 {
+		t.Errorf("the floor is %d", p.Floor())
+	}
+}
+
+// TestSuccessorKeepsCalm: a successor does not hand over again at once, though it had never heard of the member.
+func TestSuccessorKeepsCalm(t *testing.T) {
+	back := wire.Memory{Spot: after, Back: true, Bar: 6, Had: before, Start: after}
+	old := returning(t, before, 1, 2)
+	old.says(1, 1, back)
+	word := old.send(of(raftpb.MsgTimeoutNow, 3, 2, 5, nil)).M
+	for _, told := range []bool{false, true} {
+		p := returning(t, before, 1, 2)
+		p.remembers(1, before, before)
+		p.remembers(2, wire.Spot{Term: 6, LastTerm: 6, LastIndex: 150}, before)
+		if told {
+			p.hears(of(raftpb.MsgTimeoutNow, 2, 3, 5, func(m *raftpb.Message) { m.Context = word.Context }))
+		}
+		p.send(of(raftpb.MsgApp, 3, 2, 6, nil))
+		p.says(1, 2, back)
+		if out := p.Take(); (len(out.Raft) == 0) != told {
+			t.Errorf("told of the last handover: %v; raft gets %v", told, out.Raft)
+		}
+		if p.admits(word) {
+			t.Error("the word of term 5 is taken in term 6")
+		}
+	}
+}

@@ -24,4 +24,5 @@
 //     as of now waits until Floor is applied.
 //  7. Messages for raft: what Output.Raft has comes first. While raft has not taken what it was
 //     given of a peer, Pending is called for that peer before each other input.
+//  8. With Config.Claims, Stored and Configured are called as well. Each Output.Audit goes to a claims.Auditor, and its output to Audited.
 package member

@@ -118,6 +118,7 @@ const (
 // Stored takes what a Ready has for the log, once that is on disk, and before the answers of that Ready are sent.
 func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
 	e.begin(now)
+	e.noteStored(entries)
 	if e.disk != nil {
 		e.disk.stored(snapshot, entries)
 		e.judge()
@@ -154,6 +155,9 @@ func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries 
 
 // Configured takes the configuration that raft has applied, also if only m.Applied has changed.
 func (e *Engine) Configured(now ordered.Instant, m election.Members) {
+	if e.audit != nil {
+		e.audit.in.Voters = [2][]fabric.MemberID{slices.Clone(m.Voters), slices.Clone(m.Outgoing)}
+	}
 	y := e.early
 	if y == nil {
 		return
@@ -209,9 +213,10 @@ func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 	before := y.accepted
 	for _, m := range msgs {
 		term := m.GetTerm()
-		switch m.GetType() {
-		case raftpb.MsgPreVote, raftpb.MsgPreVoteResp: // of a term that may never be
+		if !wire.ShowsTerm(m) {
 			continue
+		}
+		switch m.GetType() {
 		case raftpb.MsgProp:
 			e.waits()
 		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
@@ -340,7 +345,7 @@ func (e *Engine) commitEarly() {
 			end = a.index
 		case p == l:
 			end = committable
-		case p != nil:
+		case p != nil && !e.isHeld(id):
 			end = p.reader.Accepted(l.id, a.term)
 		}
 		y.ends = append(y.ends, end)

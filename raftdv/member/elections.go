@@ -8,6 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/claims"
 	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/wire"
 )
@@ -26,9 +27,14 @@ func (e *Engine) waitForYoung() {
 func (e *Engine) takeArbiter() {
 	out := e.arbiter.Take()
 	e.out.Elections = append(e.out.Elections, out.Events...)
+	for i := range out.Events {
+		if v := &out.Events[i]; v.Kind == election.EventEndorsed {
+			e.note(claims.Fact{Kind: claims.Endorsement, Member: e.cfg.Self, Term: v.Term, Number: uint64(v.Attempt), Choice: v.Member})
+		}
+	}
 	e.out.Discarded = append(e.out.Discarded, out.Discard...)
 	for _, m := range out.Release {
-		if !e.admits(m) {
+		if e.isHeld(fabric.MemberID(m.GetFrom())) || !e.admits(m) {
 			e.out.Discarded = append(e.out.Discarded, m)
 			continue
 		}
@@ -86,6 +92,14 @@ func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 // Receive takes a message of a peer for raft, and reports whether raft gets it now.
 func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	e.begin(now)
+	p := e.peer(from)
+	if e.audit != nil && p != nil {
+		p.audit.heardAt = e.now.Mono
+		e.noteMessage(from, m, &p.audit.leads)
+	}
+	if e.isHeld(from) {
+		return e.receive(from, m)
+	}
 	if e.disk != nil {
 		e.heardOf(from, m)
 	}
@@ -96,18 +110,21 @@ func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 	if e.isWhole() {
 		e.wait.heard(m)
 	}
-	return e.peer(from) == nil || e.receive(m) // of who is no peer the arbiter hears nothing: raft's owner may refuse it
+	return p == nil || e.receive(from, m) // of who is no peer the arbiter hears nothing: raft's owner may refuse it
 }
 
-func (e *Engine) receive(m *raftpb.Message) (pass bool) {
+func (e *Engine) receive(from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	verdict := election.Pass
-	if e.arbiter != nil {
+	switch held := e.isHeld(from); {
+	case held && !e.heldMaySay(m):
+		verdict = election.Discard
+	case !held && e.arbiter != nil:
 		e.waitForYoung()
 		verdict = e.arbiter.Receive(e.now.Mono, m)
 		e.takeArbiter()
-		if verdict == election.Discard {
-			e.out.Discarded = append(e.out.Discarded, m)
-		}
+	}
+	if verdict == election.Discard {
+		e.out.Discarded = append(e.out.Discarded, m)
 	}
 	if e.early != nil && verdict == election.Pass {
 		e.early.toRaft(e.now.Mono, m)

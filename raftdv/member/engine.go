@@ -10,6 +10,7 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/claims"
 	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/internal/reach"
 	"github.com/raftdv/dv/raftdv/wire"
@@ -41,6 +42,8 @@ type Config struct {
 	// OneRoundTrip is raft's election timeout. With it this member learns of commits early, and asks a majority for its
 	// clients' reads. Its caller owes Stored, Configured and Floor then. 0: it does neither.
 	OneRoundTrip time.Duration
+	// Claims: members sign what they do, and check each other (audit.go). Its caller owes Stored, Configured, Claims and Audited then.
+	Claims bool
 	// IdleAfter is for how long after a change of views or an agreed frame rows go out often,
 	// once the member is not young any more. Default 1s.
 	IdleAfter time.Duration
@@ -65,6 +68,7 @@ type Engine struct {
 	proposals proposals
 	early     *early // nil: off
 	disk      *disk  // likewise
+	audit     *audit // likewise
 	// The voters that raft has applied, this member left out, and the epoch of that configuration.
 	voters []fabric.MemberID
 	epoch  uint64
@@ -83,6 +87,8 @@ type Output struct {
 	// Memory is what this member knows of others' earlier processes, for stable storage; a later one replaces it. Nothing is
 	// owed when it is written.
 	Memory []byte
+	// Audit is for the auditor, which may take its time. Then Audited is called.
+	Audit *claims.Input
 	// Disks are what happened to members whose disks went back.
 	Disks []DiskEvent
 	// Raft is for raft, in this order; what Receive lets pass comes after it.
@@ -125,6 +131,9 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 	if cfg.OneRoundTrip != 0 {
 		e.early = &early{timeout: cfg.OneRoundTrip}
 	}
+	if cfg.Claims {
+		e.audit = &audit{at: now.Mono + auditEvery}
+	}
 	if cfg.Elections == nil {
 		e.wait.known = true // nobody says whether there are other voters
 		return e, nil
@@ -150,7 +159,7 @@ func (e *Engine) isYoung() bool { return e.now.Mono < e.cfg.Youth }
 // Idle reports whether Take has nothing, as after most inputs.
 func (e *Engine) Idle() bool {
 	o := &e.out
-	return o.Save == nil && o.Memory == nil && o.Read.Question == 0 &&
+	return o.Save == nil && o.Memory == nil && o.Audit == nil && o.Read.Question == 0 &&
 		len(o.Disks)|len(o.Raft)|len(o.Discarded)|len(o.Unreachable)|len(o.Elections)|len(o.Order)|len(o.Faults)|len(o.Routes)|len(o.Links) == 0
 }
 
@@ -170,7 +179,7 @@ func (e *Engine) Deadline() time.Duration {
 	if o := e.order.endpoint; o != nil {
 		due = min(due, o.Deadline())
 	}
-	due = min(due, e.proposals.due())
+	due = min(due, e.proposals.due(), e.audit.due())
 	if e.early != nil && e.early.questions.nextAt != 0 {
 		due = min(due, e.early.questions.nextAt)
 	}
@@ -214,6 +223,7 @@ func (e *Engine) Advance(now ordered.Instant) {
 	}
 	e.resendProposals()
 	e.advanceDisk()
+	e.advanceAudit()
 }
 
 // News reports whether the row has something for all members. Then Look is called before NextRow: those who hear
@@ -239,7 +249,7 @@ func (e *Engine) look(s *Sign) {
 	if p == nil {
 		return
 	}
-	if s.Heard != 0 && e.now.Mono-s.Heard < SuspectAfter/2 { // it counts only when silence would
+	if s.Heard != 0 && e.now.Mono-s.Heard < SuspectAfter/2 && !e.isHeld(p.id) { // it counts only when silence would
 		if e.arbiter != nil && e.now.Mono >= e.arbiter.Deadline() {
 			e.arbiter.Receiving(e.now.Mono, p.id)
 		}
@@ -275,6 +285,9 @@ func (e *Engine) Endpoint() *ordered.Endpoint { return e.order.endpoint }
 // each other input, for as long as that is so.
 func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 	e.begin(now)
+	if e.isHeld(id) {
+		return
+	}
 	if e.arbiter != nil {
 		e.arbiter.Pending(e.now.Mono, id)
 	}

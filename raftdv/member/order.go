@@ -9,6 +9,7 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/claims"
 	"github.com/raftdv/dv/raftdv/wire"
 )
 
@@ -119,6 +120,7 @@ func (e *Engine) act() {
 			e.out.Save = a.Save
 		}
 		e.out.Order = append(e.out.Order, a.Events...)
+		e.noteDelivered(a.Events)
 		e.out.Faults = append(e.out.Faults, a.Faults...)
 		for i := range a.Sends {
 			e.actions = append(e.actions, Action{Order: &a.Sends[i]})
@@ -176,7 +178,7 @@ func (e *Engine) splitOrder(s *ordered.Send) (out []Delivery, ticket uint64, los
 // AgreedFrame takes a frame of class agreed or safe; its body is kept. direct: it came by no relay.
 func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabric.Frame, direct bool) {
 	e.begin(now)
-	if o := e.order.endpoint; o != nil {
+	if o := e.order.endpoint; o != nil && !e.isHeld(from) {
 		_ = o.Frame(e.now, from, f, direct) // Output.Faults says it
 		e.act()
 	}
@@ -189,7 +191,7 @@ const signEvery = 2 * time.Millisecond
 func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.Stamp, direct bool) {
 	e.begin(now)
 	o, p := e.order.endpoint, e.peer(from)
-	if o == nil || p == nil {
+	if o == nil || p == nil || e.isHeld(from) {
 		return
 	}
 	if !latest.IsZero() && o.ObserveStamp(e.now, latest) != nil {
@@ -246,11 +248,22 @@ func (e *Engine) agree(m *raftpb.Message, isCopy bool) bool {
 	if len(body)+agreedOverhead > e.cfg.Ports[e.stream].MaxFrame {
 		return refuse("too-large")
 	}
-	if _, err := o.endpoint.Send(e.now, fabric.ClassAgreed, body); err != nil {
+	if err := e.SendAgreed(e.now, fabric.ClassAgreed, body); err != nil {
 		return refuse(notSentReason(err))
 	}
 	o.sent++
 	return true
+}
+
+// SendAgreed sends a frame of class agreed or safe with the next Advance, and keeps its body. There has to be an Endpoint.
+func (e *Engine) SendAgreed(now ordered.Instant, class fabric.Class, body []byte) error {
+	e.begin(now)
+	generation := e.barrier().Self().Generation
+	seq, err := e.order.endpoint.Send(e.now, class, body)
+	if err == nil {
+		e.note(claims.Fact{Kind: claims.Frames, Member: e.cfg.Self, Term: uint64(generation), Number: seq, Data: body})
+	}
+	return err
 }
 
 // agreedOverhead is what package ordered adds to a body at most.

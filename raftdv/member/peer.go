@@ -20,6 +20,8 @@ type Can struct {
 	OneRoundTrip bool
 	// Remembers: it says what it knows of others' earlier processes, see disk.go.
 	Remembers bool
+	// Claims: it signs what it does, see audit.go.
+	Claims bool
 }
 
 // A Port is what has to be known of one of this member's ports, a Sample what one did for a peer.
@@ -57,6 +59,7 @@ type peer struct {
 	lost      bool          // raft is to hear that it is unreachable,
 	tellAt    time.Duration // not before
 	early     earlyPeer
+	audit     auditPeer
 
 	met        bool // it is known what it can do
 	absent     bool // nobody answers under its URL
@@ -145,6 +148,7 @@ func (e *Engine) Met(now ordered.Instant, id fabric.MemberID, incarnation uint64
 	if p := e.peer(id); p != nil {
 		p.can, p.met, p.absent = can, true, false
 		if incarnation > p.incarnation {
+			p.audit = auditPeer{}
 			if p.incarnation = incarnation; incarnation != p.former {
 				p.reach.Met()
 			}
@@ -169,6 +173,7 @@ func (e *Engine) Restarted(now ordered.Instant, id fabric.MemberID, incarnation 
 		return
 	}
 	p.incarnation, p.reader = incarnation, wire.NewRowReader(e.cfg.Self, id)
+	p.audit = auditPeer{}
 	p.remembered.spot, p.remembered.bar = wire.Spot{}, 0 // somebody else may have said that
 	if e.arbiter != nil {
 		e.arbiter.Restarted(id)
@@ -229,7 +234,7 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 	if was == up {
 		return
 	}
-	if up && !relay && e.arbiter != nil {
+	if up && !relay && e.arbiter != nil && !e.isHeld(id) {
 		e.waitForYoung()
 		e.arbiter.Up(e.now.Mono, id)
 		e.takeArbiter()

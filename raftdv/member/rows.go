@@ -106,6 +106,9 @@ func (e *Engine) rowToAll() {
 	if o := e.order.endpoint; o != nil {
 		o.Published(e.now)
 	}
+	if e.audit != nil {
+		e.audit.toAllAt = e.now.Mono
+	}
 }
 
 // directPort is what the route would be without relays: rows by another port would tell a link that
@@ -175,6 +178,9 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	if e.disk != nil && len(r.sections)+e.disk.says.Len() <= fabric.MaxRowSections {
 		r.sections = e.disk.says.AppendSection(r.sections, r.version)
 	}
+	if a := e.audit; a != nil && len(r.sections)+fabric.SectionHeaderLen+len(a.summary) <= fabric.MaxRowSections {
+		r.sections = fabric.AppendSection(r.sections, fabric.Section{ID: fabric.SectionClaims, Version: 1, Value: a.summary})
+	}
 	return fabric.Row{Owner: e.cfg.Self, Incarnation: e.cfg.Incarnation, Version: r.version, Sections: r.sections}, port, to, true
 }
 
@@ -202,14 +208,15 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 	if port == p.route {
 		p.rowPort = port
 	}
-	if o := e.order.endpoint; o != nil {
+	held := e.isHeld(p.id)
+	if o := e.order.endpoint; o != nil && !held {
 		_, _ = o.Row(e.now, row, !e.cfg.Ports[port].Relay) // Output.Faults says it
 		if !o.Idle() {
 			e.act()
 		}
 	}
 	var refused error
-	if e.arbiter != nil {
+	if e.arbiter != nil && !held {
 		e.waitForYoung()
 		if err := e.arbiter.Row(e.now.Mono, row); err != nil {
 			refused = wire.Refused(row.Owner, wire.RefusedRow, "row %d: %w", row.Version, err)
@@ -220,12 +227,15 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 	dst, err := p.reader.Observe(dst, row)
 	passed := dst[:before]
 	for _, m := range dst[before:] {
-		if e.receive(m) {
+		if e.receive(p.id, m) {
 			passed = append(passed, m)
 		}
 	}
 	clear(dst[len(passed):])
-	if e.early != nil && err == nil {
+	if e.audit != nil {
+		e.noteRow(p, row)
+	}
+	if e.early != nil && err == nil && !held {
 		err = e.rowEarly(p, row)
 	}
 	if e.disk != nil && err == nil {

@@ -34,13 +34,16 @@ type Frame struct {
 }
 
 // An Action is for ports: an agreed frame, with what goes by which port to whom (nothing, if nobody can be reached), or a message of
-// raft that is sent again.
+// raft that is sent again, or a frame of the auditor's with its port.
 type Action struct {
 	Order      *ordered.Send
 	Deliveries []Delivery
 	Ticket     uint64
 
 	Frame *Frame
+
+	Claims *fabric.Outgoing
+	Port   int
 }
 
 // A Delivery is what a port sends, and to whom.
@@ -60,6 +63,9 @@ func (e *Engine) Next(now ordered.Instant) (a Action, ok bool) {
 				e.proposals.refused(e, f.Ticket)
 				continue
 			}
+			return a, true
+		}
+		if a.Claims != nil {
 			return a, true
 		}
 		var lost []fabric.MemberID
@@ -88,6 +94,9 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	if e.disk != nil { // the arbiter has to know raft's term, whatever others hear
 		msgs = e.mayBeSent(msgs)
 	}
+	if e.audit != nil {
+		e.noteSent(msgs)
+	}
 	agreed := e.order.endpoint != nil && e.cfg.Agreed
 	if e.order.endpoint != nil && !agreed {
 		for _, m := range msgs {
@@ -113,6 +122,7 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 		case p == nil:
 			dst = append(dst, Frame{To: to, By: ByNobody, M: m})
 		case p.paused:
+		case e.isHeld(to) && m.GetType() == raftpb.MsgTimeoutNow: // nobody would vote for it
 		case m.GetType() == raftpb.MsgSnap:
 			dst = append(dst, Frame{To: to, By: ByTransfer, M: m})
 		case e.cfg.Agreed && e.inOrder(p, m):

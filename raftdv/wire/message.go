@@ -180,3 +180,10 @@ func smallLane(m *raftpb.Message) fabric.Lane {
 	}
 	return fabric.LaneControl
 }
+
+// ShowsTerm reports whether a message's sender is in the term that it names. Pre-votes name one that may never be, and a leader may
+// tell its successor to skip some.
+func ShowsTerm(m *raftpb.Message) bool {
+	t := m.GetType()
+	return t != raftpb.MsgPreVote && t != raftpb.MsgPreVoteResp && t != raftpb.MsgTimeoutNow
+}
