@@ -53,7 +53,7 @@ func (c *chatter) say() {
 		class = fabric.ClassSafe
 	}
 	body := binary.LittleEndian.AppendUint64(nil, c.rng.Uint64())
-	if _, err := c.n.eng.Endpoint().Send(c.n.instant(), class, append(body, make([]byte, chatterLen-len(body))...)); err == nil {
+	if err := c.n.eng.SendAgreed(c.n.instant(), class, append(body, make([]byte, chatterLen-len(body))...)); err == nil {
 		c.n.c.report.Agreed++
 		c.n.eng.Advance(c.n.instant())
 		c.n.settle()

@@ -269,6 +269,9 @@ func (c *cluster) exercised() {
 	if r.Acked < c.cfg.Proposals {
 		c.fail("exercised", "%d proposals were acknowledged in %v, want %d", r.Acked, c.net.Now(), c.cfg.Proposals)
 	}
+	if c.cfg.Claims && c.cfg.Members > 1 && r.Claims == 0 {
+		c.fail("exercised", "nobody sent claims")
+	}
 	if r.Elections == 0 {
 		c.fail("exercised", "nobody was elected")
 	}
@@ -280,6 +283,9 @@ func (c *cluster) exercised() {
 // fail records what is wrong; a few of them say enough.
 func (c *cluster) fail(check, format string, args ...any) {
 	const enough = 10
+	if c.cfg.attack.excuses(check) {
+		return
+	}
 	if len(c.report.Failures) < enough && !c.cfg.hooks.mute[check] {
 		what := fmt.Sprintf(format, args...)
 		c.report.Failures = append(c.report.Failures, Failure{Check: check, At: c.net.Now(), What: what})

@@ -11,6 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/claims"
 	"github.com/raftdv/dv/raftdv/election"
 	shipped "github.com/raftdv/dv/raftdv/member"
 )
@@ -71,11 +72,14 @@ type Config struct {
 	// Disks is how many times beyond the schedule a member comes back with less on its disk than it had. Without it members do
 	// not remember each other's. Default 0.
 	Disks int
+	// Claims: members sign what they do, and check each other. Default false.
+	Claims bool
 	// Trace is called for what the nemesis does and who leads; see TraceTo. Nil: nobody.
 	Trace func(at time.Duration, what string)
 
-	lab   *Lab
-	hooks hooks
+	lab    *Lab
+	attack *attackRun
+	hooks  hooks
 }
 
 // hooks is where tests of this package plant bugs; each is nil otherwise.
@@ -85,6 +89,7 @@ type hooks struct {
 	raft     func(*raft.Config)
 	member   func(*shipped.Config)
 	engine   func(n *node, e engine) engine // puts something around what members run
+	auditor  func(n *node, cfg *claims.Config)
 	persist  func(m *member, w *write)
 	apply    func(m *member, index uint64, cmd *command)
 	hasty    func(m *member) bool // answers leave before they are on disk

@@ -13,6 +13,8 @@ import (
 //
 // Invariant: entries follow the snapshot or overlap it, without a hole.
 type disk struct {
+	memory []byte // what the member knows of others' disks
+
 	hard     *raftpb.HardState
 	snapshot *raftpb.Snapshot
 	entries  []*raftpb.Entry

@@ -11,6 +11,8 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/claims"
+	"github.com/raftdv/dv/raftdv/claims/liar"
 	"github.com/raftdv/dv/raftdv/election"
 	shipped "github.com/raftdv/dv/raftdv/member"
 	"github.com/raftdv/dv/raftdv/wire"
@@ -23,8 +25,10 @@ type engine interface {
 	AddPeer(ordered.Instant, fabric.MemberID, bool)
 	AgreedFrame(ordered.Instant, fabric.MemberID, *fabric.Frame, bool)
 	Arbiter() *election.Arbiter
+	Audited(ordered.Instant, *claims.Output)
 	BeginRead(ordered.Instant, bool) shipped.Read
 	BeginViews(ordered.Instant, barrier.Config, []byte) error
+	Claims(ordered.Instant, fabric.MemberID, []byte, bool)
 	Configured(ordered.Instant, election.Members)
 	Deadline() time.Duration
 	Disk(fabric.MemberID) (shipped.DiskState, bool)
@@ -48,6 +52,7 @@ type engine interface {
 	Row(ordered.Instant, *fabric.Row, int, []*raftpb.Message) ([]*raftpb.Message, error)
 	Saved(ordered.Instant)
 	Send(ordered.Instant, []*raftpb.Message, []shipped.Frame) []shipped.Frame
+	SendAgreed(ordered.Instant, fabric.Class, []byte) error
 	SetMembers(ordered.Instant, election.Members) error
 	SetMode(ordered.Instant, election.Mode)
 	SetVoters(ordered.Instant, barrier.Config, bool) error
@@ -79,6 +84,8 @@ type driven struct {
 	kept     []keptMessage
 	seen     orderRecord
 	chatter  *chatter
+	auditor  func(*claims.Input) claims.Output
+	liar     *liar.Liar // nil: it is honest
 }
 
 // ticket is what a frame's own ticket stands for: in a run each frame has one of its own, so that
@@ -112,6 +119,7 @@ const (
 func (n *node) memberConfig() shipped.Config {
 	c, max := &n.c.cfg, n.sim.Capabilities().MaxFrame
 	cfg := shipped.Config{Self: n.m.id, Incarnation: n.inc, Ports: []shipped.Port{{Stream: true, MaxFrame: max}, {Relay: true, MaxFrame: max}}}
+	cfg.Claims = c.Claims
 	slow := c.lab == nil && c.Seed%2 == 1
 	if c.Elections != election.Off {
 		cfg.Elections = &election.Config{Self: n.m.id, PreVote: c.preVote(), CheckQuorum: c.checkQuorum(), Hold: electionHold, AttemptTimeout: electionPatience}
@@ -150,6 +158,10 @@ func (n *node) newEngine() error {
 	if err != nil {
 		return err
 	}
+	if n.m.disk.memory != nil {
+		n.must(e.Recall(n.m.disk.memory))
+	}
+	n.newAuditor()
 	n.eng, n.tickets = e, map[uint64]ticket{}
 	if h := n.c.cfg.hooks.engine; h != nil {
 		n.eng = h(n, e)
@@ -288,15 +300,25 @@ func (n *node) act() {
 // sent when it is delivered.
 func (n *node) take() {
 	for a, ok := n.eng.Next(n.instant()); ok; a, ok = n.eng.Next(n.instant()) {
-		if a.Frame != nil {
+		switch {
+		case a.Frame != nil:
 			n.transmit([]shipped.Frame{*a.Frame})
-		} else {
+		case a.Claims != nil:
+			n.name(a.Port, a.Claims, ticket{of: a.Claims.Ticket})
+			n.refused(n.ports[a.Port].Send([]fabric.Outgoing{*a.Claims}))
+		default:
 			n.agreed(&a)
 		}
 	}
 	out := n.eng.Take()
 	if out.Save != nil {
 		n.saveVotes(out.Save)
+	}
+	if out.Memory != nil {
+		n.m.disk.memory = out.Memory
+	}
+	if out.Audit != nil {
+		n.audit(out.Audit)
 	}
 	for i := range out.Elections {
 		n.c.happened(n, out.Elections[i])

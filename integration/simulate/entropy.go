@@ -49,6 +49,7 @@ const (
 	streamChasers   = 1<<32 + 2
 	streamDisks     = 1<<32 + 3
 	streamPairs     = 1 << 33 // plus the lower id times 1<<16, plus the other
+	streamKeys      = 1 << 41 // as streamChatter
 	streamChatter   = 1 << 40 // plus the member's id times 1<<20, plus the incarnation
 )
 

@@ -60,7 +60,7 @@ func (m *member) keep() {
 }
 
 func (d *disk) copy() disk {
-	return disk{hard: d.hard, snapshot: d.snapshot, entries: slices.Clone(d.entries), votes: d.votes}
+	return disk{hard: d.hard, snapshot: d.snapshot, entries: slices.Clone(d.entries), votes: d.votes, memory: d.memory}
 }
 
 func (m *member) anyCopy(s *strike) disk { return m.copies[s.rng.IntN(len(m.copies))] }
@@ -87,6 +87,7 @@ func lacks(is, was wire.Spot) bool {
 // comeback is a member whose disk went back, until it is mended.
 type comeback struct {
 	had    wire.Spot // at the most
+	has    wire.Spot // it came back with
 	at     time.Duration
 	handed time.Duration // when a leader last handed over for its sake, 0: none did
 }
@@ -94,7 +95,8 @@ type comeback struct {
 // forget crashes a member, which starts with another disk.
 func (s *strike) forget(choose func(*member, *strike) disk) func() {
 	m := s.leaderOrAnyone()
-	if m == nil || m.back != nil || !isVoter(m.node.conf, uint64(m.id)) {
+	awaited := func(o *member) bool { return !o.gone && o.dead && o.back != nil } // by those who know what it forgot
+	if m == nil || m.back != nil || !isVoter(m.node.conf, uint64(m.id)) || slices.ContainsFunc(s.c.members, awaited) {
 		return nil
 	}
 	s.crash(m)
@@ -112,17 +114,21 @@ func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries i
 	switch {
 	case m.gone || !m.dead:
 		return
-	case s.c.troubled(m) && tries < enough:
+	case m.back != nil && !s.c.isRemembered(m) && tries < 2*enough, s.c.troubled(m) && tries < enough:
+		if m.back != nil && len(m.named) == 0 { // nobody has written down yet that it forgot
+			s.c.sparedUntil = s.c.net.Now() + spared
+		}
 		s.c.net.After(again, func() { s.comeBack(m, choose, tries+1) })
 		return
 	}
 	s.c.report.Restarts++
 	s.c.sparedUntil = s.c.net.Now() + spared
 	if d := choose(m, s); m.back == nil && tries < enough && s.c.knows(m, d.spot()) {
-		m.back = &comeback{had: m.disk.spot(), at: s.c.net.Now()}
+		m.back = &comeback{had: m.disk.spot(), has: d.spot(), at: s.c.net.Now()}
 		s.c.trace("%s had %v and comes back with %v", m.id, m.back.had, d.spot())
 		m.lost = append(m.lost, m.disk.copy())
 		m.disk.hard, m.disk.snapshot, m.disk.entries, m.disk.votes = d.hard, d.snapshot, slices.Clone(d.entries), d.votes
+		m.disk.memory = d.memory
 		m.copies = append(m.copies[:0], m.disk.copy())
 		s.c.checks.votes.spoken[m] = d.spot().Term
 		s.c.report.Disks++
@@ -179,6 +185,11 @@ func (c *cluster) knows(m *member, is wire.Spot) bool {
 	return slices.ContainsFunc(c.members, func(o *member) bool {
 		return o != m && !o.dead && o.paused == 0 && lacks(is, o.node.heardOf[m.id])
 	})
+}
+
+// isRemembered reports whether somebody runs who knows that a member is not mended.
+func (c *cluster) isRemembered(m *member) bool {
+	return c.knows(m, m.back.has) || slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.dead && m.named[o] })
 }
 
 // holds reports whether a member has an entry on its disk, or had it there.

@@ -18,6 +18,9 @@ import (
 
 // send hands out what raft sends.
 func (n *node) send(msgs []*raftpb.Message) {
+	if n.liar != nil {
+		msgs = n.liar.Send(msgs)
+	}
 	if len(msgs) == 0 {
 		return
 	}
@@ -190,6 +193,10 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 			n.eng.AgreedFrame(n.instant(), from, agreedFrame(f), direct)
 			continue
 		}
+		if wire.IsClaims(f) {
+			n.eng.Claims(n.instant(), from, f.Body, direct)
+			continue
+		}
 		m, h, err := n.decoders[rank].Receive(f, from, n.m.id)
 		if err != nil {
 			n.c.fail("codec", "%s: %v", n.m.id, err) // no member here lies
@@ -263,7 +270,7 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	n.meet(peer)
 	if state.Up {
 		rows := n.c.cfg.lab == nil || n.c.cfg.lab.RowAcks
-		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Can{Rows: rows, Elections: true, Proposals: true, OneRoundTrip: n.c.member(peer).isEarly(), Remembers: n.c.cfg.Disks > 0})
+		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Can{Rows: rows, Elections: true, Proposals: true, OneRoundTrip: n.c.member(peer).isEarly(), Remembers: n.c.cfg.Disks > 0, Claims: n.c.cfg.Claims})
 		n.eng.Shown(peer, state.Incarnation)
 	}
 	n.eng.Link(n.instant(), peer, port, state.Up)

@@ -63,16 +63,16 @@ func onEarly(put func(cfg *Config)) func(cfg *Config) {
 
 // saying alters what members say in their rows.
 func saying(alter func(n *node, s *wire.Early)) func(cfg *Config) {
-	return onEngine(func(n *node, e engine) engine { return liar{e, n, alter} })
+	return onEngine(func(n *node, e engine) engine { return boaster{e, n, alter} })
 }
 
-type liar struct {
+type boaster struct {
 	engine
 	n     *node
 	alter func(n *node, s *wire.Early)
 }
 
-func (l liar) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+func (l boaster) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = l.engine.NextRow(now)
 	var s wire.Early
 	if said, err := s.Parse(row.Sections); said && err == nil {

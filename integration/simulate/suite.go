@@ -50,8 +50,9 @@ type header struct {
 	Failovers int    `json:"failovers"`
 	Views     bool   `json:"views,omitempty"`
 	Disks     int    `json:"disks,omitempty"`
-	// OneRoundTrip is Config's.
+	// OneRoundTrip and Claims are Config's.
 	OneRoundTrip bool `json:"one_round_trip,omitempty"`
+	Claims       bool `json:"claims,omitempty"`
 }
 
 // String says what is particular about the runs.
@@ -63,11 +64,14 @@ func (h header) String() string {
 	if h.OneRoundTrip {
 		s += ", one round trip"
 	}
+	if h.Claims {
+		s += ", claims"
+	}
 	return s
 }
 
 func (s *Suite) header() header {
-	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Views, s.Config.Disks, s.Config.OneRoundTrip}
+	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Views, s.Config.Disks, s.Config.OneRoundTrip, s.Config.Claims}
 }
 
 type runKey struct {

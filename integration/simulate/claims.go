@@ -1,0 +1,132 @@
+package simulate
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/claims"
+	"github.com/raftdv/dv/raftdv/claims/liar"
+	"github.com/raftdv/dv/raftdv/election"
+)
+
+const (
+	checkA2 = "A2"
+	// auditTime is how long a step of the auditor takes.
+	auditTime = 200 * time.Microsecond
+	// attackTime is how long an attack is watched.
+	attackTime = 4 * time.Second
+	// liarID is the member that attacks.
+	liarID = 2
+)
+
+// newAuditor gives a process its key and its auditor. There are no certificates: keys count if they come first hand.
+func (n *node) newAuditor() {
+	if !n.c.cfg.Claims {
+		return
+	}
+	random := entropy{stream(n.c.cfg.Seed, streamKeys+uint64(n.m.id)<<20+n.inc)}
+	newSigner := func(id fabric.MemberID) *claims.Signer {
+		var seed [32]byte
+		_, _ = random.Read(seed[:]) // never fails
+		s, err := claims.NewSigner(claims.Owner{Member: id, Incarnation: n.inc}, seed, nil)
+		n.must(err)
+		return s
+	}
+	cfg := claims.Config{Signer: newSigner(n.m.id)}
+	if h := n.c.cfg.hooks.auditor; h != nil {
+		h(n, &cfg)
+	}
+	n.auditor = claims.New(cfg).Step
+	if a := n.c.cfg.attack; a != nil && n.m.id == liarID {
+		n.liar = liar.New(a.attack, liarID, otherRegister)
+		n.liar.Sign(cfg.Signer, newSigner)
+		n.auditor = n.liar.Step
+	}
+}
+
+func otherRegister(put []byte) []byte {
+	put = bytes.Clone(put)
+	put[commandLen-1] = (put[commandLen-1] + 1) % keys
+	return put
+}
+
+// audit runs the auditor beside the engine.
+func (n *node) audit(in *claims.Input) {
+	n.sim.After(auditTime, func() {
+		out := n.auditor(in)
+		n.c.report.Claims += len(out.Packets)
+		for i := range out.Findings {
+			n.found(&out.Findings[i])
+		}
+		n.eng.Audited(n.instant(), &out)
+		n.settle()
+	})
+}
+
+// found checks A2.
+func (n *node) found(f *claims.Finding) {
+	n.c.trace("%s finds: %s: %s", n.m.id, f.Verdict, f.Text)
+	a := n.c.cfg.attack
+	lies := a != nil && a.began != 0 && f.Member == liarID
+	if a != nil {
+		a.outcome.Add(f.Verdict, lies, n.c.net.Now()-a.began)
+	}
+	if slices.Contains(claims.Suspicions, f.Verdict) {
+		n.c.report.Suspicions[string(f.Verdict)]++
+	} else if !lies {
+		n.c.fail(checkA2, "%s says of an honest member: %s", n.m.id, f.Text)
+	}
+}
+
+// attackRun is a run with a liar.
+type attackRun struct {
+	attack  *liar.Attack
+	began   time.Duration // 0: not yet
+	outcome liar.Outcome
+}
+
+// excuses reports whether a check need not hold: once a member lies, raft promises nothing.
+func (a *attackRun) excuses(check string) bool { return a != nil && a.began != 0 && check != checkA2 }
+
+// Attack has the leader of a cluster of three members or more lie while clients write, and returns what the others made of it.
+func Attack(attack *liar.Attack, members int, seed uint64) (*liar.Outcome, error) {
+	return runAttack(attack, Config{Seed: seed, Members: members}, nil)
+}
+
+// runAttack calls then, if that is not nil, when the attack has been watched.
+func runAttack(attack *liar.Attack, cfg Config, then func(*cluster)) (*liar.Outcome, error) {
+	defer seedEntropy(stream(cfg.Seed, streamRaft))()
+	a := &attackRun{attack: attack, outcome: liar.Outcome{Honest: cfg.Members - 1}}
+	cfg.Elections, cfg.Views, cfg.Claims, cfg.attack = election.On, true, true, a
+	c, err := newCluster(cfg)
+	if err != nil || cfg.Members < 3 {
+		return nil, cmp.Or(err, errors.New("simulate: an attack needs 3 members or more"))
+	}
+	c.clients.start()
+	c.net.Advance(faultFree)
+	n := c.member(liarID).node
+	n.rn.TransferLeader(liarID)
+	n.settle()
+	if c.net.Advance(time.Second); !n.leads || c.report.Failed() {
+		return nil, fmt.Errorf("simulate: seed %d: before the attack the liar leads: %v; failures: %v", cfg.Seed, n.leads, c.report.Failures)
+	}
+	a.began = c.net.Now()
+	n.liar.Begin()
+	n.lie()
+	c.guarded(func() { c.net.Advance(attackTime) })
+	if then != nil {
+		then(c)
+	}
+	return &a.outcome, nil
+}
+
+func (n *node) lie() {
+	n.sim.After(liar.Beat, n.lie)
+	n.send(nil)
+	n.settle()
+}

@@ -1,0 +1,127 @@
+package simulate
+
+import (
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/claims"
+	"github.com/raftdv/dv/raftdv/claims/liar"
+	"github.com/raftdv/dv/raftdv/election"
+)
+
+var claimPlants = []plant{
+	{checkA2, "restarts are ignored: a member keeps its key", 3, func(cfg *Config) {
+		onDisks(nil)(cfg)
+		cfg.Claims = true
+		cfg.hooks.auditor = func(n *node, c *claims.Config) {
+			c.Signer, _ = claims.NewSigner(claims.Owner{Member: n.m.id}, [32]byte{byte(n.m.id)}, nil)
+		}
+	}},
+}
+
+func attack(t *testing.T, name string, cfg Config, then func(*cluster)) *liar.Outcome {
+	t.Helper()
+	a, err := liar.Find(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o, err := runAttack(a, cfg, then)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return o
+}
+
+// TestAttacks: A1, and A2 beside a liar.
+func TestAttacks(t *testing.T) {
+	for i, a := range liar.Attacks {
+		for _, members := range testMembers {
+			o := attack(t, a.Name, Config{Seed: *firstSeed + uint64(i), Members: members}, nil)
+			if t.Logf("%s, %d members: %v", a.Name, members, o); !o.Is(a.Want) {
+				t.Errorf("%s, %d members: want %q", a.Name, members, a.Want)
+			}
+		}
+	}
+}
+
+// unsummarized has rows say nothing of claims once the attack is on.
+type unsummarized struct {
+	engine
+	n *node
+}
+
+func (u unsummarized) Audited(now ordered.Instant, out *claims.Output) {
+	if u.n.c.cfg.attack.began != 0 {
+		out.Summary = nil
+	}
+	u.engine.Audited(now, out)
+}
+
+func TestAttacksPlanted(t *testing.T) {
+	cfg := Config{Members: 3}
+	cfg.hooks.engine = func(n *node, e engine) engine { return unsummarized{e, n} }
+	if o := attack(t, "two-logs", cfg, nil); o.Is(claims.Exposed) {
+		t.Errorf("members do not compare notes: %v", o)
+	}
+	cfg = Config{Members: 3}
+	cfg.hooks.auditor = func(_ *node, c *claims.Config) { c.Owns = func(*claims.Key, bool) bool { return true } }
+	if o := attack(t, "frame-up", cfg, nil); o.Framed == 0 || o.Is(claims.Unproven) {
+		t.Errorf("every key is believed: %v", o)
+	}
+}
+
+// TestNoSuspicionWithoutFaults: who is on call must not learn to ignore them.
+func TestNoSuspicionWithoutFaults(t *testing.T) {
+	for seed := range uint64(4) {
+		r := run(t, Config{Seed: seed, Members: 3, Elections: election.On, Views: true, Claims: true, OneRoundTrip: true, Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
+		if r.Failed() || len(r.Suspicions) > 0 {
+			t.Errorf("%s: %v, %v", r.Replay(), r.Failures, r.Suspicions)
+		}
+	}
+}
+
+// TestHold: an exposed leader is replaced if a majority holds it, and is not elected again while that majority is there. When
+// the cluster needs it, it counts again.
+func TestHold(t *testing.T) {
+	works := func(c *cluster, when string) {
+		t.Helper()
+		before := c.report.Acked
+		if c.net.Advance(2 * time.Second); c.report.Acked == before {
+			t.Errorf("%d members, %s: nothing is written", c.size(), when)
+		}
+	}
+	for _, members := range testMembers {
+		cfg := Config{Seed: 2, Members: members}
+		cfg.hooks.auditor = func(_ *node, c *claims.Config) { c.Hold = true }
+		o := attack(t, "two-endorsements", cfg, func(c *cluster) {
+			n, leader := c.member(liarID).node, c.leader()
+			if leader == nil || leader == n.m {
+				t.Fatalf("%d members: the liar was not replaced", members)
+			}
+			if v, _ := leader.node.eng.Endpoint().Core().Barrier().View(); len(v.Members) != members-1 {
+				t.Errorf("%d members: the view has %v", members, v.Members)
+			}
+			term, applied := leader.node.term, n.applied
+			leader.node.rn.TransferLeader(liarID)
+			n.must(n.rn.Campaign())
+			c.net.Advance(2 * time.Second)
+			if works(c, "held"); c.leader() != leader || leader.node.term != term || n.applied == applied {
+				t.Errorf("%d members: the liar has disturbed the leader, or does not follow", members)
+			}
+			for range members / 2 {
+				c.leader().kill()
+				c.net.Advance(5 * time.Second)
+			}
+			works(c, "no majority without the liar")
+		})
+		if len(o.Found[claims.Held]) != members-1 || len(o.Found[claims.Released]) != members/2 {
+			t.Errorf("%d members: %v", members, o.Found)
+		}
+
+		cfg.hooks.auditor = func(n *node, c *claims.Config) { c.Hold = n.m.id == 1 }
+		if o := attack(t, "two-endorsements", cfg, func(c *cluster) { works(c, "one would hold") }); len(o.Found[claims.Held]) > 0 {
+			t.Errorf("%d members: one of them holds the leader alone", members)
+		}
+	}
+}
