@@ -123,6 +123,11 @@ type Config struct {
 	ViewFile string
 	// PeersFile keeps what this member knows of how far others' disks were, across restarts. Default none: members that run know.
 	PeersFile string
+	// Claims: members sign how they vote and what their logs have, and name one that tells others different things (package
+	// claims). Default false. It needs Members, and Transport.Stored for every Ready. HoldExposed keeps such a member out of
+	// elections and order while a majority does without it. EvidenceDir keeps evidence across restarts; default none.
+	Claims, HoldExposed bool
+	EvidenceDir         string
 	// Delivery says what of raft's traffic travels in the agreed order. Default
 	// DeliveryAuto.
 	Delivery Delivery
@@ -245,6 +250,9 @@ func (c Config) Validate() error {
 	}
 	if c.OneRoundTrip && c.Members == nil {
 		errs = append(errs, errors.New("OneRoundTrip needs to know the members: set Members"))
+	}
+	if c.Claims && c.Members == nil || c.HoldExposed && !c.Claims {
+		errs = append(errs, errors.New("HoldExposed needs Claims, and Claims needs Members: set them"))
 	}
 	errs = append(errs, c.validShm(), c.validRDMA())
 	return errors.Join(errs...)

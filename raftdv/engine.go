@@ -17,7 +17,9 @@ import (
 	"github.com/raftdv/dv/internal/durable"
 	"github.com/raftdv/dv/internal/timing"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/claims"
 	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/raftdv/internal/audit"
 	"github.com/raftdv/dv/raftdv/member"
 )
 
@@ -30,6 +32,7 @@ type engine struct {
 	began   time.Duration // when the clock did
 	hands   handQueue
 	reports reports
+	audit   *audit.Service // nil: claims are off
 	// inRaft counts the messages that raft has not taken yet.
 	inRaft atomic.Int32
 	// settled: the leader knows this member's log, see CatchUp.
@@ -104,6 +107,9 @@ func (g *engine) init(t *Transport) error {
 	if t.cfg.OneRoundTrip {
 		cfg.OneRoundTrip = t.cfg.ElectionTimeout
 	}
+	if cfg.Claims = t.cfg.Claims; cfg.Claims {
+		g.audit = g.newAudit()
+	}
 	if t.cfg.Members != nil {
 		cfg.Elections = &election.Config{
 			Self: t.member(), SuspectAfter: member.SuspectAfter, Hold: holdLimit, IdleBeat: idleBeat,
@@ -119,11 +125,26 @@ func (g *engine) init(t *Transport) error {
 	return nil
 }
 
+func (g *engine) newAudit() *audit.Service {
+	t := g.t
+	return audit.New(audit.Config{
+		Owner: claims.Owner{Cluster: uint64(t.ClusterID), Member: t.member(), Incarnation: t.incarnation}, URLs: t.URLs.StringSlice(), TLS: t.TLSInfo,
+		Dir: t.cfg.EvidenceDir, Hold: t.cfg.HoldExposed, Logger: t.lg.With(zap.String("local-member-id", t.ID.String())),
+		Audited: func(out *claims.Output) { g.input(func(m *member.Engine, now ordered.Instant) { m.Audited(now, out) }) },
+		Found: func(r claims.Report) {
+			happened.add(Event{Time: r.Time, Member: t.ID.String(), Peer: r.Member, Claims: &r})
+		},
+	})
+}
+
 // start begins to act; the ports are open.
 func (g *engine) start() {
 	if g.t.cfg.Members != nil {
 		g.refresh()
 		g.t.wg.Go(g.ask)
+	}
+	if g.audit != nil {
+		g.t.wg.Go(func() { g.audit.Run(g.t.ctx) })
 	}
 	for _, f := range []func(){g.run, g.hand, g.report, g.tell, g.save, g.carry, g.publishRest, g.deliver} {
 		g.t.wg.Go(f)
@@ -188,6 +209,9 @@ func (g *engine) queue(out member.Output) {
 	replace(g.saves, out.Save)
 	replace(g.memories, out.Memory)
 	g.answerReaders(out.Read)
+	if out.Audit != nil {
+		g.audit.Queue(out.Audit)
+	}
 	if len(out.Raft) > 0 {
 		g.hands.add(out.Raft, time.Since(g.t.started))
 	}
@@ -362,7 +386,7 @@ func (g *engine) publishRest() {
 	}
 }
 
-// carry gives ports agreed frames and what is sent again, in their order.
+// carry gives ports agreed frames, claims and what is sent again, in their order.
 func (g *engine) carry() {
 	for {
 		select {
@@ -383,6 +407,9 @@ func (g *engine) carry() {
 				g.t.transmit(s)
 				g.t.peer(types.ID(a.Frame.To)).resent(a.Frame)
 				continue
+			}
+			if a.Claims != nil {
+				_ = g.t.ports[a.Port].port.Send([]fabric.Outgoing{*a.Claims}) // who misses it asks for it
 			}
 			for _, d := range a.Deliveries {
 				err := g.t.ports[d.Port].port.Send([]fabric.Outgoing{{

@@ -5,13 +5,15 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/raftdv/dv/raftdv/claims"
 )
 
 // EventsKept bounds the events of a process that are kept for watchers.
 const EventsKept = 1024
 
 // Event is something that happened to a transport. Of Route, Link, Activity,
-// Election, View and Disk one is set.
+// Election, View, Disk and Claims one is set.
 type Event struct {
 	// Number rises by one with each event of the process.
 	Number   uint64         `json:"number"`
@@ -24,6 +26,7 @@ type Event struct {
 	Election *ElectionEvent `json:"election,omitempty"`
 	View     *ViewEvent     `json:"view,omitempty"`
 	Disk     *DiskEvent     `json:"disk,omitempty"`
+	Claims   *claims.Report `json:"claims,omitempty"`
 }
 
 // RouteEvent: messages to the peer take another fabric.
@@ -86,6 +89,8 @@ func (e *Event) String() string {
 		return e.Election.text(e.Peer)
 	case e.Disk != nil:
 		return e.Disk.Text
+	case e.Claims != nil:
+		return e.Claims.String()
 	}
 	return fmt.Sprintf("event %d about %s", e.Number, e.Peer)
 }

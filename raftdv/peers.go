@@ -66,6 +66,7 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 		t.inner.AddPeer(id, us)
 	}
 	p := newPeer(t, id, urls)
+	t.engine.audit.SetPeer(p.member, us)
 	same := t.peers.former.restore(p)
 	t.engine.input(func(m *member.Engine, now ordered.Instant) { m.AddPeer(now, p.member, same) })
 	t.peers.add(p)
@@ -93,6 +94,7 @@ func (t *Transport) removePeer(id types.ID) {
 		}
 		t.engine.input(func(m *member.Engine, now ordered.Instant) { m.RemovePeer(now, p.member) })
 		t.peers.former.keep(p)
+		t.engine.audit.SetPeer(p.member, nil)
 		t.engine.kick()
 	}
 	t.inner.RemovePeer(id)
@@ -119,6 +121,7 @@ func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	if err != nil {
 		t.lg.Panic("failed NewURLs", zap.Strings("urls", us), zap.Error(err))
 	}
+	t.engine.audit.SetPeer(p.member, us)
 	t.inner.UpdatePeer(id, us)
 	p.updateURLs(urls)
 }

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/claims"
 	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
@@ -46,7 +47,9 @@ type State struct {
 	OneRoundTrip *RoundTripState `json:"one_round_trip,omitempty"`
 	// Disks are those of members that came back with less than they had while this process ran.
 	Disks []DiskReturn `json:"disks,omitempty"`
-	Peers []PeerState  `json:"peers"`
+	// Claims is absent where they are switched off.
+	Claims *claims.Status `json:"claims,omitempty"`
+	Peers  []PeerState    `json:"peers"`
 }
 
 // ElectionState is what a member knows of elections.
@@ -172,6 +175,9 @@ func (t *Transport) features() bootstrap.Feature {
 	if t.cfg.Position == nil {
 		f &^= bootstrap.FeatureMemory
 	}
+	if !t.cfg.Claims {
+		f &^= bootstrap.FeatureClaims
+	}
 	return f
 }
 
@@ -213,6 +219,7 @@ func (t *Transport) State() State {
 			s.Disks = append(s.Disks, r)
 		}
 	}
+	s.Claims, _ = t.engine.audit.Status()
 	t.engine.describeElections(&s)
 	t.engine.describeOrder(&s)
 	if !t.cfg.NoRelays {
@@ -344,7 +351,7 @@ func DebugHandler() http.Handler {
 func (t *Transport) newMetrics() *metrics.Transport {
 	m, err := metrics.New(metrics.Config{
 		Registry: prometheus.DefaultRegisterer, Local: t.member(), Fabrics: knownFabrics, Links: t.visitStats, Elections: t.engine.electionMetrics, Order: t.engine.orderMetrics,
-		Disks: t.engine.diskMetrics,
+		Disks: t.engine.diskMetrics, Claims: t.engine.audit.Status,
 	})
 	if err != nil {
 		t.lg.Warn("some metrics will not be shown", zap.Error(err))

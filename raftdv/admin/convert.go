@@ -7,6 +7,7 @@ import (
 
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
+	"github.com/raftdv/dv/raftdv/claims"
 )
 
 // FromState puts a state on the wire.
@@ -29,12 +30,26 @@ func FromState(s *raftdv.State) *adminpb.MemberStatus {
 	if r := s.OneRoundTrip; r != nil {
 		m.OneRoundTrip = &adminpb.RoundTripStatus{CommitsEarly: r.CommitsEarly, CommitsLate: r.CommitsLate, ReadsEarly: r.ReadsEarly, ReadsLate: r.ReadsLate}
 	}
+	if c := s.Claims; c != nil {
+		m.Claims = &adminpb.ClaimsStatus{Certified: c.Certified, Holds: c.Holds}
+		for i := range c.Reports {
+			m.Claims.Reports = append(m.Claims.Reports, fromReport(&c.Reports[i]))
+		}
+	}
 	for _, r := range s.Disks {
 		m.Disks = append(m.Disks, &adminpb.DiskReturn{
 			Member: r.Member, Time: timestamppb.New(r.Time), Had: fromSpot(r.Had), Has: fromSpot(r.Has), Mended: r.Mended, Waits: r.Waits, Returns: r.Returns,
 		})
 	}
 	return m
+}
+
+func fromReport(r *claims.Report) *adminpb.ClaimsReport {
+	return &adminpb.ClaimsReport{Member: r.Member, Verdict: string(r.Verdict), Text: r.Text, Time: timestamppb.New(r.Time), Count: r.Count, File: r.File}
+}
+
+func toReport(m *adminpb.ClaimsReport) *claims.Report {
+	return &claims.Report{Member: m.GetMember(), Verdict: claims.Verdict(m.GetVerdict()), Text: m.GetText(), Time: m.GetTime().AsTime(), Count: m.GetCount(), File: m.GetFile()}
 }
 
 func fromSpot(s raftdv.Spot) *adminpb.Spot {
@@ -151,6 +166,12 @@ func ToState(m *adminpb.MemberStatus) raftdv.State {
 	if r := m.GetOneRoundTrip(); r != nil {
 		s.OneRoundTrip = &raftdv.RoundTripState{CommitsEarly: r.GetCommitsEarly(), CommitsLate: r.GetCommitsLate(), ReadsEarly: r.GetReadsEarly(), ReadsLate: r.GetReadsLate()}
 	}
+	if c := m.GetClaims(); c != nil {
+		s.Claims = &claims.Status{Certified: c.GetCertified(), Holds: c.GetHolds()}
+		for _, r := range c.GetReports() {
+			s.Claims.Reports = append(s.Claims.Reports, *toReport(r))
+		}
+	}
 	for _, r := range m.GetDisks() {
 		s.Disks = append(s.Disks, raftdv.DiskReturn{
 			Member: r.GetMember(), Time: r.GetTime().AsTime(), Had: toSpot(r.GetHad()), Has: toSpot(r.GetHas()), Mended: r.GetMended(), Waits: r.GetWaits(), Returns: r.GetReturns(),
@@ -214,6 +235,8 @@ func FromEvent(e *raftdv.Event) *adminpb.Event {
 		}}
 	case e.View != nil:
 		m.What = &adminpb.Event_View{View: &adminpb.ViewEvent{Number: e.View.Number, Members: e.View.Members, Member: e.View.Member, Stayed: e.View.Stayed, Origin: e.View.Origin}}
+	case e.Claims != nil:
+		m.What = &adminpb.Event_Claims{Claims: fromReport(e.Claims)}
 	case e.Disk != nil:
 		m.What = &adminpb.Event_Disk{Disk: &adminpb.DiskEvent{Kind: e.Disk.Kind, Text: e.Disk.Text}}
 	}
@@ -221,7 +244,7 @@ func FromEvent(e *raftdv.Event) *adminpb.Event {
 }
 
 // ToEvent is the inverse of FromEvent. Of an event of a kind that is not known
-// here Route, Link, Activity, Election, View and Disk are nil.
+// here Route, Link, Activity, Election, View, Disk and Claims are nil.
 func ToEvent(m *adminpb.Event) raftdv.Event {
 	e := raftdv.Event{Number: m.GetNumber(), Time: m.GetTime().AsTime(), Member: m.GetMember(), Peer: m.GetPeer()}
 	switch what := m.GetWhat().(type) {
@@ -238,6 +261,8 @@ func ToEvent(m *adminpb.Event) raftdv.Event {
 		}
 	case *adminpb.Event_View:
 		e.View = &raftdv.ViewEvent{Number: what.View.GetNumber(), Members: what.View.GetMembers(), Member: what.View.GetMember(), Stayed: what.View.GetStayed(), Origin: what.View.GetOrigin()}
+	case *adminpb.Event_Claims:
+		e.Claims = toReport(what.Claims)
 	case *adminpb.Event_Disk:
 		e.Disk = &raftdv.DiskEvent{Kind: what.Disk.GetKind(), Text: what.Disk.GetText()}
 	}

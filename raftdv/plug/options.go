@@ -20,7 +20,8 @@ const (
 	flagPrefix = "dv-"
 	// EnvPrefix starts the name of every variable that this package reads.
 	EnvPrefix = "ETCD_DV_"
-	// electionsName, mendName, relaysName, roundTripName and viewsName are the options that can be on.
+	// The options that can be on.
+	claimsName    = "claims"
 	electionsName = "elections"
 	mendName      = "mend-disks"
 	relaysName    = "relays"
@@ -82,6 +83,12 @@ var options = []option{
 	{mendName, "on|off", string(SwitchOn),
 		"on: a member that comes back with less on its disk than it had is named and mended, among members that have this switched on; off: as in etcd, it ends at each start.",
 		func(s *Settings, v string) error { s.MendDisks = Switch(v); return nil }},
+	{claimsName, "on|off", string(SwitchOn),
+		"on: members sign how they vote and what their logs have, and name one that tells others different things; off: this one neither signs nor checks.",
+		func(s *Settings, v string) error { s.Claims = Switch(v); return nil }},
+	{"exposed", "report|hold", string(ExposedReport),
+		"report: a member that there is evidence against is named in log, status and metrics; hold: it also neither leads nor votes, while a majority with this setting does without it.",
+		func(s *Settings, v string) error { s.Exposed = Exposed(v); return nil }},
 	{"beat", "duration", defaultBeat.String(),
 		"How often a member gives a sign of life at least while a view changes or agreed messages are under way.",
 		func(s *Settings, v string) error { return setDuration(&s.Beat, v) }},
@@ -232,7 +239,7 @@ func scalar(name string, v any) (string, error) {
 		switch {
 		case !v:
 			return string(Off), nil
-		case slices.Contains([]string{electionsName, mendName, relaysName, roundTripName, viewsName}, name):
+		case slices.Contains([]string{claimsName, electionsName, mendName, relaysName, roundTripName, viewsName}, name):
 			return string(SwitchOn), nil
 		}
 	case []any:

@@ -16,12 +16,13 @@ var everything = Settings{
 	Mode: Require, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: Fabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
 	Views: SwitchOn, Delivery: "agreed", Relays: SwitchOff, Beat: 5 * time.Millisecond, OneRoundTrip: SwitchOff, MendDisks: SwitchOff,
+	Claims: SwitchOn, Exposed: ExposedHold,
 }
 
 var everythingByName = map[string]string{
 	"mode": "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
 	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "liveness": "fabric", "elections": "observe", "control-timeout": "2s",
-	"delivery": "agreed", "relays": "off", "views": "on", "beat": "5ms", "one-round-trip": "off", "mend-disks": "off",
+	"delivery": "agreed", "relays": "off", "views": "on", "beat": "5ms", "one-round-trip": "off", "mend-disks": "off", "claims": "on", "exposed": "hold",
 }
 
 // A setting without an option could not be set; the test below would not see
@@ -120,6 +121,8 @@ dv:
   views: on
   one-round-trip: off
   mend-disks: off
+  claims: on
+  exposed: hold
   beat: 5ms
   control-timeout: 2s
 `, everything},

@@ -59,6 +59,16 @@ const (
 	SwitchOff Switch = "off"
 )
 
+// Exposed says what becomes of a member that there is evidence against.
+type Exposed string
+
+const (
+	// ExposedReport: it is named in log, status and metrics.
+	ExposedReport Exposed = "report"
+	// ExposedHold: it is also kept out of elections and order, while a majority does without it.
+	ExposedHold Exposed = "hold"
+)
+
 // defaultRoundTrip is that of Settings.OneRoundTrip.
 const defaultRoundTrip = SwitchOn
 
@@ -111,6 +121,10 @@ type Settings struct {
 	OneRoundTrip Switch
 	// MendDisks says whether members whose disks went back are found out and mended. Default on.
 	MendDisks Switch
+	// Claims says whether members sign what they do, and name one that lies. Default on.
+	Claims Switch
+	// Exposed: default ExposedReport.
+	Exposed Exposed
 	// Beat is how often a member publishes its row at least while agreed frames are
 	// under way or a view changes. Default 10ms.
 	Beat time.Duration
@@ -165,6 +179,12 @@ func (s Settings) WithDefaults() Settings {
 	if s.MendDisks == "" {
 		s.MendDisks = SwitchOn
 	}
+	if s.Claims == "" {
+		s.Claims = SwitchOn
+	}
+	if s.Exposed == "" {
+		s.Exposed = ExposedReport
+	}
 	if s.Beat == 0 {
 		s.Beat = defaultBeat
 	}
@@ -193,9 +213,19 @@ func (s Settings) Validate() error {
 		oneOf("dv-relays", s.Relays, SwitchOn, SwitchOff),
 		oneOf("dv-one-round-trip", s.OneRoundTrip, SwitchOn, SwitchOff),
 		oneOf("dv-mend-disks", s.MendDisks, SwitchOn, SwitchOff),
+		oneOf("dv-claims", s.Claims, SwitchOn, SwitchOff),
+		oneOf("dv-exposed", s.Exposed, ExposedReport, ExposedHold),
+		s.holdBacked(),
 		within("dv-beat", s.Beat, minBeat, maxBeat),
 		within("dv-control-timeout", s.ControlTimeout, minControlTimeout, maxControlTimeout),
 	)
+}
+
+func (s Settings) holdBacked() error {
+	if s.Exposed == ExposedHold && s.Claims == SwitchOff {
+		return errors.New("dv-exposed=hold needs evidence: drop it, or dv-claims=off")
+	}
+	return nil
 }
 
 func oneOf[T ~string](name string, got T, valid ...T) error {

@@ -145,7 +145,9 @@ type MemberStatus struct {
 	// Absent where it is switched off.
 	OneRoundTrip *RoundTripStatus `protobuf:"bytes,15,opt,name=one_round_trip,json=oneRoundTrip,proto3" json:"one_round_trip,omitempty"`
 	// Members that came back with less on their disks than they had, while the process ran: this one and peers.
-	Disks         []*DiskReturn `protobuf:"bytes,16,rep,name=disks,proto3" json:"disks,omitempty"`
+	Disks []*DiskReturn `protobuf:"bytes,16,rep,name=disks,proto3" json:"disks,omitempty"`
+	// Absent where claims are switched off.
+	Claims        *ClaimsStatus `protobuf:"bytes,17,opt,name=claims,proto3" json:"claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -292,6 +294,164 @@ func (x *MemberStatus) GetDisks() []*DiskReturn {
 	return nil
 }
 
+func (x *MemberStatus) GetClaims() *ClaimsStatus {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+// What a member has found in the claims that members sign.
+type ClaimsStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its own key is signed by its peer certificate.
+	Certified bool `protobuf:"varint,1,opt,name=certified,proto3" json:"certified,omitempty"`
+	// It would hold members that are exposed.
+	Holds bool `protobuf:"varint,2,opt,name=holds,proto3" json:"holds,omitempty"`
+	// About present members: the last one for each member and verdict.
+	Reports       []*ClaimsReport `protobuf:"bytes,3,rep,name=reports,proto3" json:"reports,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimsStatus) Reset() {
+	*x = ClaimsStatus{}
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimsStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimsStatus) ProtoMessage() {}
+
+func (x *ClaimsStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimsStatus.ProtoReflect.Descriptor instead.
+func (*ClaimsStatus) Descriptor() ([]byte, []int) {
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ClaimsStatus) GetCertified() bool {
+	if x != nil {
+		return x.Certified
+	}
+	return false
+}
+
+func (x *ClaimsStatus) GetHolds() bool {
+	if x != nil {
+		return x.Holds
+	}
+	return false
+}
+
+func (x *ClaimsStatus) GetReports() []*ClaimsReport {
+	if x != nil {
+		return x.Reports
+	}
+	return nil
+}
+
+type ClaimsReport struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Member string                 `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
+	// "exposed", "held", "released", or a suspicion: "missing", "mismatch", "unelected", "two-processes", "unproven".
+	Verdict string                 `protobuf:"bytes,2,opt,name=verdict,proto3" json:"verdict,omitempty"`
+	Text    string                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	Time    *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`
+	// How many there were while the process ran.
+	Count uint64 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
+	// Has the evidence, on the host of the member that reports.
+	File          string `protobuf:"bytes,6,opt,name=file,proto3" json:"file,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClaimsReport) Reset() {
+	*x = ClaimsReport{}
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClaimsReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClaimsReport) ProtoMessage() {}
+
+func (x *ClaimsReport) ProtoReflect() protoreflect.Message {
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClaimsReport.ProtoReflect.Descriptor instead.
+func (*ClaimsReport) Descriptor() ([]byte, []int) {
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *ClaimsReport) GetMember() string {
+	if x != nil {
+		return x.Member
+	}
+	return ""
+}
+
+func (x *ClaimsReport) GetVerdict() string {
+	if x != nil {
+		return x.Verdict
+	}
+	return ""
+}
+
+func (x *ClaimsReport) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *ClaimsReport) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *ClaimsReport) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *ClaimsReport) GetFile() string {
+	if x != nil {
+		return x.File
+	}
+	return ""
+}
+
 // The last time that a member came back with less on its disk than it had.
 type DiskReturn struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -311,7 +471,7 @@ type DiskReturn struct {
 
 func (x *DiskReturn) Reset() {
 	*x = DiskReturn{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[3]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -323,7 +483,7 @@ func (x *DiskReturn) String() string {
 func (*DiskReturn) ProtoMessage() {}
 
 func (x *DiskReturn) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[3]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -336,7 +496,7 @@ func (x *DiskReturn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReturn.ProtoReflect.Descriptor instead.
 func (*DiskReturn) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{3}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *DiskReturn) GetMember() string {
@@ -400,7 +560,7 @@ type Spot struct {
 
 func (x *Spot) Reset() {
 	*x = Spot{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[4]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -412,7 +572,7 @@ func (x *Spot) String() string {
 func (*Spot) ProtoMessage() {}
 
 func (x *Spot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[4]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -425,7 +585,7 @@ func (x *Spot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Spot.ProtoReflect.Descriptor instead.
 func (*Spot) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{4}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Spot) GetTerm() uint64 {
@@ -464,7 +624,7 @@ type RoundTripStatus struct {
 
 func (x *RoundTripStatus) Reset() {
 	*x = RoundTripStatus{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[5]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +636,7 @@ func (x *RoundTripStatus) String() string {
 func (*RoundTripStatus) ProtoMessage() {}
 
 func (x *RoundTripStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[5]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +649,7 @@ func (x *RoundTripStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RoundTripStatus.ProtoReflect.Descriptor instead.
 func (*RoundTripStatus) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{5}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RoundTripStatus) GetCommitsEarly() uint64 {
@@ -562,7 +722,7 @@ type OrderStatus struct {
 
 func (x *OrderStatus) Reset() {
 	*x = OrderStatus{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[6]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -574,7 +734,7 @@ func (x *OrderStatus) String() string {
 func (*OrderStatus) ProtoMessage() {}
 
 func (x *OrderStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[6]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -587,7 +747,7 @@ func (x *OrderStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OrderStatus.ProtoReflect.Descriptor instead.
 func (*OrderStatus) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{6}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *OrderStatus) GetDelivery() string {
@@ -730,7 +890,7 @@ type RelayStatus struct {
 
 func (x *RelayStatus) Reset() {
 	*x = RelayStatus{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[7]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -742,7 +902,7 @@ func (x *RelayStatus) String() string {
 func (*RelayStatus) ProtoMessage() {}
 
 func (x *RelayStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[7]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -755,7 +915,7 @@ func (x *RelayStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayStatus.ProtoReflect.Descriptor instead.
 func (*RelayStatus) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{7}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RelayStatus) GetOpen() int64 {
@@ -813,7 +973,7 @@ type ElectionStatus struct {
 
 func (x *ElectionStatus) Reset() {
 	*x = ElectionStatus{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[8]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -825,7 +985,7 @@ func (x *ElectionStatus) String() string {
 func (*ElectionStatus) ProtoMessage() {}
 
 func (x *ElectionStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[8]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -838,7 +998,7 @@ func (x *ElectionStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectionStatus.ProtoReflect.Descriptor instead.
 func (*ElectionStatus) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{8}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ElectionStatus) GetMode() string {
@@ -955,7 +1115,7 @@ type LastElection struct {
 
 func (x *LastElection) Reset() {
 	*x = LastElection{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[9]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -967,7 +1127,7 @@ func (x *LastElection) String() string {
 func (*LastElection) ProtoMessage() {}
 
 func (x *LastElection) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[9]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -980,7 +1140,7 @@ func (x *LastElection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastElection.ProtoReflect.Descriptor instead.
 func (*LastElection) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{9}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LastElection) GetEnded() *timestamppb.Timestamp {
@@ -1061,7 +1221,7 @@ type FabricStatus struct {
 
 func (x *FabricStatus) Reset() {
 	*x = FabricStatus{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[10]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +1233,7 @@ func (x *FabricStatus) String() string {
 func (*FabricStatus) ProtoMessage() {}
 
 func (x *FabricStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[10]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +1246,7 @@ func (x *FabricStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FabricStatus.ProtoReflect.Descriptor instead.
 func (*FabricStatus) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{10}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *FabricStatus) GetName() string {
@@ -1158,7 +1318,7 @@ type PeerStatus struct {
 
 func (x *PeerStatus) Reset() {
 	*x = PeerStatus{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[11]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1170,7 +1330,7 @@ func (x *PeerStatus) String() string {
 func (*PeerStatus) ProtoMessage() {}
 
 func (x *PeerStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[11]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1183,7 +1343,7 @@ func (x *PeerStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerStatus.ProtoReflect.Descriptor instead.
 func (*PeerStatus) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{11}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PeerStatus) GetMember() string {
@@ -1339,7 +1499,7 @@ type LinkStatus struct {
 
 func (x *LinkStatus) Reset() {
 	*x = LinkStatus{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[12]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1511,7 @@ func (x *LinkStatus) String() string {
 func (*LinkStatus) ProtoMessage() {}
 
 func (x *LinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[12]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1524,7 @@ func (x *LinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkStatus.ProtoReflect.Descriptor instead.
 func (*LinkStatus) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{12}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LinkStatus) GetFabric() string {
@@ -1449,7 +1609,7 @@ type LaneStatus struct {
 
 func (x *LaneStatus) Reset() {
 	*x = LaneStatus{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[13]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1461,7 +1621,7 @@ func (x *LaneStatus) String() string {
 func (*LaneStatus) ProtoMessage() {}
 
 func (x *LaneStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[13]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1474,7 +1634,7 @@ func (x *LaneStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneStatus.ProtoReflect.Descriptor instead.
 func (*LaneStatus) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{13}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LaneStatus) GetLane() string {
@@ -1543,7 +1703,7 @@ type SetElectionsRequest struct {
 
 func (x *SetElectionsRequest) Reset() {
 	*x = SetElectionsRequest{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[14]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1555,7 +1715,7 @@ func (x *SetElectionsRequest) String() string {
 func (*SetElectionsRequest) ProtoMessage() {}
 
 func (x *SetElectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[14]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1568,7 +1728,7 @@ func (x *SetElectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetElectionsRequest.ProtoReflect.Descriptor instead.
 func (*SetElectionsRequest) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{14}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *SetElectionsRequest) GetMode() string {
@@ -1588,7 +1748,7 @@ type SetElectionsResponse struct {
 
 func (x *SetElectionsResponse) Reset() {
 	*x = SetElectionsResponse{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[15]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1600,7 +1760,7 @@ func (x *SetElectionsResponse) String() string {
 func (*SetElectionsResponse) ProtoMessage() {}
 
 func (x *SetElectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[15]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1613,7 +1773,7 @@ func (x *SetElectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetElectionsResponse.ProtoReflect.Descriptor instead.
 func (*SetElectionsResponse) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{15}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SetElectionsResponse) GetMembers() []string {
@@ -1634,7 +1794,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[16]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1806,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[16]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1659,7 +1819,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{16}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WatchRequest) GetAfter() uint64 {
@@ -1683,7 +1843,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[17]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1695,7 +1855,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[17]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1708,7 +1868,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{17}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *WatchResponse) GetWhat() isWatchResponse_What {
@@ -1770,6 +1930,7 @@ type Event struct {
 	//	*Event_Election
 	//	*Event_View
 	//	*Event_Disk
+	//	*Event_Claims
 	What          isEvent_What `protobuf_oneof:"what"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1777,7 +1938,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[18]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +1950,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[18]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +1963,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{18}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Event) GetNumber() uint64 {
@@ -1894,6 +2055,15 @@ func (x *Event) GetDisk() *DiskEvent {
 	return nil
 }
 
+func (x *Event) GetClaims() *ClaimsReport {
+	if x != nil {
+		if x, ok := x.What.(*Event_Claims); ok {
+			return x.Claims
+		}
+	}
+	return nil
+}
+
 type isEvent_What interface {
 	isEvent_What()
 }
@@ -1922,6 +2092,10 @@ type Event_Disk struct {
 	Disk *DiskEvent `protobuf:"bytes,10,opt,name=disk,proto3,oneof"`
 }
 
+type Event_Claims struct {
+	Claims *ClaimsReport `protobuf:"bytes,11,opt,name=claims,proto3,oneof"`
+}
+
 func (*Event_Route) isEvent_What() {}
 
 func (*Event_Link) isEvent_What() {}
@@ -1933,6 +2107,8 @@ func (*Event_Election) isEvent_What() {}
 func (*Event_View) isEvent_What() {}
 
 func (*Event_Disk) isEvent_What() {}
+
+func (*Event_Claims) isEvent_What() {}
 
 // The event's peer, or the member itself, came back with less on its disk than it had, or something came of that.
 type DiskEvent struct {
@@ -1946,7 +2122,7 @@ type DiskEvent struct {
 
 func (x *DiskEvent) Reset() {
 	*x = DiskEvent{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[19]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +2134,7 @@ func (x *DiskEvent) String() string {
 func (*DiskEvent) ProtoMessage() {}
 
 func (x *DiskEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[19]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +2147,7 @@ func (x *DiskEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskEvent.ProtoReflect.Descriptor instead.
 func (*DiskEvent) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{19}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DiskEvent) GetKind() string {
@@ -2004,7 +2180,7 @@ type ViewEvent struct {
 
 func (x *ViewEvent) Reset() {
 	*x = ViewEvent{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[20]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2192,7 @@ func (x *ViewEvent) String() string {
 func (*ViewEvent) ProtoMessage() {}
 
 func (x *ViewEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[20]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2205,7 @@ func (x *ViewEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ViewEvent.ProtoReflect.Descriptor instead.
 func (*ViewEvent) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{20}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ViewEvent) GetNumber() uint64 {
@@ -2085,7 +2261,7 @@ type ElectionEvent struct {
 
 func (x *ElectionEvent) Reset() {
 	*x = ElectionEvent{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[21]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2097,7 +2273,7 @@ func (x *ElectionEvent) String() string {
 func (*ElectionEvent) ProtoMessage() {}
 
 func (x *ElectionEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[21]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2110,7 +2286,7 @@ func (x *ElectionEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ElectionEvent.ProtoReflect.Descriptor instead.
 func (*ElectionEvent) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{21}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ElectionEvent) GetKind() string {
@@ -2168,7 +2344,7 @@ type RouteEvent struct {
 
 func (x *RouteEvent) Reset() {
 	*x = RouteEvent{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[22]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +2356,7 @@ func (x *RouteEvent) String() string {
 func (*RouteEvent) ProtoMessage() {}
 
 func (x *RouteEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[22]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +2369,7 @@ func (x *RouteEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteEvent.ProtoReflect.Descriptor instead.
 func (*RouteEvent) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{22}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RouteEvent) GetFrom() string {
@@ -2229,7 +2405,7 @@ type LinkEvent struct {
 
 func (x *LinkEvent) Reset() {
 	*x = LinkEvent{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[23]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2241,7 +2417,7 @@ func (x *LinkEvent) String() string {
 func (*LinkEvent) ProtoMessage() {}
 
 func (x *LinkEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[23]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2254,7 +2430,7 @@ func (x *LinkEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinkEvent.ProtoReflect.Descriptor instead.
 func (*LinkEvent) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{23}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LinkEvent) GetFabric() string {
@@ -2289,7 +2465,7 @@ type ActivityEvent struct {
 
 func (x *ActivityEvent) Reset() {
 	*x = ActivityEvent{}
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[24]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2301,7 +2477,7 @@ func (x *ActivityEvent) String() string {
 func (*ActivityEvent) ProtoMessage() {}
 
 func (x *ActivityEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[24]
+	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2314,7 +2490,7 @@ func (x *ActivityEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivityEvent.ProtoReflect.Descriptor instead.
 func (*ActivityEvent) Descriptor() ([]byte, []int) {
-	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{24}
+	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ActivityEvent) GetHeard() bool {
@@ -2340,7 +2516,7 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x0eStatusResponse\x121\n" +
 	"\amembers\x18\x01 \x03(\v2\x17.raftdv.v1.MemberStatusR\amembers\x12\x1d\n" +
 	"\n" +
-	"last_event\x18\x02 \x01(\x04R\tlastEvent\"\x95\x05\n" +
+	"last_event\x18\x02 \x01(\x04R\tlastEvent\"\xc6\x05\n" +
 	"\fMemberStatus\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12 \n" +
@@ -2358,7 +2534,19 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x05order\x18\r \x01(\v2\x16.raftdv.v1.OrderStatusR\x05order\x12.\n" +
 	"\x06relays\x18\x0e \x01(\v2\x16.raftdv.v1.RelayStatusR\x06relays\x12@\n" +
 	"\x0eone_round_trip\x18\x0f \x01(\v2\x1a.raftdv.v1.RoundTripStatusR\foneRoundTrip\x12+\n" +
-	"\x05disks\x18\x10 \x03(\v2\x15.raftdv.v1.DiskReturnR\x05disks\"\xe2\x01\n" +
+	"\x05disks\x18\x10 \x03(\v2\x15.raftdv.v1.DiskReturnR\x05disks\x12/\n" +
+	"\x06claims\x18\x11 \x01(\v2\x17.raftdv.v1.ClaimsStatusR\x06claims\"u\n" +
+	"\fClaimsStatus\x12\x1c\n" +
+	"\tcertified\x18\x01 \x01(\bR\tcertified\x12\x14\n" +
+	"\x05holds\x18\x02 \x01(\bR\x05holds\x121\n" +
+	"\areports\x18\x03 \x03(\v2\x17.raftdv.v1.ClaimsReportR\areports\"\xae\x01\n" +
+	"\fClaimsReport\x12\x16\n" +
+	"\x06member\x18\x01 \x01(\tR\x06member\x12\x18\n" +
+	"\averdict\x18\x02 \x01(\tR\averdict\x12\x12\n" +
+	"\x04text\x18\x03 \x01(\tR\x04text\x12.\n" +
+	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
+	"\x05count\x18\x05 \x01(\x04R\x05count\x12\x12\n" +
+	"\x04file\x18\x06 \x01(\tR\x04file\"\xe2\x01\n" +
 	"\n" +
 	"DiskReturn\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12.\n" +
@@ -2492,7 +2680,7 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\rWatchResponse\x12(\n" +
 	"\x05event\x18\x01 \x01(\v2\x10.raftdv.v1.EventH\x00R\x05event\x12\x18\n" +
 	"\x06missed\x18\x02 \x01(\x04H\x00R\x06missedB\x06\n" +
-	"\x04what\"\xa6\x03\n" +
+	"\x04what\"\xd9\x03\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
@@ -2504,7 +2692,8 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\belection\x18\b \x01(\v2\x18.raftdv.v1.ElectionEventH\x00R\belection\x12*\n" +
 	"\x04view\x18\t \x01(\v2\x14.raftdv.v1.ViewEventH\x00R\x04view\x12*\n" +
 	"\x04disk\x18\n" +
-	" \x01(\v2\x14.raftdv.v1.DiskEventH\x00R\x04diskB\x06\n" +
+	" \x01(\v2\x14.raftdv.v1.DiskEventH\x00R\x04disk\x121\n" +
+	"\x06claims\x18\v \x01(\v2\x17.raftdv.v1.ClaimsReportH\x00R\x06claimsB\x06\n" +
 	"\x04what\"3\n" +
 	"\tDiskEvent\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
@@ -2551,74 +2740,80 @@ func file_raftdv_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescData
 }
 
-var file_raftdv_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_raftdv_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
 	(*StatusRequest)(nil),         // 0: raftdv.v1.StatusRequest
 	(*StatusResponse)(nil),        // 1: raftdv.v1.StatusResponse
 	(*MemberStatus)(nil),          // 2: raftdv.v1.MemberStatus
-	(*DiskReturn)(nil),            // 3: raftdv.v1.DiskReturn
-	(*Spot)(nil),                  // 4: raftdv.v1.Spot
-	(*RoundTripStatus)(nil),       // 5: raftdv.v1.RoundTripStatus
-	(*OrderStatus)(nil),           // 6: raftdv.v1.OrderStatus
-	(*RelayStatus)(nil),           // 7: raftdv.v1.RelayStatus
-	(*ElectionStatus)(nil),        // 8: raftdv.v1.ElectionStatus
-	(*LastElection)(nil),          // 9: raftdv.v1.LastElection
-	(*FabricStatus)(nil),          // 10: raftdv.v1.FabricStatus
-	(*PeerStatus)(nil),            // 11: raftdv.v1.PeerStatus
-	(*LinkStatus)(nil),            // 12: raftdv.v1.LinkStatus
-	(*LaneStatus)(nil),            // 13: raftdv.v1.LaneStatus
-	(*SetElectionsRequest)(nil),   // 14: raftdv.v1.SetElectionsRequest
-	(*SetElectionsResponse)(nil),  // 15: raftdv.v1.SetElectionsResponse
-	(*WatchRequest)(nil),          // 16: raftdv.v1.WatchRequest
-	(*WatchResponse)(nil),         // 17: raftdv.v1.WatchResponse
-	(*Event)(nil),                 // 18: raftdv.v1.Event
-	(*DiskEvent)(nil),             // 19: raftdv.v1.DiskEvent
-	(*ViewEvent)(nil),             // 20: raftdv.v1.ViewEvent
-	(*ElectionEvent)(nil),         // 21: raftdv.v1.ElectionEvent
-	(*RouteEvent)(nil),            // 22: raftdv.v1.RouteEvent
-	(*LinkEvent)(nil),             // 23: raftdv.v1.LinkEvent
-	(*ActivityEvent)(nil),         // 24: raftdv.v1.ActivityEvent
-	nil,                           // 25: raftdv.v1.OrderStatus.NotSentEntry
-	(*timestamppb.Timestamp)(nil), // 26: google.protobuf.Timestamp
+	(*ClaimsStatus)(nil),          // 3: raftdv.v1.ClaimsStatus
+	(*ClaimsReport)(nil),          // 4: raftdv.v1.ClaimsReport
+	(*DiskReturn)(nil),            // 5: raftdv.v1.DiskReturn
+	(*Spot)(nil),                  // 6: raftdv.v1.Spot
+	(*RoundTripStatus)(nil),       // 7: raftdv.v1.RoundTripStatus
+	(*OrderStatus)(nil),           // 8: raftdv.v1.OrderStatus
+	(*RelayStatus)(nil),           // 9: raftdv.v1.RelayStatus
+	(*ElectionStatus)(nil),        // 10: raftdv.v1.ElectionStatus
+	(*LastElection)(nil),          // 11: raftdv.v1.LastElection
+	(*FabricStatus)(nil),          // 12: raftdv.v1.FabricStatus
+	(*PeerStatus)(nil),            // 13: raftdv.v1.PeerStatus
+	(*LinkStatus)(nil),            // 14: raftdv.v1.LinkStatus
+	(*LaneStatus)(nil),            // 15: raftdv.v1.LaneStatus
+	(*SetElectionsRequest)(nil),   // 16: raftdv.v1.SetElectionsRequest
+	(*SetElectionsResponse)(nil),  // 17: raftdv.v1.SetElectionsResponse
+	(*WatchRequest)(nil),          // 18: raftdv.v1.WatchRequest
+	(*WatchResponse)(nil),         // 19: raftdv.v1.WatchResponse
+	(*Event)(nil),                 // 20: raftdv.v1.Event
+	(*DiskEvent)(nil),             // 21: raftdv.v1.DiskEvent
+	(*ViewEvent)(nil),             // 22: raftdv.v1.ViewEvent
+	(*ElectionEvent)(nil),         // 23: raftdv.v1.ElectionEvent
+	(*RouteEvent)(nil),            // 24: raftdv.v1.RouteEvent
+	(*LinkEvent)(nil),             // 25: raftdv.v1.LinkEvent
+	(*ActivityEvent)(nil),         // 26: raftdv.v1.ActivityEvent
+	nil,                           // 27: raftdv.v1.OrderStatus.NotSentEntry
+	(*timestamppb.Timestamp)(nil), // 28: google.protobuf.Timestamp
 }
 var file_raftdv_admin_adminpb_admin_proto_depIdxs = []int32{
 	2,  // 0: raftdv.v1.StatusResponse.members:type_name -> raftdv.v1.MemberStatus
-	26, // 1: raftdv.v1.MemberStatus.started:type_name -> google.protobuf.Timestamp
-	10, // 2: raftdv.v1.MemberStatus.fabrics:type_name -> raftdv.v1.FabricStatus
-	11, // 3: raftdv.v1.MemberStatus.peers:type_name -> raftdv.v1.PeerStatus
-	8,  // 4: raftdv.v1.MemberStatus.elections:type_name -> raftdv.v1.ElectionStatus
-	6,  // 5: raftdv.v1.MemberStatus.order:type_name -> raftdv.v1.OrderStatus
-	7,  // 6: raftdv.v1.MemberStatus.relays:type_name -> raftdv.v1.RelayStatus
-	5,  // 7: raftdv.v1.MemberStatus.one_round_trip:type_name -> raftdv.v1.RoundTripStatus
-	3,  // 8: raftdv.v1.MemberStatus.disks:type_name -> raftdv.v1.DiskReturn
-	26, // 9: raftdv.v1.DiskReturn.time:type_name -> google.protobuf.Timestamp
-	4,  // 10: raftdv.v1.DiskReturn.had:type_name -> raftdv.v1.Spot
-	4,  // 11: raftdv.v1.DiskReturn.has:type_name -> raftdv.v1.Spot
-	25, // 12: raftdv.v1.OrderStatus.not_sent:type_name -> raftdv.v1.OrderStatus.NotSentEntry
-	9,  // 13: raftdv.v1.ElectionStatus.last:type_name -> raftdv.v1.LastElection
-	26, // 14: raftdv.v1.LastElection.ended:type_name -> google.protobuf.Timestamp
-	26, // 15: raftdv.v1.PeerStatus.active_since:type_name -> google.protobuf.Timestamp
-	12, // 16: raftdv.v1.PeerStatus.links:type_name -> raftdv.v1.LinkStatus
-	13, // 17: raftdv.v1.LinkStatus.lanes:type_name -> raftdv.v1.LaneStatus
-	18, // 18: raftdv.v1.WatchResponse.event:type_name -> raftdv.v1.Event
-	26, // 19: raftdv.v1.Event.time:type_name -> google.protobuf.Timestamp
-	22, // 20: raftdv.v1.Event.route:type_name -> raftdv.v1.RouteEvent
-	23, // 21: raftdv.v1.Event.link:type_name -> raftdv.v1.LinkEvent
-	24, // 22: raftdv.v1.Event.activity:type_name -> raftdv.v1.ActivityEvent
-	21, // 23: raftdv.v1.Event.election:type_name -> raftdv.v1.ElectionEvent
-	20, // 24: raftdv.v1.Event.view:type_name -> raftdv.v1.ViewEvent
-	19, // 25: raftdv.v1.Event.disk:type_name -> raftdv.v1.DiskEvent
-	0,  // 26: raftdv.v1.Admin.Status:input_type -> raftdv.v1.StatusRequest
-	16, // 27: raftdv.v1.Admin.Watch:input_type -> raftdv.v1.WatchRequest
-	14, // 28: raftdv.v1.Admin.SetElections:input_type -> raftdv.v1.SetElectionsRequest
-	1,  // 29: raftdv.v1.Admin.Status:output_type -> raftdv.v1.StatusResponse
-	17, // 30: raftdv.v1.Admin.Watch:output_type -> raftdv.v1.WatchResponse
-	15, // 31: raftdv.v1.Admin.SetElections:output_type -> raftdv.v1.SetElectionsResponse
-	29, // [29:32] is the sub-list for method output_type
-	26, // [26:29] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	28, // 1: raftdv.v1.MemberStatus.started:type_name -> google.protobuf.Timestamp
+	12, // 2: raftdv.v1.MemberStatus.fabrics:type_name -> raftdv.v1.FabricStatus
+	13, // 3: raftdv.v1.MemberStatus.peers:type_name -> raftdv.v1.PeerStatus
+	10, // 4: raftdv.v1.MemberStatus.elections:type_name -> raftdv.v1.ElectionStatus
+	8,  // 5: raftdv.v1.MemberStatus.order:type_name -> raftdv.v1.OrderStatus
+	9,  // 6: raftdv.v1.MemberStatus.relays:type_name -> raftdv.v1.RelayStatus
+	7,  // 7: raftdv.v1.MemberStatus.one_round_trip:type_name -> raftdv.v1.RoundTripStatus
+	5,  // 8: raftdv.v1.MemberStatus.disks:type_name -> raftdv.v1.DiskReturn
+	3,  // 9: raftdv.v1.MemberStatus.claims:type_name -> raftdv.v1.ClaimsStatus
+	4,  // 10: raftdv.v1.ClaimsStatus.reports:type_name -> raftdv.v1.ClaimsReport
+	28, // 11: raftdv.v1.ClaimsReport.time:type_name -> google.protobuf.Timestamp
+	28, // 12: raftdv.v1.DiskReturn.time:type_name -> google.protobuf.Timestamp
+	6,  // 13: raftdv.v1.DiskReturn.had:type_name -> raftdv.v1.Spot
+	6,  // 14: raftdv.v1.DiskReturn.has:type_name -> raftdv.v1.Spot
+	27, // 15: raftdv.v1.OrderStatus.not_sent:type_name -> raftdv.v1.OrderStatus.NotSentEntry
+	11, // 16: raftdv.v1.ElectionStatus.last:type_name -> raftdv.v1.LastElection
+	28, // 17: raftdv.v1.LastElection.ended:type_name -> google.protobuf.Timestamp
+	28, // 18: raftdv.v1.PeerStatus.active_since:type_name -> google.protobuf.Timestamp
+	14, // 19: raftdv.v1.PeerStatus.links:type_name -> raftdv.v1.LinkStatus
+	15, // 20: raftdv.v1.LinkStatus.lanes:type_name -> raftdv.v1.LaneStatus
+	20, // 21: raftdv.v1.WatchResponse.event:type_name -> raftdv.v1.Event
+	28, // 22: raftdv.v1.Event.time:type_name -> google.protobuf.Timestamp
+	24, // 23: raftdv.v1.Event.route:type_name -> raftdv.v1.RouteEvent
+	25, // 24: raftdv.v1.Event.link:type_name -> raftdv.v1.LinkEvent
+	26, // 25: raftdv.v1.Event.activity:type_name -> raftdv.v1.ActivityEvent
+	23, // 26: raftdv.v1.Event.election:type_name -> raftdv.v1.ElectionEvent
+	22, // 27: raftdv.v1.Event.view:type_name -> raftdv.v1.ViewEvent
+	21, // 28: raftdv.v1.Event.disk:type_name -> raftdv.v1.DiskEvent
+	4,  // 29: raftdv.v1.Event.claims:type_name -> raftdv.v1.ClaimsReport
+	0,  // 30: raftdv.v1.Admin.Status:input_type -> raftdv.v1.StatusRequest
+	18, // 31: raftdv.v1.Admin.Watch:input_type -> raftdv.v1.WatchRequest
+	16, // 32: raftdv.v1.Admin.SetElections:input_type -> raftdv.v1.SetElectionsRequest
+	1,  // 33: raftdv.v1.Admin.Status:output_type -> raftdv.v1.StatusResponse
+	19, // 34: raftdv.v1.Admin.Watch:output_type -> raftdv.v1.WatchResponse
+	17, // 35: raftdv.v1.Admin.SetElections:output_type -> raftdv.v1.SetElectionsResponse
+	33, // [33:36] is the sub-list for method output_type
+	30, // [30:33] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_raftdv_admin_adminpb_admin_proto_init() }
@@ -2626,17 +2821,18 @@ func file_raftdv_admin_adminpb_admin_proto_init() {
 	if File_raftdv_admin_adminpb_admin_proto != nil {
 		return
 	}
-	file_raftdv_admin_adminpb_admin_proto_msgTypes[17].OneofWrappers = []any{
+	file_raftdv_admin_adminpb_admin_proto_msgTypes[19].OneofWrappers = []any{
 		(*WatchResponse_Event)(nil),
 		(*WatchResponse_Missed)(nil),
 	}
-	file_raftdv_admin_adminpb_admin_proto_msgTypes[18].OneofWrappers = []any{
+	file_raftdv_admin_adminpb_admin_proto_msgTypes[20].OneofWrappers = []any{
 		(*Event_Route)(nil),
 		(*Event_Link)(nil),
 		(*Event_Activity)(nil),
 		(*Event_Election)(nil),
 		(*Event_View)(nil),
 		(*Event_Disk)(nil),
+		(*Event_Claims)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2644,7 +2840,7 @@ func file_raftdv_admin_adminpb_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftdv_admin_adminpb_admin_proto_rawDesc), len(file_raftdv_admin_adminpb_admin_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   26,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,12 +26,14 @@ const (
 	FeatureOneRoundTrip
 	// FeatureMemory: the row says how far the member's disk is, and what it knows of others' earlier processes.
 	FeatureMemory
+	// FeatureClaims: the member signs what it does, and checks what others sign. It is switched on.
+	FeatureClaims
 
 	// AllFeatures are those that this version has.
 	AllFeatures Feature = (1<<iota - 1) &^ formerProposals
 )
 
-var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "one-round-trip", "memory"}
+var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "one-round-trip", "memory", "claims"}
 
 // Names spells a feature set out; bits that are not known as numbers.
 func (f Feature) Names() []string {

@@ -99,7 +99,7 @@ func (c *metricsCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range collectedDescs {
 		ch <- d
 	}
-	for _, d := range slices.Concat(electionDescs, orderDescs, diskDescs) {
+	for _, d := range slices.Concat(electionDescs, orderDescs, diskDescs, claimsDescs) {
 		ch <- d
 	}
 	c.elections.describe(ch)
@@ -125,6 +125,7 @@ func (c *metricsCollector) Collect(ch chan<- prometheus.Metric) {
 		m.collectElections(ch)
 		m.collectOrder(ch)
 		m.collectDisks(ch)
+		m.collectClaims(ch)
 		for _, p := range m.snapshot() {
 			p.collect(emitter{ch, m.local, p.peer})
 		}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/raftdv/dv/raftdv/claims"
 	"github.com/raftdv/dv/raftdv/wire"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -76,6 +77,7 @@ type Transport struct {
 	elections func() (Elections, bool)
 	order     func() Order
 	disks     func() []Disk
+	claims    func() (*claims.Status, []string)
 	sampled   atomic.Int64 // when RTTs were observed last, in ns
 
 	mu    sync.Mutex // guards the map
@@ -90,10 +92,11 @@ type Config struct {
 	Fabrics []string
 	// Links calls visit for each fabric that counts. It is called only while there are peers.
 	Links func(visit func(fabric string, stats fabric.StatsReporter))
-	// Elections, Order and Disks may be nil: there is nothing to tell. So there is where Elections says false.
+	// Elections, Order, Disks and Claims may be nil: there is nothing to tell. So there is where Elections says false.
 	Elections func() (Elections, bool)
 	Order     func() Order
 	Disks     func() []Disk
+	Claims    func() (_ *claims.Status, members []string)
 }
 
 // New takes part in the metrics of a registry. After an error everything
@@ -103,7 +106,7 @@ func New(cfg Config) (*Transport, error) {
 	collector, err2 := registerOrReuse(cfg.Registry, newMetricsCollector())
 	m := &Transport{
 		local: cfg.Local.String(), etcd: etcd, collector: collector, fabrics: cfg.Fabrics, links: cfg.Links, elections: cfg.Elections, order: cfg.Order, disks: cfg.Disks,
-		peers: map[fabric.MemberID]*Peer{},
+		claims: cfg.Claims, peers: map[fabric.MemberID]*Peer{},
 	}
 	collector.add(m)
 	return m, errors.Join(err, err2)

@@ -1,0 +1,8 @@
+//go:build !liar
+
+package plug
+
+import "go.etcd.io/etcd/client/pkg/v3/types"
+
+// corrupt does nothing in what people install: see liar.go.
+func corrupt(t Transport, _ types.ID) Transport { return t }
