@@ -27,7 +27,7 @@ RUNS     ?= 40
 SLOWEST  := raftdv integration/failover fabric/udp
 # Tested without the race detector: it makes the build of all of etcd take minutes more, for a package that only parses flags, and
 # explorations, simulations and rules ten times as long, which run in one goroutine. What uses them is tested with it: raftdv, ordered's groups.
-NORACE   := cmd/etcd-dv cmd/raftdv barrier fabric/sim integration/simulate integration/storm internal/patch internal/tidy ordered raftdv/election
+NORACE   := cmd/etcd-dv cmd/raftdv barrier fabric/sim integration/simulate integration/storm internal/patch internal/tidy ordered raftdv/claims raftdv/election
 
 .PHONY: help
 help: ## list the targets
@@ -56,6 +56,18 @@ build-verbs: patch ## build bin/etcd-dv-verbs, which can use RDMA: docs/rdma.md;
 .PHONY: stock
 stock: ## build bin/etcd, stock etcd at the version of the server
 	@$(GO) build -o $(BIN)/etcd go.etcd.io/etcd/server/v3
+
+.PHONY: liar
+liar: patch ## build bin/etcd-dv-liar, which has a liar inside, for raftdv attack; never install it
+	@$(GO) build $(MOD) -tags liar -o $(BIN)/etcd-dv-liar ./cmd/etcd-dv
+
+ATTACKS ?= --members=3
+ATTACKS_PAGE ?= $(BUILD)/claims.md
+
+.PHONY: attacks
+attacks: build stock liar ## leaders that lie, simulated and real, beside stock etcd; 3 minutes (ATTACKS='two-logs --members=5,7'; ATTACKS_PAGE=docs/claims.md renews its table)
+	@$(BIN)/raftdv attack $(ATTACKS) | tee $(BUILD)/attacks.md
+	@page=$$(sed -e '/^<!-- attacks/r $(BUILD)/attacks.md' -e '/^| attack |/,/^$$/{/^|/d}' docs/claims.md); echo "$$page" >$(ATTACKS_PAGE)
 
 .PHONY: demo
 demo: build stock ## start a cluster, kill its leader, check that nothing is lost; stock etcd beside it (DEMO=--tls …)
@@ -142,7 +154,7 @@ test-lines: ## repeat the result lines of the last make test, as go test -v prin
 # What takes longer than a change should wait for. A part is what stands behind make, with commas for spaces.
 LONG ?= explore,STATES=1500000,WORLDS=2000 \
 	storms,STORMS=60,FIRST=1 storms,STORMS=60,FIRST=61 storms,STORMS=60,FIRST=121 \
-	commands faults elections sim invariants fuzz package-test test-rdma rolling-swap far returns robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
+	commands faults elections sim invariants fuzz package-test test-rdma rolling-swap far returns attacks robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
 
 # All that the outcome of a part depends on: files but for what was built, and variables that were given.
 inputs = { find . -path ./.git -prune -o -path ./$(BUILD) -prune -o -path ./bin -prune -o -type f -print0 | sort -z | xargs -0 sha256sum; \
@@ -183,7 +195,7 @@ test-rdma: patch ## tests that need RDMA devices, in a virtual machine that has 
 .PHONY: check
 check: patch ## formatting, vet, go fix, staticcheck, generated code, the rules of internal/tidy
 	@echo "rules"; $(GO) test -count=1 ./internal/tidy
-	@echo "go vet"; $(GO) vet -tags long $(MOD) ./...; $(GO) vet -C $(NESTED) .
+	@echo "go vet"; $(GO) vet -tags long $(MOD) ./...; $(GO) vet -tags liar $(MOD) ./raftdv/plug ./raftdv/internal/audit; $(GO) vet -C $(NESTED) .
 	@echo "go fix"; diff=$$($(GO) fix -tags long -diff $(MOD) ./...) || true; \
 	if [ -n "$$diff" ]; then echo "$$diff"; echo "run go fix ./..."; exit 1; fi
 	@echo "staticcheck"; $(GO) tool staticcheck -tags long -checks inherit,-ST1005 ./... # errors of a Config start with the name of its field

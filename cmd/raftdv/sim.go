@@ -43,6 +43,7 @@ type simOptions struct {
 	summary  bool
 	views    bool
 	early    bool
+	claims   bool
 }
 
 func newSimCmd() *cobra.Command {
@@ -75,6 +76,7 @@ which it still does. docs/simulator.md says what is simulated and what is checke
 	f.IntVar(&o.disks, "disks", 0, "times that a member comes back with less on its disk than it had; members remember each other's then")
 	f.BoolVar(&o.views, "views", true, "views, total order and relays")
 	f.BoolVar(&o.early, "one-round-trip", false, "members learn of commits early, and ask majorities for reads")
+	f.BoolVar(&o.claims, "claims", false, "members sign what they do, and check each other: nobody may be exposed")
 	f.StringVar(&o.results, "results", "", "file that keeps the results of each seed, and is continued")
 	f.BoolVar(&o.hash, "hash", false, "print the hash of the run as the last line")
 	f.BoolVar(&o.trace, "trace", false, "print what goes wrong when, and who leads")
@@ -106,7 +108,7 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 	}
 	suite := simulate.Suite{
 		First: o.seed, Seeds: o.seeds, Members: o.members, Results: o.results, Version: version.Version(),
-		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Views: o.views, Disks: o.disks, OneRoundTrip: o.early},
+		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Views: o.views, Disks: o.disks, OneRoundTrip: o.early, Claims: o.claims},
 	}
 	if o.trace {
 		suite.Config.Trace = simulate.TraceTo(out)

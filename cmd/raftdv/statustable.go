@@ -45,7 +45,7 @@ func writeMember(w io.Writer, endpoint string, s *raftdv.State, now time.Time) e
 	for _, f := range s.Fabrics {
 		fmt.Fprintf(w, "  fabric %s: %s\n", f.Name, fabricText(f))
 	}
-	for _, line := range slices.Concat(electionText(s, now), orderText(s), diskText(s, now)) {
+	for _, line := range slices.Concat(electionText(s, now), orderText(s), diskText(s, now), claimsText(s.Claims, now)) {
 		fmt.Fprintf(w, "  %s\n", line)
 	}
 	if len(s.Peers) == 0 {

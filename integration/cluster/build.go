@@ -19,11 +19,15 @@ type Program struct {
 	Hooked bool
 	// Race links the race detector, which makes everything slow.
 	Race bool
+	// Tags are build tags, with commas between them.
+	Tags string
 }
 
 var (
 	// EtcdDV is the product.
 	EtcdDV = Program{Name: "etcd-dv", Package: "github.com/raftdv/dv/cmd/etcd-dv", Hooked: true}
+	// Liar is the product with a liar inside.
+	Liar = Program{Name: "etcd-dv-liar", Package: EtcdDV.Package, Hooked: true, Tags: "liar"}
 	// Etcd is stock etcd at the same version.
 	Etcd = Program{Name: "etcd", Package: "go.etcd.io/etcd/server/v3"}
 	// Tool is the raftdv tool.
@@ -70,7 +74,7 @@ func build(ctx context.Context, p Program) (string, error) {
 		return "", err
 	}
 	defer unlock()
-	args := []string{"build"}
+	args := []string{"build", "-tags=" + p.Tags}
 	if p.Hooked {
 		if _, err := toolchain.Go(ctx, root, "run", "./internal/patch", "-q"); err != nil {
 			return "", err

@@ -1,11 +1,13 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -131,11 +133,18 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 	if place.Socket != "" {
 		urls[0] = "unix://" + place.Socket
 	}
+	certs := c.tls
+	if certs != nil && place.Host != "" {
+		var err error
+		if certs, err = c.tls.issue(name+"-", net.ParseIP(place.Host)); err != nil {
+			return nil, fmt.Errorf("certificate of %s: %w", name, err)
+		}
+	}
 	c.made++
 	m := &Member{
 		Name: name, Dir: dir,
 		ClientURL: urls[0], PeerURL: urls[1],
-		cluster: c, place: place, binary: c.cfg.Binary, state: state,
+		cluster: c, place: place, tls: certs, binary: cmp.Or(place.Binary, c.cfg.Binary), state: state,
 	}
 	c.members = append(c.members, m)
 	return m, nil

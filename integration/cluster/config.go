@@ -35,8 +35,8 @@ type Config struct {
 	// this process are not passed on.
 	Env map[string]string
 	// Place says where member i runs, counted from 0, whose folder is dir. Default:
-	// on loopback, without a command before it. Not with TLS, whose certificates
-	// name loopback alone.
+	// on loopback, without a command before it. With TLS a member with a Host has a certificate
+	// of its own.
 	Place func(i int, dir string) (Place, error)
 	// StartTimeout bounds how long a start may take. Default 1m.
 	StartTimeout time.Duration
@@ -55,6 +55,8 @@ type Place struct {
 	// Socket is the path of a unix socket for clients, who then need no network to
 	// the member.
 	Socket string
+	// Binary takes the place of Config.Binary.
+	Binary string
 }
 
 func (p Place) host() string { return cmp.Or(p.Host, "127.0.0.1") }
@@ -82,9 +84,6 @@ func (c Config) Validate() error {
 	}
 	if c.Size < 0 {
 		errs = append(errs, fmt.Errorf("Size is %d: use 1 or more", c.Size))
-	}
-	if c.TLS && c.Place != nil {
-		errs = append(errs, errors.New("Place cannot be had with TLS: the certificates name loopback alone"))
 	}
 	if c.StartTimeout < 0 || c.StopTimeout < 0 {
 		errs = append(errs, errors.New("StartTimeout and StopTimeout cannot be negative: 0 stands for the default"))

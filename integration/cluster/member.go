@@ -37,6 +37,7 @@ type Member struct {
 
 	cluster *Cluster
 	place   Place
+	tls     *tlsFiles
 
 	mu     sync.Mutex
 	binary string
@@ -108,7 +109,7 @@ func (m *Member) args() []string {
 		"--initial-cluster-token", c.token,
 		"--initial-cluster-state", m.state,
 	}
-	args = append(args, c.tls.args()...)
+	args = append(args, m.tls.args()...)
 	return append(args, c.cfg.Args...)
 }
 

@@ -59,8 +59,4 @@ func TestNoPlace(t *testing.T) {
 	if left, _ := filepath.Glob(filepath.Join(dir, "*")); left != nil {
 		t.Errorf("left behind: %v", left)
 	}
-	err = Config{Binary: program(t, Etcd), TLS: true, Place: func(int, string) (Place, error) { return Place{}, nil }}.Validate()
-	if err == nil || !strings.Contains(err.Error(), "with TLS") {
-		t.Errorf("with TLS: %v", err)
-	}
 }

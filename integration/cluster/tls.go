@@ -8,7 +8,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
-	"math/big"
+	"errors"
 	"net"
 	"os"
 	"path/filepath"
@@ -22,7 +22,11 @@ const certValid = 24 * time.Hour
 
 // tlsFiles are a CA and one certificate for members and clients. A nil
 // *tlsFiles stands for a cluster in clear.
-type tlsFiles struct{ ca, cert, key string }
+type tlsFiles struct {
+	ca, cert, key string
+	issuer        *x509.Certificate
+	issuerKey     *ecdsa.PrivateKey
+}
 
 func (t *tlsFiles) scheme() string {
 	if t == nil {
@@ -70,22 +74,32 @@ func makeTLS(dir string, further ...net.IP) (*tlsFiles, error) {
 	if err != nil {
 		return nil, err
 	}
+	ca := template("raftdv test CA")
+	ca.IsCA, ca.BasicConstraintsValid, ca.KeyUsage = true, true, x509.KeyUsageCertSign
+	der, err := x509.CreateCertificate(crand.Reader, ca, ca, caKey.Public(), caKey)
+	if err != nil {
+		return nil, err
+	}
+	t := tlsFiles{ca: filepath.Join(dir, "ca.pem"), issuer: ca, issuerKey: caKey}
+	if err := writePEM(t.ca, "CERTIFICATE", der); err != nil {
+		return nil, err
+	}
+	return t.issue("", further...)
+}
+
+// issue writes another certificate beside the CA's, in files that begin with prefix. It names 127.0.0.1 in any case, as
+// connections to all of loopback come from there.
+func (t tlsFiles) issue(prefix string, further ...net.IP) (*tlsFiles, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), crand.Reader)
 	if err != nil {
 		return nil, err
 	}
-	ca := template(1, "raftdv test CA")
-	ca.IsCA, ca.BasicConstraintsValid, ca.KeyUsage = true, true, x509.KeyUsageCertSign
-	leaf := template(2, "raftdv test member")
+	leaf := template("raftdv test member")
 	leaf.KeyUsage = x509.KeyUsageDigitalSignature
 	leaf.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	leaf.IPAddresses = append([]net.IP{net.IPv4(127, 0, 0, 1), net.IPv6loopback}, further...)
 	leaf.DNSNames = []string{"localhost"}
-	caDER, err := x509.CreateCertificate(crand.Reader, ca, ca, caKey.Public(), caKey)
-	if err != nil {
-		return nil, err
-	}
-	leafDER, err := x509.CreateCertificate(crand.Reader, leaf, ca, key.Public(), caKey)
+	leafDER, err := x509.CreateCertificate(crand.Reader, leaf, t.issuer, key.Public(), t.issuerKey)
 	if err != nil {
 		return nil, err
 	}
@@ -93,25 +107,20 @@ func makeTLS(dir string, further ...net.IP) (*tlsFiles, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &tlsFiles{filepath.Join(dir, "ca.pem"), filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")}
-	for path, block := range map[string]pem.Block{
-		t.ca:   {Type: "CERTIFICATE", Bytes: caDER},
-		t.cert: {Type: "CERTIFICATE", Bytes: leafDER},
-		t.key:  {Type: "PRIVATE KEY", Bytes: keyDER},
-	} {
-		if err := os.WriteFile(path, pem.EncodeToMemory(&block), 0o600); err != nil {
-			return nil, err
-		}
-	}
-	return t, nil
+	dir := filepath.Dir(t.ca)
+	t.cert, t.key = filepath.Join(dir, prefix+"cert.pem"), filepath.Join(dir, prefix+"key.pem")
+	return &t, errors.Join(writePEM(t.cert, "CERTIFICATE", leafDER), writePEM(t.key, "PRIVATE KEY", keyDER))
 }
 
-func template(serial int64, name string) *x509.Certificate {
+func writePEM(path, kind string, der []byte) error {
+	return os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600)
+}
+
+func template(name string) *x509.Certificate {
 	return &x509.Certificate{
-		SerialNumber: big.NewInt(serial),
-		Subject:      pkix.Name{CommonName: name},
-		NotBefore:    time.Now().Add(-time.Hour),
-		NotAfter:     time.Now().Add(certValid),
+		Subject:   pkix.Name{CommonName: name},
+		NotBefore: time.Now().Add(-time.Hour),
+		NotAfter:  time.Now().Add(certValid),
 	}
 }
 

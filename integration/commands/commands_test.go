@@ -35,7 +35,7 @@ var long = flag.Bool("long", false, "run the commands that take long or need roo
 // another one left come first.
 var pages = []string{
 	"docs/simulator.md", "docs/storm.md", "README.md", "CONTRIBUTING.md", "docs/install.md", "docs/operations.md", "docs/performance.md",
-	"docs/rdma.md", "docs/elections.md", "docs/invariants.md", "docs/status.md",
+	"docs/claims.md", "docs/rdma.md", "docs/elections.md", "docs/invariants.md", "docs/status.md",
 }
 
 // A reader has built the programs and types commands.
@@ -52,7 +52,7 @@ func newReader(t *testing.T) *reader {
 		t.Fatal(err)
 	}
 	var bin string
-	for _, p := range []cluster.Program{cluster.EtcdDV, cluster.Etcd, cluster.Tool} {
+	for _, p := range []cluster.Program{cluster.EtcdDV, cluster.Etcd, cluster.Liar, cluster.Tool} {
 		path, err := cluster.Build(t.Context(), p)
 		if err != nil {
 			t.Fatal(err)

@@ -34,6 +34,8 @@ var sizes = []size{
 	{of: "make build-verbs", long: true},
 	{of: "make build"},
 	{of: "make stock"},
+	{of: "make liar"},
+	{of: "make attacks", by: "attacks"},
 	{of: "make notices", add: "BIN=$other"},
 	{of: "make install", add: "DESTDIR=$other"},
 	{of: "make uninstall", add: "DESTDIR=$other"},
@@ -84,6 +86,9 @@ var sizes = []size{
 	{of: "raftdv demo --stay", add: "--load=1s --stock=", until: "stays up until"},
 	{of: "raftdv status --watch", add: asked, until: "liveness"},
 	{of: "raftdv status", add: asked},
+	{of: "raftdv attack", add: "--stock="},
+	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"}, // of raftdv attack
+	{of: "raftdv evidence", add: asked},
 	{of: "raftdv elections", add: asked},
 	{of: "raftdv sim --summary", add: "--results=sim.jsonl"}, // of make sim
 	{of: "raftdv sim", add: "--seeds=1 --members=3"},

@@ -1,0 +1,216 @@
+package main
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/claims"
+)
+
+// The exit codes of raftdv evidence verify.
+const (
+	exitNotProven = 1
+	exitUndecided = 2
+)
+
+func newEvidenceCmd() *cobra.Command {
+	var cfg statusConfig
+	cmd := &cobra.Command{
+		Use:   "evidence [FILE|FOLDER...]",
+		Short: "List and explain evidence that a member has lied",
+		Long: `Evidence asks members whom they have exposed or suspect, and where they keep the
+evidence. Given files, or folders such as a member's data folder, it explains the
+evidence in those and needs no cluster. Whose key has signed it, only "raftdv evidence
+verify" finds out. docs/claims.md says what to do then.`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, paths []string) error {
+			if len(paths) == 0 {
+				return askEvidence(cmd.Context(), cfg, cmd.OutOrStdout())
+			}
+			return listEvidence(paths, cmd.OutOrStdout())
+		},
+	}
+	addEndpointFlags(cmd.Flags(), &cfg, "client or metrics URLs of the members to ask")
+	cmd.AddCommand(newVerifyCmd())
+	return cmd
+}
+
+func askEvidence(ctx context.Context, cfg statusConfig, w io.Writer) error {
+	a, err := newAsker(cfg)
+	if err != nil {
+		return err
+	}
+	defer a.close()
+	var errs []error
+	for _, e := range a.endpoints {
+		s, err := a.ask(ctx, e)
+		if errs = append(errs, err); err != nil {
+			continue
+		}
+		lines := []string{"claims are off"}
+		if len(s.Members) > 0 && s.Members[0].Claims != nil {
+			lines = claimsText(s.Members[0].Claims, time.Now())
+		}
+		for _, line := range lines {
+			fmt.Fprintf(w, "%s: %s\n", e, line)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// claimsText names the members that are exposed or suspected; s may be nil.
+func claimsText(s *claims.Status, now time.Time) (lines []string) {
+	if s == nil {
+		return nil
+	}
+	if len(s.Reports) == 0 {
+		return []string{"claims: nobody is exposed or suspected"}
+	}
+	for _, r := range s.Reports {
+		if lines = append(lines, fmt.Sprintf("%v ago %s", since(now, r.Time), &r)); r.File != "" {
+			lines = append(lines, "  evidence: "+r.File)
+		}
+	}
+	return lines
+}
+
+func listEvidence(paths []string, w io.Writer) error {
+	var errs []error
+	for _, root := range paths {
+		if info, err := os.Stat(root); err == nil && info.IsDir() {
+			root = filepath.Clean(root) + string(filepath.Separator) // so that a link to it is followed
+		}
+		found := false
+		err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+			if err != nil || d.IsDir() || path != root && filepath.Ext(path) != claims.Extension {
+				return err
+			}
+			e, err := readEvidence(path)
+			if errs, found = append(errs, err), true; err == nil {
+				fmt.Fprintf(w, "%s says: in cluster %x %v\n", path, e.Key.Cluster, e)
+			}
+			return nil
+		})
+		if errs = append(errs, err); err == nil && !found {
+			fmt.Fprintf(w, "%s has no evidence\n", root)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func readEvidence(path string) (*claims.Evidence, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	b, err := io.ReadAll(io.LimitReader(f, claims.MaxEvidence+1))
+	if err != nil {
+		return nil, err
+	}
+	e, err := claims.ParseEvidence(b)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return e, nil
+}
+
+func undecided(err error) error {
+	if err == nil {
+		return nil
+	}
+	return exitError{exitUndecided, err}
+}
+
+func newVerifyCmd() *cobra.Command {
+	var ca, members, at string
+	cmd := &cobra.Command{
+		Use:   "verify FILE",
+		Short: "Check offline whether a file proves that a member has lied",
+		Long: `Verify checks that the two statements in a file contradict each other, that one key
+has signed both, and that only the accused member can have made that key. It needs no
+cluster, and trusts nothing but the CA's certificate and the member list.
+
+Exit code 0: proven. 1: not proven. 2: cannot be decided, as the cluster has no peer
+TLS, one certificate fits several members or has expired, or an argument is wrong.`,
+		Example: `  etcdctl member list -w json >members.json
+  raftdv evidence verify 8e9e05c52164694d.evidence --cacert=ca.pem --members=members.json`,
+		Args: func(cmd *cobra.Command, args []string) error { return undecided(cobra.ExactArgs(1)(cmd, args)) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			roster, err := readRoster(ca, members, at)
+			if err != nil {
+				return undecided(err)
+			}
+			e, err := readEvidence(args[0])
+			if err == nil {
+				err = e.Key.Verify(roster)
+			}
+			if _, unread := errors.AsType[*fs.PathError](err); unread || errors.Is(err, claims.ErrUndecided) {
+				return undecided(err)
+			} else if err != nil {
+				return exitError{exitNotProven, fmt.Errorf("not proven: %w", err)}
+			}
+			fmt.Fprintf(cmd.OutOrStdout(), "proven: %v\nIts peer URL is %s.\n", e, roster.URLs[e.Key.Member][0])
+			return nil
+		},
+	}
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return undecided(err) })
+	f := cmd.Flags()
+	f.StringVar(&ca, "cacert", "", "the members' --peer-trusted-ca-file")
+	f.StringVar(&members, "members", "", `file with the output of "etcdctl member list -w json"`)
+	f.StringVar(&at, "at", "", "time at which certificates have to be valid, as 2026-01-31T12:00:00Z (default now)")
+	return cmd
+}
+
+func readRoster(ca, members, at string) (*claims.Roster, error) {
+	r := &claims.Roster{URLs: map[fabric.MemberID][]string{}}
+	if ca == "" && members == "" { // as without TLS: enough to find that a file proves nothing
+		return r, nil
+	}
+	if ca == "" || members == "" {
+		return nil, errors.New("give both --cacert and --members")
+	}
+	b, err := os.ReadFile(ca)
+	if err != nil {
+		return nil, fmt.Errorf("--cacert: %w", err)
+	}
+	if r.Roots = x509.NewCertPool(); !r.Roots.AppendCertsFromPEM(b) {
+		return nil, fmt.Errorf("--cacert: %s has no certificate in PEM", ca)
+	}
+	var list struct {
+		Header struct {
+			Cluster uint64 `json:"cluster_id"`
+		}
+		Members []struct {
+			ID       uint64
+			PeerURLs []string
+		}
+	}
+	if b, err = os.ReadFile(members); err != nil {
+		return nil, fmt.Errorf("--members: %w", err)
+	}
+	if json.Unmarshal(b, &list) != nil || list.Header.Cluster == 0 {
+		return nil, fmt.Errorf(`--members: %s is not what "etcdctl member list -w json" prints, without --hex`, members)
+	}
+	r.Cluster = list.Header.Cluster
+	for _, m := range list.Members {
+		r.URLs[fabric.MemberID(m.ID)] = m.PeerURLs
+	}
+	if at != "" {
+		if r.At, err = time.Parse(time.RFC3339, at); err != nil {
+			return nil, fmt.Errorf("--at=%s: write it as 2026-01-31T12:00:00Z", at)
+		}
+	}
+	return r, nil
+}

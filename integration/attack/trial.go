@@ -1,0 +1,280 @@
+package attack
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/raftdv/claims"
+	"github.com/raftdv/dv/raftdv/claims/liar"
+)
+
+const (
+	// An attack is watched for leastWatch, and up to mostWatch while what should come of it has not. One that should be harmless is
+	// watched for quietWatch, which is longer than any suspicion takes.
+	leastWatch = time.Second
+	quietWatch = 4 * time.Second
+	mostWatch  = 20 * time.Second
+	// lookEvery paces questions to the members, writeEvery the client. callTimeout bounds a call.
+	lookEvery   = 100 * time.Millisecond
+	writeEvery  = 10 * time.Millisecond
+	callTimeout = 5 * time.Second
+	// trialTimeout bounds all of a trial.
+	trialTimeout = 3 * time.Minute
+	prefix       = "attack/"
+)
+
+// trial is a cluster whose first member is the liar.
+type trial struct {
+	Trial
+	cluster *cluster.Cluster
+	stock   bool
+	clients []*clientv3.Client // one for each member
+	// The liar's id, and the term in which it was elected.
+	id, term uint64
+	began    time.Time
+	evidence string // a file
+}
+
+func try(ctx context.Context, cfg Config, a *liar.Attack, stock bool) (*Trial, error) {
+	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
+	defer cancel()
+	c, err := cluster.New(ctx, clusterOf(cfg, a, stock))
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	t := &trial{cluster: c, stock: stock}
+	for _, m := range c.Members() {
+		defer m.Kill() // they would try to hand over
+		cli, err := m.Client()
+		if err != nil {
+			return nil, err
+		}
+		defer cli.Close()
+		t.clients = append(t.clients, cli)
+	}
+	if err := until(ctx, t.elect); err != nil {
+		return nil, fmt.Errorf("the liar does not lead: %w", err)
+	}
+	t.began = time.Now()
+	if err := syscall.Kill(c.Members()[0].Pid(), syscall.SIGUSR1); err != nil {
+		return nil, err
+	}
+	writing, stop := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	var acked []string
+	wg.Go(func() { acked = t.write(writing) })
+	err = until(ctx, func(ctx context.Context) error { return t.watch(ctx, a.Want, cfg.Hold) })
+	stop()
+	wg.Wait()
+	if err == nil {
+		err = errors.Join(t.readLogs(), t.readBack(ctx, acked))
+	}
+	if err == nil && cfg.Keep != "" && t.evidence != "" {
+		err = t.keep(ctx, filepath.Join(cfg.Keep, a.Name))
+	}
+	return &t.Trial, err
+}
+
+func clusterOf(cfg Config, a *liar.Attack, stock bool) cluster.Config {
+	c := cluster.Config{Binary: cfg.DV, Size: cfg.Members, TLS: true, Env: map[string]string{liar.Env: a.Name}}
+	if stock {
+		c.Binary = cfg.Stock
+	} else if cfg.Hold {
+		c.Args = []string{"--dv-exposed=hold"}
+	}
+	c.Place = func(i int, _ string) (p cluster.Place, _ error) {
+		if p.Host = fmt.Sprintf("127.0.0.%d", 11+i); i == 0 {
+			p.Binary = cfg.Liar
+		}
+		return p, nil
+	}
+	return c
+}
+
+// until calls f until it succeeds, or ctx ends.
+func until(ctx context.Context, f func(context.Context) error) error {
+	for tick := time.Tick(lookEvery); ; {
+		call, cancel := context.WithTimeout(ctx, callTimeout)
+		err := f(call)
+		if cancel(); err == nil {
+			return nil
+		}
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return errors.Join(err, ctx.Err())
+		}
+	}
+}
+
+func (t *trial) status(ctx context.Context, i int) (*clientv3.StatusResponse, error) {
+	return t.clients[i].Status(ctx, t.clients[i].Endpoints()[0])
+}
+
+// elect succeeds when the liar has led since the last call, and all follow it over their fabrics.
+func (t *trial) elect(ctx context.Context) error {
+	before := t.term
+	for i, m := range t.cluster.Members() {
+		s, err := t.status(ctx, i)
+		if err != nil {
+			return err
+		}
+		if i == 0 {
+			t.id, t.term = s.Header.MemberId, s.RaftTerm
+		}
+		if s.Leader != t.id {
+			if before = 0; s.Leader == s.Header.MemberId {
+				_, _ = t.clients[i].MoveLeader(ctx, t.id) // the next call shows
+			}
+		}
+		states, err := m.States(ctx)
+		if err != nil || !t.stock && (len(states) == 0 || !slices.Contains(states[0].ClusterFeatures, "claims")) {
+			return errors.Join(err, fmt.Errorf("%s does not know yet that all members sign", m.Name))
+		}
+	}
+	if t.term != before {
+		return errors.New("the leader changes")
+	}
+	return nil
+}
+
+// write writes through the liar, and returns the keys that were acknowledged.
+func (t *trial) write(ctx context.Context) (acked []string) {
+	for i, tick := 0, time.Tick(writeEvery); ctx.Err() == nil; i++ {
+		key := fmt.Sprint(prefix, i)
+		if _, err := t.clients[0].Put(ctx, key, liar.True); err == nil {
+			acked = append(acked, key)
+		}
+		<-tick
+	}
+	return acked
+}
+
+// watch asks the honest members what they have found, and who leads. It succeeds when it has seen enough.
+func (t *trial) watch(ctx context.Context, want claims.Verdict, hold bool) error {
+	t.Outcome, t.Replaced = liar.Outcome{Honest: len(t.clients) - 1}, true
+	for i, m := range t.cluster.Members()[1:] {
+		if m.Pid() == 0 {
+			t.Harm = "an honest member has crashed"
+			continue
+		}
+		s, err := t.status(ctx, i+1)
+		if err != nil {
+			return err
+		}
+		t.Replaced = t.Replaced && s.Leader != t.id && s.Leader != 0
+		if err := t.reports(ctx, m); err != nil {
+			return err
+		}
+	}
+	enough := leastWatch
+	switch {
+	case t.stock:
+	case want == "":
+		enough = quietWatch
+	case !t.Is(want) || hold && want == claims.Exposed && !t.Replaced:
+		enough = mostWatch
+	}
+	if time.Since(t.began) < enough {
+		return errors.New("the attack goes on")
+	}
+	return nil
+}
+
+func (t *trial) reports(ctx context.Context, m *cluster.Member) error {
+	states, err := m.States(ctx)
+	for _, s := range states {
+		for _, r := range s.Claims.Reports {
+			if t.Add(r.Verdict, r.Member == fmt.Sprintf("%x", t.id), r.Time.Sub(t.began)); r.File != "" {
+				t.evidence = r.File
+			}
+		}
+	}
+	return err
+}
+
+// Lines of raft's log. The API shows a term only when an entry of it is applied.
+var (
+	elected  = regexp.MustCompile(`became leader at term (\d+)`)
+	followed = regexp.MustCompile(`received a MsgHeartbeat message with higher term from \w+ \[term: (\d+)\]`)
+)
+
+// readLogs looks for terms with two leaders, or with one that was not elected.
+func (t *trial) readLogs() error {
+	var logs []byte
+	for _, m := range t.cluster.Members() {
+		b, err := os.ReadFile(m.LogPath())
+		if err != nil {
+			return err
+		}
+		logs = append(logs, b...)
+	}
+	leaders := map[string]int{}
+	for _, line := range elected.FindAllSubmatch(logs, -1) {
+		if leaders[string(line[1])]++; leaders[string(line[1])] > 1 {
+			t.Harm = "two leaders in one term"
+		}
+	}
+	for _, line := range followed.FindAllSubmatch(logs, -1) {
+		if leaders[string(line[1])] == 0 {
+			t.Harm = "members follow a leader that nobody elected"
+		}
+	}
+	return nil
+}
+
+// readBack looks for acknowledged writes that an honest member has with another value.
+func (t *trial) readBack(ctx context.Context, acked []string) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	for i, m := range t.cluster.Members() {
+		if i == 0 || m.Pid() == 0 {
+			continue
+		}
+		r, err := t.clients[i].Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithSerializable())
+		if err != nil {
+			return fmt.Errorf("read back from %s: %w", m.Name, err)
+		}
+		lost := 0
+		for _, kv := range r.Kvs {
+			if string(kv.Value) != liar.True && slices.Contains(acked, string(kv.Key)) {
+				lost++
+			}
+		}
+		if lost > 0 {
+			t.Harm = fmt.Sprintf("two logs: a member has lost %d of %d writes", lost, len(acked))
+		}
+	}
+	return nil
+}
+
+// keep copies the evidence, the authority's certificate and the member list.
+func (t *trial) keep(ctx context.Context, dir string) error {
+	list, err := t.clients[1].MemberList(ctx, clientv3.WithSerializable())
+	if err != nil {
+		return err
+	}
+	members, errList := json.Marshal(list)
+	evidence, errEvidence := os.ReadFile(t.evidence)
+	ca, errCA := os.ReadFile(t.cluster.Flags()["cacert"])
+	err = errors.Join(errList, errEvidence, errCA, os.MkdirAll(dir, 0o755))
+	for name, b := range map[string][]byte{"members.json": members, "liar" + claims.Extension: evidence, "ca.pem": ca} {
+		if err == nil {
+			err = os.WriteFile(filepath.Join(dir, name), b, 0o644)
+		}
+	}
+	return err
+}
