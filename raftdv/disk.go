@@ -134,6 +134,9 @@ func diskText(v *member.DiskEvent) string {
 	case member.DiskWentBack:
 		return (&DiskReturn{Member: v.Member.String(), Had: Spot(v.Had), Has: Spot(v.Has)}).String()
 	case member.DiskMended:
+		if v.Took == 0 {
+			return who + " was mended before this member heard of it"
+		}
 		return fmt.Sprintf("%s is mended, %.1f s after it came back", who, v.Took.Seconds())
 	case member.DiskHandover:
 		return fmt.Sprintf("hands over to member %s, so that %s can catch up", v.Other, who)

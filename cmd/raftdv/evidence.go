@@ -32,13 +32,14 @@ func newEvidenceCmd() *cobra.Command {
 		Long: `Evidence asks members whom they have exposed or suspect, and where they keep the
 evidence. Given files, or folders such as a member's data folder, it explains the
 evidence in those and needs no cluster. Whose key has signed it, only "raftdv evidence
-verify" finds out. docs/claims.md says what to do then.`,
+verify" finds out. docs/claims.md says what to do then. The exit code only tells
+whether all could be read: alert on the metric raftdv_claims_exposed.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if len(paths) == 0 {
 				return askEvidence(cmd.Context(), cfg, cmd.OutOrStdout())
 			}
-			return listEvidence(paths, cmd.OutOrStdout())
+			return undecided(listEvidence(paths, cmd.OutOrStdout())) // a mistyped "verify" must not say "not proven"
 		},
 	}
 	addEndpointFlags(cmd.Flags(), &cfg, "client or metrics URLs of the members to ask")
@@ -175,11 +176,11 @@ TLS, one certificate fits several members or has expired, or an argument is wron
 
 func readRoster(ca, members, at string) (*claims.Roster, error) {
 	r := &claims.Roster{URLs: map[fabric.MemberID][]string{}}
-	if ca == "" && members == "" { // as without TLS: enough to find that a file proves nothing
+	if ca == "" { // as without TLS: enough to find that a file proves nothing
 		return r, nil
 	}
-	if ca == "" || members == "" {
-		return nil, errors.New("give both --cacert and --members")
+	if members == "" {
+		return nil, errors.New(`--cacert needs --members, a file with the output of "etcdctl member list -w json"`)
 	}
 	b, err := os.ReadFile(ca)
 	if err != nil {

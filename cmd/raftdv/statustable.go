@@ -193,7 +193,7 @@ func diskText(s *raftdv.State, now time.Time) (lines []string) {
 		r := &s.Disks[i]
 		text := fmt.Sprintf("%v ago %s", since(now, r.Time), r)
 		if r.Returns > 1 {
-			text += fmt.Sprintf(", for the %d. time", r.Returns)
+			text += fmt.Sprintf(" (%d returns so far)", r.Returns)
 		}
 		switch {
 		case r.Mended:
@@ -201,7 +201,7 @@ func diskText(s *raftdv.State, now time.Time) (lines []string) {
 		case r.Waits != "":
 			text += "; " + r.Waits
 		default:
-			text += "; it is being mended"
+			text += "; it has not caught up yet: if that lasts, its log says why"
 		}
 		lines = append(lines, text)
 	}

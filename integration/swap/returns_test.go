@@ -122,6 +122,28 @@ func TestOldDataUnderStock(t *testing.T) {
 	}
 }
 
+// TestOldDataUnderStranger: the copy is from before the leader joined.
+func TestOldDataUnderStranger(t *testing.T) {
+	c := mending(t, build(t, cluster.EtcdDV))
+	ctx, cancel := context.WithTimeout(t.Context(), 2*readTimeout)
+	defer cancel()
+	m := c.Members()[0]
+	err := oldCopy.do(ctx, m, func(time.Duration) error {
+		leads, err := c.Add(ctx)
+		if err != nil {
+			return err
+		}
+		return errors.Join(moveLeader(ctx, c, leads), write(ctx, m, 100))
+	})
+	if err := errors.Join(err, m.Start()); err != nil {
+		t.Fatal(err)
+	}
+	took, err := caughtUp(ctx, c, m)
+	if t.Log(took); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestCopiedFolder: a process with a copy of the data of a member that runs ends, and says where that one answers.
 func TestCopiedFolder(t *testing.T) {
 	dv := build(t, cluster.EtcdDV)

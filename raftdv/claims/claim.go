@@ -77,6 +77,9 @@ func (c *Claim) subject() string {
 	case Endorsement:
 		return fmt.Sprintf("an endorsement of %s in attempt %d after term %d", c.Choice, c.First, c.Term)
 	case Log:
+		if c.First == c.Last {
+			return fmt.Sprintf("entry %d of term %d", c.First, c.Term)
+		}
 		return fmt.Sprintf("entries %d to %d of term %d", c.First, c.Last, c.Term)
 	}
 	return fmt.Sprintf("agreed frames %d to %d", c.First, c.Last)

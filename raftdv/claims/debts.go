@@ -207,7 +207,7 @@ func (a *Auditor) collectRange(p *member, b *book, kind Kind, s *series) bool {
 			digest = extend(digest, it.hash)
 		}
 		if digest != next.Digest {
-			a.suspect(p, Mismatch, "signed other %s than this member got", next.subject())
+			a.suspect(p, Mismatch, "signed another version of %s than this member got", next.subject())
 		}
 	}
 	s.drop(n)

@@ -28,9 +28,9 @@ type Report struct {
 func (r *Report) String() string {
 	switch r.Verdict {
 	case Exposed:
-		return "EXPOSED: " + r.Text + ". Remove it: etcdctl member remove " + r.Member
+		return "EXPOSED: " + r.Text + ". Stop it, then run: etcdctl member remove " + r.Member
 	case Held:
-		return r.Text + ". To end that: etcdctl member remove " + r.Member
+		return r.Text + ". To end that stop it, then run: etcdctl member remove " + r.Member
 	case Released:
 		return r.Text
 	}

@@ -34,6 +34,7 @@ type disk struct {
 	bar     uint64
 	againAt time.Duration // when the row goes out again, while the others are to know of that; 0: they need not
 	waitsAt time.Duration // it is not said before that others are missing
+	askAt   time.Duration // a leader that is no peer is not asked before to hand over
 	stock   uint64        // the term for which it was said that a stock member leads
 
 	// Of the logs of leaders.
@@ -259,6 +260,7 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 		e.noteLeader(m.GetTerm())
 	case raftpb.MsgHeartbeat:
 		e.hearStock(m)
+		e.hearStranger(m)
 		e.noteLeader(m.GetTerm())
 		shared := uint64(0)
 		if d.spot.LastTerm == m.GetTerm() {

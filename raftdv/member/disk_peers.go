@@ -203,16 +203,7 @@ func (e *Engine) handOver(back *peer) {
 	if d.leads == 0 || d.leads != d.spot.Term || !e.isWhole() || r.said.Bar < d.leads || e.now.Mono < r.calmUntil || e.isHeld(back.id) {
 		return
 	}
-	next, has := fabric.MemberID(0), uint64(0)
-	for _, id := range e.otherVoters() {
-		p := e.peer(id)
-		if p == nil || p.route == None || p.remembered.bar != 0 || p.remembered.said.Asks || e.arbiter != nil && !e.arbiter.Hears(id) {
-			continue
-		}
-		if s := p.remembered.spot; s.LastTerm == d.leads && s.LastIndex > has {
-			next, has = id, s.LastIndex
-		}
-	}
+	next, has := e.successor(d.leads)
 	switch {
 	case next != 0 && has >= d.commit:
 		r.calmUntil = e.now.Mono + calmTimeouts*e.cfg.ElectionTimeout
@@ -221,6 +212,34 @@ func (e *Engine) handOver(back *peer) {
 	case r.staysAt != r.incarnation && e.now.Mono >= r.backAt+e.cfg.ElectionTimeout:
 		r.staysAt = r.incarnation
 		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskStays, Member: back.id, Other: next, Lacks: d.commit - min(has, d.commit)})
+	}
+}
+
+// successor is the whole voter that has most of the log of a term's leader, and how much; 0: there is none.
+func (e *Engine) successor(term uint64) (next fabric.MemberID, has uint64) {
+	for _, id := range e.otherVoters() {
+		p := e.peer(id)
+		if p == nil || p.route == None || p.remembered.bar != 0 || p.remembered.said.Asks || e.arbiter != nil && !e.arbiter.Hears(id) {
+			continue
+		}
+		if s := p.remembered.spot; s.LastTerm == term && s.LastIndex > has {
+			next, has = id, s.LastIndex
+		}
+	}
+	return next, has
+}
+
+// hearStranger takes a heartbeat. A disk may be from before its sender joined: then that leader gets no rows of this member, and
+// knows of nothing. So this member asks it to hand over to somebody that both know.
+func (e *Engine) hearStranger(m *raftpb.Message) {
+	d, leader := e.disk, fabric.MemberID(m.GetFrom())
+	if !d.back || d.asking || e.now.Mono < d.askAt || e.peer(leader) != nil {
+		return
+	}
+	if next, _ := e.successor(m.GetTerm()); next != 0 {
+		d.askAt = e.now.Mono + calmTimeouts*e.cfg.ElectionTimeout
+		ask := &raftpb.Message{Type: raftpb.MsgTransferLeader.Enum(), From: new(uint64(next)), To: m.From, Term: m.Term}
+		e.actions = append(e.actions, Action{Frame: &Frame{To: leader, By: ByNobody, M: ask}})
 	}
 }
 

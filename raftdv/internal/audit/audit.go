@@ -75,10 +75,22 @@ func (s *Service) newSigner(id fabric.MemberID) (signer *claims.Signer) {
 // Queue takes the engine's Output.Audit, and does not block: there is no other one before Config.Audited.
 func (s *Service) Queue(in *claims.Input) { s.inputs <- in }
 
+// remindEvery is how often the log names a member that is exposed and was not removed.
+const remindEvery = time.Minute
+
 // Run audits until ctx ends.
 func (s *Service) Run(ctx context.Context) {
+	remind := time.NewTicker(remindEvery)
+	defer remind.Stop()
 	for {
 		select {
+		case <-remind.C:
+			status, _ := s.Status()
+			for _, r := range status.Reports {
+				if r.Verdict == claims.Exposed {
+					s.log(&r)
+				}
+			}
 		case in := <-s.inputs:
 			out := s.step(in)
 			s.cfg.Audited(&out)
@@ -94,12 +106,16 @@ func (s *Service) Run(ctx context.Context) {
 
 func (s *Service) report(r claims.Report) {
 	s.note(&r)
+	s.log(&r)
+	s.cfg.Found(r)
+}
+
+func (s *Service) log(r *claims.Report) {
 	if r.Verdict == claims.Exposed {
 		s.cfg.Logger.Error(r.String(), zap.String("evidence", r.File))
 	} else {
 		s.cfg.Logger.Warn(r.String())
 	}
-	s.cfg.Found(r)
 }
 
 // maxReports bounds what is remembered; the oldest suspicion goes.
