@@ -38,6 +38,8 @@ type Trial struct {
 	liar.Outcome
 	// Harm is what clients can see of the lie, "" if nothing.
 	Harm string `json:"harm,omitempty"`
+	// Crash is why an honest member has ended, "" if none has. It does not count in the Outcome then.
+	Crash string `json:"crash,omitempty"`
 	// Replaced: all honest members follow another leader in the end.
 	Replaced bool `json:"replaced"`
 }
@@ -98,6 +100,9 @@ func (t *Trial) harm() string {
 	harm := t.Harm
 	if harm == "" {
 		harm = "none seen"
+	}
+	if t.Crash != "" {
+		harm += "; an honest member has crashed (" + t.Crash + ")"
 	}
 	if t.Replaced {
 		harm += "; another member leads"

@@ -1,6 +1,7 @@
 package attack
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -168,7 +169,8 @@ func (t *trial) watch(ctx context.Context, want claims.Verdict, hold bool) error
 	t.Outcome, t.Replaced = liar.Outcome{Honest: len(t.clients) - 1}, true
 	for i, m := range t.cluster.Members()[1:] {
 		if m.Pid() == 0 {
-			t.Harm = "an honest member has crashed"
+			t.Honest--
+			t.Crash = cmp.Or(panicked.FindString(m.LogTail()), "no reason in the end of its log")
 			continue
 		}
 		s, err := t.status(ctx, i+1)
@@ -209,6 +211,7 @@ func (t *trial) reports(ctx context.Context, m *cluster.Member) error {
 // Lines of raft's log. The API shows a term only when an entry of it is applied.
 var (
 	elected  = regexp.MustCompile(`became leader at term (\d+)`)
+	panicked = regexp.MustCompile(`panic: [^\n.]*`)
 	followed = regexp.MustCompile(`received a MsgHeartbeat message with higher term from \w+ \[term: (\d+)\]`)
 )
 

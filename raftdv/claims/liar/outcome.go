@@ -40,7 +40,7 @@ func (o *Outcome) Is(want claims.Verdict) bool {
 	case want == "":
 		return len(o.Found) == 0
 	case want == claims.Exposed:
-		return exposed == o.Honest
+		return exposed > 0 && exposed == o.Honest
 	default:
 		return exposed == 0 && len(o.Found[want]) > 0
 	}
@@ -53,7 +53,7 @@ func (o *Outcome) String() string {
 		return "AN HONEST MEMBER WAS EXPOSED"
 	case len(o.Found) == 0:
 		return "harmless"
-	case len(at) == o.Honest:
+	case len(at) > 0 && len(at) == o.Honest:
 		return fmt.Sprintf("exposed to all, %d ms", slices.Max(at).Milliseconds())
 	case len(at) > 0:
 		return fmt.Sprintf("exposed to %d of %d", len(at), o.Honest)
