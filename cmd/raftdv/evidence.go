@@ -146,7 +146,7 @@ cluster, and trusts nothing but the CA's certificate and the member list.
 Exit code 0: proven. 1: not proven. 2: cannot be decided, as the cluster has no peer
 TLS, one certificate fits several members or has expired, or an argument is wrong.`,
 		Example: `  raftdv evidence verify 8e9e05c52164694d.evidence --cacert=ca.pem --members=members.json`,
-		Args: func(cmd *cobra.Command, args []string) error { return undecided(cobra.ExactArgs(1)(cmd, args)) },
+		Args:    func(cmd *cobra.Command, args []string) error { return undecided(cobra.ExactArgs(1)(cmd, args)) },
 		RunE: func(cmd *cobra.Command, args []string) error {
 			roster, err := readRoster(ca, members, at)
 			if err != nil {
