@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
 )
@@ -155,17 +158,29 @@ func TestCopiedFolder(t *testing.T) {
 	if _, err := keep(m); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.Restart(ctx); err != nil {
+	const writes = 20 // that the copy lacks
+	if err := errors.Join(m.Restart(ctx), write(ctx, m, writes)); err != nil {
 		t.Fatal(err)
 	}
+	killed := make(chan struct{})
+	time.AfterFunc(rand.N(200*time.Millisecond), func() { // another member, about when the copy starts
+		defer close(killed)
+		c.Members()[1+rand.IntN(2)].Kill()
+	})
 	const here, there = "http://127.0.0.1:0", "http://127.0.0.1:1"
 	out, err := exec.CommandContext(ctx, dv, "--name="+m.Name, "--data-dir="+filepath.Join(m.Dir, "copy"), "--listen-peer-urls="+here, "--listen-client-urls="+here,
 		"--initial-advertise-peer-urls="+there, "--advertise-client-urls="+there, "--initial-cluster="+m.Name+"="+there).CombinedOutput()
 	if want := `"answers-at":"` + m.PeerURL + `","this-one-at":["` + there; ctx.Err() != nil || !bytes.Contains(out, []byte(want)) {
 		t.Errorf("%v: no %s in\n%s", err, want, out)
 	}
-	if err := m.WaitReady(ctx); err != nil {
-		t.Error(err)
+	<-killed
+	cli, err := m.Client()
+	if err := errors.Join(err, m.WaitReady(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	defer cli.Close()
+	if r, err := cli.Get(ctx, "more", clientv3.WithSerializable()); err != nil || len(r.Kvs) != 1 || r.Kvs[0].Version != writes {
+		t.Errorf("after %d writes: %v, %v", writes, r, err)
 	}
 }
 
