@@ -1,0 +1,79 @@
+//go:build long
+
+package browser
+
+import (
+	"fmt"
+	"image/png"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+)
+
+const page = `<!doctype html><body style="margin:0; height:2000px">
+<button id="far" style="margin-top:1500px" onclick="console.error('clicked'); missing()">far</button>
+<button id="hidden" hidden>hidden</button><img src="gone.png">`
+
+func open(t *testing.T) *Page {
+	file := filepath.Join(t.TempDir(), "page.html")
+	if err := os.WriteFile(file, []byte(page), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p := Start(t)
+	p.Navigate("file://" + file)
+	return p
+}
+
+func TestBrowser(t *testing.T) {
+	p := open(t)
+	p.Viewport(390, 800)
+	p.ColorScheme("dark")
+	p.Wait(`matchMedia("(prefers-color-scheme: dark) and (width: 390px)").matches`)
+	p.Click("#far")
+	errs := strings.Join(p.Errors(), "\n")
+	for _, want := range []string{"gone.png", "clicked", "missing is not defined"} {
+		if !strings.Contains(errs, want) {
+			t.Errorf("no %q in the errors:\n%s", want, errs)
+		}
+	}
+	file := filepath.Join(t.TempDir(), "new", "page.png")
+	p.Screenshot(file)
+	f, err := os.Open(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if c, err := png.DecodeConfig(f); err != nil || c.Width != 390 || c.Height != 2000 {
+		t.Errorf("a picture of %d by %d, want 390 by 2000: %v", c.Width, c.Height, err)
+	}
+}
+
+// fatal notes why a test would have ended.
+type fatal struct {
+	testing.TB
+	why chan string
+}
+
+func (f fatal) Fatalf(format string, args ...any) {
+	f.why <- fmt.Sprintf(format, args...)
+	runtime.Goexit()
+}
+
+func TestBrowserFailsTheTest(t *testing.T) {
+	p := open(t)
+	f := fatal{t, make(chan string, 2)}
+	p.tb, p.patience = f, 200*time.Millisecond
+	for want, do := range map[string]func(){
+		"1 == 2":         func() { p.Wait("1 == 2") },
+		"#hidden":        func() { p.Click("#hidden") },
+		"ReferenceError": func() { p.Eval("missing()", nil) },
+	} {
+		go func() { do(); f.why <- "it went on" }()
+		if why := <-f.why; !strings.Contains(why, want) {
+			t.Errorf("want %q: %s", want, why)
+		}
+	}
+}
