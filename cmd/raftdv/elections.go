@@ -11,12 +11,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/raftdv/dv/integration/ask"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 	"github.com/raftdv/dv/raftdv/election"
 )
 
 func newElectionsCmd() *cobra.Command {
-	var cfg statusConfig
+	var cfg ask.Config
 	cmd := &cobra.Command{
 		Use:   "elections off|observe|on",
 		Short: "Switch how the leader of a running cluster is elected",
@@ -48,15 +49,15 @@ status".`,
 
 // runElections goes on after an endpoint that fails: a cluster that is switched
 // in part is no danger, only elections that a minority arbitrates.
-func runElections(ctx context.Context, cfg statusConfig, mode string, w io.Writer) error {
-	a, err := newAsker(cfg)
+func runElections(ctx context.Context, cfg ask.Config, mode string, w io.Writer) error {
+	a, err := ask.New(cfg)
 	if err != nil {
 		return err
 	}
-	defer a.close()
+	defer a.Close()
 	var errs []error
-	for _, e := range a.endpoints {
-		members, err := a.setElections(ctx, e, mode)
+	for _, e := range a.Endpoints {
+		members, err := setElections(ctx, a, e, mode)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", e, err))
 			continue
@@ -66,10 +67,10 @@ func runElections(ctx context.Context, cfg statusConfig, mode string, w io.Write
 	return errors.Join(errs...)
 }
 
-func (a *asker) setElections(ctx context.Context, endpoint, mode string) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.timeout)
+func setElections(ctx context.Context, a *ask.Asker, endpoint, mode string) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
-	ctx, client, conn, err := a.connect(ctx, endpoint)
+	ctx, client, conn, err := a.Connect(ctx, endpoint)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +87,7 @@ func (a *asker) setElections(ctx context.Context, endpoint, mode string) ([]stri
 	case codes.PermissionDenied:
 		return nil, fmt.Errorf("%s (--user root:PASSWORD at a client URL may)", status.Convert(err).Message())
 	case codes.DeadlineExceeded:
-		return nil, explain(context.DeadlineExceeded)
+		return nil, ask.Explain(context.DeadlineExceeded)
 	}
 	return nil, fmt.Errorf("is the member running, and is this its client URL? %s", status.Convert(err).Message())
 }

@@ -35,7 +35,7 @@ func (m *guardedMember) Authenticate(_ context.Context, r *etcdserverpb.Authenti
 
 func (m *guardedMember) SetElections(ctx context.Context, r *adminpb.SetElectionsRequest) (*adminpb.SetElectionsResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
-	if token := md.Get(tokenKey); m.guarded && (len(token) != 1 || token[0] != "let me in") {
+	if token := md.Get("token"); m.guarded && (len(token) != 1 || token[0] != "let me in") {
 		return nil, status.Error(codes.PermissionDenied, "user name is empty: only root may change this")
 	}
 	m.mode = r.GetMode()
@@ -43,7 +43,7 @@ func (m *guardedMember) SetElections(ctx context.Context, r *adminpb.SetElection
 }
 
 func (m *guardedMember) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
-	if md, _ := metadata.FromIncomingContext(ctx); len(md.Get(tokenKey)) == 0 {
+	if md, _ := metadata.FromIncomingContext(ctx); len(md.Get("token")) == 0 {
 		return nil, status.Error(codes.Unauthenticated, "user name is empty")
 	}
 	state := healthy()

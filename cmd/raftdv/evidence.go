@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/integration/ask"
 	"github.com/raftdv/dv/raftdv/claims"
 )
 
@@ -25,7 +26,7 @@ const (
 )
 
 func newEvidenceCmd() *cobra.Command {
-	var cfg statusConfig
+	var cfg ask.Config
 	cmd := &cobra.Command{
 		Use:   "evidence [FILE|FOLDER...]",
 		Short: "List and explain evidence that a member has lied",
@@ -47,15 +48,15 @@ whether all could be read: alert on the metric raftdv_claims_exposed.`,
 	return cmd
 }
 
-func askEvidence(ctx context.Context, cfg statusConfig, w io.Writer) error {
-	a, err := newAsker(cfg)
+func askEvidence(ctx context.Context, cfg ask.Config, w io.Writer) error {
+	a, err := ask.New(cfg)
 	if err != nil {
 		return err
 	}
-	defer a.close()
+	defer a.Close()
 	var errs []error
-	for _, e := range a.endpoints {
-		s, err := a.ask(ctx, e)
+	for _, e := range a.Endpoints {
+		s, err := askEndpoint(ctx, a, e)
 		if errs = append(errs, err); err != nil {
 			continue
 		}

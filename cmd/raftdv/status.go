@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"sync"
 	"time"
@@ -11,31 +12,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-
+	"github.com/raftdv/dv/integration/ask"
 	"github.com/raftdv/dv/raftdv"
 )
 
-const (
-	defaultEndpoint      = "http://127.0.0.1:2379"
-	defaultStatusTimeout = 5 * time.Second
-	// maxStatus bounds what one endpoint may answer.
-	maxStatus = 8 << 20
-	maxReason = 1 << 10
-
-	noTLS    = "the member does not use TLS there: write http://"
-	wantsTLS = "the member wants TLS there: write https://, with --cacert, --cert and --key as for etcdctl"
-)
-
 type statusConfig struct {
-	endpoints []string
-	json      bool
-	watch     bool
-	timeout   time.Duration
-	user      string
-	password  string
-	tls       transport.TLSInfo
-	skip      bool
+	ask.Config
+	json, watch bool
 }
 
 func newStatusCmd() *cobra.Command {
@@ -61,22 +44,22 @@ or not, suspicions and elections. A member that is gone is waited for.`,
 		},
 	}
 	f := cmd.Flags()
-	addEndpointFlags(f, &cfg, "client or metrics URLs of the members to ask")
+	addEndpointFlags(f, &cfg.Config, "client or metrics URLs of the members to ask")
 	f.BoolVar(&cfg.json, "json", false, "print JSON: a list of endpoints with their states")
 	f.BoolVar(&cfg.watch, "watch", false, "go on and print what happens; with --json a JSON object for each event")
 	return cmd
 }
 
 // addEndpointFlags says whom to ask, and how.
-func addEndpointFlags(f *pflag.FlagSet, cfg *statusConfig, endpoints string) {
-	f.StringSliceVar(&cfg.endpoints, "endpoints", []string{defaultEndpoint}, endpoints)
-	f.DurationVar(&cfg.timeout, "timeout", defaultStatusTimeout, "how long an endpoint may take")
-	f.StringVar(&cfg.tls.TrustedCAFile, "cacert", "", "verify the members' certificates with this CA bundle")
-	f.StringVar(&cfg.tls.CertFile, "cert", "", "client certificate to show to the members")
-	f.StringVar(&cfg.tls.KeyFile, "key", "", "key of --cert")
-	f.StringVar(&cfg.user, "user", "", "name[:password], where authentication is on")
-	f.StringVar(&cfg.password, "password", "", "password of --user, which then is a name alone")
-	f.BoolVar(&cfg.skip, "insecure-skip-tls-verify", false, "accept any certificate")
+func addEndpointFlags(f *pflag.FlagSet, cfg *ask.Config, endpoints string) {
+	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{ask.DefaultEndpoint}, endpoints)
+	f.DurationVar(&cfg.Timeout, "timeout", ask.DefaultTimeout, "how long an endpoint may take")
+	f.StringVar(&cfg.TLS.TrustedCAFile, "cacert", "", "verify the members' certificates with this CA bundle")
+	f.StringVar(&cfg.TLS.CertFile, "cert", "", "client certificate to show to the members")
+	f.StringVar(&cfg.TLS.KeyFile, "key", "", "key of --cert")
+	f.StringVar(&cfg.User, "user", "", "name[:password], where authentication is on")
+	f.StringVar(&cfg.Password, "password", "", "password of --user, which then is a name alone")
+	f.BoolVar(&cfg.SkipVerify, "insecure-skip-tls-verify", false, "accept any certificate")
 }
 
 // endpointStatus is what one endpoint answered.
@@ -87,22 +70,32 @@ type endpointStatus struct {
 }
 
 func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
-	a, err := newAsker(cfg)
+	a, err := ask.New(cfg.Config)
 	if err != nil {
 		return err
 	}
-	defer a.close()
+	defer a.Close()
 	if cfg.watch {
-		return newWatcher(a, w).run(ctx)
+		return (&watcher{Asker: a, json: cfg.json, w: w}).run(ctx)
 	}
-	all := make([]endpointStatus, len(a.endpoints))
+	all := make([]endpointStatus, len(a.Endpoints))
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup
-	for i, e := range a.endpoints {
-		wg.Go(func() { all[i], errs[i] = a.ask(ctx, e) })
+	for i, e := range a.Endpoints {
+		wg.Go(func() { all[i], errs[i] = askEndpoint(ctx, a, e) })
 	}
 	wg.Wait()
 	return errors.Join(append(errs, writeAll(w, all, cfg.json))...)
+}
+
+func askEndpoint(ctx context.Context, a *ask.Asker, endpoint string) (endpointStatus, error) {
+	members, err := a.States(ctx, endpoint)
+	s := endpointStatus{Endpoint: endpoint, Members: append([]raftdv.State{}, members...)}
+	if err != nil {
+		s.Error = err.Error()
+		err = fmt.Errorf("%s: %w", endpoint, err)
+	}
+	return s, err
 }
 
 func writeAll(w io.Writer, all []endpointStatus, asJSON bool) error {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/raftdv/dv/integration/ask"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
@@ -22,12 +23,11 @@ const watchRetry = time.Second
 
 // A watcher prints what happens at many endpoints. Lines do not mix.
 type watcher struct {
-	*asker
-	mu sync.Mutex // guards w
-	w  io.Writer
+	*ask.Asker
+	json bool
+	mu   sync.Mutex // guards w
+	w    io.Writer
 }
-
-func newWatcher(a *asker, w io.Writer) *watcher { return &watcher{asker: a, w: w} }
 
 // watchLine is one line of JSON output: one of the fields is set.
 type watchLine struct {
@@ -41,9 +41,9 @@ type watchLine struct {
 // run ends when it is interrupted, without an error, or when there is no
 // endpoint that can be watched.
 func (w *watcher) run(ctx context.Context) error {
-	errs := make([]error, len(w.endpoints))
+	errs := make([]error, len(w.Endpoints))
 	var wg sync.WaitGroup
-	for i, e := range w.endpoints {
+	for i, e := range w.Endpoints {
 		wg.Go(func() { errs[i] = w.follow(ctx, e) })
 	}
 	wg.Wait()
@@ -61,7 +61,7 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 			return fmt.Errorf("%s: it has no admin API: either this is stock etcd, or the URL is none of --listen-client-urls and --listen-metrics-urls", endpoint)
 		case status.Code(err) == codes.Unauthenticated:
 			return fmt.Errorf("%s: %s: give --user, at one of its client URLs", endpoint, status.Convert(err).Message())
-		case errors.Is(err, errLogin):
+		case errors.Is(err, ask.ErrLogin):
 			return fmt.Errorf("%s: %w", endpoint, err)
 		case err.Error() != said: // once, however long it is away
 			said = err.Error()
@@ -77,9 +77,9 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 
 // watch prints the state and then events until something fails.
 func (w *watcher) watch(ctx context.Context, endpoint string, said *string) error {
-	members, last, err := w.askAdmin(ctx, endpoint)
+	members, last, err := w.Admin(ctx, endpoint)
 	if status.Code(err) == codes.Unavailable { // gRPC tells less of why
-		if why := fetchStates(ctx, w.http, endpoint, &members); why != nil {
+		if _, why := w.Debug(ctx, endpoint); why != nil {
 			return why
 		}
 	}
@@ -88,7 +88,7 @@ func (w *watcher) watch(ctx context.Context, endpoint string, said *string) erro
 	}
 	*said = ""
 	w.print(watchLine{Endpoint: endpoint, Members: members})
-	ctx, client, conn, err := w.connect(ctx, endpoint)
+	ctx, client, conn, err := w.Connect(ctx, endpoint)
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (w *watcher) print(l watchLine) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case w.cfg.json:
+	case w.json:
 		json.NewEncoder(w.w).Encode(l)
 	case l.Event != nil:
 		fmt.Fprintf(w.w, "%s member %s: %s\n", l.Event.Time.Local().Format("15:04:05.000"), l.Event.Member, l.Event)
