@@ -164,11 +164,11 @@ func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 // usualReasons have a series from the start, so that their first event shows in
 // a rate.
 var usualReasons = map[election.EventKind][]string{
-	election.EventSuspected: {"silence", "closed", "stalled"},
+	election.EventSuspected: {"silence", "closed", "stalled", "nobody", "campaign", "lost", "removed", "denied"},
 	election.EventNominated: {"own term", "raised term"},
 	election.EventFailed:    {"closed", "timeout", "restarted", "campaign"},
 	election.EventHeldBack:  {"election", "leader", "disruptive"},
-	election.EventAbstained: {"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted", "backing off", "term too far"},
+	election.EventAbstained: {"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted", "backing off", "term too far", "disk went back", "asks"},
 }
 
 // happened counts an event, and has it told. mu is held.

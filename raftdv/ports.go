@@ -16,6 +16,7 @@ import (
 	"github.com/raftdv/dv/fabric/stream"
 	"github.com/raftdv/dv/internal/timing"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
+	"github.com/raftdv/dv/raftdv/internal/metrics"
 	"github.com/raftdv/dv/raftdv/internal/session"
 )
 
@@ -304,7 +305,7 @@ func (p *peer) noSession(r *fabricPort, why error) {
 	if errors.Is(why, session.ErrElsewhere) {
 		say = p.t.lg.Debug
 	} else {
-		p.metrics.Fallback("no-session")
+		p.metrics.Fallback(metrics.FallbackNoSession)
 	}
 	say("fabric cannot be used with this peer", zap.String("remote-peer-id", p.id.String()),
 		zap.String("fabric", r.name), zap.Error(why))

@@ -175,22 +175,22 @@ func (p *peer) tellRoute(o *told) {
 // routeCauses say why a route changed, where no port has said it.
 var routeCauses = map[member.Cause]error{member.CauseApart: errApart, member.CauseLosses: errLosses, member.CauseSilence: errOwes}
 
-func fallbackReason(why error) string {
+func fallbackReason(why error) metrics.FallbackReason {
 	switch {
 	case errors.Is(why, fabric.ErrTimeout):
-		return "timeout"
+		return metrics.FallbackTimeout
 	case errors.Is(why, fabric.ErrClosed):
-		return "closed"
+		return metrics.FallbackClosed
 	case errors.Is(why, fabric.ErrLinkDown):
-		return "control-stream"
+		return metrics.FallbackControlStream
 	case errors.Is(why, errApart):
-		return "apart"
+		return metrics.FallbackApart
 	case errors.Is(why, errLosses), errors.Is(why, errOwes):
-		return "works-badly"
+		return metrics.FallbackWorksBadly
 	case why == nil:
-		return "removed"
+		return metrics.FallbackRemoved
 	}
-	return "connection-lost"
+	return metrics.FallbackConnectionLost
 }
 
 func (t *Transport) routeName(route int32) string {

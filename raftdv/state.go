@@ -375,7 +375,7 @@ func (g *engine) electionMetrics() (f metrics.Elections, ok bool) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return metrics.Elections{State: g.m.Arbiter().State(), Events: g.record.countedEvents(), Nominees: maps.Clone(g.record.nominees)}, true
+	return metrics.Elections{State: g.m.Arbiter().State(), Wanted: g.membership.wanted, Events: g.record.countedEvents(), Nominees: maps.Clone(g.record.nominees)}, true
 }
 
 func (g *engine) roundTrips() member.RoundTrips {

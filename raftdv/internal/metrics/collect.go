@@ -1,7 +1,6 @@
 package metrics
 
 import (
-	"maps"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -178,11 +177,8 @@ func bit(b bool) float64 {
 func (p *Peer) collect(e emitter) {
 	p.collectRoute(e)
 	e.gauge(descWire, float64(p.wire()))
-	p.fallbacksMu.Lock()
-	fallbacks := maps.Clone(p.fallbacks)
-	p.fallbacksMu.Unlock()
-	for reason, n := range fallbacks {
-		e.counter(descFallbacks, n, reason)
+	for reason, name := range fallbackNames {
+		e.counter(descFallbacks, p.fallbacks[reason].Load(), name)
 	}
 	p.collectMessages(e)
 	for lane := range p.drops {

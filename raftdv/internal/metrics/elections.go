@@ -15,6 +15,7 @@ func describeElection(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	descElectionMode      = describeElection("mode", "1 for the mode in force of this member's arbiter, 0 for the others.", "mode")
+	descElectionWanted    = describeElection("wanted_mode", "1 for the mode that this member was told to have, 0 for the others.", "mode")
 	descElectionTerm      = describeElection("term", "Highest term that is known.")
 	descElectionOn        = describeElection("running", "1 while a majority suspects the leader and nobody leads yet.")
 	descElectionHeld      = describeElection("held_messages", "Messages that are kept from raft now.")
@@ -24,7 +25,7 @@ var (
 	descSuspectAfter      = describeElection("suspect_after_seconds", "Silence of the peer after which it is suspected, as adapted to the pauses that were observed.", "peer")
 
 	electionDescs = []*prometheus.Desc{
-		descElectionMode, descElectionTerm, descElectionOn, descElectionHeld, descElectionEvents, descElectionNominees,
+		descElectionMode, descElectionWanted, descElectionTerm, descElectionOn, descElectionHeld, descElectionEvents, descElectionNominees,
 		descElectionSuspected, descSuspectAfter,
 	}
 )
@@ -62,6 +63,13 @@ func (h electionHistograms) collect(ch chan<- prometheus.Metric) {
 	}
 }
 
+// begin starts a member's series at 0.
+func (h electionHistograms) begin(local string) {
+	for _, v := range h.all() {
+		v.WithLabelValues(local)
+	}
+}
+
 // forget ends a member's series.
 func (h electionHistograms) forget(local string) {
 	for _, v := range h.all() {
@@ -79,7 +87,8 @@ func (m *Transport) Election(rounds int, took, detection time.Duration) {
 
 // Elections is what is shown of a member's arbiter.
 type Elections struct {
-	State election.State
+	State  election.State
+	Wanted election.Mode
 	// Events are counted by kind and reason, Nominees are how often this member endorsed each.
 	Events   []EventCount
 	Nominees map[fabric.MemberID]uint64
@@ -107,6 +116,7 @@ func (m *Transport) collectElections(ch chan<- prometheus.Metric) {
 	}
 	for _, mode := range electionModes {
 		emit(descElectionMode, prometheus.GaugeValue, bit(mode == f.State.Mode), mode.String())
+		emit(descElectionWanted, prometheus.GaugeValue, bit(mode == f.Wanted), mode.String())
 	}
 	emit(descElectionTerm, prometheus.GaugeValue, float64(f.State.Term))
 	emit(descElectionOn, prometheus.GaugeValue, bit(f.State.Electing))
@@ -114,10 +124,9 @@ func (m *Transport) collectElections(ch chan<- prometheus.Metric) {
 	for _, c := range f.Events {
 		emit(descElectionEvents, prometheus.CounterValue, float64(c.Count), c.Kind.String(), c.Reason)
 	}
-	for id, n := range f.Nominees {
-		emit(descElectionNominees, prometheus.CounterValue, float64(n), id.String())
-	}
+	emit(descElectionNominees, prometheus.CounterValue, float64(f.Nominees[m.id]), m.local)
 	for _, p := range f.State.Peers {
+		emit(descElectionNominees, prometheus.CounterValue, float64(f.Nominees[p.ID]), p.ID.String())
 		emit(descElectionSuspected, prometheus.GaugeValue, bit(p.Suspected && f.State.Mode != election.Off), p.ID.String())
 		emit(descSuspectAfter, prometheus.GaugeValue, p.SuspectAfter.Seconds(), p.ID.String())
 	}

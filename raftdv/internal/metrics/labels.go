@@ -48,6 +48,25 @@ func DropReasonOf(err error) DropReason {
 	return DropOther
 }
 
+// FallbackReason says why a worse fabric was taken.
+type FallbackReason uint8
+
+// The fallback reasons.
+const (
+	FallbackTimeout FallbackReason = iota
+	FallbackClosed
+	FallbackControlStream
+	FallbackApart
+	FallbackWorksBadly
+	FallbackRemoved
+	FallbackConnectionLost
+	FallbackNoSession
+	FallbackTooLarge
+	fallbackReasons
+)
+
+var fallbackNames = [fallbackReasons]string{"timeout", "closed", "control-stream", "apart", "works-badly", "removed", "connection-lost", "no-session", "too-large"}
+
 func nameOf(names []string, i int) string {
 	if i < len(names) {
 		return names[i]

@@ -69,6 +69,7 @@ func typeName(i int) string {
 // plain atomics that the collector reads when it is asked; nothing is looked up
 // for a message, and a removed peer's series end with it.
 type Transport struct {
+	id        fabric.MemberID
 	local     string
 	etcd      *etcdNetwork
 	collector *metricsCollector
@@ -105,10 +106,13 @@ func New(cfg Config) (*Transport, error) {
 	etcd, err := newEtcdNetwork(cfg.Registry)
 	collector, err2 := registerOrReuse(cfg.Registry, newMetricsCollector())
 	m := &Transport{
-		local: cfg.Local.String(), etcd: etcd, collector: collector, fabrics: cfg.Fabrics, links: cfg.Links, elections: cfg.Elections, order: cfg.Order, disks: cfg.Disks,
+		id: cfg.Local, local: cfg.Local.String(), etcd: etcd, collector: collector, fabrics: cfg.Fabrics, links: cfg.Links, elections: cfg.Elections, order: cfg.Order, disks: cfg.Disks,
 		claims: cfg.Claims, peers: map[fabric.MemberID]*Peer{},
 	}
 	collector.add(m)
+	if cfg.Elections != nil {
+		collector.elections.begin(m.local)
+	}
 	return m, errors.Join(err, err2)
 }
 
@@ -178,21 +182,20 @@ type Peer struct {
 	wire func() int
 	etcd *etcdPeer
 
-	messages    [directions][forms][messageTypes]atomic.Uint64
-	drops       [fabric.Lanes][dropReasons]atomic.Uint64
-	refusals    [wire.RefuseReasons]atomic.Uint64
-	gaps        atomic.Uint64
-	resent      atomic.Uint64
-	routeInUse  atomic.Pointer[string]
-	fallbacksMu sync.Mutex
-	fallbacks   map[string]uint64
+	messages   [directions][forms][messageTypes]atomic.Uint64
+	drops      [fabric.Lanes][dropReasons]atomic.Uint64
+	refusals   [wire.RefuseReasons]atomic.Uint64
+	gaps       atomic.Uint64
+	resent     atomic.Uint64
+	routeInUse atomic.Pointer[string]
+	fallbacks  [fallbackReasons]atomic.Uint64
 }
 
 // AddPeer begins the series of a peer, anew if there were some. wire tells the
 // wire version that is spoken with it, 0 if none is. alone: no rafthttp counts
 // for this peer.
 func (m *Transport) AddPeer(id fabric.MemberID, wire func() int, alone bool) *Peer {
-	p := &Peer{t: m, id: id, peer: id.String(), wire: wire, fallbacks: map[string]uint64{}}
+	p := &Peer{t: m, id: id, peer: id.String(), wire: wire}
 	p.etcd = m.etcd.peer(m.local, p.peer, alone)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -250,18 +253,8 @@ func (p *Peer) ProposalResent() { p.resent.Add(1) }
 // Route says which fabric messages to the peer take.
 func (p *Peer) Route(name string) { p.routeInUse.Store(&name) }
 
-// maxFallbackReasons bounds the label; reasons are constants of this package.
-const maxFallbackReasons = 32
-
 // Fallback counts a change to a worse fabric.
-func (p *Peer) Fallback(reason string) {
-	p.fallbacksMu.Lock()
-	defer p.fallbacksMu.Unlock()
-	if _, ok := p.fallbacks[reason]; !ok && len(p.fallbacks) >= maxFallbackReasons {
-		reason = "other"
-	}
-	p.fallbacks[reason]++
-}
+func (p *Peer) Fallback(r FallbackReason) { p.fallbacks[r].Add(1) }
 
 // Active counts the peer among etcd_network_active_peers, where no rafthttp
 // does.

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/wire"
 
 	"github.com/raftdv/dv/internal/golden"
@@ -216,7 +217,7 @@ func exercise(m *Transport, p *Peer) {
 	p.Gap(fabric.Gap{Lane: fabric.LaneAppend, First: 3, Count: 2})
 	p.ProposalResent()
 	p.Route("udp")
-	p.Fallback("timeout")
+	p.Fallback(FallbackTimeout)
 	p.Active(true)
 	done := p.SnapshotSending()
 	p.SnapshotSent(1<<20, time.Second)
@@ -398,13 +399,29 @@ func TestMetricsAreCheapAndConcurrent(t *testing.T) {
 	}
 }
 
-func TestFallbackReasonsAreBounded(t *testing.T) {
-	_, p := openExample(t, prometheus.NewRegistry(), 1)
-	for i := range 10 * maxFallbackReasons {
-		p.Fallback(fmt.Sprint(i))
+func TestCountersBeginAtZero(t *testing.T) {
+	reg := prometheus.NewRegistry()
+	m, err := New(Config{
+		Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Order: func() Order { return Order{} },
+		Elections: func() (Elections, bool) {
+			return Elections{State: election.State{Peers: []election.PeerState{{ID: 2}}}}, true
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
-	if len(p.fallbacks) > maxFallbackReasons+1 || p.fallbacks["other"] != 9*maxFallbackReasons {
-		t.Errorf("%d reasons, %d other", len(p.fallbacks), p.fallbacks["other"])
+	defer m.Close()
+	m.AddPeer(2, func() int { return 1 }, true)
+	text := scrape(t, reg)
+	for _, series := range []string{
+		`raftdv_fallbacks_total{local="1",peer="2",reason="timeout"}`, `raftdv_fallbacks_total{local="1",peer="2",reason="too-large"}`,
+		`raftdv_election_rounds_count{local="1"}`, `raftdv_election_duration_seconds_count{local="1"}`, `raftdv_election_detection_seconds_count{local="1"}`,
+		`raftdv_election_endorsements_total{local="1",nominee="1"}`, `raftdv_election_endorsements_total{local="1",nominee="2"}`,
+		`raftdv_order_not_sent_total{local="1",reason="no-view"}`,
+	} {
+		if !strings.Contains(text, series+" 0\n") {
+			t.Errorf("%s is not shown before its first event", series)
+		}
 	}
 }
 

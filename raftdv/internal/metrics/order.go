@@ -1,6 +1,8 @@
 package metrics
 
 import (
+	"maps"
+
 	"github.com/prometheus/client_golang/prometheus"
 )
 
@@ -96,7 +98,9 @@ func (m *Transport) collectOrder(ch chan<- prometheus.Metric) {
 	} {
 		emit(c.desc, prometheus.CounterValue, float64(c.n))
 	}
-	for reason, n := range f.NotSent {
+	notSent := map[string]uint64{"stock": 0, "too-large": 0, "no-view": 0, "view-changes": 0, "window": 0, "addressee": 0, "other": 0}
+	maps.Copy(notSent, f.NotSent)
+	for reason, n := range notSent {
 		emit(descOrderNotSent, prometheus.CounterValue, float64(n), reason)
 	}
 	for _, c := range []struct {
