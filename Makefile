@@ -27,7 +27,7 @@ RUNS     ?= 40
 SLOWEST  := raftdv integration/failover fabric/udp
 # Tested without the race detector: it makes the build of all of etcd take minutes more, for a package that only parses flags, and
 # explorations, simulations and rules ten times as long, which run in one goroutine. What uses them is tested with it: raftdv, ordered's groups.
-NORACE   := cmd/etcd-dv cmd/raftdv barrier fabric/sim integration/simulate integration/storm internal/patch internal/tidy ordered raftdv/claims raftdv/election
+NORACE   := cmd/etcd-dv cmd/raftdv barrier docs/dashboards/generate fabric/sim integration/simulate integration/storm internal/patch internal/tidy ordered raftdv/claims raftdv/election
 
 .PHONY: help
 help: ## list the targets
@@ -147,6 +147,10 @@ test: patch ## run the tests, with the race detector; skips are listed in the en
 faults: patch ## the tests of the failover bench that take long: real clusters with each kind of fault
 	@$(GO) test $(MOD) -tags long -v -count=1 -timeout $(TIMEOUT) ./integration/failover
 
+.PHONY: monitoring
+monitoring: patch ## dashboards and alerts against a real Prometheus that scrapes real clusters with faults; 4 minutes; needs prometheus, some of it root
+	@$(GO) test $(MOD) -tags long -v -count=1 -timeout $(TIMEOUT) ./docs/dashboards/generate
+
 .PHONY: test-lines
 test-lines: ## repeat the result lines of the last make test, as go test -v prints them
 	@$(GOTESTSUM) --format standard-verbose --hide-summary=all --raw-command -- cat $(BUILD)/test.json | grep -E '^ *(--- |(ok|FAIL|\?)\s)'
@@ -154,7 +158,7 @@ test-lines: ## repeat the result lines of the last make test, as go test -v prin
 # What takes longer than a change should wait for. A part is what stands behind make, with commas for spaces.
 LONG ?= explore,STATES=1500000,WORLDS=2000 \
 	storms,STORMS=60,FIRST=1 storms,STORMS=60,FIRST=61 storms,STORMS=60,FIRST=121 \
-	commands faults elections sim invariants fuzz package-test test-rdma rolling-swap far returns attacks robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
+	commands browser-test faults monitoring elections sim invariants fuzz package-test test-rdma rolling-swap far returns attacks robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
 
 # All that the outcome of a part depends on: files but for what was built, and variables that were given.
 inputs = { find . -path ./.git -prune -o -path ./$(BUILD) -prune -o -path ./bin -prune -o -type f -print0 | sort -z | xargs -0 sha256sum; \
@@ -177,6 +181,13 @@ test-long: ## explorations, simulations, soaks, etcd's suites: hours; a line for
 .PHONY: commands
 commands: ## run the commands that the documentation shows and make test does not, each on its smallest size; some need root
 	@$(GO) test -v -count=1 -timeout $(TIMEOUT) ./integration/commands -long
+
+# Packages with tests whose names begin with TestBrowser.
+PAGES := integration/browser integration/dashboard integration/demo
+
+.PHONY: browser-test
+browser-test: patch ## click through the pages in Chromium, on real clusters; leaves screenshots in .build/screenshots; links are cut only as root
+	@RAFTDV_SCREENSHOTS="$(abspath $(BUILD)/screenshots)" $(GO) test $(MOD) -tags long -v -count=1 -p 1 -timeout $(TIMEOUT) -run '^TestBrowser' $(PAGES:%=./%)
 
 # Packages whose tests need RDMA devices. Their files for these have the build tag verbs, and may use cgo.
 VERBS := integration/vm/devices fabric/verbs/internal/ibv fabric/verbs integration/rdma

@@ -63,7 +63,9 @@ var sizes = []size{
 	{of: "make explore", by: "explore"},
 	{of: "make fuzz", by: "fuzz"},
 	{of: "make invariants", by: "invariants"},
+	{of: "make browser-test", by: "browser-test"},
 	{of: "make faults", by: "faults"},
+	{of: "make monitoring", by: "monitoring"},
 	{of: "make package-test", by: "package-test"},
 	{of: "make robustness", by: "robustness"},
 	{of: "make pinned", by: "pinned"},
@@ -74,6 +76,7 @@ var sizes = []size{
 	{of: "make test-rdma", by: "test-rdma"},
 
 	{of: "go run ./internal/patch"},
+	{of: "go run ./docs/dashboards/generate", add: "--out=$other/dashboards"},
 	{of: "go test -race", by: "test"},
 	{of: "go test -run Floor", by: "test"},
 	{of: "go test -kills", add: "-kills=10"},
@@ -86,6 +89,7 @@ var sizes = []size{
 	{of: "raftdv demo --stay", add: "--load=1s --stock=", until: "stays up until"},
 	{of: "raftdv status --watch", add: asked, until: "liveness"},
 	{of: "raftdv status", add: asked},
+	{of: "raftdv dashboard", add: asked + " --listen=127.0.0.1:0", until: "until Ctrl-C"},
 	{of: "raftdv attack", add: "--stock="},
 	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"}, // of raftdv attack
 	{of: "raftdv evidence", add: asked},
