@@ -136,7 +136,7 @@ func putValidFirst(w *ringWriter, content []byte) {
 
 // takeAny is the other planted bug: it looks at no generation.
 func takeAny(r *ringReader, buf []byte) (_, content []byte, err error) {
-	word := r.validWord()
+	word := r.validWord(r.tail)
 	if word == 0 {
 		return buf, nil, fabric.ErrShort
 	}

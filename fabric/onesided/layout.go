@@ -76,7 +76,7 @@ func (g *geometry) ring(segment []byte, lane int) []byte {
 }
 
 // word64 is the word at an offset, which is a multiple of 8. Whoever else has the memory
-// may change it at any time: words are loaded and stored atomically, bytes are
+// may change it at any time: words that say that something is there are loaded and stored atomically, bytes are
 // copied before anything is concluded from them.
 func word64(b []byte, off int) *atomic.Uint64 {
 	return (*atomic.Uint64)(unsafe.Pointer(unsafe.SliceData(b[off : off+8])))

@@ -180,7 +180,7 @@ func (pe *peer) collect(now time.Duration, s *session) {
 
 // settle appends what has been settled. mu is held.
 func (pe *peer) settle(now time.Duration, settled []fabric.Resolution) []fabric.Resolution {
-	if s := pe.sess; s != nil {
+	if s := pe.sess; s != nil && s.awaits() {
 		pe.collect(now, s)
 	}
 	if len(pe.owed) > 0 {

@@ -89,8 +89,9 @@ func newRingReader(mem []byte, slot int) ringReader {
 	return ringReader{mem: mem, slot: slot, slots: len(mem) / slot}
 }
 
-func (r *ringReader) validWord() uint64 {
-	return word64(r.mem, (int(r.tail%uint64(r.slots))+1)*r.slot-validLen).Load()
+// validWord is that of the n-th content.
+func (r *ringReader) validWord(n uint64) uint64 {
+	return word64(r.mem, (int(n%uint64(r.slots))+1)*r.slot-validLen).Load()
 }
 
 // pending reports whether a valid word holds the content before want, or none.
@@ -99,9 +100,13 @@ func pending(word uint64, want slotRef) bool {
 	return word == 0 || ref.generation() != 0 && ref.next() == want
 }
 
-// ready reports whether take has something to say.
+// ready reports whether take has something to say. If not, there is time to have the processor fetch the valid word after the
+// next one: it lies on a page that was last used a round ago, and is looked at before the next frame is delivered.
 func (r *ringReader) ready() bool {
 	_, ok := r.next(refAt(r.tail, r.slots))
+	if !ok && r.arrived == nil {
+		r.validWord(r.tail + 1)
+	}
 	return ok
 }
 
@@ -111,7 +116,7 @@ func (r *ringReader) next(want slotRef) (word uint64, ok bool) {
 	if r.arrived != nil && r.tail >= r.arrived.Load() {
 		return 0, false
 	}
-	word = r.validWord()
+	word = r.validWord(r.tail)
 	return word, r.arrived != nil || !pending(word, want)
 }
 

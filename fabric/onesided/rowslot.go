@@ -31,7 +31,10 @@ type rowWriter struct {
 	sealed  []byte
 }
 
-// put replaces the row.
+// put replaces the row. Only the version is stored atomically: each such store waits for the reader's processor. The rest
+// races with take on purpose, and the sum tells. (The race detector would see a call of copy all the same.)
+//
+//go:norace
 func (w *rowWriter) put(row []byte) {
 	w.version++
 	if w.seal != nil {
@@ -39,14 +42,15 @@ func (w *rowWriter) put(row []byte) {
 		row = w.sealed
 	}
 	w.size = len(row)
-	word64(w.segment, rowBytesAt).Store(uint64(len(row)) | rowSum(w.version, row)<<32)
-	var last [8]byte
+	var last, head [8]byte
+	binary.NativeEndian.PutUint64(head[:], uint64(len(row))|rowSum(w.version, row)<<32)
+	*(*[8]byte)(w.segment[rowBytesAt:]) = head
 	for at := 0; at < len(row); at += 8 {
 		b := row[at:]
 		if len(b) < 8 {
 			b = append(last[:0], b...)[:8]
 		}
-		word64(w.segment, rowBytesAt+8+at).Store(binary.LittleEndian.Uint64(b))
+		*(*[8]byte)(w.segment[rowBytesAt+8+at:]) = [8]byte(b)
 	}
 	word64(w.segment, rowWordAt).Store(w.version)
 }
@@ -88,7 +92,7 @@ func (r *rowReader) take() []byte {
 		return nil
 	}
 	for at := 0; at < n; at += 8 {
-		binary.LittleEndian.PutUint64(r.buf[at:], word64(r.segment, rowBytesAt+8+at).Load())
+		binary.NativeEndian.PutUint64(r.buf[at:], word64(r.segment, rowBytesAt+8+at).Load())
 	}
 	if rowSum(version, r.buf[:n]) != word>>32 {
 		return nil

@@ -93,7 +93,7 @@ func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, patch []b
 	}
 	e := entry{ticket: o.Ticket, end: l.ring.head + uint64(n), at: now, slots: n, wait: o.Ticket != 0 || now-l.sampled >= sampleEvery}
 	if e.wait {
-		l.sampled = now
+		l.sampled, l.awaited = now, e.end
 	}
 	if n == 1 {
 		l.ring.putFrame(&h, patch, o.Body, e.wait)

@@ -47,6 +47,7 @@ type outLane struct {
 	entries port.Queue[entry] // at most as many as the ring has slots
 	sampled time.Duration     // when the peer was last asked to say that it has taken in a frame without a ticket
 	movedAt time.Duration     // when it was last seen to have taken something in
+	awaited uint64            // slots written up to the last frame that it is to ring for
 }
 
 // inLane is what comes from the peer.
@@ -129,6 +130,17 @@ func (s *session) taken(lane int) uint64 {
 		return s.gets.taken(s.Own, lane)
 	}
 	return word64(s.Own, lane*line).Load()
+}
+
+// awaits reports whether somebody waits for credit. Other credit is left to the pump, and to a sender without room: each look
+// takes the word out of the cache of the peer's processor, which then waits for it with its next frame.
+func (s *session) awaits() bool {
+	for i := range s.lane {
+		if l := &s.lane[i]; l.ring.taken < l.awaited {
+			return true
+		}
+	}
+	return false
 }
 
 // room reports whether n slots can be written.
