@@ -25,6 +25,10 @@ one is missing. At a terminal the cluster then stays up until Ctrl-C. Nothing
 is left behind. If stock etcd is at hand, its leader is killed in the same way,
 to compare.
 
+It prints the address of a dashboard. At a terminal it waits up to 20 s for that
+page to be opened before it kills, and in the end Enter kills the leader again.
+While the page is open the key "pulse" is written 20 times a second.
+
 With --links it cuts links between members instead: each has a network namespace
 of its own, which needs root. First the link of the leader and a follower of
 three, both ways, then all links but those of a chain of four; stock etcd beside
@@ -51,6 +55,9 @@ leader more than once, or loses a write.`,
 			if !cmd.Flags().Changed("stay") {
 				cfg.Stay = terminal(os.Stdin) && terminal(os.Stdout)
 			}
+			if atKeyboard() {
+				cfg.Keys = os.Stdin
+			}
 			return demo.Run(cmd.Context(), cfg, cmd.OutOrStdout())
 		},
 	}
@@ -62,6 +69,7 @@ leader more than once, or loses a write.`,
 	f.DurationVar(&cfg.Load, "load", 0, "how long to write before the leader is killed (default 3s)")
 	f.StringArrayVar(&cfg.Args, "arg", nil, "further argument for every member, like --arg=--dv-mode=off; may be repeated")
 	f.BoolVar(&links, "links", false, "cut links between members instead (root only; 10s for each cut, or --load)")
+	f.StringVar(&cfg.Listen, "listen", "", "host:port of the dashboard (default: a free port of 127.0.0.1)")
 	f.BoolVar(&cfg.Stay, "stay", false, "keep the cluster until Ctrl-C (default: at a terminal only)")
 	return cmd
 }
@@ -77,6 +85,12 @@ func besideUs(name string) (string, error) {
 		return "", fmt.Errorf("find %s: %w: build it with make build, or name one with --binary", name, err)
 	}
 	return path, nil
+}
+
+// atKeyboard: somebody reads along and can type. A job in the background would be stopped if it read its terminal.
+func atKeyboard() bool {
+	group, err := unix.IoctlGetUint32(int(os.Stdin.Fd()), unix.TIOCGPGRP)
+	return err == nil && int(group) == unix.Getpgrp() && terminal(os.Stdout)
 }
 
 func terminal(f *os.File) bool {

@@ -62,14 +62,19 @@ func (f fatal) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
+func (f fatal) Errorf(format string, args ...any) { f.Fatalf(format, args...) }
+
 func TestBrowserFailsTheTest(t *testing.T) {
+	t.Setenv("RAFTDV_SCREENSHOTS", "")
 	p := open(t)
 	f := fatal{t, make(chan string, 2)}
 	p.tb, p.patience = f, 200*time.Millisecond
 	for want, do := range map[string]func(){
-		"1 == 2":         func() { p.Wait("1 == 2") },
-		"#hidden":        func() { p.Click("#hidden") },
-		"ReferenceError": func() { p.Eval("missing()", nil) },
+		"1 == 2":          func() { p.Wait("1 == 2") },
+		"gone.png":        func() { p.Eval(`document.body.style.width = ""`, nil); p.Look("broken") },
+		"500 pixels wide": func() { p.Eval(`document.body.style.width = "500px"`, nil); p.Look("wide") },
+		"#hidden":         func() { p.Click("#hidden") },
+		"ReferenceError":  func() { p.Eval("missing()", nil) },
 	} {
 		go func() { do(); f.why <- "it went on" }()
 		if why := <-f.why; !strings.Contains(why, want) {

@@ -2,6 +2,7 @@ package browser
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -114,12 +115,37 @@ func (p *Page) Click(selector string) {
 // Screenshot writes the whole page, also what is below the window, to a PNG file, and makes its folder.
 func (p *Page) Screenshot(file string) {
 	p.tb.Helper()
-	var clip object
-	p.Eval(`scrollTo(0, 0), {x: 0, y: 0, scale: 1, width: document.documentElement.scrollWidth, height: document.documentElement.scrollHeight}`, &clip)
+	var size struct{ Width, Height, Whole int }
+	p.Eval(`({width: innerWidth, height: innerHeight, whole: document.documentElement.scrollHeight})`, &size)
+	p.Viewport(size.Width, size.Whole)
 	var r struct{ Data []byte }
-	p.call("Page.captureScreenshot", object{"clip": clip, "captureBeyondViewport": true}, &r)
+	p.call("Page.captureScreenshot", nil, &r)
+	p.Viewport(size.Width, size.Height)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, r.Data, 0o644)); err != nil {
 		p.tb.Fatal(err)
+	}
+}
+
+// Look takes screenshots in both themes at 1280 and 390 pixels, and fails if the page is wider than its window or the console
+// has errors. The files are named like name-dark-390.png, in the folder that RAFTDV_SCREENSHOTS names, or else among the test's
+// artifacts. It leaves the page light and wide.
+func (p *Page) Look(name string) {
+	p.tb.Helper()
+	dir := cmp.Or(os.Getenv("RAFTDV_SCREENSHOTS"), p.tb.ArtifactDir())
+	for _, width := range []int{390, 1280} {
+		p.Viewport(width, 800)
+		for _, scheme := range []string{"dark", "light"} {
+			p.ColorScheme(scheme)
+			p.Eval(`document.getAnimations().forEach(a => a.finish())`, nil)
+			p.Screenshot(filepath.Join(dir, fmt.Sprintf("%s-%s-%d.png", name, scheme, width)))
+		}
+		var needed int
+		if p.Eval(`document.documentElement.scrollWidth`, &needed); needed > width {
+			p.tb.Errorf("%s: the page is %d pixels wide in a window of %d", name, needed, width)
+		}
+	}
+	for _, e := range p.Errors() {
+		p.tb.Errorf("%s: the console says: %s", name, e)
 	}
 }
 

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/dashboard"
 	"github.com/raftdv/dv/integration/failover"
 	"github.com/raftdv/dv/integration/ledger"
 	"github.com/raftdv/dv/raftdv"
@@ -42,6 +44,11 @@ type Config struct {
 	Tool, Etcdctl string
 	// Stay keeps the cluster running after the check, until the context ends.
 	Stay bool
+	// Listen is host:port of the dashboard. Default: a free port on loopback.
+	Listen string
+	// Keys is the keyboard of somebody who is given the time to open the dashboard, and can have
+	// the leader killed again while the cluster stays. Default: nobody is there.
+	Keys io.Reader
 }
 
 func (c Config) withDefaults() Config {
@@ -50,6 +57,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Load == 0 {
 		c.Load = defaultLoad
+	}
+	if c.Listen == "" {
+		c.Listen = "127.0.0.1:0"
 	}
 	if c.Tool == "" {
 		c.Tool = "raftdv"
@@ -79,6 +89,9 @@ type run struct {
 	out     *printer
 	cluster *cluster.Cluster
 	acked   *ledger.Ledger
+	page    *dashboard.Dashboard
+	pulse   sync.WaitGroup
+	enter   chan struct{} // nil without Config.Keys
 
 	leader   *cluster.Member // the one that is killed
 	recovery time.Duration
@@ -96,22 +109,33 @@ func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	}
 	r := &run{cfg: cfg, out: newPrinter(w), acked: ledger.New(failover.Prefix)}
 	defer r.close()
-	for _, step := range []func(context.Context) error{
-		r.start, r.write, r.killLeader, r.restart, r.check, r.compare,
-	} {
-		if err := step(ctx); err != nil {
-			return err
-		}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	if err := each(ctx, r.start, r.show, r.write, r.invite, r.killLeader, r.linger, r.restart, r.check, r.compare); err != nil {
+		return err
 	}
 	r.summary(ctx)
 	if cfg.Stay {
-		r.out.say("The cluster stays up until Ctrl-C.")
-		<-ctx.Done()
+		r.stay(ctx)
+	}
+	return nil
+}
+
+// each takes steps until one fails.
+func each(ctx context.Context, steps ...func(context.Context) error) error {
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
 func (r *run) close() {
+	r.pulse.Wait()
+	if r.page != nil {
+		r.page.Close()
+	}
 	if r.cluster != nil {
 		r.out.step("stopping all members and removing %s", r.cluster.Dir())
 		r.cluster.Close()
@@ -220,7 +244,7 @@ func (r *run) restart(ctx context.Context) error {
 	if err := errors.Join(err, <-written); err != nil {
 		return err
 	}
-	r.out.detail("%s is back; %d puts acknowledged meanwhile", r.leader.Name, r.acked.Writes()-before)
+	r.out.detail("%s is back (pid %d); %d puts acknowledged meanwhile", r.leader.Name, r.leader.Pid(), r.acked.Writes()-before)
 	return nil
 }
 

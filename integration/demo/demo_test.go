@@ -50,7 +50,7 @@ func TestRun(t *testing.T) {
 				t.Fatalf("%v\n%s", err, out.String())
 			}
 			for _, want := range append([]string{
-				"starting 3 members", "puts acknowledged", "kill -9 of the leader",
+				"starting 3 members", "watch it at http://127.0.0.1:", "puts acknowledged", "kill -9 of the leader",
 				"first put acknowledged", "is back", "none lost", "stopping all members",
 			}, tc.routes...) {
 				if !strings.Contains(out.String(), want) {

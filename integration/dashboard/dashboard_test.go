@@ -1,0 +1,188 @@
+package dashboard
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/raftdv/dv/integration/ask"
+	"github.com/raftdv/dv/integration/cluster"
+)
+
+const patience = time.Minute
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func must[T any](v T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		check(t, err)
+		return v
+	}
+}
+
+func newCluster(t *testing.T, cfg cluster.Config) *cluster.Cluster {
+	cfg.Binary = must(cluster.Build(t.Context(), cluster.EtcdDV))(t)
+	c := must(cluster.New(t.Context(), cfg))(t)
+	t.Cleanup(c.Close)
+	return c
+}
+
+// firstOf names one member only: the others have to be found.
+func firstOf(c *cluster.Cluster) (cfg ask.Config) {
+	flags := c.Flags()
+	cfg.Endpoints = c.Endpoints()[:1]
+	cfg.TLS.TrustedCAFile, cfg.TLS.CertFile, cfg.TLS.KeyFile = flags["cacert"], flags["cert"], flags["key"]
+	return cfg
+}
+
+func start(t *testing.T, cfg Config) *Dashboard {
+	if cfg.Listen == "" {
+		cfg.Listen = "127.0.0.1:0"
+	}
+	d := must(Start(cfg))(t)
+	t.Cleanup(d.Close)
+	return d
+}
+
+func get(t *testing.T, method, url, host string) *http.Response {
+	req := must(http.NewRequestWithContext(t.Context(), method, url, nil))(t)
+	req.Host, req.Close = host, true
+	resp := must(http.DefaultClient.Do(req))(t)
+	t.Cleanup(func() { resp.Body.Close() })
+	return resp
+}
+
+// await fetches views until one is as wanted.
+func await(t *testing.T, d *Dashboard, what string, is func(*view) bool) *view {
+	t.Helper()
+	for tick, end := time.Tick(step), time.Now().Add(patience); ; <-tick {
+		v, resp := new(view), get(t, "GET", d.URL()+"view?window=1m", "")
+		check(t, json.NewDecoder(resp.Body).Decode(v))
+		if resp.Body.Close(); is(v) {
+			return v
+		}
+		if time.Now().After(end) {
+			t.Fatalf("never: %s\n%+v", what, v)
+		}
+	}
+}
+
+func roles(v *view) string {
+	var all []string
+	for _, m := range v.Members {
+		all = append(all, m.Role)
+	}
+	slices.Sort(all)
+	return strings.Join(all, " ")
+}
+
+func TestClusterWithLoginLosesItsMajority(t *testing.T) {
+	c := newCluster(t, cluster.Config{})
+	cli := must(c.Client())(t)
+	defer cli.Close()
+	must(cli.UserAdd(t.Context(), "root", "secret"))(t)
+	must(cli.UserGrantRole(t.Context(), "root", "root"))(t)
+	old := must(c.Leader(t.Context()))(t)
+	must(cli.AuthEnable(t.Context()))(t)
+
+	cfg := firstOf(c)
+	for user, want := range map[string]string{"": "give --user", "root:wrong": "log in as root: "} {
+		cfg.User = user
+		d := start(t, Config{Ask: cfg})
+		await(t, d, want, func(v *view) bool { return strings.Contains(fmt.Sprint(v.Failures, v.Members), want) })
+		d.Close()
+	}
+	cfg.User = "root:secret"
+	d := start(t, Config{Ask: cfg})
+	applied := func(v *view) (most uint64) {
+		for _, m := range v.Members {
+			most = max(most, m.Applied)
+		}
+		return most
+	}
+	first := await(t, d, "all are found", func(v *view) bool { return roles(v) == "follower follower leader" })
+	await(t, d, "three rounds in which the log does not grow", func(v *view) bool {
+		if applied(v) != applied(first) { // a young cluster has entries of its own
+			first = v
+		}
+		return v.Now-first.Now > 3*askEvery.Milliseconds()
+	})
+
+	old.Kill()
+	await(t, d, "the election, with its steps", func(v *view) bool {
+		return roles(v) == "down follower leader" && slices.ContainsFunc(v.Elections, func(a account) bool {
+			return a.Lost == old.Name && a.Took > 0 && a.Rounds > 0 && len(a.Steps) > a.Rounds
+		})
+	})
+	c.Members()[(slices.Index(c.Members(), old)+1)%3].Kill()
+	await(t, d, "the last member, at which nobody can log in", func(v *view) bool { return roles(v) == "adrift down down" && v.Leader == "" })
+}
+
+func TestWritesAreCountedOnce(t *testing.T) {
+	c := newCluster(t, cluster.Config{Size: 1, TLS: true})
+	cfg := firstOf(c)
+	cfg.Endpoints = append(cfg.Endpoints, cfg.Endpoints[0]+"/") // the same member
+	d := start(t, Config{Ask: cfg})
+	await(t, d, "metrics", func(v *view) bool { return len(v.Points) > 0 })
+	cli := must(c.Client())(t)
+	defer cli.Close()
+	const puts = 20
+	for range puts {
+		must(cli.Put(t.Context(), "key", "value"))(t)
+		must(cli.Get(t.Context(), "key"))(t)
+	}
+	written := time.Now()
+	v := await(t, d, "two rounds", func(v *view) bool { return v.Points[len(v.Points)-1].From > written.UnixMilli() })
+	var writes float64
+	for _, p := range v.Points {
+		writes += p.Rate * float64(p.To-p.From) / 1000
+	}
+	if writes < puts-0.5 || writes > puts+0.5 || v.Recent.Mean <= 0 {
+		t.Errorf("%.1f writes, want %d: %+v", writes, puts, v.Points)
+	}
+}
+
+func TestRequests(t *testing.T) {
+	d := start(t, Config{Ask: ask.Config{Endpoints: []string{"127.0.0.1:1"}}, Hosts: []string{"etcd.example"}})
+	if d.Public() || d.Watched() {
+		t.Errorf("public: %v, watched: %v", d.Public(), d.Watched())
+	}
+	for _, c := range []struct {
+		method, path, host string
+		want               int
+	}{
+		{"GET", "", "", http.StatusOK},
+		{"GET", "main.js", "localhost:1", http.StatusOK},
+		{"GET", "view?window=1h", "[::1]:1", http.StatusOK},
+		{"GET", "view?window=1s", "ETCD.example", http.StatusOK},
+		{"GET", "view?window=1m", "rebound.example:8379", http.StatusMisdirectedRequest},
+		{"GET", "", "localhost.rebound.example", http.StatusMisdirectedRequest},
+		{"GET", "view?window=2h", "", http.StatusBadRequest},
+		{"POST", "view?window=1m", "", http.StatusMethodNotAllowed},
+	} {
+		resp := get(t, c.method, d.URL()+c.path, c.host)
+		if resp.StatusCode != c.want || !strings.HasPrefix(resp.Header.Get("Content-Security-Policy"), "default-src 'none'") {
+			t.Errorf("%+v: %s, %v", c, resp.Status, resp.Header)
+		}
+	}
+	if !d.Watched() {
+		t.Error("it was asked, and is not watched")
+	}
+	if _, err := Start(Config{Ask: d.asker.Config, Listen: d.address.String()}); err == nil || !strings.Contains(err.Error(), "--listen") {
+		t.Errorf("a port that is taken: %v", err)
+	}
+}

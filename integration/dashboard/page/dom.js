@@ -1,0 +1,43 @@
+// Elements are made here and nowhere else. Strings become text nodes, never markup: they may come from a member.
+
+const maker = namespace => (name, attributes, ...children) => {
+  const [tag, ...classes] = name.split(".")
+  const e = document.createElementNS(namespace, tag)
+  if (classes.length) e.setAttribute("class", classes.join(" "))
+  for (const [key, value] of Object.entries(attributes ?? {})) {
+    if (value != null) e.setAttribute(key, value)
+  }
+  e.append(...present(children))
+  return e
+}
+
+const present = children => children.flat(Infinity).filter(c => c || c === 0)
+
+// html("p.small", {id: "x"}, "text", child) makes an element; children that are false, null or "" are left out.
+export const html = maker("http://www.w3.org/1999/xhtml")
+export const svg = maker("http://www.w3.org/2000/svg")
+
+// show gives an element these children. It changes only what differs, so that focus, selection and scrolling stay.
+export function show(id, ...children) {
+  patch(document.getElementById(id), html("div", null, children))
+}
+
+function patch(have, want) {
+  const old = [...have.childNodes], next = [...want.childNodes]
+  old.slice(next.length).forEach(n => n.remove())
+  next.forEach((n, i) => {
+    const o = old[i]
+    if (!o) return have.append(n)
+    if (o.nodeName != n.nodeName) return o.replaceWith(n)
+    if (n instanceof Text) return o.data == n.data || (o.data = n.data)
+    for (const name of o.getAttributeNames()) if (!n.hasAttribute(name)) o.removeAttribute(name)
+    for (const {name, value} of n.attributes) if (o.getAttribute(name) != value) o.setAttribute(name, value)
+    patch(o, n)
+  })
+}
+
+// width is the room inside a card, in pixels. Charts are drawn to it, so that their text keeps its size.
+export function width(id) {
+  const e = document.getElementById(id)
+  return Math.max(200, e.clientWidth - 2 * parseFloat(getComputedStyle(e).paddingLeft))
+}

@@ -1,0 +1,93 @@
+// Fetches the view (view.go) again and again, and draws it.
+
+import {html, show, width} from "./dom.js"
+import {age, clock} from "./words.js"
+import {map} from "./map.js"
+import {timeline} from "./timeline.js"
+import * as cards from "./cards.js"
+
+// In milliseconds: the pause between two fetches, and how long one may take.
+const pause = 400, patience = 3000
+
+const themes = ["system", "light", "dark"]
+const colours = {good: "#12a150", warn: "#e39a00", bad: "#e5484d", idle: "#8b93a1"}
+
+// What the reader has chosen: seconds shown, a member's id, an election's term, the pointer's place in the timeline.
+const ui = {window: 60, member: null, election: null, pointer: null}
+let view, fetched, lost = false
+
+function draw() {
+  const {level, headline} = lost || !view ? {level: "idle", headline: lost ? "Not connected" : "Connecting"} : cards.verdict(view)
+  document.title = `${level == "warn" || level == "bad" ? "▲ " : ""}${headline} · raftdv`
+  const icon = document.querySelector("link[rel=icon]")
+  const image = "data:image/svg+xml," + encodeURIComponent(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 2 2"><circle cx="1" cy="1" r=".8" fill="${colours[level]}"/></svg>`)
+  if (icon.href != image) icon.href = image
+  document.body.classList.toggle("lost", lost)
+  document.body.classList.toggle("empty", !view?.members.length)
+  show("live", lost ? `✕ offline${view ? ` for ${age(Date.now() - fetched)}` : ""}` : "● live")
+  show("lost", lost && html("p", null, html("b", null, "This page has lost its server. "),
+    view && `It shows the cluster as it was at ${clock(view.now)}. `, "Is raftdv still running? The page keeps trying."))
+  if (!view) return
+  if (!view.members.some(m => m.id == ui.member)) ui.member = null
+  show("cluster", view.cluster && `cluster ${view.cluster}`)
+  show("summary", cards.summary(view))
+  if (!view.members.length) return
+  show("map", map(view, ui, width("map")))
+  show("timeline", timeline(view, ui, width("timeline")))
+  for (const id of ["members", "routes", "elections", "suspicions", "incidents"]) show(id, cards[id](view, ui))
+}
+
+async function poll() {
+  try {
+    const answer = await fetch(`view?window=${ui.window}s`, {signal: AbortSignal.timeout(patience)})
+    view = await answer.json()
+    fetched = Date.now()
+    lost = false
+  } catch {
+    lost = true
+  }
+  setTimeout(poll, pause)
+  draw()
+}
+
+function setTheme(theme) {
+  document.documentElement.dataset.theme = theme
+  show("theme", `◐ Theme: ${theme}`)
+}
+
+// stored reads or writes what outlives the page, where the browser allows it.
+function stored(use) {
+  try { return use(localStorage) } catch { return null }
+}
+
+function choose(target) {
+  const {member, election, window} = target.closest("[data-member], [data-election], [data-window]")?.dataset ?? {}
+  if (member) ui.member = ui.member == member ? null : member
+  if (election) ui.election = ui.election == election ? null : election
+  if (window) ui.window = Number(window)
+  draw()
+  if (target.closest(".flag")) document.querySelector(".election[aria-expanded=true]")?.parentNode.scrollIntoView({block: "nearest"})
+}
+
+document.getElementById("theme").onclick = () => {
+  const next = themes[(themes.indexOf(document.documentElement.dataset.theme) + 1) % themes.length]
+  setTheme(next)
+  stored(s => s.setItem("theme", next))
+}
+document.onclick = e => choose(e.target)
+document.getElementById("map").onkeydown = e => {
+  if (e.key != "Enter" && e.key != " ") return
+  e.preventDefault()
+  choose(e.target)
+}
+const chart = document.getElementById("timeline")
+chart.onpointermove = chart.onpointerleave = e => {
+  const over = e.type == "pointermove" && e.target.closest(".chart")
+  ui.pointer = over ? e.clientX - over.getBoundingClientRect().x : null
+  if (view) show("timeline", timeline(view, ui, width("timeline")))
+}
+onresize = draw
+
+setTheme(stored(s => s.getItem("theme")) ?? "system")
+draw()
+poll()

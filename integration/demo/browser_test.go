@@ -1,0 +1,63 @@
+//go:build long
+
+package demo
+
+import (
+	"context"
+	"io"
+	"regexp"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/browser"
+)
+
+// lines hands over what the demo prints.
+type lines chan string
+
+func (l lines) Write(p []byte) (int, error) {
+	l <- string(p)
+	return len(p), nil
+}
+
+// Somebody at a terminal opens the page, sees the leader die, and presses Enter to see it again.
+func TestBrowserSeesTheDemo(t *testing.T) {
+	p := browser.Start(t)
+	keys, keyboard := io.Pipe()
+	defer keyboard.Close()
+	const maxLines = 1000
+	out, cfg := make(lines, maxLines), Config{Binary: etcdDV(t), Load: time.Second, Stay: true, TLS: true, Keys: keys}
+	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
+	var demo sync.WaitGroup
+	defer demo.Wait()
+	defer stop()
+	demo.Go(func() {
+		defer close(out)
+		if err := Run(ctx, cfg, out); err != nil {
+			t.Error(err)
+		}
+	})
+	read := func(pattern string) string {
+		for line := range out {
+			t.Output().Write([]byte(line))
+			if m := regexp.MustCompile(pattern).FindStringSubmatch(line); m != nil {
+				return m[1]
+			}
+		}
+		t.Fatalf("it never said %s", pattern)
+		return ""
+	}
+	p.Navigate(read(`open (http\S+) to see`))
+	see := func() {
+		dead, next := read(`kill -9 of the leader (\w+)`), read(`after the kill; (\w+) leads`)
+		p.Wait(`document.querySelector(".node.down .name").textContent == "` + dead + `" && document.querySelector("h1").textContent == "` + next + ` leads"`)
+		p.Wait(`document.querySelector(".election").textContent.startsWith("` + dead + ` → ` + next + `")`)
+		p.Wait(`document.querySelector(".pill.good")`)
+	}
+	see()
+	read(`(stays up)`)
+	io.WriteString(keyboard, "\n")
+	see()
+	p.Look("demo")
+}
