@@ -20,7 +20,6 @@ import (
 	"google.golang.org/grpc/backoff"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -33,6 +32,8 @@ const (
 	// startTries is how often New begins again with other ports when another
 	// program took one between the choice and the start.
 	startTries = 3
+	// changeTimeout bounds one try to change the members: one that meets a change of leader gets no answer.
+	changeTimeout = 3 * time.Second
 )
 
 // A Cluster is a set of members that were started together.
@@ -157,7 +158,10 @@ func (c *Cluster) Add(ctx context.Context) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = c.reconfigure(ctx, c.without(m), func(ctx context.Context, cli *clientv3.Client) error {
+	err = c.reconfigure(ctx, c.without(m), func(ctx context.Context, cli *clientv3.Client, now []*etcdserverpb.Member) error {
+		if slices.ContainsFunc(now, m.is) {
+			return nil
+		}
 		_, err := cli.MemberAdd(ctx, []string{m.PeerURL})
 		return err
 	})
@@ -170,17 +174,24 @@ func (c *Cluster) Add(ctx context.Context) (*Member, error) {
 
 // Remove takes a member out of the cluster, ends it and deletes its folder.
 func (c *Cluster) Remove(ctx context.Context, m *Member) error {
+	if err := c.Leave(ctx, m); err != nil {
+		return err
+	}
+	return os.RemoveAll(m.Dir)
+}
+
+// Leave is Remove, but for the folder: that is the caller's.
+func (c *Cluster) Leave(ctx context.Context, m *Member) error {
+	if !slices.Contains(c.Members(), m) {
+		return fmt.Errorf("remove %s: the cluster has no member of this name", m.Name)
+	}
 	// The one that goes may end before it answers.
-	err := c.reconfigure(ctx, c.without(m), func(ctx context.Context, cli *clientv3.Client) error {
-		list, err := cli.MemberList(ctx)
-		if err != nil {
-			return err
-		}
-		i := slices.IndexFunc(list.Members, func(e *etcdserverpb.Member) bool { return e.Name == m.Name })
+	err := c.reconfigure(ctx, c.without(m), func(ctx context.Context, cli *clientv3.Client, now []*etcdserverpb.Member) error {
+		i := slices.IndexFunc(now, m.is)
 		if i < 0 {
-			return fmt.Errorf("the cluster has no member of this name")
+			return nil
 		}
-		_, err = cli.MemberRemove(ctx, list.Members[i].ID)
+		_, err := cli.MemberRemove(ctx, now[i].ID)
 		return err
 	})
 	if err != nil {
@@ -188,13 +199,17 @@ func (c *Cluster) Remove(ctx context.Context, m *Member) error {
 	}
 	m.Stop()
 	c.forget(m)
-	return os.RemoveAll(m.Dir)
+	return nil
 }
 
-// reconfigure runs change through some members, and again while the cluster
-// says that it cannot be changed yet: etcd wants members to have been connected
-// for some seconds.
-func (c *Cluster) reconfigure(ctx context.Context, through []*Member, change func(context.Context, *clientv3.Client) error) error {
+func (m *Member) is(listed *etcdserverpb.Member) bool {
+	return slices.Contains(listed.PeerURLs, m.PeerURL)
+}
+
+// reconfigure runs change through some members until it succeeds, for StartTimeout at most: etcd wants
+// members to have been connected for some seconds, and a try without an answer may have taken effect. So
+// change is told who the members are now.
+func (c *Cluster) reconfigure(ctx context.Context, through []*Member, change func(context.Context, *clientv3.Client, []*etcdserverpb.Member) error) error {
 	cli, err := c.Client(through...)
 	if err != nil {
 		return err
@@ -205,9 +220,13 @@ func (c *Cluster) reconfigure(ctx context.Context, through []*Member, change fun
 	t := time.NewTicker(probeEvery)
 	defer t.Stop()
 	for {
-		err := change(ctx, cli)
-		if !errors.Is(err, rpctypes.ErrUnhealthy) && !errors.Is(err, rpctypes.ErrMemberNotEnoughStarted) {
-			return err
+		try, cancel := context.WithTimeout(ctx, changeTimeout)
+		list, err := cli.MemberList(try)
+		if err == nil {
+			err = change(try, cli, list.Members)
+		}
+		if cancel(); err == nil {
+			return nil
 		}
 		select {
 		case <-ctx.Done():

@@ -57,6 +57,9 @@ type Place struct {
 	Socket string
 	// Binary takes the place of Config.Binary.
 	Binary string
+	// Prepare is called before each start, on a thread that starts this process and no other. The
+	// process inherits what Prepare does to the thread.
+	Prepare func() error
 }
 
 func (p Place) host() string { return cmp.Or(p.Host, "127.0.0.1") }

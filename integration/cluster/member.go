@@ -90,7 +90,7 @@ func (m *Member) Start() error {
 		return err
 	}
 	command := slices.Concat(m.place.Command, []string{m.binary}, m.args())
-	p, err := startProcess(command[0], command[1:], environ(m.cluster.cfg.Env), m.LogPath())
+	p, err := startProcess(command[0], command[1:], environ(m.cluster.cfg.Env), m.LogPath(), m.place.Prepare)
 	if err != nil {
 		return fmt.Errorf("member %s: %w", m.Name, err)
 	}

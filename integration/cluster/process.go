@@ -20,7 +20,7 @@ type process struct {
 //
 // The kernel delivers the parent's death by thread, so the thread that starts
 // the process must live as long as it: the goroutine that waits holds it.
-func startProcess(path string, args, env []string, logPath string) (*process, error) {
+func startProcess(path string, args, env []string, logPath string, prepare func() error) (*process, error) {
 	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, err
@@ -33,9 +33,16 @@ func startProcess(path string, args, env []string, logPath string) (*process, er
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
 		defer log.Close()
-		err := cmd.Start()
+		var err error
+		if prepare == nil {
+			defer runtime.UnlockOSThread()
+		} else {
+			err = prepare() // the thread ends with the goroutine
+		}
+		if err == nil {
+			err = cmd.Start()
+		}
 		started <- err
 		if err == nil {
 			p.err = cmd.Wait()
