@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"os"
-	"runtime"
 	"sync"
 	"time"
 
@@ -155,22 +154,8 @@ func (e *Emulated) Close() (err error) {
 }
 
 // openTUN makes a device in a network namespace whose packets are the file's.
-func openTUN(namespace, device string) (f *os.File, err error) {
-	ns, err := os.Open(namespace)
-	if err != nil {
-		return nil, err
-	}
-	defer ns.Close()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		runtime.LockOSThread() // the thread ends with the goroutine
-		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err == nil {
-			f, err = tunHere(device)
-		}
-	}()
-	<-done
-	return f, err
+func openTUN(namespace, device string) (*os.File, error) {
+	return inside(namespace, func() (*os.File, error) { return tunHere(device) })
 }
 
 func tunHere(device string) (*os.File, error) {

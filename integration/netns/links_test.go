@@ -1,6 +1,7 @@
 package netns
 
 import (
+	"context"
 	"testing"
 	"time"
 )
@@ -25,6 +26,24 @@ func TestLinks(t *testing.T) {
 				t.Errorf("with %v cut: a datagram over %v is answered: %v", c.cut, k, !want)
 			}
 		}
+	}
+}
+
+// TestCut: Cut returns when links are as it says, and not while they are otherwise.
+func TestCut(t *testing.T) {
+	l := links(t, 3)
+	for _, cut := range [][]Link{{{0, 1}}, Around(2, 3), nil} {
+		if err := l.Cut(t.Context(), cut); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if l.await(ended, []Link{{0, 1}}) == nil {
+		t.Error("a link that works is seen to be cut")
+	}
+	if err := l.Cut(t.Context(), Both(0, 1)); err != nil || l.await(ended, []Link{{0, 1}}) == nil {
+		t.Errorf("a link that is cut is seen to work (%v)", err)
 	}
 }
 

@@ -1,0 +1,84 @@
+package measure
+
+import (
+	"fmt"
+	"html"
+	"math"
+	"strings"
+)
+
+const (
+	courseWidth  = 1100
+	courseHeight = 340
+	courseRight  = 130 // legend
+	// courseDot is the size of a point. Of those that fall on one place one is drawn.
+	courseDot = 2
+)
+
+// A Point is a value at a time in seconds.
+type Point struct{ Time, Value float64 }
+
+// A Series is what was measured over time.
+type Series struct {
+	Name   string
+	Colour int // from 0
+	Points []Point
+	// Joined points are a line.
+	Joined bool
+}
+
+// A Band is a stretch of time in which something happened, in seconds.
+type Band struct {
+	Name     string
+	From, To float64
+}
+
+// Course draws series over the first seconds of a run, with the bands shaded behind them.
+func Course(title string, seconds float64, y Axis, series []Series, bands []Band) []byte {
+	low, high := math.Inf(1), math.Inf(-1)
+	for _, s := range series {
+		for _, p := range s.Points {
+			low, high = min(low, p.Value), max(high, p.Value)
+		}
+	}
+	const bottom, right = courseHeight - plotBottom, courseWidth - courseRight
+	across, up := newAxis(0, seconds, Axis{Label: "seconds"}, plotLeft, right), newAxis(low, high, y, bottom, plotTop)
+	var b strings.Builder
+	open(&b, title, "", courseWidth, courseHeight)
+	for _, t := range up.ticks {
+		fmt.Fprintf(&b, `<path class="grid" d="M%d %.1fH%d"/><text class="faint" x="%d" y="%.1f" text-anchor="end">%s</text>`, plotLeft, up.at(t), right, plotLeft-8, up.at(t)+4, Format(t))
+	}
+	across.draw(&b, plotTop, bottom)
+	fmt.Fprintf(&b, `<text class="faint" transform="translate(16 %d) rotate(-90)" text-anchor="middle">%s</text>`, (bottom+plotTop)/2, html.EscapeString(y.Label))
+	for _, band := range bands {
+		x, name := across.at(band.From), html.EscapeString(band.Name)
+		width := max(across.at(band.To)-x, 1)
+		fmt.Fprintf(&b, `<rect class="f6" opacity=".16" x="%.1f" y="%d" width="%.1f" height="%d"><title>%s</title></rect>`, x, plotTop, width, bottom-plotTop, name)
+		if width > 1.5*plotLetter {
+			fmt.Fprintf(&b, `<text class="faint" font-size="11" transform="translate(%.1f %d) rotate(-90)" text-anchor="end">%s</text>`, x+width-3, plotTop+4, name)
+		}
+	}
+	for i, s := range series {
+		s.draw(&b, across, up)
+		ly := plotTop + 10 + 20*i
+		fmt.Fprintf(&b, `<circle class="f%d" cx="%d" cy="%d" r="4"/><text x="%d" y="%d">%s</text>`, s.Colour%colours, right+20, ly, right+32, ly+4, html.EscapeString(s.Name))
+	}
+	b.WriteString("</svg>\n")
+	return []byte(b.String())
+}
+
+func (s *Series) draw(b *strings.Builder, across, up *axis) {
+	fmt.Fprintf(b, `<path class="line s%d" stroke-linecap="round" stroke-linejoin="round" d="`, s.Colour%colours)
+	drawn := map[[2]int]bool{}
+	for i, p := range s.Points {
+		x, y := across.at(p.Time), up.at(p.Value)
+		switch place := [2]int{int(x / courseDot), int(y / courseDot)}; {
+		case s.Joined && i > 0:
+			fmt.Fprintf(b, "L%.1f %.1f", x, y)
+		case !drawn[place]:
+			drawn[place] = true
+			fmt.Fprintf(b, "M%.1f %.1fh.5", x, y)
+		}
+	}
+	b.WriteString(`"/>`)
+}
