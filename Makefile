@@ -27,7 +27,7 @@ RUNS     ?= 40
 SLOWEST  := raftdv integration/failover fabric/udp
 # Tested without the race detector: it makes the build of all of etcd take minutes more, for a package that only parses flags, and
 # explorations, simulations and rules ten times as long, which run in one goroutine. What uses them is tested with it: raftdv, ordered's groups.
-NORACE   := cmd/etcd-dv cmd/raftdv barrier docs/dashboards/generate fabric/sim integration/simulate integration/storm internal/patch internal/tidy ordered raftdv/claims raftdv/election
+NORACE   := cmd/etcd-dv cmd/raftdv barrier docs/dashboards/generate fabric/sim integration/jepsen integration/simulate integration/storm internal/patch internal/tidy ordered raftdv/claims raftdv/election
 
 .PHONY: help
 help: ## list the targets
@@ -68,6 +68,14 @@ ATTACKS_PAGE ?= $(BUILD)/claims.md
 attacks: build stock liar ## leaders that lie, simulated and real, beside stock etcd; 3 minutes (ATTACKS='two-logs --members=5,7'; ATTACKS_PAGE=docs/claims.md renews its table)
 	@$(BIN)/raftdv attack $(ATTACKS) | tee $(BUILD)/attacks.md
 	@page=$$(sed -e '/^<!-- attacks/r $(BUILD)/attacks.md' -e '/^| attack |/,/^$$/{/^|/d}' docs/claims.md); echo "$$page" >$(ATTACKS_PAGE)
+
+JEPSEN ?= --members=3,5
+JEPSEN_PAGE ?= $(BUILD)/jepsen.md
+
+.PHONY: jepsen
+jepsen: build stock ## all workloads and nemeses, 15 minutes for each size and transport; resumable (JEPSEN=--members=3; JEPSEN_PAGE=docs/jepsen.md renews its table)
+	@$(BIN)/raftdv jepsen --transport=dv,stock --nemesis=all --time-limit=300 --test-count=3 --seed=1 --resume --store=$(RESULTS)/store --table=$(BUILD)/jepsen-table.md $(JEPSEN)
+	@page=$$(sed -e '/^<!-- jepsen/r $(BUILD)/jepsen-table.md' -e '/^| longest time/,/^$$/{/^|/d}' docs/jepsen.md); echo "$$page" >$(JEPSEN_PAGE)
 
 .PHONY: demo
 demo: build stock ## start a cluster, kill its leader, check that nothing is lost; stock etcd beside it (DEMO=--tls …)
@@ -158,7 +166,7 @@ test-lines: ## repeat the result lines of the last make test, as go test -v prin
 # What takes longer than a change should wait for. A part is what stands behind make, with commas for spaces.
 LONG ?= explore,STATES=1500000,WORLDS=2000 \
 	storms,STORMS=60,FIRST=1 storms,STORMS=60,FIRST=61 storms,STORMS=60,FIRST=121 \
-	commands browser-test faults monitoring elections sim invariants fuzz package-test test-rdma rolling-swap far returns attacks robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
+	commands browser-test faults monitoring elections sim invariants fuzz package-test test-rdma rolling-swap far returns attacks jepsen robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
 
 # All that the outcome of a part depends on: files but for what was built, and variables that were given.
 inputs = { find . -path ./.git -prune -o -path ./$(BUILD) -prune -o -path ./bin -prune -o -type f -print0 | sort -z | xargs -0 sha256sum; \
@@ -183,7 +191,7 @@ commands: ## run the commands that the documentation shows and make test does no
 	@$(GO) test -v -count=1 -timeout $(TIMEOUT) ./integration/commands -long
 
 # Packages with tests whose names begin with TestBrowser.
-PAGES := integration/browser integration/dashboard integration/demo
+PAGES := integration/browser integration/dashboard integration/demo integration/jepsen
 
 .PHONY: browser-test
 browser-test: patch ## click through the pages in Chromium, on real clusters; leaves screenshots in .build/screenshots; links are cut only as root

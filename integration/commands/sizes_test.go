@@ -36,6 +36,7 @@ var sizes = []size{
 	{of: "make stock"},
 	{of: "make liar"},
 	{of: "make attacks", by: "attacks"},
+	{of: "make jepsen", by: "jepsen"},
 	{of: "make notices", add: "BIN=$other"},
 	{of: "make install", add: "DESTDIR=$other"},
 	{of: "make uninstall", add: "DESTDIR=$other"},
@@ -91,6 +92,10 @@ var sizes = []size{
 	{of: "raftdv status", add: asked},
 	{of: "raftdv dashboard", add: asked + " --listen=127.0.0.1:0", until: "until Ctrl-C"},
 	{of: "raftdv attack", add: "--stock="},
+	{of: "raftdv jepsen serve", add: "--port=0", until: "until Ctrl-C", root: true},
+	{of: "raftdv jepsen check", root: true},
+	{of: "raftdv jepsen replay", root: true},
+	{of: "raftdv jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
 	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"}, // of raftdv attack
 	{of: "raftdv evidence", add: asked},
 	{of: "raftdv elections", add: asked},

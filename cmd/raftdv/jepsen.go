@@ -1,0 +1,317 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/raftdv/dv/integration/jepsen"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+)
+
+// Jepsen's exit codes, beside 0.
+const (
+	exitInvalid      = 1
+	exitUnknown      = 2
+	exitBadArguments = 254
+	exitCrashed      = 255
+)
+
+// jepsenSeeds: a seed that nobody has named is below this, and so easy to type.
+const jepsenSeeds = 1_000_000
+
+// jepsenOptions are the flags of raftdv jepsen and its commands.
+type jepsenOptions struct {
+	test                jepsen.Test
+	transports          []string
+	members             []int
+	concurrency         string
+	timeLimit, interval float64
+	count               int
+	resume              bool
+	store, table        string
+	dv, stock           string
+	checkSeconds        float64
+	checkMemory         string
+}
+
+func newJepsenCmd() *cobra.Command {
+	var o jepsenOptions
+	cmd := &cobra.Command{
+		Use:   "jepsen",
+		Short: "Break a cluster under load as Jepsen does, and check what its clients were told",
+		Long: `Jepsen starts a cluster on this machine, runs workloads on it while a nemesis breaks
+members, links and disks, and checks the history. It needs no root and no SSH, and
+touches no cluster of yours. Each test leaves its history, results, logs and a report
+in store/<name>/<time>/. docs/jepsen.md explains workloads, faults and verdicts.
+
+These flags are Jepsen's, or those of its test of etcd: --workload, --nemesis,
+--time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count,
+--serializable. The other flags are ours, and so are the workload lease and the
+nemeses one-way, bridge, flap, disk and swap. Workloads run together, faults in turn.
+
+Exit codes are Jepsen's: 0 valid, 1 not valid, 2 unknown, 254 bad arguments, 255 the
+tool crashed or could not run. With both transports the code is that of dv.`,
+		Example: `  raftdv jepsen --transport dv,stock --nemesis partition,kill --time-limit 60
+  raftdv jepsen --members 5 --nemesis all --time-limit 300
+  raftdv jepsen --workload register --nemesis partition --serializable   # not valid: see the report`,
+		Args: jepsenArgs(cobra.NoArgs),
+		RunE: jepsenRun(o.run),
+	}
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return badArguments(err) })
+	f := cmd.Flags()
+	f.StringSliceVarP(&o.test.Workloads, "workload", "w", []string{"all"}, "all, or some of "+strings.Join(workload.Names(), ","))
+	f.StringSliceVar(&o.test.Nemeses, "nemesis", []string{"none"}, "none, all, or some of "+strings.Join(jepsen.Nemeses(), ","))
+	f.Float64Var(&o.timeLimit, "time-limit", 60, "seconds for which clients run")
+	f.Float64Var(&o.interval, "nemesis-interval", 5, "mean seconds for which a fault lasts, and between two")
+	f.Float64VarP(&o.test.Rate, "rate", "r", 200, "operations a second, of all clients together")
+	f.StringVar(&o.concurrency, "concurrency", "2n", "clients: a number, or so many for each member as in 2n")
+	f.IntVar(&o.test.OpsPerKey, "ops-per-key", 200, "operations on a register, a set or a group of keys, until the next one is begun")
+	f.BoolVar(&o.test.Serializable, "serializable", false, "members answer reads alone, and so with stale values at times")
+	f.IntVar(&o.count, "test-count", 1, "how many tests to run, each with the next seed")
+	f.Uint64Var(&o.test.Seed, "seed", 0, "what the schedule of faults follows from (default: a new one)")
+	f.StringSliceVar(&o.transports, "transport", []string{jepsen.DV}, "dv, stock, or both: the same schedule, one after the other")
+	f.IntSliceVar(&o.members, "members", []int{3}, "sizes of the cluster, 3 to 9")
+	f.BoolVar(&o.resume, "resume", false, "do not run again what the store has with the same flags, seed and programs")
+	f.StringVar(&o.table, "table", "", "file to write the closing table to")
+	o.addRunFlags(f)
+	cmd.AddCommand(o.newCheckCmd(), o.newReplayCmd(), o.newServeCmd(), &cobra.Command{
+		Use: "inside DIR", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return jepsen.Inside(cmd.Context(), args[0], cmd.OutOrStdout())
+		},
+	})
+	return cmd
+}
+
+func (o *jepsenOptions) addRunFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.dv, "dv", "", "etcd-dv (default: the one beside this program)")
+	f.StringVar(&o.stock, "stock", "", "stock etcd (default: the etcd beside this program)")
+	o.addStoreFlag(f)
+	o.addCheckFlags(f)
+}
+
+func (o *jepsenOptions) addStoreFlag(f *pflag.FlagSet) {
+	f.StringVar(&o.store, "store", "store", "folder of the tests")
+}
+
+func (o *jepsenOptions) addCheckFlags(f *pflag.FlagSet) {
+	f.Float64Var(&o.checkSeconds, "check-time", 120, "seconds that the checkers of a test may take; what is left is unknown")
+	f.StringVar(&o.checkMemory, "check-memory", "2GiB", "memory that they may take, likewise")
+}
+
+func badArguments(err error) error {
+	if err == nil {
+		return nil
+	}
+	return exitError{exitBadArguments, err}
+}
+
+func jepsenArgs(check cobra.PositionalArgs) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error { return badArguments(check(cmd, args)) }
+}
+
+// jepsenRun gives errors and panics their exit code: 1 and 2, which they would have, are verdicts.
+func jepsenRun(run func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) (err error) {
+		defer func() {
+			if p := recover(); p != nil {
+				err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+			}
+			if err != nil && !errors.As(err, new(exitError)) && cmd.Context().Err() == nil {
+				err = exitError{exitCrashed, err}
+			}
+		}()
+		return run(cmd, args)
+	}
+}
+
+func fromSeconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
+
+func (o *jepsenOptions) limits() (jepsen.Limits, error) {
+	memory, err := humanize.ParseBytes(o.checkMemory)
+	if err != nil {
+		return jepsen.Limits{}, badArguments(fmt.Errorf("--check-memory=%s: use a size such as 2GiB", o.checkMemory))
+	}
+	if fromSeconds(o.checkSeconds) <= 0 {
+		return jepsen.Limits{}, badArguments(fmt.Errorf("--check-time=%v: use more than 0 seconds", o.checkSeconds))
+	}
+	return jepsen.Limits{Time: fromSeconds(o.checkSeconds), Memory: memory}, nil
+}
+
+// plan returns the tests in groups that have one schedule.
+func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
+	base := o.test
+	base.TimeLimit, base.Interval = fromSeconds(o.timeLimit), fromSeconds(o.interval)
+	if slices.Equal(base.Workloads, []string{"all"}) {
+		base.Workloads = workload.Names()
+	}
+	if slices.Equal(base.Nemeses, []string{"all"}) {
+		base.Nemeses = jepsen.Nemeses()
+	} else if slices.Equal(base.Nemeses, []string{"none"}) {
+		base.Nemeses = nil
+	}
+	number, each := strings.CutSuffix(o.concurrency, "n")
+	clients, err := strconv.ParseInt(number, 10, 32)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("--concurrency=%s: use a number, or one with n behind it for so many for each member", o.concurrency)
+	case o.count < 1 || len(o.members) == 0 || len(o.transports) == 0:
+		return nil, errors.New("there is no test to run: --test-count, --members and --transport need one at least")
+	case len(o.transports) > 2 || len(o.transports) == 2 && o.transports[0] == o.transports[1]:
+		return nil, errors.New("--transport: name each once")
+	}
+	for _, base.Members = range o.members {
+		if base.Concurrency = int(clients); each {
+			base.Concurrency *= base.Members
+		}
+		for i := range uint64(o.count) {
+			var group []*jepsen.Test
+			for _, transport := range o.transports {
+				t := base
+				t.Transport, t.Seed = transport, base.Seed+i
+				if err := t.Validate(); err != nil {
+					return nil, err
+				}
+				if err := t.Plan(); err != nil {
+					return nil, err
+				}
+				group = append(group, &t)
+			}
+			groups = append(groups, group)
+		}
+	}
+	return groups, nil
+}
+
+func (o *jepsenOptions) run(cmd *cobra.Command, _ []string) error {
+	if !cmd.Flags().Changed("seed") {
+		if o.resume {
+			return badArguments(errors.New("--resume: name the --seed to go on with"))
+		}
+		o.test.Seed = rand.Uint64N(jepsenSeeds)
+	}
+	groups, err := o.plan()
+	if err != nil {
+		return badArguments(err)
+	}
+	return o.runAll(cmd.Context(), cmd.OutOrStdout(), groups)
+}
+
+// findPrograms tells the tests what they run.
+func (o *jepsenOptions) findPrograms(tests []*jepsen.Test) (err error) {
+	programs := map[string]jepsen.Program{}
+	for _, t := range tests {
+		t.Programs = programs
+		for _, transport := range t.Needs() {
+			path, name, target := o.dv, "etcd-dv", "build"
+			if transport == jepsen.Stock {
+				path, name, target = o.stock, "etcd", "stock"
+			}
+			if programs[transport].Path != "" {
+				continue
+			}
+			if path == "" {
+				if path, err = besideUs(name); err != nil {
+					return fmt.Errorf("there is no %s beside this program: build it with make %s, or name it with --%s", name, target, transport)
+				}
+			}
+			if path, err = filepath.Abs(path); err == nil {
+				_, err = exec.LookPath(path)
+			}
+			if err == nil {
+				programs[transport], err = jepsen.NewProgram(path)
+			}
+			if err != nil {
+				return fmt.Errorf("--%s: %w", transport, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*jepsen.Test) error {
+	limits, err := o.limits()
+	if err != nil {
+		return err
+	}
+	if err := o.findPrograms(slices.Concat(groups...)); err != nil {
+		return badArguments(err)
+	}
+	var entries []jepsen.Entry
+	for _, group := range groups {
+		at := time.Now()
+		for _, t := range group {
+			fmt.Fprintln(out, t.Command())
+			e, done := jepsen.Entry{}, false
+			if o.resume {
+				e, done = jepsen.Store(o.store).Done(t)
+			}
+			if !done {
+				if e, err = o.runOne(ctx, out, t, at, limits); err != nil {
+					return err
+				}
+			}
+			entries = append(entries, e)
+			writeEntry(out, e)
+		}
+	}
+	var table strings.Builder
+	jepsen.WriteTable(&table, jepsen.Compare(entries))
+	fmt.Fprint(out, &table)
+	if o.table != "" {
+		if err := os.WriteFile(o.table, []byte(table.String()), 0o644); err != nil {
+			return err
+		}
+	}
+	return verdictOf(entries)
+}
+
+func (o *jepsenOptions) runOne(ctx context.Context, out io.Writer, t *jepsen.Test, at time.Time, limits jepsen.Limits) (jepsen.Entry, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return jepsen.Entry{}, err
+	}
+	dir, err := jepsen.Store(o.store).Create(t, at)
+	if err != nil {
+		return jepsen.Entry{}, err
+	}
+	if err := jepsen.Run(ctx, dir, []string{self, "jepsen", "inside"}, out); err != nil {
+		return jepsen.Entry{}, err
+	}
+	return jepsen.Check(ctx, dir, limits)
+}
+
+func writeEntry(out io.Writer, e jepsen.Entry) {
+	jepsen.WriteResults(out, e.Results)
+	fmt.Fprintf(out, "%s: %s\n\n", e.Results.Verdict, filepath.Join(e.Dir, jepsen.ReportFile))
+}
+
+// verdictOf is the worst of the tests of dv, or of all if there is none.
+func verdictOf(entries []jepsen.Entry) error {
+	if ours := slices.DeleteFunc(slices.Clone(entries), func(e jepsen.Entry) bool { return e.Test.Transport != jepsen.DV }); len(ours) > 0 {
+		entries = ours
+	}
+	worst := slices.MaxFunc(entries, func(a, b jepsen.Entry) int { return int(a.Results.Verdict - b.Results.Verdict) })
+	switch report := filepath.Join(worst.Dir, jepsen.ReportFile); worst.Results.Verdict {
+	case workload.Invalid:
+		return exitError{exitInvalid, fmt.Errorf("the history is not valid: see %s", report)}
+	case workload.Unknown:
+		return exitError{exitUnknown, fmt.Errorf("whether the history is valid is unknown: see %s", report)}
+	}
+	return nil
+}

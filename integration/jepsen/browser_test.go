@@ -1,0 +1,44 @@
+//go:build long
+
+package jepsen
+
+import (
+	"bufio"
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/raftdv/dv/integration/browser"
+)
+
+// TestBrowserReport goes from the list of tests to an anomaly in the timeline, to porcupine's picture, and to the other transport.
+func TestBrowserReport(t *testing.T) {
+	p, u := browser.Start(t), newUser(t)
+	u.needsNamespaces()
+	u.jepsen(1, "--transport dv,stock --serializable --concurrency 10n --nemesis partition,kill --nemesis-interval 2.5 --time-limit 20 --seed 1")
+	serve := u.command(filepath.Join(u.dir, "raftdv"), "jepsen", "serve", "--port=0")
+	out, err := serve.StdoutPipe()
+	if err != nil || serve.Start() != nil {
+		t.Fatal("serve does not start: ", err)
+	}
+	defer serve.Wait()
+	defer serve.Process.Signal(os.Interrupt)
+	line, _ := bufio.NewReader(out).ReadString('\n')
+	look := func(name, shown string) {
+		t.Helper()
+		p.Wait(`document.readyState == "complete" && ` + shown)
+		p.Look("jepsen-" + name)
+	}
+	p.Navigate(regexp.MustCompile(`http://\S+`).FindString(line))
+	look("tests", `document.querySelectorAll("td a").length == 2`)
+	p.Click(`a[href^="stock-3"]`)
+	p.Wait(`document.querySelector("h1")?.textContent.startsWith("stock")`)
+	p.Click("#beside")
+	look("report", `document.querySelector("h1").textContent == "dv, 3 members: invalid" && [...document.images].filter(i => i.naturalWidth > 0).length == 2`)
+	p.Click("#checkers a")
+	p.Wait(`document.querySelector("h2:target + div .marked") != null`)
+	p.Click("nav a")
+	p.Click(`a[href="linear-register.html"]`)
+	p.Wait(`document.querySelectorAll("svg rect").length > 10`)
+}

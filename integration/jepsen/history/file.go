@@ -1,0 +1,103 @@
+package history
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/raftdv/dv/integration/journal"
+)
+
+// event is a line of a file. Its time is in nanoseconds.
+type event struct {
+	Time time.Duration `json:"time"`
+	Op
+}
+
+// A Writer writes events as they happen. Several goroutines may use it.
+type Writer struct {
+	begin time.Time
+
+	mu     sync.Mutex
+	out    *json.Encoder
+	events int
+	err    error
+}
+
+// NewWriter begins a history now.
+func NewWriter(out io.Writer) *Writer { return &Writer{begin: time.Now(), out: json.NewEncoder(out)} }
+
+// Now is the time in the history.
+func (w *Writer) Now() time.Duration { return time.Since(w.begin) }
+
+// Do writes the invocation of op, calls do, and writes the completion with what do has made of op.
+func (w *Writer) Do(op *Op, do func() Type) {
+	op.Type = Invoke
+	w.write(op)
+	op.Type = do()
+	w.write(op)
+}
+
+func (w *Writer) write(op *Op) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	e := event{w.Now(), *op}
+	e.Index = w.events
+	w.events++
+	w.err = cmp.Or(w.err, w.out.Encode(&e))
+}
+
+// Err is the first error in writing.
+func (w *Writer) Err() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.err
+}
+
+// Read returns the operations of a file, in the order of their invocations. One that did not complete
+// is info. Half a line at the end is left out: its writer was killed.
+func Read(in io.Reader) ([]*Op, error) {
+	var ops []*Op
+	open, lines := map[Process]*Op{}, 0
+	var last time.Duration
+	take := func(line []byte) error {
+		lines++
+		var e event
+		if err := json.Unmarshal(line, &e); err != nil {
+			return err
+		}
+		op := open[e.Process]
+		switch last = e.Time; {
+		case e.Type == Invoke && op == nil:
+			e.Begin = e.Time
+			open[e.Process], ops = &e.Op, append(ops, &e.Op)
+		case op != nil && (e.Type == OK || e.Type == Fail || e.Type == Info):
+			e.Index, e.Begin, e.End = op.Index, op.Begin, e.Time
+			*op = e.Op
+			delete(open, e.Process)
+		default:
+			return fmt.Errorf("%q of process %d is out of turn: a process invokes an operation, and completes it as ok, fail or info", e.Type, e.Process)
+		}
+		return nil
+	}
+	if _, err := journal.Read(in, take, take); err != nil {
+		return nil, fmt.Errorf("line %d: %w", lines, err)
+	}
+	for _, op := range open {
+		op.Type, op.End, op.Error = Info, last, "the history ends before the answer"
+	}
+	return ops, nil
+}
+
+// Where returns the operations that keep accepts.
+func Where(ops []*Op, keep func(*Op) bool) (kept []*Op) {
+	for _, op := range ops {
+		if keep(op) {
+			kept = append(kept, op)
+		}
+	}
+	return kept
+}

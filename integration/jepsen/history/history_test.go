@@ -1,0 +1,49 @@
+package history
+
+import (
+	"bytes"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+// TestFile: what was written is read again, and an operation without an end is info.
+func TestFile(t *testing.T) {
+	var file bytes.Buffer
+	w := NewWriter(&file)
+	read, fault, open := Op{Process: 3, Workload: "set", F: "read", Member: "m1"}, Op{Process: Nemesis, F: "start"}, Op{F: "add", Value: Value{Value: 7}}
+	var broken string
+	w.Do(&read, func() Type {
+		w.Do(&fault, func() Type { return Fail })
+		read.Value = Value{List: []int{1, 2}, Revision: 9}
+		return OK
+	})
+	w.Do(&open, func() Type { broken = file.String() + `{"time":`; return OK })
+	if w.Err() != nil || !strings.Contains(broken, `"process":"nemesis"`) {
+		t.Fatalf("%v:\n%s", w.Err(), broken)
+	}
+	ops, err := Read(strings.NewReader(broken))
+	if err != nil || len(ops) != 3 {
+		t.Fatalf("%d operations: %v", len(ops), err)
+	}
+	if a, b := ops[0], ops[1]; a.Begin > b.Begin || b.Begin > b.End || b.End > a.End || b.Index != 1 || b.Process != Nemesis || b.Type != Fail {
+		t.Errorf("%+v is not within %+v", b, a)
+	}
+	if read.Begin, read.End = ops[0].Begin, ops[0].End; !reflect.DeepEqual(*ops[0], read) {
+		t.Errorf("read %+v, wrote %+v", *ops[0], read)
+	}
+	if last := ops[2]; last.Type != Info || last.Index != 4 || last.Value.Value != 7 || last.Latest() <= last.End {
+		t.Errorf("an operation without an end is %+v", last)
+	}
+}
+
+func TestOutOfTurn(t *testing.T) {
+	const invoke, ok = `{"process":1,"type":"invoke"}` + "\n", `{"process":1,"type":"ok"}` + "\n"
+	for file, want := range map[string]string{
+		ok: "line 1", invoke + invoke: "line 2", invoke + ok + ok: "line 3", invoke + "{\n": "line 2", invoke + `{"process":1,"type":"fine"}` + "\n": "line 2",
+	} {
+		if _, err := Read(strings.NewReader(file)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want an error about %s", file, err, want)
+		}
+	}
+}

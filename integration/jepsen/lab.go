@@ -1,0 +1,197 @@
+package jepsen
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/netns"
+)
+
+const (
+	// retryEvery paces a question that is asked until the answer is good.
+	retryEvery = 20 * time.Millisecond
+	// logFile is a member's, in a folder with its name.
+	logFile = "etcd.log"
+)
+
+// lab is a cluster on hosts with a network namespace and a disk each. The nemesis owns it; clients only call client.
+type lab struct {
+	test    *Test
+	dir     string // of the test
+	network *netns.Network
+	cluster *cluster.Cluster
+	struck  int // faults so far
+
+	mu    sync.Mutex // guards the members and clients of hosts against clients
+	hosts []*host
+}
+
+// host runs one member at a time. Without one its fields are nil.
+type host struct {
+	disk   *disk
+	member *cluster.Member
+	client *clientv3.Client
+}
+
+// open starts the cluster in a temporary folder. The lab is closed also if that fails.
+func (l *lab) open(ctx context.Context, tmp string) (err error) {
+	if l.network, err = netns.New(ctx, l.test.Members); err != nil {
+		return err
+	}
+	for range l.test.Members {
+		l.hosts = append(l.hosts, new(host))
+	}
+	l.cluster, err = cluster.New(ctx, cluster.Config{Binary: l.test.Programs[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place})
+	if err != nil {
+		return err
+	}
+	for i, m := range l.cluster.Members() {
+		err = errors.Join(err, l.connect(i, m))
+	}
+	return err
+}
+
+// place puts a new member on the first host that is free. Its log goes to the store.
+func (l *lab) place(_ int, dir string) (cluster.Place, error) {
+	i := slices.IndexFunc(l.hosts, func(h *host) bool { return h.disk == nil })
+	if i < 0 {
+		return cluster.Place{}, errors.New("no host is free")
+	}
+	d, err := newDisk(filepath.Join(dir, "data"))
+	if err != nil {
+		return cluster.Place{}, err
+	}
+	l.hosts[i].disk = d
+	p, err := l.network.Place(i, dir)
+	if slices.Contains(l.test.Nemeses, "disk") {
+		p.Prepare = d.intercept
+	}
+	logs := filepath.Join(l.dir, filepath.Base(dir))
+	return p, errors.Join(err, os.MkdirAll(logs, 0o755), os.Symlink(filepath.Join(logs, logFile), filepath.Join(dir, "log")))
+}
+
+// connect lets the clients of a host ask m, which may be nil.
+func (l *lab) connect(i int, m *cluster.Member) (err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	h := l.hosts[i]
+	if h.client != nil {
+		h.client.Close()
+	}
+	if h.member, h.client = m, nil; m != nil {
+		h.client, err = m.Client()
+	}
+	return err
+}
+
+func (l *lab) client(i int) workload.Client {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if h := l.hosts[i]; h.member != nil {
+		return workload.Client{Client: h.client, Member: h.member.Name}
+	}
+	return workload.Client{}
+}
+
+func (l *lab) members(hosts []int) (members []*cluster.Member) {
+	for _, i := range hosts {
+		members = append(members, l.hosts[i].member)
+	}
+	return members
+}
+
+func (l *lab) remove(ctx context.Context, i int) error {
+	h := l.hosts[i]
+	if err := l.cluster.Leave(ctx, h.member); err != nil {
+		return err
+	}
+	err := errors.Join(l.connect(i, nil), h.disk.close())
+	h.disk = nil
+	return err
+}
+
+func (l *lab) add(ctx context.Context, i int) error {
+	m, err := l.cluster.Add(ctx)
+	return errors.Join(err, l.connect(i, m))
+}
+
+// order returns the hosts as a fault takes them: that of the leader, then those of the followers.
+func (l *lab) order(ctx context.Context, f *Fault) (order []int, err error) {
+	err = until(ctx, recoverTimeout, func(ctx context.Context) error {
+		leads, term := -1, uint64(0)
+		for i, h := range l.hosts {
+			s, err := h.client.Status(ctx, h.member.ClientURL)
+			if err != nil {
+				return fmt.Errorf("status of %s: %w", h.member.Name, err)
+			}
+			if s.RaftTerm > term {
+				leads, term = -1, s.RaftTerm
+			}
+			if s.RaftTerm == term && s.Leader == s.Header.MemberId {
+				leads = i
+			}
+		}
+		if leads < 0 {
+			return errors.New("no member leads")
+		}
+		order = []int{leads}
+		for _, place := range f.Followers {
+			order = append(order, (leads+1+place)%len(l.hosts))
+		}
+		return nil
+	})
+	return order, err
+}
+
+func (l *lab) close() (err error) {
+	for i, h := range l.hosts {
+		if h.member != nil {
+			h.member.Kill()
+		}
+		if err = errors.Join(err, l.connect(i, nil)); h.disk != nil {
+			err = errors.Join(err, h.disk.close())
+		}
+	}
+	if l.cluster != nil {
+		l.cluster.Close()
+	}
+	if l.network != nil {
+		err = errors.Join(err, l.network.Close())
+	}
+	return err
+}
+
+// until calls try until it succeeds, and returns its last error when the time is up. A try gets as long as a client's request.
+func until(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
+	for begin := time.Now(); ; {
+		once, cancel := context.WithTimeout(ctx, workload.Timeout)
+		err := try(once)
+		cancel()
+		if err == nil {
+			return nil
+		}
+		if time.Since(begin) > timeout || !sleep(ctx.Done(), retryEvery) {
+			return fmt.Errorf("after %v: %w", time.Since(begin).Round(time.Second), err)
+		}
+	}
+}
+
+// sleep reports whether d has passed before stop was closed.
+func sleep(stop <-chan struct{}, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-stop:
+		return false
+	}
+}

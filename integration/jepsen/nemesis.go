@@ -1,0 +1,262 @@
+package jepsen
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/netns"
+)
+
+const (
+	// flapLeast and flapMost bound how long a link that flaps stays as it is: from about one of raft's heartbeats to
+	// more than its election timeout.
+	flapLeast, flapMost = 100 * time.Millisecond, 1300 * time.Millisecond
+	// seeTimeout bounds the wait for a fault to show.
+	seeTimeout = 10 * time.Second
+)
+
+// A strike makes a fault, and says how it has seen it. order has all hosts, the leader's first. heal, which may be nil, is called also
+// after an error.
+type strike func(ctx context.Context, l *lab, order []int) (seen string, heal healer, err error)
+
+// A healer undoes a fault, and says what else was seen of it.
+type healer func(ctx context.Context) (seen string, err error)
+
+type faultKind struct {
+	nemesis, target string
+	strike          strike
+	members         int // that it needs, if more than any test has
+}
+
+// faultKinds are all that the nemeses do; docs/jepsen.md explains them.
+var faultKinds = []faultKind{
+	{"kill", "leader", kill(leader), 0},
+	{"kill", "follower", kill(follower), 0},
+	{"kill", "majority", kill(majority), 0},
+	{"kill", "all", kill(everybody), 0},
+	{"pause", "leader", pause(leader), 0},
+	{"pause", "follower", pause(follower), 0},
+	{"pause", "majority", pause(majority), 0},
+	{"partition", "leader", cut(aroundLeader), 0},
+	{"partition", "followers", cut(func(o []int) []netns.Link { return both(o[:len(o)/2+1], o[len(o)/2+1:]) }), 0},
+	{"partition", "leader-minority", cut(func(o []int) []netns.Link { return both(o[:(len(o)-1)/2], o[(len(o)-1)/2:]) }), 5},
+	{"partition", "ring", cut(ring), 5},
+	{"one-way", "to-leader", cut(func(o []int) []netns.Link { return oneWay(o[1:], o[:1]) }), 0},
+	{"one-way", "from-leader", cut(func(o []int) []netns.Link { return oneWay(o[:1], o[1:]) }), 0},
+	{"one-way", "to-follower", cut(func(o []int) []netns.Link { return oneWay(o[:1], o[1:2]) }), 0},
+	{"bridge", "follower", cut(func(o []int) []netns.Link { return both(o[:len(o)/2], o[len(o)/2+1:]) }), 0},
+	{"bridge", "leader", cut(func(o []int) []netns.Link { return both(o[1:len(o)/2+1], o[len(o)/2+1:]) }), 0},
+	{"flap", "leader", flap(aroundLeader), 0},
+	{"flap", "link", flap(func(o []int) []netns.Link { return both(o[:1], o[1:2]) }), 0},
+	{"disk", "stall-leader", stall(leader), 0},
+	{"disk", "stall-follower", stall(follower), 0},
+	{"disk", "full-leader", fill(leader), 0},
+	{"disk", "full-follower", fill(follower), 0},
+	{"member", "leader", replace(leader), 0},
+	{"member", "follower", replace(follower), 0},
+	{"swap", "leader", swap(leader), 0},
+	{"swap", "follower", swap(follower), 0},
+}
+
+// A choice picks hosts from the order of a fault.
+type choice func(order []int) []int
+
+func leader(order []int) []int    { return order[:1] }
+func follower(order []int) []int  { return order[1:2] }
+func majority(order []int) []int  { return order[:len(order)/2+1] }
+func everybody(order []int) []int { return order }
+
+func oneWay(from, to []int) (links []netns.Link) {
+	for _, i := range from {
+		for _, j := range to {
+			links = append(links, netns.Link{From: i, To: j})
+		}
+	}
+	return links
+}
+
+func both(a, b []int) []netns.Link { return append(oneWay(a, b), oneWay(b, a)...) }
+
+func aroundLeader(order []int) []netns.Link { return both(order[:1], order[1:]) }
+
+// ring lets each member reach a majority, and no two the same: its neighbours in a ring.
+func ring(order []int) (links []netns.Link) {
+	n := len(order)
+	reach := (n/2 + 1) / 2 // on either side
+	for i := range n {
+		for j := i + reach + 1; j < i+n-reach; j++ {
+			links = append(links, netns.Link{From: order[i], To: order[j%n]})
+		}
+	}
+	return links
+}
+
+func names(members []*cluster.Member) string {
+	var all []string
+	for _, m := range members {
+		all = append(all, m.Name)
+	}
+	return strings.Join(all, ", ")
+}
+
+func each(members []*cluster.Member, do func(*cluster.Member) error) (err error) {
+	for _, m := range members {
+		err = errors.Join(err, do(m))
+	}
+	return err
+}
+
+func kill(choose choice) strike {
+	return func(_ context.Context, l *lab, order []int) (string, healer, error) {
+		victims := l.members(choose(order))
+		err := each(victims, func(m *cluster.Member) error {
+			if m.Kill(); m.Pid() != 0 {
+				return fmt.Errorf("%s still runs", m.Name)
+			}
+			return nil
+		})
+		return names(victims) + " ended", func(context.Context) (string, error) { return "", each(victims, (*cluster.Member).Start) }, err
+	}
+}
+
+func pause(choose choice) strike {
+	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
+		victims := l.members(choose(order))
+		err := each(victims, (*cluster.Member).Pause)
+		if err == nil {
+			err = each(victims, func(m *cluster.Member) error {
+				return until(ctx, seeTimeout, func(context.Context) error { return stopped(m) })
+			})
+		}
+		return "the kernel shows " + names(victims) + " as stopped", func(context.Context) (string, error) { return "", each(victims, (*cluster.Member).Resume) }, err
+	}
+}
+
+func stopped(m *cluster.Member) error {
+	p, err := procfs.NewProc(m.Pid())
+	if err != nil {
+		return err
+	}
+	stat, err := p.Stat()
+	if err == nil && stat.State != "T" {
+		err = fmt.Errorf("%s is in state %s", m.Name, stat.State)
+	}
+	return err
+}
+
+// describe names links, those that are cut both ways once.
+func (l *lab) describe(links []netns.Link) string {
+	var all []string
+	for _, k := range links {
+		ends := l.members([]int{k.From, k.To})
+		if !slices.Contains(links, netns.Link{From: k.To, To: k.From}) {
+			all = append(all, ends[0].Name+"→"+ends[1].Name)
+		} else if k.From < k.To {
+			all = append(all, ends[0].Name+"↔"+ends[1].Name)
+		}
+	}
+	return "probes are lost on " + strings.Join(all, ", ")
+}
+
+func cut(links func(order []int) []netns.Link) strike {
+	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
+		return l.describe(links(order)), func(ctx context.Context) (string, error) { return "", l.network.Cut(ctx, nil) }, l.network.Cut(ctx, links(order))
+	}
+}
+
+func flap(links func(order []int) []netns.Link) strike {
+	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
+		seen, mend, err := cut(links)(ctx, l, order)
+		if err != nil {
+			return seen, mend, err
+		}
+		stop, done, changes := make(chan struct{}), make(chan error, 1), 1
+		go func() {
+			var err error
+			rng := rand.New(rand.NewPCG(l.test.Seed, uint64(l.struck)))
+			for err == nil && sleep(stop, flapLeast+time.Duration(rng.Int64N(int64(flapMost-flapLeast)))) {
+				err = l.network.Cut(ctx, [][]netns.Link{links(order), nil}[changes%2])
+				changes++
+			}
+			done <- err
+		}()
+		return seen, func(ctx context.Context) (string, error) {
+			close(stop)
+			flapped := <-done
+			_, err := mend(ctx)
+			return fmt.Sprintf("cut and mended %d×", (changes+1)/2), errors.Join(flapped, err)
+		}, nil
+	}
+}
+
+func stall(choose choice) strike {
+	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
+		h := l.hosts[choose(order)[0]]
+		h.disk.stall()
+		return "a sync of " + h.member.Name + " hangs", func(context.Context) (string, error) { h.disk.resume(); return "", nil },
+			until(ctx, seeTimeout, func(context.Context) error { return h.disk.hangs() })
+	}
+}
+
+func fill(choose choice) strike {
+	return func(_ context.Context, l *lab, order []int) (string, healer, error) {
+		h := l.hosts[choose(order)[0]]
+		return "the disk of " + h.member.Name + " has no space left", func(context.Context) (string, error) {
+			seen := "it has ended"
+			if h.member.Pid() != 0 {
+				seen = "it still ran, and is started again"
+			}
+			h.member.Kill() // it may be about to end
+			if err := h.disk.free(); err != nil {
+				return seen, err
+			}
+			return seen, h.member.Start()
+		}, h.disk.fill()
+	}
+}
+
+// replace removes a member, and adds a new one on its host.
+func replace(choose choice) strike {
+	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
+		i := choose(order)[0]
+		name := l.hosts[i].member.Name
+		if err := l.remove(ctx, i); err != nil {
+			return "", nil, err
+		}
+		return "the cluster has removed " + name, func(ctx context.Context) (string, error) {
+			if err := l.add(ctx, i); err != nil {
+				return "", err
+			}
+			return l.hosts[i].member.Name + " has joined", nil
+		}, nil
+	}
+}
+
+// swap stops a member as an operator would, and starts it with the other transport.
+func swap(choose choice) strike {
+	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
+		m := l.hosts[choose(order)[0]].member
+		to := func(ctx context.Context, transport string) (string, error) {
+			m.Stop()
+			m.SetBinary(l.test.Programs[transport].Path)
+			if err := m.Restart(ctx); err != nil {
+				return "", err
+			}
+			states, err := m.States(ctx)
+			if err == nil && (len(states) > 0) != (transport == DV) {
+				err = fmt.Errorf("%s does not run as %s: is %s that program?", m.Name, transport, m.Binary())
+			}
+			return m.Name + " answers as " + transport, err
+		}
+		seen, err := to(ctx, map[string]string{DV: Stock, Stock: DV}[l.test.Transport])
+		return seen, func(ctx context.Context) (string, error) { return to(ctx, l.test.Transport) }, err
+	}
+}

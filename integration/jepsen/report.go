@@ -1,0 +1,177 @@
+package jepsen
+
+import (
+	"bytes"
+	"cmp"
+	"embed"
+	"errors"
+	"fmt"
+	"html/template"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/measure"
+)
+
+const (
+	// ReportFile is the first page of a test's report.
+	ReportFile = "index.html"
+	// rateSteps is how many points a rate has at most; each is of a second or more.
+	rateSteps = 300
+	// timelineOps bounds the operations of the timeline, which has so many before and after each moment of interest.
+	timelineOps                   = 10000
+	timelineBefore, timelineAfter = 15, 60
+)
+
+//go:embed pages
+var pageFiles embed.FS
+
+var pages = template.Must(template.New("").Funcs(template.FuncMap{
+	"millis":  millis,
+	"seconds": func(d time.Duration) string { return fmt.Sprintf("%.1f", d.Seconds()) },
+	"exact":   func(d time.Duration) string { return fmt.Sprintf("%.4f", d.Seconds()) },
+	"picture": pictureFile,
+	"within":  func(e Entry) string { return filepath.Base(filepath.Dir(e.Dir)) + "/" + e.Time() },
+}).ParseFS(pageFiles, "pages/*"))
+
+func pictureFile(checker string) string { return "linear-" + checker + ".html" }
+
+func writePage(dir, name string, data any) error {
+	var page bytes.Buffer
+	if err := pages.ExecuteTemplate(&page, name, data); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, name), page.Bytes(), 0o644)
+}
+
+// writeReport writes the pages of a test. Those that ran beside it, with other transports, show it on their first pages too.
+func writeReport(e Entry, ops []*history.Op) error {
+	latency, rate := plots(e.Results, ops)
+	files := map[string][]byte{"latency.svg": latency, "rate.svg": rate}
+	for _, c := range e.Results.Checkers {
+		if c.Picture != nil {
+			files[pictureFile(c.Checker)] = c.Picture
+		}
+	}
+	errs := []error{writePage(e.Dir, "timeline.html", struct {
+		Entry
+		Scenes []scene
+	}{e, scenes(e.Results, ops)})}
+	for name, content := range files {
+		errs = append(errs, os.WriteFile(filepath.Join(e.Dir, name), content, 0o644))
+	}
+	beside := slices.DeleteFunc(Store(filepath.Join(e.Dir, "..", "..")).Entries(), func(o Entry) bool {
+		return o.Results == nil || o.Time() != e.Time() || o.Test.Seed != e.Test.Seed || o.Test.Column() == e.Test.Column()
+	})
+	beside = append(beside, e)
+	slices.SortFunc(beside, func(a, b Entry) int { return cmp.Compare(a.Test.Column(), b.Test.Column()) })
+	for _, o := range beside {
+		logs, _ := fs.Glob(os.DirFS(o.Dir), "*/"+logFile) // fails for a bad pattern only
+		pictures, _ := fs.Glob(os.DirFS(o.Dir), pictureFile("*"))
+		errs = append(errs, writePage(o.Dir, ReportFile, struct {
+			Entry
+			Beside         []Entry
+			Table          [][]string
+			Logs, Pictures []string
+		}{o, beside, Compare(beside), logs, pictures}))
+	}
+	return errors.Join(errs...)
+}
+
+// plots draws how long operations took, and how many there were, by how they ended.
+func plots(r *Results, ops []*history.Op) (latency, rate []byte) {
+	var bands []measure.Band
+	for _, f := range r.Faults {
+		bands = append(bands, measure.Band{Name: f.Fault, From: f.Begin.Seconds(), To: f.Healed.Seconds()})
+	}
+	// What --rate paces. A watch lasts as long as it is meant to.
+	ops = history.Where(ops, func(op *history.Op) bool {
+		return op.Process != history.Nemesis && op.Workload != workload.Probe && op.F != "watch" && !op.Final
+	})
+	var end time.Duration
+	for _, op := range ops {
+		end = max(end, op.End)
+	}
+	step := max(time.Second, end/rateSteps)
+	var latencies, rates []measure.Series
+	for i, how := range []history.Type{history.OK, history.Fail, history.Info} {
+		took := measure.Series{Name: string(how), Colour: [...]int{0, 3, 1}[i]}
+		counted := measure.Series{Name: took.Name, Colour: took.Colour, Joined: true, Points: make([]measure.Point, end/step)}
+		for n := range counted.Points {
+			counted.Points[n].Time = (float64(n) + 0.5) * step.Seconds()
+		}
+		for _, op := range history.Where(ops, func(op *history.Op) bool { return op.Type == how }) {
+			took.Points = append(took.Points, measure.Point{Time: op.Begin.Seconds(), Value: max(measure.Millis(op.End-op.Begin), 0.1)})
+			if n := int(op.End / step); n < len(counted.Points) {
+				counted.Points[n].Value += 1 / step.Seconds()
+			}
+		}
+		latencies, rates = append(latencies, took), append(rates, counted)
+	}
+	return measure.Course("Latency", end.Seconds(), measure.Axis{Label: "milliseconds", Logarithmic: true}, latencies, bands),
+		measure.Course("Rate", end.Seconds(), measure.Axis{Label: "operations a second"}, rates, bands)
+}
+
+// A scene is a part of the timeline. Rows are events in their order, and a column has operations that do not overlap.
+type scene struct {
+	ID, Title string
+	Boxes     []box
+}
+
+type box struct {
+	*history.Op
+	Column, From, To int
+	Marked           bool
+}
+
+// scenes show what happened around each anomaly, and when each fault began.
+func scenes(r *Results, ops []*history.Op) (all []scene) {
+	left := timelineOps
+	add := func(id, title string, before, after int, marked ...int) {
+		if left <= 0 {
+			return
+		}
+		var shown []*history.Op
+		for _, index := range marked {
+			at, _ := slices.BinarySearchFunc(ops, index, func(op *history.Op, index int) int { return op.Index - index })
+			shown = append(shown, ops[max(at-before, 0):min(at+after+1, len(ops))]...)
+		}
+		slices.SortFunc(shown, func(a, b *history.Op) int { return a.Index - b.Index })
+		shown = slices.DeleteFunc(slices.Compact(shown), func(op *history.Op) bool { return op.Workload == workload.Probe && !slices.Contains(marked, op.Index) })
+		left -= len(shown)
+		all = append(all, scene{id, title, boxes(shown, marked)})
+	}
+	for _, c := range r.Checkers {
+		for i, a := range c.Anomalies {
+			add(fmt.Sprintf("%s-%d", c.Checker, i), fmt.Sprintf("%s, %s: %s", c.Checker, a.Kind, a.What), timelineBefore, timelineBefore, a.Ops...)
+		}
+	}
+	add("start", "The test begins", 0, timelineAfter, 0)
+	for i, f := range r.Faults {
+		add(fmt.Sprintf("fault-%d", i), fmt.Sprintf("%.1f s: %s", f.Begin.Seconds(), f.Fault), timelineBefore, timelineAfter, f.Index)
+	}
+	return all
+}
+
+func boxes(ops []*history.Op, marked []int) (all []box) {
+	var times, free []time.Duration // free: from when each column is
+	for _, op := range ops {
+		times = append(times, op.Begin, op.End)
+	}
+	slices.Sort(times)
+	row := func(t time.Duration) int { i, _ := slices.BinarySearch(times, t); return i + 1 }
+	for _, op := range ops {
+		column := slices.IndexFunc(free, func(t time.Duration) bool { return t < op.Begin })
+		if column < 0 {
+			column, free = len(free), append(free, 0)
+		}
+		free[column] = op.End
+		all = append(all, box{op, column + 1, row(op.Begin), row(op.End) + 1, slices.Contains(marked, op.Index)})
+	}
+	return all
+}

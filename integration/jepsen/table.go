@@ -1,0 +1,103 @@
+package jepsen
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/measure"
+)
+
+// Compare puts checked tests side by side, a column for each transport and size. The first row has the headings.
+func Compare(entries []Entry) (rows [][]string) {
+	heads := []string{"longest time without a write, ms"}
+	var columns [][]*Results
+	for _, e := range entries {
+		head := fmt.Sprintf("%s, %d members", e.Test.Transport, e.Test.Members)
+		if !slices.Contains(heads, head) {
+			heads, columns = append(heads, head), append(columns, nil)
+		}
+		i := slices.Index(heads, head) - 1
+		columns[i] = append(columns[i], e.Results)
+	}
+	rows = append(rows, heads)
+	row := func(name string, cell func([]*Results) string) {
+		cells := []string{name}
+		for _, c := range columns {
+			cells = append(cells, cell(c))
+		}
+		if strings.Join(cells[1:], "") != "" {
+			rows = append(rows, cells)
+		}
+	}
+	row("between faults", func(all []*Results) string {
+		return millis(slices.MaxFunc(all, func(a, b *Results) int { return int(a.Calm - b.Calm) }).Calm)
+	})
+	for _, k := range faultKinds {
+		name := (&Fault{Nemesis: k.nemesis, Target: k.target}).Name()
+		row(name, func(all []*Results) string { return gaps(all, name) })
+	}
+	row("operations: ok / fail / info", func(all []*Results) string {
+		n := map[history.Type]int{}
+		for _, r := range all {
+			for how, count := range r.Ops {
+				n[how] += count
+			}
+		}
+		return fmt.Sprintf("%d / %d / %d", n[history.OK], n[history.Fail], n[history.Info])
+	})
+	row("verdict", func(all []*Results) string {
+		return slices.MaxFunc(all, func(a, b *Results) int { return int(a.Verdict - b.Verdict) }).Verdict.String()
+	})
+	return rows
+}
+
+// gaps is the longest one of a fault, and if that came more than once the median and how often.
+func gaps(all []*Results, fault string) string {
+	var v measure.Values
+	for _, r := range all {
+		for _, f := range r.Faults {
+			if f.Fault == fault {
+				v = append(v, measure.Millis(f.Gap))
+			}
+		}
+	}
+	switch len(v) {
+	case 0:
+		return ""
+	case 1:
+		return fmt.Sprintf("%.0f", v[0])
+	}
+	return fmt.Sprintf("%.0f (median of %d: %.0f)", v.Stat("max"), len(v), v.Stat("p50"))
+}
+
+func millis(d time.Duration) string { return fmt.Sprintf("%.0f", measure.Millis(d)) }
+
+// WriteTable writes rows as Markdown, aligned for a terminal.
+func WriteTable(out io.Writer, rows [][]string) {
+	w := tabwriter.NewWriter(out, 0, 0, 1, ' ', 0)
+	for _, cells := range slices.Insert(slices.Clone(rows), 1, slices.Repeat([]string{"---"}, len(rows[0]))) {
+		fmt.Fprintf(w, "| %s\t|\n", strings.Join(cells, "\t| "))
+	}
+	w.Flush()
+}
+
+// WriteResults says what each checker has found.
+func WriteResults(out io.Writer, r *Results) {
+	for _, c := range r.Checkers {
+		fmt.Fprintf(out, "  %-9s  %-7s  %s\n", c.Checker, c.Verdict, c.Note)
+		if c.Doubt != "" {
+			fmt.Fprintf(out, "      %s\n", c.Doubt)
+		}
+		for i, a := range c.Anomalies {
+			if !slices.ContainsFunc(c.Anomalies[:i], func(b workload.Anomaly) bool { return a.Kind == b.Kind }) {
+				fmt.Fprintf(out, "      %s (%d×): %s; operations %v\n", a.Kind, c.Counts[a.Kind], a.What, a.Ops)
+			}
+		}
+	}
+}

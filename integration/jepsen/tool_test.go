@@ -1,0 +1,156 @@
+package jepsen
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/internal/needs"
+)
+
+// nobody is the user that runs the tool if root runs the test.
+const nobody = 65534
+
+// A user has no root, and a folder with the programs.
+type user struct {
+	*testing.T
+	dir string
+}
+
+func newUser(t *testing.T) user {
+	t.Parallel()
+	dir, err := os.MkdirTemp("", "jepsen-") // t.TempDir is for root alone, and its name too long for sockets
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	errs := []error{os.Chmod(dir, 0o777), os.Mkdir(filepath.Join(dir, "tmp"), 0o777), os.Chmod(filepath.Join(dir, "tmp"), 0o777)}
+	for _, p := range []cluster.Program{cluster.Tool, cluster.EtcdDV, cluster.Etcd} {
+		path, err := cluster.Build(t.Context(), p)
+		errs = append(errs, err, exec.Command("cp", path, dir).Run())
+	}
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+	return user{t, dir}
+}
+
+func (u user) command(program string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(u.Context(), program, args...)
+	cmd.Dir, cmd.Env = u.dir, append(os.Environ(), "TMPDIR="+filepath.Join(u.dir, "tmp"))
+	if os.Geteuid() == 0 {
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
+	}
+	return cmd
+}
+
+func (u user) needsNamespaces() {
+	needs.All(u, append(needs.Programs("unshare", "nsenter", "ip"), needs.Kernel(5, 8), needs.Need{Name: "user namespaces with bridges", Probe: func() error {
+		return u.command("unshare", "-Urnm", "ip", "link", "add", "probe0", "type", "bridge").Run()
+	}})...)
+}
+
+// jepsen runs the tool, which has to end with a code, and to leave nothing behind but its store.
+func (u user) jepsen(code int, args string) string {
+	u.Helper()
+	cmd := u.command(filepath.Join(u.dir, "raftdv"), append([]string{"jepsen"}, strings.Fields(args)...)...)
+	out, err := cmd.CombinedOutput()
+	if got := cmd.ProcessState.ExitCode(); got != code {
+		u.Fatalf("raftdv jepsen %s: exit code %d (%v), want %d:\n%s", args, got, err, code, out)
+	}
+	if left, _ := os.ReadDir(filepath.Join(u.dir, "tmp")); len(left) > 0 {
+		u.Errorf("left behind: %v", left)
+	}
+	return string(out)
+}
+
+func (u user) entries() []Entry { return Store(filepath.Join(u.dir, "store")).Entries() }
+
+// TestEveryNemesis: each is seen to act, also without root, and the store has what it should.
+func TestEveryNemesis(t *testing.T) {
+	u := newUser(t)
+	u.needsNamespaces()
+	const args = "--nemesis all --nemesis-interval 0.5 --time-limit 9 --rate 100 --seed 3"
+	out := u.jepsen(0, args)
+	e := u.entries()[0]
+	for _, name := range Nemeses() {
+		if !slices.ContainsFunc(e.Results.Faults, func(f Outcome) bool { return strings.HasPrefix(f.Fault, name) && len(f.Seen) > 0 }) {
+			t.Errorf("%s was not seen:\n%s", name, out)
+		}
+	}
+	for _, file := range []string{ReportFile, "timeline.html", "latency.svg", "rate.svg", "linear-register.html", "linear-txn.html", runLogFile, "m1/" + logFile, "m4/" + logFile} {
+		if info, err := os.Stat(filepath.Join(e.Dir, file)); err != nil || info.Size() == 0 {
+			t.Errorf("%s is empty: %v", file, err)
+		}
+	}
+	if u.jepsen(0, args+" --resume"); len(u.entries()) != 1 {
+		t.Error("a test that was done ran again")
+	}
+	if u.jepsen(0, "check store/latest"); !reflect.DeepEqual(u.entries()[0].Results, e.Results) {
+		t.Error("the same history has other results")
+	}
+	if out := u.jepsen(2, "check store/latest --check-time 1e-9"); !strings.Contains(out, "--check-time") {
+		t.Error(out)
+	}
+}
+
+// TestStaleReads: members that are cut off answer serializable reads with old values. The code is that of dv.
+func TestStaleReads(t *testing.T) {
+	u := newUser(t)
+	u.needsNamespaces()
+	// The reads of append come before its writes, on which a client that is cut off would wait at once.
+	out := u.jepsen(1, "--transport stock,dv --serializable --workload append,register --concurrency 10n --nemesis partition --nemesis-interval 1.5 --time-limit 3 --seed 1")
+	both := u.entries()
+	if len(both) != 2 || both[0].Time() != both[1].Time() || !reflect.DeepEqual(both[0].Test.Schedule, both[1].Test.Schedule) || !strings.Contains(out, "| stock, 3 members") {
+		t.Fatalf("%+v:\n%s", both, out)
+	}
+	if u.jepsen(1, "replay store/latest"); len(u.entries()) != 3 || !u.entries()[0].Test.same(both[0].Test) {
+		t.Errorf("replayed %+v", u.entries()[0].Test)
+	}
+}
+
+// TestWrongProgram: a swap that swaps nothing is not taken for one, and a member that ends by itself is an anomaly.
+func TestWrongProgram(t *testing.T) {
+	u := newUser(t)
+	u.needsNamespaces()
+	const short = " --workload register --rate 50 --nemesis-interval 0.5 --time-limit 1"
+	if out := u.jepsen(2, "--nemesis swap --stock etcd-dv"+short); !strings.Contains(out, "does not run as stock") {
+		t.Error(out)
+	}
+	// m1 ends when it has applied something of the workload, once.
+	script := "#!/bin/sh\n[ $2 = m1 ] && mkdir " + u.dir + "/once && { (until grep -qs register $4/member/wal/*.wal; do sleep 0.1; done; kill -9 $$) & }\nexec " + u.dir + "/etcd-dv \"$@\"\n"
+	if err := exec.Command("sh", "-c", `printf %s "$1" >"$2" && chmod 755 "$2"`, "sh", script, filepath.Join(u.dir, "crashes")).Run(); err != nil {
+		t.Fatal(err)
+	}
+	if out := u.jepsen(1, "--dv crashes --workload register --rate 50 --time-limit 3"); !strings.Contains(out, "m1 has ended by itself") {
+		t.Error(out)
+	}
+	if out := u.jepsen(255, "--dv /bin/false"); !strings.Contains(out, "is not ready") {
+		t.Error(out)
+	}
+}
+
+func TestBadArguments(t *testing.T) {
+	u := newUser(t)
+	for args, want := range map[string]string{
+		"--nemesis clock": "raftdv sim", "--nemesis kil": "kill, pause", "--workload bank": strings.Join(workload.Names(), ", "), "--transport dv,dv": "once",
+		"--nemesis all": "--time-limit=90", "--concurrency 2m": "--concurrency", "--concurrency 0n": "0 clients", "--rate NaN": "--rate", "--members 2": "--members",
+		"--time-limit 1m": "--time-limit", "--nodes 3": "unknown flag", "--resume": "--seed", "--dv nowhere": "--dv", "--check-memory much": "2GiB", "test": "unknown command",
+		"check": "1 arg", "check nowhere": "store/latest", "replay nowhere": "store/latest", "serve": "--store", "serve --prot 1": "unknown flag",
+	} {
+		if out := u.jepsen(254, args); !strings.Contains(out, want) {
+			t.Errorf("%s: want %q:\n%s", args, want, out)
+		}
+	}
+	if len(u.entries()) > 0 {
+		t.Error("a test was begun")
+	}
+}

@@ -1,0 +1,188 @@
+package jepsen
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+	"github.com/raftdv/dv/integration/netns"
+)
+
+func planned(t *testing.T, members int, seed uint64, nemeses ...string) *Test {
+	t.Helper()
+	test := &Test{
+		Transport: DV, Nemeses: nemeses, TimeLimit: 6 * time.Minute, Interval: 5 * time.Second,
+		Config: workload.Config{Workloads: workload.Names(), Rate: 100, Concurrency: members, Members: members, OpsPerKey: 100, Seed: seed},
+	}
+	if err := errors.Join(test.Plan(), test.Validate()); err != nil {
+		t.Fatal(err)
+	}
+	return test
+}
+
+// TestPlan: the seed decides, faults do not overlap, and each gets its turn.
+func TestPlan(t *testing.T) {
+	test := planned(t, 5, 1, Nemeses()...)
+	if !reflect.DeepEqual(test, planned(t, 5, 1, Nemeses()...)) || reflect.DeepEqual(test.Schedule, planned(t, 5, 2, Nemeses()...).Schedule) {
+		t.Error("the schedule does not follow from the seed")
+	}
+	var end time.Duration
+	left := slices.Clone(faultKinds)
+	for _, f := range test.Schedule {
+		if f.At <= end || f.At+f.For > test.TimeLimit {
+			t.Errorf("%+v after %v", f, end)
+		}
+		end, left = f.At+f.For, slices.DeleteFunc(left, func(k faultKind) bool { return k.nemesis == f.Nemesis && k.target == f.Target })
+	}
+	if len(left) > 0 {
+		t.Errorf("never planned: %v", left)
+	}
+	if test.Schedule[0].Followers[0] = 7; test.Validate() == nil {
+		t.Error("a fault strikes a follower that there is not")
+	}
+}
+
+// TestRing: everybody reaches a majority, and no two the same.
+func TestRing(t *testing.T) {
+	for n := 5; n <= maxMembers; n++ {
+		order := make([]int, n)
+		for i := range order {
+			order[i] = i
+		}
+		links, seen := ring(order), map[int]bool{}
+		for i := range n {
+			reached, count := 0, 0
+			for j := range n {
+				if !slices.Contains(links, netns.Link{From: i, To: j}) && !slices.Contains(links, netns.Link{From: j, To: i}) {
+					reached, count = reached|1<<j, count+1
+				}
+			}
+			if count <= n/2 || seen[reached] {
+				t.Errorf("%d members: %d reaches %b", n, i, reached)
+			}
+			seen[reached] = true
+		}
+	}
+}
+
+// TestDocumented: the documentation explains each fault.
+func TestDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../docs/jepsen.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, k := range faultKinds {
+		_, row, _ := strings.Cut(string(page), "\n| `"+k.nemesis+"` |")
+		if row, _, _ = strings.Cut(row, "\n"); !strings.Contains(row, "*"+k.target+"*") {
+			t.Errorf("nothing explains %s %s", k.nemesis, k.target)
+		}
+	}
+}
+
+// TestNemesisChecker: a crash is an anomaly, and a fault that was not seen, healed or recovered from leaves the verdict open.
+func TestNemesisChecker(t *testing.T) {
+	op := func(f string, how history.Type) *history.Op {
+		return &history.Op{Process: history.Nemesis, F: f, Type: how}
+	}
+	start, heal, read := op(opStart, history.OK), op(opHeal, history.OK), op(opRead, history.OK)
+	for name, c := range map[string]struct {
+		ops  []*history.Op
+		want workload.Verdict
+	}{
+		"all is well":   {[]*history.Op{start, heal, read}, workload.Valid},
+		"a crash":       {[]*history.Op{start, heal, op(opCrash, history.OK), read}, workload.Invalid},
+		"not seen":      {[]*history.Op{op(opStart, history.Info), heal, read}, workload.Unknown},
+		"not healed":    {[]*history.Op{start, op(opHeal, history.Info), read}, workload.Unknown},
+		"not recovered": {[]*history.Op{start, heal, op(opRead, history.Info)}, workload.Unknown},
+		"never made":    {nil, workload.Unknown},
+	} {
+		if got := new(Results).checkNemesis(&Test{Schedule: make([]Fault, 1)}, c.ops); got.Verdict != c.want {
+			t.Errorf("%s: %+v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestGaps(t *testing.T) {
+	r := Results{Faults: []Outcome{{Begin: 10, Recovered: 20}, {Begin: 50, Recovered: 60}}}
+	var ops []*history.Op
+	for _, end := range []time.Duration{2, 9, 18, 21, 29, 37, 45, 51} {
+		ops = append(ops, &history.Op{Type: history.OK, End: end, Value: history.Value{Wrote: true}})
+	}
+	r.measureGaps(append(ops, &history.Op{Type: history.OK, End: 55}, &history.Op{Type: history.Info, End: 56}, &history.Op{Final: true, Begin: 70}))
+	if r.Faults[0].Gap != 9 || r.Faults[1].Gap != 19 || r.Calm != 8 {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestLimits(t *testing.T) {
+	runtime.GC() // which counts what lives
+	for want, limits := range map[string]Limits{"--check-time": {time.Millisecond, 1 << 40}, "--check-memory": {time.Hour, 1}} {
+		ctx, stop := limits.apply(t.Context())
+		<-ctx.Done()
+		if r := analyze(ctx, planned(t, 3, 1), nil); r.Verdict != workload.Unknown || !strings.Contains(r.Checkers[0].Doubt, want) {
+			t.Errorf("%+v: %v: %+v", limits, context.Cause(ctx), r)
+		}
+		stop()
+	}
+}
+
+func TestRefused(t *testing.T) {
+	sys := t.TempDir()
+	if err := refusedBy(sys, os.ErrPermission); !strings.Contains(err.Error(), "--privileged") {
+		t.Error(err)
+	}
+	if err := errors.Join(os.Mkdir(filepath.Join(sys, "kernel"), 0o700), os.WriteFile(filepath.Join(sys, "kernel", "unprivileged_userns_clone"), []byte("0\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if err := refusedBy(sys, os.ErrPermission); !strings.Contains(err.Error(), "sysctl kernel.unprivileged_userns_clone=1") {
+		t.Error(err)
+	}
+}
+
+// TestStore: only the same test with the same programs is resumed, if it came to its end; and only the store is served.
+func TestStore(t *testing.T) {
+	s, test := Store(t.TempDir()), planned(t, 3, 1, "kill")
+	test.Programs = map[string]Program{DV: {SHA256: "a"}}
+	dir, err := s.Create(test, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, complete := range []bool{false, true} {
+		if err := writeJSON(filepath.Join(dir, resultsFile), Results{Complete: complete}); err != nil {
+			t.Fatal(err)
+		}
+		if _, done := s.Done(test); done != complete {
+			t.Errorf("complete: %v, done: %v", complete, done)
+		}
+	}
+	rebuilt, other := *test, planned(t, 3, 2, "kill")
+	rebuilt.Programs, other.Programs = map[string]Program{DV: {SHA256: "b"}}, test.Programs
+	for _, test := range []*Test{&rebuilt, other} {
+		if _, done := s.Done(test); done {
+			t.Errorf("%+v is done", test)
+		}
+	}
+	root, err := os.OpenRoot(string(s))
+	if err := errors.Join(err, os.Symlink("/etc", filepath.Join(string(s), "out"))); err != nil {
+		t.Fatal(err)
+	}
+	defer root.Close()
+	for path, want := range map[string]string{"/": "dv-3_all_kill", "/latest/test.json": `"nemesis": "kill"`, "/out/passwd": "Error"} {
+		w := httptest.NewRecorder()
+		s.Handler(root).ServeHTTP(w, httptest.NewRequest("GET", path, nil))
+		if page, _ := io.ReadAll(w.Body); !strings.Contains(string(page), want) {
+			t.Errorf("%s: want %q:\n%s", path, want, page)
+		}
+	}
+}

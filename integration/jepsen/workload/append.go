@@ -1,0 +1,229 @@
+package workload
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/jepsen/history"
+)
+
+// lists runs transactions that read some lists and append to others. etcd cannot append: a transaction reads its
+// keys, and then writes them on the condition that none has changed.
+type lists struct{ keys }
+
+func (w *lists) next(l *Load) history.Op {
+	return history.Op{F: "txn", Value: history.Value{Key: w.keys.next(l), Steps: someSteps(l)}}
+}
+
+func (w *lists) final(*Load) []history.Op {
+	return w.each(func(group int) history.Op {
+		op := history.Op{F: "txn", Value: history.Value{Key: group}}
+		for key := range groupSize {
+			op.Value.Steps = append(op.Value.Steps, history.Step{Key: key})
+		}
+		return op
+	})
+}
+
+func (w *lists) do(ctx context.Context, c *Client, op *history.Op) error {
+	steps := op.Value.Steps
+	var gets, puts []clientv3.Op
+	var unchanged []clientv3.Cmp
+	for _, s := range steps {
+		gets = append(gets, c.get(path(op.Workload, op.Value.Key, s.Key)))
+	}
+	resp, err := c.request(ctx, op, clientv3.OpTxn(nil, gets, nil))
+	if err != nil {
+		return err
+	}
+	for i, answer := range resp.Txn().Responses {
+		s, key := &steps[i], string(gets[i].KeyBytes())
+		var text []byte
+		if kvs := answer.GetResponseRange().GetKvs(); len(kvs) > 0 {
+			text, s.ModRevision = kvs[0].Value, kvs[0].ModRevision
+		}
+		for word := range bytes.FieldsSeq(text) {
+			s.List = append(s.List, number(word))
+		}
+		unchanged = append(unchanged, clientv3.Compare(clientv3.ModRevision(key), "=", s.ModRevision))
+		if s.Put != 0 {
+			puts = append(puts, clientv3.OpPut(key, fmt.Sprintf("%s %d", text, s.Put)))
+		}
+	}
+	if puts == nil {
+		return nil
+	}
+	op.Value.Revision = 0
+	if _, err = c.request(ctx, op, clientv3.OpTxn(unchanged, puts, nil)); err == nil && !op.Value.Wrote {
+		return errOther
+	}
+	return err
+}
+
+// checkLists: the transactions on each group are serializable, in the order of their revisions.
+//
+// A list shows in which order its elements were appended, and so who depends on whom: the next append on
+// this one (ww), a reader on the append that it saw last (wr), and the first append that it did not see on the reader (rw).
+// Each dependency has to point to a later revision. Then there is no cycle.
+func checkLists(ctx context.Context, ops []*history.Op, r *Result) {
+	edges := 0
+	for _, ops := range byKey(ops) {
+		if ctx.Err() != nil {
+			return
+		}
+		g := &graph{Result: r, places: map[*history.Op]int64{}, from: map[*history.Op][]edge{}}
+		for key := range groupSize {
+			g.addList(ops, key)
+		}
+		for _, op := range ops {
+			for _, e := range g.from[op] {
+				if edges++; g.places[e.to] <= g.places[op] {
+					g.explain(e)
+				}
+			}
+		}
+	}
+	r.Note = fmt.Sprintf("%d dependencies", edges)
+}
+
+// graph has the transactions that are known to have taken effect.
+type graph struct {
+	*Result
+	places map[*history.Op]int64
+	from   map[*history.Op][]edge
+}
+
+type edge struct {
+	kind     string
+	key      int
+	from, to *history.Op
+}
+
+// version is a list as a transaction found it, or left it.
+type version struct {
+	op       *history.Op
+	list     []int
+	revision int64
+	read     bool
+}
+
+// versions returns what is known of one list, and who has tried to append what.
+func versions(ops []*history.Op, key int) (all []version, writers map[int]*history.Op) {
+	writers = map[int]*history.Op{}
+	for _, op := range ops {
+		for _, s := range op.Value.Steps {
+			if s.Key == key && s.Put != 0 {
+				writers[s.Put] = op
+			}
+			if s.Key == key && op.Type == history.OK {
+				all = append(all, version{op, s.List, s.ModRevision, true})
+				if s.Put != 0 {
+					all = append(all, version{op, append(slices.Clone(s.List), s.Put), op.Value.Revision, false})
+				}
+			}
+		}
+	}
+	return all, writers
+}
+
+func (g *graph) addList(ops []*history.Op, key int) {
+	all, writers := versions(ops, key)
+	if len(all) == 0 {
+		return
+	}
+	longest := slices.MaxFunc(all, func(a, b version) int { return len(a.list) - len(b.list) })
+	for i, element := range longest.list {
+		if slices.Contains(longest.list[:i], element) {
+			g.Found("duplicate", of(longest.op), "%d is twice in k%d", element, key)
+			return
+		}
+		if !g.written(element, writers[element], longest.op) {
+			return
+		}
+	}
+	for _, v := range all {
+		if !slices.Equal(v.list, longest.list[:len(v.list)]) {
+			g.Found("incompatible-order", of(v.op, longest.op), "k%d was %s, and also %s: an append is lost", key, history.Short(v.list), history.Short(longest.list[:len(v.list)]))
+			return
+		}
+		g.places[v.op] = place(v.op)
+		if n := len(v.list); n > 0 && writers[v.list[n-1]].Type == history.Info {
+			g.places[writers[v.list[n-1]]] = 2 * v.revision
+		}
+	}
+	// The last known append before each position, and the first one from it on. One that is info has no place if nobody
+	// found the list as it had left it.
+	n := len(longest.list)
+	before, after := make([]*history.Op, n+1), make([]*history.Op, n+1)
+	for i, element := range longest.list {
+		if before[i+1] = before[i]; g.places[writers[element]] != 0 {
+			before[i+1] = writers[element]
+			g.add("ww", key, before[i], before[i+1])
+		}
+	}
+	for i, element := range slices.Backward(longest.list) {
+		if after[i] = after[i+1]; g.places[writers[element]] != 0 {
+			after[i] = writers[element]
+		}
+	}
+	for _, v := range all {
+		if v.read {
+			g.add("wr", key, before[len(v.list)], v.op)
+			g.add("rw", key, v.op, after[len(v.list)])
+		}
+	}
+}
+
+func (g *graph) add(kind string, key int, from, to *history.Op) {
+	if from != nil && to != nil && from != to {
+		g.from[from] = append(g.from[from], edge{kind, key, from, to})
+	}
+}
+
+// explain names the shortest cycle through a dependency that points to no later revision. If the dependencies alone
+// have none, the revisions close it.
+func (g *graph) explain(back edge) {
+	cycle, name := append([]edge{back}, g.path(back.to, back.from)...), ""
+	if len(cycle) == 1 {
+		cycle, name = append(cycle, edge{"revision", back.key, back.to, back.from}), "-revision"
+	}
+	kinds, ops := map[string]int{}, []*history.Op{}
+	var text strings.Builder
+	for _, e := range cycle {
+		kinds[e.kind]++
+		ops = append(ops, e.from)
+		fmt.Fprintf(&text, "%d –%s(k%d)→ ", e.from.Index, e.kind, e.key)
+	}
+	switch {
+	case kinds["rw"] > 1:
+		name = "G2" + name
+	case kinds["rw"] == 1:
+		name = "G-single" + name
+	case kinds["wr"] > 0:
+		name = "G1c" + name
+	default:
+		name = "G0" + name
+	}
+	g.Found(name, ops, "each of these transactions has to come before the next: %s%d", &text, back.from.Index)
+}
+
+// path is a shortest one, nil if there is none.
+func (g *graph) path(from, to *history.Op) (path []edge) {
+	reached := map[*history.Op]edge{from: {}}
+	for queue := of(from); len(queue) > 0; queue = queue[1:] {
+		for _, e := range g.from[queue[0]] {
+			if _, was := reached[e.to]; !was {
+				reached[e.to], queue = e, append(queue, e.to)
+			}
+		}
+	}
+	for e := reached[to]; e.from != nil; e = reached[e.from] {
+		path = slices.Insert(path, 0, e)
+	}
+	return path
+}

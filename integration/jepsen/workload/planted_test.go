@@ -1,0 +1,309 @@
+package workload
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/internal/golden"
+)
+
+// A bug stands between the clients and a real etcd. It changes requests, what watches deliver, or renewals.
+type bug struct {
+	what string
+	// checker has to find an anomaly whose kind begins with one of finds.
+	checker string
+	finds   []string
+
+	request func(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error)
+	events  func([]*clientv3.Event, *clientv3.WatchResponse) // is given the last two of an answer
+	resumes int64                                            // by how much a watch begins too late
+	forgets bool                                             // renewals
+}
+
+// bugEvery is how often a bug strikes.
+const bugEvery = 7
+
+func isWrite(op clientv3.Op) bool {
+	_, then, _ := op.Txn()
+	return op.IsPut() || slices.ContainsFunc(then, clientv3.Op.IsPut)
+}
+
+func loseWrite(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+	if op.IsPut() {
+		op.WithKeyBytes([]byte("elsewhere"))
+	}
+	return real.Do(ctx, op)
+}
+
+// readOld answers from an earlier revision, and says that it is the latest.
+func readOld(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+	resp, err := real.Do(ctx, op)
+	if err != nil || isWrite(op) {
+		return resp, err
+	}
+	old := func(get clientv3.Op, now *etcdserverpb.ResponseHeader) clientv3.Op {
+		return clientv3.OpGet(string(get.KeyBytes()), clientv3.WithRange(string(get.RangeBytes())), clientv3.WithRev(max(now.Revision-4, 1)))
+	}
+	if op.IsGet() {
+		return real.Do(ctx, old(op, resp.Get().Header))
+	}
+	conditions, then, otherwise := op.Txn()
+	then = slices.Clone(then)
+	for i := range then {
+		then[i] = old(then[i], resp.Txn().Header)
+	}
+	return real.Do(ctx, clientv3.OpTxn(conditions, then, otherwise))
+}
+
+func lag(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+	resp, err := real.Do(ctx, op)
+	if err == nil && op.IsGet() {
+		resp.Get().Header.Revision--
+	}
+	return resp, err
+}
+
+func skipConditions(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+	if _, then, otherwise := op.Txn(); op.IsTxn() {
+		op = clientv3.OpTxn(nil, then, otherwise)
+	}
+	return real.Do(ctx, op)
+}
+
+// skipReadConditions is snapshot isolation.
+func skipReadConditions(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+	if conditions, then, otherwise := op.Txn(); op.IsTxn() {
+		op = clientv3.OpTxn(slices.DeleteFunc(slices.Clone(conditions), func(c clientv3.Cmp) bool {
+			return !slices.ContainsFunc(then, func(put clientv3.Op) bool { return bytes.Equal(put.KeyBytes(), c.KeyBytes()) })
+		}), then, otherwise)
+	}
+	return real.Do(ctx, op)
+}
+
+func applyTwice(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+	if conditions, _, _ := op.Txn(); len(conditions) == 0 {
+		real.Do(ctx, op)
+	}
+	return real.Do(ctx, op)
+}
+
+func denyWrite(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+	resp, err := real.Do(ctx, op)
+	if err == nil && op.IsTxn() && isWrite(op) {
+		resp.Txn().Succeeded = false
+	}
+	return resp, err
+}
+
+// loseAnswer is no bug: a request or its answer is lost, and the client does not know which.
+func loseAnswer(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+	if time.Now().UnixMicro()%2 == 0 {
+		real.Do(ctx, op)
+	}
+	return clientv3.OpResponse{}, errors.New("no answer")
+}
+
+var bugs = []bug{
+	{what: "a member answers at an earlier revision than another one has", checker: "revisions", finds: []string{"stale"}, request: lag},
+	{what: "a write is acknowledged and not made", checker: "register", finds: []string{"not-linearizable"}, request: loseWrite},
+	{what: "a read returns an old value", checker: "register", finds: []string{"not-linearizable"}, request: readOld},
+	{what: "a compare-and-set does not compare", checker: "register", finds: []string{"not-linearizable"}, request: skipConditions},
+	{what: "a transaction is applied twice", checker: "txn", finds: []string{"not-linearizable"}, request: applyTwice},
+	{what: "a condition is ignored", checker: "txn", finds: []string{"not-linearizable"}, request: skipConditions},
+	{what: "a read returns old values", checker: "txn", finds: []string{"not-linearizable"}, request: readOld},
+	{what: "two appends overwrite each other", checker: "append", finds: []string{"incompatible-order"}, request: skipConditions},
+	{what: "only the keys that are written have to be unchanged", checker: "append", finds: []string{"G-single", "G2"}, request: skipReadConditions},
+	{what: "a read returns old lists", checker: "append", finds: []string{"G-single"}, request: readOld},
+	{what: "a transaction that was refused takes effect", checker: "append", finds: []string{"aborted-read"}, request: denyWrite},
+	{what: "an add is acknowledged and not made", checker: "set", finds: []string{"lost"}, request: loseWrite},
+	{what: "a read returns an old set", checker: "set", finds: []string{"stale"}, request: readOld},
+	{what: "an event is left out", checker: "watch", finds: []string{"missed"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = e[1:] }},
+	{what: "an event comes twice", checker: "watch", finds: []string{"duplicate"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = append(e, e[1]) }},
+	{what: "two events change places", checker: "watch", finds: []string{"disorder"}, events: func(e []*clientv3.Event, _ *clientv3.WatchResponse) { slices.Reverse(e) }},
+	{what: "an event has another one's value", checker: "watch", finds: []string{"diverged"}, events: func(e []*clientv3.Event, _ *clientv3.WatchResponse) { e[1].Kv.Value = e[0].Kv.Value }},
+	{what: "a watch says that history is compacted which is not", checker: "watch", finds: []string{"false-compaction"},
+		events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.CompactRevision = e[1].Kv.ModRevision + 1 }},
+	{what: "a watch begins behind the revision that was asked for", checker: "watch", finds: []string{"missed"}, resumes: 20},
+	{what: "a renewal is acknowledged and not made", checker: "lease", finds: []string{"early"}, forgets: true},
+}
+
+// planted is etcd's client with a bug.
+type planted struct {
+	clientv3.KV
+	clientv3.Watcher
+	clientv3.Lease
+	bug
+	requests atomic.Int64
+}
+
+func (p *planted) Close() error { return nil }
+
+func (p *planted) Do(ctx context.Context, op clientv3.Op) (clientv3.OpResponse, error) {
+	if p.request != nil && string(op.KeyBytes()) != Probe && p.requests.Add(1)%bugEvery == 0 {
+		return p.request(ctx, p.KV, op)
+	}
+	return p.KV.Do(ctx, op)
+}
+
+func (p *planted) KeepAliveOnce(ctx context.Context, id clientv3.LeaseID) (*clientv3.LeaseKeepAliveResponse, error) {
+	if p.forgets {
+		return &clientv3.LeaseKeepAliveResponse{TTL: int64(leaseTTL.Seconds())}, nil
+	}
+	return p.Lease.KeepAliveOnce(ctx, id)
+}
+
+func (p *planted) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	real := p.Watcher.Watch(ctx, key, clientv3.WithRev(clientv3.OpGet(key, opts...).Rev()+p.resumes))
+	if p.events == nil {
+		return real
+	}
+	changed := make(chan clientv3.WatchResponse)
+	go func() {
+		defer close(changed)
+		for resp := range real {
+			if all, n := resp.Events, len(resp.Events)-2; n >= 0 {
+				resp.Events = all[n:]
+				p.events(resp.Events, &resp)
+				resp.Events = slices.Concat(all[:n], resp.Events)
+			}
+			changed <- resp
+		}
+	}()
+	return changed
+}
+
+// file is a history that is read while it is written.
+type file struct {
+	sync.Mutex
+	bytes.Buffer
+}
+
+func (f *file) Write(b []byte) (int, error) {
+	f.Lock()
+	defer f.Unlock()
+	return f.Buffer.Write(b)
+}
+
+func (f *file) ops(t *testing.T) []*history.Op {
+	f.Lock()
+	defer f.Unlock()
+	ops, err := history.Read(bytes.NewReader(f.Bytes()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return ops
+}
+
+// patience bounds how long workloads run until their history shows what it should.
+const patience = 2 * time.Minute
+
+// runUntil runs workloads on a new etcd until enough accepts what the checkers say, and returns what they say in the end.
+func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op, []Result) bool) []Result {
+	binary, err := cluster.Build(t.Context(), cluster.Etcd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := cluster.New(t.Context(), cluster.Config{Binary: binary, Size: 1, Args: []string{"--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	cli, err := c.Client()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cli.Close()
+	p := &planted{KV: cli.KV, Watcher: cli.Watcher, Lease: cli.Lease, bug: b}
+	cli.KV, cli.Watcher, cli.Lease = p, p, p
+	defer func() { cli.Watcher, cli.Lease = p.Watcher, p.Lease }()
+
+	var f file
+	var wg sync.WaitGroup
+	cfg, stop := Config{Workloads: workloads, Rate: 2000, Concurrency: 6, Members: 1, OpsPerKey: 50}, make(chan struct{})
+	if b.forgets {
+		cfg.Rate = 100
+	}
+	wg.Go(func() {
+		New(cfg, history.NewWriter(&f), func(int) Client { return Client{Client: cli, Member: "m1"} }).Run(t.Context(), stop)
+	})
+	for begin := time.Now(); time.Since(begin) < patience && pause(t.Context(), 200*time.Millisecond+time.Since(begin)/4); {
+		if ops := f.ops(t); enough(ops, Check(t.Context(), cfg, ops)) {
+			break
+		}
+	}
+	close(stop)
+	wg.Wait()
+	return Check(t.Context(), cfg, f.ops(t))
+}
+
+func (b *bug) found(results []Result) bool {
+	r := results[slices.IndexFunc(results, func(r Result) bool { return r.Checker == b.checker })]
+	return r.Verdict == Invalid && slices.ContainsFunc(r.Anomalies, func(a Anomaly) bool {
+		return slices.ContainsFunc(b.finds, func(kind string) bool { return strings.HasPrefix(a.Kind, kind) })
+	})
+}
+
+// TestPlanted: each checker finds the bugs that it is there for, in what its workload did to a real etcd.
+func TestPlanted(t *testing.T) {
+	for _, b := range bugs {
+		t.Run(b.checker+"/"+b.what, func(t *testing.T) {
+			t.Parallel()
+			name := strings.Replace(b.checker, "revisions", "register", 1)
+			results := runUntil(t, b, []string{name}, func(_ []*history.Op, results []Result) bool {
+				return b.found(results) || b.finds[0] == "lost" && results[1].Verdict == Invalid // it is stale until the final read
+			})
+			if !b.found(results) {
+				t.Errorf("%s did not find %v: %+v", b.checker, b.finds, results[len(results)-1].Counts)
+			}
+			if r := results[1]; b.finds[0] == "not-linearizable" && !bytes.Contains(r.Picture, []byte("<svg")) {
+				t.Error("there is no picture")
+			}
+		})
+	}
+}
+
+// TestHonest: all workloads together are valid while requests and answers are lost.
+func TestHonest(t *testing.T) {
+	t.Parallel()
+	results := runUntil(t, bug{request: loseAnswer}, Names(), func(ops []*history.Op, results []Result) bool {
+		return !slices.ContainsFunc(results, func(r Result) bool {
+			info := history.Where(ops, func(op *history.Op) bool { return op.Workload == r.Checker && op.Type == history.Info })
+			return strings.HasPrefix(r.Doubt, "no lease") || len(info) < 20 && r.Checker != "lease" && r.Checker != "revisions"
+		})
+	})
+	for _, r := range results {
+		if t.Log(r.Checker, r.Note); r.Verdict != Valid {
+			t.Errorf("%s is %v: %s %+v", r.Checker, r.Verdict, r.Doubt, r.Anomalies)
+		}
+	}
+}
+
+// TestTable: the documentation lists the bugs that are planted here.
+func TestTable(t *testing.T) {
+	const page, head = "../../../docs/jepsen.md", "| checker | planted bug | found as |\n| --- | --- | --- |\n"
+	text, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, rest, _ := strings.Cut(string(text), head)
+	_, after, _ := strings.Cut("\n"+rest, "\n\n")
+	var table strings.Builder
+	for _, b := range bugs {
+		fmt.Fprintf(&table, "| %s | %s | %s |\n", b.checker, b.what, strings.Join(b.finds, " or "))
+	}
+	golden.Compare(t, page, before+head+table.String()+"\n"+after)
+}

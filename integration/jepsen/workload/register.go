@@ -1,0 +1,92 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync/atomic"
+
+	"github.com/anishathalye/porcupine"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/jepsen/history"
+)
+
+// register reads, writes and compares-and-sets one key.
+type register struct {
+	keys
+	known atomic.Int64 // the last value that a client has read or written
+}
+
+var errOther = certain{errors.New("the condition does not hold")}
+
+func (w *register) next(l *Load) history.Op {
+	key, known := w.keys.next(l), int(w.known.Load())
+	switch n := l.rng.IntN(4); {
+	case n < 2:
+		return read(key)
+	case n == 2 && known > 0:
+		return history.Op{F: "cas", Value: history.Value{Key: key, Old: known, Value: l.value()}}
+	}
+	return history.Op{F: "write", Value: history.Value{Key: key, Value: l.value()}}
+}
+
+func (w *register) final(*Load) []history.Op { return w.each(read) }
+
+func (w *register) do(ctx context.Context, c *Client, op *history.Op) error {
+	v := &op.Value
+	key := path(op.Workload, v.Key)
+	req := clientv3.OpPut(key, strconv.Itoa(v.Value))
+	switch op.F {
+	case "read":
+		req = c.get(key)
+	case "cas":
+		req = clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Value(key), "=", strconv.Itoa(v.Old))}, []clientv3.Op{req}, nil)
+	}
+	resp, err := c.request(ctx, op, req)
+	switch {
+	case err != nil:
+		return err
+	case op.F == "cas" && !v.Wrote:
+		return errOther
+	case op.F == "read" && len(resp.Get().Kvs) > 0:
+		v.Value = number(resp.Get().Kvs[0].Value)
+	}
+	w.known.Store(int64(v.Value))
+	return nil
+}
+
+// checkRegister: each register is linearizable.
+func checkRegister(ctx context.Context, ops []*history.Op, r *Result) {
+	l, registers := linear{Result: r}, byKey(ops)
+	for _, ops := range registers {
+		seen := map[int]bool{}
+		for _, op := range ops {
+			if op.Type == history.OK && op.F == "read" {
+				seen[op.Value.Value] = true
+			}
+			seen[op.Value.Old] = true // a client had it from an answer
+		}
+		l.check(ctx, history.Where(ops, func(op *history.Op) bool {
+			return op.Type == history.OK || op.Type == history.Info && op.F != "read" && seen[op.Value.Value]
+		}), registerModel)
+	}
+	l.draw()
+	r.Note = fmt.Sprintf("%d registers", len(registers))
+}
+
+var registerModel = porcupine.Model{
+	Init: func() any { return 0 },
+	Step: func(state, in, _ any) (bool, any) {
+		op := in.(*history.Op)
+		switch op.F {
+		case "read":
+			return state == op.Value.Value, state
+		case "cas":
+			return state == op.Value.Old, op.Value.Value
+		}
+		return true, op.Value.Value
+	},
+}
