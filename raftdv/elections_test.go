@@ -523,6 +523,30 @@ func TestOverRafthttp(t *testing.T) {
 	}
 }
 
+// A voter that is cut off is not as good as stock, though rafthttp takes it for active: elections among the others stay fast.
+func TestSilentVoter(t *testing.T) {
+	o := nodeOptions{config: Config{StockRetry: time.Hour, ControlTimeout: 500 * time.Millisecond}}
+	nodes := startStrangers(t, o, o)
+	hole := newBlackhole(t, nodes[1].listener.Addr().String())
+	nodes[0].tr.AddPeer(2, []string{"http://" + hole.Addr().String()})
+	nodes[1].tr.AddPeer(1, []string{nodes[0].url})
+	onRoute(t, FabricUDP, nodes...)
+	tr, p := nodes[0].dv, nodes[0].dv.peer(2)
+	eventually(t, "rafthttp reaches it as well", func() bool { return !tr.inner.ActiveSince(2).IsZero() })
+	close(hole.swallow)
+	eventually(t, "it is silent, and no voter like stock", func() bool {
+		p.rafthttp.since.Set(time.Now().Add(-2 * time.Hour))
+		return !p.connected() && !tr.inner.ActiveSince(2).IsZero() && !p.overRafthttp()
+	})
+	if err := (innerRaft{tr}).Process(t.Context(), beatMsg(2, 1, 1)); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "one that is heard by rafthttp is", func() bool {
+		p.rafthttp.since.Set(time.Now().Add(-2 * time.Hour))
+		return p.overRafthttp()
+	})
+}
+
 // A reason holds for as long as what it names, however often it is asked for.
 func TestReasonsStay(t *testing.T) {
 	var many []fabric.MemberID

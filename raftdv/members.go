@@ -173,10 +173,12 @@ func sameMembers(a, b *election.Members) bool {
 }
 
 // overRafthttp: no fabric has reached the peer for a while, and rafthttp does.
-// Only for a while: when a process ends, rafthttp may be the last to notice.
+// Only for a while: when a process ends, rafthttp may be the last to notice. And one that is cut off or
+// hangs stays active there for minutes, so that it has to be heard as well.
 func (p *peer) overRafthttp() bool {
 	_, off := p.rafthttp.since.Get()
-	return off && !p.rafthttp.since.Within(p.t.cfg.StockRetry) && !p.t.inner.ActiveSince(p.id).IsZero()
+	return off && !p.rafthttp.since.Within(p.t.cfg.StockRetry) && !p.t.inner.ActiveSince(p.id).IsZero() &&
+		(p.connected() || p.rafthttp.heard.Within(p.t.cfg.StockRetry))
 }
 
 // views has this member take part in views, if it can, and tells them the configuration that raft has applied; stock

@@ -182,6 +182,7 @@ func (r innerRaft) Process(ctx context.Context, m *raftpb.Message) error {
 	}
 	if p != nil {
 		p.metrics.Received(m.GetType(), metrics.FormRafthttp)
+		p.rafthttp.heard.Set(time.Now())
 	}
 	if shown, rest := splitProof(m); shown != nil {
 		m.ProtoReflect().SetUnknown(rest)
@@ -215,6 +216,8 @@ type rafthttpPeer struct {
 	behind timing.Instant
 	// since: no fabric has reached the peer since then; never: one does.
 	since timing.Instant
+	// heard is when a message came by it last.
+	heard timing.Instant
 }
 
 // overInner reports whether rafthttp may be used.
