@@ -1,0 +1,132 @@
+package fsync
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// A process is what /proc shows of the watched one. eBPF names it and its threads
+// by their inner ids, those of its own pid namespace; /proc by the outer ones, ours.
+type process struct {
+	// dir is /proc/PID. It stays that of this process if the id is used again.
+	dir                             *os.File
+	namespaceDevice, namespaceInode uint64
+	innerID                         uint32
+	// outerIDs has the threads that were there at the last look, by inner id.
+	outerIDs map[uint32]string
+}
+
+func openProcess(pid int) (*process, error) {
+	dir, err := os.Open("/proc/" + strconv.Itoa(pid))
+	if err != nil {
+		return nil, fmt.Errorf("process %d: %w: name a running process, and share its pid namespace (hostPID)", pid, err)
+	}
+	p := &process{dir: dir}
+	if err := p.identify(); err != nil {
+		dir.Close()
+		if errors.Is(err, fs.ErrPermission) {
+			return nil, fmt.Errorf("look at process %d: %w: give CAP_SYS_PTRACE; if that is so, look at AppArmor, SELinux and kernel.yama.ptrace_scope", pid, err)
+		}
+		return nil, fmt.Errorf("look at process %d: %w", pid, err)
+	}
+	return p, nil
+}
+
+func (p *process) identify() (err error) {
+	// Of all that is read later, this takes the most rights.
+	if _, err := os.ReadFile(below(p.dir, "syscall")); err != nil {
+		return err
+	}
+	var ns unix.Stat_t
+	if err := unix.Stat(below(p.dir, "ns/pid"), &ns); err != nil {
+		return fmt.Errorf("its pid namespace: %w", err)
+	}
+	// Within the kernel a device's minor number has 20 bits.
+	p.namespaceDevice = uint64(unix.Major(uint64(ns.Dev)))<<20 | uint64(unix.Minor(uint64(ns.Dev)))
+	p.namespaceInode = ns.Ino
+	p.innerID, err = p.number("status", "NSpid", 10)
+	return err
+}
+
+// waitsForDisk reports whether the thread sleeps in one of the calls, on a regular file that is no log.
+func (p *process) waitsForDisk(thread uint32) (bool, error) {
+	outer, err := p.outerID(thread)
+	if err != nil {
+		return false, err
+	}
+	text, err := os.ReadFile(below(p.dir, "task/"+outer+"/syscall"))
+	if err != nil {
+		delete(p.outerIDs, thread)
+		return false, err
+	}
+	// It says "running" of a thread that has a core or waits for one.
+	var number, fd int
+	if n, _ := fmt.Sscanf(string(text), "%d 0x%x", &number, &fd); n < 2 ||
+		fd <= unix.Stderr || !slices.ContainsFunc(calls, func(c call) bool { return c.number == number }) {
+		return false, nil
+	}
+	// Without DONT_SYNC a network file system would ask its server, which may be what hangs.
+	var file unix.Statx_t
+	if err := unix.Statx(int(p.dir.Fd()), "fd/"+strconv.Itoa(fd), unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &file); err != nil {
+		return false, fmt.Errorf("file descriptor %d: %w", fd, err)
+	}
+	if file.Mode&unix.S_IFMT != unix.S_IFREG {
+		return false, nil
+	}
+	flags, err := p.number("fdinfo/"+strconv.Itoa(fd), "flags", 8)
+	return err == nil && flags&unix.O_APPEND == 0, err
+}
+
+// outerID returns the name of a thread's folder in /proc.
+func (p *process) outerID(thread uint32) (string, error) {
+	if outer, ok := p.outerIDs[thread]; ok {
+		return outer, nil
+	}
+	tasks, err := os.ReadDir(below(p.dir, "task"))
+	if err != nil {
+		return "", err
+	}
+	p.outerIDs = make(map[uint32]string, len(tasks))
+	for _, task := range tasks {
+		if inner, err := p.number("task/"+task.Name()+"/status", "NSpid", 10); err == nil {
+			p.outerIDs[inner] = task.Name()
+		} else if !gone(err) {
+			return "", err
+		}
+	}
+	if outer, ok := p.outerIDs[thread]; ok {
+		return outer, nil
+	}
+	return "", unix.ESRCH
+}
+
+// number returns the last number in the line "key: …" of one of the process's files.
+func (p *process) number(file, key string, base int) (uint32, error) {
+	text, err := os.ReadFile(below(p.dir, file))
+	if err != nil {
+		return 0, err
+	}
+	for line := range strings.Lines(string(text)) {
+		if strings.HasPrefix(line, key+":") {
+			words := strings.Fields(line)
+			n, err := strconv.ParseUint(words[len(words)-1], base, 32)
+			return uint32(n), err
+		}
+	}
+	return 0, fmt.Errorf("its %s has no line %s", file, key)
+}
+
+// gone reports whether err says that a process, a thread or a file descriptor is no more.
+func gone(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ESRCH) }
+
+// below returns a path to name in an open folder. Unlike with os.Root, links may lead out of it.
+func below(dir *os.File, name string) string {
+	return fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), name)
+}

@@ -1,0 +1,125 @@
+package fsync
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"golang.org/x/sys/unix"
+)
+
+// Where the programs keep things on their stack. The first two are a struct bpf_pidns_info.
+const (
+	threadAt  = -8
+	processAt = -4
+	timeAt    = -16
+)
+
+// onEnter is: began[thread] = now.
+func onEnter(p *process, began *ebpf.Map) *ebpf.ProgramSpec {
+	return program("enter", p, asm.Instructions{
+		asm.FnKtimeGetNs.Call(),
+		asm.StoreMem(asm.RFP, timeAt, asm.R0, asm.DWord),
+		asm.LoadMapPtr(asm.R1, began.FD()),
+		asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, threadAt),
+		asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, timeAt),
+		asm.Mov.Imm(asm.R4, unix.BPF_ANY),
+		asm.FnMapUpdateElem.Call(),
+	})
+}
+
+// onExit is: delete(began, thread). It runs for calls that were interrupted and threads that were killed, too.
+func onExit(p *process, began *ebpf.Map) *ebpf.ProgramSpec {
+	return program("exit", p, asm.Instructions{
+		asm.LoadMapPtr(asm.R1, began.FD()),
+		asm.Mov.Reg(asm.R2, asm.RFP), asm.Add.Imm(asm.R2, threadAt),
+		asm.FnMapDeleteElem.Call(),
+	})
+}
+
+// program runs body for the threads of p alone. AttachTo is how the names of its tracepoints begin.
+func program(when string, p *process, body asm.Instructions) *ebpf.ProgramSpec {
+	all := append(asm.Instructions{
+		asm.LoadImm(asm.R1, int64(p.namespaceDevice), asm.DWord),
+		asm.LoadImm(asm.R2, int64(p.namespaceInode), asm.DWord),
+		asm.Mov.Reg(asm.R3, asm.RFP), asm.Add.Imm(asm.R3, threadAt),
+		asm.Mov.Imm(asm.R4, 8),
+		asm.FnGetNsCurrentPidTgid.Call(), // zeroes both numbers for a thread of another namespace
+		asm.LoadMem(asm.R0, asm.RFP, processAt, asm.Word),
+		asm.JNE.Imm(asm.R0, int32(p.innerID), "end"),
+	}, body...)
+	// A result of 0 would hide the event from all others who trace it.
+	all = append(all, asm.Mov.Imm(asm.R0, 1).WithSymbol("end"), asm.Return())
+	return &ebpf.ProgramSpec{Name: "raftdv_" + when, Type: ebpf.TracePoint, AttachTo: "sys_" + when + "_", Instructions: all, License: "Apache-2.0"}
+}
+
+// refused explains why the kernel did not do something with eBPF.
+func refused(what string, err error) error {
+	for _, errno := range []unix.Errno{unix.EPERM, unix.EACCES} {
+		if errors.Is(err, errno) { // the library's own text guesses at one cause only
+			return fmt.Errorf("%s: %w: run as root or with CAP_BPF and CAP_PERFMON; if that is so, look at "+
+				"seccomp, kernel lockdown, kernel.perf_event_paranoid and, before Linux 5.11, ulimit -l", what, errno)
+		}
+	}
+	return fmt.Errorf("%s: %w: run Linux 5.8 or newer with CONFIG_BPF_EVENTS", what, err)
+}
+
+const tracefsPath = "/sys/kernel/tracing"
+
+// openTracefs opens the file system that numbers the tracepoints. Where it is not
+// mounted, as in most containers, it makes a mount that is in nobody's tree and
+// ends with the file. The library's link.Tracepoint cannot use such a one.
+func openTracefs() (*os.File, error) {
+	_, absent := os.Stat(tracefsPath + "/events")
+	if absent == nil {
+		return os.Open(tracefsPath)
+	}
+	mount, err := mountTracefs()
+	if err != nil {
+		return nil, fmt.Errorf("tracefs: %w, and to mount it: %w: mount -t tracefs tracefs %s, "+
+			"pass it on to a container and let this user read it; or give CAP_SYS_ADMIN", absent, err, tracefsPath)
+	}
+	return os.NewFile(uintptr(mount), "tracefs"), nil
+}
+
+func mountTracefs() (int, error) {
+	config, err := unix.Fsopen("tracefs", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		return 0, err
+	}
+	defer unix.Close(config)
+	if err := unix.FsconfigCreate(config); err != nil {
+		return 0, err
+	}
+	return unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_RDONLY)
+}
+
+// attach runs the program at a tracepoint of system calls, on all cores, until the file is closed.
+func attach(tracefs *os.File, tracepoint string, program *ebpf.Program) (*os.File, error) {
+	text, err := os.ReadFile(below(tracefs, "events/syscalls/"+tracepoint+"/id"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("there is no tracepoint %s: run a kernel with CONFIG_FTRACE_SYSCALLS and without lockdown=confidentiality", tracepoint)
+	} else if err != nil {
+		return nil, fmt.Errorf("tracepoint %s: %w: let this user read %s", tracepoint, err, tracefsPath)
+	}
+	id, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
+	if err != nil {
+		return nil, fmt.Errorf("tracepoint %s: %w", tracepoint, err)
+	}
+	// The event only holds the program: it counts nothing, and its core does not matter.
+	attr := unix.PerfEventAttr{Type: unix.PERF_TYPE_TRACEPOINT, Config: id, Bits: unix.PerfBitDisabled}
+	fd, err := unix.PerfEventOpen(&attr, -1, 0, -1, unix.PERF_FLAG_FD_CLOEXEC)
+	if err != nil {
+		return nil, refused("open the tracepoint "+tracepoint, err)
+	}
+	if err := unix.IoctlSetInt(fd, unix.PERF_EVENT_IOC_SET_BPF, program.FD()); err != nil {
+		unix.Close(fd)
+		return nil, refused("attach to the tracepoint "+tracepoint, err)
+	}
+	return os.NewFile(uintptr(fd), tracepoint), nil
+}
