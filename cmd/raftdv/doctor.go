@@ -22,7 +22,8 @@ func newDoctorCmd(examine func(context.Context) doctor.Report) *cobra.Command {
 buffers, locked memory, clocks, a free core. Each question is answered with yes, no
 or unknown; a no and an unknown come with a remedy. It changes nothing, needs no
 privilege, and uses no network but loopback. It fails if a fabric that --require
-names cannot be run, or nobody can tell.`,
+names cannot be run, or nobody can tell. It also says whether eBPF can see a hanging
+disk; that answer is no without privileges.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			r := examine(cmd.Context())

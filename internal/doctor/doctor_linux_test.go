@@ -10,6 +10,8 @@ import (
 	"testing/fstest"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/internal/fsync"
 )
 
 var errOdd = errors.New("something odd")
@@ -39,6 +41,7 @@ func able() *machine {
 		},
 		cores: 4,
 		load:  func() (float64, error) { return 0.5, nil },
+		syncs: func() error { return nil },
 	}
 }
 
@@ -73,6 +76,10 @@ var breaks = map[string]struct{ no, odd func(*machine) }{
 	rdmaAccess: {
 		func(m *machine) { m.access = func(string) error { return unix.EACCES } },
 		func(m *machine) { m.access = func(string) error { return unix.EMFILE } },
+	},
+	hangingDisk: {
+		func(m *machine) { m.syncs = func() error { return fsync.ErrUnavailable } },
+		func(m *machine) { m.syncs = func() error { return errOdd } },
 	},
 	rdmaPort: onFile(port+"state", "1: DOWN\n"),
 	rdmaGID:  onFile(port+"gids/1", "fe80::1\n"),
@@ -220,7 +227,7 @@ func TestStuckProbe(t *testing.T) {
 
 // Fabrics name probes that exist, and no probe is there for nothing.
 func TestProbesAndFabricsMatch(t *testing.T) {
-	used := map[string]bool{}
+	used := map[string]bool{hangingDisk: true}
 	for _, f := range fabrics {
 		for _, n := range slices.Concat(f.needs, f.likes) {
 			used[n] = true

@@ -16,6 +16,7 @@ const (
 	rdmaPort    = "rdma-port"
 	rdmaGID     = "rdma-gid"
 	lockedMem   = "locked-memory"
+	hangingDisk = "hanging-disk" // of no concern to fabrics
 )
 
 // fabrics lists them by name, with what they need and what they are better with.

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/internal/fsync"
 )
 
 // machine is what probes look at. Tests put others in the places.
@@ -26,13 +28,14 @@ type machine struct {
 	locked   func() (bytes uint64, err error) // may be
 	cores    int
 	load     func() (float64, error)
+	syncs    func() error // can be watched
 }
 
 func thisMachine() *machine {
 	return &machine{
 		option: setOption, buffer: receiveBuffer, exchange: exchange, memory: shareMemory, peerUser: ownPeerUser, uid: os.Getuid(),
 		files: os.DirFS("/"), access: func(name string) error { return unix.Access(name, unix.R_OK|unix.W_OK) }, locked: lockable,
-		cores: runtime.GOMAXPROCS(0), load: loadAverage,
+		cores: runtime.GOMAXPROCS(0), load: loadAverage, syncs: fsync.Probe,
 	}
 }
 
@@ -73,6 +76,8 @@ var probes = []probe{
 		"give the card's network device an IP address"},
 	{lockedMem, fmt.Sprintf("%d MiB of memory that may be locked", wantedLocked>>20), askLocked,
 		"LimitMEMLOCK=infinity in the systemd unit, ulimit -l unlimited in a shell"},
+	{hangingDisk, "seeing that a member's disk hangs (eBPF)", askSyncs,
+		"nothing, unless a leader whose disk hangs shall be succeeded at once: then do what SEEN says"},
 }
 
 // worked makes an answer of an attempt: what the kernel does not have or does
@@ -109,6 +114,14 @@ func askPeerUser(m *machine) (bool, string, error) {
 		return worked(err)
 	}
 	return uid == m.uid, fmt.Sprintf("user %d at both ends: %v", m.uid, uid == m.uid), nil
+}
+
+func askSyncs(m *machine) (bool, string, error) {
+	err := m.syncs()
+	if errors.Is(err, fsync.ErrUnavailable) {
+		return false, strings.TrimPrefix(err.Error(), fsync.ErrUnavailable.Error()+": "), nil
+	}
+	return err == nil, "", err
 }
 
 func setOption(network string, level, name, value int) error {

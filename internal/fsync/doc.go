@@ -16,10 +16,11 @@
 // compiler to install and no generated code. They read no kernel structure and
 // are the same on every architecture. The raw tracepoints sys_enter and
 // sys_exit would need no tracefs, but would run them for every system call of
-// the machine.
+// the machine. These add some tenths of a microsecond to the four calls, for all.
 //
 // It needs Linux 5.8, CAP_BPF and CAP_PERFMON; tracefs at /sys/kernel/tracing,
-// or CAP_SYS_ADMIN to do without; and CAP_SYS_PTRACE to look at the process.
+// or CAP_SYS_ADMIN to do without; and to look at the process CAP_SYS_PTRACE,
+// with CAP_DAC_READ_SEARCH if it is another user's.
 package fsync
 
 import "errors"

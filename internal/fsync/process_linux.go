@@ -32,7 +32,8 @@ func openProcess(pid int) (*process, error) {
 	if err := p.identify(); err != nil {
 		dir.Close()
 		if errors.Is(err, fs.ErrPermission) {
-			return nil, fmt.Errorf("look at process %d: %w: give CAP_SYS_PTRACE; if that is so, look at AppArmor, SELinux and kernel.yama.ptrace_scope", pid, err)
+			return nil, fmt.Errorf("look at process %d: %w: give CAP_SYS_PTRACE, and CAP_DAC_READ_SEARCH "+
+				"if it is another user's; if that is so, look at AppArmor, SELinux and kernel.yama.ptrace_scope", pid, err)
 		}
 		return nil, fmt.Errorf("look at process %d: %w", pid, err)
 	}

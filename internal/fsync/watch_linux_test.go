@@ -1,0 +1,278 @@
+package fsync
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/integration/guard"
+	"github.com/raftdv/dv/internal/needs"
+)
+
+const (
+	// childVar makes the test's program a child.
+	childVar = "RAFTDV_FSYNC_CHILD"
+	// hang is how long a call must last for the tests to judge it.
+	hang = 4 * shortest
+	// patience bounds every wait.
+	patience = 20 * time.Second
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv(childVar) == "" {
+		os.Exit(m.Run())
+	}
+	// A child makes the calls that it is told, each on a thread of its own.
+	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
+		var name string
+		var fd int
+		fmt.Sscan(in.Text(), &name, &fd)
+		data := make([]byte, 1<<20) // more than a pipe or socket takes
+		go map[string]func(){
+			"write":     func() { unix.Write(fd, data) },
+			"pwrite64":  func() { unix.Pwrite(fd, data, 0) },
+			"fsync":     func() { unix.Fsync(fd) },
+			"fdatasync": func() { unix.Fdatasync(fd) },
+		}[name]()
+	}
+}
+
+type child struct {
+	*exec.Cmd
+	orders io.Writer
+}
+
+// start starts a child with files as its descriptors from 2 on.
+func start(t *testing.T, cloneflags uintptr, files ...*os.File) child {
+	c := child{Cmd: exec.Command("/proc/self/exe")}
+	c.Env = append(os.Environ(), childVar+"=1")
+	c.Stderr, c.ExtraFiles = files[0], files[1:]
+	c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: cloneflags}
+	c.orders = must(c.StdinPipe())(t)
+	check(t, c.Start())
+	t.Cleanup(func() { c.Process.Kill(); c.Wait() })
+	return c
+}
+
+func (c child) call(name string, fd int) { fmt.Fprintln(c.orders, name, fd) }
+
+func (c child) watch(t *testing.T) *Watcher {
+	w := must(Watch(c.Process.Pid))(t)
+	t.Cleanup(func() { check(t, w.Close()) })
+	return w
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func must[T any](v T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		check(t, err)
+		return v
+	}
+}
+
+func await(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for until := time.Now().Add(patience); !done(); time.Sleep(time.Millisecond) {
+		if time.Now().After(until) {
+			t.Fatalf("not within %v: %s", patience, what)
+		}
+	}
+}
+
+// noted counts the calls that the programs noted at least so long ago.
+func noted(t *testing.T, w *Watcher, ago time.Duration) (n int) {
+	var now unix.Timespec
+	check(t, unix.ClockGettime(unix.CLOCK_MONOTONIC, &now))
+	var thread uint32
+	var began int64
+	for all := w.began.Iterate(); all.Next(&thread, &began); {
+		if ago == 0 || time.Duration(now.Nano()-began) >= ago {
+			n++
+		}
+	}
+	return n
+}
+
+func wantNone(t *testing.T, w *Watcher, of string) {
+	t.Helper()
+	if got := must(w.Oldest())(t); got != 0 {
+		t.Errorf("%s is reported: %v", of, got)
+	}
+}
+
+// tracing does not ask Probe: a fault of this package must not skip its tests.
+func tracing() []needs.Need {
+	return []needs.Need{needs.Root(), needs.Kernel(5, 11), {Name: "eBPF on tracepoints", Probe: func() error {
+		m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1})
+		if err != nil {
+			return err
+		}
+		defer m.Close()
+		const look = "mount -t tracefs tracefs $0; ls -d $0/events/syscalls"
+		if out, err := exec.Command("unshare", "--mount", "--pid", "--fork", "sh", "-c", look, tracefsPath).CombinedOutput(); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	}}}
+}
+
+// A disk is where a file system of its own is mounted.
+type disk string
+
+func run(t *testing.T, args ...string) {
+	t.Helper()
+	if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %v: %s", args, err, out)
+	}
+}
+
+// newDisk makes a disk whose blocks are in a file in dir.
+func newDisk(t *testing.T, dir, size string) disk {
+	at, image := t.TempDir(), filepath.Join(dir, "image")
+	run(t, "mkfs.ext4", "-q", image, size)
+	run(t, "mount", "-o", "loop", image, at)
+	g := must(guard.New("sh", "-c", `echo ready; cat >/dev/null; fsfreeze --unfreeze "$0" 2>/dev/null; umount --lazy "$0"`, at))(t)
+	t.Cleanup(func() { check(t, g.Close()) })
+	return disk(at)
+}
+
+func (d disk) create(t *testing.T, name string, flags int) *os.File {
+	f := must(os.OpenFile(filepath.Join(string(d), name), os.O_CREATE|os.O_WRONLY|flags, 0o600))(t)
+	t.Cleanup(func() { f.Close() })
+	return f
+}
+
+func (d disk) freeze(t *testing.T) (thaw func()) {
+	run(t, "fsfreeze", "--freeze", string(d))
+	thaw = func() { exec.Command("fsfreeze", "--unfreeze", string(d)).Run() }
+	t.Cleanup(thaw)
+	return thaw
+}
+
+// Writes hang on a frozen file system. Syncs hang on one whose device does: its blocks are on a frozen one.
+func TestHangingDisk(t *testing.T) {
+	needs.All(t, append(tracing(), needs.Disks()...)...)
+	for name, cloneflags := range map[string]uintptr{"beside": 0, "in a container": unix.CLONE_NEWPID} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			lower := newDisk(t, t.TempDir(), "64M")
+			upper := newDisk(t, string(lower), "16M")
+			dirty := upper.create(t, "wal", 0)
+			c := start(t, cloneflags, os.Stderr, lower.create(t, "wal", 0), dirty)
+			w := c.watch(t)
+			for call, fd := range map[string]int{"write": 3, "pwrite64": 3, "fsync": 4, "fdatasync": 4} {
+				must(dirty.WriteString(call))(t)
+				thaw := lower.freeze(t)
+				wantNone(t, w, "a frozen disk that nobody uses")
+				before := time.Now()
+				c.call(call, fd)
+				await(t, call+" hangs", func() bool { return must(w.Oldest())(t) >= hang })
+				// A younger call does not hide it.
+				c.call("pwrite64", 3)
+				await(t, "two calls hang", func() bool { return noted(t, w, shortest) == 2 })
+				if got, most := must(w.Oldest())(t), time.Since(before); got < hang+shortest || got > most {
+					t.Errorf("%s has lasted %v, want %v to %v", call, got, hang+shortest, most)
+				}
+				thaw()
+				await(t, call+" is forgotten", func() bool { return noted(t, w, 0) == 0 })
+				wantNone(t, w, "a thawed disk")
+			}
+		})
+	}
+}
+
+func TestOtherWaitsAreNotReported(t *testing.T) {
+	needs.All(t, append(tracing(), needs.Disks()...)...)
+	t.Parallel()
+	d := newDisk(t, t.TempDir(), "16M")
+	var pipe [2]int
+	check(t, unix.Pipe2(pipe[:], unix.O_CLOEXEC))
+	sockets := must(unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0))(t)
+	files := []*os.File{d.create(t, "stderr", 0), d.create(t, "log", os.O_APPEND), d.create(t, "wal", 0)}
+	for _, fd := range []int{pipe[1], sockets[1], pipe[0], sockets[0]} {
+		f := os.NewFile(uintptr(fd), "")
+		defer f.Close()
+		files = append(files, f)
+	}
+	const stderr, log, wal, fullPipe, fullSocket = 2, 3, 4, 5, 6
+	// Both are process 1, each of its own namespace.
+	c, other := start(t, unix.CLONE_NEWPID, files...), start(t, unix.CLONE_NEWPID, files...)
+	w, otherW := c.watch(t), other.watch(t)
+	thaw := d.freeze(t)
+
+	other.call("write", wal)
+	await(t, "the other process hangs", func() bool { return must(otherW.Oldest())(t) >= hang })
+	if n := noted(t, w, 0); n != 0 {
+		t.Errorf("%d calls of another process are noted", n)
+	}
+	for _, fd := range []int{stderr, log, fullPipe, fullSocket} {
+		c.call("write", fd)
+	}
+	await(t, "four writes hang", func() bool { return noted(t, w, hang) == 4 })
+	wantNone(t, w, "a log, a pipe or a socket")
+
+	thaw()
+	check(t, c.Process.Signal(unix.SIGSTOP))
+	await(t, "interrupted calls are forgotten", func() bool { return noted(t, w, 0) == 0 })
+	check(t, w.began.Put(uint32(1), int64(0)))
+	wantNone(t, w, "a call whose return was missed")
+	check(t, w.began.Delete(uint32(1)))
+
+	other.call("write", fullPipe)
+	await(t, "only the pipe hangs", func() bool { return noted(t, otherW, hang) == 1 && must(otherW.Oldest())(t) == 0 })
+	check(t, other.Process.Kill())
+	other.Wait()
+	await(t, "the calls of a killed process are forgotten", func() bool { return noted(t, otherW, 0) == 0 })
+	check(t, otherW.began.Put(uint32(1), int64(0)))
+	wantNone(t, otherW, "a process that has ended")
+}
+
+func TestErrorsSayWhatToDo(t *testing.T) {
+	needs.All(t, tracing()...)
+	t.Parallel()
+	check(t, Probe())
+	if _, err := Watch(-1); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "hostPID") {
+		t.Errorf("no such process: %v", err)
+	}
+	// Capabilities are a thread's own, and this one ends with the test.
+	runtime.LockOSThread()
+	c := start(t, 0, os.Stderr)
+	header, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
+	check(t, unix.Capget(&header, &sets[0]))
+	for _, lose := range []struct {
+		capabilities []int
+		want         string
+	}{
+		{[]int{unix.CAP_SYS_PTRACE}, "CAP_SYS_PTRACE"},
+		{[]int{unix.CAP_SYS_ADMIN, unix.CAP_BPF, unix.CAP_PERFMON}, "CAP_BPF and CAP_PERFMON"},
+	} {
+		less := sets
+		for _, c := range lose.capabilities {
+			less[c/32].Effective &^= 1 << (c % 32)
+		}
+		check(t, unix.Capset(&header, &less[0]))
+		if _, err := Watch(c.Process.Pid); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), lose.want) {
+			t.Errorf("without %s: %v", lose.want, err)
+		}
+	}
+	check(t, unix.Capset(&header, &sets[0]))
+}
