@@ -4,7 +4,7 @@
 // The module cache is read-only to Go's overlays too, so patch copies
 // go.etcd.io/etcd/server/v3, at the version that go.mod names, to an ignored
 // folder and changes what edits.go lists: the server hands its transport to
-// dvplug.New and tells dvplug before it proposes.
+// dvplug.New and tells dvplug before it proposes. A new leader gives leases more time (dvplug.Promote).
 //
 // HandleDebug, HandleServices and ServeMetrics show the transport's state and serve its admin API on the
 // listeners of metrics and clients, under their protection.

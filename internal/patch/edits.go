@@ -47,6 +47,9 @@ var edits = []struct {
 	{"etcdserver/raft.go", `(?m)^\t+r\.raftStorage\.Append\(rd\.Entries\)$`, "${0}; dvplug.Stored(r.transport, &rd)", 1},
 	{"etcdserver/read/read.go", `(?m)^(func \(r \*Read\)) LinearizableReadNotify(\(ctx context\.Context\) error \{)$`, "${1} LinearizableReadNotify${2} return dvplug.Read(ctx, r.server, r.notify) }; ${1} notify${2}", 1},
 	{"etcdserver/server.go", `(s\.applyWait\.Wait\()(s\.getCommittedIndex\(\))\)`, "${1}max(${2}, dvplug.Floor(s.r.transport)))", 1},
+	{"etcdserver/server.go", `s\.lessor\.Promote\(s\.Cfg`, "dvplug.Promote(s.r.transport, s.lessor, s.Cfg", 1},
+	{"lease/lessor.go", `(?m)^type lessor struct \{$`, "func (le *lessor) RenewFrom(t time.Time) { le.mu.Lock(); le.renewFrom = t; le.mu.Unlock() }; ${0} renewFrom time.Time", 1},
+	{"lease/lessor.go", `(?m)^\tl\.refresh\(0\)$`, "\tl.refresh(max(0, time.Until(le.renewFrom)))", 1},
 	{"etcdserver/api/etcdhttp/health.go", `(?ms)^(func HandleHealth\(.*?)\n\}$`, "${1}; dvplug.HandleDebug(mux, srv)\n}", 1},
 	{"etcdserver/api/v3rpc/grpc.go", `(?m)^\treturn grpcServer$`, "\tdvplug.HandleServices(grpcServer, s); return grpcServer", 1},
 	{"embed/etcd.go", `\bhttp\.Serve\(`, "dvplug.ServeMetrics(", 1},
@@ -71,7 +74,7 @@ func patchTree(dir, version string) error {
 			faults = append(faults, fmt.Sprintf("%s: %d places are like %s, want %d", e.file, n, e.old, e.places))
 		}
 		text = old.ReplaceAll(text, []byte(e.new))
-		if !strings.Contains(string(text), hookImport) {
+		if strings.Contains(e.new, "dvplug.") && !strings.Contains(string(text), hookImport) {
 			text = regexp.MustCompile(`(?m)^package \w+$`).ReplaceAll(text, []byte("${0}"+hookImport))
 		}
 		if err := os.WriteFile(name, text, 0o644); err != nil {

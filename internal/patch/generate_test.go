@@ -69,10 +69,13 @@ func TestGenerate(t *testing.T) {
 		"tr := dvplug.New(cfg, &rafthttp.Transport{",
 		"})",
 		"return s.applyWait.Wait(max(s.getCommittedIndex(), dvplug.Floor(s.r.transport)))",
+		"dvplug.Promote(s.r.transport, s.lessor, s.Cfg.ElectionTimeout())",
 		"tr, ok := s.r.transport.(dvplug.Transport)",
 		"tr, ok := s.r.transport.(dvplug.Transport)",
 		"package etcdserver" + hookImport,
 		"dvplug.CatchUp(cctx, s.r.transport); err = s.r.Propose(cctx, data)",
+		"func (le *lessor) RenewFrom(t time.Time) { le.mu.Lock(); le.renewFrom = t; le.mu.Unlock() }; type lessor struct { renewFrom time.Time",
+		"l.refresh(max(0, time.Until(le.renewFrom)))",
 	}
 	if strings.Join(added, "\n") != strings.Join(want, "\n") || len(removed) != len(want) {
 		t.Errorf("the patch differs:\n%s", out)
