@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,8 +32,12 @@ const (
 	exitCrashed      = 255
 )
 
-// jepsenSeeds: a seed that nobody has named is below this, and so easy to type.
-const jepsenSeeds = 1_000_000
+const (
+	// jepsenSeeds: a seed that nobody has named is below this, and so easy to type.
+	jepsenSeeds = 1_000_000
+	// jepsenInterval is that of Jepsen's test of etcd.
+	jepsenInterval = 5 * time.Second
+)
 
 // jepsenOptions are the flags of raftdv jepsen and its commands.
 type jepsenOptions struct {
@@ -61,11 +66,13 @@ in store/<name>/<time>/. docs/jepsen.md explains workloads, faults and verdicts.
 
 These flags are Jepsen's, or those of its test of etcd: --workload, --nemesis,
 --time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count,
---serializable. The other flags are ours, and so are the workload lease and the
-nemeses one-way, bridge, flap, disk and swap. Workloads run together, faults in turn.
+--serializable. The other flags are ours, and so are the workloads lease and txn and the
+nemeses one-way, bridge, flap, disk and swap.
+Workloads run together, faults in turn.
 
 Exit codes are Jepsen's: 0 valid, 1 not valid, 2 unknown, 254 bad arguments, 255 the
-tool crashed or could not run. With both transports the code is that of dv.`,
+tool crashed or could not run. With both transports the verdict is that of dv.
+After Ctrl-C the code is 130.`,
 		Example: `  raftdv jepsen --transport dv,stock --nemesis partition,kill --time-limit 60
   raftdv jepsen --members 5 --nemesis all --time-limit 300
   raftdv jepsen --workload register --nemesis partition --serializable   # not valid: see the report`,
@@ -77,7 +84,7 @@ tool crashed or could not run. With both transports the code is that of dv.`,
 	f.StringSliceVarP(&o.test.Workloads, "workload", "w", []string{"all"}, "all, or some of "+strings.Join(workload.Names(), ","))
 	f.StringSliceVar(&o.test.Nemeses, "nemesis", []string{"none"}, "none, all, or some of "+strings.Join(jepsen.Nemeses(), ","))
 	f.Float64Var(&o.timeLimit, "time-limit", 60, "seconds for which clients run")
-	f.Float64Var(&o.interval, "nemesis-interval", 5, "mean seconds for which a fault lasts, and between two")
+	f.Float64Var(&o.interval, "nemesis-interval", 0, "mean seconds for which a fault lasts, and between two (default 5, or less so that each nemesis gets its turn)")
 	f.Float64VarP(&o.test.Rate, "rate", "r", 200, "operations a second, of all clients together")
 	f.StringVar(&o.concurrency, "concurrency", "2n", "clients: a number, or so many for each member as in 2n")
 	f.IntVar(&o.test.OpsPerKey, "ops-per-key", 200, "operations on a register, a set or a group of keys, until the next one is begun")
@@ -156,7 +163,6 @@ func (o *jepsenOptions) limits() (jepsen.Limits, error) {
 // plan returns the tests in groups that have one schedule.
 func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 	base := o.test
-	base.TimeLimit, base.Interval = fromSeconds(o.timeLimit), fromSeconds(o.interval)
 	if slices.Equal(base.Workloads, []string{"all"}) {
 		base.Workloads = workload.Names()
 	}
@@ -164,6 +170,9 @@ func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 		base.Nemeses = jepsen.Nemeses()
 	} else if slices.Equal(base.Nemeses, []string{"none"}) {
 		base.Nemeses = nil
+	}
+	if base.TimeLimit, base.Interval = fromSeconds(o.timeLimit), fromSeconds(o.interval); o.interval == 0 {
+		base.Interval = min(jepsenInterval, base.TimeLimit/time.Duration(2*max(len(base.Nemeses), 1))).Truncate(100 * time.Millisecond)
 	}
 	number, each := strings.CutSuffix(o.concurrency, "n")
 	clients, err := strconv.ParseInt(number, 10, 32)
@@ -213,9 +222,10 @@ func (o *jepsenOptions) run(cmd *cobra.Command, _ []string) error {
 }
 
 // findPrograms tells the tests what they run.
-func (o *jepsenOptions) findPrograms(tests []*jepsen.Test) (err error) {
+func (o *jepsenOptions) findPrograms(out io.Writer, tests []*jepsen.Test) (err error) {
 	programs := map[string]jepsen.Program{}
 	for _, t := range tests {
+		before := t.Programs // of a test that is replayed
 		t.Programs = programs
 		for _, transport := range t.Needs() {
 			path, name, target := o.dv, "etcd-dv", "build"
@@ -225,7 +235,7 @@ func (o *jepsenOptions) findPrograms(tests []*jepsen.Test) (err error) {
 			if programs[transport].Path != "" {
 				continue
 			}
-			if path == "" {
+			if path = cmp.Or(path, before[transport].Path); path == "" {
 				if path, err = besideUs(name); err != nil {
 					return fmt.Errorf("there is no %s beside this program: build it with make %s, or name it with --%s", name, target, transport)
 				}
@@ -239,6 +249,9 @@ func (o *jepsenOptions) findPrograms(tests []*jepsen.Test) (err error) {
 			if err != nil {
 				return fmt.Errorf("--%s: %w", transport, err)
 			}
+			if was := before[transport].SHA256; was != "" && was != programs[transport].SHA256 {
+				fmt.Fprintf(out, "%s is not the program with which the test ran before\n", path)
+			}
 		}
 	}
 	return nil
@@ -249,7 +262,7 @@ func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*j
 	if err != nil {
 		return err
 	}
-	if err := o.findPrograms(slices.Concat(groups...)); err != nil {
+	if err := o.findPrograms(out, slices.Concat(groups...)); err != nil {
 		return badArguments(err)
 	}
 	var entries []jepsen.Entry

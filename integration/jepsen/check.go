@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"runtime/metrics"
@@ -70,16 +71,29 @@ func Check(ctx context.Context, dir string, limits Limits) (Entry, error) {
 		return e, err
 	}
 	defer file.Close()
-	ops, err := history.Read(file)
+	limited, stop := limits.apply(ctx)
+	defer stop()
+	ops, err := history.Read(limitedReader{limited, file})
 	if err != nil {
 		return e, fmt.Errorf("%s: %w", file.Name(), err)
 	}
-	limited, stop := limits.apply(ctx)
-	e.Results = analyze(limited, e.Test, ops)
-	if stop(); ctx.Err() != nil {
+	if e.Results = analyze(limited, e.Test, ops); ctx.Err() != nil {
 		return e, context.Cause(ctx)
 	}
 	return e, errors.Join(writeJSON(filepath.Join(dir, resultsFile), e.Results), writeReport(e, ops))
+}
+
+// limitedReader ends with its context. The checkers then say why.
+type limitedReader struct {
+	ctx context.Context
+	io.Reader
+}
+
+func (r limitedReader) Read(b []byte) (int, error) {
+	if r.ctx.Err() != nil {
+		return 0, io.EOF
+	}
+	return r.Reader.Read(b)
 }
 
 // apply returns a context that ends at a limit.

@@ -24,13 +24,17 @@ const (
 	logFile = "etcd.log"
 )
 
+// snapshots: a member that was away for a second needs one.
+var snapshots = []string{"--snapshot-count=100", "--snapshot-catchup-entries=100"}
+
 // lab is a cluster on hosts with a network namespace and a disk each. The nemesis owns it; clients only call client.
 type lab struct {
 	test    *Test
 	dir     string // of the test
 	network *netns.Network
 	cluster *cluster.Cluster
-	struck  int // faults so far
+	struck  int               // faults so far
+	ended   []*cluster.Member // by the present one, on purpose
 
 	mu    sync.Mutex // guards the members and clients of hosts against clients
 	hosts []*host
@@ -51,7 +55,7 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	for range l.test.Members {
 		l.hosts = append(l.hosts, new(host))
 	}
-	l.cluster, err = cluster.New(ctx, cluster.Config{Binary: l.test.Programs[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place})
+	l.cluster, err = cluster.New(ctx, cluster.Config{Binary: l.test.Programs[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place, Args: snapshots})
 	if err != nil {
 		return err
 	}

@@ -117,6 +117,7 @@ func each(members []*cluster.Member, do func(*cluster.Member) error) (err error)
 func kill(choose choice) strike {
 	return func(_ context.Context, l *lab, order []int) (string, healer, error) {
 		victims := l.members(choose(order))
+		l.ended = victims
 		err := each(victims, func(m *cluster.Member) error {
 			if m.Kill(); m.Pid() != 0 {
 				return fmt.Errorf("%s still runs", m.Name)
@@ -209,6 +210,7 @@ func stall(choose choice) strike {
 func fill(choose choice) strike {
 	return func(_ context.Context, l *lab, order []int) (string, healer, error) {
 		h := l.hosts[choose(order)[0]]
+		l.ended = []*cluster.Member{h.member}
 		return "the disk of " + h.member.Name + " has no space left", func(context.Context) (string, error) {
 			seen := "it has ended"
 			if h.member.Pid() != 0 {

@@ -89,9 +89,9 @@ func plots(r *Results, ops []*history.Op) (latency, rate []byte) {
 	for _, f := range r.Faults {
 		bands = append(bands, measure.Band{Name: f.Fault, From: f.Begin.Seconds(), To: f.Healed.Seconds()})
 	}
-	// What --rate paces. A watch lasts as long as it is meant to.
+	// What --rate paces. Watchers and holders of leases have their own pace.
 	ops = history.Where(ops, func(op *history.Op) bool {
-		return op.Process != history.Nemesis && op.Workload != workload.Probe && op.F != "watch" && !op.Final
+		return op.Process != history.Nemesis && op.Workload != workload.Probe && op.F != "watch" && op.F != "renew" && !op.Final
 	})
 	var end time.Duration
 	for _, op := range ops {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -17,8 +18,12 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/workload"
 )
 
-// recoverTimeout bounds how long a cluster without a fault may take to answer through every member.
-const recoverTimeout = time.Minute
+const (
+	// recoverTimeout bounds how long a cluster without a fault may take to answer through every member.
+	recoverTimeout = time.Minute
+	// A new cluster rests for an interval, up to maxRest: members that have just started wait longer before they suspect anybody.
+	maxRest = 3 * time.Second
+)
 
 // What the nemesis writes into a history.
 const (
@@ -60,6 +65,7 @@ func Inside(ctx context.Context, dir string, log io.Writer) (err error) {
 	if err := until(ctx, recoverTimeout, r.read); err != nil { // so that all clients are connected
 		return err
 	}
+	sleep(ctx.Done(), min(r.test.Interval, maxRest))
 	r.history = history.NewWriter(file)
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
@@ -91,8 +97,10 @@ func (r *run) follow(ctx context.Context) bool {
 		})
 		if heal != nil {
 			sleep(ctx.Done(), f.For)
+			r.noteCrashes()
 			r.do(opHeal, &f, func() (string, error) { return heal(ctx) })
 		}
+		r.ended = nil
 		r.noteCrashes()
 		if !r.do(opRead, &f, func() (string, error) { return "every member answers", until(ctx, recoverTimeout, r.read) }) {
 			return false
@@ -132,10 +140,10 @@ func (r *run) read(ctx context.Context) error {
 	return nil
 }
 
-// noteCrashes is called while there is no fault. It starts members again that have ended by themselves.
+// noteCrashes starts members again that have ended by themselves.
 func (r *run) noteCrashes() {
 	for _, m := range r.cluster.Members() {
-		if m.Pid() != 0 {
+		if m.Pid() != 0 || slices.Contains(r.ended, m) {
 			continue
 		}
 		op := history.Op{Process: history.Nemesis, F: opCrash, Member: m.Name}

@@ -133,6 +133,9 @@ func TestWrongProgram(t *testing.T) {
 	if out := u.jepsen(1, "--dv crashes --workload register --rate 50 --time-limit 3"); !strings.Contains(out, "m1 has ended by itself") {
 		t.Error(out)
 	}
+	if out := u.jepsen(1, "--nemesis swap --stock /bin/false"+short); !strings.Contains(out, "has ended by itself") {
+		t.Error(out)
+	}
 	if out := u.jepsen(255, "--dv /bin/false"); !strings.Contains(out, "is not ready") {
 		t.Error(out)
 	}
@@ -142,7 +145,7 @@ func TestBadArguments(t *testing.T) {
 	u := newUser(t)
 	for args, want := range map[string]string{
 		"--nemesis clock": "raftdv sim", "--nemesis kil": "kill, pause", "--workload bank": strings.Join(workload.Names(), ", "), "--transport dv,dv": "once",
-		"--nemesis all": "--time-limit=90", "--concurrency 2m": "--concurrency", "--concurrency 0n": "0 clients", "--rate NaN": "--rate", "--members 2": "--members",
+		"--nemesis all --nemesis-interval 5": "--time-limit=90", "--concurrency 2m": "--concurrency", "--concurrency 0n": "0 clients", "--rate NaN": "--rate", "--members 2": "--members",
 		"--time-limit 1m": "--time-limit", "--nodes 3": "unknown flag", "--resume": "--seed", "--dv nowhere": "--dv", "--check-memory much": "2GiB", "test": "unknown command",
 		"check": "1 arg", "check nowhere": "store/latest", "replay nowhere": "store/latest", "serve": "--store", "serve --prot 1": "unknown flag",
 	} {

@@ -137,6 +137,17 @@ func TestLimits(t *testing.T) {
 	}
 }
 
+// TestEmptyHistory: a test whose cluster never started can be checked, and is unknown.
+func TestEmptyHistory(t *testing.T) {
+	dir, err := Store(t.TempDir()).Create(planned(t, 3, 1, "kill"), time.Now())
+	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, historyFile), nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if e, err := Check(t.Context(), dir, Limits{time.Hour, 1 << 40}); err != nil || e.Results.Verdict != workload.Unknown || e.Results.Complete {
+		t.Errorf("%+v, %v", e.Results, err)
+	}
+}
+
 func TestRefused(t *testing.T) {
 	sys := t.TempDir()
 	if err := refusedBy(sys, os.ErrPermission); !strings.Contains(err.Error(), "--privileged") {

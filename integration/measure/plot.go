@@ -186,10 +186,10 @@ func newAxis(low, high float64, x Axis, from, to int) *axis {
 		low, high = min(low, x.Mark), max(high, x.Mark+least) // what lies on the line is seen beside it
 	}
 	a := &axis{Axis: x, from: float64(from), to: float64(to)}
-	a.Logarithmic = x.Logarithmic && low > 0
 	if math.IsInf(low, 0) || math.IsInf(high, 0) { // there is nothing
 		low, high = 0, 1
 	}
+	a.Logarithmic = x.Logarithmic && low > 0
 	if a.Logarithmic {
 		a.low, a.high = math.Pow(10, math.Floor(math.Log10(low))), math.Pow(10, math.Ceil(math.Log10(high*1.0001)))
 		for t := a.low; t <= a.high*1.0001; t *= 10 {

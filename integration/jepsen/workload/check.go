@@ -126,7 +126,7 @@ func checkEnough(members int, ops []*history.Op, r *Result) {
 	}
 	for _, member := range slices.Sorted(maps.Keys(finals)) {
 		if last := finals[member][len(finals[member])-1]; last.Type != history.OK {
-			r.Doubts("%s did not answer a final read: %s", member, last.Error)
+			r.Doubts("%s did not answer the final %s: %s", member, last.F, last.Error)
 		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -15,65 +17,87 @@ import (
 )
 
 const (
+	leaseName = "lease"
 	// leaseTTL is the least that etcd grants with its default timers.
 	leaseTTL = 2 * time.Second
-	// liveLeases are in use at a time. Each is renewed maxRenewals times at most, and then read until its key has gone.
-	liveLeases  = 4
-	maxRenewals = 5
+	// A holder renews its lease every renewEvery, for holdFor at most.
+	renewEvery = 100 * time.Millisecond
+	holdFor    = 4 * leaseTTL
+	// leasesPerMember bounds the leases whose keys were not seen to go yet.
+	leasesPerMember = 4
+	// One operation of clients in renewOneIn is a renewal.
+	renewOneIn = 50
 	// lateAfter its time a key counts as late. etcd looks for leases that have run out twice a second.
 	lateAfter = time.Second
 )
 
-// leases grants leases with a key each, renews them for a while, and looks when the keys go.
+// leases has a holder at each member, beside the clients. It takes a lease with a key, and renews it through that member until that
+// fails or its time is up; then it takes the next one. So a leader that is cut off is asked for as long as it answers. Clients look when
+// the keys go.
 type leases struct {
 	mu   sync.Mutex
-	live [liveLeases]lease
+	live []*lease
 }
 
 type lease struct {
-	key      int   // 0: the place is free
-	id       int64 // 0: not granted yet
-	renewals int   // that are left
-	renewAt  time.Time
+	history.Value // Key and Lease
+	held          bool
 }
 
+func (w *leases) beside(ctx context.Context, p *process, i int, stop <-chan struct{}) {
+	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
+	var held *lease
+	var until time.Time
+	for pause(ctx, renewEvery) && !closed(stop) {
+		w.mu.Lock()
+		room := len(w.live) < leasesPerMember*p.Members
+		w.mu.Unlock()
+		switch op := (history.Op{Workload: leaseName, F: "renew"}); {
+		case held != nil:
+			op.Value = held.Value
+			if p.work(ctx, i, &op); op.Type != history.OK || time.Now().After(until) {
+				w.mu.Lock()
+				held.held, held = false, nil
+				w.mu.Unlock()
+			}
+		case room:
+			op.F, op.Value.Key = "grant", p.value()
+			if p.work(ctx, i, &op); op.Type == history.OK {
+				held, until = &lease{history.Value{Key: op.Value.Key, Lease: op.Value.Lease}, true}, time.Now().Add(time.Duration(rng.Int64N(int64(holdFor))))
+				w.mu.Lock()
+				w.live = append(w.live, held)
+				w.mu.Unlock()
+			}
+		}
+	}
+}
+
+// next mostly reads a key that is about to go.
 func (w *leases) next(l *Load) history.Op {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	s, now := &w.live[l.rng.IntN(liveLeases)], time.Now()
-	later := now.Add(time.Duration(l.rng.Int64N(int64(leaseTTL))))
-	switch {
-	case s.key == 0:
-		*s = lease{key: l.value(), renewals: l.rng.IntN(maxRenewals + 1), renewAt: later}
-		return history.Op{F: "grant", Value: history.Value{Key: s.key}}
-	case s.id != 0 && s.renewals > 0 && now.After(s.renewAt):
-		s.renewals, s.renewAt = s.renewals-1, later
-		return history.Op{F: "renew", Value: history.Value{Key: s.key, Lease: s.id}}
+	among := slices.DeleteFunc(slices.Clone(w.live), func(s *lease) bool { return s.held })
+	if len(among) == 0 || l.rng.IntN(4) == 0 {
+		among = w.live
 	}
-	return history.Op{F: "read", Value: history.Value{Key: s.key, Lease: s.id}}
+	if len(among) == 0 {
+		return read(0)
+	}
+	op := history.Op{F: "read", Value: among[l.rng.IntN(len(among))].Value}
+	if l.rng.IntN(renewOneIn) == 0 {
+		op.F = "renew"
+	}
+	return op
 }
 
-func (w *leases) final(*Load) (ops []history.Op) {
-	for _, s := range w.live {
-		ops = append(ops, read(s.key))
-	}
-	return ops
-}
-
-// ended is told of every operation, also of one that never went out. A lease gives up its place when its grant
-// has not worked, or its key has gone.
-func (w *leases) ended(op *history.Op) {
+func (w *leases) final(*Load) []history.Op {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for i := range w.live {
-		switch s, ok := &w.live[i], op.Type == history.OK; {
-		case s.key != op.Value.Key:
-		case op.F == "grant" && ok:
-			s.id = op.Value.Lease
-		case op.F == "grant", op.F == "read" && ok && op.Value.Lease != 0 && op.Value.Value == 0:
-			*s = lease{}
-		}
+	ops := []history.Op{read(0)}
+	for _, s := range w.live {
+		ops = append(ops, read(s.Key))
 	}
+	return ops
 }
 
 func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
@@ -99,10 +123,17 @@ func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
 		return err
 	}
 	resp, err := c.request(ctx, op, c.get(key))
-	if err == nil && len(resp.Get().Kvs) > 0 {
-		v.Value = number(resp.Get().Kvs[0].Value)
+	if err != nil {
+		return err
 	}
-	return err
+	if kvs := resp.Get().Kvs; len(kvs) > 0 {
+		v.Value = number(kvs[0].Value)
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.live = slices.DeleteFunc(w.live, func(s *lease) bool { return s.Key == v.Key })
+	return nil
 }
 
 // checkLeases: a key never goes before its time, counted from when the last renewal that was acknowledged was sent, and

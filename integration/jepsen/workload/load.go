@@ -35,6 +35,12 @@ type workload interface {
 	final(l *Load) []history.Op
 }
 
+// A companion is a workload that has one more process for each member, which --rate does not pace.
+type companion interface {
+	// beside runs until stop is closed, and then does what is left.
+	beside(ctx context.Context, p *process, member int, stop <-chan struct{})
+}
+
 // kind is a workload with its checker.
 type kind struct {
 	name  string
@@ -47,7 +53,7 @@ var kinds = []kind{
 	{"append", func() workload { return new(lists) }, checkLists},
 	{"set", func() workload { return new(set) }, checkSet},
 	{watchName, func() workload { return new(watch) }, checkWatch},
-	{"lease", func() workload { return new(leases) }, checkLeases},
+	{leaseName, func() workload { return new(leases) }, checkLeases},
 	{"txn", func() workload { return new(txn) }, checkTxn},
 }
 
@@ -87,12 +93,12 @@ type Load struct {
 	history   *history.Writer
 	client    func(i int) Client
 	workloads map[string]workload
-	processes atomic.Int64
+	// How many were handed out.
+	processes, values atomic.Int64
 
-	mu     sync.Mutex // guards the fields below, and the calls of next
-	rng    *rand.Rand
-	due    time.Time // the next operation
-	values int       // that were handed out
+	mu  sync.Mutex // guards the fields below, and the calls of next
+	rng *rand.Rand
+	due time.Time // the next operation
 }
 
 // New returns the clients of a test. client returns the connection to the i-th member as it is now; its
@@ -119,11 +125,20 @@ func (l *Load) Run(ctx context.Context, stop <-chan struct{}) {
 		})
 	}
 	wg.Go(func() { l.probe(ctx, stop) })
-	w, watched := l.workloads[watchName].(*watch)
-	if watched {
-		w.start(ctx, l)
+	var companions sync.WaitGroup
+	defer companions.Wait()
+	ended := make(chan struct{})
+	defer close(ended)
+	for _, w := range l.workloads {
+		if c, ok := w.(companion); ok {
+			for i := range l.Members {
+				companions.Go(func() { c.beside(ctx, l.newProcess(), i, ended) })
+			}
+		}
 	}
-	wg.Wait()
+	if wg.Wait(); ctx.Err() != nil {
+		return
+	}
 	var finals []history.Op
 	for _, name := range l.Workloads {
 		for _, op := range l.workloads[name].final(l) {
@@ -135,8 +150,14 @@ func (l *Load) Run(ctx context.Context, stop <-chan struct{}) {
 		wg.Go(func() { l.newProcess().doAll(ctx, i, finals) })
 	}
 	wg.Wait()
-	if watched {
-		w.finish()
+}
+
+func closed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 
@@ -168,10 +189,7 @@ func (l *Load) next() history.Op {
 }
 
 // value returns a number that nobody has written.
-func (l *Load) value() int {
-	l.values++
-	return l.values
-}
+func (l *Load) value() int { return int(l.values.Add(1)) }
 
 // keys hands out the keys of a workload, from 1.
 type keys struct{ ops, last int }
@@ -207,11 +225,7 @@ var errNotConnected = certain{errors.New("not connected")}
 
 // work has the workload of op carry it out through the i-th member.
 func (p *process) work(ctx context.Context, i int, op *history.Op) {
-	w := p.workloads[op.Workload]
-	p.do(ctx, i, op, w.do)
-	if w, ok := w.(*leases); ok {
-		w.ended(op)
-	}
+	p.do(ctx, i, op, p.workloads[op.Workload].do)
 }
 
 // do writes into the history what send makes of op.

@@ -292,6 +292,26 @@ func TestHonest(t *testing.T) {
 	}
 }
 
+// TestDeafWatches: a member that delivers no event in the end is not taken for right.
+func TestDeafWatches(t *testing.T) {
+	t.Parallel()
+	closedAtOnce := make(chan clientv3.WatchResponse)
+	close(closedAtOnce)
+	op := history.Op{Final: true}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if follow(ended, &Client{Client: &clientv3.Client{Watcher: deaf{c: closedAtOnce}}}, &op) == nil {
+		t.Error("a final watch without an event is ok")
+	}
+}
+
+type deaf struct {
+	clientv3.Watcher
+	c clientv3.WatchChan
+}
+
+func (d deaf) Watch(context.Context, string, ...clientv3.OpOption) clientv3.WatchChan { return d.c }
+
 // TestTable: the documentation lists the bugs that are planted here.
 func TestTable(t *testing.T) {
 	const page, head = "../../../docs/jepsen.md", "| checker | planted bug | found as |\n| --- | --- | --- |\n"

@@ -8,7 +8,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,9 +27,7 @@ const (
 // watch writes one key and compacts its history. Beside the clients there is a watcher for each member. It
 // watches for as long as a client would wait, and then goes on, through any member, behind the last event that it got.
 type watch struct {
-	last     atomic.Int64 // the revision of the latest write that is known
-	finished atomic.Bool  // there are no more writes
-	watchers sync.WaitGroup
+	last atomic.Int64 // the revision of the latest write that is known
 }
 
 func (w *watch) next(l *Load) history.Op {
@@ -40,23 +37,27 @@ func (w *watch) next(l *Load) history.Op {
 	return history.Op{F: "write", Value: history.Value{Value: l.value()}}
 }
 
-func (w *watch) final(*Load) []history.Op { return []history.Op{read(0)} }
+// final has each member deliver an event: watchers would get theirs from others.
+func (w *watch) final(*Load) []history.Op {
+	ops := []history.Op{read(0)}
+	if last := w.last.Load(); last > 0 {
+		ops = append(ops, history.Op{F: "watch", Value: history.Value{From: last}})
+	}
+	return ops
+}
 
-func (w *watch) start(ctx context.Context, l *Load) {
-	for i := range l.Members {
-		w.watchers.Go(func() {
-			p, rng := l.newProcess(), rand.New(rand.NewPCG(l.Seed, uint64(i+1)))
-			for from, tries := int64(1), 0; tries < finalTries && pause(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
-				if w.finished.Load() {
-					if tries++; from > w.last.Load() {
-						return
-					}
-				}
-				op := history.Op{Workload: watchName, F: "watch", Value: history.Value{Key: i + 1, From: from}}
-				p.work(ctx, rng.IntN(l.Members), &op)
-				from = resume(&op)
+// beside goes on until it has seen the last write, or gives up.
+func (w *watch) beside(ctx context.Context, p *process, i int, stop <-chan struct{}) {
+	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
+	for from, tries := int64(1), 0; tries < finalTries && pause(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
+		if closed(stop) {
+			if tries++; from > w.last.Load() {
+				return
 			}
-		})
+		}
+		op := history.Op{Workload: watchName, F: "watch", Value: history.Value{Key: i + 1, From: from}}
+		p.work(ctx, rng.IntN(p.Members), &op)
+		from = resume(&op)
 	}
 }
 
@@ -69,17 +70,11 @@ func resume(op *history.Op) int64 {
 	return from
 }
 
-// finish returns when the watchers have seen the last write, or have given up.
-func (w *watch) finish() {
-	w.finished.Store(true)
-	w.watchers.Wait()
-}
-
 func (w *watch) do(ctx context.Context, c *Client, op *history.Op) error {
 	v := &op.Value
 	switch op.F {
 	case "watch":
-		return follow(ctx, c, v)
+		return follow(ctx, c, op)
 	case "compact":
 		_, err := c.Compact(ctx, v.From)
 		return err
@@ -105,16 +100,19 @@ func (w *watch) saw(revision int64) {
 	}
 }
 
-// follow watches until ctx ends. Whatever else ends it, what came before counts.
-func follow(ctx context.Context, c *Client, v *history.Value) error {
+// follow watches until ctx ends, a final watch until its first event. Whatever else ends it, what came before counts.
+func follow(ctx context.Context, c *Client, op *history.Op) error {
+	v := &op.Value
 	for resp := range c.Watch(ctx, watchName, clientv3.WithRev(v.From)) {
 		for _, e := range resp.Events {
 			v.Events = append(v.Events, history.Event{Revision: e.Kv.ModRevision, Value: number(e.Kv.Value)})
 		}
-		v.Compacted = max(v.Compacted, resp.CompactRevision)
+		if v.Compacted = max(v.Compacted, resp.CompactRevision); op.Final && v.Events != nil {
+			break
+		}
 	}
-	if ctx.Err() == nil && v.Events == nil && v.Compacted == 0 {
-		return certain{errors.New("the watch was closed")}
+	if (op.Final || ctx.Err() == nil) && v.Events == nil && v.Compacted == 0 {
+		return certain{errors.New("the watch has delivered nothing")}
 	}
 	return nil
 }
@@ -157,7 +155,7 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 		}
 	}
 	for _, watches := range byKey(watches) {
-		if last := watches[len(watches)-1]; len(revisions) > 0 && resume(last) <= slices.Max(revisions) {
+		if last := watches[len(watches)-1]; !last.Final && len(revisions) > 0 && resume(last) <= slices.Max(revisions) {
 			r.Doubts("watcher %d came no further than revision %d of %d", last.Value.Key, resume(last)-1, slices.Max(revisions))
 		}
 	}
