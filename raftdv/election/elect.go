@@ -395,7 +395,7 @@ func (a *Arbiter) abstainFor(reason string) {
 
 // endorse publishes this member's endorsement for the attempt that is on, once (E4).
 func (a *Arbiter) endorse() {
-	if !a.sealed || a.endorsing {
+	if !a.sealed || a.endorsing || a.withheld {
 		return
 	}
 	if why := a.whyAbstains(); why != "" {

@@ -67,6 +67,9 @@ func (a *Arbiter) Abstain(now time.Duration, why string) {
 	a.step()
 }
 
+// Withhold has this member give no further endorsement while it is on. Unlike Abstain it leaves the one that was given as it is.
+func (a *Arbiter) Withhold(on bool) { a.withheld = on }
+
 // Hears reports whether a peer is heard, and not suspected.
 func (a *Arbiter) Hears(id fabric.MemberID) bool { return a.hears(id) }
 
