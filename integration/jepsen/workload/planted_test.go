@@ -148,6 +148,7 @@ type planted struct {
 	clientv3.Lease
 	bug
 	requests atomic.Int64
+	ending   atomic.Bool // watchers have to catch up now
 }
 
 func (p *planted) Close() error { return nil }
@@ -167,6 +168,9 @@ func (p *planted) KeepAliveOnce(ctx context.Context, id clientv3.LeaseID) (*clie
 }
 
 func (p *planted) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	if p.ending.Load() {
+		return p.Watcher.Watch(ctx, key, opts...)
+	}
 	real := p.Watcher.Watch(ctx, key, clientv3.WithRev(clientv3.OpGet(key, opts...).Rev()+p.resumes))
 	if p.events == nil {
 		return real
@@ -245,6 +249,7 @@ func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op
 			break
 		}
 	}
+	p.ending.Store(true)
 	close(stop)
 	wg.Wait()
 	return Check(t.Context(), cfg, f.ops(t))
