@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -99,7 +100,9 @@ and stop.`,
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "faults of each system")
 	f.DurationVar(&cfg.Bound, "bound", cfg.Bound, "a trial without a write for so long is over and has failed")
 	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT, "how far apart members are: a round trip; for kill and stop, needs root (default: loopback)")
-	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error { return failover.Run(ctx, cfg, report) })
+	return clusterBench(cmd, &cfg.Programs, orBeside(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
+		return failover.Run(ctx, cfg, report)
+	}))
 }
 
 func newBenchQuietCmd() *cobra.Command {
@@ -118,9 +121,23 @@ processors, beside a busy neighbour for each, and counts changes of leader. With
 	f.IntVar(&cfg.Writers, "writers", cfg.Writers, "clients that write without a pause")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "time for each system")
 	f.IntVar(&cfg.Throttle, "throttle", cfg.Throttle, "percent of a processor for each member (default: no limit)")
-	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
+	return clusterBench(cmd, &cfg.Programs, orBeside(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
 		return failover.RunQuiet(ctx, cfg, report)
-	})
+	}))
+}
+
+// orBeside adds --beside, which measures observers in the place of etcd-dv.
+func orBeside(cmd *cobra.Command, p *failover.Programs, run measurement) measurement {
+	beside := cmd.Flags().Bool("beside", false, "in the place of etcd-dv: stock etcd with raftdv beside at each member")
+	return func(ctx context.Context, report func(measure.Result)) (err error) {
+		if *beside {
+			p.DV, p.DVArgs = p.Stock, p.StockArgs
+			if p.Beside, err = os.Executable(); err != nil {
+				return err
+			}
+		}
+		return run(ctx, report)
+	}
 }
 
 func newBenchAttackCmd() *cobra.Command {

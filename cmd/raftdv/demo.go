@@ -12,13 +12,7 @@ import (
 	"github.com/raftdv/dv/integration/demo"
 )
 
-func newDemoCmd() *cobra.Command {
-	var cfg demo.Config
-	var links bool
-	cmd := &cobra.Command{
-		Use:   "demo",
-		Short: "Start a cluster on loopback, kill its leader, check that nothing acknowledged is lost",
-		Long: `Demo starts a cluster of etcd-dv on loopback in a temporary folder, writes to
+const demoHelp = `Demo starts a cluster of etcd-dv on loopback in a temporary folder, writes to
 it, kills the leader with SIGKILL, measures how long writes are refused, starts
 the member again and reads back every put that was acknowledged. It fails if
 one is missing. At a terminal the cluster then stays up until Ctrl-C. Nothing
@@ -33,8 +27,19 @@ With --links it cuts links between members instead: each has a network namespace
 of its own, which needs root. First the link of the leader and a follower of
 three, both ways, then all links but those of a chain of four; stock etcd beside
 it. It fails if a cluster of etcd-dv cannot be written to meanwhile, changes its
-leader more than once, or loses a write.`,
-		Args: cobra.NoArgs,
+leader more than once, or loses a write.
+
+With --beside the members are stock etcd, each with raftdv beside. The leader is killed,
+stopped, and its disk frozen, which needs root; the same without observers beside it.`
+
+func newDemoCmd() *cobra.Command {
+	var cfg demo.Config
+	var links, beside bool
+	cmd := &cobra.Command{
+		Use:   "demo",
+		Short: "Start a cluster on loopback, kill its leader, check that nothing acknowledged is lost",
+		Long:  demoHelp,
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Binary == "" {
 				var err error
@@ -44,6 +49,13 @@ leader more than once, or loses a write.`,
 			}
 			if !cmd.Flags().Changed("stock") {
 				cfg.Stock, _ = besideUs("etcd")
+			}
+			if beside {
+				self, err := os.Executable()
+				if err != nil {
+					return err
+				}
+				return demo.Beside(cmd.Context(), cfg.Stock, self, cfg.Members, cmd.OutOrStdout())
 			}
 			if links {
 				return demo.Links(cmd.Context(), demo.LinksConfig{Binary: cfg.Binary, Stock: cfg.Stock, Args: cfg.Args, Duration: cfg.Load}, cmd.OutOrStdout())
@@ -69,6 +81,8 @@ leader more than once, or loses a write.`,
 	f.DurationVar(&cfg.Load, "load", 0, "how long to write before the leader is killed (default 3s)")
 	f.StringArrayVar(&cfg.Args, "arg", nil, "further argument for every member, like --arg=--dv-mode=off; may be repeated")
 	f.BoolVar(&links, "links", false, "cut links between members instead (root only; 10s for each cut, or --load)")
+	f.BoolVar(&beside, "beside", false, "show stock etcd with observers instead")
+	cmd.MarkFlagsMutuallyExclusive("links", "beside")
 	f.StringVar(&cfg.Listen, "listen", "", "host:port of the dashboard (default: a free port of 127.0.0.1)")
 	f.BoolVar(&cfg.Stay, "stay", false, "keep the cluster until Ctrl-C (default: at a terminal only)")
 	return cmd

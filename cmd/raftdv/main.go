@@ -82,6 +82,6 @@ func newRootCmd() *cobra.Command {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.AddCommand(newDemoCmd(), newStatusCmd(), newDashboardCmd(), newElectionsCmd(), newEvidenceCmd(), newAttackCmd(), newJepsenCmd(), newBenchCmd(), newSimCmd(), newStormCmd(), newDoctorCmd(doctor.Run))
+	root.AddCommand(newDemoCmd(), newStatusCmd(), newDashboardCmd(), newElectionsCmd(), newEvidenceCmd(), newBesideCmd(), newAttackCmd(), newJepsenCmd(), newBenchCmd(), newSimCmd(), newStormCmd(), newDoctorCmd(doctor.Run))
 	return root
 }

@@ -197,6 +197,7 @@ func (c *Cluster) Leave(ctx context.Context, m *Member) error {
 	if err != nil {
 		return fmt.Errorf("remove %s: %w", m.Name, err)
 	}
+	m.KillObserver()
 	m.Stop()
 	c.forget(m)
 	return nil
@@ -364,7 +365,7 @@ func leads(ctx context.Context, m *Member) bool {
 // again.
 func (c *Cluster) Close() {
 	c.close.Do(func() {
-		c.each(func(m *Member) error { m.Kill(); return nil })
+		c.each(func(m *Member) error { m.KillObserver(); m.Kill(); return nil })
 		for _, p := range c.ports {
 			releasePort(p)
 		}

@@ -39,10 +39,11 @@ type Member struct {
 	place   Place
 	tls     *tlsFiles
 
-	mu     sync.Mutex
-	binary string
-	state  string // of the cluster, new or existing
-	proc   *process
+	mu       sync.Mutex
+	binary   string
+	state    string // of the cluster, new or existing
+	proc     *process
+	observer *process // nil: none
 }
 
 // DataDir is the member's --data-dir.
@@ -94,8 +95,38 @@ func (m *Member) Start() error {
 	if err != nil {
 		return fmt.Errorf("member %s: %w", m.Name, err)
 	}
-	m.proc = p
+	if m.proc = p; m.observer != nil || m.cluster.cfg.Observer == nil {
+		return nil
+	}
+	command = slices.Concat(m.place.Command, m.cluster.cfg.Observer, []string{"--"}, m.args())
+	if m.observer, err = startProcess(command[0], command[1:], environ(nil), m.ObserverLogPath(), nil); err != nil {
+		return fmt.Errorf("observer of %s: %w", m.Name, err)
+	}
 	return nil
+}
+
+// ObserverLogPath is the file that holds the output of its observer.
+func (m *Member) ObserverLogPath() string { return filepath.Join(m.Dir, "observer.log") }
+
+// ObserverPid returns the process id of its observer, or 0 if none is running.
+func (m *Member) ObserverPid() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.observer != nil && m.observer.running() {
+		return m.observer.cmd.Process.Pid
+	}
+	return 0
+}
+
+// KillObserver ends its observer at once. The next Start brings another one.
+func (m *Member) KillObserver() {
+	m.mu.Lock()
+	p := m.observer
+	m.observer = nil
+	m.mu.Unlock()
+	if p != nil {
+		p.end(syscall.SIGKILL, 0)
+	}
 }
 
 func (m *Member) args() []string {

@@ -28,8 +28,8 @@ func freePort() (int, error) {
 		taken.ports = map[int]bool{}
 	}
 	for range portTries {
-		p := lowPort + rand.IntN(highPort-lowPort)
-		if !taken.ports[p] && bindable(p) {
+		p := lowPort + 2*rand.IntN((highPort-lowPort)/2) // an observer takes the next one
+		if !taken.ports[p] && bindable(p) && bindable(p+1) {
 			taken.ports[p] = true
 			return p, nil
 		}

@@ -43,6 +43,7 @@ var sizes = []size{
 	{of: "make clean", add: "-C $other -f $root/Makefile"},
 	{of: "make etcdctl", long: true},
 	{of: "make etcdutl", long: true},
+	{of: "make demo DEMO=--beside", long: true},
 	{of: "make demo", add: "DEMO+=--load=1s"},
 	{of: "make demo-links", add: "DEMO+=--load=2s", root: true},
 	{of: "make bench", add: "BENCH=--members=2 BENCH+=--pairs=1 BENCH+=--duration=100ms BENCH+=--sealed=clear"},
@@ -113,6 +114,7 @@ var sizes = []size{
 	{of: "raftdv bench etcd --namespaces", add: "--members=3 --pairs=1 --turns=1 --duration=500ms --clients=1", root: true},
 	{of: "raftdv bench etcd", add: "--members=3 --pairs=1 --duration=500ms --clients=1", long: true},
 	{of: "raftdv bench latency", add: "--members=3 --rtt=2ms --pairs=1", root: true},
+	{of: "raftdv bench failover --beside", add: "--fault=kill --trials=1", long: true},
 	{of: "raftdv bench quiet", add: "--duration=2s", root: true},
 	{of: "raftdv bench attack", add: "--duration=2s --trials=1", long: true},
 	{of: "raftdv bench failover --svg=plots", add: "--members=3 --trials=1", root: true}, // all faults

@@ -13,6 +13,8 @@ import (
 const (
 	Stock = "stock"
 	DV    = "dv"
+	// Beside is what results call DV where it is stock etcd with observers.
+	Beside = "beside"
 )
 
 // bothSystems are stock etcd and etcd-dv.
@@ -27,9 +29,13 @@ type comparison struct {
 }
 
 func (p *Programs) comparison(bench, name string, metrics []measure.Metric, setting map[string]any) *comparison {
+	ours := DV
+	if p.Beside != "" {
+		ours = Beside
+	}
 	return &comparison{
 		Result: measure.Result{Bench: bench, Name: name, Setting: setting}, metrics: metrics, say: p.say,
-		dv: measure.System{Name: DV}, stock: measure.System{Name: Stock},
+		dv: measure.System{Name: ours}, stock: measure.System{Name: Stock},
 	}
 }
 
@@ -57,7 +63,7 @@ func (c *comparison) add(system, fabrics string, n measure.Numbers) {
 			all = append(all, name+" "+measure.Format(x))
 		}
 	}
-	c.say("%s: %s %d: %s", c.Name, system, len(of.Pairs), strings.Join(all, ", "))
+	c.say("%s: %s %d: %s", c.Name, of.Name, len(of.Pairs), strings.Join(all, ", "))
 }
 
 // verified adds numbers if everything that was acknowledged can be read back.

@@ -20,6 +20,8 @@ const (
 type Programs struct {
 	// Stock and DV are an etcd and an etcd-dv.
 	Stock, DV string
+	// Beside is raftdv, if our side is stock etcd with observers. DV is that etcd then.
+	Beside string
 	// StockArgs and DVArgs are further arguments of their members.
 	StockArgs, DVArgs []string
 	// TLS between members and towards clients; only on loopback.

@@ -3,6 +3,7 @@ package failover
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/raftdv/dv/integration/measure"
 )
@@ -30,6 +31,9 @@ var goals = map[any]measure.Numbers{
 	Stall: {"max_ms": 1.2 * electionMs, "not_within": 0},
 }
 
+// besideGoals bound what stock etcd with observers takes after a fault, as a share of what it takes without.
+var besideGoals = map[any]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
+
 // latencyGoals bound how many times as long as through the leader puts and gets take through
 // followers, by the numbers of members and clients, and the round trip in ms.
 var latencyGoals = map[[3]any]float64{{3, 1, 50.0}: 1.15, {3, 1, 2.0}: 1.35, {5, 1, 50.0}: 1.6}
@@ -50,14 +54,24 @@ func Check(r measure.Result) error {
 	}
 	most := func(name string, bound float64) { missed(r.Ours[name] > bound, name, "most", bound) }
 	least := func(name string, bound float64) { missed(r.Ours[name] < bound, name, "least", bound) }
-	switch r.Bench {
+	switch observed := slices.Contains(r.Systems[:], Beside); r.Bench {
 	case "quiet":
+		if observed { // raft's own elections are no goal of theirs
+			most("posts", 0)
+			break
+		}
 		if most("changes", r.Base["changes"]); r.Setting["throttle_percent"] == 0 {
 			most("changes", 0)
 		}
 	case "attack":
 		least("kept_percent", leastKept)
 	case "failover":
+		if share, ok := besideGoals[r.Setting["fault"]]; observed {
+			if ok {
+				most("p50_ms", share*r.Base["p50_ms"])
+			}
+			break
+		}
 		if r.Setting["writers"] != 1 {
 			break
 		}

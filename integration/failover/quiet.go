@@ -56,8 +56,8 @@ func (c QuietConfig) Validate() error {
 }
 
 // QuietMetrics are the numbers of RunQuiet: changes of leader, as the members told every 100
-// ms, terms used, and polls that were answered by no member.
-var QuietMetrics = []measure.Metric{{Name: "changes"}, {Name: "terms"}, {Name: "writes"}, {Name: "writes_per_s"}, {Name: "deaf_polls"}}
+// ms, terms used, polls that were answered by no member, and campaigns that observers asked for.
+var QuietMetrics = []measure.Metric{{Name: "changes"}, {Name: "terms"}, {Name: "writes"}, {Name: "writes_per_s"}, {Name: "deaf_polls"}, {Name: "posts"}}
 
 // RunQuiet keeps a cluster of stock etcd and then one of etcd-dv at full load
 // for a while, a process that burns a processor beside them for each processor,
@@ -86,7 +86,10 @@ func (all *comparison) quiet(ctx context.Context, cfg QuietConfig, name string) 
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
 	for i, m := range s.cluster.Members() {
-		if err := limits.apply(i, m.Pid()); err != nil {
+		if err = limits.apply(i, m.Pid()); err == nil && s.observed {
+			err = limits.apply(i, m.ObserverPid())
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -112,9 +115,15 @@ func (all *comparison) quiet(ctx context.Context, cfg QuietConfig, name string) 
 	if err = errors.Join(err, r.cold); err != nil {
 		return err
 	}
-	return all.verified(ctx, s, measure.Numbers{
+	n := measure.Numbers{
 		"changes": float64(r.changes), "terms": float64(r.terms), "writes_per_s": float64(r.writes) / cfg.Duration.Seconds(), "deaf_polls": float64(deaf),
-	})
+	}
+	if s.observed {
+		if n["posts"], err = s.posts(); err != nil {
+			return err
+		}
+	}
+	return all.verified(ctx, s, n)
 }
 
 // neighbours starts n processes that burn a processor each. stop may be called again.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/ledger"
+	"github.com/raftdv/dv/raftdv/beside"
 )
 
 const (
@@ -45,9 +46,10 @@ type system struct {
 	ledger  *ledger.Ledger
 	// fabrics that carried messages when the cluster was new; it has settled again when it
 	// uses no others.
-	fabrics []string
-	view    view
-	rtt     time.Duration // how far apart members are
+	fabrics  []string
+	view     view
+	observed bool          // its members are stock etcd with observers
+	rtt      time.Duration // how far apart members are
 }
 
 // A view is what all members agree on.
@@ -78,6 +80,9 @@ func openSystem(ctx context.Context, name string, p Programs, n int, l lab, args
 	}
 	if name == DV {
 		cfg.Binary, cfg.Args = p.DV, slices.Concat(args, p.DVArgs)
+		if s.observed = p.Beside != ""; s.observed {
+			cfg.Observer = []string{p.Beside, "beside"}
+		}
 	}
 	if s.cluster, err = cluster.New(ctx, cfg); err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
@@ -125,7 +130,8 @@ func (s *system) keepLogs() error {
 		if err != nil {
 			return fmt.Errorf("keep the log of %s: %w", m.Name, err)
 		}
-		if err := os.WriteFile(filepath.Join(dir, m.Name+".log"), text, 0o644); err != nil {
+		observed, _ := os.ReadFile(m.ObserverLogPath()) // most have none
+		if err := os.WriteFile(filepath.Join(dir, m.Name+".log"), append(text, observed...), 0o644); err != nil {
 			return fmt.Errorf("keep the log of %s: %w", m.Name, err)
 		}
 	}
@@ -252,7 +258,7 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 // firstFabrics waits until fabrics other than rafthttp have stayed as they are for
 // settleFor, then takes what there is: a better fabric comes after a first one.
 func (s *system) firstFabrics(ctx context.Context) {
-	if s.name != DV || len(s.cluster.Members()) == 1 {
+	if s.name != DV || s.observed || len(s.cluster.Members()) == 1 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, fabricsTimeout)
@@ -291,6 +297,18 @@ func subset(a, b []string) bool {
 }
 
 func (s *system) fabricNames() string { return strings.Join(s.fabrics, ",") }
+
+// posts is how often observers have told their members to campaign.
+func (s *system) posts() (n float64, err error) {
+	for _, m := range s.cluster.Members() {
+		log, err := os.ReadFile(m.ObserverLogPath())
+		if err != nil || m.ObserverPid() == 0 {
+			return 0, fmt.Errorf("the observer of %s has ended: %w", m.Name, errors.Join(err, errors.New(string(log))))
+		}
+		n += float64(strings.Count(string(log), beside.LogPosted))
+	}
+	return n, nil
+}
 
 // verify reads everything back from every member.
 func (s *system) verify(ctx context.Context) error {

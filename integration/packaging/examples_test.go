@@ -102,7 +102,9 @@ func checkExample(t *testing.T, file string) error {
 	all, err := starts(t, file)
 	errs := []error{err}
 	for _, s := range all {
-		errs = append(errs, CheckStart(s))
+		if len(s.Command) == 0 || filepath.Base(s.Command[0]) != "raftdv" { // cmd/raftdv looks at its own flags
+			errs = append(errs, CheckStart(s))
+		}
 	}
 	return errors.Join(errs...)
 }

@@ -48,8 +48,8 @@ func units(t *testing.T, change func(string) string) string {
 			t.Fatal(err)
 		}
 	}
-	program := strings.NewReplacer("/usr/local/bin/etcd-dv-verbs", "/bin/true", "/usr/local/bin/etcd-dv", "/bin/true")
-	for _, name := range []string{"etcd-dv.service", "etcd.service.d/etcd-dv.conf", "etcd-dv.service.d/rdma.conf"} {
+	program := strings.NewReplacer("/usr/local/bin/etcd-dv-verbs", "/bin/true", "/usr/local/bin/etcd-dv", "/bin/true", "/usr/local/bin/raftdv", "/bin/true")
+	for _, name := range []string{"etcd-dv.service", "etcd.service.d/etcd-dv.conf", "etcd-dv.service.d/rdma.conf", "raftdv-beside.service"} {
 		text, err := os.ReadFile(filepath.Join(root, "docs/examples/systemd", name))
 		if err != nil {
 			t.Fatal(err)
@@ -63,7 +63,7 @@ func units(t *testing.T, change func(string) string) string {
 func TestUnits(t *testing.T) {
 	needsSystemd(t)
 	dir := units(t, func(text string) string { return text })
-	for _, unit := range []string{"etcd-dv.service", "etcd.service"} {
+	for _, unit := range []string{"etcd-dv.service", "etcd.service", "raftdv-beside.service"} {
 		if err := VerifyUnit(t.Context(), dir, unit); err != nil {
 			t.Error(err)
 		}

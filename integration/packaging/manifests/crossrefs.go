@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// A template is a pod, or what a StatefulSet or a Job makes pods of.
+// A template is a pod, or what a StatefulSet, a DaemonSet or a Job makes pods of.
 type template struct {
 	name    string
 	labels  map[string]string
@@ -32,6 +32,10 @@ func (o *objects) templates() (all []template) {
 	for _, s := range o.sets {
 		t := s.Spec.Template
 		all = append(all, template{"StatefulSet " + s.Name, t.Labels, t.Spec, volumes(t.Spec, s.Spec.VolumeClaimTemplates), patches(s)})
+	}
+	for _, d := range o.daemons {
+		t := d.Spec.Template
+		all = append(all, template{"DaemonSet " + d.Name, t.Labels, t.Spec, volumes(t.Spec, nil), true})
 	}
 	for _, j := range o.jobs {
 		t := j.Spec.Template
@@ -66,6 +70,9 @@ func (o *objects) check() error {
 			continue
 		}
 		errs = append(errs, o.governing(s.Spec.ServiceName, s.Name), o.selects("StatefulSet "+s.Name, s.Spec.Selector))
+	}
+	for _, d := range o.daemons {
+		errs = append(errs, o.selects("DaemonSet "+d.Name, d.Spec.Selector))
 	}
 	for _, j := range o.jobs {
 		errs = append(errs, parts(j))

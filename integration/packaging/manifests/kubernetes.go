@@ -20,6 +20,7 @@ import (
 // objects are the manifests of one file, by type.
 type objects struct {
 	sets     []*appsv1.StatefulSet
+	daemons  []*appsv1.DaemonSet
 	jobs     []*batchv1.Job
 	claims   []*corev1.PersistentVolumeClaim
 	services []*corev1.Service
@@ -99,6 +100,8 @@ func (o *objects) add(decoder runtime.Decoder, document []byte) error {
 	switch obj := obj.(type) {
 	case *appsv1.StatefulSet:
 		o.sets = append(o.sets, obj)
+	case *appsv1.DaemonSet:
+		o.daemons = append(o.daemons, obj)
 	case *batchv1.Job:
 		o.jobs = append(o.jobs, obj)
 	case *corev1.PersistentVolumeClaim:

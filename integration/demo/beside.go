@@ -1,0 +1,39 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/measure"
+)
+
+// Beside shows on w how long stock etcd takes no writes when its leader fails, with observers and without. tool is raftdv. It
+// fails if a write is lost. What needs root is left out without it, which it says.
+func Beside(ctx context.Context, stock, tool string, members int, w io.Writer) error {
+	if stock == "" {
+		return errors.New("there is no stock etcd to observe: build it with make stock, or name one with --stock")
+	}
+	out, cfg := newPrinter(w), failover.DefaultConfig()
+	cfg.Programs, cfg.Members, cfg.Trials = failover.Programs{Stock: stock, DV: stock, Beside: tool}, []int{members}, 1
+	out.step("%d members of stock etcd, with raftdv beside each and without", members)
+	for _, story := range [][2]string{
+		{failover.Kill, "the leader is killed"}, {failover.Stop, "the leader is stopped"}, {failover.Stall, "the leader's disk is frozen"},
+	} {
+		out.step("%s", story[1])
+		cfg.Faults = story[:1]
+		err := failover.Run(ctx, cfg, func(r measure.Result) {
+			if r.Skipped != "" {
+				out.detail("left out: %s", r.Skipped)
+				return
+			}
+			out.detail("the next write came after %.0f ms with observers, after %.0f ms without", r.Ours["p50_ms"], r.Base["p50_ms"])
+		})
+		if err != nil {
+			return err
+		}
+	}
+	out.step("every acknowledged write was read back from all members")
+	return nil
+}

@@ -1,0 +1,134 @@
+package beside
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+
+	"github.com/raftdv/dv/internal/fsync"
+)
+
+const (
+	// lookOften is how often the process of a leader is looked at, and lookSeldom any other. It is stopped when two looks say so.
+	lookOften  = 25 * time.Millisecond
+	lookSeldom = 250 * time.Millisecond
+	// tcpListen is the state of a socket in /proc/net/tcp.
+	tcpListen = 10
+
+	seeProcesses = "the observer has to run as root or as etcd's user, in the host's namespaces of processes and of the network"
+)
+
+func procFile(pid int, name string) string { return "/proc/" + strconv.Itoa(pid) + "/" + name }
+
+func processes() (pids []int) {
+	all, _ := procfs.AllProcs() // without /proc there are none
+	for _, p := range all {
+		pids = append(pids, p.PID)
+	}
+	return pids
+}
+
+// listener finds the process that listens at an address. That is the member, whatever its program is called.
+func listener(at *net.TCPAddr) (pid int, err error) {
+	fs, err := procfs.NewFS("/proc/self")
+	if err != nil {
+		return 0, err
+	}
+	v4, _ := fs.NetTCP()
+	v6, _ := fs.NetTCP6() // a kernel may lack either
+	var sockets []string
+	for _, s := range append(v4, v6...) {
+		if s.St == tcpListen && int(s.LocalPort) == at.Port && (s.LocalAddr.Equal(at.IP) || s.LocalAddr.IsUnspecified()) {
+			sockets = append(sockets, fmt.Sprintf("socket:[%d]", s.Inode))
+		}
+	}
+	if sockets == nil {
+		return 0, fmt.Errorf("nothing listens at %s", at)
+	}
+	for _, pid := range slices.Backward(processes()) { // it has mostly just started
+		p, err := procfs.NewProc(pid)
+		if err != nil {
+			continue
+		}
+		if files, _ := p.FileDescriptorTargets(); slices.ContainsFunc(files, func(f string) bool { return slices.Contains(sockets, f) }) {
+			return pid, nil
+		}
+	}
+	return 0, fmt.Errorf("the process that listens at %s cannot be seen: %s", at, seeProcesses)
+}
+
+// process is one run of the member.
+type process struct {
+	pid   int
+	fd    int            // readable when it has ended
+	syncs *fsync.Watcher // nil: they cannot be seen here
+}
+
+func openProcess(pid int) (*process, error) {
+	fd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		return nil, fmt.Errorf("watch process %d, which needs Linux 5.3: %w", pid, err)
+	}
+	return &process{pid: pid, fd: fd}, nil
+}
+
+func (p *process) close() {
+	unix.Close(p.fd)
+	if p.syncs != nil {
+		p.syncs.Close()
+	}
+}
+
+// watch tells each change of the process's health, until it has ended or ctx has. A sync hangs after hang.
+func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bool, tell func(health)) error {
+	var told, before health
+	for ctx.Err() == nil {
+		every := lookSeldom
+		if leads() {
+			every = lookOften
+		}
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(p.fd), Events: unix.POLLIN}}, int(every.Milliseconds()))
+		switch {
+		case errors.Is(err, unix.EINTR):
+			continue
+		case err != nil:
+			return fmt.Errorf("watch process %d: %w", p.pid, err)
+		case n > 0:
+			tell(ended)
+			return nil
+		}
+		h := p.look(hang)
+		if h != told && (h != stopped || before == stopped) {
+			told = h
+			tell(h)
+		}
+		before = h
+	}
+	return nil
+}
+
+func (p *process) look(hang time.Duration) health {
+	stat, err := os.ReadFile(procFile(p.pid, "stat"))
+	if err != nil {
+		return unsure
+	}
+	// The state follows the name, which is in parentheses and may hold anything.
+	if i := bytes.LastIndexByte(stat, ')'); i >= 0 && bytes.HasPrefix(stat[i:], []byte(") T")) {
+		return stopped
+	}
+	if p.syncs != nil {
+		if d, err := p.syncs.Oldest(); err == nil && d >= hang {
+			return diskHangs
+		}
+	}
+	return works
+}
