@@ -6,6 +6,9 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/user"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -55,6 +58,7 @@ Observers talk over UDP, one above the peer port. docs/beside.md has the rest.`,
 	f := cmd.Flags()
 	f.StringVar(&o.manifest, "from-manifest", "", "the static pod of the member (kubeadm, RKE2)")
 	f.IntVar(&o.pid, "from-pid", 0, "the member's process as it runs now; later ones are followed")
+	f.IntSliceVar(&o.Owners, "etcd-uid", nil, "users that the member may run as (default: root, etcd, this user, and that of --from-pid)")
 	f.BoolVar(&o.DryRun, "dry-run", false, "only log when the member would be told to campaign")
 	f.IntVar(&o.Port, "port", 0, "UDP port of all observers (default: one above each member's peer port)")
 	f.StringVar(&o.metrics, "listen-metrics", "", "host:port at which to serve /metrics (default none)")
@@ -65,6 +69,19 @@ Observers talk over UDP, one above the peer port. docs/beside.md has the rest.`,
 	f.StringVar(&o.Access.User, "user", "", "name:password, where authentication is on (default: $"+besideUser+")")
 	cmd.MarkFlagsRequiredTogether("cert", "key")
 	return cmd
+}
+
+func (o *besideOptions) usualOwners() []int {
+	owners := []int{0, os.Getuid()}
+	if u, err := user.Lookup("etcd"); err == nil {
+		if uid, err := strconv.Atoi(u.Uid); err == nil {
+			owners = append(owners, uid)
+		}
+	}
+	if uid, err := beside.Owner(o.pid); err == nil {
+		owners = append(owners, uid)
+	}
+	return slices.Compact(owners)
 }
 
 func (o *besideOptions) settings(flags []string) (beside.Settings, error) {
@@ -78,10 +95,13 @@ func (o *besideOptions) settings(flags []string) (beside.Settings, error) {
 	case flagged:
 		return beside.FromFlags(flags, nil, nil)
 	}
-	return beside.Find()
+	return beside.Find(o.Owners)
 }
 
 func (o *besideOptions) run(cmd *cobra.Command, flags []string) (err error) {
+	if o.Owners == nil {
+		o.Owners = o.usualOwners()
+	}
 	if o.Settings, err = o.settings(flags); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -67,7 +68,7 @@ func observe(t *testing.T, cfg cluster.Config, dryRun bool) *observed {
 		o.metrics, o.done = append(o.metrics, registry), append(o.done, done)
 		wg.Go(func() {
 			defer close(done)
-			if err := Run(t.Context(), Config{Settings: s, DryRun: dryRun, Logger: testlog.New(t, zap.InfoLevel).Named(m.Name), Metrics: registry}); err != nil {
+			if err := Run(t.Context(), Config{Settings: s, Owners: []int{os.Getuid()}, DryRun: dryRun, Logger: testlog.New(t, zap.InfoLevel).Named(m.Name), Metrics: registry}); err != nil {
 				t.Error(err)
 			}
 		})
@@ -186,8 +187,26 @@ func TestDryRun(t *testing.T) {
 			t.Errorf("%s was told to campaign", m.Name)
 		}
 	}
-	if _, err := Find(); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("--from-pid=%d  m2", o.Members()[1].Pid())) && !errors.Is(err, os.ErrPermission) {
+	if _, err := Find(nil); err == nil || strings.Contains(err.Error(), "--from-pid=") {
+		t.Errorf("members of other users are found: %v", err)
+	}
+	if _, err := Find([]int{os.Getuid()}); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("--from-pid=%d  m2", o.Members()[1].Pid())) && !errors.Is(err, os.ErrPermission) {
 		t.Errorf("with several members on the host: %v", err)
+	}
+}
+
+// TestSquatter: who listens on the member's port is not the member, unless it is its user.
+func TestSquatter(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if pid, err := listener(l.Addr().(*net.TCPAddr), []int{os.Getuid()}); pid != os.Getpid() {
+		t.Errorf("process %d: %v", pid, err)
+	}
+	if pid, err := listener(l.Addr().(*net.TCPAddr), []int{os.Getuid() + 1}); err == nil || !strings.Contains(err.Error(), "--etcd-uid") {
+		t.Errorf("process %d: %v", pid, err)
 	}
 }
 

@@ -26,7 +26,7 @@ type other struct {
 // followMembers keeps a link to the observer of each other member. It ends the observer when the member does not need it.
 func (r *runner) followMembers(ctx context.Context) error {
 	linked := map[other]context.CancelFunc{}
-	stockPid, arbitrated := 0, 0
+	stockPid, arbitrated, wasIdle := 0, 0, ""
 	for {
 		if list, err := r.member.members(ctx); err == nil { // the status says why not
 			r.say("not all members can be observed", r.setMembers(ctx, list, linked))
@@ -38,7 +38,16 @@ func (r *runner) followMembers(ctx context.Context) error {
 				stockPid = pid
 			}
 		}
-		r.input(func(o *observer, _ time.Duration) { o.aside = on })
+		var idle error
+		r.input(func(o *observer, now time.Duration) {
+			o.aside = on
+			why := o.whyIdle(now)
+			if why != "" && why == wasIdle && !on {
+				idle = errors.New(why)
+			}
+			wasIdle = why
+		})
+		r.say("this observer would not help to replace a leader now", idle)
 		if arbitrated++; !on {
 			arbitrated = 0
 		}

@@ -64,8 +64,10 @@ type observer struct {
 	out                  output
 	deadline             time.Duration
 
-	process       health // as the kernel shows it
+	process       health        // as the kernel shows it
+	processAt     time.Duration // since when
 	status        status
+	commits       bool          // the commit index has risen between the last two answers
 	answered      time.Duration // when status came; 0: never
 	askAt         time.Duration
 	highestCommit uint64
@@ -126,12 +128,18 @@ func (o *observer) setMembers(now time.Duration, voters, learners []fabric.Membe
 	return o.arbiter.SetMembers(now, election.Members{Voters: voters, Learners: learners})
 }
 
+func (o *observer) setProcess(now time.Duration, h health) { o.process, o.processAt = h, now }
+
 // setStatus tells the arbiter what it would have seen of raft. The commit index stands in for the end of the log,
 // which no follower shows: it is highest where the leader's last append has arrived.
 func (o *observer) setStatus(now time.Duration, s status) {
 	if s.term != o.status.term || s.leader != o.status.leader {
 		o.lostAt = 0
 	}
+	if o.process == ended && s.asked > o.processAt {
+		o.process = unsure // another one answers, which was not found yet
+	}
+	o.commits = s.commit > o.status.commit
 	o.status, o.answered, o.highestCommit = s, now, max(o.highestCommit, s.commit)
 	o.judge(now)
 	if s.leader == 0 || s.term < o.told {
@@ -167,12 +175,17 @@ func (o *observer) take(now time.Duration, r report) error {
 	return o.arbiter.Row(now, &r.row)
 }
 
-// health is what the others are told. While the whole machine stood still, so did a sync.
+// health is what the others are told. While the whole machine stood still, so did a sync. And while the member commits,
+// a sync that hangs is not that of its log.
 func (o *observer) health(now time.Duration) health {
+	h := o.process
+	if h == diskHangs && o.commits {
+		h = works
+	}
 	switch {
-	case o.process == ended, o.process.lost() && now >= o.lateUntil:
-		return o.process
-	case o.process == works && o.answered != 0 && now < o.answered+statusFor:
+	case h == ended, h.lost() && now >= o.lateUntil:
+		return h
+	case h == works && o.answered != 0 && now < o.answered+statusFor:
 		return works
 	}
 	return unsure

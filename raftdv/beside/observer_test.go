@@ -149,7 +149,7 @@ func (w *world) input(id fabric.MemberID, change func(*observer, time.Duration) 
 
 func (w *world) set(id fabric.MemberID, h health) {
 	w.hosts[id].health = h
-	w.input(id, func(o *observer, _ time.Duration) error { o.process = h; return nil })
+	w.input(id, func(o *observer, now time.Duration) error { o.setProcess(now, h); return nil })
 }
 
 // elect has all members follow one in the next term.
@@ -166,6 +166,12 @@ func TestWhoIsPostedTo(t *testing.T) {
 		return func(w *world) { w.hosts[id].status.commit = index; w.run(timeout) }
 	}
 	set := func(id fabric.MemberID, h health) func(*world) { return func(w *world) { w.set(id, h) } }
+	busy := func(w *world) {
+		for i := range 100 {
+			w.after(time.Duration(i)*20*ms, func() { w.hosts[1].status.commit++ })
+		}
+		w.run(2 * askEvery)
+	}
 	for _, c := range []struct {
 		name     string
 		members  int
@@ -182,6 +188,14 @@ func TestWhoIsPostedTo(t *testing.T) {
 		{"nor a member whose index fell", 5, nil, []func(*world){commit(4, 200), commit(4, 101), set(1, ended)}, 2},
 		{"nor one without an observer", 5, nil, []func(*world){func(w *world) { w.hosts[2].o = nil; w.run(timeout) }, set(1, ended)}, 3},
 		{"a follower ends", 3, nil, []func(*world){set(2, ended)}, 0},
+		{"a sync hangs while the leader commits", 3, nil, []func(*world){busy, set(1, diskHangs)}, 0},
+		{"its next process is not found, and leads", 3, nil, []func(*world){func(w *world) {
+			w.elect(2)
+			w.set(1, ended)
+			w.run(timeout)
+			w.hosts[1].health = works
+			w.elect(1)
+		}}, 0},
 		{"the leader does not answer its observer", 3, nil, []func(*world){set(1, unsure)}, 0},
 		{"the leader's observer ends", 3, nil, []func(*world){func(w *world) { w.hosts[1].o = nil }}, 0},
 		{"it starts again, and cannot ask", 3, nil, []func(*world){set(1, unsure), func(w *world) { w.start(1) }}, 0},

@@ -37,8 +37,21 @@ func processes() (pids []int) {
 	return pids
 }
 
-// listener finds the process that listens at an address. That is the member, whatever its program is called.
-func listener(at *net.TCPAddr) (pid int, err error) {
+// Owner is the user who has started a process.
+func Owner(pid int) (uid int, err error) {
+	p, err := procfs.NewProc(pid)
+	if err != nil {
+		return -1, err
+	}
+	status, err := p.NewStatus()
+	if err != nil {
+		return -1, err
+	}
+	return int(status.UIDs[0]), nil
+}
+
+// listener finds the process of one of the owners that listens at an address. That is the member, whatever its program is called.
+func listener(at *net.TCPAddr, owners []int) (pid int, err error) {
 	fs, err := procfs.NewFS("/proc/self")
 	if err != nil {
 		return 0, err
@@ -46,13 +59,18 @@ func listener(at *net.TCPAddr) (pid int, err error) {
 	v4, _ := fs.NetTCP()
 	v6, _ := fs.NetTCP6() // a kernel may lack either
 	var sockets []string
+	err = fmt.Errorf("nothing listens at %s", at)
 	for _, s := range append(v4, v6...) {
-		if s.St == tcpListen && int(s.LocalPort) == at.Port && (s.LocalAddr.Equal(at.IP) || s.LocalAddr.IsUnspecified()) {
+		switch {
+		case s.St != tcpListen || int(s.LocalPort) != at.Port || !s.LocalAddr.Equal(at.IP) && !s.LocalAddr.IsUnspecified():
+		case slices.Contains(owners, int(s.UID)):
 			sockets = append(sockets, fmt.Sprintf("socket:[%d]", s.Inode))
+		default:
+			err = fmt.Errorf("user %d listens at %s: if that is etcd's, say so with --etcd-uid", s.UID, at)
 		}
 	}
 	if sockets == nil {
-		return 0, fmt.Errorf("nothing listens at %s", at)
+		return 0, err
 	}
 	for _, pid := range slices.Backward(processes()) { // it has mostly just started
 		p, err := procfs.NewProc(pid)

@@ -28,6 +28,10 @@ const (
 	membersEvery = 2 * time.Second
 	// endAfter so many answers in a row that it does, the observer ends.
 	endAfter = 5
+	// restoredAfter so long with a leader in a term that was over, the cluster is another one. A member that starts shows old terms briefly.
+	restoredAfter = 30 * time.Second
+	// sayEvery bounds the warnings about one trouble that lasts.
+	sayEvery = time.Minute
 	// portAbove the peer port is that of observers. etcd-dv has datagrams on the peer port itself.
 	portAbove = 1
 )
@@ -35,10 +39,13 @@ const (
 // LogPosted is the message of the log after each post.
 const LogPosted = "the member was told to campaign"
 
-// Config says what an observer watches. Settings is required.
+// Config says what an observer watches. Settings and Owners are required.
 type Config struct {
 	Settings Settings
 	Access   Access
+	// Owners are the users that the member may run as. A process of anybody else is not taken for it, though it listens on its
+	// port: it could have the leader deposed, and name the files that the observer reads.
+	Owners []int
 	// Port is the UDP port of all observers. Default: one above each member's peer port.
 	Port int
 	// DryRun: everything but the post, of which the log tells.
@@ -69,16 +76,16 @@ type runner struct {
 
 	mu      sync.Mutex // guards the fields below
 	o       *observer
-	peerURL string            // the member's own
-	said    map[string]string // the last line of the log about each subject
+	peerURL string               // the member's own
+	said    map[string]time.Time // when the log has warned of each trouble last
 }
 
 // Run observes a member until ctx ends, or until all members are etcd-dv, which need no observer. It waits for a member that does not
-// run or answer yet. It fails if the settings cannot be used, or if another member has taken the place of this one.
+// run or answer yet. It fails if the settings cannot be used, or if another member or a restored one has taken the place of this one.
 func Run(ctx context.Context, cfg Config) error {
 	r := &runner{
 		Config: cfg, asks: make(chan struct{}, 1), posts: make(chan status, 1),
-		timer: time.NewTimer(0), said: map[string]string{},
+		timer: time.NewTimer(0), said: map[string]time.Time{},
 	}
 	r.Logger = cmp.Or(r.Logger, zap.NewNop())
 	id, at, err := r.read()
@@ -152,7 +159,7 @@ func (r *runner) await(ctx context.Context, try func() error) bool {
 }
 
 func (r *runner) find() error {
-	pid, err := listener(r.peerAt)
+	pid, err := listener(r.peerAt, r.Owners)
 	if err == nil {
 		r.pid.Store(int64(pid))
 	}
@@ -176,16 +183,17 @@ func (r *runner) meet(ctx context.Context, id *identity) (err error) {
 	return nil
 }
 
-// say warns of a trouble once, and not again until it was over or is another one.
+// say warns of a trouble when it begins, and again while it lasts; nil: it is over.
 func (r *runner) say(trouble string, err error) {
 	r.mu.Lock()
-	was, now := r.said[trouble], ""
-	if delete(r.said, trouble); err != nil {
-		now = err.Error()
-		r.said[trouble] = now
+	due := err != nil && time.Since(r.said[trouble]) >= sayEvery
+	if due {
+		r.said[trouble] = time.Now()
+	} else if err == nil {
+		delete(r.said, trouble)
 	}
 	r.mu.Unlock()
-	if now != was && err != nil && !errors.Is(err, context.Canceled) {
+	if due && !errors.Is(err, context.Canceled) {
 		r.Logger.Warn(trouble, zap.Error(err))
 	}
 }
@@ -264,7 +272,7 @@ func (r *runner) watch(ctx context.Context) error {
 		p.syncs, err = fsync.Watch(p.pid)
 		r.say("a disk that hangs will not be seen", err)
 		r.metrics.seesDisk.Store(err == nil)
-		err = p.watch(ctx, r.o.election/2, r.leads.Load, func(h health) { r.input(func(o *observer, _ time.Duration) { o.process = h }) })
+		err = p.watch(ctx, r.o.election/2, r.leads.Load, func(h health) { r.input(func(o *observer, now time.Duration) { o.setProcess(now, h) }) })
 		r.group.Go(func() error { p.close(); return nil }) // the kernel takes a second
 		if err != nil || ctx.Err() != nil {
 			return err
@@ -273,11 +281,19 @@ func (r *runner) watch(ctx context.Context) error {
 }
 
 func (r *runner) ask(ctx context.Context) error {
+	var term uint64          // the highest one
+	var termAt time.Duration // when it was shown last, or no leader was
 	return serve(ctx, r.asks, func(struct{}) error {
 		asked := r.now()
 		s, err := r.member.status(ctx)
 		if r.say("the member does not answer", err); err != nil {
+			termAt = asked
 			return nil
+		}
+		if s.RaftTerm >= term || s.Leader == 0 {
+			term, termAt = max(term, s.RaftTerm), asked
+		} else if asked-termAt > restoredAfter {
+			return fmt.Errorf("the term has fallen from %d to %d, as after a restore: start the observer again", term, s.RaftTerm)
 		}
 		if s.Header.ClusterId != r.o.cluster || fabric.MemberID(s.Header.MemberId) != r.o.self {
 			return fmt.Errorf("member %x of cluster %x has taken the place of %s: start the observer again", s.Header.MemberId, s.Header.ClusterId, r.o.self)

@@ -140,12 +140,15 @@ func FromPid(pid int) (Settings, error) {
 	return FromFlags(strings.Split(string(args), "\x00"), strings.Split(string(env), "\x00"), func(path string) string { return inProcess(pid, path) })
 }
 
-// Find reads the settings of the only etcd on this host. If there are several, the error lists them.
-func Find() (Settings, error) {
+// Find reads the settings of the only etcd that the owners run on this host. If there are several, the error lists them.
+func Find(owners []int) (Settings, error) {
 	var found []Settings
 	var list strings.Builder
 	for _, pid := range processes() {
 		if name, _ := os.ReadFile(procFile(pid, "comm")); string(name) != "etcd\n" && string(name) != "etcd-dv\n" {
+			continue
+		}
+		if uid, _ := Owner(pid); !slices.Contains(owners, uid) {
 			continue
 		}
 		s, err := FromPid(pid)
@@ -159,7 +162,7 @@ func Find() (Settings, error) {
 	}
 	switch len(found) {
 	case 0:
-		return nil, errors.New("no process of this host is called etcd: name the member with --from-manifest, --from-pid, or its flags after --")
+		return nil, fmt.Errorf("no process of the users %v is called etcd: name its user with --etcd-uid, or the member with --from-manifest, --from-pid, or its flags after --", owners)
 	case 1:
 		return found[0], nil
 	}
