@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -86,7 +87,11 @@ func New(cfg Config) (*Asker, error) {
 	a := &Asker{Config: cfg, tls: tlsConfig}
 	a.Endpoints, a.Timeout = nil, cmp.Or(cfg.Timeout, DefaultTimeout)
 	for _, e := range cfg.Endpoints {
-		a.Endpoints = append(a.Endpoints, withScheme(e, cfg))
+		e = withScheme(e, cfg)
+		if scheme, _, _ := strings.Cut(e, ":"); !slices.Contains([]string{"http", "https", "unix"}, scheme) {
+			return nil, fmt.Errorf("--endpoints=%s: use http://, https://, unix:// or host:port", e)
+		}
+		a.Endpoints = append(a.Endpoints, e)
 	}
 	a.http = &http.Client{
 		Timeout: a.Timeout, Transport: &http.Transport{TLSClientConfig: tlsConfig, DialContext: dial},
@@ -255,7 +260,7 @@ func Explain(err error) error {
 		remedy = wantsTLS
 	case strings.Contains(text, "unknown authority"):
 		remedy = "give the CA of the members with --cacert"
-	case strings.Contains(text, "certificate required"), strings.Contains(text, "bad certificate"):
+	case strings.Contains(text, "certificate required"), strings.Contains(text, "bad certificate"), strings.Contains(text, "unknown certificate authority"):
 		remedy = "the member wants a client certificate that it trusts: give --cert and --key"
 	default:
 		return err

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"golang.org/x/net/netutil"
 
 	"github.com/raftdv/dv/integration/ask"
 )
@@ -80,7 +80,7 @@ func Start(cfg Config) (*Dashboard, error) {
 		stop: stop, refused: make(chan struct{}, 1), model: newModel(asker.Endpoints, time.Now()),
 	}
 	d.server = &http.Server{Handler: d.handler(), ReadTimeout: httpTimeout, WriteTimeout: httpTimeout, MaxHeaderBytes: maxHeader}
-	d.running.Go(func() { d.server.Serve(transport.LimitListener(l, maxConnections)) })
+	d.running.Go(func() { d.server.Serve(netutil.LimitListener(l, maxConnections)) })
 	d.running.Go(func() { d.run(ctx) })
 	d.running.Go(func() { d.keepLoggedIn(ctx) })
 	return d, nil

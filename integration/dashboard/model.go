@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -95,7 +96,14 @@ func newModel(endpoints []string, now time.Time) *model {
 
 func idText(id uint64) string { return strconv.FormatUint(id, 16) }
 
+// clip makes a member's text fit for the page: short, and without marks that turn what follows around.
 func clip(s string, n int) string {
+	s = strings.Map(func(r rune) rune {
+		if unicode.Is(unicode.Cf, r) {
+			return -1
+		}
+		return r
+	}, s)
 	if len(s) > n {
 		return strings.ToValidUTF8(s[:n], "") + "…"
 	}

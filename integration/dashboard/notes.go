@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/raftdv/claims"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 const (
@@ -96,6 +98,7 @@ func (m *model) findings() (all []note) {
 	if m.leader == "" && m.term > 0 {
 		add(kindMember, "leader", true, "Nobody leads: writes wait")
 	}
+	var alarms []string
 	for _, x := range m.members {
 		switch {
 		case x.role == roleDown:
@@ -106,8 +109,12 @@ func (m *model) findings() (all []note) {
 			add(kindMember, x.id+" silent", false, x.id+" does not answer the dashboard")
 		case x.role == roleAdrift && m.leader != "":
 			add(kindMember, x.id+" adrift", false, x.id+" does not follow the leader")
-		case x.role == roleLeader && len(x.report.status.GetErrors()) > 0: // all members have the same
-			add(kindMember, "alarm", true, "Alarm: "+strings.Join(x.report.status.GetErrors(), "; "))
+		}
+		if x.report != nil && len(alarms) == 0 { // all members have the same
+			alarms = slices.DeleteFunc(slices.Clone(x.report.status.GetErrors()), func(e string) bool { return e == rpctypes.ErrNoLeader.Error() })
+			if len(alarms) > 0 {
+				add(kindMember, "alarm", true, "Alarm: "+strings.Join(alarms, "; "))
+			}
 		}
 		if by := m.suspecters(x); len(by) > 0 {
 			add(kindSuspicion, x.id, false, x.id+" is suspected by "+strings.Join(by, ", "))

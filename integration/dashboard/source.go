@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -159,6 +160,8 @@ func (c *session) askTransport(ctx context.Context, r *report) (events bool) {
 	return events && r.state != nil
 }
 
+var errNoClients = errors.New("it does not serve etcd's clients: give one of --listen-client-urls")
+
 // explain says why etcd's Status has failed.
 func (c *session) explain(ctx context.Context, err error) error {
 	switch code := status.Code(err); {
@@ -171,10 +174,13 @@ func (c *session) explain(ctx context.Context, err error) error {
 	case code == codes.DeadlineExceeded:
 		return ask.Explain(context.DeadlineExceeded)
 	case code == codes.Unimplemented:
-		return errors.New("it does not serve etcd's clients: give one of --listen-client-urls")
+		return errNoClients
 	case code == codes.Unavailable: // gRPC tells less of why
 		if _, why := c.asker.Get(ctx, c.endpoint, "/version"); why != nil && !errors.Is(why, ask.ErrNotFound) {
 			return why
+		}
+		if strings.Contains(err.Error(), "server preface") { // HTTP without gRPC, as at a peer URL
+			return errNoClients
 		}
 	}
 	return errors.New(status.Convert(err).Message())

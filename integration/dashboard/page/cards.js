@@ -28,7 +28,7 @@ export function summary(view) {
   const voters = view.members.filter(m => !m.learner), up = voters.filter(m => !m.absent && !(view.leader && m.role == "adrift")).length
   const spare = up - (voters.length >> 1) - 1
   const tile = (name, value, detail) => html("div.tile", null, html("dt", null, name), html("dd.value", null, value), html("dd", null, detail))
-  const none = recent ? "nobody writes" : "not known"
+  const none = recent?.failed ? "no write succeeds" : recent ? "nobody writes" : "not known"
   return [
     html("div.verdict", {role: "status"},
       html("div.headline", null, html("h1", null, headline), html(`span.pill.${level}`, null, {good: "✓ ", warn: "▲ ", bad: "✕ ", idle: ""}[level] + word)),
@@ -41,7 +41,7 @@ export function summary(view) {
       tile("Last election", last && took(last) ? latency(took(last)) : "–",
         last ? `${took(last) ? count(last.rounds, "round") : "not timed"}, ${age(view.now - last.at)} ago` : "none seen"),
       tile("Commit latency", recent?.rate ? latency(recent.mean) : "–", recent?.rate ? `p99 ${latency(recent.p99)}` : none),
-      tile("Writes", recent ? `${number(recent.rate)}/s` : "–", recent?.failed ? `${number(recent.failed)} failed` : recent?.rate ? "none failed" : none)),
+      tile("Writes", recent ? `${number(recent.rate)}/s` : "–", recent?.failed ? `${number(recent.failed)} failed` : recent?.rate ? "none timed out" : none)),
   ]
 }
 
@@ -125,7 +125,7 @@ export function suspicions(view) {
 
 export function incidents(view) {
   const all = view.notes.filter(n => !suspicious(n))
-  return [html("h2", null, "Incidents"), notes(view, all), !all.length && html("p.calm", null, `✓ Nothing has gone wrong since ${moment(view.began, view.now)}.`)]
+  return [html("h2", null, "Incidents"), notes(view, all), !all.length && html("p.calm", null, `✓ Nothing was wrong for more than 1.5 s since ${moment(view.began, view.now)}.`)]
 }
 
 // What lasts comes first, then the newest.
