@@ -93,6 +93,7 @@ var sizes = []size{
 	{of: "raftdv status", add: asked},
 	{of: "raftdv dashboard", add: asked + " --listen=127.0.0.1:0", until: "until Ctrl-C"},
 	{of: "raftdv attack", add: "--stock="},
+	{of: "raftdv beside", add: "--help"}, // raftdv/beside runs observers
 	{of: "raftdv jepsen serve", add: "--port=0", until: "until Ctrl-C", root: true},
 	{of: "raftdv jepsen check", root: true},
 	{of: "raftdv jepsen replay", root: true},

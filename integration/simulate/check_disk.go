@@ -26,8 +26,15 @@ func (k *diskCheck) startsAgain(m *member) {
 		return
 	}
 	clear(m.named)
+	start := m.disk.spot()
 	k.c.net.After(spared-time.Millisecond, func() {
 		if m.node != n || m.dead {
+			return
+		}
+		// A process before this one got an entry of a later leader, which mends it, and ended before its question had reached anybody.
+		if len(m.named) == 0 && start.LastTerm > b.had.Term {
+			k.c.trace("%s had %v, and was mended to %v before anybody knew", m.id, b.had, start)
+			m.back = nil
 			return
 		}
 		for _, o := range k.c.members {

@@ -25,6 +25,8 @@ func TestSeedsThatFailed(t *testing.T) {
 		"forgotten promises, two faults":   {Seed: 200172, Only: []int{5, 7}},
 		"forgotten promises, a split":      {Seed: 200217, Only: []int{1, 2, 3}},
 		"forgotten promises, five members": {Seed: 200227, Members: 5, Only: []int{8, 9, 11, 15}},
+		// The check was wrong: a disk went back, and got a later leader's entries before anybody had been asked.
+		"mended before anybody knew": {Seed: 201404, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{4, 14, 30, 31}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg.Elections, cfg.Views, cfg.Failovers = election.On, true, 2
