@@ -165,19 +165,16 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 }
 
 func (r *Results) measureGaps(ops []*history.Op) {
-	acks, end := []time.Duration{0}, time.Duration(0)
+	acks, end := []time.Duration{0}, time.Duration(0) // end: nobody tries to write any more
 	for _, op := range ops {
 		if op.Type == history.OK && op.Value.Wrote {
 			acks = append(acks, op.End)
 		}
-		if op.Final && end == 0 {
-			end = op.Begin // nobody writes any more
+		if op.Workload == workload.Probe {
+			end = op.Begin
 		}
 	}
-	if end == 0 && len(ops) > 0 {
-		end = ops[len(ops)-1].Begin
-	}
-	acks = append(acks, end)
+	acks = append(slices.DeleteFunc(acks, func(at time.Duration) bool { return at > end }), end)
 	slices.Sort(acks)
 	for i := 1; i < len(acks); i++ {
 		from, to, calm := acks[i-1], acks[i], true
