@@ -176,10 +176,10 @@ func (o *observer) take(now time.Duration, r report) error {
 }
 
 // health is what the others are told. While the whole machine stood still, so did a sync. And while the member commits,
-// a sync that hangs is not that of its log.
+// a sync that hangs is not that of its log. That takes a fresh answer: one whose disk hangs may give no more.
 func (o *observer) health(now time.Duration) health {
 	h := o.process
-	if h == diskHangs && o.commits {
+	if h == diskHangs && o.commits && now < o.answered+2*askEvery {
 		h = works
 	}
 	switch {

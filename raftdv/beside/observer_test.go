@@ -43,6 +43,7 @@ type host struct {
 	alarm      int           // only the newest one rings
 	status     status
 	health     health
+	mute       bool // the member does not answer
 }
 
 type post struct {
@@ -125,7 +126,7 @@ func (w *world) input(id fabric.MemberID, change func(*observer, time.Duration) 
 			w.input(id, func(*observer, time.Duration) error { return nil })
 		}
 	})
-	if s := h.status; out.ask && (h.health == works || h.health == diskHangs) {
+	if s := h.status; out.ask && !h.mute && (h.health == works || h.health == diskHangs) {
 		s.asked = now
 		later(ms, func(o *observer, now time.Duration) error { o.setStatus(now, s); return nil })
 	}
@@ -182,6 +183,10 @@ func TestWhoIsPostedTo(t *testing.T) {
 		{"the leader ends", 3, nil, []func(*world){set(1, ended)}, 2},
 		{"it is stopped", 5, nil, []func(*world){set(1, stopped)}, 2},
 		{"its disk hangs", 3, nil, []func(*world){set(1, diskHangs)}, 2},
+		{"its disk hangs under load, and it answers no more", 3, nil, []func(*world){busy, func(w *world) {
+			w.hosts[1].mute = true
+			w.run(2 * askEvery)
+		}, set(1, diskHangs)}, 2},
 		{"the longest log wins", 5, nil, []func(*world){commit(4, 101), set(1, ended)}, 4},
 		{"also if that is new", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.commit++ }, set(1, ended)}, 3},
 		{"but no learner", 4, []fabric.MemberID{4}, []func(*world){commit(4, 101), set(1, ended)}, 2},
