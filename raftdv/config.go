@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/raftdv/internal/session"
 	"github.com/raftdv/dv/raftdv/internal/snapshot"
 )
 
@@ -61,6 +62,8 @@ type Config struct {
 	// AdvertiseUDP is the host:port that peers send to. Default: the port as
 	// bound at the host of the peer URL.
 	AdvertiseUDP string
+	// UDPPriority marks the udp fabric's datagrams; see udp.Config.Priority. Default 0: no mark.
+	UDPPriority int
 	// TrustFabric: udp, shm and verbs whose address was given explicitly are their
 	// own proof of life; otherwise they obey the peer URL. Default false.
 	TrustFabric bool
@@ -238,6 +241,9 @@ func (c Config) Validate() error {
 	}
 	if c.ProposalQueue < 1 {
 		errs = append(errs, fmt.Errorf("ProposalQueue is %d: use at least 1", c.ProposalQueue))
+	}
+	if c.UDPPriority < 0 || c.UDPPriority > session.MaxUDPPriority {
+		errs = append(errs, fmt.Errorf("UDPPriority is %d: use 0 to %d", c.UDPPriority, session.MaxUDPPriority))
 	}
 	if c.TrustFabric && c.ListenUDP == "" && c.AdvertiseUDP == "" && c.ShmDir == "" {
 		errs = append(errs, errors.New("TrustFabric holds for addresses that were given only: set ListenUDP, AdvertiseUDP or ShmDir"))

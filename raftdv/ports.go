@@ -191,6 +191,7 @@ func (t *Transport) openSessionPort(name string, h fabric.Handler) (session.Port
 	cfg := session.Config{
 		Self: t.member(), Incarnation: t.incarnation, TicketTimeout: t.cfg.TicketTimeout, Spin: t.cfg.Spin, RowInterval: rowInterval, ShmDir: t.cfg.ShmDir,
 		RDMA: t.cfg.RDMA, ListenUDP: t.cfg.ListenUDP, AdvertiseUDP: t.cfg.AdvertiseUDP, PeerListener: t.cfg.PeerListener, URLs: t.URLs, Lookup: t.cfg.lookup,
+		UDPPriority: t.cfg.UDPPriority,
 	}
 	switch name {
 	case FabricUDP:

@@ -33,6 +33,9 @@ const (
 	keepAlivesPerIdle = 4
 )
 
+// MaxPriority bounds Config.Priority: queueing disciplines tell 16 priorities apart.
+const MaxPriority = 15
+
 // Config says how a port works. The zero value of a field means the default
 // that is stated with it.
 type Config struct {
@@ -79,6 +82,10 @@ type Config struct {
 	// SocketBuffer is what is asked of the kernel in bytes for each direction;
 	// it may grant less. Default 2 MiB.
 	SocketBuffer int
+	// Priority marks all datagrams for this host's queueing discipline
+	// (SO_PRIORITY), up to MaxPriority. Linux only; above 6 it takes
+	// CAP_NET_ADMIN. Default 0: no mark.
+	Priority int
 	// RekeyAfter is the number of datagrams under one key. Default 2^20.
 	RekeyAfter uint64
 }
@@ -135,6 +142,7 @@ func (c *Config) Validate() error {
 		"MaxDatagram is %d: between %d and %d", c.MaxDatagram, minDatagram, maxDatagram)
 	fault(c.RekeyAfter > hardRekey, "RekeyAfter is %d: at most %d", c.RekeyAfter, hardRekey)
 	fault(c.SocketBuffer < 0, "SocketBuffer is %d: negative", c.SocketBuffer)
+	fault(c.Priority < 0 || c.Priority > MaxPriority, "Priority is %d: between 0 and %d", c.Priority, MaxPriority)
 	if len(errs) == 0 {
 		return nil
 	}

@@ -33,6 +33,9 @@ var (
 	ErrNotYetUp = errors.New("path not yet probed")
 )
 
+// ErrPriority is why New fails where datagrams cannot have Config.Priority.
+var ErrPriority = errors.New("the kernel refuses the priority")
+
 // linkDown is what Send reports and lost tickets wrap while a link is down.
 func linkDown(reason error) error {
 	return fmt.Errorf("%w: %w", fabric.ErrLinkDown, reason)

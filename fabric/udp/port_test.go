@@ -674,10 +674,10 @@ func TestMemoryOfAStuckPeer(t *testing.T) {
 func TestConfigValidate(t *testing.T) {
 	bad := Config{
 		Listen: "x", MaxFrame: -1, QueueFrames: -1, TicketTimeout: -1, MaxDatagram: 5,
-		RekeyAfter: 1 << 40, SocketBuffer: -1, Window: [fabric.Lanes]int{-1, 0, 1 << 40},
+		RekeyAfter: 1 << 40, SocketBuffer: -1, Priority: MaxPriority + 1, Window: [fabric.Lanes]int{-1, 0, 1 << 40},
 	}
 	err := bad.Validate()
-	for _, word := range []string{"Self", "MaxFrame", "QueueFrames", "TicketTimeout", "MaxDatagram", "RekeyAfter", "SocketBuffer", "control lane", "bulk lane"} {
+	for _, word := range []string{"Self", "MaxFrame", "QueueFrames", "TicketTimeout", "MaxDatagram", "RekeyAfter", "SocketBuffer", "Priority", "control lane", "bulk lane"} {
 		if err == nil || !strings.Contains(err.Error(), word) {
 			t.Errorf("%q is not named in: %v", word, err)
 		}

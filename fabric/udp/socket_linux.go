@@ -46,10 +46,13 @@ func openSocket(cfg *Config) (conduit, error) {
 		return nil, fmt.Errorf("udp: %w", err)
 	}
 	if s.raw, err = s.file.SyscallConn(); err == nil {
-		err = s.raw.Control(func(fd uintptr) {
+		cerr := s.raw.Control(func(fd uintptr) {
 			s.configure(int(fd), cfg)
-			s.arrivals, err = watchArrivals(int(fd))
+			if err = setPriority(int(fd), cfg.Priority); err == nil {
+				s.arrivals, err = watchArrivals(int(fd))
+			}
 		})
+		err = errors.Join(cerr, err)
 	}
 	if err == nil {
 		s.wait, err = s.arrivals.SyscallConn()
@@ -119,6 +122,17 @@ func (s *linuxSocket) configure(fd int, cfg *Config) {
 	s.info.segments = true
 	s.segments.Store(true)
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1)
+}
+
+// setPriority comes after all other options: IP_TOS would overwrite it.
+func setPriority(fd, priority int) error {
+	if priority == 0 {
+		return nil
+	}
+	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, priority); err != nil {
+		return fmt.Errorf("%w %d (%w): use 1 to 6, or give the process CAP_NET_ADMIN", ErrPriority, priority, err)
+	}
+	return nil
 }
 
 // setBuffer asks for a socket buffer; who may exceed the system's limit does.

@@ -1,10 +1,12 @@
 package udp
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -84,5 +86,40 @@ func TestNobodyWaitsForRoomToWriteControl(t *testing.T) {
 	}
 	if got := watchedEvents(t, socket); len(got) != 1 || got[0]&unix.EPOLLOUT == 0 {
 		t.Errorf("events waited for: %#x, want room to write among them", got)
+	}
+}
+
+func TestPriority(t *testing.T) {
+	for _, want := range []int{0, 6} {
+		c, err := openSocket(&Config{Self: 1, Listen: "127.0.0.1:0", Priority: want})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.close()
+		got := -1
+		cerr := c.(*linuxSocket).raw.Control(func(fd uintptr) { got, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY) })
+		if err = errors.Join(cerr, err); err != nil || got != want {
+			t.Errorf("priority %d, want %d: %v", got, want, err)
+		}
+	}
+}
+
+// A port does not send unmarked what it was told to mark.
+func TestPriorityRefused(t *testing.T) {
+	result := make(chan error)
+	go func() {
+		runtime.LockOSThread() // capabilities are a thread's, and this one ends with the goroutine
+		var none [2]unix.CapUserData
+		err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &none[0])
+		if err == nil {
+			var c conduit
+			if c, err = openSocket(&Config{Self: 1, Listen: "127.0.0.1:0", Priority: 7}); err == nil {
+				c.close()
+			}
+		}
+		result <- err
+	}()
+	if err := <-result; !errors.Is(err, ErrPriority) || !strings.Contains(err.Error(), "CAP_NET_ADMIN") {
+		t.Errorf("got %v, want %v and the remedy", err, ErrPriority)
 	}
 }

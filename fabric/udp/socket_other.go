@@ -3,6 +3,7 @@
 package udp
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 )
@@ -15,6 +16,9 @@ type plainSocket struct {
 }
 
 func openSocket(cfg *Config) (conduit, error) {
+	if cfg.Priority != 0 {
+		return nil, fmt.Errorf("udp: %w %d: only Linux has priorities, leave it out", ErrPriority, cfg.Priority)
+	}
 	conn, err := bind(cfg)
 	if err != nil {
 		return nil, err

@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -27,6 +28,8 @@ const (
 	relaysName    = "relays"
 	roundTripName = "one-round-trip"
 	viewsName     = "views"
+	// priorityName is the option that is a number.
+	priorityName = "udp-priority"
 	// fileKey is the top-level key of the configuration file.
 	fileKey = "dv"
 	// listenKey is etcd's own.
@@ -56,6 +59,9 @@ var options = []option{
 	{"advertise-udp", "host:port", "",
 		"Address that peers send to, behind NAT or in containers (default: as bound).",
 		func(s *Settings, v string) error { s.AdvertiseUDP = v; return nil }},
+	{priorityName, "number", "0",
+		"Priority of the udp fabric's datagrams (SO_PRIORITY), by which a queueing discipline like taprio schedules them: up to 6, with CAP_NET_ADMIN up to 15; 0: no mark.",
+		func(s *Settings, v string) error { return setNumber(&s.UDPPriority, v) }},
 	{"shm-dir", "path", "",
 		"Directory where members of this host and user meet that use shared memory with each other (default: no shared memory).",
 		func(s *Settings, v string) error { s.ShmDir = v; return nil }},
@@ -103,6 +109,15 @@ func splitList(v string) []string {
 		out = append(out, strings.TrimSpace(f))
 	}
 	return out
+}
+
+func setNumber(n *int, v string) error {
+	parsed, err := strconv.Atoi(v)
+	if err != nil {
+		return fmt.Errorf("%q is no whole number: write it like 3", v)
+	}
+	*n = parsed
+	return nil
 }
 
 func setDuration(d *time.Duration, v string) error {
@@ -235,6 +250,10 @@ func scalar(name string, v any) (string, error) {
 	switch v := v.(type) {
 	case string:
 		return v, nil
+	case int:
+		if name == priorityName {
+			return strconv.Itoa(v), nil
+		}
 	case bool:
 		switch {
 		case !v:

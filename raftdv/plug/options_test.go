@@ -16,13 +16,14 @@ var everything = Settings{
 	Mode: Require, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: Fabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
 	Views: SwitchOn, Delivery: "agreed", Relays: SwitchOff, Beat: 5 * time.Millisecond, OneRoundTrip: SwitchOff, MendDisks: SwitchOff,
-	Claims: SwitchOn, Exposed: ExposedHold,
+	Claims: SwitchOn, Exposed: ExposedHold, UDPPriority: 3,
 }
 
 var everythingByName = map[string]string{
 	"mode": "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
 	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "liveness": "fabric", "elections": "observe", "control-timeout": "2s",
 	"delivery": "agreed", "relays": "off", "views": "on", "beat": "5ms", "one-round-trip": "off", "mend-disks": "off", "claims": "on", "exposed": "hold",
+	"udp-priority": "3",
 }
 
 // A setting without an option could not be set; the test below would not see
@@ -114,6 +115,7 @@ dv:
   rdma: device=mlx5_0,traffic-class=106,peers=9
   listen-udp: 127.0.0.1:1
   advertise-udp: "127.0.0.1:2"
+  udp-priority: 3
   liveness: fabric
   elections: observe
   delivery: agreed
@@ -158,6 +160,7 @@ func TestFromConfigFileIsStrict(t *testing.T) {
 		"no map":               {"dv: auto\n", []string{"dv: is string: write a map"}},
 		"a list":               {"dv: [mode]\n", []string{"write a map"}},
 		"number":               {"dv:\n  control-timeout: 1000000000\n", []string{"dv.control-timeout", "durations with their unit, like 1s"}},
+		"no number":            {"dv:\n  udp-priority: high\n", []string{`dv.udp-priority: "high" is no whole number`}},
 		"nothing":              {"dv:\n  mode:\n", []string{"dv.mode", "write text"}},
 		"true":                 {"dv:\n  mode: yes\n", []string{"dv.mode"}},
 		"list of numbers":      {"dv:\n  fabrics: [1]\n", []string{"dv.fabrics: list element 1 is no text"}},

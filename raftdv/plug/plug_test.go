@@ -115,7 +115,7 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 	want := raftdv.Config{
 		Elections: election.Observe, CheckQuorum: true, PreVote: true, ElectionTimeout: 1500 * time.Millisecond,
 		Require: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: everything.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
-		TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
+		UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
 		Claims: true, HoldExposed: true, EvidenceDir: "d/member/dv-evidence",
 		ViewFile: "d/member/dv-view", Delivery: raftdv.DeliveryAgreed, NoRelays: true, Beat: 5 * time.Millisecond,
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/raftdv"
 )
@@ -103,6 +104,9 @@ type Settings struct {
 	// AdvertiseUDP is the host:port that peers send to, where it differs from
 	// what they can guess (NAT, containers). Default: as bound.
 	AdvertiseUDP string
+	// UDPPriority marks the udp fabric's datagrams for this host's queueing
+	// discipline. Default 0: no mark.
+	UDPPriority int
 	// Liveness: default PeerURL.
 	Liveness Liveness
 	// Elections: default on. See election.Mode.
@@ -203,6 +207,7 @@ func (s Settings) Validate() error {
 		validAddress("dv-listen-udp", s.ListenUDP, false),
 		validAddress("dv-advertise-udp", s.AdvertiseUDP, true),
 		s.udpUsed(),
+		s.validPriority(),
 		s.validShm(),
 		s.validRDMA(),
 		oneOf("dv-liveness", s.Liveness, PeerURL, Fabric),
@@ -279,6 +284,16 @@ func (s Settings) udpUsed() error {
 		return nil
 	}
 	return errors.New("dv-listen-udp or dv-advertise-udp is set while dv-fabrics lists no udp: add udp or drop the address")
+}
+
+func (s Settings) validPriority() error {
+	switch {
+	case s.UDPPriority < 0 || s.UDPPriority > udp.MaxPriority:
+		return fmt.Errorf("dv-udp-priority=%d is out of range: use 0 to %d", s.UDPPriority, udp.MaxPriority)
+	case s.UDPPriority != 0 && !slices.Contains(s.Fabrics, raftdv.FabricUDP):
+		return errors.New("dv-udp-priority is set while dv-fabrics lists no udp: add udp or drop the priority")
+	}
+	return nil
 }
 
 func (s Settings) validShm() error {

@@ -48,6 +48,8 @@ type Config struct {
 	// peers, "" if it is not known, and URLs are this member's peer URLs.
 	ListenUDP, AdvertiseUDP, PeerListener string
 	URLs                                  types.URLs
+	// UDPPriority marks datagrams, 0 does not.
+	UDPPriority int
 	// Lookup asks the name service for the addresses of a host.
 	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 }

@@ -19,6 +19,9 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
+// MaxUDPPriority bounds Config.UDPPriority.
+const MaxUDPPriority = udp.MaxPriority
+
 type udpPort struct {
 	*udp.Port
 	cfg Config
@@ -26,13 +29,21 @@ type udpPort struct {
 
 // OpenUDP binds the configured address, or the peer listener's.
 func OpenUDP(cfg Config, h fabric.Handler) (Port, error) {
+	var refused error // no other address helps against it
 	open := func(addr string) (*udp.Port, error) {
-		return udp.New(udp.Config{
-			Self: cfg.Self, Listen: addr,
+		port, err := udp.New(udp.Config{
+			Self: cfg.Self, Listen: addr, Priority: cfg.UDPPriority,
 			TicketTimeout: cfg.TicketTimeout, Spin: max(cfg.Spin, 0), RowInterval: cfg.RowInterval,
 		}, h)
+		if errors.Is(err, udp.ErrPriority) {
+			refused = err
+		}
+		return port, err
 	}
 	port, err := cfg.bindUDP(open)
+	if refused != nil {
+		return nil, fmt.Errorf("--dv-udp-priority: %w", refused)
+	}
 	if err != nil {
 		return nil, err
 	}
