@@ -166,7 +166,7 @@ test-lines: ## repeat the result lines of the last make test, as go test -v prin
 # What takes longer than a change should wait for. A part is what stands behind make, with commas for spaces.
 LONG ?= explore,STATES=1500000,WORLDS=2000 \
 	storms,STORMS=60,FIRST=1 storms,STORMS=60,FIRST=61 storms,STORMS=60,FIRST=121 \
-	commands browser-test faults monitoring elections sim invariants fuzz package-test test-rdma rolling-swap far returns attacks jepsen robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
+	commands browser-test faults monitoring elections sim invariants fuzz package-test test-rdma test-scheduled rolling-swap far returns attacks jepsen robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
 
 # All that the outcome of a part depends on: files but for what was built, and variables that were given.
 inputs = { find . -path ./.git -prune -o -path ./$(BUILD) -prune -o -path ./bin -prune -o -type f -print0 | sort -z | xargs -0 sha256sum; \
@@ -210,6 +210,10 @@ test-rdma: patch ## tests that need RDMA devices, in a virtual machine that has 
 	$(GO) build $(MOD) -tags verbs -o $(BIN)/etcd-dv-verbs ./cmd/etcd-dv; \
 	run() { $(GO) test $(MOD) -tags verbs -exec "$(CURDIR)/$(VM) -limit 1h -hosts 5 -memory 3000 -env RAFTDV_HAS=all -file $(CURDIR)/$(BIN)/etcd-dv-verbs" -p 1 -v -count=1 -timeout $(TIMEOUT) "$$@"; }; \
 	run $(TESTFLAGS) $(VERBS:%=./%); run -race -run ^TestDeviceShort ./fabric/verbs
+
+.PHONY: test-scheduled
+test-scheduled: ## datagrams in taprio's windows, in a virtual machine, and what promises ahead gain; needs Debian's packages, the second root
+	@$(GO) test -tags long -v -count=1 -timeout $(TIMEOUT) $(TESTFLAGS) ./integration/scheduled
 
 .PHONY: check
 check: patch ## formatting, vet, go fix, staticcheck, generated code, the rules of internal/tidy

@@ -76,6 +76,7 @@ var sizes = []size{
 	{of: "make returns", by: "returns"},
 	{of: "make storms", by: "storms"},
 	{of: "make test-rdma", by: "test-rdma"},
+	{of: "make test-scheduled", by: "test-scheduled"},
 
 	{of: "go run ./internal/patch"},
 	{of: "go run ./docs/dashboards/generate", add: "--out=$other/dashboards"},

@@ -155,7 +155,7 @@ func (e *Emulated) Close() (err error) {
 
 // openTUN makes a device in a network namespace whose packets are the file's.
 func openTUN(namespace, device string) (*os.File, error) {
-	return inside(namespace, func() (*os.File, error) { return tunHere(device) })
+	return Inside(namespace, func() (*os.File, error) { return tunHere(device) })
 }
 
 func tunHere(device string) (*os.File, error) {

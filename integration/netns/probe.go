@@ -19,8 +19,8 @@ const (
 	cutTimeout = 10 * time.Second
 )
 
-// inside opens something in a network namespace, where it stays.
-func inside[T any](namespace string, open func() (T, error)) (t T, err error) {
+// Inside opens something in a network namespace, where it stays.
+func Inside[T any](namespace string, open func() (T, error)) (t T, err error) {
 	ns, err := os.Open(namespace)
 	if err != nil {
 		return t, err
@@ -71,7 +71,7 @@ func includes(all, some []Link) bool {
 func (n *Network) probe() (lost []Link, err error) {
 	conns := make([]*net.UDPConn, n.Size())
 	for i := range conns {
-		conns[i], err = inside(n.Path(i), func() (*net.UDPConn, error) { return net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(Host(i))}) })
+		conns[i], err = Inside(n.Path(i), func() (*net.UDPConn, error) { return net.ListenUDP("udp4", &net.UDPAddr{IP: net.ParseIP(Host(i))}) })
 		if err != nil {
 			return nil, err
 		}

@@ -1,4 +1,4 @@
-// Package vm runs a program in a virtual machine, for what the kernel of this one lacks: RDMA devices. The guest is
+// Package vm runs a program in a virtual machine, for what the kernel of this one lacks: RDMA devices, taprio. The guest is
 // Debian's stock kernel under QEMU, emulated, so that neither root nor KVM is needed. Its soft-RoCE devices speak real
 // verbs, 10 to 25 times slower than the processor could: for tests of what happens, not of how fast.
 //
@@ -17,7 +17,7 @@
 //
 // The program starts as root in a folder with the files that it was given. What it leaves in /out comes back. Everything is
 // in memory. There are busybox, ip, tc, rdma and ibv_devinfo: tc qdisc add dev host1 root netem loss 5% makes a link bad.
-// Package netns works there, too.
+// A host's device has two queues, for taprio, and its cable ends in portI. Package netns works there, too.
 //
 // # What it is made of
 //

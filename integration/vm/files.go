@@ -27,7 +27,7 @@ var guestFiles = []string{
 var libraryDirs = []string{"lib/x86_64-linux-gnu", "usr/lib/x86_64-linux-gnu"}
 
 // modules are parts of the kernel that the guest loads, with those that they need.
-var modules = []string{"virtio_pci", "virtio_console", "veth", "bridge", "crc32_generic", "rdma_rxe", "rdma_ucm", "sch_prio", "sch_netem", "cls_u32"}
+var modules = []string{"virtio_pci", "virtio_console", "veth", "bridge", "crc32_generic", "rdma_rxe", "rdma_ucm", "sch_prio", "sch_netem", "sch_taprio", "cls_u32"}
 
 // takeModules keeps the modules in a folder of their own, in the order in which they can be loaded.
 func (m machine) takeModules() error {

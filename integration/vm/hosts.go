@@ -20,7 +20,7 @@ rule add pref 100 lookup local
 rule del pref 0
 `
 	host = `
-link add host%[1]d type veth peer name port%[1]d
+link add host%[1]d numtxqueues 2 type veth peer name port%[1]d
 link set port%[1]d master hub up
 link set host%[1]d up
 addr add 10.8.0.%[1]d/24 dev host%[1]d

@@ -1,0 +1,93 @@
+//go:build long
+
+package scheduled
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/udp"
+	"github.com/raftdv/dv/integration/guard"
+	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/ordered"
+)
+
+const (
+	roundTrip = 4 * time.Millisecond
+	pairs     = 5
+	warmUp    = time.Second
+	measured  = 100 // messages of a run
+	// maxRatio bounds the time with promises ahead by the time without. Half a round trip against a whole one is 0.5.
+	maxRatio = 0.7
+)
+
+// times are from Send until Receive returns.
+type times struct{ others, sender []time.Duration }
+
+func (t *times) add(more times) {
+	t.others, t.sender = append(t.others, more.others...), append(t.sender, more.sender...)
+}
+
+func median(all []time.Duration) time.Duration {
+	return slices.Sorted(slices.Values(all))[len(all)/2].Round(time.Microsecond)
+}
+
+// compare returns the ratio of the others' medians, and all medians as text.
+func compare(with, without times) (ratio float64, text string) {
+	a, b := median(with.others), median(without.others)
+	ratio = float64(a) / float64(b)
+	return ratio, fmt.Sprintf("the others %v with promises ahead, %v without, ratio %.2f; the sender %v and %v",
+		a, b, ratio, median(with.sender), median(without.sender))
+}
+
+// TestPromisesAhead: the others deliver a single sender's message when it arrives, not after each other's answers.
+func TestPromisesAhead(t *testing.T) {
+	network, err := netns.NewEmulated(t.Context(), members)
+	if errors.Is(err, guard.ErrNotHere) {
+		needs.Refused(t, err.Error(), needs.TUN()...)
+	}
+	check(t, err)
+	t.Cleanup(func() { network.Close() })
+	network.Set(netns.Shape{Delay: roundTrip / 2})
+	needs.Pace(t, roundTrip, func() []string {
+		var with, without times
+		for pair := range pairs {
+			run := map[bool]times{}
+			for _, ahead := range []bool{pair%2 == 0, pair%2 != 0} {
+				run[ahead] = measure(t, network, ahead)
+			}
+			_, text := compare(run[true], run[false])
+			t.Logf("pair %d: %s", pair+1, text)
+			with.add(run[true])
+			without.add(run[false])
+		}
+		ratio, text := compare(with, without)
+		t.Logf("medians of %d messages each, round trip %v: %s", len(with.sender), roundTrip, text)
+		if ratio > maxRatio {
+			return []string{fmt.Sprintf("the ratio is %.2f, want at most %v", ratio, maxRatio)}
+		}
+		return nil
+	})
+}
+
+// measure has the first member of a new group send.
+func measure(t *testing.T, network *netns.Emulated, ahead bool) (all times) {
+	g := open(t, ordered.EndpointConfig{NoPromisesAhead: !ahead}, func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error) {
+		cfg.Listen = netns.Host(i) + ":0"
+		return netns.Inside(network.Path(i), func() (*udp.Port, error) { return udp.New(cfg, h) })
+	})
+	defer g.close()
+	for begin := time.Now(); time.Since(begin) < warmUp; {
+		g.send(0)
+	}
+	for range measured {
+		took := g.send(0)
+		all.add(times{others: took[1:], sender: took[:1]})
+	}
+	return all
+}
