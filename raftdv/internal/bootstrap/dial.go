@@ -51,7 +51,7 @@ func (p *Peer) dialLoop() {
 			p.waitForUpgrade()
 		}
 		if err != nil && p.doubt.hasty {
-			time.Sleep(hastyPause)
+			p.waitWhileCalled()
 			continue
 		}
 		if limit.Wait(p.ctx) != nil {
@@ -79,6 +79,23 @@ func (p *Peer) ends(s *controlStream) bool {
 			}
 		case <-p.ctx.Done():
 			return false
+		}
+	}
+}
+
+// waitWhileCalled pauses between the dials to a peer that may have died, until the connection that it dialled has ended, too.
+// Each moment more is one that the cluster has no leader.
+func (p *Peer) waitWhileCalled() {
+	p.mu.Lock()
+	out := p.out
+	p.mu.Unlock()
+	switch {
+	case p.Relayed():
+		time.Sleep(hastyPause)
+	case out.isOpen():
+		select {
+		case <-out.done:
+		case <-time.After(hastyPause):
 		}
 	}
 }

@@ -32,7 +32,7 @@ const (
 	// closedDials: who closes a connection may close the next one as well. So many that
 	// were made and closed are a proxy in front of nobody.
 	closedDials = 3
-	// hastyDials bounds the dials that come at once, hastyPause is between them: the kernel
+	// hastyDials bounds the dials that come at once, hastyPause is the longest time between them: the kernel
 	// closes one connection after the other.
 	hastyDials = 6
 	hastyPause = 2 * time.Millisecond
