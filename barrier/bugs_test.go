@@ -1,8 +1,10 @@
 package barrier
 
 import (
+	"cmp"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
@@ -74,6 +76,35 @@ var plantedBugs = []plantedBug{
 		if v := n.core.votes.value; v != nil {
 			v.Floor = fabric.Stamp{}
 			n.core.votes.value = v
+		}
+	}},
+	{name: "makes floors of clocks, below what was promised ahead", how: errB1, members: 3, plant: func(w *world, n *node) {
+		if c := n.core; c.leading && c.votes.value != nil && c.savedVotes.value != c.votes.value {
+			latest := slices.MaxFunc(w.nodes, func(a, b *node) int { return cmp.Compare(a.time, b.time) })
+			floor := maxStamp(c.view.Floor, fabric.Stamp{Time: latest.time})
+			for _, l := range w.check.sent {
+				floor = maxStamp(floor, l.stamp)
+			}
+			if floor.Before(c.votes.value.Floor) && !slices.ContainsFunc(w.nodes, func(o *node) bool { return o.core.now > latest.time }) {
+				c.votes.value.Floor = floor
+			}
+		}
+	}},
+	{name: "takes silence for a promise", how: errB2, members: 3, plant: func(_ *world, n *node) {
+		for i := range n.core.streams {
+			s := &n.core.streams[i]
+			s.barrier = maxStamp(s.barrier, fabric.Stamp{Time: n.time})
+		}
+	}},
+	{name: "delivers own frames that nobody has taken", how: errO4, members: 3, crashes: 2, plant: func(_ *world, n *node) {
+		c := n.core
+		for _, p := range c.peers {
+			if r := c.currentRow(p); r != nil && c.rank >= 0 && !c.wedged && r.is(flagMember) && !r.is(flagWedged) {
+				forged := *r
+				forged.received = slices.Clone(r.received)
+				forged.received[c.rank] = c.sent
+				p.row = &forged
+			}
 		}
 	}},
 	{name: "forgets what it promised when it restarts", how: errB1, members: 3, crashes: 6, plant: func(_ *world, n *node) { n.core.priorLease = 0 }},

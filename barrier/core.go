@@ -29,10 +29,9 @@ type Settings struct {
 	// NewMember: this member never ran before. Without it, a member that has no saved state may
 	// have voted earlier, so it does not vote until a view contains it.
 	NewMember bool
-	// Now is the fabric's clock at the start of the process. With the zero value the member knows
-	// no time until it is told one. Either all processes of a member have synchronised clocks, or
-	// none.
-	Now fabric.Time
+	// Now is the fabric's clock at the start of the process. With 0 the member knows no time until
+	// it is told one.
+	Now int64
 }
 
 // Output is what is to be done, in the order of the fields.
@@ -74,7 +73,7 @@ type Core struct {
 	rank           int // this instance's index in view.Members, -1 if it is no member
 
 	// Streams of agreed frames. streams and memberPeers are indexed by rank in the view.
-	clock       fabric.Stamp // hybrid logical clock: the latest stamp that was given or seen
+	clock       fabric.Stamp // hybrid logical clock: the latest stamp that was given, seen or promised
 	sent        uint64
 	promise     fabric.Stamp
 	wedged      bool
@@ -84,7 +83,6 @@ type Core struct {
 	now         int64 // latest reading of the fabric's clock
 	lease       int64 // as saved, see lease.go
 	priorLease  int64 // earlier processes of this member promised nothing later
-	clockBehind bool  // clocks are synchronised, and this one has not reached priorLease
 	farAhead    int64 // see leaseUntil
 
 	// View change.
@@ -162,11 +160,7 @@ func New(s Settings, saved []byte) (*Core, error) {
 		}
 	}
 	c.lease, c.votesLost, c.abandoned, c.initialVotes = old.lease, old.votesLost, old.abandoned, old.initialVotes
-	c.now, c.priorLease = s.Now.Nanos, c.lease
-	if c.now != 0 && !s.Now.Logical { // an earlier process cannot have come further
-		c.priorLease = min(c.priorLease, c.now+2*int64(s.Now.Error))
-		c.clockBehind = c.priorLease >= c.now
-	}
+	c.now, c.priorLease = s.Now, c.lease
 	c.enterView(old.view, false)
 	if c.returned = old.returned; saved != nil {
 		old.votes.view = c.viewID
@@ -367,7 +361,7 @@ func (c *Core) fillSection(s *section) {
 	if c.returned || c.viewID.Number == 0 && c.abandoned != (ViewID{}) {
 		s.flags |= flagLeft
 	}
-	if d := &c.savedVotes; d.view == c.viewID && !c.clockBehind { // its vote must not count while it cannot answer for earlier promises, see highestStamp
+	if d := &c.savedVotes; d.view == c.viewID {
 		s.promised, s.accepted = d.promised, d.accepted
 		if c.leading && d.promised == c.votes.promised {
 			s.flags, s.excluded = s.flags|flagLeads, c.excluded

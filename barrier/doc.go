@@ -16,7 +16,7 @@
 //   - Stamp: the time of an agreed frame, from a hybrid logical clock. Frames are delivered in
 //     the order of their stamps.
 //   - Promise: a member's row says how many frames it has sent, and that all further ones get a
-//     later stamp than the promise.
+//     later stamp than the promise. It may reach ahead of the member's clock.
 //   - Barrier: the least promise of all members of the view, counted only as far as their frames
 //     have arrived. Frames stamped at or before the barrier can be delivered.
 //   - Cut: how many frames of each member belong to a view that ends.
@@ -46,7 +46,8 @@
 //     again after each input. Keep taken frames until Stable says that all members have them,
 //     and send them to members whose rows show that they lack them.
 //  4. Deliver all frames up to View.Cuts, in the order of their stamps, before treating a view
-//     in which this instance stayed as installed.
+//     in which this instance stayed as installed. Before that, deliver an own frame only when it is
+//     AtMajority.
 //  5. Pass every row of a peer to Row, the members that this one suspects to SetSuspects, and
 //     every applied configuration to SetConfig.
 //  6. Call Propose when WantsChange says so. Several members may propose at once; that is safe
@@ -63,6 +64,8 @@
 //     the same order.
 //   - O2: nothing is delivered that was not sent, and nothing twice.
 //   - O3: what is safe at one member was received by all members of the view.
+//   - O4: what a member has delivered of its own frames, all that stay for the next view deliver,
+//     if they are a majority of the voters. See AtMajority.
 //   - V1: a view number has one value. The number is that of ViewID, in two parts.
 //   - V2: with a majority of the voters connected, views settle.
 //

@@ -193,6 +193,7 @@ func (w *world) key() (k key) {
 				sum += inner.sum()
 			}
 		}
+		one.flag(slices.Contains(w.check.own, l))
 		sum += one.sum()
 	}
 	for _, n := range w.check.ends {
@@ -277,7 +278,6 @@ func (n *node) hash() (k key) {
 		e.num(uint64(s.lease), uint64(s.since))
 	}
 	e.num(uint64(n.time), uint64(c.now), uint64(c.lease), uint64(c.priorLease), uint64(c.farAhead))
-	e.flag(c.clockBehind)
 	for _, p := range c.peers {
 		e.num(p.instance.Incarnation, uint64(p.instance.Generation))
 		if p.row != nil {

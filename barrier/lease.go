@@ -22,10 +22,6 @@ const leaseNanos = int64(Lease)
 // member of the view does not get beyond its lease.
 func (c *Core) readClock(now int64) int64 {
 	c.now = max(c.now, now)
-	if c.clockBehind && c.now > c.priorLease {
-		c.clockBehind = false
-		c.revision++
-	}
 	if c.rank >= 0 {
 		return min(now, c.lease)
 	}
@@ -91,9 +87,9 @@ func (c *Core) leaseUntil(ahead int64) int64 {
 
 // highestStamp is this member's part in the next view's floor: its stamps and promises. If an
 // earlier instance was a member of the view, it includes what that one's process may have promised,
-// of which only the lease is left. A member whose clock is behind that does not vote.
+// of which only the lease is left.
 func (c *Core) highestStamp() fabric.Stamp {
-	if _, was := c.view.rankOf(c.self.Member); c.rank >= 0 || !was || c.priorLease == 0 || c.clockBehind {
+	if _, was := c.view.rankOf(c.self.Member); c.rank >= 0 || !was || c.priorLease == 0 {
 		return c.clock
 	}
 	return maxStamp(c.clock, fabric.Stamp{Time: c.priorLease + 1})

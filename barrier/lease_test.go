@@ -7,14 +7,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// restartAt starts a member again, whose clock is synchronised and shows now.
-func (w *world) restartAt(i int, now time.Duration, clockError time.Duration) {
+// restartAt starts a member again, whose clock shows now.
+func (w *world) restartAt(i int, now time.Duration) {
 	for j := range w.nodes {
 		w.rows[w.pair(j, i)], w.seen[w.pair(j, i)], w.seen[w.pair(i, j)], w.rows[w.pair(i, j)] = nil, "", "", nil
 	}
 	w.births++
 	n := w.nodes[i]
-	core, err := New(Settings{Self: fabric.MemberID(i + 1), Incarnation: w.births, Config: w.configs[n.applied], Now: fabric.Time{Nanos: int64(now), Error: clockError}}, n.disk)
+	core, err := New(Settings{Self: fabric.MemberID(i + 1), Incarnation: w.births, Config: w.configs[n.applied], Now: int64(now)}, n.disk)
 	if err != nil {
 		panic(err)
 	}
@@ -22,11 +22,9 @@ func (w *world) restartAt(i int, now time.Duration, clockError time.Duration) {
 	w.after(i)
 }
 
-// TestEarlyPromise: a process that has just started, and whose clock has not reached what earlier
-// processes promised, does not show their votes either. Otherwise a view could be made of them
-// whose floor is below a barrier that was passed (B1).
-func TestEarlyPromise(t *testing.T) {
-	const clockError = time.Millisecond
+// TestPromiseOutlives: a process that has just started answers for what earlier ones promised ahead, whatever its clock says.
+// Otherwise a view could be made of their votes whose floor is below a barrier that was passed (B1).
+func TestPromiseOutlives(t *testing.T) {
 	w := begin(t, 3)
 	both := func(a, b int) {
 		_ = w.publish(a, b) && w.read(a, b)
@@ -45,32 +43,29 @@ func TestEarlyPromise(t *testing.T) {
 	if v, _ := w.nodes[memberC].core.View(); v.Number != 2 || len(v.Members) != 2 {
 		t.Fatalf("%+v", v)
 	}
-	// A and B pass barriers at about an hour.
+	// A and B pass barriers at an hour and a second.
 	for k := range 4 {
 		for _, i := range []int{memberA, memberB} {
 			w.nodes[i].time = int64(time.Hour) + int64(k)
-			w.wait(i, 0)
+			w.promise(i, 0, time.Second)
 			w.saved(i)
 		}
 		both(memberA, memberB)
 	}
 
-	// B is cut off. A starts again, and votes when its clock has passed what it promised before.
-	w.restartAt(memberA, time.Hour+time.Millisecond, clockError)
+	// B is cut off. A starts again, and votes.
+	w.restartAt(memberA, time.Hour+time.Millisecond)
 	w.wait(memberA, 5*time.Millisecond)
 	both(memberA, memberC)
 	w.propose(memberC, 1<<memberA|1<<memberB)
 	w.saved(memberC)
 	_ = w.publish(memberC, memberA) && w.read(memberC, memberA)
 	w.saved(memberA) // its promise; it starts again before it says so
-	w.restartAt(memberA, time.Hour+7*time.Millisecond, clockError)
-	if w.nodes[memberA].core.mayVote() || w.nodes[memberA].core.savedVotes.promised == (ballot{}) {
-		t.Fatal("it is not too early, or there is no promise")
+	w.restartAt(memberA, time.Hour+7*time.Millisecond)
+	if w.nodes[memberA].core.savedVotes.promised == (ballot{}) {
+		t.Fatal("there is no promise")
 	}
-	for k := range 12 {
-		if k == 6 { // now A's clock has passed what its earlier instances promised
-			w.wait(memberA, 5*time.Millisecond)
-		}
+	for range 12 {
 		both(memberA, memberC)
 		w.saved(memberA)
 		w.saved(memberC)
@@ -79,7 +74,7 @@ func TestEarlyPromise(t *testing.T) {
 	if w.err != nil {
 		t.Fatal(w.err)
 	}
-	if v.Number != 3 {
-		t.Error("the view does not change")
+	if passed := w.nodes[memberB].core.Barrier(); v.Number != 3 || passed.Time < int64(time.Hour+time.Second) || v.Floor.Before(passed) {
+		t.Errorf("view %d begins at %v, and %v was passed", v.Number, v.Floor, passed)
 	}
 }

@@ -31,6 +31,9 @@ func (c *Core) restartViews() bool {
 	}
 	c.self.Generation++
 	c.unsaved, c.savedVotes = true, votes{}
+	if s := c.saving; s != nil { // if it comes back before that write ends, it would show these votes and then take them back
+		c.saving = &saving{lease: s.lease, since: s.since}
+	}
 	c.install(initialView(c.config), false)
 	return true
 }

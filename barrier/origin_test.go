@@ -158,6 +158,16 @@ func TestFirstView(t *testing.T) {
 	t.Logf("%d groups: %d first views; %d members have left one that was at its end", 20**worlds, origins, ends)
 }
 
+// TestBackWhileSaving: in this group a member abandons a view and comes back to it while its vote there is being written. Its row
+// must not show that vote, which it has no more. The world panics at a row that contradicts the one before.
+func TestBackWhileSaving(t *testing.T) {
+	w := newChanging(5)
+	w.run(rand.New(rand.NewPCG(3074, 5)))
+	if w.settle(); w.err != nil {
+		t.Fatal(w.err)
+	}
+}
+
 // TestFirstViewBugs: each rule that keeps such groups right is needed.
 func TestFirstViewBugs(t *testing.T) {
 	for _, b := range []struct {

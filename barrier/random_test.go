@@ -95,13 +95,13 @@ func (w *world) hurry(r *rand.Rand, steps int) {
 	}
 }
 
-// pause lets time pass: mostly little, now and then more than a lease. Clocks are also set back.
+// pause lets time pass: mostly little, now and then more than a lease. Clocks are also set back. Most promises reach ahead.
 func (w *world) pause(r *rand.Rand, i int) bool {
 	d := time.Duration(r.Int64N(leaseNanos >> (4 * r.IntN(6)) * 2))
 	if r.IntN(16) == 0 {
 		d = -d
 	}
-	return w.wait(i, d)
+	return w.promise(i, d, time.Duration(r.IntN(3))*MaxPromiseAhead*2/3)
 }
 
 // disturb does what a walk does rarely.

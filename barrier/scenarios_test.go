@@ -49,12 +49,12 @@ func (w *world) tells(t *testing.T, from int, to ...int) {
 //	B  learns of it, and stays: without f
 func olderValue(t *testing.T, w *world) {
 	w.stamp(memberC) // f
-	w.stamp(memberB)
-	for _, to := range []int{memberA, memberC} {
-		w.arrive(memberB, to)
-		w.tells(t, memberB, to)
+	w.stamp(memberA)
+	for _, to := range []int{memberB, memberC} {
+		w.arrive(memberA, to)
+		w.tells(t, memberA, to)
 	}
-	w.tells(t, memberA, memberB)
+	w.tells(t, memberB, memberA)
 	w.tells(t, memberC, memberA)
 
 	w.propose(memberA, 1<<memberC)
@@ -67,6 +67,7 @@ func olderValue(t *testing.T, w *world) {
 	w.tells(t, memberB, memberC)
 	w.arrive(memberC, memberB)
 	w.tells(t, memberC, memberB, memberA)
+	w.shows(memberC, memberB)
 	w.propose(memberA, 0)
 	w.tells(t, memberA, memberC)
 	w.tells(t, memberC, memberA)
@@ -122,6 +123,23 @@ func TestOlderValueBugs(t *testing.T) {
 		if olderValue(t, w); !errors.Is(w.err, errO1) {
 			t.Errorf("%s: %v, want a breach of O1", name, w.err)
 		}
+	}
+}
+
+// TestWedgedRows: in olderValue, C must not deliver f because B shows it. B has taken it for the ballot that fails.
+func TestWedgedRows(t *testing.T) {
+	w := begin(t, 3)
+	w.tamper = func(_ *world, n *node) {
+		for _, p := range n.core.peers {
+			if p.row != nil {
+				r := *p.row
+				r.flags &^= flagWedged
+				p.row = &r
+			}
+		}
+	}
+	if olderValue(t, w); !errors.Is(w.err, errO4) {
+		t.Errorf("%v, want a breach of O4", w.err)
 	}
 }
 

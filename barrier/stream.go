@@ -3,6 +3,8 @@ package barrier
 import (
 	"fmt"
 	"math"
+	"slices"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -128,19 +130,53 @@ func (c *Core) raisePromise() {
 	}
 }
 
-// Promise renews the promise. Call it when others wait for it. now is the fabric's clock.
-func (c *Core) Promise(now int64) {
-	wasBehind := c.clockBehind
-	now = c.readClock(now)
-	advances := c.rank >= 0 && !c.wedged && now > c.clock.Time
-	if advances {
-		c.clock = fabric.Stamp{Time: now}
+// MaxPromiseAhead bounds how far beyond its clock a member promises. Leases cover that much without being renewed early.
+const MaxPromiseAhead = Lease / 4
+
+// Promise renews the promise: all further frames are stamped after now, the fabric's clock, plus ahead. Frames of
+// others up to there need not wait for this member; its own are stamped that much later.
+//
+// The logical clock moves there. So whatever covers stamps, as floors and leases do, covers this promise too.
+func (c *Core) Promise(now int64, ahead time.Duration) {
+	until := min(c.readClock(now)+int64(min(ahead, MaxPromiseAhead)), c.lease)
+	if c.rank >= 0 && !c.wedged && until > c.clock.Time {
+		c.clock = fabric.Stamp{Time: until}
 		c.raisePromise()
-	}
-	if advances || wasBehind != c.clockBehind {
 		c.step()
 	}
 	c.save()
+}
+
+// SentLast reports whether the latest frame of this view, as far as known here, is this member's.
+func (c *Core) SentLast() bool {
+	if c.rank < 0 {
+		return false
+	}
+	own := c.streams[c.rank].lastStamp
+	return own != c.view.Floor && !slices.ContainsFunc(c.streams, func(s stream) bool { return own.Before(s.lastStamp) })
+}
+
+// Awaits is the member whose promise is furthest from a stamp, 0 if the barrier has passed that.
+func (c *Core) Awaits(s fabric.Stamp) (id fabric.MemberID) {
+	for i := range c.streams {
+		if b := c.streams[i].barrier; b.Before(s) {
+			id, s = c.view.Members[i].Member, b
+		}
+	}
+	return id
+}
+
+// AtMajority reports whether a majority of the voters has taken this member's frame with number seq. Then it is within the cut if
+// a majority stays (O4). Rows of wedged members do not count: these may have taken it for a ballot that fails.
+func (c *Core) AtMajority(seq uint64) bool {
+	return c.rank >= 0 && c.view.Config.majority(func(id fabric.MemberID) bool {
+		i, member := c.view.rankOf(id)
+		if !member || i == c.rank {
+			return member
+		}
+		r := c.memberRow(i)
+		return r != nil && !r.is(flagWedged) && r.received[c.rank] >= seq
+	})
 }
 
 // Barrier is the stamp up to which all agreed frames of the view are here. They may be delivered in

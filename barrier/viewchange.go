@@ -17,11 +17,10 @@ func (c *Core) step() {
 
 // mayVote reports whether this member may act as an acceptor. A voter of the view's configuration
 // may not while its earlier votes could be lost (V1). For a voter of only the next configuration
-// lost votes do not matter, as V1 rests on the voters of the view's. While clockBehind is set
-// nobody may.
+// lost votes do not matter, as V1 rests on the voters of the view's.
 func (c *Core) mayVote() bool {
 	votesHere := c.view.Config.votes(c.self.Member)
-	return !((c.votesLost || c.returned) && votesHere) && !c.clockBehind && (votesHere || c.config.votes(c.self.Member) || c.votesOnProposal())
+	return !((c.votesLost || c.returned) && votesHere) && (votesHere || c.config.votes(c.self.Member) || c.votesOnProposal())
 }
 
 // votesOnProposal reports whether somebody has accepted a view in whose configuration this member

@@ -16,6 +16,7 @@ var (
 	errO1 = errors.New("O1: two members delivered other frames in a view that both stayed in")
 	errO2 = errors.New("O2: delivered what was not sent, or twice")
 	errO3 = errors.New("O3: safe, and not at every member of the view")
+	errO4 = errors.New("O4: delivered by its sender, and not by a majority that stayed")
 	errB1 = errors.New("B1: the barrier falls")
 	errB2 = errors.New("B2: delivered behind the barrier")
 )
@@ -91,6 +92,7 @@ type checker struct {
 	ends  []end
 	sent  []testFrame
 	taken []holding
+	own   []testFrame // that their senders have delivered
 	// floors has all views that were installed, by number.
 	floors []floored
 }
@@ -105,6 +107,7 @@ type floored struct {
 type end struct {
 	view, next ViewID
 	told       []testFrame
+	majority   bool // of the voters stayed
 }
 
 // holding is what an instance has of what was sent: bit i is the i-th frame.
@@ -228,7 +231,11 @@ func (w *world) installed(n *node, in Installed) {
 		former := ViewID{id.Origin, id.Number - 1, in.View.PreviousHash}
 		k := slices.IndexFunc(w.check.ends, func(e end) bool { return e.view == former && e.next == id })
 		if k < 0 {
-			w.check.ends = grow(w.check.ends, end{former, id, n.told})
+			w.check.ends = grow(w.check.ends, end{former, id, n.told, n.view.Config.majority(func(m fabric.MemberID) bool {
+				k, ok := in.View.rankOf(m)
+				return ok && in.View.Since[k] < id.Number
+			})})
+			w.checkOwn()
 		} else if was := w.check.ends[k].told; !slices.Equal(was, n.told) {
 			w.fail(errO1, "in %v: %v\nand %v", former, was, n.told)
 		}
@@ -316,8 +323,26 @@ func (w *world) deliver(n *node, upTo fabric.Stamp) {
 			return
 		}
 		l := n.held[best]
+		own := l.from == n.core.Self()
+		if own && !n.core.AtMajority(l.seq) {
+			return
+		}
 		n.held = without(n.held, best)
-		w.tell(n, l)
+		if w.tell(n, l); own {
+			w.check.own = grow(w.check.own, l)
+			w.checkOwn()
+		}
+	}
+}
+
+// checkOwn checks O4.
+func (w *world) checkOwn() {
+	for _, e := range w.check.ends {
+		for _, l := range w.check.own {
+			if e.majority && l.view == e.view && !slices.Contains(e.told, l) {
+				w.fail(errO4, "%v, and %v follows", l, e.next)
+			}
+		}
 	}
 }
 
@@ -400,10 +425,13 @@ func (w *world) stamp(i int) bool {
 }
 
 // wait lets time pass on a member's clock, or sets it back.
-func (w *world) wait(i int, d time.Duration) bool {
+func (w *world) wait(i int, d time.Duration) bool { return w.promise(i, d, 0) }
+
+// promise is wait, with a promise that reaches ahead.
+func (w *world) promise(i int, d, ahead time.Duration) bool {
 	n := w.own(i)
 	n.time = max(0, n.time+int64(d))
-	n.core.Promise(n.time)
+	n.core.Promise(n.time, ahead)
 	w.after(i)
 	return true
 }

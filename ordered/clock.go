@@ -12,12 +12,14 @@ import (
 // A stamp that is too far ahead of this member's clock is refused, so that one bad clock does not
 // set all others off.
 //
-// Where clocks are not synchronised, this member's own clock may be the wrong one. Or the group's
+// What a port says of its clock's error is not used: kernels report 0 where they know nothing.
+//
+// This member's own clock may be the wrong one. Or the group's
 // time is ahead of all clocks, because those were wrong once and have been set since. A member that
 // was there at that time has it on its disk (barrier.Core.PriorLease). Others go by what most of
 // the members have reached.
 
-// clock converts Instant.Mono to the fabric's time where clocks are not synchronised.
+// clock converts Instant.Mono to the fabric's time.
 type clock struct {
 	offset      int64 // largest difference seen between the fabric's clock and Mono; or as the other members have it
 	setByOthers bool  // offset is theirs
@@ -28,19 +30,16 @@ func (c *clock) read(now *Instant) { c.offset = max(c.offset, now.Clock.Nanos-in
 // ErrAhead: a stamp is further ahead than this member's clock allows.
 var ErrAhead = errors.New("ordered: stamp is ahead of this member's clock")
 
-// checkAhead refuses stamps that no clock within its error can have given.
+// checkAhead refuses stamps that are more than MaxAhead beyond this member's time.
 func (e *Endpoint) checkAhead(what string, s fabric.Stamp) error {
-	limit, now := 2*e.now.Clock.Error, e.now.Clock.Nanos
+	limit, now := e.cfg.MaxAhead, max(int64(e.now.Mono)+e.clock.offset, e.core.Barrier().PriorLease())
 	isAhead := func() bool { return s.Time > now && (s.Time-now > int64(limit) || s.Time-now < 0) }
-	if e.now.Clock.Logical {
-		limit, now = e.cfg.MaxAhead, max(int64(e.now.Mono)+e.clock.offset, e.core.Barrier().PriorLease())
-		if isAhead() && !e.clock.setByOthers {
-			// A smaller difference could come from one bad clock that led the others there step by
-			// step. And this happens only once in a process, so that such a clock cannot go on from
-			// there.
-			if others := e.majorityTime(); others > now && others-now > int64(limit) {
-				e.clock, now = clock{others - int64(e.now.Mono), true}, others
-			}
+	if isAhead() && !e.clock.setByOthers {
+		// A smaller difference could come from one bad clock that led the others there step by
+		// step. And this happens only once in a process, so that such a clock cannot go on from
+		// there.
+		if others := e.majorityTime(); others > now && others-now > int64(limit) {
+			e.clock, now = clock{others - int64(e.now.Mono), true}, others
 		}
 	}
 	if !isAhead() {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
@@ -66,6 +67,8 @@ type Output struct {
 	Events  []Event
 	Sends   []Send
 	Publish bool
+	// Answer lists the members whose frames were taken. They wait for the row, also if Publish is not set.
+	Answer []fabric.MemberID
 	// Faults name the members whose frames were dropped because they broke the rules.
 	Faults []Fault
 }
@@ -91,6 +94,8 @@ type Event struct {
 	Safe bool
 	// Relayed: another member than From sent it here, and could have made it up.
 	Relayed bool
+	// WaitedFor is the member whose promise was furthest from Stamp when the frame came, 0 if all had promised that much.
+	WaitedFor fabric.MemberID
 
 	// View is set for a view. If this instance did not stay from the view before to this one,
 	// deliveries in between are lost to it, and nothing says which.
@@ -169,7 +174,7 @@ func (c *Core) Take() Output {
 // isIdle reports whether Take would return nothing.
 func (c *Core) isIdle() bool {
 	d := &c.output
-	return d.Save == nil && !d.Publish && len(d.Events)+len(d.Sends)+len(d.Faults) == 0
+	return d.Save == nil && !d.Publish && len(d.Events)+len(d.Sends)+len(d.Answer)+len(d.Faults) == 0
 }
 
 // Send numbers, stamps and sends a frame to all members of the view, this one included. now is the
@@ -191,6 +196,7 @@ func (c *Core) Send(now int64, class fabric.Class, body []byte) (seq uint64, err
 		return 0, err
 	}
 	m := message{from: c.barrier.Self(), view: c.viewID, seq: seq, stamp: stamp, class: class, body: bytes.Clone(body)}
+	m.waitsFor = c.barrier.Awaits(stamp)
 	c.streams[c.rank].add(m)
 	if len(c.otherMembers) > 0 {
 		c.send(c.otherMembers, &m)
@@ -286,9 +292,9 @@ func (c *Core) Propose() bool {
 	return ok
 }
 
-// Promise renews this member's promise. now is the fabric's clock.
-func (c *Core) Promise(now int64) {
-	c.barrier.Promise(now)
+// Promise renews this member's promise; see barrier.Core.Promise.
+func (c *Core) Promise(now int64, ahead time.Duration) {
+	c.barrier.Promise(now, ahead)
 	c.advance()
 }
 

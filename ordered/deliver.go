@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"math"
 	"slices"
 
 	"github.com/raftdv/dv/barrier"
@@ -51,7 +52,8 @@ func (c *Core) nextDeliverable(cuts []uint64) (best *stream) {
 	return best
 }
 
-// deliver delivers frames up to the barrier. It stops at a safe frame until all members have that.
+// deliver delivers frames up to the barrier. It stops at a safe frame until all members have that,
+// and at an own one until a majority has: promises may be older than the frame, and say nothing of who got it.
 func (c *Core) deliver() {
 	if c.rank < 0 {
 		return
@@ -69,17 +71,40 @@ func (c *Core) deliver() {
 		if m.class == fabric.ClassSafe && c.safeShown.Before(m.stamp) {
 			c.safeShown, c.output.Publish = upTo, true // others wait to read that it is here
 		}
-		if m.class == fabric.ClassSafe && safe.Before(m.stamp) {
+		if m.class == fabric.ClassSafe && safe.Before(m.stamp) || s == &c.streams[c.rank] && !c.barrier.AtMajority(m.seq) {
 			return
 		}
 		c.deliverNext(s, !safe.Before(m.stamp))
 	}
 }
 
+// Passed is the stamp up to which all frames of the view are delivered; none up to there follows, in whatever view.
+// It is zero while this instance is no member.
+func (c *Core) Passed() fabric.Stamp {
+	if c.rank < 0 {
+		return fabric.Stamp{}
+	}
+	upTo := c.barrier.Barrier()
+	if s := c.nextDeliverable(nil); s != nil {
+		if next := s.messages[s.delivered].stamp; !upTo.Before(next) {
+			return stampBefore(next)
+		}
+	}
+	return upTo
+}
+
+// stampBefore is the latest stamp that is before s.
+func stampBefore(s fabric.Stamp) fabric.Stamp {
+	if s.Logical == 0 {
+		return fabric.Stamp{Time: s.Time - 1, Logical: math.MaxUint32}
+	}
+	return fabric.Stamp{Time: s.Time, Logical: s.Logical - 1}
+}
+
 func (c *Core) deliverNext(s *stream, safe bool) {
 	m := &s.messages[s.delivered]
 	s.delivered++
-	c.output.Events = append(c.output.Events, Event{From: m.from, Class: m.class, Seq: m.seq, Stamp: m.stamp, Body: m.body, Safe: safe, Relayed: m.relayed})
+	c.output.Events = append(c.output.Events, Event{From: m.from, Class: m.class, Seq: m.seq, Stamp: m.stamp, Body: m.body, Safe: safe, Relayed: m.relayed, WaitedFor: m.waitsFor})
 }
 
 // install ends the view and starts the next one. A member that stays first delivers everything that

@@ -16,7 +16,7 @@
 //     also carries messages of the classes fifo and unordered to single members.
 //
 // docs/decisions/0005-groups.md says how many round trips a message takes and what a program sees.
-// docs/examples/table is an example.
+// docs/time-triggered.md is about promises ahead, with which it takes half of one. docs/examples/table is an example.
 //
 // # What the caller of a Core has to do
 //
@@ -30,7 +30,7 @@
 //
 // # Invariants
 //
-//   - O1, O2, O3, B2: see package barrier.
+//   - O1 to O4, B2: see package barrier.
 //   - F3: memory is bounded. At most Settings.Window frames and WindowBytes bytes of a member are
 //     in its view and not known to be at all members; beyond that Send fails. So a group of n
 //     members needs n windows, and up to n more for frames of the next view. A member that breaks

@@ -26,8 +26,8 @@ type Instant struct {
 //  2. Call Take after each input, or after several, and at Deadline. Act on the result in the order
 //     of its fields.
 //  3. Write each Save to stable storage, one after the other, and then call Saved.
-//  4. If Publish is set, publish the row with AppendSection's section to all peers at once. Its
-//     version is one higher than before.
+//  4. If Publish is set, publish the row with AppendSection's section to all peers at once; otherwise
+//     to those in Answer. Its version is one higher than before.
 //  5. Give Sends to the port in their order, on one lane. Call Lost for each destination that the
 //     port refuses, or whose ticket is lost.
 type Endpoint struct {
@@ -49,6 +49,8 @@ type Endpoint struct {
 	activeAt        time.Duration // when something last happened that calls for the short beat
 	beat            time.Duration // in force
 	publishedAt     time.Duration
+	promisedAt      time.Duration // when the promise was last renewed
+	sendsUntil      time.Duration // a Beat after the last own frame
 	faults          []Fault
 	stallsCheckedAt time.Duration
 	retryAt         time.Duration // 0: nothing waits
@@ -67,6 +69,8 @@ type Actions struct {
 	Events  []Event
 	Sends   []Send
 	Publish bool
+	// Answer lists the members that wait for the row, as their frames were taken.
+	Answer []fabric.MemberID
 	// Faults name members that broke the rules, and are suspected for it.
 	Faults []Fault
 }
@@ -77,7 +81,7 @@ func NewEndpoint(cfg EndpointConfig, saved []byte, now Instant) (*Endpoint, erro
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	cfg.Now = now.Clock
+	cfg.Now = now.Clock.Nanos
 	core, err := New(cfg.Settings, saved)
 	if err != nil {
 		return nil, err
@@ -138,7 +142,7 @@ func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint6
 	e.setNow(now)
 	seq, err = e.core.Send(now.Clock.Nanos, class, body)
 	if err == nil {
-		e.activeAt = now.Mono
+		e.activeAt, e.sendsUntil = now.Mono, now.Mono+e.cfg.Beat
 	}
 	return seq, err
 }
@@ -149,9 +153,6 @@ func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, dir
 	e.setNow(now)
 	e.detector.Heard(now.Mono, from, direct)
 	e.activeAt = now.Mono
-	if p := e.peer(from); p != nil {
-		p.awaitsRow = true
-	}
 	err := e.checkAhead("a frame", f.Stamp)
 	if err == nil {
 		err = e.core.Frame(from, f)
@@ -333,7 +334,10 @@ func (e *Endpoint) Take(now Instant) Actions {
 	for _, f := range o.Faults {
 		e.blame(f.Member, f.Err)
 	}
-	a := Actions{Save: o.Save, Events: o.Events, Sends: o.Sends, Publish: o.Publish || now.Mono >= e.publishedAt+e.beat, Faults: e.faults}
+	a := Actions{Save: o.Save, Events: o.Events, Sends: o.Sends, Publish: o.Publish || now.Mono >= e.publishedAt+e.beat, Answer: o.Answer, Faults: e.faults}
+	for _, id := range a.Answer {
+		a.Publish = a.Publish || !e.core.Barrier().Hears(id, e.cfg.Self) // others have to forward it
+	}
 	e.faults = nil
 	if a.Publish {
 		e.publishedAt = now.Mono
@@ -430,9 +434,27 @@ func (e *Endpoint) updateBeat() {
 		e.core.Barrier().SetBeat(beat)
 		e.publishedAt = e.now.Mono - beat // publish now: others have to know the new beat before they miss one
 	}
-	if e.now.Mono >= e.publishedAt+e.beat {
-		e.core.Promise(e.now.Clock.Nanos)
+	since := e.publishedAt
+	if !e.cfg.NoPromisesAhead { // they run out, however often the row goes out for other reasons
+		since = min(since, e.promisedAt)
 	}
+	if e.now.Mono >= since+e.beat {
+		e.promisedAt = e.now.Mono
+		e.core.Promise(e.now.Clock.Nanos, e.promiseAhead())
+	}
+}
+
+// idleBeatsAhead is how far promises reach: one IdleBeat until the next is made, the rest for
+// the network and for clocks that differ.
+const idleBeatsAhead = 3
+
+// promiseAhead is how far beyond its clock this member promises. Who is likely to send next promises nothing ahead: its
+// frame would be stamped as late as all others have promised, and wait for their answers.
+func (e *Endpoint) promiseAhead() time.Duration {
+	if e.cfg.NoPromisesAhead || e.now.Mono < e.sendsUntil || e.core.Barrier().SentLast() {
+		return 0
+	}
+	return idleBeatsAhead * e.cfg.IdleBeat
 }
 
 // schedule computes Deadline.

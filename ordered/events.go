@@ -2,7 +2,10 @@ package ordered
 
 import (
 	"context"
+	"fmt"
 	"sync"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 // eventQueue holds the events that wait for Receive.
@@ -14,6 +17,10 @@ type eventQueue struct {
 	ended   bool
 	arrived chan struct{} // signals that the list is not empty, or that the queue ended; holds one
 	room    chan struct{} // signals that the list is below limit; holds one
+
+	// Messages stamped after joined, and up to passed, have been added.
+	joined, passed fabric.Stamp
+	moved          chan struct{} // closed when that or the list changes; nil: nobody waits
 }
 
 func (q *eventQueue) init(most int) {
@@ -32,6 +39,11 @@ func (q *eventQueue) add(es []Event) (full bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.list = append(q.list, es...)
+	for i := range es {
+		if in := es[i].View; in != nil && in.Member && !in.Stayed {
+			q.joined = in.View.Floor
+		}
+	}
 	if len(q.list) > 0 {
 		signal(q.arrived)
 	}
@@ -46,6 +58,7 @@ func (q *eventQueue) take(ctx context.Context) (e Event, low bool, err error) {
 		q.mu.Lock()
 		if len(q.list) > 0 {
 			e, q.list = q.list[0], q.list[1:]
+			q.move()
 			if low = q.wasFull && len(q.list) <= q.limit/2; low {
 				q.wasFull = false
 			}
@@ -73,6 +86,69 @@ func (q *eventQueue) take(ctx context.Context) (e Event, low bool, err error) {
 	}
 }
 
+// pass says that all messages up to a stamp have been added.
+func (q *eventQueue) pass(upTo fabric.Stamp) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.passed.Before(upTo) {
+		q.passed = upTo
+		q.move()
+	}
+}
+
+// move wakes those in waitPassed. mu is held.
+func (q *eventQueue) move() {
+	if q.moved != nil {
+		close(q.moved)
+		q.moved = nil
+	}
+}
+
+// waitPassed is Group.Passed.
+func (q *eventQueue) waitPassed(ctx context.Context, t fabric.Stamp) error {
+	for {
+		moved, err := q.hasPassed(t)
+		if moved == nil {
+			return err
+		}
+		select {
+		case <-moved:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// hasPassed returns the answer of waitPassed, or a channel that says when to ask again.
+func (q *eventQueue) hasPassed(t fabric.Stamp) (again <-chan struct{}, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	switch {
+	case !q.joined.IsZero() && !q.joined.Before(t):
+		return nil, fmt.Errorf("%w: it joined at %v, and was asked for %v", ErrMissed, q.joined, t)
+	case !q.passed.Before(t) && !q.holds(t):
+		return nil, nil
+	case q.ended:
+		return nil, ErrClosed
+	case q.moved == nil:
+		q.moved = make(chan struct{})
+	}
+	return q.moved, nil
+}
+
+// holds reports whether the list has a message up to t, or a view that begins before it. mu is held.
+func (q *eventQueue) holds(t fabric.Stamp) bool {
+	for i := range q.list {
+		switch e := &q.list[i]; {
+		case e.View != nil && e.View.View.Floor.Before(t):
+			return true
+		case e.Class >= fabric.ClassAgreed:
+			return !t.Before(e.Stamp)
+		}
+	}
+	return false
+}
+
 // isFull reports whether there is no room beyond so many events that are already coming.
 func (q *eventQueue) isFull(coming int) bool {
 	q.mu.Lock()
@@ -98,6 +174,7 @@ func (q *eventQueue) end() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.ended = true
+	q.move()
 	signal(q.arrived)
 	signal(q.room)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -51,6 +52,10 @@ const saveRetry = time.Second
 
 // ErrClosed: Close was called.
 var ErrClosed = errors.New("ordered: the group is closed")
+
+// ErrMissed: this member joined the group, or joined it again, after the instant that was asked for. What
+// was sent before it has to get from another member.
+var ErrMissed = errors.New("ordered: this member may have missed messages up to that stamp")
 
 // ErrTooLarge: the port does not carry bodies of that size.
 var ErrTooLarge = errors.New("ordered: too large for the port")
@@ -130,6 +135,9 @@ type GroupState struct {
 	// Delivered counts agreed and safe frames; Views the installed views; Left how often a view
 	// left this member out; Faults how often peers broke the rules.
 	Delivered, Views, Left, Faults uint64
+	// Waited counts the delivered messages that had to wait for a promise, by the voter whose promise was furthest behind. One that
+	// stands out has a clock that is behind, a bad link, or sends much itself.
+	Waited map[fabric.MemberID]uint64
 	// LastFault is the newest fault. SaveError is why the last write of votes failed, nil if it did
 	// not.
 	LastFault, SaveError error
@@ -164,6 +172,7 @@ func Open(cfg GroupConfig) (*Group, error) {
 	if g.log == nil {
 		g.log = slog.New(slog.DiscardHandler)
 	}
+	g.state.Waited = map[fabric.MemberID]uint64{}
 	g.events.init(cfg.MaxEvents)
 	e := cfg.Endpoint
 	e.Self, e.Incarnation, e.NewMember = cfg.Self, incarnation, cfg.NewMember
@@ -249,6 +258,17 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 	return e, err
 }
 
+// Passed is a barrier: it returns when Receive has returned all agreed and safe messages that are stamped up to t, since this
+// member joined. So it needs another goroutine that receives. Members that stay in the same views have received the same ones.
+//
+// t.Time is the port's clock; on all real ports that is the wall clock, in Unix nanoseconds. It passes when the slowest clock of the
+// view has, and up to an IdleBeat later. It may pass early, as stamps may be ahead of all clocks: Event.Stamp is not when a message was sent.
+//
+// It waits while this member is in no view. Errors: ErrMissed, ErrClosed, and the context's.
+func (g *Group) Passed(ctx context.Context, t fabric.Stamp) error {
+	return g.events.waitPassed(ctx, t)
+}
+
 // SetConfig sets the voters, from the next view on. The epoch has to be above that of the view's
 // configuration. Do the same at all members, for example when each of them delivers an agreed
 // message that says so.
@@ -260,7 +280,9 @@ func (g *Group) SetConfig(cfg barrier.Config) error {
 func (g *Group) State() GroupState {
 	g.stateMu.Lock()
 	defer g.stateMu.Unlock()
-	return g.state
+	s := g.state
+	s.Waited = maps.Clone(s.Waited)
+	return s
 }
 
 // WaitReady waits until a message can be sent: this instance is a member of the view, which is not

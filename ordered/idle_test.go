@@ -12,7 +12,7 @@ import (
 // TestSectionIsRepeated: while only the clock moves the same section is published again for a
 // while, and receivers that know it have nothing to do.
 func TestSectionIsRepeated(t *testing.T) {
-	c := lan(t)
+	c := settled(t, 3, EndpointConfig{NoPromisesAhead: true})
 	c.pass(3 * time.Second)
 	a, b := c.members[0].station.endpoint, c.members[1].station.endpoint
 	now := a.now

@@ -116,8 +116,8 @@ func TestAllSetBack(t *testing.T) {
 	}
 }
 
-// TestSynchronisedRestart: where clocks are synchronised nobody's stamps are ahead of them, not
-// even after a restart.
+// TestSynchronisedRestart: stamps run ahead of the clocks after a restart. That keeps nobody out, however
+// small a port says that its clock's error is.
 func TestSynchronisedRestart(t *testing.T) {
 	for seed := range uint64(40) {
 		c := newCluster(t, 3, sim.Config{Seed: seed, Faults: sim.Faults{Delay: 10 * time.Microsecond, ClockError: 50 * time.Microsecond}}, EndpointConfig{})

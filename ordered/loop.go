@@ -3,7 +3,9 @@ package ordered
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -288,6 +290,7 @@ func (g *Group) act(now Instant, a *Actions) {
 		g.full = true
 		g.endpoint.SetFull(now, true)
 	}
+	g.events.pass(g.endpoint.core.Passed())
 	g.driver.transmit(now, a)
 	g.updateState(a)
 }
@@ -346,9 +349,15 @@ func (s *GroupState) count(events []Event) {
 		in := events[i].View
 		if in == nil {
 			s.Delivered++
+			if id := events[i].WaitedFor; id != 0 {
+				s.Waited[id]++
+			}
 			continue
 		}
 		s.Views++
+		maps.DeleteFunc(s.Waited, func(id fabric.MemberID, _ uint64) bool {
+			return !slices.Contains(in.View.Config.Voters, id) && !slices.Contains(in.View.Config.Outgoing, id)
+		})
 		if s.Member && !in.Stayed {
 			s.Left++
 		}

@@ -95,7 +95,11 @@ func (c *Core) offer() (any bool) {
 			q.bytes -= len(m.body)
 			if v == barrier.Taken {
 				k, _ := c.memberRank(m.from.Member)
+				m.waitsFor = c.barrier.Awaits(m.stamp)
 				c.streams[k].add(*m)
+				if !slices.Contains(c.output.Answer, m.from.Member) {
+					c.output.Answer = append(c.output.Answer, m.from.Member)
+				}
 			}
 		}
 		if n > 0 {

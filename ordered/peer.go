@@ -16,7 +16,6 @@ type peer struct {
 	directVersion uint64 // of the newest row that came by no relay
 	latestTime    int64  // latest time in its newest row, also if that was refused
 	stall         stallState
-	awaitsRow     bool          // it has sent a frame since the row was last published
 	behindSince   time.Duration // when its row was first seen to show an older view
 	isBehind      bool
 	unsent        []Send // frames that did not reach it

@@ -1,6 +1,8 @@
 package ordered
 
 import (
+	"slices"
+
 	"github.com/raftdv/dv/fabric"
 )
 
@@ -45,19 +47,14 @@ func (s *portDriver) transmit(now Instant, a *Actions) {
 	if len(s.batch) > 0 {
 		s.refused(now, s.port.Send(s.batch))
 	}
-	if a.Publish {
+	if a.Publish || len(a.Answer) > 0 {
 		s.version++
 		s.sections = s.endpoint.AppendSection(s.sections[:0])
-		s.publishTo = s.publishTo[:0]
-		for _, first := range [...]bool{true, false} { // members that wait for the row come first
-			for _, p := range s.endpoint.peers {
-				if p.awaitsRow == first {
-					s.publishTo = append(s.publishTo, p.id)
-				}
-			}
-		}
+		s.publishTo = append(s.publishTo[:0], a.Answer...) // members that wait for the row come first
 		for _, p := range s.endpoint.peers {
-			p.awaitsRow = false
+			if a.Publish && !slices.Contains(a.Answer, p.id) {
+				s.publishTo = append(s.publishTo, p.id)
+			}
 		}
 		// Only a closed port refuses it, and the next beat comes anyway.
 		_ = s.port.Publish(fabric.Row{Owner: s.self, Incarnation: s.incarnation, Version: s.version, Sections: s.sections}, s.publishTo)

@@ -76,6 +76,8 @@ func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
 	switch {
 	case !running && e.voterMissing(exclude):
 		return p.wantedSince + e.cfg.JoinWait + turn
+	case !running && len(exclude) > 0:
+		return p.wantedSince + e.cfg.LeaveOutAfter + turn
 	case !running:
 		return p.wantedSince + turn
 	case p.wantedSince > p.progressAt && (owner == e.cfg.Self || slices.Contains(exclude, owner)):

@@ -29,6 +29,9 @@ type EndpointConfig struct {
 	// ProposeStagger is how much later than the voter before it a voter proposes a new view. It has
 	// to cover a round trip and a write to disk. Default 20ms.
 	ProposeStagger time.Duration
+	// LeaveOutAfter is how long a view that leaves somebody out waits before it is proposed, for programs that have
+	// something more urgent to do when a member fails. Default 0.
+	LeaveOutAfter time.Duration
 	// BallotTimeout is how long a ballot may make no progress before another one begins. It is
 	// doubled after each ballot, up to 32 times the configured value. Default 5 × ProposeStagger.
 	BallotTimeout time.Duration
@@ -37,11 +40,14 @@ type EndpointConfig struct {
 	JoinWait time.Duration
 	// RetryAfter is the pause before a frame that a port refused is sent again. Default 2ms.
 	RetryAfter time.Duration
-	// MaxAhead is how far a stamp may be ahead of this member's clock where clocks are not
-	// synchronised. (Where they are, the limit is twice their error.) Stamps beyond are refused, so
+	// NoPromisesAhead has this member promise nothing beyond its clock, so that each message waits for its
+	// answer. By default it promises three IdleBeats ahead while others do the sending; see
+	// docs/time-triggered.md. Members may differ in this.
+	NoPromisesAhead bool
+	// MaxAhead is how far a stamp may be ahead of this member's clock. Stamps beyond are refused, so
 	// that one bad clock does not set all others off, unless most other voters are ahead; see
-	// clock.go. Default 1h, at least 2 × barrier.Lease, which is how far ahead a group may be after
-	// all its members restarted.
+	// clock.go. Default 1h, at least 2 × barrier.Lease, which covers promises ahead, and how far
+	// ahead a group may be after all its members restarted.
 	MaxAhead time.Duration
 }
 
@@ -88,6 +94,7 @@ func (c EndpointConfig) Validate() error {
 	}
 	bad(3*c.Beat > c.Detector.SuspectAfter, "Beat %v is more than a third of SuspectAfter %v: healthy members would be suspected", c.Beat, c.Detector.SuspectAfter)
 	bad(3*c.IdleBeat > c.Detector.MaxSuspectAfter, "IdleBeat %v is more than a third of MaxSuspectAfter %v: idle members would be suspected", c.IdleBeat, c.Detector.MaxSuspectAfter)
+	bad(c.LeaveOutAfter < 0, "LeaveOutAfter is %v: want 0 or more", c.LeaveOutAfter)
 	bad(c.IdleBeat < c.Beat, "IdleBeat %v is less than Beat %v", c.IdleBeat, c.Beat)
 	bad(c.MaxAhead < 2*barrier.Lease, "MaxAhead %v is less than %v: members that have restarted would be refused", c.MaxAhead, 2*barrier.Lease)
 	bad(c.StallAfter < c.Detector.SuspectAfter, "StallAfter %v is less than SuspectAfter %v", c.StallAfter, c.Detector.SuspectAfter)

@@ -286,10 +286,14 @@ func TestFirstView(t *testing.T) {
 	}
 }
 
-// storm causes all faults of networks and machines for a while, and then none any more.
+// storm causes all faults of networks, machines and clocks for a while, and then none any more.
 func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 	number := uint64(0)
 	c.epoch = 1
+	senders := r.Perm(len(c.members)) // at times there is only one, and the others promise ahead
+	for _, m := range c.members {
+		c.net.SetClock(m.id, startTime, 0)
+	}
 	if n := len(c.members); n > 2 { // of two members, both are needed
 		c.wipe = func(id fabric.MemberID) bool { return int(id) == n && r.IntN(3) == 0 }
 	}
@@ -297,8 +301,15 @@ func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 		if n := len(c.members); r.IntN(2000) == 0 && n > 3 {
 			c.configure(r.Perm(n)[:n-r.IntN(2)])
 		}
+		if r.IntN(500) == 0 { // a clock jumps, by less than promises reach or by more, and drifts
+			by := time.Duration((r.Float64() - 0.5) * float64(100*time.Millisecond<<r.IntN(6)))
+			c.net.SetClock(fabric.MemberID(1+r.IntN(len(c.members))), startTime+by, (r.Float64()-0.5)/100)
+		}
+		if r.IntN(500) == 0 {
+			senders = r.Perm(len(c.members))[:1+r.IntN(2)*r.IntN(len(c.members))]
+		}
 		c.net.Advance(time.Duration(r.ExpFloat64() * float64(2*time.Millisecond)))
-		if m := c.members[r.IntN(len(c.members))]; m.station != nil {
+		if m := c.members[senders[r.IntN(len(senders))]]; m.station != nil {
 			number++
 			if c.net.Port(m.id) == m.port {
 				_ = m.send(fabric.ClassAgreed+fabric.Class(r.IntN(2)), number)
@@ -391,7 +402,7 @@ func (c *cluster) dump() string {
 	return b.String()
 }
 
-// TestLatencyInRoundTrips: while all are alive everybody delivers an agreed message after one round
+// TestLatencyInRoundTrips: while all are alive, and take turns, everybody delivers an agreed message after one round
 // trip, and a safe one after one and a half. In virtual time hosts cost nothing, so only the rounds
 // of the protocol remain.
 func TestLatencyInRoundTrips(t *testing.T) {

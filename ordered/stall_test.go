@@ -202,24 +202,6 @@ func TestLostWhileSuspected(t *testing.T) {
 	}
 }
 
-// TestClockAmongTwo: the same caused by a synchronised clock that was off for a moment.
-func TestClockAmongTwo(t *testing.T) {
-	c := newCluster(t, 2, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
-	c.pass(time.Second)
-	number := uint64(0)
-	if n := c.talk(time.Second, &number, 0, 1); n[1] == 0 {
-		t.Fatal("there is no view")
-	}
-	c.net.SetClock(2, -500*time.Millisecond, 0)
-	c.talk(100*time.Millisecond, &number, 0, 1)
-	c.net.SetClock(2, 0, 0)
-	c.err = nil
-	c.talk(time.Minute, &number, 0, 1)
-	if n := c.talk(10*time.Second, &number, 0, 1); n[0] == 0 || n[1] == 0 {
-		t.Errorf("after a minute they deliver %d and %d messages in 10 s: %s", n[0], n[1], c.dump())
-	}
-}
-
 // TestLostForTheCut: member 3 dies, and only member 1 has its last frame. What 1 sends to 2 for the
 // cut is acked and dropped. Both are needed for a view. With a long StallAfter further ballots come
 // meanwhile.

@@ -68,6 +68,15 @@ func TestPlantedStorms(t *testing.T) {
 	}{
 		{name: "none, with many losses", net: lossy},
 		{name: "a ballot that stands still is left alone", how: []error{errV2}, cfg: EndpointConfig{BallotTimeout: time.Hour}},
+		{name: "a sender does not wait for a majority", how: []error{errO4}, plant: func(c *cluster) {
+			c.spoil = func(m *member, a *Actions) {
+				k := m.core
+				for s := k.nextDeliverable(nil); k.rank >= 0 && s == &k.streams[k.rank] && !k.barrier.Barrier().Before(s.messages[s.delivered].stamp); s = k.nextDeliverable(nil) {
+					k.deliverNext(s, false)
+				}
+				a.Events, k.output.Events = append(a.Events, k.output.Events...), nil
+			}
+		}},
 		{name: "lost frames stay lost", how: []error{errV2, errLoss}, plant: func(c *cluster) { c.forget = true }, net: lossy},
 		{name: "who is behind is not told the view", how: []error{errV2}, plant: func(c *cluster) {
 			c.spoil = func(_ *member, a *Actions) {

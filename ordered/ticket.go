@@ -16,8 +16,9 @@ var ErrUncertain = errors.New("ordered: this member was left out of a view; othe
 
 // Ticket is the sender's handle on a frame. It is settled exactly once:
 //
-//   - agreed: when this member has delivered the frame. Its place in the order is final: every
-//     member that stays in the view delivers it there.
+//   - agreed: when this member has delivered the frame. Its place in the order is final, and a
+//     majority of the voters has it: every member that stays in the view delivers it there. That holds also
+//     if this member dies, as long as a majority stays (O4).
 //   - safe: likewise; Safe says whether all members of the view have it.
 //   - fifo, unordered: when each destination has it in memory, or it was lost on the way there.
 //     Neither says that the peer's process is alive.

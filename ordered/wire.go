@@ -43,7 +43,8 @@ type message struct {
 	class fabric.Class
 	body  []byte
 	// relayed: another member forwarded it, and could have made it up.
-	relayed bool
+	relayed  bool
+	waitsFor fabric.MemberID // see Event.WaitedFor
 }
 
 // appendMessage appends the frame body of m, as self sends it.

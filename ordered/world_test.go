@@ -19,6 +19,7 @@ var (
 	errO1   = errors.New("O1: two members delivered other frames in a view that both stayed in")
 	errO2   = errors.New("O2: delivered what was not sent, or twice")
 	errO3   = errors.New("O3: safe, and not at every member of the view")
+	errO4   = errors.New("O4: delivered by its sender, and not by a majority that stayed")
 	errB2   = errors.New("B2: delivered out of order")
 	errF3   = errors.New("F3: more is kept than the window allows")
 	errLoss = errors.New("a frame of a member that stayed is not delivered everywhere")
@@ -36,6 +37,7 @@ type node struct {
 	log     []Event // of this life, from the view on in which it began
 	inView  []Event
 	view    *barrier.View // of inView
+	passed  fabric.Stamp  // the most that Core.Passed has said
 }
 
 // world is a set of members on a network that keeps the order of frames of a pair. It loses some,
@@ -47,6 +49,8 @@ type world struct {
 	births uint64
 	sent   map[string]barrier.Instance // by body
 	ends   map[[2]barrier.ViewID][]string
+	own    map[barrier.ViewID][]string // what senders have delivered of their own
+	kept   map[barrier.ViewID][]string // all that a view delivered, if a majority of its voters stayed
 	has    map[barrier.Instance]map[string]bool
 	tamper func(*node, *Output)
 	window int
@@ -71,6 +75,7 @@ func newWorld(n int) *world {
 // newWorldOf is a world in which nobody has started yet.
 func newWorldOf(n int) *world {
 	w := &world{window: window, links: make([][]Send, n*n), rows: make([]string, n*n), sent: map[string]barrier.Instance{},
+		own: map[barrier.ViewID][]string{}, kept: map[barrier.ViewID][]string{},
 		ends: map[[2]barrier.ViewID][]string{}, has: map[barrier.Instance]map[string]bool{}}
 	for range n {
 		w.nodes = append(w.nodes, &node{})
@@ -126,11 +131,17 @@ func (w *world) watch(n *node) {
 	if w.light {
 		return
 	}
+	if passed := n.core.Passed(); n.passed.Before(passed) {
+		n.passed = passed
+	}
 	if k := n.core.rank; k >= 0 && len(n.core.streams[k].messages) > w.window {
 		w.fail(errF3, "%v keeps %d frames", n.core.barrier.Self(), len(n.core.streams[k].messages))
 	}
 	for k := range n.core.streams {
-		for _, l := range n.core.streams[k].messages {
+		for _, l := range slices.Backward(n.core.streams[k].messages) {
+			if w.has[n.core.barrier.Self()][string(l.body)] { // and all before it
+				break
+			}
 			w.mark(n.core.barrier.Self(), string(l.body))
 		}
 	}
@@ -153,6 +164,10 @@ func (w *world) event(n *node, e Event) {
 		if e.View.Stayed {
 			former := barrier.ViewID{Origin: e.View.View.Origin, Number: e.View.View.Number - 1, Hash: e.View.View.PreviousHash}
 			w.end([2]barrier.ViewID{former, e.View.View.ID()}, n)
+			if majorityStays(n.view, e.View.View) && w.kept[former] == nil {
+				w.kept[former] = append([]string{}, w.ends[[2]barrier.ViewID{former, e.View.View.ID()}]...)
+				w.checkOwn(former, w.own[former]...)
+			}
 		} else {
 			n.log = []Event{e}
 		}
@@ -162,6 +177,9 @@ func (w *world) event(n *node, e Event) {
 	body := string(e.Body)
 	if w.sent[body] != e.From || slices.ContainsFunc(n.inView, func(o Event) bool { return string(o.Body) == body }) {
 		w.fail(errO2, "%q of %v at %v", body, e.From, n.core.barrier.Self())
+	}
+	if !n.passed.Before(e.Stamp) {
+		w.fail(errB2, "%q is stamped %v, and %v has passed %v", body, e.Stamp, n.core.barrier.Self(), n.passed)
 	}
 	if k := len(n.inView); k > 0 {
 		a, b := message{stamp: n.inView[k-1].Stamp, from: n.inView[k-1].From}, message{stamp: e.Stamp, from: e.From}
@@ -181,7 +199,32 @@ func (w *world) event(n *node, e Event) {
 			}
 		}
 	}
+	if e.From.Member == n.core.barrier.Self().Member {
+		id := n.view.ID()
+		w.own[id] = append(w.own[id], body)
+		w.checkOwn(id, body)
+	}
 	n.inView = append(n.inView, e)
+}
+
+// majorityStays reports whether a majority of a view's voters are members of the next one, too.
+func majorityStays(v, next *barrier.View) bool {
+	stay := 0
+	for _, m := range v.Members {
+		if slices.Contains(next.Members, m) {
+			stay++
+		}
+	}
+	return 2*stay > len(v.Config.Voters) && len(v.Config.Outgoing) == 0
+}
+
+// checkOwn checks O4, of what senders have delivered of their own in a view.
+func (w *world) checkOwn(id barrier.ViewID, bodies ...string) {
+	for _, body := range bodies {
+		if kept := w.kept[id]; kept != nil && !slices.Contains(kept, body) {
+			w.fail(errO4, "%q in %v", body, id)
+		}
+	}
 }
 
 func (w *world) end(key [2]barrier.ViewID, n *node) {
@@ -537,11 +580,11 @@ func TestBehindTheCut(t *testing.T) {
 		}
 	}
 	send(c)
-	send(b)
-	w.pass(b, a, false)
-	w.pass(b, c, false)
-	w.tells(b, a, c)
-	w.tells(a, b)
+	send(a)
+	w.pass(a, b, false)
+	w.pass(a, c, false)
+	w.tells(a, b, c)
+	w.tells(b, a)
 	w.tells(c, a)
 	suspect := func(who int, i ...int) {
 		for _, k := range i {
@@ -751,7 +794,7 @@ func TestBehindAfterRestart(t *testing.T) {
 // TestWire: what is written is read back; anything else is refused.
 func TestWire(t *testing.T) {
 	for _, from := range []fabric.MemberID{7, 8} { // its own, forwarded
-		l := message{barrier.Instance{Member: from, Incarnation: 9, Generation: 300}, barrier.ViewID{Origin: 300, Number: 500, Hash: 6}, 4, fabric.Stamp{Time: 3, Logical: 1}, fabric.ClassSafe, []byte("body"), from == 8}
+		l := message{barrier.Instance{Member: from, Incarnation: 9, Generation: 300}, barrier.ViewID{Origin: 300, Number: 500, Hash: 6}, 4, fabric.Stamp{Time: 3, Logical: 1}, fabric.ClassSafe, []byte("body"), from == 8, 0}
 		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Stamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 7)}
 		got, err := parseMessage(7, &f)
 		if err != nil || string(got.body) != "body" || got.from != l.from || got.view != l.view || got.seq != l.seq || got.stamp != l.stamp || got.class != l.class || got.relayed != l.relayed {

@@ -63,11 +63,19 @@ func (e *Engine) BeginViews(now ordered.Instant, cfg barrier.Config, saved []byt
 	return e.beginViews()
 }
 
+// electionFirst is how long the view waits when a member has failed. If that was the leader, clients wait for the election
+// and for nothing else, and the votes of both would compete for the same disks and processors.
+const electionFirst = 20 * time.Millisecond
+
 // newEndpoint makes the endpoint of the views that wait. Who came back with less may have forgotten votes on views, too.
 func (e *Engine) newEndpoint() (*ordered.Endpoint, error) {
 	ec, saved := e.cfg.Order, e.order.waits.saved
 	if ec.Settings.Config = e.order.waits.cfg; e.disk != nil && e.disk.forgot {
 		ec.Settings.NewMember, saved = false, nil
+	}
+	ec.NoPromisesAhead = true // raft does not wait for this order, and stamps should tell when something was sent
+	if e.arbiter != nil && !e.cfg.Agreed {
+		ec.LeaveOutAfter = electionFirst
 	}
 	return ordered.NewEndpoint(ec, saved, e.now)
 }
@@ -127,6 +135,11 @@ func (e *Engine) act() {
 		}
 		if a.Publish {
 			e.news = true
+		}
+		for _, id := range a.Answer {
+			if p := e.peer(id); p != nil && !p.paused && !a.Publish {
+				e.rows.promptOn(p.route, id)
+			}
 		}
 		e.links()
 	}
