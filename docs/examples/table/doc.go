@@ -14,6 +14,10 @@
 //	curl -X PUT http://127.0.0.1:8001/colour -d blue
 //	curl http://127.0.0.1:8002/colour
 //
+// Ask two members for a snapshot of the same instant. They are equal, whatever is written meanwhile:
+//
+//	at=$(($(date +%s) + 2)); curl "http://127.0.0.1:8001/?at=$at" & curl "http://127.0.0.1:8003/?at=$at"
+//
 // End one with Ctrl-C: the others go on. Start it again without --new, and it has
 // what they have. The table is in memory: it is gone when more than half of the
 // members end at the same time, even if another one still has it.

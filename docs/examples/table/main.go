@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -83,7 +85,7 @@ func start(id int, addresses []string, dir string, isNew bool, log *slog.Logger)
 		return nil, err
 	}
 	m := &member{newTable(g), make(chan error, 1)}
-	go func() { m.done <- m.run(context.Background()) }()
+	go func() { m.done <- m.run() }()
 	return m, nil
 }
 
@@ -98,13 +100,17 @@ func (m *member) close() error {
 const (
 	writeTimeout = 10 * time.Second
 	maxValue     = 1 << 20
+	// snapshotTimeout bounds the wait for an instant.
+	snapshotTimeout = time.Minute
 )
 
-// ServeHTTP writes on PUT and reads on GET; the path is the key.
+// ServeHTTP writes on PUT and reads on GET; the path is the key. GET /?at=SECONDS is a snapshot, at a Unix time.
 func (m *member) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(r.URL.Path, "/")
-	switch r.Method {
-	case http.MethodPut:
+	switch {
+	case r.Method == http.MethodGet && r.URL.Query().Has("at"):
+		m.serveSnapshot(w, r)
+	case r.Method == http.MethodPut:
 		value, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxValue))
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
@@ -117,7 +123,7 @@ func (m *member) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		w.WriteHeader(http.StatusNoContent)
-	case http.MethodGet:
+	case r.Method == http.MethodGet:
 		value, ok, err := m.get(key)
 		switch {
 		case err != nil:
@@ -130,4 +136,20 @@ func (m *member) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		http.Error(w, "PUT or GET", http.StatusMethodNotAllowed)
 	}
+}
+
+func (m *member) serveSnapshot(w http.ResponseWriter, r *http.Request) {
+	seconds, err := strconv.ParseUint(r.URL.Query().Get("at"), 10, 32)
+	if err != nil {
+		http.Error(w, "at: want seconds since 1970, as date +%s prints them", http.StatusBadRequest)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), snapshotTimeout)
+	defer cancel()
+	cells, err := m.snapshot(ctx, time.Unix(int64(seconds), 0))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(cells) // the client has gone
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
@@ -34,10 +35,21 @@ type table struct {
 	number uint64    // of the view
 	served uint64    // lives that are members since that view have the table
 	since  []message // what was written in the view, while the copy is not whole
+
+	latest    fabric.Stamp       // of what was applied
+	snapshots []*snapshot        // that wait for their instant
+	interrupt context.CancelFunc // ends run's Receive
+}
+
+// snapshot is the table at an instant: with all writes that are stamped up to it, and no others.
+type snapshot struct {
+	at     fabric.Stamp
+	passed bool                   // Receive has returned all of those writes
+	cells  chan map[string]string // holds one; nil: the copy was not whole
 }
 
 func newTable(g *ordered.Group) *table {
-	return &table{group: g, cells: map[string]string{}}
+	return &table{group: g, cells: map[string]string{}, interrupt: func() {}}
 }
 
 // errNotReady: the copy is not whole yet.
@@ -75,18 +87,79 @@ func (t *table) get(key string) (value string, ok bool, err error) {
 	return value, ok, nil
 }
 
-// run applies what the group delivers, until the context ends or the group is
-// closed.
-func (t *table) run(ctx context.Context) error {
-	for {
-		e, err := t.group.Receive(ctx)
-		if err != nil {
-			return err
+// errPast: the table keeps no history.
+var errPast = errors.New("later writes are in the table already: name an instant that is a second or more away")
+
+// snapshot returns the table at an instant that is to come. All members that are asked for the same one return the same table,
+// and send no message for it.
+func (t *table) snapshot(ctx context.Context, at time.Time) (map[string]string, error) {
+	s := &snapshot{at: fabric.Stamp{Time: at.UnixNano()}, cells: make(chan map[string]string, 1)}
+	t.mu.Lock()
+	if s.at.Before(t.latest) {
+		t.mu.Unlock()
+		return nil, errPast
+	}
+	t.snapshots = append(t.snapshots, s)
+	t.mu.Unlock()
+
+	// A later write has it taken, too. But there may be none.
+	err := t.group.Passed(ctx, s.at)
+	t.mu.Lock()
+	s.passed = true
+	t.interrupt() // run takes it, when it has applied what it received last
+	t.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case cells := <-s.cells:
+		if cells == nil {
+			return nil, errNotReady
 		}
-		if e.View != nil {
-			err = t.view(ctx, e.View)
-		} else {
-			err = t.message(e.Body)
+		return cells, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// takeSnapshots takes those that have passed, or are before a stamp. mu is held.
+func (t *table) takeSnapshots(before fabric.Stamp) {
+	t.snapshots = slices.DeleteFunc(t.snapshots, func(s *snapshot) bool {
+		switch {
+		case !s.passed && !s.at.Before(before):
+			return false
+		case t.whole:
+			s.cells <- maps.Clone(t.cells)
+		default:
+			s.cells <- nil
+		}
+		return true
+	})
+}
+
+// receive returns the next event, or context.Canceled when a snapshot is to be taken.
+func (t *table) receive() (ordered.Event, error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	t.mu.Lock()
+	t.takeSnapshots(t.latest)
+	t.interrupt = cancel
+	t.mu.Unlock()
+	return t.group.Receive(ctx)
+}
+
+// run applies what the group delivers, until it is closed.
+func (t *table) run() error {
+	for {
+		e, err := t.receive()
+		switch {
+		case errors.Is(err, context.Canceled):
+			continue
+		case err != nil:
+		case e.View != nil:
+			err = t.view(e.View)
+		default:
+			err = t.message(e.Stamp, e.Body)
 		}
 		if err != nil {
 			return err
@@ -96,7 +169,7 @@ func (t *table) run(ctx context.Context) error {
 
 // view begins a view. Whoever stays has the same table as all others that stay; who
 // is new gets it from the member that has been there for longest.
-func (t *table) view(_ context.Context, in *barrier.Installed) error {
+func (t *table) view(in *barrier.Installed) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	v := in.View
@@ -126,13 +199,15 @@ func (t *table) view(_ context.Context, in *barrier.Installed) error {
 	return nil // if the view changes again, the next one's donor does it
 }
 
-func (t *table) message(body []byte) error {
+func (t *table) message(stamp fabric.Stamp, body []byte) error {
 	var m message
 	if err := json.Unmarshal(body, &m); err != nil {
 		return fmt.Errorf("a message that this program did not write: %w", err)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.takeSnapshots(stamp)
+	t.latest = stamp
 	switch {
 	case m.View == 0 && t.whole:
 		t.cells[m.Key] = m.Value

@@ -167,3 +167,58 @@ func TestHTTP(t *testing.T) {
 		}
 	}
 }
+
+// TestSnapshots: while all write, the snapshots of one instant are equal at all members, and those of two instants differ. Without
+// writes there are snapshots, too.
+func TestSnapshots(t *testing.T) {
+	dir, at := t.TempDir(), addresses(t, 3)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	var members [3]*member
+	for i := range members {
+		members[i] = startMember(t, dir, i+1, at, true)
+		defer members[i].close()
+	}
+	writing, stop := context.WithCancel(ctx)
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer stop()
+	for i, m := range members {
+		eventually(t, "it has the table", func() bool { _, ok := m.copy(); return ok })
+		writers.Go(func() {
+			for k := 0; writing.Err() == nil; k++ {
+				_ = m.put(writing, fmt.Sprint(i), fmt.Sprint(k))
+			}
+		})
+	}
+	snapshot := func() map[string]string {
+		for ctx.Err() == nil { // on a slow machine a member may be asked too late, or be left out for a moment
+			instant := time.Now().Add(time.Second)
+			var cells [3]map[string]string
+			var errs [3]error
+			var all sync.WaitGroup
+			for i, m := range members {
+				all.Go(func() { cells[i], errs[i] = m.snapshot(ctx, instant) })
+			}
+			if all.Wait(); errors.Join(errs[:]...) != nil {
+				t.Log(errs)
+				continue
+			}
+			if !maps.Equal(cells[0], cells[1]) || !maps.Equal(cells[0], cells[2]) {
+				t.Fatalf("snapshots of one instant differ: %v", cells)
+			}
+			return cells[0]
+		}
+		t.Fatal("there is no snapshot")
+		return nil
+	}
+	if first := snapshot(); maps.Equal(first, snapshot()) {
+		t.Errorf("nothing was written between two snapshots: %v", first)
+	}
+	stop()
+	writers.Wait()
+	snapshot()
+	if _, err := members[0].snapshot(ctx, time.Now().Add(-time.Minute)); !errors.Is(err, errPast) {
+		t.Errorf("a minute ago: %v", err)
+	}
+}
