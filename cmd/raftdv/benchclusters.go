@@ -120,6 +120,7 @@ processors, beside a busy neighbour for each, and counts changes of leader. With
 	f.IntVar(&cfg.Members, "members", cfg.Members, "members of each cluster")
 	f.IntVar(&cfg.Writers, "writers", cfg.Writers, "clients that write without a pause")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "time for each system")
+	f.BoolVar(&cfg.Alone, "alone", false, "leave stock etcd out: half the time, and nothing to compare with")
 	f.IntVar(&cfg.Throttle, "throttle", cfg.Throttle, "percent of a processor for each member (default: no limit)")
 	return clusterBench(cmd, &cfg.Programs, orBeside(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
 		return failover.RunQuiet(ctx, cfg, report)

@@ -38,6 +38,8 @@ type QuietConfig struct {
 	// Throttle is the share of one processor in percent that each member may
 	// use; 0: no limit.
 	Throttle int
+	// Alone leaves stock etcd out.
+	Alone bool
 }
 
 // DefaultQuiet has usual values.
@@ -70,7 +72,11 @@ func RunQuiet(ctx context.Context, cfg QuietConfig, report func(measure.Result))
 		all := cfg.comparison("quiet", name, QuietMetrics, map[string]any{
 			"members": cfg.Members, "writers": cfg.Writers, "throttle_percent": cfg.Throttle, "neighbours": runtime.NumCPU(), "seconds": cfg.Duration.Seconds(),
 		})
-		return all.results(measure.InTurn(1, bothSystems, func(_ int, system string) error { return all.quiet(ctx, cfg, system) }))
+		systems := bothSystems
+		if cfg.Alone {
+			systems = []string{DV}
+		}
+		return all.results(measure.InTurn(1, systems, func(_ int, system string) error { return all.quiet(ctx, cfg, system) }))
 	})
 }
 
