@@ -217,3 +217,44 @@ func TestPassed(t *testing.T) {
 	q.end()
 	want("closed", 60, ErrClosed)
 }
+
+// TestGroupPassed: on each fabric the barrier passes a message's stamp once that is received, and an instant without any message.
+// Where nobody promises ahead, the state counts the wait.
+func TestGroupPassed(t *testing.T) {
+	for _, name := range fabrics() {
+		t.Run(name, func(t *testing.T) {
+			p := newParty(t, name, 2) // neither can be left out
+			p.tune = func(c *GroupConfig) { c.Endpoint.NoPromisesAhead = true }
+			gs, ctx := p.openAll(), within(t)
+			members(t, gs[1], 2)
+			for members(t, gs[0], 2); ; members(t, gs[0], 2) {
+				if _, err := gs[0].Send(fabric.ClassAgreed, nil); err == nil {
+					break
+				}
+			}
+			var e Event
+			for err := error(nil); e.Class != fabric.ClassAgreed; {
+				if e, err = gs[0].Receive(ctx); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if waited := gs[0].State().Waited; e.WaitedFor != 2 || waited[1] != 0 {
+				t.Errorf("it waited for %v; the state says %v", e.WaitedFor, waited)
+			}
+			if again, _ := gs[1].events.hasPassed(e.Stamp); again == nil {
+				t.Error("it has passed at a member that has not received it")
+			}
+			go func() {
+				for err := error(nil); err == nil; _, err = gs[1].Receive(ctx) {
+				}
+			}()
+			soon := time.Now().Add(50 * time.Millisecond)
+			if err := errors.Join(gs[1].Passed(ctx, e.Stamp), gs[1].Passed(ctx, fabric.Stamp{Time: soon.UnixNano()})); err != nil || time.Until(soon) > time.Millisecond {
+				t.Errorf("%v before the instant: %v", time.Until(soon), err)
+			}
+			if gs[0].Close(); gs[0].State().Waited[2] != 1 {
+				t.Errorf("the state says %v", gs[0].State().Waited)
+			}
+		})
+	}
+}

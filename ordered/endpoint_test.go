@@ -322,3 +322,21 @@ func TestViewsRestart(t *testing.T) {
 		}
 	}
 }
+
+// TestLeaveOutAfter: the view without a dead member comes that much later.
+func TestLeaveOutAfter(t *testing.T) {
+	took := func(after time.Duration) time.Duration {
+		c := settled(t, 3, EndpointConfig{LeaveOutAfter: after})
+		c.net.Advance(100 * time.Millisecond)
+		begin := c.net.Now()
+		c.net.Kill(3)
+		if !c.until(time.Second, func() bool { return len(c.members[0].core.view.Members) == 2 }) {
+			t.Fatalf("it is not left out: %v", c.err)
+		}
+		return c.net.Now() - begin
+	}
+	const after = 30 * time.Millisecond
+	if by := took(after) - took(0); by != after {
+		t.Errorf("it comes %v later, want %v", by, after)
+	}
+}
