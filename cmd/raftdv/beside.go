@@ -61,7 +61,7 @@ Observers talk over UDP, one above the peer port. docs/beside.md has the rest.`,
 	f.IntSliceVar(&o.Owners, "etcd-uid", nil, "users that the member may run as (default: root, etcd, this user, and that of --from-pid)")
 	f.BoolVar(&o.DryRun, "dry-run", false, "only log when the member would be told to campaign")
 	f.IntVar(&o.Port, "port", 0, "UDP port of all observers (default: one above each member's peer port)")
-	f.StringVar(&o.metrics, "listen-metrics", "", "host:port at which to serve /metrics (default none)")
+	f.StringVar(&o.metrics, "listen-metrics", "", "host:port at which to serve /metrics and raftdv status (default none)")
 	f.StringVar(&o.Access.Endpoint, "endpoint", "", "client URL of the member (default: its own, on loopback if it has one there)")
 	f.StringVar(&o.Access.TLS.TrustedCAFile, "cacert", "", "CA bundle for that URL (default: the member's --trusted-ca-file)")
 	f.StringVar(&o.Access.TLS.CertFile, "cert", "", "client certificate for that URL (default: the member's --cert-file)")
@@ -126,7 +126,7 @@ func (o *besideOptions) run(cmd *cobra.Command, flags []string) (err error) {
 		server := &http.Server{Handler: mux, ReadHeaderTimeout: serveHeaderTimeout}
 		defer server.Close()
 		go server.Serve(l)
-		o.Metrics = registry
+		o.Metrics, o.Pages = registry, mux
 	}
 	return beside.Run(cmd.Context(), o.Config)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/raftdv/dv/integration/ask"
 	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/beside"
 )
 
 type statusConfig struct {
@@ -34,6 +35,9 @@ losses, and why a better one is not used. An
 endpoint is a URL of --listen-client-urls or --listen-metrics-urls. It fails if
 an endpoint does not answer. With etcd's authentication on, the admin API wants
 --user; without it only ` + raftdv.DebugPath + ` is read.
+
+An endpoint may also be the --listen-metrics of raftdv beside: then it prints the
+state of that observer, which has nothing to --watch.
 
 With --watch it then goes on to print what happens, as it happens, until it is
 interrupted: routes that change, links that go up or down, peers that are heard
@@ -67,6 +71,7 @@ type endpointStatus struct {
 	Endpoint string         `json:"endpoint"`
 	Error    string         `json:"error,omitempty"`
 	Members  []raftdv.State `json:"members"`
+	Observer *beside.State  `json:"observer,omitempty"`
 }
 
 func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
@@ -91,6 +96,9 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 func askEndpoint(ctx context.Context, a *ask.Asker, endpoint string) (endpointStatus, error) {
 	members, err := a.States(ctx, endpoint)
 	s := endpointStatus{Endpoint: endpoint, Members: append([]raftdv.State{}, members...)}
+	if errors.Is(err, ask.ErrNotFound) {
+		s.Observer, err = askObserver(ctx, a, endpoint)
+	}
 	if err != nil {
 		s.Error = err.Error()
 		err = fmt.Errorf("%s: %w", endpoint, err)

@@ -21,6 +21,8 @@ func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 		switch {
 		case e.Error != "":
 			fmt.Fprintf(w, "%s: %s\n", e.Endpoint, e.Error)
+		case e.Observer != nil:
+			writeObserver(w, e.Endpoint, e.Observer)
 		case len(e.Members) == 0:
 			fmt.Fprintf(w, "%s: peer messages go over rafthttp: the transport is switched off (dv-mode=off)\n", e.Endpoint)
 		}

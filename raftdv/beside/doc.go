@@ -5,7 +5,7 @@
 //
 // The rules are in observer.go, a state machine without goroutine, clock or I/O around an [election.Arbiter]. [Run] drives it with
 // what the process (process.go), the member (member.go, members.go) and the other observers (links.go) say. settings.go reads etcd's own
-// configuration.
+// configuration. state.go and metrics.go show what it knows.
 //
 // # Invariants
 //

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
@@ -136,6 +137,17 @@ func (l *links) publish(report []byte) {
 		}
 		newest <- report
 	}
+}
+
+// explain says what the usual ends of a connection mean.
+func explain(err error) error {
+	if e, ok := errors.AsType[*quic.ApplicationError](err); ok && e.Remote {
+		return errors.New("it has closed the connection, as it does when it ends")
+	}
+	if _, ok := errors.AsType[*quic.IdleTimeoutError](err); ok {
+		return fmt.Errorf("%w: does it run, and do the firewalls pass UDP on that port?", err)
+	}
+	return err
 }
 
 // hear dials an observer once, and hands over its reports until that fails.

@@ -33,6 +33,8 @@ const (
 	// askTimeout bounds a question to the member, maxAnswer the bytes of its metrics.
 	askTimeout = time.Second
 	maxAnswer  = 16 << 20
+	// window is that of gRPC, in bytes: its default.
+	window = 64 << 10
 	// oldestCluster is what a post says that its sender can work with.
 	oldestCluster = "3.0.0"
 )
@@ -95,7 +97,10 @@ func newMember(s Settings, a Access, pid func() int) (*member, error) {
 	again.BaseDelay, again.MaxDelay = askEvery/2, askEvery
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{endpoint.String()}, TLS: secure, Username: a.User, Password: a.Password, DialTimeout: askTimeout, Logger: zap.NewNop(),
-		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: askTimeout})},
+		DialOptions: []grpc.DialOption{
+			grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: askTimeout}),
+			grpc.WithStaticStreamWindowSize(window), // else a ping follows each answer, to measure the path
+		},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("ask the member at %s: %w", endpoint, err)

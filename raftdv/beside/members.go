@@ -26,7 +26,7 @@ type other struct {
 // followMembers keeps a link to the observer of each other member. It ends the observer when the member does not need it.
 func (r *runner) followMembers(ctx context.Context) error {
 	linked := map[other]context.CancelFunc{}
-	stockPid, arbitrated, wasIdle := 0, 0, ""
+	stockPid, arbitrated, wasIdle, warned := 0, 0, "", false
 	for {
 		if list, err := r.member.members(ctx); err == nil { // the status says why not
 			r.say("not all members can be observed", r.setMembers(ctx, list, linked))
@@ -41,13 +41,17 @@ func (r *runner) followMembers(ctx context.Context) error {
 		var idle error
 		r.input(func(o *observer, now time.Duration) {
 			o.aside = on
-			why := o.whyIdle(now)
+			why := o.whyNotReady(now)
 			if why != "" && why == wasIdle && !on {
 				idle = errors.New(why)
 			}
 			wasIdle = why
 		})
 		r.say("this observer would not help to replace a leader now", idle)
+		if warned = warned || idle != nil; warned && wasIdle == "" {
+			warned = false
+			r.Logger.Info("this observer is ready again")
+		}
 		if arbitrated++; !on {
 			arbitrated = 0
 		}
@@ -131,7 +135,7 @@ func (r *runner) hear(ctx context.Context, from other) {
 		if ctx.Err() != nil {
 			return
 		}
-		if r.say(trouble, err); !sleep(ctx, redialEvery) {
+		if r.say(trouble, explain(err)); !sleep(ctx, redialEvery) {
 			return
 		}
 	}

@@ -1,11 +1,6 @@
 package beside
 
-import (
-	"sync/atomic"
-	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-)
+import "github.com/prometheus/client_golang/prometheus"
 
 // What became of a post.
 const (
@@ -15,53 +10,25 @@ const (
 	postFailed   = "failed"
 )
 
-type metrics struct {
-	lost     prometheus.Counter
-	posts    *prometheus.CounterVec
-	seesDisk atomic.Bool
+func metric(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("raftdv_beside_"+name, help, labels, nil)
 }
 
-// heard counts the other observers that report.
-func (o *observer) heard(now time.Duration) (n int) {
-	for _, p := range o.peers {
-		if p.at != 0 && now < p.at+reportFor {
-			n++
-		}
-	}
-	return n
-}
+var (
+	metricReady = metric("ready", "1 if the observer would take part in replacing a lost leader now.")
+	metricHeard = metric("observers_heard", "Observers of other members whose reports arrive.")
+	metricDisk  = metric("sees_disk", "1 if a disk that hangs can be seen, which needs eBPF.")
+	metricLost  = metric("leaders_lost_total", "Times that the observer found its member's leader lost.")
+	metricPosts = metric("posts_total", "Times that a majority wanted this member to campaign, by what came of it.", "result")
+)
 
-func newMetrics(r *runner) (*metrics, error) {
-	const prefix = "raftdv_beside_"
-	m := &metrics{
-		lost:  prometheus.NewCounter(prometheus.CounterOpts{Name: prefix + "leaders_lost_total", Help: "Times that the observer found its member's leader lost."}),
-		posts: prometheus.NewCounterVec(prometheus.CounterOpts{Name: prefix + "posts_total", Help: "Times that a majority wanted this member to campaign, by what came of it."}, []string{"result"}),
+func (r *runner) collect(c chan<- prometheus.Metric) {
+	s, one := r.state(), map[bool]float64{true: 1}
+	c <- prometheus.MustNewConstMetric(metricReady, prometheus.GaugeValue, one[s.Ready])
+	c <- prometheus.MustNewConstMetric(metricHeard, prometheus.GaugeValue, float64(len(s.Heard)))
+	c <- prometheus.MustNewConstMetric(metricDisk, prometheus.GaugeValue, one[s.SeesDisk])
+	c <- prometheus.MustNewConstMetric(metricLost, prometheus.CounterValue, float64(s.LeadersLost))
+	for result, n := range map[string]uint64{postSent: s.Posts.Sent, postDry: s.Posts.DryRun, postNeedless: s.Posts.Needless, postFailed: s.Posts.Failed} {
+		c <- prometheus.MustNewConstMetric(metricPosts, prometheus.CounterValue, float64(n), result)
 	}
-	for _, result := range []string{postSent, postDry, postNeedless, postFailed} {
-		m.posts.WithLabelValues(result)
-	}
-	gauge := func(name, help string, value func(o *observer, now time.Duration) int) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: prefix + name, Help: help}, func() float64 {
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			return float64(value(r.o, r.now()))
-		})
-	}
-	one := map[bool]int{true: 1}
-	for _, c := range []prometheus.Collector{
-		m.lost, m.posts,
-		gauge("ready", "1 if the observer would take part in replacing a lost leader now.", func(o *observer, now time.Duration) int {
-			return one[o.whyIdle(now) == ""]
-		}),
-		gauge("observers_heard", "Observers of other members whose reports arrive.", (*observer).heard),
-		gauge("sees_disk", "1 if a disk that hangs can be seen, which needs eBPF.", func(*observer, time.Duration) int { return one[m.seesDisk.Load()] }),
-	} {
-		if r.Metrics == nil {
-			break
-		}
-		if err := r.Metrics.Register(c); err != nil {
-			return nil, err
-		}
-	}
-	return m, nil
 }

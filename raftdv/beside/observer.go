@@ -59,7 +59,7 @@ type observer struct {
 	identity
 	incarnation, version uint64
 	arbiter              *election.Arbiter
-	voter                bool
+	voters               []fabric.MemberID
 	peers                map[fabric.MemberID]*peer
 	out                  output
 	deadline             time.Duration
@@ -124,7 +124,7 @@ func (o *observer) setMembers(now time.Duration, voters, learners []fabric.Membe
 			o.peers[id] = new(peer)
 		}
 	}
-	o.voter = slices.Contains(voters, o.self)
+	o.voters = slices.Clone(voters)
 	return o.arbiter.SetMembers(now, election.Members{Voters: voters, Learners: learners})
 }
 
@@ -204,7 +204,7 @@ func (o *observer) whyIdle(now time.Duration) string {
 	switch h := o.health(now); {
 	case o.aside:
 		return "the member has fast elections of its own"
-	case !o.voter:
+	case !slices.Contains(o.voters, o.self):
 		return "the member does not vote"
 	case h != works:
 		return "the member " + h.String()

@@ -2,9 +2,11 @@ package beside
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"slices"
@@ -87,42 +89,73 @@ func listener(at *net.TCPAddr, owners []int) (pid int, err error) {
 // process is one run of the member.
 type process struct {
 	pid   int
-	fd    int            // readable when it has ended
+	fd    *os.File       // readable when it has ended
+	ended chan struct{}  // closed then
+	stat  *os.File       // kept open: that is most of the cost of a look
 	syncs *fsync.Watcher // nil: they cannot be seen here
 }
 
+// openProcess leaves the waiting to Go's poller. While a thread waits in a system call of its own, the runtime
+// wakes hundreds of times a second to look after it.
 func openProcess(pid int) (*process, error) {
 	fd, err := unix.PidfdOpen(pid, 0)
+	if err == nil {
+		if err = unix.SetNonblock(fd, true); err != nil {
+			unix.Close(fd)
+		}
+	}
 	if err != nil {
 		return nil, fmt.Errorf("watch process %d, which needs Linux 5.3: %w", pid, err)
 	}
-	return &process{pid: pid, fd: fd}, nil
+	p := &process{pid: pid, fd: os.NewFile(uintptr(fd), "pidfd"), ended: make(chan struct{})}
+	raw, err := p.fd.SyscallConn()
+	if err == nil {
+		p.stat, err = os.Open(procFile(pid, "stat"))
+	}
+	// Only a file that the poller has taken can have a deadline.
+	if err = cmp.Or(err, p.fd.SetReadDeadline(time.Time{})); err != nil {
+		p.close()
+		return nil, fmt.Errorf("watch process %d: %w", pid, err)
+	}
+	go func() {
+		if raw.Read(readable) == nil {
+			close(p.ended)
+		}
+	}()
+	return p, nil
+}
+
+func readable(fd uintptr) bool {
+	for {
+		if n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0); !errors.Is(err, unix.EINTR) {
+			return n > 0
+		}
+	}
 }
 
 func (p *process) close() {
-	unix.Close(p.fd)
+	p.fd.Close()
+	p.stat.Close()
 	if p.syncs != nil {
 		p.syncs.Close()
 	}
 }
 
 // watch tells each change of the process's health, until it has ended or ctx has. A sync hangs after hang.
-func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bool, tell func(health)) error {
+func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bool, tell func(health)) {
 	var told, before health
-	for ctx.Err() == nil {
+	for {
 		every := lookSeldom
 		if leads() {
 			every = lookOften
 		}
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(p.fd), Events: unix.POLLIN}}, int(every.Milliseconds()))
-		switch {
-		case errors.Is(err, unix.EINTR):
-			continue
-		case err != nil:
-			return fmt.Errorf("watch process %d: %w", p.pid, err)
-		case n > 0:
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.ended:
 			tell(ended)
-			return nil
+			return
+		case <-time.After(every):
 		}
 		h := p.look(hang)
 		if h != told && (h != stopped || before == stopped) {
@@ -131,14 +164,15 @@ func (p *process) watch(ctx context.Context, hang time.Duration, leads func() bo
 		}
 		before = h
 	}
-	return nil
 }
 
 func (p *process) look(hang time.Duration) health {
-	stat, err := os.ReadFile(procFile(p.pid, "stat"))
-	if err != nil {
+	var head [128]byte // numbers only follow
+	n, err := p.stat.ReadAt(head[:], 0)
+	if err != nil && !errors.Is(err, io.EOF) {
 		return unsure
 	}
+	stat := head[:n]
 	// The state follows the name, which is in parentheses and may hold anything.
 	if i := bytes.LastIndexByte(stat, ')'); i >= 0 && bytes.HasPrefix(stat[i:], []byte(") T")) {
 		return stopped

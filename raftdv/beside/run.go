@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
@@ -36,6 +37,9 @@ const (
 	portAbove = 1
 )
 
+// waiting is the trouble of an observer without a member.
+const waiting = "waiting for the member"
+
 // LogPosted is the message of the log after each post.
 const LogPosted = "the member was told to campaign"
 
@@ -50,9 +54,10 @@ type Config struct {
 	Port int
 	// DryRun: everything but the post, of which the log tells.
 	DryRun bool
-	// Logger and Metrics default to none.
+	// Logger, Metrics and Pages default to none. Pages gets StatePath.
 	Logger  *zap.Logger
 	Metrics prometheus.Registerer
+	Pages   *http.ServeMux
 }
 
 var errNotNeeded = errors.New("the member has fast elections of its own")
@@ -60,22 +65,22 @@ var errNotNeeded = errors.New("the member has fast elections of its own")
 // runner drives an observer.
 type runner struct {
 	Config
-	began   time.Time
-	peerAt  *net.TCPAddr // where the member listens
-	pid     atomic.Int64
-	leads   atomic.Bool
-	member  *member
-	links   *links
-	metrics *metrics
-	group   *errgroup.Group
+	began  time.Time
+	peerAt *net.TCPAddr // where the member listens
+	pid    atomic.Int64
+	leads  atomic.Bool
+	member *member
+	links  *links
+	group  *errgroup.Group
 
 	// What the observer wants, each for a goroutine of its own. One more waits at most.
 	asks  chan struct{}
 	posts chan status
 	timer *time.Timer
 
-	mu      sync.Mutex // guards the fields below
-	o       *observer
+	mu      sync.Mutex           // guards the fields below
+	o       *observer            // nil until the member has answered
+	noted   State                // what o does not know
 	peerURL string               // the member's own
 	said    map[string]time.Time // when the log has warned of each trouble last
 }
@@ -86,6 +91,7 @@ func Run(ctx context.Context, cfg Config) error {
 	r := &runner{
 		Config: cfg, asks: make(chan struct{}, 1), posts: make(chan status, 1),
 		timer: time.NewTimer(0), said: map[string]time.Time{},
+		noted: State{WhyNotReady: waiting, WhyNotDisk: waiting},
 	}
 	r.Logger = cmp.Or(r.Logger, zap.NewNop())
 	id, at, err := r.read()
@@ -96,15 +102,23 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer r.links.close()
+	if r.Metrics != nil { // before the member is met: an alert has to see that it never is
+		if err := r.Metrics.Register(prometheus.CollectorFunc(r.collect)); err != nil {
+			return err
+		}
+	}
+	if r.Pages != nil {
+		r.Pages.HandleFunc("GET "+StatePath, r.serveState)
+	}
 	if !r.await(ctx, func() error { return r.meet(ctx, &id) }) {
 		return nil
 	}
 	defer r.member.close()
+	r.mu.Lock()
 	r.began = time.Now()
-	if r.o, err = newObserver(id, uint64(r.began.UnixNano())); err != nil {
-		return err
-	}
-	if r.metrics, err = newMetrics(r); err != nil {
+	r.o, err = newObserver(id, uint64(r.began.UnixNano()))
+	r.mu.Unlock()
+	if err != nil {
 		return err
 	}
 	r.Logger.Info("observing", zap.String("name", r.Settings.get("name")), zap.Stringer("member", id.self), zap.String("cluster", strconv.FormatUint(id.cluster, 16)),
@@ -149,9 +163,10 @@ func (r *runner) pidNow() int { return int(r.pid.Load()) }
 func (r *runner) await(ctx context.Context, try func() error) bool {
 	for {
 		err := try()
-		if r.say("waiting for the member", err); err == nil {
+		if r.say(waiting, err); err == nil {
 			return true
 		}
+		r.note(func(s *State) { s.WhyNotReady = waiting + ": " + err.Error() })
 		if !sleep(ctx, lookSeldom) {
 			return false
 		}
@@ -224,7 +239,7 @@ func (r *runner) input(change func(o *observer, now time.Duration)) {
 	offer(r.asks, struct{}{}, out.ask)
 	offer(r.posts, out.post, out.post.term != 0)
 	if out.lost.lost() {
-		r.metrics.lost.Inc()
+		r.note(func(s *State) { s.LeadersLost++ })
 		r.Logger.Info("the leader "+out.lost.String(), zap.Stringer("leader", s.leader), zap.Uint64("term", s.term))
 	}
 }
@@ -271,11 +286,15 @@ func (r *runner) watch(ctx context.Context) error {
 		var err error
 		p.syncs, err = fsync.Watch(p.pid)
 		r.say("a disk that hangs will not be seen", err)
-		r.metrics.seesDisk.Store(err == nil)
-		err = p.watch(ctx, r.o.election/2, r.leads.Load, func(h health) { r.input(func(o *observer, now time.Duration) { o.setProcess(now, h) }) })
+		r.note(func(s *State) {
+			if s.SeesDisk, s.WhyNotDisk = err == nil, ""; err != nil {
+				s.WhyNotDisk = err.Error()
+			}
+		})
+		p.watch(ctx, r.o.election/2, r.leads.Load, func(h health) { r.input(func(o *observer, now time.Duration) { o.setProcess(now, h) }) })
 		r.group.Go(func() error { p.close(); return nil }) // the kernel takes a second
-		if err != nil || ctx.Err() != nil {
-			return err
+		if ctx.Err() != nil {
+			return nil
 		}
 	}
 }
@@ -309,7 +328,7 @@ func (r *runner) post(ctx context.Context) error {
 	return serve(ctx, r.posts, func(was status) error {
 		lg := r.Logger.With(zap.Stringer("leader", was.leader), zap.Uint64("term", was.term))
 		if r.DryRun {
-			r.metrics.posts.WithLabelValues(postDry).Inc()
+			r.note(func(s *State) { s.Posts.DryRun++ })
 			lg.Info("dry run: the member would be told to campaign now")
 			return nil
 		}
@@ -325,12 +344,12 @@ func (r *runner) post(ctx context.Context) error {
 		}
 		switch {
 		case err == nil:
-			r.metrics.posts.WithLabelValues(postSent).Inc()
+			r.note(func(s *State) { s.Posts.Sent++ })
 			lg.Info(LogPosted)
 		case errors.Is(err, errMovedOn):
-			r.metrics.posts.WithLabelValues(postNeedless).Inc()
+			r.note(func(s *State) { s.Posts.Needless++ })
 		default:
-			r.metrics.posts.WithLabelValues(postFailed).Inc()
+			r.note(func(s *State) { s.Posts.Failed++ })
 			lg.Warn("the member could not be told to campaign: raft's own timers decide", zap.Error(err))
 		}
 		return nil

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/raftdv/beside"
+)
+
+func TestStatusOfAnObserver(t *testing.T) {
+	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != beside.StatePath {
+			http.NotFound(w, r)
+			return
+		}
+		json.NewEncoder(w).Encode(beside.State{
+			Name: "cp1", Member: "a", Cluster: "f", Term: 7, Leader: "b", Ready: true, DryRun: true, Heard: []string{"b"}, NotHeard: []string{"c"},
+			WhyNotDisk: "no tracefs", LeadersLost: 5, Posts: beside.Posts{Sent: 1, DryRun: 2, Needless: 3, Failed: 4},
+		})
+	})
+	want := "observer of cp1 at " + s.URL + `
+  member a of cluster f; term 7, b leads
+  ready
+  dry run: it tells no member to campaign
+  observers heard: b
+  observers not heard: c; the log says why
+  does not see the disk: no tracefs
+  leaders lost: 5; posts: 1 sent, 2 in a dry run, 3 needless, 4 failed
+`
+	if out, err := askStatus(t, "--endpoints", s.URL); err != nil || out != want {
+		t.Errorf("%v\n%s\nwant\n%s", err, out, want)
+	}
+}
+
+// An observer that never finds its member says so, to people and to alerts.
+func TestStatusOfAnObserverWithoutAMember(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	udp, err2 := net.ListenPacket("udp", "127.0.0.1:0")
+	if err != nil || err2 != nil {
+		t.Fatal(err, err2)
+	}
+	at := l.Addr().String()
+	_, port, _ := net.SplitHostPort(udp.LocalAddr().String())
+	l.Close()
+	udp.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	wg.Go(func() {
+		defer cancel()
+		cmd := newRootCmd()
+		cmd.SetArgs([]string{"beside", "--listen-metrics", at, "--port", port, "--", "--listen-peer-urls=http://127.0.0.1:1"})
+		if err := cmd.ExecuteContext(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+	for {
+		out, err := askStatus(t, "--json", "--endpoints", at)
+		var got []endpointStatus
+		if err == nil && json.Unmarshal([]byte(out), &got) == nil && strings.Contains(got[0].Observer.WhyNotReady, "nothing listens at 127.0.0.1:1") {
+			break
+		}
+		select {
+		case <-time.After(20 * time.Millisecond):
+		case <-ctx.Done():
+			t.Fatalf("%v\n%s", err, out)
+		}
+	}
+	resp, err := http.Get("http://" + at + "/metrics")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if page, _ := io.ReadAll(resp.Body); !strings.Contains(string(page), "\nraftdv_beside_ready 0\n") {
+		t.Errorf("the metrics do not say that it is not ready:\n%s", page)
+	}
+}
