@@ -43,8 +43,9 @@ func (c *Core) CanStamp() bool {
 func (c *Core) LeaseExpired() bool { return c.saving != nil && c.now-c.saving.since >= leaseNanos/2 }
 
 // PriorLease is the latest time that an earlier process of this member can have promised; 0: there
-// was none. The clock may have been set back since.
-func (c *Core) PriorLease() int64 { return c.priorLease }
+// was none. The clock may have been set back since. If the group went on without that process, and
+// did not get so far, it is the group's time: the rest was that process's clock alone.
+func (c *Core) PriorLease() int64 { return min(c.priorLease, c.highestStamp().Time) }
 
 // needsLease reports whether this member needs a lease: it is in the view, or in the next one that
 // it has accepted. Others do without, so that a wrong clock leaves no trace on their disks.

@@ -34,10 +34,10 @@ var ErrAhead = errors.New("ordered: stamp is ahead of this member's clock")
 func (e *Endpoint) checkAhead(what string, s fabric.Stamp) error {
 	limit, now := e.cfg.MaxAhead, max(int64(e.now.Mono)+e.clock.offset, e.core.Barrier().PriorLease())
 	isAhead := func() bool { return s.Time > now && (s.Time-now > int64(limit) || s.Time-now < 0) }
-	if isAhead() && !e.clock.setByOthers {
+	if isAhead() && (!e.clock.setByOthers || len(e.peers) == 1) {
 		// A smaller difference could come from one bad clock that led the others there step by
 		// step. And this happens only once in a process, so that such a clock cannot go on from
-		// there.
+		// there. Of two members neither can do without the other, whatever its clock says.
 		if others := e.majorityTime(); others > now && others-now > int64(limit) {
 			e.clock, now = clock{others - int64(e.now.Mono), true}, others
 		}

@@ -214,6 +214,25 @@ func TestMixes(t *testing.T) {
 	}
 }
 
+// TestMixesThatFailed keeps mixes that found a fault.
+func TestMixesThatFailed(t *testing.T) {
+	for _, v := range []struct {
+		what    string
+		members int
+		seed    uint64
+	}{
+		{"a frame for the cut goes by way of its own sender", 3, 25},
+		{"one of two members has to follow the other's time twice", 2, 194},
+		{"a member believes a wrong clock, as its own was once further ahead", 4, 175},
+	} {
+		x := newMix(t, v.members, v.seed)
+		x.run(30 * time.Second)
+		if x.calm(recoveryTime); x.err != nil {
+			t.Errorf("%s: %v", v.what, x.err)
+		}
+	}
+}
+
 // TestPlantedMix: a bug that shows only when frames are dropped after their ack is found.
 func TestPlantedMix(t *testing.T) {
 	for seed := uint64(1); seed < 30; seed++ {

@@ -37,7 +37,7 @@ func (c *Core) expects(from barrier.Instance, view barrier.ViewID) bool {
 // next view only frames from their own sender are accepted, since members forward frames only to
 // those that show their view.
 func (c *Core) park(via fabric.MemberID, m message) error {
-	if !c.expects(m.from, m.view) || m.view != c.viewID && m.from.Member != via {
+	if !c.expects(m.from, m.view) || m.view != c.viewID && (m.relayed || m.from.Member != via) {
 		return nil
 	}
 	if k, _ := c.rankOf(m.from); m.view == c.viewID && (k == c.rank || m.seq <= c.barrier.Received(k)) {

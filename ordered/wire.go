@@ -42,7 +42,7 @@ type message struct {
 	stamp fabric.Stamp
 	class fabric.Class
 	body  []byte
-	// relayed: another member forwarded it, and could have made it up.
+	// relayed: another member forwarded it, and could have made it up. Its own sender may be the last step of that; see Core.RepairVia.
 	relayed  bool
 	waitsFor fabric.MemberID // see Event.WaitedFor
 }
@@ -125,7 +125,7 @@ func parseMessage(from fabric.MemberID, f *fabric.Frame) (m message, err error) 
 	generation := uvarint()
 	m.from.Generation = uint32(generation)
 	m.relayed = forwarded
-	if m.body = b; err != nil || generation>>32 != 0 || forwarded && m.from.Member == from {
+	if m.body = b; err != nil || generation>>32 != 0 {
 		return bad()
 	}
 	return m, nil

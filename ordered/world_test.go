@@ -817,8 +817,8 @@ func TestWire(t *testing.T) {
 			}
 		}
 		if from == 8 {
-			if _, err := parseMessage(8, &f); !errors.Is(err, ErrWire) {
-				t.Errorf("forwarded by its origin: %v", err)
+			if got, err := parseMessage(8, &f); err != nil || !got.relayed {
+				t.Errorf("forwarded by way of its origin: %+v, %v", got, err)
 			}
 		}
 	}
@@ -834,7 +834,11 @@ func FuzzWire(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if out := appendMessage(nil, &l, 7); string(out) != string(b) {
+		self := fabric.MemberID(7)
+		if l.relayed {
+			self = l.from.Member + 1
+		}
+		if out := appendMessage(nil, &l, self); string(out) != string(b) {
 			t.Errorf("%x is read as %+v, which is %x", b, l, out)
 		}
 	})
