@@ -21,9 +21,13 @@ import (
 
 // clock converts Instant.Mono to the fabric's time.
 type clock struct {
-	offset      int64 // largest difference seen between the fabric's clock and Mono; or as the other members have it
-	setByOthers bool  // offset is theirs
+	offset   int64         // largest difference seen between the fabric's clock and Mono; or as the other members have it
+	followAt time.Duration // until then it is not set to theirs again
 }
+
+// followEvery is how often at most a member takes the others' time for its own. Without a pause one clock that runs
+// away would take all others with it, step by step. With it, that clock is soon too far ahead for all of them.
+const followEvery = 5 * time.Second
 
 func (c *clock) read(now *Instant) { c.offset = max(c.offset, now.Clock.Nanos-int64(now.Mono)) }
 
@@ -34,12 +38,10 @@ var ErrAhead = errors.New("ordered: stamp is ahead of this member's clock")
 func (e *Endpoint) checkAhead(what string, s fabric.Stamp) error {
 	limit, now := e.cfg.MaxAhead, max(int64(e.now.Mono)+e.clock.offset, e.core.Barrier().PriorLease())
 	isAhead := func() bool { return s.Time > now && (s.Time-now > int64(limit) || s.Time-now < 0) }
-	if isAhead() && (!e.clock.setByOthers || len(e.peers) == 1) {
-		// A smaller difference could come from one bad clock that led the others there step by
-		// step. And this happens only once in a process, so that such a clock cannot go on from
-		// there. Of two members neither can do without the other, whatever its clock says.
+	if isAhead() && e.now.Mono >= e.clock.followAt {
+		// A smaller difference could come from one bad clock that led the others there.
 		if others := e.majorityTime(); others > now && others-now > int64(limit) {
-			e.clock, now = clock{others - int64(e.now.Mono), true}, others
+			e.clock, now = clock{others - int64(e.now.Mono), e.now.Mono + followEvery}, others
 		}
 	}
 	if !isAhead() {

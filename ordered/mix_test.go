@@ -223,6 +223,7 @@ func TestMixesThatFailed(t *testing.T) {
 	}{
 		{"a frame for the cut goes by way of its own sender", 3, 25},
 		{"one of two members has to follow the other's time twice", 2, 194},
+		{"so has one of five", 5, 259},
 		{"a member believes a wrong clock, as its own was once further ahead", 4, 175},
 	} {
 		x := newMix(t, v.members, v.seed)
