@@ -257,9 +257,15 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 
 // firstFabrics waits until fabrics other than rafthttp have stayed as they are for
 // settleFor, then takes what there is: a better fabric comes after a first one.
+// It does so on both sides if both are etcd-dv: they have to be treated alike.
 func (s *system) firstFabrics(ctx context.Context) {
-	if s.name != DV || s.observed || len(s.cluster.Members()) == 1 {
+	if s.observed || len(s.cluster.Members()) == 1 {
 		return
+	}
+	if s.name != DV {
+		if states, _ := s.cluster.Members()[0].States(ctx); len(states) == 0 {
+			return
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, fabricsTimeout)
 	defer cancel()
