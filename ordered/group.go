@@ -55,7 +55,7 @@ var ErrClosed = errors.New("ordered: the group is closed")
 
 // ErrMissed: this member joined the group, or joined it again, after the instant that was asked for. What
 // was sent before it has to get from another member.
-var ErrMissed = errors.New("ordered: this member may have missed messages up to that stamp")
+var ErrMissed = errors.New("ordered: this member may have missed messages up to that stamp: ask for a later one, or another member")
 
 // ErrTooLarge: the port does not carry bodies of that size.
 var ErrTooLarge = errors.New("ordered: too large for the port")
