@@ -321,9 +321,9 @@ pinned: ## etcd's robustness tests with clients at two members, which serve them
 	@$(MAKE) robustness SUITES="--pinned $(SUITES)"
 
 .PHONY: rolling-swap
-rolling-swap: ## members from stock to dv and back under load, checked with etcd's model
+rolling-swap: ## members from stock to dv and back under load, checked with etcd's model (FROM=an older etcd-dv, in place of stock)
 	@mkdir -p $(BUILD); $(GO) run ./integration/suites --prepare --suite e2e,validate >$(BUILD)/swap.json
-	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -tags long -v -count=1 -timeout $(TIMEOUT) -run TestRollingSwap ./integration/swap
+	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -tags long -v -count=1 -timeout $(TIMEOUT) -run TestRollingSwap ./integration/swap -from "$(abspath $(FROM))"
 
 .PHONY: far
 far: ## members 50 ms apart that serve clients in one round trip while leaders fail, checked with etcd's model; needs root

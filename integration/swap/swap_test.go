@@ -3,10 +3,13 @@
 package swap
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
+	"flag"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,6 +26,8 @@ const preparedEnv = "RAFTDV_SUITES_PREPARED"
 
 // dirEnv names a folder for evidence that outlives the test.
 const dirEnv = "RAFTDV_SWAP_DIR"
+
+var from = flag.String("from", "", "an older etcd-dv that TestRollingSwap begins with, in place of stock etcd")
 
 type programs struct{ stock, dv, checker string }
 
@@ -85,7 +90,7 @@ func TestRollingSwap(t *testing.T) {
 	}{{"clear", false}, {"tls", true}} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := evidence(t)
-			r, err := Run(t.Context(), Config{Stock: p.stock, DV: p.dv, Dir: filepath.Join(dir, "cluster"), TLS: c.tls, Env: settings()}, t.Output())
+			r, err := Run(t.Context(), Config{Stock: cmp.Or(*from, p.stock), DV: p.dv, Dir: filepath.Join(dir, "cluster"), TLS: c.tls, Env: settings()}, t.Output())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -167,17 +172,18 @@ func settings() map[string]string {
 }
 
 // checkRoutes: a swap that never left rafthttp, or that sent frames to a stock
-// peer, proves nothing.
+// peer, proves nothing. Nor does one in which two builds of etcd-dv never spoke over a fabric.
 func checkRoutes(t *testing.T, r *Report) {
 	t.Helper()
 	if os.Getenv(plug.FlagToEnv("dv-mode")) == string(plug.Off) {
 		t.Log("the transport is switched off: routes are not checked")
 		return
 	}
-	for _, s := range r.Steps {
-		if s.Routes.Wrong > 0 {
-			t.Errorf("%s of %s: %d fabrics to stock peers", s.What, s.Member, s.Routes.Wrong)
-		}
+	switch i := slices.IndexFunc(r.Steps, func(s StepReport) bool { return s.Routes.Wrong > 0 }); {
+	case *from == "" && i >= 0:
+		t.Errorf("%s of %s: %d fabrics to stock peers", r.Steps[i].What, r.Steps[i].Member, r.Steps[i].Routes.Wrong)
+	case *from != "" && i < 0:
+		t.Errorf("no route to a member on %s was a fabric", *from)
 	}
 	last := r.Steps[len(r.Steps)-1].Routes
 	if want := members * (members - 1); last.Fabric != want {
