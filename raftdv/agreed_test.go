@@ -209,7 +209,7 @@ func TestNoViews(t *testing.T) {
 		t.Fatal(err)
 	}
 	epoch := func(n uint64) func() election.Members {
-		return func() election.Members { return election.Members{Voters: []fabric.MemberID{1}, Epoch: n} }
+		return func() election.Members { return election.Members{Voters: []fabric.MemberID{1, 2}, Epoch: n} }
 	}
 	for name, c := range map[string]struct {
 		config Config
@@ -238,7 +238,7 @@ func TestViewFileIsKept(t *testing.T) {
 	start := func() *node {
 		n := newNode(t, 1, nodeOptions{})
 		n.start(t, nodeOptions{config: Config{ViewFile: file, Members: func() election.Members {
-			return election.Members{Voters: []fabric.MemberID{1}, Epoch: 1}
+			return election.Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{2}, Epoch: 1}
 		}}})
 		return n
 	}
@@ -252,6 +252,40 @@ func TestViewFileIsKept(t *testing.T) {
 		s := second.dv.State().Order
 		return s.Member && s.View > view
 	})
+}
+
+// TestAlone: the only member of a cluster makes no file once it runs. Scripts and tests signal such an etcd and remove its folder
+// at once, which fails if a file appears in it.
+func TestAlone(t *testing.T) {
+	dir := t.TempDir()
+	n := startNodes(t, nodeOptions{config: Config{
+		ViewFile: filepath.Join(dir, "view"), PeersFile: filepath.Join(dir, "peers"),
+		Members:  func() election.Members { return election.Members{Voters: []fabric.MemberID{1}, Epoch: 1} },
+		Position: func() (term, lastTerm, lastIndex uint64) { return 2, 2, 139 },
+	}})[0]
+	eventually(t, "it says why it is in no view", func() bool { return n.dv.State().Order.Why == errAlone.Error() })
+	n.stop()
+	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
+		t.Errorf("it left %v, %v", files, err)
+	}
+}
+
+// TestViewsBeginWithTheSecondMember: a cluster that began with one member has views when it has grown.
+func TestViewsBeginWithTheSecondMember(t *testing.T) {
+	var members atomic.Pointer[election.Members]
+	members.Store(&election.Members{Voters: []fabric.MemberID{1}, Epoch: 1})
+	both := election.Members{Voters: []fabric.MemberID{1, 2}, Epoch: 2}
+	nodes := startNodes(t,
+		nodeOptions{config: Config{ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() election.Members { return *members.Load() }}},
+		nodeOptions{config: Config{ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() election.Members { return both }}})
+	eventually(t, "the first one is alone", func() bool { return nodes[0].dv.State().Order.Why == errAlone.Error() })
+	members.Store(&both)
+	for _, n := range nodes {
+		eventually(t, "a view of two", func() bool {
+			s := n.dv.State().Order
+			return s.Member && len(s.Members) == 2 && s.Why == ""
+		})
+	}
 }
 
 // TestLeft: only who was in a view can be left out of the next one.

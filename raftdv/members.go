@@ -32,6 +32,7 @@ const (
 
 var (
 	errNoMembers  = errors.New("elections need to know the members: set Config.Members")
+	errAlone      = errors.New("this is the only member: views begin when a second one is added")
 	errNoViewFile = errors.New("views are off: --dv-views=on turns them on in etcd-dv, Config.ViewFile in other programs")
 	errNoEpoch    = errors.New("the epoch of the configuration is not known: a member of etcd that starts for the first time knows it when it has caught up, other programs have Config.Members tell it")
 )
@@ -203,7 +204,7 @@ func (g *engine) views(m *election.Members, stock string) {
 		}
 		if why := errorText(err); why != g.membership.noViews {
 			g.membership.noViews = why
-			news = err != nil && !errors.Is(err, errNoEpoch) && !errors.Is(err, errNoViewFile)
+			news = err != nil && !errors.Is(err, errNoEpoch) && !errors.Is(err, errNoViewFile) && !errors.Is(err, errAlone)
 		}
 	})
 	if news {
@@ -211,7 +212,7 @@ func (g *engine) views(m *election.Members, stock string) {
 	}
 }
 
-// votes reads this member's votes on views, or begins them if it is new.
+// votes reads this member's votes on views, or begins them if it is new and has somebody to agree with.
 func (g *engine) votes(cfg barrier.Config) ([]byte, error) {
 	file := g.t.cfg.ViewFile
 	switch {
@@ -226,6 +227,9 @@ func (g *engine) votes(cfg barrier.Config) ([]byte, error) {
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read its votes: %w: make the file readable", err)
+	}
+	if len(cfg.Voters)+len(cfg.Outgoing)+len(cfg.Learners) == 1 {
+		return nil, errAlone
 	}
 	saved, err = barrier.InitialState(barrier.Settings{Self: g.t.member(), Incarnation: g.t.incarnation, Config: cfg, ExternalConfig: true, NewMember: true})
 	if err != nil {

@@ -301,7 +301,7 @@ const (
 // After memoryMagic there are for each of them: its id, its newest incarnation, that one's spot and bar, the spot and bar of
 // those before. A checksum follows.
 func (e *Engine) Memory() []byte {
-	if e.disk == nil {
+	if e.disk == nil || len(e.peers)+len(e.former) == 0 {
 		return nil
 	}
 	le, b := binary.LittleEndian, []byte(memoryMagic)
