@@ -94,15 +94,19 @@ func (c LatencyConfig) Estimate() (sum time.Duration) {
 	return sum
 }
 
-// LatencyMetrics are the numbers of RunLatency: medians of puts and of linearizable gets, and how
-// many times as long as through the leader they take through followers.
+// LatencyMetrics are the numbers of RunLatency: medians of puts and of linearizable gets, how
+// many times as long as through the leader they take through followers, and how many one member answers in a second.
 var LatencyMetrics = []measure.Metric{
 	{Name: "put_leader_ms", Title: "Median time of a put through the leader", Less: true},
 	{Name: "put_followers_ms", Title: "Median time of a put through followers", Less: true},
 	{Name: "put_slowdown"},
+	{Name: "put_leader_per_s"},
+	{Name: "put_followers_per_s"},
 	{Name: "get_leader_ms", Title: "Median time of a linearizable get through the leader", Less: true},
 	{Name: "get_followers_ms", Title: "Median time of a linearizable get through followers", Less: true},
 	{Name: "get_slowdown"},
+	{Name: "get_leader_per_s"},
+	{Name: "get_followers_per_s"},
 	{Name: "repeats", Stat: "sum"},
 }
 
@@ -201,18 +205,20 @@ func (s *system) latencies(ctx context.Context, clients int, d time.Duration) (m
 		{"get", func(client int, kv clientv3.KV) (ack, bool) { return get(ctx, kv, quietTimeout, keys[client]) }},
 	} {
 		var leader float64
-		var followers measure.Values
+		var followers, rates measure.Values
 		for _, m := range s.cluster.Members() {
 			took, err := calls(clients, warmUp+tripsOfPut*s.rtt, d, s.view.term, func(client int) (ack, bool) { return kind.call(client, s.clients[m]) })
 			if err := errors.Join(context.Cause(ctx), err); err != nil {
 				return nil, fmt.Errorf("%s through %s: %w", kind.name, m.Name, err)
 			}
+			rate := float64(clients) * measure.Millis(time.Second) / took.Stat("mean") // Little's law: each client always has one call open
 			if m == s.view.leader {
-				leader = took.Stat("p50")
+				leader, n[kind.name+"_leader_per_s"] = took.Stat("p50"), rate
 			} else {
-				followers = append(followers, took.Stat("p50"))
+				followers, rates = append(followers, took.Stat("p50")), append(rates, rate)
 			}
 		}
+		n[kind.name+"_followers_per_s"] = rates.Stat("p50")
 		others := followers.Stat("p50")
 		n[kind.name+"_leader_ms"], n[kind.name+"_followers_ms"], n[kind.name+"_slowdown"] = leader, others, others/leader
 	}

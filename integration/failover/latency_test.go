@@ -98,6 +98,11 @@ func TestRunLatency(t *testing.T) {
 			if n[kind+"_leader_ms"] < trip || n[kind+"_followers_ms"] < trip || n[kind+"_slowdown"] <= 0 {
 				t.Errorf("%s: %+v", kind, n)
 			}
+			for _, name := range []string{kind + "_leader_per_s", kind + "_followers_per_s"} {
+				if most := 2 / rtt.Seconds(); n[name] < 1 || n[name] > most {
+					t.Errorf("%s is %v, want up to %v", name, n[name], most)
+				}
+			}
 		}
 		if r.Base[kind+"_followers_ms"] < 2*trip {
 			t.Errorf("%s with stock: %+v", kind, r.Base)
