@@ -318,7 +318,9 @@ func TestFullQueue(t *testing.T) {
 	gate := make(chan struct{})
 	n := startNodes(t, nodeOptions{config: Config{
 		ViewFile: filepath.Join(t.TempDir(), "view"), Agreed: func(AgreedMessage) { <-gate },
-		Members: func() election.Members { return election.Members{Voters: []fabric.MemberID{1}, Epoch: 1} },
+		Members: func() election.Members {
+			return election.Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
+		},
 	}})[0]
 	release := sync.OnceFunc(func() { close(gate) })
 	t.Cleanup(release) // before the node is stopped

@@ -120,8 +120,8 @@ type Config struct {
 	// 300ms elections are raft's own.
 	ElectionTimeout      time.Duration
 	PreVote, CheckQuorum bool
-	// ViewFile keeps this member's votes on views across restarts. It may not be there:
-	// then the member never ran before; do not delete it otherwise. Default none:
+	// ViewFile keeps this member's votes on views across restarts. Do not delete it: a member without it
+	// is taken for new. Views begin, and the file is made, once the cluster has a second member. Default none:
 	// the member takes part in no view, and relays nothing.
 	ViewFile string
 	// PeersFile keeps what this member knows of how far others' disks were, across restarts. Default none: members that run know.

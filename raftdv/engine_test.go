@@ -657,7 +657,9 @@ func TestRaftOrdersNothing(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{
 		ViewFile: filepath.Join(t.TempDir(), "view"),
-		Members:  func() election.Members { return election.Members{Voters: []fabric.MemberID{1}, Epoch: 1} },
+		Members: func() election.Members {
+			return election.Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
+		},
 	}, port)
 	defer close(port.free)
 	g := &tr.engine

@@ -56,7 +56,7 @@ var history = row{"Members", []panel{{
 	}},
 }, {
 	title: "Who is in the view", kind: timeline, width: 24, states: []state{{"outside", "orange"}, {"in the view", "green"}},
-	description: "A view is the set of members that hear each other. Relays need it. Learners are outside; for others raftdv status says why.",
+	description: "A view is the set of members that hear each other. Relays need it. Learners are outside, and so is the only member of a cluster; for others raftdv status says why.",
 	queries:     []query{{`raftdv_order_member{CLUSTER}`, "{{instance}} {{local}}"}},
 }}}
 
