@@ -51,6 +51,7 @@ type member struct {
 	// clockAt is what its clock showed at clockFrom, when skew changed last.
 	clockAt, clockFrom time.Duration
 	upClock            time.Duration // up, by its clock
+	joins              bool          // an operator is still adding it
 	gone               bool          // removed from the cluster for good
 	died               time.Duration // when it crashed last
 	up                 time.Duration // when it was last started or resumed

@@ -21,7 +21,11 @@ func membership(s *strike) func() {
 	}
 	voters := l.node.conf.GetVoters()
 	old := s.c.member(fabric.MemberID(voters[s.rng.IntN(len(voters))]))
+	if old.joins { // its operator would add it again, and the two would undo each other's steps
+		return nil
+	}
 	fresh := s.c.addMember()
+	fresh.joins = true
 	fresh.start()
 	s.c.relink()
 	s.c.trace("%s replaces %s", fresh.id, old.id)
@@ -69,6 +73,7 @@ func (r *replacement) next() {
 			r.steps = r.steps[1:]
 		}
 		if len(r.steps) == 0 && len(conf.GetVotersOutgoing()) == 0 {
+			r.fresh.joins = false
 			r.c.net.After(time.Second, func() {
 				r.c.retire(r.old)
 				r.c.ongoing[membersChange]--
