@@ -1,6 +1,10 @@
 package simulate
 
-import "go.etcd.io/raft/v3/raftpb"
+import (
+	"maps"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
 
 // voteCheck: a member votes for one candidate in a term and never speaks in a
 // lower term than it has, across restarts.
@@ -33,6 +37,14 @@ func (v *voteCheck) sent(n *node, m *raftpb.Message) {
 	}
 	v.cast[at] = candidate
 	v.spoken[n.m] = max(v.spoken[n.m], at.term)
+}
+
+// neverCampaigned takes back a member's votes for itself after a term, when it has forgotten them and nobody knows of them. Only the
+// process that has ended could have counted them. Its votes for others stay.
+func (v *voteCheck) neverCampaigned(m *member, after uint64) {
+	maps.DeleteFunc(v.cast, func(at ballot, candidate uint64) bool {
+		return at.voter == uint64(m.id) && candidate == at.voter && at.term > after
+	})
 }
 
 func (v *voteCheck) started(n *node) {

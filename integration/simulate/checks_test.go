@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/wire"
 )
 
 // bench is a cluster whose checks a test calls by itself. Its three members have
@@ -235,6 +236,23 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 		}},
 		{"for itself and another", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, _ *node) {
 			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
+			c.checks.votes.sent(a, grant(3, 4))
+		}},
+		{"a vote for another one forgotten", checkVotes + ": 1 votes for 2 and for 3 in term 4", func(c *cluster, a, _ *node) {
+			c.checks.votes.sent(a, grant(2, 4))
+			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
+			c.checks.votes.sent(a, grant(3, 4))
+		}},
+		{"a campaign forgotten that another one has heard of", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
+			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
+			b.heardOf[a.m.id] = wire.Spot{Term: 4}
+			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
+			c.checks.votes.sent(a, grant(3, 4))
+		}},
+		{"a campaign forgotten whose term is on a dead member's disk", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
+			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
+			b.m.dead, b.m.disk.hard = true, &raftpb.HardState{Term: new(uint64(4))}
+			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
 		{"a term forgotten", checkVotes + ": 1 starts again in term 1, it has spoken in 9", func(c *cluster, a, _ *node) {

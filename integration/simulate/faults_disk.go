@@ -126,6 +126,11 @@ func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries i
 	if d := choose(m, s); m.back == nil && tries < enough && s.c.knows(m, d.spot()) {
 		m.back = &comeback{had: m.disk.spot(), has: d.spot(), at: s.c.net.Now()}
 		s.c.trace("%s had %v and comes back with %v", m.id, m.back.had, d.spot())
+		if known := max(s.c.knownTerm(m), d.spot().Term); known < m.back.had.Term {
+			s.c.trace("nobody knows of its campaigns after term %d", known)
+			m.back.had.Term = known
+			s.c.checks.votes.neverCampaigned(m, known)
+		}
 		m.lost = append(m.lost, m.disk.copy())
 		m.disk.hard, m.disk.snapshot, m.disk.entries, m.disk.votes = d.hard, d.snapshot, slices.Clone(d.entries), d.votes
 		m.disk.memory = d.memory
@@ -185,6 +190,21 @@ func (c *cluster) knows(m *member, is wire.Spot) bool {
 	return slices.ContainsFunc(c.members, func(o *member) bool {
 		return o != m && !o.dead && o.paused == 0 && lacks(is, o.node.heardOf[m.id])
 	})
+}
+
+// knownTerm is the greatest term that a member may have been in by all that is left outside of its own disk: the others' disks, and
+// what those that run have heard of it. In later terms it has campaigned alone: a vote is on its giver's disk before it is sent.
+func (c *cluster) knownTerm(m *member) uint64 {
+	term := m.disk.spot().LastTerm
+	for _, o := range c.members {
+		if o == m {
+			continue
+		}
+		if term = max(term, o.disk.spot().Term); !o.dead {
+			term = max(term, o.node.heardOf[m.id].Term)
+		}
+	}
+	return term
 }
 
 // isRemembered reports whether somebody runs who knows that a member is not mended.

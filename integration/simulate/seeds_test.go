@@ -27,6 +27,10 @@ func TestSeedsThatFailed(t *testing.T) {
 		"forgotten promises, five members": {Seed: 200227, Members: 5, Only: []int{8, 9, 11, 15}},
 		// The check was wrong: a disk went back, and got a later leader's entries before anybody had been asked.
 		"mended before anybody knew": {Seed: 201404, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{4, 14, 30, 31}},
+		// So it was: a member campaigned alone and forgot it, and the only one who had heard of that crashed.
+		"campaigns that nobody knows of": {Seed: 600450, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{0, 1, 2, 14, 30, 31}},
+		// The simulation was wrong: one operator added a member again and again that another one removed.
+		"two operators": {Seed: 600365, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{2, 3}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg.Elections, cfg.Views, cfg.Failovers = election.On, true, 2
