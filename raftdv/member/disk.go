@@ -274,6 +274,10 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 		}
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		return e.mayHearOf(m)
+	case raftpb.MsgVoteResp: // raft campaigns also when its requests stay here, and would count a late vote for an earlier process
+		return m.GetReject() || e.maySay(&raftpb.Message{
+			Type: raftpb.MsgVote.Enum(), From: m.To, To: m.From, Term: m.Term, LogTerm: new(d.spot.LastTerm), Index: new(d.spot.LastIndex),
+		})
 	case raftpb.MsgTimeoutNow:
 		return e.succeeds(m) && e.isWhole()
 	}

@@ -214,6 +214,38 @@ func TestVotesBeforeMended(t *testing.T) {
 	}
 }
 
+// TestVoteForAnEarlierProcess: a vote may be late, and meant for the process that still had the whole log. raft campaigns in that term
+// again, and would lead without what it forgot. So a vote counts only if this member may ask for it.
+func TestVoteForAnEarlierProcess(t *testing.T) {
+	granted := func(term uint64) *raftpb.Message { return of(raftpb.MsgVoteResp, 2, 3, term, nil) }
+	campaigned := wire.Spot{Term: 6, LastTerm: 5, LastIndex: 139}
+	p := returning(t, after, 1, 2)
+	if p.hears(granted(6)) {
+		t.Error("it counts a vote before it knows what it forgot")
+	}
+	p.remembers(1, after, before)
+	p.remembers(2, campaigned, campaigned)
+	p.pass(2 * electionTimeout)
+	if p.hears(granted(6)) {
+		t.Error("it counts a vote in a term in which it has campaigned before")
+	}
+	if p.hears(granted(7)) {
+		t.Error("it counts a vote, and lacks what member 2 has")
+	}
+	if !p.hears(of(raftpb.MsgVoteResp, 2, 3, 7, func(m *raftpb.Message) { m.Reject = new(true) })) {
+		t.Error("it does not hear that a vote is refused")
+	}
+
+	for name, c := range map[string]struct{ start, others wire.Spot }{"is whole": {before, before}, "has all that the others have": {after, after}} {
+		p = returning(t, c.start, 1, 2)
+		p.remembers(1, c.others, before)
+		p.remembers(2, c.others, before)
+		if p.pass(2 * electionTimeout); !p.hears(granted(6)) {
+			t.Errorf("it %s, and counts no vote", name)
+		}
+	}
+}
+
 // TestVotersUnknown: who came back with nothing may not know yet who all are.
 func TestVotersUnknown(t *testing.T) {
 	p := play(t, 3, func(c *Config) {
