@@ -7,6 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	shipped "github.com/raftdv/dv/raftdv/member"
+	"github.com/raftdv/dv/raftdv/wire"
 )
 
 const (
@@ -107,7 +108,11 @@ func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 
 // stepped: raft is given a message. A heartbeat says that no more is committed than its leader's log and this one share.
 func (k *diskCheck) stepped(n *node, m *raftpb.Message) {
-	l := n.c.member(fabric.MemberID(m.GetFrom()))
+	from := fabric.MemberID(m.GetFrom())
+	if wire.ShowsTerm(m) {
+		n.terms[from] = max(n.terms[from], m.GetTerm())
+	}
+	l := n.c.member(from)
 	if m.GetType() != raftpb.MsgHeartbeat || l == nil || l.node == nil || l.node.term != m.GetTerm() || m.GetTerm() < n.term {
 		return
 	}

@@ -8,7 +8,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/wire"
 )
 
 // bench is a cluster whose checks a test calls by itself. Its three members have
@@ -245,7 +244,7 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 		}},
 		{"a campaign forgotten that another one has heard of", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
 			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
-			b.heardOf[a.m.id] = wire.Spot{Term: 4}
+			c.checks.disks.stepped(b, message(raftpb.MsgVote, 1, 2, 4))
 			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},

@@ -5,6 +5,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
 )
 
 // disk is what of a member survives a crash: all writes that were synced and,
@@ -13,7 +15,8 @@ import (
 //
 // Invariant: entries follow the snapshot or overlap it, without a hole.
 type disk struct {
-	memory []byte // what the member knows of others' disks
+	memory []byte                     // what the member knows of others' disks
+	terms  map[fabric.MemberID]uint64 // node.terms when memory was written; never changed
 
 	hard     *raftpb.HardState
 	snapshot *raftpb.Snapshot

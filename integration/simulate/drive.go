@@ -1,6 +1,7 @@
 package simulate
 
 import (
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -315,7 +316,7 @@ func (n *node) take() {
 		n.saveVotes(out.Save)
 	}
 	if out.Memory != nil {
-		n.m.disk.memory = out.Memory
+		n.m.disk.memory, n.m.disk.terms = out.Memory, maps.Clone(n.terms)
 	}
 	if out.Audit != nil {
 		n.audit(out.Audit)

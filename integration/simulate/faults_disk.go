@@ -60,7 +60,7 @@ func (m *member) keep() {
 }
 
 func (d *disk) copy() disk {
-	return disk{hard: d.hard, snapshot: d.snapshot, entries: slices.Clone(d.entries), votes: d.votes, memory: d.memory}
+	return disk{hard: d.hard, snapshot: d.snapshot, entries: slices.Clone(d.entries), votes: d.votes, memory: d.memory, terms: d.terms}
 }
 
 func (m *member) anyCopy(s *strike) disk { return m.copies[s.rng.IntN(len(m.copies))] }
@@ -114,8 +114,8 @@ func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries i
 	switch {
 	case m.gone || !m.dead:
 		return
-	case m.back != nil && !s.c.isRemembered(m) && tries < 2*enough, s.c.troubled(m) && tries < enough:
-		if m.back != nil && len(m.named) == 0 { // nobody has written down yet that it forgot
+	case m.back != nil && (!s.c.isRemembered(m) || s.c.disturbed()) && tries < 2*enough, s.c.troubled(m) && tries < enough:
+		if m.back != nil && (len(m.named) == 0 || tries >= enough) { // nobody has written down yet that it forgot, or faults leave no gap
 			s.c.sparedUntil = s.c.net.Now() + spared
 		}
 		s.c.net.After(again, func() { s.comeBack(m, choose, tries+1) })
@@ -133,7 +133,7 @@ func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries i
 		}
 		m.lost = append(m.lost, m.disk.copy())
 		m.disk.hard, m.disk.snapshot, m.disk.entries, m.disk.votes = d.hard, d.snapshot, slices.Clone(d.entries), d.votes
-		m.disk.memory = d.memory
+		m.disk.memory, m.disk.terms = d.memory, d.terms
 		m.copies = append(m.copies[:0], m.disk.copy())
 		s.c.checks.votes.spoken[m] = d.spot().Term
 		s.c.report.Disks++
@@ -159,11 +159,13 @@ func crashable(ms []*member) []*member {
 // troubled: something is wrong that keeps a member from being answered, or another one has forgotten something, too: then it may be
 // lost, and so may votes on views.
 func (c *cluster) troubled(m *member) bool {
-	if slices.ContainsFunc(c.members, func(o *member) bool {
+	return c.disturbed() || slices.ContainsFunc(c.members, func(o *member) bool {
 		return o != m && !o.gone && (o.back != nil || (o.lost != nil || !o.dead) && !o.inView())
-	}) {
-		return true
-	}
+	})
+}
+
+// disturbed reports whether a fault is on that may keep a running member from answering.
+func (c *cluster) disturbed() bool {
 	for kind, n := range c.ongoing {
 		if n > 0 && kind != "crash" && kind != "crash-leader" {
 			return true
@@ -192,16 +194,16 @@ func (c *cluster) knows(m *member, is wire.Spot) bool {
 	})
 }
 
-// knownTerm is the greatest term that a member may have been in by all that is left outside of its own disk: the others' disks, and
-// what those that run have heard of it. In later terms it has campaigned alone: a vote is on its giver's disk before it is sent.
+// knownTerm is the greatest term that a member may have been in by all that is left outside of its own disk: the others' terms, and
+// what they have heard of it and not lost in a crash. In later terms it has campaigned alone: a vote is on its giver's disk before it is sent.
 func (c *cluster) knownTerm(m *member) uint64 {
 	term := m.disk.spot().LastTerm
 	for _, o := range c.members {
 		if o == m {
 			continue
 		}
-		if term = max(term, o.disk.spot().Term); !o.dead {
-			term = max(term, o.node.heardOf[m.id].Term)
+		if term = max(term, o.disk.spot().Term, o.disk.terms[m.id]); !o.dead {
+			term = max(term, o.node.terms[m.id])
 		}
 	}
 	return term
@@ -224,6 +226,6 @@ func (n *node) heard(row *fabric.Row) {
 	}
 	var s wire.Memory
 	if ok, err := s.Parse(row.Sections); ok && err == nil && lacks(n.heardOf[row.Owner], s.Spot) {
-		n.heardOf[row.Owner] = s.Spot
+		n.heardOf[row.Owner], n.terms[row.Owner] = s.Spot, max(n.terms[row.Owner], s.Spot.Term)
 	}
 }

@@ -31,6 +31,8 @@ func TestSeedsThatFailed(t *testing.T) {
 		"campaigns that nobody knows of": {Seed: 600450, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{0, 1, 2, 14, 30, 31}},
 		// The simulation was wrong: one operator added a member again and again that another one removed.
 		"two operators": {Seed: 600365, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{2, 3}},
+		// So it was: a member that was not mended started again while the one that had to name it took no frames.
+		"no gap between faults": {Seed: 730258, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{1, 6, 7, 8, 14, 30, 31}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg.Elections, cfg.Views, cfg.Failovers = election.On, true, 2
