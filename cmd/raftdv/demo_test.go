@@ -92,7 +92,7 @@ func TestDemoFailsWhenAWriteIsLost(t *testing.T) {
 	}
 }
 
-// deleteOne deletes a key.
+// deleteOne deletes the oldest key. A later one may have only a put that was cut off when the load ended, which nobody would miss.
 func deleteOne(t *testing.T, endpoints []string) {
 	cli, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
 	if err != nil {
@@ -101,10 +101,11 @@ func deleteOne(t *testing.T, endpoints []string) {
 	defer cli.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	resp, err := cli.Get(ctx, failover.Prefix, clientv3.WithPrefix(), clientv3.WithLimit(1))
+	resp, err := cli.Get(ctx, failover.Prefix, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend), clientv3.WithLimit(1))
 	if err != nil || len(resp.Kvs) != 1 {
 		t.Fatalf("no key to delete: %v", err)
 	}
+	t.Logf("deleting %s, version %d, at revision %d", resp.Kvs[0].Key, resp.Kvs[0].Version, resp.Header.Revision)
 	if _, err := cli.Delete(ctx, string(resp.Kvs[0].Key)); err != nil {
 		t.Fatal(err)
 	}
