@@ -180,13 +180,14 @@ func TestLossIsCounted(t *testing.T) {
 	dropped.Store(0)
 	g := openTest(t, plantedIn(rawUDPSystem(), "loses", drop), 2)
 	g.patience = 5 * time.Millisecond
-	pings := 0
 	p := newPingpong(g, defaultSize)
-	if err := p.run(t.Context(), func(n int) bool { pings = max(n, pings); return dropped.Load() >= 3 }); err != nil {
+	if err := p.run(t.Context(), func(int) bool { return dropped.Load() >= 3 }); err != nil {
 		t.Fatal(err)
 	}
-	if p.lost == 0 || pings == 0 {
-		t.Errorf("%d round trips, %d lost, %d dropped", pings, p.lost, dropped.Load())
+	p.mu.Lock() // an answer that was late may still come
+	defer p.mu.Unlock()
+	if p.lost == 0 || len(p.samples) == 0 {
+		t.Errorf("%d round trips, %d lost, %d dropped", len(p.samples), p.lost, dropped.Load())
 	}
 }
 

@@ -33,14 +33,13 @@ type pingpong struct {
 	done  chan error
 	index atomic.Uint64 // in flight
 	sent  atomic.Int64  // when, since epoch
-	// enough is asked after each round trip.
+	// enough is asked after each round trip and each loss, with mu held.
 	enough func(roundTrips int) bool
-
-	lost uint64 // of the goroutine that waits
 
 	mu      sync.Mutex // guards the fields below; not held during Send
 	made    *maker
 	samples measure.Values
+	lost    uint64
 }
 
 var (
@@ -53,7 +52,7 @@ var (
 func runPingpong(ctx context.Context, g *group, size int, d time.Duration) (rttResult, error) {
 	p := newPingpong(g, size)
 	until := time.Now().Add(d)
-	if err := p.run(ctx, func(n int) bool { return n == maxPings || time.Now().After(until) }); err != nil {
+	if err := p.run(ctx, func(n int) bool { return n >= maxPings || time.Now().After(until) }); err != nil {
 		return rttResult{}, fmt.Errorf("%s: round trips: %w (%s)", g.sys.name, err, g.troubles())
 	}
 	p.mu.Lock()
@@ -117,18 +116,27 @@ func (p *pingpong) answered(m *raftpb.Message) {
 		p.finish(fmt.Errorf("%v is no answer to entry %d", m, p.index.Load()))
 		return
 	}
-	if n := p.note(now.Sub(epoch) - time.Duration(p.sent.Load())); p.enough(n) {
+	if p.note(now.Sub(epoch) - time.Duration(p.sent.Load())) {
 		p.finish(nil)
 		return
 	}
 	p.ping()
 }
 
-func (p *pingpong) note(d time.Duration) int {
+// note keeps the time of a round trip, and says whether that is enough.
+func (p *pingpong) note(d time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.samples = append(p.samples, float64(d.Nanoseconds())/1e3)
-	return len(p.samples)
+	return p.enough(len(p.samples))
+}
+
+// lose counts a round trip that did not come back, and says whether that is enough.
+func (p *pingpong) lose() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lost++
+	return p.enough(len(p.samples))
 }
 
 func (p *pingpong) finish(err error) {
@@ -156,7 +164,7 @@ func (p *pingpong) wait(ctx context.Context) error {
 			switch {
 			case now != before:
 			case p.g.sys.lossy:
-				if p.lost++; p.enough(0) {
+				if p.lose() {
 					return nil
 				}
 				p.ping()
