@@ -12,6 +12,8 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
+const turnsUsage = "measure both clusters of a pair in turn, so many times each, while both run: closer intervals in the same time"
+
 func newBenchEtcdCmd() *cobra.Command {
 	cfg := failover.DefaultEtcd()
 	cmd := &cobra.Command{
@@ -33,7 +35,7 @@ each. Every acknowledged write is read back from all members in the end.`,
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "length of one measurement")
 	f.IntVar(&cfg.Value, "value", cfg.Value, "bytes of a value")
 	f.BoolVar(&cfg.TLS, "tls", cfg.TLS, "mutual TLS between peers and towards clients")
-	f.IntVar(&cfg.Turns, "turns", cfg.Turns, "measure both clusters of a pair in turn, so many times each, while both run: closer intervals in the same time")
+	f.IntVar(&cfg.Turns, "turns", cfg.Turns, turnsUsage)
 	f.BoolVar(&cfg.Namespaces, "namespaces", cfg.Namespaces, "a network namespace for each member, with datagrams of 1500 bytes between them as on hosts; needs root")
 	f.StringVar(&cfg.Cut, "cut", cfg.Cut, "a link that is cut in both clusters: followers (of two of them) or leader (the leader's with a follower, which no client uses then); needs --namespaces")
 	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
@@ -65,6 +67,7 @@ It needs root and is skipped without it, which is said.`,
 	f.DurationSliceVar(&cfg.RTTs, "rtt", cfg.RTTs, "how far apart members are: round trips")
 	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "clusters of each system")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "length of the puts, and of the gets, through each member")
+	f.IntVar(&cfg.Turns, "turns", cfg.Turns, turnsUsage)
 	f.StringVar(&cfg.Results, "results", "", "file that keeps each measurement, and is continued")
 	return clusterBench(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
 		return failover.RunLatency(ctx, cfg, report)

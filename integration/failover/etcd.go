@@ -121,18 +121,21 @@ func RunEtcd(ctx context.Context, cfg EtcdConfig, report func(measure.Result)) e
 				"members": members, "clients": clients, "turns": cfg.Turns, "value": cfg.Value, "tls": cfg.TLS, "namespaces": cfg.Namespaces, "cut": cfg.Cut, "storage": cfg.storage(),
 			})
 		}
-		// Systems that run at the same time.
-		together := [][]string{{Stock}, {DV}}
-		if cfg.Turns > 1 {
-			together = [][]string{bothSystems}
-		}
-		err = measure.InTurn(cfg.Pairs, together, func(_ int, names []string) error { return putAll(ctx, cfg, members, names, all) })
+		err = measure.InTurn(cfg.Pairs, together(cfg.Turns), func(_ int, names []string) error { return putAll(ctx, cfg, members, names, all) })
 		for _, c := range all {
 			one, _ := c.results(nil)
 			results = append(results, one...)
 		}
 		return results, err
 	})
+}
+
+// together returns the groups of systems that run at the same time.
+func together(turns int) [][]string {
+	if turns > 1 {
+		return [][]string{bothSystems}
+	}
+	return [][]string{{Stock}, {DV}}
 }
 
 // putAll starts a cluster for each system and measures them in turn with each number of clients.

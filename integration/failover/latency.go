@@ -32,6 +32,10 @@ type LatencyConfig struct {
 	Pairs int
 	// Duration of the puts, and of the gets, through each member.
 	Duration time.Duration
+	// Turns: with more than one, the two clusters of a pair run at the same time and
+	// are measured in turn, so many times each; the medians count. With 1 one runs after
+	// the other.
+	Turns int
 	// Results is a file to which each measurement is added; what is in it is not measured
 	// again. Default none.
 	Results string
@@ -40,7 +44,7 @@ type LatencyConfig struct {
 // DefaultLatency has usual values.
 func DefaultLatency() LatencyConfig {
 	rtts := []time.Duration{50 * time.Millisecond, 2 * time.Millisecond, 200 * time.Microsecond}
-	return LatencyConfig{Members: []int{3, 5}, Clients: []int{1}, RTTs: rtts, Pairs: 5, Duration: time.Second}
+	return LatencyConfig{Members: []int{3, 5}, Clients: []int{1}, RTTs: rtts, Pairs: 5, Duration: time.Second, Turns: 1}
 }
 
 // Validate returns all faults at once.
@@ -56,20 +60,24 @@ func (c LatencyConfig) Validate() error {
 		errs.add(d <= 0 || d > maxRTT, "members %v apart: use more than 0s, up to %v", d, maxRTT)
 	}
 	errs.add(c.Pairs < 1, "%d pairs measure nothing: use 1 or more", c.Pairs)
+	errs.add(c.Turns < 1, "%d turns measure nothing: use 1 or more", c.Turns)
 	errs.add(c.Duration <= 0, "the duration %v has to be positive", c.Duration)
 	return errors.Join(errs...)
 }
 
 // A latencyCell is one comparison.
 type latencyCell struct {
-	members, clients int
-	rtt              time.Duration
+	members, clients, turns int
+	rtt                     time.Duration
 }
 
 func (c latencyCell) String() string {
 	s := fmt.Sprintf("%d members, %v apart", c.members, c.rtt)
 	if c.clients > 1 {
 		s += fmt.Sprintf(", %d clients", c.clients)
+	}
+	if c.turns > 1 {
+		s += fmt.Sprintf(", %d turns", c.turns)
 	}
 	return s
 }
@@ -78,7 +86,7 @@ func (c LatencyConfig) cells() (all []latencyCell) {
 	for _, n := range c.Members {
 		for _, rtt := range c.RTTs {
 			for _, clients := range c.Clients {
-				all = append(all, latencyCell{n, clients, rtt})
+				all = append(all, latencyCell{n, clients, c.Turns, rtt})
 			}
 		}
 	}
@@ -88,7 +96,7 @@ func (c LatencyConfig) cells() (all []latencyCell) {
 // Estimate is about how long RunLatency takes.
 func (c LatencyConfig) Estimate() (sum time.Duration) {
 	for _, one := range c.cells() {
-		calls := time.Duration(2*one.members) * (warmUp + tripsOfPut*one.rtt + c.Duration)
+		calls := time.Duration(2*one.members*c.Turns) * (warmUp + tripsOfPut*one.rtt + c.Duration)
 		sum += time.Duration(2*c.Pairs) * (clusterTime + calls)
 	}
 	return sum
@@ -100,13 +108,13 @@ var LatencyMetrics = []measure.Metric{
 	{Name: "put_leader_ms", Title: "Median time of a put through the leader", Less: true},
 	{Name: "put_followers_ms", Title: "Median time of a put through followers", Less: true},
 	{Name: "put_slowdown"},
-	{Name: "put_leader_per_s"},
-	{Name: "put_followers_per_s"},
+	{Name: "put_leader_per_s", Title: "Puts per second through the leader"},
+	{Name: "put_followers_per_s", Title: "Puts per second through a follower"},
 	{Name: "get_leader_ms", Title: "Median time of a linearizable get through the leader", Less: true},
 	{Name: "get_followers_ms", Title: "Median time of a linearizable get through followers", Less: true},
 	{Name: "get_slowdown"},
-	{Name: "get_leader_per_s"},
-	{Name: "get_followers_per_s"},
+	{Name: "get_leader_per_s", Title: "Linearizable gets per second through the leader"},
+	{Name: "get_followers_per_s", Title: "Linearizable gets per second through a follower"},
 	{Name: "repeats", Stat: "sum"},
 }
 
@@ -124,48 +132,68 @@ func RunLatency(ctx context.Context, cfg LatencyConfig, report func(measure.Resu
 	run.Estimate = cfg.Estimate()
 	err = measure.Each(ctx, run, cfg.cells(), func(c latencyCell) ([]measure.Result, error) {
 		all := cfg.comparison("latency", c.String(), LatencyMetrics, map[string]any{
-			"members": c.members, "clients": c.clients, "rtt_ms": measure.Millis(c.rtt), "seconds": cfg.Duration.Seconds(), "storage": cfg.storage(),
+			"members": c.members, "clients": c.clients, "turns": c.turns, "rtt_ms": measure.Millis(c.rtt), "seconds": cfg.Duration.Seconds(), "storage": cfg.storage(),
 		})
-		return all.results(measure.InTurn(cfg.Pairs, bothSystems, func(i int, name string) error {
-			t := linkTrial{c.String(), i + 1, name}
-			n, known := log.get(t)
-			if !known {
-				var err error
-				if n, err = runLatency(ctx, cfg, c, name); err != nil {
-					return err
+		return all.results(measure.InTurn(cfg.Pairs, together(c.turns), func(i int, names []string) error {
+			trial := func(name string) linkTrial { return linkTrial{c.String(), i + 1, name} }
+			if slices.ContainsFunc(names, func(name string) bool { _, known := log.get(trial(name)); return !known }) {
+				measured, err := runLatency(ctx, cfg, c, names)
+				for name, n := range measured {
+					err = errors.Join(err, log.add(trial(name), n))
 				}
-				if err = log.add(t, n); err != nil {
+				if err != nil {
 					return err
 				}
 			}
-			all.add(name, "", n)
+			for _, name := range names {
+				n, _ := log.get(trial(name))
+				all.add(name, "", n)
+			}
 			return nil
 		}))
 	})
 	return errors.Join(err, log.Close())
 }
 
-// runLatency measures one cluster, again when its leader changed meanwhile.
-func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, name string) (n measure.Numbers, err error) {
-	l, err := newLab(ctx, Kill, "", c.members, c.rtt)
-	if err != nil {
-		return nil, err
+// runLatency starts a cluster for each system and measures them in turn. A turn in which the leader changed is made again.
+func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []string) (measured map[string]measure.Numbers, err error) {
+	systems := map[string]*system{}
+	for _, name := range names {
+		l, failed := newLab(ctx, Kill, "", c.members, c.rtt)
+		if failed != nil {
+			return nil, failed
+		}
+		s, failed := openSystem(ctx, name, cfg.Programs, c.members, l)
+		if failed != nil {
+			return nil, failed
+		}
+		defer func() { err = errors.Join(err, s.close()) }()
+		s.rtt, s.ledger.Size, systems[name] = c.rtt, defaultLinkValue, s
 	}
-	s, err := openSystem(ctx, name, cfg.Programs, c.members, l)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	s.rtt, s.ledger.Size = c.rtt, defaultLinkValue
-	n, err = steady(func() (measure.Numbers, error) { return s.latencies(ctx, c.clients, cfg.Duration) }, func(why error) error {
-		cfg.say("%v: %s: measured again: %v", c, name, why)
-		_, err := s.settle(ctx)
+	turns, repeats := map[string][]measure.Numbers{}, map[string]float64{}
+	err = measure.InTurn(c.turns, names, func(_ int, name string) error {
+		s := systems[name]
+		n, err := steady(func() (measure.Numbers, error) { return s.latencies(ctx, c.clients, cfg.Duration) }, func(why error) error {
+			cfg.say("%v: %s: measured again: %v", c, name, why)
+			_, err := s.settle(ctx)
+			return err
+		})
+		turns[name] = append(turns[name], n)
+		repeats[name] += n["repeats"]
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return n, s.verify(ctx)
+	measured = map[string]measure.Numbers{}
+	for name, s := range systems {
+		if err := s.verify(ctx); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		measured[name] = measure.Medians(turns[name])
+		measured[name]["repeats"] = repeats[name]
+	}
+	return measured, nil
 }
 
 // steady measures until the leader stayed the same, maxRepeats times more at most, and waits

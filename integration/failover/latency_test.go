@@ -70,8 +70,8 @@ func TestSteady(t *testing.T) {
 }
 
 func TestLatencyConfig(t *testing.T) {
-	err := LatencyConfig{Members: []int{1}, Clients: []int{0}, RTTs: []time.Duration{0, time.Minute}, Pairs: -1}.Validate()
-	for _, want := range []string{"1 members", "0 clients", "members 0s apart", "members 1m0s apart", "-1 pairs", "duration", "stock etcd", "etcd-dv"} {
+	err := LatencyConfig{Members: []int{1}, Clients: []int{0}, RTTs: []time.Duration{0, time.Minute}, Pairs: -1, Turns: -1}.Validate()
+	for _, want := range []string{"1 members", "0 clients", "members 0s apart", "members 1m0s apart", "-1 pairs", "-1 turns", "duration", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in %v", want, err)
 		}
@@ -91,7 +91,7 @@ func TestLatencyConfig(t *testing.T) {
 func TestRunLatency(t *testing.T) {
 	const rtt = 20 * time.Millisecond
 	p := programs(t)
-	r := result(t, p, RunLatency, LatencyConfig{Programs: p, Members: []int{3}, Clients: []int{2}, RTTs: []time.Duration{rtt}, Pairs: 1, Duration: 100 * time.Millisecond}, needs.TUN()...)
+	r := result(t, p, RunLatency, LatencyConfig{Programs: p, Members: []int{3}, Clients: []int{2}, RTTs: []time.Duration{rtt}, Pairs: 1, Turns: 2, Duration: 100 * time.Millisecond}, needs.TUN()...)
 	trip := measure.Millis(rtt)
 	for _, kind := range []string{"put", "get"} {
 		for _, n := range []measure.Numbers{r.Ours, r.Base} {
