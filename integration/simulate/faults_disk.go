@@ -124,13 +124,7 @@ func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries i
 	s.c.report.Restarts++
 	s.c.sparedUntil = s.c.net.Now() + spared
 	if d := choose(m, s); m.back == nil && tries < enough && s.c.knows(m, d.spot()) {
-		m.back = &comeback{had: m.disk.spot(), has: d.spot(), at: s.c.net.Now()}
-		s.c.trace("%s had %v and comes back with %v", m.id, m.back.had, d.spot())
-		if known := max(s.c.knownTerm(m), d.spot().Term); known < m.back.had.Term {
-			s.c.trace("nobody knows of its campaigns after term %d", known)
-			m.back.had.Term = known
-			s.c.checks.votes.neverCampaigned(m, known)
-		}
+		s.c.forgets(m, d.spot())
 		m.lost = append(m.lost, m.disk.copy())
 		m.disk.hard, m.disk.snapshot, m.disk.entries, m.disk.votes = d.hard, d.snapshot, slices.Clone(d.entries), d.votes
 		m.disk.memory, m.disk.terms = d.memory, d.terms
@@ -192,6 +186,17 @@ func (c *cluster) knows(m *member, is wire.Spot) bool {
 	return slices.ContainsFunc(c.members, func(o *member) bool {
 		return o != m && !o.dead && o.paused == 0 && lacks(is, o.node.heardOf[m.id])
 	})
+}
+
+// forgets tells the checks that a member comes back with less than its disk has now.
+func (c *cluster) forgets(m *member, has wire.Spot) {
+	m.back = &comeback{had: m.disk.spot(), has: has, at: c.net.Now()}
+	c.trace("%s had %v and comes back with %v", m.id, m.back.had, has)
+	if known := max(c.knownTerm(m), has.Term); known < m.back.had.Term {
+		c.trace("nobody knows of its campaigns after term %d", known)
+		m.back.had.Term = known
+		c.checks.votes.neverCampaigned(m, known)
+	}
 }
 
 // knownTerm is the greatest term that a member may have been in by all that is left outside of its own disk: the others' terms, and
