@@ -7,6 +7,7 @@ import (
 	"math"
 	"runtime"
 	"sync/atomic"
+	"time"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -27,10 +28,16 @@ type deliverer struct {
 	frames  [deliverBatch]fabric.Frame
 	n       int  // of frames
 	drain   bool // the session has ended
-	// since is when the running handler call began, 0: none runs.
+	// since is when the pump first saw the running handler call, 0: none runs. So no frame waits for the clock.
 	since atomic.Int64
 	calls atomic.Uint64
 }
+
+// unseen is deliverer.since until the pump has seen the call.
+const unseen = -1
+
+// see notes that a call runs at now, if one does that was not seen before.
+func (d *deliverer) see(now time.Duration) { d.since.CompareAndSwap(unseen, int64(max(now, 1))) }
 
 func newDeliverer(slot int) *deliverer {
 	return &deliverer{buf: make([]byte, 0, deliverBytes+slot)}
@@ -39,18 +46,17 @@ func newDeliverer(slot int) *deliverer {
 // serve does what there is to do for one peer: at most one batch of each lane.
 // It reports whether there was something.
 func (d *deliverer) serve(pe *peer) bool {
-	now := pe.port.now()
 	pe.mu.Lock()
 	clear(d.settled)
-	d.settled = pe.settle(now, d.settled[:0])
+	d.settled = pe.settle(d.settled[:0])
 	turn := pe.claim()
 	pe.mu.Unlock()
 	if len(d.settled) == 0 && !turn {
 		return false
 	}
 	d.calls.Add(1)
-	d.since.Store(int64(max(now, 1)))
-	pe.port.pump.watch(now)
+	d.since.Store(unseen)
+	pe.port.pump.watch(d)
 	// Tickets first: a slow Deliver must not hold them up (F2).
 	if len(d.settled) > 0 {
 		pe.port.handler.Resolve(d.settled)

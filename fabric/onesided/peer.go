@@ -179,9 +179,9 @@ func (pe *peer) collect(now time.Duration, s *session) {
 }
 
 // settle appends what has been settled. mu is held.
-func (pe *peer) settle(now time.Duration, settled []fabric.Resolution) []fabric.Resolution {
+func (pe *peer) settle(settled []fabric.Resolution) []fabric.Resolution {
 	if s := pe.sess; s != nil && s.awaits() {
-		pe.collect(now, s)
+		pe.collect(pe.port.now(), s)
 	}
 	if len(pe.owed) > 0 {
 		settled = append(settled, pe.owed...)

@@ -41,9 +41,11 @@ func (p *pump) arm(t time.Duration) {
 	}
 }
 
-// watch has handler calls looked after.
-func (p *pump) watch(now time.Duration) {
+// watch has handler calls looked after, beginning with that of d.
+func (p *pump) watch(d *deliverer) {
 	if !p.watching.Load() {
+		now := p.port.now()
+		d.see(now)
 		p.watching.Store(true)
 		p.arm(now + p.port.cfg.StuckAfter)
 	}
@@ -82,10 +84,14 @@ func (p *pump) checkReader() time.Duration {
 		return never
 	}
 	d, now := p.port.reader.Load().d, p.port.now()
-	since, seen := d.since.Load(), d.calls.Load()
-	if since != 0 && now-time.Duration(since) >= p.port.cfg.StuckAfter {
+	d.see(now)
+	since, seen, from := time.Duration(d.since.Load()), d.calls.Load(), now
+	switch {
+	case since > 0 && now-since >= p.port.cfg.StuckAfter:
 		p.port.replaceReader()
-	} else if since == 0 && seen == p.lastSeen {
+	case since > 0:
+		from = since
+	case since == 0 && seen == p.lastSeen:
 		p.watching.Store(false)
 		if d.since.Load() == 0 {
 			return never
@@ -93,5 +99,5 @@ func (p *pump) checkReader() time.Duration {
 		p.watching.Store(true)
 	}
 	p.lastSeen = seen
-	return now + p.port.cfg.StuckAfter
+	return from + p.port.cfg.StuckAfter
 }
