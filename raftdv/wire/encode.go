@@ -220,7 +220,7 @@ func putEntry(h []byte, e *raftpb.Entry) (flags byte) {
 }
 
 func entryTravelsAsProto(e *raftpb.Entry) bool {
-	return e.Type != nil && uint32(*e.Type) > 255 || len(e.ProtoReflect().GetUnknown()) > 0
+	return e.Type != nil && uint32(*e.Type) > 255 || hasUnknown(e, entryUnknown)
 }
 
 // appendProto appends all of m but its entries, with the length in front.

@@ -3,8 +3,10 @@ package wire
 import (
 	"errors"
 	"fmt"
+	"reflect"
 
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -126,7 +128,25 @@ func badMessage(format string, args ...any) error {
 // matter: each of them finds its own form.
 func travelsAsProto(m *raftpb.Message) bool {
 	return m.Snapshot != nil || len(m.Responses) > 0 || len(m.Context) > maxPatchContext ||
-		m.Type == nil || uint32(*m.Type) >= patchTypeInBody || len(m.ProtoReflect().GetUnknown()) > 0
+		m.Type == nil || uint32(*m.Type) >= patchTypeInBody || hasUnknown(m, messageUnknown)
+}
+
+// Where generated code keeps fields that this version of raft does not know; -1: elsewhere.
+var messageUnknown, entryUnknown = unknownField[raftpb.Message](), unknownField[raftpb.Entry]()
+
+func unknownField[T any]() int {
+	if f, ok := reflect.TypeFor[T]().FieldByName("unknownFields"); ok && f.Type == reflect.TypeFor[[]byte]() {
+		return f.Index[0]
+	}
+	return -1
+}
+
+// hasUnknown is asked of each message and entry, and GetUnknown is slow.
+func hasUnknown(m proto.Message, field int) bool {
+	if field < 0 {
+		return len(m.ProtoReflect().GetUnknown()) > 0
+	}
+	return reflect.ValueOf(m).Elem().Field(field).Len() > 0
 }
 
 // sameEntries compares identities, not contents: raft hands the same entries to all followers.

@@ -735,3 +735,18 @@ func TestProposalHeader(t *testing.T) {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
+
+// Both ways to look for unknown fields agree, and today's raft allows the fast one.
+func TestHasUnknown(t *testing.T) {
+	for m, field := range map[proto.Message]int{new(raftpb.Message): messageUnknown, new(raftpb.Entry): entryUnknown} {
+		if field < 0 {
+			t.Errorf("%T keeps its unknown fields elsewhere now: each message takes the slow way", m)
+		}
+		for _, unknown := range [][]byte{nil, {0xf8, 6, 1}, {}} {
+			m.ProtoReflect().SetUnknown(unknown)
+			if fast, slow, want := hasUnknown(m, field), hasUnknown(m, -1), len(unknown) > 0; fast != want || slow != want {
+				t.Errorf("%T with %x: %v, the slow way %v", m, unknown, fast, slow)
+			}
+		}
+	}
+}
