@@ -33,7 +33,7 @@ type LatencyConfig struct {
 	// Duration of the puts, and of the gets, through each member.
 	Duration time.Duration
 	// Turns: with more than one, the two clusters of a pair run at the same time and
-	// are measured in turn, so many times each; the medians count. With 1 one runs after
+	// are measured in turn, so many times each for Duration; all calls count. With 1 one runs after
 	// the other.
 	Turns int
 	// Results is a file to which each measurement is added; what is in it is not measured
@@ -96,7 +96,7 @@ func (c LatencyConfig) cells() (all []latencyCell) {
 // Estimate is about how long RunLatency takes.
 func (c LatencyConfig) Estimate() (sum time.Duration) {
 	for _, one := range c.cells() {
-		calls := time.Duration(2*one.members*c.Turns) * (warmUp + tripsOfPut*one.rtt + c.Duration)
+		calls := time.Duration(2*one.members) * (warmUp + time.Duration(c.Turns)*(tripsOfPut*one.rtt+c.Duration))
 		sum += time.Duration(2*c.Pairs) * (clusterTime + calls)
 	}
 	return sum
@@ -138,8 +138,8 @@ func RunLatency(ctx context.Context, cfg LatencyConfig, report func(measure.Resu
 			trial := func(name string) linkTrial { return linkTrial{c.String(), i + 1, name} }
 			if slices.ContainsFunc(names, func(name string) bool { _, known := log.get(trial(name)); return !known }) {
 				measured, err := runLatency(ctx, cfg, c, names)
-				for name, n := range measured {
-					err = errors.Join(err, log.add(trial(name), n))
+				for i, n := range measured {
+					err = errors.Join(err, log.add(trial(names[i]), n))
 				}
 				if err != nil {
 					return err
@@ -155,9 +155,9 @@ func RunLatency(ctx context.Context, cfg LatencyConfig, report func(measure.Resu
 	return errors.Join(err, log.Close())
 }
 
-// runLatency starts a cluster for each system and measures them in turn. A turn in which the leader changed is made again.
-func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []string) (measured map[string]measure.Numbers, err error) {
-	systems := map[string]*system{}
+// runLatency starts a cluster for each system and measures them, again when a leader changed meanwhile.
+func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []string) (measured []measure.Numbers, err error) {
+	var systems []*system
 	for _, name := range names {
 		l, failed := newLab(ctx, Kill, "", c.members, c.rtt)
 		if failed != nil {
@@ -168,42 +168,37 @@ func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []s
 			return nil, failed
 		}
 		defer func() { err = errors.Join(err, s.close()) }()
-		s.rtt, s.ledger.Size, systems[name] = c.rtt, defaultLinkValue, s
+		s.ledger.Size, s.rtt, systems = defaultLinkValue, c.rtt, append(systems, s)
 	}
-	turns, repeats := map[string][]measure.Numbers{}, map[string]float64{}
-	err = measure.InTurn(c.turns, names, func(_ int, name string) error {
-		s := systems[name]
-		n, err := steady(func() (measure.Numbers, error) { return s.latencies(ctx, c.clients, cfg.Duration) }, func(why error) error {
-			cfg.say("%v: %s: measured again: %v", c, name, why)
-			_, err := s.settle(ctx)
-			return err
-		})
-		turns[name] = append(turns[name], n)
-		repeats[name] += n["repeats"]
+	measured, err = steady(func() ([]measure.Numbers, error) { return c.latencies(ctx, systems, cfg.Duration) }, func(why error) (err error) {
+		cfg.say("%v: measured again: %v", c, why)
+		for _, s := range systems {
+			_, failed := s.settle(ctx)
+			err = errors.Join(err, failed)
+		}
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	measured = map[string]measure.Numbers{}
-	for name, s := range systems {
+	for _, s := range systems {
 		if err := s.verify(ctx); err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
+			return nil, fmt.Errorf("%s: %w", s.name, err)
 		}
-		measured[name] = measure.Medians(turns[name])
-		measured[name]["repeats"] = repeats[name]
 	}
 	return measured, nil
 }
 
 // steady measures until the leader stayed the same, maxRepeats times more at most, and waits
 // in between until it is known.
-func steady(one func() (measure.Numbers, error), wait func(why error) error) (measure.Numbers, error) {
+func steady(one func() ([]measure.Numbers, error), wait func(why error) error) ([]measure.Numbers, error) {
 	for repeats := 0; ; repeats++ {
-		n, err := one()
+		all, err := one()
 		if err == nil {
-			n["repeats"] = float64(repeats)
-			return n, nil
+			for _, n := range all {
+				n["repeats"] = float64(repeats)
+			}
+			return all, nil
 		}
 		if !errors.Is(err, errUnsteady) || repeats == maxRepeats {
 			return nil, err
@@ -214,43 +209,76 @@ func steady(one func() (measure.Numbers, error), wait func(why error) error) (me
 	}
 }
 
-// latencies are the numbers of a cluster. Each follower counts alike, however many calls it
-// answered.
-func (s *system) latencies(ctx context.Context, clients int, d time.Duration) (measure.Numbers, error) {
-	keys, n := make([]string, clients), measure.Numbers{}
-	for i := range keys {
-		keys[i] = newKey()
+// A caller is the clients of one cluster, each with a key of its own.
+type caller struct {
+	*system
+	keys    []string
+	numbers []uint64
+	// took are the times of the calls through each member: the leader, then its followers.
+	took []measure.Values
+}
+
+func (c *caller) String() string { return c.name }
+
+// latencies are the numbers of each cluster. Each follower counts alike, however many calls it answered.
+func (c latencyCell) latencies(ctx context.Context, systems []*system, d time.Duration) (all []measure.Numbers, err error) {
+	var callers []*caller
+	for _, s := range systems {
+		one := &caller{system: s, numbers: make([]uint64, c.clients)}
+		for range c.clients {
+			one.keys = append(one.keys, newKey())
+		}
+		callers, all = append(callers, one), append(all, measure.Numbers{})
 	}
-	numbers := make([]uint64, clients)
-	for _, kind := range []struct {
-		name string
-		call func(client int, kv clientv3.KV) (ack, bool)
-	}{
-		{"put", func(client int, kv clientv3.KV) (ack, bool) {
-			numbers[client]++
-			return put(ctx, kv, quietTimeout, s.ledger, keys[client], numbers[client])
-		}},
-		{"get", func(client int, kv clientv3.KV) (ack, bool) { return get(ctx, kv, quietTimeout, keys[client]) }},
-	} {
-		var leader float64
-		var followers, rates measure.Values
-		for _, m := range s.cluster.Members() {
-			took, err := calls(clients, warmUp+tripsOfPut*s.rtt, d, s.view.term, func(client int) (ack, bool) { return kind.call(client, s.clients[m]) })
-			if err := errors.Join(context.Cause(ctx), err); err != nil {
-				return nil, fmt.Errorf("%s through %s: %w", kind.name, m.Name, err)
-			}
-			rate := float64(clients) * measure.Millis(time.Second) / took.Stat("mean") // Little's law: each client always has one call open
-			if m == s.view.leader {
-				leader, n[kind.name+"_leader_per_s"] = took.Stat("p50"), rate
-			} else {
-				followers, rates = append(followers, took.Stat("p50")), append(rates, rate)
+	for _, kind := range []string{"put", "get"} {
+		for _, one := range callers {
+			one.took = make([]measure.Values, c.members)
+		}
+		for member := range c.members {
+			if err := measure.InTurn(c.turns, callers, func(turn int, one *caller) error { return one.turn(ctx, kind, member, turn, d) }); err != nil {
+				return nil, err
 			}
 		}
-		n[kind.name+"_followers_per_s"] = rates.Stat("p50")
-		others := followers.Stat("p50")
-		n[kind.name+"_leader_ms"], n[kind.name+"_followers_ms"], n[kind.name+"_slowdown"] = leader, others, others/leader
+		for i, one := range callers {
+			one.sum(kind, all[i])
+		}
 	}
-	return n, nil
+	return all, nil
+}
+
+// turn makes calls of one kind through one member for d. The first one warms up, later ones wait until all clients are busy.
+func (c *caller) turn(ctx context.Context, kind string, member, turn int, d time.Duration) error {
+	m, warm := c.view.leader, warmUp
+	if member > 0 {
+		m = c.others(m)[member-1]
+	}
+	if turn > 0 {
+		warm = time.Duration(2 * c.took[member].Stat("p50") * float64(time.Millisecond))
+	}
+	took, err := calls(len(c.keys), warm+tripsOfPut*c.rtt, d, c.view.term, func(client int) (ack, bool) {
+		if kind == "get" {
+			return get(ctx, c.clients[m], quietTimeout, c.keys[client])
+		}
+		c.numbers[client]++
+		return put(ctx, c.clients[m], quietTimeout, c.ledger, c.keys[client], c.numbers[client])
+	})
+	if err := errors.Join(context.Cause(ctx), err); err != nil {
+		return fmt.Errorf("%s through %s: %w", kind, m.Name, err)
+	}
+	c.took[member] = append(c.took[member], took...)
+	return nil
+}
+
+// sum adds the numbers of one kind of calls to n.
+func (c *caller) sum(kind string, n measure.Numbers) {
+	var medians, rates measure.Values
+	for _, took := range c.took {
+		rate := float64(len(c.keys)) * measure.Millis(time.Second) / took.Stat("mean") // Little's law: each client always has one call open
+		medians, rates = append(medians, took.Stat("p50")), append(rates, rate)
+	}
+	leader, followers := medians[0], medians[1:].Stat("p50")
+	n[kind+"_leader_ms"], n[kind+"_followers_ms"], n[kind+"_slowdown"] = leader, followers, followers/leader
+	n[kind+"_leader_per_s"], n[kind+"_followers_per_s"] = rates[0], rates[1:].Stat("p50")
 }
 
 // calls has each client make one call after the other, and returns how many ms those took that began after the

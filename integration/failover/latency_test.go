@@ -62,8 +62,8 @@ func TestSteady(t *testing.T) {
 		"it never settles": {[]error{errUnsteady, nil}, broken, broken, 1},
 	} {
 		tries := 0
-		n, err := steady(func() (measure.Numbers, error) { tries++; return measure.Numbers{}, tc.errs[tries-1] }, func(error) error { return tc.waits })
-		if !errors.Is(err, tc.want) || tries != tc.tries || err == nil && n["repeats"] != float64(tries-1) {
+		n, err := steady(func() ([]measure.Numbers, error) { tries++; return []measure.Numbers{{}}, tc.errs[tries-1] }, func(error) error { return tc.waits })
+		if !errors.Is(err, tc.want) || tries != tc.tries || err == nil && n[0]["repeats"] != float64(tries-1) {
 			t.Errorf("%s: %v, %v after %d", name, n, err, tries)
 		}
 	}
