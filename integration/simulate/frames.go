@@ -67,9 +67,7 @@ func (n *node) transmit(frames []shipped.Frame) {
 			}
 			err := n.ports[port].Send(b.Out)
 			for _, r := range n.refused(err) {
-				t := n.tickets[r.Ticket]
-				delete(n.tickets, r.Ticket)
-				if t.snapshot {
+				if n.ticket(r.Ticket).snapshot {
 					n.snapshotEnds(r.To, false)
 				} else {
 					n.eng.Refused(n.instant(), &frames[b.Ref(r.Index, r.To)], errors.Is(r.Err, fabric.ErrNoCredit))
@@ -91,6 +89,16 @@ func (n *node) name(port int, o *fabric.Outgoing, t ticket) {
 		o.Ticket = n.c.relayed
 	}
 	n.tickets[o.Ticket] = t
+}
+
+// ticket is that of a frame which was refused, lost or acknowledged at one destination. The engine's are kept: the
+// frame may have other destinations.
+func (n *node) ticket(number uint64) ticket {
+	t := n.tickets[number]
+	if t.of == 0 || t.snapshot {
+		delete(n.tickets, number)
+	}
+	return t
 }
 
 // refused lists what a port did not take.
@@ -280,10 +288,7 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 // Resolve hears of losses, and how snapshots went.
 func (n *node) Resolve(settled []fabric.Resolution) {
 	for _, r := range settled {
-		t := n.tickets[r.Ticket]
-		if t.of == 0 || t.snapshot { // one of raft's own goes to one member alone, or is not asked for
-			delete(n.tickets, r.Ticket)
-		}
+		t := n.ticket(r.Ticket)
 		if !r.Acked() {
 			n.c.report.Lost++
 		}

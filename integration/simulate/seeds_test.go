@@ -33,6 +33,8 @@ func TestSeedsThatFailed(t *testing.T) {
 		"two operators": {Seed: 600365, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{2, 3}},
 		// So it was: a member that was not mended started again while the one that had to name it took no frames.
 		"no gap between faults": {Seed: 730258, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{1, 6, 7, 8, 14, 30, 31}},
+		// So it was: a frame for two followers was refused for one, and the engine never heard of the other one's ack.
+		"refused for one of two": {Seed: 910449, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{0, 2, 5, 14, 30, 31}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg.Elections, cfg.Views, cfg.Failovers = election.On, true, 2
