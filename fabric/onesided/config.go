@@ -56,7 +56,7 @@ type Config struct {
 	// Default 10 ms.
 	RowInterval time.Duration
 	// StuckAfter is how long a handler call may last before another goroutine
-	// serves the other peers. Default 5 ms.
+	// serves the other peers. It may take as long again to notice. Default 5 ms.
 	StuckAfter time.Duration
 	// Spin is how long the reader looks at its doorbell before it sleeps, as
 	// long as that pays and a processor is free. Default 20 µs; negative: never.

@@ -51,9 +51,9 @@
 //   - A caller of Send or Publish writes to the peer's memory under the mutex of
 //     that peer (peer.mu), which guards the sending half of a session.
 //   - The reader calls the handler. Whoever sets peer.busy owns the receiving
-//     half of that peer's session until it clears it. When a call lasts longer
-//     than Config.StuckAfter another reader takes over the other peers; the stuck
-//     one ends when it is through.
+//     half of that peer's session until it clears it. When a call has lasted
+//     one to two times Config.StuckAfter another reader takes over the other peers;
+//     the stuck one ends when it is through.
 //   - The pump runs timers: tickets that time out, rows that wait, readers that
 //     are stuck. It never calls the handler.
 //   - One goroutine for each connection waits for its end.

@@ -132,8 +132,13 @@ func TestGate(t *testing.T) {
 // A handler that does not return for one peer keeps nobody else waiting, and
 // the tickets of frames to that peer are settled.
 func TestStuckHandlerHoldsUpOnePeer(t *testing.T) {
+	t.Run("the call wakes the pump", func(t *testing.T) { testStuckHandler(t, false) })
+	t.Run("the pump watches already", func(t *testing.T) { testStuckHandler(t, true) })
+}
+
+func testStuckHandler(t *testing.T, watching bool) {
 	const third = fabric.MemberID(0x30)
-	h, cfg := newHost(), Config{Incarnation: 1}
+	h, cfg := newHost(), Config{Incarnation: 1, StuckAfter: 50 * time.Millisecond}
 	handlers, ports := map[fabric.MemberID]*recorder{}, map[fabric.MemberID]*Port{}
 	for _, id := range []fabric.MemberID{mate, self, third} {
 		cfg.Self = id
@@ -153,21 +158,26 @@ func TestStuckHandlerHoldsUpOnePeer(t *testing.T) {
 		r.await(t, "links up", func() bool { return len(r.links) == 2 })
 	}
 	block, entered := make(chan struct{}), make(chan struct{})
+	release := sync.OnceFunc(func() { close(block) })
+	defer release() // closing a port waits for its handler
 	handlers[self].hook(func(from fabric.MemberID) {
 		if from == mate {
 			entered <- struct{}{}
 			<-block
 		}
 	})
+	sendOne(t, ports[third], self, 0, 100, nil)
+	handlers[self].await(t, "a call that returns", func() bool { return len(handlers[self].frames) == 1 })
+	handlers[self].await(t, "the pump at rest", func() bool { return watching || !ports[self].pump.watching.Load() })
 	sendOne(t, ports[mate], self, 0, 1, nil)
 	<-entered
 	for n := range 20 {
 		sendOne(t, ports[third], self, 0, uint64(n), nil)
-		handlers[self].await(t, "frames of another peer", func() bool { return len(handlers[self].frames) == n+2 })
+		handlers[self].await(t, "frames of another peer", func() bool { return len(handlers[self].frames) == n+3 })
 		sendOne(t, ports[self], mate, 0, uint64(n+1), nil)
 		handlers[self].await(t, "tickets of the peer that is stuck", func() bool { return len(handlers[self].resolved) == n+1 })
 	}
-	close(block)
+	release()
 	handlers[mate].await(t, "ack", func() bool { return len(handlers[mate].resolved) == 1 })
 }
 
