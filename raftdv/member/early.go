@@ -164,6 +164,7 @@ func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 	}
 	e.begin(now)
 	y.voters, y.applied = y.voters[:0], m.Applied
+	y.arrived(y.applied) // a leader without peers shows no commits
 	if len(m.Outgoing) == 0 && slices.Contains(m.Voters, e.cfg.Self) {
 		y.voters = append(y.voters, m.Voters...)
 	}
@@ -207,6 +208,13 @@ func (y *early) committable() uint64 {
 	return end
 }
 
+// arrived forgets the moving entries up to an index that is committed.
+func (y *early) arrived(index uint64) {
+	for len(y.moving) > 0 && y.moving[0].index <= index {
+		y.moving = y.moving[1:]
+	}
+}
+
 // sentEarly takes what raft sends, before any of it goes out.
 func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 	y := e.early
@@ -228,9 +236,7 @@ func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 		}
 		y.shown = max(y.shown, term)
 	}
-	for len(y.moving) > 0 && y.moving[0].index <= y.commit {
-		y.moving = y.moving[1:]
-	}
+	y.arrived(y.commit)
 	if y.accepted != before && len(y.voters) > 3 { // with three the leader's word is enough
 		e.promptWaiting()
 	}

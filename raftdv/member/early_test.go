@@ -590,3 +590,16 @@ func TestLargeEntries(t *testing.T) {
 		}
 	}
 }
+
+// TestLeaderAlone: a leader whose peers were removed sends nothing that says what is committed. It must not remember every entry.
+func TestLeaderAlone(t *testing.T) {
+	p := asker(t)
+	p.send(inTerm6(raftpb.MsgApp, 0))
+	for index := uint64(11); index < 100; index++ {
+		p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(index, 100)})
+		p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1}, Applied: index - 1})
+	}
+	if moving := p.Engine.early.moving; len(moving) != 1 {
+		t.Errorf("one entry is not applied, and %d are taken to be on their way", len(moving))
+	}
+}
