@@ -20,7 +20,7 @@ type questions struct {
 	nextAt   time.Duration // when the next one is asked, for which reads wait already; 0: none do
 	answered uint64        // the newest one that was answered
 
-	roundTrip time.Duration // how long answers take
+	roundTrip time.Duration // how long answers take, up to maxMajority
 	timed     uint64        // the question that is measured; 0: none
 	timedAt   time.Duration
 }
@@ -205,10 +205,13 @@ func (e *Engine) answerReads() {
 	slices.SortFunc(y.heard, func(a, b heardAnswer) int { return cmp.Compare(a.index, b.index) })
 	q.answered, e.out.Read = question, ReadIndex{question, y.heard[majority-1].index}
 	if q.timed != 0 && question >= q.timed {
-		took := e.now.Mono - q.timedAt
+		took := min(e.now.Mono-q.timedAt, maxMajority) // a later answer may have waited for a link that was cut
 		if q.timed = 0; q.roundTrip == 0 {
 			q.roundTrip = took
 		}
 		q.roundTrip += (took - q.roundTrip) / 8
+	}
+	if q.nextAt != 0 && question == q.last { // there is none left to keep a distance from
+		e.askNext()
 	}
 }

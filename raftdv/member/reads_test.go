@@ -226,3 +226,61 @@ func TestWhoHearsOfAccepts(t *testing.T) {
 		})
 	}
 }
+
+// TestLateAnswer: an answer that waited for a link, or for a process that stood still, says nothing of round trips.
+func TestLateAnswer(t *testing.T) {
+	for name, before := range map[string]int{"the first answer": 0, "after others": 3} {
+		t.Run(name, func(t *testing.T) {
+			p, question := asker(t), uint64(0)
+			ask := func() {
+				heartbeat := message(raftpb.MsgHeartbeat, 2, 1, 0)
+				heartbeat.Term = new(uint64(5))
+				p.Receive(p.now(), 2, heartbeat)
+				question++
+				p.read(question)
+			}
+			answer := func(after time.Duration) {
+				p.published()
+				p.at += after
+				s := wire.Early{Disk: wire.Disk{Term: 5, First: 2, Index: 10}, Asked: []wire.Question{{Member: 1, Incarnation: 7, Number: question}}}
+				if r := p.answers(2, question, s); r.Question != question {
+					t.Fatalf("question %d is answered with %+v", question, r)
+				}
+			}
+			for range before {
+				ask()
+				answer(ms)
+			}
+			ask()
+			answer(10 * time.Minute)
+			// Two reads overlap, and the second one's question has to keep its distance.
+			ask()
+			p.published()
+			ask()
+			p.pass(maxMajority / questionsAtOnce)
+			if s := p.early(); s.Question != question {
+				t.Errorf("a read waits for question %d, and %d was asked last", question, s.Question)
+			}
+		})
+	}
+}
+
+// TestNextQuestion: the distance is between questions that are under way. When none is, the next one does not wait.
+func TestNextQuestion(t *testing.T) {
+	p := asker(t)
+	answer := func(question uint64) {
+		p.answers(2, question, wire.Early{Disk: wire.Disk{Term: 5, First: 2, Index: 10}, Asked: []wire.Question{{Member: 1, Incarnation: 7, Number: question}}})
+	}
+	p.read(1)
+	p.published()
+	p.at += 200 * ms
+	answer(1)
+	p.read(2)
+	p.published()
+	p.read(3)
+	p.at += ms
+	answer(2)
+	if _, to := p.published(); len(to[udp]) != 2 {
+		t.Errorf("all questions are answered, and the next one is asked of %v", to[udp])
+	}
+}
