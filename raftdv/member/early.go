@@ -328,11 +328,11 @@ func (y *early) hearsLeader(now time.Duration) bool {
 	return y.source.term >= y.shown && now-y.source.at <= y.timeout/4
 }
 
-// commitEarly tells raft what a majority has on disk, if that is news. raft takes it for a heartbeat: it starts its
-// election timeout anew, and stands by the leader. So only a leader that is heard itself is helped along.
+// commitEarly tells raft what a majority has on disk, if that is news and a client of this member may wait for it. raft takes it
+// for a heartbeat: it starts its election timeout anew, and stands by the leader. So only a leader that is heard itself is helped along.
 func (e *Engine) commitEarly() {
 	y, a := e.early, &e.early.accepted
-	if !y.hearsLeader(e.now.Mono) || a.term != y.source.term || a.leader != y.source.leader {
+	if e.now.Mono >= y.waits || !y.hearsLeader(e.now.Mono) || a.term != y.source.term || a.leader != y.source.leader {
 		return
 	}
 	l := e.peer(a.leader)

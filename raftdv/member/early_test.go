@@ -468,6 +468,7 @@ func TestEarlyCounts(t *testing.T) {
 		voters   []fabric.MemberID
 		outgoing []fabric.MemberID
 		vote     bool
+		idle     bool // no client waits
 		want     uint64
 	}{
 		"good":                               {leader: good, accept: 9, want: 9},
@@ -480,6 +481,7 @@ func TestEarlyCounts(t *testing.T) {
 		"a joint configuration":              {leader: good, accept: 9, outgoing: []fabric.MemberID{1, 2, 3}},
 		"the leader was removed":             {leader: good, accept: 9, voters: []fabric.MemberID{1, 3}},
 		"raft is in a later term":            {leader: good, accept: 9, vote: true},
+		"nobody waits for it":                {leader: good, accept: 9, idle: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := asker(t)
@@ -488,6 +490,9 @@ func TestEarlyCounts(t *testing.T) {
 			}
 			p.Configured(p.now(), election.Members{Voters: c.voters, Outgoing: c.outgoing, Applied: 10})
 			p.Receive(p.now(), 2, message(raftpb.MsgHeartbeat, 2, 1, 0))
+			if !c.idle {
+				p.waits()
+			}
 			if c.vote {
 				vote := message(raftpb.MsgVoteResp, 1, 3, 0)
 				vote.Term = new(uint64(6))
