@@ -79,7 +79,7 @@ func TestGapAfterReconnecting(t *testing.T) {
 		sendOne(t, a, self, fabric.LaneAppend, uint64(n+2), nil)
 	}
 	b.Disconnect(mate)
-	atA.await(t, "tickets are lost", func() bool { return len(atA.resolved) == 10 })
+	atA.await(t, "tickets are lost, and the link is down", func() bool { return len(atA.resolved) == 10 && !atA.link().Up })
 	close(block)
 	atB.await(t, "link down", func() bool { return !atB.link().Up })
 	if err := b.meet(mate, Session{PeerIncarnation: 1, Key: testKey}); err != nil {
