@@ -47,6 +47,13 @@
 // something is worse, 3 that some tests were not run, 2 that nothing could be
 // run.
 //
+// A robustness run that ends in "linearization: Timeout" has no verdict, and
+// counts as failed. etcd's checker tries out where each write without an answer
+// may have taken effect. It can take more than its five minutes if a dozen of
+// them overlap, or if lost transactions delete keys that others deleted too: it
+// takes those for written. The history and the members' logs are kept in the
+// folder of the results.
+//
 // # Processes
 //
 // Servers under test have sessions of their own, so that a process group does
