@@ -11,17 +11,27 @@ import (
 	"time"
 )
 
-// Write replaces file with data, synced, or leaves it as it was.
+// nextSuffix ends the name under which a file's next content is written.
+const nextSuffix = ".tmp"
+
+// Write replaces file with data, synced, or leaves it as it was. Calls for one file must not overlap.
+//
+// An empty file.tmp stays behind. Programs that copy a folder in use, such as cp -r, list it first, and fail if a name is gone when
+// they come to it. This name is gone between two system calls only, not from each write to the next. It also keeps crashes from
+// leaving more and more files.
 func Write(file string, data []byte) (err error) {
-	dir := filepath.Dir(file)
-	tmp, err := os.CreateTemp(dir, filepath.Base(file)+".tmp")
+	next := file + nextSuffix
+	create := func() (*os.File, error) { return os.OpenFile(next, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) }
+	tmp, err := create()
+	if err != nil && os.Remove(next) == nil { // another user has left it
+		tmp, err = create()
+	}
 	if err != nil {
 		return fmt.Errorf("%w: make the directory writable", err)
 	}
 	defer func() {
 		if err != nil {
 			tmp.Close()
-			os.Remove(tmp.Name())
 			err = fmt.Errorf("write %s: %w", file, err)
 		}
 	}()
@@ -34,15 +44,22 @@ func Write(file string, data []byte) (err error) {
 	if err = tmp.Close(); err != nil {
 		return err
 	}
-	if err = os.Rename(tmp.Name(), file); err != nil {
+	if err = os.Rename(next, file); err != nil {
 		return err
 	}
-	d, err := os.Open(dir)
+	_ = os.WriteFile(next, nil, 0o600) // the data is safe without it
+	d, err := os.Open(filepath.Dir(file))
 	if err != nil {
 		return err
 	}
 	defer d.Close()
 	return d.Sync()
+}
+
+// Remove removes a file, and what Write has left beside it.
+func Remove(file string) error {
+	_ = os.Remove(file + nextSuffix) // there is none if somebody else wrote the file
+	return os.Remove(file)
 }
 
 // NextIncarnation returns a number above every one that this member used before:

@@ -8,6 +8,66 @@ import (
 	"time"
 )
 
+// Whoever lists the folder while a file is replaced finds those names afterwards, too.
+func TestListedNamesStay(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "view")
+	written := make(chan error, 1)
+	go func() {
+		var err error
+		for i := 0; i < 50 && err == nil; i++ {
+			err = Write(file, []byte("votes"))
+		}
+		written <- err
+	}()
+	listed := map[string]bool{}
+	for len(written) == 0 {
+		entries, _ := os.ReadDir(dir)
+		for _, e := range entries {
+			listed[e.Name()] = true
+		}
+	}
+	if err := <-written; err != nil {
+		t.Fatal(err)
+	}
+	for name := range listed {
+		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
+			t.Fatalf("a copy of the folder would fail: %v", err)
+		}
+	}
+}
+
+func TestWriteAfterCrash(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "view")
+	if err := os.WriteFile(file+nextSuffix, []byte("half of something longer"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := Write(file, []byte("votes")); err != nil {
+		t.Fatal(err)
+	}
+	if b, err := os.ReadFile(file); string(b) != "votes" {
+		t.Errorf("the file holds %q, %v", b, err)
+	}
+	if err := Remove(file); err != nil {
+		t.Fatal(err)
+	}
+	if left, _ := os.ReadDir(dir); len(left) > 0 {
+		t.Errorf("Remove left %v", left)
+	}
+}
+
+// What is in the way of the next write cannot be opened: a folder stands in for another user's file, which root could open.
+func TestWriteAfterAnotherUser(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "view")
+	if err := os.Mkdir(file+nextSuffix, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := Write(file, []byte("votes")); err != nil {
+		t.Error(err)
+	}
+}
+
 // Incarnations of a member rise with each start, also when its clock falls or
 // its disk is lost.
 func TestIncarnationRises(t *testing.T) {

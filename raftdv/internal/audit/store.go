@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/raftdv/dv/internal/durable"
 	"github.com/raftdv/dv/raftdv/claims"
 )
 
@@ -57,7 +58,7 @@ func (s *Service) save(e *claims.Evidence) string {
 	name := e.Key.Member.String() + claims.Extension
 	var err error
 	for old := s.files(); err == nil && len(old) >= maxFiles; old = old[1:] {
-		err = os.Remove(filepath.Join(s.cfg.Dir, old[0].Name()))
+		err = durable.Remove(filepath.Join(s.cfg.Dir, old[0].Name()))
 	}
 	if err == nil {
 		err = s.write(name, e.Bytes())
