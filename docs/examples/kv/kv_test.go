@@ -87,8 +87,12 @@ func TestReplicates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	lastRead := members[2].last
 	if members[2], err = startMember(3, cluster, members[2].dir, l, members[2].lg); err != nil {
 		t.Fatal(err)
+	}
+	if members[2].last <= lastRead {
+		t.Error("it numbers its reads as before, and would take an old answer for a new read")
 	}
 	eventually(t, "it catches up", func() bool { v, _ := members[2].get("colour"); return v == "red" })
 	eventually(t, "all are in one view", func() bool {

@@ -58,10 +58,12 @@ type write struct {
 // startMember starts a member that keeps its log in dir, and whose peers reach it through
 // peerListener.
 func startMember(id uint64, cluster []string, dir string, peerListener net.Listener, lg *zap.Logger) (*member, error) {
+	// Numbers of proposals and reads are not those of the process before: the log has its proposals, and the leader may still answer its reads.
+	first := uint64(time.Now().UnixNano())
 	m := &member{
 		id: id, dir: dir, lg: lg, stopc: make(chan struct{}), store: map[string]string{}, waiting: map[uint64]chan struct{}{},
-		reads: reads{reached: wait.NewTimeList(), asking: map[uint64]chan uint64{}},
-		next:  uint64(time.Now().UnixNano()), // the log has proposals of the process before
+		reads: reads{reached: wait.NewTimeList(), last: first, asking: map[uint64]chan uint64{}},
+		next:  first,
 	}
 	var had bool
 	var err error
