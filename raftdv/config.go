@@ -98,7 +98,8 @@ type Config struct {
 	// elections are raft's own.
 	Members func() election.Members
 	// OneRoundTrip: writes and linearizable reads of this member's clients take one round trip wherever the leader is, as far as
-	// peers have that switched on too. Default false. It needs Members, with Applied, and by setting it a program says that it
+	// peers have that switched on too, and it is a voter and has stored an entry since its start. Default false. It needs Members,
+	// with Applied, and by setting it a program says that it
 	//
 	//  1. calls Transport.Stored for every Ready,
 	//  2. calls Transport.Read before every linearizable read, at the leader as well,
