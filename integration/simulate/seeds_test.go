@@ -35,6 +35,8 @@ func TestSeedsThatFailed(t *testing.T) {
 		"no gap between faults": {Seed: 730258, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{1, 6, 7, 8, 14, 30, 31}},
 		// So it was: a frame for two followers was refused for one, and the engine never heard of the other one's ack.
 		"refused for one of two": {Seed: 910449, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{0, 2, 5, 14, 30, 31}},
+		// The check was wrong: while a member that forgot was down, all who knew of that were replaced.
+		"all who knew were replaced": {Seed: 990283, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{3, 4, 8, 30, 31}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg.Elections, cfg.Views, cfg.Failovers = election.On, true, 2
