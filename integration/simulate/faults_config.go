@@ -127,7 +127,7 @@ func (c *cluster) retire(m *member) {
 	m.gone = true
 	for _, o := range c.members {
 		// It takes along what it knew of others' disks, and those who joined meanwhile have never heard a member that is down.
-		if o.back != nil && o.dead && !o.gone && !c.isRemembered(o) {
+		if o.back != nil && o.dead && !o.gone && c.wasLastWitness(m, o) {
 			c.trace("nobody is left who knows that %s had %v", o.id, o.back.had)
 			o.back = nil
 		}

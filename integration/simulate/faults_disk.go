@@ -219,6 +219,12 @@ func (c *cluster) isRemembered(m *member) bool {
 	return c.knows(m, m.back.has) || slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.dead && m.named[o] })
 }
 
+// wasLastWitness reports whether a removed member knew that m forgot, and nobody else does, running or not.
+func (c *cluster) wasLastWitness(removed, m *member) bool {
+	knew := func(o *member) bool { return m.named[o] || o.node != nil && lacks(m.back.has, o.node.heardOf[m.id]) }
+	return knew(removed) && !slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.gone && knew(o) })
+}
+
 // holds reports whether a member has an entry on its disk, or had it there.
 func (m *member) holds(index, term uint64) bool {
 	return m.disk.holds(index, term) || slices.ContainsFunc(m.lost, func(d disk) bool { return d.holds(index, term) })
