@@ -7,6 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/raftdv/wire"
 )
 
 // disk is what of a member survives a crash: all writes that were synced and,
@@ -15,8 +16,9 @@ import (
 //
 // Invariant: entries follow the snapshot or overlap it, without a hole.
 type disk struct {
-	memory []byte                     // what the member knows of others' disks
-	terms  map[fabric.MemberID]uint64 // node.terms when memory was written; never changed
+	memory []byte                        // what the member knows of others' disks
+	terms  map[fabric.MemberID]uint64    // node.terms when memory was written; never changed
+	heard  map[fabric.MemberID]wire.Spot // how far others were by then, as far as any process has heard; never changed
 
 	hard     *raftpb.HardState
 	snapshot *raftpb.Snapshot

@@ -316,7 +316,7 @@ func (n *node) take() {
 		n.saveVotes(out.Save)
 	}
 	if out.Memory != nil {
-		n.m.disk.memory, n.m.disk.terms = out.Memory, maps.Clone(n.terms)
+		n.m.disk.memory, n.m.disk.terms, n.m.disk.heard = out.Memory, maps.Clone(n.terms), n.everHeard()
 	}
 	if out.Audit != nil {
 		n.audit(out.Audit)

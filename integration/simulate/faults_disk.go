@@ -1,6 +1,7 @@
 package simulate
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -60,7 +61,7 @@ func (m *member) keep() {
 }
 
 func (d *disk) copy() disk {
-	return disk{hard: d.hard, snapshot: d.snapshot, entries: slices.Clone(d.entries), votes: d.votes, memory: d.memory, terms: d.terms}
+	return disk{hard: d.hard, snapshot: d.snapshot, entries: slices.Clone(d.entries), votes: d.votes, memory: d.memory, terms: d.terms, heard: d.heard}
 }
 
 func (m *member) anyCopy(s *strike) disk { return m.copies[s.rng.IntN(len(m.copies))] }
@@ -127,7 +128,7 @@ func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries i
 		s.c.forgets(m, d.spot())
 		m.lost = append(m.lost, m.disk.copy())
 		m.disk.hard, m.disk.snapshot, m.disk.entries, m.disk.votes = d.hard, d.snapshot, slices.Clone(d.entries), d.votes
-		m.disk.memory, m.disk.terms = d.memory, d.terms
+		m.disk.memory, m.disk.terms, m.disk.heard = d.memory, d.terms, d.heard
 		m.copies = append(m.copies[:0], m.disk.copy())
 		s.c.checks.votes.spoken[m] = d.spot().Term
 		s.c.report.Disks++
@@ -219,9 +220,13 @@ func (c *cluster) isRemembered(m *member) bool {
 	return c.knows(m, m.back.has) || slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.dead && m.named[o] })
 }
 
-// wasLastWitness reports whether a removed member knew that m forgot, and nobody else does, running or not.
+// wasLastWitness reports whether a removed member knew that m forgot, and nobody else does. Of a member that is down
+// only that counts which it has written down.
 func (c *cluster) wasLastWitness(removed, m *member) bool {
-	knew := func(o *member) bool { return m.named[o] || o.node != nil && lacks(m.back.has, o.node.heardOf[m.id]) }
+	knew := func(o *member) bool {
+		return m.named[o] || lacks(m.back.has, o.disk.heard[m.id]) ||
+			(o == removed || !o.dead) && o.node != nil && lacks(m.back.has, o.node.heardOf[m.id])
+	}
 	return knew(removed) && !slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.gone && knew(o) })
 }
 
@@ -239,4 +244,15 @@ func (n *node) heard(row *fabric.Row) {
 	if ok, err := s.Parse(row.Sections); ok && err == nil && lacks(n.heardOf[row.Owner], s.Spot) {
 		n.heardOf[row.Owner], n.terms[row.Owner] = s.Spot, max(n.terms[row.Owner], s.Spot.Term)
 	}
+}
+
+// everHeard is how far others were, by this process and by what those before it have written down.
+func (n *node) everHeard() map[fabric.MemberID]wire.Spot {
+	all := maps.Clone(n.heardOf)
+	for id, s := range n.m.disk.heard {
+		if lacks(all[id], s) {
+			all[id] = s
+		}
+	}
+	return all
 }
