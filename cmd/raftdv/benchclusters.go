@@ -103,6 +103,7 @@ and stop.`,
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "faults of each system")
 	f.DurationVar(&cfg.Bound, "bound", cfg.Bound, "a trial without a write for so long is over and has failed")
 	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT, "how far apart members are: a round trip; for kill and stop, needs root (default: loopback)")
+	f.BoolVar(&cfg.Together, "together", false, "both clusters run at the same time and are struck one right after the other, to see a few percent; for kill and stop")
 	return clusterBench(cmd, &cfg.Programs, orBeside(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
 		return failover.Run(ctx, cfg, report)
 	}))

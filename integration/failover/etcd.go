@@ -121,7 +121,7 @@ func RunEtcd(ctx context.Context, cfg EtcdConfig, report func(measure.Result)) e
 				"members": members, "clients": clients, "turns": cfg.Turns, "value": cfg.Value, "tls": cfg.TLS, "namespaces": cfg.Namespaces, "cut": cfg.Cut, "storage": cfg.storage(),
 			})
 		}
-		err = measure.InTurn(cfg.Pairs, together(cfg.Turns), func(_ int, names []string) error { return putAll(ctx, cfg, members, names, all) })
+		err = measure.InTurn(cfg.Pairs, together(cfg.Turns > 1), func(_ int, names []string) error { return putAll(ctx, cfg, members, names, all) })
 		for _, c := range all {
 			one, _ := c.results(nil)
 			results = append(results, one...)
@@ -131,8 +131,8 @@ func RunEtcd(ctx context.Context, cfg EtcdConfig, report func(measure.Result)) e
 }
 
 // together returns the groups of systems that run at the same time.
-func together(turns int) [][]string {
-	if turns > 1 {
+func together(both bool) [][]string {
+	if both {
 		return [][]string{bothSystems}
 	}
 	return [][]string{{Stock}, {DV}}

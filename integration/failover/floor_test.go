@@ -38,10 +38,11 @@ func TestFloor(t *testing.T) {
 	l.system = s
 	for range 3 {
 		before := s.view
-		one, err := s.trial(t.Context(), 1, warmUp, DefaultConfig().Bound)
+		all, err := trial(t.Context(), []*system{s}, 1, warmUp, DefaultConfig().Bound)
 		if err != nil {
 			t.Fatal(err)
 		}
+		one := all[0]
 		t.Log("from the wish to move the leader to the first write:", one["ms"], "ms")
 		if one["not_within"] != 0 || one["terms"] != 1 || one["changes"] != 1 || s.view.leader == before.leader || s.view.term != before.term+1 {
 			t.Errorf("%+v: %+v, then %+v", one, before, s.view)

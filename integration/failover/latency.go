@@ -134,7 +134,7 @@ func RunLatency(ctx context.Context, cfg LatencyConfig, report func(measure.Resu
 		all := cfg.comparison("latency", c.String(), LatencyMetrics, map[string]any{
 			"members": c.members, "clients": c.clients, "turns": c.turns, "rtt_ms": measure.Millis(c.rtt), "seconds": cfg.Duration.Seconds(), "storage": cfg.storage(),
 		})
-		return all.results(measure.InTurn(cfg.Pairs, together(c.turns), func(i int, names []string) error {
+		return all.results(measure.InTurn(cfg.Pairs, together(c.turns > 1), func(i int, names []string) error {
 			trial := func(name string) linkTrial { return linkTrial{c.String(), i + 1, name} }
 			if slices.ContainsFunc(names, func(name string) bool { _, known := log.get(trial(name)); return !known }) {
 				measured, err := runLatency(ctx, cfg, c, names)

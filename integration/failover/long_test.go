@@ -16,7 +16,7 @@ func TestRunFaults(t *testing.T) {
 	p := programs(t)
 	for _, fault := range Faults() {
 		if fault != Kill {
-			t.Run(fault, func(t *testing.T) { runFault(t, p, fault) })
+			t.Run(fault, func(t *testing.T) { runFault(t, p, fault, false) })
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -42,9 +43,8 @@ const (
 	// a moment was no failure but a hiccup, and etcd-dv waits longer for its next
 	// one.
 	faultLasts = 2 * time.Second
-	// block is how many trials in a row one system makes before it is the other one's
-	// turn: only one cluster runs at a time, as ten etcds on a few processors measure
-	// each other.
+	// block is how many trials a cluster makes. Without Config.Together it is the other
+	// system's turn only then, as ten etcds on a few processors measure each other.
 	block = 5
 )
 
@@ -63,6 +63,10 @@ type Config struct {
 	// RTT is how far apart members are, for Kill and Stop: a round trip, up to 1s. Needs
 	// root. 0: they are on loopback.
 	RTT time.Duration
+	// Together, for Kill and Stop: both clusters run at the same time, and their leaders are
+	// struck one right after the other. That takes about half as long, and what else the machine
+	// does falls on both. It is for systems that differ by a few percent.
+	Together bool
 }
 
 // DefaultConfig has usual values.
@@ -85,7 +89,9 @@ func (c Config) Validate() error {
 	errs.trials(c.Trials)
 	errs.add(c.Bound <= 0, "the bound %v has to be positive", c.Bound)
 	errs.add(c.RTT < 0 || c.RTT > maxRTT, "members %v apart: use up to %v", c.RTT, maxRTT)
-	errs.add(c.RTT > 0 && (slices.Contains(c.Faults, Cut) || slices.Contains(c.Faults, Stall)), "members that are apart can be struck by %s and %s only", Kill, Stop)
+	ownLab := slices.Contains(c.Faults, Cut) || slices.Contains(c.Faults, Stall)
+	errs.add(c.RTT > 0 && ownLab, "members that are apart can be struck by %s and %s only", Kill, Stop)
+	errs.add(c.Together && ownLab, "clusters that run together can be struck by %s and %s only", Kill, Stop)
 	return errors.Join(errs...)
 }
 
@@ -113,7 +119,11 @@ func (c Config) cells() (all []cell) {
 // Estimate is about how long Run takes.
 func (c Config) Estimate() time.Duration {
 	blocks := (c.Trials + block - 1) / block
-	return time.Duration(len(c.cells())) * (time.Duration(blocks)*startTime + time.Duration(c.Trials)*trialTime)
+	each := trialTime
+	if c.Together {
+		each /= 2
+	}
+	return time.Duration(len(c.cells())) * (time.Duration(blocks)*startTime + time.Duration(c.Trials)*each)
 }
 
 // Metrics are the numbers of Run. Times are from the fault to the first acknowledged write; a
@@ -142,85 +152,138 @@ func Run(ctx context.Context, cfg Config, report func(measure.Result)) error {
 	run.Estimate = cfg.Estimate()
 	return measure.Each(ctx, run, cfg.cells(), func(c cell) ([]measure.Result, error) {
 		all := cfg.comparison("failover", c.String(), Metrics, map[string]any{
-			"fault": c.fault, "members": c.members, "writers": c.writers, "bound_ms": measure.Millis(cfg.Bound), "rtt_ms": measure.Millis(cfg.RTT), "storage": cfg.storage(),
+			"fault": c.fault, "members": c.members, "writers": c.writers, "bound_ms": measure.Millis(cfg.Bound), "rtt_ms": measure.Millis(cfg.RTT),
+			"together": cfg.Together, "storage": cfg.storage(),
 		})
 		rng := rand.New(rand.NewPCG(uint64(c.members), uint64(c.writers)))
 		waits := make([]time.Duration, cfg.Trials) // the same for both
 		for i := range waits {
 			waits[i] = warmUp + time.Duration(rng.Int64N(int64(phase)))
 		}
-		return all.results(measure.InTurn((cfg.Trials+block-1)/block, bothSystems, func(i int, name string) error {
-			return all.runBlock(ctx, cfg, c, name, waits[i*block:min((i+1)*block, cfg.Trials)])
+		return all.results(measure.InTurn((cfg.Trials+block-1)/block, together(cfg.Together), func(i int, names []string) error {
+			return all.runBlock(ctx, cfg, c, names, i*block, waits[i*block:min((i+1)*block, cfg.Trials)])
 		}))
 	})
 }
 
-// runBlock starts a cluster for as many trials as there are waits.
-func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, name string, waits []time.Duration) (err error) {
+// runBlock starts a cluster of each system for as many trials as there are waits. first is
+// the number of the first trial.
+func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names []string, first int, waits []time.Duration) (err error) {
 	dir := cfg.dir()
 	if dir == "" {
 		dir = os.TempDir()
 	}
-	l, err := newLab(ctx, c.fault, dir, c.members, cfg.RTT)
-	if err != nil {
-		return err
+	var systems []*system
+	for _, name := range names {
+		l, failed := newLab(ctx, c.fault, dir, c.members, cfg.RTT)
+		if failed != nil {
+			return failed
+		}
+		s, failed := openSystem(ctx, name, cfg.Programs, c.members, l)
+		if failed != nil {
+			return failed
+		}
+		defer func() { err = errors.Join(err, s.close()) }()
+		s.rtt, systems = cfg.RTT, append(systems, s)
 	}
-	s, err := openSystem(ctx, name, cfg.Programs, c.members, l)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, s.close()) }()
-	s.rtt = cfg.RTT
 	for i, wait := range waits {
-		before := s.ledger.Writes()
-		n, err := s.trial(ctx, c.writers, wait, cfg.Bound)
+		order := slices.Clone(systems)
+		if (first+i)%2 == 1 {
+			slices.Reverse(order)
+		}
+		numbers, err := trial(ctx, order, c.writers, wait, cfg.Bound)
 		if err != nil {
 			return fmt.Errorf("fault %d: %w", i+1, err)
 		}
-		n["writes"] = float64(s.ledger.Writes() - before)
-		all.add(name, s.fabricNames(), n)
+		for i, s := range order {
+			all.add(s.name, s.fabricNames(), numbers[i])
+		}
 	}
-	return s.verify(ctx)
+	for _, s := range systems {
+		if err := s.verify(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// trial breaks the leader under load, measures and mends it. The cluster has
-// settled before and after.
-func (s *system) trial(ctx context.Context, n int, wait, bound time.Duration) (measure.Numbers, error) {
-	before := s.view
-	rest := s.others(before.leader)
-	index := slices.Index(s.cluster.Members(), before.leader)
-	load := s.startLoad(ctx, n)
+// trial breaks the leaders of systems under load, one after the other, measures, and mends
+// them all at once. They have settled before and after.
+func trial(ctx context.Context, systems []*system, writers int, wait, bound time.Duration) ([]measure.Numbers, error) {
+	loadFor := faultLasts
+	if len(systems) > 1 { // the next one is measured meanwhile
+		loadFor = 0
+	}
+	var outages []outage
+	for _, s := range systems {
+		o, err := s.strike(ctx, writers, wait, bound, loadFor)
+		if err != nil {
+			return nil, err
+		}
+		outages = append(outages, o)
+	}
+	pause(ctx, faultLasts-time.Since(outages[len(outages)-1].first.since))
+	numbers, errs := make([]measure.Numbers, len(systems)), make([]error, len(systems))
+	var wg sync.WaitGroup
+	for i, s := range systems {
+		wg.Go(func() { numbers[i], errs[i] = s.mend(ctx, outages[i], bound) })
+	}
+	wg.Wait()
+	return numbers, errors.Join(errs...)
+}
+
+// An outage is a fault of a leader that is not mended yet.
+type outage struct {
+	before view
+	index  int // of the leader among the members
+	first  *first
+	writes float64 // acknowledged around the fault
+}
+
+// strike breaks the leader after writers have written for wait. They go on until the first
+// write, or for loadFor after the fault if that is longer.
+func (s *system) strike(ctx context.Context, writers int, wait, bound, loadFor time.Duration) (outage, error) {
+	o := outage{before: s.view, index: slices.Index(s.cluster.Members(), s.view.leader)}
+	writes := s.ledger.Writes()
+	load := s.startLoad(ctx, writers)
 	defer load.stop()
 	if err := s.warm(ctx, wait); err != nil {
-		return nil, err
+		return o, err
 	}
 	probing, done := context.WithCancel(ctx)
 	defer done()
-	f := newFirst(time.Now(), before.term)
-	load.to(f)
+	o.first = newFirst(time.Now(), o.before.term)
+	load.to(o.first)
 	probes := make(chan struct{})
 	go func() {
 		defer close(probes)
-		probe(probing, s.kvs(rest), probeTimeout+tripsOfPut*s.rtt, s.ledger, f.add)
+		probe(probing, s.kvs(s.others(o.before.leader)), probeTimeout+tripsOfPut*s.rtt, s.ledger, o.first.add)
 	}()
-	struck := s.lab.strike(index, before.leader)
-	if struck == nil {
-		await(ctx, f.found, bound)
+	err := s.lab.strike(o.index, o.before.leader)
+	if err == nil {
+		await(ctx, o.first.found, bound)
 	}
 	done()
 	<-probes
-	pause(ctx, max(afterwards, faultLasts-time.Since(f.since)))
+	pause(ctx, max(afterwards, loadFor-time.Since(o.first.since)))
 	load.stop()
-	answers := s.statuses(ctx, rest)
-	mended := s.lab.mend(ctx, index, before.leader)
-	if err := errors.Join(struck, mended, context.Cause(ctx)); err != nil {
+	o.writes = float64(s.ledger.Writes() - writes)
+	return o, err
+}
+
+// mend ends an outage, and returns its numbers when the cluster has settled.
+func (s *system) mend(ctx context.Context, o outage, bound time.Duration) (measure.Numbers, error) {
+	answers := s.statuses(ctx, s.others(o.before.leader))
+	if err := errors.Join(s.lab.mend(ctx, o.index, o.before.leader), context.Cause(ctx)); err != nil {
 		return nil, err
 	}
-	seen := leaders{before.term: 1}
+	seen := leaders{o.before.term: 1}
 	seen.note(answers)
 	later, err := s.settle(ctx)
 	maps.Copy(seen, later)
-	return measured(f, before.term, answers, seen, bound), err
+	n := measured(o.first, o.before.term, answers, seen, bound)
+	n["writes"] = o.writes
+	return n, err
 }
 
 func measured(f *first, before uint64, answers []*clientv3.StatusResponse, seen leaders, bound time.Duration) measure.Numbers {

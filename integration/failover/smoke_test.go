@@ -81,12 +81,14 @@ func empty(t *testing.T, dir string) {
 
 // A fault on real processes: it must cost a term, and nothing may be lost. The other faults take
 // longer.
-func TestRun(t *testing.T) { runFault(t, programs(t), Kill) }
+func TestRun(t *testing.T) { runFault(t, programs(t), Kill, false) }
 
-func runFault(t *testing.T, p Programs, fault string) {
+func TestRunTogether(t *testing.T) { runFault(t, programs(t), Kill, true) }
+
+func runFault(t *testing.T, p Programs, fault string, together bool) {
 	p.Dir, p.Progress = t.TempDir(), t.Logf
 	cfg := DefaultConfig()
-	cfg.Programs, cfg.Faults, cfg.Members, cfg.Trials = p, []string{fault}, []int{3}, 2
+	cfg.Programs, cfg.Faults, cfg.Members, cfg.Trials, cfg.Together = p, []string{fault}, []int{3}, 2, together
 	r := result(t, p, Run, cfg, needsOf(fault)...)
 	for name, n := range map[string]measure.Numbers{Stock: r.Base, DV: r.Ours} {
 		if !(0 < n["min_ms"] && n["min_ms"] <= n["p50_ms"] && n["p50_ms"] <= n["max_ms"] && n["max_ms"] <= measure.Millis(cfg.Bound)) || n["writes"] == 0 {
@@ -95,6 +97,10 @@ func runFault(t *testing.T, p Programs, fault string) {
 		if n["not_within"] == 0 && (n["terms_mean"] < 1 || n["changes_mean"] < 1) {
 			t.Errorf("%s wrote again without another leader: %+v", name, n)
 		}
+	}
+	// Stock etcd waits for its election timeout: numbers that went to the wrong system would show.
+	if fault == Kill && r.Ours["min_ms"] >= r.Base["min_ms"] {
+		t.Errorf("%+v against %+v", r.Ours, r.Base)
 	}
 	if r.Pairs != 2 || r.Fabrics == "" || r.Ratio["p50_ms"].Median <= 0 {
 		t.Errorf("%+v", r)

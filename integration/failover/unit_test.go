@@ -148,8 +148,8 @@ func TestGaps(t *testing.T) {
 }
 
 func TestConfigListsAllFaults(t *testing.T) {
-	err := Config{Programs: Programs{Stock: "/no/stock", DV: "/no/dv"}, Faults: []string{"flood"}, Members: []int{2}, Writers: []int{0}, Trials: -1, Bound: -1}.Validate()
-	for _, want := range []string{"stock etcd: ", "etcd-dv: ", `fault "flood"`, "2 members", "0 writers", "-1 trials", "bound"} {
+	err := Config{Programs: Programs{Stock: "/no/stock", DV: "/no/dv"}, Faults: []string{"flood", Cut}, Members: []int{2}, Writers: []int{0}, Trials: -1, Bound: -1, Together: true}.Validate()
+	for _, want := range []string{"stock etcd: ", "etcd-dv: ", `fault "flood"`, "2 members", "0 writers", "-1 trials", "bound", "run together"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("nothing about %s in: %v", want, err)
 		}
