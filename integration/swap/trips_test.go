@@ -5,8 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
 )
@@ -99,7 +103,7 @@ func (t *trips) kill(ctx context.Context) error {
 // leaseTTL, in seconds, is longer than a test.
 const leaseTTL = 1200
 
-// leases are granted at a follower, and renewed at the leader at once.
+// leases are granted and revoked at a follower, and the leader is asked about them at once.
 func (t *trips) leases(ctx context.Context) error {
 	leads, follows := t.leader(ctx)
 	grants, err := follows.Client()
@@ -118,6 +122,15 @@ func (t *trips) leases(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		if i%2 == 1 { // else the renewal comes first
+			all, err := renews.Leases(ctx)
+			if err != nil {
+				return err
+			}
+			if !slices.Contains(all.Leases, clientv3.LeaseStatus{ID: l.ID}) {
+				errs = append(errs, fmt.Errorf("lease %d is not listed by the leader", i))
+			}
+		}
 		if _, err := renews.KeepAliveOnce(ctx, l.ID); err != nil {
 			errs = append(errs, fmt.Errorf("lease %d, renewed: %w", i, err))
 		}
@@ -125,6 +138,12 @@ func (t *trips) leases(ctx context.Context) error {
 			return err
 		} else if left.TTL <= 0 {
 			errs = append(errs, fmt.Errorf("lease %d is not known to the leader", i))
+		}
+		if _, err := grants.Revoke(ctx, l.ID); err != nil {
+			return err
+		}
+		if _, err := renews.KeepAliveOnce(ctx, l.ID); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+			errs = append(errs, fmt.Errorf("lease %d was revoked, and its renewal gave: %v", i, err))
 		}
 	}
 	return errors.Join(errs...)
