@@ -4,15 +4,20 @@ package swap
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"flag"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
@@ -144,6 +149,7 @@ func TestFar(t *testing.T) {
 	n.Set(netns.Shape{Delay: apart / 2})
 	dir := evidence(t)
 	s := startTrips(t, cluster.Config{Binary: p.dv, Dir: filepath.Join(dir, "cluster"), Place: n.Place}, 2*time.Second)
+	s.step("renewals", s.renewals)
 	for range 5 {
 		s.step("leases", s.leases)
 		s.step("another leader", s.transfer)
@@ -158,6 +164,59 @@ func TestFar(t *testing.T) {
 	if err := Validate(t.Context(), p.checker, r.History, r.DataDirs, filepath.Join(dir, "report")); err != nil {
 		t.Error(err)
 	}
+}
+
+// renewals take no longer than in etcd while other leases come and go at a follower: no round trip at the leader, and one
+// at a follower. A client's renewals are served one after the other, so with one more its leases would run out.
+func (t *trips) renewals(ctx context.Context) error {
+	leads, follows := t.leader(ctx)
+	var clients []*clientv3.Client // by the round trips that a renewal takes
+	for _, m := range []*cluster.Member{leads, follows} {
+		c, err := m.Client()
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		clients = append(clients, c)
+	}
+	kept, err := clients[1].Grant(ctx, leaseTTL)
+	if err != nil {
+		return err
+	}
+	var others sync.WaitGroup
+	defer others.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for range 8 {
+		others.Go(func() {
+			for ctx.Err() == nil {
+				l, err := clients[1].Grant(ctx, leaseTTL)
+				if err == nil {
+					_, err = clients[1].Revoke(ctx, l.ID)
+				}
+				if err != nil && ctx.Err() == nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	var errs []error
+	for trips, c := range clients {
+		const renewals = 100
+		begin := time.Now()
+		for range renewals {
+			if _, err := c.KeepAliveOnce(ctx, kept.ID); err != nil {
+				return err
+			}
+		}
+		took, limit := time.Since(begin)/renewals, time.Duration(trips)*apart+apart/4
+		t.Logf("a renewal of %d round trips takes %v", trips, took)
+		if took > limit {
+			errs = append(errs, fmt.Errorf("a renewal of %d round trips took %v, want at most %v", trips, took, limit))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 // settings passes the transport's settings on to the members.

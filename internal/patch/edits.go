@@ -22,7 +22,7 @@ package etcdserver` + hookImport + `
 
 func init() { dvplug.MarkHooked(%q) }
 
-// PeerTransport is for dvplug.Read.
+// PeerTransport is for dvplug.Server.
 func (s *EtcdServer) PeerTransport() any { return s.r.transport }
 
 // Position is for dvplug.New: the term and the id of the last entry that the log on disk has.
@@ -44,12 +44,12 @@ var edits = []struct {
 	{"etcdserver/server.go", `(?ms)^(\t\w+ := )(&rafthttp\.Transport\{$.*?^\t\})$`, "${1}dvplug.New(cfg, ${2})", 1},
 	{"etcdserver/server.go", `\.\(\*rafthttp\.Transport\)`, ".(dvplug.Transport)", 2},
 	{"etcdserver/v3_server.go", `(?m)^\terr = s\.r\.Propose\((\w+), `, "\tdvplug.CatchUp(${1}, s.r.transport); err = s.r.Propose(${1}, ", 1},
-	{"etcdserver/raft.go", `(?m)^\t+r\.raftStorage\.Append\(rd\.Entries\)$`, "${0}; r.leases.Stored(rd.Entries); dvplug.Stored(r.transport, &rd)", 1},
+	{"etcdserver/raft.go", `(?m)^\t+r\.raftStorage\.Append\(rd\.Entries\)$`, "${0}; r.lessor.Stored(rd.Entries); dvplug.Stored(r.transport, &rd)", 1},
 	{"etcdserver/read/read.go", `(?m)^(func \(r \*Read\)) LinearizableReadNotify(\(ctx context\.Context\) error \{)$`, "${1} LinearizableReadNotify${2} return dvplug.Read(ctx, r.server, r.notify) }; ${1} notify${2}", 1},
-	{"etcdserver/server.go", `(s\.applyWait\.Wait\()(s\.getCommittedIndex\(\))\)`, "${1}max(${2}, dvplug.Floor(s.r.transport)))", 1},
-	{"etcdserver/v3_server.go", `(?m)^(\t+)(le := s\.lessor\.Lookup\(id\)|ls := s\.lessor\.Leases\(\))$`, "${1}s.r.leases.Await(ctx, dvplug.Floor(s.r.transport), s.applyWait.Wait); ${2}", 2},
-	{"etcdserver/server.go", `s\.lessor\.Promote\(s\.Cfg`, "dvplug.Promote(s.r.transport, s.lessor, s.Cfg", 1},
-	{"etcdserver/raft.go", `(?m)^type raftNode struct \{$`, "${0} ticks dvplug.Ticks; leases dvplug.LeaseChanges", 1},
+	{"etcdserver/server.go", `(?ms)^\tsrv\.lessor = lease\.NewLessor\(.*?^\t\}\)$`, "${0}; srv.lessor = srv.r.lessor.Wrap(srv.lessor, srv)", 1},
+	{"etcdserver/server.go", `leasehttp\.NewHandler\(s\.lessor, s\.ApplyWaitCommit\)`, "s.r.lessor.Handler(${0})", 1},
+	{"etcdserver/v3_server.go", `(?m)^(\t\t)(le := s\.lessor\.Lookup\(lease\.LeaseID\(r\.ID\)\))$`, "${1}if !s.r.lessor.AwaitFloor(ctx) { return nil, errors.ErrTimeoutWaitAppliedIndex }; ${2}", 1},
+	{"etcdserver/raft.go", `(?m)^type raftNode struct \{$`, "${0} ticks dvplug.Ticks; lessor dvplug.Lessor", 1},
 	{"etcdserver/raft.go", `(?m)^\tr\.latestTickTs = time\.Now\(\)$`, "${0}; r.ticks.Tick(r.latestTickTs, r.heartbeat)", 1},
 	{"etcdserver/server.go", `(?m)^\treturn latestTickTs\.Add\(threshold\)\.After\(time\.Now\(\)\)$`, "${0} && s.r.ticks.Steady(s.Cfg.ElectionTimeout())", 1},
 	{"lease/lessor.go", `(?m)^type lessor struct \{$`, "func (le *lessor) RenewFrom(t time.Time) { le.mu.Lock(); le.renewFrom = t; le.mu.Unlock() }; ${0} renewFrom time.Time", 1},

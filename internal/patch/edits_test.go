@@ -34,7 +34,7 @@ func TestPatchTreeRefuses(t *testing.T) {
 		"proposed elsewhere":     {"etcdserver/v3_server.go", "err = s.r.Propose(", "err = s.propose(", "v3_server.go: 0 places"},
 		"kept elsewhere":         {"etcdserver/raft.go", "r.raftStorage.Append(rd.Entries)", "r.raftStorage.Keep(rd.Entries)", "etcdserver/raft.go: 0 places"},
 		"read elsewhere":         {"etcdserver/read/read.go", "LinearizableReadNotify(ctx", "Linearizable(ctx", "read.go: 0 places"},
-		"leases wait for more":   {server, "s.applyWait.Wait(s.getCommittedIndex())", "s.applyWait.Wait(s.committed())", "server.go: 0 places"},
+		"leases wait for more":   {server, "NewHandler(s.lessor, s.ApplyWaitCommit)", "NewHandler(s.lessor, s.applied)", "server.go: 0 places"},
 		"renewed elsewhere":      {"lease/lessor.go", "\n\tl.refresh(0)\n", "\n\tl.renew()\n", "lessor.go: 0 places"},
 		"no health":              {"etcdserver/api/etcdhttp/health.go", "func HandleHealth(", "func Health(", "health.go: 0 places"},
 		"another server of gRPC": {"etcdserver/api/v3rpc/grpc.go", "\treturn grpcServer\n", "\treturn other\n", "grpc.go: 0 places"},

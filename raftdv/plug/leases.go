@@ -19,13 +19,13 @@ const (
 // acknowledging renewals until raft deposes it, which takes up to two election timeouts. etcd adds one to each lease, and counts on the
 // election to have taken the other. With fast elections it has not. So leases count from when the old leader has stepped down for
 // certain, also those that are renewed here before that.
-func Promote(tr any, lessor interface{ Promote(time.Duration) }, electionTimeout time.Duration) {
+func (l *Lessor) Promote(electionTimeout time.Duration) {
 	extend := electionTimeout
-	if t, ok := tr.(replacement); ok && fast(t.State().Elections) {
+	if t, ok := l.server.PeerTransport().(replacement); ok && fast(t.State().Elections) {
 		extend *= deposedWithin
-		lessor.(interface{ RenewFrom(time.Time) }).RenewFrom(time.Now().Add(extend)) // the same patch adds it
+		l.Lessor.(interface{ RenewFrom(time.Time) }).RenewFrom(time.Now().Add(extend)) // the same patch adds it
 	}
-	lessor.Promote(extend)
+	l.Lessor.Promote(extend)
 }
 
 func fast(e *raftdv.ElectionState) bool { return e != nil && e.Wanted == election.On.String() }

@@ -495,7 +495,4 @@ func TestReadAlways(t *testing.T) {
 		}
 	}
 	Stored(stock, &raft.Ready{})
-	if got := Floor(stock); got != 0 {
-		t.Errorf("rafthttp has a floor: %d", got)
-	}
 }
