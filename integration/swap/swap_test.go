@@ -3,12 +3,15 @@
 package swap
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -150,6 +153,7 @@ func TestFar(t *testing.T) {
 	dir := evidence(t)
 	s := startTrips(t, cluster.Config{Binary: p.dv, Dir: filepath.Join(dir, "cluster"), Place: n.Place}, 2*time.Second)
 	s.step("renewals", s.renewals)
+	s.step("backups", s.backups)
 	for range 5 {
 		s.step("leases", s.leases)
 		s.step("another leader", s.transfer)
@@ -169,17 +173,8 @@ func TestFar(t *testing.T) {
 // renewals take no longer than in etcd while other leases come and go at a follower: no round trip at the leader, and one
 // at a follower. A client's renewals are served one after the other, so with one more its leases would run out.
 func (t *trips) renewals(ctx context.Context) error {
-	leads, follows := t.leader(ctx)
-	var clients []*clientv3.Client // by the round trips that a renewal takes
-	for _, m := range []*cluster.Member{leads, follows} {
-		c, err := m.Client()
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		clients = append(clients, c)
-	}
-	kept, err := clients[1].Grant(ctx, leaseTTL)
+	leads, follows := t.clients(ctx)
+	kept, err := follows.Grant(ctx, leaseTTL)
 	if err != nil {
 		return err
 	}
@@ -190,9 +185,9 @@ func (t *trips) renewals(ctx context.Context) error {
 	for range 8 {
 		others.Go(func() {
 			for ctx.Err() == nil {
-				l, err := clients[1].Grant(ctx, leaseTTL)
+				l, err := follows.Grant(ctx, leaseTTL)
 				if err == nil {
-					_, err = clients[1].Revoke(ctx, l.ID)
+					_, err = follows.Revoke(ctx, l.ID)
 				}
 				if err != nil && ctx.Err() == nil {
 					t.Error(err)
@@ -202,7 +197,7 @@ func (t *trips) renewals(ctx context.Context) error {
 		})
 	}
 	var errs []error
-	for trips, c := range clients {
+	for trips, c := range []*clientv3.Client{leads, follows} {
 		const renewals = 100
 		begin := time.Now()
 		for range renewals {
@@ -217,6 +212,29 @@ func (t *trips) renewals(ctx context.Context) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// backups that are taken at the leader have what a follower has just acknowledged.
+func (t *trips) backups(ctx context.Context) error {
+	leads, follows := t.clients(ctx)
+	for range 5 {
+		l, err := follows.Grant(ctx, leaseTTL) // a key would have to be in the clients' history
+		if err != nil {
+			return err
+		}
+		snapshot, err := leads.SnapshotWithVersion(ctx)
+		if err != nil {
+			return err
+		}
+		data, err := io.ReadAll(snapshot.Snapshot)
+		if err = errors.Join(err, snapshot.Snapshot.Close()); err != nil {
+			return err
+		}
+		if !bytes.Contains(data, binary.BigEndian.AppendUint64(nil, uint64(l.ID))) {
+			return fmt.Errorf("the leader's snapshot lacks lease %x", l.ID)
+		}
+	}
+	return nil
 }
 
 // settings passes the transport's settings on to the members.

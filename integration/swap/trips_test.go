@@ -84,6 +84,21 @@ func (t *trips) leader(ctx context.Context) (leads, follows *cluster.Member) {
 	return leads, follows
 }
 
+// clients are one of the leader, and one of that follower. They last as long as ctx.
+func (t *trips) clients(ctx context.Context) (leads, follows *clientv3.Client) {
+	t.Helper()
+	of := func(m *cluster.Member) *clientv3.Client {
+		c, err := m.Client()
+		if err != nil {
+			t.Fatal(err)
+		}
+		context.AfterFunc(ctx, func() { c.Close() })
+		return c
+	}
+	l, f := t.leader(ctx)
+	return of(l), of(f)
+}
+
 // transfer has a follower lead.
 func (t *trips) transfer(ctx context.Context) error {
 	_, follows := t.leader(ctx)
@@ -105,17 +120,7 @@ const leaseTTL = 1200
 
 // leases are granted and revoked at a follower, and the leader is asked about them at once.
 func (t *trips) leases(ctx context.Context) error {
-	leads, follows := t.leader(ctx)
-	grants, err := follows.Client()
-	if err != nil {
-		return err
-	}
-	defer grants.Close()
-	renews, err := leads.Client()
-	if err != nil {
-		return err
-	}
-	defer renews.Close()
+	renews, grants := t.clients(ctx)
 	var errs []error
 	for i := range 30 {
 		l, err := grants.Grant(ctx, leaseTTL)

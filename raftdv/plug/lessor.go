@@ -3,11 +3,9 @@ package plug
 import (
 	"cmp"
 	"context"
-	"math"
 	"net/http"
 	"slices"
 	"sync"
-	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
@@ -18,12 +16,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-const (
-	// The fields of etcd's InternalRaftRequest that grant and revoke a lease.
-	fieldLeaseGrant, fieldLeaseRevoke = 8, 9
-	// maxLeaseWait is as long as etcd waits for its own entries to be applied.
-	maxLeaseWait = time.Second
-)
+// The fields of etcd's InternalRaftRequest that grant and revoke a lease.
+const fieldLeaseGrant, fieldLeaseRevoke = 8, 9
 
 // Lessor stands in front of the patched server's lessor. A follower's client may know of entries that the leader has not
 // applied, up to raftdv.Transport.Floor. So each answer about leases waits for those of them that could change it (C4).
@@ -99,31 +93,10 @@ func (l *Lessor) lastChange(wanted func(lease.LeaseID) bool) uint64 {
 	return 0
 }
 
-// await reports whether the entries up to index, or up to the floor if that is lower, were applied within maxLeaseWait.
-func (l *Lessor) await(ctx context.Context, index uint64) bool {
-	if l.server == nil || index == 0 {
-		return true
-	}
-	t, ok := l.server.PeerTransport().(replacement)
-	if !ok {
-		return true
-	}
-	if index = min(index, t.Floor()); index <= l.server.AppliedIndex() {
-		return true
-	}
-	select {
-	case <-l.server.ApplyWait(index):
-		return true
-	case <-ctx.Done():
-	case <-time.After(maxLeaseWait):
-	}
-	return false
-}
-
 // Renew waits for the grant or the revocation of this lease only. A client's renewals are served one after the other: if each
 // waited a round trip for what others do, its leases would run out. After lease.ErrNotPrimary etcd tries again.
 func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
-	if !l.await(context.Background(), l.lastChange(func(changed lease.LeaseID) bool { return changed == id })) {
+	if !await(context.Background(), l.server, l.lastChange(func(changed lease.LeaseID) bool { return changed == id })) {
 		return -1, lease.ErrNotPrimary
 	}
 	return l.Lessor.Renew(id)
@@ -131,18 +104,14 @@ func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
 
 // Leases waits for all grants and revocations. After a second it lists what it has, as every member of etcd does at once.
 func (l *Lessor) Leases() []*lease.Lease {
-	l.await(context.Background(), l.lastChange(func(lease.LeaseID) bool { return true }))
+	await(context.Background(), l.server, l.lastChange(func(lease.LeaseID) bool { return true }))
 	return l.Lessor.Leases()
 }
 
-// AwaitFloor is called by the patched server before it says how long a lease lasts and which keys it has, which any entry may
-// change. It reports whether the floor was applied within a second.
-func (l *Lessor) AwaitFloor(ctx context.Context) bool { return l.await(ctx, math.MaxUint64) }
-
-// Handler is next, etcd's handler for what other members ask about leases, with AwaitFloor for those questions.
+// Handler is next, etcd's handler for what other members ask about leases, with AwaitFloor before a time to live.
 func (l *Lessor) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == leasehttp.LeaseInternalPrefix && !l.AwaitFloor(r.Context()) {
+		if r.URL.Path == leasehttp.LeaseInternalPrefix && !AwaitFloor(r.Context(), l.server) {
 			http.Error(w, leasehttp.ErrLeaseHTTPTimeout.Error(), http.StatusRequestTimeout)
 			return
 		}

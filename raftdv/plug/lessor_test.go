@@ -102,7 +102,7 @@ func TestLessorWaits(t *testing.T) {
 		waits("a renewal", tc.renewal, err == nil)
 		l.Leases()
 		waits("a list", tc.list, true)
-		waits("a time to live", tc.ttl, l.AwaitFloor(t.Context()))
+		waits("a time to live", tc.ttl, AwaitFloor(t.Context(), s))
 		waits("a forwarded time to live", tc.ttl, forward(l, leasehttp.LeaseInternalPrefix) == http.StatusNotFound)
 		waits("a forwarded renewal, on its way to Renew,", 0, forward(l, leasehttp.LeasePrefix) == http.StatusNotFound)
 	}
@@ -125,7 +125,7 @@ func TestLessorStuck(t *testing.T) {
 			t.Errorf("a time to live: status %d", code)
 		}
 		l.Leases()
-		if took := time.Since(begin); took != 3*maxLeaseWait {
+		if took := time.Since(begin); took != 3*maxFloorWait {
 			t.Errorf("three waits took %v", took)
 		}
 	})
@@ -148,7 +148,7 @@ func TestLessorAside(t *testing.T) {
 	stock.Wrap(&lease.FakeLessor{}, reading{&rafthttp.Transport{}})
 	for _, l := range []*Lessor{&bare, &stock} {
 		store(t, l, 10, requests{revoke(1)})
-		if !l.AwaitFloor(t.Context()) {
+		if !AwaitFloor(t.Context(), l.server) {
 			t.Errorf("%T has a floor", l.server)
 		}
 	}
