@@ -4,10 +4,9 @@
 // The module cache is read-only to Go's overlays too, so patch copies
 // go.etcd.io/etcd/server/v3, at the version that go.mod names, to an ignored
 // folder and changes what edits.go lists: the server hands its transport to
-// dvplug.New and tells dvplug before it proposes. It says what it has stored, reads through dvplug.Read,
-// and calls dvplug.AwaitFloor before a snapshot.
+// dvplug.New and tells dvplug before it proposes. It says what it has stored, and reads through dvplug.Read.
 //
-// A new leader gives leases more time, and answers about them wait for what followers may know early (dvplug.Lessor).
+// A new leader gives leases more time, and answers about them and snapshots wait for what followers may know early (dvplug.Lessor).
 // A leader that has stood still asks whether it still leads before it touches a lease (dvplug.Ticks).
 //
 // HandleDebug, HandleServices and ServeMetrics show the transport's state and serve its admin API on the

@@ -22,7 +22,10 @@ package etcdserver` + hookImport + `
 
 func init() { dvplug.MarkHooked(%q) }
 
-// PeerTransport is for dvplug.Server.
+// PluggedLessor is for snapshots.
+func (s *EtcdServer) PluggedLessor() *dvplug.Lessor { return &s.r.lessor }
+
+// PeerTransport is for dvplug.Read and dvplug.Lessor.
 func (s *EtcdServer) PeerTransport() any { return s.r.transport }
 
 // Position is for dvplug.New: the term and the id of the last entry that the log on disk has.
@@ -48,8 +51,8 @@ var edits = []struct {
 	{"etcdserver/read/read.go", `(?m)^(func \(r \*Read\)) LinearizableReadNotify(\(ctx context\.Context\) error \{)$`, "${1} LinearizableReadNotify${2} return dvplug.Read(ctx, r.server, r.notify) }; ${1} notify${2}", 1},
 	{"etcdserver/server.go", `(?ms)^\tsrv\.lessor = lease\.NewLessor\(.*?^\t\}\)$`, "${0}; srv.lessor = srv.r.lessor.Wrap(srv.lessor, srv)", 1},
 	{"etcdserver/server.go", `leasehttp\.NewHandler\(s\.lessor, s\.ApplyWaitCommit\)`, "s.r.lessor.Handler(${0})", 1},
-	{"etcdserver/v3_server.go", `(?m)^(\t\t)(le := s\.lessor\.Lookup\(lease\.LeaseID\(r\.ID\)\))$`, "${1}if !dvplug.AwaitFloor(ctx, s) { return nil, errors.ErrTimeoutWaitAppliedIndex }; ${2}", 1},
-	{"etcdserver/api/v3rpc/maintenance.go", `(?m)^func \(ms \*maintenanceServer\) Snapshot\(.*, srv pb\.Maintenance_SnapshotServer\) error \{$`, "${0} dvplug.AwaitFloor(srv.Context(), ms.bg)", 1},
+	{"etcdserver/v3_server.go", `s\.leaseTimeToLive\(ctx, r\)`, "s.r.lessor.TimeToLive(ctx, r, s.leaseTimeToLive)", 1},
+	{"etcdserver/api/v3rpc/maintenance.go", `(?m)^func \(ms \*maintenanceServer\) Snapshot\(.*, srv pb\.Maintenance_SnapshotServer\) error \{$`, "${0} ms.bg.(*etcdserver.EtcdServer).PluggedLessor().AwaitFloor(srv.Context())", 1},
 	{"etcdserver/raft.go", `(?m)^type raftNode struct \{$`, "${0} ticks dvplug.Ticks; lessor dvplug.Lessor", 1},
 	{"etcdserver/raft.go", `(?m)^\tr\.latestTickTs = time\.Now\(\)$`, "${0}; r.ticks.Tick(r.latestTickTs, r.heartbeat)", 1},
 	{"etcdserver/server.go", `(?m)^\treturn latestTickTs\.Add\(threshold\)\.After\(time\.Now\(\)\)$`, "${0} && s.r.ticks.Steady(s.Cfg.ElectionTimeout())", 1},

@@ -21,11 +21,12 @@ const (
 // certain, also those that are renewed here before that.
 func (l *Lessor) Promote(electionTimeout time.Duration) {
 	extend := electionTimeout
-	if t, ok := l.server.PeerTransport().(replacement); ok && fast(t.State().Elections) {
+	if t := l.transport(); t != nil && fast(t.State().Elections) {
 		extend *= deposedWithin
 		l.Lessor.(interface{ RenewFrom(time.Time) }).RenewFrom(time.Now().Add(extend)) // the same patch adds it
 	}
 	l.Lessor.Promote(extend)
+	l.setPromoted(true)
 }
 
 func fast(e *raftdv.ElectionState) bool { return e != nil && e.Wanted == election.On.String() }
