@@ -34,7 +34,8 @@ var accidents = []accident{
 	}},
 	{"the last writes are lost", func(ctx context.Context, m *cluster.Member, _ func(time.Duration) error) error {
 		back, err := keepRunning(m)
-		err = errors.Join(err, applies(ctx, m, 10))
+		// Twice: what it has missed in the pause it applies in one go, and maybe before it has told anybody of it.
+		err = errors.Join(err, applies(ctx, m, 10), applies(ctx, m, 10))
 		m.Kill()
 		return errors.Join(err, back())
 	}},
