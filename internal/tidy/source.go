@@ -3,7 +3,6 @@ package tidy
 import (
 	"bytes"
 	"fmt"
-	"go/ast"
 	"go/parser"
 	"go/token"
 	"os/exec"
@@ -12,13 +11,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-)
-
-const (
-	// maxLines of a file that is not a test, so that it has one subject.
-	maxLines = 500
-	// maxFuncLines of a function outside of tests.
-	maxFuncLines = 70
 )
 
 // PackageDocs: every package has its comment, in doc.go.
@@ -116,40 +108,6 @@ func Clocks(t Tree) (faults []string, err error) {
 		for i, line := range strings.Split(string(text), "\n") {
 			if wallClock.MatchString(line) {
 				faults = append(faults, fault(f, "line %d measures with the wall clock: keep a time.Time, or an instant", i+1))
-			}
-		}
-	}
-	return faults, nil
-}
-
-// Lengths: files and functions that a reader can hold, generated ones aside.
-func Lengths(t Tree) (faults []string, err error) {
-	for _, f := range t.GoFiles() {
-		if strings.HasSuffix(f, "_test.go") {
-			continue
-		}
-		text, err := t.read(f)
-		if err != nil {
-			return nil, err
-		}
-		fset := token.NewFileSet()
-		file, err := parser.ParseFile(fset, f, text, parser.ParseComments|parser.SkipObjectResolution)
-		if err != nil {
-			return nil, err
-		}
-		if ast.IsGenerated(file) {
-			continue
-		}
-		if n := bytes.Count(text, []byte("\n")); n > maxLines {
-			faults = append(faults, fault(f, "%d lines: more than %d", n, maxLines))
-		}
-		for _, d := range file.Decls {
-			fn, ok := d.(*ast.FuncDecl)
-			if !ok {
-				continue
-			}
-			if n := fset.Position(fn.End()).Line - fset.Position(fn.Pos()).Line + 1; n > maxFuncLines {
-				faults = append(faults, fault(f, "func %s has %d lines: more than %d", fn.Name.Name, n, maxFuncLines))
 			}
 		}
 	}

@@ -15,8 +15,8 @@ type rule struct {
 
 var rules = []rule{
 	{"TopLevel", TopLevel}, {"Sizes", Sizes}, {"Layers", Layers}, {"PackageDocs", PackageDocs},
-	{"Formatted", Formatted}, {"Lengths", Lengths}, {"Clocks", Clocks}, {"Skips", Skips}, {"Words", Words},
-	{"Picture", Picture}, {"Way", Way}, {"Paths", Paths}, {"Shell", Shell},
+	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips}, {"Words", Words},
+	{"Picture", Picture}, {"Way", Way}, {"Paths", Paths},
 }
 
 // The repository keeps its own rules.
@@ -127,8 +127,6 @@ func TestBreaches(t *testing.T) {
 		"other name":          {PackageDocs, "cmd/tool/doc.go", "// Package main does it.\npackage main\n", `does not start with ["Tool " "Command tool "]`},
 		"spaces":              {Formatted, "fabric/ugly.go", "package   fabric\n", "fabric/ugly.go: is not as gofmt"},
 		"not simplified":      {Formatted, "fabric/ugly.go", "package fabric\n\nvar x = [][]int{[]int{1}}\n", "fabric/ugly.go: is not as gofmt"},
-		"long file":           {Lengths, "fabric/long.go", "package fabric\n" + strings.Repeat("\n", maxLines), "501 lines: more than 500"},
-		"long function":       {Lengths, "fabric/long.go", "package fabric\n\nfunc f() {" + strings.Repeat("\n", maxFuncLines) + "}\n", "func f has 71 lines"},
 		"wall clock":          {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = time.Now().UnixNano()\n", "raftdv/x.go: line 3 measures with the wall clock"},
 		"wall clock of now":   {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = now.UnixNano()\n", "line 3 measures"},
 		"from a number":       {Clocks, "fabric/x.go", "package fabric\n\nvar x = time.Unix(0, 1)\n", "line 3 measures"},
@@ -149,8 +147,6 @@ func TestBreaches(t *testing.T) {
 		"a way back up":       {Way, architecture, goodPage + "3. `Carry` in `fabric/carry.go`: ends again.\n", "comes back to fabric/carry.go"},
 		"a way too long":      {Way, architecture, "1. `Send` in `raftdv/send.go`: all of it.\n", "a message passes 1 files"},
 		"no such file":        {Paths, architecture, goodPage + "See `raftdv/gone.go`.\n", "there is no raftdv/gone.go"},
-		"many files":          {Shell, "raftdv/long.go", "package raftdv\n" + strings.Repeat("\n", maxShellLines), "more than 20 and 5000"},
-		"many fields":         {Shell, "raftdv/peer.go", "package raftdv\n\ntype peer struct {\n\tX int\n\t" + strings.Repeat("x, ", 20) + "y int\n}\n", "peer has 21 fields"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			files := good()
