@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"net/http"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -107,12 +108,20 @@ type Config struct {
 	//
 	// A leader that did not would answer from before a write that a client of another member knows of.
 	OneRoundTrip bool
-	// Position returns the term and the id of the last entry that this member's log has on disk, before
-	// raft is started. With it members notice when a disk has less than it had, and mend that; by setting it a program says that
-	// it calls Transport.Stored for every Ready. Default unknown: until raft has shown it, this member is not nominated.
+	// Rollback says what happens when a member starts with less on its disk than it had. Default RollbackDetect. It needs Position.
+	Rollback Rollback
+	// Position returns the term and the id of the last entry that this member's log has on disk, before raft is started. A program
+	// that sets it must call Transport.Stored for every Ready. Default unknown: rollbacks are not detected, and this member is not
+	// nominated until raft has shown its position.
 	Position func() (term, lastTerm, lastIndex uint64)
-	// Copied is called if another process of this member answers at a URL: both have copies of one data folder, and this one,
-	// which started later, has to end. Default: nobody looks. KnownAs returns the peer URLs by which the others know this member.
+	// Fatal is called when this member must stop because raft would panic on its rolled-back log. The error is a *RollbackError.
+	// Default: the error is sent to Transport.ErrorC.
+	Fatal func(error)
+	// StateHandler serves StatePath in Transport.Handler, so that a program can compare its state machine with its peers'. A program
+	// that sets it with RollbackRecover starts unverified, and must call Transport.SetUnverified. Default none.
+	StateHandler http.Handler
+	// Copied is called if another process of this member answers at a URL: both have copies of one data directory, and this
+	// one started later. Default: nobody looks. KnownAs returns the peer URLs by which the others know this member.
 	// Default: Transport.URLs.
 	Copied  func(url string)
 	KnownAs func() types.URLs
@@ -172,6 +181,9 @@ const (
 func (c Config) withDefaults() Config {
 	if len(c.Fabrics) == 0 {
 		c.Fabrics = DefaultFabrics(c.ShmDir)
+	}
+	if c.Rollback == RollbackOff {
+		c.Position = nil
 	}
 	if c.lookup == nil {
 		c.lookup = net.DefaultResolver.LookupNetIP
@@ -257,6 +269,12 @@ func (c Config) Validate() error {
 	}
 	if c.OneRoundTrip && c.Members == nil {
 		errs = append(errs, errors.New("OneRoundTrip needs to know the members: set Members"))
+	}
+	if c.Rollback > RollbackOff {
+		errs = append(errs, fmt.Errorf("Rollback is %d: use RollbackDetect, RollbackRecover or RollbackOff", c.Rollback))
+	}
+	if c.Rollback == RollbackRecover && c.Position == nil {
+		errs = append(errs, errors.New("RollbackRecover needs to know where the log ends: set Position"))
 	}
 	if c.Claims && c.Members == nil || c.HoldExposed && !c.Claims {
 		errs = append(errs, errors.New("HoldExposed needs Claims, and Claims needs Members: set them"))

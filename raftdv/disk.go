@@ -11,11 +11,70 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/durable"
+	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 	"github.com/raftdv/dv/raftdv/member"
 )
+
+// Rollback says what a Transport does about a member that starts with less on its disk than it had.
+type Rollback uint8
+
+const (
+	// RollbackDetect names the member in the log, the state and the metrics. It delays nothing and never changes the leader. Where
+	// raft would panic, the member's Config.Fatal is called instead.
+	RollbackDetect Rollback = iota
+	// RollbackRecover also keeps the member from voting until it has caught up, and has the leader hand over so that it can. Every
+	// member that starts waits for its peers, for one election timeout at most. Only the log is recovered: a program whose state
+	// machine can be restored apart from the log must verify it; see Config.StateHandler.
+	RollbackRecover
+	// RollbackOff leaves rollbacks to raft.
+	RollbackOff
+)
+
+// StatePath is the path under a peer URL at which Config.StateHandler is served.
+const StatePath = "/raft/dv-state"
+
+// A RollbackError reports that the leader counts on entries that this member acknowledged and no longer has.
+type RollbackError struct {
+	Leader types.ID
+	// Commit is the index that the leader told this member to commit, and LastIndex is where the member's log ends.
+	Commit, LastIndex uint64
+}
+
+func (e *RollbackError) Error() string {
+	return fmt.Sprintf("this member was rolled back: it had acknowledged the log up to index %d to leader %s, but its log ends at index %d",
+		e.Commit, e.Leader, e.LastIndex)
+}
+
+// SetUnverified records whether the program doubts that its state machine belongs to the cluster's log. While it does, this member
+// does not campaign. It has no effect without RollbackRecover.
+func (t *Transport) SetUnverified(unverified bool) {
+	t.engine.input(func(m *member.Engine, now ordered.Instant) { m.SetUnverified(now, unverified) })
+}
+
+// RolledBack reports whether this member is known to have started with less on its disk than it had.
+func (t *Transport) RolledBack() bool {
+	t.engine.mu.Lock()
+	defer t.engine.mu.Unlock()
+	return t.engine.m.RolledBack()
+}
+
+// fatal tells the program that this member must stop.
+func (t *Transport) fatal(err error) {
+	if t.cfg.Fatal != nil {
+		t.cfg.Fatal(err)
+		return
+	}
+	t.lg.Error("this member must stop", zap.String("local-member-id", t.ID.String()), zap.Error(err))
+	select {
+	case t.ErrorC <- err:
+	default:
+	}
+}
 
 // recall gives the engine what an earlier process knew of others, and how far the log goes.
 func (g *engine) recall() {
@@ -31,6 +90,7 @@ func (g *engine) recall() {
 	}
 	if g.t.cfg.Position != nil {
 		g.m.Position(g.t.cfg.Position())
+		g.m.SetUnverified(g.now(), g.t.cfg.StateHandler != nil)
 	}
 }
 
@@ -58,7 +118,7 @@ type DiskReturn struct {
 	Time   time.Time `json:"time"`
 	Had    Spot      `json:"had"`
 	Has    Spot      `json:"has"`
-	// Mended: it has caught up since. Until then it does not vote, and what it has does not count. Waits is what it waits for, if
+	// Mended: it has caught up since. With RollbackRecover it does not vote until then. Waits is what it waits for, if
 	// that is known.
 	Mended bool   `json:"mended"`
 	Waits  string `json:"waits,omitempty"`
@@ -123,6 +183,10 @@ func (g *engine) disk(v *member.DiskEvent) {
 }
 
 func (g *engine) tellDisk(o *told) {
+	if v := o.disk; v.Kind == member.DiskFatal {
+		g.t.fatal(&RollbackError{Leader: types.ID(v.Other), Commit: v.Had.LastIndex, LastIndex: v.Has.LastIndex})
+		return
+	}
 	kind, text := diskKinds[o.disk.Kind], diskText(o.disk)
 	happened.add(Event{Time: o.at, Member: g.t.ID.String(), Peer: o.disk.Member.String(), Disk: &DiskEvent{kind.name, text}})
 	g.t.lg.Log(kind.level, text, zap.String("local-member-id", g.t.ID.String()))
@@ -152,7 +216,7 @@ func diskText(v *member.DiskEvent) string {
 		}
 		return fmt.Sprintf("%s promises nothing until it has heard %s: nobody else may know what it forgot", who, strings.Join(missing, " and "))
 	}
-	return fmt.Sprintf("%s cannot catch up while member %s leads, which is stock etcd: run etcdctl move-leader there", who, v.Other)
+	return fmt.Sprintf("%s cannot catch up while member %s leads, which is stock etcd or does not recover members: run etcdctl move-leader there", who, v.Other)
 }
 
 // diskReturns are those of this member and of its peers, Returns 0 for who never came back with less.

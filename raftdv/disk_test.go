@@ -87,7 +87,7 @@ func TestDiskEvents(t *testing.T) {
 	}{
 		{member.DiskEvent{Kind: member.DiskWentBack, Had: spot(7, 0, 139), Has: spot(7, 6, 38)}, "member 2 had its log up to 139, and came back with 38 (term 6)", false, false},
 		{member.DiskEvent{Kind: member.DiskWaits, Missing: []fabric.MemberID{3, 4}}, "member 2 promises nothing until it has heard member 3 and member 4: nobody else may know what it forgot", false, true},
-		{member.DiskEvent{Kind: member.DiskStock, Other: 1}, "member 2 cannot catch up while member 1 leads, which is stock etcd: run etcdctl move-leader there", false, true},
+		{member.DiskEvent{Kind: member.DiskStock, Other: 1}, "member 2 cannot catch up while member 1 leads, which is stock etcd or does not recover members: run etcdctl move-leader there", false, true},
 		{member.DiskEvent{Kind: member.DiskStays}, "stays leader although member 2 cannot catch up: no other voter is there", false, true},
 		{member.DiskEvent{Kind: member.DiskStays, Other: 3, Lacks: 5000}, "stays leader although member 2 cannot catch up: member 3 lacks 5000 entries", false, true},
 		{member.DiskEvent{Kind: member.DiskHandover, Other: 3}, "hands over to member 3, so that member 2 can catch up", false, false},

@@ -88,6 +88,7 @@ func (g *engine) init(t *Transport) error {
 	g.record.disks = map[fabric.MemberID]DiskReturn{}
 	cfg := member.Config{
 		Self: t.member(), Incarnation: t.incarnation, Rafthttp: !t.cfg.Require, Agreed: t.cfg.Delivery == DeliveryAgreed, Youth: youth, ElectionTimeout: t.cfg.ElectionTimeout,
+		Recover: t.cfg.Rollback == RollbackRecover,
 		Order: ordered.EndpointConfig{
 			Settings: ordered.Settings{Settings: barrier.Settings{Self: t.member(), Incarnation: t.incarnation, ExternalConfig: true, NewMember: true}},
 			Detector: barrier.DetectorConfig{SuspectAfter: member.SuspectAfter},

@@ -129,7 +129,7 @@ func (n *node) memberConfig() shipped.Config {
 		}
 	}
 	if c.Disks > 0 {
-		cfg.ElectionTimeout = electionTicks * raftTick
+		cfg.ElectionTimeout, cfg.Recover = electionTicks*raftTick, true
 	}
 	if n.m.isEarly() {
 		cfg.OneRoundTrip = electionTicks * raftTick

@@ -76,7 +76,7 @@ func TestReturns(t *testing.T) {
 	for ; done < *returns && !t.Failed(); done++ {
 		t.Run(fmt.Sprint(done+1), func(t *testing.T) {
 			dir := evidence(t)
-			s := startTrips(t, cluster.Config{Binary: p.dv, Dir: filepath.Join(dir, "cluster")}, time.Second)
+			s := startTrips(t, cluster.Config{Binary: p.dv, Env: recovering, Dir: filepath.Join(dir, "cluster")}, time.Second)
 			var names []string
 			for _, i := range rand.Perm(len(accidents)) {
 				s.step(accidents[i].name, func(ctx context.Context) error { return s.returns(ctx, accidents[i]) })

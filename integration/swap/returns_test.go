@@ -43,10 +43,13 @@ func keep(m *cluster.Member) (back func() error, err error) {
 	}, os.CopyFS(copied, os.DirFS(m.DataDir()))
 }
 
+// recovering is the environment of members with --dv-rollback=recover. Stock etcd ignores it.
+var recovering = map[string]string{"ETCD_DV_ROLLBACK": "recover"}
+
 // mending starts a cluster that mends its members' disks.
 func mending(t *testing.T, dv string) *cluster.Cluster {
 	t.Helper()
-	c, err := cluster.New(t.Context(), cluster.Config{Binary: dv})
+	c, err := cluster.New(t.Context(), cluster.Config{Binary: dv, Env: recovering})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -168,7 +171,7 @@ func TestCopiedFolder(t *testing.T) {
 		c.Members()[1+rand.IntN(2)].Kill()
 	})
 	const here, there = "http://127.0.0.1:0", "http://127.0.0.1:1"
-	out, err := exec.CommandContext(ctx, dv, "--name="+m.Name, "--data-dir="+filepath.Join(m.Dir, "copy"), "--listen-peer-urls="+here, "--listen-client-urls="+here,
+	out, err := exec.CommandContext(ctx, dv, "--dv-rollback=recover", "--name="+m.Name, "--data-dir="+filepath.Join(m.Dir, "copy"), "--listen-peer-urls="+here, "--listen-client-urls="+here,
 		"--initial-advertise-peer-urls="+there, "--advertise-client-urls="+there, "--initial-cluster="+m.Name+"="+there).CombinedOutput()
 	if want := `"answers-at":"` + m.PeerURL + `","this-one-at":["` + there; ctx.Err() != nil || !bytes.Contains(out, []byte(want)) {
 		t.Errorf("%v: no %s in\n%s", err, want, out)

@@ -62,12 +62,15 @@ func Remove(file string) error {
 	return os.Remove(file)
 }
 
+// ClockIncarnation returns the incarnation of a process that starts at now and has no record of earlier ones.
+func ClockIncarnation(now time.Time) uint64 { return uint64(max(now.UnixMicro(), 1)) }
+
 // NextIncarnation returns a number above every one that this member used before:
 // one more than the file holds, and at least the clock in microseconds, so that
 // a member whose disk was lost still rises. The new number is on disk before it is
 // returned. Without a file the clock decides.
 func NextIncarnation(file string, now time.Time) (uint64, error) {
-	next := uint64(max(now.UnixMicro(), 1))
+	next := ClockIncarnation(now)
 	if file == "" {
 		return next, nil
 	}

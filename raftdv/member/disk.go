@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/wire"
 )
 
@@ -15,6 +16,9 @@ import (
 // others count on, and it knows nothing of them. So the others remember how far each member has come, and one that starts
 // asks them before it promises anything. If it has less than it had it answers no leader that may count on what it forgot,
 // until somebody was elected in a later term: a new leader asks each follower anew what it has. The leader sees to that.
+//
+// That is Config.Recover. Without it members ask and answer in the same way, but only to report the rollback: raft's messages
+// pass as they would without the question, except for the heartbeat that would make raft panic.
 //
 // docs/decisions/0010-old-disks.md has the rules, and why each is needed.
 type disk struct {
@@ -37,6 +41,12 @@ type disk struct {
 	askAt   time.Duration // a leader that is no peer is not asked before to hand over
 	stock   uint64        // the term for which it was said that a stock member leads
 
+	// unverified is true while the program doubts its state machine; see SetUnverified.
+	unverified bool
+	// fatal is the first heartbeat that would have made raft panic, and fatalReported is true once DiskFatal was emitted for it.
+	fatal         accepted
+	fatalReported bool
+
 	// Of the logs of leaders.
 	accepted accepted // so much of a leader's log is here
 	vouched  accepted // so much of it was here, says a leader that cannot remember
@@ -56,7 +66,23 @@ const (
 )
 
 // isWhole reports whether this member may promise whatever raft does.
-func (e *Engine) isWhole() bool { return e.disk == nil || !e.disk.asking && !e.disk.back }
+func (e *Engine) isWhole() bool {
+	return e.disk == nil || !e.cfg.Recover || !e.disk.asking && !e.disk.back
+}
+
+// SetUnverified records whether the program doubts that its state machine belongs to the cluster's log. While it does, the member
+// does not campaign, so that it cannot lead or send snapshots, and it tells no peer that it was rolled back, because what the member remembers may be of
+// another history. It has no effect without Config.Recover.
+func (e *Engine) SetUnverified(now ordered.Instant, unverified bool) {
+	e.begin(now)
+	if d := e.disk; d != nil && e.cfg.Recover && d.unverified != unverified {
+		d.unverified, e.news = unverified, true
+		e.abstain()
+	}
+}
+
+// RolledBack reports whether this process is known to have started with less than an earlier one had.
+func (e *Engine) RolledBack() bool { return e.disk != nil && e.disk.forgot }
 
 // otherVoters are those that are asked; nil: nobody knows yet who they are.
 func (e *Engine) otherVoters() []fabric.MemberID {
@@ -107,14 +133,25 @@ func (e *Engine) tellBack() {
 	d := e.disk
 	e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskWentBack, Member: e.cfg.Self, Had: d.had, Has: d.start})
 	e.news = true
-	e.abstain("disk went back")
+	e.abstain()
 }
 
-func (e *Engine) abstain(why string) {
-	if e.arbiter != nil {
-		e.arbiter.Abstain(e.now.Mono, why)
-		e.takeArbiter()
+// abstain tells the arbiter whether this member must stay out of elections now, and why.
+func (e *Engine) abstain() {
+	if e.arbiter == nil || !e.cfg.Recover {
+		return
 	}
+	why := ""
+	switch d := e.disk; {
+	case d.asking:
+		why = "asks"
+	case d.back:
+		why = "disk went back"
+	case d.unverified:
+		why = "database not verified"
+	}
+	e.arbiter.Abstain(e.now.Mono, why)
+	e.takeArbiter()
 }
 
 // judge ends what is over: the question, and the time in which this member may promise little.
@@ -127,15 +164,33 @@ func (e *Engine) judge() {
 		if d.asking = false; d.back {
 			e.tellBack()
 		} else {
-			e.abstain("")
+			e.abstain()
 		}
 		_ = e.beginViews() // BeginViews has tried
 	}
-	if d.back && !d.asking && d.spot.LastTerm > d.bar {
+	if d.back && !d.asking && e.hasCaughtUp() {
 		d.back, e.news, d.mendedUntil = false, true, e.now.Mono+calmTimeouts*e.cfg.ElectionTimeout
 		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskMended, Member: e.cfg.Self, Took: e.now.Mono - d.began})
-		e.abstain("")
+		e.abstain()
 	}
+	if d.fatal.term != 0 && !d.fatalReported {
+		// A leader that has answered has seen this member's position, and so names it after it has exited.
+		if p := e.peer(d.fatal.leader); !d.asking || p == nil || p.hasSaid() {
+			d.fatalReported = true
+			had := wire.Spot{Term: d.fatal.term, LastIndex: d.fatal.index}
+			e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskFatal, Member: e.cfg.Self, Other: d.fatal.leader, Had: had, Has: d.spot})
+		}
+	}
+}
+
+// hasCaughtUp reports whether a rolled-back member has made up for its loss.
+func (e *Engine) hasCaughtUp() bool {
+	d := e.disk
+	if d.spot.LastTerm > d.bar {
+		return true
+	}
+	// Without recovery nobody arranges a new term, so it is enough that the log has grown to what it was.
+	return !e.cfg.Recover && d.start.Before(d.spot) && !d.spot.Before(d.had)
 }
 
 // dueDisk is when advanceDisk has something to do.
@@ -199,8 +254,10 @@ func (e *Engine) mayBeSent(msgs []*raftpb.Message) []*raftpb.Message {
 		case raftpb.MsgPreVote, raftpb.MsgPreVoteResp: // of a term that may never be
 			continue
 		case raftpb.MsgTimeoutNow:
-			msgs = slices.Clone(msgs)
-			msgs[i] = e.toSuccessor(m)
+			if e.cfg.Recover {
+				msgs = slices.Clone(msgs)
+				msgs[i] = e.toSuccessor(m)
+			}
 		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 			d.leads, d.commit = max(d.leads, m.GetTerm()), max(d.commit, m.GetCommit())
 			e.noteLeader(m.GetTerm())
@@ -214,7 +271,7 @@ func (e *Engine) mayBeSent(msgs []*raftpb.Message) []*raftpb.Message {
 		}
 		d.spot.Term = max(d.spot.Term, m.GetTerm())
 	}
-	if e.isWhole() && e.now.Mono >= d.began+e.cfg.ElectionTimeout {
+	if !e.cfg.Recover || e.isWhole() && !d.unverified && e.now.Mono >= d.began+e.cfg.ElectionTimeout {
 		return msgs
 	}
 	return slices.DeleteFunc(slices.Clone(msgs), func(m *raftpb.Message) bool { return !e.maySay(m) })
@@ -232,6 +289,9 @@ func (e *Engine) maySay(m *raftpb.Message) bool {
 		}
 		return e.owesNothing(p)
 	case raftpb.MsgVote:
+		if d.unverified {
+			return false
+		}
 		if d.back && !d.asking {
 			return e.mayVote(m)
 		}
@@ -261,7 +321,16 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 	case raftpb.MsgHeartbeat:
 		e.hearStock(m)
 		e.hearStranger(m)
+		e.reportNoHandover(m)
 		e.noteLeader(m.GetTerm())
+		if !e.cfg.Recover && m.GetCommit() > d.spot.LastIndex && m.GetTerm() >= max(d.spot.Term, d.led) {
+			// A leader commits no more at a follower than the follower has acknowledged, and committed entries are never cut.
+			if d.fatal.term == 0 {
+				d.fatal = accepted{fabric.MemberID(m.GetFrom()), m.GetTerm(), m.GetCommit()}
+			}
+			e.judge()
+			return false
+		}
 		shared := uint64(0)
 		if d.spot.LastTerm == m.GetTerm() {
 			shared = d.spot.LastIndex
@@ -272,6 +341,11 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 		if m.GetCommit() > shared {
 			m.Commit = &shared
 		}
+	}
+	if !e.cfg.Recover {
+		return true
+	}
+	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		return e.mayHearOf(m)
 	case raftpb.MsgVoteResp: // raft campaigns also when its requests stay here, and would count a late vote for an earlier process
@@ -279,7 +353,7 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 			Type: raftpb.MsgVote.Enum(), From: m.To, To: m.From, Term: m.Term, LogTerm: new(d.spot.LastTerm), Index: new(d.spot.LastIndex),
 		})
 	case raftpb.MsgTimeoutNow:
-		return e.succeeds(m) && e.isWhole()
+		return e.succeeds(m) && e.isWhole() && !d.unverified
 	}
 	return true
 }

@@ -103,17 +103,19 @@ func (e *Engine) rowMemory(p *peer, row *fabric.Row) error {
 	case !r.said.Asks:
 		if r.judge(s.Start, d.spot.Term); r.bar != 0 { // this member may be the only one that knows, and may end
 			d.saveAt = e.now.Mono + 1
+			if !e.cfg.Recover { // the peer may exit before it says so itself
+				e.reportRollback(p, r.past, s.Start)
+			}
 		}
 	}
 	if s.Asks && (!r.said.Asks || e.now.Mono >= r.answerAt+e.cfg.ElectionTimeout/(2*repeats)) {
 		r.answerAt = e.now.Mono
 		e.rows.promptOn(p.route, p.id)
 	}
-	if s.Back && r.toldOf != row.Incarnation {
-		r.toldOf, r.backAt, r.back = row.Incarnation, e.now.Mono, true
-		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskWentBack, Member: p.id, Had: s.Had, Has: s.Start})
+	if s.Back {
+		e.reportRollback(p, s.Had, s.Start)
 	}
-	if r.back && s.Bar == 0 {
+	if r.back && r.bar == 0 {
 		r.back = false
 		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskMended, Member: p.id, Took: e.now.Mono - r.backAt})
 	}
@@ -126,6 +128,14 @@ func (e *Engine) rowMemory(p *peer, row *fabric.Row) error {
 	e.judge()
 	e.handOver(p)
 	return nil
+}
+
+// reportRollback names a rolled-back peer, once for each of its processes.
+func (e *Engine) reportRollback(p *peer, had, has wire.Spot) {
+	if r := p.remembered; r.toldOf != r.incarnation {
+		r.toldOf, r.backAt, r.back = r.incarnation, e.now.Mono, true
+		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskWentBack, Member: p.id, Had: had, Has: has})
+	}
 }
 
 // memoryLen is what has to be left for this member's section in its row. Only while somebody waits for it do others give
@@ -151,7 +161,7 @@ func (e *Engine) sayMemory() {
 		d.says.Back, d.says.Had = true, d.had
 	}
 	for _, p := range e.peers {
-		if r := p.remembered; r.said.Asks {
+		if r := p.remembered; r.said.Asks && (r.bar == 0 || !d.unverified) {
 			d.says.Answers = append(d.says.Answers, wire.Answer{Member: p.id, Incarnation: r.incarnation, Past: r.past, Bar: r.bar})
 		}
 	}
@@ -191,7 +201,16 @@ func (e *Engine) hearStock(m *raftpb.Message) {
 			e.wentBack(wire.Spot{Term: m.GetTerm(), LastIndex: m.GetCommit()})
 		}
 	}
-	if d.back && !d.asking && m.GetTerm() <= d.bar && d.stock != m.GetTerm() {
+}
+
+// reportNoHandover reports the sender of a heartbeat if this member waits for it to hand over and it will not: it is stock etcd, or
+// it has let pass the time in which a leader that recovers members would have done so.
+func (e *Engine) reportNoHandover(m *raftpb.Message) {
+	d, p := e.disk, e.peer(fabric.MemberID(m.GetFrom()))
+	if !e.cfg.Recover || p == nil || !p.isStock() && e.now.Mono < d.began+2*calmTimeouts*e.cfg.ElectionTimeout {
+		return
+	}
+	if d.back && !d.asking && m.GetTerm() >= d.spot.Term && m.GetTerm() <= d.bar && d.stock != m.GetTerm() {
 		d.stock = m.GetTerm()
 		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskStock, Member: e.cfg.Self, Other: p.id})
 	}
@@ -200,7 +219,7 @@ func (e *Engine) hearStock(m *raftpb.Message) {
 // handOver has this member's raft hand over, if it leads, and a peer has just said that it waits for another leader.
 func (e *Engine) handOver(back *peer) {
 	d, r := e.disk, back.remembered
-	if d.leads == 0 || d.leads != d.spot.Term || !e.isWhole() || r.said.Bar < d.leads || e.now.Mono < r.calmUntil || e.isHeld(back.id) {
+	if !e.cfg.Recover || d.leads == 0 || d.leads != d.spot.Term || !e.isWhole() || r.said.Bar < d.leads || e.now.Mono < r.calmUntil || e.isHeld(back.id) {
 		return
 	}
 	next, has := e.successor(d.leads)
@@ -233,7 +252,7 @@ func (e *Engine) successor(term uint64) (next fabric.MemberID, has uint64) {
 // knows of nothing. So this member asks it to hand over to somebody that both know.
 func (e *Engine) hearStranger(m *raftpb.Message) {
 	d, leader := e.disk, fabric.MemberID(m.GetFrom())
-	if !d.back || d.asking || e.now.Mono < d.askAt || e.peer(leader) != nil {
+	if !e.cfg.Recover || !d.back || d.asking || e.now.Mono < d.askAt || e.peer(leader) != nil {
 		return
 	}
 	if next, _ := e.successor(m.GetTerm()); next != 0 {

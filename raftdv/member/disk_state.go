@@ -37,8 +37,11 @@ const (
 	DiskStays
 	// DiskWaits: this member promises nothing before Missing are back. Nobody else may know what it forgot.
 	DiskWaits
-	// DiskStock: this member waits for another leader, and Other, which leads, does not know that: etcdctl move-leader helps.
+	// DiskStock: this member waits for another leader, and Other, which leads, does not hand over: etcdctl move-leader helps.
 	DiskStock
+	// DiskFatal reports that the leader, Other, has told this member to commit entries up to Had.LastIndex, which its log, Has,
+	// lacks. Raft would panic, so the caller must stop the member. It does not occur with Config.Recover.
+	DiskFatal
 )
 
 // DiskState is what is known of a member's disk.

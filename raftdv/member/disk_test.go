@@ -38,7 +38,7 @@ func returning(t *testing.T, start wire.Spot, peers ...fabric.MemberID) *played 
 	t.Helper()
 	p := play(t, 3, func(c *Config) {
 		arbitrated(c)
-		c.ElectionTimeout = electionTimeout
+		c.ElectionTimeout, c.Recover = electionTimeout, true
 	})
 	p.Position(start.Term, start.LastTerm, start.LastIndex)
 	for _, id := range peers {
@@ -250,7 +250,7 @@ func TestVoteForAnEarlierProcess(t *testing.T) {
 func TestVotersUnknown(t *testing.T) {
 	p := play(t, 3, func(c *Config) {
 		arbitrated(c)
-		c.ElectionTimeout = electionTimeout
+		c.ElectionTimeout, c.Recover = electionTimeout, true
 	}, 1)
 	p.Position(0, 0, 0)
 	p.Met(p.now(), 1, 1, Can{Rows: true, Elections: true, Remembers: true})
@@ -392,7 +392,7 @@ func TestSavedMemory(t *testing.T) {
 	p := returning(t, before, 1, 2)
 	p.says(1, 1, wire.Memory{Spot: before})
 	saved := p.Memory()
-	p = play(t, 3, func(c *Config) { c.ElectionTimeout = electionTimeout })
+	p = play(t, 3, func(c *Config) { c.ElectionTimeout, c.Recover = electionTimeout, true })
 	p.Position(5, 5, 139)
 	if err := p.Recall(saved); err != nil {
 		t.Fatal(err)

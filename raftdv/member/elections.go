@@ -82,7 +82,7 @@ func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 	if e.cfg.ElectionTimeout != 0 {
 		spot := wire.Spot{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
 		e.disk = &disk{began: e.now.Mono, asking: true, spot: spot, start: spot}
-		e.abstain("asks")
+		e.abstain()
 	}
 	if e.arbiter != nil {
 		e.arbiter.Position(e.now.Mono, term, lastTerm, lastIndex)

@@ -39,6 +39,9 @@ type Config struct {
 	// ElectionTimeout is raft's. With it the engine sees to members whose disk went back (disk.go). Its caller owes Position
 	// and Stored then. 0: it does not.
 	ElectionTimeout time.Duration
+	// Recover makes a member that starts wait for its peers before it promises anything, and makes a leader hand over so that a
+	// rolled-back member can catch up. Without it the engine only reports rollbacks.
+	Recover bool
 	// OneRoundTrip is raft's election timeout. With it this member learns of commits early, and asks a majority for its
 	// clients' reads. Its caller owes Stored, Configured and Floor then. 0: it does neither.
 	OneRoundTrip time.Duration

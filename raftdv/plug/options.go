@@ -24,7 +24,6 @@ const (
 	// The options that can be on.
 	claimsName    = "claims"
 	electionsName = "elections"
-	mendName      = "mend-disks"
 	relaysName    = "relays"
 	roundTripName = "one-round-trip"
 	viewsName     = "views"
@@ -86,9 +85,9 @@ var options = []option{
 	{roundTripName, "on|off", string(defaultRoundTrip),
 		"on: writes and reads of a member's clients take one round trip wherever the leader is, as far as members have this switched on; off: two, as in etcd.",
 		func(s *Settings, v string) error { s.OneRoundTrip = Switch(v); return nil }},
-	{mendName, "on|off", string(SwitchOn),
-		"on: a member that comes back with less on its disk than it had is named and mended, among members that have this switched on; off: as in etcd, it ends at each start.",
-		func(s *Settings, v string) error { s.MendDisks = Switch(v); return nil }},
+	{"rollback", "detect|recover|off", string(RollbackDetect),
+		"detect: name a member whose data directory was rolled back, which exits if it cannot continue with correct data; recover: also bring it up to date, at the cost of waiting for peers at every start; off: as in etcd.",
+		func(s *Settings, v string) error { s.Rollback = Rollback(v); return nil }},
 	{claimsName, "on|off", string(SwitchOn),
 		"on: members sign how they vote and what their logs have, and name one that tells others different things; off: this one neither signs nor checks.",
 		func(s *Settings, v string) error { s.Claims = Switch(v); return nil }},
@@ -258,7 +257,7 @@ func scalar(name string, v any) (string, error) {
 		switch {
 		case !v:
 			return string(Off), nil
-		case slices.Contains([]string{claimsName, electionsName, mendName, relaysName, roundTripName, viewsName}, name):
+		case slices.Contains([]string{claimsName, electionsName, relaysName, roundTripName, viewsName}, name):
 			return string(SwitchOn), nil
 		}
 	case []any:

@@ -116,7 +116,7 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 		Elections: election.Observe, CheckQuorum: true, PreVote: true, ElectionTimeout: 1500 * time.Millisecond,
 		Require: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: everything.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 		UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
-		Claims: true, HoldExposed: true, EvidenceDir: "d/member/dv-evidence",
+		Claims: true, HoldExposed: true, EvidenceDir: "d/member/dv-evidence", Rollback: raftdv.RollbackOff,
 		ViewFile: "d/member/dv-view", Delivery: raftdv.DeliveryAgreed, NoRelays: true, Beat: 5 * time.Millisecond,
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -125,7 +125,7 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 	if got := replace(Settings{}.WithDefaults(), config.ServerConfig{DataDir: "d"}, &rafthttp.Transport{}).Config; !got.OneRoundTrip {
 		t.Error("one round trip is switched on, and does not reach the transport")
 	} else if got.PeersFile != "d/member/dv-peers" || got.Copied == nil {
-		t.Error("disks are not mended by default")
+		t.Error("rollbacks are not detected by default")
 	}
 }
 

@@ -123,8 +123,8 @@ type Settings struct {
 	// OneRoundTrip says whether writes and reads take one round trip at every member.
 	// Default on. See raftdv.Config.
 	OneRoundTrip Switch
-	// MendDisks says whether members whose disks went back are found out and mended. Default on.
-	MendDisks Switch
+	// Rollback says what happens to a member whose data directory was rolled back. Default RollbackDetect.
+	Rollback Rollback
 	// Claims says whether members sign what they do, and name one that lies. Default on.
 	Claims Switch
 	// Exposed: default ExposedReport.
@@ -180,8 +180,8 @@ func (s Settings) WithDefaults() Settings {
 	if s.OneRoundTrip == "" {
 		s.OneRoundTrip = defaultRoundTrip
 	}
-	if s.MendDisks == "" {
-		s.MendDisks = SwitchOn
+	if s.Rollback == "" {
+		s.Rollback = RollbackDetect
 	}
 	if s.Claims == "" {
 		s.Claims = SwitchOn
@@ -217,7 +217,7 @@ func (s Settings) Validate() error {
 		oneOf("dv-views", s.Views, SwitchOn, SwitchOff),
 		oneOf("dv-relays", s.Relays, SwitchOn, SwitchOff),
 		oneOf("dv-one-round-trip", s.OneRoundTrip, SwitchOn, SwitchOff),
-		oneOf("dv-mend-disks", s.MendDisks, SwitchOn, SwitchOff),
+		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),
 		oneOf("dv-claims", s.Claims, SwitchOn, SwitchOff),
 		oneOf("dv-exposed", s.Exposed, ExposedReport, ExposedHold),
 		s.holdBacked(),

@@ -9,7 +9,7 @@ func describeDisk(name, help string) *prometheus.Desc {
 var (
 	descDiskReturns  = describeDisk("returns_total", "Times that the member came back with less on its disk than it had.")
 	descDiskLost     = describeDisk("lost_entries", "How many entries its log was shorter then, the last time.")
-	descDiskUnmended = describeDisk("unmended", "1 while it has not caught up since: it neither votes nor helps to commit.")
+	descDiskUnmended = describeDisk("unmended", "1 while it has not caught up since. With --dv-rollback=recover it neither votes nor helps to commit meanwhile.")
 
 	diskDescs = []*prometheus.Desc{descDiskReturns, descDiskLost, descDiskUnmended}
 )
