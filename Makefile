@@ -37,6 +37,10 @@ help: ## list the targets
 patch: ## make the etcd server with the transport hook (.build)
 	@$(GO) run ./internal/patch -q
 
+.PHONY: patch-diff
+patch-diff: ## print every hook in etcd's server, and the diff that they make
+	@$(GO) run ./internal/patch -diff
+
 .PHONY: build
 build: ## build bin/etcd-dv and bin/raftdv
 	@echo "building bin/etcd-dv and bin/raftdv (the first time all of etcd is compiled: up to 5 minutes on 2 cores)"

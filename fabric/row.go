@@ -43,6 +43,8 @@ const (
 	SectionMemory = 5
 	// SectionClaims holds a summary of the signed claims that a raft member has.
 	SectionClaims = 6
+	// SectionConfirmation holds a leader's request to be confirmed, or a voter's promise to it.
+	SectionConfirmation = 16
 )
 
 // Newer reports whether r replaces old.

@@ -98,16 +98,26 @@ type Config struct {
 	// several times a second, by a goroutine of the transport. Default none:
 	// elections are raft's own.
 	Members func() election.Members
-	// OneRoundTrip: writes and linearizable reads of this member's clients take one round trip wherever the leader is, as far as
-	// peers have that switched on too, and it is a voter and has stored an entry since its start. Default false. It needs Members,
-	// with Applied, and by setting it a program says that it
+	// QuorumReads lets a follower serve a linearizable read after one round trip to a majority,
+	// wherever the leader is. It takes effect once the member, which must be a voter, has stored an
+	// entry since its start. It requires Members, with Applied, and the program must call
+	// Transport.Stored for every Ready and Transport.Read before every linearizable read.
+	// The default is false.
+	QuorumReads bool
+	// EarlyCommit lets followers find out by themselves what is committed, so that a write through
+	// a follower takes one round trip. It takes effect only while all voters have it enabled.
+	// It requires Members, with Applied. A follower's client may then know of a write that the
+	// leader has not applied, so the program must
 	//
-	//  1. calls Transport.Stored for every Ready,
-	//  2. calls Transport.Read before every linearizable read, at the leader as well,
-	//  3. has what else it says as of now wait until Transport.Floor is applied.
+	//  1. call Transport.Stored for every Ready,
+	//  2. call Transport.Read before every linearizable read, also at the leader, and
+	//  3. delay every other linearizable response until it has applied Transport.Floor.
 	//
-	// A leader that did not would answer from before a write that a client of another member knows of.
-	OneRoundTrip bool
+	// The default is false.
+	EarlyCommit bool
+	// ConfirmLeader makes Transport.ConfirmLeader available, once all voters have it enabled. It
+	// requires Members, and the program must call Transport.Fence. The default is false.
+	ConfirmLeader bool
 	// Rollback says what happens when a member starts with less on its disk than it had. Default RollbackDetect. It needs Position.
 	Rollback Rollback
 	// Position returns the term and the id of the last entry that this member's log has on disk, before raft is started. A program
@@ -267,8 +277,8 @@ func (c Config) Validate() error {
 	if c.Elections != election.Off && c.Members == nil {
 		errs = append(errs, errNoMembers)
 	}
-	if c.OneRoundTrip && c.Members == nil {
-		errs = append(errs, errors.New("OneRoundTrip needs to know the members: set Members"))
+	if (c.QuorumReads || c.EarlyCommit || c.ConfirmLeader) && c.Members == nil {
+		errs = append(errs, errors.New("QuorumReads, EarlyCommit and ConfirmLeader need to know the members: set Members"))
 	}
 	if c.Rollback > RollbackOff {
 		errs = append(errs, fmt.Errorf("Rollback is %d: use RollbackDetect, RollbackRecover or RollbackOff", c.Rollback))

@@ -56,7 +56,7 @@ func (r *raftNode) readIndex(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func oneRoundTrip(_ int, c *Config) { c.OneRoundTrip = true }
+func oneRoundTrip(_ int, c *Config) { c.QuorumReads, c.EarlyCommit = true, true }
 
 // TestOneRoundTrip: followers learn of commits early and have their reads answered by a majority, and the leader answers no read from
 // before what they know, although it has not heard that it is committed.
@@ -109,7 +109,7 @@ func listening(t *testing.T) *Transport {
 	members := func() election.Members {
 		return election.Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1, Applied: 1}
 	}
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, OneRoundTrip: true, Members: members}}
+	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, QuorumReads: true, EarlyCommit: true, Members: members}}
 	nodes := startNodes(t, o, o, o)
 	onRoute(t, FabricStream, nodes...)
 	return nodes[0].dv
@@ -167,9 +167,9 @@ func TestReadEnds(t *testing.T) {
 // TestOneRoundTripOff: raft alone is asked, and peers know that.
 func TestOneRoundTripOff(t *testing.T) {
 	members := func() election.Members { return election.Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1} }
-	on := nodeOptions{config: Config{Fabrics: []string{FabricStream}, Members: members, OneRoundTrip: true}}
+	on := nodeOptions{config: Config{Fabrics: []string{FabricStream}, Members: members, QuorumReads: true, EarlyCommit: true}}
 	off := on
-	off.config.OneRoundTrip = false
+	off.config.QuorumReads, off.config.EarlyCommit = false, false
 	nodes := startNodes(t, off, on)
 	onRoute(t, FabricStream, nodes...)
 	asked := 0
@@ -178,11 +178,11 @@ func TestOneRoundTripOff(t *testing.T) {
 		t.Errorf("raft was asked %d times: %v", asked, err)
 	}
 	for i, want := range []bool{true, false} { // what each says of the other
-		if got := slices.Contains(nodes[i].dv.State().Peers[0].Features, "one-round-trip"); got != want {
+		if got := slices.Contains(nodes[i].dv.State().Peers[0].Features, "quorum-reads"); got != want {
 			t.Errorf("member %d says of its peer: %v", i+1, got)
 		}
 	}
-	if err := (Config{OneRoundTrip: true}).Validate(); err == nil {
+	if err := (Config{QuorumReads: true}).Validate(); err == nil {
 		t.Error("on without Members")
 	}
 }

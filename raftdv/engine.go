@@ -20,6 +20,7 @@ import (
 	"github.com/raftdv/dv/raftdv/claims"
 	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/internal/audit"
+	"github.com/raftdv/dv/raftdv/internal/metrics"
 	"github.com/raftdv/dv/raftdv/member"
 )
 
@@ -46,15 +47,17 @@ type engine struct {
 	tellable  chan struct{} // holds one: there is something to tell
 	delivered deliveries
 
-	mu         sync.Mutex // guards the fields below: one input at a time, with its output
-	m          *member.Engine
-	alarm      *timing.Alarm // for its deadline
-	mayPropose bool          // settled is closed
-	publishing bool          // somebody has the right to publish
-	record     record
-	told       []told
-	membership membership
-	readers    []*reader // that a majority is asked for
+	mu            sync.Mutex // guards the fields below: one input at a time, with its output
+	m             *member.Engine
+	alarm         *timing.Alarm // for its deadline
+	mayPropose    bool          // settled is closed
+	publishing    bool          // somebody has the right to publish
+	record        record
+	told          []told
+	membership    membership
+	readers       []*reader     // that a majority is asked for
+	confirmed     chan struct{} // closed when a confirmation may have arrived; nil if no caller waits
+	confirmations metrics.Confirmations
 }
 
 const (
@@ -105,9 +108,8 @@ func (g *engine) init(t *Transport) error {
 	if t.cfg.grown {
 		cfg.Youth = 0
 	}
-	if t.cfg.OneRoundTrip {
-		cfg.OneRoundTrip = t.cfg.ElectionTimeout
-	}
+	cfg.RaftTimeout = t.cfg.ElectionTimeout
+	cfg.QuorumReads, cfg.EarlyCommit, cfg.Confirm = t.cfg.QuorumReads, t.cfg.EarlyCommit, t.cfg.ConfirmLeader
 	if cfg.Claims = t.cfg.Claims; cfg.Claims {
 		g.audit = g.newAudit()
 	}
@@ -210,6 +212,10 @@ func (g *engine) queue(out member.Output) {
 	replace(g.saves, out.Save)
 	replace(g.memories, out.Memory)
 	g.answerReaders(out.Read)
+	if out.Confirm && g.confirmed != nil {
+		close(g.confirmed)
+		g.confirmed = nil
+	}
 	if out.Audit != nil {
 		g.audit.Queue(out.Audit)
 	}

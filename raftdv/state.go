@@ -43,7 +43,7 @@ type State struct {
 	Order     *OrderState    `json:"order,omitempty"`
 	// Relays is absent where they are switched off.
 	Relays *RelayState `json:"relays,omitempty"`
-	// OneRoundTrip is absent where it is switched off.
+	// OneRoundTrip is absent if both quorum reads and early commit are disabled.
 	OneRoundTrip *RoundTripState `json:"one_round_trip,omitempty"`
 	// Disks are those of members that came back with less than they had while this process ran.
 	Disks []DiskReturn `json:"disks,omitempty"`
@@ -169,8 +169,14 @@ type LaneState struct {
 // features are those of this member.
 func (t *Transport) features() bootstrap.Feature {
 	f := bootstrap.AllFeatures
-	if !t.cfg.OneRoundTrip {
-		f &^= bootstrap.FeatureOneRoundTrip
+	if !t.cfg.QuorumReads {
+		f &^= bootstrap.FeatureQuorumReads
+	}
+	if !t.cfg.EarlyCommit {
+		f &^= bootstrap.FeatureEarlyCommit
+	}
+	if !t.cfg.ConfirmLeader {
+		f &^= bootstrap.FeatureConfirmations
 	}
 	if t.cfg.Position == nil {
 		f &^= bootstrap.FeatureMemory
@@ -225,7 +231,7 @@ func (t *Transport) State() State {
 	if !t.cfg.NoRelays {
 		s.Relays = new(RelayState(t.local.Tunnels()))
 	}
-	if t.cfg.OneRoundTrip {
+	if t.cfg.QuorumReads || t.cfg.EarlyCommit {
 		s.OneRoundTrip = new(RoundTripState(t.engine.roundTrips()))
 	}
 	return s
@@ -392,6 +398,7 @@ func (g *engine) orderMetrics() metrics.Order {
 	f := metrics.Order{
 		View: o.View, Origin: o.Origin, Members: len(o.Members), Member: o.Member, Changing: o.Changing, Views: o.Views, Left: o.Left, Sent: o.Sent, Delivered: o.Delivered,
 		Faults: o.Faults, Ahead: o.Ahead, NotSent: o.NotSent, RoundTrips: metrics.RoundTrips(g.roundTrips()), RelaysOpen: relays.Open, RelaysMade: relays.Made, RelayBytes: relays.Bytes,
+		Confirmations: g.confirmationCounts(),
 	}
 	for _, p := range g.t.peers.all() {
 		f.Peers = append(f.Peers, metrics.OrderPeer{Peer: p.id.String(), Linked: g.reach(p).Direct, Relayed: p.routeName() == FabricRelay})

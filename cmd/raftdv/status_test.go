@@ -50,7 +50,7 @@ func healthy() raftdv.State {
 	for i, id := range []string{"91bc3c398fb3c146", "fd422379fda50e48"} {
 		s.Peers = append(s.Peers, raftdv.PeerState{
 			Member: id, URLs: []string{"http://10.0.0.2:2380"}, Route: "udp", ActiveSince: at(time.Duration(i+1) * 95 * time.Second),
-			SuspectAfter: 60, ElectionMode: "on", Features: []string{"one-round-trip"},
+			SuspectAfter: 60, ElectionMode: "on", Features: []string{"quorum-reads"},
 			Incarnation: 7, Wire: 1, Proven: true, Links: []raftdv.PeerLinkState{
 				{Fabric: "udp", Up: true, RTT: 41.7, Lanes: lanes(
 					raftdv.LaneState{Sent: 12, Delivered: 20}, raftdv.LaneState{Sent: 90210, Queued: 3, QueuedBytes: 1200})},

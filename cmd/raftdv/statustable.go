@@ -179,7 +179,7 @@ func orderText(s *raftdv.State) (lines []string) {
 	if r := s.OneRoundTrip; r != nil && len(s.Peers) > 0 {
 		able := 0
 		for _, p := range s.Peers {
-			if p.ActiveSince != nil && slices.Contains(p.Features, "one-round-trip") {
+			if p.ActiveSince != nil && slices.Contains(p.Features, "quorum-reads") {
 				able++
 			}
 		}

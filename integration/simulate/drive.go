@@ -131,9 +131,8 @@ func (n *node) memberConfig() shipped.Config {
 	if c.Disks > 0 {
 		cfg.ElectionTimeout, cfg.Recover = electionTicks*raftTick, true
 	}
-	if n.m.isEarly() {
-		cfg.OneRoundTrip = electionTicks * raftTick
-	}
+	cfg.RaftTimeout = electionTicks * raftTick
+	cfg.QuorumReads, cfg.EarlyCommit = n.m.isEarly(), n.m.isEarly()
 	suspect := 60 * time.Millisecond
 	if slow {
 		suspect = slowSuspicion

@@ -37,7 +37,7 @@ var earlyPlants = []plant{
 		cfg.hooks.schedule = changes
 	})},
 	{checkC3, "a leader that is silent is taken for alive", 3, onEarly(func(cfg *Config) {
-		cfg.hooks.member = func(c *shipped.Config) { c.OneRoundTrip *= 1000 }
+		cfg.hooks.member = func(c *shipped.Config) { c.RaftTimeout *= 1000 }
 		cfg.hooks.network = func(c *sim.Config) { c.Faults.Delay = 20 * time.Millisecond }
 		cfg.hooks.schedule = silences
 	})},

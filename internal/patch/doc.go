@@ -1,28 +1,30 @@
-// Patch makes an etcd server whose peer transport can be replaced.
+// Patch makes a copy of etcd's server whose peer transport can be replaced.
 //
-// etcd builds its rafthttp.Transport itself and has no hook to replace it.
-// The module cache is read-only to Go's overlays too, so patch copies
-// go.etcd.io/etcd/server/v3, at the version that go.mod names, to an ignored
-// folder and changes what edits.go lists: the server hands its transport to
-// dvplug.New and tells dvplug before it proposes. It says what it has stored, and reads through dvplug.Read.
-//
-// A new leader gives leases more time, and answers about them and snapshots wait for what followers may know early (dvplug.Lessor).
-// A leader that has stood still asks whether it still leads before it touches a lease (dvplug.Ticks).
-//
-// HandleDebug, HandleServices and ServeMetrics show the transport's state and serve its admin API on the
-// listeners of metrics and clients, under their protection.
-//
-// It refuses a server that does not look exactly as it is known. A copy of go.mod with a replacement goes beside it:
+// etcd builds its rafthttp.Transport itself and offers no way to replace it, and Go's overlays do
+// not apply to the module cache. Patch therefore copies go.etcd.io/etcd/server/v3, at the version
+// that go.mod names, to a directory that git ignores. It then writes a copy of go.mod that uses
+// that directory:
 //
 //	go run ./internal/patch
 //	go build -modfile=.build/go.mod ./cmd/etcd-dv
 //
-// The copy is keyed by the server's version and checksum and by the generator
-// itself, so a run with nothing to do takes a fraction of a second. Runs at
-// the same time wait for each other, and every file appears whole or not at
-// all.
+// # Hooks
 //
-// Programs outside of this module that embed the etcd server (its own test
-// trees, for one) are built with the same copy: -out writes another module
-// file, -require and -replace add to it.
+// hooks.go lists every change, with its purpose and the flag that disables it. Each hook is located
+// in the syntax tree, and patch refuses a server in which it does not find exactly the expected
+// places. Code that needs the server's unexported names is in ordinary Go files below _overlay,
+// which are added to the copy. All other code is in package raftdv/plug. The -diff flag, or
+// "make patch-diff", prints the result.
+//
+// With --dv-mode=off the patched server executes the same statements as etcd does. The kinds of
+// edits in edit.go guarantee this, and TestHooksAreInertWhenOff checks it.
+//
+// # Caching
+//
+// The copy is keyed by the server's version and checksum and by the source of this command, so a
+// run with nothing to do takes a fraction of a second. Concurrent runs wait for each other, and
+// every file is replaced atomically.
+//
+// Other programs that embed etcd's server, such as etcd's own tests, are built with the same copy:
+// -out writes another module file, and -require and -replace add to it.
 package main

@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,7 +18,7 @@ import (
 
 // generator is hashed into the key: a changed generator makes a new copy.
 //
-//go:embed *.go
+//go:embed *.go all:_overlay
 var generator embed.FS
 
 // Options say what to write and where.
@@ -49,6 +50,7 @@ func (o Options) withDefaults() Options {
 // A Result names what Generate made or found up to date.
 type Result struct {
 	Version   string // of the server
+	Original  string // the server in the module cache
 	ServerDir string // its patched copy
 	ModFile   string // for go build -modfile
 	Fresh     bool   // a copy was made by this call
@@ -71,7 +73,7 @@ func Generate(ctx context.Context, o Options) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	r := Result{Version: mod.Version, ModFile: o.ModFile}
+	r := Result{Version: mod.Version, Original: mod.Dir, ModFile: o.ModFile}
 	r.ServerDir, r.Fresh, err = serverCopy(o.Dir, mod)
 	if err != nil {
 		return r, err
@@ -131,7 +133,7 @@ func serverCopy(dir string, mod module) (string, bool, error) {
 	if err := os.CopyFS(tree, os.DirFS(mod.Dir)); err != nil {
 		return "", false, fmt.Errorf("copy the server: %w", err)
 	}
-	if err := patchTree(tree, mod.Version); err != nil {
+	if err := patchTree(tree, mod.Version, hooks); err != nil {
 		return "", false, err
 	}
 	return dst, true, os.Rename(tree, dst)
@@ -140,22 +142,16 @@ func serverCopy(dir string, mod module) (string, bool, error) {
 func copyKey(mod module) (string, error) {
 	h := sha256.New()
 	fmt.Fprintln(h, mod.Version, mod.Sum)
-	files, err := generator.ReadDir(".")
-	if err != nil {
-		return "", err
-	}
-	for _, f := range files {
-		if strings.HasSuffix(f.Name(), "_test.go") {
-			continue
+	err := fs.WalkDir(generator, ".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() || strings.HasSuffix(name, "_test.go") {
+			return err
 		}
-		text, err := generator.ReadFile(f.Name())
-		if err != nil {
-			return "", err
-		}
-		fmt.Fprintln(h, f.Name(), len(text))
+		text, err := generator.ReadFile(name)
+		fmt.Fprintln(h, name, len(text))
 		h.Write(text)
-	}
-	return hex.EncodeToString(h.Sum(nil))[:12], nil
+		return err
+	})
+	return hex.EncodeToString(h.Sum(nil))[:12], err
 }
 
 // writeModFile copies go.mod and go.sum, adds the replacement and what the

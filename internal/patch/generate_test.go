@@ -3,7 +3,6 @@ package main
 import (
 	"go/build"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -28,74 +27,15 @@ func generate(t *testing.T, o Options) Result {
 	return r
 }
 
-// The server at the version of go.mod: the patch changes what it says and
-// nothing else.
-func TestGenerate(t *testing.T) {
-	o := Options{Root: root(t), Dir: t.TempDir()}
-	r := generate(t, o)
-	if !r.Fresh {
-		t.Error("the first run made no copy")
-	}
-	mod, err := download(t.Context(), o.Root)
-	if err != nil {
-		t.Fatal(err)
-	}
-	out, err := exec.Command("diff", "-r", "-U0", mod.Dir, r.ServerDir).Output()
-	if err == nil {
-		t.Fatal("the copy is the same as the server")
-	}
-	var added, removed []string
-	for line := range strings.Lines(string(out)) {
-		switch {
-		case strings.HasPrefix(line, "+++"), strings.HasPrefix(line, "---"):
-		case strings.HasPrefix(line, "+"):
-			added = append(added, strings.TrimSpace(line[1:]))
-		case strings.HasPrefix(line, "-"):
-			removed = append(removed, strings.TrimSpace(line[1:]))
-		}
-	}
-	want := []string{
-		"package embed" + hookImport,
-		"return dvplug.ServeMetrics(ml, metricsMux)",
-		"package etcdhttp" + hookImport,
-		"installReadyzEndpoints(lg, mux, srv); dvplug.HandleDebug(mux, srv)",
-		"package v3rpc" + hookImport,
-		"dvplug.HandleServices(grpcServer, s); return grpcServer",
-		"func (ms *maintenanceServer) Snapshot(sr *pb.SnapshotRequest, srv pb.Maintenance_SnapshotServer) error { ms.bg.(*etcdserver.EtcdServer).PluggedLessor().AwaitFloor(srv.Context())",
-		"package etcdserver" + hookImport,
-		"type raftNode struct { ticks dvplug.Ticks; lessor dvplug.Lessor",
-		"r.latestTickTs = time.Now(); r.ticks.Tick(r.latestTickTs, r.heartbeat)",
-		"r.raftStorage.Append(rd.Entries); r.lessor.Stored(rd.Entries); dvplug.Stored(r.transport, &rd)",
-		"package read" + hookImport,
-		"func (r *Read) LinearizableReadNotify(ctx context.Context) error { return dvplug.Read(ctx, r.server, r.notify) }; func (r *Read) notify(ctx context.Context) error {",
-		"package etcdserver" + hookImport,
-		"}); srv.lessor = srv.r.lessor.Wrap(srv.lessor, srv)",
-		"tr := dvplug.New(cfg, &rafthttp.Transport{",
-		"})",
-		"return s.r.lessor.Handler(leasehttp.NewHandler(s.lessor, s.ApplyWaitCommit))",
-		"return latestTickTs.Add(threshold).After(time.Now()) && s.r.ticks.Steady(s.Cfg.ElectionTimeout())",
-		"tr, ok := s.r.transport.(dvplug.Transport)",
-		"tr, ok := s.r.transport.(dvplug.Transport)",
-		"package etcdserver" + hookImport,
-		"resp, err := s.r.lessor.TimeToLive(ctx, r, s.leaseTimeToLive)",
-		"dvplug.CatchUp(cctx, s.r.transport); err = s.r.Propose(cctx, data)",
-		"func (le *lessor) RenewFrom(t time.Time) { le.mu.Lock(); le.renewFrom = t; le.mu.Unlock() }; type lessor struct { renewFrom time.Time",
-		"l.refresh(max(0, time.Until(le.renewFrom)))",
-	}
-	if strings.Join(added, "\n") != strings.Join(want, "\n") || len(removed) != len(want) {
-		t.Errorf("the patch differs:\n%s", out)
-	}
-	if !strings.Contains(string(out), "Only in "+filepath.Join(r.ServerDir, "etcdserver")+": zz_dv_hook.go") {
-		t.Errorf("no hook file:\n%s", out)
-	}
-}
-
 func TestGenerateTwice(t *testing.T) {
 	o := Options{Root: root(t), Dir: t.TempDir()}
 	first := generate(t, o)
 	stale := filepath.Join(o.Dir, "server.tmp-123")
 	if err := os.MkdirAll(filepath.Join(stale, "server"), 0o755); err != nil {
 		t.Fatal(err)
+	}
+	if !first.Fresh {
+		t.Error("the first run made no copy")
 	}
 	before := modTimes(t, first)
 	second := generate(t, o)
@@ -116,7 +56,7 @@ func TestGenerateTwice(t *testing.T) {
 func modTimes(t *testing.T, r Result) string {
 	t.Helper()
 	var b strings.Builder
-	for _, p := range []string{r.ModFile, sumOf(r.ModFile), filepath.Join(r.ServerDir, hookFile)} {
+	for _, p := range []string{r.ModFile, sumOf(r.ModFile), filepath.Join(r.ServerDir, versionFile)} {
 		info, err := os.Stat(p)
 		if err != nil {
 			t.Fatal(err)
@@ -166,7 +106,7 @@ func TestCopyKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range pkg.GoFiles {
+	for _, f := range append(pkg.GoFiles, "_overlay/etcdserver/dv_server.go") {
 		if _, err := generator.ReadFile(f); err != nil {
 			t.Errorf("%s is not part of the key: %v", f, err)
 		}

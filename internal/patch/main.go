@@ -37,6 +37,7 @@ func run(ctx context.Context, args []string) error {
 	fs.Var((*list)(&o.Require), "require", "further module@version for the module file; may be repeated")
 	fs.Var((*list)(&o.Replace), "replace", "further old=new for the module file; may be repeated")
 	quiet := fs.Bool("q", false, "print nothing unless a copy is made")
+	diff := fs.Bool("diff", false, "print the hooks and the diff between the server and its patched copy")
 	fs.Parse(args)
 	if fs.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", fs.Arg(0))
@@ -47,6 +48,9 @@ func run(ctx context.Context, args []string) error {
 	r, err := Generate(ctx, o)
 	if err != nil {
 		return err
+	}
+	if *diff {
+		return writeDiff(os.Stdout, r.Original, r.ServerDir)
 	}
 	if r.Fresh || !*quiet {
 		fmt.Printf("etcd server %s with the transport hook: %s\nuse: go build -modfile=%s\n", r.Version, r.ServerDir, r.ModFile)

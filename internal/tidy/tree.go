@@ -23,7 +23,8 @@ func ignored(name string, dir bool) bool {
 	if dir {
 		return name == ".git" || name == ".build" || name == "bin" || name == "runs" || name == "store"
 	}
-	return strings.HasSuffix(name, ".test") || strings.HasSuffix(name, ".prof")
+	// In a linked worktree, .git is a file.
+	return name == ".git" || strings.HasSuffix(name, ".test") || strings.HasSuffix(name, ".prof")
 }
 
 // Load lists the files below root.
@@ -48,10 +49,13 @@ func Load(root string) (Tree, error) {
 	return t, err
 }
 
-// GoFiles are the Go files that belong to the module: not those in testdata.
+// GoFiles returns the Go files that belong to the module. Like the go command, it ignores testdata
+// and directories whose names begin with an underscore.
 func (t Tree) GoFiles() []string {
 	return slices.DeleteFunc(slices.Clone(t.Files), func(f string) bool {
-		return !strings.HasSuffix(f, ".go") || slices.Contains(strings.Split(path.Dir(f), "/"), "testdata")
+		return !strings.HasSuffix(f, ".go") || slices.ContainsFunc(strings.Split(path.Dir(f), "/"), func(dir string) bool {
+			return dir == "testdata" || strings.HasPrefix(dir, "_")
+		})
 	})
 }
 

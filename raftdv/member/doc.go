@@ -19,10 +19,11 @@
 //  4. Frames that Send returns are sent by its caller, in their order. For those that a port did
 //     not take Refused is called, then Handed; later Settled, with what became of them.
 //  5. At Deadline, or before: Look and Advance.
-//  6. With Config.OneRoundTrip, Stored is called when a Ready is on disk and before its answers are sent, Configured when a
+//  6. With Config.QuorumReads or Config.EarlyCommit, Stored is called when a Ready is on disk and before its answers are sent, Configured when a
 //     configuration is applied and now and then. All linearizable reads go by BeginRead and ReadStep, and what else is said
 //     as of now waits until Floor is applied.
 //  7. Messages for raft: what Output.Raft has comes first. While raft has not taken what it was
 //     given of a peer, Pending is called for that peer before each other input.
 //  8. With Config.Claims, Stored and Configured are called as well. Each Output.Audit goes to a claims.Auditor, and its output to Audited.
+//  9. With Config.Confirm, Configured is called as well, and Fence before a fenced entry is written or sent.
 package member

@@ -141,7 +141,7 @@ func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries 
 		if m.GetTerm() != d.Term {
 			d.Term, d.First, y.moving = m.GetTerm(), m.GetIndex(), nil
 		}
-		if y.leads == d.Term {
+		if e.cfg.EarlyCommit && y.leads == d.Term {
 			y.moving = append(y.moving, moving{m.GetIndex(), minMoving + len(m.GetData())})
 		}
 		if d.Index = m.GetIndex(); m.GetType() != raftpb.EntryNormal {
@@ -158,11 +158,14 @@ func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 	if e.audit != nil {
 		e.audit.in.Voters = [2][]fabric.MemberID{slices.Clone(m.Voters), slices.Clone(m.Outgoing)}
 	}
+	e.begin(now)
+	if e.confirm != nil {
+		e.configureConfirmer(&m)
+	}
 	y := e.early
 	if y == nil {
 		return
 	}
-	e.begin(now)
 	y.voters, y.applied = y.voters[:0], m.Applied
 	y.arrived(y.applied) // a leader without peers shows no commits
 	if len(m.Outgoing) == 0 && slices.Contains(m.Voters, e.cfg.Self) {
@@ -226,7 +229,9 @@ func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 		}
 		switch m.GetType() {
 		case raftpb.MsgProp:
-			e.waits()
+			if e.cfg.EarlyCommit {
+				e.waits()
+			}
 		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 			y.leads, y.commit = max(y.leads, term), max(y.commit, m.GetCommit())
 		case raftpb.MsgAppResp:
@@ -328,11 +333,17 @@ func (y *early) hearsLeader(now time.Duration) bool {
 	return y.source.term >= y.shown && now-y.source.at <= y.timeout/4
 }
 
-// commitEarly tells raft what a majority has on disk, if that is news and a client of this member may wait for it. raft takes it
-// for a heartbeat: it starts its election timeout anew, and stands by the leader. So only a leader that is heard itself is helped along.
+// commitEarly tells raft what a majority has on disk, if raft does not know it yet.
+//
+// A follower does so whether or not it has clients itself. Otherwise it would fall a round trip
+// behind the followers that have, and a client that moved to it could find its auth token or its
+// revision unknown there.
+//
+// The message is a heartbeat, which restarts raft's election timeout. It is therefore made only
+// while the leader itself is heard.
 func (e *Engine) commitEarly() {
 	y, a := e.early, &e.early.accepted
-	if e.now.Mono >= y.waits || !y.hearsLeader(e.now.Mono) || a.term != y.source.term || a.leader != y.source.leader {
+	if !e.cfg.EarlyCommit || !y.hearsLeader(e.now.Mono) || a.term != y.source.term || a.leader != y.source.leader {
 		return
 	}
 	l := e.peer(a.leader)
@@ -385,23 +396,31 @@ func (e *Engine) waits() {
 
 func (e *Engine) promptVoters() {
 	for _, p := range e.peers {
-		if p.can.OneRoundTrip && !p.paused {
+		if (p.can.QuorumReads || p.can.EarlyCommit) && !p.paused {
 			e.rows.promptOn(p.route, p.id)
 		}
 	}
 }
 
+// promptWaiting sends the row to all members if a client of any of them may be waiting for a commit.
 func (e *Engine) promptWaiting() {
-	for _, p := range e.peers {
-		if e.now.Mono < p.early.waits && !p.paused {
-			e.rows.promptOn(p.route, p.id)
-		}
+	waits := e.now.Mono < e.early.waits || slices.ContainsFunc(e.peers, func(p *peer) bool { return e.now.Mono < p.early.waits && !p.paused })
+	if waits && e.allCommitEarly() {
+		e.promptVoters()
 	}
+}
+
+// allCommitEarly reports whether this member and all voters that it has met have early commit
+// enabled. If only some had, the others would fall a round trip behind them.
+func (e *Engine) allCommitEarly() bool {
+	return e.cfg.EarlyCommit && !slices.ContainsFunc(e.peers, func(p *peer) bool {
+		return p.met && !p.can.EarlyCommit && slices.Contains(e.early.voters, p.id)
+	})
 }
 
 // appendEarly appends this member's section to those of its row, while anybody waits. A port gives the row to all members,
 // sooner or later: what it says of the leader's disk raises the floor.
-func (e *Engine) appendEarly(dst []byte) []byte {
+func (e *Engine) appendEarly(dst []byte, limit int) []byte {
 	y, s := e.early, &e.early.says
 	s.Waits, s.Asked = e.now.Mono < y.waits, s.Asked[:0]
 	waiting := s.Waits
@@ -418,10 +437,12 @@ func (e *Engine) appendEarly(dst []byte) []byte {
 	}
 	s.Disk, s.Committable, s.Question = wire.Disk{}, 0, y.questions.last
 	if y.isCurrent() {
-		s.Disk, s.Committable = y.disk, y.committable()
+		if s.Disk = y.disk; e.allCommitEarly() {
+			s.Committable = y.committable()
+		}
 	}
 	before := len(dst)
-	if dst = s.AppendSection(dst); len(dst)+e.memoryLen() > fabric.MaxRowSections {
+	if dst = s.AppendSection(dst); len(dst)+e.memoryLen() > limit {
 		return dst[:before]
 	}
 	y.questions.carried = true
@@ -446,8 +467,11 @@ func (e *Engine) rowEarly(p *peer, row *fabric.Row) error {
 		s.waits = e.now.Mono + waitsFor
 	}
 	isNew := s.said.Question != 0 && (s.said.Question != question || s.incarnation != incarnation)
-	if isNew || s.said.Waits && !waited && e.early.leads == e.early.shown {
+	if isNew {
 		e.rows.promptOn(p.route, p.id)
+	}
+	if s.said.Waits && !waited && e.early.leads == e.early.shown {
+		e.promptWaiting()
 	}
 	e.commitEarly()
 	e.answerReads()

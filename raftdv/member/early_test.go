@@ -82,11 +82,13 @@ func (c *earlyClub) start(id uint64, empty bool) *earlyNode {
 	}
 	n.life++
 	n.rn, n.down, n.leads = rn, false, false
-	n.played = play(c.t, fabric.MemberID(id), func(cfg *Config) { cfg.Incarnation, cfg.OneRoundTrip = n.life, 1000*ms })
+	n.played = play(c.t, fabric.MemberID(id), func(cfg *Config) {
+		cfg.Incarnation, cfg.RaftTimeout, cfg.QuorumReads, cfg.EarlyCommit = n.life, 1000*ms, true, true
+	})
 	for _, o := range c.voters {
 		if uint64(o) != id {
 			n.meet(o)
-			n.Met(n.now(), o, 1, Can{Rows: true, Elections: true, Proposals: true, OneRoundTrip: true})
+			n.Met(n.now(), o, 1, Can{Rows: true, Elections: true, Proposals: true, QuorumReads: true, EarlyCommit: true})
 		}
 	}
 	n.Configured(n.now(), election.Members{Voters: c.voters, Applied: 1000}) // which nobody changes
@@ -481,7 +483,7 @@ func TestEarlyCounts(t *testing.T) {
 		"a joint configuration":              {leader: good, accept: 9, outgoing: []fabric.MemberID{1, 2, 3}},
 		"the leader was removed":             {leader: good, accept: 9, voters: []fabric.MemberID{1, 3}},
 		"raft is in a later term":            {leader: good, accept: 9, vote: true},
-		"nobody waits for it":                {leader: good, accept: 9, idle: true},
+		"it has no clients itself":           {leader: good, accept: 9, idle: true, want: 9},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := asker(t)

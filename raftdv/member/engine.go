@@ -42,9 +42,17 @@ type Config struct {
 	// Recover makes a member that starts wait for its peers before it promises anything, and makes a leader hand over so that a
 	// rolled-back member can catch up. Without it the engine only reports rollbacks.
 	Recover bool
-	// OneRoundTrip is raft's election timeout. With it this member learns of commits early, and asks a majority for its
-	// clients' reads. Its caller owes Stored, Configured and Floor then. 0: it does neither.
-	OneRoundTrip time.Duration
+	// RaftTimeout is raft's election timeout. It is required by QuorumReads, EarlyCommit and Confirm.
+	RaftTimeout time.Duration
+	// QuorumReads makes this member ask a majority for the index of its clients' reads (reads.go).
+	// The caller must call Stored and Configured.
+	QuorumReads bool
+	// EarlyCommit lets followers find out by themselves what is committed (early.go). The caller
+	// must call Stored and Configured, and must respect Floor.
+	EarlyCommit bool
+	// Confirm makes this member take part in confirmations of the leader (confirm.go). The caller
+	// must call Configured and Fence.
+	Confirm bool
 	// Claims: members sign what they do, and check each other (audit.go). Its caller owes Stored, Configured, Claims and Audited then.
 	Claims bool
 	// IdleAfter is for how long after a change of views or an agreed frame rows go out often,
@@ -69,9 +77,10 @@ type Engine struct {
 	wait      wait
 	order     order
 	proposals proposals
-	early     *early // nil: off
-	disk      *disk  // likewise
-	audit     *audit // likewise
+	early     *early     // nil: off
+	disk      *disk      // likewise
+	audit     *audit     // likewise
+	confirm   *confirmer // likewise
 	// The voters that raft has applied, this member left out, and the epoch of that configuration.
 	voters []fabric.MemberID
 	epoch  uint64
@@ -98,6 +107,8 @@ type Output struct {
 	Raft []ToRaft
 	// Read is what a majority answered for reads; Question 0: nothing. A later one holds for earlier questions as well.
 	Read ReadIndex
+	// Confirm is set when Engine.Confirm may return another result than before.
+	Confirm bool
 	// Discarded are messages that Receive did not let pass, and raft never gets.
 	Discarded []*raftpb.Message
 	// Unreachable are peers that raft is to be told are so.
@@ -131,8 +142,11 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 	e.proposals.init()
 	e.order.init()
 	e.wait.until = now.Mono + maxFirstAppend
-	if cfg.OneRoundTrip != 0 {
-		e.early = &early{timeout: cfg.OneRoundTrip}
+	if cfg.QuorumReads || cfg.EarlyCommit {
+		e.early = &early{timeout: cfg.RaftTimeout}
+	}
+	if cfg.Confirm {
+		e.confirm = new(confirmer)
 	}
 	if cfg.Claims {
 		e.audit = &audit{at: now.Mono + auditEvery}
@@ -162,7 +176,7 @@ func (e *Engine) isYoung() bool { return e.now.Mono < e.cfg.Youth }
 // Idle reports whether Take has nothing, as after most inputs.
 func (e *Engine) Idle() bool {
 	o := &e.out
-	return o.Save == nil && o.Memory == nil && o.Audit == nil && o.Read.Question == 0 &&
+	return o.Save == nil && o.Memory == nil && o.Audit == nil && o.Read.Question == 0 && !o.Confirm &&
 		len(o.Disks)|len(o.Raft)|len(o.Discarded)|len(o.Unreachable)|len(o.Elections)|len(o.Order)|len(o.Faults)|len(o.Routes)|len(o.Links) == 0
 }
 
@@ -182,7 +196,7 @@ func (e *Engine) Deadline() time.Duration {
 	if o := e.order.endpoint; o != nil {
 		due = min(due, o.Deadline())
 	}
-	due = min(due, e.proposals.due(), e.audit.due())
+	due = min(due, e.proposals.due(), e.audit.due(), e.requestDue())
 	if e.early != nil && e.early.questions.nextAt != 0 {
 		due = min(due, e.early.questions.nextAt)
 	}
@@ -223,6 +237,9 @@ func (e *Engine) Advance(now ordered.Instant) {
 	e.rows.advance(e.now.Mono)
 	if e.early != nil && e.early.questions.nextAt != 0 && e.now.Mono >= e.early.questions.nextAt {
 		e.askNext()
+	}
+	if e.now.Mono >= e.requestDue() {
+		e.requestPromises()
 	}
 	e.resendProposals()
 	e.advanceDisk()

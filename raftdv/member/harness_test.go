@@ -165,6 +165,8 @@ func TestIdle(t *testing.T) {
 		switch f := reflect.ValueOf(&e.out).Elem().Field(i); f.Kind() {
 		case reflect.Slice:
 			f.Set(reflect.MakeSlice(f.Type(), 1, 1))
+		case reflect.Bool:
+			f.SetBool(true)
 		case reflect.Pointer:
 			f.Set(reflect.New(f.Type().Elem()))
 		default:

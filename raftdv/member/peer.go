@@ -16,8 +16,9 @@ type Can struct {
 	// Rows: it takes acks of raft from rows. Elections: it reads what rows say of elections.
 	// Proposals: it takes proposals that come again, and hands raft each once.
 	Rows, Elections, Proposals bool
-	// OneRoundTrip: it answers others' questions, and says what it has on disk.
-	OneRoundTrip bool
+	// QuorumReads, EarlyCommit and Confirms say which of Config's options of the same meaning the
+	// peer has enabled.
+	QuorumReads, EarlyCommit, Confirms bool
 	// Remembers: it says what it knows of others' earlier processes, see disk.go.
 	Remembers bool
 	// Claims: it signs what it does, see audit.go.
@@ -60,6 +61,7 @@ type peer struct {
 	tellAt    time.Duration // not before
 	early     earlyPeer
 	audit     auditPeer
+	promise   wire.Confirmation // its latest promise to this member
 
 	met        bool // it is known what it can do
 	absent     bool // nobody answers under its URL

@@ -83,7 +83,7 @@ type ReadStep struct {
 // BeginRead begins a read. leads: raft takes this member for the leader, which has to ask raft, as it may find out by that that
 // it was replaced.
 func (e *Engine) BeginRead(now ordered.Instant, leads bool) (r Read) {
-	if r.leads = leads; e.early == nil || leads {
+	if r.leads = leads; !e.cfg.QuorumReads || leads {
 		return r
 	}
 	e.begin(now)
@@ -138,7 +138,7 @@ func (e *Engine) ask() uint64 {
 	}
 	able := 1
 	for _, id := range y.voters {
-		if p := e.peer(id); p != nil && p.can.OneRoundTrip && !p.paused && p.route != None {
+		if p := e.peer(id); p != nil && p.can.QuorumReads && !p.paused && p.route != None {
 			able++
 		}
 	}

@@ -14,9 +14,11 @@ import (
 
 // asker is a follower among three whose log is up to index 10 of term 5, and whose configuration is as of there.
 func asker(t *testing.T) *played {
-	p := play(t, 1, func(cfg *Config) { cfg.Incarnation, cfg.OneRoundTrip = 7, time.Second }, 2, 3)
+	p := play(t, 1, func(cfg *Config) {
+		cfg.Incarnation, cfg.RaftTimeout, cfg.QuorumReads, cfg.EarlyCommit = 7, time.Second, true, true
+	}, 2, 3)
 	for _, id := range []fabric.MemberID{2, 3} {
-		p.Met(p.now(), id, 1, Can{Rows: true, OneRoundTrip: true})
+		p.Met(p.now(), id, 1, Can{Rows: true, QuorumReads: true, EarlyCommit: true})
 	}
 	p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1, 2, 3}, Applied: 10})
 	p.Stored(p.now(), nil, []*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(10))}})
@@ -180,7 +182,7 @@ func TestWhoAsksRaft(t *testing.T) {
 			return p.BeginRead(p.now(), false)
 		},
 		"a member that does not hear its leader": func(p *played) Read {
-			p.at += p.cfg.OneRoundTrip/4 + 1
+			p.at += p.cfg.RaftTimeout/4 + 1
 			return p.BeginRead(p.now(), false)
 		},
 		"a member that has a vote in a later term": func(p *played) Read {

@@ -162,24 +162,32 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	r.sections = r.writer.AppendSection(r.sections[:0])
 	raft := len(r.sections)
 	e.sayMemory()
+	limit := fabric.MaxRowSections
+	confirmation := e.confirmation()
+	if confirmation != nil {
+		limit -= wire.ConfirmationLen
+	}
 	if o := e.order.endpoint; o != nil {
 		r.sections = o.AppendSection(r.sections)
 	}
 	if e.arbiter != nil {
 		before := len(r.sections)
 		r.sections = e.arbiter.AppendSection(r.sections)
-		if len(r.sections)+e.memoryLen() > fabric.MaxRowSections { // 32 members, whose configuration changes: elections come before views
+		if len(r.sections)+e.memoryLen() > limit { // 32 members, whose configuration changes: elections come before views
 			r.sections = append(r.sections[:raft], r.sections[before:]...)
 		}
 	}
 	if e.early != nil {
-		r.sections = e.appendEarly(r.sections)
+		r.sections = e.appendEarly(r.sections, limit)
 	}
-	if e.disk != nil && len(r.sections)+e.disk.says.Len() <= fabric.MaxRowSections {
+	if e.disk != nil && len(r.sections)+e.disk.says.Len() <= limit {
 		r.sections = e.disk.says.AppendSection(r.sections, r.version)
 	}
-	if a := e.audit; a != nil && len(r.sections)+fabric.SectionHeaderLen+len(a.summary) <= fabric.MaxRowSections {
+	if a := e.audit; a != nil && len(r.sections)+fabric.SectionHeaderLen+len(a.summary) <= limit {
 		r.sections = fabric.AppendSection(r.sections, fabric.Section{ID: fabric.SectionClaims, Version: 1, Value: a.summary})
+	}
+	if confirmation != nil {
+		r.sections = confirmation.AppendSection(r.sections)
 	}
 	return fabric.Row{Owner: e.cfg.Self, Incarnation: e.cfg.Incarnation, Version: r.version, Sections: r.sections}, port, to, true
 }
@@ -240,6 +248,9 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 	}
 	if e.disk != nil && err == nil {
 		err = e.rowMemory(p, row)
+	}
+	if e.confirm != nil && err == nil {
+		err = e.rowConfirmation(p, row)
 	}
 	if refused == nil {
 		refused = err

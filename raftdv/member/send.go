@@ -91,6 +91,9 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 		e.arbiter.Sent(e.now.Mono, msgs)
 		e.takeArbiter()
 	}
+	if e.confirm != nil {
+		e.confirm.sent(msgs)
+	}
 	if e.disk != nil { // the arbiter has to know raft's term, whatever others hear
 		msgs = e.mayBeSent(msgs)
 	}

@@ -1,9 +1,11 @@
 package plug
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"math"
+	"errors"
+	"io"
 	"net/http"
 	"slices"
 	"sync"
@@ -15,10 +17,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/auth"
-	"go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.etcd.io/etcd/server/v3/config"
+	etcderrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/lease/leasehttp"
+	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/raftdv"
 )
 
 const (
@@ -26,22 +32,36 @@ const (
 	fieldLeaseGrant, fieldLeaseRevoke = 8, 9
 	// maxFloorWait is as long as etcd waits for its own entries to be applied.
 	maxFloorWait = time.Second
+	// maxForwardedRequest is etcd's limit on the size of a forwarded lease request, in bytes.
+	maxForwardedRequest = 64 << 10
 )
 
-// LeaseServer is the patched server, as far as Lessor has to know it.
+// LeaseServer is the part of the patched server that Lessor uses.
 type LeaseServer interface {
 	reader
 	authenticated
 	MemberID() types.ID
+	Config() config.ServerConfig
+	LeaderChangedNotify() <-chan struct{}
+	LinearizableReadNotify(context.Context) error
 }
 
-// Lessor stands in front of the patched server's lessor. A follower's client may know of entries that the leader has not
-// applied, up to raftdv.Transport.Floor. So each answer about leases waits for those of them that could change it (C4).
+// Lessor wraps the lessor of the patched server, so that a leader's answers about leases are never
+// outdated. They could be for two reasons:
 //
-// It is safe for concurrent use once Wrap has returned. Without Wrap, as in etcd's unit tests, nothing waits.
+//   - The leader may have been replaced without knowing it. Lessor therefore asks for a
+//     confirmation by a majority first (invariant L1, docs/decisions/0014-leases.md).
+//   - A client may know of an entry that the leader has not applied, because a follower committed
+//     it early or a successor committed it. Lessor therefore waits for the entries that could
+//     change the answer (invariant C4).
+//
+// A Lessor is safe for concurrent use once Wrap has returned. Without Wrap, as in etcd's unit
+// tests, it adds no checks.
 type Lessor struct {
 	lease.Lessor
-	server LeaseServer
+	server          LeaseServer
+	electionTimeout time.Duration
+	requestTimeout  time.Duration
 
 	mu       sync.Mutex
 	promoted chan struct{}
@@ -56,15 +76,27 @@ type leaseChange struct {
 
 // Wrap is called by the patched server with the lessor that it has made, and returns the one to use.
 func (l *Lessor) Wrap(lessor lease.Lessor, s LeaseServer) lease.Lessor {
+	cfg := s.Config()
 	l.Lessor, l.server, l.promoted = lessor, s, make(chan struct{})
+	l.electionTimeout, l.requestTimeout = cfg.ElectionTimeout(), cfg.ReqTimeout()
 	return l
 }
 
-// Stored is called with the entries that are on disk, before the transport is told of them.
-func (l *Lessor) Stored(entries []*raftpb.Entry) {
-	if l.server == nil || len(entries) == 0 {
+// Appending is called by the raft loop before it writes or sends entries. If they include a grant,
+// a revocation or a configuration change, it waits until this member's promises to earlier leaders
+// have ended.
+func (l *Lessor) Appending(entries []*raftpb.Entry) {
+	t := l.transport()
+	if t == nil || len(entries) == 0 {
 		return
 	}
+	if term := l.recordChanges(entries); term != 0 {
+		t.Fence(term)
+	}
+}
+
+// recordChanges updates l.changes and returns the term of the last fenced entry, or 0.
+func (l *Lessor) recordChanges(entries []*raftpb.Entry) (fenced uint64) {
 	applied := l.server.AppliedIndex()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -75,10 +107,15 @@ func (l *Lessor) Stored(entries []*raftpb.Entry) {
 		l.changes = l.changes[:len(l.changes)-1]
 	}
 	for _, e := range entries {
-		if id, ok := changedLease(e); ok {
+		id, ok := changedLease(e)
+		if ok {
 			l.changes = append(l.changes, leaseChange{e.GetIndex(), id})
 		}
+		if ok || e.GetType() != raftpb.EntryNormal {
+			fenced = e.GetTerm()
+		}
 	}
+	return fenced
 }
 
 // changedLease is the lease that e grants or revokes. Other entries, which may be large, are not decoded.
@@ -110,28 +147,131 @@ func (l *Lessor) lastChange(wanted func(lease.LeaseID) bool) uint64 {
 	return 0
 }
 
-// Renew waits for the grant or the revocation of this lease only. A client's renewals are served one after the other: if each
-// waited a round trip for what others do, its leases would run out. After lease.ErrNotPrimary etcd tries again.
+// Confirms reports whether Renew asks for a confirmation. If it does not, the server must make
+// etcd's own check of its leadership.
+func (l *Lessor) Confirms() bool {
+	t := l.transport()
+	return t != nil && t.CanConfirmLeader()
+}
+
+// confirm waits until a majority has confirmed that this member leads. It returns
+//
+//   - lease.ErrNotPrimary if this member does not lead, so that etcd forwards the request;
+//   - ErrLeaderChanged after an election timeout, so that the client tries another member;
+//   - raftdv.ErrCannotConfirm if some voter does not take part.
+func (l *Lessor) confirm(ctx context.Context, fresh bool) error {
+	t := l.transport()
+	if t == nil {
+		return raftdv.ErrCannotConfirm
+	}
+	changed := l.server.LeaderChangedNotify()
+	if !l.leads() {
+		return lease.ErrNotPrimary
+	}
+	ctx, cancel := context.WithTimeout(ctx, l.electionTimeout)
+	defer cancel()
+	go func() {
+		select {
+		case <-changed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	switch err := t.ConfirmLeader(ctx, fresh); {
+	case err == nil || errors.Is(err, raftdv.ErrCannotConfirm):
+		return err
+	case !l.leads() && l.server.Lead() != 0:
+		return lease.ErrNotPrimary
+	}
+	return etcderrors.ErrLeaderChanged
+}
+
+// awaitLease returns nil when this member may answer a request about a lease as the leader.
+//
+// It waits only for the grants and revocations of that lease. etcd serves the renewals of a stream
+// one at a time, so a client's leases would expire if each renewal waited for unrelated entries.
+func (l *Lessor) awaitLease(ctx context.Context, id lease.LeaseID, fresh bool) error {
+	if err := l.confirm(ctx, fresh); err != nil && !errors.Is(err, raftdv.ErrCannotConfirm) {
+		return err
+	}
+	if index := l.lastChange(func(changed lease.LeaseID) bool { return changed == id }); index != 0 && !l.await(ctx, index) {
+		return lease.ErrNotPrimary
+	}
+	return nil
+}
+
+// Renew renews a lease, for a client of this member or for another member. After
+// lease.ErrNotPrimary, etcd retries at the current leader.
 func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
-	index := l.lastChange(func(changed lease.LeaseID) bool { return changed == id })
-	if index != 0 && !l.await(context.Background(), index) {
-		return -1, lease.ErrNotPrimary
+	if err := l.awaitLease(context.Background(), id, false); err != nil {
+		return -1, err
 	}
 	return l.Lessor.Renew(id)
 }
 
-// Leases waits for all grants and revocations. After a second it lists what it has, as every member of etcd does at once.
+// MayPropose returns nil if this member may make a proposal that only a leader may make. raft
+// forwards the proposals of a deposed leader to its successor, which would accept them.
+func (l *Lessor) MayPropose(ctx context.Context) error {
+	if l.transport() == nil {
+		return nil
+	}
+	err := l.confirm(ctx, false)
+	if errors.Is(err, raftdv.ErrCannotConfirm) {
+		ctx, cancel := context.WithTimeout(ctx, l.requestTimeout)
+		defer cancel()
+		err = l.server.LinearizableReadNotify(ctx)
+	}
+	if err == nil && !l.leads() {
+		return lease.ErrNotPrimary
+	}
+	return err
+}
+
+// MayExpire returns nil if this member may propose to revoke a lease that it found to have expired.
+func (l *Lessor) MayExpire(ctx context.Context, id lease.LeaseID) error {
+	if err := l.MayPropose(ctx); err != nil || l.transport() == nil {
+		return err
+	}
+	// If this member was deposed and elected again since, the lease has been extended.
+	if found := l.Lookup(id); found != nil && found.Remaining() > 0 {
+		return errExtended
+	}
+	return nil
+}
+
+var errExtended = errors.New("the lease was extended by a change of leader")
+
+// Leases lists the leases, including those that a follower has granted or revoked early. After
+// maxFloorWait it lists what it has, as every member of etcd does at once.
 func (l *Lessor) Leases() []*lease.Lease {
-	l.await(context.Background(), l.lastChange(func(lease.LeaseID) bool { return true }))
+	l.await(context.Background(), min(l.floor(), l.lastChange(func(lease.LeaseID) bool { return true })))
 	return l.Lessor.Leases()
 }
 
-// TimeToLive is called by the patched server with its own way to answer r. It waits for all entries, as any may attach a key.
+// awaitTimeToLive returns nil when this member may answer r as the leader. Any entry may attach a
+// key to a lease, so a request for the keys waits for the floor and for a fresh confirmation.
+func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) error {
+	if err := l.awaitLease(ctx, lease.LeaseID(r.GetID()), r.GetKeys()); err != nil {
+		return err
+	}
+	index := uint64(0)
+	if r.GetKeys() {
+		index = l.floor()
+	}
+	if !l.await(ctx, index) {
+		return lease.ErrNotPrimary
+	}
+	return nil
+}
+
+// TimeToLive is called by the patched server with its own way to answer r, which forwards the
+// request if this member does not lead.
 func (l *Lessor) TimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest,
 	answer func(context.Context, *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error),
 ) (*pb.LeaseTimeToLiveResponse, error) {
-	if !l.AwaitFloor(ctx) {
-		return nil, errors.ErrTimeoutWaitAppliedIndex
+	// Clients retry ErrLeaderChanged, but not lease.ErrNotPrimary.
+	if err := l.awaitTimeToLive(ctx, r); err != nil && (l.leads() || !errors.Is(err, lease.ErrNotPrimary)) {
+		return nil, etcderrors.ErrLeaderChanged
 	}
 	resp, err := answer(ctx, r)
 	if err == nil {
@@ -164,32 +304,43 @@ func (l *Lessor) mayRead(ctx context.Context, keys [][]byte) error {
 	return nil
 }
 
-// Handler is next, etcd's handler for what other members ask about leases, with the wait of TimeToLive. A deposed leader
-// refuses, as it may not have heard of a lease; the asker then tries again.
+// Handler wraps etcd's handler for forwarded lease requests. It refuses a request for a time to
+// live unless this member may answer it as the leader; the sender then retries. Forwarded renewals
+// are checked by Renew.
 func (l *Lessor) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case r.URL.Path != leasehttp.LeaseInternalPrefix || l.transport() == nil:
-		case !l.AwaitFloor(r.Context()):
-			http.Error(w, leasehttp.ErrLeaseHTTPTimeout.Error(), http.StatusRequestTimeout)
-			return
-		case !l.leads():
-			http.Error(w, lease.ErrNotPrimary.Error(), http.StatusServiceUnavailable)
-			return
+		if r.URL.Path == leasehttp.LeaseInternalPrefix {
+			// The next handler reads the body again, and reports it if it is invalid.
+			var body bytes.Buffer
+			_, _ = body.ReadFrom(io.LimitReader(r.Body, maxForwardedRequest+1))
+			r.Body = io.NopCloser(&body)
+			var req leasepb.LeaseInternalRequest
+			if proto.Unmarshal(body.Bytes(), &req) == nil && req.LeaseTimeToLiveRequest != nil {
+				if err := l.awaitTimeToLive(r.Context(), req.LeaseTimeToLiveRequest); err != nil {
+					http.Error(w, err.Error(), http.StatusServiceUnavailable)
+					return
+				}
+			}
 		}
 		next.ServeHTTP(w, r)
 	})
 }
 
-// AwaitFloor reports whether the server has applied all that followers may know early, within a second and before ctx ended.
-// The patched server calls it before it takes a snapshot.
-func (l *Lessor) AwaitFloor(ctx context.Context) bool { return l.await(ctx, math.MaxUint64) }
+// AwaitFloor waits until the server has applied every entry that followers may have committed
+// early, for at most maxFloorWait. The patched server calls it before it takes a snapshot.
+func (l *Lessor) AwaitFloor(ctx context.Context) { l.await(ctx, l.floor()) }
 
-// await is AwaitFloor for the entries of this term up to index only. What was known early in earlier terms, a leader has
-// applied when it is promoted.
+func (l *Lessor) floor() uint64 {
+	if t := l.transport(); t != nil {
+		return t.Floor()
+	}
+	return 0
+}
+
+// await reports whether the server has applied index within maxFloorWait and before ctx is done.
+// A new leader also waits for its promotion, by which it has applied all entries of earlier terms.
 func (l *Lessor) await(ctx context.Context, index uint64) bool {
-	t := l.transport()
-	if t == nil {
+	if l.transport() == nil {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxFloorWait)
@@ -202,7 +353,6 @@ func (l *Lessor) await(ctx context.Context, index uint64) bool {
 			return false
 		}
 	}
-	index = min(index, t.Floor())
 	if l.leads() && !reached(l.promotion()) {
 		return false
 	}
@@ -224,6 +374,12 @@ func (l *Lessor) promotion() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.promoted
+}
+
+// Promote is called by the server when it has applied the first entry of a term that it leads.
+func (l *Lessor) Promote(extend time.Duration) {
+	l.Lessor.Promote(extend)
+	l.setPromoted(true)
 }
 
 // Demote is called by the server whenever raft says that it does not lead.

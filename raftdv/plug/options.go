@@ -22,11 +22,12 @@ const (
 	// EnvPrefix starts the name of every variable that this package reads.
 	EnvPrefix = "ETCD_DV_"
 	// The options that can be on.
-	claimsName    = "claims"
-	electionsName = "elections"
-	relaysName    = "relays"
-	roundTripName = "one-round-trip"
-	viewsName     = "views"
+	claimsName      = "claims"
+	electionsName   = "elections"
+	relaysName      = "relays"
+	quorumReadsName = "quorum-reads"
+	earlyCommitName = "early-commit"
+	viewsName       = "views"
 	// priorityName is the option that is a number.
 	priorityName = "udp-priority"
 	// fileKey is the top-level key of the configuration file.
@@ -82,9 +83,12 @@ var options = []option{
 	{relaysName, "on|off", string(SwitchOn),
 		"on: members that cannot reach each other do so by way of members that can, while views are on; off: they do not, and this one passes on nothing.",
 		func(s *Settings, v string) error { s.Relays = Switch(v); return nil }},
-	{roundTripName, "on|off", string(defaultRoundTrip),
-		"on: writes and reads of a member's clients take one round trip wherever the leader is, as far as members have this switched on; off: two, as in etcd.",
-		func(s *Settings, v string) error { s.OneRoundTrip = Switch(v); return nil }},
+	{quorumReadsName, "on|off", string(SwitchOn),
+		"on: a follower serves a linearizable read after one round trip to a majority; off: it asks the leader, as etcd does.",
+		func(s *Settings, v string) error { s.QuorumReads = Switch(v); return nil }},
+	{earlyCommitName, "on|off", string(SwitchOff),
+		"on: a write through a follower takes one round trip instead of two, if all voters have this enabled. Recommended for distant members.",
+		func(s *Settings, v string) error { s.EarlyCommit = Switch(v); return nil }},
 	{"rollback", "detect|recover|off", string(RollbackDetect),
 		"detect: name a member whose data directory was rolled back, which exits if it cannot continue with correct data; recover: also bring it up to date, at the cost of waiting for peers at every start; off: as in etcd.",
 		func(s *Settings, v string) error { s.Rollback = Rollback(v); return nil }},
@@ -257,7 +261,7 @@ func scalar(name string, v any) (string, error) {
 		switch {
 		case !v:
 			return string(Off), nil
-		case slices.Contains([]string{claimsName, electionsName, relaysName, roundTripName, viewsName}, name):
+		case slices.Contains([]string{claimsName, electionsName, relaysName, quorumReadsName, earlyCommitName, viewsName}, name):
 			return string(SwitchOn), nil
 		}
 	case []any:

@@ -15,14 +15,14 @@ import (
 var everything = Settings{
 	Mode: Require, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: Fabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
-	Views: SwitchOn, Delivery: "agreed", Relays: SwitchOff, Beat: 5 * time.Millisecond, OneRoundTrip: SwitchOff, Rollback: RollbackOff,
+	Views: SwitchOn, Delivery: "agreed", Relays: SwitchOff, Beat: 5 * time.Millisecond, QuorumReads: SwitchOff, EarlyCommit: SwitchOn, Rollback: RollbackOff,
 	Claims: SwitchOn, Exposed: ExposedHold, UDPPriority: 3,
 }
 
 var everythingByName = map[string]string{
 	"mode": "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
 	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "liveness": "fabric", "elections": "observe", "control-timeout": "2s",
-	"delivery": "agreed", "relays": "off", "views": "on", "beat": "5ms", "one-round-trip": "off", "rollback": "off", "claims": "on", "exposed": "hold",
+	"delivery": "agreed", "relays": "off", "views": "on", "beat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "claims": "on", "exposed": "hold",
 	"udp-priority": "3",
 }
 
@@ -121,7 +121,8 @@ dv:
   delivery: agreed
   relays: off
   views: on
-  one-round-trip: off
+  quorum-reads: off
+  early-commit: on
   rollback: off
   claims: on
   exposed: hold

@@ -43,17 +43,32 @@ func reset(t *testing.T) {
 	hooked := process.hooked
 	process.configured, process.settings, process.hooked = false, Settings{}, ""
 	process.Unlock()
+	enabled.Store(nil)
 	t.Cleanup(func() {
+		enabled.Store(nil)
 		process.Lock()
 		process.configured, process.settings, process.hooked = false, Settings{}, hooked
 		process.Unlock()
 	})
 }
 
-func TestOffIsTheStockTransport(t *testing.T) {
+func TestOffDisablesEveryHook(t *testing.T) {
 	reset(t)
-	if err := Configure(Settings{Mode: Off}); err != nil {
-		t.Fatal(err)
+	if !Enabled() || Hook("stock", "hook") != "hook" {
+		t.Error("the hooks are disabled by default")
+	}
+	reset(t)
+	t.Setenv("ETCD_DV_MODE", "off")
+	if Enabled() {
+		t.Error("the hooks are enabled with ETCD_DV_MODE=off")
+	}
+	for _, mode := range []Mode{Auto, Off} {
+		if err := Configure(Settings{Mode: mode}); err != nil {
+			t.Fatal(err)
+		}
+		if on := mode != Off; Enabled() != on || Hook(false, true) != on {
+			t.Errorf("in mode %s, Enabled returns %v", mode, Enabled())
+		}
 	}
 	stock := &rafthttp.Transport{}
 	if got := New(config.ServerConfig{}, stock); got != Transport(stock) {
@@ -116,14 +131,14 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 		Elections: election.Observe, CheckQuorum: true, PreVote: true, ElectionTimeout: 1500 * time.Millisecond,
 		Require: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: everything.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 		UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
-		Claims: true, HoldExposed: true, EvidenceDir: "d/member/dv-evidence", Rollback: raftdv.RollbackOff,
+		EarlyCommit: true, ConfirmLeader: true, Claims: true, HoldExposed: true, EvidenceDir: "d/member/dv-evidence", Rollback: raftdv.RollbackOff,
 		ViewFile: "d/member/dv-view", Delivery: raftdv.DeliveryAgreed, NoRelays: true, Beat: 5 * time.Millisecond,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	if got := replace(Settings{}.WithDefaults(), config.ServerConfig{DataDir: "d"}, &rafthttp.Transport{}).Config; !got.OneRoundTrip {
-		t.Error("one round trip is switched on, and does not reach the transport")
+	if got := replace(Settings{}.WithDefaults(), config.ServerConfig{DataDir: "d"}, &rafthttp.Transport{}).Config; !got.QuorumReads || got.EarlyCommit {
+		t.Error("by default, quorum reads must be on and early commit off")
 	} else if got.PeersFile != "d/member/dv-peers" || got.Copied == nil {
 		t.Error("rollbacks are not detected by default")
 	}

@@ -70,9 +70,6 @@ const (
 	ExposedHold Exposed = "hold"
 )
 
-// defaultRoundTrip is that of Settings.OneRoundTrip.
-const defaultRoundTrip = SwitchOn
-
 const (
 	defaultBeat           = 10 * time.Millisecond
 	minBeat               = time.Millisecond
@@ -120,9 +117,10 @@ type Settings struct {
 	// Relays says whether members that cannot reach each other do so by others.
 	// Default on.
 	Relays Switch
-	// OneRoundTrip says whether writes and reads take one round trip at every member.
-	// Default on. See raftdv.Config.
-	OneRoundTrip Switch
+	// QuorumReads sets raftdv.Config.QuorumReads. The default is on.
+	QuorumReads Switch
+	// EarlyCommit sets raftdv.Config.EarlyCommit. The default is off.
+	EarlyCommit Switch
 	// Rollback says what happens to a member whose data directory was rolled back. Default RollbackDetect.
 	Rollback Rollback
 	// Claims says whether members sign what they do, and name one that lies. Default on.
@@ -177,8 +175,11 @@ func (s Settings) WithDefaults() Settings {
 	if s.Relays == "" {
 		s.Relays = SwitchOn
 	}
-	if s.OneRoundTrip == "" {
-		s.OneRoundTrip = defaultRoundTrip
+	if s.QuorumReads == "" {
+		s.QuorumReads = SwitchOn
+	}
+	if s.EarlyCommit == "" {
+		s.EarlyCommit = SwitchOff
 	}
 	if s.Rollback == "" {
 		s.Rollback = RollbackDetect
@@ -216,7 +217,8 @@ func (s Settings) Validate() error {
 		oneOf("dv-delivery", s.Delivery, raftdv.DeliveryAuto.String(), raftdv.DeliveryAgreed.String()),
 		oneOf("dv-views", s.Views, SwitchOn, SwitchOff),
 		oneOf("dv-relays", s.Relays, SwitchOn, SwitchOff),
-		oneOf("dv-one-round-trip", s.OneRoundTrip, SwitchOn, SwitchOff),
+		oneOf("dv-quorum-reads", s.QuorumReads, SwitchOn, SwitchOff),
+		oneOf("dv-early-commit", s.EarlyCommit, SwitchOn, SwitchOff),
 		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),
 		oneOf("dv-claims", s.Claims, SwitchOn, SwitchOff),
 		oneOf("dv-exposed", s.Exposed, ExposedReport, ExposedHold),

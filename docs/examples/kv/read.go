@@ -42,7 +42,7 @@ func (r *reads) ready(rd *raft.Ready) {
 
 // read returns when the store has every write that was answered before.
 func (m *member) read(ctx context.Context) error {
-	return m.transport.Read(ctx, m, m.readIndex) // at the leader, too: readIndex alone is not enough while OneRoundTrip is set
+	return m.transport.Read(ctx, m, m.readIndex) // at the leader, too: readIndex alone is not enough while EarlyCommit is set
 }
 
 // readIndex is how programs on raft do that: the leader says how far the store has to be.

@@ -27,7 +27,8 @@ func newTransport(m *member, lg *zap.Logger, cluster []string) (*raftdv.Transpor
 		// What rafthttp does not have: elections in at most three rounds, relays, and clients that wait for one round trip at every member.
 		Config: raftdv.Config{
 			Elections: election.On, Members: m.membership, ElectionTimeout: electionTicks * tick, PreVote: true, CheckQuorum: true,
-			OneRoundTrip:    true, // it needs Stored and Read; a program that says more as of now waits for Floor with that
+			QuorumReads:     true, // requires Stored and Read
+			EarlyCommit:     true, // requires the same; other linearizable responses would have to wait for Floor
 			IncarnationFile: filepath.Join(m.dir, "incarnation"), ViewFile: filepath.Join(m.dir, "view"),
 		},
 	}

@@ -22,18 +22,22 @@ const (
 	FeatureVouches
 	// FeatureProposals: forwarded proposals may arrive again, under their first number, and come back.
 	FeatureProposals
-	// FeatureOneRoundTrip: the row says what the member has on disk, and how far others' reads have to wait. It is switched on.
-	FeatureOneRoundTrip
+	// FeatureQuorumReads means that the member tells others how far their reads have to wait.
+	FeatureQuorumReads
 	// FeatureMemory: the row says how far the member's disk is, and what it knows of others' earlier processes.
 	FeatureMemory
 	// FeatureClaims: the member signs what it does, and checks what others sign. It is switched on.
 	FeatureClaims
+	// FeatureEarlyCommit means that the member has early commit enabled.
+	FeatureEarlyCommit
+	// FeatureConfirmations means that the member answers a leader's requests to be confirmed.
+	FeatureConfirmations
 
 	// AllFeatures are those that this version has.
 	AllFeatures Feature = (1<<iota - 1) &^ formerProposals
 )
 
-var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "one-round-trip", "memory", "claims"}
+var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations"}
 
 // Names spells a feature set out; bits that are not known as numbers.
 func (f Feature) Names() []string {

@@ -41,10 +41,13 @@ var (
 	descTripCommits = describeTrips("commits_total", "Times that this member learned what is committed while its clients waited: by what a majority has on disk, or as the leader said so.")
 	descTripReads   = describeTrips("reads_total", "Linearizable reads at this member while it did not lead, by who answered: a majority, or the leader.")
 
+	descConfirmations = prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "leader", "confirmations_total"),
+		"Lease operations that needed a confirmation of leadership, by result: immediate, waited (for a majority to answer) or failed.", []string{"local", "result"}, nil)
+
 	orderDescs = []*prometheus.Desc{
 		descOrderView, descOrderOrigin, descOrderMembers, descOrderMember, descOrderChanging, descOrderViews, descOrderLeft, descOrderSent, descOrderDelivered,
 		descOrderNotSent, descOrderFaults, descOrderAhead, descRelayOpen, descRelayMade, descRelayBytes, descRelayLinked, descRelayUsed,
-		descTripCommits, descTripReads,
+		descTripCommits, descTripReads, descConfirmations,
 	}
 )
 
@@ -61,7 +64,11 @@ type Order struct {
 	RelaysMade, RelayBytes uint64
 	Peers                  []OrderPeer
 	RoundTrips             RoundTrips
+	Confirmations          Confirmations
 }
+
+// Confirmations counts the calls of Transport.ConfirmLeader by their result.
+type Confirmations struct{ Immediate, Waited, Failed uint64 }
 
 // RoundTrips are member.RoundTrips.
 type RoundTrips struct{ CommitsEarly, CommitsLate, ReadsEarly, ReadsLate uint64 }
@@ -110,6 +117,7 @@ func (m *Transport) collectOrder(ch chan<- prometheus.Metric) {
 	}{
 		{descTripCommits, "majority", f.RoundTrips.CommitsEarly}, {descTripCommits, "leader", f.RoundTrips.CommitsLate},
 		{descTripReads, "majority", f.RoundTrips.ReadsEarly}, {descTripReads, "leader", f.RoundTrips.ReadsLate},
+		{descConfirmations, "immediate", f.Confirmations.Immediate}, {descConfirmations, "waited", f.Confirmations.Waited}, {descConfirmations, "failed", f.Confirmations.Failed},
 	} {
 		emit(c.desc, prometheus.CounterValue, float64(c.n), c.by)
 	}

@@ -1,0 +1,44 @@
+package etcdserver
+
+import (
+	"context"
+	"net/http"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/lease/leasehttp"
+
+	dvplug "github.com/raftdv/dv/raftdv/plug"
+)
+
+// DVLessor returns the wrapper around this server's lessor.
+func (s *EtcdServer) DVLessor() *dvplug.Lessor { return &s.r.dvLessor }
+
+// dvMayRenew skips etcd's check of leadership, which may wait for the disk, if the lessor is
+// going to ask for a confirmation.
+func (s *EtcdServer) dvMayRenew() bool {
+	return s.DVLessor().Confirms() || s.ensureLeadership()
+}
+
+// dvMayCheckpoint reports whether this member may propose a lease checkpoint.
+func (s *EtcdServer) dvMayCheckpoint() bool {
+	return s.ensureLeadership() && s.DVLessor().MayPropose(s.ctx) == nil
+}
+
+// dvRevokeExpired revokes a lease that this member found to have expired.
+func (s *EtcdServer) dvRevokeExpired(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	if err := s.DVLessor().MayExpire(ctx, lease.LeaseID(r.ID)); err != nil {
+		return nil, err
+	}
+	return s.LeaseRevoke(ctx, r)
+}
+
+// dvLeaseTimeToLive answers a client's request for the time to live of a lease.
+func (s *EtcdServer) dvLeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	return s.DVLessor().TimeToLive(ctx, r, s.leaseTimeToLive)
+}
+
+// dvLeaseHandler returns the handler for the lease requests that other members forward.
+func (s *EtcdServer) dvLeaseHandler(l lease.Lessor, applied func() <-chan struct{}) http.Handler {
+	return s.DVLessor().Handler(leasehttp.NewHandler(l, applied))
+}

@@ -1,0 +1,23 @@
+package etcdserver
+
+import (
+	"context"
+
+	dvplug "github.com/raftdv/dv/raftdv/plug"
+)
+
+// PeerTransport returns the transport that dvplug.New made for this server.
+func (s *EtcdServer) PeerTransport() any { return s.r.transport }
+
+// Position returns raft's term, and the term and index of the last entry in the log on disk.
+func (s *EtcdServer) Position() (term, lastTerm, lastIndex uint64) {
+	hard, _, _ := s.r.raftStorage.InitialState() // MemoryStorage returns no errors here.
+	lastIndex, _ = s.r.raftStorage.LastIndex()
+	lastTerm, _ = s.r.raftStorage.Term(lastIndex)
+	return hard.GetTerm(), lastTerm, lastIndex
+}
+
+// dvReadNotify returns when a linearizable read may be served.
+func (s *EtcdServer) dvReadNotify(ctx context.Context) error {
+	return dvplug.Read(ctx, s, s.read.LinearizableReadNotify)
+}

@@ -1,0 +1,25 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"strings"
+)
+
+// writeDiff writes the list of hooks to w, followed by a unified diff from the server in the
+// directory original to its copy in patched.
+func writeDiff(w io.Writer, original, patched string) error {
+	out, err := exec.Command("diff", "-ruNp", original, patched).Output()
+	if exit, ok := errors.AsType[*exec.ExitError](err); err != nil && (!ok || exit.ExitCode() != 1) { // Status 1 means that the trees differ.
+		return fmt.Errorf("compare the server with its patched copy: %w; the diff command must be installed", err)
+	}
+	var b strings.Builder
+	for _, h := range hooks {
+		fmt.Fprintf(&b, "# %s (%s)\n#   %s\n#   Disabled by %s.\n", h.name, h.scope(), h.purpose, h.flag)
+	}
+	b.WriteString(strings.NewReplacer(original, "a", patched, "b").Replace(string(out)))
+	_, err = io.WriteString(w, b.String())
+	return err
+}

@@ -1,0 +1,133 @@
+package main
+
+import (
+	"fmt"
+	"go/ast"
+	"go/token"
+	"go/types"
+	"strings"
+)
+
+// An edit is a kind of change to the syntax tree.
+//
+// The kinds are chosen so that a hook cannot change the server's behavior with --dv-mode=off.
+// Inserted statements are guarded by dvplug.Enabled, redirected calls go through dvplug.Hook, and
+// dvplug.New returns the literal that it wraps.
+type edit interface {
+	// String describes the places that the edit looks for.
+	fmt.Stringer
+	// match returns the changes for node n, or nil if n is not such a place. The ancestors of n
+	// are in stack, outermost first.
+	match(n ast.Node, stack []ast.Node) []splice
+}
+
+// A splice replaces the source between two positions.
+type splice struct {
+	pos, end token.Pos
+	text     string
+}
+
+func insertAt(pos token.Pos, text string) splice { return splice{pos, pos, text} }
+
+// callOf returns n if it is a call of the function that is spelled fun, and nil otherwise.
+func callOf(n ast.Node, fun string) *ast.CallExpr {
+	if c, ok := n.(*ast.CallExpr); ok && types.ExprString(c.Fun) == fun {
+		return c
+	}
+	return nil
+}
+
+// statementOf returns the innermost node of stack that belongs to a list of statements, or nil.
+func statementOf(stack []ast.Node) ast.Stmt {
+	for i := len(stack) - 1; i > 0; i-- {
+		switch stack[i-1].(type) {
+		case *ast.BlockStmt, *ast.CaseClause, *ast.CommClause:
+			s, _ := stack[i].(ast.Stmt)
+			return s
+		}
+	}
+	return nil
+}
+
+func guarded(stmt string) string { return "if dvplug.Enabled() {\n" + stmt + "\n}" }
+
+// A redirect makes calls of one function call another that has the same signature.
+type redirect struct{ call, to string }
+
+func (e redirect) String() string { return "calls of " + e.call }
+
+func (e redirect) match(n ast.Node, _ []ast.Node) []splice {
+	c := callOf(n, e.call)
+	if c == nil {
+		return nil
+	}
+	return []splice{{c.Fun.Pos(), c.Fun.End(), "dvplug.Hook(" + e.call + ", " + e.to + ")"}}
+}
+
+// An insertBefore adds a statement before the statement that contains a call.
+type insertBefore struct{ call, stmt string }
+
+func (e insertBefore) String() string { return "calls of " + e.call }
+
+func (e insertBefore) match(n ast.Node, stack []ast.Node) []splice {
+	if callOf(n, e.call) == nil || statementOf(stack) == nil {
+		return nil
+	}
+	return []splice{insertAt(statementOf(stack).Pos(), guarded(e.stmt)+"\n")}
+}
+
+// An insertAfter adds a statement after the statement that contains a call.
+type insertAfter struct{ call, stmt string }
+
+func (e insertAfter) String() string { return "calls of " + e.call }
+
+func (e insertAfter) match(n ast.Node, stack []ast.Node) []splice {
+	if callOf(n, e.call) == nil || statementOf(stack) == nil {
+		return nil
+	}
+	return []splice{insertAt(statementOf(stack).End(), "\n"+guarded(e.stmt))}
+}
+
+// An addField appends a field to the struct type that the hook names.
+type addField struct{ field string }
+
+func (e addField) String() string { return "struct types" }
+
+func (e addField) match(n ast.Node, _ []ast.Node) []splice {
+	if spec, ok := n.(*ast.TypeSpec); ok {
+		if s, ok := spec.Type.(*ast.StructType); ok {
+			return []splice{insertAt(s.Fields.Closing, "\n"+e.field+"\n")}
+		}
+	}
+	return nil
+}
+
+// A wrapLiteral passes the address of a composite literal to a call, in place of the %s.
+type wrapLiteral struct{ typ, call string }
+
+func (e wrapLiteral) String() string { return "literals &" + e.typ + "{...}" }
+
+func (e wrapLiteral) match(n ast.Node, _ []ast.Node) []splice {
+	addr, ok := n.(*ast.UnaryExpr)
+	if !ok || addr.Op != token.AND {
+		return nil
+	}
+	if lit, ok := addr.X.(*ast.CompositeLit); !ok || lit.Type == nil || types.ExprString(lit.Type) != e.typ {
+		return nil
+	}
+	before, after, _ := strings.Cut(e.call, "%s")
+	return []splice{insertAt(addr.Pos(), before), insertAt(addr.End(), after)}
+}
+
+// A widenAssertion replaces the type in a type assertion with an interface that the type
+// implements.
+type widenAssertion struct{ typ, to string }
+
+func (e widenAssertion) String() string { return "assertions of type " + e.typ }
+
+func (e widenAssertion) match(n ast.Node, _ []ast.Node) []splice {
+	if a, ok := n.(*ast.TypeAssertExpr); ok && a.Type != nil && types.ExprString(a.Type) == e.typ {
+		return []splice{{a.Type.Pos(), a.Type.End(), e.to}}
+	}
+	return nil
+}

@@ -1,0 +1,154 @@
+package main
+
+// A hook is one named change to etcd's server.
+type hook struct {
+	// name identifies the hook in errors and in the output of -diff.
+	name string
+	// purpose is a sentence that says why the hook exists.
+	purpose string
+	// flag is the flag of etcd-dv that disables the hook. --dv-mode=off disables every hook.
+	flag string
+	// pkg is the directory of the package, relative to the root of the server's module.
+	pkg string
+	// in is the declaration that contains the places to edit: a function such as "NewServer",
+	// a method such as "EtcdServer.LeaseRenew", or a type. If it is empty, the whole package is
+	// searched.
+	in string
+	// edit finds the places in the syntax tree and changes them.
+	edit edit
+	// places is how many places must be found, if that is not exactly one.
+	places int
+}
+
+const modeOff = "--dv-mode=off"
+
+// hooks lists every change to etcd's server. Functions and methods whose names begin with dv are
+// declared in the _overlay directory.
+var hooks = []hook{
+	{
+		name:    "transport",
+		purpose: "The server passes its rafthttp transport to dvplug.New and uses the transport that New returns.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "NewServer",
+		edit: wrapLiteral{typ: "rafthttp.Transport", call: "dvplug.New(cfg, %s)"},
+	},
+	{
+		name:    "transport-assertions",
+		purpose: "CutPeer and MendPeer, which etcd's tests use, accept either transport.",
+		flag:    modeOff,
+		pkg:     "etcdserver", places: 2,
+		edit: widenAssertion{typ: "*rafthttp.Transport", to: "dvplug.Transport"},
+	},
+	{
+		name:    "catch-up",
+		purpose: "A member that has just started or resumed delays its proposals until it knows the current leader.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "EtcdServer.processInternalRaftRequestOnce",
+		edit: insertBefore{call: "s.r.Propose", stmt: "dvplug.CatchUp(cctx, s.r.transport)"},
+	},
+	{
+		name:    "stored",
+		purpose: "The transport learns which entries are on disk, for quorum reads, early commit, rollback detection and the audit.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "raftNode.start",
+		edit: insertAfter{call: "r.raftStorage.Append", stmt: "dvplug.Stored(r.transport, &rd)"},
+	},
+	{
+		name:    "reads",
+		purpose: "A follower asks a majority for the index of a linearizable read, and a leader waits for entries that were committed early.",
+		flag:    "--dv-quorum-reads=off, with --dv-early-commit=off",
+		pkg:     "etcdserver", places: 7,
+		edit: redirect{call: "s.read.LinearizableReadNotify", to: "s.dvReadNotify"},
+	},
+	{
+		name:    "downgrade-reads",
+		purpose: "The handler for downgrade queries reads in the same way as the rest of the server.",
+		flag:    "--dv-quorum-reads=off, with --dv-early-commit=off",
+		pkg:     "etcdserver", in: "downgradeEnabledHandler.ServeHTTP",
+		edit: redirect{call: "h.server.read.LinearizableReadNotify", to: "h.server.dvReadNotify"},
+	},
+	{
+		name:    "snapshot-floor",
+		purpose: "A backup from the leader contains the writes that followers have acknowledged early.",
+		flag:    "--dv-early-commit=off",
+		pkg:     "etcdserver/api/v3rpc", in: "maintenanceServer.Snapshot",
+		edit: insertBefore{call: "schema.ReadStorageVersion", stmt: "ms.bg.(*etcdserver.EtcdServer).DVLessor().AwaitFloor(srv.Context())"},
+	},
+	{
+		name:    "lessor-field",
+		purpose: "The raft loop and the server share the wrapper around the lessor.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "raftNode",
+		edit: addField{"dvLessor dvplug.Lessor"},
+	},
+	{
+		name:    "lessor",
+		purpose: "The leader renews a lease only while a majority confirms that it leads.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "NewServer",
+		edit: insertAfter{call: "lease.NewLessor", stmt: "srv.lessor = srv.DVLessor().Wrap(srv.lessor, srv)"},
+	},
+	{
+		name:    "lease-entries",
+		purpose: "The lessor sees grants and revocations before they are written or sent, and delays them while an earlier leader may still be confirmed.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "raftNode.start",
+		edit: insertBefore{call: "updateCommittedIndex", stmt: "r.dvLessor.Appending(rd.Entries)"},
+	},
+	{
+		name:    "lease-renewal",
+		purpose: "A renewal that the confirmation covers skips etcd's check of leadership, which may wait for the disk.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "EtcdServer.LeaseRenew",
+		edit: redirect{call: "s.ensureLeadership", to: "s.dvMayRenew"},
+	},
+	{
+		name:    "lease-time-to-live",
+		purpose: "The leader reports a lease's time to live only while it is confirmed.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "EtcdServer.LeaseTimeToLive",
+		edit: redirect{call: "s.leaseTimeToLive", to: "s.dvLeaseTimeToLive"},
+	},
+	{
+		name:    "lease-handler",
+		purpose: "The same applies to requests for a time to live that other members forward.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "EtcdServer.LeaseHandler",
+		edit: redirect{call: "leasehttp.NewHandler", to: "s.dvLeaseHandler"},
+	},
+	{
+		name:    "lease-expiry",
+		purpose: "A leader that resumes after a pause does not revoke leases that its successor has renewed.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "EtcdServer.revokeExpiredLeases",
+		edit: redirect{call: "s.LeaseRevoke", to: "s.dvRevokeExpired"},
+	},
+	{
+		name:    "lease-checkpoint",
+		purpose: "A leader that resumes after a pause does not shorten leases with outdated checkpoints.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "NewServer",
+		edit: redirect{call: "srv.ensureLeadership", to: "srv.dvMayCheckpoint"},
+	},
+	{
+		name:    "debug-handler",
+		purpose: "Every listener that serves the health endpoints also serves /debug/dv and the admin API.",
+		flag:    modeOff,
+		pkg:     "etcdserver/api/etcdhttp", in: "HandleHealth",
+		edit: insertAfter{call: "installReadyzEndpoints", stmt: "dvplug.HandleDebug(mux, srv)"},
+	},
+	{
+		name:    "admin-service",
+		purpose: "The gRPC server for clients also serves the admin API.",
+		flag:    modeOff,
+		pkg:     "etcdserver/api/v3rpc", in: "Server",
+		edit: insertAfter{call: "serverMetrics.InitializeMetrics", stmt: "dvplug.HandleServices(grpcServer, s)"},
+	},
+	{
+		name:    "metrics-http2",
+		purpose: "The metrics listeners accept HTTP/2, which the admin API needs.",
+		flag:    modeOff,
+		pkg:     "embed", in: "Etcd.serveMetrics",
+		edit: redirect{call: "http.Serve", to: "dvplug.ServeMetrics"},
+	},
+}

@@ -1,0 +1,216 @@
+package main
+
+import (
+	"bytes"
+	"go/ast"
+	"go/format"
+	"go/token"
+	"go/types"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func read(t *testing.T, elem ...string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(elem...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// copyServer returns the directory of the server that go.mod names, and that of a writable copy.
+func copyServer(t *testing.T) (original, dir string) {
+	t.Helper()
+	mod, err := download(t.Context(), root(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir = t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(mod.Dir)); err != nil {
+		t.Fatal(err)
+	}
+	return mod.Dir, dir
+}
+
+func TestPatchRefusesAServerThatDiffers(t *testing.T) {
+	const server = "etcdserver/server.go"
+	for name, tc := range map[string]struct{ file, old, now, want string }{
+		"no literal":        {server, "tr := &rafthttp.Transport{", "tr := rafthttp.Transport{", "hook transport: found 0 literals"},
+		"one assertion":     {server, "s.r.transport.(*rafthttp.Transport)", "s.r.transport.(*other)", "hook transport-assertions: found 1"},
+		"second transport":  {"embed/etcd.go", "type Etcd struct {", "var second = &rafthttp.Transport{}\n\ntype Etcd struct {", "used in 2 places, want 1: embed/etcd.go"},
+		"aliased transport": {"etcdserver/raft.go", "type raftNode struct {", "var second rh.Transport\n\ntype raftNode struct {", "used in 2 places, want 1: etcdserver/raft.go"},
+		"renamed call":      {"etcdserver/v3_server.go", "err = s.r.Propose(", "err = s.propose(", "hook catch-up: found 0 calls of s.r.Propose"},
+		"call in a comment": {"etcdserver/raft.go", "r.raftStorage.Append(rd.Entries)", "// r.raftStorage.Append(rd.Entries)", "hook stored: found 0"},
+		"renamed method":    {"etcdserver/api/v3rpc/maintenance.go", "(ms *maintenanceServer) Snapshot(", "(ms *maintenanceServer) Save(", "hook snapshot-floor: found 0"},
+		"renamed type":      {"etcdserver/raft.go", "type raftNode struct", "type node struct", "hook lessor-field: found 0"},
+		"additional call":   {"embed/etcd.go", "return http.Serve(ml, metricsMux)", "return errors.Join(http.Serve(ml, nil), http.Serve(ml, metricsMux))", "hook metrics-http2: found 2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, dir := copyServer(t)
+			text := read(t, dir, tc.file)
+			changed := strings.Replace(text, tc.old, tc.now, 1)
+			if changed == text {
+				t.Fatalf("%s does not contain %q", tc.file, tc.old)
+			}
+			if strings.Contains(tc.now, "rh.") {
+				changed = strings.Replace(changed, `"`+rafthttpPath, `rh "`+rafthttpPath, 1)
+			}
+			if err := os.WriteFile(filepath.Join(dir, tc.file), []byte(changed), 0o644); err != nil {
+				t.Fatal(err)
+			}
+			err := patchTree(dir, "v3.7.9", hooks)
+			if err == nil || !strings.Contains(err.Error(), tc.want) || !strings.Contains(err.Error(), "go get "+serverModule) {
+				t.Errorf("got %v, want an error with %q and the remedy", err, tc.want)
+			}
+		})
+	}
+}
+
+func TestEveryHookIsDocumented(t *testing.T) {
+	names := map[string]bool{}
+	for _, h := range hooks {
+		if h.name == "" || names[h.name] || !strings.HasSuffix(h.purpose, ".") || !strings.HasPrefix(h.flag, "--dv-") {
+			t.Errorf("hook %q needs a unique name, a sentence on its purpose and a flag", h.name)
+		}
+		names[h.name] = true
+	}
+}
+
+func TestDiffShowsHooksAndChanges(t *testing.T) {
+	original, dir := copyServer(t)
+	if err := patchTree(dir, "v3.7.9", hooks); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	if err := writeDiff(&out, original, dir); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"# " + hooks[0].name, hooks[0].purpose, "--- a/etcdserver/server.go", "+\ttr := dvplug.New(cfg, ", "+++ b/etcdserver/dv_lease.go", `MarkHooked("v3.7.9")`} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the diff lacks %q", want)
+		}
+	}
+}
+
+// The go command ignores the overlay, so no other check sees these files. An init function or a
+// variable's initializer would run with --dv-mode=off.
+func TestOverlayIsFormattedAndRunsNothingByItself(t *testing.T) {
+	files, err := parseTree("_overlay")
+	if err != nil || len(files) == 0 {
+		t.Fatalf("parsed %d files: %v", len(files), err)
+	}
+	for _, f := range files {
+		if text, err := format.Source(f.text); err != nil || !bytes.Equal(text, f.text) {
+			t.Errorf("%s is not formatted: %v", f.name, err)
+		}
+		for _, d := range f.syntax.Decls {
+			if g, ok := d.(*ast.GenDecl); declared(d) == "init" || ok && g.Tok == token.VAR {
+				t.Errorf("%s has an init function or a variable", f.name)
+			}
+		}
+	}
+}
+
+// TestHooksAreInertWhenOff evaluates the patched server for --dv-mode=off and expects etcd's own
+// syntax tree. TestOffDisablesEveryHook in package plug checks the rules of that evaluation.
+func TestHooksAreInertWhenOff(t *testing.T) {
+	if changed := changedWhenOff(t, hooks); len(changed) > 0 {
+		t.Errorf("with --dv-mode=off these files differ from etcd's: %v", changed)
+	}
+}
+
+// unguarded is an edit that changes a call's result whatever the mode is.
+type unguarded struct{ redirect }
+
+func (e unguarded) match(n ast.Node, _ []ast.Node) []splice {
+	if c := callOf(n, e.call); c != nil {
+		return []splice{insertAt(c.End(), " && s.steady()")}
+	}
+	return nil
+}
+
+func TestInertnessCheckCatchesAnUnguardedHook(t *testing.T) {
+	planted := hook{name: "planted", pkg: "etcdserver", in: "EtcdServer.ensureLeadership", edit: unguarded{redirect{call: "s.isActive"}}}
+	if changed := changedWhenOff(t, append(slices.Clone(hooks), planted)); !slices.Equal(changed, []string{"etcdserver/server.go"}) {
+		t.Errorf("got %v, want the file with the planted hook", changed)
+	}
+}
+
+// changedWhenOff applies hooks and returns the files that, with --dv-mode=off, differ from etcd's.
+func changedWhenOff(t *testing.T, hooks []hook) (changed []string) {
+	t.Helper()
+	original, dir := copyServer(t)
+	if err := patchTree(dir, "v3.7.9", hooks); err != nil {
+		t.Fatal(err)
+	}
+	patched, err := parseTree(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	upstream, err := parseTree(original)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range patched {
+		i := slices.IndexFunc(upstream, func(o *sourceFile) bool { return o.name == f.name })
+		if i < 0 {
+			if _, err := fs.Stat(overlay, "_overlay/"+f.name); err != nil && f.name != versionFile {
+				changed = append(changed, f.name)
+			}
+		} else if !slices.Equal(flattenOff(f.syntax), flattenOff(upstream[i].syntax)) {
+			changed = append(changed, f.name)
+		}
+	}
+	return changed
+}
+
+// flattenOff lists the nodes of a syntax tree, without positions, as they are with --dv-mode=off.
+func flattenOff(root ast.Node) (nodes []string) {
+	ast.Inspect(root, func(n ast.Node) bool {
+		switch n := n.(type) {
+		case nil:
+			nodes = append(nodes, ")")
+			return false
+		case *ast.GenDecl:
+			if n.Tok == token.IMPORT {
+				return false
+			}
+		case *ast.Field:
+			if len(n.Names) == 1 && strings.HasPrefix(n.Names[0].Name, "dv") {
+				return false
+			}
+		case *ast.IfStmt:
+			if n.Init == nil && n.Else == nil && callOf(n.Cond, "dvplug.Enabled") != nil {
+				return false
+			}
+		case *ast.CallExpr:
+			if arg, ok := map[string]int{"dvplug.Hook": 0, "dvplug.New": 1}[types.ExprString(n.Fun)]; ok {
+				nodes = append(nodes, flattenOff(n.Args[arg])...)
+				return false
+			}
+		case *ast.TypeAssertExpr:
+			if n.Type != nil && slices.Contains([]string{"dvplug.Transport", "*rafthttp.Transport"}, types.ExprString(n.Type)) {
+				nodes = append(append(nodes, "transport assertion"), flattenOff(n.X)...)
+				return false
+			}
+		}
+		v := reflect.ValueOf(n).Elem()
+		nodes = append(nodes, v.Type().Name())
+		for _, field := range v.Fields() {
+			switch leaf := field.Interface().(type) {
+			case string:
+				nodes = append(nodes, leaf)
+			case token.Token:
+				nodes = append(nodes, leaf.String())
+			}
+		}
+		return true
+	})
+	return nodes
+}

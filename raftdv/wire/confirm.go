@@ -1,0 +1,73 @@
+package wire
+
+import (
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// A Confirmation is a leader's request to be confirmed, or a voter's promise in answer to one. A
+// promise repeats the request, possibly with a shorter duration. The protocol is described in
+// docs/decisions/0014-leases.md.
+//
+// Section SectionConfirmation, version 1:
+//
+//	offset  size  field      moves
+//	     0     8  flags      any: 1 request
+//	     8     8  term       rises
+//	    16     8  time       rises while the term stays; nanoseconds
+//	    24     8  duration   any; nanoseconds
+//
+// A later version appends fields.
+type Confirmation struct {
+	// Request is true in the leader's row and false in a voter's.
+	Request bool
+	// Term is the leader's term. It also identifies the leader's process, and so its clock,
+	// because a member that restarts does not lead the same term again.
+	Term uint64
+	// Time is when the leader made the request, on the leader's monotonic clock.
+	Time time.Duration
+	// Duration is how long the promise lasts.
+	Duration time.Duration
+}
+
+const (
+	confirmationVersion  = 1
+	confirmationValueLen = 32
+	confirmationRequest  = 1
+
+	// ConfirmationLen is the size of the section in bytes, including its header.
+	ConfirmationLen = fabric.SectionHeaderLen + confirmationValueLen
+)
+
+// AppendSection appends the section, with its header, to the sections of a row.
+func (c *Confirmation) AppendSection(dst []byte) []byte {
+	flags := uint64(0)
+	if c.Request {
+		flags = confirmationRequest
+	}
+	value := make([]byte, 0, confirmationValueLen)
+	for _, v := range [...]uint64{flags, c.Term, uint64(c.Time), uint64(c.Duration)} {
+		value = binary.LittleEndian.AppendUint64(value, v)
+	}
+	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionConfirmation, Version: confirmationVersion, Value: value})
+}
+
+// Parse reads the section from the sections of a row, and reports whether it is present and valid.
+func (c *Confirmation) Parse(sections []byte) (ok bool, err error) {
+	section, ok := fabric.FindSection(sections, fabric.SectionConfirmation)
+	if !ok {
+		return false, nil
+	}
+	b, le := section.Value, binary.LittleEndian
+	if section.Version < confirmationVersion || len(b) < confirmationValueLen {
+		return false, fmt.Errorf("invalid confirmation section: version %d with %d bytes", section.Version, len(b))
+	}
+	*c = Confirmation{le.Uint64(b)&confirmationRequest != 0, le.Uint64(b[8:]), time.Duration(le.Uint64(b[16:])), time.Duration(le.Uint64(b[24:]))}
+	if c.Term == 0 || c.Time < 0 || c.Duration <= 0 {
+		return false, fmt.Errorf("invalid confirmation section: %+v", *c)
+	}
+	return true, nil
+}
