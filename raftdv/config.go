@@ -20,6 +20,7 @@ import (
 	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/internal/session"
 	"github.com/raftdv/dv/raftdv/internal/snapshot"
+	"github.com/raftdv/dv/raftdv/member"
 )
 
 // The names of the fabrics that a transport can use, best first.
@@ -140,6 +141,15 @@ type Config struct {
 	// 300ms elections are raft's own.
 	ElectionTimeout      time.Duration
 	PreVote, CheckQuorum bool
+	// SuspectAfter is the least silence after which this member suspects the leader. It must be at
+	// least MinSuspectAfter. A value of ElectionTimeout or more leaves it to raft's own timers to
+	// notice a silent or stalled leader. A leader whose process has ended is always replaced at
+	// once. Default: MinSuspectAfter, but ElectionTimeout if that is above etcd's default of 1s.
+	SuspectAfter time.Duration
+	// LogDir is a directory on the disk that holds raft's log. Before this member helps to replace
+	// a stalled leader, it checks its own disk by writing a temporary file there. Default none: a
+	// member notices that its disk is stalled only while raft has entries to write.
+	LogDir string
 	// ViewFile keeps this member's votes on views across restarts. Do not delete it: a member without it
 	// is taken for new. Views begin, and the file is made, once the cluster has a second member. Default none:
 	// the member takes part in no view, and relays nothing.
@@ -171,6 +181,9 @@ type Config struct {
 	lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	grown  bool
 }
+
+// MinSuspectAfter is the least value of Config.SuspectAfter: three heartbeats of the transport.
+const MinSuspectAfter = member.SuspectAfter
 
 const (
 	defaultControlTimeout = time.Second
@@ -211,6 +224,15 @@ func (c Config) withDefaults() Config {
 		c.ProposalQueue = defaultProposalQueue
 	}
 	return c
+}
+
+// leaderTimeout returns the arbiter's LeaderTimeout. An election timeout above etcd's default is
+// taken as a request for patience, unless SuspectAfter says otherwise.
+func (c *Config) leaderTimeout() time.Duration {
+	if c.SuspectAfter == 0 && c.ElectionTimeout > defaultElectionTimeout {
+		return c.ElectionTimeout
+	}
+	return min(c.SuspectAfter, c.ElectionTimeout)
 }
 
 // DefaultFabrics is the default of Config.Fabrics.
@@ -255,6 +277,9 @@ func (c Config) Validate() error {
 	}
 	if c.Beat < minBeat || c.Beat > maxBeat {
 		errs = append(errs, fmt.Errorf("Beat is %v: use %v to %v", c.Beat, minBeat, maxBeat))
+	}
+	if c.SuspectAfter != 0 && c.SuspectAfter < MinSuspectAfter {
+		errs = append(errs, fmt.Errorf("SuspectAfter is %v: use at least %v, or 0 for the default", c.SuspectAfter, MinSuspectAfter))
 	}
 	if c.Delivery > DeliveryAgreed {
 		errs = append(errs, fmt.Errorf("Delivery is %v: use auto or agreed", c.Delivery))

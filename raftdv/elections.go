@@ -168,7 +168,7 @@ var usualReasons = map[election.EventKind][]string{
 	election.EventNominated: {"own term", "raised term"},
 	election.EventFailed:    {"closed", "timeout", "restarted", "campaign"},
 	election.EventHeldBack:  {"election", "leader", "disruptive"},
-	election.EventAbstained: {"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted", "backing off", "term too far", "disk went back", "asks"},
+	election.EventAbstained: {"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted", "backing off", "slow disk", "term too far", "disk went back", "asks"},
 }
 
 // happened counts an event, and has it told. mu is held.

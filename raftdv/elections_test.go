@@ -42,6 +42,7 @@ type raftNode struct {
 	applied atomic.Uint64
 	reached wait.WaitTime
 	lead    atomic.Uint64
+	disk    sync.Mutex // held by a test to stall the Ready loop
 	reads   sync.Map   // by context: who waits for a read index
 	mu      sync.Mutex // guards members
 	members election.Members
@@ -126,7 +127,9 @@ func (r *raftNode) run(ctx context.Context) {
 			if !raft.IsEmptyHardState(rd.HardState) {
 				r.storage.SetHardState(rd.HardState)
 			}
+			r.disk.Lock()
 			r.storage.Append(rd.Entries)
+			r.disk.Unlock()
 			r.reading(&rd)
 			r.tr.Send(rd.Messages)
 			for _, e := range rd.CommittedEntries {
@@ -363,6 +366,26 @@ func TestLeaderIsSilent(t *testing.T) {
 		t.Errorf("%s leads after the old leader came back, not %s", got.id, leader.id)
 	}
 	arbitrated(t, rafts)
+}
+
+// The status shows the threshold that results from the election timeout and SuspectAfter.
+func TestRaisedElectionTimeoutRaisesSuspectAfter(t *testing.T) {
+	const ms = time.Millisecond
+	for _, tc := range []struct{ election, suspectAfter, least, most time.Duration }{
+		{1000 * ms, 0, MinSuspectAfter, 1000 * ms},
+		{5000 * ms, 0, 5000 * ms, 5000 * ms},
+		{5000 * ms, MinSuspectAfter, MinSuspectAfter, 1000 * ms},
+		{5000 * ms, 2000 * ms, 2000 * ms, 2000 * ms},
+		{5000 * ms, time.Hour, 5000 * ms, 5000 * ms},
+	} {
+		t.Run(fmt.Sprint(tc.election, ",", tc.suspectAfter), func(t *testing.T) {
+			rafts := startRaftsWith(t, 3, election.On, func(_ int, c *Config) { c.ElectionTimeout, c.SuspectAfter = tc.election, tc.suspectAfter })
+			arbitrated(t, rafts)
+			if got := rafts[0].dv.State().Peers[0].SuspectAfter; got < milliseconds(tc.least) || got > milliseconds(tc.most) {
+				t.Errorf("a peer is suspected after %v ms, want %v to %v", got, tc.least, tc.most)
+			}
+		})
+	}
 }
 
 // A paused leader's rows must not show it to be alive: only it is paused here,

@@ -42,6 +42,7 @@ type engine struct {
 
 	saves     chan []byte   // holds one: votes on views
 	memories  chan []byte   // holds one: what is known of others' disks
+	probes    chan struct{} // holds one: the disk is to be probed
 	waits     chan struct{} // holds one: there are actions
 	rest      chan struct{} // holds one: the right to publish
 	tellable  chan struct{} // holds one: there is something to tell
@@ -83,6 +84,7 @@ func (g *engine) init(t *Transport) error {
 	g.t, g.clock, g.began, g.alarm, g.settled = t, fabric.NewLocalClock(), time.Since(t.started), timing.NewAlarm(t.started), make(chan struct{})
 	g.saves, g.memories = make(chan []byte, 1), make(chan []byte, 1)
 	g.waits, g.rest, g.tellable = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	g.probes = make(chan struct{}, 1)
 	g.hands.init()
 	g.reports.queued = make(chan struct{}, 1)
 	g.delivered.init()
@@ -116,6 +118,7 @@ func (g *engine) init(t *Transport) error {
 	if t.cfg.Members != nil {
 		cfg.Elections = &election.Config{
 			Self: t.member(), SuspectAfter: member.SuspectAfter, Hold: holdLimit, IdleBeat: idleBeat,
+			LeaderTimeout: t.cfg.leaderTimeout(), ProbesDisk: t.cfg.LogDir != "",
 			StallAfter: t.cfg.ElectionTimeout, Backoff: t.cfg.ElectionTimeout, PreVote: t.cfg.PreVote, CheckQuorum: t.cfg.CheckQuorum,
 		}
 	}
@@ -145,6 +148,7 @@ func (g *engine) start() {
 	if g.t.cfg.Members != nil {
 		g.refresh()
 		g.t.wg.Go(g.ask)
+		g.t.wg.Go(g.probeDisk)
 	}
 	if g.audit != nil {
 		g.t.wg.Go(func() { g.audit.Run(g.t.ctx) })
@@ -212,6 +216,9 @@ func (g *engine) queue(out member.Output) {
 	replace(g.saves, out.Save)
 	replace(g.memories, out.Memory)
 	g.answerReaders(out.Read)
+	if out.ProbeDisk {
+		signal(g.probes)
+	}
 	if out.Confirm && g.confirmed != nil {
 		close(g.confirmed)
 		g.confirmed = nil

@@ -60,6 +60,7 @@ Observers talk over UDP, one above the peer port. docs/beside.md has the rest.`,
 	f.IntVar(&o.pid, "from-pid", 0, "the member's process as it runs now; later ones are followed")
 	f.IntSliceVar(&o.Owners, "etcd-uid", nil, "users that the member may run as (default: root, etcd, this user, and that of --from-pid)")
 	f.BoolVar(&o.DryRun, "dry-run", false, "only log when the member would be told to campaign")
+	f.DurationVar(&o.SuspectAfter, "suspect-after", 0, "how long a leader may be stopped (default: not at all, but with --election-timeout above 1000 only an ended leader is replaced)")
 	f.IntVar(&o.Port, "port", 0, "UDP port of all observers (default: one above each member's peer port)")
 	f.StringVar(&o.metrics, "listen-metrics", "", "host:port at which to serve /metrics and raftdv status (default none)")
 	f.StringVar(&o.Access.Endpoint, "endpoint", "", "client URL of the member (default: its own, on loopback if it has one there)")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/raftdv"
 )
 
 const (
@@ -140,6 +141,10 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 		fmt.Sprintf("--heartbeat-interval=%d", cfg.Heartbeat.Milliseconds()), fmt.Sprintf("--election-timeout=%d", cfg.Election.Milliseconds()),
 		fmt.Sprintf("--pre-vote=%v", cfg.PreVote),
 	}, cfg.Args...)
+	if cfg.System == DV && cfg.Election > electionMs*time.Millisecond {
+		// Trials vary raft's timers only. The arbiter keeps its own, as in the simulator.
+		args = slices.Insert(args, 0, "--dv-suspect-after="+raftdv.MinSuspectAfter.String())
+	}
 	if t.system, err = openSystem(ctx, cfg.System, cfg.Programs, cfg.Members, l, args...); err != nil {
 		return r, err
 	}

@@ -58,6 +58,12 @@ func (m *member) syncTime() time.Duration {
 	return took
 }
 
+// probeTime returns how long a disk probe takes: the mean time of a sync, after any stall.
+func (m *member) probeTime() time.Duration {
+	d := &m.disk
+	return max(0, d.stallUntil-m.c.net.Now()) + d.latency*time.Duration(max(1, d.factor))
+}
+
 // write adds a hard state without a sync; nil: there is none.
 func (d *disk) write(h *raftpb.HardState) {
 	if h != nil {

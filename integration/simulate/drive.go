@@ -33,6 +33,7 @@ type engine interface {
 	Configured(ordered.Instant, election.Members)
 	Deadline() time.Duration
 	Disk(fabric.MemberID) (shipped.DiskState, bool)
+	DiskProbed(ordered.Instant)
 	Endpoint() *ordered.Endpoint
 	Gone(ordered.Instant, fabric.MemberID)
 	Handed([]shipped.Frame)
@@ -123,7 +124,7 @@ func (n *node) memberConfig() shipped.Config {
 	cfg.Claims = c.Claims
 	slow := c.lab == nil && c.Seed%2 == 1
 	if c.Elections != election.Off {
-		cfg.Elections = &election.Config{Self: n.m.id, PreVote: c.preVote(), CheckQuorum: c.checkQuorum(), Hold: electionHold, AttemptTimeout: electionPatience}
+		cfg.Elections = &election.Config{Self: n.m.id, PreVote: c.preVote(), CheckQuorum: c.checkQuorum(), Hold: electionHold, AttemptTimeout: electionPatience, ProbesDisk: true}
 		if slow {
 			cfg.Elections.SuspectAfter, cfg.Elections.Beat = slowSuspicion, slowBeat
 		}
@@ -316,6 +317,12 @@ func (n *node) take() {
 	}
 	if out.Memory != nil {
 		n.m.disk.memory, n.m.disk.terms, n.m.disk.heard = out.Memory, maps.Clone(n.terms), n.everHeard()
+	}
+	if out.ProbeDisk {
+		n.sim.After(n.m.probeTime(), func() {
+			n.eng.DiskProbed(n.instant())
+			n.settle()
+		})
 	}
 	if out.Audit != nil {
 		n.audit(out.Audit)

@@ -68,7 +68,7 @@ func observe(t *testing.T, cfg cluster.Config, dryRun bool) *observed {
 		o.metrics, o.done = append(o.metrics, registry), append(o.done, done)
 		wg.Go(func() {
 			defer close(done)
-			if err := Run(t.Context(), Config{Settings: s, Owners: []int{os.Getuid()}, DryRun: dryRun, Logger: testlog.New(t, zap.InfoLevel).Named(m.Name), Metrics: registry}); err != nil {
+			if err := Run(t.Context(), Config{Settings: s, Owners: []int{os.Getuid()}, DryRun: dryRun, SuspectAfter: ms, Logger: testlog.New(t, zap.InfoLevel).Named(m.Name), Metrics: registry}); err != nil {
 				t.Error(err)
 			}
 		})

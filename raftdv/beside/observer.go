@@ -27,6 +27,8 @@ const (
 	// election timeout again.
 	maxDoublings = 6
 	calmPauses   = 4
+	// defaultElection is etcd's default election timeout. A longer one is a request for patience.
+	defaultElection = time.Second
 )
 
 // identity is what never changes for an observer.
@@ -34,6 +36,13 @@ type identity struct {
 	cluster  uint64
 	self     fabric.MemberID
 	election time.Duration // etcd's timeout
+	// suspectAfter is Config.SuspectAfter.
+	suspectAfter time.Duration
+}
+
+// patient reports whether a leader that is stopped or waits for its disk is left to raft's timers.
+func (id *identity) patient() bool {
+	return id.suspectAfter >= id.election || id.suspectAfter == 0 && id.election > defaultElection
 }
 
 // status is what a member answered. asked is when the question went out.
@@ -66,6 +75,7 @@ type observer struct {
 
 	process       health        // as the kernel shows it
 	processAt     time.Duration // since when
+	slowUntil     time.Duration // an election timeout after its last slow sync ended
 	status        status
 	commits       bool          // the commit index has risen between the last two answers
 	answered      time.Duration // when status came; 0: never
@@ -128,7 +138,12 @@ func (o *observer) setMembers(now time.Duration, voters, learners []fabric.Membe
 	return o.arbiter.SetMembers(now, election.Members{Voters: voters, Learners: learners})
 }
 
-func (o *observer) setProcess(now time.Duration, h health) { o.process, o.processAt = h, now }
+func (o *observer) setProcess(now time.Duration, h health) {
+	if o.process == diskSlow || o.process == diskHangs {
+		o.slowUntil = now + o.election
+	}
+	o.process, o.processAt = h, now
+}
 
 // setStatus tells the arbiter what it would have seen of raft. The commit index stands in for the end of the log,
 // which no follower shows: it is highest where the leader's last append has arrived.
@@ -179,11 +194,15 @@ func (o *observer) take(now time.Duration, r report) error {
 // a sync that hangs is not that of its log. That takes a fresh answer: one whose disk hangs may give no more.
 func (o *observer) health(now time.Duration) health {
 	h := o.process
-	if h == diskHangs && o.commits && now < o.answered+2*askEvery {
+	if (h == diskHangs || h == diskSlow) && o.commits && now < o.answered+2*askEvery {
 		h = works
 	}
 	switch {
-	case h == ended, h.lost() && now >= o.lateUntil:
+	case h == ended, h == diskSlow:
+		return h
+	case h.lost() && (o.patient() || h == stopped && now < o.processAt+o.suspectAfter):
+		return unsure
+	case h.lost() && now >= o.lateUntil:
 		return h
 	case h == works && o.answered != 0 && now < o.answered+statusFor:
 		return works
@@ -208,6 +227,8 @@ func (o *observer) whyIdle(now time.Duration) string {
 		return "the member does not vote"
 	case h != works:
 		return "the member " + h.String()
+	case now < o.slowUntil && o.leaderHealth(now) == diskHangs: // disks that stalled together do not recover at the same instant
+		return "the member's disk has just been slow too"
 	case o.status.commit < o.highestCommit:
 		return "the member's commit index has fallen"
 	case now < o.lateUntil:

@@ -126,7 +126,7 @@ func (w *world) input(id fabric.MemberID, change func(*observer, time.Duration) 
 			w.input(id, func(*observer, time.Duration) error { return nil })
 		}
 	})
-	if s := h.status; out.ask && !h.mute && (h.health == works || h.health == diskHangs) {
+	if s := h.status; out.ask && !h.mute && (h.health == works || h.health == diskSlow || h.health == diskHangs) {
 		s.asked = now
 		later(ms, func(o *observer, now time.Duration) error { o.setStatus(now, s); return nil })
 	}
@@ -167,6 +167,13 @@ func TestWhoIsPostedTo(t *testing.T) {
 		return func(w *world) { w.hosts[id].status.commit = index; w.run(timeout) }
 	}
 	set := func(id fabric.MemberID, h health) func(*world) { return func(w *world) { w.set(id, h) } }
+	timers := func(election, suspectAfter time.Duration) func(*world) {
+		return func(w *world) {
+			for id := range w.all {
+				w.hosts[id].o.election, w.hosts[id].o.suspectAfter = election, suspectAfter
+			}
+		}
+	}
 	busy := func(w *world) {
 		for i := range 100 {
 			w.after(time.Duration(i)*20*ms, func() { w.hosts[1].status.commit++ })
@@ -192,6 +199,15 @@ func TestWhoIsPostedTo(t *testing.T) {
 		{"but no learner", 4, []fabric.MemberID{4}, []func(*world){commit(4, 101), set(1, ended)}, 2},
 		{"nor a member whose index fell", 5, nil, []func(*world){commit(4, 200), commit(4, 101), set(1, ended)}, 2},
 		{"nor one without an observer", 5, nil, []func(*world){func(w *world) { w.hosts[2].o = nil; w.run(timeout) }, set(1, ended)}, 3},
+		{"nor one whose disk is slow", 5, nil, []func(*world){set(2, diskSlow), set(1, diskHangs)}, 3},
+		{"all disks hang", 3, nil, []func(*world){set(2, diskSlow), set(3, diskSlow), set(1, diskHangs)}, 0},
+		{"the followers' disks recover first", 3, nil, []func(*world){set(2, diskHangs), set(3, diskHangs), set(1, diskHangs), set(2, works), set(3, works)}, 0},
+		{"the leader's disk is only slow", 3, nil, []func(*world){set(1, diskSlow)}, 0},
+		{"with a raised timeout the leader ends", 3, nil, []func(*world){timers(5*timeout, 0), set(1, ended)}, 2},
+		{"with a raised timeout it is stopped", 3, nil, []func(*world){timers(5*timeout, 0), set(1, stopped)}, 0},
+		{"with a raised timeout its disk hangs", 3, nil, []func(*world){timers(5*timeout, 0), set(1, diskHangs)}, 0},
+		{"it is stopped for less than suspect-after", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped)}, 0},
+		{"it is stopped for longer", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped), func(w *world) { w.run(timeout + beat) }}, 2},
 		{"a follower ends", 3, nil, []func(*world){set(2, ended)}, 0},
 		{"a sync hangs while the leader commits", 3, nil, []func(*world){busy, set(1, diskHangs)}, 0},
 		{"its next process is not found, and leads", 3, nil, []func(*world){func(w *world) {

@@ -23,6 +23,9 @@ const (
 	// lookOften is how often the process of a leader is looked at, and lookSeldom any other. It is stopped when two looks say so.
 	lookOften  = 25 * time.Millisecond
 	lookSeldom = 250 * time.Millisecond
+	// A sync is slow after 1/slowShare of the time after which it hangs. So if all disks stall
+	// together, the followers' observers know before the leader's does, although they look less often.
+	slowShare = 4
 	// tcpListen is the state of a socket in /proc/net/tcp.
 	tcpListen = 10
 
@@ -180,6 +183,8 @@ func (p *process) look(hang time.Duration) health {
 	if p.syncs != nil {
 		if d, err := p.syncs.Oldest(); err == nil && d >= hang {
 			return diskHangs
+		} else if err == nil && d >= hang/slowShare {
+			return diskSlow
 		}
 	}
 	return works

@@ -13,6 +13,7 @@ type health uint8
 const (
 	unsure health = iota // the member does not answer, or the observer cannot trust what it sees
 	works
+	diskSlow // a sync lasts long enough that the member should not campaign, but not to replace it
 	// From here on a leader is lost.
 	ended
 	stopped
@@ -23,7 +24,7 @@ const (
 func (h health) lost() bool { return h >= ended }
 
 func (h health) String() string {
-	return [...]string{"does not answer", "works", "has ended", "is stopped", "waits for its disk"}[h]
+	return [...]string{"does not answer", "works", "has a slow disk", "has ended", "is stopped", "waits for its disk"}[h]
 }
 
 // A report is the one message of observers. Each replaces the one before.

@@ -52,6 +52,10 @@ type Config struct {
 	Owners []int
 	// Port is the UDP port of all observers. Default: one above each member's peer port.
 	Port int
+	// SuspectAfter is how long the member has to be stopped before it counts as lost. With the
+	// election timeout or more, only a member whose process has ended is lost. Default: as soon as
+	// it is seen, but the election timeout if that is above etcd's default of 1s.
+	SuspectAfter time.Duration
 	// DryRun: everything but the post, of which the log tells.
 	DryRun bool
 	// Logger, Metrics and Pages default to none. Pages gets StatePath.
@@ -136,7 +140,10 @@ func Run(ctx context.Context, cfg Config) error {
 
 // read returns what the settings say, and where this observer listens.
 func (r *runner) read() (id identity, at *net.UDPAddr, err error) {
-	var errs [2]error
+	var errs [3]error
+	if id.suspectAfter = r.SuspectAfter; r.SuspectAfter < 0 {
+		errs[2] = fmt.Errorf("--suspect-after=%v is negative: use a duration like 50ms, or leave it out", r.SuspectAfter)
+	}
 	id.election, errs[0] = r.Settings.timer("election-timeout")
 	first, _, _ := strings.Cut(r.Settings.get("listen-peer-urls"), ",")
 	u, err := url.Parse(first)

@@ -66,9 +66,17 @@ type Config struct {
 	SuspectAfter time.Duration
 	// MaxSuspectAfter bounds the suspect-after that results from observed delays. Default 1s.
 	MaxSuspectAfter time.Duration
-	// StallAfter is how long a leader's progress counter may stand still. Default 1s, etcd's
-	// election timeout.
+	// StallAfter is how long a leader's progress counter may stand still. It should be raft's
+	// election timeout. Default 1s, as in etcd.
 	StallAfter time.Duration
+	// LeaderTimeout is the least silence after which a leader is suspected, if that is to be longer
+	// than SuspectAfter. If it equals StallAfter, a silent or stalled leader is also not suspected
+	// until the election timer of some member's raft has fired. It does not delay the suspicion of
+	// a leader that is Down, and members may differ in it. At most StallAfter. Default none.
+	LeaderTimeout time.Duration
+	// ProbesDisk says that the caller answers Output.ProbeDisk. Otherwise the disk is assumed to
+	// be responsive unless raft fails to acknowledge entries.
+	ProbesDisk bool
 	// SettleTimeout bounds the wait for the ends of all logs to be known and published. Default
 	// 15ms.
 	SettleTimeout time.Duration
@@ -151,6 +159,7 @@ func (c Config) Validate() error {
 	bad(c.MaxHeld < 1, "MaxHeld: %d is not positive", c.MaxHeld)
 	bad(c.MaxHeldBytes < 1, "MaxHeldBytes: %d is not positive", c.MaxHeldBytes)
 	bad(c.MaxSuspectAfter < c.SuspectAfter, "MaxSuspectAfter: %v is below SuspectAfter %v", c.MaxSuspectAfter, c.SuspectAfter)
+	bad(c.LeaderTimeout < 0 || c.LeaderTimeout > c.StallAfter, "LeaderTimeout: %v is not between 0 and StallAfter %v: raft's own elections would be held back", c.LeaderTimeout, c.StallAfter)
 	bad(c.MaxHold < c.Hold, "MaxHold: %v is below Hold %v", c.MaxHold, c.Hold)
 	bad(c.Beat > c.SuspectAfter/suspect.MissedBeats, "Beat: %v is more than a third of SuspectAfter %v: a peer would be suspected for too few beats missed", c.Beat, c.SuspectAfter)
 	bad(c.IdleBeat < c.Beat, "IdleBeat: %v is below Beat %v", c.IdleBeat, c.Beat)

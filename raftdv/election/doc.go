@@ -34,6 +34,7 @@
 //     is assumed to have stood still, and nobody is suspected for that time.
 //  7. Call AppendSection when the row is encoded. The versions of the rows must rise in the order
 //     of these calls.
+//  8. With Config.ProbesDisk, answer each Output.ProbeDisk with DiskProbed.
 //
 // # Invariants
 //

@@ -80,7 +80,9 @@ func (a *Arbiter) schedule() {
 	}
 	if p := a.peer(a.claim.member); p != nil {
 		due(a.claimSince + p.SuspectAfter + 1)
-		due(max(p.progressAt, a.claimSince) + a.cfg.StallAfter + 1)
+		due(max(p.spokeAt, a.startedAt) + a.cfg.LeaderTimeout + 1)
+		due(a.stallDue(p) + 1)
+		due(a.own.graceUntil)
 	}
 	due(a.startedAt + startTimeouts*a.cfg.AttemptTimeout)
 	due(a.sealedAt + a.cfg.SettleTimeout)
@@ -176,12 +178,12 @@ func (a *Arbiter) suspicionReason() string {
 		return "closed"
 	case p.suspected():
 		// A member that was never heard gets as much time as one that was.
-		return reasonIf(p.Heard || a.now > a.claimSince+p.SuspectAfter, "silence")
+		return reasonIf((p.Heard || a.now > a.claimSince+p.SuspectAfter) && a.waitedForLeader(p.spokeAt), "silence")
 	case p.seen && p.row.claim == c && p.row.is(flagSuspects):
 		return "denied"
 	case c.kind == claimLead && p.seen && p.row.claim.term == 0 && a.now > a.claimSince+p.SuspectAfter:
 		return "denied" // it has started again, without its disk, and knows no term
-	case p.seen && p.row.is(flagActs|flagObserves) && a.now-max(p.progressAt, a.claimSince) > a.cfg.StallAfter:
+	case p.seen && p.row.is(flagActs|flagObserves) && a.stalled(p):
 		return "stalled"
 	}
 	return ""
@@ -256,10 +258,15 @@ func (a *Arbiter) canEndorse(id fabric.MemberID) bool {
 	return a.takesPart(p) && p.row.is(flagCanEndorse)
 }
 
-// excludeNominee takes a nominee or candidate that failed out of this election.
+// excludeNominee takes a nominee or candidate that failed out of this election. If it merely took
+// too long, the cause may be a stall of all disks, and each further nominee would only raise the
+// term. So this member endorses nobody else until its own disk has answered a probe.
 func (a *Arbiter) excludeNominee(id fabric.MemberID, attempt uint32, reason string) {
 	if !slices.Contains(a.excluded, id) {
 		a.excluded = append(a.excluded, id)
+	}
+	if p := a.peer(id); p == nil || !p.suspected() {
+		a.probeDisk()
 	}
 	a.event(Event{Kind: EventFailed, Member: id, Term: a.claim.term, Attempt: attempt, Reason: reason})
 }
@@ -363,6 +370,8 @@ func (a *Arbiter) whyAbstains() string {
 		return "late"
 	case a.now < a.backoffUntil:
 		return "backing off" // members that back off at different times would never meet in an election
+	case a.suspects && a.writeOverdue():
+		return "slow disk"
 	case !a.position.known && a.role == roleLeader:
 		return "leads"
 	case !a.position.known:
@@ -395,7 +404,7 @@ func (a *Arbiter) abstainFor(reason string) {
 
 // endorse publishes this member's endorsement for the attempt that is on, once (E4).
 func (a *Arbiter) endorse() {
-	if !a.sealed || a.endorsing || a.withheld {
+	if !a.sealed || a.endorsing || a.withheld || a.own.probing {
 		return
 	}
 	if why := a.whyAbstains(); why != "" {

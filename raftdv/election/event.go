@@ -88,6 +88,9 @@ type Output struct {
 	Inject *raftpb.Message
 	// Publish: the row has news for the peers.
 	Publish bool
+	// ProbeDisk asks the caller to write and sync a file on the disk of raft's log, and then to call
+	// DiskProbed. It is set only with Config.ProbesDisk, and never while a probe is outstanding.
+	ProbeDisk bool
 	// Events are for logs and metrics, oldest first.
 	Events []Event
 }

@@ -41,6 +41,9 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 		a.noteAlive(p)
 	}
 	a.measureRoundTrip(m)
+	if t := m.GetType(); t == raftpb.MsgPreVote || t == raftpb.MsgVote {
+		a.own.raftTimedOutAt = a.now
+	}
 	a.stepIfDue()
 	if m.GetType() == raftpb.MsgPreVote && m.GetTerm() > a.term {
 		a.notePreVote(m)

@@ -48,7 +48,7 @@ func (a *Arbiter) takeSent(m *raftpb.Message) {
 		a.takeClaim(a.lastCampaign)
 		a.pledge(a.cfg.Self)
 	case raftpb.MsgPreVote:
-		a.role = roleCampaigner
+		a.role, a.own.raftTimedOutAt = roleCampaigner, a.now
 		a.position.campaigned(m)
 		if a.ignoreGrants = a.mode() == On && a.inElection() && !a.isPreferred(m); a.ignoreGrants {
 			return // nobody will get to see it
@@ -62,7 +62,7 @@ func (a *Arbiter) takeSent(m *raftpb.Message) {
 		if m.GetIndex() == 0 && !m.GetReject() {
 			return // raft answers a leader of an older term like that in any role
 		}
-		a.role = roleFollower
+		a.role, a.own.writeAt = roleFollower, a.now
 		a.position.answer(m, a.leaderLastEntry(fabric.MemberID(m.GetTo())))
 	case raftpb.MsgHeartbeatResp:
 		a.raiseTerm(m.GetTerm())
@@ -128,6 +128,9 @@ func (a *Arbiter) takeClaim(c claim) {
 	a.claim, a.claimSince, a.backoffUntil, a.sealed, a.abstainReported = c, a.now, 0, false, ""
 	if c.term > old.term {
 		a.transfer = 0
+	}
+	if p := a.peer(c.member); p != nil {
+		p.progressAt = a.now
 	}
 	a.countCampaign(c)
 	if a.endorsing && c.term > a.endorsement.term && (c.member == a.endorsement.nominee || c.kind == claimLead) {
@@ -204,6 +207,9 @@ func (a *Arbiter) delivered(m *raftpb.Message) {
 		a.role = roleFollower
 		a.takeClaim(claim{m.GetTerm(), from, claimLead})
 		if m.GetType() != raftpb.MsgHeartbeat {
+			if !a.writing() {
+				a.own.writeAt = a.now
+			}
 			a.position.deliver(m)
 		}
 	case raftpb.MsgVote:

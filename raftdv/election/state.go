@@ -30,7 +30,8 @@ type State struct {
 type PeerState struct {
 	ID        fabric.MemberID
 	Suspected bool
-	// SuspectAfter is the silence after which it is suspected, adapted to observed delays.
+	// SuspectAfter is the silence after which it is suspected, adapted to observed delays, and at
+	// least Config.LeaderTimeout.
 	SuspectAfter time.Duration
 	// LastHeard is the time of its last sign of life; valid if Heard is set.
 	LastHeard time.Duration
@@ -46,7 +47,10 @@ func (a *Arbiter) State() State {
 		AttemptTimeout: a.cfg.AttemptTimeout, Hold: a.cfg.Hold,
 	}
 	for _, p := range a.peers {
-		ps := PeerState{ID: p.id, Suspected: p.suspected(), SuspectAfter: p.SuspectAfter, LastHeard: p.Last, Heard: p.Heard}
+		ps := PeerState{ID: p.id, Suspected: p.suspected(), SuspectAfter: max(p.SuspectAfter, a.cfg.LeaderTimeout), LastHeard: p.Last, Heard: p.Heard}
+		if p.Silent && !p.Down && a.now < p.spokeAt+a.cfg.LeaderTimeout {
+			ps.Suspected = false
+		}
 		switch {
 		case p.seen && p.row.is(flagActs):
 			ps.Mode = On

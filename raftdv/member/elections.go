@@ -49,7 +49,16 @@ func (e *Engine) takeArbiter() {
 	if out.Publish {
 		e.news = true
 	}
+	e.out.ProbeDisk = e.out.ProbeDisk || out.ProbeDisk
 	e.arbiterAt = e.arbiter.Deadline()
+}
+
+// DiskProbed reports that the probe requested by Output.ProbeDisk has returned.
+func (e *Engine) DiskProbed(now ordered.Instant) {
+	e.begin(now)
+	e.waitForYoung()
+	e.arbiter.DiskProbed(e.now.Mono)
+	e.takeArbiter()
 }
 
 // SetMembers takes the configuration that raft has applied, and SetMode how far the arbiter is to go.

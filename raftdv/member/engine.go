@@ -99,6 +99,8 @@ type Output struct {
 	// Memory is what this member knows of others' earlier processes, for stable storage; a later one replaces it. Nothing is
 	// owed when it is written.
 	Memory []byte
+	// ProbeDisk asks the caller to write and sync a file on the disk of raft's log, and then to call DiskProbed.
+	ProbeDisk bool
 	// Audit is for the auditor, which may take its time. Then Audited is called.
 	Audit *claims.Input
 	// Disks are what happened to members whose disks went back.
@@ -176,7 +178,7 @@ func (e *Engine) isYoung() bool { return e.now.Mono < e.cfg.Youth }
 // Idle reports whether Take has nothing, as after most inputs.
 func (e *Engine) Idle() bool {
 	o := &e.out
-	return o.Save == nil && o.Memory == nil && o.Audit == nil && o.Read.Question == 0 && !o.Confirm &&
+	return o.Save == nil && o.Memory == nil && o.Audit == nil && !o.ProbeDisk && o.Read.Question == 0 && !o.Confirm &&
 		len(o.Disks)|len(o.Raft)|len(o.Discarded)|len(o.Unreachable)|len(o.Elections)|len(o.Order)|len(o.Faults)|len(o.Routes)|len(o.Links) == 0
 }
 

@@ -74,6 +74,10 @@ var options = []option{
 	{electionsName, "off|observe|on", string(defaultElections),
 		"on: elections are arbitrated and end in at most three rounds, while all voters have this transport; observe: only say what would be done; off: raft's own.",
 		func(s *Settings, v string) error { s.Elections = Elections(v); return nil }},
+	{"suspect-after", "duration", "",
+		"Silence after which the leader is suspected, at least " + raftdv.MinSuspectAfter.String() + "; a leader whose process has ended is always replaced at once (default: " +
+			raftdv.MinSuspectAfter.String() + ", but raft's own timers decide if election-timeout is above 1000).",
+		func(s *Settings, v string) error { return setDuration(&s.SuspectAfter, v) }},
 	{viewsName, "on|off", string(SwitchOn),
 		"on: members run in views, with one order for what decides elections, and connect others that have lost each other; off: they do not.",
 		func(s *Settings, v string) error { s.Views = Switch(v); return nil }},

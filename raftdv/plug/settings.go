@@ -108,6 +108,9 @@ type Settings struct {
 	Liveness Liveness
 	// Elections: default on. See election.Mode.
 	Elections Elections
+	// SuspectAfter is the least silence after which the leader is suspected. The default depends on
+	// etcd's election timeout; see raftdv.Config.
+	SuspectAfter time.Duration
 	// Views says whether members run in views, without which nothing travels in the
 	// agreed order and nobody relays. Default on.
 	Views Switch
@@ -223,9 +226,17 @@ func (s Settings) Validate() error {
 		oneOf("dv-claims", s.Claims, SwitchOn, SwitchOff),
 		oneOf("dv-exposed", s.Exposed, ExposedReport, ExposedHold),
 		s.holdBacked(),
+		s.validSuspectAfter(),
 		within("dv-beat", s.Beat, minBeat, maxBeat),
 		within("dv-control-timeout", s.ControlTimeout, minControlTimeout, maxControlTimeout),
 	)
+}
+
+func (s Settings) validSuspectAfter() error {
+	if s.SuspectAfter != 0 && s.SuspectAfter < raftdv.MinSuspectAfter {
+		return fmt.Errorf("dv-suspect-after=%v is too short: use at least %v", s.SuspectAfter, raftdv.MinSuspectAfter)
+	}
+	return nil
 }
 
 func (s Settings) holdBacked() error {

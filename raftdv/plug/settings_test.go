@@ -81,9 +81,9 @@ func TestValidate(t *testing.T) {
 func TestValidateListsAllFaults(t *testing.T) {
 	err := Settings{
 		Mode: "x", Fabrics: []string{"y", "stream"}, ListenUDP: "z", AdvertiseUDP: ":1",
-		Liveness: "w", ControlTimeout: time.Hour, ShmDir: "/x",
+		Liveness: "w", ControlTimeout: time.Hour, ShmDir: "/x", SuspectAfter: time.Millisecond,
 	}.Validate()
-	for _, want := range []string{"dv-mode", "dv-fabrics", "dv-shm-dir", "dv-listen-udp", "dv-advertise-udp", "dv-liveness", "dv-control-timeout"} {
+	for _, want := range []string{"dv-mode", "dv-fabrics", "dv-shm-dir", "dv-listen-udp", "dv-advertise-udp", "dv-liveness", "dv-control-timeout", "dv-suspect-after"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("nothing about %s in: %v", want, err)
 		}

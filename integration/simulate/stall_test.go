@@ -1,0 +1,220 @@
+package simulate
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"github.com/raftdv/dv/raftdv/election"
+	shipped "github.com/raftdv/dv/raftdv/member"
+)
+
+// stallSeeds is how many seeds each scenario of this file runs with.
+const stallSeeds = 4
+
+// A stallRun is a cluster under load whose members are ordered with the leader first.
+type stallRun struct {
+	*cluster
+	t       *testing.T
+	ordered []*member
+	term    uint64 // before the fault
+}
+
+// newStallRun starts a cluster that has had a leader for a few seconds.
+func newStallRun(t *testing.T, cfg Config) *stallRun {
+	c := clusterOf(t, cfg)
+	c.net.Advance(12 * time.Second)
+	c.clients.start()
+	c.net.Advance(time.Second + time.Duration(cfg.Seed)*13*time.Millisecond)
+	l := c.mustLead(t)
+	followers := slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return m == l })
+	return &stallRun{c, t, append([]*member{l}, followers...), l.node.rn.BasicStatus().GetTerm()}
+}
+
+// freeze blocks the disk of the i-th member between two times from now.
+func (r *stallRun) freeze(i int, from, until time.Duration) {
+	end := r.net.Now() + until
+	r.net.After(from, func() { r.ordered[i].disk.stallUntil = end })
+}
+
+// pauseLeader stops the leader's process for d.
+func (r *stallRun) pauseLeader(d time.Duration) {
+	r.net.After(d, (&strike{c: r.cluster}).pause(r.ordered[0]))
+}
+
+// newTerms lets d pass and returns how far the term of any member has risen since the fault.
+func (r *stallRun) newTerms(d time.Duration) (n uint64) {
+	r.net.Advance(d)
+	if r.report.Failed() {
+		r.t.Errorf("checks failed: %v", r.report.Failures)
+	}
+	for _, m := range r.members {
+		if !m.dead {
+			n = max(n, m.node.rn.BasicStatus().GetTerm()-r.term)
+		}
+	}
+	return n
+}
+
+// replaced reports whether a member other than the first one leads.
+func (r *stallRun) replaced() bool { return r.leader() != nil && r.leader() != r.ordered[0] }
+
+func forStallSeeds(t *testing.T, name string, members int, f func(t *testing.T, cfg Config)) {
+	for i := range uint64(stallSeeds) {
+		seed := 2 * i // odd seeds use slow suspicion
+		t.Run(fmt.Sprintf("%s/members=%d/seed=%d", name, members, seed), func(t *testing.T) {
+			f(t, Config{Seed: seed, Members: members, Elections: election.On})
+		})
+	}
+}
+
+func TestStalledMajorityKeepsItsLeader(t *testing.T) {
+	const ms, thaw = time.Millisecond, 3 * time.Second
+	followers := func(from, until time.Duration) func(*stallRun) {
+		return func(r *stallRun) {
+			r.freeze(0, 0, thaw)
+			for i := 1; i < len(r.members); i++ {
+				r.freeze(i, from, until)
+			}
+		}
+	}
+	for _, tc := range []struct {
+		name  string
+		fault func(*stallRun)
+	}{
+		{"all at once", followers(0, thaw)},
+		{"followers freeze when idle", followers(700*ms, thaw)},
+		{"followers thaw first", followers(0, thaw-600*ms)},
+		{"idle followers thaw first", followers(700*ms, thaw-600*ms)},
+		{"idle followers thaw first and run late", func(r *stallRun) {
+			followers(700*ms, thaw-600*ms)(r)
+			r.net.After(1500*ms, func() {
+				for _, m := range r.ordered[1:] {
+					r.net.After(300*ms, (&strike{c: r.cluster}).pause(m))
+				}
+			})
+		}},
+		{"followers thaw last", followers(0, thaw+500*ms)},
+		{"a bare majority", func(r *stallRun) {
+			for i := range len(r.members)/2 + 1 {
+				r.freeze(i, time.Duration(i)*400*ms, thaw)
+			}
+		}},
+		{"followers freeze and the leader pauses briefly", func(r *stallRun) {
+			for i := 1; i < len(r.members); i++ {
+				r.freeze(i, 0, 900*ms)
+			}
+			r.net.After(400*ms, func() { r.pauseLeader(200 * ms) })
+		}},
+	} {
+		for _, members := range []int{3, 5} {
+			forStallSeeds(t, tc.name, members, func(t *testing.T, cfg Config) {
+				r := newStallRun(t, cfg)
+				tc.fault(r)
+				if n := r.newTerms(2 * thaw); n != 0 || r.leader() != r.ordered[0] {
+					t.Errorf("the term rose by %d, want the same leader in the same term", n)
+				}
+			})
+		}
+	}
+}
+
+func TestStalledLeaderIsReplacedByResponsiveMember(t *testing.T) {
+	for _, tc := range []struct{ members, frozen int }{{3, 1}, {5, 1}, {5, 2}} {
+		forStallSeeds(t, fmt.Sprint(tc.frozen, " frozen"), tc.members, func(t *testing.T, cfg Config) {
+			r := newStallRun(t, cfg)
+			for i := range tc.frozen {
+				r.freeze(i, 0, time.Minute)
+			}
+			r.ordered[0].node.must(r.ordered[0].node.rn.Propose(nil))
+			r.ordered[0].node.settle()
+			// A nominee whose raft is already a pre-candidate skips a term.
+			if n := r.newTerms(1200 * time.Millisecond); n > 2 || slices.Index(r.ordered, r.leader()) < tc.frozen {
+				t.Errorf("the term rose by %d, want one election and a leader whose disk works", n)
+			}
+		})
+	}
+}
+
+// The followers are idle, so they learn of their disks only from the first campaign.
+func TestCrashWithStalledDisksCostsOneTerm(t *testing.T) {
+	for _, members := range []int{3, 5} {
+		forStallSeeds(t, "idle", members, func(t *testing.T, cfg Config) {
+			r := newStallRun(t, cfg)
+			r.ordered[0].kill()
+			for i := 1; i < members; i++ {
+				r.freeze(i, 10*time.Millisecond, 3*time.Second)
+			}
+			if n := r.newTerms(3500 * time.Millisecond); n != 1 || !r.replaced() {
+				t.Errorf("the term rose by %d, replaced: %v; want one term and a new leader", n, r.replaced())
+			}
+		})
+	}
+}
+
+// withElectionTimeout gives raft an election timeout of 5 s, and the first members the given
+// values of LeaderTimeout. The others leave it to raft's timers.
+func withElectionTimeout(cfg Config, leaderTimeouts ...time.Duration) Config {
+	const timeout = 5 * time.Second
+	cfg.hooks.raft = func(c *raft.Config) { c.ElectionTick = int(timeout / raftTick) }
+	cfg.hooks.member = func(c *shipped.Config) {
+		e := c.Elections
+		e.StallAfter, e.Backoff, e.LeaderTimeout = timeout, timeout, timeout
+		if i := int(c.Self) - 1; i < len(leaderTimeouts) {
+			e.LeaderTimeout = leaderTimeouts[i]
+		}
+	}
+	return cfg
+}
+
+func TestLeaderTimeoutDelaysOnlySilenceAndStalls(t *testing.T) {
+	const ms = time.Millisecond
+	pause := func(r *stallRun) { r.pauseLeader(time.Minute) }
+	for _, tc := range []struct {
+		name           string
+		leaderTimeouts []time.Duration
+		fault          func(*stallRun)
+		kept, replaced time.Duration // after the fault
+	}{
+		{"pause", nil, pause, 4800 * ms, 10200 * ms},
+		{"stall", nil, func(r *stallRun) { r.freeze(0, 0, time.Minute) }, 4800 * ms, 10500 * ms},
+		{"crash", nil, func(r *stallRun) { r.ordered[0].kill(); r.ordered[0].closed() }, 0, 50 * ms},
+		{"pause with explicit timeouts", []time.Duration{300 * ms, 300 * ms, 300 * ms}, pause, 250 * ms, 400 * ms},
+		{"pause with different timeouts", []time.Duration{0, 0, 2000 * ms}, pause, 1900 * ms, 2100 * ms},
+		{"pause with one patient follower", []time.Duration{0, 0}, pause, 4800 * ms, 10200 * ms},
+	} {
+		forStallSeeds(t, tc.name, 3, func(t *testing.T, cfg Config) {
+			r := newStallRun(t, withElectionTimeout(cfg, tc.leaderTimeouts...))
+			tc.fault(r)
+			if n := r.newTerms(tc.kept); n != 0 {
+				t.Errorf("the term rose by %d within %v", n, tc.kept)
+			}
+			if r.newTerms(tc.replaced - tc.kept); !r.replaced() {
+				t.Errorf("the leader was not replaced within %v", tc.replaced)
+			}
+		})
+	}
+}
+
+// raft draws its timeout from one to two election timeouts. The arbiter must not round that down.
+func TestPatientArbiterWaitsForRaftsTimer(t *testing.T) {
+	forStallSeeds(t, "pause", 3, func(t *testing.T, cfg Config) {
+		r := newStallRun(t, withElectionTimeout(cfg))
+		r.pauseLeader(time.Minute)
+		r.net.Advance(4 * time.Second)
+		for range 7000 {
+			for _, m := range r.ordered[1:] {
+				if m.node.rn.BasicStatus().RaftState == raft.StatePreCandidate {
+					return
+				}
+			}
+			if r.newTerms(time.Millisecond) != 0 {
+				break
+			}
+		}
+		t.Error("no election timer of raft fired before the leader was replaced")
+	})
+}

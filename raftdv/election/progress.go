@@ -1,0 +1,97 @@
+package election
+
+import "time"
+
+// This file decides when a leader that is alive is worth replacing. An election needs a disk write
+// of the candidate and of each voter, so it cannot help while their disks are stalled too. And an
+// operator may have asked for more patience with the leader than the failure detector has.
+// docs/decisions/0003-elections.md has the reasons under "Elections that cannot help".
+
+// ownProgress is what an arbiter knows about the progress of its own raft and disk.
+type ownProgress struct {
+	// writeAt is when raft last answered an append, or was given entries while it had none to
+	// write.
+	writeAt time.Duration
+	// probing is set while the disk probe that was requested at probeAt is outstanding.
+	probing bool
+	probeAt time.Duration
+	// probedAt is when the last probe that has returned was requested.
+	probedAt time.Duration
+	// graceUntil is the time before which no stall counts, because this member's disk was slow too.
+	graceUntil time.Duration
+	// raftTimedOutAt is when the election timer of any member's raft was last seen to fire.
+	raftTimedOutAt time.Duration
+}
+
+// writing reports whether raft was given entries that it has not acknowledged yet. A raft that
+// campaigns is running its timer, so it is not waiting for its disk.
+func (a *Arbiter) writing() bool {
+	return a.role == roleFollower && a.position.upper.less(a.position.highest())
+}
+
+// writeOverdue reports whether raft has been writing for longer than a whole attempt may take, so
+// that it could neither campaign nor vote in time.
+func (a *Arbiter) writeOverdue() bool {
+	return a.writing() && a.now > a.own.writeAt+a.cfg.AttemptTimeout
+}
+
+// probeDisk asks the caller to probe the disk, unless a probe is outstanding.
+func (a *Arbiter) probeDisk() {
+	switch {
+	case a.own.probing:
+	case a.cfg.ProbesDisk:
+		a.own.probing, a.own.probeAt, a.output.ProbeDisk = true, a.now, true
+	default:
+		a.own.probeAt = a.now
+		a.finishProbe()
+	}
+}
+
+// DiskProbed reports that the probe requested by Output.ProbeDisk has returned, with or without an
+// error.
+func (a *Arbiter) DiskProbed(now time.Duration) {
+	a.setNow(now)
+	if a.own.probing {
+		a.finishProbe()
+	}
+	a.step()
+}
+
+// finishProbe gives a stalled leader as much additional time as the probe took, up to StallAfter.
+// Disks that stalled together do not recover at the same instant.
+func (a *Arbiter) finishProbe() {
+	o := &a.own
+	o.probing, o.probedAt = false, o.probeAt
+	if !a.sealed { // an election that is under way goes on
+		o.graceUntil = max(o.graceUntil, a.now+min(a.now-o.probeAt, a.cfg.StallAfter))
+	}
+}
+
+// stallDue returns when p will have made no progress for StallAfter. Like raft's own election
+// timer, this timer does not run while this member's raft waits for its disk.
+func (a *Arbiter) stallDue(p *peer) time.Duration {
+	return max(p.progressAt, a.own.writeAt) + a.cfg.StallAfter
+}
+
+// stalled reports whether the leader or candidate p makes no progress although this member could.
+// It requests the disk probe that it needs for the answer.
+func (a *Arbiter) stalled(p *peer) bool {
+	due := a.stallDue(p)
+	if a.now <= due || a.writing() {
+		return false
+	}
+	if a.own.probedAt <= due {
+		a.probeDisk()
+	}
+	return a.own.probedAt > due && a.now >= a.own.graceUntil && a.waitedForLeader(p.progressAt)
+}
+
+// waitedForLeader reports whether Config.LeaderTimeout allows this member to suspect a leader that
+// has been silent or stalled since the given time. Candidates get no such patience.
+func (a *Arbiter) waitedForLeader(since time.Duration) bool {
+	if a.claim.kind != claimLead || a.cfg.LeaderTimeout <= a.cfg.SuspectAfter {
+		return true
+	}
+	since = max(since, a.startedAt)
+	return a.now > since+a.cfg.LeaderTimeout && (a.cfg.LeaderTimeout < a.cfg.StallAfter || a.own.raftTimedOutAt > since)
+}
