@@ -214,7 +214,8 @@ func (c *Core) SendView(to fabric.MemberID) {
 	c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: fabric.ClassAgreed, Stamp: c.view.Floor, Body: barrier.AppendView([]byte{flagView}, c.view)})
 }
 
-// Frame takes an agreed or safe frame from a peer. It keeps the frame's body.
+// Frame takes an agreed or safe frame from a peer. It keeps the frame's body. The origin of a
+// forwarded frame is not authenticated; see the package documentation.
 func (c *Core) Frame(from fabric.MemberID, f *fabric.Frame) error {
 	if v, err := parseView(from, f); err != nil || v != nil {
 		if err == nil {
@@ -222,9 +223,8 @@ func (c *Core) Frame(from fabric.MemberID, f *fabric.Frame) error {
 		}
 		return err
 	}
-	if to, body := parseForwardTo(f); to != 0 && to != from && slices.Contains(c.barrier.Peers(), to) {
-		c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: f.Class, Stream: f.Stream, Stamp: f.Stamp, Body: body})
-		return nil
+	if to, body := parseForwardTo(f); to != 0 {
+		return c.forwardTo(from, to, &fabric.Frame{Header: f.Header, Body: body})
 	}
 	m, err := parseMessage(from, f)
 	if err != nil {
@@ -234,6 +234,21 @@ func (c *Core) Frame(from fabric.MemberID, f *fabric.Frame) error {
 		return err
 	}
 	c.advance()
+	return nil
+}
+
+// forwardTo passes a frame on at the request of a peer. The addressee would blame this member for
+// a malformed frame, so that is refused here, where its sender is known.
+func (c *Core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
+	if _, err := parseMessage(from, f); err != nil {
+		return err
+	}
+	if f.Stamp.IsZero() { // a port would send it without a stamp
+		return fmt.Errorf("%w: %v asks to forward a frame with a zero stamp", ErrWire, from)
+	}
+	if to != from && slices.Contains(c.barrier.Peers(), to) { // the sender may know a newer configuration
+		c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: f.Class, Stream: f.Stream, Stamp: f.Stamp, Body: f.Body})
+	}
 	return nil
 }
 

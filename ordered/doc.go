@@ -28,6 +28,13 @@
 //  3. Call Lost for each send that a port refuses, or whose ticket is lost. Sends to a member that
 //     has died may be dropped.
 //
+// # Forwarded frames are not authenticated
+//
+// A port authenticates only the last hop. The origin that a forwarded frame or row names is a claim,
+// and any member can forge it; Event.Relayed marks such deliveries. A forwarder checks that a frame is
+// well-formed, and is blamed only if it is not. A forwarded frame that breaks another rule is dropped,
+// and neither its forwarder nor its alleged origin is suspected for it.
+//
 // # Invariants
 //
 //   - O1 to O4, B2: see package barrier.

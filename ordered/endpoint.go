@@ -148,7 +148,7 @@ func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint6
 }
 
 // Frame takes an agreed or safe frame from a peer. direct: it came by no relay. An error means that
-// it broke the rules; the peer is suspected for that.
+// it broke the rules; the peer is suspected for that, unless it has only forwarded a well-formed frame.
 func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, direct bool) error {
 	e.setNow(now)
 	e.detector.Heard(now.Mono, from, direct)
@@ -157,7 +157,9 @@ func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, dir
 	if err == nil {
 		err = e.core.Frame(from, f)
 	}
-	e.blame(from, err)
+	if err != nil && !isForwarded(from, f) {
+		e.blame(from, err)
+	}
 	return err
 }
 

@@ -86,7 +86,7 @@ func (c *Core) offer() (any bool) {
 				break // until rows show that all members have some of them
 			}
 			v, err := c.barrier.Frame(m.from, m.view, m.seq, m.stamp)
-			if err != nil {
+			if err != nil && !m.relayed { // anybody could have named this origin
 				c.output.Faults = append(c.output.Faults, Fault{m.from.Member, err})
 			}
 			if v == barrier.Parked {

@@ -87,6 +87,13 @@ func parseForwardTo(f *fabric.Frame) (to fabric.MemberID, body []byte) {
 	return fabric.MemberID(binary.LittleEndian.Uint64(f.Body[1:])), f.Body[1+8:]
 }
 
+// isForwarded reports whether f is a well-formed frame that a peer has forwarded. That is all
+// that a forwarder can check: the other rules depend on the receiver's clock and state.
+func isForwarded(from fabric.MemberID, f *fabric.Frame) bool {
+	m, err := parseMessage(from, f)
+	return err == nil && m.relayed
+}
+
 // parseMessage reads a frame that came from a peer. The message's body points into the frame's.
 func parseMessage(from fabric.MemberID, f *fabric.Frame) (m message, err error) {
 	b := f.Body

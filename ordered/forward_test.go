@@ -1,0 +1,67 @@
+package ordered
+
+import (
+	"encoding/binary"
+	"slices"
+	"testing"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// Member 1 is Byzantine. It asks member 2 to forward a frame in the name of member 4 to member 3.
+func TestForwardedGarbageBlamesNoHonestMember(t *testing.T) {
+	for name, tc := range map[string]struct {
+		truncate bool
+		stamp    func(now, maxAhead int64) int64
+		to       fabric.MemberID
+		blamed   []fabric.MemberID
+	}{
+		"malformed":                     {true, func(now, _ int64) int64 { return now }, 3, []fabric.MemberID{1}},
+		"zero stamp":                    {false, func(_, _ int64) int64 { return 0 }, 3, []fabric.MemberID{1}},
+		"stamp below the promise":       {false, func(_, _ int64) int64 { return 1 }, 3, nil},
+		"ahead of the receiver's clock": {false, func(now, maxAhead int64) int64 { return now + maxAhead }, 3, nil},
+		"unknown addressee":             {false, func(now, _ int64) int64 { return now }, 9, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := settled(t, 4, EndpointConfig{})
+			forwarder, receiver := c.members[1].station.endpoint, c.members[2].station.endpoint
+			now := c.members[1].now()
+			earlier := now
+			earlier.Clock.Nanos--
+			m := message{from: forwarder.core.view.Members[3], view: forwarder.core.viewID}
+			body := appendMessage(binary.LittleEndian.AppendUint64([]byte{flagForwardTo}, uint64(tc.to)), &m, 0)
+			if tc.truncate {
+				body = body[:len(body)-4]
+			}
+			stamp := fabric.Stamp{Time: tc.stamp(now.Clock.Nanos, int64(forwarder.cfg.MaxAhead))}
+			f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Stream: 1, Stamp: stamp, Has: fabric.HasStamp}, Body: body}
+
+			_ = forwarder.Frame(now, 1, &f, true)
+			a := forwarder.Take(now)
+			if want := tc.blamed == nil && tc.to == 3; (len(a.Sends) == 1) != want {
+				t.Errorf("%d frames were forwarded", len(a.Sends))
+			}
+			for _, s := range a.Sends {
+				f.Body = s.Body
+				_ = receiver.Frame(earlier, 2, &f, true)
+			}
+			var blamed []fabric.MemberID
+			for _, fault := range append(a.Faults, receiver.Take(earlier).Faults...) {
+				blamed = append(blamed, fault.Member)
+			}
+			if !slices.Equal(blamed, tc.blamed) {
+				t.Errorf("blamed %v, want %v", blamed, tc.blamed)
+			}
+		})
+	}
+}
+
+func TestMemberThatForwardsAMalformedFrameIsBlamed(t *testing.T) {
+	c := settled(t, 3, EndpointConfig{})
+	e, now := c.members[0].station.endpoint, c.members[0].now()
+	f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasStamp}, Body: []byte{flagForwarded, 1}}
+	_ = e.Frame(now, 2, &f, true)
+	if faults := e.Take(now).Faults; len(faults) != 1 || faults[0].Member != 2 {
+		t.Errorf("got the faults %v, want one of member 2", faults)
+	}
+}
