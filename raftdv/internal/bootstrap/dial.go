@@ -114,15 +114,15 @@ func (p *Peer) waitForUpgrade() {
 
 // dial opens one control stream and hands it to its port.
 func (p *Peer) dial() (s *controlStream, err error) {
-	u := p.urls.pick()
 	ctx, cancel := context.WithCancelCause(p.ctx)
+	over := p.dialBegins(cancel) // first, so that Update cancels the dial if it replaces this URL
+	u := p.urls.pick()
 	defer func() {
 		if err != nil {
 			cancel(nil)
 			p.urls.unreachable(u)
 		}
 	}()
-	over := p.dialBegins(cancel)
 	s, err = p.open(ctx, func() { cancel(nil) }, p.l.dialer, u, 0)
 	over(err)
 	if err != nil {
@@ -157,7 +157,7 @@ func (p *Peer) open(ctx context.Context, closed func(), by http.RoundTripper, u 
 	}
 	s := &controlStream{
 		conn: &upgradedConn{resp.Body.(io.ReadWriteCloser), nc, closed}, url: u, via: via, ours: ours, theirs: theirs,
-		proven: len(ours.Proof) > 0 && ours.ProofFor == theirs.Incarnation, tls: usesTLS(u),
+		token: ours.Token, shown: ours.Proof, tls: usesTLS(u),
 	}
 	s.agree(priv, resp.TLS, ours.encode(), resp.Header.Get(helloHeader))
 	return s, nil

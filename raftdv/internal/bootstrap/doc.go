@@ -33,6 +33,8 @@
 //     incarnations and the key of one stream, shows that a dialler was reached there. While a
 //     proven stream lives, dials without a proof are refused with 409, and who has none gets no
 //     relay.
+//   - When a peer loses a URL, its token is replaced, and the former one proves nothing from then on.
+//     Connections and keys that exist are replaced when the peer answers under a new URL.
 //   - The peer's process is the one that answers under its URL, whatever number it has. A newer one
 //     that has only dialled here is forgotten then.
 //   - Keys of udp, shm and verbs mix two secrets. One is the key exchange (X25519) on the control stream that the

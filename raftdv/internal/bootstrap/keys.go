@@ -134,7 +134,7 @@ func (p *Peer) Agreed() Agreed {
 	}
 	switch {
 	case !dialled && p.out.proven: // udp, shm and verbs remember the incarnation
-		return Agreed{p.in.url, p.out, string(p.token)}
+		return Agreed{p.in.url, p.out, string(p.in.token)}
 	case dialled && p.theirs.token != nil && p.theirs.incarnation == p.in.theirs.Incarnation:
 		return Agreed{p.in.url, p.in, string(p.theirs.token)}
 	}

@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net"
@@ -80,6 +81,7 @@ type Peer struct {
 	mu       sync.Mutex // guards the fields below
 	stopped  bool
 	token    []byte      // what this member gives out when it dials the peer
+	moving   bool        // Update has replaced token, and the peer has not received it yet
 	theirs   issuedToken // what the peer gave to this member
 	features Feature     // of the peer's newest hello
 	newest   uint64      // incarnation that the peer told
@@ -167,14 +169,21 @@ func (p *Peer) Pause(on bool) {
 // Update gives the peer other URLs. Whatever was agreed over a former one goes on until the peer
 // answers under one of the new ones, and is then made anew there: a peer that gets URLs of TLS
 // instead of clear, for example, is mostly restarted after that.
+//
+// If the peer loses a URL, the token is replaced at once. Whoever has that address now, or could
+// read the traffic to it, can no longer prove to be the peer.
 func (p *Peer) Update(urls types.URLs) {
-	p.urls.update(urls)
-	p.LinkChanged()
+	kept := urls.StringSlice()
 	p.mu.Lock()
-	if p.dialling != nil {
+	if slices.ContainsFunc(p.urls.all(), func(u string) bool { return !slices.Contains(kept, u) }) {
+		p.token, p.moving, p.vouched = randomBytes(tokenLen), true, 0
+	}
+	p.urls.update(urls)
+	if p.dialling != nil { // it must not carry the new token to a former URL
 		p.dialling.cancel(errMoved)
 	}
 	p.mu.Unlock()
+	p.LinkChanged()
 	signal(p.redial)
 }
 
@@ -198,13 +207,14 @@ type Tokens struct {
 	urls   []string
 	ours   []byte
 	theirs issuedToken
+	moving bool
 }
 
 // Tokens returns what Restore takes.
 func (p *Peer) Tokens() Tokens {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return Tokens{p.urls.all(), p.token, p.theirs}
+	return Tokens{p.urls.all(), p.token, p.theirs, p.moving}
 }
 
 // Restore gives the peer, which was not started yet, the tokens that it had, if it has the URLs
@@ -215,7 +225,7 @@ func (p *Peer) Restore(was Tokens) bool {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.token, p.theirs = was.ours, was.theirs
+	p.token, p.theirs, p.moving = was.ours, was.theirs, was.moving
 	return true
 }
 
@@ -239,7 +249,7 @@ func (p *Peer) Vouched(purpose string) []byte {
 	if p.in == nil || p.in.theirs.Features&FeatureVouches == 0 {
 		return nil
 	}
-	return proof(p.token, uint64(p.id), uint64(p.l.cfg.ID), p.in.theirs.Incarnation, p.l.cfg.Incarnation, []byte(purpose))
+	return proof(p.in.token, uint64(p.id), uint64(p.l.cfg.ID), p.in.theirs.Incarnation, p.l.cfg.Incarnation, []byte(purpose))
 }
 
 // met takes what the peer says of itself. answered: it was reached under its URL.
@@ -284,9 +294,14 @@ func (p *Peer) hears(s *controlStream) error {
 		return err
 	}
 	p.mu.Lock()
+	moved := p.moving && bytes.Equal(s.token, p.token)
+	p.moving = p.moving && !moved
 	p.in, p.dialErr = s, ""
 	p.vouched = max(p.vouched, s.theirs.Incarnation)
 	p.mu.Unlock()
+	if moved {
+		p.l.tunnels.cut(p.id) // they were granted for the former token, or lead to a former URL
+	}
 	p.h.Connected(true)
 	p.lg.Info("established control stream with peer", zap.Uint64("remote-incarnation", s.theirs.Incarnation),
 		zap.Int("wire-version", s.theirs.wireVersion()), zap.Bool("sealed", s.sealed))

@@ -12,7 +12,8 @@ import (
 
 // A member that dials before it was dialled has no token to show. It shows the
 // proof later, in a request of its own, for the stream that it has by then:
-// the proof covers that stream's key, so it is good for no other.
+// the proof covers that stream's key, so it is good for no other. It does the same
+// when the peer has replaced the token.
 const (
 	proveHeader  = "X-Dv-Prove"
 	proveTimeout = 5 * time.Second
@@ -43,11 +44,14 @@ func (p *Peer) unproven() (*controlStream, *hello) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.in
-	if !s.isOpen() || s.proven || p.theirs.token == nil || p.theirs.incarnation != s.theirs.Incarnation {
+	if !s.isOpen() || p.theirs.token == nil || p.theirs.incarnation != s.theirs.Incarnation {
 		return nil, nil
 	}
 	h := *s.ours
-	h.prove(p.theirs)
+	h.Token = nil
+	if h.prove(p.theirs); bytes.Equal(h.Proof, s.shown) {
+		return nil, nil
+	}
 	return s, &h
 }
 
@@ -65,7 +69,7 @@ func (p *Peer) Prove() {
 			return
 		}
 		p.mu.Lock()
-		s.proven = true
+		s.shown = h.Proof
 		p.mu.Unlock()
 	}) {
 		p.proving.Store(false)

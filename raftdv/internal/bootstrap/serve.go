@@ -240,14 +240,19 @@ func buffered(r *bufio.Reader) []byte {
 
 // checkProof reports whether the dialler holds the token that this member gave
 // out when it dialled that peer's URL. A wrong proof is an error, a missing
-// one is not: the peer may not have been dialled yet.
+// one is not: the peer may not have been dialled yet. Until a peer that has moved receives its
+// new token, a wrong proof counts as missing, because it may still run under its former URL.
 func (p *Peer) checkProof(theirs *hello) (bool, error) {
 	if len(theirs.Proof) == 0 || theirs.ProofFor != p.l.cfg.Incarnation {
 		return false, nil
 	}
-	want := proof(p.token, theirs.From, theirs.To, theirs.Incarnation, theirs.ProofFor, theirs.Key)
-	if !hmac.Equal(want, theirs.Proof) {
-		return false, fmt.Errorf("%w: proof of member %s is wrong", ErrIdentity, p.id)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if hmac.Equal(theirs.Proof, proof(p.token, theirs.From, theirs.To, theirs.Incarnation, theirs.ProofFor, theirs.Key)) {
+		return true, nil
 	}
-	return true, nil
+	if p.moving {
+		return false, nil
+	}
+	return false, fmt.Errorf("%w: proof of member %s is wrong", ErrIdentity, p.id)
 }

@@ -22,9 +22,11 @@ type controlStream struct {
 	via       types.ID // the relay that it came by; 0: none
 	ours      *hello   // what was said then
 	theirs    *hello
-	proven    bool // who dialled showed the token; guarded by the peer's lock
-	tls       bool // the peer URL asks for TLS
-	sealed    bool // the connection has it
+	token     []byte // that this member gave out when it dialled
+	shown     []byte // the proof that this member has last shown for it; guarded by the peer's lock
+	proven    bool   // the peer dialled, and showed the token; guarded by the peer's lock
+	tls       bool   // the peer URL asks for TLS
+	sealed    bool   // the connection has it
 	secret    []byte
 	noSession error // why no key for udp, shm and verbs can be had
 

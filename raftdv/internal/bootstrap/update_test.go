@@ -1,0 +1,132 @@
+package bootstrap
+
+import (
+	"bytes"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+)
+
+// dialWithToken dials m in the name of the member that it gave the token to.
+func dialWithToken(t *testing.T, m, as *member, token []byte, via string) int {
+	t.Helper()
+	return dialRaw(t, m, as.id, func(r *http.Request, h *hello) {
+		h.Incarnation = as.cfg.Incarnation
+		h.prove(issuedToken{token, m.cfg.Incarnation})
+		if via != "" {
+			r.Header.Set(viaHeader, via)
+		}
+	}).StatusCode
+}
+
+// secondURL returns another URL at which m answers.
+func secondURL(t *testing.T, m *member) string {
+	s := httptest.NewServer(&m.Local)
+	t.Cleanup(s.Close)
+	return s.URL
+}
+
+// sharedKey waits until a and b agree on a session key that is not the given one.
+func sharedKey(t *testing.T, a, b *member, not []byte) (key []byte) {
+	t.Helper()
+	keys := func(p *Peer) (k Keys) {
+		p.Prove()
+		if agreed := p.Agreed(); agreed != (Agreed{}) {
+			k, _ = deriveKeys(agreed.stream.secret, []byte(agreed.token), "udp", p.l.cfg.ID, p.id)
+		}
+		return k
+	}
+	eventually(t, "they agree on a new key", func() bool {
+		var theirs []byte
+		key, theirs = keys(a.peer(b.id)).Send, keys(b.peer(a.id)).Recv
+		return key != nil && bytes.Equal(key, theirs) && !bytes.Equal(key, not)
+	})
+	return key
+}
+
+func TestTokenOfAFormerURLProvesNothing(t *testing.T) {
+	members := startMembers(t, options{}, options{}, options{})
+	a, b := members[0], members[1]
+	p := a.peer(b.id)
+	former := p.Tokens().ours
+
+	p.Update(types.MustNewURLs([]string{b.url, "http://127.0.0.1:1"}))
+	if got := dialWithToken(t, a, b, former, "3 1"); got != http.StatusSwitchingProtocols {
+		t.Fatalf("the peer has only gained a URL: got status %d for a relay", got)
+	}
+
+	p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
+	if got := dialWithToken(t, a, b, former, "3 1"); got != http.StatusForbidden {
+		t.Errorf("got status %d for a relay", got)
+	}
+	if got := dialWithToken(t, a, b, former, ""); got != http.StatusConflict {
+		t.Errorf("got status %d for a control stream", got)
+	}
+
+	p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
+	eventually(t, "the relay of the former token is closed", func() bool { return a.Tunnels().Open == 0 })
+	if got := dialWithToken(t, a, b, former, ""); got != http.StatusForbidden {
+		t.Errorf("after the peer has answered: got status %d for a control stream", got)
+	}
+}
+
+func TestKeysAndPostsFollowANewURLOnceItAnswers(t *testing.T) {
+	for name, self := range map[string]int{"lower ID": 0, "higher ID": 1} {
+		t.Run(name, func(t *testing.T) {
+			members := startMembers(t, options{}, options{})
+			a, b := members[self], members[1-self]
+			p := a.peer(b.id)
+			key, post := sharedKey(t, a, b, nil), b.peer(a.id).Vouch("post")
+
+			p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
+			if !bytes.Equal(sharedKey(t, a, b, nil), key) || !bytes.Equal(p.Vouched("post"), post) {
+				t.Error("the peer is cut off before it answers under its new URL")
+			}
+
+			p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
+			sharedKey(t, a, b, key)
+			if now := p.Vouched("post"); bytes.Equal(now, post) || !bytes.Equal(now, b.peer(a.id).Vouch("post")) {
+				t.Error("posts are not checked against the new token")
+			}
+		})
+	}
+}
+
+// A peer that still runs under its former URL has only the former token.
+func TestPeerUnderAFormerURLReconnectsAndProvesItselfLater(t *testing.T) {
+	members := startMembers(t, options{}, options{})
+	a, b := members[1], members[0]
+	p := a.peer(b.id)
+	p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
+	p.mu.Lock()
+	broken := p.out
+	p.mu.Unlock()
+	broken.Close()
+	eventually(t, "the peer has reconnected without a valid proof", func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return p.out != broken && p.out.isOpen() && !p.out.proven
+	})
+
+	p.Update(types.MustNewURLs([]string{secondURL(t, b)}))
+	eventually(t, "the peer has shown the new token", func() bool {
+		b.peer(a.id).Prove()
+		return p.State().Proven
+	})
+}
+
+func TestProcessAtAFormerURLDoesNotShutOutThePeer(t *testing.T) {
+	members := startMembers(t, options{}, options{})
+	a, b := members[0], members[1]
+	p := a.peer(b.id)
+	p.Update(types.MustNewURLs([]string{"http://127.0.0.1:1"}))
+	p.met(&hello{Incarnation: b.cfg.Incarnation - 1}, true) // an answer under the new URL
+	k := a.known(b.id)
+	k.with(func() {
+		if last := k.met[len(k.met)-1]; !last.Disowned {
+			t.Errorf("the process at the former URL is still taken for the peer: %+v", last)
+		}
+	})
+}
