@@ -20,6 +20,8 @@
 //     goroutine of their own.
 //   - A message that says it is from somebody else than the member whose peer
 //     URL it came from is refused.
+//   - A program's own HTTP requests between members can take the route of raft's
+//     messages, relays included: see [Transport.RoundTripper].
 //
 // # Layout
 //

@@ -40,13 +40,16 @@ func (t *Transport) lastResort() int32 {
 }
 
 // watch looks at the control streams: silence shuts udp, shm and verbs, longer
-// silence ends the peer's activity.
+// silence ends the peer's activity. It also keeps the routes of HTTP requests current.
 func (t *Transport) watch() {
 	tick := time.NewTicker(min(t.cfg.ControlTimeout/watchesPerTimeout, maxWatch))
 	defer tick.Stop()
 	for last := time.Now(); ; {
 		select {
 		case <-tick.C:
+		case <-t.rerouted:
+			t.routeRequests()
+			continue
 		case <-t.ctx.Done():
 			return
 		}
@@ -59,6 +62,7 @@ func (t *Transport) watch() {
 			p.watch()
 		}
 		t.comparePorts()
+		t.routeRequests()
 		t.metrics.Sample(time.Now())
 	}
 }
@@ -158,6 +162,7 @@ func (p *peer) follow(c member.RouteChange) {
 		p.route.Store(int32(c.To))
 		p.rafthttp.since.Clear()
 	}
+	signal(p.t.rerouted)
 	p.metrics.Route(o.route.To)
 	if c.From != member.None && (c.To == member.None || c.To > c.From) { // ports are in the order of preference
 		p.metrics.Fallback(fallbackReason(o.why))

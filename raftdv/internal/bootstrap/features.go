@@ -32,12 +32,14 @@ const (
 	FeatureEarlyCommit
 	// FeatureConfirmations means that the member answers a leader's requests to be confirmed.
 	FeatureConfirmations
+	// FeatureRequests means that the member serves HTTP requests that arrive as frames.
+	FeatureRequests
 
 	// AllFeatures are those that this version has.
 	AllFeatures Feature = (1<<iota - 1) &^ formerProposals
 )
 
-var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations"}
+var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests"}
 
 // Names spells a feature set out; bits that are not known as numbers.
 func (f Feature) Names() []string {

@@ -46,6 +46,7 @@ var (
 	descRefused   = describe("refused_total", "Messages, rows and connections of the peer that were not used.", "reason")
 	descGapEvents = describe("gaps_total", "Times that frames of the peer were reported as lost on the way here.")
 	descProposals = describe("proposals_resent_total", "Further copies of proposals that were forwarded to the peer, as their way failed or changed; raft gets each proposal once.")
+	descRequests  = describe("http_requests_total", "HTTP requests to the peer, such as forwarded lease renewals: as frames on the route of raft's messages, or directly to its URL.", "form")
 
 	descUp        = describe("link_up", "1 if the fabric reaches the peer.", "fabric")
 	descLinkRTT   = describe("link_rtt_seconds", "Smoothed round-trip time of the link, measured in band.", "fabric")
@@ -65,7 +66,7 @@ var (
 	descGapFrames   = describe("gap_frames_total", "Frames that were reported as lost on the way here.", "fabric", "lane")
 
 	collectedDescs = []*prometheus.Desc{
-		descBuild, descRoute, descWire, descFallbacks, descMessages, descRowAcks, descDropped, descRefused, descGapEvents, descProposals,
+		descBuild, descRoute, descWire, descFallbacks, descMessages, descRowAcks, descDropped, descRefused, descGapEvents, descProposals, descRequests,
 		descUp, descLinkRTT, descBytes, descDatagrams, descResent, descRejected, descRows,
 		descFrames, descTickets, descNoCredit, descQueueFrames, descQueueBytes, descCredit, descLaneRTT, descGapFrames,
 	}
@@ -191,6 +192,8 @@ func (p *Peer) collect(e emitter) {
 	}
 	e.counter(descGapEvents, p.gaps.Load())
 	e.counter(descProposals, p.resent.Load())
+	e.counter(descRequests, p.requests.framed.Load(), "frame")
+	e.counter(descRequests, p.requests.direct.Load(), "direct")
 }
 
 func (p *Peer) collectRoute(e emitter) {

@@ -187,6 +187,7 @@ type Peer struct {
 	refusals   [wire.RefuseReasons]atomic.Uint64
 	gaps       atomic.Uint64
 	resent     atomic.Uint64
+	requests   struct{ framed, direct atomic.Uint64 }
 	routeInUse atomic.Pointer[string]
 	fallbacks  [fallbackReasons]atomic.Uint64
 }
@@ -245,6 +246,15 @@ func (p *Peer) Refused(r wire.RefuseReason) {
 func (p *Peer) Gap(fabric.Gap) {
 	p.gaps.Add(1)
 	p.etcd.recvFailures.Inc()
+}
+
+// RequestSent counts an HTTP request to the peer, which travels as frames or directly to its URL.
+func (p *Peer) RequestSent(framed bool) {
+	if framed {
+		p.requests.framed.Add(1)
+	} else {
+		p.requests.direct.Add(1)
+	}
 }
 
 // ProposalResent counts another copy of a forwarded proposal.

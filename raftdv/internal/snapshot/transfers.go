@@ -50,7 +50,7 @@ type Peer interface {
 	// Answerable reports whether a fabric carries answers to the peer now.
 	Answerable() bool
 	// Send sends one frame to the peer and sets its To and Stamp. It never blocks. What a
-	// sender says is on the bulk lane and has a ticket below 1<<62, what a receiver says is
+	// sender says is on the bulk lane and has a ticket below 1<<61, what a receiver says is
 	// on the control lane.
 	Send(fabric.Outgoing) error
 	// Receiving is told that a snapshot of the peer begins to arrive; ended, how it ended.
@@ -88,7 +88,7 @@ func New(c Config) *Transfers {
 		cfg: c,
 		// A receiver may still speak of what this member's former process sent: its answers
 		// name the transfer alone. So each process begins elsewhere.
-		next:     rand.Uint64() >> 2,
+		next:     rand.Uint64() >> 4,
 		outgoing: map[uint64]*sender{}, incoming: map[transfer]*receiver{},
 	}
 }

@@ -1,0 +1,58 @@
+package peerhttp
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+const (
+	// marker is the first byte of the patch. Raft messages, snapshots and claims use other values.
+	marker   = 0x84
+	patchLen = 26
+
+	// maxBody bounds the body of a frame, and so a request. Every fabric accepts frames of this size.
+	maxBody = 1 << 20
+	// maxResponse bounds a response. etcd reads at most 100 MiB of one.
+	maxResponse = 128 << 20
+)
+
+type kind uint8
+
+const (
+	kindRequest kind = 1 + iota
+	kindResponse
+)
+
+// header is the patch of a frame; see the package documentation.
+type header struct {
+	kind          kind
+	request, run  uint64
+	offset, total int
+}
+
+// IsFrame reports whether f is to be passed to [Link.Receive].
+func IsFrame(f *fabric.Frame) bool { return len(f.Patch) > 0 && f.Patch[0] == marker }
+
+func (h header) encode() []byte {
+	le := binary.LittleEndian
+	b := append(make([]byte, 0, patchLen), marker, byte(h.kind))
+	b = le.AppendUint64(le.AppendUint64(b, h.request), h.run)
+	return le.AppendUint32(le.AppendUint32(b, uint32(h.offset)), uint32(h.total))
+}
+
+func parseHeader(f *fabric.Frame) (header, error) {
+	if len(f.Patch) != patchLen {
+		return header{}, fmt.Errorf("HTTP frame has a patch of %d bytes, want %d", len(f.Patch), patchLen)
+	}
+	le, size := binary.LittleEndian, uint64(len(f.Body))
+	k, offset, total := kind(f.Patch[1]), uint64(le.Uint32(f.Patch[18:])), uint64(le.Uint32(f.Patch[22:]))
+	switch {
+	case k != kindRequest && k != kindResponse:
+		return header{}, fmt.Errorf("HTTP frame has unknown kind %d", k)
+	case size > maxBody || total > maxResponse || offset+size > total || k == kindRequest && size != total:
+		return header{}, fmt.Errorf("HTTP frame of kind %d has %d bytes at offset %d of a message of %d", k, size, offset, total)
+	}
+	return header{k, le.Uint64(f.Patch[2:]), le.Uint64(f.Patch[10:]), int(offset), int(total)}, nil
+}

@@ -1,0 +1,219 @@
+package peerhttp
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+const (
+	// maxSmall is the largest body that travels on the control lane, where it does not wait behind
+	// log entries. Larger ones take the bulk lane, where they do not delay heartbeats.
+	maxSmall = 4 << 10
+	// controlWindow and bulkWindow bound the unacknowledged bytes of a link, so that the port keeps
+	// room for raft. Each frame counts frameOverhead besides its body.
+	controlWindow = 512 << 10
+	bulkWindow    = 2 * (maxBody + frameOverhead)
+	frameOverhead = 128
+	// resendAfter is the pause before a frame that was refused or lost is sent again.
+	resendAfter = 20 * time.Millisecond
+)
+
+// firstTicket is the lowest ticket of this package. All are below twice as much.
+const firstTicket = 1 << 61
+
+// IsTicket reports whether the resolution of a ticket is to be passed to [Link.Settled].
+func IsTicket(ticket uint64) bool { return ticket/firstTicket == 1 }
+
+var (
+	// idBase is random so that a response to an earlier process matches no request of this one.
+	idBase = firstTicket + rand.Uint64N(firstTicket/2)
+	ids    atomic.Uint64
+)
+
+// nextID returns a new number for a request, a run of a handler or a ticket.
+func nextID() uint64 { return idBase + ids.Add(1) }
+
+// ErrRouteChanged ends a request whose response can no longer be expected. The peer may or may
+// not have served the request.
+var ErrRouteChanged = errors.New("the peer restarted or the route to it changed before it responded")
+
+// A Route says how a peer is reached. The zero value means that no fabric reaches it.
+type Route struct {
+	// Port carries frames to the peer.
+	Port Port
+	// Serves reports whether the peer accepts requests as frames and can send the responses.
+	Serves bool
+	// Incarnation identifies the peer's process.
+	Incarnation uint64
+}
+
+// Port is the part of a [fabric.Port] that a link uses.
+type Port interface {
+	Send([]fabric.Outgoing) error
+}
+
+// server returns the process that serves requests sent as frames, and false if there is none.
+func (r Route) server() (incarnation uint64, ok bool) {
+	if r.Port == nil || !r.Serves {
+		return 0, false
+	}
+	return r.Incarnation, true
+}
+
+// Config describes a link. All fields are required.
+type Config struct {
+	Peer   fabric.MemberID
+	Logger *zap.Logger
+	// Handler serves the peer's requests. Its responses are buffered.
+	Handler http.Handler
+	// Sent is called once for each attempt at a request, and told whether it travels as frames.
+	Sent func(framed bool)
+}
+
+// A Link sends requests to one peer and serves the requests of that peer. Its methods may be
+// called concurrently.
+type Link struct {
+	cfg           Config
+	ctx           context.Context
+	control, bulk *semaphore.Weighted // the windows
+
+	mu       sync.Mutex // guards the fields below
+	route    Route
+	rerouted chan struct{} // closed and replaced when route changes
+	// epoch ends when route.server changes, and with it all requests in flight.
+	epoch    context.Context
+	endEpoch context.CancelFunc
+	tickets  map[uint64]chan<- bool // receives whether the frame was acknowledged
+	calls    map[uint64]*call       // by request ID
+	serving  map[uint64]*time.Timer // by request ID; the timer abandons the request
+	// servingBytes is the size of the requests in serving.
+	servingBytes int
+}
+
+// NewLink returns a link without a route. The link ends with ctx. That cancels the contexts of running
+// handlers, but nothing waits for them: a handler may itself be waiting for the peer's removal.
+func NewLink(ctx context.Context, cfg Config) *Link {
+	l := &Link{
+		cfg: cfg, ctx: ctx, control: semaphore.NewWeighted(controlWindow), bulk: semaphore.NewWeighted(bulkWindow),
+		rerouted: make(chan struct{}), tickets: map[uint64]chan<- bool{}, calls: map[uint64]*call{}, serving: map[uint64]*time.Timer{},
+	}
+	l.epoch, l.endEpoch = context.WithCancel(ctx)
+	return l
+}
+
+// SetRoute records how the peer is reached now. It does not block.
+func (l *Link) SetRoute(r Route) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if r == l.route {
+		return
+	}
+	before, was := l.route.server()
+	if now, is := r.server(); now != before || is != was {
+		l.endEpoch()
+		l.epoch, l.endEpoch = context.WithCancel(l.ctx)
+	}
+	close(l.rerouted)
+	l.route, l.rerouted = r, make(chan struct{})
+}
+
+// Receive takes a frame from the peer, and returns an error if it is malformed or there is no
+// room for it. Receive does not block, and does not retain f.
+func (l *Link) Receive(f *fabric.Frame) error {
+	h, err := parseHeader(f)
+	if err != nil {
+		return err
+	}
+	if h.kind == kindRequest {
+		return l.receiveRequest(h.request, f.Body)
+	}
+	l.receiveResponse(h, f.Body)
+	return nil
+}
+
+// Settled records that the frame with the given ticket was acknowledged or lost.
+func (l *Link) Settled(ticket uint64, acked bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if settled, ok := l.tickets[ticket]; ok {
+		delete(l.tickets, ticket)
+		settled <- acked
+	}
+}
+
+// awaitPort waits until a port reaches the peer. The channel is closed when the route changes.
+func (l *Link) awaitPort(ctx context.Context) (Port, <-chan struct{}, error) {
+	for ctx.Err() == nil {
+		l.mu.Lock()
+		port, rerouted := l.route.Port, l.rerouted
+		l.mu.Unlock()
+		if port != nil {
+			return port, rerouted, nil
+		}
+		select {
+		case <-rerouted:
+		case <-ctx.Done():
+		}
+	}
+	return nil, nil, context.Cause(ctx)
+}
+
+// deliver sends a frame until it is acknowledged or ctx ends.
+func (l *Link) deliver(ctx context.Context, h header, body []byte) error {
+	lane, window := fabric.LaneControl, l.control
+	if len(body) > maxSmall {
+		lane, window = fabric.LaneBulk, l.bulk
+	}
+	weight := int64(len(body) + frameOverhead)
+	if err := window.Acquire(ctx, weight); err != nil {
+		return err
+	}
+	defer window.Release(weight)
+	f := fabric.Outgoing{To: []fabric.MemberID{l.cfg.Peer}, Patch: [][]byte{h.encode()}, Body: body, Lane: lane, Class: fabric.ClassUnordered}
+	for {
+		port, rerouted, err := l.awaitPort(ctx)
+		if err != nil || l.send(ctx, port, rerouted, f) {
+			return err
+		}
+		pause(ctx, rerouted, resendAfter)
+	}
+}
+
+// send sends f once, and reports whether it was acknowledged before the route changed or ctx ended.
+func (l *Link) send(ctx context.Context, port Port, rerouted <-chan struct{}, f fabric.Outgoing) bool {
+	f.Ticket = nextID()
+	settled := make(chan bool, 1)
+	l.mu.Lock()
+	l.tickets[f.Ticket] = settled
+	l.mu.Unlock()
+	defer l.Settled(f.Ticket, false) // forgets the ticket
+	if port.Send([]fabric.Outgoing{f}) != nil {
+		return false
+	}
+	select {
+	case acked := <-settled:
+		return acked
+	case <-rerouted:
+	case <-ctx.Done():
+	}
+	return false
+}
+
+// pause waits for d, or until wake is closed or ctx ends.
+func pause(ctx context.Context, wake <-chan struct{}, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-wake:
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,121 @@
+package peerhttp
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+const (
+	// abandonAfter is how long a request is served after the client has last repeated it.
+	abandonAfter = 10 * repeatEvery
+	// maxServing and maxServingBytes bound the requests of one peer that are served at a time.
+	maxServing      = 1 << 14
+	maxServingBytes = 64 << 20
+)
+
+// ErrBusy means that a request was dropped because too many are being served. The client repeats it.
+var ErrBusy = errors.New("too many HTTP requests of this peer are being served; it will repeat this one")
+
+// receiveRequest starts to serve a request, unless that has happened before.
+func (l *Link) receiveRequest(id uint64, encoded []byte) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if abandon, ok := l.serving[id]; ok {
+		abandon.Reset(abandonAfter)
+		return nil
+	}
+	if len(l.serving) >= maxServing || l.servingBytes+len(encoded) > maxServingBytes {
+		return ErrBusy
+	}
+	encoded = slices.Clone(encoded)
+	ctx, cancel := context.WithCancel(l.ctx)
+	abandon := time.AfterFunc(abandonAfter, cancel)
+	l.serving[id], l.servingBytes = abandon, l.servingBytes+len(encoded)
+	go func() {
+		defer cancel()
+		l.serve(ctx, id, encoded)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		abandon.Stop()
+		delete(l.serving, id)
+		l.servingBytes -= len(encoded)
+	}()
+	return nil
+}
+
+// serve runs the handler and delivers its response.
+func (l *Link) serve(ctx context.Context, id uint64, encoded []byte) {
+	// Frames arrive on a connection that this member dialed. Only a port that leads back shows that
+	// the peer listener has admitted the peer, too.
+	if _, _, err := l.awaitPort(ctx); err != nil {
+		return
+	}
+	w, err := l.handle(ctx, encoded)
+	if err != nil {
+		l.cfg.Logger.Warn("failed to serve an HTTP request of a peer", zap.Stringer("remote-peer-id", l.cfg.Peer), zap.Error(err))
+		w = &responseBuffer{header: http.Header{}}
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+	}
+	response := w.encode()
+	h := header{kind: kindResponse, request: id, run: nextID(), total: len(response)}
+	for part := range slices.Chunk(response, maxBody) {
+		if l.deliver(ctx, h, part) != nil {
+			return
+		}
+		h.offset += len(part)
+	}
+}
+
+// handle runs the handler. As in net/http, a panic fails only the request.
+func (l *Link) handle(ctx context.Context, encoded []byte) (w *responseBuffer, err error) {
+	req, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(encoded)))
+	if err != nil {
+		return nil, fmt.Errorf("decode request: %w", err)
+	}
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("handler of %s panicked: %v", req.URL.Path, r)
+		}
+	}()
+	w = &responseBuffer{header: http.Header{}}
+	l.cfg.Handler.ServeHTTP(w, req.WithContext(ctx))
+	if w.body.Len() > maxResponse-maxBody { // the rest is for the header
+		return nil, fmt.Errorf("response to %s has %d bytes, the limit is %d", req.URL.Path, w.body.Len(), maxResponse-maxBody)
+	}
+	return w, nil
+}
+
+// A responseBuffer is an http.ResponseWriter that keeps the response in memory.
+type responseBuffer struct {
+	status int
+	header http.Header
+	body   bytes.Buffer
+}
+
+func (w *responseBuffer) Header() http.Header    { return w.header }
+func (w *responseBuffer) WriteHeader(status int) { w.status = cmp.Or(w.status, status) }
+
+func (w *responseBuffer) Write(b []byte) (int, error) {
+	w.WriteHeader(http.StatusOK)
+	return w.body.Write(b)
+}
+
+func (w *responseBuffer) encode() []byte {
+	resp := http.Response{
+		StatusCode: cmp.Or(w.status, http.StatusOK), ProtoMajor: 1, ProtoMinor: 1,
+		Header: w.header, ContentLength: int64(w.body.Len()), Body: io.NopCloser(&w.body),
+	}
+	var b bytes.Buffer
+	_ = resp.Write(&b) // it copies from memory to memory
+	return b.Bytes()
+}
