@@ -11,7 +11,7 @@ import (
 )
 
 // ErrCannotConfirm is returned by Transport.ConfirmLeader if some voter does not have
-// Config.ConfirmLeader enabled or is reached only through rafthttp.
+// Config.ConfirmLeader enabled, or if a majority is reached only through rafthttp.
 var ErrCannotConfirm = errors.New("raftdv: cannot confirm the leader, because some voter does not take part: use a read index instead")
 
 // ConfirmLeader waits until a majority has confirmed that this member leads. It needs neither the
@@ -68,8 +68,7 @@ func (t *Transport) ConfirmLeader(ctx context.Context, fresh bool) error {
 	}
 }
 
-// CanConfirmLeader reports whether all voters take part in confirmations, as far as this member
-// knows.
+// CanConfirmLeader reports whether ConfirmLeader is available; see ErrCannotConfirm.
 func (t *Transport) CanConfirmLeader() bool {
 	t.engine.mu.Lock()
 	defer t.engine.mu.Unlock()

@@ -79,11 +79,11 @@ func setElections(ctx context.Context, a *ask.Asker, endpoint, mode string) ([]s
 	switch status.Code(err) {
 	case codes.OK:
 		if len(r.GetMembers()) == 0 {
-			return nil, errors.New("the transport is switched off there (dv-mode=off): its elections are raft's own")
+			return nil, errors.New("no transport is running there, because the member is starting or stopping: try again")
 		}
 		return r.GetMembers(), nil
 	case codes.Unimplemented:
-		return nil, errors.New("it has no such call: either this is stock etcd, or an etcd-dv without elections, or the URL is none of --listen-client-urls")
+		return nil, errors.New("it has no such call: either this is stock etcd, or etcd-dv with --dv-mode=off, or the URL is none of --listen-client-urls")
 	case codes.PermissionDenied:
 		return nil, fmt.Errorf("%s (--user root:PASSWORD at a client URL may)", status.Convert(err).Message())
 	case codes.DeadlineExceeded:

@@ -87,7 +87,7 @@ func TestElectionsCommand(t *testing.T) {
 	t.Cleanup(stock.Stop)
 	endpoints := strings.Join([]string{b.serve(t), l.Addr().String(), off.serve(t), a.serve(t)}, ",")
 	out, err := runElectionsCmd(t, "observe", "--endpoints", endpoints)
-	for _, want := range []string{"root:PASSWORD", "stock etcd", "dv-mode=off"} {
+	for _, want := range []string{"root:PASSWORD", "stock etcd", "dv-mode=off", "no transport is running"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("no %q in %v", want, err)
 		}

@@ -24,7 +24,7 @@ func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 		case e.Observer != nil:
 			writeObserver(w, e.Endpoint, e.Observer)
 		case len(e.Members) == 0:
-			fmt.Fprintf(w, "%s: peer messages go over rafthttp: the transport is switched off (dv-mode=off)\n", e.Endpoint)
+			fmt.Fprintf(w, "%s: no transport is running: the member is starting or stopping\n", e.Endpoint)
 		}
 		for j := range e.Members {
 			if err := writeMember(w, e.Endpoint, &e.Members[j], now); err != nil {

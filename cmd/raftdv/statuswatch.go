@@ -58,7 +58,7 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 		case ctx.Err() != nil:
 			return nil
 		case status.Code(err) == codes.Unimplemented:
-			return fmt.Errorf("%s: it has no admin API: either this is stock etcd, or the URL is none of --listen-client-urls and --listen-metrics-urls", endpoint)
+			return fmt.Errorf("%s: it has no admin API: either this is stock etcd, or etcd-dv with --dv-mode=off, or the URL is none of --listen-client-urls and --listen-metrics-urls", endpoint)
 		case status.Code(err) == codes.Unauthenticated:
 			return fmt.Errorf("%s: %s: give --user, at one of its client URLs", endpoint, status.Convert(err).Message())
 		case errors.Is(err, ask.ErrLogin):

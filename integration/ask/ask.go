@@ -42,7 +42,7 @@ const (
 )
 
 // ErrNotFound is what stock etcd says when it is asked for its transport.
-var ErrNotFound = errors.New("it answers but has no transport to show: either this is stock etcd, or the URL is none of --listen-client-urls and --listen-metrics-urls")
+var ErrNotFound = errors.New("it answers but has no transport to show: either this is stock etcd, or etcd-dv with --dv-mode=off, or the URL is none of --listen-client-urls and --listen-metrics-urls")
 
 // Config says whom to ask, and how, as the flags of etcdctl do. Endpoints are required.
 type Config struct {

@@ -35,21 +35,22 @@ const (
 
 // checks are told what happens, each in a file of its own.
 type checks struct {
-	c       *cluster
-	ledger  ledger // F1, F2, F3
-	rows    emittedAcks
-	leaders leaderCheck
-	logs    logCheck
-	commits commitCheck
-	votes   voteCheck
-	rounds  rounds
-	polls   electionCheck    // E1
-	holds   heldCheck        // E3
-	words   endorsementCheck // E4
-	orders  orderCheck       // B1 to V2
-	early   earlyCheck       // C1 to Q1
-	disks   diskCheck        // D1 to D7
-	queue   int              // the ports' bound
+	c        *cluster
+	ledger   ledger // F1, F2, F3
+	rows     emittedAcks
+	leaders  leaderCheck
+	logs     logCheck
+	commits  commitCheck
+	votes    voteCheck
+	rounds   rounds
+	polls    electionCheck    // E1
+	holds    heldCheck        // E3
+	words    endorsementCheck // E4
+	orders   orderCheck       // B1 to V2
+	early    earlyCheck       // C1 to Q1
+	confirms confirmCheck     // L1
+	disks    diskCheck        // D1 to D7
+	queue    int              // the ports' bound
 }
 
 func (k *checks) init(c *cluster) {
@@ -78,7 +79,10 @@ func (k *checks) init(c *cluster) {
 }
 
 // started: a member runs, for the first time or again.
-func (k *checks) started(n *node) { k.votes.started(n) }
+func (k *checks) started(n *node) {
+	k.votes.started(n)
+	k.confirms.started(n)
+}
 
 // role: a member's role changed.
 func (k *checks) role(n *node) {
@@ -133,7 +137,10 @@ func (k *checks) stored(n *node, w *write) {
 }
 
 // committed: raft says that entries are, and they are about to be applied.
-func (k *checks) committed(n *node, entries []*raftpb.Entry) { k.commits.committed(n, entries) }
+func (k *checks) committed(n *node, entries []*raftpb.Entry) {
+	k.commits.committed(n, entries)
+	k.confirms.committed(entries)
+}
 
 // applied: a put is in the state machine.
 func (k *checks) applied(n *node, index uint64) { k.commits.applied(n, index) }

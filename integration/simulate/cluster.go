@@ -270,6 +270,9 @@ func (c *cluster) exercised() {
 	if r.Acked < c.cfg.Proposals {
 		c.fail("exercised", "%d proposals were acknowledged in %v, want %d", r.Acked, c.net.Now(), c.cfg.Proposals)
 	}
+	if c.cfg.Leases && r.Confirmations == 0 {
+		c.fail("exercised", "no leader was confirmed")
+	}
 	if c.cfg.Claims && c.cfg.Members > 1 && r.Claims == 0 {
 		c.fail("exercised", "nobody sent claims")
 	}

@@ -66,6 +66,9 @@ type Config struct {
 	// OneRoundTrip: members learn of commits early, and ask majorities for reads. In a quarter of the seeds they are
 	// far from each other. Default false.
 	OneRoundTrip bool
+	// Leases makes leaders ask for confirmations, and makes some entries fenced, as etcd's leases do.
+	// Default false.
+	Leases bool
 	// Failovers is how many times beyond the schedule the leader, and nominees
 	// after it, crash within an election, half of them in a calm. Default 0.
 	Failovers int

@@ -31,10 +31,12 @@ type engine interface {
 	BeginViews(ordered.Instant, barrier.Config, []byte) error
 	Claims(ordered.Instant, fabric.MemberID, []byte, bool)
 	Configured(ordered.Instant, election.Members)
+	Confirm(ordered.Instant, time.Duration, bool) shipped.ConfirmResult
 	Deadline() time.Duration
 	Disk(fabric.MemberID) (shipped.DiskState, bool)
 	DiskProbed(ordered.Instant)
 	Endpoint() *ordered.Endpoint
+	Fence(ordered.Instant, uint64) time.Duration
 	Gone(ordered.Instant, fabric.MemberID)
 	Handed([]shipped.Frame)
 	Heard(ordered.Instant, fabric.MemberID, fabric.Stamp, bool)
@@ -132,7 +134,7 @@ func (n *node) memberConfig() shipped.Config {
 	if c.Disks > 0 {
 		cfg.ElectionTimeout, cfg.Recover = electionTicks*raftTick, true
 	}
-	cfg.RaftTimeout = electionTicks * raftTick
+	cfg.RaftTimeout, cfg.Confirm = electionTicks*raftTick, c.Leases
 	cfg.QuorumReads, cfg.EarlyCommit = n.m.isEarly(), n.m.isEarly()
 	suspect := 60 * time.Millisecond
 	if slow {

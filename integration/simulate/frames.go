@@ -278,7 +278,7 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	n.meet(peer)
 	if state.Up {
 		rows := n.c.cfg.lab == nil || n.c.cfg.lab.RowAcks
-		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Can{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).isEarly(), EarlyCommit: n.c.member(peer).isEarly(), Remembers: n.c.cfg.Disks > 0, Claims: n.c.cfg.Claims})
+		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Can{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).isEarly(), EarlyCommit: n.c.member(peer).isEarly(), Confirms: n.c.cfg.Leases, Remembers: n.c.cfg.Disks > 0, Claims: n.c.cfg.Claims})
 		n.eng.Shown(peer, state.Incarnation)
 	}
 	n.eng.Link(n.instant(), peer, port, state.Up)

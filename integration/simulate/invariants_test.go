@@ -31,7 +31,7 @@ func run(t testing.TB, cfg Config) *Report {
 
 // invariants are what make invariants prints a line for: the id, and how the
 // names of its checks begin.
-var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "D1", "D2", "D4", "D7", "A2", "raft", "linearizable"}
+var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "D1", "D2", "D4", "D7", "A2", "raft", "linearizable"}
 
 func of(check, id string) bool { return check == id || strings.HasPrefix(check, id+":") }
 
@@ -43,6 +43,7 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		inside, outside = inside+total(z.Inside), outside+total(z.Outside)
 		all.Early += z.Early
 		all.ByMajority += z.ByMajority
+		all.Confirmations += z.Confirmations
 		all.Disks += z.Disks
 		all.Handovers += z.Handovers
 		all.Elections += z.Elections
@@ -70,6 +71,8 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d disks that went back", all.Disks), true
 	case "D7":
 		return fmt.Sprintf("%d handovers", all.Handovers), true
+	case "L1":
+		return fmt.Sprintf("%d confirmations", all.Confirmations), true
 	case "Q1":
 		return fmt.Sprintf("%d reads by majority", all.ByMajority), true
 	case "B2", "O1", "O2", "O3":
@@ -90,7 +93,7 @@ func TestInvariants(t *testing.T) {
 	t.Run("seeds", func(t *testing.T) {
 		for _, members := range testMembers {
 			for i := range *testSeeds {
-				r := run(t, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Views: true, Disks: 2 * (i % 2), OneRoundTrip: i%2 == 0, Claims: true})
+				r := run(t, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Views: true, Disks: 2 * (i % 2), OneRoundTrip: i%2 == 0, Leases: i%2 == 0, Claims: true})
 				seeds++
 				sum.add(r)
 				if r.Failed() {
@@ -104,7 +107,7 @@ func TestInvariants(t *testing.T) {
 		}
 	})
 	caught, planted := map[string]int{}, map[string]int{}
-	for _, p := range slices.Concat(plants, earlyPlants, diskPlants, claimPlants) {
+	for _, p := range slices.Concat(plants, earlyPlants, confirmPlants, diskPlants, claimPlants) {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")
 			planted[id]++

@@ -50,9 +50,10 @@ type header struct {
 	Failovers int    `json:"failovers"`
 	Views     bool   `json:"views,omitempty"`
 	Disks     int    `json:"disks,omitempty"`
-	// OneRoundTrip and Claims are Config's.
+	// OneRoundTrip, Claims and Leases are Config's.
 	OneRoundTrip bool `json:"one_round_trip,omitempty"`
 	Claims       bool `json:"claims,omitempty"`
+	Leases       bool `json:"leases,omitempty"`
 }
 
 // String says what is particular about the runs.
@@ -67,11 +68,14 @@ func (h header) String() string {
 	if h.Claims {
 		s += ", claims"
 	}
+	if h.Leases {
+		s += ", leases"
+	}
 	return s
 }
 
 func (s *Suite) header() header {
-	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Views, s.Config.Disks, s.Config.OneRoundTrip, s.Config.Claims}
+	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Views, s.Config.Disks, s.Config.OneRoundTrip, s.Config.Claims, s.Config.Leases}
 }
 
 type runKey struct {

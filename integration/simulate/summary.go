@@ -71,6 +71,7 @@ func (s *Summary) add(r *Report) {
 	z.Handovers += r.Handovers
 	z.Early += r.Early
 	z.ByMajority += r.ByMajority
+	z.Confirmations += r.Confirmations
 	z.Views += r.Views
 	z.Agreed += r.Agreed
 	z.Delivered += r.Delivered

@@ -32,7 +32,8 @@ type confirmer struct {
 	request     wire.Confirmation // the latest request of this member
 	wantedUntil time.Duration     // the leader repeats its request until then
 	answered    time.Duration     // the time of the latest request that a majority has answered
-	roundTrip   time.Duration     // how long a majority takes to answer, smoothed; 0 if unknown
+	roundTrip   time.Duration     // how long the majority took to answer it
+	allowance   time.Duration     // the round trip that the latest request allows for
 
 	promise       wire.Confirmation // the latest promise of this member, possibly to itself
 	promisedUntil time.Duration     // when the promises for promise.Term end
@@ -49,8 +50,10 @@ const (
 	requestFor = 10 * time.Second
 	// maxDriftShare allows the clocks of two members to differ in rate by one part in so many.
 	maxDriftShare = 16
-	// roundTripSamples is the number of samples over which the round-trip time is smoothed.
-	roundTripSamples = 4
+	// allowanceStep bounds how fast promises grow: from one request to the next, the round trip
+	// that they allow for at most doubles, plus this step. A voter that resumes after a pause
+	// answers old requests, and that must not result in a long promise.
+	allowanceStep = 5 * time.Millisecond
 )
 
 // A ConfirmResult is the result of Engine.Confirm.
@@ -98,12 +101,25 @@ func (e *Engine) Confirm(now ordered.Instant, since time.Duration, fresh bool) C
 	return ConfirmPending
 }
 
-// CanConfirm reports whether all voters take part in confirmations, as far as is known.
+// CanConfirm reports whether this member can expect confirmations. It cannot if a voter is known
+// not to take part, or if some voter is reached only through rafthttp and no fabric reaches a
+// majority. A member that is merely cut off can: it has to wait, because it may have been replaced.
 func (e *Engine) CanConfirm() bool {
 	c := e.confirm
-	return c != nil && !c.stock && len(c.voters[0]) > 0 && !slices.ContainsFunc(e.peers, func(p *peer) bool {
-		return p.met && !p.can.Confirms && c.votes(p.id)
-	})
+	if c == nil || len(c.voters[0]) == 0 {
+		return false
+	}
+	reached := 1
+	for _, p := range e.peers {
+		switch {
+		case !c.votes(p.id):
+		case p.met && !p.can.Confirms:
+			return false
+		case p.route != None:
+			reached++
+		}
+	}
+	return !c.stock || reached > len(c.voters[0])/2
 }
 
 // Fence must be called before a fenced entry of the given term is written to the log or sent. It
@@ -181,7 +197,8 @@ func (e *Engine) requestDue() time.Duration {
 // requestPromises makes a new request and sends it to the voters.
 func (e *Engine) requestPromises() {
 	c := e.confirm
-	c.request = wire.Confirmation{Request: true, Term: c.leads, Time: e.now.Mono, Duration: min(minPromise+c.roundTrip*3/2, e.cfg.RaftTimeout)}
+	c.allowance = min(c.roundTrip, 2*c.allowance+allowanceStep)
+	c.request = wire.Confirmation{Request: true, Term: c.leads, Time: e.now.Mono, Duration: min(minPromise+c.allowance*3/2, e.cfg.RaftTimeout)}
 	e.makePromise(c.request)
 	for _, p := range e.peers {
 		if !p.paused && c.votes(p.id) {
@@ -225,15 +242,9 @@ func (e *Engine) rowConfirmation(p *peer, row *fabric.Row) error {
 // measureConfirmation updates the round-trip time if a majority has answered a later request.
 func (e *Engine) measureConfirmation() {
 	c := e.confirm
-	answered := e.byMajority(func(p *wire.Confirmation) time.Duration { return p.Time })
-	if answered <= c.answered {
-		return
+	if answered := e.byMajority(func(p *wire.Confirmation) time.Duration { return p.Time }); answered > c.answered {
+		c.answered, c.roundTrip = answered, e.now.Mono-answered
 	}
-	sample := min(e.now.Mono-answered, e.cfg.RaftTimeout)
-	if c.answered = answered; c.roundTrip == 0 {
-		c.roundTrip = sample
-	}
-	c.roundTrip += (sample - c.roundTrip) / roundTripSamples
 }
 
 // confirmation returns what this member's row has to contain, or nil.

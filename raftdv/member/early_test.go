@@ -254,6 +254,35 @@ func isVote(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgVoteResp
 }
 
+func TestLeaderOffersEarlyCommitToAllVotersOrNone(t *testing.T) {
+	for name, tc := range map[string]struct {
+		third Can
+		want  []fabric.MemberID
+	}{
+		"all voters have it enabled": {Can{Rows: true, EarlyCommit: true}, []fabric.MemberID{2, 3}},
+		"one voter has it disabled":  {Can{Rows: true, QuorumReads: true}, nil},
+		"one voter runs stock etcd":  {Can{}, nil},
+	} {
+		c := newEarlyClub(t, 3)
+		l := c.lead(1, all)
+		c.run(all)
+		l.Met(l.now(), 3, 1, tc.third)
+		l.Engine.early.waits, l.peer(3).early.waits = 0, 0 // Only member 2 has clients.
+		c.put(l, "x")
+		c.work(l)
+		_, to := l.published()
+		if !slices.Equal(to[udp], tc.want) {
+			t.Errorf("%s: the leader's row goes to %v, want %v", name, to[udp], tc.want)
+		}
+		l.rows.promptOn(udp, 2)
+		rows, _ := l.published()
+		var s wire.Early
+		if _, err := s.Parse(rows[0].Sections); err != nil || (s.Committable != 0) != (tc.want != nil) {
+			t.Errorf("%s: entries up to %d may be committed early: %v", name, s.Committable, err)
+		}
+	}
+}
+
 // TestEarlyFigure8 is figure 8 of the Raft paper: a majority has an entry of an earlier term, and it is not committed.
 func TestEarlyFigure8(t *testing.T) {
 	for name, planted := range map[string]bool{"honest": false, "entries of earlier terms count": true} {

@@ -34,6 +34,8 @@ const (
 	maxFloorWait = time.Second
 	// maxForwardedRequest is etcd's limit on the size of a forwarded lease request, in bytes.
 	maxForwardedRequest = 64 << 10
+	// slowConfirmation is the wait after which a request no longer relies on a confirmation alone.
+	slowConfirmation = 50 * time.Millisecond
 )
 
 // LeaseServer is the part of the patched server that Lessor uses.
@@ -154,33 +156,39 @@ func (l *Lessor) Confirms() bool {
 	return t != nil && t.CanConfirmLeader()
 }
 
-// confirm waits until a majority has confirmed that this member leads. It returns
+// confirm waits until a majority has confirmed that this member leads. If that is slow or
+// impossible, it also tries a linearizable read, which raft confirms over any route. It returns
 //
 //   - lease.ErrNotPrimary if this member does not lead, so that etcd forwards the request;
-//   - ErrLeaderChanged after an election timeout, so that the client tries another member;
-//   - raftdv.ErrCannotConfirm if some voter does not take part.
-func (l *Lessor) confirm(ctx context.Context, fresh bool) error {
-	t := l.transport()
-	if t == nil {
-		return raftdv.ErrCannotConfirm
-	}
+//   - ErrLeaderChanged after the timeout, so that the client tries another member.
+func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool) error {
 	changed := l.server.LeaderChangedNotify()
 	if !l.leads() {
 		return lease.ErrNotPrimary
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.electionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	results := make(chan error, 2)
+	read := time.AfterFunc(slowConfirmation, func() { results <- l.server.LinearizableReadNotify(ctx) })
+	defer read.Stop()
 	go func() {
-		select {
-		case <-changed:
-			cancel()
-		case <-ctx.Done():
+		err := l.transport().ConfirmLeader(ctx, fresh)
+		if !errors.Is(err, raftdv.ErrCannotConfirm) {
+			results <- err
+		} else if read.Stop() {
+			results <- l.server.LinearizableReadNotify(ctx)
 		}
 	}()
-	switch err := t.ConfirmLeader(ctx, fresh); {
-	case err == nil || errors.Is(err, raftdv.ErrCannotConfirm):
-		return err
-	case !l.leads() && l.server.Lead() != 0:
+	var err error
+	select {
+	case err = <-results:
+	case <-changed:
+		return lease.ErrNotPrimary
+	}
+	switch {
+	case err == nil && l.leads():
+		return nil
+	case err == nil || !l.leads() && l.server.Lead() != 0:
 		return lease.ErrNotPrimary
 	}
 	return etcderrors.ErrLeaderChanged
@@ -191,8 +199,10 @@ func (l *Lessor) confirm(ctx context.Context, fresh bool) error {
 // It waits only for the grants and revocations of that lease. etcd serves the renewals of a stream
 // one at a time, so a client's leases would expire if each renewal waited for unrelated entries.
 func (l *Lessor) awaitLease(ctx context.Context, id lease.LeaseID, fresh bool) error {
-	if err := l.confirm(ctx, fresh); err != nil && !errors.Is(err, raftdv.ErrCannotConfirm) {
-		return err
+	if l.Confirms() {
+		if err := l.confirm(ctx, l.electionTimeout, fresh); err != nil {
+			return err
+		}
 	}
 	if index := l.lastChange(func(changed lease.LeaseID) bool { return changed == id }); index != 0 && !l.await(ctx, index) {
 		return lease.ErrNotPrimary
@@ -203,7 +213,14 @@ func (l *Lessor) awaitLease(ctx context.Context, id lease.LeaseID, fresh bool) e
 // Renew renews a lease, for a client of this member or for another member. After
 // lease.ErrNotPrimary, etcd retries at the current leader.
 func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
-	if err := l.awaitLease(context.Background(), id, false); err != nil {
+	// Only the answer has to wait. The lease must not expire meanwhile, and extending it is safe.
+	extend := time.AfterFunc(slowConfirmation, func() {
+		if found := l.Lookup(id); found != nil && found.Remaining() > 0 {
+			_, _ = l.Lessor.Renew(id)
+		}
+	})
+	err := l.awaitLease(context.Background(), id, false)
+	if extend.Stop(); err != nil {
 		return -1, err
 	}
 	return l.Lessor.Renew(id)
@@ -215,16 +232,7 @@ func (l *Lessor) MayPropose(ctx context.Context) error {
 	if l.transport() == nil {
 		return nil
 	}
-	err := l.confirm(ctx, false)
-	if errors.Is(err, raftdv.ErrCannotConfirm) {
-		ctx, cancel := context.WithTimeout(ctx, l.requestTimeout)
-		defer cancel()
-		err = l.server.LinearizableReadNotify(ctx)
-	}
-	if err == nil && !l.leads() {
-		return lease.ErrNotPrimary
-	}
-	return err
+	return l.confirm(ctx, l.requestTimeout, false)
 }
 
 // MayExpire returns nil if this member may propose to revoke a lease that it found to have expired.
@@ -251,6 +259,9 @@ func (l *Lessor) Leases() []*lease.Lease {
 // awaitTimeToLive returns nil when this member may answer r as the leader. Any entry may attach a
 // key to a lease, so a request for the keys waits for the floor and for a fresh confirmation.
 func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) error {
+	if l.transport() != nil && !l.leads() {
+		return lease.ErrNotPrimary
+	}
 	if err := l.awaitLease(ctx, lease.LeaseID(r.GetID()), r.GetKeys()); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,7 +40,7 @@ type lagging struct {
 	changed       chan struct{} // closed when the leader changes
 	fresh         bool          // the last confirmation was a fresh one
 	fenced        uint64        // the term of the last call of Fence
-	reads         int           // linearizable reads
+	reads         atomic.Int64  // linearizable reads
 }
 
 func (s *lagging) PeerTransport() any                   { return s }
@@ -63,7 +64,7 @@ func (s *lagging) ConfirmLeader(ctx context.Context, fresh bool) error {
 }
 
 func (s *lagging) LinearizableReadNotify(ctx context.Context) error {
-	s.reads++
+	s.reads.Add(1)
 	return s.reachMajority(ctx)
 }
 
@@ -268,8 +269,8 @@ func TestWithAStockVoterOnlyExpiryWaitsForARead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &lagging{mixed: true, cutOff: true}
 		l := s.lessor()
-		if _, err := l.Renew(1); err != nil || s.reads != 0 || l.Confirms() {
-			t.Errorf("renewal: %v after %d reads, want it left to etcd's own check", err, s.reads)
+		if _, err := l.Renew(1); err != nil || s.reads.Load() != 0 || l.Confirms() {
+			t.Errorf("renewal: %v after %d reads, want it left to etcd's own check", err, s.reads.Load())
 		}
 		if l.MayExpire(t.Context(), 1) == nil {
 			t.Error("a leader without a majority may expire a lease")
@@ -280,18 +281,52 @@ func TestWithAStockVoterOnlyExpiryWaitsForARead(t *testing.T) {
 	})
 }
 
+// noRows is a leader whose raft reaches a majority while its rows do not.
+type noRows struct{ *lagging }
+
+func (s noRows) PeerTransport() any { return s }
+
+func (noRows) ConfirmLeader(ctx context.Context, _ bool) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestReadReplacesAConfirmationThatDoesNotCome(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, begin := new(Lessor), time.Now()
+		l.Wrap(&lease.FakeLessor{}, noRows{&lagging{}})
+		if _, err := l.Renew(1); err != nil || time.Since(begin) != slowConfirmation {
+			t.Errorf("got %v after %v", err, time.Since(begin))
+		}
+	})
+}
+
+func TestLeaseIsExtendedWhileItsRenewalWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, inner := new(Lessor), &extended{Lessor: &lease.FakeLessor{}}
+		l.Wrap(inner, &lagging{cutOff: true})
+		if _, err := l.Renew(1); err == nil || inner.renewals.Load() != 1 {
+			t.Errorf("got %v after %d renewals, want an error after one", err, inner.renewals.Load())
+		}
+	})
+}
+
 func TestLeaseThatWasExtendedDoesNotExpire(t *testing.T) {
 	l := new(Lessor)
-	l.Wrap(extended{&lease.FakeLessor{}}, &lagging{})
+	l.Wrap(&extended{Lessor: &lease.FakeLessor{}}, &lagging{})
 	if err := l.MayExpire(t.Context(), 1); !errors.Is(err, errExtended) {
 		t.Errorf("got %v, want %v", err, errExtended)
 	}
 }
 
 // extended is a lessor whose leases never expire.
-type extended struct{ lease.Lessor }
+type extended struct {
+	lease.Lessor
+	renewals atomic.Int64
+}
 
-func (extended) Lookup(id lease.LeaseID) *lease.Lease { return lease.NewLease(id, 10) }
+func (*extended) Lookup(id lease.LeaseID) *lease.Lease { return lease.NewLease(id, 10) }
+func (e *extended) Renew(lease.LeaseID) (int64, error) { return e.renewals.Add(1), nil }
 
 func TestOnlyLeaseAndConfigurationChangesAreFenced(t *testing.T) {
 	s := &lagging{}

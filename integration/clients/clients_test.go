@@ -1,0 +1,186 @@
+package clients
+
+import (
+	"context"
+	"flag"
+	"slices"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/internal/needs"
+)
+
+var binary = flag.String("etcd", "", "the etcd or etcd-dv to test (default: etcd-dv, built from this module)")
+
+const (
+	size = 3
+	// testTimeout bounds a test, not counting the build.
+	testTimeout = 2 * time.Minute
+	pollEvery   = 20 * time.Millisecond
+)
+
+// A testCluster is a cluster and the test that it belongs to.
+type testCluster struct {
+	*cluster.Cluster
+	t   *testing.T
+	ctx context.Context
+	net *netns.Emulated // nil on loopback
+}
+
+// start starts a cluster on loopback, or where cfg.Place says.
+func start(t *testing.T, cfg cluster.Config) *testCluster {
+	t.Helper()
+	var err error
+	if cfg.Binary = *binary; cfg.Binary == "" {
+		if cfg.Binary, err = cluster.Build(t.Context(), cluster.EtcdDV); err != nil {
+			t.Fatal(err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	t.Cleanup(cancel)
+	c, err := cluster.New(ctx, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return &testCluster{Cluster: c, t: t, ctx: ctx}
+}
+
+// startEmulated starts a cluster whose members are roundTrip apart. Clients reach every member
+// without delay, even if it is cut off from the others.
+func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testCluster {
+	t.Helper()
+	needs.All(t, needs.TUN()...)
+	n, err := netns.NewEmulated(t.Context(), size)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	n.Set(netns.Shape{Delay: roundTrip / 2})
+	c := start(t, cluster.Config{Place: n.Place, Args: args})
+	c.net = n
+	return c
+}
+
+func (c *testCluster) check(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *testCluster) client(members ...*cluster.Member) *clientv3.Client {
+	c.t.Helper()
+	cli, err := c.Client(members...)
+	c.check(err)
+	c.t.Cleanup(func() { cli.Close() })
+	return cli
+}
+
+// roles returns the leader and the followers.
+func (c *testCluster) roles() (leader *cluster.Member, followers []*cluster.Member) {
+	c.t.Helper()
+	leader, err := c.Leader(c.ctx)
+	c.check(err)
+	return leader, slices.DeleteFunc(c.Members(), func(m *cluster.Member) bool { return m == leader })
+}
+
+// isolate cuts a member off from the other members, or reconnects it without delay.
+func (c *testCluster) isolate(m *cluster.Member, cut bool) {
+	var shape netns.Shape
+	if cut {
+		shape.Loss = 100
+	}
+	c.net.Set(shape, netns.Around(slices.Index(c.Members(), m), size)...)
+}
+
+// await polls until done returns true. Each call has a short deadline of its own.
+func (c *testCluster) await(what string, done func(ctx context.Context) bool) {
+	c.t.Helper()
+	tick := time.NewTicker(pollEvery)
+	defer tick.Stop()
+	for {
+		ctx, cancel := context.WithTimeout(c.ctx, time.Second)
+		ok := done(ctx)
+		cancel()
+		if ok {
+			return
+		}
+		select {
+		case <-tick.C:
+		case <-c.ctx.Done():
+			c.t.Fatalf("timed out waiting for %s", what)
+		}
+	}
+}
+
+// awaitFastElections waits until the members have warmed up and replace a silent leader quickly.
+func (c *testCluster) awaitFastElections() {
+	c.t.Helper()
+	const warmUp = 3500 * time.Millisecond
+	for _, m := range c.Members() {
+		c.await("the warm-up of "+m.Name, func(ctx context.Context) bool {
+			states, err := m.States(ctx)
+			return err == nil && (len(states) == 0 || time.Since(states[0].Started) > warmUp)
+		})
+	}
+}
+
+// awaitSuccessor waits until a follower reports a leader other than old.
+func (c *testCluster) awaitSuccessor(follower *cluster.Member, old uint64) {
+	c.t.Helper()
+	cli := c.client(follower)
+	c.await("a new leader", func(ctx context.Context) bool {
+		s, err := cli.Status(ctx, cli.Endpoints()[0])
+		return err == nil && s.Leader != 0 && s.Leader != old
+	})
+}
+
+// TestFollowersApplyAWriteAtTheSameTime writes through one follower and reads from the other. If
+// that one were a round trip behind, a client that moved there would be told that its auth token is
+// invalid, or that its revision is in the future.
+func TestFollowersApplyAWriteAtTheSameTime(t *testing.T) {
+	const roundTrip, writes = 200 * time.Millisecond, 7
+	for name, args := range map[string][]string{"default": nil, "early commit": {"--dv-early-commit=on"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := startEmulated(t, roundTrip, args...)
+			_, followers := c.roles()
+			writer, reader := c.client(followers[0]), c.client(followers[1])
+			var took, lag []time.Duration
+			for range writes {
+				begin := time.Now()
+				put, err := writer.Put(c.ctx, "k", "v")
+				c.check(err)
+				acked := time.Now()
+				c.await("the write at the other follower", func(ctx context.Context) bool {
+					_, err := reader.Get(ctx, "k", clientv3.WithSerializable(), clientv3.WithRev(put.Header.Revision))
+					return err == nil
+				})
+				took, lag = append(took, acked.Sub(begin)), append(lag, time.Since(acked))
+			}
+			if slices.Sort(lag); lag[writes/2] > roundTrip/2 {
+				t.Errorf("the other follower is behind by %v", lag)
+			}
+			if early := slices.Min(took) < 2*roundTrip; early != (args != nil) {
+				t.Errorf("writes took %v, with members %v apart", took, roundTrip)
+			}
+		})
+	}
+}
+
+func TestModeOffServesOnlyEtcdsEndpoints(t *testing.T) {
+	t.Parallel()
+	m := start(t, cluster.Config{Size: 1, Args: []string{"--dv-mode=off"}}).Members()[0]
+	if states, err := m.States(t.Context()); err != nil || states != nil {
+		t.Errorf("got %v, %v, want no such endpoint", states, err)
+	}
+}

@@ -1,0 +1,114 @@
+package clients
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/cluster"
+)
+
+// longTTL, in seconds, is longer than any test.
+const longTTL = 600
+
+func TestDeposedLeaderGivesNoWrongAnswersAboutLeases(t *testing.T) {
+	t.Parallel()
+	c := startEmulated(t, 0)
+	c.awaitFastElections()
+	leader, followers := c.roles()
+	old, other := c.client(leader), c.client(followers[0])
+	revoked, err := old.Grant(c.ctx, longTTL)
+	c.check(err)
+	_, err = old.KeepAliveOnce(c.ctx, revoked.ID) // The leader is confirmed when it is cut off.
+	c.check(err)
+
+	c.isolate(leader, true)
+	c.awaitSuccessor(followers[0], revoked.MemberId)
+	granted, err := other.Grant(c.ctx, longTTL)
+	c.check(err)
+	_, err = other.Revoke(c.ctx, revoked.ID)
+	c.check(err)
+
+	// The old leader has no right answer until it is reconnected.
+	time.AfterFunc(300*time.Millisecond, func() { c.isolate(leader, false) })
+	results := make(chan error)
+	go func() {
+		_, err := old.KeepAliveOnce(c.ctx, granted.ID)
+		results <- err
+	}()
+	go func() {
+		r, err := old.TimeToLive(c.ctx, granted.ID)
+		if err == nil && r.TTL < 0 {
+			err = rpctypes.ErrLeaseNotFound
+		}
+		results <- err
+	}()
+	if _, err := old.KeepAliveOnce(c.ctx, revoked.ID); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+		t.Errorf("the renewal of a revoked lease returned %v", err)
+	}
+	if err := errors.Join(<-results, <-results); err != nil {
+		t.Errorf("the successor has granted the lease, but: %v", err)
+	}
+}
+
+// clientv3 opens its keep-alive stream again after this error, at the next endpoint.
+func TestIsolatedLeaderEndsKeepAliveStreams(t *testing.T) {
+	t.Parallel()
+	c := startEmulated(t, 0)
+	c.awaitFastElections()
+	leader, followers := c.roles()
+	cli := c.client(leader)
+	lease, err := cli.Grant(c.ctx, longTTL)
+	c.check(err)
+	stream, err := pb.NewLeaseClient(cli.ActiveConnection()).LeaseKeepAlive(c.ctx)
+	c.check(err)
+	c.isolate(leader, true)
+	c.awaitSuccessor(followers[0], lease.MemberId)
+	c.check(stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(lease.ID)}))
+	// If raft has already made the leader step down, etcd itself reports that there is no leader.
+	if _, err := stream.Recv(); !errors.Is(err, rpctypes.ErrGRPCLeaderChanged) && !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+		t.Errorf("got %v, want %v", err, rpctypes.ErrGRPCLeaderChanged)
+	}
+}
+
+func TestResumedLeaderRevokesNoLiveLease(t *testing.T) {
+	t.Parallel()
+	const ttl = 3
+	c := start(t, cluster.Config{})
+	leader, followers := c.roles()
+	other := c.client(followers...)
+	live, err := other.Grant(c.ctx, ttl)
+	c.check(err)
+	abandoned, err := other.Grant(c.ctx, ttl)
+	c.check(err)
+	status, err := leader.Status(c.ctx)
+	c.check(err)
+
+	c.check(leader.Pause())
+	c.awaitSuccessor(followers[0], status.Leader)
+	renewals, err := other.KeepAlive(c.ctx, live.ID)
+	c.check(err)
+	c.awaitExpiry(other, abandoned.ID) // By now the old leader's copies of both leases have expired.
+	c.check(leader.Resume())
+
+	// The lessor looks for expired leases twice a second, and one more lease takes longer to expire.
+	abandoned, err = other.Grant(c.ctx, 2)
+	c.check(err)
+	c.awaitExpiry(other, abandoned.ID)
+	if r, err := other.TimeToLive(c.ctx, live.ID); err != nil || r.TTL < 0 {
+		t.Errorf("the live lease is gone after %d renewals: %v", len(renewals), err)
+	}
+}
+
+func (c *testCluster) awaitExpiry(cli *clientv3.Client, id clientv3.LeaseID) {
+	c.t.Helper()
+	c.await("an abandoned lease to expire", func(ctx context.Context) bool {
+		r, err := cli.TimeToLive(ctx, id)
+		return err == nil && r.GrantedTTL == 0
+	})
+}
