@@ -254,7 +254,7 @@ bench-etcd: build ## etcd-dv against stock etcd, side by side (BENCH='--members 
 
 .PHONY: bench-latency
 bench-latency: build stock ## puts and gets through followers, on members that are apart, beside stock etcd; resumable; needs root; 20 minutes (BENCH='--members=3')
-	@$(BIN)/raftdv bench latency --assert --results=$(BUILD)/latency-$$(sha256sum $(BIN)/etcd-dv | cut -c1-12).jsonl $(BENCH)
+	@$(BIN)/raftdv bench latency --dv-flags=--dv-early-commit=on --assert --results=$(BUILD)/latency-$$(sha256sum $(BIN)/etcd-dv | cut -c1-12).jsonl $(BENCH)
 
 .PHONY: bench-failover
 bench-failover: build ## from a leader's fault to the first write, beside stock etcd (BENCH='--fault kill,stop --trials 10')
@@ -322,7 +322,7 @@ robustness: ## etcd's robustness tests against dv, resumable (RUNS=40)
 
 .PHONY: pinned
 pinned: ## etcd's robustness tests with clients at two members, which serve them in one round trip, resumable (RUNS=100)
-	@$(MAKE) robustness SUITES="--pinned $(SUITES)"
+	@ETCD_DV_EARLY_COMMIT=on $(MAKE) robustness SUITES="--pinned $(SUITES)"
 
 .PHONY: rolling-swap
 rolling-swap: ## members from stock to dv and back under load, checked with etcd's model (FROM=an older etcd-dv, in place of stock)

@@ -57,7 +57,7 @@ which the leader changed is made again. Every acknowledged write is read back fr
 members in the end; if one is lost the exit code is 1.
 
 It needs root and is skipped without it, which is said.`,
-		Example: `  raftdv bench latency --assert # 20 minutes
+		Example: `  raftdv bench latency --dv-flags=--dv-early-commit=on --assert # 20 minutes
   raftdv bench latency --members=3 --rtt=50ms --pairs=1 --csv=latency.csv
   raftdv bench latency --stock=bin/etcd-dv --stock-flags=--dv-fabrics=stream   # etcd-dv beside itself`,
 	}

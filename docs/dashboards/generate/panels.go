@@ -84,7 +84,7 @@ var elections = row{"Elections", []panel{{
 
 var roundTrips = row{"One round trip", []panel{{
 	title: "Commits learned without the leader", width: 12, unit: units.PercentUnit,
-	description: "Share of the commits that a follower with waiting clients learned from a majority, before the leader said so. It matters where members are far apart.",
+	description: "Share of the commits that a follower with waiting clients learned from a majority, before the leader said so. It is zero without --dv-early-commit=on.",
 	queries:     []query{{early("raftdv_round_trip_commits_total"), "{{local}}"}},
 }, {
 	title: "Reads answered without the leader", width: 12, unit: units.PercentUnit,

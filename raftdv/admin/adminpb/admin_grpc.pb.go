@@ -37,7 +37,7 @@ const (
 // Admin tells what the peer transports of a process are doing.
 type AdminClient interface {
 	// Status describes every transport of the process, now. A process with
-	// dv-mode=off has none. UNAUTHENTICATED, as for Watch: etcd's authentication is
+	// dv-mode=off has no such call. UNAUTHENTICATED, as for Watch: etcd's authentication is
 	// on, and who asks is no user.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusResponse, error)
 	// Watch tells of events as they happen, until the caller ends it. A watcher
@@ -107,7 +107,7 @@ func (c *adminClient) SetElections(ctx context.Context, in *SetElectionsRequest,
 // Admin tells what the peer transports of a process are doing.
 type AdminServer interface {
 	// Status describes every transport of the process, now. A process with
-	// dv-mode=off has none. UNAUTHENTICATED, as for Watch: etcd's authentication is
+	// dv-mode=off has no such call. UNAUTHENTICATED, as for Watch: etcd's authentication is
 	// on, and who asks is no user.
 	Status(context.Context, *StatusRequest) (*StatusResponse, error)
 	// Watch tells of events as they happen, until the caller ends it. A watcher
