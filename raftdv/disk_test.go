@@ -1,6 +1,7 @@
 package raftdv
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -8,6 +9,8 @@ import (
 	"time"
 
 	"go.uber.org/zap/zapcore"
+
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/raftdv/member"
@@ -49,12 +52,12 @@ func TestDisksAreRemembered(t *testing.T) {
 		if r.Member != "2" || r.Had != (Spot{2, 2, 139}) || r.Has != (Spot{2, 2, 38}) || r.Mended || r.Returns != 1 {
 			t.Errorf("member %s says %+v", n.id, r)
 		}
-		events, _, _ := EventsAfter(0)
-		if !slices.ContainsFunc(events, func(e Event) bool {
-			return e.Member == n.id.String() && e.Peer == "2" && e.String() == "member 2 had its log up to 139 (term 2), and came back with 38 (term 2)"
-		}) {
-			t.Errorf("member %s tells nobody", n.id)
-		}
+		eventually(t, "the member publishes the event", func() bool {
+			events, _, _ := EventsAfter(0)
+			return slices.ContainsFunc(events, func(e Event) bool {
+				return e.Member == n.id.String() && e.Peer == "2" && e.String() == "member 2 had its log up to 139 (term 2), and came back with 38 (term 2)"
+			})
+		})
 	}
 	stop(nodes)
 
@@ -70,6 +73,38 @@ func TestDisksAreRemembered(t *testing.T) {
 	}))
 	if len(warned) != 1 {
 		t.Errorf("%d members complain of a damaged file, want 1", len(warned))
+	}
+}
+
+func TestRollbackIsReportedOnErrorC(t *testing.T) {
+	position := func() (term, lastTerm, lastIndex uint64) { return 2, 2, 38 }
+	nodes := startNodes(t, nodeOptions{config: Config{Position: position}}, nodeOptions{config: Config{Position: position}})
+	onRoute(t, FabricUDP, nodes[0], nodes[1])
+	nodes[0].tr.Send([]*raftpb.Message{{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(2)), Commit: new(uint64(139))}})
+	eventually(t, "the member is told to stop", func() bool { return len(nodes[1].errorC) > 0 })
+	if err, ok := errors.AsType[*RollbackError](<-nodes[1].errorC); !ok || *err != (RollbackError{Leader: 1, Commit: 139, LastIndex: 38}) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// A number taken from a file that cannot be updated would be used again by the next process.
+func TestIncarnationsDifferWhenTheFileCannotBeWritten(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "incarnation")
+	if err := os.MkdirAll(filepath.Join(file+".tmp", "x"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	seen := map[uint64]bool{}
+	for range 2 {
+		if err := os.WriteFile(file, []byte("9000000000000000000"), 0o600); err != nil { // the clock was set back
+			t.Fatal(err)
+		}
+		n := newNode(t, 1, nodeOptions{})
+		n.start(t, nodeOptions{config: Config{IncarnationFile: file}})
+		seen[n.dv.State().Incarnation] = true
+		n.stop()
+	}
+	if len(seen) != 2 {
+		t.Errorf("two processes had the incarnations %v", seen)
 	}
 }
 

@@ -159,6 +159,20 @@ var hooks = []hook{
 		edit: redirect{call: "promoteMemberHTTP", to: "s.dvForwardPromotion"},
 	},
 	{
+		name:    "check-database",
+		purpose: "A member that starts compares its database with those of its peers, and exits if it does not belong to the cluster's log.",
+		flag:    "--dv-rollback=off",
+		pkg:     "etcdserver", in: "EtcdServer.Start",
+		edit: insertAfter{call: "s.start", stmt: "s.GoAttach(s.dvCheckDatabase)"},
+	},
+	{
+		name:    "await-database",
+		purpose: "A member that recovers from rollbacks, or whose database has probably diverged, serves no client before that comparison has ended.",
+		flag:    "--dv-rollback=off",
+		pkg:     "etcdserver", in: "EtcdServer.publishV3",
+		edit: insertBefore{call: "close", stmt: "if !dvplug.AwaitDatabase(s.r.transport) {\nreturn\n}"},
+	},
+	{
 		name:    "debug-handler",
 		purpose: "Every listener that serves the health endpoints also serves /debug/dv and the admin API.",
 		flag:    modeOff,

@@ -1,6 +1,7 @@
 package plug
 
 import (
+	"context"
 	"path/filepath"
 
 	"go.uber.org/zap"
@@ -9,6 +10,7 @@ import (
 	"go.etcd.io/etcd/server/v3/config"
 
 	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/internal/dbcheck"
 )
 
 // Rollback says what happens to a member whose data directory was rolled back or restored. See raftdv.Rollback.
@@ -22,6 +24,9 @@ const (
 	// RollbackOff leaves everything to etcd.
 	RollbackOff Rollback = "off"
 )
+
+// suspectFile exists in the member's directory while a restored or diverged database is not verified.
+const suspectFile = "dv-unverified"
 
 // rejoin is the remedy that works for every kind of bad data directory.
 const rejoin = "remove this member with 'etcdctl member remove', move its data directory away, and add it again with 'etcdctl member add'"
@@ -41,6 +46,17 @@ func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConf
 		exit(t, cfg, err.Error()+". To repair it, "+rejoin+
 			". If the directory is an older copy of this member's own, you can instead run all members with --dv-rollback=recover")
 	}
+	if server, ok := t.Raft.(Database); ok {
+		c.StateHandler = dbcheck.New(dbcheck.Config{
+			Logger: t.Logger.With(zap.Stringer("local-member-id", t.ID)), Path: raftdv.StatePath, SuspectFile: filepath.Join(cfg.MemberDir(), suspectFile),
+			Strict: mode == RollbackRecover, Forced: cfg.ForceNewCluster, RolledBack: t.RolledBack, SetUnverified: t.SetUnverified,
+			Diverged: func(evidence string) {
+				exit(t, cfg, "this member's database does not belong to the cluster's log: "+evidence+
+					". It was probably restored from a snapshot, or left over from before a restore. To repair it, "+rejoin+
+					". To restore the whole cluster, stop all members and restore each from the same snapshot")
+			},
+		}, server)
+	}
 	c.KnownAs = knownAs(t.Raft, t.ID, cfg.ForceNewCluster)
 	c.Copied = func(url string) {
 		const text = "another process runs as this member, and this one has a copy of its data directory: stop one of them"
@@ -50,6 +66,38 @@ func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConf
 		}
 		t.Logger.Warn(text, fields...)
 	}
+}
+
+// Database is what the check of the database needs from the patched server.
+type Database interface {
+	dbcheck.Server
+	// PeerTransport returns what New has returned.
+	PeerTransport() any
+}
+
+// checkerOf returns the database checker of tr, which New has returned, or nil if it has none.
+func checkerOf(tr any) *dbcheck.Checker {
+	t, ok := tr.(*raftdv.Transport)
+	if !ok {
+		return nil
+	}
+	c, _ := t.Config.StateHandler.(*dbcheck.Checker)
+	return c
+}
+
+// CheckDatabase is called by the patched server in a goroutine of its own when it starts. It compares the member's database with
+// those of its peers, and ends the process if the database does not belong to the cluster's log.
+func CheckDatabase(ctx context.Context, server Database) {
+	if c := checkerOf(server.PeerTransport()); c != nil {
+		c.Run(ctx)
+	}
+}
+
+// AwaitDatabase is called by the patched server before it begins to serve clients. It waits for CheckDatabase where that is
+// required, and returns false if the server stops first. tr is what New has returned.
+func AwaitDatabase(tr any) bool {
+	c := checkerOf(tr)
+	return c == nil || c.Ready()
 }
 
 // exit ends the process with one message and status 1. It does not use the transport's ErrorC, because etcd would then ask for the

@@ -53,7 +53,7 @@ var faults = map[string]struct {
 		return w
 	}},
 	"a disk is emptied": {want: []string{"raftdvDiskWentBack"}, do: func(t *testing.T) *watched {
-		w := watch(t, cluster.Config{})
+		w := watch(t, cluster.Config{Args: []string{"--dv-rollback=recover"}})
 		_, followers := w.roles()
 		followers[0].Kill()
 		w.must(followers[0].Empty())
@@ -61,7 +61,7 @@ var faults = map[string]struct {
 		return w
 	}},
 	"a disk is emptied while another member is down": {want: []string{"raftdvDiskNotMended", "raftdvDiskWentBack"}, do: func(t *testing.T) *watched {
-		w := watch(t, cluster.Config{})
+		w := watch(t, cluster.Config{Args: []string{"--dv-rollback=recover"}})
 		_, followers := w.roles()
 		followers[0].Kill()
 		w.must(followers[0].Empty())

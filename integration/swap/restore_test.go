@@ -1,0 +1,327 @@
+package swap
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/cindex"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/wal"
+	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/integration/cluster"
+)
+
+// What members log when they exit or go on.
+const (
+	logRolledBack = "this member was rolled back"
+	logDiverged   = "this member's database does not belong to the cluster's log"
+	logVerified   = "verified that the database belongs to the cluster's log"
+	logServing    = "ready to serve client requests"
+)
+
+// A site is a cluster whose data directories a test replaces. Its methods fail the test on an error.
+type site struct {
+	*testing.T
+	ctx context.Context
+	c   *cluster.Cluster
+	// leader led when the cluster had started; a and b followed.
+	leader, a, b *cluster.Member
+	clusterID    uint64
+	ids          map[*cluster.Member]uint64
+}
+
+func newSite(t *testing.T, mode string, args ...string) *site {
+	t.Helper()
+	dv := build(t, cluster.EtcdDV)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*readTimeout)
+	t.Cleanup(cancel)
+	s := &site{T: t, ctx: ctx, ids: map[*cluster.Member]uint64{}}
+	var err error
+	s.c, err = cluster.New(ctx, cluster.Config{Binary: dv, Env: map[string]string{"ETCD_DV_ROLLBACK": mode}, Args: args})
+	s.must(err)
+	t.Cleanup(s.c.Close)
+	s.leader, err = s.c.Leader(ctx)
+	s.must(err)
+	for _, m := range s.c.Members() {
+		status, err := m.Status(ctx)
+		s.must(err)
+		if s.clusterID, s.ids[m] = status.Header.ClusterId, status.Header.MemberId; m != s.leader {
+			s.a, s.b = s.b, m
+		}
+		s.awaitLog(m, logVerified)
+	}
+	s.must(write(ctx, s.leader, 20))
+	return s
+}
+
+func inBothModes(t *testing.T, test func(s *site), args ...string) {
+	for _, mode := range []string{"detect", "recover"} {
+		t.Run(mode, func(t *testing.T) { test(newSite(t, mode, args...)) })
+	}
+}
+
+func (s *site) must(errs ...error) {
+	s.Helper()
+	if err := errors.Join(errs...); err != nil {
+		s.Fatal(err)
+	}
+}
+
+// backup returns the leader's database, and then writes some more.
+func (s *site) backup() []byte {
+	s.Helper()
+	cli, err := s.leader.Client()
+	s.must(err)
+	defer cli.Close()
+	r, err := cli.SnapshotWithVersion(s.ctx)
+	s.must(err)
+	defer r.Snapshot.Close()
+	db, err := io.ReadAll(r.Snapshot)
+	s.must(err, write(s.ctx, s.leader, 5))
+	return db[:len(db)-sha256.Size]
+}
+
+// restore stops a member and gives it the directory that etcdutl snapshot restore makes with the cluster's original flags: the
+// database, and a log that ends with the bootstrap. TestRestored uses etcdutl itself, which takes minutes to build.
+func (s *site) restore(m *cluster.Member, db []byte) {
+	s.Helper()
+	m.Kill()
+	dir := filepath.Join(m.DataDir(), "member")
+	file := filepath.Join(dir, "snap", "db")
+	s.must(os.RemoveAll(dir), os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, db, 0o600))
+	index, term, conf := uint64(len(s.ids)), uint64(1), new(raftpb.ConfState)
+	var entries []*raftpb.Entry
+	for _, id := range s.ids {
+		conf.Voters = append(conf.Voters, id)
+		entries = append(entries, &raftpb.Entry{Term: &term, Index: new(uint64(len(entries) + 1))})
+	}
+	be := backend.NewDefaultBackend(zap.NewNop(), file)
+	cindex.UpdateConsistentIndexForce(be.BatchTx(), index, term)
+	metadata, err := proto.Marshal(&pb.Metadata{NodeID: new(s.ids[m]), ClusterID: &s.clusterID})
+	s.must(err, be.Close())
+	w, err := wal.Create(zap.NewNop(), filepath.Join(dir, "wal"), metadata)
+	s.must(err)
+	s.must(w.Save(&raftpb.HardState{Term: &term, Commit: &index}, entries), w.SaveSnapshot(&walpb.Snapshot{Index: &index, Term: &term, ConfState: conf}), w.Close())
+}
+
+// start starts members, each with an empty log file.
+func (s *site) start(members ...*cluster.Member) {
+	s.Helper()
+	for _, m := range members {
+		s.must(os.Truncate(m.LogPath(), 0), m.Start())
+	}
+}
+
+func (s *site) logged(m *cluster.Member, text string) bool {
+	s.Helper()
+	log, err := os.ReadFile(m.LogPath())
+	s.must(err)
+	return bytes.Contains(log, []byte(text))
+}
+
+func (s *site) await(m *cluster.Member, what string, ok func() bool) {
+	s.Helper()
+	for ; !ok(); time.Sleep(10 * time.Millisecond) {
+		if s.ctx.Err() != nil {
+			s.Fatalf("%s: waited in vain for %s\n%s", m.Name, what, m.LogTail())
+		}
+	}
+}
+
+func (s *site) awaitLog(m *cluster.Member, text string) {
+	s.Helper()
+	s.await(m, text, func() bool { return s.logged(m, text) })
+}
+
+// exits waits until a member has exited with one of the messages and without a panic.
+func (s *site) exits(m *cluster.Member, messages ...string) {
+	s.Helper()
+	s.await(m, "its exit", func() bool { return m.Pid() == 0 })
+	explained := false
+	for _, text := range messages {
+		explained = explained || s.logged(m, text)
+	}
+	if err := m.WaitReady(s.ctx); !explained || s.logged(m, "panic") || !strings.Contains(fmt.Sprint(err), "exit status 1") {
+		s.Fatalf("%s should have exited with status 1 and one of %q: %v", m.Name, messages, err)
+	}
+}
+
+// refuses is exits for a member that must not have served any client either.
+func (s *site) refuses(m *cluster.Member, messages ...string) {
+	s.Helper()
+	if s.exits(m, messages...); s.logged(m, logServing) {
+		s.Errorf("%s served clients before it exited", m.Name)
+	}
+}
+
+// agree checks that the members are verified, accept writes and then give the same answer.
+func (s *site) agree(members ...*cluster.Member) {
+	s.Helper()
+	for _, m := range members {
+		s.must(m.WaitReady(s.ctx))
+		s.awaitLog(m, logVerified)
+	}
+	s.await(members[0], "a write", func() bool { // a proposal is lost if the leader has just exited
+		ctx, cancel := context.WithTimeout(s.ctx, 2*time.Second)
+		defer cancel()
+		return write(ctx, members[0], 1) == nil
+	})
+	answers := map[string]bool{}
+	for _, m := range members {
+		cli, err := m.Client()
+		s.must(err)
+		r, err := cli.Get(s.ctx, "", clientv3.WithPrefix())
+		s.must(err, cli.Close())
+		answers[fmt.Sprint(r.Header.Revision, r.Kvs)] = true
+	}
+	if len(answers) != 1 {
+		s.Errorf("the members have diverged: %v", answers)
+	}
+}
+
+func TestRestoredFollowerExits(t *testing.T) {
+	inBothModes(t, func(s *site) {
+		s.restore(s.a, s.backup())
+		s.start(s.a)
+		s.refuses(s.a, logRolledBack, logDiverged)
+		s.awaitLog(s.leader, fmt.Sprintf("member %x had its log up to", s.ids[s.a]))
+		s.agree(s.leader, s.b)
+	})
+}
+
+// A new leader knows nothing of the member's former log, so raft does not panic: stock etcd forks.
+func TestRestoredFormerLeaderExitsAtEveryStart(t *testing.T) {
+	inBothModes(t, func(s *site) {
+		db := s.backup()
+		s.must(moveLeader(s.ctx, s.c, s.a), write(s.ctx, s.leader, 1))
+		s.restore(s.leader, db)
+		s.must(moveLeader(s.ctx, s.c, s.b))
+		for range 2 {
+			s.start(s.leader)
+			s.refuses(s.leader, logDiverged)
+		}
+		s.agree(s.a, s.b)
+	})
+}
+
+func TestTwoRestoredMembersDoNotOutvoteTheThird(t *testing.T) {
+	inBothModes(t, func(s *site) {
+		db := s.backup()
+		s.leader.Stop()
+		s.restore(s.a, db)
+		s.restore(s.b, db)
+		s.start(s.leader, s.a)
+		s.await(s.a, "a leader or the wait for one", func() bool { return s.a.Pid() == 0 || s.logged(s.a, "had its log up to") })
+		s.start(s.b)
+		s.await(s.a, "one of the two to exit", func() bool { return s.a.Pid() == 0 || s.b.Pid() == 0 })
+		if s.leader.Pid() == 0 || s.logged(s.a, logVerified) || s.logged(s.b, logVerified) {
+			s.Errorf("the restored members have prevailed:\n%s", s.leader.LogTail())
+		}
+	})
+}
+
+func TestDirectoryLeftOverFromBeforeARestoreExits(t *testing.T) {
+	inBothModes(t, func(s *site) {
+		db := s.backup()
+		s.leader.Kill()
+		s.restore(s.a, db)
+		s.restore(s.b, db)
+		s.start(s.a, s.b)
+		s.agree(s.a, s.b)
+		s.start(s.leader)
+		s.exits(s.leader, logDiverged)
+		s.agree(s.a, s.b)
+	})
+}
+
+func TestMemberRestoredFromAnotherSnapshotExits(t *testing.T) {
+	inBothModes(t, func(s *site) {
+		older, newer := s.backup(), s.backup()
+		s.restore(s.leader, older)
+		s.restore(s.a, newer)
+		s.restore(s.b, newer)
+		s.start(s.leader, s.a, s.b)
+		s.exits(s.leader, logDiverged)
+		s.agree(s.a, s.b)
+	})
+}
+
+// The leader's snapshot replaces the restored database, so there is no reason to exit.
+func TestRestoredMemberContinuesAfterASnapshot(t *testing.T) {
+	inBothModes(t, func(s *site) {
+		s.restore(s.a, s.backup())
+		s.must(write(s.ctx, s.leader, 120), moveLeader(s.ctx, s.c, s.b))
+		s.start(s.a)
+		s.agree(s.a, s.b, s.leader)
+	}, "--snapshot-count=10", "--snapshot-catchup-entries=10")
+}
+
+func TestRestoredMemberExitsAmongStockMembers(t *testing.T) {
+	stock := build(t, cluster.Etcd)
+	s := newSite(t, "recover")
+	db := s.backup()
+	for _, m := range []*cluster.Member{s.b, s.leader} {
+		m.Stop()
+		m.SetBinary(stock)
+		s.must(m.Restart(s.ctx))
+	}
+	s.a.Stop()
+	s.start(s.a)
+	s.agree(s.a) // its own directory passes
+	s.must(moveLeader(s.ctx, s.c, s.b))
+	s.restore(s.a, db)
+	s.must(moveLeader(s.ctx, s.c, s.leader))
+	s.start(s.a)
+	s.await(s.a, "its exit", func() bool { return write(s.ctx, s.leader, 5) == nil && s.a.Pid() == 0 })
+	s.refuses(s.a, logDiverged)
+}
+
+// Two of three virtual machines go back to snapshots of different ages, and the third host is gone.
+func TestRolledBackMajorityServesByDefault(t *testing.T) {
+	s := newSite(t, "detect")
+	s.a.Stop()
+	older, err := keep(s.a)
+	s.must(err, s.a.Restart(s.ctx), write(s.ctx, s.a, 20), moveLeader(s.ctx, s.c, s.b), write(s.ctx, s.a, 5))
+	s.b.Stop() // it saves how far a was
+	s.a.Kill()
+	s.leader.Kill()
+	s.must(older())
+	s.start(s.a, s.b)
+	s.agree(s.a, s.b)
+	s.must(named(s.ctx, s.a, s.a), named(s.ctx, s.a, s.b))
+}
+
+func TestMemberStartsWhateverItsOwnFilesHold(t *testing.T) {
+	s := newSite(t, "detect")
+	for name, damage := range map[string]func(file string) error{
+		"empty":      func(file string) error { return os.WriteFile(file, nil, 0o600) },
+		"garbage":    func(file string) error { return os.WriteFile(file, []byte("garbage"), 0o600) },
+		"unreadable": func(file string) error { return os.MkdirAll(filepath.Join(file, "x"), 0o700) },
+		"unwritable": func(file string) error { return os.MkdirAll(filepath.Join(file+".tmp", "x"), 0o700) },
+	} {
+		s.Log(name)
+		s.a.Stop()
+		for _, file := range []string{"dv-incarnation", "dv-view", "dv-peers", "dv-evidence", "dv-unverified"} {
+			file = filepath.Join(s.a.DataDir(), "member", file)
+			s.must(os.RemoveAll(file), os.RemoveAll(file+".tmp"), damage(file))
+		}
+		s.start(s.a)
+		s.agree(s.a, s.b, s.leader)
+	}
+}

@@ -1,0 +1,45 @@
+package etcdserver
+
+import (
+	"context"
+	"net/http"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/raft/v3"
+
+	dvplug "github.com/raftdv/dv/raftdv/plug"
+)
+
+// dvCheckDatabase runs until the database is verified or the server stops.
+func (s *EtcdServer) dvCheckDatabase() { dvplug.CheckDatabase(s.ctx, s) }
+
+// DVConsistentIndex returns the index of the last entry that has begun to change the database.
+func (s *EtcdServer) DVConsistentIndex() uint64 {
+	s.bemu.RLock()
+	defer s.bemu.RUnlock()
+	return s.consistIndex.ConsistentIndex()
+}
+
+// DVLog returns raft's log.
+func (s *EtcdServer) DVLog() raft.Storage { return s.r.raftStorage }
+
+// DVWithBackend calls f with the backend, which no snapshot replaces meanwhile.
+func (s *EtcdServer) DVWithBackend(f func(backend.Backend)) {
+	s.bemu.RLock()
+	defer s.bemu.RUnlock()
+	f(s.be)
+}
+
+// DVPeerClient returns a client for requests to peer URLs.
+func (s *EtcdServer) DVPeerClient() *http.Client {
+	return &http.Client{
+		Transport:     s.peerRt,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+}
+
+// DVPeerHashKV asks the peer at url for the hash of its keys up to a revision.
+func (s *EtcdServer) DVPeerHashKV(ctx context.Context, url string, revision int64) (*pb.HashKVResponse, error) {
+	return HashByRev(ctx, s.cluster.ID(), s.DVPeerClient(), url, revision)
+}

@@ -1,0 +1,231 @@
+package dbcheck
+
+import (
+	"context"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"golang.org/x/time/rate"
+
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+
+	"github.com/raftdv/dv/internal/durable"
+)
+
+const (
+	// The pause between two rounds of comparisons doubles from minPause to maxPause, and begins anew when the member becomes ready.
+	// Until then it is at most maxStartPause, because an election may be waiting for the next round.
+	minPause, maxStartPause, maxPause = 10 * time.Millisecond, 200 * time.Millisecond, 2 * time.Second
+	// disputeTimeout is how long a suspect waits for a majority before it yields to the leader. Without Config.Strict it also
+	// bounds how long a suspect's clients wait.
+	disputeTimeout = 10 * time.Second
+	// warnEvery is the interval between warnings about a check that reaches no verdict.
+	warnEvery = 10 * time.Second
+)
+
+// Config holds the settings of a Checker. All fields must be set.
+type Config struct {
+	Logger *zap.Logger
+	// Path is the path under the peer URLs at which all members serve their Checker.
+	Path string
+	// SuspectFile exists while the database is a suspect, so that a restart does not clear it.
+	SuspectFile string
+	// Strict makes the member compare all keys, and serve no client before it is verified. Otherwise only suspects compare all keys.
+	Strict bool
+	// Forced is true for a member that starts with --force-new-cluster, whose database is the cluster's by definition.
+	Forced bool
+	// RolledBack reports whether peers know that this member had a longer log.
+	RolledBack func() bool
+	// SetUnverified is told whether the member should refrain from leading.
+	SetUnverified func(bool)
+	// Diverged is called with the evidence if the database does not belong to the cluster's log. It must stop the member.
+	Diverged func(evidence string)
+}
+
+// A Checker compares one member's database with those of its peers, and answers their comparisons.
+type Checker struct {
+	cfg    Config
+	server Server
+	// startIndex is the index that the database had applied when the process started.
+	startIndex uint64
+	// wasSuspect is true if an earlier process left the database unverified.
+	wasSuspect bool
+	suspect    atomic.Bool
+	committed  atomic.Uint64 // see Stored
+
+	ready         chan struct{} // closed by Ready, after it has set readyRevision
+	readyRevision int64
+	verified      chan struct{}
+	// Each semaphore admits one scan of the whole database: for this member's own comparisons, and for those of its peers.
+	asking, answering chan struct{}
+
+	disputedAt time.Time // owned by Run; zero if no peer contradicts this member
+}
+
+// New returns the checker of a server that has opened its database and has not started yet.
+func New(cfg Config, server Server) *Checker {
+	c := &Checker{
+		cfg: cfg, server: server, ready: make(chan struct{}), verified: make(chan struct{}),
+		asking: make(chan struct{}, 1), answering: make(chan struct{}, 1),
+	}
+	var term uint64
+	server.DVWithBackend(func(b backend.Backend) { c.startIndex, term = schema.ReadConsistentIndex(b.ReadTx()) })
+	_, err := os.Stat(cfg.SuspectFile)
+	c.wasSuspect = err == nil
+	// No leader is ever elected in term 1, so such a database has never applied a request. Whatever it holds was restored.
+	c.suspect.Store(c.wasSuspect || term == 1)
+	hard, _, _ := server.DVLog().InitialState() // the log is in memory and returns no errors
+	c.committed.Store(hard.GetCommit())
+	return c
+}
+
+// Stored records the commit index of a Ready, after its entries were added to the log. etcd may apply an entry while the log still
+// holds an uncommitted one at the same index.
+func (c *Checker) Stored(commit uint64) {
+	if commit != 0 {
+		c.committed.Store(commit)
+	}
+}
+
+// Ready is called once, when the server has caught up and is about to serve clients. It returns when the server may do so, or with
+// false if the server stops first.
+func (c *Checker) Ready() bool {
+	c.readyRevision = c.sample().Revision
+	close(c.ready)
+	var timeout <-chan time.Time
+	if !c.cfg.Strict {
+		// Only a database that has most likely diverged is kept from its clients.
+		if !c.wasSuspect && !(c.suspect.Load() && c.cfg.RolledBack()) {
+			return true
+		}
+		timeout = time.After(disputeTimeout)
+	}
+	select {
+	case <-c.verified:
+	case <-timeout:
+	case <-c.server.StoppingNotify():
+		return false
+	}
+	return true
+}
+
+func (c *Checker) isReady() bool {
+	select {
+	case <-c.ready:
+		return true
+	default:
+		return false
+	}
+}
+
+// Run compares the database with the peers' until there is a verdict or ctx ends.
+func (c *Checker) Run(ctx context.Context) {
+	if c.suspect.Load() {
+		c.markSuspect()
+	}
+	began, warn := time.Now(), rate.Sometimes{Interval: warnEvery}
+	for pause, ready := minPause, c.ready; ; pause = min(2*pause, maxPause) {
+		v := verdict{verified: true}
+		if !c.cfg.Forced {
+			v = c.round(ctx)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return
+		case v.verified:
+			c.accept(time.Since(began))
+			return
+		case v.diverged:
+			c.markSuspect()
+			c.cfg.Diverged(v.dispute)
+			return
+		case v.dispute != "" && time.Since(c.disputedAt) >= maxPause: // by now a peer that is wrong has usually exited
+			warn.Do(func() {
+				c.cfg.Logger.Error("this member's database differs from a peer's, and no majority shows which is right: "+
+					"start the other members, or compare them with 'etcdctl endpoint hashkv --cluster'", zap.String("difference", v.dispute))
+			})
+		case c.cfg.Strict && c.isReady() && time.Since(began) >= warnEvery:
+			warn.Do(func() {
+				c.cfg.Logger.Warn("this member serves no clients until a majority has confirmed its database: " +
+					"make the other members reachable, or restart this one with --dv-rollback=detect")
+			})
+		}
+		if ready != nil {
+			pause = min(pause, maxStartPause)
+		}
+		select {
+		case <-time.After(pause):
+		case <-ready:
+			pause, ready = minPause, nil
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// round compares this member with all other voters at once, and returns as soon as their answers allow a verdict.
+func (c *Checker) round(ctx context.Context) verdict {
+	id := c.server.MemberID()
+	self := standing{suspect: c.suspect.Load(), leader: c.server.Leader() == id, overdue: !c.disputedAt.IsZero() && time.Since(c.disputedAt) > disputeTimeout}
+	peers := slices.DeleteFunc(c.server.Cluster().Members(), func(m *membership.Member) bool {
+		self.voter = self.voter || m.ID == id && !m.IsLearner
+		return m.ID == id || m.IsLearner
+	})
+	if len(peers) == 0 && !c.isReady() { // a member that replays its log may have seen only the first member so far
+		c.cfg.SetUnverified(false)
+		return verdict{}
+	}
+	type answer struct {
+		i int
+		finding
+	}
+	answers := make(chan answer, len(peers))
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for i, p := range peers {
+		wg.Go(func() { answers <- answer{i, c.compareWith(ctx, p)} })
+	}
+	findings := make([]finding, len(peers))
+	v := decide(self, findings)
+	for range peers {
+		a := <-answers
+		findings[a.i] = a.finding
+		if v = decide(self, findings); v.verified || v.diverged {
+			return v
+		}
+		if v.mayLead && !self.suspect { // without waiting for a dead peer
+			c.cfg.SetUnverified(false)
+		}
+	}
+	c.cfg.SetUnverified(!v.mayLead)
+	if v.dispute == "" {
+		c.disputedAt = time.Time{}
+	} else if c.disputedAt.IsZero() {
+		c.disputedAt = time.Now()
+	}
+	return v
+}
+
+func (c *Checker) markSuspect() {
+	if err := durable.Write(c.cfg.SuspectFile, nil); err != nil {
+		c.cfg.Logger.Warn("cannot record that the database is unverified", zap.Error(err))
+	}
+}
+
+func (c *Checker) accept(took time.Duration) {
+	c.cfg.Logger.Info("verified that the database belongs to the cluster's log", zap.Duration("took", took))
+	wasSuspect := c.suspect.Swap(false)
+	c.cfg.SetUnverified(false)
+	close(c.verified)
+	if wasSuspect {
+		_ = durable.Remove(c.cfg.SuspectFile) // if it stays, the next process verifies the database again
+	}
+}

@@ -1,0 +1,146 @@
+package dbcheck
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"hash"
+	"hash/crc64"
+	"math"
+	"net/http"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/auth"
+	"go.etcd.io/etcd/server/v3/etcdserver/api"
+	"go.etcd.io/etcd/server/v3/storage/backend"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"go.etcd.io/etcd/server/v3/storage/schema"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// Server is the patched etcd server.
+type Server interface {
+	MemberID() types.ID
+	Leader() types.ID
+	Cluster() api.Cluster
+	AppliedIndex() uint64
+	KV() mvcc.WatchableKV
+	AuthStore() auth.AuthStore
+	IsIDRemoved(uint64) bool
+	GoAttach(func())
+	StoppingNotify() <-chan struct{}
+
+	// DVConsistentIndex returns the index of the last entry that has begun to change the database.
+	DVConsistentIndex() uint64
+	// DVLog returns raft's log.
+	DVLog() raft.Storage
+	// DVWithBackend calls f with the backend, which no snapshot replaces meanwhile.
+	DVWithBackend(f func(backend.Backend))
+	// DVPeerClient returns the client for requests to peer URLs.
+	DVPeerClient() *http.Client
+	// DVPeerHashKV asks the peer at url for the hash that etcd's own corruption check uses.
+	DVPeerHashKV(ctx context.Context, url string, revision int64) (*pb.HashKVResponse, error)
+}
+
+const (
+	// entryLookback bounds how far back a digest looks for a request among empty entries and configuration changes.
+	entryLookback = 32
+	// keysPerRead bounds the keys that a digest of the whole database holds in memory.
+	keysPerRead = 256
+)
+
+var crcTable = crc64.MakeTable(crc64.ECMA)
+
+// sample reads this member's counters. An entry moves the consistent index before it changes them, and the applied index afterwards.
+func (c *Checker) sample() sample {
+	s := sample{Member: c.server.MemberID(), Ready: c.isReady(), Suspect: c.suspect.Load(), Low: max(c.server.AppliedIndex(), c.startIndex)}
+	s.Revision, s.Compacted = c.server.KV().Rev(), c.server.KV().FirstRev()
+	s.AuthRevision = int64(c.server.AuthStore().Revision())
+	s.High, s.Logged = max(c.server.DVConsistentIndex(), s.Low), min(s.Low, c.committed.Load())
+	return s
+}
+
+// digest answers a query. It fails if the revisions are not in the database, or no longer are.
+func (c *Checker) digest(ctx context.Context, q query) (d digest, err error) {
+	if now := c.sample(); q.Index > now.Logged || q.Revision > now.Revision || q.From < max(q.Revision-recentRevisions, 0) {
+		return d, fmt.Errorf("query %+v is out of range", q)
+	}
+	d.Entry = entrySum(c.server.DVLog(), q.Index)
+	if q.From < q.Revision {
+		c.server.DVWithBackend(func(b backend.Backend) { d.Changes = changesSum(b, q.From, q.Revision) })
+		if c.sample().Compacted > q.From { // a compaction is announced before it deletes anything
+			return d, mvcc.ErrCompacted
+		}
+	}
+	if q.AllKeys {
+		d.Keys, err = keysSum(ctx, c.server.KV(), q.Revision)
+	}
+	return d, err
+}
+
+// entrySum identifies the last request in the log up to index, or returns 0. A request has a unique ID, whereas empty entries and
+// the configuration changes of a bootstrap are the same in unrelated logs.
+func entrySum(log raft.Storage, index uint64) uint64 {
+	for i := index; i > 0 && index-i < entryLookback; i-- {
+		if last, err := log.LastIndex(); err != nil || i > last {
+			return 0
+		}
+		entries, err := log.Entries(i, i+1, math.MaxUint64)
+		if err != nil || len(entries) == 0 {
+			return 0
+		}
+		if e := entries[0]; e.GetType() == raftpb.EntryNormal && len(e.Data) > 0 {
+			h := crc64.New(crcTable)
+			write(h, e.Data, int64(i))
+			return h.Sum64() | 1
+		}
+	}
+	return 0
+}
+
+// changesSum summarizes the changes after revision from and up to revision to.
+func changesSum(b backend.Backend, from, to int64) uint64 {
+	key := func(main int64) []byte { return mvcc.RevToBytes(mvcc.Revision{Main: main}, mvcc.NewRevBytes()) }
+	tx := b.ConcurrentReadTx()
+	tx.RLock()
+	defer tx.RUnlock()
+	keys, values := tx.UnsafeRange(schema.Key, key(from+1), key(to+1), 0)
+	h := crc64.New(crcTable)
+	for i := range keys {
+		write(h, keys[i])
+		write(h, values[i])
+	}
+	return h.Sum64()
+}
+
+// keysSum summarizes all keys as of a revision. Unlike etcd's HashKV it does not depend on how far compaction has come, and it
+// does not keep the backend from committing while it reads.
+func keysSum(ctx context.Context, kv mvcc.KV, revision int64) (uint64, error) {
+	h := crc64.New(crcTable)
+	for next := []byte{0}; ; {
+		r, err := kv.Range(ctx, next, []byte{}, mvcc.RangeOptions{Rev: revision, Limit: keysPerRead})
+		if err != nil {
+			return 0, err
+		}
+		for _, kv := range r.KVs {
+			write(h, kv.Key, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease)
+			write(h, kv.Value)
+		}
+		if len(r.KVs) < keysPerRead {
+			return h.Sum64(), nil
+		}
+		next = append(r.KVs[len(r.KVs)-1].Key, 0)
+	}
+}
+
+// write adds data, its length and some numbers to a hash.
+func write(h hash.Hash, data []byte, numbers ...int64) {
+	b := binary.AppendVarint(nil, int64(len(data)))
+	for _, n := range numbers {
+		b = binary.AppendVarint(b, n)
+	}
+	h.Write(b)
+	h.Write(data)
+}

@@ -1,0 +1,140 @@
+package dbcheck
+
+import (
+	"math/rand/v2"
+	"testing"
+)
+
+func at(index uint64, revision int64) sample {
+	return sample{Low: index, High: index, Logged: index, Revision: revision, Ready: true}
+}
+
+func with(s sample, change func(*sample)) sample {
+	change(&s)
+	return s
+}
+
+func TestCompare(t *testing.T) {
+	same, starting := digest{Entry: 1, Changes: 2}, func(s *sample) { s.Ready = false }
+	for name, c := range map[string]struct {
+		self, peer   sample
+		ours, theirs digest
+		want         result
+	}{
+		"idle and equal":                        {at(110, 100), at(110, 100), same, same, equal},
+		"busy and equal":                        {at(120, 110), at(125, 114), same, same, equal},
+		"not ready yet":                         {with(at(110, 100), starting), at(110, 100), same, same, undecided},
+		"a lagging peer proves nothing":         {at(110, 100), at(60, 50), same, same, undecided},
+		"one more entry could hide an offset":   {at(111, 100), at(110, 99), same, same, undecided},
+		"log replayed onto a restored database": {at(112, 204), at(112, 103), same, same, different},
+		"higher revision at a lower index":      {at(100, 104), at(112, 103), same, same, different},
+		"more revisions than entries":           {at(113, 1000), at(112, 103), same, same, different},
+		"same revision with other changes":      {at(110, 100), at(110, 100), same, digest{Entry: 1, Changes: 3}, different},
+		"same changes with other keys":          {at(110, 100), at(110, 100), same, digest{Entry: 1, Changes: 2, Keys: 9}, different},
+		"another log":                           {at(110, 100), at(10, 100), same, digest{Entry: 3, Changes: 2}, different},
+		"restored and waiting for a snapshot":   {with(at(3, 9000), starting), at(8000, 7000), digest{}, digest{Changes: 1}, undecided},
+		"the peer waits for a snapshot":         {at(10, 9000), with(at(0, 1), starting), digest{}, digest{}, undecided},
+		"left over with a compacted log":        {with(at(9000, 100), starting), at(10, 5000), digest{}, digest{Entry: 1}, different},
+		"auth revision of a restored database":  {with(at(110, 1), func(s *sample) { s.Suspect, s.AuthRevision = true, 7 }), at(110, 1), same, same, different},
+		"auth revision that has drifted":        {with(at(110, 1), func(s *sample) { s.AuthRevision = 7 }), at(110, 1), same, same, equal},
+	} {
+		x := exchange{before: c.self, peer: c.peer, after: c.self, query: common(c.self, c.peer), ours: c.ours, theirs: c.theirs, readyRevision: 100}
+		if f := x.compare(); f.result != c.want || (f.why != "") != (c.want == different) {
+			t.Errorf("%s: got %+v, want result %d", name, f, c.want)
+		}
+	}
+}
+
+// TestSamplesOfOneHistoryNeverDiffer samples one history at random, imprecise positions. The control adds an offset to one member.
+func TestSamplesOfOneHistoryNeverDiffer(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	revisions := make([]int64, 40)
+	for i := 1; i < len(revisions); i++ {
+		revisions[i] = revisions[i-1] + r.Int64N(2)
+	}
+	take := func(offset int64) sample {
+		i := 3 + r.Uint64N(30)
+		return sample{Low: i - r.Uint64N(3), High: i + r.Uint64N(3), Revision: revisions[i] + offset, Ready: true}
+	}
+	differences := func(offset int64) (n int) {
+		for range 10000 {
+			x := exchange{before: take(offset), peer: take(0), after: take(offset), ours: digest{Entry: 1}, theirs: digest{Entry: 1}}
+			if x.compare().result == different {
+				n++
+			}
+		}
+		return n
+	}
+	if n := differences(0); n != 0 {
+		t.Errorf("found %d differences within one history", n)
+	}
+	if differences(1) == 0 {
+		t.Error("an offset of one revision was never found")
+	}
+}
+
+func TestDecide(t *testing.T) {
+	var (
+		ordinary = standing{voter: true}
+		restored = standing{voter: true, suspect: true}
+		overdue  = standing{voter: true, suspect: true, overdue: true}
+
+		agrees         = finding{result: equal, sameLog: true, established: true}
+		differs        = finding{result: different, why: "x", sameLog: true, established: true}
+		lags           = finding{result: undecided, sameLog: true, established: true}
+		otherLog       = finding{result: different, why: "x", established: true}
+		suspectAgrees  = finding{result: equal, sameLog: true, suspect: true}
+		suspectDiffers = finding{result: different, why: "x", sameLog: true, suspect: true}
+		suspectStarts  = finding{result: undecided, suspect: true}
+		slowLeader     = finding{result: doubtful, why: "x"}
+		down, silent   = finding{result: unreachable}, finding{}
+	)
+	const waits, leads, verified, diverged = "waits", "may lead", "verified", "diverged"
+	for name, c := range map[string]struct {
+		self     standing
+		findings []finding
+		want     string
+	}{
+		"alone": {restored, nil, verified},
+		"a restart does not wait for a dead peer":     {ordinary, []finding{agrees, silent}, verified},
+		"one bad peer does not matter":                {ordinary, []finding{agrees, differs}, verified},
+		"one against one is no verdict":               {ordinary, []finding{differs, down}, waits},
+		"nor is it with two members":                  {standing{voter: true, overdue: true}, []finding{differs}, waits},
+		"a majority decides":                          {ordinary, []finding{differs, differs}, diverged},
+		"two of five are no majority":                 {ordinary, []finding{differs, differs, lags, down}, waits},
+		"two of five do not verify":                   {ordinary, []finding{agrees, lags, lags, down}, leads},
+		"a learner does not count itself":             {standing{}, []finding{agrees, down, down}, waits},
+		"left over after a restore":                   {ordinary, []finding{otherLog, otherLog}, diverged},
+		"the left-over member stops nobody":           {restored, []finding{otherLog, suspectAgrees}, verified},
+		"restored into a running cluster":             {restored, []finding{differs, down}, diverged},
+		"restored and not compared yet":               {restored, []finding{lags, lags}, waits},
+		"two restored members do not outvote the log": {ordinary, []finding{suspectDiffers, suspectDiffers}, waits},
+		"two restored members yield to the log":       {restored, []finding{suspectAgrees, differs}, diverged},
+		"they wait for its answer":                    {restored, []finding{suspectAgrees, silent}, leads},
+		"and for its comparison":                      {restored, []finding{suspectAgrees, lags}, waits},
+		"a restored cluster may elect a leader":       {restored, []finding{suspectStarts, down}, leads},
+		"a restored cluster is verified":              {restored, []finding{suspectAgrees, down}, verified},
+		"one member has another snapshot":             {restored, []finding{suspectDiffers, suspectDiffers}, diverged},
+		"the others keep running":                     {restored, []finding{suspectAgrees, suspectDiffers}, verified},
+		"two snapshots wait for the third member":     {restored, []finding{suspectDiffers, down}, waits},
+		"then the follower yields":                    {overdue, []finding{suspectDiffers, down}, diverged},
+		"and the leader stays":                        {standing{voter: true, suspect: true, overdue: true, leader: true}, []finding{suspectDiffers, down}, waits},
+		"a stock leader may be slow":                  {restored, []finding{slowLeader, down}, waits},
+		"but not for ever":                            {overdue, []finding{slowLeader, down}, diverged},
+	} {
+		got := waits
+		switch v := decide(c.self, c.findings); {
+		case v.verified && v.diverged:
+			got = "both"
+		case v.verified:
+			got = verified
+		case v.diverged:
+			got = diverged
+		case v.mayLead:
+			got = leads
+		}
+		if got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
