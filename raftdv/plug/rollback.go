@@ -49,7 +49,8 @@ func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConf
 	if server, ok := t.Raft.(Database); ok {
 		c.StateHandler = dbcheck.New(dbcheck.Config{
 			Logger: t.Logger.With(zap.Stringer("local-member-id", t.ID)), Path: raftdv.StatePath, SuspectFile: filepath.Join(cfg.MemberDir(), suspectFile),
-			Strict: mode == RollbackRecover, Forced: cfg.ForceNewCluster, RolledBack: t.RolledBack, SetUnverified: t.SetUnverified,
+			Strict: mode == RollbackRecover, Alarms: cfg.CorruptCheckTime > 0, Forced: cfg.ForceNewCluster,
+			RolledBack: t.RolledBack, SetUnverified: t.SetUnverified,
 			Diverged: func(evidence string) {
 				exit(t, cfg, "this member's database does not belong to the cluster's log: "+evidence+
 					". It was probably restored from a snapshot, or left over from before a restore. To repair it, "+rejoin+

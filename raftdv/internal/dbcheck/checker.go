@@ -38,6 +38,9 @@ type Config struct {
 	SuspectFile string
 	// Strict makes the member compare all keys, and serve no client before it is verified. Otherwise only suspects compare all keys.
 	Strict bool
+	// Alarms is true if etcd's periodic corruption check is enabled. Without Strict, a member that is no suspect then leaves every
+	// difference within one log to that check.
+	Alarms bool
 	// Forced is true for a member that starts with --force-new-cluster, whose database is the cluster's by definition.
 	Forced bool
 	// RolledBack reports whether peers know that this member had a longer log.
@@ -147,8 +150,8 @@ func (c *Checker) Run(ctx context.Context) {
 			return
 		case v.dispute != "" && time.Since(c.disputedAt) >= maxPause: // by now a peer that is wrong has usually exited
 			warn.Do(func() {
-				c.cfg.Logger.Error("this member's database differs from a peer's, and no majority shows which is right: "+
-					"start the other members, or compare them with 'etcdctl endpoint hashkv --cluster'", zap.String("difference", v.dispute))
+				c.cfg.Logger.Error("this member's database differs from a peer's: start any members that are down, "+
+					"compare all with 'etcdctl endpoint hashkv --cluster', and replace the one that differs", zap.String("difference", v.dispute))
 			})
 		case c.cfg.Strict && c.isReady() && time.Since(began) >= warnEvery:
 			warn.Do(func() {

@@ -121,7 +121,7 @@ func (c *Checker) ask(ctx context.Context, to types.ID, url string, q *query, re
 // compareWith compares this member with a peer, through the first of its URLs that answers.
 func (c *Checker) compareWith(ctx context.Context, peer *membership.Member) finding {
 	for _, url := range peer.PeerURLs {
-		x := exchange{before: c.sample()}
+		x := exchange{before: c.sample(), strict: c.cfg.Strict, alarms: c.cfg.Alarms}
 		switch err := c.ask(ctx, peer.ID, url, nil, &x.peer); {
 		case err == nil:
 			return c.compareDigests(ctx, url, &x)

@@ -54,7 +54,7 @@ const (
 	pending     result = iota // the peer has not answered yet
 	unreachable               // it did not answer
 	undecided                 // the states cannot be compared yet
-	doubtful                  // they differ, unless the peer is slow to apply its own log
+	doubtful                  // they appear to differ, but that is no reason for an established member to exit
 	different
 	equal
 )
@@ -78,6 +78,8 @@ type exchange struct {
 	ours, theirs        digest
 	// readyRevision is this member's revision when it became ready.
 	readyRevision int64
+	// strict and alarms repeat the Config.
+	strict, alarms bool
 }
 
 // undecided returns what the peer's sample alone tells.
@@ -98,8 +100,17 @@ func (x *exchange) compare() finding {
 		// One of the two may be about to get a snapshot, which replaces whatever its database holds.
 		return f
 	}
-	if f.why = x.difference(); f.why != "" {
+	f.why = x.counterDifference()
+	onlyValues := f.why == "" && (x.ours.Changes != x.theirs.Changes || x.ours.Keys != x.theirs.Keys)
+	if onlyValues {
+		f.why = fmt.Sprintf("member %s has other keys or values at revision %d", f.peer, x.query.Revision)
+	}
+	if f.why != "" {
 		f.result = different
+		// A member that has followed this log all along was not rolled back but damaged, which etcd's corruption alarm is for.
+		if f.sameLog && !x.before.Suspect && !x.strict && (onlyValues || x.alarms) {
+			f.result = doubtful
+		}
 		return f
 	}
 	// Either the peer was sampled at an index at which this member had the same revision, or both have since made the same changes.
@@ -111,8 +122,8 @@ func (x *exchange) compare() finding {
 	return f
 }
 
-// difference describes how the two databases differ, or returns "".
-func (x *exchange) difference() string {
+// counterDifference describes how the revisions of the two databases contradict each other, or returns "".
+func (x *exchange) counterDifference() string {
 	p := x.peer
 	for _, s := range []sample{x.before, x.after} {
 		if apart(s, p, s.Revision-p.Revision) {
@@ -122,9 +133,6 @@ func (x *exchange) difference() string {
 		if s.Suspect && apart(s, p, s.AuthRevision-p.AuthRevision) {
 			return fmt.Sprintf("it has auth revision %d at index %d, but member %s has %d at index %d", s.AuthRevision, s.Low, p.Member, p.AuthRevision, p.Low)
 		}
-	}
-	if x.ours.Changes != x.theirs.Changes || x.ours.Keys != x.theirs.Keys {
-		return fmt.Sprintf("member %s has other keys or values at revision %d", p.Member, x.query.Revision)
 	}
 	return ""
 }

@@ -38,8 +38,29 @@ func TestCompare(t *testing.T) {
 		"auth revision of a restored database":  {with(at(110, 1), func(s *sample) { s.Suspect, s.AuthRevision = true, 7 }), at(110, 1), same, same, different},
 		"auth revision that has drifted":        {with(at(110, 1), func(s *sample) { s.AuthRevision = 7 }), at(110, 1), same, same, equal},
 	} {
-		x := exchange{before: c.self, peer: c.peer, after: c.self, query: common(c.self, c.peer), ours: c.ours, theirs: c.theirs, readyRevision: 100}
+		x := exchange{before: c.self, peer: c.peer, after: c.self, query: common(c.self, c.peer), ours: c.ours, theirs: c.theirs, readyRevision: 100, strict: true}
 		if f := x.compare(); f.result != c.want || (f.why != "") != (c.want == different) {
+			t.Errorf("%s: got %+v, want result %d", name, f, c.want)
+		}
+	}
+}
+
+func TestDamageIsLeftToTheCorruptionAlarm(t *testing.T) {
+	suspect := with(at(110, 100), func(s *sample) { s.Suspect = true })
+	for name, c := range map[string]struct {
+		self   sample
+		ours   digest
+		alarms bool
+		want   result
+	}{
+		"other values":                    {at(110, 100), digest{Entry: 1, Changes: 1}, false, doubtful},
+		"other values after a restore":    {suspect, digest{Entry: 1, Changes: 1}, true, different},
+		"another revision":                {at(110, 102), digest{Entry: 1}, false, different},
+		"another revision, with an alarm": {at(110, 102), digest{Entry: 1}, true, doubtful},
+		"another log, with an alarm":      {at(110, 100), digest{Entry: 3}, true, different},
+	} {
+		x := exchange{before: c.self, peer: at(110, 100), after: c.self, ours: c.ours, theirs: digest{Entry: 1}, alarms: c.alarms}
+		if f := x.compare(); f.result != c.want || f.why == "" {
 			t.Errorf("%s: got %+v, want result %d", name, f, c.want)
 		}
 	}
