@@ -27,13 +27,13 @@ import (
 // answer and the connection. change may alter the hello.
 func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change func(hello map[string]any)) (*http.Response, net.Conn) {
 	t.Helper()
-	priv, err := ecdh.X25519().GenerateKey(rand.Reader)
+	priv, err := ecdh.P256().GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
 	h := map[string]any{
 		"cluster": testCluster, "from": from, "to": n.id, "incarnation": 1, "instance": make([]byte, 16),
-		"wire_min": 1, "wire_max": 1, "features": bootstrap.AllFeatures, "key": priv.PublicKey().Bytes(),
+		"wire_min": bootstrap.WireMin, "wire_max": bootstrap.WireMax, "features": bootstrap.AllFeatures, "key": priv.PublicKey().Bytes(),
 	}
 	change(h)
 	text, err := json.Marshal(h)

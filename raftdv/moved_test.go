@@ -1,6 +1,7 @@
 package raftdv
 
 import (
+	"bytes"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -9,10 +10,12 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
+	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
 // TestPeerMovesToTLS: a member whose peer URL becomes one of TLS is reached as before until it
-// answers there. Then nothing goes on under the former URL, and no fabric in clear.
+// answers there. Then nothing goes on under the former URL, and udp has new keys.
 func TestPeerMovesToTLS(t *testing.T) {
 	t.Run("higher", func(t *testing.T) { movesToTLS(t, 1, 2) })
 	t.Run("lower", func(t *testing.T) { movesToTLS(t, 2, 1) })
@@ -57,19 +60,26 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	}
 	exchange(t, both)
 
+	former := udpKeys(a, b)
 	serves.Store(true)
-	sealed := func(p *peer) bool { // udp's keys are of a control stream with TLS, which only the new URL has
-		p.sessions.mu.Lock()
-		defer p.sessions.mu.Unlock()
-		s, err := p.sessions.of.Session(FabricUDP)
-		return err == nil && s.Sealed
-	}
 	eventually(t, "the stream and udp's keys are of the new URL, and rafthttp's streams, too", func() bool {
-		return sealed(a.dv.peer(b.id)) && streams.Load() >= 2
+		return !bytes.Equal(udpKeys(a, b).Send, former.Send) && streams.Load() >= 2
 	})
-	eventually(t, "b makes the same keys", func() bool { return sealed(b.dv.peer(a.id)) })
+	eventually(t, "b makes the same keys", func() bool { return bytes.Equal(udpKeys(b, a).Recv, udpKeys(a, b).Send) })
 	onRoute(t, FabricUDP, both...)
 	exchange(t, both)
+}
+
+// udpKeys returns the keys that n uses for udp with a peer, or none if they have not agreed on any.
+func udpKeys(n, peer *node) bootstrap.Keys {
+	s := &n.dv.peer(peer.id).sessions
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.of == (bootstrap.Agreed{}) {
+		return bootstrap.Keys{}
+	}
+	session, _ := s.of.Session(FabricUDP)
+	return session.Keys
 }
 
 // TestRelayFollowsURL: a relay to a peer that gets another URL is made anew there.

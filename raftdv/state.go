@@ -119,8 +119,8 @@ type PeerState struct {
 	Features    []string   `json:"features,omitempty"`
 	// Proven: the one that receives our frames showed that it owns the peer URL.
 	Proven bool `json:"proven"`
-	// Sealed: the control streams run over TLS.
-	Sealed bool `json:"sealed"`
+	// TLS reports whether the connections to the peer URLs use TLS. udp and verbs are encrypted either way.
+	TLS bool `json:"tls"`
 	// DialError is why there is no control stream to the peer's URL.
 	DialError string `json:"dial_error,omitempty"`
 	// SessionError is why neither udp nor shm has a session with this peer.
@@ -247,7 +247,7 @@ func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats) PeerState {
 	}
 	reach := p.t.engine.reach(p)
 	c := p.control.State()
-	s.Wire, s.Proven, s.Sealed, s.DialError, s.RelayError = c.Wire, c.Proven, c.Sealed, c.DialError, errorText(c.RelayError)
+	s.Wire, s.Proven, s.TLS, s.DialError, s.RelayError = c.Wire, c.Proven, c.TLS, c.DialError, errorText(c.RelayError)
 	if c.Relay != 0 {
 		s.Relay = c.Relay.String()
 	}

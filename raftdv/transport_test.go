@@ -31,7 +31,7 @@ func testTLS(t testing.TB) transport.TLSInfo {
 	return info
 }
 
-// Every message arrives as it was sent, by every fabric, in clear and sealed.
+// Every message arrives as it was sent, by every fabric, with and without peer TLS.
 func TestMessagesArrive(t *testing.T) {
 	tls := testTLS(t)
 	for _, c := range []struct {
@@ -39,11 +39,11 @@ func TestMessagesArrive(t *testing.T) {
 		o           nodeOptions
 	}{
 		{"udp", FabricUDP, nodeOptions{}},
-		{"udp sealed", FabricUDP, nodeOptions{tls: tls}},
+		{"udp under TLS", FabricUDP, nodeOptions{tls: tls}},
 		{"shm", FabricShm, nodeOptions{config: withShm(t)}},
 		{"shm under TLS", FabricShm, nodeOptions{config: withShm(t), tls: tls}},
 		{"stream", FabricStream, nodeOptions{config: Config{Fabrics: []string{FabricStream}}}},
-		{"stream sealed", FabricStream, nodeOptions{tls: tls, config: Config{Fabrics: []string{FabricStream}}}},
+		{"stream under TLS", FabricStream, nodeOptions{tls: tls, config: Config{Fabrics: []string{FabricStream}}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			nodes := startNodes(t, c.o, c.o, c.o)

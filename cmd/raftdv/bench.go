@@ -173,8 +173,8 @@ func newBenchTransportCmd() *cobra.Command {
 		Short: "Measure deliveries, CPU, allocations and round trips against rafthttp",
 		Long: `Transport opens groups of members in this process, over loopback, on a port and
 on rafthttp, and measures both in turn: MsgApps with one entry from one leader to
-all others, and round trips of a MsgApp and its answer. Clear is compared with
-http, sealed with https.
+all others, and round trips of a MsgApp and its answer. Both have the same
+scheme in their peer URLs; udp is encrypted even with http, and rafthttp is not.
 
 Ports: shm, udp and stream are the whole transport on one fabric. grpc and tcp are
 what one would write on gRPC streams or TCP connections, rawudp is datagrams
@@ -201,7 +201,7 @@ func benchFlags(cmd *cobra.Command, cfg *bench.Config, ports []string) {
 	f.StringSliceVar(&cfg.Ports, "ports", cfg.Ports, "what to compare with rafthttp: any of "+strings.Join(ports, ","))
 	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "numbers of members")
 	f.IntVar(&cfg.Size, "size", cfg.Size, "bytes of an entry")
-	f.StringVar(&cfg.Sealed, "sealed", cfg.Sealed, "both, clear or sealed")
+	f.StringVar(&cfg.Scheme, "scheme", cfg.Scheme, "of the peer URLs: http, https or both")
 	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "measurements of each system")
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "length of one measurement")
 }
@@ -219,7 +219,7 @@ acknowledged proposal once. A measurement in which leadership changed is thrown
 away, made again and counted ("repeats" in the JSON).`,
 		Example: `  raftdv bench raft                                 # about a minute and a half
   raftdv bench raft --ports=rafthttp                # how wide is an honest interval here?
-  raftdv bench raft --ports=udp,grpc --in-flight=1,8,64,512 --sealed=both --json`,
+  raftdv bench raft --ports=udp,grpc --in-flight=1,8,64,512 --scheme=both --json`,
 	}
 	benchFlags(cmd, &cfg.Config, bench.RaftPorts())
 	cmd.Flags().IntSliceVar(&cfg.InFlight, "in-flight", cfg.InFlight, "numbers of clients, each with one proposal under way")

@@ -31,7 +31,7 @@ func runBench(t *testing.T, args ...string) (stdout, stderr string, err error) {
 	return out.String(), progress.String(), err
 }
 
-var quick = []string{"transport", "--ports=stream", "--members=2", "--sealed=clear", "--pairs=1", "--duration=60ms"}
+var quick = []string{"transport", "--ports=stream", "--members=2", "--scheme=http", "--pairs=1", "--duration=60ms"}
 
 func TestBenchTransportJSON(t *testing.T) {
 	out, progress, err := runBench(t, append(quick, "--json", "--acks", "--size=64", "--window=32")...)
@@ -44,13 +44,13 @@ func TestBenchTransportJSON(t *testing.T) {
 	if err := d.Decode(&r); err != nil {
 		t.Fatalf("%v in %q", err, out)
 	}
-	if r.Bench != "transport" || r.Name != "stream, 2 members, clear" || r.Setting["size"] != 64.0 || r.Setting["window"] != 32.0 || r.Setting["acks"] != true || r.Ours["deliveries_per_s"] <= 0 || r.Base["rtt_block_us"] <= 0 {
+	if r.Bench != "transport" || r.Name != "stream, 2 members, http" || r.Setting["size"] != 64.0 || r.Setting["window"] != 32.0 || r.Setting["acks"] != true || r.Ours["deliveries_per_s"] <= 0 || r.Base["rtt_block_us"] <= 0 {
 		t.Errorf("%+v", r)
 	}
 	if d.Decode(&r) != io.EOF {
 		t.Errorf("more than one object: %q", out)
 	}
-	if !strings.Contains(progress, "1/1: stream, 2 members, clear") || !strings.Contains(progress, "about") {
+	if !strings.Contains(progress, "1/1: stream, 2 members, http") || !strings.Contains(progress, "about") {
 		t.Errorf("progress: %q", progress)
 	}
 }
@@ -69,7 +69,7 @@ func TestBenchTransportTable(t *testing.T) {
 var quickRaft = []string{"raft", "--ports=tcp", "--members=3", "--in-flight=4", "--pairs=1", "--duration=100ms"}
 
 func TestBenchRaftJSON(t *testing.T) {
-	out, progress, err := runBench(t, append(quickRaft, "--json", "--size=64", "--sealed=sealed")...)
+	out, progress, err := runBench(t, append(quickRaft, "--json", "--size=64", "--scheme=https")...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,13 +79,13 @@ func TestBenchRaftJSON(t *testing.T) {
 	if err := d.Decode(&r); err != nil {
 		t.Fatalf("%v in %q", err, out)
 	}
-	if r.Name != "tcp, 3 members, sealed, 4 in flight" || r.Setting["size"] != 64.0 || r.Pairs != 1 || r.Ours["commits_per_s"] <= 0 || r.Base["commits_per_s"] <= 0 || r.Machine == "" || r.Version == "" {
+	if r.Name != "tcp, 3 members, https, 4 in flight" || r.Setting["size"] != 64.0 || r.Pairs != 1 || r.Ours["commits_per_s"] <= 0 || r.Base["commits_per_s"] <= 0 || r.Machine == "" || r.Version == "" {
 		t.Errorf("%+v", r)
 	}
 	if d.Decode(&r) != io.EOF {
 		t.Errorf("more than one object: %q", out)
 	}
-	if !strings.Contains(progress, "1/1: tcp, 3 members, sealed, 4 in flight; about") {
+	if !strings.Contains(progress, "1/1: tcp, 3 members, https, 4 in flight; about") {
 		t.Errorf("progress: %q", progress)
 	}
 }
@@ -146,20 +146,20 @@ func TestBenchSaysWhatIsWrong(t *testing.T) {
 		args []string
 		want string
 	}{
-		"port":       {[]string{"transport", "--ports=pigeon"}, `"pigeon" is unknown here: use any of shm, udp, stream, grpc, tcp, rawudp, rafthttp`},
-		"raft port":  {[]string{"raft", "--ports=rawudp"}, `"rawudp" is unknown here: use any of shm, udp, stream, grpc, tcp, rafthttp`},
-		"twice":      {[]string{"transport", "--ports=udp,udp"}, "named twice"},
-		"sealed":     {[]string{"raft", "--sealed=wax"}, "use both, clear, sealed"},
-		"unsealable": {[]string{"transport", "--ports=rawudp", "--sealed=sealed"}, "encrypts nothing"},
-		"datagram":   {[]string{"transport", "--ports=rawudp", "--size=70000"}, "do not fit into a datagram"},
-		"in flight":  {[]string{"raft", "--in-flight=0"}, "use 1 to 16384"},
-		"folder":     {append(quick, "--svg=/dev/null/plots"), "name a folder"},
-		"command":    {[]string{"rafft"}, "unknown command"},
-		"number":     {[]string{"raft", "--pairs=x"}, "invalid argument"},
-		"members":    {[]string{"transport", "--members=1"}, "nobody to send to"},
-		"stock":      {[]string{"etcd", "--stock=/no/such/etcd", "--dv=/no/such/dv"}, "stock etcd: "},
-		"no dv":      {[]string{"etcd"}, "make build"},
-		"argument":   {[]string{"transport", "x"}, "unknown command"},
+		"port":      {[]string{"transport", "--ports=pigeon"}, `"pigeon" is unknown here: use any of shm, udp, stream, grpc, tcp, rawudp, rafthttp`},
+		"raft port": {[]string{"raft", "--ports=rawudp"}, `"rawudp" is unknown here: use any of shm, udp, stream, grpc, tcp, rafthttp`},
+		"twice":     {[]string{"transport", "--ports=udp,udp"}, "named twice"},
+		"scheme":    {[]string{"raft", "--scheme=wax"}, "use both, http, https"},
+		"no TLS":    {[]string{"transport", "--ports=rawudp", "--scheme=https"}, "encrypts nothing"},
+		"datagram":  {[]string{"transport", "--ports=rawudp", "--size=70000"}, "do not fit into a datagram"},
+		"in flight": {[]string{"raft", "--in-flight=0"}, "use 1 to 16384"},
+		"folder":    {append(quick, "--svg=/dev/null/plots"), "name a folder"},
+		"command":   {[]string{"rafft"}, "unknown command"},
+		"number":    {[]string{"raft", "--pairs=x"}, "invalid argument"},
+		"members":   {[]string{"transport", "--members=1"}, "nobody to send to"},
+		"stock":     {[]string{"etcd", "--stock=/no/such/etcd", "--dv=/no/such/dv"}, "stock etcd: "},
+		"no dv":     {[]string{"etcd"}, "make build"},
+		"argument":  {[]string{"transport", "x"}, "unknown command"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out, _, err := runBench(t, tc.args...)

@@ -124,20 +124,19 @@ type Session struct {
 	// Address is where the peer is met.
 	Address string
 	// Key is a secret of at least 16 bytes that only the two have: whoever is
-	// met proves to have it. Same at both ends.
+	// met proves to have it. Same at both ends. The keys that encrypt frames and
+	// rows on a [Network] are derived from it.
 	Key []byte
-	// Sealed: frames and rows are encrypted and authenticated. Same at both ends.
-	Sealed bool
 }
 
 // Validate says what is wrong.
 func (s *Session) Validate() error {
-	if (len(s.Key) > 0 || s.Sealed) && len(s.Key) < minKey {
+	if len(s.Key) < minKey {
 		return fmt.Errorf("the key has %d bytes: at least %d", len(s.Key), minKey)
 	}
 	return nil
 }
 
 func (s *Session) same(o *Session) bool {
-	return s.PeerIncarnation == o.PeerIncarnation && s.Address == o.Address && string(s.Key) == string(o.Key) && s.Sealed == o.Sealed
+	return s.PeerIncarnation == o.PeerIncarnation && s.Address == o.Address && string(s.Key) == string(o.Key)
 }

@@ -40,6 +40,11 @@
 // does, and that is how the other one learns it. Then tickets in flight are lost, what the dead wrote whole is still
 // delivered, the link goes down, and the memory is given up. The next meeting gets fresh memory.
 //
+// # Encryption
+//
+// If the medium is a [Network], frames and rows are encrypted and credit is authenticated, with keys that are derived from
+// [Session].Key and a random value from each hello (seal.go). Shared memory does not leave the host and is not encrypted.
+//
 // # What a peer can break
 //
 // What peers write is not trusted: words are loaded once, bytes are copied before they are parsed, lengths,

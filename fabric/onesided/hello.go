@@ -26,14 +26,14 @@ import (
 //	    40     4  size of a slot of the sender's segment
 //	    44  4 × 3  slots of each lane
 //	    56     4  largest frame that the sender takes
-//	    60     4  1: the session is sealed; else 0
+//	    60     4  reserved: 0
 //	    64  8 × 3  link sequence of the sender's next frame in each lane
 //	    88    16  random
 //	   104     d  details of the medium: what Conn.Prepare returned
 //	 104+d    32  HMAC-SHA256 of all before it under the session's key
 const (
 	helloMagic   = uint32('d') | uint32('V')<<8 | uint32('o')<<16 | uint32('s')<<24
-	helloVersion = 1
+	helloVersion = 2
 	kindHello    = 1
 	kindRefusal  = 2
 	kindNotReady = 3
@@ -49,7 +49,6 @@ type hello struct {
 	from, to       fabric.MemberID
 	fromInc, toInc uint64
 	shape          geometry
-	sealed         bool
 	next           [fabric.Lanes]uint64
 	random         [16]byte
 	details        []byte
@@ -72,11 +71,7 @@ func (h *hello) encode(key []byte) []byte {
 		b = le.AppendUint32(b, uint32(n))
 	}
 	b = le.AppendUint32(b, uint32(h.shape.maxFrame))
-	sealed := uint32(0)
-	if h.sealed {
-		sealed = 1
-	}
-	b = le.AppendUint32(b, sealed)
+	b = le.AppendUint32(b, 0)
 	for _, n := range h.next {
 		b = le.AppendUint64(b, n)
 	}
@@ -113,13 +108,13 @@ func parseHello(b []byte) (h hello, err error) {
 			why = fmt.Errorf("%w: %w", ErrRefused, ErrNotReady)
 		}
 		return h, fmt.Errorf("%w: %q", why, text[:min(len(text), maxRefusal)])
-	case kind != kindHello || len(b) < detailsAt+sha256.Size || len(b) > MaxHello || le.Uint32(b[60:]) > 1:
+	case kind != kindHello || len(b) < detailsAt+sha256.Size || len(b) > MaxHello || le.Uint32(b[60:]) != 0:
 		return h, fmt.Errorf("%w: kind %d of %d bytes", ErrBadHello, kind, len(b))
 	}
 	h = hello{
 		from: fabric.MemberID(le.Uint64(b[8:])), fromInc: le.Uint64(b[16:]),
 		to: fabric.MemberID(le.Uint64(b[24:])), toInc: le.Uint64(b[32:]),
-		sealed: b[60] == 1, random: [16]byte(b[88:]), details: b[detailsAt : len(b)-sha256.Size],
+		random: [16]byte(b[88:]), details: b[detailsAt : len(b)-sha256.Size],
 	}
 	h.shape.slot = int(le.Uint32(b[40:]))
 	for i := range h.shape.slots {

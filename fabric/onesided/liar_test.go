@@ -185,7 +185,7 @@ func TestPeerTakesSmallerFrames(t *testing.T) {
 	ra, rb := newRecorder(), newRecorder()
 	a := openPort(t, h, Config{Self: mate, Incarnation: 1}, ra)
 	b := openPort(t, h, Config{Self: self, Incarnation: 1, MaxFrame: 8000, SlotSize: minSlot, Slots: [fabric.Lanes]int{6, 7, 8}}, rb)
-	for _, err := range []error{a.meet(self, Session{PeerIncarnation: 1}), b.meet(mate, Session{PeerIncarnation: 1})} {
+	for _, err := range []error{a.meet(self, Session{PeerIncarnation: 1, Key: testKey}), b.meet(mate, Session{PeerIncarnation: 1, Key: testKey})} {
 		if err != nil {
 			t.Fatal(err)
 		}

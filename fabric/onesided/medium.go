@@ -57,7 +57,7 @@ type Link struct {
 	Ring func()
 	// Release is called once, when nobody here uses the memory any more.
 	Release func()
-	// Network is nil where Far is the peer's memory itself.
+	// Network is nil where Far is the peer's memory itself. Frames and rows that are given to a Network are always encrypted.
 	Network Network
 }
 

@@ -262,7 +262,7 @@ func (p *Port) ask(conn Conn, pe *peer, w *wanted) (*session, error) {
 // hello is what this member says to a peer, but for the numbers of its next frames. While there
 // is no session, none is numbered.
 func (p *Port) hello(pe *peer, w *wanted, details []byte) hello {
-	h := hello{from: p.cfg.Self, fromInc: p.cfg.Incarnation, to: pe.id, toInc: w.PeerIncarnation, shape: p.shape, sealed: w.Sealed, details: details}
+	h := hello{from: p.cfg.Self, fromInc: p.cfg.Incarnation, to: pe.id, toInc: w.PeerIncarnation, shape: p.shape, details: details}
 	rand.Read(h.random[:]) // never fails (crypto/rand)
 	return h
 }
@@ -277,20 +277,18 @@ func (p *Port) check(h *hello, b []byte, pe *peer, w *wanted) error {
 	case h.fromInc != w.PeerIncarnation || h.toInc != p.cfg.Incarnation:
 		return fmt.Errorf("%w: incarnation %d of %s speaks to incarnation %d of %s, expected %d and %d", ErrStaleSession,
 			h.fromInc, h.from, h.toInc, h.to, w.PeerIncarnation, p.cfg.Incarnation)
-	case h.sealed != w.Sealed:
-		return fmt.Errorf("%w: for %s the session is sealed: %v, for %s: %v", ErrStranger, h.from, h.sealed, h.to, w.Sealed)
 	}
 	return nil
 }
 
-// join begins a session of what both have said.
+// join begins a session of what both have said. Whatever leaves this host is encrypted.
 func (p *Port) join(conn Conn, w *wanted, mine, theirs *hello) (*session, error) {
 	link, err := conn.Join(theirs.details, theirs.shape.size())
 	if err != nil {
 		return nil, err
 	}
 	s := newSession(conn, link, mine.shape, theirs)
-	if w.Sealed {
+	if link.Network != nil {
 		if err := s.seal(w.Key, mine, theirs); err != nil {
 			s.release()
 			return nil, err

@@ -46,7 +46,6 @@ func TestStrangersAreRefused(t *testing.T) {
 		"for another":              {func(h *hello, _ *[]byte) { h.to = 7 }, "speaks to"},
 		"of another incarnation":   {func(h *hello, _ *[]byte) { h.fromInc = 2 }, "incarnation"},
 		"for another incarnation":  {func(h *hello, _ *[]byte) { h.toInc = 2 }, "incarnation"},
-		"another seal":             {func(h *hello, _ *[]byte) { h.sealed = true }, "sealed"},
 		"link sequence 0":          {func(h *hello, _ *[]byte) { h.next[1] = 0 }, "link sequence 0"},
 		"slots of odd size":        {func(h *hello, _ *[]byte) { h.shape.slot++ }, "slots of"},
 		"slots of no size":         {func(h *hello, _ *[]byte) { h.shape.slot = 0 }, "slots of"},

@@ -45,16 +45,17 @@ func TestConnectRefusesWhatCannotBe(t *testing.T) {
 	for name, err := range map[string]error{
 		"itself":    p.Connect(self, Session{}),
 		"nobody":    p.Connect(0, Session{}),
+		"no key":    p.Connect(mate, Session{PeerIncarnation: 1}),
 		"short key": p.Connect(mate, Session{Key: []byte("short")}),
 	} {
 		if err == nil {
 			t.Errorf("%s: accepted", name)
 		}
 	}
-	if err := p.Connect(mate, Session{PeerIncarnation: 5}); err != nil {
+	if err := p.Connect(mate, Session{PeerIncarnation: 5, Key: testKey}); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.Connect(mate, Session{PeerIncarnation: 4}); !errors.Is(err, ErrStaleSession) {
+	if err := p.Connect(mate, Session{PeerIncarnation: 4, Key: testKey}); !errors.Is(err, ErrStaleSession) {
 		t.Errorf("an older incarnation: %v", err)
 	}
 	err := p.Send([]fabric.Outgoing{{To: []fabric.MemberID{mate}, Ticket: 1}})
@@ -62,7 +63,7 @@ func TestConnectRefusesWhatCannotBe(t *testing.T) {
 		t.Errorf("a peer that was not met: %v", err)
 	}
 	p.Close()
-	if err := p.Connect(mate, Session{PeerIncarnation: 6}); !errors.Is(err, fabric.ErrClosed) {
+	if err := p.Connect(mate, Session{PeerIncarnation: 6, Key: testKey}); !errors.Is(err, fabric.ErrClosed) {
 		t.Errorf("closed: %v", err)
 	}
 }
@@ -121,7 +122,7 @@ func TestGate(t *testing.T) {
 	atA.await(t, "up again", func() bool { return atA.link().Up })
 	a.SetGate(77, false) // before it is connected
 	a.SetGate(78, true)
-	if err := a.Connect(77, Session{}); err != nil {
+	if err := a.Connect(77, Session{Key: testKey}); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.Send([]fabric.Outgoing{{To: []fabric.MemberID{77}, Ticket: 1}}); !errors.Is(err, fabric.ErrLinkDown) {
@@ -148,7 +149,7 @@ func testStuckHandler(t *testing.T, watching bool) {
 	for id, p := range ports {
 		for other := range ports {
 			if other != id {
-				if err := p.meet(other, Session{PeerIncarnation: 1}); err != nil {
+				if err := p.meet(other, Session{PeerIncarnation: 1, Key: testKey}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -221,7 +222,7 @@ func TestSessionReplaced(t *testing.T) {
 func TestForgettingMembers(t *testing.T) {
 	p := openPort(t, newHost(), Config{Self: 1, RedialInterval: time.Minute}, newRecorder())
 	for id := range fabric.MemberID(maxKnown + 50) {
-		if err := p.Connect(id+2, Session{}); err != nil {
+		if err := p.Connect(id+2, Session{Key: testKey}); err != nil {
 			t.Fatal(err)
 		}
 		p.Disconnect(id + 2)

@@ -28,7 +28,7 @@ type ringWriter struct {
 	taken uint64 // of these the receiver has taken in
 	lane  fabric.Lane
 	net   Network // nil: mem is the receiver's
-	seal  *sealer // nil: content is in clear
+	seal  *sealer // nil in shared memory
 }
 
 func newRingWriter(mem []byte, slot int) ringWriter {
@@ -82,7 +82,7 @@ type ringReader struct {
 	wait  bool   // the sender of one of them waits to hear of it
 	// arrived counts the slots that may be looked at; nil: the valid word tells.
 	arrived *atomic.Uint64
-	seal    *sealer // nil: content is in clear
+	seal    *sealer // nil in shared memory
 }
 
 func newRingReader(mem []byte, slot int) ringReader {

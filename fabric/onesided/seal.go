@@ -3,7 +3,6 @@ package onesided
 import (
 	"encoding/binary"
 	"errors"
-	"hash/crc32"
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
@@ -21,7 +20,7 @@ const (
 	perKey = 1 << 22
 )
 
-// sealer is one direction of one kind. Not for concurrent use; a nil one seals nothing.
+// sealer is one direction of one kind. Not for concurrent use; shared memory has nil ones.
 type sealer struct {
 	key   *seal.Key
 	nonce seal.Nonce
@@ -104,7 +103,7 @@ func (s *sealer) open(b, extra []byte, number uint64) ([]byte, error) {
 //	offset  size   content
 //	     0  8 × 3  slots of each lane that its writer has taken in
 //	    24     8   number of the line
-//	    32    16   checksum: the CRC32C of all before it; sealed: the tag
+//	    32    16   AES-GCM tag, which authenticates all before it
 const (
 	creditSum = 8*fabric.Lanes + 8
 	creditLen = creditSum + seal.Overhead
@@ -125,11 +124,7 @@ func (w *creditWriter) set(lane int, taken uint64) {
 func (w *creditWriter) line() []byte {
 	w.number++
 	binary.LittleEndian.PutUint64(w.b[8*fabric.Lanes:], w.number)
-	if w.seal != nil {
-		w.seal.seal(w.b[creditSum:creditSum], nil, w.b[:creditSum], w.number)
-	} else {
-		binary.LittleEndian.PutUint32(w.b[creditSum:], crc32.Checksum(w.b[:creditSum], castagnoli))
-	}
+	w.seal.seal(w.b[creditSum:creditSum], nil, w.b[:creditSum], w.number)
 	return w.b[:]
 }
 
@@ -154,9 +149,6 @@ func (r *creditReader) taken(segment []byte, lane int) uint64 {
 }
 
 func (r *creditReader) whole() bool {
-	if r.seal == nil {
-		return binary.LittleEndian.Uint32(r.b[creditSum:]) == crc32.Checksum(r.b[:creditSum], castagnoli)
-	}
 	// Nothing is written: there is no plaintext.
 	_, err := r.seal.open(r.b[creditSum:], r.b[:creditSum], binary.LittleEndian.Uint64(r.b[8*fabric.Lanes:]))
 	return err == nil

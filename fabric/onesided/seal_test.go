@@ -51,27 +51,22 @@ func TestSealersChangeKeys(t *testing.T) {
 // A line of credit that is half there says nothing; the one before still holds.
 func TestCreditLine(t *testing.T) {
 	out, in := testSealers(t, "one")
-	for _, sealed := range []bool{false, true} {
-		w, r, segment := creditWriter{}, creditReader{}, make([]byte, page)
-		if sealed {
-			w.seal, r.seal = out, in
+	w, r, segment := creditWriter{seal: out}, creditReader{seal: in}, make([]byte, page)
+	w.set(0, 0xff)
+	copy(segment, w.line())
+	if n := r.taken(segment, 0); n != 0xff {
+		t.Errorf("taken in: %#x", n)
+	}
+	w.set(0, 0x100)
+	next := bytes.Clone(w.line())
+	for n := range next {
+		copy(segment, next[:n])
+		if got := r.taken(segment, 0); got != 0xff && !bytes.Equal(segment[:len(next)], next) {
+			t.Fatalf("%d bytes of the next line are there: %#x", n, got)
 		}
-		w.set(0, 0xff)
-		copy(segment, w.line())
-		if n := r.taken(segment, 0); n != 0xff {
-			t.Errorf("taken in: %#x", n)
-		}
-		w.set(0, 0x100)
-		next := bytes.Clone(w.line())
-		for n := range next {
-			copy(segment, next[:n])
-			if got := r.taken(segment, 0); got != 0xff && !bytes.Equal(segment[:len(next)], next) {
-				t.Fatalf("%d bytes of the next line are there: %#x", n, got)
-			}
-		}
-		copy(segment, next)
-		if n := r.taken(segment, 0); n != 0x100 {
-			t.Errorf("taken in: %#x", n)
-		}
+	}
+	copy(segment, next)
+	if n := r.taken(segment, 0); n != 0x100 {
+		t.Errorf("taken in: %#x", n)
 	}
 }

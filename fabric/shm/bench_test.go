@@ -75,7 +75,7 @@ func benchPair(tb testing.TB, a, b *benchHandler, edit func(*Config)) *Port {
 	for h, id := range map[*benchHandler][2]fabric.MemberID{a: {mate, self}, b: {self, mate}} {
 		cfg.Self = id[0]
 		h.port = mustPort(tb, cfg, h)
-		if err := h.port.Connect(id[1], onesided.Session{PeerIncarnation: 1}); err != nil {
+		if err := h.port.Connect(id[1], onesided.Session{PeerIncarnation: 1, Key: testKey}); err != nil {
 			tb.Fatal(err)
 		}
 	}

@@ -89,7 +89,7 @@ func TestConfig(t *testing.T) {
 		}
 	}
 	p := mustPort(t, config(testDir(t), self), newListener())
-	if err := p.Connect(mate, onesided.Session{Address: strings.Repeat("x", maxPath+1)}); err == nil {
+	if err := p.Connect(mate, onesided.Session{Address: strings.Repeat("x", maxPath+1), Key: testKey}); err == nil {
 		t.Error("a socket's path that is too long is taken")
 	}
 }
@@ -181,7 +181,7 @@ func TestDoorbellThatIsScribbledOver(t *testing.T) {
 	for id, p := range map[fabric.MemberID]interface {
 		Connect(fabric.MemberID, onesided.Session) error
 	}{self: a, mate: b} {
-		if err := p.Connect(id, onesided.Session{PeerIncarnation: 1, Address: socketPath(dir, id)}); err != nil {
+		if err := p.Connect(id, onesided.Session{PeerIncarnation: 1, Address: socketPath(dir, id), Key: testKey}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -72,7 +72,7 @@ func (h *benchHandler) Link(_ fabric.MemberID, s fabric.LinkState) {
 }
 
 // benchStar connects one sender to n receivers.
-func benchStar(tb testing.TB, n int, sealed bool, edit func(*Config)) (h *benchHandler, receivers []*benchHandler, ids []fabric.MemberID) {
+func benchStar(tb testing.TB, n int, edit func(*Config)) (h *benchHandler, receivers []*benchHandler, ids []fabric.MemberID) {
 	open := func(id fabric.MemberID) *benchHandler {
 		h := newBenchHandler()
 		cfg := Config{Self: id, Listen: "127.0.0.1:0"}
@@ -91,7 +91,7 @@ func benchStar(tb testing.TB, n int, sealed bool, edit func(*Config)) (h *benchH
 	for i := range n {
 		id := fabric.MemberID(i + 2)
 		r := open(id)
-		atA, atB := testKeys(1, id, 1, 1, 0, sealed)
+		atA, atB := testKeys(1, id, 1, 1, 0)
 		atA.Addr, atB.Addr = r.port.LocalAddr(), h.port.LocalAddr()
 		if err := h.port.Connect(id, atA); err != nil {
 			tb.Fatal(err)
@@ -125,19 +125,17 @@ func benchConfig(c *Config) { c.SocketBuffer = *benchBuffer }
 // BenchmarkThroughput measures one op as one frame at one receiver: a body of
 // 256 bytes and a patch of 72, as a MsgApp with one entry has.
 func BenchmarkThroughput(b *testing.B) {
-	for _, sealed := range []bool{false, true} {
-		for _, n := range []int{1, 2, 4, 6} {
-			for _, batch := range []int{1, 16} {
-				b.Run(fmt.Sprintf("sealed=%v/to=%d/batch=%d", sealed, n, batch), func(b *testing.B) {
-					benchThroughput(b, sealed, n, batch)
-				})
-			}
+	for _, n := range []int{1, 2, 4, 6} {
+		for _, batch := range []int{1, 16} {
+			b.Run(fmt.Sprintf("to=%d/batch=%d", n, batch), func(b *testing.B) {
+				benchThroughput(b, n, batch)
+			})
 		}
 	}
 }
 
-func benchThroughput(b *testing.B, sealed bool, n, batch int) {
-	h, receivers, ids := benchStar(b, n, sealed, benchConfig)
+func benchThroughput(b *testing.B, n, batch int) {
+	h, receivers, ids := benchStar(b, n, benchConfig)
 	body, patch := make([]byte, 256), make([]byte, 72)
 	patches := make([][]byte, n)
 	for i := range patches {
@@ -191,24 +189,22 @@ func benchThroughput(b *testing.B, sealed bool, n, batch int) {
 // BenchmarkRTT measures one op as one round trip of a frame of 256 bytes.
 func BenchmarkRTT(b *testing.B) {
 	for _, spin := range []time.Duration{0, 50 * time.Microsecond} {
-		for _, sealed := range []bool{false, true} {
-			b.Run(fmt.Sprintf("spin=%v/sealed=%v", spin > 0, sealed), func(b *testing.B) {
-				h, receivers, ids := benchStar(b, 1, sealed, func(c *Config) { c.Spin = spin })
-				receivers[0].echo = true
-				frames := []fabric.Outgoing{{To: ids, Body: make([]byte, 256), Lane: fabric.LaneControl, Ticket: 1}}
-				b.ReportAllocs()
-				cpu := cpuTime()
-				for b.Loop() {
-					if err := h.port.Send(frames); err != nil {
-						b.Fatal(err)
-					}
-					<-h.answer
+		b.Run(fmt.Sprintf("spin=%v", spin > 0), func(b *testing.B) {
+			h, receivers, ids := benchStar(b, 1, func(c *Config) { c.Spin = spin })
+			receivers[0].echo = true
+			frames := []fabric.Outgoing{{To: ids, Body: make([]byte, 256), Lane: fabric.LaneControl, Ticket: 1}}
+			b.ReportAllocs()
+			cpu := cpuTime()
+			for b.Loop() {
+				if err := h.port.Send(frames); err != nil {
+					b.Fatal(err)
 				}
-				b.ReportMetric(float64((cpuTime()-cpu).Nanoseconds())/float64(b.N), "cpu-ns/op")
-				s := h.port.Stats(nil)[0]
-				b.ReportMetric(float64(s.DatagramsSent)/float64(b.N), "datagrams/op")
-			})
-		}
+				<-h.answer
+			}
+			b.ReportMetric(float64((cpuTime()-cpu).Nanoseconds())/float64(b.N), "cpu-ns/op")
+			s := h.port.Stats(nil)[0]
+			b.ReportMetric(float64(s.DatagramsSent)/float64(b.N), "datagrams/op")
+		})
 	}
 }
 

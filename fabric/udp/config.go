@@ -162,8 +162,6 @@ type Session struct {
 	// SendIndex is the number that the peer chose for datagrams to it,
 	// RecvIndex the one that this member chose: random, unique in its port.
 	SendIndex, RecvIndex uint64
-	// Sealed: encrypted; otherwise only authenticated. Same at both ends.
-	Sealed bool
 }
 
 // Validate lists all faults.

@@ -20,7 +20,6 @@ type testCluster struct {
 	inc     map[fabric.MemberID]uint64
 	addr    map[fabric.MemberID]netip.AddrPort
 	cfg     func(fabric.MemberID) Config
-	sealed  bool
 }
 
 func (c *testCluster) start(id fabric.MemberID, h fabric.Handler) {
@@ -42,7 +41,7 @@ func (c *testCluster) connect(a, b fabric.MemberID) {
 // begin has at begin its half of a session with to.
 func (c *testCluster) begin(at, to fabric.MemberID, salt uint64) {
 	a, b := min(at, to), max(at, to)
-	s, atB := testKeys(a, b, c.inc[a], c.inc[b], salt, c.sealed)
+	s, atB := testKeys(a, b, c.inc[a], c.inc[b], salt)
 	if at == b {
 		s = atB
 	}
@@ -78,7 +77,6 @@ func (c *testCluster) close() {
 // variant is one way to run the suite.
 type variant struct {
 	host    string
-	sealed  bool
 	offload bool
 	faults  func(*testNet)
 	small   bool // datagrams of Ethernet size
@@ -90,7 +88,7 @@ func factory(v variant) fabrictest.Factory {
 		Name: "udp",
 		New: func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
 			c := &testCluster{
-				tb: tb, net: newTestNet(1), members: members, sealed: v.sealed, ports: make(map[fabric.MemberID]*Port),
+				tb: tb, net: newTestNet(1), members: members, ports: make(map[fabric.MemberID]*Port),
 				inc: make(map[fabric.MemberID]uint64), addr: make(map[fabric.MemberID]netip.AddrPort),
 				cfg: func(fabric.MemberID) Config { return suiteConfig(v, opt) },
 			}
@@ -141,15 +139,15 @@ func requireIPv6(tb testing.TB) {
 }
 
 func TestConformance(t *testing.T) {
-	t.Run("ipv4 sealed", func(t *testing.T) {
-		fabrictest.Run(t, factory(variant{host: "127.0.0.1", sealed: true, offload: true}))
+	t.Run("ipv4", func(t *testing.T) {
+		fabrictest.Run(t, factory(variant{host: "127.0.0.1", offload: true}))
 	})
-	t.Run("ipv6 authenticated", func(t *testing.T) {
+	t.Run("ipv6", func(t *testing.T) {
 		requireIPv6(t)
 		fabrictest.Run(t, factory(variant{host: "::1"}))
 	})
 	t.Run("ipv4 small datagrams", func(t *testing.T) {
-		fabrictest.Run(t, factory(variant{host: "127.0.0.1", sealed: true, offload: true, small: true}))
+		fabrictest.Run(t, factory(variant{host: "127.0.0.1", offload: true, small: true}))
 	})
 	t.Run("lossy", func(t *testing.T) {
 		fabrictest.Run(t, factory(variant{host: "127.0.0.1", small: true, faults: func(n *testNet) {
@@ -159,7 +157,7 @@ func TestConformance(t *testing.T) {
 }
 
 func TestChurn(t *testing.T) {
-	fabrictest.Churn(t, factory(variant{host: "127.0.0.1", sealed: true, offload: true, idle: 300 * time.Millisecond, faults: func(n *testNet) {
+	fabrictest.Churn(t, factory(variant{host: "127.0.0.1", offload: true, idle: 300 * time.Millisecond, faults: func(n *testNet) {
 		n.loss, n.double, n.reorder = 0.05, 0.05, 0.1
 	}}))
 }

@@ -19,7 +19,7 @@ func BenchmarkCore(b *testing.B) {
 
 func benchCore(b *testing.B, frames int) {
 	key := func(k byte) *sealKey {
-		x, err := firstKey(bytes.Repeat([]byte{k}, 32), uint64(k), false)
+		x, err := firstKey(bytes.Repeat([]byte{k}, 32), uint64(k))
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -51,7 +51,7 @@ func TestRowsDoNotWaitForCompany(t *testing.T) {
 	a, b := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, ra, nil), mustPort(t, Config{Self: 2, Listen: "127.0.0.1:0"}, rb, nil)
 	defer a.Close()
 	defer b.Close()
-	at, there := testKeys(1, 2, 1, 1, 0, false)
+	at, there := testKeys(1, 2, 1, 1, 0)
 	at.Addr, there.Addr = b.LocalAddr(), a.LocalAddr()
 	if err := errors.Join(a.Connect(2, at), b.Connect(1, there)); err != nil {
 		t.Fatal(err)

@@ -7,9 +7,8 @@
 //
 // # On the wire
 //
-// A datagram is a header in clear, a payload and an AES-GCM tag. The payload is
-// encrypted, or only authenticated (GMAC) where the peers would otherwise talk
-// in clear. It is a list of chunks: acknowledgements, credit, rows, and for each
+// A datagram is a plaintext header, a payload that is always encrypted, and an
+// AES-GCM tag. The payload is a list of chunks: acknowledgements, credit, rows, and for each
 // lane pieces of one ordered byte stream of encoded frames. Small frames share
 // a datagram, big ones span several. See wire.go.
 //
@@ -55,7 +54,6 @@
 //
 // # The caller's duties, beyond those of package fabric
 //
-//  1. A session's keys and indices are fresh: random, and never given to two
-//     sessions. Connect refuses what it recognises.
-//  2. Both ends of a session agree on Sealed.
+// A session's keys and indices must be random, and must never be given to two
+// sessions, because the nonces would repeat. Connect refuses those that it recognises.
 package udp

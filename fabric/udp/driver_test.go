@@ -164,7 +164,7 @@ func TestWildcardSocket(t *testing.T) {
 		hp := newRecorder()
 		p := mustPort(t, Config{Self: id, Listen: net.JoinHostPort(host, "0")}, hp, nil)
 		defer p.Close()
-		at, there := testKeys(1, id, 1, 1, 0, true)
+		at, there := testKeys(1, id, 1, 1, 0)
 		at.Addr = p.LocalAddr()
 		there.Addr = netip.AddrPortFrom(netip.MustParseAddr(host), port)
 		if err := errors.Join(center.Connect(id, at), p.Connect(1, there)); err != nil {

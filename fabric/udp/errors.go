@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/internal/seal"
 )
 
 // Reasons for which a session is refused or a link is down. Test with
@@ -35,6 +36,9 @@ var (
 
 // ErrPriority is why New fails where datagrams cannot have Config.Priority.
 var ErrPriority = errors.New("the kernel refuses the priority")
+
+// ErrFIPS is why New fails in FIPS 140-only mode.
+var ErrFIPS = seal.ErrFIPS
 
 // linkDown is what Send reports and lost tickets wrap while a link is down.
 func linkDown(reason error) error {

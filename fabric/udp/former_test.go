@@ -118,7 +118,7 @@ func TestSessionsWhileTheHandlerIsBusy(t *testing.T) {
 		p.bothUp(t)
 		p.sendAcked(t, 2)
 		// a has restarted: its next session is that of incarnation 2.
-		_, atB := testKeys(idA, idB, 2, 1, 0, true)
+		_, atB := testKeys(idA, idB, 2, 1, 0)
 		atB.Addr = p.a.LocalAddr()
 		if err := p.b.Connect(idA, atB); err != nil {
 			t.Fatal(err)

@@ -234,9 +234,6 @@ func (l *link) finish(now int64, w []byte, rec *sentPacket) (packet, bool) {
 		return packet{}, false
 	}
 	h := header{index: l.cfg.sendIndex, number: number, gen: byte(key.Generation)}
-	if key.sealed {
-		h.flags |= flagSealed
-	}
 	size := len(w) + tagLen
 	if rec.flying && l.askAck(size) {
 		h.flags |= flagAckNow

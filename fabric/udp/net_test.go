@@ -111,7 +111,7 @@ func (r *testReceiver) recv(b []byte, wait bool) (n, seg int, from netip.AddrPor
 }
 
 // testKeys makes the two halves of a session.
-func testKeys(a, b fabric.MemberID, incA, incB, salt uint64, sealed bool) (atA, atB Session) {
+func testKeys(a, b fabric.MemberID, incA, incB, salt uint64) (atA, atB Session) {
 	key := func(from, to fabric.MemberID) []byte {
 		k := make([]byte, 0, 40)
 		for _, v := range []uint64{uint64(from), uint64(to), incA, incB, salt} {
@@ -120,8 +120,8 @@ func testKeys(a, b fabric.MemberID, incA, incB, salt uint64, sealed bool) (atA, 
 		return k
 	}
 	ia, ib := index(a, b, incA, salt), index(b, a, incB, salt)
-	atA = Session{PeerIncarnation: incB, SendKey: key(a, b), RecvKey: key(b, a), SendIndex: ib, RecvIndex: ia, Sealed: sealed}
-	atB = Session{PeerIncarnation: incA, SendKey: key(b, a), RecvKey: key(a, b), SendIndex: ia, RecvIndex: ib, Sealed: sealed}
+	atA = Session{PeerIncarnation: incB, SendKey: key(a, b), RecvKey: key(b, a), SendIndex: ib, RecvIndex: ia}
+	atB = Session{PeerIncarnation: incA, SendKey: key(b, a), RecvKey: key(a, b), SendIndex: ia, RecvIndex: ib}
 	return atA, atB
 }
 

@@ -11,7 +11,7 @@ import (
 
 // TestNoRaceAllocations: none for each frame, once buffers have grown.
 func TestNoRaceAllocations(t *testing.T) {
-	h, receivers, ids := benchStar(t, 2, true, nil)
+	h, receivers, ids := benchStar(t, 2, nil)
 	frames := make([]fabric.Outgoing, 16)
 	patches := [][]byte{make([]byte, 72), make([]byte, 72)}
 	for i := range frames {

@@ -18,7 +18,6 @@ import (
 // setup is one way to carry the same frames: what a member's port may use.
 type setup struct {
 	host        string
-	sealed      bool
 	offload     [3]bool // by member, in turn
 	maxDatagram int     // 0: what the path takes
 	spin        bool
@@ -26,14 +25,11 @@ type setup struct {
 }
 
 func (w setup) String() string {
-	seal, size := "authenticated", "path's size"
-	if w.sealed {
-		seal = "sealed"
-	}
+	size := "path's size"
 	if w.maxDatagram > 0 {
 		size = fmt.Sprint(w.maxDatagram)
 	}
-	s := fmt.Sprintf("%s, %s, offload %v, datagrams of %s", w.host, seal, w.offload, size)
+	s := fmt.Sprintf("%s, offload %v, datagrams of %s", w.host, w.offload, size)
 	if w.spin {
 		s += ", spinning"
 	}
@@ -103,7 +99,7 @@ func offloadFactory(w setup, s *spy, wrap func(fabric.Handler) fabric.Handler) f
 		Name: w.String(),
 		New: func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
 			c := &testCluster{
-				tb: tb, members: members, sealed: w.sealed, ports: make(map[fabric.MemberID]*Port),
+				tb: tb, members: members, ports: make(map[fabric.MemberID]*Port),
 				inc: make(map[fabric.MemberID]uint64), addr: make(map[fabric.MemberID]netip.AddrPort),
 			}
 			for i, id := range members {
@@ -150,16 +146,14 @@ var (
 func setups() []setup {
 	var all []setup
 	for _, offload := range [][3]bool{noOffload, allOffload, someOf} {
-		for _, sealed := range []bool{true, false} {
-			for _, size := range []int{0, 1472, minDatagram} {
-				all = append(all, setup{host: "127.0.0.1", sealed: sealed, offload: offload, maxDatagram: size})
-			}
+		for _, size := range []int{0, 1472, minDatagram} {
+			all = append(all, setup{host: "127.0.0.1", offload: offload, maxDatagram: size})
 		}
 	}
 	return append(all,
-		setup{host: "127.0.0.1", sealed: true, offload: allOffload, maxDatagram: 1472, single: true},
-		setup{host: "127.0.0.1", sealed: true, offload: allOffload, spin: true},
-		setup{host: "::1", sealed: true, offload: allOffload, maxDatagram: 1452},
+		setup{host: "127.0.0.1", offload: allOffload, maxDatagram: 1472, single: true},
+		setup{host: "127.0.0.1", offload: allOffload, spin: true},
+		setup{host: "::1", offload: allOffload, maxDatagram: 1452},
 		setup{host: "::1", offload: noOffload},
 	)
 }
@@ -237,7 +231,7 @@ func (p *planter) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 // TestComparisonFindsPlantedFaults is the negative control of
 // TestOffloadsChangeNothing: one fault on the side with offloads is found.
 func TestComparisonFindsPlantedFaults(t *testing.T) {
-	w := setup{host: "127.0.0.1", sealed: true, offload: allOffload, maxDatagram: 1472}
+	w := setup{host: "127.0.0.1", offload: allOffload, maxDatagram: 1472}
 	batch := func(frames []fabric.Frame) bool { return len(frames) > 2 }
 	for what, bug := range map[string]func(frames []fabric.Frame) ([]fabric.Frame, bool){
 		"two frames of a batch change places": func(f []fabric.Frame) ([]fabric.Frame, bool) {
@@ -302,7 +296,7 @@ func TestComparisonFindsPlantedFaults(t *testing.T) {
 // TestWrongSplitShows: a received batch that is cut at the wrong place, which
 // the port survives by sending again, is found by what it refuses.
 func TestWrongSplitShows(t *testing.T) {
-	w := setup{host: "127.0.0.1", sealed: true, offload: allOffload, maxDatagram: 1472}
+	w := setup{host: "127.0.0.1", offload: allOffload, maxDatagram: 1472}
 	w.require(t)
 	for what, split := range map[string]func() func(b []byte, n, seg int) (int, int){
 		"a segment of another size": func() func([]byte, int, int) (int, int) {

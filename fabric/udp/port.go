@@ -16,6 +16,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/internal/port"
+	"github.com/raftdv/dv/fabric/internal/seal"
 )
 
 const (
@@ -68,9 +69,12 @@ type peerSet struct {
 }
 
 // New opens a port. The error lists all faults of the configuration, or says
-// why the address cannot be bound.
+// why the address cannot be bound. In FIPS 140-only mode it is ErrFIPS.
 func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	if err := seal.Available(); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
@@ -88,7 +92,7 @@ func newPort(cfg *Config, h fabric.Handler, c conduit) *Port {
 		known: make(map[fabric.MemberID]*peer), used: make(map[[16]byte]bool),
 		done: make(chan struct{}), gone: make(chan struct{}),
 		caps: fabric.Capabilities{
-			Name: "udp", MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections, TicketTimeout: cfg.TicketTimeout,
+			Name: "udp", MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections, Sealed: true, TicketTimeout: cfg.TicketTimeout,
 		},
 	}
 	if cfg.Spin > 0 && runtime.GOMAXPROCS(0) > 1 {
@@ -127,8 +131,7 @@ func (p *Port) now() int64 { return int64(time.Since(p.start)) }
 // Now implements fabric.Port. The clock is this host's own: logical.
 func (p *Port) Now() fabric.Time { return p.clock.Now() }
 
-// Capabilities implements fabric.Port. Whether contents are sealed is each
-// session's own affair, so that Sealed is not claimed.
+// Capabilities implements fabric.Port.
 func (p *Port) Capabilities() fabric.Capabilities { return p.caps }
 
 // LocalAddr is the address that the port is bound to.
@@ -222,11 +225,11 @@ func (p *Port) use(s *Session) {
 
 func (p *Port) newLink(id fabric.MemberID, s *Session) (*link, error) {
 	c := &p.cfg
-	send, err := firstKey(s.SendKey, s.SendIndex, s.Sealed)
+	send, err := firstKey(s.SendKey, s.SendIndex)
 	if err != nil {
 		return nil, err
 	}
-	recv, err := firstKey(s.RecvKey, s.RecvIndex, s.Sealed)
+	recv, err := firstKey(s.RecvKey, s.RecvIndex)
 	if err != nil {
 		return nil, err
 	}

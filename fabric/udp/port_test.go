@@ -137,7 +137,7 @@ func newPairOf(t *testing.T, edit func(*Config), wrap func(r *recorder, peer fab
 
 func (p *pair) connect(t *testing.T, incA, incB, salt uint64) {
 	t.Helper()
-	p.atA, p.atB = testKeys(idA, idB, incA, incB, salt, true)
+	p.atA, p.atB = testKeys(idA, idB, incA, incB, salt)
 	p.atA.Addr, p.atB.Addr = p.b.LocalAddr(), p.a.LocalAddr()
 	if err := errors.Join(p.a.Connect(idB, p.atA), p.b.Connect(idA, p.atB)); err != nil {
 		t.Fatal(err)
@@ -255,8 +255,8 @@ func TestStrangersGetNoAnswer(t *testing.T) {
 		{replayed, d},
 		{badSeal, edit(func(b []byte) []byte { b[len(b)-1] ^= 1; b[12] += 200; return b })},
 		{badSeal, edit(func(b []byte) []byte { b[12] += 200; return b })},
-		{badSeal, edit(func(b []byte) []byte { b[12] += 201; b[3] += 7; return b })},           // another generation
-		{badSeal, edit(func(b []byte) []byte { b[12] += 202; b[2] &^= flagSealed; return b })}, // downgrade
+		{badSeal, edit(func(b []byte) []byte { b[12] += 201; b[3] += 7; return b })},          // another generation
+		{badSeal, edit(func(b []byte) []byte { b[12] += 202; b[2] ^= flagAckNow; return b })}, // the header is authenticated
 		{badSeal, edit(func(b []byte) []byte { b[12] += 203; return b[:len(b)-5] })},
 		{badFormat, d[:overhead-1]},
 		{badFormat, edit(func(b []byte) []byte { b[0] = 'x'; return b })},
@@ -328,7 +328,7 @@ func TestStuckHandler(t *testing.T) {
 		hs[id] = newRecorder()
 		ports[id] = mustPort(t, Config{Self: id, Listen: "127.0.0.1:0"}, hs[id], nil)
 		defer ports[id].Close()
-		at, there := testKeys(1, id, 1, 1, 0, false)
+		at, there := testKeys(1, id, 1, 1, 0)
 		at.Addr, there.Addr = ports[id].LocalAddr(), center.LocalAddr()
 		if err := errors.Join(center.Connect(id, at), ports[id].Connect(1, there)); err != nil {
 			t.Fatal(err)
@@ -459,7 +459,7 @@ func TestGate(t *testing.T) {
 	p.awaitUp(t)
 	p.exchange(t, "two")
 	p.a.SetGate(0xc, false) // not connected yet
-	s, _ := testKeys(idA, 0xc, 1, 1, 0, true)
+	s, _ := testKeys(idA, 0xc, 1, 1, 0)
 	s.Addr = p.b.LocalAddr()
 	if err := p.a.Connect(0xc, s); err != nil {
 		t.Fatal(err)
@@ -476,7 +476,7 @@ func TestNoAnswer(t *testing.T) {
 	p := mustPort(t, Config{Self: idA, Listen: "127.0.0.1:0", IdleTimeout: 100 * time.Millisecond}, h, nil)
 	defer p.Close()
 	nobody := listenLoopback(t)
-	s, _ := testKeys(idA, idB, 1, 1, 0, true)
+	s, _ := testKeys(idA, idB, 1, 1, 0)
 	s.Addr = nobody.LocalAddr().(*net.UDPAddr).AddrPort()
 	if err := p.Connect(idB, s); err != nil {
 		t.Fatal(err)
@@ -564,7 +564,7 @@ func TestStaleSessions(t *testing.T) {
 	if err := p.a.Connect(idB, first); !errors.Is(err, ErrStaleSession) {
 		t.Errorf("used keys: %v", err)
 	}
-	old, _ := testKeys(idA, idB, 1, 2, 9, true)
+	old, _ := testKeys(idA, idB, 1, 2, 9)
 	old.Addr = p.b.LocalAddr()
 	if err := p.a.Connect(idB, old); !errors.Is(err, ErrStaleSession) {
 		t.Errorf("older incarnation: %v", err)

@@ -103,7 +103,7 @@ func TestBurstIsDue(t *testing.T) {
 	port, peers := stillPump(t, 2)
 	port.info.receiveBuffer = 1 << 20
 	for i, pe := range peers {
-		key, err := firstKey(bytes.Repeat([]byte{byte(i + 1)}, 32), uint64(i+1), true)
+		key, err := firstKey(bytes.Repeat([]byte{byte(i + 1)}, 32), uint64(i+1))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -176,7 +176,7 @@ func (r *reader) choose(pe *peer, list []opened) *link {
 			v = badIndex
 		case l.phase == phaseGated || l.phase == phaseDead:
 			v = gateShut
-		case o.key == nil || o.key.sealed != (o.h.flags&flagSealed != 0):
+		case o.key == nil:
 			v = badSeal
 		case !l.rcvd.fresh(o.h.number):
 			v = replayed

@@ -33,7 +33,7 @@ func BenchmarkRowAfterPause(b *testing.B) {
 				r := &rowTimer{newBenchHandler(), rows}
 				p := mustPort(b, Config{Self: id, Listen: "127.0.0.1:0"}, r, nil)
 				defer p.Close()
-				at, there := testKeys(1, id, 1, 1, 0, false)
+				at, there := testKeys(1, id, 1, 1, 0)
 				at.Addr, there.Addr = p.LocalAddr(), center.LocalAddr()
 				if err := center.Connect(id, at); err != nil {
 					b.Fatal(err)

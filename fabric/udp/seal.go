@@ -15,47 +15,30 @@ import (
 const hardRekey = 1 << 22
 
 // sealKey is the key of one generation of one direction. Datagrams are sealed and opened without any lock.
-type sealKey struct {
-	*seal.Key
-	sealed bool // else they are authenticated only
-}
+type sealKey struct{ *seal.Key }
 
 // firstKey derives generation 0. The index is the one that the direction's
 // receiver chose: fresh indices give fresh keys.
-func firstKey(secret []byte, index uint64, sealed bool) (*sealKey, error) {
-	info := string(binary.LittleEndian.AppendUint64(nil, index))
-	if sealed {
-		info += " sealed"
-	}
-	k, err := seal.First(secret, "raftdv udp v1 ", info)
-	return &sealKey{k, sealed}, err
+func firstKey(secret []byte, index uint64) (*sealKey, error) {
+	k, err := seal.First(secret, "raftdv udp v2 ", string(binary.LittleEndian.AppendUint64(nil, index)))
+	return &sealKey{k}, err
 }
 
 func (k *sealKey) next() (*sealKey, error) {
 	next, err := k.Next()
-	return &sealKey{next, k.sealed}, err
+	return &sealKey{next}, err
 }
 
-// seal seals the datagram b, whose last tagLen bytes are free, in place.
+// seal encrypts the datagram b in place. The last tagLen bytes of b must be free.
 // scratch spares an allocation.
 func (k *sealKey) seal(b []byte, number uint64, scratch *seal.Nonce) {
-	end := len(b) - tagLen
-	if k.sealed {
-		k.Seal(b[headerLen:headerLen], b[headerLen:end], b[:headerLen], number, scratch)
-		return
-	}
-	k.Seal(b[end:end], nil, b[:end], number, scratch)
+	k.Seal(b[headerLen:headerLen], b[headerLen:len(b)-tagLen], b[:headerLen], number, scratch)
 }
 
-// open verifies the datagram b in place and returns its payload.
+// open authenticates and decrypts the datagram b in place and returns its payload.
 func (k *sealKey) open(b []byte, number uint64, scratch *seal.Nonce) (payload []byte, ok bool) {
 	end := len(b) - tagLen
-	var err error
-	if k.sealed {
-		_, err = k.Open(b[headerLen:headerLen], b[headerLen:], b[:headerLen], number, scratch)
-	} else {
-		_, err = k.Open(nil, b[end:], b[:end], number, scratch)
-	}
+	_, err := k.Open(b[headerLen:headerLen], b[headerLen:], b[:headerLen], number, scratch)
 	return b[headerLen:end:end], err == nil
 }
 

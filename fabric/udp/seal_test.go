@@ -7,22 +7,19 @@ import (
 	"github.com/raftdv/dv/fabric/internal/seal"
 )
 
-func testKey(tb testing.TB, sealed bool) *sealKey {
+func testKey(tb testing.TB) *sealKey {
 	tb.Helper()
-	k, err := firstKey([]byte("a secret of some length"), 7, sealed)
+	k, err := firstKey([]byte("a secret of some length"), 7)
 	if err != nil {
 		tb.Fatal(err)
 	}
 	return k
 }
 
-// sealed makes a datagram.
+// sealedDatagram makes a datagram.
 func sealedDatagram(k *sealKey, number uint64, payload []byte) []byte {
 	b := make([]byte, headerLen, headerLen+len(payload)+tagLen)
 	h := header{index: 7, number: number, gen: byte(k.Generation)}
-	if k.sealed {
-		h.flags |= flagSealed
-	}
 	putHeader(b, &h)
 	b = append(b, payload...)
 	b = append(b, make([]byte, tagLen)...)
@@ -31,32 +28,30 @@ func sealedDatagram(k *sealKey, number uint64, payload []byte) []byte {
 }
 
 func TestSealAndOpen(t *testing.T) {
-	for _, sealed := range []bool{true, false} {
-		k := testKey(t, sealed)
-		payload := []byte("what the peers say to each other")
-		b := sealedDatagram(k, 42, payload)
-		if clear := bytes.Contains(b, payload); clear == sealed {
-			t.Errorf("sealed %v: payload in clear %v", sealed, clear)
-		}
-		for at := range b {
-			for _, bit := range []byte{1, 0x80} {
-				forged := bytes.Clone(b)
-				forged[at] ^= bit
-				if _, ok := k.open(forged, 42, new(seal.Nonce)); ok {
-					t.Fatalf("sealed %v: byte %d altered and it opens", sealed, at)
-				}
+	k := testKey(t)
+	payload := []byte("what the peers say to each other")
+	b := sealedDatagram(k, 42, payload)
+	if bytes.Contains(b, payload) {
+		t.Error("the payload is not encrypted")
+	}
+	for at := range b {
+		for _, bit := range []byte{1, 0x80} {
+			forged := bytes.Clone(b)
+			forged[at] ^= bit
+			if _, ok := k.open(forged, 42, new(seal.Nonce)); ok {
+				t.Fatalf("byte %d altered and it opens", at)
 			}
 		}
-		if _, ok := k.open(bytes.Clone(b), 43, new(seal.Nonce)); ok {
-			t.Error("opens under another packet number")
-		}
-		if _, ok := k.open(bytes.Clone(b[:len(b)-1]), 42, new(seal.Nonce)); ok {
-			t.Error("truncated and it opens")
-		}
-		got, ok := k.open(b, 42, new(seal.Nonce))
-		if !ok || !bytes.Equal(got, payload) {
-			t.Errorf("sealed %v: opened %v as %q", sealed, ok, got)
-		}
+	}
+	if _, ok := k.open(bytes.Clone(b), 43, new(seal.Nonce)); ok {
+		t.Error("opens under another packet number")
+	}
+	if _, ok := k.open(bytes.Clone(b[:len(b)-1]), 42, new(seal.Nonce)); ok {
+		t.Error("truncated and it opens")
+	}
+	got, ok := k.open(b, 42, new(seal.Nonce))
+	if !ok || !bytes.Equal(got, payload) {
+		t.Errorf("opened %v as %q", ok, got)
 	}
 }
 
@@ -64,7 +59,7 @@ func TestSealAndOpen(t *testing.T) {
 // unless it has received an acknowledgment for a packet that was sent protected
 // with keys from the current key phase" (RFC 9001 §6.1).
 func TestKeyGenerations(t *testing.T) {
-	s := sendKeys{cur: testKey(t, true), after: 10}
+	s := sendKeys{cur: testKey(t), after: 10}
 	gen := func(number, acked uint64, any bool) uint64 {
 		k, err := s.use(number, acked, any)
 		if err != nil {
@@ -95,7 +90,7 @@ func TestKeyGenerations(t *testing.T) {
 }
 
 func TestReceiverFollowsGenerations(t *testing.T) {
-	first := testKey(t, true)
+	first := testKey(t)
 	r, err := newRecvKeys(first)
 	if err != nil {
 		t.Fatal(err)

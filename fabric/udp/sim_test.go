@@ -226,7 +226,7 @@ func newSimNode(s *sim, name string, cfg linkConfig) *simNode {
 func simPair(s *sim, f simFaults, edit func(*linkConfig)) (a, b *simNode) {
 	cfg := func(peer fabric.MemberID, send, recv byte) linkConfig {
 		key := func(k byte, index uint64) *sealKey {
-			x, err := firstKey(bytes.Repeat([]byte{k}, 32), index, true)
+			x, err := firstKey(bytes.Repeat([]byte{k}, 32), index)
 			if err != nil {
 				panic(err)
 			}
@@ -261,7 +261,7 @@ func (n *simNode) inputFrom(from netip.AddrPort, b []byte) {
 		return
 	}
 	key := n.l.recvKeys.forGen(h.gen)
-	if key == nil || !n.l.rcvd.fresh(h.number) || key.sealed != (h.flags&flagSealed != 0) {
+	if key == nil || !n.l.rcvd.fresh(h.number) {
 		return
 	}
 	var nonce seal.Nonce

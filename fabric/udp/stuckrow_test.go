@@ -59,7 +59,7 @@ func stuckInRow(t *testing.T, after time.Duration) *rowBlocker {
 		r := newRecorder()
 		ports[id] = mustPort(t, Config{Self: id, Listen: "127.0.0.1:0"}, r, nil)
 		t.Cleanup(func() { ports[id].Close() })
-		at, there := testKeys(1, id, 1, 1, 0, false)
+		at, there := testKeys(1, id, 1, 1, 0)
 		at.Addr, there.Addr = ports[id].LocalAddr(), center.LocalAddr()
 		if err := errors.Join(center.Connect(id, at), ports[id].Connect(1, there)); err != nil {
 			t.Fatal(err)

@@ -13,13 +13,12 @@ import (
 //	offset  size  field
 //	     0     1  magic 'd'
 //	     1     1  version
-//	     2     1  flags: 1 sealed (else authenticated only), 2 acknowledge at once
+//	     2     1  flags: 1 acknowledge at once
 //	     3     1  key generation, modulo 256
 //	     4     8  index: chosen by the receiver, names the session
 //	    12     8  packet number: per session and direction, from 0, never reused
-//	    20     -  payload: chunks
-//	  last    16  AES-GCM tag; the header is associated data, and the payload too
-//	              if it is not sealed
+//	    20     -  payload: chunks, encrypted
+//	  last    16  AES-GCM tag; the header is associated data
 //
 // The nonce is made of the packet number. A receiver answers nothing that does
 // not open.
@@ -47,12 +46,11 @@ const (
 	wireMagic = 'd'
 
 	// WireVersion is the version of the datagrams; no other one is understood. 1 had
-	// rows as they are, 2 no challenges.
-	WireVersion = 3
+	// rows as they are, 2 no challenges, 3 an optional plaintext payload.
+	WireVersion = 4
 
-	flagSealed = 1
-	flagAckNow = 2
-	knownFlags = flagSealed | flagAckNow
+	flagAckNow = 1
+	knownFlags = flagAckNow
 
 	headerLen = 20
 	tagLen    = 16

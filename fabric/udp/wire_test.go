@@ -12,7 +12,7 @@ import (
 // TestWireFormat pins the bytes: a change of them is a change of version.
 func TestWireFormat(t *testing.T) {
 	b := make([]byte, headerLen)
-	putHeader(b, &header{flags: flagSealed | flagAckNow, gen: 3, index: 0x0102030405060708, number: 0x1112131415161718})
+	putHeader(b, &header{flags: flagAckNow, gen: 3, index: 0x0102030405060708, number: 0x1112131415161718})
 	var r received
 	for _, n := range []uint64{0, 1, 2, 5, 6, 9} {
 		r.add(n, 1_000_000)
@@ -26,7 +26,7 @@ func TestWireFormat(t *testing.T) {
 	b = binary.LittleEndian.AppendUint64(append(b, chunkChallenge), 8)
 	b = binary.LittleEndian.AppendUint64(append(b, chunkResponse), 9)
 	b = append(b, chunkClose, chunkPadding)
-	want := "640303030807060504030201" + "1817161514131211" + // header
+	want := "640401030807060504030201" + "1817161514131211" + // header
 		"01" + // ping
 		"02ac020902" + "00" + "0101" + "0102" + // ack: 300 µs, largest 9, two more ranges; 9; 6 and 5; 2 to 0
 		"03010000000000000002000000000000000300000000000000" + "04000000" + // window
@@ -84,9 +84,9 @@ func TestChunksCutShort(t *testing.T) {
 }
 
 func TestParseHeader(t *testing.T) {
-	good := sealedDatagram(testKey(t, true), 5, []byte("payload"))
+	good := sealedDatagram(testKey(t), 5, []byte("payload"))
 	var h header
-	if v := parseHeader(good, &h); v != accepted || h.number != 5 || h.index != 7 || h.flags != flagSealed {
+	if v := parseHeader(good, &h); v != accepted || h.number != 5 || h.index != 7 || h.flags != 0 {
 		t.Fatalf("%v: %+v", v, h)
 	}
 	for name, x := range map[string]struct {

@@ -22,7 +22,6 @@ type cluster struct {
 	dead    map[fabric.MemberID]bool
 	inc     map[fabric.MemberID]uint64
 	cfg     Config
-	sealed  bool
 }
 
 func (c *cluster) start(id fabric.MemberID, h fabric.Handler) {
@@ -44,7 +43,7 @@ func listen(tb testing.TB) net.Listener {
 
 // begin has at begin its half of a session with to.
 func (c *cluster) begin(at, to fabric.MemberID, session uint64) {
-	s := onesided.Session{PeerIncarnation: c.inc[to], Address: c.ports[to].Address().String(), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session), Sealed: c.sealed}
+	s := onesided.Session{PeerIncarnation: c.inc[to], Address: c.ports[to].Address().String(), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].Connect(to, s); err != nil && !errors.Is(err, fabric.ErrClosed) {
 		c.tb.Errorf("connect %s to %s: %v", at, to, err)
 	}
@@ -109,12 +108,12 @@ func (c *cluster) begins(handlers map[fabric.MemberID]fabric.Handler) *fabrictes
 }
 
 // scattered are cards whose writes land in any order.
-func scattered(sealed, early bool) fabrictest.Factory {
+func scattered(early bool) fabrictest.Factory {
 	return fabrictest.Factory{
 		Name: "verbs",
 		New: func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
 			c, all, cards := newCluster(tb, members, handlers, opt), newNICs(1), map[fabric.MemberID]*nic{}
-			all.early, c.sealed = early, sealed
+			all.early = early
 			c.open = func(id fabric.MemberID) (func() (device, error), net.Listener) {
 				cards[id] = &nic{all: all}
 				return cards[id].open, listen(tb)
@@ -126,17 +125,14 @@ func scattered(sealed, early bool) fabrictest.Factory {
 }
 
 // TestConformance runs natively, on cards that promise no more than verbs do.
-func TestConformance(t *testing.T) {
-	t.Run("clear", func(t *testing.T) { fabrictest.Run(t, scattered(false, false)) })
-	t.Run("sealed", func(t *testing.T) { fabrictest.Run(t, scattered(true, false)) })
-}
+func TestConformance(t *testing.T) { fabrictest.Run(t, scattered(false)) }
 
-func TestChurn(t *testing.T) { fabrictest.Churn(t, scattered(true, false)) }
+func TestChurn(t *testing.T) { fabrictest.Churn(t, scattered(false)) }
 
 // TestSuiteFindsPlantedBug: a card that tells of writes before they are there is what a reader would see that goes
 // by the memory instead of completions.
 func TestSuiteFindsPlantedBug(t *testing.T) {
-	f := scattered(false, true)
+	f := scattered(true)
 	f.Patience = 5 * time.Second // waited for in vain
 	found := fabrictest.Violations(t, f, "order/mixed")
 	if len(found) == 0 {

@@ -52,6 +52,6 @@ func frameCost(b *testing.B, open fabrictest.Opener, place string, n int) {
 func openShm(dir string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, func(fabric.MemberID, uint64) error, error) {
 	p, err := shm.New(shm.Config{Dir: dir, Config: onesided.Config{Self: self, Incarnation: incarnation}}, h)
 	return p, func(peer fabric.MemberID, incarnation uint64) error {
-		return p.Connect(peer, onesided.Session{PeerIncarnation: incarnation})
+		return p.Connect(peer, onesided.Session{PeerIncarnation: incarnation, Key: []byte("a key for two processes")})
 	}, err
 }

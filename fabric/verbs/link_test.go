@@ -32,39 +32,37 @@ func (h *told) Row(fabric.MemberID, fabric.Row)            {}
 func (h *told) Resolve([]fabric.Resolution)                {}
 func (h *told) Link(_ fabric.MemberID, s fabric.LinkState) { h.links <- s }
 
-// Nothing of a sealed session can be read on the wire, and nothing that was changed there is delivered.
+// No frame can be read on the wire, and nothing that was changed there is delivered.
 func TestWire(t *testing.T) {
 	secret := []byte("nobody else reads this")
-	for _, sealed := range []bool{false, true} {
-		all, a, b := newNICs(1), newTold(), newTold()
-		handlers := map[fabric.MemberID]fabric.Handler{1: a, 2: b}
-		c := newCluster(t, []fabric.MemberID{1, 2}, handlers, fabrictest.Options{})
-		c.cfg.Config, c.sealed = onesided.Config{MaxFrame: 1 << 16}, sealed
-		c.open = func(fabric.MemberID) (func() (device, error), net.Listener) { return (&nic{all: all}).open, listen(t) }
-		c.begins(handlers)
-		defer c.close()
-		send := func() {
-			if err := c.ports[1].Send([]fabric.Outgoing{{To: []fabric.MemberID{2}, Body: secret}}); err != nil {
-				t.Fatal(err)
-			}
+	all, a, b := newNICs(1), newTold(), newTold()
+	handlers := map[fabric.MemberID]fabric.Handler{1: a, 2: b}
+	c := newCluster(t, []fabric.MemberID{1, 2}, handlers, fabrictest.Options{})
+	c.cfg.Config = onesided.Config{MaxFrame: 1 << 16}
+	c.open = func(fabric.MemberID) (func() (device, error), net.Listener) { return (&nic{all: all}).open, listen(t) }
+	c.begins(handlers)
+	defer c.close()
+	send := func() {
+		if err := c.ports[1].Send([]fabric.Outgoing{{To: []fabric.MemberID{2}, Body: secret}}); err != nil {
+			t.Fatal(err)
 		}
-		<-a.links
-		<-b.links
-		seen := make(chan bool, 1)
-		all.tap(func(line []byte) { seen <- bytes.Contains(line, secret[:10]) })
-		send()
-		if got := <-b.bodies; !bytes.Equal(got, secret) {
-			t.Errorf("got %q", got)
-		}
-		if inClear := <-seen; inClear == sealed {
-			t.Errorf("sealed %v: in clear %v", sealed, inClear)
-		}
-		all.tap(func(line []byte) { line[20] ^= 1; seen <- true }) // a part of the frame's header
-		send()
-		<-seen
-		if s := <-b.links; s.Up || !strings.Contains(s.Err.Error(), onesided.ErrProtocol.Error()) {
-			t.Errorf("sealed %v, a changed frame: %+v", sealed, s)
-		}
+	}
+	<-a.links
+	<-b.links
+	seen := make(chan bool, 1)
+	all.tap(func(line []byte) { seen <- bytes.Contains(line, secret[:10]) })
+	send()
+	if got := <-b.bodies; !bytes.Equal(got, secret) {
+		t.Errorf("got %q", got)
+	}
+	if <-seen {
+		t.Error("the frame is sent in plaintext")
+	}
+	all.tap(func(line []byte) { line[20] ^= 1; seen <- true }) // a part of the frame's header
+	send()
+	<-seen
+	if s := <-b.links; s.Up || !strings.Contains(s.Err.Error(), onesided.ErrProtocol.Error()) {
+		t.Errorf("a changed frame: %+v", s)
 	}
 }
 
@@ -73,7 +71,7 @@ var pair = []fabric.MemberID{1, 2}
 // TestFullCount: a chain may hold as many slots as an immediate can count, and more.
 func TestFullCount(t *testing.T) {
 	a, b := newTold(), newTold()
-	c := scattered(false, false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 3 * maxCount * onesided.DefaultSlotSize, MaxFrame: 1 << 12})
+	c := scattered(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 3 * maxCount * onesided.DefaultSlotSize, MaxFrame: 1 << 12})
 	defer c.Close()
 	<-a.links
 	<-b.links
@@ -107,7 +105,7 @@ func (h *rowCount) Row(_ fabric.MemberID, r fabric.Row) {
 // TestRowsWait: a network that is slow carries the newest row, not all that there were.
 func TestRowsWait(t *testing.T) {
 	a, b := newTold(), &rowCount{told: newTold(), last: make(chan int, 1)}
-	c := scattered(false, false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
+	c := scattered(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
 	defer c.Close()
 	<-a.links
 	<-b.links

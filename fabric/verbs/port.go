@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/internal/seal"
 	"github.com/raftdv/dv/fabric/onesided"
 )
 
@@ -21,6 +22,9 @@ type Port struct {
 // New opens a port. The error lists all faults of the configuration, or says what keeps the device from being used.
 func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	if err := seal.Available(); err != nil {
 		return nil, err
 	}
 	cfg.Config, cfg.Device = cfg.WithDefaults(), cfg.Device.withDefaults()
@@ -44,7 +48,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 }
 
 func newPort(open func() (device, error), l net.Listener, cfg Config, h fabric.Handler) *Port {
-	return &Port{onesided.New(cfg.Config, newMedium(open, l, &cfg), fabric.Capabilities{Name: "verbs"}, h), l.Addr()}
+	return &Port{onesided.New(cfg.Config, newMedium(open, l, &cfg), fabric.Capabilities{Name: "verbs", Sealed: true}, h), l.Addr()}
 }
 
 // Address is where peers meet this member.

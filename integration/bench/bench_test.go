@@ -11,8 +11,8 @@ import (
 // These are for profiles (-cpuprofile, -memprofile): a ratio needs the
 // interleaved runs of RunTransport.
 
-func benchmarkFlood(b *testing.B, sys *system, sealed bool) {
-	g := openBench(b, sys, sealed)
+func benchmarkFlood(b *testing.B, sys *system, https bool) {
+	g := openBench(b, sys, https)
 	f := newFlood(g, testLoad)
 	defer f.close()
 	made := newMaker(g.leader().id, g.followers(), defaultSize, defaultWindow)
@@ -28,8 +28,8 @@ func benchmarkFlood(b *testing.B, sys *system, sealed bool) {
 	b.ReportMetric(float64(b.N*len(g.followers()))/b.Elapsed().Seconds(), "deliveries/s")
 }
 
-func openBench(b *testing.B, sys *system, sealed bool) *group {
-	certs, remove, err := certificates(sealed)
+func openBench(b *testing.B, sys *system, https bool) *group {
+	certs, remove, err := certificates(https)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -44,11 +44,11 @@ func openBench(b *testing.B, sys *system, sealed bool) *group {
 
 // One iteration is one entry to two followers.
 func BenchmarkFlood(b *testing.B) {
-	for _, sealed := range []bool{false, true} {
-		b.Run(sealedName(sealed), func(b *testing.B) {
+	for _, https := range []bool{false, true} {
+		b.Run(schemeName(https), func(b *testing.B) {
 			for _, p := range ports {
-				if p.seals || !sealed {
-					b.Run(p.name, func(b *testing.B) { benchmarkFlood(b, p.make(0), sealed) })
+				if p.hasTLS || !https {
+					b.Run(p.name, func(b *testing.B) { benchmarkFlood(b, p.make(0), https) })
 				}
 			}
 		})

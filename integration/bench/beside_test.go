@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// All that can be named carries messages, clear and sealed, small and larger
+// All that can be named carries messages, over http and https, small and larger
 // than any buffer, and passes the same checks.
 func TestEveryPortCarries(t *testing.T) {
 	certs, remove, err := certificates(true)
@@ -25,10 +25,10 @@ func TestEveryPortCarries(t *testing.T) {
 	}
 	defer remove()
 	for _, p := range ports {
-		for _, c := range (&Config{Ports: []string{p.name}, Members: []int{3}, Sealed: SealedBoth}).cells(0) {
-			t.Run(p.name+"/"+sealedName(c.sealed), func(t *testing.T) {
+		for _, c := range (&Config{Ports: []string{p.name}, Members: []int{3}, Scheme: BothSchemes}).cells(0) {
+			t.Run(p.name+"/"+schemeName(c.https), func(t *testing.T) {
 				tls := certs
-				if !c.sealed {
+				if !c.https {
 					tls = nil
 				}
 				g, err := openGroup(t.Context(), p.make(0), 3, tls)

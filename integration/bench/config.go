@@ -14,11 +14,11 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// The values of Config.Sealed.
+// The values of Config.Scheme.
 const (
-	SealedBoth = "both"
-	Clear      = "clear"
-	Sealed     = "sealed"
+	BothSchemes = "both"
+	HTTP        = "http"
+	HTTPS       = "https"
 )
 
 const (
@@ -36,8 +36,8 @@ type Config struct {
 	Members []int
 	// Size of an entry in bytes.
 	Size int
-	// Sealed: Clear compares over http, Sealed over https, SealedBoth both.
-	Sealed string
+	// Scheme is that of the peer URLs: HTTP, HTTPS or BothSchemes. udp and verbs are encrypted with either.
+	Scheme string
 	// Pairs of measurements for each ratio.
 	Pairs int
 	// Duration of one measurement, the warm-up included.
@@ -46,9 +46,9 @@ type Config struct {
 	Progress func(format string, args ...any)
 }
 
-func defaults(ports []string, sealed string, duration time.Duration) Config {
+func defaults(ports []string, scheme string, duration time.Duration) Config {
 	return Config{
-		Ports: ports, Members: []int{3, 5}, Size: defaultSize, Sealed: sealed, Pairs: 6, Duration: duration, Progress: func(string, ...any) {},
+		Ports: ports, Members: []int{3, 5}, Size: defaultSize, Scheme: scheme, Pairs: 6, Duration: duration, Progress: func(string, ...any) {},
 	}
 }
 
@@ -59,13 +59,13 @@ func (c *Config) faults(known []string, least, most int) (errs []error) {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	all := []string{SealedBoth, Clear, Sealed}
-	bad(!slices.Contains(all, c.Sealed), "sealed=%q is unknown: use %s", c.Sealed, strings.Join(all, ", "))
+	all := []string{BothSchemes, HTTP, HTTPS}
+	bad(!slices.Contains(all, c.Scheme), "scheme=%q is unknown: use %s", c.Scheme, strings.Join(all, ", "))
 	for i, name := range c.Ports {
 		bad(!slices.Contains(known, name), "port %q is unknown here: use any of %s", name, strings.Join(known, ", "))
 		bad(slices.Contains(c.Ports[:i], name), "port %q is named twice: name it once", name)
 		p, ok := findPort(name)
-		bad(ok && c.Sealed == Sealed && !p.seals, "port %q encrypts nothing: use sealed=%s or %s, or leave it out", name, Clear, SealedBoth)
+		bad(ok && c.Scheme == HTTPS && !p.hasTLS, "port %q encrypts nothing: use scheme=%s or %s, or leave it out", name, HTTP, BothSchemes)
 	}
 	for _, n := range c.Members {
 		bad(n < minMembers, "%d members have nobody to send to: use %d or more", n, minMembers)
@@ -80,35 +80,35 @@ func (c *Config) faults(known []string, least, most int) (errs []error) {
 type cell struct {
 	port     port
 	members  int
-	sealed   bool
+	https    bool
 	inFlight int // 0: no raft
 }
 
 func (c cell) String() string {
-	text := fmt.Sprintf("%s, %d members, %s", c.port.name, c.members, sealedName(c.sealed))
+	text := fmt.Sprintf("%s, %d members, %s", c.port.name, c.members, schemeName(c.https))
 	if c.inFlight > 0 {
 		text += fmt.Sprintf(", %d in flight", c.inFlight)
 	}
 	return text
 }
 
-func sealedName(sealed bool) string {
-	if sealed {
-		return Sealed
+func schemeName(https bool) string {
+	if https {
+		return HTTPS
 	}
-	return Clear
+	return HTTP
 }
 
 func (c *Config) cells(inFlight ...int) (cells []cell) {
 	for _, name := range c.Ports {
 		p, _ := findPort(name)
-		for _, sealed := range []bool{false, true} {
-			if sealed && (c.Sealed == Clear || !p.seals) || !sealed && c.Sealed == Sealed {
+		for _, https := range []bool{false, true} {
+			if https && (c.Scheme == HTTP || !p.hasTLS) || !https && c.Scheme == HTTPS {
 				continue
 			}
 			for _, n := range c.Members {
 				for _, k := range inFlight {
-					cells = append(cells, cell{p, n, sealed, k})
+					cells = append(cells, cell{p, n, https, k})
 				}
 			}
 		}
@@ -116,11 +116,11 @@ func (c *Config) cells(inFlight ...int) (cells []cell) {
 	return cells
 }
 
-// each compares all cells, those that are sealed with certificates.
+// each compares all cells, those for https with certificates.
 func (c *Config) each(ctx context.Context, cells []cell, estimate time.Duration, report func(measure.Result), one func(cell, *transport.TLSInfo) (measure.Result, error)) error {
 	run := measure.Run{Progress: c.Progress, Estimate: estimate, Report: report}
 	return measure.Each(ctx, run, cells, func(cell cell) ([]measure.Result, error) {
-		certs, remove, err := certificates(cell.sealed)
+		certs, remove, err := certificates(cell.https)
 		if err != nil {
 			return nil, err
 		}
@@ -130,7 +130,7 @@ func (c *Config) each(ctx context.Context, cells []cell, estimate time.Duration,
 			return nil, err
 		}
 		r.Name = cell.String()
-		r.Setting["port"], r.Setting["members"], r.Setting["sealed"], r.Setting["size"] = cell.port.name, cell.members, cell.sealed, c.Size
+		r.Setting["port"], r.Setting["members"], r.Setting["scheme"], r.Setting["size"] = cell.port.name, cell.members, schemeName(cell.https), c.Size
 		return []measure.Result{r}, nil
 	})
 }

@@ -13,8 +13,8 @@ type port struct {
 	// make returns a new system; spin is for those that can poll.
 	make  func(spin time.Duration) *system
 	spins bool
-	// seals: it can be compared over TLS.
-	seals bool
+	// hasTLS: it can be compared over TLS.
+	hasTLS bool
 	// raft: raft can live on it.
 	raft bool
 	// usual: it is compared when nothing is named, by `transport` and `raft`.
@@ -23,13 +23,13 @@ type port struct {
 
 // ports in the order in which they are listed.
 var ports = []port{
-	{name: raftdv.FabricShm, make: dvPort(raftdv.FabricShm), spins: true, seals: true, raft: true, usual: true, usualRaft: true},
-	{name: raftdv.FabricUDP, make: dvPort(raftdv.FabricUDP), spins: true, seals: true, raft: true, usual: true, usualRaft: true},
-	{name: raftdv.FabricStream, make: dvPort(raftdv.FabricStream), spins: true, seals: true, raft: true, usual: true, usualRaft: true},
-	{name: PortGRPC, make: func(time.Duration) *system { return grpcSystem() }, seals: true, raft: true, usual: true},
-	{name: PortTCP, make: func(time.Duration) *system { return tcpSystem() }, seals: true, raft: true, usual: true},
+	{name: raftdv.FabricShm, make: dvPort(raftdv.FabricShm), spins: true, hasTLS: true, raft: true, usual: true, usualRaft: true},
+	{name: raftdv.FabricUDP, make: dvPort(raftdv.FabricUDP), spins: true, hasTLS: true, raft: true, usual: true, usualRaft: true},
+	{name: raftdv.FabricStream, make: dvPort(raftdv.FabricStream), spins: true, hasTLS: true, raft: true, usual: true, usualRaft: true},
+	{name: PortGRPC, make: func(time.Duration) *system { return grpcSystem() }, hasTLS: true, raft: true, usual: true},
+	{name: PortTCP, make: func(time.Duration) *system { return tcpSystem() }, hasTLS: true, raft: true, usual: true},
 	{name: PortRawUDP, make: func(time.Duration) *system { return rawUDPSystem() }},
-	{name: PortRafthttp, make: func(time.Duration) *system { return stockSystem("rafthttp again") }, spins: true, seals: true, raft: true},
+	{name: PortRafthttp, make: func(time.Duration) *system { return stockSystem("rafthttp again") }, spins: true, hasTLS: true, raft: true},
 }
 
 func dvPort(name string) func(time.Duration) *system {

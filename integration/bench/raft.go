@@ -34,7 +34,7 @@ type RaftConfig struct {
 // DefaultRaft has usual values.
 func DefaultRaft() RaftConfig {
 	usual := portNames(func(p port) bool { return p.usualRaft })
-	return RaftConfig{Config: defaults(usual, Clear, 600*time.Millisecond), InFlight: []int{1, 32}}
+	return RaftConfig{Config: defaults(usual, HTTP, 600*time.Millisecond), InFlight: []int{1, 32}}
 }
 
 // Validate returns all faults at once.
@@ -67,7 +67,7 @@ var RaftMetrics = []measure.Metric{
 }
 
 // RunRaft measures raft groups and calls report for each port, number of
-// members, clear or sealed and number of proposals in flight, as soon as it is
+// members, scheme and number of proposals in flight, as soon as it is
 // known.
 func RunRaft(ctx context.Context, cfg RaftConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {

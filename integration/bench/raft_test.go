@@ -55,10 +55,10 @@ func runRaftTest(t *testing.T, makeSystem func() *system, inFlight int, d time.D
 	return f, err
 }
 
-// Raft commits over every system that says so, clear and sealed.
+// Raft commits over every system that says so, over http and https.
 func TestRaftOverEveryPort(t *testing.T) {
 	cfg := oneRaft(8)
-	cfg.Ports, cfg.Sealed = RaftPorts(), SealedBoth
+	cfg.Ports, cfg.Scheme = RaftPorts(), BothSchemes
 	var got []measure.Result
 	if err := RunRaft(t.Context(), cfg, func(r measure.Result) { got = append(got, r) }); err != nil {
 		t.Fatal(err)
@@ -68,7 +68,7 @@ func TestRaftOverEveryPort(t *testing.T) {
 	}
 	for i, r := range got {
 		name := RaftPorts()[i/2]
-		if r.Setting["port"] != name || r.Setting["sealed"] != (i%2 == 1) || r.Setting["in_flight"] != 8 || r.Setting["size"] != defaultSize || r.Setting["members"] != 3 || len(r.Ratio) != 4 {
+		if r.Setting["port"] != name || r.Setting["scheme"] != schemeName(i%2 == 1) || r.Setting["in_flight"] != 8 || r.Setting["size"] != defaultSize || r.Setting["members"] != 3 || len(r.Ratio) != 4 {
 			t.Errorf("%+v", r)
 		}
 		for _, n := range []measure.Numbers{r.Ours, r.Base} {
@@ -332,11 +332,11 @@ func TestRaftConfigListsAllFaults(t *testing.T) {
 		t.Errorf("the default run takes %v", d)
 	}
 	err := RaftConfig{
-		Config{Ports: []string{"pigeon", PortRawUDP, PortTCP, PortTCP}, Members: []int{1}, Size: 3, Sealed: "wax", Pairs: -1, Duration: -1}, []int{0, maxInFlight + 1},
+		Config{Ports: []string{"pigeon", PortRawUDP, PortTCP, PortTCP}, Members: []int{1}, Size: 3, Scheme: "wax", Pairs: -1, Duration: -1}, []int{0, maxInFlight + 1},
 	}.Validate()
 	for _, want := range []string{
 		`"pigeon" is unknown here: use any of shm, udp, stream, grpc, tcp, rafthttp`, `"rawudp" is unknown here`, `"tcp" is named twice`,
-		"1 members", "0 proposals", "16385 proposals", "3 bytes", `"wax" is unknown: use both, clear, sealed`, "-1 pairs", "the duration -1ns",
+		"1 members", "0 proposals", "16385 proposals", "3 bytes", `"wax" is unknown: use both, http, https`, "-1 pairs", "the duration -1ns",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("nothing about %s in: %v", want, err)

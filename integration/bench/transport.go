@@ -39,7 +39,7 @@ type TransportConfig struct {
 // DefaultTransport has usual values.
 func DefaultTransport() TransportConfig {
 	usual := portNames(func(p port) bool { return p.usual })
-	return TransportConfig{Config: defaults(usual, SealedBoth, 400*time.Millisecond), Window: defaultWindow, Spin: defaultSpin}
+	return TransportConfig{Config: defaults(usual, BothSchemes, 400*time.Millisecond), Window: defaultWindow, Spin: defaultSpin}
 }
 
 // Validate returns all faults at once.
@@ -86,7 +86,7 @@ var TransportMetrics = []measure.Metric{
 }
 
 // RunTransport measures and calls report for each port, number of members and
-// clear or sealed, as soon as it is known.
+// scheme, as soon as it is known.
 func RunTransport(ctx context.Context, cfg TransportConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err

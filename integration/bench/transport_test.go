@@ -18,7 +18,7 @@ var testLoad = DefaultTransport().load()
 // short is long enough to see whether it works, not to compare.
 func short(ports ...string) TransportConfig {
 	cfg := DefaultTransport()
-	cfg.Ports, cfg.Members, cfg.Sealed, cfg.Pairs, cfg.Duration = ports, []int{3}, Clear, 3, 60*time.Millisecond
+	cfg.Ports, cfg.Members, cfg.Scheme, cfg.Pairs, cfg.Duration = ports, []int{3}, HTTP, 3, 60*time.Millisecond
 	return cfg
 }
 
@@ -86,7 +86,7 @@ func TestSlowAgainstStock(t *testing.T) {
 	}
 }
 
-func TestSealedUsesTLS(t *testing.T) {
+func TestHTTPSUsesTLS(t *testing.T) {
 	certs, remove, err := certificates(true)
 	if err != nil {
 		t.Fatal(err)
@@ -115,13 +115,13 @@ func TestSealedUsesTLS(t *testing.T) {
 	defer cancel()
 	alone.members = []*member{stranger}
 	if err := alone.waitReady(ctx); err == nil {
-		t.Error("a peer without TLS connected to a sealed group")
+		t.Error("a peer without TLS connected to a group with TLS")
 	}
 }
 
 func TestRunTransport(t *testing.T) {
 	cfg := short(PortRafthttp)
-	cfg.Members, cfg.Sealed, cfg.Pairs = []int{2, 3}, SealedBoth, 1
+	cfg.Members, cfg.Scheme, cfg.Pairs = []int{2, 3}, BothSchemes, 1
 	var said []string
 	cfg.Progress = func(format string, _ ...any) { said = append(said, format) }
 	var got []string
@@ -166,7 +166,7 @@ func TestTransportConfigListsAllFaults(t *testing.T) {
 	if err := DefaultTransport().Validate(); err != nil {
 		t.Errorf("the defaults: %v", err)
 	}
-	err := TransportConfig{Config: Config{Ports: []string{"pigeon"}, Members: []int{1}, Size: 3, Sealed: "wax", Pairs: -1, Duration: -1}, Window: 1}.Validate()
+	err := TransportConfig{Config: Config{Ports: []string{"pigeon"}, Members: []int{1}, Size: 3, Scheme: "wax", Pairs: -1, Duration: -1}, Window: 1}.Validate()
 	for _, want := range []string{`"pigeon" is unknown`, "1 members", "3 bytes", `"wax"`, "window of 1", "-1 pairs", "the duration -1ns", "spinning for 0s"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("nothing about %s in: %v", want, err)

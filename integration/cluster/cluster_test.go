@@ -419,9 +419,9 @@ func TestMoveToTLS(t *testing.T) {
 	}
 	for _, m := range c.Members() {
 		var s raftdv.State
-		within(t, m.Name+" reaches all others by udp, sealed", func() bool {
+		within(t, m.Name+" reaches all others by udp, with peer TLS", func() bool {
 			s = transportOf(t, m)
-			return len(s.Peers) == 2 && !slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return p.Route != raftdv.FabricUDP || !p.Sealed })
+			return len(s.Peers) == 2 && !slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return p.Route != raftdv.FabricUDP || !p.TLS })
 		})
 		if n := count(t, m); n != 6 {
 			t.Errorf("%s has %d keys, want 6", m.Name, n)

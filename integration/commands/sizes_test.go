@@ -46,7 +46,7 @@ var sizes = []size{
 	{of: "make demo DEMO=--beside", long: true},
 	{of: "make demo", add: "DEMO+=--load=1s"},
 	{of: "make demo-links", add: "DEMO+=--load=2s", root: true},
-	{of: "make bench", add: "BENCH=--members=2 BENCH+=--pairs=1 BENCH+=--duration=100ms BENCH+=--sealed=clear"},
+	{of: "make bench", add: "BENCH=--members=2 BENCH+=--pairs=1 BENCH+=--duration=100ms BENCH+=--scheme=http"},
 	{of: "make bench-raft", add: "BENCH=--members=3 BENCH+=--pairs=1 BENCH+=--duration=500ms BENCH+=--in-flight=1"},
 	{of: "make bench-etcd", add: "BENCH=--members=3 BENCH+=--pairs=1 BENCH+=--duration=500ms BENCH+=--clients=1", long: true},
 	{of: "make bench-latency", add: "BENCH=--members=3 BENCH+=--rtt=2ms BENCH+=--pairs=1 BENCH+=--assert=false BENCH+=--results=", root: true},
@@ -110,7 +110,7 @@ var sizes = []size{
 	{of: "raftdv storm replay"},
 	{of: "raftdv storm", add: "docs/examples/three-rounds.yaml --shard=712/2000"}, // has the trial that is replayed
 
-	{of: "raftdv bench transport", add: "--members=2 --pairs=1 --duration=100ms --sealed?=clear"},
+	{of: "raftdv bench transport", add: "--members=2 --pairs=1 --duration=100ms --scheme?=http"},
 	{of: "raftdv bench raft", add: "--members=3 --pairs=1 --duration=500ms --in-flight=1"},
 	{of: "raftdv bench --help"},
 	{of: "raftdv bench etcd --namespaces", add: "--members=3 --pairs=1 --turns=1 --duration=500ms --clients=1", root: true},

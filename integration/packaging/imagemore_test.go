@@ -80,8 +80,8 @@ func testMember(t *testing.T, r *rig) {
 	allBy(t, members, "udp")
 	for _, m := range members {
 		s, err := m.State(t.Context())
-		if err != nil || slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return !p.Sealed }) {
-			t.Errorf("%s: %v: not sealed: %+v", m.Name, err, s.Peers)
+		if err != nil || slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return !p.TLS }) {
+			t.Errorf("%s: %v: no peer TLS: %+v", m.Name, err, s.Peers)
 		}
 	}
 	stopAll(t, members)

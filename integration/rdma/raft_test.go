@@ -14,7 +14,7 @@ import (
 // TestRaftGroup: three members, each on a device of its own, apply the same entries, and every one that was acknowledged once.
 func TestRaftGroup(t *testing.T) {
 	cfg := bench.DefaultRaft()
-	cfg.Ports, cfg.Members, cfg.InFlight, cfg.Sealed = []string{raftdv.FabricVerbs}, []int{3}, []int{8}, bench.SealedBoth
+	cfg.Ports, cfg.Members, cfg.InFlight, cfg.Scheme = []string{raftdv.FabricVerbs}, []int{3}, []int{8}, bench.BothSchemes
 	cfg.Pairs, cfg.Duration, cfg.Progress = 1, 3*time.Second, t.Logf
 	if err := bench.RunRaft(t.Context(), cfg, func(r measure.Result) { t.Logf("%s: %v", r.Name, r.Ours) }); err != nil {
 		t.Fatal(err)

@@ -42,6 +42,7 @@ func able() *machine {
 		cores: 4,
 		load:  func() (float64, error) { return 0.5, nil },
 		syncs: func() error { return nil },
+		gcm:   func() (_, _ error) { return nil, nil },
 	}
 }
 
@@ -68,6 +69,10 @@ var breaks = map[string]struct{ no, odd func(*machine) }{
 	peerUser: {
 		func(m *machine) { m.uid = 8 },
 		func(m *machine) { m.peerUser = func() (int, error) { return 0, unix.EMFILE } },
+	},
+	aesGCM: {
+		func(m *machine) { m.gcm = func() (_, _ error) { return errors.ErrUnsupported, nil } },
+		func(m *machine) { m.gcm = func() (_, _ error) { return nil, errOdd } },
 	},
 	rdmaDevice: {
 		func(m *machine) { m.files = fstest.MapFS{} },

@@ -11,6 +11,7 @@ const (
 	freeCore    = "free-core"
 	sharedMem   = "shared-memory"
 	peerUser    = "peer-user"
+	aesGCM      = "aes-gcm"
 	rdmaDevice  = "rdma-device"
 	rdmaAccess  = "rdma-access"
 	rdmaPort    = "rdma-port"
@@ -22,9 +23,9 @@ const (
 // fabrics lists them by name, with what they need and what they are better with.
 var fabrics = []fabric{
 	{name: "stream", needs: []string{tcpLoopback}},
-	{name: "udp", needs: []string{udpSocket}, likes: []string{udpSegment, udpGRO, udpBuffers, pathMTU, freeCore}},
+	{name: "udp", needs: []string{udpSocket, aesGCM}, likes: []string{udpSegment, udpGRO, udpBuffers, pathMTU, freeCore}},
 	{name: "shm", needs: []string{sharedMem, peerUser}, likes: []string{freeCore}},
-	{name: "verbs", needs: []string{rdmaDevice, rdmaAccess, rdmaPort, rdmaGID, lockedMem}, likes: []string{freeCore}},
+	{name: "verbs", needs: []string{rdmaDevice, rdmaAccess, rdmaPort, rdmaGID, lockedMem, aesGCM}, likes: []string{freeCore}},
 }
 
 // after has questions that make sense only where another one was answered with yes.

@@ -1,6 +1,8 @@
 package doctor
 
 import (
+	"crypto/aes"
+	"crypto/cipher"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -29,13 +31,14 @@ type machine struct {
 	cores    int
 	load     func() (float64, error)
 	syncs    func() error // can be watched
+	gcm      func() (refused, err error)
 }
 
 func thisMachine() *machine {
 	return &machine{
 		option: setOption, buffer: receiveBuffer, exchange: exchange, memory: shareMemory, peerUser: ownPeerUser, uid: os.Getuid(),
 		files: os.DirFS("/"), access: func(name string) error { return unix.Access(name, unix.R_OK|unix.W_OK) }, locked: lockable,
-		cores: runtime.GOMAXPROCS(0), load: loadAverage, syncs: fsync.Probe,
+		cores: runtime.GOMAXPROCS(0), load: loadAverage, syncs: fsync.Probe, gcm: tryGCM,
 	}
 }
 
@@ -66,6 +69,8 @@ var probes = []probe{
 		"run Linux 3.17 or newer, and allow memfd_create in the seccomp profile"},
 	{peerUser, "the user behind a unix socket (SO_PEERCRED)", askPeerUser,
 		"let members of one host run in one user namespace, as one user"},
+	{aesGCM, "encryption by AES-GCM with counter nonces", askGCM,
+		"nothing, if you need GODEBUG=fips140=only: then members use stream, and shm on one host"},
 	{rdmaDevice, "a network card for RDMA", askDevice,
 		"nothing, unless you want RDMA: then load the card's driver"},
 	{rdmaAccess, "the right to use it (/dev/infiniband/uverbs*)", askAccess,
@@ -114,6 +119,24 @@ func askPeerUser(m *machine) (bool, string, error) {
 		return worked(err)
 	}
 	return uid == m.uid, fmt.Sprintf("user %d at both ends: %v", m.uid, uid == m.uid), nil
+}
+
+func askGCM(m *machine) (bool, string, error) {
+	refused, err := m.gcm()
+	if refused != nil {
+		return false, refused.Error(), nil
+	}
+	return err == nil, "", err
+}
+
+// tryGCM makes the cipher that udp and verbs encrypt with. Go refuses that in FIPS 140-only mode.
+func tryGCM() (refused, err error) {
+	block, err := aes.NewCipher(make([]byte, 16))
+	if err != nil {
+		return nil, err
+	}
+	_, refused = cipher.NewGCM(block)
+	return refused, nil
 }
 
 func askSyncs(m *machine) (bool, string, error) {

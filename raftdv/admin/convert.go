@@ -121,7 +121,7 @@ func toElections(m *adminpb.ElectionStatus) *raftdv.ElectionState {
 func fromPeer(p *raftdv.PeerState) *adminpb.PeerStatus {
 	m := &adminpb.PeerStatus{
 		Member: p.Member, Urls: p.URLs, Route: p.Route, Paused: p.Paused, Incarnation: p.Incarnation, Wire: int32(p.Wire),
-		Features: p.Features, Proven: p.Proven, Sealed: p.Sealed, DialError: p.DialError, SessionError: p.SessionError,
+		Features: p.Features, Proven: p.Proven, Tls: p.TLS, DialError: p.DialError, SessionError: p.SessionError,
 		Suspected: p.Suspected, SuspectAfterMs: p.SuspectAfter, ElectionMode: p.ElectionMode,
 		Linked: p.Linked, Relay: p.Relay, RelayError: p.RelayError,
 	}
@@ -183,7 +183,7 @@ func ToState(m *adminpb.MemberStatus) raftdv.State {
 func toPeer(m *adminpb.PeerStatus) raftdv.PeerState {
 	p := raftdv.PeerState{
 		Member: m.GetMember(), URLs: list(m.GetUrls()), Route: m.GetRoute(), ActiveSince: toTime(m.GetActiveSince()), Paused: m.GetPaused(),
-		Incarnation: m.GetIncarnation(), Wire: int(m.GetWire()), Features: m.GetFeatures(), Proven: m.GetProven(), Sealed: m.GetSealed(),
+		Incarnation: m.GetIncarnation(), Wire: int(m.GetWire()), Features: m.GetFeatures(), Proven: m.GetProven(), TLS: m.GetTls(),
 		DialError: m.GetDialError(), SessionError: m.GetSessionError(), Links: []raftdv.PeerLinkState{},
 		Suspected: m.GetSuspected(), SuspectAfter: m.GetSuspectAfterMs(), ElectionMode: m.GetElectionMode(),
 		Linked: m.GetLinked(), Relay: m.GetRelay(), RelayError: m.GetRelayError(),

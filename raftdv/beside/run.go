@@ -106,6 +106,9 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer r.links.close()
+	if r.links.files().Empty() {
+		r.Logger.Warn("the member has no peer certificate, so observers cannot authenticate each other: let only members reach this UDP port, even in a service mesh", zap.Stringer("udp", at))
+	}
 	if r.Metrics != nil { // before the member is met: an alert has to see that it never is
 		if err := r.Metrics.Register(prometheus.CollectorFunc(r.collect)); err != nil {
 			return err

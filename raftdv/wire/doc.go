@@ -11,6 +11,6 @@ package wire
 
 // VersionMin and VersionMax are the versions of the protocol between members that are spoken here.
 const (
-	VersionMin = 1
-	VersionMax = 1
+	VersionMin = 2
+	VersionMax = 2
 )

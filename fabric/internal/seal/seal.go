@@ -3,9 +3,11 @@ package seal
 import (
 	"crypto/aes"
 	"crypto/cipher"
+	"crypto/fips140"
 	"crypto/hkdf"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 )
 
@@ -15,6 +17,17 @@ const (
 	// Overhead is what sealing adds in bytes.
 	Overhead = 16
 )
+
+// ErrFIPS reports that Go runs in FIPS 140-only mode, where it allows AES-GCM only with nonces that it chooses itself.
+var ErrFIPS = errors.New("GODEBUG=fips140=only forbids AES-GCM with counter nonces, which this fabric encrypts with: use the stream fabric")
+
+// Available returns nil if keys can be made in this process, and otherwise ErrFIPS.
+func Available() error {
+	if fips140.Enforced() {
+		return ErrFIPS
+	}
+	return nil
+}
 
 // Key is that of one generation of one direction. It is immutable, and may be used concurrently.
 type Key struct {

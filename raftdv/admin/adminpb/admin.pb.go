@@ -1294,7 +1294,7 @@ type PeerStatus struct {
 	// Whoever receives our frames has shown that it owns the peer URL.
 	Proven bool `protobuf:"varint,9,opt,name=proven,proto3" json:"proven,omitempty"`
 	// The control stream runs over TLS.
-	Sealed bool `protobuf:"varint,10,opt,name=sealed,proto3" json:"sealed,omitempty"`
+	Tls bool `protobuf:"varint,10,opt,name=tls,proto3" json:"tls,omitempty"`
 	// Why there is no control stream to the peer's URL.
 	DialError string `protobuf:"bytes,11,opt,name=dial_error,json=dialError,proto3" json:"dial_error,omitempty"`
 	// Why udp, shm or verbs has no session with this peer.
@@ -1409,9 +1409,9 @@ func (x *PeerStatus) GetProven() bool {
 	return false
 }
 
-func (x *PeerStatus) GetSealed() bool {
+func (x *PeerStatus) GetTls() bool {
 	if x != nil {
-		return x.Sealed
+		return x.Tls
 	}
 	return false
 }
@@ -2624,7 +2624,7 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tmax_frame\x18\x03 \x01(\x03R\bmaxFrame\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xd4\x04\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xce\x04\n" +
 	"\n" +
 	"PeerStatus\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12\x12\n" +
@@ -2635,9 +2635,9 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\vincarnation\x18\x06 \x01(\x04R\vincarnation\x12\x12\n" +
 	"\x04wire\x18\a \x01(\x05R\x04wire\x12\x1a\n" +
 	"\bfeatures\x18\b \x03(\tR\bfeatures\x12\x16\n" +
-	"\x06proven\x18\t \x01(\bR\x06proven\x12\x16\n" +
-	"\x06sealed\x18\n" +
-	" \x01(\bR\x06sealed\x12\x1d\n" +
+	"\x06proven\x18\t \x01(\bR\x06proven\x12\x10\n" +
+	"\x03tls\x18\n" +
+	" \x01(\bR\x03tls\x12\x1d\n" +
 	"\n" +
 	"dial_error\x18\v \x01(\tR\tdialError\x12#\n" +
 	"\rsession_error\x18\f \x01(\tR\fsessionError\x12+\n" +

@@ -37,10 +37,12 @@
 //     Connections and keys that exist are replaced when the peer answers under a new URL.
 //   - The peer's process is the one that answers under its URL, whatever number it has. A newer one
 //     that has only dialled here is forgotten then.
-//   - Keys of udp, shm and verbs mix two secrets. One is the key exchange (X25519) on the control stream that the
+//   - Keys of udp, shm and verbs mix two secrets. One is the key exchange (ECDH, P-256) on the control stream that the
 //     lower id dialled, bound to the TLS session of that stream. The other is the token that the higher id
 //     sent when it dialled the lower one. If only one of the two streams has TLS, it is that one and the
 //     other dial's token. If the TLS session cannot be bound, there are no keys.
+//   - Without TLS the keys are as safe as the control streams: they are secret from an eavesdropper, and from an
+//     active attacker too if a service mesh or a VPN protects the peer URLs.
 //
 // # Other answers
 //

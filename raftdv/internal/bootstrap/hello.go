@@ -53,7 +53,7 @@ type hello struct {
 	WireMax     int     `json:"wire_max"`
 	Features    Feature `json:"features"`
 	Require     Feature `json:"require,omitempty"`
-	// Key is an ephemeral X25519 public key.
+	// Key is an ephemeral P-256 public key.
 	Key []byte `json:"key"`
 	// Token is the dialler's secret for the member that it dials: whoever has
 	// it was reached under that member's peer URL.
@@ -137,7 +137,7 @@ func parseHello(text string, cluster, peer, self types.ID) (*hello, error) {
 			ErrWireVersion, peer, h.WireMin, h.WireMax, WireMin, WireMax)
 	case h.Require&^AllFeatures != 0:
 		return nil, fmt.Errorf("%w: member %s requires bits %#x: upgrade this member", ErrFeature, peer, uint64(h.Require&^AllFeatures))
-	case h.Incarnation == 0 || len(h.Key) != keyLen || len(h.Instance) != 16:
+	case h.Incarnation == 0 || len(h.Key) != publicKeyLen || len(h.Instance) != 16:
 		return nil, fmt.Errorf("%w: hello of member %s is incomplete", ErrIdentity, peer)
 	}
 	return h, nil

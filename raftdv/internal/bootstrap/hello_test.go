@@ -3,7 +3,6 @@ package bootstrap
 import (
 	"bytes"
 	"crypto/ecdh"
-	"crypto/rand"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -16,7 +15,7 @@ import (
 
 func goodHello(t *testing.T) *hello {
 	t.Helper()
-	priv, err := ecdh.X25519().GenerateKey(rand.Reader)
+	priv, err := newKey()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,8 +113,8 @@ func TestProofNamesEverything(t *testing.T) {
 }
 
 func TestSessionsAgree(t *testing.T) {
-	a, _ := ecdh.X25519().GenerateKey(rand.Reader)
-	b, _ := ecdh.X25519().GenerateKey(rand.Reader)
+	a, _ := newKey()
+	b, _ := newKey()
 	exporter, token := randomBytes(keyLen), randomBytes(tokenLen)
 	derive := func(own *ecdh.PrivateKey, peer *ecdh.PublicKey, exporter, token []byte, self, other types.ID) Keys {
 		t.Helper()
@@ -144,8 +143,24 @@ func TestSessionsAgree(t *testing.T) {
 	if k := derive(a, b.PublicKey(), randomBytes(keyLen), token, 1, 2); bytes.Equal(k.Send, ka.Send) {
 		t.Error("the keys do not depend on the exporter")
 	}
-	if _, err := streamSecret(a, make([]byte, keyLen), nil, "", ""); err == nil {
-		t.Error("the all-zero key of a peer was accepted")
+	if _, err := streamSecret(a, append([]byte{4}, make([]byte, publicKeyLen-1)...), nil, "", ""); err == nil {
+		t.Error("a key that is not on the curve was accepted")
+	}
+}
+
+// While a cluster moves to TLS, only one of the two control streams may have it. Both members must take their keys from that one.
+func TestKeysComeFromStreamWithTLS(t *testing.T) {
+	for _, self := range []types.ID{1, 3} {
+		for _, dialled := range []bool{false, true} {
+			p := &Peer{
+				l: &Local{cfg: Config{ID: self}}, id: 2, token: randomBytes(tokenLen), theirs: issuedToken{randomBytes(tokenLen), 5},
+				in:  &controlStream{theirs: goodHello(t), sealed: dialled},
+				out: &controlStream{theirs: goodHello(t), sealed: !dialled, proven: true},
+			}
+			if s := p.Agreed().stream; s == nil || !s.sealed {
+				t.Errorf("member %s, TLS on the stream that it dialled: %v: the keys are not of the stream with TLS", self, dialled)
+			}
+		}
 	}
 }
 

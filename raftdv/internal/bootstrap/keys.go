@@ -36,11 +36,11 @@ func proof(token []byte, from, to, fromIncarnation, toIncarnation uint64, key []
 	return mac.Sum(nil)
 }
 
-// streamSecret is what the two ends of one control stream share: an X25519
+// streamSecret is what the two ends of one control stream share: an ECDH
 // agreement and, under TLS, the exporter of that very connection, which ties
 // the secret to the certificates that it was checked with.
 func streamSecret(own *ecdh.PrivateKey, peerKey, exporter []byte, request, answer string) ([]byte, error) {
-	pub, err := ecdh.X25519().NewPublicKey(peerKey)
+	pub, err := curve.NewPublicKey(peerKey)
 	if err != nil {
 		return nil, fmt.Errorf("peer's session key: %w", err)
 	}
@@ -95,9 +95,7 @@ type Agreed struct {
 type Session struct {
 	// Incarnation is the peer's.
 	Incarnation uint64
-	// Sealed: the control stream has TLS.
-	Sealed bool
-	Offer  Offer // the peer's
+	Offer       Offer // the peer's
 	// Host is that of the URL that the peer was reached by.
 	Host string
 	Keys
@@ -116,12 +114,12 @@ func (a Agreed) Session(fabric string) (Session, error) {
 		return Session{}, errNotOffered
 	}
 	keys, err := deriveKeys(s.secret, []byte(a.token), fabric, types.ID(s.theirs.To), types.ID(s.theirs.From))
-	return Session{Incarnation: s.theirs.Incarnation, Sealed: s.sealed, Offer: offer, Host: a.url.Hostname(), Keys: keys}, err
+	return Session{Incarnation: s.theirs.Incarnation, Offer: offer, Host: a.url.Hostname(), Keys: keys}, err
 }
 
 // Agreed returns the zero value while not all of it is there. The stream is that which the lower
-// id dialled; but while a cluster moves to TLS only one of the two may have it, and what goes that
-// way must not go in clear.
+// id dialled; but while a cluster moves to TLS only one of the two may have it, and the keys
+// must then be bound to that one.
 func (p *Peer) Agreed() Agreed {
 	p.mu.Lock()
 	defer p.mu.Unlock()

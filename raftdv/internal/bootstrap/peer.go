@@ -304,7 +304,7 @@ func (p *Peer) hears(s *controlStream) error {
 	}
 	p.h.Connected(true)
 	p.lg.Info("established control stream with peer", zap.Uint64("remote-incarnation", s.theirs.Incarnation),
-		zap.Int("wire-version", s.theirs.wireVersion()), zap.Bool("sealed", s.sealed))
+		zap.Int("wire-version", s.theirs.wireVersion()), zap.Bool("tls", s.sealed))
 	return nil
 }
 
@@ -399,8 +399,8 @@ type State struct {
 	Wire int
 	// Proven: who receives this member's frames showed that it was reached under the peer's URL.
 	Proven bool
-	// Sealed: the control streams run over TLS.
-	Sealed bool
+	// TLS reports whether both control streams run over TLS.
+	TLS bool
 	// DialError is why there is no control stream to the peer's URL, "" if there is one.
 	DialError string
 	// Relay is who connects the two members, 0 if nobody does, and RelayError why the last relay
@@ -422,7 +422,7 @@ func (p *Peer) State() (s State) {
 	defer p.mu.Unlock()
 	s.DialError = p.dialErr
 	if p.in != nil {
-		s.Wire, s.Sealed = p.in.theirs.wireVersion(), p.in.sealed && (p.out == nil || p.out.sealed)
+		s.Wire, s.TLS = p.in.theirs.wireVersion(), p.in.sealed && (p.out == nil || p.out.sealed)
 	}
 	return s
 }

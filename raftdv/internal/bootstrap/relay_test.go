@@ -7,9 +7,13 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
 )
@@ -41,6 +45,21 @@ func TestRelay(t *testing.T) {
 		b.peer(a.id).LinkChanged()
 		return c.Tunnels().Open == 0 && !a.peer(b.id).Relayed()
 	})
+}
+
+// An HTTP proxy may be what encrypts the peer connections, so a relay must not connect past it.
+func TestRelayDoesNotBypassProxy(t *testing.T) {
+	m, far := newMember(t, 1, options{}), silence(t)
+	p := m.NewPeer(2, types.MustNewURLs([]string{"http://" + far.Addr().String()}), new(knowledge))
+	conn, err := p.connect(t.Context())
+	if err != nil {
+		t.Fatalf("without a proxy: %v", err)
+	}
+	conn.Close()
+	m.dialer.Proxy = http.ProxyURL(&url.URL{Scheme: "http", Host: "127.0.0.1:1"})
+	if _, err := p.connect(t.Context()); err == nil || !strings.Contains(err.Error(), "HTTP proxy") {
+		t.Errorf("with a proxy: got %v, want a refusal", err)
+	}
 }
 
 // TestHangUpOnlyWhatIsSilent: a control stream that says nothing any more is hung up. One that works is left alone, and a

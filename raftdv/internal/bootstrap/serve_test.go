@@ -149,7 +149,7 @@ func TestProofIsForOneKey(t *testing.T) {
 		}
 		return dialRaw(t, a, b.id, func(_ *http.Request, own *hello) {
 			if *own = *h; key {
-				own.Key = randomBytes(keyLen)
+				own.Key = randomBytes(publicKeyLen)
 			}
 		}).StatusCode
 	}

@@ -93,8 +93,14 @@ func (s *controlStream) session() stream.Session {
 	}
 }
 
+// curve is that of the key exchange. Unlike X25519, P-256 is allowed in FIPS 140-only mode.
+var curve = ecdh.P256()
+
+// publicKeyLen is the length of an uncompressed point of curve.
+const publicKeyLen = 65
+
 func newKey() (*ecdh.PrivateKey, error) {
-	priv, err := ecdh.X25519().GenerateKey(rand.Reader)
+	priv, err := curve.GenerateKey(rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("session key: %w", err)
 	}

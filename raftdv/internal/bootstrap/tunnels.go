@@ -215,6 +215,10 @@ func (p *Peer) connect(ctx context.Context) (net.Conn, error) {
 	if err := relayable(&u); err != nil {
 		return nil, err
 	}
+	if proxy, err := p.l.dialer.Proxy(&http.Request{URL: &u}); err != nil || proxy != nil {
+		// The proxy may be what encrypts the traffic between members.
+		return nil, fmt.Errorf("peer URL %s is reached through an HTTP proxy, which a relay must not bypass: use peer TLS, or name the members in NO_PROXY", u.Redacted())
+	}
 	var d net.Dialer
 	if local := p.l.cfg.TLS.LocalAddr; local != "" {
 		a, err := net.ResolveTCPAddr("tcp", net.JoinHostPort(local, "0"))

@@ -35,14 +35,17 @@ func OpenUDP(cfg Config, h fabric.Handler) (Port, error) {
 			Self: cfg.Self, Listen: addr, Priority: cfg.UDPPriority,
 			TicketTimeout: cfg.TicketTimeout, Spin: max(cfg.Spin, 0), RowInterval: cfg.RowInterval,
 		}, h)
-		if errors.Is(err, udp.ErrPriority) {
+		switch {
+		case errors.Is(err, udp.ErrPriority):
+			refused = fmt.Errorf("--dv-udp-priority: %w", err)
+		case errors.Is(err, udp.ErrFIPS):
 			refused = err
 		}
 		return port, err
 	}
 	port, err := cfg.bindUDP(open)
 	if refused != nil {
-		return nil, fmt.Errorf("--dv-udp-priority: %w", refused)
+		return nil, refused
 	}
 	if err != nil {
 		return nil, err
@@ -97,7 +100,7 @@ func (s *udpPort) Connect(ctx context.Context, peer fabric.MemberID, with bootst
 	}
 	return s.Port.Connect(peer, udp.Session{
 		Addr: addr, PeerIncarnation: with.Incarnation, SendKey: with.Send, RecvKey: with.Recv,
-		SendIndex: with.SendIndex, RecvIndex: with.RecvIndex, Sealed: with.Sealed,
+		SendIndex: with.SendIndex, RecvIndex: with.RecvIndex,
 	})
 }
 

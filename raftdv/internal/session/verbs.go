@@ -66,5 +66,5 @@ func (s *verbsPort) Connect(ctx context.Context, peer fabric.MemberID, with boot
 	if s.cfg.Self < peer {
 		key = with.Send
 	}
-	return s.Port.Connect(peer, onesided.Session{PeerIncarnation: with.Incarnation, Address: addr.String(), Key: key, Sealed: with.Sealed})
+	return s.Port.Connect(peer, onesided.Session{PeerIncarnation: with.Incarnation, Address: addr.String(), Key: key})
 }

@@ -14,9 +14,9 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// What is compared as sealed must be sealed on both systems: whoever speaks
+// What is compared over https must use TLS on both systems: whoever speaks
 // without TLS, or has no certificate, is not heard.
-func TestSealedRefusesStrangers(t *testing.T) {
+func TestHTTPSRefusesStrangers(t *testing.T) {
 	certs, remove, err := certificates(true)
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func TestSealedRefusesStrangers(t *testing.T) {
 			}
 			c.Close()
 		}
-		plain := unsealed(t, makeSystem)
+		plain := withoutTLS(t, makeSystem)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if c, err := plain.dial(ctx, addr); err == nil {
@@ -75,7 +75,7 @@ func TestSealedRefusesStrangers(t *testing.T) {
 }
 
 // The control: without TLS anybody is heard.
-func TestClearHearsStrangers(t *testing.T) {
+func TestHTTPHearsStrangers(t *testing.T) {
 	g := openTest(t, tcpSystem(), 2)
 	came := make(chan struct{}, 1)
 	m := g.members[1]
@@ -104,8 +104,8 @@ func isTimeout(err error) bool {
 	return ok && e.Timeout()
 }
 
-// unsealed is how a member without certificates would dial.
-func unsealed(t *testing.T, makeSystem func() *system) network {
+// withoutTLS is how a member without certificates would dial.
+func withoutTLS(t *testing.T, makeSystem func() *system) network {
 	t.Helper()
 	tr, err := makeSystem().open(memberParams{id: 9, raft: newNode()})
 	if err != nil {
@@ -116,15 +116,15 @@ func unsealed(t *testing.T, makeSystem func() *system) network {
 }
 
 // A port that cannot poll has no numbers for that, and one that encrypts nothing
-// is compared in clear only.
+// is compared over http only.
 func TestWhatPortsCannot(t *testing.T) {
 	cfg := short(PortTCP, PortRawUDP)
-	cfg.Sealed, cfg.Pairs = SealedBoth, 1
+	cfg.Scheme, cfg.Pairs = BothSchemes, 1
 	var got []measure.Result
 	if err := RunTransport(t.Context(), cfg, func(r measure.Result) { got = append(got, r) }); err != nil {
 		t.Fatal(err)
 	}
-	if len(got) != 3 || got[0].Setting["sealed"] == true || got[1].Setting["sealed"] == false || got[2].Name != "rawudp, 3 members, clear" {
+	if len(got) != 3 || got[0].Setting["scheme"] != HTTP || got[1].Setting["scheme"] != HTTPS || got[2].Name != "rawudp, 3 members, http" {
 		t.Fatalf("%+v", got)
 	}
 	for _, r := range got {
