@@ -1,6 +1,7 @@
 package dbcheck
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -108,7 +109,13 @@ func changesSum(b backend.Backend, from, to int64) uint64 {
 	defer tx.RUnlock()
 	keys, values := tx.UnsafeRange(schema.Key, key(from+1), key(to+1), 0)
 	h := crc64.New(crcTable)
+	var last []byte
 	for i := range keys {
+		// After a commit, the transaction's cached write buffer repeats records that are already in the file.
+		if bytes.Compare(keys[i], last) <= 0 {
+			continue
+		}
+		last = keys[i]
 		write(h, keys[i])
 		write(h, values[i])
 	}
