@@ -81,6 +81,10 @@ jepsen: build stock ## all workloads and nemeses, 15 minutes for each size and t
 	@$(BIN)/raftdv jepsen --transport=dv,stock --nemesis=all --time-limit=300 --test-count=3 --seed=1 --resume --store=$(RESULTS)/store --table=$(BUILD)/jepsen-table.md $(JEPSEN)
 	@page=$$(sed -e '/^<!-- jepsen/r $(BUILD)/jepsen-table.md' -e '/^| longest time/,/^$$/{/^|/d}' docs/jepsen.md); echo "$$page" >$(JEPSEN_PAGE)
 
+.PHONY: jepsen-assert
+jepsen-assert: build stock ## fail if etcd-dv is less available than stock etcd: all nemeses, ten minutes for each; resumable (JEPSEN_ASSERT=--parallel)
+	@$(BIN)/raftdv jepsen --assert --nemesis=all --time-limit=600 --seed=1 --resume --store=$(RESULTS)/store $(JEPSEN_ASSERT)
+
 .PHONY: demo
 demo: build stock ## start a cluster, kill its leader, check that nothing is lost; stock etcd beside it (DEMO=--tls …)
 	@$(BIN)/raftdv demo $(DEMO)
@@ -170,7 +174,7 @@ test-lines: ## repeat the result lines of the last make test, as go test -v prin
 # What takes longer than a change should wait for. A part is what stands behind make, with commas for spaces.
 LONG ?= explore,STATES=1500000,WORLDS=2000 \
 	storms,STORMS=60,FIRST=1 storms,STORMS=60,FIRST=61 storms,STORMS=60,FIRST=121 \
-	commands browser-test faults monitoring elections sim invariants fuzz package-test test-rdma test-scheduled rolling-swap far returns attacks jepsen robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
+	commands browser-test faults monitoring elections sim invariants fuzz package-test test-rdma test-scheduled rolling-swap far returns attacks jepsen jepsen-assert robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
 
 # All that the outcome of a part depends on: files but for what was built, and variables that were given.
 inputs = { find . -path ./.git -prune -o -path ./$(BUILD) -prune -o -path ./bin -prune -o -type f -print0 | sort -z | xargs -0 sha256sum; \

@@ -14,11 +14,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/raftdv/dv/integration/jepsen"
 	"github.com/raftdv/dv/integration/jepsen/workload"
@@ -47,7 +49,8 @@ type jepsenOptions struct {
 	concurrency         string
 	timeLimit, interval float64
 	count               int
-	resume              bool
+	resume, assert      bool
+	parallel            bool
 	store, table        string
 	dv, stock           string
 	checkSeconds        float64
@@ -67,14 +70,19 @@ in store/<name>/<time>/. docs/jepsen.md explains workloads, faults and verdicts.
 These flags are Jepsen's, or those of its test of etcd: --workload, --nemesis,
 --time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count,
 --serializable. The other flags are ours, and so are the workloads lease and txn and the
-nemeses one-way, bridge, flap, disk and swap.
+nemeses one-way, bridge, flap, disk, swap, slow-disk, freeze, restore and restart.
 Workloads run together, faults in turn.
+
+--assert runs the same schedule on etcd-dv and on stock etcd, with ordinary clientv3
+programs beside the workloads. The test is not valid if etcd-dv loses a session that
+stock etcd keeps, fails twice as many requests, or holds needless elections.
 
 Exit codes are Jepsen's: 0 valid, 1 not valid, 2 unknown, 254 bad arguments, 255 the
 tool crashed or could not run. With both transports the verdict is that of dv.
 After Ctrl-C the code is 130.`,
 		Example: `  raftdv jepsen --transport dv,stock --nemesis partition,kill --time-limit 60
   raftdv jepsen --members 5 --nemesis all --time-limit 300
+  raftdv jepsen --nemesis all --time-limit 600 --assert
   raftdv jepsen --workload register --nemesis partition --serializable   # not valid: see the report`,
 		Args: jepsenArgs(cobra.NoArgs),
 		RunE: jepsenRun(o.run),
@@ -91,7 +99,10 @@ After Ctrl-C the code is 130.`,
 	f.BoolVar(&o.test.Serializable, "serializable", false, "members answer reads alone, and so with stale values at times")
 	f.IntVar(&o.count, "test-count", 1, "how many tests to run, each with the next seed")
 	f.Uint64Var(&o.test.Seed, "seed", 0, "what the schedule of faults follows from (default: a new one)")
-	f.StringSliceVar(&o.transports, "transport", []string{jepsen.DV}, "dv, stock, or both: the same schedule, one after the other")
+	f.StringSliceVar(&o.transports, "transport", []string{jepsen.DV}, "dv, stock, or both, with the same schedule")
+	f.BoolVar(&o.parallel, "parallel", false, "run both transports at the same time, not one after the other; needs a CPU for each")
+	f.BoolVar(&o.test.Availability, "availability", false, "turn authentication on, and count the failed requests and lost sessions of ordinary clients")
+	f.BoolVar(&o.assert, "assert", false, "fail if etcd-dv is less available than stock etcd; implies --availability and --transport dv,stock")
 	f.IntSliceVar(&o.members, "members", []int{3}, "sizes of the cluster, 3 to 9")
 	f.BoolVar(&o.resume, "resume", false, "do not run again what the store has with the same flags, seed and programs")
 	f.StringVar(&o.table, "table", "", "file to write the closing table to")
@@ -172,7 +183,7 @@ func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 		base.Nemeses = nil
 	}
 	if base.TimeLimit, base.Interval = fromSeconds(o.timeLimit), fromSeconds(o.interval); o.interval == 0 {
-		base.Interval = min(jepsenInterval, base.TimeLimit/time.Duration(2*max(len(base.Nemeses), 1))).Truncate(100 * time.Millisecond)
+		base.Interval = min(jepsenInterval, base.TimeLimit/time.Duration(max(jepsen.Round(base.Nemeses), 2))).Truncate(100 * time.Millisecond)
 	}
 	number, each := strings.CutSuffix(o.concurrency, "n")
 	clients, err := strconv.ParseInt(number, 10, 32)
@@ -213,6 +224,14 @@ func (o *jepsenOptions) run(cmd *cobra.Command, _ []string) error {
 			return badArguments(errors.New("--resume: name the --seed to go on with"))
 		}
 		o.test.Seed = rand.Uint64N(jepsenSeeds)
+	}
+	if o.assert {
+		if cmd.Flags().Changed("transport") && len(o.transports) != 2 {
+			return badArguments(errors.New("--assert compares both transports: leave --transport out, or name both"))
+		} else if len(o.transports) != 2 {
+			o.transports = []string{jepsen.DV, jepsen.Stock}
+		}
+		o.test.Availability = true
 	}
 	groups, err := o.plan()
 	if err != nil {
@@ -266,65 +285,132 @@ func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*j
 		return badArguments(err)
 	}
 	var entries []jepsen.Entry
+	var asserted []workload.Result
 	for _, group := range groups {
-		at := time.Now()
-		for _, t := range group {
-			fmt.Fprintln(out, t.Command())
-			e, done := jepsen.Entry{}, false
-			if o.resume {
-				e, done = jepsen.Store(o.store).Done(t)
+		at, together := time.Now(), 1
+		if o.parallel {
+			together = len(group)
+		}
+		var done []jepsen.Entry
+		for batch := range slices.Chunk(group, together) {
+			more, err := o.runBatch(ctx, out, batch, at, limits)
+			if err != nil {
+				return err
 			}
-			if !done {
-				if e, err = o.runOne(ctx, out, t, at, limits); err != nil {
-					return err
-				}
-			}
-			entries = append(entries, e)
-			writeEntry(out, e)
+			done = append(done, more...)
+		}
+		if entries = append(entries, done...); o.assert {
+			dv := slices.IndexFunc(group, func(t *jepsen.Test) bool { return t.Transport == jepsen.DV })
+			asserted = append(asserted, jepsen.Assert(group[dv], done[dv].Results, done[1-dv].Results))
 		}
 	}
 	var table strings.Builder
 	jepsen.WriteTable(&table, jepsen.Compare(entries))
+	if groups[0][0].Availability {
+		fmt.Fprintln(&table)
+		jepsen.WriteTable(&table, jepsen.CompareAvailability(entries))
+	}
 	fmt.Fprint(out, &table)
+	jepsen.WriteResults(out, asserted...)
 	if o.table != "" {
 		if err := os.WriteFile(o.table, []byte(table.String()), 0o644); err != nil {
 			return err
 		}
 	}
-	return verdictOf(entries)
+	return verdictOf(entries, asserted...)
 }
 
-func (o *jepsenOptions) runOne(ctx context.Context, out io.Writer, t *jepsen.Test, at time.Time, limits jepsen.Limits) (jepsen.Entry, error) {
+// runBatch runs tests at the same time, and returns their entries in the same order. It checks the histories only when
+// all clusters have stopped, because the checkers would take the CPU away from a cluster.
+func (o *jepsenOptions) runBatch(ctx context.Context, out io.Writer, tests []*jepsen.Test, at time.Time, limits jepsen.Limits) ([]jepsen.Entry, error) {
 	self, err := os.Executable()
 	if err != nil {
-		return jepsen.Entry{}, err
+		return nil, err
 	}
-	dir, err := jepsen.Store(o.store).Create(t, at)
-	if err != nil {
-		return jepsen.Entry{}, err
+	store, entries := jepsen.Store(o.store), make([]jepsen.Entry, len(tests))
+	for i, t := range tests {
+		fmt.Fprintln(out, t.Command())
+		if o.resume {
+			entries[i], _ = store.Done(t)
+		}
+		if entries[i].Results == nil {
+			if entries[i].Dir, err = store.Create(t, at); err != nil {
+				return nil, err
+			}
+		}
 	}
-	if err := jepsen.Run(ctx, dir, []string{self, "jepsen", "inside"}, out); err != nil {
-		return jepsen.Entry{}, err
+	running, runCtx := errgroup.WithContext(ctx)
+	var mu sync.Mutex
+	for i, e := range entries {
+		log := &lineWriter{mu: &mu, out: out}
+		if len(tests) > 1 {
+			log.prefix = fmt.Sprintf("%-5s  ", tests[i].Transport)
+		}
+		if e.Results == nil {
+			running.Go(func() error { return jepsen.Run(runCtx, e.Dir, []string{self, "jepsen", "inside"}, log) })
+		}
 	}
-	return jepsen.Check(ctx, dir, limits)
+	if err := running.Wait(); err != nil {
+		return nil, err
+	}
+	for i, e := range entries {
+		if e.Results == nil {
+			if entries[i], err = jepsen.Check(ctx, e.Dir, limits); err != nil {
+				return nil, err
+			}
+		}
+		writeEntry(out, entries[i])
+	}
+	return entries, nil
+}
+
+// A lineWriter writes whole lines to an output that it shares with others, each line behind a prefix.
+type lineWriter struct {
+	mu      *sync.Mutex // guards out
+	out     io.Writer
+	prefix  string
+	partial string
+}
+
+func (w *lineWriter) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for w.partial += string(b); ; {
+		line, rest, found := strings.Cut(w.partial, "\n")
+		if !found {
+			return len(b), nil
+		}
+		w.partial = rest
+		if _, err := fmt.Fprintln(w.out, w.prefix+line); err != nil {
+			return 0, err
+		}
+	}
 }
 
 func writeEntry(out io.Writer, e jepsen.Entry) {
-	jepsen.WriteResults(out, e.Results)
+	jepsen.WriteResults(out, e.Results.Checkers...)
 	fmt.Fprintf(out, "%s: %s\n\n", e.Results.Verdict, filepath.Join(e.Dir, jepsen.ReportFile))
 }
 
-// verdictOf is the worst of the tests of dv, or of all if there is none.
-func verdictOf(entries []jepsen.Entry) error {
+// verdictOf is the worst of the tests of dv, or of all if there is none, and of the comparisons with stock etcd.
+func verdictOf(entries []jepsen.Entry, asserted ...workload.Result) error {
+	availability := workload.Valid
+	for _, r := range asserted {
+		availability = max(availability, r.Verdict)
+	}
 	if ours := slices.DeleteFunc(slices.Clone(entries), func(e jepsen.Entry) bool { return e.Test.Transport != jepsen.DV }); len(ours) > 0 {
 		entries = ours
 	}
 	worst := slices.MaxFunc(entries, func(a, b jepsen.Entry) int { return int(a.Results.Verdict - b.Results.Verdict) })
-	switch report := filepath.Join(worst.Dir, jepsen.ReportFile); worst.Results.Verdict {
-	case workload.Invalid:
+	switch report := filepath.Join(worst.Dir, jepsen.ReportFile); {
+	case worst.Results.Verdict == workload.Invalid:
 		return exitError{exitInvalid, fmt.Errorf("the history is not valid: see %s", report)}
-	case workload.Unknown:
+	case availability == workload.Invalid:
+		return exitError{exitInvalid, errors.New("etcd-dv is less available than stock etcd: see the findings above")}
+	case worst.Results.Verdict == workload.Unknown:
 		return exitError{exitUnknown, fmt.Errorf("whether the history is valid is unknown: see %s", report)}
+	case availability == workload.Unknown:
+		return exitError{exitUnknown, errors.New("whether etcd-dv is as available as stock etcd is unknown: see the findings above")}
 	}
 	return nil
 }

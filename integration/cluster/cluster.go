@@ -49,6 +49,9 @@ type Cluster struct {
 	members []*Member
 	made    int   // members so far, for their names
 	ports   []int // to give back
+	// args and authToken are set by SetArgs and SetAuthToken.
+	args      []string
+	authToken string
 }
 
 // New starts a cluster and returns when every member is ready. The caller
@@ -85,7 +88,7 @@ func start(ctx context.Context, cfg Config) (*Cluster, error) {
 
 // prepare chooses folders, ports and certificates.
 func prepare(cfg Config) (_ *Cluster, err error) {
-	c := &Cluster{cfg: cfg, dir: cfg.Dir, token: fmt.Sprintf("dv-%08x", rand.Uint32())}
+	c := &Cluster{cfg: cfg, dir: cfg.Dir, args: cfg.Args, token: fmt.Sprintf("dv-%08x", rand.Uint32())}
 	defer func() {
 		if err != nil {
 			c.Close()
@@ -274,6 +277,29 @@ func (c *Cluster) initialCluster() string {
 	return strings.Join(parts, ",")
 }
 
+// Bootstrap returns the values of --initial-cluster and --initial-cluster-token for the present members.
+func (c *Cluster) Bootstrap() (initialCluster, token string) { return c.initialCluster(), c.token }
+
+// SetArgs replaces Config.Args for the processes that are started from now on.
+func (c *Cluster) SetArgs(args []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.args = args
+}
+
+func (c *Cluster) extraArgs() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.args
+}
+
+// SetAuthToken makes all clients that are created from now on authenticate with token.
+func (c *Cluster) SetAuthToken(token string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.authToken = token
+}
+
 // Dir is the folder that holds everything of the cluster.
 func (c *Cluster) Dir() string { return c.dir }
 
@@ -324,11 +350,15 @@ func (c *Cluster) client(urls []string) (*clientv3.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.mu.Lock()
+	token := c.authToken
+	c.mu.Unlock()
 	again := backoff.DefaultConfig
 	again.BaseDelay, again.MaxDelay = redialFirst, redialMax
 	return clientv3.New(clientv3.Config{
 		Endpoints:   urls,
 		TLS:         tls,
+		Token:       token,
 		DialTimeout: dialTimeout,
 		Logger:      zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: dialTimeout})},

@@ -141,7 +141,7 @@ func (m *Member) args() []string {
 		"--initial-cluster-state", m.state,
 	}
 	args = append(args, m.tls.args()...)
-	return append(args, c.cfg.Args...)
+	return append(args, c.extraArgs()...)
 }
 
 // WaitReady returns when the member answers a linearizable read, which needs

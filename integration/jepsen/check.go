@@ -53,6 +53,17 @@ type Outcome struct {
 	Seen []string `json:"seen"`
 	// Gap is the longest time between two acknowledged writes, of clients or probes, that reaches into the fault.
 	Gap time.Duration `json:"gap"`
+	// Done reports that the fault was seen to act, was healed, and was followed by a read through every member.
+	Done bool `json:"done"`
+	// Availability has requests and sessions only if Test.Availability is set.
+	Availability Availability `json:"availability"`
+}
+
+func (o *Outcome) measured() bool { return o.Done && o.Availability.Sessions > 0 }
+
+// fromWorkload reports whether a client of one of the test's workloads made op.
+func fromWorkload(op *history.Op) bool {
+	return op.Process != history.Nemesis && op.Workload != workload.Probe && op.Workload != workload.Availability
 }
 
 // Check checks the history in the folder of a test, and writes results and report there. A history that breaks off is
@@ -120,15 +131,16 @@ func (l Limits) apply(ctx context.Context) (context.Context, func()) {
 func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
 	r := &Results{Ops: map[history.Type]int{}}
 	for _, op := range ops {
-		if r.Complete = r.Complete || op.Final; op.Process != history.Nemesis && op.Workload != workload.Probe {
+		if r.Complete = r.Complete || op.Final; fromWorkload(op) {
 			r.Ops[op.Type]++
 		}
 	}
-	r.Checkers = append(workload.Check(ctx, t.Config, ops), r.checkNemesis(t, ops))
+	r.Checkers = append(workload.Check(ctx, t.Config, ops), checkReplicas(ops), r.checkNemesis(t, ops))
 	for _, c := range r.Checkers {
 		r.Verdict = max(r.Verdict, c.Verdict)
 	}
 	r.measureGaps(ops)
+	r.measureAvailability(ops)
 	return r
 }
 
@@ -136,24 +148,29 @@ func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
 // through every member.
 func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 	c := workload.Result{Checker: "nemesis"}
-	done := 0
-	for _, op := range history.Where(ops, func(op *history.Op) bool { return op.Process == history.Nemesis }) {
+	done, sound := 0, true // sound: every operation of the present fault was ok
+	var firstTerm uint64   // of the present fault
+	for _, op := range history.Where(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F != opCompare }) {
 		if op.F == opCrash {
 			c.Found("crash", []*history.Op{op}, "%s has ended by itself: see %s/%s", op.Member, op.Member, logFile)
 			continue
 		}
 		if op.F == opStart || r.Faults == nil {
 			r.Faults = append(r.Faults, Outcome{Fault: op.Value.Fault, Index: op.Index, Begin: op.Begin})
+			firstTerm, sound = op.Value.Term, true
 		}
 		f := &r.Faults[len(r.Faults)-1]
-		if f.Recovered = op.End; op.F != opRead {
+		if f.Recovered = op.End; op.F != opRead && !f.Done {
 			f.Healed = op.End
 		}
 		switch {
 		case op.Type != history.OK:
+			sound = false
 			c.Doubts("%s", op)
 		case op.F == opRead:
-			done++
+			if done++; sound {
+				f.Done, f.Availability.Terms = true, int(op.Value.Term-firstTerm)
+			}
 		case op.Value.Seen != "":
 			f.Seen = append(f.Seen, op.Value.Seen)
 		}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -27,7 +28,9 @@ type disk struct {
 
 	mu      sync.Mutex
 	stalled bool
-	held    []func() // each lets a sync go on
+	held    []func()      // each lets a sync go on
+	delay   time.Duration // of every sync of the WAL
+	delayed int           // syncs since delay was set
 }
 
 func newDisk(dir string) (*disk, error) {
@@ -67,16 +70,34 @@ func (d *disk) free() error {
 	return errors.Join(os.RemoveAll(filepath.Join(d.dir, ballast)), d.mount(unix.MS_REMOUNT, diskBytes))
 }
 
+// erase removes all files.
+func (d *disk) erase() error {
+	entries, err := os.ReadDir(d.dir)
+	for _, e := range entries {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(d.dir, e.Name())))
+	}
+	return err
+}
+
+// slowDown makes every sync of the write-ahead log take delay, until resume is called. Other syncs stay fast: with the
+// frequent snapshots of a test, slow ones would take stock etcd down too, which would leave nothing to compare with.
+func (d *disk) slowDown(delay time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.delay, d.delayed = delay, 0
+}
+
 func (d *disk) stall() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stalled = true
 }
 
+// hangs returns nil once a sync has been held or delayed.
 func (d *disk) hangs() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(d.held) == 0 {
+	if len(d.held)+d.delayed == 0 {
 		return errors.New("the member has not tried to sync: is anything written?")
 	}
 	return nil
@@ -88,7 +109,7 @@ func (d *disk) resume() {
 	for _, release := range d.held {
 		release()
 	}
-	d.stalled, d.held = false, nil
+	d.stalled, d.held, d.delay, d.delayed = false, nil, 0, 0
 }
 
 // intercept is called on the thread that starts the member. Its syncs come here from now on. It cannot reserve space either, as on
@@ -107,7 +128,7 @@ func (d *disk) intercept() error {
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER, uintptr(unsafe.Pointer(&program)))
 	if errno != 0 {
-		return fmt.Errorf("the nemesis disk needs seccomp's notifications, which this kernel or container refuses: %w", errno)
+		return fmt.Errorf("the disk nemeses need seccomp's notifications, which this kernel or container refuses: %w", errno)
 	}
 	go d.serve(os.NewFile(fd, "seccomp"))
 	return nil
@@ -116,8 +137,10 @@ func (d *disk) intercept() error {
 // The kernel's struct seccomp_notif and struct seccomp_notif_resp.
 type (
 	notification struct {
-		id uint64
-		_  [72]byte
+		id   uint64
+		pid  uint32
+		_    [20]byte
+		args [6]uint64
 	}
 	reply struct {
 		id    uint64
@@ -125,6 +148,12 @@ type (
 		flags uint32
 	}
 )
+
+// syncsWAL reports whether the intercepted call is on a file of etcd's write-ahead log.
+func (n *notification) syncsWAL() bool {
+	path, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", n.pid, n.args[0])) // fails only if the process has exited
+	return filepath.Ext(path) == ".wal"
+}
 
 // serve answers for one process until it has ended.
 func (d *disk) serve(listener *os.File) {
@@ -149,9 +178,13 @@ func (d *disk) serve(listener *os.File) {
 			ioctl(unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&reply{id: n.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}))
 		}
 		d.mu.Lock()
-		if d.stalled {
+		switch {
+		case d.stalled:
 			d.held = append(d.held, release)
-		} else {
+		case d.delay > 0 && n.syncsWAL():
+			d.delayed++
+			time.AfterFunc(d.delay, release)
+		default:
 			release()
 		}
 		d.mu.Unlock()

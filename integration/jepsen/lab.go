@@ -55,9 +55,24 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	for range l.test.Members {
 		l.hosts = append(l.hosts, new(host))
 	}
-	l.cluster, err = cluster.New(ctx, cluster.Config{Binary: l.test.Programs[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place, Args: snapshots})
-	if err != nil {
+	var auth []string
+	if l.test.Availability {
+		if auth, err = authFlags(tmp); err != nil {
+			return err
+		}
+	}
+	args := slices.Concat(auth, snapshots)
+	cfg := cluster.Config{Binary: l.test.Programs[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place, Args: args}
+	if l.test.has(opening) {
+		cfg.Args = auth // the first processes keep their logs as long as etcd does by default
+	}
+	if l.cluster, err = cluster.New(ctx, cfg); err != nil {
 		return err
+	}
+	if l.cluster.SetArgs(args); l.test.Availability {
+		if err := l.enableAuth(ctx); err != nil {
+			return err
+		}
 	}
 	for i, m := range l.cluster.Members() {
 		err = errors.Join(err, l.connect(i, m))
@@ -77,7 +92,7 @@ func (l *lab) place(_ int, dir string) (cluster.Place, error) {
 	}
 	l.hosts[i].disk = d
 	p, err := l.network.Place(i, dir)
-	if slices.Contains(l.test.Nemeses, "disk") {
+	if l.test.has(needsSeccomp) {
 		p.Prepare = d.intercept
 	}
 	logs := filepath.Join(l.dir, filepath.Base(dir))
@@ -129,10 +144,18 @@ func (l *lab) add(ctx context.Context, i int) error {
 	return errors.Join(err, l.connect(i, m))
 }
 
-// order returns the hosts as a fault takes them: that of the leader, then those of the followers.
-func (l *lab) order(ctx context.Context, f *Fault) (order []int, err error) {
+// replace removes the member of a host from the cluster, and adds a new member on that host.
+func (l *lab) replace(ctx context.Context, i int) error {
+	if err := l.remove(ctx, i); err != nil {
+		return err
+	}
+	return l.add(ctx, i)
+}
+
+// leader waits until a member leads in the highest term that any member has, and returns its host and that term.
+func (l *lab) leader(ctx context.Context) (leads int, term uint64, err error) {
 	err = until(ctx, recoverTimeout, func(ctx context.Context) error {
-		leads, term := -1, uint64(0)
+		leads, term = -1, 0
 		for i, h := range l.hosts {
 			s, err := h.client.Status(ctx, h.member.ClientURL)
 			if err != nil {
@@ -148,13 +171,18 @@ func (l *lab) order(ctx context.Context, f *Fault) (order []int, err error) {
 		if leads < 0 {
 			return errors.New("no member leads")
 		}
-		order = []int{leads}
-		for _, place := range f.Followers {
-			order = append(order, (leads+1+place)%len(l.hosts))
-		}
 		return nil
 	})
-	return order, err
+	return leads, term, err
+}
+
+// order returns the hosts as a fault takes them: that of the leader, then those of the followers.
+func (l *lab) order(leads int, f *Fault) []int {
+	order := []int{leads}
+	for _, place := range f.Followers {
+		order = append(order, (leads+1+place)%len(l.hosts))
+	}
+	return order
 }
 
 func (l *lab) close() (err error) {

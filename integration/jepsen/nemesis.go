@@ -21,6 +21,12 @@ const (
 	flapLeast, flapMost = 100 * time.Millisecond, 1300 * time.Millisecond
 	// seeTimeout bounds the wait for a fault to show.
 	seeTimeout = 10 * time.Second
+	// slowSync is the duration of a sync on a slow disk: several heartbeats, but less than the election timeout.
+	slowSync = 400 * time.Millisecond
+	// While a peer is down, a member is restarted restarts times. It serves for restartPause before each restart,
+	// which gives the leader one quorum check with the member present.
+	restarts     = 3
+	restartPause = time.Second
 )
 
 // A strike makes a fault, and says how it has seen it. order has all hosts, the leader's first. heal, which may be nil, is called also
@@ -33,37 +39,60 @@ type healer func(ctx context.Context) (seen string, err error)
 type faultKind struct {
 	nemesis, target string
 	strike          strike
-	members         int // that it needs, if more than any test has
+	traits          traits
 }
+
+// traits are the properties of a faultKind that the planner and the checkers need to know.
+type traits uint8
+
+const (
+	// hitsLeader marks a fault that affects the leader and spares some other member, so that an election can help.
+	hitsLeader traits = 1 << iota
+	// long marks a fault that lasts longIntervals more than others, because it can only show its harm by outlasting a session.
+	long
+	// opening marks a fault that is made once, before all others, because it needs the founding members and their whole log.
+	opening
+	// needsFive marks a fault that needs five or more members.
+	needsFive
+	// needsSeccomp marks a fault that needs the members' system calls to be intercepted.
+	needsSeccomp
+)
 
 // faultKinds are all that the nemeses do; docs/jepsen.md explains them.
 var faultKinds = []faultKind{
-	{"kill", "leader", kill(leader), 0},
+	{"kill", "leader", kill(leader), hitsLeader},
 	{"kill", "follower", kill(follower), 0},
-	{"kill", "majority", kill(majority), 0},
+	{"kill", "majority", kill(majority), hitsLeader},
 	{"kill", "all", kill(everybody), 0},
-	{"pause", "leader", pause(leader), 0},
+	{"pause", "leader", pause(leader), hitsLeader},
 	{"pause", "follower", pause(follower), 0},
-	{"pause", "majority", pause(majority), 0},
-	{"partition", "leader", cut(aroundLeader), 0},
+	{"pause", "majority", pause(majority), hitsLeader},
+	{"partition", "leader", cut(aroundLeader), hitsLeader},
 	{"partition", "followers", cut(func(o []int) []netns.Link { return both(o[:len(o)/2+1], o[len(o)/2+1:]) }), 0},
-	{"partition", "leader-minority", cut(func(o []int) []netns.Link { return both(o[:(len(o)-1)/2], o[(len(o)-1)/2:]) }), 5},
-	{"partition", "ring", cut(ring), 5},
-	{"one-way", "to-leader", cut(func(o []int) []netns.Link { return oneWay(o[1:], o[:1]) }), 0},
-	{"one-way", "from-leader", cut(func(o []int) []netns.Link { return oneWay(o[:1], o[1:]) }), 0},
+	{"partition", "leader-minority", cut(func(o []int) []netns.Link { return both(o[:(len(o)-1)/2], o[(len(o)-1)/2:]) }), hitsLeader | needsFive},
+	{"partition", "ring", cut(ring), hitsLeader | needsFive},
+	{"one-way", "to-leader", cut(func(o []int) []netns.Link { return oneWay(o[1:], o[:1]) }), hitsLeader},
+	{"one-way", "from-leader", cut(func(o []int) []netns.Link { return oneWay(o[:1], o[1:]) }), hitsLeader},
 	{"one-way", "to-follower", cut(func(o []int) []netns.Link { return oneWay(o[:1], o[1:2]) }), 0},
-	{"bridge", "follower", cut(func(o []int) []netns.Link { return both(o[:len(o)/2], o[len(o)/2+1:]) }), 0},
+	{"bridge", "follower", cut(func(o []int) []netns.Link { return both(o[:len(o)/2], o[len(o)/2+1:]) }), long},
 	{"bridge", "leader", cut(func(o []int) []netns.Link { return both(o[1:len(o)/2+1], o[len(o)/2+1:]) }), 0},
-	{"flap", "leader", flap(aroundLeader), 0},
+	{"flap", "leader", flap(aroundLeader), hitsLeader},
 	{"flap", "link", flap(func(o []int) []netns.Link { return both(o[:1], o[1:2]) }), 0},
-	{"disk", "stall-leader", stall(leader), 0},
-	{"disk", "stall-follower", stall(follower), 0},
-	{"disk", "full-leader", fill(leader), 0},
-	{"disk", "full-follower", fill(follower), 0},
-	{"member", "leader", replace(leader), 0},
+	{"disk", "stall-leader", stall(leader), hitsLeader | needsSeccomp},
+	{"disk", "stall-follower", stall(follower), needsSeccomp},
+	{"disk", "full-leader", fill(leader), hitsLeader | needsSeccomp},
+	{"disk", "full-follower", fill(follower), needsSeccomp},
+	{"member", "leader", replace(leader), hitsLeader},
 	{"member", "follower", replace(follower), 0},
-	{"swap", "leader", swap(leader), 0},
+	{"swap", "leader", swap(leader), hitsLeader},
 	{"swap", "follower", swap(follower), 0},
+	{"slow-disk", "leader", slow(leader), hitsLeader | long | needsSeccomp},
+	{"slow-disk", "follower", slow(follower), needsSeccomp},
+	{"slow-disk", "all", slow(everybody), long | needsSeccomp},
+	{"freeze", "all", stall(everybody), needsSeccomp},
+	{"restore", "snapshot", restore(saveSnapshot), opening},
+	{"restore", "directory", restore(copyDirectory), 0},
+	{"restart", "peer-down", restartWithPeerDown, 0},
 }
 
 // A choice picks hosts from the order of a fault.
@@ -198,13 +227,51 @@ func flap(links func(order []int) []netns.Link) strike {
 	}
 }
 
-func stall(choose choice) strike {
+func stall(choose choice) strike { return impedeSyncs(choose, "hang", (*disk).stall) }
+
+func slow(choose choice) strike {
+	return impedeSyncs(choose, fmt.Sprintf("take %v for the WAL", slowSync), func(d *disk) { d.slowDown(slowSync) })
+}
+
+// impedeSyncs applies impede to the disks of the chosen hosts, and waits until it has met a sync on each.
+func impedeSyncs(choose choice, effect string, impede func(*disk)) strike {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
-		h := l.hosts[choose(order)[0]]
-		h.disk.stall()
-		return "a sync of " + h.member.Name + " hangs", func(context.Context) (string, error) { h.disk.resume(); return "", nil },
-			until(ctx, seeTimeout, func(context.Context) error { return h.disk.hangs() })
+		victims := choose(order)
+		for _, i := range victims {
+			impede(l.hosts[i].disk)
+		}
+		var err error
+		for _, i := range victims {
+			err = errors.Join(err, until(ctx, seeTimeout, func(context.Context) error { return l.hosts[i].disk.hangs() }))
+		}
+		return "syncs of " + names(l.members(victims)) + " " + effect, func(context.Context) (string, error) {
+			for _, i := range victims {
+				l.hosts[i].disk.resume()
+			}
+			return "", nil
+		}, err
 	}
+}
+
+// restartWithPeerDown takes down the hosts of as many followers as the cluster can spare, so that they do not even
+// refuse connections. It then restarts another follower, without which the leader has no quorum.
+func restartWithPeerDown(ctx context.Context, l *lab, order []int) (string, healer, error) {
+	up := majority(order)
+	down := order[len(up):]
+	dead, m := l.members(down), l.hosts[follower(order)[0]].member
+	l.ended = dead
+	heal := func(ctx context.Context) (string, error) {
+		return "", errors.Join(l.network.Cut(ctx, nil), each(dead, (*cluster.Member).Start))
+	}
+	err := l.network.Cut(ctx, both(up, down))
+	for _, d := range dead {
+		d.Kill()
+	}
+	for i := 0; i < restarts && err == nil && sleep(ctx.Done(), min(restartPause, l.test.Interval)); i++ {
+		m.Kill()
+		err = m.Restart(ctx)
+	}
+	return fmt.Sprintf("%s was restarted %d times with %s down", m.Name, restarts, names(dead)), heal, err
 }
 
 func fill(choose choice) strike {

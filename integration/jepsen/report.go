@@ -91,7 +91,7 @@ func plots(r *Results, ops []*history.Op) (latency, rate []byte) {
 	}
 	// What --rate paces. Watchers and holders of leases have their own pace.
 	ops = history.Where(ops, func(op *history.Op) bool {
-		return op.Process != history.Nemesis && op.Workload != workload.Probe && op.F != "watch" && op.F != "renew" && !op.Final
+		return fromWorkload(op) && op.F != "watch" && op.F != "renew" && !op.Final
 	})
 	var end time.Duration
 	for _, op := range ops {
@@ -132,6 +132,8 @@ type box struct {
 // scenes show what happened around each anomaly, and when each fault began.
 func scenes(r *Results, ops []*history.Op) (all []scene) {
 	left := timelineOps
+	// The sessions of a cohort all begin just before a fault, and would crowd out the operations around it.
+	ops = history.Where(ops, func(op *history.Op) bool { return op.F != workload.OpSession })
 	add := func(id, title string, before, after int, marked ...int) {
 		if left <= 0 {
 			return
@@ -142,7 +144,9 @@ func scenes(r *Results, ops []*history.Op) (all []scene) {
 			shown = append(shown, ops[max(at-before, 0):min(at+after+1, len(ops))]...)
 		}
 		slices.SortFunc(shown, func(a, b *history.Op) int { return a.Index - b.Index })
-		shown = slices.DeleteFunc(slices.Compact(shown), func(op *history.Op) bool { return op.Workload == workload.Probe && !slices.Contains(marked, op.Index) })
+		shown = slices.DeleteFunc(slices.Compact(shown), func(op *history.Op) bool {
+			return op.Process != history.Nemesis && !fromWorkload(op) && !slices.Contains(marked, op.Index)
+		})
 		left -= len(shown)
 		all = append(all, scene{id, title, boxes(shown, marked)})
 	}

@@ -31,12 +31,15 @@ const (
 	opHeal  = "heal"
 	opRead  = "read" // through every member
 	opCrash = "crash"
+	// opCompare hashes the data of every member.
+	opCompare = "compare"
 )
 
 // run is a test under way.
 type run struct {
 	lab
 	history *history.Writer
+	load    *workload.Load
 	log     io.Writer
 }
 
@@ -61,7 +64,11 @@ func Inside(ctx context.Context, dir string, log io.Writer) (err error) {
 	if err := r.open(ctx, os.Getenv(insideVar)); err != nil {
 		return err
 	}
-	fmt.Fprintf(log, "to watch: raftdv dashboard --endpoints %s\n", strings.Join(r.cluster.Endpoints(), ","))
+	watch := "raftdv dashboard --endpoints " + strings.Join(r.cluster.Endpoints(), ",")
+	if r.test.Availability {
+		watch += " --user " + authUser + ":" + authPassword
+	}
+	fmt.Fprintln(log, "to watch:", watch)
 	if err := until(ctx, recoverTimeout, r.read); err != nil { // so that all clients are connected
 		return err
 	}
@@ -69,13 +76,15 @@ func Inside(ctx context.Context, dir string, log io.Writer) (err error) {
 	r.history = history.NewWriter(file)
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
-	clients.Go(func() { workload.New(r.test.Config, r.history, r.client).Run(ctx, stop) })
+	r.load = workload.New(r.test.Config, r.history, r.client)
+	clients.Go(func() { r.load.Run(ctx, stop) })
 	if r.follow(ctx) {
 		sleep(ctx.Done(), r.test.TimeLimit-r.history.Now())
 	}
 	close(stop)
 	clients.Wait()
 	r.noteCrashes()
+	r.compare(ctx, "")
 	return errors.Join(r.history.Err(), ctx.Err())
 }
 
@@ -87,41 +96,95 @@ func (r *run) follow(ctx context.Context) bool {
 		}
 		r.struck++
 		r.noteCrashes()
-		var heal healer
-		r.do(opStart, &f, func() (seen string, err error) {
-			order, err := r.order(ctx, &f)
-			if err == nil {
-				seen, heal, err = f.kind().strike(ctx, &r.lab, order)
-			}
-			return seen, err
-		})
-		if heal != nil {
-			sleep(ctx.Done(), f.For)
-			r.noteCrashes()
-			r.do(opHeal, &f, func() (string, error) { return heal(ctx) })
-		}
-		r.ended = nil
-		r.noteCrashes()
-		if !r.do(opRead, &f, func() (string, error) { return "every member answers", until(ctx, recoverTimeout, r.read) }) {
+		if !r.inject(ctx, &f) || !r.compare(ctx, f.Name()) {
 			return false
 		}
 	}
 	return true
 }
 
+// inject makes one fault and heals it. It reports whether the cluster has recovered.
+func (r *run) inject(ctx context.Context, f *Fault) bool {
+	if r.test.Availability {
+		if cohort, err := r.startCohort(ctx); err != nil {
+			fmt.Fprintf(r.log, "%7.1f s  availability is not measured: %v\n", r.history.Now().Seconds(), err)
+		} else {
+			defer cohort.Finish(ctx)
+		}
+	}
+	var heal healer
+	r.do(opStart, f.Name(), func(v *history.Value) (err error) {
+		var leads int
+		if leads, v.Term, err = r.leader(ctx); err == nil {
+			v.Seen, heal, err = f.kind().strike(ctx, &r.lab, r.order(leads, f))
+		}
+		return err
+	})
+	if heal != nil {
+		sleep(ctx.Done(), f.For)
+		r.noteCrashes()
+		r.do(opHeal, f.Name(), func(v *history.Value) (err error) {
+			v.Seen, err = heal(ctx)
+			return err
+		})
+	}
+	r.ended = nil
+	r.noteCrashes()
+	return r.do(opRead, f.Name(), func(v *history.Value) (err error) {
+		if err = until(ctx, recoverTimeout, r.read); err == nil {
+			v.Seen = "every member answers"
+			_, v.Term, err = r.leader(ctx)
+		}
+		return err
+	})
+}
+
+// startCohort starts the ordinary clients for the next fault.
+func (r *run) startCohort(ctx context.Context) (cohort *workload.Cohort, err error) {
+	cfg := workload.CohortConfig{Number: r.struck, User: authUser, Password: authPassword, SessionTTL: r.test.sessionTTL()}
+	for _, m := range r.cluster.Members() {
+		cfg.Endpoints = append(cfg.Endpoints, workload.Endpoint{Member: m.Name, URL: m.ClientURL})
+	}
+	err = until(ctx, recoverTimeout, func(context.Context) (err error) {
+		cohort, err = r.load.StartCohort(ctx, cfg) // the cohort outlives the context of one attempt
+		return err
+	})
+	return cohort, err
+}
+
+// compare records the digests of all members after a fault, or at the end of the test if fault is empty. After a fault
+// it replaces a member that has diverged from the majority, so that later faults meet a sound cluster. It reports
+// whether the test can continue.
+func (r *run) compare(ctx context.Context, fault string) bool {
+	var digests []history.Digest
+	r.do(opCompare, fault, func(v *history.Value) (err error) {
+		digests, err = r.digests(ctx, fault == "")
+		v.Digests = digests
+		return err
+	})
+	diverged := outliers(digests)
+	if len(diverged) != 1 || fault == "" {
+		return len(diverged) == 0
+	}
+	return r.do(opHeal, fault, func(v *history.Value) error {
+		v.Seen = digests[diverged[0]].Member + " has diverged, and was replaced"
+		return r.replace(ctx, diverged[0])
+	})
+}
+
 // do writes an operation of the nemesis into history and log, and reports whether it is ok.
-func (r *run) do(name string, f *Fault, do func() (seen string, err error)) bool {
-	op := history.Op{Process: history.Nemesis, F: name, Value: history.Value{Fault: f.Name()}}
+func (r *run) do(name, fault string, do func(*history.Value) error) bool {
+	op := history.Op{Process: history.Nemesis, F: name, Value: history.Value{Fault: fault}}
 	r.history.Do(&op, func() history.Type {
-		seen, err := do()
-		if err != nil {
+		v := op.Value
+		if err := do(&v); err != nil {
 			op.Error = err.Error()
 			return history.Info
 		}
-		op.Value.Seen = seen
+		op.Value = v
 		return history.OK
 	})
-	if name != opRead || op.Type != history.OK {
+	if name == opStart || name == opHeal || op.Type != history.OK {
 		fmt.Fprintf(r.log, "%7.1f s  %s\n", r.history.Now().Seconds(), &op)
 	}
 	return op.Type == history.OK

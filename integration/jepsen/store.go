@@ -81,7 +81,10 @@ func (s Store) Done(t *Test) (Entry, bool) {
 }
 
 func (t *Test) same(o *Test) bool {
-	differs := func(transport string) bool { return t.Programs[transport].SHA256 != o.Programs[transport].SHA256 }
+	differs := func(transport string) bool {
+		// A test of stock etcd is a reference for any etcd-dv, although the nemesis swap runs one in it.
+		return t.Programs[transport].SHA256 != o.Programs[transport].SHA256 && (transport == Stock || t.Transport == DV)
+	}
 	return t.Command() == o.Command() && reflect.DeepEqual(t.Schedule, o.Schedule) && !slices.ContainsFunc(t.Needs(), differs)
 }
 

@@ -13,9 +13,14 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// Compare puts checked tests side by side, a column for each transport and size. The first row has the headings.
-func Compare(entries []Entry) (rows [][]string) {
-	heads := []string{"longest time without a write, ms"}
+// A table has a column for each transport and size. Its first row has the headings.
+type table struct {
+	rows    [][]string
+	columns [][]*Results
+}
+
+func newTable(title string, entries []Entry) *table {
+	heads := []string{title}
 	var columns [][]*Results
 	for _, e := range entries {
 		head := fmt.Sprintf("%s, %d members", e.Test.Transport, e.Test.Members)
@@ -25,24 +30,57 @@ func Compare(entries []Entry) (rows [][]string) {
 		i := slices.Index(heads, head) - 1
 		columns[i] = append(columns[i], e.Results)
 	}
-	rows = append(rows, heads)
-	row := func(name string, cell func([]*Results) string) {
-		cells := []string{name}
-		for _, c := range columns {
-			cells = append(cells, cell(c))
-		}
-		if strings.Join(cells[1:], "") != "" {
-			rows = append(rows, cells)
-		}
+	return &table{[][]string{heads}, columns}
+}
+
+// row adds a row, unless all its cells are empty.
+func (t *table) row(name string, cell func([]*Results) string) {
+	cells := []string{name}
+	for _, c := range t.columns {
+		cells = append(cells, cell(c))
 	}
-	row("between faults", func(all []*Results) string {
+	if strings.Join(cells[1:], "") != "" {
+		t.rows = append(t.rows, cells)
+	}
+}
+
+// CompareAvailability puts what ordinary clients saw in checked tests side by side, with a row for each kind of fault.
+// The first row has the headings.
+func CompareAvailability(entries []Entry) (rows [][]string) {
+	t := newTable("failed requests (excused) / lost sessions / new terms", entries)
+	for _, k := range faultKinds {
+		name := (&Fault{Nemesis: k.nemesis, Target: k.target}).Name()
+		t.row(name, func(all []*Results) string {
+			var sum Availability
+			faults := 0
+			for _, r := range all {
+				for _, f := range r.Faults {
+					if f.Fault == name && f.measured() {
+						sum.add(f.Availability)
+						faults++
+					}
+				}
+			}
+			if faults == 0 {
+				return ""
+			}
+			return fmt.Sprintf("%d (%d) / %d / %d in %d×", sum.Failed, sum.Excused, sum.Lost, sum.Terms, faults)
+		})
+	}
+	return t.rows
+}
+
+// Compare puts checked tests side by side, a column for each transport and size. The first row has the headings.
+func Compare(entries []Entry) (rows [][]string) {
+	t := newTable("longest time without a write, ms", entries)
+	t.row("between faults", func(all []*Results) string {
 		return millis(slices.MaxFunc(all, func(a, b *Results) int { return int(a.Calm - b.Calm) }).Calm)
 	})
 	for _, k := range faultKinds {
 		name := (&Fault{Nemesis: k.nemesis, Target: k.target}).Name()
-		row(name, func(all []*Results) string { return gaps(all, name) })
+		t.row(name, func(all []*Results) string { return gaps(all, name) })
 	}
-	row("operations: ok / fail / info", func(all []*Results) string {
+	t.row("operations: ok / fail / info", func(all []*Results) string {
 		n := map[history.Type]int{}
 		for _, r := range all {
 			for how, count := range r.Ops {
@@ -51,10 +89,10 @@ func Compare(entries []Entry) (rows [][]string) {
 		}
 		return fmt.Sprintf("%d / %d / %d", n[history.OK], n[history.Fail], n[history.Info])
 	})
-	row("verdict", func(all []*Results) string {
+	t.row("verdict", func(all []*Results) string {
 		return slices.MaxFunc(all, func(a, b *Results) int { return int(a.Verdict - b.Verdict) }).Verdict.String()
 	})
-	return rows
+	return t.rows
 }
 
 // gaps is the longest one of a fault, and if that came more than once the median and how often.
@@ -87,15 +125,17 @@ func WriteTable(out io.Writer, rows [][]string) {
 	w.Flush()
 }
 
-// WriteResults says what each checker has found.
-func WriteResults(out io.Writer, r *Results) {
-	for _, c := range r.Checkers {
+// WriteResults says what each checker has found: the first anomaly of each kind, and all that concern no single operations.
+func WriteResults(out io.Writer, checkers ...workload.Result) {
+	for _, c := range checkers {
 		fmt.Fprintf(out, "  %-9s  %-7s  %s\n", c.Checker, c.Verdict, c.Note)
 		if c.Doubt != "" {
 			fmt.Fprintf(out, "      %s\n", c.Doubt)
 		}
 		for i, a := range c.Anomalies {
-			if !slices.ContainsFunc(c.Anomalies[:i], func(b workload.Anomaly) bool { return a.Kind == b.Kind }) {
+			if len(a.Ops) == 0 {
+				fmt.Fprintf(out, "      %s: %s\n", a.Kind, a.What)
+			} else if !slices.ContainsFunc(c.Anomalies[:i], func(b workload.Anomaly) bool { return a.Kind == b.Kind }) {
 				fmt.Fprintf(out, "      %s (%d×): %s; operations %v\n", a.Kind, c.Counts[a.Kind], a.What, a.Ops)
 			}
 		}

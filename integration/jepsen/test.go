@@ -38,6 +38,8 @@ type Test struct {
 	TimeLimit time.Duration `json:"time_limit"`
 	// Interval is the mean time for which a fault lasts, and between two.
 	Interval time.Duration `json:"nemesis_interval"`
+	// Availability turns authentication on, and adds a cohort of ordinary clients to each fault.
+	Availability bool `json:"availability,omitempty"`
 	// Schedule follows from the rest, but for the transport: see Plan.
 	Schedule []Fault `json:"schedule"`
 	// Programs are by transport: that of the test, and for the nemesis swap the other one too.
@@ -95,6 +97,7 @@ func (t *Test) Validate() error {
 	add(t.OpsPerKey < 1, "--ops-per-key=%d: use 1 or more", t.OpsPerKey)
 	add(t.TimeLimit <= 0 || t.TimeLimit > maxTimeLimit, "--time-limit=%v: use more than 0 and at most %v seconds", t.TimeLimit.Seconds(), maxTimeLimit.Seconds())
 	add(t.Interval < minInterval || t.Interval > maxTimeLimit, "--nemesis-interval=%v: use %v to %v seconds", t.Interval.Seconds(), minInterval.Seconds(), maxTimeLimit.Seconds())
+	add(t.Availability && len(t.Nemeses) == 0, "--availability and --assert measure faults: name a --nemesis")
 	for _, f := range t.Schedule {
 		add(!f.fits(t), "the schedule has a fault %q that this test cannot have", f.Name())
 	}
@@ -128,6 +131,9 @@ func (t *Test) Command() string {
 		t.Transport, t.Members, strings.Join(t.Workloads, ","), nemeses, t.TimeLimit.Seconds(), t.Interval.Seconds(), t.Rate, t.Concurrency, t.OpsPerKey, t.Seed)
 	if t.Serializable {
 		command += " --serializable"
+	}
+	if t.Availability {
+		command += " --availability"
 	}
 	return command
 }

@@ -72,13 +72,21 @@ func (u user) jepsen(code int, args string) string {
 	return string(out)
 }
 
+// script writes a shell script. Another process writes it, so that no child of this one inherits it open for writing.
+func (u user) script(name, body string) {
+	u.Helper()
+	if err := exec.Command("sh", "-c", `printf '#!/bin/sh\n%s\n' "$1" >"$2" && chmod 755 "$2"`, "sh", body, filepath.Join(u.dir, name)).Run(); err != nil {
+		u.Fatal(err)
+	}
+}
+
 func (u user) entries() []Entry { return Store(filepath.Join(u.dir, "store")).Entries() }
 
 // TestEveryNemesis: each is seen to act, also without root, and the store has what it should.
 func TestEveryNemesis(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
-	const args = "--nemesis all --nemesis-interval 0.5 --time-limit 9 --rate 100 --seed 3"
+	const args = "--nemesis all --nemesis-interval 0.5 --time-limit 16 --rate 100 --seed 3"
 	out := u.jepsen(0, args)
 	e := u.entries()[0]
 	for _, name := range Nemeses() {
@@ -126,10 +134,7 @@ func TestWrongProgram(t *testing.T) {
 		t.Error(out)
 	}
 	// m1 ends when it has applied something of the workload, once.
-	script := "#!/bin/sh\n[ $2 = m1 ] && mkdir " + u.dir + "/once && { (until grep -qs register $4/member/wal/*.wal; do sleep 0.1; done; kill -9 $$) & }\nexec " + u.dir + "/etcd-dv \"$@\"\n"
-	if err := exec.Command("sh", "-c", `printf %s "$1" >"$2" && chmod 755 "$2"`, "sh", script, filepath.Join(u.dir, "crashes")).Run(); err != nil {
-		t.Fatal(err)
-	}
+	u.script("crashes", "[ $2 = m1 ] && mkdir "+u.dir+"/once && { (until grep -qs register $4/member/wal/*.wal; do sleep 0.1; done; kill -9 $$) & }\nexec "+u.dir+"/etcd-dv \"$@\"")
 	if out := u.jepsen(1, "--dv crashes --workload register --rate 50 --time-limit 3"); !strings.Contains(out, "m1 has ended by itself") {
 		t.Error(out)
 	}
@@ -141,12 +146,40 @@ func TestWrongProgram(t *testing.T) {
 	}
 }
 
+// Without pre-vote and with short timers, a follower that is cut off begins one term after another. Stock etcd is run
+// once, and is reused as the reference for the second binary.
+func TestAssertFailsOnNeedlessTermsAndPassesWithoutThem(t *testing.T) {
+	u := newUser(t)
+	u.needsNamespaces()
+	u.script("restless", "exec "+u.dir+`/etcd "$@" --pre-vote=false --heartbeat-interval=10 --election-timeout=100`)
+	const args = "--assert --resume --workload register --rate 20 --nemesis partition --nemesis-interval 4 --time-limit 8 --seed 5"
+	if out := u.jepsen(1, args+" --parallel --dv restless"); !strings.Contains(out, "needless-terms: partition") {
+		t.Error(out)
+	}
+	if out := u.jepsen(0, args); !strings.Contains(out, "in 1 faults: 0 lost sessions") || len(u.entries()) != 3 {
+		t.Errorf("the store has %d tests, want 3:\n%s", len(u.entries()), out)
+	}
+}
+
+// The first member that restarts has its database altered in keys that no workload reads.
+func TestForkedMemberIsFoundAndReplaced(t *testing.T) {
+	u := newUser(t)
+	u.needsNamespaces()
+	u.script("forks", "[ -e $4/member/snap/db ] && mkdir "+u.dir+"/once && LC_ALL=C sed -i s/probe/probf/g $4/member/snap/db\n"+
+		"exec "+u.dir+`/etcd "$@" --snapshot-catchup-entries=100000`) // a snapshot from the leader would repair it
+	out := u.jepsen(1, "--transport stock --stock forks --workload register --rate 5 --nemesis kill --nemesis-interval 2 --time-limit 4 --seed 1")
+	if !strings.Contains(out, "different data after") || !strings.Contains(out, "has diverged, and was replaced") {
+		t.Error(out)
+	}
+}
+
 func TestBadArguments(t *testing.T) {
 	u := newUser(t)
 	for args, want := range map[string]string{
 		"--nemesis clock": "raftdv sim", "--nemesis kil": "kill, pause", "--workload bank": strings.Join(workload.Names(), ", "), "--transport dv,dv": "once",
-		"--nemesis all --nemesis-interval 5": "--time-limit=90", "--concurrency 2m": "--concurrency", "--concurrency 0n": "0 clients", "--rate NaN": "--rate", "--members 2": "--members",
+		"--nemesis all --nemesis-interval 5": "--time-limit=160", "--concurrency 2m": "--concurrency", "--concurrency 0n": "0 clients", "--rate NaN": "--rate", "--members 2": "--members",
 		"--time-limit 1m": "--time-limit", "--nodes 3": "unknown flag", "--resume": "--seed", "--dv nowhere": "--dv", "--check-memory much": "2GiB", "test": "unknown command",
+		"--assert": "name a --nemesis", "--assert --transport dv": "both",
 		"check": "1 arg", "check nowhere": "store/latest", "replay nowhere": "store/latest", "serve": "--store", "serve --prot 1": "unknown flag",
 	} {
 		if out := u.jepsen(254, args); !strings.Contains(out, want) {

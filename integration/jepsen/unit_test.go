@@ -22,7 +22,7 @@ import (
 func planned(t *testing.T, members int, seed uint64, nemeses ...string) *Test {
 	t.Helper()
 	test := &Test{
-		Transport: DV, Nemeses: nemeses, TimeLimit: 6 * time.Minute, Interval: 5 * time.Second,
+		Transport: DV, Nemeses: nemeses, TimeLimit: 15 * time.Minute, Interval: 5 * time.Second,
 		Config: workload.Config{Workloads: workload.Names(), Rate: 100, Concurrency: members, Members: members, OpsPerKey: 100, Seed: seed},
 	}
 	if err := errors.Join(test.Plan(), test.Validate()); err != nil {

@@ -95,6 +95,11 @@ type Value struct {
 	Revision int64 `json:"revision,omitempty"`
 	Wrote    bool  `json:"wrote,omitempty"`
 
+	// Term is the raft term of the member that answered a write, or for the nemesis the highest term of any member.
+	Term uint64 `json:"term,omitempty"`
+	// Digests describe the data of each member.
+	Digests []Digest `json:"digests,omitempty"`
+
 	// Fault names what the nemesis does, Seen is how it knows that it has.
 	Fault string `json:"fault,omitempty"`
 	Seen  string `json:"seen,omitempty"`
@@ -115,6 +120,18 @@ type Step struct {
 type Event struct {
 	Revision int64 `json:"revision"`
 	Value    int   `json:"value"`
+}
+
+// A Digest is the hash of a member's keys from revision Compacted to Revision.
+type Digest struct {
+	Member    string `json:"member"`
+	Revision  int64  `json:"revision"`
+	Compacted int64  `json:"compacted"`
+	Hash      uint32 `json:"hash"`
+}
+
+func (d Digest) String() string {
+	return fmt.Sprintf("(%s: hash %08x of revisions %d to %d)", d.Member, d.Hash, max(d.Compacted, 1), d.Revision)
 }
 
 // Latest is the last moment at which the operation may have taken effect.
@@ -148,6 +165,7 @@ func (o *Op) String() string {
 	add(v.Compacted != 0, "compacted at %d", v.Compacted)
 	add(v.TTL != 0, "for %d s", v.TTL)
 	add(v.Revision != 0, "@%d", v.Revision)
+	add(v.Digests != nil, "%v", v.Digests)
 	add(v.Fault != "", "%s", v.Fault)
 	add(v.Seen != "", "(%s)", v.Seen)
 	add(o.Error != "", "(%s)", o.Error)

@@ -4,6 +4,8 @@
 //
 // [Load] runs them and writes a history. [Check] reads one, and needs no cluster.
 //
+// A [Cohort] is a different kind of client: it uses clientv3 as ordinary programs do, and measures availability.
+//
 // No value is written twice. So a read names the write that it saw, and a write that ended as info is known
 // to have taken effect once somebody has seen it. One that nobody saw is held against nobody.
 //

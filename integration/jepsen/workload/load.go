@@ -239,15 +239,20 @@ func (p *process) do(ctx context.Context, i int, op *history.Op, send func(conte
 			defer cancel()
 			err = send(ctx, &c, op)
 		}
-		if err == nil {
-			return history.OK
-		}
-		if op.Error = err.Error(); errors.As(err, new(certain)) {
-			return history.Fail
-		}
-		p.number = p.newProcess().number
-		return history.Info
+		return p.outcome(op, err)
 	})
+}
+
+// outcome records err in op and returns how op ended. After an info the process continues under a new number.
+func (p *process) outcome(op *history.Op, err error) history.Type {
+	if err == nil {
+		return history.OK
+	}
+	if op.Error = err.Error(); errors.As(err, new(certain)) {
+		return history.Fail
+	}
+	p.number = p.newProcess().number
+	return history.Info
 }
 
 // doAll does each operation until it is ok, and gives up with the first one that never is.
@@ -305,7 +310,7 @@ func (c *Client) request(ctx context.Context, op *history.Op, req clientv3.Op) (
 	case req.IsGet():
 		v.Revision = resp.Get().Header.Revision
 	case req.IsPut():
-		v.Revision, v.Wrote = resp.Put().Header.Revision, true
+		v.Revision, v.Term, v.Wrote = resp.Put().Header.Revision, resp.Put().Header.RaftTerm, true
 	default:
 		v.Revision, v.Wrote = resp.Txn().Header.Revision, writes && resp.Txn().Succeeded
 	}

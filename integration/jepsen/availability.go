@@ -1,0 +1,164 @@
+package jepsen
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+)
+
+const (
+	// minSessionTTL lets a session survive one renewal that runs into etcd's request timeout of 7 s.
+	minSessionTTL = 15 * time.Second
+	// toleratedWaves is the number of waves of failed requests that chance may add to either cluster. In a wave every
+	// client fails once. Clients fail together, for example when an outage ends just after their timeout instead of
+	// just before it, so single requests are not independent samples.
+	toleratedWaves = 2
+	// termsSignificance is the probability below which chance is ruled out as the cause of more terms. It takes
+	// 8 terms against none, 11 against 1, or 18 against 5.
+	termsSignificance = 0.005
+	// allNemeses names the sum over a whole test.
+	allNemeses = "all nemeses"
+)
+
+// sessionTTL is twice the longest ordinary fault or more, so that a correct cluster never loses a session by bad luck.
+// Long faults outlast it.
+func (t *Test) sessionTTL() time.Duration { return max(minSessionTTL, longIntervals*t.Interval) }
+
+// Availability is what the cohort of ordinary clients saw of one fault, or the sum over several faults.
+type Availability struct {
+	Requests int `json:"requests"`
+	Failed   int `json:"failed"`
+	// Excused counts the failed requests to which writeInFlightAtLeaderChange applies.
+	Excused  int `json:"excused"`
+	Sessions int `json:"sessions"`
+	Lost     int `json:"lost"`
+	// Terms is the number of terms that began between the start of the fault and the recovery from it.
+	Terms int `json:"terms"`
+}
+
+func (a *Availability) add(b Availability) {
+	a.Requests += b.Requests
+	a.Failed += b.Failed
+	a.Excused += b.Excused
+	a.Sessions += b.Sessions
+	a.Lost += b.Lost
+	a.Terms += b.Terms
+}
+
+// measureAvailability counts the requests and sessions of each fault's cohort.
+func (r *Results) measureAvailability(ops []*history.Op) {
+	probes := history.Where(ops, func(op *history.Op) bool { return op.Workload == workload.Probe && op.Type == history.OK })
+	for _, op := range ops {
+		if op.Workload != workload.Availability || op.Value.Key < 1 || op.Value.Key > len(r.Faults) {
+			continue
+		}
+		a := &r.Faults[op.Value.Key-1].Availability
+		all, bad := &a.Requests, &a.Failed
+		if op.F == workload.OpSession {
+			all, bad = &a.Sessions, &a.Lost
+		}
+		if *all++; op.Type == history.OK {
+			continue
+		}
+		if *bad++; writeInFlightAtLeaderChange(op, probes) {
+			a.Excused++
+		}
+	}
+}
+
+// writeInFlightAtLeaderChange reports whether op is a write whose member moved to a new term between its last
+// acknowledged probe before op and its first one after op. Raft drops a proposal that was sent to a deposed leader, and
+// neither transport sends it again, so Assert excuses such a write. This is the only excuse.
+func writeInFlightAtLeaderChange(op *history.Op, probes []*history.Op) bool {
+	if op.F != workload.OpWrite || op.Member == "" {
+		return false
+	}
+	var before, after uint64
+	for _, p := range probes {
+		after = max(after, p.Value.Term) // a member that never answers again is taken to have reached the last term
+		switch {
+		case p.Member != op.Member:
+		case p.End <= op.Begin:
+			before = max(before, p.Value.Term)
+		case p.Begin >= op.End:
+			return p.Value.Term > before
+		}
+	}
+	return after > before
+}
+
+// A tally sums the faults of one nemesis, or of all, in both clusters. Its terms are only those of faults that
+// need no election, or the same one in both clusters.
+type tally struct{ dv, stock Availability }
+
+// Assert compares the availability of etcd-dv with that of stock etcd under the same schedule. It finds
+//
+//   - a fault in which etcd-dv lost more sessions than stock etcd,
+//   - twice as many failed requests, and
+//   - more terms than chance explains, in faults that spare the leader or hit all members.
+//
+// The last two are judged for each nemesis, because a sum hides a regression behind the faults that etcd-dv handles
+// better, and also for the sum, because a small regression in many nemeses shows nowhere else.
+func Assert(t *Test, dv, stock *Results) workload.Result {
+	c := workload.Result{Checker: workload.Availability}
+	tallies := map[string]*tally{}
+	groups := append(slices.Clone(t.Nemeses), allNemeses)
+	for _, name := range groups {
+		tallies[name] = new(tally)
+	}
+	compared := 0
+	for i, f := range t.Schedule {
+		if i >= min(len(dv.Faults), len(stock.Faults)) || !dv.Faults[i].measured() || !stock.Faults[i].measured() {
+			continue
+		}
+		compared++
+		ours, theirs := dv.Faults[i].Availability, stock.Faults[i].Availability
+		if ours.Lost > theirs.Lost {
+			c.Found("lost-sessions", nil, "%s at %.0f s: etcd-dv lost %d of %d sessions, stock etcd %d", f.Name(), dv.Faults[i].Begin.Seconds(), ours.Lost, ours.Sessions, theirs.Lost)
+		}
+		if f.kind().traits&hitsLeader != 0 {
+			ours.Terms, theirs.Terms = 0, 0
+		}
+		for _, name := range []string{f.Nemesis, allNemeses} {
+			tallies[name].dv.add(ours)
+			tallies[name].stock.add(theirs)
+		}
+	}
+	for _, name := range groups {
+		tallies[name].judge(&c, name, t.Members*workload.ClientsPerMember)
+	}
+	sum := tallies[allNemeses]
+	c.Note = fmt.Sprintf("etcd-dv against stock etcd in %d faults: %d lost sessions against %d, %d failed requests (%d excused) against %d, %d counted terms against %d",
+		compared, sum.dv.Lost, sum.stock.Lost, sum.dv.Failed, sum.dv.Excused, sum.stock.Failed, sum.dv.Terms, sum.stock.Terms)
+	if compared == 0 || compared < len(t.Schedule) {
+		c.Doubts("only %d of %d faults were completed and measured in both clusters", compared, len(t.Schedule))
+	}
+	return c
+}
+
+func (t *tally) judge(c *workload.Result, name string, clients int) {
+	// Stock's excused writes count, because a fault may change the leader in one cluster only.
+	if ours, theirs := t.dv.Failed-t.dv.Excused, t.stock.Failed; ours >= 2*theirs && ours-theirs > toleratedWaves*clients {
+		c.Found("failed-requests", nil, "%s: %d requests failed with etcd-dv, %d with stock etcd", name, ours, theirs)
+	}
+	if ours, theirs := t.dv.Terms, t.stock.Terms; binomialTail(ours, ours+theirs) < termsSignificance {
+		c.Found("needless-terms", nil, "%s: etcd-dv began %d terms, stock etcd %d", name, ours, theirs)
+	}
+}
+
+// binomialTail returns the probability of k or more heads in n tosses of a fair coin. If two clusters begin terms at
+// the same rate, each of their n terms is as likely to belong to one as to the other.
+func binomialTail(k, n int) (p float64) {
+	logFactorial := func(n int) float64 {
+		v, _ := math.Lgamma(float64(n + 1))
+		return v
+	}
+	for i := k; i <= n; i++ {
+		p += math.Exp(logFactorial(n) - logFactorial(i) - logFactorial(n-i) - float64(n)*math.Ln2)
+	}
+	return p
+}

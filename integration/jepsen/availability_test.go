@@ -1,0 +1,181 @@
+package jepsen
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+)
+
+func anomalyKinds(r workload.Result) string {
+	return strings.Join(slices.Sorted(maps.Keys(r.Counts)), " ")
+}
+
+// A trial is one fault with what the clients of both clusters saw of it.
+type trial struct {
+	fault     string
+	dv, stock Availability
+}
+
+func trialResults(trials []trial) (test *Test, dv, stock *Results) {
+	test, dv, stock = &Test{Config: workload.Config{Members: 3}, Nemeses: Nemeses()}, new(Results), new(Results)
+	for _, tr := range trials {
+		nemesis, target, _ := strings.Cut(tr.fault, " ")
+		test.Schedule = append(test.Schedule, Fault{Nemesis: nemesis, Target: target})
+		tr.dv.Sessions, tr.stock.Sessions = 126, 126
+		dv.Faults = append(dv.Faults, Outcome{Fault: tr.fault, Done: true, Availability: tr.dv})
+		stock.Faults = append(stock.Faults, Outcome{Fault: tr.fault, Done: true, Availability: tr.stock})
+	}
+	return test, dv, stock
+}
+
+func TestAssertFindsRegressionsAndToleratesChance(t *testing.T) {
+	type a = Availability
+	for _, c := range []struct {
+		name   string
+		trials []trial
+		want   string
+	}{
+		{"equal clusters", []trial{{"kill all", a{Failed: 30, Lost: 2, Terms: 9}, a{Failed: 30, Lost: 2, Terms: 9}}}, ""},
+
+		{"one lost session", []trial{{"slow-disk leader", a{Lost: 1}, a{}}}, "lost-sessions"},
+		{"stock loses sessions in another fault", []trial{{"bridge follower", a{Lost: 1}, a{}}, {"bridge follower", a{}, a{Lost: 40}}}, "lost-sessions"},
+
+		{"twice the failures", []trial{{"pause follower", a{Failed: 40}, a{Failed: 20}}}, "failed-requests"},
+		{"almost twice the failures", []trial{{"pause follower", a{Failed: 39}, a{Failed: 20}}}, ""},
+		{"two waves of failures", []trial{{"pause follower", a{Failed: 18}, a{}}}, ""},
+		{"more than two waves", []trial{{"pause follower", a{Failed: 19}, a{}}}, "failed-requests"},
+		{"stock fails in another nemesis", []trial{{"freeze all", a{Failed: 30}, a{}}, {"kill leader", a{}, a{Failed: 100}}}, "failed-requests"},
+		{"failures spread over nemeses", []trial{{"freeze all", a{Failed: 10}, a{}}, {"kill leader", a{Failed: 10}, a{}}}, "failed-requests"},
+		{"excused failures", []trial{{"kill leader", a{Failed: 40, Excused: 30}, a{}}}, ""},
+		{"only stock changes its leader", []trial{{"pause majority", a{Failed: 30}, a{Failed: 30, Excused: 30}}}, ""},
+
+		{"terms when all disks freeze", []trial{{"freeze all", a{Terms: 11}, a{Terms: 1}}}, "needless-terms"},
+		{"terms when the leader is spared", slices.Repeat([]trial{{"restart peer-down", a{Terms: 2}, a{}}}, 4), "needless-terms"},
+		{"terms spread over nemeses", []trial{{"kill follower", a{Terms: 4}, a{}}, {"pause follower", a{Terms: 4}, a{}}}, "needless-terms"},
+		{"few terms", []trial{{"freeze all", a{Terms: 7}, a{}}}, ""},
+		{"many terms in both", []trial{{"freeze all", a{Terms: 1050}, a{Terms: 1000}}}, ""},
+		{"terms when the leader is hit", []trial{{"flap leader", a{Terms: 50}, a{}}}, ""},
+	} {
+		got := Assert(trialResults(c.trials))
+		if anomalyKinds(got) != c.want || (got.Verdict == workload.Valid) != (c.want == "") {
+			t.Errorf("%s: got %+v, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestAssertIsUnknownUnlessBothClustersMeasuredEveryFault(t *testing.T) {
+	for name, spoil := range map[string]func(*Results){
+		"the test ended early":     func(r *Results) { r.Faults = r.Faults[:1] },
+		"a fault was not healed":   func(r *Results) { r.Faults[1].Done = false },
+		"the cohort did not start": func(r *Results) { r.Faults[1].Availability = Availability{} },
+	} {
+		for side := range 2 {
+			test, dv, stock := trialResults([]trial{{fault: "kill leader"}, {fault: "kill all"}})
+			spoil([]*Results{dv, stock}[side])
+			if got := Assert(test, dv, stock); got.Verdict != workload.Unknown {
+				t.Errorf("%s in cluster %d: got %+v, want unknown", name, side, got)
+			}
+		}
+	}
+}
+
+func TestAvailabilityIsCountedFromTheHistory(t *testing.T) {
+	nemesis := func(f string, term uint64) *history.Op {
+		return &history.Op{Process: history.Nemesis, F: f, Type: history.OK, Value: history.Value{Term: term}}
+	}
+	client := func(cohort int, f string, how history.Type) *history.Op {
+		return &history.Op{Workload: workload.Availability, F: f, Type: how, Value: history.Value{Key: cohort}}
+	}
+	r := analyze(t.Context(), &Test{Schedule: make([]Fault, 2)}, []*history.Op{
+		client(1, workload.OpSession, history.OK), client(1, workload.OpSession, history.Fail), nemesis(opStart, 2),
+		client(1, workload.OpWrite, history.Info), client(1, workload.OpWatch, history.Fail), client(1, workload.OpRead, history.OK),
+		nemesis(opHeal, 0), nemesis(opRead, 5), nemesis(opCompare, 0),
+		client(2, workload.OpSession, history.OK), nemesis(opStart, 6), nemesis(opHeal, 0), nemesis(opRead, 6),
+	})
+	for i, want := range []Availability{{Requests: 3, Failed: 2, Sessions: 2, Lost: 1, Terms: 3}, {Sessions: 1}} {
+		if f := r.Faults[i]; f.Availability != want || !f.measured() {
+			t.Errorf("fault %d: got %+v, want %+v", i, f, want)
+		}
+	}
+}
+
+func TestOnlyWritesInFlightAtLeaderChangeAreExcused(t *testing.T) {
+	probe := func(member string, at time.Duration, term uint64) *history.Op {
+		return &history.Op{Member: member, Begin: at, End: at + 1, Value: history.Value{Term: term}}
+	}
+	probes := []*history.Op{probe("m1", 0, 2), probe("m2", 0, 2), probe("m3", 0, 2), probe("m1", 10, 2), probe("m1", 20, 3), probe("m1", 30, 3), probe("m2", 30, 3)}
+	for _, c := range []struct {
+		name, f, member string
+		begin           time.Duration
+		want            bool
+	}{
+		{"a write before the change", workload.OpWrite, "m1", 2, false},
+		{"a write during the change", workload.OpWrite, "m1", 12, true},
+		{"a read during the change", workload.OpRead, "m1", 12, false},
+		{"a write after the change", workload.OpWrite, "m1", 22, false},
+		{"a write at a member that learns of the change late", workload.OpWrite, "m2", 22, true},
+		{"a write at a member that never answers again", workload.OpWrite, "m3", 12, true},
+		{"a write that reached no member", workload.OpWrite, "", 12, false},
+	} {
+		if got := writeInFlightAtLeaderChange(&history.Op{F: c.f, Member: c.member, Begin: c.begin, End: c.begin + 5}, probes); got != c.want {
+			t.Errorf("%s: excused is %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+func TestReplicasMustHaveTheSameRevisionAndHash(t *testing.T) {
+	compare := func(fault string, third history.Digest) *history.Op {
+		return &history.Op{Process: history.Nemesis, F: opCompare, Type: history.OK, Value: history.Value{Fault: fault, Digests: []history.Digest{
+			{Member: "m1", Revision: 103, Hash: 7}, {Member: "m2", Revision: 103, Hash: 7}, third,
+		}}}
+	}
+	same := history.Digest{Member: "m3", Revision: 103, Hash: 7}
+	for name, c := range map[string]struct {
+		ops  []*history.Op
+		want workload.Verdict
+	}{
+		"equal members":                    {[]*history.Op{compare("kill all", same), compare("", same)}, workload.Valid},
+		"another revision":                 {[]*history.Op{compare("", history.Digest{Member: "m3", Revision: 204, Hash: 7})}, workload.Invalid},
+		"another hash":                     {[]*history.Op{compare("", history.Digest{Member: "m3", Revision: 103, Hash: 8})}, workload.Invalid},
+		"a fork that a snapshot overwrote": {[]*history.Op{compare("restore snapshot", history.Digest{Member: "m3", Revision: 103}), compare("", same)}, workload.Invalid},
+		"no final comparison":              {[]*history.Op{compare("kill all", same)}, workload.Unknown},
+		"a member did not answer":          {[]*history.Op{{Process: history.Nemesis, F: opCompare, Type: history.Info}, compare("", same)}, workload.Unknown},
+	} {
+		if got := checkReplicas(c.ops); got.Verdict != c.want {
+			t.Errorf("%s: got %+v, want %v", name, got, c.want)
+		}
+	}
+	if got := outliers(compare("", history.Digest{Member: "m3"}).Value.Digests); !slices.Equal(got, []int{2}) {
+		t.Errorf("the outliers are %v, want the third member only", got)
+	}
+}
+
+// The snapshot of a restored member only fits a cluster that still has its founding members and its whole log.
+func TestTenMinutesHaveEveryNemesisAndBeginWithRestoredSnapshot(t *testing.T) {
+	for seed := range uint64(100) {
+		test := planned(t, 3, seed, Nemeses()...)
+		test.TimeLimit = 10 * time.Minute
+		if err := test.Plan(); err != nil {
+			t.Fatal(err)
+		}
+		turns := map[string]int{}
+		for i, f := range test.Schedule {
+			if turns[f.Nemesis]++; (f.Name() == "restore snapshot") != (i == 0) {
+				t.Fatalf("seed %d: fault %d is %s", seed, i, f.Name())
+			}
+			if isLong := f.kind().traits&long != 0; isLong && f.For <= test.sessionTTL() || !isLong && f.For > test.sessionTTL()/2 {
+				t.Fatalf("seed %d: %s lasts %v with sessions of %v", seed, f.Name(), f.For, test.sessionTTL())
+			}
+		}
+		for _, name := range Nemeses() {
+			if turns[name] < 3 {
+				t.Fatalf("seed %d: %s has %d turns, want 3 or more", seed, name, turns[name])
+			}
+		}
+	}
+}

@@ -1,0 +1,96 @@
+package jepsen
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/integration/jepsen/history"
+	"github.com/raftdv/dv/integration/jepsen/workload"
+)
+
+// compareTimeout bounds the wait for a moment in which no compaction, and at the end of a test no lease's expiry,
+// falls between the answers of the members.
+const compareTimeout = 15 * time.Second
+
+var errDiverged = errors.New("the members differ")
+
+// digests returns a hash of each member's keys. While clients are writing, all members hash the same recent revision.
+// If final is true, each member hashes its own last revision, so that the revisions are compared too.
+func (l *lab) digests(ctx context.Context, final bool) (digests []history.Digest, err error) {
+	err = until(ctx, compareTimeout, func(context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, compareTimeout) // hashing takes longer than a client's request
+		defer cancel()
+		revision := int64(math.MaxInt64)
+		for _, h := range l.hosts {
+			if h.member == nil {
+				return errors.New("a host has no member")
+			}
+			resp, err := h.client.Get(ctx, "nemesis") // a linearizable read waits until the member has caught up
+			if err != nil {
+				return fmt.Errorf("%s does not answer: %w", h.member.Name, err)
+			}
+			revision = min(revision, resp.Header.Revision)
+		}
+		if final {
+			revision = 0
+		}
+		var now []history.Digest
+		for _, h := range l.hosts {
+			resp, err := h.client.HashKV(ctx, h.member.ClientURL, revision)
+			if err != nil {
+				return fmt.Errorf("hash the keys of %s: %w", h.member.Name, err)
+			}
+			now = append(now, history.Digest{Member: h.member.Name, Revision: resp.HashRevision, Compacted: resp.CompactRevision, Hash: resp.Hash})
+		}
+		digests = now
+		if slices.ContainsFunc(now, func(d history.Digest) bool { return d.Revision != now[0].Revision || d.Compacted != now[0].Compacted }) {
+			return errDiverged
+		}
+		return nil
+	})
+	if errors.Is(err, errDiverged) {
+		return digests, nil // the difference has outlasted every race, and the checker reports it
+	}
+	return digests, err
+}
+
+// outliers returns the indexes of the digests that no majority shares.
+func outliers(digests []history.Digest) (indexes []int) {
+	for i, d := range digests {
+		equal := 0
+		for _, other := range digests {
+			if other.Member = d.Member; other == d {
+				equal++
+			}
+		}
+		if equal <= len(digests)/2 {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
+// checkReplicas verifies that all members had the same data after every fault and at the end of the test.
+func checkReplicas(ops []*history.Op) workload.Result {
+	c := workload.Result{Checker: "replicas"}
+	comparisons, final := 0, false
+	for _, op := range history.Where(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F == opCompare }) {
+		if op.Type != history.OK {
+			c.Doubts("%s", op)
+			continue
+		}
+		comparisons, final = comparisons+1, final || op.Value.Fault == ""
+		if len(outliers(op.Value.Digests)) > 0 {
+			c.Found("diverged", []*history.Op{op}, "the members have different data after %s: %v", cmp.Or(op.Value.Fault, "the test"), op.Value.Digests)
+		}
+	}
+	if c.Note = fmt.Sprintf("%d comparisons of revision and hash", comparisons); !final {
+		c.Doubts("the members were not compared at the end of the test")
+	}
+	return c
+}

@@ -1,0 +1,61 @@
+package workload
+
+import (
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/jepsen/history"
+)
+
+func TestCohortRecordsExactlyTheSessionThatWasRevoked(t *testing.T) {
+	t.Parallel()
+	binary, err := cluster.Build(t.Context(), cluster.Etcd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := cluster.New(t.Context(), cluster.Config{
+		Binary: binary, Size: 1, Args: []string{"--unsafe-no-fsync"},
+		Place: func(_ int, dir string) (cluster.Place, error) {
+			return cluster.Place{Socket: filepath.Join(dir, "c.sock")}, nil
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	var f file
+	cohort, err := New(Config{}, history.NewWriter(&f), nil).StartCohort(t.Context(), CohortConfig{
+		Number: 7, Endpoints: []Endpoint{{"m1", c.Endpoints()[0]}}, User: "root", Password: "unused", SessionTTL: 15 * time.Second,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	revoked := cohort.clients[0].sessions[3].Lease()
+	_, err = cohort.clients[1].Revoke(t.Context(), revoked)
+	requested := func() bool {
+		ops := f.ops(t)
+		return !slices.ContainsFunc(cohortRequests[:], func(name string) bool {
+			return !slices.ContainsFunc(ops, func(op *history.Op) bool { return op.F == name })
+		})
+	}
+	for !requested() && pause(t.Context(), requestPause) {
+	}
+	if cohort.Finish(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	sessions := 0
+	for _, op := range f.ops(t) {
+		if op.F == OpSession {
+			sessions++
+		}
+		if (op.Type == history.OK) == (op.Value.Lease == int64(revoked)) || op.Value.Key != 7 || op.F == OpWrite && op.Member != "m1" {
+			t.Errorf("lease %d was revoked, and the history has %+v", revoked, *op)
+		}
+	}
+	if want := sharedSessions + ClientsPerMember - 1; sessions != want {
+		t.Errorf("the history has %d sessions, want %d", sessions, want)
+	}
+}
