@@ -18,16 +18,15 @@ func TestForwardedGarbageBlamesNoHonestMember(t *testing.T) {
 	}{
 		"malformed":                     {true, func(now, _ int64) int64 { return now }, 3, []fabric.MemberID{1}},
 		"zero stamp":                    {false, func(_, _ int64) int64 { return 0 }, 3, []fabric.MemberID{1}},
-		"stamp below the promise":       {false, func(_, _ int64) int64 { return 1 }, 3, nil},
-		"ahead of the receiver's clock": {false, func(now, maxAhead int64) int64 { return now + maxAhead }, 3, nil},
+		"stamp below the promise":       {false, func(_, _ int64) int64 { return -1 }, 3, nil},
+		"ahead of the receiver's clock": {false, func(now, maxAhead int64) int64 { return now + maxAhead/2 }, 3, nil},
 		"unknown addressee":             {false, func(now, _ int64) int64 { return now }, 9, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := settled(t, 4, EndpointConfig{})
 			forwarder, receiver := c.members[1].station.endpoint, c.members[2].station.endpoint
 			now := c.members[1].now()
-			earlier := now
-			earlier.Clock.Nanos--
+			receiver.cfg.MaxAhead /= 4 // as if its clock were behind
 			m := message{from: forwarder.core.view.Members[3], view: forwarder.core.viewID}
 			body := appendMessage(binary.LittleEndian.AppendUint64([]byte{flagForwardTo}, uint64(tc.to)), &m, 0)
 			if tc.truncate {
@@ -43,10 +42,10 @@ func TestForwardedGarbageBlamesNoHonestMember(t *testing.T) {
 			}
 			for _, s := range a.Sends {
 				f.Body = s.Body
-				_ = receiver.Frame(earlier, 2, &f, true)
+				_ = receiver.Frame(now, 2, &f, true)
 			}
 			var blamed []fabric.MemberID
-			for _, fault := range append(a.Faults, receiver.Take(earlier).Faults...) {
+			for _, fault := range append(a.Faults, receiver.Take(now).Faults...) {
 				blamed = append(blamed, fault.Member)
 			}
 			if !slices.Equal(blamed, tc.blamed) {
