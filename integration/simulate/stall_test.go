@@ -131,9 +131,8 @@ func TestStalledLeaderIsReplacedByResponsiveMember(t *testing.T) {
 			}
 			r.ordered[0].node.must(r.ordered[0].node.rn.Propose(nil))
 			r.ordered[0].node.settle()
-			// A nominee whose raft is already a pre-candidate skips a term.
-			if n := r.newTerms(1200 * time.Millisecond); n > 2 || slices.Index(r.ordered, r.leader()) < tc.frozen {
-				t.Errorf("the term rose by %d, want one election and a leader whose disk works", n)
+			if n := r.newTerms(1200 * time.Millisecond); n != 1 || slices.Index(r.ordered, r.leader()) < tc.frozen {
+				t.Errorf("the term rose by %d, want 1 and a leader whose disk works", n)
 			}
 		})
 	}
@@ -192,8 +191,8 @@ func TestLeaderTimeoutDelaysOnlySilenceAndStalls(t *testing.T) {
 			if n := r.newTerms(tc.kept); n != 0 {
 				t.Errorf("the term rose by %d within %v", n, tc.kept)
 			}
-			if r.newTerms(tc.replaced - tc.kept); !r.replaced() {
-				t.Errorf("the leader was not replaced within %v", tc.replaced)
+			if n := r.newTerms(tc.replaced - tc.kept); n != 1 || !r.replaced() {
+				t.Errorf("the term rose by %d within %v, want 1 and a new leader", n, tc.replaced)
 			}
 		})
 	}

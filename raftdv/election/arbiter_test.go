@@ -74,7 +74,7 @@ func (b *table) exchange() {
 			b.out[i].Release = append(b.out[i].Release, o.Release...)
 			b.out[i].Events = append(b.out[i].Events, o.Events...)
 			if o.Inject != nil {
-				b.out[i].Inject = o.Inject
+				b.out[i].Inject, b.out[i].Rejections = o.Inject, o.Rejections
 			}
 			if o.Publish {
 				moved = true
@@ -517,16 +517,16 @@ func TestLeaderThatAnswersAnOldOne(t *testing.T) {
 	}
 }
 
-// A candidate ignores a MsgTimeoutNow of its own term.
-func TestCandidateIsLifted(t *testing.T) {
+// A pre-candidate ignores a MsgTimeoutNow of its own term, so its pre-vote has to end first.
+func TestPreCandidateIsRejectedBeforeItCampaigns(t *testing.T) {
 	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
 	pre := msg(raftpb.MsgPreVote, 2, 3, 6)
 	pre.LogTerm, pre.Index = new(uint64(5)), new(uint64(10))
 	b.arbs[1].Sent(b.now, []*raftpb.Message{pre})
 	b.kill(0)
 	b.pass(40 * ms)
-	if m := b.out[1].Inject; m == nil || m.GetTerm() != 6 {
-		t.Errorf("told %v", m)
+	if o := b.out[1]; o.Inject.GetTerm() != 5 || len(o.Rejections) != 2 {
+		t.Errorf("told %v after %v, want term 5 after a rejection from each peer", o.Inject, o.Rejections)
 	}
 }
 

@@ -158,7 +158,7 @@ func TestEndorsementsThatWaited(t *testing.T) {
 //	2 goes on, and its requests for 7 depose 3
 func TestLaterAttemptsAreAbove(t *testing.T) {
 	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	b.arbs[1].Sent(b.now, []*raftpb.Message{preVote(2, 3, 6)})
+	b.arbs[1].role = roleCampaigner // a candidate's term has to be lifted
 	b.kill(0)
 	b.pass(25 * ms)
 	first := b.out[1].Inject

@@ -3,8 +3,9 @@
 // may split the vote.
 //
 // An Arbiter is a deterministic state machine: no goroutine, no clock, no I/O. It reads the messages
-// that raft sends and receives, and decides when a received one may go on to raft. It makes one message
-// of its own: MsgTimeoutNow to its own raft. It does not change raft.
+// that raft sends and receives, and decides when a received one may go on to raft. It makes messages
+// only for its own raft: MsgTimeoutNow, preceded by rejections of that raft's pre-vote if one is
+// under way. It does not change raft.
 //
 // # Terms
 //
@@ -24,7 +25,7 @@
 //  3. Give Receive every message for raft, before raft gets it. Pass goes on to raft, in the order
 //     of the calls. Hold stays with the arbiter until an Output releases it. Discard is lost.
 //  4. After each input, take the output and act on it: what Receive passed goes to raft, then
-//     Release, then Inject; then the row is published if Publish is set. With several goroutines,
+//     Release, Rejections and Inject; then the row is published if Publish is set. With several goroutines,
 //     put input and Take under one lock. The output may be carried out without the lock, by the
 //     goroutine that took it: raft allows messages of different calls to arrive in any order.
 //  5. Give Row every row of a peer, and Heard every other sign of life. Call Down when a peer has
@@ -40,8 +41,8 @@
 //
 //   - E1: rounds ≤ 1 + nominees that failed, under the assumptions in docs/elections.md. A round is
 //     one campaign.
-//   - E2: raft stays as safe as it is. Messages are only delayed or lost, and one MsgTimeoutNow is
-//     made; raft allows for all of that. Lease-based reads are not safe with forced campaigns: raft
+//   - E2: raft stays as safe as it is. Messages are only delayed or lost, and MsgTimeoutNow and
+//     rejections of pre-votes are made; raft allows for all of that. Lease-based reads are not safe with forced campaigns: raft
 //     has to use ReadOnlySafe.
 //   - E3: no message is held for longer than Config.Hold, or Config.MaxHold on a network measured
 //     as slow.

@@ -84,6 +84,8 @@ type Output struct {
 	Release []*raftpb.Message
 	// Discard are messages that were held and are lost.
 	Discard []*raftpb.Message
+	// Rejections go to raft just before Inject. They end raft's own pre-vote.
+	Rejections []*raftpb.Message
 	// Inject goes to raft after them: MsgTimeoutNow, or nil.
 	Inject *raftpb.Message
 	// Publish: the row has news for the peers.

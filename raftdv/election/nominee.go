@@ -137,7 +137,8 @@ func (a *Arbiter) nominate() {
 	}
 	a.nominated = e
 	term, reason := a.term, "own term"
-	if a.role != roleFollower || a.term == 0 || a.term < a.claim.term {
+	preCandidate := a.role == roleCampaigner && a.preVoteTerm == a.term+1
+	if a.role != roleFollower && !preCandidate || a.term == 0 || a.term < a.claim.term {
 		term, reason = max(a.claim.term, a.term+1), "raised term"
 	}
 	if e.attempt > 1 {
@@ -146,7 +147,20 @@ func (a *Arbiter) nominate() {
 	a.event(Event{Kind: EventNominated, Member: a.cfg.Self, Term: term, Attempt: e.attempt, Reason: reason})
 	if a.mode() == On {
 		a.pledge(a.cfg.Self) // raft will campaign, however slow its disk is
+		if preCandidate && term == a.term {
+			a.rejectOwnPreVote()
+		}
 		self := uint64(a.cfg.Self)
 		a.output.Inject = &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self, Term: &term}
+	}
+}
+
+// rejectOwnPreVote makes this member's raft a follower again without raising its term. A
+// pre-candidate ignores MsgTimeoutNow. Losing a pre-vote changes nothing that raft persists.
+func (a *Arbiter) rejectOwnPreVote() {
+	for _, id := range a.voterIDs {
+		a.output.Rejections = append(a.output.Rejections, &raftpb.Message{
+			Type: raftpb.MsgPreVoteResp.Enum(), From: new(uint64(id)), To: new(uint64(a.cfg.Self)), Term: new(a.term), Reject: new(true),
+		})
 	}
 }

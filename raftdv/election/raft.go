@@ -48,7 +48,7 @@ func (a *Arbiter) takeSent(m *raftpb.Message) {
 		a.takeClaim(a.lastCampaign)
 		a.pledge(a.cfg.Self)
 	case raftpb.MsgPreVote:
-		a.role, a.own.raftTimedOutAt = roleCampaigner, a.now
+		a.role, a.preVoteTerm, a.own.raftTimedOutAt = roleCampaigner, m.GetTerm(), a.now
 		a.position.campaigned(m)
 		if a.ignoreGrants = a.mode() == On && a.inElection() && !a.isPreferred(m); a.ignoreGrants {
 			return // nobody will get to see it

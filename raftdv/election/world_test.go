@@ -634,6 +634,9 @@ func (w *world) act(n *node) {
 			return
 		}
 	}
+	for _, m := range out.Rejections {
+		_ = n.rn.Step(m)
+	}
 	if out.Inject != nil {
 		_ = n.rn.Step(out.Inject)
 		if w.crashAsPlanned(n, atInjected) {

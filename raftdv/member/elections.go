@@ -44,6 +44,9 @@ func (e *Engine) takeArbiter() {
 		e.out.Raft = append(e.out.Raft, ToRaft{m, false})
 	}
 	if out.Inject != nil && e.admits(out.Inject) {
+		for _, m := range out.Rejections {
+			e.out.Raft = append(e.out.Raft, ToRaft{m, true})
+		}
 		e.out.Raft = append(e.out.Raft, ToRaft{out.Inject, true})
 	}
 	if out.Publish {
