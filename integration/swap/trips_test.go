@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -37,7 +38,9 @@ func build(t *testing.T, p cluster.Program) string {
 func startTrips(t *testing.T, cfg cluster.Config, pace time.Duration) *trips {
 	t.Helper()
 	cfg.Size, cfg.Args = members, []string{"--corrupt-check-time=1s"}
-	cfg.Env = map[string]string{"ETCD_DV_EARLY_COMMIT": "on"} // A stock member would refuse the flag.
+	env := map[string]string{"ETCD_DV_EARLY_COMMIT": "on"} // A stock member would refuse the flag.
+	maps.Copy(env, cfg.Env)
+	cfg.Env = env
 	c, err := cluster.New(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
