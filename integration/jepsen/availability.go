@@ -79,7 +79,9 @@ func writeInFlightAtLeaderChange(op *history.Op, probes []*history.Op) bool {
 	}
 	var before, after uint64
 	for _, p := range probes {
-		after = max(after, p.Value.Term) // a member that never answers again is taken to have reached the last term
+		if after == 0 && p.Begin >= op.End {
+			after = p.Value.Term // the cluster's term stands in for that of a member that never answers again
+		}
 		switch {
 		case p.Member != op.Member:
 		case p.End <= op.Begin:

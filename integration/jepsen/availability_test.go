@@ -120,6 +120,7 @@ func TestOnlyWritesInFlightAtLeaderChangeAreExcused(t *testing.T) {
 		{"a write after the change", workload.OpWrite, "m1", 22, false},
 		{"a write at a member that learns of the change late", workload.OpWrite, "m2", 22, true},
 		{"a write at a member that never answers again", workload.OpWrite, "m3", 12, true},
+		{"the same without a new term", workload.OpWrite, "m3", 2, false},
 		{"a write that reached no member", workload.OpWrite, "", 12, false},
 	} {
 		if got := writeInFlightAtLeaderChange(&history.Op{F: c.f, Member: c.member, Begin: c.begin, End: c.begin + 5}, probes); got != c.want {

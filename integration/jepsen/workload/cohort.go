@@ -40,7 +40,7 @@ const (
 	// requestDeadline is longer than etcd's own request timeout of 7 s, so the server decides when a request fails.
 	requestDeadline = 10 * time.Second
 	// requestPause is the time between the end of a client's request and the start of its next one.
-	requestPause = 100 * time.Millisecond
+	requestPause = 250 * time.Millisecond
 	// setupTimeout bounds the start of a cohort, and the revocation of its leases.
 	setupTimeout = 15 * time.Second
 )
