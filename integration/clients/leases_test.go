@@ -3,18 +3,78 @@ package clients
 import (
 	"context"
 	"errors"
+	"fmt"
+	"sync"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/syncs"
+	"github.com/raftdv/dv/internal/needs"
 )
 
 // longTTL, in seconds, is longer than any test.
 const longTTL = 600
+
+// etcd serves the renewals of a stream one at a time. If each waited for a sync, most of these
+// leases would expire before their turn.
+func TestSlowDiskLosesNoLease(t *testing.T) {
+	const leases, ttl, syncTime = 40, 4, 400 * time.Millisecond
+	needs.All(t, needs.Kernel(5, 8))
+	for name, cfg := range map[string]cluster.Config{
+		"three members": {},
+		"one member":    {Size: 1},
+		"mode off":      {Size: 1, Args: []string{"--dv-mode=off"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var disks syncs.Gate
+			cfg.Place = func(int, string) (cluster.Place, error) {
+				return cluster.Place{Prepare: func() error {
+					return errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), disks.Intercept())
+				}}, nil
+			}
+			c := start(t, cfg)
+			leader, _ := c.roles()
+			cli := c.client(leader)
+			for i := range leases {
+				lease, err := cli.Grant(c.ctx, ttl)
+				c.check(err)
+				_, err = cli.Put(c.ctx, fmt.Sprint("lock/", i), "", clientv3.WithLease(lease.ID))
+				c.check(err)
+				_, err = cli.KeepAlive(c.ctx, lease.ID)
+				c.check(err)
+			}
+			disks.SlowDown(syncTime)
+			// A second writer keeps the disk busy between the writes of the first.
+			busy, stop := context.WithCancel(c.ctx)
+			var writer sync.WaitGroup
+			defer writer.Wait()
+			defer stop()
+			writer.Go(func() {
+				for tick := time.Tick(syncTime / 4); busy.Err() == nil; <-tick {
+					writer.Go(func() { _, _ = cli.Put(busy, "busy", "") })
+				}
+			})
+			for end := time.Now().Add(2 * ttl * time.Second); time.Now().Before(end); {
+				_, err := cli.Put(c.ctx, "other", "")
+				c.check(err)
+			}
+			c.check(disks.Hangs())
+			disks.Resume()
+			left, err := cli.Get(c.ctx, "lock/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+			c.check(err)
+			if left.Count != leases {
+				t.Errorf("%d of %d leases are left", left.Count, leases)
+			}
+		})
+	}
+}
 
 func TestDeposedLeaderGivesNoWrongAnswersAboutLeases(t *testing.T) {
 	t.Parallel()

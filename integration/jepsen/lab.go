@@ -93,7 +93,7 @@ func (l *lab) place(_ int, dir string) (cluster.Place, error) {
 	l.hosts[i].disk = d
 	p, err := l.network.Place(i, dir)
 	if l.test.has(needsSeccomp) {
-		p.Prepare = d.intercept
+		p.Prepare = d.Intercept
 	}
 	logs := filepath.Join(l.dir, filepath.Base(dir))
 	return p, errors.Join(err, os.MkdirAll(logs, 0o755), os.Symlink(filepath.Join(logs, logFile), filepath.Join(dir, "log")))

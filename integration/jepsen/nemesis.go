@@ -227,10 +227,10 @@ func flap(links func(order []int) []netns.Link) strike {
 	}
 }
 
-func stall(choose choice) strike { return impedeSyncs(choose, "hang", (*disk).stall) }
+func stall(choose choice) strike { return impedeSyncs(choose, "hang", (*disk).Stall) }
 
 func slow(choose choice) strike {
-	return impedeSyncs(choose, fmt.Sprintf("take %v for the WAL", slowSync), func(d *disk) { d.slowDown(slowSync) })
+	return impedeSyncs(choose, fmt.Sprintf("take %v for the WAL", slowSync), func(d *disk) { d.SlowDown(slowSync) })
 }
 
 // impedeSyncs applies impede to the disks of the chosen hosts, and waits until it has met a sync on each.
@@ -242,11 +242,11 @@ func impedeSyncs(choose choice, effect string, impede func(*disk)) strike {
 		}
 		var err error
 		for _, i := range victims {
-			err = errors.Join(err, until(ctx, seeTimeout, func(context.Context) error { return l.hosts[i].disk.hangs() }))
+			err = errors.Join(err, until(ctx, seeTimeout, func(context.Context) error { return l.hosts[i].disk.Hangs() }))
 		}
 		return "syncs of " + names(l.members(victims)) + " " + effect, func(context.Context) (string, error) {
 			for _, i := range victims {
-				l.hosts[i].disk.resume()
+				l.hosts[i].disk.Resume()
 			}
 			return "", nil
 		}, err
