@@ -34,7 +34,8 @@ type Config struct {
 	Logger *zap.Logger
 	// Path is the path under the peer URLs at which all members serve their Checker.
 	Path string
-	// SuspectFile exists while the database is a suspect, so that a restart does not clear it.
+	// SuspectFile exists while the database is a suspect, so that a restart does not clear it. It is empty unless the
+	// database has diverged, and then holds the evidence.
 	SuspectFile string
 	// Strict makes the member compare all keys, and serve no client before it is verified. Otherwise only suspects compare all keys.
 	Strict bool
@@ -57,10 +58,10 @@ type Checker struct {
 	server Server
 	// startIndex is the index that the database had applied when the process started.
 	startIndex uint64
-	// wasSuspect is true if an earlier process left the database unverified.
-	wasSuspect bool
-	suspect    atomic.Bool
-	committed  atomic.Uint64 // see Stored
+	// divergedBefore is true if an earlier process exited because the database had diverged.
+	divergedBefore bool
+	suspect        atomic.Bool
+	committed      atomic.Uint64 // see Stored
 
 	ready         chan struct{} // closed by Ready, after it has set readyRevision
 	readyRevision int64
@@ -79,10 +80,10 @@ func New(cfg Config, server Server) *Checker {
 	}
 	var term uint64
 	server.DVWithBackend(func(b backend.Backend) { c.startIndex, term = schema.ReadConsistentIndex(b.ReadTx()) })
-	_, err := os.Stat(cfg.SuspectFile)
-	c.wasSuspect = err == nil
+	info, err := os.Stat(cfg.SuspectFile)
+	c.divergedBefore = err == nil && info.Size() > 0
 	// No leader is ever elected in term 1, so such a database has never applied a request. Whatever it holds was restored.
-	c.suspect.Store(c.wasSuspect || term == 1)
+	c.suspect.Store(err == nil || term == 1)
 	hard, _, _ := server.DVLog().InitialState() // the log is in memory and returns no errors
 	c.committed.Store(hard.GetCommit())
 	return c
@@ -104,7 +105,7 @@ func (c *Checker) Ready() bool {
 	var timeout <-chan time.Time
 	if !c.cfg.Strict {
 		// Only a database that has most likely diverged is kept from its clients.
-		if !c.wasSuspect && !(c.suspect.Load() && c.cfg.RolledBack()) {
+		if !c.divergedBefore && !(c.suspect.Load() && c.cfg.RolledBack()) {
 			return true
 		}
 		timeout = time.After(disputeTimeout)
@@ -129,8 +130,8 @@ func (c *Checker) isReady() bool {
 
 // Run compares the database with the peers' until there is a verdict or ctx ends.
 func (c *Checker) Run(ctx context.Context) {
-	if c.suspect.Load() {
-		c.markSuspect()
+	if c.suspect.Load() && !c.divergedBefore {
+		c.markSuspect("")
 	}
 	began, warn := time.Now(), rate.Sometimes{Interval: warnEvery}
 	for pause, ready := minPause, c.ready; ; pause = min(2*pause, maxPause) {
@@ -145,7 +146,7 @@ func (c *Checker) Run(ctx context.Context) {
 			c.accept(time.Since(began))
 			return
 		case v.diverged:
-			c.markSuspect()
+			c.markSuspect(v.dispute)
 			c.cfg.Diverged(v.dispute)
 			return
 		case v.dispute != "" && time.Since(c.disputedAt) >= maxPause: // by now a peer that is wrong has usually exited
@@ -174,8 +175,8 @@ func (c *Checker) Run(ctx context.Context) {
 
 // round compares this member with all other voters at once, and returns as soon as their answers allow a verdict.
 func (c *Checker) round(ctx context.Context) verdict {
-	id := c.server.MemberID()
-	self := standing{suspect: c.suspect.Load(), leader: c.server.Leader() == id, overdue: !c.disputedAt.IsZero() && time.Since(c.disputedAt) > disputeTimeout}
+	id, leader := c.server.MemberID(), c.server.Leader()
+	self := standing{suspect: c.suspect.Load(), leader: leader == id, overdue: !c.disputedAt.IsZero() && time.Since(c.disputedAt) > disputeTimeout}
 	peers := slices.DeleteFunc(c.server.Cluster().Members(), func(m *membership.Member) bool {
 		self.voter = self.voter || m.ID == id && !m.IsLearner
 		return m.ID == id || m.IsLearner
@@ -200,6 +201,7 @@ func (c *Checker) round(ctx context.Context) verdict {
 	v := decide(self, findings)
 	for range peers {
 		a := <-answers
+		a.leads = a.peer == leader
 		findings[a.i] = a.finding
 		if v = decide(self, findings); v.verified || v.diverged {
 			return v
@@ -217,8 +219,8 @@ func (c *Checker) round(ctx context.Context) verdict {
 	return v
 }
 
-func (c *Checker) markSuspect() {
-	if err := durable.Write(c.cfg.SuspectFile, nil); err != nil {
+func (c *Checker) markSuspect(evidence string) {
+	if err := durable.Write(c.cfg.SuspectFile, []byte(evidence)); err != nil {
 		c.cfg.Logger.Warn("cannot record that the database is unverified", zap.Error(err))
 	}
 }

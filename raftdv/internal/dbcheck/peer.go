@@ -20,6 +20,8 @@ const (
 	// requestTimeout bounds a request that reads little, and scanTimeout one that reads the whole database.
 	requestTimeout = 2 * time.Second
 	scanTimeout    = 10 * time.Minute
+	// downgradePath is the only endpoint of etcd's peer API that makes a linearizable read.
+	downgradePath = "/downgrade/enabled"
 	// maxMessage bounds the JSON of a request or response.
 	maxMessage = 4 << 10
 )
@@ -47,13 +49,15 @@ func (c *Checker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var response any
 	var err error
 	done := make(chan struct{})
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
 	c.server.GoAttach(func() { // the server closes its database only after this has returned
 		defer close(done)
-		response, err = c.answer(r.Context(), req.Query)
+		response, err = c.answer(ctx, req.Query)
 	})
 	select {
 	case <-done:
-	case <-c.server.StoppingNotify(): // returning cancels the request's context
+	case <-c.server.StoppingNotify():
 		http.Error(w, "the server is stopping", http.StatusServiceUnavailable)
 		return
 	}
@@ -172,7 +176,7 @@ func (c *Checker) compareDigests(ctx context.Context, url string, x *exchange) f
 // compareHashKV compares this member with a peer that has no checker, as etcd's own corruption check does. That stalls the peer's
 // backend while it reads, so only a member that has to compare all keys does it.
 func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) finding {
-	f, self := finding{peer: peer, result: undecided}, c.sample()
+	f, self := finding{peer: peer, result: undecided, hashOnly: true}, c.sample()
 	if !self.Ready || !c.scansAll() || !acquire(ctx, c.asking) {
 		return f
 	}
@@ -180,8 +184,11 @@ func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) 
 	ctx, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
 	theirs, err := c.server.DVPeerHashKV(ctx, url, self.Revision)
-	if errors.Is(err, rpctypes.ErrFutureRev) && peer == c.server.Leader() {
-		f.result, f.why = doubtful, fmt.Sprintf("it has revision %d, which leader %s has not reached", self.Revision, peer)
+	// The peer may merely be slow. After a linearizable read, it has applied every entry that this member had applied.
+	if errors.Is(err, rpctypes.ErrFutureRev) && c.catchUp(ctx, url) {
+		if theirs, err = c.server.DVPeerHashKV(ctx, url, self.Revision); errors.Is(err, rpctypes.ErrFutureRev) {
+			f.result, f.why = different, fmt.Sprintf("it has revision %d, which member %s does not reach with the same entries", self.Revision, peer)
+		}
 	}
 	if err != nil {
 		return f
@@ -202,4 +209,20 @@ func (c *Checker) compareHashKV(ctx context.Context, peer types.ID, url string) 
 		f.result, f.why = different, fmt.Sprintf("member %s has another hash at revision %d", peer, self.Revision)
 	}
 	return f
+}
+
+// catchUp makes a peer perform a linearizable read, and reports whether it did.
+func (c *Checker) catchUp(ctx context.Context, url string) bool {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url+downgradePath, nil)
+	if err != nil {
+		return false
+	}
+	resp, err := c.server.DVPeerClient().Do(req)
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	return resp.StatusCode == http.StatusOK
 }

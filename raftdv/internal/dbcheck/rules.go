@@ -68,6 +68,8 @@ type finding struct {
 	sameLog bool
 	// suspect repeats the peer's sample. established is true if the peer is no suspect and has applied entries.
 	suspect, established bool
+	// leads is true if this member follows the peer. hashOnly is true if the peer has no checker, so that its log is unknown.
+	leads, hashOnly bool
 }
 
 // An exchange holds the data of one comparison.
@@ -173,7 +175,7 @@ func decide(self standing, findings []finding) verdict {
 	}
 	quorum := (len(findings)+own)/2 + 1
 	var all, witnesses [equal + 1]int
-	witnessed, established := false, false
+	witnessed, established, leaderUnconfirmed := false, false, false
 	for _, f := range findings {
 		if f.why != "" {
 			v.dispute = f.why
@@ -182,11 +184,13 @@ func decide(self standing, findings []finding) verdict {
 			continue
 		}
 		all[f.result]++
-		if f.sameLog && !f.suspect {
+		// A suspect applies its leader's log, so a leader whose log cannot be compared can still testify against it.
+		if f.sameLog && !f.suspect || f.leads && f.hashOnly && f.result == different {
 			witnesses[f.result]++
 			witnessed = true
 		}
 		established = established || f.established
+		leaderUnconfirmed = leaderUnconfirmed || f.leads && f.result != equal && !f.suspect
 	}
 	v.mayLead = own+all[undecided]+all[equal] >= quorum && !(self.suspect && established)
 	switch {
@@ -194,7 +198,7 @@ func decide(self standing, findings []finding) verdict {
 		v.verified = witnesses[equal] > 0
 		v.diverged = !v.verified && witnesses[different] > 0
 	case own+all[equal] >= quorum:
-		v.verified = !self.suspect || all[pending] == 0 // a witness may still answer
+		v.verified = !self.suspect || all[pending] == 0 && !leaderUnconfirmed // a witness may still answer
 	case all[different] >= quorum:
 		v.diverged = true
 	default:

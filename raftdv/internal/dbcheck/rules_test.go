@@ -107,7 +107,10 @@ func TestDecide(t *testing.T) {
 		suspectAgrees  = finding{result: equal, sameLog: true, suspect: true}
 		suspectDiffers = finding{result: different, why: "x", sameLog: true, suspect: true}
 		suspectStarts  = finding{result: undecided, suspect: true}
-		slowLeader     = finding{result: doubtful, why: "x"}
+		slowLeader     = finding{result: undecided, leads: true, hashOnly: true}
+		stockLeader    = finding{result: different, why: "x", leads: true, hashOnly: true}
+		stockFollower  = finding{result: different, why: "x", hashOnly: true}
+		leaderFailed   = finding{result: unreachable, leads: true}
 		down, silent   = finding{result: unreachable}, finding{}
 	)
 	const waits, leads, verified, diverged = "waits", "may lead", "verified", "diverged"
@@ -117,31 +120,33 @@ func TestDecide(t *testing.T) {
 		want     string
 	}{
 		"alone": {restored, nil, verified},
-		"a restart does not wait for a dead peer":     {ordinary, []finding{agrees, silent}, verified},
-		"one bad peer does not matter":                {ordinary, []finding{agrees, differs}, verified},
-		"one against one is no verdict":               {ordinary, []finding{differs, down}, waits},
-		"nor is it with two members":                  {standing{voter: true, overdue: true}, []finding{differs}, waits},
-		"a majority decides":                          {ordinary, []finding{differs, differs}, diverged},
-		"two of five are no majority":                 {ordinary, []finding{differs, differs, lags, down}, waits},
-		"two of five do not verify":                   {ordinary, []finding{agrees, lags, lags, down}, leads},
-		"a learner does not count itself":             {standing{}, []finding{agrees, down, down}, waits},
-		"left over after a restore":                   {ordinary, []finding{otherLog, otherLog}, diverged},
-		"the left-over member stops nobody":           {restored, []finding{otherLog, suspectAgrees}, verified},
-		"restored into a running cluster":             {restored, []finding{differs, down}, diverged},
-		"restored and not compared yet":               {restored, []finding{lags, lags}, waits},
-		"two restored members do not outvote the log": {ordinary, []finding{suspectDiffers, suspectDiffers}, waits},
-		"two restored members yield to the log":       {restored, []finding{suspectAgrees, differs}, diverged},
-		"they wait for its answer":                    {restored, []finding{suspectAgrees, silent}, leads},
-		"and for its comparison":                      {restored, []finding{suspectAgrees, lags}, waits},
-		"a restored cluster may elect a leader":       {restored, []finding{suspectStarts, down}, leads},
-		"a restored cluster is verified":              {restored, []finding{suspectAgrees, down}, verified},
-		"one member has another snapshot":             {restored, []finding{suspectDiffers, suspectDiffers}, diverged},
-		"the others keep running":                     {restored, []finding{suspectAgrees, suspectDiffers}, verified},
-		"two snapshots wait for the third member":     {restored, []finding{suspectDiffers, down}, waits},
-		"then the follower yields":                    {overdue, []finding{suspectDiffers, down}, diverged},
-		"and the leader stays":                        {standing{voter: true, suspect: true, overdue: true, leader: true}, []finding{suspectDiffers, down}, waits},
-		"a stock leader may be slow":                  {restored, []finding{slowLeader, down}, waits},
-		"but not for ever":                            {overdue, []finding{slowLeader, down}, diverged},
+		"a restart does not wait for a dead peer":      {ordinary, []finding{agrees, silent}, verified},
+		"one bad peer does not matter":                 {ordinary, []finding{agrees, differs}, verified},
+		"one against one is no verdict":                {ordinary, []finding{differs, down}, waits},
+		"nor is it with two members":                   {standing{voter: true, overdue: true}, []finding{differs}, waits},
+		"a majority decides":                           {ordinary, []finding{differs, differs}, diverged},
+		"two of five are no majority":                  {ordinary, []finding{differs, differs, lags, down}, waits},
+		"two of five do not verify":                    {ordinary, []finding{agrees, lags, lags, down}, leads},
+		"a learner does not count itself":              {standing{}, []finding{agrees, down, down}, waits},
+		"left over after a restore":                    {ordinary, []finding{otherLog, otherLog}, diverged},
+		"the left-over member stops nobody":            {restored, []finding{otherLog, suspectAgrees}, verified},
+		"restored into a running cluster":              {restored, []finding{differs, down}, diverged},
+		"restored and not compared yet":                {restored, []finding{lags, lags}, waits},
+		"two restored members do not outvote the log":  {ordinary, []finding{suspectDiffers, suspectDiffers}, waits},
+		"two restored members yield to the log":        {restored, []finding{suspectAgrees, differs}, diverged},
+		"they wait for its answer":                     {restored, []finding{suspectAgrees, silent}, leads},
+		"and for its comparison":                       {restored, []finding{suspectAgrees, lags}, waits},
+		"a restored cluster may elect a leader":        {restored, []finding{suspectStarts, down}, leads},
+		"a restored cluster is verified":               {restored, []finding{suspectAgrees, down}, verified},
+		"one member has another snapshot":              {restored, []finding{suspectDiffers, suspectDiffers}, diverged},
+		"the others keep running":                      {restored, []finding{suspectAgrees, suspectDiffers}, verified},
+		"two snapshots wait for the third member":      {restored, []finding{suspectDiffers, down}, waits},
+		"then the follower yields":                     {overdue, []finding{suspectDiffers, down}, diverged},
+		"and the leader stays":                         {standing{voter: true, suspect: true, overdue: true, leader: true}, []finding{suspectDiffers, down}, waits},
+		"a stock leader may be slow":                   {overdue, []finding{slowLeader, down}, leads},
+		"two restored members yield to a stock leader": {restored, []finding{suspectAgrees, stockLeader}, diverged},
+		"they wait if the leader does not answer":      {restored, []finding{suspectAgrees, leaderFailed}, leads},
+		"a restored leader yields to stock followers":  {standing{voter: true, suspect: true, leader: true}, []finding{stockFollower, stockFollower}, diverged},
 	} {
 		got := waits
 		switch v := decide(c.self, c.findings); {
