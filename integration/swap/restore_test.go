@@ -288,8 +288,7 @@ func TestRestoredMemberExitsAmongStockMembers(t *testing.T) {
 	s.restore(s.a, db)
 	s.must(moveLeader(s.ctx, s.c, s.leader))
 	s.start(s.a)
-	s.await(s.a, "its exit", func() bool { return write(s.ctx, s.leader, 5) == nil && s.a.Pid() == 0 })
-	s.refuses(s.a, logDiverged)
+	s.refuses(s.a, logDiverged, "does not reach with the same entries")
 }
 
 // Two of three virtual machines go back to snapshots of different ages, and the third host is gone.

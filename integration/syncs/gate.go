@@ -103,9 +103,14 @@ func (n *notification) syncsWAL() bool {
 // serve answers for one process until it has ended.
 func (g *Gate) serve(listener *os.File) {
 	defer listener.Close()
-	ioctl := func(request uintptr, arg unsafe.Pointer) bool {
-		_, _, errno := unix.Syscall(unix.SYS_IOCTL, listener.Fd(), request, uintptr(arg))
-		return errno == 0
+	conn, _ := listener.SyscallConn() // It fails only for a nil file.
+	// A delayed reply may come after the listener was closed, when its descriptor belongs to another file.
+	ioctl := func(request uintptr, arg unsafe.Pointer) (ok bool) {
+		_ = conn.Control(func(fd uintptr) {
+			_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, request, uintptr(arg))
+			ok = errno == 0
+		})
+		return ok
 	}
 	for {
 		polled := []unix.PollFd{{Fd: int32(listener.Fd()), Events: unix.POLLIN}}
