@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -162,8 +161,8 @@ func TestConfigFile(t *testing.T) {
 	}
 	defer c.Close()
 	m := c.Members()[0]
-	if n := len(debugStates(t, m)); n != 1 { // the control: without the dv map
-		t.Errorf("%d transports, want 1", n)
+	if states, err := m.States(t.Context()); len(states) != 1 { // the control: without the dv map
+		t.Errorf("%d transports, want 1: %v", len(states), err)
 	}
 	m.Stop() // its ports are free and known to c
 
@@ -192,10 +191,10 @@ dv:
 		t.Fatal(err)
 	}
 	err = m.WaitAnswer(ctx)
-	transports := debugStates(t, m)
+	transports, asked := m.States(ctx)
 	cmd.Process.Kill()
 	cmd.Wait()
-	if err != nil {
+	if err := errors.Join(err, asked); err != nil {
 		t.Fatalf("%v\n%s", err, log.String())
 	}
 	if _, err := os.Stat(filepath.Join(dir, "rel", "data", "member")); err != nil {
@@ -204,23 +203,4 @@ dv:
 	if len(transports) != 0 {
 		t.Errorf("the dv map did not reach the transport: %v", transports)
 	}
-}
-
-// debugStates returns what the member shows of its transports.
-func debugStates(t *testing.T, m *cluster.Member) (states []map[string]any) {
-	t.Helper()
-	hc, err := m.HTTPClient()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer hc.CloseIdleConnections()
-	resp, err := hc.Get(m.ClientURL + "/debug/dv")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	if err := json.NewDecoder(resp.Body).Decode(&states); err != nil {
-		t.Fatal(err)
-	}
-	return states
 }

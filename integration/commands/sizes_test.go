@@ -29,6 +29,7 @@ const asked = "--endpoints=$endpoints --cacert=$cacert --cert=$cert --key=$key"
 
 var sizes = []size{
 	{of: "make help"},
+	{of: "make patch-diff"},
 	{of: "make patch"},
 	{of: "make build build-verbs", long: true},
 	{of: "make build-verbs", long: true},

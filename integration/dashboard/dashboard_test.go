@@ -96,7 +96,6 @@ func TestClusterWithLoginLosesItsMajority(t *testing.T) {
 	defer cli.Close()
 	must(cli.UserAdd(t.Context(), "root", "secret"))(t)
 	must(cli.UserGrantRole(t.Context(), "root", "root"))(t)
-	old := must(c.Leader(t.Context()))(t)
 	must(cli.AuthEnable(t.Context()))(t)
 
 	cfg := firstOf(c)
@@ -115,13 +114,20 @@ func TestClusterWithLoginLosesItsMajority(t *testing.T) {
 		return most
 	}
 	first := await(t, d, "all are found", func(v *view) bool { return roles(v) == "follower follower leader" })
-	await(t, d, "three rounds in which the log does not grow", func(v *view) bool {
+	quiet := await(t, d, "three rounds in which the log does not grow", func(v *view) bool {
 		if applied(v) != applied(first) { // a young cluster has entries of its own
 			first = v
 		}
-		return v.Now-first.Now > 3*askEvery.Milliseconds()
+		return v.Now-first.Now > 3*askEvery.Milliseconds() && roles(v) == "follower follower leader"
 	})
 
+	// On a busy machine the leader may have changed since the start.
+	var old *cluster.Member
+	for _, m := range quiet.Members {
+		if m.Role == "leader" {
+			old = c.Members()[slices.IndexFunc(c.Members(), func(o *cluster.Member) bool { return o.Name == m.Name })]
+		}
+	}
 	old.Kill()
 	await(t, d, "the election, with its steps", func(v *view) bool {
 		return roles(v) == "down follower leader" && slices.ContainsFunc(v.Elections, func(a account) bool {

@@ -113,7 +113,7 @@ func TestPages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/flags.md", "docs/install.md", "docs/operations.md", "docs/rdma.md", "docs/architecture.md", "docs/status.md", "docs/performance.md", "docs/simulator.md", "docs/beside.md", "docs/jepsen.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md"} {
+	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/flags.md", "docs/features.md", "docs/install.md", "docs/operations.md", "docs/rdma.md", "docs/architecture.md", "docs/status.md", "docs/performance.md", "docs/simulator.md", "docs/beside.md", "docs/jepsen.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md"} {
 		faults, err := CheckPage(filepath.Join(root, page), string(makefile), inKubernetes)
 		if err != nil {
 			t.Fatal(err)
@@ -136,13 +136,14 @@ func TestPageControls(t *testing.T) {
 		"[x](there.md) [y](there.md#a-heading-code-and-more) [z](https://etcd.io)": "",
 		"`--dv-mode=off`, `--dv-*`, ETCD_DV_MODE, `ETCD_DV_*`":                     "",
 		"make do\n\n    sudo make install\n\n`CGO_ENABLED=0 make build`":           "",
-		"[x](gone.md)":           "gone.md",
-		"[x](there.md#headings)": "no such heading",
-		"[x](#here)":             "no such heading",
-		"`--dv-mood=off`":        "there is no flag --dv-mood",
-		"set ETCD_DV_MOOD":       "there is no variable ETCD_DV_MOOD",
-		"    make instal":        "there is no target instal",
-		"`make instal`":          "there is no target instal",
+		"`--dv-flags=--dv-mood=off`":                                               "there is no flag --dv-mood",
+		"[x](gone.md)":                                                             "gone.md",
+		"[x](there.md#headings)":                                                   "no such heading",
+		"[x](#here)":                                                               "no such heading",
+		"`--dv-mood=off`":                                                          "there is no flag --dv-mood",
+		"set ETCD_DV_MOOD":                                                         "there is no variable ETCD_DV_MOOD",
+		"    make instal":                                                          "there is no target instal",
+		"`make instal`":                                                            "there is no target instal",
 	} {
 		path := filepath.Join(dir, "page.md")
 		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
