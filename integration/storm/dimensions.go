@@ -38,7 +38,7 @@ var dimensions = []dimension{
 	{name: "loss", usual: "0", about: "share of packets that are lost", share: &[2]float64{0, 0.5}},
 	{name: "skew", usual: "0", about: "entries by which half of the followers lag when the fault strikes", whole: &[2]int{0, 1000}},
 	{name: "heartbeat", usual: "100ms", about: "raft's heartbeat interval, a tick", duration: &[2]time.Duration{time.Millisecond, time.Second}},
-	{name: "election", usual: "1s", about: "raft's election timeout, a multiple of the heartbeat interval", duration: &[2]time.Duration{5 * time.Millisecond, 10 * time.Second}},
+	{name: "election", usual: "1s", about: "raft's election timeout, a multiple of the heartbeat interval. The arbiter keeps its short threshold, as with `--dv-suspect-after=50ms`", duration: &[2]time.Duration{5 * time.Millisecond, 10 * time.Second}},
 	{name: "prevote", usual: "true", about: "raft's PreVote", yesNo: true},
 	{name: "checkquorum", usual: "true", about: "raft's CheckQuorum", yesNo: true},
 }
