@@ -117,7 +117,8 @@ type Config struct {
 	// The default is false.
 	EarlyCommit bool
 	// ConfirmLeader makes Transport.ConfirmLeader available, once all voters have it enabled. It
-	// requires Members, and the program must call Transport.Fence. The default is false.
+	// requires Members, with Applied, and the program must call Transport.Stored and Transport.Fence.
+	// The default is false.
 	ConfirmLeader bool
 	// Rollback says what happens when a member starts with less on its disk than it had. Default RollbackDetect. It needs Position.
 	Rollback Rollback

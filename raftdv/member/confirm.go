@@ -28,6 +28,9 @@ type confirmer struct {
 	// voters are both halves of the configuration. The second is empty unless it is joint.
 	voters [2][]fabric.MemberID
 	stock  bool // a voter publishes no rows
+	// voters reflects the log up to index applied. changed is the index of the last configuration
+	// change that this process has stored.
+	applied, changed uint64
 
 	request     wire.Confirmation // the latest request of this member
 	wantedUntil time.Duration     // the leader repeats its request until then
@@ -79,7 +82,7 @@ func (e *Engine) Confirm(now ordered.Instant, since time.Duration, fresh bool) C
 		return ConfirmUnavailable
 	}
 	c := e.confirm
-	if votesAlone(&election.Members{Voters: c.voters[0], Outgoing: c.voters[1]}, e.cfg.Self) {
+	if c.isIndispensable(e.cfg.Self) {
 		return Confirmed
 	}
 	c.wantedUntil = e.now.Mono + requestFor
@@ -137,6 +140,25 @@ func (e *Engine) Fence(now ordered.Instant, term uint64) time.Duration {
 	return c.promisedUntil
 }
 
+// isIndispensable reports whether this member leads one or two voters. No successor can then be
+// elected without its vote, so it needs no promises.
+func (c *confirmer) isIndispensable(self fabric.MemberID) bool {
+	if c.changed > c.applied || len(c.voters[1]) > 0 || !c.votes(self) {
+		return false
+	}
+	// A single voter sends no messages that would show that it leads.
+	return len(c.voters[0]) == 1 || len(c.voters[0]) == 2 && c.leads != 0 && c.leads == c.term
+}
+
+// stored records the configuration changes among entries.
+func (c *confirmer) stored(entries []*raftpb.Entry) {
+	for _, entry := range entries {
+		if entry.GetType() != raftpb.EntryNormal {
+			c.changed = entry.GetIndex()
+		}
+	}
+}
+
 func (c *confirmer) votes(id fabric.MemberID) bool {
 	return slices.Contains(c.voters[0], id) || slices.Contains(c.voters[1], id)
 }
@@ -167,6 +189,7 @@ func (e *Engine) byMajority(value func(promise *wire.Confirmation) time.Duration
 func (e *Engine) configureConfirmer(m *election.Members) {
 	c := e.confirm
 	c.voters, c.stock = [2][]fabric.MemberID{slices.Clone(m.Voters), slices.Clone(m.Outgoing)}, m.Stock
+	c.applied = m.Applied
 	e.out.Confirm = e.out.Confirm || e.now.Mono < c.wantedUntil
 }
 

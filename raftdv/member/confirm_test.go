@@ -216,6 +216,25 @@ func TestConfirmationDependsOnTheVoters(t *testing.T) {
 	}
 }
 
+func TestLeaderOfTwoVotersNeedsNoPromise(t *testing.T) {
+	n := newConfirmNet(t, 2, ms)
+	n.cut[2] = true
+	p := n.members[1]
+	if !n.confirmed(1) || n.confirmed(2) {
+		t.Error("exactly the leader must be confirmed")
+	}
+	p.Stored(p.now(), nil, []*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum(), Term: new(uint64(5)), Index: new(uint64(9))}})
+	if n.confirmed(1) {
+		t.Error("the leader is confirmed although there may be a third voter")
+	}
+	if p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1, 2}, Applied: 9}); !n.confirmed(1) {
+		t.Error("the leader is not confirmed after a change that added no voter")
+	}
+	if n.elect(2, 6, 1); n.confirmed(1) {
+		t.Error("the leader is confirmed after it has voted for its successor")
+	}
+}
+
 func TestIdleLeaderStopsAskingForPromises(t *testing.T) {
 	n := newConfirmNet(t, 3, ms)
 	n.await(1, false)

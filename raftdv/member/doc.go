@@ -25,5 +25,5 @@
 //  7. Messages for raft: what Output.Raft has comes first. While raft has not taken what it was
 //     given of a peer, Pending is called for that peer before each other input.
 //  8. With Config.Claims, Stored and Configured are called as well. Each Output.Audit goes to a claims.Auditor, and its output to Audited.
-//  9. With Config.Confirm, Configured is called as well, and Fence before a fenced entry is written or sent.
+//  9. With Config.Confirm, Stored and Configured are called as well, and Fence before a fenced entry is written or sent.
 package member

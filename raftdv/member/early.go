@@ -119,6 +119,9 @@ const (
 func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
 	e.begin(now)
 	e.noteStored(entries)
+	if e.confirm != nil {
+		e.confirm.stored(entries)
+	}
 	if e.disk != nil {
 		e.disk.stored(snapshot, entries)
 		e.judge()

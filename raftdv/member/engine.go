@@ -51,7 +51,7 @@ type Config struct {
 	// must call Stored and Configured, and must respect Floor.
 	EarlyCommit bool
 	// Confirm makes this member take part in confirmations of the leader (confirm.go). The caller
-	// must call Configured and Fence.
+	// must call Stored, Configured and Fence.
 	Confirm bool
 	// Claims: members sign what they do, and check each other (audit.go). Its caller owes Stored, Configured, Claims and Audited then.
 	Claims bool

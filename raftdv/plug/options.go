@@ -220,6 +220,9 @@ func FromConfigFile(text []byte) (Settings, error) {
 		if urls, ok := top.Value.(string); ok && top.Key == listenKey {
 			s.SetPeerListener(urls)
 		}
+		if key, ok := top.Key.(string); ok && strings.HasPrefix(key, flagPrefix) {
+			errs = append(errs, fmt.Errorf("%s is a flag, not a key of the file: write it as %s in the map %s", key, strings.TrimPrefix(key, flagPrefix), fileKey))
+		}
 		if top.Key != fileKey || top.Value == nil {
 			continue
 		}
@@ -245,7 +248,7 @@ func (s *Settings) setFromFile(item yaml.MapItem, seen map[string]bool) error {
 	}
 	seen[name] = true
 	value, err := scalar(name, item.Value)
-	if err != nil {
+	if err != nil && slices.ContainsFunc(options, func(o option) bool { return o.name == name }) { // setBy reports an unknown name
 		return fmt.Errorf("%s: %w", full, err)
 	}
 	return s.setBy(func(o option) string { return fileKey + "." + o.name }, full, value)

@@ -206,3 +206,14 @@ func TestServiceVariables(t *testing.T) {
 		})
 	}
 }
+
+func TestConfigFileNamesAMisplacedOrUnknownKey(t *testing.T) {
+	for text, want := range map[string]string{
+		"dv-rollback: recover": "write it as rollback in the map dv",
+		"dv: {mend-disks: on}": "dv.mend-disks is unknown",
+	} {
+		if _, err := FromConfigFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", text, err, want)
+		}
+	}
+}
