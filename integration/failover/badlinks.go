@@ -125,12 +125,12 @@ func runLink(ctx context.Context, cfg LinkConfig, sc *LinkScenario, name string)
 	if cfg.Logs != "" {
 		cfg.Logs = filepath.Join(cfg.Logs, sc.Name)
 	}
+	cfg.routesChange = true
 	s, err := openSystem(ctx, name, cfg.Programs, linkMembers, far{network: e})
 	if err != nil {
 		return n, err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
-	s.fabrics = nil // they may change
 	leader, rest := s.numbers()
 	x := exposure{
 		duration: cfg.Duration, clients: cmp.Or(sc.Clients, defaultLinkClients), through: sc.through(leader, rest), timeout: quietTimeout,

@@ -24,6 +24,9 @@ type Programs struct {
 	Beside string
 	// StockArgs and DVArgs are further arguments of their members.
 	StockArgs, DVArgs []string
+	// routesChange is set where bad links may move routes to another fabric for good. A cluster
+	// then counts as settled on any fabric.
+	routesChange bool
 	// TLS between members and towards clients; only on loopback.
 	TLS bool
 	// Dir holds the data. Default: in memory where the system has such a file

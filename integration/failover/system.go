@@ -92,7 +92,9 @@ func openSystem(ctx context.Context, name string, p Programs, n int, l lab, args
 			return nil, err
 		}
 	}
-	s.firstFabrics(ctx)
+	if s.firstFabrics(ctx); p.routesChange {
+		s.fabrics = nil
+	}
 	_, err = s.settle(ctx)
 	return s, err
 }
@@ -220,6 +222,7 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 	seen, members := leaders{}, s.cluster.Members()
 	var since time.Time
 	var last view
+	var lacks string
 	nudged, nudges := time.Now(), 0
 	t := time.NewTicker(pollEvery)
 	defer t.Stop()
@@ -227,9 +230,8 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 		answers := s.statuses(ctx, members)
 		seen.note(answers)
 		v, ok := agreed(members, answers)
-		lacks := "the members do not agree"
 		if !ok || v != last {
-			since, last = time.Now(), v
+			since, last, lacks = time.Now(), v, "the members do not agree"
 		}
 		if !ok && time.Since(nudged) >= nudgeEvery {
 			put(ctx, s.clients[members[nudges%len(members)]], nudgeEvery, s.ledger, newKey(), 1) // the next one if it fails
