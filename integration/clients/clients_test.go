@@ -2,15 +2,18 @@ package clients
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"slices"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/integration/syncs"
 	"github.com/raftdv/dv/internal/needs"
 )
 
@@ -68,6 +71,15 @@ func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testC
 	c := start(t, cluster.Config{Place: n.Place, Args: args})
 	c.net = n
 	return c
+}
+
+// placeBehind returns a Config.Place for members whose syncs pass through the gate.
+func placeBehind(disk *syncs.Gate) func(int, string) (cluster.Place, error) {
+	return func(int, string) (cluster.Place, error) {
+		return cluster.Place{Prepare: func() error {
+			return errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), disk.Intercept())
+		}}, nil
+	}
 }
 
 func (c *testCluster) check(err error) {

@@ -11,7 +11,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/syncs"
@@ -34,11 +33,7 @@ func TestSlowDiskLosesNoLease(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var disks syncs.Gate
-			cfg.Place = func(int, string) (cluster.Place, error) {
-				return cluster.Place{Prepare: func() error {
-					return errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), disks.Intercept())
-				}}, nil
-			}
+			cfg.Place = placeBehind(&disks)
 			c := start(t, cfg)
 			leader, _ := c.roles()
 			cli := c.client(leader)

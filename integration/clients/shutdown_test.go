@@ -1,0 +1,323 @@
+package clients
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"golang.org/x/sys/unix"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/syncs"
+	"github.com/raftdv/dv/internal/needs"
+)
+
+// requestTimeout is how long etcd, with its default timers, waits for the calls on a listener when it
+// shuts down. A member that takes less to exit has not waited for a call in vain.
+const requestTimeout = 7 * time.Second
+
+// terminate sends SIGTERM to m. The function that it returns waits for the member to exit, and
+// fails the test if that took as long as limit.
+func (c *testCluster) terminate(m *cluster.Member, limit time.Duration) (wait func()) {
+	took := make(chan time.Duration, 1)
+	go func() {
+		begin := time.Now()
+		m.Stop()
+		took <- time.Since(begin)
+	}()
+	return func() {
+		c.t.Helper()
+		d := <-took
+		if c.t.Logf("%s exited after %v", m.Name, d.Round(time.Millisecond)); d >= limit {
+			c.t.Errorf("%s did not exit within %v:\n%s", m.Name, limit, m.LogTail())
+		}
+	}
+}
+
+// awaitRefusal waits until m accepts no new connections from clients.
+func (c *testCluster) awaitRefusal(m *cluster.Member) {
+	c.t.Helper()
+	c.await(m.Name+" to stop accepting", func(ctx context.Context) bool {
+		_, err := m.States(ctx)
+		return errors.Is(err, unix.ECONNREFUSED)
+	})
+}
+
+// awaitKeys waits until there are n keys with the prefix.
+func (c *testCluster) awaitKeys(cli *clientv3.Client, prefix string, n int64) {
+	c.t.Helper()
+	c.await(fmt.Sprintf("%d keys below %s", n, prefix), func(ctx context.Context) bool {
+		resp, err := cli.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+		return err == nil && resp.Count == n
+	})
+}
+
+// pin returns a client that is connected to m alone. The function that it returns tells the client
+// about the other members, and leaves the streams that are open by then at m.
+func (c *testCluster) pin(m *cluster.Member) (cli *clientv3.Client, widen func()) {
+	cli = c.client(m)
+	return cli, func() { cli.SetEndpoints(c.Endpoints()...) }
+}
+
+func TestClientsResumeElsewhereWhenTheLeaderShutsDown(t *testing.T) {
+	for name, cfg := range map[string]cluster.Config{"plaintext": {}, "TLS": {TLS: true}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := start(t, cfg)
+			leader, followers := c.roles()
+			cli, widen := c.pin(leader)
+			other := c.client(followers...)
+
+			// The Kubernetes API server requires a leader for its watches.
+			events := cli.Watch(clientv3.WithRequireLeader(c.ctx), "k", clientv3.WithCreatedNotify())
+			<-events
+			const ttl = 3
+			lease, err := cli.Grant(c.ctx, ttl)
+			c.check(err)
+			renewals, err := cli.KeepAlive(c.ctx, lease.ID)
+			c.check(err)
+			<-renewals
+
+			holder, err := other.Grant(c.ctx, longTTL)
+			c.check(err)
+			acquire := func(cli *clientv3.Client, lease clientv3.LeaseID) (errs [2]error) {
+				var calls sync.WaitGroup
+				conn := cli.ActiveConnection()
+				calls.Go(func() {
+					_, errs[0] = v3lockpb.NewLockClient(conn).Lock(c.ctx, &v3lockpb.LockRequest{Name: []byte("queue/lock"), Lease: int64(lease)})
+				})
+				_, errs[1] = v3electionpb.NewElectionClient(conn).Campaign(c.ctx, &v3electionpb.CampaignRequest{Name: []byte("queue/election"), Lease: int64(lease)})
+				calls.Wait()
+				return errs
+			}
+			held := acquire(other, holder.ID)
+			c.check(errors.Join(held[:]...))
+			acquired := make(chan [2]error, 1)
+			go func() { acquired <- acquire(cli, lease.ID) }()
+			c.awaitKeys(other, "queue/", 4)
+			widen()
+
+			c.terminate(leader, requestTimeout)()
+
+			put, err := other.Put(c.ctx, "k", "v")
+			c.check(err)
+			if resp := <-events; resp.Err() != nil || len(resp.Events) != 1 || resp.Events[0].Kv.ModRevision != put.Header.Revision {
+				t.Errorf("the watch returned %v and the error %v, want the write at revision %d", resp.Events, resp.Err(), put.Header.Revision)
+			}
+			for renewed := false; !renewed; {
+				resp, alive := <-renewals
+				if !alive {
+					t.Fatal("the lease was lost")
+				}
+				renewed = resp.Revision >= put.Header.Revision
+			}
+			_, err = other.Revoke(c.ctx, holder.ID)
+			c.check(err)
+			errs := <-acquired
+			c.check(errors.Join(errs[:]...))
+		})
+	}
+}
+
+func TestShutdownEndsStreamsOnEveryListener(t *testing.T) {
+	for _, name := range []string{"shared with HTTP", "separate from HTTP"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			// The directory of t.TempDir is too long for the path of a socket.
+			dir, err := os.MkdirTemp("", "clients")
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { os.RemoveAll(dir) })
+			first, second, web := filepath.Join(dir, "a"), filepath.Join(dir, "b"), filepath.Join(dir, "a")
+			args := []string{"--listen-client-urls=unix://" + first + ",unix://" + second}
+			if name == "separate from HTTP" {
+				web = filepath.Join(dir, "web")
+				args = append(args, "--listen-client-http-urls=unix://"+web)
+			}
+			c := start(t, cluster.Config{Size: 1, Args: args, Place: func(int, string) (cluster.Place, error) {
+				return cluster.Place{Socket: first}, nil
+			}})
+			m := c.Members()[0]
+
+			var receivers []func() error
+			for _, socket := range []string{first, second} {
+				cli := c.client(m)
+				cli.SetEndpoints("unix://" + socket)
+				conn, err := cli.Dial("unix://" + socket)
+				c.check(err)
+				defer conn.Close()
+				lease, err := cli.Grant(c.ctx, longTTL)
+				c.check(err)
+				election := v3electionpb.NewElectionClient(conn)
+				_, err = election.Campaign(c.ctx, &v3electionpb.CampaignRequest{Name: []byte(socket), Lease: int64(lease.ID)})
+				c.check(err)
+				observe, err := election.Observe(c.ctx, &v3electionpb.LeaderRequest{Name: []byte(socket)})
+				c.check(err)
+				health, err := healthpb.NewHealthClient(conn).Watch(c.ctx, &healthpb.HealthCheckRequest{})
+				c.check(err)
+				receivers = append(receivers,
+					func() error { _, err := observe.Recv(); return err },
+					func() error { _, err := health.Recv(); return err })
+			}
+			for _, receive := range receivers {
+				c.check(receive())
+			}
+			gateway := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return new(net.Dialer).DialContext(ctx, "unix", web)
+			}}}
+			watch, err := gateway.Post("http://localhost/v3/watch", "application/json", strings.NewReader(`{"create_request":{"key":"aw=="}}`))
+			c.check(err)
+			defer watch.Body.Close()
+
+			c.terminate(m, requestTimeout)()
+
+			for i, receive := range receivers {
+				if err := receive(); !errors.Is(rpctypes.Error(err), rpctypes.ErrStopped) {
+					t.Errorf("stream %d ended with %v, want %v", i, err, rpctypes.ErrStopped)
+				}
+			}
+			if body, err := io.ReadAll(watch.Body); err != nil || !bytes.Contains(body, []byte(rpctypes.ErrStopped.Error())) {
+				t.Errorf("the watch through the gateway ended with %s and the error %v", body, err)
+			}
+		})
+	}
+}
+
+// A write and an uncontended lock wait for the disk, and a backup waits for its reader, for longer
+// than the member waits before it ends streams and queued locks.
+func TestShutdownFinishesSlowRequests(t *testing.T) {
+	const delay = 1500 * time.Millisecond
+	needs.All(t, needs.Kernel(5, 8))
+	for name, cfg := range map[string]cluster.Config{"plaintext": {Size: 1}, "TLS": {Size: 1, TLS: true}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var disk syncs.Gate
+			defer disk.Resume()
+			cfg.Place = placeBehind(&disk)
+			c := start(t, cfg)
+			m := c.Members()[0]
+			cli := c.client(m)
+			for i := range 24 { // The backup must exceed gRPC's largest window of 16 MiB.
+				_, err := cli.Put(c.ctx, fmt.Sprint("large/", i), strings.Repeat("x", 1<<20))
+				c.check(err)
+			}
+			lease, err := cli.Grant(c.ctx, longTTL)
+			c.check(err)
+			events := cli.Watch(c.ctx, "k", clientv3.WithCreatedNotify())
+			<-events
+			backup, err := cli.SnapshotWithVersion(c.ctx)
+			c.check(err)
+			defer backup.Snapshot.Close()
+
+			disk.Stall()
+			var requests sync.WaitGroup
+			var putErr, lockErr error
+			requests.Go(func() { _, putErr = cli.Put(c.ctx, "k", "v") })
+			requests.Go(func() {
+				_, lockErr = v3lockpb.NewLockClient(cli.ActiveConnection()).Lock(c.ctx, &v3lockpb.LockRequest{Name: []byte("lock"), Lease: int64(lease.ID)})
+			})
+			c.await("both proposals", func(ctx context.Context) bool {
+				return strings.Contains(c.metrics(ctx, m), `grpc_server_started_total{grpc_method="Lock",grpc_service="v3lockpb.Lock",grpc_type="unary"} 1`+"\n") &&
+					strings.Contains(c.metrics(ctx, m), `grpc_server_started_total{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 25`+"\n")
+			})
+			exited := c.terminate(m, requestTimeout)
+			c.awaitRefusal(m)
+			time.AfterFunc(delay, disk.Resume)
+
+			requests.Wait()
+			c.check(errors.Join(putErr, lockErr))
+			select {
+			case resp := <-events:
+				c.check(resp.Err())
+			case <-time.After(requestTimeout):
+				t.Error("the watch was ended before it had delivered the last write")
+			}
+			data := make(chan []byte, 1)
+			time.AfterFunc(delay/2, func() {
+				b, err := io.ReadAll(backup.Snapshot)
+				if err != nil {
+					t.Errorf("read the backup: %v", err)
+				}
+				data <- b
+			})
+			b := <-data
+			if n := len(b) - sha256.Size; n < 0 || sha256.Sum256(b[:n]) != [sha256.Size]byte(b[n:]) {
+				t.Errorf("the backup of %d bytes does not end with its checksum", len(b))
+			}
+			exited()
+		})
+	}
+}
+
+// metrics returns the member's metrics, or nothing if it does not answer.
+func (c *testCluster) metrics(ctx context.Context, m *cluster.Member) string {
+	client, err := m.HTTPClient()
+	c.check(err)
+	defer client.CloseIdleConnections()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.WebURL()+"/metrics", nil)
+	c.check(err)
+	resp, err := client.Do(req)
+	if err != nil {
+		return ""
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(resp.Body)
+	return string(text)
+}
+
+// The backup is not read, which keeps the leader from exiting until the client is closed.
+func TestLeaderHandsOverBeforeItWaitsForClients(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{})
+	leader, followers := c.roles()
+	cli := c.client(leader)
+	for i := range 4 {
+		_, err := cli.Put(c.ctx, fmt.Sprint("large/", i), strings.Repeat("x", 1<<20))
+		c.check(err)
+	}
+	old, err := leader.Status(c.ctx)
+	c.check(err)
+	_, err = cli.SnapshotWithVersion(c.ctx)
+	c.check(err)
+	exited := c.terminate(leader, requestTimeout)
+	c.awaitSuccessor(followers[0], old.Leader)
+	if leader.Pid() == 0 {
+		t.Error("the member led until it exited")
+	}
+	cli.Close()
+	exited()
+}
+
+// Neither follower can sync a vote, so the transfer fails after the request timeout, as in stock etcd.
+func TestLeaderWaitsOnlyOnceForASuccessorThatHangs(t *testing.T) {
+	needs.All(t, needs.Kernel(5, 8))
+	t.Parallel()
+	var disks [size]syncs.Gate
+	c := start(t, cluster.Config{Place: func(i int, dir string) (cluster.Place, error) { return placeBehind(&disks[i])(i, dir) }})
+	leader, _ := c.roles()
+	for i, m := range c.Members() {
+		if m != leader {
+			disks[i].Stall()
+			defer disks[i].Resume()
+		}
+	}
+	<-c.client(leader).Watch(c.ctx, "k", clientv3.WithCreatedNotify())
+	c.terminate(leader, 2*requestTimeout)()
+}

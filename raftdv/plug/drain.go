@@ -1,0 +1,232 @@
+package plug
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+
+	"github.com/raftdv/dv/raftdv/admin/adminpb"
+)
+
+const (
+	// streamGrace is how long streams stay open after the last request has finished. In that time
+	// watches deliver the last writes, and clients learn that the connection takes no new streams.
+	streamGrace = 100 * time.Millisecond
+	// lockGrace is how long a call of Lock or Campaign may still wait for its turn after that.
+	lockGrace = 500 * time.Millisecond
+)
+
+// endlessStreams lists the streams that stay open until the client closes them. All others, such as
+// Snapshot and RangeStream, end by themselves and cannot be resumed, so they are left to finish.
+var endlessStreams = map[string]bool{
+	pb.Watch_Watch_FullMethodName:                true,
+	pb.Lease_LeaseKeepAlive_FullMethodName:       true,
+	v3electionpb.Election_Observe_FullMethodName: true,
+	healthpb.Health_Watch_FullMethodName:         true,
+	adminpb.Admin_Watch_FullMethodName:           true,
+}
+
+// errLockInterrupted ends a call of Lock or Campaign that was waiting for its turn. Repeating such a
+// call with the same lease is safe, and this is the only text for which clientv3 repeats a call
+// that may write.
+var errLockInterrupted = status.Error(codes.Unavailable, "there is no connection available")
+
+// A Drain ends the calls of clients that would otherwise keep a server from shutting down until
+// its request timeout has passed. One Drain serves all listeners of a member. The zero value is
+// ready for use.
+type Drain struct {
+	once       sync.Once
+	ended      context.Context // done when streams must end
+	endStreams context.CancelFunc
+
+	mu       sync.Mutex      // guards requests
+	requests *sync.WaitGroup // counts the requests that began since End was last called
+}
+
+func (d *Drain) init() {
+	d.once.Do(func() {
+		d.ended, d.endStreams = context.WithCancel(context.Background())
+		d.requests = new(sync.WaitGroup)
+	})
+}
+
+// ServerOptions returns the options for a gRPC server whose calls d ends. They must precede etcd's
+// own interceptors, whose contexts carry errors that a derived context would lose. store returns
+// the member's keys.
+func (d *Drain) ServerOptions(store func() mvcc.WatchableKV) []grpc.ServerOption {
+	d.init()
+	unary := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+		switch req.(type) {
+		case *v3lockpb.LockRequest, *v3electionpb.CampaignRequest:
+			return d.serveLock(ctx, req.(lockRequest), handler, store)
+		}
+		defer d.begin().Done()
+		return handler(ctx, req)
+	}
+	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(d.serveStream)}
+}
+
+// End waits for the requests that are running, and then ends all endless streams, including those
+// that are opened later. The caller must have told the servers to stop accepting requests, and
+// must still wait for them to stop. End gives up when ctx is done.
+func (d *Drain) End(ctx context.Context) {
+	d.init()
+	d.mu.Lock()
+	running := d.requests
+	d.requests = new(sync.WaitGroup)
+	d.mu.Unlock()
+
+	finished := make(chan struct{})
+	go func() {
+		running.Wait()
+		time.AfterFunc(streamGrace, func() { close(finished) })
+	}()
+	select {
+	case <-finished:
+	case <-ctx.Done():
+	}
+	d.endStreams()
+}
+
+// begin counts a request. The caller must call Done on the result when the request has finished.
+func (d *Drain) begin() *sync.WaitGroup {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.requests.Add(1)
+	return d.requests
+}
+
+func (d *Drain) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	if !endlessStreams[info.FullMethod] {
+		return handler(srv, ss)
+	}
+	// clientv3 opens a stream again after this status, on another member if it knows one.
+	if d.ended.Err() != nil {
+		return rpctypes.ErrGRPCStopped
+	}
+	ctx, cancel := context.WithCancel(ss.Context())
+	keep := context.AfterFunc(d.ended, cancel)
+	ss = streamWithContext{ss, ctx}
+	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
+		renewals := &renewalStream{ServerStream: ss, drain: d}
+		defer renewals.finish() // It runs after cancel, so no renewal begins later.
+		ss = renewals
+	}
+	defer cancel()
+	err := handler(srv, ss)
+	if !keep() {
+		return rpctypes.ErrGRPCStopped
+	}
+	return err
+}
+
+type streamWithContext struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s streamWithContext) Context() context.Context { return s.ctx }
+
+// A renewalStream counts each renewal of a lease as a request, because some clients open a stream
+// for a single renewal and do not repeat it. etcd serves the renewals of a stream one at a time.
+type renewalStream struct {
+	grpc.ServerStream
+	drain *Drain
+
+	mu      sync.Mutex      // guards renewal, because etcd's handler returns while RecvMsg still runs
+	renewal *sync.WaitGroup // nil between renewals
+}
+
+func (s *renewalStream) RecvMsg(m any) error {
+	s.finish()
+	err := s.ServerStream.RecvMsg(m)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil && s.Context().Err() == nil {
+		s.renewal = s.drain.begin()
+	}
+	return err
+}
+
+// finish records that the current renewal, if there is one, has been served.
+func (s *renewalStream) finish() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.renewal != nil {
+		s.renewal.Done()
+		s.renewal = nil
+	}
+}
+
+// A lockRequest is the request of Lock or Campaign.
+type lockRequest interface {
+	GetName() []byte
+	GetLease() int64
+}
+
+// serveLock serves a call of Lock or Campaign. Such a call writes a key and then waits, without a
+// bound, until all older keys of the same name are gone. It is interrupted only during that wait,
+// and etcd's handler then removes the key.
+func (d *Drain) serveLock(ctx context.Context, req lockRequest, handler grpc.UnaryHandler, store func() mvcc.WatchableKV) (any, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(d.ended, func() {
+		for tick := time.Tick(lockGrace); ctx.Err() == nil; {
+			select {
+			case <-ctx.Done():
+			case <-tick:
+				if isQueued(ctx, store(), req) {
+					cancel(errLockInterrupted)
+				}
+			}
+		}
+	})()
+	resp, err := handler(ctx, req)
+	if err != nil && errors.Is(context.Cause(ctx), errLockInterrupted) && keyOf(lockKeys(context.WithoutCancel(ctx), store(), req), req) == nil {
+		// If the key were still there, its removal might commit after the client had repeated the
+		// call and acquired the lock with it.
+		return nil, errLockInterrupted
+	}
+	return resp, err
+}
+
+// isQueued reports whether the key of req has been written and waits behind an older one.
+func isQueued(ctx context.Context, store mvcc.ReadView, req lockRequest) bool {
+	keys := lockKeys(ctx, store, req)
+	own := keyOf(keys, req)
+	return own != nil && slices.ContainsFunc(keys, func(kv *mvccpb.KeyValue) bool { return kv.CreateRevision < own.CreateRevision })
+}
+
+// lockKeys returns the keys of the holder of the lock that req names and of all who wait for it.
+func lockKeys(ctx context.Context, store mvcc.ReadView, req lockRequest) []*mvccpb.KeyValue {
+	name := string(req.GetName())
+	result, err := store.Range(ctx, []byte(name+"/"), []byte(name+"0"), mvcc.RangeOptions{}) // '0' follows '/'.
+	if err != nil {
+		return nil // At the current revision, Range fails only if ctx is done.
+	}
+	return result.KVs
+}
+
+// keyOf returns the key that req has written, or nil.
+func keyOf(keys []*mvccpb.KeyValue, req lockRequest) *mvccpb.KeyValue {
+	own := fmt.Sprintf("%s/%x", req.GetName(), req.GetLease())
+	if i := slices.IndexFunc(keys, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == own }); i >= 0 {
+		return keys[i]
+	}
+	return nil
+}
