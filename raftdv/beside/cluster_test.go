@@ -32,7 +32,6 @@ type observed struct {
 	*testing.T
 	*cluster.Cluster
 	metrics []*prometheus.Registry
-	done    []chan struct{}
 }
 
 func build(t *testing.T, p cluster.Program) string {
@@ -64,12 +63,13 @@ func observe(t *testing.T, cfg cluster.Config, dryRun bool) *observed {
 		if err != nil {
 			t.Fatal(err)
 		}
-		registry, done := prometheus.NewRegistry(), make(chan struct{})
-		o.metrics, o.done = append(o.metrics, registry), append(o.done, done)
+		registry := prometheus.NewRegistry()
+		o.metrics = append(o.metrics, registry)
 		wg.Go(func() {
-			defer close(done)
 			if err := Run(t.Context(), Config{Settings: s, Owners: []int{os.Getuid()}, DryRun: dryRun, SuspectAfter: ms, Logger: testlog.New(t, zap.InfoLevel).Named(m.Name), Metrics: registry}); err != nil {
 				t.Error(err)
+			} else if t.Context().Err() == nil {
+				t.Errorf("the observer of %s exited", m.Name)
 			}
 		})
 	}
@@ -210,7 +210,8 @@ func TestSquatter(t *testing.T) {
 	}
 }
 
-// TestSwap: while a voter is stock, observers serve members of etcd-dv too. Then they end.
+// TestSwap: while a voter is stock, observers serve members of etcd-dv too. They go on standby when the last
+// voter is etcd-dv, and resume when a stock voter returns.
 func TestSwap(t *testing.T) {
 	dv := build(t, cluster.EtcdDV)
 	o := observe(t, cluster.Config{Place: func(i int, _ string) (p cluster.Place, _ error) {
@@ -228,11 +229,10 @@ func TestSwap(t *testing.T) {
 	if stock.SetBinary(dv); stock.Restart(t.Context()) != nil {
 		t.Fatal(stock.LogTail())
 	}
-	for _, done := range o.done {
-		select {
-		case <-done:
-		case <-time.After(patience):
-			t.Fatal("an observer goes on")
-		}
+	o.eventually("all observers are on standby", func() bool { return o.sum("standby", "") == 3 && o.sum("ready", "") == 0 })
+	stock.Stop()
+	if stock.SetBinary(build(t, cluster.Etcd)); stock.Restart(t.Context()) != nil {
+		t.Fatal(stock.LogTail())
 	}
+	o.strike(postSent, kill)
 }

@@ -23,10 +23,10 @@ type other struct {
 	name, address string
 }
 
-// followMembers keeps a link to the observer of each other member. It ends the observer when the member does not need it.
+// followMembers keeps a link to the observer of each other member. It puts the observer on standby while the member does not need it.
 func (r *runner) followMembers(ctx context.Context) error {
 	linked := map[other]context.CancelFunc{}
-	stockPid, arbitrated, wasIdle, warned := 0, 0, "", false
+	stockPid, standby, wasIdle, warned := 0, false, "", false
 	for {
 		if list, err := r.member.members(ctx); err == nil { // the status says why not
 			r.say("not all members can be observed", r.setMembers(ctx, list, linked))
@@ -52,12 +52,13 @@ func (r *runner) followMembers(ctx context.Context) error {
 			warned = false
 			r.Logger.Info("this observer is ready again")
 		}
-		if arbitrated++; !on {
-			arbitrated = 0
+		switch {
+		case on && !standby:
+			r.Logger.Info("on standby: all voters are etcd-dv, which has fast elections of its own")
+		case standby && !on:
+			r.Logger.Info("leaving standby: the member no longer reports fast elections of its own")
 		}
-		if arbitrated == endAfter {
-			return errNotNeeded
-		}
+		standby = on
 		if !sleep(ctx, membersEvery) {
 			return nil
 		}

@@ -27,8 +27,6 @@ import (
 const (
 	// membersEvery is how often the member is asked who the others are, and whether it arbitrates itself.
 	membersEvery = 2 * time.Second
-	// endAfter so many answers in a row that it does, the observer ends.
-	endAfter = 5
 	// restoredAfter so long with a leader in a term that was over, the cluster is another one. A member that starts shows old terms briefly.
 	restoredAfter = 30 * time.Second
 	// sayEvery bounds the warnings about one trouble that lasts.
@@ -64,8 +62,6 @@ type Config struct {
 	Pages   *http.ServeMux
 }
 
-var errNotNeeded = errors.New("the member has fast elections of its own")
-
 // runner drives an observer.
 type runner struct {
 	Config
@@ -89,8 +85,9 @@ type runner struct {
 	said    map[string]time.Time // when the log has warned of each trouble last
 }
 
-// Run observes a member until ctx ends, or until all members are etcd-dv, which need no observer. It waits for a member that does not
-// run or answer yet. It fails if the settings cannot be used, or if another member or a restored one has taken the place of this one.
+// Run observes a member until ctx ends. It waits for a member that does not run or answer yet, and stays on standby while the
+// member has fast elections of its own, because a supervisor would only restart an observer that exits.
+// It fails if the settings cannot be used, or if another member or a restored one has taken the place of this one.
 func Run(ctx context.Context, cfg Config) error {
 	r := &runner{
 		Config: cfg, asks: make(chan struct{}, 1), posts: make(chan status, 1),
@@ -134,11 +131,7 @@ func Run(ctx context.Context, cfg Config) error {
 	for _, f := range []func(context.Context) error{r.links.serve, r.tick, r.watch, r.ask, r.post, r.followMembers} {
 		r.group.Go(func() error { return f(ctx) })
 	}
-	if err = r.group.Wait(); errors.Is(err, errNotNeeded) {
-		r.Logger.Info("all members are etcd-dv, which needs no observer: ending")
-		return nil
-	}
-	return err
+	return r.group.Wait()
 }
 
 // read returns what the settings say, and where this observer listens.

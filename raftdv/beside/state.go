@@ -26,6 +26,8 @@ type State struct {
 	Ready       bool   `json:"ready"`
 	WhyNotReady string `json:"why_not_ready,omitempty"`
 	DryRun      bool   `json:"dry_run"`
+	// Standby reports that the observer is not ready because the member has fast elections of its own.
+	Standby bool `json:"standby"`
 	// Heard and NotHeard are the other members, by whether reports of their observers arrive.
 	Heard       []string `json:"heard"`
 	NotHeard    []string `json:"not_heard"`
@@ -67,7 +69,7 @@ func (o *observer) describe(now time.Duration, s *State) {
 		s.Leader = o.status.leader.String()
 	}
 	s.WhyNotReady = o.whyNotReady(now)
-	s.Ready = s.WhyNotReady == ""
+	s.Ready, s.Standby = s.WhyNotReady == "", o.aside
 	for _, id := range slices.Sorted(maps.Keys(o.peers)) {
 		if o.hears(now, id) {
 			s.Heard = append(s.Heard, id.String())
