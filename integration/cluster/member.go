@@ -42,8 +42,8 @@ type Member struct {
 	mu       sync.Mutex
 	binary   string
 	state    string // of the cluster, new or existing
-	proc     *process
-	observer *process // nil: none
+	proc     *Process
+	observer *Process // nil: none
 }
 
 // DataDir is the member's --data-dir.
@@ -54,13 +54,13 @@ func (m *Member) LogPath() string { return filepath.Join(m.Dir, "log") }
 
 // Pid returns the process id, or 0 if the member is not running.
 func (m *Member) Pid() int {
-	if p := m.process(); p != nil && p.running() {
+	if p := m.process(); p != nil && p.Running() {
 		return p.cmd.Process.Pid
 	}
 	return 0
 }
 
-func (m *Member) process() *process {
+func (m *Member) process() *Process {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.proc
@@ -84,14 +84,14 @@ func (m *Member) SetBinary(path string) {
 func (m *Member) Start() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.proc != nil && m.proc.running() {
+	if m.proc != nil && m.proc.Running() {
 		return fmt.Errorf("start %s: it is running", m.Name)
 	}
 	if err := os.MkdirAll(m.Dir, 0o755); err != nil {
 		return err
 	}
 	command := slices.Concat(m.place.Command, []string{m.binary}, m.args())
-	p, err := startProcess(command[0], command[1:], environ(m.cluster.cfg.Env), m.LogPath(), m.place.Prepare)
+	p, err := StartProcess(command[0], command[1:], environ(m.cluster.cfg.Env), m.LogPath(), m.place.Prepare)
 	if err != nil {
 		return fmt.Errorf("member %s: %w", m.Name, err)
 	}
@@ -99,7 +99,7 @@ func (m *Member) Start() error {
 		return nil
 	}
 	command = slices.Concat(m.place.Command, m.cluster.cfg.Observer, []string{"--"}, m.args())
-	if m.observer, err = startProcess(command[0], command[1:], environ(nil), m.ObserverLogPath(), nil); err != nil {
+	if m.observer, err = StartProcess(command[0], command[1:], environ(nil), m.ObserverLogPath(), nil); err != nil {
 		return fmt.Errorf("observer of %s: %w", m.Name, err)
 	}
 	return nil
@@ -112,7 +112,7 @@ func (m *Member) ObserverLogPath() string { return filepath.Join(m.Dir, "observe
 func (m *Member) ObserverPid() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.observer != nil && m.observer.running() {
+	if m.observer != nil && m.observer.Running() {
 		return m.observer.cmd.Process.Pid
 	}
 	return 0
@@ -125,7 +125,7 @@ func (m *Member) KillObserver() {
 	m.observer = nil
 	m.mu.Unlock()
 	if p != nil {
-		p.end(syscall.SIGKILL, 0)
+		p.End(syscall.SIGKILL, 0)
 	}
 }
 
@@ -209,7 +209,7 @@ func (m *Member) Kill() { m.end(syscall.SIGKILL) }
 
 func (m *Member) end(sig syscall.Signal) {
 	if p := m.process(); p != nil {
-		p.end(sig, m.cluster.cfg.StopTimeout)
+		p.End(sig, m.cluster.cfg.StopTimeout)
 	}
 }
 
@@ -221,7 +221,7 @@ func (m *Member) Resume() error { return m.signal(syscall.SIGCONT) }
 
 func (m *Member) signal(sig syscall.Signal) error {
 	p := m.process()
-	if p == nil || p.signal(sig) != nil {
+	if p == nil || p.Signal(sig) != nil {
 		return fmt.Errorf("signal %v to %s: %w", sig, m.Name, ErrNotRunning)
 	}
 	return nil

@@ -9,18 +9,19 @@ import (
 	"time"
 )
 
-// A process is one run of a member.
-type process struct {
+// A Process is one run of a member, or of another binary that a test needs next to the members.
+type Process struct {
 	cmd  *exec.Cmd
 	done chan struct{} // closed when it has ended and was waited for
 	err  error         // how it ended; read after done
 }
 
-// startProcess starts a program that ends when this one does.
+// StartProcess starts a binary that is killed when this process exits, and appends its output to
+// logPath. If prepare is not nil, it is called as described at [Place.Prepare].
 //
 // The kernel delivers the parent's death by thread, so the thread that starts
 // the process must live as long as it: the goroutine that waits holds it.
-func startProcess(path string, args, env []string, logPath string, prepare func() error) (*process, error) {
+func StartProcess(path string, args, env []string, logPath string, prepare func() error) (*Process, error) {
 	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, err
@@ -29,7 +30,7 @@ func startProcess(path string, args, env []string, logPath string, prepare func(
 	cmd.Env, cmd.Stdout, cmd.Stderr = env, log, log
 	// A group of its own keeps a terminal's Ctrl-C away from the members.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
-	p := &process{cmd: cmd, done: make(chan struct{})}
+	p := &Process{cmd: cmd, done: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread()
@@ -55,31 +56,32 @@ func startProcess(path string, args, env []string, logPath string, prepare func(
 	return p, nil
 }
 
-// signal sends sig; os.ErrProcessDone if the process has ended.
-func (p *process) signal(sig syscall.Signal) error { return p.cmd.Process.Signal(sig) }
+// Signal sends sig; os.ErrProcessDone if the process has ended.
+func (p *Process) Signal(sig syscall.Signal) error { return p.cmd.Process.Signal(sig) }
 
-// end sends sig and waits for the process to end; what is still there after
+// End sends sig and waits for the process to end; what is still there after
 // grace is killed.
-func (p *process) end(sig syscall.Signal, grace time.Duration) {
-	if p.signal(sig) != nil {
+func (p *Process) End(sig syscall.Signal, grace time.Duration) {
+	if p.Signal(sig) != nil {
 		return
 	}
 	if sig != syscall.SIGKILL {
 		// A paused process acts on a signal only when it runs.
-		p.signal(syscall.SIGCONT)
+		p.Signal(syscall.SIGCONT)
 		t := time.NewTimer(grace)
 		defer t.Stop()
 		select {
 		case <-p.done:
 			return
 		case <-t.C:
-			p.signal(syscall.SIGKILL)
+			p.Signal(syscall.SIGKILL)
 		}
 	}
 	<-p.done
 }
 
-func (p *process) running() bool {
+// Running reports whether the process has not exited yet.
+func (p *Process) Running() bool {
 	select {
 	case <-p.done:
 		return false
