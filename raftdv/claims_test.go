@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
@@ -21,7 +22,7 @@ func TestClaims(t *testing.T) {
 		index++
 		nodes[0].tr.Send([]*raftpb.Message{{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(2))}})
 		for i, n := range nodes {
-			n.dv.Stored(nil, []*raftpb.Entry{{Term: new(uint64(2)), Index: new(index), Data: []byte{byte(i)}}})
+			n.dv.Stored(&raft.Ready{Entries: []*raftpb.Entry{{Term: new(uint64(2)), Index: new(index), Data: []byte{byte(i)}}}})
 		}
 		events, _, _ := EventsAfter(0)
 		return slices.ContainsFunc(nodes[1].dv.State().Claims.Reports, func(r claims.Report) bool {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/fabric/shm"
@@ -120,6 +121,18 @@ type Config struct {
 	// requires Members, with Applied, and the program must call Transport.Stored and Transport.Fence.
 	// The default is false.
 	ConfirmLeader bool
+	// ProposalID enables the retries of Transport.Propose. It returns a number that identifies the
+	// proposal in an entry among those of all members and all restarts, or 0 if the entry has none.
+	// It is called for most entries with a lock held, so it must be fast, and it must not panic on
+	// malformed data. The default is nil: nothing is retried.
+	//
+	// If the program breaks one of these rules, an entry may be committed twice:
+	//
+	//  1. It calls Transport.Stored for every Ready, including those without entries.
+	//  2. Raft.Process returns only after raft has taken the message, as raft.Node.Step does. It
+	//     does not put the message into a queue.
+	//  3. raft.Config.AsyncStorageWrites is off.
+	ProposalID func(*raftpb.Entry) uint64
 	// Rollback says what happens when a member starts with less on its disk than it had. Default RollbackDetect. It needs Position.
 	Rollback Rollback
 	// Position returns the term and the id of the last entry that this member's log has on disk, before raft is started. A program

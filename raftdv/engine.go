@@ -46,6 +46,7 @@ type engine struct {
 	waits     chan struct{} // holds one: there are actions
 	rest      chan struct{} // holds one: the right to publish
 	tellable  chan struct{} // holds one: there is something to tell
+	retryable chan struct{} // holds one: lost is not empty
 	delivered deliveries
 
 	mu            sync.Mutex // guards the fields below: one input at a time, with its output
@@ -59,6 +60,8 @@ type engine struct {
 	readers       []*reader     // that a majority is asked for
 	confirmed     chan struct{} // closed when a confirmation may have arrived; nil if no caller waits
 	confirmations metrics.Confirmations
+	lost          []member.LostAttempt // waiting to be retried
+	retries       metrics.Retries
 }
 
 const (
@@ -84,7 +87,7 @@ func (g *engine) init(t *Transport) error {
 	g.t, g.clock, g.began, g.alarm, g.settled = t, fabric.NewLocalClock(), time.Since(t.started), timing.NewAlarm(t.started), make(chan struct{})
 	g.saves, g.memories = make(chan []byte, 1), make(chan []byte, 1)
 	g.waits, g.rest, g.tellable = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
-	g.probes = make(chan struct{}, 1)
+	g.probes, g.retryable = make(chan struct{}, 1), make(chan struct{}, 1)
 	g.hands.init()
 	g.reports.queued = make(chan struct{}, 1)
 	g.delivered.init()
@@ -110,7 +113,7 @@ func (g *engine) init(t *Transport) error {
 	if t.cfg.grown {
 		cfg.Youth = 0
 	}
-	cfg.RaftTimeout = t.cfg.ElectionTimeout
+	cfg.RaftTimeout, cfg.ProposalID = t.cfg.ElectionTimeout, t.cfg.ProposalID
 	cfg.QuorumReads, cfg.EarlyCommit, cfg.Confirm = t.cfg.QuorumReads, t.cfg.EarlyCommit, t.cfg.ConfirmLeader
 	if cfg.Claims = t.cfg.Claims; cfg.Claims {
 		g.audit = g.newAudit()
@@ -153,7 +156,7 @@ func (g *engine) start() {
 	if g.audit != nil {
 		g.t.wg.Go(func() { g.audit.Run(g.t.ctx) })
 	}
-	for _, f := range []func(){g.run, g.hand, g.report, g.tell, g.save, g.carry, g.publishRest, g.deliver} {
+	for _, f := range []func(){g.run, g.hand, g.report, g.tell, g.save, g.carry, g.publishRest, g.deliver, g.retryLost} {
 		g.t.wg.Go(f)
 	}
 }
@@ -222,6 +225,10 @@ func (g *engine) queue(out member.Output) {
 	if out.Confirm && g.confirmed != nil {
 		close(g.confirmed)
 		g.confirmed = nil
+	}
+	if len(out.Lost) > 0 {
+		g.lost = append(g.lost, out.Lost...)
+		signal(g.retryable)
 	}
 	if out.Audit != nil {
 		g.audit.Queue(out.Audit)

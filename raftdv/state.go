@@ -178,6 +178,9 @@ func (t *Transport) features() bootstrap.Feature {
 	if !t.cfg.ConfirmLeader {
 		f &^= bootstrap.FeatureConfirmations
 	}
+	if t.cfg.ProposalID == nil {
+		f &^= bootstrap.FeatureAttempts
+	}
 	if t.cfg.Position == nil {
 		f &^= bootstrap.FeatureMemory
 	}
@@ -398,7 +401,7 @@ func (g *engine) orderMetrics() metrics.Order {
 	f := metrics.Order{
 		View: o.View, Origin: o.Origin, Members: len(o.Members), Member: o.Member, Changing: o.Changing, Views: o.Views, Left: o.Left, Sent: o.Sent, Delivered: o.Delivered,
 		Faults: o.Faults, Ahead: o.Ahead, NotSent: o.NotSent, RoundTrips: metrics.RoundTrips(g.roundTrips()), RelaysOpen: relays.Open, RelaysMade: relays.Made, RelayBytes: relays.Bytes,
-		Confirmations: g.confirmationCounts(),
+		Confirmations: g.confirmationCounts(), Retries: g.retryCounts(),
 	}
 	for _, p := range g.t.peers.all() {
 		f.Peers = append(f.Peers, metrics.OrderPeer{Peer: p.id.String(), Linked: g.reach(p).Direct, Relayed: p.routeName() == FabricRelay})

@@ -44,6 +44,7 @@ type simOptions struct {
 	views    bool
 	early    bool
 	leases   bool
+	retries  bool
 	claims   bool
 }
 
@@ -76,6 +77,7 @@ which it still does. docs/simulator.md says what is simulated and what is checke
 	f.IntVar(&o.failover, "failovers", -1, "elections beyond the schedule in which nominees crash (default 2, with --elections=off 0)")
 	f.IntVar(&o.disks, "disks", 0, "times that a member comes back with less on its disk than it had; members remember each other's then")
 	f.BoolVar(&o.views, "views", true, "views, total order and relays")
+	f.BoolVar(&o.retries, "retries", false, "members bind puts to a term and retry those that are lost")
 	f.BoolVar(&o.leases, "leases", false, "leaders ask a majority to confirm them, as they do for etcd's leases")
 	f.BoolVar(&o.early, "one-round-trip", false, "members learn of commits early, and ask majorities for reads")
 	f.BoolVar(&o.claims, "claims", false, "members sign what they do, and check each other: nobody may be exposed")
@@ -110,7 +112,7 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 	}
 	suite := simulate.Suite{
 		First: o.seed, Seeds: o.seeds, Members: o.members, Results: o.results, Version: version.Version(),
-		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Views: o.views, Disks: o.disks, OneRoundTrip: o.early, Leases: o.leases, Claims: o.claims},
+		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Views: o.views, Disks: o.disks, OneRoundTrip: o.early, Leases: o.leases, Retries: o.retries, Claims: o.claims},
 	}
 	if o.trace {
 		suite.Config.Trace = simulate.TraceTo(out)

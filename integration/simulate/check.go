@@ -49,6 +49,7 @@ type checks struct {
 	orders   orderCheck       // B1 to V2
 	early    earlyCheck       // C1 to Q1
 	confirms confirmCheck     // L1
+	once     onceCheck        // X1
 	disks    diskCheck        // D1 to D7
 	queue    int              // the ports' bound
 }
@@ -72,6 +73,7 @@ func (k *checks) init(c *cluster) {
 	k.words.words = map[attempt]word{}
 	k.orders.init(c)
 	k.disks.c = c
+	k.once = onceCheck{}
 	k.early.heard = map[*node]time.Duration{}
 	if c.cfg.Elections != election.Off {
 		k.holds.limit, k.words.window = electionHold, electionWindow

@@ -69,6 +69,9 @@ type Config struct {
 	// Leases makes leaders ask for confirmations, and makes some entries fenced, as etcd's leases do.
 	// Default false.
 	Leases bool
+	// Retries makes members bind puts to a term and retry those that are lost. In a quarter of the
+	// seeds the first member does not take part, like a stock member. Default false.
+	Retries bool
 	// Failovers is how many times beyond the schedule the leader, and nominees
 	// after it, crash within an election, half of them in a calm. Default 0.
 	Failovers int

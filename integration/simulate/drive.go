@@ -49,10 +49,13 @@ type engine interface {
 	Next(ordered.Instant) (shipped.Action, bool)
 	NextRow(ordered.Instant) (fabric.Row, int, []fabric.MemberID, bool)
 	Position(term, lastTerm, lastIndex uint64)
+	Propose(ordered.Instant, *raftpb.Entry, time.Duration, any, []shipped.Frame) (*raftpb.Message, []shipped.Frame, bool)
 	Reach(fabric.MemberID) (shipped.Reach, bool)
 	ReadStep(ordered.Instant, *shipped.Read, uint64) shipped.ReadStep
+	Ready(ordered.Instant, *raft.Ready)
 	Receive(ordered.Instant, fabric.MemberID, *raftpb.Message) bool
 	Refused(ordered.Instant, *shipped.Frame, bool) bool
+	Returned(ordered.Instant, fabric.MemberID, *raftpb.Message, time.Duration)
 	Row(ordered.Instant, *fabric.Row, int, []*raftpb.Message) ([]*raftpb.Message, error)
 	Saved(ordered.Instant)
 	Send(ordered.Instant, []*raftpb.Message, []shipped.Frame) []shipped.Frame
@@ -62,6 +65,7 @@ type engine interface {
 	SetVoters(ordered.Instant, barrier.Config, bool) error
 	Settled(ordered.Instant, fabric.MemberID, uint64, bool) bool
 	Shown(fabric.MemberID, uint64)
+	Stepped(*raftpb.Message)
 	Stored(ordered.Instant, *raftpb.Snapshot, []*raftpb.Entry)
 	Take() shipped.Output
 }
@@ -136,6 +140,9 @@ func (n *node) memberConfig() shipped.Config {
 	}
 	cfg.RaftTimeout, cfg.Confirm = electionTicks*raftTick, c.Leases
 	cfg.QuorumReads, cfg.EarlyCommit = n.m.isEarly(), n.m.isEarly()
+	if n.m.retries() {
+		cfg.ProposalID = proposalID
+	}
 	suspect := 60 * time.Millisecond
 	if slow {
 		suspect = slowSuspicion
@@ -341,6 +348,9 @@ func (n *node) take() {
 	for _, m := range out.Raft {
 		n.unkept(m.Message)
 		n.step(m.Message)
+	}
+	for _, lost := range out.Lost {
+		n.retry(lost)
 	}
 	if out.Read.Question != 0 {
 		n.majority(out.Read)

@@ -210,7 +210,9 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 			n.c.fail("codec", "%s: %v", n.m.id, err) // no member here lies
 			return
 		}
-		if h.Number == 0 || n.eng.IsNew(from, &h) {
+		if h.Returned {
+			n.eng.Returned(n.instant(), from, m, h.Until)
+		} else if h.Number == 0 || n.eng.IsNew(from, &h) {
 			n.hand(from, m)
 		}
 	}
@@ -278,7 +280,7 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	n.meet(peer)
 	if state.Up {
 		rows := n.c.cfg.lab == nil || n.c.cfg.lab.RowAcks
-		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Can{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).isEarly(), EarlyCommit: n.c.member(peer).isEarly(), Confirms: n.c.cfg.Leases, Remembers: n.c.cfg.Disks > 0, Claims: n.c.cfg.Claims})
+		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Can{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).isEarly(), EarlyCommit: n.c.member(peer).isEarly(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Remembers: n.c.cfg.Disks > 0, Claims: n.c.cfg.Claims})
 		n.eng.Shown(peer, state.Incarnation)
 	}
 	n.eng.Link(n.instant(), peer, port, state.Up)

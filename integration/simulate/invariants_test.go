@@ -93,7 +93,7 @@ func TestInvariants(t *testing.T) {
 	t.Run("seeds", func(t *testing.T) {
 		for _, members := range testMembers {
 			for i := range *testSeeds {
-				r := run(t, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Views: true, Disks: 2 * (i % 2), OneRoundTrip: i%2 == 0, Leases: i%2 == 0, Claims: true})
+				r := run(t, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Views: true, Disks: 2 * (i % 2), OneRoundTrip: i%2 == 0, Leases: i%2 == 0, Retries: true, Claims: true})
 				seeds++
 				sum.add(r)
 				if r.Failed() {
@@ -107,7 +107,7 @@ func TestInvariants(t *testing.T) {
 		}
 	})
 	caught, planted := map[string]int{}, map[string]int{}
-	for _, p := range slices.Concat(plants, earlyPlants, confirmPlants, diskPlants, claimPlants) {
+	for _, p := range slices.Concat(plants, earlyPlants, confirmPlants, retryPlants, diskPlants, claimPlants) {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")
 			planted[id]++

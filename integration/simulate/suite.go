@@ -50,10 +50,11 @@ type header struct {
 	Failovers int    `json:"failovers"`
 	Views     bool   `json:"views,omitempty"`
 	Disks     int    `json:"disks,omitempty"`
-	// OneRoundTrip, Claims and Leases are Config's.
+	// OneRoundTrip, Claims, Leases and Retries are Config's.
 	OneRoundTrip bool `json:"one_round_trip,omitempty"`
 	Claims       bool `json:"claims,omitempty"`
 	Leases       bool `json:"leases,omitempty"`
+	Retries      bool `json:"retries,omitempty"`
 }
 
 // String says what is particular about the runs.
@@ -71,11 +72,14 @@ func (h header) String() string {
 	if h.Leases {
 		s += ", leases"
 	}
+	if h.Retries {
+		s += ", retries"
+	}
 	return s
 }
 
 func (s *Suite) header() header {
-	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Views, s.Config.Disks, s.Config.OneRoundTrip, s.Config.Claims, s.Config.Leases}
+	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Views, s.Config.Disks, s.Config.OneRoundTrip, s.Config.Claims, s.Config.Leases, s.Config.Retries}
 }
 
 type runKey struct {

@@ -20,7 +20,10 @@ type hook struct {
 	places int
 }
 
-const modeOff = "--dv-mode=off"
+const (
+	modeOff  = "--dv-mode=off"
+	retryOff = "--dv-retry=off"
+)
 
 // hooks lists every change to etcd's server. Functions and methods whose names begin with dv are
 // declared in the _overlay directory.
@@ -40,30 +43,72 @@ var hooks = []hook{
 		edit: widenAssertion{typ: "*rafthttp.Transport", to: "dvplug.Transport"},
 	},
 	{
-		name:    "catch-up",
-		purpose: "A member that has just started or resumed delays its proposals until it knows the current leader.",
-		flag:    modeOff,
+		name:    "propose",
+		purpose: "A client's proposal is bound to a term and retried if it is lost, and a member that has just started or resumed first waits until it knows the leader.",
+		flag:    retryOff + " (the wait remains)",
 		pkg:     "etcdserver", in: "EtcdServer.processInternalRaftRequestOnce",
-		edit: insertBefore{call: "s.r.Propose", stmt: "dvplug.CatchUp(cctx, s.r.transport)"},
+		edit: redirect{call: "s.r.Propose", to: "s.dvPropose"},
+	},
+	{
+		name:    "propose-member-change",
+		purpose: "A member change that is lost is checked again and retried.",
+		flag:    retryOff,
+		pkg:     "etcdserver", in: "EtcdServer.configure",
+		edit: redirect{call: "s.r.ProposeConfChange", to: "s.dvProposeConfChange"},
+	},
+	{
+		name:    "publish",
+		purpose: "A member that starts during a change of leader does not wait for a timeout before it serves.",
+		flag:    retryOff,
+		pkg:     "etcdserver", in: "EtcdServer.publishV3",
+		edit: redirect{call: "s.raftRequest", to: "s.dvPublish"},
+	},
+	{
+		name:    "vacancy-field",
+		purpose: "The raft loop and the server share the time at which the leader was lost.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "raftNode",
+		edit: addField{"dvVacancy dvplug.Vacancy"},
+	},
+	{
+		name:    "vacancy",
+		purpose: "The raft loop records when the leader was lost.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "raftNode.start",
+		edit: insertBefore{call: "rh.updateLead", stmt: "r.dvVacancy.Note(rh.getLead(), rd.SoftState.Lead)"},
+	},
+	{
+		name:    "require-leader",
+		purpose: "A request that requires a leader waits for an election that has just begun.",
+		flag:    retryOff,
+		pkg:     "etcdserver/api/v3rpc", in: "newUnaryInterceptor",
+		edit: redirect{call: "s.Leader", to: "s.DVRequiredLeader"},
+	},
+	{
+		name:    "require-leader-stream",
+		purpose: "The same applies to a new stream that requires a leader.",
+		flag:    retryOff,
+		pkg:     "etcdserver/api/v3rpc", in: "newStreamInterceptor",
+		edit: redirect{call: "s.Leader", to: "s.DVRequiredLeader"},
 	},
 	{
 		name:    "stored",
-		purpose: "The transport learns which entries are on disk, for quorum reads, early commit, rollback detection and the audit.",
+		purpose: "The transport learns which entries are on disk, for quorum reads, early commit, retries, rollback detection and the audit.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "raftNode.start",
 		edit: insertAfter{call: "r.raftStorage.Append", stmt: "dvplug.Stored(r.transport, &rd)"},
 	},
 	{
 		name:    "reads",
-		purpose: "A follower asks a majority for the index of a linearizable read, and a leader waits for entries that were committed early.",
-		flag:    "--dv-quorum-reads=off, with --dv-early-commit=off",
+		purpose: "A follower asks a majority for the index of a linearizable read, a leader waits for entries that were committed early, and a read survives a change of leader.",
+		flag:    "--dv-quorum-reads=off, with --dv-early-commit=off and --dv-retry=off",
 		pkg:     "etcdserver", places: 7,
 		edit: redirect{call: "s.read.LinearizableReadNotify", to: "s.dvReadNotify"},
 	},
 	{
 		name:    "downgrade-reads",
 		purpose: "The handler for downgrade queries reads in the same way as the rest of the server.",
-		flag:    "--dv-quorum-reads=off, with --dv-early-commit=off",
+		flag:    "--dv-quorum-reads=off, with --dv-early-commit=off and --dv-retry=off",
 		pkg:     "etcdserver", in: "downgradeEnabledHandler.ServeHTTP",
 		edit: redirect{call: "h.server.read.LinearizableReadNotify", to: "h.server.dvReadNotify"},
 	},

@@ -26,4 +26,5 @@
 //     given of a peer, Pending is called for that peer before each other input.
 //  8. With Config.Claims, Stored and Configured are called as well. Each Output.Audit goes to a claims.Auditor, and its output to Audited.
 //  9. With Config.Confirm, Stored and Configured are called as well, and Fence before a fenced entry is written or sent.
+//  10. With Config.ProposalID, Ready is called for every Ready, and Stepped after raft was given a message for which IsAttempt is true.
 package member

@@ -104,6 +104,12 @@ func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 // Receive takes a message of a peer for raft, and reports whether raft gets it now.
 func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	e.begin(now)
+	if IsAttempt(m) { // Its term says nothing about the sender's raft or disk.
+		if pass = e.receiveAttempt(from, m); !pass {
+			e.out.Discarded = append(e.out.Discarded, m)
+		}
+		return pass
+	}
 	p := e.peer(from)
 	if e.audit != nil && p != nil {
 		p.audit.heardAt = e.now.Mono

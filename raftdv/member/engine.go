@@ -53,6 +53,9 @@ type Config struct {
 	// Confirm makes this member take part in confirmations of the leader (confirm.go). The caller
 	// must call Stored, Configured and Fence.
 	Confirm bool
+	// ProposalID returns the ID of an entry, or 0 if it has none. If it is set, proposals can be bound
+	// to a term and retried (attempts.go), and the caller must call Ready and Stepped.
+	ProposalID func(*raftpb.Entry) uint64
 	// Claims: members sign what they do, and check each other (audit.go). Its caller owes Stored, Configured, Claims and Audited then.
 	Claims bool
 	// IdleAfter is for how long after a change of views or an agreed frame rows go out often,
@@ -81,6 +84,7 @@ type Engine struct {
 	disk      *disk      // likewise
 	audit     *audit     // likewise
 	confirm   *confirmer // likewise
+	attempts  *attempts  // likewise
 	// The voters that raft has applied, this member left out, and the epoch of that configuration.
 	voters []fabric.MemberID
 	epoch  uint64
@@ -111,6 +115,8 @@ type Output struct {
 	Read ReadIndex
 	// Confirm is set when Engine.Confirm may return another result than before.
 	Confirm bool
+	// Lost are the attempts that are lost for certain, the oldest first.
+	Lost []LostAttempt
 	// Discarded are messages that Receive did not let pass, and raft never gets.
 	Discarded []*raftpb.Message
 	// Unreachable are peers that raft is to be told are so.
@@ -150,6 +156,9 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 	if cfg.Confirm {
 		e.confirm = new(confirmer)
 	}
+	if cfg.ProposalID != nil {
+		e.attempts = newAttempts()
+	}
 	if cfg.Claims {
 		e.audit = &audit{at: now.Mono + auditEvery}
 	}
@@ -179,7 +188,7 @@ func (e *Engine) isYoung() bool { return e.now.Mono < e.cfg.Youth }
 func (e *Engine) Idle() bool {
 	o := &e.out
 	return o.Save == nil && o.Memory == nil && o.Audit == nil && !o.ProbeDisk && o.Read.Question == 0 && !o.Confirm &&
-		len(o.Disks)|len(o.Raft)|len(o.Discarded)|len(o.Unreachable)|len(o.Elections)|len(o.Order)|len(o.Faults)|len(o.Routes)|len(o.Links) == 0
+		len(o.Disks)|len(o.Raft)|len(o.Lost)|len(o.Discarded)|len(o.Unreachable)|len(o.Elections)|len(o.Order)|len(o.Faults)|len(o.Routes)|len(o.Links) == 0
 }
 
 // Take returns what is to be done since it was called last.

@@ -19,6 +19,8 @@ type Can struct {
 	// QuorumReads, EarlyCommit and Confirms say which of Config's options of the same meaning the
 	// peer has enabled.
 	QuorumReads, EarlyCommit, Confirms bool
+	// Attempts means that the peer accepts proposals that are bound to a term (attempts.go).
+	Attempts bool
 	// Remembers: it says what it knows of others' earlier processes, see disk.go.
 	Remembers bool
 	// Claims: it signs what it does, see audit.go.

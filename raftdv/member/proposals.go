@@ -114,12 +114,40 @@ func (q *proposals) await(e *Engine, p *peer, m *raftpb.Message) {
 	}
 }
 
+// Return sends a proposal back to the peer that has forwarded it, because raft has no room for it.
+// h is the header that it came with.
+func (e *Engine) Return(now ordered.Instant, to fabric.MemberID, m *raftpb.Message, h wire.ProposalHeader) {
+	e.begin(now)
+	if p := e.peer(to); p != nil {
+		e.giveBack(p, m, h)
+	}
+}
+
+// giveBack tells a peer that raft has not appended its proposal. If the frame is lost, the peer's
+// client waits for its timeout.
+func (e *Engine) giveBack(p *peer, m *raftpb.Message, h wire.ProposalHeader) {
+	size, _ := wire.MaxSize(m)
+	f := &Frame{To: p.id, By: e.PortFor(p.id, size), M: m}
+	if f.By == None || p.paused {
+		return
+	}
+	f.Proposal = wire.ProposalHeader{Sender: h.Sender, Until: h.Until, Returned: true}
+	f.Class, f.Lane = wire.Classify(m)
+	f.Stream, f.Stamp = e.number(f.Class)
+	e.actions = append(e.actions, Action{Frame: f})
+}
+
 // Returned takes a proposal that a peer had no room for. It is sent again after a pause, as a new one: the peer has
-// not given it to raft. Without the pause it would come back as fast as the network carries it.
+// not given it to raft. Without the pause it would come back as fast as the network carries it. An attempt
+// that comes back is reported in Output.Lost instead.
 func (e *Engine) Returned(now ordered.Instant, from fabric.MemberID, m *raftpb.Message, until time.Duration) {
 	e.begin(now)
 	q, p := &e.proposals, e.peer(from)
 	if p == nil {
+		return
+	}
+	if IsAttempt(m) {
+		e.attemptDropped(m)
 		return
 	}
 	until = min(until, e.now.Mono+proposalAgainFor) // the peer says it

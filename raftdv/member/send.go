@@ -108,6 +108,7 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	}
 	for _, m := range msgs {
 		e.wait.sent(m)
+		e.attempts.sent(m)
 	}
 	if e.early != nil {
 		e.sentEarly(msgs)
@@ -120,28 +121,35 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 		if to == 0 || m == nil {
 			continue
 		}
-		p := e.peer(to)
-		switch {
-		case p == nil:
+		if p := e.peer(to); p != nil {
+			dst = e.dispatch(p, m, dst)
+		} else {
 			dst = append(dst, Frame{To: to, By: ByNobody, M: m})
-		case p.paused:
-		case e.isHeld(to) && m.GetType() == raftpb.MsgTimeoutNow: // nobody would vote for it
-		case m.GetType() == raftpb.MsgSnap:
-			dst = append(dst, Frame{To: to, By: ByTransfer, M: m})
-		case e.cfg.Agreed && e.inOrder(p, m):
-			dst = append(dst, Frame{To: to, By: ByOrder, M: m})
-		case p.can.Rows && len(m.Entries) == 0 && e.rows.take(e.now.Mono, p, m):
-			dst = append(dst, Frame{To: to, By: ByRow, M: m})
-		default:
-			dst = append(dst, Frame{})
-			if !e.carry(p, m, &dst[len(dst)-1]) {
-				dst = dst[:len(dst)-1]
-			}
 		}
 	}
 	e.merge.Release()
 	if agreed {
 		e.act()
+	}
+	return dst
+}
+
+// dispatch appends to dst what carries m to a peer, if anything needs to.
+func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
+	switch {
+	case p.paused:
+	case e.isHeld(p.id) && m.GetType() == raftpb.MsgTimeoutNow: // nobody would vote for it
+	case m.GetType() == raftpb.MsgSnap:
+		dst = append(dst, Frame{To: p.id, By: ByTransfer, M: m})
+	case e.cfg.Agreed && e.inOrder(p, m):
+		dst = append(dst, Frame{To: p.id, By: ByOrder, M: m})
+	case p.can.Rows && len(m.Entries) == 0 && e.rows.take(e.now.Mono, p, m):
+		dst = append(dst, Frame{To: p.id, By: ByRow, M: m})
+	default:
+		dst = append(dst, Frame{})
+		if !e.carry(p, m, &dst[len(dst)-1]) {
+			dst = dst[:len(dst)-1]
+		}
 	}
 	return dst
 }

@@ -27,6 +27,7 @@ const (
 	relaysName      = "relays"
 	quorumReadsName = "quorum-reads"
 	earlyCommitName = "early-commit"
+	retryName       = "retry"
 	viewsName       = "views"
 	// priorityName is the option that is a number.
 	priorityName = "udp-priority"
@@ -87,6 +88,9 @@ var options = []option{
 	{relaysName, "on|off", string(SwitchOn),
 		"on: members that cannot reach each other do so by way of members that can, while views are on; off: they do not, and this one passes on nothing.",
 		func(s *Settings, v string) error { s.Relays = Switch(v); return nil }},
+	{retryName, "on|off", string(SwitchOn),
+		"on: a request that is lost in a change of leader is retried in the server, and a write is applied exactly once; off: it fails or times out, as in etcd.",
+		func(s *Settings, v string) error { s.Retry = Switch(v); return nil }},
 	{quorumReadsName, "on|off", string(SwitchOn),
 		"on: a follower serves a linearizable read after one round trip to a majority; off: it asks the leader, as etcd does.",
 		func(s *Settings, v string) error { s.QuorumReads = Switch(v); return nil }},
@@ -268,7 +272,7 @@ func scalar(name string, v any) (string, error) {
 		switch {
 		case !v:
 			return string(Off), nil
-		case slices.Contains([]string{claimsName, electionsName, relaysName, quorumReadsName, earlyCommitName, viewsName}, name):
+		case slices.Contains([]string{claimsName, electionsName, relaysName, quorumReadsName, earlyCommitName, retryName, viewsName}, name):
 			return string(SwitchOn), nil
 		}
 	case []any:

@@ -16,14 +16,14 @@ var everything = Settings{
 	Mode: Require, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: Fabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
 	Views: SwitchOn, Delivery: "agreed", Relays: SwitchOff, Beat: 5 * time.Millisecond, QuorumReads: SwitchOff, EarlyCommit: SwitchOn, Rollback: RollbackOff,
-	Claims: SwitchOn, Exposed: ExposedHold, UDPPriority: 3, SuspectAfter: 200 * time.Millisecond,
+	Claims: SwitchOn, Exposed: ExposedHold, Retry: SwitchOff, UDPPriority: 3, SuspectAfter: 200 * time.Millisecond,
 }
 
 var everythingByName = map[string]string{
 	"mode": "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
 	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "liveness": "fabric", "elections": "observe", "control-timeout": "2s",
 	"delivery": "agreed", "relays": "off", "views": "on", "beat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "claims": "on", "exposed": "hold",
-	"udp-priority": "3", "suspect-after": "200ms",
+	"retry": "off", "udp-priority": "3", "suspect-after": "200ms",
 }
 
 // A setting without an option could not be set; the test below would not see
@@ -122,6 +122,7 @@ dv:
   delivery: agreed
   relays: off
   views: on
+  retry: off
   quorum-reads: off
   early-commit: on
   rollback: off

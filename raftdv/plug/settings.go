@@ -120,6 +120,8 @@ type Settings struct {
 	// Relays says whether members that cannot reach each other do so by others.
 	// Default on.
 	Relays Switch
+	// Retry says whether requests that are lost in a change of leader are retried. The default is on.
+	Retry Switch
 	// QuorumReads sets raftdv.Config.QuorumReads. The default is on.
 	QuorumReads Switch
 	// EarlyCommit sets raftdv.Config.EarlyCommit. The default is off.
@@ -178,6 +180,9 @@ func (s Settings) WithDefaults() Settings {
 	if s.Relays == "" {
 		s.Relays = SwitchOn
 	}
+	if s.Retry == "" {
+		s.Retry = SwitchOn
+	}
 	if s.QuorumReads == "" {
 		s.QuorumReads = SwitchOn
 	}
@@ -220,6 +225,7 @@ func (s Settings) Validate() error {
 		oneOf("dv-delivery", s.Delivery, raftdv.DeliveryAuto.String(), raftdv.DeliveryAgreed.String()),
 		oneOf("dv-views", s.Views, SwitchOn, SwitchOff),
 		oneOf("dv-relays", s.Relays, SwitchOn, SwitchOff),
+		oneOf("dv-retry", s.Retry, SwitchOn, SwitchOff),
 		oneOf("dv-quorum-reads", s.QuorumReads, SwitchOn, SwitchOff),
 		oneOf("dv-early-commit", s.EarlyCommit, SwitchOn, SwitchOff),
 		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),

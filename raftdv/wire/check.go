@@ -57,7 +57,8 @@ func CheckHeader(h *PatchHeader, peer, self fabric.MemberID) error {
 		return Refused(peer, RefusedAddressee, "%v is for %s, this is %s", h.Type, h.To, self)
 	case h.Type < 0 || raft.IsLocalMsg(h.Type):
 		return Refused(peer, RefusedUnsafe, "%v never leaves a member", h.Type)
-	case h.Type == raftpb.MsgProp || h.Type == raftpb.MsgReadIndex:
+	case h.Type == raftpb.MsgProp: // The engine decides whether raft may see one that is bound to a term.
+	case h.Type == raftpb.MsgReadIndex:
 		if h.Term != 0 {
 			return Refused(peer, RefusedUnsafe, "%v with term %d: raft panics when it forwards one", h.Type, h.Term)
 		}

@@ -283,7 +283,7 @@ type Label struct {
 // returns how many bytes the message takes.
 func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (size int) {
 	start, asProto := len(b.bytes), !l.Shareable && travelsAsProto(m)
-	if l.Proposal.Number != 0 {
+	if l.Proposal.Number != 0 || l.Proposal.Returned {
 		b.bytes = l.Proposal.Append(b.bytes)
 	}
 	b.bytes = appendPatch(b.bytes, m, asProto)

@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"sync"
@@ -45,25 +47,31 @@ type member struct {
 	mu      sync.Mutex       // guards the fields below
 	members election.Members // of the configuration that was applied last
 	store   map[string]string
-	next    uint64
 	waiting map[uint64]chan struct{} // proposals of this member that were not applied yet
 }
 
-// write is what the log holds.
-type write struct {
-	Key, Value string
-	Member, ID uint64
+// write is what the log holds, after its ID.
+type write struct{ Key, Value string }
+
+// idLen is the length of the ID with which every write begins.
+const idLen = 8
+
+// proposalID returns the ID of the write in an entry, or 0 if there is none.
+func proposalID(e *raftpb.Entry) uint64 {
+	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) < idLen {
+		return 0
+	}
+	return binary.BigEndian.Uint64(e.GetData())
 }
 
 // startMember starts a member that keeps its log in dir, and whose peers reach it through
 // peerListener.
 func startMember(id uint64, cluster []string, dir string, peerListener net.Listener, lg *zap.Logger) (*member, error) {
-	// Numbers of proposals and reads are not those of the process before: the log has its proposals, and the leader may still answer its reads.
+	// The numbers of reads differ from those of the previous process, which the leader may still answer.
 	first := uint64(time.Now().UnixNano())
 	m := &member{
 		id: id, dir: dir, lg: lg, stopc: make(chan struct{}), store: map[string]string{}, waiting: map[uint64]chan struct{}{},
 		reads: reads{reached: wait.NewTimeList(), last: first, asking: map[uint64]chan uint64{}},
-		next:  first,
 	}
 	var had bool
 	var err error
@@ -117,7 +125,7 @@ func (m *member) loop() {
 			if err := m.log.save(rd.HardState, rd.Entries); err != nil {
 				m.lg.Fatal("the log cannot be written", zap.Error(err)) // nothing may be said that is not on disk
 			}
-			m.transport.Stored(rd.Snapshot, rd.Entries) // for one round trip
+			m.transport.Stored(&rd) // for early commit, quorum reads and retries
 			m.ready(&rd)
 			m.transport.Send(rd.Messages)
 			m.apply(rd.CommittedEntries)
@@ -144,13 +152,14 @@ func (m *member) apply(entries []*raftpb.Entry) {
 			continue
 		}
 		var w write
-		if len(e.GetData()) == 0 || json.Unmarshal(e.GetData(), &w) != nil {
+		id := proposalID(e)
+		if id == 0 || json.Unmarshal(e.GetData()[idLen:], &w) != nil {
 			continue
 		}
 		m.store[w.Key] = w.Value
-		if c := m.waiting[w.ID]; c != nil && w.Member == m.id {
+		if c := m.waiting[id]; c != nil {
 			close(c)
-			delete(m.waiting, w.ID)
+			delete(m.waiting, id)
 		}
 	}
 }
@@ -166,9 +175,8 @@ func (m *member) membership() election.Members {
 // put returns when the write is committed and applied here.
 func (m *member) put(ctx context.Context, key, value string) error {
 	applied := make(chan struct{})
+	id := rand.Uint64() | 1 // It must differ from those of other members and of earlier processes.
 	m.mu.Lock()
-	m.next++
-	id := m.next
 	m.waiting[id] = applied
 	m.mu.Unlock()
 	defer func() {
@@ -176,12 +184,17 @@ func (m *member) put(ctx context.Context, key, value string) error {
 		delete(m.waiting, id)
 		m.mu.Unlock()
 	}()
-	data, err := json.Marshal(write{key, value, m.id, id})
+	data, err := json.Marshal(write{key, value})
 	if err != nil {
 		return err
 	}
 	m.transport.CatchUp(ctx) // another member may lead by now, or has a snapshot for this one
-	if err := m.node.Propose(ctx, data); err != nil {
+	data = append(binary.BigEndian.AppendUint64(nil, id), data...)
+	err = m.transport.Propose(ctx, raftdv.Proposal{ // If the leader fails, the write is retried until ctx is done.
+		Entry:   &raftpb.Entry{Data: data},
+		Unbound: func(ctx context.Context) error { return m.node.Propose(ctx, data) },
+	})
+	if err != nil {
 		return fmt.Errorf("member %d cannot propose: %w", m.id, err)
 	}
 	select {

@@ -27,8 +27,9 @@ func newTransport(m *member, lg *zap.Logger, cluster []string) (*raftdv.Transpor
 		// What rafthttp does not have: elections in at most three rounds, relays, and clients that wait for one round trip at every member.
 		Config: raftdv.Config{
 			Elections: election.On, Members: m.membership, ElectionTimeout: electionTicks * tick, PreVote: true, CheckQuorum: true,
-			QuorumReads:     true, // requires Stored and Read
-			EarlyCommit:     true, // requires the same; other linearizable responses would have to wait for Floor
+			QuorumReads:     true,       // requires Stored and Read
+			EarlyCommit:     true,       // requires the same; other linearizable responses would have to wait for Floor
+			ProposalID:      proposalID, // requires Stored, and Transport.Propose in place of raft's
 			IncarnationFile: filepath.Join(m.dir, "incarnation"), ViewFile: filepath.Join(m.dir, "view"),
 		},
 	}

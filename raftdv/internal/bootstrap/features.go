@@ -34,12 +34,14 @@ const (
 	FeatureConfirmations
 	// FeatureRequests means that the member serves HTTP requests that arrive as frames.
 	FeatureRequests
+	// FeatureAttempts means that the member accepts proposals that are bound to a term, and returns those that raft drops.
+	FeatureAttempts
 
 	// AllFeatures are those that this version has.
 	AllFeatures Feature = (1<<iota - 1) &^ formerProposals
 )
 
-var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests"}
+var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests", "attempts"}
 
 // Names spells a feature set out; bits that are not known as numbers.
 func (f Feature) Names() []string {

@@ -167,8 +167,8 @@ func TestKeysComeFromStreamWithTLS(t *testing.T) {
 // TestFeatureBits: a bit keeps its meaning for ever. What changes on the wire gets a new one, or members of two
 // releases refuse each other's messages while a cluster is upgraded.
 func TestFeatureBits(t *testing.T) {
-	want := []string{"row-acks", "snapshots", "elections", "relays", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests"}
-	if got := Feature(0b1_1111_1110_1111).Names(); AllFeatures != 0b1_1111_1110_1111 || !slices.Equal(got, want) {
+	want := []string{"row-acks", "snapshots", "elections", "relays", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests", "attempts"}
+	if got := Feature(0b11_1111_1110_1111).Names(); AllFeatures != 0b11_1111_1110_1111 || !slices.Equal(got, want) {
 		t.Errorf("features are %b, named %v, want %v", AllFeatures, got, want)
 	}
 }

@@ -44,10 +44,13 @@ var (
 	descConfirmations = prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "leader", "confirmations_total"),
 		"Lease operations that needed a confirmation of leadership, by result: immediate, waited (for a majority to answer) or failed.", []string{"local", "result"}, nil)
 
+	descRetries = prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "proposal", "retries_total"),
+		"Proposals that were lost for certain and were proposed again, by reason: term_ended (the leader changed) or dropped (by the leader's raft).", []string{"local", "reason"}, nil)
+
 	orderDescs = []*prometheus.Desc{
 		descOrderView, descOrderOrigin, descOrderMembers, descOrderMember, descOrderChanging, descOrderViews, descOrderLeft, descOrderSent, descOrderDelivered,
 		descOrderNotSent, descOrderFaults, descOrderAhead, descRelayOpen, descRelayMade, descRelayBytes, descRelayLinked, descRelayUsed,
-		descTripCommits, descTripReads, descConfirmations,
+		descTripCommits, descTripReads, descConfirmations, descRetries,
 	}
 )
 
@@ -65,10 +68,14 @@ type Order struct {
 	Peers                  []OrderPeer
 	RoundTrips             RoundTrips
 	Confirmations          Confirmations
+	Retries                Retries
 }
 
 // Confirmations counts the calls of Transport.ConfirmLeader by their result.
 type Confirmations struct{ Immediate, Waited, Failed uint64 }
+
+// Retries counts the retries of Transport.Propose by their reason.
+type Retries struct{ TermEnded, Dropped uint64 }
 
 // RoundTrips are member.RoundTrips.
 type RoundTrips struct{ CommitsEarly, CommitsLate, ReadsEarly, ReadsLate uint64 }
@@ -118,6 +125,7 @@ func (m *Transport) collectOrder(ch chan<- prometheus.Metric) {
 		{descTripCommits, "majority", f.RoundTrips.CommitsEarly}, {descTripCommits, "leader", f.RoundTrips.CommitsLate},
 		{descTripReads, "majority", f.RoundTrips.ReadsEarly}, {descTripReads, "leader", f.RoundTrips.ReadsLate},
 		{descConfirmations, "immediate", f.Confirmations.Immediate}, {descConfirmations, "waited", f.Confirmations.Waited}, {descConfirmations, "failed", f.Confirmations.Failed},
+		{descRetries, "term_ended", f.Retries.TermEnded}, {descRetries, "dropped", f.Retries.Dropped},
 	} {
 		emit(c.desc, prometheus.CounterValue, float64(c.n), c.by)
 	}

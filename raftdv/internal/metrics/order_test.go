@@ -15,7 +15,7 @@ func TestOrderMetrics(t *testing.T) {
 		return Order{
 			View: 7, Origin: 3, Members: 2, Member: true, Views: 9, Left: 2, Sent: 11, Delivered: 30,
 			NotSent: map[string]uint64{"no-view": 3}, Faults: 4, Ahead: 5, RelaysOpen: 1, RelaysMade: 6, RelayBytes: 100,
-			RoundTrips: RoundTrips{21, 22, 23, 24}, Confirmations: Confirmations{25, 26, 27},
+			RoundTrips: RoundTrips{21, 22, 23, 24}, Confirmations: Confirmations{25, 26, 27}, Retries: Retries{28, 29},
 			Peers: []OrderPeer{{"2", true, false}, {"3", false, true}},
 		}
 	}
@@ -33,6 +33,7 @@ func TestOrderMetrics(t *testing.T) {
 		`raftdv_relay_connections{local="1"} 1`, `raftdv_relay_connections_total{local="1"} 6`, `raftdv_relay_bytes_total{local="1"} 100`,
 		`raftdv_relay_linked{local="1",peer="2"} 1`, `raftdv_relay_linked{local="1",peer="3"} 0`, `raftdv_relay_used{local="1",peer="3"} 1`,
 		`raftdv_leader_confirmations_total{local="1",result="waited"} 26`, `raftdv_leader_confirmations_total{local="1",result="failed"} 27`,
+		`raftdv_proposal_retries_total{local="1",reason="term_ended"} 28`, `raftdv_proposal_retries_total{local="1",reason="dropped"} 29`,
 		`raftdv_round_trip_commits_total{by="majority",local="1"} 21`, `raftdv_round_trip_commits_total{by="leader",local="1"} 22`,
 		`raftdv_round_trip_reads_total{by="majority",local="1"} 23`, `raftdv_round_trip_reads_total{by="leader",local="1"} 24`,
 	} {

@@ -34,8 +34,12 @@ func (s *EtcdServer) dvRevokeExpired(ctx context.Context, r *pb.LeaseRevokeReque
 }
 
 // dvLeaseTimeToLive answers a client's request for the time to live of a lease.
-func (s *EtcdServer) dvLeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	return s.DVLessor().TimeToLive(ctx, r, s.leaseTimeToLive)
+func (s *EtcdServer) dvLeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (resp *pb.LeaseTimeToLiveResponse, err error) {
+	err = dvplug.RetryRead(ctx, s.r.transport, func() error {
+		resp, err = s.DVLessor().TimeToLive(ctx, r, s.leaseTimeToLive)
+		return err
+	})
+	return resp, err
 }
 
 // dvLeaseHandler returns the handler for the lease requests that other members forward.

@@ -19,5 +19,5 @@ func (s *EtcdServer) Position() (term, lastTerm, lastIndex uint64) {
 
 // dvReadNotify returns when a linearizable read may be served.
 func (s *EtcdServer) dvReadNotify(ctx context.Context) error {
-	return dvplug.Read(ctx, s, s.read.LinearizableReadNotify)
+	return dvplug.RetryRead(ctx, s.r.transport, func() error { return dvplug.Read(ctx, s, s.read.LinearizableReadNotify) })
 }

@@ -1,0 +1,73 @@
+package simulate
+
+import (
+	"go.etcd.io/raft/v3/raftpb"
+
+	shipped "github.com/raftdv/dv/raftdv/member"
+)
+
+const checkX1 = "X1"
+
+// retries reports whether a member binds and retries proposals.
+func (m *member) retries() bool {
+	return m.c.cfg.Retries && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
+}
+
+// proposalID returns the number of the put in an entry, or 0 if it is none.
+func proposalID(e *raftpb.Entry) uint64 {
+	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) == 0 {
+		return 0
+	}
+	cmd, _ := decodeCommand(e.GetData())
+	return cmd.number
+}
+
+// A proposal is a put and its entry.
+type proposal struct {
+	call  *call
+	entry *raftpb.Entry
+}
+
+// attempt makes one attempt to commit a put, as raftdv.Transport.Propose does. It returns false if
+// raft refuses a put that is not bound to a term.
+func (n *node) attempt(p *proposal) bool {
+	own, frames, bound := n.eng.Propose(n.instant(), p.entry, n.m.clock()+callTimeout, p, nil)
+	if !bound {
+		return n.rn.Propose(p.entry.Data) == nil
+	}
+	if own != nil {
+		n.step(own)
+	}
+	n.transmit(frames)
+	return true
+}
+
+// retry makes another attempt, unless the client has given up.
+func (n *node) retry(lost shipped.LostAttempt) {
+	p, pause := lost.Tag.(*proposal), shipped.RetryPause
+	switch lost.Reason {
+	case shipped.RetryDropped:
+		n.c.report.DropRetries++
+	case shipped.RetryTermEnded:
+		n.c.report.Retries++
+		fallthrough
+	default:
+		pause = 0
+	}
+	n.sim.After(pause, func() {
+		if !p.call.over {
+			n.attempt(p)
+			n.settle()
+		}
+	})
+}
+
+// onceCheck checks X1: no put is committed twice. It holds the index of each put, by its number.
+type onceCheck map[uint64]uint64
+
+func (k onceCheck) applied(n *node, number, index uint64) {
+	if first, ok := k[number]; ok && first != index {
+		n.c.fail(checkX1, "%s applies put %d at index %d, and it was committed at index %d", n.m.id, number, index, first)
+	}
+	k[number] = index
+}
