@@ -85,6 +85,10 @@ jepsen: build stock ## all workloads and nemeses, 15 minutes for each size and t
 jepsen-assert: build stock ## fail if etcd-dv is less available than stock etcd: all nemeses, ten minutes for each; resumable (JEPSEN_ASSERT=--parallel)
 	@$(BIN)/raftdv jepsen --assert --nemesis=all --time-limit=600 --seed=1 --resume --store=$(RESULTS)/store $(JEPSEN_ASSERT)
 
+.PHONY: jepsen-once
+jepsen-once: patch ## check that Jepsen catches a build that applies retried writes twice; 2 minutes
+	@$(GO) test $(MOD) -tags long -v -count=1 -timeout $(TIMEOUT) -run TestRetriesWithoutTermBindingAreCaught ./integration/jepsen
+
 .PHONY: demo
 demo: build stock ## start a cluster, kill its leader, check that nothing is lost; stock etcd beside it (DEMO=--tls …)
 	@$(BIN)/raftdv demo $(DEMO)
@@ -226,7 +230,7 @@ test-scheduled: ## datagrams in taprio's windows, in a virtual machine, and what
 .PHONY: check
 check: patch ## formatting, vet, go fix, staticcheck, generated code, the rules of internal/tidy
 	@echo "rules"; $(GO) test -count=1 ./internal/tidy
-	@echo "go vet"; $(GO) vet -tags long $(MOD) ./...; $(GO) vet -tags liar $(MOD) ./raftdv/plug ./raftdv/internal/audit; $(GO) vet -C $(NESTED) .
+	@echo "go vet"; $(GO) vet -tags long $(MOD) ./...; $(GO) vet -tags liar $(MOD) ./raftdv/plug ./raftdv/internal/audit; $(GO) vet -tags unbound $(MOD) ./raftdv/plug; $(GO) vet -C $(NESTED) .
 	@echo "go fix"; diff=$$($(GO) fix -tags long -diff $(MOD) ./...) || true; \
 	if [ -n "$$diff" ]; then echo "$$diff"; echo "run go fix ./..."; exit 1; fi
 	@echo "staticcheck"; $(GO) tool staticcheck -tags long -checks inherit,-ST1005 ./... # errors of a Config start with the name of its field

@@ -22,7 +22,7 @@ func (r *raftNode) reading(rd *raft.Ready) {
 		r.lead.Store(rd.SoftState.Lead)
 	}
 	if r.dv != nil {
-		r.dv.Stored(&rd)
+		r.dv.Stored(rd)
 	}
 	for _, s := range rd.ReadStates {
 		if c, ok := r.reads.LoadAndDelete(string(s.RequestCtx)); ok {

@@ -2,7 +2,6 @@ package raftdv
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -136,26 +135,40 @@ func (g *engine) retryCounts() metrics.Retries {
 	return g.retries
 }
 
-// livenessEvery is how often AwaitLiveness looks at the peers.
-const livenessEvery = 20 * time.Millisecond
+// silenceEvery is how often Silent looks at the peers.
+const silenceEvery = 20 * time.Millisecond
 
-// AwaitLiveness waits until ActiveSince is up to date: every peer that a fabric reaches has either
-// been heard since the call began, or has become inactive. A failed leader is replaced long before
-// its connections time out, so a program that retries a configuration change should call this before
-// it checks that the change keeps a quorum. It returns ctx.Err() if ctx is done first.
-func (t *Transport) AwaitLiveness(ctx context.Context) error {
+// Silent returns the peers that are inactive, or that are not heard within Config.ControlTimeout from
+// now. It returns as soon as it has heard all others, or when ctx is done. A stock peer is judged by
+// ActiveSince alone.
+//
+// A hung leader is replaced long before its connections time out and ActiveSince changes. A program
+// that retries a configuration change should therefore use Silent to check that it keeps a quorum.
+func (t *Transport) Silent(ctx context.Context) (silent []types.ID) {
+	ctx, cancel := context.WithTimeout(ctx, t.cfg.ControlTimeout)
+	defer cancel()
 	began := time.Since(t.started)
-	inDoubt := func(s member.Sign) bool {
-		return s.Heard != 0 && s.Heard < began && s.Route != member.None && !t.ActiveSince(types.ID(s.Peer)).IsZero()
-	}
-	tick := time.NewTicker(livenessEvery)
+	tick := time.NewTicker(silenceEvery)
 	defer tick.Stop()
-	for slices.ContainsFunc(t.signs(), inDoubt) {
+	for {
+		silent = silent[:0]
+		certain := true
+		for _, s := range t.signs() {
+			switch p := t.peer(types.ID(s.Peer)); {
+			case p == nil:
+			case p.activeSince().IsZero():
+				silent = append(silent, p.id)
+			case s.Heard < began && !p.isStock():
+				silent, certain = append(silent, p.id), false
+			}
+		}
+		if certain {
+			return silent
+		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return ctx.Err()
+			return silent
 		}
 	}
-	return nil
 }

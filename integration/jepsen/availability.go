@@ -32,8 +32,6 @@ func (t *Test) sessionTTL() time.Duration { return max(minSessionTTL, longInterv
 type Availability struct {
 	Requests int `json:"requests"`
 	Failed   int `json:"failed"`
-	// Excused counts the failed requests to which writeInFlightAtLeaderChange applies.
-	Excused  int `json:"excused"`
 	Sessions int `json:"sessions"`
 	Lost     int `json:"lost"`
 	// Terms is the number of terms that began between the start of the fault and the recovery from it.
@@ -43,7 +41,6 @@ type Availability struct {
 func (a *Availability) add(b Availability) {
 	a.Requests += b.Requests
 	a.Failed += b.Failed
-	a.Excused += b.Excused
 	a.Sessions += b.Sessions
 	a.Lost += b.Lost
 	a.Terms += b.Terms
@@ -51,7 +48,6 @@ func (a *Availability) add(b Availability) {
 
 // measureAvailability counts the requests and sessions of each fault's cohort.
 func (r *Results) measureAvailability(ops []*history.Op) {
-	probes := history.Where(ops, func(op *history.Op) bool { return op.Workload == workload.Probe && op.Type == history.OK })
 	for _, op := range ops {
 		if op.Workload != workload.Availability || op.Value.Key < 1 || op.Value.Key > len(r.Faults) {
 			continue
@@ -61,36 +57,10 @@ func (r *Results) measureAvailability(ops []*history.Op) {
 		if op.F == workload.OpSession {
 			all, bad = &a.Sessions, &a.Lost
 		}
-		if *all++; op.Type == history.OK {
-			continue
-		}
-		if *bad++; writeInFlightAtLeaderChange(op, probes) {
-			a.Excused++
+		if *all++; op.Type != history.OK {
+			*bad++
 		}
 	}
-}
-
-// writeInFlightAtLeaderChange reports whether op is a write whose member moved to a new term between its last
-// acknowledged probe before op and its first one after op. Raft drops a proposal that was sent to a deposed leader, and
-// neither transport sends it again, so Assert excuses such a write. This is the only excuse.
-func writeInFlightAtLeaderChange(op *history.Op, probes []*history.Op) bool {
-	if op.F != workload.OpWrite || op.Member == "" {
-		return false
-	}
-	var before, after uint64
-	for _, p := range probes {
-		if after == 0 && p.Begin >= op.End {
-			after = p.Value.Term // the cluster's term stands in for that of a member that never answers again
-		}
-		switch {
-		case p.Member != op.Member:
-		case p.End <= op.Begin:
-			before = max(before, p.Value.Term)
-		case p.Begin >= op.End:
-			return p.Value.Term > before
-		}
-	}
-	return after > before
 }
 
 // A tally sums the faults of one nemesis, or of all, in both clusters. Its terms are only those of faults that
@@ -134,8 +104,8 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 		tallies[name].judge(&c, name, t.Members*workload.ClientsPerMember)
 	}
 	sum := tallies[allNemeses]
-	c.Note = fmt.Sprintf("etcd-dv against stock etcd in %d faults: %d lost sessions against %d, %d failed requests (%d excused) against %d, %d counted terms against %d",
-		compared, sum.dv.Lost, sum.stock.Lost, sum.dv.Failed, sum.dv.Excused, sum.stock.Failed, sum.dv.Terms, sum.stock.Terms)
+	c.Note = fmt.Sprintf("etcd-dv against stock etcd in %d faults: %d lost sessions against %d, %d failed requests against %d, %d counted terms against %d",
+		compared, sum.dv.Lost, sum.stock.Lost, sum.dv.Failed, sum.stock.Failed, sum.dv.Terms, sum.stock.Terms)
 	if compared == 0 || compared < len(t.Schedule) {
 		c.Doubts("only %d of %d faults were completed and measured in both clusters", compared, len(t.Schedule))
 	}
@@ -143,8 +113,7 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 }
 
 func (t *tally) judge(c *workload.Result, name string, clients int) {
-	// Stock's excused writes count, because a fault may change the leader in one cluster only.
-	if ours, theirs := t.dv.Failed-t.dv.Excused, t.stock.Failed; ours >= 2*theirs && ours-theirs > toleratedWaves*clients {
+	if ours, theirs := t.dv.Failed, t.stock.Failed; ours >= 2*theirs && ours-theirs > toleratedWaves*clients {
 		c.Found("failed-requests", nil, "%s: %d requests failed with etcd-dv, %d with stock etcd", name, ours, theirs)
 	}
 	if ours, theirs := t.dv.Terms, t.stock.Terms; binomialTail(ours, ours+theirs) < termsSignificance {

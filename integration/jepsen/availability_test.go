@@ -51,8 +51,6 @@ func TestAssertFindsRegressionsAndToleratesChance(t *testing.T) {
 		{"more than two waves", []trial{{"pause follower", a{Failed: 19}, a{}}}, "failed-requests"},
 		{"stock fails in another nemesis", []trial{{"freeze all", a{Failed: 30}, a{}}, {"kill leader", a{}, a{Failed: 100}}}, "failed-requests"},
 		{"failures spread over nemeses", []trial{{"freeze all", a{Failed: 10}, a{}}, {"kill leader", a{Failed: 10}, a{}}}, "failed-requests"},
-		{"excused failures", []trial{{"kill leader", a{Failed: 40, Excused: 30}, a{}}}, ""},
-		{"only stock changes its leader", []trial{{"pause majority", a{Failed: 30}, a{Failed: 30, Excused: 30}}}, ""},
 
 		{"terms when all disks freeze", []trial{{"freeze all", a{Terms: 11}, a{Terms: 1}}}, "needless-terms"},
 		{"terms when the leader is spared", slices.Repeat([]trial{{"restart peer-down", a{Terms: 2}, a{}}}, 4), "needless-terms"},
@@ -100,31 +98,6 @@ func TestAvailabilityIsCountedFromTheHistory(t *testing.T) {
 	for i, want := range []Availability{{Requests: 3, Failed: 2, Sessions: 2, Lost: 1, Terms: 3}, {Sessions: 1}} {
 		if f := r.Faults[i]; f.Availability != want || !f.measured() {
 			t.Errorf("fault %d: got %+v, want %+v", i, f, want)
-		}
-	}
-}
-
-func TestOnlyWritesInFlightAtLeaderChangeAreExcused(t *testing.T) {
-	probe := func(member string, at time.Duration, term uint64) *history.Op {
-		return &history.Op{Member: member, Begin: at, End: at + 1, Value: history.Value{Term: term}}
-	}
-	probes := []*history.Op{probe("m1", 0, 2), probe("m2", 0, 2), probe("m3", 0, 2), probe("m1", 10, 2), probe("m1", 20, 3), probe("m1", 30, 3), probe("m2", 30, 3)}
-	for _, c := range []struct {
-		name, f, member string
-		begin           time.Duration
-		want            bool
-	}{
-		{"a write before the change", workload.OpWrite, "m1", 2, false},
-		{"a write during the change", workload.OpWrite, "m1", 12, true},
-		{"a read during the change", workload.OpRead, "m1", 12, false},
-		{"a write after the change", workload.OpWrite, "m1", 22, false},
-		{"a write at a member that learns of the change late", workload.OpWrite, "m2", 22, true},
-		{"a write at a member that never answers again", workload.OpWrite, "m3", 12, true},
-		{"the same without a new term", workload.OpWrite, "m3", 2, false},
-		{"a write that reached no member", workload.OpWrite, "", 12, false},
-	} {
-		if got := writeInFlightAtLeaderChange(&history.Op{F: c.f, Member: c.member, Begin: c.begin, End: c.begin + 5}, probes); got != c.want {
-			t.Errorf("%s: excused is %v, want %v", c.name, got, c.want)
 		}
 	}
 }

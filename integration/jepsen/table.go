@@ -47,7 +47,7 @@ func (t *table) row(name string, cell func([]*Results) string) {
 // CompareAvailability puts what ordinary clients saw in checked tests side by side, with a row for each kind of fault.
 // The first row has the headings.
 func CompareAvailability(entries []Entry) (rows [][]string) {
-	t := newTable("failed requests (excused) / lost sessions / new terms", entries)
+	t := newTable("failed requests / lost sessions / new terms", entries)
 	for _, k := range faultKinds {
 		name := (&Fault{Nemesis: k.nemesis, Target: k.target}).Name()
 		t.row(name, func(all []*Results) string {
@@ -64,7 +64,7 @@ func CompareAvailability(entries []Entry) (rows [][]string) {
 			if faults == 0 {
 				return ""
 			}
-			return fmt.Sprintf("%d (%d) / %d / %d in %d×", sum.Failed, sum.Excused, sum.Lost, sum.Terms, faults)
+			return fmt.Sprintf("%d / %d / %d in %d×", sum.Failed, sum.Lost, sum.Terms, faults)
 		})
 	}
 	return t.rows

@@ -29,6 +29,7 @@ type engine interface {
 	Audited(ordered.Instant, *claims.Output)
 	BeginRead(ordered.Instant, bool) shipped.Read
 	BeginViews(ordered.Instant, barrier.Config, []byte) error
+	CaughtUp(ordered.Instant) time.Duration
 	Claims(ordered.Instant, fabric.MemberID, []byte, bool)
 	Configured(ordered.Instant, election.Members)
 	Confirm(ordered.Instant, time.Duration, bool) shipped.ConfirmResult

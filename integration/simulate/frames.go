@@ -210,9 +210,13 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 			n.c.fail("codec", "%s: %v", n.m.id, err) // no member here lies
 			return
 		}
-		if h.Returned {
+		switch {
+		case h.Returned:
 			n.eng.Returned(n.instant(), from, m, h.Until)
-		} else if h.Number == 0 || n.eng.IsNew(from, &h) {
+		case h.Number != 0 && !n.eng.IsNew(from, &h):
+		case shipped.IsAttempt(m):
+			n.handAttempt(from, m)
+		default:
 			n.hand(from, m)
 		}
 	}

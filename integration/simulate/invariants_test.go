@@ -31,7 +31,7 @@ func run(t testing.TB, cfg Config) *Report {
 
 // invariants are what make invariants prints a line for: the id, and how the
 // names of its checks begin.
-var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "D1", "D2", "D4", "D7", "A2", "raft", "linearizable"}
+var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "D1", "D2", "D4", "D7", "A2", "raft", "linearizable"}
 
 func of(check, id string) bool { return check == id || strings.HasPrefix(check, id+":") }
 
@@ -44,6 +44,7 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		all.Early += z.Early
 		all.ByMajority += z.ByMajority
 		all.Confirmations += z.Confirmations
+		all.Retries += z.Retries + z.DropRetries
 		all.Disks += z.Disks
 		all.Handovers += z.Handovers
 		all.Elections += z.Elections
@@ -73,6 +74,8 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 		return fmt.Sprintf("%d handovers", all.Handovers), true
 	case "L1":
 		return fmt.Sprintf("%d confirmations", all.Confirmations), true
+	case "X1":
+		return fmt.Sprintf("%d retries", all.Retries), true
 	case "Q1":
 		return fmt.Sprintf("%d reads by majority", all.ByMajority), true
 	case "B2", "O1", "O2", "O3":

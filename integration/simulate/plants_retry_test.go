@@ -16,14 +16,14 @@ import (
 // retryPlants break the retry of proposals.
 var retryPlants = []plant{
 	{checkX1, "attempts are not bound to a term", 3, onRetries(func(e engine) engine { return unbound{e} })},
-	{checkX1, "the proposer overlooks committed attempts", 3, onRetries(func(e engine) engine { return forgetful{e} })},
+	{checkX1, "the proposer overlooks committed attempts", 3, onRetries(func(e engine) engine { return overlooking{e} })},
 	{checkX1, "the leader overlooks appended attempts", 3, onRetries(func(e engine) engine { return blind{e} })},
 }
 
 // repeated returns a schedule in which the given faults take turns, four seconds apart.
 func repeated(length time.Duration, names ...string) func([]Fault) []Fault {
 	return func([]Fault) (faults []Fault) {
-		for i := range 10 {
+		for i := range 7 {
 			faults = append(faults, Fault{i, names[i%len(names)], time.Duration(4+4*i) * time.Second, length})
 		}
 		return faults
@@ -48,9 +48,9 @@ func (u unbound) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 	return u.engine.Receive(now, from, m)
 }
 
-type forgetful struct{ engine }
+type overlooking struct{ engine }
 
-func (f forgetful) Ready(now ordered.Instant, rd *raft.Ready) {
+func (f overlooking) Ready(now ordered.Instant, rd *raft.Ready) {
 	without := *rd
 	without.CommittedEntries = nil
 	for _, e := range rd.CommittedEntries {

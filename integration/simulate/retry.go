@@ -3,6 +3,7 @@ package simulate
 import (
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
 	shipped "github.com/raftdv/dv/raftdv/member"
 )
 
@@ -42,7 +43,22 @@ func (n *node) attempt(p *proposal) bool {
 	return true
 }
 
-// retry makes another attempt, unless the client has given up.
+// handAttempt gives raft a peer's attempt. Like the transport, a member that was paused first reads
+// what else has arrived, so raft may have moved to a later term by then.
+func (n *node) handAttempt(from fabric.MemberID, m *raftpb.Message) {
+	wait := n.eng.CaughtUp(n.instant()) - n.m.clock()
+	if wait <= 0 {
+		n.hand(from, m)
+		return
+	}
+	n.sim.After(wait, func() {
+		n.hand(from, m)
+		n.settle()
+	})
+}
+
+// retry makes another attempt until the call's timeout. It does so even if the call was answered,
+// as a program may be slow to cancel its context.
 func (n *node) retry(lost shipped.LostAttempt) {
 	p, pause := lost.Tag.(*proposal), shipped.RetryPause
 	switch lost.Reason {
@@ -55,7 +71,7 @@ func (n *node) retry(lost shipped.LostAttempt) {
 		pause = 0
 	}
 	n.sim.After(pause, func() {
-		if !p.call.over {
+		if n.c.net.Now() < p.call.at+callTimeout {
 			n.attempt(p)
 			n.settle()
 		}

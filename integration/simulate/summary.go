@@ -72,6 +72,8 @@ func (s *Summary) add(r *Report) {
 	z.Early += r.Early
 	z.ByMajority += r.ByMajority
 	z.Confirmations += r.Confirmations
+	z.Retries += r.Retries
+	z.DropRetries += r.DropRetries
 	z.Views += r.Views
 	z.Agreed += r.Agreed
 	z.Delivered += r.Delivered

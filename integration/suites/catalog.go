@@ -128,6 +128,10 @@ func (s *suite) program(pkg string) string {
 	return name + ".test"
 }
 
+// expectsLeaderChanged names the tests that demand the error "leader changed", which etcd-dv avoids
+// by retrying. They run with --dv-retry=off.
+var expectsLeaderChanged = map[string]bool{"TestDropReadUnderNetworkPartition": true}
+
 // A test is the unit that is run, in a process of its own, and that results
 // are kept of.
 type test struct {

@@ -3,6 +3,7 @@ package plug
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -30,7 +31,7 @@ const (
 type retrier interface {
 	Propose(context.Context, raftdv.Proposal) error
 	Retries() bool
-	AwaitLiveness(context.Context) error
+	Silent(context.Context) []types.ID
 }
 
 var _ retrier = (*raftdv.Transport)(nil)
@@ -60,13 +61,19 @@ func Propose(ctx context.Context, tr any, p raftdv.Proposal) error {
 	return p.Unbound(ctx)
 }
 
-// AwaitLiveness is called by the patched server before it checks a member change again; see
-// raftdv.Transport.AwaitLiveness. tr is what New has returned.
-func AwaitLiveness(ctx context.Context, tr any) error {
-	if t, ok := tr.(retrier); ok {
-		return t.AwaitLiveness(ctx)
+// KeepsQuorum is called by the patched server before it retries a change of its voters. It reports
+// whether a majority of the new voters would respond. added is the number of those that have yet to
+// be started, and are not in the list. tr is what New has returned.
+func KeepsQuorum(ctx context.Context, tr any, voters []types.ID, added int) bool {
+	silent := tr.(retrier).Silent(ctx)
+	responding := 0
+	for _, id := range voters {
+		if !slices.Contains(silent, id) {
+			responding++
+		}
 	}
-	return nil
+	// etcd lets a healthy cluster of one grow, although that costs the quorum for a while.
+	return responding == len(voters) || responding > (len(voters)+added)/2
 }
 
 // The numbers of the protobuf fields that hold the ID of a request.

@@ -555,7 +555,7 @@ func TestCheckHeader(t *testing.T) {
 		{"a storage answer", h(raftpb.MsgStorageAppendResp, peer, self, 5), "unsafe"},
 		{"a hidden type", h(-1, peer, self, 5), "unsafe"},
 		{"an append without a term", h(raftpb.MsgApp, peer, self, 0), "unsafe"},
-		{"a proposal with a term", h(raftpb.MsgProp, peer, self, 5), "unsafe"},
+		{"a proposal with a term", h(raftpb.MsgProp, peer, self, 5), ""},
 	} {
 		err := CheckHeader(&c.h, peer, self)
 		r, _ := errors.AsType[*RefusedError](err)
@@ -594,7 +594,6 @@ func TestUnsafeMessagesCrashRaft(t *testing.T) {
 		"empty proposal":         {true, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1))}},
 		"empty read":             {true, &raftpb.Message{Type: raftpb.MsgReadIndex.Enum(), From: new(uint64(1)), To: new(uint64(1))}},
 		"short read context":     {true, &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Context: []byte{1, 2, 3}}},
-		"proposal with its term": {false, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Entries: entriesOf(0, 0, "x")}},
 		"garbled change":         {true, changeMsg(raftpb.EntryConfChange, []byte{0xff})},
 		"garbled joint change":   {true, changeMsg(raftpb.EntryConfChangeV2, []byte{0xff})},
 		"change of no type":      {true, changeMsg(raftpb.EntryConfChange, []byte{2 << 3, 99, 3 << 3, 3})},
@@ -610,6 +609,11 @@ func TestUnsafeMessagesCrashRaft(t *testing.T) {
 		if !crashes(t, c.leader, c.m) {
 			t.Errorf("%s: raft takes it now: drop the check", name)
 		}
+	}
+	// Only the engine knows whether raft leads the term to which a proposal is bound.
+	bound := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Entries: entriesOf(0, 0, "x")}
+	if !crashes(t, false, bound) {
+		t.Error("a follower now takes a proposal with its own term: drop the engine's check")
 	}
 	for name, m := range codecSamples() {
 		if err := CheckMessage(m, 2); err != nil {

@@ -75,6 +75,8 @@ type Value struct {
 	Old   int `json:"old,omitempty"`
 	// List is what a set held.
 	List []int `json:"list,omitempty"`
+	// Twice lists the elements of List whose keys had been written more than once.
+	Twice []int `json:"twice,omitempty"`
 
 	// Steps are those of a transaction. If it has a condition, If, that does not hold, Else is what it read instead.
 	If    *Step  `json:"if,omitempty"`

@@ -130,6 +130,7 @@ var bugs = []bug{
 	{what: "a read returns old lists", checker: "append", finds: []string{"G-single"}, request: readOld},
 	{what: "a transaction that was refused takes effect", checker: "append", finds: []string{"aborted-read"}, request: denyWrite},
 	{what: "an add is acknowledged and not made", checker: "set", finds: []string{"lost"}, request: loseWrite},
+	{what: "an add is applied twice", checker: "set", finds: []string{"applied-twice"}, request: applyTwice},
 	{what: "a read returns an old set", checker: "set", finds: []string{"stale"}, request: readOld},
 	{what: "an event is left out", checker: "watch", finds: []string{"missed"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = e[1:] }},
 	{what: "an event comes twice", checker: "watch", finds: []string{"duplicate"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = append(e, e[1]) }},

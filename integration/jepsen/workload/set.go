@@ -36,13 +36,16 @@ func (w *set) do(ctx context.Context, c *Client, op *history.Op) error {
 	}
 	for _, kv := range resp.Get().Kvs {
 		v.List = append(v.List, number(kv.Value))
+		if kv.Version > 1 {
+			v.Twice = append(v.Twice, number(kv.Value))
+		}
 	}
 	slices.Sort(v.List)
 	return nil
 }
 
 // checkSet: once an element's add is acknowledged, or a read has shown it, every later read has it. It is lost if a final read
-// lacks it, and else that read was stale.
+// lacks it, and else that read was stale. No add is applied twice.
 func checkSet(ctx context.Context, ops []*history.Op, r *Result) {
 	added, recovered := 0, 0
 	for _, ops := range byKey(ops) {
@@ -55,7 +58,14 @@ func checkSet(ctx context.Context, ops []*history.Op, r *Result) {
 				adds[op.Value.Value] = op
 			}
 		}
+		twice := map[int]bool{}
 		for _, op := range byEnd(ops) {
+			for _, element := range op.Value.Twice {
+				if !twice[element] {
+					twice[element] = true
+					r.Found("applied-twice", of(op), "%d was added once, and %s shows that its key was written again", element, op.Member)
+				}
+			}
 			if op.Type == history.OK && op.F == "add" && known[op.Value.Value] == nil {
 				known[op.Value.Value] = op
 			}

@@ -3,12 +3,14 @@ package etcdserver
 import (
 	"context"
 	"encoding/json"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/etcd/server/v3/etcdserver/errors"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv"
@@ -47,29 +49,35 @@ func (s *EtcdServer) dvProposeConfChange(ctx context.Context, change raftpb.Conf
 	})
 }
 
-// dvMayReconfigure repeats the checks that etcd made before it first proposed cc, once this
-// member knows which peers have failed and has applied the changes that were committed meanwhile.
+// dvMayReconfigure repeats the checks that etcd made before it first proposed cc, after applying the
+// changes that were committed meanwhile. Those checks take a member that has just hung for active,
+// so a change of the voters must also pass a check of its own.
 func (s *EtcdServer) dvMayReconfigure(ctx context.Context, cc *raftpb.ConfChange) error {
-	if err := dvplug.AwaitLiveness(ctx, s.r.transport); err != nil {
+	err := s.dvReadNotify(ctx)
+	if err != nil || cc.GetType() == raftpb.ConfChangeUpdateNode {
 		return err
 	}
-	if err := s.dvReadNotify(ctx); err != nil {
-		return err
-	}
-	switch cc.GetType() {
-	case raftpb.ConfChangeRemoveNode:
-		return s.mayRemoveMember(types.ID(cc.GetNodeId()))
-	case raftpb.ConfChangeAddNode, raftpb.ConfChangeAddLearnerNode:
-		var change membership.ConfigChangeContext
+	var change membership.ConfigChangeContext
+	if cc.GetType() != raftpb.ConfChangeRemoveNode {
 		if err := json.Unmarshal(cc.Context, &change); err != nil {
 			return err
 		}
-		if change.IsPromote {
-			return s.mayPromoteMember(change.ID)
-		}
-		return s.mayAddMember(change.Member)
 	}
-	return nil
+	id, voters, added := types.ID(cc.GetNodeId()), s.cluster.VotingMemberIDs(), 0
+	switch {
+	case cc.GetType() == raftpb.ConfChangeRemoveNode:
+		err, voters = s.mayRemoveMember(id), slices.DeleteFunc(voters, func(v types.ID) bool { return v == id })
+	case change.IsPromote:
+		err, voters = s.mayPromoteMember(id), append(voters, id)
+	case change.IsLearner:
+		return s.mayAddMember(change.Member)
+	default:
+		err, added = s.mayAddMember(change.Member), 1
+	}
+	if err == nil && s.Cfg.StrictReconfigCheck && !dvplug.KeepsQuorum(ctx, s.r.transport, voters, added) {
+		return errors.ErrUnhealthy
+	}
+	return err
 }
 
 // dvPublish announces this member's name and client URLs.

@@ -1,0 +1,206 @@
+package clients
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/raftdv/dv/integration/cluster"
+)
+
+// requestDeadline is below etcd's request timeout of 7 s, after which a lost request fails.
+const requestDeadline = 6 * time.Second
+
+// requests runs requests at the same time.
+type requests struct {
+	c  *testCluster
+	wg sync.WaitGroup
+}
+
+// expect starts a request that has to end with the error want, which may be nil.
+func (r *requests) expect(name string, want error, request func(ctx context.Context) error) {
+	r.wg.Go(func() {
+		ctx, cancel := context.WithTimeout(r.c.ctx, requestDeadline)
+		defer cancel()
+		if err := request(ctx); !errors.Is(err, want) {
+			r.c.t.Errorf("%s: got error %v, want %v", name, err, want)
+		}
+	})
+}
+
+func (r *requests) put(cli *clientv3.Client, key string) {
+	r.expect("put "+key, nil, func(ctx context.Context) error { return errorOf(cli.Put(ctx, key, "v")) })
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+// connected returns a client of m whose connection is established.
+func (c *testCluster) connected(m *cluster.Member) *clientv3.Client {
+	c.t.Helper()
+	cli := c.client(m)
+	c.check(errorOf(cli.Get(c.ctx, "any")))
+	return cli
+}
+
+// expectWrittenOnce expects n keys with a prefix, each written once. It first writes through cli,
+// so that whatever that member still holds has reached the log.
+func (c *testCluster) expectWrittenOnce(cli *clientv3.Client, prefix string, n int) {
+	c.t.Helper()
+	c.check(errorOf(cli.Put(c.ctx, "last", "v")))
+	resp, err := cli.Get(c.ctx, prefix, clientv3.WithPrefix())
+	c.check(err)
+	if len(resp.Kvs) != n {
+		c.t.Errorf("%d keys were written, want %d", len(resp.Kvs), n)
+	}
+	for _, kv := range resp.Kvs {
+		if kv.Version != 1 {
+			c.t.Errorf("%s was written %d times", kv.Key, kv.Version)
+		}
+	}
+}
+
+// expectRetries expects that m has retried a proposal for a reason.
+func (c *testCluster) expectRetries(m *cluster.Member, reason string) {
+	c.t.Helper()
+	for line := range strings.Lines(c.metrics(c.ctx, m)) {
+		if strings.HasPrefix(line, "raftdv_proposal_retries_total") && strings.Contains(line, reason) && !strings.HasSuffix(line, " 0\n") {
+			return
+		}
+	}
+	c.t.Errorf("%s counts no retry with the reason %s", m.Name, reason)
+}
+
+// TestRequestsInFlightOutliveTheLeader sends one request of each kind while the leader is paused.
+// All must succeed, and none may be applied again when the old leader resumes with its copies.
+func TestRequestsInFlightOutliveTheLeader(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{Args: []string{"--dv-quorum-reads=off", "--dv-suspect-after=300ms"}})
+	leader, followers := c.roles()
+	old := c.connected(leader)
+	lease, err := old.Grant(c.ctx, 60)
+	c.check(err)
+	put, err := old.Put(c.ctx, "first", "v")
+	c.check(err)
+	clients := []*clientv3.Client{c.connected(followers[0]), c.connected(followers[1])}
+	// This client stands for those whose library repeats nothing.
+	conn, err := grpc.NewClient(strings.TrimPrefix(clients[0].Endpoints()[0], "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	c.check(err)
+	defer conn.Close()
+
+	c.check(leader.Pause())
+	atLeader, r := &requests{c: c}, &requests{c: c}
+	atLeader.put(old, "k/leader")
+	for i, cli := range clients {
+		r.put(cli, fmt.Sprint("k/put", i))
+		r.expect("transaction", nil, func(ctx context.Context) error {
+			return errorOf(cli.Txn(ctx).Then(clientv3.OpPut(fmt.Sprint("k/txn", i), "v")).Commit())
+		})
+		r.expect("role", nil, func(ctx context.Context) error { return errorOf(cli.RoleAdd(ctx, fmt.Sprint("role", i))) })
+	}
+	r.expect("grant", nil, func(ctx context.Context) error {
+		return errorOf(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 60}))
+	})
+	r.expect("revocation", nil, func(ctx context.Context) error {
+		return errorOf(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: int64(lease.ID)}))
+	})
+	r.expect("read", nil, func(ctx context.Context) error {
+		return errorOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("first")}))
+	})
+	r.expect("compaction", nil, func(ctx context.Context) error { return errorOf(clients[0].Compact(ctx, put.Header.Revision)) })
+	r.wg.Wait()
+	c.check(leader.Resume())
+	atLeader.wg.Wait()
+	c.expectWrittenOnce(old, "k/", 5)
+	c.expectRetries(followers[0], "term_ended")
+}
+
+// TestWritesOutliveAnAbortedTransfer hands leadership to a member that hangs. Raft drops all
+// proposals until it gives up the transfer, and no later term begins.
+func TestWritesOutliveAnAbortedTransfer(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{Args: []string{"--dv-elections=off"}})
+	leader, followers := c.roles()
+	atLeader, atFollower := c.connected(leader), c.connected(followers[0])
+	hung, err := followers[1].Status(c.ctx)
+	c.check(err)
+	c.check(followers[1].Pause())
+
+	moving, cancel := context.WithCancel(c.ctx)
+	var move sync.WaitGroup
+	defer move.Wait()
+	defer cancel()
+	move.Go(func() { _, _ = atLeader.MoveLeader(moving, hung.Header.MemberId) }) // It ends when it is canceled.
+
+	// The writes go on until some have met the transfer.
+	n := 0
+	for slowest := time.Duration(0); slowest < 500*time.Millisecond && !t.Failed(); n += 2 {
+		r, began := &requests{c: c}, time.Now()
+		r.put(atLeader, fmt.Sprint("k/", n))
+		r.put(atFollower, fmt.Sprint("k/", n+1))
+		r.wg.Wait()
+		slowest = time.Since(began)
+	}
+	c.expectWrittenOnce(atLeader, "k/", n)
+	c.expectRetries(followers[0], "dropped")
+}
+
+// TestLostMemberChangeIsCheckedAgain changes members while the leader hangs. Removing the other
+// follower would cost the quorum, although etcd's check allowed it when the request arrived.
+func TestLostMemberChangeIsCheckedAgain(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{Args: []string{"--dv-suspect-after=300ms"}})
+	leader, followers := c.roles()
+	cli := c.connected(followers[0])
+	other, err := followers[1].Status(c.ctx)
+	c.check(err)
+	// etcd changes members only when they have been connected for five seconds.
+	c.await("a healthy cluster", func(ctx context.Context) bool {
+		states, err := followers[0].States(ctx)
+		return err == nil && time.Since(states[0].Started) > 7*time.Second
+	})
+	remove := func(id uint64) func(context.Context) error {
+		return func(ctx context.Context) error { // clientv3 would repeat a refused request.
+			return rpctypes.Error(errorOf(pb.NewClusterClient(cli.ActiveConnection()).MemberRemove(ctx, &pb.MemberRemoveRequest{ID: id})))
+		}
+	}
+
+	c.check(leader.Pause())
+	r := &requests{c: c}
+	r.expect("removal of a live member", rpctypes.ErrUnhealthy, remove(other.Header.MemberId))
+	r.expect("update of a member", nil, func(ctx context.Context) error {
+		return errorOf(cli.MemberUpdate(ctx, other.Header.MemberId, []string{followers[1].PeerURL}))
+	})
+	r.wg.Wait()
+	c.check(errorOf(cli.Put(c.ctx, "k", "v")))
+}
+
+// TestWritesOutliveTheRemovalOfTheLeader shrinks a cluster to one member by removing the leader.
+func TestWritesOutliveTheRemovalOfTheLeader(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{Size: 2, Args: []string{"--strict-reconfig-check=false"}})
+	leader, followers := c.roles()
+	cli := c.connected(followers[0])
+	removal := &requests{c: c}
+	removal.expect("removal", nil, func(ctx context.Context) error { return c.Leave(ctx, leader) })
+	n := 0
+	c.await("the follower to lead", func(ctx context.Context) bool {
+		s, err := cli.Status(ctx, cli.Endpoints()[0])
+		r := &requests{c: c}
+		r.put(cli, fmt.Sprint("k/", n))
+		r.wg.Wait()
+		n++
+		return t.Failed() || err == nil && s.Leader == s.Header.MemberId
+	})
+	removal.wg.Wait()
+	c.expectWrittenOnce(cli, "k/", n)
+}

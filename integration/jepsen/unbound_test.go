@@ -1,0 +1,29 @@
+//go:build long
+
+package jepsen
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/raftdv/dv/integration/cluster"
+)
+
+// TestRetriesWithoutTermBindingAreCaught runs one schedule on etcd-dv, and on a build that retries
+// proposals without binding them to a term.
+func TestRetriesWithoutTermBindingAreCaught(t *testing.T) {
+	u := newUser(t)
+	path, err := cluster.Build(t.Context(), cluster.Unbound)
+	if err == nil {
+		err = exec.Command("cp", path, u.dir).Run()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	const args = "--workload set --nemesis pause --nemesis-interval 2 --time-limit 40 --seed 1"
+	u.jepsen(0, args)
+	if out := u.jepsen(1, args+" --dv ./"+cluster.Unbound.Name); !strings.Contains(out, "applied-twice") {
+		t.Errorf("no write was found to be applied twice:\n%s", out)
+	}
+}
