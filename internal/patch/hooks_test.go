@@ -45,7 +45,7 @@ func TestPatchRefusesAServerThatDiffers(t *testing.T) {
 		"one assertion":     {server, "s.r.transport.(*rafthttp.Transport)", "s.r.transport.(*other)", "hook transport-assertions: found 1"},
 		"second transport":  {"embed/etcd.go", "type Etcd struct {", "var second = &rafthttp.Transport{}\n\ntype Etcd struct {", "used in 2 places, want 1: embed/etcd.go"},
 		"aliased transport": {"etcdserver/raft.go", "type raftNode struct {", "var second rh.Transport\n\ntype raftNode struct {", "used in 2 places, want 1: etcdserver/raft.go"},
-		"renamed call":      {"etcdserver/v3_server.go", "err = s.r.Propose(", "err = s.propose(", "hook catch-up: found 0 calls of s.r.Propose"},
+		"renamed call":      {"etcdserver/v3_server.go", "err = s.r.Propose(", "err = s.propose(", "hook propose: found 0 calls of s.r.Propose"},
 		"call in a comment": {"etcdserver/raft.go", "r.raftStorage.Append(rd.Entries)", "// r.raftStorage.Append(rd.Entries)", "hook stored: found 0"},
 		"renamed method":    {"etcdserver/api/v3rpc/maintenance.go", "(ms *maintenanceServer) Snapshot(", "(ms *maintenanceServer) Save(", "hook snapshot-floor: found 0"},
 		"renamed type":      {"etcdserver/raft.go", "type raftNode struct", "type node struct", "hook lessor-field: found 0"},

@@ -591,13 +591,13 @@ func TestUnsafeMessagesCrashRaft(t *testing.T) {
 		leader bool
 		m      *raftpb.Message
 	}{
-		"empty proposal":         {true, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1))}},
-		"empty read":             {true, &raftpb.Message{Type: raftpb.MsgReadIndex.Enum(), From: new(uint64(1)), To: new(uint64(1))}},
-		"short read context":     {true, &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Context: []byte{1, 2, 3}}},
-		"garbled change":         {true, changeMsg(raftpb.EntryConfChange, []byte{0xff})},
-		"garbled joint change":   {true, changeMsg(raftpb.EntryConfChangeV2, []byte{0xff})},
-		"change of no type":      {true, changeMsg(raftpb.EntryConfChange, []byte{2 << 3, 99, 3 << 3, 3})},
-		"change of no kind":      {true, changeMsg(raftpb.EntryConfChangeV2, []byte{1 << 3, 99, 2<<3 | 2, 2, 2 << 3, 3})},
+		"empty proposal":       {true, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1))}},
+		"empty read":           {true, &raftpb.Message{Type: raftpb.MsgReadIndex.Enum(), From: new(uint64(1)), To: new(uint64(1))}},
+		"short read context":   {true, &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Context: []byte{1, 2, 3}}},
+		"garbled change":       {true, changeMsg(raftpb.EntryConfChange, []byte{0xff})},
+		"garbled joint change": {true, changeMsg(raftpb.EntryConfChangeV2, []byte{0xff})},
+		"change of no type":    {true, changeMsg(raftpb.EntryConfChange, []byte{2 << 3, 99, 3 << 3, 3})},
+		"change of no kind":    {true, changeMsg(raftpb.EntryConfChangeV2, []byte{1 << 3, 99, 2<<3 | 2, 2, 2 << 3, 3})},
 	} {
 		var h PatchHeader
 		if err := ParsePatch(AppendPatch(nil, c.m), &h); err != nil {
