@@ -18,8 +18,6 @@ type DetectorConfig struct {
 	// to members that announce no beat, and to those never heard. Default 1s, at least
 	// SuspectAfter.
 	MaxSuspectAfter time.Duration
-	// Window is the period of which only the longest delay counts. Default 20ms.
-	Window time.Duration
 	// RelayWait is how long a member that a port called down is not suspected while others hear it.
 	// Default two thirds of SuspectAfter.
 	RelayWait time.Duration
@@ -39,7 +37,6 @@ func (c DetectorConfig) withDefaults() DetectorConfig {
 	}
 	def(&c.SuspectAfter, 60*time.Millisecond)
 	def(&c.MaxSuspectAfter, max(time.Second, c.SuspectAfter))
-	def(&c.Window, 20*time.Millisecond)
 	def(&c.RelayWait, 2*c.SuspectAfter/3)
 	def(&c.Grace, 20*time.Millisecond)
 	return c
@@ -52,7 +49,7 @@ func (c DetectorConfig) Validate() error {
 	for _, d := range []struct {
 		name string
 		v    time.Duration
-	}{{"SuspectAfter", c.SuspectAfter}, {"MaxSuspectAfter", c.MaxSuspectAfter}, {"Window", c.Window}, {"RelayWait", c.RelayWait}, {"Grace", c.Grace}} {
+	}{{"SuspectAfter", c.SuspectAfter}, {"MaxSuspectAfter", c.MaxSuspectAfter}, {"RelayWait", c.RelayWait}, {"Grace", c.Grace}} {
 		if d.v < 0 {
 			errs = append(errs, fmt.Errorf("%w: %s is %v: want a positive time", ErrDetector, d.name, d.v))
 		}
@@ -64,7 +61,7 @@ func (c DetectorConfig) Validate() error {
 }
 
 func (c *DetectorConfig) limits() suspect.Limits {
-	return suspect.Limits{After: c.SuspectAfter, Max: c.MaxSuspectAfter, Window: c.Window}
+	return suspect.Limits{After: c.SuspectAfter, Max: c.MaxSuspectAfter}
 }
 
 // Detector is a failure detector: it suspects members that are silent, by this member's own
@@ -185,7 +182,7 @@ func (d *Detector) Pending(now time.Duration, id fabric.MemberID) {
 func (d *Detector) SetBeat(id fabric.MemberID, every time.Duration) {
 	if m := d.monitor(id); m != nil && m.beat != every {
 		m.beat = every
-		m.UpdateLimit(d.now, m.beat, d.cfg.limits())
+		m.SetBeat(m.beat, d.cfg.limits())
 		d.deadline = min(d.deadline, d.nextDeadline())
 	}
 }

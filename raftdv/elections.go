@@ -164,7 +164,7 @@ func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 // usualReasons have a series from the start, so that their first event shows in
 // a rate.
 var usualReasons = map[election.EventKind][]string{
-	election.EventSuspected: {"silence", "closed", "stalled", "nobody", "campaign", "lost", "removed", "denied"},
+	election.EventSuspected: {"silence", "closed", "deaf", "stalled", "nobody", "campaign", "lost", "removed", "denied"},
 	election.EventNominated: {"own term", "raised term"},
 	election.EventFailed:    {"closed", "timeout", "restarted", "campaign"},
 	election.EventHeldBack:  {"election", "leader", "disruptive"},
@@ -332,7 +332,7 @@ func (g *engine) describeElections(s *State) {
 	s.Elections = &ElectionState{
 		Mode: a.Mode.String(), Wanted: g.membership.wanted.String(), Why: g.membership.why, Term: a.Term, Claimant: idText(a.Claimant), Leads: a.Leads,
 		Suspects: a.Suspects, Electing: a.Electing, Abstains: a.Abstains, Held: a.Held,
-		Elections: r.ended, FalseSuspicions: r.counts[eventCount{election.EventFalseSuspicion, ""}], Last: r.last,
+		LeaderSuspectAfter: milliseconds(a.LeaderSuspectAfter), Elections: r.ended, FalseSuspicions: r.counts[eventCount{election.EventFalseSuspicion, ""}], Last: r.last,
 	}
 	g.mu.Unlock()
 	byID := map[string]election.PeerState{}

@@ -69,6 +69,9 @@ type ElectionState struct {
 	Electing bool `json:"electing"`
 	// Abstains is why this member would endorse nobody now, "" if it would.
 	Abstains string `json:"abstains,omitempty"`
+	// LeaderSuspectAfter is the silence, in milliseconds, after which this member would suspect
+	// its leader, if that leader has work to do. It is 0 unless another member leads.
+	LeaderSuspectAfter float64 `json:"leader_suspect_after_ms,omitempty"`
 	// Held counts the messages that are kept from raft now.
 	Held int `json:"held"`
 	// Elections counts those that this member saw from their start to a leader,

@@ -36,7 +36,7 @@ func healthy() raftdv.State {
 		Member: "8e9e05c52164694d", Cluster: "cdf818194e3a8c32", Incarnation: 1772366400000, Started: started,
 		WireMin: 1, WireMax: 1, Liveness: "peer-url", ClusterFeatures: []string{"row-acks", "snapshots"},
 		Elections: &raftdv.ElectionState{
-			Mode: "on", Wanted: "on", Term: 7, Claimant: "91bc3c398fb3c146", Leads: true, Elections: 2, FalseSuspicions: 1,
+			Mode: "on", Wanted: "on", Term: 7, Claimant: "91bc3c398fb3c146", Leads: true, Elections: 2, FalseSuspicions: 1, LeaderSuspectAfter: 60,
 			Last: &raftdv.LastElection{
 				Ended: *at(65 * time.Second), Term: 7, Leader: "91bc3c398fb3c146", Nominee: "91bc3c398fb3c146", Lost: "fd422379fda50e48",
 				Reason: "closed", Rounds: 1, Detection: 4.25, Took: 2.81,

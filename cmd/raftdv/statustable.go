@@ -137,6 +137,9 @@ func electionText(s *raftdv.State, now time.Time) (lines []string) {
 		first += " and is suspected"
 	}
 	lines = append(lines, first)
+	if e.LeaderSuspectAfter > 0 {
+		lines = append(lines, fmt.Sprintf("failover: this member suspects a busy leader after %.0fms of silence", e.LeaderSuspectAfter))
+	}
 	if l := e.Last; l != nil {
 		text := fmt.Sprintf("last election: %v ago, %s; %s after the last sign of %s, %s later %s led term %d", since(now, l.Ended), rounds(l.Rounds),
 			ms(l.Detection), cmp.Or(l.Lost, "nobody"), ms(l.Took), l.Leader, l.Term)

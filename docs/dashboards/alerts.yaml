@@ -77,6 +77,18 @@ groups:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) keeps refusing messages in the name of member {{ $labels.peer }} ({{ $labels.reason }}).'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmessagesrefused
           summary: A member keeps getting messages that no honest member sends.
+      - alert: raftdvFailoverSlow
+        expr: |-
+          max without (instance, pod, local) (
+            raftdv_election_leader_suspect_after_seconds > 0.25 > raftdv_election_leader_suspect_after_min_seconds
+          )
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          description: 'etcd cluster "{{ $labels.job }}": the leader keeps pausing, so members wait up to {{ $value | humanizeDuration }} before they suspect it.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvfailoverslow
+          summary: A leader that hangs would be replaced slowly.
       - alert: raftdvUDPBlocked
         expr: raftdv_link_up{fabric="udp"} == 0 and ignoring (fabric) raftdv_route{fabric="stream"} == 1
         for: 30m

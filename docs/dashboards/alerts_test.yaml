@@ -124,6 +124,20 @@ tests:
       - {eval_time: 30m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvUDPBlocked", job="etcd", local="a", peer="b", fabric="udp"}'}]}
       - {eval_time: 35m, expr: *firing}
 
+  - name: failover is slow; not briefly, under jitter, or if the threshold was configured
+    interval: 1m
+    input_series:
+      - {series: 'raftdv_election_leader_suspect_after_seconds{job="etcd", instance="a", local="a"}', values: 0.9x7 0.05}
+      - {series: 'raftdv_election_leader_suspect_after_min_seconds{job="etcd", instance="a", local="a"}', values: 0.05x8}
+      - {series: 'raftdv_election_leader_suspect_after_seconds{job="well", instance="a", local="a"}', values: 1x2 0.15x5}
+      - {series: 'raftdv_election_leader_suspect_after_min_seconds{job="well", instance="a", local="a"}', values: 0.05x8}
+      - {series: 'raftdv_election_leader_suspect_after_seconds{job="well", instance="b", local="b"}', values: 5x8}
+      - {series: 'raftdv_election_leader_suspect_after_min_seconds{job="well", instance="b", local="b"}', values: 5x8}
+    promql_expr_test:
+      - {eval_time: 4m, expr: *firing}
+      - {eval_time: 5m, expr: *firing, exp_samples: [{value: 1, labels: '{alertname="raftdvFailoverSlow", job="etcd"}'}]}
+      - {eval_time: 8m, expr: *firing}
+
   - name: fast elections are off; not if that is wanted, nor in a roll-in of half an hour
     interval: 1m
     input_series:

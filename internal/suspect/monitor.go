@@ -1,75 +1,74 @@
 package suspect
 
 import (
-	"math/bits"
+	"slices"
 	"time"
 )
 
-// suspect-after = beat + delayFactor × (p99.9 of the delays), doubled after each false suspicion. A
-// delay is how much later than a beat a sign of life came; of each window only the longest counts.
-// The pause of one beat is intended, so only what exceeds it says anything about the network and
-// the machines.
+// MissedBeats is the least number of beats that a member must miss to be suspected.
+const MissedBeats = 3
+
+// A delay is how much later than its beat a sign of life arrives. The threshold is one beat plus
+// the larger of two margins, and both are computed from the longest delay of each recent second:
+//
+//   - The pause margin is pauseFactor times the longest delay that may be about to repeat; see
+//     history.pause. It can raise the threshold to Limits.Max.
+//   - The jitter margin is jitterFactor times a delay that was reached in jitterRank of the last
+//     jitterSlots seconds. The large factor covers the rare outliers of a busy machine. It can at
+//     most multiply the least threshold by jitterCap, so jitter alone never makes failover slow.
+//
+// The history ages with time and not with the number of samples, so nothing that happened more
+// than Memory ago has any effect.
 const (
-	delayFactor  = 8
-	MissedBeats  = 3 // least number of missed beats for a suspicion
-	bucketCount  = 192
-	subBits      = 2    // there are 1 << subBits buckets per power of two
-	halveAfter   = 8192 // samples after which the older ones count half
-	minSamples   = 1000 // with fewer there is no p99.9
-	maxDoublings = 5
-	returnFactor = 4   // a member counts as just returned for so many times the greatest suspect-after
-	ForgiveAfter = 256 // a doubling is undone after so many suspect-afters without a false suspicion
+	slotLength = time.Second
+	slots      = 32
+	// Memory is how long a delay is remembered.
+	Memory = slots * slotLength
+
+	pauseFactor = 3
+	recentSlots = 3 // every delay counts as a pause in so many slots, including the current one
+
+	jitterFactor = 8
+	jitterSlots  = 16
+	jitterRank   = 4
+	jitterCap    = 3
+
+	// returnFactor times Limits.Max is how long delays are ignored after a member was absent.
+	returnFactor = 4
 )
 
-// histogram counts delays in nanoseconds, in buckets of exponential width.
-type histogram struct {
-	count [bucketCount]uint32
-	total uint32
+// history holds the longest delay of each of the last seconds, newest first. Keeping only the
+// longest prevents a member that sends thousands of frames a second from hiding its stalls.
+type history [slots]time.Duration
+
+// age moves the history n slots into the past.
+func (h *history) age(n int) {
+	copy(h[n:], h[:])
+	clear(h[:n])
 }
 
-func bucketOf(d time.Duration) int {
-	v := uint64(max(d, 1))
-	n := bits.Len64(v) - 1
-	if n < subBits {
-		return int(v)
-	}
-	return min(n<<subBits|int(v>>(n-subBits)&(1<<subBits-1)), bucketCount-1)
-}
-
-// bucketEnd is the first duration beyond bucket b.
-func bucketEnd(b int) time.Duration {
-	n := b >> subBits
-	if n < subBits {
-		return time.Duration(b + 1)
-	}
-	return time.Duration(uint64(1<<subBits|b&(1<<subBits-1))+1) << (n - subBits)
-}
-
-func (h *histogram) add(d time.Duration) {
-	h.count[bucketOf(d)]++
-	h.total++
-	if h.total < halveAfter {
-		return
-	}
-	h.total = 0
-	for i := range h.count {
-		h.count[i] /= 2
-		h.total += h.count[i]
-	}
-}
-
-// p999 is the 99.9th percentile, 0 with fewer than minSamples samples.
-func (h *histogram) p999() time.Duration {
-	if h.total < minSamples {
-		return 0
-	}
-	above := uint32(0)
-	for b := bucketCount - 1; b >= 0; b-- {
-		if above += h.count[b]; above > h.total/1000 {
-			return bucketEnd(b)
+// pause returns the longest delay that may be about to repeat. That is any recent delay, and an
+// older one that followed a similar delay, until one and a half times the interval between the two
+// has passed. A single pause or a burst is thus forgotten within seconds, while a member that
+// pauses periodically is not suspected every time.
+func (h *history) pause() (longest time.Duration) {
+	for age, d := range h {
+		if d <= longest {
+			continue
+		}
+		interval := 1 + slices.IndexFunc(h[age+1:], func(earlier time.Duration) bool { return earlier >= d/2 })
+		if age < recentSlots || 2*age <= 3*interval {
+			longest = d
 		}
 	}
-	return 0
+	return longest
+}
+
+// jitter returns the delay that was reached in jitterRank of the last jitterSlots slots.
+func (h *history) jitter() time.Duration {
+	sorted := [jitterSlots]time.Duration(h[:jitterSlots])
+	slices.Sort(sorted[:])
+	return sorted[jitterSlots-jitterRank]
 }
 
 // Limits are a detector's settings.
@@ -77,8 +76,6 @@ type Limits struct {
 	// After is the least silence after which a member is suspected. Max bounds what observed delays
 	// make of it, and applies to members that announce no beat.
 	After, Max time.Duration
-	// Window is the period of which only the longest delay counts.
-	Window time.Duration
 }
 
 // Monitor tracks one member's signs of life.
@@ -90,17 +87,15 @@ type Monitor struct {
 	Silent       bool          // suspected for its silence; set by the monitor's owner
 	SuspectAfter time.Duration // in force: the silence after which the member is to be suspected
 
-	delays         histogram
+	delays         history
+	slotStart      time.Duration // when delays[0] began
+	pause, jitter  time.Duration // cached results of the methods of delays
 	returningUntil time.Duration // until then the member counts as just returned
-	worstDelay     time.Duration // since windowStart
-	windowStart    time.Duration
-	doublings      int
-	doubledAt      time.Duration
-	margin         time.Duration // delayFactor × p99.9 of the delays
 }
 
-// Alive records a sign of life of a member that intends one each beat (0: none). It reports whether
-// the member was wrongly suspected for its silence.
+// Alive records a sign of life of a member that intends one each beat. It reports whether the
+// member was wrongly suspected for its silence. A beat of 0 means that the member has promised
+// nothing, as a stock member has not, so it cannot be late.
 //
 // A member that was silent for longer than Limits.Max was really absent. That silence, and the
 // stutter of connections that come back with it, count neither as delays nor as false suspicions.
@@ -109,44 +104,39 @@ func (m *Monitor) Alive(now, beat time.Duration, l Limits) (wrong bool) {
 	if m.Down || m.Heard && silence > l.Max {
 		m.returningUntil = now + returnFactor*l.Max
 	}
+	var delay time.Duration
 	if now >= m.returningUntil {
-		if m.Heard {
-			m.observe(now, silence-beat, l.Window)
+		if wrong = m.Silent; m.Heard && beat > 0 {
+			delay = silence - beat
 		}
-		wrong = m.Silent
 	}
-	if wrong {
-		m.doublings, m.doubledAt = min(m.doublings+1, maxDoublings), now
-	}
+	m.observe(now, delay)
 	m.Heard, m.Down, m.Silent, m.Last = true, false, false, now
-	m.UpdateLimit(now, beat, l)
+	m.SetBeat(beat, l)
 	return wrong
 }
 
-// observe records a delay. Only the longest of each window counts: otherwise a member that sends
-// thousands of frames a second would hide the stalls that it has every few seconds.
-func (m *Monitor) observe(now, delay, window time.Duration) {
-	m.worstDelay = max(m.worstDelay, delay)
-	if now >= m.windowStart+window {
-		m.delays.add(m.worstDelay)
-		m.worstDelay, m.windowStart = 0, now
+// observe ages the history and records a delay in it.
+func (m *Monitor) observe(now, delay time.Duration) {
+	if elapsed := now - m.slotStart; elapsed >= slotLength {
+		m.delays.age(int(min(elapsed/slotLength, slots)))
+		m.slotStart = now - elapsed%slotLength
+	} else if delay <= m.delays[0] {
+		return
 	}
+	m.delays[0] = max(delay, 0)
+	m.pause, m.jitter = m.delays.pause(), m.delays.jitter()
 }
 
-// UpdateLimit computes SuspectAfter. Call it whenever the beat changes. The percentile is computed
-// only once in 64 samples, as it walks the histogram.
-func (m *Monitor) UpdateLimit(now, beat time.Duration, l Limits) {
-	if m.doublings > 0 && now-m.doubledAt > ForgiveAfter*m.SuspectAfter {
-		m.doublings, m.doubledAt = m.doublings-1, now
-	}
-	if m.delays.total%64 == 0 {
-		m.margin = delayFactor * m.delays.p999()
-	}
-	m.SuspectAfter = l.Max
-	if beat > 0 {
-		m.SuspectAfter = min(m.SuspectAfter, max(l.After, MissedBeats*beat, beat+m.margin)<<m.doublings)
-	}
-}
+// SetBeat updates SuspectAfter for a member that has changed its beat.
+func (m *Monitor) SetBeat(beat time.Duration, l Limits) { m.SuspectAfter = m.Threshold(beat, l) }
 
-// Doublings is how often SuspectAfter is doubled now, for false suspicions.
-func (m *Monitor) Doublings() int { return m.doublings }
+// Threshold returns the silence after which the member would be suspected if it had the given beat.
+func (m *Monitor) Threshold(beat time.Duration, l Limits) time.Duration {
+	if beat == 0 {
+		return l.Max
+	}
+	least := max(l.After, MissedBeats*beat)
+	forPauses, forJitter := beat+pauseFactor*m.pause, min(beat+jitterFactor*m.jitter, jitterCap*least)
+	return min(max(least, forPauses, forJitter), l.Max)
+}

@@ -89,7 +89,7 @@ func fromElections(e *raftdv.ElectionState) *adminpb.ElectionStatus {
 	}
 	m := &adminpb.ElectionStatus{
 		Mode: e.Mode, Wanted: e.Wanted, Why: e.Why, Term: e.Term, Claimant: e.Claimant, Leads: e.Leads, Suspects: e.Suspects, Electing: e.Electing,
-		Abstains: e.Abstains, Held: int64(e.Held), Elections: e.Elections, FalseSuspicions: e.FalseSuspicions,
+		Abstains: e.Abstains, Held: int64(e.Held), Elections: e.Elections, FalseSuspicions: e.FalseSuspicions, LeaderSuspectAfterMs: e.LeaderSuspectAfter,
 	}
 	if l := e.Last; l != nil {
 		m.Last = &adminpb.LastElection{
@@ -108,6 +108,7 @@ func toElections(m *adminpb.ElectionStatus) *raftdv.ElectionState {
 		Mode: m.GetMode(), Wanted: m.GetWanted(), Why: m.GetWhy(), Term: m.GetTerm(), Claimant: m.GetClaimant(), Leads: m.GetLeads(),
 		Suspects: m.GetSuspects(), Electing: m.GetElecting(), Abstains: m.GetAbstains(), Held: int(m.GetHeld()),
 		Elections: m.GetElections(), FalseSuspicions: m.GetFalseSuspicions(),
+		LeaderSuspectAfter: m.GetLeaderSuspectAfterMs(),
 	}
 	if l := m.GetLast(); l != nil {
 		e.Last = &raftdv.LastElection{

@@ -74,6 +74,9 @@ type Config struct {
 	// until the election timer of some member's raft has fired. It does not delay the suspicion of
 	// a leader that is Down, and members may differ in it. At most StallAfter. Default none.
 	LeaderTimeout time.Duration
+	// WarmUp is for how long after its start this member waits StallAfter for its leader, unless
+	// another voter suspects the leader too. Default none.
+	WarmUp time.Duration
 	// ProbesDisk says that the caller answers Output.ProbeDisk. Otherwise the disk is assumed to
 	// be responsive unless raft fails to acknowledge entries.
 	ProbesDisk bool
@@ -156,6 +159,7 @@ func (c Config) Validate() error {
 	} {
 		bad(d.d <= 0, "%s: %v is not positive", d.name, d.d)
 	}
+	bad(c.WarmUp < 0, "WarmUp: %v is negative", c.WarmUp)
 	bad(c.MaxHeld < 1, "MaxHeld: %d is not positive", c.MaxHeld)
 	bad(c.MaxHeldBytes < 1, "MaxHeldBytes: %d is not positive", c.MaxHeldBytes)
 	bad(c.MaxSuspectAfter < c.SuspectAfter, "MaxSuspectAfter: %v is below SuspectAfter %v", c.MaxSuspectAfter, c.SuspectAfter)

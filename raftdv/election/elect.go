@@ -80,7 +80,8 @@ func (a *Arbiter) schedule() {
 	}
 	if p := a.peer(a.claim.member); p != nil {
 		due(a.claimSince + p.SuspectAfter + 1)
-		due(max(p.spokeAt, a.startedAt) + a.cfg.LeaderTimeout + 1)
+		due(max(p.spokeAt, a.startedAt) + a.patience() + 1)
+		due(a.startedAt + a.cfg.WarmUp)
 		due(a.stallDue(p) + 1)
 		due(a.own.graceUntil)
 	}
@@ -96,6 +97,9 @@ func (a *Arbiter) schedule() {
 	for _, p := range a.peers {
 		if p.Heard && !p.Down && !p.Silent {
 			due(p.Last + p.SuspectAfter + 1)
+		}
+		if p.askedAt > p.Last {
+			due(p.askedAt + a.cfg.SuspectAfter)
 		}
 	}
 	a.deadline = max(at, a.now+1)
@@ -183,6 +187,8 @@ func (a *Arbiter) suspicionReason() string {
 		return "denied"
 	case c.kind == claimLead && p.seen && p.row.claim.term == 0 && a.now > a.claimSince+p.SuspectAfter:
 		return "denied" // it has started again, without its disk, and knows no term
+	case a.deaf(p):
+		return "deaf"
 	case p.seen && p.row.is(flagActs|flagObserves) && a.stalled(p):
 		return "stalled"
 	}
@@ -471,8 +477,8 @@ func (a *Arbiter) nextAttempt() uint32 {
 func (a *Arbiter) positionsSettled() (settled, pledged bool) {
 	settled = a.position.lower == a.position.highest()
 	for _, p := range a.peers {
-		if !a.votes(p.id) || !a.takesPart(p) || a.isDisruptive(p) {
-			continue
+		if !a.votes(p.id) || !a.takesPart(p) || a.isDisruptive(p) || p.row.is(flagUnanswered) {
+			continue // a deaf leader does not learn of the election, so it never seals
 		}
 		if p.row.claim.term != a.claim.term || !p.row.is(flagSealed) || p.row.is(flagCanEndorse) && p.row.lower != p.row.upper {
 			settled = false

@@ -12,7 +12,7 @@ import (
 type EventKind uint8
 
 const (
-	// EventSuspected: Member is suspected. Reason is "silence", "closed", "stalled" or another one
+	// EventSuspected: Member is suspected. Reason is "silence", "closed", "deaf", "stalled" or another one
 	// of suspicionReason. Took is the silence.
 	EventSuspected EventKind = iota + 1
 	// EventFalseSuspicion: Member was suspected for its silence, and is alive. Took is the silence.

@@ -23,6 +23,11 @@ type peer struct {
 	progressAt  time.Duration // when its progress counter last rose
 	spokeAt     time.Duration // when its last row or message came
 	rtt         rttEstimator
+	// askedAt is when this member, as leader, sent the first message since the peer's last sign of
+	// life. It is not after Last if no answer is due.
+	askedAt time.Duration
+	// deafFor is for how long the peer's rows have had flagUnanswered, most recently at unansweredAt.
+	deafFor, unansweredAt time.Duration
 	// endorsements are those that its rows showed, newest first. endorsementAt is when the newest
 	// was seen.
 	endorsements  [maxEndorsements]endorsement
@@ -52,7 +57,7 @@ func (s *section) isActive(owner fabric.MemberID) bool {
 }
 
 func (c *Config) limits() suspect.Limits {
-	return suspect.Limits{After: c.SuspectAfter, Max: c.MaxSuspectAfter, Window: c.Beat}
+	return suspect.Limits{After: c.SuspectAfter, Max: c.MaxSuspectAfter}
 }
 
 // endorsementIn is whom the peer endorsed in an attempt, if its rows showed that.

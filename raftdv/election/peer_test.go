@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/raftdv/dv/internal/suspect"
 )
 
 // suspect-after depends on the beat that a peer announces.
@@ -23,7 +21,7 @@ func TestSuspectAfterOfBeats(t *testing.T) {
 	}
 	limit := func(what string, want time.Duration) {
 		t.Helper()
-		if p.UpdateLimit(now, p.beat(&cfg), cfg.limits()); p.SuspectAfter != want {
+		if p.SetBeat(p.beat(&cfg), cfg.limits()); p.SuspectAfter != want {
 			t.Errorf("%s: suspect-after %v, want %v", what, p.SuspectAfter, want)
 		}
 	}
@@ -40,8 +38,7 @@ func TestSuspectAfterOfBeats(t *testing.T) {
 	limit("a beat in a second", cfg.MaxSuspectAfter)
 }
 
-// suspect-after is doubled after a false suspicion, until there was none for long.
-func TestFalseSuspicionDoubles(t *testing.T) {
+func TestFalseSuspicionRaisesThresholdForSeconds(t *testing.T) {
 	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbs[1]
 	b.down[2] = true
@@ -51,18 +48,18 @@ func TestFalseSuspicionDoubles(t *testing.T) {
 	}
 	b.down[2] = false
 	b.pass(a.cfg.IdleBeat)
-	if !b.has(1, EventFalseSuspicion) || a.peer(3).SuspectAfter != 6*a.cfg.IdleBeat {
+	if !b.has(1, EventFalseSuspicion) || a.peer(3).SuspectAfter < 6*a.cfg.IdleBeat {
 		t.Errorf("3 came back: suspect-after %v", a.peer(3).SuspectAfter)
 	}
-	b.pass(suspect.ForgiveAfter * 6 * a.cfg.IdleBeat)
-	if p := a.peer(3); p.Doublings() != 0 {
-		t.Errorf("long after: doubled %d times, %v", p.Doublings(), p.SuspectAfter)
+	b.pass(4 * time.Second)
+	if got := a.peer(3).Threshold(a.cfg.IdleBeat, a.cfg.limits()); got != 3*a.cfg.IdleBeat {
+		t.Errorf("four seconds later: suspect-after %v", got)
 	}
 }
 
 // A member was away for so long that no setting would have waited. That was no false suspicion, so
 // the next time it is suspected as early.
-func TestLongAbsenceDoublesNothing(t *testing.T) {
+func TestLongAbsenceKeepsThreshold(t *testing.T) {
 	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbs[1]
 	b.down[2] = true
@@ -93,6 +90,26 @@ func TestDownIsNotUndoneByLateFrames(t *testing.T) {
 	if a.peer(1).suspected() {
 		t.Error("a sign of life of long after does not count")
 	}
+}
+
+func TestStateShowsLeaderThreshold(t *testing.T) {
+	b, cfg := idleTable(t)
+	want := func(when string, i int, threshold, least time.Duration) {
+		t.Helper()
+		if s := b.arbs[i].State(); s.LeaderSuspectAfter != threshold || s.MinLeaderSuspectAfter != least {
+			t.Errorf("%s: the threshold is %v and its minimum %v, want %v and %v", when, s.LeaderSuspectAfter, s.MinLeaderSuspectAfter, threshold, least)
+		}
+	}
+	want("at the leader", 0, 0, cfg.SuspectAfter)
+	want("with an idle leader", 1, cfg.SuspectAfter, cfg.SuspectAfter)
+	b.down[0] = true
+	b.down[2] = true // so that nobody is elected
+	b.pass(800 * ms)
+	b.down[0] = false
+	b.pass(ms)
+	want("after a pause of the leader", 1, cfg.MaxSuspectAfter, cfg.SuspectAfter)
+	b.arbs[1].SetMode(b.now, Off)
+	want("without fast elections", 1, cfg.StallAfter, cfg.StallAfter)
 }
 
 func TestState(t *testing.T) {

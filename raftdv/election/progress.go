@@ -1,6 +1,9 @@
 package election
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // This file decides when a leader that is alive is worth replacing. An election needs a disk write
 // of the candidate and of each voter, so it cannot help while their disks are stalled too. And an
@@ -86,12 +89,24 @@ func (a *Arbiter) stalled(p *peer) bool {
 	return a.own.probedAt > due && a.now >= a.own.graceUntil && a.waitedForLeader(p.progressAt)
 }
 
-// waitedForLeader reports whether Config.LeaderTimeout allows this member to suspect a leader that
-// has been silent or stalled since the given time. Candidates get no such patience.
+// waitedForLeader reports whether Config.LeaderTimeout and Config.WarmUp allow this member to
+// suspect a leader that has been silent, deaf or stalled since the given time. Candidates get no
+// such patience.
 func (a *Arbiter) waitedForLeader(since time.Duration) bool {
-	if a.claim.kind != claimLead || a.cfg.LeaderTimeout <= a.cfg.SuspectAfter {
+	patience := a.patience()
+	if a.claim.kind != claimLead || patience <= a.cfg.SuspectAfter {
 		return true
 	}
 	since = max(since, a.startedAt)
-	return a.now > since+a.cfg.LeaderTimeout && (a.cfg.LeaderTimeout < a.cfg.StallAfter || a.own.raftTimedOutAt > since)
+	return a.now > since+patience && (a.cfg.LeaderTimeout < a.cfg.StallAfter || a.own.raftTimedOutAt > since)
+}
+
+// patience returns the least time for which this member waits for its leader, whatever delays it
+// has observed. During its warm-up it knows too little to be the first to suspect the leader early,
+// but it does not hold up a voter that already does.
+func (a *Arbiter) patience() time.Duration {
+	if a.now < a.startedAt+a.cfg.WarmUp && !slices.ContainsFunc(a.voterIDs, a.sharesSuspicion) {
+		return a.cfg.StallAfter
+	}
+	return a.cfg.LeaderTimeout
 }

@@ -34,6 +34,7 @@ func (a *Arbiter) takeSent(m *raftpb.Message) {
 		a.role = roleLeader
 		a.takeClaim(claim{m.GetTerm(), a.cfg.Self, claimLead})
 		a.measureRoundTrip(m)
+		a.expectAnswer(m)
 		if m.GetType() == raftpb.MsgApp {
 			a.position.appended(m)
 		}

@@ -18,7 +18,7 @@ import (
 //	     8     8  claim: member          only when the term or the kind rises
 //	    16     4  claim: kind            rises while the term stays: 0 nobody, 1 campaigns, 2 leads
 //	    20     4  flags                  any: 1 suspects the claim, 2 sealed, 4 can endorse, 8 mode Observe, 16 mode On, 32 pledged,
-//	                                     64 leads and is idle
+//	                                     64 leads and is idle, 128 leads and gets no answer from a majority
 //	    24     8  endorsement: term      rises
 //	    32     4  endorsement: attempt   rises while its term stays
 //	    36     4  heard: members         any: how many ids follow
@@ -53,6 +53,7 @@ const (
 	flagActs
 	flagPledged
 	flagIdle
+	flagUnanswered
 	knownFlags = 1<<iota - 1
 )
 

@@ -23,7 +23,11 @@ type State struct {
 	Held int
 	// AttemptTimeout and Hold are those in force on this network.
 	AttemptTimeout, Hold time.Duration
-	Peers                []PeerState
+	// LeaderSuspectAfter is the silence after which this member would suspect its leader, if that
+	// leader has work to do. It is 0 unless another member leads. MinLeaderSuspectAfter is the value
+	// to which it returns when no delays are observed. Both are StallAfter unless the mode is On.
+	LeaderSuspectAfter, MinLeaderSuspectAfter time.Duration
+	Peers                                     []PeerState
 }
 
 // PeerState is what an arbiter knows of another member.
@@ -46,9 +50,19 @@ func (a *Arbiter) State() State {
 		Suspects: a.suspects, Electing: a.electing, Abstains: a.whyAbstains(), Held: len(a.held),
 		AttemptTimeout: a.cfg.AttemptTimeout, Hold: a.cfg.Hold,
 	}
+	s.MinLeaderSuspectAfter = max(a.cfg.SuspectAfter, a.cfg.LeaderTimeout)
+	if s.Mode != On {
+		s.MinLeaderSuspectAfter = a.cfg.StallAfter
+	}
+	if p := a.peer(a.claim.member); p != nil && s.Leads {
+		s.LeaderSuspectAfter = s.MinLeaderSuspectAfter
+		if s.Mode == On {
+			s.LeaderSuspectAfter = max(p.Threshold(a.cfg.Beat, a.cfg.limits()), a.patience())
+		}
+	}
 	for _, p := range a.peers {
 		ps := PeerState{ID: p.id, Suspected: p.suspected(), SuspectAfter: max(p.SuspectAfter, a.cfg.LeaderTimeout), LastHeard: p.Last, Heard: p.Heard}
-		if p.Silent && !p.Down && a.now < p.spokeAt+a.cfg.LeaderTimeout {
+		if p.Silent && !p.Down && a.now < p.spokeAt+a.patience() {
 			ps.Suspected = false
 		}
 		switch {

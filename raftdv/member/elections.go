@@ -13,16 +13,6 @@ import (
 	"github.com/raftdv/dv/raftdv/wire"
 )
 
-// waitForYoung is called before each input of the arbiter: nobody is silent while this member is young.
-func (e *Engine) waitForYoung() {
-	if !e.isYoung() {
-		return
-	}
-	for _, p := range e.peers {
-		e.arbiter.Pending(e.now.Mono, p.id)
-	}
-}
-
 // takeArbiter takes what the arbiter wants done after an input.
 func (e *Engine) takeArbiter() {
 	out := e.arbiter.Take()
@@ -59,7 +49,6 @@ func (e *Engine) takeArbiter() {
 // DiskProbed reports that the probe requested by Output.ProbeDisk has returned.
 func (e *Engine) DiskProbed(now ordered.Instant) {
 	e.begin(now)
-	e.waitForYoung()
 	e.arbiter.DiskProbed(e.now.Mono)
 	e.takeArbiter()
 }
@@ -74,7 +63,6 @@ func (e *Engine) SetMembers(now ordered.Instant, m election.Members) error {
 		isSelf := func(id fabric.MemberID) bool { return id == e.cfg.Self }
 		e.voters, e.epoch = slices.DeleteFunc(slices.Concat(m.Voters, m.Outgoing), isSelf), m.Epoch
 	}
-	e.waitForYoung()
 	err := e.arbiter.SetMembers(e.now.Mono, m)
 	e.takeArbiter()
 	e.judge()
@@ -84,7 +72,6 @@ func (e *Engine) SetMembers(now ordered.Instant, m election.Members) error {
 // SetMode switches the arbiter.
 func (e *Engine) SetMode(now ordered.Instant, mode election.Mode) {
 	e.begin(now)
-	e.waitForYoung()
 	e.arbiter.SetMode(e.now.Mono, mode)
 	e.takeArbiter()
 }
@@ -137,7 +124,6 @@ func (e *Engine) receive(from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	case held && !e.heldMaySay(m):
 		verdict = election.Discard
 	case !held && e.arbiter != nil:
-		e.waitForYoung()
 		verdict = e.arbiter.Receive(e.now.Mono, m)
 		e.takeArbiter()
 	}

@@ -10,25 +10,6 @@ import (
 	"github.com/raftdv/dv/raftdv/election"
 )
 
-// TestYoung: a member that has just started takes nobody's silence for anything, and later it does. The control is
-// one that is not young.
-func TestYoung(t *testing.T) {
-	for _, youth := range []time.Duration{0, 3 * time.Second} {
-		e := play(t, 1, func(c *Config) { arbitrated(c); c.Youth = youth }, 2, 3)
-		e.elect(1, 2, 3)
-		e.Receive(e.now(), 2, message(raftpb.MsgHeartbeat, 2, 1, 0))
-		suspected := time.Duration(0)
-		for suspected == 0 && e.at < 10*time.Second {
-			if e.pass(ms); e.Arbiter().State().Peers[0].Suspected {
-				suspected = e.at
-			}
-		}
-		if suspected < youth || suspected > youth+2*time.Second {
-			t.Errorf("with a youth of %v the silent leader is suspected at %v", youth, suspected)
-		}
-	}
-}
-
 // What a new process proposes waits until the leader knows its log.
 func TestFirstAppend(t *testing.T) {
 	msg := func(kind raftpb.MessageType, index uint64, reject bool) *raftpb.Message {

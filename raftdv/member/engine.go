@@ -32,9 +32,9 @@ type Config struct {
 	// Agreed: raft's messages travel in the agreed order, and not only copies of those that
 	// decide elections.
 	Agreed bool
-	// Youth is how long after its start a member takes silence for nothing. Members that start
-	// together have much to do, and no delays have been observed yet that would tell how long
-	// a silence is too long. Connections that close, and raft's own timers, count as always.
+	// Youth is the warm-up period after a member's start; it sets election.Config.WarmUp. Members
+	// that start together are busy, and have not yet observed the delays that tell how long a
+	// silence is too long.
 	Youth time.Duration
 	// ElectionTimeout is raft's. With it the engine sees to members whose disk went back (disk.go). Its caller owes Position
 	// and Stored then. 0: it does not.
@@ -167,7 +167,9 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 		return e, nil
 	}
 	var err error
-	e.arbiter, err = election.New(*cfg.Elections, now.Mono)
+	elections := *cfg.Elections
+	elections.WarmUp = cfg.Youth
+	e.arbiter, err = election.New(elections, now.Mono)
 	return e, err
 }
 
@@ -237,7 +239,6 @@ type Sign struct {
 func (e *Engine) Advance(now ordered.Instant) {
 	e.begin(now)
 	if e.arbiter != nil {
-		e.waitForYoung()
 		e.arbiter.Advance(e.now.Mono)
 		e.takeArbiter()
 	}

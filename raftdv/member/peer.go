@@ -198,7 +198,6 @@ func (e *Engine) Pause(id fabric.MemberID, on bool) {
 func (e *Engine) Gone(now ordered.Instant, id fabric.MemberID) {
 	e.begin(now)
 	if e.arbiter != nil {
-		e.waitForYoung()
 		e.arbiter.Down(e.now.Mono, id)
 		e.takeArbiter()
 	}
@@ -239,7 +238,6 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 		return
 	}
 	if up && !relay && e.arbiter != nil && !e.isHeld(id) {
-		e.waitForYoung()
 		e.arbiter.Up(e.now.Mono, id)
 		e.takeArbiter()
 	}

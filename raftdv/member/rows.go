@@ -225,7 +225,6 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 	}
 	var refused error
 	if e.arbiter != nil && !held {
-		e.waitForYoung()
 		if err := e.arbiter.Row(e.now.Mono, row); err != nil {
 			refused = wire.Refused(row.Owner, wire.RefusedRow, "row %d: %w", row.Version, err)
 		}

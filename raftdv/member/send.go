@@ -87,7 +87,6 @@ func (e *Engine) Waiting() bool { return len(e.actions) > 0 }
 func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) []Frame {
 	e.begin(now)
 	if e.arbiter != nil {
-		e.waitForYoung()
 		e.arbiter.Sent(e.now.Mono, msgs)
 		e.takeArbiter()
 	}

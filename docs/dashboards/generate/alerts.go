@@ -49,6 +49,14 @@ and raftdv_link_up == 1`,
 	summary:     "A member keeps getting messages that no honest member sends.",
 	description: "member {{ $labels.local }} ({{ $labels.instance }}) keeps refusing messages in the name of member {{ $labels.peer }} ({{ $labels.reason }}).",
 }, {
+	name: "raftdvFailoverSlow", severity: "warning", lasts: "5m",
+	// Jitter alone raises the threshold to 150 ms at most. A threshold that was configured is no fault.
+	expr: `max without (instance, pod, local) (
+  raftdv_election_leader_suspect_after_seconds > 0.25 > raftdv_election_leader_suspect_after_min_seconds
+)`,
+	summary:     "A leader that hangs would be replaced slowly.",
+	description: "the leader keeps pausing, so members wait up to {{ $value | humanizeDuration }} before they suspect it.",
+}, {
 	name: "raftdvUDPBlocked", severity: "info", lasts: "30m",
 	expr:        `raftdv_link_up{fabric="udp"} == 0 and ignoring (fabric) raftdv_route{fabric="stream"} == 1`,
 	summary:     "UDP does not pass between two members.",

@@ -4,11 +4,13 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"regexp"
 	"slices"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -68,6 +70,23 @@ var faults = map[string]struct {
 		followers[1].Kill()
 		w.restarted = true
 		w.must(followers[0].Start())
+		return w
+	}},
+	"members pause again and again": {want: []string{"raftdvFailoverSlow"}, do: func(t *testing.T) *watched {
+		w := watch(t, cluster.Config{})
+		var pauses sync.WaitGroup
+		t.Cleanup(pauses.Wait)
+		pauses.Go(func() {
+			for i, tick := 0, time.Tick(300*time.Millisecond); t.Context().Err() == nil; i++ {
+				m := w.Members()[i%len(w.Members())]
+				paused := m.Pause()
+				<-tick
+				if err := errors.Join(paused, m.Resume()); err != nil {
+					t.Error(err)
+				}
+				<-tick
+			}
+		})
 		return w
 	}},
 	"a link is cut": {want: []string{"raftdvLinkCut"}, do: func(t *testing.T) *watched {

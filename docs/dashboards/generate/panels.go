@@ -71,15 +71,18 @@ var elections = row{"Elections", []panel{{
 	queries:     []query{{mean("raftdv_election_rounds"), "rounds"}},
 }, {
 	title: "Suspicions", width: 12, unit: units.EventsPerSecond,
-	description: "Why members suspect the leader or a candidate. Mostly its connection closed, it was silent, or its raft loop stalled. false: a member was silent and alive, from load or a bad network.",
+	description: "Why members suspect the leader or a candidate. Mostly its connection closed, it was silent, it received nothing (deaf), or its raft loop stalled. false: a member was silent and alive, from load or a bad network.",
 	queries: []query{
 		{`sum by (reason) (rate(raftdv_election_events_total{CLUSTER, event="suspected"}[$__rate_interval]))`, "{{reason}}"},
 		{`sum(rate(raftdv_election_events_total{CLUSTER, event="false-suspicion"}[$__rate_interval]))`, "false"},
 	},
 }, {
 	title: "Silence before a member is suspected", width: 12, unit: units.Seconds,
-	description: "The longest that any member waits for this one. It grows with the pauses that are observed. A leader that hangs is noticed after about this time.",
-	queries:     []query{{`max by (peer) (raftdv_election_suspect_after_seconds{CLUSTER})`, "{{peer}}"}},
+	description: "The longest that any member waits for this one. It grows with the pauses that were observed in the last seconds. A busy leader that hangs is noticed after the time shown as leader.",
+	queries: []query{
+		{`max by (peer) (raftdv_election_suspect_after_seconds{CLUSTER})`, "{{peer}}"},
+		{`max(raftdv_election_leader_suspect_after_seconds{CLUSTER})`, "leader"},
+	},
 }}}
 
 var roundTrips = row{"One round trip", []panel{{

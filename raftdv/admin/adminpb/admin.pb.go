@@ -966,9 +966,12 @@ type ElectionStatus struct {
 	// Members that it suspected by silence and that lived.
 	FalseSuspicions uint64 `protobuf:"varint,12,opt,name=false_suspicions,json=falseSuspicions,proto3" json:"false_suspicions,omitempty"`
 	// The last one of those.
-	Last          *LastElection `protobuf:"bytes,13,opt,name=last,proto3" json:"last,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Last *LastElection `protobuf:"bytes,13,opt,name=last,proto3" json:"last,omitempty"`
+	// The silence after which the member would suspect its leader, if that leader has work to do.
+	// It is 0 unless another member leads.
+	LeaderSuspectAfterMs float64 `protobuf:"fixed64,14,opt,name=leader_suspect_after_ms,json=leaderSuspectAfterMs,proto3" json:"leader_suspect_after_ms,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *ElectionStatus) Reset() {
@@ -1090,6 +1093,13 @@ func (x *ElectionStatus) GetLast() *LastElection {
 		return x.Last
 	}
 	return nil
+}
+
+func (x *ElectionStatus) GetLeaderSuspectAfterMs() float64 {
+	if x != nil {
+		return x.LeaderSuspectAfterMs
+	}
+	return 0
 }
 
 // An election that has ended.
@@ -2594,7 +2604,7 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\vRelayStatus\x12\x12\n" +
 	"\x04open\x18\x01 \x01(\x03R\x04open\x12\x12\n" +
 	"\x04made\x18\x02 \x01(\x04R\x04made\x12\x14\n" +
-	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"\xf2\x02\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"\xa9\x03\n" +
 	"\x0eElectionStatus\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x16\n" +
 	"\x06wanted\x18\x02 \x01(\tR\x06wanted\x12\x10\n" +
@@ -2609,7 +2619,8 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	" \x01(\x03R\x04held\x12\x1c\n" +
 	"\telections\x18\v \x01(\x04R\telections\x12)\n" +
 	"\x10false_suspicions\x18\f \x01(\x04R\x0ffalseSuspicions\x12+\n" +
-	"\x04last\x18\r \x01(\v2\x17.raftdv.v1.LastElectionR\x04last\"\x86\x02\n" +
+	"\x04last\x18\r \x01(\v2\x17.raftdv.v1.LastElectionR\x04last\x125\n" +
+	"\x17leader_suspect_after_ms\x18\x0e \x01(\x01R\x14leaderSuspectAfterMs\"\x86\x02\n" +
 	"\fLastElection\x120\n" +
 	"\x05ended\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x16\n" +

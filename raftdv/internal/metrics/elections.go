@@ -14,19 +14,21 @@ func describeElection(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	descElectionMode      = describeElection("mode", "1 for the mode in force of this member's arbiter, 0 for the others.", "mode")
-	descElectionWanted    = describeElection("wanted_mode", "1 for the mode that this member was told to have, 0 for the others.", "mode")
-	descElectionTerm      = describeElection("term", "Highest term that is known.")
-	descElectionOn        = describeElection("running", "1 while a majority suspects the leader and nobody leads yet.")
-	descElectionHeld      = describeElection("held_messages", "Messages that are kept from raft now.")
-	descElectionEvents    = describeElection("events_total", "What the arbiter of this member saw and did, by reason where there is one.", "event", "reason")
-	descElectionNominees  = describeElection("endorsements_total", "Endorsements that this member gave, by nominee.", "nominee")
-	descElectionSuspected = describeElection("suspected", "1 while this member suspects the peer.", "peer")
-	descSuspectAfter      = describeElection("suspect_after_seconds", "Silence of the peer after which it is suspected, as adapted to the pauses that were observed.", "peer")
+	descElectionMode          = describeElection("mode", "1 for the mode in force of this member's arbiter, 0 for the others.", "mode")
+	descElectionWanted        = describeElection("wanted_mode", "1 for the mode that this member was told to have, 0 for the others.", "mode")
+	descElectionTerm          = describeElection("term", "Highest term that is known.")
+	descElectionOn            = describeElection("running", "1 while a majority suspects the leader and nobody leads yet.")
+	descElectionHeld          = describeElection("held_messages", "Messages that are kept from raft now.")
+	descElectionEvents        = describeElection("events_total", "What the arbiter of this member saw and did, by reason where there is one.", "event", "reason")
+	descElectionNominees      = describeElection("endorsements_total", "Endorsements that this member gave, by nominee.", "nominee")
+	descElectionSuspected     = describeElection("suspected", "1 while this member suspects the peer.", "peer")
+	descSuspectAfter          = describeElection("suspect_after_seconds", "Silence of the peer after which it is suspected, as adapted to the pauses that were observed.", "peer")
+	descLeaderSuspectAfter    = describeElection("leader_suspect_after_seconds", "Silence after which this member would suspect its leader, if that leader has work to do. 0 unless another member leads.")
+	descMinLeaderSuspectAfter = describeElection("leader_suspect_after_min_seconds", "Value to which leader_suspect_after_seconds returns when no delays are observed.")
 
 	electionDescs = []*prometheus.Desc{
 		descElectionMode, descElectionWanted, descElectionTerm, descElectionOn, descElectionHeld, descElectionEvents, descElectionNominees,
-		descElectionSuspected, descSuspectAfter,
+		descElectionSuspected, descSuspectAfter, descLeaderSuspectAfter, descMinLeaderSuspectAfter,
 	}
 )
 
@@ -121,6 +123,8 @@ func (m *Transport) collectElections(ch chan<- prometheus.Metric) {
 	emit(descElectionTerm, prometheus.GaugeValue, float64(f.State.Term))
 	emit(descElectionOn, prometheus.GaugeValue, bit(f.State.Electing))
 	emit(descElectionHeld, prometheus.GaugeValue, float64(f.State.Held))
+	emit(descLeaderSuspectAfter, prometheus.GaugeValue, f.State.LeaderSuspectAfter.Seconds())
+	emit(descMinLeaderSuspectAfter, prometheus.GaugeValue, f.State.MinLeaderSuspectAfter.Seconds())
 	for _, c := range f.Events {
 		emit(descElectionEvents, prometheus.CounterValue, float64(c.Count), c.Kind.String(), c.Reason)
 	}

@@ -1,0 +1,228 @@
+package simulate
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/raftdv/election"
+	shipped "github.com/raftdv/dv/raftdv/member"
+)
+
+// fastFailover is how soon a lost leader must be replaced, whatever happened before.
+const fastFailover = 250 * time.Millisecond
+
+// newDetectionRun starts a cluster under load whose members have the timers of etcd-dv.
+func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
+	cfg := Config{Seed: 2 * seed, Members: members, Elections: election.On, Views: true}
+	cfg.hooks.member = func(c *shipped.Config) {
+		c.Youth = 3 * time.Second
+		c.Elections.SuspectAfter, c.Elections.IdleBeat = shipped.SuspectAfter, 10*shipped.SuspectAfter/3
+		c.Order.Beat, c.Order.IdleBeat = 15*time.Millisecond, 200*time.Millisecond
+	}
+	c := clusterOf(t, cfg)
+	c.clients.start()
+	c.net.Advance(4*time.Second + time.Duration(seed)*13*time.Millisecond)
+	r := &stallRun{cluster: c, t: t}
+	r.findLeader()
+	return r
+}
+
+// findLeader puts the current leader first, and makes its term the one that newTerms counts from.
+func (r *stallRun) findLeader() {
+	l := r.mustLead(r.t)
+	r.ordered = append([]*member{l}, slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return m == l })...)
+	r.term = l.node.rn.BasicStatus().GetTerm()
+}
+
+// during lets d pass and then ends a fault.
+func (r *stallRun) during(d time.Duration, end func()) {
+	r.net.Advance(d)
+	end()
+}
+
+// cutLeader cuts the links from the first member, to it, or both.
+func (r *stallRun) cutLeader(from, to bool) (end func()) {
+	var links [][2]*member
+	for _, m := range r.ordered[1:] {
+		if from {
+			links = append(links, [2]*member{r.ordered[0], m})
+		}
+		if to {
+			links = append(links, [2]*member{m, r.ordered[0]})
+		}
+	}
+	return r.faults().cut(links)
+}
+
+func (r *stallRun) faults() *strike { return &strike{c: r.cluster} }
+
+// alterLinks changes all links until end is called.
+func (r *stallRun) alterLinks(alter func(*sim.Faults)) (end func()) {
+	r.linkWoes = []*linkWoe{{alter: alter}}
+	r.relink()
+	return func() {
+		r.linkWoes = nil
+		r.relink()
+	}
+}
+
+// setElections switches the arbiters of all members.
+func (r *stallRun) setElections(mode election.Mode) {
+	for _, m := range r.members {
+		m.node.eng.SetMode(m.node.instant(), mode)
+		m.node.settle()
+	}
+}
+
+// leaderFaults are the ways to lose a leader without a closed connection.
+var leaderFaults = []struct {
+	name  string
+	start func(*stallRun) (end func())
+}{
+	{"paused", func(r *stallRun) func() { return r.faults().pause(r.ordered[0]) }},
+	{"partitioned", func(r *stallRun) func() { return r.cutLeader(true, true) }},
+	{"cannot send", func(r *stallRun) func() { return r.cutLeader(true, false) }},
+	{"cannot receive", func(r *stallRun) func() { return r.cutLeader(false, true) }},
+}
+
+// histories are disturbances after which detection must be fast again.
+var histories = []struct {
+	name string
+	rest time.Duration // between the end of the disturbance and the loss of the leader
+	run  func(*stallRun)
+}{
+	{"nothing", 0, func(*stallRun) {}},
+	{"a mixed cluster", 200 * time.Millisecond, func(r *stallRun) {
+		r.setElections(election.Off) // as with a stock voter, only raft's heartbeats are regular
+		r.during(25*time.Second, func() { r.setElections(election.On) })
+	}},
+	{"short pauses of every member", 4 * time.Second, func(r *stallRun) {
+		for _, d := range []time.Duration{90, 200, 700} {
+			for _, m := range r.members {
+				r.during(d*time.Millisecond, r.faults().pause(m))
+			}
+		}
+	}},
+	{"flapping links", 4 * time.Second, func(r *stallRun) {
+		for i := range time.Duration(6) {
+			r.during((200+130*i)*time.Millisecond, r.cutLeader(true, true))
+			r.net.Advance(400 * time.Millisecond)
+			r.findLeader()
+		}
+	}},
+	{"a slow network", 4 * time.Second, func(r *stallRun) {
+		r.during(8*time.Second, r.alterLinks(func(f *sim.Faults) { f.Delay, f.Jitter = 80*time.Millisecond, 70*time.Millisecond }))
+	}},
+	{"packet loss", 4 * time.Second, func(r *stallRun) {
+		r.during(8*time.Second, r.alterLinks(func(f *sim.Faults) { f.Loss = 0.3 }))
+	}},
+	{"frozen disks", 2 * time.Second, func(r *stallRun) {
+		for i := range r.members {
+			r.freeze(i, 0, 3*time.Second)
+		}
+		r.net.Advance(3 * time.Second)
+	}},
+	{"a long partition", time.Second, func(r *stallRun) { r.during(3*time.Second, r.cutLeader(true, true)) }},
+	{"the restart of half of the followers", time.Second, func(r *stallRun) {
+		r.during(300*time.Millisecond, r.faults().crash(r.ordered[1:1+len(r.members)/2]...))
+	}},
+}
+
+// timeToReplace returns how long it takes until a member other than the first leads a later term.
+func (r *stallRun) timeToReplace() time.Duration {
+	began := r.net.Now()
+	for r.net.Now() < began+5*time.Second && !slices.ContainsFunc(r.ordered[1:], func(m *member) bool { return m.node.leads && m.node.term > r.term }) {
+		r.net.Advance(time.Millisecond)
+	}
+	return r.net.Now() - began
+}
+
+func TestLostLeaderIsReplacedQuicklyAfterAnyHistory(t *testing.T) {
+	for i, history := range histories {
+		for j, fault := range leaderFaults {
+			if silent := len(leaderFaults) - 1; i > 0 && j < silent && j != i%silent {
+				continue // followers cannot tell the first three apart, so they take turns
+			}
+			members := 3 + 2*(i%2)
+			t.Run(fmt.Sprintf("%s/%s/members=%d", history.name, fault.name, members), func(t *testing.T) {
+				r := newDetectionRun(t, uint64(j), members)
+				history.run(r)
+				r.net.Advance(history.rest)
+				r.findLeader()
+				end := fault.start(r)
+				took := r.timeToReplace()
+				if t.Log(took); took > fastFailover {
+					t.Errorf("the leader was replaced after %v, want at most %v", took, fastFailover)
+				}
+				r.during(300*time.Millisecond, end)
+				if n := r.newTerms(300 * time.Millisecond); n != 1 {
+					t.Errorf("the term rose by %d, want 1", n)
+				}
+			})
+		}
+	}
+}
+
+// A leader may wait long for answers without being deaf.
+func TestUnansweredLeaderThatCanReceiveIsKept(t *testing.T) {
+	for name, fault := range map[string]func(*stallRun){
+		"all followers pause": func(r *stallRun) {
+			for _, m := range r.ordered[1:] {
+				r.net.After(700*time.Millisecond, r.faults().pause(m))
+			}
+		},
+		"the disks of all followers freeze": func(r *stallRun) {
+			for i := 1; i < len(r.members); i++ {
+				r.freeze(i, 0, 800*time.Millisecond)
+			}
+		},
+		"a minority cannot send": func(r *stallRun) { r.faults().cut([][2]*member{{r.ordered[1], r.ordered[0]}}) },
+		"the round trip grows to 300 ms": func(r *stallRun) {
+			for d := time.Millisecond; d <= 150*time.Millisecond; d += time.Millisecond {
+				r.alterLinks(func(f *sim.Faults) { f.Delay = d })
+				r.net.Advance(30 * time.Millisecond)
+			}
+		},
+	} {
+		for _, members := range []int{3, 5} {
+			t.Run(fmt.Sprintf("%s/members=%d", name, members), func(t *testing.T) {
+				r := newDetectionRun(t, 0, members)
+				fault(r)
+				if n := r.newTerms(3 * time.Second); n != 0 {
+					t.Errorf("the term rose by %d, want the same leader in the same term", n)
+				}
+			})
+		}
+	}
+}
+
+func TestPeriodicPausesStopCausingElections(t *testing.T) {
+	r := newDetectionRun(t, 0, 3)
+	hiccups := func(n int) (terms uint64) {
+		for range n {
+			r.findLeader()
+			r.pauseLeader(400 * time.Millisecond)
+			terms += r.newTerms(5 * time.Second)
+		}
+		return terms
+	}
+	hiccups(2 * len(r.members))
+	if n := hiccups(4); n != 0 {
+		t.Errorf("the term still rose by %d after every member had time to pause twice", n)
+	}
+}
+
+// A member in its warm-up must not hold back elections for longer than raft would.
+func TestLeaderOfNewClusterIsReplacedWithinElectionTimeout(t *testing.T) {
+	r := newDetectionRun(t, 0, 3)
+	r.during(100*time.Millisecond, r.faults().crash(r.members...))
+	r.net.Advance(500 * time.Millisecond)
+	r.findLeader()
+	r.pauseLeader(time.Minute)
+	if took := r.timeToReplace(); took < 500*time.Millisecond || took > 1100*time.Millisecond {
+		t.Errorf("the leader was replaced after %v, want about one election timeout", took)
+	}
+}

@@ -1,0 +1,61 @@
+package election
+
+import (
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// This file detects a deaf leader: one that can send but does not receive from a majority. Its
+// followers keep hearing it, and raft's own quorum check takes one to two election timeouts.
+//
+// Followers publish their rows too rarely for the leader to judge by silence alone. So a leader
+// whose messages go unanswered only sets flagUnanswered in its row. Followers reply to that flag
+// with frequent rows, which need neither raft nor a disk, and the first reply from a majority clears
+// it. A follower suspects the leader if the flag stays although the follower keeps replying.
+
+// replyBeats is for how many beats a follower keeps replying after a row with flagUnanswered.
+const replyBeats = 2
+
+// expectAnswer records that this member's raft, as leader, has sent a message that calls for an
+// answer. Any later sign of life of the receiver counts as one.
+func (a *Arbiter) expectAnswer(m *raftpb.Message) {
+	if p := a.peer(fabric.MemberID(m.GetTo())); p != nil && p.askedAt <= p.Last {
+		p.askedAt = a.now
+	}
+}
+
+// unanswered reports whether this member leads and has waited for a majority for SuspectAfter.
+func (a *Arbiter) unanswered() bool {
+	return a.role == roleLeader && a.claim.member == a.cfg.Self && a.mode() != Off && !a.majority(func(id fabric.MemberID) bool {
+		p := a.peer(id)
+		return p == nil || p.askedAt <= p.Last || a.now < p.askedAt+a.cfg.SuspectAfter
+	})
+}
+
+// noteUnanswered replies to a row of the leader that has flagUnanswered, and measures for how long
+// the flag has been set. Each row adds at most one beat, so time in which either member was stalled
+// does not count. It must be called before the row s replaces p.row.
+func (a *Arbiter) noteUnanswered(p *peer, s *section) {
+	if !s.is(flagUnanswered) || s.claim != a.claim || s.claim.member != p.id {
+		p.deafFor = 0
+		return
+	}
+	a.activeUntil = max(a.activeUntil, a.now+replyBeats*a.cfg.Beat)
+	if p.seen && p.row.is(flagUnanswered) {
+		p.deafFor += min(a.now-p.unansweredAt, p.beat(&a.cfg))
+	}
+	p.unansweredAt = a.now
+}
+
+// deaf reports whether the leader p has failed to hear this member's replies.
+func (a *Arbiter) deaf(p *peer) bool {
+	waited := a.cfg.SuspectAfter // by the leader, before it set the flag
+	limit := max(p.SuspectAfter-waited, a.cfg.SuspectAfter+a.roundTrip())
+	return p.seen && p.row.claim == a.claim && p.deafFor > limit && a.waitedForLeader(a.now-p.deafFor-waited)
+}
+
+// roundTrip returns the longest round trip that the timeouts in force allow for.
+func (a *Arbiter) roundTrip() time.Duration { return a.cfg.AttemptTimeout / tripsPerAttempt }
