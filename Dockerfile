@@ -1,6 +1,7 @@
 # etcd-dv, raftdv and etcd's own tools, static, in the places of etcd's own
 # image. What the build needs of GO_IMAGE: go, make, git, a shell, CA
-# certificates. See docs/install.md.
+# certificates. "make image" builds it under the name that kubeadm expects. See
+# docs/install.md.
 ARG GO_IMAGE=golang:1.26-bookworm
 # What --target verbs is based on. GO_IMAGE has to be the same Debian then, with
 # a C compiler.

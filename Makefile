@@ -141,6 +141,15 @@ uninstall: ## remove what make install put there, with the same variables; setti
 	rm -f $(foreach f,LICENSE THIRD-PARTY etcd-dv.default $(DROPINS),"$(DESTDIR)$(DOCDIR)/$f")
 	@for d in $(foreach d,$(dir $(DROPINS)),"$(DESTDIR)$(DOCDIR)/$d") "$(DESTDIR)$(DOCDIR)"; do [ ! -d "$$d" ] || rmdir --ignore-fail-on-non-empty "$$d"; done
 
+DOCKER           ?= docker
+IMAGE_REPOSITORY ?= localhost/raftdv
+# kubeadm always calls the image etcd, and parses its tag as the version of etcd.
+IMAGE = $(IMAGE_REPOSITORY)/etcd:$(shell sed -n 's|^\tgo.etcd.io/etcd/server/v3 v||p' go.mod)-dv
+
+.PHONY: image
+image: ## build the container image, named as kubeadm expects (IMAGE_REPOSITORY=localhost/raftdv DOCKER=podman)
+	$(DOCKER) build -t $(IMAGE) .
+
 .PHONY: package-test
 package-test: ## build the image and run clusters in it, and all other tests of what people install
 	@$(GO) test -tags long -v -count=1 -timeout $(TIMEOUT) ./integration/packaging
@@ -178,7 +187,7 @@ test-lines: ## repeat the result lines of the last make test, as go test -v prin
 # What takes longer than a change should wait for. A part is what stands behind make, with commas for spaces.
 LONG ?= explore,STATES=1500000,WORLDS=2000 \
 	storms,STORMS=60,FIRST=1 storms,STORMS=60,FIRST=61 storms,STORMS=60,FIRST=121 \
-	commands browser-test faults monitoring elections sim invariants fuzz package-test test-rdma test-scheduled rolling-swap far returns attacks jepsen jepsen-assert robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
+	commands browser-test faults monitoring elections sim invariants fuzz package-test test-rdma test-scheduled test-kubernetes rolling-swap far returns attacks jepsen jepsen-assert robustness pinned,RUNS=100 etcd-suites-smoke etcd-suites
 
 # All that the outcome of a part depends on: files but for what was built, and variables that were given.
 inputs = { find . -path ./.git -prune -o -path ./$(BUILD) -prune -o -path ./bin -prune -o -type f -print0 | sort -z | xargs -0 sha256sum; \
@@ -222,6 +231,18 @@ test-rdma: patch ## tests that need RDMA devices, in a virtual machine that has 
 	$(GO) build $(MOD) -tags verbs -o $(BIN)/etcd-dv-verbs ./cmd/etcd-dv; \
 	run() { $(GO) test $(MOD) -tags verbs -exec "$(CURDIR)/$(VM) -limit 1h -hosts 5 -memory 3000 -env RAFTDV_HAS=all -file $(CURDIR)/$(BIN)/etcd-dv-verbs" -p 1 -v -count=1 -timeout $(TIMEOUT) "$$@"; }; \
 	run $(TESTFLAGS) $(VERBS:%=./%); run -race -run ^TestDeviceShort ./fabric/verbs
+
+FAULTS          ?= 5
+TOPOLOGIES      ?= stacked,external
+SYSTEMS         ?= stock,etcd-dv
+KUBERNETES_PAGE ?= $(BUILD)/kubernetes.md
+
+.PHONY: test-kubernetes
+test-kubernetes: patch etcdctl ## leader faults and restarts under real API servers, next to stock etcd; needs root, Kubernetes and haproxy: docs/kubernetes.md (FAULTS=5 TOPOLOGIES=stacked SYSTEMS=etcd-dv)
+	@PATH="$(abspath $(BIN)):$$PATH" $(GO) test $(MOD) -tags long -v -count=1 -timeout 1h -outputdir "$(abspath $(BUILD))" ./integration/kubernetes $(TESTFLAGS) \
+		-faults $(FAULTS) -topologies $(TOPOLOGIES) -systems $(SYSTEMS) | tee $(BUILD)/kubernetes.log
+	@sed -n '/^| /p' $(BUILD)/kubernetes.log >$(BUILD)/kubernetes-table.md; [ -s $(BUILD)/kubernetes-table.md ] || exit 0; \
+	page=$$(sed -e '/^<!-- kubernetes/r $(BUILD)/kubernetes-table.md' -e '/^| topology |/,/^$$/{/^|/d}' docs/kubernetes.md); echo "$$page" >$(KUBERNETES_PAGE)
 
 .PHONY: test-scheduled
 test-scheduled: ## datagrams in taprio's windows, in a virtual machine, and what promises ahead gain; needs Debian's packages, the second root

@@ -35,7 +35,7 @@ var long = flag.Bool("long", false, "run the commands that take long or need roo
 // another one left come first.
 var pages = []string{
 	"docs/simulator.md", "docs/storm.md", "README.md", "CONTRIBUTING.md", "docs/install.md", "docs/operations.md", "docs/performance.md",
-	"docs/claims.md", "docs/jepsen.md", "docs/beside.md", "docs/rdma.md", "docs/elections.md", "docs/invariants.md", "docs/status.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md",
+	"docs/claims.md", "docs/jepsen.md", "docs/beside.md", "docs/kubernetes.md", "docs/rdma.md", "docs/elections.md", "docs/invariants.md", "docs/status.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md",
 }
 
 // A reader has built the programs and types commands.

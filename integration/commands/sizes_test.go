@@ -79,6 +79,8 @@ var sizes = []size{
 	{of: "make storms", by: "storms"},
 	{of: "make test-rdma", by: "test-rdma"},
 	{of: "make test-scheduled", by: "test-scheduled"},
+	{of: "make test-kubernetes", by: "test-kubernetes"},
+	{of: "make image", add: "DOCKER=echo"}, // make package-test builds the Dockerfile
 
 	{of: "go run ./internal/patch"},
 	{of: "go run ./docs/dashboards/generate", add: "--out=$other/dashboards"},

@@ -113,7 +113,7 @@ func TestPages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/flags.md", "docs/features.md", "docs/install.md", "docs/operations.md", "docs/rdma.md", "docs/architecture.md", "docs/status.md", "docs/performance.md", "docs/simulator.md", "docs/beside.md", "docs/jepsen.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md"} {
+	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/flags.md", "docs/features.md", "docs/install.md", "docs/operations.md", "docs/rdma.md", "docs/architecture.md", "docs/status.md", "docs/performance.md", "docs/simulator.md", "docs/beside.md", "docs/kubernetes.md", "docs/jepsen.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md"} {
 		faults, err := CheckPage(filepath.Join(root, page), string(makefile), inKubernetes)
 		if err != nil {
 			t.Fatal(err)

@@ -169,7 +169,7 @@ func TestBrokenExamples(t *testing.T) {
 		"not in its own list":      {set, "etcd-0=http://etcd-0.etcd-peers", "etcd-0=http://etcd-0.etcd-peer", "lacks etcd-0=http://etcd-0.etcd-peers.ns.svc:2380"},
 		"renamed flag":             {pod, "--watch-progress-notify-interval", "--watch-progress-interval", "flag provided but not defined: -watch-progress-interval"},
 		"no such gate":             {pod, "InitialCorruptCheck=true", "InitialCorruptChek=true", "InitialCorruptChek"},
-		"other program":            {pod, "- etcd-dv\n", "- etcd-vd\n", `"etcd-vd" starts none of`},
+		"other program":            {pod, "- etcd\n", "- etcd-vd\n", `"etcd-vd" starts none of`},
 		"misspelt key":             {compose, "healthcheck:", "healtcheck:", "healtcheck"},
 		"no volume":                {compose, `volumes: ["etcd2:/var/lib/etcd"]`, "", "service etcd2: no volume at /var/lib/etcd"},
 		"volume of nobody":         {compose, "  etcd3: {}\n", "", "undefined volume etcd3"},

@@ -1,6 +1,6 @@
 # Three members on one host, in a network of their own:
 #
-#   docker build -t etcd-dv:devel .          # or podman, buildah; in the root of the repository
+#   make image          # in the root of the repository
 #   docker compose -f docs/examples/compose/compose.yaml up
 #
 # Clients of this host use http://127.0.0.1:2379, 22379 and 32379. Peers talk in
@@ -9,7 +9,7 @@
 name: etcd-dv
 
 x-member: &member
-  image: ${ETCD_DV_IMAGE:-etcd-dv:devel}
+  image: ${ETCD_DV_IMAGE:-localhost/raftdv/etcd:3.7.3-dv}
   restart: unless-stopped
   stop_grace_period: 30s # a leader hands over before it ends
   networks: [peers]

@@ -24,7 +24,7 @@ spec:
       hostPID: true
       containers:
         - name: observer
-          image: etcd-dv:devel
+          image: localhost/raftdv/etcd:3.7.3-dv
           imagePullPolicy: IfNotPresent
           command:
             - raftdv

@@ -18,7 +18,7 @@ spec:
       containers:
         - name: etcd
           # docker build --target verbs
-          image: etcd-dv-verbs:devel
+          image: localhost/raftdv-verbs/etcd:3.7.3-dv
           env:
             - name: ETCD_DV_FABRICS
               value: verbs,udp,stream

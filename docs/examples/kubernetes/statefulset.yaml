@@ -4,7 +4,7 @@
 #   kubectl -n etcd apply -f docs/examples/kubernetes/statefulset.yaml
 #
 # Image: build it and push it to where your nodes pull from, then replace
-# "etcd-dv:devel" below. Peers and clients talk without TLS: the NetworkPolicy
+# "localhost/raftdv/etcd:3.7.3-dv" below. Peers and clients talk without TLS: the NetworkPolicy
 # in the end keeps others from the peer port, if your network enforces it.
 #
 # Membership is fixed at three: scaling a StatefulSet neither adds nor removes
@@ -81,7 +81,7 @@ spec:
                 matchLabels: {app: etcd-dv}
       containers:
         - name: etcd
-          image: etcd-dv:devel
+          image: localhost/raftdv/etcd:3.7.3-dv
           imagePullPolicy: IfNotPresent
           command: [etcd-dv]
           env:

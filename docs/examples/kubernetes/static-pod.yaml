@@ -1,9 +1,10 @@
 # The static pod of etcd on a control-plane node, as kubeadm lays it out, with
-# three things changed: the image, the command (etcd would do: in the image it
-# is the same program), and the variables ETCD_DV_*. Take your own node's
-# /etc/kubernetes/manifests/etcd.yaml and change those, one node after another:
-# the kubelet restarts the member when the file changes. To go back, put the
-# old file back.
+# only the image changed: in that image, the command etcd is etcd-dv. Do not
+# apply this file. Change your own /etc/kubernetes/manifests/etcd.yaml, one node
+# at a time, as docs/kubernetes.md describes.
+#
+# If the old manifest names etcd 3.6, putting it back is NOT enough to go back:
+# 3.6 cannot start on the data of 3.7. Follow docs/kubernetes.md#go-back.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -24,10 +25,10 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: etcd
-      image: etcd-dv:devel
+      image: localhost/raftdv/etcd:3.7.3-dv
       imagePullPolicy: IfNotPresent
       command:
-        - etcd-dv
+        - etcd
         - --advertise-client-urls=https://10.0.0.11:2379
         - --cert-file=/etc/kubernetes/pki/etcd/server.crt
         - --client-cert-auth=true
@@ -47,11 +48,6 @@ spec:
         - --snapshot-count=10000
         - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
         - --watch-progress-notify-interval=5s
-      env:
-        - name: ETCD_DV_MODE
-          value: auto
-        - name: ETCD_DV_FABRICS
-          value: udp,stream
       ports:
         - {name: probe-port, containerPort: 2381, protocol: TCP}
       startupProbe:

@@ -7,7 +7,7 @@
 #   kubectl -n storm apply -f docs/examples/storm/merge.yaml
 #
 # Image: build it and push it to where your nodes pull from, then replace
-# "etcd-dv:devel" below. A pod that is evicted or fails is replaced, and its part
+# "localhost/raftdv/etcd:3.7.3-dv" below. A pod that is evicted or fails is replaced, and its part
 # goes on where it ended: at most the trials that were under way are lost.
 #
 # Volumes that ignore fsGroup, as some NFS ones do, have to be writable for user 65532.
@@ -50,7 +50,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: storm
-          image: etcd-dv:devel
+          image: localhost/raftdv/etcd:3.7.3-dv
           command:
             - raftdv
             - storm

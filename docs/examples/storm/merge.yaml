@@ -21,7 +21,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: merge
-          image: etcd-dv:devel
+          image: localhost/raftdv/etcd:3.7.3-dv
           command:
             - raftdv
             - storm

@@ -1,0 +1,254 @@
+//go:build long
+
+package kubernetes
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/netns"
+)
+
+var (
+	faultCount = flag.Int("faults", 5, "how often each kind of fault is injected")
+	topologies = flag.String("topologies", "stacked,external", "the topologies to test, separated by commas")
+	systems    = flag.String("systems", stock+","+dv, "the systems to measure, separated by commas")
+)
+
+const (
+	// settle is how long API servers must serve normally before they count as recovered.
+	settle = 2 * time.Second
+	// A fault lasts until the API servers that can recover from it have done so,
+	// so that the return of the leader does not rescue any of their requests. It
+	// lasts at least minFault and at most maxFault.
+	minFault = 3 * time.Second
+	maxFault = 20 * time.Second
+)
+
+// A fault is something that happens to the leader.
+type fault struct {
+	name         string
+	inject, heal func(*site, *node) error
+}
+
+// faults are injected in this order. Kills come last, because a restarted
+// member has forgotten whatever the swap from stock etcd left in its memory.
+var faults = []fault{
+	{
+		"leader paused",
+		func(_ *site, n *node) error { return n.processes[etcd].Signal(syscall.SIGSTOP) },
+		func(_ *site, n *node) error { return n.processes[etcd].Signal(syscall.SIGCONT) },
+	},
+	{
+		"leader cut off",
+		func(s *site, n *node) error { return s.network.Cut(s.t.Context(), netns.Around(n.index, len(s.nodes))) },
+		func(s *site, _ *node) error { return s.network.Cut(s.t.Context(), nil) },
+	},
+	{
+		"leader killed",
+		func(_ *site, n *node) error { n.processes[etcd].End(syscall.SIGKILL, 0); return nil },
+		func(s *site, n *node) error { s.startMember(n); return nil },
+	},
+}
+
+// TestClientsDoNotNoticeFailover measures stock etcd, swaps etcd-dv in under
+// load, and measures again. Stock etcd is also the negative control: it must
+// fail the checks that etcd-dv must pass.
+func TestClientsDoNotNoticeFailover(t *testing.T) {
+	measured := choose(t, *systems, stock, dv)
+	var results report
+	for _, topology := range choose(t, *topologies, "stacked", "external") {
+		t.Run(topology, func(t *testing.T) {
+			e := newExperiment(t, topology, &results)
+			if slices.Contains(measured, stock) {
+				e.measure(stock)
+				if *faultCount > 0 && results.check(topology, stock) == nil {
+					t.Error("stock etcd passed all checks, so the faults or the checks have no effect")
+				}
+			}
+			if slices.Contains(measured, dv) {
+				e.roll(func(n *node) { n.setImage(e.dvImage) })
+				e.measure(dv)
+				if err := results.check(topology, dv); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	if len(results.rows) > 0 {
+		fmt.Printf("\nTotals of %d faults of each kind and one rolling restart:\n\n%s\n", *faultCount, &results)
+	}
+}
+
+// choose splits the value of a flag, and fails the test if an element is unknown.
+func choose(t *testing.T, list string, known ...string) []string {
+	chosen := strings.Split(list, ",")
+	for _, name := range chosen {
+		if !slices.Contains(known, name) {
+			t.Fatalf("%q is unknown: use any of %s", name, strings.Join(known, ", "))
+		}
+	}
+	return chosen
+}
+
+// An experiment is a control plane under load.
+type experiment struct {
+	*site
+	topology string
+	loads    []*load
+	results  *report
+}
+
+// newExperiment starts stock etcd and one API server for each member. The
+// external topology has a fourth API server without a load balancer.
+func newExperiment(t *testing.T, topology string, results *report) *experiment {
+	e := &experiment{topology: topology, results: results}
+	var servers []*server
+	if topology == "stacked" {
+		requirePrograms(t, controllerManager)
+		e.site = newSite(t, members, build(t, cluster.Etcd))
+		for _, n := range e.members {
+			servers = append(servers, startStacked(n))
+		}
+	} else {
+		requirePrograms(t, controllerManager, haproxy)
+		e.site = newSite(t, 2*members+1, build(t, cluster.Etcd))
+		for i, m := range e.members {
+			servers = append(servers, e.startExternal(e.nodes[members+i], m))
+		}
+		servers = append(servers, e.startExternal(e.nodes[2*members], nil))
+	}
+	begin := time.Now()
+	for _, s := range servers {
+		s.startController()
+		e.loads = append(e.loads, startLoad(s))
+	}
+	for _, s := range servers {
+		s.await(controllerManager, func() error { return s.renewedLease(begin) })
+	}
+	e.awaitRecovery()
+	return e
+}
+
+// awaitRecovery waits until every API server has served normally, through its
+// own member, for the duration of settle.
+func (e *experiment) awaitRecovery() {
+	e.t.Helper()
+	since := time.Now()
+	eventually(e.t, "all API servers serve normally", func() (err error) {
+		for _, l := range e.loads {
+			if away := l.usesOwnMember(); away != nil {
+				since = time.Now()
+				return away
+			}
+			err = errors.Join(err, l.healthy(settle))
+		}
+		return errors.Join(err, elapsed(since, settle))
+	})
+}
+
+func elapsed(since time.Time, d time.Duration) error {
+	if time.Since(since) < d {
+		return fmt.Errorf("less than %v has passed", d)
+	}
+	return nil
+}
+
+func (e *experiment) measure(system string) {
+	for _, f := range faults {
+		for range *faultCount {
+			e.trial(system, f)
+		}
+	}
+	begin := time.Now()
+	lost := e.roll(func(*node) {})
+	end := time.Now()
+	t := e.results.tally(row{e.topology, "rolling restart", restarted}, system)
+	t.lostLeases += lost
+	for _, l := range e.loads {
+		l.count(t, begin, end)
+	}
+}
+
+// roll calls change for each member and restarts it, the leader last. It returns
+// the number of leases that controller managers lost.
+func (e *experiment) roll(change func(*node)) (lost int) {
+	begin := time.Now()
+	for _, n := range e.leaderLast() {
+		change(n)
+		e.restartMember(n)
+		n.awaitMember()
+		back := time.Now()
+		e.awaitRecovery()
+		for _, l := range e.loads {
+			if !l.keptLease(back) {
+				lost++
+			}
+		}
+	}
+	e.t.Logf("restarted all members with %s in %v; %d leases lost", e.members[0].container(etcd).Image, time.Since(begin).Round(time.Second), lost)
+	return lost
+}
+
+// roleOf returns how the failure of the member on victim affects an API server.
+func roleOf(s *server, victim *node) role {
+	switch {
+	case s.member == nil:
+		return direct
+	case s.member != victim:
+		return survivor
+	case s.node == victim:
+		return stranded
+	}
+	return balanced
+}
+
+// trial injects a fault and heals it. It counts every request from the start of
+// the fault until the old leader has rejoined and all API servers have recovered.
+func (e *experiment) trial(system string, f fault) {
+	victim := e.leader()
+	tallyOf := func(r role) *tally { return e.results.tally(row{e.topology, f.name, r}, system) }
+	tallyOf(survivor) // the first row of each fault
+	begin := time.Now()
+	must(e.t, f.inject(e.site, victim))
+	var unrecovered []role
+	poll(maxFault, func() error {
+		unrecovered = nil
+		err := elapsed(begin, minFault)
+		for _, l := range e.loads {
+			if r := roleOf(l.server, victim); r == survivor || r == balanced {
+				if ill := l.healthy(settle); ill != nil {
+					unrecovered, err = append(unrecovered, r), ill
+				}
+			}
+		}
+		return err
+	})
+	for _, r := range unrecovered {
+		tallyOf(r).unrecovered++
+	}
+	healed := time.Now()
+	must(e.t, f.heal(e.site, victim))
+	victim.awaitMember()
+	e.awaitRecovery()
+	end := time.Now()
+	var survivors tally
+	for _, l := range e.loads {
+		r := roleOf(l.server, victim)
+		if l.count(tallyOf(r), begin, end); r == survivor {
+			l.count(&survivors, begin, end)
+		}
+		if !l.keptLease(healed) {
+			tallyOf(r).lostLeases++
+		}
+	}
+	e.t.Logf("%s: %s (%s) for %.1f s, all recovered after %.1f s; where the member survives, %d of %d requests failed and the slowest took %.2f s",
+		system, f.name, victim.name, healed.Sub(begin).Seconds(), end.Sub(begin).Seconds(), survivors.failed, survivors.requests, survivors.slowest.Seconds())
+}

@@ -1,0 +1,154 @@
+package kubernetes
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	// slowRequest is the longest that a request may take at an API server whose
+	// member survives.
+	slowRequest = time.Second
+	// slowBalancer is the longest that a request may take at an API server whose
+	// load balancer has to move it to another member.
+	slowBalancer = 5 * time.Second
+)
+
+// The systems that are compared.
+const (
+	stock = "stock"
+	dv    = "etcd-dv"
+)
+
+// A role says how an event affects an API server.
+type role string
+
+const (
+	survivor role = "its member survives"
+	balanced role = "HAProxy replaces its member"
+	direct   role = "all endpoints, no HAProxy"
+	// A stranded API server is stacked on the member that fails, and has no other.
+	stranded role = "its only member fails"
+	// restarted is the role of every API server during a rolling restart.
+	restarted role = "all"
+)
+
+// A tally summarizes what clients saw at the API servers of one role.
+type tally struct {
+	requests, failed int
+	slow             int // requests that took longer than slowRequest
+	slowest          time.Duration
+	firstError       error
+	// lostLeases counts controller managers that exited because they could not
+	// renew their leader lease.
+	lostLeases int
+	// unrecovered counts faults during which the API server never served normally.
+	unrecovered int
+}
+
+// record adds one request to t.
+func (t *tally) record(took time.Duration, err error) {
+	t.requests++
+	t.slowest = max(t.slowest, took)
+	if took > slowRequest {
+		t.slow++
+	}
+	if err != nil {
+		t.failed++
+		t.firstError = cmp.Or(t.firstError, err)
+	}
+}
+
+// check returns an error if t is worse than etcd-dv promises for the role.
+func (t *tally) check(r role) error {
+	if r == direct || r == stranded {
+		return nil // no peer transport can help these
+	}
+	var errs []error
+	if t.requests == 0 {
+		errs = append(errs, errors.New("no request was sent"))
+	}
+	if t.lostLeases > 0 {
+		errs = append(errs, fmt.Errorf("%d controller managers lost their lease", t.lostLeases))
+	}
+	if t.unrecovered > 0 {
+		errs = append(errs, fmt.Errorf("service did not recover during %d faults", t.unrecovered))
+	}
+	if r == survivor && t.failed > 0 {
+		errs = append(errs, fmt.Errorf("%d of %d requests failed, the first with: %w", t.failed, t.requests, t.firstError))
+	}
+	if limit, ok := map[role]time.Duration{survivor: slowRequest, balanced: slowBalancer}[r]; ok && t.slowest > limit {
+		errs = append(errs, fmt.Errorf("the slowest request took %v, more than %v", t.slowest, limit))
+	}
+	return errors.Join(errs...)
+}
+
+// A row identifies one line of a report.
+type row struct {
+	topology, event string
+	role            role
+}
+
+type cell struct {
+	row
+	system string
+}
+
+// A report holds a tally for each row and system. The zero value is empty.
+type report struct {
+	rows    []row // in order of first use
+	tallies map[cell]*tally
+}
+
+// tally returns the tally of a row and a system, and creates it if necessary.
+func (r *report) tally(w row, system string) *tally {
+	if !slices.Contains(r.rows, w) {
+		r.rows = append(r.rows, w)
+	}
+	if r.tallies == nil {
+		r.tallies = map[cell]*tally{}
+	}
+	c := cell{w, system}
+	r.tallies[c] = cmp.Or(r.tallies[c], new(tally))
+	return r.tallies[c]
+}
+
+// check returns every promise that system broke in a topology.
+func (r *report) check(topology, system string) error {
+	var errs []error
+	for _, w := range r.rows {
+		if t := r.tallies[cell{w, system}]; t != nil && w.topology == topology {
+			if err := t.check(w.role); err != nil {
+				errs = append(errs, fmt.Errorf("%s, %s, API server: %s: %w", system, w.event, w.role, err))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// String returns the report as a Markdown table. It omits stranded API servers,
+// whose figures only reflect how long the fault lasted.
+func (r *report) String() string {
+	var b strings.Builder
+	b.WriteString("| topology | event | API server | stock: failed | above 1 s | slowest | leases lost | etcd-dv: failed | above 1 s | slowest | leases lost |\n")
+	b.WriteString(strings.Repeat("| --- ", 11) + "|\n")
+	for _, w := range r.rows {
+		if w.role == stranded {
+			continue
+		}
+		fmt.Fprintf(&b, "| %s | %s | %s |", w.topology, w.event, w.role)
+		for _, system := range []string{stock, dv} {
+			if t := r.tallies[cell{w, system}]; t != nil {
+				fmt.Fprintf(&b, " %d of %d | %d | %.2f s | %d |", t.failed, t.requests, t.slow, t.slowest.Seconds(), t.lostLeases)
+			} else {
+				b.WriteString(strings.Repeat(" – |", 4))
+			}
+		}
+		b.WriteString("\n")
+	}
+	return b.String()
+}

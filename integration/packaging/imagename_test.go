@@ -1,0 +1,40 @@
+package packaging
+
+import (
+	"io/fs"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/version"
+)
+
+// kubeadm always calls the image etcd and parses its tag as the version of etcd.
+// The documentation and the examples must follow when that version changes.
+func TestImageIsNamedAsKubeadmExpects(t *testing.T) {
+	want := "etcd:" + version.Version + "-dv"
+	out, err := exec.CommandContext(t.Context(), "make", "-s", "-C", root, "image", "DOCKER=echo").CombinedOutput()
+	if err != nil || !strings.Contains(string(out), " localhost/raftdv/"+want+" ") {
+		t.Errorf("make image does not build %s: %v: %s", want, err, out)
+	}
+	images, seen := regexp.MustCompile(`(?:image: (?:\$\{\w+:-)?|docker (?:push|run --rm|build.* -t) )([\w./-]+:[\w.-]+)`), 0
+	err = filepath.WalkDir(root+"/docs", func(file string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		text, err := os.ReadFile(file)
+		for _, m := range images.FindAllStringSubmatch(string(text), -1) {
+			if seen++; path.Base(m[1]) != want {
+				t.Errorf("%s names the image %s, want a name that ends in /%s", file, m[1], want)
+			}
+		}
+		return err
+	})
+	if err != nil || seen == 0 {
+		t.Errorf("found %d image names: %v", seen, err)
+	}
+}
