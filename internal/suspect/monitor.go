@@ -33,7 +33,7 @@ const (
 	jitterRank   = 4
 	jitterCap    = 3
 
-	// returnFactor times Limits.Max is how long delays are ignored after a member was absent.
+	// returnFactor times Limits.Max is how long a member counts as returning after an absence.
 	returnFactor = 4
 )
 
@@ -97,18 +97,22 @@ type Monitor struct {
 // member was wrongly suspected for its silence. A beat of 0 means that the member has promised
 // nothing, as a stock member has not, so it cannot be late.
 //
-// A member that was silent for longer than Limits.Max was really absent. That silence, and the
-// stutter of connections that come back with it, count neither as delays nor as false suspicions.
+// A member that was silent for longer than Limits.Max was really absent, which is neither a delay
+// nor a false suspicion. Its connections stutter as they come back, so for a while its delays raise
+// the threshold no further than jitter can.
 func (m *Monitor) Alive(now, beat time.Duration, l Limits) (wrong bool) {
 	silence := now - m.Last
-	if m.Down || m.Heard && silence > l.Max {
-		m.returningUntil = now + returnFactor*l.Max
+	delay := silence - beat
+	switch {
+	case m.Down || m.Heard && silence > l.Max:
+		m.returningUntil, delay = now+returnFactor*l.Max, 0
+	case now < m.returningUntil:
+		delay = min(delay, (jitterCap*l.After-beat)/pauseFactor)
+	default:
+		wrong = m.Silent
 	}
-	var delay time.Duration
-	if now >= m.returningUntil {
-		if wrong = m.Silent; m.Heard && beat > 0 {
-			delay = silence - beat
-		}
+	if !m.Heard || beat == 0 {
+		delay = 0
 	}
 	m.observe(now, delay)
 	m.Heard, m.Down, m.Silent, m.Last = true, false, false, now

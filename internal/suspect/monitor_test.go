@@ -106,18 +106,19 @@ func TestMemberWithoutBeatIsNeverLate(t *testing.T) {
 	h.want(t, "once it beats", least, least)
 }
 
-func TestAbsenceAndReturnAreNotDelays(t *testing.T) {
+func TestAbsenceAndReturnKeepThresholdLow(t *testing.T) {
 	var h heard
 	h.steady(time.Second, beat)
 	if h.after(2 * time.Second) {
 		t.Error("an absence counts as a false suspicion")
 	}
+	h.want(t, "after an absence", least, least)
 	for range 5 {
 		if h.after(500 * ms) {
 			t.Error("a silence right after an absence counts as a false suspicion")
 		}
 	}
-	h.want(t, "after a return", least, least)
+	h.want(t, "after a stuttering return", 2*least, 3*least)
 	h.steady(returnFactor*limits.Max, beat)
 	if !h.after(500 * ms) {
 		t.Error("a much later silence does not count as a false suspicion")

@@ -36,8 +36,8 @@ func (a *Arbiter) unanswered() bool {
 }
 
 // noteUnanswered replies to a row of the leader that has flagUnanswered, and measures for how long
-// the flag has been set. Each row adds at most one beat, so time in which either member was stalled
-// does not count. It must be called before the row s replaces p.row.
+// the flag has been set. Each row adds at most replyBeats, so time in which either member was
+// stalled hardly counts. It must be called before the row s replaces p.row.
 func (a *Arbiter) noteUnanswered(p *peer, s *section) {
 	if !s.is(flagUnanswered) || s.claim != a.claim || s.claim.member != p.id {
 		p.deafFor = 0
@@ -45,17 +45,19 @@ func (a *Arbiter) noteUnanswered(p *peer, s *section) {
 	}
 	a.activeUntil = max(a.activeUntil, a.now+replyBeats*a.cfg.Beat)
 	if p.seen && p.row.is(flagUnanswered) {
-		p.deafFor += min(a.now-p.unansweredAt, p.beat(&a.cfg))
+		p.deafFor += min(a.now-p.unansweredAt, replyBeats*p.beat(&a.cfg))
 	}
 	p.unansweredAt = a.now
 }
 
 // deaf reports whether the leader p has failed to hear this member's replies.
 func (a *Arbiter) deaf(p *peer) bool {
-	waited := a.cfg.SuspectAfter // by the leader, before it set the flag
-	limit := max(p.SuspectAfter-waited, a.cfg.SuspectAfter+a.roundTrip())
-	return p.seen && p.row.claim == a.claim && p.deafFor > limit && a.waitedForLeader(a.now-p.deafFor-waited)
+	since, limit := a.deafSince(p), max(p.SuspectAfter, 2*a.cfg.SuspectAfter+a.roundTrip())
+	return p.seen && p.row.claim == a.claim && a.now > since+limit && a.waitedForLeader(since)
 }
+
+// deafSince returns when the leader p began to wait, which was SuspectAfter before it set the flag.
+func (a *Arbiter) deafSince(p *peer) time.Duration { return a.now - p.deafFor - a.cfg.SuspectAfter }
 
 // roundTrip returns the longest round trip that the timeouts in force allow for.
 func (a *Arbiter) roundTrip() time.Duration { return a.cfg.AttemptTimeout / tripsPerAttempt }

@@ -155,6 +155,9 @@ func (a *Arbiter) suspect() {
 			a.leaderLastHeard = a.claimSince
 			if p := a.peer(a.claim.member); p != nil && a.claim.kind == claimLead {
 				a.leaderLastHeard = p.Last
+				if reason == "deaf" {
+					a.leaderLastHeard = a.deafSince(p)
+				}
 			}
 			e.Took = a.now - a.leaderLastHeard
 			a.event(e)
