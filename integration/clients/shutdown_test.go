@@ -11,8 +11,10 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,6 +28,7 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/syncs"
 	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/raftdv"
 )
 
 // requestTimeout is how long etcd, with its default timers, waits for the calls on a listener when it
@@ -68,21 +71,13 @@ func (c *testCluster) awaitKeys(cli *clientv3.Client, prefix string, n int64) {
 	})
 }
 
-// pin returns a client that is connected to m alone. The function that it returns tells the client
-// about the other members, and leaves the streams that are open by then at m.
-func (c *testCluster) pin(m *cluster.Member) (cli *clientv3.Client, widen func()) {
-	cli = c.client(m)
-	return cli, func() { cli.SetEndpoints(c.Endpoints()...) }
-}
-
 func TestClientsResumeElsewhereWhenTheLeaderShutsDown(t *testing.T) {
 	for name, cfg := range map[string]cluster.Config{"plaintext": {}, "TLS": {TLS: true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := start(t, cfg)
 			leader, followers := c.roles()
-			cli, widen := c.pin(leader)
-			other := c.client(followers...)
+			cli, other := c.client(leader), c.client(followers...)
 
 			// The Kubernetes API server requires a leader for its watches.
 			events := cli.Watch(clientv3.WithRequireLeader(c.ctx), "k", clientv3.WithCreatedNotify())
@@ -111,7 +106,7 @@ func TestClientsResumeElsewhereWhenTheLeaderShutsDown(t *testing.T) {
 			acquired := make(chan [2]error, 1)
 			go func() { acquired <- acquire(cli, lease.ID) }()
 			c.awaitKeys(other, "queue/", 4)
-			widen()
+			cli.SetEndpoints(c.Endpoints()...) // The calls that are open stay at the leader.
 
 			c.terminate(leader, requestTimeout)()
 
@@ -135,7 +130,7 @@ func TestClientsResumeElsewhereWhenTheLeaderShutsDown(t *testing.T) {
 	}
 }
 
-func TestShutdownEndsStreamsOnEveryListener(t *testing.T) {
+func TestShutdownEndsStreamsAndSilentConnectionsOnEveryListener(t *testing.T) {
 	for _, name := range []string{"shared with HTTP", "separate from HTTP"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -155,11 +150,14 @@ func TestShutdownEndsStreamsOnEveryListener(t *testing.T) {
 				return cluster.Place{Socket: first}, nil
 			}})
 			m := c.Members()[0]
+			cli := c.client(m)
+
+			silent, err := net.Dial("unix", first)
+			c.check(err)
+			defer silent.Close()
 
 			var receivers []func() error
 			for _, socket := range []string{first, second} {
-				cli := c.client(m)
-				cli.SetEndpoints("unix://" + socket)
 				conn, err := cli.Dial("unix://" + socket)
 				c.check(err)
 				defer conn.Close()
@@ -233,9 +231,10 @@ func TestShutdownFinishesSlowRequests(t *testing.T) {
 			requests.Go(func() {
 				_, lockErr = v3lockpb.NewLockClient(cli.ActiveConnection()).Lock(c.ctx, &v3lockpb.LockRequest{Name: []byte("lock"), Lease: int64(lease.ID)})
 			})
-			c.await("both proposals", func(ctx context.Context) bool {
-				return strings.Contains(c.metrics(ctx, m), `grpc_server_started_total{grpc_method="Lock",grpc_service="v3lockpb.Lock",grpc_type="unary"} 1`+"\n") &&
-					strings.Contains(c.metrics(ctx, m), `grpc_server_started_total{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 25`+"\n")
+			c.await("both requests", func(ctx context.Context) bool {
+				metrics := c.metrics(ctx, m)
+				return strings.Contains(metrics, `grpc_server_started_total{grpc_method="Lock",grpc_service="v3lockpb.Lock",grpc_type="unary"} 1`+"\n") &&
+					strings.Contains(metrics, `grpc_server_started_total{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 25`+"\n")
 			})
 			exited := c.terminate(m, requestTimeout)
 			c.awaitRefusal(m)
@@ -305,6 +304,25 @@ func TestLeaderHandsOverBeforeItWaitsForClients(t *testing.T) {
 	exited()
 }
 
+// etcd hands over to the follower that has been connected for longest, which here is the one that hangs.
+func TestLeaderHandsOverToAMemberThatResponds(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{})
+	leader, followers := c.roles()
+	followers[1].Kill()
+	c.check(followers[1].Restart(c.ctx))
+	c.awaitFastElections()
+	c.check(followers[0].Pause())
+	defer followers[0].Kill()
+	c.await("the leader to suspect the follower", func(ctx context.Context) bool {
+		states, err := leader.States(ctx)
+		return err == nil && (len(states) == 0 || slices.ContainsFunc(states[0].Peers, func(p raftdv.PeerState) bool {
+			return p.Suspected && slices.Contains(p.URLs, followers[0].PeerURL)
+		}))
+	})
+	c.terminate(leader, requestTimeout)()
+}
+
 // Neither follower can sync a vote, so the transfer fails after the request timeout, as in stock etcd.
 func TestLeaderWaitsOnlyOnceForASuccessorThatHangs(t *testing.T) {
 	needs.All(t, needs.Kernel(5, 8))
@@ -320,4 +338,47 @@ func TestLeaderWaitsOnlyOnceForASuccessorThatHangs(t *testing.T) {
 	}
 	<-c.client(leader).Watch(c.ctx, "k", clientv3.WithCreatedNotify())
 	c.terminate(leader, 2*requestTimeout)()
+}
+
+// The clients know all members, and each member has a watch. Whoever leads is restarted.
+func TestRestartsOfLeadersFailNoRequest(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Config{TLS: true})
+	cli := c.client()
+	for _, m := range c.Members() {
+		<-c.client(m).Watch(c.ctx, "k", clientv3.WithCreatedNotify())
+	}
+	running, stop := context.WithCancel(c.ctx)
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer stop()
+	var writes atomic.Int64
+	for i := range 4 {
+		clients.Go(func() {
+			for running.Err() == nil {
+				ctx, cancel := context.WithTimeout(c.ctx, 2*requestTimeout)
+				op := clientv3.OpGet("k")
+				if i > 0 {
+					op = clientv3.OpPut("k", "v")
+					writes.Add(1)
+				}
+				if _, err := cli.Do(ctx, op); err != nil {
+					t.Errorf("client %d: %v", i, err)
+				}
+				cancel()
+			}
+		})
+	}
+	for range size {
+		leader, _ := c.roles()
+		c.terminate(leader, requestTimeout)()
+		c.check(leader.Restart(c.ctx))
+	}
+	stop()
+	clients.Wait()
+	resp, err := cli.Get(c.ctx, "k")
+	c.check(err)
+	if got := resp.Kvs[0].Version; got != writes.Load() {
+		t.Errorf("%d writes were sent, and %d applied", writes.Load(), got)
+	}
 }

@@ -177,7 +177,7 @@ var hooks = []hook{
 	},
 	{
 		name:    "peer-requests",
-		purpose: "Requests to other members take the route of raft's messages, and a request for the leader ends when the leader changes.",
+		purpose: "Requests to other members take the route of raft's messages, and end when the server stops. A request for the leader also ends when the leader changes.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "NewServer",
 		edit: insertAfter{call: "tr.Start", stmt: "srv.peerRt = dvplug.PeerRoundTripper(srv, tr, srv.peerRt)"},
@@ -244,6 +244,20 @@ var hooks = []hook{
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "EtcdServer.Stop",
 		edit: redirect{call: "s.TryTransferLeadershipOnShutdown", to: "s.DVHandOver"},
+	},
+	{
+		name:    "shutdown-successor",
+		purpose: "A leader that shuts down prefers a successor that it does not suspect.",
+		flag:    modeOff,
+		pkg:     "etcdserver", in: "EtcdServer.TryTransferLeadershipOnShutdown",
+		edit: redirect{call: "longestConnected", to: "dvSuccessor"},
+	},
+	{
+		name:    "shutdown-silent",
+		purpose: "A client that has connected and sent nothing does not keep a member from exiting.",
+		flag:    modeOff,
+		pkg:     "embed", in: "serveCtx.serve",
+		edit: insertBefore{call: "cmux.New", stmt: "sctx.l = dvplug.CloseSilent(sctx.l)"},
 	},
 	{
 		name:    "shutdown-peers",

@@ -26,6 +26,8 @@ type Forwarder interface {
 	Leader() types.ID
 	// LeaderChanged returns a channel that is closed when the server learns of a new leader.
 	LeaderChanged() <-chan struct{}
+	// StoppingNotify returns a channel that is closed when the server begins to stop.
+	StoppingNotify() <-chan struct{}
 }
 
 // requestTransport is the part of a raftdv.Transport that carries HTTP requests.
@@ -39,10 +41,10 @@ var _ requestTransport = (*raftdv.Transport)(nil)
 // PeerRoundTripper returns the round tripper that the patched server uses in place of direct for
 // its requests to other members. They take the route of raft's messages, and a request that is
 // meant for the leader fails as soon as the leader changes, so that the server retries it at the
-// new one. tr is what New has returned.
+// new one. Every request fails when the server stops. tr is what New has returned.
 func PeerRoundTripper(s Forwarder, tr any, direct http.RoundTripper) http.RoundTripper {
 	if t, ok := tr.(requestTransport); ok {
-		return leaderRoundTripper{s, t.RoundTripper(direct)}
+		return leaderRoundTripper{s, stoppingRoundTripper{s, t.RoundTripper(direct)}}
 	}
 	return direct
 }
@@ -78,7 +80,24 @@ func (l leaderRoundTripper) RoundTrip(req *http.Request) (*http.Response, error)
 		}
 		return nil, servererrors.ErrLeaderChanged
 	}
-	resp, err := l.next.RoundTrip(req.WithContext(ctx))
+	return roundTripWith(ctx, cancel, l.next, req)
+}
+
+// A stoppingRoundTripper ends its requests when the server stops. etcd would wait for them to time
+// out before it exits, and a leader asks every member for its version, also one that hangs.
+type stoppingRoundTripper struct {
+	server Forwarder
+	next   http.RoundTripper
+}
+
+func (s stoppingRoundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
+	ctx, cancel := untilClosed(req.Context(), s.server.StoppingNotify(), servererrors.ErrStopped)
+	return roundTripWith(ctx, cancel, s.next, req)
+}
+
+// roundTripWith sends req with the context ctx, and calls cancel when the request is over.
+func roundTripWith(ctx context.Context, cancel func(), rt http.RoundTripper, req *http.Request) (*http.Response, error) {
+	resp, err := rt.RoundTrip(req.WithContext(ctx))
 	if err != nil {
 		cancel()
 		return nil, err
@@ -101,12 +120,16 @@ func (c cancelOnClose) Close() error {
 // untilLeaderChanges returns a context that ends with the cause ErrLeaderChanged when s learns of
 // a new leader.
 func untilLeaderChanges(parent context.Context, s Forwarder) (context.Context, func()) {
+	return untilClosed(parent, s.LeaderChanged(), servererrors.ErrLeaderChanged)
+}
+
+// untilClosed returns a context that ends with the given cause when done is closed.
+func untilClosed(parent context.Context, done <-chan struct{}, cause error) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
-	changed := s.LeaderChanged()
 	go func() {
 		select {
-		case <-changed:
-			cancel(servererrors.ErrLeaderChanged)
+		case <-done:
+			cancel(cause)
 		case <-ctx.Done():
 		}
 	}()

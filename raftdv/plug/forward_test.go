@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -24,16 +25,18 @@ type forwarder struct {
 	promoted bool // member 3 has become a voter
 	leader   atomic.Uint64
 	changed  *notify.Notifier
+	stopping chan struct{}
 }
 
 func newForwarder() *forwarder {
-	f := &forwarder{changed: notify.NewNotifier()}
+	f := &forwarder{changed: notify.NewNotifier(), stopping: make(chan struct{})}
 	f.leader.Store(1)
 	return f
 }
 
-func (f *forwarder) Leader() types.ID               { return types.ID(f.leader.Load()) }
-func (f *forwarder) LeaderChanged() <-chan struct{} { return f.changed.Receive() }
+func (f *forwarder) Leader() types.ID                { return types.ID(f.leader.Load()) }
+func (f *forwarder) LeaderChanged() <-chan struct{}  { return f.changed.Receive() }
+func (f *forwarder) StoppingNotify() <-chan struct{} { return f.stopping }
 
 func (f *forwarder) Cluster() api.Cluster {
 	var members []*membership.Member
@@ -60,6 +63,17 @@ func (p hungPeer) RoundTrip(req *http.Request) (*http.Response, error) {
 	case <-req.Context().Done():
 		return nil, context.Cause(req.Context())
 	}
+}
+
+func TestStoppingServerDoesNotWaitForAPeerThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newForwarder()
+		time.AfterFunc(time.Second, func() { close(s.stopping) })
+		client := http.Client{Transport: stoppingRoundTripper{s, hungPeer{}}, Timeout: time.Minute}
+		if _, err := client.Get("http://m2:2380/version"); !errors.Is(err, servererrors.ErrStopped) {
+			t.Errorf("got %v, want %v", err, servererrors.ErrStopped)
+		}
+	})
 }
 
 func TestLeaderChangeEndsOnlyRequestsForTheLeader(t *testing.T) {

@@ -3,6 +3,9 @@ package etcdserver
 import (
 	"sync/atomic"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+
 	dvplug "github.com/raftdv/dv/raftdv/plug"
 )
 
@@ -25,4 +28,12 @@ func (s *EtcdServer) DVHandOver() error {
 	err := s.TryTransferLeadershipOnShutdown()
 	s.dvShutdown.handOverFailed.Store(err != nil)
 	return err
+}
+
+// dvSuccessor chooses the member to hand over to. It falls back to etcd's choice if all are suspected.
+func dvSuccessor(tr rafthttp.Transporter, voters []types.ID) (types.ID, bool) {
+	if id, ok := longestConnected(tr, dvplug.Successors(tr, voters)); ok {
+		return id, true
+	}
+	return longestConnected(tr, voters)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -16,10 +17,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 
+	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
@@ -229,4 +232,61 @@ func keyOf(keys []*mvccpb.KeyValue, req lockRequest) *mvccpb.KeyValue {
 		return keys[i]
 	}
 	return nil
+}
+
+// Successors returns those of the voters that a leader should prefer when it hands over, which are
+// the ones that it does not suspect. A transfer to a member that hangs blocks all writes for an
+// election timeout. tr is what New has returned.
+func Successors(tr any, voters []types.ID) []types.ID {
+	t, ok := tr.(interface{ State() raftdv.State })
+	if !ok {
+		return voters
+	}
+	peers := t.State().Peers
+	return slices.DeleteFunc(slices.Clone(voters), func(id types.ID) bool {
+		return slices.ContainsFunc(peers, func(p raftdv.PeerState) bool { return p.Suspected && p.Member == id.String() })
+	})
+}
+
+// CloseSilent returns a listener whose Close also closes the connections that have sent nothing yet.
+// etcd reads from a new connection to tell gRPC from HTTP/1, and gRPC reads its handshake. A shutdown
+// waits for those reads regardless of the request timeout.
+func CloseSilent(l net.Listener) net.Listener {
+	closed, cancel := context.WithCancel(context.Background())
+	return silentListener{l, closed, cancel}
+}
+
+type silentListener struct {
+	net.Listener
+	closed context.Context
+	cancel context.CancelFunc
+}
+
+func (l silentListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &silentConn{Conn: c, keep: context.AfterFunc(l.closed, func() { c.Close() })}, nil
+}
+
+func (l silentListener) Close() error {
+	defer l.cancel()
+	return l.Listener.Close()
+}
+
+// A silentConn is closed with its listener until its first Read returns, or until it is closed.
+type silentConn struct {
+	net.Conn
+	keep func() bool
+}
+
+func (c *silentConn) Read(p []byte) (int, error) {
+	defer c.keep()
+	return c.Conn.Read(p)
+}
+
+func (c *silentConn) Close() error {
+	c.keep()
+	return c.Conn.Close()
 }
