@@ -78,7 +78,7 @@ func newBenchFailoverCmd() *cobra.Command {
 	cfg := failover.DefaultConfig()
 	cmd := &cobra.Command{
 		Use:   "failover",
-		Short: "Measure the time from a leader's fault to the first acknowledged write",
+		Short: "Measure what clients see when the leader fails",
 		Long: `Failover starts a cluster of stock etcd and one of etcd-dv, with default timers,
 breaks the leader of each in turn, and measures the time from the fault to the
 first write that is acknowledged in a later term. Writes go to the members that are
@@ -86,12 +86,17 @@ left, which are asked every 2 ms. The leader is mended, and all must have agreed
 two seconds before the next trial. Every acknowledged write is read back from all
 members in the end; if one is lost the exit code is 1.
 
+That time says nothing about requests that were in flight. So each surviving member also
+has two sequential clients, which send one request at a time: one writes, and the other
+reads linearizably. The columns failed, slowest_p50_ms and slowest_max_ms say how many of
+their requests failed, and how long the slowest request of a trial took.
+
 Faults: kill (kill -9), stop (SIGSTOP), cut (its network: members run in network
 namespaces, clients reach them over unix sockets) and stall (its disk: each member
 has a file system of its own, the leader's is frozen). Cut and stall need root and are
 skipped without it, which is said. With --rtt=100ms members are as far apart, for kill
 and stop.`,
-		Example: `  raftdv bench failover                             # 30 trials of all: about 45 minutes
+		Example: `  raftdv bench failover                             # 30 trials of all: over an hour
   raftdv bench failover --fault=kill --members=3 --writers=1,16 --csv=trials.csv
   raftdv bench failover --fault=kill --rtt=100ms    # members on two continents
   raftdv bench failover --fault=stop --dv-flags="--dv-fabrics=stream" --svg=plots`,
@@ -102,6 +107,7 @@ and stop.`,
 	f.IntSliceVar(&cfg.Writers, "writers", cfg.Writers, "numbers of writers beside the measurement")
 	f.IntVar(&cfg.Trials, "trials", cfg.Trials, "faults of each system")
 	f.DurationVar(&cfg.Bound, "bound", cfg.Bound, "a trial without a write for so long is over and has failed")
+	f.DurationVar(&cfg.Deadline, "deadline", cfg.Deadline, "deadline of the sequential clients' requests")
 	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT, "how far apart members are: a round trip; for kill and stop, needs root (default: loopback)")
 	f.BoolVar(&cfg.Together, "together", false, "both clusters run at the same time and are struck one right after the other, to see a few percent; for kill and stop")
 	return clusterBench(cmd, &cfg.Programs, orBeside(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {

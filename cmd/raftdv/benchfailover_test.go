@@ -23,6 +23,7 @@ func TestBenchFailoverSaysWhatIsWrong(t *testing.T) {
 		"too far":    {[]string{"--fault=kill", "--rtt=1h", "--stock=/bin/sh", "--dv=/bin/sh"}, "use up to 1s"},
 		"fault":      {[]string{"--fault=flood", "--stock=/bin/sh", "--dv=/bin/sh"}, `fault "flood" is unknown`},
 		"members":    {[]string{"--members=2", "--stock=/bin/sh", "--dv=/bin/sh"}, "2 members cannot lose one"},
+		"deadline":   {[]string{"--deadline=0", "--stock=/bin/sh", "--dv=/bin/sh"}, "the deadline 0s has to be positive"},
 		"csv folder": {[]string{"--csv=/dev/null/x", "--stock=/bin/sh", "--dv=/bin/sh"}, "--csv"},
 		"no dv":      {nil, "make build"},
 	} {
@@ -48,13 +49,13 @@ func TestBenchFailover(t *testing.T) {
 	}
 	dir := t.TempDir()
 	lines := filepath.Join(dir, "trials.csv")
-	out, progress, err := runBench(t, "failover", "--fault=kill", "--members=3", "--trials=1", "--stock="+paths[0], "--dv="+paths[1],
+	out, progress, err := runBench(t, "failover", "--fault=kill", "--members=3", "--trials=1", "--deadline=2s", "--stock="+paths[0], "--dv="+paths[1],
 		"--dv-flags=--dv-fabrics=stream", "--csv="+lines, "--svg="+dir, "--json")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var r measure.Result
-	if err := json.Unmarshal([]byte(out), &r); err != nil || r.Fabrics != "stream" || r.Pairs != 1 || r.Ours["p50_ms"] <= 0 {
+	if err := json.Unmarshal([]byte(out), &r); err != nil || r.Fabrics != "stream" || r.Pairs != 1 || r.Ours["p50_ms"] <= 0 || r.Base["requests"] == 0 {
 		t.Errorf("%v: %s", err, out)
 	}
 	f, err := os.Open(lines)

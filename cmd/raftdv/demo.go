@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/demo"
+	"github.com/raftdv/dv/integration/failover"
 )
 
 const demoHelp = `Demo starts a cluster of etcd-dv on loopback in a temporary folder, writes to
@@ -17,7 +18,8 @@ it, kills the leader with SIGKILL, measures how long writes are refused, starts
 the member again and reads back every put that was acknowledged. It fails if
 one is missing. At a terminal the cluster then stays up until Ctrl-C. Nothing
 is left behind. If stock etcd is at hand, its leader is killed in the same way,
-to compare.
+to compare. For each, it reports the time to the next write, and the failed and the
+slowest requests of clients that send one request at a time.
 
 It prints the address of a dashboard. At a terminal it waits up to 20 s for that
 page to be opened before it kills, and in the end Enter kills the leader again.
@@ -55,7 +57,7 @@ func newDemoCmd() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return demo.Beside(cmd.Context(), cfg.Stock, self, cfg.Members, cmd.OutOrStdout())
+				return demo.Beside(cmd.Context(), cfg.Stock, self, cfg.Members, cfg.Deadline, cmd.OutOrStdout())
 			}
 			if links {
 				return demo.Links(cmd.Context(), demo.LinksConfig{Binary: cfg.Binary, Stock: cfg.Stock, Args: cfg.Args, Duration: cfg.Load}, cmd.OutOrStdout())
@@ -75,6 +77,7 @@ func newDemoCmd() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&cfg.Binary, "binary", "", "etcd-dv or etcd to run (default: the etcd-dv beside this program)")
+	f.DurationVar(&cfg.Deadline, "deadline", failover.DefaultDeadline, "deadline of the requests of the sequential clients that run while the leader is killed")
 	f.StringVar(&cfg.Stock, "stock", "", "stock etcd to compare with, empty for none (default: the etcd beside this program, if there is one)")
 	f.IntVar(&cfg.Members, "members", 3, "number of members")
 	f.BoolVar(&cfg.TLS, "tls", false, "mutual TLS between peers and towards clients")

@@ -31,7 +31,7 @@ func runDemo(t *testing.T, seen func(cmd *exec.Cmd, line string), args ...string
 		paths = append(paths, path)
 	}
 	tmp := t.TempDir()
-	cmd := exec.CommandContext(t.Context(), paths[0], append([]string{"demo", "--load=1s"}, args...)...)
+	cmd := exec.CommandContext(t.Context(), paths[0], append([]string{"demo", "--load=1s", "--deadline=2s"}, args...)...)
 	cmd.Env = append(os.Environ(), "TMPDIR="+tmp)
 	r, w, err := os.Pipe()
 	if err != nil {

@@ -46,7 +46,7 @@ var sizes = []size{
 	{of: "make etcdctl", long: true},
 	{of: "make etcdutl", long: true},
 	{of: "make demo DEMO=--beside", long: true},
-	{of: "make demo", add: "DEMO+=--load=1s"},
+	{of: "make demo", add: "DEMO+=--load=1s DEMO+=--deadline=2s"},
 	{of: "make demo-links", add: "DEMO+=--load=2s", root: true},
 	{of: "make bench", add: "BENCH=--members=2 BENCH+=--pairs=1 BENCH+=--duration=100ms BENCH+=--scheme=http"},
 	{of: "make bench-raft", add: "BENCH=--members=3 BENCH+=--pairs=1 BENCH+=--duration=500ms BENCH+=--in-flight=1"},
@@ -123,8 +123,8 @@ var sizes = []size{
 	{of: "raftdv bench failover --beside", add: "--fault=kill --trials=1", long: true},
 	{of: "raftdv bench quiet", add: "--duration=2s", root: true},
 	{of: "raftdv bench attack", add: "--duration=2s --trials=1", long: true},
-	{of: "raftdv bench failover --svg=plots", add: "--members=3 --trials=1", root: true}, // all faults
-	{of: "raftdv bench failover", add: "--members=3 --trials=1 --fault?=kill", root: true},
+	{of: "raftdv bench failover --svg=plots", add: "--members=3 --trials=1 --deadline=2s", root: true}, // all faults
+	{of: "raftdv bench failover", add: "--members=3 --trials=1 --deadline=2s --fault?=kill", root: true},
 	{of: "raftdv bench partition", add: "--scenario?=followers --trials=1 --duration=2s", root: true},
 	{of: "raftdv bench links", add: "--links=rate-10 --pairs=1 --duration=5s", root: true},
 	{of: "raftdv bench join", add: "--trials=1 --size=4 --writers=1", long: true},

@@ -34,6 +34,9 @@ type Config struct {
 	// Load is how long to write before and after the loss of the leader.
 	// Default 3s.
 	Load time.Duration
+	// Deadline is that of the requests of the sequential clients that run while the leader is
+	// killed. Default 10s.
+	Deadline time.Duration
 	// Args are given to every member.
 	Args []string
 	// Stock is the stock etcd whose leader is killed in the same way, to
@@ -58,6 +61,9 @@ func (c Config) withDefaults() Config {
 	if c.Load == 0 {
 		c.Load = defaultLoad
 	}
+	if c.Deadline == 0 {
+		c.Deadline = failover.DefaultDeadline
+	}
 	if c.Listen == "" {
 		c.Listen = "127.0.0.1:0"
 	}
@@ -80,6 +86,9 @@ func (c Config) Validate() error {
 	if c.Load < 0 {
 		errs = append(errs, fmt.Errorf("load of %v: use a positive duration", c.Load))
 	}
+	if c.Deadline < 0 {
+		errs = append(errs, fmt.Errorf("deadline of %v: use a positive duration", c.Deadline))
+	}
 	return errors.Join(errs...)
 }
 
@@ -93,10 +102,9 @@ type run struct {
 	pulse   sync.WaitGroup
 	enter   chan struct{} // nil without Config.Keys
 
-	leader   *cluster.Member // the one that is killed
-	recovery time.Duration
+	recovery failover.Recovery
 	election *raftdv.LastElection // that followed, as the new leader tells it; nil if it tells nothing
-	stock    time.Duration        // recovery of stock etcd; 0: not measured
+	stock    *failover.Recovery   // of stock etcd; nil if it was not measured
 	rate     float64              // acknowledged puts per second before that
 }
 
@@ -188,7 +196,7 @@ func (r *run) verifyAt(ctx context.Context, members ...*cluster.Member) error {
 }
 
 func (r *run) killLeader(ctx context.Context) (err error) {
-	r.leader, r.recovery, err = failover.KillLeader(ctx, r.cluster, r.acked, func(m *cluster.Member) {
+	r.recovery, err = failover.KillLeader(ctx, r.cluster, r.acked, r.cfg.Deadline, func(m *cluster.Member) {
 		r.out.step("kill -9 of the leader %s (pid %d)", m.Name, m.Pid())
 	})
 	if err != nil {
@@ -198,7 +206,8 @@ func (r *run) killLeader(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	r.out.detail("first put acknowledged %v after the kill; %s leads", r.recovery.Round(time.Millisecond), next.Name)
+	r.out.detail("first put acknowledged %v after the kill; %s leads", r.recovery.FirstWrite.Round(time.Millisecond), next.Name)
+	r.out.detail("sequential clients of the other members: %v", r.recovery.Requests)
 	if r.election = lastElection(ctx, next); r.election != nil {
 		r.out.detail("the election: %s", describe(r.election))
 	}
@@ -222,29 +231,31 @@ func (r *run) compare(ctx context.Context) error {
 	if err := errors.Join(failover.Write(loadCtx, c, writers, ledger.New(failover.Prefix)), context.Cause(ctx)); err != nil {
 		return err
 	}
-	leader, took, err := failover.KillLeader(ctx, c, ledger.New(failover.Prefix), func(m *cluster.Member) {
+	stock, err := failover.KillLeader(ctx, c, ledger.New(failover.Prefix), r.cfg.Deadline, func(m *cluster.Member) {
 		r.out.detail("kill -9 of the leader %s (pid %d)", m.Name, m.Pid())
 	})
 	if err != nil {
 		return err
 	}
-	r.stock = took
-	r.out.detail("first put acknowledged %v after the kill of %s", took.Round(time.Millisecond), leader.Name)
+	r.stock = &stock
+	r.out.detail("first put acknowledged %v after the kill of %s", stock.FirstWrite.Round(time.Millisecond), stock.Killed.Name)
+	r.out.detail("sequential clients of the other members: %v", stock.Requests)
 	return nil
 }
 
 func (r *run) restart(ctx context.Context) error {
-	r.out.step("starting %s again, under load", r.leader.Name)
+	killed := r.recovery.Killed
+	r.out.step("starting %s again, under load", killed.Name)
 	before := r.acked.Writes()
 	loadCtx, stop := context.WithCancel(ctx)
 	written := make(chan error, 1)
 	go func() { written <- failover.Write(loadCtx, r.cluster, writers, r.acked) }()
-	err := r.leader.Restart(ctx)
+	err := killed.Restart(ctx)
 	stop()
 	if err := errors.Join(err, <-written); err != nil {
 		return err
 	}
-	r.out.detail("%s is back (pid %d); %d puts acknowledged meanwhile", r.leader.Name, r.leader.Pid(), r.acked.Writes()-before)
+	r.out.detail("%s is back (pid %d); %d puts acknowledged meanwhile", killed.Name, killed.Pid(), r.acked.Writes()-before)
 	return nil
 }
 

@@ -45,13 +45,13 @@ func TestRun(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder
 			cfg := tc.cfg
-			cfg.Binary, cfg.Load = etcdDV(t), time.Second
+			cfg.Binary, cfg.Load, cfg.Deadline = etcdDV(t), time.Second, 2*time.Second
 			if err := Run(t.Context(), cfg, &out); err != nil {
 				t.Fatalf("%v\n%s", err, out.String())
 			}
 			for _, want := range append([]string{
 				"starting 3 members", "watch it at http://127.0.0.1:", "puts acknowledged", "kill -9 of the leader",
-				"first put acknowledged", "is back", "none lost", "stopping all members",
+				"first put acknowledged", "requests failed, the slowest took", "  sequential clients  ", "is back", "none lost", "stopping all members",
 			}, tc.routes...) {
 				if !strings.Contains(out.String(), want) {
 					t.Errorf("no %q in:\n%s", want, out.String())
@@ -109,8 +109,8 @@ func TestValidate(t *testing.T) {
 	if err := (Config{}).Validate(); err != nil {
 		t.Error(err)
 	}
-	err := Config{Members: 2, Load: -1}.Validate()
-	for _, want := range []string{"2 members cannot lose one", "positive duration"} {
+	err := Config{Members: 2, Load: -1, Deadline: -1}.Validate()
+	for _, want := range []string{"2 members cannot lose one", "load of -1ns", "deadline of -1ns"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("no %q in: %v", want, err)
 		}

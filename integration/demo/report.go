@@ -40,9 +40,13 @@ func (r *run) summary(ctx context.Context) {
 	r.out.say("\nSummary")
 	r.out.say("  acknowledged puts   %d, none lost", r.acked.Writes())
 	r.out.say("  put/s               %.0f (%d writers)", r.rate, writers)
-	r.out.say("  recovery            %v from kill -9 of the leader to the next acknowledged put", r.recovery.Round(time.Millisecond))
-	if r.stock > 0 {
-		r.out.say("  stock etcd          %v for the same: %.0f times as long", r.stock.Round(time.Millisecond), float64(r.stock)/float64(r.recovery))
+	r.out.say("  recovery            %v from kill -9 of the leader to the next acknowledged put", r.recovery.FirstWrite.Round(time.Millisecond))
+	if r.stock != nil {
+		r.out.say("  stock etcd          %v for the same: %.0f times as long", r.stock.FirstWrite.Round(time.Millisecond), float64(r.stock.FirstWrite)/float64(r.recovery.FirstWrite))
+	}
+	r.out.say("  sequential clients  %v", r.recovery.Requests)
+	if r.stock != nil {
+		r.out.say("  stock etcd          %v", r.stock.Requests)
 	}
 	if r.election != nil {
 		r.out.say("  election            %s", describe(r.election))

@@ -1,6 +1,7 @@
 // Package failover measures with real processes how long a cluster of stock
 // etcd and one of etcd-dv take from a fault of their leader to the first
-// acknowledged write (Run), whether they change leaders without a fault
+// acknowledged write and what sequential clients see meanwhile (Run), whether
+// they change leaders without a fault
 // (RunQuiet), what they write while links are cut (RunPartitions) and on bad ones
 // (RunLinks), how much longer followers take than leaders (RunLatency), and what is
 // left of their writes while a modified member campaigns for ever (RunAttack).

@@ -36,9 +36,11 @@ func TestFloor(t *testing.T) {
 	}
 	defer s.close()
 	l.system = s
+	cfg := DefaultConfig()
+	cfg.Deadline = shortDeadline
 	for range 3 {
 		before := s.view
-		all, err := trial(t.Context(), []*system{s}, 1, warmUp, DefaultConfig().Bound)
+		all, err := trial(t.Context(), cfg, []*system{s}, 1, warmUp)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -25,10 +25,10 @@ const (
 
 // goals bound what etcd-dv takes after a fault, with one writer.
 var goals = map[any]measure.Numbers{
-	Kill:  {"p50_ms": 15, "p99_ms": 50, "not_within": 0},
-	Stop:  {"p50_ms": 60, "p99_ms": 120, "not_within": 0},
-	Cut:   {"p50_ms": 60, "p99_ms": 120, "not_within": 0},
-	Stall: {"max_ms": 1.2 * electionMs, "not_within": 0},
+	Kill:  {"p50_ms": 15, "p99_ms": 50, "not_within": 0, "failed": 0},
+	Stop:  {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
+	Cut:   {"p50_ms": 60, "p99_ms": 120, "not_within": 0, "failed": 0},
+	Stall: {"max_ms": 1.2 * electionMs, "not_within": 0, "failed": 0},
 }
 
 // besideGoals bound what stock etcd with observers takes after a fault, as a share of what it takes without.

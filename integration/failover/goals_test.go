@@ -38,6 +38,7 @@ func TestGoals(t *testing.T) {
 		"stall":            {after(Stall, 1, n{"p50_ms": 900, "p99_ms": 1100, "max_ms": 1199}), ""},
 		"stall late":       {after(Stall, 1, n{"max_ms": 1201}), "max_ms is 1201"},
 		"never":            {after(Stall, 1, n{"not_within": 1}), "not_within is 1"},
+		"failed request":   {after(Cut, 1, n{"p50_ms": 50, "failed": 1}), "failed is 1, want at most 0"},
 		"no goal":          {after(Kill, 16, n{"p50_ms": 1000}), ""},
 		"not measured":     {measure.Result{Bench: "failover", Skipped: "root"}, "was not measured: root"},
 		"quiet":            {quiet(0, 0, 5), ""},

@@ -28,15 +28,25 @@ func Write(ctx context.Context, c *cluster.Cluster, n int, l *ledger.Ledger) err
 	return nil
 }
 
-// KillLeader kills the leader of a cluster, after it has called before with it, and returns
-// how long after that a write in a later term was acknowledged.
-func KillLeader(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, before func(*cluster.Member)) (leader *cluster.Member, took time.Duration, err error) {
-	if leader, err = c.Leader(ctx); err != nil {
-		return nil, 0, err
+// A Recovery is what clients of the surviving members saw when the leader was killed.
+type Recovery struct {
+	Killed *cluster.Member
+	// FirstWrite is the time from the kill until a write that began after it was acknowledged.
+	FirstWrite time.Duration
+	// Requests are those of sequential clients that were running at the time.
+	Requests Requests
+}
+
+// KillLeader kills the leader of a cluster, after it has called before with it. deadline is that of
+// the sequential clients' requests.
+func KillLeader(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, deadline time.Duration, before func(*cluster.Member)) (r Recovery, err error) {
+	leader, err := c.Leader(ctx)
+	if err != nil {
+		return r, err
 	}
 	st, err := leader.Status(ctx)
 	if err != nil {
-		return nil, 0, err
+		return r, err
 	}
 	var rest []clientv3.KV
 	for _, m := range c.Members() {
@@ -45,11 +55,12 @@ func KillLeader(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, befor
 		}
 		cli, err := m.Client()
 		if err != nil {
-			return nil, 0, err
+			return r, err
 		}
 		defer cli.Close()
 		rest = append(rest, cli)
 	}
+	clients := startSequential(ctx, rest, deadline, l)
 	before(leader)
 	probing, done := context.WithCancel(ctx)
 	defer done()
@@ -63,9 +74,11 @@ func KillLeader(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, befor
 	await(ctx, f.found, maxRecovery)
 	done()
 	<-probes
+	pause(ctx, afterwards)
 	took, ok := f.took()
+	r = Recovery{Killed: leader, FirstWrite: took, Requests: clients.finish()}
 	if !ok {
-		return leader, 0, errors.Join(fmt.Errorf("no write was acknowledged after the leader's end, within %v at most", maxRecovery), context.Cause(ctx))
+		return r, errors.Join(fmt.Errorf("no write was acknowledged after the leader's end, within %v at most", maxRecovery), context.Cause(ctx))
 	}
-	return leader, took, nil
+	return r, context.Cause(ctx)
 }

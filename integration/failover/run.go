@@ -32,7 +32,7 @@ const (
 	// startTime and trialTime are for the estimate: starting the clusters of a
 	// block, and a trial, of both systems.
 	startTime = 15 * time.Second
-	trialTime = 10 * time.Second
+	trialTime = 15 * time.Second
 	// warmUp is how long the writers write before the fault, and up to phase more,
 	// so that it comes at any time between two heartbeats.
 	warmUp = 300 * time.Millisecond
@@ -60,6 +60,8 @@ type Config struct {
 	Trials int
 	// Bound ends a trial without an acknowledged write.
 	Bound time.Duration
+	// Deadline is that of the sequential clients' requests. A fault lasts until these have ended.
+	Deadline time.Duration
 	// RTT is how far apart members are, for Kill and Stop: a round trip, up to 1s. Needs
 	// root. 0: they are on loopback.
 	RTT time.Duration
@@ -71,7 +73,7 @@ type Config struct {
 
 // DefaultConfig has usual values.
 func DefaultConfig() Config {
-	return Config{Faults: Faults(), Members: []int{3, 5}, Writers: []int{1}, Trials: 30, Bound: 15 * time.Second}
+	return Config{Faults: Faults(), Members: []int{3, 5}, Writers: []int{1}, Trials: 30, Bound: 15 * time.Second, Deadline: DefaultDeadline}
 }
 
 // Validate returns all faults at once.
@@ -88,6 +90,7 @@ func (c Config) Validate() error {
 	}
 	errs.trials(c.Trials)
 	errs.add(c.Bound <= 0, "the bound %v has to be positive", c.Bound)
+	errs.add(c.Deadline <= 0, "the deadline %v has to be positive", c.Deadline)
 	errs.add(c.RTT < 0 || c.RTT > maxRTT, "members %v apart: use up to %v", c.RTT, maxRTT)
 	ownLab := slices.Contains(c.Faults, Cut) || slices.Contains(c.Faults, Stall)
 	errs.add(c.RTT > 0 && ownLab, "members that are apart can be struck by %s and %s only", Kill, Stop)
@@ -128,7 +131,8 @@ func (c Config) Estimate() time.Duration {
 
 // Metrics are the numbers of Run. Times are from the fault to the first acknowledged write; a
 // trial without one counts with the bound. Terms are those used until then, changes those of
-// leader until all had settled with the old leader back.
+// leader until all had settled with the old leader back. The slowest request, the failed requests and
+// their total are those of the sequential clients.
 var Metrics = []measure.Metric{
 	{Name: "min_ms", Of: "ms", Stat: "min"},
 	{Name: "p50_ms", Of: "ms", Title: "Time from the fault to the first acknowledged write", Less: true},
@@ -136,6 +140,10 @@ var Metrics = []measure.Metric{
 	{Name: "p99_ms", Of: "ms", Stat: "p99"},
 	{Name: "max_ms", Of: "ms", Stat: "max"},
 	{Name: "not_within", Stat: "sum"},
+	{Name: "slowest_p50_ms", Of: "slowest_ms", Title: "Slowest request of a sequential client", Less: true},
+	{Name: "slowest_max_ms", Of: "slowest_ms", Stat: "max"},
+	{Name: "failed", Stat: "sum"},
+	{Name: "requests", Stat: "sum"},
 	{Name: "terms_mean", Of: "terms", Stat: "mean"},
 	{Name: "terms_max", Of: "terms", Stat: "max"},
 	{Name: "changes_mean", Of: "changes", Stat: "mean"},
@@ -153,7 +161,7 @@ func Run(ctx context.Context, cfg Config, report func(measure.Result)) error {
 	return measure.Each(ctx, run, cfg.cells(), func(c cell) ([]measure.Result, error) {
 		all := cfg.comparison("failover", c.String(), Metrics, map[string]any{
 			"fault": c.fault, "members": c.members, "writers": c.writers, "bound_ms": measure.Millis(cfg.Bound), "rtt_ms": measure.Millis(cfg.RTT),
-			"together": cfg.Together, "storage": cfg.storage(),
+			"deadline_ms": measure.Millis(cfg.Deadline), "together": cfg.Together, "storage": cfg.storage(),
 		})
 		rng := rand.New(rand.NewPCG(uint64(c.members), uint64(c.writers)))
 		waits := make([]time.Duration, cfg.Trials) // the same for both
@@ -191,7 +199,7 @@ func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names [
 		if (first+i)%2 == 1 {
 			slices.Reverse(order)
 		}
-		numbers, err := trial(ctx, order, c.writers, wait, cfg.Bound)
+		numbers, err := trial(ctx, cfg, order, c.writers, wait)
 		if err != nil {
 			return fmt.Errorf("fault %d: %w", i+1, err)
 		}
@@ -209,24 +217,28 @@ func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names [
 
 // trial breaks the leaders of systems under load, one after the other, measures, and mends
 // them all at once. They have settled before and after.
-func trial(ctx context.Context, systems []*system, writers int, wait, bound time.Duration) ([]measure.Numbers, error) {
+func trial(ctx context.Context, cfg Config, systems []*system, writers int, wait time.Duration) ([]measure.Numbers, error) {
 	loadFor := faultLasts
 	if len(systems) > 1 { // the next one is measured meanwhile
 		loadFor = 0
 	}
 	var outages []outage
 	for _, s := range systems {
-		o, err := s.strike(ctx, writers, wait, bound, loadFor)
+		clients := startSequential(ctx, s.kvs(s.others(s.view.leader)), cfg.Deadline, s.ledger)
+		defer clients.finish()
+		o, err := s.strike(ctx, writers, wait, cfg.Bound, loadFor)
 		if err != nil {
 			return nil, err
 		}
+		clients.stop()
+		o.clients = clients
 		outages = append(outages, o)
 	}
 	pause(ctx, faultLasts-time.Since(outages[len(outages)-1].first.since))
 	numbers, errs := make([]measure.Numbers, len(systems)), make([]error, len(systems))
 	var wg sync.WaitGroup
 	for i, s := range systems {
-		wg.Go(func() { numbers[i], errs[i] = s.mend(ctx, outages[i], bound) })
+		wg.Go(func() { numbers[i], errs[i] = s.mend(ctx, outages[i], cfg.Bound) })
 	}
 	wg.Wait()
 	return numbers, errors.Join(errs...)
@@ -234,10 +246,11 @@ func trial(ctx context.Context, systems []*system, writers int, wait, bound time
 
 // An outage is a fault of a leader that is not mended yet.
 type outage struct {
-	before view
-	index  int // of the leader among the members
-	first  *first
-	writes float64 // acknowledged around the fault
+	before  view
+	index   int // of the leader among the members
+	first   *first
+	writes  float64 // acknowledged around the fault
+	clients *sequentialClients
 }
 
 // strike breaks the leader after writers have written for wait. They go on until the first
@@ -273,6 +286,8 @@ func (s *system) strike(ctx context.Context, writers int, wait, bound, loadFor t
 
 // mend ends an outage, and returns its numbers when the cluster has settled.
 func (s *system) mend(ctx context.Context, o outage, bound time.Duration) (measure.Numbers, error) {
+	// A leader that came back would complete requests that a lasting fault makes fail.
+	requests := o.clients.finish()
 	answers := s.statuses(ctx, s.others(o.before.leader))
 	if err := errors.Join(s.lab.mend(ctx, o.index, o.before.leader), context.Cause(ctx)); err != nil {
 		return nil, err
@@ -283,6 +298,7 @@ func (s *system) mend(ctx context.Context, o outage, bound time.Duration) (measu
 	maps.Copy(seen, later)
 	n := measured(o.first, o.before.term, answers, seen, bound)
 	n["writes"] = o.writes
+	n["requests"], n["failed"], n["slowest_ms"] = float64(requests.Sent), float64(requests.Failed), measure.Millis(requests.Slowest)
 	return n, err
 }
 

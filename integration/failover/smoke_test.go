@@ -17,6 +17,9 @@ import (
 	"github.com/raftdv/dv/internal/needs"
 )
 
+// shortDeadline keeps a request that hangs from making a trial longer than its fault lasts anyway.
+const shortDeadline = faultLasts
+
 // needsOf is what this machine must have for a fault.
 func needsOf(fault string) []needs.Need {
 	switch fault {
@@ -89,6 +92,7 @@ func runFault(t *testing.T, p Programs, fault string, together bool) {
 	p.Dir, p.Progress = t.TempDir(), t.Logf
 	cfg := DefaultConfig()
 	cfg.Programs, cfg.Faults, cfg.Members, cfg.Trials, cfg.Together = p, []string{fault}, []int{3}, 2, together
+	cfg.Deadline = shortDeadline
 	r := result(t, p, Run, cfg, needsOf(fault)...)
 	for name, n := range map[string]measure.Numbers{Stock: r.Base, DV: r.Ours} {
 		if !(0 < n["min_ms"] && n["min_ms"] <= n["p50_ms"] && n["p50_ms"] <= n["max_ms"] && n["max_ms"] <= measure.Millis(cfg.Bound)) || n["writes"] == 0 {
@@ -101,6 +105,14 @@ func runFault(t *testing.T, p Programs, fault string, together bool) {
 	// Stock etcd waits for its election timeout: numbers that went to the wrong system would show.
 	if fault == Kill && r.Ours["min_ms"] >= r.Base["min_ms"] {
 		t.Errorf("%+v against %+v", r.Ours, r.Base)
+	}
+	// The negative control: the clients of stock etcd wait for its election at least. Their writes
+	// usually fail too, but not those that the leader had already replicated.
+	if fault == Kill && (r.Base["slowest_p50_ms"] < electionMs/2 || r.Base["requests"] <= r.Base["failed"]) {
+		t.Errorf("the sequential clients of stock etcd noticed nothing: %+v", r.Base)
+	}
+	if fault == Kill && (r.Ours["failed"] != 0 || r.Ours["requests"] == 0) {
+		t.Errorf("%v of %v requests to etcd-dv failed", r.Ours["failed"], r.Ours["requests"])
 	}
 	if r.Pairs != 2 || r.Fabrics == "" || r.Ratio["p50_ms"].Median <= 0 {
 		t.Errorf("%+v", r)
@@ -184,7 +196,7 @@ func TestKillLeader(t *testing.T) {
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 	defer cancel()
-	if m, d, err := KillLeader(ctx, c, ledger.New(Prefix), func(*cluster.Member) {}); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("%v: recovered after %v, %v", m, d, err)
+	if r, err := KillLeader(ctx, c, ledger.New(Prefix), DefaultDeadline, func(*cluster.Member) {}); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("recovered after %v, %v", r.FirstWrite, err)
 	}
 }
