@@ -165,13 +165,14 @@ func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgHeartbeat:
 		// A claim may be known from a row before raft hears of it. Until then raft would still take
-		// entries of the old leader, and its log would get longer than the nominee's.
+		// entries of the old leader, and its log would get longer than the nominee's. That
+		// remains possible after the vote request has passed, since other messages can overtake it.
 		//
 		// Messages of an older leader are held, too, while raft has appends to answer: etcd sends
 		// only the last answer of a Ready, and the one to the older leader would replace the one
 		// that settles the position.
 		t := m.GetTerm()
-		if t < a.term && len(a.position.pending) > 0 && a.position.sourceTerm == a.term || t >= a.term && (a.sealed && t <= a.claim.term || a.endorsing && t <= a.endorsement.term || a.inElection() && t < a.claim.term) {
+		if t < a.term && len(a.position.pending) > 0 && a.position.sourceTerm == a.term || t >= a.term && (a.sealed && t <= a.claim.term || a.endorsing && t <= a.endorsement.term) || a.inElection() && t < a.claim.term {
 			return holdSealed
 		}
 	case raftpb.MsgVote, raftpb.MsgPreVote:

@@ -1,0 +1,34 @@
+package election
+
+import (
+	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// A deaf leader keeps sending during the election. Messages reach raft by different goroutines, so
+// an append that is let through right after the vote request can overtake it. The voter's log would
+// then be longer than the nominee's.
+func TestOldLeadersAppendsStayHeldUntilElectionEnds(t *testing.T) {
+	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
+	b.kill(0)
+	b.pass(2 * ms)
+	voter := b.arbs[2]
+	if got := voter.Receive(b.now, appendMsg(1, 3, 5, 5, 10, 5)); got != Hold {
+		t.Fatalf("an append after the endorsement got verdict %v, want it held", got)
+	}
+	vote := msg(raftpb.MsgVote, 2, 3, 6)
+	vote.Context = []byte("CampaignTransfer")
+	if got := voter.Receive(b.now, vote); got != Pass {
+		t.Fatalf("the nominee's vote request got verdict %v, want it passed", got)
+	}
+	voter.Receive(b.now, appendMsg(1, 3, 5, 5, 11, 5))
+	if held := voter.State().Held; held != 2 {
+		t.Errorf("%d appends are held after the vote request, want 2", held)
+	}
+	b.lead(2, 6)
+	b.pass(2 * voter.cfg.AttemptTimeout)
+	if held := voter.State().Held; held != 0 {
+		t.Errorf("%d appends are held after the election, want none", held)
+	}
+}
