@@ -27,6 +27,8 @@ const (
 
 	pauseFactor = 3
 	recentSlots = 3 // every delay counts as a pause in so many slots, including the current one
+	// maxPeriodSlots is the longest interval at which two pauses count as periodic.
+	maxPeriodSlots = 13
 
 	jitterFactor = 8
 	jitterSlots  = 16
@@ -48,16 +50,17 @@ func (h *history) age(n int) {
 }
 
 // pause returns the longest delay that may be about to repeat. That is any recent delay, and an
-// older one that followed a similar delay, until one and a half times the interval between the two
-// has passed. A single pause or a burst is thus forgotten within seconds, while a member that
-// pauses periodically is not suspected every time.
+// older one whose predecessor was equally long to within a quarter, until one and a half times the
+// interval between the two has passed. Single pauses, bursts and unrelated faults are thus forgotten
+// within seconds, while a member that pauses periodically is not suspected every time.
 func (h *history) pause() (longest time.Duration) {
 	for age, d := range h {
 		if d <= longest {
 			continue
 		}
 		interval := 1 + slices.IndexFunc(h[age+1:], func(earlier time.Duration) bool { return earlier >= d/2 })
-		if age < recentSlots || 2*age <= 3*interval {
+		periodic := interval <= maxPeriodSlots && (h[age+interval]-d).Abs() <= d/4
+		if age < recentSlots || periodic && 2*age <= 3*interval {
 			longest = d
 		}
 	}

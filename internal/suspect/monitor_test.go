@@ -1,6 +1,7 @@
 package suspect
 
 import (
+	"fmt"
 	"testing"
 	"time"
 )
@@ -93,6 +94,22 @@ func TestPeriodicPausesAreTolerated(t *testing.T) {
 		}
 		h.steady(3*period/2+3*time.Second, beat)
 		h.want(t, "after the last pause", least, 3*least)
+	}
+}
+
+func TestUnrelatedPausesAreNotPeriodic(t *testing.T) {
+	for _, tc := range []struct{ first, between, second time.Duration }{
+		{450 * ms, 10 * time.Second, 800 * ms},
+		{800 * ms, 10 * time.Second, 400 * ms},
+		{400 * ms, 15 * time.Second, 400 * ms},
+	} {
+		var h heard
+		h.steady(time.Second, beat)
+		h.after(tc.first)
+		h.steady(tc.between, beat)
+		h.after(tc.second)
+		h.steady(3*time.Second, beat)
+		h.want(t, fmt.Sprintf("three seconds after %+v", tc), least, least)
 	}
 }
 
