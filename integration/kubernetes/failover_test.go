@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -193,7 +194,7 @@ func (e *experiment) roll(change func(*node)) (lost int) {
 			}
 		}
 	}
-	e.t.Logf("restarted all members with %s in %v; %d leases lost", e.members[0].container(etcd).Image, time.Since(begin).Round(time.Second), lost)
+	e.t.Logf("restarted all members with %s in %v; %d leases lost", filepath.Base(e.binaries[e.members[0].container(etcd).Image]), time.Since(begin).Round(time.Second), lost)
 	return lost
 }
 
