@@ -175,6 +175,7 @@ const longWait = 100 * time.Millisecond
 //     This member may have been replaced as leader without knowing it, and what it accepts now would be lost.
 //   - after this process began, until the leader knows its log, a minute at most. A write that reaches this member
 //     within a snapshot, and not as an entry of the log, is never answered. It needs Config.Members.
+//     It then waits for up to half a second until a fabric reaches the leader.
 //
 // The log says when that took longer than longWait.
 func (t *Transport) CatchUp(ctx context.Context) {

@@ -113,7 +113,7 @@ func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 		return false
 	}
 	if e.isWhole() {
-		e.wait.heard(m)
+		e.wait.heard(e.now.Mono, m)
 	}
 	return p == nil || e.receive(from, m) // of who is no peer the arbiter hears nothing: raft's owner may refuse it
 }
@@ -142,12 +142,17 @@ type wait struct {
 	// proposals wait, but no longer than until.
 	known bool
 	until time.Duration
+	// leader is the leader that knows the log, while no fabric reaches it yet.
+	leader fabric.MemberID
 	// caughtUp is when this member has heard what happened while it stood still.
 	caughtUp time.Duration
 }
 
 // maxFirstAppend is how long a process waits at most until it proposes.
 const maxFirstAppend = time.Minute
+
+// maxFirstLink is how long it then waits at most for a fabric to the leader.
+const maxFirstLink = 500 * time.Millisecond
 
 // A leader whose process stands still, as its machine is moved or short of processors, is
 // replaced within SuspectAfter, and knows nothing of it when it goes on. What it takes into
@@ -178,19 +183,38 @@ func (e *Engine) notePause() {
 //
 // A leader says with its heartbeats how much of the log it knows to
 // be here. If that is nothing an append follows, and else there may be none.
-func (w *wait) heard(m *raftpb.Message) {
-	w.known = w.known || m.GetType() == raftpb.MsgHeartbeat && m.GetCommit() > 0
+func (w *wait) heard(now time.Duration, m *raftpb.Message) {
+	if m.GetType() == raftpb.MsgHeartbeat && m.GetCommit() > 0 {
+		w.follows(now, m.GetFrom())
+	}
 }
 
-func (w *wait) sent(m *raftpb.Message) {
-	t := m.GetType()
-	w.known = w.known || m.GetTo() != 0 && (t == raftpb.MsgApp || t == raftpb.MsgAppResp && !m.GetReject() && m.GetIndex() > 0)
+func (w *wait) sent(now time.Duration, m *raftpb.Message) {
+	switch t := m.GetType(); {
+	case m.GetTo() == 0:
+	case t == raftpb.MsgApp:
+		w.known = true
+	case t == raftpb.MsgAppResp && !m.GetReject() && m.GetIndex() > 0:
+		w.follows(now, m.GetTo())
+	}
 }
 
-// MayPropose reports whether the leader knows this member's log. Until then it proposes nothing.
+// follows records that a leader knows this member's log.
+func (w *wait) follows(now time.Duration, leader uint64) {
+	w.leader, w.until = fabric.MemberID(leader), min(w.until, now+maxFirstLink)
+}
+
+// MayPropose reports whether this process has begun to propose. It waits until the leader knows its
+// log, and briefly until a fabric reaches the leader. During the handshake the leader may refuse what
+// is posted by rafthttp, and no one would send that proposal again.
 func (e *Engine) MayPropose() bool {
-	e.wait.known = e.wait.known || e.now.Mono >= e.wait.until
-	return e.wait.known
+	w := &e.wait
+	if !w.known && w.leader != 0 {
+		p := e.peer(w.leader)
+		w.known = p == nil || p.route != None || p.met && !p.can.Proposals
+	}
+	w.known = w.known || e.now.Mono >= w.until
+	return w.known
 }
 
 // CaughtUp is when this member will have read what others said while it stood still; what is proposed before may

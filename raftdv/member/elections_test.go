@@ -56,6 +56,27 @@ func TestFirstAppend(t *testing.T) {
 	}
 }
 
+// TestFirstProposalWaitsForAFabricToTheLeader: a proposal that is posted by rafthttp during the
+// handshake may be refused, and the member would serve no client for seven seconds.
+func TestFirstProposalWaitsForAFabricToTheLeader(t *testing.T) {
+	for name, end := range map[string]func(e *played){
+		"a fabric comes up":   func(e *played) { e.Link(e.now(), 2, stream, true) },
+		"the leader is stock": func(e *played) { e.Met(e.now(), 2, 0, Can{}) },
+		"no fabric comes up":  func(e *played) { e.pass(maxFirstLink); e.Advance(e.now()) },
+	} {
+		e := play(t, 1, arbitrated)
+		e.AddPeer(e.now(), 2, false)
+		e.Met(e.now(), 2, 1, Can{Proposals: true})
+		e.send(message(raftpb.MsgAppResp, 1, 2, 7))
+		if e.MayPropose() {
+			t.Errorf("%s: a proposal passes during the handshake", name)
+		}
+		if end(e); !e.MayPropose() {
+			t.Errorf("%s: a proposal still waits", name)
+		}
+	}
+}
+
 // Who votes alone waits for nobody: there is no leader whose appends it could accept. Neither does who is not told who votes.
 func TestFirstAppendAlone(t *testing.T) {
 	for name, c := range map[string]struct {

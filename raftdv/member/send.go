@@ -106,7 +106,7 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 		}
 	}
 	for _, m := range msgs {
-		e.wait.sent(m)
+		e.wait.sent(e.now.Mono, m)
 		e.attempts.sent(m)
 	}
 	if e.early != nil {
