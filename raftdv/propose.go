@@ -35,8 +35,11 @@ type Proposal struct {
 // Neither an error nor the end of ctx means that the entry will not be committed.
 //
 // An entry is not retried if Config.ProposalID is nil or returns 0 for it, if the leader has no
-// ProposalID or is a stock member, or if a snapshot arrives that may contain it. Do not use Propose
-// for entries that are only valid while this member leads: they would be retried at its successor.
+// ProposalID or is a stock member, or if a snapshot arrives that may contain it. If ctx has no deadline,
+// an attempt that was sent is retried only if it is found lost within a minute.
+//
+// Do not use Propose for entries that are only valid while this member leads: they would be retried
+// at its successor.
 func (t *Transport) Propose(ctx context.Context, p Proposal) error {
 	return t.attempt(ctx, &proposing{ctx, p})
 }

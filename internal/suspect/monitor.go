@@ -59,7 +59,7 @@ func (h *history) pause() (longest time.Duration) {
 			continue
 		}
 		interval := 1 + slices.IndexFunc(h[age+1:], func(earlier time.Duration) bool { return earlier >= d/2 })
-		periodic := interval <= maxPeriodSlots && (h[age+interval]-d).Abs() <= d/4
+		periodic := interval > 0 && interval <= maxPeriodSlots && (h[age+interval]-d).Abs() <= d/4
 		if age < recentSlots || periodic && 2*age <= 3*interval {
 			longest = d
 		}

@@ -25,8 +25,8 @@ const (
 	// such as a transfer of leadership, usually lasts for a while.
 	RetryPause = 20 * time.Millisecond
 
-	// maxAttempts bounds the open attempts of a proposer, and those that a leader watches. A proposer
-	// binds no further ones, and a leader does not report it when raft drops a further one.
+	// maxAttempts bounds the open attempts of a proposer, and those that a leader watches. Beyond
+	// that limit, a proposer leaves proposals unbound, and a leader does not report drops.
 	maxAttempts = 1 << 16
 	// sweepEvery is how often expired attempts are forgotten.
 	sweepEvery = time.Second
@@ -39,8 +39,9 @@ const (
 type RetryReason uint8
 
 const (
-	// RetryLeaderKnown means that the proposal was not sent, because raft had no leader. Now it has one.
-	RetryLeaderKnown RetryReason = iota
+	// RetryNotSent means that the proposal was not sent, because raft had no leader. It is
+	// reported when raft has one, or when the attempt has expired.
+	RetryNotSent RetryReason = iota
 	// RetryTermEnded means that an entry of a later term is committed, and the attempt is not.
 	RetryTermEnded
 	// RetryDropped means that the leader's raft has dropped the attempt. The caller should wait for
@@ -218,14 +219,16 @@ func (e *Engine) Ready(now ordered.Instant, rd *raft.Ready) {
 		}
 	}
 	e.findDropped(rd)
-	e.findLost(rd)
-	if e.now.Mono >= a.sweepAt {
+	sweep := e.now.Mono >= a.sweepAt
+	e.findLost(rd, sweep)
+	if sweep {
 		a.sweepAt = e.now.Mono + sweepEvery
-		maps.DeleteFunc(a.open, func(_ uint64, at attempt) bool { return at.until <= e.now.Mono })
+		maps.DeleteFunc(a.open, func(_ uint64, at attempt) bool { return at.term != 0 && at.until <= e.now.Mono })
 	}
 }
 
-// findDropped reports the attempts that this leader's raft has taken and has not appended (P2).
+// findDropped reports the attempts that this leader's raft has taken and has not appended (rule P2
+// of decision 0015).
 func (e *Engine) findDropped(rd *raft.Ready) {
 	a := e.attempts
 	a.readys++
@@ -270,8 +273,9 @@ func (e *Engine) attemptDropped(m *raftpb.Message) {
 }
 
 // findLost closes the attempts that are committed, and reports the others as lost if an entry of a
-// later term is committed (P1). It also reports those that have waited for a leader.
-func (e *Engine) findLost(rd *raft.Ready) {
+// later term is committed (rule P1 of decision 0015). It also reports those that were never sent,
+// when there is a leader or, if sweep is set, when they have expired.
+func (e *Engine) findLost(rd *raft.Ready, sweep bool) {
 	a := e.attempts
 	before := a.committedTerm
 	if s := rd.Snapshot.GetMetadata(); s.GetIndex() != 0 { // These attempts may be inside the snapshot.
@@ -284,12 +288,12 @@ func (e *Engine) findLost(rd *raft.Ready) {
 			delete(a.open, e.cfg.ProposalID(entry))
 		}
 	}
-	if a.committedTerm == before && rd.SoftState == nil {
+	if a.committedTerm == before && rd.SoftState == nil && !sweep {
 		return
 	}
 	var lost []attempt
 	for id, at := range a.open {
-		if at.term == 0 && a.leader != 0 || at.term != 0 && at.term < a.committedTerm {
+		if at.term == 0 && (a.leader != 0 || at.until <= e.now.Mono) || at.term != 0 && at.term < a.committedTerm {
 			delete(a.open, id)
 			lost = append(lost, at)
 		}
@@ -298,7 +302,7 @@ func (e *Engine) findLost(rd *raft.Ready) {
 	for _, at := range lost {
 		reason := RetryTermEnded
 		if at.term == 0 {
-			reason = RetryLeaderKnown
+			reason = RetryNotSent
 		}
 		e.out.Lost = append(e.out.Lost, LostAttempt{at.tag, reason})
 	}

@@ -96,8 +96,12 @@ func TestAttemptWaitsWhileRaftHasNoLeader(t *testing.T) {
 	}
 	p.follows(raft.None, 5)
 	p.expectLost("without a leader")
+	p.at += 8 * time.Second
+	p.idleReadys(1)
+	p.expectLost("when it has expired", LostAttempt{byte(1), RetryNotSent})
+	p.attempt(1)
 	p.follows(1, 5)
-	p.expectLost("when the same leader is back", LostAttempt{byte(1), RetryLeaderKnown})
+	p.expectLost("when the same leader is back", LostAttempt{byte(1), RetryNotSent})
 }
 
 func TestExpiredAttemptIsForgotten(t *testing.T) {

@@ -36,8 +36,8 @@ type retrier interface {
 
 var _ retrier = (*raftdv.Transport)(nil)
 
-// retries reports whether tr, which New has returned, was made with --dv-retry=on.
-func retries(tr any) bool {
+// Retries reports whether tr, which New has returned, was made with --dv-retry=on.
+func Retries(tr any) bool {
 	t, ok := tr.(retrier)
 	return ok && t.Retries()
 }
@@ -55,7 +55,7 @@ func Retryable(ctx context.Context) context.Context {
 // leads: a deposed leader must not revoke a lease that its successor has renewed. tr is what New
 // has returned.
 func Propose(ctx context.Context, tr any, p raftdv.Proposal) error {
-	if _, isRPC := grpc.Method(ctx); retries(tr) && (isRPC || ctx.Value(retryableKey{}) != nil) {
+	if _, isRPC := grpc.Method(ctx); Retries(tr) && (isRPC || ctx.Value(retryableKey{}) != nil) {
 		return tr.(retrier).Propose(ctx, p)
 	}
 	return p.Unbound(ctx)
@@ -121,7 +121,7 @@ func findField(b []byte, number protowire.Number, typ protowire.Type) []byte {
 func RetryRead(ctx context.Context, tr any, read func() error) error {
 	for attempt := 1; ; attempt++ {
 		err := read()
-		if !errors.Is(err, servererrors.ErrLeaderChanged) || !retries(tr) || attempt == maxReadAttempts || ctx.Err() != nil {
+		if !errors.Is(err, servererrors.ErrLeaderChanged) || !Retries(tr) || attempt == maxReadAttempts || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -147,7 +147,7 @@ func (v *Vacancy) Leader(s Forwarder, tr any) types.ID {
 		return leader
 	}
 	changed, since := s.LeaderChanged(), v.since.Load()
-	if s.Leader() == types.ID(raft.None) && since != nil && retries(tr) {
+	if s.Leader() == types.ID(raft.None) && since != nil && Retries(tr) {
 		select {
 		case <-changed:
 		case <-time.After(maxVacancy - time.Since(*since)):

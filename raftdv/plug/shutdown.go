@@ -59,6 +59,9 @@ type Drain struct {
 
 	mu       sync.Mutex      // guards requests
 	requests *sync.WaitGroup // counts the requests that began since End was last called
+
+	reading sync.RWMutex // guards closed, and is held for reading while the store is read
+	closed  bool
 }
 
 func (d *Drain) init() {
@@ -104,6 +107,14 @@ func (d *Drain) End(ctx context.Context) {
 	case <-ctx.Done():
 	}
 	d.endStreams()
+}
+
+// Close must be called before the server closes its store. Calls that outlive the gRPC servers do
+// not read the store afterwards.
+func (d *Drain) Close() {
+	d.reading.Lock()
+	defer d.reading.Unlock()
+	d.closed = true
 }
 
 // begin counts a request. The caller must call Done on the result when the request has finished.
@@ -193,36 +204,43 @@ func (d *Drain) serveLock(ctx context.Context, req lockRequest, handler grpc.Una
 			select {
 			case <-ctx.Done():
 			case <-tick:
-				if isQueued(ctx, store(), req) {
+				if keys, ok := d.lockKeys(store, req); ok && isQueued(keys, req) {
 					cancel(errLockInterrupted)
 				}
 			}
 		}
 	})()
 	resp, err := handler(ctx, req)
-	if err != nil && errors.Is(context.Cause(ctx), errLockInterrupted) && keyOf(lockKeys(context.WithoutCancel(ctx), store(), req), req) == nil {
+	if err != nil && errors.Is(context.Cause(ctx), errLockInterrupted) {
 		// If the key were still there, its removal might commit after the client had repeated the
 		// call and acquired the lock with it.
-		return nil, errLockInterrupted
+		if keys, ok := d.lockKeys(store, req); ok && keyOf(keys, req) == nil {
+			return nil, errLockInterrupted
+		}
 	}
 	return resp, err
 }
 
 // isQueued reports whether the key of req has been written and waits behind an older one.
-func isQueued(ctx context.Context, store mvcc.ReadView, req lockRequest) bool {
-	keys := lockKeys(ctx, store, req)
+func isQueued(keys []*mvccpb.KeyValue, req lockRequest) bool {
 	own := keyOf(keys, req)
 	return own != nil && slices.ContainsFunc(keys, func(kv *mvccpb.KeyValue) bool { return kv.CreateRevision < own.CreateRevision })
 }
 
 // lockKeys returns the keys of the holder of the lock that req names and of all who wait for it.
-func lockKeys(ctx context.Context, store mvcc.ReadView, req lockRequest) []*mvccpb.KeyValue {
-	name := string(req.GetName())
-	result, err := store.Range(ctx, []byte(name+"/"), []byte(name+"0"), mvcc.RangeOptions{}) // '0' follows '/'.
-	if err != nil {
-		return nil // At the current revision, Range fails only if ctx is done.
+// ok is false if they cannot be read.
+func (d *Drain) lockKeys(store func() mvcc.WatchableKV, req lockRequest) (keys []*mvccpb.KeyValue, ok bool) {
+	d.reading.RLock()
+	defer d.reading.RUnlock()
+	if d.closed {
+		return nil, false
 	}
-	return result.KVs
+	name := string(req.GetName())
+	result, err := store().Range(context.Background(), []byte(name+"/"), []byte(name+"0"), mvcc.RangeOptions{}) // '0' follows '/'.
+	if err != nil {
+		return nil, false
+	}
+	return result.KVs, true
 }
 
 // keyOf returns the key that req has written, or nil.

@@ -11,6 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
 )
 
 // A readyStream always has a request.
@@ -46,6 +48,25 @@ func TestDrainEndsAKeepAliveStreamAfterTheRunningRenewal(t *testing.T) {
 			if err := d.serveStream(nil, readyStream{ctx: t.Context()}, info, renew); !errors.Is(err, rpctypes.ErrGRPCStopped) || renewed != 1 {
 				t.Errorf("stream %d ended with %v after %d renewals, want %v after one", i, err, renewed, rpctypes.ErrGRPCStopped)
 			}
+		}
+	})
+}
+
+// Without a quorum a call of Lock outlives the gRPC servers, and etcd closes its store meanwhile.
+func TestClosedDrainDoesNotReadTheStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var d Drain
+		d.End(t.Context())
+		d.Close()
+		_, err := d.serveLock(t.Context(), &v3lockpb.LockRequest{Name: []byte("l")}, func(context.Context, any) (any, error) {
+			<-time.After(3 * lockGrace)
+			return nil, rpctypes.ErrGRPCStopped
+		}, func() mvcc.WatchableKV {
+			t.Error("the store was used after Close")
+			return nil
+		})
+		if !errors.Is(err, rpctypes.ErrGRPCStopped) {
+			t.Errorf("got error %v, want etcd's own", err)
 		}
 	})
 }

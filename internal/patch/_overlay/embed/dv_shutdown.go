@@ -14,9 +14,13 @@ func (e *Etcd) dvStopClients() {
 	if e.Server == nil {
 		return
 	}
-	// Clients are served during the transfer, which may take long if the successor hangs.
-	if err := e.Server.DVHandOver(); err != nil {
-		e.GetLogger().Warn("leadership transfer failed", zap.String("local-member-id", e.Server.MemberID().String()), zap.Error(err))
+	defer e.Server.DVDrain().Close()
+	// Clients are served during the transfer, which may take long if the successor hangs. Raft drops
+	// their writes meanwhile, so without retries the transfer comes last, as in stock etcd.
+	if e.Server.DVRetries() {
+		if err := e.Server.DVHandOver(); err != nil {
+			e.GetLogger().Warn("leadership transfer failed", zap.String("local-member-id", e.Server.MemberID().String()), zap.Error(err))
+		}
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), e.Server.Cfg.ReqTimeout())

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 
+	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -40,6 +41,8 @@ func (s *EtcdServer) dvProposeConfChange(ctx context.Context, change raftpb.Conf
 		MayRetry: func(ctx context.Context) bool {
 			err := s.dvMayReconfigure(ctx, cc)
 			if err != nil && ctx.Err() == nil {
+				s.Logger().Warn("a member change was lost and is not retried; the next message about it reports this error, not an applied change",
+					zap.String("raft-conf-change", cc.GetType().String()), zap.String("raft-conf-change-node-id", types.ID(cc.GetNodeId()).String()), zap.Error(err))
 				advanced := make(chan struct{})
 				close(advanced)
 				s.w.Trigger(cc.GetId(), &confChangeResponse{raftAdvanceC: advanced, err: err})
@@ -84,6 +87,9 @@ func (s *EtcdServer) dvMayReconfigure(ctx context.Context, cc *raftpb.ConfChange
 func (s *EtcdServer) dvPublish(ctx context.Context, r *pb.InternalRaftRequest) (proto.Message, error) {
 	return s.raftRequest(dvplug.Retryable(ctx), r)
 }
+
+// DVRetries reports whether lost proposals are retried.
+func (s *EtcdServer) DVRetries() bool { return dvplug.Retries(s.r.transport) }
 
 // DVRequiredLeader returns the leader, for a request that requires one.
 func (s *EtcdServer) DVRequiredLeader() types.ID { return s.r.dvVacancy.Leader(s, s.r.transport) }
