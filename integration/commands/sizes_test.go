@@ -38,6 +38,7 @@ var sizes = []size{
 	{of: "make liar"},
 	{of: "make attacks", by: "attacks"},
 	{of: "make jepsen-assert", by: "jepsen-assert"},
+	{of: "make jepsen-once", long: true},
 	{of: "make jepsen", by: "jepsen"},
 	{of: "make notices", add: "BIN=$other"},
 	{of: "make install", add: "DESTDIR=$other"},

@@ -48,7 +48,6 @@ func TestProposalIDIsTheIDThatEtcdWaitsFor(t *testing.T) {
 
 // fakeRetrier counts the proposals that reach the transport.
 type fakeRetrier struct {
-	retrier
 	on    bool
 	bound int
 }
