@@ -209,8 +209,8 @@ func TestShutdownFinishesSlowRequests(t *testing.T) {
 			var disk syncs.Gate
 			defer disk.Resume()
 			cfg.Place = placeBehind(&disk)
-			// This raises the request timeout to 15 s. With the race detector, reading the backup takes seconds.
-			cfg.Args = []string{"--election-timeout=5000"}
+			// This raises the request timeout to 19 s. With the race detector, reading the backup takes seconds.
+			cfg.Args = []string{"--election-timeout=7000"}
 			c := start(t, cfg)
 			m := c.Members()[0]
 			cli := c.client(m)
@@ -238,7 +238,7 @@ func TestShutdownFinishesSlowRequests(t *testing.T) {
 				return strings.Contains(metrics, `grpc_server_started_total{grpc_method="Lock",grpc_service="v3lockpb.Lock",grpc_type="unary"} 1`+"\n") &&
 					strings.Contains(metrics, `grpc_server_started_total{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 25`+"\n")
 			})
-			exited := c.terminate(m, 2*requestTimeout)
+			exited := c.terminate(m, 19*time.Second)
 			c.awaitRefusal(m)
 			time.AfterFunc(delay, disk.Resume)
 
