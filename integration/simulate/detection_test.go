@@ -37,7 +37,7 @@ func (r *stallRun) findLeader() {
 	r.term = l.node.rn.BasicStatus().GetTerm()
 }
 
-// during lets d pass and then ends a fault.
+// during advances simulated time by d, and then ends the given fault.
 func (r *stallRun) during(d time.Duration, end func()) {
 	r.net.Advance(d)
 	end()

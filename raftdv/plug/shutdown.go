@@ -30,7 +30,7 @@ const (
 	// streamGrace is how long streams stay open after the last request has finished. In that time
 	// watches deliver the last writes, and clients learn that the connection takes no new streams.
 	streamGrace = 100 * time.Millisecond
-	// lockGrace is how long a call of Lock or Campaign may still wait for its turn after that.
+	// lockGrace is how long a call of Lock or Campaign may stay queued once the streams have ended.
 	lockGrace = 500 * time.Millisecond
 )
 
@@ -228,7 +228,7 @@ func isQueued(keys []*mvccpb.KeyValue, req lockRequest) bool {
 }
 
 // lockKeys returns the keys of the holder of the lock that req names and of all who wait for it.
-// ok is false if they cannot be read.
+// ok is false if the store is closed or the read fails.
 func (d *Drain) lockKeys(store func() mvcc.WatchableKV, req lockRequest) (keys []*mvccpb.KeyValue, ok bool) {
 	d.reading.RLock()
 	defer d.reading.RUnlock()
