@@ -122,11 +122,11 @@ func (t *table) snapshot(ctx context.Context, at time.Time) (map[string]string, 
 	}
 }
 
-// takeSnapshots takes those that have passed, or are before a stamp. mu is held.
-func (t *table) takeSnapshots(before fabric.Stamp) {
+// takeSnapshots answers the pending snapshots for which due returns true. The caller holds mu.
+func (t *table) takeSnapshots(due func(*snapshot) bool) {
 	t.snapshots = slices.DeleteFunc(t.snapshots, func(s *snapshot) bool {
 		switch {
-		case !s.passed && !s.at.Before(before):
+		case !due(s):
 			return false
 		case t.whole:
 			s.cells <- maps.Clone(t.cells)
@@ -142,7 +142,7 @@ func (t *table) receive() (ordered.Event, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	t.mu.Lock()
-	t.takeSnapshots(t.latest)
+	t.takeSnapshots(func(s *snapshot) bool { return s.passed })
 	t.interrupt = cancel
 	t.mu.Unlock()
 	return t.group.Receive(ctx)
@@ -206,7 +206,9 @@ func (t *table) message(stamp fabric.Stamp, body []byte) error {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.takeSnapshots(stamp)
+	// A snapshot may be marked as passed as soon as Receive returns this message, which can still
+	// belong in it. Only the timestamp decides here.
+	t.takeSnapshots(func(s *snapshot) bool { return s.at.Before(stamp) })
 	t.latest = stamp
 	switch {
 	case m.View == 0 && t.whole:

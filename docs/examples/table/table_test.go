@@ -19,6 +19,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -220,5 +221,23 @@ func TestSnapshots(t *testing.T) {
 	snapshot()
 	if _, err := members[0].snapshot(ctx, time.Now().Add(-time.Minute)); !errors.Is(err, errPast) {
 		t.Errorf("a minute ago: %v", err)
+	}
+}
+
+// Group.Passed can return after Receive has returned the last write before the instant but before
+// the table has applied that write.
+func TestSnapshotIncludesWriteThatIsReceivedButNotYetApplied(t *testing.T) {
+	tab := newTable(nil)
+	tab.whole = true
+	s := &snapshot{at: fabric.Stamp{Time: 20}, passed: true, cells: make(chan map[string]string, 1)}
+	tab.snapshots = append(tab.snapshots, s)
+	if err := tab.message(fabric.Stamp{Time: 10}, []byte(`{"Key":"k","Value":"before"}`)); err != nil {
+		t.Fatal(err)
+	}
+	if err := tab.message(fabric.Stamp{Time: 30}, []byte(`{"Key":"k","Value":"after"}`)); err != nil {
+		t.Fatal(err)
+	}
+	if got := (<-s.cells)["k"]; got != "before" {
+		t.Errorf("snapshot has k = %q, want %q", got, "before")
 	}
 }
