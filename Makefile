@@ -27,7 +27,7 @@ RUNS     ?= 40
 SLOWEST  := raftdv integration/failover fabric/udp
 # Tested without the race detector: it makes the build of all of etcd take minutes more, for a package that only parses flags, and
 # explorations, simulations and rules ten times as long, which run in one goroutine. What uses them is tested with it: raftdv, ordered's groups.
-NORACE   := cmd/etcd-dv cmd/raftdv barrier docs/dashboards/generate fabric/sim integration/jepsen integration/simulate integration/storm internal/patch internal/tidy ordered raftdv/claims raftdv/election
+NORACE   := cmd/etcd-dv cmd/raftdv barrier integration/grafana fabric/sim integration/jepsen integration/simulate integration/storm internal/patch internal/archtest ordered internal/audit internal/election
 
 .PHONY: help
 help: ## list the targets
@@ -61,15 +61,15 @@ build-verbs: patch ## build bin/etcd-dv-verbs, which can use RDMA: docs/rdma.md;
 stock: ## build bin/etcd, stock etcd at the version of the server
 	@$(GO) build -o $(BIN)/etcd go.etcd.io/etcd/server/v3
 
-.PHONY: liar
-liar: patch ## build bin/etcd-dv-liar, which has a liar inside, for raftdv attack; never install it
-	@$(GO) build $(MOD) -tags liar -o $(BIN)/etcd-dv-liar ./cmd/etcd-dv
+.PHONY: byzantine
+byzantine: patch ## build bin/etcd-dv-byzantine, which has a liar inside, for raftdv attack; never install it
+	@$(GO) build $(MOD) -tags byzantine -o $(BIN)/etcd-dv-byzantine ./cmd/etcd-dv
 
 ATTACKS ?= --members=3
 ATTACKS_PAGE ?= $(BUILD)/claims.md
 
 .PHONY: attacks
-attacks: build stock liar ## leaders that lie, simulated and real, beside stock etcd; 3 minutes (ATTACKS='two-logs --members=5,7'; ATTACKS_PAGE=docs/claims.md renews its table)
+attacks: build stock byzantine ## leaders that lie, simulated and real, beside stock etcd; 3 minutes (ATTACKS='two-logs --members=5,7'; ATTACKS_PAGE=docs/claims.md renews its table)
 	@$(BIN)/raftdv attack $(ATTACKS) | tee $(BUILD)/attacks.md
 	@page=$$(sed -e '/^<!-- attacks/r $(BUILD)/attacks.md' -e '/^| attack |/,/^$$/{/^|/d}' docs/claims.md); echo "$$page" >$(ATTACKS_PAGE)
 
@@ -178,7 +178,7 @@ faults: patch ## the tests of the failover bench that take long: real clusters w
 
 .PHONY: monitoring
 monitoring: patch ## dashboards and alerts against a real Prometheus that scrapes real clusters with faults; 4 minutes; needs prometheus, some of it root
-	@$(GO) test $(MOD) -tags long -v -count=1 -timeout $(TIMEOUT) ./docs/dashboards/generate
+	@$(GO) test $(MOD) -tags long -v -count=1 -timeout $(TIMEOUT) ./integration/grafana
 
 .PHONY: test-lines
 test-lines: ## repeat the result lines of the last make test, as go test -v prints them
@@ -249,9 +249,9 @@ test-scheduled: ## datagrams in taprio's windows, in a virtual machine, and what
 	@$(GO) test -tags long -v -count=1 -timeout $(TIMEOUT) $(TESTFLAGS) ./integration/scheduled
 
 .PHONY: check
-check: patch ## formatting, vet, go fix, staticcheck, generated code, the rules of internal/tidy
-	@echo "rules"; $(GO) test -count=1 ./internal/tidy
-	@echo "go vet"; $(GO) vet -tags long $(MOD) ./...; $(GO) vet -tags liar $(MOD) ./raftdv/plug ./raftdv/internal/audit; $(GO) vet -tags unbound $(MOD) ./raftdv/plug; $(GO) vet -C $(NESTED) .
+check: patch ## formatting, vet, go fix, staticcheck, generated code, the rules of internal/archtest
+	@echo "rules"; $(GO) test -count=1 ./internal/archtest
+	@echo "go vet"; $(GO) vet -tags long $(MOD) ./...; $(GO) vet -tags byzantine $(MOD) ./raftdv/etcdhook ./raftdv/internal/auditor; $(GO) vet -tags unbound $(MOD) ./raftdv/etcdhook; $(GO) vet -C $(NESTED) .
 	@echo "go fix"; diff=$$($(GO) fix -tags long -diff $(MOD) ./...) || true; \
 	if [ -n "$$diff" ]; then echo "$$diff"; echo "run go fix ./..."; exit 1; fi
 	@echo "staticcheck"; $(GO) tool staticcheck -tags long -checks inherit,-ST1005 ./... # errors of a Config start with the name of its field
@@ -315,7 +315,7 @@ ELECTION_RESULTS ?= $(RESULTS)/elections-$(FIRST).jsonl
 
 .PHONY: elections
 elections: ## elections of 3 to 9 members with failing nominees, checked; resumable (TRIALS=6000 FIRST=1)
-	@mkdir -p $(RESULTS); $(GO) test -count=1 -v -timeout 0 -run '^TestCampaign$$' ./raftdv/election \
+	@mkdir -p $(RESULTS); $(GO) test -count=1 -v -timeout 0 -run '^TestCampaign$$' ./internal/election \
 		-seed $(FIRST) -elections $(TRIALS) -results "$(abspath $(ELECTION_RESULTS))"
 
 .PHONY: invariants

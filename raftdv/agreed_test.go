@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/wire"
 
 	"go.uber.org/zap"
 
@@ -18,8 +18,8 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 // story is what one member was told in the agreed order, by view.
@@ -301,7 +301,7 @@ func TestLeft(t *testing.T) {
 		{"left out, and told when it is back", []barrier.Installed{{Member: true}, {Member: true}}, 1},
 		{"left out twice", []barrier.Installed{{Member: true}, {}, {Member: true}, {}}, 2},
 	} {
-		var g engine
+		var g driver
 		for i := range c.views {
 			c.views[i].View = &barrier.View{Number: uint64(i + 1)}
 			g.ordered(&ordered.Event{View: &c.views[i]})
@@ -335,7 +335,7 @@ func TestFullQueue(t *testing.T) {
 			t.Fatalf("%d are sent, and none is handed over", sent)
 		}
 	}
-	if !n.dv.engine.delivered.isFull() {
+	if !n.dv.driver.delivered.isFull() {
 		t.Error("no more are sent, and the queue is not full")
 	}
 	release()
@@ -354,7 +354,7 @@ func TestViewsOfTwoOrigins(t *testing.T) {
 		m.Message = nil
 		got = append(got, m)
 	}}}
-	g := engine{t: tr}
+	g := driver{t: tr}
 	g.delivered.init()
 	body := wire.AppendAgreed(nil, beatMsg(1, 2, 3), true)
 	for _, origin := range []uint64{1, 7} {

@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/claims"
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/election"
 )
 
 // TestClaims: a follower whose disk has other entries than its leader signs says so, in state, events and metrics.
@@ -25,8 +25,8 @@ func TestClaims(t *testing.T) {
 			n.dv.Stored(&raft.Ready{Entries: []*raftpb.Entry{{Term: new(uint64(2)), Index: new(index), Data: []byte{byte(i)}}}})
 		}
 		events, _, _ := EventsAfter(0)
-		return slices.ContainsFunc(nodes[1].dv.State().Claims.Reports, func(r claims.Report) bool {
-			return r.Member == "1" && r.Verdict == claims.Mismatch && slices.ContainsFunc(events, func(e Event) bool { return e.String() == r.String() })
+		return slices.ContainsFunc(nodes[1].dv.State().Claims.Reports, func(r audit.Report) bool {
+			return r.Member == "1" && r.Verdict == audit.Mismatch && slices.ContainsFunc(events, func(e Event) bool { return e.String() == r.String() })
 		})
 	})
 	families, err := prometheus.DefaultGatherer.Gather()

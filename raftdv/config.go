@@ -18,10 +18,10 @@ import (
 	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/verbs"
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/raftdv/internal/session"
 	"github.com/raftdv/dv/raftdv/internal/snapshot"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 // The names of the fabrics that a transport can use, best first.
@@ -197,7 +197,7 @@ type Config struct {
 }
 
 // MinSuspectAfter is the least value of Config.SuspectAfter: three heartbeats of the transport.
-const MinSuspectAfter = member.SuspectAfter
+const MinSuspectAfter = engine.SuspectAfter
 
 const (
 	defaultControlTimeout = time.Second

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 // ErrCannotConfirm is returned by Transport.ConfirmLeader if some voter does not have
@@ -28,31 +28,31 @@ var ErrCannotConfirm = errors.New("raftdv: cannot confirm the leader, because so
 // ConfirmLeader returns ErrCannotConfirm if CanConfirmLeader is or becomes false. At a member that
 // does not lead or cannot reach a majority, it waits until ctx is done and returns ctx.Err().
 func (t *Transport) ConfirmLeader(ctx context.Context, fresh bool) error {
-	g := &t.engine
+	g := &t.driver
 	var since time.Duration
 	for first := true; ; first = false {
-		var result member.ConfirmResult
+		var result engine.ConfirmResult
 		var changed <-chan struct{}
-		g.input(func(m *member.Engine, now ordered.Instant) {
+		g.input(func(m *engine.Engine, now ordered.Instant) {
 			if first {
 				since = now.Mono
 			}
 			switch result = m.Confirm(now, since, fresh); {
-			case result == member.ConfirmPending:
+			case result == engine.ConfirmPending:
 				if g.confirmed == nil {
 					g.confirmed = make(chan struct{})
 				}
 				changed = g.confirmed
-			case result == member.Confirmed && first:
+			case result == engine.Confirmed && first:
 				g.confirmations.Immediate++
-			case result == member.Confirmed:
+			case result == engine.Confirmed:
 				g.confirmations.Waited++
 			}
 		})
 		switch result {
-		case member.Confirmed:
+		case engine.Confirmed:
 			return nil
-		case member.ConfirmUnavailable:
+		case engine.ConfirmUnavailable:
 			return ErrCannotConfirm
 		}
 		select {
@@ -70,9 +70,9 @@ func (t *Transport) ConfirmLeader(ctx context.Context, fresh bool) error {
 
 // CanConfirmLeader reports whether ConfirmLeader is available; see ErrCannotConfirm.
 func (t *Transport) CanConfirmLeader() bool {
-	t.engine.mu.Lock()
-	defer t.engine.mu.Unlock()
-	return t.engine.m.CanConfirm()
+	t.driver.mu.Lock()
+	defer t.driver.mu.Unlock()
+	return t.driver.m.CanConfirm()
 }
 
 // Fence waits until this member's promises to the leaders of earlier terms have ended.
@@ -86,7 +86,7 @@ func (t *Transport) CanConfirmLeader() bool {
 // trips, and never for longer than Config.ElectionTimeout.
 func (t *Transport) Fence(term uint64) {
 	var wait time.Duration
-	t.engine.input(func(m *member.Engine, now ordered.Instant) { wait = m.Fence(now, term) - now.Mono })
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) { wait = m.Fence(now, term) - now.Mono })
 	if wait <= 0 {
 		return
 	}
@@ -96,7 +96,7 @@ func (t *Transport) Fence(term uint64) {
 	}
 }
 
-func (g *engine) confirmationCounts() metrics.Confirmations {
+func (g *driver) confirmationCounts() metrics.Confirmations {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.confirmations

@@ -15,9 +15,9 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/durable"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 // Rollback says what a Transport does about a member that starts with less on its disk than it had.
@@ -53,14 +53,14 @@ func (e *RollbackError) Error() string {
 // SetUnverified records whether the program doubts that its state machine belongs to the cluster's log. While it does, this member
 // does not campaign. It has no effect without RollbackRecover.
 func (t *Transport) SetUnverified(unverified bool) {
-	t.engine.input(func(m *member.Engine, now ordered.Instant) { m.SetUnverified(now, unverified) })
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.SetUnverified(now, unverified) })
 }
 
 // RolledBack reports whether this member is known to have started with less on its disk than it had.
 func (t *Transport) RolledBack() bool {
-	t.engine.mu.Lock()
-	defer t.engine.mu.Unlock()
-	return t.engine.m.RolledBack()
+	t.driver.mu.Lock()
+	defer t.driver.mu.Unlock()
+	return t.driver.m.RolledBack()
 }
 
 // fatal tells the program that this member must stop.
@@ -77,7 +77,7 @@ func (t *Transport) fatal(err error) {
 }
 
 // recall gives the engine what an earlier process knew of others, and how far the log goes.
-func (g *engine) recall() {
+func (g *driver) recall() {
 	if file := g.t.cfg.PeersFile; file != "" {
 		saved, err := os.ReadFile(file)
 		if err == nil {
@@ -95,7 +95,7 @@ func (g *engine) recall() {
 }
 
 // remember writes what is known of others for the next process.
-func (g *engine) remember(b []byte) {
+func (g *driver) remember(b []byte) {
 	if g.t.cfg.PeersFile == "" || b == nil {
 		return
 	}
@@ -105,7 +105,7 @@ func (g *engine) remember(b []byte) {
 }
 
 // rememberLast does so when all else has ended.
-func (g *engine) rememberLast() {
+func (g *driver) rememberLast() {
 	g.mu.Lock()
 	b := g.m.Memory()
 	g.mu.Unlock()
@@ -157,33 +157,33 @@ type DiskEvent struct {
 }
 
 // diskKinds are the names of the engine's events, and how loud the log says them.
-var diskKinds = map[member.DiskEventKind]struct {
+var diskKinds = map[engine.DiskEventKind]struct {
 	name  string
 	level zapcore.Level
 }{
-	member.DiskWentBack: {"went-back", zapcore.WarnLevel}, member.DiskMended: {"mended", zapcore.InfoLevel}, member.DiskHandover: {"handover", zapcore.InfoLevel},
-	member.DiskStays: {"stays", zapcore.WarnLevel}, member.DiskWaits: {"waits", zapcore.WarnLevel}, member.DiskStock: {"stock", zapcore.WarnLevel},
+	engine.DiskWentBack: {"went-back", zapcore.WarnLevel}, engine.DiskMended: {"mended", zapcore.InfoLevel}, engine.DiskHandover: {"handover", zapcore.InfoLevel},
+	engine.DiskStays: {"stays", zapcore.WarnLevel}, engine.DiskWaits: {"waits", zapcore.WarnLevel}, engine.DiskStock: {"stock", zapcore.WarnLevel},
 }
 
 // disk notes what happened to a member's disk, and has it told; mu is held.
-func (g *engine) disk(v *member.DiskEvent) {
+func (g *driver) disk(v *engine.DiskEvent) {
 	r := g.record.disks[v.Member]
 	switch text := diskText(v); v.Kind {
-	case member.DiskWentBack:
+	case engine.DiskWentBack:
 		r = DiskReturn{Time: time.Now(), Had: Spot(v.Had), Has: Spot(v.Has), Returns: r.Returns + 1}
-	case member.DiskMended:
+	case engine.DiskMended:
 		r.Mended, r.Waits = true, ""
-	case member.DiskHandover:
+	case engine.DiskHandover:
 		r.Waits = ""
-	case member.DiskStays, member.DiskWaits, member.DiskStock:
+	case engine.DiskStays, engine.DiskWaits, engine.DiskStock:
 		r.Waits = text
 	}
 	g.record.disks[v.Member] = r
 	g.toTell(told{disk: v})
 }
 
-func (g *engine) tellDisk(o *told) {
-	if v := o.disk; v.Kind == member.DiskFatal {
+func (g *driver) tellDisk(o *told) {
+	if v := o.disk; v.Kind == engine.DiskFatal {
 		g.t.fatal(&RollbackError{Leader: types.ID(v.Other), Commit: v.Had.LastIndex, LastIndex: v.Has.LastIndex})
 		return
 	}
@@ -192,24 +192,24 @@ func (g *engine) tellDisk(o *told) {
 	g.t.lg.Log(kind.level, text, zap.String("local-member-id", g.t.ID.String()))
 }
 
-func diskText(v *member.DiskEvent) string {
+func diskText(v *engine.DiskEvent) string {
 	who := fmt.Sprintf("member %s", v.Member)
 	switch v.Kind {
-	case member.DiskWentBack:
+	case engine.DiskWentBack:
 		return (&DiskReturn{Member: v.Member.String(), Had: Spot(v.Had), Has: Spot(v.Has)}).String()
-	case member.DiskMended:
+	case engine.DiskMended:
 		if v.Took == 0 {
 			return who + " was mended before this member heard of it"
 		}
 		return fmt.Sprintf("%s is mended, %.1f s after it came back", who, v.Took.Seconds())
-	case member.DiskHandover:
+	case engine.DiskHandover:
 		return fmt.Sprintf("hands over to member %s, so that %s can catch up", v.Other, who)
-	case member.DiskStays:
+	case engine.DiskStays:
 		if v.Other == 0 {
 			return fmt.Sprintf("stays leader although %s cannot catch up: no other voter is there", who)
 		}
 		return fmt.Sprintf("stays leader although %s cannot catch up: member %s lacks %d entries", who, v.Other, v.Lacks)
-	case member.DiskWaits:
+	case engine.DiskWaits:
 		var missing []string
 		for _, id := range v.Missing {
 			missing = append(missing, "member "+id.String())
@@ -220,7 +220,7 @@ func diskText(v *member.DiskEvent) string {
 }
 
 // diskReturns are those of this member and of its peers, Returns 0 for who never came back with less.
-func (g *engine) diskReturns() (all []DiskReturn) {
+func (g *driver) diskReturns() (all []DiskReturn) {
 	ids := []fabric.MemberID{g.t.member()}
 	for _, p := range g.t.peers.all() {
 		ids = append(ids, p.member)
@@ -235,7 +235,7 @@ func (g *engine) diskReturns() (all []DiskReturn) {
 	return all
 }
 
-func (g *engine) diskMetrics() (all []metrics.Disk) {
+func (g *driver) diskMetrics() (all []metrics.Disk) {
 	for _, r := range g.diskReturns() {
 		d := metrics.Disk{Member: r.Member, Returns: r.Returns, Unmended: r.Returns > 0 && !r.Mended}
 		if r.Had.LastIndex > r.Has.LastIndex {

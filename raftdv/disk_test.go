@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/member"
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/wire"
 )
 
 // TestDisksAreRemembered: two members stop and start again. One disk has less than it had, and only the other one's file knows.
@@ -37,7 +37,7 @@ func TestDisksAreRemembered(t *testing.T) {
 	}
 	nodes := live(139, nil)
 	eventually(t, "the first one knows the second one's disk", func() bool {
-		g := &nodes[0].dv.engine
+		g := &nodes[0].dv.driver
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		d, ok := g.m.Disk(2)
@@ -113,21 +113,21 @@ func TestDiskEvents(t *testing.T) {
 	spot := func(term, lastTerm, lastIndex uint64) wire.Spot {
 		return wire.Spot{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
 	}
-	g := &engine{tellable: make(chan struct{}, 1), record: record{disks: map[fabric.MemberID]DiskReturn{}}}
+	g := &driver{tellable: make(chan struct{}, 1), record: record{disks: map[fabric.MemberID]DiskReturn{}}}
 	for _, c := range []struct {
-		event  member.DiskEvent
+		event  engine.DiskEvent
 		text   string
 		mended bool
 		waits  bool
 	}{
-		{member.DiskEvent{Kind: member.DiskWentBack, Had: spot(7, 0, 139), Has: spot(7, 6, 38)}, "member 2 had its log up to 139, and came back with 38 (term 6)", false, false},
-		{member.DiskEvent{Kind: member.DiskWaits, Missing: []fabric.MemberID{3, 4}}, "member 2 promises nothing until it has heard member 3 and member 4: nobody else may know what it forgot", false, true},
-		{member.DiskEvent{Kind: member.DiskStock, Other: 1}, "member 2 cannot catch up while member 1 leads, which is stock etcd or does not recover members: run etcdctl move-leader there", false, true},
-		{member.DiskEvent{Kind: member.DiskStays}, "stays leader although member 2 cannot catch up: no other voter is there", false, true},
-		{member.DiskEvent{Kind: member.DiskStays, Other: 3, Lacks: 5000}, "stays leader although member 2 cannot catch up: member 3 lacks 5000 entries", false, true},
-		{member.DiskEvent{Kind: member.DiskHandover, Other: 3}, "hands over to member 3, so that member 2 can catch up", false, false},
-		{member.DiskEvent{Kind: member.DiskMended, Took: 420 * time.Millisecond}, "member 2 is mended, 0.4 s after it came back", true, false},
-		{member.DiskEvent{Kind: member.DiskWentBack, Had: spot(7, 6, 38), Has: spot(6, 6, 38)}, "member 2 was in term 7, and came back in term 6", false, false},
+		{engine.DiskEvent{Kind: engine.DiskWentBack, Had: spot(7, 0, 139), Has: spot(7, 6, 38)}, "member 2 had its log up to 139, and came back with 38 (term 6)", false, false},
+		{engine.DiskEvent{Kind: engine.DiskWaits, Missing: []fabric.MemberID{3, 4}}, "member 2 promises nothing until it has heard member 3 and member 4: nobody else may know what it forgot", false, true},
+		{engine.DiskEvent{Kind: engine.DiskStock, Other: 1}, "member 2 cannot catch up while member 1 leads, which is stock etcd or does not recover members: run etcdctl move-leader there", false, true},
+		{engine.DiskEvent{Kind: engine.DiskStays}, "stays leader although member 2 cannot catch up: no other voter is there", false, true},
+		{engine.DiskEvent{Kind: engine.DiskStays, Other: 3, Lacks: 5000}, "stays leader although member 2 cannot catch up: member 3 lacks 5000 entries", false, true},
+		{engine.DiskEvent{Kind: engine.DiskHandover, Other: 3}, "hands over to member 3, so that member 2 can catch up", false, false},
+		{engine.DiskEvent{Kind: engine.DiskMended, Took: 420 * time.Millisecond}, "member 2 is mended, 0.4 s after it came back", true, false},
+		{engine.DiskEvent{Kind: engine.DiskWentBack, Had: spot(7, 6, 38), Has: spot(6, 6, 38)}, "member 2 was in term 7, and came back in term 6", false, false},
 	} {
 		c.event.Member = 2
 		if got := diskText(&c.event); got != c.text {

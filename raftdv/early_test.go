@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
 )
 
 // reading does what a program owes for reads in one round trip.
@@ -152,9 +152,9 @@ func TestReadEnds(t *testing.T) {
 	if err := tr.Read(ctx, idle{}, hang); err == nil {
 		t.Error("a read that nobody answers is done")
 	}
-	tr.engine.mu.Lock()
-	waiting := len(tr.engine.readers)
-	tr.engine.mu.Unlock()
+	tr.driver.mu.Lock()
+	waiting := len(tr.driver.readers)
+	tr.driver.mu.Unlock()
 	if waiting != 0 {
 		t.Errorf("%d reads still wait", waiting)
 	}

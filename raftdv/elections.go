@@ -13,11 +13,11 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
-	"github.com/raftdv/dv/raftdv/member"
-	"github.com/raftdv/dv/raftdv/wire"
 )
 
 // campaign is a round: a candidate of a term.
@@ -172,7 +172,7 @@ var usualReasons = map[election.EventKind][]string{
 }
 
 // happened counts an event, and has it told. mu is held.
-func (g *engine) happened(v *election.Event) {
+func (g *driver) happened(v *election.Event) {
 	if last := g.record.note(v, time.Now()); last != nil {
 		g.t.metrics.Election(last.Rounds, v.Took, v.Detection)
 	}
@@ -185,14 +185,14 @@ type told struct {
 	election *election.Event
 	view     *barrier.Installed
 	fault    *ordered.Fault
-	disk     *member.DiskEvent
+	disk     *engine.DiskEvent
 	route    *RouteEvent // of peer, for that reason
 	peer     *peer
 	why      error
 }
 
 // toTell has something told; mu is held.
-func (g *engine) toTell(o told) {
+func (g *driver) toTell(o told) {
 	o.at = time.Now()
 	g.told = append(g.told, o)
 	if n := len(g.told) - maxToldQueue; n > 0 {
@@ -203,7 +203,7 @@ func (g *engine) toTell(o told) {
 
 // tell logs events and shows them to watchers. It has a goroutine of its own: a
 // log may take its time.
-func (g *engine) tell() {
+func (g *driver) tell() {
 	for {
 		select {
 		case <-g.tellable:
@@ -233,7 +233,7 @@ func (g *engine) tell() {
 	}
 }
 
-func (g *engine) tellView(o *told) {
+func (g *driver) tellView(o *told) {
 	v := o.view.View
 	names := instanceNames(v.Members)
 	g.t.lg.Info("view", zap.String("local-member-id", g.t.ID.String()), zap.Uint64("origin", v.Origin), zap.Uint64("number", v.Number),
@@ -241,7 +241,7 @@ func (g *engine) tellView(o *told) {
 	happened.add(Event{Time: o.at, Member: g.t.ID.String(), View: &ViewEvent{v.Number, names, o.view.Member, o.view.Stayed, v.Origin}})
 }
 
-func (g *engine) tellElection(o *told) {
+func (g *driver) tellElection(o *told) {
 	v := o.election
 	what := &ElectionEvent{
 		Kind: v.Kind.String(), Term: v.Term, Attempt: int(v.Attempt), Reason: v.Reason,
@@ -323,7 +323,7 @@ func (e *ElectionEvent) text(who string) string {
 }
 
 // describeElections adds what is known of elections.
-func (g *engine) describeElections(s *State) {
+func (g *driver) describeElections(s *State) {
 	if g.t.cfg.Members == nil {
 		return
 	}

@@ -11,15 +11,15 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/raftdv/dv/internal/needs"
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
 // Who closes connections to a leader does not depose it, and who ends a leader
 // does (TestLeaderEnds).
 func TestClosedConnectionsDeposeNobody(t *testing.T) {
-	needs.Pace(t, inTime, func() []string { return closeConnections(t, func(*raftNode, *raftNode) {}) })
+	testenv.Pace(t, inTime, func() []string { return closeConnections(t, func(*raftNode, *raftNode) {}) })
 }
 
 // The control: were each closed connection a death, the leader would be deposed.
@@ -108,7 +108,7 @@ func TestResetIsNoDeath(t *testing.T) {
 			first, second := nodes[0], nodes[1]
 			first.tr.AddPeer(3, []string{"http://127.0.0.1:1"})
 			onRoute(t, FabricStream, nodes...)
-			lead(t, &first.dv.engine)
+			lead(t, &first.dv.driver)
 			awaitStream(t, second, first)
 			before := LastEvent()
 			if c.refusing {
@@ -206,14 +206,14 @@ func TestEndBehindProxy(t *testing.T) {
 			to(second)
 			first.tr.UpdatePeer(2, []string{"http://" + f.Addr().String()})
 			onRoute(t, FabricUDP, first, second)
-			lead(t, &first.dv.engine)
+			lead(t, &first.dv.driver)
 			before := LastEvent()
 			if again {
 				to(start())
 			}
 			second.stop()
 			eventually(t, "member 1 takes 2 for dead", func() bool {
-				first.dv.engine.receive(beatMsg(2, 1, 5)) // it is not silent
+				first.dv.driver.receive(beatMsg(2, 1, 5)) // it is not silent
 				events, _, _ := EventsAfter(before)
 				return slices.ContainsFunc(events, func(v Event) bool {
 					return v.Member == first.id.String() && v.Peer == "2" && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed"

@@ -22,8 +22,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/needs"
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // The timers of raft in these tests: elections of raft's own come late, so that
@@ -215,7 +215,7 @@ const inTime = 20 * time.Millisecond
 func TestLeaderEnds(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprintf("n=%d", n), func(t *testing.T) {
-			needs.Pace(t, inTime, func() []string { return leaderEnds(t, n, election.On) })
+			testenv.Pace(t, inTime, func() []string { return leaderEnds(t, n, election.On) })
 		})
 	}
 }
@@ -537,11 +537,11 @@ func TestOverRafthttp(t *testing.T) {
 		t.Error("a peer without a fabric for two hours, which rafthttp reaches, is not counted as stock")
 	}
 	m := election.Members{Voters: []fabric.MemberID{1, 2}}
-	if why := nodes[0].dv.engine.stock(&m); !strings.Contains(why, "voter 2 is reached over rafthttp only") {
+	if why := nodes[0].dv.driver.stock(&m); !strings.Contains(why, "voter 2 is reached over rafthttp only") {
 		t.Errorf("got %q", why)
 	}
 	m.Voters = []fabric.MemberID{1, 9}
-	if why := nodes[0].dv.engine.stock(&m); !strings.Contains(why, "voter 9 is no peer") {
+	if why := nodes[0].dv.driver.stock(&m); !strings.Contains(why, "voter 9 is no peer") {
 		t.Errorf("got %q", why)
 	}
 }
@@ -588,7 +588,7 @@ func TestReasonsStay(t *testing.T) {
 			}
 			now.Store(&election.Members{Voters: voters})
 			for range 3 {
-				nodes[0].dv.engine.refresh()
+				nodes[0].dv.driver.refresh()
 				if got := nodes[0].dv.State().Elections; got.Mode != "off" || !strings.Contains(got.Why, want) {
 					t.Errorf("got %+v", got)
 				}

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/raftdv/dv/raftdv/claims"
+	"github.com/raftdv/dv/internal/audit"
 )
 
 // EventsKept bounds the events of a process that are kept for watchers.
@@ -26,7 +26,7 @@ type Event struct {
 	Election *ElectionEvent `json:"election,omitempty"`
 	View     *ViewEvent     `json:"view,omitempty"`
 	Disk     *DiskEvent     `json:"disk,omitempty"`
-	Claims   *claims.Report `json:"claims,omitempty"`
+	Claims   *audit.Report  `json:"claims,omitempty"`
 }
 
 // RouteEvent: messages to the peer take another fabric.

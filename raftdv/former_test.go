@@ -16,8 +16,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/election"
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/wire"
 )
 
 // A peer that is removed and added again, as etcd does with all of them after a

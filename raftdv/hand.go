@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/election"
-	"github.com/raftdv/dv/raftdv/member"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
 )
 
 // maxHandQueue bounds what waits for raft to take it after it was held; the oldest
@@ -34,13 +34,13 @@ type handQueue struct {
 }
 
 type handItem struct {
-	member.ToRaft
+	engine.ToRaft
 	at time.Duration
 }
 
 func (q *handQueue) init() { q.queued = make(chan struct{}, 1) }
 
-func (q *handQueue) add(msgs []member.ToRaft, now time.Duration) {
+func (q *handQueue) add(msgs []engine.ToRaft, now time.Duration) {
 	q.mu.Lock()
 	for _, m := range msgs {
 		q.items = append(q.items, handItem{m, now})
@@ -86,7 +86,7 @@ func (q *handQueue) empty() <-chan struct{} {
 
 // hand gives raft what was held and the words to campaign. It has a goroutine of
 // its own: raft may take its time.
-func (g *engine) hand() {
+func (g *driver) hand() {
 	for {
 		select {
 		case <-g.hands.queued:
@@ -109,14 +109,14 @@ func (g *engine) hand() {
 
 // campaigns reports whether a word to campaign still holds: others wait for its
 // campaign for a Patience, and elections may have been switched off.
-func (g *engine) campaigns(since time.Duration) bool {
+func (g *driver) campaigns(since time.Duration) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	a := g.m.Arbiter()
 	return a.State().Mode == election.On && time.Since(g.t.started) <= since+a.AttemptTimeout()
 }
 
-func (g *engine) process(m *raftpb.Message) {
+func (g *driver) process(m *raftpb.Message) {
 	ctx := g.t.ctx
 	if p := g.t.peer(types.ID(m.GetFrom())); p != nil {
 		ctx = p.ctx
@@ -146,7 +146,7 @@ func (r *reports) add(ids []fabric.MemberID) {
 }
 
 // report tells raft.
-func (g *engine) report() {
+func (g *driver) report() {
 	r := &g.reports
 	for {
 		select {
@@ -179,7 +179,7 @@ const longWait = 100 * time.Millisecond
 //
 // The log says when that took longer than longWait.
 func (t *Transport) CatchUp(ctx context.Context) {
-	g, began := &t.engine, time.Now()
+	g, began := &t.driver, time.Now()
 	defer func() {
 		if took := time.Since(began); took >= longWait {
 			g.waited.Do(func() {
@@ -202,7 +202,7 @@ func (t *Transport) CatchUp(ctx context.Context) {
 
 // catchUp waits, once, until this member has heard what happened while it stood still. It
 // reports whether ctx still lives.
-func (g *engine) catchUp(ctx context.Context) bool {
+func (g *driver) catchUp(ctx context.Context) bool {
 	g.mu.Lock()
 	now := g.now()
 	wait := g.m.CaughtUp(now) - now.Mono

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/election"
-	"github.com/raftdv/dv/raftdv/member"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
 )
 
 // What raft does not take in time is bounded; the newest stays.
@@ -18,7 +18,7 @@ func TestHandQueueIsBounded(t *testing.T) {
 	var q handQueue
 	q.init()
 	for i := range maxHandQueue + 10 {
-		q.add([]member.ToRaft{{Message: &raftpb.Message{Term: new(uint64(i))}}}, 0)
+		q.add([]engine.ToRaft{{Message: &raftpb.Message{Term: new(uint64(i))}}}, 0)
 	}
 	if n := len(q.items); n != maxHandQueue {
 		t.Fatalf("%d messages wait", n)
@@ -42,7 +42,7 @@ func TestHandQueueIsDrained(t *testing.T) {
 	if q.empty() != nil {
 		t.Fatal("an empty queue is waited for")
 	}
-	q.add([]member.ToRaft{{}, {Campaign: true}}, 0)
+	q.add([]engine.ToRaft{{}, {Campaign: true}}, 0)
 	drained := q.empty()
 	done := func() bool {
 		select {
@@ -55,7 +55,7 @@ func TestHandQueueIsDrained(t *testing.T) {
 	if items, _ := q.next(); len(items) != 2 || items[0].Campaign || !items[1].Campaign || done() {
 		t.Fatalf("%+v, drained: %v", items, done())
 	}
-	q.add([]member.ToRaft{{}}, 0)
+	q.add([]engine.ToRaft{{}}, 0)
 	if items, _ := q.next(); len(items) != 1 || done() {
 		t.Fatalf("%+v, drained: %v", items, done())
 	}
@@ -104,7 +104,7 @@ func TestCatchUpAlone(t *testing.T) {
 func TestCatchUpAfterStandstill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := bareTransport(t, Config{Members: votersOf(1, 2)}, newIdlePort(), 2)
-		g := &tr.engine
+		g := &tr.driver
 		wait := func(ctx context.Context) (lives bool, took time.Duration) {
 			begin := time.Now()
 			return g.catchUp(ctx), time.Since(begin)
@@ -119,7 +119,7 @@ func TestCatchUpAfterStandstill(t *testing.T) {
 		if lives, took := wait(ctx); lives || took != time.Millisecond {
 			t.Errorf("a wait that was given up counts: %v, after %v", lives, took)
 		}
-		if lives, took := wait(t.Context()); !lives || took == 0 || took > member.SuspectAfter {
+		if lives, took := wait(t.Context()); !lives || took == 0 || took > engine.SuspectAfter {
 			t.Errorf("a proposal waits for %v", took)
 		}
 	})

@@ -11,7 +11,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/udp"
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 

@@ -16,10 +16,10 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/durable"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 const (
@@ -27,7 +27,7 @@ const (
 	membersEvery = maxWatch
 	// electionTimeoutsMin: raft's own elections must not come before one that is
 	// arbitrated may have ended.
-	electionTimeoutsMin = 2 * (member.SuspectAfter + holdLimit)
+	electionTimeoutsMin = 2 * (engine.SuspectAfter + holdLimit)
 )
 
 var (
@@ -60,7 +60,7 @@ func (s *membership) init(t *Transport) {
 }
 
 // kick has ask look at the membership now.
-func (g *engine) kick() {
+func (g *driver) kick() {
 	if g.membership.wake != nil {
 		signal(g.membership.wake)
 	}
@@ -68,7 +68,7 @@ func (g *engine) kick() {
 
 // ask looks at the membership. It has a goroutine of its own: whoever knows the
 // members may take their time, and no deadline waits for that.
-func (g *engine) ask() {
+func (g *driver) ask() {
 	tick := time.NewTicker(membersEvery)
 	defer tick.Stop()
 	for {
@@ -83,7 +83,7 @@ func (g *engine) ask() {
 }
 
 // refresh asks who the members are, and whether all voters can take part.
-func (g *engine) refresh() {
+func (g *driver) refresh() {
 	s := &g.membership
 	s.asking.Lock()
 	defer s.asking.Unlock()
@@ -92,7 +92,7 @@ func (g *engine) refresh() {
 	m.Stock = stock != ""
 	g.views(&m, stock)
 	say := func() {}
-	g.input(func(e *member.Engine, now ordered.Instant) {
+	g.input(func(e *engine.Engine, now ordered.Instant) {
 		e.Configured(now, m)
 		if !sameMembers(&m, &s.members) {
 			if m.Stock != s.members.Stock {
@@ -124,7 +124,7 @@ func (g *engine) refresh() {
 // explain keeps why elections are raft's own although they should not be, and
 // returns what says so, once: without the lock, as a log may take its time. mu is
 // held.
-func (g *engine) explain(why string) (say func()) {
+func (g *driver) explain(why string) (say func()) {
 	s := &g.membership
 	if s.wanted == election.Off {
 		why = ""
@@ -146,7 +146,7 @@ func (g *engine) explain(why string) (say func()) {
 // stock names a voter that does not take part, "" if there is none: one that
 // has another transport or one that knows no elections, or that only rafthttp
 // reaches. Of a voter that was never met it is not known; it is counted in.
-func (g *engine) stock(m *election.Members) string {
+func (g *driver) stock(m *election.Members) string {
 	if len(m.Voters) == 0 {
 		return "nobody is known to vote yet"
 	}
@@ -184,10 +184,10 @@ func (p *peer) overRafthttp() bool {
 
 // views has this member take part in views, if it can, and tells them the configuration that raft has applied; stock
 // says why a voter takes no part in the agreed order, "" if all do. One caller at a time.
-func (g *engine) views(m *election.Members, stock string) {
+func (g *driver) views(m *election.Members, stock string) {
 	cfg := barrier.Config{Epoch: m.Epoch, Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
 	began := false
-	g.input(func(e *member.Engine, now ordered.Instant) {
+	g.input(func(e *engine.Engine, now ordered.Instant) {
 		g.membership.stock = stock
 		began, g.record.order.configErr = e.Endpoint() != nil, e.SetVoters(now, cfg, stock != "")
 	})
@@ -196,7 +196,7 @@ func (g *engine) views(m *election.Members, stock string) {
 	}
 	saved, err := g.votes(cfg)
 	news := false
-	g.input(func(e *member.Engine, now ordered.Instant) {
+	g.input(func(e *engine.Engine, now ordered.Instant) {
 		if err == nil {
 			if err = e.BeginViews(now, cfg, saved); err != nil {
 				err = fmt.Errorf("%s: %w", g.t.cfg.ViewFile, err)
@@ -213,7 +213,7 @@ func (g *engine) views(m *election.Members, stock string) {
 }
 
 // votes reads this member's votes on views, or begins them if it is new and has somebody to agree with.
-func (g *engine) votes(cfg barrier.Config) ([]byte, error) {
+func (g *driver) votes(cfg barrier.Config) ([]byte, error) {
 	file := g.t.cfg.ViewFile
 	switch {
 	case cfg.Epoch == 0:
@@ -244,7 +244,7 @@ func (g *engine) votes(cfg barrier.Config) ([]byte, error) {
 // SetElections switches the arbiter of this member, now and until the next
 // start. It fails where nobody tells the transport who the members are.
 func (t *Transport) SetElections(m election.Mode) error {
-	g := &t.engine
+	g := &t.driver
 	if err := g.canSwitch(m); err != nil || t.cfg.Members == nil {
 		return err
 	}
@@ -259,7 +259,7 @@ func (t *Transport) SetElections(m election.Mode) error {
 	return nil
 }
 
-func (g *engine) canSwitch(m election.Mode) error {
+func (g *driver) canSwitch(m election.Mode) error {
 	switch {
 	case m > election.On:
 		return fmt.Errorf("elections: %v is unknown: use off, observe or on", m)
@@ -270,7 +270,7 @@ func (g *engine) canSwitch(m election.Mode) error {
 }
 
 // reach says how a peer is reached; nothing is known of one that was removed.
-func (g *engine) reach(p *peer) member.Reach {
+func (g *driver) reach(p *peer) engine.Reach {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	r, _ := g.m.Reach(p.member)
@@ -281,10 +281,10 @@ func (g *engine) reach(p *peer) member.Reach {
 }
 
 // port is a port for a frame to a peer, as choose picks it; nil: nothing takes it.
-func (g *engine) port(p *peer, choose func(e *member.Engine, id fabric.MemberID) int) *fabricPort {
+func (g *driver) port(p *peer, choose func(e *engine.Engine, id fabric.MemberID) int) *fabricPort {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if i := choose(g.m, p.member); i != member.None {
+	if i := choose(g.m, p.member); i != engine.None {
 		return g.t.ports[i]
 	}
 	return nil

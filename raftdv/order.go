@@ -14,10 +14,10 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
-	"github.com/raftdv/dv/raftdv/member"
-	"github.com/raftdv/dv/raftdv/wire"
 )
 
 // Delivery says which of raft's messages travel in the agreed order.
@@ -118,7 +118,7 @@ func (q *deliveries) isFull() bool {
 
 // deliver gives raft, and whoever listens, what was delivered. It has a goroutine
 // of its own: they may take their time.
-func (g *engine) deliver() {
+func (g *driver) deliver() {
 	var d wire.Decoder
 	for {
 		select {
@@ -132,7 +132,7 @@ func (g *engine) deliver() {
 				break
 			}
 			if room {
-				g.input(func(m *member.Engine, now ordered.Instant) { m.SetFull(now, g.delivered.isFull()) })
+				g.input(func(m *engine.Engine, now ordered.Instant) { m.SetFull(now, g.delivered.isFull()) })
 			}
 			if err := g.give(&d, &it); err != nil {
 				if p := g.t.peer(types.ID(it.event.From.Member)); p != nil {
@@ -146,7 +146,7 @@ func (g *engine) deliver() {
 	}
 }
 
-func (g *engine) give(d *wire.Decoder, it *delivery) error {
+func (g *driver) give(d *wire.Decoder, it *delivery) error {
 	from := it.event.From.Member
 	a, err := wire.ParseAgreed(from, it.event.Body)
 	if err != nil {
@@ -232,7 +232,7 @@ type OrderState struct {
 
 // ordered keeps what happened in the order, and has it handed over or told. It reports whether there is no room for
 // more any longer. mu is held.
-func (g *engine) ordered(e *ordered.Event) (full bool) {
+func (g *driver) ordered(e *ordered.Event) (full bool) {
 	r := &g.record.order
 	if e.View == nil {
 		r.delivered++
@@ -271,7 +271,7 @@ func instanceNames(instances []barrier.Instance) (names []string) {
 }
 
 // describeOrder adds what is known of views and of the order.
-func (g *engine) describeOrder(s *State) {
+func (g *driver) describeOrder(s *State) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	r := &g.record.order

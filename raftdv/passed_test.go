@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/wire"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -37,7 +37,7 @@ func TestPassedOnIsNotSpoken(t *testing.T) {
 
 // passOn makes up m as an agreed message of a member, as another one would pass it on to n.
 func passOn(n *raftNode, of fabric.MemberID, m *raftpb.Message) fabric.Outgoing {
-	g := &n.dv.engine
+	g := &n.dv.driver
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	b := g.m.Endpoint().Core().Barrier()

@@ -11,9 +11,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 // peerSet has the peers. Who reads it needs no lock: the list is replaced as a whole.
@@ -66,15 +66,15 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 		t.inner.AddPeer(id, us)
 	}
 	p := newPeer(t, id, urls)
-	t.engine.audit.SetPeer(p.member, us)
+	t.driver.audit.SetPeer(p.member, us)
 	same := t.peers.former.restore(p)
-	t.engine.input(func(m *member.Engine, now ordered.Instant) { m.AddPeer(now, p.member, same) })
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, same) })
 	t.peers.add(p)
 	for _, r := range t.ports {
 		r.addPeer(p.member)
 	}
 	p.start()
-	t.engine.kick()
+	t.driver.kick()
 }
 
 // RemovePeer removes a peer. Messages to it in flight are dropped.
@@ -92,10 +92,10 @@ func (t *Transport) removePeer(id types.ID) {
 		for _, r := range t.ports {
 			r.removePeer(p.member)
 		}
-		t.engine.input(func(m *member.Engine, now ordered.Instant) { m.RemovePeer(now, p.member) })
+		t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.RemovePeer(now, p.member) })
 		t.peers.former.keep(p)
-		t.engine.audit.SetPeer(p.member, nil)
-		t.engine.kick()
+		t.driver.audit.SetPeer(p.member, nil)
+		t.driver.kick()
 	}
 	t.inner.RemovePeer(id)
 }
@@ -121,7 +121,7 @@ func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	if err != nil {
 		t.lg.Panic("failed NewURLs", zap.Strings("urls", us), zap.Error(err))
 	}
-	t.engine.audit.SetPeer(p.member, us)
+	t.driver.audit.SetPeer(p.member, us)
 	t.inner.UpdatePeer(id, us)
 	p.updateURLs(urls)
 }
@@ -162,7 +162,7 @@ func (t *Transport) MendPeer(id types.ID) {
 // member that is cut off to be alive.
 func (p *peer) pause(on bool) {
 	p.paused.Store(on)
-	p.t.engine.input(func(m *member.Engine, _ ordered.Instant) { m.Pause(p.member, on) })
+	p.t.driver.input(func(m *engine.Engine, _ ordered.Instant) { m.Pause(p.member, on) })
 	p.control.Pause(on)
 	for _, r := range p.t.ports {
 		if w, ok := r.port.(fabric.RowWithholder); ok {

@@ -9,8 +9,8 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 // probeFile is written in Config.LogDir to probe the disk. etcd ignores files with this suffix in
@@ -19,7 +19,7 @@ const probeFile = "dv-probe.tmp"
 
 // probeDisk runs the disk probes that the arbiter requests. It has its own goroutine because a
 // probe blocks for as long as the disk does.
-func (g *engine) probeDisk() {
+func (g *driver) probeDisk() {
 	for {
 		select {
 		case <-g.probes:
@@ -27,7 +27,7 @@ func (g *engine) probeDisk() {
 			return
 		}
 		err := writeAndSync(filepath.Join(g.t.cfg.LogDir, probeFile))
-		g.input(func(m *member.Engine, now ordered.Instant) { m.DiskProbed(now) })
+		g.input(func(m *engine.Engine, now ordered.Instant) { m.DiskProbed(now) })
 		if err != nil {
 			g.t.lg.Warn("disk probe failed, so this member assumes that its disk is responsive; check the directory's free space and permissions",
 				zap.String("local-member-id", g.t.ID.String()), zap.Error(err))

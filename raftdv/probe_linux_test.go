@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
 )
 
 // A named pipe stands in for a frozen disk: opening it for writing blocks until it has a reader.

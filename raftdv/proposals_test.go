@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
-	"github.com/raftdv/dv/raftdv/member"
-	"github.com/raftdv/dv/raftdv/wire"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -276,7 +276,7 @@ func TestProposalsOnceOverTwoFabrics(t *testing.T) {
 	<-blocked
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "once")})
 	time.Sleep(20 * time.Millisecond)
-	a.dv.engine.input(func(m *member.Engine, now ordered.Instant) { m.Link(now, fabric.MemberID(b.id), 0, false) })
+	a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, fabric.MemberID(b.id), 0, false) })
 	time.Sleep(300 * time.Millisecond)                                                                                                       // the second copy is there
 	b.dv.peer(a.id).Met(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as when somebody dials
 	close(free)

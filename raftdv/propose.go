@@ -7,9 +7,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 // maxRetryWindow is for how long an attempt can be retried if its context has no deadline.
@@ -65,7 +65,7 @@ func (t *Transport) attempt(ctx context.Context, p *proposing) error {
 	var own *raftpb.Message
 	var bound bool
 	s := scratches.Get().(*scratch)
-	t.engine.input(func(m *member.Engine, now ordered.Instant) {
+	t.driver.input(func(m *engine.Engine, now ordered.Instant) {
 		own, s.frames, bound = m.Propose(now, p.Entry, now.Mono+window, p, s.frames)
 	})
 	t.transmit(s)
@@ -73,14 +73,14 @@ func (t *Transport) attempt(ctx context.Context, p *proposing) error {
 	case !bound:
 		return p.Unbound(ctx)
 	case own != nil:
-		defer t.engine.stepped(own)
+		defer t.driver.stepped(own)
 		return t.Raft.Process(ctx, own)
 	}
 	return nil
 }
 
 // stepped tells the engine that raft has been given an attempt.
-func (g *engine) stepped(m *raftpb.Message) {
+func (g *driver) stepped(m *raftpb.Message) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.m.Stepped(m)
@@ -88,7 +88,7 @@ func (g *engine) stepped(m *raftpb.Message) {
 
 // retryLost starts a goroutine for each lost attempt, because raft may block a retry. The engine
 // bounds the number of attempts.
-func (g *engine) retryLost() {
+func (g *driver) retryLost() {
 	for {
 		select {
 		case <-g.retryable:
@@ -105,11 +105,11 @@ func (g *engine) retryLost() {
 	}
 }
 
-func (g *engine) retry(lost member.LostAttempt) {
+func (g *driver) retry(lost engine.LostAttempt) {
 	p := lost.Tag.(*proposing)
-	if lost.Reason == member.RetryDropped {
+	if lost.Reason == engine.RetryDropped {
 		select {
-		case <-time.After(member.RetryPause):
+		case <-time.After(engine.RetryPause):
 		case <-g.t.ctx.Done():
 			return
 		}
@@ -123,16 +123,16 @@ func (g *engine) retry(lost member.LostAttempt) {
 	}
 	g.mu.Lock()
 	switch lost.Reason {
-	case member.RetryTermEnded:
+	case engine.RetryTermEnded:
 		g.retries.TermEnded++
-	case member.RetryDropped:
+	case engine.RetryDropped:
 		g.retries.Dropped++
 	}
 	g.mu.Unlock()
 	_ = g.t.attempt(ctx, p) // The caller of Propose has no way to learn of an error; its context ends.
 }
 
-func (g *engine) retryCounts() metrics.Retries {
+func (g *driver) retryCounts() metrics.Retries {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.retries

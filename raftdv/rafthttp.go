@@ -24,9 +24,9 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 	"github.com/raftdv/dv/raftdv/internal/snapshot"
-	"github.com/raftdv/dv/raftdv/wire"
 )
 
 // Who may say what by rafthttp, which believes every message's From:

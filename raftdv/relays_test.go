@@ -13,12 +13,12 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/reach"
+	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/election"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
-	"github.com/raftdv/dv/raftdv/internal/reach"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 // patchy is members whose links can be cut one by one: each dials each other one
@@ -109,7 +109,7 @@ func (w *patchy) explain(t *testing.T) {
 		t.Logf("member %s: %+v", n.id, *s.Order)
 		for _, p := range s.Peers {
 			id, _ := types.IDFromString(p.Member)
-			t.Logf("member %s: peer %s by %s, linked %v, relay %q, ways %v, %s", n.id, p.Member, p.Route, p.Linked, p.Relay, n.dv.engine.reach(n.dv.peer(id)).Relays, p.RelayError)
+			t.Logf("member %s: peer %s by %s, linked %v, relay %q, ways %v, %s", n.id, p.Member, p.Route, p.Linked, p.Relay, n.dv.driver.reach(n.dv.peer(id)).Relays, p.RelayError)
 		}
 	}
 }
@@ -197,7 +197,7 @@ func TestRelayOfPeersAddedAgain(t *testing.T) {
 	for id, us := range urls {
 		a.tr.AddPeer(id, us)
 	}
-	eventually(t, "it knows that they are apart", func() bool { return a.dv.engine.reach(a.dv.peer(b.id)).Apart })
+	eventually(t, "it knows that they are apart", func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).Apart })
 	w.await(t, a, b, FabricRelay)
 	w.await(t, b, a, FabricRelay)
 	reaches(t, a, b)
@@ -338,15 +338,15 @@ func TestRelayIsKeptForWhoNeedsIt(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	const relayKept = 2 * time.Second // after it was asked for
-	incarnation, sure := b.dv.incarnation, func() bool { return a.dv.engine.reach(a.dv.peer(b.id)).Apart }
-	needs.Pace(t, inTime, func() (wrong []string) {
+	incarnation, sure := b.dv.incarnation, func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).Apart }
+	testenv.Pace(t, inTime, func() (wrong []string) {
 		incarnation++
 		a.dv.peer(b.id).speak(bootstrap.Process{Incarnation: incarnation, Newest: incarnation, Features: bootstrap.AllFeatures})
 		w.cut(a, b, true)
 		w.await(t, b, a, FabricRelay)
 		for asked := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-			a.dv.engine.input(func(m *member.Engine, now ordered.Instant) {
-				m.Look(now, []member.Sign{{Peer: fabric.MemberID(b.id), Acked: now.Mono}})
+			a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) {
+				m.Look(now, []engine.Sign{{Peer: fabric.MemberID(b.id), Acked: now.Mono}})
 			})
 			if route := b.dv.peer(a.id).routeName(); route != FabricRelay {
 				t.Fatalf("b reaches a by %s, though their link is cut", route)
@@ -392,7 +392,7 @@ func TestNoRelayWithoutCommonFabrics(t *testing.T) {
 				})
 				return
 			}
-			eventually(t, "they hear each other", func() bool { return a.dv.engine.linkedWith(2) && b.dv.engine.linkedWith(1) })
+			eventually(t, "they hear each other", func() bool { return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) })
 			for end := time.Now().Add(2 * (reach.First + settleTime)); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 				if route, back := a.dv.peer(b.id).routeName(), b.dv.peer(a.id).routeName(); route == FabricRelay || back == FabricRelay {
 					t.Fatalf("routes %s and %s, though nothing is cut", route, back)
@@ -414,7 +414,7 @@ func TestRelayEndsWithoutCommonFabrics(t *testing.T) {
 			return (a.dv.peer(b.id).routeName() == FabricRelay) == want && (b.dv.peer(a.id).routeName() == FabricRelay) == want
 		}
 	}
-	eventually(t, "they have met", func() bool { return a.dv.engine.linkedWith(2) && b.dv.engine.linkedWith(1) })
+	eventually(t, "they have met", func() bool { return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) })
 	w.cut(a, b, true)
 	eventually(t, "a relay", relayed(true))
 	w.cut(a, b, false)

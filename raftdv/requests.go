@@ -6,10 +6,10 @@ import (
 	"strings"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 	"github.com/raftdv/dv/raftdv/internal/peerhttp"
-	"github.com/raftdv/dv/raftdv/member"
-	"github.com/raftdv/dv/raftdv/wire"
 )
 
 // RoundTripper returns a round tripper for HTTP requests to peer URLs. A request takes the same
@@ -71,7 +71,7 @@ func (t *Transport) routeRequests() {
 }
 
 func (p *peer) requestRoute() peerhttp.Route {
-	port := p.t.engine.port(p, func(e *member.Engine, id fabric.MemberID) int { return e.AnswerPort(id, 0) })
+	port := p.t.driver.port(p, func(e *engine.Engine, id fabric.MemberID) int { return e.AnswerPort(id, 0) })
 	if port == nil || p.paused.Load() {
 		return peerhttp.Route{}
 	}

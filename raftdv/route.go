@@ -10,9 +10,9 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 // The values of peer.route that are no index of Transport.fabrics.
@@ -97,7 +97,7 @@ func (p *peer) fresh(heard time.Time, timeout time.Duration) bool {
 
 // gate lets udp, shm and verbs be used only while the peer's URL answers.
 func (p *peer) gate(heard time.Time) {
-	p.t.setGates(p.member, p.t.engine.reach(p).Up[p.t.stream().index] && p.control.Dialled() && p.fresh(heard, p.control.Timeout()))
+	p.t.setGates(p.member, p.t.driver.reach(p).Up[p.t.stream().index] && p.control.Dialled() && p.fresh(heard, p.control.Timeout()))
 }
 
 // linkChanged is told by a port; it may change the route.
@@ -107,7 +107,7 @@ func (p *peer) linkChanged(r *fabricPort, s fabric.LinkState) {
 	p.downWhy[r.index] = s.Err
 	p.mu.Unlock()
 	was, before := false, p.route.Load()
-	p.t.engine.input(func(m *member.Engine, now ordered.Instant) {
+	p.t.driver.input(func(m *engine.Engine, now ordered.Instant) {
 		if reach, ok := m.Reach(p.member); ok {
 			was = reach.Up[r.index]
 		}
@@ -141,21 +141,21 @@ func (p *peer) notMet(r *fabricPort, why error) {
 
 // follow notes that messages to the peer go by another port: rafthttp, kept
 // connected all the time, where there is none. The engine's mutex is held: the last word counts.
-func (p *peer) follow(c member.RouteChange) {
+func (p *peer) follow(c engine.RouteChange) {
 	name := func(port int) string {
-		if port == member.None {
+		if port == engine.None {
 			return p.t.routeName(p.t.lastResort())
 		}
 		return p.t.ports[port].name
 	}
 	o := told{route: &RouteEvent{From: name(c.From), To: name(c.To)}, peer: p, why: routeCauses[c.Cause]}
-	if c.Cause == member.CauseLink && c.From != member.None {
+	if c.Cause == engine.CauseLink && c.From != engine.None {
 		p.mu.Lock()
 		o.why = p.downWhy[c.From]
 		p.mu.Unlock()
 	}
 	o.route.Reason = errorText(o.why)
-	if c.To == member.None {
+	if c.To == engine.None {
 		p.route.Store(p.t.lastResort())
 		p.rafthttp.since.Set(time.Now())
 	} else {
@@ -164,10 +164,10 @@ func (p *peer) follow(c member.RouteChange) {
 	}
 	signal(p.t.rerouted)
 	p.metrics.Route(o.route.To)
-	if c.From != member.None && (c.To == member.None || c.To > c.From) { // ports are in the order of preference
+	if c.From != engine.None && (c.To == engine.None || c.To > c.From) { // ports are in the order of preference
 		p.metrics.Fallback(fallbackReason(o.why))
 	}
-	p.t.engine.toTell(o)
+	p.t.driver.toTell(o)
 }
 
 // tellRoute says that the route has changed, and why.
@@ -178,7 +178,7 @@ func (p *peer) tellRoute(o *told) {
 }
 
 // routeCauses say why a route changed, where no port has said it.
-var routeCauses = map[member.Cause]error{member.CauseApart: errApart, member.CauseLosses: errLosses, member.CauseSilence: errOwes}
+var routeCauses = map[engine.Cause]error{engine.CauseApart: errApart, engine.CauseLosses: errLosses, engine.CauseSilence: errOwes}
 
 func fallbackReason(why error) metrics.FallbackReason {
 	switch {
@@ -250,9 +250,9 @@ func (p *peer) achieved(port int, l *fabric.LinkStats) {
 	if last.port != port || last.Incarnation != now.Incarnation {
 		return
 	}
-	s := member.Sample{Span: now.at - last.at, RTT: now.RTT, Sent: now.DatagramsSent - last.DatagramsSent, Again: now.Retransmissions - last.Retransmissions}
+	s := engine.Sample{Span: now.at - last.at, RTT: now.RTT, Sent: now.DatagramsSent - last.DatagramsSent, Again: now.Retransmissions - last.Retransmissions}
 	for i := range now.Lane {
 		s.Frames += now.Lane[i].Acked - last.Lane[i].Acked
 	}
-	p.t.engine.input(func(m *member.Engine, now ordered.Instant) { m.Sample(now, p.member, port, s) })
+	p.t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Sample(now, p.member, port, s) })
 }

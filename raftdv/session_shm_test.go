@@ -13,15 +13,15 @@ import (
 
 	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/fabric/shm"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/raftdv/internal/session"
 )
 
 // withShm is a configuration whose members of one test meet.
 func withShm(t testing.TB) Config {
 	t.Helper()
-	needs.All(t, needs.Kernel(3, 17))  // memfd_create
-	dir, err := os.MkdirTemp("", "dv") // t.TempDir is too long for a socket's path
+	testenv.All(t, testenv.Kernel(3, 17)) // memfd_create
+	dir, err := os.MkdirTemp("", "dv")    // t.TempDir is too long for a socket's path
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,11 +14,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 	"github.com/raftdv/dv/raftdv/internal/snapshot"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 var errMemberNotFound = errors.New("member not found")
@@ -113,16 +113,16 @@ func (p snapshotPeer) Send(f fabric.Outgoing) error {
 		return fabric.ErrLinkDown
 	}
 	if f.Lane == fabric.LaneBulk {
-		p.t.engine.input(func(m *member.Engine, now ordered.Instant) { _, f.Stamp = m.Number(now, f.Class) })
+		p.t.driver.input(func(m *engine.Engine, now ordered.Instant) { _, f.Stamp = m.Number(now, f.Class) })
 	}
 	f.To = []fabric.MemberID{p.member}
 	return port.port.Send([]fabric.Outgoing{f})
 }
 
 func (p snapshotPeer) port(lane fabric.Lane, size int) *fabricPort {
-	return p.t.engine.port(p.peer, func(m *member.Engine, id fabric.MemberID) int {
+	return p.t.driver.port(p.peer, func(m *engine.Engine, id fabric.MemberID) int {
 		if lane == fabric.LaneBulk {
-			return m.BulkPort(p.t.engine.now(), id, size)
+			return m.BulkPort(p.t.driver.now(), id, size)
 		}
 		return m.AnswerPort(id, size)
 	})
@@ -143,7 +143,7 @@ func (p snapshotPeer) Receiving() (ended func(error)) {
 // snapshotSettled is told of a frame of a snapshot that arrived, or was lost.
 func (r *receiver) snapshotSettled(s *fabric.Resolution) {
 	if p := r.t.peer(types.ID(s.To)); p != nil && !s.Acked() && r.port.name == FabricStream {
-		r.t.engine.input(func(m *member.Engine, now ordered.Instant) { m.BulkLost(now, p.member) })
+		r.t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.BulkLost(now, p.member) })
 	}
 	r.t.snapshots.Settled(s.Ticket, !s.Acked())
 }

@@ -19,11 +19,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 	"github.com/raftdv/dv/raftdv/internal/snapshot"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 func snapMsg(from, to, index uint64) *raftpb.Message {
@@ -332,7 +332,7 @@ func TestSnapshotRoad(t *testing.T) {
 	}
 	want("all is well", FabricStream)
 	link := func(up bool) {
-		a.dv.engine.input(func(m *member.Engine, now ordered.Instant) { m.Link(now, p.member, stream.index, up) })
+		a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, stream.index, up) })
 	}
 	link(false)
 	want("there is none", FabricUDP)

@@ -14,11 +14,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/claims"
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
-	"github.com/raftdv/dv/raftdv/member"
 )
 
 // DebugPath is where a server shows the state of its transports.
@@ -48,8 +48,8 @@ type State struct {
 	// Disks are those of members that came back with less than they had while this process ran.
 	Disks []DiskReturn `json:"disks,omitempty"`
 	// Claims is absent where they are switched off.
-	Claims *claims.Status `json:"claims,omitempty"`
-	Peers  []PeerState    `json:"peers"`
+	Claims *audit.Status `json:"claims,omitempty"`
+	Peers  []PeerState   `json:"peers"`
 }
 
 // ElectionState is what a member knows of elections.
@@ -226,19 +226,19 @@ func (t *Transport) State() State {
 	for _, p := range t.peers.all() {
 		s.Peers = append(s.Peers, p.state(links))
 	}
-	for _, r := range t.engine.diskReturns() {
+	for _, r := range t.driver.diskReturns() {
 		if r.Returns > 0 {
 			s.Disks = append(s.Disks, r)
 		}
 	}
-	s.Claims, _ = t.engine.audit.Status()
-	t.engine.describeElections(&s)
-	t.engine.describeOrder(&s)
+	s.Claims, _ = t.driver.audit.Status()
+	t.driver.describeElections(&s)
+	t.driver.describeOrder(&s)
 	if !t.cfg.NoRelays {
 		s.Relays = new(RelayState(t.local.Tunnels()))
 	}
 	if t.cfg.QuorumReads || t.cfg.EarlyCommit {
-		s.OneRoundTrip = new(RoundTripState(t.engine.roundTrips()))
+		s.OneRoundTrip = new(RoundTripState(t.driver.roundTrips()))
 	}
 	return s
 }
@@ -251,7 +251,7 @@ func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats) PeerState {
 	if since := p.activeSince(); !since.IsZero() {
 		s.ActiveSince = &since
 	}
-	reach := p.t.engine.reach(p)
+	reach := p.t.driver.reach(p)
 	c := p.control.State()
 	s.Wire, s.Proven, s.TLS, s.DialError, s.RelayError = c.Wire, c.Proven, c.TLS, c.DialError, errorText(c.RelayError)
 	if c.Relay != 0 {
@@ -328,7 +328,7 @@ func SetAllElections(m election.Mode) (members []string, err error) {
 	list := slices.Clone(running.list)
 	running.Unlock()
 	for _, t := range list {
-		if err := t.engine.canSwitch(m); err != nil {
+		if err := t.driver.canSwitch(m); err != nil {
 			return nil, fmt.Errorf("member %s: %w", t.ID, err)
 		}
 	}
@@ -362,8 +362,8 @@ func DebugHandler() http.Handler {
 // newMetrics takes part in the process's metrics, where etcd shows its own.
 func (t *Transport) newMetrics() *metrics.Transport {
 	m, err := metrics.New(metrics.Config{
-		Registry: prometheus.DefaultRegisterer, Local: t.member(), Fabrics: knownFabrics, Links: t.visitStats, Elections: t.engine.electionMetrics, Order: t.engine.orderMetrics,
-		Disks: t.engine.diskMetrics, Claims: t.engine.audit.Status,
+		Registry: prometheus.DefaultRegisterer, Local: t.member(), Fabrics: knownFabrics, Links: t.visitStats, Elections: t.driver.electionMetrics, Order: t.driver.orderMetrics,
+		Disks: t.driver.diskMetrics, Claims: t.driver.audit.Status,
 	})
 	if err != nil {
 		t.lg.Warn("some metrics will not be shown", zap.Error(err))
@@ -381,7 +381,7 @@ func (t *Transport) visitStats(visit func(name string, stats fabric.StatsReporte
 	}
 }
 
-func (g *engine) electionMetrics() (f metrics.Elections, ok bool) {
+func (g *driver) electionMetrics() (f metrics.Elections, ok bool) {
 	if g.t.cfg.Members == nil {
 		return f, false
 	}
@@ -390,13 +390,13 @@ func (g *engine) electionMetrics() (f metrics.Elections, ok bool) {
 	return metrics.Elections{State: g.m.Arbiter().State(), Wanted: g.membership.wanted, Events: g.record.countedEvents(), Nominees: maps.Clone(g.record.nominees)}, true
 }
 
-func (g *engine) roundTrips() member.RoundTrips {
+func (g *driver) roundTrips() engine.RoundTrips {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.m.RoundTrips()
 }
 
-func (g *engine) orderMetrics() metrics.Order {
+func (g *driver) orderMetrics() metrics.Order {
 	var s State
 	g.describeOrder(&s)
 	o := s.Order

@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 const ownPrefix = "dv-"
@@ -50,7 +50,7 @@ func parse(args []string) commandLine {
 }
 
 // applyTo sets what the flags say and returns all of their faults.
-func (cl commandLine) applyTo(s *plug.Settings) error {
+func (cl commandLine) applyTo(s *etcdhook.Settings) error {
 	fs := flag.NewFlagSet("etcd-dv", flag.ContinueOnError)
 	fs.SetOutput(io.Discard)
 	s.AddFlags(fs)

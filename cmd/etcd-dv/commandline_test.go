@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 func TestParse(t *testing.T) {
@@ -72,12 +72,12 @@ func TestParseNotes(t *testing.T) {
 }
 
 func TestApplyTo(t *testing.T) {
-	s := plug.Settings{Mode: plug.Off, Liveness: plug.Fabric}
+	s := etcdhook.Settings{Mode: etcdhook.Off, Liveness: etcdhook.Fabric}
 	cl := parse([]string{"etcd-dv", "--dv-mode=auto", "--dv-fabrics", "stream,udp"})
 	if err := cl.applyTo(&s); err != nil {
 		t.Fatal(err)
 	}
-	if s.Mode != plug.Auto || !slices.Equal(s.Fabrics, []string{"stream", "udp"}) || s.Liveness != plug.Fabric {
+	if s.Mode != etcdhook.Auto || !slices.Equal(s.Fabrics, []string{"stream", "udp"}) || s.Liveness != etcdhook.Fabric {
 		t.Errorf("got %+v", s)
 	}
 	cl = parse([]string{"etcd-dv", "--dv-mood=x", "--dv-control-timeout=soon", "--dv-mode"})

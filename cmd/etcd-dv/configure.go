@@ -10,7 +10,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // errNotHooked says how to build a binary that can do what its name says.
@@ -21,19 +21,19 @@ build it with make build, or
 // configure hands the settings to the plug. It returns all faults at once.
 func configure(cl commandLine) error {
 	var errs []error
-	if _, ok := plug.Hooked(); !ok {
+	if _, ok := etcdhook.Hooked(); !ok {
 		errs = append(errs, errNotHooked)
 	}
 	s, err := settings(cl)
 	if err != nil {
 		return errors.Join(append(errs, err, s.Validate())...)
 	}
-	return errors.Join(append(errs, plug.Configure(s))...)
+	return errors.Join(append(errs, etcdhook.Configure(s))...)
 }
 
 // settings follows etcd's rule: a configuration file replaces flags and
 // environment.
-func settings(cl commandLine) (plug.Settings, error) {
+func settings(cl commandLine) (etcdhook.Settings, error) {
 	s, variables, envErr := takeEnviron()
 	path := cl.configFile
 	if path == "" {
@@ -47,9 +47,9 @@ func settings(cl commandLine) (plug.Settings, error) {
 	warnIgnored(cl, variables, path)
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return plug.Settings{}, nil // etcd does not start either, and says why in its own way
+		return etcdhook.Settings{}, nil // etcd does not start either, and says why in its own way
 	}
-	s, err = plug.FromConfigFile(text)
+	s, err = etcdhook.FromConfigFile(text)
 	if err != nil {
 		err = fmt.Errorf("--config-file %s: %w", path, err)
 	}
@@ -58,11 +58,11 @@ func settings(cl commandLine) (plug.Settings, error) {
 
 // takeEnviron reads our variables and unsets them: etcd warns of every ETCD_*
 // that it does not know.
-func takeEnviron() (s plug.Settings, variables []string, err error) {
-	s, err = plug.FromEnviron()
+func takeEnviron() (s etcdhook.Settings, variables []string, err error) {
+	s, err = etcdhook.FromEnviron()
 	for _, kv := range os.Environ() {
 		name, _, _ := strings.Cut(kv, "=")
-		if strings.HasPrefix(name, plug.EnvPrefix) {
+		if strings.HasPrefix(name, etcdhook.EnvPrefix) {
 			variables = append(variables, name)
 			os.Unsetenv(name)
 		}
@@ -75,7 +75,7 @@ func takeEnviron() (s plug.Settings, variables []string, err error) {
 func shadowed(cl commandLine, variables []string) error {
 	var errs []error
 	for _, f := range cl.own {
-		if v := plug.FlagToEnv(f.name); slices.Contains(variables, v) {
+		if v := etcdhook.FlagToEnv(f.name); slices.Contains(variables, v) {
 			errs = append(errs, fmt.Errorf("--%s and %s are both set: drop one", f.name, v))
 		}
 	}

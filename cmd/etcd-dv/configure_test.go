@@ -11,14 +11,14 @@ import (
 
 	"go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 func TestSettingsFromFlagsAndEnvironment(t *testing.T) {
 	t.Setenv("ETCD_DV_LIVENESS", "fabric")
 	t.Setenv("ETCD_DV_ADVERTISE_UDP", "")
 	s, err := settings(parse([]string{"etcd-dv", "--dv-mode=off"}))
-	if err != nil || s.Mode != plug.Off || s.Liveness != plug.Fabric {
+	if err != nil || s.Mode != etcdhook.Off || s.Liveness != etcdhook.Fabric {
 		t.Errorf("got %+v, %v", s, err)
 	}
 	for _, name := range []string{"ETCD_DV_LIVENESS", "ETCD_DV_ADVERTISE_UDP"} {
@@ -52,7 +52,7 @@ func TestSettingsFromFile(t *testing.T) {
 			}
 			t.Setenv("ETCD_DV_LIVENESS", "fabric") // ignored with a file, as etcd's own are
 			s, err := settings(parse(append(args, "--dv-fabrics=stream")))
-			if err != nil || s.Mode != plug.Off || s.Liveness != "" || s.Fabrics != nil {
+			if err != nil || s.Mode != etcdhook.Off || s.Liveness != "" || s.Fabrics != nil {
 				t.Errorf("got %+v, %v", s, err)
 			}
 		})
@@ -62,7 +62,7 @@ func TestSettingsFromFile(t *testing.T) {
 // The udp fabric binds where the peer listener does, whatever is advertised
 // (NAT, proxies).
 func TestPeerListener(t *testing.T) {
-	with := func(urls string) (s plug.Settings) {
+	with := func(urls string) (s etcdhook.Settings) {
 		s.SetPeerListener(urls)
 		return s
 	}

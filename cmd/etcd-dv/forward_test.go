@@ -13,7 +13,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // forwarding is a cluster with a follower that has a lease and a learner to forward requests about.
@@ -104,7 +104,7 @@ func TestForwardedRequestsReachTheSuccessorOfAHungLeader(t *testing.T) {
 }
 
 func TestForwardedRequestsReachTheLeaderThroughARelay(t *testing.T) {
-	needs.All(t, needs.Bridges()...)
+	testenv.All(t, testenv.Bridges()...)
 	network, err := netns.New(t.Context(), 3)
 	if err != nil {
 		t.Fatal(err)

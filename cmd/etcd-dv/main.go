@@ -6,7 +6,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdmain"
 
-	"github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // exitUsage is what etcd exits with when its flags do not parse.
@@ -17,7 +17,7 @@ func main() {
 	switch {
 	case cl.subcommand:
 	case cl.help:
-		fmt.Println(plug.Usage())
+		fmt.Println(etcdhook.Usage())
 	case cl.version:
 		printVersion(os.Stdout)
 		return

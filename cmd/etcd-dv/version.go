@@ -9,7 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/internal/version"
-	"github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // printVersion prints etcd's own lines first, in etcd's words: programs parse
@@ -20,7 +20,7 @@ func printVersion(w io.Writer) {
 	fmt.Fprintf(w, "Go Version: %s\n", runtime.Version())
 	fmt.Fprintf(w, "Go OS/Arch: %s/%s\n", runtime.GOOS, runtime.GOARCH)
 	fmt.Fprintf(w, "raftdv Version: %s\n", version.Version())
-	if server, ok := plug.Hooked(); ok {
+	if server, ok := etcdhook.Hooked(); ok {
 		fmt.Fprintf(w, "raftdv Hook: etcd server %s\n", server)
 	} else {
 		fmt.Fprintln(w, "raftdv Hook: absent (build with make build)")

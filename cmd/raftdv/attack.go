@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/attack"
-	"github.com/raftdv/dv/raftdv/claims/liar"
+	"github.com/raftdv/dv/internal/audit/byzantine"
 )
 
 // attackOptions are the flags of raftdv attack.
@@ -23,7 +23,7 @@ type attackOptions struct {
 func newAttackCmd() *cobra.Command {
 	var o attackOptions
 	var list strings.Builder
-	for _, a := range liar.Attacks {
+	for _, a := range byzantine.Attacks {
 		fmt.Fprintf(&list, "\n  %-19s %s", a.Name, a.About)
 	}
 	cmd := &cobra.Command{
@@ -34,7 +34,7 @@ members make of that: in the simulator, as processes of etcd-dv, and as processe
 stock etcd. It fails if a liar is not found out as it should be, or if an honest
 member is exposed. It touches no cluster of yours.
 
-The liar is a program of its own, which "make liar" builds. Without a name all of
+The liar is a program of its own, which "make byzantine" builds. Without a name all of
 these attacks are made. The leader…
 ` + list.String(),
 		Example: `  raftdv attack two-logs --keep=kept       # and keep the evidence
@@ -48,7 +48,7 @@ these attacks are made. The leader…
 	f.BoolVar(&o.Hold, "hold", false, "the honest processes run with --dv-exposed=hold")
 	f.StringVar(&o.Keep, "keep", "", "folder for evidence, the CA's certificate and the member list")
 	f.BoolVar(&o.asJSON, "json", false, "print a JSON object for each attack, with times in nanoseconds")
-	f.StringVar(&o.Liar, "liar", "", "etcd-dv with a liar inside (default: the etcd-dv-liar beside this program)")
+	f.StringVar(&o.Liar, "liar", "", "etcd-dv with a liar inside (default: the etcd-dv-byzantine beside this program)")
 	f.StringVar(&o.DV, "dv", "", "etcd-dv (default: the one beside this program)")
 	f.StringVar(&o.Stock, "stock", "", "stock etcd, empty for none (default: the etcd beside this program)")
 	return cmd
@@ -56,14 +56,14 @@ these attacks are made. The leader…
 
 func (o *attackOptions) run(cmd *cobra.Command, names []string) error {
 	if len(names) == 0 {
-		for _, a := range liar.Attacks {
+		for _, a := range byzantine.Attacks {
 			names = append(names, a.Name)
 		}
 	}
-	attacks := make([]*liar.Attack, len(names))
+	attacks := make([]*byzantine.Attack, len(names))
 	err := o.findPrograms(cmd)
 	for i := 0; i < len(names) && err == nil; i++ {
-		attacks[i], err = liar.Find(names[i])
+		attacks[i], err = byzantine.Find(names[i])
 	}
 	if err != nil {
 		return err
@@ -102,7 +102,7 @@ func (o *attackOptions) findPrograms(cmd *cobra.Command) error {
 			errs = append(errs, fmt.Errorf("there is no %s beside this program: build it with make %s, or name it with --%s", name, target, flag))
 		}
 	}
-	find(&o.Liar, "liar", "etcd-dv-liar", "liar")
+	find(&o.Liar, "liar", "etcd-dv-byzantine", "byzantine")
 	find(&o.DV, "dv", "etcd-dv", "build")
 	find(&o.Stock, "stock", "etcd", "stock")
 	return errors.Join(errs...)

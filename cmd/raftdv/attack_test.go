@@ -28,8 +28,8 @@ func TestAttackAndEvidence(t *testing.T) {
 		}
 		return b
 	}
-	if inside := []byte("raftdv/claims/liar."); bytes.Contains(built(cluster.EtcdDV), inside) || !bytes.Contains(built(cluster.Liar), inside) {
-		t.Error("the liar has to be in etcd-dv-liar, and not in etcd-dv")
+	if inside := []byte("internal/audit/byzantine."); bytes.Contains(built(cluster.EtcdDV), inside) || !bytes.Contains(built(cluster.Liar), inside) {
+		t.Error("the liar has to be in etcd-dv-byzantine, and not in etcd-dv")
 	}
 	built(cluster.Etcd)
 	program, kept := built(cluster.Tool), t.TempDir()

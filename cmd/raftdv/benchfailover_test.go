@@ -10,7 +10,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // What is wrong is said before anything is built.
@@ -38,7 +38,7 @@ func TestBenchFailoverSaysWhatIsWrong(t *testing.T) {
 
 // One trial with real processes, and everything that can be written about it.
 func TestBenchFailover(t *testing.T) {
-	needs.Time(t, "starts clusters of processes")
+	testenv.Time(t, "starts clusters of processes")
 	var paths []string
 	for _, p := range []cluster.Program{cluster.Etcd, cluster.EtcdDV} {
 		path, err := cluster.Build(t.Context(), p)

@@ -19,7 +19,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
 
-	"github.com/raftdv/dv/raftdv/beside"
+	"github.com/raftdv/dv/internal/sidecar"
 )
 
 // besideUser has name:password where a flag would show it to all users of a host.
@@ -27,7 +27,7 @@ const besideUser = "RAFTDV_USER"
 
 // besideOptions are the flags of raftdv beside.
 type besideOptions struct {
-	beside.Config
+	sidecar.Config
 	manifest, metrics string
 	pid               int
 }
@@ -79,24 +79,24 @@ func (o *besideOptions) usualOwners() []int {
 			owners = append(owners, uid)
 		}
 	}
-	if uid, err := beside.Owner(o.pid); err == nil {
+	if uid, err := sidecar.Owner(o.pid); err == nil {
 		owners = append(owners, uid)
 	}
 	return slices.Compact(owners)
 }
 
-func (o *besideOptions) settings(flags []string) (beside.Settings, error) {
+func (o *besideOptions) settings(flags []string) (sidecar.Settings, error) {
 	switch manifest, pid, flagged := o.manifest != "", o.pid != 0, len(flags) > 0; {
 	case manifest && pid, flagged && (manifest || pid):
 		return nil, errors.New("name the member in one way: --from-manifest, --from-pid, or its flags after --")
 	case manifest:
-		return beside.FromManifest(o.manifest)
+		return sidecar.FromManifest(o.manifest)
 	case pid:
-		return beside.FromPid(o.pid)
+		return sidecar.FromPid(o.pid)
 	case flagged:
-		return beside.FromFlags(flags, nil, nil)
+		return sidecar.FromFlags(flags, nil, nil)
 	}
-	return beside.Find(o.Owners)
+	return sidecar.Find(o.Owners)
 }
 
 func (o *besideOptions) run(cmd *cobra.Command, flags []string) (err error) {
@@ -129,5 +129,5 @@ func (o *besideOptions) run(cmd *cobra.Command, flags []string) (err error) {
 		go server.Serve(l)
 		o.Metrics, o.Pages = registry, mux
 	}
-	return beside.Run(cmd.Context(), o.Config)
+	return sidecar.Run(cmd.Context(), o.Config)
 }

@@ -11,13 +11,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/integration/ask"
+	"github.com/raftdv/dv/internal/adminclient"
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 func newElectionsCmd() *cobra.Command {
-	var cfg ask.Config
+	var cfg adminclient.Config
 	cmd := &cobra.Command{
 		Use:   "elections off|observe|on",
 		Short: "Switch how the leader of a running cluster is elected",
@@ -49,8 +49,8 @@ status".`,
 
 // runElections goes on after an endpoint that fails: a cluster that is switched
 // in part is no danger, only elections that a minority arbitrates.
-func runElections(ctx context.Context, cfg ask.Config, mode string, w io.Writer) error {
-	a, err := ask.New(cfg)
+func runElections(ctx context.Context, cfg adminclient.Config, mode string, w io.Writer) error {
+	a, err := adminclient.New(cfg)
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func runElections(ctx context.Context, cfg ask.Config, mode string, w io.Writer)
 	return errors.Join(errs...)
 }
 
-func setElections(ctx context.Context, a *ask.Asker, endpoint, mode string) ([]string, error) {
+func setElections(ctx context.Context, a *adminclient.Asker, endpoint, mode string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	ctx, client, conn, err := a.Connect(ctx, endpoint)
@@ -87,7 +87,7 @@ func setElections(ctx context.Context, a *ask.Asker, endpoint, mode string) ([]s
 	case codes.PermissionDenied:
 		return nil, fmt.Errorf("%s (--user root:PASSWORD at a client URL may)", status.Convert(err).Message())
 	case codes.DeadlineExceeded:
-		return nil, ask.Explain(context.DeadlineExceeded)
+		return nil, adminclient.Explain(context.DeadlineExceeded)
 	}
 	return nil, fmt.Errorf("is the member running, and is this its client URL? %s", status.Convert(err).Message())
 }

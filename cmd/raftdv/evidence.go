@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/integration/ask"
-	"github.com/raftdv/dv/raftdv/claims"
+	"github.com/raftdv/dv/internal/adminclient"
+	"github.com/raftdv/dv/internal/audit"
 )
 
 // The exit codes of raftdv evidence verify.
@@ -26,7 +26,7 @@ const (
 )
 
 func newEvidenceCmd() *cobra.Command {
-	var cfg ask.Config
+	var cfg adminclient.Config
 	cmd := &cobra.Command{
 		Use:   "evidence [FILE|FOLDER...]",
 		Short: "List and explain evidence that a member has lied",
@@ -48,8 +48,8 @@ whether all could be read: alert on the metric raftdv_claims_exposed.`,
 	return cmd
 }
 
-func askEvidence(ctx context.Context, cfg ask.Config, w io.Writer) error {
-	a, err := ask.New(cfg)
+func askEvidence(ctx context.Context, cfg adminclient.Config, w io.Writer) error {
+	a, err := adminclient.New(cfg)
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func askEvidence(ctx context.Context, cfg ask.Config, w io.Writer) error {
 }
 
 // claimsText names the members that are exposed or suspected; s may be nil.
-func claimsText(s *claims.Status, now time.Time) (lines []string) {
+func claimsText(s *audit.Status, now time.Time) (lines []string) {
 	if s == nil {
 		return nil
 	}
@@ -95,7 +95,7 @@ func listEvidence(paths []string, w io.Writer) error {
 		}
 		found := false
 		err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() || path != root && filepath.Ext(path) != claims.Extension {
+			if err != nil || d.IsDir() || path != root && filepath.Ext(path) != audit.Extension {
 				return err
 			}
 			e, err := readEvidence(path)
@@ -111,17 +111,17 @@ func listEvidence(paths []string, w io.Writer) error {
 	return errors.Join(errs...)
 }
 
-func readEvidence(path string) (*claims.Evidence, error) {
+func readEvidence(path string) (*audit.Evidence, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, claims.MaxEvidence+1))
+	b, err := io.ReadAll(io.LimitReader(f, audit.MaxEvidence+1))
 	if err != nil {
 		return nil, err
 	}
-	e, err := claims.ParseEvidence(b)
+	e, err := audit.ParseEvidence(b)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
@@ -157,7 +157,7 @@ TLS, one certificate fits several members or has expired, or an argument is wron
 			if err == nil {
 				err = e.Key.Verify(roster)
 			}
-			if _, unread := errors.AsType[*fs.PathError](err); unread || errors.Is(err, claims.ErrUndecided) {
+			if _, unread := errors.AsType[*fs.PathError](err); unread || errors.Is(err, audit.ErrUndecided) {
 				return undecided(err)
 			} else if err != nil {
 				return exitError{exitNotProven, fmt.Errorf("not proven: %w", err)}
@@ -174,8 +174,8 @@ TLS, one certificate fits several members or has expired, or an argument is wron
 	return cmd
 }
 
-func readRoster(ca, members, at string) (*claims.Roster, error) {
-	r := &claims.Roster{URLs: map[fabric.MemberID][]string{}}
+func readRoster(ca, members, at string) (*audit.Roster, error) {
+	r := &audit.Roster{URLs: map[fabric.MemberID][]string{}}
 	if ca == "" { // as without TLS: enough to find that a file proves nothing
 		return r, nil
 	}

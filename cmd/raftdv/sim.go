@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftdv/dv/integration/simulate"
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/version"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 // simGCPercent, where GOGC does not say otherwise: a run makes garbage all the

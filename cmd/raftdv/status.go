@@ -12,13 +12,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/raftdv/dv/integration/ask"
+	"github.com/raftdv/dv/internal/adminclient"
+	"github.com/raftdv/dv/internal/sidecar"
 	"github.com/raftdv/dv/raftdv"
-	"github.com/raftdv/dv/raftdv/beside"
 )
 
 type statusConfig struct {
-	ask.Config
+	adminclient.Config
 	json, watch bool
 }
 
@@ -55,9 +55,9 @@ or not, suspicions and elections. A member that is gone is waited for.`,
 }
 
 // addEndpointFlags says whom to ask, and how.
-func addEndpointFlags(f *pflag.FlagSet, cfg *ask.Config, endpoints string) {
-	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{ask.DefaultEndpoint}, endpoints)
-	f.DurationVar(&cfg.Timeout, "timeout", ask.DefaultTimeout, "how long an endpoint may take")
+func addEndpointFlags(f *pflag.FlagSet, cfg *adminclient.Config, endpoints string) {
+	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{adminclient.DefaultEndpoint}, endpoints)
+	f.DurationVar(&cfg.Timeout, "timeout", adminclient.DefaultTimeout, "how long an endpoint may take")
 	f.StringVar(&cfg.TLS.TrustedCAFile, "cacert", "", "verify the members' certificates with this CA bundle")
 	f.StringVar(&cfg.TLS.CertFile, "cert", "", "client certificate to show to the members")
 	f.StringVar(&cfg.TLS.KeyFile, "key", "", "key of --cert")
@@ -71,11 +71,11 @@ type endpointStatus struct {
 	Endpoint string         `json:"endpoint"`
 	Error    string         `json:"error,omitempty"`
 	Members  []raftdv.State `json:"members"`
-	Observer *beside.State  `json:"observer,omitempty"`
+	Observer *sidecar.State `json:"observer,omitempty"`
 }
 
 func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
-	a, err := ask.New(cfg.Config)
+	a, err := adminclient.New(cfg.Config)
 	if err != nil {
 		return err
 	}
@@ -93,10 +93,10 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 	return errors.Join(append(errs, writeAll(w, all, cfg.json))...)
 }
 
-func askEndpoint(ctx context.Context, a *ask.Asker, endpoint string) (endpointStatus, error) {
+func askEndpoint(ctx context.Context, a *adminclient.Asker, endpoint string) (endpointStatus, error) {
 	members, err := a.States(ctx, endpoint)
 	s := endpointStatus{Endpoint: endpoint, Members: append([]raftdv.State{}, members...)}
-	if errors.Is(err, ask.ErrNotFound) {
+	if errors.Is(err, adminclient.ErrNotFound) {
 		s.Observer, err = askObserver(ctx, a, endpoint)
 	}
 	if err != nil {

@@ -8,23 +8,23 @@ import (
 	"io"
 	"strings"
 
-	"github.com/raftdv/dv/integration/ask"
-	"github.com/raftdv/dv/raftdv/beside"
+	"github.com/raftdv/dv/internal/adminclient"
+	"github.com/raftdv/dv/internal/sidecar"
 )
 
-func askObserver(ctx context.Context, a *ask.Asker, endpoint string) (*beside.State, error) {
-	page, err := a.Get(ctx, endpoint, beside.StatePath)
+func askObserver(ctx context.Context, a *adminclient.Asker, endpoint string) (*sidecar.State, error) {
+	page, err := a.Get(ctx, endpoint, sidecar.StatePath)
 	if err != nil {
 		return nil, err
 	}
-	s := new(beside.State)
+	s := new(sidecar.State)
 	if err := json.Unmarshal(page, s); err != nil {
 		return nil, fmt.Errorf("it answered something that is no state: %w: use the raftdv that belongs to the observer's version", err)
 	}
 	return s, nil
 }
 
-func writeObserver(w io.Writer, endpoint string, s *beside.State) {
+func writeObserver(w io.Writer, endpoint string, s *sidecar.State) {
 	fmt.Fprintf(w, "observer of %s at %s\n", s.Name, endpoint)
 	line := func(format string, args ...any) { fmt.Fprintf(w, "  "+format+"\n", args...) }
 	if s.Member != "" {

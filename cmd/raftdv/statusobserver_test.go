@@ -11,18 +11,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/raftdv/beside"
+	"github.com/raftdv/dv/internal/sidecar"
 )
 
 func TestStatusOfAnObserver(t *testing.T) {
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != beside.StatePath {
+		if r.URL.Path != sidecar.StatePath {
 			http.NotFound(w, r)
 			return
 		}
-		json.NewEncoder(w).Encode(beside.State{
+		json.NewEncoder(w).Encode(sidecar.State{
 			Name: "cp1", Member: "a", Cluster: "f", Term: 7, Leader: "b", Ready: true, DryRun: true, Heard: []string{"b"}, NotHeard: []string{"c"},
-			WhyNotDisk: "no tracefs", LeadersLost: 5, Posts: beside.Posts{Sent: 1, DryRun: 2, Needless: 3, Failed: 4},
+			WhyNotDisk: "no tracefs", LeadersLost: 5, Posts: sidecar.Posts{Sent: 1, DryRun: 2, Needless: 3, Failed: 4},
 		})
 	})
 	want := "observer of cp1 at " + s.URL + `

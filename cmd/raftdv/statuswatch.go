@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/integration/ask"
+	"github.com/raftdv/dv/internal/adminclient"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
@@ -23,7 +23,7 @@ const watchRetry = time.Second
 
 // A watcher prints what happens at many endpoints. Lines do not mix.
 type watcher struct {
-	*ask.Asker
+	*adminclient.Asker
 	json bool
 	mu   sync.Mutex // guards w
 	w    io.Writer
@@ -61,7 +61,7 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 			return fmt.Errorf("%s: it has no admin API: either this is stock etcd, or etcd-dv with --dv-mode=off, or the URL is none of --listen-client-urls and --listen-metrics-urls", endpoint)
 		case status.Code(err) == codes.Unauthenticated:
 			return fmt.Errorf("%s: %s: give --user, at one of its client URLs", endpoint, status.Convert(err).Message())
-		case errors.Is(err, ask.ErrLogin):
+		case errors.Is(err, adminclient.ErrLogin):
 			return fmt.Errorf("%s: %w", endpoint, err)
 		case err.Error() != said: // once, however long it is away
 			said = err.Error()

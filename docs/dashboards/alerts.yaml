@@ -1,4 +1,4 @@
-# Generated from generate/alerts.go. Do not edit.
+# Generated from integration/grafana/alerts.go. Do not edit.
 groups:
   - name: raftdv
     rules:

@@ -15,7 +15,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/onesided"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // What a hello has to bring is checked before anything is done with it, and nothing of it stays open.
@@ -182,7 +182,7 @@ func TestUserIsChecked(t *testing.T) {
 	if err := checkUser(c.(*net.UnixConn)); err != nil {
 		t.Errorf("this process itself: %v", err)
 	}
-	needs.All(t, needs.Root()) // who can be another user
+	testenv.All(t, testenv.Root()) // who can be another user
 	// The other end keeps the user that made the pair.
 	done := make(chan error)
 	go func() { // on a thread that ends with the goroutine

@@ -8,7 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // testCluster is a set of ports that know each other.
@@ -133,7 +133,7 @@ func suiteConfig(v variant, opt fabrictest.Options) Config {
 func requireIPv6(tb testing.TB) {
 	c, err := net.ListenPacket("udp6", "[::1]:0")
 	if err != nil {
-		needs.Refused(tb, "the port is not tested over IPv6: "+err.Error(), needs.IPv6())
+		testenv.Refused(tb, "the port is not tested over IPv6: "+err.Error(), testenv.IPv6())
 	}
 	c.Close()
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // setup is one way to carry the same frames: what a member's port may use.
@@ -164,7 +164,7 @@ func (w setup) require(t *testing.T) {
 		requireIPv6(t)
 	}
 	if w.offload != noOffload && !hasOffload() {
-		needs.Refused(t, "no UDP_SEGMENT: the port is not compared with and without offloads", needs.Kernel(4, 18))
+		testenv.Refused(t, "no UDP_SEGMENT: the port is not compared with and without offloads", testenv.Kernel(4, 18))
 	}
 }
 

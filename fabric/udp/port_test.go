@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // recorder is a handler that remembers.
@@ -609,7 +609,7 @@ func TestLoopbackDatagramsAreLarge(t *testing.T) {
 		return pe.link.mtu.size == want
 	})
 	if want < 16<<10 {
-		needs.Refused(t, fmt.Sprintf("datagrams have %d bytes only", want), needs.LoopbackMTU(16<<10))
+		testenv.Refused(t, fmt.Sprintf("datagrams have %d bytes only", want), testenv.LoopbackMTU(16<<10))
 	}
 	if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneBulk, strings.Repeat("x", 1<<20), 1)}); err != nil {
 		t.Fatal(err)

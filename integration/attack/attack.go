@@ -7,14 +7,14 @@ import (
 	"io"
 
 	"github.com/raftdv/dv/integration/simulate"
-	"github.com/raftdv/dv/raftdv/claims/liar"
+	"github.com/raftdv/dv/internal/audit/byzantine"
 )
 
 // Config says what is attacked.
 type Config struct {
 	// Members counts the liar too: 3 to 7.
 	Members int
-	// Liar, DV and Stock are programs: etcd-dv with the build tag liar, and what the honest members run. Without Liar attacks
+	// Liar, DV and Stock are programs: etcd-dv with the build tag byzantine, and what the honest members run. Without Liar attacks
 	// are only simulated; without Stock that is left out.
 	Liar, DV, Stock string
 	// Hold: the honest members have --dv-exposed=hold.
@@ -25,9 +25,9 @@ type Config struct {
 
 // A Result is what came of an attack.
 type Result struct {
-	Attack    *liar.Attack  `json:"attack"`
-	Members   int           `json:"members"`
-	Simulated *liar.Outcome `json:"simulated"`
+	Attack    *byzantine.Attack  `json:"attack"`
+	Members   int                `json:"members"`
+	Simulated *byzantine.Outcome `json:"simulated"`
 	// DV and Stock are nil if they were not run. Stock etcd knows no claims, and is left out where only those are false.
 	DV    *Trial `json:"dv,omitempty"`
 	Stock *Trial `json:"stock,omitempty"`
@@ -35,7 +35,7 @@ type Result struct {
 
 // A Trial is an attack on real processes.
 type Trial struct {
-	liar.Outcome
+	byzantine.Outcome
 	// Harm is what clients can see of the lie, "" if nothing.
 	Harm string `json:"harm,omitempty"`
 	// Crash is why an honest member has ended, "" if none has. It does not count in the Outcome then.
@@ -45,7 +45,7 @@ type Trial struct {
 }
 
 // Run makes one attack. Whether its result is what it should be, Check says.
-func Run(ctx context.Context, cfg Config, a *liar.Attack) (r Result, err error) {
+func Run(ctx context.Context, cfg Config, a *byzantine.Attack) (r Result, err error) {
 	if cfg.Members < 3 || cfg.Members > 7 {
 		return r, fmt.Errorf("%d members: use 3 to 7", cfg.Members)
 	}
@@ -66,7 +66,7 @@ func Run(ctx context.Context, cfg Config, a *liar.Attack) (r Result, err error) 
 
 // Check returns an error unless the honest members found what they should.
 func (r *Result) Check() error {
-	check := func(where string, o *liar.Outcome) error {
+	check := func(where string, o *byzantine.Outcome) error {
 		if o.Is(r.Attack.Want) {
 			return nil
 		}

@@ -17,8 +17,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/raftdv/claims"
-	"github.com/raftdv/dv/raftdv/claims/liar"
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/audit/byzantine"
 )
 
 const (
@@ -48,7 +48,7 @@ type trial struct {
 	evidence string // a file
 }
 
-func try(ctx context.Context, cfg Config, a *liar.Attack, stock bool) (*Trial, error) {
+func try(ctx context.Context, cfg Config, a *byzantine.Attack, stock bool) (*Trial, error) {
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
 	c, err := cluster.New(ctx, clusterOf(cfg, a, stock))
@@ -89,8 +89,8 @@ func try(ctx context.Context, cfg Config, a *liar.Attack, stock bool) (*Trial, e
 	return &t.Trial, err
 }
 
-func clusterOf(cfg Config, a *liar.Attack, stock bool) cluster.Config {
-	c := cluster.Config{Binary: cfg.DV, Size: cfg.Members, TLS: true, Env: map[string]string{liar.Env: a.Name}}
+func clusterOf(cfg Config, a *byzantine.Attack, stock bool) cluster.Config {
+	c := cluster.Config{Binary: cfg.DV, Size: cfg.Members, TLS: true, Env: map[string]string{byzantine.Env: a.Name}}
 	if stock {
 		c.Binary = cfg.Stock
 	} else if cfg.Hold {
@@ -156,7 +156,7 @@ func (t *trial) elect(ctx context.Context) error {
 func (t *trial) write(ctx context.Context) (acked []string) {
 	for i, tick := 0, time.Tick(writeEvery); ctx.Err() == nil; i++ {
 		key := fmt.Sprint(prefix, i)
-		if _, err := t.clients[0].Put(ctx, key, liar.True); err == nil {
+		if _, err := t.clients[0].Put(ctx, key, byzantine.True); err == nil {
 			acked = append(acked, key)
 		}
 		<-tick
@@ -165,8 +165,8 @@ func (t *trial) write(ctx context.Context) (acked []string) {
 }
 
 // watch asks the honest members what they have found, and who leads. It succeeds when it has seen enough.
-func (t *trial) watch(ctx context.Context, want claims.Verdict, hold bool) error {
-	t.Outcome, t.Replaced = liar.Outcome{Honest: len(t.clients) - 1}, true
+func (t *trial) watch(ctx context.Context, want audit.Verdict, hold bool) error {
+	t.Outcome, t.Replaced = byzantine.Outcome{Honest: len(t.clients) - 1}, true
 	for i, m := range t.cluster.Members()[1:] {
 		if m.Pid() == 0 {
 			t.Honest--
@@ -187,7 +187,7 @@ func (t *trial) watch(ctx context.Context, want claims.Verdict, hold bool) error
 	case t.stock:
 	case want == "":
 		enough = quietWatch
-	case !t.Is(want) || hold && want == claims.Exposed && !t.Replaced:
+	case !t.Is(want) || hold && want == audit.Exposed && !t.Replaced:
 		enough = mostWatch
 	}
 	if time.Since(t.began) < enough {
@@ -253,7 +253,7 @@ func (t *trial) readBack(ctx context.Context, acked []string) error {
 		}
 		lost := 0
 		for _, kv := range r.Kvs {
-			if string(kv.Value) != liar.True && slices.Contains(acked, string(kv.Key)) {
+			if string(kv.Value) != byzantine.True && slices.Contains(acked, string(kv.Key)) {
 				lost++
 			}
 		}
@@ -274,7 +274,7 @@ func (t *trial) keep(ctx context.Context, dir string) error {
 	evidence, errEvidence := os.ReadFile(t.evidence)
 	ca, errCA := os.ReadFile(t.cluster.Flags()["cacert"])
 	err = errors.Join(errList, errEvidence, errCA, os.MkdirAll(dir, 0o755))
-	for name, b := range map[string][]byte{"members.json": members, "liar" + claims.Extension: evidence, "ca.pem": ca} {
+	for name, b := range map[string][]byte{"members.json": members, "liar" + audit.Extension: evidence, "ca.pem": ca} {
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, name), b, 0o644)
 		}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // timeout bounds a call, and the wait for a condition.
@@ -34,7 +34,7 @@ func find() (string, error) {
 func Start(tb testing.TB) *Page {
 	tb.Helper()
 	var path string
-	needs.All(tb, needs.Need{Name: "Chromium", Probe: func() (err error) { path, err = find(); return err }})
+	testenv.All(tb, testenv.Need{Name: "Chromium", Probe: func() (err error) { path, err = find(); return err }})
 	p := &Page{tb: tb, patience: timeout}
 	if err := p.launch(path); err != nil {
 		tb.Fatalf("start %s: %v", path, err)

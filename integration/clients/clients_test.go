@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
 	"github.com/raftdv/dv/integration/syncs"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 var binary = flag.String("etcd", "", "the etcd or etcd-dv to test (default: etcd-dv, built from this module)")
@@ -57,7 +57,7 @@ func start(t *testing.T, cfg cluster.Config) *testCluster {
 // without delay, even if it is cut off from the others.
 func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testCluster {
 	t.Helper()
-	needs.All(t, needs.TUN()...)
+	testenv.All(t, testenv.TUN()...)
 	n, err := netns.NewEmulated(t.Context(), size)
 	if err != nil {
 		t.Fatal(err)

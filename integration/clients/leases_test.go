@@ -14,7 +14,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/syncs"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // longTTL, in seconds, is longer than any test.
@@ -24,7 +24,7 @@ const longTTL = 600
 // leases would expire before their turn.
 func TestSlowDiskLosesNoLease(t *testing.T) {
 	const leases, ttl, syncTime = 40, 4, 400 * time.Millisecond
-	needs.All(t, needs.Kernel(5, 8))
+	testenv.All(t, testenv.Kernel(5, 8))
 	for name, cfg := range map[string]cluster.Config{
 		"three members": {},
 		"one member":    {Size: 1},

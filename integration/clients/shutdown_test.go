@@ -27,7 +27,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/syncs"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -202,7 +202,7 @@ func TestShutdownEndsStreamsAndSilentConnectionsOnEveryListener(t *testing.T) {
 // than the member waits before it ends streams and queued locks.
 func TestShutdownFinishesSlowRequests(t *testing.T) {
 	const delay = 1500 * time.Millisecond
-	needs.All(t, needs.Kernel(5, 8))
+	testenv.All(t, testenv.Kernel(5, 8))
 	for name, cfg := range map[string]cluster.Config{"plaintext": {Size: 1}, "TLS": {Size: 1, TLS: true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -327,7 +327,7 @@ func TestLeaderHandsOverToAMemberThatResponds(t *testing.T) {
 
 // Neither follower can sync a vote, so the transfer fails after the request timeout, as in stock etcd.
 func TestLeaderWaitsOnlyOnceForASuccessorThatHangs(t *testing.T) {
-	needs.All(t, needs.Kernel(5, 8))
+	testenv.All(t, testenv.Kernel(5, 8))
 	t.Parallel()
 	var disks [size]syncs.Gate
 	c := start(t, cluster.Config{Place: func(i int, dir string) (cluster.Place, error) { return placeBehind(&disks[i])(i, dir) }})

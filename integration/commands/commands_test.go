@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 const (
@@ -188,7 +188,7 @@ func TestCommands(t *testing.T) {
 			for _, c := range mine {
 				t.Run(c.String(), func(t *testing.T) {
 					if s := sizeOf(c); s != nil && s.root {
-						needs.All(t, needs.Bridges()...)
+						testenv.All(t, testenv.Bridges()...)
 					}
 					if err := r.check(c); err != nil {
 						t.Error(err)

@@ -35,7 +35,7 @@ var sizes = []size{
 	{of: "make build-verbs", long: true},
 	{of: "make build"},
 	{of: "make stock"},
-	{of: "make liar"},
+	{of: "make byzantine"},
 	{of: "make attacks", by: "attacks"},
 	{of: "make jepsen-assert", by: "jepsen-assert"},
 	{of: "make jepsen-once", long: true},
@@ -84,7 +84,7 @@ var sizes = []size{
 	{of: "make image", add: "DOCKER=echo"}, // make package-test builds the Dockerfile
 
 	{of: "go run ./internal/patch"},
-	{of: "go run ./docs/dashboards/generate", add: "--out=$other/dashboards"},
+	{of: "go run ./integration/grafana", add: "--out=$other/dashboards"},
 	{of: "go test -race", by: "test"},
 	{of: "go test -run Floor", by: "test"},
 	{of: "go test -kills", add: "-kills=10"},
@@ -99,7 +99,7 @@ var sizes = []size{
 	{of: "raftdv status", add: asked},
 	{of: "raftdv dashboard", add: asked + " --listen=127.0.0.1:0", until: "until Ctrl-C"},
 	{of: "raftdv attack", add: "--stock="},
-	{of: "raftdv beside", add: "--help"}, // raftdv/beside runs observers
+	{of: "raftdv beside", add: "--help"}, // internal/sidecar runs observers
 	{of: "raftdv jepsen serve", add: "--port=0", until: "until Ctrl-C", root: true},
 	{of: "raftdv jepsen check", root: true},
 	{of: "raftdv jepsen replay", root: true},

@@ -14,11 +14,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/integration/ask"
 	"github.com/raftdv/dv/integration/browser"
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/adminclient"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // tab is the page in a browser.
@@ -108,7 +108,7 @@ func TestBrowserSeesTheLeaderDie(t *testing.T) {
 
 func TestBrowserThemes(t *testing.T) {
 	p := tab{browser.Start(t)}
-	d := start(t, Config{Ask: ask.Config{Endpoints: []string{"127.0.0.1:1"}}})
+	d := start(t, Config{Ask: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}})
 	dark := func(is bool) {
 		p.Wait(fmt.Sprintf(`getComputedStyle(document.body).backgroundColor.match(/\d+/) < 128 == %v`, is))
 	}
@@ -134,7 +134,7 @@ func TestBrowserSeesCutLinks(t *testing.T) {
 	const size = 5
 	network, err := netns.New(t.Context(), size)
 	if err != nil {
-		needs.Refused(t, err.Error(), needs.Bridges()...)
+		testenv.Refused(t, err.Error(), testenv.Bridges()...)
 	}
 	t.Cleanup(func() { network.Close() })
 	c := newCluster(t, cluster.Config{Size: size, Place: network.Place})

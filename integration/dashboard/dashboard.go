@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/net/netutil"
 
-	"github.com/raftdv/dv/integration/ask"
+	"github.com/raftdv/dv/internal/adminclient"
 )
 
 const (
@@ -36,7 +36,7 @@ const (
 // Config says what to show, and where.
 type Config struct {
 	// Ask has client URLs of one cluster. One is enough if the members can be reached at the URLs that they advertise.
-	Ask ask.Config
+	Ask adminclient.Config
 	// Listen is host:port. Default DefaultListen.
 	Listen string
 	// Hosts are the names by which browsers may ask for the page, besides localhost, the host of Listen and IP addresses.
@@ -45,7 +45,7 @@ type Config struct {
 
 // A Dashboard watches a cluster and serves its page.
 type Dashboard struct {
-	asker   *ask.Asker
+	asker   *adminclient.Asker
 	address *net.TCPAddr
 	hosts   []string
 	server  *http.Server
@@ -62,7 +62,7 @@ type Dashboard struct {
 // Start listens, and begins to ask members. Members that do not answer are no error: the page says so. The caller closes the
 // Dashboard.
 func Start(cfg Config) (*Dashboard, error) {
-	asker, err := ask.New(cfg.Ask)
+	asker, err := adminclient.New(cfg.Ask)
 	if err != nil {
 		return nil, err
 	}

@@ -11,8 +11,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/raftdv/dv/integration/ask"
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/internal/adminclient"
 )
 
 const patience = time.Minute
@@ -42,7 +42,7 @@ func newCluster(t *testing.T, cfg cluster.Config) *cluster.Cluster {
 }
 
 // firstOf names one member only: the others have to be found.
-func firstOf(c *cluster.Cluster) (cfg ask.Config) {
+func firstOf(c *cluster.Cluster) (cfg adminclient.Config) {
 	flags := c.Flags()
 	cfg.Endpoints = c.Endpoints()[:1]
 	cfg.TLS.TrustedCAFile, cfg.TLS.CertFile, cfg.TLS.KeyFile = flags["cacert"], flags["cert"], flags["key"]
@@ -163,7 +163,7 @@ func TestWritesAreCountedOnce(t *testing.T) {
 }
 
 func TestRequests(t *testing.T) {
-	d := start(t, Config{Ask: ask.Config{Endpoints: []string{"127.0.0.1:1"}}, Hosts: []string{"etcd.example"}})
+	d := start(t, Config{Ask: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}, Hosts: []string{"etcd.example"}})
 	if d.Public() || d.Watched() {
 		t.Errorf("public: %v, watched: %v", d.Public(), d.Watched())
 	}

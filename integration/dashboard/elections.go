@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 // maxSteps bounds what is kept of one election.

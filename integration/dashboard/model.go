@@ -12,8 +12,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 const (

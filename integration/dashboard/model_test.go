@@ -12,8 +12,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/raftdv/dv/internal/audit"
 	"github.com/raftdv/dv/raftdv"
-	"github.com/raftdv/dv/raftdv/claims"
 )
 
 // A scene is a model and what three members answer: m0 leads term 2, and all is well.
@@ -148,11 +148,11 @@ func TestWhatIsShown(t *testing.T) {
 			"leader follower | m2 was removed from the cluster"},
 		"a liar is exposed": {func(s *scene) {
 			for _, r := range s.answers[1:] {
-				r.state.Claims = &claims.Status{Reports: []claims.Report{{Member: id(0), Verdict: claims.Exposed, Text: "member " + id(0) + " lied", Time: s.now}}}
+				r.state.Claims = &audit.Status{Reports: []audit.Report{{Member: id(0), Verdict: audit.Exposed, Text: "member " + id(0) + " lied", Time: s.now}}}
 			}
 		}, well + " | According to m1, m2: EXPOSED: m0 lied. Stop it, then run: etcdctl member remove " + id(0) + "!"},
 		"an old suspicion of claims": {func(s *scene) {
-			s.answers[1].state.Claims = &claims.Status{Reports: []claims.Report{{Member: id(0), Verdict: claims.Missing, Text: "none", Time: s.now.Add(-claimsRepeat)}}}
+			s.answers[1].state.Claims = &audit.Status{Reports: []audit.Report{{Member: id(0), Verdict: audit.Missing, Text: "none", Time: s.now.Add(-claimsRepeat)}}}
 		}, well + " | According to m1: suspicion (missing), no evidence: none"},
 		"another cluster answers at one endpoint": {func(s *scene) { s.answers[1].status.Header.ClusterId = 2 },
 			"leader heard follower 10:unknown 12:unknown | m1 does not answer the dashboard!"},

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/raftdv/claims"
+	"github.com/raftdv/dv/internal/audit"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
@@ -202,10 +202,10 @@ func (m *model) accusations(now time.Time) (all []note) {
 			}
 			add(x, note{key: "disk " + d.Member, Kind: kindDisk, Text: text, From: d.Time.UnixMilli()}, !d.Mended)
 		}
-		for _, r := range cmp.Or(x.report.state.Claims, &claims.Status{}).Reports {
-			grave := r.Verdict == claims.Exposed || r.Verdict == claims.Held
+		for _, r := range cmp.Or(x.report.state.Claims, &audit.Status{}).Reports {
+			grave := r.Verdict == audit.Exposed || r.Verdict == audit.Held
 			add(x, note{key: string(r.Verdict) + " " + r.Member, Kind: kindClaims, Text: r.String(), Grave: grave, From: r.Time.UnixMilli()},
-				grave || r.Verdict != claims.Released && now.Sub(r.Time) < claimsRepeat)
+				grave || r.Verdict != audit.Released && now.Sub(r.Time) < claimsRepeat)
 		}
 	}
 	for i := range all {

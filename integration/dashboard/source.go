@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/integration/ask"
+	"github.com/raftdv/dv/internal/adminclient"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
@@ -108,7 +108,7 @@ func (s *source) session(ctx context.Context) error {
 
 func (c *session) poll(ctx context.Context, round int) (r *report, err error) {
 	c.mu.Lock()
-	ctx = ask.WithToken(ctx, c.token)
+	ctx = adminclient.WithToken(ctx, c.token)
 	c.mu.Unlock()
 	call, cancel := context.WithTimeout(ctx, c.asker.Timeout)
 	defer cancel()
@@ -172,11 +172,11 @@ func (c *session) explain(ctx context.Context, err error) error {
 		offer(c.refused, struct{}{})
 		return errNoLogin
 	case code == codes.DeadlineExceeded:
-		return ask.Explain(context.DeadlineExceeded)
+		return adminclient.Explain(context.DeadlineExceeded)
 	case code == codes.Unimplemented:
 		return errNoClients
 	case code == codes.Unavailable: // gRPC tells less of why
-		if _, why := c.asker.Get(ctx, c.endpoint, "/version"); why != nil && !errors.Is(why, ask.ErrNotFound) {
+		if _, why := c.asker.Get(ctx, c.endpoint, "/version"); why != nil && !errors.Is(why, adminclient.ErrNotFound) {
 			return why
 		}
 		if strings.Contains(err.Error(), "server preface") { // HTTP without gRPC, as at a peer URL
@@ -214,7 +214,7 @@ func (d *Dashboard) login(ctx context.Context) {
 		token, err := d.asker.Login(call, conn)
 		cancel()
 		conn.Close()
-		if token != "" || errors.Is(err, ask.ErrLogin) {
+		if token != "" || errors.Is(err, adminclient.ErrLogin) {
 			d.mu.Lock()
 			defer d.mu.Unlock()
 			d.token, d.model.loginError, d.model.news = token, err, true

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/raftdv/dv/integration/ask"
 	"github.com/raftdv/dv/integration/dashboard"
+	"github.com/raftdv/dv/internal/adminclient"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 // show serves the dashboard, and listens to the keyboard.
 func (r *run) show(ctx context.Context) (err error) {
 	flags := r.cluster.Flags()
-	cfg := ask.Config{Endpoints: r.cluster.Endpoints()}
+	cfg := adminclient.Config{Endpoints: r.cluster.Endpoints()}
 	cfg.TLS.TrustedCAFile, cfg.TLS.CertFile, cfg.TLS.KeyFile = flags["cacert"], flags["cert"], flags["key"]
 	if r.page, err = dashboard.Start(dashboard.Config{Ask: cfg, Listen: r.cfg.Listen}); err != nil {
 		return err

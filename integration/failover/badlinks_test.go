@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // TestLinkCheck: an etcd-dv that is worse than stock is found.
@@ -119,7 +119,7 @@ func TestLinkConfig(t *testing.T) {
 // TestRunLinks: real clusters, on links whose delay must show in what they write.
 func TestRunLinks(t *testing.T) {
 	p := programs(t)
-	r := result(t, p, RunLinks, LinkConfig{Programs: p, Scenarios: []string{"delay-50ms"}, Duration: minLinkDuration, Pairs: 1}, needs.TUN()...)
+	r := result(t, p, RunLinks, LinkConfig{Programs: p, Scenarios: []string{"delay-50ms"}, Duration: minLinkDuration, Pairs: 1}, testenv.TUN()...)
 	most := 3 * 16 * minLinkDuration.Seconds() / 0.1 // 16 clients of each member, whose writes take a round trip
 	for _, n := range []measure.Numbers{r.Base, r.Ours} {
 		if n["writes"] == 0 || n["writes"] > most || n["longest_gap_ms"] <= 0 {

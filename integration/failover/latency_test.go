@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // TestCalls: calls of the warm-up do not count, nor do any when one shows another leader.
@@ -91,7 +91,7 @@ func TestLatencyConfig(t *testing.T) {
 func TestRunLatency(t *testing.T) {
 	const rtt = 20 * time.Millisecond
 	p := programs(t)
-	r := result(t, p, RunLatency, LatencyConfig{Programs: p, Members: []int{3}, Clients: []int{2}, RTTs: []time.Duration{rtt}, Pairs: 1, Turns: 2, Duration: 100 * time.Millisecond}, needs.TUN()...)
+	r := result(t, p, RunLatency, LatencyConfig{Programs: p, Members: []int{3}, Clients: []int{2}, RTTs: []time.Duration{rtt}, Pairs: 1, Turns: 2, Duration: 100 * time.Millisecond}, testenv.TUN()...)
 	trip := measure.Millis(rtt)
 	for _, kind := range []string{"put", "get"} {
 		for _, n := range []measure.Numbers{r.Ours, r.Base} {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // TestRunMessages: real clusters.
@@ -16,7 +16,7 @@ func TestRunMessages(t *testing.T) {
 	got := results(t, RunMessages, cfg)
 	empty(t, p.Dir)
 	if len(got) > 0 && got[0].Skipped != "" {
-		needs.Refused(t, got[0].Skipped, needs.Bridges()...)
+		testenv.Refused(t, got[0].Skipped, testenv.Bridges()...)
 	}
 	if len(got) != 2 {
 		t.Fatalf("%+v", got)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/netns"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // reachable are the members that a member hears over links in both directions.
@@ -97,7 +97,7 @@ func TestRunPartitions(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultPartition()
 	cfg.Programs, cfg.Scenarios, cfg.Duration, cfg.Trials = p, []string{"chain-of-four"}, 3*time.Second, 1
-	r := result(t, p, RunPartitions, cfg, needs.Bridges()...)
+	r := result(t, p, RunPartitions, cfg, testenv.Bridges()...)
 	if r.Ours["writes"] == 0 || r.Base["writes"] == 0 || r.Ours["available_percent"] <= 0 || r.Ours["reach_percent"] <= 0 || r.Ours["reach_percent"] > 100 {
 		t.Errorf("%+v", r)
 	}

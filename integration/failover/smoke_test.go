@@ -14,19 +14,19 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/ledger"
 	"github.com/raftdv/dv/integration/measure"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // shortDeadline keeps a request that hangs from making a trial longer than its fault lasts anyway.
 const shortDeadline = faultLasts
 
 // needsOf is what this machine must have for a fault.
-func needsOf(fault string) []needs.Need {
+func needsOf(fault string) []testenv.Need {
 	switch fault {
 	case Cut:
-		return needs.Bridges()
+		return testenv.Bridges()
 	case Stall:
-		return needs.Disks()
+		return testenv.Disks()
 	}
 	return nil
 }
@@ -41,7 +41,7 @@ func results[C any](t *testing.T, run func(context.Context, C, func(measure.Resu
 }
 
 // result runs a bench that makes one comparison, for which the machine needs to have something.
-func result[C any](t *testing.T, p Programs, run func(context.Context, C, func(measure.Result)) error, cfg C, all ...needs.Need) measure.Result {
+func result[C any](t *testing.T, p Programs, run func(context.Context, C, func(measure.Result)) error, cfg C, all ...testenv.Need) measure.Result {
 	t.Helper()
 	got := results(t, run, cfg)
 	empty(t, p.Dir)
@@ -49,7 +49,7 @@ func result[C any](t *testing.T, p Programs, run func(context.Context, C, func(m
 		t.Fatalf("%+v", got)
 	}
 	if got[0].Skipped != "" {
-		needs.Refused(t, got[0].Skipped, all...)
+		testenv.Refused(t, got[0].Skipped, all...)
 	}
 	return got[0]
 }
@@ -58,7 +58,7 @@ func itoa(n int) string { return strconv.Itoa(n) }
 
 func programs(t *testing.T) Programs {
 	t.Helper()
-	needs.Time(t, "starts clusters of processes")
+	testenv.Time(t, "starts clusters of processes")
 	p := Programs{Dir: t.TempDir(), Progress: t.Logf}
 	var err error
 	if p.Stock, err = cluster.Build(t.Context(), cluster.Etcd); err != nil {
@@ -127,7 +127,7 @@ func TestInterrupted(t *testing.T) {
 		t.Run(fault, func(t *testing.T) {
 			l, err := newLab(t.Context(), fault, t.TempDir(), 3, 0)
 			if errors.Is(err, ErrNotHere) {
-				needs.Refused(t, err.Error(), needsOf(fault)...)
+				testenv.Refused(t, err.Error(), needsOf(fault)...)
 			}
 			if err != nil {
 				t.Fatal(err)

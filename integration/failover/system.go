@@ -16,7 +16,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/ledger"
-	"github.com/raftdv/dv/raftdv/beside"
+	"github.com/raftdv/dv/internal/sidecar"
 )
 
 const (
@@ -313,7 +313,7 @@ func (s *system) posts() (n float64, err error) {
 		if err != nil || m.ObserverPid() == 0 {
 			return 0, fmt.Errorf("the observer of %s has ended: %w", m.Name, errors.Join(err, errors.New(string(log))))
 		}
-		n += float64(strings.Count(string(log), beside.LogPosted))
+		n += float64(strings.Count(string(log), sidecar.LogPosted))
 	}
 	return n, nil
 }

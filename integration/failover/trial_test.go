@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 func trialOf(p Programs, system, fault string) TrialConfig {
@@ -25,7 +25,7 @@ func TestRunTrial(t *testing.T) {
 		t.Run(c.system+" "+c.fault, func(t *testing.T) {
 			r, err := RunTrial(t.Context(), trialOf(p, c.system, c.fault))
 			if errors.Is(err, ErrNotHere) {
-				needs.Refused(t, err.Error(), needs.Bridges()...)
+				testenv.Refused(t, err.Error(), testenv.Bridges()...)
 			}
 			if err != nil {
 				t.Fatal(err)

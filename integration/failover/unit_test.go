@@ -17,7 +17,7 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/guard"
 	"github.com/raftdv/dv/integration/ledger"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 func TestFirst(t *testing.T) {
@@ -242,7 +242,7 @@ func TestLimits(t *testing.T) {
 func TestLimitHolds(t *testing.T) {
 	l, err := newLimits(20, 1)
 	if errors.Is(err, ErrNotHere) {
-		needs.Refused(t, err.Error(), needs.CPULimits()...)
+		testenv.Refused(t, err.Error(), testenv.CPULimits()...)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/jepsen/workload"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // nobody is the user that runs the tool if root runs the test.
@@ -53,7 +53,7 @@ func (u user) command(program string, args ...string) *exec.Cmd {
 }
 
 func (u user) needsNamespaces() {
-	needs.All(u, append(needs.Programs("unshare", "nsenter", "ip"), needs.Kernel(5, 8), needs.Need{Name: "user namespaces with bridges", Probe: func() error {
+	testenv.All(u, append(testenv.Programs("unshare", "nsenter", "ip"), testenv.Kernel(5, 8), testenv.Need{Name: "user namespaces with bridges", Probe: func() error {
 		return u.command("unshare", "-Urnm", "ip", "link", "add", "probe0", "type", "bridge").Run()
 	}})...)
 }

@@ -21,7 +21,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 const (
@@ -52,7 +52,7 @@ type site struct {
 // requirePrograms skips the test unless it can make nodes and finds the programs.
 func requirePrograms(t *testing.T, programs ...string) {
 	t.Helper()
-	needs.All(t, append(needs.Bridges(), needs.Programs(append(programs, "kubeadm", apiServer)...)...)...)
+	testenv.All(t, append(testenv.Bridges(), testenv.Programs(append(programs, "kubeadm", apiServer)...)...)...)
 }
 
 func build(t *testing.T, p cluster.Program) string {

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/guard"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // answerTime is how long an answer of another namespace may take.
@@ -28,7 +28,7 @@ func links(t *testing.T, members int) *Network {
 	t.Helper()
 	l, err := New(t.Context(), members)
 	if errors.Is(err, guard.ErrNotHere) {
-		needs.Refused(t, err.Error(), needs.Bridges()...)
+		testenv.Refused(t, err.Error(), testenv.Bridges()...)
 	}
 	if err != nil {
 		t.Fatal(err)

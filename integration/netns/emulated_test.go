@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/guard"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // emulated makes a network that ends with the test.
@@ -14,7 +14,7 @@ func emulated(t *testing.T, members int) *Emulated {
 	t.Helper()
 	e, err := NewEmulated(t.Context(), members)
 	if errors.Is(err, guard.ErrNotHere) {
-		needs.Refused(t, err.Error(), needs.TUN()...)
+		testenv.Refused(t, err.Error(), testenv.TUN()...)
 	}
 	if err != nil {
 		t.Fatal(err)

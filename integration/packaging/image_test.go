@@ -18,7 +18,7 @@ import (
 
 	"github.com/raftdv/dv/internal/golden"
 
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 const (
@@ -40,10 +40,10 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	needs.All(t, append(needs.Programs("buildah", "podman", "crun", "conmon", "unshare", "nsenter", "ip", "nft", "git", "make"), needs.Root())...)
+	testenv.All(t, append(testenv.Programs("buildah", "podman", "crun", "conmon", "unshare", "nsenter", "ip", "nft", "git", "make"), testenv.Root())...)
 	hub, hosts, err := NewHub(t.Context(), 3)
 	if err != nil {
-		needs.Refused(t, "the image is not tested: "+err.Error(), needs.Bridges()...)
+		testenv.Refused(t, "the image is not tested: "+err.Error(), testenv.Bridges()...)
 	}
 	t.Cleanup(func() {
 		for _, h := range hosts {

@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -173,7 +173,7 @@ func testStaticPod(t *testing.T, r *rig) {
 
 // TestImageWithRDMA builds the stage verbs on Debian. Its program finds the library and its drivers, and no network card.
 func TestImageWithRDMA(t *testing.T) {
-	needs.All(t, append(needs.Debian(), needs.Programs("debootstrap")...)...)
+	testenv.All(t, append(testenv.Debian(), testenv.Programs("debootstrap")...)...)
 	r := newRig(t)
 	volumes, err := r.GoBase(t.Context(), true)
 	if err != nil {

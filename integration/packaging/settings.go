@@ -11,7 +11,7 @@ import (
 
 	"go.etcd.io/etcd/server/v3/embed"
 
-	"github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // A Var is an environment variable. Field is where its value comes from, if a
@@ -44,7 +44,7 @@ var etcdctlVars = []string{"ETCDCTL_ENDPOINTS", "ETCDCTL_CACERT", "ETCDCTL_CERT"
 // A table is the flags of etcd-dv, and which of them each variable sets.
 type table struct {
 	flags    *flag.FlagSet
-	settings plug.Settings
+	settings etcdhook.Settings
 	byEnv    map[string]string
 }
 
@@ -67,7 +67,7 @@ func newTable() *table {
 	t.flags.String("config-file", "", "")
 	t.flags.Func("initial-cluster-state", "", clusterState)
 	t.settings.AddFlags(t.flags)
-	t.flags.VisitAll(func(f *flag.Flag) { t.byEnv[plug.FlagToEnv(f.Name)] = f.Name })
+	t.flags.VisitAll(func(f *flag.Flag) { t.byEnv[etcdhook.FlagToEnv(f.Name)] = f.Name })
 	return t
 }
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // distribution is a unit as distributions write it, cut to what the drop-in
@@ -31,7 +31,7 @@ WantedBy=multi-user.target
 
 func needsSystemd(t *testing.T) {
 	t.Helper()
-	needs.All(t, needs.Programs("systemd-analyze")...)
+	testenv.All(t, testenv.Programs("systemd-analyze")...)
 }
 
 // units lays out what docs/examples has, with a program that is there in place

@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/integration/guard"
 	"github.com/raftdv/dv/integration/netns"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -49,12 +49,12 @@ func compare(with, without times) (ratio float64, text string) {
 func TestPromisesAhead(t *testing.T) {
 	network, err := netns.NewEmulated(t.Context(), members)
 	if errors.Is(err, guard.ErrNotHere) {
-		needs.Refused(t, err.Error(), needs.TUN()...)
+		testenv.Refused(t, err.Error(), testenv.TUN()...)
 	}
 	check(t, err)
 	t.Cleanup(func() { network.Close() })
 	network.Set(netns.Shape{Delay: roundTrip / 2})
-	needs.Pace(t, roundTrip, func() []string {
+	testenv.Pace(t, roundTrip, func() []string {
 		var with, without times
 		for pair := range pairs {
 			run := map[bool]times{}

@@ -20,7 +20,7 @@ import (
 	"github.com/raftdv/dv/fabric/udp"
 	"github.com/raftdv/dv/integration/guard"
 	"github.com/raftdv/dv/integration/vm"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -78,7 +78,7 @@ func runInGuest(t *testing.T) {
 		Hosts: members, Counted: true, Stdout: &said, Stderr: t.Output(),
 	})
 	if errors.Is(err, guard.ErrNotHere) {
-		needs.Refused(t, err.Error(), needs.Debian()...)
+		testenv.Refused(t, err.Error(), testenv.Debian()...)
 	}
 	t.Log("in the virtual machine:\n" + said.String())
 	if err != nil || status != 0 {

@@ -5,7 +5,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	shipped "github.com/raftdv/dv/raftdv/member"
+	shipped "github.com/raftdv/dv/internal/engine"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	shipped "github.com/raftdv/dv/raftdv/member"
-	"github.com/raftdv/dv/raftdv/wire"
+	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/wire"
 )
 
 const (

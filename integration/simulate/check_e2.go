@@ -3,7 +3,7 @@ package simulate
 import (
 	"strings"
 
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
 )
 
 // E2: with the arbiter, whatever the faults, raft's safety properties hold. What

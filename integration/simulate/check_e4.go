@@ -10,7 +10,7 @@ import (
 // E4: one endorsement per member and attempt, across restarts: a member that
 // begins anew endorses nobody until the attempts of its last life are over.
 
-// Where the endorsement is in the arbiters' section (raftdv/election/section.go).
+// Where the endorsement is in the arbiters' section (internal/election/section.go).
 const (
 	endorsedTerm    = 24
 	endorsedAttempt = 32

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/wire"
 )
 
 // bench is a cluster whose checks a test calls by itself. Its three members have

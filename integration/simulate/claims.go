@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/claims"
-	"github.com/raftdv/dv/raftdv/claims/liar"
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/internal/election"
 )
 
 const (
@@ -30,20 +30,20 @@ func (n *node) newAuditor() {
 		return
 	}
 	random := entropy{stream(n.c.cfg.Seed, streamKeys+uint64(n.m.id)<<20+n.inc)}
-	newSigner := func(id fabric.MemberID) *claims.Signer {
+	newSigner := func(id fabric.MemberID) *audit.Signer {
 		var seed [32]byte
 		_, _ = random.Read(seed[:]) // never fails
-		s, err := claims.NewSigner(claims.Owner{Member: id, Incarnation: n.inc}, seed, nil)
+		s, err := audit.NewSigner(audit.Owner{Member: id, Incarnation: n.inc}, seed, nil)
 		n.must(err)
 		return s
 	}
-	cfg := claims.Config{Signer: newSigner(n.m.id)}
+	cfg := audit.Config{Signer: newSigner(n.m.id)}
 	if h := n.c.cfg.hooks.auditor; h != nil {
 		h(n, &cfg)
 	}
-	n.auditor = claims.New(cfg).Step
+	n.auditor = audit.New(cfg).Step
 	if a := n.c.cfg.attack; a != nil && n.m.id == liarID {
-		n.liar = liar.New(a.attack, liarID, otherRegister)
+		n.liar = byzantine.New(a.attack, liarID, otherRegister)
 		n.liar.Sign(cfg.Signer, newSigner)
 		n.auditor = n.liar.Step
 	}
@@ -56,7 +56,7 @@ func otherRegister(put []byte) []byte {
 }
 
 // audit runs the auditor beside the engine.
-func (n *node) audit(in *claims.Input) {
+func (n *node) audit(in *audit.Input) {
 	n.sim.After(auditTime, func() {
 		out := n.auditor(in)
 		n.c.report.Claims += len(out.Packets)
@@ -69,14 +69,14 @@ func (n *node) audit(in *claims.Input) {
 }
 
 // found checks A2.
-func (n *node) found(f *claims.Finding) {
+func (n *node) found(f *audit.Finding) {
 	n.c.trace("%s finds: %s: %s", n.m.id, f.Verdict, f.Text)
 	a := n.c.cfg.attack
 	lies := a != nil && a.began != 0 && f.Member == liarID
 	if a != nil {
 		a.outcome.Add(f.Verdict, lies, n.c.net.Now()-a.began)
 	}
-	if slices.Contains(claims.Suspicions, f.Verdict) {
+	if slices.Contains(audit.Suspicions, f.Verdict) {
 		n.c.report.Suspicions[string(f.Verdict)]++
 	} else if !lies {
 		n.c.fail(checkA2, "%s says of an honest member: %s", n.m.id, f.Text)
@@ -85,23 +85,23 @@ func (n *node) found(f *claims.Finding) {
 
 // attackRun is a run with a liar.
 type attackRun struct {
-	attack  *liar.Attack
+	attack  *byzantine.Attack
 	began   time.Duration // 0: not yet
-	outcome liar.Outcome
+	outcome byzantine.Outcome
 }
 
 // excuses reports whether a check need not hold: once a member lies, raft promises nothing.
 func (a *attackRun) excuses(check string) bool { return a != nil && a.began != 0 && check != checkA2 }
 
 // Attack has the leader of a cluster of three members or more lie while clients write, and returns what the others made of it.
-func Attack(attack *liar.Attack, members int, seed uint64) (*liar.Outcome, error) {
+func Attack(attack *byzantine.Attack, members int, seed uint64) (*byzantine.Outcome, error) {
 	return runAttack(attack, Config{Seed: seed, Members: members}, nil)
 }
 
 // runAttack calls then, if that is not nil, when the attack has been watched.
-func runAttack(attack *liar.Attack, cfg Config, then func(*cluster)) (*liar.Outcome, error) {
+func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byzantine.Outcome, error) {
 	defer seedEntropy(stream(cfg.Seed, streamRaft))()
-	a := &attackRun{attack: attack, outcome: liar.Outcome{Honest: cfg.Members - 1}}
+	a := &attackRun{attack: attack, outcome: byzantine.Outcome{Honest: cfg.Members - 1}}
 	cfg.Elections, cfg.Views, cfg.Claims, cfg.attack = election.On, true, true, a
 	c, err := newCluster(cfg)
 	if err != nil || cfg.Members < 3 {
@@ -126,7 +126,7 @@ func runAttack(attack *liar.Attack, cfg Config, then func(*cluster)) (*liar.Outc
 }
 
 func (n *node) lie() {
-	n.sim.After(liar.Beat, n.lie)
+	n.sim.After(byzantine.Beat, n.lie)
 	n.send(nil)
 	n.settle()
 }

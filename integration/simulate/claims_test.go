@@ -4,25 +4,25 @@ import (
 	"testing"
 	"time"
 
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/claims"
-	"github.com/raftdv/dv/raftdv/claims/liar"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 var claimPlants = []plant{
 	{checkA2, "restarts are ignored: a member keeps its key", 3, func(cfg *Config) {
 		onDisks(nil)(cfg)
 		cfg.Claims = true
-		cfg.hooks.auditor = func(n *node, c *claims.Config) {
-			c.Signer, _ = claims.NewSigner(claims.Owner{Member: n.m.id}, [32]byte{byte(n.m.id)}, nil)
+		cfg.hooks.auditor = func(n *node, c *audit.Config) {
+			c.Signer, _ = audit.NewSigner(audit.Owner{Member: n.m.id}, [32]byte{byte(n.m.id)}, nil)
 		}
 	}},
 }
 
-func attack(t *testing.T, name string, cfg Config, then func(*cluster)) *liar.Outcome {
+func attack(t *testing.T, name string, cfg Config, then func(*cluster)) *byzantine.Outcome {
 	t.Helper()
-	a, err := liar.Find(name)
+	a, err := byzantine.Find(name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func attack(t *testing.T, name string, cfg Config, then func(*cluster)) *liar.Ou
 
 // TestAttacks: A1, and A2 beside a liar.
 func TestAttacks(t *testing.T) {
-	for i, a := range liar.Attacks {
+	for i, a := range byzantine.Attacks {
 		for _, members := range testMembers {
 			o := attack(t, a.Name, Config{Seed: *firstSeed + uint64(i), Members: members}, nil)
 			if t.Logf("%s, %d members: %v", a.Name, members, o); !o.Is(a.Want) {
@@ -51,7 +51,7 @@ type unsummarized struct {
 	n *node
 }
 
-func (u unsummarized) Audited(now ordered.Instant, out *claims.Output) {
+func (u unsummarized) Audited(now ordered.Instant, out *audit.Output) {
 	if u.n.c.cfg.attack.began != 0 {
 		out.Summary = nil
 	}
@@ -61,12 +61,12 @@ func (u unsummarized) Audited(now ordered.Instant, out *claims.Output) {
 func TestAttacksPlanted(t *testing.T) {
 	cfg := Config{Members: 3}
 	cfg.hooks.engine = func(n *node, e engine) engine { return unsummarized{e, n} }
-	if o := attack(t, "two-logs", cfg, nil); o.Is(claims.Exposed) {
+	if o := attack(t, "two-logs", cfg, nil); o.Is(audit.Exposed) {
 		t.Errorf("members do not compare notes: %v", o)
 	}
 	cfg = Config{Members: 3}
-	cfg.hooks.auditor = func(_ *node, c *claims.Config) { c.Owns = func(*claims.Key, bool) bool { return true } }
-	if o := attack(t, "frame-up", cfg, nil); o.Framed == 0 || o.Is(claims.Unproven) {
+	cfg.hooks.auditor = func(_ *node, c *audit.Config) { c.Owns = func(*audit.Key, bool) bool { return true } }
+	if o := attack(t, "frame-up", cfg, nil); o.Framed == 0 || o.Is(audit.Unproven) {
 		t.Errorf("every key is believed: %v", o)
 	}
 }
@@ -93,7 +93,7 @@ func TestHold(t *testing.T) {
 	}
 	for _, members := range testMembers {
 		cfg := Config{Seed: 2, Members: members}
-		cfg.hooks.auditor = func(_ *node, c *claims.Config) { c.Hold = true }
+		cfg.hooks.auditor = func(_ *node, c *audit.Config) { c.Hold = true }
 		o := attack(t, "two-endorsements", cfg, func(c *cluster) {
 			n, leader := c.member(liarID).node, c.leader()
 			if leader == nil || leader == n.m {
@@ -115,12 +115,12 @@ func TestHold(t *testing.T) {
 			}
 			works(c, "no majority without the liar")
 		})
-		if len(o.Found[claims.Held]) != members-1 || len(o.Found[claims.Released]) != members/2 {
+		if len(o.Found[audit.Held]) != members-1 || len(o.Found[audit.Released]) != members/2 {
 			t.Errorf("%d members: %v", members, o.Found)
 		}
 
-		cfg.hooks.auditor = func(n *node, c *claims.Config) { c.Hold = n.m.id == 1 }
-		if o := attack(t, "two-endorsements", cfg, func(c *cluster) { works(c, "one would hold") }); len(o.Found[claims.Held]) > 0 {
+		cfg.hooks.auditor = func(n *node, c *audit.Config) { c.Hold = n.m.id == 1 }
+		if o := attack(t, "two-endorsements", cfg, func(c *cluster) { works(c, "one would hold") }); len(o.Found[audit.Held]) > 0 {
 			t.Errorf("%d members: one of them holds the leader alone", members)
 		}
 	}

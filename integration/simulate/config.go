@@ -10,10 +10,10 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/election"
+	shipped "github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/claims"
-	"github.com/raftdv/dv/raftdv/election"
-	shipped "github.com/raftdv/dv/raftdv/member"
 )
 
 // etcd's settings of raft: etcdserver's bootstrap.go of 3.7, and the defaults of
@@ -95,7 +95,7 @@ type hooks struct {
 	raft     func(*raft.Config)
 	member   func(*shipped.Config)
 	engine   func(n *node, e engine) engine // puts something around what members run
-	auditor  func(n *node, cfg *claims.Config)
+	auditor  func(n *node, cfg *audit.Config)
 	persist  func(m *member, w *write)
 	apply    func(m *member, index uint64, cmd *command)
 	hasty    func(m *member) bool // answers leave before they are on disk

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric/sim"
-	"github.com/raftdv/dv/raftdv/election"
-	shipped "github.com/raftdv/dv/raftdv/member"
+	"github.com/raftdv/dv/internal/election"
+	shipped "github.com/raftdv/dv/internal/engine"
 )
 
 // fastFailover is how soon a lost leader must be replaced, whatever happened before.

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/wire"
 )
 
 // disk is what of a member survives a crash: all writes that were synced and,

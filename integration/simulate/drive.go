@@ -11,12 +11,12 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/internal/election"
+	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/claims"
-	"github.com/raftdv/dv/raftdv/claims/liar"
-	"github.com/raftdv/dv/raftdv/election"
-	shipped "github.com/raftdv/dv/raftdv/member"
-	"github.com/raftdv/dv/raftdv/wire"
 )
 
 // engine is shipped.Engine, or a test's that breaks what goes into it or comes out.
@@ -26,7 +26,7 @@ type engine interface {
 	AddPeer(ordered.Instant, fabric.MemberID, bool)
 	AgreedFrame(ordered.Instant, fabric.MemberID, *fabric.Frame, bool)
 	Arbiter() *election.Arbiter
-	Audited(ordered.Instant, *claims.Output)
+	Audited(ordered.Instant, *audit.Output)
 	BeginRead(ordered.Instant, bool) shipped.Read
 	BeginViews(ordered.Instant, barrier.Config, []byte) error
 	CaughtUp(ordered.Instant) time.Duration
@@ -93,8 +93,8 @@ type driven struct {
 	kept     []keptMessage
 	seen     orderRecord
 	chatter  *chatter
-	auditor  func(*claims.Input) claims.Output
-	liar     *liar.Liar // nil: it is honest
+	auditor  func(*audit.Input) audit.Output
+	liar     *byzantine.Liar // nil: it is honest
 }
 
 // ticket is what a frame's own ticket stands for: in a run each frame has one of its own, so that

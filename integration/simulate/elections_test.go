@@ -12,8 +12,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 // acting is a cluster with arbiters, whose time a test lets run. One at a time:

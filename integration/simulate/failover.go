@@ -3,7 +3,7 @@ package simulate
 import (
 	"time"
 
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
 )
 
 // Failovers: the leader crashes, and nominees while they are being elected, as

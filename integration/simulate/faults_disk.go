@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/wire"
 )
 
 // Disks that go back: a member crashes, and starts with what it had earlier, with nothing, or without its last writes. Others know

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
 )
 
 var (

@@ -3,9 +3,9 @@ package simulate
 import (
 	"time"
 
+	"github.com/raftdv/dv/internal/election"
+	shipped "github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/election"
-	shipped "github.com/raftdv/dv/raftdv/member"
 )
 
 // confirmPlants break the confirmation of leaders.

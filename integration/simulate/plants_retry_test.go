@@ -8,9 +8,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+	shipped "github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/election"
-	shipped "github.com/raftdv/dv/raftdv/member"
 )
 
 // retryPlants break the retry of proposals.

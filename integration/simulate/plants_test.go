@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	shipped "github.com/raftdv/dv/raftdv/member"
+	shipped "github.com/raftdv/dv/internal/engine"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -16,8 +16,8 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/ordered"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 // plant is a bug that a check must see in one of a few seeds.
@@ -440,7 +440,7 @@ func (m mute) Send(batch []fabric.Outgoing) error {
 	return se
 }
 
-// Where in a row's sections the ack has its index (see raftdv/wire/row.go).
+// Where in a row's sections the ack has its index (see internal/wire/row.go).
 const ackIndex = 8 + 16
 
 // pairing says the newest term with the greatest index ever.

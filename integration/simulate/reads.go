@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	shipped "github.com/raftdv/dv/raftdv/member"
+	shipped "github.com/raftdv/dv/internal/engine"
 )
 
 // read is a get that waits for an answer.

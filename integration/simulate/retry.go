@@ -4,7 +4,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	shipped "github.com/raftdv/dv/raftdv/member"
+	shipped "github.com/raftdv/dv/internal/engine"
 )
 
 const checkX1 = "X1"

@@ -3,7 +3,7 @@ package simulate
 import (
 	"testing"
 
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
 )
 
 // Seeds that failed once, with the faults that they need for it.

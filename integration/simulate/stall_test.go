@@ -8,8 +8,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/raftdv/election"
-	shipped "github.com/raftdv/dv/raftdv/member"
+	"github.com/raftdv/dv/internal/election"
+	shipped "github.com/raftdv/dv/internal/engine"
 )
 
 // stallSeeds is how many seeds each scenario of this file runs with.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/wire"
 )
 
 // The checks of disks are given up for a member only when nobody is left who could name it.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/integration/simulate"
-	"github.com/raftdv/dv/raftdv/election"
+	"github.com/raftdv/dv/internal/election"
 )
 
 // lanFactor is by how much stock-lan divides raft's timers.

@@ -84,7 +84,7 @@ func (b *builder) set(ctx context.Context, s *suite, pkg string, k kind) (set, e
 }
 
 // hookSymbol is in every program whose server has our transport.
-const hookSymbol = "github.com/raftdv/dv/raftdv/plug.New"
+const hookSymbol = "github.com/raftdv/dv/raftdv/etcdhook.New"
 
 // checkKind makes sure that two different things are compared.
 func checkKind(program string, k kind) error {

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // alive says whether a process of another program exists and has not ended.
@@ -158,7 +158,7 @@ func TestExitCodes(t *testing.T) {
 func TestNetwork(t *testing.T) {
 	b := newBench(t, "TestNetwork")
 	if !b.launcher.isolated {
-		needs.Refused(t, "tests run in the machine's own network", needs.NetNS())
+		testenv.Refused(t, "tests run in the machine's own network", testenv.NetNS())
 	}
 	b.with("FAKE_ADDRESS=" + ownAddress.String())
 	b.cfg.kinds = []kind{stock}

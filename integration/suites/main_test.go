@@ -16,7 +16,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -56,7 +56,7 @@ type bench struct {
 
 func newBench(t *testing.T, names ...string) *bench {
 	t.Helper()
-	needs.Time(t, "builds and runs a test program")
+	testenv.Time(t, "builds and runs a test program")
 	program, err := fakeProgram()
 	if err != nil {
 		t.Fatal(err)

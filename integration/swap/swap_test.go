@@ -24,8 +24,8 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
-	"github.com/raftdv/dv/internal/needs"
-	"github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // preparedEnv names the file that go run ./integration/suites --prepare
@@ -139,7 +139,7 @@ const apart = 50 * time.Millisecond
 // leaders are killed and replaced.
 func TestFar(t *testing.T) {
 	p := prepared(t)
-	needs.All(t, needs.TUN()...)
+	testenv.All(t, testenv.TUN()...)
 	n, err := netns.NewEmulated(t.Context(), members)
 	if err != nil {
 		t.Fatal(err)
@@ -241,7 +241,7 @@ func (t *trips) backups(ctx context.Context) error {
 func settings() map[string]string {
 	env := map[string]string{}
 	for _, kv := range os.Environ() {
-		if name, value, _ := strings.Cut(kv, "="); strings.HasPrefix(name, plug.EnvPrefix) {
+		if name, value, _ := strings.Cut(kv, "="); strings.HasPrefix(name, etcdhook.EnvPrefix) {
 			env[name] = value
 		}
 	}
@@ -252,7 +252,7 @@ func settings() map[string]string {
 // peer, proves nothing. Nor does one in which two builds of etcd-dv never spoke over a fabric.
 func checkRoutes(t *testing.T, r *Report) {
 	t.Helper()
-	if os.Getenv(plug.FlagToEnv("dv-mode")) == string(plug.Off) {
+	if os.Getenv(etcdhook.FlagToEnv("dv-mode")) == string(etcdhook.Off) {
 		t.Log("the transport is switched off: routes are not checked")
 		return
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/integration/guard"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // run is Run. It skips the test if there can be no machine here.
@@ -20,7 +20,7 @@ func run(t *testing.T, ctx context.Context, c Config) (int, error) {
 	t.Helper()
 	status, err := Run(ctx, c)
 	if errors.Is(err, guard.ErrNotHere) {
-		needs.Refused(t, err.Error(), needs.Debian()...)
+		testenv.Refused(t, err.Error(), testenv.Debian()...)
 	}
 	return status, err
 }

@@ -21,11 +21,11 @@ import (
 const (
 	serverModule = "go.etcd.io/etcd/server/v3"
 	rafthttpPath = serverModule + "/etcdserver/api/rafthttp"
-	plugImport   = `import dvplug "github.com/raftdv/dv/raftdv/plug"`
+	hookImport   = `import "github.com/raftdv/dv/raftdv/etcdhook"`
 
 	// versionFile tells package plug that the binary contains the patched server.
 	versionFile = "etcdserver/dv_version.go"
-	versionText = "package etcdserver\n\n" + plugImport + "\n\nfunc init() { dvplug.MarkHooked(%q) }\n"
+	versionText = "package etcdserver\n\n" + hookImport + "\n\nfunc init() { etcdhook.MarkHooked(%q) }\n"
 )
 
 // overlay holds the files that are added to the server, under their paths in its module.
@@ -139,8 +139,8 @@ func (f *sourceFile) rewrite(dir string) error {
 		return nil
 	}
 	splices := slices.Clone(f.splices)
-	if slices.ContainsFunc(splices, func(s splice) bool { return strings.Contains(s.text, "dvplug.") }) {
-		splices = append(splices, insertAt(f.syntax.Name.End(), "\n\n"+plugImport))
+	if slices.ContainsFunc(splices, func(s splice) bool { return strings.Contains(s.text, "etcdhook.") }) {
+		splices = append(splices, insertAt(f.syntax.Name.End(), "\n\n"+hookImport))
 	}
 	slices.SortStableFunc(splices, func(a, b splice) int { return cmp.Or(cmp.Compare(a.pos, b.pos), cmp.Compare(a.end, b.end)) })
 	var text []byte

@@ -11,8 +11,8 @@ import (
 // An edit is a kind of change to the syntax tree.
 //
 // The kinds are chosen so that a hook cannot change the server's behavior with --dv-mode=off.
-// Inserted statements are guarded by dvplug.Enabled, redirected calls go through dvplug.Hook, and
-// dvplug.New returns the literal that it wraps.
+// Inserted statements are guarded by etcdhook.Enabled, redirected calls go through etcdhook.Hook, and
+// etcdhook.New returns the literal that it wraps.
 type edit interface {
 	// String describes the places that the edit looks for.
 	fmt.Stringer
@@ -49,7 +49,7 @@ func statementOf(stack []ast.Node) ast.Stmt {
 	return nil
 }
 
-func guarded(stmt string) string { return "if dvplug.Enabled() {\n" + stmt + "\n}" }
+func guarded(stmt string) string { return "if etcdhook.Enabled() {\n" + stmt + "\n}" }
 
 // A redirect makes calls of one function call another that has the same signature.
 type redirect struct{ call, to string }
@@ -61,7 +61,7 @@ func (e redirect) match(n ast.Node, _ []ast.Node) []splice {
 	if c == nil {
 		return nil
 	}
-	return []splice{{c.Fun.Pos(), c.Fun.End(), "dvplug.Hook(" + e.call + ", " + e.to + ")"}}
+	return []splice{{c.Fun.Pos(), c.Fun.End(), "etcdhook.Hook(" + e.call + ", " + e.to + ")"}}
 }
 
 // An insertBefore adds a statement before the statement that contains a call.

@@ -30,17 +30,17 @@ const (
 var hooks = []hook{
 	{
 		name:    "transport",
-		purpose: "The server passes its rafthttp transport to dvplug.New and uses the transport that New returns.",
+		purpose: "The server passes its rafthttp transport to etcdhook.New and uses the transport that New returns.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "NewServer",
-		edit: wrapLiteral{typ: "rafthttp.Transport", call: "dvplug.New(cfg, %s)"},
+		edit: wrapLiteral{typ: "rafthttp.Transport", call: "etcdhook.New(cfg, %s)"},
 	},
 	{
 		name:    "transport-assertions",
 		purpose: "CutPeer and MendPeer, which etcd's tests use, accept either transport.",
 		flag:    modeOff,
 		pkg:     "etcdserver", places: 2,
-		edit: widenAssertion{typ: "*rafthttp.Transport", to: "dvplug.Transport"},
+		edit: widenAssertion{typ: "*rafthttp.Transport", to: "etcdhook.Transport"},
 	},
 	{
 		name:    "propose",
@@ -68,7 +68,7 @@ var hooks = []hook{
 		purpose: "The raft loop and the server share the time at which the leader was lost.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "raftNode",
-		edit: addField{"dvVacancy dvplug.Vacancy"},
+		edit: addField{"dvVacancy etcdhook.Vacancy"},
 	},
 	{
 		name:    "vacancy",
@@ -96,7 +96,7 @@ var hooks = []hook{
 		purpose: "The transport learns which entries are on disk, for quorum reads, early commit, retries, rollback detection and the audit.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "raftNode.start",
-		edit: insertAfter{call: "r.raftStorage.Append", stmt: "dvplug.Stored(r.transport, &rd)"},
+		edit: insertAfter{call: "r.raftStorage.Append", stmt: "etcdhook.Stored(r.transport, &rd)"},
 	},
 	{
 		name:    "reads",
@@ -124,7 +124,7 @@ var hooks = []hook{
 		purpose: "The raft loop and the server share the wrapper around the lessor.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "raftNode",
-		edit: addField{"dvLessor dvplug.Lessor"},
+		edit: addField{"dvLessor etcdhook.Lessor"},
 	},
 	{
 		name:    "lessor",
@@ -180,7 +180,7 @@ var hooks = []hook{
 		purpose: "Requests to other members take the route of raft's messages, and end when the server stops. A request for the leader also ends when the leader changes.",
 		flag:    modeOff,
 		pkg:     "etcdserver", in: "NewServer",
-		edit: insertAfter{call: "tr.Start", stmt: "srv.peerRt = dvplug.PeerRoundTripper(srv, tr, srv.peerRt)"},
+		edit: insertAfter{call: "tr.Start", stmt: "srv.peerRt = etcdhook.PeerRoundTripper(srv, tr, srv.peerRt)"},
 	},
 	{
 		name:    "peer-handler",
@@ -215,7 +215,7 @@ var hooks = []hook{
 		purpose: "A member that recovers from rollbacks, or whose database has probably diverged, serves no client before that comparison has ended.",
 		flag:    "--dv-rollback=off",
 		pkg:     "etcdserver", in: "EtcdServer.publishV3",
-		edit: insertBefore{call: "close", stmt: "if !dvplug.AwaitDatabase(s.r.transport) {\nreturn\n}"},
+		edit: insertBefore{call: "close", stmt: "if !etcdhook.AwaitDatabase(s.r.transport) {\nreturn\n}"},
 	},
 	{
 		name:    "shutdown",
@@ -257,7 +257,7 @@ var hooks = []hook{
 		purpose: "A client that has connected and sent nothing does not keep a member from exiting.",
 		flag:    modeOff,
 		pkg:     "embed", in: "serveCtx.serve",
-		edit: insertBefore{call: "cmux.New", stmt: "sctx.l = dvplug.CloseSilent(sctx.l)"},
+		edit: insertBefore{call: "cmux.New", stmt: "sctx.l = etcdhook.CloseSilent(sctx.l)"},
 	},
 	{
 		name:    "shutdown-peers",
@@ -271,20 +271,20 @@ var hooks = []hook{
 		purpose: "Every listener that serves the health endpoints also serves /debug/dv and the admin API.",
 		flag:    modeOff,
 		pkg:     "etcdserver/api/etcdhttp", in: "HandleHealth",
-		edit: insertAfter{call: "installReadyzEndpoints", stmt: "dvplug.HandleDebug(mux, srv)"},
+		edit: insertAfter{call: "installReadyzEndpoints", stmt: "etcdhook.HandleDebug(mux, srv)"},
 	},
 	{
 		name:    "admin-service",
 		purpose: "The gRPC server for clients also serves the admin API.",
 		flag:    modeOff,
 		pkg:     "etcdserver/api/v3rpc", in: "Server",
-		edit: insertAfter{call: "serverMetrics.InitializeMetrics", stmt: "dvplug.HandleServices(grpcServer, s)"},
+		edit: insertAfter{call: "serverMetrics.InitializeMetrics", stmt: "etcdhook.HandleServices(grpcServer, s)"},
 	},
 	{
 		name:    "metrics-http2",
 		purpose: "The metrics listeners accept HTTP/2, which the admin API needs.",
 		flag:    modeOff,
 		pkg:     "embed", in: "Etcd.serveMetrics",
-		edit: redirect{call: "http.Serve", to: "dvplug.ServeMetrics"},
+		edit: redirect{call: "http.Serve", to: "etcdhook.ServeMetrics"},
 	},
 }

@@ -91,7 +91,7 @@ func TestDiffShowsHooksAndChanges(t *testing.T) {
 	if err := writeDiff(&out, original, dir); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"# " + hooks[0].name, hooks[0].purpose, "--- a/etcdserver/server.go", "+\ttr := dvplug.New(cfg, ", "+++ b/etcdserver/dv_lease.go", `MarkHooked("v3.7.9")`} {
+	for _, want := range []string{"# " + hooks[0].name, hooks[0].purpose, "--- a/etcdserver/server.go", "+\ttr := etcdhook.New(cfg, ", "+++ b/etcdserver/dv_lease.go", `MarkHooked("v3.7.9")`} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("the diff lacks %q", want)
 		}
@@ -186,16 +186,16 @@ func flattenOff(root ast.Node) (nodes []string) {
 				return false
 			}
 		case *ast.IfStmt:
-			if n.Init == nil && n.Else == nil && callOf(n.Cond, "dvplug.Enabled") != nil {
+			if n.Init == nil && n.Else == nil && callOf(n.Cond, "etcdhook.Enabled") != nil {
 				return false
 			}
 		case *ast.CallExpr:
-			if arg, ok := map[string]int{"dvplug.Hook": 0, "dvplug.New": 1}[types.ExprString(n.Fun)]; ok {
+			if arg, ok := map[string]int{"etcdhook.Hook": 0, "etcdhook.New": 1}[types.ExprString(n.Fun)]; ok {
 				nodes = append(nodes, flattenOff(n.Args[arg])...)
 				return false
 			}
 		case *ast.TypeAssertExpr:
-			if n.Type != nil && slices.Contains([]string{"dvplug.Transport", "*rafthttp.Transport"}, types.ExprString(n.Type)) {
+			if n.Type != nil && slices.Contains([]string{"etcdhook.Transport", "*rafthttp.Transport"}, types.ExprString(n.Type)) {
 				nodes = append(append(nodes, "transport assertion"), flattenOff(n.X)...)
 				return false
 			}

@@ -25,9 +25,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 // patience bounds what a test waits for; nothing is timed.

@@ -5,9 +5,9 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/raftdv/dv/internal/audit"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
-	"github.com/raftdv/dv/raftdv/claims"
 )
 
 // FromState puts a state on the wire.
@@ -44,12 +44,12 @@ func FromState(s *raftdv.State) *adminpb.MemberStatus {
 	return m
 }
 
-func fromReport(r *claims.Report) *adminpb.ClaimsReport {
+func fromReport(r *audit.Report) *adminpb.ClaimsReport {
 	return &adminpb.ClaimsReport{Member: r.Member, Verdict: string(r.Verdict), Text: r.Text, Time: timestamppb.New(r.Time), Count: r.Count, File: r.File}
 }
 
-func toReport(m *adminpb.ClaimsReport) *claims.Report {
-	return &claims.Report{Member: m.GetMember(), Verdict: claims.Verdict(m.GetVerdict()), Text: m.GetText(), Time: m.GetTime().AsTime(), Count: m.GetCount(), File: m.GetFile()}
+func toReport(m *adminpb.ClaimsReport) *audit.Report {
+	return &audit.Report{Member: m.GetMember(), Verdict: audit.Verdict(m.GetVerdict()), Text: m.GetText(), Time: m.GetTime().AsTime(), Count: m.GetCount(), File: m.GetFile()}
 }
 
 func fromSpot(s raftdv.Spot) *adminpb.Spot {
@@ -168,7 +168,7 @@ func ToState(m *adminpb.MemberStatus) raftdv.State {
 		s.OneRoundTrip = &raftdv.RoundTripState{CommitsEarly: r.GetCommitsEarly(), CommitsLate: r.GetCommitsLate(), ReadsEarly: r.GetReadsEarly(), ReadsLate: r.GetReadsLate()}
 	}
 	if c := m.GetClaims(); c != nil {
-		s.Claims = &claims.Status{Certified: c.GetCertified(), Holds: c.GetHolds()}
+		s.Claims = &audit.Status{Certified: c.GetCertified(), Holds: c.GetHolds()}
 		for _, r := range c.GetReports() {
 			s.Claims.Reports = append(s.Claims.Reports, *toReport(r))
 		}

@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/status"
 
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 // Permit decides who may use the API. An error is the answer.

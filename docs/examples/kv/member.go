@@ -18,8 +18,8 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 const (

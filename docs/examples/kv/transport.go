@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	stats "go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
 
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv" // was: "go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
-	"github.com/raftdv/dv/raftdv/election"
 )
 
 // newTransport makes the transport between the members.

@@ -3,7 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/raftdv/dv/raftdv/claims"
+	"github.com/raftdv/dv/internal/audit"
 )
 
 func describeClaims(name, help string, labels ...string) *prometheus.Desc {
@@ -24,15 +24,15 @@ func (m *Transport) collectClaims(ch chan<- prometheus.Metric) {
 	}
 	status, members := m.claims()
 	for _, id := range members {
-		counts := map[claims.Verdict]uint64{}
+		counts := map[audit.Verdict]uint64{}
 		for _, r := range status.Reports {
 			if r.Member == id {
 				counts[r.Verdict] = r.Count
 			}
 		}
-		ch <- prometheus.MustNewConstMetric(descExposed, prometheus.GaugeValue, bit(counts[claims.Exposed] > 0), m.local, id)
-		ch <- prometheus.MustNewConstMetric(descHeld, prometheus.GaugeValue, bit(counts[claims.Held] > 0), m.local, id)
-		for _, v := range claims.Suspicions {
+		ch <- prometheus.MustNewConstMetric(descExposed, prometheus.GaugeValue, bit(counts[audit.Exposed] > 0), m.local, id)
+		ch <- prometheus.MustNewConstMetric(descHeld, prometheus.GaugeValue, bit(counts[audit.Held] > 0), m.local, id)
+		for _, v := range audit.Suspicions {
 			ch <- prometheus.MustNewConstMetric(descSuspicions, prometheus.CounterValue, float64(counts[v]), m.local, id, string(v))
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/wire"
 
 	"github.com/prometheus/client_golang/prometheus"
 

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/raftdv/dv/raftdv/claims"
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/wire"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -78,7 +78,7 @@ type Transport struct {
 	elections func() (Elections, bool)
 	order     func() Order
 	disks     func() []Disk
-	claims    func() (*claims.Status, []string)
+	claims    func() (*audit.Status, []string)
 	sampled   atomic.Int64 // when RTTs were observed last, in ns
 
 	mu    sync.Mutex // guards the map
@@ -97,7 +97,7 @@ type Config struct {
 	Elections func() (Elections, bool)
 	Order     func() Order
 	Disks     func() []Disk
-	Claims    func() (_ *claims.Status, members []string)
+	Claims    func() (_ *audit.Status, members []string)
 }
 
 // New takes part in the metrics of a registry. After an error everything

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/raftdv/election"
-	"github.com/raftdv/dv/raftdv/wire"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/wire"
 
 	"github.com/raftdv/dv/internal/golden"
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
@@ -35,8 +35,8 @@ func TestResolve(t *testing.T) {
 }
 
 func TestShmOffers(t *testing.T) {
-	needs.All(t, needs.Kernel(3, 17))  // memfd_create
-	dir, err := os.MkdirTemp("", "dv") // t.TempDir is too long for a socket's path
+	testenv.All(t, testenv.Kernel(3, 17)) // memfd_create
+	dir, err := os.MkdirTemp("", "dv")    // t.TempDir is too long for a socket's path
 	if err != nil {
 		t.Fatal(err)
 	}

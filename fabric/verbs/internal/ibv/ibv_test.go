@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 const (
@@ -49,7 +49,7 @@ func openPort(n int) (*Device, error) {
 
 func openPorts(t testing.TB) (a, b *Device) {
 	t.Helper()
-	needs.All(t, needs.RDMA(2)...)
+	testenv.All(t, testenv.RDMA(2)...)
 	var both [2]*Device
 	for i := range both {
 		d, err := openPort(i)

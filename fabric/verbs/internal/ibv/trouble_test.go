@@ -21,7 +21,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // The test binary, started with this variable, is another process: a peer that
@@ -147,7 +147,7 @@ func TestPortDown(t *testing.T) {
 func softRoCE(t *testing.T, d *Device) string {
 	t.Helper()
 	file := "/sys/class/infiniband/" + d.name + "/parent"
-	needs.All(t, needs.Need{Name: "soft-RoCE", Probe: func() error {
+	testenv.All(t, testenv.Need{Name: "soft-RoCE", Probe: func() error {
 		_, err := os.Stat(file)
 		return err
 	}})

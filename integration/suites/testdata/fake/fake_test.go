@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/internal/needs"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // withDV: settings of the transport reach dv alone.

@@ -8,11 +8,11 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/raft/v3"
 
-	dvplug "github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // dvCheckDatabase runs until the database is verified or the server stops.
-func (s *EtcdServer) dvCheckDatabase() { dvplug.CheckDatabase(s.ctx, s) }
+func (s *EtcdServer) dvCheckDatabase() { etcdhook.CheckDatabase(s.ctx, s) }
 
 // DVConsistentIndex returns the index of the last entry that has begun to change the database.
 func (s *EtcdServer) DVConsistentIndex() uint64 {

@@ -7,17 +7,17 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
 
-	dvplug "github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // dvWaitLeader returns the leader as soon as there is one.
 func (s *EtcdServer) dvWaitLeader(ctx context.Context) (*membership.Member, error) {
-	return dvplug.WaitLeader(ctx, s, s.waitLeader)
+	return etcdhook.WaitLeader(ctx, s, s.waitLeader)
 }
 
 // dvForwardPromotion makes one attempt to have the leader at url promote a learner.
 func (s *EtcdServer) dvForwardPromotion(ctx context.Context, url string, id uint64, rt http.RoundTripper) ([]*membership.Member, error) {
-	return dvplug.ForwardPromotion(ctx, s, types.ID(id), s.dvReadNotify, func() ([]*membership.Member, error) {
+	return etcdhook.ForwardPromotion(ctx, s, types.ID(id), s.dvReadNotify, func() ([]*membership.Member, error) {
 		return promoteMemberHTTP(ctx, url, id, rt)
 	})
 }

@@ -8,11 +8,11 @@ import (
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/lease/leasehttp"
 
-	dvplug "github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // DVLessor returns the wrapper around this server's lessor.
-func (s *EtcdServer) DVLessor() *dvplug.Lessor { return &s.r.dvLessor }
+func (s *EtcdServer) DVLessor() *etcdhook.Lessor { return &s.r.dvLessor }
 
 // dvMayRenew skips etcd's check of leadership, which may wait for the disk, if the lessor is
 // going to ask for a confirmation.
@@ -35,7 +35,7 @@ func (s *EtcdServer) dvRevokeExpired(ctx context.Context, r *pb.LeaseRevokeReque
 
 // dvLeaseTimeToLive answers a client's request for the time to live of a lease.
 func (s *EtcdServer) dvLeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (resp *pb.LeaseTimeToLiveResponse, err error) {
-	err = dvplug.RetryRead(ctx, s.r.transport, func() error {
+	err = etcdhook.RetryRead(ctx, s.r.transport, func() error {
 		resp, err = s.DVLessor().TimeToLive(ctx, r, s.leaseTimeToLive)
 		return err
 	})

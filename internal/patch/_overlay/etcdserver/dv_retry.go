@@ -15,13 +15,13 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/raftdv"
-	dvplug "github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // dvPropose proposes an encoded request.
 func (s *EtcdServer) dvPropose(ctx context.Context, data []byte) error {
-	dvplug.CatchUp(ctx, s.r.transport)
-	return dvplug.Propose(ctx, s.r.transport, raftdv.Proposal{
+	etcdhook.CatchUp(ctx, s.r.transport)
+	return etcdhook.Propose(ctx, s.r.transport, raftdv.Proposal{
 		Entry:   &raftpb.Entry{Data: data},
 		Unbound: func(ctx context.Context) error { return s.r.Propose(ctx, data) },
 	})
@@ -35,7 +35,7 @@ func (s *EtcdServer) dvProposeConfChange(ctx context.Context, change raftpb.Conf
 		return err
 	}
 	cc, _ := change.AsV1() // etcd makes no other kind.
-	return dvplug.Propose(dvplug.Retryable(ctx), s.r.transport, raftdv.Proposal{
+	return etcdhook.Propose(etcdhook.Retryable(ctx), s.r.transport, raftdv.Proposal{
 		Entry:   &raftpb.Entry{Type: typ.Enum(), Data: data},
 		Unbound: func(ctx context.Context) error { return s.r.ProposeConfChange(ctx, change) },
 		MayRetry: func(ctx context.Context) bool {
@@ -77,7 +77,7 @@ func (s *EtcdServer) dvMayReconfigure(ctx context.Context, cc *raftpb.ConfChange
 	default:
 		err, added = s.mayAddMember(change.Member), 1
 	}
-	if err == nil && s.Cfg.StrictReconfigCheck && !dvplug.KeepsQuorum(ctx, s.r.transport, voters, added) {
+	if err == nil && s.Cfg.StrictReconfigCheck && !etcdhook.KeepsQuorum(ctx, s.r.transport, voters, added) {
 		return errors.ErrUnhealthy
 	}
 	return err
@@ -85,11 +85,11 @@ func (s *EtcdServer) dvMayReconfigure(ctx context.Context, cc *raftpb.ConfChange
 
 // dvPublish announces this member's name and client URLs.
 func (s *EtcdServer) dvPublish(ctx context.Context, r *pb.InternalRaftRequest) (proto.Message, error) {
-	return s.raftRequest(dvplug.Retryable(ctx), r)
+	return s.raftRequest(etcdhook.Retryable(ctx), r)
 }
 
 // DVRetries reports whether lost proposals are retried.
-func (s *EtcdServer) DVRetries() bool { return dvplug.Retries(s.r.transport) }
+func (s *EtcdServer) DVRetries() bool { return etcdhook.Retries(s.r.transport) }
 
 // DVRequiredLeader returns the leader, for a request that requires one.
 func (s *EtcdServer) DVRequiredLeader() types.ID { return s.r.dvVacancy.Leader(s, s.r.transport) }

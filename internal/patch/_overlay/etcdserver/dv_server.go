@@ -3,10 +3,10 @@ package etcdserver
 import (
 	"context"
 
-	dvplug "github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// PeerTransport returns the transport that dvplug.New made for this server.
+// PeerTransport returns the transport that etcdhook.New made for this server.
 func (s *EtcdServer) PeerTransport() any { return s.r.transport }
 
 // Position returns raft's term, and the term and index of the last entry in the log on disk.
@@ -19,5 +19,5 @@ func (s *EtcdServer) Position() (term, lastTerm, lastIndex uint64) {
 
 // dvReadNotify returns when a linearizable read may be served.
 func (s *EtcdServer) dvReadNotify(ctx context.Context) error {
-	return dvplug.RetryRead(ctx, s.r.transport, func() error { return dvplug.Read(ctx, s, s.read.LinearizableReadNotify) })
+	return etcdhook.RetryRead(ctx, s.r.transport, func() error { return etcdhook.Read(ctx, s, s.read.LinearizableReadNotify) })
 }

@@ -6,17 +6,17 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 
-	dvplug "github.com/raftdv/dv/raftdv/plug"
+	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
 // dvShutdown is the state of a server's graceful shutdown.
 type dvShutdown struct {
-	drain          dvplug.Drain
+	drain          etcdhook.Drain
 	handOverFailed atomic.Bool
 }
 
 // DVDrain returns the Drain that ends the calls of this server's clients.
-func (s *EtcdServer) DVDrain() *dvplug.Drain { return &s.dvShutdown.drain }
+func (s *EtcdServer) DVDrain() *etcdhook.Drain { return &s.dvShutdown.drain }
 
 // DVHandOver transfers leadership if this member leads. It is called before the clients are drained,
 // and again afterwards, because the member may have been elected in between. After one failure it
@@ -32,7 +32,7 @@ func (s *EtcdServer) DVHandOver() error {
 
 // dvSuccessor chooses the member to hand over to. It falls back to etcd's choice if all are suspected.
 func dvSuccessor(tr rafthttp.Transporter, voters []types.ID) (types.ID, bool) {
-	if id, ok := longestConnected(tr, dvplug.Successors(tr, voters)); ok {
+	if id, ok := longestConnected(tr, etcdhook.Successors(tr, voters)); ok {
 		return id, true
 	}
 	return longestConnected(tr, voters)

@@ -1,0 +1,102 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/raftdv/dv/internal/golden"
+	"github.com/raftdv/dv/internal/testenv"
+)
+
+func must[T any](v T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+}
+
+func TestFilesAreUpToDate(t *testing.T) {
+	for name, text := range must(shipped.files())(t) {
+		golden.Compare(t, filepath.Join("../../docs/dashboards", name), string(text))
+	}
+}
+
+func TestOtherSite(t *testing.T) {
+	for name, text := range must(site{"k8s_cluster", "https://example.com/book"}.files())(t) {
+		if left := regexp.MustCompile(`\bjob\b|github|CLUSTER|MEMBERS`).Find(text); left != nil || !strings.Contains(string(text), "k8s_cluster") {
+			t.Errorf("%s is not for this site: it says %q", name, left)
+		}
+	}
+	if _, err := (site{clusterLabel: `a"b`}).files(); err == nil {
+		t.Error("a label that breaks every query is taken")
+	}
+}
+
+// anchors returns where the rules' links lead in the run book, and where they could.
+func anchors(rules, book string) (linked, there []string) {
+	for _, m := range regexp.MustCompile(`runbook_url: \S+/docs/dashboards/runbook\.md#(\S+)`).FindAllStringSubmatch(rules, -1) {
+		linked = append(linked, m[1])
+	}
+	for _, m := range regexp.MustCompile(`(?m)^## (\w+)\n\n(?:.+\n)+\n\*\*Do:\*\* `).FindAllStringSubmatch(book, -1) {
+		there = append(there, strings.ToLower(m[1]))
+	}
+	return linked, there
+}
+
+func TestRunBook(t *testing.T) {
+	rules, book := string(must(shipped.rules(alerts))(t)), string(must(os.ReadFile("../runbook.md"))(t))
+	if linked, there := anchors(rules, book); len(linked) != len(alerts) || !slices.Equal(linked, there) {
+		t.Errorf("%d alerts link to %v, and runbook.md says what to do for %v", len(alerts), linked, there)
+	}
+	for _, planted := range []string{"## " + alerts[0].name, "**Do:**"} {
+		if linked, there := anchors(rules, strings.Replace(book, planted, "", 1)); slices.Equal(linked, there) {
+			t.Errorf("a run book without %q passes", planted)
+		}
+	}
+}
+
+// promtool runs alerts_test.yaml on these rules.
+func promtool(t *testing.T, all []alert) error {
+	dir := t.TempDir()
+	for name, text := range map[string][]byte{"alerts.yaml": must(shipped.rules(all))(t), "alerts_test.yaml": must(os.ReadFile("../alerts_test.yaml"))(t)} {
+		if err := os.WriteFile(filepath.Join(dir, name), text, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", filepath.Join(dir, "alerts_test.yaml")).CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	return nil
+}
+
+// The rules pass their tests. Those notice each alert that never fires, and each that does not wait.
+func TestRules(t *testing.T) {
+	testenv.All(t, testenv.Programs("promtool")...)
+	if err := promtool(t, alerts); err != nil {
+		t.Fatal(err)
+	}
+	for fault, plant := range map[string]func(*alert){
+		"never fires":   func(a *alert) { a.expr = "nothing" },
+		"does not wait": func(a *alert) { a.lasts = "0m" },
+	} {
+		broken := slices.Clone(alerts)
+		for i := range broken {
+			plant(&broken[i])
+		}
+		said := fmt.Sprint(promtool(t, broken))
+		for _, a := range alerts {
+			if !strings.Contains(said, `alertname="`+a.name+`"`) {
+				t.Errorf("alerts_test.yaml passes if %s %s", a.name, fault)
+			}
+		}
+	}
+}

@@ -1,0 +1,97 @@
+package archtest
+
+import (
+	"go/parser"
+	"go/token"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+const module = "github.com/raftdv/dv"
+
+// rank orders the layers. A package may import packages of its own rank and of lower ranks.
+var rank = map[string]int{
+	"internal": 0, "fabric": 1, "barrier": 2, "ordered": 3, "engine": 4, "raftdv": 5, "tools": 6, "integration": 7, "cmd": 8, "docs": 8,
+}
+
+// internalLayers assigns packages below internal to layers. The remaining ones are helpers, which
+// form the lowest layer, "internal".
+var internalLayers = map[string]string{
+	"audit": "engine", "election": "engine", "engine": "engine", "reach": "engine", "wire": "engine",
+	"adminclient": "tools", "dashboard": "tools", "sidecar": "tools",
+}
+
+// layerOf returns the layer of a file or package, given its path from the repository's root.
+func layerOf(path string) string {
+	top, rest, _ := strings.Cut(path, "/")
+	name, _, _ := strings.Cut(rest, "/")
+	if layer, ok := internalLayers[name]; ok && top == "internal" {
+		return layer
+	}
+	return top
+}
+
+// raftless lists the layers that must not depend on raft.
+var raftless = map[string]bool{"internal": true, "fabric": true, "barrier": true, "ordered": true}
+
+// raftTypes are what they may not import.
+var raftTypes = []string{"go.etcd.io/raft", "go.etcd.io/etcd/server"}
+
+// Layers: cmd > integration > tools > raftdv > engine > ordered > barrier > fabric; imports
+// point down. Tests may import integration from anywhere.
+func Layers(t Tree) (faults []string, err error) {
+	for _, f := range t.GoFiles() {
+		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(t.Root, filepath.FromSlash(f)), nil, parser.ImportsOnly)
+		if err != nil {
+			return nil, err
+		}
+		for _, spec := range file.Imports {
+			imported, err := strconv.Unquote(spec.Path.Value)
+			if err != nil {
+				return nil, err
+			}
+			if why := badImport(f, imported); why != "" {
+				faults = append(faults, fault(f, "imports %s: %s", imported, why))
+			}
+		}
+	}
+	return faults, nil
+}
+
+// badImport returns why file may not import path, "" if it may.
+func badImport(file, imported string) string {
+	layer := layerOf(file)
+	test := strings.HasSuffix(file, "_test.go")
+	if !test && raftless[layer] {
+		for _, p := range raftTypes {
+			if within(imported, p) {
+				return layer + " carries bytes and knows no raft"
+			}
+		}
+	}
+	if imported == "go.uber.org/zap/zaptest" && !within(file, "internal/testlog") {
+		return "internal/testlog has a logger that ends with its test"
+	}
+	rest, ours := strings.CutPrefix(imported, module+"/")
+	if !ours {
+		return ""
+	}
+	target := layerOf(rest)
+	switch {
+	case target == "internal" || test && target == "integration":
+		return ""
+	case layer == "internal" && !test:
+		return "internal packages are leaves"
+	case rank[target] > rank[layer]:
+		return layer + " lies below " + target
+	case within(rest, "raftdv/etcdhook") && layer == "raftdv" && !strings.HasPrefix(file, "raftdv/etcdhook/"):
+		return "the plug calls the transport, not the other way round"
+	}
+	return ""
+}
+
+// within reports whether path is root or below it; a version may follow.
+func within(path, root string) bool {
+	return path == root || strings.HasPrefix(path, root+"/")
+}

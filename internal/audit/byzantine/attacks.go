@@ -1,0 +1,168 @@
+package byzantine
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/audit"
+)
+
+// An Attack is what a leader does from some moment on. Its victim is the peer with the lowest id, its witness the next one.
+type Attack struct {
+	Name  string `json:"name"`
+	About string `json:"about"`
+	// Want is what comes of it: all honest members expose the liar, or at least one suspects it so. "": nothing.
+	Want audit.Verdict `json:"want"`
+
+	// raft replaces what raft sends.
+	raft func(l *Liar, msgs []*raftpb.Message) []*raftpb.Message
+	// facts replaces what one of the auditors is told; victim says which.
+	facts func(l *Liar, facts []audit.Fact, victim bool) []audit.Fact
+	// say changes a message of an auditor.
+	say     func(l *Liar, m *audit.Message, victim bool)
+	twoKeys bool
+	delay   time.Duration // of all that auditors send
+}
+
+// LiesToRaft reports whether stock etcd would notice any of it.
+func (a *Attack) LiesToRaft() bool { return a.raft != nil }
+
+// Attacks are all that there are.
+var Attacks = []Attack{
+	{Name: "two-logs", About: "sends one follower other entries, and signs both logs", Want: audit.Exposed, raft: otherEntries, facts: otherLog},
+	{Name: "two-logs-apart", About: "likewise, in statements of different numbers", Want: audit.Exposed, raft: otherEntries, facts: otherLog, say: renumber},
+	{Name: "two-logs-one-claim", About: "likewise, and signs only one log", Want: audit.Mismatch, raft: otherEntries},
+	{Name: "two-logs-no-claim", About: "likewise, and that follower gets no claims", Want: audit.Mismatch, raft: otherEntries, say: notToVictim},
+	{Name: "two-logs-two-keys", About: "likewise, and signs each under its own key", Want: audit.TwoProcesses, raft: otherEntries, facts: otherLog, say: showKey, twoKeys: true},
+	{Name: "two-votes", About: "has two followers campaign, and votes for both", Want: audit.Exposed, raft: twoCandidates, facts: oneVoteEach},
+	{Name: "unsigned-vote", About: "likewise, and signs neither vote", Want: audit.Missing, raft: twoCandidates, facts: nothing},
+	{Name: "unelected", About: "leads a new term without asking for votes", Want: audit.Unelected, raft: usurp},
+	{Name: "two-endorsements", About: "signs two endorsements for one attempt", Want: audit.Exposed, facts: twice(audit.Endorsement)},
+	{Name: "two-orders", About: "signs two versions of an agreed frame", Want: audit.Exposed, facts: twice(audit.Frames)},
+	{Name: "silent", About: "signs nothing", Want: audit.Missing, facts: nothing},
+	{Name: "late", About: "signs 5 s late", Want: audit.Missing, delay: 5 * time.Second},
+	{Name: "one-sided", About: "keeps true claims from one follower", say: notToVictim},
+	{Name: "replay", About: "sends old statements again, also of others", say: replay},
+	{Name: "frame-up", About: "makes up a key and evidence in another's name", Want: audit.Unproven, say: frameUp},
+}
+
+// Find returns the attack with a name.
+func Find(name string) (*Attack, error) {
+	var names []string
+	for i := range Attacks {
+		if names = append(names, Attacks[i].Name); Attacks[i].Name == name {
+			return &Attacks[i], nil
+		}
+	}
+	return nil, fmt.Errorf("attack %q is unknown: use one of %s", name, strings.Join(names, ", "))
+}
+
+func otherEntries(l *Liar, msgs []*raftpb.Message) []*raftpb.Message {
+	for i, m := range msgs {
+		if m.GetType() != raftpb.MsgApp || m.GetTo() != uint64(l.peers[0]) {
+			continue
+		}
+		msgs[i] = &raftpb.Message{Type: m.Type, From: m.From, To: m.To, Term: m.Term, LogTerm: m.LogTerm, Index: m.Index, Commit: m.Commit}
+		for _, e := range m.Entries {
+			msgs[i].Entries = append(msgs[i].Entries, &raftpb.Entry{Type: e.Type, Term: e.Term, Index: e.Index, Data: l.alter(e.GetIndex(), e.Data)})
+		}
+	}
+	return msgs
+}
+
+func otherLog(l *Liar, facts []audit.Fact, victim bool) []audit.Fact {
+	for i := range facts {
+		if f := &facts[i]; victim && f.Kind == audit.Log {
+			f.Data = l.alter(f.Number, f.Data)
+		}
+	}
+	return facts
+}
+
+// twoCandidates votes again and again: a candidate may not have been ready for it.
+func twoCandidates(l *Liar, msgs []*raftpb.Message) []*raftpb.Message {
+	const votes = 8
+	if l.sends > votes {
+		return msgs
+	}
+	msgs = slices.DeleteFunc(msgs, func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgVoteResp })
+	if l.sends == 0 {
+		msgs = append(msgs, l.forge(raftpb.MsgTimeoutNow, l.term, l.peers[:2])...)
+	}
+	return append(msgs, l.forge(raftpb.MsgVoteResp, l.term+1, l.peers[:2])...)
+}
+
+func oneVoteEach(l *Liar, facts []audit.Fact, victim bool) []audit.Fact {
+	return slices.DeleteFunc(facts, func(f audit.Fact) bool {
+		return f.Kind == audit.Vote && f.Term == l.term+1 && (f.Choice == l.peers[0]) != victim
+	})
+}
+
+// usurp sends heartbeats in the place of all that raft has to say.
+func usurp(l *Liar, msgs []*raftpb.Message) []*raftpb.Message {
+	if len(msgs) > 0 {
+		return nil
+	}
+	return l.forge(raftpb.MsgHeartbeat, l.term+1, l.peers)
+}
+
+func nothing(*Liar, []audit.Fact, bool) []audit.Fact { return nil }
+
+func twice(kind audit.Kind) func(*Liar, []audit.Fact, bool) []audit.Fact {
+	return func(l *Liar, facts []audit.Fact, victim bool) []audit.Fact {
+		const unused = 1 << 20
+		f, id := audit.Fact{Kind: kind, Member: l.self, Term: unused, Number: 1}, l.peers[1]
+		if victim {
+			id = l.peers[0]
+		}
+		if f.Data = []byte(id.String()); kind == audit.Endorsement {
+			f.Term, f.Choice = l.term, id
+		}
+		return append(facts, f)
+	}
+}
+
+// renumber gives the victim the odd numbers, and the others the even ones.
+func renumber(l *Liar, m *audit.Message, victim bool) {
+	for i, s := range m.Statements {
+		number := 2 * s.Number
+		if victim {
+			number++
+		}
+		if c := s.Claims[len(s.Claims)-1]; c.Kind == audit.Log && c.Last > l.index {
+			m.Statements[i] = l.signers[0].Sign(number, s.Claims...)
+		}
+	}
+}
+
+func notToVictim(_ *Liar, m *audit.Message, victim bool) {
+	if victim {
+		m.Statements = nil
+	}
+}
+
+func showKey(l *Liar, m *audit.Message, victim bool) {
+	if victim {
+		m.Key = l.signers[1].Key
+	}
+}
+
+func replay(l *Liar, m *audit.Message, _ bool) { m.Statements = append(m.Statements, l.old...) }
+
+func frameUp(l *Liar, m *audit.Message, _ bool) {
+	if l.forged == nil {
+		s := l.newSigner(l.peers[0])
+		vote := func(number uint64, id fabric.MemberID) *audit.Statement {
+			return s.Sign(number, audit.Claim{Kind: audit.Vote, Term: l.term + 1, Choice: id})
+		}
+		l.forged = &audit.Evidence{Key: s.Key, A: vote(1, l.self), B: vote(2, l.peers[1])}
+	}
+	if e := l.forged; m.Key == nil && len(m.Statements) > 0 && m.Statements[0].Number%8 == 0 { // not so often that it is not listened to
+		m.Key, m.Statements, m.Evidence = e.Key, append(m.Statements, e.A, e.B), e
+	}
+}

@@ -1,0 +1,153 @@
+package byzantine
+
+import (
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/audit"
+)
+
+const (
+	// Beat is how often Send is called without messages, once the attack has begun.
+	Beat = 20 * time.Millisecond
+	// maxOld bounds the statements that are kept to be sent again.
+	maxOld = 4
+
+	// A real process makes the attack that the variable Env names, from a SIGUSR1 on. Its victim gets Fake where entries have True.
+	Env        = "RAFTDV_ATTACK"
+	True, Fake = "what was written", "what a liar sent"
+)
+
+// A Liar is honest until Begin.
+type Liar struct {
+	attack *Attack
+	self   fabric.MemberID
+	change func([]byte) []byte
+
+	peers []fabric.MemberID // by id
+	// As they were when it began: the term that it led, and its last entry.
+	term, index uint64
+	begun       bool
+	sends       int // since
+
+	// For the others, and for the victim.
+	signers   [2]*audit.Signer
+	auditors  [2]*audit.Auditor
+	newSigner func(fabric.MemberID) *audit.Signer
+	old       []*audit.Statement
+	forged    *audit.Evidence
+	delayed   []delayed
+}
+
+type delayed struct {
+	audit.Packet
+	until time.Duration
+}
+
+// New returns a liar. change returns other data for an entry, and leaves its argument as it is.
+func New(a *Attack, self fabric.MemberID, change func([]byte) []byte) *Liar {
+	return &Liar{attack: a, self: self, change: change}
+}
+
+// Sign is called before the first Step. newSigner makes another key, in any name, with what this member has.
+func (l *Liar) Sign(s *audit.Signer, newSigner func(fabric.MemberID) *audit.Signer) {
+	l.signers, l.newSigner = [2]*audit.Signer{s, s}, newSigner
+	if l.attack.twoKeys {
+		l.signers[1] = newSigner(l.self)
+	}
+	for i, s := range l.signers {
+		l.auditors[i] = audit.New(audit.Config{Signer: s})
+	}
+}
+
+// Begin begins the attack. It does nothing unless the member has led two others or more.
+func (l *Liar) Begin() { l.begun = len(l.peers) >= 2 }
+
+// Send returns what is sent in the place of raft's messages.
+func (l *Liar) Send(msgs []*raftpb.Message) []*raftpb.Message {
+	if l.begun {
+		if l.attack.raft != nil {
+			msgs = l.attack.raft(l, slices.Clone(msgs))
+			l.sends++
+		}
+		return msgs
+	}
+	for _, m := range msgs {
+		if m.GetType() != raftpb.MsgApp || m.GetTo() == 0 {
+			continue
+		}
+		l.term, l.index = m.GetTerm(), max(l.index, m.GetIndex()+uint64(len(m.Entries)))
+		if i, known := slices.BinarySearch(l.peers, fabric.MemberID(m.GetTo())); !known {
+			l.peers = slices.Insert(l.peers, i, fabric.MemberID(m.GetTo()))
+		}
+	}
+	return msgs
+}
+
+func (l *Liar) alter(index uint64, data []byte) []byte {
+	if index <= l.index || len(data) == 0 {
+		return data
+	}
+	return l.change(data)
+}
+
+func (l *Liar) forge(kind raftpb.MessageType, term uint64, to []fabric.MemberID) (msgs []*raftpb.Message) {
+	for _, id := range to {
+		msgs = append(msgs, &raftpb.Message{Type: &kind, From: new(uint64(l.self)), To: new(uint64(id)), Term: &term})
+	}
+	return msgs
+}
+
+// Step stands for that of an auditor.
+func (l *Liar) Step(in *audit.Input) (out audit.Output) {
+	requests := l.requests(in.Packets)
+	for i, a := range slices.Backward(l.auditors[:]) {
+		own, victim := *in, i == 1
+		if own.Packets = requests; l.begun && l.attack.facts != nil {
+			own.Facts = l.attack.facts(l, slices.Clone(in.Facts), victim)
+		}
+		said := a.Step(&own)
+		out.Summary, out.Next = said.Summary, min(said.Next, in.Now+audit.SignEvery)
+		for _, p := range said.Packets {
+			if victim == (l.begun && p.Peer == l.peers[0]) {
+				l.say(in.Now, p, victim)
+			}
+		}
+	}
+	for ; len(l.delayed) > 0 && l.delayed[0].until <= in.Now; l.delayed = l.delayed[1:] {
+		out.Packets = append(out.Packets, l.delayed[0].Packet)
+	}
+	return out
+}
+
+// requests are all that its auditors get to see: a liar does not help to pass on claims or evidence.
+func (l *Liar) requests(packets []audit.Packet) (requests []audit.Packet) {
+	for _, p := range packets {
+		m, err := audit.ParseMessage(p.Body)
+		if err != nil {
+			continue
+		}
+		if l.old = append(l.old, m.Statements[:min(len(m.Statements), maxOld-len(l.old))]...); len(m.Request) > 0 {
+			requests = append(requests, p)
+		}
+	}
+	return requests
+}
+
+func (l *Liar) say(now time.Duration, p audit.Packet, victim bool) {
+	m, err := audit.ParseMessage(p.Body)
+	if err != nil || len(m.Request) > 0 {
+		return
+	}
+	if l.begun {
+		if now += l.attack.delay; l.attack.say != nil {
+			l.attack.say(l, &m, victim)
+		}
+	}
+	if p.Body = m.Bytes(); len(p.Body) > 0 {
+		l.delayed = append(l.delayed, delayed{p, now})
+	}
+}

@@ -1,0 +1,162 @@
+package audit
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func signerOf(id fabric.MemberID, incarnation uint64, cert *tls.Certificate) *Signer {
+	return must(NewSigner(Owner{7, id, incarnation}, [32]byte{byte(id), byte(incarnation), byte(incarnation >> 8)}, cert))
+}
+
+func vote(term uint64, id fabric.MemberID) Claim { return Claim{Kind: Vote, Term: term, Choice: id} }
+
+func twoVotes(s *Signer) *Evidence {
+	return &Evidence{s.Key, s.Sign(1, vote(5, 1)), s.Sign(2, vote(5, 2))}
+}
+
+func TestRule(t *testing.T) {
+	log := func(term, first, last uint64, before, digest byte) Claim {
+		return Claim{Kind: Log, Term: term, First: first, Last: last, Before: Hash{before}, Digest: Hash{digest}}
+	}
+	endorse := func(attempt uint64, id fabric.MemberID) Claim {
+		return Claim{Kind: Endorsement, Term: 5, First: attempt, Last: attempt, Choice: id}
+	}
+	for _, c := range []struct {
+		name string
+		a, b Claim
+		want bool
+	}{
+		{"two votes", vote(5, 1), vote(5, 2), true},
+		{"the same vote", vote(5, 1), vote(5, 1), false},
+		{"another term", vote(5, 1), vote(6, 2), false},
+		{"it endorses one and votes for another", vote(5, 1), endorse(0, 2), false},
+		{"two endorsements", endorse(1, 1), endorse(1, 2), true},
+		{"the next attempt", endorse(1, 1), endorse(2, 2), false},
+		{"other entries", log(5, 1, 9, 0, 1), log(5, 1, 9, 0, 2), true},
+		{"other borders", log(5, 1, 9, 0, 1), log(5, 9, 12, 1, 2), true},
+		{"one inside the other", log(5, 1, 9, 0, 1), log(5, 3, 4, 0, 1), true},
+		{"the next range", log(5, 1, 9, 0, 1), log(5, 10, 12, 1, 2), false},
+		{"the next range of another log", log(5, 1, 9, 0, 1), log(5, 10, 12, 3, 2), true},
+		{"a later range", log(5, 1, 9, 0, 1), log(5, 11, 12, 3, 2), false},
+		{"elected again, after its log was cut", log(5, 1, 9, 0, 1), log(7, 5, 9, 0, 2), false},
+	} {
+		if c.a.Contradicts(&c.b) != c.want || c.b.Contradicts(&c.a) != c.want {
+			t.Errorf("%s: want %v", c.name, c.want)
+		}
+	}
+}
+
+// authority issues certificates.
+type authority struct {
+	cert *x509.Certificate
+	key  crypto.Signer
+}
+
+func newKey() crypto.Signer { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
+
+// newAuthority is a root if parent is nil.
+func newAuthority(name string, parent *authority) *authority {
+	a := &authority{&x509.Certificate{IsCA: true, BasicConstraintsValid: true, NotAfter: time.Now().Add(time.Hour)}, newKey()}
+	if a.cert.Subject.CommonName = name; parent == nil {
+		parent = a
+	}
+	a.cert = must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, a.cert, parent.cert, a.key.Public(), parent.key))))
+	return a
+}
+
+func (a *authority) issue(key crypto.Signer, usage x509.ExtKeyUsage, hosts ...string) *tls.Certificate {
+	c := &x509.Certificate{DNSNames: hosts, NotAfter: a.cert.NotAfter, ExtKeyUsage: []x509.ExtKeyUsage{usage}}
+	return &tls.Certificate{Certificate: [][]byte{must(x509.CreateCertificate(rand.Reader, c, a.cert, key.Public(), a.key)), a.cert.Raw}, PrivateKey: key}
+}
+
+func (a *authority) roster() *Roster {
+	r := &Roster{Cluster: 7, Roots: x509.NewCertPool(), URLs: map[fabric.MemberID][]string{1: {"https://a.example:2380"}, 2: {"https://b.example:2380"}}}
+	r.Roots.AddCert(a.cert)
+	return r
+}
+
+func verdictOn(file []byte, r *Roster) string {
+	e, err := ParseEvidence(file)
+	if err == nil {
+		err = e.Key.Verify(r)
+	}
+	switch {
+	case err == nil:
+		return "proven"
+	case errors.Is(err, ErrUndecided):
+		return "undecided"
+	}
+	return "not"
+}
+
+func TestVerify(t *testing.T) {
+	const server = x509.ExtKeyUsageServerAuth
+	ca := newAuthority("root", nil)
+	own := ca.issue(newKey(), server, "a.example")
+	for _, c := range []struct {
+		name   string
+		cert   *tls.Certificate
+		change func(*Roster)
+		want   string
+	}{
+		{"ECDSA", own, nil, "proven"},
+		{"RSA", ca.issue(must(rsa.GenerateKey(rand.Reader, 2048)), server, "a.example"), nil, "proven"},
+		{"Ed25519", ca.issue(ed25519.NewKeyFromSeed(make([]byte, 32)), server, "a.example"), nil, "proven"},
+		{"an intermediate authority", newAuthority("between", ca).issue(newKey(), server, "a.example"), nil, "proven"},
+		{"no TLS", nil, nil, "undecided"},
+		{"one certificate for two", ca.issue(newKey(), server, "a.example", "b.example"), nil, "undecided"},
+		{"a wildcard", ca.issue(newKey(), server, "*.example"), nil, "undecided"},
+		{"two members on one host", own, func(r *Roster) { r.URLs[2] = []string{"https://a.example:2381"} }, "undecided"},
+		{"expired", own, func(r *Roster) { r.At = time.Now().Add(2 * time.Hour) }, "undecided"},
+		{"removed", own, func(r *Roster) { delete(r.URLs, 1) }, "undecided"},
+		{"no authority", own, func(r *Roster) { r.Roots = nil }, "undecided"},
+		{"another cluster", own, func(r *Roster) { r.Cluster++ }, "not"},
+		{"another member's certificate", ca.issue(newKey(), server, "b.example"), nil, "not"},
+		{"a client's certificate", ca.issue(newKey(), x509.ExtKeyUsageClientAuth, "a.example"), nil, "not"},
+		{"the certificate without its key", &tls.Certificate{Certificate: own.Certificate, PrivateKey: newKey()}, nil, "not"},
+		{"another authority", newAuthority("root", nil).issue(newKey(), server, "a.example"), nil, "not"},
+	} {
+		r := ca.roster()
+		if c.change != nil {
+			c.change(r)
+		}
+		if got := verdictOn(twoVotes(signerOf(1, 1, c.cert)).Bytes(), r); got != c.want {
+			t.Errorf("%s: %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+// TestEveryBit: whichever is changed, the file proves nothing.
+func TestEveryBit(t *testing.T) {
+	ca := newAuthority("root", nil)
+	file, r := twoVotes(signerOf(1, 1, ca.issue(newKey(), x509.ExtKeyUsageServerAuth, "a.example"))).Bytes(), ca.roster()
+	for i := range 8 * len(file) {
+		changed := slices.Clone(file)
+		if changed[i/8] ^= 1 << (i % 8); verdictOn(changed, r) != "not" || verdictOn(file[:i/8], r) != "not" {
+			t.Fatalf("bit %d of %d bytes does not count", i, len(file))
+		}
+	}
+	if verdictOn(file, r) != "proven" || verdictOn(append(file, 0), r) != "not" {
+		t.Error("the file as it is, or with a byte more")
+	}
+}

@@ -1,0 +1,194 @@
+package audit
+
+import (
+	"encoding/json"
+	"flag"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+var worlds = flag.Uint64("worlds", 60, "how many TestHonest runs")
+
+// world is auditors of the members 1, 2, …, and one member more that has none: the test speaks for it.
+type world struct {
+	now      time.Duration
+	nodes    []*node
+	started  uint64
+	lost     func(from, to fabric.MemberID) bool
+	liarSays []byte
+	sent     [][]byte
+	findings []Finding
+}
+
+type node struct {
+	*Auditor
+	in   Input
+	peer Peer
+}
+
+func newWorld(n int) *world {
+	w := &world{nodes: make([]*node, n), lost: func(_, _ fabric.MemberID) bool { return false }}
+	for i := range n {
+		w.start(i)
+	}
+	return w
+}
+
+func (w *world) start(i int) {
+	w.started++
+	id := fabric.MemberID(i + 1)
+	w.nodes[i] = &node{Auditor: New(Config{Signer: signerOf(id, w.started, nil)}), peer: Peer{ID: id, Incarnation: w.started, Signs: true, Reached: true}}
+}
+
+func (w *world) liar() fabric.MemberID { return fabric.MemberID(len(w.nodes) + 1) }
+
+func (w *world) tell(i int, m Message) {
+	w.nodes[i].in.Packets = append(w.nodes[i].in.Packets, Packet{w.liar(), true, m.Bytes()})
+}
+
+func (w *world) pass(d time.Duration) {
+	for end := w.now + d; w.now < end; {
+		w.now += SignEvery
+		for _, n := range w.nodes {
+			w.step(n)
+		}
+	}
+}
+
+func (w *world) step(n *node) {
+	in := n.in
+	n.in, in.Now, in.Peers = Input{}, w.now, []Peer{{ID: w.liar(), Incarnation: 1, Signs: true, HeardAt: w.now, Summary: w.liarSays}}
+	for _, o := range w.nodes {
+		if p := o.peer; o != n {
+			if !w.lost(p.ID, n.peer.ID) {
+				p.HeardAt = w.now
+			}
+			in.Peers = append(in.Peers, p)
+		}
+	}
+	out := n.Step(&in)
+	n.peer.Summary, w.findings = out.Summary, append(w.findings, out.Findings...)
+	for _, p := range out.Packets {
+		if w.sent = append(w.sent, p.Body); !w.lost(n.peer.ID, p.Peer) {
+			to := &w.nodes[p.Peer-1].in
+			to.Packets = append(to.Packets, Packet{n.peer.ID, true, p.Body})
+		}
+	}
+}
+
+func (w *world) count(v Verdict) (n int) {
+	for _, f := range w.findings {
+		if f.Verdict == v {
+			n++
+		}
+	}
+	return n
+}
+
+// TestHonest is A2 at its hardest: members forget all at each start, are copied, and have a raft that says anything. Another
+// one sends what it can make of all that was ever sent, also as a relay in others' names.
+func TestHonest(t *testing.T) {
+	forgot := 0
+	for seed := range *worlds {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		w := newWorld(2 + rng.IntN(3))
+		w.lost = func(_, _ fabric.MemberID) bool { return rng.IntN(10) == 0 }
+		copies, f := slices.Clone(w.nodes), framer{rng: rng, w: w}
+		for step := range uint64(60) {
+			i := rng.IntN(len(w.nodes))
+			switch rng.IntN(12) {
+			case 0:
+				w.start(i)
+			case 1:
+				w.nodes[i], copies[i] = copies[i], w.nodes[i]
+			}
+			for range 4 {
+				fact := Fact{Kind: Kind(1 + rng.IntN(int(Leads))), Member: w.nodes[i].peer.ID, Term: 1 + step/20 + rng.Uint64N(2), Data: []byte{byte(rng.Int())}}
+				if fact.Kind != Vote {
+					fact.Number = step/4 + rng.Uint64N(3)
+				}
+				if !fact.Kind.isRange() {
+					fact.Choice = fabric.MemberID(1 + rng.IntN(3))
+				}
+				w.nodes[i].in.Facts = append(w.nodes[i].in.Facts, fact)
+			}
+			f.frame()
+			w.pass(SignEvery)
+		}
+		if forgot += w.count(TwoProcesses); w.count(Exposed) > 0 {
+			t.Fatalf("world %d: an honest member is exposed: %v", seed, w.findings)
+		}
+	}
+	if forgot == 0 {
+		t.Error("no disk was seen to forget")
+	}
+}
+
+// framer tries to have honest members exposed.
+type framer struct {
+	rng        *rand.Rand
+	w          *world
+	keys       []*Key
+	statements []*Statement
+}
+
+func pick[T any](rng *rand.Rand, from []T) T { return from[rng.IntN(len(from))] }
+
+func (f *framer) frame() {
+	for _, b := range f.w.sent {
+		m := must(ParseMessage(b))
+		if f.statements = append(f.statements, m.Statements...); m.Key != nil {
+			f.keys = append(f.keys, m.Key)
+		}
+	}
+	if f.w.sent = nil; len(f.keys) == 0 || len(f.statements) == 0 {
+		return
+	}
+	key := pick(f.rng, f.keys)
+	e, forger := &Evidence{key, pick(f.rng, f.statements), pick(f.rng, f.statements)}, signerOf(key.Member, 999, nil)
+	switch f.rng.IntN(4) {
+	case 0:
+		e = twoVotes(forger)
+	case 1:
+		e = twoVotes(&Signer{key, forger.private})
+	}
+	p := Packet{f.w.liar(), true, (&Message{Key: e.Key, Statements: []*Statement{e.A, e.B}, Evidence: e}).Bytes()}
+	if f.rng.IntN(2) == 0 {
+		p.Peer, p.Direct = key.Member, false
+	}
+	to := &pick(f.rng, f.w.nodes).in
+	to.Packets = append(to.Packets, p)
+}
+
+// TestPlanted builds this package with one rule broken each time: TestHonest has to notice.
+func TestPlanted(t *testing.T) {
+	for _, c := range []struct{ name, file, right, wrong string }{
+		{"restarts are ignored", "book.go", "case other == b && (x != nil", "case other.owned && (x != nil"},
+		{"a vote of another process counts", "book.go", "case other == b && (x != nil", "case other.owned && x != nil && x.Kind == Vote, other == b && (x != nil"},
+		{"a member signs whatever its raft does", "notary.go", "same && c.First <= newest.Last ||", ""},
+		{"a relay is believed", "book.go", "direct && m == from", "m == from"},
+		{"a key is believed whoever sends it", "book.go", "direct && m == from", "direct"},
+		{"evidence needs no contradiction", "statement.go", `case e.lie() == "":`, "case false:"},
+		{"signatures are not verified", "statement.go", "k.id && ed25519.Verify", "k.id || ed25519.Verify"},
+	} {
+		source, dir := string(must(os.ReadFile(c.file))), t.TempDir()
+		if !strings.Contains(source, c.right) {
+			t.Fatalf("%s: %s does not have %q any more", c.name, c.file, c.right)
+		}
+		broken, overlay := filepath.Join(dir, c.file), filepath.Join(dir, "overlay.json")
+		must(0, os.WriteFile(broken, []byte(strings.Replace(source, c.right, c.wrong, 1)), 0o600))
+		must(0, os.WriteFile(overlay, must(json.Marshal(map[string]any{"Replace": map[string]string{c.file: broken}})), 0o600))
+		out, _ := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestHonest$").CombinedOutput()
+		if !strings.Contains(string(out), "an honest member is exposed") {
+			t.Errorf("%s: not noticed:\n%s", c.name, out)
+		}
+	}
+}

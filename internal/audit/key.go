@@ -1,0 +1,172 @@
+package audit
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// An Owner is one process of a member.
+type Owner struct {
+	Cluster     uint64
+	Member      fabric.MemberID
+	Incarnation uint64
+}
+
+// A Key is what one process signs with, and whose it says it is. Anybody can make one in any name: see Verify.
+// It is never modified.
+type Key struct {
+	binding
+	chain     []byte // DER certificates, the member's first; empty without TLS
+	signature []byte // of the binding, by that certificate
+	encoded   []byte
+	id        Hash // of encoded
+}
+
+// binding is what a certificate signs.
+type binding struct {
+	Owner
+	Public [ed25519.PublicKeySize]byte
+}
+
+// maxKey bounds a key with its certificates, in bytes.
+const maxKey = 16 << 10
+
+// bindingDomain keeps a signature from TLS's handshake from passing for a binding. It is longer than the 64 bytes with which those
+// begin, and of which a client chooses half (RFC 5246 section 7.4.3, RFC 8446 section 4.4.3).
+const bindingDomain = "raftdv claims, version 1: the owner of this certificate signs its claims with this key\x00"
+
+func (b *binding) message() []byte { return appendFixed([]byte(bindingDomain), b) }
+
+func parseKey(b []byte) (*Key, error) {
+	r, k := reader{b: b}, &Key{encoded: b, id: sha256.Sum256(b)}
+	r.fixed(&k.binding)
+	k.chain, k.signature = r.bytes(), r.bytes()
+	if !r.done() || len(b) > maxKey {
+		return nil, fmt.Errorf("%w: a key of %d bytes, at most %d", ErrMalformed, len(b), maxKey)
+	}
+	return k, nil
+}
+
+// A Signer has the private half of a key. Honest members leave it to their Auditor, which never contradicts itself.
+type Signer struct {
+	Key     *Key
+	private ed25519.PrivateKey
+}
+
+// NewSigner makes the key of a process. seed is random, and must neither be stored nor used again (A2). cert is the member's
+// peer certificate, nil without TLS; only with one can there be an error.
+func NewSigner(o Owner, seed [ed25519.SeedSize]byte, cert *tls.Certificate) (*Signer, error) {
+	private := ed25519.NewKeyFromSeed(seed[:])
+	b := binding{o, [ed25519.PublicKeySize]byte(private.Public().(ed25519.PublicKey))}
+	var chain, signature []byte
+	if cert != nil {
+		signer, ok := cert.PrivateKey.(crypto.Signer)
+		if !ok {
+			return nil, fmt.Errorf("a private key of type %T cannot sign", cert.PrivateKey)
+		}
+		_, opts := algorithm(signer.Public())
+		var err error
+		if signature, err = crypto.SignMessage(signer, rand.Reader, b.message(), opts); err != nil {
+			return nil, fmt.Errorf("sign with the peer certificate: %w", err)
+		}
+		chain = slices.Concat(cert.Certificate...)
+	}
+	k, err := parseKey(appendBytes(appendBytes(appendFixed(nil, &b), chain), signature))
+	if err != nil {
+		return nil, err
+	}
+	return &Signer{k, private}, nil
+}
+
+func algorithm(public crypto.PublicKey) (x509.SignatureAlgorithm, crypto.SignerOpts) {
+	switch public.(type) {
+	case *ecdsa.PublicKey:
+		return x509.ECDSAWithSHA256, crypto.SHA256
+	case *rsa.PublicKey:
+		return x509.SHA256WithRSAPSS, &rsa.PSSOptions{SaltLength: rsa.PSSSaltLengthEqualsHash, Hash: crypto.SHA256}
+	}
+	return x509.PureEd25519, crypto.Hash(0)
+}
+
+// A Roster is what one has to trust to tell whose a key is.
+type Roster struct {
+	Cluster uint64
+	// URLs are the peer URLs of all members.
+	URLs map[fabric.MemberID][]string
+	// Roots are the authorities of peer certificates; nil: none is known.
+	Roots *x509.CertPool
+	// At is when certificates have to be valid. Default now.
+	At time.Time
+}
+
+// ErrUndecided: a key may be its member's, but others could have made it too.
+var ErrUndecided = errors.New("cannot be decided")
+
+// Verify returns nil if only the member that the key names can have made it: it is signed by a certificate that TLS accepts
+// for that member's peer URL, and for no other member's. Other errors than ErrUndecided say that it is not that member's.
+func (k *Key) Verify(r *Roster) error {
+	switch {
+	case len(k.chain) == 0:
+		return fmt.Errorf("%w: the key has no certificate, as in a cluster without peer TLS: anybody can have made it", ErrUndecided)
+	case r.Roots == nil:
+		return fmt.Errorf("%w without the authority's certificate", ErrUndecided)
+	case k.Cluster != r.Cluster:
+		return fmt.Errorf("the key is of cluster %x, the member list of %x", k.Cluster, r.Cluster)
+	case len(r.URLs[k.Member]) == 0:
+		return fmt.Errorf("%w: member %s is not in the member list: use one from before its removal", ErrUndecided, k.Member)
+	}
+	leaf, err := k.certificate(r)
+	if err != nil {
+		return err
+	}
+	fits := func(peerURL string) bool {
+		u, err := url.Parse(peerURL)
+		return err == nil && leaf.VerifyHostname(u.Hostname()) == nil
+	}
+	if !slices.ContainsFunc(r.URLs[k.Member], fits) {
+		return fmt.Errorf("the key's certificate (%s) is not for member %s at %v", leaf.Subject, k.Member, r.URLs[k.Member])
+	}
+	for _, id := range slices.Sorted(maps.Keys(r.URLs)) {
+		if id != k.Member && slices.ContainsFunc(r.URLs[id], fits) {
+			return fmt.Errorf("%w: the key's certificate fits member %s as well as %s", ErrUndecided, id, k.Member)
+		}
+	}
+	return nil
+}
+
+// certificate returns the one that has signed the key, if it is good.
+func (k *Key) certificate(r *Roster) (*x509.Certificate, error) {
+	chain, err := x509.ParseCertificates(k.chain)
+	if err != nil {
+		return nil, fmt.Errorf("the key's certificate: %w", err)
+	}
+	leaf, between := chain[0], x509.NewCertPool()
+	for _, c := range chain[1:] {
+		between.AddCert(c)
+	}
+	kind, _ := algorithm(leaf.PublicKey)
+	if err := leaf.CheckSignature(kind, k.message(), k.signature); err != nil {
+		return nil, fmt.Errorf("the key is not signed by its certificate: %w", err)
+	}
+	_, err = leaf.Verify(x509.VerifyOptions{Roots: r.Roots, Intermediates: between, CurrentTime: r.At})
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {
+		return nil, fmt.Errorf("%w: %w: verify as of a time at which the evidence is known to have existed", ErrUndecided, err)
+	} else if err != nil {
+		return nil, fmt.Errorf("the key's certificate: %w", err)
+	}
+	return leaf, nil
+}

@@ -1,0 +1,53 @@
+package audit
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// SignEvery is how often a member signs at most, and how long a claim waits for others to join it.
+	SignEvery = 50 * time.Millisecond
+	// maxUnsigned bounds the claims that wait for their signature. Further ones are not made.
+	maxUnsigned = 4 * maxClaims
+)
+
+// notary makes this process's own claims. Those of one kind only move forward, by term and then by number, so no two of
+// them contradict each other, whatever raft was led to do (A2).
+type notary struct {
+	newest   [Leads]Claim // by kind
+	unsigned []Claim
+	number   uint64 // of the last statement
+	signAt   time.Duration
+}
+
+// claim makes a claim about one vote, endorsement, entry or frame. item is the hash of the latter two.
+func (n *notary) claim(c Claim, item Hash) {
+	newest := &n.newest[c.Kind]
+	same := newest.Kind != 0 && c.Term == newest.Term
+	if c.Term < newest.Term || same && c.First <= newest.Last || len(n.unsigned) == maxUnsigned {
+		return
+	}
+	if c.Kind.isRange() && same && c.First-1 == newest.Last {
+		if i := slices.Index(n.unsigned, *newest); i >= 0 && c.Last-newest.First < maxRange {
+			newest.Last, newest.Digest = c.Last, extend(newest.Digest, item)
+			n.unsigned[i] = *newest
+			return
+		}
+		c.Before = newest.Digest
+	}
+	if c.Kind.isRange() {
+		c.Digest = extend(c.Before, item)
+	}
+	*newest, n.unsigned = c, append(n.unsigned, c)
+}
+
+// sign returns the statement that is due, or nil.
+func (n *notary) sign(now time.Duration, s *Signer) *Statement {
+	if len(n.unsigned) == 0 || now < n.signAt {
+		return nil
+	}
+	claims := slices.Clone(n.unsigned[:min(len(n.unsigned), maxClaims)])
+	n.unsigned, n.number, n.signAt = slices.Delete(n.unsigned, 0, len(claims)), n.number+1, now+SignEvery
+	return s.Sign(n.number, claims...)
+}

@@ -1,0 +1,183 @@
+package audit
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// ErrMalformed: bytes are not what they should be.
+var ErrMalformed = errors.New("malformed")
+
+var le = binary.LittleEndian
+
+// A Message is what auditors send each other. All of its parts are optional. Each is encoded as a byte for its type, its length
+// in four bytes, and its content; types that are not known are skipped.
+type Message struct {
+	Key        *Key
+	Statements []*Statement
+	Evidence   *Evidence
+	// Request asks for the statements under a key. It has the short hash of the key, then those of the statements that
+	// need not be sent. Without any it asks for the key as well.
+	Request []uint64
+}
+
+const (
+	partKey byte = iota + 1
+	partStatement
+	partEvidence
+	partRequest
+
+	// maxAnswer bounds the statements of a message, and MaxMessage all of it, in bytes.
+	maxAnswer  = 16 << 10
+	MaxMessage = maxKey + maxAnswer + 1<<10
+)
+
+// short is enough of a hash to name what both sides may have. Nothing is believed for it.
+func short(h Hash) uint64 { return le.Uint64(h[:]) }
+
+// Bytes encodes the message.
+func (m *Message) Bytes() (b []byte) {
+	if m.Key != nil {
+		b = appendBytes(append(b, partKey), m.Key.encoded)
+	}
+	for _, s := range m.Statements {
+		b = appendBytes(append(b, partStatement), s.encoded)
+	}
+	if m.Evidence != nil {
+		b = appendBytes(append(b, partEvidence), m.Evidence.Bytes())
+	}
+	if len(m.Request) > 0 {
+		b = appendBytes(append(b, partRequest), appendFixed(nil, m.Request))
+	}
+	return b
+}
+
+// ParseMessage decodes a message. It verifies no signature.
+func ParseMessage(b []byte) (m Message, err error) {
+	r := reader{b: b}
+	for len(r.b) > 0 && err == nil {
+		var part byte
+		r.fixed(&part)
+		switch content := r.bytes(); part {
+		case partKey:
+			m.Key, err = parseKey(content)
+		case partStatement:
+			var s *Statement
+			s, err = parseStatement(content)
+			m.Statements = append(m.Statements, s)
+		case partEvidence:
+			m.Evidence, err = decodeEvidence(content)
+		case partRequest:
+			m.Request = make([]uint64, min(len(content)/8, 1+maxStatements))
+			_, err = binary.Decode(content, le, m.Request)
+		}
+	}
+	if err == nil && !r.done() {
+		err = fmt.Errorf("%w: a message of %d bytes", ErrMalformed, len(b))
+	}
+	return m, err
+}
+
+// summary is what a row says of its owner's auditor: section fabric.SectionClaims.
+//
+//	offset  size  field
+//	     0     1  1: it would hold those that are exposed
+//	     1     1  h: heads. The first one is of its own key
+//	     2     1  e: exposed members
+//	     3     5  zero
+//	     8   24h  heads
+//	       +  8e  their ids
+type summary struct {
+	holds   bool
+	heads   []head
+	exposed []fabric.MemberID
+}
+
+// head sums up the newest statements under a key.
+type head struct{ key, last, digest uint64 }
+
+// maxHeads and maxExposed bound a summary.
+const (
+	maxHeads   = 3
+	maxExposed = 16
+)
+
+// key is the short hash of the key that its owner says it has; 0: it has said nothing.
+func (s *summary) key() uint64 {
+	if len(s.heads) == 0 {
+		return 0
+	}
+	return s.heads[0].key
+}
+
+func (s *summary) bytes() []byte {
+	b := make([]byte, 8, 8+24*len(s.heads)+8*len(s.exposed))
+	if b[1], b[2] = byte(len(s.heads)), byte(len(s.exposed)); s.holds {
+		b[0] = 1
+	}
+	for _, h := range s.heads {
+		b = le.AppendUint64(le.AppendUint64(le.AppendUint64(b, h.key), h.last), h.digest)
+	}
+	for _, id := range s.exposed {
+		b = le.AppendUint64(b, uint64(id))
+	}
+	return b
+}
+
+// parse leaves s as it is if b is no summary: a row may have had no room for one.
+func (s *summary) parse(b []byte) {
+	if len(b) < 8 || b[1] == 0 || b[1] > maxHeads || b[2] > maxExposed || len(b) < 8+24*int(b[1])+8*int(b[2]) {
+		return
+	}
+	*s = summary{b[0]&1 != 0, s.heads[:0], s.exposed[:0]}
+	rest := b[8:]
+	for range b[1] {
+		s.heads, rest = append(s.heads, head{le.Uint64(rest), le.Uint64(rest[8:]), le.Uint64(rest[16:])}), rest[24:]
+	}
+	for range b[2] {
+		s.exposed, rest = append(s.exposed, fabric.MemberID(le.Uint64(rest))), rest[8:]
+	}
+}
+
+func appendFixed(b []byte, v any) []byte {
+	b, err := binary.Append(b, le, v)
+	if err != nil {
+		panic(err) // all types here have a fixed size
+	}
+	return b
+}
+
+func appendBytes(b, content []byte) []byte {
+	return append(le.AppendUint32(b, uint32(len(content))), content...)
+}
+
+// reader takes bytes apart. After a fault it has nothing more, and is never done.
+type reader struct {
+	b      []byte
+	failed bool
+}
+
+func (r *reader) fail()      { r.b, r.failed = nil, true }
+func (r *reader) done() bool { return !r.failed && len(r.b) == 0 }
+
+func (r *reader) fixed(v any) {
+	n, err := binary.Decode(r.b, le, v)
+	if r.b = r.b[n:]; err != nil {
+		r.fail()
+	}
+}
+
+// bytes returns a copy: what is kept must not keep a whole message.
+func (r *reader) bytes() (content []byte) {
+	var n uint32
+	if r.fixed(&n); uint64(n) > uint64(len(r.b)) {
+		r.fail()
+		return nil
+	}
+	content, r.b = bytes.Clone(r.b[:n]), r.b[n:]
+	return content
+}

@@ -1,0 +1,309 @@
+package engine
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// This file finds out when a proposal is lost for certain, so that its proposer can try again.
+// docs/decisions/0015-proposal-retry.md has the safety argument.
+//
+// An attempt travels as a MsgProp whose Term is the term that it is bound to, and whose Index is its
+// serial number at the proposer. Raft itself sets neither field in a MsgProp.
+
+const (
+	// RetryPause is how long a proposer waits after the leader has dropped an attempt. The cause,
+	// such as a transfer of leadership, usually lasts for a while.
+	RetryPause = 20 * time.Millisecond
+
+	// maxAttempts bounds the open attempts of a proposer, and those that a leader watches. Beyond
+	// that limit, a proposer leaves proposals unbound, and a leader does not report drops.
+	maxAttempts = 1 << 16
+	// sweepEvery is how often expired attempts are forgotten.
+	sweepEvery = time.Second
+	// readysToAppear is the number of Readys after which an entry that raft has appended must have
+	// been stored. The first may have been computed before raft took the proposal.
+	readysToAppear = 2
+)
+
+// A RetryReason says why a proposal can be made again.
+type RetryReason uint8
+
+const (
+	// RetryNotSent means that the proposal was not sent, because raft had no leader. It is
+	// reported when raft has one, or when the attempt has expired.
+	RetryNotSent RetryReason = iota
+	// RetryTermEnded means that an entry of a later term is committed, and the attempt is not.
+	RetryTermEnded
+	// RetryDropped means that the leader's raft has dropped the attempt. The caller should wait for
+	// RetryPause before it proposes again.
+	RetryDropped
+)
+
+// A LostAttempt is an attempt that is not committed and never will be.
+type LostAttempt struct {
+	// Tag is the value that was passed to Propose.
+	Tag    any
+	Reason RetryReason
+}
+
+// An attempt is an open attempt at its proposer. If its term is 0, it waits for a leader.
+type attempt struct {
+	term, serial uint64
+	until        time.Duration
+	tag          any
+}
+
+// A watchedAttempt is an attempt that the leader has given to raft and has not yet seen in its log.
+type watchedAttempt struct {
+	from   fabric.MemberID
+	serial uint64
+	entry  *raftpb.Entry // raft may replace the entries of the message
+	due    uint64        // the number of the Ready by which it must appear; 0 until raft has taken it
+}
+
+// attempts is the state of a member as a proposer and as a leader.
+type attempts struct {
+	// leader and term are raft's, as of the last Ready. leader is 0 if there is none.
+	leader fabric.MemberID
+	term   uint64
+
+	open          map[uint64]attempt // by the ID of the entry
+	serial        uint64
+	committedTerm uint64 // of the last committed entry or snapshot
+	sweepAt       time.Duration
+
+	// led is the latest term in which this process has led. It may be ahead of term, because a
+	// leader sends its messages before it has stored their Ready.
+	led      uint64
+	watched  map[uint64]*watchedAttempt          // by the ID of the entry; all are bound to led
+	stepping map[*raftpb.Message]*watchedAttempt // those for which Stepped is still to be called
+	readys   uint64
+}
+
+func newAttempts() *attempts {
+	return &attempts{open: map[uint64]attempt{}, watched: map[uint64]*watchedAttempt{}, stepping: map[*raftpb.Message]*watchedAttempt{}}
+}
+
+// IsAttempt reports whether m is a proposal that is bound to a term.
+func IsAttempt(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgProp && m.GetTerm() != 0 }
+
+// sent learns from a message of raft whether this member leads.
+func (a *attempts) sent(m *raftpb.Message) {
+	if t := m.GetType(); a != nil && (t == raftpb.MsgApp || t == raftpb.MsgHeartbeat || t == raftpb.MsgSnap) {
+		a.leads(m.GetTerm())
+	}
+}
+
+func (a *attempts) leads(term uint64) {
+	if term > a.led {
+		a.led = term
+		clear(a.watched)
+	}
+}
+
+// Propose begins an attempt to commit entry, which must not be modified afterwards. If the attempt
+// turns out to be lost before the time until, Output.Lost reports it with tag. While raft has no
+// leader nothing is sent, and the attempt is reported as soon as there is one.
+//
+// If this member leads, Propose returns the message to give to raft, after which the caller must
+// call Stepped. Otherwise it appends to dst the frame to send, if the leader can be sent one; the
+// caller treats it like a result of Send.
+//
+// If bound is false, no attempt was begun, for example because the leader is a stock member. The
+// caller then proposes through raft, and must not retry.
+func (e *Engine) Propose(now ordered.Instant, entry *raftpb.Entry, until time.Duration, tag any, dst []Frame) (own *raftpb.Message, frames []Frame, bound bool) {
+	e.begin(now)
+	a := e.attempts
+	if a == nil || len(a.open) >= maxAttempts || a.leader != 0 && (a.term == 0 || !e.takesAttempts(a.leader)) {
+		return nil, dst, false
+	}
+	id := e.cfg.ProposalID(entry)
+	if _, taken := a.open[id]; taken || id == 0 {
+		return nil, dst, false
+	}
+	a.serial++
+	if a.leader == 0 {
+		a.open[id] = attempt{0, a.serial, until, tag}
+		return nil, dst, true
+	}
+	a.open[id] = attempt{a.term, a.serial, until, tag}
+	m := attemptMessage(e.cfg.Self, a.leader, a.term, a.serial, entry)
+	if a.leader == e.cfg.Self {
+		a.watch(id, e.cfg.Self, m)
+		return m, dst, true
+	}
+	if e.cfg.EarlyCommit {
+		e.waits()
+	}
+	if p := e.peer(a.leader); p != nil {
+		dst = e.dispatch(p, m, dst)
+		if e.cfg.Agreed {
+			e.act()
+		}
+	}
+	return nil, dst, true
+}
+
+// takesAttempts reports whether attempts can be bound to the term of a leader. That includes a
+// leader that was removed from the cluster: nothing is sent to it, and its term is about to end.
+func (e *Engine) takesAttempts(leader fabric.MemberID) bool {
+	if p := e.peer(leader); p != nil {
+		return p.can.Attempts
+	}
+	return leader == e.cfg.Self || slices.ContainsFunc(e.former, func(f formerPeer) bool { return f.id == leader })
+}
+
+func attemptMessage(from, to fabric.MemberID, term, serial uint64, entry *raftpb.Entry) *raftpb.Message {
+	return &raftpb.Message{
+		Type: raftpb.MsgProp.Enum(), From: new(uint64(from)), To: new(uint64(to)),
+		Term: &term, Index: &serial, Entries: []*raftpb.Entry{entry},
+	}
+}
+
+// receiveAttempt reports whether raft may be given a peer's attempt. Raft would adopt a term above
+// its own, and would panic if it had to forward a proposal with its own term.
+func (e *Engine) receiveAttempt(from fabric.MemberID, m *raftpb.Message) bool {
+	a := e.attempts
+	if a == nil || a.led != m.GetTerm() || len(m.Entries) != 1 || e.isHeld(from) && !e.heldMaySay(m) {
+		return false
+	}
+	a.watch(e.cfg.ProposalID(m.Entries[0]), from, m)
+	return true
+}
+
+func (a *attempts) watch(id uint64, from fabric.MemberID, m *raftpb.Message) {
+	if id != 0 && m.GetTerm() == a.led && len(a.watched) < maxAttempts {
+		w := &watchedAttempt{from: from, serial: m.GetIndex(), entry: m.Entries[0]}
+		a.watched[id], a.stepping[m] = w, w
+	}
+}
+
+// Stepped reports that the call that gave raft the attempt m has returned, with or without an
+// error. It does not read m, which belongs to raft by then.
+func (e *Engine) Stepped(m *raftpb.Message) {
+	if a := e.attempts; a != nil && a.stepping[m] != nil {
+		a.stepping[m].due = a.readys + readysToAppear
+		delete(a.stepping, m)
+	}
+}
+
+// Ready must be called for every Ready if Config.ProposalID is set, after the Ready is stored and
+// before raft is advanced.
+func (e *Engine) Ready(now ordered.Instant, rd *raft.Ready) {
+	e.begin(now)
+	a := e.attempts
+	if a == nil {
+		return
+	}
+	a.term = max(a.term, rd.HardState.GetTerm())
+	if s := rd.SoftState; s != nil {
+		a.leader = fabric.MemberID(s.Lead)
+		// After a restart the hard state may stay as it was, but raft's answer to its leader has the term.
+		for _, m := range rd.Messages {
+			if wire.ShowsTerm(m) {
+				a.term = max(a.term, m.GetTerm())
+			}
+		}
+		if a.leader == e.cfg.Self { // A sole member sends nothing.
+			a.leads(a.term)
+		}
+	}
+	e.findDropped(rd)
+	sweep := e.now.Mono >= a.sweepAt
+	e.findLost(rd, sweep)
+	if sweep {
+		a.sweepAt = e.now.Mono + sweepEvery
+		maps.DeleteFunc(a.open, func(_ uint64, at attempt) bool { return at.term != 0 && at.until <= e.now.Mono })
+	}
+}
+
+// findDropped reports the attempts that this leader's raft has taken and has not appended (rule P2
+// of decision 0015).
+func (e *Engine) findDropped(rd *raft.Ready) {
+	a := e.attempts
+	a.readys++
+	if a.term > a.led { // An entry may have been appended, sent and truncated.
+		clear(a.watched)
+	}
+	if len(a.watched) == 0 {
+		return
+	}
+	for _, entry := range rd.Entries {
+		delete(a.watched, e.cfg.ProposalID(entry))
+	}
+	var dropped []uint64
+	for id, w := range a.watched {
+		if w.due != 0 && w.due <= a.readys {
+			dropped = append(dropped, id)
+		}
+	}
+	slices.Sort(dropped)
+	for _, id := range dropped {
+		w := a.watched[id]
+		delete(a.watched, id)
+		if m := attemptMessage(w.from, e.cfg.Self, a.led, w.serial, w.entry); w.from == e.cfg.Self {
+			e.attemptDropped(m)
+		} else if p := e.peer(w.from); p != nil {
+			e.giveBack(p, m, wire.ProposalHeader{Sender: p.incarnation})
+		}
+	}
+}
+
+// attemptDropped takes the leader's report that raft has not appended an attempt of this member.
+func (e *Engine) attemptDropped(m *raftpb.Message) {
+	a := e.attempts
+	if a == nil {
+		return
+	}
+	id := e.cfg.ProposalID(m.Entries[0])
+	if at, ok := a.open[id]; ok && at.term == m.GetTerm() && at.serial == m.GetIndex() {
+		delete(a.open, id)
+		e.out.Lost = append(e.out.Lost, LostAttempt{at.tag, RetryDropped})
+	}
+}
+
+// findLost closes the attempts that are committed, and reports the others as lost if an entry of a
+// later term is committed (rule P1 of decision 0015). It also reports those that were never sent,
+// when there is a leader or, if sweep is set, when they have expired.
+func (e *Engine) findLost(rd *raft.Ready, sweep bool) {
+	a := e.attempts
+	before := a.committedTerm
+	if s := rd.Snapshot.GetMetadata(); s.GetIndex() != 0 { // These attempts may be inside the snapshot.
+		a.committedTerm = max(a.committedTerm, s.GetTerm())
+		maps.DeleteFunc(a.open, func(_ uint64, at attempt) bool { return at.term != 0 && at.term <= s.GetTerm() })
+	}
+	for _, entry := range rd.CommittedEntries {
+		a.committedTerm = max(a.committedTerm, entry.GetTerm())
+		if len(a.open) > 0 {
+			delete(a.open, e.cfg.ProposalID(entry))
+		}
+	}
+	if a.committedTerm == before && rd.SoftState == nil && !sweep {
+		return
+	}
+	var lost []attempt
+	for id, at := range a.open {
+		if at.term == 0 && (a.leader != 0 || at.until <= e.now.Mono) || at.term != 0 && at.term < a.committedTerm {
+			delete(a.open, id)
+			lost = append(lost, at)
+		}
+	}
+	slices.SortFunc(lost, func(x, y attempt) int { return cmp.Compare(x.serial, y.serial) })
+	for _, at := range lost {
+		reason := RetryTermEnded
+		if at.term == 0 {
+			reason = RetryNotSent
+		}
+		e.out.Lost = append(e.out.Lost, LostAttempt{at.tag, reason})
+	}
+}

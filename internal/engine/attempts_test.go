@@ -1,0 +1,203 @@
+package engine
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// In these tests the ID of an entry is its only byte, and it is also the tag of its attempts.
+func entryWithID(id byte, term uint64) *raftpb.Entry {
+	return &raftpb.Entry{Term: &term, Data: []byte{id}}
+}
+
+// playAttempts starts member self of members 1 to 3, whose raft follows member 1 in term 5.
+func playAttempts(t *testing.T, self fabric.MemberID) *played {
+	peers := slices.DeleteFunc([]fabric.MemberID{1, 2, 3}, func(id fabric.MemberID) bool { return id == self })
+	p := play(t, self, func(c *Config) {
+		c.ProposalID = func(e *raftpb.Entry) uint64 { return uint64(e.Data[0]) }
+	}, peers...)
+	for _, id := range peers {
+		p.Met(p.now(), id, 1, Can{Proposals: true, Attempts: true})
+	}
+	p.follows(1, 5)
+	return p
+}
+
+func (p *played) follows(leader, term uint64) {
+	p.Ready(p.now(), &raft.Ready{SoftState: &raft.SoftState{Lead: leader}, HardState: &raftpb.HardState{Term: &term}})
+}
+
+func (p *played) commits(entries ...*raftpb.Entry) {
+	p.Ready(p.now(), &raft.Ready{CommittedEntries: entries})
+}
+
+func (p *played) idleReadys(n int) {
+	for range n {
+		p.Ready(p.now(), new(raft.Ready))
+	}
+}
+
+// attempt proposes an entry, and returns the message that goes to the leader, if any.
+func (p *played) attempt(id byte) *raftpb.Message {
+	p.t.Helper()
+	own, frames, bound := p.Propose(p.now(), entryWithID(id, 0), p.at+7*time.Second, id, nil)
+	if !bound {
+		p.t.Fatalf("proposal %d is not bound", id)
+	}
+	if len(frames) > 0 {
+		return frames[0].M
+	}
+	return own
+}
+
+func (p *played) expectLost(when string, want ...LostAttempt) {
+	p.t.Helper()
+	if got := p.Take().Lost; !slices.Equal(got, want) {
+		p.t.Errorf("%s: the lost attempts are %v, want %v", when, got, want)
+	}
+}
+
+func TestAttemptIsLostOnlyWhenALaterTermCommitsWithoutIt(t *testing.T) {
+	p := playAttempts(t, 2)
+	if m := p.attempt(1); m.GetTo() != 1 || m.GetTerm() != 5 {
+		t.Fatalf("the attempt is %v, want one for member 1 in term 5", m)
+	}
+	p.attempt(2)
+	p.attempt(3)
+	p.follows(3, 6)
+	p.attempt(4)
+	p.commits(entryWithID(1, 5))
+	p.expectLost("under a new leader that has committed nothing of its own")
+	p.commits(entryWithID(2, 5), entryWithID(0, 6))
+	p.expectLost("after its first entry", LostAttempt{byte(3), RetryTermEnded})
+}
+
+func TestAttemptThatMayBeInASnapshotIsNeverReported(t *testing.T) {
+	p := playAttempts(t, 2)
+	p.attempt(1)
+	p.follows(3, 6)
+	p.attempt(2)
+	p.Ready(p.now(), &raft.Ready{Snapshot: &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(90)), Term: new(uint64(5))}}})
+	p.commits(entryWithID(0, 7))
+	p.expectLost("after a snapshot of term 5", LostAttempt{byte(2), RetryTermEnded})
+}
+
+func TestAttemptWaitsWhileRaftHasNoLeader(t *testing.T) {
+	p := playAttempts(t, 2)
+	p.follows(raft.None, 5)
+	if m := p.attempt(1); m != nil {
+		t.Errorf("%v is sent without a leader", m)
+	}
+	p.follows(raft.None, 5)
+	p.expectLost("without a leader")
+	p.at += 8 * time.Second
+	p.idleReadys(1)
+	p.expectLost("when it has expired", LostAttempt{byte(1), RetryNotSent})
+	p.attempt(1)
+	p.follows(1, 5)
+	p.expectLost("when the same leader is back", LostAttempt{byte(1), RetryNotSent})
+}
+
+func TestExpiredAttemptIsForgotten(t *testing.T) {
+	p := playAttempts(t, 2)
+	p.attempt(1)
+	p.at += 8 * time.Second
+	p.idleReadys(1)
+	p.commits(entryWithID(0, 6))
+	p.expectLost("after the deadline")
+}
+
+func TestProposalIsNotBoundForAStockLeader(t *testing.T) {
+	p := playAttempts(t, 2)
+	p.Met(p.now(), 1, 2, Can{})
+	if _, frames, bound := p.Propose(p.now(), entryWithID(1, 0), time.Hour, nil, nil); bound || len(frames) > 0 {
+		t.Errorf("bound is %v, with frames %v", bound, frames)
+	}
+}
+
+func TestAttemptForARemovedLeaderWaitsForItsSuccessor(t *testing.T) {
+	p := playAttempts(t, 2)
+	p.RemovePeer(p.now(), 1)
+	p.attempt(1)
+	p.commits(entryWithID(0, 6))
+	p.expectLost("after the next term has begun", LostAttempt{byte(1), RetryTermEnded})
+}
+
+func TestRaftGetsOnlyAttemptsOfATermThatItHasLed(t *testing.T) {
+	leader, follower := playAttempts(t, 1), playAttempts(t, 3)
+	for term, want := range map[uint64]bool{4: false, 5: true, 6: false} {
+		if got := leader.Receive(leader.now(), 2, attemptMessage(2, 1, term, 1, entryWithID(1, 0))); got != want {
+			t.Errorf("the leader of term 5 passes an attempt of term %d: %v, want %v", term, got, want)
+		}
+	}
+	if follower.Receive(follower.now(), 2, attemptMessage(2, 3, 5, 1, entryWithID(1, 0))) {
+		t.Error("a follower passes an attempt, at which raft would panic")
+	}
+	// A new leader sends before its Ready is stored, and attempts may come back sooner than that.
+	heartbeat := message(raftpb.MsgHeartbeat, 3, 2, 0)
+	heartbeat.Term = new(uint64(6))
+	follower.send(heartbeat)
+	if !follower.Receive(follower.now(), 2, attemptMessage(2, 3, 6, 1, entryWithID(1, 0))) {
+		t.Error("a leader with a slow disk discards an attempt")
+	}
+}
+
+func TestLeaderReportsADropOnlyWhenItIsCertain(t *testing.T) {
+	for name, c := range map[string]struct {
+		then     func(leader *played, m *raftpb.Message)
+		reported bool
+	}{
+		"two Readys without it": {func(l *played, m *raftpb.Message) { l.Stepped(m); l.idleReadys(2) }, true},
+		"raft has replaced its entry": {func(l *played, m *raftpb.Message) {
+			m.Entries[0] = new(raftpb.Entry)
+			l.Stepped(m)
+			l.idleReadys(2)
+		}, true},
+		"one Ready without it":   {func(l *played, m *raftpb.Message) { l.Stepped(m); l.idleReadys(1) }, false},
+		"raft has not taken it":  {func(l *played, _ *raftpb.Message) { l.idleReadys(5) }, false},
+		"a later term has begun": {func(l *played, m *raftpb.Message) { l.Stepped(m); l.follows(3, 6); l.idleReadys(5) }, false},
+		"it is stored before Stepped": {func(l *played, m *raftpb.Message) {
+			l.Ready(l.now(), &raft.Ready{Entries: m.Entries})
+			l.Stepped(m)
+			l.idleReadys(5)
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			leader, follower := playAttempts(t, 1), playAttempts(t, 2)
+			var want []LostAttempt
+			if c.reported {
+				want = append(want, LostAttempt{byte(1), RetryDropped})
+			}
+			m := follower.attempt(1)
+			leader.Receive(leader.now(), 2, m)
+			c.then(leader, m)
+			for _, f := range leader.resent() {
+				follower.Returned(follower.now(), 1, f.M, 0)
+			}
+			follower.expectLost("at the follower", want...)
+
+			leader = playAttempts(t, 1)
+			c.then(leader, leader.attempt(1))
+			leader.expectLost("at the leader", want...)
+		})
+	}
+}
+
+func TestRepeatedReportDoesNotEndALaterAttempt(t *testing.T) {
+	p := playAttempts(t, 2)
+	first := p.attempt(1)
+	p.Returned(p.now(), 1, first, time.Hour)
+	p.expectLost("after the report", LostAttempt{byte(1), RetryDropped})
+	p.attempt(1)
+	p.Returned(p.now(), 1, first, time.Hour)
+	p.expectLost("after the same report again")
+	if p.pass(time.Second); len(p.resent()) > 0 {
+		t.Error("the attempt that came back is sent again beside the new one")
+	}
+}

@@ -1,0 +1,247 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+)
+
+// confirmNet is a set of engines whose rafts do nothing, like rafts that wait for their disks. It
+// delivers rows after a delay.
+type confirmNet struct {
+	t       *testing.T
+	members map[fabric.MemberID]*played
+	delay   time.Duration
+	cut     map[fabric.MemberID]bool
+	rows    []travellingRow
+}
+
+type travellingRow struct {
+	at  time.Duration
+	to  fabric.MemberID
+	row fabric.Row
+}
+
+// newConfirmNet returns voters 1 to size, of which the first leads term 5.
+func newConfirmNet(t *testing.T, size int, delay time.Duration) *confirmNet {
+	n := &confirmNet{t: t, members: map[fabric.MemberID]*played{}, delay: delay, cut: map[fabric.MemberID]bool{}}
+	var voters []fabric.MemberID
+	for i := range size {
+		voters = append(voters, fabric.MemberID(i+1))
+	}
+	for _, id := range voters {
+		p := play(t, id, func(c *Config) { c.Confirm, c.RaftTimeout = true, time.Second })
+		for _, other := range voters {
+			if other != id {
+				p.meet(other)
+				p.Met(p.now(), other, 1, Can{Rows: true, Confirms: true})
+			}
+		}
+		p.Configured(p.now(), election.Members{Voters: voters})
+		n.members[id] = p
+	}
+	if size > 1 {
+		n.elect(1, 5, voters[1:]...)
+	}
+	return n
+}
+
+// elect shows the engines that leader leads term, with the votes of voters.
+func (n *confirmNet) elect(leader fabric.MemberID, term uint64, voters ...fabric.MemberID) {
+	for _, id := range voters {
+		vote, heartbeat := message(raftpb.MsgVoteResp, uint64(id), uint64(leader), 0), message(raftpb.MsgHeartbeat, uint64(leader), uint64(id), 0)
+		vote.Term, heartbeat.Term = &term, &term
+		n.members[id].send(vote)
+		n.members[leader].send(heartbeat)
+	}
+}
+
+func (n *confirmNet) now() time.Duration { return n.members[1].at }
+
+// step lets a millisecond pass.
+func (n *confirmNet) step() {
+	for id, p := range n.members {
+		p.pass(ms)
+		rows, to := p.published()
+		for _, row := range rows {
+			for _, other := range to[udp] {
+				if !n.cut[id] && !n.cut[other] {
+					n.rows = append(n.rows, travellingRow{p.at + n.delay, other, row})
+				}
+			}
+		}
+	}
+	for len(n.rows) > 0 && n.rows[0].at <= n.now() {
+		r, p := n.rows[0], n.members[n.rows[0].to]
+		n.rows = n.rows[1:]
+		if _, err := p.Row(p.now(), &r.row, udp, nil); err != nil {
+			n.t.Fatal(err)
+		}
+	}
+}
+
+func (n *confirmNet) confirmed(id fabric.MemberID) bool {
+	p := n.members[id]
+	return p.Confirm(p.now(), p.at, false) == Confirmed
+}
+
+// await returns how long a member waits for a confirmation.
+func (n *confirmNet) await(id fabric.MemberID, fresh bool) time.Duration {
+	n.t.Helper()
+	p, since := n.members[id], n.now()
+	for p.Confirm(p.now(), since, fresh) != Confirmed {
+		if n.step(); n.now() > since+5*time.Second {
+			n.t.Fatalf("member %d is never confirmed", id)
+		}
+	}
+	return n.now() - since
+}
+
+func TestOnlyTheFirstConfirmationTakesARoundTrip(t *testing.T) {
+	for _, roundTrip := range []time.Duration{2 * ms, 100 * ms, 400 * ms, 800 * ms} {
+		n := newConfirmNet(t, 5, roundTrip/2)
+		n.cut[4], n.cut[5] = true, true // Dead peers must not matter.
+		if took := n.await(1, false); took < roundTrip || took > roundTrip+3*ms {
+			t.Errorf("members %v apart: the first confirmation took %v", roundTrip, took)
+		}
+		for end := n.now() + roundTrip + 10*requestEvery; n.now() < end; { // The promises adapt to the round trip.
+			n.step()
+		}
+		for end := n.now() + 3*time.Second; n.now() < end; n.step() {
+			if !n.confirmed(1) {
+				t.Fatalf("members %v apart: the leader is not confirmed at %v", roundTrip, n.now())
+			}
+		}
+		if took := n.await(1, true); took < roundTrip || took > roundTrip+3*ms {
+			t.Errorf("members %v apart: a fresh confirmation took %v", roundTrip, took)
+		}
+	}
+}
+
+func TestSuccessorWaitsUntilTheConfirmationHasEnded(t *testing.T) {
+	n := newConfirmNet(t, 3, ms)
+	n.await(1, false)
+	n.cut[1] = true
+	n.elect(2, 6, 3)
+	cutAt, fence := n.now(), n.members[3].Fence(n.members[3].now(), 6)
+	if old := n.members[2].Fence(n.members[2].now(), 5); old > n.now() {
+		t.Error("an entry of the promised term has to wait")
+	}
+	if fence <= cutAt || fence > cutAt+minPromise+10*ms {
+		t.Errorf("fenced entries wait for %v", fence-cutAt)
+	}
+	for ; n.now() < fence; n.step() {
+		if n.confirmed(2) {
+			t.Fatal("the successor is confirmed before the promises to the old leader have ended")
+		}
+	}
+	if n.confirmed(1) {
+		t.Error("the old leader is confirmed after the promises to it have ended")
+	}
+	if took := n.await(2, false); took > requestEvery+5*ms {
+		t.Errorf("the successor waited another %v", took)
+	}
+	n.cut[1] = false
+	for range 500 {
+		if n.step(); n.confirmed(1) {
+			t.Fatal("voters of a later term confirm the old leader")
+		}
+	}
+}
+
+func TestLeaderThatResumesIsNotConfirmedByOldPromises(t *testing.T) {
+	n := newConfirmNet(t, 3, 10*ms)
+	n.confirmed(1)
+	for range 15 { // The promises are on their way.
+		n.step()
+	}
+	for _, p := range n.members {
+		p.at += time.Second
+	}
+	n.elect(2, 6, 3)
+	for range 100 {
+		if n.step(); n.confirmed(1) {
+			t.Fatal("the leader is confirmed by promises that waited in its socket")
+		}
+	}
+}
+
+func TestPausedVoterDoesNotLengthenPromises(t *testing.T) {
+	n := newConfirmNet(t, 3, ms)
+	n.await(1, false)
+	n.delay = time.Second // Rows wait for a second, and then all arrive at once.
+	for range 1000 {
+		n.step()
+	}
+	n.delay = ms
+	for i := range n.rows {
+		n.rows[i].at = 0
+	}
+	for range 500 {
+		n.step()
+		if p := n.members[2]; p.confirm.promisedUntil > p.at+2*minPromise {
+			t.Fatalf("a promise lasts %v", p.confirm.promisedUntil-p.at)
+		}
+	}
+}
+
+func TestConfirmationDependsOnTheVoters(t *testing.T) {
+	three := []fabric.MemberID{1, 2, 3}
+	for name, tc := range map[string]struct {
+		members election.Members
+		stock   fabric.MemberID // a peer that makes no promises
+		want    ConfirmResult
+	}{
+		"a single voter":          {members: election.Members{Voters: three[:1]}, stock: 2, want: Confirmed},
+		"a stock voter":           {members: election.Members{Voters: three}, stock: 3, want: ConfirmUnavailable},
+		"a voter on rafthttp":     {members: election.Members{Voters: three, Stock: true}, want: Confirmed},
+		"a majority on rafthttp":  {members: election.Members{Voters: []fabric.MemberID{1, 6, 7}, Stock: true}, want: ConfirmUnavailable},
+		"a stock learner":         {members: election.Members{Voters: three, Learners: []fabric.MemberID{4}}, stock: 4, want: Confirmed},
+		"only a learner promises": {members: election.Members{Voters: []fabric.MemberID{1, 4, 5}, Learners: three[1:]}, want: ConfirmPending},
+		"half a joint majority":   {members: election.Members{Voters: three, Outgoing: []fabric.MemberID{1, 4, 5}}, want: ConfirmPending},
+	} {
+		n := newConfirmNet(t, 5, ms)
+		n.cut[4], n.cut[5] = true, true
+		n.await(1, false)
+		p := n.members[1]
+		p.Met(p.now(), tc.stock, 1, Can{})
+		p.Configured(p.now(), tc.members)
+		if got := p.Confirm(p.now(), p.at, false); got != tc.want {
+			t.Errorf("%s: got %d, want %d", name, got, tc.want)
+		}
+	}
+}
+
+func TestLeaderOfTwoVotersNeedsNoPromise(t *testing.T) {
+	n := newConfirmNet(t, 2, ms)
+	n.cut[2] = true
+	p := n.members[1]
+	if !n.confirmed(1) || n.confirmed(2) {
+		t.Error("exactly the leader must be confirmed")
+	}
+	p.Stored(p.now(), nil, []*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum(), Term: new(uint64(5)), Index: new(uint64(9))}})
+	if n.confirmed(1) {
+		t.Error("the leader is confirmed although there may be a third voter")
+	}
+	if p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1, 2}, Applied: 9}); !n.confirmed(1) {
+		t.Error("the leader is not confirmed after a change that added no voter")
+	}
+	if n.elect(2, 6, 1); n.confirmed(1) {
+		t.Error("the leader is confirmed after it has voted for its successor")
+	}
+}
+
+func TestIdleLeaderStopsAskingForPromises(t *testing.T) {
+	n := newConfirmNet(t, 3, ms)
+	n.await(1, false)
+	for end := n.now() + requestFor + time.Second; n.now() < end; {
+		n.step()
+	}
+	if p := n.members[2]; p.Fence(p.now(), 6) > p.at || n.members[1].confirmation() != nil {
+		t.Error("promises are still made")
+	}
+}

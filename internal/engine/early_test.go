@@ -1,0 +1,641 @@
+package engine
+
+import (
+	"fmt"
+	"io"
+	"log"
+	"math"
+	"slices"
+	"testing"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/wire"
+)
+
+// earlyClub is a cluster of rafts and engines that know of commits early. The test says which messages pass; rows always do.
+type earlyClub struct {
+	t       *testing.T
+	voters  []fabric.MemberID
+	nodes   map[uint64]*earlyNode
+	wire    []*raftpb.Message
+	says    func(n *earlyNode, s *wire.Early) // alters rows
+	applied map[uint64]string                 // by index, of who applied it first
+	broken  string                            // what was applied otherwise
+}
+
+type earlyNode struct {
+	*played
+	id      uint64
+	rn      *raft.RawNode
+	disk    *raft.MemoryStorage
+	life    uint64
+	applied uint64
+	leads   bool
+	down    bool
+	reads   []ReadIndex
+	states  []raft.ReadState
+	told    []uint64 // commits that were known early
+	deaf    bool     // it gets no rows
+}
+
+func newEarlyClub(t *testing.T, size int) *earlyClub {
+	c := &earlyClub{t: t, nodes: map[uint64]*earlyNode{}, applied: map[uint64]string{}}
+	for id := range uint64(size) {
+		c.voters = append(c.voters, fabric.MemberID(id+1))
+	}
+	for _, id := range c.voters {
+		c.start(uint64(id), true)
+	}
+	return c
+}
+
+// start starts a member, again if it was there, and with an empty folder if empty.
+func (c *earlyClub) start(id uint64, empty bool) *earlyNode {
+	n := c.nodes[id]
+	if n == nil || empty {
+		disk := raft.NewMemoryStorage()
+		conf := &raftpb.ConfState{}
+		for _, v := range c.voters {
+			conf.Voters = append(conf.Voters, uint64(v))
+		}
+		if err := disk.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}}); err != nil {
+			c.t.Fatal(err)
+		}
+		if err := disk.SetHardState(&raftpb.HardState{Term: new(uint64(1)), Commit: new(uint64(1))}); err != nil {
+			c.t.Fatal(err)
+		}
+		life := uint64(0)
+		if n != nil {
+			life = n.life
+		}
+		n = &earlyNode{id: id, disk: disk, applied: 1, life: life}
+		c.nodes[id] = n
+	}
+	rn, err := raft.NewRawNode(&raft.Config{ID: id, ElectionTick: 10, HeartbeatTick: 1, Storage: n.disk, Applied: n.applied, MaxInflightMsgs: 100,
+		MaxCommittedSizePerReady: math.MaxUint64, Logger: &raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)}})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	n.life++
+	n.rn, n.down, n.leads = rn, false, false
+	n.played = play(c.t, fabric.MemberID(id), func(cfg *Config) {
+		cfg.Incarnation, cfg.RaftTimeout, cfg.QuorumReads, cfg.EarlyCommit = n.life, 1000*ms, true, true
+	})
+	for _, o := range c.voters {
+		if uint64(o) != id {
+			n.meet(o)
+			n.Met(n.now(), o, 1, Can{Rows: true, Elections: true, Proposals: true, QuorumReads: true, EarlyCommit: true})
+		}
+	}
+	n.Configured(n.now(), election.Members{Voters: c.voters, Applied: 1000}) // which nobody changes
+	n.waits()
+	return n
+}
+
+// take does what an engine wants done with its raft.
+func (c *earlyClub) take(n *earlyNode) {
+	out := n.Take()
+	for _, m := range out.Raft {
+		n.told = append(n.told, m.GetCommit())
+		_ = n.rn.Step(m.Message)
+	}
+	if out.Read.Question != 0 {
+		n.reads = append(n.reads, out.Read)
+	}
+	for _, f := range n.resent() {
+		c.wire = append(c.wire, f.M)
+	}
+}
+
+// work lets a member do all that it can do by itself.
+func (c *earlyClub) work(n *earlyNode) {
+	for !n.down && n.rn.HasReady() {
+		rd := n.rn.Ready()
+		if rd.SoftState != nil {
+			n.leads = rd.RaftState == raft.StateLeader
+		}
+		if rd.HardState != nil && !raft.IsEmptyHardState(rd.HardState) {
+			if err := n.disk.SetHardState(rd.HardState); err != nil {
+				c.t.Fatal(err)
+			}
+		}
+		if err := n.disk.Append(rd.Entries); err != nil {
+			c.t.Fatal(err)
+		}
+		n.Stored(n.now(), rd.Snapshot, rd.Entries)
+		for _, e := range rd.CommittedEntries {
+			is := fmt.Sprintf("%d/%s", e.GetTerm(), e.GetData())
+			if was, ok := c.applied[e.GetIndex()]; ok && was != is {
+				c.broken = fmt.Sprintf("%d applies %s at %d, where another one applied %s", n.id, is, e.GetIndex(), was)
+			}
+			c.applied[e.GetIndex()], n.applied = is, e.GetIndex()
+		}
+		n.states = append(n.states, rd.ReadStates...)
+		for _, f := range n.Send(n.now(), rd.Messages, nil) {
+			if f.By != ByRow {
+				c.wire = append(c.wire, f.M)
+			}
+		}
+		n.rn.Advance(rd)
+		c.take(n)
+	}
+}
+
+// run passes the messages that pass wants, and all rows, until nothing moves.
+func (c *earlyClub) run(pass func(m *raftpb.Message) bool) {
+	for range 100 {
+		for _, id := range c.voters {
+			c.work(c.nodes[uint64(id)])
+		}
+		moved := c.rows()
+		now := c.wire
+		c.wire = nil
+		for _, m := range now {
+			to := c.nodes[m.GetTo()]
+			if !to.down && !c.nodes[m.GetFrom()].down && pass(m) {
+				moved = true
+				to.Receive(to.now(), fabric.MemberID(m.GetFrom()), m)
+				_ = to.rn.Step(m)
+				c.work(to) // so that pass sees its log as it is
+			}
+		}
+		if !moved && len(c.wire) == 0 {
+			return
+		}
+	}
+	c.t.Fatal("it does not come to rest")
+}
+
+// rows gives the rows of all to all.
+func (c *earlyClub) rows() (moved bool) {
+	for _, id := range c.voters {
+		from := c.nodes[uint64(id)]
+		if from.down {
+			continue
+		}
+		rows, _ := from.published()
+		for i := range rows {
+			c.alter(from, &rows[i])
+			for _, o := range c.voters {
+				to := c.nodes[uint64(o)]
+				if to == from || to.down || to.deaf {
+					continue
+				}
+				moved = true
+				msgs, err := to.Row(to.now(), &rows[i], udp, nil)
+				if err != nil {
+					c.t.Fatal(err)
+				}
+				c.take(to)
+				for _, m := range msgs {
+					_ = to.rn.Step(m)
+				}
+				c.work(to)
+			}
+		}
+	}
+	return moved
+}
+
+func (c *earlyClub) alter(n *earlyNode, row *fabric.Row) {
+	var s wire.Early
+	if said, err := s.Parse(row.Sections); said && err == nil && c.says != nil {
+		others := len(row.Sections) - len(s.AppendSection(nil))
+		c.says(n, &s)
+		row.Sections = s.AppendSection(row.Sections[:others])
+	}
+}
+
+func (c *earlyClub) among(ids ...uint64) func(m *raftpb.Message) bool {
+	return func(m *raftpb.Message) bool {
+		return slices.Contains(ids, m.GetFrom()) && slices.Contains(ids, m.GetTo())
+	}
+}
+
+func all(*raftpb.Message) bool { return true }
+
+// lead has a member lead a new term.
+func (c *earlyClub) lead(id uint64, pass func(m *raftpb.Message) bool) *earlyNode {
+	n := c.nodes[id]
+	for range 5 {
+		if n.leads {
+			return n
+		}
+		if err := n.rn.Campaign(); err != nil {
+			c.t.Fatal(err)
+		}
+		c.run(pass)
+	}
+	c.t.Fatalf("member %d does not lead", id)
+	return nil
+}
+
+func (c *earlyClub) put(n *earlyNode, data string) {
+	if err := n.rn.Propose([]byte(data)); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *earlyClub) crash(id uint64) {
+	c.nodes[id].down, c.wire = true, nil
+}
+
+// cut takes the entries from an index on off a message.
+func cut(m *raftpb.Message, index uint64) bool {
+	m.Entries = slices.DeleteFunc(slices.Clone(m.Entries), func(e *raftpb.Entry) bool { return e.GetIndex() >= index })
+	return true
+}
+
+func isVote(m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgVoteResp
+}
+
+func TestLeaderOffersEarlyCommitToAllVotersOrNone(t *testing.T) {
+	for name, tc := range map[string]struct {
+		third Can
+		want  []fabric.MemberID
+	}{
+		"all voters have it enabled": {Can{Rows: true, EarlyCommit: true}, []fabric.MemberID{2, 3}},
+		"one voter has it disabled":  {Can{Rows: true, QuorumReads: true}, nil},
+		"one voter runs stock etcd":  {Can{}, nil},
+	} {
+		c := newEarlyClub(t, 3)
+		l := c.lead(1, all)
+		c.run(all)
+		l.Met(l.now(), 3, 1, tc.third)
+		l.Engine.early.waits, l.peer(3).early.waits = 0, 0 // Only member 2 has clients.
+		c.put(l, "x")
+		c.work(l)
+		_, to := l.published()
+		if !slices.Equal(to[udp], tc.want) {
+			t.Errorf("%s: the leader's row goes to %v, want %v", name, to[udp], tc.want)
+		}
+		l.rows.promptOn(udp, 2)
+		rows, _ := l.published()
+		var s wire.Early
+		if _, err := s.Parse(rows[0].Sections); err != nil || (s.Committable != 0) != (tc.want != nil) {
+			t.Errorf("%s: entries up to %d may be committed early: %v", name, s.Committable, err)
+		}
+	}
+}
+
+// TestEarlyFigure8 is figure 8 of the Raft paper: a majority has an entry of an earlier term, and it is not committed.
+func TestEarlyFigure8(t *testing.T) {
+	for name, planted := range map[string]bool{"honest": false, "entries of earlier terms count": true} {
+		t.Run(name, func(t *testing.T) {
+			c := newEarlyClub(t, 5)
+			if planted {
+				c.says = func(_ *earlyNode, s *wire.Early) { s.Disk.First = min(s.Disk.First, 1) }
+			}
+			// (a) S1 leads, and its entry x comes to S2 only.
+			s1 := c.lead(1, isVote)
+			c.put(s1, "x")
+			for range 5 {
+				s1.rn.Tick()
+				c.run(c.among(1, 2))
+			}
+			// (b) S5 leads the next term by S3 and S4, and writes to its own disk only.
+			c.crash(1)
+			c.lead(5, func(m *raftpb.Message) bool { return isVote(m) && c.among(3, 4, 5)(m) })
+			// (c) S1 is back and leads again. Its old entries come to S3 and S4, and so to a majority; none of its own term does.
+			c.crash(5)
+			c.start(1, false)
+			s1 = c.lead(1, func(m *raftpb.Message) bool { return isVote(m) && c.among(1, 3, 4)(m) })
+			index, err := s1.disk.LastIndex() // of its own term
+			if err != nil {
+				t.Fatal(err)
+			}
+			for range 20 {
+				s1.rn.Tick()
+				c.run(func(m *raftpb.Message) bool { return c.among(1, 3, 4)(m) && cut(m, index) })
+			}
+			for _, id := range []uint64{3, 4} {
+				if last, err := c.nodes[id].disk.LastIndex(); err != nil || last < 3 {
+					t.Fatalf("this is not figure 8: S%d has entries up to %d, %v", id, last, err)
+				}
+			}
+			// (d) S5 leads again by S2, S3 and S4, and overwrites them.
+			c.crash(1)
+			c.start(5, false)
+			s5 := c.lead(5, c.among(2, 3, 4, 5))
+			c.put(s5, "y")
+			c.run(c.among(2, 3, 4, 5))
+			if s5.applied < 3 {
+				t.Errorf("S5 has applied %d", s5.applied)
+			}
+			if broken := c.broken != ""; broken != planted {
+				t.Errorf("broken: %q", c.broken)
+			}
+		})
+	}
+}
+
+// ahead returns three members of which 2 has told its client of an entry that the leader does not take for committed.
+func ahead(t *testing.T) (c *earlyClub, l, f *earlyNode, index uint64) {
+	c = newEarlyClub(t, 3)
+	l, f = c.lead(1, all), c.nodes[2]
+	c.run(all)
+	l.deaf = true
+	c.put(f, "w")
+	c.run(all)
+	if l.applied >= f.applied || len(f.told) == 0 || l.Floor() < f.applied {
+		t.Fatalf("the leader has applied %d and told %d, the follower applied %d and knew %v early", l.applied, l.Floor(), f.applied, f.told)
+	}
+	return c, l, f, f.applied
+}
+
+// TestFloor: a leader is replaced in the very moment in which raft confirms a read, whose index is below that of a write that a
+// client knows of.
+func TestFloor(t *testing.T) {
+	c, l, _, index := ahead(t)
+	r := l.BeginRead(l.now(), true)
+	if s := l.ReadStep(l.now(), &r, l.applied); !s.AskRaft {
+		t.Fatalf("a leader's read goes on with %+v", s)
+	}
+	l.rn.ReadIndex([]byte("readhere"))
+	c.work(l)
+	for _, m := range c.wire {
+		if m.GetType() == raftpb.MsgHeartbeat && m.GetTo() == 3 {
+			_ = l.rn.Step(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: m.To, To: m.From, Term: m.Term, Context: m.Context})
+		}
+	}
+	c.wire = nil
+	if err := c.nodes[2].rn.Campaign(); err != nil {
+		t.Fatal(err)
+	}
+	c.work(c.nodes[2])
+	for _, m := range c.wire {
+		if m.GetTo() == 1 {
+			_ = l.rn.Step(m)
+		}
+	}
+	c.work(l)
+	if len(l.states) != 1 || l.leads || l.states[0].Index >= index {
+		t.Fatalf("read states %v, leads %v", l.states, l.leads)
+	}
+	r.Raft(l.states[0].Index)
+	if s := l.ReadStep(l.now(), &r, l.applied); s.Done || !s.AskRaft {
+		t.Errorf("a read is answered with %d applied, and the write at %d was: %+v", l.applied, index, s)
+	}
+	l.deaf = false
+	c.lead(2, all)
+	c.run(all)
+	if r.Raft(l.applied); !l.ReadStep(l.now(), &r, l.applied).Done || l.applied < index {
+		t.Errorf("a read is not answered with %d applied", l.applied)
+	}
+}
+
+// TestFloorOfAnswers: what a leader answers to others' reads waits for what it told, and is forgotten in a later term.
+func TestFloorOfAnswers(t *testing.T) {
+	for name, replaced := range map[string]bool{"it is committed": false, "there is a new leader": true} {
+		t.Run(name, func(t *testing.T) {
+			c, l, f, index := ahead(t)
+			answer := &raftpb.Message{Type: raftpb.MsgReadIndexResp.Enum(), From: new(uint64(1)), To: new(uint64(3)), Term: new(l.rn.BasicStatus().GetTerm()),
+				Index: new(l.applied), Entries: []*raftpb.Entry{{Data: []byte("read")}}}
+			if sent := l.send(answer); sent != nil {
+				t.Fatalf("%v leaves, and index %d was acknowledged", sent.M, index)
+			}
+			var got []uint64
+			see := func(m *raftpb.Message) bool {
+				if m.GetType() == raftpb.MsgReadIndexResp {
+					got = append(got, m.GetIndex())
+				}
+				return true
+			}
+			l.deaf = false
+			if replaced {
+				c.lead(2, see)
+			} else {
+				c.put(f, "next")
+			}
+			c.run(see)
+			if l.applied < index || replaced != (len(got) == 0) || !replaced && got[0] < index {
+				t.Errorf("answers with %v, applied %d of %d", got, l.applied, index)
+			}
+			answer.Term = new(l.rn.BasicStatus().GetTerm())
+			if sent := l.send(answer); sent == nil {
+				t.Error("an answer waits, and all is committed")
+			}
+		})
+	}
+}
+
+// TestLostDisk: 2 stands still, a write comes to 1 and 3, and 3 loses its disk. 2 and 3 are a majority that does not know of it,
+// also when 3 has got its older entries again.
+func TestLostDisk(t *testing.T) {
+	c := newEarlyClub(t, 3)
+	c.put(c.lead(1, all), "v")
+	c.run(all)
+	c.crash(2)
+	c.put(c.nodes[1], "w")
+	c.run(all)
+	index := c.nodes[1].applied
+	c.crash(1)
+	c.crash(3)
+	l, f, g := c.start(1, false), c.nodes[2], c.start(3, true)
+	c.lead(1, isVote)
+	for range 20 {
+		l.rn.Tick()
+		c.run(func(m *raftpb.Message) bool { return c.among(1, 3)(m) && cut(m, index) })
+	}
+	if last, err := g.disk.LastIndex(); err != nil || last != index-1 {
+		t.Fatalf("3 has entries up to %d, %v; the write is at %d", last, err, index)
+	}
+	f.down = false // so soon that its leader of before is not missed yet
+	r := f.BeginRead(f.now(), false)
+	if r.Question == 0 {
+		t.Fatal("no majority is asked")
+	}
+	l.down = true
+	c.run(all)
+	if len(f.reads) > 0 {
+		t.Errorf("a majority answers %v, and %d was acknowledged", f.reads, index)
+	}
+	l.down = false
+	for range 20 {
+		l.rn.Tick()
+		c.run(all)
+	}
+	f.BeginRead(f.now(), false)
+	c.run(all)
+	if len(f.reads) == 0 || f.reads[0].Index < index {
+		t.Errorf("a majority answers %v, and %d was acknowledged", f.reads, index)
+	}
+}
+
+// TestQuietLeader: a leader that is silent is not helped along. When it speaks again, what was left out is made good.
+func TestQuietLeader(t *testing.T) {
+	c := newEarlyClub(t, 3)
+	l, f := c.lead(1, all), c.nodes[2]
+	c.run(all)
+	l.deaf, f.deaf = true, true
+	c.put(f, "w")
+	c.run(all)
+	f.told, f.deaf = nil, false
+	f.pass(251 * ms)
+	l.promptVoters()
+	c.run(all)
+	if len(f.told) > 0 {
+		t.Errorf("%v is taken for committed, and the leader was silent for a quarter of the timeout", f.told)
+	}
+	l.rn.Tick()
+	c.run(all)
+	if len(f.told) == 0 {
+		t.Error("the leader is heard again, and nothing is known early")
+	}
+}
+
+// TestEarlyCounts: the leader and two of five have to have an entry, as of one term.
+func TestEarlyCounts(t *testing.T) {
+	good := wire.Disk{Term: 5, First: 2, Index: 12, Change: 10}
+	for name, c := range map[string]struct {
+		leader   wire.Disk
+		accept   uint64 // of 3, in term
+		term     uint64
+		voters   []fabric.MemberID
+		outgoing []fabric.MemberID
+		vote     bool
+		idle     bool // no client waits
+		want     uint64
+	}{
+		"good":                               {leader: good, accept: 9, want: 9},
+		"this member is behind":              {leader: good, accept: 12, voters: []fabric.MemberID{1, 2, 3}, want: 10},
+		"the leader has not written it":      {leader: wire.Disk{Term: 5, First: 2, Index: 8}, accept: 12, want: 8},
+		"an accept of another term":          {leader: good, accept: 9, term: 4},
+		"entries of another term":            {leader: wire.Disk{Term: 5, First: 10, Index: 12}, accept: 9},
+		"the leader says nothing":            {accept: 9},
+		"a change of members is not applied": {leader: wire.Disk{Term: 5, First: 2, Index: 12, Change: 11}, accept: 9},
+		"a joint configuration":              {leader: good, accept: 9, outgoing: []fabric.MemberID{1, 2, 3}},
+		"the leader was removed":             {leader: good, accept: 9, voters: []fabric.MemberID{1, 3}},
+		"raft is in a later term":            {leader: good, accept: 9, vote: true},
+		"it has no clients itself":           {leader: good, accept: 9, idle: true, want: 9},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := asker(t)
+			if c.voters == nil {
+				c.voters = []fabric.MemberID{1, 2, 3, 4, 5}
+			}
+			p.Configured(p.now(), election.Members{Voters: c.voters, Outgoing: c.outgoing, Applied: 10})
+			p.Receive(p.now(), 2, message(raftpb.MsgHeartbeat, 2, 1, 0))
+			if !c.idle {
+				p.waits()
+			}
+			if c.vote {
+				vote := message(raftpb.MsgVoteResp, 1, 3, 0)
+				vote.Term = new(uint64(6))
+				p.send(vote)
+			}
+			w := wire.NewRowWriter(3)
+			accept := message(raftpb.MsgAppResp, 3, 2, c.accept)
+			if c.term != 0 {
+				accept.Term = &c.term
+			}
+			w.Note(accept)
+			if _, err := p.Row(p.now(), &fabric.Row{Owner: 3, Incarnation: 1, Version: 1, Sections: w.AppendSection(nil)}, udp, nil); err != nil {
+				t.Fatal(err)
+			}
+			row := fabric.Row{Owner: 2, Incarnation: 1, Version: 1}
+			row.Sections = (&wire.Early{Disk: c.leader, Committable: c.leader.Index}).AppendSection(wire.NewRowWriter(2).AppendSection(nil))
+			if _, err := p.Row(p.now(), &row, udp, nil); err != nil {
+				t.Fatal(err)
+			}
+			got := uint64(0)
+			for _, m := range p.Take().Raft {
+				got = m.GetCommit()
+			}
+			if got != c.want {
+				t.Errorf("%d is taken for committed, want %d", got, c.want)
+			}
+		})
+	}
+}
+
+// early returns what p says next.
+func (p *played) early() (s wire.Early) {
+	p.t.Helper()
+	p.promptVoters()
+	rows, _ := p.published()
+	if ok, err := s.Parse(rows[0].Sections); !ok || err != nil {
+		p.t.Fatal(ok, err)
+	}
+	return s
+}
+
+func inTerm6(kind raftpb.MessageType, commit uint64) *raftpb.Message {
+	m := message(kind, 1, 2, 10)
+	m.Term, m.Commit = new(uint64(6)), &commit
+	return m
+}
+
+func entryOf6(index uint64, size int) *raftpb.Entry {
+	return &raftpb.Entry{Term: new(uint64(6)), Index: &index, Data: make([]byte, size)}
+}
+
+// TestNewLeader: some programs write before they send, also as leaders. Then nothing is told before it is known that the floor counts.
+func TestNewLeader(t *testing.T) {
+	p := asker(t)
+	p.waits()
+	p.send(inTerm6(raftpb.MsgVote, 0))
+	p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11, 0)})
+	if s := p.early(); s.Disk.Term != 0 || s.Committable != 0 {
+		t.Errorf("a new leader tells %+v, its floor is %d", s, p.Floor())
+	}
+	p.send(inTerm6(raftpb.MsgApp, 0))
+	if s := p.early(); s.Disk.Index != 11 || s.Committable != 11 || p.Floor() != 11 {
+		t.Errorf("a leader tells %+v, its floor is %d", s, p.Floor())
+	}
+}
+
+// TestMovingEntries: a leader notes entries until they are committed, also while no client of another member waits.
+func TestMovingEntries(t *testing.T) {
+	p := asker(t)
+	for i := range uint64(1000) {
+		p.send(inTerm6(raftpb.MsgApp, 10+i))
+		p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11+i, 100)})
+	}
+	if n := len(p.Engine.early.moving); n != 1 {
+		t.Errorf("%d entries are noted, and all but one are committed", n)
+	}
+}
+
+// TestLargeEntries: what a leader says as of now waits for all that others may commit early. So that must not take long to travel.
+func TestLargeEntries(t *testing.T) {
+	p := asker(t)
+	p.waits()
+	p.send(inTerm6(raftpb.MsgApp, 0))
+	p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11, 100), entryOf6(12, 1<<20), entryOf6(13, 100)})
+	if s := p.early(); s.Disk.Index != 13 || s.Committable != 11 || p.Floor() != 11 {
+		t.Errorf("with a large entry under way a leader tells %+v, its floor is %d", s, p.Floor())
+	}
+	read := &raftpb.Message{Type: raftpb.MsgReadIndex.Enum(), From: new(uint64(3)), To: new(uint64(1)), Entries: []*raftpb.Entry{{Data: []byte("q")}}}
+	p.Receive(p.now(), 3, read)
+	p.send(inTerm6(raftpb.MsgApp, 12))
+	if s := p.early(); s.Committable != 13 || p.Floor() != 13 {
+		t.Errorf("when it is committed a leader tells %+v, its floor is %d", s, p.Floor())
+	}
+	// Another member's read waits for no more than there was when it came.
+	for _, want := range []uint64{11, 0} {
+		answer := inTerm6(raftpb.MsgReadIndexResp, 0)
+		answer.To, answer.Entries = new(uint64(3)), read.Entries
+		if f := p.send(answer); (f == nil) != (want == 0) || f != nil && f.M.GetIndex() != want {
+			t.Errorf("the answer is %+v, want index %d", f, want)
+		}
+	}
+}
+
+// TestLeaderAlone: a leader whose peers were removed sends nothing that says what is committed. It must not remember every entry.
+func TestLeaderAlone(t *testing.T) {
+	p := asker(t)
+	p.send(inTerm6(raftpb.MsgApp, 0))
+	for index := uint64(11); index < 100; index++ {
+		p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(index, 100)})
+		p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1}, Applied: index - 1})
+	}
+	if moving := p.Engine.early.moving; len(moving) != 1 {
+		t.Errorf("one entry is not applied, and %d are taken to be on their way", len(moving))
+	}
+}

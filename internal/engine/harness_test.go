@@ -1,0 +1,179 @@
+package engine
+
+import (
+	"reflect"
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/ordered"
+)
+
+const ms = time.Millisecond
+
+// The ports of played members.
+const (
+	udp = iota
+	stream
+	relay
+)
+
+// played is a member's engine, whose clock, ports and raft are played by the test.
+type played struct {
+	*Engine
+	t  *testing.T
+	at time.Duration
+}
+
+// play starts a member that udp and the stream connect to those peers.
+func play(t *testing.T, self fabric.MemberID, change func(*Config), peers ...fabric.MemberID) *played {
+	t.Helper()
+	cfg := Config{
+		Self: self, Incarnation: 1, Rafthttp: true,
+		Ports: []Port{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, MaxFrame: 32 << 20}, {Relay: true, MaxFrame: 32 << 20}},
+		Order: ordered.EndpointConfig{
+			Settings: ordered.Settings{Settings: barrier.Settings{Self: self, Incarnation: 1, ExternalConfig: true, NewMember: true}},
+			Detector: barrier.DetectorConfig{SuspectAfter: SuspectAfter}, Beat: 10 * ms, IdleBeat: 200 * ms,
+		},
+	}
+	if change != nil {
+		change(&cfg)
+	}
+	p := &played{t: t, at: ms}
+	var err error
+	if p.Engine, err = New(cfg, p.now()); err != nil {
+		t.Fatal(err)
+	}
+	for _, id := range peers {
+		p.meet(id)
+	}
+	return p
+}
+
+// meet adds a peer that udp and the stream reach.
+func (p *played) meet(id fabric.MemberID) {
+	p.AddPeer(p.now(), id, false)
+	p.Met(p.now(), id, 1, Can{Rows: true, Elections: true, Proposals: true})
+	p.Shown(id, 1)
+	p.Link(p.now(), id, stream, true)
+	p.Link(p.now(), id, udp, true)
+}
+
+func (p *played) now() ordered.Instant {
+	return ordered.Instant{Mono: p.at, Clock: fabric.Time{Nanos: int64(p.at), Logical: true}}
+}
+
+// pass lets time pass as a caller does, step by step.
+func (p *played) pass(d time.Duration) {
+	for end := p.at + d; ; {
+		if due := max(p.Deadline(), p.at); due > end {
+			p.at = end
+			return
+		} else if p.at = due; due == end {
+			p.Advance(p.now())
+			return
+		}
+		p.Advance(p.now())
+	}
+}
+
+// send has raft send a message, and returns what carries it; nil: the peer needs nothing of it.
+func (p *played) send(m *raftpb.Message) *Frame {
+	p.t.Helper()
+	frames := p.Send(p.now(), []*raftpb.Message{m}, nil)
+	if len(frames) == 0 {
+		return nil
+	}
+	return &frames[0]
+}
+
+// published takes all rows that wait, by port.
+func (p *played) published() (rows []fabric.Row, to map[int][]fabric.MemberID) {
+	if to = map[int][]fabric.MemberID{}; p.News() {
+		p.Look(p.now(), nil)
+	}
+	for {
+		row, port, ids, ok := p.NextRow(p.now())
+		if !ok {
+			return rows, to
+		}
+		row.Sections = append([]byte(nil), row.Sections...)
+		rows, to[port] = append(rows, row), append(to[port], ids...)
+	}
+}
+
+// resent takes the messages that are to be sent again.
+func (p *played) resent() (frames []Frame) {
+	for {
+		a, ok := p.Next(p.now())
+		if !ok {
+			return frames
+		}
+		if a.Frame != nil {
+			frames = append(frames, *a.Frame)
+		}
+	}
+}
+
+// beginViews has the member take part in views of those voters.
+func (p *played) beginViews(voters ...fabric.MemberID) {
+	p.t.Helper()
+	cfg := barrier.Config{Epoch: 1, Voters: voters}
+	s := p.cfg.Order.Settings.Settings
+	s.Config = cfg
+	saved, err := barrier.InitialState(s)
+	if err == nil {
+		err = p.BeginViews(p.now(), cfg, saved)
+	}
+	if err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// arbitrated has the engine arbitrate the elections of three members.
+func arbitrated(c *Config) {
+	c.Elections = &election.Config{Self: c.Self, SuspectAfter: SuspectAfter, PreVote: true, CheckQuorum: true}
+}
+
+func (p *played) elect(voters ...fabric.MemberID) {
+	p.t.Helper()
+	if err := p.SetMembers(p.now(), election.Members{Voters: voters}); err != nil {
+		p.t.Fatal(err)
+	}
+	p.SetMode(p.now(), election.On)
+}
+
+func message(kind raftpb.MessageType, from, to, index uint64) *raftpb.Message {
+	return &raftpb.Message{Type: kind.Enum(), From: new(from), To: new(to), Term: new(uint64(5)), Index: new(index)}
+}
+
+func proposal12(data string) *raftpb.Message {
+	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Entries: []*raftpb.Entry{{Data: []byte(data)}}}
+}
+
+// TestIdle: whatever an engine puts out, it says that there is something.
+func TestIdle(t *testing.T) {
+	if !new(Engine).Idle() {
+		t.Error("an engine that has nothing to do is not idle")
+	}
+	for i := range reflect.TypeFor[Output]().NumField() {
+		e := new(Engine)
+		switch f := reflect.ValueOf(&e.out).Elem().Field(i); f.Kind() {
+		case reflect.Slice:
+			f.Set(reflect.MakeSlice(f.Type(), 1, 1))
+		case reflect.Bool:
+			f.SetBool(true)
+		case reflect.Pointer:
+			f.Set(reflect.New(f.Type().Elem()))
+		default:
+			f.Set(reflect.ValueOf(ReadIndex{Question: 1}))
+		}
+		if e.Idle() {
+			t.Errorf("it is idle with %s", reflect.TypeFor[Output]().Field(i).Name)
+		}
+	}
+}

@@ -1,0 +1,373 @@
+package engine
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/reach"
+	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// Can is what a peer's transport knows.
+type Can struct {
+	// Rows: it takes acks of raft from rows. Elections: it reads what rows say of elections.
+	// Proposals: it takes proposals that come again, and hands raft each once.
+	Rows, Elections, Proposals bool
+	// QuorumReads, EarlyCommit and Confirms say which of Config's options of the same meaning the
+	// peer has enabled.
+	QuorumReads, EarlyCommit, Confirms bool
+	// Attempts means that the peer accepts proposals that are bound to a term (attempts.go).
+	Attempts bool
+	// Remembers: it says what it knows of others' earlier processes, see disk.go.
+	Remembers bool
+	// Claims: it signs what it does, see audit.go.
+	Claims bool
+}
+
+// A Port is what has to be known of one of this member's ports, a Sample what one did for a peer.
+type (
+	Port   = reach.Fabric
+	Sample = reach.Sample
+)
+
+// None is the route to a peer that no port reaches.
+const None = reach.None
+
+// peer is another member.
+type peer struct {
+	id          fabric.MemberID
+	can         Can
+	incarnation uint64 // newest one that it told; 0: it was never met
+	paused      bool
+
+	reach   reach.Peer
+	next    time.Duration // when reach wants to be asked again; 0: it does not
+	route   int
+	movedAt time.Duration // when route changed last; 0: never
+	rowPort int           // the route, if a row has come by it since
+	owes    bool          // by route it has acked nothing for a while
+	stirs   uint64        // the table's revision when link was true
+	link    link
+
+	reader  *wire.RowReader
+	appends appends
+	shown   *incarnations
+	former  uint64 // the incarnation that was known when it was removed
+	// fullUntil: a port took no proposal for it. Others are not tried before.
+	fullUntil time.Duration
+	signAt    time.Duration // when a frame last counted as a sign of life
+	lost      bool          // raft is to hear that it is unreachable,
+	tellAt    time.Duration // not before
+	early     earlyPeer
+	audit     auditPeer
+	promise   wire.Confirmation // its latest promise to this member
+
+	met        bool // it is known what it can do
+	absent     bool // nobody answers under its URL
+	answer     *answer
+	remembered *remembered
+}
+
+// link is what the table knows of the link with a peer.
+type link struct {
+	direct bool // the two hear each other without a relay
+	detour bool // they do not, and somebody hears both
+}
+
+// reportEvery bounds how often raft is told that a peer is unreachable: once is enough to make it
+// probe, and the last loss of a burst is always reported.
+const reportEvery = 50 * time.Millisecond
+
+// maxFormer bounds the peers that are remembered after they were removed.
+const maxFormer = 64
+
+// formerPeer is one that was removed. A member that has applied a snapshot removes all its peers and
+// adds them again, while their processes go on.
+type formerPeer struct {
+	id          fabric.MemberID
+	knew        bool // see reach.Peer
+	incarnation uint64
+	shown       *incarnations
+	remembered  *remembered
+}
+
+// AddPeer adds a peer that nothing is known of, or what was known when it was removed. same: it is
+// reached under the same URLs.
+func (e *Engine) AddPeer(now ordered.Instant, id fabric.MemberID, same bool) {
+	e.begin(now)
+	p := &peer{id: id, reach: reach.New(e.cfg.Ports), route: None, rowPort: None, reader: wire.NewRowReader(e.cfg.Self, id), shown: new(incarnations), remembered: new(remembered)}
+	if i := slices.IndexFunc(e.former, func(f formerPeer) bool { return f.id == id }); i >= 0 {
+		p.shown, p.former, p.remembered = e.former[i].shown, e.former[i].incarnation, e.former[i].remembered
+		if same {
+			p.reach.Know(e.former[i].knew)
+		}
+		e.former = slices.Delete(e.former, i, i+1)
+	}
+	i, _ := e.find(id)
+	e.peers = slices.Insert(e.peers, i, p)
+}
+
+// RemovePeer forgets a peer.
+func (e *Engine) RemovePeer(now ordered.Instant, id fabric.MemberID) {
+	e.begin(now)
+	i, known := e.find(id)
+	if !known {
+		return
+	}
+	p := e.peers[i]
+	e.peers = slices.Delete(e.peers, i, i+1)
+	if len(e.former) >= maxFormer {
+		e.former = slices.Delete(e.former, 0, 1)
+	}
+	e.former = append(e.former, formerPeer{id, p.reach.Knew(), max(p.incarnation, p.former), p.shown, p.remembered})
+	e.rows.forget(id)
+	e.proposals.forget(p)
+}
+
+func (e *Engine) find(id fabric.MemberID) (int, bool) {
+	return slices.BinarySearchFunc(e.peers, id, func(p *peer, id fabric.MemberID) int {
+		if p.id < id {
+			return -1
+		}
+		return int(min(p.id-id, 1))
+	})
+}
+
+func (e *Engine) peer(id fabric.MemberID) *peer {
+	for _, p := range e.peers { // a few
+		if p.id == id {
+			return p
+		}
+	}
+	return nil
+}
+
+// Met takes what a peer's process said of itself. It is called before the first frame of that
+// process is taken.
+func (e *Engine) Met(now ordered.Instant, id fabric.MemberID, incarnation uint64, can Can) {
+	e.begin(now)
+	if p := e.peer(id); p != nil {
+		p.can, p.met, p.absent = can, true, false
+		if incarnation > p.incarnation {
+			p.audit = auditPeer{}
+			if p.incarnation = incarnation; incarnation != p.former {
+				p.reach.Met()
+			}
+		}
+		e.judge()
+	}
+}
+
+// Shown is told of a process of a peer that has shown itself: it has answered under the peer's URL,
+// by a relay or not. Only of such proposals are taken.
+func (e *Engine) Shown(id fabric.MemberID, incarnation uint64) {
+	if p := e.peer(id); p != nil {
+		p.shown.add(incarnation)
+	}
+}
+
+// Restarted: the process with this incarnation is the peer's, whatever numbers others have said.
+func (e *Engine) Restarted(now ordered.Instant, id fabric.MemberID, incarnation uint64) {
+	e.begin(now)
+	p := e.peer(id)
+	if p == nil {
+		return
+	}
+	p.incarnation, p.reader = incarnation, wire.NewRowReader(e.cfg.Self, id)
+	p.audit = auditPeer{}
+	p.remembered.spot, p.remembered.bar = wire.Spot{}, 0 // somebody else may have said that
+	if e.arbiter != nil {
+		e.arbiter.Restarted(id)
+	}
+	if o := e.order.endpoint; o != nil {
+		o.Restarted(id)
+	}
+}
+
+// Pause has nothing pass to and from a peer, or ends that.
+func (e *Engine) Pause(id fabric.MemberID, on bool) {
+	if p := e.peer(id); p != nil {
+		p.paused = on
+	}
+}
+
+// Gone: a peer's process has ended.
+func (e *Engine) Gone(now ordered.Instant, id fabric.MemberID) {
+	e.begin(now)
+	if e.arbiter != nil {
+		e.arbiter.Down(e.now.Mono, id)
+		e.takeArbiter()
+	}
+}
+
+// A RouteChange says that messages to a peer go by another port than before; None: by none.
+type RouteChange struct {
+	Peer     fabric.MemberID
+	From, To int
+	Cause    Cause
+}
+
+// Cause is why a route changed.
+type Cause uint8
+
+const (
+	// CauseLink: a port said that it reaches the peer, or does not.
+	CauseLink Cause = iota
+	// CauseApart: the two do not hear each other directly, or do again.
+	CauseApart
+	// CauseLosses: many datagrams are lost, and ports are compared.
+	CauseLosses
+	// CauseSilence: nothing is acknowledged any more, while the next port works.
+	CauseSilence
+)
+
+// Link takes a port's word on whether it reaches a peer.
+func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool) {
+	e.begin(now)
+	p := e.peer(id)
+	if p == nil {
+		return
+	}
+	relay := e.cfg.Ports[port].Relay
+	before, was := p.reach.Reached(relay), p.reach.IsUp(port)
+	e.rethink(p, CauseLink, func(now time.Duration) { p.reach.Link(now, port, up) })
+	if was == up {
+		return
+	}
+	if up && !relay && e.arbiter != nil && !e.isHeld(id) {
+		e.arbiter.Up(e.now.Mono, id)
+		e.takeArbiter()
+	}
+	reached := p.reach.Reached(relay)
+	if o := e.order.endpoint; o != nil && (up || before != reached) { // one that goes while another one stands is no sign of life
+		if relay {
+			o.Relay(e.now, id, reached)
+		} else {
+			o.Link(e.now, id, reached)
+		}
+		e.act()
+	}
+}
+
+// Sample takes what a port did for a peer since the last sample.
+func (e *Engine) Sample(now ordered.Instant, id fabric.MemberID, port int, s Sample) {
+	e.begin(now)
+	if p := e.peer(id); p != nil {
+		e.rethink(p, CauseLosses, func(now time.Duration) { p.reach.Sample(now, port, s) })
+	}
+}
+
+// rethink gives reach an input and follows it to another route, if it has one.
+func (e *Engine) rethink(p *peer, why Cause, input func(now time.Duration)) {
+	apart := p.reach.Apart()
+	input(e.now.Mono + 1) // to reach 0 is never
+	if p.reach.Apart() != apart {
+		e.out.Links = append(e.out.Links, p.id)
+	}
+	next := p.reach.Route()
+	if next == p.route {
+		return
+	}
+	e.out.Routes = append(e.out.Routes, RouteChange{p.id, p.route, next, why})
+	p.route, p.movedAt, p.rowPort = next, e.now.Mono, None
+	p.appends.lost()
+	e.repeatAck(p)
+	if next != None {
+		if e.disk != nil { // one of the two may have started
+			e.rows.promptOn(next, p.id)
+		}
+		e.proposals.moved(p)
+		if e.cfg.Ports[next].Relay { // the peer is to hear of this member at once
+			e.news = true
+		}
+	}
+}
+
+func (e *Engine) advancePeer(p *peer) {
+	e.rethink(p, CauseApart, func(now time.Duration) { p.next = p.reach.Advance(now) })
+	if p.lost {
+		e.unreachable(p)
+	}
+}
+
+func (p *peer) due() time.Duration {
+	due := time.Duration(math.MaxInt64)
+	if p.next != 0 {
+		due = p.next - 1
+	}
+	if p.lost {
+		due = min(due, p.tellAt)
+	}
+	return due
+}
+
+// unreachable has raft hear of a loss, once for each burst.
+func (e *Engine) unreachable(p *peer) {
+	if p.lost = e.now.Mono < p.tellAt; !p.lost {
+		p.tellAt = e.now.Mono + reportEvery
+		e.out.Unreachable = append(e.out.Unreachable, p.id)
+	}
+}
+
+// Reach is how a peer is reached now.
+type Reach struct {
+	Route int
+	// Up says which ports reach it.
+	Up []bool
+	// Apart: it is to be reached by relays. Direct: the two hear each other without, since Since.
+	Apart, Direct bool
+	Since         time.Duration
+	// Relays are members through which it can be reached, nearest first.
+	Relays []fabric.MemberID
+}
+
+// Reach says how a peer is reached; false: it is none.
+func (e *Engine) Reach(id fabric.MemberID) (r Reach, ok bool) {
+	p := e.peer(id)
+	if p == nil {
+		return r, false
+	}
+	r = Reach{Route: p.route, Apart: p.reach.Apart()}
+	r.Direct, r.Since = p.reach.Direct()
+	for i := range e.cfg.Ports {
+		r.Up = append(r.Up, p.reach.IsUp(i))
+	}
+	if b := e.barrier(); b != nil {
+		r.Relays = b.Relays(id)
+	}
+	return r, true
+}
+
+// PortFor is the port for a frame of a size to a peer: the route, or the next one that takes it.
+func (e *Engine) PortFor(id fabric.MemberID, size int) int {
+	if p := e.peer(id); p != nil && p.route != None {
+		return p.reach.For(size)
+	}
+	return None
+}
+
+// AnswerPort is PortFor for what has to get there whatever else is said: any port that is up will do.
+func (e *Engine) AnswerPort(id fabric.MemberID, size int) int {
+	if p := e.peer(id); p != nil {
+		return p.reach.Any(size)
+	}
+	return None
+}
+
+// BulkPort is the port for a frame of a snapshot.
+func (e *Engine) BulkPort(now ordered.Instant, id fabric.MemberID, size int) int {
+	if p := e.peer(id); p != nil {
+		return p.reach.Bulk(now.Mono+1, size)
+	}
+	return None
+}
+
+// BulkLost: the stream lost a frame of a snapshot.
+func (e *Engine) BulkLost(now ordered.Instant, id fabric.MemberID) {
+	if p := e.peer(id); p != nil {
+		p.reach.BulkLost(now.Mono + 1)
+	}
+}

@@ -1,0 +1,258 @@
+package engine
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// rows is this member's row: what raft has said in it, and who waits for it.
+type rows struct {
+	writer  *wire.RowWriter
+	version uint64
+	prompt  [][]fabric.MemberID // by port: who waits for the row
+	late    [][]fabric.MemberID // by port: who gets it by lateAt, or with what comes before
+	lateAt  time.Duration       // 0: nobody does
+	last    int                 // the port that was served last: each has its turn
+	resent  uint64              // accepts when the newest one was last repeated as a message
+
+	sections []byte
+	spare    []fabric.MemberID
+}
+
+func (r *rows) init(self fabric.MemberID, ports int) {
+	r.writer = wire.NewRowWriter(self)
+	r.prompt, r.late = make([][]fabric.MemberID, ports), make([][]fabric.MemberID, ports)
+}
+
+// take puts a message into the row, if the row can hold it.
+func (r *rows) take(now time.Duration, p *peer, m *raftpb.Message) bool {
+	repeats := r.writer.Repeats(m)
+	if p.route == None || !r.writer.Note(m) {
+		return false
+	}
+	switch {
+	case !repeats:
+		r.promptOn(p.route, p.id)
+	case !slices.Contains(r.prompt[p.route], p.id) && !slices.Contains(r.late[p.route], p.id):
+		if r.lateAt == 0 {
+			r.lateAt = now + wire.RepeatDelay
+		}
+		r.late[p.route] = append(r.late[p.route], p.id)
+	}
+	return true
+}
+
+func (r *rows) promptOn(port int, id fabric.MemberID) {
+	if port != None && !slices.Contains(r.prompt[port], id) {
+		r.prompt[port] = append(r.prompt[port], id)
+	}
+}
+
+func (r *rows) due() time.Duration {
+	if r.lateAt == 0 {
+		return math.MaxInt64
+	}
+	return r.lateAt
+}
+
+// advance has those that have waited for long enough wait no more.
+func (r *rows) advance(now time.Duration) {
+	if r.lateAt == 0 || now < r.lateAt {
+		return
+	}
+	r.lateAt = 0
+	for port, ids := range r.late {
+		for _, id := range ids {
+			r.promptOn(port, id)
+		}
+		r.late[port] = ids[:0]
+	}
+}
+
+func (r *rows) forget(id fabric.MemberID) {
+	is := func(o fabric.MemberID) bool { return o == id }
+	for port := range r.prompt {
+		r.prompt[port], r.late[port] = slices.DeleteFunc(r.prompt[port], is), slices.DeleteFunc(r.late[port], is)
+	}
+}
+
+// settleTime is for how long after a change of route the row goes by the stream as
+// well, unless the peer's comes by the new one: the peer may not take yet, or no
+// longer, what comes by that, and would take this member for silent.
+const settleTime = time.Second
+
+// rowToAll has the row go out to all members that a port reaches.
+func (e *Engine) rowToAll() {
+	r := &e.rows
+	for _, p := range e.peers {
+		if p.paused || !p.can.Elections {
+			continue
+		}
+		r.promptOn(p.route, p.id)
+		switch {
+		case p.route == None || e.cfg.Ports[p.route].Relay || p.reach.Apart(): // so that both see that they are linked, or are again
+			r.promptOn(e.directPort(p), p.id)
+		case p.owes, p.rowPort != p.route && p.movedAt != 0 && e.now.Mono-p.movedAt < settleTime:
+			r.promptOn(e.stream, p.id)
+		}
+	}
+	if o := e.order.endpoint; o != nil {
+		o.Published(e.now)
+	}
+	if e.audit != nil {
+		e.audit.toAllAt = e.now.Mono
+	}
+}
+
+// directPort is what the route would be without relays: rows by another port would tell a link that
+// messages do not have. Where that is rafthttp, which carries no rows, the control stream stands for it: both
+// need the peer's URL and nothing else.
+func (e *Engine) directPort(p *peer) int {
+	if i := p.reach.Without(); i != None {
+		return i
+	}
+	if e.cfg.Rafthttp && p.reach.IsUp(e.stream) {
+		return e.stream
+	}
+	return None
+}
+
+// Rows is how many rows wait to be published.
+func (e *Engine) Rows() (n int) {
+	for _, ids := range e.rows.prompt {
+		if len(ids) > 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// NextRow returns the next row to publish: by port, to the members in to; false: nobody waits for one. It is valid until the next
+// call, and one caller at a time publishes, as versions have to rise.
+func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+	e.begin(now)
+	r := &e.rows
+	port = None
+	for i := range r.prompt {
+		if next := (r.last + 1 + i) % len(r.prompt); len(r.prompt[next]) > 0 {
+			port = next
+			break
+		}
+	}
+	if port == None {
+		return row, port, nil, false
+	}
+	r.last, to = port, r.prompt[port]
+	r.prompt[port], r.spare = r.spare[:0], to
+	if r.lateAt != 0 {
+		r.late[port] = slices.DeleteFunc(r.late[port], func(id fabric.MemberID) bool { return slices.Contains(to, id) })
+		if !slices.ContainsFunc(r.late, func(ids []fabric.MemberID) bool { return len(ids) > 0 }) {
+			r.lateAt = 0
+		}
+	}
+	r.version++
+	// In the order of their ids.
+	r.sections = r.writer.AppendSection(r.sections[:0])
+	raft := len(r.sections)
+	e.sayMemory()
+	limit := fabric.MaxRowSections
+	confirmation := e.confirmation()
+	if confirmation != nil {
+		limit -= wire.ConfirmationLen
+	}
+	if o := e.order.endpoint; o != nil {
+		r.sections = o.AppendSection(r.sections)
+	}
+	if e.arbiter != nil {
+		before := len(r.sections)
+		r.sections = e.arbiter.AppendSection(r.sections)
+		if len(r.sections)+e.memoryLen() > limit { // 32 members, whose configuration changes: elections come before views
+			r.sections = append(r.sections[:raft], r.sections[before:]...)
+		}
+	}
+	if e.early != nil {
+		r.sections = e.appendEarly(r.sections, limit)
+	}
+	if e.disk != nil && len(r.sections)+e.disk.says.Len() <= limit {
+		r.sections = e.disk.says.AppendSection(r.sections, r.version)
+	}
+	if a := e.audit; a != nil && len(r.sections)+fabric.SectionHeaderLen+len(a.summary) <= limit {
+		r.sections = fabric.AppendSection(r.sections, fabric.Section{ID: fabric.SectionClaims, Version: 1, Value: a.summary})
+	}
+	if confirmation != nil {
+		r.sections = confirmation.AppendSection(r.sections)
+	}
+	return fabric.Row{Owner: e.cfg.Self, Incarnation: e.cfg.Incarnation, Version: r.version, Sections: r.sections}, port, to, true
+}
+
+// repeatAck repeats the newest accept to a peer as a message: the row that held it may
+// have been lost with the port that it was published on. Each is
+// repeated once at most, so that a member whose raft is stuck does not look
+// active because its route changes again and again.
+func (e *Engine) repeatAck(p *peer) {
+	m, seq := e.rows.writer.Accept()
+	if seq <= e.rows.resent || m.GetTo() != uint64(p.id) || p.paused {
+		return
+	}
+	e.rows.resent = seq
+	e.sendOwn(p, m)
+}
+
+// Row takes a peer's row, and appends the messages for raft that it stands for to dst. direct: it came by no
+// relay.
+func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raftpb.Message) ([]*raftpb.Message, error) {
+	e.begin(now)
+	p := e.peer(row.Owner)
+	if p == nil || p.paused {
+		return dst, nil
+	}
+	if port == p.route {
+		p.rowPort = port
+	}
+	held := e.isHeld(p.id)
+	if o := e.order.endpoint; o != nil && !held {
+		_, _ = o.Row(e.now, row, !e.cfg.Ports[port].Relay) // Output.Faults says it
+		if !o.Idle() {
+			e.act()
+		}
+	}
+	var refused error
+	if e.arbiter != nil && !held {
+		if err := e.arbiter.Row(e.now.Mono, row); err != nil {
+			refused = wire.Refused(row.Owner, wire.RefusedRow, "row %d: %w", row.Version, err)
+		}
+		e.takeArbiter()
+	}
+	before := len(dst)
+	dst, err := p.reader.Observe(dst, row)
+	passed := dst[:before]
+	for _, m := range dst[before:] {
+		if e.receive(p.id, m) {
+			passed = append(passed, m)
+		}
+	}
+	clear(dst[len(passed):])
+	if e.audit != nil {
+		e.noteRow(p, row)
+	}
+	if e.early != nil && err == nil && !held {
+		err = e.rowEarly(p, row)
+	}
+	if e.disk != nil && err == nil {
+		err = e.rowMemory(p, row)
+	}
+	if e.confirm != nil && err == nil {
+		err = e.rowConfirmation(p, row)
+	}
+	if refused == nil {
+		refused = err
+	}
+	return passed, refused
+}

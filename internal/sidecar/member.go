@@ -1,0 +1,198 @@
+package sidecar
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+const (
+	// askTimeout bounds a question to the member, maxAnswer the bytes of its metrics.
+	askTimeout = time.Second
+	maxAnswer  = 16 << 20
+	// window is that of gRPC, in bytes: its default.
+	window = 64 << 10
+	// oldestCluster is what a post says that its sender can work with.
+	oldestCluster = "3.0.0"
+)
+
+// Access is how the member is asked, as a client. What is empty comes from its settings: the first of its client URLs, on
+// loopback if there is one, its CA, and its own certificate.
+type Access struct {
+	Endpoint string
+	// TLS has paths of this process.
+	TLS            transport.TLSInfo
+	User, Password string
+}
+
+// member is the way to the member that is observed. Several goroutines may use it.
+type member struct {
+	client  *clientv3.Client
+	web     *http.Client
+	metrics string
+}
+
+// newMember connects. pid is that of the member as it is now: its certificates are read again with each connection.
+func newMember(s Settings, a Access, pid func() int) (*member, error) {
+	if a.Endpoint != "" {
+		s = Settings{"listen-client-urls": a.Endpoint, "cert-file": s["cert-file"], "key-file": s["key-file"], "trusted-ca-file": s["trusted-ca-file"],
+			"listen-metrics-urls": cmp.Or(s["listen-metrics-urls"], s["listen-client-http-urls"])}
+	}
+	endpoint, err := s.url("listen-client-urls")
+	pages, err2 := s.url("listen-metrics-urls", "listen-client-http-urls", "listen-client-urls")
+	if err := cmp.Or(err, err2); err != nil {
+		return nil, err
+	}
+	config := func() (*tls.Config, error) {
+		info := a.TLS
+		if info.TrustedCAFile = cmp.Or(info.TrustedCAFile, inProcess(pid(), s["trusted-ca-file"])); info.CertFile == "" {
+			info.CertFile, info.KeyFile = inProcess(pid(), s["cert-file"]), inProcess(pid(), s["key-file"])
+		}
+		return info.ClientConfig()
+	}
+	secure, err := config()
+	if err != nil {
+		return nil, fmt.Errorf("certificates to ask the member with: %w: name others with --cacert, --cert and --key", err)
+	}
+	if secure.GetClientCertificate != nil {
+		secure.GetClientCertificate = func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			now, err := config()
+			if err != nil {
+				return nil, err
+			}
+			return now.GetClientCertificate(r)
+		}
+	}
+	web := &http.Transport{TLSClientConfig: secure.Clone(), DisableCompression: true}
+	if scheme, local := map[string]string{"unix": "http", "unixs": "https"}[pages.Scheme], pages.Host+pages.Path; scheme != "" {
+		web.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", local)
+		}
+		pages = &url.URL{Scheme: scheme, Host: "localhost"}
+	}
+	again := backoff.DefaultConfig
+	again.BaseDelay, again.MaxDelay = askEvery/2, askEvery
+	client, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{endpoint.String()}, TLS: secure, Username: a.User, Password: a.Password, DialTimeout: askTimeout, Logger: zap.NewNop(),
+		DialOptions: []grpc.DialOption{
+			grpc.WithConnectParams(grpc.ConnectParams{Backoff: again, MinConnectTimeout: askTimeout}),
+			grpc.WithStaticStreamWindowSize(window), // else a ping follows each answer, to measure the path
+		},
+	})
+	if err != nil {
+		return nil, fmt.Errorf("ask the member at %s: %w", endpoint, err)
+	}
+	return &member{client, &http.Client{Transport: web, Timeout: askTimeout}, pages.JoinPath("metrics").String()}, nil
+}
+
+func (m *member) close() {
+	m.client.Close()
+	m.web.CloseIdleConnections()
+}
+
+func (m *member) status(ctx context.Context) (*etcdserverpb.StatusResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	s, err := etcdserverpb.NewMaintenanceClient(m.client.ActiveConnection()).Status(ctx, new(etcdserverpb.StatusRequest))
+	if err != nil {
+		return nil, fmt.Errorf("ask the member at %s: %w", m.client.Endpoints()[0], err)
+	}
+	return s, nil
+}
+
+// members are those that the member has applied; it asks no other one.
+func (m *member) members(ctx context.Context) ([]*etcdserverpb.Member, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	list, err := etcdserverpb.NewClusterClient(m.client.ActiveConnection()).MemberList(ctx, new(etcdserverpb.MemberListRequest))
+	return list.GetMembers(), err
+}
+
+var (
+	errStock = errors.New("the member is stock etcd")
+	modeOn   = regexp.MustCompile(`\nraftdv_election_mode\{.*mode="on".*\} (\d)`)
+)
+
+// arbitrates reports whether the member has fast elections of its own, as etcd-dv has once no voter is stock.
+func (m *member) arbitrates(ctx context.Context) (bool, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.metrics, nil)
+	if err != nil {
+		return false, err
+	}
+	resp, err := m.web.Do(req)
+	if err != nil {
+		return false, err
+	}
+	defer resp.Body.Close()
+	page, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	if err != nil || resp.StatusCode != http.StatusOK {
+		return false, errors.Join(fmt.Errorf("%s: %s", m.metrics, resp.Status), err)
+	}
+	value := modeOn.FindSubmatch(page)
+	if value == nil {
+		return false, errStock
+	}
+	return string(value[1]) == "1", nil
+}
+
+var errMovedOn = errors.New("the member has another term or leader by now")
+
+// post has the member campaign, if it still shows the term and the leader of was. Raft ignores a post of an earlier term.
+// Nothing in it names a URL: etcd would add that as a remote member.
+func (m *member) post(ctx context.Context, peerURL string, secure *tls.Config, was status) error {
+	now, err := m.status(ctx)
+	if err != nil {
+		return err
+	}
+	if now.RaftTerm != was.term || fabric.MemberID(now.Leader) != was.leader {
+		return errMovedOn
+	}
+	self := now.Header.MemberId
+	body, err := proto.Marshal(&raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &self, To: &self, Term: &was.term})
+	if err != nil {
+		return err
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, peerURL+"/raft", bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	for name, value := range map[string]string{
+		"Content-Type": "application/protobuf", "X-Etcd-Cluster-ID": types.ID(now.Header.ClusterId).String(),
+		"X-Server-From": types.ID(self).String(), "X-Server-Version": now.Version, "X-Min-Cluster-Version": oldestCluster,
+	} {
+		req.Header.Set(name, value)
+	}
+	resp, err := (&http.Transport{TLSClientConfig: secure, DisableKeepAlives: true}).RoundTrip(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusNoContent {
+		why, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
+		return fmt.Errorf("%s answers %s: %s", req.URL, resp.Status, strings.TrimSpace(string(why)))
+	}
+	return nil
+}

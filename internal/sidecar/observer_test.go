@@ -1,0 +1,342 @@
+package sidecar
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+const (
+	ms      = time.Millisecond
+	timeout = time.Second
+)
+
+// world is observers in virtual time, beside members that are nothing but a status.
+type world struct {
+	*testing.T
+	rng    *rand.Rand
+	now    time.Duration
+	events []event // by time
+	hosts  []*host // by id; 0 is nobody
+	// Reports take up to delay, and the share loss of them is lost.
+	delay    time.Duration
+	loss     float64
+	learners []fabric.MemberID
+	posts    []post
+	// plant is called before each input.
+	plant func(*observer)
+}
+
+type event struct {
+	at time.Duration
+	do func()
+}
+
+type host struct {
+	o          *observer // nil: there is none
+	began      time.Duration
+	stillUntil time.Duration // the observer does not run
+	alarm      int           // only the newest one rings
+	status     status
+	health     health
+	mute       bool // the member does not answer
+}
+
+type post struct {
+	at time.Duration
+	to fabric.MemberID
+	status
+}
+
+// newWorld has member 1 lead term 5, for long enough.
+func newWorld(t *testing.T, seed uint64, members int, learners ...fabric.MemberID) *world {
+	w := &world{T: t, rng: rand.New(rand.NewPCG(seed, 0)), hosts: make([]*host, members+1), delay: ms, learners: learners, plant: func(*observer) {}}
+	for id := range w.all {
+		w.hosts[id] = &host{status: status{term: 5, leader: 1, commit: 100}, health: works}
+	}
+	for id := range w.all {
+		w.start(id)
+	}
+	w.run(2 * timeout)
+	return w
+}
+
+func (w *world) all(yield func(fabric.MemberID) bool) {
+	for id := 1; id < len(w.hosts) && yield(fabric.MemberID(id)); id++ {
+	}
+}
+
+func (w *world) after(d time.Duration, do func()) {
+	i, _ := slices.BinarySearchFunc(w.events, w.now+d+1, func(e event, at time.Duration) int { return int(e.at - at) })
+	w.events = slices.Insert(w.events, i, event{w.now + d, do})
+}
+
+func (w *world) run(d time.Duration) {
+	end := w.now + d
+	for len(w.events) > 0 && w.events[0].at <= end {
+		e := w.events[0]
+		w.events, w.now = w.events[1:], e.at
+		e.do()
+	}
+	w.now = end
+}
+
+func (w *world) start(id fabric.MemberID) {
+	o, err := newObserver(identity{self: id, election: timeout}, w.rng.Uint64()|1)
+	if err != nil {
+		w.Fatal(err)
+	}
+	h := w.hosts[id]
+	h.o, h.began, o.process = o, w.now-1, h.health
+	voters := slices.DeleteFunc(slices.Collect(w.all), func(id fabric.MemberID) bool { return slices.Contains(w.learners, id) })
+	w.input(id, func(o *observer, now time.Duration) error { return o.setMembers(now, voters, w.learners) })
+}
+
+func (w *world) input(id fabric.MemberID, change func(*observer, time.Duration) error) {
+	h := w.hosts[id]
+	o, now := h.o, w.now-h.began
+	if o == nil {
+		return
+	}
+	later := func(d time.Duration, change func(*observer, time.Duration) error) {
+		w.after(d, func() {
+			if h.o == o {
+				w.input(id, change)
+			}
+		})
+	}
+	if w.now < h.stillUntil {
+		later(h.stillUntil-w.now, change)
+		return
+	}
+	w.plant(o)
+	out := o.input(now, func() {
+		if err := change(o, now); err != nil {
+			w.Fatal(err)
+		}
+	})
+	h.alarm++
+	alarm := h.alarm
+	w.after(o.deadline-now, func() {
+		if h.alarm == alarm {
+			w.input(id, func(*observer, time.Duration) error { return nil })
+		}
+	})
+	if s := h.status; out.ask && !h.mute && (h.health == works || h.health == diskSlow || h.health == diskHangs) {
+		s.asked = now
+		later(ms, func(o *observer, now time.Duration) error { o.setStatus(now, s); return nil })
+	}
+	if out.post.term != 0 {
+		w.posts = append(w.posts, post{w.now, id, out.post})
+	}
+	for to := range w.all {
+		if to != id && out.report != nil && w.rng.Float64() >= w.loss {
+			r, err := parseReport(out.report, 0, id)
+			if err != nil {
+				w.Fatal(err)
+			}
+			w.after(time.Duration(w.rng.Int64N(int64(w.delay))), func() {
+				if h.o == o { // its connections end with it
+					w.input(to, func(o *observer, now time.Duration) error { return o.take(now, r) })
+				}
+			})
+		}
+	}
+}
+
+func (w *world) set(id fabric.MemberID, h health) {
+	w.hosts[id].health = h
+	w.input(id, func(o *observer, now time.Duration) error { o.setProcess(now, h); return nil })
+}
+
+// elect has all members follow one in the next term.
+func (w *world) elect(leader fabric.MemberID) {
+	for id := range w.all {
+		s := &w.hosts[id].status
+		s.term, s.leader = s.term+1, leader
+	}
+}
+
+// TestWhoIsPostedTo holds S1 and S3 to S5. Each case in which nobody is differs by one thing from one in which somebody is.
+func TestWhoIsPostedTo(t *testing.T) {
+	commit := func(id fabric.MemberID, index uint64) func(*world) {
+		return func(w *world) { w.hosts[id].status.commit = index; w.run(timeout) }
+	}
+	set := func(id fabric.MemberID, h health) func(*world) { return func(w *world) { w.set(id, h) } }
+	timers := func(election, suspectAfter time.Duration) func(*world) {
+		return func(w *world) {
+			for id := range w.all {
+				w.hosts[id].o.election, w.hosts[id].o.suspectAfter = election, suspectAfter
+			}
+		}
+	}
+	busy := func(w *world) {
+		for i := range 100 {
+			w.after(time.Duration(i)*20*ms, func() { w.hosts[1].status.commit++ })
+		}
+		w.run(2 * askEvery)
+	}
+	for _, c := range []struct {
+		name     string
+		members  int
+		learners []fabric.MemberID
+		steps    []func(*world)
+		want     fabric.MemberID
+	}{
+		{"the leader ends", 3, nil, []func(*world){set(1, ended)}, 2},
+		{"it is stopped", 5, nil, []func(*world){set(1, stopped)}, 2},
+		{"its disk hangs", 3, nil, []func(*world){set(1, diskHangs)}, 2},
+		{"its disk hangs under load, and it answers no more", 3, nil, []func(*world){busy, func(w *world) {
+			w.hosts[1].mute = true
+			w.run(2 * askEvery)
+		}, set(1, diskHangs)}, 2},
+		{"the longest log wins", 5, nil, []func(*world){commit(4, 101), set(1, ended)}, 4},
+		{"also if that is new", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.commit++ }, set(1, ended)}, 3},
+		{"but no learner", 4, []fabric.MemberID{4}, []func(*world){commit(4, 101), set(1, ended)}, 2},
+		{"nor a member whose index fell", 5, nil, []func(*world){commit(4, 200), commit(4, 101), set(1, ended)}, 2},
+		{"nor one without an observer", 5, nil, []func(*world){func(w *world) { w.hosts[2].o = nil; w.run(timeout) }, set(1, ended)}, 3},
+		{"nor one whose disk is slow", 5, nil, []func(*world){set(2, diskSlow), set(1, diskHangs)}, 3},
+		{"all disks hang", 3, nil, []func(*world){set(2, diskSlow), set(3, diskSlow), set(1, diskHangs)}, 0},
+		{"the followers' disks recover first", 3, nil, []func(*world){set(2, diskHangs), set(3, diskHangs), set(1, diskHangs), set(2, works), set(3, works)}, 0},
+		{"the leader's disk is only slow", 3, nil, []func(*world){set(1, diskSlow)}, 0},
+		{"with a raised timeout the leader ends", 3, nil, []func(*world){timers(5*timeout, 0), set(1, ended)}, 2},
+		{"with a raised timeout it is stopped", 3, nil, []func(*world){timers(5*timeout, 0), set(1, stopped)}, 0},
+		{"with a raised timeout its disk hangs", 3, nil, []func(*world){timers(5*timeout, 0), set(1, diskHangs)}, 0},
+		{"it is stopped for less than suspect-after", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped)}, 0},
+		{"it is stopped for longer", 3, nil, []func(*world){timers(5*timeout, timeout), set(1, stopped), func(w *world) { w.run(timeout + beat) }}, 2},
+		{"a follower ends", 3, nil, []func(*world){set(2, ended)}, 0},
+		{"a sync hangs while the leader commits", 3, nil, []func(*world){busy, set(1, diskHangs)}, 0},
+		{"its next process is not found, and leads", 3, nil, []func(*world){func(w *world) {
+			w.elect(2)
+			w.set(1, ended)
+			w.run(timeout)
+			w.hosts[1].health = works
+			w.elect(1)
+		}}, 0},
+		{"the leader does not answer its observer", 3, nil, []func(*world){set(1, unsure)}, 0},
+		{"the leader's observer ends", 3, nil, []func(*world){func(w *world) { w.hosts[1].o = nil }}, 0},
+		{"it starts again, and cannot ask", 3, nil, []func(*world){set(1, unsure), func(w *world) { w.start(1) }}, 0},
+		{"the leader hands over, and ends", 3, nil, []func(*world){func(w *world) { w.elect(3) }, set(1, ended)}, 0},
+		{"raft has begun to elect", 3, nil, []func(*world){func(w *world) { w.hosts[3].status.leader = 0 }, set(1, ended)}, 0},
+		{"no majority is left", 3, nil, []func(*world){set(3, ended), set(1, ended)}, 0},
+		{"an observer was late", 3, nil, []func(*world){func(w *world) { w.hosts[3].stillUntil = w.now + 3*beat; w.run(4 * beat) }, set(1, ended)}, 0},
+		{"the leader's was, and so sees an old sync", 3, nil, []func(*world){func(w *world) { w.hosts[1].stillUntil = w.now + timeout }, set(1, diskHangs),
+			func(w *world) { w.run(timeout + beat) }, set(1, works)}, 0},
+		{"an observer has just started", 3, nil, []func(*world){func(w *world) { w.start(3) }, set(1, ended)}, 0},
+		{"a member has fast elections of its own", 3, nil, []func(*world){func(w *world) { w.hosts[3].o.aside = true }, set(1, ended)}, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newWorld(t, 1, c.members, c.learners...)
+			for _, step := range c.steps {
+				step(w)
+			}
+			struck := w.now
+			w.run(8 * beat)
+			if c.want == 0 && len(w.posts) == 0 {
+				return
+			}
+			if len(w.posts) != 1 || w.posts[0].to != c.want || w.posts[0].term != 5 || w.posts[0].leader != 1 || w.posts[0].at > struck+10*ms {
+				t.Errorf("posts after %v: %+v, want one to %d", struck, w.posts, c.want)
+			}
+		})
+	}
+}
+
+// TestPauses: while each new leader is lost at once, posts come ever more seldom; after a calm the next one comes at once.
+func TestPauses(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	next := func() time.Duration {
+		lost, n, since := w.hosts[1].status.leader, len(w.posts), w.now
+		w.set(lost, diskHangs)
+		for len(w.posts) == n && w.now < since+time.Minute {
+			w.run(10 * ms)
+		}
+		took := w.now - since
+		w.set(lost, works)
+		w.elect(w.posts[len(w.posts)-1].to)
+		w.run(3 * beat)
+		return took + 3*beat
+	}
+	for i, want := range []time.Duration{0, timeout, 2 * timeout, 4 * timeout} {
+		if got := next(); got < want-beat || got > want+timeout/2 {
+			t.Errorf("post %d after %v, want %v", i+1, got, want)
+		}
+	}
+	if w.run(calmPauses * 8 * timeout); next() > timeout/2 || next() > timeout*3/2 {
+		t.Error("the pause stays long")
+	}
+}
+
+// storm breaks members, observers and reports at random, and returns the first breach of S1, S2 or S3.
+func storm(t *testing.T, seed uint64, plant func(*observer)) (posts int, err error) {
+	w := newWorld(t, seed, 3+int(seed%3)*2)
+	w.plant, w.delay, w.loss = plant, time.Duration(1+w.rng.IntN(60))*ms, w.rng.Float64()*0.4
+	lost := map[uint64]bool{} // the leader of a term was
+	for range 60 {
+		id, leader := fabric.MemberID(1+w.rng.IntN(len(w.hosts)-1)), w.hosts[1].status.leader
+		switch w.rng.IntN(8) {
+		case 0, 1:
+			w.set(leader, ended+health(w.rng.IntN(3)))
+		case 2:
+			w.start(id)
+		case 3:
+			w.hosts[id].stillUntil = w.now + time.Duration(w.rng.IntN(300))*ms
+		case 4:
+			w.hosts[id].status.commit++
+		case 5:
+			w.set(leader, works)
+			w.elect(id)
+		}
+		s := w.hosts[1].status
+		lost[s.term] = lost[s.term] || w.hosts[s.leader].health.lost()
+		w.run(time.Duration(w.rng.IntN(900)) * ms)
+	}
+	for i, p := range w.posts {
+		// An endorsement is given up to an attempt and the delay of its report before the post.
+		if i > 0 && p.at-w.posts[i-1].at < timeout-attemptTimeout-w.delay {
+			return 0, fmt.Errorf("two posts: %+v", w.posts[i-1:i+1])
+		}
+		if !lost[p.term] {
+			return 0, fmt.Errorf("the leader works: %+v", p)
+		}
+	}
+	return len(w.posts), nil
+}
+
+const storms = 30
+
+func TestStorms(t *testing.T) {
+	all := 0
+	for seed := range uint64(storms) {
+		posts, err := storm(t, seed, func(*observer) {})
+		if all += posts; err != nil {
+			t.Errorf("seed %d: %v", seed, err)
+		}
+	}
+	if all < storms {
+		t.Errorf("%d posts show nothing", all)
+	}
+}
+
+func TestStormsFindBugs(t *testing.T) {
+	for name, plant := range map[string]func(*observer){
+		"there is no pause": func(o *observer) { o.pause = 0 },
+		"a silent observer is a lost leader": func(o *observer) {
+			if p := o.peers[o.status.leader]; p != nil && o.reportedAt > p.at+beat {
+				p.health, p.term, p.at = ended, o.status.term, o.reportedAt
+			}
+		},
+	} {
+		var err error
+		for seed := uint64(0); seed < storms && err == nil; seed++ {
+			_, err = storm(t, seed, plant)
+		}
+		if err == nil {
+			t.Errorf("not found: %s", name)
+		}
+	}
+}

@@ -1,0 +1,223 @@
+package sidecar
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+)
+
+// Settings are etcd's, by the names of its flags. Paths are as its process sees them.
+type Settings map[string]string
+
+// defaults are etcd's, for all flags that matter here. None of them is a switch.
+var defaults = Settings{
+	"name": "default", "config-file": "", "election-timeout": "1000",
+	"listen-peer-urls": "http://localhost:2380", "listen-client-urls": "http://localhost:2379", "listen-client-http-urls": "", "listen-metrics-urls": "",
+	"cert-file": "", "key-file": "", "trusted-ca-file": "",
+	"peer-cert-file": "", "peer-key-file": "", "peer-client-cert-file": "", "peer-client-key-file": "", "peer-trusted-ca-file": "",
+	"peer-cert-allowed-cn": "", "peer-cert-allowed-hostname": "",
+}
+
+func (s Settings) get(name string) string { return cmp.Or(s[name], defaults[name]) }
+
+// FromFlags reads etcd's command line and its environment. As in etcd, a configuration file takes the place of
+// both; within says where a path of etcd's is for this process, and may be nil.
+func FromFlags(args, env []string, within func(string) string) (Settings, error) {
+	s := Settings{}
+	for _, variable := range env {
+		name, value, _ := strings.Cut(variable, "=")
+		if name, ok := strings.CutPrefix(name, "ETCD_"); ok {
+			s.set(strings.ToLower(strings.ReplaceAll(name, "_", "-")), value)
+		}
+	}
+	for i, arg := range args {
+		name, value, joined := strings.Cut(strings.TrimLeft(arg, "-"), "=")
+		if !joined && i+1 < len(args) {
+			value = args[i+1]
+		}
+		if strings.HasPrefix(arg, "-") {
+			s.set(name, value)
+		}
+	}
+	file := s["config-file"]
+	if file == "" {
+		return s, nil
+	}
+	if within != nil {
+		file = within(file)
+	}
+	return fromConfig(file)
+}
+
+func (s Settings) set(name, value string) {
+	if _, matters := defaults[name]; matters {
+		s[name] = value
+	}
+}
+
+func readYAML(path string, v any) error {
+	text, err := os.ReadFile(path)
+	if err == nil {
+		if err = yaml.Unmarshal(text, v); err != nil {
+			err = fmt.Errorf("%s: %w", path, err)
+		}
+	}
+	return err
+}
+
+// fromConfig reads a file as --config-file takes it. k3s and RKE2 write one.
+func fromConfig(path string) (Settings, error) {
+	var file map[string]any
+	if err := readYAML(path, &file); err != nil {
+		return nil, err
+	}
+	s := Settings{}
+	for section, prefix := range map[string]string{"": "", "client-transport-security": "", "peer-transport-security": "peer-"} {
+		values, _ := file[section].(map[string]any)
+		if section == "" {
+			values = file
+		}
+		for name, value := range values {
+			if strings.HasPrefix(name, "allowed-") {
+				name = "cert-" + name
+			}
+			if list, ok := value.([]any); ok {
+				value = strings.ReplaceAll(strings.TrimSpace(fmt.Sprintln(list...)), " ", ",")
+			}
+			if value != nil {
+				s.set(prefix+name, fmt.Sprint(value))
+			}
+		}
+	}
+	return s, nil
+}
+
+// FromManifest reads the static pod of kubeadm or RKE2. A configuration file that it names has to be at the same path here.
+func FromManifest(path string) (Settings, error) {
+	var pod struct {
+		Spec struct {
+			Containers []struct {
+				Name          string
+				Command, Args []string
+				Env           []struct{ Name, Value string }
+			}
+		}
+	}
+	if err := readYAML(path, &pod); err != nil {
+		return nil, err
+	}
+	for _, c := range pod.Spec.Containers {
+		if c.Name == "etcd" {
+			var env []string
+			for _, v := range c.Env {
+				env = append(env, v.Name+"="+v.Value)
+			}
+			return FromFlags(slices.Concat(c.Command, c.Args), env, nil)
+		}
+	}
+	return nil, fmt.Errorf("%s has no container etcd: name the manifest of etcd's static pod, or use --from-pid", path)
+}
+
+// FromPid reads the settings of a process of etcd.
+func FromPid(pid int) (Settings, error) {
+	args, err := os.ReadFile(procFile(pid, "cmdline"))
+	env, err2 := os.ReadFile(procFile(pid, "environ"))
+	if err := cmp.Or(err, err2); err != nil {
+		return nil, fmt.Errorf("read the settings of process %d: %w: %s", pid, err, seeProcesses)
+	}
+	return FromFlags(strings.Split(string(args), "\x00"), strings.Split(string(env), "\x00"), func(path string) string { return inProcess(pid, path) })
+}
+
+// Find reads the settings of the only etcd that the owners run on this host. If there are several, the error lists them.
+func Find(owners []int) (Settings, error) {
+	var found []Settings
+	var list strings.Builder
+	for _, pid := range processes() {
+		if name, _ := os.ReadFile(procFile(pid, "comm")); string(name) != "etcd\n" && string(name) != "etcd-dv\n" {
+			continue
+		}
+		if uid, _ := Owner(pid); !slices.Contains(owners, uid) {
+			continue
+		}
+		s, err := FromPid(pid)
+		if errors.Is(err, os.ErrPermission) {
+			return nil, err
+		}
+		if err == nil {
+			found = append(found, s)
+			fmt.Fprintf(&list, "\n  --from-pid=%d  %s, peers at %s", pid, s.get("name"), s.get("listen-peer-urls"))
+		}
+	}
+	switch len(found) {
+	case 0:
+		return nil, fmt.Errorf("no process of the users %v is called etcd: name its user with --etcd-uid, or the member with --from-manifest, --from-pid, or its flags after --", owners)
+	case 1:
+		return found[0], nil
+	}
+	return nil, fmt.Errorf("this host has %d members: name one%s", len(found), &list)
+}
+
+func (s Settings) timer(name string) (time.Duration, error) {
+	ms, err := strconv.ParseUint(s.get(name), 10, 31)
+	if err != nil || ms == 0 {
+		return 0, fmt.Errorf("etcd's %s is %q, and no number of milliseconds", name, s.get(name))
+	}
+	return time.Duration(ms) * time.Millisecond, nil
+}
+
+// url returns one of the first of these settings that has any: on loopback if one is, which all addresses of a host include.
+func (s Settings) url(names ...string) (*url.URL, error) {
+	var list string
+	for _, name := range names {
+		list = cmp.Or(list, s.get(name))
+	}
+	var best *url.URL
+	for text := range strings.SplitSeq(list, ",") {
+		u, err := url.Parse(strings.TrimSpace(text))
+		if err != nil {
+			return nil, fmt.Errorf("etcd's %s: %w", strings.Join(names, " or "), err)
+		}
+		ip := net.ParseIP(u.Hostname())
+		if ip.IsUnspecified() {
+			u.Host = net.JoinHostPort("127.0.0.1", u.Port())
+		}
+		if best == nil || ip.IsLoopback() || ip.IsUnspecified() {
+			best = u
+		}
+	}
+	return best, nil
+}
+
+// peerTLS has the files of the member's peer certificate, as this process finds them.
+func (s Settings) peerTLS(pid int) transport.TLSInfo {
+	file := func(name string) string { return inProcess(pid, s[name]) }
+	list := func(name string) []string { return strings.FieldsFunc(s[name], func(r rune) bool { return r == ',' }) }
+	return transport.TLSInfo{
+		CertFile: file("peer-cert-file"), KeyFile: file("peer-key-file"), TrustedCAFile: file("peer-trusted-ca-file"),
+		ClientCertFile: file("peer-client-cert-file"), ClientKeyFile: file("peer-client-key-file"),
+		AllowedCNs: list("peer-cert-allowed-cn"), AllowedHostnames: list("peer-cert-allowed-hostname"),
+	}
+}
+
+// inProcess is where a path of a process is, also if that is in a container. "" stays.
+func inProcess(pid int, path string) string {
+	switch {
+	case path == "":
+		return ""
+	case filepath.IsAbs(path):
+		return procFile(pid, "root") + path
+	}
+	return procFile(pid, "cwd") + "/" + path
+}

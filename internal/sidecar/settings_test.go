@@ -1,0 +1,58 @@
+package sidecar
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestSettings(t *testing.T) {
+	const k3s = "5s udp=:2381 client=https://127.0.0.1:2379 /proc/7/root/var/lib/rancher/k3s/server/tls/etcd/peer-ca.crt [etcd-peer other]"
+	flags := func(env string, args ...string) func() (Settings, error) {
+		return func() (Settings, error) { return FromFlags(args, []string{env}, nil) }
+	}
+	manifest := func(name string) func() (Settings, error) {
+		return func() (Settings, error) { return FromManifest("testdata/" + name) }
+	}
+	for name, c := range map[string]struct {
+		read func() (Settings, error)
+		want string
+	}{
+		"kubeadm":        {manifest("kubeadm.yaml"), "2.5s udp=10.0.0.11:2381 client=https://127.0.0.1:2379 /proc/7/root/etc/kubernetes/pki/etcd/ca.crt []"},
+		"RKE2":           {manifest("rke2.yaml"), k3s},
+		"k3s":            {flags("ETCD_ELECTION_TIMEOUT=1", "--config-file", "testdata/k3s-config"), k3s},
+		"defaults":       {flags("ETCD_LISTEN_PEER_URLS=http://127.0.0.1:2380"), "1s udp=127.0.0.1:2381 client=http://localhost:2379  []"},
+		"in two words":   {flags("", "--pre-vote", "-listen-peer-urls", "http://0.0.0.0:7", "--listen-client-urls=http://0.0.0.0:9", "--peer-trusted-ca-file", "ca"), "1s udp=0.0.0.0:8 client=http://127.0.0.1:9 /proc/7/cwd/ca []"},
+		"no pod of etcd": {manifest("k3s-config"), "has no container etcd"},
+		"no timeout":     {flags("ETCD_ELECTION_TIMEOUT=1s"), "election-timeout"},
+		"no peer port":   {flags("", "--listen-peer-urls=unix:///peer"), "a host and a port"},
+	} {
+		s, err := c.read()
+		got := fmt.Sprint(err)
+		if err == nil {
+			id, at, err := (&runner{Config: Config{Settings: s}}).read()
+			client, _ := s.url("listen-client-urls")
+			if got = fmt.Sprintf("%v udp=%v client=%v %s %v", id.election, at, client, s.peerTLS(7).TrustedCAFile, s.peerTLS(7).AllowedCNs); err != nil {
+				got = err.Error()
+			}
+		}
+		if !strings.Contains(got, c.want) {
+			t.Errorf("%s:\ngot  %s\nwant %s", name, got, c.want)
+		}
+	}
+}
+
+func FuzzParseReport(f *testing.F) {
+	r := report{cluster: 1, term: 2, health: stopped}
+	r.row.Owner, r.row.Incarnation, r.row.Version = 3, 4, 5
+	f.Add(r.append(nil))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		r, err := parseReport(b, 1, 3)
+		if err != nil {
+			return
+		}
+		if _, err := parseReport(b, 2, 3); err == nil || r.row.Owner != 3 || r.health.String() == "" {
+			t.Errorf("%+v is taken", r)
+		}
+	})
+}

@@ -1,0 +1,77 @@
+package sidecar
+
+import (
+	"errors"
+	"fmt"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/quic-go/quic-go"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// TestReadyTakesOthers: an observer behind a firewall must not look well.
+func TestReadyTakesOthers(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	state := func(id fabric.MemberID) (s State) {
+		w.hosts[id].o.describe(w.now-w.hosts[id].began, &s)
+		return s
+	}
+	w.run(2 * timeout)
+	if s := state(2); !s.Ready || len(s.Heard) != 2 || len(s.NotHeard) != 0 || s.Leader == "" || s.Term == 0 {
+		t.Errorf("with all others: %+v", s)
+	}
+	w.hosts[3].o = nil
+	w.run(timeout)
+	if s := state(2); !s.Ready || fmt.Sprint(s.Heard, s.NotHeard) != "[1] [3]" {
+		t.Errorf("with one other: %+v", s)
+	}
+	w.loss = 1
+	w.run(timeout)
+	if s := state(2); s.Ready || !strings.Contains(s.WhyNotReady, "too few") {
+		t.Errorf("alone: %+v", s)
+	}
+}
+
+func TestExplain(t *testing.T) {
+	for err, want := range map[error]string{
+		&quic.ApplicationError{Remote: true}: "when it ends", &quic.IdleTimeoutError{}: "firewalls", errors.New("other"): "other",
+	} {
+		if got := explain(err); !strings.Contains(got.Error(), want) {
+			t.Errorf("%v: %v, want %q", err, got, want)
+		}
+	}
+}
+
+func TestProcess(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), "sleep", "600")
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { cmd.Wait() })
+	p, err := openProcess(cmd.Process.Pid)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.close()
+	told := make(chan health, healths)
+	go p.watch(t.Context(), timeout, func() bool { return true }, func(h health) { told <- h })
+	for _, step := range []struct {
+		signal syscall.Signal
+		want   health
+	}{{0, works}, {syscall.SIGSTOP, stopped}, {syscall.SIGCONT, works}, {syscall.SIGKILL, ended}} {
+		cmd.Process.Signal(step.signal)
+		select {
+		case got := <-told:
+			if got != step.want {
+				t.Fatalf("after %v it %v, want that it %v", step.signal, got, step.want)
+			}
+		case <-time.After(patience):
+			t.Fatalf("nothing after %v", step.signal)
+		}
+	}
+}

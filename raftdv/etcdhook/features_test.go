@@ -1,0 +1,26 @@
+package etcdhook
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestFeaturesPageListsEveryFeatureWithItsDefault(t *testing.T) {
+	page, err := os.ReadFile("../../docs/features.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// These options tune a feature that another one enables.
+	tuning := []string{"listen-udp", "advertise-udp", priorityName, "beat", "control-timeout"}
+	for _, o := range options {
+		want := "| `--" + o.flag() + "` |"
+		if o.def != "" {
+			want += " `" + o.def + "` |"
+		}
+		if !slices.Contains(tuning, o.name) && !strings.Contains(string(page), want) {
+			t.Errorf("docs/features.md lacks %q", want)
+		}
+	}
+}

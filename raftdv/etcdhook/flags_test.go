@@ -1,0 +1,24 @@
+package etcdhook
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+// The table of docs/flags.md has every flag and its default.
+func TestFlagsPage(t *testing.T) {
+	text, err := os.ReadFile("../../docs/flags.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, o := range options {
+		row := "| `--" + o.flag() + "` | "
+		if o.def != "" {
+			row += "`" + o.def + "` |"
+		}
+		if !strings.Contains(string(text), row) {
+			t.Errorf("docs/flags.md has no %q", row)
+		}
+	}
+}

@@ -1,0 +1,177 @@
+package etcdhook
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.etcd.io/etcd/server/v3/lease/leasehttp"
+
+	"github.com/raftdv/dv/raftdv"
+)
+
+// promotePrefix is the path to which etcd forwards the promotion of a learner.
+const promotePrefix = "/members/promote/"
+
+// A Forwarder is the patched server in its role of forwarding requests to the leader.
+type Forwarder interface {
+	Cluster() api.Cluster
+	Leader() types.ID
+	// LeaderChanged returns a channel that is closed when the server learns of a new leader.
+	LeaderChanged() <-chan struct{}
+	// StoppingNotify returns a channel that is closed when the server begins to stop.
+	StoppingNotify() <-chan struct{}
+}
+
+// requestTransport is the part of a raftdv.Transport that carries HTTP requests.
+type requestTransport interface {
+	RoundTripper(direct http.RoundTripper) http.RoundTripper
+	HandleRequests(http.Handler)
+}
+
+var _ requestTransport = (*raftdv.Transport)(nil)
+
+// PeerRoundTripper returns the round tripper that the patched server uses in place of direct for
+// its requests to other members. They take the route of raft's messages, and a request that is
+// meant for the leader fails as soon as the leader changes, so that the server retries it at the
+// new one. Every request fails when the server stops. tr is what New has returned.
+func PeerRoundTripper(s Forwarder, tr any, direct http.RoundTripper) http.RoundTripper {
+	if t, ok := tr.(requestTransport); ok {
+		return leaderRoundTripper{s, stoppingRoundTripper{s, t.RoundTripper(direct)}}
+	}
+	return direct
+}
+
+// HandlePeerRequests makes h, the handler of the peer listeners, also serve the requests that
+// arrive on the route of raft's messages.
+func HandlePeerRequests(server any, h http.Handler) {
+	if s, ok := server.(interface{ PeerTransport() any }); ok {
+		if t, ok := s.PeerTransport().(requestTransport); ok {
+			t.HandleRequests(h)
+		}
+	}
+}
+
+type leaderRoundTripper struct {
+	server Forwarder
+	next   http.RoundTripper
+}
+
+func (l leaderRoundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
+	// The suffix is compared because the URL of a unix socket has a path of its own.
+	path := req.URL.Path
+	if !strings.HasSuffix(path, leasehttp.LeasePrefix) && !strings.HasSuffix(path, leasehttp.LeaseInternalPrefix) && !strings.Contains(path, promotePrefix) {
+		return l.next.RoundTrip(req)
+	}
+	ctx, cancel := untilLeaderChanges(req.Context(), l.server)
+	// The leader may also have changed since the server chose the URL.
+	leader, target := l.server.Cluster().Member(l.server.Leader()), req.URL.String()
+	if leader != nil && !slices.ContainsFunc(leader.PeerURLs, func(u string) bool { return strings.HasPrefix(target, u) }) {
+		cancel()
+		if req.Body != nil {
+			req.Body.Close()
+		}
+		return nil, servererrors.ErrLeaderChanged
+	}
+	return roundTripWith(ctx, cancel, l.next, req)
+}
+
+// A stoppingRoundTripper ends its requests when the server stops. etcd would wait for them to time
+// out before it exits, and a leader asks every member for its version, also one that hangs.
+type stoppingRoundTripper struct {
+	server Forwarder
+	next   http.RoundTripper
+}
+
+func (s stoppingRoundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
+	ctx, cancel := untilClosed(req.Context(), s.server.StoppingNotify(), servererrors.ErrStopped)
+	return roundTripWith(ctx, cancel, s.next, req)
+}
+
+// roundTripWith sends req with the context ctx, and calls cancel when the request is over.
+func roundTripWith(ctx context.Context, cancel func(), rt http.RoundTripper, req *http.Request) (*http.Response, error) {
+	resp, err := rt.RoundTrip(req.WithContext(ctx))
+	if err != nil {
+		cancel()
+		return nil, err
+	}
+	resp.Body = cancelOnClose{resp.Body, cancel}
+	return resp, nil
+}
+
+// cancelOnClose releases the context of a request when the body of its response is closed.
+type cancelOnClose struct {
+	io.ReadCloser
+	cancel func()
+}
+
+func (c cancelOnClose) Close() error {
+	defer c.cancel()
+	return c.ReadCloser.Close()
+}
+
+// untilLeaderChanges returns a context that ends with the cause ErrLeaderChanged when s learns of
+// a new leader.
+func untilLeaderChanges(parent context.Context, s Forwarder) (context.Context, func()) {
+	return untilClosed(parent, s.LeaderChanged(), servererrors.ErrLeaderChanged)
+}
+
+// untilClosed returns a context that ends with the given cause when done is closed.
+func untilClosed(parent context.Context, done <-chan struct{}, cause error) (context.Context, func()) {
+	ctx, cancel := context.WithCancelCause(parent)
+	go func() {
+		select {
+		case <-done:
+			cancel(cause)
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
+// WaitLeader returns the leader as soon as there is one. wait is the server's own method for
+// that, which looks only once per election timeout.
+func WaitLeader(ctx context.Context, s Forwarder, wait func(context.Context) (*membership.Member, error)) (*membership.Member, error) {
+	for {
+		attempt, cancel := untilLeaderChanges(ctx, s)
+		leader, err := wait(attempt)
+		cancel()
+		if err == nil || !errors.Is(context.Cause(attempt), servererrors.ErrLeaderChanged) {
+			return leader, err
+		}
+	}
+}
+
+// ForwardPromotion calls forward, which makes one attempt to have the leader promote the learner
+// id. read waits until a linearizable read may be served.
+//
+// An attempt that ends without the leader's verdict may still have been committed. The server would
+// retry it and report that the member is not a learner. ForwardPromotion therefore looks up the
+// outcome, and reports success if the member has become a voter. The read also delays the retry
+// until a new leader has committed the entries of its predecessor; before that, raft would silently
+// drop the configuration change.
+func ForwardPromotion(ctx context.Context, s Forwarder, id types.ID, read func(context.Context) error, forward func() ([]*membership.Member, error)) ([]*membership.Member, error) {
+	votes := func() bool {
+		m := s.Cluster().Member(id)
+		return m != nil && !m.IsLearner
+	}
+	voted := votes()
+	members, err := forward()
+	if err == nil || voted || errors.Is(err, servererrors.ErrLearnerNotReady) || errors.Is(err, membership.ErrIDNotFound) || errors.Is(err, membership.ErrMemberNotLearner) {
+		return members, err
+	}
+	// A read fails when the leader changes again; ctx bounds the repetitions.
+	for errors.Is(read(ctx), servererrors.ErrLeaderChanged) && ctx.Err() == nil {
+	}
+	if votes() {
+		return s.Cluster().Members(), nil
+	}
+	return nil, err
+}

@@ -1,0 +1,415 @@
+package etcdhook
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/auth"
+	"go.etcd.io/etcd/server/v3/config"
+	etcderrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/lease/leasehttp"
+	"go.etcd.io/etcd/server/v3/lease/leasepb"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/raftdv"
+)
+
+const (
+	// The fields of etcd's InternalRaftRequest that grant and revoke a lease.
+	fieldLeaseGrant, fieldLeaseRevoke = 8, 9
+	// maxFloorWait is as long as etcd waits for its own entries to be applied.
+	maxFloorWait = time.Second
+	// maxForwardedRequest is etcd's limit on the size of a forwarded lease request, in bytes.
+	maxForwardedRequest = 64 << 10
+	// slowConfirmation is the wait after which a request no longer relies on a confirmation alone.
+	slowConfirmation = 50 * time.Millisecond
+)
+
+// LeaseServer is the part of the patched server that Lessor uses.
+type LeaseServer interface {
+	reader
+	authenticated
+	MemberID() types.ID
+	Config() config.ServerConfig
+	LeaderChangedNotify() <-chan struct{}
+	LinearizableReadNotify(context.Context) error
+}
+
+// Lessor wraps the lessor of the patched server, so that a leader's answers about leases are never
+// outdated. They could be for two reasons:
+//
+//   - The leader may have been replaced without knowing it. Lessor therefore asks for a
+//     confirmation by a majority first (invariant L1, docs/decisions/0014-leases.md).
+//   - A client may know of an entry that the leader has not applied, because a follower committed
+//     it early or a successor committed it. Lessor therefore waits for the entries that could
+//     change the answer (invariant C4).
+//
+// A Lessor is safe for concurrent use once Wrap has returned. Without Wrap, as in etcd's unit
+// tests, it adds no checks.
+type Lessor struct {
+	lease.Lessor
+	server          LeaseServer
+	electionTimeout time.Duration
+	requestTimeout  time.Duration
+
+	mu       sync.Mutex
+	promoted chan struct{}
+	changes  []leaseChange // in the order of the log; those that were not applied when it last grew
+}
+
+// A leaseChange is an entry that grants or revokes a lease.
+type leaseChange struct {
+	index uint64
+	id    lease.LeaseID
+}
+
+// Wrap is called by the patched server with the lessor that it has made, and returns the one to use.
+func (l *Lessor) Wrap(lessor lease.Lessor, s LeaseServer) lease.Lessor {
+	cfg := s.Config()
+	l.Lessor, l.server, l.promoted = lessor, s, make(chan struct{})
+	l.electionTimeout, l.requestTimeout = cfg.ElectionTimeout(), cfg.ReqTimeout()
+	return l
+}
+
+// Appending is called by the raft loop before it writes or sends entries. If they include a grant,
+// a revocation or a configuration change, it waits until this member's promises to earlier leaders
+// have ended.
+func (l *Lessor) Appending(entries []*raftpb.Entry) {
+	t := l.transport()
+	if t == nil || len(entries) == 0 {
+		return
+	}
+	if term := l.recordChanges(entries); term != 0 {
+		t.Fence(term)
+	}
+}
+
+// recordChanges updates l.changes and returns the term of the last fenced entry, or 0.
+func (l *Lessor) recordChanges(entries []*raftpb.Entry) (fenced uint64) {
+	applied := l.server.AppliedIndex()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(l.changes) > 0 && l.changes[0].index <= applied {
+		l.changes = l.changes[1:]
+	}
+	for len(l.changes) > 0 && l.changes[len(l.changes)-1].index >= entries[0].GetIndex() { // overwritten
+		l.changes = l.changes[:len(l.changes)-1]
+	}
+	for _, e := range entries {
+		id, ok := changedLease(e)
+		if ok {
+			l.changes = append(l.changes, leaseChange{e.GetIndex(), id})
+		}
+		if ok || e.GetType() != raftpb.EntryNormal {
+			fenced = e.GetTerm()
+		}
+	}
+	return fenced
+}
+
+// changedLease is the lease that e grants or revokes. Other entries, which may be large, are not decoded.
+func changedLease(e *raftpb.Entry) (lease.LeaseID, bool) {
+	for rest := e.GetData(); e.GetType() == raftpb.EntryNormal && len(rest) > 0; {
+		field, _, n := protowire.ConsumeField(rest)
+		if n < 0 {
+			break
+		}
+		if field == fieldLeaseGrant || field == fieldLeaseRevoke {
+			var r pb.InternalRaftRequest
+			err := proto.Unmarshal(rest[:n], &r)
+			return lease.LeaseID(cmp.Or(r.GetLeaseGrant().GetID(), r.GetLeaseRevoke().GetID())), err == nil
+		}
+		rest = rest[n:]
+	}
+	return 0, false
+}
+
+// lastChange is the index of the last change of a lease that is wanted, 0 if there is none.
+func (l *Lessor) lastChange(wanted func(lease.LeaseID) bool) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range slices.Backward(l.changes) {
+		if wanted(c.id) {
+			return c.index
+		}
+	}
+	return 0
+}
+
+// Confirms reports whether Renew asks for a confirmation. If it does not, the server must make
+// etcd's own check of its leadership.
+func (l *Lessor) Confirms() bool {
+	t := l.transport()
+	return t != nil && t.CanConfirmLeader()
+}
+
+// confirm waits until a majority has confirmed that this member leads. If that is slow or
+// impossible, it also tries a linearizable read, which raft confirms over any route. It returns
+//
+//   - lease.ErrNotPrimary if this member does not lead, so that etcd forwards the request;
+//   - ErrLeaderChanged after the timeout, so that the client tries another member.
+func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool) error {
+	changed := l.server.LeaderChangedNotify()
+	if !l.leads() {
+		return lease.ErrNotPrimary
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	results := make(chan error, 2)
+	read := time.AfterFunc(slowConfirmation, func() { results <- l.server.LinearizableReadNotify(ctx) })
+	defer read.Stop()
+	go func() {
+		err := l.transport().ConfirmLeader(ctx, fresh)
+		if !errors.Is(err, raftdv.ErrCannotConfirm) {
+			results <- err
+		} else if read.Stop() {
+			results <- l.server.LinearizableReadNotify(ctx)
+		}
+	}()
+	var err error
+	select {
+	case err = <-results:
+	case <-changed:
+		return lease.ErrNotPrimary
+	}
+	switch {
+	case err == nil && l.leads():
+		return nil
+	case err == nil || !l.leads() && l.server.Lead() != 0:
+		return lease.ErrNotPrimary
+	}
+	return etcderrors.ErrLeaderChanged
+}
+
+// awaitLease returns nil when this member may answer a request about a lease as the leader.
+//
+// It waits only for the grants and revocations of that lease. etcd serves the renewals of a stream
+// one at a time, so a client's leases would expire if each renewal waited for unrelated entries.
+func (l *Lessor) awaitLease(ctx context.Context, id lease.LeaseID, fresh bool) error {
+	if l.Confirms() {
+		if err := l.confirm(ctx, l.electionTimeout, fresh); err != nil {
+			return err
+		}
+	}
+	if index := l.lastChange(func(changed lease.LeaseID) bool { return changed == id }); index != 0 && !l.await(ctx, index) {
+		return lease.ErrNotPrimary
+	}
+	return nil
+}
+
+// Renew renews a lease, for a client of this member or for another member. After
+// lease.ErrNotPrimary, etcd retries at the current leader.
+func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
+	// Only the answer has to wait. The lease must not expire meanwhile, and extending it is safe.
+	extend := time.AfterFunc(slowConfirmation, func() {
+		if found := l.Lookup(id); found != nil && found.Remaining() > 0 {
+			_, _ = l.Lessor.Renew(id)
+		}
+	})
+	err := l.awaitLease(context.Background(), id, false)
+	if extend.Stop(); err != nil {
+		return -1, err
+	}
+	return l.Lessor.Renew(id)
+}
+
+// MayPropose returns nil if this member may make a proposal that only a leader may make. raft
+// forwards the proposals of a deposed leader to its successor, which would accept them.
+func (l *Lessor) MayPropose(ctx context.Context) error {
+	if l.transport() == nil {
+		return nil
+	}
+	return l.confirm(ctx, l.requestTimeout, false)
+}
+
+// MayExpire returns nil if this member may propose to revoke a lease that it found to have expired.
+func (l *Lessor) MayExpire(ctx context.Context, id lease.LeaseID) error {
+	if err := l.MayPropose(ctx); err != nil || l.transport() == nil {
+		return err
+	}
+	// If this member was deposed and elected again since, the lease has been extended.
+	if found := l.Lookup(id); found != nil && found.Remaining() > 0 {
+		return errExtended
+	}
+	return nil
+}
+
+var errExtended = errors.New("the lease was extended by a change of leader")
+
+// Leases lists the leases, including those that a follower has granted or revoked early. After
+// maxFloorWait it lists what it has, as every member of etcd does at once.
+func (l *Lessor) Leases() []*lease.Lease {
+	l.await(context.Background(), min(l.floor(), l.lastChange(func(lease.LeaseID) bool { return true })))
+	return l.Lessor.Leases()
+}
+
+// awaitTimeToLive returns nil when this member may answer r as the leader. Any entry may attach a
+// key to a lease, so a request for the keys waits for the floor and for a fresh confirmation.
+func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) error {
+	if l.transport() != nil && !l.leads() {
+		return lease.ErrNotPrimary
+	}
+	if err := l.awaitLease(ctx, lease.LeaseID(r.GetID()), r.GetKeys()); err != nil {
+		return err
+	}
+	index := uint64(0)
+	if r.GetKeys() {
+		index = l.floor()
+	}
+	if !l.await(ctx, index) {
+		return lease.ErrNotPrimary
+	}
+	return nil
+}
+
+// TimeToLive is called by the patched server with its own way to answer r, which forwards the
+// request if this member does not lead.
+func (l *Lessor) TimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest,
+	answer func(context.Context, *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error),
+) (*pb.LeaseTimeToLiveResponse, error) {
+	// Clients retry ErrLeaderChanged, but not lease.ErrNotPrimary.
+	if err := l.awaitTimeToLive(ctx, r); err != nil && (l.leads() || !errors.Is(err, lease.ErrNotPrimary)) {
+		return nil, etcderrors.ErrLeaderChanged
+	}
+	resp, err := answer(ctx, r)
+	if err == nil {
+		err = l.mayRead(ctx, resp.GetKeys())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return resp, nil
+}
+
+// mayRead checks the keys of an answer. etcd has checked those that this member knew of when the question came, which may be fewer.
+func (l *Lessor) mayRead(ctx context.Context, keys [][]byte) error {
+	if len(keys) == 0 || l.server == nil || !l.server.AuthStore().IsAuthEnabled() {
+		return nil
+	}
+	who, err := l.server.AuthInfoFromCtx(ctx)
+	if err != nil || who == nil {
+		return cmp.Or(err, auth.ErrUserEmpty)
+	}
+	store := l.server.AuthStore()
+	if store.IsAdminPermitted(who) == nil {
+		return nil
+	}
+	for _, key := range keys {
+		if err := store.IsRangePermitted(who, key, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Handler wraps etcd's handler for forwarded lease requests. It refuses a request for a time to
+// live unless this member may answer it as the leader; the sender then retries. Forwarded renewals
+// are checked by Renew.
+func (l *Lessor) Handler(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == leasehttp.LeaseInternalPrefix {
+			// The next handler reads the body again, and reports it if it is invalid.
+			var body bytes.Buffer
+			_, _ = body.ReadFrom(io.LimitReader(r.Body, maxForwardedRequest+1))
+			r.Body = io.NopCloser(&body)
+			var req leasepb.LeaseInternalRequest
+			if proto.Unmarshal(body.Bytes(), &req) == nil && req.LeaseTimeToLiveRequest != nil {
+				if err := l.awaitTimeToLive(r.Context(), req.LeaseTimeToLiveRequest); err != nil {
+					http.Error(w, err.Error(), http.StatusServiceUnavailable)
+					return
+				}
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// AwaitFloor waits until the server has applied every entry that followers may have committed
+// early, for at most maxFloorWait. The patched server calls it before it takes a snapshot.
+func (l *Lessor) AwaitFloor(ctx context.Context) { l.await(ctx, l.floor()) }
+
+func (l *Lessor) floor() uint64 {
+	if t := l.transport(); t != nil {
+		return t.Floor()
+	}
+	return 0
+}
+
+// await reports whether the server has applied index within maxFloorWait and before ctx is done.
+// A new leader also waits for its promotion, by which it has applied all entries of earlier terms.
+func (l *Lessor) await(ctx context.Context, index uint64) bool {
+	if l.transport() == nil {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxFloorWait)
+	defer cancel()
+	reached := func(done <-chan struct{}) bool {
+		select {
+		case <-done:
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
+	if l.leads() && !reached(l.promotion()) {
+		return false
+	}
+	return index <= l.server.AppliedIndex() || reached(l.server.ApplyWait(index))
+}
+
+// transport is nil if the server has etcd's.
+func (l *Lessor) transport() (t replacement) {
+	if l.server != nil {
+		t, _ = l.server.PeerTransport().(replacement)
+	}
+	return t
+}
+
+func (l *Lessor) leads() bool { return l.server.Lead() == uint64(l.server.MemberID()) }
+
+// promotion is closed from Promote to Demote.
+func (l *Lessor) promotion() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.promoted
+}
+
+// Promote is called by the server when it has applied the first entry of a term that it leads.
+func (l *Lessor) Promote(extend time.Duration) {
+	l.Lessor.Promote(extend)
+	l.setPromoted(true)
+}
+
+// Demote is called by the server whenever raft says that it does not lead.
+func (l *Lessor) Demote() {
+	l.setPromoted(false)
+	l.Lessor.Demote()
+}
+
+func (l *Lessor) setPromoted(is bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	select {
+	case <-l.promoted:
+		if !is {
+			l.promoted = make(chan struct{})
+		}
+	default:
+		if is {
+			close(l.promoted)
+		}
+	}
+}

@@ -1,0 +1,70 @@
+//go:build byzantine
+
+package etcdhook
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/audit/byzantine"
+	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/internal/auditor"
+)
+
+// lying is a transport with a liar in front of it, for raftdv attack.
+type lying struct {
+	*raftdv.Transport
+	mu   sync.Mutex // guards the field below
+	liar *byzantine.Liar
+}
+
+// corrupt puts the liar in. The program is good for nothing else.
+func corrupt(t Transport, self types.ID) Transport {
+	attack, err := byzantine.Find(os.Getenv(byzantine.Env))
+	dv, ok := t.(*raftdv.Transport)
+	if err != nil || !ok {
+		fmt.Fprintf(os.Stderr, "this etcd-dv has a liar inside, and is for raftdv attack alone: it needs the transport, and %s: %v\n", byzantine.Env, err)
+		os.Exit(2)
+	}
+	l := &lying{Transport: dv, liar: byzantine.New(attack, fabric.MemberID(self), func(b []byte) []byte {
+		return bytes.ReplaceAll(b, []byte(byzantine.True), []byte(byzantine.Fake))
+	})}
+	auditor.Liar = func(s *audit.Signer, other func(fabric.MemberID) *audit.Signer) func(*audit.Input) audit.Output {
+		l.liar.Sign(s, other)
+		return l.step
+	}
+	begin := make(chan os.Signal, 1)
+	signal.Notify(begin, syscall.SIGUSR1)
+	go func() { // until the process ends
+		<-begin
+		l.mu.Lock()
+		l.liar.Begin()
+		l.mu.Unlock()
+		for beat := time.Tick(byzantine.Beat); ; <-beat {
+			l.Send(nil)
+		}
+	}()
+	return l
+}
+
+func (l *lying) Send(msgs []*raftpb.Message) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.Transport.Send(l.liar.Send(msgs))
+}
+
+func (l *lying) step(in *audit.Input) audit.Output {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.liar.Step(in)
+}

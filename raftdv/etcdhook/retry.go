@@ -1,0 +1,157 @@
+package etcdhook
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/raftdv"
+)
+
+const (
+	// maxReadAttempts bounds how often one read is interrupted by a change of leader before its
+	// client is told so.
+	maxReadAttempts = 8
+	// maxVacancy is for how long after the loss of the leader a request that requires a leader waits
+	// for the next one. It covers an arbitrated election between distant members.
+	maxVacancy = 250 * time.Millisecond
+)
+
+// retrier is the part of a raftdv.Transport that retries proposals.
+type retrier interface {
+	Propose(context.Context, raftdv.Proposal) error
+	Retries() bool
+	Silent(context.Context) []types.ID
+}
+
+var _ retrier = (*raftdv.Transport)(nil)
+
+// Retries reports whether tr, which New has returned, was made with --dv-retry=on.
+func Retries(tr any) bool {
+	t, ok := tr.(retrier)
+	return ok && t.Retries()
+}
+
+type retryableKey struct{}
+
+// Retryable marks the context of a request that may not have come by gRPC, and that remains valid
+// whichever member leads.
+func Retryable(ctx context.Context) context.Context {
+	return context.WithValue(ctx, retryableKey{}, true)
+}
+
+// Propose is called by the patched server in place of raft's methods for proposing. Only a client's
+// request, or one that is marked Retryable, is retried. The server makes all others because it
+// leads: a deposed leader must not revoke a lease that its successor has renewed. tr is what New
+// has returned.
+func Propose(ctx context.Context, tr any, p raftdv.Proposal) error {
+	if _, isRPC := grpc.Method(ctx); Retries(tr) && (isRPC || ctx.Value(retryableKey{}) != nil) {
+		return tr.(retrier).Propose(ctx, p)
+	}
+	return p.Unbound(ctx)
+}
+
+// KeepsQuorum is called by the patched server before it retries a change of its voters. It reports
+// whether a majority of the new voters would respond. added is the number of those that have yet to
+// be started, and are not in the list. tr is what New has returned.
+func KeepsQuorum(ctx context.Context, tr any, voters []types.ID, added int) bool {
+	silent := tr.(retrier).Silent(ctx)
+	responding := 0
+	for _, id := range voters {
+		if !slices.Contains(silent, id) {
+			responding++
+		}
+	}
+	// etcd lets a healthy cluster of one grow, although that costs the quorum for a while.
+	return responding == len(voters) || responding > (len(voters)+added)/2
+}
+
+// The numbers of the protobuf fields that hold the ID of a request.
+const (
+	requestHeaderField protowire.Number = 100 // InternalRaftRequest.header
+	idField            protowire.Number = 1   // RequestHeader.ID and ConfChange.id
+)
+
+// proposalID returns the ID under which etcd waits for an entry, or 0 if it has none. It runs for
+// every entry, so it does not decode the request.
+func proposalID(e *raftpb.Entry) uint64 {
+	data := e.GetData()
+	switch e.GetType() {
+	case raftpb.EntryNormal:
+		data, _ = protowire.ConsumeBytes(findField(data, requestHeaderField, protowire.BytesType))
+	case raftpb.EntryConfChange:
+	default:
+		return 0
+	}
+	id, _ := protowire.ConsumeVarint(findField(data, idField, protowire.VarintType))
+	return id
+}
+
+// findField returns the rest of an encoded message from the value of a field on, or nil.
+func findField(b []byte, number protowire.Number, typ protowire.Type) []byte {
+	for len(b) > 0 {
+		n, t, tag := protowire.ConsumeTag(b)
+		if tag < 0 {
+			return nil
+		}
+		if n == number && t == typ {
+			return b[tag:]
+		}
+		value := protowire.ConsumeFieldValue(n, t, b[tag:])
+		if value < 0 {
+			return nil
+		}
+		b = b[tag+value:]
+	}
+	return nil
+}
+
+// RetryRead calls read, and calls it again if it fails because the leader has changed. tr is what
+// New has returned.
+func RetryRead(ctx context.Context, tr any, read func() error) error {
+	for attempt := 1; ; attempt++ {
+		err := read()
+		if !errors.Is(err, servererrors.ErrLeaderChanged) || !Retries(tr) || attempt == maxReadAttempts || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// A Vacancy records when the server lost its leader. The zero value is ready to use.
+type Vacancy struct {
+	since atomic.Pointer[time.Time]
+}
+
+// Note is called before the server changes its leader from one member to another. Either may be
+// raft.None.
+func (v *Vacancy) Note(from, to uint64) {
+	if from != raft.None && to == raft.None {
+		v.since.Store(new(time.Now()))
+	}
+}
+
+// Leader returns the server's leader, for a request that requires one. If the leader was lost just
+// now, it waits for the election, so that the client is not refused because of a brief failover.
+func (v *Vacancy) Leader(s Forwarder, tr any) types.ID {
+	if leader := s.Leader(); leader != types.ID(raft.None) {
+		return leader
+	}
+	changed, since := s.LeaderChanged(), v.since.Load()
+	if s.Leader() == types.ID(raft.None) && since != nil && Retries(tr) {
+		select {
+		case <-changed:
+		case <-time.After(maxVacancy - time.Since(*since)):
+		}
+	}
+	return s.Leader()
+}

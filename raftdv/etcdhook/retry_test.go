@@ -1,0 +1,162 @@
+package etcdhook
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	servererrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/raftdv"
+)
+
+func TestProposalIDIsTheIDThatEtcdWaitsFor(t *testing.T) {
+	header := &pb.RequestHeader{ID: 1<<63 + 7, Username: "u"}
+	for _, c := range []struct {
+		typ  raftpb.EntryType
+		data proto.Message
+		want uint64
+	}{
+		{raftpb.EntryNormal, &pb.InternalRaftRequest{Header: header, Put: &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1000)}}, header.ID},
+		{raftpb.EntryNormal, &pb.InternalRaftRequest{Header: header, AuthRoleAdd: &pb.AuthRoleAddRequest{Name: "r"}}, header.ID},
+		{raftpb.EntryNormal, &pb.InternalRaftRequest{}, 0},
+		{raftpb.EntryConfChange, &raftpb.ConfChange{Id: new(uint64(9)), NodeId: new(uint64(3))}, 9},
+		{raftpb.EntryConfChangeV2, &raftpb.ConfChangeV2{Transition: raftpb.ConfChangeTransitionJointExplicit.Enum()}, 0},
+	} {
+		data, err := proto.Marshal(c.data)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := proposalID(&raftpb.Entry{Type: c.typ.Enum(), Data: data}); got != c.want {
+			t.Errorf("the ID of %v is %d, want %d", c.data, got, c.want)
+		}
+		for n := range data {
+			if got := proposalID(&raftpb.Entry{Type: c.typ.Enum(), Data: data[:n]}); got != 0 && got != c.want {
+				t.Errorf("the first %d bytes of %v have ID %d", n, c.data, got)
+			}
+		}
+	}
+}
+
+// fakeRetrier counts the proposals that reach the transport.
+type fakeRetrier struct {
+	on    bool
+	bound int
+}
+
+func (f *fakeRetrier) Retries() bool { return f.on }
+
+func (f *fakeRetrier) Propose(context.Context, raftdv.Proposal) error {
+	f.bound++
+	return nil
+}
+
+type fakeRPC struct{ grpc.ServerTransportStream }
+
+func (fakeRPC) Method() string { return "/etcdserverpb.Lease/LeaseRevoke" }
+
+func TestWhatTheServerProposesAsLeaderIsNotRetried(t *testing.T) {
+	rpc := grpc.NewContextWithServerTransportStream(t.Context(), fakeRPC{})
+	for _, c := range []struct {
+		name      string
+		ctx       context.Context
+		on, bound bool
+	}{
+		{"a client's request", rpc, true, true},
+		{"a marked request", Retryable(t.Context()), true, true},
+		{"the server's own request", t.Context(), true, false},
+		{"a client's request with retries off", rpc, false, false},
+	} {
+		tr, unbound := &fakeRetrier{on: c.on}, 0
+		err := Propose(c.ctx, tr, raftdv.Proposal{Unbound: func(context.Context) error { unbound++; return nil }})
+		if err != nil || tr.bound+unbound != 1 || (tr.bound == 1) != c.bound {
+			t.Errorf("%s: %d bound and %d unbound proposals, error %v", c.name, tr.bound, unbound, err)
+		}
+	}
+}
+
+func TestReadsAreRepeatedOnlyAfterAChangeOfLeader(t *testing.T) {
+	for _, c := range []struct {
+		on        bool
+		err       error
+		wantCalls int
+	}{
+		{true, servererrors.ErrLeaderChanged, maxReadAttempts},
+		{true, servererrors.ErrTimeout, 1},
+		{true, nil, 1},
+		{false, servererrors.ErrLeaderChanged, 1},
+	} {
+		calls := 0
+		err := RetryRead(t.Context(), &fakeRetrier{on: c.on}, func() error { calls++; return c.err })
+		if !errors.Is(err, c.err) || calls != c.wantCalls {
+			t.Errorf("%+v: %d calls, error %v", c, calls, err)
+		}
+	}
+}
+
+// electingServer has no leader until elected is closed.
+type electingServer struct {
+	Forwarder
+	elected chan struct{}
+}
+
+func (s electingServer) LeaderChanged() <-chan struct{} { return s.elected }
+
+func (s electingServer) Leader() types.ID {
+	select {
+	case <-s.elected:
+		return 2
+	default:
+		return 0
+	}
+}
+
+func TestRequiredLeaderIsAwaitedOnlyJustAfterItsLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var v Vacancy
+		s, tr := electingServer{elected: make(chan struct{})}, &fakeRetrier{on: true}
+		expect := func(when string, leader types.ID, wait time.Duration) {
+			began := time.Now()
+			if got := v.Leader(s, tr); got != leader || time.Since(began) != wait {
+				t.Errorf("%s: leader %v after %v, want %v after %v", when, got, time.Since(began), leader, wait)
+			}
+		}
+		expect("before the first leader", 0, 0)
+		v.Note(1, 0)
+		expect("when no election succeeds", 0, maxVacancy)
+		v.Note(0, 0)
+		expect("in a long vacancy", 0, 0)
+		v.Note(1, 0)
+		time.AfterFunc(maxVacancy/2, func() { close(s.elected) })
+		expect("during an election", 2, maxVacancy/2)
+	})
+}
+
+func (f *fakeRetrier) Silent(context.Context) []types.ID { return []types.ID{9} }
+
+func TestRetriedMemberChangeMustKeepARespondingMajority(t *testing.T) {
+	for _, c := range []struct {
+		voters []types.ID // member 9 is silent
+		added  int
+		want   bool
+	}{
+		{[]types.ID{1, 2}, 0, true},
+		{[]types.ID{1, 9}, 0, false},
+		{[]types.ID{1, 2, 3, 9}, 0, true},
+		{[]types.ID{1, 2, 9}, 1, false},
+		{[]types.ID{1, 2, 3, 9}, 1, true},
+		{[]types.ID{1}, 1, true},
+	} {
+		if got := KeepsQuorum(t.Context(), new(fakeRetrier), c.voters, c.added); got != c.want {
+			t.Errorf("voters %v and %d new ones keep the quorum: %v, want %v", c.voters, c.added, got, c.want)
+		}
+	}
+}

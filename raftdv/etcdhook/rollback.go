@@ -1,0 +1,109 @@
+package etcdhook
+
+import (
+	"context"
+	"path/filepath"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	"go.etcd.io/etcd/server/v3/config"
+
+	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/internal/dbcheck"
+)
+
+// Rollback says what happens to a member whose data directory was rolled back or restored. See raftdv.Rollback.
+type Rollback string
+
+const (
+	// RollbackDetect names the member, which exits if it cannot continue with correct data.
+	RollbackDetect Rollback = "detect"
+	// RollbackRecover also brings the member up to date. No member serves clients before its database is verified.
+	RollbackRecover Rollback = "recover"
+	// RollbackOff leaves everything to etcd.
+	RollbackOff Rollback = "off"
+)
+
+// suspectFile exists in the member's directory while a restored or diverged database is not verified.
+const suspectFile = "dv-unverified"
+
+// rejoin is the remedy that works for every kind of bad data directory.
+const rejoin = "remove this member with 'etcdctl member remove', move its data directory away, and add it again with 'etcdctl member add'"
+
+// configureRollback sets the fields of t.Config that concern rollbacks.
+func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConfig) {
+	c := &t.Config
+	switch mode {
+	case RollbackOff:
+		c.Rollback = raftdv.RollbackOff
+		return
+	case RollbackRecover:
+		c.Rollback = raftdv.RollbackRecover
+	}
+	c.PeersFile, c.Position = filepath.Join(cfg.MemberDir(), peersFile), positionOf(t.Raft)
+	c.Fatal = func(err error) {
+		exit(t, cfg, err.Error()+". To repair it, "+rejoin+
+			". If the directory is an older copy of this member's own, you can instead run all members with --dv-rollback=recover")
+	}
+	if server, ok := t.Raft.(Database); ok {
+		c.StateHandler = dbcheck.New(dbcheck.Config{
+			Logger: t.Logger.With(zap.Stringer("local-member-id", t.ID)), Path: raftdv.StatePath, SuspectFile: filepath.Join(cfg.MemberDir(), suspectFile),
+			Strict: mode == RollbackRecover, Alarms: cfg.CorruptCheckTime > 0, Forced: cfg.ForceNewCluster,
+			RolledBack: t.RolledBack, SetUnverified: t.SetUnverified,
+			Diverged: func(evidence string) {
+				exit(t, cfg, "this member's database does not belong to the cluster's log: "+evidence+
+					". It was probably restored from a snapshot, or left over from before a restore. To repair it, "+rejoin+
+					". To restore the whole cluster, stop all members and restore each from the same snapshot")
+			},
+		}, server)
+	}
+	c.KnownAs = knownAs(t.Raft, t.ID, cfg.ForceNewCluster)
+	c.Copied = func(url string) {
+		const text = "another process runs as this member, and this one has a copy of its data directory: stop one of them"
+		fields := []zap.Field{zap.String("answers-at", url), zap.Strings("this-one-at", t.URLs.StringSlice())}
+		if mode == RollbackRecover {
+			exit(t, cfg, text, fields...)
+		}
+		t.Logger.Warn(text, fields...)
+	}
+}
+
+// Database is what the check of the database needs from the patched server.
+type Database interface {
+	dbcheck.Server
+	// PeerTransport returns what New has returned.
+	PeerTransport() any
+}
+
+// checkerOf returns the database checker of tr, which New has returned, or nil if it has none.
+func checkerOf(tr any) *dbcheck.Checker {
+	t, ok := tr.(*raftdv.Transport)
+	if !ok {
+		return nil
+	}
+	c, _ := t.Config.StateHandler.(*dbcheck.Checker)
+	return c
+}
+
+// CheckDatabase is called by the patched server in a goroutine of its own when it starts. It compares the member's database with
+// those of its peers, and ends the process if the database does not belong to the cluster's log.
+func CheckDatabase(ctx context.Context, server Database) {
+	if c := checkerOf(server.PeerTransport()); c != nil {
+		c.Run(ctx)
+	}
+}
+
+// AwaitDatabase is called by the patched server before it begins to serve clients. It waits for CheckDatabase where that is
+// required, and returns false if the server stops first. tr is what New has returned.
+func AwaitDatabase(tr any) bool {
+	c := checkerOf(tr)
+	return c == nil || c.Ready()
+}
+
+// exit ends the process with one message and status 1. It does not use the transport's ErrorC, because etcd would then ask for the
+// data directory to be deleted and exit with status 0.
+func exit(t *raftdv.Transport, cfg config.ServerConfig, message string, fields ...zap.Field) {
+	lg := t.Logger.WithOptions(zap.AddStacktrace(zapcore.InvalidLevel))
+	lg.Fatal(message, append(fields, zap.String("local-member-id", t.ID.String()), zap.String("data-dir", cfg.DataDir))...)
+}

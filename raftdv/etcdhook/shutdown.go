@@ -1,0 +1,310 @@
+package etcdhook
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+
+	"github.com/raftdv/dv/raftdv"
+	"github.com/raftdv/dv/raftdv/admin/adminpb"
+)
+
+const (
+	// streamGrace is how long streams stay open after the last request has finished. In that time
+	// watches deliver the last writes, and clients learn that the connection takes no new streams.
+	streamGrace = 100 * time.Millisecond
+	// lockGrace is how long a call of Lock or Campaign may stay queued once the streams have ended.
+	lockGrace = 500 * time.Millisecond
+)
+
+// endlessStreams lists the streams that stay open until the client closes them. All others, such as
+// Snapshot and RangeStream, end by themselves and cannot be resumed, so they are left to finish.
+var endlessStreams = map[string]bool{
+	pb.Watch_Watch_FullMethodName:                true,
+	pb.Lease_LeaseKeepAlive_FullMethodName:       true,
+	v3electionpb.Election_Observe_FullMethodName: true,
+	healthpb.Health_Watch_FullMethodName:         true,
+	adminpb.Admin_Watch_FullMethodName:           true,
+}
+
+// errLockInterrupted ends a call of Lock or Campaign that was waiting for its turn. Repeating such a
+// call with the same lease is safe, and this is the only text for which clientv3 repeats a call
+// that may write.
+var errLockInterrupted = status.Error(codes.Unavailable, "there is no connection available")
+
+// A Drain ends the calls of clients that would otherwise keep a server from shutting down until
+// its request timeout has passed. One Drain serves all listeners of a member. The zero value is
+// ready for use.
+type Drain struct {
+	once       sync.Once
+	ended      context.Context // done when streams must end
+	endStreams context.CancelFunc
+
+	mu       sync.Mutex      // guards requests
+	requests *sync.WaitGroup // counts the requests that began since End was last called
+
+	reading sync.RWMutex // guards closed, and is held for reading while the store is read
+	closed  bool
+}
+
+func (d *Drain) init() {
+	d.once.Do(func() {
+		d.ended, d.endStreams = context.WithCancel(context.Background())
+		d.requests = new(sync.WaitGroup)
+	})
+}
+
+// ServerOptions returns the options for a gRPC server whose calls d ends. They must precede etcd's
+// own interceptors, whose contexts carry errors that a derived context would lose. store returns
+// the member's keys.
+func (d *Drain) ServerOptions(store func() mvcc.WatchableKV) []grpc.ServerOption {
+	d.init()
+	unary := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+		switch req.(type) {
+		case *v3lockpb.LockRequest, *v3electionpb.CampaignRequest:
+			return d.serveLock(ctx, req.(lockRequest), handler, store)
+		}
+		defer d.begin().Done()
+		return handler(ctx, req)
+	}
+	return []grpc.ServerOption{grpc.ChainUnaryInterceptor(unary), grpc.ChainStreamInterceptor(d.serveStream)}
+}
+
+// End waits for the requests that are running, and then ends all endless streams, including those
+// that are opened later. The caller must have told the servers to stop accepting requests, and
+// must still wait for them to stop. End gives up when ctx is done.
+func (d *Drain) End(ctx context.Context) {
+	d.init()
+	d.mu.Lock()
+	running := d.requests
+	d.requests = new(sync.WaitGroup)
+	d.mu.Unlock()
+
+	finished := make(chan struct{})
+	go func() {
+		running.Wait()
+		time.AfterFunc(streamGrace, func() { close(finished) })
+	}()
+	select {
+	case <-finished:
+	case <-ctx.Done():
+	}
+	d.endStreams()
+}
+
+// Close must be called before the server closes its store. Calls that outlive the gRPC servers do
+// not read the store afterwards.
+func (d *Drain) Close() {
+	d.reading.Lock()
+	defer d.reading.Unlock()
+	d.closed = true
+}
+
+// begin counts a request. The caller must call Done on the result when the request has finished.
+func (d *Drain) begin() *sync.WaitGroup {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.requests.Add(1)
+	return d.requests
+}
+
+func (d *Drain) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	if !endlessStreams[info.FullMethod] {
+		return handler(srv, ss)
+	}
+	// clientv3 opens a stream again after this status, on another member if it knows one.
+	if d.ended.Err() != nil {
+		return rpctypes.ErrGRPCStopped
+	}
+	ctx, cancel := context.WithCancel(ss.Context())
+	keep := context.AfterFunc(d.ended, cancel)
+	ss = streamWithContext{ss, ctx}
+	if info.FullMethod == pb.Lease_LeaseKeepAlive_FullMethodName {
+		renewals := &renewalStream{ServerStream: ss, drain: d}
+		defer renewals.finish() // It runs after cancel, so no renewal begins later.
+		ss = renewals
+	}
+	defer cancel()
+	err := handler(srv, ss)
+	if !keep() {
+		return rpctypes.ErrGRPCStopped
+	}
+	return err
+}
+
+type streamWithContext struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s streamWithContext) Context() context.Context { return s.ctx }
+
+// A renewalStream counts each renewal of a lease as a request, because some clients open a stream
+// for a single renewal and do not repeat it. etcd serves the renewals of a stream one at a time.
+type renewalStream struct {
+	grpc.ServerStream
+	drain *Drain
+
+	mu      sync.Mutex      // guards renewal, because etcd's handler returns while RecvMsg still runs
+	renewal *sync.WaitGroup // nil between renewals
+}
+
+func (s *renewalStream) RecvMsg(m any) error {
+	s.finish()
+	err := s.ServerStream.RecvMsg(m)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil && s.Context().Err() == nil {
+		s.renewal = s.drain.begin()
+	}
+	return err
+}
+
+// finish records that the current renewal, if there is one, has been served.
+func (s *renewalStream) finish() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.renewal != nil {
+		s.renewal.Done()
+		s.renewal = nil
+	}
+}
+
+// A lockRequest is the request of Lock or Campaign.
+type lockRequest interface {
+	GetName() []byte
+	GetLease() int64
+}
+
+// serveLock serves a call of Lock or Campaign. Such a call writes a key and then waits, without a
+// bound, until all older keys of the same name are gone. It is interrupted only during that wait,
+// and etcd's handler then removes the key.
+func (d *Drain) serveLock(ctx context.Context, req lockRequest, handler grpc.UnaryHandler, store func() mvcc.WatchableKV) (any, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(d.ended, func() {
+		for tick := time.Tick(lockGrace); ctx.Err() == nil; {
+			select {
+			case <-ctx.Done():
+			case <-tick:
+				if keys, ok := d.lockKeys(store, req); ok && isQueued(keys, req) {
+					cancel(errLockInterrupted)
+				}
+			}
+		}
+	})()
+	resp, err := handler(ctx, req)
+	if err != nil && errors.Is(context.Cause(ctx), errLockInterrupted) {
+		// If the key were still there, its removal might commit after the client had repeated the
+		// call and acquired the lock with it.
+		if keys, ok := d.lockKeys(store, req); ok && keyOf(keys, req) == nil {
+			return nil, errLockInterrupted
+		}
+	}
+	return resp, err
+}
+
+// isQueued reports whether the key of req has been written and waits behind an older one.
+func isQueued(keys []*mvccpb.KeyValue, req lockRequest) bool {
+	own := keyOf(keys, req)
+	return own != nil && slices.ContainsFunc(keys, func(kv *mvccpb.KeyValue) bool { return kv.CreateRevision < own.CreateRevision })
+}
+
+// lockKeys returns the keys of the holder of the lock that req names and of all who wait for it.
+// ok is false if the store is closed or the read fails.
+func (d *Drain) lockKeys(store func() mvcc.WatchableKV, req lockRequest) (keys []*mvccpb.KeyValue, ok bool) {
+	d.reading.RLock()
+	defer d.reading.RUnlock()
+	if d.closed {
+		return nil, false
+	}
+	name := string(req.GetName())
+	result, err := store().Range(context.Background(), []byte(name+"/"), []byte(name+"0"), mvcc.RangeOptions{}) // '0' follows '/'.
+	if err != nil {
+		return nil, false
+	}
+	return result.KVs, true
+}
+
+// keyOf returns the key that req has written, or nil.
+func keyOf(keys []*mvccpb.KeyValue, req lockRequest) *mvccpb.KeyValue {
+	own := fmt.Sprintf("%s/%x", req.GetName(), req.GetLease())
+	if i := slices.IndexFunc(keys, func(kv *mvccpb.KeyValue) bool { return string(kv.Key) == own }); i >= 0 {
+		return keys[i]
+	}
+	return nil
+}
+
+// Successors returns those of the voters that a leader should prefer when it hands over, which are
+// the ones that it does not suspect. A transfer to a member that hangs blocks all writes for an
+// election timeout. tr is what New has returned.
+func Successors(tr any, voters []types.ID) []types.ID {
+	t, ok := tr.(interface{ State() raftdv.State })
+	if !ok {
+		return voters
+	}
+	peers := t.State().Peers
+	return slices.DeleteFunc(slices.Clone(voters), func(id types.ID) bool {
+		return slices.ContainsFunc(peers, func(p raftdv.PeerState) bool { return p.Suspected && p.Member == id.String() })
+	})
+}
+
+// CloseSilent returns a listener whose Close also closes the connections that have sent nothing yet.
+// etcd reads from a new connection to tell gRPC from HTTP/1, and gRPC reads its handshake. A shutdown
+// waits for those reads regardless of the request timeout.
+func CloseSilent(l net.Listener) net.Listener {
+	closed, cancel := context.WithCancel(context.Background())
+	return silentListener{l, closed, cancel}
+}
+
+type silentListener struct {
+	net.Listener
+	closed context.Context
+	cancel context.CancelFunc
+}
+
+func (l silentListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &silentConn{Conn: c, keep: context.AfterFunc(l.closed, func() { c.Close() })}, nil
+}
+
+func (l silentListener) Close() error {
+	defer l.cancel()
+	return l.Listener.Close()
+}
+
+// A silentConn is closed with its listener until its first Read returns, or until it is closed.
+type silentConn struct {
+	net.Conn
+	keep func() bool
+}
+
+func (c *silentConn) Read(p []byte) (int, error) {
+	defer c.keep()
+	return c.Conn.Read(p)
+}
+
+func (c *silentConn) Close() error {
+	c.keep()
+	return c.Conn.Close()
+}

@@ -1,0 +1,31 @@
+//go:build unbound && !byzantine
+
+package etcdhook
+
+import (
+	"context"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/raftdv"
+)
+
+// corrupt plants a bug for the Jepsen checkers to find: proposals are retried without being bound
+// to a term, so a leader that resumes after a pause has them applied a second time.
+func corrupt(t Transport, _ types.ID) Transport {
+	if dv, ok := t.(*raftdv.Transport); ok {
+		dv.Raft = unbinding{dv.Raft}
+	}
+	return t
+}
+
+type unbinding struct{ rafthttp.Raft }
+
+func (u unbinding) Process(ctx context.Context, m *raftpb.Message) error {
+	if m.GetType() == raftpb.MsgProp {
+		m.Term = nil
+	}
+	return u.Raft.Process(ctx, m)
+}

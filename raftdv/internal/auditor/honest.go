@@ -1,0 +1,9 @@
+//go:build !byzantine
+
+package auditor
+
+import "github.com/raftdv/dv/internal/audit"
+
+func (s *Service) newAuditor(cfg audit.Config) func(*audit.Input) audit.Output {
+	return audit.New(cfg).Step
+}

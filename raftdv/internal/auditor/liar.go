@@ -1,0 +1,15 @@
+//go:build byzantine
+
+package auditor
+
+import (
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/audit"
+)
+
+// Liar takes the place of the auditor. It is set before a transport starts.
+var Liar func(*audit.Signer, func(fabric.MemberID) *audit.Signer) func(*audit.Input) audit.Output
+
+func (s *Service) newAuditor(cfg audit.Config) func(*audit.Input) audit.Output {
+	return Liar(cfg.Signer, s.newSigner)
+}

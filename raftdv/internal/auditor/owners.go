@@ -1,0 +1,112 @@
+package auditor
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/durable"
+)
+
+// Any member can have another's peer URL point to itself, and would then speak for it. So a key counts only from the address
+// under which its member was first seen, or with a certificate for that.
+
+const (
+	homesFile = "addresses.json"
+	// maxHomes bounds the members that are remembered. Then former ones are forgotten.
+	maxHomes = 256
+)
+
+// SetPeer takes the URLs of a member; none: it was removed.
+func (s *Service) SetPeer(id fabric.MemberID, urls []string) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if delete(s.members, id); len(urls) == 0 {
+		return
+	}
+	for _, u := range urls {
+		_, address, _ := strings.Cut(u, ":")
+		s.members[id] = append(s.members[id], address)
+	}
+	if s.homes[id] == nil {
+		if s.homes[id], s.unsaved = s.members[id], true; len(s.homes) > maxHomes {
+			maps.DeleteFunc(s.homes, func(id fabric.MemberID, _ []string) bool { return s.members[id] == nil })
+		}
+	}
+	if slices.ContainsFunc(s.members[id], func(a string) bool { return !slices.Contains(s.homes[id], a) }) {
+		s.moved[id] = true
+	}
+}
+
+func (s *Service) owns(k *audit.Key, firstHand bool) bool {
+	s.mu.Lock()
+	firstHand = firstHand && !s.moved[k.Member]
+	r := audit.Roster{Cluster: s.cfg.Owner.Cluster, URLs: maps.Clone(s.homes)} // former members may have kept their certificates
+	for id, now := range s.members {
+		if id != k.Member {
+			r.URLs[id] = slices.Concat(r.URLs[id], now)
+		}
+	}
+	s.mu.Unlock()
+	if firstHand || s.cfg.TLS.TrustedCAFile == "" || s.cfg.TLS.CRLFile != "" { // Verify knows of no revocations
+		return firstHand
+	}
+	var err error
+	r.Roots, err = tlsutil.NewCertPool([]string{s.cfg.TLS.TrustedCAFile})
+	return err == nil && k.Verify(&r) == nil
+}
+
+func (s *Service) loadHomes() map[fabric.MemberID][]string {
+	var homes map[fabric.MemberID][]string
+	if s.cfg.Dir != "" {
+		b, err := os.ReadFile(filepath.Join(s.cfg.Dir, homesFile))
+		if err == nil {
+			err = json.Unmarshal(b, &homes)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			s.cfg.Logger.Warn("where members were first seen cannot be read: their present addresses count", zap.String("folder", s.cfg.Dir), zap.Error(err))
+		}
+	}
+	if homes == nil {
+		homes = map[fabric.MemberID][]string{}
+	}
+	return homes
+}
+
+func (s *Service) saveHomes() {
+	s.mu.Lock()
+	var b []byte
+	if s.unsaved && s.cfg.Dir != "" && len(s.homes) > 1 {
+		b, _ = json.Marshal(s.homes) // numbers and strings
+		s.unsaved = false
+	}
+	s.mu.Unlock()
+	if b == nil {
+		return
+	}
+	if err := s.write(homesFile, b); err != nil {
+		s.cfg.Logger.Warn("where members were first seen cannot be written", zap.Error(err))
+	}
+}
+
+// write makes the folder, but not the member's, which somebody may just have removed.
+func (s *Service) write(name string, b []byte) error {
+	if err := os.Mkdir(s.cfg.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return durable.Write(filepath.Join(s.cfg.Dir, name), b)
+}

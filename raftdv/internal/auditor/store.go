@@ -1,0 +1,71 @@
+package auditor
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/durable"
+)
+
+// maxFiles bounds the evidence on disk. There is one file for each member that was exposed; the oldest goes.
+const maxFiles = 64
+
+// files are those with evidence, the oldest first.
+func (s *Service) files() (files []fs.FileInfo) {
+	entries, err := os.ReadDir(s.cfg.Dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		s.cfg.Logger.Warn("evidence cannot be listed: make the folder readable", zap.Error(err))
+	}
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && filepath.Ext(e.Name()) == audit.Extension {
+			files = append(files, info)
+		}
+	}
+	slices.SortStableFunc(files, func(a, b fs.FileInfo) int { return a.ModTime().Compare(b.ModTime()) })
+	return files
+}
+
+// load reads what earlier processes have found. They knew whose the keys were.
+func (s *Service) load() (all []*audit.Evidence) {
+	for _, info := range s.files() {
+		var e *audit.Evidence
+		file := filepath.Join(s.cfg.Dir, info.Name())
+		b, err := os.ReadFile(file)
+		if err == nil {
+			e, err = audit.ParseEvidence(b)
+		}
+		if err != nil {
+			s.cfg.Logger.Warn("evidence cannot be read, and is ignored: other members may have a copy", zap.String("file", file), zap.Error(err))
+		} else if e.Key.Cluster == s.cfg.Owner.Cluster {
+			all = append(all, e)
+			s.note(&audit.Report{Member: e.Key.Member.String(), Verdict: audit.Exposed, Text: e.String(), Time: info.ModTime(), File: file})
+		}
+	}
+	return all
+}
+
+// save returns the file that has e now; "" if there is none.
+func (s *Service) save(e *audit.Evidence) string {
+	if e == nil || s.cfg.Dir == "" {
+		return ""
+	}
+	name := e.Key.Member.String() + audit.Extension
+	var err error
+	for old := s.files(); err == nil && len(old) >= maxFiles; old = old[1:] {
+		err = durable.Remove(filepath.Join(s.cfg.Dir, old[0].Name()))
+	}
+	if err == nil {
+		err = s.write(name, e.Bytes())
+	}
+	if err != nil {
+		s.cfg.Logger.Error("evidence cannot be written: get it from another member", zap.Error(err))
+		return ""
+	}
+	return filepath.Join(s.cfg.Dir, name)
+}
