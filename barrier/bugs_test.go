@@ -74,14 +74,14 @@ var plantedBugs = []plantedBug{
 	}},
 	{name: "begins views at no floor", how: errB1, members: 3, plant: func(_ *world, n *node) {
 		if v := n.core.votes.value; v != nil {
-			v.Floor = fabric.Stamp{}
+			v.Floor = fabric.Timestamp{}
 			n.core.votes.value = v
 		}
 	}},
 	{name: "makes floors of clocks, below what was promised ahead", how: errB1, members: 3, plant: func(w *world, n *node) {
 		if c := n.core; c.leading && c.votes.value != nil && c.savedVotes.value != c.votes.value {
 			latest := slices.MaxFunc(w.nodes, func(a, b *node) int { return cmp.Compare(a.time, b.time) })
-			floor := maxStamp(c.view.Floor, fabric.Stamp{Time: latest.time})
+			floor := maxStamp(c.view.Floor, fabric.Timestamp{Time: latest.time})
 			for _, l := range w.check.sent {
 				floor = maxStamp(floor, l.stamp)
 			}
@@ -93,7 +93,7 @@ var plantedBugs = []plantedBug{
 	{name: "takes silence for a promise", how: errB2, members: 3, plant: func(_ *world, n *node) {
 		for i := range n.core.streams {
 			s := &n.core.streams[i]
-			s.barrier = maxStamp(s.barrier, fabric.Stamp{Time: n.time})
+			s.barrier = maxStamp(s.barrier, fabric.Timestamp{Time: n.time})
 		}
 	}},
 	{name: "delivers own frames that nobody has taken", how: errO4, members: 3, crashes: 2, plant: func(_ *world, n *node) {

@@ -73,13 +73,13 @@ type Core struct {
 	rank           int // this instance's index in view.Members, -1 if it is no member
 
 	// Streams of agreed frames. streams and memberPeers are indexed by rank in the view.
-	clock       fabric.Stamp // hybrid logical clock: the latest stamp that was given, seen or promised
+	clock       fabric.Timestamp // hybrid logical clock: the latest stamp that was given, seen or promised
 	sent        uint64
-	promise     fabric.Stamp
+	promise     fabric.Timestamp
 	wedged      bool
 	streams     []stream
 	memberPeers []*peer // nil for this member
-	barrier     fabric.Stamp
+	barrier     fabric.Timestamp
 	now         int64 // latest reading of the fabric's clock
 	lease       int64 // as saved, see lease.go
 	priorLease  int64 // earlier processes of this member promised nothing later
@@ -114,9 +114,9 @@ type Core struct {
 
 // stream is what is known of one member's agreed frames in this view.
 type stream struct {
-	received  uint64       // number of frames that are here, without a gap
-	lastStamp fabric.Stamp // of the last of them
-	barrier   fabric.Stamp // everything of this member stamped at or before it is here
+	received  uint64           // number of frames that are here, without a gap
+	lastStamp fabric.Timestamp // of the last of them
+	barrier   fabric.Timestamp // everything of this member stamped at or before it is here
 }
 
 // votes is a Paxos acceptor's state: its votes on the successor of the view named here.

@@ -48,7 +48,7 @@ func appendCounts(dst []byte, counts []uint64) []byte {
 	return dst
 }
 
-func appendStamp(dst []byte, s fabric.Stamp) []byte {
+func appendStamp(dst []byte, s fabric.Timestamp) []byte {
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(s.Time))
 	return binary.AppendUvarint(dst, uint64(s.Logical))
 }
@@ -160,7 +160,9 @@ func (r *reader) count() int {
 	return int(n)
 }
 
-func (r *reader) stamp() fabric.Stamp { return fabric.Stamp{Time: int64(r.u64()), Logical: r.u32()} }
+func (r *reader) stamp() fabric.Timestamp {
+	return fabric.Timestamp{Time: int64(r.u64()), Logical: r.u32()}
+}
 
 func (r *reader) ids() (ids []fabric.MemberID) {
 	for range r.count() {

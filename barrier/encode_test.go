@@ -17,9 +17,9 @@ func lives(ls ...Instance) []Instance { return ls }
 func someViews() (former *View, next map[string]*View) {
 	cfg := Config{Epoch: 3, Voters: []fabric.MemberID{1, 2, 5}, Learners: []fabric.MemberID{9}}
 	a, b, e := Instance{1, 0xa, 1}, Instance{2, 0xb, 7}, Instance{5, math.MaxUint64, 1}
-	former = &View{Origin: 2, Number: 6, PreviousHash: 0x1234, Config: cfg, Members: lives(a, b, e), Since: []uint64{3, 6, 1}, Cuts: []uint64{1, 2}, Floor: fabric.Stamp{Time: 5, Logical: 2}}
+	former = &View{Origin: 2, Number: 6, PreviousHash: 0x1234, Config: cfg, Members: lives(a, b, e), Since: []uint64{3, 6, 1}, Cuts: []uint64{1, 2}, Floor: fabric.Timestamp{Time: 5, Logical: 2}}
 	like := func(members []Instance, cfg Config) *View {
-		v := &View{Origin: 2, Number: 7, PreviousHash: former.hash(), Config: cfg, Members: members, Cuts: []uint64{7, 1 << 40, 0}, Floor: fabric.Stamp{Time: -4, Logical: math.MaxUint32}}
+		v := &View{Origin: 2, Number: 7, PreviousHash: former.hash(), Config: cfg, Members: members, Cuts: []uint64{7, 1 << 40, 0}, Floor: fabric.Timestamp{Time: -4, Logical: math.MaxUint32}}
 		for _, l := range members {
 			since := v.Number
 			if i, _ := former.rankOf(l.Member); former.contains(l) {
@@ -147,7 +147,7 @@ func manyIDs(n int) (ids []fabric.MemberID) {
 func TestLargestRow(t *testing.T) {
 	cfg := Config{Epoch: 1, Voters: manyIDs(MaxMembers)}
 	former := &View{Config: cfg}
-	next := &View{Number: 1, PreviousHash: former.hash(), Config: cfg, Floor: fabric.Stamp{Time: math.MaxInt64, Logical: math.MaxUint32}}
+	next := &View{Number: 1, PreviousHash: former.hash(), Config: cfg, Floor: fabric.Timestamp{Time: math.MaxInt64, Logical: math.MaxUint32}}
 	counts := make([]uint64, MaxMembers)
 	for i, id := range cfg.Voters {
 		next.Members, next.Since = append(next.Members, Instance{id, math.MaxUint64, 127}), append(next.Since, 1)
@@ -178,8 +178,8 @@ func TestLargestRow(t *testing.T) {
 func TestSectionRoundTrip(t *testing.T) {
 	s := section{
 		view: ViewID{2, 3, 99}, generation: 2, flags: flagMember | flagWedged | flagCut | flagValue | flagLeads, sent: 7,
-		promise: fabric.Stamp{Time: 1, Logical: 2}, promised: ballot{5, 6}, accepted: ballot{5, 5}, barrier: fabric.Stamp{Time: 3, Logical: 4},
-		highest: fabric.Stamp{Time: 5, Logical: 6}, hears: 5, suspects: 2, excluded: 4, received: []uint64{1, 2, 300}, cut: []uint64{1, 2, 301}, value: []byte("value"),
+		promise: fabric.Timestamp{Time: 1, Logical: 2}, promised: ballot{5, 6}, accepted: ballot{5, 5}, barrier: fabric.Timestamp{Time: 3, Logical: 4},
+		highest: fabric.Timestamp{Time: 5, Logical: 6}, hears: 5, suspects: 2, excluded: 4, received: []uint64{1, 2, 300}, cut: []uint64{1, 2, 301}, value: []byte("value"),
 	}
 	b := s.append(nil)
 	raw, ok := fabric.FindSection(b, fabric.SectionBarrier)
@@ -216,7 +216,7 @@ func TestSectionRoundTrip(t *testing.T) {
 
 // TestFollows: rows that no honest instance can publish after another one.
 func TestFollows(t *testing.T) {
-	old := section{view: ViewID{2, 3, 9}, generation: 1, flags: flagMember | flagWedged, sent: 3, promise: fabric.Stamp{Time: 5}, barrier: fabric.Stamp{Time: 4},
+	old := section{view: ViewID{2, 3, 9}, generation: 1, flags: flagMember | flagWedged, sent: 3, promise: fabric.Timestamp{Time: 5}, barrier: fabric.Timestamp{Time: 4},
 		promised: ballot{2, 2}, accepted: ballot{2, 1}, received: []uint64{3, 3}}
 	if err := old.checkAfter(&old); err != nil {
 		t.Fatal(err)
@@ -309,7 +309,7 @@ func FuzzSection(f *testing.F) {
 		c := w.nodes[0].core.clone()
 		_ = c.Row(2, 1<<40, &raw)
 		_, _ = c.AnyBlocks(), c.Blocks(3)
-		_, _ = c.Frame(c.view.Members[2], c.viewID, 1, fabric.Stamp{Time: math.MaxInt64})
+		_, _ = c.Frame(c.view.Members[2], c.viewID, 1, fabric.Timestamp{Time: math.MaxInt64})
 		c.Take()
 	})
 }

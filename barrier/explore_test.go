@@ -232,7 +232,7 @@ func (e *enc) flag(vs ...bool) {
 	}
 }
 
-func (e *enc) stamp(s fabric.Stamp) { e.num(uint64(s.Time), uint64(s.Logical)) }
+func (e *enc) stamp(s fabric.Timestamp) { e.num(uint64(s.Time), uint64(s.Logical)) }
 
 func (e *enc) letters(ls []testFrame) {
 	e.num(uint64(len(ls)))

@@ -89,11 +89,11 @@ func (c *Core) leaseUntil(ahead int64) int64 {
 // highestStamp is this member's part in the next view's floor: its stamps and promises. If an
 // earlier instance was a member of the view, it includes what that one's process may have promised,
 // of which only the lease is left.
-func (c *Core) highestStamp() fabric.Stamp {
+func (c *Core) highestStamp() fabric.Timestamp {
 	if _, was := c.view.rankOf(c.self.Member); c.rank >= 0 || !was || c.priorLease == 0 {
 		return c.clock
 	}
-	return maxStamp(c.clock, fabric.Stamp{Time: c.priorLease + 1})
+	return maxStamp(c.clock, fabric.Timestamp{Time: c.priorLease + 1})
 }
 
 // nextFloor is the floor of the next view. It must not be below any barrier that anybody can have
@@ -103,7 +103,7 @@ func (c *Core) highestStamp() fabric.Stamp {
 //
 // If all members have restarted there is none, and the leases count: a majority of the voters has
 // promised the ballot, and a majority were members, so somebody was both and still has its lease.
-func (c *Core) nextFloor() fabric.Stamp {
+func (c *Core) nextFloor() fabric.Timestamp {
 	alive := c.rank >= 0
 	members, others := maxStamp(c.view.Floor, c.clock), c.highestStamp()
 	for _, p := range c.peers {

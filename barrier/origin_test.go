@@ -179,7 +179,7 @@ func TestFirstViewBugs(t *testing.T) {
 		{"takes no care of barriers from other views", errB1, func(c *Core) {
 			for _, p := range c.peers {
 				if p.row != nil && !p.row.is(flagMember) {
-					p.row.barrier = fabric.Stamp{}
+					p.row.barrier = fabric.Timestamp{}
 				}
 			}
 		}},

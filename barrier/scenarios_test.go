@@ -361,7 +361,7 @@ func TestLearnsWhatItLacks(t *testing.T) {
 		w := begin(t, 3)
 		c := w.nodes[memberA].core
 		was := c.self
-		v := &View{Origin: 1, Number: 2, PreviousHash: c.viewID.Hash, Config: c.view.Config, Members: slices.Clone(c.view.Members), Since: c.view.Since, Cuts: cuts, Floor: fabric.Stamp{Time: 1}}
+		v := &View{Origin: 1, Number: 2, PreviousHash: c.viewID.Hash, Config: c.view.Config, Members: slices.Clone(c.view.Members), Since: c.view.Since, Cuts: cuts, Floor: fabric.Timestamp{Time: 1}}
 		for name, change := range map[string]func(*View){
 			"cuts of another view": func(v *View) { v.Cuts = []uint64{0} },
 			"another former view":  func(v *View) { v.PreviousHash++ },

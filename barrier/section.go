@@ -83,11 +83,11 @@ type section struct {
 	generation uint32
 	flags      uint32
 	sent       uint64
-	promise    fabric.Stamp
+	promise    fabric.Timestamp
 	promised   ballot
 	accepted   ballot
-	barrier    fabric.Stamp
-	highest    fabric.Stamp
+	barrier    fabric.Timestamp
+	highest    fabric.Timestamp
 	beat       uint32
 	hears      set
 	suspects   set
@@ -139,8 +139,8 @@ func (s *section) parse(raw *fabric.Section) error {
 	if raw.Version < sectionVersion || len(b) < sectionFixedLen {
 		return fmt.Errorf("barrier: section of version %d with %d bytes", raw.Version, len(b))
 	}
-	stamp := func(time, logical int) fabric.Stamp {
-		return fabric.Stamp{Time: int64(le.Uint64(b[time:])), Logical: le.Uint32(b[logical:])}
+	stamp := func(time, logical int) fabric.Timestamp {
+		return fabric.Timestamp{Time: int64(le.Uint64(b[time:])), Logical: le.Uint32(b[logical:])}
 	}
 	*s = section{
 		raw: s.raw, received: s.received, cut: s.cut,
@@ -172,10 +172,10 @@ func (s *section) parse(raw *fabric.Section) error {
 
 // LatestStamp returns the latest time that a section contains, so that callers can refuse rows that
 // are ahead of their clocks.
-func LatestStamp(raw *fabric.Section) (fabric.Stamp, error) {
+func LatestStamp(raw *fabric.Section) (fabric.Timestamp, error) {
 	b, le := raw.Value, binary.LittleEndian
 	if len(b) < sectionFixedLen {
-		return fabric.Stamp{}, fmt.Errorf("barrier: section of version %d with %d bytes", raw.Version, len(b))
+		return fabric.Timestamp{}, fmt.Errorf("barrier: section of version %d with %d bytes", raw.Version, len(b))
 	}
 	high := max(int64(le.Uint64(b[32:])), int64(le.Uint64(b[72:])), int64(le.Uint64(b[80:])))
 	if flags := le.Uint32(b[20:]); flags&flagValue != 0 { // the floor of the accepted value
@@ -187,7 +187,7 @@ func LatestStamp(raw *fabric.Section) (fabric.Stamp, error) {
 		r.uvarint()
 		high = max(high, r.stamp().Time)
 	}
-	return fabric.Stamp{Time: high}, nil
+	return fabric.Timestamp{Time: high}, nil
 }
 
 // SectionView is the view that the section's owner is in; false if the section is too short.

@@ -22,9 +22,9 @@ const (
 	Dropped
 )
 
-// Stamp numbers and stamps an agreed frame of this member. now is the fabric's clock. The frame
+// Timestamp numbers and stamps an agreed frame of this member. now is the fabric's clock. The frame
 // counts as sent, so the caller has to send it.
-func (c *Core) Stamp(now int64) (seq uint64, s fabric.Stamp, err error) {
+func (c *Core) Timestamp(now int64) (seq uint64, s fabric.Timestamp, err error) {
 	if c.rank < 0 {
 		return 0, s, ErrNoMember
 	}
@@ -42,19 +42,19 @@ func (c *Core) Stamp(now int64) (seq uint64, s fabric.Stamp, err error) {
 }
 
 // tick returns the hybrid logical clock's next reading.
-func tick(last fabric.Stamp, now int64) fabric.Stamp {
+func tick(last fabric.Timestamp, now int64) fabric.Timestamp {
 	switch {
 	case now > last.Time:
-		return fabric.Stamp{Time: now}
+		return fabric.Timestamp{Time: now}
 	case last.Logical == math.MaxUint32:
-		return fabric.Stamp{Time: last.Time + 1}
+		return fabric.Timestamp{Time: last.Time + 1}
 	}
-	return fabric.Stamp{Time: last.Time, Logical: last.Logical + 1}
+	return fabric.Timestamp{Time: last.Time, Logical: last.Logical + 1}
 }
 
 // Frame takes the agreed frame with number seq that an instance sent in a view. Offer the frames of
 // one instance in their order.
-func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Stamp) (Verdict, error) {
+func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp) (Verdict, error) {
 	switch {
 	case view.Replaces(c.viewID):
 		return Parked, nil
@@ -97,7 +97,7 @@ func (c *Core) mayTake(i int, seq uint64) bool {
 // StampUnordered returns stamps for n frames outside of the agreed order: the first one; the others
 // follow by NextStamp. So everything that a member sends has a place among its agreed frames. now
 // is the fabric's clock.
-func (c *Core) StampUnordered(now int64, n int) fabric.Stamp {
+func (c *Core) StampUnordered(now int64, n int) fabric.Timestamp {
 	first := tick(c.clock, c.readClock(now))
 	c.clock = first
 	for ; n > 1; n-- {
@@ -107,11 +107,11 @@ func (c *Core) StampUnordered(now int64, n int) fabric.Stamp {
 }
 
 // NextStamp returns the stamp after s, of those that StampUnordered gave.
-func NextStamp(s fabric.Stamp) fabric.Stamp { return tick(s, s.Time) }
+func NextStamp(s fabric.Timestamp) fabric.Timestamp { return tick(s, s.Time) }
 
 // ObserveStamp takes the stamp of a received frame outside of the agreed order. Everything stamped
 // from now on is later.
-func (c *Core) ObserveStamp(s fabric.Stamp) {
+func (c *Core) ObserveStamp(s fabric.Timestamp) {
 	if c.clock = maxStamp(c.clock, s); c.rank >= 0 && c.clock.Time > c.lease {
 		c.save()
 	}
@@ -123,7 +123,7 @@ func (c *Core) raisePromise() {
 	if c.rank >= 0 && !c.wedged {
 		p := c.clock
 		if p.Time > c.lease {
-			p = fabric.Stamp{Time: c.lease, Logical: math.MaxUint32}
+			p = fabric.Timestamp{Time: c.lease, Logical: math.MaxUint32}
 		}
 		c.promise = maxStamp(c.promise, p)
 		c.streams[c.rank].barrier = c.promise
@@ -140,7 +140,7 @@ const MaxPromiseAhead = Lease / 4
 func (c *Core) Promise(now int64, ahead time.Duration) {
 	until := min(c.readClock(now)+int64(min(ahead, MaxPromiseAhead)), c.lease)
 	if c.rank >= 0 && !c.wedged && until > c.clock.Time {
-		c.clock = fabric.Stamp{Time: until}
+		c.clock = fabric.Timestamp{Time: until}
 		c.raisePromise()
 		c.step()
 	}
@@ -157,7 +157,7 @@ func (c *Core) SentLast() bool {
 }
 
 // Awaits is the member whose promise is furthest from a stamp, 0 if the barrier has passed that.
-func (c *Core) Awaits(s fabric.Stamp) (id fabric.MemberID) {
+func (c *Core) Awaits(s fabric.Timestamp) (id fabric.MemberID) {
 	for i := range c.streams {
 		if b := c.streams[i].barrier; b.Before(s) {
 			id, s = c.view.Members[i].Member, b
@@ -181,13 +181,13 @@ func (c *Core) AtMajority(seq uint64) bool {
 
 // Barrier is the stamp up to which all agreed frames of the view are here. They may be delivered in
 // the order of their stamps; ties go by member id. It never falls while the instance lasts.
-func (c *Core) Barrier() fabric.Stamp { return c.barrier }
+func (c *Core) Barrier() fabric.Timestamp { return c.barrier }
 
 // Safe is the barrier that all members of the view have passed, as far as their rows show: all
 // members have all frames stamped at or before it.
-func (c *Core) Safe() fabric.Stamp {
+func (c *Core) Safe() fabric.Timestamp {
 	if c.rank < 0 {
-		return fabric.Stamp{}
+		return fabric.Timestamp{}
 	}
 	safe := c.barrier
 	for i := range c.view.Members {
@@ -241,7 +241,7 @@ func (c *Core) raiseBarrier() {
 	if c.rank < 0 || len(c.streams) == 0 {
 		return
 	}
-	least := fabric.Stamp{Time: math.MaxInt64}
+	least := fabric.Timestamp{Time: math.MaxInt64}
 	for i := range c.view.Members {
 		m := &c.streams[i]
 		if r := c.memberRow(i); r != nil && !c.isFrozen(i) && m.received >= r.sent {

@@ -138,7 +138,7 @@ type View struct {
 	Cuts []uint64
 	// Floor is a lower bound: all stamps of this view are above it, and no stamp of the view before
 	// is.
-	Floor fabric.Stamp
+	Floor fabric.Timestamp
 }
 
 // ID names the view.
@@ -158,7 +158,7 @@ func (v *View) contains(m Instance) bool {
 	return ok && v.Members[k] == m
 }
 
-func maxStamp(a, b fabric.Stamp) fabric.Stamp {
+func maxStamp(a, b fabric.Timestamp) fabric.Timestamp {
 	if a.Before(b) {
 		return b
 	}

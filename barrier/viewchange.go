@@ -316,7 +316,7 @@ func (c *Core) nextView(cut []uint64) *View {
 
 // barrierOf is the barrier that a joining member has passed. It has none in this view, but may come
 // from views of another origin.
-func (c *Core) barrierOf(id fabric.MemberID) fabric.Stamp {
+func (c *Core) barrierOf(id fabric.MemberID) fabric.Timestamp {
 	if id == c.self.Member {
 		return c.barrier
 	}

@@ -26,7 +26,7 @@ type testFrame struct {
 	from  Instance
 	view  ViewID
 	seq   uint64
-	stamp fabric.Stamp
+	stamp fabric.Timestamp
 }
 
 // less is the order of delivery within a view.
@@ -52,7 +52,7 @@ type node struct {
 	pending []byte // is being written
 	held    []testFrame
 	late    []testFrame // of a view that is not known yet, or not to be taken now
-	since   fabric.Stamp
+	since   fabric.Timestamp
 	time    int64       // of the fabric, as this member's clock has it
 	told    []testFrame // delivered since it installed its view
 	kept    []testFrame // all frames of the view that it took or sent
@@ -100,7 +100,7 @@ type checker struct {
 // floored is a view's floor, and the greatest barrier that any member has passed in it.
 type floored struct {
 	view          ViewID
-	floor, passed fabric.Stamp
+	floor, passed fabric.Timestamp
 }
 
 // end is everything that a view delivered, at members that went on to the next.
@@ -250,7 +250,7 @@ func (w *world) installed(n *node, in Installed) {
 
 // passes checks B1 for all members at once: nobody passes a barrier in a view that is above the
 // floor of a later one of the same origin. floor is zero if the view is installed already.
-func (w *world) passes(id ViewID, floor, barrier fabric.Stamp) {
+func (w *world) passes(id ViewID, floor, barrier fabric.Timestamp) {
 	k := slices.IndexFunc(w.check.floors, func(f floored) bool { return !id.Replaces(f.view) })
 	if k < 0 {
 		k = len(w.check.floors)
@@ -304,7 +304,7 @@ func (w *world) take(n *node, l testFrame) {
 	w.check.take(n.core.Self(), l)
 }
 
-func (w *world) deliver(n *node, upTo fabric.Stamp) {
+func (w *world) deliver(n *node, upTo fabric.Timestamp) {
 	if upTo.Before(n.since) {
 		w.fail(errB1, "%v: from %v to %v", n.core.Self(), n.since, upTo)
 	}
@@ -407,7 +407,7 @@ func (w *world) stamp(i int) bool {
 	}
 	n := w.own(i)
 	v, _ := n.core.View()
-	seq, s, err := n.core.Stamp(n.time)
+	seq, s, err := n.core.Timestamp(n.time)
 	if err != nil {
 		return false
 	}

@@ -12,7 +12,7 @@ func hot(has fabric.Sections) fabric.Frame {
 		Header: fabric.Header{Kind: fabric.KindData, Class: fabric.ClassFIFO, Lane: fabric.LaneAppend, Has: has, Link: 1, Stream: 1},
 		Patch:  make([]byte, 72), Body: make([]byte, 288),
 	}
-	f.Stamp = fabric.Stamp{Time: 1}
+	f.Timestamp = fabric.Timestamp{Time: 1}
 	return f
 }
 

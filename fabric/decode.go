@@ -82,7 +82,7 @@ func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 	reserved := uint32(0)
 	b := header[preludeLen:]
 	if f.Has&HasStamp != 0 {
-		f.Stamp = Stamp{int64(le.Uint64(b)), le.Uint32(b[8:])}
+		f.Timestamp = Timestamp{int64(le.Uint64(b)), le.Uint32(b[8:])}
 		reserved |= le.Uint32(b[12:])
 		b = b[16:]
 	}

@@ -103,8 +103,8 @@ func AppendUnsummed(dst []byte, h *Header, patch, body []byte) []byte {
 	le.PutUint64(p[16:], h.Link)
 	le.PutUint64(p[24:], h.Stream)
 	if has&HasStamp != 0 {
-		dst = le.AppendUint64(dst, uint64(h.Stamp.Time))
-		dst = le.AppendUint64(dst, uint64(h.Stamp.Logical))
+		dst = le.AppendUint64(dst, uint64(h.Timestamp.Time))
+		dst = le.AppendUint64(dst, uint64(h.Timestamp.Logical))
 	}
 	if has&HasFragment != 0 {
 		dst = le.AppendUint32(dst, h.Fragment.Index)

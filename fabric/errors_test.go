@@ -22,7 +22,7 @@ func TestCheckOutgoingAccepts(t *testing.T) {
 		"trailer":                  {To: to(1<<64 - 1), Kind: fabric.KindTrailer},
 		"void":                     {To: to(1), Kind: fabric.KindVoid, Body: fabric.VoidBody()},
 		"empty patches":            {To: to(1, 2), Patch: [][]byte{{}, nil}},
-		"stamp, ticket and stream": {To: to(1), Stamp: fabric.Stamp{Time: -1}, Ticket: 1, Stream: 1},
+		"stamp, ticket and stream": {To: to(1), Timestamp: fabric.Timestamp{Time: -1}, Ticket: 1, Stream: 1},
 	} {
 		if err := fabric.CheckOutgoing(&o, &caps); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -150,7 +150,7 @@ func TestNames(t *testing.T) {
 			t.Errorf("%q, expected %q", got, want)
 		}
 	}
-	if !(fabric.Stamp{}).IsZero() || (fabric.Stamp{Time: -1}).IsZero() || (fabric.Stamp{Logical: 1}).IsZero() {
+	if !(fabric.Timestamp{}).IsZero() || (fabric.Timestamp{Time: -1}).IsZero() || (fabric.Timestamp{Logical: 1}).IsZero() {
 		t.Error("which stamp is zero?")
 	}
 }

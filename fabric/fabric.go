@@ -128,8 +128,8 @@ type Outgoing struct {
 	// Stream is the sequence within (origin, class): the same at all
 	// destinations. The sender counts; ports carry it unread.
 	Stream uint64
-	// Stamp is carried if it is not zero.
-	Stamp Stamp
+	// Timestamp is carried if it is not zero.
+	Timestamp Timestamp
 	// Ticket is the caller's name for this frame. With 0, losses are still
 	// resolved, acks are not reported.
 	Ticket uint64

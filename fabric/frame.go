@@ -89,18 +89,18 @@ const (
 	knownSections = HasStamp | HasFragment | HasPatch | HasCRC
 )
 
-// Stamp is a hybrid logical clock reading; with the origin's id and the stream
+// Timestamp is a hybrid logical clock reading; with the origin's id and the stream
 // sequence it orders all frames of a cluster.
-type Stamp struct {
+type Timestamp struct {
 	Time    int64 // ns of the fabric's clock
 	Logical uint32
 }
 
 // IsZero reports whether the frame is not stamped.
-func (s Stamp) IsZero() bool { return s == Stamp{} }
+func (s Timestamp) IsZero() bool { return s == Timestamp{} }
 
 // Before reports whether s is earlier than o; ids and sequences break ties.
-func (s Stamp) Before(o Stamp) bool {
+func (s Timestamp) Before(o Timestamp) bool {
 	return s.Time < o.Time || s.Time == o.Time && s.Logical < o.Logical
 }
 
@@ -121,8 +121,8 @@ type Header struct {
 	Link    uint64
 	Stream  uint64
 
-	Stamp    Stamp
-	Fragment Fragment
+	Timestamp Timestamp
+	Fragment  Fragment
 }
 
 // Errors of the decoder. ErrShort means that more bytes may make it whole.

@@ -31,7 +31,7 @@ func sample(has fabric.Sections) fabric.Frame {
 			fill()
 		}
 	}
-	set(fabric.HasStamp, func() { f.Stamp = fabric.Stamp{Time: -2, Logical: 0x41424344} })
+	set(fabric.HasStamp, func() { f.Timestamp = fabric.Timestamp{Time: -2, Logical: 0x41424344} })
 	set(fabric.HasFragment, func() { f.Fragment = fabric.Fragment{Index: 1, Count: 3, Total: 0x6162} })
 	set(fabric.HasPatch, func() { f.Patch = []byte("a patch") })
 	return f
@@ -58,7 +58,7 @@ func frames() *rapid.Generator[fabric.Frame] {
 		f.BodyLen = uint32(len(f.Body))
 		h := &f.Header
 		if h.Has&fabric.HasStamp != 0 {
-			h.Stamp = fabric.Stamp{Time: rapid.Int64().Draw(t, "time"), Logical: u32.Draw(t, "logical")}
+			h.Timestamp = fabric.Timestamp{Time: rapid.Int64().Draw(t, "time"), Logical: u32.Draw(t, "logical")}
 		}
 		if h.Has&fabric.HasFragment != 0 {
 			h.Fragment = fabric.Fragment{Index: u32.Draw(t, "index"), Count: u32.Draw(t, "count"), Total: u64.Draw(t, "total")}

@@ -169,7 +169,7 @@ func TestQuietMemberDies(t *testing.T) {
 func TestPassed(t *testing.T) {
 	var q eventQueue
 	q.init(10)
-	at := func(time int64) fabric.Stamp { return fabric.Stamp{Time: time} }
+	at := func(time int64) fabric.Timestamp { return fabric.Timestamp{Time: time} }
 	join := func(floor int64) Event {
 		return Event{View: &barrier.Installed{Member: true, View: &barrier.View{Floor: at(floor)}}}
 	}
@@ -190,7 +190,7 @@ func TestPassed(t *testing.T) {
 		}
 	}
 	want("without a view", 1, waits)
-	q.add([]Event{join(10), {Class: fabric.ClassFIFO}, {Class: fabric.ClassAgreed, Stamp: at(20)}})
+	q.add([]Event{join(10), {Class: fabric.ClassFIFO}, {Class: fabric.ClassAgreed, Timestamp: at(20)}})
 	q.pass(at(30))
 	want("before it joined", 10, ErrMissed)
 	want("the view is not received", 15, waits)
@@ -241,7 +241,7 @@ func TestGroupPassed(t *testing.T) {
 			if waited := gs[0].State().Waited; e.WaitedFor != 2 || waited[1] != 0 {
 				t.Errorf("it waited for %v; the state says %v", e.WaitedFor, waited)
 			}
-			if again, _ := gs[1].events.hasPassed(e.Stamp); again == nil {
+			if again, _ := gs[1].events.hasPassed(e.Timestamp); again == nil {
 				t.Error("it has passed at a member that has not received it")
 			}
 			go func() {
@@ -249,7 +249,7 @@ func TestGroupPassed(t *testing.T) {
 				}
 			}()
 			soon := time.Now().Add(50 * time.Millisecond)
-			if err := errors.Join(gs[1].Passed(ctx, e.Stamp), gs[1].Passed(ctx, fabric.Stamp{Time: soon.UnixNano()})); err != nil || time.Until(soon) > time.Millisecond {
+			if err := errors.Join(gs[1].Passed(ctx, e.Timestamp), gs[1].Passed(ctx, fabric.Timestamp{Time: soon.UnixNano()})); err != nil || time.Until(soon) > time.Millisecond {
 				t.Errorf("%v before the instant: %v", time.Until(soon), err)
 			}
 			if gs[0].Close(); gs[0].State().Waited[2] != 1 {

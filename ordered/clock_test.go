@@ -107,8 +107,8 @@ func TestToldFloor(t *testing.T) {
 		m := c.members[0]
 		v, now := *m.core.view, m.now()
 		v.Number, v.PreviousHash, v.Cuts = v.Number+1, m.core.viewID.Hash, make([]uint64, len(v.Members))
-		v.Floor = fabric.Stamp{Time: now.Clock.Nanos + int64(far)}
-		f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasStamp, Stamp: fabric.Stamp{Time: now.Clock.Nanos + int64(stamped)}},
+		v.Floor = fabric.Timestamp{Time: now.Clock.Nanos + int64(far)}
+		f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasStamp, Timestamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(stamped)}},
 			Body: barrier.AppendView([]byte{flagView}, &v)}
 		if err := m.station.endpoint.Frame(now, 3, &f, true); !errors.Is(err, ErrAhead) && !errors.Is(err, ErrWire) {
 			t.Errorf("a view that is stamped %s: %v", name, err)

@@ -83,10 +83,10 @@ type Fault struct {
 type Event struct {
 	// Fields of a delivery. Seq is the number that Core.Send returned to the sender, and that
 	// Ticket.ID has.
-	From  barrier.Instance
-	Class fabric.Class
-	Seq   uint64
-	Stamp fabric.Stamp
+	From      barrier.Instance
+	Class     fabric.Class
+	Seq       uint64
+	Timestamp fabric.Timestamp
 	// Body must not be modified.
 	Body []byte
 	// Safe: all members of the view are known to have the frame. It is false for a safe frame that
@@ -104,11 +104,11 @@ type Event struct {
 
 // Send is a frame for some members. Do not modify what it contains.
 type Send struct {
-	To     []fabric.MemberID
-	Class  fabric.Class
-	Stream uint64
-	Stamp  fabric.Stamp
-	Body   []byte
+	To        []fabric.MemberID
+	Class     fabric.Class
+	Stream    uint64
+	Timestamp fabric.Timestamp
+	Body      []byte
 }
 
 // Core is one member's state machine. It is not safe for concurrent use.
@@ -122,7 +122,7 @@ type Core struct {
 	streams      []stream          // by rank
 	parked       []parkedQueue     // frames of the next view, or that cannot be taken now
 	full         bool              // see SetFull
-	safeShown    fabric.Stamp      // up to here others have been told that all safe frames are here
+	safeShown    fabric.Timestamp  // up to here others have been told that all safe frames are here
 	output       Output
 	// repairedUpTo is the last frame of the i-th member that was sent to the j-th one for a cut, at
 	// index i × members + j.
@@ -191,7 +191,7 @@ func (c *Core) Send(now int64, class fabric.Class, body []byte) (seq uint64, err
 			return 0, fmt.Errorf("%w: %d frames, %d bytes are not known to be at all %d members", ErrWindow, len(own.messages), own.bytes, len(c.view.Members))
 		}
 	}
-	seq, stamp, err := c.barrier.Stamp(now)
+	seq, stamp, err := c.barrier.Timestamp(now)
 	if err != nil {
 		return 0, err
 	}
@@ -206,12 +206,12 @@ func (c *Core) Send(now int64, class fabric.Class, body []byte) (seq uint64, err
 }
 
 func (c *Core) send(to []fabric.MemberID, m *message) {
-	c.output.Sends = append(c.output.Sends, Send{To: to, Class: m.class, Stream: m.seq, Stamp: m.stamp, Body: appendMessage(nil, m, c.barrier.Self().Member)})
+	c.output.Sends = append(c.output.Sends, Send{To: to, Class: m.class, Stream: m.seq, Timestamp: m.stamp, Body: appendMessage(nil, m, c.barrier.Self().Member)})
 }
 
 // SendView sends the view to a member that is behind; see barrier.Core.Behind.
 func (c *Core) SendView(to fabric.MemberID) {
-	c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: fabric.ClassAgreed, Stamp: c.view.Floor, Body: barrier.AppendView([]byte{flagView}, c.view)})
+	c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: fabric.ClassAgreed, Timestamp: c.view.Floor, Body: barrier.AppendView([]byte{flagView}, c.view)})
 }
 
 // Frame takes an agreed or safe frame from a peer. It keeps the frame's body. The origin of a
@@ -243,11 +243,11 @@ func (c *Core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
 	if _, err := parseMessage(from, f); err != nil {
 		return err
 	}
-	if f.Stamp.IsZero() { // a port would send it without a stamp
+	if f.Timestamp.IsZero() { // a port would send it without a stamp
 		return fmt.Errorf("%w: %v asks to forward a frame with a zero stamp", ErrWire, from)
 	}
 	if to != from && slices.Contains(c.barrier.Peers(), to) { // the sender may know a newer configuration
-		c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: f.Class, Stream: f.Stream, Stamp: f.Stamp, Body: f.Body})
+		c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: f.Class, Stream: f.Stream, Timestamp: f.Timestamp, Body: f.Body})
 	}
 	return nil
 }
@@ -318,7 +318,7 @@ func (c *Core) Needs(to fabric.MemberID, s *Send) bool {
 	if len(s.Body) > 0 && s.Body[0] == flagView {
 		return false // the view is sent again while the member's row is behind
 	}
-	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Stamp: s.Stamp, Has: fabric.HasStamp}, Body: s.Body}
+	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasStamp}, Body: s.Body}
 	m, err := parseMessage(c.barrier.Self().Member, &f)
 	i, member := c.memberRank(to)
 	origin, known := c.memberRank(m.from.Member)
@@ -370,7 +370,7 @@ func (c *Core) RepairVia(via, to fabric.MemberID) {
 		for k := range c.streams[r.Origin].messages {
 			if m := &c.streams[r.Origin].messages[k]; r.To == to && m.seq >= r.First && m.seq <= r.Last {
 				body := binary.LittleEndian.AppendUint64([]byte{flagForwardTo}, uint64(to))
-				c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{via}, Class: m.class, Stream: m.seq, Stamp: m.stamp, Body: appendMessage(body, m, 0)})
+				c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{via}, Class: m.class, Stream: m.seq, Timestamp: m.stamp, Body: appendMessage(body, m, 0)})
 			}
 		}
 	}

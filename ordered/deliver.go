@@ -80,9 +80,9 @@ func (c *Core) deliver() {
 
 // Passed is the stamp up to which all frames of the view are delivered; none up to there follows, in whatever view.
 // It is zero while this instance is no member.
-func (c *Core) Passed() fabric.Stamp {
+func (c *Core) Passed() fabric.Timestamp {
 	if c.rank < 0 {
-		return fabric.Stamp{}
+		return fabric.Timestamp{}
 	}
 	upTo := c.barrier.Barrier()
 	if s := c.nextDeliverable(nil); s != nil {
@@ -94,17 +94,17 @@ func (c *Core) Passed() fabric.Stamp {
 }
 
 // stampBefore is the latest stamp that is before s.
-func stampBefore(s fabric.Stamp) fabric.Stamp {
+func stampBefore(s fabric.Timestamp) fabric.Timestamp {
 	if s.Logical == 0 {
-		return fabric.Stamp{Time: s.Time - 1, Logical: math.MaxUint32}
+		return fabric.Timestamp{Time: s.Time - 1, Logical: math.MaxUint32}
 	}
-	return fabric.Stamp{Time: s.Time, Logical: s.Logical - 1}
+	return fabric.Timestamp{Time: s.Time, Logical: s.Logical - 1}
 }
 
 func (c *Core) deliverNext(s *stream, safe bool) {
 	m := &s.messages[s.delivered]
 	s.delivered++
-	c.output.Events = append(c.output.Events, Event{From: m.from, Class: m.class, Seq: m.seq, Stamp: m.stamp, Body: m.body, Safe: safe, Relayed: m.relayed, WaitedFor: m.waitsFor})
+	c.output.Events = append(c.output.Events, Event{From: m.from, Class: m.class, Seq: m.seq, Timestamp: m.stamp, Body: m.body, Safe: safe, Relayed: m.relayed, WaitedFor: m.waitsFor})
 }
 
 // install ends the view and starts the next one. A member that stays first delivers everything that

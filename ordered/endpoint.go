@@ -153,7 +153,7 @@ func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, dir
 	e.setNow(now)
 	e.detector.Heard(now.Mono, from, direct)
 	e.activeAt = now.Mono
-	err := e.checkAhead("a frame", f.Stamp)
+	err := e.checkAhead("a frame", f.Timestamp)
 	if err == nil {
 		err = e.core.Frame(from, f)
 	}
@@ -263,14 +263,14 @@ func (e *Endpoint) Heard(now Instant, from fabric.MemberID) {
 }
 
 // StampUnordered returns stamps for n frames of other classes; see barrier.Core.StampUnordered.
-func (e *Endpoint) StampUnordered(now Instant, n int) fabric.Stamp {
+func (e *Endpoint) StampUnordered(now Instant, n int) fabric.Timestamp {
 	e.setNow(now)
 	return e.core.Barrier().StampUnordered(now.Clock.Nanos, n)
 }
 
 // ObserveStamp takes the stamp of a peer's frame of another class. It returns an error, and changes
 // nothing, if the stamp is too far ahead.
-func (e *Endpoint) ObserveStamp(now Instant, s fabric.Stamp) error {
+func (e *Endpoint) ObserveStamp(now Instant, s fabric.Timestamp) error {
 	e.setNow(now)
 	err := e.checkAhead("a frame", s)
 	if err == nil {

@@ -31,8 +31,8 @@ func TestAheadOfTheClock(t *testing.T) {
 		now := m.now()
 		now.Clock.Logical, now.Clock.Error = logical, 0
 		most := e.cfg.MaxAhead
-		l := message{from: e.core.view.Members[1], view: e.core.viewID, seq: 1, class: fabric.ClassAgreed, stamp: fabric.Stamp{Time: now.Clock.Nanos + int64(most) + 1}}
-		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Stamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 2)}
+		l := message{from: e.core.view.Members[1], view: e.core.viewID, seq: 1, class: fabric.ClassAgreed, stamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(most) + 1}}
+		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 2)}
 		if err := e.Frame(now, 2, &f, true); !errors.Is(err, ErrAhead) {
 			t.Errorf("logical %v: %v", logical, err)
 		}
@@ -44,7 +44,7 @@ func TestAheadOfTheClock(t *testing.T) {
 			t.Errorf("logical %v: the barrier is %v ahead", logical, time.Duration(b.Time-now.Clock.Nanos))
 		}
 		l.stamp.Time--
-		f.Stamp, f.Body = l.stamp, appendMessage(nil, &l, 2)
+		f.Timestamp, f.Body = l.stamp, appendMessage(nil, &l, 2)
 		if err := e.Frame(now, 2, &f, true); err != nil {
 			t.Errorf("logical %v: just not ahead: %v", logical, err)
 		}

@@ -19,7 +19,7 @@ type eventQueue struct {
 	room    chan struct{} // signals that the list is below limit; holds one
 
 	// Messages stamped after joined, and up to passed, have been added.
-	joined, passed fabric.Stamp
+	joined, passed fabric.Timestamp
 	moved          chan struct{} // closed when that or the list changes; nil: nobody waits
 }
 
@@ -87,7 +87,7 @@ func (q *eventQueue) take(ctx context.Context) (e Event, low bool, err error) {
 }
 
 // pass says that all messages up to a stamp have been added.
-func (q *eventQueue) pass(upTo fabric.Stamp) {
+func (q *eventQueue) pass(upTo fabric.Timestamp) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.passed.Before(upTo) {
@@ -105,7 +105,7 @@ func (q *eventQueue) move() {
 }
 
 // waitPassed is Group.Passed.
-func (q *eventQueue) waitPassed(ctx context.Context, t fabric.Stamp) error {
+func (q *eventQueue) waitPassed(ctx context.Context, t fabric.Timestamp) error {
 	for {
 		moved, err := q.hasPassed(t)
 		if moved == nil {
@@ -120,7 +120,7 @@ func (q *eventQueue) waitPassed(ctx context.Context, t fabric.Stamp) error {
 }
 
 // hasPassed returns the answer of waitPassed, or a channel that says when to ask again.
-func (q *eventQueue) hasPassed(t fabric.Stamp) (again <-chan struct{}, err error) {
+func (q *eventQueue) hasPassed(t fabric.Timestamp) (again <-chan struct{}, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
@@ -137,13 +137,13 @@ func (q *eventQueue) hasPassed(t fabric.Stamp) (again <-chan struct{}, err error
 }
 
 // holds reports whether the list has a message up to t, or a view that begins before it. mu is held.
-func (q *eventQueue) holds(t fabric.Stamp) bool {
+func (q *eventQueue) holds(t fabric.Timestamp) bool {
 	for i := range q.list {
 		switch e := &q.list[i]; {
 		case e.View != nil && e.View.View.Floor.Before(t):
 			return true
 		case e.Class >= fabric.ClassAgreed:
-			return !t.Before(e.Stamp)
+			return !t.Before(e.Timestamp)
 		}
 	}
 	return false

@@ -32,8 +32,8 @@ func TestForwardedGarbageBlamesNoHonestMember(t *testing.T) {
 			if tc.truncate {
 				body = body[:len(body)-4]
 			}
-			stamp := fabric.Stamp{Time: tc.stamp(now.Clock.Nanos, int64(forwarder.cfg.MaxAhead))}
-			f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Stream: 1, Stamp: stamp, Has: fabric.HasStamp}, Body: body}
+			stamp := fabric.Timestamp{Time: tc.stamp(now.Clock.Nanos, int64(forwarder.cfg.MaxAhead))}
+			f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Stream: 1, Timestamp: stamp, Has: fabric.HasStamp}, Body: body}
 
 			_ = forwarder.Frame(now, 1, &f, true)
 			a := forwarder.Take(now)

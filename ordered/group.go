@@ -265,7 +265,7 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 // view has, and up to an IdleBeat later. It may pass early, as stamps may be ahead of all clocks: Event.Stamp is not when a message was sent.
 //
 // It waits while this member is in no view. Errors: ErrMissed, ErrClosed, and the context's.
-func (g *Group) Passed(ctx context.Context, t fabric.Stamp) error {
+func (g *Group) Passed(ctx context.Context, t fabric.Timestamp) error {
 	return g.events.waitPassed(ctx, t)
 }
 

@@ -654,7 +654,7 @@ func TestGroupLogger(t *testing.T) {
 		members(t, g, 2)
 	}
 	logs.group.Store(gs[0])
-	wrong := fabric.Outgoing{To: []fabric.MemberID{1}, Body: []byte{99}, Class: fabric.ClassAgreed, Stamp: fabric.Stamp{Time: 1}, Ticket: 1 << 40}
+	wrong := fabric.Outgoing{To: []fabric.MemberID{1}, Body: []byte{99}, Class: fabric.ClassAgreed, Timestamp: fabric.Timestamp{Time: 1}, Ticket: 1 << 40}
 	if err := p.ports[2].Send([]fabric.Outgoing{wrong}); err != nil {
 		t.Fatal(err)
 	}

@@ -41,7 +41,7 @@ func (s *portDriver) transmit(now Instant, a *Actions) {
 		s.ticket++
 		s.pending[s.ticket] = &pendingSend{*m, len(m.To)}
 		s.batch = append(s.batch, fabric.Outgoing{
-			To: m.To, Body: m.Body, Lane: fabric.LaneAppend, Class: m.Class, Stream: m.Stream, Stamp: m.Stamp, Ticket: s.ticket,
+			To: m.To, Body: m.Body, Lane: fabric.LaneAppend, Class: m.Class, Stream: m.Stream, Timestamp: m.Timestamp, Ticket: s.ticket,
 		})
 	}
 	if len(s.batch) > 0 {

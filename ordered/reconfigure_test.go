@@ -24,7 +24,7 @@ type changing struct {
 	applied []int // by member; -1: it never started
 	first   []int // what it started with
 	told    int   // views that were sent
-	bars    map[*member]fabric.Stamp
+	bars    map[*member]fabric.Timestamp
 	cuts    map[[2]int]bool
 	left    int // views that were given up
 }
@@ -41,7 +41,7 @@ func newChanging(t testing.TB, n int, seed uint64, follow bool) *changing {
 	}
 	ecfg := EndpointConfig{Settings: Settings{Window: 16}}
 	ecfg.Settings.ExternalConfig = follow
-	c := &changing{cluster: newClusterOf(t, n, cfg, ecfg), r: r, applied: slices.Repeat([]int{-1}, n), first: make([]int, n), bars: map[*member]fabric.Stamp{}, cuts: map[[2]int]bool{}}
+	c := &changing{cluster: newClusterOf(t, n, cfg, ecfg), r: r, applied: slices.Repeat([]int{-1}, n), first: make([]int, n), bars: map[*member]fabric.Timestamp{}, cuts: map[[2]int]bool{}}
 	c.config = func(id fabric.MemberID) barrier.Config {
 		i := id - 1
 		if back := c.applied[i] - c.first[i]; back > 0 && c.r.IntN(3) == 0 { // it applies again what came after its snapshot

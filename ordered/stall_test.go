@@ -128,8 +128,8 @@ func TestKept(t *testing.T) {
 	c := w.nodes[0].core
 	var err error
 	for seq := uint64(1); seq <= 3*MaxWindow && err == nil; seq++ {
-		l := message{from: c.view.Members[2], view: c.viewID, seq: seq, class: fabric.ClassAgreed, stamp: fabric.Stamp{Time: c.view.Floor.Time + int64(seq)}}
-		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Stamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 3)}
+		l := message{from: c.view.Members[2], view: c.viewID, seq: seq, class: fabric.ClassAgreed, stamp: fabric.Timestamp{Time: c.view.Floor.Time + int64(seq)}}
+		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 3)}
 		err = c.Frame(3, &f)
 		c.Take()
 	}

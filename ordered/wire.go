@@ -39,7 +39,7 @@ type message struct {
 	from  barrier.Instance
 	view  barrier.ViewID
 	seq   uint64
-	stamp fabric.Stamp
+	stamp fabric.Timestamp
 	class fabric.Class
 	body  []byte
 	// relayed: another member forwarded it, and could have made it up. Its own sender may be the last step of that; see Core.RepairVia.
@@ -72,8 +72,8 @@ func parseView(from fabric.MemberID, f *fabric.Frame) (*barrier.View, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: a view from %v: %w", ErrWire, from, err)
 	}
-	if v.Floor != f.Stamp { // the stamp was compared with the clock
-		return nil, fmt.Errorf("%w: a view from %v whose floor is %v, stamped %v", ErrWire, from, v.Floor, f.Stamp)
+	if v.Floor != f.Timestamp { // the stamp was compared with the clock
+		return nil, fmt.Errorf("%w: a view from %v whose floor is %v, stamped %v", ErrWire, from, v.Floor, f.Timestamp)
 	}
 	return v, nil
 }
@@ -123,7 +123,7 @@ func parseMessage(from fabric.MemberID, f *fabric.Frame) (m message, err error) 
 	}
 	forwarded := b[0]&flagForwarded != 0
 	b = b[1:]
-	m = message{seq: f.Stream, stamp: f.Stamp, class: f.Class, from: barrier.Instance{Member: from}}
+	m = message{seq: f.Stream, stamp: f.Timestamp, class: f.Class, from: barrier.Instance{Member: from}}
 	m.view.Origin, m.view.Number, m.view.Hash = uvarint(), uvarint(), u64()
 	if forwarded {
 		m.from.Member = fabric.MemberID(u64())

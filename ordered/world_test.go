@@ -36,8 +36,8 @@ type node struct {
 	pending []byte
 	log     []Event // of this life, from the view on in which it began
 	inView  []Event
-	view    *barrier.View // of inView
-	passed  fabric.Stamp  // the most that Core.Passed has said
+	view    *barrier.View    // of inView
+	passed  fabric.Timestamp // the most that Core.Passed has said
 }
 
 // world is a set of members on a network that keeps the order of frames of a pair. It loses some,
@@ -178,11 +178,11 @@ func (w *world) event(n *node, e Event) {
 	if w.sent[body] != e.From || slices.ContainsFunc(n.inView, func(o Event) bool { return string(o.Body) == body }) {
 		w.fail(errO2, "%q of %v at %v", body, e.From, n.core.barrier.Self())
 	}
-	if !n.passed.Before(e.Stamp) {
-		w.fail(errB2, "%q is stamped %v, and %v has passed %v", body, e.Stamp, n.core.barrier.Self(), n.passed)
+	if !n.passed.Before(e.Timestamp) {
+		w.fail(errB2, "%q is stamped %v, and %v has passed %v", body, e.Timestamp, n.core.barrier.Self(), n.passed)
 	}
 	if k := len(n.inView); k > 0 {
-		a, b := message{stamp: n.inView[k-1].Stamp, from: n.inView[k-1].From}, message{stamp: e.Stamp, from: e.From}
+		a, b := message{stamp: n.inView[k-1].Timestamp, from: n.inView[k-1].From}, message{stamp: e.Timestamp, from: e.From}
 		if !less(&a, &b) {
 			w.fail(errB2, "%q after %q at %v", body, n.inView[k-1].Body, n.core.barrier.Self())
 		}
@@ -263,7 +263,7 @@ func (w *world) pass(from, to int, lose bool) bool {
 		w.act(from)
 		return true
 	}
-	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Stamp: s.Stamp, Has: fabric.HasStamp}, Body: s.Body}
+	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasStamp}, Body: s.Body}
 	if err := w.nodes[to].core.Frame(fabric.MemberID(from+1), &f); err != nil {
 		panic(err)
 	}
@@ -688,7 +688,7 @@ func TestTwiceBehindAGap(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
 	c := w.nodes[1].core
-	l := message{from: c.view.Members[0], view: c.viewID, seq: 1, class: fabric.ClassAgreed, stamp: fabric.Stamp{Time: 1}}
+	l := message{from: c.view.Members[0], view: c.viewID, seq: 1, class: fabric.ClassAgreed, stamp: fabric.Timestamp{Time: 1}}
 	if err := c.park(1, l); err != nil {
 		t.Fatal(err)
 	}
@@ -794,8 +794,8 @@ func TestBehindAfterRestart(t *testing.T) {
 // TestWire: what is written is read back; anything else is refused.
 func TestWire(t *testing.T) {
 	for _, from := range []fabric.MemberID{7, 8} { // its own, forwarded
-		l := message{barrier.Instance{Member: from, Incarnation: 9, Generation: 300}, barrier.ViewID{Origin: 300, Number: 500, Hash: 6}, 4, fabric.Stamp{Time: 3, Logical: 1}, fabric.ClassSafe, []byte("body"), from == 8, 0}
-		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Stamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 7)}
+		l := message{barrier.Instance{Member: from, Incarnation: 9, Generation: 300}, barrier.ViewID{Origin: 300, Number: 500, Hash: 6}, 4, fabric.Timestamp{Time: 3, Logical: 1}, fabric.ClassSafe, []byte("body"), from == 8, 0}
+		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 7)}
 		got, err := parseMessage(7, &f)
 		if err != nil || string(got.body) != "body" || got.from != l.from || got.view != l.view || got.seq != l.seq || got.stamp != l.stamp || got.class != l.class || got.relayed != l.relayed {
 			t.Errorf("%+v, %v, want %+v", got, err, l)
@@ -829,7 +829,7 @@ func FuzzWire(f *testing.F) {
 	f.Add(appendMessage(nil, &l, 7))
 	f.Add(appendMessage(nil, &l, 8))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		in := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasStamp, Stamp: fabric.Stamp{Time: int64(binary.MaxVarintLen64)}}, Body: b}
+		in := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasStamp, Timestamp: fabric.Timestamp{Time: int64(binary.MaxVarintLen64)}}, Body: b}
 		l, err := parseMessage(7, &in)
 		if err != nil {
 			return

@@ -36,7 +36,7 @@ func (l *story) add(m AgreedMessage) {
 		l.list = map[uint64][]string{}
 	}
 	l.list[m.View] = append(l.list[m.View], fmt.Sprintf("%v %d %v: %v to %x, term %d, index %d, copy %v",
-		m.From, m.Seq, m.Stamp, m.Message.GetType(), m.Message.GetTo(), m.Message.GetTerm(), m.Message.GetIndex(), m.Copy))
+		m.From, m.Seq, m.Timestamp, m.Message.GetType(), m.Message.GetTo(), m.Message.GetTerm(), m.Message.GetIndex(), m.Copy))
 	l.all = append(l.all, m)
 }
 

@@ -434,7 +434,7 @@ func (g *driver) carry() {
 			}
 			for _, d := range a.Deliveries {
 				err := g.t.ports[d.Port].port.Send([]fabric.Outgoing{{
-					To: d.To, Body: a.Order.Body, Lane: fabric.LaneControl, Class: a.Order.Class, Stream: a.Order.Stream, Stamp: a.Order.Stamp, Ticket: a.Ticket,
+					To: d.To, Body: a.Order.Body, Lane: fabric.LaneControl, Class: a.Order.Class, Stream: a.Order.Stream, Timestamp: a.Order.Timestamp, Ticket: a.Ticket,
 				}})
 				if refused, ok := errors.AsType[*fabric.SendError](err); ok {
 					g.input(func(m *engine.Engine, now ordered.Instant) {

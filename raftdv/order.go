@@ -56,12 +56,12 @@ func ParseDelivery(s string) (Delivery, error) {
 type AgreedMessage struct {
 	// View is the number of the view, Origin the epoch of the configuration in which
 	// views began: where they begin anew, numbers come again.
-	View    uint64
-	Origin  uint64
-	From    fabric.MemberID
-	Seq     uint64 // among those of From's life
-	Stamp   fabric.Stamp
-	Message *raftpb.Message
+	View      uint64
+	Origin    uint64
+	From      fabric.MemberID
+	Seq       uint64 // among those of From's life
+	Timestamp fabric.Timestamp
+	Message   *raftpb.Message
 	// Copy: the message itself went its own way.
 	Copy bool
 }
@@ -166,7 +166,7 @@ func (g *driver) give(d *wire.Decoder, it *delivery) error {
 		return err
 	}
 	if g.t.cfg.Agreed != nil {
-		g.t.cfg.Agreed(AgreedMessage{View: it.view.Number, Origin: it.view.Origin, From: from, Seq: it.event.Seq, Stamp: it.event.Stamp, Message: m, Copy: a.Copy})
+		g.t.cfg.Agreed(AgreedMessage{View: it.view.Number, Origin: it.view.Origin, From: from, Seq: it.event.Seq, Timestamp: it.event.Timestamp, Message: m, Copy: a.Copy})
 	}
 	p := g.t.peer(types.ID(from))
 	if !mine || p == nil || p.paused.Load() {
@@ -255,7 +255,7 @@ func digestOf(d uint64, e *ordered.Event) uint64 {
 	h := fnv.New64a()
 	var b [48]byte
 	le := binary.LittleEndian
-	for i, v := range [...]uint64{d, uint64(e.From.Member), e.From.Incarnation, e.Seq, uint64(e.Stamp.Time), uint64(e.Stamp.Logical)} {
+	for i, v := range [...]uint64{d, uint64(e.From.Member), e.From.Incarnation, e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical)} {
 		le.PutUint64(b[8*i:], v)
 	}
 	h.Write(b[:])

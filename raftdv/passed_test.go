@@ -53,8 +53,8 @@ func passOn(n *raftNode, of fabric.MemberID, m *raftpb.Message) fabric.Outgoing 
 			body = binary.AppendUvarint(body, uint64(l.Generation))
 		}
 	}
-	stamp := fabric.Stamp{Time: g.clock.Now().Nanos + int64(20*time.Millisecond)}
+	stamp := fabric.Timestamp{Time: g.clock.Now().Nanos + int64(20*time.Millisecond)}
 	return fabric.Outgoing{
-		To: []fabric.MemberID{n.dv.member()}, Body: wire.AppendAgreed(body, m, false), Lane: fabric.LaneControl, Class: fabric.ClassAgreed, Stream: seq, Stamp: stamp,
+		To: []fabric.MemberID{n.dv.member()}, Body: wire.AppendAgreed(body, m, false), Lane: fabric.LaneControl, Class: fabric.ClassAgreed, Stream: seq, Timestamp: stamp,
 	}
 }

@@ -113,7 +113,7 @@ func (p snapshotPeer) Send(f fabric.Outgoing) error {
 		return fabric.ErrLinkDown
 	}
 	if f.Lane == fabric.LaneBulk {
-		p.t.driver.input(func(m *engine.Engine, now ordered.Instant) { _, f.Stamp = m.Number(now, f.Class) })
+		p.t.driver.input(func(m *engine.Engine, now ordered.Instant) { _, f.Timestamp = m.Number(now, f.Class) })
 	}
 	f.To = []fabric.MemberID{p.member}
 	return port.port.Send([]fabric.Outgoing{f})

@@ -19,7 +19,7 @@ type msg struct {
 	lane  fabric.Lane
 	class fabric.Class
 	kind  fabric.Kind
-	stamp fabric.Stamp
+	stamp fabric.Timestamp
 	size  int // of the body
 	// patch is the size of the first destination's patch; the others' are
 	// smaller and never all alike. Negative: no patches.
@@ -140,7 +140,7 @@ func (e *env) enter(from fabric.MemberID, msgs []msg) []*sentFrame {
 func (s *sentFrame) outgoing() fabric.Outgoing {
 	o := fabric.Outgoing{
 		To: slices.Clone(s.msg.to), Body: bytes.Clone(s.body()), Lane: s.lane, Class: s.class, Kind: s.kind,
-		Stream: s.id, Stamp: s.stamp, Ticket: s.ticket(),
+		Stream: s.id, Timestamp: s.stamp, Ticket: s.ticket(),
 	}
 	if s.patch >= 0 {
 		for i := range s.dest {

@@ -193,9 +193,9 @@ func (m *member) checkHeader(s *sentFrame, f *fabric.Frame) {
 	if kind == 0 {
 		kind = fabric.KindData
 	}
-	if f.Lane != s.lane || f.Class != s.class || f.Kind != kind || f.Stamp != s.stamp {
+	if f.Lane != s.lane || f.Class != s.class || f.Kind != kind || f.Timestamp != s.stamp {
 		m.e.violateLocked("F1: frame %d arrives as lane %v, class %v, kind %d, stamp %v; sent as %v, %v, %d, %v",
-			s.id, f.Lane, f.Class, f.Kind, f.Stamp, s.lane, s.class, kind, s.stamp)
+			s.id, f.Lane, f.Class, f.Kind, f.Timestamp, s.lane, s.class, kind, s.stamp)
 	}
 }
 

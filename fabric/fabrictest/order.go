@@ -132,7 +132,7 @@ func randomMsg(rng *rand.Rand, to []fabric.MemberID, largest int) msg {
 		m.patch = rng.IntN(64)
 	}
 	if rng.IntN(4) == 0 {
-		m.stamp = fabric.Stamp{Time: rng.Int64(), Logical: 7}
+		m.stamp = fabric.Timestamp{Time: rng.Int64(), Logical: 7}
 	}
 	rng.Shuffle(len(to), func(i, j int) { to[i], to[j] = to[j], to[i] })
 	m.to = append(m.to, to[:1+rng.IntN(len(to))]...)
@@ -165,7 +165,7 @@ func orderFields(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	for _, kind := range []fabric.Kind{0, fabric.KindData, fabric.KindTrailer} {
 		for class := fabric.ClassUnordered; class <= fabric.ClassSafe; class++ {
-			for _, stamp := range []fabric.Stamp{{}, {Time: 1}, {Logical: 1}, {Time: -5, Logical: 1<<32 - 1}} {
+			for _, stamp := range []fabric.Timestamp{{}, {Time: 1}, {Logical: 1}, {Time: -5, Logical: 1<<32 - 1}} {
 				e.push(a, msg{to: one(b), lane: fabric.Lane(class) % fabric.Lanes, kind: kind, class: class, stamp: stamp, size: 100, patch: 5})
 			}
 		}

@@ -432,7 +432,7 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, patch []byte) 
 		runtime.Gosched()
 		p.n.mu.Lock()
 	}
-	f := fabric.Frame{Header: fabric.Header{Kind: o.Kind, Class: o.Class, Lane: lane, Link: link, Stream: o.Stream, Stamp: o.Stamp}}
+	f := fabric.Frame{Header: fabric.Header{Kind: o.Kind, Class: o.Class, Lane: lane, Link: link, Stream: o.Stream, Timestamp: o.Timestamp}}
 	if f.Kind == 0 {
 		f.Kind = fabric.KindData
 	}
@@ -444,7 +444,7 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, patch []byte) 
 		f.Body = f.Body[:60_000]
 	}
 	if p.n.is("the stamp is dropped") {
-		f.Stamp = fabric.Stamp{}
+		f.Timestamp = fabric.Timestamp{}
 	}
 	if p.n.is("link sequences start at 0") {
 		f.Link--

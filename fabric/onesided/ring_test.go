@@ -187,7 +187,7 @@ func TestPiecesFit(t *testing.T) {
 		slot := minSlot + rng.IntN(64)*line
 		h := fabric.Header{Kind: fabric.KindData}
 		if rng.IntN(2) == 0 {
-			h.Has, h.Stamp = fabric.HasStamp, fabric.Stamp{Time: 1}
+			h.Has, h.Timestamp = fabric.HasStamp, fabric.Timestamp{Time: 1}
 		}
 		patch, body := make([]byte, rng.IntN(fabric.MaxPatch+1)), make([]byte, rng.IntN(5*slot))
 		n, first := piecesFor(room(slot), &h, patch, body)

@@ -131,7 +131,7 @@ func (w *ringWriter) putPieces(h *fabric.Header, patch, body []byte, n, first in
 	h.Fragment = g
 	w.putFrame(h, patch, body[:first], false)
 	body = body[first:]
-	h.Has, h.Stamp = fabric.HasFragment, fabric.Stamp{}
+	h.Has, h.Timestamp = fabric.HasFragment, fabric.Timestamp{}
 	for ; len(body) > 0; body = body[first:] {
 		h.Fragment.Index++
 		first = min(len(body), w.room()-laterHeader)

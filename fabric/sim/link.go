@@ -79,7 +79,7 @@ type record struct {
 	body, patch []byte
 	stream      uint64
 	ticket      uint64
-	stamp       fabric.Stamp
+	stamp       fabric.Timestamp
 	at          int64 // when it was accepted
 	sentAt      int64 // of the last transmission
 	weight      int32

@@ -201,7 +201,7 @@ func (n *Network) nextGap(l *link, ln *lane, lane fabric.Lane) fabric.Gap {
 func (n *Network) frame(l *link, r *record, lane fabric.Lane, seq uint64) fabric.Frame {
 	f := fabric.Frame{
 		Header: fabric.Header{
-			Kind: r.kind, Class: r.class, Lane: lane, BodyLen: uint32(len(r.body)), Link: seq, Stream: r.stream, Stamp: r.stamp,
+			Kind: r.kind, Class: r.class, Lane: lane, BodyLen: uint32(len(r.body)), Link: seq, Stream: r.stream, Timestamp: r.stamp,
 		},
 		Patch: r.patch, Body: r.body,
 	}

@@ -67,7 +67,7 @@ func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, patch, body []byte
 	p.touch(l, int(o.Lane))
 	r := ln.push()
 	*r = record{
-		body: body, patch: p.n.keep(patch), stream: o.Stream, ticket: o.Ticket, stamp: o.Stamp, weight: int32(weight),
+		body: body, patch: p.n.keep(patch), stream: o.Stream, ticket: o.Ticket, stamp: o.Timestamp, weight: int32(weight),
 		kind: cmp.Or(o.Kind, fabric.KindData), class: o.Class, at: p.n.now,
 	}
 	ln.bytes += weight

@@ -287,7 +287,7 @@ func TestLargeFrames(t *testing.T) {
 			body[j] = byte(rng.Uint32())
 		}
 		o := frameTo(mate, fabric.Lane(i)%2+1, uint64(i+1), body)
-		o.Patch, o.Stamp = [][]byte{patch}, fabric.Stamp{Time: int64(i)}
+		o.Patch, o.Timestamp = [][]byte{patch}, fabric.Timestamp{Time: int64(i)}
 		sent = append(sent, o)
 		mustSend(t, a, o)
 		mustSend(t, a, frameTo(mate, fabric.LaneControl, uint64(100+i), nil))
@@ -302,7 +302,7 @@ func TestLargeFrames(t *testing.T) {
 			continue
 		}
 		o := sent[f.Stream-1]
-		if !bytes.Equal(f.Body, o.Body) || !bytes.Equal(f.Patch, o.Patch[0]) || f.Stamp != o.Stamp || f.Has&fabric.HasFragment != 0 || int(f.BodyLen) != len(o.Body) {
+		if !bytes.Equal(f.Body, o.Body) || !bytes.Equal(f.Patch, o.Patch[0]) || f.Timestamp != o.Timestamp || f.Has&fabric.HasFragment != 0 || int(f.BodyLen) != len(o.Body) {
 			t.Errorf("frame of %d bytes arrives with %d and %d bytes of patch, %+v", len(o.Body), len(f.Body), len(f.Patch), f.Header)
 		}
 	}

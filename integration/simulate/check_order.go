@@ -41,7 +41,7 @@ type orderCheck struct {
 // it.
 type floored struct {
 	viewNumber
-	floor, passed fabric.Stamp
+	floor, passed fabric.Timestamp
 }
 
 // viewNumber is what one view has, and no other.
@@ -60,7 +60,7 @@ type agreedKey struct {
 type agreedRecord struct {
 	class fabric.Class
 	body  []byte // ends with what was said
-	stamp fabric.Stamp
+	stamp fabric.Timestamp
 }
 
 type lifeView struct {
@@ -81,9 +81,9 @@ type orderRecord struct {
 	members   []barrier.Instance
 	digest    uint64
 	count     int
-	last      fabric.Stamp
+	last      fabric.Timestamp
 	lastBy    fabric.MemberID
-	barrier   fabric.Stamp
+	barrier   fabric.Timestamp
 	received  []uint64
 	delivered map[agreedKey]bool
 }
@@ -104,7 +104,7 @@ func (k *orderCheck) stamped(n *node, s *ordered.Send) {
 	generation, _ := binary.Uvarint(rest[16:])
 	key.view = barrier.ViewID{Origin: origin, Number: number, Hash: le.Uint64(rest)}
 	key.life = barrier.Instance{Member: n.m.id, Incarnation: le.Uint64(rest[8:]), Generation: uint32(generation)}
-	k.frames[key] = agreedRecord{s.Class, s.Body, s.Stamp}
+	k.frames[key] = agreedRecord{s.Class, s.Body, s.Timestamp}
 }
 
 // acted: an endpoint has taken an input.
@@ -151,7 +151,7 @@ func (k *orderCheck) acted(n *node) {
 
 // passes is B1 for all members of one origin at once, also those that have restarted since: who
 // goes on to a later view begins it above whatever anybody has passed before it.
-func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.Stamp) {
+func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.Timestamp) {
 	number := viewNumber{v.Origin, v.Number}
 	at, known := slices.BinarySearchFunc(k.floors, number, func(f floored, v viewNumber) int { return f.compare(v) })
 	if known && !k.floors[at].passed.Before(now) {
@@ -184,7 +184,7 @@ func (k *orderCheck) happened(n *node, e *ordered.Event) {
 	f, known := k.frames[key]
 	switch {
 	case !known && len(r.members) == 1 && e.From == r.members[0]: // there was nobody to send it to
-		k.frames[key] = agreedRecord{e.Class, e.Body, e.Stamp}
+		k.frames[key] = agreedRecord{e.Class, e.Body, e.Timestamp}
 	case !known:
 		k.c.fail(checkO2, "%s is delivered %v in %v, which nobody sent", n.m.id, key, r.view)
 	case !bytes.HasSuffix(f.body, e.Body):
@@ -192,8 +192,8 @@ func (k *orderCheck) happened(n *node, e *ordered.Event) {
 	case r.delivered[key]:
 		k.c.fail(checkO2, "%s is delivered %v twice", n.m.id, key)
 	}
-	if e.Stamp.Before(r.last) || e.Stamp == r.last && e.From.Member <= r.lastBy {
-		k.c.fail(checkB2, "%s is delivered %v of %s, stamped %v, after one stamped %v", n.m.id, e.Seq, e.From, e.Stamp, r.last)
+	if e.Timestamp.Before(r.last) || e.Timestamp == r.last && e.From.Member <= r.lastBy {
+		k.c.fail(checkB2, "%s is delivered %v of %s, stamped %v, after one stamped %v", n.m.id, e.Seq, e.From, e.Timestamp, r.last)
 	}
 	if e.Class == fabric.ClassSafe && e.Safe {
 		k.safe(n, e)
@@ -202,7 +202,7 @@ func (k *orderCheck) happened(n *node, e *ordered.Event) {
 		r.delivered = map[agreedKey]bool{}
 	}
 	r.delivered[key] = true
-	r.last, r.lastBy = e.Stamp, e.From.Member
+	r.last, r.lastBy = e.Timestamp, e.From.Member
 	r.digest = (r.digest^e.Seq^uint64(e.From.Member)<<32)*0x9e37_79b9_7f4a_7c15 ^ e.From.Incarnation<<8 ^ uint64(e.From.Generation)
 	r.count++
 	k.c.report.Delivered++

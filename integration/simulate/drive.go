@@ -40,7 +40,7 @@ type engine interface {
 	Fence(ordered.Instant, uint64) time.Duration
 	Gone(ordered.Instant, fabric.MemberID)
 	Handed([]shipped.Frame)
-	Heard(ordered.Instant, fabric.MemberID, fabric.Stamp, bool)
+	Heard(ordered.Instant, fabric.MemberID, fabric.Timestamp, bool)
 	IsNew(fabric.MemberID, *wire.ProposalHeader) bool
 	Link(ordered.Instant, fabric.MemberID, int, bool)
 	Look(ordered.Instant, []shipped.Sign)

@@ -154,15 +154,15 @@ func agreedPatch(s *ordered.Send) []byte {
 	le := binary.LittleEndian
 	b := []byte{patchAgreed, byte(s.Class)}
 	b = le.AppendUint64(b, s.Stream)
-	b = le.AppendUint64(b, uint64(s.Stamp.Time))
-	return le.AppendUint32(b, s.Stamp.Logical)
+	b = le.AppendUint64(b, uint64(s.Timestamp.Time))
+	return le.AppendUint32(b, s.Timestamp.Logical)
 }
 
 func agreedFrame(f *fabric.Frame) *fabric.Frame {
 	le, b := binary.LittleEndian, f.Patch
 	own := &fabric.Frame{Body: bytes.Clone(f.Body)}
 	own.Class, own.Has = fabric.Class(b[1]), fabric.HasStamp
-	own.Stream, own.Stamp = le.Uint64(b[2:]), fabric.Stamp{Time: int64(le.Uint64(b[10:])), Logical: le.Uint32(b[18:])}
+	own.Stream, own.Timestamp = le.Uint64(b[2:]), fabric.Timestamp{Time: int64(le.Uint64(b[10:])), Logical: le.Uint32(b[18:])}
 	return own
 }
 
@@ -220,7 +220,7 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 			n.hand(from, m)
 		}
 	}
-	n.eng.Heard(n.instant(), from, fabric.Stamp{}, direct)
+	n.eng.Heard(n.instant(), from, fabric.Timestamp{}, direct)
 	n.settle()
 }
 
@@ -273,7 +273,7 @@ func (n *node) takeRow(row *fabric.Row, port int) {
 // Gap: raft's own retransmission fills it; the sender was told as well.
 func (n *node) Gap(from fabric.MemberID, _ fabric.Gap) {
 	n.c.report.Gaps++
-	n.eng.Heard(n.instant(), from, fabric.Stamp{}, true)
+	n.eng.Heard(n.instant(), from, fabric.Timestamp{}, true)
 	n.settle()
 }
 

@@ -118,15 +118,15 @@ var plants = []plant{
 	{checkElections, "a row says that a term falls", 3, onElections(func(_ *node, e engine) engine { return &forgetful{engine: e} })},
 	{checkB1, "a barrier falls", 3, onViews(func(cfg *Config) {
 		calls := 0
-		cfg.hooks.barrier = func(_ *node, s fabric.Stamp) fabric.Stamp {
+		cfg.hooks.barrier = func(_ *node, s fabric.Timestamp) fabric.Timestamp {
 			if calls++; calls%100 == 0 {
-				return fabric.Stamp{}
+				return fabric.Timestamp{}
 			}
 			return s
 		}
 	})},
 	{checkB2, "a barrier runs ahead", 3, onViews(func(cfg *Config) {
-		cfg.hooks.barrier = func(_ *node, s fabric.Stamp) fabric.Stamp {
+		cfg.hooks.barrier = func(_ *node, s fabric.Timestamp) fabric.Timestamp {
 			s.Time += int64(time.Second)
 			return s
 		}

@@ -129,8 +129,8 @@ func (p *relayPort) Send(batch []fabric.Outgoing) error {
 				continue
 			}
 			f := fabric.Frame{Patch: bytes.Clone(o.Patch[k]), Body: bytes.Clone(o.Body)}
-			f.Class, f.Lane, f.Stream, f.Stamp = o.Class, o.Lane, o.Stream, o.Stamp
-			if !o.Stamp.IsZero() {
+			f.Class, f.Lane, f.Stream, f.Timestamp = o.Class, o.Lane, o.Stream, o.Timestamp
+			if !o.Timestamp.IsZero() {
 				f.Has = fabric.HasStamp
 			}
 			r := fabric.Resolution{To: to, Ticket: o.Ticket, Lane: o.Lane}

@@ -175,7 +175,7 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 		if port := e.BulkPort(e.now, packet.Peer, len(packet.Body)+fabric.MaxPatch); port != None {
 			o := wire.ClaimsFrame(packet.Peer, packet.Body)
 			o.Ticket = claimsTicket
-			o.Stream, o.Stamp = e.number(o.Class)
+			o.Stream, o.Timestamp = e.number(o.Class)
 			e.actions = append(e.actions, Action{Claims: &o, Port: port})
 		}
 	}

@@ -201,7 +201,7 @@ func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabri
 const signEvery = 2 * time.Millisecond
 
 // Heard takes the latest stamp of frames of other classes; direct: they came by no relay, and are a sign of life.
-func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.Stamp, direct bool) {
+func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.Timestamp, direct bool) {
 	e.begin(now)
 	o, p := e.order.endpoint, e.peer(from)
 	if o == nil || p == nil || e.isHeld(from) {

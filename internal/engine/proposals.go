@@ -133,7 +133,7 @@ func (e *Engine) giveBack(p *peer, m *raftpb.Message, h wire.ProposalHeader) {
 	}
 	f.Proposal = wire.ProposalHeader{Sender: h.Sender, Until: h.Until, Returned: true}
 	f.Class, f.Lane = wire.Classify(m)
-	f.Stream, f.Stamp = e.number(f.Class)
+	f.Stream, f.Timestamp = e.number(f.Class)
 	e.actions = append(e.actions, Action{Frame: f})
 }
 
@@ -285,7 +285,7 @@ func (e *Engine) resend(it *proposal) bool {
 	}
 	f.Ticket, f.Proposal = q.track(it), it.header(e)
 	f.Class, f.Lane = wire.Classify(it.m)
-	f.Stream, f.Stamp = e.number(f.Class)
+	f.Stream, f.Timestamp = e.number(f.Class)
 	e.actions = append(e.actions, Action{Frame: &f})
 	return true
 }

@@ -188,7 +188,7 @@ func (e *Engine) carry(p *peer, m *raftpb.Message, f *Frame) bool {
 		return true
 	}
 	f.Class, f.Lane = wire.Classify(m)
-	f.Stream, f.Stamp = e.number(f.Class)
+	f.Stream, f.Timestamp = e.number(f.Class)
 	switch {
 	case m.GetType() == raftpb.MsgProp:
 		f.Ticket, f.Proposal = e.proposals.keep(e, p, m)
@@ -207,7 +207,7 @@ func (e *Engine) sendOwn(p *peer, m *raftpb.Message) {
 }
 
 // number gives a frame its place: all that a member sends has one among its agreed frames, while it takes part in views.
-func (e *Engine) number(class fabric.Class) (stream uint64, stamp fabric.Stamp) {
+func (e *Engine) number(class fabric.Class) (stream uint64, stamp fabric.Timestamp) {
 	e.streams[class]++
 	if o := e.order.endpoint; o != nil {
 		stamp = o.StampUnordered(e.now, 1)
@@ -216,7 +216,7 @@ func (e *Engine) number(class fabric.Class) (stream uint64, stamp fabric.Stamp) 
 }
 
 // Number is that of a frame which is the caller's own, as those of snapshots are.
-func (e *Engine) Number(now ordered.Instant, class fabric.Class) (stream uint64, stamp fabric.Stamp) {
+func (e *Engine) Number(now ordered.Instant, class fabric.Class) (stream uint64, stamp fabric.Timestamp) {
 	e.begin(now)
 	return e.number(class)
 }

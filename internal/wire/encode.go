@@ -270,11 +270,11 @@ type Label struct {
 	// Shareable is what MaxSize says; Add looks where it is false.
 	Shareable bool
 
-	Class  fabric.Class
-	Lane   fabric.Lane
-	Stream uint64
-	Stamp  fabric.Stamp
-	Ticket uint64
+	Class     fabric.Class
+	Lane      fabric.Lane
+	Stream    uint64
+	Timestamp fabric.Timestamp
+	Ticket    uint64
 	// Proposal numbers a proposal that may be sent again; its Number is 0 where there is none.
 	Proposal ProposalHeader
 }
@@ -312,7 +312,7 @@ func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (s
 	f := &b.Out[n]
 	f.To, f.Patch, b.refs[n] = append(f.To[:0], to), append(f.Patch[:0], patch), append(b.refs[n][:0], ref)
 	f.Body = b.bytes[start:len(b.bytes):len(b.bytes)]
-	f.Class, f.Lane, f.Stream, f.Stamp, f.Ticket = l.Class, l.Lane, l.Stream, l.Stamp, l.Ticket
+	f.Class, f.Lane, f.Stream, f.Timestamp, f.Ticket = l.Class, l.Lane, l.Stream, l.Timestamp, l.Ticket
 	if !shareable {
 		m = nil
 	}

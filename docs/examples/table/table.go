@@ -36,14 +36,14 @@ type table struct {
 	served uint64    // lives that are members since that view have the table
 	since  []message // what was written in the view, while the copy is not whole
 
-	latest    fabric.Stamp       // of what was applied
+	latest    fabric.Timestamp   // of what was applied
 	snapshots []*snapshot        // that wait for their instant
 	interrupt context.CancelFunc // ends run's Receive
 }
 
 // snapshot is the table at an instant: with all writes that are stamped up to it, and no others.
 type snapshot struct {
-	at     fabric.Stamp
+	at     fabric.Timestamp
 	passed bool                   // Receive has returned all of those writes
 	cells  chan map[string]string // holds one; nil: the copy was not whole
 }
@@ -93,7 +93,7 @@ var errPast = errors.New("later writes are in the table already: name an instant
 // snapshot returns the table at an instant that is to come. All members that are asked for the same one return the same table,
 // and send no message for it.
 func (t *table) snapshot(ctx context.Context, at time.Time) (map[string]string, error) {
-	s := &snapshot{at: fabric.Stamp{Time: at.UnixNano()}, cells: make(chan map[string]string, 1)}
+	s := &snapshot{at: fabric.Timestamp{Time: at.UnixNano()}, cells: make(chan map[string]string, 1)}
 	t.mu.Lock()
 	if s.at.Before(t.latest) {
 		t.mu.Unlock()
@@ -159,7 +159,7 @@ func (t *table) run() error {
 		case e.View != nil:
 			err = t.view(e.View)
 		default:
-			err = t.message(e.Stamp, e.Body)
+			err = t.message(e.Timestamp, e.Body)
 		}
 		if err != nil {
 			return err
@@ -199,7 +199,7 @@ func (t *table) view(in *barrier.Installed) error {
 	return nil // if the view changes again, the next one's donor does it
 }
 
-func (t *table) message(stamp fabric.Stamp, body []byte) error {
+func (t *table) message(stamp fabric.Timestamp, body []byte) error {
 	var m message
 	if err := json.Unmarshal(body, &m); err != nil {
 		return fmt.Errorf("a message that this program did not write: %w", err)

@@ -229,12 +229,12 @@ func TestSnapshots(t *testing.T) {
 func TestSnapshotIncludesWriteThatIsReceivedButNotYetApplied(t *testing.T) {
 	tab := newTable(nil)
 	tab.whole = true
-	s := &snapshot{at: fabric.Stamp{Time: 20}, passed: true, cells: make(chan map[string]string, 1)}
+	s := &snapshot{at: fabric.Timestamp{Time: 20}, passed: true, cells: make(chan map[string]string, 1)}
 	tab.snapshots = append(tab.snapshots, s)
-	if err := tab.message(fabric.Stamp{Time: 10}, []byte(`{"Key":"k","Value":"before"}`)); err != nil {
+	if err := tab.message(fabric.Timestamp{Time: 10}, []byte(`{"Key":"k","Value":"before"}`)); err != nil {
 		t.Fatal(err)
 	}
-	if err := tab.message(fabric.Stamp{Time: 30}, []byte(`{"Key":"k","Value":"after"}`)); err != nil {
+	if err := tab.message(fabric.Timestamp{Time: 30}, []byte(`{"Key":"k","Value":"after"}`)); err != nil {
 		t.Fatal(err)
 	}
 	if got := (<-s.cells)["k"]; got != "before" {

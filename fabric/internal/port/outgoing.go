@@ -16,9 +16,9 @@ func Patch(o *fabric.Outgoing, i int) []byte {
 
 // FillHeader copies what a caller says of a frame. Link sequence and other sections stay.
 func FillHeader(h *fabric.Header, o *fabric.Outgoing) {
-	h.Kind, h.Class, h.Lane, h.Stream, h.Stamp = cmp.Or(o.Kind, fabric.KindData), o.Class, o.Lane, o.Stream, o.Stamp
+	h.Kind, h.Class, h.Lane, h.Stream, h.Timestamp = cmp.Or(o.Kind, fabric.KindData), o.Class, o.Lane, o.Stream, o.Timestamp
 	h.Has &^= fabric.HasStamp
-	if !o.Stamp.IsZero() {
+	if !o.Timestamp.IsZero() {
 		h.Has |= fabric.HasStamp
 	}
 }
