@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // echo answers every frame of member 1, and tells it of answers.
@@ -269,20 +269,12 @@ func BenchmarkIdle(b *testing.B) {
 				time.Sleep(2 * time.Second) // until they beat seldom
 				b.ResetTimer()
 				const length = 5 * time.Second
-				before := processorTime(b)
+				before := testenv.CPUTime()
 				time.Sleep(length)
-				used := processorTime(b) - before
+				used := testenv.CPUTime() - before
 				b.ReportMetric(0, "ns/op")
 				b.ReportMetric(100*used.Seconds()/length.Seconds()/float64(n), "%-of-a-core")
 			})
 		}
 	}
-}
-
-func processorTime(b *testing.B) time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		b.Fatal(err)
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -303,7 +302,7 @@ func Killed(t *testing.T, open Opener, place string, kills int, most time.Durati
 func Stopped(t *testing.T, open Opener, place string) {
 	c, p, start := openReader(t, open, place)
 	w := start(1, 100)
-	if err := w.Process.Signal(syscall.SIGSTOP); err != nil {
+	if err := suspendProcess(w.Process); err != nil {
 		t.Fatal(err)
 	}
 	version, refused := uint64(0), 0
@@ -325,7 +324,7 @@ func Stopped(t *testing.T, open Opener, place string) {
 	c.mu.Lock()
 	acked, count := c.acked, c.count
 	c.mu.Unlock()
-	if err := w.Process.Signal(syscall.SIGCONT); err != nil {
+	if err := resumeProcess(w.Process); err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("%d rows and frames, %d frames refused, %d acked", version, refused, acked)

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"runtime"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // benchHandler counts, and answers.
@@ -84,12 +84,6 @@ func benchPair(tb testing.TB, a, b *benchHandler, edit func(*Config)) *Port {
 	return a.port
 }
 
-func cpuTime() time.Duration {
-	var r syscall.Rusage
-	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &r)
-	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
-}
-
 // spins are the two ways to wait: for as long as it takes, and not at all.
 var spins = map[string]time.Duration{"spinning": time.Second, "blocking": -1}
 
@@ -104,14 +98,14 @@ func BenchmarkRTT(b *testing.B) {
 			batch := testBatch(1, 256, 0)
 			batch[0].Lane, batch[0].Patch = fabric.LaneControl, nil
 			b.ReportAllocs()
-			cpu := cpuTime()
+			cpu := testenv.CPUTime()
 			for b.Loop() {
 				if err := p.Send(batch); err != nil {
 					b.Fatal(err)
 				}
 				<-h.answer
 			}
-			b.ReportMetric(float64((cpuTime()-cpu).Nanoseconds())/float64(b.N), "cpu-ns/op")
+			b.ReportMetric(float64((testenv.CPUTime()-cpu).Nanoseconds())/float64(b.N), "cpu-ns/op")
 		})
 	}
 }
@@ -126,7 +120,7 @@ func BenchmarkOneWay(b *testing.B) {
 			batch := testBatch(c.batch, c.body, 72)
 			var ms0, ms1 runtime.MemStats
 			runtime.ReadMemStats(&ms0)
-			cpu, sent := cpuTime(), 0
+			cpu, sent := testenv.CPUTime(), 0
 			b.SetBytes(int64(c.body + 72))
 			b.ResetTimer()
 			for sent < b.N {
@@ -144,7 +138,7 @@ func BenchmarkOneWay(b *testing.B) {
 			b.StopTimer()
 			runtime.ReadMemStats(&ms1)
 			b.ReportMetric(float64(sent)/b.Elapsed().Seconds(), "frames/s")
-			b.ReportMetric(float64((cpuTime()-cpu).Nanoseconds())/float64(sent), "cpu-ns/frame")
+			b.ReportMetric(float64((testenv.CPUTime()-cpu).Nanoseconds())/float64(sent), "cpu-ns/frame")
 			b.ReportMetric(float64(ms1.Mallocs-ms0.Mallocs)/float64(sent), "allocs/frame")
 		})
 	}

@@ -7,11 +7,11 @@ import (
 	"net"
 	"runtime"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // The frames of a benchmark: an append of one entry of 256 bytes, with a patch
@@ -70,15 +70,6 @@ func benchBatch(to []fabric.MemberID, n int) []fabric.Outgoing {
 	return batch
 }
 
-// cpu is what the process has used.
-func cpu() time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
-
 func BenchmarkThroughput(b *testing.B) {
 	for _, n := range benchNetworks {
 		for _, receivers := range []int{1, 2, 4, 6} {
@@ -105,7 +96,7 @@ func benchThroughput(b *testing.B, n network, receivers, size int) {
 	count.want.Store(int64(rounds * receivers * size))
 	b.ReportAllocs()
 	b.ResetTimer()
-	before, start := cpu(), time.Now()
+	before, start := testenv.CPUTime(), time.Now()
 	for range rounds {
 		sendAll(b, p, batch)
 	}
@@ -113,7 +104,7 @@ func benchThroughput(b *testing.B, n network, receivers, size int) {
 	b.StopTimer()
 	total := float64(rounds * receivers * size)
 	b.ReportMetric(total/time.Since(start).Seconds(), "deliveries/s")
-	b.ReportMetric(float64((cpu()-before).Nanoseconds())/1000/total, "cpu-µs/op")
+	b.ReportMetric(float64((testenv.CPUTime()-before).Nanoseconds())/1000/total, "cpu-µs/op")
 	w.close()
 }
 
@@ -177,11 +168,11 @@ func BenchmarkRTT(b *testing.B) {
 			w = newWorld(b, n, Config{}, ids, handlers)
 			b.ReportAllocs()
 			b.ResetTimer()
-			before := cpu()
+			before := testenv.CPUTime()
 			pings[ids[0]].Deliver(0, nil)
 			<-pings[ids[0]].done
 			b.StopTimer()
-			b.ReportMetric(float64((cpu()-before).Nanoseconds())/1000/float64(b.N), "cpu-µs/op")
+			b.ReportMetric(float64((testenv.CPUTime()-before).Nanoseconds())/1000/float64(b.N), "cpu-µs/op")
 			w.close()
 		})
 	}
@@ -206,7 +197,7 @@ func BenchmarkRawRTT(b *testing.B) {
 			}()
 			buf := make([]byte, size)
 			b.ResetTimer()
-			before := cpu()
+			before := testenv.CPUTime()
 			for range b.N {
 				if _, err := near.Write(buf); err != nil {
 					b.Fatal(err)
@@ -215,7 +206,7 @@ func BenchmarkRawRTT(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric(float64((cpu()-before).Nanoseconds())/1000/float64(b.N), "cpu-µs/op")
+			b.ReportMetric(float64((testenv.CPUTime()-before).Nanoseconds())/1000/float64(b.N), "cpu-µs/op")
 		})
 	}
 }

@@ -8,11 +8,11 @@ import (
 	"net/netip"
 	"runtime"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // benchHandler counts, and answers pings.
@@ -111,12 +111,6 @@ func benchStar(tb testing.TB, n int, edit func(*Config)) (h *benchHandler, recei
 	return h, receivers, ids
 }
 
-func cpuTime() time.Duration {
-	var r syscall.Rusage
-	syscall.Getrusage(syscall.RUSAGE_SELF, &r)
-	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
-}
-
 // benchBuffer stands for a host that does not let the port have its buffers.
 var benchBuffer = flag.Int("bench.buffer", 0, "socket buffer in bytes")
 
@@ -150,7 +144,7 @@ func benchThroughput(b *testing.B, n, batch int) {
 	var ms0, ms1 runtime.MemStats
 	b.ReportAllocs()
 	runtime.ReadMemStats(&ms0)
-	cpu, start := cpuTime(), time.Now()
+	cpu, start := testenv.CPUTime(), time.Now()
 	sent := 0
 	b.ResetTimer()
 	for sent < b.N {
@@ -168,7 +162,7 @@ func benchThroughput(b *testing.B, n, batch int) {
 		}
 	}
 	elapsed := time.Since(start)
-	cpu = cpuTime() - cpu
+	cpu = testenv.CPUTime() - cpu
 	b.StopTimer()
 	runtime.ReadMemStats(&ms1)
 	b.ReportMetric(float64(sent)/elapsed.Seconds(), "deliveries/s")
@@ -194,14 +188,14 @@ func BenchmarkRTT(b *testing.B) {
 			receivers[0].echo = true
 			frames := []fabric.Outgoing{{To: ids, Body: make([]byte, 256), Lane: fabric.LaneControl, Ticket: 1}}
 			b.ReportAllocs()
-			cpu := cpuTime()
+			cpu := testenv.CPUTime()
 			for b.Loop() {
 				if err := h.port.Send(frames); err != nil {
 					b.Fatal(err)
 				}
 				<-h.answer
 			}
-			b.ReportMetric(float64((cpuTime()-cpu).Nanoseconds())/float64(b.N), "cpu-ns/op")
+			b.ReportMetric(float64((testenv.CPUTime()-cpu).Nanoseconds())/float64(b.N), "cpu-ns/op")
 			s := h.port.Stats(nil)[0]
 			b.ReportMetric(float64(s.DatagramsSent)/float64(b.N), "datagrams/op")
 		})

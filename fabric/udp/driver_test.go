@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -186,7 +185,7 @@ func TestOffloadFallback(t *testing.T) {
 	for _, off := range []bool{false, true} {
 		t.Run(fmt.Sprintf("disabled=%v", off), func(t *testing.T) {
 			p := newPair(t, func(c *Config) { c.DisableOffload, c.MaxDatagram = off, 1400 })
-			if got := p.a.info.segments; got && off || !got && !off && runtime.GOOS == "linux" && offload() {
+			if got := p.a.info.segments; got && off || !got && !off && offload() {
 				t.Errorf("segments %v", got)
 			}
 			for i := range 20 {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/testenv"
 )
 
 // rowTimer notes when rows come.
@@ -48,7 +49,7 @@ func BenchmarkRowAfterPause(b *testing.B) {
 			}
 			row := fabric.Row{Owner: 1, Incarnation: 1, Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionArbiter, Version: 1, Value: make([]byte, 180)})}
 			var took []time.Duration
-			cpu := cpuTime()
+			cpu := testenv.CPUTime()
 			for b.Loop() {
 				time.Sleep(pause)
 				row.Version++
@@ -60,7 +61,7 @@ func BenchmarkRowAfterPause(b *testing.B) {
 					took = append(took, (<-rows).Sub(start))
 				}
 			}
-			b.ReportMetric(float64((cpuTime()-cpu).Nanoseconds())/float64(b.N), "cpu-ns/op")
+			b.ReportMetric(float64((testenv.CPUTime()-cpu).Nanoseconds())/float64(b.N), "cpu-ns/op")
 			slices.Sort(took)
 			for _, q := range []int{50, 99} {
 				b.ReportMetric(float64(took[len(took)*q/100].Nanoseconds())/1000, fmt.Sprintf("p%d-us", q))

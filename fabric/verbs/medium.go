@@ -13,8 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
@@ -184,21 +182,20 @@ func (m *medium) newMemory(size int) ([]byte, error) {
 	if m.sessions == m.peers {
 		return nil, fmt.Errorf("member %s locks memory for peers=%d at most, and all of it is in use: if it may lock more, raise that in its --dv-rdma", m.self, m.peers)
 	}
-	b, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
+	b, err := mapMemory(size)
 	if err != nil {
 		return nil, fmt.Errorf("memory of %d bytes: %w", size, err)
 	}
 	if m.sessions == 0 {
 		d, err := m.open()
 		if err != nil {
-			_ = unix.Munmap(b)
+			unmapMemory(b)
 			return nil, err
 		}
 		m.dev.Store(&d)
 		m.watchers.Go(func() { m.watch(&d) })
 	}
 	m.sessions++
-	_ = unix.Madvise(b, unix.MADV_HUGEPAGE)
 	return b, nil
 }
 
@@ -206,7 +203,7 @@ func (m *medium) free(memory []byte) {
 	if memory == nil {
 		return
 	}
-	_ = unix.Munmap(memory) // fails only for what was never mapped
+	unmapMemory(memory)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.sessions--; m.sessions == 0 {

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/internal/fsync"
 )
@@ -101,12 +100,7 @@ type process struct {
 // openProcess leaves the waiting to Go's poller. While a thread waits in a system call of its own, the runtime
 // wakes hundreds of times a second to look after it.
 func openProcess(pid int) (*process, error) {
-	fd, err := unix.PidfdOpen(pid, 0)
-	if err == nil {
-		if err = unix.SetNonblock(fd, true); err != nil {
-			unix.Close(fd)
-		}
-	}
+	fd, err := openPidfd(pid)
 	if err != nil {
 		return nil, fmt.Errorf("watch process %d, which needs Linux 5.3: %w", pid, err)
 	}
@@ -126,14 +120,6 @@ func openProcess(pid int) (*process, error) {
 		}
 	}()
 	return p, nil
-}
-
-func readable(fd uintptr) bool {
-	for {
-		if n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0); !errors.Is(err, unix.EINTR) {
-			return n > 0
-		}
-	}
 }
 
 func (p *process) close() {
