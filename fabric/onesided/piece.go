@@ -2,7 +2,7 @@ package onesided
 
 import (
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
 const (
@@ -16,7 +16,7 @@ func room(slot int) int { return slot - slotOverhead }
 
 // leastSlots hold the largest frame, whatever the header of its first piece, sealed or not.
 func leastSlots(maxFrame, slot int) int {
-	later := max(room(slot)-seal.Overhead-laterHeader, 1) // the slot's size may not be checked yet
+	later := max(room(slot)-aead.Overhead-laterHeader, 1) // the slot's size may not be checked yet
 	return 1 + (max(maxFrame, 1)+later-1)/later
 }
 

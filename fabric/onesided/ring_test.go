@@ -204,7 +204,7 @@ func TestPiecesFit(t *testing.T) {
 		if w.head != uint64(n) {
 			t.Fatalf("%d slots written, announced %d", w.head, n)
 		}
-		var m port.Pieces
+		var m port.Reassembler
 		for i := range n {
 			_, content, err := r.take(nil)
 			if err != nil {

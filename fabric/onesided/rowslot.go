@@ -5,14 +5,14 @@ import (
 	"hash/crc32"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
 // The row of a peer lies in the segment, and only the peer writes it: a word with the length (low half) and the CRC32C (high
 // half) of version and bytes, the bytes, then the version word. There is no lock: a reader that comes while the next row is written
 // finds a wrong sum, and hears of that row when it is whole. If its writer dies before, there is none.
 const (
-	maxRowLen = 32 + fabric.MaxRowSections + seal.Overhead
+	maxRowLen = 32 + fabric.MaxRowSections + aead.Overhead
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
 // What is sealed in a session has a key each, in each direction. The number that goes into the nonce is the 64-bit count of
@@ -22,15 +22,15 @@ const (
 
 // sealer is one direction of one kind. Not for concurrent use; shared memory has nil ones.
 type sealer struct {
-	key   *seal.Key
-	nonce seal.Nonce
+	key   *aead.Key
+	nonce aead.Nonce
 }
 
 // newSealers makes those of what one member writes. session is what both have said and nobody ever says again.
 func newSealers(secret, session []byte, from fabric.MemberID) (all [sealedKinds]*sealer, err error) {
 	for kind := range all {
 		info := append(binary.LittleEndian.AppendUint64([]byte{byte(kind)}, uint64(from)), session...)
-		key, err := seal.First(secret, "raftdv onesided v1 ", string(info))
+		key, err := aead.First(secret, "raftdv onesided v1 ", string(info))
 		if err != nil {
 			return all, err
 		}
@@ -63,7 +63,7 @@ func (s *sealer) overhead() int {
 	if s == nil {
 		return 0
 	}
-	return seal.Overhead
+	return aead.Overhead
 }
 
 // seal appends plain, sealed, to dst, which may be the same memory. Numbers rise one by one.
@@ -106,7 +106,7 @@ func (s *sealer) open(b, extra []byte, number uint64) ([]byte, error) {
 //	    32    16   AES-GCM tag, which authenticates all before it
 const (
 	creditSum = 8*fabric.Lanes + 8
-	creditLen = creditSum + seal.Overhead
+	creditLen = creditSum + aead.Overhead
 )
 
 // creditWriter is the end of who takes in.

@@ -54,7 +54,7 @@ type outLane struct {
 type inLane struct {
 	ring      ringReader
 	published uint64 // slots that the peer was told of
-	part      port.Pieces
+	part      port.Reassembler
 }
 
 // newSession lays the rings over the memory of both. mine is the shape of Own.

@@ -19,15 +19,15 @@ var (
 	ErrStaleIncarnation = errors.New("connection of an older incarnation of the peer")
 	// ErrRemoved: RemovePeer was called.
 	ErrRemoved = errors.New("the peer was removed")
-	// ErrSilent: nothing came within IdleTimeout.
-	ErrSilent = errors.New("silent for longer than the idle timeout")
-	// ErrHungUp: the peer closed the connection.
-	ErrHungUp = errors.New("the peer closed the connection")
+	// ErrIdleTimeout: nothing came within IdleTimeout.
+	ErrIdleTimeout = errors.New("silent for longer than the idle timeout")
+	// ErrPeerClosed: the peer closed the connection.
+	ErrPeerClosed = errors.New("the peer closed the connection")
 
 	// ErrProtocol is wrapped by what only a faulty or lying peer does.
 	ErrProtocol = errors.New("the peer broke the protocol")
-	// ErrForgedAck: an ack for what was never sent, or one that falls.
-	ErrForgedAck = fmt.Errorf("%w: ack of what was never sent", ErrProtocol)
+	// errInvalidAck: an ack for what was never sent, or one that falls.
+	errInvalidAck = fmt.Errorf("%w: ack of what was never sent", ErrProtocol)
 	// ErrSequence: a link sequence that falls.
 	ErrSequence = fmt.Errorf("%w: link sequence falls", ErrProtocol)
 	// ErrUnexpected: a kind of frame that has no place here.
@@ -42,19 +42,19 @@ var (
 	ErrForeignRow = fmt.Errorf("%w: row of another member", ErrProtocol)
 )
 
-// EndError says why a connection came to its end.
-type EndError struct {
+// ConnError says why a connection came to its end.
+type ConnError struct {
 	Peer      fabric.MemberID
 	Direction Direction
 	Err       error
 }
 
-func (e *EndError) Error() string {
+func (e *ConnError) Error() string {
 	return fmt.Sprintf("stream: %v connection of peer %s: %v", e.Direction, e.Peer, e.Err)
 }
 
 // Unwrap gives the reason.
-func (e *EndError) Unwrap() error { return e.Err }
+func (e *ConnError) Unwrap() error { return e.Err }
 
 // malformed marks what fabric's decoder found as the peer's fault.
 func malformed(err error) error { return fmt.Errorf("%w: %w", ErrProtocol, err) }

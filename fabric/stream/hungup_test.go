@@ -36,7 +36,7 @@ func TestDeathWithinRecord(t *testing.T) {
 			}
 			far.Close() // what the kernel does
 			<-done
-			if why := r.told().ended; len(why) != 1 || !errors.Is(why[0], ErrHungUp) {
+			if why := r.told().ended; len(why) != 1 || !errors.Is(why[0], ErrPeerClosed) {
 				t.Errorf("ended by %v", why)
 			}
 		})

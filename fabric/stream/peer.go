@@ -100,7 +100,7 @@ func (q *peer) dropSend(why error) {
 	q.keepSequences(c)
 	q.send.Store(nil)
 	if !q.p.closed.Load() {
-		q.tell(fabric.LinkState{Incarnation: q.incarnation, Err: &EndError{q.id, Sending, why}})
+		q.tell(fabric.LinkState{Incarnation: q.incarnation, Err: &ConnError{q.id, Sending, why}})
 	}
 }
 

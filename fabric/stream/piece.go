@@ -32,7 +32,7 @@ func (c *recvConn) takePiece(f *fabric.Frame) error {
 		c.frames[0], c.n = m.Take(), 1
 		c.deliver()
 		if m.Memory() > keptPartial {
-			*m = port.Pieces{}
+			*m = port.Reassembler{}
 		}
 	}
 	return nil

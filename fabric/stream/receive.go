@@ -21,7 +21,7 @@ type recvConn struct {
 	done    chan struct{}
 	ackDone chan struct{}
 
-	failed  atomic.Pointer[EndError]
+	failed  atomic.Pointer[ConnError]
 	heard   atomic.Int64 // when anything last came
 	calling atomic.Bool  // the reader waits for the handler
 
@@ -33,7 +33,7 @@ type recvConn struct {
 	opened   bool
 	row      fabric.Row // newest, to be handed over; Owner 0: none
 	echo     uint64     // number of a keep-alive to be sent back; 0: none
-	partial  [fabric.Lanes]port.Pieces
+	partial  [fabric.Lanes]port.Reassembler
 	received ack // taken in, not all of it in acks.ready yet
 
 	acks acker
@@ -53,7 +53,7 @@ func newRecvConn(q *peer, s Session, conn net.Conn, buffered []byte) *recvConn {
 
 // retire ends the connection, for the first reason given.
 func (c *recvConn) retire(why error) bool {
-	if !c.failed.CompareAndSwap(nil, &EndError{c.q.id, Receiving, why}) {
+	if !c.failed.CompareAndSwap(nil, &ConnError{c.q.id, Receiving, why}) {
 		return false
 	}
 	close(c.stop)
@@ -87,7 +87,7 @@ func (c *recvConn) readLoop() {
 	}
 	c.fail(err)
 	<-c.ackDone
-	c.partial = [fabric.Lanes]port.Pieces{}
+	c.partial = [fabric.Lanes]port.Reassembler{}
 	if d := c.p.cfg.Detached; d != nil {
 		d(c.q.id, Receiving, c.failed.Load())
 	}
@@ -331,7 +331,7 @@ func (c *recvConn) tick(now, since int64) {
 	c.acks.tick(now)
 	// In this order: heard is set before the handler is left.
 	if !c.calling.Load() && now-max(since, c.heard.Load()) > int64(c.p.cfg.IdleTimeout) {
-		c.fail(ErrSilent)
+		c.fail(ErrIdleTimeout)
 	}
 	if began := c.acks.busy.Load(); began != 0 && now-max(since, began) > int64(c.p.cfg.TicketTimeout) {
 		c.fail(fmt.Errorf("%w: an ack cannot be written", fabric.ErrTimeout))

@@ -19,7 +19,7 @@ type recorder struct {
 	rows     []fabric.Row
 	settled  []fabric.Resolution
 	links    []fabric.LinkState
-	ended    []*EndError
+	ended    []*ConnError
 	entered  int           // calls of Deliver
 	gate     chan struct{} // if not nil, Deliver waits for it
 	deliver  func(from fabric.MemberID, frames []fabric.Frame)
@@ -83,9 +83,9 @@ func (r *recorder) Link(_ fabric.MemberID, s fabric.LinkState) {
 func (r *recorder) detached(peer fabric.MemberID, d Direction, why error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var e *EndError
+	var e *ConnError
 	if !errors.As(why, &e) || e.Peer != peer || e.Direction != d {
-		e = &EndError{Err: errors.New("not an EndError of this connection: " + why.Error())}
+		e = &ConnError{Err: errors.New("not an EndError of this connection: " + why.Error())}
 	}
 	r.ended = append(r.ended, e)
 }
@@ -113,7 +113,7 @@ type told struct {
 	rows    []fabric.Row
 	settled []fabric.Resolution
 	links   []fabric.LinkState
-	ended   []*EndError
+	ended   []*ConnError
 }
 
 func (r *recorder) told() told {

@@ -319,7 +319,7 @@ func (c *sendConn) retire(why error) bool {
 	c.mu.Lock()
 	first := c.failed == nil
 	if first {
-		c.failed = &EndError{c.q.id, Sending, why}
+		c.failed = &ConnError{c.q.id, Sending, why}
 	}
 	wake := first && !c.writing
 	c.writing = true

@@ -34,7 +34,7 @@ func (c *sendConn) readAcks(buffered []byte) {
 
 func readError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) { // the latter: within a record of TLS
-		return ErrHungUp
+		return ErrPeerClosed
 	}
 	return err
 }
@@ -53,7 +53,7 @@ func (c *sendConn) takeAcks(b []byte) (rest []byte, err error) {
 		case fabric.KindAck:
 			a, ok := parseAck(f.Body)
 			if !ok || !a.follows(&last) {
-				return b, ErrForgedAck
+				return b, errInvalidAck
 			}
 			last, acked = a, true
 		case fabric.KindKeepalive:
@@ -87,13 +87,13 @@ func (a *ack) follows(b *ack) bool {
 // echoed takes back a keep-alive.
 func (c *sendConn) echoed(body []byte) error {
 	if len(body) != 8 {
-		return fmt.Errorf("%w: keep-alive of %d bytes", ErrForgedAck, len(body))
+		return fmt.Errorf("%w: keep-alive of %d bytes", errInvalidAck, len(body))
 	}
 	sent := int64(binary.LittleEndian.Uint64(body))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if sent <= c.lastEcho || sent > c.lastProbe {
-		return fmt.Errorf("%w: keep-alive that was not sent, or that came back before", ErrForgedAck)
+		return fmt.Errorf("%w: keep-alive that was not sent, or that came back before", errInvalidAck)
 	}
 	c.lastEcho = sent
 	rtt := time.Duration(max(c.p.now()-sent, 0))
@@ -132,11 +132,11 @@ func (c *sendConn) checkAck(a *ack) error {
 		l, got := &c.lanes[i], &a.lane[i]
 		if got.next < l.ackSeen || got.next > l.taken || got.bytes < l.wireAcked || got.bytes > l.wire {
 			return fmt.Errorf("%w: %v lane up to %d (%d bytes), sent up to %d (%d bytes), acked before up to %d (%d bytes)",
-				ErrForgedAck, fabric.Lane(i), got.next, got.bytes, l.taken, l.wire, l.ackSeen, l.wireAcked)
+				errInvalidAck, fabric.Lane(i), got.next, got.bytes, l.taken, l.wire, l.ackSeen, l.wireAcked)
 		}
 	}
 	if a.rows > c.rowsSent || a.rows < c.rowsAcked {
-		return fmt.Errorf("%w: %d rows of %d, %d before", ErrForgedAck, a.rows, c.rowsSent, c.rowsAcked)
+		return fmt.Errorf("%w: %d rows of %d, %d before", errInvalidAck, a.rows, c.rowsSent, c.rowsAcked)
 	}
 	return nil
 }
@@ -200,7 +200,7 @@ func (c *sendConn) tick(now, since int64) {
 	}
 	// In this order: heard is set before the handler is left.
 	if !c.settling.Load() && now-max(since, c.heard.Load()) > int64(c.p.cfg.IdleTimeout) {
-		c.fail(ErrSilent)
+		c.fail(ErrIdleTimeout)
 	}
 }
 

@@ -125,7 +125,7 @@ func TestSilentPeer(t *testing.T) {
 				if took < defaultIdleTimeout || took > defaultIdleTimeout+2*p.cfg.tick() {
 					t.Errorf("closed after %v of silence, want %v", took, defaultIdleTimeout)
 				}
-				if e := r.told().ended; len(e) != 1 || !errors.Is(e[0], ErrSilent) || e[0].Direction != d {
+				if e := r.told().ended; len(e) != 1 || !errors.Is(e[0], ErrIdleTimeout) || e[0].Direction != d {
 					t.Errorf("ended: %v, want ErrSilent", e)
 				}
 				p.Close()
@@ -544,11 +544,11 @@ func TestLinkEventsAreMerged(t *testing.T) {
 
 // Messages that time out somewhere are not the same as those that are refused.
 func TestEndErrorText(t *testing.T) {
-	err := error(&EndError{mate, Sending, ErrSilent})
+	err := error(&ConnError{mate, Sending, ErrIdleTimeout})
 	if want := "stream: sending connection of peer 2: silent for longer than the idle timeout"; err.Error() != want {
 		t.Errorf("%q, want %q", err, want)
 	}
-	if errors.Is(err, ErrProtocol) || !errors.Is(ErrForgedAck, ErrProtocol) || !errors.Is(malformed(fabric.ErrVersion), ErrProtocol) {
+	if errors.Is(err, ErrProtocol) || !errors.Is(errInvalidAck, ErrProtocol) || !errors.Is(malformed(fabric.ErrVersion), ErrProtocol) {
 		t.Error("ErrProtocol is for what only a faulty peer does")
 	}
 	if Receiving.String() != "receiving" {

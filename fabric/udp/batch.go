@@ -3,7 +3,7 @@ package udp
 import (
 	"net/netip"
 
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
 // batch is a set of datagrams of one size, the last one perhaps shorter, that
@@ -15,7 +15,7 @@ type batch struct {
 	seg     int
 	packets [maxSegments]packet
 	count   int
-	nonce   seal.Nonce
+	nonce   aead.Nonce
 	sent    int // bytes that the kernel has taken
 }
 

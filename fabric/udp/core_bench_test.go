@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
 // BenchmarkCore is the protocol without sockets: one op is a ping-pong of one
@@ -41,7 +41,7 @@ func benchCore(b *testing.B, frames int) {
 	var t batch
 	t.buf = make([]byte, maxBatch)
 	var ev events
-	var nonce seal.Nonce
+	var nonce aead.Nonce
 	now := int64(0)
 	carry := func(from int) {
 		l, to := links[from], links[1-from]

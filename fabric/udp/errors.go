@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
 // Reasons for which a session is refused or a link is down. Test with
@@ -38,7 +38,7 @@ var (
 var ErrPriority = errors.New("the kernel refuses the priority")
 
 // ErrFIPS is why New fails in FIPS 140-only mode.
-var ErrFIPS = seal.ErrFIPS
+var ErrFIPS = aead.ErrFIPS
 
 // linkDown is what Send reports and lost tickets wrap while a link is down.
 func linkDown(reason error) error {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 	"github.com/raftdv/dv/internal/golden"
 
 	"github.com/raftdv/dv/fabric"
@@ -31,7 +31,7 @@ func describe(n *simNode, d []byte) string {
 	var h header
 	parseHeader(d, &h)
 	b := append([]byte(nil), d...)
-	payload, ok := n.peer.l.recvKeys.forGen(h.gen).open(b, h.number, new(seal.Nonce))
+	payload, ok := n.peer.l.recvKeys.forGen(h.gen).open(b, h.number, new(aead.Nonce))
 	if !ok {
 		return "does not open"
 	}

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/internal/aead"
 	"github.com/raftdv/dv/fabric/internal/port"
-	"github.com/raftdv/dv/fabric/internal/seal"
 )
 
 const (
@@ -74,7 +74,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if err := seal.Available(); err != nil {
+	if err := aead.Available(); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
 // readErrorPause keeps a socket that only fails from being read in a tight
@@ -30,7 +30,7 @@ type reader struct {
 	opened  [maxSegments]opened
 	misses  int // polls in vain, in a row
 	sitOut  int // receives without polling that are left
-	nonce   seal.Nonce
+	nonce   aead.Nonce
 }
 
 // opened is a datagram on its way through the reader.

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
 // A direction's key is replaced every Config.RekeyAfter packets, far below the 2^23 packets that RFC
@@ -15,12 +15,12 @@ import (
 const hardRekey = 1 << 22
 
 // sealKey is the key of one generation of one direction. Datagrams are sealed and opened without any lock.
-type sealKey struct{ *seal.Key }
+type sealKey struct{ *aead.Key }
 
 // firstKey derives generation 0. The index is the one that the direction's
 // receiver chose: fresh indices give fresh keys.
 func firstKey(secret []byte, index uint64) (*sealKey, error) {
-	k, err := seal.First(secret, "raftdv udp v2 ", string(binary.LittleEndian.AppendUint64(nil, index)))
+	k, err := aead.First(secret, "raftdv udp v2 ", string(binary.LittleEndian.AppendUint64(nil, index)))
 	return &sealKey{k}, err
 }
 
@@ -31,12 +31,12 @@ func (k *sealKey) next() (*sealKey, error) {
 
 // seal encrypts the datagram b in place. The last tagLen bytes of b must be free.
 // scratch spares an allocation.
-func (k *sealKey) seal(b []byte, number uint64, scratch *seal.Nonce) {
+func (k *sealKey) seal(b []byte, number uint64, scratch *aead.Nonce) {
 	k.Seal(b[headerLen:headerLen], b[headerLen:len(b)-tagLen], b[:headerLen], number, scratch)
 }
 
 // open authenticates and decrypts the datagram b in place and returns its payload.
-func (k *sealKey) open(b []byte, number uint64, scratch *seal.Nonce) (payload []byte, ok bool) {
+func (k *sealKey) open(b []byte, number uint64, scratch *aead.Nonce) (payload []byte, ok bool) {
 	end := len(b) - tagLen
 	_, err := k.Open(b[headerLen:headerLen], b[headerLen:], b[:headerLen], number, scratch)
 	return b[headerLen:end:end], err == nil

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
 func testKey(tb testing.TB) *sealKey {
@@ -23,7 +23,7 @@ func sealedDatagram(k *sealKey, number uint64, payload []byte) []byte {
 	putHeader(b, &h)
 	b = append(b, payload...)
 	b = append(b, make([]byte, tagLen)...)
-	k.seal(b, number, new(seal.Nonce))
+	k.seal(b, number, new(aead.Nonce))
 	return b
 }
 
@@ -38,18 +38,18 @@ func TestSealAndOpen(t *testing.T) {
 		for _, bit := range []byte{1, 0x80} {
 			forged := bytes.Clone(b)
 			forged[at] ^= bit
-			if _, ok := k.open(forged, 42, new(seal.Nonce)); ok {
+			if _, ok := k.open(forged, 42, new(aead.Nonce)); ok {
 				t.Fatalf("byte %d altered and it opens", at)
 			}
 		}
 	}
-	if _, ok := k.open(bytes.Clone(b), 43, new(seal.Nonce)); ok {
+	if _, ok := k.open(bytes.Clone(b), 43, new(aead.Nonce)); ok {
 		t.Error("opens under another packet number")
 	}
-	if _, ok := k.open(bytes.Clone(b[:len(b)-1]), 42, new(seal.Nonce)); ok {
+	if _, ok := k.open(bytes.Clone(b[:len(b)-1]), 42, new(aead.Nonce)); ok {
 		t.Error("truncated and it opens")
 	}
-	got, ok := k.open(b, 42, new(seal.Nonce))
+	got, ok := k.open(b, 42, new(aead.Nonce))
 	if !ok || !bytes.Equal(got, payload) {
 		t.Errorf("opened %v as %q", ok, got)
 	}
@@ -115,7 +115,7 @@ func TestReceiverFollowsGenerations(t *testing.T) {
 			t.Fatal(err)
 		}
 		b := sealedDatagram(k, 1, []byte("x"))
-		if _, ok := r.cur.open(b, 1, new(seal.Nonce)); !ok {
+		if _, ok := r.cur.open(b, 1, new(aead.Nonce)); !ok {
 			t.Fatalf("generation %d: the ends ratchet differently", gen+1)
 		}
 	}

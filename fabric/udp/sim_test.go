@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
 // simFaults is everything that a simulated path does to datagrams.
@@ -264,7 +264,7 @@ func (n *simNode) inputFrom(from netip.AddrPort, b []byte) {
 	if key == nil || !n.l.rcvd.fresh(h.number) {
 		return
 	}
-	var nonce seal.Nonce
+	var nonce aead.Nonce
 	payload, ok := key.open(b, h.number, &nonce)
 	if !ok {
 		return

@@ -6,7 +6,7 @@ import (
 	"net"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/internal/seal"
+	"github.com/raftdv/dv/fabric/internal/aead"
 	"github.com/raftdv/dv/fabric/onesided"
 )
 
@@ -24,7 +24,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if err := seal.Available(); err != nil {
+	if err := aead.Available(); err != nil {
 		return nil, err
 	}
 	cfg.Config, cfg.Device = cfg.WithDefaults(), cfg.Device.withDefaults()

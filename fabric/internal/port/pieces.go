@@ -6,9 +6,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Pieces puts a frame together that comes in pieces, each with a fragment section. Its
+// Reassembler puts a frame together that comes in pieces, each with a fragment section. Its
 // memory is kept for the next one. The zero value waits for a first piece.
-type Pieces struct {
+type Reassembler struct {
 	active bool
 	frame  fabric.Frame // without its bytes
 	next   uint32       // index of the next piece
@@ -17,17 +17,17 @@ type Pieces struct {
 }
 
 // Active reports whether a part of a frame has come.
-func (p *Pieces) Active() bool { return p.active }
+func (p *Reassembler) Active() bool { return p.active }
 
 // Add takes the next piece and reports whether the frame is whole. maxFrame bounds patch
 // and body. Memory grows only as pieces come (F3).
-func (p *Pieces) Add(f *fabric.Frame, maxFrame int) (whole bool, err error) {
+func (p *Reassembler) Add(f *fabric.Frame, maxFrame int) (whole bool, err error) {
 	g := &f.Fragment
 	if !p.active && g.Index == 0 {
 		if g.Count < 2 || g.Total > uint64(maxFrame) || int(g.Total)+len(f.Patch) > maxFrame {
 			return false, fmt.Errorf("frame %d of %d bytes in %d pieces, at most %d bytes", f.Link, g.Total, g.Count, maxFrame)
 		}
-		*p = Pieces{active: true, frame: *f, patch: len(f.Patch), b: append(p.b[:0], f.Patch...)}
+		*p = Reassembler{active: true, frame: *f, patch: len(f.Patch), b: append(p.b[:0], f.Patch...)}
 		p.frame.Patch, p.frame.Body = nil, nil
 	}
 	was, left := &p.frame.Fragment, int(g.Total)-(len(p.b)-p.patch)
@@ -43,7 +43,7 @@ func (p *Pieces) Add(f *fabric.Frame, maxFrame int) (whole bool, err error) {
 }
 
 // Take returns the whole frame. Its bytes are valid until the next Add.
-func (p *Pieces) Take() fabric.Frame {
+func (p *Reassembler) Take() fabric.Frame {
 	p.active = false
 	f := p.frame
 	if p.patch > 0 {
@@ -57,4 +57,4 @@ func (p *Pieces) Take() fabric.Frame {
 }
 
 // Memory is how many bytes it holds.
-func (p *Pieces) Memory() int { return cap(p.b) }
+func (p *Reassembler) Memory() int { return cap(p.b) }

@@ -92,5 +92,5 @@ func isCutShort(err error) bool {
 // that died. Silence, and whatever this member did itself, is no word of the
 // peer's.
 func isClosed(err error) bool {
-	return errors.Is(err, stream.ErrHungUp) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return errors.Is(err, stream.ErrPeerClosed) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }

@@ -16,11 +16,11 @@ import (
 
 // What counts as the peer's own end of a connection.
 func TestIsClosed(t *testing.T) {
-	end := func(err error) error { return &stream.EndError{Peer: 1, Direction: stream.Receiving, Err: err} }
+	end := func(err error) error { return &stream.ConnError{Peer: 1, Direction: stream.Receiving, Err: err} }
 	for err, want := range map[error]bool{
-		stream.ErrHungUp: true, syscall.ECONNRESET: true, syscall.EPIPE: true, syscall.ETIMEDOUT: false,
-		stream.ErrReplaced: false, stream.ErrRestarted: false, stream.ErrSilent: false, stream.ErrRemoved: false, fabric.ErrClosed: false,
-		stream.ErrForgedAck: false, fabric.ErrTimeout: false,
+		stream.ErrPeerClosed: true, syscall.ECONNRESET: true, syscall.EPIPE: true, syscall.ETIMEDOUT: false,
+		stream.ErrReplaced: false, stream.ErrRestarted: false, stream.ErrIdleTimeout: false, stream.ErrRemoved: false, fabric.ErrClosed: false,
+		stream.ErrProtocol: false, fabric.ErrTimeout: false,
 	} {
 		if got := isClosed(end(err)); got != want {
 			t.Errorf("%v: closed by the peer %v", err, got)
