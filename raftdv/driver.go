@@ -300,7 +300,7 @@ func (g *driver) run() {
 		}
 		signs := g.t.signs()
 		g.input(func(m *engine.Engine, now ordered.Instant) {
-			g.alarm.Rang()
+			g.alarm.Fired()
 			m.Look(now, signs)
 			m.Advance(now)
 		})

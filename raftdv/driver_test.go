@@ -158,7 +158,7 @@ func TestSwitchedOnAtRest(t *testing.T) {
 	rafts := startRafts(t, 3, election.Off)
 	leaderOf(t, rafts)
 	for range 3 {
-		testenv.Pace(t, inTime, func() []string { return switchOn(t, rafts) })
+		testenv.RetryTiming(t, inTime, func() []string { return switchOn(t, rafts) })
 	}
 }
 
@@ -254,7 +254,7 @@ func within(d time.Duration, ok func() bool) bool {
 // wait for it.
 func TestBlockedRaftSuspectsNobody(t *testing.T) {
 	rafts := startRafts(t, 3, election.On)
-	testenv.Pace(t, inTime, func() (wrong []string) {
+	testenv.RetryTiming(t, inTime, func() (wrong []string) {
 		leader := leaderOf(t, rafts)
 		arbitrated(t, rafts)
 		gate := make(chan struct{})

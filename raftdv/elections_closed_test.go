@@ -19,7 +19,7 @@ import (
 // Who closes connections to a leader does not depose it, and who ends a leader
 // does (TestLeaderEnds).
 func TestClosedConnectionsDeposeNobody(t *testing.T) {
-	testenv.Pace(t, inTime, func() []string { return closeConnections(t, func(*raftNode, *raftNode) {}) })
+	testenv.RetryTiming(t, inTime, func() []string { return closeConnections(t, func(*raftNode, *raftNode) {}) })
 }
 
 // The control: were each closed connection a death, the leader would be deposed.

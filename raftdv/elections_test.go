@@ -215,7 +215,7 @@ const inTime = 20 * time.Millisecond
 func TestLeaderEnds(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprintf("n=%d", n), func(t *testing.T) {
-			testenv.Pace(t, inTime, func() []string { return leaderEnds(t, n, election.On) })
+			testenv.RetryTiming(t, inTime, func() []string { return leaderEnds(t, n, election.On) })
 		})
 	}
 }

@@ -20,8 +20,8 @@ import (
 // withShm is a configuration whose members of one test meet.
 func withShm(t testing.TB) Config {
 	t.Helper()
-	testenv.All(t, testenv.Kernel(3, 17)) // memfd_create
-	dir, err := os.MkdirTemp("", "dv")    // t.TempDir is too long for a socket's path
+	testenv.Require(t, testenv.Kernel(3, 17)) // memfd_create
+	dir, err := os.MkdirTemp("", "dv")        // t.TempDir is too long for a socket's path
 	if err != nil {
 		t.Fatal(err)
 	}

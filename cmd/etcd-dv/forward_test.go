@@ -104,7 +104,7 @@ func TestForwardedRequestsReachTheSuccessorOfAHungLeader(t *testing.T) {
 }
 
 func TestForwardedRequestsReachTheLeaderThroughARelay(t *testing.T) {
-	testenv.All(t, testenv.Bridges()...)
+	testenv.Require(t, testenv.Bridges()...)
 	network, err := netns.New(t.Context(), 3)
 	if err != nil {
 		t.Fatal(err)

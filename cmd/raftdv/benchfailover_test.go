@@ -38,7 +38,7 @@ func TestBenchFailoverSaysWhatIsWrong(t *testing.T) {
 
 // One trial with real processes, and everything that can be written about it.
 func TestBenchFailover(t *testing.T) {
-	testenv.Time(t, "starts clusters of processes")
+	testenv.SkipIfShort(t, "starts clusters of processes")
 	var paths []string
 	for _, p := range []cluster.Program{cluster.Etcd, cluster.EtcdDV} {
 		path, err := cluster.Build(t.Context(), p)

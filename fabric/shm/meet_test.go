@@ -182,7 +182,7 @@ func TestUserIsChecked(t *testing.T) {
 	if err := checkUser(c.(*net.UnixConn)); err != nil {
 		t.Errorf("this process itself: %v", err)
 	}
-	testenv.All(t, testenv.Root()) // who can be another user
+	testenv.Require(t, testenv.Root()) // who can be another user
 	// The other end keeps the user that made the pair.
 	done := make(chan error)
 	go func() { // on a thread that ends with the goroutine

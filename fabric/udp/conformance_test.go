@@ -133,7 +133,7 @@ func suiteConfig(v variant, opt fabrictest.Options) Config {
 func requireIPv6(tb testing.TB) {
 	c, err := net.ListenPacket("udp6", "[::1]:0")
 	if err != nil {
-		testenv.Refused(tb, "the port is not tested over IPv6: "+err.Error(), testenv.IPv6())
+		testenv.SkipOrFail(tb, "the port is not tested over IPv6: "+err.Error(), testenv.IPv6())
 	}
 	c.Close()
 }

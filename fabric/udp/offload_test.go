@@ -164,7 +164,7 @@ func (w setup) require(t *testing.T) {
 		requireIPv6(t)
 	}
 	if w.offload != noOffload && !hasOffload() {
-		testenv.Refused(t, "no UDP_SEGMENT: the port is not compared with and without offloads", testenv.Kernel(4, 18))
+		testenv.SkipOrFail(t, "no UDP_SEGMENT: the port is not compared with and without offloads", testenv.Kernel(4, 18))
 	}
 }
 

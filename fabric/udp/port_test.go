@@ -609,7 +609,7 @@ func TestLoopbackDatagramsAreLarge(t *testing.T) {
 		return pe.link.mtu.size == want
 	})
 	if want < 16<<10 {
-		testenv.Refused(t, fmt.Sprintf("datagrams have %d bytes only", want), testenv.LoopbackMTU(16<<10))
+		testenv.SkipOrFail(t, fmt.Sprintf("datagrams have %d bytes only", want), testenv.LoopbackMTU(16<<10))
 	}
 	if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneBulk, strings.Repeat("x", 1<<20), 1)}); err != nil {
 		t.Fatal(err)

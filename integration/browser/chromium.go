@@ -34,7 +34,7 @@ func find() (string, error) {
 func Start(tb testing.TB) *Page {
 	tb.Helper()
 	var path string
-	testenv.All(tb, testenv.Need{Name: "Chromium", Probe: func() (err error) { path, err = find(); return err }})
+	testenv.Require(tb, testenv.Requirement{Name: "Chromium", Probe: func() (err error) { path, err = find(); return err }})
 	p := &Page{tb: tb, patience: timeout}
 	if err := p.launch(path); err != nil {
 		tb.Fatalf("start %s: %v", path, err)

@@ -57,7 +57,7 @@ func start(t *testing.T, cfg cluster.Config) *testCluster {
 // without delay, even if it is cut off from the others.
 func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testCluster {
 	t.Helper()
-	testenv.All(t, testenv.TUN()...)
+	testenv.Require(t, testenv.TUN()...)
 	n, err := netns.NewEmulated(t.Context(), size)
 	if err != nil {
 		t.Fatal(err)

@@ -24,7 +24,7 @@ const longTTL = 600
 // leases would expire before their turn.
 func TestSlowDiskLosesNoLease(t *testing.T) {
 	const leases, ttl, syncTime = 40, 4, 400 * time.Millisecond
-	testenv.All(t, testenv.Kernel(5, 8))
+	testenv.Require(t, testenv.Kernel(5, 8))
 	for name, cfg := range map[string]cluster.Config{
 		"three members": {},
 		"one member":    {Size: 1},

@@ -202,7 +202,7 @@ func TestShutdownEndsStreamsAndSilentConnectionsOnEveryListener(t *testing.T) {
 // than the member waits before it ends streams and queued locks.
 func TestShutdownFinishesSlowRequests(t *testing.T) {
 	const delay = 1500 * time.Millisecond
-	testenv.All(t, testenv.Kernel(5, 8))
+	testenv.Require(t, testenv.Kernel(5, 8))
 	for name, cfg := range map[string]cluster.Config{"plaintext": {Size: 1}, "TLS": {Size: 1, TLS: true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -327,7 +327,7 @@ func TestLeaderHandsOverToAMemberThatResponds(t *testing.T) {
 
 // Neither follower can sync a vote, so the transfer fails after the request timeout, as in stock etcd.
 func TestLeaderWaitsOnlyOnceForASuccessorThatHangs(t *testing.T) {
-	testenv.All(t, testenv.Kernel(5, 8))
+	testenv.Require(t, testenv.Kernel(5, 8))
 	t.Parallel()
 	var disks [size]syncs.Gate
 	c := start(t, cluster.Config{Place: func(i int, dir string) (cluster.Place, error) { return placeBehind(&disks[i])(i, dir) }})

@@ -188,7 +188,7 @@ func TestCommands(t *testing.T) {
 			for _, c := range mine {
 				t.Run(c.String(), func(t *testing.T) {
 					if s := sizeOf(c); s != nil && s.root {
-						testenv.All(t, testenv.Bridges()...)
+						testenv.Require(t, testenv.Bridges()...)
 					}
 					if err := r.check(c); err != nil {
 						t.Error(err)

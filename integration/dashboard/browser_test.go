@@ -134,7 +134,7 @@ func TestBrowserSeesCutLinks(t *testing.T) {
 	const size = 5
 	network, err := netns.New(t.Context(), size)
 	if err != nil {
-		testenv.Refused(t, err.Error(), testenv.Bridges()...)
+		testenv.SkipOrFail(t, err.Error(), testenv.Bridges()...)
 	}
 	t.Cleanup(func() { network.Close() })
 	c := newCluster(t, cluster.Config{Size: size, Place: network.Place})

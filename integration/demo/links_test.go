@@ -13,14 +13,14 @@ import (
 // TestLinks: links are cut indeed, and members that lost each other have others
 // between them. How long somebody could write is a goal, which a busy machine may miss.
 func TestLinks(t *testing.T) {
-	testenv.Time(t, "starts two clusters in network namespaces")
+	testenv.SkipIfShort(t, "starts two clusters in network namespaces")
 	var out strings.Builder
 	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second}, &out)
 	if err != nil && !errors.Is(err, failover.ErrMissed) {
 		t.Fatalf("%v\n%s", err, out.String())
 	}
 	if strings.Contains(out.String(), "SKIPPED") {
-		testenv.Refused(t, out.String(), testenv.Bridges()...)
+		testenv.SkipOrFail(t, out.String(), testenv.Bridges()...)
 	}
 	for _, want := range []string{"no stock etcd", "three members", "a chain", "half-way", ": by way of m", "acknowledged writes read back"} {
 		if !strings.Contains(out.String(), want) {
@@ -33,14 +33,14 @@ func TestLinks(t *testing.T) {
 // TestLinksWithoutRelays is the control: nobody is between members that were told to
 // pass on nothing.
 func TestLinksWithoutRelays(t *testing.T) {
-	testenv.Time(t, "starts two clusters in network namespaces")
+	testenv.SkipIfShort(t, "starts two clusters in network namespaces")
 	var out strings.Builder
 	err := Links(t.Context(), LinksConfig{Binary: etcdDV(t), Duration: 4 * time.Second, Args: []string{"--dv-relays=off"}}, &out)
 	if err != nil && !errors.Is(err, failover.ErrMissed) {
 		t.Fatalf("%v\n%s", err, out.String())
 	}
 	if strings.Contains(out.String(), "SKIPPED") {
-		testenv.Refused(t, out.String(), testenv.Bridges()...)
+		testenv.SkipOrFail(t, out.String(), testenv.Bridges()...)
 	}
 	if s := out.String(); strings.Contains(s, "by way of") || !strings.Contains(s, "cut off (") {
 		t.Errorf("%s", s)

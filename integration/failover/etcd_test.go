@@ -24,7 +24,7 @@ func putsOf(t *testing.T, cfg EtcdConfig) []measure.Result {
 	empty(t, cfg.Dir)
 	for _, r := range got {
 		if r.Skipped != "" {
-			testenv.Refused(t, r.Skipped, testenv.Bridges()...)
+			testenv.SkipOrFail(t, r.Skipped, testenv.Bridges()...)
 		}
 		for _, n := range []measure.Numbers{r.Ours, r.Base} {
 			if n["puts_per_s"] <= 0 || n["p50_ms"] <= 0 || n["p99_ms"] < n["p50_ms"] || n["cpu_us"] <= 0 || n["writes"] <= 0 {

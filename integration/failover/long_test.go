@@ -28,7 +28,7 @@ func TestFarApart(t *testing.T) {
 	cfg.Programs, cfg.Faults, cfg.Members, cfg.Trials, cfg.RTT = programs(t), []string{Kill}, []int{3}, 1, rtt
 	r := results(t, Run, cfg)[0]
 	if r.Skipped != "" {
-		testenv.Refused(t, r.Skipped, testenv.TUN()...)
+		testenv.SkipOrFail(t, r.Skipped, testenv.TUN()...)
 	}
 	for _, n := range []measure.Numbers{r.Base, r.Ours} {
 		if n["not_within"] > 0 || n["min_ms"] < 2*measure.Millis(rtt) || r.Setting["rtt_ms"] != measure.Millis(rtt) {

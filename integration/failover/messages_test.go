@@ -16,7 +16,7 @@ func TestRunMessages(t *testing.T) {
 	got := results(t, RunMessages, cfg)
 	empty(t, p.Dir)
 	if len(got) > 0 && got[0].Skipped != "" {
-		testenv.Refused(t, got[0].Skipped, testenv.Bridges()...)
+		testenv.SkipOrFail(t, got[0].Skipped, testenv.Bridges()...)
 	}
 	if len(got) != 2 {
 		t.Fatalf("%+v", got)

@@ -21,7 +21,7 @@ import (
 const shortDeadline = faultLasts
 
 // needsOf is what this machine must have for a fault.
-func needsOf(fault string) []testenv.Need {
+func needsOf(fault string) []testenv.Requirement {
 	switch fault {
 	case Cut:
 		return testenv.Bridges()
@@ -41,7 +41,7 @@ func results[C any](t *testing.T, run func(context.Context, C, func(measure.Resu
 }
 
 // result runs a bench that makes one comparison, for which the machine needs to have something.
-func result[C any](t *testing.T, p Programs, run func(context.Context, C, func(measure.Result)) error, cfg C, all ...testenv.Need) measure.Result {
+func result[C any](t *testing.T, p Programs, run func(context.Context, C, func(measure.Result)) error, cfg C, all ...testenv.Requirement) measure.Result {
 	t.Helper()
 	got := results(t, run, cfg)
 	empty(t, p.Dir)
@@ -49,7 +49,7 @@ func result[C any](t *testing.T, p Programs, run func(context.Context, C, func(m
 		t.Fatalf("%+v", got)
 	}
 	if got[0].Skipped != "" {
-		testenv.Refused(t, got[0].Skipped, all...)
+		testenv.SkipOrFail(t, got[0].Skipped, all...)
 	}
 	return got[0]
 }
@@ -58,7 +58,7 @@ func itoa(n int) string { return strconv.Itoa(n) }
 
 func programs(t *testing.T) Programs {
 	t.Helper()
-	testenv.Time(t, "starts clusters of processes")
+	testenv.SkipIfShort(t, "starts clusters of processes")
 	p := Programs{Dir: t.TempDir(), Progress: t.Logf}
 	var err error
 	if p.Stock, err = cluster.Build(t.Context(), cluster.Etcd); err != nil {
@@ -127,7 +127,7 @@ func TestInterrupted(t *testing.T) {
 		t.Run(fault, func(t *testing.T) {
 			l, err := newLab(t.Context(), fault, t.TempDir(), 3, 0)
 			if errors.Is(err, ErrNotHere) {
-				testenv.Refused(t, err.Error(), needsOf(fault)...)
+				testenv.SkipOrFail(t, err.Error(), needsOf(fault)...)
 			}
 			if err != nil {
 				t.Fatal(err)

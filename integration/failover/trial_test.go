@@ -25,7 +25,7 @@ func TestRunTrial(t *testing.T) {
 		t.Run(c.system+" "+c.fault, func(t *testing.T) {
 			r, err := RunTrial(t.Context(), trialOf(p, c.system, c.fault))
 			if errors.Is(err, ErrNotHere) {
-				testenv.Refused(t, err.Error(), testenv.Bridges()...)
+				testenv.SkipOrFail(t, err.Error(), testenv.Bridges()...)
 			}
 			if err != nil {
 				t.Fatal(err)

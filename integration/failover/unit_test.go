@@ -242,7 +242,7 @@ func TestLimits(t *testing.T) {
 func TestLimitHolds(t *testing.T) {
 	l, err := newLimits(20, 1)
 	if errors.Is(err, ErrNotHere) {
-		testenv.Refused(t, err.Error(), testenv.CPULimits()...)
+		testenv.SkipOrFail(t, err.Error(), testenv.CPULimits()...)
 	}
 	if err != nil {
 		t.Fatal(err)

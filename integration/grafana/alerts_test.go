@@ -196,7 +196,7 @@ func (w *watched) rules() []ruleState {
 
 // onLink spoils the link between the leader and a follower.
 func onLink(t *testing.T, s netns.Shape) *watched {
-	testenv.All(t, testenv.TUN()...)
+	testenv.Require(t, testenv.TUN()...)
 	network := must(netns.NewEmulated(t.Context(), 3))(t)
 	t.Cleanup(func() { network.Close() })
 	w := watch(t, cluster.Config{Place: network.Place})

@@ -80,7 +80,7 @@ func promtool(t *testing.T, all []alert) error {
 
 // The rules pass their tests. Those notice each alert that never fires, and each that does not wait.
 func TestRules(t *testing.T) {
-	testenv.All(t, testenv.Programs("promtool")...)
+	testenv.Require(t, testenv.Programs("promtool")...)
 	if err := promtool(t, alerts); err != nil {
 		t.Fatal(err)
 	}

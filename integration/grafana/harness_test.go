@@ -53,7 +53,7 @@ type watched struct {
 
 // watch returns when every member was scraped, and no alert is pending.
 func watch(t *testing.T, cfg cluster.Config) *watched {
-	testenv.All(t, testenv.Programs("prometheus")...)
+	testenv.Require(t, testenv.Programs("prometheus")...)
 	cfg.Binary = must(cluster.Build(t.Context(), cluster.EtcdDV))(t)
 	w := &watched{Cluster: must(cluster.New(t.Context(), cfg))(t), t: t, began: time.Now()}
 	t.Cleanup(w.Close)

@@ -53,7 +53,7 @@ func (u user) command(program string, args ...string) *exec.Cmd {
 }
 
 func (u user) needsNamespaces() {
-	testenv.All(u, append(testenv.Programs("unshare", "nsenter", "ip"), testenv.Kernel(5, 8), testenv.Need{Name: "user namespaces with bridges", Probe: func() error {
+	testenv.Require(u, append(testenv.Programs("unshare", "nsenter", "ip"), testenv.Kernel(5, 8), testenv.Requirement{Name: "user namespaces with bridges", Probe: func() error {
 		return u.command("unshare", "-Urnm", "ip", "link", "add", "probe0", "type", "bridge").Run()
 	}})...)
 }

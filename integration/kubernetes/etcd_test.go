@@ -52,7 +52,7 @@ type site struct {
 // requirePrograms skips the test unless it can make nodes and finds the programs.
 func requirePrograms(t *testing.T, programs ...string) {
 	t.Helper()
-	testenv.All(t, append(testenv.Bridges(), testenv.Programs(append(programs, "kubeadm", apiServer)...)...)...)
+	testenv.Require(t, append(testenv.Bridges(), testenv.Programs(append(programs, "kubeadm", apiServer)...)...)...)
 }
 
 func build(t *testing.T, p cluster.Program) string {

@@ -79,7 +79,7 @@ func buildPreviousEtcd(t *testing.T) string {
 	dir := t.TempDir()
 	must(t, os.WriteFile(dir+"/go.mod", []byte("module previous\n"), 0o600))
 	if _, err := toolchain.Go(t.Context(), dir, "get", server+"@v"+previousEtcd); err != nil {
-		testenv.Refused(t, err.Error(), testenv.Modules())
+		testenv.SkipOrFail(t, err.Error(), testenv.Modules())
 	}
 	_, err := toolchain.Go(t.Context(), dir, "build", "-mod=mod", "-o", "etcd", server)
 	must(t, err)

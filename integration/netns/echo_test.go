@@ -28,7 +28,7 @@ func links(t *testing.T, members int) *Network {
 	t.Helper()
 	l, err := New(t.Context(), members)
 	if errors.Is(err, guard.ErrNotHere) {
-		testenv.Refused(t, err.Error(), testenv.Bridges()...)
+		testenv.SkipOrFail(t, err.Error(), testenv.Bridges()...)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -14,7 +14,7 @@ func emulated(t *testing.T, members int) *Emulated {
 	t.Helper()
 	e, err := NewEmulated(t.Context(), members)
 	if errors.Is(err, guard.ErrNotHere) {
-		testenv.Refused(t, err.Error(), testenv.TUN()...)
+		testenv.SkipOrFail(t, err.Error(), testenv.TUN()...)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -46,7 +46,7 @@ func checker(t *testing.T) string {
 	built.once.Do(func() { built.path, built.err = BuildManifests(t.Context(), root, scratch) })
 	err := built.err
 	if none, ok := errors.AsType[*NoModulesError](err); ok {
-		testenv.Refused(t, "Kubernetes and compose files are not checked: "+none.Error(), testenv.Modules())
+		testenv.SkipOrFail(t, "Kubernetes and compose files are not checked: "+none.Error(), testenv.Modules())
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -40,10 +40,10 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	testenv.All(t, append(testenv.Programs("buildah", "podman", "crun", "conmon", "unshare", "nsenter", "ip", "nft", "git", "make"), testenv.Root())...)
+	testenv.Require(t, append(testenv.Programs("buildah", "podman", "crun", "conmon", "unshare", "nsenter", "ip", "nft", "git", "make"), testenv.Root())...)
 	hub, hosts, err := NewHub(t.Context(), 3)
 	if err != nil {
-		testenv.Refused(t, "the image is not tested: "+err.Error(), testenv.Bridges()...)
+		testenv.SkipOrFail(t, "the image is not tested: "+err.Error(), testenv.Bridges()...)
 	}
 	t.Cleanup(func() {
 		for _, h := range hosts {

@@ -173,7 +173,7 @@ func testStaticPod(t *testing.T, r *rig) {
 
 // TestImageWithRDMA builds the stage verbs on Debian. Its program finds the library and its drivers, and no network card.
 func TestImageWithRDMA(t *testing.T) {
-	testenv.All(t, append(testenv.Debian(), testenv.Programs("debootstrap")...)...)
+	testenv.Require(t, append(testenv.Debian(), testenv.Programs("debootstrap")...)...)
 	r := newRig(t)
 	volumes, err := r.GoBase(t.Context(), true)
 	if err != nil {

@@ -31,7 +31,7 @@ WantedBy=multi-user.target
 
 func needsSystemd(t *testing.T) {
 	t.Helper()
-	testenv.All(t, testenv.Programs("systemd-analyze")...)
+	testenv.Require(t, testenv.Programs("systemd-analyze")...)
 }
 
 // units lays out what docs/examples has, with a program that is there in place

@@ -49,12 +49,12 @@ func compare(with, without times) (ratio float64, text string) {
 func TestPromisesAhead(t *testing.T) {
 	network, err := netns.NewEmulated(t.Context(), members)
 	if errors.Is(err, guard.ErrNotHere) {
-		testenv.Refused(t, err.Error(), testenv.TUN()...)
+		testenv.SkipOrFail(t, err.Error(), testenv.TUN()...)
 	}
 	check(t, err)
 	t.Cleanup(func() { network.Close() })
 	network.Set(netns.Shape{Delay: roundTrip / 2})
-	testenv.Pace(t, roundTrip, func() []string {
+	testenv.RetryTiming(t, roundTrip, func() []string {
 		var with, without times
 		for pair := range pairs {
 			run := map[bool]times{}

@@ -78,7 +78,7 @@ func runInGuest(t *testing.T) {
 		Hosts: members, Counted: true, Stdout: &said, Stderr: t.Output(),
 	})
 	if errors.Is(err, guard.ErrNotHere) {
-		testenv.Refused(t, err.Error(), testenv.Debian()...)
+		testenv.SkipOrFail(t, err.Error(), testenv.Debian()...)
 	}
 	t.Log("in the virtual machine:\n" + said.String())
 	if err != nil || status != 0 {

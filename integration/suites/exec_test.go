@@ -158,7 +158,7 @@ func TestExitCodes(t *testing.T) {
 func TestNetwork(t *testing.T) {
 	b := newBench(t, "TestNetwork")
 	if !b.launcher.isolated {
-		testenv.Refused(t, "tests run in the machine's own network", testenv.NetNS())
+		testenv.SkipOrFail(t, "tests run in the machine's own network", testenv.NetNS())
 	}
 	b.with("FAKE_ADDRESS=" + ownAddress.String())
 	b.cfg.kinds = []kind{stock}

@@ -56,7 +56,7 @@ type bench struct {
 
 func newBench(t *testing.T, names ...string) *bench {
 	t.Helper()
-	testenv.Time(t, "builds and runs a test program")
+	testenv.SkipIfShort(t, "builds and runs a test program")
 	program, err := fakeProgram()
 	if err != nil {
 		t.Fatal(err)

@@ -139,7 +139,7 @@ const apart = 50 * time.Millisecond
 // leaders are killed and replaced.
 func TestFar(t *testing.T) {
 	p := prepared(t)
-	testenv.All(t, testenv.TUN()...)
+	testenv.Require(t, testenv.TUN()...)
 	n, err := netns.NewEmulated(t.Context(), members)
 	if err != nil {
 		t.Fatal(err)

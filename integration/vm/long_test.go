@@ -20,7 +20,7 @@ func run(t *testing.T, ctx context.Context, c Config) (int, error) {
 	t.Helper()
 	status, err := Run(ctx, c)
 	if errors.Is(err, guard.ErrNotHere) {
-		testenv.Refused(t, err.Error(), testenv.Debian()...)
+		testenv.SkipOrFail(t, err.Error(), testenv.Debian()...)
 	}
 	return status, err
 }

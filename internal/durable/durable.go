@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// nextSuffix ends the name under which a file's next content is written.
-const nextSuffix = ".tmp"
+// tempSuffix ends the name under which a file's next content is written.
+const tempSuffix = ".tmp"
 
 // Write replaces file with data, synced, or leaves it as it was. Calls for one file must not overlap.
 //
@@ -20,7 +20,7 @@ const nextSuffix = ".tmp"
 // they come to it. This name is gone between two system calls only, not from each write to the next. It also keeps crashes from
 // leaving more and more files.
 func Write(file string, data []byte) (err error) {
-	next := file + nextSuffix
+	next := file + tempSuffix
 	create := func() (*os.File, error) { return os.OpenFile(next, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) }
 	tmp, err := create()
 	if err != nil && os.Remove(next) == nil { // another user has left it
@@ -58,7 +58,7 @@ func Write(file string, data []byte) (err error) {
 
 // Remove removes a file, and what Write has left beside it.
 func Remove(file string) error {
-	_ = os.Remove(file + nextSuffix) // there is none if somebody else wrote the file
+	_ = os.Remove(file + tempSuffix) // there is none if somebody else wrote the file
 	return os.Remove(file)
 }
 

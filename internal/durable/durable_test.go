@@ -9,7 +9,7 @@ import (
 )
 
 // Whoever lists the folder while a file is replaced finds those names afterwards, too.
-func TestListedNamesStay(t *testing.T) {
+func TestWriteKeepsDirectoryEntriesStable(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "view")
 	written := make(chan error, 1)
@@ -37,10 +37,10 @@ func TestListedNamesStay(t *testing.T) {
 	}
 }
 
-func TestWriteAfterCrash(t *testing.T) {
+func TestWriteOverwritesLeftoverTempFile(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "view")
-	if err := os.WriteFile(file+nextSuffix, []byte("half of something longer"), 0o600); err != nil {
+	if err := os.WriteFile(file+tempSuffix, []byte("half of something longer"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := Write(file, []byte("votes")); err != nil {
@@ -58,9 +58,9 @@ func TestWriteAfterCrash(t *testing.T) {
 }
 
 // What is in the way of the next write cannot be opened: a folder stands in for another user's file, which root could open.
-func TestWriteAfterAnotherUser(t *testing.T) {
+func TestWriteReplacesUnwritableTempFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "view")
-	if err := os.Mkdir(file+nextSuffix, 0o700); err != nil {
+	if err := os.Mkdir(file+tempSuffix, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if err := Write(file, []byte("votes")); err != nil {
@@ -70,7 +70,7 @@ func TestWriteAfterAnotherUser(t *testing.T) {
 
 // Incarnations of a member rise with each start, also when its clock falls or
 // its disk is lost.
-func TestIncarnationRises(t *testing.T) {
+func TestIncarnationAlwaysIncreases(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "incarnation")
 	now := time.Unix(1_000_000, 0)
 	var last uint64
@@ -96,7 +96,7 @@ func TestIncarnationRises(t *testing.T) {
 	}
 }
 
-func TestIncarnationFileFaults(t *testing.T) {
+func TestNextIncarnationRejectsBadFile(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "incarnation")
 	if err := os.WriteFile(file, []byte("many"), 0o600); err != nil {

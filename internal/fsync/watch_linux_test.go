@@ -120,8 +120,8 @@ func wantNone(t *testing.T, w *Watcher, of string) {
 }
 
 // tracing does not ask Probe: a fault of this package must not skip its tests.
-func tracing() []testenv.Need {
-	return []testenv.Need{testenv.Root(), testenv.Kernel(5, 11), {Name: "eBPF on tracepoints", Probe: func() error {
+func tracing() []testenv.Requirement {
+	return []testenv.Requirement{testenv.Root(), testenv.Kernel(5, 11), {Name: "eBPF on tracepoints", Probe: func() error {
 		m, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1})
 		if err != nil {
 			return err
@@ -170,7 +170,7 @@ func (d disk) freeze(t *testing.T) (thaw func()) {
 
 // Writes hang on a frozen file system. Syncs hang on one whose device does: its blocks are on a frozen one.
 func TestHangingDisk(t *testing.T) {
-	testenv.All(t, append(tracing(), testenv.Disks()...)...)
+	testenv.Require(t, append(tracing(), testenv.Disks()...)...)
 	for name, cloneflags := range map[string]uintptr{"beside": 0, "in a container": unix.CLONE_NEWPID} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -201,7 +201,7 @@ func TestHangingDisk(t *testing.T) {
 }
 
 func TestOtherWaitsAreNotReported(t *testing.T) {
-	testenv.All(t, append(tracing(), testenv.Disks()...)...)
+	testenv.Require(t, append(tracing(), testenv.Disks()...)...)
 	t.Parallel()
 	d := newDisk(t, t.TempDir(), "16M")
 	var pipe [2]int
@@ -247,7 +247,7 @@ func TestOtherWaitsAreNotReported(t *testing.T) {
 }
 
 func TestErrorsSayWhatToDo(t *testing.T) {
-	testenv.All(t, tracing()...)
+	testenv.Require(t, tracing()...)
 	t.Parallel()
 	check(t, Probe())
 	if _, err := Watch(-1); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "hostPID") {

@@ -10,21 +10,21 @@ import (
 
 type fake struct {
 	testing.TB
-	said string
+	errors string
 }
 
 func (f *fake) Helper()                   {}
-func (f *fake) Errorf(s string, a ...any) { f.said += fmt.Sprintf(s, a...) }
+func (f *fake) Errorf(s string, a ...any) { f.errors += fmt.Sprintf(s, a...) }
 
-func TestCompare(t *testing.T) {
+func TestCompareReportsFirstDifference(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte("a\nb\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	for got, want := range map[string]string{"a\nb\n": "", "a\nc\n": "line 2\nwant b\ngot  c", "a\nb\n\n": "4 lines, want 3"} {
 		f := &fake{TB: t}
-		if Compare(f, path, got); !strings.Contains(f.said, want) || want == "" && f.said != "" {
-			t.Errorf("%q: said %q, want %q", got, f.said, want)
+		if Compare(f, path, got); !strings.Contains(f.errors, want) || want == "" && f.errors != "" {
+			t.Errorf("%q: said %q, want %q", got, f.errors, want)
 		}
 	}
 	if b, err := os.ReadFile(path); err != nil || string(b) != "a\nb\n" {

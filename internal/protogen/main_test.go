@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestParseNamesImportsFirst(t *testing.T) {
+func TestParseListsImportsFirst(t *testing.T) {
 	top := t.TempDir()
 	files := map[string]string{
 		"a/one.proto": `syntax = "proto3"; package a; option go_package = "x/a"; import "b/two.proto"; import "google/protobuf/timestamp.proto"; message One { b.Two two = 1; google.protobuf.Timestamp at = 2; }`,
@@ -35,7 +35,7 @@ func TestParseNamesImportsFirst(t *testing.T) {
 	}
 }
 
-func TestParseSaysWhereAFaultIs(t *testing.T) {
+func TestParseErrorIncludesPosition(t *testing.T) {
 	top := t.TempDir()
 	if err := os.WriteFile(filepath.Join(top, "bad.proto"), []byte("syntax = \"proto3\";\nmessage One { string = 1; }\n"), 0o644); err != nil {
 		t.Fatal(err)

@@ -17,8 +17,8 @@ import (
 )
 
 // Kernel is a kernel of this version or a later one.
-func Kernel(major, minor int) Need {
-	return Need{fmt.Sprintf("Linux %d.%d", major, minor), func() error {
+func Kernel(major, minor int) Requirement {
+	return Requirement{fmt.Sprintf("Linux %d.%d", major, minor), func() error {
 		var u unix.Utsname
 		if err := unix.Uname(&u); err != nil {
 			return err
@@ -39,8 +39,8 @@ func atLeast(release string, major, minor int) error {
 }
 
 // NetNS is the right to make network namespaces.
-func NetNS() Need {
-	return Need{"network namespaces", func() error {
+func NetNS() Requirement {
+	return Requirement{"network namespaces", func() error {
 		c := exec.Command("/bin/true")
 		c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
 		return c.Run()
@@ -48,8 +48,8 @@ func NetNS() Need {
 }
 
 // Bridges are network namespaces with bridges and veth pairs, made by unshare and ip.
-func Bridges() []Need {
-	return append(Programs("unshare", "nsenter", "ip"), Root(), NetNS(), Need{"bridges and veth pairs", func() error {
+func Bridges() []Requirement {
+	return append(Programs("unshare", "nsenter", "ip"), Root(), NetNS(), Requirement{"bridges and veth pairs", func() error {
 		out, err := exec.Command("unshare", "--net", "sh", "-c", "ip link add probe0 type bridge && ip link add probe1 type veth peer name probe2").CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
@@ -59,8 +59,8 @@ func Bridges() []Need {
 }
 
 // TUN is network namespaces with devices whose packets a program reads.
-func TUN() []Need {
-	return append(Programs("unshare", "nsenter", "ip"), Root(), NetNS(), Need{"tun devices", func() error {
+func TUN() []Requirement {
+	return append(Programs("unshare", "nsenter", "ip"), Root(), NetNS(), Requirement{"tun devices", func() error {
 		out, err := exec.Command("unshare", "--net", "ip", "tuntap", "add", "probe0", "mode", "tun").CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
@@ -70,11 +70,11 @@ func TUN() []Need {
 }
 
 // Disks are file systems on loop devices that can be frozen.
-func Disks() []Need {
-	return append(Programs("mkfs.ext4", "mount", "umount", "fsfreeze"), Root(), Need{"ext4 on a loop device", tryDisk})
+func Disks() []Requirement {
+	return append(Programs("mkfs.ext4", "mount", "umount", "fsfreeze"), Root(), Requirement{"ext4 on a loop device", probeDisk})
 }
 
-func tryDisk() (err error) {
+func probeDisk() (err error) {
 	dir, err := os.MkdirTemp("", "raftdv-needs-")
 	if err != nil {
 		return err
@@ -93,8 +93,8 @@ func tryDisk() (err error) {
 }
 
 // Debian is Debian's packages for x86-64, from a mirror. The one that is asked for is empty.
-func Debian() []Need {
-	return append(Programs("apt-get", "dpkg-deb"), Need{"a mirror of Debian for x86-64", func() error {
+func Debian() []Requirement {
+	return append(Programs("apt-get", "dpkg-deb"), Requirement{"a mirror of Debian for x86-64", func() error {
 		dir, err := os.MkdirTemp("", "raftdv-needs-")
 		if err != nil {
 			return err
@@ -110,11 +110,11 @@ func Debian() []Need {
 }
 
 // CPULimits are control groups that bound processor time, of either version.
-func CPULimits() []Need {
-	return []Need{Root(), {"control groups that bound processor time", func() error { return tryGroup("/sys/fs/cgroup") }}}
+func CPULimits() []Requirement {
+	return []Requirement{Root(), {"control groups that bound processor time", func() error { return probeCgroup("/sys/fs/cgroup") }}}
 }
 
-func tryGroup(root string) error {
+func probeCgroup(root string) error {
 	parent, file := filepath.Join(root, "cpu"), "cpu.cfs_quota_us"
 	if list, err := os.ReadFile(filepath.Join(root, "cgroup.controllers")); err == nil && slices.Contains(strings.Fields(string(list)), "cpu") {
 		parent, file = root, "cpu.max"
@@ -133,12 +133,12 @@ func tryGroup(root string) error {
 // userHz is the unit of /proc/stat, the same on all of Go's architectures.
 const userHz = time.Second / 100
 
-// OthersUse watches which share of the machine's processors other processes use, or other
+// watchOtherLoad watches which share of the machine's processors other processes use, or other
 // machines on the same host, until it is called for the result; 0 if it cannot be known.
-func OthersUse() (share func() float64) {
-	begin, all, own, err := processorTime()
+func watchOtherLoad() (share func() float64) {
+	begin, all, own, err := sampleCPU()
 	return func() float64 {
-		end, allNow, ownNow, err2 := processorTime()
+		end, allNow, ownNow, err2 := sampleCPU()
 		wall := end.Sub(begin).Seconds()
 		if err != nil || err2 != nil || wall <= 0 {
 			return 0
@@ -148,8 +148,8 @@ func OthersUse() (share func() float64) {
 	}
 }
 
-// processorTime is what all have used, by the number of processors, and this process.
-func processorTime() (at time.Time, all, own time.Duration, err error) {
+// sampleCPU is what all have used, by the number of processors, and this process.
+func sampleCPU() (at time.Time, all, own time.Duration, err error) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return at, 0, 0, err
@@ -183,8 +183,8 @@ func busyTime(stat string) (busy time.Duration, processors int, err error) {
 }
 
 // RDMA is so many active ports of RDMA devices, and the programs that show and change them.
-func RDMA(ports int) []Need {
-	return append(Programs("rdma", "ip"), Root(), Need{fmt.Sprintf("%d active RDMA ports", ports), func() error {
+func RDMA(ports int) []Requirement {
+	return append(Programs("rdma", "ip"), Root(), Requirement{fmt.Sprintf("%d active RDMA ports", ports), func() error {
 		active := 0
 		states, _ := filepath.Glob("/sys/class/infiniband/*/ports/*/state")
 		for _, file := range states {

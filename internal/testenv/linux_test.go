@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestAtLeast(t *testing.T) {
+func TestAtLeastComparesKernelVersions(t *testing.T) {
 	for release, want := range map[string]bool{"4.18.0": true, "4.17.9": false, "6.1.0-28-amd64": true, "3.19": false, "5.0-rc1": true, "new": false} {
 		if got := atLeast(release, 4, 18) == nil; got != want {
 			t.Errorf("%s: %v", release, got)
@@ -17,22 +17,22 @@ func TestAtLeast(t *testing.T) {
 	}
 }
 
-// TestGroups: a directory without the controller is no control group.
-func TestGroups(t *testing.T) {
+// TestCgroupProbeRequiresCPUController: a directory without the controller is no control group.
+func TestCgroupProbeRequiresCPUController(t *testing.T) {
 	root := t.TempDir()
-	if tryGroup(root) == nil {
+	if probeCgroup(root) == nil {
 		t.Error("an empty directory bounds processor time")
 	}
 	if err := os.WriteFile(filepath.Join(root, "cgroup.controllers"), []byte("cpuset memory\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if tryGroup(root) == nil {
+	if probeCgroup(root) == nil {
 		t.Error("cpuset was taken for cpu")
 	}
 	if err := os.WriteFile(filepath.Join(root, "cgroup.controllers"), []byte("cpuset cpu\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if tryGroup(root) == nil {
+	if probeCgroup(root) == nil {
 		t.Error("a group without cpu.max bounds processor time")
 	}
 	if left, _ := filepath.Glob(filepath.Join(root, "raftdv-*")); len(left) > 0 {
@@ -40,9 +40,9 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// TestLinuxProbes: what the probes of this kernel say, for who wonders about a skip.
-func TestLinuxProbes(t *testing.T) {
-	all := slices.Concat(Bridges(), TUN(), Disks(), CPULimits(), Debian(), []Need{Kernel(4, 18), IPv6()})
+// TestKernelProbeChecksRunningKernel: what the probes of this kernel say, for who wonders about a skip.
+func TestKernelProbeChecksRunningKernel(t *testing.T) {
+	all := slices.Concat(Bridges(), TUN(), Disks(), CPULimits(), Debian(), []Requirement{Kernel(4, 18), IPv6()})
 	for _, n := range all {
 		t.Logf("%s: %v", n.Name, n.Probe())
 	}
@@ -54,8 +54,8 @@ func TestLinuxProbes(t *testing.T) {
 	}
 }
 
-// TestBusyTime: time is added up as the kernel documents it.
-func TestBusyTime(t *testing.T) {
+// TestBusyTimeParsesProcStat: time is added up as the kernel documents it.
+func TestBusyTimeParsesProcStat(t *testing.T) {
 	const stat = "cpu  10 20 30 1000 500 1 2 3 9 9\ncpu0 5 10 15 500 250 1 1 2 0 0\ncpu1 5 10 15 500 250 0 1 1 0 0\nintr 1\n"
 	if busy, n, err := busyTime(stat); err != nil || busy != 66*userHz || n != 2 {
 		t.Errorf("%v on %d processors, %v; want %v on 2", busy, n, err, 66*userHz)
@@ -65,7 +65,7 @@ func TestBusyTime(t *testing.T) {
 			t.Errorf("%q was taken", bad)
 		}
 	}
-	if share := OthersUse()(); share < 0 || share > 1 { // a tick of the kernel's counts for much in no time
+	if share := watchOtherLoad()(); share < 0 || share > 1 { // a tick of the kernel's counts for much in no time
 		t.Errorf("others use %v of the processors", share)
 	}
 }

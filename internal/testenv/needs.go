@@ -11,7 +11,7 @@ import (
 )
 
 // A Need is something that a test may need.
-type Need struct {
+type Requirement struct {
 	Name string
 	// Probe returns nil if it is there, and else what it met.
 	Probe func() error
@@ -31,27 +31,27 @@ func skip(tb testing.TB, names []string, why string) {
 	}
 }
 
-// All skips the test unless all that it needs is there.
-func All(tb testing.TB, all ...Need) {
+// Require skips the test unless all that it needs is there.
+func Require(tb testing.TB, all ...Requirement) {
 	tb.Helper()
 	if gone, why := missing(all); len(gone) > 0 {
 		skip(tb, gone, why)
 	}
 }
 
-// Refused takes what the code under test said when it refused to run here: the
+// SkipOrFail takes what the code under test said when it refused to run here: the
 // test is skipped if something is missing, and fails if nothing is.
-func Refused(tb testing.TB, said string, all ...Need) {
+func SkipOrFail(tb testing.TB, reason string, all ...Requirement) {
 	tb.Helper()
 	if gone, why := missing(all); len(gone) > 0 {
-		skip(tb, gone, why+" ("+said+")")
+		skip(tb, gone, why+" ("+reason+")")
 	} else {
-		tb.Fatalf("refused, and nothing that it needs is missing here (%s): %s", names(all), said)
+		tb.Fatalf("refused, and nothing that it needs is missing here (%s): %s", names(all), reason)
 	}
 }
 
-// Time skips a test that takes long if -short is set.
-func Time(tb testing.TB, what string) {
+// SkipIfShort skips a test that takes long if -short is set.
+func SkipIfShort(tb testing.TB, what string) {
 	tb.Helper()
 	if testing.Short() {
 		skip(tb, []string{"time"}, "time (-short is set, and the test "+what+")")
@@ -59,7 +59,7 @@ func Time(tb testing.TB, what string) {
 }
 
 // missing returns the names of what is missing, and what their probes met.
-func missing(all []Need) (gone []string, why string) {
+func missing(all []Requirement) (gone []string, why string) {
 	var met []string
 	for _, n := range all {
 		if err := n.Probe(); err != nil {
@@ -69,7 +69,7 @@ func missing(all []Need) (gone []string, why string) {
 	return gone, strings.Join(met, ", ")
 }
 
-func names(all []Need) string {
+func names(all []Requirement) string {
 	list := make([]string, len(all))
 	for i, n := range all {
 		list[i] = n.Name
@@ -78,8 +78,8 @@ func names(all []Need) string {
 }
 
 // Root is being root.
-func Root() Need {
-	return Need{"root", func() error {
+func Root() Requirement {
+	return Requirement{"root", func() error {
 		if uid := os.Geteuid(); uid != 0 {
 			return fmt.Errorf("the user is %d", uid)
 		}
@@ -88,10 +88,10 @@ func Root() Need {
 }
 
 // Programs are programs in the PATH, one need each.
-func Programs(names ...string) []Need {
-	all := make([]Need, len(names))
+func Programs(names ...string) []Requirement {
+	all := make([]Requirement, len(names))
 	for i, name := range names {
-		all[i] = Need{"the program " + name, func() error {
+		all[i] = Requirement{"the program " + name, func() error {
 			_, err := exec.LookPath(name)
 			return err
 		}}
@@ -101,8 +101,8 @@ func Programs(names ...string) []Need {
 
 // Modules is a source of Go modules. Versions of a module are asked for, which no cache
 // on this machine holds.
-func Modules() Need {
-	return Need{"a source of Go modules", func() error {
+func Modules() Requirement {
+	return Requirement{"a source of Go modules", func() error {
 		out, err := exec.Command("go", "list", "-m", "-versions", "golang.org/x/sys").CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
@@ -112,8 +112,8 @@ func Modules() Need {
 }
 
 // IPv6 is a loopback interface with an IPv6 address.
-func IPv6() Need {
-	return Need{"IPv6 on the loopback interface", func() error {
+func IPv6() Requirement {
+	return Requirement{"IPv6 on the loopback interface", func() error {
 		list, err := net.InterfaceAddrs()
 		if err != nil {
 			return err
@@ -128,8 +128,8 @@ func IPv6() Need {
 }
 
 // LoopbackMTU is a loopback interface that takes so many bytes at once.
-func LoopbackMTU(least int) Need {
-	return Need{fmt.Sprintf("a loopback interface that takes %d bytes", least), func() error {
+func LoopbackMTU(least int) Requirement {
+	return Requirement{fmt.Sprintf("a loopback interface that takes %d bytes", least), func() error {
 		list, err := net.Interfaces()
 		if err != nil {
 			return err

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// TestPace: what is wrong fails unless it was late while others used the processors;
+// TestRetryTimingSkipsOnlyWhenStarvedByOtherProcesses: what is wrong fails unless it was late while others used the processors;
 // what is late by itself is no excuse; and what was right once is right.
-func TestPace(t *testing.T) {
+func TestRetryTimingSkipsOnlyWhenStarvedByOtherProcesses(t *testing.T) {
 	const early, late, idle, busy = time.Hour, -time.Hour, 2., -1.
 	bad := func() []string { return []string{"bad"} }
 	for name, c := range map[string]struct {
@@ -25,7 +25,7 @@ func TestPace(t *testing.T) {
 	}
 	n := 0
 	f := try(t, early, idle, func() []string {
-		if n++; n < paceTries {
+		if n++; n < maxFailures {
 			return bad()
 		}
 		return nil
@@ -35,15 +35,15 @@ func TestPace(t *testing.T) {
 	}
 }
 
-// TestLateness: a process that does nothing else for a while is late by so much.
-func TestLateness(t *testing.T) {
+// TestWatchLatenessMeasuresSchedulingDelay: a process that does nothing else for a while is late by so much.
+func TestWatchLatenessMeasuresSchedulingDelay(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	worst := Lateness()
+	worst := watchLateness()
 	runtime.Gosched()
 	const busy = 5 * time.Millisecond // below what the runtime lets one goroutine run
 	for begin := time.Now(); time.Since(begin) < busy; {
 	}
-	if got := worst(); got < busy-2*paceTick {
+	if got := worst(); got < busy-2*latenessTick {
 		t.Errorf("%v busy, and %v late", busy, got)
 	}
 }
@@ -51,20 +51,20 @@ func TestLateness(t *testing.T) {
 // stopped ends a try as Fatalf and Skipf of a real test do.
 type stopped struct{}
 
-type stopping struct{ *fake }
+type stopping struct{ *fakeTB }
 
 func (s stopping) Logf(string, ...any)            {}
-func (s stopping) Skipf(format string, a ...any)  { s.fake.Skipf(format, a...); panic(stopped{}) }
-func (s stopping) Fatalf(format string, a ...any) { s.fake.Fatalf(format, a...); panic(stopped{}) }
+func (s stopping) Skipf(format string, a ...any)  { s.fakeTB.Skipf(format, a...); panic(stopped{}) }
+func (s stopping) Fatalf(format string, a ...any) { s.fakeTB.Fatalf(format, a...); panic(stopped{}) }
 
-func try(t *testing.T, limit time.Duration, most float64, run func() []string) (f *fake) {
+func try(t *testing.T, limit time.Duration, most float64, run func() []string) (f *fakeTB) {
 	t.Helper()
-	f = &fake{}
+	f = &fakeTB{}
 	defer func() {
 		if r := recover(); r != nil && r != (stopped{}) {
 			panic(r)
 		}
 	}()
-	pace(stopping{f}, limit, most, run)
+	retryTiming(stopping{f}, limit, most, run)
 	return f
 }

@@ -19,7 +19,7 @@ func (r *recorder) Logf(format string, args ...any) {
 }
 func (r *recorder) Cleanup(f func()) { r.cleanup = f }
 
-func TestNew(t *testing.T) {
+func TestLoggerDiscardsOutputAfterTestEnds(t *testing.T) {
 	r := &recorder{TB: t}
 	lg := New(r, zap.WarnLevel)
 	lg.Info("not severe enough")

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// TestAlarm: it rings in time for each deadline that stands, and not for those that
+// TestAlarmFollowsMovingDeadline: it rings in time for each deadline that stands, and not for those that
 // have moved, but for such as moved too often.
-func TestAlarm(t *testing.T) {
+func TestAlarmFollowsMovingDeadline(t *testing.T) {
 	const ms = time.Millisecond
 	type move struct{ at, due time.Duration }
 	for _, c := range []struct {
@@ -31,7 +31,7 @@ func TestAlarm(t *testing.T) {
 				a := NewAlarm(begin)
 				defer a.Stop()
 				<-a.C
-				a.Rang()
+				a.Fired()
 				due := time.Hour
 				var rung []time.Duration
 				next := 0
@@ -49,7 +49,7 @@ func TestAlarm(t *testing.T) {
 						}
 					case <-a.C:
 						rung = append(rung, now())
-						if a.Rang(); now() >= due {
+						if a.Fired(); now() >= due {
 							due = time.Hour
 						}
 						a.Set(due, now())

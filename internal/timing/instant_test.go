@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestInstant(t *testing.T) {
+func TestInstantUsesMonotonicClock(t *testing.T) {
 	var i Instant
 	now := time.Now()
 	if at, ok := i.Get(); ok || i.Within(time.Hour) || i.Due(now) {

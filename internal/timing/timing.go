@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// alarmEvery bounds how often an alarm is set for later. Deadlines of a member that
+// minPostponeInterval bounds how often an alarm is set for later. Deadlines of a member that
 // idles are mostly of what comes before them, such as the next beat of a peer: an
 // alarm that stayed where it was would wake somebody for nothing, and wake-ups are what
 // an idle member costs. Under load it would be set anew with each message.
-const alarmEvery = 5 * time.Millisecond
+const minPostponeInterval = 5 * time.Millisecond
 
 // Alarm is a timer for the deadline of a state machine, which inputs move. All calls
 // but the wait for C are under the lock of the state machine; times are on its clock.
 type Alarm struct {
-	C     <-chan time.Time
-	begin time.Time // of its clock
-	timer *time.Timer
-	at    time.Duration // what it is set for
-	moved time.Duration // when it was set for later last
+	C         <-chan time.Time
+	begin     time.Time // of its clock
+	timer     *time.Timer
+	at        time.Duration // what it is set for
+	postponed time.Duration // when it was set for later last
 }
 
 // NewAlarm returns one that rings at once.
@@ -34,8 +34,8 @@ func NewAlarm(begin time.Time) *Alarm {
 func (a *Alarm) Set(due, now time.Duration) {
 	switch {
 	case due < a.at:
-	case due > a.at && a.at > now && now-a.moved >= alarmEvery:
-		a.moved = now
+	case due > a.at && a.at > now && now-a.postponed >= minPostponeInterval:
+		a.postponed = now
 	default:
 		return
 	}
@@ -43,9 +43,9 @@ func (a *Alarm) Set(due, now time.Duration) {
 	a.timer.Reset(max(due-time.Since(a.begin), 0))
 }
 
-// Rang is to be called by whoever C has woken, before it looks for what is due and
+// Fired is to be called by whoever C has woken, before it looks for what is due and
 // calls Set.
-func (a *Alarm) Rang() { a.at = math.MaxInt64 }
+func (a *Alarm) Fired() { a.at = math.MaxInt64 }
 
 // Stop ends it.
 func (a *Alarm) Stop() { a.timer.Stop() }

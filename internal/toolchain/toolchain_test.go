@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestGo(t *testing.T) {
+func TestGoDisablesWorkspacesAndReportsStderr(t *testing.T) {
 	if out, err := Go(t.Context(), "", "env", "GOWORK"); err != nil || strings.TrimSpace(string(out)) != "off" {
 		t.Errorf("GOWORK is %q, %v", out, err)
 	}
@@ -16,7 +16,7 @@ func TestGo(t *testing.T) {
 	}
 }
 
-func TestLock(t *testing.T) {
+func TestLockIsExclusive(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "lock")
 	unlock, err := Lock(path)
 	if err != nil {

@@ -13,10 +13,10 @@ func Version() string {
 	if !ok {
 		return Devel
 	}
-	return of(info)
+	return fromBuildInfo(info)
 }
 
-func of(info *debug.BuildInfo) string {
+func fromBuildInfo(info *debug.BuildInfo) string {
 	if info.Main.Version == "" {
 		return Devel
 	}

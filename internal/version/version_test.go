@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-func TestOf(t *testing.T) {
+func TestVersionDefaultsToDevel(t *testing.T) {
 	for recorded, want := range map[string]string{"v1.2.3": "v1.2.3", "(devel)": Devel, "": Devel} {
-		if got := of(&debug.BuildInfo{Main: debug.Module{Version: recorded}}); got != want {
+		if got := fromBuildInfo(&debug.BuildInfo{Main: debug.Module{Version: recorded}}); got != want {
 			t.Errorf("%q is shown as %q, want %q", recorded, got, want)
 		}
 	}

@@ -35,8 +35,8 @@ func TestResolve(t *testing.T) {
 }
 
 func TestShmOffers(t *testing.T) {
-	testenv.All(t, testenv.Kernel(3, 17)) // memfd_create
-	dir, err := os.MkdirTemp("", "dv")    // t.TempDir is too long for a socket's path
+	testenv.Require(t, testenv.Kernel(3, 17)) // memfd_create
+	dir, err := os.MkdirTemp("", "dv")        // t.TempDir is too long for a socket's path
 	if err != nil {
 		t.Fatal(err)
 	}

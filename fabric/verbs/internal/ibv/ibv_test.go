@@ -49,7 +49,7 @@ func openPort(n int) (*Device, error) {
 
 func openPorts(t testing.TB) (a, b *Device) {
 	t.Helper()
-	testenv.All(t, testenv.RDMA(2)...)
+	testenv.Require(t, testenv.RDMA(2)...)
 	var both [2]*Device
 	for i := range both {
 		d, err := openPort(i)

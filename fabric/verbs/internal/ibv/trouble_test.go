@@ -147,7 +147,7 @@ func TestPortDown(t *testing.T) {
 func softRoCE(t *testing.T, d *Device) string {
 	t.Helper()
 	file := "/sys/class/infiniband/" + d.name + "/parent"
-	testenv.All(t, testenv.Need{Name: "soft-RoCE", Probe: func() error {
+	testenv.Require(t, testenv.Requirement{Name: "soft-RoCE", Probe: func() error {
 		_, err := os.Stat(file)
 		return err
 	}})
