@@ -1,3 +1,3 @@
-// Package durable keeps small files that have to outlive a crash: they are
-// replaced whole, and synced before it is said that they are.
+// Package durable stores small files that must survive a crash. Files are replaced atomically and
+// synced to disk before a write returns.
 package durable

@@ -11,19 +11,21 @@ import (
 	"time"
 )
 
-// tempSuffix ends the name under which a file's next content is written.
+// tempSuffix is appended to a file's name to form the name of its temporary file.
 const tempSuffix = ".tmp"
 
-// Write replaces file with data, synced, or leaves it as it was. Calls for one file must not overlap.
+// Write atomically replaces file with data and syncs it to disk. Calls for the same file must not
+// overlap.
 //
-// An empty file.tmp stays behind. Programs that copy a folder in use, such as cp -r, list it first, and fail if a name is gone when
-// they come to it. This name is gone between two system calls only, not from each write to the next. It also keeps crashes from
-// leaving more and more files.
+// Write leaves an empty file.tmp behind on purpose. Tools such as cp -r list a directory first and
+// fail if an entry has disappeared when they reach it. Because Write recreates the temporary file,
+// its name is absent only between two system calls. Reusing one name also prevents crashes from
+// accumulating temporary files.
 func Write(file string, data []byte) (err error) {
 	next := file + tempSuffix
 	create := func() (*os.File, error) { return os.OpenFile(next, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) }
 	tmp, err := create()
-	if err != nil && os.Remove(next) == nil { // another user has left it
+	if err != nil && os.Remove(next) == nil { // the old temporary file may belong to another user
 		tmp, err = create()
 	}
 	if err != nil {
@@ -47,7 +49,7 @@ func Write(file string, data []byte) (err error) {
 	if err = os.Rename(next, file); err != nil {
 		return err
 	}
-	_ = os.WriteFile(next, nil, 0o600) // the data is safe without it
+	_ = os.WriteFile(next, nil, 0o600) // a failure here does not affect the data
 	d, err := os.Open(filepath.Dir(file))
 	if err != nil {
 		return err
@@ -56,19 +58,21 @@ func Write(file string, data []byte) (err error) {
 	return d.Sync()
 }
 
-// Remove removes a file, and what Write has left beside it.
+// Remove removes a file and the temporary file that Write left next to it.
 func Remove(file string) error {
-	_ = os.Remove(file + tempSuffix) // there is none if somebody else wrote the file
+	_ = os.Remove(file + tempSuffix) // absent unless Write created the file
 	return os.Remove(file)
 }
 
-// ClockIncarnation returns the incarnation of a process that starts at now and has no record of earlier ones.
+// ClockIncarnation returns the incarnation number for a process that starts at now and has no
+// record of earlier incarnations.
 func ClockIncarnation(now time.Time) uint64 { return uint64(max(now.UnixMicro(), 1)) }
 
-// NextIncarnation returns a number above every one that this member used before:
-// one more than the file holds, and at least the clock in microseconds, so that
-// a member whose disk was lost still rises. The new number is on disk before it is
-// returned. Without a file the clock decides.
+// NextIncarnation returns an incarnation number greater than any that this member has used, and
+// persists it in file before returning.
+//
+// The number is greater than the one in the file and at least the clock in microseconds, so it
+// increases even if the member's disk was lost. If file is empty, only the clock is used.
 func NextIncarnation(file string, now time.Time) (uint64, error) {
 	next := ClockIncarnation(now)
 	if file == "" {
@@ -79,14 +83,14 @@ func NextIncarnation(file string, now time.Time) (uint64, error) {
 	case err == nil:
 		last, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
 		if err != nil {
-			return 0, fmt.Errorf("incarnation file %s holds %q, not a number: delete it if this member's clock was never set back, and start again", file, text)
+			return 0, fmt.Errorf("incarnation file %s contains %q, not a number: if this member's clock has never been set back, delete the file and restart", file, text)
 		}
 		next = max(next, last+1)
 	case !errors.Is(err, fs.ErrNotExist):
-		return 0, fmt.Errorf("read the incarnation: %w: make the file readable, or move it away", err)
+		return 0, fmt.Errorf("read incarnation file: %w: make the file readable or move it away", err)
 	}
 	if err := Write(file, []byte(strconv.FormatUint(next, 10)+"\n")); err != nil {
-		return 0, fmt.Errorf("keep the incarnation: %w", err)
+		return 0, fmt.Errorf("persist incarnation: %w", err)
 	}
 	return next, nil
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Whoever lists the folder while a file is replaced finds those names afterwards, too.
+// Every name seen in a directory listing during a Write must still exist afterwards.
 func TestWriteKeepsDirectoryEntriesStable(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "view")
@@ -32,7 +32,7 @@ func TestWriteKeepsDirectoryEntriesStable(t *testing.T) {
 	}
 	for name := range listed {
 		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
-			t.Fatalf("a copy of the folder would fail: %v", err)
+			t.Fatalf("a listed entry disappeared, which would break a copy of the directory: %v", err)
 		}
 	}
 }
@@ -40,24 +40,24 @@ func TestWriteKeepsDirectoryEntriesStable(t *testing.T) {
 func TestWriteOverwritesLeftoverTempFile(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "view")
-	if err := os.WriteFile(file+tempSuffix, []byte("half of something longer"), 0o600); err != nil {
+	if err := os.WriteFile(file+tempSuffix, []byte("partial content from an interrupted write"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := Write(file, []byte("votes")); err != nil {
 		t.Fatal(err)
 	}
 	if b, err := os.ReadFile(file); string(b) != "votes" {
-		t.Errorf("the file holds %q, %v", b, err)
+		t.Errorf("ReadFile() = %q, %v; want the new content", b, err)
 	}
 	if err := Remove(file); err != nil {
 		t.Fatal(err)
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
-		t.Errorf("Remove left %v", left)
+		t.Errorf("Remove left files behind: %v", left)
 	}
 }
 
-// What is in the way of the next write cannot be opened: a folder stands in for another user's file, which root could open.
+// A directory stands in for another user's temporary file, because root could open such a file.
 func TestWriteReplacesUnwritableTempFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "view")
 	if err := os.Mkdir(file+tempSuffix, 0o700); err != nil {
@@ -68,8 +68,8 @@ func TestWriteReplacesUnwritableTempFile(t *testing.T) {
 	}
 }
 
-// Incarnations of a member rise with each start, also when its clock falls or
-// its disk is lost.
+// The incarnation must increase on every start, even if the clock moves backwards or the disk is
+// lost.
 func TestIncarnationAlwaysIncreases(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "incarnation")
 	now := time.Unix(1_000_000, 0)
@@ -80,7 +80,7 @@ func TestIncarnationAlwaysIncreases(t *testing.T) {
 			t.Fatal(err)
 		}
 		if next <= last {
-			t.Fatalf("incarnation %d after %d", next, last)
+			t.Fatalf("incarnation %d follows %d, want an increase", next, last)
 		}
 		last = next
 	}
@@ -92,7 +92,7 @@ func TestIncarnationAlwaysIncreases(t *testing.T) {
 		t.Fatal(err)
 	}
 	if next <= last {
-		t.Errorf("incarnation %d after %d, with the disk lost", next, last)
+		t.Errorf("after losing the file, incarnation %d follows %d, want an increase", next, last)
 	}
 }
 
@@ -106,12 +106,12 @@ func TestNextIncarnationRejectsBadFile(t *testing.T) {
 		t.Errorf("garbage in the file: got %v, want an error that names the file", err)
 	}
 	if b, _ := os.ReadFile(file); string(b) != "many" {
-		t.Errorf("a bad file was changed to %q", b)
+		t.Errorf("the corrupt file was overwritten with %q", b)
 	}
 	if _, err := NextIncarnation(filepath.Join(dir, "none", "incarnation"), time.Now()); err == nil {
-		t.Error("a missing directory was no error")
+		t.Error("NextIncarnation succeeded in a missing directory, want an error")
 	}
 	if left, _ := filepath.Glob(filepath.Join(dir, "*.tmp*")); len(left) > 0 {
-		t.Errorf("left behind: %v", left)
+		t.Errorf("temporary files left behind: %v", left)
 	}
 }

@@ -1,3 +1,3 @@
-// Package golden is for tests alone. It compares what they make with files of the
-// repository, which go test -update writes anew.
+// Package golden compares test output with golden files in the repository. Run go test -update to
+// rewrite the files.
 package golden

@@ -8,12 +8,12 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write the files that tests compare with anew")
+var update = flag.Bool("update", false, "rewrite golden files")
 
-// Updating reports whether files are to be written anew.
+// Updating reports whether the -update flag is set.
 func Updating() bool { return *update }
 
-// Write writes a file anew, if that is wanted.
+// Write replaces the file with text if the -update flag is set, and does nothing otherwise.
 func Write(tb testing.TB, path, text string) {
 	tb.Helper()
 	if !*update {
@@ -24,16 +24,17 @@ func Write(tb testing.TB, path, text string) {
 	}
 }
 
-// Compare fails the test if a file says something else than got.
+// Compare fails the test if got differs from the golden file at path. With the -update flag it
+// rewrites the file instead.
 func Compare(tb testing.TB, path, got string) {
 	tb.Helper()
 	Write(tb, path, got)
 	want, err := os.ReadFile(path)
 	if err != nil {
-		tb.Fatalf("%v: go test -update writes it", err)
+		tb.Fatalf("%v: run go test -update to create the file", err)
 	}
 	if got != string(want) {
-		tb.Errorf("%s differs; go test -update writes it anew, if it should: %s", path, difference(string(want), got))
+		tb.Errorf("output differs from %s (run go test -update if the change is intended): %s", path, difference(string(want), got))
 	}
 }
 
@@ -44,5 +45,5 @@ func difference(want, got string) string {
 			return fmt.Sprintf("line %d\nwant %s\ngot  %s", i+1, w[i], g[i])
 		}
 	}
-	return fmt.Sprintf("%d lines, want %d; all that there is:\n%s", len(g), len(w), got)
+	return fmt.Sprintf("%d lines, want %d; full output:\n%s", len(g), len(w), got)
 }

@@ -24,10 +24,10 @@ func TestCompareReportsFirstDifference(t *testing.T) {
 	for got, want := range map[string]string{"a\nb\n": "", "a\nc\n": "line 2\nwant b\ngot  c", "a\nb\n\n": "4 lines, want 3"} {
 		f := &fake{TB: t}
 		if Compare(f, path, got); !strings.Contains(f.errors, want) || want == "" && f.errors != "" {
-			t.Errorf("%q: said %q, want %q", got, f.errors, want)
+			t.Errorf("Compare(%q) reported %q, want %q", got, f.errors, want)
 		}
 	}
 	if b, err := os.ReadFile(path); err != nil || string(b) != "a\nb\n" {
-		t.Errorf("the file was written: %q, %v", b, err)
+		t.Errorf("Compare modified the golden file: %q, %v", b, err)
 	}
 }

@@ -1,5 +1,4 @@
-// Protogen makes the Go code of a protobuf file, in the folder where it is
-// called: messages by protoc-gen-go, services by protoc-gen-go-grpc, both
-// pinned as tools in go.mod. It parses the file itself, so that no protoc has
-// to be installed.
+// Protogen generates Go code for a protobuf file in the current directory. It runs protoc-gen-go
+// and protoc-gen-go-grpc, which go.mod pins as tools, and parses the file itself so that protoc
+// need not be installed.
 package main

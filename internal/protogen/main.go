@@ -19,10 +19,10 @@ import (
 	"github.com/raftdv/dv/internal/toolchain"
 )
 
-// plugins make the code, each of its own part.
+// plugins are the protoc plugins that generate the message code and the service code.
 var plugins = []string{"protoc-gen-go", "protoc-gen-go-grpc"}
 
-// parameter keeps the code beside the protobuf file.
+// parameter tells the plugins to write their output next to the protobuf file.
 const parameter = "paths=source_relative"
 
 func main() {
@@ -36,8 +36,8 @@ func main() {
 	}
 }
 
-// generateHere names the file as seen from the top of the module: all protobuf
-// files of a process have different names.
+// generateHere generates the code for a file in the current directory. It registers the file under
+// its path from the module root, because protobuf file names must be unique within a process.
 func generateHere(ctx context.Context, file string) error {
 	mod, err := toolchain.Go(ctx, "", "env", "GOMOD")
 	if err != nil {
@@ -55,7 +55,7 @@ func generateHere(ctx context.Context, file string) error {
 	return generate(ctx, top, filepath.ToSlash(name))
 }
 
-// generate writes the code of top/name beside it.
+// generate writes the Go code for the file top/name into the same directory.
 func generate(ctx context.Context, top, name string) error {
 	request, err := parse(ctx, top, name)
 	if err != nil {
@@ -73,12 +73,12 @@ func generate(ctx context.Context, top, name string) error {
 	return nil
 }
 
-// parse makes the request that plugins read: the file with all that it imports,
-// before those that import it.
+// parse builds the request for the plugins. The request lists every imported file before the files
+// that import it.
 func parse(ctx context.Context, top, name string) (*pluginpb.CodeGeneratorRequest, error) {
 	c := protocompile.Compiler{
 		Resolver:       protocompile.WithStandardImports(&protocompile.SourceResolver{ImportPaths: []string{top}}),
-		SourceInfoMode: protocompile.SourceInfoStandard, // comments become comments
+		SourceInfoMode: protocompile.SourceInfoStandard, // keep comments
 	}
 	files, err := c.Compile(ctx, name)
 	if err != nil {
@@ -100,7 +100,7 @@ func addFile(r *pluginpb.CodeGeneratorRequest, f protoreflect.FileDescriptor, se
 	r.ProtoFile = append(r.ProtoFile, protoutil.ProtoFromFileDescriptor(f))
 }
 
-// run writes what one plugin makes of the request.
+// run sends the request to one plugin and writes the files that the plugin returns.
 func run(ctx context.Context, top, plugin string, in []byte) error {
 	cmd := exec.CommandContext(ctx, "go", "tool", plugin)
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(in), os.Stderr

@@ -31,7 +31,7 @@ func TestParseListsImportsFirst(t *testing.T) {
 		order = append(order, f.GetName())
 	}
 	if got := strings.Join(order, " "); got != "b/two.proto google/protobuf/timestamp.proto a/one.proto" || r.GetFileToGenerate()[0] != "a/one.proto" {
-		t.Errorf("order %q, to generate %q", got, r.GetFileToGenerate())
+		t.Errorf("request lists files %q and generates %q, want imports first and a/one.proto", got, r.GetFileToGenerate())
 	}
 }
 
@@ -41,6 +41,6 @@ func TestParseErrorIncludesPosition(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := parse(t.Context(), top, "bad.proto"); err == nil || !strings.Contains(err.Error(), "bad.proto:2:") {
-		t.Errorf("got %v", err)
+		t.Errorf("parse() error = %v, want the position bad.proto:2", err)
 	}
 }

@@ -1,8 +1,8 @@
-// Package testenv is for tests alone. It decides whether what a test needs of the
-// machine and its user is there.
+// Package testenv lets tests declare what they require of the machine, such as root or network
+// namespaces, and skips them if a requirement is missing.
 //
-// A test that is skipped because the code under it says "not here" hides the day
-// on which that code is wrong. So each need has a probe of its own, which does
-// not use this project's code: a test is skipped, by the name of what is
-// missing, only if a probe fails too, and fails if all that it needs is there.
+// A test must not skip itself merely because the code under test reports that it cannot run, since
+// that would hide bugs in that code. Each requirement therefore has its own probe, which uses no
+// code of this project. A test is skipped only if a probe fails, and the skip message names the
+// missing requirement.
 package testenv

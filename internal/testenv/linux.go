@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Kernel is a kernel of this version or a later one.
+// Kernel requires Linux major.minor or later.
 func Kernel(major, minor int) Requirement {
 	return Requirement{fmt.Sprintf("Linux %d.%d", major, minor), func() error {
 		var u unix.Utsname
@@ -30,15 +30,15 @@ func Kernel(major, minor int) Requirement {
 func atLeast(release string, major, minor int) error {
 	var a, b int
 	if _, err := fmt.Sscanf(release, "%d.%d", &a, &b); err != nil {
-		return fmt.Errorf("version %q: %w", release, err)
+		return fmt.Errorf("parse kernel version %q: %w", release, err)
 	}
 	if a < major || a == major && b < minor {
-		return fmt.Errorf("it is %s", release)
+		return fmt.Errorf("the kernel version is %s", release)
 	}
 	return nil
 }
 
-// NetNS is the right to make network namespaces.
+// NetNS requires permission to create network namespaces.
 func NetNS() Requirement {
 	return Requirement{"network namespaces", func() error {
 		c := exec.Command("/bin/true")
@@ -47,7 +47,8 @@ func NetNS() Requirement {
 	}}
 }
 
-// Bridges are network namespaces with bridges and veth pairs, made by unshare and ip.
+// Bridges requires network namespaces with bridges and veth pairs, and the commands that create
+// them.
 func Bridges() []Requirement {
 	return append(Programs("unshare", "nsenter", "ip"), Root(), NetNS(), Requirement{"bridges and veth pairs", func() error {
 		out, err := exec.Command("unshare", "--net", "sh", "-c", "ip link add probe0 type bridge && ip link add probe1 type veth peer name probe2").CombinedOutput()
@@ -58,7 +59,7 @@ func Bridges() []Requirement {
 	}})
 }
 
-// TUN is network namespaces with devices whose packets a program reads.
+// TUN requires network namespaces with TUN devices.
 func TUN() []Requirement {
 	return append(Programs("unshare", "nsenter", "ip"), Root(), NetNS(), Requirement{"tun devices", func() error {
 		out, err := exec.Command("unshare", "--net", "ip", "tuntap", "add", "probe0", "mode", "tun").CombinedOutput()
@@ -69,7 +70,7 @@ func TUN() []Requirement {
 	}})
 }
 
-// Disks are file systems on loop devices that can be frozen.
+// Disks requires loop devices with file systems that can be frozen.
 func Disks() []Requirement {
 	return append(Programs("mkfs.ext4", "mount", "umount", "fsfreeze"), Root(), Requirement{"ext4 on a loop device", probeDisk})
 }
@@ -92,9 +93,10 @@ func probeDisk() (err error) {
 	return nil
 }
 
-// Debian is Debian's packages for x86-64, from a mirror. The one that is asked for is empty.
+// Debian requires access to a Debian package mirror for x86-64. The probe downloads an empty
+// metapackage.
 func Debian() []Requirement {
-	return append(Programs("apt-get", "dpkg-deb"), Requirement{"a mirror of Debian for x86-64", func() error {
+	return append(Programs("apt-get", "dpkg-deb"), Requirement{"a Debian mirror for x86-64", func() error {
 		dir, err := os.MkdirTemp("", "raftdv-needs-")
 		if err != nil {
 			return err
@@ -109,16 +111,16 @@ func Debian() []Requirement {
 	}})
 }
 
-// CPULimits are control groups that bound processor time, of either version.
+// CPULimits requires the CPU controller of cgroup v1 or v2.
 func CPULimits() []Requirement {
-	return []Requirement{Root(), {"control groups that bound processor time", func() error { return probeCgroup("/sys/fs/cgroup") }}}
+	return []Requirement{Root(), {"the cgroup CPU controller", func() error { return probeCgroup("/sys/fs/cgroup") }}}
 }
 
 func probeCgroup(root string) error {
 	parent, file := filepath.Join(root, "cpu"), "cpu.cfs_quota_us"
 	if list, err := os.ReadFile(filepath.Join(root, "cgroup.controllers")); err == nil && slices.Contains(strings.Fields(string(list)), "cpu") {
 		parent, file = root, "cpu.max"
-		// An error shows below: then groups have no such file.
+		// If this write fails, the new cgroup has no cpu.max and the Stat below reports it.
 		os.WriteFile(filepath.Join(root, "cgroup.subtree_control"), []byte("+cpu"), 0o644)
 	}
 	dir := filepath.Join(parent, fmt.Sprintf("raftdv-needs-%d", os.Getpid()))
@@ -130,11 +132,13 @@ func probeCgroup(root string) error {
 	return err
 }
 
-// userHz is the unit of /proc/stat, the same on all of Go's architectures.
+// userHz is the unit of the times in /proc/stat. It is the same on every architecture that Go
+// supports.
 const userHz = time.Second / 100
 
-// watchOtherLoad watches which share of the machine's processors other processes use, or other
-// machines on the same host, until it is called for the result; 0 if it cannot be known.
+// watchOtherLoad starts measuring the CPU usage of other processes, including time stolen by other
+// virtual machines. The returned function reports that usage as a fraction of all CPUs, or 0 if it
+// is unknown.
 func watchOtherLoad() (share func() float64) {
 	begin, all, own, err := sampleCPU()
 	return func() float64 {
@@ -143,12 +147,13 @@ func watchOtherLoad() (share func() float64) {
 		if err != nil || err2 != nil || wall <= 0 {
 			return 0
 		}
-		// The kernel counts in hundredths of a second: of a shorter time it says too little or too much.
+		// Clamp the result, because the kernel's 10ms resolution distorts short intervals.
 		return min(1, max(0, ((allNow-all)-(ownNow-own)).Seconds()/wall))
 	}
 }
 
-// sampleCPU is what all have used, by the number of processors, and this process.
+// sampleCPU returns the current time and the CPU time used so far by the whole machine and by this
+// process, each divided by the number of CPUs.
 func sampleCPU() (at time.Time, all, own time.Duration, err error) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -166,23 +171,23 @@ func sampleCPU() (at time.Time, all, own time.Duration, err error) {
 	return time.Now(), busy / time.Duration(processors), mine / time.Duration(processors), nil
 }
 
-// busyTime adds up what the first line of /proc/stat says, but for idle and waiting for
-// disks, and counts processors. Guests' time is in the first fields as well.
+// busyTime parses /proc/stat and returns the total CPU time other than idle and iowait, and the
+// number of CPUs. Guest time is not added because the user and nice fields already include it.
 func busyTime(stat string) (busy time.Duration, processors int, err error) {
 	processors = strings.Count(stat, "\ncpu")
 	first, _, _ := strings.Cut(stat, "\n")
 	var f [8]int64
 	_, err = fmt.Sscanf(first, "cpu %d %d %d %d %d %d %d %d", &f[0], &f[1], &f[2], &f[3], &f[4], &f[5], &f[6], &f[7])
 	if err == nil && processors == 0 {
-		err = errors.New("no processor")
+		err = errors.New("no CPUs listed")
 	}
 	if err != nil {
-		return 0, 0, fmt.Errorf("/proc/stat begins with %q: %w", first, err)
+		return 0, 0, fmt.Errorf("parse /proc/stat line %q: %w", first, err)
 	}
 	return time.Duration(f[0]+f[1]+f[2]+f[5]+f[6]+f[7]) * userHz, processors, nil
 }
 
-// RDMA is so many active ports of RDMA devices, and the programs that show and change them.
+// RDMA requires the given number of active RDMA ports, and the commands that configure them.
 func RDMA(ports int) []Requirement {
 	return append(Programs("rdma", "ip"), Root(), Requirement{fmt.Sprintf("%d active RDMA ports", ports), func() error {
 		active := 0
@@ -193,7 +198,7 @@ func RDMA(ports int) []Requirement {
 			}
 		}
 		if active < ports {
-			return fmt.Errorf("there are %d", active)
+			return fmt.Errorf("found %d", active)
 		}
 		return nil
 	}})

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// What this machine is said to have is for others' tests.
+// TestMain clears hasVar, because these tests use requirements that are missing on purpose.
 func TestMain(m *testing.M) {
 	os.Unsetenv(hasVar)
 	os.Exit(m.Run())

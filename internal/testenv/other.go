@@ -8,29 +8,29 @@ import (
 	"runtime"
 )
 
-var errNotLinux = errors.New("this is " + runtime.GOOS)
+var errNotLinux = errors.New("the operating system is " + runtime.GOOS)
 
 func linux(name string) Requirement { return Requirement{name, func() error { return errNotLinux }} }
 
-// Kernel is a Linux of this version or a later one.
+// Kernel requires Linux major.minor or later.
 func Kernel(major, minor int) Requirement { return linux(fmt.Sprintf("Linux %d.%d", major, minor)) }
 
-// NetNS is the right to make network namespaces.
+// NetNS requires permission to create network namespaces.
 func NetNS() Requirement { return linux("network namespaces") }
 
-// Bridges are network namespaces with bridges and veth pairs.
+// Bridges requires network namespaces with bridges and veth pairs.
 func Bridges() []Requirement { return []Requirement{linux("bridges and veth pairs")} }
 
-// TUN is network namespaces with devices whose packets a program reads.
+// TUN requires network namespaces with TUN devices.
 func TUN() []Requirement { return []Requirement{linux("tun devices")} }
 
-// Disks are file systems on loop devices that can be frozen.
+// Disks requires loop devices with file systems that can be frozen.
 func Disks() []Requirement { return []Requirement{linux("ext4 on a loop device")} }
 
-// CPULimits are control groups that bound processor time.
+// CPULimits requires the cgroup CPU controller.
 func CPULimits() []Requirement {
-	return []Requirement{linux("control groups that bound processor time")}
+	return []Requirement{linux("the cgroup CPU controller")}
 }
 
-// watchOtherLoad is not known: nothing is excused with it.
+// watchOtherLoad always reports 0, because the load of other processes is measured only on Linux.
 func watchOtherLoad() (share func() float64) { return func() float64 { return 0 } }

@@ -1,6 +1,6 @@
-// Package testlog is for tests alone: a logger that writes to a test's own log,
-// and falls silent when the test ends.
+// Package testlog provides a logger that writes to a test's log and discards output after the test
+// ends.
 //
-// A server that was closed may still be answering a request. What it logs then
-// is a data race with the end of the test, or a panic.
+// A server may still be handling a request after it has been closed. With a plain zaptest logger, a
+// message logged at that point races with the end of the test or causes a panic.
 package testlog

@@ -9,15 +9,15 @@ import (
 	"go.uber.org/zap/zaptest"
 )
 
-// New returns a logger for what is at least as severe as level. It is safe for
-// concurrent use, also after the end of t.
+// New returns a logger for messages at or above level. The logger is safe for concurrent use, even
+// after t has ended.
 func New(t testing.TB, level zapcore.Level) *zap.Logger {
 	l := &log{TB: t}
 	t.Cleanup(l.end)
 	return zaptest.NewLogger(l, zaptest.Level(level))
 }
 
-// log is a test whose log is closed when the test ends.
+// log wraps a testing.TB and drops messages after the test ends.
 type log struct {
 	testing.TB
 	mu    sync.Mutex
@@ -30,6 +30,7 @@ func (l *log) end() {
 	l.ended = true
 }
 
+// Logf writes to the test's log unless the test has ended.
 func (l *log) Logf(format string, args ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

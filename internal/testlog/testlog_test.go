@@ -7,7 +7,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// recorder is a test that keeps what it logs, and whose end can be called.
+// recorder is a testing.TB that records log messages and lets the test call the cleanup function
+// itself.
 type recorder struct {
 	testing.TB
 	logged  []string

@@ -6,23 +6,23 @@ import (
 	"time"
 )
 
-// TestAlarmFollowsMovingDeadline: it rings in time for each deadline that stands, and not for those that
-// have moved, but for such as moved too often.
+// The alarm must fire at the current deadline and not at a superseded one, unless the deadline was
+// postponed twice within minPostponeInterval.
 func TestAlarmFollowsMovingDeadline(t *testing.T) {
 	const ms = time.Millisecond
 	type move struct{ at, due time.Duration }
 	for _, c := range []struct {
 		name  string
 		moves []move
-		want  []time.Duration // when it rings, until a second has passed
+		want  []time.Duration // times at which the alarm fires during the first second
 	}{
-		{"it stays", []move{{0, 20 * ms}}, []time.Duration{20 * ms}},
-		{"it moves to an earlier time", []move{{0, 200 * ms}, {10 * ms, 50 * ms}}, []time.Duration{50 * ms}},
-		{"it moves to a later time", []move{{0, 20 * ms}, {10 * ms, 500 * ms}}, []time.Duration{500 * ms}},
+		{"unchanged deadline", []move{{0, 20 * ms}}, []time.Duration{20 * ms}},
+		{"deadline moved earlier", []move{{0, 200 * ms}, {10 * ms, 50 * ms}}, []time.Duration{50 * ms}},
+		{"deadline postponed", []move{{0, 20 * ms}, {10 * ms, 500 * ms}}, []time.Duration{500 * ms}},
 		{"twice", []move{{0, 20 * ms}, {10 * ms, 200 * ms}, {100 * ms, 500 * ms}}, []time.Duration{500 * ms}},
-		{"too soon after", []move{{0, 20 * ms}, {10 * ms, 30 * ms}, {12 * ms, 500 * ms}}, []time.Duration{30 * ms, 500 * ms}},
-		{"there and back", []move{{0, 20 * ms}, {10 * ms, 500 * ms}, {11 * ms, 40 * ms}}, []time.Duration{40 * ms}},
-		{"it is over", []move{{0, 20 * ms}, {10 * ms, 5 * ms}}, []time.Duration{10 * ms}},
+		{"deadline postponed twice in quick succession", []move{{0, 20 * ms}, {10 * ms, 30 * ms}, {12 * ms, 500 * ms}}, []time.Duration{30 * ms, 500 * ms}},
+		{"deadline postponed and moved back", []move{{0, 20 * ms}, {10 * ms, 500 * ms}, {11 * ms, 40 * ms}}, []time.Duration{40 * ms}},
+		{"deadline in the past", []move{{0, 20 * ms}, {10 * ms, 5 * ms}}, []time.Duration{10 * ms}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -56,11 +56,11 @@ func TestAlarmFollowsMovingDeadline(t *testing.T) {
 					}
 				}
 				if len(rung) != len(c.want) {
-					t.Fatalf("it rings at %v, want %v", rung, c.want)
+					t.Fatalf("alarm fired at %v, want %v", rung, c.want)
 				}
 				for i := range rung {
 					if rung[i] != c.want[i] {
-						t.Errorf("it rings at %v, want %v", rung, c.want)
+						t.Errorf("alarm fired at %v, want %v", rung, c.want)
 					}
 				}
 			})

@@ -1,2 +1,3 @@
-// Package timing has a timer for the deadline of a state machine, and points in time that goroutines share.
+// Package timing provides a timer that follows the deadline of a state machine, and an atomic point
+// in time.
 package timing

@@ -7,30 +7,32 @@ import (
 	"time"
 )
 
-// minPostponeInterval bounds how often an alarm is set for later. Deadlines of a member that
-// idles are mostly of what comes before them, such as the next beat of a peer: an
-// alarm that stayed where it was would wake somebody for nothing, and wake-ups are what
-// an idle member costs. Under load it would be set anew with each message.
+// minPostponeInterval limits how often an Alarm is moved to a later time.
+//
+// On an idle member most deadlines are postponed before they expire, for example by a peer's next
+// heartbeat. Postponing the timer too avoids needless wake-ups, which dominate the cost of an idle
+// member. Without the limit, a loaded member would reset the timer for every message.
 const minPostponeInterval = 5 * time.Millisecond
 
-// Alarm is a timer for the deadline of a state machine, which inputs move. All calls
-// but the wait for C are under the lock of the state machine; times are on its clock.
+// Alarm is a timer for the deadline of a state machine, which may change with every input. The
+// caller must hold the state machine's lock when calling any method, but not when receiving from C.
+// Times are offsets from the start of the state machine's clock.
 type Alarm struct {
 	C         <-chan time.Time
-	begin     time.Time // of its clock
+	begin     time.Time // start of the state machine's clock
 	timer     *time.Timer
-	at        time.Duration // what it is set for
-	postponed time.Duration // when it was set for later last
+	at        time.Duration // when the timer fires
+	postponed time.Duration // when the timer was last moved to a later time
 }
 
-// NewAlarm returns one that rings at once.
+// NewAlarm returns an Alarm that fires immediately, for a clock that started at begin.
 func NewAlarm(begin time.Time) *Alarm {
 	t := time.NewTimer(0)
 	return &Alarm{C: t.C, begin: begin, timer: t, at: math.MinInt64}
 }
 
-// Set has it ring when due, or earlier. Who calls it with each new deadline is never
-// woken too late. now may be a moment ago.
+// Set arranges for the alarm to fire at due or earlier. A caller that passes every new deadline to
+// Set is never woken late. The value of now may be slightly out of date.
 func (a *Alarm) Set(due, now time.Duration) {
 	switch {
 	case due < a.at:
@@ -43,44 +45,48 @@ func (a *Alarm) Set(due, now time.Duration) {
 	a.timer.Reset(max(due-time.Since(a.begin), 0))
 }
 
-// Fired is to be called by whoever C has woken, before it looks for what is due and
-// calls Set.
+// Fired records that the alarm has fired. Call it after receiving from C, before processing expired
+// deadlines and calling Set.
 func (a *Alarm) Fired() { a.at = math.MaxInt64 }
 
-// Stop ends it.
+// Stop stops the timer.
 func (a *Alarm) Stop() { a.timer.Stop() }
 
-// Instant is a point in time that goroutines share, never if zero. Somebody may
-// set the wall clock: an instant is compared by the monotonic one, as times that
-// were never turned into a number are.
-type Instant struct{ ns atomic.Int64 } // since origin
+// Instant is a point in time that is safe for concurrent use. The zero value is unset. Comparisons
+// use the monotonic clock, so changes to the wall clock do not affect them.
+type Instant struct{ ns atomic.Int64 } // nanoseconds since origin, or zero if unset
 
 var origin = time.Now()
 
 func sinceOrigin(t time.Time) int64 { return cmp.Or(int64(t.Sub(origin)), 1) }
 
+// Set sets the instant to t.
 func (i *Instant) Set(t time.Time) { i.ns.Store(sinceOrigin(t)) }
 
+// Clear unsets the instant.
 func (i *Instant) Clear() { i.ns.Store(0) }
 
+// Get returns the instant and reports whether it is set.
 func (i *Instant) Get() (t time.Time, ok bool) {
 	ns := i.ns.Load()
 	return origin.Add(time.Duration(ns)), ns != 0
 }
 
-// Within reports whether it was less than d ago.
+// Within reports whether the instant is set and less than d in the past.
 func (i *Instant) Within(d time.Duration) bool {
 	t, ok := i.Get()
 	return ok && time.Since(t) < d
 }
 
-// Due reports, to one caller, that it has come; it never comes again then.
+// Due reports whether the instant is set and not after now. If so, Due unsets it, so that only one
+// caller gets true.
 func (i *Instant) Due(now time.Time) bool {
 	ns := i.ns.Load()
 	return ns != 0 && sinceOrigin(now) >= ns && i.ns.CompareAndSwap(ns, 0)
 }
 
-// Every reports, to one caller in d, that it was longer than d ago, or never.
+// Every reports whether the instant is unset or at least d before now. If so, Every sets it to now,
+// so that at most one caller gets true in each interval d.
 func (i *Instant) Every(now time.Time, d time.Duration) bool {
 	ns, next := i.ns.Load(), sinceOrigin(now)
 	return (ns == 0 || next-ns >= int64(d)) && i.ns.CompareAndSwap(ns, next)

@@ -1,2 +1,3 @@
-// Package toolchain runs the go command, and keeps processes that build in one folder apart.
+// Package toolchain runs the go command, and provides a file lock for processes that build in the
+// same directory.
 package toolchain

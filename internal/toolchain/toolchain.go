@@ -11,8 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Go runs the go command in dir, "" for here, and returns what it prints. Workspaces of the
-// environment do not count, flags of GOFLAGS do. An error has what it says.
+// Go runs the go command in dir, or in the current directory if dir is empty, and returns its
+// standard output. The command ignores Go workspaces but honors GOFLAGS. An error includes the
+// command's standard error.
 func Go(ctx context.Context, dir string, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = dir
@@ -26,7 +27,8 @@ func Go(ctx context.Context, dir string, args ...string) ([]byte, error) {
 	return out, nil
 }
 
-// Lock waits for the file and holds it until unlock is called, or the process ends.
+// Lock blocks until it holds an exclusive lock on the file at path, which it creates if necessary.
+// The lock is released when unlock is called or the process exits.
 func Lock(path string) (unlock func(), err error) {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {

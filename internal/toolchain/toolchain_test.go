@@ -9,10 +9,10 @@ import (
 
 func TestGoDisablesWorkspacesAndReportsStderr(t *testing.T) {
 	if out, err := Go(t.Context(), "", "env", "GOWORK"); err != nil || strings.TrimSpace(string(out)) != "off" {
-		t.Errorf("GOWORK is %q, %v", out, err)
+		t.Errorf("go env GOWORK = %q, %v; want off", out, err)
 	}
 	if _, err := Go(t.Context(), "", "nonsense"); err == nil || !strings.Contains(err.Error(), "go nonsense: ") || !strings.Contains(err.Error(), "unknown command") {
-		t.Errorf("the error does not say what the go command said: %v", err)
+		t.Errorf("error does not include the command and its standard error: %v", err)
 	}
 }
 
@@ -32,7 +32,7 @@ func TestLockIsExclusive(t *testing.T) {
 	}()
 	select {
 	case err := <-second:
-		t.Fatalf("two hold it: %v", err)
+		t.Fatalf("second Lock returned while the lock was held: %v", err)
 	case <-time.After(50 * time.Millisecond):
 	}
 	unlock()

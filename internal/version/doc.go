@@ -1,2 +1,2 @@
-// Package version knows which version of the module a binary was built from.
+// Package version reports the module version that a binary was built from.
 package version

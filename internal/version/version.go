@@ -2,11 +2,10 @@ package version
 
 import "runtime/debug"
 
-// Devel is the version of a binary that was built outside of a tagged
-// checkout.
+// Devel is the version of a binary that was built without version control information.
 const Devel = "(devel)"
 
-// Version is what the go command recorded in the binary: a release, a
+// Version returns the version that the go command recorded in the binary: a release tag, a
 // pseudo-version of the commit, or Devel.
 func Version() string {
 	info, ok := debug.ReadBuildInfo()

@@ -8,13 +8,13 @@ import (
 func TestVersionDefaultsToDevel(t *testing.T) {
 	for recorded, want := range map[string]string{"v1.2.3": "v1.2.3", "(devel)": Devel, "": Devel} {
 		if got := fromBuildInfo(&debug.BuildInfo{Main: debug.Module{Version: recorded}}); got != want {
-			t.Errorf("%q is shown as %q, want %q", recorded, got, want)
+			t.Errorf("fromBuildInfo(%q) = %q, want %q", recorded, got, want)
 		}
 	}
 }
 
 func TestVersionIsNeverEmpty(t *testing.T) {
 	if Version() == "" {
-		t.Error("no version")
+		t.Error("Version() is empty")
 	}
 }

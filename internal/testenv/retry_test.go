@@ -6,8 +6,6 @@ import (
 	"time"
 )
 
-// TestRetryTimingSkipsOnlyWhenStarvedByOtherProcesses: what is wrong fails unless it was late while others used the processors;
-// what is late by itself is no excuse; and what was right once is right.
 func TestRetryTimingSkipsOnlyWhenStarvedByOtherProcesses(t *testing.T) {
 	const early, late, idle, busy = time.Hour, -time.Hour, 2., -1.
 	bad := func() []string { return []string{"bad"} }
@@ -16,11 +14,11 @@ func TestRetryTimingSkipsOnlyWhenStarvedByOtherProcesses(t *testing.T) {
 		most  float64
 		skips bool
 	}{
-		"in time, others idle": {early, idle, false}, "in time, others busy": {early, busy, false},
-		"late, others idle": {late, idle, false}, "late, others busy": {late, busy, true},
+		"on time, idle machine": {early, idle, false}, "on time, busy machine": {early, busy, false},
+		"delayed, idle machine": {late, idle, false}, "delayed, busy machine": {late, busy, true},
 	} {
 		if f := try(t, c.limit, c.most, bad); (f.skipped != "") != c.skips || (f.failed != "") == c.skips {
-			t.Errorf("%s, always wrong: %+v", name, f)
+			t.Errorf("%s: unexpected outcome when every attempt fails: %+v", name, f)
 		}
 	}
 	n := 0
@@ -31,24 +29,23 @@ func TestRetryTimingSkipsOnlyWhenStarvedByOtherProcesses(t *testing.T) {
 		return nil
 	})
 	if f.failed != "" || f.skipped != "" {
-		t.Errorf("right the last time: %+v", f)
+		t.Errorf("the last attempt passed, but the outcome is %+v", f)
 	}
 }
 
-// TestWatchLatenessMeasuresSchedulingDelay: a process that does nothing else for a while is late by so much.
 func TestWatchLatenessMeasuresSchedulingDelay(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	worst := watchLateness()
 	runtime.Gosched()
-	const busy = 5 * time.Millisecond // below what the runtime lets one goroutine run
+	const busy = 5 * time.Millisecond // shorter than the runtime's preemption interval
 	for begin := time.Now(); time.Since(begin) < busy; {
 	}
 	if got := worst(); got < busy-2*latenessTick {
-		t.Errorf("%v busy, and %v late", busy, got)
+		t.Errorf("after spinning for %v, the measured delay is only %v", busy, got)
 	}
 }
 
-// stopped ends a try as Fatalf and Skipf of a real test do.
+// stopped is the panic value with which stopping aborts a test, as the real Fatalf and Skipf do.
 type stopped struct{}
 
 type stopping struct{ *fakeTB }

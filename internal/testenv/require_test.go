@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A fake notes how a test ends, and goes on.
+// A fakeTB records skips and failures without stopping the test.
 type fakeTB struct {
 	testing.TB
 	skipped, failed string
@@ -24,19 +24,17 @@ var (
 	absent  = Requirement{"cake", func() error { return errors.New("eaten") }}
 )
 
-// TestSkipOrFailSkipsOnlyIfRequirementIsMissing: what refuses to run although all that it needs is there is a
-// failure, and only what is missing is an excuse, by name.
 func TestSkipOrFailSkipsOnlyIfRequirementIsMissing(t *testing.T) {
 	for _, c := range []struct {
 		needs           []Requirement
 		skipped, failed string
 	}{
-		{[]Requirement{present}, "", "air): no party"},
-		{nil, "", "no party"},
-		{[]Requirement{present, absent}, "missing here: cake (eaten) (no party)", ""},
+		{[]Requirement{present}, "", "air): cannot start"},
+		{nil, "", "cannot start"},
+		{[]Requirement{present, absent}, "missing requirement: cake (eaten) (cannot start)", ""},
 	} {
 		f := &fakeTB{}
-		SkipOrFail(f, "no party", c.needs...)
+		SkipOrFail(f, "cannot start", c.needs...)
 		if (f.failed == "") != (c.failed == "") || (f.skipped == "") != (c.skipped == "") || !strings.Contains(f.skipped, c.skipped) || !strings.Contains(f.failed, c.failed) {
 			t.Errorf("%v: skipped %q, failed %q", c.needs, f.skipped, f.failed)
 		}
@@ -50,12 +48,11 @@ func TestRequireSkipsWithNameOfMissingRequirement(t *testing.T) {
 		t.Error(f.skipped)
 	}
 	Require(f, present, absent)
-	if !strings.HasSuffix(f.skipped, "missing here: cake (eaten)") {
+	if !strings.HasSuffix(f.skipped, "missing requirement: cake (eaten)") {
 		t.Error(f.skipped)
 	}
 }
 
-// TestDeclaredRequirementFailsInsteadOfSkipping: what is said to be here and is missing is no excuse.
 func TestDeclaredRequirementFailsInsteadOfSkipping(t *testing.T) {
 	for has, fails := range map[string]bool{"": false, "air": false, "air,cake": true, "all": true} {
 		t.Setenv(hasVar, has)
@@ -67,7 +64,6 @@ func TestDeclaredRequirementFailsInsteadOfSkipping(t *testing.T) {
 	}
 }
 
-// TestProbesDetectPresenceAndAbsence: probes say that what is there is there, and that what nobody has is not.
 func TestProbesDetectPresenceAndAbsence(t *testing.T) {
 	for _, n := range Programs("sh") {
 		if err := n.Probe(); err != nil {
@@ -76,13 +72,13 @@ func TestProbesDetectPresenceAndAbsence(t *testing.T) {
 	}
 	for _, n := range append(Programs("raftdv-no-such-program"), LoopbackMTU(1<<30)) {
 		if n.Probe() == nil {
-			t.Errorf("%s is there", n.Name)
+			t.Errorf("requirement %q is met, want an error", n.Name)
 		}
 	}
 	if err := LoopbackMTU(1000).Probe(); err != nil {
 		t.Error(err)
 	}
 	if got := Root().Probe() == nil; got != (os.Getuid() == 0) {
-		t.Errorf("root: %v", got)
+		t.Errorf("Root() is met = %v, which does not match the uid", got)
 	}
 }

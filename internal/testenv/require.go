@@ -10,28 +10,31 @@ import (
 	"testing"
 )
 
-// A Need is something that a test may need.
+// A Requirement is a feature of the machine that a test depends on.
 type Requirement struct {
 	Name string
-	// Probe returns nil if it is there, and else what it met.
+	// Probe returns nil if the requirement is met, or else an error that explains why not.
 	Probe func() error
 }
 
-// hasVar names what is here for sure, separated by commas and as skips name it, or all: a test that misses it fails.
+// hasVar is the environment variable that lists the requirements this machine must meet, separated
+// by commas and named as in skip messages, or "all". A test fails instead of being skipped if a
+// listed requirement is missing.
 const hasVar = "RAFTDV_HAS"
 
-// skip ends a test for want of what names are of.
+// skip skips the test because the named requirements are missing, or fails it if hasVar lists one
+// of them.
 func skip(tb testing.TB, names []string, why string) {
 	tb.Helper()
 	has := strings.Split(os.Getenv(hasVar), ",")
 	if slices.ContainsFunc(append(names, "all"), func(name string) bool { return slices.Contains(has, name) }) {
-		tb.Fatalf("missing here, while %s=%s says that it is there: %s", hasVar, os.Getenv(hasVar), why)
+		tb.Fatalf("missing requirement although %s=%s declares it available: %s", hasVar, os.Getenv(hasVar), why)
 	} else {
-		tb.Skipf("SKIPPED: missing here: %s", why)
+		tb.Skipf("SKIPPED: missing requirement: %s", why)
 	}
 }
 
-// Require skips the test unless all that it needs is there.
+// Require skips the test unless all the requirements are met.
 func Require(tb testing.TB, all ...Requirement) {
 	tb.Helper()
 	if gone, why := missing(all); len(gone) > 0 {
@@ -39,18 +42,20 @@ func Require(tb testing.TB, all ...Requirement) {
 	}
 }
 
-// SkipOrFail takes what the code under test said when it refused to run here: the
-// test is skipped if something is missing, and fails if nothing is.
+// SkipOrFail ends a test after the code under test has reported, with the given reason, that it
+// cannot run on this machine. It skips the test if one of the requirements is missing, and fails it
+// otherwise.
 func SkipOrFail(tb testing.TB, reason string, all ...Requirement) {
 	tb.Helper()
 	if gone, why := missing(all); len(gone) > 0 {
 		skip(tb, gone, why+" ("+reason+")")
 	} else {
-		tb.Fatalf("refused, and nothing that it needs is missing here (%s): %s", names(all), reason)
+		tb.Fatalf("the code under test refused to run although all requirements are met (%s): %s", names(all), reason)
 	}
 }
 
-// SkipIfShort skips a test that takes long if -short is set.
+// SkipIfShort skips a slow test if -short is set. The argument completes the sentence "the test
+// ...".
 func SkipIfShort(tb testing.TB, what string) {
 	tb.Helper()
 	if testing.Short() {
@@ -58,7 +63,8 @@ func SkipIfShort(tb testing.TB, what string) {
 	}
 }
 
-// missing returns the names of what is missing, and what their probes met.
+// missing returns the names of the requirements that are not met, and a description that includes
+// their probes' errors.
 func missing(all []Requirement) (gone []string, why string) {
 	var met []string
 	for _, n := range all {
@@ -77,21 +83,21 @@ func names(all []Requirement) string {
 	return strings.Join(list, ", ")
 }
 
-// Root is being root.
+// Root requires that the test runs as root.
 func Root() Requirement {
 	return Requirement{"root", func() error {
 		if uid := os.Geteuid(); uid != 0 {
-			return fmt.Errorf("the user is %d", uid)
+			return fmt.Errorf("running as uid %d", uid)
 		}
 		return nil
 	}}
 }
 
-// Programs are programs in the PATH, one need each.
+// Programs requires that each of the named commands is in PATH.
 func Programs(names ...string) []Requirement {
 	all := make([]Requirement, len(names))
 	for i, name := range names {
-		all[i] = Requirement{"the program " + name, func() error {
+		all[i] = Requirement{"the command " + name, func() error {
 			_, err := exec.LookPath(name)
 			return err
 		}}
@@ -99,10 +105,10 @@ func Programs(names ...string) []Requirement {
 	return all
 }
 
-// Modules is a source of Go modules. Versions of a module are asked for, which no cache
-// on this machine holds.
+// Modules requires access to a Go module proxy. The probe lists the versions of a module, which the
+// local module cache cannot answer.
 func Modules() Requirement {
-	return Requirement{"a source of Go modules", func() error {
+	return Requirement{"a Go module proxy", func() error {
 		out, err := exec.Command("go", "list", "-m", "-versions", "golang.org/x/sys").CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, strings.TrimSpace(string(out)))
@@ -111,7 +117,7 @@ func Modules() Requirement {
 	}}
 }
 
-// IPv6 is a loopback interface with an IPv6 address.
+// IPv6 requires an IPv6 address on the loopback interface.
 func IPv6() Requirement {
 	return Requirement{"IPv6 on the loopback interface", func() error {
 		list, err := net.InterfaceAddrs()
@@ -127,9 +133,9 @@ func IPv6() Requirement {
 	}}
 }
 
-// LoopbackMTU is a loopback interface that takes so many bytes at once.
+// LoopbackMTU requires a loopback interface with an MTU of at least the given number of bytes.
 func LoopbackMTU(least int) Requirement {
-	return Requirement{fmt.Sprintf("a loopback interface that takes %d bytes", least), func() error {
+	return Requirement{fmt.Sprintf("a loopback MTU of at least %d bytes", least), func() error {
 		list, err := net.Interfaces()
 		if err != nil {
 			return err
