@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"time"
@@ -50,6 +51,9 @@ func Write(file string, data []byte) (err error) {
 		return err
 	}
 	_ = os.WriteFile(next, nil, 0o600) // a failure here does not affect the data
+	if runtime.GOOS == "windows" {
+		return nil // Windows cannot sync a directory that is open for reading
+	}
 	d, err := os.Open(filepath.Dir(file))
 	if err != nil {
 		return err
