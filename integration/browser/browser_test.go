@@ -27,7 +27,7 @@ func open(t *testing.T) *Page {
 	return p
 }
 
-func TestBrowser(t *testing.T) {
+func TestBrowserClicksAndReportsConsoleErrors(t *testing.T) {
 	p := open(t)
 	p.Viewport(390, 800)
 	p.ColorScheme("dark")
@@ -36,7 +36,7 @@ func TestBrowser(t *testing.T) {
 	errs := strings.Join(p.Errors(), "\n")
 	for _, want := range []string{"gone.png", "clicked", "missing is not defined"} {
 		if !strings.Contains(errs, want) {
-			t.Errorf("no %q in the errors:\n%s", want, errs)
+			t.Errorf("console errors do not contain %q:\n%s", want, errs)
 		}
 	}
 	file := filepath.Join(t.TempDir(), "new", "page.png")
@@ -47,28 +47,28 @@ func TestBrowser(t *testing.T) {
 	}
 	defer f.Close()
 	if c, err := png.DecodeConfig(f); err != nil || c.Width != 390 || c.Height != 2000 {
-		t.Errorf("a picture of %d by %d, want 390 by 2000: %v", c.Width, c.Height, err)
+		t.Errorf("screenshot is %dx%d (error %v), want 390x2000", c.Width, c.Height, err)
 	}
 }
 
-// fatal notes why a test would have ended.
-type fatal struct {
+// A failureRecorder is a testing.TB that records the first failure without failing the test.
+type failureRecorder struct {
 	testing.TB
-	why chan string
+	message chan string
 }
 
-func (f fatal) Fatalf(format string, args ...any) {
-	f.why <- fmt.Sprintf(format, args...)
+func (f failureRecorder) Fatalf(format string, args ...any) {
+	f.message <- fmt.Sprintf(format, args...)
 	runtime.Goexit()
 }
 
-func (f fatal) Errorf(format string, args ...any) { f.Fatalf(format, args...) }
+func (f failureRecorder) Errorf(format string, args ...any) { f.Fatalf(format, args...) }
 
-func TestBrowserFailsTheTest(t *testing.T) {
+func TestBrowserFailsTheTestOnPageErrors(t *testing.T) {
 	t.Setenv("RAFTDV_SCREENSHOTS", "")
 	p := open(t)
-	f := fatal{t, make(chan string, 2)}
-	p.tb, p.patience = f, 200*time.Millisecond
+	f := failureRecorder{t, make(chan string, 2)}
+	p.tb, p.waitTimeout = f, 200*time.Millisecond
 	for want, do := range map[string]func(){
 		"1 == 2":          func() { p.Wait("1 == 2") },
 		"gone.png":        func() { p.Eval(`document.body.style.width = ""`, nil); p.Look("broken") },
@@ -76,9 +76,9 @@ func TestBrowserFailsTheTest(t *testing.T) {
 		"#hidden":         func() { p.Click("#hidden") },
 		"ReferenceError":  func() { p.Eval("missing()", nil) },
 	} {
-		go func() { do(); f.why <- "it went on" }()
-		if why := <-f.why; !strings.Contains(why, want) {
-			t.Errorf("want %q: %s", want, why)
+		go func() { do(); f.message <- "no failure" }()
+		if got := <-f.message; !strings.Contains(got, want) {
+			t.Errorf("failure = %q, want it to contain %q", got, want)
 		}
 	}
 }

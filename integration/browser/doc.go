@@ -1,5 +1,5 @@
-// Package browser lets a test look at a page in a real Chromium, and click through it.
+// Package browser lets tests drive web pages in headless Chromium.
 //
-// It speaks the DevTools protocol over a pipe, so the browser opens no port. Whatever goes wrong fails the test, and a test
-// is skipped where there is no Chromium. A Page is used by the goroutine of its test.
+// It is a thin layer over chromedp: every operation has a timeout, and an operation that fails also
+// fails the test. Tests are skipped if Chromium is not installed.
 package browser
