@@ -1,0 +1,110 @@
+package clitest
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+// RunMainEnv is the environment variable that makes a test binary run its main function instead of
+// its tests.
+const RunMainEnv = "RAFTDV_TEST_AS_MAIN"
+
+// Main is called from TestMain. It runs main if RunMainEnv is set, and the tests otherwise.
+func Main(m *testing.M, main func()) {
+	if os.Getenv(RunMainEnv) != "" {
+		main()
+		os.Exit(0)
+	}
+	os.Exit(m.Run())
+}
+
+// Command returns a command that runs the test binary's main function in dir.
+func Command(t *testing.T, dir string, args ...string) *exec.Cmd {
+	t.Helper()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), self, args...)
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), RunMainEnv+"=1")
+	return cmd
+}
+
+// A Result is the exit code and the output of a process.
+type Result struct {
+	Code           int
+	Stdout, Stderr string
+}
+
+// RunMain runs the test binary's main function in dir and waits for the process to exit.
+func RunMain(t *testing.T, dir string, args ...string) Result {
+	t.Helper()
+	return Run(t, Command(t, dir, args...))
+}
+
+// Run runs cmd and waits for it to exit. A nonzero exit code does not fail the test.
+func Run(t *testing.T, cmd *exec.Cmd) Result {
+	t.Helper()
+	return Start(t, cmd)()
+}
+
+// Start starts cmd and returns a function that waits for it to exit.
+func Start(t *testing.T, cmd *exec.Cmd) (wait func() Result) {
+	t.Helper()
+	var stdout, stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	if err := cmd.Start(); err != nil {
+		t.Fatalf("%s: %v", cmd, err)
+	}
+	return func() Result {
+		t.Helper()
+		if err := cmd.Wait(); err != nil && !errors.As(err, new(*exec.ExitError)) {
+			t.Fatalf("%s: %v", cmd, err)
+		}
+		return Result{cmd.ProcessState.ExitCode(), stdout.String(), stderr.String()}
+	}
+}
+
+// Parse returns an error unless args name a subcommand of root with valid flags and a valid number
+// of arguments. It does not run the subcommand.
+func Parse(root *cobra.Command, args ...string) error {
+	cmd, rest, err := root.Find(args)
+	if err != nil {
+		return err
+	}
+	if err := cmd.ParseFlags(rest); err != nil {
+		return err
+	}
+	return cmd.ValidateArgs(cmd.Flags().Args())
+}
+
+var quoted = regexp.MustCompile(`"[^"]*"`)
+
+// CheckExamples checks that every example in the help texts is a valid command line, and returns the
+// number of examples.
+func CheckExamples(t *testing.T, newRoot func() *cobra.Command) (examples int) {
+	var walk func(*cobra.Command)
+	walk = func(cmd *cobra.Command) {
+		for line := range strings.Lines(cmd.Example) {
+			line, _, _ = strings.Cut(line, " #")
+			words := strings.Fields(quoted.ReplaceAllString(line, "x"))
+			if err := Parse(newRoot(), words[1:]...); err != nil || words[0] != cmd.Root().Name() {
+				t.Errorf("invalid example %q: %v", line, err)
+			}
+			examples++
+		}
+		for _, sub := range cmd.Commands() {
+			walk(sub)
+		}
+	}
+	walk(newRoot())
+	return examples
+}
