@@ -15,8 +15,8 @@ RUN go mod download
 COPY . .
 # The version comes from git; without a repository it is (devel).
 RUN git config --global --add safe.directory /src \
- && CGO_ENABLED=0 GOFLAGS=-trimpath make build etcdctl etcdutl notices \
-    NOTICES=".build/go.mod=./cmd/etcd-dv .build/go.mod=./cmd/raftdv .build/etcdctl.mod=go.etcd.io/etcd/etcdctl/v3 .build/etcdutl.mod=go.etcd.io/etcd/etcdutl/v3" \
+ && CGO_ENABLED=0 GOFLAGS=-trimpath make LAB= build etcdctl etcdutl notices \
+    NOTICES=".build/go.mod=./cmd/etcd-dv go.mod=./cmd/raftdv .build/etcdctl.mod=go.etcd.io/etcd/etcdctl/v3 .build/etcdutl.mod=go.etcd.io/etcd/etcdutl/v3" \
  && install -d /out/usr/local/bin /out/etc/ssl/certs /out/usr/share/doc/raftdv /out/var/etcd /out/var/lib/etcd \
  && install -d -m 1777 /out/tmp \
  && install bin/etcd-dv bin/raftdv bin/etcdctl bin/etcdutl /out/usr/local/bin/ \
@@ -41,6 +41,15 @@ COPY --from=build-verbs /out/usr/ /usr/
 WORKDIR /var/lib/etcd/
 EXPOSE 2379 2380 2380/udp
 CMD ["/usr/local/bin/etcd-dv"]
+
+# The target "lab" adds raftdv-lab, for running simulations as jobs: docs/examples/storm.
+FROM build AS build-lab
+RUN CGO_ENABLED=0 go build -C integration -trimpath -o /out/usr/local/bin/ ./cmd/raftdv-lab
+
+FROM scratch AS lab
+COPY --from=build-lab /out/ /
+ENV PATH=/usr/local/bin
+CMD ["/usr/local/bin/raftdv-lab"]
 
 FROM scratch
 LABEL org.opencontainers.image.title=etcd-dv \

@@ -24,10 +24,13 @@ TIMEOUT  ?= 20m
 FUZZTIME ?= 20s
 RUNS     ?= 40
 # Those that take longest begin first, so that no processor is idle in the end.
-SLOWEST  := raftdv integration/failover fabric/udp
+SLOWEST  := raftdv fabric/udp
 # Tested without the race detector: it makes the build of all of etcd take minutes more, for a package that only parses flags, and
 # explorations, simulations and rules ten times as long, which run in one goroutine. What uses them is tested with it: raftdv, ordered's groups.
-NORACE   := cmd/etcd-dv cmd/raftdv barrier integration/grafana fabric/sim integration/jepsen integration/simulate integration/storm internal/patch internal/archtest ordered internal/audit internal/election
+NORACE   := cmd/etcd-dv cmd/raftdv barrier fabric/sim internal/patch internal/archtest ordered internal/audit internal/election
+# The same two lists for the integration module.
+LAB_SLOWEST := failover cmd/raftdv-lab
+LAB_NORACE  := cmd/raftdv-lab etcddv grafana jepsen simulate storm
 
 .PHONY: help
 help: ## list the targets
@@ -41,20 +44,24 @@ patch: ## make the etcd server with the transport hook (.build)
 patch-diff: ## print every hook in etcd's server, and the diff that they make
 	@$(GO) run ./internal/patch -diff
 
+LAB ?= raftdv-lab
+
 .PHONY: build
-build: ## build bin/etcd-dv and bin/raftdv
-	@echo "building bin/etcd-dv and bin/raftdv (the first time all of etcd is compiled: up to 5 minutes on 2 cores)"
+build: ## build bin/etcd-dv, bin/raftdv and bin/raftdv-lab (LAB= omits the last)
+	@echo "building into $(BIN)/ (the first time all of etcd is compiled: up to 5 minutes on 2 cores)"
 	@$(MAKE) patch
-	@all=$$($(GO) list -deps $(MOD) ./cmd/etcd-dv ./cmd/raftdv | wc -l); \
-	$(GO) build -v $(MOD) -o $(BIN)/ ./cmd/etcd-dv ./cmd/raftdv 2>&1 | awk -v all="$$all" \
+	@all=$$($(GO) list -deps $(MOD) ./cmd/etcd-dv | wc -l); \
+	$(GO) build -v $(MOD) -o $(BIN)/ ./cmd/etcd-dv 2>&1 | awk -v all="$$all" \
 		'/^[a-zA-Z0-9._\/-]+$$/ { if (++n % 50 == 0) { print "  " n " packages compiled, of at most " all; fflush() } next } { print }'
+	@$(GO) build -o $(BIN)/ ./cmd/raftdv
+	@$(if $(LAB),$(GO) build -C integration -o $(abspath $(BIN))/ ./cmd/$(LAB))
 
 # Runs one program in a virtual machine that has RDMA devices, and knows where the headers of libibverbs are.
 VM := $(BUILD)/vm/run
 
 .PHONY: build-verbs
 build-verbs: patch ## build bin/etcd-dv-verbs, which can use RDMA: docs/rdma.md; needs gcc, and libibverbs-dev or Debian's packages
-	@flags=; [ -e /usr/include/infiniband/verbs.h ] || { $(GO) build -o $(VM) ./integration/vm/run; flags="$$($(VM) -cflags)"; }; \
+	@flags=; [ -e /usr/include/infiniband/verbs.h ] || { $(GO) build -C integration -o $(abspath $(VM)) ./vm/run; flags="$$($(VM) -cflags)"; }; \
 	CGO_ENABLED=1 CGO_CFLAGS="$$flags" $(GO) build $(MOD) -tags verbs -o $(BIN)/etcd-dv-verbs ./cmd/etcd-dv
 
 .PHONY: stock
@@ -62,7 +69,7 @@ stock: ## build bin/etcd, stock etcd at the version of the server
 	@$(GO) build -o $(BIN)/etcd go.etcd.io/etcd/server/v3
 
 .PHONY: byzantine
-byzantine: patch ## build bin/etcd-dv-byzantine, which has a liar inside, for raftdv attack; never install it
+byzantine: patch ## build bin/etcd-dv-byzantine, which has a liar inside, for raftdv-lab attack; never install it
 	@$(GO) build $(MOD) -tags byzantine -o $(BIN)/etcd-dv-byzantine ./cmd/etcd-dv
 
 ATTACKS ?= --members=3
@@ -70,7 +77,7 @@ ATTACKS_PAGE ?= $(BUILD)/claims.md
 
 .PHONY: attacks
 attacks: build stock byzantine ## leaders that lie, simulated and real, beside stock etcd; 3 minutes (ATTACKS='two-logs --members=5,7'; ATTACKS_PAGE=docs/claims.md renews its table)
-	@$(BIN)/raftdv attack $(ATTACKS) | tee $(BUILD)/attacks.md
+	@$(BIN)/raftdv-lab attack $(ATTACKS) | tee $(BUILD)/attacks.md
 	@page=$$(sed -e '/^<!-- attacks/r $(BUILD)/attacks.md' -e '/^| attack |/,/^$$/{/^|/d}' docs/claims.md); echo "$$page" >$(ATTACKS_PAGE)
 
 JEPSEN ?= --members=3,5
@@ -78,24 +85,24 @@ JEPSEN_PAGE ?= $(BUILD)/jepsen.md
 
 .PHONY: jepsen
 jepsen: build stock ## all workloads and nemeses, 15 minutes for each size and transport; resumable (JEPSEN=--members=3; JEPSEN_PAGE=docs/jepsen.md renews its table)
-	@$(BIN)/raftdv jepsen --transport=dv,stock --nemesis=all --time-limit=300 --test-count=3 --seed=1 --resume --store=$(RESULTS)/store --table=$(BUILD)/jepsen-table.md $(JEPSEN)
+	@$(BIN)/raftdv-lab jepsen --transport=dv,stock --nemesis=all --time-limit=300 --test-count=3 --seed=1 --resume --store=$(RESULTS)/store --table=$(BUILD)/jepsen-table.md $(JEPSEN)
 	@page=$$(sed -e '/^<!-- jepsen/r $(BUILD)/jepsen-table.md' -e '/^| longest time/,/^$$/{/^|/d}' docs/jepsen.md); echo "$$page" >$(JEPSEN_PAGE)
 
 .PHONY: jepsen-assert
 jepsen-assert: build stock ## fail if etcd-dv is less available than stock etcd: all nemeses, ten minutes for each; resumable (JEPSEN_ASSERT=--parallel)
-	@$(BIN)/raftdv jepsen --assert --nemesis=all --time-limit=600 --seed=1 --resume --store=$(RESULTS)/store $(JEPSEN_ASSERT)
+	@$(BIN)/raftdv-lab jepsen --assert --nemesis=all --time-limit=600 --seed=1 --resume --store=$(RESULTS)/store $(JEPSEN_ASSERT)
 
 .PHONY: jepsen-once
 jepsen-once: patch ## check that Jepsen catches a build that applies retried writes twice; 2 minutes
-	@$(GO) test $(MOD) -tags long -v -count=1 -timeout $(TIMEOUT) -run TestRetriesWithoutTermBindingAreCaught ./integration/jepsen
+	@$(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) -run TestRetriesWithoutTermBindingAreCaught ./jepsen
 
 .PHONY: demo
 demo: build stock ## start a cluster, kill its leader, check that nothing is lost; stock etcd beside it (DEMO=--tls …)
-	@$(BIN)/raftdv demo $(DEMO)
+	@$(BIN)/raftdv-lab demo $(DEMO)
 
 .PHONY: demo-links
 demo-links: build stock ## cut links between members, each in a network namespace; stock etcd beside it; needs root (DEMO=--load=20s …)
-	@$(BIN)/raftdv demo --links $(DEMO)
+	@$(BIN)/raftdv-lab demo --links $(DEMO)
 
 .PHONY: etcdctl
 etcdctl: ## build bin/etcdctl, etcd's own client, unchanged
@@ -118,7 +125,7 @@ UNITS   := docs/examples/systemd
 DROPINS := etcd.service.d/etcd-dv.conf etcd-dv.service.d/rdma.conf
 
 # The licenses of what is linked into these go with them.
-NOTICES := $(BUILD)/go.mod=./cmd/etcd-dv $(BUILD)/go.mod=./cmd/raftdv
+NOTICES := $(BUILD)/go.mod=./cmd/etcd-dv go.mod=./cmd/raftdv
 
 .PHONY: notices
 notices: patch ## write bin/THIRD-PARTY: the licenses of what is linked in, for a package
@@ -152,7 +159,7 @@ image: ## build the container image, named as kubeadm expects (IMAGE_REPOSITORY=
 
 .PHONY: package-test
 package-test: ## build the image and run clusters in it, and all other tests of what people install
-	@$(GO) test -tags long -v -count=1 -timeout $(TIMEOUT) ./integration/packaging
+	@$(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) ./packaging ./goinstall
 
 # Prints a line for each package of what go test -json says, then what failed, and what was skipped and why. It has a module file of its own.
 GOTESTSUM := $(GO) tool -modfile=internal/tools/go.mod gotestsum
@@ -164,21 +171,25 @@ test: patch ## run the tests, with the race detector; skips are listed in the en
 	if [ "$$($(GO) env CGO_ENABLED)" != 1 ] || ! command -v "$$($(GO) env CC)" >/dev/null; then \
 		race=; echo "WARNING: no C compiler: testing WITHOUT the race detector (install gcc)"; \
 	fi; \
-	export race test='$(GO) test -json $(MOD) -p $(PARALLEL) -timeout $(TIMEOUT) $(TESTFLAGS)'; \
+	export race test='$(GO) test -json $(MOD) -p $(PARALLEL) -timeout $(TIMEOUT) $(TESTFLAGS)' \
+		lab='$(GO) test -C integration -json -p $(PARALLEL) -timeout $(TIMEOUT) $(TESTFLAGS)'; \
 	$(GOTESTSUM) --jsonfile $(BUILD)/test.json --raw-command -- $(SHELL) -c '\
 		norace="$$($(GO) list $(MOD) $(NORACE:%=./%))"; \
 		$$test $$race $$($(GO) list $(MOD) -f "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}" $(SLOWEST:%=./%) ./... | grep -vxF "$$norace"); a=$$?; \
 		$$test $$norace || a=1; \
+		norace="$$($(GO) list -C integration $(LAB_NORACE:%=./%))"; \
+		$$lab $$race $$($(GO) list -C integration -f "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}" $(LAB_SLOWEST:%=./%) ./... | grep -vxF "$$norace") || a=1; \
+		$$lab $$norace || a=1; \
 		$$test $$race -run ^TestGroup ./ordered || a=1; \
 		$$test -run ^TestNoRace $$($(GO) list $(MOD) ./fabric/...) && exit $$a'
 
 .PHONY: faults
 faults: patch ## the tests of the failover bench that take long: real clusters with each kind of fault
-	@$(GO) test $(MOD) -tags long -v -count=1 -timeout $(TIMEOUT) ./integration/failover
+	@$(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) ./failover
 
 .PHONY: monitoring
 monitoring: patch ## dashboards and alerts against a real Prometheus that scrapes real clusters with faults; 4 minutes; needs prometheus, some of it root
-	@$(GO) test $(MOD) -tags long -v -count=1 -timeout $(TIMEOUT) ./integration/grafana
+	@$(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) ./grafana
 
 .PHONY: test-lines
 test-lines: ## repeat the result lines of the last make test, as go test -v prints them
@@ -209,28 +220,29 @@ test-long: ## explorations, simulations, soaks, etcd's suites: hours; a line for
 
 .PHONY: commands
 commands: ## run the commands that the documentation shows and make test does not, each on its smallest size; some need root
-	@$(GO) test -v -count=1 -timeout $(TIMEOUT) ./integration/commands -long
+	@$(GO) test -C integration -v -count=1 -timeout $(TIMEOUT) ./commands -long
 
 # Packages with tests whose names begin with TestBrowser.
-PAGES := integration/browser integration/dashboard integration/demo integration/jepsen
+PAGES := browser dashboard demo jepsen
 
 .PHONY: browser-test
 browser-test: patch ## click through the pages in Chromium, on real clusters; leaves screenshots in .build/screenshots; links are cut only as root
-	@RAFTDV_SCREENSHOTS="$(abspath $(BUILD)/screenshots)" $(GO) test $(MOD) -tags long -v -count=1 -p 1 -timeout $(TIMEOUT) -run '^TestBrowser' $(PAGES:%=./%)
+	@RAFTDV_SCREENSHOTS="$(abspath $(BUILD)/screenshots)" $(GO) test -C integration -tags long -v -count=1 -p 1 -timeout $(TIMEOUT) -run '^TestBrowser' $(PAGES:%=./%)
 
 # Packages whose tests need RDMA devices. Their files for these have the build tag verbs, and may use cgo.
-VERBS := integration/vm/devices fabric/verbs/internal/ibv fabric/verbs integration/rdma
+VERBS     := fabric/verbs/internal/ibv fabric/verbs
+LAB_VERBS := vm/devices rdma
 
 .PHONY: test-rdma
 test-rdma: patch ## tests that need RDMA devices, in a virtual machine that has them; needs Debian's packages, no root (TESTFLAGS='-run TestX')
-	@$(GO) test -tags long -v -count=1 -timeout $(TIMEOUT) ./integration/vm
-	@$(GO) build -o $(VM) ./integration/vm/run; \
+	@$(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) ./vm
+	@$(GO) build -C integration -o $(abspath $(VM)) ./vm/run; \
 	status=0; flags="$$($(VM) -cflags)" || status=$$?; \
-	if [ $$status = 126 ]; then echo "SKIPPED: missing here: a virtual machine with RDMA devices (the reason stands above): $(VERBS)"; exit; fi; \
+	if [ $$status = 126 ]; then echo "SKIPPED: missing here: a virtual machine with RDMA devices (the reason stands above): $(VERBS) $(LAB_VERBS)"; exit; fi; \
 	[ $$status = 0 ]; export CGO_ENABLED=1 CGO_CFLAGS="$$flags"; \
 	$(GO) build $(MOD) -tags verbs -o $(BIN)/etcd-dv-verbs ./cmd/etcd-dv; \
-	run() { $(GO) test $(MOD) -tags verbs -exec "$(CURDIR)/$(VM) -limit 1h -hosts 5 -memory 3000 -env RAFTDV_HAS=all -file $(CURDIR)/$(BIN)/etcd-dv-verbs" -p 1 -v -count=1 -timeout $(TIMEOUT) "$$@"; }; \
-	run $(TESTFLAGS) $(VERBS:%=./%); run -race -run ^TestDeviceShort ./fabric/verbs
+	run() { $(GO) test -C "$$1" -tags verbs -exec "$(CURDIR)/$(VM) -limit 1h -hosts 5 -memory 3000 -env RAFTDV_HAS=all -file $(CURDIR)/$(BIN)/etcd-dv-verbs" -p 1 -v -count=1 -timeout $(TIMEOUT) "$${@:2}"; }; \
+	run . $(TESTFLAGS) $(VERBS:%=./%); run integration $(TESTFLAGS) $(LAB_VERBS:%=./%); run . -race -run ^TestDeviceShort ./fabric/verbs
 
 FAULTS          ?= 5
 TOPOLOGIES      ?= stacked,external
@@ -239,23 +251,26 @@ KUBERNETES_PAGE ?= $(BUILD)/kubernetes.md
 
 .PHONY: test-kubernetes
 test-kubernetes: patch etcdctl ## leader faults and restarts under real API servers, next to stock etcd; needs root, Kubernetes and haproxy: docs/kubernetes.md (FAULTS=5 TOPOLOGIES=stacked SYSTEMS=etcd-dv)
-	@PATH="$(abspath $(BIN)):$$PATH" $(GO) test $(MOD) -tags long -v -count=1 -timeout 1h -outputdir "$(abspath $(BUILD))" ./integration/kubernetes $(TESTFLAGS) \
+	@PATH="$(abspath $(BIN)):$$PATH" $(GO) test -C integration -tags long -v -count=1 -timeout 1h -outputdir "$(abspath $(BUILD))" ./kubernetes $(TESTFLAGS) \
 		-faults $(FAULTS) -topologies $(TOPOLOGIES) -systems $(SYSTEMS) | tee $(BUILD)/kubernetes.log
 	@sed -n '/^| /p' $(BUILD)/kubernetes.log >$(BUILD)/kubernetes-table.md; [ -s $(BUILD)/kubernetes-table.md ] || exit 0; \
 	page=$$(sed -e '/^<!-- kubernetes/r $(BUILD)/kubernetes-table.md' -e '/^| topology |/,/^$$/{/^|/d}' docs/kubernetes.md); echo "$$page" >$(KUBERNETES_PAGE)
 
 .PHONY: test-scheduled
 test-scheduled: ## datagrams in taprio's windows, in a virtual machine, and what promises ahead gain; needs Debian's packages, the second root
-	@$(GO) test -tags long -v -count=1 -timeout $(TIMEOUT) $(TESTFLAGS) ./integration/scheduled
+	@$(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) $(TESTFLAGS) ./scheduled
+
+STATICCHECK := $(GO) tool -modfile=$(CURDIR)/internal/tools/go.mod staticcheck
 
 .PHONY: check
 check: patch ## formatting, vet, go fix, staticcheck, generated code, the rules of internal/archtest
 	@echo "rules"; $(GO) test -count=1 ./internal/archtest
-	@echo "go vet"; $(GO) vet -tags long $(MOD) ./...; $(GO) vet -tags byzantine $(MOD) ./raftdv/etcdhook ./raftdv/internal/auditor; $(GO) vet -tags unbound $(MOD) ./raftdv/etcdhook; $(GO) vet -C $(NESTED) .
-	@echo "go fix"; diff=$$($(GO) fix -tags long -diff $(MOD) ./...) || true; \
+	@echo "go vet"; $(GO) vet -tags long $(MOD) ./...; $(GO) vet -C integration -tags long ./...; $(GO) vet -tags byzantine $(MOD) ./raftdv/etcdhook ./raftdv/internal/auditor; $(GO) vet -tags unbound $(MOD) ./raftdv/etcdhook; $(GO) vet -C $(NESTED) .
+	@echo "go fix"; diff=$$($(GO) fix -tags long -diff $(MOD) ./... || true; $(GO) fix -C integration -tags long -diff ./...) || true; \
 	if [ -n "$$diff" ]; then echo "$$diff"; echo "run go fix ./..."; exit 1; fi
-	@echo "staticcheck"; $(GO) tool staticcheck -tags long -checks inherit,-ST1005 ./... # errors of a Config start with the name of its field
-	@cd $(NESTED) && $(GO) tool -modfile=$(CURDIR)/go.mod staticcheck .
+	@echo "staticcheck"; for m in . integration; do (cd $$m && $(STATICCHECK) -tags long -checks inherit,-ST1005 ./...); done # errors of a Config start with the name of its field
+	@cd $(NESTED) && $(STATICCHECK) .
+	@echo "go mod tidy"; for m in . integration internal/tools; do $(GO) mod tidy -C $$m -diff; done
 	@echo "generated code"; before=$$($(generated)); $(GO) generate $(MOD) ./...; \
 	if [ "$$before" != "$$($(generated))" ]; then echo "generated code is not up to date: commit what go generate changed"; exit 1; fi
 
@@ -266,38 +281,38 @@ generated = { grep -rlE --include='*.go' --include='*.o' --exclude-dir=$(BUILD) 
 fuzz: patch ## run every fuzz test for FUZZTIME (20s)
 	@grep -rnoE --include='*_test.go' --exclude-dir=$(BUILD) '^func Fuzz[A-Za-z0-9_]*' . | sed -E 's|/[^/]*:[0-9]+:func | |' | sort | \
 	while read -r dir name; do \
-		echo "$$dir $$name"; $(GO) test $(MOD) -run '^$$' -fuzz "^$$name\$$" -fuzztime $(FUZZTIME) "$$dir" </dev/null; \
+		echo "$$dir $$name"; $(GO) test -C "$$dir" -run '^$$' -fuzz "^$$name\$$" -fuzztime $(FUZZTIME) . </dev/null; \
 	done
 
 .PHONY: bench
 bench: build ## the transport against rafthttp, side by side (BENCH='--members 3 --json')
-	@$(BIN)/raftdv bench transport $(BENCH)
+	@$(BIN)/raftdv-lab bench transport $(BENCH)
 
 .PHONY: bench-raft
 bench-raft: build ## raft groups on the transport and on rafthttp, side by side (BENCH='--in-flight 1,64')
-	@$(BIN)/raftdv bench raft $(BENCH)
+	@$(BIN)/raftdv-lab bench raft $(BENCH)
 
 .PHONY: bench-etcd
 bench-etcd: build ## etcd-dv against stock etcd, side by side (BENCH='--members 3 --clients 32')
-	@$(BIN)/raftdv bench etcd $(BENCH)
+	@$(BIN)/raftdv-lab bench etcd $(BENCH)
 
 .PHONY: bench-latency
 bench-latency: build stock ## puts and gets through followers, on members that are apart, beside stock etcd; resumable; needs root; 20 minutes (BENCH='--members=3')
-	@$(BIN)/raftdv bench latency --dv-flags=--dv-early-commit=on --assert --results=$(BUILD)/latency-$$(sha256sum $(BIN)/etcd-dv | cut -c1-12).jsonl $(BENCH)
+	@$(BIN)/raftdv-lab bench latency --dv-flags=--dv-early-commit=on --assert --results=$(BUILD)/latency-$$(sha256sum $(BIN)/etcd-dv | cut -c1-12).jsonl $(BENCH)
 
 .PHONY: bench-failover
 bench-failover: build ## from a leader's fault to the first write, beside stock etcd (BENCH='--fault kill,stop --trials 10')
-	@$(BIN)/raftdv bench failover $(BENCH)
+	@$(BIN)/raftdv-lab bench failover $(BENCH)
 
 .PHONY: bad-links
 bad-links: build stock ## etcd-dv beside stock etcd on links that are slow, narrow, lossy or stall; resumable; needs root; an hour (LINKS=rate-10,loss-1 BENCH='--pairs=1')
-	@$(BIN)/raftdv bench links --assert --links=$(LINKS) --results=$(BUILD)/bad-links-$$(sha256sum $(BIN)/etcd-dv | cut -c1-12).jsonl $(BENCH)
+	@$(BIN)/raftdv-lab bench links --assert --links=$(LINKS) --results=$(BUILD)/bad-links-$$(sha256sum $(BIN)/etcd-dv | cut -c1-12).jsonl $(BENCH)
 
 SPEC ?= docs/examples/three-rounds.yaml
 
 .PHONY: storm
 storm: build ## an experiment on elections, simulated: docs/storm.md (SPEC=docs/examples/cloudflare-2020.yaml STORM='--jobs 1')
-	@$(BIN)/raftdv storm $(SPEC) $(STORM)
+	@$(BIN)/raftdv-lab storm $(SPEC) $(STORM)
 
 # Results of other commits are not continued: each has its file.
 SEEDS ?= 1000
@@ -308,7 +323,7 @@ MEMBERS ?= 3,5,7
 
 .PHONY: sim
 sim: build ## clusters in virtual time with faults, checked; resumable (SEEDS=1000 FIRST=1 MEMBERS=5 ELECTIONS=on SIM='--views=false')
-	@$(BIN)/raftdv sim --seed $(FIRST) --seeds $(SEEDS) --members $(MEMBERS) --elections=$(ELECTIONS) --results $(SIM_RESULTS) $(SIM)
+	@$(BIN)/raftdv-lab sim --seed $(FIRST) --seeds $(SEEDS) --members $(MEMBERS) --elections=$(ELECTIONS) --results $(SIM_RESULTS) $(SIM)
 
 TRIALS ?= 6000
 ELECTION_RESULTS ?= $(RESULTS)/elections-$(FIRST).jsonl
@@ -320,7 +335,7 @@ elections: ## elections of 3 to 9 members with failing nominees, checked; resuma
 
 .PHONY: invariants
 invariants: ## a line for each invariant, from seeds and planted bugs that it runs now (INVARIANT_SEEDS=20 ELECTIONS=on)
-	@$(GO) test -count=1 -v -timeout $(TIMEOUT) -run '^TestInvariants$$' ./integration/simulate -seeds $(INVARIANT_SEEDS) -elections $(ELECTIONS) | \
+	@$(GO) test -C integration -count=1 -v -timeout $(TIMEOUT) -run '^TestInvariants$$' ./simulate -seeds $(INVARIANT_SEEDS) -elections $(ELECTIONS) | \
 		awk '/ in [0-9]+ seeds |replay with|not noticed|^panic|^(FAIL|ok)/'
 
 INVARIANT_SEEDS ?= 20
@@ -339,15 +354,15 @@ storms: ## groups of 2 to 7 in simulated storms, each seed checked (STORMS=1000 
 
 .PHONY: etcd-suites
 etcd-suites: ## etcd's own tests on stock etcd and etcd-dv, resumable (SUITES='--shard 1/2 --jobs 2'; hours)
-	@$(GO) run ./integration/suites $(SUITES)
+	@$(GO) run -C integration ./suites $(SUITES)
 
 .PHONY: etcd-suites-smoke
 etcd-suites-smoke: ## those that say most about the transport: minutes
-	@$(GO) run ./integration/suites --preset smoke $(SUITES)
+	@$(GO) run -C integration ./suites --preset smoke $(SUITES)
 
 .PHONY: robustness
 robustness: ## etcd's robustness tests against dv, resumable (RUNS=40)
-	@$(GO) run ./integration/suites --suite robustness --binary dv --runs $(RUNS) $(SUITES)
+	@$(GO) run -C integration ./suites --suite robustness --binary dv --runs $(RUNS) $(SUITES)
 
 .PHONY: pinned
 pinned: ## etcd's robustness tests with clients at two members, which serve them in one round trip, resumable (RUNS=100)
@@ -355,20 +370,20 @@ pinned: ## etcd's robustness tests with clients at two members, which serve them
 
 .PHONY: rolling-swap
 rolling-swap: ## members from stock to dv and back under load, checked with etcd's model (FROM=an older etcd-dv, in place of stock)
-	@mkdir -p $(BUILD); $(GO) run ./integration/suites --prepare --suite e2e,validate >$(BUILD)/swap.json
-	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -tags long -v -count=1 -timeout $(TIMEOUT) -run TestRollingSwap ./integration/swap -from "$(abspath $(FROM))"
+	@mkdir -p $(BUILD); $(GO) run -C integration ./suites --prepare --suite e2e,validate >$(BUILD)/swap.json
+	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) -run TestRollingSwap ./swap -from "$(abspath $(FROM))"
 
 .PHONY: far
 far: ## members 50 ms apart that serve clients in one round trip while leaders fail, checked with etcd's model; needs root
-	@mkdir -p $(BUILD); $(GO) run ./integration/suites --prepare --suite e2e,validate >$(BUILD)/swap.json
-	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -tags long -v -count=1 -timeout $(TIMEOUT) -run TestFar ./integration/swap
+	@mkdir -p $(BUILD); $(GO) run -C integration ./suites --prepare --suite e2e,validate >$(BUILD)/swap.json
+	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) -run TestFar ./swap
 
 RETURNS ?= 25
 
 .PHONY: returns
 returns: ## members whose disks go back under load, checked with etcd's model, resumable (RETURNS=25)
-	@mkdir -p $(RESULTS); $(GO) run ./integration/suites --prepare --suite e2e,validate >$(BUILD)/swap.json
-	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -tags long -v -count=1 -timeout 0 -run 'TestReturns|TestRestored' ./integration/swap \
+	@mkdir -p $(RESULTS); $(GO) run -C integration ./suites --prepare --suite e2e,validate >$(BUILD)/swap.json
+	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -C integration -tags long -v -count=1 -timeout 0 -run 'TestReturns|TestRestored' ./swap \
 		-returns $(RETURNS) -results "$(abspath $(RESULTS)/returns.jsonl)"
 
 .PHONY: clean

@@ -1,3 +1,6 @@
-// Raftdv is the tool that comes with the transport: it shows a cluster at
-// work, prints the state of a running one and measures ports.
+// Raftdv is the operator's tool for etcd-dv. It shows the state of a running cluster, serves a
+// dashboard, checks a machine's prerequisites, verifies evidence of Byzantine behavior, switches the
+// election mode, and runs the failover sidecar for stock etcd.
+//
+// Demos, benchmarks and fault tests are in raftdv-lab, which belongs to the integration module.
 package main

@@ -17,6 +17,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/adminclient"
 	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/cli"
 )
 
 // The exit codes of raftdv evidence verify.
@@ -128,12 +129,7 @@ func readEvidence(path string) (*audit.Evidence, error) {
 	return e, nil
 }
 
-func undecided(err error) error {
-	if err == nil {
-		return nil
-	}
-	return exitError{exitUndecided, err}
-}
+func undecided(err error) error { return cli.Exit(exitUndecided, err) }
 
 func newVerifyCmd() *cobra.Command {
 	var ca, members, at string
@@ -160,7 +156,7 @@ TLS, one certificate fits several members or has expired, or an argument is wron
 			if _, unread := errors.AsType[*fs.PathError](err); unread || errors.Is(err, audit.ErrUndecided) {
 				return undecided(err)
 			} else if err != nil {
-				return exitError{exitNotProven, fmt.Errorf("not proven: %w", err)}
+				return cli.Exit(exitNotProven, fmt.Errorf("not proven: %w", err))
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "proven: %v\nIts peer URL is %s.\n", e, roster.URLs[e.Key.Member][0])
 			return nil

@@ -36,7 +36,7 @@ endpoint is a URL of --listen-client-urls or --listen-metrics-urls. It fails if
 an endpoint does not answer. With etcd's authentication on, the admin API wants
 --user; without it only ` + raftdv.DebugPath + ` is read.
 
-An endpoint may also be the --listen-metrics of raftdv beside: then it prints the
+An endpoint may also be the --listen-metrics of raftdv sidecar: then it prints the
 state of that observer, which has nothing to --watch.
 
 With --watch it then goes on to print what happens, as it happens, until it is

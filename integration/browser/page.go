@@ -50,7 +50,7 @@ func findChromium() (string, error) {
 func Start(tb testing.TB) *Page {
 	tb.Helper()
 	var path string
-	testenv.All(tb, testenv.Need{Name: "Chromium", Probe: func() (err error) {
+	testenv.Require(tb, testenv.Requirement{Name: "Chromium", Probe: func() (err error) {
 		path, err = findChromium()
 		return err
 	}})

@@ -11,6 +11,9 @@ import (
 	"github.com/raftdv/dv/internal/toolchain"
 )
 
+// labModule is the path of the integration module.
+const labModule = "github.com/raftdv/dv/integration"
+
 // A Program is something that tests run and that Build can make.
 type Program struct {
 	Name    string // of the file
@@ -33,7 +36,9 @@ var (
 	// Etcd is stock etcd at the same version.
 	Etcd = Program{Name: "etcd", Package: "go.etcd.io/etcd/server/v3"}
 	// Tool is the raftdv tool.
-	Tool = Program{Name: "raftdv", Package: "github.com/raftdv/dv/cmd/raftdv", Hooked: true}
+	Tool = Program{Name: "raftdv", Package: "github.com/raftdv/dv/cmd/raftdv"}
+	// Lab is the raftdv-lab tool.
+	Lab = Program{Name: "raftdv-lab", Package: labModule + "/cmd/raftdv-lab"}
 	// Unhooked is the product built in the wrong way.
 	Unhooked = Program{Name: "etcd-dv-unhooked", Package: "github.com/raftdv/dv/cmd/etcd-dv"}
 )
@@ -63,7 +68,7 @@ func Build(ctx context.Context, p Program) (string, error) {
 }
 
 func build(ctx context.Context, p Program) (string, error) {
-	root, err := moduleRoot(ctx)
+	root, err := toolchain.RepositoryRoot(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -88,11 +93,10 @@ func build(ctx context.Context, p Program) (string, error) {
 		path += "-race"
 		args = append(args, "-race")
 	}
-	_, err = toolchain.Go(ctx, root, append(args, "-o", path, p.Package)...)
+	module := root
+	if strings.HasPrefix(p.Package, labModule+"/") {
+		module = filepath.Join(root, "integration")
+	}
+	_, err = toolchain.Go(ctx, module, append(args, "-o", path, p.Package)...)
 	return path, err
-}
-
-func moduleRoot(ctx context.Context) (string, error) {
-	out, err := toolchain.Go(ctx, "", "list", "-m", "-f", "{{.Dir}}", "github.com/raftdv/dv")
-	return strings.TrimSpace(string(out)), err
 }

@@ -52,7 +52,7 @@ func newReader(t *testing.T) *reader {
 		t.Fatal(err)
 	}
 	var bin string
-	for _, p := range []cluster.Program{cluster.EtcdDV, cluster.Etcd, cluster.Liar, cluster.Tool} {
+	for _, p := range []cluster.Program{cluster.EtcdDV, cluster.Etcd, cluster.Liar, cluster.Tool, cluster.Lab} {
 		path, err := cluster.Build(t.Context(), p)
 		if err != nil {
 			t.Fatal(err)
@@ -103,7 +103,7 @@ func (r *reader) run(c command, until string) error {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(r.dir, "bin", c[0]), c[1:]...)
 	cmd.Dir = r.dir
-	if c[0] != "raftdv" {
+	if !strings.HasPrefix(c[0], "raftdv") {
 		cmd = exec.CommandContext(ctx, c[0], c[1:]...)
 		cmd.Dir = r.values["root"]
 		// Not those of the make that runs this test.
@@ -208,11 +208,11 @@ func TestCommands(t *testing.T) {
 func TestPlanted(t *testing.T) {
 	r := newReader(t)
 	for line, want := range map[string]string{
-		"raftdv bench rafft":                "nothing runs raftdv bench rafft: add its smallest size to sizes_test.go",
-		"make stork":                        "nothing runs make stork",
-		"raftdv bench raft --pears=2":       "unknown flag: --pears",
-		"raftdv storm nobody.yaml --schema": "exit status 1",
-		"make patch GO=false":               "exit status 2",
+		"raftdv-lab bench rafft":                "nothing runs raftdv-lab bench rafft: add its smallest size to sizes_test.go",
+		"make stork":                            "nothing runs make stork",
+		"raftdv-lab bench raft --pears=2":       "unknown flag: --pears",
+		"raftdv-lab storm nobody.yaml --schema": "exit status 1",
+		"make patch GO=false":                   "exit status 2",
 	} {
 		if err := r.check(parse(line)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", line, err, want)

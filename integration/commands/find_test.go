@@ -12,7 +12,7 @@ var (
 	word    = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|[^\s'"])+`)
 	quoted  = regexp.MustCompile(`'([^']*)'|"([^"]*)"`)
 	setting = regexp.MustCompile(`^(\$|sudo|[A-Z_]+=.*)$`)
-	ours    = regexp.MustCompile(`^(bin/)?(make|raftdv|go (test|run)) .`) // a name alone is no command
+	ours    = regexp.MustCompile(`^(bin/)?(make|raftdv|raftdv-lab|go (test|run)) .`) // a name alone is no command
 )
 
 // A command is what a reader types: the words of make, raftdv, go test or go run.
@@ -67,8 +67,8 @@ func parse(line string) (c command) {
 func TestShown(t *testing.T) {
 	const page = "Use `raftdv`, or `raftdv\nstatus --watch`, not `etcdctl status`; make it so.\n\n" +
 		"    make demo DEMO='--tls --load=1s' # or make nothing\n    $ CGO_ENABLED=0 make build\n\n" +
-		"1. `make`\n\n       sudo make install\n\n```\nbin/raftdv bench raft --pairs 2\ngo vet ./...\n```\n`raftdv doctor`, `go test -bench\n'^X$'`\n"
-	want := []string{"make demo DEMO=--tls --load=1s", "make build", "make install", "raftdv bench raft --pairs 2", "raftdv status --watch", "raftdv doctor", "go test -bench ^X$"}
+		"1. `make`\n\n       sudo make install\n\n```\nbin/raftdv-lab bench raft --pairs 2\ngo vet ./...\n```\n`raftdv doctor`, `go test -bench\n'^X$'`\n"
+	want := []string{"make demo DEMO=--tls --load=1s", "make build", "make install", "raftdv-lab bench raft --pairs 2", "raftdv status --watch", "raftdv doctor", "go test -bench ^X$"}
 	var got []string
 	for _, c := range shown(page) {
 		got = append(got, c.String())

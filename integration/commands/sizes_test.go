@@ -84,7 +84,7 @@ var sizes = []size{
 	{of: "make image", add: "DOCKER=echo"}, // make package-test builds the Dockerfile
 
 	{of: "go run ./internal/patch"},
-	{of: "go run ./integration/grafana", add: "--out=$other/dashboards"},
+	{of: "go run -C integration ./grafana", add: "--out=$other/dashboards"},
 	{of: "go test -race", by: "test"},
 	{of: "go test -run Floor", by: "test"},
 	{of: "go test -kills", add: "-kills=10"},
@@ -93,43 +93,43 @@ var sizes = []size{
 
 	{of: "raftdv doctor --require=verbs", add: "--require=stream"},
 	{of: "raftdv doctor"},
-	{of: "raftdv demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv-verbs --load=1s --stock=", until: "stays up until", long: true}, // also without libibverbs
-	{of: "raftdv demo --stay", add: "--load=1s --stock=", until: "stays up until"},
+	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv-verbs --load=1s --stock=", until: "stays up until", long: true}, // also without libibverbs
+	{of: "raftdv-lab demo --stay", add: "--load=1s --stock=", until: "stays up until"},
 	{of: "raftdv status --watch", add: asked, until: "liveness"},
 	{of: "raftdv status", add: asked},
 	{of: "raftdv dashboard", add: asked + " --listen=127.0.0.1:0", until: "until Ctrl-C"},
-	{of: "raftdv attack", add: "--stock="},
-	{of: "raftdv beside", add: "--help"}, // internal/sidecar runs observers
-	{of: "raftdv jepsen serve", add: "--port=0", until: "until Ctrl-C", root: true},
-	{of: "raftdv jepsen check", root: true},
-	{of: "raftdv jepsen replay", root: true},
-	{of: "raftdv jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
-	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"}, // of raftdv attack
+	{of: "raftdv-lab attack", add: "--stock="},
+	{of: "raftdv sidecar", add: "--help"}, // internal/sidecar runs observers
+	{of: "raftdv-lab jepsen serve", add: "--port=0", until: "until Ctrl-C", root: true},
+	{of: "raftdv-lab jepsen check", root: true},
+	{of: "raftdv-lab jepsen replay", root: true},
+	{of: "raftdv-lab jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
+	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"}, // of raftdv-lab attack
 	{of: "raftdv evidence", add: asked},
 	{of: "raftdv elections", add: asked},
-	{of: "raftdv sim --summary", add: "--results=sim.jsonl"}, // of make sim
-	{of: "raftdv sim", add: "--seeds=1 --members=3"},
-	{of: "raftdv storm --schema"},
-	{of: "raftdv storm --explain"},
-	{of: "raftdv storm --dry-run"},
-	{of: "raftdv storm replay"},
-	{of: "raftdv storm", add: "docs/examples/three-rounds.yaml --shard=712/2000"}, // has the trial that is replayed
+	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"}, // of make sim
+	{of: "raftdv-lab sim", add: "--seeds=1 --members=3"},
+	{of: "raftdv-lab storm --schema"},
+	{of: "raftdv-lab storm --explain"},
+	{of: "raftdv-lab storm --dry-run"},
+	{of: "raftdv-lab storm replay"},
+	{of: "raftdv-lab storm", add: "docs/examples/three-rounds.yaml --shard=712/2000"}, // has the trial that is replayed
 
-	{of: "raftdv bench transport", add: "--members=2 --pairs=1 --duration=100ms --scheme?=http"},
-	{of: "raftdv bench raft", add: "--members=3 --pairs=1 --duration=500ms --in-flight=1"},
-	{of: "raftdv bench --help"},
-	{of: "raftdv bench etcd --namespaces", add: "--members=3 --pairs=1 --turns=1 --duration=500ms --clients=1", root: true},
-	{of: "raftdv bench etcd", add: "--members=3 --pairs=1 --duration=500ms --clients=1", long: true},
-	{of: "raftdv bench latency", add: "--members=3 --rtt=2ms --pairs=1", root: true},
-	{of: "raftdv bench failover --beside", add: "--fault=kill --trials=1", long: true},
-	{of: "raftdv bench quiet", add: "--duration=2s", root: true},
-	{of: "raftdv bench attack", add: "--duration=2s --trials=1", long: true},
-	{of: "raftdv bench failover --svg=plots", add: "--members=3 --trials=1 --deadline=2s", root: true}, // all faults
-	{of: "raftdv bench failover", add: "--members=3 --trials=1 --deadline=2s --fault?=kill", root: true},
-	{of: "raftdv bench partition", add: "--scenario?=followers --trials=1 --duration=2s", root: true},
-	{of: "raftdv bench links", add: "--links=rate-10 --pairs=1 --duration=5s", root: true},
-	{of: "raftdv bench join", add: "--trials=1 --size=4 --writers=1", long: true},
-	{of: "raftdv bench messages", add: "--members=3 --writers=1 --trials=1 --duration=1s", root: true},
+	{of: "raftdv-lab bench transport", add: "--members=2 --pairs=1 --duration=100ms --scheme?=http"},
+	{of: "raftdv-lab bench raft", add: "--members=3 --pairs=1 --duration=500ms --in-flight=1"},
+	{of: "raftdv-lab bench --help"},
+	{of: "raftdv-lab bench etcd --namespaces", add: "--members=3 --pairs=1 --turns=1 --duration=500ms --clients=1", root: true},
+	{of: "raftdv-lab bench etcd", add: "--members=3 --pairs=1 --duration=500ms --clients=1", long: true},
+	{of: "raftdv-lab bench latency", add: "--members=3 --rtt=2ms --pairs=1", root: true},
+	{of: "raftdv-lab bench failover --beside", add: "--fault=kill --trials=1", long: true},
+	{of: "raftdv-lab bench quiet", add: "--duration=2s", root: true},
+	{of: "raftdv-lab bench attack", add: "--duration=2s --trials=1", long: true},
+	{of: "raftdv-lab bench failover --svg=plots", add: "--members=3 --trials=1 --deadline=2s", root: true}, // all faults
+	{of: "raftdv-lab bench failover", add: "--members=3 --trials=1 --deadline=2s --fault?=kill", root: true},
+	{of: "raftdv-lab bench partition", add: "--scenario?=followers --trials=1 --duration=2s", root: true},
+	{of: "raftdv-lab bench links", add: "--links=rate-10 --pairs=1 --duration=5s", root: true},
+	{of: "raftdv-lab bench join", add: "--trials=1 --size=4 --writers=1", long: true},
+	{of: "raftdv-lab bench messages", add: "--members=3 --writers=1 --trials=1 --duration=1s", root: true},
 }
 
 // sizeOf returns the size of a command, nil if nobody said it.

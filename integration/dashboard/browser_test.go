@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/url"
 	"os/exec"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/integration/netns"
 	"github.com/raftdv/dv/internal/adminclient"
+	"github.com/raftdv/dv/internal/dashboard"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -58,7 +60,7 @@ func write(t *testing.T, c *cluster.Cluster) {
 func TestBrowserSeesTheLeaderDie(t *testing.T) {
 	p := tab{browser.Start(t)}
 	c := newCluster(t, cluster.Config{TLS: true})
-	d := start(t, Config{Ask: firstOf(c)})
+	d := start(t, dashboard.Config{Ask: firstOf(c)})
 	write(t, c)
 	old := must(c.Leader(t.Context()))(t)
 	p.Navigate(d.URL())
@@ -101,14 +103,14 @@ func TestBrowserSeesTheLeaderDie(t *testing.T) {
 	d.Close()
 	p.says("#lost", "lost its server")
 	p.Wait(`document.title.startsWith("Not connected")`)
-	start(t, Config{Ask: firstOf(c), Listen: d.address.String()})
+	start(t, dashboard.Config{Ask: firstOf(c), Listen: must(url.Parse(d.URL()))(t).Host})
 	p.has("#lost p", 0)
 	p.says("#elections", old.Name+" → "+next.Name) // the members remember it
 }
 
 func TestBrowserThemes(t *testing.T) {
 	p := tab{browser.Start(t)}
-	d := start(t, Config{Ask: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}})
+	d := start(t, dashboard.Config{Ask: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}})
 	dark := func(is bool) {
 		p.Wait(fmt.Sprintf(`getComputedStyle(document.body).backgroundColor.match(/\d+/) < 128 == %v`, is))
 	}
@@ -139,7 +141,7 @@ func TestBrowserSeesCutLinks(t *testing.T) {
 	t.Cleanup(func() { network.Close() })
 	c := newCluster(t, cluster.Config{Size: size, Place: network.Place})
 	write(t, c)
-	p.Navigate(start(t, Config{Ask: firstOf(c)}).URL())
+	p.Navigate(start(t, dashboard.Config{Ask: firstOf(c)}).URL())
 	p.has("#routes td.up", size*(size-1))
 	members := c.Members()
 	leader := slices.Index(members, must(c.Leader(t.Context()))(t))
@@ -191,7 +193,7 @@ func TestBrowserSeesAllKindsOfMembers(t *testing.T) {
 	const markup = `<img><script>alert(1)</script>`
 	stock := must(cluster.Build(t.Context(), cluster.Etcd))(t)
 	c := newCluster(t, cluster.Config{Size: 1})
-	p.Navigate(start(t, Config{Ask: firstOf(c)}).URL())
+	p.Navigate(start(t, dashboard.Config{Ask: firstOf(c)}).URL())
 	p.says(".verdict", "only member")
 	p.Look("one")
 
@@ -201,7 +203,7 @@ func TestBrowserSeesAllKindsOfMembers(t *testing.T) {
 		}
 		return p, nil
 	}})
-	p.Navigate(start(t, Config{Ask: firstOf(c)}).URL())
+	p.Navigate(start(t, dashboard.Config{Ask: firstOf(c)}).URL())
 	p.has(".node", 7)
 	addLearner(t, c, markup)
 	p.has(".node.learner", 1)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/raftdv/dv/integration/cluster"
 	"github.com/raftdv/dv/internal/adminclient"
+	"github.com/raftdv/dv/internal/dashboard"
 )
 
 const patience = time.Minute
@@ -49,28 +50,28 @@ func firstOf(c *cluster.Cluster) (cfg adminclient.Config) {
 	return cfg
 }
 
-func start(t *testing.T, cfg Config) *Dashboard {
+func start(t *testing.T, cfg dashboard.Config) *dashboard.Dashboard {
 	if cfg.Listen == "" {
 		cfg.Listen = "127.0.0.1:0"
 	}
-	d := must(Start(cfg))(t)
+	d := must(dashboard.Start(cfg))(t)
 	t.Cleanup(d.Close)
 	return d
 }
 
-func get(t *testing.T, method, url, host string) *http.Response {
-	req := must(http.NewRequestWithContext(t.Context(), method, url, nil))(t)
-	req.Host, req.Close = host, true
+func get(t *testing.T, url string) *http.Response {
+	req := must(http.NewRequestWithContext(t.Context(), "GET", url, nil))(t)
+	req.Close = true
 	resp := must(http.DefaultClient.Do(req))(t)
 	t.Cleanup(func() { resp.Body.Close() })
 	return resp
 }
 
 // await fetches views until one is as wanted.
-func await(t *testing.T, d *Dashboard, what string, is func(*view) bool) *view {
+func await(t *testing.T, d *dashboard.Dashboard, what string, is func(*dashboard.View) bool) *dashboard.View {
 	t.Helper()
-	for tick, end := time.Tick(step), time.Now().Add(patience); ; <-tick {
-		v, resp := new(view), get(t, "GET", d.URL()+"view?window=1m", "")
+	for tick, end := time.Tick(100*time.Millisecond), time.Now().Add(patience); ; <-tick {
+		v, resp := new(dashboard.View), get(t, d.URL()+"view?window=1m")
 		check(t, json.NewDecoder(resp.Body).Decode(v))
 		if resp.Body.Close(); is(v) {
 			return v
@@ -81,7 +82,7 @@ func await(t *testing.T, d *Dashboard, what string, is func(*view) bool) *view {
 	}
 }
 
-func roles(v *view) string {
+func roles(v *dashboard.View) string {
 	var all []string
 	for _, m := range v.Members {
 		all = append(all, m.Role)
@@ -101,24 +102,24 @@ func TestClusterWithLoginLosesItsMajority(t *testing.T) {
 	cfg := firstOf(c)
 	for user, want := range map[string]string{"": "give --user", "root:wrong": "log in as root: "} {
 		cfg.User = user
-		d := start(t, Config{Ask: cfg})
-		await(t, d, want, func(v *view) bool { return strings.Contains(fmt.Sprint(v.Failures, v.Members), want) })
+		d := start(t, dashboard.Config{Ask: cfg})
+		await(t, d, want, func(v *dashboard.View) bool { return strings.Contains(fmt.Sprint(v.Failures, v.Members), want) })
 		d.Close()
 	}
 	cfg.User = "root:secret"
-	d := start(t, Config{Ask: cfg})
-	applied := func(v *view) (most uint64) {
+	d := start(t, dashboard.Config{Ask: cfg})
+	applied := func(v *dashboard.View) (most uint64) {
 		for _, m := range v.Members {
 			most = max(most, m.Applied)
 		}
 		return most
 	}
-	first := await(t, d, "all are found", func(v *view) bool { return roles(v) == "follower follower leader" })
-	quiet := await(t, d, "three rounds in which the log does not grow", func(v *view) bool {
+	first := await(t, d, "all are found", func(v *dashboard.View) bool { return roles(v) == "follower follower leader" })
+	quiet := await(t, d, "three rounds in which the log does not grow", func(v *dashboard.View) bool {
 		if applied(v) != applied(first) { // a young cluster has entries of its own
 			first = v
 		}
-		return v.Now-first.Now > 3*askEvery.Milliseconds() && roles(v) == "follower follower leader"
+		return v.Now-first.Now > 3*dashboard.PollInterval.Milliseconds() && roles(v) == "follower follower leader"
 	})
 
 	// On a busy machine the leader may have changed since the start.
@@ -129,21 +130,21 @@ func TestClusterWithLoginLosesItsMajority(t *testing.T) {
 		}
 	}
 	old.Kill()
-	await(t, d, "the election, with its steps", func(v *view) bool {
-		return roles(v) == "down follower leader" && slices.ContainsFunc(v.Elections, func(a account) bool {
+	await(t, d, "the election, with its steps", func(v *dashboard.View) bool {
+		return roles(v) == "down follower leader" && slices.ContainsFunc(v.Elections, func(a dashboard.Election) bool {
 			return a.Lost == old.Name && a.Took > 0 && a.Rounds > 0 && len(a.Steps) > a.Rounds
 		})
 	})
 	c.Members()[(slices.Index(c.Members(), old)+1)%3].Kill()
-	await(t, d, "the last member, at which nobody can log in", func(v *view) bool { return roles(v) == "adrift down down" && v.Leader == "" })
+	await(t, d, "the last member, at which nobody can log in", func(v *dashboard.View) bool { return roles(v) == "adrift down down" && v.Leader == "" })
 }
 
 func TestWritesAreCountedOnce(t *testing.T) {
 	c := newCluster(t, cluster.Config{Size: 1, TLS: true})
 	cfg := firstOf(c)
 	cfg.Endpoints = append(cfg.Endpoints, cfg.Endpoints[0]+"/") // the same member
-	d := start(t, Config{Ask: cfg})
-	await(t, d, "metrics", func(v *view) bool { return len(v.Points) > 0 })
+	d := start(t, dashboard.Config{Ask: cfg})
+	await(t, d, "metrics", func(v *dashboard.View) bool { return len(v.Points) > 0 })
 	cli := must(c.Client())(t)
 	defer cli.Close()
 	const puts = 20
@@ -152,43 +153,12 @@ func TestWritesAreCountedOnce(t *testing.T) {
 		must(cli.Get(t.Context(), "key"))(t)
 	}
 	written := time.Now()
-	v := await(t, d, "two rounds", func(v *view) bool { return v.Points[len(v.Points)-1].From > written.UnixMilli() })
+	v := await(t, d, "two rounds", func(v *dashboard.View) bool { return v.Points[len(v.Points)-1].From > written.UnixMilli() })
 	var writes float64
 	for _, p := range v.Points {
 		writes += p.Rate * float64(p.To-p.From) / 1000
 	}
 	if writes < puts-0.5 || writes > puts+0.5 || v.Recent.Mean <= 0 {
 		t.Errorf("%.1f writes, want %d: %+v", writes, puts, v.Points)
-	}
-}
-
-func TestRequests(t *testing.T) {
-	d := start(t, Config{Ask: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}, Hosts: []string{"etcd.example"}})
-	if d.Public() || d.Watched() {
-		t.Errorf("public: %v, watched: %v", d.Public(), d.Watched())
-	}
-	for _, c := range []struct {
-		method, path, host string
-		want               int
-	}{
-		{"GET", "", "", http.StatusOK},
-		{"GET", "main.js", "localhost:1", http.StatusOK},
-		{"GET", "view?window=1h", "[::1]:1", http.StatusOK},
-		{"GET", "view?window=1s", "ETCD.example", http.StatusOK},
-		{"GET", "view?window=1m", "rebound.example:8379", http.StatusMisdirectedRequest},
-		{"GET", "", "localhost.rebound.example", http.StatusMisdirectedRequest},
-		{"GET", "view?window=2h", "", http.StatusBadRequest},
-		{"POST", "view?window=1m", "", http.StatusMethodNotAllowed},
-	} {
-		resp := get(t, c.method, d.URL()+c.path, c.host)
-		if resp.StatusCode != c.want || !strings.HasPrefix(resp.Header.Get("Content-Security-Policy"), "default-src 'none'") {
-			t.Errorf("%+v: %s, %v", c, resp.Status, resp.Header)
-		}
-	}
-	if !d.Watched() {
-		t.Error("it was asked, and is not watched")
-	}
-	if _, err := Start(Config{Ask: d.asker.Config, Listen: d.address.String()}); err == nil || !strings.Contains(err.Error(), "--listen") {
-		t.Errorf("a port that is taken: %v", err)
 	}
 }

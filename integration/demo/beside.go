@@ -19,7 +19,7 @@ func Beside(ctx context.Context, stock, tool string, members int, deadline time.
 	out, cfg := newPrinter(w), failover.DefaultConfig()
 	cfg.Programs, cfg.Members, cfg.Trials = failover.Programs{Stock: stock, DV: stock, Beside: tool}, []int{members}, 1
 	cfg.Deadline = deadline
-	out.step("%d members of stock etcd, with raftdv beside each and without", members)
+	out.step("%d members of stock etcd, with raftdv sidecar each and without", members)
 	for _, story := range [][2]string{
 		{failover.Kill, "the leader is killed"}, {failover.Stop, "the leader is stopped"}, {failover.Stall, "the leader's disk is frozen"},
 	} {

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/dashboard"
 	"github.com/raftdv/dv/integration/failover"
 	"github.com/raftdv/dv/integration/ledger"
+	"github.com/raftdv/dv/internal/dashboard"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -42,9 +42,9 @@ type Config struct {
 	// Stock is the stock etcd whose leader is killed in the same way, to
 	// compare. Default none.
 	Stock string
-	// Tool and Etcdctl are how the reader calls these programs. Default: by
+	// Lab, Tool and Etcdctl are how the reader calls these programs. Default: by
 	// their names, raftdv and etcdctl.
-	Tool, Etcdctl string
+	Lab, Tool, Etcdctl string
 	// Stay keeps the cluster running after the check, until the context ends.
 	Stay bool
 	// Listen is host:port of the dashboard. Default: a free port on loopback.
@@ -66,6 +66,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Listen == "" {
 		c.Listen = "127.0.0.1:0"
+	}
+	if c.Lab == "" {
+		c.Lab = "raftdv-lab"
 	}
 	if c.Tool == "" {
 		c.Tool = "raftdv"

@@ -61,7 +61,7 @@ func (r *run) summary(ctx context.Context) {
 // byHand prints commands that work while the cluster is up.
 func (r *run) byHand() {
 	if !r.cfg.Stay {
-		r.out.say("\nTo go on by hand keep the cluster: %s demo --stay", r.cfg.Tool)
+		r.out.say("\nTo go on by hand keep the cluster: %s demo --stay", r.cfg.Lab)
 		return
 	}
 	flags := r.cluster.Flags()

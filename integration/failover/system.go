@@ -81,7 +81,7 @@ func openSystem(ctx context.Context, name string, p Programs, n int, l lab, args
 	if name == DV {
 		cfg.Binary, cfg.Args = p.DV, slices.Concat(args, p.DVArgs)
 		if s.observed = p.Beside != ""; s.observed {
-			cfg.Observer = []string{p.Beside, "beside"}
+			cfg.Observer = []string{p.Beside, "sidecar"}
 		}
 	}
 	if s.cluster, err = cluster.New(ctx, cfg); err != nil {

@@ -53,7 +53,7 @@ func anchors(rules, book string) (linked, there []string) {
 }
 
 func TestRunBook(t *testing.T) {
-	rules, book := string(must(shipped.rules(alerts))(t)), string(must(os.ReadFile("../runbook.md"))(t))
+	rules, book := string(must(shipped.rules(alerts))(t)), string(must(os.ReadFile("../../docs/dashboards/runbook.md"))(t))
 	if linked, there := anchors(rules, book); len(linked) != len(alerts) || !slices.Equal(linked, there) {
 		t.Errorf("%d alerts link to %v, and runbook.md says what to do for %v", len(alerts), linked, there)
 	}
@@ -67,7 +67,7 @@ func TestRunBook(t *testing.T) {
 // promtool runs alerts_test.yaml on these rules.
 func promtool(t *testing.T, all []alert) error {
 	dir := t.TempDir()
-	for name, text := range map[string][]byte{"alerts.yaml": must(shipped.rules(all))(t), "alerts_test.yaml": must(os.ReadFile("../alerts_test.yaml"))(t)} {
+	for name, text := range map[string][]byte{"alerts.yaml": must(shipped.rules(all))(t), "alerts_test.yaml": must(os.ReadFile("../../docs/dashboards/alerts_test.yaml"))(t)} {
 		if err := os.WriteFile(filepath.Join(dir, name), text, 0o644); err != nil {
 			t.Fatal(err)
 		}

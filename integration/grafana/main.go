@@ -20,7 +20,7 @@ var shipped = site{clusterLabel: "job", runbookURL: "https://github.com/raftdv/d
 
 func main() {
 	var s site
-	out := pflag.String("out", "docs/dashboards", "folder to write to")
+	out := pflag.String("out", "../docs/dashboards", "folder to write to")
 	pflag.StringVar(&s.clusterLabel, "cluster-label", shipped.clusterLabel, "label that tells clusters apart, as clusterLabel in etcd's mixin")
 	pflag.StringVar(&s.runbookURL, "runbook-url", shipped.runbookURL, "where people on call find runbook.md")
 	pflag.Parse()

@@ -17,7 +17,7 @@ func TestBrowserReport(t *testing.T) {
 	p, u := browser.Start(t), newUser(t)
 	u.needsNamespaces()
 	u.jepsen(1, "--transport dv,stock --serializable --concurrency 10n --nemesis partition,kill --nemesis-interval 2.5 --time-limit 20 --seed 1")
-	serve := u.command(filepath.Join(u.dir, "raftdv"), "jepsen", "serve", "--port=0")
+	serve := u.command(filepath.Join(u.dir, "raftdv-lab"), "jepsen", "serve", "--port=0")
 	out, err := serve.StdoutPipe()
 	if err != nil || serve.Start() != nil {
 		t.Fatal("serve does not start: ", err)

@@ -47,7 +47,7 @@ type run struct {
 // misbehaves is no error: the history has that.
 func Inside(ctx context.Context, dir string, log io.Writer) (err error) {
 	if os.Getenv(insideVar) == "" {
-		return errors.New("this is for the process that raftdv jepsen starts in namespaces of its own")
+		return errors.New("this is for the process that raftdv-lab jepsen starts in namespaces of its own")
 	}
 	r := &run{lab: lab{dir: dir}, log: log}
 	if r.test, err = ReadTest(dir); err != nil {

@@ -82,7 +82,7 @@ func (t *Test) Validate() error {
 	}
 	among := func(flag string, all []string, names ...string) {
 		for i, name := range names {
-			add(name == "clock" && flag == "nemesis", "--nemesis=clock: members on one machine share its clock: raftdv sim has clocks that drift and jump")
+			add(name == "clock" && flag == "nemesis", "--nemesis=clock: members on one machine share its clock: raftdv-lab sim has clocks that drift and jump")
 			add(!slices.Contains(all, name) && (name != "clock" || flag != "nemesis"), "--%s=%s: there are %s", flag, name, strings.Join(all, ", "))
 			add(slices.Contains(names[:i], name), "--%s=%s: name it once", flag, name)
 		}
@@ -127,7 +127,7 @@ func (t *Test) Command() string {
 	if nemeses == "" {
 		nemeses = "none"
 	}
-	command := fmt.Sprintf("raftdv jepsen --transport %s --members %d --workload %s --nemesis %s --time-limit %v --nemesis-interval %v --rate %v --concurrency %d --ops-per-key %d --seed %d",
+	command := fmt.Sprintf("raftdv-lab jepsen --transport %s --members %d --workload %s --nemesis %s --time-limit %v --nemesis-interval %v --rate %v --concurrency %d --ops-per-key %d --seed %d",
 		t.Transport, t.Members, strings.Join(t.Workloads, ","), nemeses, t.TimeLimit.Seconds(), t.Interval.Seconds(), t.Rate, t.Concurrency, t.OpsPerKey, t.Seed)
 	if t.Serializable {
 		command += " --serializable"

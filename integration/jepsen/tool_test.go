@@ -33,7 +33,7 @@ func newUser(t *testing.T) user {
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	errs := []error{os.Chmod(dir, 0o777), os.Mkdir(filepath.Join(dir, "tmp"), 0o777), os.Chmod(filepath.Join(dir, "tmp"), 0o777)}
-	for _, p := range []cluster.Program{cluster.Tool, cluster.EtcdDV, cluster.Etcd} {
+	for _, p := range []cluster.Program{cluster.Lab, cluster.EtcdDV, cluster.Etcd} {
 		path, err := cluster.Build(t.Context(), p)
 		errs = append(errs, err, exec.Command("cp", path, dir).Run())
 	}
@@ -61,10 +61,10 @@ func (u user) needsNamespaces() {
 // jepsen runs the tool, which has to end with a code, and to leave nothing behind but its store.
 func (u user) jepsen(code int, args string) string {
 	u.Helper()
-	cmd := u.command(filepath.Join(u.dir, "raftdv"), append([]string{"jepsen"}, strings.Fields(args)...)...)
+	cmd := u.command(filepath.Join(u.dir, "raftdv-lab"), append([]string{"jepsen"}, strings.Fields(args)...)...)
 	out, err := cmd.CombinedOutput()
 	if got := cmd.ProcessState.ExitCode(); got != code {
-		u.Fatalf("raftdv jepsen %s: exit code %d (%v), want %d:\n%s", args, got, err, code, out)
+		u.Fatalf("raftdv-lab jepsen %s: exit code %d (%v), want %d:\n%s", args, got, err, code, out)
 	}
 	if left, _ := os.ReadDir(filepath.Join(u.dir, "tmp")); len(left) > 0 {
 		u.Errorf("left behind: %v", left)
@@ -176,7 +176,7 @@ func TestForkedMemberIsFoundAndReplaced(t *testing.T) {
 func TestBadArguments(t *testing.T) {
 	u := newUser(t)
 	for args, want := range map[string]string{
-		"--nemesis clock": "raftdv sim", "--nemesis kil": "kill, pause", "--workload bank": strings.Join(workload.Names(), ", "), "--transport dv,dv": "once",
+		"--nemesis clock": "raftdv-lab sim", "--nemesis kil": "kill, pause", "--workload bank": strings.Join(workload.Names(), ", "), "--transport dv,dv": "once",
 		"--nemesis all --nemesis-interval 5": "--time-limit=160", "--concurrency 2m": "--concurrency", "--concurrency 0n": "0 clients", "--rate NaN": "--rate", "--members 2": "--members",
 		"--time-limit 1m": "--time-limit", "--nodes 3": "unknown flag", "--resume": "--seed", "--dv nowhere": "--dv", "--check-memory much": "2GiB", "test": "unknown command",
 		"--assert": "name a --nemesis", "--assert --transport dv": "both",

@@ -29,7 +29,7 @@ func CheckPage(path, makefile string, except ...string) (faults []string, err er
 		faults = append(faults, brokenLink(path, m[1])...)
 	}
 	t := newTable()
-	// --dv-flags belongs to raftdv bench. Its value is a flag of etcd-dv, and is checked.
+	// --dv-flags belongs to raftdv-lab bench. Its value is a flag of etcd-dv, and is checked.
 	for _, m := range ourFlag.FindAllStringSubmatch(strings.ReplaceAll(text, "--dv-flags=", ""), -1) {
 		if t.flags.Lookup(m[1]) == nil {
 			faults = append(faults, "there is no flag "+m[0])

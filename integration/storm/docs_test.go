@@ -49,7 +49,7 @@ func TestDocs(t *testing.T) {
 			t.Fatalf("%s has no table of %s", docFile, name)
 		}
 		if got != want && !golden.Updating() {
-			t.Errorf("%s: the table of %s is another one: run go test ./integration/storm -run TestDocs -update", docFile, name)
+			t.Errorf("%s: the table of %s is another one: run go test -C integration ./storm -run TestDocs -update", docFile, name)
 		}
 		text = head + begin + want + end + tail
 	}

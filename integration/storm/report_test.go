@@ -72,7 +72,7 @@ expect:
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := sum.Report(dir, "raftdv"); err != nil {
+	if err := sum.Report(dir, "raftdv-lab"); err != nil {
 		t.Fatal(err)
 	}
 	read := func(name string) []byte {
@@ -115,7 +115,7 @@ expect:
 		len(out.Rows) != 2*3*len(metrics) {
 		t.Errorf("%+v, %v", out, err)
 	}
-	if n := strings.Count(string(read("REPLAY")), "raftdv storm replay "); n != 80 {
+	if n := strings.Count(string(read("REPLAY")), "raftdv-lab storm replay "); n != 80 {
 		t.Errorf("%d commands", n)
 	}
 	for what, c := range map[string]struct {

@@ -43,7 +43,7 @@ func schema() object {
 	}
 	return object{
 		"$schema": "https://json-schema.org/draft/2020-12/schema",
-		"title":   "A specification for raftdv storm", "type": "object",
+		"title":   "A specification for raftdv-lab storm", "type": "object",
 		"properties": properties, "required": []string{"name", "claim", "matrix", "expect"}, "additionalProperties": false,
 	}
 }

@@ -84,7 +84,7 @@ func (c *config) flags(out io.Writer) (*flag.FlagSet, *commandLine) {
 	fs := flag.NewFlagSet("suites", flag.ContinueOnError)
 	fs.SetOutput(out)
 	fs.Usage = func() { usage(out, fs) }
-	fs.StringVar(&c.root, "root", ".", "folder of the main module's go.mod")
+	fs.StringVar(&c.root, "root", "..", "root directory of the repository")
 	fs.StringVar(&c.build, "build", "", "folder for what is generated and built (default ROOT/.build/suites)")
 	fs.StringVar(&c.cache, "cache", os.Getenv(cacheEnv), "folder for results (default raftdv-suites in the user's cache folder; also "+cacheEnv+")")
 	fs.StringVar(&cl.suites, "suite", "", "comma separated suites, or all (default: all that are not optional)")
@@ -136,7 +136,7 @@ func parseOnly(text string) (*regexp.Regexp, error) {
 }
 
 func usage(out io.Writer, fs *flag.FlagSet) {
-	fmt.Fprint(out, "usage: go run ./integration/suites [flags]\n\nsuites:\n")
+	fmt.Fprint(out, "usage: go run -C integration ./suites [flags]\n\nsuites:\n")
 	for _, s := range catalog {
 		note := ""
 		if s.optional {

@@ -1,12 +1,12 @@
 // Suites runs etcd's own tests against stock etcd and against etcd-dv, and
 // compares.
 //
-//	go run ./integration/suites                        # all, both binaries: two hours the first time
-//	go run ./integration/suites --preset smoke         # a few minutes
-//	go run ./integration/suites --suite e2e --only 'TestMemberReplace|TestCtlV3Member'
-//	go run ./integration/suites --shard 1/4            # one of four machines, or of four days
-//	go run ./integration/suites --suite robustness --binary dv --runs 40
-//	go run ./integration/suites --list; … --report; … --help
+//	go run -C integration ./suites                        # all, both binaries: two hours the first time
+//	go run -C integration ./suites --preset smoke         # a few minutes
+//	go run -C integration ./suites --suite e2e --only 'TestMemberReplace|TestCtlV3Member'
+//	go run -C integration ./suites --shard 1/4            # one of four machines, or of four days
+//	go run -C integration ./suites --suite robustness --binary dv --runs 40
+//	go run -C integration ./suites --list; … --report; … --help
 //
 // # What it runs
 //

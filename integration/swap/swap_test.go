@@ -28,7 +28,7 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// preparedEnv names the file that go run ./integration/suites --prepare
+// preparedEnv names the file that go run -C integration ./suites --prepare
 // --suite e2e,validate printed.
 const preparedEnv = "RAFTDV_SUITES_PREPARED"
 

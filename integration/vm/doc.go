@@ -5,8 +5,8 @@
 // On a busy machine some links fail in the test that kills writers (TestKilledPeer in fabric/verbs). With Linux 6.12 in the place of
 // this kernel none did in 75 kills, but a member takes up to 2.4 s there to lock its memory for a peer.
 //
-//	go run ./integration/vm/run ibv_devinfo                  # a program of the guest
-//	go run ./integration/vm/run ./some.test -test.v          # a file
+//	go run -C integration ./vm/run ibv_devinfo                  # a program of the guest
+//	go run -C integration ./vm/run ./some.test -test.v          # a file
 //	go test -exec "$PWD/.build/vm/run" -tags verbs PACKAGE   # what make test-rdma does
 //
 // # The guest

@@ -28,11 +28,11 @@ func (m machine) path(name string) string { return filepath.Join(m.dir, name) }
 
 // open returns the machine in the module's build folder, and makes it if it is not there.
 func open(ctx context.Context) (machine, error) {
-	out, err := toolchain.Go(ctx, "", "env", "GOMOD")
+	root, err := toolchain.RepositoryRoot(ctx)
 	if err != nil {
 		return machine{}, err
 	}
-	m := machine{filepath.Join(filepath.Dir(strings.TrimSpace(string(out))), ".build", "vm", "machine")}
+	m := machine{filepath.Join(root, ".build", "vm", "machine")}
 	if err := os.MkdirAll(m.dir, 0o755); err != nil {
 		return machine{}, err
 	}

@@ -16,7 +16,7 @@ type rule struct {
 var rules = []rule{
 	{"TopLevel", TopLevel}, {"Sizes", Sizes}, {"Layers", Layers}, {"PackageDocs", PackageDocs},
 	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips}, {"Words", Words},
-	{"Picture", Picture}, {"Way", Way}, {"Paths", Paths},
+	{"Installable", Installable}, {"Picture", Picture}, {"Way", Way}, {"Paths", Paths},
 }
 
 // The repository keeps its own rules.
@@ -48,20 +48,20 @@ const goodPage = "Unpack it in /var/lib, or below the root/ folder.\n\n" +
 // good keeps every rule.
 func good() map[string]string {
 	files := map[string]string{
-		"fabric/doc.go":          "// Package fabric carries bytes.\npackage fabric\n",
-		"fabric/testdata/x.go":   "package    broken",
-		"raftdv/doc.go":          "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
-		"raftdv/etcdhook/doc.go": "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
-		"raftdv/x_test.go":       "package raftdv\n\nimport _ \"github.com/raftdv/dv/integration/cluster\"\n",
-		"cmd/etcd-dv/doc.go":     "// Etcd-dv is etcd.\npackage main\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n",
-		"integration/x/doc.go":   "// Package x runs clusters.\npackage x\n",
-		"internal/x/doc.go":      "// Package x helps.\npackage x\n",
-		"docs/architecture.md":   goodPage,
-		"raftdv/send.go":         "package raftdv\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
-		"fabric/carry.go":        "package fabric\n\nfunc Carry() {}\n",
-		"bin/etcd-dv":            "not looked at\n",
-		".build/server/x.go":     "package    broken",
-		"raftdv/testdata/binary": "\x00/root/\xff",
+		"fabric/doc.go":           "// Package fabric carries bytes.\npackage fabric\n",
+		"fabric/testdata/x.go":    "package    broken",
+		"raftdv/doc.go":           "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
+		"raftdv/etcdhook/doc.go":  "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
+		"integration/x/x_test.go": "package x\n\nimport _ \"github.com/raftdv/dv/integration/cluster\"\n",
+		"cmd/etcd-dv/doc.go":      "// Etcd-dv is etcd.\npackage main\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n",
+		"integration/x/doc.go":    "// Package x runs clusters.\npackage x\n",
+		"internal/x/doc.go":       "// Package x helps.\npackage x\n",
+		"docs/architecture.md":    goodPage,
+		"raftdv/send.go":          "package raftdv\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
+		"fabric/carry.go":         "package fabric\n\nfunc Carry() {}\n",
+		"bin/etcd-dv":             "not looked at\n",
+		".build/server/x.go":      "package    broken",
+		"raftdv/testdata/binary":  "\x00/root/\xff",
 	}
 	for name, must := range top {
 		if _, dir := map[string]bool{"raftdv": true, "fabric": true, "cmd": true, "integration": true, "docs": true, "internal": true}[name]; must && !dir {
@@ -115,7 +115,10 @@ func TestBreaches(t *testing.T) {
 		"upwards in a test":   {Layers, "fabric/up_test.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric lies below raftdv"},
 		"barrier on ordered":  {Layers, "barrier/up.go", "package barrier\n\nimport _ \"github.com/raftdv/dv/ordered\"\n", "barrier lies below ordered"},
 		"raftdv on cmd":       {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/cmd/etcd-dv\"\n", "raftdv lies below cmd"},
-		"raftdv on its tests": {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "raftdv lies below integration"},
+		"raftdv on its tests": {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
+		"lab in a test":       {Layers, "cmd/etcd-dv/x_test.go", "package main\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
+		"exclude directive":   {Installable, "go.mod", "module x\n\nexclude a v1.0.0\n", "go.mod: has the directive exclude"},
+		"replace directive":   {Installable, "go.mod", "module x\n\nreplace (\n\ta => ./a\n)\n", "go.mod: has the directive replace"},
 		"raftdv on the plug":  {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n", "the plug calls the transport"},
 		"internal is a leaf":  {Layers, "internal/x/up.go", "package x\n\nimport _ \"github.com/raftdv/dv/fabric\"\n", "internal packages are leaves"},
 		"raft in the fabric":  {Layers, "fabric/udp/raft.go", "package udp\n\nimport _ \"go.etcd.io/raft/v3/raftpb\"\n", "knows no raft"},

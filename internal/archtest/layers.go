@@ -39,7 +39,7 @@ var raftless = map[string]bool{"internal": true, "fabric": true, "barrier": true
 var raftTypes = []string{"go.etcd.io/raft", "go.etcd.io/etcd/server"}
 
 // Layers: cmd > integration > tools > raftdv > engine > ordered > barrier > fabric; imports
-// point down. Tests may import integration from anywhere.
+// point down. Only the integration module imports its own packages.
 func Layers(t Tree) (faults []string, err error) {
 	for _, f := range t.GoFiles() {
 		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(t.Root, filepath.FromSlash(f)), nil, parser.ImportsOnly)
@@ -79,7 +79,9 @@ func badImport(file, imported string) string {
 	}
 	target := layerOf(rest)
 	switch {
-	case target == "internal" || test && target == "integration":
+	case target == "integration" && layer != "integration":
+		return "the root module must not depend on the integration module"
+	case target == "internal":
 		return ""
 	case layer == "internal" && !test:
 		return "internal packages are leaves"

@@ -2,6 +2,7 @@ package archtest
 
 import (
 	"maps"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -21,7 +22,7 @@ var words = map[string]*regexp.Regexp{
 // Words: none of words in any text, checksums aside.
 func Words(t Tree) (faults []string, err error) {
 	for _, f := range t.Files {
-		if f == "go.sum" {
+		if path.Base(f) == "go.sum" {
 			continue
 		}
 		text, isText, err := t.text(f)

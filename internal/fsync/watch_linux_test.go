@@ -17,7 +17,6 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/integration/guard"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -150,8 +149,15 @@ func newDisk(t *testing.T, dir, size string) disk {
 	at, image := t.TempDir(), filepath.Join(dir, "image")
 	run(t, "mkfs.ext4", "-q", image, size)
 	run(t, "mount", "-o", "loop", image, at)
-	g := must(guard.New("sh", "-c", `echo ready; cat >/dev/null; fsfreeze --unfreeze "$0" 2>/dev/null; umount --lazy "$0"`, at))(t)
-	t.Cleanup(func() { check(t, g.Close()) })
+	// The shell thaws and unmounts the file system when its input closes, even if the test is killed.
+	cleanup := exec.Command("sh", "-c", `cat >/dev/null; fsfreeze --unfreeze "$0" 2>/dev/null; umount --lazy "$0"`, at)
+	cleanup.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // not interrupted by Ctrl-C
+	input := must(cleanup.StdinPipe())(t)
+	check(t, cleanup.Start())
+	t.Cleanup(func() {
+		input.Close()
+		check(t, cleanup.Wait())
+	})
 	return disk(at)
 }
 

@@ -1,4 +1,4 @@
 // Protogen generates Go code for a protobuf file in the current directory. It runs protoc-gen-go
-// and protoc-gen-go-grpc, which go.mod pins as tools, and parses the file itself so that protoc
-// need not be installed.
+// and protoc-gen-go-grpc, which internal/tools/go.mod pins as tools, and parses the file itself so
+// that protoc need not be installed.
 package main

@@ -102,7 +102,7 @@ func addFile(r *pluginpb.CodeGeneratorRequest, f protoreflect.FileDescriptor, se
 
 // run sends the request to one plugin and writes the files that the plugin returns.
 func run(ctx context.Context, top, plugin string, in []byte) error {
-	cmd := exec.CommandContext(ctx, "go", "tool", plugin)
+	cmd := exec.CommandContext(ctx, "go", "tool", "-modfile="+filepath.Join(top, "internal", "tools", "go.mod"), plugin)
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(in), os.Stderr
 	out, err := cmd.Output()
 	if err != nil {

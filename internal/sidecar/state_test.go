@@ -70,7 +70,7 @@ func TestProcess(t *testing.T) {
 			if got != step.want {
 				t.Fatalf("after %v it %v, want that it %v", step.signal, got, step.want)
 			}
-		case <-time.After(patience):
+		case <-time.After(time.Minute):
 			t.Fatalf("nothing after %v", step.signal)
 		}
 	}

@@ -27,6 +27,13 @@ func Go(ctx context.Context, dir string, args ...string) ([]byte, error) {
 	return out, nil
 }
 
+// RepositoryRoot returns the directory of the root module. The working directory must be inside the
+// root module or the integration module.
+func RepositoryRoot(ctx context.Context) (string, error) {
+	out, err := Go(ctx, "", "list", "-m", "-f", "{{.Dir}}", "github.com/raftdv/dv")
+	return strings.TrimSpace(string(out)), err
+}
+
 // Lock blocks until it holds an exclusive lock on the file at path, which it creates if necessary.
 // The lock is released when unlock is called or the process exits.
 func Lock(path string) (unlock func(), err error) {

@@ -21,7 +21,7 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/auditor"
 )
 
-// lying is a transport with a liar in front of it, for raftdv attack.
+// lying is a transport with a liar in front of it, for raftdv-lab attack.
 type lying struct {
 	*raftdv.Transport
 	mu   sync.Mutex // guards the field below
@@ -33,7 +33,7 @@ func corrupt(t Transport, self types.ID) Transport {
 	attack, err := byzantine.Find(os.Getenv(byzantine.Env))
 	dv, ok := t.(*raftdv.Transport)
 	if err != nil || !ok {
-		fmt.Fprintf(os.Stderr, "this etcd-dv has a liar inside, and is for raftdv attack alone: it needs the transport, and %s: %v\n", byzantine.Env, err)
+		fmt.Fprintf(os.Stderr, "this etcd-dv has a liar inside, and is for raftdv-lab attack alone: it needs the transport, and %s: %v\n", byzantine.Env, err)
 		os.Exit(2)
 	}
 	l := &lying{Transport: dv, liar: byzantine.New(attack, fabric.MemberID(self), func(b []byte) []byte {

@@ -28,7 +28,7 @@ spec:
           imagePullPolicy: IfNotPresent
           command:
             - raftdv
-            - beside
+            - sidecar
             - --from-manifest=/etc/kubernetes/manifests/etcd.yaml
             - --listen-metrics=127.0.0.1:2384
             - --dry-run

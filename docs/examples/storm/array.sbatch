@@ -2,7 +2,7 @@
 # An experiment as a Slurm array of eight parts, on a file system that all nodes see:
 #
 #   sbatch docs/examples/storm/array.sbatch docs/examples/three-rounds.yaml runs/three-rounds
-#   raftdv storm merge --dir=runs/three-rounds runs/three-rounds.part-*   # afterwards
+#   raftdv-lab storm merge --dir=runs/three-rounds runs/three-rounds.part-*   # afterwards
 #
 # A part that was requeued, or ran out of time, goes on where it ended when it runs again:
 # submit the same once more. raftdv has to be in the PATH.
@@ -21,5 +21,5 @@ spec=${1:?name a specification, and a folder for the results}
 dir=${2:?name a folder for the results}
 
 # Instead of this shell, so that it is told when time is about to run out (--signal).
-exec raftdv storm "$spec" --shard="auto/$SLURM_ARRAY_TASK_COUNT" \
+exec raftdv-lab storm "$spec" --shard="auto/$SLURM_ARRAY_TASK_COUNT" \
   --jobs="${SLURM_CPUS_PER_TASK:-1}" --dir="$dir.part-$SLURM_ARRAY_TASK_ID"

@@ -6,8 +6,8 @@
 #   kubectl -n storm wait --for=condition=complete --timeout=1h job/storm
 #   kubectl -n storm apply -f docs/examples/storm/merge.yaml
 #
-# Image: build it and push it to where your nodes pull from, then replace
-# "localhost/raftdv/etcd:3.7.3-dv" below. A pod that is evicted or fails is replaced, and its part
+# Image: build the Dockerfile's target "lab", push it to a registry that your nodes use, and replace
+# "localhost/raftdv-lab/etcd:3.7.3-dv" below. A pod that is evicted or fails is replaced, and its part
 # goes on where it ended: at most the trials that were under way are lost.
 #
 # Volumes that ignore fsGroup, as some NFS ones do, have to be writable for user 65532.
@@ -50,9 +50,9 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: storm
-          image: localhost/raftdv/etcd:3.7.3-dv
+          image: localhost/raftdv-lab/etcd:3.7.3-dv
           command:
-            - raftdv
+            - raftdv-lab
             - storm
             - /spec/spec.yaml
             - --shard=auto/8

@@ -1,5 +1,5 @@
 # Makes one run of the parts that job.yaml left, with its report, in whole of the same
-# volume. The job fails, as raftdv storm does, if not all that was expected holds.
+# volume. The job fails, as raftdv-lab storm does, if not all that was expected holds.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -21,9 +21,9 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: merge
-          image: localhost/raftdv/etcd:3.7.3-dv
+          image: localhost/raftdv-lab/etcd:3.7.3-dv
           command:
-            - raftdv
+            - raftdv-lab
             - storm
             - merge
             - --dir=/runs/whole

@@ -1,4 +1,4 @@
 // Command table writes the table of docs/rdma.md: how the tests of the last make test-rdma ended.
 //
-//	go run ./integration/rdma/table .build/rdma.log docs/rdma.md
+//	go run -C integration ./rdma/table ../.build/rdma.log ../docs/rdma.md
 package main

@@ -1,4 +1,4 @@
-// Package byzantine is a member that lies, for the simulator and for raftdv attack. It is in nothing that people install: etcd-dv
+// Package byzantine is a member that lies, for the simulator and for raftdv-lab attack. It is in nothing that people install: etcd-dv
 // links it only with the build tag byzantine.
 //
 // A [Liar] stands where raft hands out its messages, and in the place of the member's auditor. It runs two honest auditors under

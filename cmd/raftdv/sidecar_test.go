@@ -1,0 +1,40 @@
+package main
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/raftdv/dv/internal/cli/clitest"
+)
+
+// TestBesideExamples: what people install has flags that there are, and changes nothing until they say so.
+func TestBesideExamples(t *testing.T) {
+	for file, command := range map[string]string{"kubernetes/beside.yaml": `(?m)(^ +- (sidecar|--\S+)\n)+`, "systemd/raftdv-beside.service": `(?m)^ExecStart=\S+ .*`} {
+		text, err := os.ReadFile("../../docs/examples/" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		found := strings.ReplaceAll(regexp.MustCompile(command).FindString(string(text)), " - ", " ")
+		_, flags, _ := strings.Cut(found, " sidecar")
+		if err := clitest.Parse(newRootCmd(), append([]string{"sidecar"}, strings.Fields(flags)...)...); err != nil || !strings.Contains(flags, "--dry-run") {
+			t.Errorf("%s: %q: %v", file, flags, err)
+		}
+	}
+}
+
+func TestBesideRefuses(t *testing.T) {
+	for args, want := range map[string]string{
+		"--name=m1":                     "unknown flag",
+		"m1":                            "after --",
+		"--from-pid=1 -- --name=m1":     "in one way",
+		"--from-manifest=nowhere":       "nowhere",
+		"--port=2380 -- --name=m1":      "is the peer port",
+		"-- --election-timeout=forever": "election-timeout",
+	} {
+		if got := clitest.RunMain(t, t.TempDir(), append([]string{"sidecar"}, strings.Fields(args)...)...); got.Code != 1 || !strings.Contains(got.Stderr, want) {
+			t.Errorf("%s: %+v, want %q", args, got, want)
+		}
+	}
+}

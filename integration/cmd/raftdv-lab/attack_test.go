@@ -1,0 +1,76 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/raftdv/dv/integration/attack"
+	"github.com/raftdv/dv/integration/cluster"
+)
+
+// TestAttackAndEvidence has a real leader make two logs. A stranger then verifies the evidence, when the cluster is gone.
+func TestAttackAndEvidence(t *testing.T) {
+	built := func(p cluster.Program) []byte {
+		path, err := cluster.Build(t.Context(), p)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return b
+	}
+	if inside := []byte("internal/audit/byzantine."); bytes.Contains(built(cluster.EtcdDV), inside) || !bytes.Contains(built(cluster.Liar), inside) {
+		t.Error("the liar has to be in etcd-dv-byzantine, and not in etcd-dv")
+	}
+	built(cluster.Etcd)
+	program, kept := built(cluster.Tool), t.TempDir()
+	built(cluster.Lab)
+	lab, _ := cluster.Build(t.Context(), cluster.Lab)
+	out, err := exec.CommandContext(t.Context(), lab, "attack", "two-logs", "--hold", "--json", "--keep", kept).CombinedOutput()
+	var r attack.Result
+	if err != nil || json.Unmarshal(out, &r) != nil || !r.DV.Replaced || !strings.HasPrefix(r.Stock.Harm, "two logs") {
+		t.Fatalf("%v: %s", err, out)
+	}
+
+	dir := filepath.Join(kept, "two-logs")
+	changed, err := os.ReadFile(filepath.Join(dir, "liar.evidence"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	changed[len(changed)/2] ^= 1
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, "changed"), changed, 0o644), os.WriteFile(filepath.Join(dir, "raftdv"), program, 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(dir) // a stranger could not get here
+	const exitNotProven, exitUndecided = 1, 2
+	const trusted = " --cacert=ca.pem --members=members.json"
+	for _, c := range []struct {
+		args, says string
+		code       int
+	}{
+		{".", "liar.evidence says: in cluster", 0},
+		{"verify liar.evidence" + trusted, "proven: member", 0},
+		{"verify changed" + trusted, "not proven", exitNotProven},
+		{"verify liar.evidence", "cannot be decided", exitUndecided},
+		{"verify liar.evidence --at=2999-01-01T00:00:00Z" + trusted, "expired", exitUndecided},
+		{"verify liar.evidence --cacert=ca.pem --members=ca.pem", "etcdctl member list", exitUndecided},
+		{"verify missing" + trusted, "no such file", exitUndecided},
+	} {
+		cmd := exec.CommandContext(t.Context(), "./raftdv", strings.Fields("evidence "+c.args)...)
+		if cmd.Env = []string{}; os.Geteuid() == 0 {
+			cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
+		}
+		if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != c.code || !strings.Contains(string(out), c.says) {
+			t.Errorf("%s: %v: %s", c.args, err, out)
+		}
+	}
+}

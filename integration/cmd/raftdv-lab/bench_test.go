@@ -1,0 +1,239 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/raftdv/dv/internal/golden"
+
+	"github.com/raftdv/dv/integration/bench"
+	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/integration/measure"
+)
+
+func runBench(t *testing.T, args ...string) (stdout, stderr string, err error) {
+	t.Helper()
+	cmd := newRootCmd()
+	var out, progress strings.Builder
+	cmd.SetOut(&out)
+	cmd.SetErr(&progress)
+	cmd.SetArgs(append([]string{"bench"}, args...))
+	err = cmd.ExecuteContext(t.Context())
+	return out.String(), progress.String(), err
+}
+
+var quick = []string{"transport", "--ports=stream", "--members=2", "--scheme=http", "--pairs=1", "--duration=60ms"}
+
+func TestBenchTransportJSON(t *testing.T) {
+	out, progress, err := runBench(t, append(quick, "--json", "--acks", "--size=64", "--window=32")...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var r measure.Result
+	d := json.NewDecoder(strings.NewReader(out))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&r); err != nil {
+		t.Fatalf("%v in %q", err, out)
+	}
+	if r.Bench != "transport" || r.Name != "stream, 2 members, http" || r.Setting["size"] != 64.0 || r.Setting["window"] != 32.0 || r.Setting["acks"] != true || r.Ours["deliveries_per_s"] <= 0 || r.Base["rtt_block_us"] <= 0 {
+		t.Errorf("%+v", r)
+	}
+	if d.Decode(&r) != io.EOF {
+		t.Errorf("more than one object: %q", out)
+	}
+	if !strings.Contains(progress, "1/1: stream, 2 members, http") || !strings.Contains(progress, "about") {
+		t.Errorf("progress: %q", progress)
+	}
+}
+
+func TestBenchTransportTable(t *testing.T) {
+	out, _, err := runBench(t, quick...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := strings.Split(strings.TrimSpace(out), "\n")
+	if len(lines) < 3 || !strings.Contains(lines[0], "deliveries_per_s") || !strings.Contains(lines[1], "stream") || !strings.Contains(lines[2], "rafthttp") {
+		t.Errorf("%s", out)
+	}
+}
+
+var quickRaft = []string{"raft", "--ports=tcp", "--members=3", "--in-flight=4", "--pairs=1", "--duration=100ms"}
+
+func TestBenchRaftJSON(t *testing.T) {
+	out, progress, err := runBench(t, append(quickRaft, "--json", "--size=64", "--scheme=https")...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var r measure.Result
+	d := json.NewDecoder(strings.NewReader(out))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&r); err != nil {
+		t.Fatalf("%v in %q", err, out)
+	}
+	if r.Name != "tcp, 3 members, https, 4 in flight" || r.Setting["size"] != 64.0 || r.Pairs != 1 || r.Ours["commits_per_s"] <= 0 || r.Base["commits_per_s"] <= 0 || r.Machine == "" || r.Version == "" {
+		t.Errorf("%+v", r)
+	}
+	if d.Decode(&r) != io.EOF {
+		t.Errorf("more than one object: %q", out)
+	}
+	if !strings.Contains(progress, "1/1: tcp, 3 members, https, 4 in flight; about") {
+		t.Errorf("progress: %q", progress)
+	}
+}
+
+func TestBenchRaftTable(t *testing.T) {
+	out, _, err := runBench(t, quickRaft...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if lines := strings.Split(strings.TrimSpace(out), "\n"); len(lines) != 4 || !strings.Contains(lines[0], "commits_per_s") || !strings.Contains(lines[1], "tcp") || !strings.Contains(lines[2], "rafthttp") {
+		t.Errorf("%s", out)
+	}
+}
+
+// --svg draws what the run printed, and says where.
+func TestBenchSVG(t *testing.T) {
+	for _, args := range [][]string{quick, quickRaft} {
+		dir := filepath.Join(t.TempDir(), "plots")
+		out, progress, err := runBench(t, append(args, "--svg="+dir)...)
+		if err != nil || out == "" {
+			t.Fatalf("%q, %v", out, err)
+		}
+		files, _ := filepath.Glob(filepath.Join(dir, args[0]+"-*.svg"))
+		if len(files) != 4 {
+			t.Errorf("%s: %v", args[0], files)
+		}
+		for _, f := range files {
+			if svg, err := os.ReadFile(f); err != nil || !strings.Contains(string(svg), "3 members") && !strings.Contains(string(svg), "2 members") {
+				t.Errorf("%s: %v: %s", f, err, svg)
+			}
+			if !strings.Contains(progress, "wrote "+f) {
+				t.Errorf("nothing about %s: %q", f, progress)
+			}
+		}
+	}
+}
+
+// The help names every flag with its default and every port.
+func TestBenchHelp(t *testing.T) {
+	var all strings.Builder
+	for _, name := range []string{"", "transport", "raft", "etcd", "latency", "failover", "quiet", "attack", "partition", "links", "join", "messages"} {
+		out, _, err := runBench(t, strings.Fields(name+" --help")...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		fmt.Fprintf(&all, "$ raftdv-lab bench %s\n%s\n", name, out)
+	}
+	golden.Compare(t, "testdata/bench.help", all.String())
+	for _, port := range bench.TransportPorts() {
+		if !strings.Contains(all.String(), port) {
+			t.Errorf("nothing about %s", port)
+		}
+	}
+}
+
+func TestBenchSaysWhatIsWrong(t *testing.T) {
+	for name, tc := range map[string]struct {
+		args []string
+		want string
+	}{
+		"port":      {[]string{"transport", "--ports=pigeon"}, `"pigeon" is unknown here: use any of shm, udp, stream, grpc, tcp, rawudp, rafthttp`},
+		"raft port": {[]string{"raft", "--ports=rawudp"}, `"rawudp" is unknown here: use any of shm, udp, stream, grpc, tcp, rafthttp`},
+		"twice":     {[]string{"transport", "--ports=udp,udp"}, "named twice"},
+		"scheme":    {[]string{"raft", "--scheme=wax"}, "use both, http, https"},
+		"no TLS":    {[]string{"transport", "--ports=rawudp", "--scheme=https"}, "encrypts nothing"},
+		"datagram":  {[]string{"transport", "--ports=rawudp", "--size=70000"}, "do not fit into a datagram"},
+		"in flight": {[]string{"raft", "--in-flight=0"}, "use 1 to 16384"},
+		"folder":    {append(quick, "--svg=/dev/null/plots"), "name a folder"},
+		"command":   {[]string{"rafft"}, "unknown command"},
+		"number":    {[]string{"raft", "--pairs=x"}, "invalid argument"},
+		"members":   {[]string{"transport", "--members=1"}, "nobody to send to"},
+		"stock":     {[]string{"etcd", "--stock=/no/such/etcd", "--dv=/no/such/dv"}, "stock etcd: "},
+		"no dv":     {[]string{"etcd"}, "make build"},
+		"argument":  {[]string{"transport", "x"}, "unknown command"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			out, _, err := runBench(t, tc.args...)
+			if err == nil || !strings.Contains(err.Error(), tc.want) || out != "" {
+				t.Errorf("got %v and %q, want %q", err, out, tc.want)
+			}
+		})
+	}
+}
+
+// What was measured before a failure is shown, and the failure is not hidden.
+func TestResultsOfAFailedRun(t *testing.T) {
+	run := func(w io.Writer, o benchOutput, end error) error {
+		cmd := newRootCmd()
+		cmd.SetOut(w)
+		return o.run(cmd, func(_ context.Context, report func(measure.Result)) error {
+			report(measure.Result{Bench: "attack", Name: "udp", Ours: measure.Numbers{"kept_percent": 10}})
+			return end
+		})
+	}
+	failure := errors.New("failed later")
+	for _, asJSON := range []bool{false, true} {
+		var out strings.Builder
+		if err := run(&out, benchOutput{asJSON: asJSON}, failure); !errors.Is(err, failure) || !strings.Contains(out.String(), "udp") {
+			t.Errorf("json %v: %v, %q", asJSON, err, out.String())
+		}
+		if err := run(brokenWriter{}, benchOutput{asJSON: asJSON}, nil); !errors.Is(err, io.ErrClosedPipe) {
+			t.Errorf("output that cannot be written: %v", err)
+		}
+	}
+	// Missed goals fail only a run that was asked to.
+	for _, check := range []bool{false, true} {
+		if err := run(io.Discard, benchOutput{check: check}, nil); errors.Is(err, failover.ErrMissed) != check || !check && err != nil {
+			t.Errorf("assert %v: %v", check, err)
+		}
+	}
+}
+
+type brokenWriter struct{}
+
+func (brokenWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
+
+// documented lists what benches print as JSON and docs/performance.md does not have.
+func documented(text string) (faults []string) {
+	_, section, _ := strings.Cut(text, "\n## JSON\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	var names []string
+	for _, f := range slices.Concat(reflect.VisibleFields(reflect.TypeFor[measure.Result]()), reflect.VisibleFields(reflect.TypeFor[measure.Interval]())) {
+		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" {
+			names = append(names, name)
+		}
+	}
+	for _, m := range slices.Concat(bench.TransportMetrics, bench.RaftMetrics, failover.EtcdMetrics, failover.LatencyMetrics, failover.Metrics, failover.QuietMetrics, failover.AttackMetrics,
+		failover.PartitionMetrics, failover.LinkMetrics, failover.JoinMetrics, failover.MessagesMetrics) {
+		names = append(names, m.Name)
+	}
+	for _, name := range names {
+		if !strings.Contains(section, "`"+name+"`") {
+			faults = append(faults, name)
+		}
+	}
+	return faults
+}
+
+func TestNumbersAreDocumented(t *testing.T) {
+	text, err := os.ReadFile("../../../docs/performance.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if faults := documented(string(text)); faults != nil {
+		t.Errorf("docs/performance.md says nothing about %v", faults)
+	}
+	less := strings.NewReplacer("`fabrics` |", "`paths` |", "`deaf_polls`", "`polls`").Replace(string(text))
+	if got := documented(less); !slices.Equal(got, []string{"fabrics", "deaf_polls"}) {
+		t.Errorf("the control: %v", got)
+	}
+}

@@ -1,0 +1,151 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/failover"
+	"github.com/raftdv/dv/internal/cli"
+)
+
+// runDemo runs the tool as a user does, hands every line to seen, and checks
+// that nothing is left behind however it ends.
+func runDemo(t *testing.T, seen func(cmd *exec.Cmd, line string), args ...string) (out string, code int) {
+	t.Helper()
+	var paths []string
+	for _, p := range []cluster.Program{cluster.Lab, cluster.EtcdDV} {
+		path, err := cluster.Build(t.Context(), p)
+		if err != nil {
+			t.Fatal(err)
+		}
+		paths = append(paths, path)
+	}
+	tmp := t.TempDir()
+	cmd := exec.CommandContext(t.Context(), paths[0], append([]string{"demo", "--load=1s", "--deadline=2s"}, args...)...)
+	cmd.Env = append(os.Environ(), "TMPDIR="+tmp)
+	r, w, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd.Stdout, cmd.Stderr = w, w
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	w.Close()
+	var all strings.Builder
+	for s := bufio.NewScanner(r); s.Scan(); {
+		all.WriteString(s.Text() + "\n")
+		if seen != nil {
+			seen(cmd, s.Text())
+		}
+	}
+	r.Close()
+	if err, exit := cmd.Wait(), (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
+		t.Fatal(err)
+	}
+	if left, _ := filepath.Glob(filepath.Join(tmp, "*")); left != nil {
+		t.Errorf("left behind: %v", left)
+	}
+	for _, m := range regexp.MustCompile(`pid (\d+)`).FindAllStringSubmatch(all.String(), -1) {
+		if exe, err := os.Readlink("/proc/" + m[1] + "/exe"); err == nil && exe == paths[1] {
+			t.Errorf("member %s is still running", m[1])
+		}
+	}
+	return all.String(), cmd.ProcessState.ExitCode()
+}
+
+// No terminal here, so it ends by itself.
+func TestDemo(t *testing.T) {
+	out, code := runDemo(t, nil)
+	if code != 0 || !strings.Contains(out, "none lost") || !strings.Contains(out, "/raftdv-lab demo --stay") {
+		t.Errorf("status %d:\n%s", code, out)
+	}
+}
+
+// The control: somebody deletes an acknowledged key behind the demo's back.
+func TestDemoFailsWhenAWriteIsLost(t *testing.T) {
+	clients := regexp.MustCompile(`clients (http://\S+),`)
+	var endpoints []string
+	out, code := runDemo(t, func(demo *exec.Cmd, line string) {
+		if m := clients.FindStringSubmatch(line); m != nil {
+			endpoints = append(endpoints, m[1])
+		}
+		if strings.Contains(line, "read back through 3 members") {
+			// It stands still meanwhile: it would kill the leader, or end before the key is gone.
+			demo.Process.Signal(syscall.SIGSTOP)
+			deleteOne(t, endpoints)
+			demo.Process.Signal(syscall.SIGCONT)
+		}
+	})
+	if code != 1 || !strings.Contains(out, "acknowledged writes are lost: 1 of ") {
+		t.Errorf("status %d:\n%s", code, out)
+	}
+}
+
+// deleteOne deletes the oldest key. A later one may have only a put that was cut off when the load ended, which nobody would miss.
+func deleteOne(t *testing.T, endpoints []string) {
+	cli, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cli.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	resp, err := cli.Get(ctx, failover.Prefix, clientv3.WithPrefix(), clientv3.WithSort(clientv3.SortByCreateRevision, clientv3.SortAscend), clientv3.WithLimit(1))
+	if err != nil || len(resp.Kvs) != 1 {
+		t.Fatalf("no key to delete: %v", err)
+	}
+	t.Logf("deleting %s, version %d, at revision %d", resp.Kvs[0].Key, resp.Kvs[0].Version, resp.Header.Revision)
+	if _, err := cli.Delete(ctx, string(resp.Kvs[0].Key)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestDemoTidiesUpOnSignals(t *testing.T) {
+	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
+		t.Run(sig.String(), func(t *testing.T) {
+			out, code := runDemo(t, func(cmd *exec.Cmd, line string) {
+				if strings.Contains(line, "writing for") {
+					cmd.Process.Signal(sig)
+				}
+			})
+			if code != cli.ExitInterrupted || !strings.Contains(out, "interrupted") {
+				t.Errorf("status %d:\n%s", code, out)
+			}
+		})
+	}
+}
+
+func TestDemoStaysOnRequest(t *testing.T) {
+	out, code := runDemo(t, func(cmd *exec.Cmd, line string) {
+		if strings.Contains(line, "stays up until") {
+			cmd.Process.Signal(os.Interrupt)
+		}
+	}, "--stay")
+	if code != 0 {
+		t.Errorf("status %d: the check was done before Ctrl-C:\n%s", code, out)
+	}
+}
+
+func TestDemoSaysWhatIsMissing(t *testing.T) {
+	out, code := runDemo(t, nil, "--binary=/no/such/etcd-dv")
+	if code != 1 || !strings.Contains(out, "make build") {
+		t.Errorf("status %d:\n%s", code, out)
+	}
+	out, code = runDemo(t, nil, "--members=2")
+	if code != 1 || !strings.Contains(out, "cannot lose one") {
+		t.Errorf("status %d:\n%s", code, out)
+	}
+}

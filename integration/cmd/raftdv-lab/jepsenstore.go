@@ -1,0 +1,99 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/raftdv/dv/integration/jepsen"
+)
+
+// serveHeaderTimeout bounds how long a browser may take to say what it wants.
+const serveHeaderTimeout = 10 * time.Second
+
+func (o *jepsenOptions) newCheckCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "check DIR",
+		Short:   "Check the history of a test again, and write its results and report anew",
+		Example: `  raftdv-lab jepsen check store/latest --check-time 600`,
+		Args:    jepsenArgs(cobra.ExactArgs(1)),
+		RunE: jepsenRun(func(cmd *cobra.Command, args []string) error {
+			limits, err := o.limits()
+			if err != nil {
+				return err
+			}
+			if _, err := jepsen.ReadTest(args[0]); err != nil {
+				return badArguments(err)
+			}
+			e, err := jepsen.Check(cmd.Context(), args[0], limits)
+			if err != nil {
+				return err
+			}
+			writeEntry(cmd.OutOrStdout(), e)
+			return verdictOf([]jepsen.Entry{e})
+		}),
+	}
+	o.addCheckFlags(cmd.Flags())
+	return cmd
+}
+
+func (o *jepsenOptions) newReplayCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "replay DIR",
+		Short: "Run a test again on a new cluster: the same faults at the same times",
+		Long: `Replay runs the test in DIR/test.json again, with the schedule that stands there: take faults
+out of it to find the one that matters. Members are real processes, so the history is another one.`,
+		Example: `  raftdv-lab jepsen replay store/latest`,
+		Args:    jepsenArgs(cobra.ExactArgs(1)),
+		RunE: jepsenRun(func(cmd *cobra.Command, args []string) error {
+			t, err := jepsen.ReadTest(args[0])
+			if err != nil {
+				return badArguments(err)
+			}
+			return o.runAll(cmd.Context(), cmd.OutOrStdout(), [][]*jepsen.Test{{t}})
+		}),
+	}
+	o.addRunFlags(cmd.Flags())
+	return cmd
+}
+
+func (o *jepsenOptions) newServeCmd() *cobra.Command {
+	var host string
+	var port int
+	cmd := &cobra.Command{
+		Use:     "serve",
+		Short:   "Browse the tests of a store, until Ctrl-C",
+		Example: `  raftdv-lab jepsen serve --port 8080`,
+		Args:    jepsenArgs(cobra.NoArgs),
+		RunE: jepsenRun(func(cmd *cobra.Command, _ []string) error {
+			root, err := os.OpenRoot(o.store)
+			if err != nil {
+				return badArguments(fmt.Errorf("%w: run raftdv-lab jepsen first, or name the folder with --store", err))
+			}
+			defer root.Close()
+			l, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port)))
+			if err != nil {
+				return fmt.Errorf("%w: choose another --host or --port", err)
+			}
+			server := &http.Server{Handler: jepsen.Store(o.store).Handler(root), ReadHeaderTimeout: serveHeaderTimeout}
+			defer context.AfterFunc(cmd.Context(), func() { server.Close() })()
+			fmt.Fprintf(cmd.OutOrStdout(), "The tests are at http://%s/ until Ctrl-C.\n", l.Addr())
+			if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+				return err
+			}
+			return nil
+		}),
+	}
+	f := cmd.Flags()
+	f.StringVarP(&host, "host", "b", "127.0.0.1", "address to listen on")
+	f.IntVarP(&port, "port", "p", 8080, "port to listen on; 0 finds a free one")
+	o.addStoreFlag(f)
+	return cmd
+}

@@ -1,0 +1,14 @@
+package main
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/raftdv/dv/internal/cli"
+)
+
+func main() { cli.Main(newRootCmd()) }
+
+func newRootCmd() *cobra.Command {
+	return cli.NewRoot("raftdv-lab", "Demonstrate, benchmark, simulate and fault-test etcd-dv",
+		newDemoCmd(), newBenchCmd(), newSimCmd(), newStormCmd(), newJepsenCmd(), newAttackCmd())
+}

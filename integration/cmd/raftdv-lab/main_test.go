@@ -1,0 +1,21 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/raftdv/dv/internal/cli/clitest"
+)
+
+func TestMain(m *testing.M) { clitest.Main(m, main) }
+
+func TestHelpExamplesAreValidCommands(t *testing.T) {
+	if n := clitest.CheckExamples(t, newRootCmd); n < 20 {
+		t.Errorf("found %d examples, want at least 20", n)
+	}
+	for _, invalid := range []string{"rafft", "bench rafft", "bench raft --pears=2", "bench raft --pairs=x", "storm replay runs/x"} {
+		if clitest.Parse(newRootCmd(), strings.Fields(invalid)...) == nil {
+			t.Errorf("Parse(%q) succeeded, want an error", invalid)
+		}
+	}
+}

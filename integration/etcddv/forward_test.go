@@ -1,0 +1,119 @@
+package etcddv
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/netns"
+	"github.com/raftdv/dv/internal/testenv"
+)
+
+// forwarding is a cluster with a follower that has a lease and a learner to forward requests about.
+type forwarding struct {
+	leader, follower int
+	members          []*cluster.Member
+	leases           pb.LeaseClient // of the follower; unlike clientv3, these clients do not retry
+	membership       pb.ClusterClient
+	lease            int64
+	learner          uint64 // is never started
+}
+
+func startForwarding(t *testing.T, cfg cluster.Config) *forwarding {
+	t.Helper()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	cfg.Binary, cfg.Args = program(t, cluster.EtcdDV), []string{"--strict-reconfig-check=false"}
+	c, err := cluster.New(t.Context(), cfg)
+	check(err)
+	t.Cleanup(c.Close)
+	cli, err := c.Client()
+	check(err)
+	defer cli.Close()
+	lease, err := cli.Grant(t.Context(), 600)
+	check(err)
+	added, err := cli.MemberAddAsLearner(t.Context(), []string{"http://127.0.0.1:1"})
+	check(err)
+	leader, err := c.Leader(t.Context())
+	check(err)
+
+	f := &forwarding{members: c.Members(), lease: int64(lease.ID), learner: added.Member.ID}
+	f.leader = slices.Index(f.members, leader)
+	f.follower = (f.leader + 1) % len(f.members)
+	follower, err := f.members[f.follower].Client()
+	check(err)
+	t.Cleanup(func() { follower.Close() })
+	_, err = follower.Get(t.Context(), "key") // it is connected, and has applied the above
+	check(err)
+	f.leases, f.membership = pb.NewLeaseClient(follower.ActiveConnection()), pb.NewClusterClient(follower.ActiveConnection())
+	return f
+}
+
+// expectAnswers sends the follower each request that it forwards, and expects a leader's answer.
+// Stock etcd reports a timeout when the leader that it has chosen does not respond.
+func (f *forwarding) expectAnswers(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		stream, err := f.leases.LeaseKeepAlive(ctx)
+		if err == nil {
+			err = stream.Send(&pb.LeaseKeepAliveRequest{ID: f.lease})
+		}
+		var resp *pb.LeaseKeepAliveResponse
+		if err == nil {
+			resp, err = stream.Recv()
+		}
+		if resp.GetTTL() <= 0 {
+			t.Errorf("renewal: got %v, %v", resp, err)
+		}
+	})
+	wg.Go(func() {
+		if resp, err := f.leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: f.lease}); resp.GetTTL() <= 0 {
+			t.Errorf("time to live: got %v, %v", resp, err)
+		}
+	})
+	wg.Go(func() {
+		_, err := f.membership.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: f.learner})
+		if !errors.Is(rpctypes.Error(err), rpctypes.ErrMemberLearnerNotReady) {
+			t.Errorf("promotion: got %v, want %v", err, rpctypes.ErrMemberLearnerNotReady)
+		}
+	})
+}
+
+func TestForwardedRequestsReachTheSuccessorOfAHungLeader(t *testing.T) {
+	f := startForwarding(t, cluster.Config{})
+	leader := f.members[f.leader]
+	if err := leader.Pause(); err != nil {
+		t.Fatal(err)
+	}
+	defer leader.Kill()
+	f.expectAnswers(t)
+}
+
+func TestForwardedRequestsReachTheLeaderThroughARelay(t *testing.T) {
+	testenv.Require(t, testenv.Bridges()...)
+	network, err := netns.New(t.Context(), 3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { network.Close() })
+	f := startForwarding(t, cluster.Config{Place: network.Place})
+	if err := network.Cut(t.Context(), netns.Both(f.leader, f.follower)); err != nil {
+		t.Fatal(err)
+	}
+	f.expectAnswers(t) // these are in flight while the route changes
+	f.expectAnswers(t)
+}

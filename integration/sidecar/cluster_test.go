@@ -1,0 +1,233 @@
+package sidecar
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/quic-go/quic-go"
+	"go.uber.org/zap"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/internal/sidecar"
+	"github.com/raftdv/dv/internal/testlog"
+)
+
+// patience bounds each wait.
+const patience = time.Minute
+
+// protocol is the ALPN protocol name that sidecars use.
+const protocol = "raftdv-beside/1"
+
+// Values of the result label of the posts_total metric.
+const (
+	postSent   = "sent"
+	postDry    = "dry-run"
+	postFailed = "failed"
+)
+
+// observed is a cluster of real processes with observers in this one.
+type observed struct {
+	*testing.T
+	*cluster.Cluster
+	metrics []*prometheus.Registry
+}
+
+func build(t *testing.T, p cluster.Program) string {
+	path, err := cluster.Build(t.Context(), p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// observe reads each member's settings as on a node of kubeadm, but for the first one's, which come from its process. etcd's own
+// elections take 3 to 6 s, so that they do not come first on a busy machine.
+func observe(t *testing.T, cfg cluster.Config, dryRun bool) *observed {
+	t.Parallel()
+	cfg.Binary, cfg.Args = build(t, cluster.Etcd), []string{"--election-timeout=3000"}
+	c, err := cluster.New(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	o := &observed{T: t, Cluster: c}
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	for i, m := range c.Members() {
+		s, err := sidecar.FromPid(m.Pid())
+		if i > 0 {
+			s, err = sidecar.FromManifest(manifestOf(t, m))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		registry := prometheus.NewRegistry()
+		o.metrics = append(o.metrics, registry)
+		wg.Go(func() {
+			if err := sidecar.Run(t.Context(), sidecar.Config{Settings: s, Owners: []int{os.Getuid()}, DryRun: dryRun, SuspectAfter: time.Millisecond, Logger: testlog.New(t, zap.InfoLevel).Named(m.Name), Metrics: registry}); err != nil {
+				t.Error(err)
+			} else if t.Context().Err() == nil {
+				t.Errorf("the observer of %s exited", m.Name)
+			}
+		})
+	}
+	return o
+}
+
+func manifestOf(t *testing.T, m *cluster.Member) string {
+	args, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", m.Pid()))
+	type object = map[string]any
+	pod, err2 := yaml.Marshal(object{"spec": object{"containers": []object{{"name": "etcd", "command": strings.Split(string(args), "\x00")}}}})
+	path := filepath.Join(t.TempDir(), "etcd.yaml")
+	if err := errors.Join(err, err2, os.WriteFile(path, pod, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// sum adds up a metric of all observers.
+func (o *observed) sum(name, label string) (n int) {
+	for _, r := range o.metrics {
+		families, err := r.Gather()
+		if err != nil {
+			o.Fatal(err)
+		}
+		for _, f := range families {
+			for _, m := range f.Metric {
+				if f.GetName() == "raftdv_beside_"+name && (label == "" || m.Label[0].GetValue() == label) {
+					n += int(m.GetGauge().GetValue() + m.GetCounter().GetValue())
+				}
+			}
+		}
+	}
+	return n
+}
+
+func (o *observed) eventually(what string, ok func() bool) {
+	o.Helper()
+	for begin, tick := time.Now(), time.Tick(20*time.Millisecond); !ok(); <-tick {
+		if time.Since(begin) > patience {
+			o.Fatalf("not within %v: %s", patience, what)
+		}
+	}
+}
+
+func (o *observed) leader() *cluster.Member {
+	o.Helper()
+	ctx, cancel := context.WithTimeout(o.Context(), patience)
+	defer cancel()
+	m, err := o.Leader(ctx)
+	if err != nil {
+		o.Fatal(err)
+	}
+	return m
+}
+
+func (o *observed) ready() {
+	o.Helper()
+	o.eventually("all observers are ready", func() bool { return o.sum("ready", "") == 3 && o.sum("observers_heard", "") == 6 })
+}
+
+// strike breaks leaders until a post has come of it: on a busy machine observers stand aside.
+func (o *observed) strike(result string, fault func(*cluster.Member) error) {
+	o.Helper()
+	before := o.sum("posts_total", result)
+	o.eventually("a post is "+result, func() bool {
+		o.ready()
+		was := o.leader()
+		if err := fault(was); err != nil {
+			o.Fatal(err)
+		}
+		next := o.leader()
+		if was.Kill(); was.Restart(o.Context()) != nil {
+			o.Fatal(was.LogTail())
+		}
+		log, _ := os.ReadFile(next.LogPath())
+		return o.sum("posts_total", result) > before && (result == postDry || strings.Contains(string(log), "received MsgTimeoutNow"))
+	})
+}
+
+func kill(m *cluster.Member) error { m.Kill(); return nil }
+
+// TestFailover: with mutual TLS, and a member that is followed from one process to the next.
+func TestFailover(t *testing.T) {
+	o := observe(t, cluster.Config{TLS: true}, false)
+	o.ready()
+	planned := o.leader()
+	if planned.Stop(); planned.Restart(t.Context()) != nil || o.sum("posts_total", "") != 0 {
+		t.Errorf("%d posts after a handover", o.sum("posts_total", ""))
+	}
+	o.strike(postSent, kill)
+	o.strike(postSent, (*cluster.Member).Pause)
+	if n := o.sum("posts_total", postFailed); n > 0 {
+		t.Log(n, "posts came too late")
+	}
+
+	peer, _ := url.Parse(planned.PeerURL)
+	port, _ := strconv.Atoi(peer.Port())
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	conn, err := quic.DialAddr(ctx, fmt.Sprintf("127.0.0.1:%d", port+1), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}}, &quic.Config{EnableDatagrams: true})
+	if err == nil {
+		_, err = conn.ReceiveDatagram(ctx)
+		conn.CloseWithError(0, "")
+	}
+	if err == nil {
+		t.Error("somebody without a certificate gets reports")
+	}
+}
+
+func TestDryRun(t *testing.T) {
+	o := observe(t, cluster.Config{}, true)
+	o.strike(postDry, kill)
+	for _, m := range o.Members() {
+		if log, _ := os.ReadFile(m.LogPath()); strings.Contains(string(log), "MsgTimeoutNow") {
+			t.Errorf("%s was told to campaign", m.Name)
+		}
+	}
+	if _, err := sidecar.Find(nil); err == nil || strings.Contains(err.Error(), "--from-pid=") {
+		t.Errorf("members of other users are found: %v", err)
+	}
+	if _, err := sidecar.Find([]int{os.Getuid()}); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("--from-pid=%d  m2", o.Members()[1].Pid())) && !errors.Is(err, os.ErrPermission) {
+		t.Errorf("with several members on the host: %v", err)
+	}
+}
+
+// TestSwap: while a voter is stock, observers serve members of etcd-dv too. They go on standby when the last
+// voter is etcd-dv, and resume when a stock voter returns.
+func TestSwap(t *testing.T) {
+	dv := build(t, cluster.EtcdDV)
+	o := observe(t, cluster.Config{Place: func(i int, _ string) (p cluster.Place, _ error) {
+		if i > 0 {
+			p.Binary = dv
+		}
+		return p, nil
+	}}, false)
+	stock := o.Members()[0]
+	o.eventually("a member of etcd-dv takes a post", func() bool {
+		o.strike(postSent, kill)
+		return o.leader() != stock
+	})
+	stock.Stop()
+	if stock.SetBinary(dv); stock.Restart(t.Context()) != nil {
+		t.Fatal(stock.LogTail())
+	}
+	o.eventually("all observers are on standby", func() bool { return o.sum("standby", "") == 3 && o.sum("ready", "") == 0 })
+	stock.Stop()
+	if stock.SetBinary(build(t, cluster.Etcd)); stock.Restart(t.Context()) != nil {
+		t.Fatal(stock.LogTail())
+	}
+	o.strike(postSent, kill)
+}

@@ -1,0 +1,128 @@
+package dashboard
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/raftdv"
+)
+
+// maxSteps bounds what is kept of one election.
+const maxSteps = 32
+
+// An Election is what one member says of an election, so that all its times are of one clock. Times are in milliseconds.
+type Election struct {
+	At     int64  `json:"at"` // when it ended
+	Term   uint64 `json:"term"`
+	Leader string `json:"leader"`
+	Lost   string `json:"lost"`
+	// Reason is why Lost was suspected.
+	Reason string `json:"reason"`
+	// Detection is from the last sign of Lost to the start, Took from there to a leader. Both are 0 where no arbiter has
+	// measured it: with stock members, and after a handover.
+	Detection float64 `json:"detection"`
+	Took      float64 `json:"took"`
+	Rounds    int     `json:"rounds"`
+	Witness   string  `json:"witness"`
+	Steps     []event `json:"steps"`
+}
+
+// An event is a step of an election, At so long after the last sign of the old leader.
+type event struct {
+	At    float64 `json:"at"`
+	Round bool    `json:"round"`
+	Text  string  `json:"text"`
+}
+
+func summary(e *raftdv.LastElection) *Election {
+	return &Election{
+		At: e.Ended.UnixMilli(), Term: e.Term, Leader: clip(e.Leader, maxName), Lost: clip(e.Lost, maxName), Reason: clip(e.Reason, maxName),
+		Detection: sane(e.Detection), Took: sane(e.Took), Rounds: e.Rounds,
+	}
+}
+
+// elected keeps the best account of each term: one that was measured, with all its rounds, with steps, by the winner.
+func (m *model) elected(a *Election) {
+	worth := func(a *Election) []bool {
+		return []bool{a.Took+a.Detection > 0, a.Witness != "", a.Witness == a.Leader}
+	}
+	i, found := slices.BinarySearchFunc(m.elections, a.Term, func(e *Election, term uint64) int { return cmp.Compare(e.Term, term) })
+	if !found {
+		m.elections = newest(slices.Insert(m.elections, i, a), maxElections)
+		return
+	}
+	old := m.elections[i]
+	if cmp.Or(cmp.Compare(a.Rounds, old.Rounds), slices.CompareFunc(worth(a), worth(old), compareBool)) > 0 {
+		m.elections[i] = a
+	}
+	m.elections[i].Lost = cmp.Or(m.elections[i].Lost, old.Lost, a.Lost)
+}
+
+func compareBool(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}
+
+// A witness follows the events of one member.
+type witness struct {
+	events []raftdv.Event // since the last leader
+	led    uint64         // its term
+}
+
+// see takes an event of an election, and returns the account that it ends, if any.
+func (w *witness) see(e *raftdv.Event) *Election {
+	switch e.Election.Kind {
+	case election.EventLate.String(), election.EventAttemptTimeout.String():
+		return nil
+	case election.EventRound.String():
+		if e.Election.Term <= w.led { // a row tells who leads before the vote requests arrive
+			return nil
+		}
+	}
+	if w.events = newest(append(w.events, *e), maxSteps); e.Election.Kind != election.EventElected.String() {
+		return nil
+	}
+	events := w.events
+	w.events, w.led = nil, e.Election.Term
+	a := summary(&raftdv.LastElection{Ended: e.Time, Term: e.Election.Term, Leader: e.Peer, Detection: e.Election.Detection, Took: e.Election.Took})
+	a.Witness = clip(e.Member, maxName)
+	switch {
+	case a.Detection+a.Took > 0:
+		a.addSteps(events, e.Time)
+	case e.Peer != e.Member: // it may hear of a leader that was elected long ago
+		return nil
+	}
+	return a
+}
+
+func (a *Election) addSteps(events []raftdv.Event, end time.Time) {
+	for _, e := range events {
+		at := a.Detection + a.Took - float64(end.Sub(e.Time))/float64(time.Millisecond)
+		if at < 0 { // before the last sign of the old leader: it came to nothing
+			continue
+		}
+		s := event{At: at, Text: clip(e.String(), maxText)}
+		switch e.Election.Kind {
+		case election.EventSuspected.String():
+			a.Reason = clip(e.Election.Reason, maxName)
+		case election.EventStarted.String():
+			a.Lost = clip(e.Peer, maxName)
+		case election.EventElected.String():
+			s.Text = a.Leader + " leads"
+		case election.EventRound.String():
+			if slices.ContainsFunc(a.Steps, func(o event) bool { return o.Text == s.Text }) {
+				continue
+			}
+			s.Round = true
+			a.Rounds++
+		}
+		a.Steps = append(a.Steps, s)
+	}
+}

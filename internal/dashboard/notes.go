@@ -1,0 +1,255 @@
+package dashboard
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/raftdv/dv/internal/audit"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+const (
+	// A finding that lasts less than settle is forgotten: members are not asked at the same instant, and one that starts needs
+	// a moment for its links.
+	settle = 3 * PollInterval / 2
+	// claimsRepeat is a little more than the time after which an auditor repeats a suspicion that still holds.
+	claimsRepeat = 90 * time.Second
+	// maxFindings bounds those of one moment.
+	maxFindings = maxNotes / 2
+)
+
+// The kinds of notes. The page knows them by these names.
+const (
+	kindMember    = "member"
+	kindLink      = "link"
+	kindSuspicion = "suspicion" // of the failure detector
+	kindClaims    = "claims"
+	kindDisk      = "disk"
+)
+
+// A note is something that is so, or was. It has ids of members, which become names in a view.
+type note struct {
+	key   string // the same while a finding lasts, whatever its text
+	most  string // its longest text, which is kept when it is over
+	Kind  string `json:"kind"`
+	Text  string `json:"text"`
+	Grave bool   `json:"grave"`
+	// From and To are in milliseconds. To is 0 while it lasts, and From if it has no duration.
+	From int64 `json:"from"`
+	To   int64 `json:"to"`
+}
+
+// happened notes something that has no duration, once.
+func (m *model) happened(kind string, at time.Time, text string) {
+	n := note{Kind: kind, Text: text, From: at.UnixMilli(), To: at.UnixMilli()}
+	if !slices.ContainsFunc(m.notes, func(o *note) bool { return *o == n }) {
+		m.notes = append(m.notes, &n)
+		m.trimNotes()
+	}
+}
+
+// trimNotes drops the oldest of those that are over.
+func (m *model) trimNotes() {
+	slices.SortStableFunc(m.notes, func(a, b *note) int { return cmp.Compare(a.From, b.From) })
+	extra := len(m.notes) - maxNotes
+	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
+		if n.To == 0 {
+			return false
+		}
+		extra--
+		return extra >= 0
+	})
+}
+
+// track begins a note for each finding that is new, and ends those that are not found any more.
+func (m *model) track(found []note, now time.Time) {
+	found = found[:min(len(found), maxFindings)]
+	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
+		if n.To != 0 {
+			return false
+		}
+		if i := slices.IndexFunc(found, func(f note) bool { return f.key == n.key }); i >= 0 {
+			if n.Text, n.Grave = found[i].Text, found[i].Grave; len(n.Text) > len(n.most) {
+				n.most = n.Text
+			}
+			found = slices.Delete(found, i, i+1)
+			return false
+		}
+		n.To, n.Text = now.UnixMilli(), cmp.Or(n.most, n.Text)
+		return n.To-n.From < settle.Milliseconds()
+	})
+	for _, f := range found {
+		f.From = now.UnixMilli()
+		m.notes = append(m.notes, &f)
+	}
+	m.trimNotes()
+}
+
+// findings are what is wrong now.
+func (m *model) findings() (all []note) {
+	add := func(kind, key string, grave bool, text string) {
+		all = append(all, note{key: kind + " " + key, Kind: kind, Grave: grave, Text: clip(text, maxText)})
+	}
+	if m.leader == "" && m.term > 0 {
+		add(kindMember, "leader", true, "Nobody leads: writes wait")
+	}
+	var alarms []string
+	for _, x := range m.members {
+		switch {
+		case x.role == roleDown:
+			add(kindMember, x.id, false, x.id+" is down")
+		case x.role == roleAdded:
+			add(kindMember, x.id+" added", false, x.id+" has not started yet")
+		case x.report == nil:
+			add(kindMember, x.id+" silent", false, x.id+" does not answer the dashboard")
+		case x.role == roleAdrift && m.leader != "":
+			add(kindMember, x.id+" adrift", false, x.id+" does not follow the leader")
+		}
+		if x.report != nil && len(alarms) == 0 { // all members have the same
+			alarms = slices.DeleteFunc(slices.Clone(x.report.status.GetErrors()), func(e string) bool { return e == rpctypes.ErrNoLeader.Error() })
+			if len(alarms) > 0 {
+				add(kindMember, "alarm", true, "Alarm: "+strings.Join(alarms, "; "))
+			}
+		}
+		if by := m.suspecters(x); len(by) > 0 {
+			add(kindSuspicion, x.id, false, x.id+" is suspected by "+strings.Join(by, ", "))
+		}
+	}
+	connected := slices.DeleteFunc(slices.Clone(m.members), func(x *member) bool {
+		alone := m.alone(x)
+		if alone {
+			add(kindLink, x.id, false, x.id+" is cut off from all others")
+		}
+		return alone
+	})
+	for i, a := range connected {
+		for _, b := range connected[i+1:] {
+			if text := trouble(m.link(a, b), m.link(b, a)); text != "" {
+				add(kindLink, a.id+" "+b.id, false, text)
+			}
+		}
+	}
+	return all
+}
+
+// alone: x hears none of two or more others that run.
+func (m *model) alone(x *member) bool {
+	cut := 0
+	for _, other := range m.members {
+		switch state := m.link(x, other).State; {
+		case other == x || state == linkAbsent:
+		case state != linkCut:
+			return false
+		default:
+			cut++
+		}
+	}
+	return cut > 1
+}
+
+func (m *model) suspecters(x *member) (ids []string) {
+	for _, other := range m.members {
+		if p := other.peer(x); p != nil && p.Suspected {
+			ids = append(ids, other.id)
+		}
+	}
+	return ids
+}
+
+// trouble describes the two directions of a pair, "" if they are fine.
+func trouble(there, back link) string {
+	if back.State == linkCut || there.State != linkCut && there.State != linkRelay {
+		there, back = back, there
+	}
+	switch {
+	case there.State == linkCut && back.State == linkCut:
+		return fmt.Sprintf("%s and %s are cut off from each other", back.From, back.To)
+	case there.State == linkCut:
+		return fmt.Sprintf("%s has lost %s", there.From, there.To)
+	case there.State == linkRelay:
+		return fmt.Sprintf("%s reaches %s by way of %s", there.From, there.To, cmp.Or(there.Via, "a relay"))
+	}
+	return ""
+}
+
+// accusations are what members remember of each other's claims and disks. Each says who says so: that one may be the liar.
+func (m *model) accusations(now time.Time) (all []note) {
+	by := map[string][]string{}
+	add := func(x *member, n note, lasts bool) {
+		if n.Text = clip(n.Text, maxText); !lasts {
+			n.To = n.From
+		}
+		if n.key = fmt.Sprint(n.key, lasts); by[n.key] == nil && len(all) < maxNotes {
+			all = append(all, n)
+		}
+		by[n.key] = append(by[n.key], x.id)
+	}
+	for _, x := range m.members {
+		if x.report == nil || x.report.state == nil {
+			continue
+		}
+		for _, d := range x.report.state.Disks {
+			text := "A disk went back: " + d.String() + "; "
+			if d.Mended {
+				text += "it has caught up since"
+			} else {
+				text += cmp.Or(d.Waits, "it has not caught up yet")
+			}
+			add(x, note{key: "disk " + d.Member, Kind: kindDisk, Text: text, From: d.Time.UnixMilli()}, !d.Mended)
+		}
+		for _, r := range cmp.Or(x.report.state.Claims, &audit.Status{}).Reports {
+			grave := r.Verdict == audit.Exposed || r.Verdict == audit.Held
+			add(x, note{key: string(r.Verdict) + " " + r.Member, Kind: kindClaims, Text: r.String(), Grave: grave, From: r.Time.UnixMilli()},
+				grave || r.Verdict != audit.Released && now.Sub(r.Time) < claimsRepeat)
+		}
+	}
+	for i := range all {
+		all[i].Text = "According to " + strings.Join(slices.Compact(by[all[i].key]), ", ") + ": " + all[i].Text
+	}
+	return all
+}
+
+// ids finds ids of members in a text, and the command before one, which needs it as it is.
+var ids = regexp.MustCompile(`(member remove |member )?\b[0-9a-f]{10,16}\b`)
+
+func shortID(id string) string { return id[:min(len(id), 8)] }
+
+// named puts names for the ids in a text.
+func (m *model) named(text string) string {
+	return ids.ReplaceAllStringFunc(text, func(s string) string {
+		if x := m.member(strings.TrimPrefix(s, "member ")); x != nil {
+			return x.name
+		}
+		return s
+	})
+}
+
+// keepName writes the name of a member that leaves into what is remembered of it.
+func (m *model) keepName(x *member) {
+	rename := func(texts ...*string) {
+		for _, t := range texts {
+			*t = strings.ReplaceAll(*t, x.id, x.name)
+		}
+	}
+	rename(&m.led)
+	for _, n := range m.notes {
+		rename(&n.Text, &n.most)
+	}
+	for _, a := range m.elections {
+		a.eachText(func(t *string) { rename(t) })
+	}
+}
+
+func (a *Election) eachText(do func(*string)) {
+	do(&a.Leader)
+	do(&a.Lost)
+	do(&a.Witness)
+	for i := range a.Steps {
+		do(&a.Steps[i].Text)
+	}
+}

@@ -1,0 +1,213 @@
+package dashboard
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/raftdv"
+)
+
+const (
+	// maxPoints is about how many a curve has.
+	maxPoints = 120
+	// recent is how many samples make the numbers at the top.
+	recent = 5
+)
+
+// A View is all that the page shows. Times are in milliseconds, and members are named by their ids but in texts and elections.
+type View struct {
+	Now     int64  `json:"now"`
+	Began   int64  `json:"began"`
+	Cluster string `json:"cluster"` // "" until a member has answered
+	Leader  string `json:"leader"`
+	Term    uint64 `json:"term"` // 0 if nobody answers
+	// Failures are those of endpoints at which no member of the cluster answers.
+	Failures  []string     `json:"failures"`
+	Members   []memberView `json:"members"`
+	Links     []link       `json:"links"`
+	Elections []Election   `json:"elections"` // oldest first, as the rest
+	Notes     []note       `json:"notes"`
+	Points    []point      `json:"points"`
+	Recent    *point       `json:"recent"` // nil if nobody shows metrics
+}
+
+type memberView struct {
+	ID       string `json:"id"`
+	Name     string `json:"name"`
+	Role     string `json:"role"`
+	Learner  bool   `json:"learner"`
+	Absent   bool   `json:"absent"`
+	Program  string `json:"program"`
+	Endpoint string `json:"endpoint"`
+	Spans    []span `json:"spans"`
+	// Error says why it does not answer. The rest is missing then.
+	Error     string `json:"error"`
+	Version   string `json:"version,omitempty"`
+	Term      uint64 `json:"term,omitempty"`
+	Applied   uint64 `json:"applied,omitempty"`
+	Size      int64  `json:"size,omitempty"`
+	Started   int64  `json:"started,omitempty"`
+	Elections string `json:"elections,omitempty"`
+}
+
+// A link is the way from one member to another, as the first sees it.
+type link struct {
+	From  string  `json:"from"`
+	To    string  `json:"to"`
+	State string  `json:"state"`
+	Route string  `json:"route"`
+	Via   string  `json:"via"`
+	RTT   float64 `json:"rtt"`
+	Why   string  `json:"why"`
+}
+
+// The states of links. The page knows them by these names.
+const (
+	linkUp      = "up"
+	linkRelay   = "relay"
+	linkCut     = "cut"
+	linkAbsent  = "absent" // one of the two is
+	linkUnknown = "unknown"
+)
+
+const rafthttp = "rafthttp"
+
+func (m *model) link(from, to *member) link {
+	l := link{From: from.id, To: to.id, State: linkUp, Route: rafthttp}
+	if p := from.peer(to); p != nil {
+		l.Route, l.Why = clip(p.Route, maxName), clip(cmp.Or(p.DialError, p.RelayError), maxText)
+		for _, f := range p.Links {
+			if f.Fabric == p.Route {
+				l.RTT = sane(f.RTT / 1000)
+			}
+		}
+		if p.Route == raftdv.FabricRelay {
+			l.State, l.Via = linkRelay, clip(p.Relay, maxName)
+		}
+	}
+	switch heard, known := from.hears(to); {
+	case from.absent() || to.absent():
+		l.State = linkAbsent
+	case !known:
+		if l.State = linkUnknown; from.report == nil {
+			l.Route = ""
+		}
+	case !heard:
+		l.State = linkCut
+	}
+	return l
+}
+
+// view shows the last window of time.
+func (m *model) view(now time.Time, window time.Duration) *View {
+	from := now.Add(-window)
+	v := &View{
+		Now: now.UnixMilli(), Began: m.began.UnixMilli(), Leader: m.leader, Term: m.term, Failures: m.failures(),
+		Members: []memberView{}, Links: []link{}, Elections: []Election{}, Notes: []note{}, Points: points(m.samples, from, window/maxPoints),
+	}
+	if m.cluster != 0 {
+		v.Cluster = idText(m.cluster)
+	}
+	if n := len(m.samples); n > 0 && now.Sub(m.samples[n-1].to) < PollInterval+freshFor {
+		v.Recent = new(sum(m.samples[max(0, n-recent):]))
+	}
+	for _, x := range m.members {
+		v.Members = append(v.Members, m.memberView(x, from))
+		for _, to := range m.members {
+			if l := m.link(x, to); to != x {
+				l.Why = m.named(l.Why)
+				v.Links = append(v.Links, l)
+			}
+		}
+	}
+	for _, e := range m.elections {
+		a := *e
+		a.Steps = append([]event{}, a.Steps...)
+		a.eachText(func(t *string) { *t = m.named(*t) })
+		v.Elections = append(v.Elections, a)
+	}
+	for _, n := range m.notes {
+		// What is wrong with a member shows at once, as its role does.
+		if n.To != 0 || n.Kind != kindLink || v.Now-n.From >= settle.Milliseconds() {
+			v.Notes = append(v.Notes, *n)
+		}
+	}
+	v.Notes = append(v.Notes, m.accusations(now)...)
+	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.From, b.From) })
+	for i := range v.Notes {
+		v.Notes[i].Text = m.named(v.Notes[i].Text)
+	}
+	return v
+}
+
+func (m *model) memberView(x *member, from time.Time) memberView {
+	v := memberView{ID: x.id, Name: x.name, Role: x.role, Learner: x.learner(), Absent: x.absent(), Program: x.program}
+	first := 0
+	for first+1 < len(x.spans) && x.spans[first+1].From < from.UnixMilli() {
+		first++
+	}
+	v.Spans = slices.Clone(x.spans[first:])
+	endpoint := m.endpointOf(x)
+	v.Endpoint = clip(endpoint, maxText)
+	if x.report == nil {
+		v.Error = "it advertises no client URL that may be asked: add one to --endpoints"
+		if endpoint != "" {
+			v.Error = m.failure(endpoint)
+		}
+		return v
+	}
+	s := x.report.status
+	v.Version, v.Term, v.Applied, v.Size = clip(s.GetVersion(), maxName), s.GetRaftTerm(), s.GetRaftAppliedIndex(), s.GetDbSize()
+	if state := x.report.state; state != nil {
+		v.Started = state.Started.UnixMilli()
+		if e := state.Elections; e != nil {
+			if v.Elections = clip(e.Mode, maxName); e.Mode != e.Wanted && e.Why != "" {
+				v.Elections = m.named(clip(e.Mode+": "+e.Why, maxText))
+			}
+		}
+	}
+	return v
+}
+
+// endpointOf is where a member answers or should, "" if nowhere.
+func (m *model) endpointOf(x *member) string {
+	if x.report != nil || slices.Contains(m.given, x.endpoint) {
+		return x.endpoint
+	}
+	urls := x.listed.GetClientURLs()
+	if i := slices.IndexFunc(urls, m.mayAsk); i >= 0 {
+		return urls[i]
+	}
+	return ""
+}
+
+// failure says why the member that should be at an endpoint does not answer there.
+func (m *model) failure(endpoint string) string {
+	switch r := m.reports[endpoint]; {
+	case r == nil:
+		return "no answer yet"
+	case errors.Is(r.err, errNoLogin) && m.loginError != nil:
+		return clip(m.loginError.Error(), maxText)
+	case r.err != nil:
+		return clip(r.err.Error(), maxText)
+	case !m.ours(r):
+		return "a member of another cluster answers there"
+	case m.member(r.id()) == nil || m.member(r.id()).report != nil:
+		return "another member answers there: add its own client URL to --endpoints"
+	}
+	return "no answer in time: is it stuck, or a firewall between?"
+}
+
+// failures are about given endpoints that belong to no member.
+func (m *model) failures() []string {
+	all := []string{}
+	for _, e := range m.given {
+		r := m.reports[e]
+		if r != nil && (r.err != nil || !m.ours(r)) && !slices.ContainsFunc(m.members, func(x *member) bool { return m.endpointOf(x) == e }) {
+			all = append(all, e+": "+m.failure(e))
+		}
+	}
+	return all
+}
