@@ -129,14 +129,14 @@ type votes struct {
 
 // Errors of rows and frames. The first three mean that the sender broke the protocol.
 var (
-	// ErrUnknown: the sender is in no configuration that is known here.
-	ErrUnknown = errors.New("barrier: unknown member")
+	// ErrUnknownMember: the sender is in no configuration that is known here.
+	ErrUnknownMember = errors.New("barrier: unknown member")
 	// ErrRow: a row contradicts the one before it.
 	ErrRow = errors.New("barrier: row does not follow the one before")
-	// ErrStamp: an agreed frame breaks its sender's promise.
-	ErrStamp = errors.New("barrier: stamp breaks a promise")
-	// ErrNoMember: this instance is no member of a view, and cannot send.
-	ErrNoMember = errors.New("barrier: not a member of a view")
+	// ErrTimestamp: an agreed frame breaks its sender's promise.
+	ErrTimestamp = errors.New("barrier: stamp breaks a promise")
+	// ErrNotMember: this instance is no member of a view, and cannot send.
+	ErrNotMember = errors.New("barrier: not a member of a view")
 	// ErrWedged: the view is changing, or this member's disk is far behind (see lease.go). Send
 	// again when that is over.
 	ErrWedged = errors.New("barrier: the view is changing, or the disk is behind")
@@ -219,9 +219,9 @@ func (c *Core) SetSuspects(ids []fabric.MemberID) {
 	c.step()
 }
 
-// SetBeat says how often this member publishes its row at least. Rows tell it with microsecond
+// SetHeartbeat says how often this member publishes its row at least. Rows tell it with microsecond
 // precision.
-func (c *Core) SetBeat(every time.Duration) {
+func (c *Core) SetHeartbeat(every time.Duration) {
 	c.beat = uint32(min(every/time.Microsecond, math.MaxUint32))
 }
 

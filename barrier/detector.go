@@ -178,8 +178,8 @@ func (d *Detector) Pending(now time.Duration, id fabric.MemberID) {
 	}
 }
 
-// SetBeat says how often a member intends to give a sign of life; 0: it does not say.
-func (d *Detector) SetBeat(id fabric.MemberID, every time.Duration) {
+// SetHeartbeat says how often a member intends to give a sign of life; 0: it does not say.
+func (d *Detector) SetHeartbeat(id fabric.MemberID, every time.Duration) {
 	if m := d.monitor(id); m != nil && m.beat != every {
 		m.beat = every
 		m.SetBeat(m.beat, d.cfg.limits())

@@ -38,7 +38,7 @@ func (w *watcher) beats(length, beat time.Duration, ids ...fabric.MemberID) {
 		w.now += beat
 		for _, id := range ids {
 			w.Heard(w.now, id, true)
-			w.SetBeat(id, beat)
+			w.SetHeartbeat(id, beat)
 		}
 		w.Advance(w.now)
 	}

@@ -63,22 +63,22 @@ func TestStampUnordered(t *testing.T) {
 	w := begin(t, 3)
 	a := w.nodes[memberA].core
 	before := a.clock
-	first := a.StampUnordered(1, 3)
-	second := NextStamp(first)
-	third := NextStamp(second)
+	first := a.UnorderedTimestamps(1, 3)
+	second := NextTimestamp(first)
+	third := NextTimestamp(second)
 	if !before.Before(first) || !first.Before(second) || !second.Before(third) {
 		t.Errorf("%v, then %v, %v, %v", before, first, second, third)
 	}
-	_, s, err := a.Timestamp(1)
+	_, s, err := a.AssignTimestamp(1)
 	if err != nil || !third.Before(s) {
 		t.Errorf("an agreed frame after that: %v, %v", s, err)
 	}
 	far := fabric.Timestamp{Time: s.Time + 1000, Logical: 7}
-	a.ObserveStamp(far)
-	if got := a.StampUnordered(1, 1); !far.Before(got) {
+	a.ObserveTimestamp(far)
+	if got := a.UnorderedTimestamps(1, 1); !far.Before(got) {
 		t.Errorf("after %v was seen: %v", far, got)
 	}
-	if got := a.StampUnordered(far.Time+5, 1); got != (fabric.Timestamp{Time: far.Time + 5}) {
+	if got := a.UnorderedTimestamps(far.Time+5, 1); got != (fabric.Timestamp{Time: far.Time + 5}) {
 		t.Errorf("later: %v", got)
 	}
 }

@@ -12,11 +12,11 @@ import (
 // that is on stable storage. The lease is renewed long before it ends. If the disk is slower than
 // that, promises and stamps wait. docs/decisions/0004-views.md has the argument.
 
-// Lease is how far ahead of the clock a lease reaches. Disk pauses of up to half of it go
+// ReservationLength is how far ahead of the clock a lease reaches. Disk pauses of up to half of it go
 // unnoticed. When all members restart, stamps may jump ahead by all of it.
-const Lease = time.Minute
+const ReservationLength = time.Minute
 
-const leaseNanos = int64(Lease)
+const leaseNanos = int64(ReservationLength)
 
 // readClock takes a reading of the fabric's clock and returns what this member may use of it: a
 // member of the view does not get beyond its lease.
@@ -32,20 +32,20 @@ func (c *Core) readClock(now int64) int64 {
 // disk are timed by it.
 func (c *Core) SetNow(now int64) { c.now = max(c.now, now) }
 
-// CanStamp reports whether an agreed frame can be stamped now: this instance is a member of the
+// CanSend reports whether an agreed frame can be stamped now: this instance is a member of the
 // view, the view is not changing, and the lease covers the next stamp and the present.
-func (c *Core) CanStamp() bool {
+func (c *Core) CanSend() bool {
 	return c.rank >= 0 && !c.wedged && max(c.now, tick(c.clock, 0).Time) <= c.lease
 }
 
-// LeaseExpired reports whether the disk has not answered for half a lease. Such a member holds up
+// DiskStalled reports whether the disk has not answered for half a lease. Such a member holds up
 // all others, so it should suspect itself until that is over.
-func (c *Core) LeaseExpired() bool { return c.saving != nil && c.now-c.saving.since >= leaseNanos/2 }
+func (c *Core) DiskStalled() bool { return c.saving != nil && c.now-c.saving.since >= leaseNanos/2 }
 
-// PriorLease is the latest time that an earlier process of this member can have promised; 0: there
+// PriorReservation is the latest time that an earlier process of this member can have promised; 0: there
 // was none. The clock may have been set back since. If the group went on without that process, and
 // did not get so far, it is the group's time: the rest was that process's clock alone.
-func (c *Core) PriorLease() int64 { return min(c.priorLease, c.highestStamp().Time) }
+func (c *Core) PriorReservation() int64 { return min(c.priorLease, c.highestStamp().Time) }
 
 // needsLease reports whether this member needs a lease: it is in the view, or in the next one that
 // it has accepted. Others do without, so that a wrong clock leaves no trace on their disks.

@@ -29,7 +29,7 @@ func (c *Core) HasRow(from fabric.MemberID, incarnation uint64, raw *fabric.Sect
 func (c *Core) Row(from fabric.MemberID, incarnation uint64, raw *fabric.Section) error {
 	p := c.peer(from)
 	if p == nil {
-		return fmt.Errorf("%w: %v", ErrUnknown, from)
+		return fmt.Errorf("%w: %v", ErrUnknownMember, from)
 	}
 	s := p.spare
 	if s == nil {
@@ -67,8 +67,8 @@ func (c *Core) Row(from fabric.MemberID, incarnation uint64, raw *fabric.Section
 	return nil
 }
 
-// Forget drops a peer's row: the next one is of another process, even if its incarnation is lower.
-func (c *Core) Forget(id fabric.MemberID) {
+// ForgetRow drops a peer's row: the next one is of another process, even if its incarnation is lower.
+func (c *Core) ForgetRow(id fabric.MemberID) {
 	if p := c.peer(id); p != nil {
 		p.instance, p.row, p.value = Instance{}, nil, nil
 		c.revision++

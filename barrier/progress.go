@@ -27,8 +27,8 @@ func (c *Core) PeerProgress(id fabric.MemberID) uint64 {
 	return 0
 }
 
-// PeerBeat is how often a member publishes its row at least, as it says itself; 0: unknown.
-func (c *Core) PeerBeat(id fabric.MemberID) time.Duration {
+// PeerHeartbeat is how often a member publishes its row at least, as it says itself; 0: unknown.
+func (c *Core) PeerHeartbeat(id fabric.MemberID) time.Duration {
 	if p := c.peer(id); p != nil && p.row != nil {
 		return time.Duration(p.row.beat) * time.Microsecond
 	}

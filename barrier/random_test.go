@@ -101,7 +101,7 @@ func (w *world) pause(r *rand.Rand, i int) bool {
 	if r.IntN(16) == 0 {
 		d = -d
 	}
-	return w.promise(i, d, time.Duration(r.IntN(3))*MaxPromiseAhead*2/3)
+	return w.promise(i, d, time.Duration(r.IntN(3))*MaxLookahead*2/3)
 }
 
 // disturb does what a walk does rarely.

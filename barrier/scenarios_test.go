@@ -275,7 +275,7 @@ func TestStampsDoNotRunAway(t *testing.T) {
 		for range 8 {
 			both()
 		}
-		w.own(off).core.ObserveStamp(w.own(a).core.StampUnordered(w.nodes[a].time, 1)) // a frame without order comes before the view
+		w.own(off).core.ObserveTimestamp(w.own(a).core.UnorderedTimestamps(w.nodes[a].time, 1)) // a frame without order comes before the view
 		w.after(off)
 		w.after(a)
 		w.wait(off, 0)
@@ -284,7 +284,7 @@ func TestStampsDoNotRunAway(t *testing.T) {
 			t.Fatal(w.err)
 		}
 	}
-	if by := time.Duration(w.nodes[0].core.view.Floor.Time - w.nodes[0].time); by > 2*Lease {
+	if by := time.Duration(w.nodes[0].core.view.Floor.Time - w.nodes[0].time); by > 2*ReservationLength {
 		t.Errorf("the floor is %v ahead of all clocks", by)
 	}
 }

@@ -170,9 +170,9 @@ func (s *section) parse(raw *fabric.Section) error {
 	return s.validate()
 }
 
-// LatestStamp returns the latest time that a section contains, so that callers can refuse rows that
+// LatestTimestamp returns the latest time that a section contains, so that callers can refuse rows that
 // are ahead of their clocks.
-func LatestStamp(raw *fabric.Section) (fabric.Timestamp, error) {
+func LatestTimestamp(raw *fabric.Section) (fabric.Timestamp, error) {
 	b, le := raw.Value, binary.LittleEndian
 	if len(b) < sectionFixedLen {
 		return fabric.Timestamp{}, fmt.Errorf("barrier: section of version %d with %d bytes", raw.Version, len(b))
@@ -226,11 +226,11 @@ func (s *section) hasNews(old *section) bool {
 		s.is(flagWedged) && !slices.Equal(s.received, old.received) || !slices.Equal(s.cut, old.cut) || s.beat != old.beat
 }
 
-// EqualButClock reports whether two sections, headers included, are equal but for the field
+// EqualExceptClock reports whether two sections, headers included, are equal but for the field
 // highest, which may have advanced by less than by. It is safe to publish the older one again: the
 // floor of a view is computed from sections that promise its ballot, and the first of those differs
 // in more than highest.
-func EqualButClock(section, before []byte, by time.Duration) bool {
+func EqualExceptClock(section, before []byte, by time.Duration) bool {
 	const from, to = fabric.SectionHeaderLen + 80, fabric.SectionHeaderLen + 92
 	if len(section) != len(before) || len(section) < to || !bytes.Equal(section[to:], before[to:]) || !bytes.Equal(section[:from], before[:from]) {
 		return false

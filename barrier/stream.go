@@ -13,8 +13,8 @@ import (
 type Verdict uint8
 
 const (
-	// Taken: the frame counts, and is delivered when the barrier has passed it.
-	Taken Verdict = iota
+	// Admitted: the frame counts, and is delivered when the barrier has passed it.
+	Admitted Verdict = iota
 	// Parked: the frame may be taken later. Offer it again after each input until it is taken or
 	// dropped.
 	Parked
@@ -22,13 +22,13 @@ const (
 	Dropped
 )
 
-// Timestamp numbers and stamps an agreed frame of this member. now is the fabric's clock. The frame
+// AssignTimestamp numbers and stamps an agreed frame of this member. now is the fabric's clock. The frame
 // counts as sent, so the caller has to send it.
-func (c *Core) Timestamp(now int64) (seq uint64, s fabric.Timestamp, err error) {
+func (c *Core) AssignTimestamp(now int64) (seq uint64, s fabric.Timestamp, err error) {
 	if c.rank < 0 {
-		return 0, s, ErrNoMember
+		return 0, s, ErrNotMember
 	}
-	if now = c.readClock(now); !c.CanStamp() {
+	if now = c.readClock(now); !c.CanSend() {
 		c.save()
 		return 0, s, ErrWedged
 	}
@@ -69,7 +69,7 @@ func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp)
 	case seq != sender.received+1 || !c.mayTake(i, seq):
 		return Parked, nil
 	case !sender.barrier.Before(s) || !sender.lastStamp.Before(s):
-		return Dropped, fmt.Errorf("%w: frame %d of %v is stamped %v, but later than %v was promised", ErrStamp, seq, from, s, maxStamp(sender.barrier, sender.lastStamp))
+		return Dropped, fmt.Errorf("%w: frame %d of %v is stamped %v, but later than %v was promised", ErrTimestamp, seq, from, s, maxStamp(sender.barrier, sender.lastStamp))
 	}
 	sender.received, sender.lastStamp = seq, s
 	if !c.isFrozen(i) {
@@ -78,7 +78,7 @@ func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp)
 	c.clock = maxStamp(c.clock, s)
 	c.raisePromise()
 	c.step()
-	return Taken, nil
+	return Admitted, nil
 }
 
 // isFrozen reports whether the barrier of the i-th member stands still, because a ballot left that
@@ -94,24 +94,24 @@ func (c *Core) mayTake(i int, seq uint64) bool {
 	return !c.isFrozen(i) || c.cut != nil && seq <= c.cut[i]
 }
 
-// StampUnordered returns stamps for n frames outside of the agreed order: the first one; the others
+// UnorderedTimestamps returns stamps for n frames outside of the agreed order: the first one; the others
 // follow by NextStamp. So everything that a member sends has a place among its agreed frames. now
 // is the fabric's clock.
-func (c *Core) StampUnordered(now int64, n int) fabric.Timestamp {
+func (c *Core) UnorderedTimestamps(now int64, n int) fabric.Timestamp {
 	first := tick(c.clock, c.readClock(now))
 	c.clock = first
 	for ; n > 1; n-- {
-		c.clock = NextStamp(c.clock)
+		c.clock = NextTimestamp(c.clock)
 	}
 	return first
 }
 
-// NextStamp returns the stamp after s, of those that StampUnordered gave.
-func NextStamp(s fabric.Timestamp) fabric.Timestamp { return tick(s, s.Time) }
+// NextTimestamp returns the stamp after s, of those that StampUnordered gave.
+func NextTimestamp(s fabric.Timestamp) fabric.Timestamp { return tick(s, s.Time) }
 
-// ObserveStamp takes the stamp of a received frame outside of the agreed order. Everything stamped
+// ObserveTimestamp takes the stamp of a received frame outside of the agreed order. Everything stamped
 // from now on is later.
-func (c *Core) ObserveStamp(s fabric.Timestamp) {
+func (c *Core) ObserveTimestamp(s fabric.Timestamp) {
 	if c.clock = maxStamp(c.clock, s); c.rank >= 0 && c.clock.Time > c.lease {
 		c.save()
 	}
@@ -130,15 +130,15 @@ func (c *Core) raisePromise() {
 	}
 }
 
-// MaxPromiseAhead bounds how far beyond its clock a member promises. Leases cover that much without being renewed early.
-const MaxPromiseAhead = Lease / 4
+// MaxLookahead bounds how far beyond its clock a member promises. Leases cover that much without being renewed early.
+const MaxLookahead = ReservationLength / 4
 
 // Promise renews the promise: all further frames are stamped after now, the fabric's clock, plus ahead. Frames of
 // others up to there need not wait for this member; its own are stamped that much later.
 //
 // The logical clock moves there. So whatever covers stamps, as floors and leases do, covers this promise too.
 func (c *Core) Promise(now int64, ahead time.Duration) {
-	until := min(c.readClock(now)+int64(min(ahead, MaxPromiseAhead)), c.lease)
+	until := min(c.readClock(now)+int64(min(ahead, MaxLookahead)), c.lease)
 	if c.rank >= 0 && !c.wedged && until > c.clock.Time {
 		c.clock = fabric.Timestamp{Time: until}
 		c.raisePromise()
@@ -156,8 +156,8 @@ func (c *Core) SentLast() bool {
 	return own != c.view.Floor && !slices.ContainsFunc(c.streams, func(s stream) bool { return own.Before(s.lastStamp) })
 }
 
-// Awaits is the member whose promise is furthest from a stamp, 0 if the barrier has passed that.
-func (c *Core) Awaits(s fabric.Timestamp) (id fabric.MemberID) {
+// SlowestMember is the member whose promise is furthest from a stamp, 0 if the barrier has passed that.
+func (c *Core) SlowestMember(s fabric.Timestamp) (id fabric.MemberID) {
 	for i := range c.streams {
 		if b := c.streams[i].barrier; b.Before(s) {
 			id, s = c.view.Members[i].Member, b

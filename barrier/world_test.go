@@ -283,7 +283,7 @@ func (w *world) offer(n *node) {
 				continue
 			}
 			n.late = without(n.late, k)
-			if again = true; v == Taken {
+			if again = true; v == Admitted {
 				w.take(n, l)
 			}
 			break
@@ -394,7 +394,7 @@ func (w *world) read(from, to int) bool {
 	}
 	w.rows[w.pair(from, to)] = nil
 	s, _ := fabric.FindSection(r.section, fabric.SectionBarrier)
-	if err := w.own(to).core.Row(fabric.MemberID(from+1), r.incarnation, &s); err != nil && !errors.Is(err, ErrUnknown) && w.tamper == nil {
+	if err := w.own(to).core.Row(fabric.MemberID(from+1), r.incarnation, &s); err != nil && !errors.Is(err, ErrUnknownMember) && w.tamper == nil {
 		panic(err)
 	}
 	w.after(to)
@@ -407,7 +407,7 @@ func (w *world) stamp(i int) bool {
 	}
 	n := w.own(i)
 	v, _ := n.core.View()
-	seq, s, err := n.core.Timestamp(n.time)
+	seq, s, err := n.core.AssignTimestamp(n.time)
 	if err != nil {
 		return false
 	}

@@ -95,7 +95,7 @@ func TestOneDelay(t *testing.T) {
 			t.Run(fmt.Sprintf("%d members, %s", n, v.name), func(t *testing.T) {
 				var longest time.Duration
 				for seed, pause := range []time.Duration{4 * time.Millisecond, 40 * time.Millisecond, 3 * time.Second} {
-					c := newTimed(t, n, uint64(seed+1), v.apart, EndpointConfig{NoPromisesAhead: v.off})
+					c := newTimed(t, n, uint64(seed+1), v.apart, EndpointConfig{DisableLookahead: v.off})
 					c.sendFor(time.Second, pause, v.senders)
 					c.begin()
 					c.sendFor(max(500*time.Millisecond, 5*pause), pause, v.senders)
@@ -138,7 +138,7 @@ func TestTimeDoesNotRunAway(t *testing.T) {
 			t.Fatalf("there is no view: %v", c.err)
 		}
 	}
-	most := idleBeatsAhead * EndpointConfig{}.withDefaults().IdleBeat
+	most := idleBeatsAhead * EndpointConfig{}.withDefaults().IdleHeartbeat
 	if by := time.Duration(c.members[0].core.barrier.Barrier().Time) - startTime - c.net.Now(); by > most {
 		t.Errorf("the barrier is %v ahead of the clocks, want at most %v", by, most)
 	}
@@ -147,7 +147,7 @@ func TestTimeDoesNotRunAway(t *testing.T) {
 // TestQuietMemberDies: its promise outlasts the time until it is suspected. So messages wait for the change of view only.
 func TestQuietMemberDies(t *testing.T) {
 	longest := func(off bool) time.Duration {
-		c := newTimed(t, 3, 1, 0, EndpointConfig{NoPromisesAhead: off})
+		c := newTimed(t, 3, 1, 0, EndpointConfig{DisableLookahead: off})
 		c.sendFor(time.Second, 4*time.Millisecond, 1)
 		c.begin()
 		c.net.Cut(3, 1)
@@ -224,7 +224,7 @@ func TestGroupPassed(t *testing.T) {
 	for _, name := range fabrics() {
 		t.Run(name, func(t *testing.T) {
 			p := newParty(t, name, 2) // neither can be left out
-			p.tune = func(c *GroupConfig) { c.Endpoint.NoPromisesAhead = true }
+			p.tune = func(c *GroupConfig) { c.Endpoint.DisableLookahead = true }
 			gs, ctx := p.openAll(), within(t)
 			members(t, gs[1], 2)
 			for members(t, gs[0], 2); ; members(t, gs[0], 2) {
@@ -249,7 +249,7 @@ func TestGroupPassed(t *testing.T) {
 				}
 			}()
 			soon := time.Now().Add(50 * time.Millisecond)
-			if err := errors.Join(gs[1].Passed(ctx, e.Timestamp), gs[1].Passed(ctx, fabric.Timestamp{Time: soon.UnixNano()})); err != nil || time.Until(soon) > time.Millisecond {
+			if err := errors.Join(gs[1].WaitDelivered(ctx, e.Timestamp), gs[1].WaitDelivered(ctx, fabric.Timestamp{Time: soon.UnixNano()})); err != nil || time.Until(soon) > time.Millisecond {
 				t.Errorf("%v before the instant: %v", time.Until(soon), err)
 			}
 			if gs[0].Close(); gs[0].State().Waited[2] != 1 {

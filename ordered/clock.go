@@ -31,12 +31,12 @@ const followEvery = 5 * time.Second
 
 func (c *clock) read(now *Instant) { c.offset = max(c.offset, now.Clock.Nanos-int64(now.Mono)) }
 
-// ErrAhead: a stamp is further ahead than this member's clock allows.
-var ErrAhead = errors.New("ordered: stamp is ahead of this member's clock")
+// ErrClockSkew: a stamp is further ahead than this member's clock allows.
+var ErrClockSkew = errors.New("ordered: stamp is ahead of this member's clock")
 
 // checkAhead refuses stamps that are more than MaxAhead beyond this member's time.
 func (e *Endpoint) checkAhead(what string, s fabric.Timestamp) error {
-	limit, now := e.cfg.MaxAhead, max(int64(e.now.Mono)+e.clock.offset, e.core.Barrier().PriorLease())
+	limit, now := e.cfg.MaxClockSkew, max(int64(e.now.Mono)+e.clock.offset, e.core.barrier.PriorReservation())
 	isAhead := func() bool { return s.Time > now && (s.Time-now > int64(limit) || s.Time-now < 0) }
 	if isAhead() && e.now.Mono >= e.clock.followAt {
 		// A smaller difference could come from one bad clock that led the others there.
@@ -49,7 +49,7 @@ func (e *Endpoint) checkAhead(what string, s fabric.Timestamp) error {
 	}
 	off := time.Duration(s.Time - e.now.Clock.Nanos) // how far one of the clocks is off
 	return fmt.Errorf("%w: %s by %v, at most %v: that member's clock is ahead, set it and start its process again; "+
-		"or this member's is behind, as it is when most others are refused for this: set it", ErrAhead, what, off, limit)
+		"or this member's is behind, as it is when most others are refused for this: set it", ErrClockSkew, what, off, limit)
 }
 
 // majorityTime is a time that so many of the other voters have reached that no majority is possible
@@ -57,7 +57,7 @@ func (e *Endpoint) checkAhead(what string, s fabric.Timestamp) error {
 // one other. It covers the voters that decide the next view: those of the view's configuration and
 // those of the newest one.
 func (e *Endpoint) majorityTime() int64 {
-	b := e.core.Barrier()
+	b := e.core.barrier
 	v, _ := b.View()
 	return max(e.medianTime(b.Voters()), e.medianTime(v.Config.Voters), e.medianTime(v.Config.Outgoing))
 }

@@ -36,7 +36,7 @@ func TestNewAfterClocks(t *testing.T) {
 // stays in it.
 func TestNewAmongClocks(t *testing.T) {
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
-	c := newCluster(t, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{MaxAhead: 2 * barrier.Lease})
+	c := newCluster(t, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{MaxClockSkew: 2 * barrier.ReservationLength})
 	c.pass(time.Second)
 	c.restart(2*time.Hour, 1, 2)
 	c.wipe = func(id fabric.MemberID) bool { return id == 3 }
@@ -110,7 +110,7 @@ func TestToldFloor(t *testing.T) {
 		v.Floor = fabric.Timestamp{Time: now.Clock.Nanos + int64(far)}
 		f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasStamp, Timestamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(stamped)}},
 			Body: barrier.AppendView([]byte{flagView}, &v)}
-		if err := m.station.endpoint.Frame(now, 3, &f, true); !errors.Is(err, ErrAhead) && !errors.Is(err, ErrWire) {
+		if err := m.station.endpoint.Frame(now, 3, &f, true); !errors.Is(err, ErrClockSkew) && !errors.Is(err, ErrMalformed) {
 			t.Errorf("a view that is stamped %s: %v", name, err)
 		}
 		m.act()
@@ -239,7 +239,7 @@ func TestClockJumped(t *testing.T) {
 			}
 			if _, member := m.core.barrier.View(); !member || len(m.core.view.Members) < 2 || v.dead == 0 && len(m.core.view.Members) < 3 {
 				t.Errorf("%s: two minutes later member %v, member of a view: %v, %v of %v; its process before promised up to %v",
-					name, m.id, member, m.core.viewID, m.core.view.Members, time.Duration(m.core.barrier.PriorLease()))
+					name, m.id, member, m.core.viewID, m.core.view.Members, time.Duration(m.core.barrier.PriorReservation()))
 			}
 		}
 	}

@@ -51,24 +51,24 @@ func (s Settings) validate() error {
 // Errors of Send. It also fails with barrier.ErrNoMember and barrier.ErrWedged: try again when the
 // next view is installed.
 var (
-	// ErrWindow: too much is on its way. Try again when frames have been delivered.
-	ErrWindow = errors.New("ordered: the window is full")
+	// ErrWindowFull: too much is on its way. Try again when frames have been delivered.
+	ErrWindowFull = errors.New("ordered: the window is full")
 	// ErrClass: the class is neither agreed nor safe.
 	ErrClass = errors.New("ordered: neither agreed nor safe")
 	// ErrSettings: invalid settings.
 	ErrSettings = errors.New("ordered: bad settings")
 )
 
-// Output is what is to be done, in the order of the fields.
-type Output struct {
+// coreOutput is what is to be done, in the order of the fields.
+type coreOutput struct {
 	// Save and Publish are as in barrier.Output.
 	Save []byte
 	// Events are deliveries and views, in order.
 	Events  []Event
 	Sends   []Send
 	Publish bool
-	// Answer lists the members whose frames were taken. They wait for the row, also if Publish is not set.
-	Answer []fabric.MemberID
+	// PublishTo lists the members whose frames were taken. They wait for the row, also if Publish is not set.
+	PublishTo []fabric.MemberID
 	// Faults name the members whose frames were dropped because they broke the rules.
 	Faults []Fault
 }
@@ -111,8 +111,8 @@ type Send struct {
 	Body      []byte
 }
 
-// Core is one member's state machine. It is not safe for concurrent use.
-type Core struct {
+// core is one member's state machine. It is not safe for concurrent use.
+type core struct {
 	barrier      *barrier.Core
 	settings     Settings
 	view         *barrier.View
@@ -123,7 +123,7 @@ type Core struct {
 	parked       []parkedQueue     // frames of the next view, or that cannot be taken now
 	full         bool              // see SetFull
 	safeShown    fabric.Timestamp  // up to here others have been told that all safe frames are here
-	output       Output
+	output       coreOutput
 	// repairedUpTo is the last frame of the i-th member that was sent to the j-th one for a cut, at
 	// index i × members + j.
 	repairedUpTo []uint64
@@ -145,8 +145,8 @@ func (n *stream) isFull(frames, bytes int, body []byte) bool {
 	return len(n.messages) >= frames || n.bytes > 0 && n.bytes+len(body) > bytes
 }
 
-// New returns the core of a process that has just started; see barrier.New.
-func New(s Settings, saved []byte) (*Core, error) {
+// newCore returns the core of a process that has just started; see barrier.New.
+func newCore(s Settings, saved []byte) (*core, error) {
 	s = s.withDefaults()
 	if err := s.validate(); err != nil {
 		return nil, err
@@ -155,71 +155,68 @@ func New(s Settings, saved []byte) (*Core, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Core{barrier: b, settings: s, viewID: b.ViewID(), rank: -1}
+	c := &core{barrier: b, settings: s, viewID: b.ViewID(), rank: -1}
 	c.view, _ = b.View()
 	c.advance()
 	return c, nil
 }
 
-// Barrier is the core below. Only ask it questions; inputs go through this core.
-func (c *Core) Barrier() *barrier.Core { return c.barrier }
-
-// Take returns what is to be done since the last call.
-func (c *Core) Take() Output {
+// take returns what is to be done since the last call.
+func (c *core) take() coreOutput {
 	o := c.output
-	c.output = Output{}
+	c.output = coreOutput{}
 	return o
 }
 
 // isIdle reports whether Take would return nothing.
-func (c *Core) isIdle() bool {
+func (c *core) isIdle() bool {
 	d := &c.output
-	return d.Save == nil && !d.Publish && len(d.Events)+len(d.Sends)+len(d.Answer)+len(d.Faults) == 0
+	return d.Save == nil && !d.Publish && len(d.Events)+len(d.Sends)+len(d.PublishTo)+len(d.Faults) == 0
 }
 
-// Send numbers, stamps and sends a frame to all members of the view, this one included. now is the
+// send numbers, stamps and sends a frame to all members of the view, this one included. now is the
 // fabric's clock. The body is copied. Numbers count the frames of this instance.
-func (c *Core) Send(now int64, class fabric.Class, body []byte) (seq uint64, err error) {
+func (c *core) send(now int64, class fabric.Class, body []byte) (seq uint64, err error) {
 	if class != fabric.ClassAgreed && class != fabric.ClassSafe {
 		return 0, fmt.Errorf("%w: %v", ErrClass, class)
 	}
 	if c.full {
-		return 0, fmt.Errorf("%w: this member has not received what was delivered to it", ErrWindow)
+		return 0, fmt.Errorf("%w: this member has not received what was delivered to it", ErrWindowFull)
 	}
 	if c.rank >= 0 {
 		if own := &c.streams[c.rank]; own.isFull(c.settings.Window, c.settings.WindowBytes, body) {
-			return 0, fmt.Errorf("%w: %d frames, %d bytes are not known to be at all %d members", ErrWindow, len(own.messages), own.bytes, len(c.view.Members))
+			return 0, fmt.Errorf("%w: %d frames, %d bytes are not known to be at all %d members", ErrWindowFull, len(own.messages), own.bytes, len(c.view.Members))
 		}
 	}
-	seq, stamp, err := c.barrier.Timestamp(now)
+	seq, stamp, err := c.barrier.AssignTimestamp(now)
 	if err != nil {
 		return 0, err
 	}
 	m := message{from: c.barrier.Self(), view: c.viewID, seq: seq, stamp: stamp, class: class, body: bytes.Clone(body)}
-	m.waitsFor = c.barrier.Awaits(stamp)
+	m.waitsFor = c.barrier.SlowestMember(stamp)
 	c.streams[c.rank].add(m)
 	if len(c.otherMembers) > 0 {
-		c.send(c.otherMembers, &m)
+		c.emit(c.otherMembers, &m)
 	}
 	c.advance()
 	return seq, nil
 }
 
-func (c *Core) send(to []fabric.MemberID, m *message) {
+func (c *core) emit(to []fabric.MemberID, m *message) {
 	c.output.Sends = append(c.output.Sends, Send{To: to, Class: m.class, Stream: m.seq, Timestamp: m.stamp, Body: appendMessage(nil, m, c.barrier.Self().Member)})
 }
 
-// SendView sends the view to a member that is behind; see barrier.Core.Behind.
-func (c *Core) SendView(to fabric.MemberID) {
+// sendView sends the view to a member that is behind; see barrier.Core.Behind.
+func (c *core) sendView(to fabric.MemberID) {
 	c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: fabric.ClassAgreed, Timestamp: c.view.Floor, Body: barrier.AppendView([]byte{flagView}, c.view)})
 }
 
-// Frame takes an agreed or safe frame from a peer. It keeps the frame's body. The origin of a
+// frame takes an agreed or safe frame from a peer. It keeps the frame's body. The origin of a
 // forwarded frame is not authenticated; see the package documentation.
-func (c *Core) Frame(from fabric.MemberID, f *fabric.Frame) error {
+func (c *core) frame(from fabric.MemberID, f *fabric.Frame) error {
 	if v, err := parseView(from, f); err != nil || v != nil {
 		if err == nil {
-			err = c.Learn(v)
+			err = c.learn(v)
 		}
 		return err
 	}
@@ -239,12 +236,12 @@ func (c *Core) Frame(from fabric.MemberID, f *fabric.Frame) error {
 
 // forwardTo passes a frame on at the request of a peer. The addressee would blame this member for
 // a malformed frame, so that is refused here, where its sender is known.
-func (c *Core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
+func (c *core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
 	if _, err := parseMessage(from, f); err != nil {
 		return err
 	}
 	if f.Timestamp.IsZero() { // a port would send it without a stamp
-		return fmt.Errorf("%w: %v asks to forward a frame with a zero stamp", ErrWire, from)
+		return fmt.Errorf("%w: %v asks to forward a frame with a zero stamp", ErrMalformed, from)
 	}
 	if to != from && slices.Contains(c.barrier.Peers(), to) { // the sender may know a newer configuration
 		c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: f.Class, Stream: f.Stream, Timestamp: f.Timestamp, Body: f.Body})
@@ -252,69 +249,69 @@ func (c *Core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
 	return nil
 }
 
-// SetFull says whether there is no room for further deliveries. Then no frame is taken or sent, so
+// setFull says whether there is no room for further deliveries. Then no frame is taken or sent, so
 // that memory stays bounded (F3). The others wait, and leave this member out if it lasts.
-func (c *Core) SetFull(full bool) {
+func (c *core) setFull(full bool) {
 	if c.full != full {
 		c.full = full
 		c.advance()
 	}
 }
 
-// Row takes a peer's row; see barrier.Core.Row.
-func (c *Core) Row(from fabric.MemberID, incarnation uint64, raw *fabric.Section) error {
+// row takes a peer's row; see barrier.Core.Row.
+func (c *core) row(from fabric.MemberID, incarnation uint64, raw *fabric.Section) error {
 	err := c.barrier.Row(from, incarnation, raw)
 	c.advance()
 	return err
 }
 
-// Learn takes a view that a peer says was decided.
-func (c *Core) Learn(v *barrier.View) error {
+// learn takes a view that a peer says was decided.
+func (c *core) learn(v *barrier.View) error {
 	err := c.barrier.Learn(v)
 	c.advance()
 	return err
 }
 
-// Saved says that the last Output.Save is on stable storage.
-func (c *Core) Saved() {
+// saved says that the last Output.Save is on stable storage.
+func (c *core) saved() {
 	c.barrier.Saved()
 	c.advance()
 }
 
-// SetConfig says which configuration this member has applied.
-func (c *Core) SetConfig(cfg barrier.Config) error {
+// setConfig says which configuration this member has applied.
+func (c *core) setConfig(cfg barrier.Config) error {
 	err := c.barrier.SetConfig(cfg)
 	c.advance()
 	return err
 }
 
-// SetSuspects says whom this member suspects.
-func (c *Core) SetSuspects(ids []fabric.MemberID) {
+// setSuspects says whom this member suspects.
+func (c *core) setSuspects(ids []fabric.MemberID) {
 	c.barrier.SetSuspects(ids)
 	c.advance()
 }
 
-// SetHears says whom this member hears directly.
-func (c *Core) SetHears(ids []fabric.MemberID) {
+// setHears says whom this member hears directly.
+func (c *core) setHears(ids []fabric.MemberID) {
 	c.barrier.SetHears(ids)
 	c.advance()
 }
 
-// Propose starts a ballot for the next view if there is a reason to.
-func (c *Core) Propose() bool {
+// propose starts a ballot for the next view if there is a reason to.
+func (c *core) propose() bool {
 	ok := c.barrier.Propose()
 	c.advance()
 	return ok
 }
 
-// Promise renews this member's promise; see barrier.Core.Promise.
-func (c *Core) Promise(now int64, ahead time.Duration) {
+// promise renews this member's promise; see barrier.Core.Promise.
+func (c *core) promise(now int64, ahead time.Duration) {
 	c.barrier.Promise(now, ahead)
 	c.advance()
 }
 
-// Needs reports whether a frame that did not reach a member may still be of use to it.
-func (c *Core) Needs(to fabric.MemberID, s *Send) bool {
+// needs reports whether a frame that did not reach a member may still be of use to it.
+func (c *core) needs(to fabric.MemberID, s *Send) bool {
 	if len(s.Body) > 0 && s.Body[0] == flagView {
 		return false // the view is sent again while the member's row is behind
 	}
@@ -325,36 +322,36 @@ func (c *Core) Needs(to fabric.MemberID, s *Send) bool {
 	return err == nil && member && known && m.view == c.viewID && i != c.rank && c.barrier.Lacks(i, origin, m.seq)
 }
 
-// Lost says that a send did not reach a member. It is sent again if the member needs it.
-func (c *Core) Lost(to fabric.MemberID, s *Send) {
-	if c.Needs(to, s) {
+// lost says that a send did not reach a member. It is sent again if the member needs it.
+func (c *core) lost(to fabric.MemberID, s *Send) {
+	if c.needs(to, s) {
 		again := *s
 		again.To = []fabric.MemberID{to}
 		c.output.Sends = append(c.output.Sends, again)
 	}
 }
 
-// Resend sends frames again that a member should have by now: its port has acked some of them, and
+// resend sends frames again that a member should have by now: its port has acked some of them, and
 // they were dropped all the same, for example because the member's clock was behind. They are
 // frames of the origin-th member of the view, which is this one or one whose frames this one forwards.
 // At most most are sent, as they may still be on their way. upTo is the number of the last one, 0
 // if none was sent.
-func (c *Core) Resend(to fabric.MemberID, origin, most int) (upTo uint64) {
+func (c *core) resend(to fabric.MemberID, origin, most int) (upTo uint64) {
 	i, member := c.memberRank(to)
 	if !member || i == c.rank || c.barrier.Wedged() || origin != c.rank && !slices.Contains(c.barrier.Forwards(), barrier.Forward{Origin: c.view.Members[origin].Member, To: to}) {
 		return 0
 	}
 	for k := range c.streams[origin].messages {
 		if m := &c.streams[origin].messages[k]; most > 0 && c.barrier.Lacks(i, origin, m.seq) {
-			c.send([]fabric.MemberID{to}, m)
+			c.emit([]fabric.MemberID{to}, m)
 			most, upTo = most-1, m.seq
 		}
 	}
 	return upTo
 }
 
-// Repair sends a member once more what this one has to send it for a cut.
-func (c *Core) Repair(to fabric.MemberID) {
+// repair sends a member once more what this one has to send it for a cut.
+func (c *core) repair(to fabric.MemberID) {
 	if i, member := c.memberRank(to); member {
 		for origin := range c.streams {
 			c.repairedUpTo[origin*len(c.streams)+i] = 0
@@ -363,9 +360,9 @@ func (c *Core) Repair(to fabric.MemberID) {
 	}
 }
 
-// RepairVia sends the same through a third member. That one need not be in the view; then it has no
+// repairVia sends the same through a third member. That one need not be in the view; then it has no
 // frames, and forwards none on its own.
-func (c *Core) RepairVia(via, to fabric.MemberID) {
+func (c *core) repairVia(via, to fabric.MemberID) {
 	for _, r := range c.barrier.Repairs() {
 		for k := range c.streams[r.Origin].messages {
 			if m := &c.streams[r.Origin].messages[k]; r.To == to && m.seq >= r.First && m.seq <= r.Last {
@@ -376,7 +373,7 @@ func (c *Core) RepairVia(via, to fabric.MemberID) {
 	}
 }
 
-func (c *Core) memberRank(id fabric.MemberID) (int, bool) {
+func (c *core) memberRank(id fabric.MemberID) (int, bool) {
 	i := slices.IndexFunc(c.view.Members, func(m barrier.Instance) bool { return m.Member == id })
 	return i, i >= 0 && c.rank >= 0
 }

@@ -10,7 +10,7 @@ import (
 
 // advance does everything that an input made possible: it passes on what the barrier wants,
 // installs views, offers parked frames, delivers, and sends missing frames.
-func (c *Core) advance() {
+func (c *core) advance() {
 	for {
 		o := c.barrier.Take()
 		if o.Save != nil {
@@ -39,7 +39,7 @@ func less(a, b *message) bool {
 
 // nextDeliverable returns the stream with the earliest frame that is not delivered, nil if there is
 // none. With cuts it ignores frames beyond them.
-func (c *Core) nextDeliverable(cuts []uint64) (best *stream) {
+func (c *core) nextDeliverable(cuts []uint64) (best *stream) {
 	for i := range c.streams {
 		s := &c.streams[i]
 		if s.delivered == len(s.messages) || cuts != nil && s.messages[s.delivered].seq > cuts[i] {
@@ -54,7 +54,7 @@ func (c *Core) nextDeliverable(cuts []uint64) (best *stream) {
 
 // deliver delivers frames up to the barrier. It stops at a safe frame until all members have that,
 // and at an own one until a majority has: promises may be older than the frame, and say nothing of who got it.
-func (c *Core) deliver() {
+func (c *core) deliver() {
 	if c.rank < 0 {
 		return
 	}
@@ -78,9 +78,9 @@ func (c *Core) deliver() {
 	}
 }
 
-// Passed is the stamp up to which all frames of the view are delivered; none up to there follows, in whatever view.
+// deliveredUpTo is the stamp up to which all frames of the view are delivered; none up to there follows, in whatever view.
 // It is zero while this instance is no member.
-func (c *Core) Passed() fabric.Timestamp {
+func (c *core) deliveredUpTo() fabric.Timestamp {
 	if c.rank < 0 {
 		return fabric.Timestamp{}
 	}
@@ -101,7 +101,7 @@ func stampBefore(s fabric.Timestamp) fabric.Timestamp {
 	return fabric.Timestamp{Time: s.Time, Logical: s.Logical - 1}
 }
 
-func (c *Core) deliverNext(s *stream, safe bool) {
+func (c *core) deliverNext(s *stream, safe bool) {
 	m := &s.messages[s.delivered]
 	s.delivered++
 	c.output.Events = append(c.output.Events, Event{From: m.from, Class: m.class, Seq: m.seq, Timestamp: m.stamp, Body: m.body, Safe: safe, Relayed: m.relayed, WaitedFor: m.waitsFor})
@@ -109,7 +109,7 @@ func (c *Core) deliverNext(s *stream, safe bool) {
 
 // install ends the view and starts the next one. A member that stays first delivers everything that
 // belongs to the old view.
-func (c *Core) install(in *barrier.Installed) {
+func (c *core) install(in *barrier.Installed) {
 	if in.Stayed {
 		for s := c.nextDeliverable(in.View.Cuts); s != nil; s = c.nextDeliverable(in.View.Cuts) {
 			c.deliverNext(s, false)
@@ -134,13 +134,13 @@ func (c *Core) install(in *barrier.Installed) {
 	}
 }
 
-func (c *Core) rankOf(m barrier.Instance) (int, bool) {
+func (c *core) rankOf(m barrier.Instance) (int, bool) {
 	i := slices.Index(c.view.Members, m)
 	return i, i >= 0
 }
 
 // dropStable drops delivered frames that all members have.
-func (c *Core) dropStable() {
+func (c *core) dropStable() {
 	if c.rank < 0 {
 		return
 	}
@@ -159,13 +159,13 @@ func (c *Core) dropStable() {
 }
 
 // sendRepairs sends the frames that this member has to send to others; see barrier.Core.Repairs.
-func (c *Core) sendRepairs() {
+func (c *core) sendRepairs() {
 	for _, r := range c.barrier.Repairs() {
 		to, _ := c.memberRank(r.To)
 		sent := &c.repairedUpTo[r.Origin*len(c.streams)+to]
 		for k := range c.streams[r.Origin].messages {
 			if m := &c.streams[r.Origin].messages[k]; m.seq >= r.First && m.seq <= r.Last && m.seq > *sent {
-				c.send([]fabric.MemberID{r.To}, m)
+				c.emit([]fabric.MemberID{r.To}, m)
 				*sent = m.seq
 			}
 		}

@@ -32,7 +32,7 @@ type Instant struct {
 //     port refuses, or whose ticket is lost.
 type Endpoint struct {
 	cfg           EndpointConfig
-	core          *Core
+	core          *core
 	detector      *barrier.Detector
 	peersRevision uint64 // of the barrier's peers that detector and peers know
 	now           Instant
@@ -69,8 +69,8 @@ type Actions struct {
 	Events  []Event
 	Sends   []Send
 	Publish bool
-	// Answer lists the members that wait for the row, as their frames were taken.
-	Answer []fabric.MemberID
+	// PublishTo lists the members that wait for the row, as their frames were taken.
+	PublishTo []fabric.MemberID
 	// Faults name members that broke the rules, and are suspected for it.
 	Faults []Fault
 }
@@ -82,30 +82,31 @@ func NewEndpoint(cfg EndpointConfig, saved []byte, now Instant) (*Endpoint, erro
 	}
 	cfg = cfg.withDefaults()
 	cfg.Now = now.Clock.Nanos
-	core, err := New(cfg.Settings, saved)
+	c, err := newCore(cfg.Settings, saved)
 	if err != nil {
 		return nil, err
 	}
-	d, err := barrier.NewDetector(cfg.Detector, cfg.Self, core.Barrier().Config(), now.Mono)
+	d, err := barrier.NewDetector(cfg.Detector, cfg.Self, c.barrier.Config(), now.Mono)
 	if err != nil {
 		return nil, err
 	}
-	e := &Endpoint{cfg: cfg, core: core, detector: d, now: now, beat: cfg.Beat, activeAt: now.Mono, publishedAt: now.Mono, stallsCheckedAt: now.Mono,
+	e := &Endpoint{cfg: cfg, core: c, detector: d, now: now, beat: cfg.Heartbeat, activeAt: now.Mono, publishedAt: now.Mono, stallsCheckedAt: now.Mono,
 		up: map[fabric.MemberID]bool{}, relayed: map[fabric.MemberID]bool{}, tellAgainAt: map[fabric.MemberID]time.Duration{},
 		random: rand.New(rand.NewPCG(uint64(cfg.Self), cfg.Incarnation))}
 	e.updatePeers()
-	core.Barrier().SetBeat(e.beat)
+	c.barrier.SetHeartbeat(e.beat)
 	e.proposer.wantedSince, e.proposer.progressAt = now.Mono, now.Mono
 	e.schedule()
 	return e, nil
 }
 
-// Core is the core below. Only ask it questions; inputs go through the endpoint.
-func (e *Endpoint) Core() *Core { return e.core }
+// Barrier returns the underlying barrier state machine. The caller may query it, but all inputs must
+// go through the Endpoint.
+func (e *Endpoint) Barrier() *barrier.Core { return e.core.barrier }
 
 // updatePeers follows the barrier's list of peers.
 func (e *Endpoint) updatePeers() {
-	b := e.core.Barrier()
+	b := e.core.barrier
 	if b.PeersRevision() == e.peersRevision {
 		return
 	}
@@ -134,15 +135,15 @@ func (e *Endpoint) setNow(now Instant) {
 	now.Mono = max(now.Mono, e.now.Mono)
 	e.now = now
 	e.clock.read(&now)
-	e.core.Barrier().SetNow(now.Clock.Nanos)
+	e.core.barrier.SetNow(now.Clock.Nanos)
 }
 
 // Send sends an agreed or safe frame to all members of the view; see Core.Send.
 func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
 	e.setNow(now)
-	seq, err = e.core.Send(now.Clock.Nanos, class, body)
+	seq, err = e.core.send(now.Clock.Nanos, class, body)
 	if err == nil {
-		e.activeAt, e.sendsUntil = now.Mono, now.Mono+e.cfg.Beat
+		e.activeAt, e.sendsUntil = now.Mono, now.Mono+e.cfg.Heartbeat
 	}
 	return seq, err
 }
@@ -155,7 +156,7 @@ func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, dir
 	e.activeAt = now.Mono
 	err := e.checkAhead("a frame", f.Timestamp)
 	if err == nil {
-		err = e.core.Frame(from, f)
+		err = e.core.frame(from, f)
 	}
 	if err != nil && !isForwarded(from, f) {
 		e.blame(from, err)
@@ -195,10 +196,10 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 	p.incarnation, p.version = row.Incarnation, row.Version
 	e.detector.Heard(now.Mono, row.Owner, direct)
 	raw, ok := fabric.FindSection(row.Sections, fabric.SectionBarrier)
-	if !ok || e.core.Barrier().HasRow(row.Owner, row.Incarnation, &raw) {
+	if !ok || e.core.barrier.HasRow(row.Owner, row.Incarnation, &raw) {
 		return true, nil
 	}
-	latest, err := barrier.LatestStamp(&raw)
+	latest, err := barrier.LatestTimestamp(&raw)
 	if err == nil {
 		p.latestTime = latest.Time
 		if err = e.checkAhead("a row", latest); err != nil {
@@ -206,15 +207,15 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 		}
 	}
 	if err == nil {
-		err = e.core.Row(row.Owner, row.Incarnation, &raw)
+		err = e.core.row(row.Owner, row.Incarnation, &raw)
 	}
-	e.detector.SetBeat(row.Owner, e.core.Barrier().PeerBeat(row.Owner))
+	e.detector.SetHeartbeat(row.Owner, e.core.barrier.PeerHeartbeat(row.Owner))
 	e.blame(row.Owner, err)
 	return true, err
 }
 
-// ReportFault says that a peer broke the rules in a way that only the caller sees. It returns err.
-func (e *Endpoint) ReportFault(now Instant, id fabric.MemberID, err error) error {
+// reportFault says that a peer broke the rules in a way that only the caller sees. It returns err.
+func (e *Endpoint) reportFault(now Instant, id fabric.MemberID, err error) error {
 	e.setNow(now)
 	e.blame(id, err)
 	return err
@@ -262,19 +263,19 @@ func (e *Endpoint) Heard(now Instant, from fabric.MemberID) {
 	e.detector.Heard(now.Mono, from, true)
 }
 
-// StampUnordered returns stamps for n frames of other classes; see barrier.Core.StampUnordered.
-func (e *Endpoint) StampUnordered(now Instant, n int) fabric.Timestamp {
+// UnorderedTimestamps returns stamps for n frames of other classes; see barrier.Core.StampUnordered.
+func (e *Endpoint) UnorderedTimestamps(now Instant, n int) fabric.Timestamp {
 	e.setNow(now)
-	return e.core.Barrier().StampUnordered(now.Clock.Nanos, n)
+	return e.core.barrier.UnorderedTimestamps(now.Clock.Nanos, n)
 }
 
-// ObserveStamp takes the stamp of a peer's frame of another class. It returns an error, and changes
+// ObserveTimestamp takes the stamp of a peer's frame of another class. It returns an error, and changes
 // nothing, if the stamp is too far ahead.
-func (e *Endpoint) ObserveStamp(now Instant, s fabric.Timestamp) error {
+func (e *Endpoint) ObserveTimestamp(now Instant, s fabric.Timestamp) error {
 	e.setNow(now)
 	err := e.checkAhead("a frame", s)
 	if err == nil {
-		e.core.Barrier().ObserveStamp(s)
+		e.core.barrier.ObserveTimestamp(s)
 	}
 	return err
 }
@@ -294,13 +295,13 @@ func (e *Endpoint) Pending(now Instant, from fabric.MemberID) {
 // Saved says that the last Actions.Save is on stable storage.
 func (e *Endpoint) Saved(now Instant) {
 	e.setNow(now)
-	e.core.Saved()
+	e.core.saved()
 }
 
 // SetConfig says which configuration this member has applied; see barrier.Core.SetConfig.
 func (e *Endpoint) SetConfig(now Instant, cfg barrier.Config) error {
 	e.setNow(now)
-	return e.core.SetConfig(cfg)
+	return e.core.setConfig(cfg)
 }
 
 // SetIdleAfter replaces EndpointConfig.IdleAfter.
@@ -312,7 +313,7 @@ func (e *Endpoint) SetIdleAfter(now Instant, d time.Duration) {
 // SetFull says whether there is no room for further deliveries; see Core.SetFull.
 func (e *Endpoint) SetFull(now Instant, full bool) {
 	e.setNow(now)
-	e.core.SetFull(full)
+	e.core.setFull(full)
 	e.suspectsDueAt = now.Mono
 }
 
@@ -332,13 +333,13 @@ func (e *Endpoint) Take(now Instant) Actions {
 	e.resend()
 	e.updateBeat()
 	e.sendViews()
-	o := e.core.Take()
+	o := e.core.take()
 	for _, f := range o.Faults {
 		e.blame(f.Member, f.Err)
 	}
-	a := Actions{Save: o.Save, Events: o.Events, Sends: o.Sends, Publish: o.Publish || now.Mono >= e.publishedAt+e.beat, Answer: o.Answer, Faults: e.faults}
-	for _, id := range a.Answer {
-		a.Publish = a.Publish || !e.core.Barrier().Hears(id, e.cfg.Self) // others have to forward it
+	a := Actions{Save: o.Save, Events: o.Events, Sends: o.Sends, Publish: o.Publish || now.Mono >= e.publishedAt+e.beat, PublishTo: o.PublishTo, Faults: e.faults}
+	for _, id := range a.PublishTo {
+		a.Publish = a.Publish || !e.core.barrier.Hears(id, e.cfg.Self) // others have to forward it
 	}
 	e.faults = nil
 	if a.Publish {
@@ -353,13 +354,13 @@ func (e *Endpoint) Take(now Instant) Actions {
 
 // updateSuspects tells the core whom this member suspects and hears, when that changes.
 func (e *Endpoint) updateSuspects() {
-	b := e.core.Barrier()
+	b := e.core.barrier
 	if e.detector.Changes() == e.detectorChanges && b.Revision() == e.revision && e.now.Mono < e.suspectsDueAt {
 		return
 	}
-	e.detectorChanges, e.revision, e.suspectsDueAt = e.detector.Changes(), b.Revision(), e.now.Mono+e.cfg.Beat
+	e.detectorChanges, e.revision, e.suspectsDueAt = e.detector.Changes(), b.Revision(), e.now.Mono+e.cfg.Heartbeat
 	suspects := e.detector.Suspects(b.Hears)
-	if _, member := b.View(); e.core.full && !member || b.LeaseExpired() {
+	if _, member := b.View(); e.core.full && !member || b.DiskStalled() {
 		suspects = []fabric.MemberID{e.cfg.Self} // it should not be in a view while it can take or promise nothing
 	}
 	if !e.isIsolated(suspects) {
@@ -372,11 +373,11 @@ func (e *Endpoint) updateSuspects() {
 	}
 	if !slices.Equal(suspects, e.suspects) {
 		e.suspects, e.activeAt = suspects, e.now.Mono
-		e.core.SetSuspects(suspects)
+		e.core.setSuspects(suspects)
 	}
 	if hears := e.detector.Hears(); !slices.Equal(hears, e.hears) {
 		e.hears = hears
-		e.core.SetHears(hears)
+		e.core.setHears(hears)
 	}
 }
 
@@ -396,8 +397,8 @@ func (e *Endpoint) resend() {
 		p.unsent = nil
 		for i := range unsent {
 			if e.canReach(p.id) {
-				e.core.Lost(p.id, &unsent[i])
-			} else if e.core.Needs(p.id, &unsent[i]) {
+				e.core.lost(p.id, &unsent[i])
+			} else if e.core.needs(p.id, &unsent[i]) {
 				p.unsent = append(p.unsent, unsent[i])
 			}
 		}
@@ -407,42 +408,42 @@ func (e *Endpoint) resend() {
 // sendViews sends the view to members that have been behind for longer than rows need to tell it.
 // Members take turns: the first one of the view starts.
 func (e *Endpoint) sendViews() {
-	v, member := e.core.Barrier().View()
+	v, member := e.core.barrier.View()
 	rank := slices.IndexFunc(v.Members, func(m barrier.Instance) bool { return m.Member == e.cfg.Self })
 	if !member || rank < 0 {
 		rank = len(v.Members)
 	}
 	for _, p := range e.peers {
 		switch {
-		case !e.core.Barrier().Behind(p.id):
+		case !e.core.barrier.Behind(p.id):
 			p.isBehind = false
 		case !p.isBehind:
 			p.isBehind, p.behindSince = true, e.now.Mono
-		case e.now.Mono-p.behindSince >= e.cfg.Beat*time.Duration(1+rank) && e.canReach(p.id):
+		case e.now.Mono-p.behindSince >= e.cfg.Heartbeat*time.Duration(1+rank) && e.canReach(p.id):
 			p.behindSince = e.now.Mono
-			e.core.SendView(p.id)
+			e.core.sendView(p.id)
 		}
 	}
 }
 
 // updateBeat decides how often the row is published, and renews the promise when it is due.
 func (e *Endpoint) updateBeat() {
-	beat := e.cfg.IdleBeat
+	beat := e.cfg.IdleHeartbeat
 	if e.now.Mono-e.activeAt < e.cfg.IdleAfter {
-		beat = e.cfg.Beat
+		beat = e.cfg.Heartbeat
 	}
 	if beat != e.beat {
 		e.beat = beat
-		e.core.Barrier().SetBeat(beat)
+		e.core.barrier.SetHeartbeat(beat)
 		e.publishedAt = e.now.Mono - beat // publish now: others have to know the new beat before they miss one
 	}
 	since := e.publishedAt
-	if !e.cfg.NoPromisesAhead { // they run out, however often the row goes out for other reasons
+	if !e.cfg.DisableLookahead { // they run out, however often the row goes out for other reasons
 		since = min(since, e.promisedAt)
 	}
 	if e.now.Mono >= since+e.beat {
 		e.promisedAt = e.now.Mono
-		e.core.Promise(e.now.Clock.Nanos, e.promiseAhead())
+		e.core.promise(e.now.Clock.Nanos, e.promiseAhead())
 	}
 }
 
@@ -453,10 +454,10 @@ const idleBeatsAhead = 3
 // promiseAhead is how far beyond its clock this member promises. Who is likely to send next promises nothing ahead: its
 // frame would be stamped as late as all others have promised, and wait for their answers.
 func (e *Endpoint) promiseAhead() time.Duration {
-	if e.cfg.NoPromisesAhead || e.now.Mono < e.sendsUntil || e.core.Barrier().SentLast() {
+	if e.cfg.DisableLookahead || e.now.Mono < e.sendsUntil || e.core.barrier.SentLast() {
 		return 0
 	}
-	return idleBeatsAhead * e.cfg.IdleBeat
+	return idleBeatsAhead * e.cfg.IdleHeartbeat
 }
 
 // schedule computes Deadline.
@@ -473,7 +474,7 @@ func (e *Endpoint) schedule() {
 			at = min(at, p.stall.suspectedUntil)
 		}
 	}
-	if look := e.stallsCheckedAt + e.stallCheckEvery(); look < at && e.core.Barrier().AnyBlocks() { // otherwise there is nothing to check
+	if look := e.stallsCheckedAt + e.stallCheckEvery(); look < at && e.core.barrier.AnyBlocks() { // otherwise there is nothing to check
 		at = look
 	}
 	e.deadline = max(at, e.now.Mono+time.Microsecond)

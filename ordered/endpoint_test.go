@@ -30,17 +30,17 @@ func TestAheadOfTheClock(t *testing.T) {
 		e := m.station.endpoint
 		now := m.now()
 		now.Clock.Logical, now.Clock.Error = logical, 0
-		most := e.cfg.MaxAhead
+		most := e.cfg.MaxClockSkew
 		l := message{from: e.core.view.Members[1], view: e.core.viewID, seq: 1, class: fabric.ClassAgreed, stamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(most) + 1}}
 		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 2)}
-		if err := e.Frame(now, 2, &f, true); !errors.Is(err, ErrAhead) {
+		if err := e.Frame(now, 2, &f, true); !errors.Is(err, ErrClockSkew) {
 			t.Errorf("logical %v: %v", logical, err)
 		}
 		a := e.Take(now)
 		if len(a.Faults) != 1 || a.Faults[0].Member != 2 || !slices.Equal(e.suspects, []fabric.MemberID{2}) {
 			t.Errorf("logical %v: faults %v, suspects %v", logical, a.Faults, e.suspects)
 		}
-		if b := e.core.Barrier().Barrier(); b.Time > now.Clock.Nanos+int64(time.Second) {
+		if b := e.core.barrier.Barrier(); b.Time > now.Clock.Nanos+int64(time.Second) {
 			t.Errorf("logical %v: the barrier is %v ahead", logical, time.Duration(b.Time-now.Clock.Nanos))
 		}
 		l.stamp.Time--
@@ -326,7 +326,7 @@ func TestViewsRestart(t *testing.T) {
 // TestLeaveOutAfter: the view without a dead member comes that much later.
 func TestLeaveOutAfter(t *testing.T) {
 	took := func(after time.Duration) time.Duration {
-		c := settled(t, 3, EndpointConfig{LeaveOutAfter: after})
+		c := settled(t, 3, EndpointConfig{ExcludeAfter: after})
 		c.net.Advance(100 * time.Millisecond)
 		begin := c.net.Now()
 		c.net.Kill(3)

@@ -26,13 +26,13 @@ func TestForwardedGarbageBlamesNoHonestMember(t *testing.T) {
 			c := settled(t, 4, EndpointConfig{})
 			forwarder, receiver := c.members[1].station.endpoint, c.members[2].station.endpoint
 			now := c.members[1].now()
-			receiver.cfg.MaxAhead /= 4 // as if its clock were behind
+			receiver.cfg.MaxClockSkew /= 4 // as if its clock were behind
 			m := message{from: forwarder.core.view.Members[3], view: forwarder.core.viewID}
 			body := appendMessage(binary.LittleEndian.AppendUint64([]byte{flagForwardTo}, uint64(tc.to)), &m, 0)
 			if tc.truncate {
 				body = body[:len(body)-4]
 			}
-			stamp := fabric.Timestamp{Time: tc.stamp(now.Clock.Nanos, int64(forwarder.cfg.MaxAhead))}
+			stamp := fabric.Timestamp{Time: tc.stamp(now.Clock.Nanos, int64(forwarder.cfg.MaxClockSkew))}
 			f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Stream: 1, Timestamp: stamp, Has: fabric.HasStamp}, Body: body}
 
 			_ = forwarder.Frame(now, 1, &f, true)

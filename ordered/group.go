@@ -134,7 +134,7 @@ type GroupState struct {
 	Suspects []fabric.MemberID
 	// Delivered counts agreed and safe frames; Views the installed views; Left how often a view
 	// left this member out; Faults how often peers broke the rules.
-	Delivered, Views, Left, Faults uint64
+	Delivered, Views, Exclusions, Faults uint64
 	// Waited counts the delivered messages that had to wait for a promise, by the voter whose promise was furthest behind. One that
 	// stands out has a clock that is behind, a bad link, or sends much itself.
 	Waited map[fabric.MemberID]uint64
@@ -258,14 +258,14 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 	return e, err
 }
 
-// Passed is a barrier: it returns when Receive has returned all agreed and safe messages that are stamped up to t, since this
+// WaitDelivered is a barrier: it returns when Receive has returned all agreed and safe messages that are stamped up to t, since this
 // member joined. So it needs another goroutine that receives. Members that stay in the same views have received the same ones.
 //
 // t.Time is the port's clock; on all real ports that is the wall clock, in Unix nanoseconds. It passes when the slowest clock of the
 // view has, and up to an IdleBeat later. It may pass early, as stamps may be ahead of all clocks: Event.Stamp is not when a message was sent.
 //
 // It waits while this member is in no view. Errors: ErrMissed, ErrClosed, and the context's.
-func (g *Group) Passed(ctx context.Context, t fabric.Timestamp) error {
+func (g *Group) WaitDelivered(ctx context.Context, t fabric.Timestamp) error {
 	return g.events.waitPassed(ctx, t)
 }
 

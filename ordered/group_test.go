@@ -207,7 +207,7 @@ func TestGroup(t *testing.T) {
 					ctx := within(t)
 					for k := range each {
 						ticket, err := g.Send(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
-						for errors.Is(err, ErrWindow) || errors.Is(err, barrier.ErrWedged) { // a member that is run late is taken for dead
+						for errors.Is(err, ErrWindowFull) || errors.Is(err, barrier.ErrWedged) { // a member that is run late is taken for dead
 							runtime.Gosched()
 							ticket, err = g.Send(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
 						}
@@ -395,7 +395,7 @@ func TestGroupSlowReader(t *testing.T) {
 	}
 	until(func(ctx context.Context) { _, _ = gs[2].Receive(ctx) })
 	members(t, gs[0], 3)
-	if s := gs[2].State(); s.Left == 0 {
+	if s := gs[2].State(); s.Exclusions == 0 {
 		t.Errorf("it did not begin anew: %+v", s)
 	}
 }
@@ -443,7 +443,7 @@ func TestGroupProducer(t *testing.T) {
 				err = ticket.Wait(within(t))
 			}
 		}
-		if !errors.Is(err, ErrWindow) {
+		if !errors.Is(err, ErrWindowFull) {
 			t.Errorf("n=%d: %v, want the window full", n, err)
 		}
 		if k := gs[0].events.waiting(); k > most+window {
@@ -508,7 +508,7 @@ func TestGroupCloseWhileDelivering(t *testing.T) {
 	g, err := Open(GroupConfig{
 		Self: 1, Voters: []fabric.MemberID{1, 2, 3}, Dir: t.TempDir(), NewMember: true, MaxEvents: 2,
 		Endpoint: EndpointConfig{ // no timer comes in between
-			Detector: barrier.DetectorConfig{SuspectAfter: time.Hour, MaxSuspectAfter: 10 * time.Hour}, Beat: 10 * time.Minute, StallAfter: time.Hour,
+			Detector: barrier.DetectorConfig{SuspectAfter: time.Hour, MaxSuspectAfter: 10 * time.Hour}, Heartbeat: 10 * time.Minute, StallAfter: time.Hour,
 		},
 		Attach: func(h fabric.Handler, _ uint64) (fabric.Port, error) {
 			p.handler = h
@@ -560,8 +560,8 @@ func TestGroupCounts(t *testing.T) {
 		{[]Event{joins}, 2}, // it missed a view
 		{[]Event{out, joins, out}, 4},
 	} {
-		if s.count(c.events); s.Left != c.left {
-			t.Errorf("%d: left %d times, want %d", i, s.Left, c.left)
+		if s.count(c.events); s.Exclusions != c.left {
+			t.Errorf("%d: left %d times, want %d", i, s.Exclusions, c.left)
 		}
 	}
 	if s.Views != 11 || s.Delivered != 1 {
@@ -598,8 +598,8 @@ func TestGroupConfigChanges(t *testing.T) {
 }
 
 func TestGroupConfigFaults(t *testing.T) {
-	err := GroupConfig{MaxEvents: -1, Endpoint: EndpointConfig{Beat: time.Second, ProposeStagger: -1}}.Validate()
-	for _, want := range []string{"Self", "Voters", "Dir", "Attach", "MaxEvents", "Beat", "ProposeStagger"} {
+	err := GroupConfig{MaxEvents: -1, Endpoint: EndpointConfig{Heartbeat: time.Second, ProposeStagger: -1}}.Validate()
+	for _, want := range []string{"Self", "Voters", "Dir", "Attach", "MaxEvents", "Heartbeat", "ProposeStagger"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in: %v", want, err)
 		}

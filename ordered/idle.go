@@ -16,8 +16,8 @@ const repeatSectionFor = 25 * time.Millisecond
 // AppendSection appends the row's section; see barrier.Core.AppendSection.
 func (e *Endpoint) AppendSection(dst []byte) []byte {
 	begin := len(dst)
-	dst = e.core.Barrier().AppendSection(dst)
-	if barrier.EqualButClock(dst[begin:], e.lastSection, repeatSectionFor) {
+	dst = e.core.barrier.AppendSection(dst)
+	if barrier.EqualExceptClock(dst[begin:], e.lastSection, repeatSectionFor) {
 		copy(dst[begin:], e.lastSection)
 	} else {
 		e.lastSection = append(e.lastSection[:0], dst[begin:]...)
@@ -28,6 +28,6 @@ func (e *Endpoint) AppendSection(dst []byte) []byte {
 // Idle reports whether the last input brought nothing new, so that Take can wait until Deadline or
 // the next input.
 func (e *Endpoint) Idle() bool {
-	return e.now.Mono < min(e.deadline, e.suspectsDueAt) && e.detector.Deadline() >= e.deadline && e.detector.Changes() == e.detectorChanges && e.core.Barrier().Revision() == e.revision &&
+	return e.now.Mono < min(e.deadline, e.suspectsDueAt) && e.detector.Deadline() >= e.deadline && e.detector.Changes() == e.detectorChanges && e.core.barrier.Revision() == e.revision &&
 		len(e.faults) == 0 && e.core.isIdle()
 }

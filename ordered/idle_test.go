@@ -12,14 +12,14 @@ import (
 // TestSectionIsRepeated: while only the clock moves the same section is published again for a
 // while, and receivers that know it have nothing to do.
 func TestSectionIsRepeated(t *testing.T) {
-	c := settled(t, 3, EndpointConfig{NoPromisesAhead: true})
+	c := settled(t, 3, EndpointConfig{DisableLookahead: true})
 	c.pass(3 * time.Second)
 	a, b := c.members[0].station.endpoint, c.members[1].station.endpoint
 	now := a.now
 	was := a.AppendSection(nil)
 	stamp := func(after time.Duration) {
 		now.Mono, now.Clock.Nanos = now.Mono+after, now.Clock.Nanos+int64(after)
-		a.StampUnordered(now, 1)
+		a.UnorderedTimestamps(now, 1)
 	}
 	row := func(version uint64, section []byte) *fabric.Row {
 		return &fabric.Row{Owner: 1, Incarnation: a.cfg.Incarnation, Version: version, Sections: section}
@@ -35,7 +35,7 @@ func TestSectionIsRepeated(t *testing.T) {
 	if !bytes.Equal(again, was) {
 		t.Error("a section says something new a stamp later")
 	}
-	if exact := a.Core().Barrier().AppendSection(nil); bytes.Equal(exact, was) {
+	if exact := a.Barrier().AppendSection(nil); bytes.Equal(exact, was) {
 		t.Error("the stamp changed nothing, and this test shows nothing")
 	}
 	newer, err := b.Row(b.now, row(version+1, again), true)
@@ -48,7 +48,7 @@ func TestSectionIsRepeated(t *testing.T) {
 	if bytes.Equal(late, was) {
 		t.Errorf("a section is repeated after %v", repeatSectionFor)
 	}
-	if raw, _ := fabric.FindSection(late, fabric.SectionBarrier); b.Core().Barrier().HasRow(1, a.cfg.Incarnation, &raw) {
+	if raw, _ := fabric.FindSection(late, fabric.SectionBarrier); b.Barrier().HasRow(1, a.cfg.Incarnation, &raw) {
 		t.Error("who never saw a section knows it")
 	}
 
@@ -56,7 +56,7 @@ func TestSectionIsRepeated(t *testing.T) {
 		t.Fatal(err)
 	}
 	sent := a.AppendSection(nil)
-	if barrier.EqualButClock(sent, late, time.Hour) || bytes.Equal(sent, late) {
+	if barrier.EqualExceptClock(sent, late, time.Hour) || bytes.Equal(sent, late) {
 		t.Error("an agreed frame is sent, and the section does not say so")
 	}
 	if a.Idle() {
@@ -65,7 +65,7 @@ func TestSectionIsRepeated(t *testing.T) {
 	if _, err := b.Row(b.now, row(version+2, sent), true); err != nil {
 		t.Fatal(err)
 	}
-	if b.Idle() && !b.Core().Barrier().HasRow(1, a.cfg.Incarnation, ptr(sent)) {
+	if b.Idle() && !b.Barrier().HasRow(1, a.cfg.Incarnation, ptr(sent)) {
 		t.Error("a section with news was not read")
 	}
 }
@@ -90,7 +90,7 @@ func TestIdleMemberIsNotLate(t *testing.T) {
 	for range 20 { // it is its turn to propose, if not at once
 		a := e.Take(now)
 		saves = saves || a.Save != nil
-		if e.Core().Barrier().LeaseExpired() {
+		if e.Barrier().DiskStalled() {
 			t.Fatal("a disk that has had no time yet counts as late")
 		}
 		now.Mono, now.Clock.Nanos = now.Mono+time.Millisecond, now.Clock.Nanos+int64(time.Millisecond)

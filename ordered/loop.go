@@ -290,14 +290,14 @@ func (g *Group) act(now Instant, a *Actions) {
 		g.full = true
 		g.endpoint.SetFull(now, true)
 	}
-	g.events.pass(g.endpoint.core.Passed())
+	g.events.pass(g.endpoint.core.deliveredUpTo())
 	g.driver.transmit(now, a)
 	g.updateState(a)
 }
 
 // settleTickets settles the tickets that an event decides.
 func (g *Group) settleTickets(e *Event) {
-	self := g.endpoint.core.Barrier().Self()
+	self := g.endpoint.core.barrier.Self()
 	switch {
 	case e.View != nil && !e.View.Stayed:
 		for n, t := range g.tickets {
@@ -317,9 +317,9 @@ func (g *Group) settleTickets(e *Event) {
 
 // updateState updates GroupState, and logs changes. a may be nil.
 func (g *Group) updateState(a *Actions) {
-	b := g.endpoint.core.Barrier()
+	b := g.endpoint.core.barrier
 	v, member := b.View()
-	changing := member && !b.CanStamp()
+	changing := member && !b.CanSend()
 	g.stateMu.Lock()
 	s := &g.state
 	changed := s.View.Number != v.Number || s.Member != member || s.Changing != changing
@@ -359,7 +359,7 @@ func (s *GroupState) count(events []Event) {
 			return !slices.Contains(in.View.Config.Voters, id) && !slices.Contains(in.View.Config.Outgoing, id)
 		})
 		if s.Member && !in.Stayed {
-			s.Left++
+			s.Exclusions++
 		}
 		s.Member = in.Member
 	}
@@ -375,7 +375,7 @@ func (g *Group) handle(now Instant, r *request) error {
 	}
 	seq, err := g.endpoint.Send(now, r.class, r.body)
 	if err == nil {
-		r.ticket.from, r.ticket.seq = g.endpoint.core.Barrier().Self(), seq
+		r.ticket.from, r.ticket.seq = g.endpoint.core.barrier.Self(), seq
 		g.tickets[ownFrame{r.ticket.from.Generation, seq}] = r.ticket
 	}
 	return err

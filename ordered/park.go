@@ -24,7 +24,7 @@ const maxQueues = 4 * barrier.MaxMembers
 // expects reports whether frames of an instance in a view may still be taken: those of this view
 // and of the next one. An instance that misses a view has ended, so frames of later views are not
 // for this one.
-func (c *Core) expects(from barrier.Instance, view barrier.ViewID) bool {
+func (c *core) expects(from barrier.Instance, view barrier.ViewID) bool {
 	if view != c.viewID {
 		return view.Follows(c.viewID)
 	}
@@ -36,7 +36,7 @@ func (c *Core) expects(from barrier.Instance, view barrier.ViewID) bool {
 // sender never exceeds: the largest window in one view, and one instance in the next view. For the
 // next view only frames from their own sender are accepted, since members forward frames only to
 // those that show their view.
-func (c *Core) park(via fabric.MemberID, m message) error {
+func (c *core) park(via fabric.MemberID, m message) error {
 	if !c.expects(m.from, m.view) || m.view != c.viewID && (m.relayed || m.from.Member != via) {
 		return nil
 	}
@@ -48,7 +48,7 @@ func (c *Core) park(via fabric.MemberID, m message) error {
 	})
 	switch {
 	case i < 0 && len(c.parked) >= maxQueues:
-		return fmt.Errorf("%w: frames of %d instances wait, and %v sends more", ErrWindow, len(c.parked), m.from)
+		return fmt.Errorf("%w: frames of %d instances wait, and %v sends more", ErrWindowFull, len(c.parked), m.from)
 	case i < 0:
 		i = len(c.parked)
 		c.parked = append(c.parked, parkedQueue{from: m.from, view: m.view})
@@ -61,7 +61,7 @@ func (c *Core) park(via fabric.MemberID, m message) error {
 	case known:
 		return nil
 	case len(q.messages) >= MaxWindow || len(m.body) > 0 && q.bytes > 0 && q.bytes+len(m.body) > MaxWindowBytes:
-		return fmt.Errorf("%w: %d frames, %d bytes of %v wait: it sends more than any window allows", ErrWindow, len(q.messages), q.bytes, m.from)
+		return fmt.Errorf("%w: %d frames, %d bytes of %v wait: it sends more than any window allows", ErrWindowFull, len(q.messages), q.bytes, m.from)
 	}
 	q.messages = slices.Insert(q.messages, at, m)
 	q.bytes += len(m.body)
@@ -70,7 +70,7 @@ func (c *Core) park(via fabric.MemberID, m message) error {
 
 // offer gives the barrier what it may take now, the frames of each instance in their order. It
 // reports whether any were taken or dropped.
-func (c *Core) offer() (any bool) {
+func (c *core) offer() (any bool) {
 	if c.full && !c.barrier.Wedged() {
 		return false
 	}
@@ -93,12 +93,12 @@ func (c *Core) offer() (any bool) {
 				break
 			}
 			q.bytes -= len(m.body)
-			if v == barrier.Taken {
+			if v == barrier.Admitted {
 				k, _ := c.memberRank(m.from.Member)
-				m.waitsFor = c.barrier.Awaits(m.stamp)
+				m.waitsFor = c.barrier.SlowestMember(m.stamp)
 				c.streams[k].add(*m)
-				if !slices.Contains(c.output.Answer, m.from.Member) {
-					c.output.Answer = append(c.output.Answer, m.from.Member)
+				if !slices.Contains(c.output.PublishTo, m.from.Member) {
+					c.output.PublishTo = append(c.output.PublishTo, m.from.Member)
 				}
 			}
 		}

@@ -45,7 +45,7 @@ func (p *partition) tolerates(t *testing.T, told bool, plant func(*cluster)) err
 	c.cutAllBut(p.left)
 	for k := range uint64(40) { // while it happens, too
 		for _, m := range c.members {
-			if err := m.send(fabric.ClassAgreed+fabric.Class(k%2), k); err != nil && !errors.Is(err, ErrWindow) {
+			if err := m.send(fabric.ClassAgreed+fabric.Class(k%2), k); err != nil && !errors.Is(err, ErrWindowFull) {
 				return fmt.Errorf("%v: %w", m.id, err)
 			}
 		}

@@ -28,8 +28,8 @@ func (e *Endpoint) tellNonMember(row *fabric.Row) {
 	raw, ok := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	if view, known := barrier.SectionView(&raw); ok && known && e.core.viewID.Replaces(view) && e.canReach(row.Owner) && e.now.Mono >= e.tellAgainAt[row.Owner] {
 		maps.DeleteFunc(e.tellAgainAt, func(_ fabric.MemberID, again time.Duration) bool { return e.now.Mono >= again })
-		e.tellAgainAt[row.Owner] = e.now.Mono + e.cfg.IdleBeat
-		e.core.SendView(row.Owner)
+		e.tellAgainAt[row.Owner] = e.now.Mono + e.cfg.IdleHeartbeat
+		e.core.sendView(row.Owner)
 	}
 }
 
@@ -49,5 +49,5 @@ func (e *Endpoint) Restarted(id fabric.MemberID) {
 	if p := e.peer(id); p != nil {
 		p.incarnation, p.version, p.directVersion = 0, 0, 0
 	}
-	e.core.barrier.Forget(id)
+	e.core.barrier.ForgetRow(id)
 }

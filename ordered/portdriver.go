@@ -47,12 +47,12 @@ func (s *portDriver) transmit(now Instant, a *Actions) {
 	if len(s.batch) > 0 {
 		s.refused(now, s.port.Send(s.batch))
 	}
-	if a.Publish || len(a.Answer) > 0 {
+	if a.Publish || len(a.PublishTo) > 0 {
 		s.version++
 		s.sections = s.endpoint.AppendSection(s.sections[:0])
-		s.publishTo = append(s.publishTo[:0], a.Answer...) // members that wait for the row come first
+		s.publishTo = append(s.publishTo[:0], a.PublishTo...) // members that wait for the row come first
 		for _, p := range s.endpoint.peers {
-			if a.Publish && !slices.Contains(a.Answer, p.id) {
+			if a.Publish && !slices.Contains(a.PublishTo, p.id) {
 				s.publishTo = append(s.publishTo, p.id)
 			}
 		}
@@ -78,7 +78,7 @@ func (s *portDriver) row(now Instant, row *fabric.Row) error {
 
 // takeRow takes a row that came from a peer: direct if it is the peer's own, otherwise forwarded.
 func (s *portDriver) takeRow(now Instant, from fabric.MemberID, row *fabric.Row, direct bool) error {
-	b := s.endpoint.core.Barrier()
+	b := s.endpoint.core.barrier
 	was := b.Revision()
 	newer, err := s.endpoint.Row(now, row, direct)
 	if newer && err == nil {
@@ -94,7 +94,7 @@ func (s *portDriver) frame(now Instant, from fabric.MemberID, f *fabric.Frame) e
 		if err == nil {
 			return s.endpoint.Frame(now, from, f, true)
 		}
-		return s.endpoint.ReportFault(now, from, err)
+		return s.endpoint.reportFault(now, from, err)
 	}
 	s.endpoint.Heard(now, from)
 	return s.takeRow(now, from, row, false)

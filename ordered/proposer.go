@@ -32,7 +32,7 @@ const maxBackoff = 5
 
 // propose starts a ballot when it is this member's turn.
 func (e *Endpoint) propose() {
-	p, b, now := &e.proposer, e.core.Barrier(), e.now.Mono
+	p, b, now := &e.proposer, e.core.barrier, e.now.Mono
 	if s := b.Revision(); s == p.revision && (p.dueAt == 0 || now < p.dueAt) {
 		return
 	} else {
@@ -58,7 +58,7 @@ func (e *Endpoint) propose() {
 	if now < p.dueAt {
 		return
 	}
-	if !e.core.Propose() {
+	if !e.core.propose() {
 		p.dueAt = 0 // this voter may not vote in the view yet; Revision tells when it can
 		return
 	}
@@ -70,14 +70,14 @@ func (e *Endpoint) propose() {
 
 // proposeAt is when this member is to propose.
 func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
-	p, b := &e.proposer, e.core.Barrier()
+	p, b := &e.proposer, e.core.barrier
 	owner, running := b.Ballot()
 	turn := time.Duration(e.proposerRank(exclude)) * e.cfg.ProposeStagger
 	switch {
 	case !running && e.voterMissing(exclude):
 		return p.wantedSince + e.cfg.JoinWait + turn
 	case !running && len(exclude) > 0:
-		return p.wantedSince + e.cfg.LeaveOutAfter + turn
+		return p.wantedSince + e.cfg.ExcludeAfter + turn
 	case !running:
 		return p.wantedSince + turn
 	case p.wantedSince > p.progressAt && (owner == e.cfg.Self || slices.Contains(exclude, owner)):
@@ -90,7 +90,7 @@ func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
 
 // proposerRank is this member's place among the voters that stay.
 func (e *Endpoint) proposerRank(exclude []fabric.MemberID) (n int) {
-	for _, id := range e.core.Barrier().Voters() {
+	for _, id := range e.core.barrier.Voters() {
 		if id < e.cfg.Self && !slices.Contains(exclude, id) && !slices.Contains(e.suspects, id) {
 			n++
 		}
@@ -101,7 +101,7 @@ func (e *Endpoint) proposerRank(exclude []fabric.MemberID) (n int) {
 // voterMissing reports whether a voter that nobody suspects has not shown that it knows the view:
 // it is starting, or behind.
 func (e *Endpoint) voterMissing(exclude []fabric.MemberID) bool {
-	return slices.ContainsFunc(e.core.Barrier().Voters(), func(id fabric.MemberID) bool {
-		return !slices.Contains(exclude, id) && !slices.Contains(e.suspects, id) && !e.core.Barrier().KnowsView(id)
+	return slices.ContainsFunc(e.core.barrier.Voters(), func(id fabric.MemberID) bool {
+		return !slices.Contains(exclude, id) && !slices.Contains(e.suspects, id) && !e.core.barrier.KnowsView(id)
 	})
 }

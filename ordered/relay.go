@@ -24,7 +24,7 @@ type rowForward struct {
 // forwardRow takes a row that is newer than all before it. With all it goes to every peer that can
 // be reached, except the one it came from; see barrier.Core.PartlyCut.
 func (s *portDriver) forwardRow(from fabric.MemberID, row *fabric.Row, all bool) {
-	forwards := s.endpoint.core.Barrier().Forwards()
+	forwards := s.endpoint.core.barrier.Forwards()
 	for _, p := range s.endpoint.peers {
 		if p.id == row.Owner || p.id == from || !(all && s.endpoint.up[p.id] || slices.Contains(forwards, barrier.Forward{Origin: row.Owner, To: p.id})) {
 			continue
@@ -78,7 +78,7 @@ func parseForwardedRow(from fabric.MemberID, f *fabric.Frame) (*fabric.Row, erro
 	}
 	row, err := fabric.ParseRow(f.Body[1:])
 	if err != nil || row.Owner == from {
-		return nil, fmt.Errorf("%w: a row of %v forwarded by %v: %w", ErrWire, row.Owner, from, err)
+		return nil, fmt.Errorf("%w: a row of %v forwarded by %v: %w", ErrMalformed, row.Owner, from, err)
 	}
 	return &row, nil
 }

@@ -179,7 +179,7 @@ func (m *member) act() {
 func (c *cluster) refuses(err error) {
 	switch {
 	case err == nil:
-	case c.jumps && errors.Is(err, ErrAhead):
+	case c.jumps && errors.Is(err, ErrClockSkew):
 		c.counts.ahead++
 	default:
 		c.fail(errB2, "%v", err)
@@ -373,7 +373,7 @@ func (c *cluster) calm(most time.Duration) {
 			var err error
 			if !c.until(time.Second, func() bool {
 				err = m.send(fabric.ClassAgreed+fabric.Class(k%2), c.calms<<40+k)
-				return !errors.Is(err, ErrWindow)
+				return !errors.Is(err, ErrWindowFull)
 			}) || err != nil {
 				c.fail(errV2, "%v cannot send: %v", m.core.barrier.Self(), err)
 				return

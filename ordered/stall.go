@@ -57,7 +57,7 @@ func (e *Endpoint) checkStalls() {
 	e.stallsCheckedAt = now
 	for _, p := range e.peers {
 		s := &p.stall
-		if progress := e.core.Barrier().PeerProgress(p.id); late || progress != s.progress || s.suspectedUntil > now || !e.core.Barrier().Blocks(p.id) {
+		if progress := e.core.barrier.PeerProgress(p.id); late || progress != s.progress || s.suspectedUntil > now || !e.core.barrier.Blocks(p.id) {
 			s.progress, s.progressAt = progress, now
 		}
 		if s.suspicions > 0 && now-s.suspicionAt > forgiveStallsAfter*e.cfg.StallAfter {
@@ -67,12 +67,12 @@ func (e *Endpoint) checkStalls() {
 		if now-s.progressAt >= e.cfg.StallAfter || e.lacksFrame(p, late) || s.suspectedUntil <= now && lacking >= maxLagStalls*e.cfg.StallAfter {
 			e.suspectForStall(p)
 		} else if lacking >= e.cfg.StallAfter/2 && now-s.repairedAt >= e.cfg.StallAfter/2 && e.core.barrier.Wedged() {
-			if relays := e.core.Barrier().Relays(p.id); e.canResend(p) {
+			if relays := e.core.barrier.Relays(p.id); e.canResend(p) {
 				s.repairedAt = now
-				e.core.Repair(p.id)
+				e.core.repair(p.id)
 			} else if !e.canReach(p.id) && len(relays) > 0 {
 				s.repairedAt = now
-				e.core.RepairVia(relays[0], p.id)
+				e.core.repairVia(relays[0], p.id)
 			}
 		}
 	}
@@ -82,7 +82,7 @@ func (e *Endpoint) checkStalls() {
 // here: where StallAfter is long, further ballots come before it is over, and the peer votes on
 // each of them.
 func (e *Endpoint) lacksCutFor(p *peer, late bool) time.Duration {
-	s, b := &p.stall, e.core.Barrier()
+	s, b := &p.stall, e.core.barrier
 	missing, known := b.MissingFromCut(p.id)
 	if _, on := b.Ballot(); late || !on || known && missing != s.missing {
 		s.missing, s.missingSince = missing, e.now.Mono
@@ -103,7 +103,7 @@ func (e *Endpoint) lacksFrame(p *peer, late bool) (any bool) {
 	}
 	idle := now-s.progressAt >= e.cfg.StallAfter/2 // otherwise it would be suspected before it gets anything
 	for k := range s.lags {
-		got, lags := e.core.Barrier().Lags(p.id, k)
+		got, lags := e.core.barrier.Lags(p.id, k)
 		l := &s.lags[k]
 		if s.suspectedUntil > now { // already suspected; if there can be no view without it, it still needs the frame
 			l.since = now
@@ -115,13 +115,13 @@ func (e *Endpoint) lacksFrame(p *peer, late bool) (any bool) {
 			l.received, l.since = got, now
 			if got == l.upTo && e.canResend(p) { // it has received only what was sent again
 				l.resentAt, l.resent = now, 2*l.resent
-				l.upTo = e.core.Resend(p.id, k, l.resent)
+				l.upTo = e.core.resend(p.id, k, l.resent)
 			}
 		case now-l.since >= maxLagStalls*e.cfg.StallAfter:
 			any = true
 		case (now-l.resentAt >= e.cfg.StallAfter || idle && l.resentAt <= s.progressAt) && e.canResend(p):
 			l.resentAt, l.resent = now, 1
-			l.upTo = e.core.Resend(p.id, k, l.resent)
+			l.upTo = e.core.resend(p.id, k, l.resent)
 		}
 	}
 	return any

@@ -130,8 +130,8 @@ func TestKept(t *testing.T) {
 	for seq := uint64(1); seq <= 3*MaxWindow && err == nil; seq++ {
 		l := message{from: c.view.Members[2], view: c.viewID, seq: seq, class: fabric.ClassAgreed, stamp: fabric.Timestamp{Time: c.view.Floor.Time + int64(seq)}}
 		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 3)}
-		err = c.Frame(3, &f)
-		c.Take()
+		err = c.frame(3, &f)
+		c.take()
 	}
 	if n := len(c.streams[2].messages); n != MaxWindow || err == nil {
 		t.Errorf("%d frames of one member are kept, want %d; %v", n, MaxWindow, err)

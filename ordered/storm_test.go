@@ -85,7 +85,7 @@ func TestPlantedStorms(t *testing.T) {
 		}},
 		{name: "rows are published for news alone", how: []error{errV2}, plant: func(c *cluster) {
 			c.spoil = func(m *member, a *Actions) { a.Publish = a.Publish && m.station.version%2 == 0 }
-		}, cfg: EndpointConfig{Beat: 19 * time.Millisecond, IdleBeat: 330 * time.Millisecond}},
+		}, cfg: EndpointConfig{Heartbeat: 19 * time.Millisecond, IdleHeartbeat: 330 * time.Millisecond}},
 		{name: "nobody who keeps others waiting is left out", how: []error{errV2, errLoss}, plant: func(c *cluster) {
 			c.spoil = func(m *member, a *Actions) {
 				if m.id == 1 && c.net.Now() > 5*time.Second {

@@ -31,8 +31,8 @@ const (
 	flagForwardTo = 8
 )
 
-// ErrWire: the body was not written by this package.
-var ErrWire = errors.New("ordered: malformed frame")
+// ErrMalformed: the body was not written by this package.
+var ErrMalformed = errors.New("ordered: malformed frame")
 
 // message is an agreed or safe frame.
 type message struct {
@@ -70,10 +70,10 @@ func parseView(from fabric.MemberID, f *fabric.Frame) (*barrier.View, error) {
 	}
 	v, err := barrier.ParseView(f.Body[1:])
 	if err != nil {
-		return nil, fmt.Errorf("%w: a view from %v: %w", ErrWire, from, err)
+		return nil, fmt.Errorf("%w: a view from %v: %w", ErrMalformed, from, err)
 	}
 	if v.Floor != f.Timestamp { // the stamp was compared with the clock
-		return nil, fmt.Errorf("%w: a view from %v whose floor is %v, stamped %v", ErrWire, from, v.Floor, f.Timestamp)
+		return nil, fmt.Errorf("%w: a view from %v whose floor is %v, stamped %v", ErrMalformed, from, v.Floor, f.Timestamp)
 	}
 	return v, nil
 }
@@ -98,12 +98,12 @@ func isForwarded(from fabric.MemberID, f *fabric.Frame) bool {
 func parseMessage(from fabric.MemberID, f *fabric.Frame) (m message, err error) {
 	b := f.Body
 	bad := func() (message, error) {
-		return message{}, fmt.Errorf("%w: %d bytes of class %v from %v", ErrWire, len(f.Body), f.Class, from)
+		return message{}, fmt.Errorf("%w: %d bytes of class %v from %v", ErrMalformed, len(f.Body), f.Class, from)
 	}
 	uvarint := func() uint64 {
 		v, n := binary.Uvarint(b)
 		if n <= 0 || n > 1 && b[n-1] == 0 {
-			b, err = nil, ErrWire
+			b, err = nil, ErrMalformed
 			return 0
 		}
 		b = b[n:]
@@ -111,7 +111,7 @@ func parseMessage(from fabric.MemberID, f *fabric.Frame) (m message, err error) 
 	}
 	u64 := func() uint64 {
 		if len(b) < 8 {
-			b, err = nil, ErrWire
+			b, err = nil, ErrMalformed
 			return 0
 		}
 		v := binary.LittleEndian.Uint64(b)

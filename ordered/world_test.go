@@ -31,7 +31,7 @@ var worlds = flag.Int("worlds", 150, "random worlds of each size in TestWorlds")
 
 // node is a process with its driver, disk and what it delivered.
 type node struct {
-	core    *Core
+	core    *core
 	disk    []byte
 	pending []byte
 	log     []Event // of this life, from the view on in which it began
@@ -52,7 +52,7 @@ type world struct {
 	own    map[barrier.ViewID][]string // what senders have delivered of their own
 	kept   map[barrier.ViewID][]string // all that a view delivered, if a majority of its voters stayed
 	has    map[barrier.Instance]map[string]bool
-	tamper func(*node, *Output)
+	tamper func(*node, *coreOutput)
 	window int
 	err    error
 	light  bool // nothing is checked, and bodies are not kept
@@ -90,11 +90,11 @@ func (w *world) start(i int, fresh bool) {
 		cfg.Voters = append(cfg.Voters, fabric.MemberID(k+1))
 	}
 	s := Settings{Settings: barrier.Settings{Self: fabric.MemberID(i + 1), Incarnation: w.births, Config: cfg, NewMember: fresh}, Window: window}
-	core, err := New(s, w.nodes[i].disk)
+	c, err := newCore(s, w.nodes[i].disk)
 	if err != nil {
 		panic(err)
 	}
-	w.nodes[i] = &node{core: core, disk: w.nodes[i].disk}
+	w.nodes[i] = &node{core: c, disk: w.nodes[i].disk}
 	w.act(i)
 }
 
@@ -102,7 +102,7 @@ func name(l barrier.Instance, number uint64) string { return fmt.Sprintf("%v:%d"
 
 func (w *world) act(i int) {
 	n := w.nodes[i]
-	o := n.core.Take()
+	o := n.core.take()
 	if w.tamper != nil {
 		w.tamper(n, &o)
 	}
@@ -131,7 +131,7 @@ func (w *world) watch(n *node) {
 	if w.light {
 		return
 	}
-	if passed := n.core.Passed(); n.passed.Before(passed) {
+	if passed := n.core.deliveredUpTo(); n.passed.Before(passed) {
 		n.passed = passed
 	}
 	if k := n.core.rank; k >= 0 && len(n.core.streams[k].messages) > w.window {
@@ -243,7 +243,7 @@ func (w *world) end(key [2]barrier.ViewID, n *node) {
 func (w *world) send(i int, class fabric.Class, number uint64) error {
 	body := name(w.nodes[i].core.barrier.Self(), number)
 	w.sent[body] = w.nodes[i].core.barrier.Self()
-	_, err := w.nodes[i].core.Send(0, class, []byte(body))
+	_, err := w.nodes[i].core.send(0, class, []byte(body))
 	if err != nil {
 		delete(w.sent, body)
 	}
@@ -259,12 +259,12 @@ func (w *world) pass(from, to int, lose bool) bool {
 	s := (*q)[0]
 	*q = slices.Delete(*q, 0, 1)
 	if lose {
-		w.nodes[from].core.Lost(fabric.MemberID(to+1), &s)
+		w.nodes[from].core.lost(fabric.MemberID(to+1), &s)
 		w.act(from)
 		return true
 	}
 	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasStamp}, Body: s.Body}
-	if err := w.nodes[to].core.Frame(fabric.MemberID(from+1), &f); err != nil {
+	if err := w.nodes[to].core.frame(fabric.MemberID(from+1), &f); err != nil {
 		panic(err)
 	}
 	w.act(to)
@@ -280,7 +280,7 @@ func (w *world) row(from, to int) bool {
 		*seen = raw
 	}
 	s, _ := fabric.FindSection([]byte(raw), fabric.SectionBarrier)
-	if err := b.Row(a.Self().Member, a.Self().Incarnation, &s); err != nil {
+	if err := b.row(a.Self().Member, a.Self().Incarnation, &s); err != nil {
 		panic(err)
 	}
 	w.act(to)
@@ -293,7 +293,7 @@ func (w *world) saved(i int) bool {
 		return false
 	}
 	n.disk, n.pending = n.pending, nil
-	n.core.Saved()
+	n.core.saved()
 	w.act(i)
 	return true
 }
@@ -303,7 +303,7 @@ func (w *world) learn(from, to int) bool {
 	if !v.ID().Replaces(w.nodes[to].core.barrier.ViewID()) {
 		return false
 	}
-	if err := w.nodes[to].core.Learn(v); err != nil {
+	if err := w.nodes[to].core.learn(v); err != nil {
 		w.fail(errO1, "%v", err)
 	}
 	w.act(to)
@@ -340,7 +340,7 @@ func (w *world) settle() {
 		if same || w.err != nil {
 			return
 		}
-		w.nodes[turn%len(w.nodes)].core.Propose()
+		w.nodes[turn%len(w.nodes)].core.propose()
 		w.act(turn % len(w.nodes))
 	}
 	w.fail(errLoss, "views do not settle")
@@ -357,11 +357,11 @@ func (w *world) walk(r *rand.Rand, steps int) (refused int) {
 			case x == 0:
 				w.crash(i)
 			case x < 4:
-				w.nodes[i].core.SetSuspects([]fabric.MemberID{fabric.MemberID(j + 1)})
+				w.nodes[i].core.setSuspects([]fabric.MemberID{fabric.MemberID(j + 1)})
 			case x < 5:
-				w.nodes[i].core.SetSuspects(nil)
+				w.nodes[i].core.setSuspects(nil)
 			default:
-				w.nodes[i].core.Propose()
+				w.nodes[i].core.propose()
 			}
 			w.act(i)
 		}
@@ -374,7 +374,7 @@ func (w *world) walk(r *rand.Rand, steps int) (refused int) {
 			w.saved(i)
 		case x < 98:
 			number++
-			if errors.Is(w.send(i, fabric.ClassAgreed+fabric.Class(r.IntN(2)), number), ErrWindow) {
+			if errors.Is(w.send(i, fabric.ClassAgreed+fabric.Class(r.IntN(2)), number), ErrWindowFull) {
 				refused++
 			}
 		default:
@@ -387,7 +387,7 @@ func (w *world) walk(r *rand.Rand, steps int) (refused int) {
 // quiet checks that all members deliver everything that is sent now, in one order.
 func (w *world) quiet(t *testing.T) {
 	for _, n := range w.nodes {
-		n.core.SetSuspects(nil)
+		n.core.setSuspects(nil)
 	}
 	w.settle()
 	marks := make([]int, len(w.nodes))
@@ -402,7 +402,7 @@ func (w *world) quiet(t *testing.T) {
 				if err == nil {
 					break
 				}
-				if !errors.Is(err, ErrWindow) || turn == 99 {
+				if !errors.Is(err, ErrWindowFull) || turn == 99 {
 					w.fail(errLoss, "%v", err)
 				}
 				w.everything()
@@ -458,34 +458,34 @@ func TestPlantedBugs(t *testing.T) {
 	for _, b := range []struct {
 		name   string
 		how    error
-		tamper func(*node, *Output)
+		tamper func(*node, *coreOutput)
 	}{
-		{"delivers in another order", errB2, func(_ *node, o *Output) {
+		{"delivers in another order", errB2, func(_ *node, o *coreOutput) {
 			if n := len(o.Events); n > 1 && o.Events[n-1].View == nil && o.Events[n-2].View == nil {
 				o.Events[n-1], o.Events[n-2] = o.Events[n-2], o.Events[n-1]
 			}
 		}},
-		{"delivers twice", errO2, func(_ *node, o *Output) {
+		{"delivers twice", errO2, func(_ *node, o *coreOutput) {
 			if n := len(o.Events); n > 0 && o.Events[n-1].View == nil {
 				o.Events = append(o.Events, o.Events[n-1])
 			}
 		}},
-		{"leaves out the last one of a view", errO1, func(n *node, o *Output) {
+		{"leaves out the last one of a view", errO1, func(n *node, o *coreOutput) {
 			if len(o.Events) > 1 && o.Events[1].View != nil && o.Events[0].View == nil && n.core.barrier.Self().Member == 1 {
 				o.Events = o.Events[1:]
 			}
 		}},
-		{"calls everything safe", errO3, func(_ *node, o *Output) {
+		{"calls everything safe", errO3, func(_ *node, o *coreOutput) {
 			for i := range o.Events {
 				o.Events[i].Safe = true
 			}
 		}},
-		{"does not wait until it is safe", errO3, func(_ *node, o *Output) {
+		{"does not wait until it is safe", errO3, func(_ *node, o *coreOutput) {
 			for i := range o.Events {
 				o.Events[i].Safe = false
 			}
 		}},
-		{"has no window", errF3, func(n *node, _ *Output) { n.core.settings.Window = 100 }},
+		{"has no window", errF3, func(n *node, _ *coreOutput) { n.core.settings.Window = 100 }},
 	} {
 		t.Run(b.name, func(t *testing.T) {
 			for seed := range uint64(500) {
@@ -505,54 +505,54 @@ func TestPlantedBugs(t *testing.T) {
 
 func TestSendErrors(t *testing.T) {
 	w := newWorld(3)
-	if _, err := w.nodes[0].core.Send(0, fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrNoMember) {
+	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrNotMember) {
 		t.Errorf("before the first view: %v", err)
 	}
 	w.settle()
-	if _, err := w.nodes[0].core.Send(0, fabric.ClassFIFO, nil); !errors.Is(err, ErrClass) {
+	if _, err := w.nodes[0].core.send(0, fabric.ClassFIFO, nil); !errors.Is(err, ErrClass) {
 		t.Errorf("class fifo: %v", err)
 	}
 	w.nodes[0].core.settings.WindowBytes = 10
 	w.sent["\x00\x00\x00\x00\x00\x00"] = w.nodes[0].core.barrier.Self()
 	w.sent[string(make([]byte, 100))] = w.nodes[0].core.barrier.Self()
-	if _, err := w.nodes[0].core.Send(0, fabric.ClassAgreed, make([]byte, 100)); err != nil {
+	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, make([]byte, 100)); err != nil {
 		t.Errorf("a frame larger than the window, alone: %v", err)
 	}
 	w.act(0)
-	if _, err := w.nodes[0].core.Send(0, fabric.ClassAgreed, nil); !errors.Is(err, ErrWindow) {
+	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, ErrWindowFull) {
 		t.Errorf("behind it: %v", err)
 	}
 	for range 20 {
 		for w.everything() {
 		}
-		if _, err := w.nodes[0].core.Send(0, fabric.ClassAgreed, make([]byte, 6)); err != nil {
+		if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, make([]byte, 6)); err != nil {
 			t.Fatalf("when all have what was sent: %v", err)
 		}
 		w.act(0)
 	}
-	if _, err := w.nodes[0].core.Send(0, fabric.ClassAgreed, make([]byte, 6)); !errors.Is(err, ErrWindow) {
+	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, make([]byte, 6)); !errors.Is(err, ErrWindowFull) {
 		t.Errorf("12 bytes in a window of 10: %v", err)
 	}
-	w.nodes[1].core.SetSuspects([]fabric.MemberID{3})
-	w.nodes[0].core.SetSuspects([]fabric.MemberID{3})
+	w.nodes[1].core.setSuspects([]fabric.MemberID{3})
+	w.nodes[0].core.setSuspects([]fabric.MemberID{3})
 	for range 3 {
 		w.row(1, 0)
 		w.row(0, 1)
 	}
-	if !w.nodes[0].core.Propose() {
+	if !w.nodes[0].core.propose() {
 		t.Fatal("no ballot")
 	}
 	w.nodes[0].core.settings.WindowBytes = 1 << 20
-	if _, err := w.nodes[0].core.Send(0, fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrWedged) {
+	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrWedged) {
 		t.Errorf("while the view changes: %v", err)
 	}
 	for _, s := range []Settings{{}, {Settings: barrier.Settings{Self: 1}}} {
-		if _, err := New(s, nil); err == nil {
+		if _, err := newCore(s, nil); err == nil {
 			t.Errorf("%+v is taken", s)
 		}
 	}
 	for _, s := range []Settings{{Window: -1}, {Window: MaxWindow + 1}, {WindowBytes: -1}, {WindowBytes: MaxWindowBytes + 1}} {
-		if _, err := New(s, nil); !errors.Is(err, ErrSettings) {
+		if _, err := newCore(s, nil); !errors.Is(err, ErrSettings) {
 			t.Errorf("%+v: %v", s, err)
 		}
 	}
@@ -588,14 +588,14 @@ func TestBehindTheCut(t *testing.T) {
 	w.tells(c, a)
 	suspect := func(who int, i ...int) {
 		for _, k := range i {
-			w.nodes[k].core.SetSuspects([]fabric.MemberID{fabric.MemberID(who + 1)})
+			w.nodes[k].core.setSuspects([]fabric.MemberID{fabric.MemberID(who + 1)})
 			w.act(k)
 		}
 	}
 	suspect(c, a, b)
 	w.tells(b, a)
 	propose := func(i int) {
-		if !w.nodes[i].core.Propose() {
+		if !w.nodes[i].core.propose() {
 			t.Fatalf("%d proposes nothing", i)
 		}
 		w.act(i)
@@ -642,11 +642,11 @@ func TestOneForwards(t *testing.T) {
 		w.pass(3, 1, false)
 		w.links[3*4+2] = nil // 4 dies, and its frame for 3 with it
 		for i := range 3 {
-			w.nodes[i].core.SetHears([]fabric.MemberID{1, 2, 3})
-			w.nodes[i].core.SetSuspects([]fabric.MemberID{4})
+			w.nodes[i].core.setHears([]fabric.MemberID{1, 2, 3})
+			w.nodes[i].core.setSuspects([]fabric.MemberID{4})
 			w.act(i)
 		}
-		w.nodes[2].core.SetHears(hears)
+		w.nodes[2].core.setHears(hears)
 		w.act(2)
 		sent := [2]int{}
 		for range 20 {
@@ -654,7 +654,7 @@ func TestOneForwards(t *testing.T) {
 				w.tells(i, 0, 1, 2)
 			}
 			if i := w.nodes[0].core; i.view.Number == 1 && !i.barrier.Wedged() {
-				i.Propose()
+				i.propose()
 				w.act(0)
 			}
 			for i := range sent {
@@ -677,8 +677,8 @@ func TestFaultsAreReported(t *testing.T) {
 	if err := c.park(2, message{from: c.view.Members[1], view: c.viewID, seq: 1, class: fabric.ClassAgreed}); err != nil { // not above the floor
 		t.Fatal(err)
 	}
-	c.SetSuspects(nil)
-	if o := c.Take(); len(o.Faults) != 1 || o.Faults[0].Member != 2 || !errors.Is(o.Faults[0].Err, barrier.ErrStamp) || len(c.parked) != 0 {
+	c.setSuspects(nil)
+	if o := c.take(); len(o.Faults) != 1 || o.Faults[0].Member != 2 || !errors.Is(o.Faults[0].Err, barrier.ErrTimestamp) || len(c.parked) != 0 {
 		t.Errorf("%v, %d frames wait", o.Faults, len(c.parked))
 	}
 }
@@ -703,7 +703,7 @@ func TestTwiceBehindAGap(t *testing.T) {
 	if err := c.park(1, again); err != nil {
 		t.Errorf("a frame that is here is refused: %v", err)
 	}
-	if err := c.park(1, l); !errors.Is(err, ErrWindow) {
+	if err := c.park(1, l); !errors.Is(err, ErrWindowFull) {
 		t.Errorf("more than any window waits: %v", err)
 	}
 }
@@ -715,7 +715,7 @@ func TestWindowsDiffer(t *testing.T) {
 	w.window = 3 * window
 	w.nodes[0].core.settings.Window = w.window
 	w.nodes[1].core.settings.WindowBytes = 1
-	w.nodes[1].core.SetFull(true)
+	w.nodes[1].core.setFull(true)
 	for k := range uint64(w.window) {
 		if err := w.send(0, fabric.ClassAgreed, k); err != nil {
 			t.Fatal(err)
@@ -723,7 +723,7 @@ func TestWindowsDiffer(t *testing.T) {
 	}
 	for w.pass(0, 1, false) { // panics if one is refused
 	}
-	w.nodes[1].core.SetFull(false)
+	w.nodes[1].core.setFull(false)
 	w.act(1)
 	w.settle()
 	if n := len(w.nodes[1].inView); n != w.window || w.err != nil {
@@ -739,7 +739,7 @@ func TestWindowBytes(t *testing.T) {
 	for i, f := range []struct {
 		size int
 		want error
-	}{{MaxWindowBytes + 1, nil}, {0, nil}, {1, ErrWindow}} {
+	}{{MaxWindowBytes + 1, nil}, {0, nil}, {1, ErrWindowFull}} {
 		l := message{from: c.view.Members[0], view: c.viewID, seq: uint64(2 + i), class: fabric.ClassAgreed, body: make([]byte, f.size)} // 1 is missing
 		if err := c.park(1, l); !errors.Is(err, f.want) {
 			t.Errorf("frame %d, of %d bytes: %v, want %v", l.seq, f.size, err, f.want)
@@ -753,7 +753,7 @@ func TestInventedInstances(t *testing.T) {
 	w := newWorld(3)
 	w.settle()
 	c := w.nodes[0].core
-	c.SetFull(true) // nothing is taken
+	c.setFull(true) // nothing is taken
 	next := barrier.ViewID{Origin: c.viewID.Origin, Number: c.viewID.Number + 1, Hash: 1}
 	for k := range uint64(2 * maxQueues) {
 		for _, v := range []barrier.ViewID{c.viewID, next, {Number: next.Number + 1 + k}, {Number: math.MaxUint64}} {
@@ -803,7 +803,7 @@ func TestWire(t *testing.T) {
 		whole := f.Body
 		for n := range len(whole) - len("body") {
 			f.Body = whole[:n]
-			if _, err := parseMessage(7, &f); !errors.Is(err, ErrWire) {
+			if _, err := parseMessage(7, &f); !errors.Is(err, ErrMalformed) {
 				t.Errorf("%d bytes: %v", n, err)
 			}
 		}
@@ -812,7 +812,7 @@ func TestWire(t *testing.T) {
 			"class fifo": {Class: fabric.ClassFIFO, Has: fabric.HasStamp}, "no stamp": {Class: fabric.ClassAgreed},
 		} {
 			g := fabric.Frame{Header: h, Body: whole}
-			if _, err := parseMessage(7, &g); !errors.Is(err, ErrWire) {
+			if _, err := parseMessage(7, &g); !errors.Is(err, ErrMalformed) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}

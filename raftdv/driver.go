@@ -98,9 +98,9 @@ func (g *driver) init(t *Transport) error {
 		Self: t.member(), Incarnation: t.incarnation, Rafthttp: !t.cfg.Require, Agreed: t.cfg.Delivery == DeliveryAgreed, Youth: youth, ElectionTimeout: t.cfg.ElectionTimeout,
 		Recover: t.cfg.Rollback == RollbackRecover,
 		Order: ordered.EndpointConfig{
-			Settings: ordered.Settings{Settings: barrier.Settings{Self: t.member(), Incarnation: t.incarnation, ExternalConfig: true, NewMember: true}},
-			Detector: barrier.DetectorConfig{SuspectAfter: engine.SuspectAfter},
-			Beat:     t.cfg.Beat, IdleBeat: max(orderIdleBeat, t.cfg.Beat), IdleAfter: youngIdleAfter, StallAfter: t.cfg.ElectionTimeout,
+			Settings:  ordered.Settings{Settings: barrier.Settings{Self: t.member(), Incarnation: t.incarnation, ExternalConfig: true, NewMember: true}},
+			Detector:  barrier.DetectorConfig{SuspectAfter: engine.SuspectAfter},
+			Heartbeat: t.cfg.Beat, IdleHeartbeat: max(orderIdleBeat, t.cfg.Beat), IdleAfter: youngIdleAfter, StallAfter: t.cfg.ElectionTimeout,
 		},
 	}
 	for _, p := range t.ports {

@@ -284,9 +284,9 @@ func (g *driver) describeOrder(s *State) {
 	if g.m.Endpoint() == nil {
 		return
 	}
-	b := g.m.Endpoint().Core().Barrier()
+	b := g.m.Endpoint().Barrier()
 	v, is := b.View()
-	s.Order.View, s.Order.Origin, s.Order.Member, s.Order.Changing = v.Number, v.Origin, is, is && !b.CanStamp()
+	s.Order.View, s.Order.Origin, s.Order.Member, s.Order.Changing = v.Number, v.Origin, is, is && !b.CanSend()
 	s.Order.Members = append(s.Order.Members, instanceNames(v.Members)...)
 	if !is && slices.Contains(b.Config().Learners, g.t.member()) {
 		s.Order.Why = "a learner belongs to none until it is promoted"

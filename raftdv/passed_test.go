@@ -40,7 +40,7 @@ func passOn(n *raftNode, of fabric.MemberID, m *raftpb.Message) fabric.Outgoing 
 	g := &n.dv.driver
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	b := g.m.Endpoint().Core().Barrier()
+	b := g.m.Endpoint().Barrier()
 	v, _ := b.View()
 	id, le := v.ID(), binary.LittleEndian
 	body := binary.AppendUvarint(binary.AppendUvarint([]byte{1}, id.Origin), id.Number) // see ordered/wire.go

@@ -77,7 +77,7 @@ func TestPromisesAhead(t *testing.T) {
 
 // measure has the first member of a new group send.
 func measure(t *testing.T, network *netns.Emulated, ahead bool) (all times) {
-	g := open(t, ordered.EndpointConfig{NoPromisesAhead: !ahead}, func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error) {
+	g := open(t, ordered.EndpointConfig{DisableLookahead: !ahead}, func(i int, cfg udp.Config, h fabric.Handler) (*udp.Port, error) {
 		cfg.Listen = netns.Host(i) + ":0"
 		return netns.Inside(network.Path(i), func() (*udp.Port, error) { return udp.New(cfg, h) })
 	})

@@ -109,7 +109,7 @@ func (k *orderCheck) stamped(n *node, s *ordered.Send) {
 
 // acted: an endpoint has taken an input.
 func (k *orderCheck) acted(n *node) {
-	b := n.eng.Endpoint().Core().Barrier()
+	b := n.eng.Endpoint().Barrier()
 	r := &n.seen
 	now := b.Barrier()
 	if h := k.c.cfg.hooks.barrier; h != nil {
@@ -252,7 +252,7 @@ func (k *orderCheck) settled() {
 	if r := &k.c.report; r.Disks > 0 && (k.c.cfg.Members < 3 || r.Faults["membership"] > 0) {
 		return // one that lost its votes and one that was removed may be a majority
 	}
-	want, _ := leader.node.eng.Endpoint().Core().Barrier().View()
+	want, _ := leader.node.eng.Endpoint().Barrier().View()
 	for _, m := range k.c.members {
 		if m.gone || m.dead || m.paused > 0 || !isVoter(leader.node.conf, uint64(m.id)) {
 			continue
@@ -262,9 +262,9 @@ func (k *orderCheck) settled() {
 			k.c.fail(checkV2, "%s has no views at the end", m.id)
 			continue
 		}
-		b := n.eng.Endpoint().Core().Barrier()
-		if v, member := b.View(); !member || !b.CanStamp() || v.ID() != want.ID() || k.c.cfg.hooks.told != nil && n.seen.view != want.ID() {
-			k.c.fail(checkV2, "%s is in %v at the end (a member: %v, it can send: %v), the leader %s in %v", m.id, v.ID(), member, b.CanStamp(), leader.id, want.ID())
+		b := n.eng.Endpoint().Barrier()
+		if v, member := b.View(); !member || !b.CanSend() || v.ID() != want.ID() || k.c.cfg.hooks.told != nil && n.seen.view != want.ID() {
+			k.c.fail(checkV2, "%s is in %v at the end (a member: %v, it can send: %v), the leader %s in %v", m.id, v.ID(), member, b.CanSend(), leader.id, want.ID())
 		}
 	}
 }

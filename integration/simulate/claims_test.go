@@ -99,7 +99,7 @@ func TestHold(t *testing.T) {
 			if leader == nil || leader == n.m {
 				t.Fatalf("%d members: the liar was not replaced", members)
 			}
-			if v, _ := leader.node.eng.Endpoint().Core().Barrier().View(); len(v.Members) != members-1 {
+			if v, _ := leader.node.eng.Endpoint().Barrier().View(); len(v.Members) != members-1 {
 				t.Errorf("%d members: the view has %v", members, v.Members)
 			}
 			term, applied := leader.node.term, n.applied

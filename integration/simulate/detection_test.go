@@ -20,7 +20,7 @@ func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
 	cfg.hooks.member = func(c *shipped.Config) {
 		c.Youth = 3 * time.Second
 		c.Elections.SuspectAfter, c.Elections.IdleBeat = shipped.SuspectAfter, 10*shipped.SuspectAfter/3
-		c.Order.Beat, c.Order.IdleBeat = 15*time.Millisecond, 200*time.Millisecond
+		c.Order.Heartbeat, c.Order.IdleHeartbeat = 15*time.Millisecond, 200*time.Millisecond
 	}
 	c := clusterOf(t, cfg)
 	c.clients.start()

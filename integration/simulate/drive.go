@@ -150,7 +150,7 @@ func (n *node) memberConfig() shipped.Config {
 	}
 	cfg.Order = ordered.EndpointConfig{
 		Settings: ordered.Settings{Settings: barrier.Settings{Self: n.m.id, Incarnation: n.inc, ExternalConfig: true, NewMember: n.m.disk.votes == nil}},
-		Detector: barrier.DetectorConfig{SuspectAfter: suspect}, Beat: viewBeat, IdleBeat: viewIdleBeat,
+		Detector: barrier.DetectorConfig{SuspectAfter: suspect}, Heartbeat: viewBeat, IdleHeartbeat: viewIdleBeat,
 	}
 	return cfg
 }

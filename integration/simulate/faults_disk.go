@@ -178,7 +178,7 @@ func (m *member) inView() bool {
 	if o == nil {
 		return false
 	}
-	v, in := o.Core().Barrier().View()
+	v, in := o.Barrier().View()
 	return in && v.Config.Epoch == 1+m.node.state.confs
 }
 

@@ -333,5 +333,5 @@ func (e *Engine) barrier() *barrier.Core {
 	if e.order.endpoint == nil {
 		return nil
 	}
-	return e.order.endpoint.Core().Barrier()
+	return e.order.endpoint.Barrier()
 }

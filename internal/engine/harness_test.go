@@ -37,7 +37,7 @@ func play(t *testing.T, self fabric.MemberID, change func(*Config), peers ...fab
 		Ports: []Port{{Datagrams: true, MaxFrame: 4 << 20}, {Stream: true, MaxFrame: 32 << 20}, {Relay: true, MaxFrame: 32 << 20}},
 		Order: ordered.EndpointConfig{
 			Settings: ordered.Settings{Settings: barrier.Settings{Self: self, Incarnation: 1, ExternalConfig: true, NewMember: true}},
-			Detector: barrier.DetectorConfig{SuspectAfter: SuspectAfter}, Beat: 10 * ms, IdleBeat: 200 * ms,
+			Detector: barrier.DetectorConfig{SuspectAfter: SuspectAfter}, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms,
 		},
 	}
 	if change != nil {

@@ -73,9 +73,9 @@ func (e *Engine) newEndpoint() (*ordered.Endpoint, error) {
 	if ec.Settings.Config = e.order.waits.cfg; e.disk != nil && e.disk.forgot {
 		ec.Settings.NewMember, saved = false, nil
 	}
-	ec.NoPromisesAhead = true // raft does not wait for this order, and stamps should tell when something was sent
+	ec.DisableLookahead = true // raft does not wait for this order, and stamps should tell when something was sent
 	if e.arbiter != nil && !e.cfg.Agreed {
-		ec.LeaveOutAfter = electionFirst
+		ec.ExcludeAfter = electionFirst
 	}
 	return ordered.NewEndpoint(ec, saved, e.now)
 }
@@ -107,7 +107,7 @@ func (e *Engine) SetVoters(now ordered.Instant, cfg barrier.Config, mixed bool) 
 	e.begin(now)
 	e.order.mixed = mixed
 	o := e.order.endpoint
-	if o == nil || cfg.Epoch == 0 || cfg.Epoch == o.Core().Barrier().Config().Epoch {
+	if o == nil || cfg.Epoch == 0 || cfg.Epoch == o.Barrier().Config().Epoch {
 		return nil
 	}
 	err := o.SetConfig(e.now, cfg)
@@ -136,7 +136,7 @@ func (e *Engine) act() {
 		if a.Publish {
 			e.news = true
 		}
-		for _, id := range a.Answer {
+		for _, id := range a.PublishTo {
 			if p := e.peer(id); p != nil && !p.paused && !a.Publish {
 				e.rows.promptOn(p.route, id)
 			}
@@ -207,7 +207,7 @@ func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.
 	if o == nil || p == nil || e.isHeld(from) {
 		return
 	}
-	if !latest.IsZero() && o.ObserveStamp(e.now, latest) != nil {
+	if !latest.IsZero() && o.ObserveTimestamp(e.now, latest) != nil {
 		e.order.ahead++
 	}
 	if direct && (p.signAt == 0 || e.now.Mono-p.signAt >= signEvery) {
@@ -284,11 +284,11 @@ const agreedOverhead = 64
 
 func notSentReason(err error) string {
 	switch {
-	case errors.Is(err, barrier.ErrNoMember):
+	case errors.Is(err, barrier.ErrNotMember):
 		return "no-view"
 	case errors.Is(err, barrier.ErrWedged):
 		return "view-changes"
-	case errors.Is(err, ordered.ErrWindow):
+	case errors.Is(err, ordered.ErrWindowFull):
 		return "window"
 	}
 	return "other"

@@ -210,7 +210,7 @@ func (e *Engine) sendOwn(p *peer, m *raftpb.Message) {
 func (e *Engine) number(class fabric.Class) (stream uint64, stamp fabric.Timestamp) {
 	e.streams[class]++
 	if o := e.order.endpoint; o != nil {
-		stamp = o.StampUnordered(e.now, 1)
+		stamp = o.UnorderedTimestamps(e.now, 1)
 	}
 	return e.streams[class], stamp
 }

@@ -67,7 +67,7 @@ func (t *table) put(ctx context.Context, key, value string) error {
 		switch {
 		case err == nil:
 			return ticket.Wait(ctx)
-		case errors.Is(err, barrier.ErrWedged) || errors.Is(err, barrier.ErrNoMember):
+		case errors.Is(err, barrier.ErrWedged) || errors.Is(err, barrier.ErrNotMember):
 			if err := t.group.WaitReady(ctx); err != nil {
 				return err
 			}
@@ -103,7 +103,7 @@ func (t *table) snapshot(ctx context.Context, at time.Time) (map[string]string, 
 	t.mu.Unlock()
 
 	// A later write has it taken, too. But there may be none.
-	err := t.group.Passed(ctx, s.at)
+	err := t.group.WaitDelivered(ctx, s.at)
 	t.mu.Lock()
 	s.passed = true
 	t.interrupt() // run takes it, when it has applied what it received last
@@ -193,7 +193,7 @@ func (t *table) view(in *barrier.Installed) error {
 	if err != nil {
 		return err
 	}
-	if _, err := t.group.Send(fabric.ClassAgreed, b); err != nil && !errors.Is(err, barrier.ErrWedged) && !errors.Is(err, barrier.ErrNoMember) {
+	if _, err := t.group.Send(fabric.ClassAgreed, b); err != nil && !errors.Is(err, barrier.ErrWedged) && !errors.Is(err, barrier.ErrNotMember) {
 		return fmt.Errorf("send the table to those that are new: %w", err)
 	}
 	return nil // if the view changes again, the next one's donor does it
