@@ -10,15 +10,13 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/raftdv/dv/internal/wire"
-
 	"go.uber.org/zap"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -61,7 +59,7 @@ func (l *story) in(view uint64) []string {
 // startTold starts members that write down what they are told.
 func startTold(t *testing.T, n int, tweak func(i int, c *Config), stock ...int) ([]*raftNode, []*story) {
 	lists := make([]*story, n)
-	rafts := startRaftsWith(t, n, election.On, func(i int, c *Config) {
+	rafts := startRaftsWith(t, n, ElectionsOn, func(i int, c *Config) {
 		lists[i] = new(story)
 		c.Agreed = lists[i].add
 		if tweak != nil {
@@ -208,8 +206,8 @@ func TestNoViews(t *testing.T) {
 	if err := os.Mkdir(unreadable, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	epoch := func(n uint64) func() election.Members {
-		return func() election.Members { return election.Members{Voters: []fabric.MemberID{1, 2}, Epoch: n} }
+	epoch := func(n uint64) func() Members {
+		return func() Members { return Members{Voters: []fabric.MemberID{1, 2}, Epoch: n} }
 	}
 	for name, c := range map[string]struct {
 		config Config
@@ -237,8 +235,8 @@ func TestViewFileIsKept(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "view")
 	start := func() *node {
 		n := newNode(t, 1, nodeOptions{})
-		n.start(t, nodeOptions{config: Config{ViewFile: file, Members: func() election.Members {
-			return election.Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{2}, Epoch: 1}
+		n.start(t, nodeOptions{config: Config{ViewFile: file, Members: func() Members {
+			return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{2}, Epoch: 1}
 		}}})
 		return n
 	}
@@ -259,9 +257,9 @@ func TestViewFileIsKept(t *testing.T) {
 func TestAlone(t *testing.T) {
 	dir := t.TempDir()
 	n := startNodes(t, nodeOptions{config: Config{
-		ViewFile: filepath.Join(dir, "view"), PeersFile: filepath.Join(dir, "peers"),
-		Members:  func() election.Members { return election.Members{Voters: []fabric.MemberID{1}, Epoch: 1} },
-		Position: func() (term, lastTerm, lastIndex uint64) { return 2, 2, 139 },
+		ViewFile: filepath.Join(dir, "view"), PeerPositionsFile: filepath.Join(dir, "peers"),
+		Members:     func() Members { return Members{Voters: []fabric.MemberID{1}, Epoch: 1} },
+		LogPosition: func() (term, lastTerm, lastIndex uint64) { return 2, 2, 139 },
 	}})[0]
 	eventually(t, "it says why it is in no view", func() bool { return n.dv.State().Order.Why == errAlone.Error() })
 	n.stop()
@@ -272,12 +270,12 @@ func TestAlone(t *testing.T) {
 
 // TestViewsBeginWithTheSecondMember: a cluster that began with one member has views when it has grown.
 func TestViewsBeginWithTheSecondMember(t *testing.T) {
-	var members atomic.Pointer[election.Members]
-	members.Store(&election.Members{Voters: []fabric.MemberID{1}, Epoch: 1})
-	both := election.Members{Voters: []fabric.MemberID{1, 2}, Epoch: 2}
+	var members atomic.Pointer[Members]
+	members.Store(&Members{Voters: []fabric.MemberID{1}, Epoch: 1})
+	both := Members{Voters: []fabric.MemberID{1, 2}, Epoch: 2}
 	nodes := startNodes(t,
-		nodeOptions{config: Config{ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() election.Members { return *members.Load() }}},
-		nodeOptions{config: Config{ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() election.Members { return both }}})
+		nodeOptions{config: Config{ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() Members { return *members.Load() }}},
+		nodeOptions{config: Config{ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() Members { return both }}})
 	eventually(t, "the first one is alone", func() bool { return nodes[0].dv.State().Order.Why == errAlone.Error() })
 	members.Store(&both)
 	for _, n := range nodes {
@@ -318,8 +316,8 @@ func TestFullQueue(t *testing.T) {
 	gate := make(chan struct{})
 	n := startNodes(t, nodeOptions{config: Config{
 		ViewFile: filepath.Join(t.TempDir(), "view"), Agreed: func(AgreedMessage) { <-gate },
-		Members: func() election.Members {
-			return election.Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
+		Members: func() Members {
+			return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
 		},
 	}})[0]
 	release := sync.OnceFunc(func() { close(gate) })
@@ -384,13 +382,13 @@ func TestParseDelivery(t *testing.T) {
 // TestViewOfReplacedMembers: members that came one after the other, in place of others,
 // began with other configurations, and get into one view.
 func TestViewOfReplacedMembers(t *testing.T) {
-	now := election.Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 15}
+	now := Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 15}
 	first := [][]fabric.MemberID{{1, 12, 13}, {1, 2, 13}, {1, 2, 3}}
 	w := startPatchy(t, 3, func(i int, o *nodeOptions) {
 		var asked atomic.Bool
-		o.config.Members = func() election.Members {
+		o.config.Members = func() Members {
 			if !asked.Swap(true) {
-				return election.Members{Voters: first[i], Epoch: uint64(6 + i)}
+				return Members{Voters: first[i], Epoch: uint64(6 + i)}
 			}
 			return now
 		}
@@ -406,9 +404,9 @@ func TestViewAfterShrinking(t *testing.T) {
 	var alone atomic.Bool
 	w := startPatchy(t, 3, func(_ int, o *nodeOptions) {
 		before := o.config.Members
-		o.config.Members = func() election.Members {
+		o.config.Members = func() Members {
 			if alone.Load() {
-				return election.Members{Voters: []fabric.MemberID{1}, Epoch: 9}
+				return Members{Voters: []fabric.MemberID{1}, Epoch: 9}
 			}
 			return before()
 		}

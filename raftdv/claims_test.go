@@ -11,12 +11,11 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/election"
 )
 
 // TestClaims: a follower whose disk has other entries than its leader signs says so, in state, events and metrics.
 func TestClaims(t *testing.T) {
-	o := nodeOptions{config: Config{Claims: true, Members: func() election.Members { return election.Members{Voters: []fabric.MemberID{1, 2}} }}}
+	o := nodeOptions{config: Config{Audit: true, Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2}} }}}
 	nodes, index := startNodes(t, o, o), uint64(0)
 	eventually(t, "the follower suspects its leader", func() bool {
 		index++
@@ -25,7 +24,7 @@ func TestClaims(t *testing.T) {
 			n.dv.Stored(&raft.Ready{Entries: []*raftpb.Entry{{Term: new(uint64(2)), Index: new(index), Data: []byte{byte(i)}}}})
 		}
 		events, _, _ := EventsAfter(0)
-		return slices.ContainsFunc(nodes[1].dv.State().Claims.Reports, func(r audit.Report) bool {
+		return slices.ContainsFunc(nodes[1].dv.State().Audit.Reports, func(r AuditReport) bool {
 			return r.Member == "1" && r.Verdict == audit.Mismatch && slices.ContainsFunc(events, func(e Event) bool { return e.String() == r.String() })
 		})
 	})

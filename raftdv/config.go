@@ -18,7 +18,6 @@ import (
 	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/verbs"
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/raftdv/internal/session"
 	"github.com/raftdv/dv/raftdv/internal/snapshot"
@@ -40,10 +39,10 @@ func KnownFabrics() []string { return slices.Clone(knownFabrics) }
 // Config holds what a Transport has beyond rafthttp's own fields. The zero
 // value stands for the defaults.
 type Config struct {
-	// Require: never fall back to rafthttp, but towards a peer that does not know
+	// RequireFabric: never fall back to rafthttp, but towards a peer that does not know
 	// this member yet. Messages to a peer that no fabric reaches are dropped and reported
 	// unreachable. Default false.
-	Require bool
+	RequireFabric bool
 	// Fabrics are tried in this order. Default: shm if there is a ShmDir, udp,
 	// stream.
 	Fabrics []string
@@ -76,30 +75,30 @@ type Config struct {
 	// IncarnationFile keeps the incarnation across restarts. Default: none;
 	// then the clock alone makes incarnations rise.
 	IncarnationFile string
-	// StockRetry is the pause before a peer that spoke rafthttp only is asked
+	// RetryInterval is the pause before a peer that spoke rafthttp only is asked
 	// again, and before its name is looked up again. Default 2s.
-	StockRetry time.Duration
-	// TicketTimeout bounds how long a frame may stay without an ack before it
+	RetryInterval time.Duration
+	// AckTimeout bounds how long a frame may stay without an ack before it
 	// is reported lost. Default 2s.
-	TicketTimeout time.Duration
+	AckTimeout time.Duration
 	// Spin is how long the receivers of udp, shm and verbs poll before they block.
 	// Default: udp 0, shm 20µs where it pays. Negative: never.
 	Spin time.Duration
 	// SnapshotWindow bounds the snapshot bytes in flight to one receiver, which
 	// both ends hold in memory. Default 8 MiB.
 	SnapshotWindow int
-	// SnapshotStall is how long a snapshot may make no progress, lost
+	// SnapshotStallTimeout is how long a snapshot may make no progress, lost
 	// connections included, before it fails. Default 15s.
-	SnapshotStall time.Duration
+	SnapshotStallTimeout time.Duration
 	// Elections says whether elections are arbitrated, so that they end in at
-	// most three rounds: election.Off, Observe or On. Default Off. It needs
+	// most three rounds: ElectionsOff, ElectionsObserve or ElectionsOn. Default ElectionsOff. It needs
 	// Members, and a raft that reads with ReadOnlySafe: a campaign that the
 	// arbiter starts passes by leader leases.
-	Elections election.Mode
+	Elections ElectionMode
 	// Members returns the configuration that raft has applied; it is asked
 	// several times a second, by a goroutine of the transport. Default none:
 	// elections are raft's own.
-	Members func() election.Members
+	Members func() Members
 	// QuorumReads lets a follower serve a linearizable read after one round trip to a majority,
 	// wherever the leader is. It takes effect once the member, which must be a voter, has stored an
 	// entry since its start. It requires Members, with Applied, and the program must call
@@ -134,22 +133,22 @@ type Config struct {
 	//  3. raft.Config.AsyncStorageWrites is off.
 	ProposalID func(*raftpb.Entry) uint64
 	// Rollback says what happens when a member starts with less on its disk than it had. Default RollbackDetect. It needs Position.
-	Rollback Rollback
-	// Position returns the term and the id of the last entry that this member's log has on disk, before raft is started. A program
+	Rollback RollbackMode
+	// LogPosition returns the term and the id of the last entry that this member's log has on disk, before raft is started. A program
 	// that sets it must call Transport.Stored for every Ready. Default unknown: rollbacks are not detected, and this member is not
 	// nominated until raft has shown its position.
-	Position func() (term, lastTerm, lastIndex uint64)
-	// Fatal is called when this member must stop because raft would panic on its rolled-back log. The error is a *RollbackError.
+	LogPosition func() (term, lastTerm, lastIndex uint64)
+	// OnFatal is called when this member must stop because raft would panic on its rolled-back log. The error is a *RollbackError.
 	// Default: the error is sent to Transport.ErrorC.
-	Fatal func(error)
+	OnFatal func(error)
 	// StateHandler serves StatePath in Transport.Handler, so that a program can compare its state machine with its peers'. A program
 	// that sets it with RollbackRecover starts unverified, and must call Transport.SetUnverified. Default none.
 	StateHandler http.Handler
-	// Copied is called if another process of this member answers at a URL: both have copies of one data directory, and this
+	// OnDuplicate is called if another process of this member answers at a URL: both have copies of one data directory, and this
 	// one started later. Default: nobody looks. KnownAs returns the peer URLs by which the others know this member.
 	// Default: Transport.URLs.
-	Copied  func(url string)
-	KnownAs func() types.URLs
+	OnDuplicate func(url string)
+	KnownURLs   func() types.URLs
 	// ElectionTimeout, PreVote and CheckQuorum are those of raft.Config.
 	// Defaults 1s (ElectionTick × tick), false, false. With an ElectionTimeout below
 	// 300ms elections are raft's own.
@@ -168,13 +167,13 @@ type Config struct {
 	// is taken for new. Views begin, and the file is made, once the cluster has a second member. Default none:
 	// the member takes part in no view, and relays nothing.
 	ViewFile string
-	// PeersFile keeps what this member knows of how far others' disks were, across restarts. Default none: members that run know.
-	PeersFile string
-	// Claims: members sign how they vote and what their logs have, and name one that tells others different things (package
-	// claims). Default false. It needs Members, and Transport.Stored for every Ready. HoldExposed keeps such a member out of
+	// PeerPositionsFile keeps what this member knows of how far others' disks were, across restarts. Default none: members that run know.
+	PeerPositionsFile string
+	// Audit: members sign how they vote and what their logs have, and name one that tells others different things (package
+	// claims). Default false. It needs Members, and Transport.Stored for every Ready. Quarantine keeps such a member out of
 	// elections and order while a majority does without it. EvidenceDir keeps evidence across restarts; default none.
-	Claims, HoldExposed bool
-	EvidenceDir         string
+	Audit, Quarantine bool
+	EvidenceDir       string
 	// Delivery says what of raft's traffic travels in the agreed order. Default
 	// DeliveryAuto.
 	Delivery Delivery
@@ -197,7 +196,7 @@ type Config struct {
 }
 
 // MinSuspectAfter is the least value of Config.SuspectAfter: three heartbeats of the transport.
-const MinSuspectAfter = engine.SuspectAfter
+const MinSuspectAfter time.Duration = engine.SuspectAfter
 
 const (
 	defaultControlTimeout = time.Second
@@ -220,15 +219,15 @@ func (c Config) withDefaults() Config {
 		c.Fabrics = DefaultFabrics(c.ShmDir)
 	}
 	if c.Rollback == RollbackOff {
-		c.Position = nil
+		c.LogPosition = nil
 	}
 	if c.lookup == nil {
 		c.lookup = net.DefaultResolver.LookupNetIP
 	}
 	orDuration(&c.ControlTimeout, defaultControlTimeout)
-	orDuration(&c.StockRetry, defaultStockRetry)
-	orDuration(&c.TicketTimeout, defaultTicketTimeout)
-	orDuration(&c.SnapshotStall, defaultSnapshotStall)
+	orDuration(&c.RetryInterval, defaultStockRetry)
+	orDuration(&c.AckTimeout, defaultTicketTimeout)
+	orDuration(&c.SnapshotStallTimeout, defaultSnapshotStall)
 	orDuration(&c.ElectionTimeout, defaultElectionTimeout)
 	orDuration(&c.Beat, defaultBeat)
 	if c.SnapshotWindow == 0 {
@@ -280,9 +279,9 @@ func (c Config) Validate() error {
 		got  time.Duration
 	}{
 		{"ControlTimeout", c.ControlTimeout},
-		{"StockRetry", c.StockRetry},
-		{"TicketTimeout", c.TicketTimeout},
-		{"SnapshotStall", c.SnapshotStall},
+		{"RetryInterval", c.RetryInterval},
+		{"AckTimeout", c.AckTimeout},
+		{"SnapshotStallTimeout", c.SnapshotStallTimeout},
 		{"ElectionTimeout", c.ElectionTimeout},
 	} {
 		if d.got < 0 {
@@ -310,10 +309,10 @@ func (c Config) Validate() error {
 	if c.TrustFabric && c.ListenUDP == "" && c.AdvertiseUDP == "" && c.ShmDir == "" {
 		errs = append(errs, errors.New("TrustFabric holds for addresses that were given only: set ListenUDP, AdvertiseUDP or ShmDir"))
 	}
-	if c.Elections > election.On {
+	if c.Elections > ElectionsOn {
 		errs = append(errs, fmt.Errorf("Elections is %v: use off, observe or on", c.Elections))
 	}
-	if c.Elections != election.Off && c.Members == nil {
+	if c.Elections != ElectionsOff && c.Members == nil {
 		errs = append(errs, errNoMembers)
 	}
 	if (c.QuorumReads || c.EarlyCommit || c.ConfirmLeader) && c.Members == nil {
@@ -322,11 +321,11 @@ func (c Config) Validate() error {
 	if c.Rollback > RollbackOff {
 		errs = append(errs, fmt.Errorf("Rollback is %d: use RollbackDetect, RollbackRecover or RollbackOff", c.Rollback))
 	}
-	if c.Rollback == RollbackRecover && c.Position == nil {
-		errs = append(errs, errors.New("RollbackRecover needs to know where the log ends: set Position"))
+	if c.Rollback == RollbackRecover && c.LogPosition == nil {
+		errs = append(errs, errors.New("RollbackRecover needs to know where the log ends: set LogPosition"))
 	}
-	if c.Claims && c.Members == nil || c.HoldExposed && !c.Claims {
-		errs = append(errs, errors.New("HoldExposed needs Claims, and Claims needs Members: set them"))
+	if c.Audit && c.Members == nil || c.Quarantine && !c.Audit {
+		errs = append(errs, errors.New("Quarantine needs Audit, and Audit needs Members: set them"))
 	}
 	errs = append(errs, c.validShm(), c.validRDMA())
 	return errors.Join(errs...)
@@ -342,7 +341,7 @@ func (c *Config) validShm() error {
 	case !listed:
 		return errors.New("ShmDir is set while Fabrics does not list shm: add shm or drop the directory")
 	}
-	return ValidShmDir(c.ShmDir)
+	return ValidateShmDir(c.ShmDir)
 }
 
 func (c *Config) validRDMA() error {
@@ -355,9 +354,9 @@ func (c *Config) validRDMA() error {
 	return nil
 }
 
-// ValidShmDir checks what can be checked of a Config.ShmDir before there is a
+// ValidateShmDir checks what can be checked of a Config.ShmDir before there is a
 // member.
-func ValidShmDir(dir string) error {
+func ValidateShmDir(dir string) error {
 	if !filepath.IsAbs(dir) {
 		return fmt.Errorf("ShmDir is %q: use an absolute path", dir)
 	}

@@ -20,13 +20,13 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 )
 
-// Rollback says what a Transport does about a member that starts with less on its disk than it had.
-type Rollback uint8
+// RollbackMode says what a Transport does about a member that starts with less on its disk than it had.
+type RollbackMode uint8
 
 const (
 	// RollbackDetect names the member in the log, the state and the metrics. It delays nothing and never changes the leader. Where
-	// raft would panic, the member's Config.Fatal is called instead.
-	RollbackDetect Rollback = iota
+	// raft would panic, the member's Config.OnFatal is called instead.
+	RollbackDetect RollbackMode = iota
 	// RollbackRecover also keeps the member from voting until it has caught up, and has the leader hand over so that it can. Every
 	// member that starts waits for its peers, for one election timeout at most. Only the log is recovered: a program whose state
 	// machine can be restored apart from the log must verify it; see Config.StateHandler.
@@ -65,8 +65,8 @@ func (t *Transport) RolledBack() bool {
 
 // fatal tells the program that this member must stop.
 func (t *Transport) fatal(err error) {
-	if t.cfg.Fatal != nil {
-		t.cfg.Fatal(err)
+	if t.cfg.OnFatal != nil {
+		t.cfg.OnFatal(err)
 		return
 	}
 	t.lg.Error("this member must stop", zap.String("local-member-id", t.ID.String()), zap.Error(err))
@@ -78,7 +78,7 @@ func (t *Transport) fatal(err error) {
 
 // recall gives the engine what an earlier process knew of others, and how far the log goes.
 func (g *driver) recall() {
-	if file := g.t.cfg.PeersFile; file != "" {
+	if file := g.t.cfg.PeerPositionsFile; file != "" {
 		saved, err := os.ReadFile(file)
 		if err == nil {
 			err = g.m.Recall(saved)
@@ -88,18 +88,18 @@ func (g *driver) recall() {
 				zap.String("local-member-id", g.t.ID.String()), zap.String("file", file), zap.Error(err))
 		}
 	}
-	if g.t.cfg.Position != nil {
-		g.m.Position(g.t.cfg.Position())
+	if g.t.cfg.LogPosition != nil {
+		g.m.Position(g.t.cfg.LogPosition())
 		g.m.SetUnverified(g.now(), g.t.cfg.StateHandler != nil)
 	}
 }
 
 // remember writes what is known of others for the next process.
 func (g *driver) remember(b []byte) {
-	if g.t.cfg.PeersFile == "" || b == nil {
+	if g.t.cfg.PeerPositionsFile == "" || b == nil {
 		return
 	}
-	if err := durable.Write(g.t.cfg.PeersFile, b); err != nil {
+	if err := durable.Write(g.t.cfg.PeerPositionsFile, b); err != nil {
 		g.t.lg.Warn("what is known of other members' disks cannot be written", zap.String("local-member-id", g.t.ID.String()), zap.Error(err))
 	}
 }
@@ -112,46 +112,46 @@ func (g *driver) rememberLast() {
 	g.remember(b)
 }
 
-// DiskReturn is the last time that a member came back with less on its disk than it had.
-type DiskReturn struct {
-	Member string    `json:"member"`
-	Time   time.Time `json:"time"`
-	Had    Spot      `json:"had"`
-	Has    Spot      `json:"has"`
-	// Mended: it has caught up since. With RollbackRecover it does not vote until then. Waits is what it waits for, if
+// RollbackState is the last time that a member came back with less on its disk than it had.
+type RollbackState struct {
+	Member   string      `json:"member"`
+	Time     time.Time   `json:"time"`
+	Previous LogPosition `json:"previous"`
+	Current  LogPosition `json:"current"`
+	// Recovered: it has caught up since. With RollbackRecover it does not vote until then. Waits is what it waits for, if
 	// that is known.
-	Mended bool   `json:"mended"`
-	Waits  string `json:"waits,omitempty"`
-	// Returns counts all of them since this process started.
-	Returns uint64 `json:"returns"`
+	Recovered     bool   `json:"recovered"`
+	BlockedReason string `json:"blocked_reason,omitempty"`
+	// Count counts all of them since this process started.
+	Count uint64 `json:"count"`
 }
 
 // String says what the disk had, and what it has.
-func (r *DiskReturn) String() string {
-	if r.Had.LastTerm == r.Has.LastTerm && r.Had.LastIndex == r.Has.LastIndex {
-		return fmt.Sprintf("member %s was in term %d, and came back in term %d", r.Member, r.Had.Term, r.Has.Term)
+func (r *RollbackState) String() string {
+	if r.Previous.LastTerm == r.Current.LastTerm && r.Previous.LastIndex == r.Current.LastIndex {
+		return fmt.Sprintf("member %s was in term %d, and came back in term %d", r.Member, r.Previous.Term, r.Current.Term)
 	}
-	return fmt.Sprintf("member %s had its log up to %s, and came back with %s", r.Member, r.Had.last(), r.Has.last())
+	return fmt.Sprintf("member %s had its log up to %s, and came back with %s", r.Member, r.Previous.last(), r.Current.last())
 }
 
-// Spot is how far a member has come: its term, and the last entry on its disk.
-type Spot struct {
+// LogPosition is how far a member has come: its term, and the last entry on its disk.
+type LogPosition struct {
 	Term      uint64 `json:"term"`
 	LastTerm  uint64 `json:"last_term"`
 	LastIndex uint64 `json:"last_index"`
 }
 
 // last says where the log ends. Of what only a stock leader knows there is no term.
-func (s Spot) last() string {
+func (s LogPosition) last() string {
 	if s.LastTerm == 0 && s.LastIndex != 0 {
 		return fmt.Sprint(s.LastIndex)
 	}
 	return fmt.Sprintf("%d (term %d)", s.LastIndex, s.LastTerm)
 }
 
-// DiskEvent: a member came back with less on its disk than it had, or something came of that. The event's Peer is that member.
-type DiskEvent struct {
-	// Kind is went-back, mended, handover, stays, waits or stock.
+// RollbackEvent: a member came back with less on its disk than it had, or something came of that. The event's Peer is that member.
+type RollbackEvent struct {
+	// Kind is detected, recovered, leader-transfer, transfer-blocked, waiting or leader-unsupported.
 	Kind string `json:"kind"`
 	Text string `json:"text"`
 }
@@ -161,8 +161,8 @@ var diskKinds = map[engine.DiskEventKind]struct {
 	name  string
 	level zapcore.Level
 }{
-	engine.DiskWentBack: {"went-back", zapcore.WarnLevel}, engine.DiskMended: {"mended", zapcore.InfoLevel}, engine.DiskHandover: {"handover", zapcore.InfoLevel},
-	engine.DiskStays: {"stays", zapcore.WarnLevel}, engine.DiskWaits: {"waits", zapcore.WarnLevel}, engine.DiskStock: {"stock", zapcore.WarnLevel},
+	engine.DiskWentBack: {"detected", zapcore.WarnLevel}, engine.DiskMended: {"recovered", zapcore.InfoLevel}, engine.DiskHandover: {"leader-transfer", zapcore.InfoLevel},
+	engine.DiskStays: {"transfer-blocked", zapcore.WarnLevel}, engine.DiskWaits: {"waiting", zapcore.WarnLevel}, engine.DiskStock: {"leader-unsupported", zapcore.WarnLevel},
 }
 
 // disk notes what happened to a member's disk, and has it told; mu is held.
@@ -170,13 +170,13 @@ func (g *driver) disk(v *engine.DiskEvent) {
 	r := g.record.disks[v.Member]
 	switch text := diskText(v); v.Kind {
 	case engine.DiskWentBack:
-		r = DiskReturn{Time: time.Now(), Had: Spot(v.Had), Has: Spot(v.Has), Returns: r.Returns + 1}
+		r = RollbackState{Time: time.Now(), Previous: LogPosition(v.Had), Current: LogPosition(v.Has), Count: r.Count + 1}
 	case engine.DiskMended:
-		r.Mended, r.Waits = true, ""
+		r.Recovered, r.BlockedReason = true, ""
 	case engine.DiskHandover:
-		r.Waits = ""
+		r.BlockedReason = ""
 	case engine.DiskStays, engine.DiskWaits, engine.DiskStock:
-		r.Waits = text
+		r.BlockedReason = text
 	}
 	g.record.disks[v.Member] = r
 	g.toTell(told{disk: v})
@@ -188,7 +188,7 @@ func (g *driver) tellDisk(o *told) {
 		return
 	}
 	kind, text := diskKinds[o.disk.Kind], diskText(o.disk)
-	happened.add(Event{Time: o.at, Member: g.t.ID.String(), Peer: o.disk.Member.String(), Disk: &DiskEvent{kind.name, text}})
+	happened.add(Event{Time: o.at, Member: g.t.ID.String(), Peer: o.disk.Member.String(), Rollback: &RollbackEvent{kind.name, text}})
 	g.t.lg.Log(kind.level, text, zap.String("local-member-id", g.t.ID.String()))
 }
 
@@ -196,7 +196,7 @@ func diskText(v *engine.DiskEvent) string {
 	who := fmt.Sprintf("member %s", v.Member)
 	switch v.Kind {
 	case engine.DiskWentBack:
-		return (&DiskReturn{Member: v.Member.String(), Had: Spot(v.Had), Has: Spot(v.Has)}).String()
+		return (&RollbackState{Member: v.Member.String(), Previous: LogPosition(v.Had), Current: LogPosition(v.Has)}).String()
 	case engine.DiskMended:
 		if v.Took == 0 {
 			return who + " was mended before this member heard of it"
@@ -220,7 +220,7 @@ func diskText(v *engine.DiskEvent) string {
 }
 
 // diskReturns are those of this member and of its peers, Returns 0 for who never came back with less.
-func (g *driver) diskReturns() (all []DiskReturn) {
+func (g *driver) diskReturns() (all []RollbackState) {
 	ids := []fabric.MemberID{g.t.member()}
 	for _, p := range g.t.peers.all() {
 		ids = append(ids, p.member)
@@ -237,9 +237,9 @@ func (g *driver) diskReturns() (all []DiskReturn) {
 
 func (g *driver) diskMetrics() (all []metrics.Disk) {
 	for _, r := range g.diskReturns() {
-		d := metrics.Disk{Member: r.Member, Returns: r.Returns, Unmended: r.Returns > 0 && !r.Mended}
-		if r.Had.LastIndex > r.Has.LastIndex {
-			d.Lost = r.Had.LastIndex - r.Has.LastIndex
+		d := metrics.Disk{Member: r.Member, Returns: r.Count, Unmended: r.Count > 0 && !r.Recovered}
+		if r.Previous.LastIndex > r.Current.LastIndex {
+			d.Lost = r.Previous.LastIndex - r.Current.LastIndex
 		}
 		all = append(all, d)
 	}

@@ -24,8 +24,8 @@ func TestDisksAreRemembered(t *testing.T) {
 		var options []nodeOptions
 		for i, last := range []uint64{139, index} {
 			options = append(options, nodeOptions{logged: logged, config: Config{
-				PeersFile: filepath.Join(dir, []string{"first", "second"}[i]),
-				Position:  func() (term, lastTerm, lastIndex uint64) { return 2, 2, last },
+				PeerPositionsFile: filepath.Join(dir, []string{"first", "second"}[i]),
+				LogPosition:       func() (term, lastTerm, lastIndex uint64) { return 2, 2, last },
 			}})
 		}
 		return startNodes(t, options...)
@@ -47,9 +47,9 @@ func TestDisksAreRemembered(t *testing.T) {
 
 	nodes = live(38, nil)
 	for _, n := range nodes {
-		eventually(t, "all say what the second one had", func() bool { return len(n.dv.State().Disks) > 0 })
-		r := n.dv.State().Disks[0]
-		if r.Member != "2" || r.Had != (Spot{2, 2, 139}) || r.Has != (Spot{2, 2, 38}) || r.Mended || r.Returns != 1 {
+		eventually(t, "all say what the second one had", func() bool { return len(n.dv.State().Rollbacks) > 0 })
+		r := n.dv.State().Rollbacks[0]
+		if r.Member != "2" || r.Previous != (LogPosition{2, 2, 139}) || r.Current != (LogPosition{2, 2, 38}) || r.Recovered || r.Count != 1 {
 			t.Errorf("member %s says %+v", n.id, r)
 		}
 		eventually(t, "the member publishes the event", func() bool {
@@ -78,7 +78,7 @@ func TestDisksAreRemembered(t *testing.T) {
 
 func TestRollbackIsReportedOnErrorC(t *testing.T) {
 	position := func() (term, lastTerm, lastIndex uint64) { return 2, 2, 38 }
-	nodes := startNodes(t, nodeOptions{config: Config{Position: position}}, nodeOptions{config: Config{Position: position}})
+	nodes := startNodes(t, nodeOptions{config: Config{LogPosition: position}}, nodeOptions{config: Config{LogPosition: position}})
 	onRoute(t, FabricUDP, nodes[0], nodes[1])
 	nodes[0].tr.Send([]*raftpb.Message{{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(2)), Commit: new(uint64(139))}})
 	eventually(t, "the member is told to stop", func() bool { return len(nodes[1].errorC) > 0 })
@@ -113,7 +113,7 @@ func TestDiskEvents(t *testing.T) {
 	spot := func(term, lastTerm, lastIndex uint64) wire.Spot {
 		return wire.Spot{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
 	}
-	g := &driver{tellable: make(chan struct{}, 1), record: record{disks: map[fabric.MemberID]DiskReturn{}}}
+	g := &driver{tellable: make(chan struct{}, 1), record: record{disks: map[fabric.MemberID]RollbackState{}}}
 	for _, c := range []struct {
 		event  engine.DiskEvent
 		text   string
@@ -134,11 +134,11 @@ func TestDiskEvents(t *testing.T) {
 			t.Errorf("got %q, want %q", got, c.text)
 		}
 		g.disk(&c.event)
-		if r := g.record.disks[2]; r.Mended != c.mended || (r.Waits != "") != c.waits {
+		if r := g.record.disks[2]; r.Recovered != c.mended || (r.BlockedReason != "") != c.waits {
 			t.Errorf("after %q: %+v", c.text, r)
 		}
 	}
-	if n := g.record.disks[2].Returns; n != 2 {
+	if n := g.record.disks[2].Count; n != 2 {
 		t.Errorf("it came back %d times, want 2", n)
 	}
 }

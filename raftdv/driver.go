@@ -93,9 +93,9 @@ func (g *driver) init(t *Transport) error {
 	g.delivered.init()
 	g.waited.Interval = refuseLogEvery
 	g.record.init()
-	g.record.disks = map[fabric.MemberID]DiskReturn{}
+	g.record.disks = map[fabric.MemberID]RollbackState{}
 	cfg := engine.Config{
-		Self: t.member(), Incarnation: t.incarnation, Rafthttp: !t.cfg.Require, Agreed: t.cfg.Delivery == DeliveryAgreed, Youth: youth, ElectionTimeout: t.cfg.ElectionTimeout,
+		Self: t.member(), Incarnation: t.incarnation, Rafthttp: !t.cfg.RequireFabric, Agreed: t.cfg.Delivery == DeliveryAgreed, Youth: youth, ElectionTimeout: t.cfg.ElectionTimeout,
 		Recover: t.cfg.Rollback == RollbackRecover,
 		Order: ordered.EndpointConfig{
 			Settings:  ordered.Settings{Settings: barrier.Settings{Self: t.member(), Incarnation: t.incarnation, ExternalConfig: true, NewMember: true}},
@@ -115,7 +115,7 @@ func (g *driver) init(t *Transport) error {
 	}
 	cfg.RaftTimeout, cfg.ProposalID = t.cfg.ElectionTimeout, t.cfg.ProposalID
 	cfg.QuorumReads, cfg.EarlyCommit, cfg.Confirm = t.cfg.QuorumReads, t.cfg.EarlyCommit, t.cfg.ConfirmLeader
-	if cfg.Claims = t.cfg.Claims; cfg.Claims {
+	if cfg.Claims = t.cfg.Audit; cfg.Claims {
 		g.audit = g.newAudit()
 	}
 	if t.cfg.Members != nil {
@@ -138,10 +138,10 @@ func (g *driver) newAudit() *auditor.Service {
 	t := g.t
 	return auditor.New(auditor.Config{
 		Owner: audit.Owner{Cluster: uint64(t.ClusterID), Member: t.member(), Incarnation: t.incarnation}, URLs: t.URLs.StringSlice(), TLS: t.TLSInfo,
-		Dir: t.cfg.EvidenceDir, Hold: t.cfg.HoldExposed, Logger: t.lg.With(zap.String("local-member-id", t.ID.String())),
+		Dir: t.cfg.EvidenceDir, Hold: t.cfg.Quarantine, Logger: t.lg.With(zap.String("local-member-id", t.ID.String())),
 		Audited: func(out *audit.Output) { g.input(func(m *engine.Engine, now ordered.Instant) { m.Audited(now, out) }) },
 		Found: func(r audit.Report) {
-			happened.add(Event{Time: r.Time, Member: t.ID.String(), Peer: r.Member, Claims: &r})
+			happened.add(Event{Time: r.Time, Member: t.ID.String(), Peer: r.Member, Audit: new(AuditReport(r))})
 		},
 	})
 }

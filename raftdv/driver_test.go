@@ -28,16 +28,16 @@ import (
 // noticed is how long a test looks for what must not happen.
 const noticed = time.Second
 
-func votersOf(ids ...fabric.MemberID) func() election.Members {
-	return func() election.Members { return election.Members{Voters: ids} }
+func votersOf(ids ...fabric.MemberID) func() Members {
+	return func() Members { return Members{Voters: ids} }
 }
 
 // lonely starts member 1, whose peers 2 and 3 are played by the test.
-func lonely(t *testing.T, mode election.Mode) *node { return lonelyAt(t, mode, false) }
+func lonely(t *testing.T, mode ElectionMode) *node { return lonelyAt(t, mode, false) }
 
-func lonelyAt(t *testing.T, mode election.Mode, young bool) *node {
+func lonelyAt(t *testing.T, mode ElectionMode, young bool) *node {
 	nodes := startNodes(t, nodeOptions{young: young, config: Config{Elections: mode, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true,
-		Position: func() (term, lastTerm, lastIndex uint64) { return 5, 5, 10 },
+		LogPosition: func() (term, lastTerm, lastIndex uint64) { return 5, 5, 10 },
 	}})
 	for id := types.ID(2); id <= 3; id++ {
 		nodes[0].tr.AddPeer(id, []string{"http://127.0.0.1:1"})
@@ -57,10 +57,10 @@ func newActor(t *testing.T, id fabric.MemberID) *actor {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := a.SetMembers(0, votersOf(1, 2, 3)()); err != nil {
+	if err := a.SetMembers(0, votersOf(1, 2, 3)().internal()); err != nil {
 		t.Fatal(err)
 	}
-	a.SetMode(0, election.On)
+	a.SetMode(0, ElectionsOn)
 	a.Position(0, 5, 5, 10)
 	return &actor{a, id, 0}
 }
@@ -128,12 +128,12 @@ func asleep(t *testing.T, g *driver) {
 
 // The loop keeps a deadline that an input moved to an earlier time.
 func TestDeadlineMovesForward(t *testing.T) {
-	n := lonely(t, election.Off)
+	n := lonely(t, ElectionsOff)
 	g := &n.dv.driver
 	lead(t, g)
 	asleep(t, g)
 	before := LastEvent()
-	if err := n.dv.SetElections(election.On); err != nil {
+	if err := n.dv.SetElections(ElectionsOn); err != nil {
 		t.Fatal(err)
 	}
 	next, _ := g.deadline()
@@ -143,8 +143,8 @@ func TestDeadlineMovesForward(t *testing.T) {
 	})
 	events, _, _ := EventsAfter(before)
 	for _, v := range events {
-		if v.Election != nil && v.Election.Kind == "late" && v.Election.Took > 300 {
-			t.Errorf("nobody slept, and the loop was late by %.0f ms", v.Election.Took)
+		if v.Election != nil && v.Election.Kind == "late" && v.Election.Duration > 300 {
+			t.Errorf("nobody slept, and the loop was late by %.0f ms", v.Election.Duration)
 		}
 	}
 	g.mu.Lock()
@@ -155,7 +155,7 @@ func TestDeadlineMovesForward(t *testing.T) {
 
 // Switched on in a cluster at rest, arbiters suspect nobody.
 func TestSwitchedOnAtRest(t *testing.T) {
-	rafts := startRafts(t, 3, election.Off)
+	rafts := startRafts(t, 3, ElectionsOff)
 	leaderOf(t, rafts)
 	for range 3 {
 		testenv.RetryTiming(t, inTime, func() []string { return switchOn(t, rafts) })
@@ -172,7 +172,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	}
 	before := LastEvent()
 	for _, r := range rafts {
-		if err := r.dv.SetElections(election.On); err != nil {
+		if err := r.dv.SetElections(ElectionsOn); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -192,7 +192,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 		wrong = append(wrong, fmt.Sprintf("loops were late %d times", late))
 	}
 	for _, r := range rafts {
-		if err := r.dv.SetElections(election.Off); err != nil {
+		if err := r.dv.SetElections(ElectionsOff); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -201,7 +201,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 
 // E3: no message is held longer than Hold, whatever the loop waited for before.
 func TestHeldUntilHold(t *testing.T) {
-	n := lonely(t, election.Off)
+	n := lonely(t, ElectionsOff)
 	g := &n.dv.driver
 	second, third := lead(t, g)
 	asleep(t, g)
@@ -210,7 +210,7 @@ func TestHeldUntilHold(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := n.dv.SetElections(election.On); err != nil {
+	if err := n.dv.SetElections(ElectionsOn); err != nil {
 		t.Fatal(err)
 	}
 	began := time.Now()
@@ -218,7 +218,7 @@ func TestHeldUntilHold(t *testing.T) {
 	if g.receive(ask) {
 		t.Fatal("not held")
 	}
-	eventually(t, "it is let go", func() bool { return n.dv.State().Elections.Held == 0 })
+	eventually(t, "it is let go", func() bool { return n.dv.State().Elections.HeldMessages == 0 })
 	if took := time.Since(began); took > 4*holdLimit {
 		t.Errorf("held for %v", took)
 	}
@@ -227,7 +227,7 @@ func TestHeldUntilHold(t *testing.T) {
 // A server whose membership is locked for a while still lives: time passes for its
 // arbiter, which beats on. No peer sends anything that would move it.
 func TestMembersMayBlock(t *testing.T) {
-	g := &lonely(t, election.On).dv.driver
+	g := &lonely(t, ElectionsOn).dv.driver
 	g.membership.asking.Lock() // as while etcd writes a change of its cluster
 	defer g.membership.asking.Unlock()
 	g.kick()
@@ -253,7 +253,7 @@ func within(d time.Duration, ok func() bool) bool {
 // A raft that takes nothing for a while is no word on the peers whose messages
 // wait for it.
 func TestBlockedRaftSuspectsNobody(t *testing.T) {
-	rafts := startRafts(t, 3, election.On)
+	rafts := startRafts(t, 3, ElectionsOn)
 	testenv.RetryTiming(t, inTime, func() (wrong []string) {
 		leader := leaderOf(t, rafts)
 		arbitrated(t, rafts)
@@ -300,7 +300,7 @@ func TestGatherWhileStarting(t *testing.T) {
 
 // What was held goes to raft before what came later from the same member.
 func TestReleasedBeforeLater(t *testing.T) {
-	n := lonely(t, election.On)
+	n := lonely(t, ElectionsOn)
 	g := &n.dv.driver
 	_, third := lead(t, g)
 	eventually(t, "it holds what the leader sends", func() bool {
@@ -314,7 +314,7 @@ func TestReleasedBeforeLater(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := n.dv.State().Elections
-		return s.Electing && !g.receive(appendMsg(2, 1, 11, "first"))
+		return s.InProgress && !g.receive(appendMsg(2, 1, 11, "first"))
 	})
 	entered, gate := make(chan struct{}), make(chan struct{})
 	var once sync.Once
@@ -327,7 +327,7 @@ func TestReleasedBeforeLater(t *testing.T) {
 		return nil
 	}
 	n.raft.mu.Unlock()
-	if err := n.dv.SetElections(election.Off); err != nil {
+	if err := n.dv.SetElections(ElectionsOff); err != nil {
 		t.Fatal(err)
 	}
 	<-entered
@@ -350,7 +350,7 @@ func TestReleasedBeforeLater(t *testing.T) {
 
 // After elections are switched off nobody is told to campaign.
 func TestNoCampaignAfterOff(t *testing.T) {
-	n := lonely(t, election.On)
+	n := lonely(t, ElectionsOn)
 	g := &n.dv.driver
 	entered, gate := make(chan struct{}), make(chan struct{})
 	n.raft.mu.Lock()
@@ -367,7 +367,7 @@ func TestNoCampaignAfterOff(t *testing.T) {
 	<-entered
 	campaign := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(1)), To: new(uint64(1)), Term: new(uint64(5))}
 	g.hands.add([]engine.ToRaft{{Message: campaign, Campaign: true}}, now)
-	if err := n.dv.SetElections(election.Off); err != nil {
+	if err := n.dv.SetElections(ElectionsOff); err != nil {
 		t.Fatal(err)
 	}
 	close(gate)
@@ -406,17 +406,17 @@ func (c *stuckCore) Write(e zapcore.Entry, _ []zapcore.Field) error {
 // are raft's own.
 func TestSlowLogHoldsUpNobody(t *testing.T) {
 	core := &stuckCore{Core: zapcore.NewNopCore(), line: "elections are raft's own", entered: make(chan struct{}), gate: make(chan struct{})}
-	var members atomic.Pointer[election.Members]
-	members.Store(&election.Members{Voters: []fabric.MemberID{1}})
+	var members atomic.Pointer[Members]
+	members.Store(&Members{Voters: []fabric.MemberID{1}})
 	tr := &Transport{
 		Logger: zap.New(core), ID: 1, ClusterID: testCluster, Raft: newRecorder(), URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}),
-		Config: Config{Elections: election.On, Fabrics: []string{FabricStream}, Members: func() election.Members { return *members.Load() }},
+		Config: Config{Elections: ElectionsOn, Fabrics: []string{FabricStream}, Members: func() Members { return *members.Load() }},
 	}
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)
 	}
 	defer tr.Stop()
-	members.Store(&election.Members{})
+	members.Store(&Members{})
 	tr.driver.kick()
 	<-core.entered
 	sent := make(chan struct{})
@@ -436,13 +436,13 @@ func TestRefreshKeepsTheNewest(t *testing.T) {
 	var asks atomic.Int32
 	var slow atomic.Bool
 	entered, gate := make(chan struct{}), make(chan struct{})
-	nodes := startNodes(t, nodeOptions{config: Config{Elections: election.On, Members: func() election.Members {
+	nodes := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: func() Members {
 		if slow.Load() && asks.Add(1) == 1 {
 			close(entered)
 			<-gate
-			return election.Members{Voters: []fabric.MemberID{1}} // as it was when asked
+			return Members{Voters: []fabric.MemberID{1}} // as it was when asked
 		}
-		return election.Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{7}}
+		return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{7}}
 	}}})
 	g := &nodes[0].dv.driver
 	slow.Store(true)
@@ -471,7 +471,7 @@ func TestRefreshKeepsTheNewest(t *testing.T) {
 // What raft refuses says nothing to the arbiter: a member that was removed cannot
 // raise its term, and so have a working leader suspected.
 func TestRemovedMemberIsNotHeard(t *testing.T) {
-	n := lonely(t, election.On)
+	n := lonely(t, ElectionsOn)
 	lead(t, &n.dv.driver)
 	n.raft.mu.Lock()
 	n.raft.removed[9] = true
@@ -493,14 +493,14 @@ func TestRemovedMemberIsNotHeard(t *testing.T) {
 		t.Fatal("raft took it, or it is held")
 	}
 	if after := n.dv.State().Elections; after.Term != before.Term {
-		t.Errorf("the arbiter knows term %d, of a campaign of %s, after %d", after.Term, after.Claimant, before.Term)
+		t.Errorf("the arbiter knows term %d, of a campaign of %s, after %d", after.Term, after.LeaderOrCandidate, before.Term)
 	}
 }
 
 // The rounds of an election that nobody saw to its end are not those of the next
 // one.
 func TestRoundsEndWithTheMode(t *testing.T) {
-	n := lonely(t, election.On)
+	n := lonely(t, ElectionsOn)
 	g := &n.dv.driver
 	lead(t, g)
 	note := func(v election.Event) {
@@ -510,7 +510,7 @@ func TestRoundsEndWithTheMode(t *testing.T) {
 	}
 	note(election.Event{Kind: election.EventStarted, Member: 2, Term: 5})
 	note(election.Event{Kind: election.EventRound, Member: 3, Term: 6})
-	for _, m := range []election.Mode{election.Off, election.On} { // meanwhile 3 is elected, and nothing is told
+	for _, m := range []ElectionMode{ElectionsOff, ElectionsOn} { // meanwhile 3 is elected, and nothing is told
 		if err := n.dv.SetElections(m); err != nil {
 			t.Fatal(err)
 		}
@@ -527,7 +527,7 @@ func TestRoundsEndWithTheMode(t *testing.T) {
 // switches them on.
 func TestMembersAreAskedWhileOff(t *testing.T) {
 	var asked atomic.Int32
-	nodes := startNodes(t, nodeOptions{config: Config{Elections: election.On, Members: func() (m election.Members) {
+	nodes := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: func() (m Members) {
 		asked.Add(1)
 		return m
 	}}})
@@ -657,8 +657,8 @@ func TestRaftOrdersNothing(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{
 		ViewFile: filepath.Join(t.TempDir(), "view"),
-		Members: func() election.Members {
-			return election.Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
+		Members: func() Members {
+			return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
 		},
 	}, port)
 	defer close(port.free)
@@ -705,9 +705,9 @@ func TestLinksAtOnce(t *testing.T) {
 // to an earlier time than the one that the loop sleeps for.
 func TestDeadlineThatMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		members := election.Members{Voters: []fabric.MemberID{1, 2, 3}}
-		tr := bareTransport(t, Config{ElectionTimeout: time.Second, Elections: election.On, Members: func() election.Members { return members }, PreVote: true, CheckQuorum: true,
-			Position: func() (term, lastTerm, lastIndex uint64) { return 5, 5, 10 }}, newIdlePort(), 2, 3)
+		members := Members{Voters: []fabric.MemberID{1, 2, 3}}
+		tr := bareTransport(t, Config{ElectionTimeout: time.Second, Elections: ElectionsOn, Members: func() Members { return members }, PreVote: true, CheckQuorum: true,
+			LogPosition: func() (term, lastTerm, lastIndex uint64) { return 5, 5, 10 }}, newIdlePort(), 2, 3)
 		g := &tr.driver
 		g.refresh()
 		tr.wg.Go(g.run)

@@ -13,7 +13,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
 )
 
 // reading does what a program owes for reads in one round trip.
@@ -61,7 +60,7 @@ func oneRoundTrip(_ int, c *Config) { c.QuorumReads, c.EarlyCommit = true, true 
 // TestOneRoundTrip: followers learn of commits early and have their reads answered by a majority, and the leader answers no read from
 // before what they know, although it has not heard that it is committed.
 func TestOneRoundTrip(t *testing.T) {
-	rafts := startRaftsWith(t, 3, election.On, oneRoundTrip)
+	rafts := startRaftsWith(t, 3, ElectionsOn, oneRoundTrip)
 	leader := leaderOf(t, rafts)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -79,7 +78,7 @@ func TestOneRoundTrip(t *testing.T) {
 			if err := r.dv.Read(ctx, r, r.readIndex); err != nil {
 				t.Fatal(err)
 			}
-			return r.dv.State().OneRoundTrip.ReadsEarly > 0
+			return r.dv.State().Follower.QuorumReads > 0
 		})
 		deaf.Store(true)
 		before := r.applied.Load()
@@ -99,15 +98,15 @@ func TestOneRoundTrip(t *testing.T) {
 			t.Errorf("the leader answers as of %d what is known to be %d: %v", got, known, err)
 		}
 	}
-	if s := leader.dv.State().OneRoundTrip; s.ReadsEarly+s.ReadsLate > 0 {
+	if s := leader.dv.State().Follower; s.QuorumReads+s.LeaderReads > 0 {
 		t.Errorf("the leader counts its own reads: %+v", s)
 	}
 }
 
 // listening starts members that have met, and write nothing: nobody can say what is on a majority's disks.
 func listening(t *testing.T) *Transport {
-	members := func() election.Members {
-		return election.Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1, Applied: 1}
+	members := func() Members {
+		return Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1, Applied: 1}
 	}
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, QuorumReads: true, EarlyCommit: true, Members: members}}
 	nodes := startNodes(t, o, o, o)
@@ -132,7 +131,7 @@ func TestReadAsksRaft(t *testing.T) {
 			t.Errorf("raft was asked %d times, and said %v: %v", asked, want, err)
 		}
 	}
-	if s := tr.State().OneRoundTrip; s.ReadsEarly != 0 || s.ReadsLate != 1 {
+	if s := tr.State().Follower; s.QuorumReads != 0 || s.LeaderReads != 1 {
 		t.Errorf("counted as %+v", s)
 	}
 }
@@ -166,7 +165,7 @@ func TestReadEnds(t *testing.T) {
 
 // TestOneRoundTripOff: raft alone is asked, and peers know that.
 func TestOneRoundTripOff(t *testing.T) {
-	members := func() election.Members { return election.Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1} }
+	members := func() Members { return Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1} }
 	on := nodeOptions{config: Config{Fabrics: []string{FabricStream}, Members: members, QuorumReads: true, EarlyCommit: true}}
 	off := on
 	off.config.QuorumReads, off.config.EarlyCommit = false, false
@@ -174,7 +173,7 @@ func TestOneRoundTripOff(t *testing.T) {
 	onRoute(t, FabricStream, nodes...)
 	asked := 0
 	err := nodes[0].dv.Read(t.Context(), nil, func(context.Context) error { asked++; return errRefusedByTest })
-	if asked != 1 || !errors.Is(err, errRefusedByTest) || nodes[0].dv.Floor() != 0 || nodes[0].dv.State().OneRoundTrip != nil {
+	if asked != 1 || !errors.Is(err, errRefusedByTest) || nodes[0].dv.Floor() != 0 || nodes[0].dv.State().Follower != nil {
 		t.Errorf("raft was asked %d times: %v", asked, err)
 	}
 	for i, want := range []bool{true, false} { // what each says of the other

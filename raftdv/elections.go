@@ -33,7 +33,7 @@ const maxRoundsCounted = 64
 type record struct {
 	electionRecord
 	order orderRecord
-	disks map[fabric.MemberID]DiskReturn
+	disks map[fabric.MemberID]RollbackState
 }
 
 // maxToldQueue bounds the events that wait to be logged and shown to watchers;
@@ -49,17 +49,17 @@ type LastElection struct {
 	Leader string `json:"leader"`
 	// Nominee is whom this member endorsed last in it, "" if nobody.
 	Nominee string `json:"nominee,omitempty"`
-	// Lost is the leader or candidate before, "" if there was none, and Reason
+	// Previous is the leader or candidate before, "" if there was none, and Reason
 	// why this member suspected it, "" if it did not.
-	Lost   string `json:"lost,omitempty"`
-	Reason string `json:"reason,omitempty"`
+	Previous string `json:"previous,omitempty"`
+	Reason   string `json:"reason,omitempty"`
 	// Rounds are the campaigns, as far as this member was asked for its vote or
 	// campaigned itself.
 	Rounds int `json:"rounds"`
 	// Detection is the time from the last sign of the old leader to the start
 	// of the election, Took that from there to a leader. In milliseconds.
 	Detection float64 `json:"detection_ms"`
-	Took      float64 `json:"took_ms"`
+	Duration  float64 `json:"duration_ms"`
 }
 
 // eventCount is the key under which an arbiter's events are counted.
@@ -111,8 +111,8 @@ func (r *electionRecord) note(v *election.Event, now time.Time) (ended *LastElec
 	case election.EventElected:
 		if v.Took > 0 || v.Detection > 0 {
 			ended = &LastElection{
-				Ended: now, Term: v.Term, Leader: v.Member.String(), Nominee: idText(r.nominee), Lost: idText(r.lost), Reason: r.reason,
-				Rounds: len(r.rounds), Detection: milliseconds(v.Detection), Took: milliseconds(v.Took),
+				Ended: now, Term: v.Term, Leader: v.Member.String(), Nominee: idText(r.nominee), Previous: idText(r.lost), Reason: r.reason,
+				Rounds: len(r.rounds), Detection: milliseconds(v.Detection), Duration: milliseconds(v.Took),
 			}
 			r.ended++
 			r.last = ended
@@ -245,7 +245,7 @@ func (g *driver) tellElection(o *told) {
 	v := o.election
 	what := &ElectionEvent{
 		Kind: v.Kind.String(), Term: v.Term, Attempt: int(v.Attempt), Reason: v.Reason,
-		Took: milliseconds(v.Took), Detection: milliseconds(v.Detection),
+		Duration: milliseconds(v.Took), Detection: milliseconds(v.Detection),
 	}
 	if v.Kind != election.EventHeldBack && v.Kind != election.EventDiscarded { // an attacker could make any number of them
 		happened.add(Event{Time: o.at, Member: g.t.ID.String(), Peer: idText(v.Member), Election: what})
@@ -270,8 +270,8 @@ type ElectionEvent struct {
 	Term    uint64 `json:"term,omitempty"`
 	Attempt int    `json:"attempt,omitempty"`
 	Reason  string `json:"reason,omitempty"`
-	// Took and Detection are in milliseconds.
-	Took      float64 `json:"took_ms,omitempty"`
+	// Duration and Detection are in milliseconds.
+	Duration  float64 `json:"duration_ms,omitempty"`
 	Detection float64 `json:"detection_ms,omitempty"`
 }
 
@@ -280,9 +280,9 @@ func (e *ElectionEvent) text(who string) string {
 	who = cmp.Or(who, "nobody")
 	switch e.Kind {
 	case election.EventSuspected.String():
-		return fmt.Sprintf("%s is suspected in term %d%s (%.1f ms)", who, e.Term, because(e.Reason), e.Took)
+		return fmt.Sprintf("%s is suspected in term %d%s (%.1f ms)", who, e.Term, because(e.Reason), e.Duration)
 	case election.EventFalseSuspicion.String():
-		return fmt.Sprintf("%s was suspected and lives: it was silent for %.1f ms", who, e.Took)
+		return fmt.Sprintf("%s was suspected and lives: it was silent for %.1f ms", who, e.Duration)
 	case election.EventStarted.String():
 		return fmt.Sprintf("a majority suspects %s, who had term %d", who, e.Term)
 	case election.EventEndorsed.String():
@@ -294,10 +294,10 @@ func (e *ElectionEvent) text(who string) string {
 	case election.EventRound.String():
 		return fmt.Sprintf("%s campaigns for term %d", who, e.Term)
 	case election.EventElected.String():
-		if e.Took == 0 && e.Detection == 0 {
+		if e.Duration == 0 && e.Detection == 0 {
 			return fmt.Sprintf("%s leads term %d", who, e.Term)
 		}
-		return fmt.Sprintf("%s leads term %d, %.1f ms after the start of the election, which came %.1f ms after the last sign of its predecessor", who, e.Term, e.Took, e.Detection)
+		return fmt.Sprintf("%s leads term %d, %.1f ms after the start of the election, which came %.1f ms after the last sign of its predecessor", who, e.Term, e.Duration, e.Detection)
 	case election.EventHeldBack.String():
 		return fmt.Sprintf("campaign of %s for term %d is held back%s", who, e.Term, because(e.Reason))
 	case election.EventDiscarded.String():
@@ -309,13 +309,13 @@ func (e *ElectionEvent) text(who string) string {
 	case election.EventRefusedTerm.String():
 		return fmt.Sprintf("%s says term %d, too far above what is known: its row is not followed", who, e.Term)
 	case election.EventLate.String():
-		return fmt.Sprintf("this member's loop was late by %.1f ms: nobody is suspected for that time", e.Took)
+		return fmt.Sprintf("this member's loop was late by %.1f ms: nobody is suspected for that time", e.Duration)
 	case election.EventDisruptive.String():
 		return fmt.Sprintf("%s campaigns again and again, for term %d now, and nobody asked it to: it is not heard as a candidate until it has stopped; look at its log, and restart it", who, e.Term)
 	case election.EventRefused.String():
 		return fmt.Sprintf("an answer of %s for term %d is lost: it would depose a leader that works, or is of who campaigns again and again", who, e.Term)
 	case election.EventAttemptTimeout.String():
-		return fmt.Sprintf("attempts of an election have %.0f ms now, as round trips go", e.Took)
+		return fmt.Sprintf("attempts of an election have %.0f ms now, as round trips go", e.Duration)
 	case election.EventOverflow.String():
 		return fmt.Sprintf("a message of %s passed that should have been held: too many are", who)
 	}
@@ -330,8 +330,8 @@ func (g *driver) describeElections(s *State) {
 	g.mu.Lock()
 	a, r := g.m.Arbiter().State(), &g.record
 	s.Elections = &ElectionState{
-		Mode: a.Mode.String(), Wanted: g.membership.wanted.String(), Why: g.membership.why, Term: a.Term, Claimant: idText(a.Claimant), Leads: a.Leads,
-		Suspects: a.Suspects, Electing: a.Electing, Abstains: a.Abstains, Held: a.Held,
+		Mode: a.Mode.String(), ConfiguredMode: g.membership.wanted.String(), ModeReason: g.membership.why, Term: a.Term, LeaderOrCandidate: idText(a.Claimant), HasLeader: a.Leads,
+		Suspected: a.Suspects, InProgress: a.Electing, AbstainReason: a.Abstains, HeldMessages: a.Held,
 		LeaderSuspectAfter: milliseconds(a.LeaderSuspectAfter), Elections: r.ended, FalseSuspicions: r.counts[eventCount{election.EventFalseSuspicion, ""}], Last: r.last,
 	}
 	g.mu.Unlock()

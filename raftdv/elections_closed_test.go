@@ -52,7 +52,7 @@ func anotherStream(n, by *node, since uint64) bool {
 // closeConnections closes all that the others dialled to the leader, and says
 // which elections that brought.
 func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []string) {
-	rafts := startRafts(t, 3, election.On)
+	rafts := startRafts(t, 3, ElectionsOn)
 	defer func() {
 		for _, r := range rafts {
 			r.end()
@@ -94,7 +94,7 @@ func TestResetIsNoDeath(t *testing.T) {
 		both, refusing bool
 	}{{"its connection and the next", false, false}, {"both connections and the next", true, false}, {"its port is closed", false, true}} {
 		t.Run(c.name, func(t *testing.T) {
-			streams := Config{Elections: election.On, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true, Fabrics: []string{FabricStream}}
+			streams := Config{Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true, Fabrics: []string{FabricStream}}
 			var resets, done atomic.Int64
 			nodes := startNodes(t, nodeOptions{config: streams}, nodeOptions{config: streams, wrap: func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -193,10 +193,10 @@ func TestEndBehindProxy(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		t.Run(fmt.Sprintf("again=%v", again), func(t *testing.T) {
 			f := newForwarder(t)
-			first := lonely(t, election.On)
+			first := lonely(t, ElectionsOn)
 			start := func() *node {
 				n := newNode(t, 2, nodeOptions{})
-				n.start(t, nodeOptions{config: Config{Elections: election.On, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true}})
+				n.start(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true}})
 				t.Cleanup(n.stop)
 				n.tr.AddPeer(1, []string{first.url})
 				return n

@@ -45,19 +45,19 @@ type raftNode struct {
 	disk    sync.Mutex // held by a test to stall the Ready loop
 	reads   sync.Map   // by context: who waits for a read index
 	mu      sync.Mutex // guards members
-	members election.Members
+	members Members
 	done    chan struct{}
 	end     context.CancelFunc
 }
 
 // startRafts starts members 1 to n, all voters, that know each other.
-func startRafts(t *testing.T, n int, mode election.Mode, stock ...int) []*raftNode {
+func startRafts(t *testing.T, n int, mode ElectionMode, stock ...int) []*raftNode {
 	t.Helper()
 	return startRaftsWith(t, n, mode, nil, stock...)
 }
 
 // startRaftsWith is startRafts with other settings of the i-th member.
-func startRaftsWith(t *testing.T, n int, mode election.Mode, tweak func(i int, c *Config), stock ...int) []*raftNode {
+func startRaftsWith(t *testing.T, n int, mode ElectionMode, tweak func(i int, c *Config), stock ...int) []*raftNode {
 	t.Helper()
 	var rafts []*raftNode
 	var peers []raft.Peer
@@ -67,10 +67,10 @@ func startRaftsWith(t *testing.T, n int, mode election.Mode, tweak func(i int, c
 		voters = append(voters, fabric.MemberID(i+1))
 	}
 	for i := range n {
-		r := &raftNode{reached: wait.NewTimeList(), storage: raft.NewMemoryStorage(), done: make(chan struct{}), members: election.Members{Voters: voters, Epoch: 1}}
+		r := &raftNode{reached: wait.NewTimeList(), storage: raft.NewMemoryStorage(), done: make(chan struct{}), members: Members{Voters: voters, Epoch: 1}}
 		o := nodeOptions{config: Config{
 			Elections: mode, Members: r.membership, ElectionTimeout: testTick * testElection, PreVote: true, CheckQuorum: true,
-			StockRetry: 50 * time.Millisecond, ViewFile: filepath.Join(t.TempDir(), "view"),
+			RetryInterval: 50 * time.Millisecond, ViewFile: filepath.Join(t.TempDir(), "view"),
 		}}
 		if tweak != nil {
 			tweak(i, &o.config)
@@ -106,7 +106,7 @@ func startRaftsWith(t *testing.T, n int, mode election.Mode, tweak func(i int, c
 	return rafts
 }
 
-func (r *raftNode) membership() election.Members {
+func (r *raftNode) membership() Members {
 	applied := r.applied.Load()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -188,7 +188,7 @@ func arbitrated(t *testing.T, alive []*raftNode) {
 		})
 		eventually(t, fmt.Sprintf("member %s could endorse, and hears all others", r.id), func() bool {
 			s = r.dv.State()
-			ok := s.Elections.Mode == "on" && (s.Elections.Abstains == "" || s.Elections.Abstains == "leads") && s.Elections.Leads
+			ok := s.Elections.Mode == "on" && (s.Elections.AbstainReason == "" || s.Elections.AbstainReason == "leads") && s.Elections.HasLeader
 			for _, p := range s.Peers {
 				ok = ok && !p.Suspected && p.ElectionMode == "on"
 			}
@@ -215,21 +215,21 @@ const inTime = 20 * time.Millisecond
 func TestLeaderEnds(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprintf("n=%d", n), func(t *testing.T) {
-			testenv.RetryTiming(t, inTime, func() []string { return leaderEnds(t, n, election.On) })
+			testenv.RetryTiming(t, inTime, func() []string { return leaderEnds(t, n, ElectionsOn) })
 		})
 	}
 }
 
 // The control: without an arbiter nobody is nominated.
 func TestLeaderEndsUnarbitrated(t *testing.T) {
-	wrong := leaderEnds(t, 3, election.Off)
+	wrong := leaderEnds(t, 3, ElectionsOff)
 	if !slices.ContainsFunc(wrong, func(w string) bool { return strings.Contains(w, "0 nominations of the leader") }) {
 		t.Errorf("without arbiters: %q", wrong)
 	}
 }
 
 // leaderEnds kills a leader, and says what is wrong with its succession.
-func leaderEnds(t *testing.T, n int, mode election.Mode) (wrong []string) {
+func leaderEnds(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 	expect := func(ok bool, format string, args ...any) {
 		if !ok {
 			wrong = append(wrong, fmt.Sprintf(format, args...))
@@ -242,7 +242,7 @@ func leaderEnds(t *testing.T, n int, mode election.Mode) (wrong []string) {
 		}
 	}()
 	old := leaderOf(t, rafts)
-	if mode == election.On {
+	if mode == ElectionsOn {
 		arbitrated(t, rafts)
 	}
 	term := old.status().GetTerm()
@@ -252,7 +252,7 @@ func leaderEnds(t *testing.T, n int, mode election.Mode) (wrong []string) {
 	got := leader.status().GetTerm()
 	expect(got == term+1, "term %d after %d: not one round", got, term)
 	last := leader.dv.State().Elections.Last
-	expect(last != nil && last.Rounds == 1 && last.Nominee == leader.id.String() && last.Lost == old.id.String() && last.Reason == "closed", "the leader remembers %+v", last)
+	expect(last != nil && last.Rounds == 1 && last.Nominee == leader.id.String() && last.Previous == old.id.String() && last.Reason == "closed", "the leader remembers %+v", last)
 	told := eventKinds(before)
 	for _, want := range []string{"suspected", "started", "endorsed", "nominated", "elected"} {
 		expect(told[want], "no event %q was told: %v", want, told)
@@ -339,7 +339,7 @@ func course(t *testing.T, won, old *raftNode, since uint64) (suspicion, nominati
 // term. On a busy machine the first attempt may have no time: later ones are for terms above those of
 // all before them.
 func TestLeaderIsSilent(t *testing.T) {
-	rafts := startRafts(t, 3, election.On)
+	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
 	arbitrated(t, rafts)
 	term := old.status().GetTerm()
@@ -379,7 +379,7 @@ func TestRaisedElectionTimeoutRaisesSuspectAfter(t *testing.T) {
 		{5000 * ms, time.Hour, 5000 * ms, 5000 * ms},
 	} {
 		t.Run(fmt.Sprint(tc.election, ",", tc.suspectAfter), func(t *testing.T) {
-			rafts := startRaftsWith(t, 3, election.On, func(_ int, c *Config) { c.ElectionTimeout, c.SuspectAfter = tc.election, tc.suspectAfter })
+			rafts := startRaftsWith(t, 3, ElectionsOn, func(_ int, c *Config) { c.ElectionTimeout, c.SuspectAfter = tc.election, tc.suspectAfter })
 			arbitrated(t, rafts)
 			if got := rafts[0].dv.State().Peers[0].SuspectAfter; got < milliseconds(tc.least) || got > milliseconds(tc.most) {
 				t.Errorf("a peer is suspected after %v ms, want %v to %v", got, tc.least, tc.most)
@@ -391,7 +391,7 @@ func TestRaisedElectionTimeoutRaisesSuspectAfter(t *testing.T) {
 // A paused leader's rows must not show it to be alive: only it is paused here,
 // the others listen.
 func TestPauseWithholdsRows(t *testing.T) {
-	rafts := startRafts(t, 3, election.On)
+	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
 	arbitrated(t, rafts)
 	old.dv.Pause()
@@ -403,48 +403,48 @@ func TestPauseWithholdsRows(t *testing.T) {
 // With a stock voter elections are raft's own, and are arbitrated once it is
 // gone from the configuration.
 func TestStockVoter(t *testing.T) {
-	rafts := startRafts(t, 3, election.On, 3)
+	rafts := startRafts(t, 3, ElectionsOn, 3)
 	leaderOf(t, rafts)
 	for _, r := range rafts[:2] {
 		eventually(t, "member "+r.id.String()+" names the stock voter", func() bool {
 			e := r.dv.State().Elections
-			return e.Mode == "off" && e.Wanted == "on" && strings.Contains(e.Why, "voter 3 speaks rafthttp only")
+			return e.Mode == "off" && e.ConfiguredMode == "on" && strings.Contains(e.ModeReason, "voter 3 speaks rafthttp only")
 		})
 	}
 	for _, r := range rafts[:2] {
 		r.mu.Lock()
-		r.members = election.Members{Voters: []fabric.MemberID{1, 2}, Learners: []fabric.MemberID{3}}
+		r.members = Members{Voters: []fabric.MemberID{1, 2}, Learners: []fabric.MemberID{3}}
 		r.mu.Unlock()
 	}
 	for _, r := range rafts[:2] {
 		eventually(t, "member "+r.id.String()+" arbitrates", func() bool {
 			e := r.dv.State().Elections
-			return e.Mode == "on" && e.Why == ""
+			return e.Mode == "on" && e.ModeReason == ""
 		})
 	}
 }
 
 // The mode can be switched while elections go on.
 func TestSetElections(t *testing.T) {
-	rafts := startRafts(t, 3, election.Observe)
+	rafts := startRafts(t, 3, ElectionsObserve)
 	old := leaderOf(t, rafts)
-	if err := old.dv.SetElections(election.Mode(9)); err == nil {
+	if err := old.dv.SetElections(ElectionMode(9)); err == nil {
 		t.Error("mode 9 is taken")
 	}
 	for _, r := range rafts {
-		if got := r.dv.State().Elections; got.Mode != "observe" || got.Wanted != "observe" {
+		if got := r.dv.State().Elections; got.Mode != "observe" || got.ConfiguredMode != "observe" {
 			t.Errorf("starts with %+v", got)
 		}
-		if err := r.dv.SetElections(election.On); err != nil {
+		if err := r.dv.SetElections(ElectionsOn); err != nil {
 			t.Error(err)
 		}
 	}
 	arbitrated(t, rafts)
 	for _, r := range rafts {
-		if err := r.dv.SetElections(election.Off); err != nil {
+		if err := r.dv.SetElections(ElectionsOff); err != nil {
 			t.Error(err)
 		}
-		if got := r.dv.State().Elections; got.Mode != "off" || got.Why != "" {
+		if got := r.dv.State().Elections; got.Mode != "off" || got.ModeReason != "" {
 			t.Errorf("switched off: %+v", got)
 		}
 	}
@@ -459,11 +459,11 @@ func TestSetElections(t *testing.T) {
 
 // In observe mode everything is decided and nothing is done.
 func TestObserveTouchesNothing(t *testing.T) {
-	rafts := startRafts(t, 3, election.Observe)
+	rafts := startRafts(t, 3, ElectionsObserve)
 	old := leaderOf(t, rafts)
 	eventually(t, "all could endorse", func() bool {
 		for _, r := range rafts {
-			if why := r.dv.State().Elections.Abstains; why != "" && why != "leads" {
+			if why := r.dv.State().Elections.AbstainReason; why != "" && why != "leads" {
 				return false
 			}
 		}
@@ -488,20 +488,20 @@ func TestObserveTouchesNothing(t *testing.T) {
 }
 
 func TestElectionsNeedMembers(t *testing.T) {
-	if err := (Config{Elections: election.On}).Validate(); err == nil || !strings.Contains(err.Error(), "Config.Members") {
+	if err := (Config{Elections: ElectionsOn}).Validate(); err == nil || !strings.Contains(err.Error(), "Config.Members") {
 		t.Errorf("got %v", err)
 	}
-	if err := (Config{Elections: 7, Members: func() (m election.Members) { return m }}).Validate(); err == nil || !strings.Contains(err.Error(), "off, observe or on") {
+	if err := (Config{Elections: 7, Members: func() (m Members) { return m }}).Validate(); err == nil || !strings.Contains(err.Error(), "off, observe or on") {
 		t.Errorf("got %v", err)
 	}
 	nodes := startNodes(t, nodeOptions{})
 	if nodes[0].dv.State().Elections != nil {
 		t.Error("a transport that nobody tells the members has a state of elections")
 	}
-	if err := nodes[0].dv.SetElections(election.On); err == nil {
+	if err := nodes[0].dv.SetElections(ElectionsOn); err == nil {
 		t.Error("it can be switched on")
 	}
-	if err := nodes[0].dv.SetElections(election.Off); err != nil {
+	if err := nodes[0].dv.SetElections(ElectionsOff); err != nil {
 		t.Error(err)
 	}
 }
@@ -509,11 +509,11 @@ func TestElectionsNeedMembers(t *testing.T) {
 // raft's own timers must leave time for an election that is arbitrated.
 func TestShortElectionTimeout(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{
-		Elections: election.On, ElectionTimeout: 100 * time.Millisecond,
-		Members: func() election.Members { return election.Members{Voters: []fabric.MemberID{1}} },
+		Elections: ElectionsOn, ElectionTimeout: 100 * time.Millisecond,
+		Members: func() Members { return Members{Voters: []fabric.MemberID{1}} },
 	}})
 	e := nodes[0].dv.State().Elections
-	if e.Mode != "off" || !strings.Contains(e.Why, "100ms is below 300ms") {
+	if e.Mode != "off" || !strings.Contains(e.ModeReason, "100ms is below 300ms") {
 		t.Errorf("%+v", e)
 	}
 }
@@ -521,7 +521,7 @@ func TestShortElectionTimeout(t *testing.T) {
 // A voter that only rafthttp reaches for a while is as good as stock; one that has
 // just lost its fabrics may have died.
 func TestOverRafthttp(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{config: Config{StockRetry: time.Hour}}, nodeOptions{})
+	nodes := startNodes(t, nodeOptions{config: Config{RetryInterval: time.Hour}}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	p := nodes[0].dv.peer(2)
 	eventually(t, "rafthttp reaches it as well", func() bool { return !nodes[0].dv.inner.ActiveSince(2).IsZero() })
@@ -548,7 +548,7 @@ func TestOverRafthttp(t *testing.T) {
 
 // A voter that is cut off is not as good as stock, though rafthttp takes it for active: elections among the others stay fast.
 func TestSilentVoter(t *testing.T) {
-	o := nodeOptions{config: Config{StockRetry: time.Hour, ControlTimeout: 500 * time.Millisecond}}
+	o := nodeOptions{config: Config{RetryInterval: time.Hour, ControlTimeout: 500 * time.Millisecond}}
 	nodes := startStrangers(t, o, o)
 	hole := newBlackhole(t, nodes[1].listener.Addr().String())
 	nodes[0].tr.AddPeer(2, []string{"http://" + hole.Addr().String()})
@@ -578,18 +578,18 @@ func TestReasonsStay(t *testing.T) {
 	}
 	for want, voters := range map[string][]fabric.MemberID{"too many members": many, "nobody is known to vote": nil} {
 		t.Run(want, func(t *testing.T) {
-			var now atomic.Pointer[election.Members]
-			now.Store(&election.Members{Voters: []fabric.MemberID{1}})
+			var now atomic.Pointer[Members]
+			now.Store(&Members{Voters: []fabric.MemberID{1}})
 			nodes := startNodes(t, nodeOptions{config: Config{
-				Elections: election.On, Members: func() election.Members { return *now.Load() },
+				Elections: ElectionsOn, Members: func() Members { return *now.Load() },
 			}})
 			for _, id := range voters[min(1, len(voters)):] {
 				nodes[0].tr.AddPeer(types.ID(id), []string{"http://127.0.0.1:1"})
 			}
-			now.Store(&election.Members{Voters: voters})
+			now.Store(&Members{Voters: voters})
 			for range 3 {
 				nodes[0].dv.driver.refresh()
-				if got := nodes[0].dv.State().Elections; got.Mode != "off" || !strings.Contains(got.Why, want) {
+				if got := nodes[0].dv.State().Elections; got.Mode != "off" || !strings.Contains(got.ModeReason, want) {
 					t.Errorf("got %+v", got)
 				}
 			}

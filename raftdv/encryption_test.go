@@ -20,7 +20,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/udp"
-	"github.com/raftdv/dv/internal/election"
 )
 
 // A wiretap forwards the datagrams between two members and records them.
@@ -77,7 +76,7 @@ func TestUDPIsEncryptedWithoutPeerTLS(t *testing.T) {
 	tap := newWiretap(t, nodes)
 	for i, n := range nodes {
 		// With udp alone, whatever arrives has passed the wiretap.
-		n.start(t, nodeOptions{config: Config{Fabrics: []string{FabricUDP}, Require: true, AdvertiseUDP: tap.ends[i].LocalAddr().String()}})
+		n.start(t, nodeOptions{config: Config{Fabrics: []string{FabricUDP}, RequireFabric: true, AdvertiseUDP: tap.ends[i].LocalAddr().String()}})
 		t.Cleanup(n.stop)
 	}
 	introduce(nodes[:])
@@ -146,7 +145,7 @@ func TestFIPSOnlyModeUsesStream(t *testing.T) {
 
 // mixedFIPSCluster runs two members in FIPS 140-only mode next to one for which it is not enforced.
 func mixedFIPSCluster(t *testing.T, tls transport.TLSInfo) {
-	o := nodeOptions{tls: tls, config: Config{Claims: true, Members: func() election.Members { return election.Members{Voters: []fabric.MemberID{1, 2, 3}} }}}
+	o := nodeOptions{tls: tls, config: Config{Audit: true, Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2, 3}} }}}
 	nodes := append(startStrangers(t, o, o), newNode(t, 3, o))
 	fips140.WithoutEnforcement(func() { nodes[2].start(t, o) })
 	t.Cleanup(nodes[2].stop)

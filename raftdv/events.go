@@ -5,12 +5,10 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/raftdv/dv/internal/audit"
 )
 
-// EventsKept bounds the events of a process that are kept for watchers.
-const EventsKept = 1024
+// maxEvents bounds the events of a process that are kept for watchers.
+const maxEvents = 1024
 
 // Event is something that happened to a transport. Of Route, Link, Activity,
 // Election, View, Disk and Claims one is set.
@@ -25,8 +23,8 @@ type Event struct {
 	Activity *ActivityEvent `json:"activity,omitempty"`
 	Election *ElectionEvent `json:"election,omitempty"`
 	View     *ViewEvent     `json:"view,omitempty"`
-	Disk     *DiskEvent     `json:"disk,omitempty"`
-	Claims   *audit.Report  `json:"claims,omitempty"`
+	Rollback *RollbackEvent `json:"rollback,omitempty"`
+	Audit    *AuditReport   `json:"audit,omitempty"`
 }
 
 // RouteEvent: messages to the peer take another fabric.
@@ -46,7 +44,7 @@ type LinkEvent struct {
 // ActivityEvent: the peer's transport is heard on its control stream, or not
 // any more.
 type ActivityEvent struct {
-	Heard  bool   `json:"heard"`
+	Active bool   `json:"active"`
 	Reason string `json:"reason,omitempty"`
 }
 
@@ -81,16 +79,16 @@ func (e *Event) String() string {
 		return fmt.Sprintf("%s reaches %s", e.Link.Fabric, e.Peer)
 	case e.Link != nil:
 		return fmt.Sprintf("%s does not reach %s%s", e.Link.Fabric, e.Peer, because(e.Link.Reason))
-	case e.Activity != nil && e.Activity.Heard:
+	case e.Activity != nil && e.Activity.Active:
 		return e.Peer + " is heard"
 	case e.Activity != nil:
 		return fmt.Sprintf("%s is not heard any more%s", e.Peer, because(e.Activity.Reason))
 	case e.Election != nil:
 		return e.Election.text(e.Peer)
-	case e.Disk != nil:
-		return e.Disk.Text
-	case e.Claims != nil:
-		return e.Claims.String()
+	case e.Rollback != nil:
+		return e.Rollback.Text
+	case e.Audit != nil:
+		return e.Audit.String()
 	}
 	return fmt.Sprintf("event %d about %s", e.Number, e.Peer)
 }
@@ -106,7 +104,7 @@ func because(reason string) string {
 type eventLog struct {
 	mu      sync.Mutex // guards the fields below
 	last    uint64
-	ring    []Event // event n at (n-1) % EventsKept
+	ring    []Event // event n at (n-1) % maxEvents
 	changed chan struct{}
 }
 
@@ -118,10 +116,10 @@ func (l *eventLog) add(e Event) {
 	defer l.mu.Unlock()
 	l.last++
 	e.Number = l.last
-	if len(l.ring) < EventsKept {
+	if len(l.ring) < maxEvents {
 		l.ring = append(l.ring, e)
 	} else {
-		l.ring[(e.Number-1)%EventsKept] = e
+		l.ring[(e.Number-1)%maxEvents] = e
 	}
 	if l.changed != nil {
 		close(l.changed)
@@ -138,7 +136,7 @@ func (l *eventLog) after(number uint64) (events []Event, missed uint64, changed 
 		missed, number = oldest-number, oldest
 	}
 	for n := number + 1; n <= l.last; n++ {
-		events = append(events, l.ring[(n-1)%EventsKept])
+		events = append(events, l.ring[(n-1)%maxEvents])
 	}
 	if l.changed == nil {
 		l.changed = make(chan struct{})

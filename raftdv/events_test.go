@@ -17,16 +17,16 @@ func TestEventLog(t *testing.T) {
 	default:
 		t.Error("a reader is not told of the first event")
 	}
-	for i := 2; i <= EventsKept+10; i++ {
+	for i := 2; i <= maxEvents+10; i++ {
 		l.add(Event{Peer: fmt.Sprint(i)})
 	}
 	for _, c := range []struct{ after, missed, first, count uint64 }{
-		{0, 10, 11, EventsKept},
-		{9, 1, 11, EventsKept},
-		{10, 0, 11, EventsKept},
-		{EventsKept, 0, EventsKept + 1, 10},
-		{EventsKept + 9, 0, EventsKept + 10, 1},
-		{EventsKept + 10, 0, 0, 0},
+		{0, 10, 11, maxEvents},
+		{9, 1, 11, maxEvents},
+		{10, 0, 11, maxEvents},
+		{maxEvents, 0, maxEvents + 1, 10},
+		{maxEvents + 9, 0, maxEvents + 10, 1},
+		{maxEvents + 10, 0, 0, 0},
 	} {
 		events, missed, changed := l.after(c.after)
 		if uint64(len(events)) != c.count || missed != c.missed {
@@ -82,7 +82,7 @@ func note(seen map[string]bool, e *Event) {
 		seen[e.Link.Fabric+" up"] = true
 	case e.Link != nil:
 		seen[e.Link.Fabric+" down"] = true
-	case e.Activity != nil && e.Activity.Heard:
+	case e.Activity != nil && e.Activity.Active:
 		seen["heard"] = true
 	case e.Activity != nil:
 		seen["silent"] = true
@@ -95,7 +95,7 @@ func TestEventText(t *testing.T) {
 		"messages to 2 take udp, not rafthttp any more":        {Peer: "2", Route: &RouteEvent{From: "rafthttp", To: "udp"}},
 		"udp reaches 2":              {Peer: "2", Link: &LinkEvent{Fabric: "udp", Up: true, Reason: "x"}},
 		"udp does not reach 2: x":    {Peer: "2", Link: &LinkEvent{Fabric: "udp", Reason: "x"}},
-		"2 is heard":                 {Peer: "2", Activity: &ActivityEvent{Heard: true}},
+		"2 is heard":                 {Peer: "2", Activity: &ActivityEvent{Active: true}},
 		"2 is not heard any more: x": {Peer: "2", Activity: &ActivityEvent{Reason: "x"}},
 		"event 7 about 2":            {Number: 7, Peer: "2"},
 	} {

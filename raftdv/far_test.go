@@ -70,7 +70,7 @@ func farAway(t *testing.T, target string, rtt time.Duration, dials *atomic.Int64
 
 // TestFarApart: members on two continents that start at the same time find each other.
 func TestFarApart(t *testing.T) {
-	o := nodeOptions{config: Config{Require: true, Fabrics: []string{FabricStream}}, tls: testTLS(t)}
+	o := nodeOptions{config: Config{RequireFabric: true, Fabrics: []string{FabricStream}}, tls: testTLS(t)}
 	a, b := newNode(t, 1, o), newNode(t, 2, o)
 	for _, n := range []*node{a, b} {
 		n.start(t, o)

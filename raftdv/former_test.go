@@ -1,23 +1,19 @@
 package raftdv
 
 import (
-	"reflect"
-	"testing"
-
-	"go.etcd.io/etcd/client/pkg/v3/types"
-
 	"math"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strconv"
+	"testing"
 
-	"github.com/raftdv/dv/raftdv/internal/bootstrap"
-
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
 // A peer that is removed and added again, as etcd does with all of them after a
@@ -61,8 +57,8 @@ func TestFormerPeersAreBounded(t *testing.T) {
 func TestHighestLife(t *testing.T) {
 	options := func(name string) nodeOptions {
 		return nodeOptions{config: Config{
-			ViewFile: filepath.Join(t.TempDir(), name), Elections: election.On, IncarnationFile: filepath.Join(t.TempDir(), "life"),
-			Members: func() election.Members { return election.Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1} },
+			ViewFile: filepath.Join(t.TempDir(), name), Elections: ElectionsOn, IncarnationFile: filepath.Join(t.TempDir(), "life"),
+			Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1} },
 		}}
 	}
 	a, b := newNode(t, 1, nodeOptions{}), newNode(t, 2, nodeOptions{})

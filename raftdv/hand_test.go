@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/engine"
 )
 
@@ -66,11 +65,11 @@ func TestHandQueueIsDrained(t *testing.T) {
 
 // Who votes alone waits for nobody: there is no leader whose appends it could accept.
 func TestCatchUpAlone(t *testing.T) {
-	voters := func(ids ...fabric.MemberID) func() election.Members {
-		return func() election.Members { return election.Members{Voters: ids, Learners: []fabric.MemberID{9}} }
+	voters := func(ids ...fabric.MemberID) func() Members {
+		return func() Members { return Members{Voters: ids, Learners: []fabric.MemberID{9}} }
 	}
 	for name, c := range map[string]struct {
-		members func() election.Members
+		members func() Members
 		passes  bool
 	}{
 		"nobody says who votes": {nil, true}, "the only voter": {voters(1), true},

@@ -11,7 +11,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/udp"
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
@@ -57,8 +56,8 @@ func shutOut(t *testing.T, self, member types.ID) {
 func TestStoppedCopyDoesNotShutOut(t *testing.T) {
 	for _, require := range []bool{false, true} {
 		t.Run(fmt.Sprintf("require=%v", require), func(t *testing.T) {
-			o := nodeOptions{config: Config{Require: require, Elections: election.On, Members: func() election.Members {
-				return election.Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1}
+			o := nodeOptions{config: Config{RequireFabric: require, Elections: ElectionsOn, Members: func() Members {
+				return Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1}
 			}}}
 			nodes := startNodes(t, o, o)
 			a, b := nodes[0], nodes[1]

@@ -87,7 +87,7 @@ func (g *driver) refresh() {
 	s := &g.membership
 	s.asking.Lock()
 	defer s.asking.Unlock()
-	m := g.t.cfg.Members() // outside of the lock: it is not ours
+	m := g.t.cfg.Members().internal() // outside of the lock: it is not ours
 	stock := g.stock(&m)
 	m.Stock = stock != ""
 	g.views(&m, stock)
@@ -178,8 +178,8 @@ func sameMembers(a, b *election.Members) bool {
 // hangs stays active there for minutes, so that it has to be heard as well.
 func (p *peer) overRafthttp() bool {
 	_, off := p.rafthttp.since.Get()
-	return off && !p.rafthttp.since.Within(p.t.cfg.StockRetry) && !p.t.inner.ActiveSince(p.id).IsZero() &&
-		(p.connected() || p.rafthttp.heard.Within(p.t.cfg.StockRetry))
+	return off && !p.rafthttp.since.Within(p.t.cfg.RetryInterval) && !p.t.inner.ActiveSince(p.id).IsZero() &&
+		(p.connected() || p.rafthttp.heard.Within(p.t.cfg.RetryInterval))
 }
 
 // views has this member take part in views, if it can, and tells them the configuration that raft has applied; stock
@@ -243,7 +243,7 @@ func (g *driver) votes(cfg barrier.Config) ([]byte, error) {
 
 // SetElections switches the arbiter of this member, now and until the next
 // start. It fails where nobody tells the transport who the members are.
-func (t *Transport) SetElections(m election.Mode) error {
+func (t *Transport) SetElections(m ElectionMode) error {
 	g := &t.driver
 	if err := g.canSwitch(m); err != nil || t.cfg.Members == nil {
 		return err

@@ -22,7 +22,7 @@ func TestPeerMovesToTLS(t *testing.T) {
 }
 
 func movesToTLS(t *testing.T, self, member types.ID) {
-	o := nodeOptions{tls: testTLS(t), config: Config{StockRetry: 50 * time.Millisecond}}
+	o := nodeOptions{tls: testTLS(t), config: Config{RetryInterval: 50 * time.Millisecond}}
 	a, b := newNode(t, self, nodeOptions{}), newNode(t, member, nodeOptions{})
 	for _, n := range []*node{a, b} {
 		n.start(t, o)

@@ -62,7 +62,7 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	if err != nil {
 		t.lg.Panic("failed NewURLs", zap.Strings("urls", us), zap.Error(err))
 	}
-	if !t.cfg.Require {
+	if !t.cfg.RequireFabric {
 		t.inner.AddPeer(id, us)
 	}
 	p := newPeer(t, id, urls)

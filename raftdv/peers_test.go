@@ -59,7 +59,7 @@ func TestRemovePeerInLock(t *testing.T) {
 // The same while a loss is being reported.
 func TestRemovePeerWhileReporting(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
-	n.start(t, nodeOptions{config: Config{Require: true}})
+	n.start(t, nodeOptions{config: Config{RequireFabric: true}})
 	t.Cleanup(n.stop)
 	r := &lockedRaft{recorder: n.raft, entered: make(chan struct{}, 1)}
 	n.dv.Raft = r // nobody has asked it yet
@@ -96,7 +96,7 @@ func (r *lockedRaft) ReportUnreachable(uint64) {
 // A leader that joined while a member was away reaches that member, which does not know
 // it yet: it learns of it by these very messages.
 func TestLeaderNotKnownYet(t *testing.T) {
-	for name, o := range map[string]nodeOptions{"rafthttp": {stock: true}, "auto": {}, "require": {config: Config{Require: true}}} {
+	for name, o := range map[string]nodeOptions{"rafthttp": {stock: true}, "auto": {}, "require": {config: Config{RequireFabric: true}}} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startStrangers(t, o, o)
 			leader, away := nodes[0], nodes[1]
@@ -132,7 +132,7 @@ func TestKnownPeerLeavesRafthttp(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var dials atomic.Int64
-			o := nodeOptions{config: Config{Require: true}, wrap: func(h http.Handler) http.Handler {
+			o := nodeOptions{config: Config{RequireFabric: true}, wrap: func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					if strings.HasPrefix(r.URL.Path, "/raft/stream") {
 						dials.Add(1)
@@ -165,7 +165,7 @@ func TestStrangerBecomesForeign(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var foreign atomic.Bool
-			o := nodeOptions{config: Config{Require: true}, wrap: func(h http.Handler) http.Handler {
+			o := nodeOptions{config: Config{RequireFabric: true}, wrap: func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					if foreign.Load() && r.URL.Path == bootstrap.Path {
 						answer(w, r)

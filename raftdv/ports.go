@@ -93,7 +93,7 @@ func (t *Transport) openPorts() error {
 		}
 		t.lg.Info("opened fabric", zap.String("local-member-id", t.ID.String()), zap.String("fabric", name), zap.String("address", r.addr))
 	}
-	if usable == 0 && t.cfg.Require {
+	if usable == 0 && t.cfg.RequireFabric {
 		return fmt.Errorf("no fabric of %v can be used and rafthttp is not allowed: mend one, or allow the fall-back", t.cfg.Fabrics)
 	}
 	return nil
@@ -130,7 +130,7 @@ func (t *Transport) openStream(h fabric.Handler, detached func(fabric.MemberID, 
 	queues[fabric.LaneAppend].Bytes = streamQueueBytes
 	return stream.New(stream.Config{
 		Queues: queues, RowInterval: rowInterval,
-		Self: t.member(), Incarnation: t.incarnation, TicketTimeout: t.cfg.TicketTimeout,
+		Self: t.member(), Incarnation: t.incarnation, TicketTimeout: t.cfg.AckTimeout,
 		KeepAlive: bootstrap.KeepAlive(t.cfg.ControlTimeout), Detached: detached,
 	}, h)
 }
@@ -189,7 +189,7 @@ func (t *Transport) setGates(id fabric.MemberID, answers bool) {
 
 func (t *Transport) openSessionPort(name string, h fabric.Handler) (session.Port, error) {
 	cfg := session.Config{
-		Self: t.member(), Incarnation: t.incarnation, TicketTimeout: t.cfg.TicketTimeout, Spin: t.cfg.Spin, RowInterval: rowInterval, ShmDir: t.cfg.ShmDir,
+		Self: t.member(), Incarnation: t.incarnation, TicketTimeout: t.cfg.AckTimeout, Spin: t.cfg.Spin, RowInterval: rowInterval, ShmDir: t.cfg.ShmDir,
 		RDMA: t.cfg.RDMA, ListenUDP: t.cfg.ListenUDP, AdvertiseUDP: t.cfg.AdvertiseUDP, PeerListener: t.cfg.PeerListener, URLs: t.URLs, Lookup: t.cfg.lookup,
 		UDPPriority: t.cfg.UDPPriority,
 	}
@@ -263,7 +263,7 @@ func (p *peer) connectSessions() {
 		return !passing
 	})
 	if len(s.todo) > 0 {
-		s.again.Set(time.Now().Add(p.t.cfg.StockRetry))
+		s.again.Set(time.Now().Add(p.t.cfg.RetryInterval))
 	}
 	s.say(p.t.ports)
 }

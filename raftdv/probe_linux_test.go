@@ -7,14 +7,12 @@ import (
 	"testing"
 
 	"go.etcd.io/raft/v3"
-
-	"github.com/raftdv/dv/internal/election"
 )
 
 // A named pipe stands in for a frozen disk: opening it for writing blocks until it has a reader.
 func TestStalledLeaderIsReplacedOnlyAfterDiskProbes(t *testing.T) {
 	var pipes []string
-	rafts := startRaftsWith(t, 3, election.On, func(_ int, c *Config) {
+	rafts := startRaftsWith(t, 3, ElectionsOn, func(_ int, c *Config) {
 		c.LogDir = t.TempDir()
 		pipes = append(pipes, filepath.Join(c.LogDir, probeFile))
 	})

@@ -115,7 +115,7 @@ func TestProposalsSurviveCuts(t *testing.T) {
 // TestProposalsWaitForAWay: where rafthttp is not allowed, what raft forwards while no fabric reaches the peer is sent
 // when one does.
 func TestProposalsWaitForAWay(t *testing.T) {
-	w := startPatchy(t, 2, func(_ int, o *nodeOptions) { o.config.Require = true })
+	w := startPatchy(t, 2, func(_ int, o *nodeOptions) { o.config.RequireFabric = true })
 	a, b := w.nodes[0], w.nodes[1]
 	w.cut(a, b, true)
 	eventually(t, "there is no way", func() bool { return a.dv.peer(b.id).route.Load() == routeNone })

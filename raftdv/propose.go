@@ -44,8 +44,8 @@ func (t *Transport) Propose(ctx context.Context, p Proposal) error {
 	return t.attempt(ctx, &proposing{ctx, p})
 }
 
-// Retries reports whether Config.ProposalID is set, without which Propose never retries.
-func (t *Transport) Retries() bool { return t.cfg.ProposalID != nil }
+// RetriesEnabled reports whether Config.ProposalID is set, without which Propose never retries.
+func (t *Transport) RetriesEnabled() bool { return t.cfg.ProposalID != nil }
 
 // proposing is a call of Propose. It is the tag of its attempts in the engine.
 type proposing struct {
@@ -141,13 +141,13 @@ func (g *driver) retryCounts() metrics.Retries {
 // silenceEvery is how often Silent looks at the peers.
 const silenceEvery = 20 * time.Millisecond
 
-// Silent returns the peers that are inactive, or that are not heard within Config.ControlTimeout from
+// SilentPeers returns the peers that are inactive, or that are not heard within Config.ControlTimeout from
 // now. It returns as soon as it has heard all others, or when ctx is done. A stock peer is judged by
 // ActiveSince alone.
 //
 // A hung leader is replaced long before its connections time out and ActiveSince changes. A program
 // that retries a configuration change should therefore use Silent to check that it keeps a quorum.
-func (t *Transport) Silent(ctx context.Context) (silent []types.ID) {
+func (t *Transport) SilentPeers(ctx context.Context) (silent []types.ID) {
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.ControlTimeout)
 	defer cancel()
 	began := time.Since(t.started)

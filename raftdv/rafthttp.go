@@ -221,7 +221,7 @@ type rafthttpPeer struct {
 }
 
 // overInner reports whether rafthttp may be used.
-func (p *peer) overInner() bool { return !p.t.cfg.Require || p.rafthttp.stranger.Load() }
+func (p *peer) overInner() bool { return !p.t.cfg.RequireFabric || p.rafthttp.stranger.Load() }
 
 // settleTime is what a peer that has just learned of this member is given to take what went by rafthttp.
 const settleTime = time.Second

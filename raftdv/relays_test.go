@@ -13,7 +13,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/reach"
 	"github.com/raftdv/dv/internal/testenv"
@@ -55,7 +54,7 @@ func linkPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy 
 	for i := range options {
 		options[i].config = Config{
 			Fabrics: []string{FabricStream}, ViewFile: filepath.Join(t.TempDir(), "view"),
-			Members: func() election.Members { return election.Members{Voters: voters, Epoch: 1} },
+			Members: func() Members { return Members{Voters: voters, Epoch: 1} },
 		}
 		if tweak != nil {
 			tweak(i, &options[i])
@@ -91,7 +90,7 @@ func (w *patchy) await(t *testing.T, a, b *node, route string) {
 	eventually(t, fmt.Sprintf("member %s reaches %s by %s", a.id, b.id, route), func() bool {
 		for _, p := range a.dv.State().Peers {
 			if p.Member == b.id.String() {
-				return p.Route == route && p.Linked == (route != FabricRelay) && (route == FabricRelay || p.Proven)
+				return p.Route == route && p.Linked == (route != FabricRelay) && (route == FabricRelay || p.Authenticated)
 			}
 		}
 		return false
@@ -373,8 +372,8 @@ func TestNoRelayWithoutCommonFabrics(t *testing.T) {
 			var nodes []*node
 			for i, fabrics := range [][]string{{FabricStream}, {FabricUDP}, {FabricUDP, FabricStream}} {
 				o := nodeOptions{config: Config{
-					Fabrics: fabrics, Require: require, ViewFile: filepath.Join(t.TempDir(), "view"),
-					Members: func() election.Members { return election.Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1} },
+					Fabrics: fabrics, RequireFabric: require, ViewFile: filepath.Join(t.TempDir(), "view"),
+					Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1} },
 				}}
 				n := newNode(t, types.ID(i+1), o)
 				n.start(t, o)

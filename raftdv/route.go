@@ -33,7 +33,7 @@ const (
 const maxLate = 10 * time.Second
 
 func (t *Transport) lastResort() int32 {
-	if t.cfg.Require {
+	if t.cfg.RequireFabric {
 		return routeNone
 	}
 	return routeRafthttp

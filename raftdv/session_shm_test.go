@@ -87,7 +87,7 @@ func TestNotMet(t *testing.T) {
 		if got := p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`); got != c.told {
 			t.Errorf("%v: told %d times, want %d", c.why, got, c.told)
 		}
-		if got := n.dv.State().Peers[0].Links[0].Down; got != c.why.Error() {
+		if got := n.dv.State().Peers[0].Links[0].DownReason; got != c.why.Error() {
 			t.Errorf("down: %q, want %q", got, c.why)
 		}
 	}
@@ -96,7 +96,7 @@ func TestNotMet(t *testing.T) {
 // A peer that dies is known to be gone at once: no timeout has to pass.
 func TestShmHearsOfDeath(t *testing.T) {
 	config := withShm(t)
-	config.ControlTimeout, config.TicketTimeout = time.Minute, time.Hour
+	config.ControlTimeout, config.AckTimeout = time.Minute, time.Hour
 	o := nodeOptions{config: config}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricShm, nodes...)
@@ -104,8 +104,8 @@ func TestShmHearsOfDeath(t *testing.T) {
 	b.dv.ports[0].port.Close()
 	eventually(t, "a uses another route", func() bool { return a.dv.peer(b.id).routeName() != FabricShm })
 	for _, l := range a.dv.State().Peers[0].Links {
-		if l.Fabric == FabricShm && !strings.Contains(l.Down, onesided.ErrHungUp.Error()) && !strings.Contains(l.Down, onesided.ErrNotYetUp.Error()) {
-			t.Errorf("link is down for %q", l.Down)
+		if l.Fabric == FabricShm && !strings.Contains(l.DownReason, onesided.ErrHungUp.Error()) && !strings.Contains(l.DownReason, onesided.ErrNotYetUp.Error()) {
+			t.Errorf("link is down for %q", l.DownReason)
 		}
 	}
 	want := beatMsg(a.id, b.id, 9)

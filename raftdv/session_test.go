@@ -55,7 +55,7 @@ func TestNameIsLookedUpAgain(t *testing.T) {
 		}
 		return []netip.Addr{netip.MustParseAddr("::1"), netip.MustParseAddr("127.0.0.1")}, nil
 	}
-	config := Config{StockRetry: 10 * time.Millisecond}
+	config := Config{RetryInterval: 10 * time.Millisecond}
 	a, b := newNode(t, 1, nodeOptions{}), newNode(t, 2, nodeOptions{})
 	a.start(t, nodeOptions{config: config, lookup: lookup})
 	t.Cleanup(a.stop)

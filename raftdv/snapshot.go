@@ -26,7 +26,7 @@ var errMemberNotFound = errors.New("member not found")
 func (t *Transport) newSnapshots() *snapshot.Transfers {
 	return snapshot.New(snapshot.Config{
 		Self: t.member(), Logger: t.lg, Snapshotter: t.Snapshotter, Process: t.toRaft,
-		Window: t.cfg.SnapshotWindow, Stall: t.cfg.SnapshotStall,
+		Window: t.cfg.SnapshotWindow, Stall: t.cfg.SnapshotStallTimeout,
 	})
 }
 
@@ -65,7 +65,7 @@ func (p *peer) takesSnapshots() bool {
 	if p.route.Load() < 0 || p.said().Features&bootstrap.FeatureSnapshots == 0 {
 		return false
 	}
-	return p.t.cfg.Require || (p.control.Dialled() || p.control.Relayed()) && !p.mute.Swap(false)
+	return p.t.cfg.RequireFabric || (p.control.Dialled() || p.control.Relayed()) && !p.mute.Swap(false)
 }
 
 // sendSnapshot sends by frames, and reports the end as rafthttp does.

@@ -133,7 +133,7 @@ func TestSnapshotReceiverGone(t *testing.T) {
 		"another transport":        {bootstrap.ErrNotDV, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := startNodes(t, nodeOptions{config: Config{SnapshotStall: time.Hour}})[0]
+			n := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: time.Hour}})[0]
 			p := newPeer(n.dv, 2, types.MustNewURLs([]string{"http://127.0.0.1:1"})) // it does not dial by itself
 			defer p.control.Stop()
 			end := sendTo(n, p, 1)
@@ -172,7 +172,7 @@ func endsOnlyNow(n *node, end <-chan error) bool {
 // The process that answers a dial ends what was sent to the one before it, whether or not
 // anybody tells the sender that it was forgotten.
 func TestSnapshotEndsWithNextProcess(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true, SnapshotStall: time.Hour}}
+	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true, SnapshotStallTimeout: time.Hour}}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricStream, nodes...)
 	a, b := nodes[0], nodes[1]
@@ -193,7 +193,7 @@ func TestSnapshotEndsWithNextProcess(t *testing.T) {
 // it when it comes back, and one may come back as stock etcd: no frame reaches either. The
 // snapshot has failed then, whatever SnapshotStall is, and the next one goes by rafthttp.
 func TestSnapshotToForgetfulReceiver(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true, SnapshotStall: time.Hour, StockRetry: 50 * time.Millisecond}}
+	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true, SnapshotStallTimeout: time.Hour, RetryInterval: 50 * time.Millisecond}}
 	for name, as := range map[string]nodeOptions{"stranger": o, "stock": {stock: true}} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, o, o)
@@ -230,7 +230,7 @@ func (r *pacedReader) Read(b []byte) (int, error) {
 // to that follower otherwise.
 func TestSnapshotMessageIsReported(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
-	n.start(t, nodeOptions{config: Config{Require: true, SnapshotStall: 300 * time.Millisecond}})
+	n.start(t, nodeOptions{config: Config{RequireFabric: true, SnapshotStallTimeout: 300 * time.Millisecond}})
 	t.Cleanup(n.stop)
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
 	n.tr.Send([]*raftpb.Message{snapMsg(1, 2, 9)})

@@ -238,7 +238,7 @@ func deafTo(h http.Handler) http.Handler {
 // A member whose answers cannot arrive gets its snapshot by rafthttp. Frames reach it
 // all the same.
 func TestSnapshotOneWay(t *testing.T) {
-	config := Config{Fabrics: []string{FabricStream}, SnapshotStall: time.Hour, NoRelays: true}
+	config := Config{Fabrics: []string{FabricStream}, SnapshotStallTimeout: time.Hour, NoRelays: true}
 	nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: deafTo})
 	a, b := nodes[0], nodes[1]
 	eventually(t, "frames go one way", func() bool {
@@ -257,7 +257,7 @@ func TestSnapshotOneWay(t *testing.T) {
 // A receiver that never answered is sent the next snapshot by rafthttp, and the
 // one after that by frames again.
 func TestSnapshotUnanswered(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{config: Config{SnapshotStall: 6 * time.Second}}, nodeOptions{})
+	nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: 6 * time.Second}}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
 	p := a.dv.peer(2)
@@ -290,7 +290,7 @@ func (s *stuckSource) Close() error { s.once.Do(func() { close(s.closed) }); ret
 func TestSnapshotSourceStuck(t *testing.T) {
 	for name, stall := range map[string]time.Duration{"stall": 300 * time.Millisecond, "stop": time.Hour} {
 		t.Run(name, func(t *testing.T) {
-			nodes := startNodes(t, nodeOptions{config: Config{SnapshotStall: stall}}, nodeOptions{})
+			nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: stall}}, nodeOptions{})
 			onRoute(t, FabricUDP, nodes...)
 			a := nodes[0]
 			m := snap.NewMessage(snapMsg(1, 2, 1), nil, 100)

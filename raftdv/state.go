@@ -14,8 +14,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/audit"
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
@@ -27,14 +25,14 @@ const DebugPath = "/debug/dv"
 // State is what a transport knows of itself and its peers: no keys and no
 // contents of messages. Ids are in hexadecimal.
 type State struct {
-	Member      string    `json:"member"`
-	Cluster     string    `json:"cluster"`
-	Incarnation uint64    `json:"incarnation"`
-	Started     time.Time `json:"started"`
-	WireMin     int       `json:"wire_min"`
-	WireMax     int       `json:"wire_max"`
-	Require     bool      `json:"require"`
-	Liveness    string    `json:"liveness"`
+	Member        string    `json:"member"`
+	Cluster       string    `json:"cluster"`
+	Incarnation   uint64    `json:"incarnation"`
+	Started       time.Time `json:"started"`
+	WireMin       int       `json:"wire_min"`
+	WireMax       int       `json:"wire_max"`
+	RequireFabric bool      `json:"require_fabric"`
+	Liveness      string    `json:"liveness"`
 	// Features that every member of the cluster has.
 	ClusterFeatures []string      `json:"cluster_features"`
 	Fabrics         []FabricState `json:"fabrics"`
@@ -43,37 +41,37 @@ type State struct {
 	Order     *OrderState    `json:"order,omitempty"`
 	// Relays is absent where they are switched off.
 	Relays *RelayState `json:"relays,omitempty"`
-	// OneRoundTrip is absent if both quorum reads and early commit are disabled.
-	OneRoundTrip *RoundTripState `json:"one_round_trip,omitempty"`
-	// Disks are those of members that came back with less than they had while this process ran.
-	Disks []DiskReturn `json:"disks,omitempty"`
-	// Claims is absent where they are switched off.
-	Claims *audit.Status `json:"claims,omitempty"`
-	Peers  []PeerState   `json:"peers"`
+	// Follower is absent if both quorum reads and early commit are disabled.
+	Follower *FollowerState `json:"follower,omitempty"`
+	// Rollbacks are those of members that came back with less than they had while this process ran.
+	Rollbacks []RollbackState `json:"rollbacks,omitempty"`
+	// Audit is absent where they are switched off.
+	Audit *AuditState `json:"audit,omitempty"`
+	Peers []PeerState `json:"peers"`
 }
 
 // ElectionState is what a member knows of elections.
 type ElectionState struct {
 	// Mode is the one in force, Wanted the one that was set, and Why says what
 	// stands between the two.
-	Mode   string `json:"mode"`
-	Wanted string `json:"wanted"`
-	Why    string `json:"why,omitempty"`
+	Mode           string `json:"mode"`
+	ConfiguredMode string `json:"configured_mode"`
+	ModeReason     string `json:"mode_reason,omitempty"`
 	// Term is the highest that is known, Claimant who leads in it, if Leads, or
 	// campaigns; "" if nobody.
-	Term     uint64 `json:"term"`
-	Claimant string `json:"claimant,omitempty"`
-	Leads    bool   `json:"leads"`
-	// Suspects: this member suspects the claimant. Electing: an election is on.
-	Suspects bool `json:"suspects"`
-	Electing bool `json:"electing"`
-	// Abstains is why this member would endorse nobody now, "" if it would.
-	Abstains string `json:"abstains,omitempty"`
+	Term              uint64 `json:"term"`
+	LeaderOrCandidate string `json:"leader_or_candidate,omitempty"`
+	HasLeader         bool   `json:"has_leader"`
+	// Suspected: this member suspects the claimant. Electing: an election is on.
+	Suspected  bool `json:"suspected"`
+	InProgress bool `json:"in_progress"`
+	// AbstainReason is why this member would endorse nobody now, "" if it would.
+	AbstainReason string `json:"abstain_reason,omitempty"`
 	// LeaderSuspectAfter is the silence, in milliseconds, after which this member would suspect
 	// its leader, if that leader has work to do. It is 0 unless another member leads.
 	LeaderSuspectAfter float64 `json:"leader_suspect_after_ms,omitempty"`
-	// Held counts the messages that are kept from raft now.
-	Held int `json:"held"`
+	// HeldMessages counts the messages that are kept from raft now.
+	HeldMessages int `json:"held_messages"`
 	// Elections counts those that this member saw from their start to a leader,
 	// FalseSuspicions the members that it suspected and that lived.
 	Elections       uint64        `json:"elections"`
@@ -90,14 +88,14 @@ type RelayState struct {
 	Bytes uint64 `json:"bytes"`
 }
 
-// RoundTripState counts how a member served its clients since its start, while it was no leader.
-type RoundTripState struct {
-	// CommitsEarly: it found out by itself what is committed. CommitsLate: the leader said so first.
-	CommitsEarly uint64 `json:"commits_early"`
-	CommitsLate  uint64 `json:"commits_late"`
-	// ReadsEarly were answered by a majority, ReadsLate by the leader.
-	ReadsEarly uint64 `json:"reads_early"`
-	ReadsLate  uint64 `json:"reads_late"`
+// FollowerState counts how a member served its clients since its start, while it was no leader.
+type FollowerState struct {
+	// EarlyCommits: it found out by itself what is committed. CommitsLate: the leader said so first.
+	EarlyCommits  uint64 `json:"early_commits"`
+	LeaderCommits uint64 `json:"leader_commits"`
+	// QuorumReads were answered by a majority, ReadsLate by the leader.
+	QuorumReads uint64 `json:"quorum_reads"`
+	LeaderReads uint64 `json:"leader_reads"`
 }
 
 // FabricState is one fabric of a member.
@@ -118,10 +116,10 @@ type PeerState struct {
 	ActiveSince *time.Time `json:"active_since,omitempty"`
 	Paused      bool       `json:"paused,omitempty"`
 	Incarnation uint64     `json:"incarnation,omitempty"`
-	Wire        int        `json:"wire,omitempty"`
+	WireVersion int        `json:"wire_version,omitempty"`
 	Features    []string   `json:"features,omitempty"`
-	// Proven: the one that receives our frames showed that it owns the peer URL.
-	Proven bool `json:"proven"`
+	// Authenticated: the one that receives our frames showed that it owns the peer URL.
+	Authenticated bool `json:"authenticated"`
 	// TLS reports whether the connections to the peer URLs use TLS. udp and verbs are encrypted either way.
 	TLS bool `json:"tls"`
 	// DialError is why there is no control stream to the peer's URL.
@@ -139,16 +137,16 @@ type PeerState struct {
 	// RelayError is why the last relay could not be had.
 	RelayError string `json:"relay_error,omitempty"`
 	// ElectionMode is what the peer says of its arbiter.
-	ElectionMode string          `json:"election_mode,omitempty"`
-	Links        []PeerLinkState `json:"links"`
+	ElectionMode string      `json:"election_mode,omitempty"`
+	Links        []LinkState `json:"links"`
 }
 
-// PeerLinkState is a peer's link on one fabric.
-type PeerLinkState struct {
+// LinkState is a peer's link on one fabric.
+type LinkState struct {
 	Fabric string `json:"fabric"`
 	Up     bool   `json:"up"`
-	// Down says why.
-	Down            string      `json:"down,omitempty"`
+	// DownReason says why.
+	DownReason      string      `json:"down_reason,omitempty"`
 	RTT             float64     `json:"rtt_us"`
 	BytesSent       uint64      `json:"bytes_sent"`
 	BytesReceived   uint64      `json:"bytes_received"`
@@ -184,10 +182,10 @@ func (t *Transport) features() bootstrap.Feature {
 	if t.cfg.ProposalID == nil {
 		f &^= bootstrap.FeatureAttempts
 	}
-	if t.cfg.Position == nil {
+	if t.cfg.LogPosition == nil {
 		f &^= bootstrap.FeatureMemory
 	}
-	if !t.cfg.Claims {
+	if !t.cfg.Audit {
 		f &^= bootstrap.FeatureClaims
 	}
 	return f
@@ -207,7 +205,7 @@ func (t *Transport) clusterFeatures() bootstrap.Feature {
 func (t *Transport) State() State {
 	s := State{
 		Member: t.ID.String(), Cluster: t.ClusterID.String(), Incarnation: t.incarnation, Started: t.started,
-		WireMin: bootstrap.WireMin, WireMax: bootstrap.WireMax, Require: t.cfg.Require, Liveness: "peer-url",
+		WireMin: bootstrap.WireMin, WireMax: bootstrap.WireMax, RequireFabric: t.cfg.RequireFabric, Liveness: "peer-url",
 		ClusterFeatures: t.clusterFeatures().Names(), Fabrics: []FabricState{}, Peers: []PeerState{},
 	}
 	if t.cfg.TrustFabric {
@@ -227,18 +225,19 @@ func (t *Transport) State() State {
 		s.Peers = append(s.Peers, p.state(links))
 	}
 	for _, r := range t.driver.diskReturns() {
-		if r.Returns > 0 {
-			s.Disks = append(s.Disks, r)
+		if r.Count > 0 {
+			s.Rollbacks = append(s.Rollbacks, r)
 		}
 	}
-	s.Claims, _ = t.driver.audit.Status()
+	s.Audit = auditState(t.driver.audit)
 	t.driver.describeElections(&s)
 	t.driver.describeOrder(&s)
 	if !t.cfg.NoRelays {
 		s.Relays = new(RelayState(t.local.Tunnels()))
 	}
 	if t.cfg.QuorumReads || t.cfg.EarlyCommit {
-		s.OneRoundTrip = new(RoundTripState(t.driver.roundTrips()))
+		r := t.driver.roundTrips()
+		s.Follower = &FollowerState{EarlyCommits: r.CommitsEarly, LeaderCommits: r.CommitsLate, QuorumReads: r.ReadsEarly, LeaderReads: r.ReadsLate}
 	}
 	return s
 }
@@ -246,14 +245,14 @@ func (t *Transport) State() State {
 func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats) PeerState {
 	s := PeerState{
 		Member: p.id.String(), URLs: p.control.URLs(), Route: p.routeName(), Paused: p.paused.Load(),
-		Incarnation: p.incarnation(), Features: p.said().Features.Names(), Links: []PeerLinkState{},
+		Incarnation: p.incarnation(), Features: p.said().Features.Names(), Links: []LinkState{},
 	}
 	if since := p.activeSince(); !since.IsZero() {
 		s.ActiveSince = &since
 	}
 	reach := p.t.driver.reach(p)
 	c := p.control.State()
-	s.Wire, s.Proven, s.TLS, s.DialError, s.RelayError = c.Wire, c.Proven, c.TLS, c.DialError, errorText(c.RelayError)
+	s.WireVersion, s.Authenticated, s.TLS, s.DialError, s.RelayError = c.Wire, c.Proven, c.TLS, c.DialError, errorText(c.RelayError)
 	if c.Relay != 0 {
 		s.Relay = c.Relay.String()
 	}
@@ -265,12 +264,12 @@ func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats) PeerState {
 			continue
 		}
 		l := links[r.index][p.member]
-		ls := PeerLinkState{
-			Fabric: r.name, Up: reach.Up[r.index], Down: errorText(p.downWhy[r.index]), RTT: float64(l.RTT) / float64(time.Microsecond),
+		ls := LinkState{
+			Fabric: r.name, Up: reach.Up[r.index], DownReason: errorText(p.downWhy[r.index]), RTT: float64(l.RTT) / float64(time.Microsecond),
 			BytesSent: l.BytesSent, BytesReceived: l.BytesReceived, Retransmissions: l.Retransmissions, Refused: l.Refused,
 		}
 		if ls.Up { // why it was down may be noted late
-			ls.Down = ""
+			ls.DownReason = ""
 		}
 		for i, lane := range l.Lane {
 			ls.Lanes = append(ls.Lanes, LaneState{
@@ -323,7 +322,7 @@ func States() []State {
 
 // SetAllElections switches the arbiters of all transports that run in this
 // process, and returns the ids of their members. Either all are switched or none.
-func SetAllElections(m election.Mode) (members []string, err error) {
+func SetAllElections(m ElectionMode) (members []string, err error) {
 	running.Lock()
 	list := slices.Clone(running.list)
 	running.Unlock()

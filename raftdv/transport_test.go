@@ -254,7 +254,7 @@ func TestRemovedMemberIsTold(t *testing.T) {
 }
 
 func TestRequireNeverFallsBack(t *testing.T) {
-	nodes := startNodes(t, nodeOptions{config: Config{Require: true}}, nodeOptions{stock: true})
+	nodes := startNodes(t, nodeOptions{config: Config{RequireFabric: true}}, nodeOptions{stock: true})
 	a, b := nodes[0], nodes[1]
 	eventually(t, "a message to a stock peer is reported unreachable", func() bool {
 		a.tr.Send([]*raftpb.Message{beatMsg(1, 2, 1)})
@@ -276,7 +276,7 @@ func TestRequireRefusesStreamsQuietly(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var dials, warnings atomic.Int64
 			nodes := startNodes(t, nodeOptions{
-				config: Config{Require: true},
+				config: Config{RequireFabric: true},
 				wrap: func(h http.Handler) http.Handler {
 					return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 						h.ServeHTTP(w, r)
@@ -323,7 +323,7 @@ func TestUnreachableFabricIsLeftOut(t *testing.T) {
 	exchange(t, nodes)
 	eventually(t, "the reason is shown", func() bool {
 		for _, l := range nodes[0].dv.State().Peers[0].Links {
-			if l.Fabric == FabricUDP && !l.Up && l.Down != "" {
+			if l.Fabric == FabricUDP && !l.Up && l.DownReason != "" {
 				return true
 			}
 		}
@@ -347,7 +347,7 @@ func TestLargeMessageTakesTheNextRoad(t *testing.T) {
 // the last loss is reported.
 func TestLossesAreReportedOncePerBurst(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
-	n.start(t, nodeOptions{config: Config{Require: true}})
+	n.start(t, nodeOptions{config: Config{RequireFabric: true}})
 	t.Cleanup(n.stop)
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
 	const burst = 1000

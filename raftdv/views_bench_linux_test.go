@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
 )
 
 // BenchmarkViews is what views cost: a member sends 64 entries of 256 bytes to each of two
@@ -18,10 +17,10 @@ import (
 func BenchmarkViews(b *testing.B) {
 	for _, views := range []string{"off", "on"} {
 		b.Run(views, func(b *testing.B) {
-			members := election.Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1}
+			members := Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1}
 			options := make([]nodeOptions, 3)
 			for i := range options {
-				c := Config{Fabrics: []string{FabricUDP}, Members: func() election.Members { return members }}
+				c := Config{Fabrics: []string{FabricUDP}, Members: func() Members { return members }}
 				if views == "on" {
 					c.ViewFile = filepath.Join(b.TempDir(), "view")
 				}

@@ -47,7 +47,7 @@ func (m *guardedMember) Status(ctx context.Context, _ *adminpb.StatusRequest) (*
 		return nil, status.Error(codes.Unauthenticated, "user name is empty")
 	}
 	state := healthy()
-	return &adminpb.StatusResponse{Members: []*adminpb.MemberStatus{admin.FromState(&state)}}, nil
+	return &adminpb.StatusResponse{Members: []*adminpb.MemberStatus{admin.StateToProto(&state)}}, nil
 }
 
 func (m *guardedMember) serve(t *testing.T) string {

@@ -18,6 +18,7 @@ import (
 	"github.com/raftdv/dv/internal/adminclient"
 	"github.com/raftdv/dv/internal/audit"
 	"github.com/raftdv/dv/internal/cli"
+	"github.com/raftdv/dv/raftdv"
 )
 
 // The exit codes of raftdv evidence verify.
@@ -62,8 +63,8 @@ func askEvidence(ctx context.Context, cfg adminclient.Config, w io.Writer) error
 			continue
 		}
 		lines := []string{"claims are off"}
-		if len(s.Members) > 0 && s.Members[0].Claims != nil {
-			lines = claimsText(s.Members[0].Claims, time.Now())
+		if len(s.Members) > 0 && s.Members[0].Audit != nil {
+			lines = claimsText(s.Members[0].Audit, time.Now())
 		}
 		for _, line := range lines {
 			fmt.Fprintf(w, "%s: %s\n", e, line)
@@ -73,7 +74,7 @@ func askEvidence(ctx context.Context, cfg adminclient.Config, w io.Writer) error
 }
 
 // claimsText names the members that are exposed or suspected; s may be nil.
-func claimsText(s *audit.Status, now time.Time) (lines []string) {
+func claimsText(s *raftdv.AuditState, now time.Time) (lines []string) {
 	if s == nil {
 		return nil
 	}

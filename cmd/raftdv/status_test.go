@@ -36,22 +36,22 @@ func healthy() raftdv.State {
 		Member: "8e9e05c52164694d", Cluster: "cdf818194e3a8c32", Incarnation: 1772366400000, Started: started,
 		WireMin: 1, WireMax: 1, Liveness: "peer-url", ClusterFeatures: []string{"row-acks", "snapshots"},
 		Elections: &raftdv.ElectionState{
-			Mode: "on", Wanted: "on", Term: 7, Claimant: "91bc3c398fb3c146", Leads: true, Elections: 2, FalseSuspicions: 1, LeaderSuspectAfter: 60,
+			Mode: "on", ConfiguredMode: "on", Term: 7, LeaderOrCandidate: "91bc3c398fb3c146", HasLeader: true, Elections: 2, FalseSuspicions: 1, LeaderSuspectAfter: 60,
 			Last: &raftdv.LastElection{
-				Ended: *at(65 * time.Second), Term: 7, Leader: "91bc3c398fb3c146", Nominee: "91bc3c398fb3c146", Lost: "fd422379fda50e48",
-				Reason: "closed", Rounds: 1, Detection: 4.25, Took: 2.81,
+				Ended: *at(65 * time.Second), Term: 7, Leader: "91bc3c398fb3c146", Nominee: "91bc3c398fb3c146", Previous: "fd422379fda50e48",
+				Reason: "closed", Rounds: 1, Detection: 4.25, Duration: 2.81,
 			},
 		},
 		Fabrics: []raftdv.FabricState{
 			{Name: "udp", Address: "10.0.0.1:2380", MaxFrame: 1 << 20}, {Name: "stream", MaxFrame: 32 << 20},
 		},
 	}
-	s.OneRoundTrip = &raftdv.RoundTripState{CommitsEarly: 120, CommitsLate: 3, ReadsEarly: 80, ReadsLate: 2}
+	s.Follower = &raftdv.FollowerState{EarlyCommits: 120, LeaderCommits: 3, QuorumReads: 80, LeaderReads: 2}
 	for i, id := range []string{"91bc3c398fb3c146", "fd422379fda50e48"} {
 		s.Peers = append(s.Peers, raftdv.PeerState{
 			Member: id, URLs: []string{"http://10.0.0.2:2380"}, Route: "udp", ActiveSince: at(time.Duration(i+1) * 95 * time.Second),
 			SuspectAfter: 60, ElectionMode: "on", Features: []string{"quorum-reads"},
-			Incarnation: 7, Wire: 1, Proven: true, Links: []raftdv.PeerLinkState{
+			Incarnation: 7, WireVersion: 1, Authenticated: true, Links: []raftdv.LinkState{
 				{Fabric: "udp", Up: true, RTT: 41.7, Lanes: lanes(
 					raftdv.LaneState{Sent: 12, Delivered: 20}, raftdv.LaneState{Sent: 90210, Queued: 3, QueuedBytes: 1200})},
 				{Fabric: "stream", Up: true, RTT: 60, Lanes: lanes(raftdv.LaneState{Sent: 1, Delivered: 2}, raftdv.LaneState{Sent: 10})},
@@ -64,25 +64,25 @@ func healthy() raftdv.State {
 // troubled has every fault that the text knows.
 func troubled() raftdv.State {
 	s := healthy()
-	s.Require, s.Liveness, s.ClusterFeatures = true, "fabric", nil
+	s.RequireFabric, s.Liveness, s.ClusterFeatures = true, "fabric", nil
 	s.Elections = &raftdv.ElectionState{
-		Mode: "off", Wanted: "on", Why: "voter fd422379fda50e48 speaks rafthttp only", Term: 7, Claimant: "91bc3c398fb3c146", Suspects: true,
-		Abstains: "position unknown",
+		Mode: "off", ConfiguredMode: "on", ModeReason: "voter fd422379fda50e48 speaks rafthttp only", Term: 7, LeaderOrCandidate: "91bc3c398fb3c146", Suspected: true,
+		AbstainReason: "position unknown",
 	}
 	s.Peers[1].Suspected = true
-	s.Disks = []raftdv.DiskReturn{
-		{Member: "91bc3c398fb3c146", Time: *at(time.Second), Had: raftdv.Spot{Term: 2, LastTerm: 2, LastIndex: 139}, Has: raftdv.Spot{Term: 2, LastTerm: 2, LastIndex: 38}, Returns: 1},
-		{Member: "fd422379fda50e48", Time: *at(time.Hour), Had: raftdv.Spot{Term: 7, LastTerm: 2, LastIndex: 38}, Has: raftdv.Spot{Term: 6, LastTerm: 2, LastIndex: 38}, Mended: true, Returns: 3},
+	s.Rollbacks = []raftdv.RollbackState{
+		{Member: "91bc3c398fb3c146", Time: *at(time.Second), Previous: raftdv.LogPosition{Term: 2, LastTerm: 2, LastIndex: 139}, Current: raftdv.LogPosition{Term: 2, LastTerm: 2, LastIndex: 38}, Count: 1},
+		{Member: "fd422379fda50e48", Time: *at(time.Hour), Previous: raftdv.LogPosition{Term: 7, LastTerm: 2, LastIndex: 38}, Current: raftdv.LogPosition{Term: 6, LastTerm: 2, LastIndex: 38}, Recovered: true, Count: 3},
 	}
-	s.Peers[0].Route, s.Peers[0].Proven = "stream", false
-	s.Peers[0].Links[0] = raftdv.PeerLinkState{
-		Fabric: "udp", Down: "no answer to 5 probes", Retransmissions: 17, Refused: 4,
+	s.Peers[0].Route, s.Peers[0].Authenticated = "stream", false
+	s.Peers[0].Links[0] = raftdv.LinkState{
+		Fabric: "udp", DownReason: "no answer to 5 probes", Retransmissions: 17, Refused: 4,
 		Lanes: lanes(raftdv.LaneState{Lost: 3, NoCredit: 2}, raftdv.LaneState{Lost: 40, NoCredit: 5}),
 	}
 	p := &s.Peers[1]
-	p.Route, p.ActiveSince, p.Paused, p.Proven = "rafthttp", nil, true, false
+	p.Route, p.ActiveSince, p.Paused, p.Authenticated = "rafthttp", nil, true, false
 	p.DialError, p.SessionError = "connection refused", "the peer does not offer it"
-	p.Links[0].Up, p.Links[1].Up, p.Links[1].Down = false, false, "connection reset"
+	p.Links[0].Up, p.Links[1].Up, p.Links[1].DownReason = false, false, "connection reset"
 	return s
 }
 
@@ -272,7 +272,7 @@ func TestStatusOfARelayBesideLinksThatAreUp(t *testing.T) {
 func TestStatusOfALoneMember(t *testing.T) {
 	started := healthy()
 	started.Peers = nil
-	started.Elections = &raftdv.ElectionState{Mode: "on", Wanted: "on", Abstains: "position unknown"}
+	started.Elections = &raftdv.ElectionState{Mode: "on", ConfiguredMode: "on", AbstainReason: "position unknown"}
 	left := healthy() // the others, the leader among them, were removed
 	left.Peers = nil
 	for name, s := range map[string]raftdv.State{"started alone": started, "left alone": left} {

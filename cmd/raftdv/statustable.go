@@ -38,7 +38,7 @@ func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 func writeMember(w io.Writer, endpoint string, s *raftdv.State, now time.Time) error {
 	fmt.Fprintf(w, "member %s of cluster %s at %s\n", s.Member, s.Cluster, endpoint)
 	fallback := "allowed"
-	if s.Require {
+	if s.RequireFabric {
 		fallback = "not allowed"
 	}
 	fmt.Fprintf(w, "  incarnation %d, up for %v, wire version %d to %d, liveness %s, rafthttp as last resort %s\n",
@@ -47,7 +47,7 @@ func writeMember(w io.Writer, endpoint string, s *raftdv.State, now time.Time) e
 	for _, f := range s.Fabrics {
 		fmt.Fprintf(w, "  fabric %s: %s\n", f.Name, fabricText(f))
 	}
-	for _, line := range slices.Concat(electionText(s, now), orderText(s), diskText(s, now), claimsText(s.Claims, now)) {
+	for _, line := range slices.Concat(electionText(s, now), orderText(s), diskText(s, now), claimsText(s.Audit, now)) {
 		fmt.Fprintf(w, "  %s\n", line)
 	}
 	if len(s.Peers) == 0 {
@@ -119,21 +119,21 @@ func electionText(s *raftdv.State, now time.Time) (lines []string) {
 		return nil
 	}
 	first := "elections " + e.Mode
-	if e.Mode != e.Wanted {
-		first += fmt.Sprintf(" (%s is wanted: %s)", e.Wanted, cmp.Or(e.Why, "it is not in force yet"))
+	if e.Mode != e.ConfiguredMode {
+		first += fmt.Sprintf(" (%s is wanted: %s)", e.ConfiguredMode, cmp.Or(e.ModeReason, "it is not in force yet"))
 	}
 	if len(s.Peers) == 0 { // it sends nothing, and what is known here comes from messages
 		return []string{first + "; this member is the only one, and leads"}
 	}
 	switch {
-	case e.Claimant == "":
+	case e.LeaderOrCandidate == "":
 		first += fmt.Sprintf("; term %d, no leader is known", e.Term)
-	case e.Leads:
-		first += fmt.Sprintf("; term %d, %s leads", e.Term, e.Claimant)
+	case e.HasLeader:
+		first += fmt.Sprintf("; term %d, %s leads", e.Term, e.LeaderOrCandidate)
 	default:
-		first += fmt.Sprintf("; term %d, %s campaigns", e.Term, e.Claimant)
+		first += fmt.Sprintf("; term %d, %s campaigns", e.Term, e.LeaderOrCandidate)
 	}
-	if e.Suspects {
+	if e.Suspected {
 		first += " and is suspected"
 	}
 	lines = append(lines, first)
@@ -142,14 +142,14 @@ func electionText(s *raftdv.State, now time.Time) (lines []string) {
 	}
 	if l := e.Last; l != nil {
 		text := fmt.Sprintf("last election: %v ago, %s; %s after the last sign of %s, %s later %s led term %d", since(now, l.Ended), rounds(l.Rounds),
-			ms(l.Detection), cmp.Or(l.Lost, "nobody"), ms(l.Took), l.Leader, l.Term)
+			ms(l.Detection), cmp.Or(l.Previous, "nobody"), ms(l.Duration), l.Leader, l.Term)
 		if l.Reason != "" {
 			text += " (suspected: " + l.Reason + ")"
 		}
 		lines = append(lines, fmt.Sprintf("%s; %d in all, %d false suspicions", text, e.Elections, e.FalseSuspicions))
 	}
-	if e.Abstains != "" && !e.Leads {
-		lines = append(lines, "this member would not endorse anybody now: "+e.Abstains)
+	if e.AbstainReason != "" && !e.HasLeader {
+		lines = append(lines, "this member would not endorse anybody now: "+e.AbstainReason)
 	}
 	return lines
 }
@@ -179,7 +179,7 @@ func orderText(s *raftdv.State) (lines []string) {
 	if r := s.Relays; r != nil && r.Made > 0 {
 		lines = append(lines, fmt.Sprintf("relays %d connections for others, %d since its start", r.Open, r.Made))
 	}
-	if r := s.OneRoundTrip; r != nil && len(s.Peers) > 0 {
+	if r := s.Follower; r != nil && len(s.Peers) > 0 {
 		able := 0
 		for _, p := range s.Peers {
 			if p.ActiveSince != nil && slices.Contains(p.Features, "quorum-reads") {
@@ -187,24 +187,24 @@ func orderText(s *raftdv.State) (lines []string) {
 			}
 		}
 		lines = append(lines, fmt.Sprintf("one round trip with %d of %d peers: found %d commits itself, heard of %d by the leader; a majority answered %d reads, the leader %d",
-			able, len(s.Peers), r.CommitsEarly, r.CommitsLate, r.ReadsEarly, r.ReadsLate))
+			able, len(s.Peers), r.EarlyCommits, r.LeaderCommits, r.QuorumReads, r.LeaderReads))
 	}
 	return lines
 }
 
 // diskText names the members whose disks went back.
 func diskText(s *raftdv.State, now time.Time) (lines []string) {
-	for i := range s.Disks {
-		r := &s.Disks[i]
+	for i := range s.Rollbacks {
+		r := &s.Rollbacks[i]
 		text := fmt.Sprintf("%v ago %s", since(now, r.Time), r)
-		if r.Returns > 1 {
-			text += fmt.Sprintf(" (%d returns so far)", r.Returns)
+		if r.Count > 1 {
+			text += fmt.Sprintf(" (%d returns so far)", r.Count)
 		}
 		switch {
-		case r.Mended:
+		case r.Recovered:
 			text += "; it has caught up since"
-		case r.Waits != "":
-			text += "; " + r.Waits
+		case r.BlockedReason != "":
+			text += "; " + r.BlockedReason
 		default:
 			text += "; it has not caught up yet: if that lasts, its log says why"
 		}
@@ -278,7 +278,7 @@ func peerNotes(s *raftdv.State, p *raftdv.PeerState) (notes []string) {
 	if p.DialError != "" {
 		notes = append(notes, "no control stream to "+strings.Join(p.URLs, ", ")+": "+p.DialError)
 	}
-	if best >= 0 && !p.Proven {
+	if best >= 0 && !p.Authenticated {
 		notes = append(notes, "whoever receives our frames has not proved yet that the peer URL is its own")
 	}
 	return notes
@@ -297,8 +297,8 @@ func whyNot(f raftdv.FabricState, p *raftdv.PeerState) string {
 			return "its link is up, but the two did not hear each other, or the fabric is not among those to use"
 		case l.Up:
 			return "its link is up; the fabric is not among those to use"
-		case l.Down != "":
-			return l.Down
+		case l.DownReason != "":
+			return l.DownReason
 		}
 	}
 	return cmp.Or(p.SessionError, "its link has never been up")

@@ -100,7 +100,7 @@ func (w *watcher) watch(ctx context.Context, endpoint string, said *string) erro
 			break
 		}
 		if e := r.GetEvent(); e != nil {
-			event := admin.ToEvent(e)
+			event := admin.EventFromProto(e)
 			w.print(watchLine{Endpoint: endpoint, Event: &event})
 		}
 		if r.GetMissed() > 0 {

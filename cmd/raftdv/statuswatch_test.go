@@ -39,7 +39,7 @@ func (f *fakeAdmin) Status(context.Context, *adminpb.StatusRequest) (*adminpb.St
 	if f.fail != nil {
 		return nil, f.fail
 	}
-	return &adminpb.StatusResponse{Members: []*adminpb.MemberStatus{admin.FromState(&f.state)}, LastEvent: 41}, nil
+	return &adminpb.StatusResponse{Members: []*adminpb.MemberStatus{admin.StateToProto(&f.state)}, LastEvent: 41}, nil
 }
 
 func (f *fakeAdmin) Watch(r *adminpb.WatchRequest, s grpc.ServerStreamingServer[adminpb.WatchResponse]) error {
@@ -162,7 +162,7 @@ func startWatch(t *testing.T, args ...string) (out *output, end func() error) {
 
 func event(number uint64, reason string) *adminpb.WatchResponse {
 	e := raftdv.Event{Number: number, Time: now, Member: "a", Peer: "b", Route: &raftdv.RouteEvent{From: "udp", To: "stream", Reason: reason}}
-	return &adminpb.WatchResponse{What: &adminpb.WatchResponse_Event{Event: admin.FromEvent(&e)}}
+	return &adminpb.WatchResponse{What: &adminpb.WatchResponse_Event{Event: admin.EventToProto(&e)}}
 }
 
 func TestStatusWatch(t *testing.T) {

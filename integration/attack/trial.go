@@ -199,7 +199,7 @@ func (t *trial) watch(ctx context.Context, want audit.Verdict, hold bool) error 
 func (t *trial) reports(ctx context.Context, m *cluster.Member) error {
 	states, err := m.States(ctx)
 	for _, s := range states {
-		for _, r := range s.Claims.Reports {
+		for _, r := range s.Audit.Reports {
 			if t.Add(r.Verdict, r.Member == fmt.Sprintf("%x", t.id), r.Time.Sub(t.began)); r.File != "" {
 				t.evidence = r.File
 			}

@@ -74,8 +74,8 @@ func dvTroubles(m *member) (text string) {
 					text += fmt.Sprintf("[%s %s to %s: %d lost, %d without credit]", l.Fabric, lane.Lane, p.Member, lane.Lost, lane.NoCredit)
 				}
 			}
-			if l.Down != "" || l.Retransmissions+l.Refused > 0 {
-				text += fmt.Sprintf("[%s to %s: %d sent again, %d refused, %s]", l.Fabric, p.Member, l.Retransmissions, l.Refused, cmp.Or(l.Down, "up"))
+			if l.DownReason != "" || l.Retransmissions+l.Refused > 0 {
+				text += fmt.Sprintf("[%s to %s: %d sent again, %d refused, %s]", l.Fabric, p.Member, l.Retransmissions, l.Refused, cmp.Or(l.DownReason, "up"))
 			}
 		}
 	}

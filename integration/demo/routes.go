@@ -25,7 +25,7 @@ func describe(e *raftdv.LastElection) string {
 	if e.Rounds == 1 {
 		noun = "round"
 	}
-	return fmt.Sprintf("%d %s, %.1fms after the last sign of the leader (%s) it began, %.1fms later there was a leader", e.Rounds, noun, e.Detection, e.Reason, e.Took)
+	return fmt.Sprintf("%d %s, %.1fms after the last sign of the leader (%s) it began, %.1fms later there was a leader", e.Rounds, noun, e.Detection, e.Reason, e.Duration)
 }
 
 // lastElection asks a member for its last election, nil if it tells of none.

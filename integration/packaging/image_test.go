@@ -202,7 +202,7 @@ func saysWhy(t *testing.T, blocked *Container, members []*Container) {
 		}
 		for _, p := range s.Peers {
 			for _, l := range p.Links {
-				if l.Fabric == "udp" && explained(string(page), l.Down) {
+				if l.Fabric == "udp" && explained(string(page), l.DownReason) {
 					return nil
 				}
 			}

@@ -162,8 +162,8 @@ func TestRestored(t *testing.T) {
 			}
 			if states, err := m.States(ctx); err != nil || len(states) != 1 {
 				t.Errorf("%s: %s shows %d transports: %v", what, m.Name, len(states), err)
-			} else if len(states[0].Disks) > 0 {
-				t.Errorf("%s: %s says %+v", what, m.Name, states[0].Disks)
+			} else if len(states[0].Rollbacks) > 0 {
+				t.Errorf("%s: %s says %+v", what, m.Name, states[0].Rollbacks)
 			}
 		}
 	}

@@ -261,10 +261,10 @@ func named(ctx context.Context, m, by *cluster.Member) error {
 	if err != nil {
 		return err
 	}
-	for _, r := range says[0].Disks {
+	for _, r := range says[0].Rollbacks {
 		if r.Member == of[0].Member && r.Time.After(of[0].Started) {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s does not say that the disk of %s went back: %+v", by.Name, m.Name, says[0].Disks)
+	return fmt.Errorf("%s does not say that the disk of %s went back: %+v", by.Name, m.Name, says[0].Rollbacks)
 }

@@ -175,8 +175,8 @@ func (t *trips) end() *Report {
 			t.Fatal(err)
 		}
 		for _, s := range states {
-			t.Logf("%s: %+v", m.Name, *s.OneRoundTrip)
-			if s.OneRoundTrip.CommitsEarly > 0 && s.OneRoundTrip.ReadsEarly > 0 {
+			t.Logf("%s: %+v", m.Name, *s.Follower)
+			if s.Follower.EarlyCommits > 0 && s.Follower.QuorumReads > 0 {
 				early++
 			}
 		}

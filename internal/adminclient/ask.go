@@ -194,7 +194,7 @@ func (a *Asker) Admin(ctx context.Context, endpoint string) (members []raftdv.St
 		return nil, 0, err
 	}
 	for _, m := range r.GetMembers() {
-		members = append(members, admin.ToState(m))
+		members = append(members, admin.StateFromProto(m))
 	}
 	return members, r.GetLastEvent(), nil
 }

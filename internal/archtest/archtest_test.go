@@ -16,7 +16,7 @@ type rule struct {
 var rules = []rule{
 	{"TopLevel", TopLevel}, {"Sizes", Sizes}, {"Layers", Layers}, {"PackageDocs", PackageDocs},
 	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips}, {"Words", Words},
-	{"Installable", Installable}, {"Picture", Picture}, {"Way", Way}, {"Paths", Paths},
+	{"Installable", Installable}, {"Picture", Picture}, {"PublicAPI", PublicAPI}, {"Way", Way}, {"Paths", Paths},
 }
 
 // The repository keeps its own rules.
@@ -42,14 +42,14 @@ func TestRepository(t *testing.T) {
 }
 
 const goodPage = "Unpack it in /var/lib, or below the root/ folder.\n\n" +
-	"    cmd/etcd-dv --> raftdv/etcdhook\n    raftdv/etcdhook --> raftdv\n    raftdv --> fabric\n\n" +
+	" cmd/etcd-dv --> raftdv/etcdhook\n raftdv/etcdhook --> raftdv\n raftdv --> fabric\n\n" +
 	"1. `Send` in `raftdv/send.go`: begins.\n2. `fabric.Carry` in `fabric/carry.go`: ends.\n"
 
 // good keeps every rule.
 func good() map[string]string {
 	files := map[string]string{
 		"fabric/doc.go":           "// Package fabric carries bytes.\npackage fabric\n",
-		"fabric/testdata/x.go":    "package    broken",
+		"fabric/testdata/x.go":    "package broken",
 		"raftdv/doc.go":           "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
 		"raftdv/etcdhook/doc.go":  "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
 		"integration/x/x_test.go": "package x\n\nimport _ \"github.com/raftdv/dv/integration/cluster\"\n",
@@ -60,7 +60,7 @@ func good() map[string]string {
 		"raftdv/send.go":          "package raftdv\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
 		"fabric/carry.go":         "package fabric\n\nfunc Carry() {}\n",
 		"bin/etcd-dv":             "not looked at\n",
-		".build/server/x.go":      "package    broken",
+		".build/server/x.go":      "package broken",
 		"raftdv/testdata/binary":  "\x00/root/\xff",
 	}
 	for name, must := range top {
@@ -128,7 +128,7 @@ func TestBreaches(t *testing.T) {
 		"no comment":          {PackageDocs, "fabric/udp/doc.go", "package udp\n", `fabric/udp/doc.go: its comment does not start with ["Package udp "]`},
 		"detached comment":    {PackageDocs, "fabric/udp/doc.go", "// Package udp is apart.\n\npackage udp\n", "does not start"},
 		"other name":          {PackageDocs, "cmd/tool/doc.go", "// Package main does it.\npackage main\n", `does not start with ["Tool " "Command tool "]`},
-		"spaces":              {Formatted, "fabric/ugly.go", "package   fabric\n", "fabric/ugly.go: is not as gofmt"},
+		"spaces":              {Formatted, "fabric/ugly.go", "package fabric\n", "fabric/ugly.go: is not as gofmt"},
 		"not simplified":      {Formatted, "fabric/ugly.go", "package fabric\n\nvar x = [][]int{[]int{1}}\n", "fabric/ugly.go: is not as gofmt"},
 		"wall clock":          {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = time.Now().UnixNano()\n", "raftdv/x.go: line 3 measures with the wall clock"},
 		"wall clock of now":   {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = now.UnixNano()\n", "line 3 measures"},
@@ -142,8 +142,8 @@ func TestBreaches(t *testing.T) {
 		"an author":           {Words, "README.md", "by Cla" + "ude", "who wrote it"},
 		"a leftover":          {Words, "raftdv/x.go", "package raftdv // TO" + "DO: do it", "left for later"},
 		"a conflict":          {Words, "raftdv/x.go", "package raftdv\n<<<<<<" + "< HEAD\n", "a conflict of two changes"},
-		"an arrow too many":   {Picture, architecture, goodPage + "\n    fabric --> raftdv/etcdhook\n", "fabric does not import raftdv/etcdhook"},
-		"an arrow too few":    {Picture, architecture, strings.Replace(goodPage, "    raftdv/etcdhook --> raftdv\n", "", 1), "lacks that raftdv/etcdhook imports raftdv"},
+		"an arrow too many":   {Picture, architecture, goodPage + "\n fabric --> raftdv/etcdhook\n", "fabric does not import raftdv/etcdhook"},
+		"an arrow too few":    {Picture, architecture, strings.Replace(goodPage, " raftdv/etcdhook --> raftdv\n", "", 1), "lacks that raftdv/etcdhook imports raftdv"},
 		"not in the picture":  {Picture, "raftdv/new/doc.go", "package new\n", "raftdv/new is missing in the picture"},
 		"no such step":        {Way, architecture, strings.Replace(goodPage, "fabric/carry.go", "fabric/doc.go", 1), "fabric/doc.go has no function Carry"},
 		"a step to nowhere":   {Way, architecture, "1. `Carry` in `fabric/carry.go`: begins.\n2. `Send` in `raftdv/send.go`: ends.\n", "no step before calls Send"},

@@ -38,8 +38,8 @@ type event struct {
 
 func summary(e *raftdv.LastElection) *Election {
 	return &Election{
-		At: e.Ended.UnixMilli(), Term: e.Term, Leader: clip(e.Leader, maxName), Lost: clip(e.Lost, maxName), Reason: clip(e.Reason, maxName),
-		Detection: sane(e.Detection), Took: sane(e.Took), Rounds: e.Rounds,
+		At: e.Ended.UnixMilli(), Term: e.Term, Leader: clip(e.Leader, maxName), Lost: clip(e.Previous, maxName), Reason: clip(e.Reason, maxName),
+		Detection: sane(e.Detection), Took: sane(e.Duration), Rounds: e.Rounds,
 	}
 }
 
@@ -91,7 +91,7 @@ func (w *witness) see(e *raftdv.Event) *Election {
 	}
 	events := w.events
 	w.events, w.led = nil, e.Election.Term
-	a := summary(&raftdv.LastElection{Ended: e.Time, Term: e.Election.Term, Leader: e.Peer, Detection: e.Election.Detection, Took: e.Election.Took})
+	a := summary(&raftdv.LastElection{Ended: e.Time, Term: e.Election.Term, Leader: e.Peer, Detection: e.Election.Detection, Duration: e.Election.Duration})
 	a.Witness = clip(e.Member, maxName)
 	switch {
 	case a.Detection+a.Took > 0:

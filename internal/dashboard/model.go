@@ -337,7 +337,7 @@ var unanswered = regexp.MustCompile(`timeout|timed out|deadline|connection refus
 func (x *member) hears(other *member) (heard, known bool) {
 	if p := x.peer(other); p != nil {
 		// rafthttp calls a peer active long after its last packet. The dials for a control stream know better.
-		lost := p.Route == rafthttp && (unanswered.MatchString(p.DialError) || p.DialError == "" && !p.Proven)
+		lost := p.Route == rafthttp && (unanswered.MatchString(p.DialError) || p.DialError == "" && !p.Authenticated)
 		return p.ActiveSince != nil && !p.Suspected && !lost, true
 	}
 	if x.report == nil || x.report.metrics == nil || x.report.state != nil {

@@ -37,7 +37,7 @@ func newScene() *scene {
 		r := &report{endpoint: l.ClientURLs[0], members: list, program: programDV, state: &raftdv.State{}, metrics: &metrics{}}
 		r.status = &etcdserverpb.StatusResponse{Header: &etcdserverpb.ResponseHeader{ClusterId: 1, MemberId: l.ID}, Leader: firstID, RaftTerm: 2}
 		for j := range list { // itself too, so that Peers[j] is about j
-			r.state.Peers = append(r.state.Peers, raftdv.PeerState{Member: id(j), Route: "udp", ActiveSince: &s.now, Proven: i != j})
+			r.state.Peers = append(r.state.Peers, raftdv.PeerState{Member: id(j), Route: "udp", ActiveSince: &s.now, Authenticated: i != j})
 		}
 		s.answers = append(s.answers, r)
 	}
@@ -115,7 +115,7 @@ func TestWhatIsShown(t *testing.T) {
 		"one direction is relayed": {func(s *scene) { s.peer(2, 1).Route, s.peer(2, 1).Relay = "relay", id(0) }, well + " 21:relay | m2 reaches m1 by way of m0!"},
 		"rafthttp has not noticed a cut": {func(s *scene) {
 			s.peer(1, 2).Route, s.peer(1, 2).DialError = rafthttp, "i/o timeout"
-			s.peer(2, 1).Route, s.peer(2, 1).Proven = rafthttp, false
+			s.peer(2, 1).Route, s.peer(2, 1).Authenticated = rafthttp, false
 		}, well + " 12:cut 21:cut | m1 and m2 are cut off from each other!"},
 		"a member is alone": {func(s *scene) {
 			for i := range 2 {
@@ -148,11 +148,11 @@ func TestWhatIsShown(t *testing.T) {
 			"leader follower | m2 was removed from the cluster"},
 		"a liar is exposed": {func(s *scene) {
 			for _, r := range s.answers[1:] {
-				r.state.Claims = &audit.Status{Reports: []audit.Report{{Member: id(0), Verdict: audit.Exposed, Text: "member " + id(0) + " lied", Time: s.now}}}
+				r.state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Exposed, Text: "member " + id(0) + " lied", Time: s.now}}}
 			}
 		}, well + " | According to m1, m2: EXPOSED: m0 lied. Stop it, then run: etcdctl member remove " + id(0) + "!"},
 		"an old suspicion of claims": {func(s *scene) {
-			s.answers[1].state.Claims = &audit.Status{Reports: []audit.Report{{Member: id(0), Verdict: audit.Missing, Text: "none", Time: s.now.Add(-claimsRepeat)}}}
+			s.answers[1].state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Missing, Text: "none", Time: s.now.Add(-claimsRepeat)}}}
 		}, well + " | According to m1: suspicion (missing), no evidence: none"},
 		"another cluster answers at one endpoint": {func(s *scene) { s.answers[1].status.Header.ClusterId = 2 },
 			"leader heard follower 10:unknown 12:unknown | m1 does not answer the dashboard!"},
@@ -194,7 +194,7 @@ func TestElectionsAreToldOnce(t *testing.T) {
 		for _, r := range rounds {
 			say(6+r, r, raftdv.ElectionEvent{Kind: "round", Term: uint64(2 + r)})
 		}
-		say(20, 2, raftdv.ElectionEvent{Kind: "elected", Term: 4, Detection: 5, Took: took})
+		say(20, 2, raftdv.ElectionEvent{Kind: "elected", Term: 4, Detection: 5, Duration: took})
 	}
 	for _, r := range s.answers {
 		r.status.Leader, r.status.RaftTerm = firstID+2, 4
@@ -215,12 +215,12 @@ func TestElectionsAreToldOnce(t *testing.T) {
 func TestBounds(t *testing.T) {
 	s := newScene()
 	long, w := strings.Repeat("é", 1<<12), new(witness)
-	s.peer(0, 1).Links = []raftdv.PeerLinkState{{Fabric: "udp", RTT: math.NaN()}}
+	s.peer(0, 1).Links = []raftdv.LinkState{{Fabric: "udp", RTT: math.NaN()}}
 	s.peer(0, 1).DialError, s.answers[0].members[1].Name = long, long
 	for i := range 2 * maxSpans {
 		s.answers[1].status.Leader = firstID * uint64(i%2)
 		for _, kind := range []string{"false-suspicion", "failed", "elected"} {
-			s.event(w, &raftdv.Event{Time: s.now, Peer: long, Election: &raftdv.ElectionEvent{Kind: kind, Term: uint64(i), Reason: long, Took: math.Inf(1), Detection: 1}})
+			s.event(w, &raftdv.Event{Time: s.now, Peer: long, Election: &raftdv.ElectionEvent{Kind: kind, Term: uint64(i), Reason: long, Duration: math.Inf(1), Detection: 1}})
 		}
 		s.pass(step)
 	}

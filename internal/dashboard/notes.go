@@ -8,9 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/raftdv/dv/internal/audit"
-
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/raftdv"
 )
 
 const (
@@ -193,16 +194,16 @@ func (m *model) accusations(now time.Time) (all []note) {
 		if x.report == nil || x.report.state == nil {
 			continue
 		}
-		for _, d := range x.report.state.Disks {
+		for _, d := range x.report.state.Rollbacks {
 			text := "A disk went back: " + d.String() + "; "
-			if d.Mended {
+			if d.Recovered {
 				text += "it has caught up since"
 			} else {
-				text += cmp.Or(d.Waits, "it has not caught up yet")
+				text += cmp.Or(d.BlockedReason, "it has not caught up yet")
 			}
-			add(x, note{key: "disk " + d.Member, Kind: kindDisk, Text: text, From: d.Time.UnixMilli()}, !d.Mended)
+			add(x, note{key: "disk " + d.Member, Kind: kindDisk, Text: text, From: d.Time.UnixMilli()}, !d.Recovered)
 		}
-		for _, r := range cmp.Or(x.report.state.Claims, &audit.Status{}).Reports {
+		for _, r := range cmp.Or(x.report.state.Audit, &raftdv.AuditState{}).Reports {
 			grave := r.Verdict == audit.Exposed || r.Verdict == audit.Held
 			add(x, note{key: string(r.Verdict) + " " + r.Member, Kind: kindClaims, Text: r.String(), Grave: grave, From: r.Time.UnixMilli()},
 				grave || r.Verdict != audit.Released && now.Sub(r.Time) < claimsRepeat)

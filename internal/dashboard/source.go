@@ -140,7 +140,7 @@ func (c *session) askTransport(ctx context.Context, r *report) (events bool) {
 	var states []raftdv.State
 	answer, err := adminpb.NewAdminClient(c.conn).Status(ctx, &adminpb.StatusRequest{})
 	for _, m := range answer.GetMembers() {
-		states = append(states, admin.ToState(m))
+		states = append(states, admin.StateFromProto(m))
 	}
 	if status.Code(err) == codes.Unimplemented {
 		r.program = programStock
@@ -192,7 +192,7 @@ func (c *session) watch(ctx context.Context) {
 	for w := new(witness); err == nil; {
 		var r *adminpb.WatchResponse
 		if r, err = stream.Recv(); r.GetEvent() != nil {
-			e := admin.ToEvent(r.GetEvent())
+			e := admin.EventFromProto(r.GetEvent())
 			c.mu.Lock()
 			c.model.event(w, &e)
 			c.mu.Unlock()

@@ -163,8 +163,8 @@ func (m *model) memberView(x *member, from time.Time) memberView {
 	if state := x.report.state; state != nil {
 		v.Started = state.Started.UnixMilli()
 		if e := state.Elections; e != nil {
-			if v.Elections = clip(e.Mode, maxName); e.Mode != e.Wanted && e.Why != "" {
-				v.Elections = m.named(clip(e.Mode+": "+e.Why, maxText))
+			if v.Elections = clip(e.Mode, maxName); e.Mode != e.ConfiguredMode && e.ModeReason != "" {
+				v.Elections = m.named(clip(e.Mode+": "+e.ModeReason, maxText))
 			}
 		}
 	}

@@ -80,15 +80,15 @@ func fill(v reflect.Value, n *int) {
 func TestStateSurvives(t *testing.T) {
 	var s raftdv.State
 	fill(reflect.ValueOf(&s).Elem(), new(int))
-	if got := ToState(FromState(&s)); !reflect.DeepEqual(got, s) {
+	if got := StateFromProto(StateToProto(&s)); !reflect.DeepEqual(got, s) {
 		t.Errorf("got\n%+v\nwant\n%+v", got, s)
 	}
-	m := FromState(&s)
+	m := StateToProto(&s)
 	m.Peers[1].Links[1].Lanes[1].CreditBytes = 0 // as if it had been forgotten
-	if got := ToState(m); reflect.DeepEqual(got, s) {
+	if got := StateFromProto(m); reflect.DeepEqual(got, s) {
 		t.Error("negative control: a lost field is not noticed")
 	}
-	empty := ToState(FromState(&raftdv.State{}))
+	empty := StateFromProto(StateToProto(&raftdv.State{}))
 	if empty.Peers == nil || empty.Fabrics == nil || empty.ClusterFeatures == nil {
 		t.Errorf("empty lists are nil, JSON would say null: %+v", empty)
 	}
@@ -97,7 +97,7 @@ func TestStateSurvives(t *testing.T) {
 func TestEventSurvives(t *testing.T) {
 	for _, e := range []raftdv.Event{
 		{Route: &raftdv.RouteEvent{}}, {Link: &raftdv.LinkEvent{}}, {Activity: &raftdv.ActivityEvent{}}, {Election: &raftdv.ElectionEvent{}},
-		{Disk: &raftdv.DiskEvent{}},
+		{Rollback: &raftdv.RollbackEvent{}},
 	} {
 		v := reflect.ValueOf(&e).Elem()
 		for _, f := range v.Fields() {
@@ -105,7 +105,7 @@ func TestEventSurvives(t *testing.T) {
 				fill(f, new(int))
 			}
 		}
-		if got := ToEvent(FromEvent(&e)); !reflect.DeepEqual(got, e) {
+		if got := EventFromProto(EventToProto(&e)); !reflect.DeepEqual(got, e) {
 			t.Errorf("got %+v, want %+v", got, e)
 		}
 	}
@@ -114,10 +114,10 @@ func TestEventSurvives(t *testing.T) {
 // serveHandler serves Handler as a listener of metrics does, and dials it.
 func serveHandler(t *testing.T, sealed bool) *grpc.ClientConn {
 	t.Helper()
-	return serve(t, Permit{}, sealed)
+	return serve(t, Authorizer{}, sealed)
 }
 
-func serve(t *testing.T, permit Permit, sealed bool) *grpc.ClientConn {
+func serve(t *testing.T, permit Authorizer, sealed bool) *grpc.ClientConn {
 	t.Helper()
 	mux, api := http.NewServeMux(), Handler(permit)
 	for _, p := range Paths() {
@@ -148,7 +148,7 @@ func serve(t *testing.T, permit Permit, sealed bool) *grpc.ClientConn {
 // startMember runs a transport without peers, and the server of its peer URL.
 func startMember(t *testing.T, id types.ID) (*raftdv.Transport, string) {
 	t.Helper()
-	tr := &raftdv.Transport{ID: id, ClusterID: 7, Raft: noRaft{}, Config: raftdv.Config{Require: true, Fabrics: []string{raftdv.FabricStream}}}
+	tr := &raftdv.Transport{ID: id, ClusterID: 7, Raft: noRaft{}, Config: raftdv.Config{RequireFabric: true, Fabrics: []string{raftdv.FabricStream}}}
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -251,7 +251,7 @@ func TestWatchRefuses(t *testing.T) {
 // TestWatchersAreBounded: one client leaves room for others.
 func TestWatchersAreBounded(t *testing.T) {
 	watch := func(client string) error {
-		permit := Permit{Read: func(context.Context) (string, error) { return client, nil }}
+		permit := Authorizer{Read: func(context.Context) (string, error) { return client, nil }}
 		stream, err := adminpb.NewAdminClient(serve(t, permit, false)).Watch(t.Context(), &adminpb.WatchRequest{After: raftdv.LastEvent() + 1000})
 		if err == nil {
 			_, err = stream.Recv() // with room for it, it is told that there is no such event
@@ -310,7 +310,7 @@ func (a text) String() string { return string(a) }
 
 // TestOnlyWhoMayReads: who may not read learns nothing, by Status or Watch.
 func TestOnlyWhoMayReads(t *testing.T) {
-	client := adminpb.NewAdminClient(serve(t, Permit{Read: func(context.Context) (string, error) {
+	client := adminpb.NewAdminClient(serve(t, Authorizer{Read: func(context.Context) (string, error) {
 		return "", status.Error(codes.Unauthenticated, "who are you?")
 	}}, false))
 	if _, err := client.Status(t.Context(), &adminpb.StatusRequest{}); status.Code(err) != codes.Unauthenticated {
@@ -327,7 +327,7 @@ func TestOnlyWhoMayReads(t *testing.T) {
 
 // A caller that speaks HTTP/1.1 is told what is wrong.
 func TestHTTP1IsRefused(t *testing.T) {
-	s := httptest.NewServer(Handler(Permit{}))
+	s := httptest.NewServer(Handler(Authorizer{}))
 	t.Cleanup(s.Close)
 	r, err := http.Post(s.URL+Paths()[0]+"Status", "application/grpc", nil)
 	if err != nil {
@@ -348,7 +348,7 @@ func TestSetElections(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := grpc.NewServer()
-		Register(s, Permit{Change: permit})
+		Register(s, Authorizer{Write: permit})
 		go s.Serve(l)
 		t.Cleanup(s.Stop)
 		conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -359,8 +359,8 @@ func TestSetElections(t *testing.T) {
 		return adminpb.NewAdminClient(conn)
 	}
 	tr := &raftdv.Transport{ID: 0xc, ClusterID: 7, Raft: noRaft{}, Config: raftdv.Config{
-		Require: true, Fabrics: []string{raftdv.FabricStream}, Elections: election.Observe,
-		Members: func() election.Members { return election.Members{Voters: []fabric.MemberID{0xc}} },
+		RequireFabric: true, Fabrics: []string{raftdv.FabricStream}, Elections: election.Observe,
+		Members: func() raftdv.Members { return raftdv.Members{Voters: []fabric.MemberID{0xc}} },
 	}}
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)
@@ -379,17 +379,17 @@ func TestSetElections(t *testing.T) {
 	if _, err := set(free, "perhaps"); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "off, observe or on") {
 		t.Errorf("a mode that is none: %v", err)
 	}
-	if got := tr.State().Elections.Wanted; got != "observe" {
+	if got := tr.State().Elections.ConfiguredMode; got != "observe" {
 		t.Errorf("a refused call has set %s", got)
 	}
-	if r, err := set(free, "on"); err != nil || len(r.GetMembers()) != 1 || r.GetMembers()[0] != "c" || tr.State().Elections.Wanted != "on" {
+	if r, err := set(free, "on"); err != nil || len(r.GetMembers()) != 1 || r.GetMembers()[0] != "c" || tr.State().Elections.ConfiguredMode != "on" {
 		t.Errorf("%v, %v, %+v", r, err, tr.State().Elections)
 	}
 	startMember(t, 0xa)
 	if _, err := set(free, "observe"); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "member a") {
 		t.Errorf("a member that does not know its voters: %v", err)
 	}
-	if got := tr.State().Elections.Wanted; got != "on" {
+	if got := tr.State().Elections.ConfiguredMode; got != "on" {
 		t.Errorf("a call that failed has set %s at another member", got)
 	}
 }

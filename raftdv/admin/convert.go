@@ -5,16 +5,15 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/raftdv/dv/internal/audit"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// FromState puts a state on the wire.
-func FromState(s *raftdv.State) *adminpb.MemberStatus {
+// StateToProto puts a state on the wire.
+func StateToProto(s *raftdv.State) *adminpb.MemberStatus {
 	m := &adminpb.MemberStatus{
 		Member: s.Member, Cluster: s.Cluster, Incarnation: s.Incarnation, Started: timestamppb.New(s.Started),
-		WireMin: int32(s.WireMin), WireMax: int32(s.WireMax), Require: s.Require, Liveness: s.Liveness, ClusterFeatures: s.ClusterFeatures,
+		WireMin: int32(s.WireMin), WireMax: int32(s.WireMax), RequireFabric: s.RequireFabric, Liveness: s.Liveness, ClusterFeatures: s.ClusterFeatures,
 	}
 	for _, f := range s.Fabrics {
 		m.Fabrics = append(m.Fabrics, &adminpb.FabricStatus{Name: f.Name, Address: f.Address, MaxFrame: int64(f.MaxFrame), Error: f.Error})
@@ -27,37 +26,37 @@ func FromState(s *raftdv.State) *adminpb.MemberStatus {
 	if r := s.Relays; r != nil {
 		m.Relays = &adminpb.RelayStatus{Open: int64(r.Open), Made: r.Made, Bytes: r.Bytes}
 	}
-	if r := s.OneRoundTrip; r != nil {
-		m.OneRoundTrip = &adminpb.RoundTripStatus{CommitsEarly: r.CommitsEarly, CommitsLate: r.CommitsLate, ReadsEarly: r.ReadsEarly, ReadsLate: r.ReadsLate}
+	if r := s.Follower; r != nil {
+		m.Follower = &adminpb.FollowerStatus{EarlyCommits: r.EarlyCommits, LeaderCommits: r.LeaderCommits, QuorumReads: r.QuorumReads, LeaderReads: r.LeaderReads}
 	}
-	if c := s.Claims; c != nil {
-		m.Claims = &adminpb.ClaimsStatus{Certified: c.Certified, Holds: c.Holds}
+	if c := s.Audit; c != nil {
+		m.Audit = &adminpb.AuditStatus{Certified: c.Certified, Quarantine: c.Quarantine}
 		for i := range c.Reports {
-			m.Claims.Reports = append(m.Claims.Reports, fromReport(&c.Reports[i]))
+			m.Audit.Reports = append(m.Audit.Reports, fromReport(&c.Reports[i]))
 		}
 	}
-	for _, r := range s.Disks {
-		m.Disks = append(m.Disks, &adminpb.DiskReturn{
-			Member: r.Member, Time: timestamppb.New(r.Time), Had: fromSpot(r.Had), Has: fromSpot(r.Has), Mended: r.Mended, Waits: r.Waits, Returns: r.Returns,
+	for _, r := range s.Rollbacks {
+		m.Rollbacks = append(m.Rollbacks, &adminpb.RollbackStatus{
+			Member: r.Member, Time: timestamppb.New(r.Time), Previous: fromSpot(r.Previous), Current: fromSpot(r.Current), Recovered: r.Recovered, BlockedReason: r.BlockedReason, Count: r.Count,
 		})
 	}
 	return m
 }
 
-func fromReport(r *audit.Report) *adminpb.ClaimsReport {
-	return &adminpb.ClaimsReport{Member: r.Member, Verdict: string(r.Verdict), Text: r.Text, Time: timestamppb.New(r.Time), Count: r.Count, File: r.File}
+func fromReport(r *raftdv.AuditReport) *adminpb.AuditReport {
+	return &adminpb.AuditReport{Member: r.Member, Verdict: string(r.Verdict), Text: r.Text, Time: timestamppb.New(r.Time), Count: r.Count, File: r.File}
 }
 
-func toReport(m *adminpb.ClaimsReport) *audit.Report {
-	return &audit.Report{Member: m.GetMember(), Verdict: audit.Verdict(m.GetVerdict()), Text: m.GetText(), Time: m.GetTime().AsTime(), Count: m.GetCount(), File: m.GetFile()}
+func toReport(m *adminpb.AuditReport) *raftdv.AuditReport {
+	return &raftdv.AuditReport{Member: m.GetMember(), Verdict: raftdv.AuditVerdict(m.GetVerdict()), Text: m.GetText(), Time: m.GetTime().AsTime(), Count: m.GetCount(), File: m.GetFile()}
 }
 
-func fromSpot(s raftdv.Spot) *adminpb.Spot {
-	return &adminpb.Spot{Term: s.Term, LastTerm: s.LastTerm, LastIndex: s.LastIndex}
+func fromSpot(s raftdv.LogPosition) *adminpb.LogPosition {
+	return &adminpb.LogPosition{Term: s.Term, LastTerm: s.LastTerm, LastIndex: s.LastIndex}
 }
 
-func toSpot(m *adminpb.Spot) raftdv.Spot {
-	return raftdv.Spot{Term: m.GetTerm(), LastTerm: m.GetLastTerm(), LastIndex: m.GetLastIndex()}
+func toSpot(m *adminpb.LogPosition) raftdv.LogPosition {
+	return raftdv.LogPosition{Term: m.GetTerm(), LastTerm: m.GetLastTerm(), LastIndex: m.GetLastIndex()}
 }
 
 func fromOrder(o *raftdv.OrderState) *adminpb.OrderStatus {
@@ -88,13 +87,13 @@ func fromElections(e *raftdv.ElectionState) *adminpb.ElectionStatus {
 		return nil
 	}
 	m := &adminpb.ElectionStatus{
-		Mode: e.Mode, Wanted: e.Wanted, Why: e.Why, Term: e.Term, Claimant: e.Claimant, Leads: e.Leads, Suspects: e.Suspects, Electing: e.Electing,
-		Abstains: e.Abstains, Held: int64(e.Held), Elections: e.Elections, FalseSuspicions: e.FalseSuspicions, LeaderSuspectAfterMs: e.LeaderSuspectAfter,
+		Mode: e.Mode, ConfiguredMode: e.ConfiguredMode, ModeReason: e.ModeReason, Term: e.Term, LeaderOrCandidate: e.LeaderOrCandidate, HasLeader: e.HasLeader, Suspected: e.Suspected, InProgress: e.InProgress,
+		AbstainReason: e.AbstainReason, HeldMessages: int64(e.HeldMessages), Elections: e.Elections, FalseSuspicions: e.FalseSuspicions, LeaderSuspectAfterMs: e.LeaderSuspectAfter,
 	}
 	if l := e.Last; l != nil {
 		m.Last = &adminpb.LastElection{
-			Ended: timestamppb.New(l.Ended), Term: l.Term, Leader: l.Leader, Nominee: l.Nominee, Lost: l.Lost, Reason: l.Reason,
-			Rounds: int64(l.Rounds), DetectionMs: l.Detection, TookMs: l.Took,
+			Ended: timestamppb.New(l.Ended), Term: l.Term, Leader: l.Leader, Nominee: l.Nominee, Previous: l.Previous, Reason: l.Reason,
+			Rounds: int64(l.Rounds), DetectionMs: l.Detection, DurationMs: l.Duration,
 		}
 	}
 	return m
@@ -105,15 +104,15 @@ func toElections(m *adminpb.ElectionStatus) *raftdv.ElectionState {
 		return nil
 	}
 	e := &raftdv.ElectionState{
-		Mode: m.GetMode(), Wanted: m.GetWanted(), Why: m.GetWhy(), Term: m.GetTerm(), Claimant: m.GetClaimant(), Leads: m.GetLeads(),
-		Suspects: m.GetSuspects(), Electing: m.GetElecting(), Abstains: m.GetAbstains(), Held: int(m.GetHeld()),
+		Mode: m.GetMode(), ConfiguredMode: m.GetConfiguredMode(), ModeReason: m.GetModeReason(), Term: m.GetTerm(), LeaderOrCandidate: m.GetLeaderOrCandidate(), HasLeader: m.GetHasLeader(),
+		Suspected: m.GetSuspected(), InProgress: m.GetInProgress(), AbstainReason: m.GetAbstainReason(), HeldMessages: int(m.GetHeldMessages()),
 		Elections: m.GetElections(), FalseSuspicions: m.GetFalseSuspicions(),
 		LeaderSuspectAfter: m.GetLeaderSuspectAfterMs(),
 	}
 	if l := m.GetLast(); l != nil {
 		e.Last = &raftdv.LastElection{
-			Ended: l.GetEnded().AsTime(), Term: l.GetTerm(), Leader: l.GetLeader(), Nominee: l.GetNominee(), Lost: l.GetLost(), Reason: l.GetReason(),
-			Rounds: int(l.GetRounds()), Detection: l.GetDetectionMs(), Took: l.GetTookMs(),
+			Ended: l.GetEnded().AsTime(), Term: l.GetTerm(), Leader: l.GetLeader(), Nominee: l.GetNominee(), Previous: l.GetPrevious(), Reason: l.GetReason(),
+			Rounds: int(l.GetRounds()), Detection: l.GetDetectionMs(), Duration: l.GetDurationMs(),
 		}
 	}
 	return e
@@ -121,8 +120,8 @@ func toElections(m *adminpb.ElectionStatus) *raftdv.ElectionState {
 
 func fromPeer(p *raftdv.PeerState) *adminpb.PeerStatus {
 	m := &adminpb.PeerStatus{
-		Member: p.Member, Urls: p.URLs, Route: p.Route, Paused: p.Paused, Incarnation: p.Incarnation, Wire: int32(p.Wire),
-		Features: p.Features, Proven: p.Proven, Tls: p.TLS, DialError: p.DialError, SessionError: p.SessionError,
+		Member: p.Member, Urls: p.URLs, Route: p.Route, Paused: p.Paused, Incarnation: p.Incarnation, WireVersion: int32(p.WireVersion),
+		Features: p.Features, Authenticated: p.Authenticated, Tls: p.TLS, DialError: p.DialError, SessionError: p.SessionError,
 		Suspected: p.Suspected, SuspectAfterMs: p.SuspectAfter, ElectionMode: p.ElectionMode,
 		Linked: p.Linked, Relay: p.Relay, RelayError: p.RelayError,
 	}
@@ -131,7 +130,7 @@ func fromPeer(p *raftdv.PeerState) *adminpb.PeerStatus {
 	}
 	for _, l := range p.Links {
 		link := &adminpb.LinkStatus{
-			Fabric: l.Fabric, Up: l.Up, Down: l.Down, RttUs: l.RTT, BytesSent: l.BytesSent, BytesReceived: l.BytesReceived,
+			Fabric: l.Fabric, Up: l.Up, DownReason: l.DownReason, RttUs: l.RTT, BytesSent: l.BytesSent, BytesReceived: l.BytesReceived,
 			Retransmissions: l.Retransmissions, Refused: l.Refused,
 		}
 		for _, lane := range l.Lanes {
@@ -145,12 +144,12 @@ func fromPeer(p *raftdv.PeerState) *adminpb.PeerStatus {
 	return m
 }
 
-// ToState is the inverse of FromState. Lists that are empty there are empty
+// StateFromProto is the inverse of FromState. Lists that are empty there are empty
 // here, not nil.
-func ToState(m *adminpb.MemberStatus) raftdv.State {
+func StateFromProto(m *adminpb.MemberStatus) raftdv.State {
 	s := raftdv.State{
 		Member: m.GetMember(), Cluster: m.GetCluster(), Incarnation: m.GetIncarnation(), Started: m.GetStarted().AsTime(),
-		WireMin: int(m.GetWireMin()), WireMax: int(m.GetWireMax()), Require: m.GetRequire(), Liveness: m.GetLiveness(),
+		WireMin: int(m.GetWireMin()), WireMax: int(m.GetWireMax()), RequireFabric: m.GetRequireFabric(), Liveness: m.GetLiveness(),
 		ClusterFeatures: list(m.GetClusterFeatures()), Fabrics: []raftdv.FabricState{}, Peers: []raftdv.PeerState{},
 	}
 	for _, f := range m.GetFabrics() {
@@ -164,18 +163,18 @@ func ToState(m *adminpb.MemberStatus) raftdv.State {
 	if r := m.GetRelays(); r != nil {
 		s.Relays = &raftdv.RelayState{Open: int(r.GetOpen()), Made: r.GetMade(), Bytes: r.GetBytes()}
 	}
-	if r := m.GetOneRoundTrip(); r != nil {
-		s.OneRoundTrip = &raftdv.RoundTripState{CommitsEarly: r.GetCommitsEarly(), CommitsLate: r.GetCommitsLate(), ReadsEarly: r.GetReadsEarly(), ReadsLate: r.GetReadsLate()}
+	if r := m.GetFollower(); r != nil {
+		s.Follower = &raftdv.FollowerState{EarlyCommits: r.GetEarlyCommits(), LeaderCommits: r.GetLeaderCommits(), QuorumReads: r.GetQuorumReads(), LeaderReads: r.GetLeaderReads()}
 	}
-	if c := m.GetClaims(); c != nil {
-		s.Claims = &audit.Status{Certified: c.GetCertified(), Holds: c.GetHolds()}
+	if c := m.GetAudit(); c != nil {
+		s.Audit = &raftdv.AuditState{Certified: c.GetCertified(), Quarantine: c.GetQuarantine()}
 		for _, r := range c.GetReports() {
-			s.Claims.Reports = append(s.Claims.Reports, *toReport(r))
+			s.Audit.Reports = append(s.Audit.Reports, *toReport(r))
 		}
 	}
-	for _, r := range m.GetDisks() {
-		s.Disks = append(s.Disks, raftdv.DiskReturn{
-			Member: r.GetMember(), Time: r.GetTime().AsTime(), Had: toSpot(r.GetHad()), Has: toSpot(r.GetHas()), Mended: r.GetMended(), Waits: r.GetWaits(), Returns: r.GetReturns(),
+	for _, r := range m.GetRollbacks() {
+		s.Rollbacks = append(s.Rollbacks, raftdv.RollbackState{
+			Member: r.GetMember(), Time: r.GetTime().AsTime(), Previous: toSpot(r.GetPrevious()), Current: toSpot(r.GetCurrent()), Recovered: r.GetRecovered(), BlockedReason: r.GetBlockedReason(), Count: r.GetCount(),
 		})
 	}
 	return s
@@ -184,14 +183,14 @@ func ToState(m *adminpb.MemberStatus) raftdv.State {
 func toPeer(m *adminpb.PeerStatus) raftdv.PeerState {
 	p := raftdv.PeerState{
 		Member: m.GetMember(), URLs: list(m.GetUrls()), Route: m.GetRoute(), ActiveSince: toTime(m.GetActiveSince()), Paused: m.GetPaused(),
-		Incarnation: m.GetIncarnation(), Wire: int(m.GetWire()), Features: m.GetFeatures(), Proven: m.GetProven(), TLS: m.GetTls(),
-		DialError: m.GetDialError(), SessionError: m.GetSessionError(), Links: []raftdv.PeerLinkState{},
+		Incarnation: m.GetIncarnation(), WireVersion: int(m.GetWireVersion()), Features: m.GetFeatures(), Authenticated: m.GetAuthenticated(), TLS: m.GetTls(),
+		DialError: m.GetDialError(), SessionError: m.GetSessionError(), Links: []raftdv.LinkState{},
 		Suspected: m.GetSuspected(), SuspectAfter: m.GetSuspectAfterMs(), ElectionMode: m.GetElectionMode(),
 		Linked: m.GetLinked(), Relay: m.GetRelay(), RelayError: m.GetRelayError(),
 	}
 	for _, l := range m.GetLinks() {
-		link := raftdv.PeerLinkState{
-			Fabric: l.GetFabric(), Up: l.GetUp(), Down: l.GetDown(), RTT: l.GetRttUs(), BytesSent: l.GetBytesSent(), BytesReceived: l.GetBytesReceived(),
+		link := raftdv.LinkState{
+			Fabric: l.GetFabric(), Up: l.GetUp(), DownReason: l.GetDownReason(), RTT: l.GetRttUs(), BytesSent: l.GetBytesSent(), BytesReceived: l.GetBytesReceived(),
 			Retransmissions: l.GetRetransmissions(), Refused: l.GetRefused(),
 		}
 		for _, lane := range l.GetLanes() {
@@ -219,8 +218,8 @@ func list(s []string) []string {
 	return s
 }
 
-// FromEvent puts an event on the wire.
-func FromEvent(e *raftdv.Event) *adminpb.Event {
+// EventToProto puts an event on the wire.
+func EventToProto(e *raftdv.Event) *adminpb.Event {
 	m := &adminpb.Event{Number: e.Number, Time: timestamppb.New(e.Time), Member: e.Member, Peer: e.Peer}
 	switch {
 	case e.Route != nil:
@@ -228,25 +227,25 @@ func FromEvent(e *raftdv.Event) *adminpb.Event {
 	case e.Link != nil:
 		m.What = &adminpb.Event_Link{Link: &adminpb.LinkEvent{Fabric: e.Link.Fabric, Up: e.Link.Up, Reason: e.Link.Reason}}
 	case e.Activity != nil:
-		m.What = &adminpb.Event_Activity{Activity: &adminpb.ActivityEvent{Heard: e.Activity.Heard, Reason: e.Activity.Reason}}
+		m.What = &adminpb.Event_Activity{Activity: &adminpb.ActivityEvent{Active: e.Activity.Active, Reason: e.Activity.Reason}}
 	case e.Election != nil:
 		m.What = &adminpb.Event_Election{Election: &adminpb.ElectionEvent{
 			Kind: e.Election.Kind, Term: e.Election.Term, Attempt: int64(e.Election.Attempt), Reason: e.Election.Reason,
-			TookMs: e.Election.Took, DetectionMs: e.Election.Detection,
+			DurationMs: e.Election.Duration, DetectionMs: e.Election.Detection,
 		}}
 	case e.View != nil:
 		m.What = &adminpb.Event_View{View: &adminpb.ViewEvent{Number: e.View.Number, Members: e.View.Members, Member: e.View.Member, Stayed: e.View.Stayed, Origin: e.View.Origin}}
-	case e.Claims != nil:
-		m.What = &adminpb.Event_Claims{Claims: fromReport(e.Claims)}
-	case e.Disk != nil:
-		m.What = &adminpb.Event_Disk{Disk: &adminpb.DiskEvent{Kind: e.Disk.Kind, Text: e.Disk.Text}}
+	case e.Audit != nil:
+		m.What = &adminpb.Event_Audit{Audit: fromReport(e.Audit)}
+	case e.Rollback != nil:
+		m.What = &adminpb.Event_Rollback{Rollback: &adminpb.RollbackEvent{Kind: e.Rollback.Kind, Text: e.Rollback.Text}}
 	}
 	return m
 }
 
-// ToEvent is the inverse of FromEvent. Of an event of a kind that is not known
+// EventFromProto is the inverse of FromEvent. Of an event of a kind that is not known
 // here Route, Link, Activity, Election, View, Disk and Claims are nil.
-func ToEvent(m *adminpb.Event) raftdv.Event {
+func EventFromProto(m *adminpb.Event) raftdv.Event {
 	e := raftdv.Event{Number: m.GetNumber(), Time: m.GetTime().AsTime(), Member: m.GetMember(), Peer: m.GetPeer()}
 	switch what := m.GetWhat().(type) {
 	case *adminpb.Event_Route:
@@ -254,18 +253,18 @@ func ToEvent(m *adminpb.Event) raftdv.Event {
 	case *adminpb.Event_Link:
 		e.Link = &raftdv.LinkEvent{Fabric: what.Link.GetFabric(), Up: what.Link.GetUp(), Reason: what.Link.GetReason()}
 	case *adminpb.Event_Activity:
-		e.Activity = &raftdv.ActivityEvent{Heard: what.Activity.GetHeard(), Reason: what.Activity.GetReason()}
+		e.Activity = &raftdv.ActivityEvent{Active: what.Activity.GetActive(), Reason: what.Activity.GetReason()}
 	case *adminpb.Event_Election:
 		e.Election = &raftdv.ElectionEvent{
 			Kind: what.Election.GetKind(), Term: what.Election.GetTerm(), Attempt: int(what.Election.GetAttempt()), Reason: what.Election.GetReason(),
-			Took: what.Election.GetTookMs(), Detection: what.Election.GetDetectionMs(),
+			Duration: what.Election.GetDurationMs(), Detection: what.Election.GetDetectionMs(),
 		}
 	case *adminpb.Event_View:
 		e.View = &raftdv.ViewEvent{Number: what.View.GetNumber(), Members: what.View.GetMembers(), Member: what.View.GetMember(), Stayed: what.View.GetStayed(), Origin: what.View.GetOrigin()}
-	case *adminpb.Event_Claims:
-		e.Claims = toReport(what.Claims)
-	case *adminpb.Event_Disk:
-		e.Disk = &raftdv.DiskEvent{Kind: what.Disk.GetKind(), Text: what.Disk.GetText()}
+	case *adminpb.Event_Audit:
+		e.Audit = toReport(what.Audit)
+	case *adminpb.Event_Rollback:
+		e.Rollback = &raftdv.RollbackEvent{Kind: what.Rollback.GetKind(), Text: what.Rollback.GetText()}
 	}
 	return e
 }

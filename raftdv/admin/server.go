@@ -11,33 +11,32 @@ import (
 	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/status"
 
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// Permit decides who may use the API. An error is the answer.
-type Permit struct {
+// Authorizer decides who may use the API. An error is the answer.
+type Authorizer struct {
 	// Read is asked before anything is told, and names the user; "": there are none.
 	// Nil: everybody may read.
 	Read func(context.Context) (user string, err error)
-	// Change is asked before anything is changed. Nil: nobody may change anything.
-	Change func(context.Context) error
+	// Write is asked before anything is changed. Nil: nobody may change anything.
+	Write func(context.Context) error
 }
 
 // server answers for all transports of the process, on one listener.
 type server struct {
 	adminpb.UnimplementedAdminServer
-	permit Permit
+	permit Authorizer
 }
 
 // Register adds the service to a gRPC server that is not serving yet.
-func Register(r grpc.ServiceRegistrar, permit Permit) {
+func Register(r grpc.ServiceRegistrar, permit Authorizer) {
 	if permit.Read == nil {
 		permit.Read = func(context.Context) (string, error) { return "", nil }
 	}
-	if permit.Change == nil {
-		permit.Change = func(context.Context) error {
+	if permit.Write == nil {
+		permit.Write = func(context.Context) error {
 			return status.Error(codes.PermissionDenied, "nothing can be changed through this listener: ask at one of --listen-client-urls")
 		}
 	}
@@ -51,7 +50,7 @@ func Paths() []string {
 }
 
 // Handler serves the API, health and reflection over HTTP/2.
-func Handler(permit Permit) http.Handler {
+func Handler(permit Authorizer) http.Handler {
 	s := grpc.NewServer()
 	Register(s, permit)
 	h := health.NewServer() // serving, by default
@@ -67,7 +66,7 @@ func (s *server) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb
 	}
 	r := &adminpb.StatusResponse{LastEvent: raftdv.LastEvent()} // before: what a watcher then hears may be known, never unknown
 	for _, m := range raftdv.States() {
-		r.Members = append(r.Members, FromState(&m))
+		r.Members = append(r.Members, StateToProto(&m))
 	}
 	return r, nil
 }
@@ -95,7 +94,7 @@ func (s *server) Watch(r *adminpb.WatchRequest, stream grpc.ServerStreamingServe
 			}
 		}
 		for i := range events {
-			if err := stream.Send(&adminpb.WatchResponse{What: &adminpb.WatchResponse_Event{Event: FromEvent(&events[i])}}); err != nil {
+			if err := stream.Send(&adminpb.WatchResponse{What: &adminpb.WatchResponse_Event{Event: EventToProto(&events[i])}}); err != nil {
 				return err
 			}
 			after = events[i].Number
@@ -109,10 +108,10 @@ func (s *server) Watch(r *adminpb.WatchRequest, stream grpc.ServerStreamingServe
 }
 
 func (s *server) SetElections(ctx context.Context, r *adminpb.SetElectionsRequest) (*adminpb.SetElectionsResponse, error) {
-	if err := s.permit.Change(ctx); err != nil {
+	if err := s.permit.Write(ctx); err != nil {
 		return nil, err
 	}
-	mode, err := election.ParseMode(r.GetMode())
+	mode, err := raftdv.ParseElectionMode(r.GetMode())
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}

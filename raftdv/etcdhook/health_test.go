@@ -12,13 +12,13 @@ import (
 
 // quorumReader is a server whose transport answers every read without the leader.
 type quorumReader struct {
-	raftdv.Program
+	raftdv.StateMachine
 	replacement
 }
 
 func (q quorumReader) PeerTransport() any { return q }
 
-func (quorumReader) Read(context.Context, raftdv.Program, func(context.Context) error) error {
+func (quorumReader) Read(context.Context, raftdv.StateMachine, func(context.Context) error) error {
 	return nil
 }
 

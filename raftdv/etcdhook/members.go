@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/raftdv"
 )
 
 // clustered is what the server is besides the raft of its transport.
@@ -21,17 +21,17 @@ type clustered interface {
 
 // membersOf returns how to ask the server for its members; self is its own. etcd changes
 // one member at a time: there is never an outgoing half.
-func membersOf(server any, self types.ID) func() election.Members {
+func membersOf(server any, self types.ID) func() raftdv.Members {
 	c, ok := server.(clustered)
 	if !ok {
-		return func() (m election.Members) { return m } // nobody votes: elections are raft's own
+		return func() (m raftdv.Members) { return m } // nobody votes: elections are raft's own
 	}
 	q := memberQuery{self: self}
-	return func() election.Members {
+	return func() raftdv.Members {
 		applied := c.AppliedIndex() // before the members
 		cluster := c.Cluster()
 		if cluster == nil {
-			return election.Members{}
+			return raftdv.Members{}
 		}
 		m := q.ask(cluster)
 		m.Applied = applied
@@ -62,7 +62,7 @@ type memberQuery struct {
 
 	mu   sync.Mutex // guards the fields below
 	last []seat
-	m    election.Members
+	m    raftdv.Members
 }
 
 // seat is a member's place in a configuration.
@@ -78,7 +78,7 @@ func seats(cluster api.Cluster) (s []seat) {
 	return s
 }
 
-func (q *memberQuery) ask(cluster api.Cluster) election.Members {
+func (q *memberQuery) ask(cluster api.Cluster) raftdv.Members {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	applied := hasApplied(cluster, q.self)
@@ -86,7 +86,7 @@ func (q *memberQuery) ask(cluster api.Cluster) election.Members {
 	if q.m.Epoch != 0 && slices.Equal(now, q.last) {
 		return q.m
 	}
-	q.last, q.m = now, election.Members{}
+	q.last, q.m = now, raftdv.Members{}
 	for _, s := range now {
 		if s.learner {
 			q.m.Learners = append(q.m.Learners, fabric.MemberID(s.id))

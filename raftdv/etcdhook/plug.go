@@ -21,7 +21,6 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/raft/v3"
 
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin"
 )
@@ -149,7 +148,7 @@ func choose(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) Tran
 // replace makes the transport that takes stock's place; s has no zero fields
 // but the addresses.
 func replace(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *raftdv.Transport {
-	mode, err := election.ParseMode(string(s.Elections))
+	mode, err := raftdv.ParseElectionMode(string(s.Elections))
 	if err != nil {
 		panic("raftdv: " + err.Error()) // settings were validated
 	}
@@ -166,13 +165,13 @@ func replace(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *ra
 		ID: stock.ID, URLs: stock.URLs, ClusterID: stock.ClusterID, Raft: stock.Raft, Snapshotter: stock.Snapshotter,
 		ServerStats: stock.ServerStats, LeaderStats: stock.LeaderStats, ErrorC: stock.ErrorC,
 		Config: raftdv.Config{
-			Require: s.Mode == Require, Fabrics: s.Fabrics, ShmDir: s.ShmDir, RDMA: s.RDMA, ListenUDP: s.ListenUDP, AdvertiseUDP: s.AdvertiseUDP,
+			RequireFabric: s.Mode == Require, Fabrics: s.Fabrics, ShmDir: s.ShmDir, RDMA: s.RDMA, ListenUDP: s.ListenUDP, AdvertiseUDP: s.AdvertiseUDP,
 			UDPPriority: s.UDPPriority, PeerListener: s.peerListener, TrustFabric: s.Liveness == Fabric, ControlTimeout: s.ControlTimeout,
 			IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
 			ViewFile:        votes, Delivery: delivery, Beat: s.Beat, NoRelays: s.Relays == SwitchOff || s.Views == SwitchOff,
 			SuspectAfter: s.SuspectAfter, LogDir: cfg.WALDir(),
 			Elections: mode, Members: membersOf(stock.Raft, stock.ID), PreVote: cfg.PreVote, CheckQuorum: true,
-			Claims: s.Claims == SwitchOn, HoldExposed: s.Exposed == ExposedHold, EvidenceDir: filepath.Join(cfg.MemberDir(), evidenceDir),
+			Audit: s.Claims == SwitchOn, Quarantine: s.Exposed == ExposedHold, EvidenceDir: filepath.Join(cfg.MemberDir(), evidenceDir),
 			QuorumReads: s.QuorumReads == SwitchOn, EarlyCommit: s.EarlyCommit == SwitchOn, ConfirmLeader: true,
 			ElectionTimeout: time.Duration(cfg.ElectionTicks) * time.Duration(cfg.TickMs) * time.Millisecond,
 		},
@@ -198,7 +197,7 @@ func positionOf(server any) func() (term, lastTerm, lastIndex uint64) {
 type replacement interface {
 	CatchUp(context.Context)
 	Stored(*raft.Ready)
-	Read(context.Context, raftdv.Program, func(context.Context) error) error
+	Read(context.Context, raftdv.StateMachine, func(context.Context) error) error
 	Floor() uint64
 	CanConfirmLeader() bool
 	ConfirmLeader(ctx context.Context, fresh bool) error
@@ -228,7 +227,7 @@ func Stored(tr any, rd *raft.Ready) {
 
 // reader is the patched server, as far as reads have to know it.
 type reader interface {
-	raftdv.Program
+	raftdv.StateMachine
 	// PeerTransport is what New has returned.
 	PeerTransport() any
 }
@@ -261,7 +260,7 @@ func isHealthCheck(ctx context.Context) bool {
 // metrics.
 func HandleDebug(mux *http.ServeMux, server any) {
 	mux.Handle(raftdv.DebugPath, raftdv.DebugHandler())
-	api := admin.Handler(admin.Permit{Read: permitUsers(server)})
+	api := admin.Handler(admin.Authorizer{Read: permitUsers(server)})
 	for _, p := range admin.Paths() {
 		mux.Handle(p, api)
 	}
@@ -271,7 +270,7 @@ func HandleDebug(mux *http.ServeMux, server any) {
 // clients, and so shares their protection. With authentication on, only users may read, and only
 // root may change something.
 func HandleServices(s *grpc.Server, server any) {
-	admin.Register(s, admin.Permit{Read: permitUsers(server), Change: permitRoot(server)})
+	admin.Register(s, admin.Authorizer{Read: permitUsers(server), Write: permitRoot(server)})
 }
 
 // authenticated is what the server is besides the raft of its transport.

@@ -112,7 +112,7 @@ func TestPosition(t *testing.T) {
 		want   [3]uint64
 	}{{noRaft{}, [3]uint64{3, 2, 139}}, {nil, [3]uint64{}}} {
 		var got [3]uint64
-		if f := replace(Settings{}.WithDefaults(), config.ServerConfig{}, &rafthttp.Transport{Raft: c.server}).Config.Position; f != nil {
+		if f := replace(Settings{}.WithDefaults(), config.ServerConfig{}, &rafthttp.Transport{Raft: c.server}).Config.LogPosition; f != nil {
 			got[0], got[1], got[2] = f()
 		}
 		if got != c.want {
@@ -130,9 +130,9 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 	want := raftdv.Config{
 		SuspectAfter: 200 * time.Millisecond, LogDir: "d/member/wal",
 		Elections: election.Observe, CheckQuorum: true, PreVote: true, ElectionTimeout: 1500 * time.Millisecond,
-		Require: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: everything.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
+		RequireFabric: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: everything.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 		UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
-		EarlyCommit: true, ConfirmLeader: true, Claims: true, HoldExposed: true, EvidenceDir: "d/member/dv-evidence", Rollback: raftdv.RollbackOff,
+		EarlyCommit: true, ConfirmLeader: true, Audit: true, Quarantine: true, EvidenceDir: "d/member/dv-evidence", Rollback: raftdv.RollbackOff,
 		ViewFile: "d/member/dv-view", Delivery: raftdv.DeliveryAgreed, NoRelays: true, Beat: 5 * time.Millisecond,
 	}
 	if !reflect.DeepEqual(got, want) {
@@ -140,7 +140,7 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 	}
 	if got := replace(Settings{}.WithDefaults(), config.ServerConfig{DataDir: "d"}, &rafthttp.Transport{}).Config; !got.QuorumReads || got.EarlyCommit {
 		t.Error("by default, quorum reads must be on and early commit off")
-	} else if got.PeersFile != "d/member/dv-peers" || got.Copied == nil {
+	} else if got.PeerPositionsFile != "d/member/dv-peers" || got.OnDuplicate == nil {
 		t.Error("rollbacks are not detected by default")
 	}
 }
@@ -355,7 +355,7 @@ func (v voting) Members() []*membership.Member {
 }
 
 func TestMembersOf(t *testing.T) {
-	want := election.Members{Voters: []fabric.MemberID{1, 2}, Learners: []fabric.MemberID{3}, Applied: 9}
+	want := raftdv.Members{Voters: []fabric.MemberID{1, 2}, Learners: []fabric.MemberID{3}, Applied: 9}
 	if got := membersOf(voting{}, 1)(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -363,7 +363,7 @@ func TestMembersOf(t *testing.T) {
 	if n, ok := removedFrom(none); n != 0 || !ok {
 		t.Errorf("of a cluster of nobody %d were removed, %v", n, ok)
 	}
-	if got := membersOf("no server", 1)(); !reflect.DeepEqual(got, election.Members{}) {
+	if got := membersOf("no server", 1)(); !reflect.DeepEqual(got, raftdv.Members{}) {
 		t.Errorf("of no server: %+v", got)
 	}
 }

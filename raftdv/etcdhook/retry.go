@@ -30,8 +30,8 @@ const (
 // retrier is the part of a raftdv.Transport that retries proposals.
 type retrier interface {
 	Propose(context.Context, raftdv.Proposal) error
-	Retries() bool
-	Silent(context.Context) []types.ID
+	RetriesEnabled() bool
+	SilentPeers(context.Context) []types.ID
 }
 
 var _ retrier = (*raftdv.Transport)(nil)
@@ -39,7 +39,7 @@ var _ retrier = (*raftdv.Transport)(nil)
 // Retries reports whether tr, which New has returned, was made with --dv-retry=on.
 func Retries(tr any) bool {
 	t, ok := tr.(retrier)
-	return ok && t.Retries()
+	return ok && t.RetriesEnabled()
 }
 
 type retryableKey struct{}
@@ -65,7 +65,7 @@ func Propose(ctx context.Context, tr any, p raftdv.Proposal) error {
 // whether a majority of the new voters would respond. added is the number of those that have yet to
 // be started, and are not in the list. tr is what New has returned.
 func KeepsQuorum(ctx context.Context, tr any, voters []types.ID, added int) bool {
-	silent := tr.(retrier).Silent(ctx)
+	silent := tr.(retrier).SilentPeers(ctx)
 	responding := 0
 	for _, id := range voters {
 		if !slices.Contains(silent, id) {

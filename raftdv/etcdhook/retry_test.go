@@ -52,7 +52,7 @@ type fakeRetrier struct {
 	bound int
 }
 
-func (f *fakeRetrier) Retries() bool { return f.on }
+func (f *fakeRetrier) RetriesEnabled() bool { return f.on }
 
 func (f *fakeRetrier) Propose(context.Context, raftdv.Proposal) error {
 	f.bound++
@@ -140,7 +140,7 @@ func TestRequiredLeaderIsAwaitedOnlyJustAfterItsLoss(t *testing.T) {
 	})
 }
 
-func (f *fakeRetrier) Silent(context.Context) []types.ID { return []types.ID{9} }
+func (f *fakeRetrier) SilentPeers(context.Context) []types.ID { return []types.ID{9} }
 
 func TestRetriedMemberChangeMustKeepARespondingMajority(t *testing.T) {
 	for _, c := range []struct {

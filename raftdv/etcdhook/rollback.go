@@ -41,8 +41,8 @@ func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConf
 	case RollbackRecover:
 		c.Rollback = raftdv.RollbackRecover
 	}
-	c.PeersFile, c.Position = filepath.Join(cfg.MemberDir(), peersFile), positionOf(t.Raft)
-	c.Fatal = func(err error) {
+	c.PeerPositionsFile, c.LogPosition = filepath.Join(cfg.MemberDir(), peersFile), positionOf(t.Raft)
+	c.OnFatal = func(err error) {
 		exit(t, cfg, err.Error()+". To repair it, "+rejoin+
 			". If the directory is an older copy of this member's own, you can instead run all members with --dv-rollback=recover")
 	}
@@ -58,8 +58,8 @@ func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConf
 			},
 		}, server)
 	}
-	c.KnownAs = knownAs(t.Raft, t.ID, cfg.ForceNewCluster)
-	c.Copied = func(url string) {
+	c.KnownURLs = knownAs(t.Raft, t.ID, cfg.ForceNewCluster)
+	c.OnDuplicate = func(url string) {
 		const text = "another process runs as this member, and this one has a copy of its data directory: stop one of them"
 		fields := []zap.Field{zap.String("answers-at", url), zap.Strings("this-one-at", t.URLs.StringSlice())}
 		if mode == RollbackRecover {
@@ -69,9 +69,12 @@ func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConf
 	}
 }
 
+// DatabaseServer is the part of etcd's server that the database check reads.
+type DatabaseServer = dbcheck.Server
+
 // Database is what the check of the database needs from the patched server.
 type Database interface {
-	dbcheck.Server
+	DatabaseServer
 	// PeerTransport returns what New has returned.
 	PeerTransport() any
 }

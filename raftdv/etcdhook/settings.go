@@ -106,7 +106,7 @@ type Settings struct {
 	UDPPriority int
 	// Liveness: default PeerURL.
 	Liveness Liveness
-	// Elections: default on. See election.Mode.
+	// Elections: default on. See raftdv.ElectionMode.
 	Elections Elections
 	// SuspectAfter is the least silence after which the leader is suspected. The default depends on
 	// etcd's election timeout; see raftdv.Config.
@@ -325,7 +325,7 @@ func (s Settings) validShm() error {
 	case !listed:
 		return errors.New("dv-shm-dir is set while dv-fabrics lists no shm: add shm or drop the directory")
 	}
-	if err := raftdv.ValidShmDir(s.ShmDir); err != nil {
+	if err := raftdv.ValidateShmDir(s.ShmDir); err != nil {
 		return fmt.Errorf("dv-shm-dir: %w", err)
 	}
 	return nil

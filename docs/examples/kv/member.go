@@ -18,7 +18,6 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv"
 )
 
@@ -44,8 +43,8 @@ type member struct {
 	done      sync.WaitGroup
 	reads
 
-	mu      sync.Mutex       // guards the fields below
-	members election.Members // of the configuration that was applied last
+	mu      sync.Mutex     // guards the fields below
+	members raftdv.Members // of the configuration that was applied last
 	store   map[string]string
 	waiting map[uint64]chan struct{} // proposals of this member that were not applied yet
 }
@@ -146,7 +145,7 @@ func (m *member) apply(entries []*raftpb.Entry) {
 		if e.GetType() == raftpb.EntryConfChange {
 			cc := new(raftpb.ConfChange)
 			if err := unmarshal(e.GetData(), cc); err == nil {
-				m.members = election.MembersOf(m.node.ApplyConfChange(cc))
+				m.members = raftdv.MembersOf(m.node.ApplyConfChange(cc))
 				m.members.Epoch = e.GetIndex()
 			}
 			continue
@@ -165,7 +164,7 @@ func (m *member) apply(entries []*raftpb.Entry) {
 }
 
 // membership tells the transport who votes.
-func (m *member) membership() election.Members {
+func (m *member) membership() raftdv.Members {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.members.Applied = m.AppliedIndex()

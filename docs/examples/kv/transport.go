@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	stats "go.etcd.io/etcd/server/v3/etcdserver/api/v2stats"
 
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv" // was: "go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 )
 
@@ -26,7 +25,7 @@ func newTransport(m *member, lg *zap.Logger, cluster []string) (*raftdv.Transpor
 		ErrorC:      make(chan error, 1),
 		// What rafthttp does not have: elections in at most three rounds, relays, and clients that wait for one round trip at every member.
 		Config: raftdv.Config{
-			Elections: election.On, Members: m.membership, ElectionTimeout: electionTicks * tick, PreVote: true, CheckQuorum: true,
+			Elections: raftdv.ElectionsOn, Members: m.membership, ElectionTimeout: electionTicks * tick, PreVote: true, CheckQuorum: true,
 			QuorumReads:     true,       // requires Stored and Read
 			EarlyCommit:     true,       // requires the same; other linearizable responses would have to wait for Floor
 			ProposalID:      proposalID, // requires Stored, and Transport.Propose in place of raft's

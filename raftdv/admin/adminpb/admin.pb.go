@@ -130,7 +130,7 @@ type MemberStatus struct {
 	WireMin int32 `protobuf:"varint,5,opt,name=wire_min,json=wireMin,proto3" json:"wire_min,omitempty"`
 	WireMax int32 `protobuf:"varint,6,opt,name=wire_max,json=wireMax,proto3" json:"wire_max,omitempty"`
 	// rafthttp is not used, whatever happens (dv-mode=require).
-	Require bool `protobuf:"varint,7,opt,name=require,proto3" json:"require,omitempty"`
+	RequireFabric bool `protobuf:"varint,7,opt,name=require_fabric,json=requireFabric,proto3" json:"require_fabric,omitempty"`
 	// "peer-url" or "fabric": what proves that udp, shm and verbs may be used.
 	Liveness string `protobuf:"bytes,8,opt,name=liveness,proto3" json:"liveness,omitempty"`
 	// Features that every member of the cluster has.
@@ -143,11 +143,11 @@ type MemberStatus struct {
 	Order     *OrderStatus    `protobuf:"bytes,13,opt,name=order,proto3" json:"order,omitempty"`
 	Relays    *RelayStatus    `protobuf:"bytes,14,opt,name=relays,proto3" json:"relays,omitempty"`
 	// Absent where it is switched off.
-	OneRoundTrip *RoundTripStatus `protobuf:"bytes,15,opt,name=one_round_trip,json=oneRoundTrip,proto3" json:"one_round_trip,omitempty"`
+	Follower *FollowerStatus `protobuf:"bytes,15,opt,name=follower,proto3" json:"follower,omitempty"`
 	// Members that came back with less on their disks than they had, while the process ran: this one and peers.
-	Disks []*DiskReturn `protobuf:"bytes,16,rep,name=disks,proto3" json:"disks,omitempty"`
+	Rollbacks []*RollbackStatus `protobuf:"bytes,16,rep,name=rollbacks,proto3" json:"rollbacks,omitempty"`
 	// Absent where claims are switched off.
-	Claims        *ClaimsStatus `protobuf:"bytes,17,opt,name=claims,proto3" json:"claims,omitempty"`
+	Audit         *AuditStatus `protobuf:"bytes,17,opt,name=audit,proto3" json:"audit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -224,9 +224,9 @@ func (x *MemberStatus) GetWireMax() int32 {
 	return 0
 }
 
-func (x *MemberStatus) GetRequire() bool {
+func (x *MemberStatus) GetRequireFabric() bool {
 	if x != nil {
-		return x.Require
+		return x.RequireFabric
 	}
 	return false
 }
@@ -280,54 +280,54 @@ func (x *MemberStatus) GetRelays() *RelayStatus {
 	return nil
 }
 
-func (x *MemberStatus) GetOneRoundTrip() *RoundTripStatus {
+func (x *MemberStatus) GetFollower() *FollowerStatus {
 	if x != nil {
-		return x.OneRoundTrip
+		return x.Follower
 	}
 	return nil
 }
 
-func (x *MemberStatus) GetDisks() []*DiskReturn {
+func (x *MemberStatus) GetRollbacks() []*RollbackStatus {
 	if x != nil {
-		return x.Disks
+		return x.Rollbacks
 	}
 	return nil
 }
 
-func (x *MemberStatus) GetClaims() *ClaimsStatus {
+func (x *MemberStatus) GetAudit() *AuditStatus {
 	if x != nil {
-		return x.Claims
+		return x.Audit
 	}
 	return nil
 }
 
 // What a member has found in the claims that members sign.
-type ClaimsStatus struct {
+type AuditStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its own key is signed by its peer certificate.
 	Certified bool `protobuf:"varint,1,opt,name=certified,proto3" json:"certified,omitempty"`
 	// It would hold members that are exposed.
-	Holds bool `protobuf:"varint,2,opt,name=holds,proto3" json:"holds,omitempty"`
+	Quarantine bool `protobuf:"varint,2,opt,name=quarantine,proto3" json:"quarantine,omitempty"`
 	// About present members: the last one for each member and verdict.
-	Reports       []*ClaimsReport `protobuf:"bytes,3,rep,name=reports,proto3" json:"reports,omitempty"`
+	Reports       []*AuditReport `protobuf:"bytes,3,rep,name=reports,proto3" json:"reports,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ClaimsStatus) Reset() {
-	*x = ClaimsStatus{}
+func (x *AuditStatus) Reset() {
+	*x = AuditStatus{}
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ClaimsStatus) String() string {
+func (x *AuditStatus) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ClaimsStatus) ProtoMessage() {}
+func (*AuditStatus) ProtoMessage() {}
 
-func (x *ClaimsStatus) ProtoReflect() protoreflect.Message {
+func (x *AuditStatus) ProtoReflect() protoreflect.Message {
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -339,33 +339,33 @@ func (x *ClaimsStatus) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ClaimsStatus.ProtoReflect.Descriptor instead.
-func (*ClaimsStatus) Descriptor() ([]byte, []int) {
+// Deprecated: Use AuditStatus.ProtoReflect.Descriptor instead.
+func (*AuditStatus) Descriptor() ([]byte, []int) {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{3}
 }
 
-func (x *ClaimsStatus) GetCertified() bool {
+func (x *AuditStatus) GetCertified() bool {
 	if x != nil {
 		return x.Certified
 	}
 	return false
 }
 
-func (x *ClaimsStatus) GetHolds() bool {
+func (x *AuditStatus) GetQuarantine() bool {
 	if x != nil {
-		return x.Holds
+		return x.Quarantine
 	}
 	return false
 }
 
-func (x *ClaimsStatus) GetReports() []*ClaimsReport {
+func (x *AuditStatus) GetReports() []*AuditReport {
 	if x != nil {
 		return x.Reports
 	}
 	return nil
 }
 
-type ClaimsReport struct {
+type AuditReport struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Member string                 `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
 	// "exposed", "held", "released", or a suspicion: "missing", "mismatch", "unelected", "two-processes", "unproven".
@@ -380,20 +380,20 @@ type ClaimsReport struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ClaimsReport) Reset() {
-	*x = ClaimsReport{}
+func (x *AuditReport) Reset() {
+	*x = AuditReport{}
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ClaimsReport) String() string {
+func (x *AuditReport) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ClaimsReport) ProtoMessage() {}
+func (*AuditReport) ProtoMessage() {}
 
-func (x *ClaimsReport) ProtoReflect() protoreflect.Message {
+func (x *AuditReport) ProtoReflect() protoreflect.Message {
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -405,47 +405,47 @@ func (x *ClaimsReport) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ClaimsReport.ProtoReflect.Descriptor instead.
-func (*ClaimsReport) Descriptor() ([]byte, []int) {
+// Deprecated: Use AuditReport.ProtoReflect.Descriptor instead.
+func (*AuditReport) Descriptor() ([]byte, []int) {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *ClaimsReport) GetMember() string {
+func (x *AuditReport) GetMember() string {
 	if x != nil {
 		return x.Member
 	}
 	return ""
 }
 
-func (x *ClaimsReport) GetVerdict() string {
+func (x *AuditReport) GetVerdict() string {
 	if x != nil {
 		return x.Verdict
 	}
 	return ""
 }
 
-func (x *ClaimsReport) GetText() string {
+func (x *AuditReport) GetText() string {
 	if x != nil {
 		return x.Text
 	}
 	return ""
 }
 
-func (x *ClaimsReport) GetTime() *timestamppb.Timestamp {
+func (x *AuditReport) GetTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.Time
 	}
 	return nil
 }
 
-func (x *ClaimsReport) GetCount() uint64 {
+func (x *AuditReport) GetCount() uint64 {
 	if x != nil {
 		return x.Count
 	}
 	return 0
 }
 
-func (x *ClaimsReport) GetFile() string {
+func (x *AuditReport) GetFile() string {
 	if x != nil {
 		return x.File
 	}
@@ -453,36 +453,36 @@ func (x *ClaimsReport) GetFile() string {
 }
 
 // The last time that a member came back with less on its disk than it had.
-type DiskReturn struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Member string                 `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
-	Time   *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
-	Had    *Spot                  `protobuf:"bytes,3,opt,name=had,proto3" json:"had,omitempty"`
-	Has    *Spot                  `protobuf:"bytes,4,opt,name=has,proto3" json:"has,omitempty"`
+type RollbackStatus struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Member   string                 `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
+	Time     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	Previous *LogPosition           `protobuf:"bytes,3,opt,name=previous,proto3" json:"previous,omitempty"`
+	Current  *LogPosition           `protobuf:"bytes,4,opt,name=current,proto3" json:"current,omitempty"`
 	// It has caught up since. Until then it neither votes nor helps to commit.
-	Mended bool `protobuf:"varint,5,opt,name=mended,proto3" json:"mended,omitempty"`
+	Recovered bool `protobuf:"varint,5,opt,name=recovered,proto3" json:"recovered,omitempty"`
 	// What it waits for, if that is known.
-	Waits string `protobuf:"bytes,6,opt,name=waits,proto3" json:"waits,omitempty"`
+	BlockedReason string `protobuf:"bytes,6,opt,name=blocked_reason,json=blockedReason,proto3" json:"blocked_reason,omitempty"`
 	// How often it did while the process ran.
-	Returns       uint64 `protobuf:"varint,7,opt,name=returns,proto3" json:"returns,omitempty"`
+	Count         uint64 `protobuf:"varint,7,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *DiskReturn) Reset() {
-	*x = DiskReturn{}
+func (x *RollbackStatus) Reset() {
+	*x = RollbackStatus{}
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *DiskReturn) String() string {
+func (x *RollbackStatus) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*DiskReturn) ProtoMessage() {}
+func (*RollbackStatus) ProtoMessage() {}
 
-func (x *DiskReturn) ProtoReflect() protoreflect.Message {
+func (x *RollbackStatus) ProtoReflect() protoreflect.Message {
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -494,62 +494,62 @@ func (x *DiskReturn) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use DiskReturn.ProtoReflect.Descriptor instead.
-func (*DiskReturn) Descriptor() ([]byte, []int) {
+// Deprecated: Use RollbackStatus.ProtoReflect.Descriptor instead.
+func (*RollbackStatus) Descriptor() ([]byte, []int) {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{5}
 }
 
-func (x *DiskReturn) GetMember() string {
+func (x *RollbackStatus) GetMember() string {
 	if x != nil {
 		return x.Member
 	}
 	return ""
 }
 
-func (x *DiskReturn) GetTime() *timestamppb.Timestamp {
+func (x *RollbackStatus) GetTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.Time
 	}
 	return nil
 }
 
-func (x *DiskReturn) GetHad() *Spot {
+func (x *RollbackStatus) GetPrevious() *LogPosition {
 	if x != nil {
-		return x.Had
+		return x.Previous
 	}
 	return nil
 }
 
-func (x *DiskReturn) GetHas() *Spot {
+func (x *RollbackStatus) GetCurrent() *LogPosition {
 	if x != nil {
-		return x.Has
+		return x.Current
 	}
 	return nil
 }
 
-func (x *DiskReturn) GetMended() bool {
+func (x *RollbackStatus) GetRecovered() bool {
 	if x != nil {
-		return x.Mended
+		return x.Recovered
 	}
 	return false
 }
 
-func (x *DiskReturn) GetWaits() string {
+func (x *RollbackStatus) GetBlockedReason() string {
 	if x != nil {
-		return x.Waits
+		return x.BlockedReason
 	}
 	return ""
 }
 
-func (x *DiskReturn) GetReturns() uint64 {
+func (x *RollbackStatus) GetCount() uint64 {
 	if x != nil {
-		return x.Returns
+		return x.Count
 	}
 	return 0
 }
 
 // How far a member has come: its term, and the last entry on its disk.
-type Spot struct {
+type LogPosition struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
 	LastTerm      uint64                 `protobuf:"varint,2,opt,name=last_term,json=lastTerm,proto3" json:"last_term,omitempty"`
@@ -558,20 +558,20 @@ type Spot struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Spot) Reset() {
-	*x = Spot{}
+func (x *LogPosition) Reset() {
+	*x = LogPosition{}
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Spot) String() string {
+func (x *LogPosition) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Spot) ProtoMessage() {}
+func (*LogPosition) ProtoMessage() {}
 
-func (x *Spot) ProtoReflect() protoreflect.Message {
+func (x *LogPosition) ProtoReflect() protoreflect.Message {
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -583,26 +583,26 @@ func (x *Spot) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Spot.ProtoReflect.Descriptor instead.
-func (*Spot) Descriptor() ([]byte, []int) {
+// Deprecated: Use LogPosition.ProtoReflect.Descriptor instead.
+func (*LogPosition) Descriptor() ([]byte, []int) {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{6}
 }
 
-func (x *Spot) GetTerm() uint64 {
+func (x *LogPosition) GetTerm() uint64 {
 	if x != nil {
 		return x.Term
 	}
 	return 0
 }
 
-func (x *Spot) GetLastTerm() uint64 {
+func (x *LogPosition) GetLastTerm() uint64 {
 	if x != nil {
 		return x.LastTerm
 	}
 	return 0
 }
 
-func (x *Spot) GetLastIndex() uint64 {
+func (x *LogPosition) GetLastIndex() uint64 {
 	if x != nil {
 		return x.LastIndex
 	}
@@ -610,32 +610,32 @@ func (x *Spot) GetLastIndex() uint64 {
 }
 
 // How a member served its clients since its start, while it was no leader.
-type RoundTripStatus struct {
+type FollowerStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// It found out by itself what is committed, or its leader said so first.
-	CommitsEarly uint64 `protobuf:"varint,1,opt,name=commits_early,json=commitsEarly,proto3" json:"commits_early,omitempty"`
-	CommitsLate  uint64 `protobuf:"varint,2,opt,name=commits_late,json=commitsLate,proto3" json:"commits_late,omitempty"`
+	EarlyCommits  uint64 `protobuf:"varint,1,opt,name=early_commits,json=earlyCommits,proto3" json:"early_commits,omitempty"`
+	LeaderCommits uint64 `protobuf:"varint,2,opt,name=leader_commits,json=leaderCommits,proto3" json:"leader_commits,omitempty"`
 	// Linearizable reads that a majority answered, or the leader.
-	ReadsEarly    uint64 `protobuf:"varint,3,opt,name=reads_early,json=readsEarly,proto3" json:"reads_early,omitempty"`
-	ReadsLate     uint64 `protobuf:"varint,4,opt,name=reads_late,json=readsLate,proto3" json:"reads_late,omitempty"`
+	QuorumReads   uint64 `protobuf:"varint,3,opt,name=quorum_reads,json=quorumReads,proto3" json:"quorum_reads,omitempty"`
+	LeaderReads   uint64 `protobuf:"varint,4,opt,name=leader_reads,json=leaderReads,proto3" json:"leader_reads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *RoundTripStatus) Reset() {
-	*x = RoundTripStatus{}
+func (x *FollowerStatus) Reset() {
+	*x = FollowerStatus{}
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *RoundTripStatus) String() string {
+func (x *FollowerStatus) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*RoundTripStatus) ProtoMessage() {}
+func (*FollowerStatus) ProtoMessage() {}
 
-func (x *RoundTripStatus) ProtoReflect() protoreflect.Message {
+func (x *FollowerStatus) ProtoReflect() protoreflect.Message {
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -647,35 +647,35 @@ func (x *RoundTripStatus) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use RoundTripStatus.ProtoReflect.Descriptor instead.
-func (*RoundTripStatus) Descriptor() ([]byte, []int) {
+// Deprecated: Use FollowerStatus.ProtoReflect.Descriptor instead.
+func (*FollowerStatus) Descriptor() ([]byte, []int) {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{7}
 }
 
-func (x *RoundTripStatus) GetCommitsEarly() uint64 {
+func (x *FollowerStatus) GetEarlyCommits() uint64 {
 	if x != nil {
-		return x.CommitsEarly
+		return x.EarlyCommits
 	}
 	return 0
 }
 
-func (x *RoundTripStatus) GetCommitsLate() uint64 {
+func (x *FollowerStatus) GetLeaderCommits() uint64 {
 	if x != nil {
-		return x.CommitsLate
+		return x.LeaderCommits
 	}
 	return 0
 }
 
-func (x *RoundTripStatus) GetReadsEarly() uint64 {
+func (x *FollowerStatus) GetQuorumReads() uint64 {
 	if x != nil {
-		return x.ReadsEarly
+		return x.QuorumReads
 	}
 	return 0
 }
 
-func (x *RoundTripStatus) GetReadsLate() uint64 {
+func (x *FollowerStatus) GetLeaderReads() uint64 {
 	if x != nil {
-		return x.ReadsLate
+		return x.LeaderReads
 	}
 	return 0
 }
@@ -945,22 +945,22 @@ type ElectionStatus struct {
 	// In force: "off", "observe" or "on".
 	Mode string `protobuf:"bytes,1,opt,name=mode,proto3" json:"mode,omitempty"`
 	// That was set.
-	Wanted string `protobuf:"bytes,2,opt,name=wanted,proto3" json:"wanted,omitempty"`
+	ConfiguredMode string `protobuf:"bytes,2,opt,name=configured_mode,json=configuredMode,proto3" json:"configured_mode,omitempty"`
 	// Why the mode in force is another one than wanted.
-	Why string `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
+	ModeReason string `protobuf:"bytes,3,opt,name=mode_reason,json=modeReason,proto3" json:"mode_reason,omitempty"`
 	// The highest term that is known.
 	Term uint64 `protobuf:"varint,4,opt,name=term,proto3" json:"term,omitempty"`
 	// Who leads in it, or campaigns; empty if nobody.
-	Claimant string `protobuf:"bytes,5,opt,name=claimant,proto3" json:"claimant,omitempty"`
-	Leads    bool   `protobuf:"varint,6,opt,name=leads,proto3" json:"leads,omitempty"`
+	LeaderOrCandidate string `protobuf:"bytes,5,opt,name=leader_or_candidate,json=leaderOrCandidate,proto3" json:"leader_or_candidate,omitempty"`
+	HasLeader         bool   `protobuf:"varint,6,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
 	// The member suspects the claimant.
-	Suspects bool `protobuf:"varint,7,opt,name=suspects,proto3" json:"suspects,omitempty"`
+	Suspected bool `protobuf:"varint,7,opt,name=suspected,proto3" json:"suspected,omitempty"`
 	// An election is on.
-	Electing bool `protobuf:"varint,8,opt,name=electing,proto3" json:"electing,omitempty"`
+	InProgress bool `protobuf:"varint,8,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
 	// Why the member would endorse nobody now; empty if it would.
-	Abstains string `protobuf:"bytes,9,opt,name=abstains,proto3" json:"abstains,omitempty"`
+	AbstainReason string `protobuf:"bytes,9,opt,name=abstain_reason,json=abstainReason,proto3" json:"abstain_reason,omitempty"`
 	// Messages that are kept from raft now.
-	Held int64 `protobuf:"varint,10,opt,name=held,proto3" json:"held,omitempty"`
+	HeldMessages int64 `protobuf:"varint,10,opt,name=held_messages,json=heldMessages,proto3" json:"held_messages,omitempty"`
 	// Elections that the member saw from their start to a leader.
 	Elections uint64 `protobuf:"varint,11,opt,name=elections,proto3" json:"elections,omitempty"`
 	// Members that it suspected by silence and that lived.
@@ -1011,16 +1011,16 @@ func (x *ElectionStatus) GetMode() string {
 	return ""
 }
 
-func (x *ElectionStatus) GetWanted() string {
+func (x *ElectionStatus) GetConfiguredMode() string {
 	if x != nil {
-		return x.Wanted
+		return x.ConfiguredMode
 	}
 	return ""
 }
 
-func (x *ElectionStatus) GetWhy() string {
+func (x *ElectionStatus) GetModeReason() string {
 	if x != nil {
-		return x.Why
+		return x.ModeReason
 	}
 	return ""
 }
@@ -1032,44 +1032,44 @@ func (x *ElectionStatus) GetTerm() uint64 {
 	return 0
 }
 
-func (x *ElectionStatus) GetClaimant() string {
+func (x *ElectionStatus) GetLeaderOrCandidate() string {
 	if x != nil {
-		return x.Claimant
+		return x.LeaderOrCandidate
 	}
 	return ""
 }
 
-func (x *ElectionStatus) GetLeads() bool {
+func (x *ElectionStatus) GetHasLeader() bool {
 	if x != nil {
-		return x.Leads
+		return x.HasLeader
 	}
 	return false
 }
 
-func (x *ElectionStatus) GetSuspects() bool {
+func (x *ElectionStatus) GetSuspected() bool {
 	if x != nil {
-		return x.Suspects
+		return x.Suspected
 	}
 	return false
 }
 
-func (x *ElectionStatus) GetElecting() bool {
+func (x *ElectionStatus) GetInProgress() bool {
 	if x != nil {
-		return x.Electing
+		return x.InProgress
 	}
 	return false
 }
 
-func (x *ElectionStatus) GetAbstains() string {
+func (x *ElectionStatus) GetAbstainReason() string {
 	if x != nil {
-		return x.Abstains
+		return x.AbstainReason
 	}
 	return ""
 }
 
-func (x *ElectionStatus) GetHeld() int64 {
+func (x *ElectionStatus) GetHeldMessages() int64 {
 	if x != nil {
-		return x.Held
+		return x.HeldMessages
 	}
 	return 0
 }
@@ -1111,14 +1111,14 @@ type LastElection struct {
 	// Whom the member endorsed last in it; empty if nobody.
 	Nominee string `protobuf:"bytes,4,opt,name=nominee,proto3" json:"nominee,omitempty"`
 	// The leader or candidate before, and why the member suspected it.
-	Lost   string `protobuf:"bytes,5,opt,name=lost,proto3" json:"lost,omitempty"`
-	Reason string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	Previous string `protobuf:"bytes,5,opt,name=previous,proto3" json:"previous,omitempty"`
+	Reason   string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Campaigns that the member was asked for its vote in, or its own.
 	Rounds int64 `protobuf:"varint,7,opt,name=rounds,proto3" json:"rounds,omitempty"`
 	// From the last sign of the old leader to the suspicion of a majority.
 	DetectionMs float64 `protobuf:"fixed64,8,opt,name=detection_ms,json=detectionMs,proto3" json:"detection_ms,omitempty"`
 	// From there to a leader.
-	TookMs        float64 `protobuf:"fixed64,9,opt,name=took_ms,json=tookMs,proto3" json:"took_ms,omitempty"`
+	DurationMs    float64 `protobuf:"fixed64,9,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1181,9 +1181,9 @@ func (x *LastElection) GetNominee() string {
 	return ""
 }
 
-func (x *LastElection) GetLost() string {
+func (x *LastElection) GetPrevious() string {
 	if x != nil {
-		return x.Lost
+		return x.Previous
 	}
 	return ""
 }
@@ -1209,9 +1209,9 @@ func (x *LastElection) GetDetectionMs() float64 {
 	return 0
 }
 
-func (x *LastElection) GetTookMs() float64 {
+func (x *LastElection) GetDurationMs() float64 {
 	if x != nil {
-		return x.TookMs
+		return x.DurationMs
 	}
 	return 0
 }
@@ -1299,10 +1299,10 @@ type PeerStatus struct {
 	Paused      bool                   `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"`
 	Incarnation uint64                 `protobuf:"varint,6,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
 	// Wire version spoken with it.
-	Wire     int32    `protobuf:"varint,7,opt,name=wire,proto3" json:"wire,omitempty"`
-	Features []string `protobuf:"bytes,8,rep,name=features,proto3" json:"features,omitempty"`
+	WireVersion int32    `protobuf:"varint,7,opt,name=wire_version,json=wireVersion,proto3" json:"wire_version,omitempty"`
+	Features    []string `protobuf:"bytes,8,rep,name=features,proto3" json:"features,omitempty"`
 	// Whoever receives our frames has shown that it owns the peer URL.
-	Proven bool `protobuf:"varint,9,opt,name=proven,proto3" json:"proven,omitempty"`
+	Authenticated bool `protobuf:"varint,9,opt,name=authenticated,proto3" json:"authenticated,omitempty"`
 	// The control stream runs over TLS.
 	Tls bool `protobuf:"varint,10,opt,name=tls,proto3" json:"tls,omitempty"`
 	// Why there is no control stream to the peer's URL.
@@ -1398,9 +1398,9 @@ func (x *PeerStatus) GetIncarnation() uint64 {
 	return 0
 }
 
-func (x *PeerStatus) GetWire() int32 {
+func (x *PeerStatus) GetWireVersion() int32 {
 	if x != nil {
-		return x.Wire
+		return x.WireVersion
 	}
 	return 0
 }
@@ -1412,9 +1412,9 @@ func (x *PeerStatus) GetFeatures() []string {
 	return nil
 }
 
-func (x *PeerStatus) GetProven() bool {
+func (x *PeerStatus) GetAuthenticated() bool {
 	if x != nil {
-		return x.Proven
+		return x.Authenticated
 	}
 	return false
 }
@@ -1495,7 +1495,7 @@ type LinkStatus struct {
 	Fabric string                 `protobuf:"bytes,1,opt,name=fabric,proto3" json:"fabric,omitempty"`
 	Up     bool                   `protobuf:"varint,2,opt,name=up,proto3" json:"up,omitempty"`
 	// Why it is down.
-	Down string `protobuf:"bytes,3,opt,name=down,proto3" json:"down,omitempty"`
+	DownReason string `protobuf:"bytes,3,opt,name=down_reason,json=downReason,proto3" json:"down_reason,omitempty"`
 	// Smoothed round trip in microseconds, 0 while it is not known.
 	RttUs           float64       `protobuf:"fixed64,4,opt,name=rtt_us,json=rttUs,proto3" json:"rtt_us,omitempty"`
 	BytesSent       uint64        `protobuf:"varint,5,opt,name=bytes_sent,json=bytesSent,proto3" json:"bytes_sent,omitempty"`
@@ -1551,9 +1551,9 @@ func (x *LinkStatus) GetUp() bool {
 	return false
 }
 
-func (x *LinkStatus) GetDown() string {
+func (x *LinkStatus) GetDownReason() string {
 	if x != nil {
-		return x.Down
+		return x.DownReason
 	}
 	return ""
 }
@@ -1939,8 +1939,8 @@ type Event struct {
 	//	*Event_Activity
 	//	*Event_Election
 	//	*Event_View
-	//	*Event_Disk
-	//	*Event_Claims
+	//	*Event_Rollback
+	//	*Event_Audit
 	What          isEvent_What `protobuf_oneof:"what"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2056,19 +2056,19 @@ func (x *Event) GetView() *ViewEvent {
 	return nil
 }
 
-func (x *Event) GetDisk() *DiskEvent {
+func (x *Event) GetRollback() *RollbackEvent {
 	if x != nil {
-		if x, ok := x.What.(*Event_Disk); ok {
-			return x.Disk
+		if x, ok := x.What.(*Event_Rollback); ok {
+			return x.Rollback
 		}
 	}
 	return nil
 }
 
-func (x *Event) GetClaims() *ClaimsReport {
+func (x *Event) GetAudit() *AuditReport {
 	if x != nil {
-		if x, ok := x.What.(*Event_Claims); ok {
-			return x.Claims
+		if x, ok := x.What.(*Event_Audit); ok {
+			return x.Audit
 		}
 	}
 	return nil
@@ -2098,12 +2098,12 @@ type Event_View struct {
 	View *ViewEvent `protobuf:"bytes,9,opt,name=view,proto3,oneof"`
 }
 
-type Event_Disk struct {
-	Disk *DiskEvent `protobuf:"bytes,10,opt,name=disk,proto3,oneof"`
+type Event_Rollback struct {
+	Rollback *RollbackEvent `protobuf:"bytes,10,opt,name=rollback,proto3,oneof"`
 }
 
-type Event_Claims struct {
-	Claims *ClaimsReport `protobuf:"bytes,11,opt,name=claims,proto3,oneof"`
+type Event_Audit struct {
+	Audit *AuditReport `protobuf:"bytes,11,opt,name=audit,proto3,oneof"`
 }
 
 func (*Event_Route) isEvent_What() {}
@@ -2116,34 +2116,34 @@ func (*Event_Election) isEvent_What() {}
 
 func (*Event_View) isEvent_What() {}
 
-func (*Event_Disk) isEvent_What() {}
+func (*Event_Rollback) isEvent_What() {}
 
-func (*Event_Claims) isEvent_What() {}
+func (*Event_Audit) isEvent_What() {}
 
 // The event's peer, or the member itself, came back with less on its disk than it had, or something came of that.
-type DiskEvent struct {
+type RollbackEvent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "went-back", "mended", "handover", "stays", "waits" or "stock".
+	// "detected", "recovered", "leader-transfer", "transfer-blocked", "waiting" or "leader-unsupported".
 	Kind          string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Text          string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *DiskEvent) Reset() {
-	*x = DiskEvent{}
+func (x *RollbackEvent) Reset() {
+	*x = RollbackEvent{}
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *DiskEvent) String() string {
+func (x *RollbackEvent) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*DiskEvent) ProtoMessage() {}
+func (*RollbackEvent) ProtoMessage() {}
 
-func (x *DiskEvent) ProtoReflect() protoreflect.Message {
+func (x *RollbackEvent) ProtoReflect() protoreflect.Message {
 	mi := &file_raftdv_admin_adminpb_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2155,19 +2155,19 @@ func (x *DiskEvent) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use DiskEvent.ProtoReflect.Descriptor instead.
-func (*DiskEvent) Descriptor() ([]byte, []int) {
+// Deprecated: Use RollbackEvent.ProtoReflect.Descriptor instead.
+func (*RollbackEvent) Descriptor() ([]byte, []int) {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{21}
 }
 
-func (x *DiskEvent) GetKind() string {
+func (x *RollbackEvent) GetKind() string {
 	if x != nil {
 		return x.Kind
 	}
 	return ""
 }
 
-func (x *DiskEvent) GetText() string {
+func (x *RollbackEvent) GetText() string {
 	if x != nil {
 		return x.Text
 	}
@@ -2263,7 +2263,7 @@ type ElectionEvent struct {
 	Term          uint64  `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	Attempt       int64   `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Reason        string  `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	TookMs        float64 `protobuf:"fixed64,5,opt,name=took_ms,json=tookMs,proto3" json:"took_ms,omitempty"`
+	DurationMs    float64 `protobuf:"fixed64,5,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
 	DetectionMs   float64 `protobuf:"fixed64,6,opt,name=detection_ms,json=detectionMs,proto3" json:"detection_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2327,9 +2327,9 @@ func (x *ElectionEvent) GetReason() string {
 	return ""
 }
 
-func (x *ElectionEvent) GetTookMs() float64 {
+func (x *ElectionEvent) GetDurationMs() float64 {
 	if x != nil {
-		return x.TookMs
+		return x.DurationMs
 	}
 	return 0
 }
@@ -2467,7 +2467,7 @@ func (x *LinkEvent) GetReason() string {
 // The peer's transport is heard on its control stream, or not any more.
 type ActivityEvent struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Heard         bool                   `protobuf:"varint,1,opt,name=heard,proto3" json:"heard,omitempty"`
+	Active        bool                   `protobuf:"varint,1,opt,name=active,proto3" json:"active,omitempty"`
 	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2503,9 +2503,9 @@ func (*ActivityEvent) Descriptor() ([]byte, []int) {
 	return file_raftdv_admin_adminpb_admin_proto_rawDescGZIP(), []int{26}
 }
 
-func (x *ActivityEvent) GetHeard() bool {
+func (x *ActivityEvent) GetActive() bool {
 	if x != nil {
-		return x.Heard
+		return x.Active
 	}
 	return false
 }
@@ -2526,15 +2526,15 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x0eStatusResponse\x121\n" +
 	"\amembers\x18\x01 \x03(\v2\x17.raftdv.v1.MemberStatusR\amembers\x12\x1d\n" +
 	"\n" +
-	"last_event\x18\x02 \x01(\x04R\tlastEvent\"\xc6\x05\n" +
+	"last_event\x18\x02 \x01(\x04R\tlastEvent\"\xd1\x05\n" +
 	"\fMemberStatus\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12 \n" +
 	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\x124\n" +
 	"\astarted\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12\x19\n" +
 	"\bwire_min\x18\x05 \x01(\x05R\awireMin\x12\x19\n" +
-	"\bwire_max\x18\x06 \x01(\x05R\awireMax\x12\x18\n" +
-	"\arequire\x18\a \x01(\bR\arequire\x12\x1a\n" +
+	"\bwire_max\x18\x06 \x01(\x05R\awireMax\x12%\n" +
+	"\x0erequire_fabric\x18\a \x01(\bR\rrequireFabric\x12\x1a\n" +
 	"\bliveness\x18\b \x01(\tR\bliveness\x12)\n" +
 	"\x10cluster_features\x18\t \x03(\tR\x0fclusterFeatures\x121\n" +
 	"\afabrics\x18\n" +
@@ -2542,42 +2542,41 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x05peers\x18\v \x03(\v2\x15.raftdv.v1.PeerStatusR\x05peers\x127\n" +
 	"\telections\x18\f \x01(\v2\x19.raftdv.v1.ElectionStatusR\telections\x12,\n" +
 	"\x05order\x18\r \x01(\v2\x16.raftdv.v1.OrderStatusR\x05order\x12.\n" +
-	"\x06relays\x18\x0e \x01(\v2\x16.raftdv.v1.RelayStatusR\x06relays\x12@\n" +
-	"\x0eone_round_trip\x18\x0f \x01(\v2\x1a.raftdv.v1.RoundTripStatusR\foneRoundTrip\x12+\n" +
-	"\x05disks\x18\x10 \x03(\v2\x15.raftdv.v1.DiskReturnR\x05disks\x12/\n" +
-	"\x06claims\x18\x11 \x01(\v2\x17.raftdv.v1.ClaimsStatusR\x06claims\"u\n" +
-	"\fClaimsStatus\x12\x1c\n" +
-	"\tcertified\x18\x01 \x01(\bR\tcertified\x12\x14\n" +
-	"\x05holds\x18\x02 \x01(\bR\x05holds\x121\n" +
-	"\areports\x18\x03 \x03(\v2\x17.raftdv.v1.ClaimsReportR\areports\"\xae\x01\n" +
-	"\fClaimsReport\x12\x16\n" +
+	"\x06relays\x18\x0e \x01(\v2\x16.raftdv.v1.RelayStatusR\x06relays\x125\n" +
+	"\bfollower\x18\x0f \x01(\v2\x19.raftdv.v1.FollowerStatusR\bfollower\x127\n" +
+	"\trollbacks\x18\x10 \x03(\v2\x19.raftdv.v1.RollbackStatusR\trollbacks\x12,\n" +
+	"\x05audit\x18\x11 \x01(\v2\x16.raftdv.v1.AuditStatusR\x05audit\"}\n" +
+	"\vAuditStatus\x12\x1c\n" +
+	"\tcertified\x18\x01 \x01(\bR\tcertified\x12\x1e\n" +
+	"\n" +
+	"quarantine\x18\x02 \x01(\bR\n" +
+	"quarantine\x120\n" +
+	"\areports\x18\x03 \x03(\v2\x16.raftdv.v1.AuditReportR\areports\"\xad\x01\n" +
+	"\vAuditReport\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12\x18\n" +
 	"\averdict\x18\x02 \x01(\tR\averdict\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12.\n" +
 	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
 	"\x05count\x18\x05 \x01(\x04R\x05count\x12\x12\n" +
-	"\x04file\x18\x06 \x01(\tR\x04file\"\xe2\x01\n" +
-	"\n" +
-	"DiskReturn\x12\x16\n" +
+	"\x04file\x18\x06 \x01(\tR\x04file\"\x99\x02\n" +
+	"\x0eRollbackStatus\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12.\n" +
-	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12!\n" +
-	"\x03had\x18\x03 \x01(\v2\x0f.raftdv.v1.SpotR\x03had\x12!\n" +
-	"\x03has\x18\x04 \x01(\v2\x0f.raftdv.v1.SpotR\x03has\x12\x16\n" +
-	"\x06mended\x18\x05 \x01(\bR\x06mended\x12\x14\n" +
-	"\x05waits\x18\x06 \x01(\tR\x05waits\x12\x18\n" +
-	"\areturns\x18\a \x01(\x04R\areturns\"V\n" +
-	"\x04Spot\x12\x12\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x122\n" +
+	"\bprevious\x18\x03 \x01(\v2\x16.raftdv.v1.LogPositionR\bprevious\x120\n" +
+	"\acurrent\x18\x04 \x01(\v2\x16.raftdv.v1.LogPositionR\acurrent\x12\x1c\n" +
+	"\trecovered\x18\x05 \x01(\bR\trecovered\x12%\n" +
+	"\x0eblocked_reason\x18\x06 \x01(\tR\rblockedReason\x12\x14\n" +
+	"\x05count\x18\a \x01(\x04R\x05count\"]\n" +
+	"\vLogPosition\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x1b\n" +
 	"\tlast_term\x18\x02 \x01(\x04R\blastTerm\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\x03 \x01(\x04R\tlastIndex\"\x99\x01\n" +
-	"\x0fRoundTripStatus\x12#\n" +
-	"\rcommits_early\x18\x01 \x01(\x04R\fcommitsEarly\x12!\n" +
-	"\fcommits_late\x18\x02 \x01(\x04R\vcommitsLate\x12\x1f\n" +
-	"\vreads_early\x18\x03 \x01(\x04R\n" +
-	"readsEarly\x12\x1d\n" +
-	"\n" +
-	"reads_late\x18\x04 \x01(\x04R\treadsLate\"\x98\x04\n" +
+	"last_index\x18\x03 \x01(\x04R\tlastIndex\"\xa2\x01\n" +
+	"\x0eFollowerStatus\x12#\n" +
+	"\rearly_commits\x18\x01 \x01(\x04R\fearlyCommits\x12%\n" +
+	"\x0eleader_commits\x18\x02 \x01(\x04R\rleaderCommits\x12!\n" +
+	"\fquorum_reads\x18\x03 \x01(\x04R\vquorumReads\x12!\n" +
+	"\fleader_reads\x18\x04 \x01(\x04R\vleaderReads\"\x98\x04\n" +
 	"\vOrderStatus\x12\x1a\n" +
 	"\bdelivery\x18\x01 \x01(\tR\bdelivery\x12\x10\n" +
 	"\x03why\x18\x02 \x01(\tR\x03why\x12\x14\n" +
@@ -2604,38 +2603,42 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\vRelayStatus\x12\x12\n" +
 	"\x04open\x18\x01 \x01(\x03R\x04open\x12\x12\n" +
 	"\x04made\x18\x02 \x01(\x04R\x04made\x12\x14\n" +
-	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"\xa9\x03\n" +
+	"\x05bytes\x18\x03 \x01(\x04R\x05bytes\"\x89\x04\n" +
 	"\x0eElectionStatus\x12\x12\n" +
-	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x16\n" +
-	"\x06wanted\x18\x02 \x01(\tR\x06wanted\x12\x10\n" +
-	"\x03why\x18\x03 \x01(\tR\x03why\x12\x12\n" +
-	"\x04term\x18\x04 \x01(\x04R\x04term\x12\x1a\n" +
-	"\bclaimant\x18\x05 \x01(\tR\bclaimant\x12\x14\n" +
-	"\x05leads\x18\x06 \x01(\bR\x05leads\x12\x1a\n" +
-	"\bsuspects\x18\a \x01(\bR\bsuspects\x12\x1a\n" +
-	"\belecting\x18\b \x01(\bR\belecting\x12\x1a\n" +
-	"\babstains\x18\t \x01(\tR\babstains\x12\x12\n" +
-	"\x04held\x18\n" +
-	" \x01(\x03R\x04held\x12\x1c\n" +
+	"\x04mode\x18\x01 \x01(\tR\x04mode\x12'\n" +
+	"\x0fconfigured_mode\x18\x02 \x01(\tR\x0econfiguredMode\x12\x1f\n" +
+	"\vmode_reason\x18\x03 \x01(\tR\n" +
+	"modeReason\x12\x12\n" +
+	"\x04term\x18\x04 \x01(\x04R\x04term\x12.\n" +
+	"\x13leader_or_candidate\x18\x05 \x01(\tR\x11leaderOrCandidate\x12\x1d\n" +
+	"\n" +
+	"has_leader\x18\x06 \x01(\bR\thasLeader\x12\x1c\n" +
+	"\tsuspected\x18\a \x01(\bR\tsuspected\x12\x1f\n" +
+	"\vin_progress\x18\b \x01(\bR\n" +
+	"inProgress\x12%\n" +
+	"\x0eabstain_reason\x18\t \x01(\tR\rabstainReason\x12#\n" +
+	"\rheld_messages\x18\n" +
+	" \x01(\x03R\fheldMessages\x12\x1c\n" +
 	"\telections\x18\v \x01(\x04R\telections\x12)\n" +
 	"\x10false_suspicions\x18\f \x01(\x04R\x0ffalseSuspicions\x12+\n" +
 	"\x04last\x18\r \x01(\v2\x17.raftdv.v1.LastElectionR\x04last\x125\n" +
-	"\x17leader_suspect_after_ms\x18\x0e \x01(\x01R\x14leaderSuspectAfterMs\"\x86\x02\n" +
+	"\x17leader_suspect_after_ms\x18\x0e \x01(\x01R\x14leaderSuspectAfterMs\"\x96\x02\n" +
 	"\fLastElection\x120\n" +
 	"\x05ended\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x16\n" +
 	"\x06leader\x18\x03 \x01(\tR\x06leader\x12\x18\n" +
-	"\anominee\x18\x04 \x01(\tR\anominee\x12\x12\n" +
-	"\x04lost\x18\x05 \x01(\tR\x04lost\x12\x16\n" +
+	"\anominee\x18\x04 \x01(\tR\anominee\x12\x1a\n" +
+	"\bprevious\x18\x05 \x01(\tR\bprevious\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06rounds\x18\a \x01(\x03R\x06rounds\x12!\n" +
-	"\fdetection_ms\x18\b \x01(\x01R\vdetectionMs\x12\x17\n" +
-	"\atook_ms\x18\t \x01(\x01R\x06tookMs\"o\n" +
+	"\fdetection_ms\x18\b \x01(\x01R\vdetectionMs\x12\x1f\n" +
+	"\vduration_ms\x18\t \x01(\x01R\n" +
+	"durationMs\"o\n" +
 	"\fFabricStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x1b\n" +
 	"\tmax_frame\x18\x03 \x01(\x03R\bmaxFrame\x12\x14\n" +
-	"\x05error\x18\x04 \x01(\tR\x05error\"\xce\x04\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xeb\x04\n" +
 	"\n" +
 	"PeerStatus\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\tR\x06member\x12\x12\n" +
@@ -2643,10 +2646,10 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x05route\x18\x03 \x01(\tR\x05route\x12=\n" +
 	"\factive_since\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\vactiveSince\x12\x16\n" +
 	"\x06paused\x18\x05 \x01(\bR\x06paused\x12 \n" +
-	"\vincarnation\x18\x06 \x01(\x04R\vincarnation\x12\x12\n" +
-	"\x04wire\x18\a \x01(\x05R\x04wire\x12\x1a\n" +
-	"\bfeatures\x18\b \x03(\tR\bfeatures\x12\x16\n" +
-	"\x06proven\x18\t \x01(\bR\x06proven\x12\x10\n" +
+	"\vincarnation\x18\x06 \x01(\x04R\vincarnation\x12!\n" +
+	"\fwire_version\x18\a \x01(\x05R\vwireVersion\x12\x1a\n" +
+	"\bfeatures\x18\b \x03(\tR\bfeatures\x12$\n" +
+	"\rauthenticated\x18\t \x01(\bR\rauthenticated\x12\x10\n" +
 	"\x03tls\x18\n" +
 	" \x01(\bR\x03tls\x12\x1d\n" +
 	"\n" +
@@ -2659,12 +2662,13 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x06linked\x18\x11 \x01(\bR\x06linked\x12\x14\n" +
 	"\x05relay\x18\x12 \x01(\tR\x05relay\x12\x1f\n" +
 	"\vrelay_error\x18\x13 \x01(\tR\n" +
-	"relayError\"\x96\x02\n" +
+	"relayError\"\xa3\x02\n" +
 	"\n" +
 	"LinkStatus\x12\x16\n" +
 	"\x06fabric\x18\x01 \x01(\tR\x06fabric\x12\x0e\n" +
-	"\x02up\x18\x02 \x01(\bR\x02up\x12\x12\n" +
-	"\x04down\x18\x03 \x01(\tR\x04down\x12\x15\n" +
+	"\x02up\x18\x02 \x01(\bR\x02up\x12\x1f\n" +
+	"\vdown_reason\x18\x03 \x01(\tR\n" +
+	"downReason\x12\x15\n" +
 	"\x06rtt_us\x18\x04 \x01(\x01R\x05rttUs\x12\x1d\n" +
 	"\n" +
 	"bytes_sent\x18\x05 \x01(\x04R\tbytesSent\x12%\n" +
@@ -2691,7 +2695,7 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\rWatchResponse\x12(\n" +
 	"\x05event\x18\x01 \x01(\v2\x10.raftdv.v1.EventH\x00R\x05event\x12\x18\n" +
 	"\x06missed\x18\x02 \x01(\x04H\x00R\x06missedB\x06\n" +
-	"\x04what\"\xd9\x03\n" +
+	"\x04what\"\xe2\x03\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
@@ -2701,12 +2705,12 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x04link\x18\x06 \x01(\v2\x14.raftdv.v1.LinkEventH\x00R\x04link\x126\n" +
 	"\bactivity\x18\a \x01(\v2\x18.raftdv.v1.ActivityEventH\x00R\bactivity\x126\n" +
 	"\belection\x18\b \x01(\v2\x18.raftdv.v1.ElectionEventH\x00R\belection\x12*\n" +
-	"\x04view\x18\t \x01(\v2\x14.raftdv.v1.ViewEventH\x00R\x04view\x12*\n" +
-	"\x04disk\x18\n" +
-	" \x01(\v2\x14.raftdv.v1.DiskEventH\x00R\x04disk\x121\n" +
-	"\x06claims\x18\v \x01(\v2\x17.raftdv.v1.ClaimsReportH\x00R\x06claimsB\x06\n" +
-	"\x04what\"3\n" +
-	"\tDiskEvent\x12\x12\n" +
+	"\x04view\x18\t \x01(\v2\x14.raftdv.v1.ViewEventH\x00R\x04view\x126\n" +
+	"\brollback\x18\n" +
+	" \x01(\v2\x18.raftdv.v1.RollbackEventH\x00R\brollback\x12.\n" +
+	"\x05audit\x18\v \x01(\v2\x16.raftdv.v1.AuditReportH\x00R\x05auditB\x06\n" +
+	"\x04what\"7\n" +
+	"\rRollbackEvent\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\"\x85\x01\n" +
 	"\tViewEvent\x12\x16\n" +
@@ -2714,13 +2718,14 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\amembers\x18\x02 \x03(\tR\amembers\x12\x16\n" +
 	"\x06member\x18\x03 \x01(\bR\x06member\x12\x16\n" +
 	"\x06stayed\x18\x04 \x01(\bR\x06stayed\x12\x16\n" +
-	"\x06origin\x18\x05 \x01(\x04R\x06origin\"\xa5\x01\n" +
+	"\x06origin\x18\x05 \x01(\x04R\x06origin\"\xad\x01\n" +
 	"\rElectionEvent\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\aattempt\x18\x03 \x01(\x03R\aattempt\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x17\n" +
-	"\atook_ms\x18\x05 \x01(\x01R\x06tookMs\x12!\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1f\n" +
+	"\vduration_ms\x18\x05 \x01(\x01R\n" +
+	"durationMs\x12!\n" +
 	"\fdetection_ms\x18\x06 \x01(\x01R\vdetectionMs\"H\n" +
 	"\n" +
 	"RouteEvent\x12\x12\n" +
@@ -2730,9 +2735,9 @@ const file_raftdv_admin_adminpb_admin_proto_rawDesc = "" +
 	"\tLinkEvent\x12\x16\n" +
 	"\x06fabric\x18\x01 \x01(\tR\x06fabric\x12\x0e\n" +
 	"\x02up\x18\x02 \x01(\bR\x02up\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"=\n" +
-	"\rActivityEvent\x12\x14\n" +
-	"\x05heard\x18\x01 \x01(\bR\x05heard\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"?\n" +
+	"\rActivityEvent\x12\x16\n" +
+	"\x06active\x18\x01 \x01(\bR\x06active\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason2\xd5\x01\n" +
 	"\x05Admin\x12=\n" +
 	"\x06Status\x12\x18.raftdv.v1.StatusRequest\x1a\x19.raftdv.v1.StatusResponse\x12<\n" +
@@ -2756,11 +2761,11 @@ var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
 	(*StatusRequest)(nil),         // 0: raftdv.v1.StatusRequest
 	(*StatusResponse)(nil),        // 1: raftdv.v1.StatusResponse
 	(*MemberStatus)(nil),          // 2: raftdv.v1.MemberStatus
-	(*ClaimsStatus)(nil),          // 3: raftdv.v1.ClaimsStatus
-	(*ClaimsReport)(nil),          // 4: raftdv.v1.ClaimsReport
-	(*DiskReturn)(nil),            // 5: raftdv.v1.DiskReturn
-	(*Spot)(nil),                  // 6: raftdv.v1.Spot
-	(*RoundTripStatus)(nil),       // 7: raftdv.v1.RoundTripStatus
+	(*AuditStatus)(nil),           // 3: raftdv.v1.AuditStatus
+	(*AuditReport)(nil),           // 4: raftdv.v1.AuditReport
+	(*RollbackStatus)(nil),        // 5: raftdv.v1.RollbackStatus
+	(*LogPosition)(nil),           // 6: raftdv.v1.LogPosition
+	(*FollowerStatus)(nil),        // 7: raftdv.v1.FollowerStatus
 	(*OrderStatus)(nil),           // 8: raftdv.v1.OrderStatus
 	(*RelayStatus)(nil),           // 9: raftdv.v1.RelayStatus
 	(*ElectionStatus)(nil),        // 10: raftdv.v1.ElectionStatus
@@ -2774,7 +2779,7 @@ var file_raftdv_admin_adminpb_admin_proto_goTypes = []any{
 	(*WatchRequest)(nil),          // 18: raftdv.v1.WatchRequest
 	(*WatchResponse)(nil),         // 19: raftdv.v1.WatchResponse
 	(*Event)(nil),                 // 20: raftdv.v1.Event
-	(*DiskEvent)(nil),             // 21: raftdv.v1.DiskEvent
+	(*RollbackEvent)(nil),         // 21: raftdv.v1.RollbackEvent
 	(*ViewEvent)(nil),             // 22: raftdv.v1.ViewEvent
 	(*ElectionEvent)(nil),         // 23: raftdv.v1.ElectionEvent
 	(*RouteEvent)(nil),            // 24: raftdv.v1.RouteEvent
@@ -2791,14 +2796,14 @@ var file_raftdv_admin_adminpb_admin_proto_depIdxs = []int32{
 	10, // 4: raftdv.v1.MemberStatus.elections:type_name -> raftdv.v1.ElectionStatus
 	8,  // 5: raftdv.v1.MemberStatus.order:type_name -> raftdv.v1.OrderStatus
 	9,  // 6: raftdv.v1.MemberStatus.relays:type_name -> raftdv.v1.RelayStatus
-	7,  // 7: raftdv.v1.MemberStatus.one_round_trip:type_name -> raftdv.v1.RoundTripStatus
-	5,  // 8: raftdv.v1.MemberStatus.disks:type_name -> raftdv.v1.DiskReturn
-	3,  // 9: raftdv.v1.MemberStatus.claims:type_name -> raftdv.v1.ClaimsStatus
-	4,  // 10: raftdv.v1.ClaimsStatus.reports:type_name -> raftdv.v1.ClaimsReport
-	28, // 11: raftdv.v1.ClaimsReport.time:type_name -> google.protobuf.Timestamp
-	28, // 12: raftdv.v1.DiskReturn.time:type_name -> google.protobuf.Timestamp
-	6,  // 13: raftdv.v1.DiskReturn.had:type_name -> raftdv.v1.Spot
-	6,  // 14: raftdv.v1.DiskReturn.has:type_name -> raftdv.v1.Spot
+	7,  // 7: raftdv.v1.MemberStatus.follower:type_name -> raftdv.v1.FollowerStatus
+	5,  // 8: raftdv.v1.MemberStatus.rollbacks:type_name -> raftdv.v1.RollbackStatus
+	3,  // 9: raftdv.v1.MemberStatus.audit:type_name -> raftdv.v1.AuditStatus
+	4,  // 10: raftdv.v1.AuditStatus.reports:type_name -> raftdv.v1.AuditReport
+	28, // 11: raftdv.v1.AuditReport.time:type_name -> google.protobuf.Timestamp
+	28, // 12: raftdv.v1.RollbackStatus.time:type_name -> google.protobuf.Timestamp
+	6,  // 13: raftdv.v1.RollbackStatus.previous:type_name -> raftdv.v1.LogPosition
+	6,  // 14: raftdv.v1.RollbackStatus.current:type_name -> raftdv.v1.LogPosition
 	27, // 15: raftdv.v1.OrderStatus.not_sent:type_name -> raftdv.v1.OrderStatus.NotSentEntry
 	11, // 16: raftdv.v1.ElectionStatus.last:type_name -> raftdv.v1.LastElection
 	28, // 17: raftdv.v1.LastElection.ended:type_name -> google.protobuf.Timestamp
@@ -2812,8 +2817,8 @@ var file_raftdv_admin_adminpb_admin_proto_depIdxs = []int32{
 	26, // 25: raftdv.v1.Event.activity:type_name -> raftdv.v1.ActivityEvent
 	23, // 26: raftdv.v1.Event.election:type_name -> raftdv.v1.ElectionEvent
 	22, // 27: raftdv.v1.Event.view:type_name -> raftdv.v1.ViewEvent
-	21, // 28: raftdv.v1.Event.disk:type_name -> raftdv.v1.DiskEvent
-	4,  // 29: raftdv.v1.Event.claims:type_name -> raftdv.v1.ClaimsReport
+	21, // 28: raftdv.v1.Event.rollback:type_name -> raftdv.v1.RollbackEvent
+	4,  // 29: raftdv.v1.Event.audit:type_name -> raftdv.v1.AuditReport
 	0,  // 30: raftdv.v1.Admin.Status:input_type -> raftdv.v1.StatusRequest
 	18, // 31: raftdv.v1.Admin.Watch:input_type -> raftdv.v1.WatchRequest
 	16, // 32: raftdv.v1.Admin.SetElections:input_type -> raftdv.v1.SetElectionsRequest
@@ -2842,8 +2847,8 @@ func file_raftdv_admin_adminpb_admin_proto_init() {
 		(*Event_Activity)(nil),
 		(*Event_Election)(nil),
 		(*Event_View)(nil),
-		(*Event_Disk)(nil),
-		(*Event_Claims)(nil),
+		(*Event_Rollback)(nil),
+		(*Event_Audit)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
