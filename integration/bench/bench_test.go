@@ -47,9 +47,7 @@ func BenchmarkFlood(b *testing.B) {
 	for _, https := range []bool{false, true} {
 		b.Run(schemeName(https), func(b *testing.B) {
 			for _, p := range ports {
-				if p.hasTLS || !https {
-					b.Run(p.name, func(b *testing.B) { benchmarkFlood(b, p.make(0), https) })
-				}
+				b.Run(p.name, func(b *testing.B) { benchmarkFlood(b, p.make(0), https) })
 			}
 		})
 	}
@@ -60,7 +58,7 @@ func BenchmarkFlood(b *testing.B) {
 func BenchmarkRoundTrip(b *testing.B) {
 	for _, p := range ports {
 		b.Run(p.name, func(b *testing.B) { benchmarkRoundTrip(b, p.make(0)) })
-		if p.spins && p.name != PortRafthttp {
+		if p.name != PortRafthttp {
 			b.Run(p.name+"-spin", func(b *testing.B) { benchmarkRoundTrip(b, p.make(defaultSpin)) })
 		}
 	}

@@ -30,7 +30,7 @@ const (
 
 // Config says what both benches measure. DefaultTransport and DefaultRaft have usual values.
 type Config struct {
-	// Ports to compare with rafthttp, of TransportPorts or RaftPorts.
+	// Ports to compare with rafthttp, of those that Ports returns.
 	Ports []string
 	// Members are the sizes of the groups.
 	Members []int
@@ -46,26 +46,26 @@ type Config struct {
 	Progress func(format string, args ...any)
 }
 
-func defaults(ports []string, scheme string, duration time.Duration) Config {
+func defaults(scheme string, duration time.Duration) Config {
+	ports := portNames(func(p port) bool { return p.usual })
 	return Config{
 		Ports: ports, Members: []int{3, 5}, Size: defaultSize, Scheme: scheme, Pairs: 6, Duration: duration, Progress: func(string, ...any) {},
 	}
 }
 
-// faults lists all that is wrong, where these ports and sizes are allowed.
-func (c *Config) faults(known []string, least, most int) (errs []error) {
+// faults lists all that is wrong, where these sizes are allowed.
+func (c *Config) faults(least, most int) (errs []error) {
 	bad := func(is bool, format string, args ...any) {
 		if is {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
+	known := Ports()
 	all := []string{BothSchemes, HTTP, HTTPS}
 	bad(!slices.Contains(all, c.Scheme), "scheme=%q is unknown: use %s", c.Scheme, strings.Join(all, ", "))
 	for i, name := range c.Ports {
 		bad(!slices.Contains(known, name), "port %q is unknown here: use any of %s", name, strings.Join(known, ", "))
 		bad(slices.Contains(c.Ports[:i], name), "port %q is named twice: name it once", name)
-		p, ok := findPort(name)
-		bad(ok && c.Scheme == HTTPS && !p.hasTLS, "port %q encrypts nothing: use scheme=%s or %s, or leave it out", name, HTTP, BothSchemes)
 	}
 	for _, n := range c.Members {
 		bad(n < minMembers, "%d members have nobody to send to: use %d or more", n, minMembers)
@@ -103,7 +103,7 @@ func (c *Config) cells(inFlight ...int) (cells []cell) {
 	for _, name := range c.Ports {
 		p, _ := findPort(name)
 		for _, https := range []bool{false, true} {
-			if https && (c.Scheme == HTTP || !p.hasTLS) || !https && c.Scheme == HTTPS {
+			if https && c.Scheme == HTTP || !https && c.Scheme == HTTPS {
 				continue
 			}
 			for _, n := range c.Members {

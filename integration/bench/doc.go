@@ -1,5 +1,5 @@
-// Package bench compares the transport with rafthttp and with plainer ways to
-// carry messages, by themselves and under raft groups. Both systems are open in
+// Package bench compares the transport with rafthttp, by itself and
+// under raft groups. Both systems are open in
 // this process and measured in turn, as package measure has it.
 //
 // # Transport
@@ -25,11 +25,6 @@
 //
 // A message that is lost, damaged, doubled or out of order fails the run: a
 // transport is not fast that drops what it is given.
-//
-// Beside the transport's own ports (dv.go) the same is measured over gRPC
-// streams, TCP connections and datagrams without reliability (beside.go and the
-// files named after them). The last one may lose messages: they are counted, and
-// the leader goes on when nothing has come for a while.
 //
 // # Raft
 //

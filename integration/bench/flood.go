@@ -21,8 +21,7 @@ type floodResult struct {
 	perSecond float64
 	cpu       float64 // µs per delivery
 	allocs    float64 // per delivery
-	// Messages, the warm-up included. Only of lossy systems may any be lost.
-	sent, lost uint64
+	sent      uint64  // messages, including the warm-up
 }
 
 // flood is one measurement under way.
@@ -32,8 +31,6 @@ type flood struct {
 	seen []*follower
 	// first is the last entry of the run before.
 	first uint64
-	// forgiven is how far the leader has given up to wait. Its goroutine's.
-	forgiven uint64
 	// wakeAt is the index that the slowest follower must reach for the leader
 	// to go on; wake carries that.
 	wakeAt atomic.Uint64
@@ -58,9 +55,8 @@ type load struct {
 type follower struct {
 	last  atomic.Uint64
 	acked atomic.Uint64 // as the leader knows
-	lost  atomic.Uint64 // jumped over
 	news  chan struct{} // last has risen
-	_     [32]byte
+	_     [40]byte
 }
 
 // runFlood sends for about d and measures the part after the warm-up.
@@ -75,7 +71,6 @@ func runFlood(ctx context.Context, g *group, l load, d time.Duration) (floodResu
 		return res, fmt.Errorf("%s with %d members: %w (%s)", g.sys.name, len(g.members), err, g.troubles())
 	}
 	res.sent = (g.index - f.first) * uint64(len(f.seen))
-	res.lost = res.sent - (f.deliveries() - f.first*uint64(len(f.seen)))
 	return res, g.ready()
 }
 
@@ -114,14 +109,7 @@ func (f *flood) close() {
 func (f *flood) delivered(s *follower, m *raftpb.Message) {
 	index, err := entryIndex(m, f.load.size)
 	before := s.last.Load()
-	switch want := before + 1; {
-	case err != nil:
-	case index == want:
-	case f.g.sys.lossy && index > want:
-		s.lost.Add(index - want)
-	case f.g.sys.lossy && index <= f.first:
-		return // so late that the run before counted it as lost
-	default:
+	if want := before + 1; err == nil && index != want {
 		err = fmt.Errorf("entry %d delivered where %d was due: a message was lost, doubled or reordered", index, want)
 	}
 	if err != nil {
@@ -226,9 +214,6 @@ func (f *flood) step(ctx context.Context, made *maker) error {
 		if err := f.wait(ctx, f.g.index-f.load.window/2); err != nil {
 			return err
 		}
-		if f.forgiven == f.g.index {
-			made.renew() // what counts as lost may still lie in a queue
-		}
 	}
 	f.g.index++
 	f.g.leader().tr.Send(made.step(f.g.index))
@@ -245,17 +230,12 @@ func perDelivery(first, last usage, n uint64) floodResult {
 	}
 }
 
-// wait returns when the slowest follower has reached index. Of a lossy system
-// nothing more is expected when nothing came for a while.
+// wait returns when the slowest follower has reached index.
 func (f *flood) wait(ctx context.Context, index uint64) error {
 	f.wakeAt.Store(index)
 	defer f.wakeAt.Store(math.MaxUint64)
-	limit := f.g.stall
-	if f.g.sys.lossy {
-		limit = f.g.patience
-	}
-	f.timer.Reset(limit)
-	for before := f.deliveries(); f.slowest() < index; {
+	f.timer.Reset(f.g.stall)
+	for f.slowest() < index {
 		select {
 		case <-f.wake:
 		case err := <-f.failed:
@@ -263,15 +243,6 @@ func (f *flood) wait(ctx context.Context, index uint64) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-f.timer.C:
-			if now := f.deliveries(); f.g.sys.lossy && now > before {
-				before = now
-				f.timer.Reset(limit)
-				continue
-			}
-			if f.g.sys.lossy {
-				f.forgiven = f.g.index
-				return nil
-			}
 			return fmt.Errorf("no progress for %v: entry %d of %d is at all followers: messages were lost", f.g.stall, f.slowest(), f.g.index)
 		}
 	}
@@ -291,7 +262,7 @@ func (f *flood) drain(ctx context.Context) error {
 	}
 }
 
-// slowest is how far the last follower is, as the leader knows or assumes.
+// slowest is how far the last follower is, as the leader knows.
 func (f *flood) slowest() uint64 {
 	low := uint64(math.MaxUint64)
 	for _, s := range f.seen {
@@ -301,14 +272,13 @@ func (f *flood) slowest() uint64 {
 			low = min(low, s.last.Load())
 		}
 	}
-	return max(low, f.forgiven)
+	return low
 }
 
-// deliveries is the sum of all followers' entries from the first ever, less
-// what was lost in this run.
+// deliveries is the sum of all followers' entries from the first ever.
 func (f *flood) deliveries() (n uint64) {
 	for _, s := range f.seen {
-		n += s.last.Load() - s.lost.Load()
+		n += s.last.Load()
 	}
 	return n
 }

@@ -33,7 +33,6 @@ const (
 	peerReadTimeout = 5 * time.Minute
 	shutdownTimeout = 2 * time.Second
 	defaultStall    = 5 * time.Second
-	defaultPatience = 50 * time.Millisecond
 )
 
 // A system is a way to carry raft messages.
@@ -45,9 +44,6 @@ type system struct {
 	ready func(*member) error
 	// troubles is what the system knows of losses at a member; may be nil.
 	troubles func(*member) string
-	// lossy systems promise nothing: what they lose is counted. Damage, doubles
-	// and another order fail as everywhere.
-	lossy bool
 	// needsDir: members are given a folder that they share.
 	needsDir bool
 }
@@ -70,10 +66,7 @@ type group struct {
 	index uint64
 	// stall is how long a measurement may see no progress.
 	stall time.Duration
-	// patience is how long a lossy system may see no progress before what is
-	// under way counts as lost.
-	patience time.Duration
-	dir      string // removed at the end
+	dir   string // removed at the end
 }
 
 // A member has a transport and what serves it.
@@ -101,7 +94,7 @@ func (m *member) own() rafthttp.Transporter {
 
 // openGroup starts n members and returns when they are connected.
 func openGroup(ctx context.Context, sys *system, n int, tls *transport.TLSInfo) (_ *group, err error) {
-	g := &group{sys: sys, stall: defaultStall, patience: defaultPatience}
+	g := &group{sys: sys, stall: defaultStall}
 	defer func() {
 		if err != nil {
 			g.close()

@@ -29,7 +29,6 @@ func nullSystem() *system {
 type nullHub struct{ nodes map[uint64]rafthttp.Raft }
 
 type nullTransport struct {
-	notMeasured
 	hub *nullHub
 }
 
@@ -44,16 +43,12 @@ func (nullTransport) Stop()                      {}
 func (nullTransport) AddPeer(types.ID, []string) {}
 func (nullTransport) ActivePeers() int           { return 0 }
 
-// notMeasured are the parts of a rafthttp.Transporter that no measurement uses:
-// changes of the cluster, snapshots, requests of other members.
-type notMeasured struct{}
-
-func (notMeasured) Handler() http.Handler              { return http.NotFoundHandler() }
-func (notMeasured) SendSnapshot(m *snap.Message)       { m.CloseWithError(errNotMeasured) }
-func (notMeasured) AddRemote(types.ID, []string)       {}
-func (notMeasured) RemovePeer(types.ID)                {}
-func (notMeasured) RemoveAllPeers()                    {}
-func (notMeasured) UpdatePeer(types.ID, []string)      {}
-func (notMeasured) ActiveSince(types.ID) (t time.Time) { return t }
+func (nullTransport) Handler() http.Handler              { return http.NotFoundHandler() }
+func (nullTransport) SendSnapshot(m *snap.Message)       { m.CloseWithError(errNotMeasured) }
+func (nullTransport) AddRemote(types.ID, []string)       {}
+func (nullTransport) RemovePeer(types.ID)                {}
+func (nullTransport) RemoveAllPeers()                    {}
+func (nullTransport) UpdatePeer(types.ID, []string)      {}
+func (nullTransport) ActiveSince(types.ID) (t time.Time) { return t }
 
 var errNotMeasured = errors.New("this transport is for measurements and sends no snapshots")

@@ -17,9 +17,7 @@ import (
 // rttResult is one measurement of round trips, in µs.
 type rttResult struct {
 	p50, p99 float64
-	// Round trips begun, and those of a lossy system that did not come back
-	// within the group's patience.
-	sent, lost uint64
+	sent     uint64 // round trips, including the warm-up
 }
 
 // maxPings bounds what one measurement keeps.
@@ -33,13 +31,12 @@ type pingpong struct {
 	done  chan error
 	index atomic.Uint64 // in flight
 	sent  atomic.Int64  // when, since epoch
-	// enough is asked after each round trip and each loss, with mu held.
+	// enough is asked after each round trip, with mu held.
 	enough func(roundTrips int) bool
 
 	mu      sync.Mutex // guards the fields below; not held during Send
 	made    *maker
 	samples measure.Values
-	lost    uint64
 }
 
 var (
@@ -61,8 +58,7 @@ func runPingpong(ctx context.Context, g *group, size int, d time.Duration) (rttR
 	if len(counted) == 0 {
 		return rttResult{}, fmt.Errorf("%s: %w", g.sys.name, errNoPings)
 	}
-	sent := uint64(len(p.samples)) + p.lost
-	return rttResult{counted.Stat("p50"), counted.Stat("p99"), sent, p.lost}, g.ready()
+	return rttResult{counted.Stat("p50"), counted.Stat("p99"), uint64(len(p.samples))}, g.ready()
 }
 
 func newPingpong(g *group, size int) *pingpong {
@@ -88,7 +84,7 @@ func (p *pingpong) run(ctx context.Context, enough func(int) bool) error {
 
 func (p *pingpong) ping() {
 	p.mu.Lock()
-	// A copy: after a loss two goroutines may send at a time.
+	// The answer may arrive, and the next ping begin, before Send has returned.
 	msgs := slices.Clone(p.made.step(p.index.Add(1)))
 	p.mu.Unlock()
 	p.sent.Store(int64(time.Since(epoch)))
@@ -109,9 +105,6 @@ func (p *pingpong) answer(m *raftpb.Message) {
 // answered runs where the leader's raft would.
 func (p *pingpong) answered(m *raftpb.Message) {
 	now := time.Now()
-	if p.g.sys.lossy && m.GetType() == raftpb.MsgAppResp && m.GetIndex() < p.index.Load() {
-		return // so late that it counts as lost
-	}
 	if m.GetType() != raftpb.MsgAppResp || m.GetIndex() != p.index.Load() {
 		p.finish(fmt.Errorf("%v is no answer to entry %d", m, p.index.Load()))
 		return
@@ -131,14 +124,6 @@ func (p *pingpong) note(d time.Duration) bool {
 	return p.enough(len(p.samples))
 }
 
-// lose counts a round trip that did not come back, and says whether that is enough.
-func (p *pingpong) lose() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.lost++
-	return p.enough(len(p.samples))
-}
-
 func (p *pingpong) finish(err error) {
 	select {
 	case p.done <- err:
@@ -147,11 +132,7 @@ func (p *pingpong) finish(err error) {
 }
 
 func (p *pingpong) wait(ctx context.Context) error {
-	limit := p.g.stall
-	if p.g.sys.lossy {
-		limit = p.g.patience
-	}
-	tick := time.NewTicker(limit)
+	tick := time.NewTicker(p.g.stall)
 	defer tick.Stop()
 	for before := uint64(0); ; {
 		select {
@@ -161,14 +142,7 @@ func (p *pingpong) wait(ctx context.Context) error {
 			return context.Cause(ctx)
 		case <-tick.C:
 			now := p.index.Load()
-			switch {
-			case now != before:
-			case p.g.sys.lossy:
-				if p.lose() {
-					return nil
-				}
-				p.ping()
-			default:
+			if now == before {
 				return fmt.Errorf("entry %d was not answered within %v: a message was lost", now, p.g.stall)
 			}
 			before = now

@@ -16,11 +16,7 @@ import (
 
 // planted is rafthttp with something wrong in it: each message passes change.
 func planted(name string, change func([]*raftpb.Message) []*raftpb.Message) *system {
-	return plantedIn(stockSystem(name), name, change)
-}
-
-func plantedIn(s *system, name string, change func([]*raftpb.Message) []*raftpb.Message) *system {
-	s.name = name
+	s := stockSystem(name)
 	open := s.open
 	s.open = func(p memberParams) (rafthttp.Transporter, error) {
 		tr, err := open(p)

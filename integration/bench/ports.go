@@ -11,25 +11,17 @@ import (
 type port struct {
 	name string
 	// make returns a new system; spin is for those that can poll.
-	make  func(spin time.Duration) *system
-	spins bool
-	// hasTLS: it can be compared over TLS.
-	hasTLS bool
-	// raft: raft can live on it.
-	raft bool
-	// usual: it is compared when nothing is named, by `transport` and `raft`.
-	usual, usualRaft bool
+	make func(spin time.Duration) *system
+	// usual: it is compared when nothing is named.
+	usual bool
 }
 
 // ports in the order in which they are listed.
 var ports = []port{
-	{name: raftdv.FabricShm, make: dvPort(raftdv.FabricShm), spins: true, hasTLS: true, raft: true, usual: true, usualRaft: true},
-	{name: raftdv.FabricUDP, make: dvPort(raftdv.FabricUDP), spins: true, hasTLS: true, raft: true, usual: true, usualRaft: true},
-	{name: raftdv.FabricStream, make: dvPort(raftdv.FabricStream), spins: true, hasTLS: true, raft: true, usual: true, usualRaft: true},
-	{name: PortGRPC, make: func(time.Duration) *system { return grpcSystem() }, hasTLS: true, raft: true, usual: true},
-	{name: PortTCP, make: func(time.Duration) *system { return tcpSystem() }, hasTLS: true, raft: true, usual: true},
-	{name: PortRawUDP, make: func(time.Duration) *system { return rawUDPSystem() }},
-	{name: PortRafthttp, make: func(time.Duration) *system { return stockSystem("rafthttp again") }, spins: true, hasTLS: true, raft: true},
+	{name: raftdv.FabricShm, make: dvPort(raftdv.FabricShm), usual: true},
+	{name: raftdv.FabricUDP, make: dvPort(raftdv.FabricUDP), usual: true},
+	{name: raftdv.FabricStream, make: dvPort(raftdv.FabricStream), usual: true},
+	{name: PortRafthttp, make: func(time.Duration) *system { return stockSystem("rafthttp again") }},
 }
 
 func dvPort(name string) func(time.Duration) *system {
@@ -55,8 +47,5 @@ func portNames(pick func(port) bool) (names []string) {
 	return names
 }
 
-// TransportPorts are all that RunTransport knows.
-func TransportPorts() []string { return portNames(func(port) bool { return true }) }
-
-// RaftPorts are all that RunRaft knows.
-func RaftPorts() []string { return portNames(func(p port) bool { return p.raft }) }
+// Ports returns the names that Config.Ports accepts.
+func Ports() []string { return portNames(func(port) bool { return true }) }

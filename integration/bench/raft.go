@@ -33,13 +33,12 @@ type RaftConfig struct {
 
 // DefaultRaft has usual values.
 func DefaultRaft() RaftConfig {
-	usual := portNames(func(p port) bool { return p.usualRaft })
-	return RaftConfig{Config: defaults(usual, HTTP, 600*time.Millisecond), InFlight: []int{1, 32}}
+	return RaftConfig{Config: defaults(HTTP, 600*time.Millisecond), InFlight: []int{1, 32}}
 }
 
 // Validate returns all faults at once.
 func (c RaftConfig) Validate() error {
-	errs := c.faults(RaftPorts(), minProposal, maxSizePerMsg)
+	errs := c.faults(minProposal, maxSizePerMsg)
 	for _, n := range c.InFlight {
 		if n < 1 || n > maxInFlight {
 			errs = append(errs, fmt.Errorf("%d proposals in flight: use 1 to %d", n, maxInFlight))

@@ -58,16 +58,16 @@ func runRaftTest(t *testing.T, makeSystem func() *system, inFlight int, d time.D
 // Raft commits over every system that says so, over http and https.
 func TestRaftOverEveryPort(t *testing.T) {
 	cfg := oneRaft(8)
-	cfg.Ports, cfg.Scheme = RaftPorts(), BothSchemes
+	cfg.Ports, cfg.Scheme = Ports(), BothSchemes
 	var got []measure.Result
 	if err := RunRaft(t.Context(), cfg, func(r measure.Result) { got = append(got, r) }); err != nil {
 		t.Fatal(err)
 	}
-	if len(got) != 2*len(RaftPorts()) {
+	if len(got) != 2*len(Ports()) {
 		t.Fatalf("%d results: %+v", len(got), got)
 	}
 	for i, r := range got {
-		name := RaftPorts()[i/2]
+		name := Ports()[i/2]
 		if r.Setting["port"] != name || r.Setting["scheme"] != schemeName(i%2 == 1) || r.Setting["in_flight"] != 8 || r.Setting["size"] != defaultSize || r.Setting["members"] != 3 || len(r.Ratio) != 4 {
 			t.Errorf("%+v", r)
 		}
@@ -316,7 +316,7 @@ func TestRunRaftCanBeInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	stop := errors.New("enough")
 	cfg := oneRaft(1)
-	cfg.Ports, cfg.Duration = []string{PortTCP}, time.Hour
+	cfg.Ports, cfg.Duration = []string{"stream"}, time.Hour
 	cfg.Progress = func(string, ...any) { time.AfterFunc(300*time.Millisecond, func() { cancel(stop) }) }
 	err := RunRaft(ctx, cfg, func(measure.Result) { t.Error("a result of nothing") })
 	if !errors.Is(err, stop) {
@@ -332,10 +332,10 @@ func TestRaftConfigListsAllFaults(t *testing.T) {
 		t.Errorf("the default run takes %v", d)
 	}
 	err := RaftConfig{
-		Config{Ports: []string{"pigeon", PortRawUDP, PortTCP, PortTCP}, Members: []int{1}, Size: 3, Scheme: "wax", Pairs: -1, Duration: -1}, []int{0, maxInFlight + 1},
+		Config{Ports: []string{"pigeon", "udp", "udp"}, Members: []int{1}, Size: 3, Scheme: "wax", Pairs: -1, Duration: -1}, []int{0, maxInFlight + 1},
 	}.Validate()
 	for _, want := range []string{
-		`"pigeon" is unknown here: use any of shm, udp, stream, grpc, tcp, rafthttp`, `"rawudp" is unknown here`, `"tcp" is named twice`,
+		`"pigeon" is unknown here: use any of shm, udp, stream, rafthttp`, `"udp" is named twice`,
 		"1 members", "0 proposals", "16385 proposals", "3 bytes", `"wax" is unknown: use both, http, https`, "-1 pairs", "the duration -1ns",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -32,22 +31,18 @@ type TransportConfig struct {
 	// with what was handed to Process.
 	Acks bool
 	// Spin is how long the transport's receivers poll in the spinning
-	// measurement, of ports that can.
+	// measurement.
 	Spin time.Duration
 }
 
 // DefaultTransport has usual values.
 func DefaultTransport() TransportConfig {
-	usual := portNames(func(p port) bool { return p.usual })
-	return TransportConfig{Config: defaults(usual, BothSchemes, 400*time.Millisecond), Window: defaultWindow, Spin: defaultSpin}
+	return TransportConfig{Config: defaults(BothSchemes, 400*time.Millisecond), Window: defaultWindow, Spin: defaultSpin}
 }
 
 // Validate returns all faults at once.
 func (c TransportConfig) Validate() error {
-	errs := c.faults(TransportPorts(), minSize, math.MaxInt32)
-	if most := rawDatagram - rawMessage; c.Size > most && slices.Contains(c.Ports, PortRawUDP) {
-		errs = append(errs, fmt.Errorf("entries of %d bytes do not fit into a datagram of %s: use %d or fewer, or leave that port out", c.Size, PortRawUDP, most))
-	}
+	errs := c.faults(minSize, math.MaxInt32)
 	if c.Window < 2 {
 		errs = append(errs, fmt.Errorf("a window of %d cannot be halved: use 2 or more", c.Window))
 	}
@@ -58,16 +53,10 @@ func (c TransportConfig) Validate() error {
 }
 
 // Estimate is about how long RunTransport takes.
-func (c TransportConfig) Estimate() (sum time.Duration) {
-	for _, cell := range c.cells(0) {
-		roundTrips := 2.0
-		if cell.port.spins {
-			roundTrips = 3
-		}
-		pair := 2*c.Duration + time.Duration(roundTrips*rttShare*float64(c.Duration))
-		sum += time.Duration(c.Pairs)*pair + c.Duration/2 + openTime
-	}
-	return sum
+func (c TransportConfig) Estimate() time.Duration {
+	const roundTripRuns = 3 // rafthttp, the port, and the port with polling receivers
+	pair := 2*c.Duration + time.Duration(roundTripRuns*rttShare*float64(c.Duration))
+	return time.Duration(len(c.cells(0))) * (time.Duration(c.Pairs)*pair + c.Duration/2 + openTime)
 }
 
 func (c TransportConfig) load() load { return load{c.Size, uint64(c.Window), c.Acks} }
@@ -82,7 +71,6 @@ var TransportMetrics = []measure.Metric{
 	{Name: "rtt_spin_us", Title: "Round trip with receivers that poll", Less: true},
 	{Name: "rtt_spin_p99_us"},
 	{Name: "sent", Stat: "sum"},
-	{Name: "lost", Stat: "sum"},
 }
 
 // RunTransport measures and calls report for each port, number of members and
@@ -135,10 +123,10 @@ func runCell(ctx context.Context, cfg TransportConfig, c cell, certs *transport.
 		f, err := runFlood(ctx, s.group, cfg.load(), cfg.Duration)
 		n := s.into.Pairs[pair]
 		n["deliveries_per_s"], n["cpu_us"], n["allocs_per_delivery"] = f.perSecond, f.cpu, max(0, f.allocs-null.allocs)
-		n["sent"], n["lost"] = float64(f.sent), float64(f.lost)
+		n["sent"] = float64(f.sent)
 		return err
 	})
-	if err == nil && c.port.spins {
+	if err == nil {
 		err = open(c.port.make(cfg.Spin), ours, "rtt_spin")
 	}
 	if err != nil {
@@ -148,8 +136,8 @@ func runCell(ctx context.Context, cfg TransportConfig, c cell, certs *transport.
 		t, err := runPingpong(ctx, s.group, cfg.Size, time.Duration(rttShare*float64(cfg.Duration)))
 		n := s.into.Pairs[pair]
 		n[s.rtt+"_us"], n[s.rtt+"_p99_us"] = t.p50, t.p99
-		n["sent"], n["lost"] = n["sent"]+float64(t.sent), n["lost"]+float64(t.lost)
-		if s.into == base && c.port.spins { // it has nothing that spins: it is compared as it is
+		n["sent"] += float64(t.sent)
+		if s.into == base { // it has nothing that spins: it is compared as it is
 			n["rtt_spin_us"] = t.p50
 		}
 		return err

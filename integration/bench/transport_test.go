@@ -24,7 +24,7 @@ func short(ports ...string) TransportConfig {
 
 func cellOf(t *testing.T, sys *system) measure.Result {
 	t.Helper()
-	p := port{name: sys.name, make: func(time.Duration) *system { return sys }, spins: true}
+	p := port{name: sys.name, make: func(time.Duration) *system { return sys }}
 	r, err := runCell(t.Context(), short(), cell{port: p, members: 3}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -128,7 +128,7 @@ func TestRunTransport(t *testing.T) {
 	err := RunTransport(t.Context(), cfg, func(r measure.Result) {
 		got = append(got, r.Name)
 		for _, m := range TransportMetrics {
-			if x, ok := r.Ours[m.Name]; !ok || x <= 0 && m.Name != "lost" || m.Title != "" && r.Ratio[m.Name].Lo <= 0 {
+			if x, ok := r.Ours[m.Name]; !ok || x <= 0 || m.Title != "" && r.Ratio[m.Name].Lo <= 0 {
 				t.Errorf("%s: %+v", m.Name, r)
 			}
 		}
@@ -203,5 +203,39 @@ func TestMessagesRest(t *testing.T) {
 	// The control: it goes round.
 	if old := sent[len(sent)-(window+idle)*len(to)+1]; old != m.step(9)[1] {
 		t.Error("memory is never used again")
+	}
+}
+
+// All that can be named carries messages, over http and https, small and larger
+// than any buffer, and passes the same checks.
+func TestEveryPortCarries(t *testing.T) {
+	certs, remove, err := certificates(true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer remove()
+	for _, p := range ports {
+		for _, c := range (&Config{Ports: []string{p.name}, Members: []int{3}, Scheme: BothSchemes}).cells(0) {
+			t.Run(p.name+"/"+schemeName(c.https), func(t *testing.T) {
+				tls := certs
+				if !c.https {
+					tls = nil
+				}
+				g, err := openGroup(t.Context(), p.make(0), 3, tls)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer g.close()
+				// Few at once: this is not about what a queue holds.
+				for _, l := range []load{{minSize, 8, false}, {defaultSize, 8, true}, {3000, 8, false}, {50_000, 4, false}} {
+					if res, err := runFlood(t.Context(), g, l, 20*time.Millisecond); err != nil || res.perSecond <= 0 || res.sent == 0 {
+						t.Fatalf("%+v: %+v, %v", l, res, err)
+					}
+				}
+				if res, err := runPingpong(t.Context(), g, defaultSize, 20*time.Millisecond); err != nil || res.sent == 0 {
+					t.Fatalf("%+v, %v", res, err)
+				}
+			})
+		}
 	}
 }

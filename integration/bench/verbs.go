@@ -5,5 +5,5 @@ package bench
 import "github.com/raftdv/dv/raftdv"
 
 func init() {
-	ports = append(ports, port{name: raftdv.FabricVerbs, make: dvPort(raftdv.FabricVerbs), spins: true, hasTLS: true, raft: true})
+	ports = append(ports, port{name: raftdv.FabricVerbs, make: dvPort(raftdv.FabricVerbs)})
 }

@@ -176,16 +176,14 @@ on rafthttp, and measures both in turn: MsgApps with one entry from one leader t
 all others, and round trips of a MsgApp and its answer. Both have the same
 scheme in their peer URLs; udp is encrypted even with http, and rafthttp is not.
 
-Ports: shm, udp and stream are the whole transport on one fabric. grpc and tcp are
-what one would write on gRPC streams or TCP connections, rawudp is datagrams
-without reliability, a lower bound whose losses are counted: none of them knows
-who a peer is, sends snapshots or reports losses. rafthttp is compared with itself
+Ports: shm, udp and stream are the whole transport on one fabric.
+rafthttp is compared with itself
 and so shows what this machine makes of no difference.`,
-		Example: `  raftdv-lab bench transport                            # less than three minutes
+		Example: `  raftdv-lab bench transport                            # less than two minutes
   raftdv-lab bench transport --ports=rafthttp           # how wide is an honest interval here?
-  raftdv-lab bench transport --ports=udp,tcp --members=3,5,7 --pairs=12 --svg=plots`,
+  raftdv-lab bench transport --ports=udp,stream --members=3,5,7 --pairs=12 --svg=plots`,
 	}
-	benchFlags(cmd, &cfg.Config, bench.TransportPorts())
+	benchFlags(cmd, &cfg.Config, bench.Ports())
 	f := cmd.Flags()
 	f.IntVar(&cfg.Window, "window", cfg.Window, "entries in flight")
 	f.BoolVar(&cfg.Acks, "acks", cfg.Acks, "let followers answer, and the answers move the window")
@@ -219,9 +217,9 @@ acknowledged proposal once. A measurement in which leadership changed is thrown
 away, made again and counted ("repeats" in the JSON).`,
 		Example: `  raftdv-lab bench raft                                 # about a minute and a half
   raftdv-lab bench raft --ports=rafthttp                # how wide is an honest interval here?
-  raftdv-lab bench raft --ports=udp,grpc --in-flight=1,8,64,512 --scheme=both --json`,
+  raftdv-lab bench raft --ports=udp,stream --in-flight=1,8,64,512 --scheme=both --json`,
 	}
-	benchFlags(cmd, &cfg.Config, bench.RaftPorts())
+	benchFlags(cmd, &cfg.Config, bench.Ports())
 	cmd.Flags().IntSliceVar(&cfg.InFlight, "in-flight", cfg.InFlight, "numbers of clients, each with one proposal under way")
 	return benchCommand(cmd, &cfg.Progress, func(ctx context.Context, report func(measure.Result)) error { return bench.RunRaft(ctx, cfg, report) })
 }

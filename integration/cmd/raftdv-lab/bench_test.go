@@ -66,7 +66,7 @@ func TestBenchTransportTable(t *testing.T) {
 	}
 }
 
-var quickRaft = []string{"raft", "--ports=tcp", "--members=3", "--in-flight=4", "--pairs=1", "--duration=100ms"}
+var quickRaft = []string{"raft", "--ports=stream", "--members=3", "--in-flight=4", "--pairs=1", "--duration=100ms"}
 
 func TestBenchRaftJSON(t *testing.T) {
 	out, progress, err := runBench(t, append(quickRaft, "--json", "--size=64", "--scheme=https")...)
@@ -79,13 +79,13 @@ func TestBenchRaftJSON(t *testing.T) {
 	if err := d.Decode(&r); err != nil {
 		t.Fatalf("%v in %q", err, out)
 	}
-	if r.Name != "tcp, 3 members, https, 4 in flight" || r.Setting["size"] != 64.0 || r.Pairs != 1 || r.Ours["commits_per_s"] <= 0 || r.Base["commits_per_s"] <= 0 || r.Machine == "" || r.Version == "" {
+	if r.Name != "stream, 3 members, https, 4 in flight" || r.Setting["size"] != 64.0 || r.Pairs != 1 || r.Ours["commits_per_s"] <= 0 || r.Base["commits_per_s"] <= 0 || r.Machine == "" || r.Version == "" {
 		t.Errorf("%+v", r)
 	}
 	if d.Decode(&r) != io.EOF {
 		t.Errorf("more than one object: %q", out)
 	}
-	if !strings.Contains(progress, "1/1: tcp, 3 members, https, 4 in flight; about") {
+	if !strings.Contains(progress, "1/1: stream, 3 members, https, 4 in flight; about") {
 		t.Errorf("progress: %q", progress)
 	}
 }
@@ -95,7 +95,7 @@ func TestBenchRaftTable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if lines := strings.Split(strings.TrimSpace(out), "\n"); len(lines) != 4 || !strings.Contains(lines[0], "commits_per_s") || !strings.Contains(lines[1], "tcp") || !strings.Contains(lines[2], "rafthttp") {
+	if lines := strings.Split(strings.TrimSpace(out), "\n"); len(lines) != 4 || !strings.Contains(lines[0], "commits_per_s") || !strings.Contains(lines[1], "stream") || !strings.Contains(lines[2], "rafthttp") {
 		t.Errorf("%s", out)
 	}
 }
@@ -134,7 +134,7 @@ func TestBenchHelp(t *testing.T) {
 		fmt.Fprintf(&all, "$ raftdv-lab bench %s\n%s\n", name, out)
 	}
 	golden.Compare(t, "testdata/bench.help", all.String())
-	for _, port := range bench.TransportPorts() {
+	for _, port := range bench.Ports() {
 		if !strings.Contains(all.String(), port) {
 			t.Errorf("nothing about %s", port)
 		}
@@ -146,12 +146,10 @@ func TestBenchSaysWhatIsWrong(t *testing.T) {
 		args []string
 		want string
 	}{
-		"port":      {[]string{"transport", "--ports=pigeon"}, `"pigeon" is unknown here: use any of shm, udp, stream, grpc, tcp, rawudp, rafthttp`},
-		"raft port": {[]string{"raft", "--ports=rawudp"}, `"rawudp" is unknown here: use any of shm, udp, stream, grpc, tcp, rafthttp`},
+		"port":      {[]string{"transport", "--ports=pigeon"}, `"pigeon" is unknown here: use any of shm, udp, stream, rafthttp`},
+		"raft port": {[]string{"raft", "--ports=pigeon"}, `"pigeon" is unknown here: use any of shm, udp, stream, rafthttp`},
 		"twice":     {[]string{"transport", "--ports=udp,udp"}, "named twice"},
 		"scheme":    {[]string{"raft", "--scheme=wax"}, "use both, http, https"},
-		"no TLS":    {[]string{"transport", "--ports=rawudp", "--scheme=https"}, "encrypts nothing"},
-		"datagram":  {[]string{"transport", "--ports=rawudp", "--size=70000"}, "do not fit into a datagram"},
 		"in flight": {[]string{"raft", "--in-flight=0"}, "use 1 to 16384"},
 		"folder":    {append(quick, "--svg=/dev/null/plots"), "name a folder"},
 		"command":   {[]string{"rafft"}, "unknown command"},
