@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/fault"
 	"github.com/raftdv/dv/integration/netns"
-	"github.com/raftdv/dv/integration/syncs"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -74,7 +74,7 @@ func startEmulated(t *testing.T, roundTrip time.Duration, args ...string) *testC
 }
 
 // placeBehind returns a Config.Place for members whose syncs pass through the gate.
-func placeBehind(disk *syncs.Gate) func(int, string) (cluster.Place, error) {
+func placeBehind(disk *fault.SyncGate) func(int, string) (cluster.Place, error) {
 	return func(int, string) (cluster.Place, error) {
 		return cluster.Place{Prepare: func() error {
 			return errors.Join(unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), disk.Intercept())

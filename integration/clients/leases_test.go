@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/syncs"
+	"github.com/raftdv/dv/integration/fault"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -32,7 +32,7 @@ func TestSlowDiskLosesNoLease(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var disks syncs.Gate
+			var disks fault.SyncGate
 			cfg.Place = placeBehind(&disks)
 			c := start(t, cfg)
 			leader, _ := c.roles()
@@ -60,7 +60,7 @@ func TestSlowDiskLosesNoLease(t *testing.T) {
 				_, err := cli.Put(c.ctx, "other", "")
 				c.check(err)
 			}
-			c.check(disks.Hangs())
+			c.check(disks.Delayed())
 			disks.Resume()
 			left, err := cli.Get(c.ctx, "lock/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 			c.check(err)

@@ -26,7 +26,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/raftdv/dv/integration/cluster"
-	"github.com/raftdv/dv/integration/syncs"
+	"github.com/raftdv/dv/integration/fault"
 	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/raftdv"
 )
@@ -206,7 +206,7 @@ func TestShutdownFinishesSlowRequests(t *testing.T) {
 	for name, cfg := range map[string]cluster.Config{"plaintext": {Size: 1}, "TLS": {Size: 1, TLS: true}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var disk syncs.Gate
+			var disk fault.SyncGate
 			defer disk.Resume()
 			cfg.Place = placeBehind(&disk)
 			// This raises the request timeout to 19 s. With the race detector, reading the backup takes seconds.
@@ -329,7 +329,7 @@ func TestLeaderHandsOverToAMemberThatResponds(t *testing.T) {
 func TestLeaderWaitsOnlyOnceForASuccessorThatHangs(t *testing.T) {
 	testenv.Require(t, testenv.Kernel(5, 8))
 	t.Parallel()
-	var disks [size]syncs.Gate
+	var disks [size]fault.SyncGate
 	c := start(t, cluster.Config{Place: func(i int, dir string) (cluster.Place, error) { return placeBehind(&disks[i])(i, dir) }})
 	leader, _ := c.roles()
 	for i, m := range c.Members() {

@@ -384,6 +384,25 @@ func (c *Cluster) Leader(ctx context.Context) (*Member, error) {
 	}
 }
 
+// MoveLeader transfers leadership to m, like "etcdctl move-leader". It does nothing if m is the leader already.
+func (c *Cluster) MoveLeader(ctx context.Context, m *Member) error {
+	leader, err := c.Leader(ctx)
+	if err != nil || leader == m {
+		return err
+	}
+	status, err := m.Status(ctx)
+	if err != nil {
+		return err
+	}
+	cli, err := leader.Client()
+	if err != nil {
+		return err
+	}
+	defer cli.Close()
+	_, err = cli.MoveLeader(ctx, status.Header.MemberId)
+	return err
+}
+
 func leads(ctx context.Context, m *Member) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -215,6 +217,25 @@ func (m *Member) end(sig syscall.Signal) {
 
 // Pause stops the process where it is (SIGSTOP), as a hung host would.
 func (m *Member) Pause() error { return m.signal(syscall.SIGSTOP) }
+
+// WaitPaused waits until the kernel reports that the process has stopped after Pause.
+func (m *Member) WaitPaused(ctx context.Context) error {
+	for {
+		p, err := procfs.NewProc(m.Pid())
+		if err != nil {
+			return fmt.Errorf("wait for %s to pause: %w", m.Name, err)
+		}
+		stat, err := p.Stat()
+		if err != nil || stat.State == "T" {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("wait for %s to pause: process state is %s: %w", m.Name, stat.State, context.Cause(ctx))
+		case <-time.After(time.Millisecond):
+		}
+	}
+}
 
 // Resume lets a paused process go on.
 func (m *Member) Resume() error { return m.signal(syscall.SIGCONT) }

@@ -62,16 +62,6 @@ func chainOf(list []int) (cut []netns.Link) {
 	return cut
 }
 
-// between cuts all links between two groups.
-func between(a, b []int) (cut []netns.Link) {
-	for _, i := range a {
-		for _, j := range b {
-			cut = append(cut, netns.Both(i, j)...)
-		}
-	}
-	return cut
-}
-
 // Scenarios are all of them, in the order of the table. Sources: Ng et al.,
 // Omni-Paxos, EuroSys'23 (quorum-loss, constrained, chained); Alfatafta et al., Toward a
 // Generic Fault Tolerance Technique for Partial Network Partitioning, OSDI'20 (bridge,
@@ -100,13 +90,13 @@ func Scenarios() []Scenario {
 		{"rotating-hub", "all but those of one member, every 2 s another one", 5, rotating},
 		{"bridge", "all between two pairs, the fifth reaches both", 5,
 			func(l int, rest []int, _ time.Duration) []step {
-				return always(between([]int{l, rest[0]}, []int{rest[1], rest[2]}))
+				return always(netns.Between([]int{l, rest[0]}, []int{rest[1], rest[2]}))
 			}},
 		{"leader-alone", "all of the leader's (complete)", 5,
 			func(l int, rest []int, _ time.Duration) []step { return always(netns.Around(l, 1+len(rest))) }},
 		{"minority", "all between the leader with one follower and the three others (complete)", 5,
 			func(l int, rest []int, _ time.Duration) []step {
-				return always(between([]int{l, rest[0]}, rest[1:]))
+				return always(netns.Between([]int{l, rest[0]}, rest[1:]))
 			}},
 	}
 }

@@ -4,7 +4,7 @@
 //
 // A [Test] is planned from a seed (schedule.go) and gets a folder in a store (store.go). A process of its own, in
 // new user, network and mount namespaces (namespace.go), runs it and writes the history (run.go, with the
-// cluster in lab.go and the faults in nemesis.go, disk.go and restore.go). [Check] needs nothing but that folder: it writes
+// cluster in lab.go and the faults in nemesis.go and restore.go). [Check] needs nothing but that folder: it writes
 // the results (check.go, replicas.go) and the pages (report.go). [Assert] compares the results of etcd-dv and
 // stock etcd under the same schedule (availability.go).
 //

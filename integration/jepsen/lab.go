@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/fault"
 	"github.com/raftdv/dv/integration/jepsen/workload"
 	"github.com/raftdv/dv/integration/netns"
 )
@@ -45,6 +46,12 @@ type host struct {
 	disk   *disk
 	member *cluster.Member
 	client *clientv3.Client
+}
+
+// A disk holds the data directory of a member. It can run out of space, and its syncs can be delayed.
+type disk struct {
+	*fault.MemoryDisk
+	fault.SyncGate
 }
 
 // open starts the cluster in a temporary folder. The lab is closed also if that fails.
@@ -86,10 +93,11 @@ func (l *lab) place(_ int, dir string) (cluster.Place, error) {
 	if i < 0 {
 		return cluster.Place{}, errors.New("no host is free")
 	}
-	d, err := newDisk(filepath.Join(dir, "data"))
+	memory, err := fault.NewMemoryDisk(filepath.Join(dir, "data"))
 	if err != nil {
 		return cluster.Place{}, err
 	}
+	d := &disk{MemoryDisk: memory}
 	l.hosts[i].disk = d
 	p, err := l.network.Place(i, dir)
 	if l.test.has(needsSeccomp) {
@@ -134,7 +142,7 @@ func (l *lab) remove(ctx context.Context, i int) error {
 	if err := l.cluster.Leave(ctx, h.member); err != nil {
 		return err
 	}
-	err := errors.Join(l.connect(i, nil), h.disk.close())
+	err := errors.Join(l.connect(i, nil), h.disk.Close())
 	h.disk = nil
 	return err
 }
@@ -191,7 +199,7 @@ func (l *lab) close() (err error) {
 			h.member.Kill()
 		}
 		if err = errors.Join(err, l.connect(i, nil)); h.disk != nil {
-			err = errors.Join(err, h.disk.close())
+			err = errors.Join(err, h.disk.Close())
 		}
 	}
 	if l.cluster != nil {

@@ -9,9 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/prometheus/procfs"
-
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/fault"
 	"github.com/raftdv/dv/integration/netns"
 )
 
@@ -68,16 +67,16 @@ var faultKinds = []faultKind{
 	{"pause", "follower", pause(follower), 0},
 	{"pause", "majority", pause(majority), hitsLeader},
 	{"partition", "leader", cut(aroundLeader), hitsLeader},
-	{"partition", "followers", cut(func(o []int) []netns.Link { return both(o[:len(o)/2+1], o[len(o)/2+1:]) }), 0},
-	{"partition", "leader-minority", cut(func(o []int) []netns.Link { return both(o[:(len(o)-1)/2], o[(len(o)-1)/2:]) }), hitsLeader | needsFive},
+	{"partition", "followers", cut(func(o []int) []netns.Link { return netns.Between(o[:len(o)/2+1], o[len(o)/2+1:]) }), 0},
+	{"partition", "leader-minority", cut(func(o []int) []netns.Link { return netns.Between(o[:(len(o)-1)/2], o[(len(o)-1)/2:]) }), hitsLeader | needsFive},
 	{"partition", "ring", cut(ring), hitsLeader | needsFive},
-	{"one-way", "to-leader", cut(func(o []int) []netns.Link { return oneWay(o[1:], o[:1]) }), hitsLeader},
-	{"one-way", "from-leader", cut(func(o []int) []netns.Link { return oneWay(o[:1], o[1:]) }), hitsLeader},
-	{"one-way", "to-follower", cut(func(o []int) []netns.Link { return oneWay(o[:1], o[1:2]) }), 0},
-	{"bridge", "follower", cut(func(o []int) []netns.Link { return both(o[:len(o)/2], o[len(o)/2+1:]) }), long},
-	{"bridge", "leader", cut(func(o []int) []netns.Link { return both(o[1:len(o)/2+1], o[len(o)/2+1:]) }), 0},
+	{"one-way", "to-leader", cut(func(o []int) []netns.Link { return netns.OneWay(o[1:], o[:1]) }), hitsLeader},
+	{"one-way", "from-leader", cut(func(o []int) []netns.Link { return netns.OneWay(o[:1], o[1:]) }), hitsLeader},
+	{"one-way", "to-follower", cut(func(o []int) []netns.Link { return netns.OneWay(o[:1], o[1:2]) }), 0},
+	{"bridge", "follower", cut(func(o []int) []netns.Link { return netns.Between(o[:len(o)/2], o[len(o)/2+1:]) }), long},
+	{"bridge", "leader", cut(func(o []int) []netns.Link { return netns.Between(o[1:len(o)/2+1], o[len(o)/2+1:]) }), 0},
 	{"flap", "leader", flap(aroundLeader), hitsLeader},
-	{"flap", "link", flap(func(o []int) []netns.Link { return both(o[:1], o[1:2]) }), 0},
+	{"flap", "link", flap(func(o []int) []netns.Link { return netns.Between(o[:1], o[1:2]) }), 0},
 	{"disk", "stall-leader", stall(leader), hitsLeader | needsSeccomp},
 	{"disk", "stall-follower", stall(follower), needsSeccomp},
 	{"disk", "full-leader", fill(leader), hitsLeader | needsSeccomp},
@@ -90,8 +89,8 @@ var faultKinds = []faultKind{
 	{"slow-disk", "follower", slow(follower), needsSeccomp},
 	{"slow-disk", "all", slow(everybody), long | needsSeccomp},
 	{"freeze", "all", stall(everybody), needsSeccomp},
-	{"restore", "snapshot", restore(saveSnapshot), opening},
-	{"restore", "directory", restore(copyDirectory), 0},
+	{"restore", "snapshot", restore(fault.SaveSnapshot), opening},
+	{"restore", "directory", restore(copyDataDir), 0},
 	{"restart", "peer-down", restartWithPeerDown, 0},
 }
 
@@ -103,18 +102,7 @@ func follower(order []int) []int  { return order[1:2] }
 func majority(order []int) []int  { return order[:len(order)/2+1] }
 func everybody(order []int) []int { return order }
 
-func oneWay(from, to []int) (links []netns.Link) {
-	for _, i := range from {
-		for _, j := range to {
-			links = append(links, netns.Link{From: i, To: j})
-		}
-	}
-	return links
-}
-
-func both(a, b []int) []netns.Link { return append(oneWay(a, b), oneWay(b, a)...) }
-
-func aroundLeader(order []int) []netns.Link { return both(order[:1], order[1:]) }
+func aroundLeader(order []int) []netns.Link { return netns.Between(order[:1], order[1:]) }
 
 // ring lets each member reach a majority, and no two the same: its neighbours in a ring.
 func ring(order []int) (links []netns.Link) {
@@ -162,24 +150,12 @@ func pause(choose choice) strike {
 		victims := l.members(choose(order))
 		err := each(victims, (*cluster.Member).Pause)
 		if err == nil {
-			err = each(victims, func(m *cluster.Member) error {
-				return until(ctx, seeTimeout, func(context.Context) error { return stopped(m) })
-			})
+			ctx, cancel := context.WithTimeout(ctx, seeTimeout)
+			defer cancel()
+			err = each(victims, func(m *cluster.Member) error { return m.WaitPaused(ctx) })
 		}
 		return "the kernel shows " + names(victims) + " as stopped", func(context.Context) (string, error) { return "", each(victims, (*cluster.Member).Resume) }, err
 	}
-}
-
-func stopped(m *cluster.Member) error {
-	p, err := procfs.NewProc(m.Pid())
-	if err != nil {
-		return err
-	}
-	stat, err := p.Stat()
-	if err == nil && stat.State != "T" {
-		err = fmt.Errorf("%s is in state %s", m.Name, stat.State)
-	}
-	return err
 }
 
 // describe names links, those that are cut both ways once.
@@ -242,7 +218,7 @@ func impedeSyncs(choose choice, effect string, impede func(*disk)) strike {
 		}
 		var err error
 		for _, i := range victims {
-			err = errors.Join(err, until(ctx, seeTimeout, func(context.Context) error { return l.hosts[i].disk.Hangs() }))
+			err = errors.Join(err, until(ctx, seeTimeout, func(context.Context) error { return l.hosts[i].disk.Delayed() }))
 		}
 		return "syncs of " + names(l.members(victims)) + " " + effect, func(context.Context) (string, error) {
 			for _, i := range victims {
@@ -263,7 +239,7 @@ func restartWithPeerDown(ctx context.Context, l *lab, order []int) (string, heal
 	heal := func(ctx context.Context) (string, error) {
 		return "", errors.Join(l.network.Cut(ctx, nil), each(dead, (*cluster.Member).Start))
 	}
-	err := l.network.Cut(ctx, both(up, down))
+	err := l.network.Cut(ctx, netns.Between(up, down))
 	for _, d := range dead {
 		d.Kill()
 	}
@@ -284,11 +260,11 @@ func fill(choose choice) strike {
 				seen = "it still ran, and is started again"
 			}
 			h.member.Kill() // it may be about to end
-			if err := h.disk.free(); err != nil {
+			if err := h.disk.Free(); err != nil {
 				return seen, err
 			}
 			return seen, h.member.Start()
-		}, h.disk.fill()
+		}, h.disk.Fill()
 	}
 }
 

@@ -1,3 +1,6 @@
-// Package journal keeps the results of a long run in a file, one JSON object a line, so that
-// a run that was ended goes on where it was. The first line says what the results are of.
+// Package journal makes long runs resumable by appending each result to a file as soon as it is known.
+//
+// A journal has one record per line, usually a JSON object. The first line may be a header that identifies the run, so
+// that the results of a different run are not resumed by mistake. A last line without a newline was left by a process
+// that was killed while writing, and is discarded. Several processes may append to the same file.
 package journal

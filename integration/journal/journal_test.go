@@ -65,6 +65,39 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
+// After a failed write nothing more is appended, so that a partial line remains the last line.
+func TestAddFailsAfterWriteError(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "results")
+	j, err := Open(path, "head", nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer j.Close()
+	readOnly, err := os.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer readOnly.Close()
+	for _, file := range []*os.File{readOnly, j.file} {
+		j.file = file
+		if err := j.Add(1); err == nil {
+			t.Error("Add() = nil, want the write error")
+		}
+	}
+}
+
+func TestTwoWritersShareOneFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "results")
+	a, errA := OpenLines(path, nil, nil, nil)
+	b, errB := OpenLines(path, nil, nil, nil)
+	if err := errors.Join(errA, errB, a.Add(1), b.Add(2), a.Add(3), a.Close(), b.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := os.ReadFile(path); err != nil || string(got) != "1\n2\n3\n" {
+		t.Errorf("file contains %q, %v; want the three results in order", got, err)
+	}
+}
+
 // TestNone: who keeps no results asks for nothing else.
 func TestNone(t *testing.T) {
 	var j *Journal

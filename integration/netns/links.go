@@ -51,3 +51,16 @@ func Around(i, n int) (all []Link) {
 
 // Both are the link of two members in both directions.
 func Both(i, j int) []Link { return []Link{{i, j}, {j, i}} }
+
+// OneWay returns the links from each member in from to each member in to.
+func OneWay(from, to []int) (links []Link) {
+	for _, i := range from {
+		for _, j := range to {
+			links = append(links, Link{i, j})
+		}
+	}
+	return links
+}
+
+// Between returns the links between two groups of members, in both directions.
+func Between(a, b []int) []Link { return append(OneWay(a, b), OneWay(b, a)...) }

@@ -5,7 +5,6 @@ import (
 	"encoding/csv"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"path/filepath"
@@ -21,12 +20,12 @@ const resultsFile = "results.csv"
 
 // store writes results. It is not for concurrent use.
 type store struct {
-	spec  *Spec
-	shard Shard
-	file  *os.File
-	lines map[uint64]string // by trial
-	added bool
-	err   error // of a write, after which nothing is written
+	spec    *Spec
+	shard   Shard
+	path    string
+	journal *journal.Journal
+	lines   map[uint64]string // by trial
+	added   bool
 }
 
 // A Shard is a part of a run: every N-th trial, beginning with the I-th; I is from 1.
@@ -44,33 +43,16 @@ func (h Shard) count(n uint64) uint64 { return (n + uint64(h.N) - uint64(h.I)) /
 // openStore continues what is in a folder, or begins it. What was being written when a run was
 // killed is cut off.
 func openStore(s *Spec, h Shard, dir string) (_ *store, err error) {
-	st := &store{spec: s, shard: h, lines: map[uint64]string{}}
-	if st.file, err = os.OpenFile(filepath.Join(dir, resultsFile), os.O_RDWR|os.O_CREATE, 0o644); err != nil {
-		return nil, err
-	}
-	defer func() {
-		if err != nil {
-			st.file.Close() // err says more
-		}
-	}()
-	end, err := s.read(st.file, func(r *Result) error {
+	st := &store{spec: s, shard: h, path: filepath.Join(dir, resultsFile), lines: map[uint64]string{}}
+	st.journal, err = journal.OpenLines(st.path, []byte(line(header())), checkHeader, s.visitor(func(r *Result) error {
 		if h.next(r.Trial) != r.Trial || st.done(r.Trial) {
 			return fmt.Errorf("%w: trial %d is of another shard, or there twice", errRow, r.Trial)
 		}
 		st.lines[r.Trial] = line(s.row(r))
 		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w: it is of another specification, shard or version: name another folder", st.file.Name(), err)
-	}
-	if err := st.file.Truncate(end); err != nil {
-		return nil, err
-	}
-	if _, err := st.file.Seek(end, io.SeekStart); err != nil {
-		return nil, err
-	}
-	if end == 0 {
-		_, err = st.file.WriteString(line(header()))
+	}))
+	if _, failedIO := errors.AsType[*os.PathError](err); err != nil && !failedIO {
+		err = fmt.Errorf("%w: it is of another specification, shard or version: name another folder", err)
 	}
 	return st, err
 }
@@ -83,14 +65,12 @@ func (st *store) add(r *Result) error {
 	if st.done(r.Trial) || st.shard.next(r.Trial) != r.Trial {
 		return fmt.Errorf("trial %d was not asked for", r.Trial)
 	}
-	if st.err != nil { // half a line may be there, and must stay the last
-		return st.err
-	}
 	text := line(st.spec.row(r))
-	if _, st.err = st.file.WriteString(text); st.err == nil {
-		st.lines[r.Trial], st.added = text, true
+	if err := st.journal.AddLine([]byte(text)); err != nil {
+		return err
 	}
-	return st.err
+	st.lines[r.Trial], st.added = text, true
+	return nil
 }
 
 // complete reports whether all trials have results.
@@ -98,9 +78,9 @@ func (st *store) complete() bool { return uint64(len(st.lines)) == st.shard.coun
 
 // close brings the results in order.
 func (st *store) close() error {
-	err := st.file.Close()
-	if err == nil && st.err == nil && st.added {
-		err = writeResults(st.file.Name(), st.lines)
+	err := st.journal.Close()
+	if err == nil && st.added {
+		err = writeResults(st.path, st.lines)
 	}
 	return err
 }
@@ -117,21 +97,23 @@ func writeResults(name string, lines map[uint64]string) error {
 	return os.Rename(name+".new", name)
 }
 
-// read calls f for each result of a file, and says where the last whole line ends.
-func (s *Spec) read(in io.Reader, f func(*Result) error) (end int64, err error) {
-	first := func(text []byte) error {
-		if string(text) != line(header()) {
-			return fmt.Errorf("%w: its columns are others", errRow)
-		}
-		return nil
+// checkHeader returns an error unless text is the header line that this version writes.
+func checkHeader(text []byte) error {
+	if string(text) != line(header()) {
+		return fmt.Errorf("%w: its columns are others", errRow)
 	}
-	return journal.Read(in, first, func(text []byte) error {
+	return nil
+}
+
+// visitor returns a function that parses a line of the results file and passes the result to f.
+func (s *Spec) visitor(f func(*Result) error) func([]byte) error {
+	return func(text []byte) error {
 		r, err := s.parseLine(text)
 		if err != nil {
 			return err
 		}
 		return f(&r)
-	})
+	}
 }
 
 func (s *Spec) parseLine(text []byte) (r Result, err error) {
@@ -149,12 +131,12 @@ func (s *Spec) each(dir string, where map[string]string, f func(*Result)) error 
 		return err
 	}
 	defer in.Close()
-	_, err = s.read(in, func(r *Result) error {
+	_, err = journal.Read(in, checkHeader, s.visitor(func(r *Result) error {
 		if c, _ := s.trial(r.Trial); c.Matches(where) {
 			f(r)
 		}
 		return nil
-	})
+	}))
 	if err != nil {
 		return fmt.Errorf("%s: %w", in.Name(), err)
 	}

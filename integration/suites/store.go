@@ -1,17 +1,16 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/raftdv/dv/integration/journal"
 )
 
 // A result is one line of the store.
@@ -32,9 +31,7 @@ type result struct {
 	Left    []string  `json:"left,omitempty"`
 }
 
-// A store keeps results as JSON lines, one file for each suite and key. Lines
-// are only ever appended, each by one write, so that several shards may use
-// one store.
+// A store keeps results in one journal for each suite and key. Several shards may use the same store.
 type store struct{ dir string }
 
 func openStore(dir string) (*store, error) {
@@ -50,56 +47,38 @@ func (s *store) path(suite, key string) string {
 
 // add appends r.
 func (s *store) add(r result) error {
-	line, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
 	path := s.path(r.Suite, r.Key)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o644)
+	skip := func([]byte) error { return nil }
+	j, err := journal.OpenLines(path, nil, skip, skip)
 	if err != nil {
 		return err
 	}
-	if torn(f) {
-		line = append([]byte("\n"), line...)
-	}
-	_, err = f.Write(append(line, '\n'))
-	return errors.Join(err, f.Close())
+	return errors.Join(j.Add(r), j.Close())
 }
 
-// torn says whether the last write was cut off.
-func torn(f *os.File) bool {
-	end, err := f.Seek(0, io.SeekEnd)
-	if err != nil || end == 0 {
-		return false
-	}
-	last := make([]byte, 1)
-	_, err = f.ReadAt(last, end-1)
-	return err == nil && last[0] != '\n'
-}
-
-// load returns what is known under a key, by test, oldest first. A line that
-// was cut off is passed over.
+// load returns the results that are stored under a key, by test and oldest first. It skips lines that cannot be parsed.
 func (s *store) load(suite, key string) (map[string][]result, error) {
-	text, err := os.ReadFile(s.path(suite, key))
+	all := map[string][]result{}
+	file, err := os.Open(s.path(suite, key))
 	if errors.Is(err, fs.ErrNotExist) {
-		return map[string][]result{}, nil
+		return all, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	all := map[string][]result{}
-	lines := bufio.NewScanner(bytes.NewReader(text))
-	lines.Buffer(nil, len(text)+1)
-	for lines.Scan() {
+	defer file.Close()
+	visit := func(line []byte) error {
 		var r result
-		if json.Unmarshal(lines.Bytes(), &r) == nil && r.Key == key {
+		if json.Unmarshal(line, &r) == nil && r.Key == key {
 			all[r.Test] = append(all[r.Test], r)
 		}
+		return nil
 	}
-	return all, lines.Err()
+	_, err = journal.Read(file, visit, visit)
+	return all, err
 }
 
 // logPath is where the output of a failed run is kept.

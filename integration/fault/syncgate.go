@@ -1,4 +1,4 @@
-package syncs
+package fault
 
 import (
 	"errors"
@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Gate delays the syncs of the processes that were started after Intercept. The zero value delays
-// nothing. A Gate is safe for concurrent use.
-type Gate struct {
+// A SyncGate delays the syncs of the processes that were started after Intercept. The zero value delays
+// nothing. A SyncGate is safe for concurrent use.
+type SyncGate struct {
 	mu      sync.Mutex
 	stalled bool
 	held    []func()      // each lets a sync go on
@@ -24,21 +24,21 @@ type Gate struct {
 
 // SlowDown makes every sync of the write-ahead log take delay, until Resume is called. Other syncs stay fast: with the
 // frequent snapshots of a test, slow ones would take stock etcd down too, which would leave nothing to compare with.
-func (g *Gate) SlowDown(delay time.Duration) {
+func (g *SyncGate) SlowDown(delay time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.delay, g.delayed = delay, 0
 }
 
 // Stall makes every sync block until Resume is called.
-func (g *Gate) Stall() {
+func (g *SyncGate) Stall() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.stalled = true
 }
 
-// Hangs returns nil once a sync has been held or delayed.
-func (g *Gate) Hangs() error {
+// Delayed returns nil once a sync has been held or delayed.
+func (g *SyncGate) Delayed() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.held)+g.delayed == 0 {
@@ -48,7 +48,7 @@ func (g *Gate) Hangs() error {
 }
 
 // Resume releases the blocked syncs and ends all delays.
-func (g *Gate) Resume() {
+func (g *SyncGate) Resume() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, release := range g.held {
@@ -59,7 +59,7 @@ func (g *Gate) Resume() {
 
 // Intercept is called on the thread that starts the member. Its syncs come here from now on. It cannot reserve space either, as on
 // some file systems: else it would write into what it has reserved for hours before it met a full disk.
-func (g *Gate) Intercept() error {
+func (g *SyncGate) Intercept() error {
 	const is, ret = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, unix.BPF_RET | unix.BPF_K
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
@@ -101,7 +101,7 @@ func (n *notification) syncsWAL() bool {
 }
 
 // serve answers for one process until it has ended.
-func (g *Gate) serve(listener *os.File) {
+func (g *SyncGate) serve(listener *os.File) {
 	defer listener.Close()
 	conn, _ := listener.SyscallConn() // It fails only for a nil file.
 	// A delayed reply may come after the listener was closed, when its descriptor belongs to another file.
