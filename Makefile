@@ -370,21 +370,19 @@ pinned: ## etcd's robustness tests with clients at two members, which serve them
 
 .PHONY: rolling-swap
 rolling-swap: ## members from stock to dv and back under load, checked with etcd's model (FROM=an older etcd-dv, in place of stock)
-	@mkdir -p $(BUILD); $(GO) run -C integration ./suites --prepare --suite e2e,validate >$(BUILD)/swap.json
-	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) -run TestRollingSwap ./swap -from "$(abspath $(FROM))"
+	@$(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) -run TestRollingSwap ./jepsen/scenario -from "$(abspath $(FROM))"
 
 .PHONY: far
 far: ## members 50 ms apart that serve clients in one round trip while leaders fail, checked with etcd's model; needs root
-	@mkdir -p $(BUILD); $(GO) run -C integration ./suites --prepare --suite e2e,validate >$(BUILD)/swap.json
-	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) -run TestFar ./swap
+	@$(GO) test -C integration -tags long -v -count=1 -timeout $(TIMEOUT) -run TestDistantMembers ./jepsen/scenario
 
 RETURNS ?= 25
 
 .PHONY: returns
 returns: ## members whose disks go back under load, checked with etcd's model, resumable (RETURNS=25)
-	@mkdir -p $(RESULTS); $(GO) run -C integration ./suites --prepare --suite e2e,validate >$(BUILD)/swap.json
-	@RAFTDV_SUITES_PREPARED=$(CURDIR)/$(BUILD)/swap.json $(GO) test -C integration -tags long -v -count=1 -timeout 0 -run 'TestReturns|TestRestored' ./swap \
-		-returns $(RETURNS) -results "$(abspath $(RESULTS)/returns.jsonl)"
+	@mkdir -p $(RESULTS)
+	@$(GO) test -C integration -tags long -v -count=1 -timeout 0 -run 'TestRollbacksUnderLoad|TestRestoredCluster' ./jepsen/scenario \
+		-rounds $(RETURNS) -results "$(abspath $(RESULTS)/returns.jsonl)"
 
 .PHONY: clean
 clean: ## remove what was built

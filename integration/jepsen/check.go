@@ -139,7 +139,7 @@ func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
 	for _, c := range r.Checkers {
 		r.Verdict = max(r.Verdict, c.Verdict)
 	}
-	r.measureGaps(ops)
+	r.MeasureGaps(ops)
 	r.measureAvailability(ops)
 	return r
 }
@@ -181,7 +181,8 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 	return c
 }
 
-func (r *Results) measureGaps(ops []*history.Op) {
+// MeasureGaps sets Calm and the Gap of each fault. The faults must have Begin and Recovered set.
+func (r *Results) MeasureGaps(ops []*history.Op) {
 	acks, end := []time.Duration{0}, time.Duration(0) // end: nobody tries to write any more
 	for _, op := range ops {
 		if op.Type == history.OK && op.Value.Wrote {

@@ -119,7 +119,7 @@ func TestGaps(t *testing.T) {
 	for _, end := range []time.Duration{2, 9, 18, 21, 29, 37, 45, 51} {
 		ops = append(ops, &history.Op{Type: history.OK, End: end, Value: history.Value{Wrote: true}})
 	}
-	r.measureGaps(append(ops, &history.Op{Type: history.OK, End: 55}, &history.Op{Type: history.Info, End: 56}, &history.Op{Workload: workload.Probe, Begin: 70},
+	r.MeasureGaps(append(ops, &history.Op{Type: history.OK, End: 55}, &history.Op{Type: history.Info, End: 56}, &history.Op{Workload: workload.Probe, Begin: 70},
 		&history.Op{Type: history.OK, End: 99, Value: history.Value{Wrote: true}}))
 	if r.Faults[0].Gap != 9 || r.Faults[1].Gap != 19 || r.Calm != 8 {
 		t.Errorf("%+v", r)

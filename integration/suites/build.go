@@ -62,7 +62,7 @@ func (b *builder) set(ctx context.Context, s *suite, pkg string, k kind) (set, e
 	made := set{test: test}
 	parts := []string{b.identity(test)}
 	server := test
-	if !s.linked && !s.alone {
+	if !s.linked {
 		programs, err := b.programs(ctx, s, k)
 		if err != nil {
 			return set{}, err
@@ -73,10 +73,8 @@ func (b *builder) set(ctx context.Context, s *suite, pkg string, k kind) (set, e
 		}
 		parts = append(parts, b.identity(made.dir))
 	}
-	if !s.alone {
-		if err := checkKind(server, k); err != nil {
-			return set{}, err
-		}
+	if err := checkKind(server, k); err != nil {
+		return set{}, err
 	}
 	made.key = digest(append(append(parts, s.env...), dvSettings(k)...))
 	b.sets[id] = made

@@ -50,7 +50,6 @@ const (
 	actionRun action = iota
 	actionList
 	actionReport
-	actionPrepare
 )
 
 // A shard is part i of n, counted from 1.
@@ -76,7 +75,7 @@ func parseShard(text string) (shard, error) {
 // A commandLine holds what is written as text and checked afterwards.
 type commandLine struct {
 	suites, binary, only, shard string
-	list, report, prepare       bool
+	list, report                bool
 }
 
 func (c *config) flags(out io.Writer) (*flag.FlagSet, *commandLine) {
@@ -101,7 +100,6 @@ func (c *config) flags(out io.Writer) (*flag.FlagSet, *commandLine) {
 	fs.BoolVar(&c.fresh, "fresh", false, "run everything, whatever results there are")
 	fs.BoolVar(&cl.list, "list", false, "print the selected tests and run none")
 	fs.BoolVar(&cl.report, "report", false, "print the table of the results there are and run none")
-	fs.BoolVar(&cl.prepare, "prepare", false, "build all that the selected suites need, print where it is as JSON, run none")
 	return fs, &cl
 }
 
@@ -118,7 +116,7 @@ func parseConfig(args []string, out io.Writer) (c config, err error) {
 	c.kinds, errs[1] = parseKinds(cl.binary)
 	c.shard, errs[2] = parseShard(cl.shard)
 	c.only, errs[3] = parseOnly(cl.only)
-	c.action, errs[4] = oneAction(cl.list, cl.report, cl.prepare)
+	c.action, errs[4] = oneAction(cl.list, cl.report)
 	c.suites, errs[5] = parseSuites(cl.suites, c.preset)
 	errs[6] = errors.Join(c.bounds(), c.locate())
 	return c, errors.Join(errs[:]...)
@@ -158,19 +156,16 @@ func parseKinds(text string) ([]kind, error) {
 	return nil, fmt.Errorf("--binary=%q: use stock, dv or both", text)
 }
 
-func oneAction(list, report, prepare bool) (action, error) {
-	chosen := actionRun
-	n := 0
-	for a, on := range map[action]bool{actionList: list, actionReport: report, actionPrepare: prepare} {
-		if on {
-			chosen = a
-			n++
-		}
+func oneAction(list, report bool) (action, error) {
+	switch {
+	case list && report:
+		return actionRun, errors.New("--list and --report exclude each other: give one")
+	case list:
+		return actionList, nil
+	case report:
+		return actionReport, nil
 	}
-	if n > 1 {
-		return actionRun, errors.New("--list, --report and --prepare exclude each other: give one")
-	}
-	return chosen, nil
+	return actionRun, nil
 }
 
 // parseSuites returns names in the order of the catalog.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -71,10 +70,7 @@ func (t *tool) run(ctx context.Context) (int, error) {
 	if err := t.prepare(ctx); err != nil {
 		return exitUsage, err
 	}
-	switch t.cfg.action {
-	case actionPrepare:
-		return exitOK, t.printPrepared()
-	case actionList:
+	if t.cfg.action == actionList {
 		for _, one := range t.tests {
 			fmt.Fprintln(t.stdout, one.id())
 		}
@@ -269,34 +265,4 @@ func (sum *summary) status(ctx context.Context, err error) int {
 		return exitIncomplete
 	}
 	return exitOK
-}
-
-// prepared is what --prepare prints.
-type prepared struct {
-	Version string                       `json:"etcd"`
-	Tests   string                       `json:"tests"` // etcd's test module
-	Sets    map[string]map[string]string `json:"sets"`  // by kind and package: the test program, and the folder of programs under bin
-}
-
-func (t *tool) printPrepared() error {
-	p := prepared{t.builder.version, t.builder.tests, map[string]map[string]string{}}
-	for _, k := range t.cfg.kinds {
-		p.Sets[string(k)] = map[string]string{}
-		for _, name := range t.cfg.suites {
-			s := suiteByName(name)
-			for _, pkg := range s.pkgs {
-				built, err := t.builder.set(context.Background(), s, pkg, k)
-				if err != nil {
-					return err
-				}
-				p.Sets[string(k)][s.label(pkg)] = built.test
-				if built.dir != "" {
-					p.Sets[string(k)]["bin/"+s.name] = built.dir
-				}
-			}
-		}
-	}
-	enc := json.NewEncoder(t.stdout)
-	enc.SetIndent("", "  ")
-	return enc.Encode(p)
 }

@@ -121,7 +121,9 @@ type Step struct {
 // An Event is a write as a watch reports it.
 type Event struct {
 	Revision int64 `json:"revision"`
-	Value    int   `json:"value"`
+	// Key is set only in a change log.
+	Key   string `json:"key,omitempty"`
+	Value int    `json:"value"`
 }
 
 // A Digest is the hash of a member's keys from revision Compacted to Revision.

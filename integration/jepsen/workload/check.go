@@ -107,6 +107,11 @@ func Check(ctx context.Context, cfg Config, ops []*history.Op) (results []Result
 			checkEnough(cfg.Members, own, run(k.name, k.check, own))
 		}
 	}
+	if cfg.ChangeLogs {
+		// The final reads of the workloads must not make up for a missing change log.
+		relevant := history.Where(ops, func(op *history.Op) bool { return !op.Final || op.Workload == ChangeLog })
+		checkEnough(cfg.Members, relevant, run(ChangeLog, checkChangeLogs, relevant))
+	}
 	return results
 }
 

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -65,7 +66,7 @@ func Names() (names []string) {
 	return names
 }
 
-// Config says what clients do. Every field has to be set, but for Serializable and Seed.
+// Config says what clients do. Every field has to be set, but for ActiveMembers, Serializable, ChangeLogs and Seed.
 type Config struct {
 	Workloads []string `json:"workloads"`
 	// Rate is operations a second, of all clients together, as far as answers come in time.
@@ -73,6 +74,12 @@ type Config struct {
 	// Concurrency is the number of clients. Client i asks member i modulo Members.
 	Concurrency int `json:"concurrency"`
 	Members     int `json:"members"`
+	// ActiveMembers restricts clients and probes to that many members, starting with the first. Zero means all members.
+	// The final reads always go to all members.
+	ActiveMembers int `json:"active_members,omitempty"`
+	// ChangeLogs makes the load read every member's change log at the end, and enables their checker. Workloads must
+	// then be a subset of ChangeLogWorkloads.
+	ChangeLogs bool `json:"change_logs,omitempty"`
 	// OpsPerKey operations go to a register, a set, or a group of keys; then the next one is begun.
 	OpsPerKey int `json:"ops_per_key"`
 	// Serializable reads are answered by a member alone. They may be stale, and checkers say so.
@@ -95,6 +102,7 @@ type Load struct {
 	workloads map[string]workload
 	// How many were handed out.
 	processes, values atomic.Int64
+	writes            atomic.Int64 // acknowledged writes
 
 	mu  sync.Mutex // guards the fields below, and the calls of next
 	rng *rand.Rand
@@ -120,7 +128,7 @@ func (l *Load) Run(ctx context.Context, stop <-chan struct{}) {
 		wg.Go(func() {
 			for p := l.newProcess(); l.await(ctx, stop); {
 				op := l.next()
-				p.work(ctx, i%l.Members, &op)
+				p.work(ctx, i%l.activeMembers(), &op)
 			}
 		})
 	}
@@ -150,7 +158,15 @@ func (l *Load) Run(ctx context.Context, stop <-chan struct{}) {
 		wg.Go(func() { l.newProcess().doAll(ctx, i, finals) })
 	}
 	wg.Wait()
+	if l.ChangeLogs {
+		l.readChangeLogs(ctx)
+	}
 }
+
+func (c *Config) activeMembers() int { return cmp.Or(c.ActiveMembers, c.Members) }
+
+// Writes returns the number of writes that have been acknowledged so far.
+func (l *Load) Writes() int64 { return l.writes.Load() }
 
 func closed(c <-chan struct{}) bool {
 	select {
@@ -246,6 +262,9 @@ func (p *process) do(ctx context.Context, i int, op *history.Op, send func(conte
 // outcome records err in op and returns how op ended. After an info the process continues under a new number.
 func (p *process) outcome(op *history.Op, err error) history.Type {
 	if err == nil {
+		if op.Value.Wrote {
+			p.writes.Add(1)
+		}
 		return history.OK
 	}
 	if op.Error = err.Error(); errors.As(err, new(certain)) {

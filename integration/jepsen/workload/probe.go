@@ -31,7 +31,9 @@ func (l *Load) probe(ctx context.Context, stop <-chan struct{}) {
 	for i := 0; ; i++ {
 		select {
 		case <-tick.C:
-			wg.Go(func() { l.newProcess().do(ctx, i%l.Members, &history.Op{Workload: Probe, F: "write"}, writeProbe) })
+			wg.Go(func() {
+				l.newProcess().do(ctx, i%l.activeMembers(), &history.Op{Workload: Probe, F: "write"}, writeProbe)
+			})
 		case <-stop:
 			return
 		case <-ctx.Done():

@@ -1,30 +1,19 @@
-package swap
+package scenario
 
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/etcdserver/cindex"
-	"go.etcd.io/etcd/server/v3/storage/backend"
-	"go.etcd.io/etcd/server/v3/storage/wal"
-	"go.etcd.io/etcd/server/v3/storage/wal/walpb"
-	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/integration/cluster"
+	"github.com/raftdv/dv/integration/fault"
 )
 
 // What members log when they exit or go on.
@@ -42,14 +31,13 @@ type site struct {
 	c   *cluster.Cluster
 	// leader led when the cluster had started; a and b followed.
 	leader, a, b *cluster.Member
-	clusterID    uint64
 	ids          map[*cluster.Member]uint64
 }
 
 func newSite(t *testing.T, mode string, args ...string) *site {
 	t.Helper()
 	dv := build(t, cluster.EtcdDV)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*readTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*stepTimeout)
 	t.Cleanup(cancel)
 	s := &site{T: t, ctx: ctx, ids: map[*cluster.Member]uint64{}}
 	var err error
@@ -61,7 +49,8 @@ func newSite(t *testing.T, mode string, args ...string) *site {
 	for _, m := range s.c.Members() {
 		status, err := m.Status(ctx)
 		s.must(err)
-		if s.clusterID, s.ids[m] = status.Header.ClusterId, status.Header.MemberId; m != s.leader {
+		s.ids[m] = status.Header.MemberId
+		if m != s.leader {
 			s.a, s.b = s.b, m
 		}
 		s.awaitLog(m, logVerified)
@@ -78,46 +67,21 @@ func inBothModes(t *testing.T, test func(s *site), args ...string) {
 
 func (s *site) must(errs ...error) {
 	s.Helper()
-	if err := errors.Join(errs...); err != nil {
-		s.Fatal(err)
-	}
+	must(s.T, errs...)
 }
 
-// backup returns the leader's database, and then writes some more.
-func (s *site) backup() []byte {
+// backup saves a snapshot of the leader, and then makes some more writes.
+func (s *site) backup() *fault.Backup {
 	s.Helper()
-	cli, err := s.leader.Client()
-	s.must(err)
-	defer cli.Close()
-	r, err := cli.SnapshotWithVersion(s.ctx)
-	s.must(err)
-	defer r.Snapshot.Close()
-	db, err := io.ReadAll(r.Snapshot)
+	backup, err := fault.SaveSnapshot(s.ctx, s.c, s.leader)
 	s.must(err, write(s.ctx, s.leader, 5))
-	return db[:len(db)-sha256.Size]
+	return backup
 }
 
-// restore stops a member and gives it the directory that etcdutl snapshot restore makes with the cluster's original flags: the
-// database, and a log that ends with the bootstrap. TestRestored uses etcdutl itself, which takes minutes to build.
-func (s *site) restore(m *cluster.Member, db []byte) {
+// restore kills m and replaces its data directory with the backup.
+func (s *site) restore(m *cluster.Member, backup *fault.Backup) {
 	s.Helper()
-	m.Kill()
-	dir := filepath.Join(m.DataDir(), "member")
-	file := filepath.Join(dir, "snap", "db")
-	s.must(os.RemoveAll(dir), os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, db, 0o600))
-	index, term, conf := uint64(len(s.ids)), uint64(1), new(raftpb.ConfState)
-	var entries []*raftpb.Entry
-	for _, id := range s.ids {
-		conf.Voters = append(conf.Voters, id)
-		entries = append(entries, &raftpb.Entry{Term: &term, Index: new(uint64(len(entries) + 1))})
-	}
-	be := backend.NewDefaultBackend(zap.NewNop(), file)
-	cindex.UpdateConsistentIndexForce(be.BatchTx(), index, term)
-	metadata, err := proto.Marshal(&pb.Metadata{NodeID: new(s.ids[m]), ClusterID: &s.clusterID})
-	s.must(err, be.Close())
-	w, err := wal.Create(zap.NewNop(), filepath.Join(dir, "wal"), metadata)
-	s.must(err)
-	s.must(w.Save(&raftpb.HardState{Term: &term, Commit: &index}, entries), w.SaveSnapshot(&walpb.Snapshot{Index: &index, Term: &term, ConfState: conf}), w.Close())
+	s.must(backup.Restore(m))
 }
 
 // start starts members, each with an empty log file.
@@ -137,7 +101,7 @@ func (s *site) logged(m *cluster.Member, text string) bool {
 
 func (s *site) await(m *cluster.Member, what string, ok func() bool) {
 	s.Helper()
-	for ; !ok(); time.Sleep(10 * time.Millisecond) {
+	for ; !ok(); time.Sleep(pollInterval) {
 		if s.ctx.Err() != nil {
 			s.Fatalf("%s: waited in vain for %s\n%s", m.Name, what, m.LogTail())
 		}
@@ -209,9 +173,9 @@ func TestRestoredFollowerExits(t *testing.T) {
 func TestRestoredFormerLeaderExitsAtEveryStart(t *testing.T) {
 	inBothModes(t, func(s *site) {
 		db := s.backup()
-		s.must(moveLeader(s.ctx, s.c, s.a), write(s.ctx, s.leader, 1))
+		s.must(s.c.MoveLeader(s.ctx, s.a), write(s.ctx, s.leader, 1))
 		s.restore(s.leader, db)
-		s.must(moveLeader(s.ctx, s.c, s.b))
+		s.must(s.c.MoveLeader(s.ctx, s.b))
 		for range 2 {
 			s.start(s.leader)
 			s.refuses(s.leader, logDiverged)
@@ -266,7 +230,7 @@ func TestMemberRestoredFromAnotherSnapshotExits(t *testing.T) {
 func TestRestoredMemberContinuesAfterASnapshot(t *testing.T) {
 	inBothModes(t, func(s *site) {
 		s.restore(s.a, s.backup())
-		s.must(write(s.ctx, s.leader, 120), moveLeader(s.ctx, s.c, s.b))
+		s.must(write(s.ctx, s.leader, 120), s.c.MoveLeader(s.ctx, s.b))
 		s.start(s.a)
 		s.agree(s.a, s.b, s.leader)
 	}, "--snapshot-count=10", "--snapshot-catchup-entries=10")
@@ -284,9 +248,9 @@ func TestRestoredMemberExitsAmongStockMembers(t *testing.T) {
 	s.a.Stop()
 	s.start(s.a)
 	s.agree(s.a) // its own directory passes
-	s.must(moveLeader(s.ctx, s.c, s.b))
+	s.must(s.c.MoveLeader(s.ctx, s.b))
 	s.restore(s.a, db)
-	s.must(moveLeader(s.ctx, s.c, s.leader))
+	s.must(s.c.MoveLeader(s.ctx, s.leader))
 	s.start(s.a)
 	s.refuses(s.a, logDiverged, "does not reach with the same entries")
 }
@@ -295,15 +259,15 @@ func TestRestoredMemberExitsAmongStockMembers(t *testing.T) {
 func TestRolledBackMajorityServesByDefault(t *testing.T) {
 	s := newSite(t, "detect")
 	s.a.Stop()
-	older, err := keep(s.a)
-	s.must(err, s.a.Restart(s.ctx), write(s.ctx, s.a, 20), moveLeader(s.ctx, s.c, s.b), write(s.ctx, s.a, 5))
+	older, err := fault.CopyDataDir(s.ctx, s.a)
+	s.must(err, s.a.Restart(s.ctx), write(s.ctx, s.a, 20), s.c.MoveLeader(s.ctx, s.b), write(s.ctx, s.a, 5))
 	s.b.Stop() // it saves how far a was
 	s.a.Kill()
 	s.leader.Kill()
-	s.must(older())
+	s.must(older.Restore(s.a))
 	s.start(s.a, s.b)
 	s.agree(s.a, s.b)
-	s.must(named(s.ctx, s.a, s.a), named(s.ctx, s.a, s.b))
+	s.must(checkRollbackReported(s.ctx, s.a, s.a), checkRollbackReported(s.ctx, s.a, s.b))
 }
 
 func TestMemberStartsWhateverItsOwnFilesHold(t *testing.T) {
