@@ -25,13 +25,12 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/raftdv"
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// patience bounds what a test waits for; nothing is timed.
-const patience = 30 * time.Second
+// waitTimeout bounds what a test waits for; nothing is timed.
+const waitTimeout = 30 * time.Second
 
 // fill sets every field of v, however deep, to something that is not zero; n
 // makes each value another one.
@@ -77,7 +76,7 @@ func fill(v reflect.Value, n *int) {
 
 // Whatever a state holds arrives: a field that is added to it and forgotten here
 // fails this test.
-func TestStateSurvives(t *testing.T) {
+func TestStateRoundTripsThroughProto(t *testing.T) {
 	var s raftdv.State
 	fill(reflect.ValueOf(&s).Elem(), new(int))
 	if got := StateFromProto(StateToProto(&s)); !reflect.DeepEqual(got, s) {
@@ -94,7 +93,7 @@ func TestStateSurvives(t *testing.T) {
 	}
 }
 
-func TestEventSurvives(t *testing.T) {
+func TestEventRoundTripsThroughProto(t *testing.T) {
 	for _, e := range []raftdv.Event{
 		{Route: &raftdv.RouteEvent{}}, {Link: &raftdv.LinkEvent{}}, {Activity: &raftdv.ActivityEvent{}}, {Election: &raftdv.ElectionEvent{}},
 		{Rollback: &raftdv.RollbackEvent{}},
@@ -112,14 +111,14 @@ func TestEventSurvives(t *testing.T) {
 }
 
 // serveHandler serves Handler as a listener of metrics does, and dials it.
-func serveHandler(t *testing.T, sealed bool) *grpc.ClientConn {
+func serveHandler(t *testing.T, useTLS bool) *grpc.ClientConn {
 	t.Helper()
-	return serve(t, Authorizer{}, sealed)
+	return serve(t, Authorizer{}, useTLS)
 }
 
-func serve(t *testing.T, permit Authorizer, sealed bool) *grpc.ClientConn {
+func serve(t *testing.T, auth Authorizer, useTLS bool) *grpc.ClientConn {
 	t.Helper()
-	mux, api := http.NewServeMux(), Handler(permit)
+	mux, api := http.NewServeMux(), Handler(auth)
 	for _, p := range Paths() {
 		mux.Handle(p, api)
 	}
@@ -129,7 +128,7 @@ func serve(t *testing.T, permit Authorizer, sealed bool) *grpc.ClientConn {
 	s.Config.Protocols.SetHTTP2(true)
 	s.Config.Protocols.SetUnencryptedHTTP2(true)
 	creds := insecure.NewCredentials()
-	if sealed {
+	if useTLS {
 		s.EnableHTTP2 = true
 		s.StartTLS()
 		creds = credentials.NewTLS(&tls.Config{InsecureSkipVerify: true})
@@ -157,10 +156,10 @@ func startMember(t *testing.T, id types.ID) (*raftdv.Transport, string) {
 	return tr, s.URL
 }
 
-func TestStatus(t *testing.T) {
-	for _, sealed := range []bool{false, true} {
-		t.Run(fmt.Sprintf("sealed=%v", sealed), func(t *testing.T) {
-			conn := serveHandler(t, sealed)
+func TestStatusListsAllTransports(t *testing.T) {
+	for _, useTLS := range []bool{false, true} {
+		t.Run(fmt.Sprintf("tls=%v", useTLS), func(t *testing.T) {
+			conn := serveHandler(t, useTLS)
 			startMember(t, 0xb)
 			startMember(t, 0xa)
 			r, err := adminpb.NewAdminClient(conn).Status(t.Context(), &adminpb.StatusRequest{})
@@ -179,7 +178,7 @@ func TestStatus(t *testing.T) {
 }
 
 // Reflection lists the service, so that generic clients can call it.
-func TestReflection(t *testing.T) {
+func TestReflectionListsAdminService(t *testing.T) {
 	stream, err := reflectionpb.NewServerReflectionClient(serveHandler(t, false)).ServerReflectionInfo(t.Context())
 	if err != nil {
 		t.Fatal(err)
@@ -194,8 +193,8 @@ func TestReflection(t *testing.T) {
 	}
 }
 
-func TestWatch(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+func TestWatchStreamsEventsInOrder(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	client := adminpb.NewAdminClient(serveHandler(t, false))
 	a, urlOfA := startMember(t, 0xa)
@@ -237,7 +236,7 @@ func drain(stream grpc.ServerStreamingClient[adminpb.WatchResponse]) (n int, err
 	return n, err
 }
 
-func TestWatchRefuses(t *testing.T) {
+func TestWatchRejectsFutureEventNumber(t *testing.T) {
 	client := adminpb.NewAdminClient(serveHandler(t, false))
 	stream, err := client.Watch(t.Context(), &adminpb.WatchRequest{After: raftdv.LastEvent() + 1000})
 	if err == nil {
@@ -248,11 +247,11 @@ func TestWatchRefuses(t *testing.T) {
 	}
 }
 
-// TestWatchersAreBounded: one client leaves room for others.
-func TestWatchersAreBounded(t *testing.T) {
+// TestWatchersAreLimitedPerClientAndInTotal: one client leaves room for others.
+func TestWatchersAreLimitedPerClientAndInTotal(t *testing.T) {
 	watch := func(client string) error {
-		permit := Authorizer{Read: func(context.Context) (string, error) { return client, nil }}
-		stream, err := adminpb.NewAdminClient(serve(t, permit, false)).Watch(t.Context(), &adminpb.WatchRequest{After: raftdv.LastEvent() + 1000})
+		auth := Authorizer{Read: func(context.Context) (string, error) { return client, nil }}
+		stream, err := adminpb.NewAdminClient(serve(t, auth, false)).Watch(t.Context(), &adminpb.WatchRequest{After: raftdv.LastEvent() + 1000})
 		if err == nil {
 			_, err = stream.Recv() // with room for it, it is told that there is no such event
 		}
@@ -260,39 +259,39 @@ func TestWatchersAreBounded(t *testing.T) {
 	}
 	held := func(client string, n int) {
 		for range n {
-			if err := watchers.begin(client); err != nil {
+			if err := watchers.acquire(client); err != nil {
 				t.Fatal(err)
 			}
-			t.Cleanup(func() { watchers.end(client) })
+			t.Cleanup(func() { watchers.release(client) })
 		}
 	}
-	held("127.0.0.1", maxWatchersEach)
+	held("127.0.0.1", maxWatchersPerClient)
 	if err := watch(""); status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("one watcher too many of an address: %v", err)
 	}
-	held("user alice", maxWatchersEach)
+	held("user alice", maxWatchersPerClient)
 	if err := watch("alice"); status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("one watcher too many of a user: %v", err)
 	}
 	if err := watch("bob"); status.Code(err) != codes.OutOfRange {
 		t.Errorf("a user who has none: %v", err)
 	}
-	for i := 2 * maxWatchersEach; i < maxWatchers; i++ {
+	for i := 2 * maxWatchersPerClient; i < maxWatchers; i++ {
 		held(fmt.Sprint("somebody ", i), 1)
 	}
 	if err := watch("bob"); status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("one watcher too many in all: %v", err)
 	}
-	if watchers.all != maxWatchers || watchers.each["user bob"] != 0 {
-		t.Errorf("%d watchers are counted, want %d; %v", watchers.all, maxWatchers, watchers.each)
+	if watchers.total != maxWatchers || watchers.perClient["user bob"] != 0 {
+		t.Errorf("%d watchers are counted, want %d; %v", watchers.total, maxWatchers, watchers.perClient)
 	}
 }
 
-func TestClientOf(t *testing.T) {
+func TestClientIsIdentifiedByUserOrAddress(t *testing.T) {
 	for addr, want := range map[string]string{
 		"10.1.2.3:77": "10.1.2.3", "[::ffff:10.1.2.3]:77": "10.1.2.3", "[2001:db8:1:2:3::4]:77": "2001:db8:1:2::/64", "@": "local",
 	} {
-		ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: text(addr)})
+		ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: stringAddr(addr)})
 		if got := clientOf(ctx, ""); got != want {
 			t.Errorf("%s is client %s, want %s", addr, got, want)
 		}
@@ -302,14 +301,14 @@ func TestClientOf(t *testing.T) {
 	}
 }
 
-// text is an address.
-type text string
+// stringAddr is an address.
+type stringAddr string
 
-func (text) Network() string  { return "tcp" }
-func (a text) String() string { return string(a) }
+func (stringAddr) Network() string  { return "tcp" }
+func (a stringAddr) String() string { return string(a) }
 
-// TestOnlyWhoMayReads: who may not read learns nothing, by Status or Watch.
-func TestOnlyWhoMayReads(t *testing.T) {
+// TestStatusAndWatchRequireReadPermission: who may not read learns nothing, by Status or Watch.
+func TestStatusAndWatchRequireReadPermission(t *testing.T) {
 	client := adminpb.NewAdminClient(serve(t, Authorizer{Read: func(context.Context) (string, error) {
 		return "", status.Error(codes.Unauthenticated, "who are you?")
 	}}, false))
@@ -341,14 +340,14 @@ func TestHTTP1IsRefused(t *testing.T) {
 
 // SetElections needs somebody who permits it, a mode that exists, and members
 // that know their voters; otherwise it changes nothing.
-func TestSetElections(t *testing.T) {
-	served := func(permit func(context.Context) error) adminpb.AdminClient {
+func TestSetElectionsChangesNothingOnError(t *testing.T) {
+	served := func(auth func(context.Context) error) adminpb.AdminClient {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
 		s := grpc.NewServer()
-		Register(s, Authorizer{Write: permit})
+		Register(s, Authorizer{Write: auth})
 		go s.Serve(l)
 		t.Cleanup(s.Stop)
 		conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -359,7 +358,7 @@ func TestSetElections(t *testing.T) {
 		return adminpb.NewAdminClient(conn)
 	}
 	tr := &raftdv.Transport{ID: 0xc, ClusterID: 7, Raft: noRaft{}, Config: raftdv.Config{
-		RequireFabric: true, Fabrics: []string{raftdv.FabricStream}, Elections: election.Observe,
+		RequireFabric: true, Fabrics: []string{raftdv.FabricStream}, Elections: raftdv.ElectionsObserve,
 		Members: func() raftdv.Members { return raftdv.Members{Voters: []fabric.MemberID{0xc}} },
 	}}
 	if err := tr.Start(); err != nil {

@@ -37,7 +37,7 @@ func StateToProto(s *raftdv.State) *adminpb.MemberStatus {
 	}
 	for _, r := range s.Rollbacks {
 		m.Rollbacks = append(m.Rollbacks, &adminpb.RollbackStatus{
-			Member: r.Member, Time: timestamppb.New(r.Time), Previous: fromSpot(r.Previous), Current: fromSpot(r.Current), Recovered: r.Recovered, BlockedReason: r.BlockedReason, Count: r.Count,
+			Member: r.Member, Time: timestamppb.New(r.Time), Previous: fromPosition(r.Previous), Current: fromPosition(r.Current), Recovered: r.Recovered, BlockedReason: r.BlockedReason, Count: r.Count,
 		})
 	}
 	return m
@@ -51,11 +51,11 @@ func toReport(m *adminpb.AuditReport) *raftdv.AuditReport {
 	return &raftdv.AuditReport{Member: m.GetMember(), Verdict: raftdv.AuditVerdict(m.GetVerdict()), Text: m.GetText(), Time: m.GetTime().AsTime(), Count: m.GetCount(), File: m.GetFile()}
 }
 
-func fromSpot(s raftdv.LogPosition) *adminpb.LogPosition {
+func fromPosition(s raftdv.LogPosition) *adminpb.LogPosition {
 	return &adminpb.LogPosition{Term: s.Term, LastTerm: s.LastTerm, LastIndex: s.LastIndex}
 }
 
-func toSpot(m *adminpb.LogPosition) raftdv.LogPosition {
+func toPosition(m *adminpb.LogPosition) raftdv.LogPosition {
 	return raftdv.LogPosition{Term: m.GetTerm(), LastTerm: m.GetLastTerm(), LastIndex: m.GetLastIndex()}
 }
 
@@ -75,7 +75,7 @@ func toOrder(m *adminpb.OrderStatus) *raftdv.OrderState {
 		return nil
 	}
 	return &raftdv.OrderState{
-		Delivery: m.GetDelivery(), Why: m.GetWhy(), Mixed: m.GetMixed(), View: m.GetView(), Members: list(m.GetMembers()), Member: m.GetMember(),
+		Delivery: m.GetDelivery(), Why: m.GetWhy(), Mixed: m.GetMixed(), View: m.GetView(), Members: nonNil(m.GetMembers()), Member: m.GetMember(),
 		Changing: m.GetChanging(), Views: m.GetViews(), Left: m.GetLeft(), Sent: m.GetSent(), Delivered: m.GetDelivered(), NotSent: m.GetNotSent(),
 		InView: m.GetInView(), Digest: m.GetDigest(), Faults: m.GetFaults(), Ahead: m.GetAhead(), Error: m.GetError(),
 		Origin: m.GetOrigin(),
@@ -150,7 +150,7 @@ func StateFromProto(m *adminpb.MemberStatus) raftdv.State {
 	s := raftdv.State{
 		Member: m.GetMember(), Cluster: m.GetCluster(), Incarnation: m.GetIncarnation(), Started: m.GetStarted().AsTime(),
 		WireMin: int(m.GetWireMin()), WireMax: int(m.GetWireMax()), RequireFabric: m.GetRequireFabric(), Liveness: m.GetLiveness(),
-		ClusterFeatures: list(m.GetClusterFeatures()), Fabrics: []raftdv.FabricState{}, Peers: []raftdv.PeerState{},
+		ClusterFeatures: nonNil(m.GetClusterFeatures()), Fabrics: []raftdv.FabricState{}, Peers: []raftdv.PeerState{},
 	}
 	for _, f := range m.GetFabrics() {
 		s.Fabrics = append(s.Fabrics, raftdv.FabricState{Name: f.GetName(), Address: f.GetAddress(), MaxFrame: int(f.GetMaxFrame()), Error: f.GetError()})
@@ -174,7 +174,7 @@ func StateFromProto(m *adminpb.MemberStatus) raftdv.State {
 	}
 	for _, r := range m.GetRollbacks() {
 		s.Rollbacks = append(s.Rollbacks, raftdv.RollbackState{
-			Member: r.GetMember(), Time: r.GetTime().AsTime(), Previous: toSpot(r.GetPrevious()), Current: toSpot(r.GetCurrent()), Recovered: r.GetRecovered(), BlockedReason: r.GetBlockedReason(), Count: r.GetCount(),
+			Member: r.GetMember(), Time: r.GetTime().AsTime(), Previous: toPosition(r.GetPrevious()), Current: toPosition(r.GetCurrent()), Recovered: r.GetRecovered(), BlockedReason: r.GetBlockedReason(), Count: r.GetCount(),
 		})
 	}
 	return s
@@ -182,7 +182,7 @@ func StateFromProto(m *adminpb.MemberStatus) raftdv.State {
 
 func toPeer(m *adminpb.PeerStatus) raftdv.PeerState {
 	p := raftdv.PeerState{
-		Member: m.GetMember(), URLs: list(m.GetUrls()), Route: m.GetRoute(), ActiveSince: toTime(m.GetActiveSince()), Paused: m.GetPaused(),
+		Member: m.GetMember(), URLs: nonNil(m.GetUrls()), Route: m.GetRoute(), ActiveSince: toTime(m.GetActiveSince()), Paused: m.GetPaused(),
 		Incarnation: m.GetIncarnation(), WireVersion: int(m.GetWireVersion()), Features: m.GetFeatures(), Authenticated: m.GetAuthenticated(), TLS: m.GetTls(),
 		DialError: m.GetDialError(), SessionError: m.GetSessionError(), Links: []raftdv.LinkState{},
 		Suspected: m.GetSuspected(), SuspectAfter: m.GetSuspectAfterMs(), ElectionMode: m.GetElectionMode(),
@@ -211,7 +211,7 @@ func toTime(t *timestamppb.Timestamp) *time.Time {
 	return new(t.AsTime())
 }
 
-func list(s []string) []string {
+func nonNil(s []string) []string {
 	if s == nil {
 		return []string{}
 	}

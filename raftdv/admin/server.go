@@ -27,20 +27,20 @@ type Authorizer struct {
 // server answers for all transports of the process, on one listener.
 type server struct {
 	adminpb.UnimplementedAdminServer
-	permit Authorizer
+	auth Authorizer
 }
 
 // Register adds the service to a gRPC server that is not serving yet.
-func Register(r grpc.ServiceRegistrar, permit Authorizer) {
-	if permit.Read == nil {
-		permit.Read = func(context.Context) (string, error) { return "", nil }
+func Register(r grpc.ServiceRegistrar, auth Authorizer) {
+	if auth.Read == nil {
+		auth.Read = func(context.Context) (string, error) { return "", nil }
 	}
-	if permit.Write == nil {
-		permit.Write = func(context.Context) error {
+	if auth.Write == nil {
+		auth.Write = func(context.Context) error {
 			return status.Error(codes.PermissionDenied, "nothing can be changed through this listener: ask at one of --listen-client-urls")
 		}
 	}
-	adminpb.RegisterAdminServer(r, &server{permit: permit})
+	adminpb.RegisterAdminServer(r, &server{auth: auth})
 }
 
 // Paths are the patterns under which Handler belongs in an http.ServeMux.
@@ -50,9 +50,9 @@ func Paths() []string {
 }
 
 // Handler serves the API, health and reflection over HTTP/2.
-func Handler(permit Authorizer) http.Handler {
+func Handler(auth Authorizer) http.Handler {
 	s := grpc.NewServer()
-	Register(s, permit)
+	Register(s, auth)
 	h := health.NewServer() // serving, by default
 	h.SetServingStatus(adminpb.Admin_ServiceDesc.ServiceName, healthpb.HealthCheckResponse_SERVING)
 	healthpb.RegisterHealthServer(s, h)
@@ -61,7 +61,7 @@ func Handler(permit Authorizer) http.Handler {
 }
 
 func (s *server) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
-	if _, err := s.permit.Read(ctx); err != nil {
+	if _, err := s.auth.Read(ctx); err != nil {
 		return nil, err
 	}
 	r := &adminpb.StatusResponse{LastEvent: raftdv.LastEvent()} // before: what a watcher then hears may be known, never unknown
@@ -72,15 +72,15 @@ func (s *server) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb
 }
 
 func (s *server) Watch(r *adminpb.WatchRequest, stream grpc.ServerStreamingServer[adminpb.WatchResponse]) error {
-	user, err := s.permit.Read(stream.Context())
+	user, err := s.auth.Read(stream.Context())
 	if err != nil {
 		return err
 	}
 	client := clientOf(stream.Context(), user)
-	if err := watchers.begin(client); err != nil {
+	if err := watchers.acquire(client); err != nil {
 		return err
 	}
-	defer watchers.end(client)
+	defer watchers.release(client)
 	after := r.GetAfter()
 	if last := raftdv.LastEvent(); after > last {
 		return status.Errorf(codes.OutOfRange, "event %d has not happened, the last one is %d: the process was restarted; ask for its Status anew", after, last)
@@ -108,7 +108,7 @@ func (s *server) Watch(r *adminpb.WatchRequest, stream grpc.ServerStreamingServe
 }
 
 func (s *server) SetElections(ctx context.Context, r *adminpb.SetElectionsRequest) (*adminpb.SetElectionsResponse, error) {
-	if err := s.permit.Write(ctx); err != nil {
+	if err := s.auth.Write(ctx); err != nil {
 		return nil, err
 	}
 	mode, err := raftdv.ParseElectionMode(r.GetMode())

@@ -12,42 +12,42 @@ import (
 
 // maxWatchers bounds the watchers of a process, maxWatchersEach those of one client.
 const (
-	maxWatchers     = 128
-	maxWatchersEach = 16
+	maxWatchers          = 128
+	maxWatchersPerClient = 16
 )
 
 // watchers of the process: the bounds hold for all listeners together.
-var watchers watcherCount
+var watchers watcherLimiter
 
-type watcherCount struct {
-	mu   sync.Mutex // guards the fields below
-	all  int
-	each map[string]int // by client; none is 0
+type watcherLimiter struct {
+	mu        sync.Mutex // guards the fields below
+	total     int
+	perClient map[string]int // by client; none is 0
 }
 
-func (w *watcherCount) begin(client string) error {
+func (w *watcherLimiter) acquire(client string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
-	case w.each[client] >= maxWatchersEach:
-		return status.Errorf(codes.ResourceExhausted, "%d watchers of one client (%s) are served at most: end one", maxWatchersEach, client)
-	case w.all >= maxWatchers:
+	case w.perClient[client] >= maxWatchersPerClient:
+		return status.Errorf(codes.ResourceExhausted, "%d watchers of one client (%s) are served at most: end one", maxWatchersPerClient, client)
+	case w.total >= maxWatchers:
 		return status.Errorf(codes.ResourceExhausted, "%d watchers are served at most: end one", maxWatchers)
 	}
-	if w.each == nil {
-		w.each = map[string]int{}
+	if w.perClient == nil {
+		w.perClient = map[string]int{}
 	}
-	w.all++
-	w.each[client]++
+	w.total++
+	w.perClient[client]++
 	return nil
 }
 
-func (w *watcherCount) end(client string) {
+func (w *watcherLimiter) release(client string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.all--
-	if w.each[client]--; w.each[client] == 0 {
-		delete(w.each, client)
+	w.total--
+	if w.perClient[client]--; w.perClient[client] == 0 {
+		delete(w.perClient, client)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-const patience = 30 * time.Second
+const waitTimeout = 30 * time.Second
 
 func startCluster(t *testing.T, n int) (members []*member, cluster []string) {
 	t.Helper()
@@ -41,18 +41,18 @@ func startCluster(t *testing.T, n int) (members []*member, cluster []string) {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("not within %v: %s", waitTimeout, what)
 		}
 	}
 }
 
 // Three members replicate over the fabrics, two go on without the third, and it catches
 // up when it is back.
-func TestReplicates(t *testing.T) {
+func TestClusterReplicatesAndRestartedMemberCatchesUp(t *testing.T) {
 	members, cluster := startCluster(t, 3)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	put(t, ctx, members[0], "colour", "blue")
 	for i, m := range members {
@@ -87,11 +87,11 @@ func TestReplicates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lastRead := members[2].last
+	lastRead := members[2].lastRequestID
 	if members[2], err = startMember(3, cluster, members[2].dir, l, members[2].lg); err != nil {
 		t.Fatal(err)
 	}
-	if members[2].last <= lastRead {
+	if members[2].lastRequestID <= lastRead {
 		t.Error("it numbers its reads as before, and would take an old answer for a new read")
 	}
 	eventually(t, "it catches up", func() bool { v, _ := members[2].get("colour"); return v == "red" })
@@ -136,7 +136,7 @@ func retry(t *testing.T, ctx context.Context, what string, try func(context.Cont
 	}
 }
 
-func TestClientAPI(t *testing.T) {
+func TestHTTPAPIServesPutGetAndDebugState(t *testing.T) {
 	members, _ := startCluster(t, 1)
 	m := members[0]
 	defer m.stop()

@@ -20,7 +20,7 @@ type log struct {
 }
 
 // openLog reports whether there was a log already.
-func openLog(dir string, lg *zap.Logger) (l *log, had bool, err error) {
+func openLog(dir string, lg *zap.Logger) (l *log, existed bool, err error) {
 	l = &log{MemoryStorage: raft.NewMemoryStorage()}
 	dir = filepath.Join(dir, "wal")
 	if !wal.Exist(dir) {

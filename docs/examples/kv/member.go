@@ -41,7 +41,7 @@ type member struct {
 	peerSrv   *http.Server
 	stopc     chan struct{}
 	done      sync.WaitGroup
-	reads
+	readState
 
 	mu      sync.Mutex     // guards the fields below
 	members raftdv.Members // of the configuration that was applied last
@@ -70,18 +70,18 @@ func startMember(id uint64, cluster []string, dir string, peerListener net.Liste
 	first := uint64(time.Now().UnixNano())
 	m := &member{
 		id: id, dir: dir, lg: lg, stopc: make(chan struct{}), store: map[string]string{}, waiting: map[uint64]chan struct{}{},
-		reads: reads{reached: wait.NewTimeList(), last: first, asking: map[uint64]chan uint64{}},
+		readState: readState{applyWait: wait.NewTimeList(), lastRequestID: first, pending: map[uint64]chan uint64{}},
 	}
-	var had bool
+	var existed bool
 	var err error
-	if m.log, had, err = openLog(dir, lg); err != nil {
+	if m.log, existed, err = openLog(dir, lg); err != nil {
 		return nil, fmt.Errorf("member %d: %w", id, err)
 	}
 	cfg := &raft.Config{
 		ID: id, ElectionTick: electionTicks, HeartbeatTick: 1, Storage: m.log,
 		MaxSizePerMsg: maxMessage, MaxInflightMsgs: maxInflight, PreVote: true, CheckQuorum: true,
 	}
-	if had {
+	if existed {
 		m.node = raft.RestartNode(cfg) // the store is made anew, from the first entry
 	} else {
 		peers := make([]raft.Peer, len(cluster))
@@ -137,7 +137,7 @@ func (m *member) apply(entries []*raftpb.Entry) {
 	if len(entries) == 0 {
 		return
 	}
-	defer func() { m.reached.Trigger(m.AppliedIndex()) }()
+	defer func() { m.applyWait.Trigger(m.AppliedIndex()) }()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, e := range entries {

@@ -10,22 +10,22 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// reads are those that wait, and what raftdv.Transport.Read asks for.
-type reads struct {
+// readState are those that wait, and what raftdv.Transport.Read asks for.
+type readState struct {
 	lead, applied atomic.Uint64
-	reached       wait.WaitTime // of applied
+	applyWait     wait.WaitTime // of applied
 
-	mu     sync.Mutex // guards the fields below
-	last   uint64
-	asking map[uint64]chan uint64 // raft, for a read index
+	mu            sync.Mutex // guards the fields below
+	lastRequestID uint64
+	pending       map[uint64]chan uint64 // raft, for a read index
 }
 
-func (r *reads) Lead() uint64                           { return r.lead.Load() }
-func (r *reads) AppliedIndex() uint64                   { return r.applied.Load() }
-func (r *reads) ApplyWait(index uint64) <-chan struct{} { return r.reached.Wait(index) }
+func (r *readState) Lead() uint64                           { return r.lead.Load() }
+func (r *readState) AppliedIndex() uint64                   { return r.applied.Load() }
+func (r *readState) ApplyWait(index uint64) <-chan struct{} { return r.applyWait.Wait(index) }
 
 // ready takes what a Ready says for reads.
-func (r *reads) ready(rd *raft.Ready) {
+func (r *readState) ready(rd *raft.Ready) {
 	if rd.SoftState != nil {
 		r.lead.Store(rd.SoftState.Lead)
 	}
@@ -33,9 +33,9 @@ func (r *reads) ready(rd *raft.Ready) {
 	defer r.mu.Unlock()
 	for _, s := range rd.ReadStates {
 		number := binary.BigEndian.Uint64(s.RequestCtx)
-		if c := r.asking[number]; c != nil {
+		if c := r.pending[number]; c != nil {
 			c <- s.Index
-			delete(r.asking, number)
+			delete(r.pending, number)
 		}
 	}
 }
@@ -48,15 +48,15 @@ func (m *member) read(ctx context.Context) error {
 // readIndex is how programs on raft do that: the leader says how far the store has to be.
 func (m *member) readIndex(ctx context.Context) error {
 	index := make(chan uint64, 1)
-	m.reads.mu.Lock()
-	m.last++
-	number := m.last
-	m.asking[number] = index
-	m.reads.mu.Unlock()
+	m.readState.mu.Lock()
+	m.lastRequestID++
+	number := m.lastRequestID
+	m.pending[number] = index
+	m.readState.mu.Unlock()
 	defer func() {
-		m.reads.mu.Lock()
-		delete(m.asking, number)
-		m.reads.mu.Unlock()
+		m.readState.mu.Lock()
+		delete(m.pending, number)
+		m.readState.mu.Unlock()
 	}()
 	if err := m.node.ReadIndex(ctx, binary.BigEndian.AppendUint64(nil, number)); err != nil {
 		return err
