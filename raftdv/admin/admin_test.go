@@ -29,11 +29,11 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// waitTimeout bounds what a test waits for; nothing is timed.
+// waitTimeout bounds how long a test waits for a condition.
 const waitTimeout = 30 * time.Second
 
-// fill sets every field of v, however deep, to something that is not zero; n
-// makes each value another one.
+// fill recursively sets every field of v to a non-zero value. It increments n so that the values
+// differ.
 func fill(v reflect.Value, n *int) {
 	*n++
 	switch v.Kind() {
@@ -74,8 +74,7 @@ func fill(v reflect.Value, n *int) {
 	}
 }
 
-// Whatever a state holds arrives: a field that is added to it and forgotten here
-// fails this test.
+// This test fails if a field is added to raftdv.State but not to the conversion functions.
 func TestStateRoundTripsThroughProto(t *testing.T) {
 	var s raftdv.State
 	fill(reflect.ValueOf(&s).Elem(), new(int))
@@ -83,13 +82,13 @@ func TestStateRoundTripsThroughProto(t *testing.T) {
 		t.Errorf("got\n%+v\nwant\n%+v", got, s)
 	}
 	m := StateToProto(&s)
-	m.Peers[1].Links[1].Lanes[1].CreditBytes = 0 // as if it had been forgotten
+	m.Peers[1].Links[1].Lanes[1].CreditBytes = 0 // simulate a field that is not converted
 	if got := StateFromProto(m); reflect.DeepEqual(got, s) {
-		t.Error("negative control: a lost field is not noticed")
+		t.Error("negative control: the comparison did not detect a dropped field")
 	}
 	empty := StateFromProto(StateToProto(&raftdv.State{}))
 	if empty.Peers == nil || empty.Fabrics == nil || empty.ClusterFeatures == nil {
-		t.Errorf("empty lists are nil, JSON would say null: %+v", empty)
+		t.Errorf("empty lists were converted to nil, which JSON encodes as null: %+v", empty)
 	}
 }
 
@@ -110,7 +109,8 @@ func TestEventRoundTripsThroughProto(t *testing.T) {
 	}
 }
 
-// serveHandler serves Handler as a listener of metrics does, and dials it.
+// serveHandler serves Handler with the default authorization, as a metrics listener does, and
+// returns a connection to it.
 func serveHandler(t *testing.T, useTLS bool) *grpc.ClientConn {
 	t.Helper()
 	return serve(t, Authorizer{}, useTLS)
@@ -144,7 +144,7 @@ func serve(t *testing.T, auth Authorizer, useTLS bool) *grpc.ClientConn {
 	return conn
 }
 
-// startMember runs a transport without peers, and the server of its peer URL.
+// startMember starts a transport without peers and returns it together with its peer URL.
 func startMember(t *testing.T, id types.ID) (*raftdv.Transport, string) {
 	t.Helper()
 	tr := &raftdv.Transport{ID: id, ClusterID: 7, Raft: noRaft{}, Config: raftdv.Config{RequireFabric: true, Fabrics: []string{raftdv.FabricStream}}}
@@ -167,17 +167,17 @@ func TestStatusListsAllTransports(t *testing.T) {
 				t.Fatal(err)
 			}
 			if len(r.GetMembers()) != 2 || r.GetMembers()[0].GetMember() != "a" || r.GetMembers()[1].GetCluster() != "7" {
-				t.Errorf("got %v", r)
+				t.Errorf("Status() = %v, want members a and b of cluster 7", r)
 			}
 			h, err := healthpb.NewHealthClient(conn).Check(t.Context(), &healthpb.HealthCheckRequest{Service: "raftdv.v1.Admin"})
 			if err != nil || h.GetStatus() != healthpb.HealthCheckResponse_SERVING {
-				t.Errorf("health: %v, %v", h, err)
+				t.Errorf("health Check() = %v, %v, want SERVING", h, err)
 			}
 		})
 	}
 }
 
-// Reflection lists the service, so that generic clients can call it.
+// Generic clients such as grpcurl need reflection to call the service.
 func TestReflectionListsAdminService(t *testing.T) {
 	stream, err := reflectionpb.NewServerReflectionClient(serveHandler(t, false)).ServerReflectionInfo(t.Context())
 	if err != nil {
@@ -189,7 +189,7 @@ func TestReflectionListsAdminService(t *testing.T) {
 	}
 	r, err := stream.Recv()
 	if err != nil || !strings.Contains(r.String(), "raftdv.v1.Admin") {
-		t.Errorf("got %v, %v", r, err)
+		t.Errorf("ListServices = %v, %v, want raftdv.v1.Admin", r, err)
 	}
 }
 
@@ -216,7 +216,7 @@ func TestWatchStreamsEventsInOrder(t *testing.T) {
 		}
 		e := r.GetEvent()
 		if r.GetMissed() > 0 || e.GetNumber() != before.GetLastEvent()+1 {
-			t.Fatalf("got %v after event %d", r, before.GetLastEvent())
+			t.Fatalf("Recv() = %v, want the event after number %d", r, before.GetLastEvent())
 		}
 		before.LastEvent++
 		if e.GetMember() == "a" && e.GetPeer() == b.ID.String() && e.GetRoute().GetTo() == raftdv.FabricStream {
@@ -225,7 +225,7 @@ func TestWatchStreamsEventsInOrder(t *testing.T) {
 	}
 	cancel()
 	if _, err := drain(stream); status.Code(err) != codes.Canceled {
-		t.Errorf("the end is %v", err)
+		t.Errorf("Recv() after cancel = %v, want Canceled", err)
 	}
 }
 
@@ -243,17 +243,17 @@ func TestWatchRejectsFutureEventNumber(t *testing.T) {
 		_, err = stream.Recv()
 	}
 	if status.Code(err) != codes.OutOfRange || !strings.Contains(err.Error(), "was restarted") {
-		t.Errorf("an event of the future: %v", err)
+		t.Errorf("Watch from a future event = %v, want OutOfRange", err)
 	}
 }
 
-// TestWatchersAreLimitedPerClientAndInTotal: one client leaves room for others.
+// A client that has reached its own limit must not block other clients.
 func TestWatchersAreLimitedPerClientAndInTotal(t *testing.T) {
 	watch := func(client string) error {
 		auth := Authorizer{Read: func(context.Context) (string, error) { return client, nil }}
 		stream, err := adminpb.NewAdminClient(serve(t, auth, false)).Watch(t.Context(), &adminpb.WatchRequest{After: raftdv.LastEvent() + 1000})
 		if err == nil {
-			_, err = stream.Recv() // with room for it, it is told that there is no such event
+			_, err = stream.Recv() // A watcher within the limits fails with OutOfRange.
 		}
 		return err
 	}
@@ -267,23 +267,23 @@ func TestWatchersAreLimitedPerClientAndInTotal(t *testing.T) {
 	}
 	held("127.0.0.1", maxWatchersPerClient)
 	if err := watch(""); status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("one watcher too many of an address: %v", err)
+		t.Errorf("Watch over the limit of an address = %v, want ResourceExhausted", err)
 	}
 	held("user alice", maxWatchersPerClient)
 	if err := watch("alice"); status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("one watcher too many of a user: %v", err)
+		t.Errorf("Watch over the limit of a user = %v, want ResourceExhausted", err)
 	}
 	if err := watch("bob"); status.Code(err) != codes.OutOfRange {
-		t.Errorf("a user who has none: %v", err)
+		t.Errorf("Watch by a user without watchers = %v, want OutOfRange", err)
 	}
 	for i := 2 * maxWatchersPerClient; i < maxWatchers; i++ {
-		held(fmt.Sprint("somebody ", i), 1)
+		held(fmt.Sprint("client ", i), 1)
 	}
 	if err := watch("bob"); status.Code(err) != codes.ResourceExhausted {
-		t.Errorf("one watcher too many in all: %v", err)
+		t.Errorf("Watch over the total limit = %v, want ResourceExhausted", err)
 	}
 	if watchers.total != maxWatchers || watchers.perClient["user bob"] != 0 {
-		t.Errorf("%d watchers are counted, want %d; %v", watchers.total, maxWatchers, watchers.perClient)
+		t.Errorf("watcher count = %d, want %d; per client: %v", watchers.total, maxWatchers, watchers.perClient)
 	}
 }
 
@@ -293,38 +293,37 @@ func TestClientIsIdentifiedByUserOrAddress(t *testing.T) {
 	} {
 		ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: stringAddr(addr)})
 		if got := clientOf(ctx, ""); got != want {
-			t.Errorf("%s is client %s, want %s", addr, got, want)
+			t.Errorf("clientOf(%s) = %s, want %s", addr, got, want)
 		}
 		if got := clientOf(ctx, "alice"); got != "user alice" {
-			t.Errorf("alice at %s is client %s", addr, got)
+			t.Errorf("clientOf(%s, alice) = %s, want user alice", addr, got)
 		}
 	}
 }
 
-// stringAddr is an address.
+// stringAddr is a net.Addr with a fixed string form.
 type stringAddr string
 
 func (stringAddr) Network() string  { return "tcp" }
 func (a stringAddr) String() string { return string(a) }
 
-// TestStatusAndWatchRequireReadPermission: who may not read learns nothing, by Status or Watch.
 func TestStatusAndWatchRequireReadPermission(t *testing.T) {
 	client := adminpb.NewAdminClient(serve(t, Authorizer{Read: func(context.Context) (string, error) {
-		return "", status.Error(codes.Unauthenticated, "who are you?")
+		return "", status.Error(codes.Unauthenticated, "no credentials")
 	}}, false))
 	if _, err := client.Status(t.Context(), &adminpb.StatusRequest{}); status.Code(err) != codes.Unauthenticated {
-		t.Errorf("Status: %v", err)
+		t.Errorf("Status() = %v, want Unauthenticated", err)
 	}
 	stream, err := client.Watch(t.Context(), &adminpb.WatchRequest{})
 	if err == nil {
 		_, err = stream.Recv()
 	}
 	if status.Code(err) != codes.Unauthenticated {
-		t.Errorf("Watch: %v", err)
+		t.Errorf("Watch() = %v, want Unauthenticated", err)
 	}
 }
 
-// A caller that speaks HTTP/1.1 is told what is wrong.
+// An HTTP/1.1 client receives an error that explains that HTTP/2 is required.
 func TestHTTP1IsRefused(t *testing.T) {
 	s := httptest.NewServer(Handler(Authorizer{}))
 	t.Cleanup(s.Close)
@@ -334,12 +333,12 @@ func TestHTTP1IsRefused(t *testing.T) {
 	}
 	defer r.Body.Close()
 	if text, _ := io.ReadAll(r.Body); r.StatusCode == http.StatusOK || !strings.Contains(string(text), "HTTP/2") {
-		t.Errorf("got %s %q", r.Status, text)
+		t.Errorf("response = %s %q, want an error that mentions HTTP/2", r.Status, text)
 	}
 }
 
-// SetElections needs somebody who permits it, a mode that exists, and members
-// that know their voters; otherwise it changes nothing.
+// SetElections requires write permission, a valid mode, and Config.Members at every transport. If
+// any of these is missing, no transport changes its mode.
 func TestSetElectionsChangesNothingOnError(t *testing.T) {
 	served := func(auth func(context.Context) error) adminpb.AdminClient {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -370,25 +369,25 @@ func TestSetElectionsChangesNothingOnError(t *testing.T) {
 	}
 	free := served(func(context.Context) error { return nil })
 	if _, err := set(served(nil), "on"); status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), "listen-client-urls") {
-		t.Errorf("nobody permits it: %v", err)
+		t.Errorf("SetElections without Authorizer.Write = %v, want PermissionDenied", err)
 	}
-	if _, err := set(served(func(context.Context) error { return status.Error(codes.PermissionDenied, "not you") }), "on"); status.Code(err) != codes.PermissionDenied {
-		t.Errorf("somebody forbids it: %v", err)
+	if _, err := set(served(func(context.Context) error { return status.Error(codes.PermissionDenied, "access denied") }), "on"); status.Code(err) != codes.PermissionDenied {
+		t.Errorf("SetElections denied by Authorizer.Write = %v, want PermissionDenied", err)
 	}
 	if _, err := set(free, "perhaps"); status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), "off, observe or on") {
-		t.Errorf("a mode that is none: %v", err)
+		t.Errorf("SetElections with an unknown mode = %v, want InvalidArgument", err)
 	}
 	if got := tr.State().Elections.ConfiguredMode; got != "observe" {
-		t.Errorf("a refused call has set %s", got)
+		t.Errorf("mode after rejected calls = %s, want observe", got)
 	}
 	if r, err := set(free, "on"); err != nil || len(r.GetMembers()) != 1 || r.GetMembers()[0] != "c" || tr.State().Elections.ConfiguredMode != "on" {
 		t.Errorf("%v, %v, %+v", r, err, tr.State().Elections)
 	}
 	startMember(t, 0xa)
 	if _, err := set(free, "observe"); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "member a") {
-		t.Errorf("a member that does not know its voters: %v", err)
+		t.Errorf("SetElections with a transport without Config.Members = %v, want FailedPrecondition", err)
 	}
 	if got := tr.State().Elections.ConfiguredMode; got != "on" {
-		t.Errorf("a call that failed has set %s at another member", got)
+		t.Errorf("mode of the other member after the failed call = %s, want on", got)
 	}
 }

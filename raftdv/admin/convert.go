@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// StateToProto puts a state on the wire.
+// StateToProto converts a transport's state to its protobuf form.
 func StateToProto(s *raftdv.State) *adminpb.MemberStatus {
 	m := &adminpb.MemberStatus{
 		Member: s.Member, Cluster: s.Cluster, Incarnation: s.Incarnation, Started: timestamppb.New(s.Started),
@@ -144,8 +144,8 @@ func fromPeer(p *raftdv.PeerState) *adminpb.PeerStatus {
 	return m
 }
 
-// StateFromProto is the inverse of FromState. Lists that are empty there are empty
-// here, not nil.
+// StateFromProto is the inverse of StateToProto. Lists that always appear in the JSON form of the
+// state are returned as empty slices, not as nil.
 func StateFromProto(m *adminpb.MemberStatus) raftdv.State {
 	s := raftdv.State{
 		Member: m.GetMember(), Cluster: m.GetCluster(), Incarnation: m.GetIncarnation(), Started: m.GetStarted().AsTime(),
@@ -218,7 +218,7 @@ func nonNil(s []string) []string {
 	return s
 }
 
-// EventToProto puts an event on the wire.
+// EventToProto converts an event to its protobuf form.
 func EventToProto(e *raftdv.Event) *adminpb.Event {
 	m := &adminpb.Event{Number: e.Number, Time: timestamppb.New(e.Time), Member: e.Member, Peer: e.Peer}
 	switch {
@@ -243,8 +243,8 @@ func EventToProto(e *raftdv.Event) *adminpb.Event {
 	return m
 }
 
-// EventFromProto is the inverse of FromEvent. Of an event of a kind that is not known
-// here Route, Link, Activity, Election, View, Disk and Claims are nil.
+// EventFromProto is the inverse of EventToProto. If the event is of a kind that this version does
+// not know, only Number, Time, Member and Peer are set.
 func EventFromProto(m *adminpb.Event) raftdv.Event {
 	e := raftdv.Event{Number: m.GetNumber(), Time: m.GetTime().AsTime(), Member: m.GetMember(), Peer: m.GetPeer()}
 	switch what := m.GetWhat().(type) {

@@ -1,9 +1,11 @@
-// Package admin serves the admin API (service raftdv.v1.Admin, see adminpb) for
-// all transports of a process.
+// Package admin serves the gRPC admin API for all transports in a process. Package adminpb defines
+// the service, raftdv.v1.Admin.
 //
-// An etcd server has it on its gRPC client listeners, beside its own services
-// ([Register]), and on its metrics listeners, together with grpc.health.v1 and
-// reflection ([Handler]). What it tells has no protection beyond that of the
-// listener: the metrics and /debug/dv tell it as well, and nothing is secret. What
-// changes something is asked of whoever registers the service.
+// [Register] adds the service to an existing gRPC server; etcd-dv does this on its client
+// listeners. [Handler] serves it together with grpc.health.v1 and reflection from an HTTP/2 server;
+// etcd-dv does this on its metrics listeners.
+//
+// The API exposes no secrets: the metrics and /debug/dv report the same information. By default
+// every caller that can reach the listener may read, and no caller may make changes. Pass an
+// [Authorizer] to change either default.
 package admin

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// noRaft takes everything and does nothing.
+// noRaft is a rafthttp.Raft that discards all messages.
 type noRaft struct{}
 
 func (noRaft) Process(context.Context, *raftpb.Message) error { return nil }

@@ -15,62 +15,69 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// Authorizer decides who may use the API. An error is the answer.
+// An Authorizer decides which callers may use the API. An error from one of its functions is
+// returned to the caller unchanged, so it should be a gRPC status error.
 type Authorizer struct {
-	// Read is asked before anything is told, and names the user; "": there are none.
-	// Nil: everybody may read.
+	// Read authorizes Status and Watch. It returns the caller's user name, or "" if authentication
+	// is disabled. If Read is nil, all callers may read.
 	Read func(context.Context) (user string, err error)
-	// Write is asked before anything is changed. Nil: nobody may change anything.
+	// Write authorizes SetElections. If Write is nil, all changes are denied.
 	Write func(context.Context) error
 }
 
-// server answers for all transports of the process, on one listener.
+// server implements the admin service on one listener, for all transports in the process.
 type server struct {
 	adminpb.UnimplementedAdminServer
 	auth Authorizer
 }
 
-// Register adds the service to a gRPC server that is not serving yet.
+// Register adds the admin service to a gRPC server. It must be called before the server starts
+// serving.
 func Register(r grpc.ServiceRegistrar, auth Authorizer) {
 	if auth.Read == nil {
 		auth.Read = func(context.Context) (string, error) { return "", nil }
 	}
 	if auth.Write == nil {
 		auth.Write = func(context.Context) error {
-			return status.Error(codes.PermissionDenied, "nothing can be changed through this listener: ask at one of --listen-client-urls")
+			return status.Error(codes.PermissionDenied, "this listener is read-only: send the request to one of --listen-client-urls")
 		}
 	}
 	adminpb.RegisterAdminServer(r, &server{auth: auth})
 }
 
-// Paths are the patterns under which Handler belongs in an http.ServeMux.
+// Paths returns the http.ServeMux patterns under which to register Handler.
 func Paths() []string {
 	paths := []string{"/" + adminpb.Admin_ServiceDesc.ServiceName + "/", "/" + healthpb.Health_ServiceDesc.ServiceName + "/"}
 	return append(paths, "/grpc.reflection.v1.ServerReflection/", "/grpc.reflection.v1alpha.ServerReflection/")
 }
 
-// Handler serves the API, health and reflection over HTTP/2.
+// Handler returns a handler that serves the admin API, gRPC health checks and gRPC reflection. The
+// HTTP server must support HTTP/2.
 func Handler(auth Authorizer) http.Handler {
 	s := grpc.NewServer()
 	Register(s, auth)
-	h := health.NewServer() // serving, by default
+	h := health.NewServer()
 	h.SetServingStatus(adminpb.Admin_ServiceDesc.ServiceName, healthpb.HealthCheckResponse_SERVING)
 	healthpb.RegisterHealthServer(s, h)
 	reflection.Register(s)
 	return s
 }
 
+// Status implements adminpb.AdminServer.
 func (s *server) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
 	if _, err := s.auth.Read(ctx); err != nil {
 		return nil, err
 	}
-	r := &adminpb.StatusResponse{LastEvent: raftdv.LastEvent()} // before: what a watcher then hears may be known, never unknown
+	// Read the event number before the states, so that a watch from this number may repeat a change
+	// but cannot miss one.
+	r := &adminpb.StatusResponse{LastEvent: raftdv.LastEvent()}
 	for _, m := range raftdv.States() {
 		r.Members = append(r.Members, StateToProto(&m))
 	}
 	return r, nil
 }
 
+// Watch implements adminpb.AdminServer.
 func (s *server) Watch(r *adminpb.WatchRequest, stream grpc.ServerStreamingServer[adminpb.WatchResponse]) error {
 	user, err := s.auth.Read(stream.Context())
 	if err != nil {
@@ -83,7 +90,7 @@ func (s *server) Watch(r *adminpb.WatchRequest, stream grpc.ServerStreamingServe
 	defer watchers.release(client)
 	after := r.GetAfter()
 	if last := raftdv.LastEvent(); after > last {
-		return status.Errorf(codes.OutOfRange, "event %d has not happened, the last one is %d: the process was restarted; ask for its Status anew", after, last)
+		return status.Errorf(codes.OutOfRange, "event %d is beyond the last event, %d: the process was restarted; call Status again", after, last)
 	}
 	for {
 		events, missed, changed := raftdv.EventsAfter(after)
@@ -107,6 +114,7 @@ func (s *server) Watch(r *adminpb.WatchRequest, stream grpc.ServerStreamingServe
 	}
 }
 
+// SetElections implements adminpb.AdminServer.
 func (s *server) SetElections(ctx context.Context, r *adminpb.SetElectionsRequest) (*adminpb.SetElectionsResponse, error) {
 	if err := s.auth.Write(ctx); err != nil {
 		return nil, err

@@ -10,19 +10,19 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// maxWatchers bounds the watchers of a process, maxWatchersEach those of one client.
+// Limits on concurrent Watch calls, for the whole process and for each client.
 const (
 	maxWatchers          = 128
 	maxWatchersPerClient = 16
 )
 
-// watchers of the process: the bounds hold for all listeners together.
+// watchers is shared by all listeners, so that the limits apply to the process as a whole.
 var watchers watcherLimiter
 
 type watcherLimiter struct {
 	mu        sync.Mutex // guards the fields below
 	total     int
-	perClient map[string]int // by client; none is 0
+	perClient map[string]int // clients without watchers have no entry
 }
 
 func (w *watcherLimiter) acquire(client string) error {
@@ -30,9 +30,9 @@ func (w *watcherLimiter) acquire(client string) error {
 	defer w.mu.Unlock()
 	switch {
 	case w.perClient[client] >= maxWatchersPerClient:
-		return status.Errorf(codes.ResourceExhausted, "%d watchers of one client (%s) are served at most: end one", maxWatchersPerClient, client)
+		return status.Errorf(codes.ResourceExhausted, "limit of %d watchers per client reached for %s: close one of them", maxWatchersPerClient, client)
 	case w.total >= maxWatchers:
-		return status.Errorf(codes.ResourceExhausted, "%d watchers are served at most: end one", maxWatchers)
+		return status.Errorf(codes.ResourceExhausted, "limit of %d watchers reached: close one of them", maxWatchers)
 	}
 	if w.perClient == nil {
 		w.perClient = map[string]int{}
@@ -51,8 +51,9 @@ func (w *watcherLimiter) release(client string) {
 	}
 }
 
-// clientOf names whose watcher it is: the user's, or without users the host's that it comes
-// from. A host has many addresses of IPv6, of one network.
+// clientOf returns the key under which a watcher is counted: the user name if there is one, and
+// otherwise the caller's address. IPv6 addresses are grouped by /64 network, because one host can
+// use many of them.
 func clientOf(ctx context.Context, user string) string {
 	if user != "" {
 		return "user " + user
@@ -63,13 +64,13 @@ func clientOf(ctx context.Context, user string) string {
 	}
 	from, err := netip.ParseAddrPort(p.Addr.String())
 	if err != nil {
-		return "local" // a unix socket
+		return "local" // Unix socket
 	}
 	addr := from.Addr().Unmap()
 	if addr.Is4() {
 		return addr.String()
 	}
 	const hostBits = 64
-	network, _ := addr.Prefix(hostBits) // fails for more bits than there are
+	network, _ := addr.Prefix(hostBits) // cannot fail for an IPv6 address
 	return network.String()
 }

@@ -43,13 +43,13 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", waitTimeout, what)
+			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
 		}
 	}
 }
 
-// Three members replicate over the fabrics, two go on without the third, and it catches
-// up when it is back.
+// Three members replicate over fabrics. Two of them continue while the third is stopped, and the
+// third catches up after a restart.
 func TestClusterReplicatesAndRestartedMemberCatchesUp(t *testing.T) {
 	members, cluster := startCluster(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
@@ -57,7 +57,7 @@ func TestClusterReplicatesAndRestartedMemberCatchesUp(t *testing.T) {
 	put(t, ctx, members[0], "colour", "blue")
 	for i, m := range members {
 		if v := get(t, ctx, m, "colour"); v != "blue" {
-			t.Errorf("member %d says %q after the write was answered", i+1, v)
+			t.Errorf("member %d returned %q after the put completed, want blue", i+1, v)
 		}
 	}
 	eventually(t, "every pair uses a fabric", func() bool {
@@ -81,7 +81,7 @@ func TestClusterReplicatesAndRestartedMemberCatchesUp(t *testing.T) {
 	members[2].stop()
 	put(t, ctx, members[1], "colour", "red")
 	if v := get(t, ctx, members[0], "colour"); v != "red" {
-		t.Errorf("the other one says %q after the write was answered", v)
+		t.Errorf("member 1 returned %q after the put completed, want red", v)
 	}
 	l, err := net.Listen("tcp", strings.TrimPrefix(cluster[2], "http://"))
 	if err != nil {
@@ -92,9 +92,9 @@ func TestClusterReplicatesAndRestartedMemberCatchesUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	if members[2].lastRequestID <= lastRead {
-		t.Error("it numbers its reads as before, and would take an old answer for a new read")
+		t.Error("the restarted member reuses read request IDs, so it could accept a stale response")
 	}
-	eventually(t, "it catches up", func() bool { v, _ := members[2].get("colour"); return v == "red" })
+	eventually(t, "the restarted member catches up", func() bool { v, _ := members[2].get("colour"); return v == "red" })
 	eventually(t, "all are in one view", func() bool {
 		for _, m := range members {
 			if o := m.transport.State().Order; o == nil || !o.Member || len(o.Members) != 3 {
@@ -120,7 +120,8 @@ func get(t *testing.T, ctx context.Context, m *member, key string) string {
 	return v
 }
 
-// retry tries again as long as there is no leader: raft drops proposals and questions then.
+// retry calls try until it succeeds, because raft drops proposals and read requests while there is
+// no leader.
 func retry(t *testing.T, ctx context.Context, what string, try func(context.Context) error) {
 	t.Helper()
 	for {
@@ -157,12 +158,12 @@ func TestHTTPAPIServesPutGetAndDebugState(t *testing.T) {
 	}
 	eventually(t, "a put succeeds", func() bool { return request("PUT", "/a", "1") == http.StatusNoContent })
 	if got := request("GET", "/a", ""); got != http.StatusOK {
-		t.Errorf("GET of a key that was put: %d", got)
+		t.Errorf("GET of an existing key = %d, want 200", got)
 	}
 	if got := request("GET", "/none", ""); got != http.StatusNotFound {
-		t.Errorf("GET of a key that was not put: %d", got)
+		t.Errorf("GET of a missing key = %d, want 404", got)
 	}
 	if got := request("GET", raftdv.DebugPath, ""); got != http.StatusOK {
-		t.Errorf("state: %d", got)
+		t.Errorf("GET of the debug state = %d, want 200", got)
 	}
 }

@@ -12,14 +12,15 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// log is the member's raft log: on disk, in etcd's format, and in memory, where raft
-// reads it. A member that comes back without what it acknowledged breaks raft.
+// log is the member's raft log. It is persisted in etcd's WAL format, because raft requires
+// acknowledged entries to survive a restart. Raft reads from a copy in memory.
 type log struct {
 	*raft.MemoryStorage
 	disk *wal.WAL
 }
 
-// openLog reports whether there was a log already.
+// openLog opens or creates the log in dir, and reports whether it contains state from an earlier
+// run.
 func openLog(dir string, lg *zap.Logger) (l *log, existed bool, err error) {
 	l = &log{MemoryStorage: raft.NewMemoryStorage()}
 	dir = filepath.Join(dir, "wal")
@@ -35,7 +36,7 @@ func openLog(dir string, lg *zap.Logger) (l *log, existed bool, err error) {
 		l.disk.Close()
 		return nil, false, fmt.Errorf("%s: %w", dir, err)
 	}
-	if raft.IsEmptyHardState(state) { // it was killed before it had said anything
+	if raft.IsEmptyHardState(state) { // The previous process exited before it saved any state.
 		return l, false, nil
 	}
 	if err := l.Append(entries); err != nil {
@@ -44,7 +45,7 @@ func openLog(dir string, lg *zap.Logger) (l *log, existed bool, err error) {
 	return l, true, l.SetHardState(state)
 }
 
-// save returns when both are on disk.
+// save returns once the hard state and the entries are on stable storage.
 func (l *log) save(state *raftpb.HardState, entries []*raftpb.Entry) error {
 	if err := l.disk.Save(state, entries); err != nil {
 		return err

@@ -19,7 +19,7 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// timeout bounds how long clients wait for the others' answers.
+// timeout bounds how long a client request waits for the cluster.
 const timeout = 10 * time.Second
 
 func main() {
@@ -30,14 +30,14 @@ func main() {
 }
 
 func run() error {
-	id := flag.Uint64("id", 1, "this member: its place in --cluster, from 1")
-	clusterFlag := flag.String("cluster", "http://127.0.0.1:12379", "peer URLs of all members, separated by commas")
-	listen := flag.String("listen", "127.0.0.1:12380", "where clients come")
-	dir := flag.String("dir", "", "folder of the member's log (default runs/kv-ID)")
+	id := flag.Uint64("id", 1, "ID of this member: its position in --cluster, starting at 1")
+	clusterFlag := flag.String("cluster", "http://127.0.0.1:12379", "comma-separated peer URLs of all members")
+	listen := flag.String("listen", "127.0.0.1:12380", "address to listen on for client requests")
+	dir := flag.String("dir", "", "data directory (default runs/kv-ID)")
 	flag.Parse()
 	cluster := strings.Split(*clusterFlag, ",")
 	if *id < 1 || *id > uint64(len(cluster)) {
-		return fmt.Errorf("--id=%d: --cluster has members 1 to %d", *id, len(cluster))
+		return fmt.Errorf("invalid --id=%d: must be between 1 and %d, the size of --cluster", *id, len(cluster))
 	}
 	if *dir == "" {
 		*dir = fmt.Sprintf("runs/kv-%d", *id)
@@ -72,7 +72,7 @@ func run() error {
 	return nil
 }
 
-// handler serves GET and PUT of /KEY, and the state of the transport.
+// handler serves GET and PUT requests for /KEY, and the transport's state at raftdv.DebugPath.
 func (m *member) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET "+raftdv.DebugPath, raftdv.DebugHandler())

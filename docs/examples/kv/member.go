@@ -26,11 +26,11 @@ const (
 	electionTicks = 10
 	maxInflight   = 256
 	maxMessage    = 1 << 20
-	// maxValue bounds a value in bytes.
+	// maxValue is the maximum size of a value in bytes.
 	maxValue = 1 << 20
 )
 
-// member is one replica. loop owns the log; the store is guarded by mu.
+// member is one replica of the store. Only the goroutine that runs loop writes to the log.
 type member struct {
 	id        uint64
 	dir       string
@@ -44,15 +44,15 @@ type member struct {
 	readState
 
 	mu      sync.Mutex     // guards the fields below
-	members raftdv.Members // of the configuration that was applied last
+	members raftdv.Members // the most recently applied configuration
 	store   map[string]string
-	waiting map[uint64]chan struct{} // proposals of this member that were not applied yet
+	waiting map[uint64]chan struct{} // this member's unapplied proposals, by ID
 }
 
-// write is what the log holds, after its ID.
+// write is the payload of a log entry. It is encoded as JSON after the proposal ID.
 type write struct{ Key, Value string }
 
-// idLen is the length of the ID with which every write begins.
+// idLen is the length in bytes of the proposal ID at the start of every entry.
 const idLen = 8
 
 // proposalID returns the ID of the write in an entry, or 0 if there is none.
@@ -63,10 +63,11 @@ func proposalID(e *raftpb.Entry) uint64 {
 	return binary.BigEndian.Uint64(e.GetData())
 }
 
-// startMember starts a member that keeps its log in dir, and whose peers reach it through
+// startMember starts a member that stores its log in dir and accepts peer connections on
 // peerListener.
 func startMember(id uint64, cluster []string, dir string, peerListener net.Listener, lg *zap.Logger) (*member, error) {
-	// The numbers of reads differ from those of the previous process, which the leader may still answer.
+	// Read request IDs must differ from those of the previous process, because the leader may still
+	// answer its requests.
 	first := uint64(time.Now().UnixNano())
 	m := &member{
 		id: id, dir: dir, lg: lg, stopc: make(chan struct{}), store: map[string]string{}, waiting: map[uint64]chan struct{}{},
@@ -82,7 +83,7 @@ func startMember(id uint64, cluster []string, dir string, peerListener net.Liste
 		MaxSizePerMsg: maxMessage, MaxInflightMsgs: maxInflight, PreVote: true, CheckQuorum: true,
 	}
 	if existed {
-		m.node = raft.RestartNode(cfg) // the store is made anew, from the first entry
+		m.node = raft.RestartNode(cfg) // The store is rebuilt by replaying the whole log.
 	} else {
 		peers := make([]raft.Peer, len(cluster))
 		for i := range peers {
@@ -110,7 +111,7 @@ func (m *member) stop() {
 	m.log.disk.Close()
 }
 
-// loop is what every program on raft does with a Ready.
+// loop is the standard raft loop: it ticks the node and processes each Ready.
 func (m *member) loop() {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
@@ -122,9 +123,10 @@ func (m *member) loop() {
 			m.node.Tick()
 		case rd := <-m.node.Ready():
 			if err := m.log.save(rd.HardState, rd.Entries); err != nil {
-				m.lg.Fatal("the log cannot be written", zap.Error(err)) // nothing may be said that is not on disk
+				// Messages must not be sent unless their state is durable.
+				m.lg.Fatal("failed to write the raft log", zap.Error(err))
 			}
-			m.transport.Stored(&rd) // for early commit, quorum reads and retries
+			m.transport.Stored(&rd) // required by early commit, quorum reads and proposal retries
 			m.ready(&rd)
 			m.transport.Send(rd.Messages)
 			m.apply(rd.CommittedEntries)
@@ -141,7 +143,7 @@ func (m *member) apply(entries []*raftpb.Entry) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, e := range entries {
-		m.applied.Store(e.GetIndex()) // nobody reads before mu is free
+		m.applied.Store(e.GetIndex()) // Readers need mu, so they cannot see the store before e is applied.
 		if e.GetType() == raftpb.EntryConfChange {
 			cc := new(raftpb.ConfChange)
 			if err := unmarshal(e.GetData(), cc); err == nil {
@@ -163,7 +165,7 @@ func (m *member) apply(entries []*raftpb.Entry) {
 	}
 }
 
-// membership tells the transport who votes.
+// membership returns the applied configuration. It is the transport's Config.Members.
 func (m *member) membership() raftdv.Members {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -171,10 +173,10 @@ func (m *member) membership() raftdv.Members {
 	return m.members
 }
 
-// put returns when the write is committed and applied here.
+// put proposes a write and returns once this member has applied it.
 func (m *member) put(ctx context.Context, key, value string) error {
 	applied := make(chan struct{})
-	id := rand.Uint64() | 1 // It must differ from those of other members and of earlier processes.
+	id := rand.Uint64() | 1 // The ID must be non-zero and unique across members and restarts.
 	m.mu.Lock()
 	m.waiting[id] = applied
 	m.mu.Unlock()
@@ -187,26 +189,26 @@ func (m *member) put(ctx context.Context, key, value string) error {
 	if err != nil {
 		return err
 	}
-	m.transport.CatchUp(ctx) // another member may lead by now, or has a snapshot for this one
+	m.transport.CatchUp(ctx) // This member may have lost its leadership or be about to receive a snapshot.
 	data = append(binary.BigEndian.AppendUint64(nil, id), data...)
 	err = m.transport.Propose(ctx, raftdv.Proposal{ // If the leader fails, the write is retried until ctx is done.
 		Entry:   &raftpb.Entry{Data: data},
 		Unbound: func(ctx context.Context) error { return m.node.Propose(ctx, data) },
 	})
 	if err != nil {
-		return fmt.Errorf("member %d cannot propose: %w", m.id, err)
+		return fmt.Errorf("member %d: propose: %w", m.id, err)
 	}
 	select {
 	case <-applied:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("not committed: %w", ctx.Err())
+		return fmt.Errorf("wait for commit: %w", ctx.Err())
 	case <-m.stopc:
 		return errors.New("member stopped")
 	}
 }
 
-// get reads what this member has, after read.
+// get returns a value from the local store. Call read first to make the result linearizable.
 func (m *member) get(key string) (string, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -214,7 +216,7 @@ func (m *member) get(key string) (string, bool) {
 	return v, ok
 }
 
-// The methods that the transport calls.
+// The following methods implement rafthttp.Raft, which the transport calls.
 
 func (m *member) Process(ctx context.Context, msg *raftpb.Message) error {
 	return m.node.Step(ctx, msg)

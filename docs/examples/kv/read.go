@@ -10,21 +10,21 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// readState are those that wait, and what raftdv.Transport.Read asks for.
+// readState tracks pending read index requests and implements raftdv.StateMachine.
 type readState struct {
 	lead, applied atomic.Uint64
-	applyWait     wait.WaitTime // of applied
+	applyWait     wait.WaitTime // triggered with the applied index
 
 	mu            sync.Mutex // guards the fields below
 	lastRequestID uint64
-	pending       map[uint64]chan uint64 // raft, for a read index
+	pending       map[uint64]chan uint64 // read index requests, by request ID
 }
 
 func (r *readState) Lead() uint64                           { return r.lead.Load() }
 func (r *readState) AppliedIndex() uint64                   { return r.applied.Load() }
 func (r *readState) ApplyWait(index uint64) <-chan struct{} { return r.applyWait.Wait(index) }
 
-// ready takes what a Ready says for reads.
+// ready records the leader and delivers the read states in rd to the waiting requests.
 func (r *readState) ready(rd *raft.Ready) {
 	if rd.SoftState != nil {
 		r.lead.Store(rd.SoftState.Lead)
@@ -40,12 +40,14 @@ func (r *readState) ready(rd *raft.Ready) {
 	}
 }
 
-// read returns when the store has every write that was answered before.
+// read returns once the store reflects every write that completed before the call.
 func (m *member) read(ctx context.Context) error {
-	return m.transport.Read(ctx, m, m.readIndex) // at the leader, too: readIndex alone is not enough while EarlyCommit is set
+	// The leader must call Read too, because readIndex alone is not linearizable with EarlyCommit.
+	return m.transport.Read(ctx, m, m.readIndex)
 }
 
-// readIndex is how programs on raft do that: the leader says how far the store has to be.
+// readIndex performs raft's standard linearizable read. It obtains a read index from the leader and
+// waits until that index is applied.
 func (m *member) readIndex(ctx context.Context) error {
 	index := make(chan uint64, 1)
 	m.readState.mu.Lock()

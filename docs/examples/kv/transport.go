@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/raftdv" // was: "go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 )
 
-// newTransport makes the transport between the members.
+// newTransport starts the transport and adds the other members as peers.
 func newTransport(m *member, lg *zap.Logger, cluster []string) (*raftdv.Transport, error) {
 	name := strconv.FormatUint(m.id, 10)
 	t := &raftdv.Transport{ // was: &rafthttp.Transport{
@@ -23,12 +23,15 @@ func newTransport(m *member, lg *zap.Logger, cluster []string) (*raftdv.Transpor
 		ServerStats: stats.NewServerStats(name, name),
 		LeaderStats: stats.NewLeaderStats(lg, name),
 		ErrorC:      make(chan error, 1),
-		// What rafthttp does not have: elections in at most three rounds, relays, and clients that wait for one round trip at every member.
+		// Config enables features that rafthttp lacks: elections in at most three rounds, relays,
+		// and reads and writes that take one round trip at every member.
 		Config: raftdv.Config{
 			Elections: raftdv.ElectionsOn, Members: m.membership, ElectionTimeout: electionTicks * tick, PreVote: true, CheckQuorum: true,
-			QuorumReads:     true,       // requires Stored and Read
-			EarlyCommit:     true,       // requires the same; other linearizable responses would have to wait for Floor
-			ProposalID:      proposalID, // requires Stored, and Transport.Propose in place of raft's
+			QuorumReads: true, // requires Stored and Read
+			// requires Stored and Read; any other linearizable response would have to wait for
+			// Floor
+			EarlyCommit:     true,
+			ProposalID:      proposalID, // requires Stored, and Transport.Propose instead of raft.Node.Propose
 			IncarnationFile: filepath.Join(m.dir, "incarnation"), ViewFile: filepath.Join(m.dir, "view"),
 		},
 	}
