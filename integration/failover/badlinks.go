@@ -147,7 +147,7 @@ func runLink(ctx context.Context, cfg LinkConfig, sc *LinkScenario, name string)
 			return n, err
 		}
 	}
-	s.ledger.Size = cmp.Or(sc.Value, defaultLinkValue)
+	s.ledger.ValueSize = cmp.Or(sc.Value, defaultLinkValue)
 	r, err := s.expose(ctx, &x)
 	if err != nil {
 		return n, err
@@ -164,7 +164,7 @@ func runLink(ctx context.Context, cfg LinkConfig, sc *LinkScenario, name string)
 func (s *system) miss(ctx context.Context, bytes, follower int, x *exposure, back *time.Duration) error {
 	m := s.cluster.Members()[follower]
 	m.Stop()
-	s.ledger.Size = missedValue
+	s.ledger.ValueSize = missedValue
 	for range bytes / missedValue {
 		if _, ok := put(ctx, s.clients[s.view.leader], quietTimeout, s.ledger, newKey(), 1); !ok {
 			return errors.New("a write failed that a follower should miss: the cluster does not work")

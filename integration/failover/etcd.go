@@ -197,7 +197,7 @@ func openPut(ctx context.Context, cfg EtcdConfig, members int, name string) (*pu
 	if s.system, err = openSystem(ctx, name, cfg.Programs, members, l, etcdArgs...); err != nil {
 		return nil, err
 	}
-	s.served, s.ledger.Size = s.cluster.Members(), cfg.Value
+	s.served, s.ledger.ValueSize = s.cluster.Members(), cfg.Value
 	if cfg.Cut == "" {
 		return s, nil
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/integration/netns"
 )
 
-// ErrNotHere is returned for a fault that this machine or user cannot make.
-var ErrNotHere = guard.ErrNotHere
+// ErrUnavailable is returned for a fault that this machine or user cannot make.
+var ErrUnavailable = guard.ErrUnavailable
 
 // A lab is what members run in, and can break one of them.
 type lab interface {
@@ -23,7 +23,7 @@ type lab interface {
 	close() error
 }
 
-// newLab makes the lab for a fault; ErrNotHere if it is impossible. rtt is how far apart
+// newLab makes the lab for a fault; ErrUnavailable if it is impossible. rtt is how far apart
 // the members are.
 func newLab(ctx context.Context, fault, dir string, members int, rtt time.Duration) (lab, error) {
 	switch {

@@ -168,7 +168,7 @@ func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []s
 			return nil, failed
 		}
 		defer func() { err = errors.Join(err, s.close()) }()
-		s.ledger.Size, s.rtt, systems = defaultLinkValue, c.rtt, append(systems, s)
+		s.ledger.ValueSize, s.rtt, systems = defaultLinkValue, c.rtt, append(systems, s)
 	}
 	measured, err = steady(func() ([]measure.Numbers, error) { return c.latencies(ctx, systems, cfg.Duration) }, func(why error) (err error) {
 		cfg.say("%v: measured again: %v", c, why)

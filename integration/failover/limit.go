@@ -32,7 +32,7 @@ func newLimits(percent, members int) (*limits, error) {
 	if percent == 0 {
 		return l, nil
 	}
-	if err := guard.Need("a limit of processor time"); err != nil {
+	if err := guard.RequireRoot("a limit of processor time"); err != nil {
 		return nil, err
 	}
 	return l, l.make(cgroupRoot, percent, members)
@@ -47,11 +47,11 @@ func (l *limits) make(root string, percent, members int) error {
 	for i := range members {
 		dir := filepath.Join(parent, fmt.Sprintf("raftdv-%d-%d", os.Getpid(), i))
 		if err := os.Mkdir(dir, 0o755); err != nil {
-			return errors.Join(fmt.Errorf("a limit of processor time %w: %w", ErrNotHere, err), l.close())
+			return errors.Join(fmt.Errorf("a limit of processor time %w: %w", ErrUnavailable, err), l.close())
 		}
 		l.dirs = append(l.dirs, dir)
 		if err := l.set(dir, percent); err != nil {
-			return errors.Join(fmt.Errorf("a limit of processor time %w: %w", ErrNotHere, err), l.close())
+			return errors.Join(fmt.Errorf("a limit of processor time %w: %w", ErrUnavailable, err), l.close())
 		}
 	}
 	return nil
@@ -70,7 +70,7 @@ func cpuGroups(root string) (dir string, v2 bool, err error) {
 	if _, err := os.Stat(filepath.Join(v1, "cpu.cfs_quota_us")); err == nil {
 		return v1, false, nil
 	}
-	return "", false, fmt.Errorf("a limit of processor time %w: no cpu controller below %s, of neither version", ErrNotHere, root)
+	return "", false, fmt.Errorf("a limit of processor time %w: no cpu controller below %s, of neither version", ErrUnavailable, root)
 }
 
 func (l *limits) set(dir string, percent int) error {

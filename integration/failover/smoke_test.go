@@ -126,7 +126,7 @@ func TestInterrupted(t *testing.T) {
 	for _, fault := range []string{Cut, Stall} {
 		t.Run(fault, func(t *testing.T) {
 			l, err := newLab(t.Context(), fault, t.TempDir(), 3, 0)
-			if errors.Is(err, ErrNotHere) {
+			if errors.Is(err, ErrUnavailable) {
 				testenv.SkipOrFail(t, err.Error(), needsOf(fault)...)
 			}
 			if err != nil {

@@ -24,7 +24,7 @@ func TestRunTrial(t *testing.T) {
 	for _, c := range []struct{ system, fault string }{{Stock, "crash-leader"}, {DV, "simplex-leader"}} {
 		t.Run(c.system+" "+c.fault, func(t *testing.T) {
 			r, err := RunTrial(t.Context(), trialOf(p, c.system, c.fault))
-			if errors.Is(err, ErrNotHere) {
+			if errors.Is(err, ErrUnavailable) {
 				testenv.SkipOrFail(t, err.Error(), testenv.Bridges()...)
 			}
 			if err != nil {

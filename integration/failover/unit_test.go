@@ -230,7 +230,7 @@ func TestLimits(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if err := (&limits{}).make(t.TempDir(), 20, 1); !errors.Is(err, ErrNotHere) {
+	if err := (&limits{}).make(t.TempDir(), 20, 1); !errors.Is(err, ErrUnavailable) {
 		t.Errorf("without control groups: %v", err)
 	}
 	if l, err := newLimits(0, 3); err != nil || l.apply(2, 1) != nil || l.close() != nil || len(l.dirs) != 0 {
@@ -241,7 +241,7 @@ func TestLimits(t *testing.T) {
 // A member in a real group gets no more than its share.
 func TestLimitHolds(t *testing.T) {
 	l, err := newLimits(20, 1)
-	if errors.Is(err, ErrNotHere) {
+	if errors.Is(err, ErrUnavailable) {
 		testenv.SkipOrFail(t, err.Error(), testenv.CPULimits()...)
 	}
 	if err != nil {

@@ -31,9 +31,9 @@ type FreezableDisk struct {
 	root  *os.File // the root directory of the file system
 }
 
-// ProbeFreezableDisk returns an error that wraps [guard.ErrNotHere] if a FreezableDisk cannot be created below dir.
+// ProbeFreezableDisk returns an error that wraps [guard.ErrUnavailable] if a FreezableDisk cannot be created below dir.
 func ProbeFreezableDisk(dir string) error {
-	if err := guard.Need("stalling a disk", "mkfs.ext4", "mount", "umount", "fsfreeze"); err != nil {
+	if err := guard.RequireRoot("stalling a disk", "mkfs.ext4", "mount", "umount", "fsfreeze"); err != nil {
 		return err
 	}
 	tmp, err := os.MkdirTemp(dir, "raftdv-disk-")
@@ -45,7 +45,7 @@ func ProbeFreezableDisk(dir string) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("stalling a disk %w: %w", guard.ErrNotHere, err)
+		return fmt.Errorf("stalling a disk %w: %w", guard.ErrUnavailable, err)
 	}
 	return nil
 }

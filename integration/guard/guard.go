@@ -15,17 +15,17 @@ import (
 // closeTimeout bounds how long a guard may take to do its work.
 const closeTimeout = 20 * time.Second
 
-// ErrNotHere is returned for what this machine or user cannot make.
-var ErrNotHere = errors.New("cannot be had here")
+// ErrUnavailable is returned for what this machine or user cannot make.
+var ErrUnavailable = errors.New("unavailable on this machine")
 
-// Need returns ErrNotHere without root or one of the programs.
-func Need(what string, programs ...string) error {
+// RequireRoot returns ErrUnavailable without root or one of the programs.
+func RequireRoot(what string, programs ...string) error {
 	if os.Geteuid() != 0 {
-		return fmt.Errorf("%s %w: it needs root", what, ErrNotHere)
+		return fmt.Errorf("%s %w: it needs root", what, ErrUnavailable)
 	}
 	for _, p := range programs {
 		if _, err := exec.LookPath(p); err != nil {
-			return fmt.Errorf("%s %w: %w", what, ErrNotHere, err)
+			return fmt.Errorf("%s %w: %w", what, ErrUnavailable, err)
 		}
 	}
 	return nil
@@ -66,9 +66,9 @@ func New(args ...string) (*Guard, error) {
 // Pid is the process id of the guard.
 func (g *Guard) Pid() int { return g.cmd.Process.Pid }
 
-// Tellf writes a line to the guard's input, for one that does more than wait for
+// WriteLinef writes a line to the guard's input, for one that does more than wait for
 // its end.
-func (g *Guard) Tellf(format string, args ...any) error {
+func (g *Guard) WriteLinef(format string, args ...any) error {
 	_, err := fmt.Fprintf(g.stdin, format+"\n", args...)
 	return err
 }

@@ -33,7 +33,7 @@ func TestGuard(t *testing.T) {
 }
 
 func TestNeedRefusesWhatIsNotThere(t *testing.T) {
-	if err := Need("it", "no-such-program-anywhere"); !errors.Is(err, ErrNotHere) {
+	if err := RequireRoot("it", "no-such-program-anywhere"); !errors.Is(err, ErrUnavailable) {
 		t.Errorf("%v", err)
 	}
 }

@@ -90,7 +90,7 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 		compared++
 		ours, theirs := dv.Faults[i].Availability, stock.Faults[i].Availability
 		if ours.Lost > theirs.Lost {
-			c.Found("lost-sessions", nil, "%s at %.0f s: etcd-dv lost %d of %d sessions, stock etcd %d", f.Name(), dv.Faults[i].Begin.Seconds(), ours.Lost, ours.Sessions, theirs.Lost)
+			c.AddAnomaly("lost-sessions", nil, "%s at %.0f s: etcd-dv lost %d of %d sessions, stock etcd %d", f.Name(), dv.Faults[i].Begin.Seconds(), ours.Lost, ours.Sessions, theirs.Lost)
 		}
 		if f.kind().traits&hitsLeader != 0 {
 			ours.Terms, theirs.Terms = 0, 0
@@ -107,17 +107,17 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 	c.Note = fmt.Sprintf("etcd-dv against stock etcd in %d faults: %d lost sessions against %d, %d failed requests against %d, %d counted terms against %d",
 		compared, sum.dv.Lost, sum.stock.Lost, sum.dv.Failed, sum.stock.Failed, sum.dv.Terms, sum.stock.Terms)
 	if compared == 0 || compared < len(t.Schedule) {
-		c.Doubts("only %d of %d faults were completed and measured in both clusters", compared, len(t.Schedule))
+		c.MarkUnknown("only %d of %d faults were completed and measured in both clusters", compared, len(t.Schedule))
 	}
 	return c
 }
 
 func (t *tally) judge(c *workload.Result, name string, clients int) {
 	if ours, theirs := t.dv.Failed, t.stock.Failed; ours >= 2*theirs && ours-theirs > toleratedWaves*clients {
-		c.Found("failed-requests", nil, "%s: %d requests failed with etcd-dv, %d with stock etcd", name, ours, theirs)
+		c.AddAnomaly("failed-requests", nil, "%s: %d requests failed with etcd-dv, %d with stock etcd", name, ours, theirs)
 	}
 	if ours, theirs := t.dv.Terms, t.stock.Terms; binomialTail(ours, ours+theirs) < termsSignificance {
-		c.Found("needless-terms", nil, "%s: etcd-dv began %d terms, stock etcd %d", name, ours, theirs)
+		c.AddAnomaly("needless-terms", nil, "%s: etcd-dv began %d terms, stock etcd %d", name, ours, theirs)
 	}
 }
 

@@ -36,8 +36,8 @@ type Results struct {
 	Ops      map[history.Type]int `json:"ops"`
 	Checkers []workload.Result    `json:"checkers"`
 	Faults   []Outcome            `json:"faults"`
-	// Calm is the longest time without a write while there was no fault.
-	Calm time.Duration `json:"calm_gap"`
+	// BaselineGap is the longest time without a write while there was no fault.
+	BaselineGap time.Duration `json:"baseline_gap"`
 }
 
 // An Outcome is what came of a fault.
@@ -49,8 +49,8 @@ type Outcome struct {
 	Begin     time.Duration `json:"begin"`
 	Healed    time.Duration `json:"healed"`
 	Recovered time.Duration `json:"recovered"`
-	// Seen is how the nemesis knows that it has acted.
-	Seen []string `json:"seen"`
+	// Observed is how the nemesis knows that it has acted.
+	Observed []string `json:"observed"`
 	// Gap is the longest time between two acknowledged writes, of clients or probes, that reaches into the fault.
 	Gap time.Duration `json:"gap"`
 	// Done reports that the fault was seen to act, was healed, and was followed by a read through every member.
@@ -150,9 +150,9 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 	c := workload.Result{Checker: "nemesis"}
 	done, sound := 0, true // sound: every operation of the present fault was ok
 	var firstTerm uint64   // of the present fault
-	for _, op := range history.Where(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F != opCompare }) {
+	for _, op := range history.Filter(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F != opCompare }) {
 		if op.F == opCrash {
-			c.Found("crash", []*history.Op{op}, "%s has ended by itself: see %s/%s", op.Member, op.Member, logFile)
+			c.AddAnomaly("crash", []*history.Op{op}, "%s has ended by itself: see %s/%s", op.Member, op.Member, logFile)
 			continue
 		}
 		if op.F == opStart || r.Faults == nil {
@@ -166,17 +166,17 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 		switch {
 		case op.Type != history.OK:
 			sound = false
-			c.Doubts("%s", op)
+			c.MarkUnknown("%s", op)
 		case op.F == opRead:
 			if done++; sound {
 				f.Done, f.Availability.Terms = true, int(op.Value.Term-firstTerm)
 			}
-		case op.Value.Seen != "":
-			f.Seen = append(f.Seen, op.Value.Seen)
+		case op.Value.Observed != "":
+			f.Observed = append(f.Observed, op.Value.Observed)
 		}
 	}
 	if c.Note = fmt.Sprintf("%d faults", done); done < len(t.Schedule) {
-		c.Doubts("the test ended after %d of %d faults", done, len(t.Schedule))
+		c.MarkUnknown("the test ended after %d of %d faults", done, len(t.Schedule))
 	}
 	return c
 }
@@ -202,7 +202,7 @@ func (r *Results) MeasureGaps(ops []*history.Op) {
 			}
 		}
 		if calm {
-			r.Calm = max(r.Calm, to-from)
+			r.BaselineGap = max(r.BaselineGap, to-from)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 		}
 	}
 	args := slices.Concat(auth, snapshots)
-	cfg := cluster.Config{Binary: l.test.Programs[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place, Args: args}
+	cfg := cluster.Config{Binary: l.test.Binaries[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place, Args: args}
 	if l.test.has(opening) {
 		cfg.Args = auth // the first processes keep their logs as long as etcd does by default
 	}

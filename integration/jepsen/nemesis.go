@@ -291,7 +291,7 @@ func swap(choose choice) strike {
 		m := l.hosts[choose(order)[0]].member
 		to := func(ctx context.Context, transport string) (string, error) {
 			m.Stop()
-			m.SetBinary(l.test.Programs[transport].Path)
+			m.SetBinary(l.test.Binaries[transport].Path)
 			if err := m.Restart(ctx); err != nil {
 				return "", err
 			}

@@ -79,18 +79,18 @@ func outliers(digests []history.Digest) (indexes []int) {
 func checkReplicas(ops []*history.Op) workload.Result {
 	c := workload.Result{Checker: "replicas"}
 	comparisons, final := 0, false
-	for _, op := range history.Where(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F == opCompare }) {
+	for _, op := range history.Filter(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F == opCompare }) {
 		if op.Type != history.OK {
-			c.Doubts("%s", op)
+			c.MarkUnknown("%s", op)
 			continue
 		}
 		comparisons, final = comparisons+1, final || op.Value.Fault == ""
 		if len(outliers(op.Value.Digests)) > 0 {
-			c.Found("diverged", []*history.Op{op}, "the members have different data after %s: %v", cmp.Or(op.Value.Fault, "the test"), op.Value.Digests)
+			c.AddAnomaly("diverged", []*history.Op{op}, "the members have different data after %s: %v", cmp.Or(op.Value.Fault, "the test"), op.Value.Digests)
 		}
 	}
 	if c.Note = fmt.Sprintf("%d comparisons of revision and hash", comparisons); !final {
-		c.Doubts("the members were not compared at the end of the test")
+		c.MarkUnknown("the members were not compared at the end of the test")
 	}
 	return c
 }

@@ -54,8 +54,8 @@ func writeReport(e Entry, ops []*history.Op) error {
 	latency, rate := plots(e.Results, ops)
 	files := map[string][]byte{"latency.svg": latency, "rate.svg": rate}
 	for _, c := range e.Results.Checkers {
-		if c.Picture != nil {
-			files[pictureFile(c.Checker)] = c.Picture
+		if c.Visualization != nil {
+			files[pictureFile(c.Checker)] = c.Visualization
 		}
 	}
 	errs := []error{writePage(e.Dir, "timeline.html", struct {
@@ -90,7 +90,7 @@ func plots(r *Results, ops []*history.Op) (latency, rate []byte) {
 		bands = append(bands, measure.Band{Name: f.Fault, From: f.Begin.Seconds(), To: f.Healed.Seconds()})
 	}
 	// What --rate paces. Watchers and holders of leases have their own pace.
-	ops = history.Where(ops, func(op *history.Op) bool {
+	ops = history.Filter(ops, func(op *history.Op) bool {
 		return fromWorkload(op) && op.F != "watch" && op.F != "renew" && !op.Final
 	})
 	var end time.Duration
@@ -105,7 +105,7 @@ func plots(r *Results, ops []*history.Op) (latency, rate []byte) {
 		for n := range counted.Points {
 			counted.Points[n].Time = (float64(n) + 0.5) * step.Seconds()
 		}
-		for _, op := range history.Where(ops, func(op *history.Op) bool { return op.Type == how }) {
+		for _, op := range history.Filter(ops, func(op *history.Op) bool { return op.Type == how }) {
 			took.Points = append(took.Points, measure.Point{Time: op.Begin.Seconds(), Value: max(measure.Millis(op.End-op.Begin), 0.1)})
 			if n := int(op.End / step); n < len(counted.Points) {
 				counted.Points[n].Value += 1 / step.Seconds()
@@ -133,7 +133,7 @@ type box struct {
 func scenes(r *Results, ops []*history.Op) (all []scene) {
 	left := timelineOps
 	// The sessions of a cohort all begin just before a fault, and would crowd out the operations around it.
-	ops = history.Where(ops, func(op *history.Op) bool { return op.F != workload.OpSession })
+	ops = history.Filter(ops, func(op *history.Op) bool { return op.F != workload.OpSession })
 	add := func(id, title string, before, after int, marked ...int) {
 		if left <= 0 {
 			return
@@ -152,7 +152,7 @@ func scenes(r *Results, ops []*history.Op) (all []scene) {
 	}
 	for _, c := range r.Checkers {
 		for i, a := range c.Anomalies {
-			add(fmt.Sprintf("%s-%d", c.Checker, i), fmt.Sprintf("%s, %s: %s", c.Checker, a.Kind, a.What), timelineBefore, timelineBefore, a.Ops...)
+			add(fmt.Sprintf("%s-%d", c.Checker, i), fmt.Sprintf("%s, %s: %s", c.Checker, a.Kind, a.Description), timelineBefore, timelineBefore, a.Ops...)
 		}
 	}
 	add("start", "The test begins", 0, timelineAfter, 0)

@@ -43,9 +43,9 @@ type run struct {
 	log     io.Writer
 }
 
-// Inside runs the test in dir and writes its history. It is for the process that Run starts. A cluster that
+// RunInNamespace runs the test in dir and writes its history. It is for the process that Run starts. A cluster that
 // misbehaves is no error: the history has that.
-func Inside(ctx context.Context, dir string, log io.Writer) (err error) {
+func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) {
 	if os.Getenv(insideVar) == "" {
 		return errors.New("this is for the process that raftdv-lab jepsen starts in namespaces of its own")
 	}
@@ -116,7 +116,7 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 	r.do(opStart, f.Name(), func(v *history.Value) (err error) {
 		var leads int
 		if leads, v.Term, err = r.leader(ctx); err == nil {
-			v.Seen, heal, err = f.kind().strike(ctx, &r.lab, r.order(leads, f))
+			v.Observed, heal, err = f.kind().strike(ctx, &r.lab, r.order(leads, f))
 		}
 		return err
 	})
@@ -124,7 +124,7 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 		sleep(ctx.Done(), f.For)
 		r.noteCrashes()
 		r.do(opHeal, f.Name(), func(v *history.Value) (err error) {
-			v.Seen, err = heal(ctx)
+			v.Observed, err = heal(ctx)
 			return err
 		})
 	}
@@ -132,7 +132,7 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 	r.noteCrashes()
 	return r.do(opRead, f.Name(), func(v *history.Value) (err error) {
 		if err = until(ctx, recoverTimeout, r.read); err == nil {
-			v.Seen = "every member answers"
+			v.Observed = "every member answers"
 			_, v.Term, err = r.leader(ctx)
 		}
 		return err
@@ -167,7 +167,7 @@ func (r *run) compare(ctx context.Context, fault string) bool {
 		return len(diverged) == 0
 	}
 	return r.do(opHeal, fault, func(v *history.Value) error {
-		v.Seen = digests[diverged[0]].Member + " has diverged, and was replaced"
+		v.Observed = digests[diverged[0]].Member + " has diverged, and was replaced"
 		return r.replace(ctx, diverged[0])
 	})
 }

@@ -88,8 +88,8 @@ func (k *faultKind) intervals() int {
 	return 2
 }
 
-// Round returns the number of intervals within which each of the nemeses gets a turn, whatever the seed.
-func Round(nemeses []string) (intervals int) {
+// IntervalsPerRound returns the number of intervals within which each of the nemeses gets a turn, whatever the seed.
+func IntervalsPerRound(nemeses []string) (intervals int) {
 	for _, name := range nemeses {
 		longest := 0
 		for _, k := range faultKinds {
@@ -109,7 +109,7 @@ func (t *Test) Plan() error {
 	if len(t.Nemeses) == 0 {
 		return nil
 	}
-	if round := time.Duration(Round(t.Nemeses)) * t.Interval; t.TimeLimit < round {
+	if round := time.Duration(IntervalsPerRound(t.Nemeses)) * t.Interval; t.TimeLimit < round {
 		return fmt.Errorf("--time-limit=%v is too short for %s with --nemesis-interval=%v: use --time-limit=%v or more, or a shorter interval",
 			t.TimeLimit.Seconds(), strings.Join(t.Nemeses, ", "), t.Interval.Seconds(), round.Seconds())
 	}

@@ -70,8 +70,8 @@ func (s Store) Entries() (entries []Entry) {
 // Time is the name of the entry's folder.
 func (e Entry) Time() string { return filepath.Base(e.Dir) }
 
-// Done returns the newest entry of the same test, with the same programs, that ran to its end.
-func (s Store) Done(t *Test) (Entry, bool) {
+// FindCompleted returns the newest entry of the same test, with the same programs, that ran to its end.
+func (s Store) FindCompleted(t *Test) (Entry, bool) {
 	for _, e := range s.Entries() {
 		if e.Results != nil && e.Results.Complete && e.Test.same(t) {
 			return e, true
@@ -83,9 +83,9 @@ func (s Store) Done(t *Test) (Entry, bool) {
 func (t *Test) same(o *Test) bool {
 	differs := func(transport string) bool {
 		// A test of stock etcd is a reference for any etcd-dv, although the nemesis swap runs one in it.
-		return t.Programs[transport].SHA256 != o.Programs[transport].SHA256 && (transport == Stock || t.Transport == DV)
+		return t.Binaries[transport].SHA256 != o.Binaries[transport].SHA256 && (transport == Stock || t.Transport == DV)
 	}
-	return t.Command() == o.Command() && reflect.DeepEqual(t.Schedule, o.Schedule) && !slices.ContainsFunc(t.Needs(), differs)
+	return t.Command() == o.Command() && reflect.DeepEqual(t.Schedule, o.Schedule) && !slices.ContainsFunc(t.Transports(), differs)
 }
 
 // ReadTest reads the test of a folder.

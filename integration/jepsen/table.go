@@ -74,7 +74,7 @@ func CompareAvailability(entries []Entry) (rows [][]string) {
 func Compare(entries []Entry) (rows [][]string) {
 	t := newTable("longest time without a write, ms", entries)
 	t.row("between faults", func(all []*Results) string {
-		return millis(slices.MaxFunc(all, func(a, b *Results) int { return int(a.Calm - b.Calm) }).Calm)
+		return millis(slices.MaxFunc(all, func(a, b *Results) int { return int(a.BaselineGap - b.BaselineGap) }).BaselineGap)
 	})
 	for _, k := range faultKinds {
 		name := (&Fault{Nemesis: k.nemesis, Target: k.target}).Name()
@@ -129,14 +129,14 @@ func WriteTable(out io.Writer, rows [][]string) {
 func WriteResults(out io.Writer, checkers ...workload.Result) {
 	for _, c := range checkers {
 		fmt.Fprintf(out, "  %-9s  %-7s  %s\n", c.Checker, c.Verdict, c.Note)
-		if c.Doubt != "" {
-			fmt.Fprintf(out, "      %s\n", c.Doubt)
+		if c.UnknownReason != "" {
+			fmt.Fprintf(out, "      %s\n", c.UnknownReason)
 		}
 		for i, a := range c.Anomalies {
 			if len(a.Ops) == 0 {
-				fmt.Fprintf(out, "      %s: %s\n", a.Kind, a.What)
+				fmt.Fprintf(out, "      %s: %s\n", a.Kind, a.Description)
 			} else if !slices.ContainsFunc(c.Anomalies[:i], func(b workload.Anomaly) bool { return a.Kind == b.Kind }) {
-				fmt.Fprintf(out, "      %s (%d×): %s; operations %v\n", a.Kind, c.Counts[a.Kind], a.What, a.Ops)
+				fmt.Fprintf(out, "      %s (%d×): %s; operations %v\n", a.Kind, c.Counts[a.Kind], a.Description, a.Ops)
 			}
 		}
 	}

@@ -42,30 +42,30 @@ type Test struct {
 	Availability bool `json:"availability,omitempty"`
 	// Schedule follows from the rest, but for the transport: see Plan.
 	Schedule []Fault `json:"schedule"`
-	// Programs are by transport: that of the test, and for the nemesis swap the other one too.
-	Programs map[string]Program `json:"programs"`
+	// Binaries are by transport: that of the test, and for the nemesis swap the other one too.
+	Binaries map[string]Binary `json:"binaries"`
 }
 
 // A Program is an etcd.
-type Program struct {
+type Binary struct {
 	Path   string `json:"path"`
 	SHA256 string `json:"sha256"`
 }
 
-// NewProgram reads the program at an absolute path.
-func NewProgram(path string) (Program, error) {
+// NewBinary reads the program at an absolute path.
+func NewBinary(path string) (Binary, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return Program{}, err
+		return Binary{}, err
 	}
 	defer f.Close()
 	sum := sha256.New()
 	_, err = io.Copy(sum, f)
-	return Program{path, fmt.Sprintf("%x", sum.Sum(nil))}, err
+	return Binary{path, fmt.Sprintf("%x", sum.Sum(nil))}, err
 }
 
-// Needs returns the transports whose programs the test runs.
-func (t *Test) Needs() []string {
+// Transports returns the transports whose programs the test runs.
+func (t *Test) Transports() []string {
 	if slices.Contains(t.Nemeses, "swap") {
 		return []string{DV, Stock}
 	}

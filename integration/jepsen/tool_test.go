@@ -90,7 +90,7 @@ func TestEveryNemesis(t *testing.T) {
 	out := u.jepsen(0, args)
 	e := u.entries()[0]
 	for _, name := range Nemeses() {
-		if !slices.ContainsFunc(e.Results.Faults, func(f Outcome) bool { return strings.HasPrefix(f.Fault, name) && len(f.Seen) > 0 }) {
+		if !slices.ContainsFunc(e.Results.Faults, func(f Outcome) bool { return strings.HasPrefix(f.Fault, name) && len(f.Observed) > 0 }) {
 			t.Errorf("%s was not seen:\n%s", name, out)
 		}
 	}

@@ -121,7 +121,7 @@ func TestGaps(t *testing.T) {
 	}
 	r.MeasureGaps(append(ops, &history.Op{Type: history.OK, End: 55}, &history.Op{Type: history.Info, End: 56}, &history.Op{Workload: workload.Probe, Begin: 70},
 		&history.Op{Type: history.OK, End: 99, Value: history.Value{Wrote: true}}))
-	if r.Faults[0].Gap != 9 || r.Faults[1].Gap != 19 || r.Calm != 8 {
+	if r.Faults[0].Gap != 9 || r.Faults[1].Gap != 19 || r.BaselineGap != 8 {
 		t.Errorf("%+v", r)
 	}
 }
@@ -131,7 +131,7 @@ func TestLimits(t *testing.T) {
 	for want, limits := range map[string]Limits{"--check-time": {time.Millisecond, 1 << 40}, "--check-memory": {time.Hour, 1}} {
 		ctx, stop := limits.apply(t.Context())
 		<-ctx.Done()
-		if r := analyze(ctx, planned(t, 3, 1), nil); r.Verdict != workload.Unknown || !strings.Contains(r.Checkers[0].Doubt, want) {
+		if r := analyze(ctx, planned(t, 3, 1), nil); r.Verdict != workload.Unknown || !strings.Contains(r.Checkers[0].UnknownReason, want) {
 			t.Errorf("%+v: %v: %+v", limits, context.Cause(ctx), r)
 		}
 		stop()
@@ -165,7 +165,7 @@ func TestRefused(t *testing.T) {
 // TestStore: only the same test with the same programs is resumed, if it came to its end; and only the store is served.
 func TestStore(t *testing.T) {
 	s, test := Store(t.TempDir()), planned(t, 3, 1, "kill")
-	test.Programs = map[string]Program{DV: {SHA256: "a"}}
+	test.Binaries = map[string]Binary{DV: {SHA256: "a"}}
 	dir, err := s.Create(test, time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -174,14 +174,14 @@ func TestStore(t *testing.T) {
 		if err := writeJSON(filepath.Join(dir, resultsFile), Results{Complete: complete}); err != nil {
 			t.Fatal(err)
 		}
-		if _, done := s.Done(test); done != complete {
+		if _, done := s.FindCompleted(test); done != complete {
 			t.Errorf("complete: %v, done: %v", complete, done)
 		}
 	}
 	rebuilt, other := *test, planned(t, 3, 2, "kill")
-	rebuilt.Programs, other.Programs = map[string]Program{DV: {SHA256: "b"}}, test.Programs
+	rebuilt.Binaries, other.Binaries = map[string]Binary{DV: {SHA256: "b"}}, test.Binaries
 	for _, test := range []*Test{&rebuilt, other} {
-		if _, done := s.Done(test); done {
+		if _, done := s.FindCompleted(test); done {
 			t.Errorf("%+v is done", test)
 		}
 	}

@@ -35,12 +35,12 @@ var (
 // whose fate it does not know: so a key holds at least the number of the ledger.
 // A Ledger may be used by several goroutines.
 type Ledger struct {
-	// Size is how many bytes values have at least. It may change between writes.
-	Size   int
-	prefix string
-	mu     sync.Mutex
-	acked  map[string]uint64
-	writes uint64
+	// ValueSize is how many bytes values have at least. It may change between writes.
+	ValueSize int
+	prefix    string
+	mu        sync.Mutex
+	acked     map[string]uint64
+	writes    uint64
 }
 
 // New returns a ledger of keys that begin with prefix, and that nobody else
@@ -68,7 +68,9 @@ func (l *Ledger) Put(ctx context.Context, kv clientv3.KV, key string, number uin
 // the right one.
 func value(key string, number uint64) string { return strconv.FormatUint(number, 10) + " " + key }
 
-func (l *Ledger) fill(v string) string { return v + strings.Repeat(filling, max(0, l.Size-len(v))) }
+func (l *Ledger) fill(v string) string {
+	return v + strings.Repeat(filling, max(0, l.ValueSize-len(v)))
+}
 
 // Writes is how many were acknowledged.
 func (l *Ledger) Writes() uint64 {

@@ -57,7 +57,7 @@ func Each[C any](ctx context.Context, r Run, cells []C, one func(C) ([]Result, e
 		}
 		r.Progress("%d/%d: %v%s", i+1, len(cells), cell, about)
 		results, err := one(cell)
-		if errors.Is(err, guard.ErrNotHere) {
+		if errors.Is(err, guard.ErrUnavailable) {
 			results, err = []Result{{Name: fmt.Sprint(cell), Skipped: err.Error(), Origin: Here()}}, nil
 		}
 		for _, result := range results {

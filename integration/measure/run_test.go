@@ -49,14 +49,14 @@ func TestEach(t *testing.T) {
 		case "b":
 			return []Result{{Name: "part of b"}}, failure
 		case "c":
-			return nil, fmt.Errorf("namespaces %w", guard.ErrNotHere)
+			return nil, fmt.Errorf("namespaces %w", guard.ErrUnavailable)
 		}
 		return []Result{{Name: name}}, nil
 	})
-	if !errors.Is(err, failure) || !strings.Contains(err.Error(), "b: it lost") || errors.Is(err, guard.ErrNotHere) {
+	if !errors.Is(err, failure) || !strings.Contains(err.Error(), "b: it lost") || errors.Is(err, guard.ErrUnavailable) {
 		t.Error(err)
 	}
-	if want := []string{"a", "part of b", "cnamespaces cannot be had here", "d"}; !slices.Equal(got, want) {
+	if want := []string{"a", "part of b", "cnamespaces unavailable on this machine", "d"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 	if len(said) != 5 || said[0] != "1/4: a; about 1m0s left" || !strings.HasPrefix(said[2], "FAILED: b") {

@@ -5,7 +5,7 @@
 // network a program passes the packets on, as slowly and badly as the Shape of each link
 // says, accurate to some tenths of a millisecond.
 //
-// It needs root and the programs unshare, nsenter and ip; guard.ErrNotHere says
+// It needs root and the programs unshare, nsenter and ip; guard.ErrUnavailable says
 // what is missing. Nothing is made in the namespace of the caller, and all of it
 // is gone with the program that made it, whatever ends that.
 //

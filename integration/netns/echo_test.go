@@ -27,7 +27,7 @@ type echoes struct {
 func links(t *testing.T, members int) *Network {
 	t.Helper()
 	l, err := New(t.Context(), members)
-	if errors.Is(err, guard.ErrNotHere) {
+	if errors.Is(err, guard.ErrUnavailable) {
 		testenv.SkipOrFail(t, err.Error(), testenv.Bridges()...)
 	}
 	if err != nil {

@@ -37,7 +37,7 @@ type Emulated struct {
 	lines map[Link]*line
 }
 
-// NewEmulated makes a network whose links are good; guard.ErrNotHere if it cannot be had.
+// NewEmulated makes a network whose links are good; guard.ErrUnavailable if it cannot be had.
 func NewEmulated(ctx context.Context, members int) (*Emulated, error) {
 	if err := need(); err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func (e *Emulated) open(ctx context.Context, members int) error {
 		}
 		f, err := openTUN(e.Path(i), device)
 		if err != nil {
-			return fmt.Errorf("%w: device of member %d: %w", guard.ErrNotHere, i, err)
+			return fmt.Errorf("%w: device of member %d: %w", guard.ErrUnavailable, i, err)
 		}
 		e.ports = append(e.ports, f)
 		if err := e.Run(ctx, i, fmt.Sprintf("ip link set %s txqueuelen %d", device, maxUnread)); err != nil {

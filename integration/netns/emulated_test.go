@@ -13,7 +13,7 @@ import (
 func emulated(t *testing.T, members int) *Emulated {
 	t.Helper()
 	e, err := NewEmulated(t.Context(), members)
-	if errors.Is(err, guard.ErrNotHere) {
+	if errors.Is(err, guard.ErrUnavailable) {
 		testenv.SkipOrFail(t, err.Error(), testenv.TUN()...)
 	}
 	if err != nil {

@@ -25,7 +25,7 @@ func (n *Network) set(k Link, cut bool) error {
 		mac = nobodysMAC
 	}
 	n.cuts[k] = cut
-	return n.batches[k.From].Tellf("neigh replace %s lladdr %s dev %s nud permanent", Host(k.To), mac, device)
+	return n.batches[k.From].WriteLinef("neigh replace %s lladdr %s dev %s nud permanent", Host(k.To), mac, device)
 }
 
 // Only cuts exactly those links.

@@ -46,10 +46,10 @@ type Network struct {
 }
 
 func need() error {
-	return guard.Need("a network namespace for each member", "unshare", "nsenter", "ip")
+	return guard.RequireRoot("a network namespace for each member", "unshare", "nsenter", "ip")
 }
 
-// New makes a network; guard.ErrNotHere if it cannot be had.
+// New makes a network; guard.ErrUnavailable if it cannot be had.
 func New(ctx context.Context, members int) (*Network, error) {
 	if err := need(); err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (n *Network) open(ctx context.Context, members int) (err error) {
 		return err
 	}
 	if err := run(ctx, n.hub, "ip link add hub type bridge && ip link set hub up"); err != nil {
-		return fmt.Errorf("%w: %w", guard.ErrNotHere, err)
+		return fmt.Errorf("%w: %w", guard.ErrUnavailable, err)
 	}
 	for i := range members {
 		m, err := n.add()
@@ -101,7 +101,7 @@ func newNamespace() (*guard.Guard, error) {
 	g, err := guard.New("unshare", "--net", "sh", "-c", namespace)
 	if err != nil {
 		// The programs are there: what is missing is a privilege or the kernel's part.
-		return nil, fmt.Errorf("%w: %w", guard.ErrNotHere, err)
+		return nil, fmt.Errorf("%w: %w", guard.ErrUnavailable, err)
 	}
 	return g, nil
 }

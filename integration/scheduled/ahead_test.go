@@ -48,7 +48,7 @@ func compare(with, without times) (ratio float64, text string) {
 // TestPromisesAhead: the others deliver a single sender's message when it arrives, not after each other's answers.
 func TestPromisesAhead(t *testing.T) {
 	network, err := netns.NewEmulated(t.Context(), members)
-	if errors.Is(err, guard.ErrNotHere) {
+	if errors.Is(err, guard.ErrUnavailable) {
 		testenv.SkipOrFail(t, err.Error(), testenv.TUN()...)
 	}
 	check(t, err)

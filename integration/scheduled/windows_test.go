@@ -77,7 +77,7 @@ func runInGuest(t *testing.T) {
 		Program: self, Args: []string{"-test.v", "-test.run=^" + t.Name() + "$"}, Env: []string{guestEnv + "=1"},
 		Hosts: members, Counted: true, Stdout: &said, Stderr: t.Output(),
 	})
-	if errors.Is(err, guard.ErrNotHere) {
+	if errors.Is(err, guard.ErrUnavailable) {
 		testenv.SkipOrFail(t, err.Error(), testenv.Debian()...)
 	}
 	t.Log("in the virtual machine:\n" + said.String())

@@ -150,7 +150,7 @@ func (t *realTrier) Try(trial uint64) (Result, error) {
 		return t.spec.realResult(trial, &r), nil
 	case t.ctx.Err() != nil:
 		return Result{}, ErrInterrupted
-	case errors.Is(err, failover.ErrNotHere):
+	case errors.Is(err, failover.ErrUnavailable):
 		return Result{}, fmt.Errorf("%w: %w", ErrCannot, err)
 	}
 	// A trial that went wrong is a result: it may be what the experiment is about.

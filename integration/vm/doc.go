@@ -22,6 +22,6 @@
 // # What it is made of
 //
 // Packages come from the mirrors that apt knows, for any user of Debian 12. They are unpacked in the module's build folder and
-// take 200 MB. Nothing is installed. guard.ErrNotHere says that they cannot be had. A program that calls Run is also the
+// take 200 MB. Nothing is installed. guard.ErrUnavailable says that they cannot be had. A program that calls Run is also the
 // guest's first process, so it calls Guest before anything else.
 package vm

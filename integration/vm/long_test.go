@@ -19,7 +19,7 @@ import (
 func run(t *testing.T, ctx context.Context, c Config) (int, error) {
 	t.Helper()
 	status, err := Run(ctx, c)
-	if errors.Is(err, guard.ErrNotHere) {
+	if errors.Is(err, guard.ErrUnavailable) {
 		testenv.SkipOrFail(t, err.Error(), testenv.Debian()...)
 	}
 	return status, err

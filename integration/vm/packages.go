@@ -54,7 +54,7 @@ func open(ctx context.Context) (machine, error) {
 
 func (m machine) build(ctx context.Context) error {
 	if runtime.GOARCH != "amd64" {
-		return fmt.Errorf("it %w: it needs an x86-64 processor, not %s", guard.ErrNotHere, runtime.GOARCH)
+		return fmt.Errorf("it %w: it needs an x86-64 processor, not %s", guard.ErrUnavailable, runtime.GOARCH)
 	}
 	if err := errors.Join(os.RemoveAll(m.dir), os.MkdirAll(m.path("apt"), 0o755)); err != nil {
 		return err
@@ -62,7 +62,7 @@ func (m machine) build(ctx context.Context) error {
 	if err := m.download(ctx); ctx.Err() != nil {
 		return context.Cause(ctx)
 	} else if err != nil {
-		return fmt.Errorf("Debian's packages %w: %w", guard.ErrNotHere, err)
+		return fmt.Errorf("Debian's packages %w: %w", guard.ErrUnavailable, err)
 	}
 	debs, err := filepath.Glob(m.path("apt/archives/*.deb"))
 	if err != nil {

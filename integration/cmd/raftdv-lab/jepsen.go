@@ -111,7 +111,7 @@ After Ctrl-C the code is 130.`,
 	cmd.AddCommand(o.newCheckCmd(), o.newReplayCmd(), o.newServeCmd(), &cobra.Command{
 		Use: "inside DIR", Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return jepsen.Inside(cmd.Context(), args[0], cmd.OutOrStdout())
+			return jepsen.RunInNamespace(cmd.Context(), args[0], cmd.OutOrStdout())
 		},
 	})
 	return cmd
@@ -184,7 +184,7 @@ func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 		base.Nemeses = nil
 	}
 	if base.TimeLimit, base.Interval = fromSeconds(o.timeLimit), fromSeconds(o.interval); o.interval == 0 {
-		base.Interval = min(jepsenInterval, base.TimeLimit/time.Duration(max(jepsen.Round(base.Nemeses), 2))).Truncate(100 * time.Millisecond)
+		base.Interval = min(jepsenInterval, base.TimeLimit/time.Duration(max(jepsen.IntervalsPerRound(base.Nemeses), 2))).Truncate(100 * time.Millisecond)
 	}
 	number, each := strings.CutSuffix(o.concurrency, "n")
 	clients, err := strconv.ParseInt(number, 10, 32)
@@ -243,11 +243,11 @@ func (o *jepsenOptions) run(cmd *cobra.Command, _ []string) error {
 
 // findPrograms tells the tests what they run.
 func (o *jepsenOptions) findPrograms(out io.Writer, tests []*jepsen.Test) (err error) {
-	programs := map[string]jepsen.Program{}
+	programs := map[string]jepsen.Binary{}
 	for _, t := range tests {
-		before := t.Programs // of a test that is replayed
-		t.Programs = programs
-		for _, transport := range t.Needs() {
+		before := t.Binaries // of a test that is replayed
+		t.Binaries = programs
+		for _, transport := range t.Transports() {
 			path, name, target := o.dv, "etcd-dv", "build"
 			if transport == jepsen.Stock {
 				path, name, target = o.stock, "etcd", "stock"
@@ -264,7 +264,7 @@ func (o *jepsenOptions) findPrograms(out io.Writer, tests []*jepsen.Test) (err e
 				_, err = exec.LookPath(path)
 			}
 			if err == nil {
-				programs[transport], err = jepsen.NewProgram(path)
+				programs[transport], err = jepsen.NewBinary(path)
 			}
 			if err != nil {
 				return fmt.Errorf("--%s: %w", transport, err)
@@ -332,7 +332,7 @@ func (o *jepsenOptions) runBatch(ctx context.Context, out io.Writer, tests []*je
 	for i, t := range tests {
 		fmt.Fprintln(out, t.Command())
 		if o.resume {
-			entries[i], _ = store.Done(t)
+			entries[i], _ = store.FindCompleted(t)
 		}
 		if entries[i].Results == nil {
 			if entries[i].Dir, err = store.Create(t, at); err != nil {

@@ -92,8 +92,8 @@ func Read(in io.Reader) ([]*Op, error) {
 	return ops, nil
 }
 
-// Where returns the operations that keep accepts.
-func Where(ops []*Op, keep func(*Op) bool) (kept []*Op) {
+// Filter returns the operations that keep accepts.
+func Filter(ops []*Op, keep func(*Op) bool) (kept []*Op) {
 	for _, op := range ops {
 		if keep(op) {
 			kept = append(kept, op)

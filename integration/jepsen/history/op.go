@@ -103,8 +103,8 @@ type Value struct {
 	Digests []Digest `json:"digests,omitempty"`
 
 	// Fault names what the nemesis does, Seen is how it knows that it has.
-	Fault string `json:"fault,omitempty"`
-	Seen  string `json:"seen,omitempty"`
+	Fault    string `json:"fault,omitempty"`
+	Observed string `json:"observed,omitempty"`
 }
 
 // A Step of a transaction reads a key, and so learns the other fields; one with Put writes the key instead,
@@ -158,7 +158,7 @@ func (o *Op) String() string {
 	add(v.Key != 0, "#%d", v.Key)
 	add(v.Old != 0, "%d →", v.Old)
 	add(v.Value != 0, "%d", v.Value)
-	add(v.List != nil, "%s", Short(v.List))
+	add(v.List != nil, "%s", FormatList(v.List))
 	if v.If != nil {
 		add(true, "if k%d is of revision %d:", v.If.Key, v.If.ModRevision)
 	}
@@ -171,7 +171,7 @@ func (o *Op) String() string {
 	add(v.Revision != 0, "@%d", v.Revision)
 	add(v.Digests != nil, "%v", v.Digests)
 	add(v.Fault != "", "%s", v.Fault)
-	add(v.Seen != "", "(%s)", v.Seen)
+	add(v.Observed != "", "(%s)", v.Observed)
 	add(o.Error != "", "(%s)", o.Error)
 	return strings.TrimSpace(strings.Join(words, " "))
 }
@@ -180,11 +180,11 @@ func (s Step) String() string {
 	key := "k" + strconv.Itoa(s.Key)
 	switch {
 	case s.Put != 0 && s.List != nil:
-		return fmt.Sprintf("%s=%s+%d", key, Short(s.List), s.Put)
+		return fmt.Sprintf("%s=%s+%d", key, FormatList(s.List), s.Put)
 	case s.Put != 0:
 		return fmt.Sprintf("%s←%d", key, s.Put)
 	case s.List != nil:
-		return key + "=" + Short(s.List)
+		return key + "=" + FormatList(s.List)
 	}
 	return fmt.Sprintf("%s=%d", key, s.Value)
 }
@@ -192,8 +192,8 @@ func (s Step) String() string {
 // shortList is how many elements of a list people are shown.
 const shortList = 3
 
-// Short writes the end of a list.
-func Short(list []int) string {
+// FormatList writes the end of a list.
+func FormatList(list []int) string {
 	if len(list) <= shortList {
 		return fmt.Sprint(list)
 	}

@@ -156,7 +156,7 @@ func (s *loadedCluster) finish() []*history.Op {
 	s.Logf("%d operations, %d acknowledged writes", len(ops), s.load.Writes())
 	for _, r := range s.check(ops) {
 		if r.Verdict != workload.Valid {
-			s.Errorf("checker %s: verdict %v, want valid: %s %+v", r.Checker, r.Verdict, r.Doubt, r.Anomalies)
+			s.Errorf("checker %s: verdict %v, want valid: %s %+v", r.Checker, r.Verdict, r.UnknownReason, r.Anomalies)
 		}
 	}
 	return ops

@@ -94,7 +94,7 @@ func openResults(t *testing.T, dv string) (results *journal.Journal, passed int)
 	if *resultsFile == "" {
 		return nil, 0
 	}
-	binary, err := jepsen.NewProgram(dv)
+	binary, err := jepsen.NewBinary(dv)
 	must(t, err)
 	results, err = journal.Open(*resultsFile, binary.SHA256, func(line []byte) error {
 		if string(line) != fmt.Sprintf("%q\n", binary.SHA256) {

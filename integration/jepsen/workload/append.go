@@ -139,7 +139,7 @@ func (g *graph) addList(ops []*history.Op, key int) {
 	longest := slices.MaxFunc(all, func(a, b version) int { return len(a.list) - len(b.list) })
 	for i, element := range longest.list {
 		if slices.Contains(longest.list[:i], element) {
-			g.Found("duplicate", of(longest.op), "%d is twice in k%d", element, key)
+			g.AddAnomaly("duplicate", of(longest.op), "%d is twice in k%d", element, key)
 			return
 		}
 		if !g.written(element, writers[element], longest.op) {
@@ -148,7 +148,7 @@ func (g *graph) addList(ops []*history.Op, key int) {
 	}
 	for _, v := range all {
 		if !slices.Equal(v.list, longest.list[:len(v.list)]) {
-			g.Found("incompatible-order", of(v.op, longest.op), "k%d was %s, and also %s: an append is lost", key, history.Short(v.list), history.Short(longest.list[:len(v.list)]))
+			g.AddAnomaly("incompatible-order", of(v.op, longest.op), "k%d was %s, and also %s: an append is lost", key, history.FormatList(v.list), history.FormatList(longest.list[:len(v.list)]))
 			return
 		}
 		g.places[v.op] = place(v.op)
@@ -209,7 +209,7 @@ func (g *graph) explain(back edge) {
 	default:
 		name = "G0" + name
 	}
-	g.Found(name, ops, "each of these transactions has to come before the next: %s%d", &text, back.from.Index)
+	g.AddAnomaly(name, ops, "each of these transactions has to come before the next: %s%d", &text, back.from.Index)
 }
 
 // path is a shortest one, nil if there is none.

@@ -93,11 +93,11 @@ func changesOf(op *history.Op) (changes []history.Event) {
 // checkChangeLogs verifies that every member's change log contains every acknowledged write at the acknowledged
 // revision, that it contains no change that no client requested, and that all change logs are equal.
 func checkChangeLogs(_ context.Context, ops []*history.Op, r *Result) {
-	logs := history.Where(ops, func(op *history.Op) bool { return op.Workload == ChangeLog && op.Type == history.OK })
+	logs := history.Filter(ops, func(op *history.Op) bool { return op.Workload == ChangeLog && op.Type == history.OK })
 	for _, log := range logs {
 		checkChangeLog(log, ops, r)
 		if first := logs[0]; !slices.Equal(first.Value.Events, log.Value.Events) {
-			r.Found("diverged", of(first, log), "%s and %s have different change logs", first.Member, log.Member)
+			r.AddAnomaly("diverged", of(first, log), "%s and %s have different change logs", first.Member, log.Member)
 		}
 		r.Note = fmt.Sprintf("%d changes on %d members", len(log.Value.Events), len(logs))
 	}
@@ -117,14 +117,14 @@ func checkChangeLog(log *history.Op, ops []*history.Op, r *Result) {
 		for _, e := range changesOf(op) {
 			requested[e]++
 			if e.Revision = op.Value.Revision; acknowledged && !applied[e] {
-				r.Found("lost", of(op, log), "%s acknowledged a write to %s at revision %d, which is missing on %s", op.Member, e.Key, e.Revision, log.Member)
+				r.AddAnomaly("lost", of(op, log), "%s acknowledged a write to %s at revision %d, which is missing on %s", op.Member, e.Key, e.Revision, log.Member)
 			}
 		}
 	}
 	for _, e := range log.Value.Events {
 		change := history.Event{Key: e.Key, Value: e.Value}
 		if requested[change]--; requested[change] < 0 {
-			r.Found("phantom", of(log), "%s has %s=%d at revision %d, which was never requested, was rejected, or was applied before", log.Member, e.Key, e.Value, e.Revision)
+			r.AddAnomaly("phantom", of(log), "%s has %s=%d at revision %d, which was never requested, was rejected, or was applied before", log.Member, e.Key, e.Value, e.Revision)
 		}
 	}
 }

@@ -46,25 +46,25 @@ type Result struct {
 	Checker string  `json:"checker"`
 	Verdict Verdict `json:"verdict"`
 	// Note says what was checked, Doubt why the verdict is unknown.
-	Note  string `json:"note,omitempty"`
-	Doubt string `json:"doubt,omitempty"`
+	Note          string `json:"note,omitempty"`
+	UnknownReason string `json:"unknown_reason,omitempty"`
 	// Counts are the anomalies of each kind.
 	Counts    map[string]int `json:"counts,omitempty"`
 	Anomalies []Anomaly      `json:"anomalies,omitempty"`
-	// Picture is porcupine's page of the first history that is not linearizable, or else of the one with the most info.
-	Picture []byte `json:"-"`
+	// Visualization is porcupine's page of the first history that is not linearizable, or else of the one with the most info.
+	Visualization []byte `json:"-"`
 }
 
 // An Anomaly is something that must not happen.
 type Anomaly struct {
-	Kind string `json:"kind"`
-	What string `json:"what"`
+	Kind        string `json:"kind"`
+	Description string `json:"description"`
 	// Ops are the indexes of the operations that show it.
 	Ops []int `json:"ops"`
 }
 
-// Found adds an anomaly.
-func (r *Result) Found(kind string, ops []*history.Op, format string, args ...any) {
+// AddAnomaly adds an anomaly.
+func (r *Result) AddAnomaly(kind string, ops []*history.Op, format string, args ...any) {
 	if r.Counts == nil {
 		r.Counts = map[string]int{}
 	}
@@ -72,16 +72,16 @@ func (r *Result) Found(kind string, ops []*history.Op, format string, args ...an
 	if r.Counts[kind]++; r.Counts[kind] > maxAnomalies {
 		return
 	}
-	a := Anomaly{Kind: kind, What: fmt.Sprintf(format, args...)}
+	a := Anomaly{Kind: kind, Description: fmt.Sprintf(format, args...)}
 	for _, op := range ops {
 		a.Ops = append(a.Ops, op.Index)
 	}
 	r.Anomalies = append(r.Anomalies, a)
 }
 
-// Doubts makes the verdict unknown, unless it is invalid.
-func (r *Result) Doubts(format string, args ...any) {
-	r.Verdict, r.Doubt = max(r.Verdict, Unknown), cmp.Or(r.Doubt, fmt.Sprintf(format, args...))
+// MarkUnknown makes the verdict unknown, unless it is invalid.
+func (r *Result) MarkUnknown(format string, args ...any) {
+	r.Verdict, r.UnknownReason = max(r.Verdict, Unknown), cmp.Or(r.UnknownReason, fmt.Sprintf(format, args...))
 }
 
 func of(ops ...*history.Op) []*history.Op { return ops }
@@ -96,20 +96,20 @@ func Check(ctx context.Context, cfg Config, ops []*history.Op) (results []Result
 			check(ctx, ops, r)
 		}
 		if ctx.Err() != nil {
-			r.Doubts("%v", context.Cause(ctx))
+			r.MarkUnknown("%v", context.Cause(ctx))
 		}
 		return r
 	}
 	run("revisions", checkRevisions, ops)
 	for _, k := range kinds {
 		if slices.Contains(cfg.Workloads, k.name) {
-			own := history.Where(ops, func(op *history.Op) bool { return op.Workload == k.name })
+			own := history.Filter(ops, func(op *history.Op) bool { return op.Workload == k.name })
 			checkEnough(cfg.Members, own, run(k.name, k.check, own))
 		}
 	}
 	if cfg.ChangeLogs {
 		// The final reads of the workloads must not make up for a missing change log.
-		relevant := history.Where(ops, func(op *history.Op) bool { return !op.Final || op.Workload == ChangeLog })
+		relevant := history.Filter(ops, func(op *history.Op) bool { return !op.Final || op.Workload == ChangeLog })
 		checkEnough(cfg.Members, relevant, run(ChangeLog, checkChangeLogs, relevant))
 	}
 	return results
@@ -118,7 +118,7 @@ func Check(ctx context.Context, cfg Config, ops []*history.Op) (results []Result
 // checkEnough doubts a history that could not have shown a fault.
 func checkEnough(members int, ops []*history.Op, r *Result) {
 	if !slices.ContainsFunc(ops, func(op *history.Op) bool { return op.Type == history.OK && op.Value.Wrote }) {
-		r.Doubts("nothing was written: raise --time-limit or --rate")
+		r.MarkUnknown("nothing was written: raise --time-limit or --rate")
 	}
 	finals := map[string][]*history.Op{}
 	for _, op := range ops {
@@ -127,11 +127,11 @@ func checkEnough(members int, ops []*history.Op, r *Result) {
 		}
 	}
 	if len(finals) < members {
-		r.Doubts("the final reads went through %d of %d members", len(finals), members)
+		r.MarkUnknown("the final reads went through %d of %d members", len(finals), members)
 	}
 	for _, member := range slices.Sorted(maps.Keys(finals)) {
 		if last := finals[member][len(finals[member])-1]; last.Type != history.OK {
-			r.Doubts("%s did not answer the final %s: %s", member, last.F, last.Error)
+			r.MarkUnknown("%s did not answer the final %s: %s", member, last.F, last.Error)
 		}
 	}
 }
@@ -139,7 +139,7 @@ func checkEnough(members int, ops []*history.Op, r *Result) {
 // checkRevisions holds all keys and workloads together, which makes them strictly serializable: no two writes have
 // one revision, and what begins after an operation has ended does not take effect before it.
 func checkRevisions(_ context.Context, ops []*history.Op, r *Result) {
-	ops = history.Where(ops, func(op *history.Op) bool { return op.Type == history.OK && op.Value.Revision != 0 })
+	ops = history.Filter(ops, func(op *history.Op) bool { return op.Type == history.OK && op.Value.Revision != 0 })
 	ended, writers := byEnd(ops), map[int64]*history.Op{}
 	var latest *history.Op
 	for _, op := range ops {
@@ -150,11 +150,11 @@ func checkRevisions(_ context.Context, ops []*history.Op, r *Result) {
 		}
 		revision := op.Value.Revision
 		if latest != nil && place(op) < place(latest) {
-			r.Found("stale", of(latest, op), "%s answered at revision %d, %v after %s had answered at %d",
+			r.AddAnomaly("stale", of(latest, op), "%s answered at revision %d, %v after %s had answered at %d",
 				op.Member, revision, (op.Begin - latest.End).Round(time.Microsecond), latest.Member, latest.Value.Revision)
 		}
 		if other := writers[revision]; op.Value.Wrote && other != nil {
-			r.Found("shared-revision", of(other, op), "two writes made revision %d", revision)
+			r.AddAnomaly("shared-revision", of(other, op), "two writes made revision %d", revision)
 		} else if op.Value.Wrote {
 			writers[revision] = op
 		}
@@ -190,11 +190,11 @@ func byKey(ops []*history.Op) (parts [][]*history.Op) {
 func (r *Result) written(value int, writer, reader *history.Op) bool {
 	switch {
 	case writer == nil:
-		r.Found("garbage", of(reader), "%d was read, which nobody has written there", value)
+		r.AddAnomaly("garbage", of(reader), "%d was read, which nobody has written there", value)
 	case writer.Type == history.Fail:
-		r.Found("aborted-read", of(writer, reader), "%d was read, whose write had failed", value)
+		r.AddAnomaly("aborted-read", of(writer, reader), "%d was read, whose write had failed", value)
 	case writer.Begin > reader.End:
-		r.Found("future-read", of(reader, writer), "%d was read before it was written", value)
+		r.AddAnomaly("future-read", of(reader, writer), "%d was read before it was written", value)
 	default:
 		return true
 	}

@@ -107,8 +107,8 @@ func TestUnknown(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeoutCause(t.Context(), limit, errors.New("the limit"))
 		r := Check(ctx, Config{Workloads: []string{"register"}, Members: 1}, ops)[1]
-		if cancel(); r.Verdict == Invalid || (r.Verdict == Valid) != (want == "") || !strings.Contains(r.Doubt, want) {
-			t.Errorf("%v, %q: want %q", r.Verdict, r.Doubt, want)
+		if cancel(); r.Verdict == Invalid || (r.Verdict == Valid) != (want == "") || !strings.Contains(r.UnknownReason, want) {
+			t.Errorf("%v, %q: want %q", r.Verdict, r.UnknownReason, want)
 		}
 	}
 }

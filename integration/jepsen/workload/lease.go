@@ -154,7 +154,7 @@ func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 	}
 	r.Note = fmt.Sprintf("%d leases ran out, %d of them more than %v late; the latest by %v", expired, late, lateAfter, latest.Round(time.Millisecond))
 	if expired == 0 {
-		r.Doubts("no lease was seen to run out: raise --time-limit")
+		r.MarkUnknown("no lease was seen to run out: raise --time-limit")
 	}
 }
 
@@ -177,10 +177,10 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 		}
 	}
 	if gone != nil && gone.End < promised(renewed) {
-		r.Found("early", of(renewed, gone), "the key of lease #%d was gone %v before its time", grant.Value.Key, (promised(renewed) - gone.End).Round(time.Millisecond))
+		r.AddAnomaly("early", of(renewed, gone), "the key of lease #%d was gone %v before its time", grant.Value.Key, (promised(renewed) - gone.End).Round(time.Millisecond))
 	}
 	if gone != nil && there != nil && there.Begin > gone.End {
-		r.Found("revived", of(gone, there), "the key of lease #%d was gone, and then there again", grant.Value.Key)
+		r.AddAnomaly("revived", of(gone, there), "the key of lease #%d was gone, and then there again", grant.Value.Key)
 	}
 	if there != nil {
 		overdue = there.Begin - tried - time.Duration(grant.Value.TTL)*time.Second

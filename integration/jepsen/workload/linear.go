@@ -51,7 +51,7 @@ func (l *linear) check(ctx context.Context, ops []*history.Op, model porcupine.M
 	}
 	if result != porcupine.Ok {
 		op := firstLeft(ops, info)
-		l.Found("not-linearizable", of(op), "no order of the operations on #%d explains %s", op.Value.Key, op)
+		l.AddAnomaly("not-linearizable", of(op), "no order of the operations on #%d explains %s", op.Value.Key, op)
 	}
 }
 
@@ -74,6 +74,6 @@ func firstLeft(ops []*history.Op, info porcupine.LinearizationInfo) (first *hist
 func (l *linear) draw() {
 	var page bytes.Buffer
 	if l.worth > 0 && porcupine.Visualize(l.model, l.info, &page) == nil { // it fails only if writing does
-		l.Picture = page.Bytes()
+		l.Visualization = page.Bytes()
 	}
 }

@@ -275,7 +275,7 @@ func TestPlanted(t *testing.T) {
 			if !b.found(results) {
 				t.Errorf("%s did not find %v: %+v", b.checker, b.finds, results[len(results)-1].Counts)
 			}
-			if r := results[1]; b.finds[0] == "not-linearizable" && !bytes.Contains(r.Picture, []byte("<svg")) {
+			if r := results[1]; b.finds[0] == "not-linearizable" && !bytes.Contains(r.Visualization, []byte("<svg")) {
 				t.Error("there is no picture")
 			}
 		})
@@ -287,13 +287,13 @@ func TestHonest(t *testing.T) {
 	t.Parallel()
 	results := runUntil(t, bug{request: loseAnswer}, Names(), func(ops []*history.Op, results []Result) bool {
 		return !slices.ContainsFunc(results, func(r Result) bool {
-			info := history.Where(ops, func(op *history.Op) bool { return op.Workload == r.Checker && op.Type == history.Info })
-			return strings.HasPrefix(r.Doubt, "no lease") || len(info) < 20 && r.Checker != "lease" && r.Checker != "revisions"
+			info := history.Filter(ops, func(op *history.Op) bool { return op.Workload == r.Checker && op.Type == history.Info })
+			return strings.HasPrefix(r.UnknownReason, "no lease") || len(info) < 20 && r.Checker != "lease" && r.Checker != "revisions"
 		})
 	})
 	for _, r := range results {
 		if t.Log(r.Checker, r.Note); r.Verdict != Valid {
-			t.Errorf("%s is %v: %s %+v", r.Checker, r.Verdict, r.Doubt, r.Anomalies)
+			t.Errorf("%s is %v: %s %+v", r.Checker, r.Verdict, r.UnknownReason, r.Anomalies)
 		}
 	}
 }

@@ -69,7 +69,7 @@ func checkRegister(ctx context.Context, ops []*history.Op, r *Result) {
 			}
 			seen[op.Value.Old] = true // a client had it from an answer
 		}
-		l.check(ctx, history.Where(ops, func(op *history.Op) bool {
+		l.check(ctx, history.Filter(ops, func(op *history.Op) bool {
 			return op.Type == history.OK || op.Type == history.Info && op.F != "read" && seen[op.Value.Value]
 		}), registerModel)
 	}

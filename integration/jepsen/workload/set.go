@@ -63,7 +63,7 @@ func checkSet(ctx context.Context, ops []*history.Op, r *Result) {
 			for _, element := range op.Value.Twice {
 				if !twice[element] {
 					twice[element] = true
-					r.Found("applied-twice", of(op), "%d was added once, and %s shows that its key was written again", element, op.Member)
+					r.AddAnomaly("applied-twice", of(op), "%d was added once, and %s shows that its key was written again", element, op.Member)
 				}
 			}
 			if op.Type == history.OK && op.F == "add" && known[op.Value.Value] == nil {
@@ -96,9 +96,9 @@ func checkElement(element int, first *history.Op, ops []*history.Op, r *Result) 
 			continue
 		}
 		if op.Final {
-			r.Found("lost", of(first, op), "%d was in the set, and %s does not have it in the end", element, op.Member)
+			r.AddAnomaly("lost", of(first, op), "%d was in the set, and %s does not have it in the end", element, op.Member)
 		} else {
-			r.Found("stale", of(first, op), "%d was in the set, and a later read through %s lacks it", element, op.Member)
+			r.AddAnomaly("stale", of(first, op), "%d was in the set, and a later read through %s lacks it", element, op.Member)
 		}
 		return
 	}

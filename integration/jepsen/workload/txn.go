@@ -112,7 +112,7 @@ func checkTxn(ctx context.Context, ops []*history.Op, r *Result) {
 	l, groups := linear{Result: r}, byKey(ops)
 	for _, ops := range groups {
 		g := newGroup(ops)
-		l.check(ctx, history.Where(ops, func(op *history.Op) bool { return op.Type == history.OK || g.revision(op) != 0 }), g.model())
+		l.check(ctx, history.Filter(ops, func(op *history.Op) bool { return op.Type == history.OK || g.revision(op) != 0 }), g.model())
 	}
 	l.draw()
 	r.Note = fmt.Sprintf("%d groups of %d keys", len(groups), groupSize)

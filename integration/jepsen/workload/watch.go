@@ -122,7 +122,7 @@ func follow(ctx context.Context, c *Client, op *history.Op) error {
 func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 	writes := revisionsOf(ops, r)
 	revisions := slices.Sorted(maps.Keys(writes))
-	watches := history.Where(ops, func(op *history.Op) bool { return op.F == "watch" })
+	watches := history.Filter(ops, func(op *history.Op) bool { return op.F == "watch" })
 	events, compacted := 0, 0
 	for _, op := range watches {
 		if ctx.Err() != nil {
@@ -134,12 +134,12 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 			due, _ := slices.BinarySearch(revisions, next)
 			switch {
 			case e.Revision < v.From || slices.Contains(v.Events[:i], e):
-				r.Found("duplicate", of(op), "revision %d came twice, or is before %d where the watch began", e.Revision, v.From)
+				r.AddAnomaly("duplicate", of(op), "revision %d came twice, or is before %d where the watch began", e.Revision, v.From)
 			case e.Revision < next:
-				r.Found("disorder", of(op), "revision %d came after %d", e.Revision, next-1)
+				r.AddAnomaly("disorder", of(op), "revision %d came after %d", e.Revision, next-1)
 			case due == len(revisions) || revisions[due] >= e.Revision:
 			case !slices.ContainsFunc(v.Events, func(e history.Event) bool { return e.Revision == revisions[due] }):
-				r.Found("missed", of(writes[revisions[due]], op), "a watch from %d through %s left out revision %d", v.From, op.Member, revisions[due])
+				r.AddAnomaly("missed", of(writes[revisions[due]], op), "a watch from %d through %s left out revision %d", v.From, op.Member, revisions[due])
 			}
 			next = max(next, e.Revision+1)
 		}
@@ -151,16 +151,16 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 			return c.F == "compact" && c.Type != history.Fail && c.Value.From == v.Compacted && c.Begin < op.End
 		}
 		if v.Compacted <= v.From || !slices.ContainsFunc(ops, asked) {
-			r.Found("false-compaction", of(op), "a watch from %d ended as compacted at %d, which nobody has asked for or which does not concern it", v.From, v.Compacted)
+			r.AddAnomaly("false-compaction", of(op), "a watch from %d ended as compacted at %d, which nobody has asked for or which does not concern it", v.From, v.Compacted)
 		}
 	}
 	for _, watches := range byKey(watches) {
 		if last := watches[len(watches)-1]; !last.Final && len(revisions) > 0 && resume(last) <= slices.Max(revisions) {
-			r.Doubts("watcher %d came no further than revision %d of %d", last.Value.Key, resume(last)-1, slices.Max(revisions))
+			r.MarkUnknown("watcher %d came no further than revision %d of %d", last.Value.Key, resume(last)-1, slices.Max(revisions))
 		}
 	}
 	if events == 0 {
-		r.Doubts("no watch has delivered anything")
+		r.MarkUnknown("no watch has delivered anything")
 	}
 	r.Note = fmt.Sprintf("%d events in %d watches, %d of which met a compaction", events, len(watches), compacted)
 }
@@ -183,7 +183,7 @@ func revisionsOf(ops []*history.Op, r *Result) map[int64]*history.Op {
 			case writes[e.Revision] == nil && revisions[w] == 0:
 				writes[e.Revision], revisions[w] = w, e.Revision
 			case writes[e.Revision] != w:
-				r.Found("diverged", of(w, op), "%s has %d at revision %d, which other answers contradict", op.Member, e.Value, e.Revision)
+				r.AddAnomaly("diverged", of(w, op), "%s has %d at revision %d, which other answers contradict", op.Member, e.Value, e.Revision)
 			}
 		}
 	}

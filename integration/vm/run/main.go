@@ -32,7 +32,7 @@ func main() {
 		status = exitFailed
 	}
 	switch {
-	case errors.Is(err, guard.ErrNotHere):
+	case errors.Is(err, guard.ErrUnavailable):
 		status = exitNotHere
 	case errors.Is(err, context.DeadlineExceeded):
 		status = exitLimit
