@@ -6,8 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// hot is the frame that is sent most: an append of one small entry.
-func hot(has fabric.Sections) fabric.Frame {
+// typicalFrame is the frame that is sent most: an append of one small entry.
+func typicalFrame(has fabric.Sections) fabric.Frame {
 	f := fabric.Frame{
 		Header: fabric.Header{Kind: fabric.KindData, Class: fabric.ClassFIFO, Lane: fabric.LaneAppend, Has: has, Link: 1, Stream: 1},
 		Patch:  make([]byte, 72), Body: make([]byte, 288),
@@ -16,16 +16,16 @@ func hot(has fabric.Sections) fabric.Frame {
 	return f
 }
 
-// hotSections are what sealed, clear and stamped links have.
-var hotSections = []struct {
+// benchSections are what sealed, clear and stamped links have.
+var benchSections = []struct {
 	name string
 	has  fabric.Sections
-}{{"sealed", 0}, {"checksum", fabric.HasCRC}, {"stamp+checksum", fabric.HasStamp | fabric.HasCRC}}
+}{{"sealed", 0}, {"checksum", fabric.HasCRC}, {"stamp+checksum", fabric.HasTimestamp | fabric.HasCRC}}
 
 func BenchmarkAppendFrame(b *testing.B) {
-	for _, c := range hotSections {
+	for _, c := range benchSections {
 		b.Run(c.name, func(b *testing.B) {
-			f := hot(c.has)
+			f := typicalFrame(c.has)
 			buf := encode(&f)
 			b.SetBytes(int64(len(buf)))
 			b.ReportAllocs()
@@ -37,9 +37,9 @@ func BenchmarkAppendFrame(b *testing.B) {
 }
 
 func BenchmarkParseFrame(b *testing.B) {
-	for _, c := range hotSections {
+	for _, c := range benchSections {
 		b.Run(c.name, func(b *testing.B) {
-			f := hot(c.has)
+			f := typicalFrame(c.has)
 			buf := encode(&f)
 			b.SetBytes(int64(len(buf)))
 			b.ReportAllocs()
@@ -54,7 +54,7 @@ func BenchmarkParseFrame(b *testing.B) {
 
 // Encoding into room that is there and decoding allocate nothing, whatever the
 // frame has.
-func TestNothingIsAllocated(t *testing.T) {
+func TestCodecDoesNotAllocate(t *testing.T) {
 	none := func(name string, f func()) {
 		t.Helper()
 		if n := testing.AllocsPerRun(100, f); n != 0 {
@@ -62,7 +62,7 @@ func TestNothingIsAllocated(t *testing.T) {
 		}
 	}
 	for name, f := range map[string]fabric.Frame{
-		"hot": hot(0), "hot with checksum": hot(fabric.HasCRC), "every section": sample(allSections), "no section": sample(0),
+		"hot": typicalFrame(0), "hot with checksum": typicalFrame(fabric.HasCRC), "every section": sample(allSections), "no section": sample(0),
 	} {
 		buf := encode(&f)
 		var got fabric.Frame

@@ -17,19 +17,19 @@ import (
 // would not see how long its disk takes, and would fall behind the others where the
 // wall clock was set back in error.
 type LocalClock struct {
-	begin  time.Time
-	ahead  atomic.Int64 // of the time since begin: the most that the wall clock ever was
-	lookAt atomic.Int64 // when the wall clock is read again, in time since begin
+	start     time.Time
+	offset    atomic.Int64 // of the time since begin: the most that the wall clock ever was
+	nextCheck atomic.Int64 // when the wall clock is read again, in time since begin
 }
 
-// lookEvery is how long a step of the wall clock may go unseen: to read both clocks
+// wallClockInterval is how long a step of the wall clock may go unseen: to read both clocks
 // each time would double the price of Now.
-const lookEvery = int64(time.Millisecond)
+const wallClockInterval = int64(time.Millisecond)
 
 // NewLocalClock returns a clock that shows the wall clock's time.
 func NewLocalClock() *LocalClock {
-	c := &LocalClock{begin: time.Now()}
-	c.ahead.Store(c.begin.UnixNano())
+	c := &LocalClock{start: time.Now()}
+	c.offset.Store(c.start.UnixNano())
 	return c
 }
 
@@ -41,22 +41,22 @@ func (c *LocalClock) Now() Time {
 
 // Read also returns how long ago the clock was made: the kernel is asked once for both.
 func (c *LocalClock) Read() (now Time, since time.Duration) {
-	since = time.Since(c.begin)
-	if int64(since) >= c.lookAt.Load() {
+	since = time.Since(c.start)
+	if int64(since) >= c.nextCheck.Load() {
 		// time.Now reads the wall clock first: a thread that is stopped between the two
 		// finds it too far behind, which changes nothing, and never too far ahead.
 		t := time.Now()
-		c.look(t.UnixNano(), int64(t.Sub(c.begin)))
+		c.observe(t.UnixNano(), int64(t.Sub(c.start)))
 	}
 	return c.at(int64(since)), since
 }
 
-// look takes a reading of both clocks.
-func (c *LocalClock) look(wall, since int64) {
-	c.lookAt.Store(since + lookEvery)
+// observe takes a reading of both clocks.
+func (c *LocalClock) observe(wall, since int64) {
+	c.nextCheck.Store(since + wallClockInterval)
 	for {
-		was := c.ahead.Load()
-		if wall-since <= was || c.ahead.CompareAndSwap(was, wall-since) {
+		was := c.offset.Load()
+		if wall-since <= was || c.offset.CompareAndSwap(was, wall-since) {
 			return
 		}
 	}
@@ -65,5 +65,5 @@ func (c *LocalClock) look(wall, since int64) {
 // at is the time at a monotonic reading that was taken before. Neither that nor ahead
 // ever falls, so no later time is below.
 func (c *LocalClock) at(since int64) Time {
-	return Time{Nanos: c.ahead.Load() + since, Logical: true}
+	return Time{Nanos: c.offset.Load() + since, Logical: true}
 }

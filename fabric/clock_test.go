@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestLocalClockSteps: steps forward are followed, those back change nothing.
-func TestLocalClockSteps(t *testing.T) {
+// TestLocalClockFollowsOnlyForwardSteps: steps forward are followed, those back change nothing.
+func TestLocalClockFollowsOnlyForwardSteps(t *testing.T) {
 	const hour = int64(time.Hour)
 	c := &LocalClock{}
 	for _, s := range []struct {
@@ -23,25 +23,25 @@ func TestLocalClockSteps(t *testing.T) {
 		{"goes on", 3 * hour, 101 * hour, 129*hour - 1},
 		{"set right, which is ahead again", 4 * hour, 131 * hour, 131 * hour},
 	} {
-		c.look(s.wall, s.since)
+		c.observe(s.wall, s.since)
 		if got := c.at(s.since); got != (Time{Nanos: s.want, Logical: true}) {
 			t.Errorf("%s: %v, want %v", s.what, time.Duration(got.Nanos), time.Duration(s.want))
 		}
 	}
 }
 
-// TestLocalClockLooks: a clock that began before the host's was set shows its time.
-func TestLocalClockLooks(t *testing.T) {
+// TestLocalClockRereadsWallClock: a clock that began before the host's was set shows its time.
+func TestLocalClockRereadsWallClock(t *testing.T) {
 	c := NewLocalClock()
-	c.ahead.Add(-int64(2 * time.Hour))
+	c.offset.Add(-int64(2 * time.Hour))
 	if behind := time.Now().UnixNano() - c.Now().Nanos; behind > int64(time.Hour) {
 		t.Errorf("it is %v behind", time.Duration(behind))
 	}
 }
 
-// TestLocalClockNeverFalls: whoever reads it after another reads no less, while the
+// TestLocalClockIsMonotonic: whoever reads it after another reads no less, while the
 // wall clock is set all the time.
-func TestLocalClockNeverFalls(t *testing.T) {
+func TestLocalClockIsMonotonic(t *testing.T) {
 	c := &LocalClock{}
 	var mono, seen atomic.Int64
 	var wg sync.WaitGroup
@@ -50,7 +50,7 @@ func TestLocalClockNeverFalls(t *testing.T) {
 			for i := range int64(20_000) {
 				before, since := seen.Load(), mono.Add(1)
 				if (i+g)%3 == 0 {
-					c.look(since+i*(i%7), since)
+					c.observe(since+i*(i%7), since)
 				}
 				now := c.at(since).Nanos
 				if now < before {

@@ -72,7 +72,7 @@ func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 	if f.Has == 0 && len(header) == preludeLen {
 		return 0, nil
 	}
-	at := headerSize(f.Has&(HasStamp|HasFragment), 0) // where the patch is
+	at := headerSize(f.Has&(HasTimestamp|HasFragment), 0) // where the patch is
 	if f.Has&HasPatch != 0 && at+2 <= len(header) {
 		patch = int(le.Uint16(header[at:]))
 	}
@@ -81,7 +81,7 @@ func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 	}
 	reserved := uint32(0)
 	b := header[preludeLen:]
-	if f.Has&HasStamp != 0 {
+	if f.Has&HasTimestamp != 0 {
 		f.Timestamp = Timestamp{int64(le.Uint64(b)), le.Uint32(b[8:])}
 		reserved |= le.Uint32(b[12:])
 		b = b[16:]

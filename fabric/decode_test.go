@@ -18,8 +18,8 @@ func patched(b []byte, at int, to ...byte) []byte {
 	return b
 }
 
-// raw builds a frame by hand: sections, then a body of 4 bytes.
-func raw(has fabric.Sections, sections ...byte) []byte {
+// rawFrame builds a frame by hand: sections, then a body of 4 bytes.
+func rawFrame(has fabric.Sections, sections ...byte) []byte {
 	le := binary.LittleEndian
 	b := append([]byte("dV"), fabric.Major, fabric.Minor)
 	b = le.AppendUint16(b, uint16(preludeLen+len(sections)))
@@ -30,30 +30,30 @@ func raw(has fabric.Sections, sections ...byte) []byte {
 	return append(append(b, sections...), "body"...)
 }
 
-// variable is a section of n bytes x.
-func variable(n int, x byte) []byte {
+// patchSection is a section of n bytes x.
+func patchSection(n int, x byte) []byte {
 	b := binary.LittleEndian.AppendUint16(nil, uint16(n))
 	b = append(b, bytes.Repeat([]byte{x}, n)...)
 	return append(b, make([]byte, (8-len(b)%8)%8)...)
 }
 
-type refusal struct {
+type invalidFrame struct {
 	name  string
 	frame []byte
 	want  error
 }
 
-// lengthFaults are seen by FrameLen already: ports rely on it alone when they
+// invalidLengths are seen by FrameLen already: ports rely on it alone when they
 // cut frames out of a stream.
-func lengthFaults() []refusal {
-	plain := raw(0)
-	return []refusal{
+func invalidLengths() []invalidFrame {
+	plain := rawFrame(0)
+	return []invalidFrame{
 		{"magic", patched(plain, 1, 'v'), fabric.ErrMalformed},
 		{"earlier major version", patched(plain, 2, fabric.Major-1), fabric.ErrVersion},
 		{"later major version", patched(plain, 2, fabric.Major+1), fabric.ErrVersion},
 		{"no header", patched(plain, 4, 0, 0), fabric.ErrMalformed},
 		{"header shorter than a prelude", patched(plain, 4, preludeLen-8), fabric.ErrMalformed},
-		{"header not of 8 bytes", patched(raw(0, make([]byte, 8)...), 4, preludeLen+4), fabric.ErrMalformed},
+		{"header not of 8 bytes", patched(rawFrame(0, make([]byte, 8)...), 4, preludeLen+4), fabric.ErrMalformed},
 		{"largest header", patched(plain, 4, 0xf8, 0xff), fabric.ErrMalformed},
 		{"body above the caller's bound", patched(plain, 12, 1, 0, 1), fabric.ErrTooLarge},
 		{"body of 2 GiB", patched(plain, 12, 0, 0, 0, 0x80), fabric.ErrTooLarge},
@@ -61,46 +61,46 @@ func lengthFaults() []refusal {
 	}
 }
 
-func preludeFaults() []refusal {
-	plain := raw(0)
-	return append(lengthFaults(), []refusal{
+func invalidPreludes() []invalidFrame {
+	plain := rawFrame(0)
+	return append(invalidLengths(), []invalidFrame{
 		{"no kind", patched(plain, 6, 0), fabric.ErrMalformed},
 		{"lane", patched(plain, 7, fabric.Lanes), fabric.ErrMalformed},
 		{"class", patched(plain, 7, byte(fabric.ClassSafe+1)<<4), fabric.ErrMalformed},
 		{"highest class", patched(plain, 7, 0xf0), fabric.ErrMalformed},
-		{"sections where none are said", raw(0, make([]byte, 8)...), fabric.ErrMalformed},
-		{"first unknown section", raw(1<<11, make([]byte, 8)...), fabric.ErrVersion},
-		{"highest section", raw(1<<31, make([]byte, 8)...), fabric.ErrVersion},
+		{"sections where none are said", rawFrame(0, make([]byte, 8)...), fabric.ErrMalformed},
+		{"first unknown section", rawFrame(1<<11, make([]byte, 8)...), fabric.ErrVersion},
+		{"highest section", rawFrame(1<<31, make([]byte, 8)...), fabric.ErrVersion},
 	}...)
 }
 
-func sectionFaults() []refusal {
-	cases := []refusal{
-		{"stamp's reserved bytes", raw(fabric.HasStamp, append(make([]byte, 12), 0, 0, 1, 0)...), fabric.ErrMalformed},
-		{"wrong checksum", raw(fabric.HasCRC, 1, 2, 3, 4, 0, 0, 0, 0), fabric.ErrChecksum},
-		{"checksum's reserved bytes", raw(fabric.HasCRC, 1, 2, 3, 4, 0, 0, 0, 1), fabric.ErrMalformed},
-		{"patch's padding", raw(fabric.HasPatch, 1, 0, 'x', 0, 0, 0, 0, 1), fabric.ErrMalformed},
-		{"patch longer than the header", raw(fabric.HasPatch, 7, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed},
-		{"longest patch", raw(fabric.HasPatch, 0xff, 0xff, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed},
-		{"patch shorter than its section", raw(fabric.HasPatch, append([]byte{1, 0, 'x', 0, 0, 0, 0, 0}, make([]byte, 8)...)...), fabric.ErrMalformed},
-		{"empty patch", raw(fabric.HasPatch, make([]byte, 8)...), fabric.ErrMalformed},
-		{"large patch", raw(fabric.HasPatch, variable(fabric.MaxPatch+1, 'x')...), fabric.ErrMalformed},
+func invalidSections() []invalidFrame {
+	cases := []invalidFrame{
+		{"stamp's reserved bytes", rawFrame(fabric.HasTimestamp, append(make([]byte, 12), 0, 0, 1, 0)...), fabric.ErrMalformed},
+		{"wrong checksum", rawFrame(fabric.HasCRC, 1, 2, 3, 4, 0, 0, 0, 0), fabric.ErrChecksum},
+		{"checksum's reserved bytes", rawFrame(fabric.HasCRC, 1, 2, 3, 4, 0, 0, 0, 1), fabric.ErrMalformed},
+		{"patch's padding", rawFrame(fabric.HasPatch, 1, 0, 'x', 0, 0, 0, 0, 1), fabric.ErrMalformed},
+		{"patch longer than the header", rawFrame(fabric.HasPatch, 7, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed},
+		{"longest patch", rawFrame(fabric.HasPatch, 0xff, 0xff, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed},
+		{"patch shorter than its section", rawFrame(fabric.HasPatch, append([]byte{1, 0, 'x', 0, 0, 0, 0, 0}, make([]byte, 8)...)...), fabric.ErrMalformed},
+		{"empty patch", rawFrame(fabric.HasPatch, make([]byte, 8)...), fabric.ErrMalformed},
+		{"large patch", rawFrame(fabric.HasPatch, patchSection(fabric.MaxPatch+1, 'x')...), fabric.ErrMalformed},
 	}
 	// Every section in a header that ends before it.
-	for _, bit := range []fabric.Sections{fabric.HasStamp, fabric.HasFragment, fabric.HasPatch, fabric.HasCRC} {
-		cases = append(cases, refusal{"section not there", raw(bit), fabric.ErrMalformed})
+	for _, bit := range []fabric.Sections{fabric.HasTimestamp, fabric.HasFragment, fabric.HasPatch, fabric.HasCRC} {
+		cases = append(cases, invalidFrame{"section not there", rawFrame(bit), fabric.ErrMalformed})
 		if bit != fabric.HasPatch {
-			cases = append(cases, refusal{"section beside a patch not there", raw(bit|fabric.HasPatch, 6, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed})
+			cases = append(cases, invalidFrame{"section beside a patch not there", rawFrame(bit|fabric.HasPatch, 6, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed})
 		}
 	}
 	return cases
 }
 
-func TestParseFrameRefuses(t *testing.T) {
-	if f := mustParse(t, raw(0)); string(f.Body) != "body" {
+func TestParseFrameRejectsInvalidFrames(t *testing.T) {
+	if f := mustParse(t, rawFrame(0)); string(f.Body) != "body" {
 		t.Fatalf("a frame made by hand has the body %q", f.Body)
 	}
-	for _, c := range append(preludeFaults(), sectionFaults()...) {
+	for _, c := range append(invalidPreludes(), invalidSections()...) {
 		var f fabric.Frame
 		rest, err := fabric.ParseFrame(c.frame, maxBody, &f)
 		if !errors.Is(err, c.want) || len(rest) != len(c.frame) {
@@ -109,8 +109,8 @@ func TestParseFrameRefuses(t *testing.T) {
 	}
 }
 
-func TestFrameLenRefuses(t *testing.T) {
-	for _, c := range lengthFaults() {
+func TestFrameLenRejectsInvalidLengths(t *testing.T) {
+	for _, c := range invalidLengths() {
 		if n, err := fabric.FrameLen(c.frame, maxBody); !errors.Is(err, c.want) {
 			t.Errorf("%s: %d, %v", c.name, n, err)
 		}
@@ -118,18 +118,18 @@ func TestFrameLenRefuses(t *testing.T) {
 }
 
 // The minor version and kinds of later versions are carried.
-func TestNewerFramesPass(t *testing.T) {
+func TestParseFrameAcceptsNewerMinorVersion(t *testing.T) {
 	f := sample(allSections)
 	f.Minor, f.Kind = fabric.Minor+41, 200
-	if got := mustParse(t, encode(&f)); !same(got, f) {
+	if got := mustParse(t, encode(&f)); !equalFrames(got, f) {
 		t.Errorf("got %+v", got)
 	}
 }
 
 // Lengths are refused before anybody makes room for them, also where an int
 // has 32 bits.
-func TestFrameLenAtTheBounds(t *testing.T) {
-	of := func(n uint32) []byte { return binary.LittleEndian.AppendUint32(raw(0)[:12:12], n) }
+func TestFrameLenEnforcesBodyLimit(t *testing.T) {
+	of := func(n uint32) []byte { return binary.LittleEndian.AppendUint32(rawFrame(0)[:12:12], n) }
 	for _, c := range []struct {
 		body    uint32
 		maxBody int
@@ -152,9 +152,9 @@ func TestFrameLenAtTheBounds(t *testing.T) {
 }
 
 // A frame that lies about its lengths costs no more than its error.
-func TestRefusalsAllocateLittle(t *testing.T) {
+func TestInvalidFramesAllocateLittle(t *testing.T) {
 	const runs, bound = 100, 4 << 10
-	for _, c := range append(preludeFaults(), sectionFaults()...) {
+	for _, c := range append(invalidPreludes(), invalidSections()...) {
 		var f fabric.Frame
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)

@@ -19,7 +19,7 @@
 //     that the receiving process is alive, or that anything was made durable.
 //     A frame is given up when nothing of its lane was acknowledged for the ticket
 //     timeout (nor of other lanes, where it waits for them), or after
-//     [PatienceFactor] of them: see [GivenUp].
+//     [MaxTimeoutFactor] of them: see [ExpiryCutoff].
 //  4. The sender of a frame is known from the link that it came through, never
 //     from its bytes. So is the incarnation that a row is of.
 //  5. Publish replaces the caller's row. The newest version is resent until it

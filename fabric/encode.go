@@ -35,7 +35,7 @@ func headerSize(has Sections, patch int) int {
 	if has&^HasPatch == 0 { // by far the most frequent
 		return n
 	}
-	if has&HasStamp != 0 {
+	if has&HasTimestamp != 0 {
 		n += 16
 	}
 	if has&HasFragment != 0 {
@@ -67,7 +67,7 @@ func checkHeader(h *Header, has Sections, patch, body int) error {
 // can get wrong is found by CheckOutgoing.
 func AppendFrame(dst []byte, h *Header, patch, body []byte) []byte {
 	start := len(dst)
-	if dst = AppendUnsummed(dst, h, patch, body); h.Has&HasCRC != 0 {
+	if dst = AppendFrameNoChecksum(dst, h, patch, body); h.Has&HasCRC != 0 {
 		SetChecksums(dst[start:])
 	}
 	return dst
@@ -84,8 +84,8 @@ func SetChecksums(frames []byte) {
 	}
 }
 
-// AppendUnsummed is AppendFrame, but leaves the checksum to SetChecksums.
-func AppendUnsummed(dst []byte, h *Header, patch, body []byte) []byte {
+// AppendFrameNoChecksum is AppendFrame, but leaves the checksum to SetChecksums.
+func AppendFrameNoChecksum(dst []byte, h *Header, patch, body []byte) []byte {
 	has := sectionsOf(h, patch)
 	if err := checkHeader(h, has, len(patch), len(body)); err != nil {
 		panic("fabric: cannot encode: " + err.Error())
@@ -102,7 +102,7 @@ func AppendUnsummed(dst []byte, h *Header, patch, body []byte) []byte {
 	le.PutUint32(p[12:], uint32(len(body)))
 	le.PutUint64(p[16:], h.Link)
 	le.PutUint64(p[24:], h.Stream)
-	if has&HasStamp != 0 {
+	if has&HasTimestamp != 0 {
 		dst = le.AppendUint64(dst, uint64(h.Timestamp.Time))
 		dst = le.AppendUint64(dst, uint64(h.Timestamp.Logical))
 	}

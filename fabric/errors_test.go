@@ -12,7 +12,7 @@ var caps = fabric.Capabilities{Name: "test", MaxFrame: 2000}
 
 func to(ids ...fabric.MemberID) []fabric.MemberID { return ids }
 
-func TestCheckOutgoingAccepts(t *testing.T) {
+func TestCheckOutgoingAcceptsValidFrames(t *testing.T) {
 	for name, o := range map[string]fabric.Outgoing{
 		"nothing to say":           {To: to(1)},
 		"largest body":             {To: to(1), Body: make([]byte, caps.MaxFrame)},
@@ -30,7 +30,7 @@ func TestCheckOutgoingAccepts(t *testing.T) {
 	}
 }
 
-func TestCheckOutgoingRefuses(t *testing.T) {
+func TestCheckOutgoingRejectsInvalidFrames(t *testing.T) {
 	small := fabric.Capabilities{Name: "test", MaxFrame: 10}
 	for name, c := range map[string]struct {
 		o    fabric.Outgoing
@@ -69,7 +69,7 @@ func TestCheckOutgoingRefuses(t *testing.T) {
 }
 
 // What CheckOutgoing lets through can be encoded for each destination.
-func TestCheckedFramesAreEncoded(t *testing.T) {
+func TestValidOutgoingCanBeEncoded(t *testing.T) {
 	o := fabric.Outgoing{To: to(1, 2), Patch: [][]byte{make([]byte, fabric.MaxPatch), nil}, Lane: fabric.Lanes - 1, Class: fabric.ClassSafe, Kind: fabric.KindTrailer}
 	if err := fabric.CheckOutgoing(&o, &caps); err != nil {
 		t.Fatal(err)
@@ -83,14 +83,14 @@ func TestCheckedFramesAreEncoded(t *testing.T) {
 }
 
 // The body of a void belongs to its caller.
-func TestVoidBodyIsACopy(t *testing.T) {
+func TestVoidBodyReturnsCopy(t *testing.T) {
 	fabric.VoidBody()[0] = 9
 	if fabric.VoidBody()[0] != 1 {
 		t.Error("a caller changed what a void is")
 	}
 }
 
-func TestSendError(t *testing.T) {
+func TestSendErrorWrapsAndListsReasons(t *testing.T) {
 	err := error(&fabric.SendError{Refused: []fabric.Refusal{
 		{Index: 0, To: 0xa, Ticket: 1, Err: fmt.Errorf("%w: 3 frames queued", fabric.ErrNoCredit)},
 		{Index: 1, To: 0xa, Ticket: 2, Err: fabric.ErrClosed},
@@ -116,7 +116,7 @@ func TestSendError(t *testing.T) {
 	}
 }
 
-func TestLost(t *testing.T) {
+func TestLostWrapsReason(t *testing.T) {
 	reason := fmt.Errorf("connection reset: %w", fabric.ErrLinkDown)
 	err := fabric.Lost(reason)
 	for _, want := range []error{fabric.ErrLost, reason, fabric.ErrLinkDown} {
@@ -138,7 +138,7 @@ func TestLost(t *testing.T) {
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestStringMethodsAndIsZero(t *testing.T) {
 	for got, want := range map[string]string{
 		fabric.MemberID(0x8e9e05c52164694d).String(): "8e9e05c52164694d",
 		fabric.LaneControl.String():                  "control", fabric.LaneAppend.String(): "append", fabric.LaneBulk.String(): "bulk",

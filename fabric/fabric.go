@@ -209,10 +209,10 @@ type Capabilities struct {
 	Lossless bool
 	// SameHost: reaches members of this host only.
 	SameHost bool
-	// Sealed: contents are encrypted and authenticated on the wire.
-	Sealed bool
+	// Encrypted: contents are encrypted and authenticated on the wire.
+	Encrypted bool
 	// TicketTimeout bounds how long a ticket waits while nothing of its lane is
-	// acknowledged; see [PatienceFactor] for how long it waits at most.
+	// acknowledged; see [MaxTimeoutFactor] for how long it waits at most.
 	TicketTimeout time.Duration
 }
 
@@ -232,9 +232,9 @@ type ContactReporter interface {
 	LastHeard(peer MemberID) time.Time
 	// LastAck is when the peer last acknowledged anything, a part of a frame included.
 	LastAck(peer MemberID) time.Time
-	// Owes is since when the peer has not acknowledged anything although it should; zero if
+	// AckPendingSince is since when the peer has not acknowledged anything although it should; zero if
 	// it need not.
-	Owes(peer MemberID) time.Time
+	AckPendingSince(peer MemberID) time.Time
 }
 
 // StatsReporter is implemented by ports that count.
@@ -248,7 +248,7 @@ type StatsReporter interface {
 type LinkStats struct {
 	Peer        MemberID
 	Up          bool
-	Why         error // why it is not up, where the port can tell
+	DownReason  error // why it is not up, where the port can tell
 	Incarnation uint64
 	// RTT is the smoothed round-trip time measured in band; 0 if unknown.
 	RTT time.Duration

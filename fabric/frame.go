@@ -81,12 +81,12 @@ type Sections uint32
 
 // The sections, in wire order.
 const (
-	HasStamp    Sections = 1 << 1
-	HasFragment Sections = 1 << 5
-	HasPatch    Sections = 1 << 6
-	HasCRC      Sections = 1 << 10
+	HasTimestamp Sections = 1 << 1
+	HasFragment  Sections = 1 << 5
+	HasPatch     Sections = 1 << 6
+	HasCRC       Sections = 1 << 10
 
-	knownSections = HasStamp | HasFragment | HasPatch | HasCRC
+	knownSections = HasTimestamp | HasFragment | HasPatch | HasCRC
 )
 
 // Timestamp is a hybrid logical clock reading; with the origin's id and the stream

@@ -34,7 +34,7 @@ func checkRoundTrip(f fabric.Frame) error {
 		return err
 	case !bytes.Equal(rest, after):
 		return fmt.Errorf("%q is left, expected %q", rest, after)
-	case !same(got, f):
+	case !equalFrames(got, f):
 		return fmt.Errorf("decoded %+v, encoded %+v", got, f)
 	case !bytes.Equal(encode(&got), b):
 		return errors.New("encoded again it differs")
@@ -47,7 +47,7 @@ func checkRoundTrip(f fabric.Frame) error {
 	return nil
 }
 
-func TestRoundTripOfEverySectionSet(t *testing.T) {
+func TestFrameRoundTripsWithEverySectionSet(t *testing.T) {
 	for has := range allSections + 1 {
 		if has&^allSections != 0 {
 			continue
@@ -58,7 +58,7 @@ func TestRoundTripOfEverySectionSet(t *testing.T) {
 	}
 }
 
-func TestRoundTrip(t *testing.T) {
+func TestRandomFramesRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		if err := checkRoundTrip(frames().Draw(t, "frame")); err != nil {
 			t.Fatal(err)
@@ -66,7 +66,7 @@ func TestRoundTrip(t *testing.T) {
 	})
 }
 
-func TestRoundTripAtTheBounds(t *testing.T) {
+func TestFrameRoundTripsAtSizeLimits(t *testing.T) {
 	full := sample(allSections)
 	full.Patch = make([]byte, fabric.MaxPatch)
 	body := sample(0)
@@ -85,7 +85,7 @@ func TestRoundTripAtTheBounds(t *testing.T) {
 }
 
 // A header that stems from a received frame still says that it has a patch.
-func TestHeaderIsUsedAgain(t *testing.T) {
+func TestAppendFrameClearsStalePatchBit(t *testing.T) {
 	f := mustParse(t, encode(new(sample(allSections))))
 	f.Patch = nil
 	b := encode(&f)
@@ -97,7 +97,7 @@ func TestHeaderIsUsedAgain(t *testing.T) {
 	}
 }
 
-func TestAppendFrameRefuses(t *testing.T) {
+func TestAppendFramePanicsOnInvalidHeader(t *testing.T) {
 	with := func(has fabric.Sections, change func(*fabric.Frame)) fabric.Frame {
 		f := sample(has)
 		change(&f)
@@ -120,7 +120,7 @@ func TestAppendFrameRefuses(t *testing.T) {
 }
 
 // Every prefix of a frame is short, whatever it has; nothing is read beyond.
-func TestPrefixesAreShort(t *testing.T) {
+func TestTruncatedFrameReturnsErrShort(t *testing.T) {
 	f := sample(allSections)
 	b := encode(&f)
 	for n := range b {
@@ -137,8 +137,8 @@ func TestPrefixesAreShort(t *testing.T) {
 
 // A frame with a checksum in which any one bit is wrong is refused, or wants
 // more bytes; and given any, is refused.
-func TestChecksumSeesEveryBit(t *testing.T) {
-	for _, has := range []fabric.Sections{fabric.HasCRC, fabric.HasCRC | fabric.HasPatch | fabric.HasStamp, allSections} {
+func TestChecksumDetectsEveryBitFlip(t *testing.T) {
+	for _, has := range []fabric.Sections{fabric.HasCRC, fabric.HasCRC | fabric.HasPatch | fabric.HasTimestamp, allSections} {
 		f := sample(has)
 		b := encode(&f)
 		next := encode(&f)
@@ -154,7 +154,7 @@ func TestChecksumSeesEveryBit(t *testing.T) {
 			if err == nil && got.Has&fabric.HasCRC == 0 {
 				t.Fatalf("sections %#x, bit %d: taken as a frame without a checksum", has, bit)
 			}
-			if !typed(err) || errors.Is(err, fabric.ErrShort) {
+			if !isDecodeError(err) || errors.Is(err, fabric.ErrShort) {
 				t.Fatalf("sections %#x, bit %d: %v", has, bit, err)
 			}
 		}
@@ -162,17 +162,17 @@ func TestChecksumSeesEveryBit(t *testing.T) {
 }
 
 // Without a checksum the test above must fail.
-func TestChecksumTestSeesItsLack(t *testing.T) {
+func TestBitFlipIsUndetectedWithoutChecksum(t *testing.T) {
 	f := sample(allSections &^ fabric.HasCRC)
 	b := encode(&f)
 	b[len(b)-1] ^= 1
-	if got := mustParse(t, b); same(got, f) {
+	if got := mustParse(t, b); equalFrames(got, f) {
 		t.Error("the bit was not changed")
 	}
 }
 
-// typed reports whether err is one of the decoder's.
-func typed(err error) bool {
+// isDecodeError reports whether err is one of the decoder's.
+func isDecodeError(err error) bool {
 	for _, e := range []error{fabric.ErrShort, fabric.ErrMalformed, fabric.ErrVersion, fabric.ErrChecksum, fabric.ErrTooLarge} {
 		if errors.Is(err, e) {
 			return true

@@ -30,17 +30,17 @@ func seeds(f *testing.F, prefix string) {
 	}
 }
 
-// alone returns b in memory of its own, without room behind it.
-func alone(b []byte) []byte { return bytes.Clone(b)[:len(b):len(b)] }
+// exactCopy returns b in memory of its own, without room behind it.
+func exactCopy(b []byte) []byte { return bytes.Clone(b)[:len(b):len(b)] }
 
 // What is taken is what the encoder writes: there is one encoding.
 func FuzzParseFrame(f *testing.F) {
 	seeds(f, "frame")
-	for _, c := range append(preludeFaults(), sectionFaults()...) {
+	for _, c := range append(invalidPreludes(), invalidSections()...) {
 		f.Add(c.frame)
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
-		b := alone(in)
+		b := exactCopy(in)
 		var fr fabric.Frame
 		rest, err := fabric.ParseFrame(b, maxBody, &fr)
 		if !bytes.Equal(b, in) {
@@ -48,7 +48,7 @@ func FuzzParseFrame(f *testing.F) {
 		}
 		n, lenErr := fabric.FrameLen(b, maxBody)
 		if err != nil {
-			if !typed(err) || len(rest) != len(b) {
+			if !isDecodeError(err) || len(rest) != len(b) {
 				t.Fatalf("%v, %d of %d bytes are left", err, len(rest), len(b))
 			}
 			return
@@ -71,10 +71,10 @@ func FuzzParseFrame(f *testing.F) {
 func FuzzParseRow(f *testing.F) {
 	seeds(f, "row")
 	f.Fuzz(func(t *testing.T, in []byte) {
-		b := alone(in)
+		b := exactCopy(in)
 		r, err := fabric.ParseRow(b)
 		if err != nil {
-			if !typed(err) {
+			if !isDecodeError(err) {
 				t.Fatal(err)
 			}
 			return

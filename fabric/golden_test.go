@@ -35,7 +35,7 @@ func captures() (all []capture) {
 	for _, s := range []struct {
 		name string
 		bit  fabric.Sections
-	}{{"stamp", fabric.HasStamp}, {"fragment", fabric.HasFragment}, {"patch", fabric.HasPatch}, {"crc", fabric.HasCRC}} {
+	}{{"stamp", fabric.HasTimestamp}, {"fragment", fabric.HasFragment}, {"patch", fabric.HasPatch}, {"crc", fabric.HasCRC}} {
 		all = append(all, frameCapture("section-"+s.name, "one section: "+s.name, sample(s.bit)))
 	}
 	row := fabric.Row{Owner: 0xa1, Incarnation: 2, Version: 3}
@@ -58,7 +58,7 @@ func frameCapture(name, what string, f fabric.Frame) capture {
 	return capture{"frame-" + name, "a frame, " + what, encode(&f), frameLayout, func(b []byte) error {
 		var got fabric.Frame
 		rest, err := fabric.ParseFrame(b, maxBody, &got)
-		if err != nil || len(rest) > 0 || !same(got, f) {
+		if err != nil || len(rest) > 0 || !equalFrames(got, f) {
 			return fmt.Errorf("%d bytes are left, error %w, got %+v, expected %+v", len(rest), err, got, f)
 		}
 		return nil
@@ -90,7 +90,7 @@ func frameLayout(b []byte) []field {
 		at += size
 	}
 	has := fabric.Sections(le.Uint32(b[8:]))
-	if has&fabric.HasStamp != 0 {
+	if has&fabric.HasTimestamp != 0 {
 		add("stamp: time", 8)
 		add("stamp: logical", 4)
 		add("stamp: reserved", 4)
@@ -159,7 +159,7 @@ func undump(text string) ([]byte, error) {
 }
 
 // The bytes on the wire are those that were once recorded, and mean the same.
-func TestGoldenCaptures(t *testing.T) {
+func TestEncodingMatchesGoldenFiles(t *testing.T) {
 	files := map[string]bool{}
 	for _, c := range captures() {
 		name := filepath.Join("testdata", c.name+".hex")
@@ -195,7 +195,7 @@ func TestGoldenCaptures(t *testing.T) {
 }
 
 // Negative control: the checks of the captures see every byte.
-func TestGoldenChecksSeeEveryByte(t *testing.T) {
+func TestGoldenChecksDetectEveryChangedByte(t *testing.T) {
 	for _, c := range captures() {
 		for i := range c.bytes {
 			if c.check(patched(c.bytes, i, c.bytes[i]^0x40)) == nil {

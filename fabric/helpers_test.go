@@ -13,7 +13,7 @@ import (
 
 // The sections as the wire has them, written down a second time.
 const (
-	allSections = fabric.HasStamp | fabric.HasFragment | fabric.HasPatch | fabric.HasCRC
+	allSections = fabric.HasTimestamp | fabric.HasFragment | fabric.HasPatch | fabric.HasCRC
 	preludeLen  = 32
 	maxBody     = 64 << 10
 )
@@ -31,7 +31,7 @@ func sample(has fabric.Sections) fabric.Frame {
 			fill()
 		}
 	}
-	set(fabric.HasStamp, func() { f.Timestamp = fabric.Timestamp{Time: -2, Logical: 0x41424344} })
+	set(fabric.HasTimestamp, func() { f.Timestamp = fabric.Timestamp{Time: -2, Logical: 0x41424344} })
 	set(fabric.HasFragment, func() { f.Fragment = fabric.Fragment{Index: 1, Count: 3, Total: 0x6162} })
 	set(fabric.HasPatch, func() { f.Patch = []byte("a patch") })
 	return f
@@ -57,7 +57,7 @@ func frames() *rapid.Generator[fabric.Frame] {
 		}, Body: bytesOf(0, 300).Draw(t, "body")}
 		f.BodyLen = uint32(len(f.Body))
 		h := &f.Header
-		if h.Has&fabric.HasStamp != 0 {
+		if h.Has&fabric.HasTimestamp != 0 {
 			h.Timestamp = fabric.Timestamp{Time: rapid.Int64().Draw(t, "time"), Logical: u32.Draw(t, "logical")}
 		}
 		if h.Has&fabric.HasFragment != 0 {
@@ -83,8 +83,8 @@ func sections() *rapid.Generator[[]byte] {
 	})
 }
 
-// same compares frames by content: an empty slice is a nil one.
-func same(a, b fabric.Frame) bool {
+// equalFrames compares frames by content: an empty slice is a nil one.
+func equalFrames(a, b fabric.Frame) bool {
 	for _, f := range []*fabric.Frame{&a, &b} {
 		for _, s := range []*[]byte{&f.Patch, &f.Body} {
 			if len(*s) == 0 {

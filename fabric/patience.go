@@ -2,25 +2,25 @@ package fabric
 
 import "time"
 
-// PatienceFactor is how many ticket timeouts a ticket may take in all (F2), however
+// MaxTimeoutFactor is how many ticket timeouts a ticket may take in all (F2), however
 // steadily its lane moves on.
-const PatienceFactor = 30
+const MaxTimeoutFactor = 30
 
-// GivenUp returns the time at or before which a frame was accepted that is lost at
+// ExpiryCutoff returns the time at or before which a frame was accepted that is lost at
 // now. A frame waits as long as its lane moves on: progress is when the receiver last
 // acknowledged anything of what that lane has sent. A lane on which nothing moves for
 // the ticket timeout loses all that has waited for so long.
 //
 // All times are in nanoseconds of one clock.
-func GivenUp[T ~int64](now, progress T, timeout time.Duration) T {
+func ExpiryCutoff[T ~int64](now, progress T, timeout time.Duration) T {
 	if now-progress >= T(timeout) {
 		return now - T(timeout)
 	}
-	return now - PatienceFactor*T(timeout)
+	return now - MaxTimeoutFactor*T(timeout)
 }
 
-// Patience returns when GivenUp has to be asked about a frame that was accepted at a
+// ExpiryTime returns when GivenUp has to be asked about a frame that was accepted at a
 // time, if nothing more moves on its lane.
-func Patience[T ~int64](accepted, progress T, timeout time.Duration) T {
-	return min(max(accepted, progress)+T(timeout), accepted+PatienceFactor*T(timeout))
+func ExpiryTime[T ~int64](accepted, progress T, timeout time.Duration) T {
+	return min(max(accepted, progress)+T(timeout), accepted+MaxTimeoutFactor*T(timeout))
 }

@@ -5,8 +5,8 @@ import "fmt"
 // Refusals collects, for a port, what one Send does not accept. The zero value
 // is empty. Not for concurrent use.
 type Refusals struct {
-	err *SendError
-	bad []bool // frames refused for all destinations
+	err  *SendError
+	skip []bool // frames refused for all destinations
 }
 
 // Check refuses the frames of a batch that no peer is asked about: all if the
@@ -19,7 +19,7 @@ func (r *Refusals) Check(batch []Outgoing, caps *Capabilities, closed bool) (des
 			err = CheckOutgoing(&batch[i], caps)
 		}
 		if err != nil {
-			r.frame(batch, i, err)
+			r.refuseFrame(batch, i, err)
 		} else {
 			destinations += len(batch[i].To)
 		}
@@ -35,11 +35,11 @@ func (r *Refusals) Add(i int, o *Outgoing, to MemberID, why error) {
 	r.err.Refused = append(r.err.Refused, Refusal{Index: i, To: to, Ticket: o.Ticket, Err: why})
 }
 
-func (r *Refusals) frame(batch []Outgoing, i int, why error) {
-	if r.bad == nil {
-		r.bad = make([]bool, len(batch))
+func (r *Refusals) refuseFrame(batch []Outgoing, i int, why error) {
+	if r.skip == nil {
+		r.skip = make([]bool, len(batch))
 	}
-	r.bad[i] = true
+	r.skip[i] = true
 	o := &batch[i]
 	for _, to := range o.To {
 		r.Add(i, o, to, why)
@@ -50,10 +50,10 @@ func (r *Refusals) frame(batch []Outgoing, i int, why error) {
 }
 
 // Skip reports whether Check has refused frame i.
-func (r *Refusals) Skip(i int) bool { return r.bad != nil && r.bad[i] }
+func (r *Refusals) Skip(i int) bool { return r.skip != nil && r.skip[i] }
 
-// Unknown refuses what is for members that are not known, with ErrUnknownPeer.
-func (r *Refusals) Unknown(batch []Outgoing, known func(MemberID) bool) {
+// AddUnknown refuses what is for members that are not known, with ErrUnknownPeer.
+func (r *Refusals) AddUnknown(batch []Outgoing, known func(MemberID) bool) {
 	for i := range batch {
 		if r.Skip(i) {
 			continue

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestRefusals(t *testing.T) {
+func TestRefusalsCollectsEachRefusalOnce(t *testing.T) {
 	caps := Capabilities{MaxFrame: 10}
 	batch := []Outgoing{
 		{To: []MemberID{1, 2}, Ticket: 7, Class: ClassFIFO, Lane: LaneAppend, Body: []byte("fits")},
@@ -28,7 +28,7 @@ func TestRefusals(t *testing.T) {
 		t.Errorf("skips %v %v %v", r.Skip(0), r.Skip(1), r.Skip(2))
 	}
 	// Member 3 is not known either, but its frame was refused before.
-	r.Unknown(batch, func(id MemberID) bool { return id == 1 })
+	r.AddUnknown(batch, func(id MemberID) bool { return id == 1 })
 	wantRefused(t, r.Err(), []Refusal{{Index: 1, To: 1, Ticket: 8, Err: ErrTooLarge}, {Index: 1, To: 3, Ticket: 8, Err: ErrTooLarge}, {Index: 2, Err: ErrBadFrame}, {Index: 0, To: 2, Ticket: 7, Err: ErrUnknownPeer}})
 
 	var closed Refusals

@@ -33,16 +33,16 @@ const (
 const (
 	// SectionRaft holds acks of a raft member.
 	SectionRaft = 1
-	// SectionArbiter holds what a raft member says of elections.
-	SectionArbiter = 3
+	// SectionElection holds what a raft member says of elections.
+	SectionElection = 3
 	// SectionBarrier holds views and promises.
 	SectionBarrier = 2
-	// SectionEarly holds what a raft member has on disk, for those who wait for it.
-	SectionEarly = 4
-	// SectionMemory holds how far a raft member has come, and what it knows of others' earlier processes.
-	SectionMemory = 5
-	// SectionClaims holds a summary of the signed claims that a raft member has.
-	SectionClaims = 6
+	// SectionEarlyCommit holds what a raft member has on disk, for those who wait for it.
+	SectionEarlyCommit = 4
+	// SectionRollback holds how far a raft member has come, and what it knows of others' earlier processes.
+	SectionRollback = 5
+	// SectionAudit holds a summary of the signed claims that a raft member has.
+	SectionAudit = 6
 	// SectionConfirmation holds a leader's request to be confirmed, or a voter's promise to it.
 	SectionConfirmation = 16
 )

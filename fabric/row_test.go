@@ -40,7 +40,7 @@ func TestRowRoundTrip(t *testing.T) {
 	})
 }
 
-func TestRowNewer(t *testing.T) {
+func TestRowNewerComparesIncarnationThenVersion(t *testing.T) {
 	// From old to new.
 	rows := []fabric.Row{
 		{}, {Version: 1}, {Version: 1<<64 - 1}, {Incarnation: 1}, {Incarnation: 1, Version: 7},
@@ -73,7 +73,7 @@ func malformedSections() map[string][]byte {
 	}
 }
 
-func TestMalformedSections(t *testing.T) {
+func TestMalformedSectionsAreRejected(t *testing.T) {
 	all := func(fabric.Section) bool { return true }
 	for name, b := range malformedSections() {
 		if err := fabric.RangeSections(b, all); !errors.Is(err, fabric.ErrMalformed) {
@@ -100,7 +100,7 @@ func TestMalformedSections(t *testing.T) {
 	}
 }
 
-func TestRangeSectionsStops(t *testing.T) {
+func TestRangeSectionsStopsWhenVisitReturnsFalse(t *testing.T) {
 	b, n := append(section(1, "a"), section(2, "b")...), 0
 	if err := fabric.RangeSections(b, func(fabric.Section) bool { n++; return false }); err != nil || n != 1 {
 		t.Errorf("%v after %d sections", err, n)
@@ -110,7 +110,7 @@ func TestRangeSectionsStops(t *testing.T) {
 	}
 }
 
-func TestParseRowRefuses(t *testing.T) {
+func TestParseRowRejectsInvalidRows(t *testing.T) {
 	largest := fabric.Row{Owner: 1, Sections: section(1, string(make([]byte, fabric.MaxRowSections-8)))}
 	b := fabric.AppendRow(nil, &largest)
 	if _, err := fabric.ParseRow(b); err != nil {

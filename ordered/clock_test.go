@@ -108,7 +108,7 @@ func TestToldFloor(t *testing.T) {
 		v, now := *m.core.view, m.now()
 		v.Number, v.PreviousHash, v.Cuts = v.Number+1, m.core.viewID.Hash, make([]uint64, len(v.Members))
 		v.Floor = fabric.Timestamp{Time: now.Clock.Nanos + int64(far)}
-		f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasStamp, Timestamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(stamped)}},
+		f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasTimestamp, Timestamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(stamped)}},
 			Body: barrier.AppendView([]byte{flagView}, &v)}
 		if err := m.station.endpoint.Frame(now, 3, &f, true); !errors.Is(err, ErrClockSkew) && !errors.Is(err, ErrMalformed) {
 			t.Errorf("a view that is stamped %s: %v", name, err)
@@ -228,8 +228,8 @@ func TestClockJumped(t *testing.T) {
 			c.net.Kill(v.dead)
 		}
 		for _, id := range []fabric.MemberID{1, 2} {
-			c.net.Mend(id, 3)
-			c.net.Mend(3, id)
+			c.net.Restore(id, 3)
+			c.net.Restore(3, id)
 		}
 		c.join(2)
 		c.pass(2 * time.Minute)

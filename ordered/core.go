@@ -315,7 +315,7 @@ func (c *core) needs(to fabric.MemberID, s *Send) bool {
 	if len(s.Body) > 0 && s.Body[0] == flagView {
 		return false // the view is sent again while the member's row is behind
 	}
-	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasStamp}, Body: s.Body}
+	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasTimestamp}, Body: s.Body}
 	m, err := parseMessage(c.barrier.Self().Member, &f)
 	i, member := c.memberRank(to)
 	origin, known := c.memberRank(m.from.Member)

@@ -32,7 +32,7 @@ func TestAheadOfTheClock(t *testing.T) {
 		now.Clock.Logical, now.Clock.Error = logical, 0
 		most := e.cfg.MaxClockSkew
 		l := message{from: e.core.view.Members[1], view: e.core.viewID, seq: 1, class: fabric.ClassAgreed, stamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(most) + 1}}
-		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 2)}
+		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 2)}
 		if err := e.Frame(now, 2, &f, true); !errors.Is(err, ErrClockSkew) {
 			t.Errorf("logical %v: %v", logical, err)
 		}

@@ -33,7 +33,7 @@ func TestForwardedGarbageBlamesNoHonestMember(t *testing.T) {
 				body = body[:len(body)-4]
 			}
 			stamp := fabric.Timestamp{Time: tc.stamp(now.Clock.Nanos, int64(forwarder.cfg.MaxClockSkew))}
-			f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Stream: 1, Timestamp: stamp, Has: fabric.HasStamp}, Body: body}
+			f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Stream: 1, Timestamp: stamp, Has: fabric.HasTimestamp}, Body: body}
 
 			_ = forwarder.Frame(now, 1, &f, true)
 			a := forwarder.Take(now)
@@ -58,7 +58,7 @@ func TestForwardedGarbageBlamesNoHonestMember(t *testing.T) {
 func TestMemberThatForwardsAMalformedFrameIsBlamed(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	e, now := c.members[0].station.endpoint, c.members[0].now()
-	f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasStamp}, Body: []byte{flagForwarded, 1}}
+	f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasTimestamp}, Body: []byte{flagForwarded, 1}}
 	_ = e.Frame(now, 2, &f, true)
 	if faults := e.Take(now).Faults; len(faults) != 1 || faults[0].Member != 2 {
 		t.Errorf("got the faults %v, want one of member 2", faults)

@@ -21,7 +21,6 @@ import (
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/mesh"
-	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/udp"
 )
@@ -77,7 +76,7 @@ func (p *testGroups) attach(id fabric.MemberID) func(fabric.Handler, uint64) (fa
 		case "mesh":
 			port, err = mesh.New(mesh.Config{Self: id, Incarnation: incarnation, Listen: p.addr[id], Peers: p.addr}, h)
 		case "shm":
-			port, err = shm.New(shm.Config{Dir: filepath.Join(p.dir, "s"), Config: onesided.Config{Self: id, Incarnation: incarnation}}, h)
+			port, err = shm.New(shm.Config{Dir: filepath.Join(p.dir, "s"), Options: shm.Options{Self: id, Incarnation: incarnation}}, h)
 		case "udp":
 			port, err = udp.New(udp.Config{Self: id, Listen: "127.0.0.1:0"}, h)
 		}
@@ -105,7 +104,7 @@ func (p *testGroups) meet(a, b fabric.MemberID) {
 	var err error
 	switch port := p.ports[a].(type) {
 	case *shm.Port:
-		err = port.Connect(b, onesided.Session{PeerIncarnation: p.inc[b], Key: key(min(a, b), max(a, b))})
+		err = port.Connect(b, shm.Session{PeerIncarnation: p.inc[b], Key: key(min(a, b), max(a, b))})
 	case *udp.Port:
 		err = port.Connect(b, udp.Session{
 			Addr: p.ports[b].(*udp.Port).LocalAddr(), PeerIncarnation: p.inc[b], SendKey: key(a, b), RecvKey: key(b, a), SendIndex: index(a, b), RecvIndex: index(b, a),

@@ -164,7 +164,7 @@ func (x *mix) cut(m *member) {
 
 func (x *mix) mend(*member) {
 	for _, c := range x.cuts {
-		x.net.Mend(c[0], c[1])
+		x.net.Restore(c[0], c[1])
 	}
 	x.cuts = nil
 }

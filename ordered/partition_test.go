@@ -204,8 +204,8 @@ func randomCuts(t *testing.T, r *rand.Rand, seed uint64) error {
 			continue
 		case cut[l]:
 			delete(cut, l)
-			c.net.Mend(fabric.MemberID(a+1), fabric.MemberID(b+1))
-			c.net.Mend(fabric.MemberID(b+1), fabric.MemberID(a+1))
+			c.net.Restore(fabric.MemberID(a+1), fabric.MemberID(b+1))
+			c.net.Restore(fabric.MemberID(b+1), fabric.MemberID(a+1))
 		default:
 			if cut[l] = true; !connected(n, dead, cut) {
 				delete(cut, l)

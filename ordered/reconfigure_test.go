@@ -92,7 +92,7 @@ func (c *changing) connect() {
 			if cut && !c.cuts[pair] {
 				c.net.Cut(fabric.MemberID(i+1), fabric.MemberID(j+1))
 			} else if !cut && c.cuts[pair] {
-				c.net.Mend(fabric.MemberID(i+1), fabric.MemberID(j+1))
+				c.net.Restore(fabric.MemberID(i+1), fabric.MemberID(j+1))
 			}
 			c.cuts[pair] = cut
 		}

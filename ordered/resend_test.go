@@ -214,8 +214,8 @@ func TestForwardToIsOneStep(t *testing.T) {
 		has  fabric.Sections
 		to   fabric.MemberID
 	}{
-		"forwarded": {once, fabric.HasStamp, 3}, "no stamp": {once, 0, 0}, "wrapped twice": {wrap(once), fabric.HasStamp, 0},
-		"a view": {wrap([]byte{flagView}), fabric.HasStamp, 0}, "empty": {wrap(nil), fabric.HasStamp, 0}, "short": {once[:5], fabric.HasStamp, 0},
+		"forwarded": {once, fabric.HasTimestamp, 3}, "no stamp": {once, 0, 0}, "wrapped twice": {wrap(once), fabric.HasTimestamp, 0},
+		"a view": {wrap([]byte{flagView}), fabric.HasTimestamp, 0}, "empty": {wrap(nil), fabric.HasTimestamp, 0}, "short": {once[:5], fabric.HasTimestamp, 0},
 	} {
 		f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: c.has}, Body: c.body}
 		if to, _ := parseForwardTo(&f); to != c.to {

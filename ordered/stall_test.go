@@ -129,7 +129,7 @@ func TestKept(t *testing.T) {
 	var err error
 	for seq := uint64(1); seq <= 3*MaxWindow && err == nil; seq++ {
 		l := message{from: c.view.Members[2], view: c.viewID, seq: seq, class: fabric.ClassAgreed, stamp: fabric.Timestamp{Time: c.view.Floor.Time + int64(seq)}}
-		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 3)}
+		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 3)}
 		err = c.frame(3, &f)
 		c.take()
 	}

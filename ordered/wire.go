@@ -81,7 +81,7 @@ func parseView(from fabric.MemberID, f *fabric.Frame) (*barrier.View, error) {
 // parseForwardTo reads where a frame is to be forwarded to, and its body there; 0: nowhere. Only a
 // forwarded frame can be forwarded so, not another request to forward.
 func parseForwardTo(f *fabric.Frame) (to fabric.MemberID, body []byte) {
-	if len(f.Body) <= 1+8 || f.Body[0] != flagForwardTo || f.Body[1+8] != flagForwarded || f.Has&fabric.HasStamp == 0 {
+	if len(f.Body) <= 1+8 || f.Body[0] != flagForwardTo || f.Body[1+8] != flagForwarded || f.Has&fabric.HasTimestamp == 0 {
 		return 0, nil
 	}
 	return fabric.MemberID(binary.LittleEndian.Uint64(f.Body[1:])), f.Body[1+8:]
@@ -118,7 +118,7 @@ func parseMessage(from fabric.MemberID, f *fabric.Frame) (m message, err error) 
 		b = b[8:]
 		return v
 	}
-	if f.Class != fabric.ClassAgreed && f.Class != fabric.ClassSafe || len(b) == 0 || b[0]&^flagForwarded != 0 || f.Has&fabric.HasStamp == 0 {
+	if f.Class != fabric.ClassAgreed && f.Class != fabric.ClassSafe || len(b) == 0 || b[0]&^flagForwarded != 0 || f.Has&fabric.HasTimestamp == 0 {
 		return bad()
 	}
 	forwarded := b[0]&flagForwarded != 0

@@ -263,7 +263,7 @@ func (w *world) pass(from, to int, lose bool) bool {
 		w.act(from)
 		return true
 	}
-	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasStamp}, Body: s.Body}
+	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasTimestamp}, Body: s.Body}
 	if err := w.nodes[to].core.frame(fabric.MemberID(from+1), &f); err != nil {
 		panic(err)
 	}
@@ -795,7 +795,7 @@ func TestBehindAfterRestart(t *testing.T) {
 func TestWire(t *testing.T) {
 	for _, from := range []fabric.MemberID{7, 8} { // its own, forwarded
 		l := message{barrier.Instance{Member: from, Incarnation: 9, Generation: 300}, barrier.ViewID{Origin: 300, Number: 500, Hash: 6}, 4, fabric.Timestamp{Time: 3, Logical: 1}, fabric.ClassSafe, []byte("body"), from == 8, 0}
-		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasStamp}, Body: appendMessage(nil, &l, 7)}
+		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 7)}
 		got, err := parseMessage(7, &f)
 		if err != nil || string(got.body) != "body" || got.from != l.from || got.view != l.view || got.seq != l.seq || got.stamp != l.stamp || got.class != l.class || got.relayed != l.relayed {
 			t.Errorf("%+v, %v, want %+v", got, err, l)
@@ -809,7 +809,7 @@ func TestWire(t *testing.T) {
 		}
 		f.Body = whole
 		for what, h := range map[string]fabric.Header{
-			"class fifo": {Class: fabric.ClassFIFO, Has: fabric.HasStamp}, "no stamp": {Class: fabric.ClassAgreed},
+			"class fifo": {Class: fabric.ClassFIFO, Has: fabric.HasTimestamp}, "no stamp": {Class: fabric.ClassAgreed},
 		} {
 			g := fabric.Frame{Header: h, Body: whole}
 			if _, err := parseMessage(7, &g); !errors.Is(err, ErrMalformed) {
@@ -829,7 +829,7 @@ func FuzzWire(f *testing.F) {
 	f.Add(appendMessage(nil, &l, 7))
 	f.Add(appendMessage(nil, &l, 8))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		in := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasStamp, Timestamp: fabric.Timestamp{Time: int64(binary.MaxVarintLen64)}}, Body: b}
+		in := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasTimestamp, Timestamp: fabric.Timestamp{Time: int64(binary.MaxVarintLen64)}}, Body: b}
 		l, err := parseMessage(7, &in)
 		if err != nil {
 			return

@@ -15,7 +15,6 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/internal/engine"
@@ -360,6 +359,6 @@ func ValidateShmDir(dir string) error {
 	if !filepath.IsAbs(dir) {
 		return fmt.Errorf("ShmDir is %q: use an absolute path", dir)
 	}
-	longest := shm.Config{Dir: dir, Config: onesided.Config{Self: math.MaxUint64}}
+	longest := shm.Config{Dir: dir, Options: shm.Options{Self: math.MaxUint64}}
 	return longest.Validate()
 }

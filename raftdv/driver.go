@@ -324,7 +324,7 @@ func (t *Transport) signs() (signs []engine.Sign) {
 			}
 			s.Heard = max(s.Heard, since(life.LastHeard(p.member)))
 			if i == s.Route {
-				s.Owes = since(life.Owes(p.member))
+				s.Owes = since(life.AckPendingSince(p.member))
 			}
 			if port.name == FabricRelay {
 				continue

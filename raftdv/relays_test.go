@@ -24,7 +24,7 @@ import (
 // through a relay of the test's.
 type patchy struct {
 	nodes     []*node
-	links     *fabrictest.Relays
+	links     *fabrictest.Proxies
 	explained bool
 }
 
@@ -45,7 +45,7 @@ func startPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy
 func linkPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy {
 	t.Helper()
 	w := &patchy{}
-	w.links = fabrictest.NewRelays(func(id fabric.MemberID) net.Addr { return w.nodes[id-1].listener.Addr() })
+	w.links = fabrictest.NewProxies(func(id fabric.MemberID) net.Addr { return w.nodes[id-1].listener.Addr() })
 	var voters []fabric.MemberID
 	for i := range n {
 		voters = append(voters, fabric.MemberID(i+1))
@@ -119,7 +119,7 @@ func (w *patchy) cut(a, b *node, cut bool) {
 		if cut {
 			w.links.Cut(d[0], d[1])
 		} else {
-			w.links.Mend(d[0], d[1])
+			w.links.Restore(d[0], d[1])
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
@@ -134,7 +134,7 @@ func (p *peer) notMet(r *fabricPort, why error) {
 	news := errorText(p.downWhy[r.index]) != why.Error()
 	p.downWhy[r.index] = why
 	p.mu.Unlock()
-	if news && errors.Is(why, onesided.ErrNotReady) {
+	if news && errors.Is(why, shm.ErrNotReady) {
 		p.noSession(r, why)
 	}
 }
@@ -226,8 +226,8 @@ func (t *Transport) comparePorts() {
 			p := t.peer(types.ID(l.Peer))
 			switch {
 			case p == nil:
-			case l.Why != nil:
-				p.notMet(r, l.Why)
+			case l.DownReason != nil:
+				p.notMet(r, l.DownReason)
 			case p.route.Load() == int32(r.index):
 				p.achieved(r.index, &l)
 			}

@@ -11,7 +11,6 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/internal/testenv"
 	"github.com/raftdv/dv/raftdv/internal/session"
@@ -78,10 +77,10 @@ func TestNotMet(t *testing.T) {
 		why  error
 		told int
 	}{
-		{onesided.ErrNotYetUp, 0},
-		{fmt.Errorf("%w: no memory", onesided.ErrNotReady), 1},
-		{fmt.Errorf("%w: no memory", onesided.ErrNotReady), 1},
-		{fmt.Errorf("%w: no port", onesided.ErrNotReady), 2},
+		{shm.ErrNotEstablished, 0},
+		{fmt.Errorf("%w: no memory", shm.ErrNotReady), 1},
+		{fmt.Errorf("%w: no memory", shm.ErrNotReady), 1},
+		{fmt.Errorf("%w: no port", shm.ErrNotReady), 2},
 	} {
 		p.notMet(n.dv.ports[0], c.why)
 		if got := p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`); got != c.told {
@@ -104,7 +103,7 @@ func TestShmHearsOfDeath(t *testing.T) {
 	b.dv.ports[0].port.Close()
 	eventually(t, "a uses another route", func() bool { return a.dv.peer(b.id).routeName() != FabricShm })
 	for _, l := range a.dv.State().Peers[0].Links {
-		if l.Fabric == FabricShm && !strings.Contains(l.DownReason, onesided.ErrHungUp.Error()) && !strings.Contains(l.DownReason, onesided.ErrNotYetUp.Error()) {
+		if l.Fabric == FabricShm && !strings.Contains(l.DownReason, shm.ErrPeerClosed.Error()) && !strings.Contains(l.DownReason, shm.ErrNotEstablished.Error()) {
 			t.Errorf("link is down for %q", l.DownReason)
 		}
 	}

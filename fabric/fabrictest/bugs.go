@@ -9,18 +9,18 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// bug stands between the port and the suite's handler, and does what the port
+// buggyHandler stands between the port and the suite's handler, and does what the port
 // would do if it had the bug.
-type bug struct {
+type buggyHandler struct {
 	fabric.Handler
-	name string
-	mu   sync.Mutex
-	n    int
-	kept fabric.Row
+	name     string
+	mu       sync.Mutex
+	n        int
+	firstRow fabric.Row
 }
 
-// now reports whether the bug shows in this call: in one of seven.
-func (b *bug) now(name string) bool {
+// triggers reports whether the bug shows in this call: in one of seven.
+func (b *buggyHandler) triggers(name string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.name != name {
@@ -30,23 +30,23 @@ func (b *bug) now(name string) bool {
 	return b.n%7 == 3
 }
 
-func (b *bug) Deliver(from fabric.MemberID, frames []fabric.Frame) {
+func (b *buggyHandler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	switch {
-	case b.now("acked and dropped"):
+	case b.triggers("acked and dropped"):
 		return
-	case b.now("a slot is taken twice"):
+	case b.triggers("a slot is taken twice"):
 		b.Handler.Deliver(from, frames[:1])
-	case b.now("slots change places") && len(frames) > 1:
+	case b.triggers("slots change places") && len(frames) > 1:
 		frames[0], frames[1] = frames[1], frames[0]
-	case b.now("stale bytes"):
+	case b.triggers("stale bytes"):
 		for i := range frames {
 			if n := len(frames[i].Body); n > 0 {
 				frames[i].Body[n-1] ^= 1
 			}
 		}
-	case b.now("the patch of another"):
+	case b.triggers("the patch of another"):
 		frames[0].Patch = nil
-	case b.now("Row runs beside Deliver"):
+	case b.triggers("Row runs beside Deliver"):
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -59,24 +59,24 @@ func (b *bug) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	b.Handler.Deliver(from, frames)
 }
 
-func (b *bug) Gap(from fabric.MemberID, g fabric.Gap) {
+func (b *buggyHandler) Gap(from fabric.MemberID, g fabric.Gap) {
 	if b.name != "gaps are not reported" {
 		b.Handler.Gap(from, g)
 	}
 }
 
-func (b *bug) Row(from fabric.MemberID, row fabric.Row) {
-	if b.now("an old row is read again") && b.kept.Version > 0 {
-		row = b.kept
+func (b *buggyHandler) Row(from fabric.MemberID, row fabric.Row) {
+	if b.triggers("an old row is read again") && b.firstRow.Version > 0 {
+		row = b.firstRow
 	}
-	if b.kept.Version == 0 {
-		b.kept = row
-		b.kept.Sections = append([]byte(nil), row.Sections...)
+	if b.firstRow.Version == 0 {
+		b.firstRow = row
+		b.firstRow.Sections = append([]byte(nil), row.Sections...)
 	}
 	b.Handler.Row(from, row)
 }
 
-func (b *bug) Resolve(settled []fabric.Resolution) {
+func (b *buggyHandler) Resolve(settled []fabric.Resolution) {
 	switch b.name { // in each call: all tickets may be settled in one or two
 	case "a ticket is forgotten":
 		return
@@ -89,17 +89,17 @@ func (b *bug) Resolve(settled []fabric.Resolution) {
 	b.Handler.Resolve(settled)
 }
 
-func (b *bug) Link(peer fabric.MemberID, s fabric.LinkState) {
+func (b *buggyHandler) Link(peer fabric.MemberID, s fabric.LinkState) {
 	if b.name == "a closed socket is not noticed" && !s.Up {
 		return
 	}
 	b.Handler.Link(peer, s)
 }
 
-// Bugs gives the ports of f a bug at a time, and fails if the suite as it runs there does not see it.
-func Bugs(t *testing.T, f Factory) {
-	f.Slack, f.Patience = time.Second, 5*time.Second // waited for in vain
-	for _, p := range []struct{ bug, name, says string }{
+// RunInjectedBugs gives the ports of f a bug at a time, and fails if the suite as it runs there does not see it.
+func RunInjectedBugs(t *testing.T, f Factory) {
+	f.Slack, f.Timeout = time.Second, 5*time.Second // waited for in vain
+	for _, p := range []struct{ bug, name, want string }{
 		{"acked and dropped", "order/mixed", "F1"},
 		{"a slot is taken twice", "order/mixed", "twice"},
 		{"slots change places", "order/mixed", "F1"},
@@ -115,8 +115,8 @@ func Bugs(t *testing.T, f Factory) {
 	} {
 		t.Run(p.bug, func(t *testing.T) {
 			t.Parallel()
-			for _, v := range Violations(t, f.with(p.bug), p.name) {
-				if strings.Contains(v.Message, p.says) {
+			for _, v := range Violations(t, f.withBug(p.bug), p.name) {
+				if strings.Contains(v.Message, p.want) {
 					t.Logf("found: %s", v.Message)
 					return
 				}
@@ -126,17 +126,17 @@ func Bugs(t *testing.T, f Factory) {
 	}
 }
 
-// with gives all ports of f a bug.
-func (f Factory) with(name string) Factory {
+// withBug gives all ports of f a bug.
+func (f Factory) withBug(name string) Factory {
 	good := f.New
 	f.New = func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster {
 		bad := map[fabric.MemberID]fabric.Handler{}
 		for id, h := range handlers {
-			bad[id] = &bug{Handler: h, name: name}
+			bad[id] = &buggyHandler{Handler: h, name: name}
 		}
 		c := good(tb, members, bad, opt)
 		restart := c.Restart
-		c.Restart = func(id fabric.MemberID, h fabric.Handler) { restart(id, &bug{Handler: h, name: name}) }
+		c.Restart = func(id fabric.MemberID, h fabric.Handler) { restart(id, &buggyHandler{Handler: h, name: name}) }
 		return c
 	}
 	return f

@@ -28,19 +28,19 @@ type Sessions struct {
 }
 
 var churnCase = testCase{
-	name:    "churn",
-	quote:   "the calls about one peer are never concurrent; reconnecting does not start the numbers over; each ticket is resolved",
-	members: 2,
+	name:     "churn",
+	contract: "the calls about one peer are never concurrent; reconnecting does not start the numbers over; each ticket is resolved",
+	members:  2,
 	// Tickets time out while a handler is slow, and the largest frames fill most of a queue.
 	opt: Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 80 << 10, MaxFrame: 50 << 10},
 }
 
-// Churn runs random worlds: two members exchange frames and rows while their
+// RunChurn runs random worlds: two members exchange frames and rows while their
 // sessions are replaced, gates are shut and handlers are slow. The cases of [Run]
 // have these one at a time; here races between them are found. Clusters of f have
 // Sessions. The seed decides what is done, not how goroutines are scheduled: a
 // failure may need several runs to come back (-run TestChurn/seed_2 -count 20).
-func Churn(t *testing.T, f Factory) {
+func RunChurn(t *testing.T, f Factory) {
 	for seed := range uint64(*churnWorlds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			c := churnCase
@@ -63,7 +63,7 @@ type churn struct {
 }
 
 func newChurn(e *env, seed uint64) *churn {
-	e.faced = true // tickets are lost with their sessions
+	e.faultsInjected = true // tickets are lost with their sessions
 	c := &churn{env: e, rng: rand.New(rand.NewPCG(seed, 0)), version: make(map[fabric.MemberID]uint64)}
 	c.slow.Store(true)
 	for _, id := range e.ids {
@@ -76,7 +76,7 @@ func newChurn(e *env, seed uint64) *churn {
 func (c *churn) slowDown(m *member) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	m.linger = func() {
+	m.delay = func() {
 		if c.slow.Load() && rand.IntN(10) == 0 {
 			time.Sleep(rand.N(40 * time.Millisecond))
 		}
@@ -148,10 +148,10 @@ func (c *churn) settle() {
 	for _, id := range c.ids {
 		to := c.others(id)[0]
 		if v := c.version[id]; v > 0 {
-			c.rowArrives(id, v, to)
+			c.awaitRow(id, v, to)
 		}
 		for _, lane := range allLanes {
-			c.settled(id, to, lane)
+			c.checkAccounted(id, to, lane)
 		}
 	}
 	c.tb.Logf("%d frames offered, %d acked, %d sessions", len(c.sent),

@@ -10,30 +10,30 @@ import (
 
 var creditCases = []testCase{
 	{
-		name:  "credit/refused",
-		quote: "F3: Send never blocks; a destination without credit is refused at once, and only that one",
-		fn:    creditRefused,
+		name:     "credit/refused",
+		contract: "F3: Send never blocks; a destination without credit is refused at once, and only that one",
+		fn:       creditRefused,
 	},
 	{
-		name:  "credit/empty frames",
-		quote: "F3: every queue has a configured bound, for empty frames too",
-		fn:    creditEmpty,
+		name:     "credit/empty frames",
+		contract: "F3: every queue has a configured bound, for empty frames too",
+		fn:       creditEmpty,
 	},
 	{
-		name:  "credit/large frames",
-		quote: "F3: every queue has a configured bound, in bytes",
-		fn:    func(e *env) { e.fillAndRecover(fabric.LaneAppend, e.maxFrame()) },
+		name:     "credit/large frames",
+		contract: "F3: every queue has a configured bound, in bytes",
+		fn:       func(e *env) { e.fillAndRecover(fabric.LaneAppend, e.maxFrame()) },
 	},
 	{
-		name:  "credit/dead receiver",
-		quote: "F3: what waits for a dead receiver is bounded",
-		opt:   shortTicket,
-		fn:    creditDead,
+		name:     "credit/dead receiver",
+		contract: "F3: what waits for a dead receiver is bounded",
+		opt:      shortTicket,
+		fn:       creditDead,
 	},
 	{
-		name:  "credit/one batch",
-		quote: "F3: one Send cannot exceed the bound either",
-		fn:    creditBatch,
+		name:     "credit/one batch",
+		contract: "F3: one Send cannot exceed the bound either",
+		fn:       creditBatch,
 	},
 }
 
@@ -108,23 +108,23 @@ func (e *env) checkBounds() {
 func creditDead(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	e.kill(b)
-	if err := e.sendFourBounds(a, b); err == nil {
+	if err := e.sendOversizedBatch(a, b); err == nil {
 		e.violate("F3: a batch of four times the bound was accepted for a dead receiver")
 	}
 }
 
-// sendFourBounds offers more than a port may keep in one Send: no time passes in which tickets end.
-func (e *env) sendFourBounds(from, to fabric.MemberID) (err error) {
+// sendOversizedBatch offers more than a port may keep in one Send: no time passes in which tickets end.
+func (e *env) sendOversizedBatch(from, to fabric.MemberID) (err error) {
 	const size = 1024
 	batch := slices.Repeat([]msg{{to: one(to), lane: fabric.LaneAppend, size: size, patch: -1}}, 4*e.opt.QueueBytes/size)
-	e.promptly("F3: Send never blocks", func() { _, err = e.send(from, batch...) })
+	e.mustNotBlock("F3: Send never blocks", func() { _, err = e.send(from, batch...) })
 	return err
 }
 
 func creditBatch(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	e.stall(b, a)
-	if err := e.sendFourBounds(a, b); !errors.Is(err, fabric.ErrNoCredit) {
+	if err := e.sendOversizedBatch(a, b); !errors.Is(err, fabric.ErrNoCredit) {
 		e.violate("F3: a batch of four times the bound: %v, want ErrNoCredit", err)
 	}
 	e.checkBounds()
@@ -133,25 +133,25 @@ func creditBatch(e *env) {
 
 var refusalCases = []testCase{
 	{
-		name:  "refused/too large",
-		quote: "ErrTooLarge: the frame or row exceeds the port's capabilities",
-		fn:    refusedTooLarge,
+		name:     "refused/too large",
+		contract: "ErrTooLarge: the frame or row exceeds the port's capabilities",
+		fn:       refusedTooLarge,
 	},
 	{
-		name:  "refused/bad frame",
-		quote: "ErrBadFrame: the call's arguments cannot be sent by any port",
-		fn:    refusedBad,
+		name:     "refused/bad frame",
+		contract: "ErrBadFrame: the call's arguments cannot be sent by any port",
+		fn:       refusedBad,
 	},
 	{
-		name:  "refused/unknown peer",
-		quote: "ErrUnknownPeer: the port has no such peer",
-		fn:    refusedUnknown,
+		name:     "refused/unknown peer",
+		contract: "ErrUnknownPeer: the port has no such peer",
+		fn:       refusedUnknown,
 	},
 }
 
 func refusedTooLarge(e *env) {
 	b, largest := e.ids[1], e.maxFrame()
-	e.refuses(fabric.ErrTooLarge, map[string]fabric.Outgoing{
+	e.checkRefused(fabric.ErrTooLarge, map[string]fabric.Outgoing{
 		"body":           {To: one(b), Lane: fabric.LaneBulk, Body: make([]byte, largest+1), Ticket: 1},
 		"patch":          {To: one(b), Patch: [][]byte{make([]byte, fabric.MaxPatch+1)}, Ticket: 2},
 		"patch and body": {To: one(b), Lane: fabric.LaneBulk, Body: make([]byte, largest), Patch: [][]byte{{1}}, Ticket: 3},
@@ -160,7 +160,7 @@ func refusedTooLarge(e *env) {
 
 func refusedBad(e *env) {
 	b, c := e.ids[1], e.ids[2]
-	e.refuses(fabric.ErrBadFrame, map[string]fabric.Outgoing{
+	e.checkRefused(fabric.ErrBadFrame, map[string]fabric.Outgoing{
 		"no destination":    {Body: []byte{1}, Ticket: 1},
 		"destination twice": {To: []fabric.MemberID{b, c, b}, Ticket: 2},
 		"destination 0":     {To: []fabric.MemberID{b, 0}, Ticket: 3},
@@ -174,7 +174,7 @@ func refusedBad(e *env) {
 
 func refusedUnknown(e *env) {
 	a, b := e.ids[0], e.ids[1]
-	e.refuses(fabric.ErrUnknownPeer, map[string]fabric.Outgoing{
+	e.checkRefused(fabric.ErrUnknownPeer, map[string]fabric.Outgoing{
 		"nobody": {To: one(0xdead), Body: []byte{1}, Ticket: 1},
 	})
 	frames, err := e.send(a, msg{to: []fabric.MemberID{0xdead, b}, lane: fabric.LaneAppend, size: 10, patch: 3})
@@ -183,11 +183,11 @@ func refusedUnknown(e *env) {
 	}
 }
 
-// refuses sends each bad frame between two good ones: it alone is refused.
-func (e *env) refuses(want error, bad map[string]fabric.Outgoing) {
+// checkRefused sends each bad frame between two good ones: it alone is refused.
+func (e *env) checkRefused(want error, bad map[string]fabric.Outgoing) {
 	a, b := e.ids[0], e.ids[1]
 	for what, o := range bad {
-		good := e.enter(a, []msg{{to: one(b), size: 5, patch: -1}, {to: one(b), size: 6, patch: -1}})
+		good := e.recordFrames(a, []msg{{to: one(b), size: 5, patch: -1}, {to: one(b), size: 6, patch: -1}})
 		err := e.port(a).Send([]fabric.Outgoing{good[0].outgoing(), o, good[1].outgoing()})
 		var se *fabric.SendError
 		if !errors.As(err, &se) || len(se.Refused) == 0 {

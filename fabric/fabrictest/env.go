@@ -12,23 +12,23 @@ import (
 
 // env is one case's cluster with everything that was sent in it.
 type env struct {
-	tb    testing.TB
-	f     *Factory
-	opt   Options
-	ids   []fabric.MemberID
-	c     *Cluster
-	faced bool // faults were injected: tickets may be lost
+	tb             testing.TB
+	f              *Factory
+	opt            Options
+	ids            []fabric.MemberID
+	c              *Cluster
+	faultsInjected bool // faults were injected: tickets may be lost
 
 	closeOnce sync.Once
 	wake      chan struct{}
 
-	mu       sync.Mutex
-	done     bool
-	failures int
-	members  map[fabric.MemberID]*member // the newest incarnation of each
-	everyone []*member
-	sent     []*sentFrame // their ids, 1 2 3..., are stream sequences
-	cuts     [][2]fabric.MemberID
+	mu           sync.Mutex
+	done         bool
+	failures     int
+	members      map[fabric.MemberID]*member // the newest incarnation of each
+	incarnations []*member
+	sent         []*sentFrame // their ids, 1 2 3..., are stream sequences
+	cuts         [][2]fabric.MemberID
 }
 
 // maxFailures keeps a broken port from flooding the output.
@@ -62,7 +62,7 @@ func (e *env) join(id fabric.MemberID) *member {
 		m.gen = old.gen + 1
 	}
 	e.members[id] = m
-	e.everyone = append(e.everyone, m)
+	e.incarnations = append(e.incarnations, m)
 	return m
 }
 
@@ -80,12 +80,12 @@ func (e *env) others(id fabric.MemberID) []fabric.MemberID {
 
 // awaitLinks waits until every live member was told that every other is up.
 func (e *env) awaitLinks() {
-	e.must("P4: Link says that a peer can be reached", e.f.Patience, func() bool {
+	e.mustEventually("P4: Link says that a peer can be reached", e.f.Timeout, func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		for _, m := range e.members {
 			for _, p := range e.ids {
-				if p != m.id && !m.ended && !e.members[p].ended && !m.peer(p).link.Up {
+				if p != m.id && !m.stopped && !e.members[p].stopped && !m.peer(p).link.Up {
 					return false
 				}
 			}
@@ -149,22 +149,22 @@ func (e *env) eventually(within time.Duration, cond func() bool) bool {
 	}
 }
 
-// must fails the case at once when cond does not come to hold.
-func (e *env) must(what string, within time.Duration, cond func() bool) {
+// mustEventually fails the case at once when cond does not come to hold.
+func (e *env) mustEventually(what string, within time.Duration, cond func() bool) {
 	e.tb.Helper()
 	if !e.eventually(within, cond) {
 		e.tb.Fatalf("%s: %s: not within %v", e.f.Name, what, within)
 	}
 }
 
-// pass lets time go by where a case needs to see that nothing happens.
-func (e *env) pass(d time.Duration) {
+// elapse lets time go by where a case needs to see that nothing happens.
+func (e *env) elapse(d time.Duration) {
 	e.eventually(d, func() bool { return false })
 }
 
-// promptly calls f, which the contract says does not block, and fails the case
+// mustNotBlock calls f, which the contract says does not block, and fails the case
 // if it does.
-func (e *env) promptly(what string, f func()) {
+func (e *env) mustNotBlock(what string, f func()) {
 	e.tb.Helper()
 	done := make(chan struct{})
 	go func() {
@@ -173,8 +173,8 @@ func (e *env) promptly(what string, f func()) {
 	}()
 	select {
 	case <-done:
-	case <-time.After(e.f.Patience):
-		e.tb.Fatalf("%s: %s: still blocked after %v", e.f.Name, what, e.f.Patience)
+	case <-time.After(e.f.Timeout):
+		e.tb.Fatalf("%s: %s: still blocked after %v", e.f.Name, what, e.f.Timeout)
 	}
 }
 
@@ -198,7 +198,7 @@ func (e *env) each(n int, f func(i int)) {
 func (e *env) ticketTime() time.Duration {
 	t := e.opt.TicketTimeout
 	for _, id := range e.ids {
-		if !e.member(id).isEnded() {
+		if !e.member(id).isStopped() {
 			t = e.port(id).Capabilities().TicketTimeout
 			break
 		}
@@ -223,60 +223,60 @@ func (e *env) stall(id fabric.MemberID, peers ...fabric.MemberID) {
 		m.stalled = true
 		return
 	}
-	m.shut()
+	m.blockDeliver()
 	for _, p := range peers {
 		e.push(p, msg{to: one(id), lane: fabric.LaneControl, size: 1})
 	}
-	e.must("D3: the receiver is in Deliver", e.f.Patience, func() bool { return m.stuck() == len(peers) })
+	e.mustEventually("D3: the receiver is in Deliver", e.f.Timeout, func() bool { return m.blockedCalls() == len(peers) })
 }
 
 func (e *env) unstall(id fabric.MemberID) {
 	m := e.member(id)
 	if e.c.Unstall != nil {
-		if m.stalled && !m.isEnded() {
+		if m.stalled && !m.isStopped() {
 			m.stalled = false
 			e.c.Unstall(id)
 		}
 		return
 	}
-	m.open()
+	m.unblockDeliver()
 }
 
 func (e *env) cut(from, to fabric.MemberID) {
-	e.faced = true
+	e.faultsInjected = true
 	e.cuts = append(e.cuts, [2]fabric.MemberID{from, to})
 	e.c.Cut(from, to)
 }
 
-func (e *env) mend() {
+func (e *env) restoreLinks() {
 	for _, c := range e.cuts {
-		e.c.Mend(c[0], c[1])
+		e.c.Restore(c[0], c[1])
 	}
 	e.cuts = nil
 }
 
 func (e *env) kill(id fabric.MemberID) {
-	e.faced = true
+	e.faultsInjected = true
 	m := e.member(id)
-	m.open() // a crash also ends the handler's call
+	m.unblockDeliver() // a crash also ends the handler's call
 	e.mu.Lock()
 	m.crashed = true
 	e.mu.Unlock()
 	e.c.Kill(id)
-	m.end()
+	m.markStopped()
 }
 
 func (e *env) closePort(id fabric.MemberID) {
 	e.tb.Helper()
-	e.faced = true
+	e.faultsInjected = true
 	m, p := e.member(id), e.port(id)
-	m.open()
-	e.promptly("Close ends", func() {
+	m.unblockDeliver()
+	e.mustNotBlock("Close ends", func() {
 		if err := p.Close(); err != nil {
 			e.violate("Close of %s: %v", id, err)
 		}
 	})
-	m.end()
+	m.markStopped()
 }
 
 func (e *env) restart(id fabric.MemberID) {
@@ -286,11 +286,11 @@ func (e *env) restart(id fabric.MemberID) {
 // finish waits for all that is under way, checks the books, and closes. The
 // first breach ends it: what follows from it would only be noise.
 func (e *env) finish() {
-	e.mend()
+	e.restoreLinks()
 	for _, id := range e.ids {
 		e.unstall(id)
 	}
-	for _, check := range []func(){e.resolveAll, e.ackedArrive, e.checkLosses, e.checkStats, e.checkFaultless} {
+	for _, check := range []func(){e.resolveAll, e.awaitAckedDelivered, e.checkLosses, e.checkStats, e.checkFaultless} {
 		if e.failed() {
 			break
 		}
@@ -309,8 +309,8 @@ func (e *env) failed() bool {
 func (e *env) close() {
 	e.closeOnce.Do(func() {
 		e.mu.Lock()
-		for _, m := range e.everyone {
-			m.openLocked()
+		for _, m := range e.incarnations {
+			m.unblockDeliverLocked()
 		}
 		e.mu.Unlock()
 		if e.c != nil && e.c.Close != nil {

@@ -18,9 +18,9 @@ type Factory struct {
 	// Slack is added to TicketTimeout where the suite waits for tickets on the
 	// wall clock. Default 5 s.
 	Slack time.Duration
-	// Patience bounds the wait for what the contract promises without a time:
+	// Timeout bounds the wait for what the contract promises without a time:
 	// that links come up, that rows arrive. Default 15 s.
-	Patience time.Duration
+	Timeout time.Duration
 
 	faultless bool // see Mixed
 }
@@ -58,7 +58,7 @@ type Cluster struct {
 
 	// Cut stops all that from sends to to, acks included, without a sign to
 	// either; Mend ends it.
-	Cut, Mend func(from, to fabric.MemberID)
+	Cut, Restore func(from, to fabric.MemberID)
 
 	// Stall keeps the port from calling Deliver, Gap and Row of a member, as a
 	// handler does that does not return from Deliver; Unstall ends it. Leave

@@ -11,14 +11,14 @@ import (
 
 var handlerCases = []testCase{
 	{
-		name:  "handler/reenters",
-		quote: "D3: a handler may call Send and Publish",
-		fn:    handlerReenters,
+		name:     "handler/reenters",
+		contract: "D3: a handler may call Send and Publish",
+		fn:       handlerReenters,
 	},
 	{
-		name:  "handler/serial",
-		quote: "the calls Deliver, Gap, Row and Link about one peer are never concurrent with each other",
-		fn:    handlerSerial,
+		name:     "handler/serial",
+		contract: "the calls Deliver, Gap, Row and Link about one peer are never concurrent with each other",
+		fn:       handlerSerial,
 	},
 }
 
@@ -47,14 +47,14 @@ func handlerReenters(e *env) {
 	for _, id := range e.ids {
 		e.push(id, msg{to: e.others(id), lane: fabric.LaneControl, size: 64, patch: -1, strand: 1000})
 	}
-	e.must("D3: frames sent by handlers arrive", e.f.Patience, func() bool {
+	e.mustEventually("D3: frames sent by handlers arrive", e.f.Timeout, func() bool {
 		return e.count(func(_ *sentFrame, d *destination) bool { return d.delivered }) >= rounds
 	})
-	e.resolvesReenter()
+	e.sendFromResolve()
 }
 
-// resolvesReenter sends the next frame from Resolve, as a window does.
-func (e *env) resolvesReenter() {
+// sendFromResolve sends the next frame from Resolve, as a window does.
+func (e *env) sendFromResolve() {
 	a, b := e.ids[0], e.ids[1]
 	m, left := e.member(a), 60
 	e.mu.Lock()
@@ -69,7 +69,7 @@ func (e *env) resolvesReenter() {
 	}
 	e.mu.Unlock()
 	e.push(a, msg{to: one(b), lane: fabric.LaneBulk, size: 64, patch: -1, strand: unordered})
-	e.must("D3: frames sent in Resolve are resolved", e.f.Patience, func() bool {
+	e.mustEventually("D3: frames sent in Resolve are resolved", e.f.Timeout, func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		return left <= 0
@@ -90,7 +90,7 @@ func (e *env) rank(id fabric.MemberID) int {
 
 func handlerSerial(e *env) {
 	for _, id := range e.ids {
-		e.linger(id, 50*time.Microsecond)
+		e.slowHandler(id, 50*time.Microsecond)
 	}
 	e.each(len(e.ids)*2, func(i int) {
 		from := e.ids[i/2]
@@ -103,33 +103,33 @@ func handlerSerial(e *env) {
 	})
 	e.resolveAll()
 	e.kill(e.ids[2]) // Link calls, too
-	e.must("P4: peers are told that the link is down", e.f.Patience, func() bool { return !e.linkOf(e.ids[0], e.ids[2]).Up })
+	e.mustEventually("P4: peers are told that the link is down", e.f.Timeout, func() bool { return !e.linkOf(e.ids[0], e.ids[2]).Up })
 }
 
 var memberCases = []testCase{
 	{
-		name:  "member/kill",
-		quote: "Link says that a peer can be reached now, or no longer and why",
-		opt:   shortTicket,
-		fn:    memberKilled,
+		name:     "member/kill",
+		contract: "Link says that a peer can be reached now, or no longer and why",
+		opt:      shortTicket,
+		fn:       memberKilled,
 	},
 	{
-		name:  "member/sender restarts",
-		quote: "D4: incarnations rise with each start; frames of an earlier one are refused",
-		opt:   shortTicket,
-		fn:    memberSenderRestarts,
+		name:     "member/sender restarts",
+		contract: "D4: incarnations rise with each start; frames of an earlier one are refused",
+		opt:      shortTicket,
+		fn:       memberSenderRestarts,
 	},
 	{
-		name:  "member/receiver restarts",
-		quote: "F1: once, also when the receiver starts anew: its link sequences start at 1 again",
-		opt:   shortTicket,
-		fn:    memberReceiverRestarts,
+		name:     "member/receiver restarts",
+		contract: "F1: once, also when the receiver starts anew: its link sequences start at 1 again",
+		opt:      shortTicket,
+		fn:       memberReceiverRestarts,
 	},
 	{
-		name:  "member/closed and restarted",
-		quote: "D4: incarnations of a member rise with each start",
-		opt:   shortTicket,
-		fn:    memberClosedRestarts,
+		name:     "member/closed and restarted",
+		contract: "D4: incarnations of a member rise with each start",
+		opt:      shortTicket,
+		fn:       memberClosedRestarts,
 	},
 }
 
@@ -137,7 +137,7 @@ func memberKilled(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	e.kill(c)
 	for _, id := range []fabric.MemberID{a, b} {
-		e.must("P4: peers are told that the link is down", e.f.Patience, func() bool { return !e.linkOf(id, c).Up })
+		e.mustEventually("P4: peers are told that the link is down", e.f.Timeout, func() bool { return !e.linkOf(id, c).Up })
 		if !e.linkOf(id, e.others(c)[1-e.rank(id)]).Up {
 			e.violate("P4: the death of %s took the link of two others down", c)
 		}
@@ -148,7 +148,7 @@ func memberKilled(e *env) {
 func memberSenderRestarts(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	if e.c.Advance == nil {
-		e.linger(b, 300*time.Microsecond) // so that there is a backlog
+		e.slowHandler(b, 300*time.Microsecond) // so that there is a backlog
 	}
 	for range 3 {
 		for n := range 40 {
@@ -158,8 +158,8 @@ func memberSenderRestarts(e *env) {
 		e.restart(a)
 		e.awaitRestart(a)
 		for _, lane := range allLanes {
-			e.settled(a, b, lane)
-			e.settled(b, a, lane)
+			e.checkAccounted(a, b, lane)
+			e.checkAccounted(b, a, lane)
 		}
 	}
 }
@@ -168,7 +168,7 @@ func memberSenderRestarts(e *env) {
 func (e *env) awaitRestart(id fabric.MemberID) {
 	e.tb.Helper()
 	e.awaitLinks()
-	e.must("D4: the others see the new incarnation", e.f.Patience, func() bool {
+	e.mustEventually("D4: the others see the new incarnation", e.f.Timeout, func() bool {
 		for _, p := range e.others(id) {
 			l := e.linkOf(p, id)
 			if !l.Up || l.Incarnation != 0 && l.Incarnation != uint64(e.member(id).gen)+1 {
@@ -186,9 +186,9 @@ func memberReceiverRestarts(e *env) {
 		for n := range 40 {
 			e.send(a, msg{to: one(b), lane: fabric.Lane(n % fabric.Lanes), size: 1000, patch: -1})
 		}
-		e.pass(5 * time.Millisecond)
+		e.elapse(5 * time.Millisecond)
 		e.kill(b)
-		e.mend()
+		e.restoreLinks()
 		for n := range 10 {
 			e.send(a, msg{to: one(b), lane: fabric.Lane(n % fabric.Lanes), size: 1000, patch: -1})
 		}
@@ -210,11 +210,11 @@ func memberClosedRestarts(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, patch: -1})
 	e.closePort(a)
-	e.must("P4: peers are told that the link is down", e.f.Patience, func() bool { return !e.linkOf(b, a).Up })
+	e.mustEventually("P4: peers are told that the link is down", e.f.Timeout, func() bool { return !e.linkOf(b, a).Up })
 	e.restart(a)
 	e.awaitRestart(a)
-	e.settled(a, b, fabric.LaneAppend)
-	e.settled(b, a, fabric.LaneAppend)
+	e.checkAccounted(a, b, fabric.LaneAppend)
+	e.checkAccounted(b, a, fabric.LaneAppend)
 }
 
 // closeLeaks starts after env has made a cluster: it makes another one.

@@ -117,8 +117,8 @@ func (s *sentFrame) to(id fabric.MemberID) *destination {
 	return nil
 }
 
-// enter records msgs as offered, before the port may deliver them.
-func (e *env) enter(from fabric.MemberID, msgs []msg) []*sentFrame {
+// recordFrames records msgs as offered, before the port may deliver them.
+func (e *env) recordFrames(from fabric.MemberID, msgs []msg) []*sentFrame {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	frames := make([]*sentFrame, len(msgs))
@@ -127,7 +127,7 @@ func (e *env) enter(from fabric.MemberID, msgs []msg) []*sentFrame {
 		for _, to := range m.to {
 			d := destination{to: to}
 			if r := e.members[to]; r != nil {
-				d.gen, d.dead = r.gen, r.ended
+				d.gen, d.dead = r.gen, r.stopped
 			}
 			s.dest = append(s.dest, d)
 		}
@@ -153,7 +153,7 @@ func (s *sentFrame) outgoing() fabric.Outgoing {
 // send offers one batch and books what the port says. The caller's bytes are
 // overwritten at once (duty 1).
 func (e *env) send(from fabric.MemberID, msgs ...msg) ([]*sentFrame, error) {
-	frames := e.enter(from, msgs)
+	frames := e.recordFrames(from, msgs)
 	batch := make([]fabric.Outgoing, len(frames))
 	for i, s := range frames {
 		batch[i] = s.outgoing()
@@ -168,7 +168,7 @@ func (e *env) send(from fabric.MemberID, msgs ...msg) ([]*sentFrame, error) {
 		clear(o.To)
 	}
 	clear(batch)
-	e.book(frames, err)
+	e.recordRefusals(frames, err)
 	return frames, err
 }
 
@@ -179,8 +179,8 @@ func scribble(b []byte) {
 	}
 }
 
-// book notes the refusals of one Send.
-func (e *env) book(frames []*sentFrame, err error) {
+// recordRefusals notes the refusals of one Send.
+func (e *env) recordRefusals(frames []*sentFrame, err error) {
 	if err == nil {
 		return
 	}
@@ -196,7 +196,7 @@ func (e *env) book(frames []*sentFrame, err error) {
 			e.violateLocked("F3: refusal of frame %d of a batch of %d", r.Index, len(frames))
 			continue
 		}
-		e.bookRefusal(frames[r.Index], r)
+		e.recordRefusal(frames[r.Index], r)
 	}
 }
 
@@ -204,7 +204,7 @@ var reasons = []error{
 	fabric.ErrNoCredit, fabric.ErrUnknownPeer, fabric.ErrLinkDown, fabric.ErrTooLarge, fabric.ErrClosed, fabric.ErrBadFrame,
 }
 
-func (e *env) bookRefusal(s *sentFrame, r fabric.Refusal) {
+func (e *env) recordRefusal(s *sentFrame, r fabric.Refusal) {
 	if !slices.ContainsFunc(reasons, func(want error) bool { return errors.Is(r.Err, want) }) {
 		e.violateLocked("F3: refusal for %s with an untyped reason: %v", r.To, r.Err)
 	}
@@ -238,7 +238,7 @@ func (e *env) push(from fabric.MemberID, m msg) *sentFrame {
 // offer is push for goroutines that are not the test's; nil is failure.
 func (e *env) offer(from fabric.MemberID, m msg) *sentFrame {
 	var s *sentFrame
-	ok := e.eventually(e.ticketTime()+e.f.Patience, func() bool {
+	ok := e.eventually(e.ticketTime()+e.f.Timeout, func() bool {
 		frames, _ := e.send(from, m)
 		s = frames[0]
 		m.to = e.toRetry(s)
@@ -322,7 +322,7 @@ func (e *env) count(want func(*sentFrame, *destination) bool) int {
 // pending: accepted, with a ticket, not resolved, and the sender lives.
 func (e *env) pending(s *sentFrame, d *destination) bool {
 	m := e.members[s.from]
-	return d.state == offered && !s.noTicket && s.gen == m.gen && !m.ended
+	return d.state == offered && !s.noTicket && s.gen == m.gen && !m.stopped
 }
 
 // resolveAll waits until every ticket is settled (F2).
@@ -333,23 +333,23 @@ func (e *env) resolveAll() {
 	}
 }
 
-// ackedArrive waits until every frame that was acked has been delivered, if its
+// awaitAckedDelivered waits until every frame that was acked has been delivered, if its
 // receiver still lives and its sender has not crashed (F2).
-func (e *env) ackedArrive() {
+func (e *env) awaitAckedDelivered() {
 	e.tb.Helper()
 	missing := func(s *sentFrame, d *destination) bool {
 		to, from := e.members[d.to], e.members[s.from]
 		return d.state == acked && !d.delivered && s.kind != fabric.KindVoid &&
-			(to.gen == d.gen || d.dead) && !to.ended && from.gen == s.gen && !from.crashed
+			(to.gen == d.gen || d.dead) && !to.stopped && from.gen == s.gen && !from.crashed
 	}
-	if !e.eventually(e.f.Patience, func() bool { return e.count(missing) == 0 }) {
+	if !e.eventually(e.f.Timeout, func() bool { return e.count(missing) == 0 }) {
 		e.tb.Fatalf("%s: F2: acked implies received: %d acked frames were never delivered", e.f.Name, e.count(missing))
 	}
 }
 
-// whyLost is what the port says about the tickets that were lost, and about the
+// lossReasons is what the port says about the tickets that were lost, and about the
 // links that went down.
-func (e *env) whyLost() string {
+func (e *env) lossReasons() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	why := make(map[string]bool)
@@ -360,7 +360,7 @@ func (e *env) whyLost() string {
 			}
 		}
 	}
-	for _, m := range e.everyone {
+	for _, m := range e.incarnations {
 		for id, p := range m.peers {
 			for _, l := range p.links {
 				if !l.Up {
@@ -374,19 +374,19 @@ func (e *env) whyLost() string {
 
 // checkLosses: without a fault nothing is lost, with one every loss is known.
 func (e *env) checkLosses() {
-	if !e.faced {
+	if !e.faultsInjected {
 		n := e.count(func(_ *sentFrame, d *destination) bool { return d.state == lost })
 		if n > 0 {
-			e.violate("F1, F2: %d tickets were lost without a fault (%s)", n, e.whyLost())
+			e.violate("F1, F2: %d tickets were lost without a fault (%s)", n, e.lossReasons())
 		}
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, m := range e.everyone {
+	for _, m := range e.incarnations {
 		for from, p := range m.peers {
 			for l := range p.lanes {
 				voids := e.voids(from, m.id, fabric.Lane(l))
-				if n := p.lanes[l].gapped; n != voids && !e.faced {
+				if n := p.lanes[l].gapped; n != voids && !e.faultsInjected {
 					e.violateLocked("F1: %d frames from %s to %s reported missing in %v without a fault", n-voids, from, m.id, fabric.Lane(l))
 				}
 			}
@@ -413,19 +413,19 @@ func (e *env) accepted(from, to fabric.MemberID, lane fabric.Lane) int {
 	})
 }
 
-// settled checks that delivered and missing frames add up to those accepted,
+// checkAccounted checks that delivered and missing frames add up to those accepted,
 // for two members that were not restarted, once a last frame was acked: an
 // omission is never silent (F1).
-func (e *env) settled(from, to fabric.MemberID, lane fabric.Lane) {
+func (e *env) checkAccounted(from, to fabric.MemberID, lane fabric.Lane) {
 	e.tb.Helper()
-	e.must("F1: after the fault frames are delivered again", e.ticketTime()+e.f.Patience, func() bool {
+	e.mustEventually("F1: after the fault frames are delivered again", e.ticketTime()+e.f.Timeout, func() bool {
 		s := e.push(from, msg{to: one(to), lane: lane, size: 8, patch: -1})
 		if !e.eventually(e.ticketTime(), func() bool { return e.stateOf(s, to) != offered }) {
 			e.tb.Fatalf("%s: F2: ticket not resolved within %v", e.f.Name, e.ticketTime())
 		}
 		return e.stateOf(s, to) == acked
 	})
-	e.ackedArrive()
+	e.awaitAckedDelivered()
 	want := e.accepted(from, to, lane)
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -12,7 +12,7 @@ type member struct {
 	e       *env
 	id      fabric.MemberID
 	gen     int
-	ended   bool // closed or killed: no call may come any more
+	stopped bool // closed or killed: no call may come any more
 	crashed bool // killed
 	peers   map[fabric.MemberID]*peerView
 
@@ -22,7 +22,7 @@ type member struct {
 
 	// What a case wants to do in a handler call; called without locks. linger is called
 	// in each that is about a peer.
-	linger    func()
+	delay     func()
 	onDeliver func(from fabric.MemberID, frames []fabric.Frame)
 	onResolve func([]fabric.Resolution)
 }
@@ -62,20 +62,20 @@ func (p *peerView) reset() {
 	}
 }
 
-func (m *member) isEnded() bool {
+func (m *member) isStopped() bool {
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
-	return m.ended
+	return m.stopped
 }
 
-func (m *member) end() {
+func (m *member) markStopped() {
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
-	m.ended = true
+	m.stopped = true
 }
 
-// shut makes Deliver block until open.
-func (m *member) shut() {
+// blockDeliver makes Deliver block until open.
+func (m *member) blockDeliver() {
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
 	if m.gate == nil {
@@ -83,21 +83,21 @@ func (m *member) shut() {
 	}
 }
 
-func (m *member) open() {
+func (m *member) unblockDeliver() {
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
-	m.openLocked()
+	m.unblockDeliverLocked()
 }
 
-func (m *member) openLocked() {
+func (m *member) unblockDeliverLocked() {
 	if m.gate != nil {
 		close(m.gate)
 		m.gate = nil
 	}
 }
 
-// stuck returns how many calls of Deliver are at the gate.
-func (m *member) stuck() int {
+// blockedCalls returns how many calls of Deliver are at the gate.
+func (m *member) blockedCalls() int {
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
 	return m.inGate
@@ -108,8 +108,8 @@ func (m *member) stuck() int {
 func (m *member) begin(call string, peer fabric.MemberID) (end func()) {
 	e := m.e
 	e.mu.Lock()
-	p, linger := m.peer(peer), m.linger
-	if m.ended {
+	p, linger := m.peer(peer), m.delay
+	if m.stopped {
 		e.violateLocked("P9: %s of %s about %s was called after Close or Kill had returned", call, m.id, peer)
 	}
 	nested := p.inside != ""
@@ -280,7 +280,7 @@ func (m *member) Row(from fabric.MemberID, row fabric.Row) {
 // Resolve implements fabric.Handler.
 func (m *member) Resolve(settled []fabric.Resolution) {
 	m.e.mu.Lock()
-	if m.ended {
+	if m.stopped {
 		m.e.violateLocked("P9: Resolve of %s was called after Close or Kill had returned", m.id)
 	}
 	for _, r := range settled {

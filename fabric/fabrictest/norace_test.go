@@ -6,8 +6,8 @@ import "testing"
 
 const raceEnabled = false
 
-// TestNoRacePlanted: bugs that are data races are found by what they do, too.
-func TestNoRacePlanted(t *testing.T) {
+// TestNoRaceSuiteFindsRacyPlantedBugs: bugs that are data races are found by what they do, too.
+func TestNoRaceSuiteFindsRacyPlantedBugs(t *testing.T) {
 	found := map[string]bool{}
 	for i := range planted {
 		if p := &planted[i]; races[p.bug] {

@@ -12,39 +12,39 @@ var allLanes = []fabric.Lane{fabric.LaneControl, fabric.LaneAppend, fabric.LaneB
 
 var orderCases = []testCase{
 	{
-		name:  "order/sizes",
-		quote: "F1: frames arrive whole, from the empty one to the largest",
-		fn:    orderSizes,
+		name:     "order/sizes",
+		contract: "F1: frames arrive whole, from the empty one to the largest",
+		fn:       orderSizes,
 	},
 	mixedCase,
 	{
-		name:  "order/concurrent senders",
-		quote: "all methods may be called concurrently; F1: order is kept within a lane",
-		fn:    orderConcurrent,
+		name:     "order/concurrent senders",
+		contract: "all methods may be called concurrently; F1: order is kept within a lane",
+		fn:       orderConcurrent,
 	},
 	{
-		name:  "order/fields",
-		quote: "kind, class, stream sequence and stamp are carried unread",
-		fn:    orderFields,
+		name:     "order/fields",
+		contract: "kind, class, stream sequence and stamp are carried unread",
+		fn:       orderFields,
 	},
 	{
-		name:  "order/lanes",
-		quote: "lane is a send priority: control overtakes a backlog of bulk, and has credit of its own",
-		fn:    orderLanes,
+		name:     "order/lanes",
+		contract: "lane is a send priority: control overtakes a backlog of bulk, and has credit of its own",
+		fn:       orderLanes,
 	},
 	{
-		name:  "order/void",
-		quote: "a frame of KindVoid arrives as the gap of one frame, in its place",
-		fn:    orderVoid,
+		name:     "order/void",
+		contract: "a frame of KindVoid arrives as the gap of one frame, in its place",
+		fn:       orderVoid,
 	},
 }
 
 var mixedCase = testCase{
-	name:    "order/mixed",
-	quote:   "F1: per sender, receiver and lane, frames arrive in order, whole and once; P4, P6",
-	members: 4,
-	opt:     Options{TicketTimeout: time.Minute, QueueBytes: 1 << 20, MaxFrame: 100_000}, // no ticket times out on a slow machine
-	fn:      orderMixed,
+	name:     "order/mixed",
+	contract: "F1: per sender, receiver and lane, frames arrive in order, whole and once; P4, P6",
+	members:  4,
+	opt:      Options{TicketTimeout: time.Minute, QueueBytes: 1 << 20, MaxFrame: 100_000}, // no ticket times out on a slow machine
+	fn:       orderMixed,
 }
 
 func orderSizes(e *env) {
@@ -64,7 +64,7 @@ func orderSizes(e *env) {
 		e.push(a, msg{to: one(b), lane: lane, size: largest - fabric.MaxPatch, patch: fabric.MaxPatch})
 	}
 	e.resolveAll()
-	e.ackedArrive() // acked frames that are not handed over yet still use credit
+	e.awaitAckedDelivered() // acked frames that are not handed over yet still use credit
 	// An idle link has credit for the largest frame.
 	if _, err := e.send(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, patch: -1}); err != nil {
 		e.violate("F3: an idle link refuses a frame of Capabilities.MaxFrame: %v", err)
@@ -113,7 +113,7 @@ func orderMixed(e *env) {
 	}
 	resume()
 	for id, v := range version {
-		e.rowArrives(id, v, e.others(id)...)
+		e.awaitRow(id, v, e.others(id)...)
 	}
 }
 
@@ -177,7 +177,7 @@ func orderFields(e *env) {
 // two datagrams as well, and what is not read yet can overtake nothing.
 const (
 	readTime  = 300 * time.Millisecond
-	readLooks = 20
+	readPolls = 20
 )
 
 func orderLanes(e *env) {
@@ -193,17 +193,17 @@ func orderLanes(e *env) {
 	if err != nil {
 		e.violate("F3: lanes have credit of their own: append is refused behind a backlog of bulk: %v", err)
 	}
-	e.pass(5 * time.Millisecond)
+	e.elapse(5 * time.Millisecond)
 	looks := 0
 	e.eventually(readTime, func() bool {
 		if e.hasRead(b, a) {
 			looks++
 		}
-		return looks >= readLooks
+		return looks >= readPolls
 	})
 	e.unstall(b)
 	e.resolveAll()
-	e.ackedArrive()
+	e.awaitAckedDelivered()
 	for _, s := range []*sentFrame{control[0], appended[0]} {
 		if e.stateOf(s, b) != acked {
 			continue // lost; without a fault that was noticed
@@ -234,7 +234,7 @@ func (e *env) fill(from, to fabric.MemberID, lane fabric.Lane, size int) (accept
 	for {
 		var frames []*sentFrame
 		var err error
-		e.promptly("F3: Send never blocks", func() { frames, err = e.send(from, batch...) })
+		e.mustNotBlock("F3: Send never blocks", func() { frames, err = e.send(from, batch...) })
 		for _, s := range frames {
 			if e.stateOf(s, to) != refused {
 				accepted++
@@ -243,15 +243,15 @@ func (e *env) fill(from, to fabric.MemberID, lane fabric.Lane, size int) (accept
 		if err != nil {
 			return accepted
 		}
-		if accepted*weight > bound && e.kept(from, to, lane)*weight > bound {
+		if accepted*weight > bound && e.buffered(from, to, lane)*weight > bound {
 			e.tb.Fatalf("%s: F3: %d frames of %d bytes accepted for a receiver that takes none; asked for at most %d bytes on either side",
 				e.f.Name, accepted, size, e.opt.QueueBytes)
 		}
 	}
 }
 
-// kept counts the frames that were accepted and neither delivered nor lost.
-func (e *env) kept(from, to fabric.MemberID, lane fabric.Lane) int {
+// buffered counts the frames that were accepted and neither delivered nor lost.
+func (e *env) buffered(from, to fabric.MemberID, lane fabric.Lane) int {
 	return e.count(func(s *sentFrame, d *destination) bool {
 		return s.from == from && d.to == to && s.lane == lane && !d.delivered && (d.state == offered || d.state == acked)
 	})
@@ -284,7 +284,7 @@ func orderVoid(e *env) {
 			e.violate("F2: frame %d of kind %d: state %d, want acked", i, kind, got)
 		}
 	}
-	e.ackedArrive()
+	e.awaitAckedDelivered()
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if n := e.members[b].peer(a).lanes[fabric.LaneAppend].gapped; n != 10 {

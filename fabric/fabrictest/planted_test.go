@@ -6,11 +6,11 @@ import (
 	"testing"
 )
 
-// plant is a bug of the reference port, the case that is to find it, and what that says.
-type plant struct{ bug, name, says string }
+// plantedBug is a bug of the reference port, the case that is to find it, and what that says.
+type plantedBug struct{ bug, name, want string }
 
 // planted has a bug for each line of the contract.
-var planted = []plant{
+var planted = []plantedBug{
 	{"frames change places", "order/mixed", "F1"},
 	{"a frame arrives twice", "order/mixed", "twice"},
 	{"large frames are cut short", "order/mixed", "not what was sent"},
@@ -116,32 +116,32 @@ func TestSuiteFindsPlantedBugs(t *testing.T) {
 	}
 }
 
-// seldom are bugs that need two things to happen at the same moment, and how often the case is
+// maxAttempts are bugs that need two things to happen at the same moment, and how often the case is
 // run until they do: two senders send, or Close comes while a frame waits for the handler.
-var seldom = map[string]int{"a frame is numbered before it is queued": 5, "delivers after Close": 5}
+var maxAttempts = map[string]int{"a frame is numbered before it is queued": 5, "delivers after Close": 5}
 
 // find runs the case that is to see the bug.
-func (p *plant) find(t *testing.T) {
+func (p *plantedBug) find(t *testing.T) {
 	var found []Violation
-	for range max(1, seldom[p.bug]) {
+	for range max(1, maxAttempts[p.bug]) {
 		found = Violations(t, refFactory(p.bug), p.name)
 		for _, v := range found {
-			if strings.Contains(v.Message, p.says) {
+			if strings.Contains(v.Message, p.want) {
 				t.Logf("found: %s", v.Message)
 				return
 			}
 		}
 	}
-	t.Errorf("%s does not find that %q with %q; it says %q", p.name, p.bug, p.says, found)
+	t.Errorf("%s does not find that %q with %q; it says %q", p.name, p.bug, p.want, found)
 }
 
-// TestEveryCaseFindsABug: a case that never fails checks nothing.
-func TestEveryCaseFindsABug(t *testing.T) {
+// TestEveryCaseHasPlantedBug: a case that never fails checks nothing.
+func TestEveryCaseHasPlantedBug(t *testing.T) {
 	finds := map[string]bool{}
 	for _, p := range planted {
 		finds[p.name] = true
 	}
-	for _, name := range Cases() {
+	for _, name := range caseNames() {
 		if !finds[name] {
 			t.Errorf("no planted bug is to be found by case %q", name)
 		}

@@ -30,8 +30,8 @@ const (
 // The test binary, started with writerEnv (place and incarnation), is a writer that waits to be killed.
 const writerEnv = "FABRICTEST_WRITER"
 
-// BeWriter is called first in TestMain. It does not return in a process that [Killed] or [Stopped] has started.
-func BeWriter(open Opener) {
+// RunWriterProcess is called first in TestMain. It does not return in a process that [Killed] or [Stopped] has started.
+func RunWriterProcess(open Opener) {
 	if text := os.Getenv(writerEnv); text != "" {
 		incarnation, place, _ := strings.Cut(text, "|")
 		fmt.Fprintln(os.Stderr, "writer:", flood(open, place, incarnation))
@@ -42,13 +42,13 @@ func BeWriter(open Opener) {
 // writer is its process.
 type writer struct {
 	*exec.Cmd
-	said bytes.Buffer
+	stderr bytes.Buffer
 }
 
 func startWriter(t *testing.T, place string, incarnation uint64) *writer {
 	t.Helper()
 	w := &writer{Cmd: exec.Command(os.Args[0])}
-	w.Env, w.Stderr = append(os.Environ(), fmt.Sprintf("%s=%d|%s", writerEnv, incarnation, place)), &w.said
+	w.Env, w.Stderr = append(os.Environ(), fmt.Sprintf("%s=%d|%s", writerEnv, incarnation, place)), &w.stderr
 	if err := w.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func (w *writer) kill(t *testing.T) {
 	_ = w.Process.Kill()
 	var exit *exec.ExitError
 	if err := w.Wait(); !errors.As(err, &exit) || exit.ExitCode() != -1 {
-		t.Errorf("the writer ended before it was killed: %v: %s", err, &w.said)
+		t.Errorf("the writer ended before it was killed: %v: %s", err, &w.stderr)
 	}
 }
 
@@ -146,19 +146,19 @@ func (h *waker) wake() {
 // reader is the handler of the other member. It checks all that it is told.
 type reader struct {
 	waker
-	mu       sync.Mutex // guards the fields below
-	up       bool
-	links    int  // that have begun
-	again    bool // the present one is not the first of its incarnation: a network may fail
-	why      error
-	failed   []error // why those ended that began again
-	inc      uint64
-	next     [fabric.Lanes]uint64
-	count    uint64 // frames of this incarnation
-	version  uint64
-	acked    int
-	want     []byte
-	failures []string
+	mu          sync.Mutex // guards the fields below
+	up          bool
+	links       int  // that have begun
+	reconnected bool // the present one is not the first of its incarnation: a network may fail
+	downReason  error
+	failed      []error // why those ended that began again
+	inc         uint64
+	next        [fabric.Lanes]uint64
+	count       uint64 // frames of this incarnation
+	version     uint64
+	acked       int
+	want        []byte
+	failures    []string
 }
 
 func (c *reader) fail(format string, args ...any) {
@@ -191,8 +191,8 @@ func (c *reader) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
 func (c *reader) Gap(_ fabric.MemberID, g fabric.Gap) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.again || g.First != c.next[g.Lane] {
-		c.fail("gap %+v, expected frame %d; the link has begun again: %v", g, c.next[g.Lane], c.again)
+	if !c.reconnected || g.First != c.next[g.Lane] {
+		c.fail("gap %+v, expected frame %d; the link has begun again: %v", g, c.next[g.Lane], c.reconnected)
 	}
 	c.next[g.Lane] += g.Count
 }
@@ -225,14 +225,14 @@ func (c *reader) Link(_ fabric.MemberID, s fabric.LinkState) {
 	defer c.mu.Unlock()
 	if c.up = s.Up; c.up {
 		c.links++
-		if c.again = s.Incarnation == c.inc; !c.again {
+		if c.reconnected = s.Incarnation == c.inc; !c.reconnected {
 			c.inc, c.count, c.version = s.Incarnation, 0, 0
 			c.next = [fabric.Lanes]uint64{1, 1, 1}
 		} else {
-			c.failed = append(c.failed, c.why)
+			c.failed = append(c.failed, c.downReason)
 		}
 	}
-	c.why = s.Err
+	c.downReason = s.Err
 	c.wake()
 }
 
@@ -278,8 +278,8 @@ func openReader(t *testing.T, open Opener, place string) (*reader, fabric.Port, 
 	}
 }
 
-// Killed kills processes that write to a port, at random moments, and checks all that the port hears of them.
-func Killed(t *testing.T, open Opener, place string, kills int, most time.Duration, seed uint64) {
+// RunKilledWriter kills processes that write to a port, at random moments, and checks all that the port hears of them.
+func RunKilledWriter(t *testing.T, open Opener, place string, kills int, most time.Duration, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	c, p, start := openReader(t, open, place)
 	n, frames, slowest := 0, uint64(0), time.Duration(0)
@@ -298,8 +298,8 @@ func Killed(t *testing.T, open Opener, place string, kills int, most time.Durati
 	p.Close()
 }
 
-// Stopped has a member stand still for longer than its peer's tickets wait. When it goes on, so does the link.
-func Stopped(t *testing.T, open Opener, place string) {
+// RunStoppedWriter has a member stand still for longer than its peer's tickets wait. When it goes on, so does the link.
+func RunStoppedWriter(t *testing.T, open Opener, place string) {
 	c, p, start := openReader(t, open, place)
 	w := start(1, 100)
 	if err := suspendProcess(w.Process); err != nil {

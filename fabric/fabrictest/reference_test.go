@@ -80,8 +80,8 @@ type inbox struct {
 
 func (n *refNet) is(bug string) bool { return n.bug == bug }
 
-// often is true each time that a bug which strikes now and then does.
-func (n *refNet) often(bug string, every int) bool {
+// everyNth is true each time that a bug which strikes now and then does.
+func (n *refNet) everyNth(bug string, every int) bool {
 	if n.bug != bug {
 		return false
 	}
@@ -96,7 +96,7 @@ func newRefNet(bug string, ids []fabric.MemberID, opt Options) *refNet {
 // refFactory makes clusters of reference ports with one bug, or none.
 func refFactory(bug string) Factory {
 	return Factory{
-		Name: "reference", Slack: 400 * time.Millisecond, Patience: time.Second,
+		Name: "reference", Slack: 400 * time.Millisecond, Timeout: time.Second,
 		New: func(tb testing.TB, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster {
 			if bug != "" { // what is found by waiting is found sooner
 				opt.TicketTimeout = min(opt.TicketTimeout, 1500*time.Millisecond)
@@ -111,7 +111,7 @@ func refFactory(bug string) Factory {
 				Kill:    func(id fabric.MemberID) { n.port(id).kill() },
 				Restart: func(id fabric.MemberID, h fabric.Handler) { n.restart(id, h) },
 				Cut:     func(from, to fabric.MemberID) { n.cut(from, to, true) },
-				Mend:    func(from, to fabric.MemberID) { n.cut(from, to, false) },
+				Restore: func(from, to fabric.MemberID) { n.cut(from, to, false) },
 				Close: func() {
 					for _, id := range ids {
 						n.port(id).Close()
@@ -169,7 +169,7 @@ func (n *refNet) start(id fabric.MemberID, inc uint64, h fabric.Handler) {
 		if n.is("handler calls run at the same time") {
 			p.wg.Go(func() { p.serve(peer) })
 		}
-		if q := n.ports[peer]; q != nil && !q.ended() {
+		if q := n.ports[peer]; q != nil && !q.stopped() {
 			p.linkUp(q)
 			q.linkUp(p)
 		}
@@ -186,7 +186,7 @@ func (n *refNet) restart(id fabric.MemberID, h fabric.Handler) {
 	n.start(id, inc, h)
 }
 
-func (p *refPort) ended() bool { return p.closed || p.killed }
+func (p *refPort) stopped() bool { return p.closed || p.killed }
 
 // renew forgets what was exchanged with an earlier incarnation of a peer.
 func (p *refPort) renew(peer fabric.MemberID) {
@@ -267,7 +267,7 @@ func (p *refPort) settle(peer fabric.MemberID, lane fabric.Lane, f *refFrame, er
 	} else {
 		s.Lost++
 	}
-	if p.n.often("a ticket is forgotten", 50) || (f.ticket == 0 && err == nil && !p.n.is("acks of ticket 0 are reported")) {
+	if p.n.everyNth("a ticket is forgotten", 50) || (f.ticket == 0 && err == nil && !p.n.is("acks of ticket 0 are reported")) {
 		return
 	}
 	r := fabric.Resolution{To: peer, Ticket: f.ticket, Lane: lane, Err: err}
@@ -281,7 +281,7 @@ func (p *refPort) settle(peer fabric.MemberID, lane fabric.Lane, f *refFrame, er
 		r.Err = nil
 	}
 	p.settled = append(p.settled, r)
-	if p.n.often("a ticket resolves twice", 50) {
+	if p.n.everyNth("a ticket resolves twice", 50) {
 		p.settled = append(p.settled, r)
 	}
 	p.wake.Broadcast()
@@ -305,7 +305,7 @@ func (p *refPort) Now() fabric.Time {
 	now := fabric.Time{Nanos: time.Now().UnixNano(), Error: time.Microsecond}
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
-	if p.n.often("the clock goes back", 20) {
+	if p.n.everyNth("the clock goes back", 20) {
 		now.Nanos -= int64(time.Hour)
 	}
 	if p.n.is("the clock is further off than it says") && p.id == p.n.ids[1] {
@@ -398,7 +398,7 @@ func (p *refPort) weigh(bytes int) int {
 func (p *refPort) admit(to fabric.MemberID, o *fabric.Outgoing, size int) error {
 	out := p.out[to]
 	switch {
-	case p.ended():
+	case p.stopped():
 		return fabric.ErrClosed
 	case out == nil && p.n.is("an unknown peer is called down"):
 		return fabric.ErrLinkDown
@@ -406,7 +406,7 @@ func (p *refPort) admit(to fabric.MemberID, o *fabric.Outgoing, size int) error 
 		return fabric.ErrUnknownPeer
 	case p.up[to] == 0:
 		return fabric.ErrLinkDown
-	case p.n.is("an unbounded queue") || p.n.is("what waits for the dead has no bound") && p.n.ports[to].ended():
+	case p.n.is("an unbounded queue") || p.n.is("what waits for the dead has no bound") && p.n.ports[to].stopped():
 		return nil
 	}
 	lane := o.Lane
@@ -414,7 +414,7 @@ func (p *refPort) admit(to fabric.MemberID, o *fabric.Outgoing, size int) error 
 		lane = 0
 	}
 	for out.lanes[lane].bytes+p.weigh(size) > p.n.opt.QueueBytes-2048 {
-		if !p.n.is("Send blocks") || p.ended() {
+		if !p.n.is("Send blocks") || p.stopped() {
 			return fabric.ErrNoCredit
 		}
 		p.wake.Wait()
@@ -460,7 +460,7 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, patch []byte) 
 	s.Lane[lane].Sent++
 	s.Lane[lane].Queued++
 	s.BytesSent += uint64(r.weight)
-	if p.n.is("acks what it has not sent yet") || p.n.is("the dead ack") && p.n.ports[to].ended() {
+	if p.n.is("acks what it has not sent yet") || p.n.is("the dead ack") && p.n.ports[to].stopped() {
 		p.settle(to, lane, r, nil)
 		r.ticket, r.weight = 0, 0
 		s.Lane[lane].Queued++
@@ -469,12 +469,12 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, patch []byte) 
 
 // pump moves what can be moved into the receivers' memory, and acks.
 func (p *refPort) pump() {
-	if p.ended() {
+	if p.stopped() {
 		return
 	}
 	for _, to := range p.n.ids {
 		q := p.n.ports[to]
-		if to == p.id || q == nil || q.ended() || p.up[to] != q.inc || q.up[p.id] != p.inc {
+		if to == p.id || q == nil || q.stopped() || p.up[to] != q.inc || q.up[p.id] != p.inc {
 			continue
 		}
 		if !p.n.cuts[[2]fabric.MemberID{p.id, to}] {
@@ -499,15 +499,15 @@ func (p *refPort) move(q *refPort, lane fabric.Lane) {
 			return
 		}
 		f.moved = true
-		if p.n.often("acked and dropped", 40) || p.n.is("a slow receiver's frames are dropped") && len(in.queue) > 8 {
+		if p.n.everyNth("acked and dropped", 40) || p.n.is("a slow receiver's frames are dropped") && len(in.queue) > 8 {
 			continue
 		}
 		in.queue = append(in.queue, f.f)
 		in.bytes += f.weight
-		if p.n.often("a frame arrives twice", 40) {
+		if p.n.everyNth("a frame arrives twice", 40) {
 			in.queue = append(in.queue, f.f)
 		}
-		if n := len(in.queue); n > 1 && p.n.often("frames change places", 40) {
+		if n := len(in.queue); n > 1 && p.n.everyNth("frames change places", 40) {
 			in.queue[n-1], in.queue[n-2] = in.queue[n-2], in.queue[n-1]
 		}
 	}
@@ -549,7 +549,7 @@ func (p *refPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
 	switch {
-	case p.ended():
+	case p.stopped():
 		return fabric.ErrClosed
 	case len(row.Sections) > fabric.MaxRowSections:
 		return fmt.Errorf("%w: row of %d bytes", fabric.ErrTooLarge, len(row.Sections))
@@ -629,7 +629,7 @@ func (p *refPort) expire(now time.Time) {
 			if p.n.is("frames are given up by the clock alone") {
 				q.moved = 0
 			}
-			before := fabric.GivenUp(now.UnixNano(), q.moved, p.n.opt.TicketTimeout)
+			before := fabric.ExpiryCutoff(now.UnixNano(), q.moved, p.n.opt.TicketTimeout)
 			lost := 0
 			q.queue = slices.DeleteFunc(q.queue, func(f *refFrame) bool {
 				late := f.at <= before
@@ -651,7 +651,7 @@ func (p *refPort) resolver() {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
 	for {
-		for len(p.settled) == 0 && !p.ended() {
+		for len(p.settled) == 0 && !p.stopped() {
 			p.wake.Wait()
 		}
 		if p.killed || len(p.settled) == 0 {
@@ -677,7 +677,7 @@ func (p *refPort) leave(why error) {
 	close(p.stop)
 	p.wake.Broadcast()
 	for _, id := range p.n.ids {
-		if q := p.n.ports[id]; q != nil && q != p && !q.ended() && q.up[p.id] == p.inc {
+		if q := p.n.ports[id]; q != nil && q != p && !q.stopped() && q.up[p.id] == p.inc {
 			q.linkDown(p.id, why)
 		}
 	}
@@ -685,7 +685,7 @@ func (p *refPort) leave(why error) {
 
 func (p *refPort) Close() error {
 	p.n.mu.Lock()
-	again := p.ended()
+	again := p.stopped()
 	if again && p.n.is("a second Close fails") {
 		p.n.mu.Unlock()
 		return errors.New("closed already")

@@ -14,7 +14,7 @@ func (p *refPort) serve(peer fabric.MemberID) {
 	defer p.n.mu.Unlock()
 	for {
 		call := p.next(peer)
-		if p.ended() && !(p.n.is("delivers after Close") && !p.killed && call != nil) {
+		if p.stopped() && !(p.n.is("delivers after Close") && !p.killed && call != nil) {
 			return
 		}
 		if call == nil {
@@ -65,7 +65,7 @@ func (p *refPort) nextRow(from fabric.MemberID, in *inbox, row fabric.Row) func(
 	old := in.last
 	in.last = row
 	p.stats[from].RowsReceived++
-	if old.Version > 0 && p.n.often("an old row comes back", 5) || p.n.is("the row of an old incarnation comes back") && old.Incarnation < row.Incarnation {
+	if old.Version > 0 && p.n.everyNth("an old row comes back", 5) || p.n.is("the row of an old incarnation comes back") && old.Incarnation < row.Incarnation {
 		row = old
 	}
 	if p.n.is("rows do not wait for other calls") {

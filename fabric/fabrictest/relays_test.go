@@ -7,9 +7,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestRelaysCloseWhileDialling: a connection that is dialled while the relays close
+// TestProxiesCloseConnectionBeingDialed: a connection that is dialled while the relays close
 // ends with them, though its direction is cut.
-func TestRelaysCloseWhileDialling(t *testing.T) {
+func TestProxiesCloseConnectionBeingDialed(t *testing.T) {
 	listen := func() net.Listener {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -20,7 +20,7 @@ func TestRelaysCloseWhileDialling(t *testing.T) {
 	}
 	far := listen()
 	dialling, closing := make(chan struct{}), make(chan struct{})
-	s := NewRelays(func(fabric.MemberID) net.Addr {
+	s := NewProxies(func(fabric.MemberID) net.Addr {
 		close(dialling)
 		<-closing
 		return far.Addr()

@@ -10,19 +10,19 @@ import (
 
 var reportCases = []testCase{
 	{
-		name:  "report/capabilities",
-		quote: "P8: Capabilities are what the port can do, and do not change",
-		fn:    reportCapabilities,
+		name:     "report/capabilities",
+		contract: "P8: Capabilities are what the port can do, and do not change",
+		fn:       reportCapabilities,
 	},
 	{
-		name:  "report/clock",
-		quote: "P7: Now is the fabric's clock with an error bound; without synchronised clocks it is logical and says so",
-		fn:    reportClock,
+		name:     "report/clock",
+		contract: "P7: Now is the fabric's clock with an error bound; without synchronised clocks it is logical and says so",
+		fn:       reportClock,
 	},
 	{
-		name:  "report/stats",
-		quote: "LinkStats: counters only rise, and add up",
-		fn:    reportStats,
+		name:     "report/stats",
+		contract: "LinkStats: counters only rise, and add up",
+		fn:       reportStats,
 	},
 }
 
@@ -72,14 +72,14 @@ func reportStats(e *env) {
 		e.mustPublish(a, uint64(i+1), e.ids[1:])
 	}
 	e.resolveAll()
-	e.ackedArrive()
-	e.rowArrives(a, 60, e.others(a)...)
+	e.awaitAckedDelivered()
+	e.awaitRow(a, 60, e.others(a)...)
 	after := e.stats(a)
 	if len(after) != len(e.ids)-1 {
 		e.violate("Stats has %d entries for %d peers", len(after), len(e.ids)-1)
 	}
 	for peer, s := range after {
-		if falls(before[peer], s) {
+		if countersDecreased(before[peer], s) {
 			e.violate("Stats: counters of %s fell: %+v, then %+v", peer, before[peer], s)
 		}
 		if !s.Up || s.BytesSent == 0 || s.RowsSent == 0 {
@@ -88,7 +88,7 @@ func reportStats(e *env) {
 	}
 }
 
-func falls(old, now fabric.LinkStats) bool {
+func countersDecreased(old, now fabric.LinkStats) bool {
 	f := now.BytesSent < old.BytesSent || now.BytesReceived < old.BytesReceived || now.DatagramsSent < old.DatagramsSent ||
 		now.DatagramsReceived < old.DatagramsReceived || now.Retransmissions < old.Retransmissions || now.Refused < old.Refused ||
 		now.RowsSent < old.RowsSent || now.RowsReceived < old.RowsReceived
@@ -110,14 +110,14 @@ func (e *env) stats(id fabric.MemberID) map[fabric.MemberID]fabric.LinkStats {
 // checkStats holds the ports' own books against the suite's, for clusters
 // without faults.
 func (e *env) checkStats() {
-	if e.faced {
+	if e.faultsInjected {
 		return
 	}
 	for _, id := range e.ids {
 		for _, peer := range e.others(id) {
 			for _, lane := range allLanes {
-				if !e.eventually(e.f.Patience, func() bool { return e.booked(id, peer, lane) == "" }) {
-					e.violate("Stats of %s about %s in %v: %s", id, peer, lane, e.booked(id, peer, lane))
+				if !e.eventually(e.f.Timeout, func() bool { return e.statsMismatch(id, peer, lane) == "" }) {
+					e.violate("Stats of %s about %s in %v: %s", id, peer, lane, e.statsMismatch(id, peer, lane))
 					return
 				}
 			}
@@ -139,7 +139,7 @@ func (e *env) checkFaultless() {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, m := range e.everyone {
+	for _, m := range e.incarnations {
 		for id, p := range m.peers {
 			for _, l := range p.links {
 				if !l.Up {
@@ -150,8 +150,8 @@ func (e *env) checkFaultless() {
 	}
 }
 
-// booked compares one lane's counters with what the suite counted.
-func (e *env) booked(id, peer fabric.MemberID, lane fabric.Lane) string {
+// statsMismatch compares one lane's counters with what the suite counted.
+func (e *env) statsMismatch(id, peer fabric.MemberID, lane fabric.Lane) string {
 	got := e.stats(id)[peer].Lane[lane]
 	at := func(want func(*sentFrame, *destination) bool) int {
 		return e.count(func(s *sentFrame, d *destination) bool { return s.lane == lane && want(s, d) })

@@ -10,41 +10,41 @@ import (
 
 var rowCases = []testCase{
 	{
-		name:  "rows/prompt",
-		quote: "members in prompt get it at once",
-		opt:   Options{RowInterval: 10 * time.Minute},
-		fn:    rowsPrompt,
+		name:     "rows/prompt",
+		contract: "members in prompt get it at once",
+		opt:      Options{RowInterval: 10 * time.Minute},
+		fn:       rowsPrompt,
 	},
 	{
-		name:  "rows/withheld",
-		quote: "RowWithholder: whether a peer is sent the caller's row; when that is over it gets the newest one at once",
-		opt:   Options{RowInterval: 10 * time.Millisecond},
-		fn:    rowsWithheld,
+		name:     "rows/withheld",
+		contract: "RowWithholder: whether a peer is sent the caller's row; when that is over it gets the newest one at once",
+		opt:      Options{RowInterval: 10 * time.Millisecond},
+		fn:       rowsWithheld,
 	},
 	{
-		name:  "rows/refused",
-		quote: "a row whose version is not above the last one published is refused with ErrStaleRow, one that is too large with ErrTooLarge",
-		fn:    rowsRefused,
+		name:     "rows/refused",
+		contract: "a row whose version is not above the last one published is refused with ErrStaleRow, one that is too large with ErrTooLarge",
+		fn:       rowsRefused,
 	},
 	{
-		name:  "rows/latest wins",
-		quote: "P5: at most one version per destination is queued",
-		fn:    rowsLatestWins,
+		name:     "rows/latest wins",
+		contract: "P5: at most one version per destination is queued",
+		fn:       rowsLatestWins,
 	},
 	{
-		name:  "rows/concurrent",
-		quote: "all methods may be called concurrently; versions of one incarnation only rise",
-		fn:    rowsConcurrent,
+		name:     "rows/concurrent",
+		contract: "all methods may be called concurrently; versions of one incarnation only rise",
+		fn:       rowsConcurrent,
 	},
 	{
-		name:  "rows/cut",
-		quote: "P5: the newest version is resent until it is acked",
-		fn:    rowsCut,
+		name:     "rows/cut",
+		contract: "P5: the newest version is resent until it is acked",
+		fn:       rowsCut,
 	},
 	{
-		name:  "rows/restart",
-		quote: "P5: every member holds a copy, also one that has just started; incarnations only rise",
-		fn:    rowsRestart,
+		name:     "rows/restart",
+		contract: "P5: every member holds a copy, also one that has just started; incarnations only rise",
+		fn:       rowsRestart,
 	},
 }
 
@@ -84,11 +84,11 @@ func (e *env) newest(id, of fabric.MemberID) (incarnation, version uint64) {
 	return 0, 0
 }
 
-func (e *env) rowArrives(of fabric.MemberID, version uint64, at ...fabric.MemberID) {
+func (e *env) awaitRow(of fabric.MemberID, version uint64, at ...fabric.MemberID) {
 	e.tb.Helper()
 	inc := uint64(e.member(of).gen) + 1
 	for _, id := range at {
-		e.must("P5: the newest row arrives", e.f.Patience, func() bool {
+		e.mustEventually("P5: the newest row arrives", e.f.Timeout, func() bool {
 			i, v := e.newest(id, of)
 			return i == inc && v == version
 		})
@@ -99,10 +99,10 @@ func rowsPrompt(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	for version := uint64(1); version <= 50; version++ {
 		e.mustPublish(a, version, one(b))
-		e.rowArrives(a, version, b)
+		e.awaitRow(a, version, b)
 	}
 	e.mustPublish(a, 51, []fabric.MemberID{b, c})
-	e.rowArrives(a, 51, b, c)
+	e.awaitRow(a, 51, b, c)
 }
 
 // rowsWithheld also shows that the others are sent theirs, and that frames
@@ -114,22 +114,22 @@ func rowsWithheld(e *env) {
 		return
 	}
 	e.mustPublish(a, 1, []fabric.MemberID{b, c})
-	e.rowArrives(a, 1, b, c)
+	e.awaitRow(a, 1, b, c)
 	w.WithholdRow(b, true)
 	for version := uint64(2); version <= 20; version++ {
 		e.mustPublish(a, version, []fabric.MemberID{b, c})
-		e.rowArrives(a, version, c)
+		e.awaitRow(a, version, c)
 		e.push(a, msg{to: one(b), lane: fabric.LaneControl, size: 10, patch: -1})
 	}
 	e.resolveAll()
-	e.ackedArrive()
+	e.awaitAckedDelivered()
 	if _, v := e.newest(b, a); v != 1 {
 		e.tb.Errorf("%s: RowWithholder: %s was sent version %d of a row that was withheld from it", e.f.Name, b, v)
 	}
 	w.WithholdRow(b, false)
-	e.rowArrives(a, 20, b)
+	e.awaitRow(a, 20, b)
 	e.mustPublish(a, 21, one(b))
-	e.rowArrives(a, 21, b)
+	e.awaitRow(a, 21, b)
 }
 
 func rowsRefused(e *env) {
@@ -144,10 +144,10 @@ func rowsRefused(e *env) {
 		e.violate("P5: row of %d bytes: %v, want ErrTooLarge", largest+1, err)
 	}
 	e.mustPublish(a, 6, nil) // the version of a refused row is not used up
-	e.rowArrives(a, 6, e.others(a)...)
+	e.awaitRow(a, 6, e.others(a)...)
 	version := hugeRow + uint64(largest)
 	e.mustPublish(a, version, nil)
-	e.rowArrives(a, version, e.others(a)...)
+	e.awaitRow(a, version, e.others(a)...)
 }
 
 // maxStaleRows is how many versions may arrive late at a receiver that was
@@ -157,17 +157,17 @@ const maxStaleRows = 32
 func rowsLatestWins(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	e.mustPublish(a, 1, nil)
-	e.rowArrives(a, 1, e.others(a)...)
+	e.awaitRow(a, 1, e.others(a)...)
 	e.stall(b, a)
 	const versions = 1500
 	for version := uint64(2); version <= versions; version++ {
 		e.mustPublish(a, version, one(b))
 		if version%50 == 0 {
-			e.pass(time.Millisecond) // so that they can leave
+			e.elapse(time.Millisecond) // so that they can leave
 		}
 	}
 	e.unstall(b)
-	e.rowArrives(a, versions, e.others(a)...)
+	e.awaitRow(a, versions, e.others(a)...)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if n := len(e.members[b].peer(a).rows); n > maxStaleRows {
@@ -187,37 +187,37 @@ func rowsConcurrent(e *env) {
 				}
 			}
 		})
-		e.rowArrives(a, version.Load(), e.others(a)...)
+		e.awaitRow(a, version.Load(), e.others(a)...)
 	}
 }
 
 func rowsCut(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	e.mustPublish(a, 1, nil)
-	e.rowArrives(a, 1, b, c)
+	e.awaitRow(a, 1, b, c)
 	e.cut(a, b)
 	for version := uint64(2); version <= 20; version++ {
 		e.mustPublish(a, version, one(b))
 	}
-	e.rowArrives(a, 20, c)
-	e.pass(20 * time.Millisecond)
+	e.awaitRow(a, 20, c)
+	e.elapse(20 * time.Millisecond)
 	if _, v := e.newest(b, a); v != 1 {
 		e.violate("P5: version %d arrived through a cut link", v)
 	}
-	e.mend()
-	e.rowArrives(a, 20, b)
+	e.restoreLinks()
+	e.awaitRow(a, 20, b)
 }
 
 func rowsRestart(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	e.mustPublish(a, 7, nil)
 	e.mustPublish(c, 1000, nil)
-	e.rowArrives(a, 7, b, c)
-	e.rowArrives(c, 1000, a, b)
+	e.awaitRow(a, 7, b, c)
+	e.awaitRow(c, 1000, a, b)
 	e.kill(c)
 	e.mustPublish(a, 8, nil)
 	e.restart(c)
-	e.rowArrives(a, 8, b, c)
+	e.awaitRow(a, 8, b, c)
 	e.mustPublish(c, 1, nil)
-	e.rowArrives(c, 1, a, b)
+	e.awaitRow(c, 1, a, b)
 }

@@ -14,11 +14,11 @@ import (
 
 // testCase is one line of the contract.
 type testCase struct {
-	name    string
-	quote   string // the contract's words
-	members int
-	opt     Options // what differs from defaultOptions
-	fn      func(*env)
+	name     string
+	contract string // the contract's words
+	members  int
+	opt      Options // what differs from defaultOptions
+	fn       func(*env)
 }
 
 var defaultOptions = Options{
@@ -52,8 +52,8 @@ func allCases() []testCase {
 	return slices.Concat(orderCases, ticketCases, creditCases, refusalCases, rowCases, handlerCases, memberCases, closeCases, reportCases)
 }
 
-// Cases lists the names of all cases.
-func Cases() []string {
+// caseNames lists the names of all cases.
+func caseNames() []string {
 	var names []string
 	for _, c := range allCases() {
 		names = append(names, c.name)
@@ -84,10 +84,10 @@ func (c *testCase) run(tb testing.TB, f Factory) {
 	if f.Slack == 0 {
 		f.Slack = 5 * time.Second
 	}
-	if f.Patience == 0 {
-		f.Patience = 15 * time.Second
+	if f.Timeout == 0 {
+		f.Timeout = 15 * time.Second
 	}
-	tb.Logf("contract: %s", c.quote)
+	tb.Logf("contract: %s", c.contract)
 	e := newEnv(tb, &f, c)
 	c.fn(e)
 	e.finish()
@@ -110,12 +110,12 @@ func Violations(tb testing.TB, f Factory, names ...string) []Violation {
 	return found
 }
 
-// Mixed puts a mixed load on a cluster of f and returns what breaks the contract: with it
+// MixedLoadViolations puts a mixed load on a cluster of f and returns what breaks the contract: with it
 // tests show that a port's settings change nothing of what it delivers. The network has to
 // lose, alter and forge nothing, so that a datagram that is refused, and a link that goes
 // down, are breaches too. The cluster needs none of
 // Kill, Restart and Cut.
-func Mixed(tb testing.TB, f Factory) []Violation {
+func MixedLoadViolations(tb testing.TB, f Factory) []Violation {
 	f.faultless = true
 	return Violations(tb, f, mixedCase.name)
 }

@@ -12,27 +12,27 @@ const (
 	steadyFrame = 4000
 	// steadyTries: on a busy machine it may be the machine where nothing moves for a short
 	// timeout. Then a longer one decides.
-	steadyTries, steadyLonger = 3, 4
-	// steadyTakesAll is the part of the timeout in which a receiver's port takes in all that it
+	steadyTries, steadyTimeoutFactor = 3, 4
+	// steadyFillDivisor is the part of the timeout in which a receiver's port takes in all that it
 	// has room for.
-	steadyTakesAll = 8
+	steadyFillDivisor = 8
 )
 
 var steadyCase = testCase{
-	name:  "tickets/steady receiver",
-	quote: "F2: a frame is given up when nothing of its lane was acknowledged for the ticket timeout, however long it has waited",
-	opt:   Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 1 << 20},
-	fn:    ticketsSteady,
+	name:     "tickets/steady receiver",
+	contract: "F2: a frame is given up when nothing of its lane was acknowledged for the ticket timeout, however long it has waited",
+	opt:      Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 1 << 20},
+	fn:       ticketsSteady,
 }
 
 func ticketsSteady(e *env) {
 	for try := 1; e.steady() > 0; try++ {
 		if try == steadyTries {
-			e.violate("F2: tickets were lost while their receiver took in frames all the time (%s)", e.whyLost())
+			e.violate("F2: tickets were lost while their receiver took in frames all the time (%s)", e.lossReasons())
 			return
 		}
 		longer := e.opt
-		longer.TicketTimeout *= steadyLonger
+		longer.TicketTimeout *= steadyTimeoutFactor
 		e = newEnv(e.tb, e.f, &testCase{opt: longer, members: len(e.ids)})
 	}
 }
@@ -43,10 +43,10 @@ func ticketsSteady(e *env) {
 func (e *env) steady() (losses int) {
 	a, b, timeout := e.ids[0], e.ids[1], e.port(e.ids[0]).Capabilities().TicketTimeout
 	resolved := func() bool { return e.count(e.pending) == 0 }
-	e.faced = true
+	e.faultsInjected = true
 	e.stall(b, a)
 	e.fill(a, b, fabric.LaneAppend, steadyFrame)
-	if e.eventually(timeout/steadyTakesAll, resolved) { // the receiver's side had room for them
+	if e.eventually(timeout/steadyFillDivisor, resolved) { // the receiver's side had room for them
 		e.fill(a, b, fabric.LaneAppend, steadyFrame)
 	}
 	each := 2 * timeout / time.Duration(e.opt.QueueBytes/steadyFrame)
@@ -64,7 +64,7 @@ func (e *env) steady() (losses int) {
 	if e.c.Advance == nil {
 		e.unstall(b)
 	}
-	e.must("F2: tickets resolve in bounded time", fabric.PatienceFactor*timeout, func() bool {
+	e.mustEventually("F2: tickets resolve in bounded time", fabric.MaxTimeoutFactor*timeout, func() bool {
 		if e.c.Advance != nil && now() >= due {
 			e.unstall(b)
 		}

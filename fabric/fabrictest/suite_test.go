@@ -8,4 +8,4 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestReferencePort(t *testing.T) { Run(t, refFactory("")) }
+func TestReferencePortPassesSuite(t *testing.T) { Run(t, refFactory("")) }

@@ -11,45 +11,45 @@ import (
 
 var ticketCases = []testCase{
 	{
-		name:  "tickets/zero",
-		quote: "with ticket 0 losses are still resolved, acks are not reported",
-		fn:    ticketsZero,
+		name:     "tickets/zero",
+		contract: "with ticket 0 losses are still resolved, acks are not reported",
+		fn:       ticketsZero,
 	},
 	{
-		name:  "tickets/slow receiver",
-		quote: "a handler may take its time; F2",
-		fn:    ticketsSlow,
+		name:     "tickets/slow receiver",
+		contract: "a handler may take its time; F2",
+		fn:       ticketsSlow,
 	},
 	{
-		name:  "tickets/dead receiver",
-		quote: "F2: a ticket resolves in bounded time, also when the receiver is dead",
-		opt:   shortTicket,
-		fn:    ticketsDead,
+		name:     "tickets/dead receiver",
+		contract: "F2: a ticket resolves in bounded time, also when the receiver is dead",
+		opt:      shortTicket,
+		fn:       ticketsDead,
 	},
 	{
-		name:  "tickets/stuck receiver",
-		quote: "F2: a ticket resolves in bounded time, also when the receiver does not return from Deliver",
-		opt:   shortTicket,
-		fn:    ticketsStuck,
+		name:     "tickets/stuck receiver",
+		contract: "F2: a ticket resolves in bounded time, also when the receiver does not return from Deliver",
+		opt:      shortTicket,
+		fn:       ticketsStuck,
 	},
 	steadyCase,
 	{
-		name:  "tickets/loss",
-		quote: "F1: a loss is never silent: the ticket says lost, and the receiver is handed a gap with the missing sequence numbers",
-		opt:   shortTicket,
-		fn:    ticketsLoss,
+		name:     "tickets/loss",
+		contract: "F1: a loss is never silent: the ticket says lost, and the receiver is handed a gap with the missing sequence numbers",
+		opt:      shortTicket,
+		fn:       ticketsLoss,
 	},
 	{
-		name:  "tickets/acks lost",
-		quote: "F1: once, also when acks are lost",
-		opt:   shortTicket,
-		fn:    ticketsAckLoss,
+		name:     "tickets/acks lost",
+		contract: "F1: once, also when acks are lost",
+		opt:      shortTicket,
+		fn:       ticketsAckLoss,
 	},
 	{
-		name:  "tickets/short cuts",
-		quote: "F1, F2 hold over short interruptions",
-		opt:   Options{TicketTimeout: 2 * time.Second},
-		fn:    ticketsShortCuts,
+		name:     "tickets/short cuts",
+		contract: "F1, F2 hold over short interruptions",
+		opt:      Options{TicketTimeout: 2 * time.Second},
+		fn:       ticketsShortCuts,
 	},
 }
 
@@ -60,7 +60,7 @@ func ticketsZero(e *env) {
 	}
 	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, patch: -1})
 	e.resolveAll()
-	e.must("F1: frames without a ticket arrive", e.f.Patience, func() bool {
+	e.mustEventually("F1: frames without a ticket arrive", e.f.Timeout, func() bool {
 		return e.count(func(_ *sentFrame, d *destination) bool { return d.delivered }) == 51
 	})
 }
@@ -74,7 +74,7 @@ func ticketsSlow(e *env) {
 	}
 	e.unstall(b)
 	if e.c.Advance == nil {
-		e.linger(b, 300*time.Microsecond)
+		e.slowHandler(b, 300*time.Microsecond)
 	}
 	for range 134 {
 		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 4096, patch: -1})
@@ -82,12 +82,12 @@ func ticketsSlow(e *env) {
 	e.resolveAll()
 }
 
-// linger has each handler call of a member take a time, so that concurrent ones are seen.
-func (e *env) linger(id fabric.MemberID, d time.Duration) {
+// slowHandler has each handler call of a member take a time, so that concurrent ones are seen.
+func (e *env) slowHandler(id fabric.MemberID, d time.Duration) {
 	m := e.member(id)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	m.linger = func() {
+	m.delay = func() {
 		for until := time.Now().Add(d); time.Now().Before(until); {
 			runtime.Gosched()
 		}
@@ -116,12 +116,12 @@ func ticketsStuck(e *env) {
 	for range 20 {
 		e.push(b, msg{to: one(c), lane: fabric.LaneAppend, size: 100, patch: -1}) // what the stuck member sends, too
 	}
-	e.faced = true
+	e.faultsInjected = true
 	e.fill(a, b, fabric.LaneAppend, 1024) // more than the receiver keeps
 	e.resolveAll()
 	e.unstall(b)
-	e.settled(a, b, fabric.LaneAppend)
-	e.settled(b, c, fabric.LaneAppend)
+	e.checkAccounted(a, b, fabric.LaneAppend)
+	e.checkAccounted(b, c, fabric.LaneAppend)
 }
 
 func ticketsLoss(e *env) {
@@ -150,9 +150,9 @@ func ticketsLoss(e *env) {
 	if losses == 0 {
 		e.violate("F2: no frame was accepted and lost on a link that had just been cut; the case needs some")
 	}
-	e.mend()
+	e.restoreLinks()
 	for _, lane := range allLanes {
-		e.settled(a, b, lane)
+		e.checkAccounted(a, b, lane)
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -193,10 +193,10 @@ func ticketsAckLoss(e *env) {
 			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 100, patch: -1})
 		}
 		e.eventually(wait, func() bool { return e.count(e.pending) == 0 })
-		e.mend()
+		e.restoreLinks()
 	}
-	e.settled(a, b, fabric.LaneAppend)
-	e.settled(b, a, fabric.LaneAppend)
+	e.checkAccounted(a, b, fabric.LaneAppend)
+	e.checkAccounted(b, a, fabric.LaneAppend)
 }
 
 func ticketsShortCuts(e *env) {
@@ -212,50 +212,50 @@ func ticketsShortCuts(e *env) {
 		}
 		for range 5 {
 			e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 1000, patch: -1})
-			e.pass(3 * time.Millisecond)
+			e.elapse(3 * time.Millisecond)
 		}
-		e.mend()
+		e.restoreLinks()
 	}
-	e.settled(a, b, fabric.LaneAppend)
+	e.checkAccounted(a, b, fabric.LaneAppend)
 }
 
 var closeCases = []testCase{
 	{
-		name:  "close/under load",
-		quote: "Close: tickets in flight are resolved as lost (ErrClosed), then no handler method is called any more",
-		fn:    closeUnderLoad,
+		name:     "close/under load",
+		contract: "Close: tickets in flight are resolved as lost (ErrClosed), then no handler method is called any more",
+		fn:       closeUnderLoad,
 	},
 	{
-		name:  "close/afterwards",
-		quote: "after Close the whole batch is refused with ErrClosed; later calls do nothing",
-		fn:    closeAfterwards,
+		name:     "close/afterwards",
+		contract: "after Close the whole batch is refused with ErrClosed; later calls do nothing",
+		fn:       closeAfterwards,
 	},
 	{
-		name:  "close/receiver",
-		quote: "no handler method is called any more, whatever the peers send",
-		fn:    closeReceiver,
+		name:     "close/receiver",
+		contract: "no handler method is called any more, whatever the peers send",
+		fn:       closeReceiver,
 	},
 	{
-		name:  "close/waits",
-		quote: "Close waits for running handler calls",
-		fn:    closeWaits,
+		name:     "close/waits",
+		contract: "Close waits for running handler calls",
+		fn:       closeWaits,
 	},
 	{
-		name:  "close/leaks",
-		quote: "a closed port leaves nothing behind",
-		fn:    closeLeaks,
+		name:     "close/leaks",
+		contract: "a closed port leaves nothing behind",
+		fn:       closeLeaks,
 	},
 }
 
 func closeUnderLoad(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
-	e.faced = true
+	e.faultsInjected = true
 	e.stall(c, a) // so that some tickets are in flight
 	e.fill(a, c, fabric.LaneAppend, 1024)
 	var stop atomic.Bool
 	load := func(i int) {
 		if i == 3 {
-			e.pass(2 * time.Millisecond)
+			e.elapse(2 * time.Millisecond)
 			e.closePort(a)
 			stop.Store(true)
 			return
@@ -268,11 +268,11 @@ func closeUnderLoad(e *env) {
 		}
 	}
 	e.each(4, load)
-	e.closeResolved(a)
+	e.checkResolvedAtClose(a)
 }
 
-// closeResolved checks the books of a port that was closed.
-func (e *env) closeResolved(id fabric.MemberID) {
+// checkResolvedAtClose checks the books of a port that was closed.
+func (e *env) checkResolvedAtClose(id fabric.MemberID) {
 	mine := func(s *sentFrame) bool { return s.from == id && !s.noTicket }
 	if n := e.count(func(s *sentFrame, d *destination) bool { return mine(s) && d.state == offered }); n > 0 {
 		e.violate("F2: %d tickets not resolved when Close had returned", n)
@@ -291,7 +291,7 @@ func closeAfterwards(e *env) {
 	}
 	p := e.port(a)
 	e.closePort(a)
-	e.closeResolved(a)
+	e.checkResolvedAtClose(a)
 	frames, err := e.send(a,
 		msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 100, patch: -1},
 		msg{to: one(c), lane: fabric.LaneControl, size: 1, patch: -1})
@@ -308,7 +308,7 @@ func closeAfterwards(e *env) {
 	if err := e.publish(a, 1, nil); !errors.Is(err, fabric.ErrClosed) {
 		e.violate("Publish after Close: %v, want ErrClosed", err)
 	}
-	e.promptly("Close again", func() {
+	e.mustNotBlock("Close again", func() {
 		e.each(4, func(int) {
 			if err := p.Close(); err != nil {
 				e.violate("a later Close returns %v", err)
@@ -318,7 +318,7 @@ func closeAfterwards(e *env) {
 	p.Capabilities()
 	p.Now()
 	for _, id := range []fabric.MemberID{b, c} {
-		e.must("P4: peers are told that the link is down", e.f.Patience, func() bool { return !e.linkOf(id, a).Up })
+		e.mustEventually("P4: peers are told that the link is down", e.f.Timeout, func() bool { return !e.linkOf(id, a).Up })
 	}
 }
 
@@ -331,7 +331,7 @@ func (e *env) linkOf(id, peer fabric.MemberID) fabric.LinkState {
 func closeReceiver(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	if e.c.Advance == nil {
-		e.linger(b, 3*time.Millisecond) // so that there is a backlog
+		e.slowHandler(b, 3*time.Millisecond) // so that there is a backlog
 	}
 	for n := range 100 {
 		e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 2000, patch: -1})
@@ -343,7 +343,7 @@ func closeReceiver(e *env) {
 	for v := uint64(2); v < 20; v++ {
 		e.send(a, msg{to: one(b), lane: fabric.LaneControl, size: 20, patch: -1})
 		e.publish(a, v, one(b))
-		e.pass(time.Millisecond)
+		e.elapse(time.Millisecond)
 	}
 	e.resolveAll()
 }
@@ -353,7 +353,7 @@ func closeWaits(e *env) {
 		return // one goroutine: no call runs while another one does
 	}
 	a, b := e.ids[0], e.ids[1]
-	e.faced = true
+	e.faultsInjected = true
 	e.stall(b, a)
 	done := make(chan struct{})
 	p := e.port(b)
@@ -372,6 +372,6 @@ func closeWaits(e *env) {
 		e.violate("Close returned while a handler call was running")
 	}
 	e.unstall(b)
-	e.promptly("Close ends when the handler returns", func() { <-done })
-	e.member(b).end()
+	e.mustNotBlock("Close ends when the handler returns", func() { <-done })
+	e.member(b).markStopped()
 }

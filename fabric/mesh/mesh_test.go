@@ -85,7 +85,7 @@ type cluster struct {
 	cfg    Config
 	secure bool
 	addr   map[fabric.MemberID]string
-	relays *fabrictest.Relays
+	relays *fabrictest.Proxies
 
 	mu    sync.Mutex
 	ports map[fabric.MemberID]*Port
@@ -129,7 +129,7 @@ func newCluster(tb testing.TB, ids []fabric.MemberID, secure bool, cfg Config) *
 		}
 		return l
 	}
-	c.relays = fabrictest.NewRelays(func(id fabric.MemberID) net.Addr {
+	c.relays = fabrictest.NewProxies(func(id fabric.MemberID) net.Addr {
 		a, err := net.ResolveTCPAddr("tcp", c.addr[id])
 		if err != nil {
 			panic(err)
@@ -173,11 +173,11 @@ func TestConformance(t *testing.T) {
 						Port:    func(id fabric.MemberID) fabric.Port { return c.port(id) },
 						Restart: c.start,
 						Kill: func(id fabric.MemberID) {
-							c.relays.Abandon(id)
+							c.relays.Blackhole(id)
 							c.port(id).Close()
 						},
-						Cut:  c.relays.Cut,
-						Mend: c.relays.Mend,
+						Cut:     c.relays.Cut,
+						Restore: c.relays.Restore,
 						Close: func() {
 							for _, id := range ids {
 								c.port(id).Close()

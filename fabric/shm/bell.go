@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	bellLen     = 4096
-	bellSleepAt = 64 // on a line of the processor's cache of its own
+	bellLen         = 4096
+	bellSleepOffset = 64 // on a line of the processor's cache of its own
 )
 
-// bellPatience bounds a sleep. A correct peer always wakes its receiver; one
+// maxSleep bounds a sleep. A correct peer always wakes its receiver; one
 // that scribbles over the doorbell delays others by no more than this.
-const bellPatience = 250 * time.Millisecond
+const maxSleep = 250 * time.Millisecond
 
 // ringer is how a peer, or a goroutine of the owner, rings a doorbell.
 type ringer struct {
@@ -26,12 +26,12 @@ type ringer struct {
 }
 
 func (r *ringer) attach(m *memory, e event) {
-	r.rings, r.asleep, r.event = word32(m.b, 0), word32(m.b, bellSleepAt), e
+	r.rings, r.asleep, r.event = word32(m.b, 0), word32(m.b, bellSleepOffset), e
 }
 
-// Ring tells the owner to look. The number changes first: an owner that is
+// Wake tells the owner to look. The number changes first: an owner that is
 // about to sleep sees it.
-func (r *ringer) Ring() {
+func (r *ringer) Wake() {
 	r.rings.Add(1)
 	if sleep := r.asleep.Load(); sleep != 0 && r.woken.Swap(sleep) != sleep {
 		r.event.set()
@@ -73,9 +73,9 @@ func (b *bell) release() {
 	b.file.Close()
 }
 
-// Rings is the number of rings. Whoever reads it, then looks for work and finds
+// Wakeups is the number of rings. Whoever reads it, then looks for work and finds
 // none may sleep until it changes.
-func (b *bell) Rings() uint32 { return b.rings.Load() }
+func (b *bell) Wakeups() uint32 { return b.rings.Load() }
 
 // Sleep blocks until the number of rings is not seen any more, or may. It may
 // return without a reason.
@@ -87,8 +87,8 @@ func (b *bell) Sleep(seen uint32) {
 	b.sleepers++
 	b.asleep.Store(b.sleeps)
 	// The deadline is moved once in a while, not each time.
-	if now := time.Now(); b.deadline.Sub(now) < bellPatience/2 {
-		b.deadline = now.Add(bellPatience)
+	if now := time.Now(); b.deadline.Sub(now) < maxSleep/2 {
+		b.deadline = now.Add(maxSleep)
 		_ = b.file.SetReadDeadline(b.deadline) // an eventfd has deadlines
 	}
 	b.mu.Unlock()

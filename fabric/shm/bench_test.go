@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
@@ -72,10 +71,10 @@ func benchPair(tb testing.TB, a, b *benchHandler, edit func(*Config)) *Port {
 	if edit != nil {
 		edit(&cfg)
 	}
-	for h, id := range map[*benchHandler][2]fabric.MemberID{a: {mate, self}, b: {self, mate}} {
+	for h, id := range map[*benchHandler][2]fabric.MemberID{a: {dialer, self}, b: {self, dialer}} {
 		cfg.Self = id[0]
 		h.port = mustPort(tb, cfg, h)
-		if err := h.port.Connect(id[1], onesided.Session{PeerIncarnation: 1, Key: testKey}); err != nil {
+		if err := h.port.Connect(id[1], Session{PeerIncarnation: 1, Key: testKey}); err != nil {
 			tb.Fatal(err)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/onesided"
 )
 
 // maxPath is what the address of a unix socket holds.
@@ -14,7 +13,7 @@ const maxPath = 107
 
 // Config says how a port works.
 type Config struct {
-	onesided.Config
+	Options
 	// Dir is the directory where members of this host meet. It is made if it is
 	// not there, belongs to this user and has mode 0700. Required.
 	Dir string
@@ -22,7 +21,7 @@ type Config struct {
 
 // Validate lists all faults.
 func (c *Config) Validate() error {
-	errs := []error{c.Config.Validate()}
+	errs := []error{c.Options.Validate()}
 	if c.Dir == "" {
 		errs = append(errs, errors.New("Dir is empty: give the directory where members of this host meet"))
 	}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
 // testDir is a directory whose path is short enough for a socket, which
@@ -44,7 +44,7 @@ func newTestPort(tb testing.TB, cfg Config, h fabric.Handler) *testPort {
 		tb.Fatal(err)
 	}
 	t := &testMedium{medium: m, links: map[fabric.MemberID]*testLink{}}
-	return &testPort{onesided.New(cfg.Config, t, fabric.Capabilities{Name: "shm", SameHost: true}, h), t, cfg}
+	return &testPort{onesided.New(cfg.Options, t, fabric.Capabilities{Name: "shm", SameHost: true}, h), t, cfg}
 }
 
 // testMedium knows the newest link with each peer.
@@ -85,12 +85,12 @@ type testConn struct {
 	link *testLink
 }
 
-// Hello says whose link it is.
-func (c *testConn) Hello(b []byte) error {
+// SendHello says whose link it is.
+func (c *testConn) SendHello(b []byte) error {
 	c.m.mu.Lock()
 	c.m.links[fabric.MemberID(binary.LittleEndian.Uint64(b[24:]))] = c.link
 	c.m.mu.Unlock()
-	return c.Conn.Hello(b)
+	return c.Conn.SendHello(b)
 }
 
 func (c *testConn) Join(details []byte, size int) (*onesided.Link, error) {
@@ -107,7 +107,7 @@ func (c *testConn) Join(details []byte, size int) (*onesided.Link, error) {
 	}
 	c.link.mu.Lock()
 	defer c.link.mu.Unlock()
-	c.link.own = l.Own
+	c.link.own = l.Local
 	return l, nil
 }
 
@@ -196,7 +196,7 @@ func (c *testCluster) start(id fabric.MemberID, h fabric.Handler) {
 
 // begin has at begin its half of a session with to.
 func (c *testCluster) begin(at, to fabric.MemberID, session uint64) {
-	s := onesided.Session{PeerIncarnation: c.inc[to], Address: socketPath(c.cfg.Dir, to), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
+	s := Session{PeerIncarnation: c.inc[to], Address: socketPath(c.cfg.Dir, to), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].Connect(to, s); err != nil && !errors.Is(err, fabric.ErrClosed) {
 		c.tb.Errorf("connect %s to %s: %v", at, to, err)
 	}
@@ -225,12 +225,12 @@ func (c *testCluster) cut(from, to fabric.MemberID) {
 	c.cuts[[2]fabric.MemberID{from, to}] = l
 }
 
-func (c *testCluster) mend(from, to fabric.MemberID) {
+func (c *testCluster) restore(from, to fabric.MemberID) {
 	k := [2]fabric.MemberID{from, to}
 	if l := c.cuts[k]; l != nil {
 		l.thaw()
 		delete(c.cuts, k)
-		c.ports[to].m.bell.Ring()
+		c.ports[to].m.bell.Wake()
 	}
 }
 
@@ -238,7 +238,7 @@ func factory(spin time.Duration) fabrictest.Factory {
 	return fabrictest.Factory{
 		Name: "shm",
 		New: func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
-			cfg := Config{Dir: testDir(tb), Config: onesided.Config{
+			cfg := Config{Dir: testDir(tb), Options: Options{
 				MaxFrame: opt.MaxFrame, TicketTimeout: opt.TicketTimeout, RowInterval: opt.RowInterval, Spin: spin,
 			}}
 			for i := range cfg.Slots {
@@ -261,7 +261,7 @@ func factory(spin time.Duration) fabrictest.Factory {
 					c.start(id, h)
 					c.connect(id, members)
 				},
-				Cut: c.cut, Mend: c.mend,
+				Cut: c.cut, Restore: c.restore,
 				Sessions: fabrictest.Sessions{
 					Connect:    c.begin,
 					Disconnect: func(at, to fabric.MemberID) { c.ports[at].Disconnect(to) },
@@ -282,4 +282,4 @@ func TestConformance(t *testing.T) {
 	t.Run("spinning", func(t *testing.T) { fabrictest.Run(t, factory(0)) })
 }
 
-func TestChurn(t *testing.T) { fabrictest.Churn(t, factory(0)) }
+func TestChurn(t *testing.T) { fabrictest.RunChurn(t, factory(0)) }

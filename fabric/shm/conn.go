@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
 // conn is a connection between two processes of this host. With a hello go the descriptors of what the other one writes
@@ -28,14 +28,14 @@ func (c *conn) Prepare(size int) (details []byte, err error) {
 	return nil, err
 }
 
-// Hello implements onesided.Conn.
-func (c *conn) Hello(b []byte) error {
+// SendHello implements onesided.Conn.
+func (c *conn) SendHello(b []byte) error {
 	defer c.closeFile()
 	return send(c.UnixConn, b, c.bell.mem.fd, int(c.bell.event), c.file)
 }
 
-// Refuse implements onesided.Conn.
-func (c *conn) Refuse(b []byte) error { return send(c.UnixConn, b) }
+// Send implements onesided.Conn.
+func (c *conn) Send(b []byte) error { return send(c.UnixConn, b) }
 
 // Receive implements onesided.Conn.
 func (c *conn) Receive() (b []byte, err error) {
@@ -70,7 +70,7 @@ func (c *conn) Join(_ []byte, size int) (*onesided.Link, error) {
 	}
 	c.own = nil
 	r.attach(bellMem, e)
-	return &onesided.Link{Own: own.b, Far: far.b, Ring: r.Ring, Release: func() {
+	return &onesided.Link{Local: own.b, Remote: far.b, WakePeer: r.Wake, Release: func() {
 		own.release()
 		release()
 	}}, nil
@@ -86,8 +86,8 @@ func (c *conn) Wait() error {
 	return err
 }
 
-// Drop implements onesided.Conn.
-func (c *conn) Drop() {
+// Cleanup implements onesided.Conn.
+func (c *conn) Cleanup() {
 	closeAll(c.fds)
 	c.closeFile()
 	if c.own != nil {

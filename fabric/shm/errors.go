@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
 // Reasons for which a port cannot be opened or a peer is not met, beside those of package onesided.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/fabric/onesided"
 )
 
 // How often writers are killed, and for how long at most: the full number is
@@ -22,15 +21,15 @@ var (
 
 // openMember opens the port of a member of a test with two processes.
 func openMember(dir string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, func(fabric.MemberID, uint64) error, error) {
-	p, err := New(Config{Dir: dir, Config: onesided.Config{Self: self, Incarnation: incarnation}}, h)
+	p, err := New(Config{Dir: dir, Options: Options{Self: self, Incarnation: incarnation}}, h)
 	return p, func(peer fabric.MemberID, incarnation uint64) error {
-		return p.Connect(peer, onesided.Session{PeerIncarnation: incarnation, Key: []byte("a key for two processes")})
+		return p.Connect(peer, Session{PeerIncarnation: incarnation, Key: []byte("a key for two processes")})
 	}, err
 }
 
-func TestKilledPeer(t *testing.T) {
+func TestKilledPeerCorruptsAndLeaksNothing(t *testing.T) {
 	dir, files := testDir(t), openFiles(t)
-	fabrictest.Killed(t, openMember, dir, *kills, *killTime, *killSeed)
+	fabrictest.RunKilledWriter(t, openMember, dir, *kills, *killTime, *killSeed)
 	maps, err := os.ReadFile("/proc/self/maps")
 	if err != nil {
 		t.Fatal(err)
@@ -43,4 +42,6 @@ func TestKilledPeer(t *testing.T) {
 	}
 }
 
-func TestStoppedPeer(t *testing.T) { fabrictest.Stopped(t, openMember, testDir(t)) }
+func TestLinkSurvivesStoppedPeer(t *testing.T) {
+	fabrictest.RunStoppedWriter(t, openMember, testDir(t))
+}

@@ -11,6 +11,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	fabrictest.BeWriter(openMember)
+	fabrictest.RunWriterProcess(openMember)
 	goleak.VerifyTestMain(m)
 }

@@ -9,15 +9,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
 // maxFiles bounds the descriptors of one message: more than are wanted.
 const maxFiles = wantedFiles + 2
 
-// takePlace prepares the directory and listens at this member's place in it. What
+// openEndpoint prepares the directory and listens at this member's place in it. What
 // a killed process has left there is replaced: the lock went with it.
-func takePlace(cfg *Config) (*place, error) {
+func openEndpoint(cfg *Config) (*endpoint, error) {
 	if err := checkDir(cfg.Dir); err != nil {
 		return nil, err
 	}
@@ -25,7 +25,7 @@ func takePlace(cfg *Config) (*place, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDirectory, err)
 	}
-	at := &place{path: socketPath(cfg.Dir, cfg.Self), lock: lock}
+	at := &endpoint{path: socketPath(cfg.Dir, cfg.Self), lock: lock}
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		lock.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
@@ -44,7 +44,7 @@ func takePlace(cfg *Config) (*place, error) {
 	at.l.SetUnlinkOnClose(false)
 	if err := os.Chmod(at.path, 0o600); err != nil {
 		at.Close()
-		at.leave()
+		at.remove()
 		return nil, fmt.Errorf("%w: %w", ErrDirectory, err)
 	}
 	return at, nil
@@ -106,7 +106,7 @@ func receive(conn *net.UnixConn) (b []byte, fds []int, err error) {
 	oob := make([]byte, unix.CmsgSpace(4*maxFiles))
 	n, oobn, flags, _, err := conn.ReadMsgUnix(b, oob)
 	if err != nil {
-		return nil, nil, fmt.Errorf("%w: %w", onesided.ErrHungUp, err)
+		return nil, nil, fmt.Errorf("%w: %w", onesided.ErrPeerClosed, err)
 	}
 	messages, err := unix.ParseSocketControlMessage(oob[:oobn])
 	if err != nil {

@@ -14,21 +14,21 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 	"github.com/raftdv/dv/internal/testenv"
 )
 
 // What a hello has to bring is checked before anything is done with it, and nothing of it stays open.
-func TestDescriptors(t *testing.T) {
+func TestInvalidDescriptorsAreRefusedAndClosed(t *testing.T) {
 	dir := testDir(t)
 	p := mustPort(t, config(dir, self), newListener())
-	if err := p.Connect(mate, onesided.Session{PeerIncarnation: 1, Key: testKey}); err != nil {
+	if err := p.Connect(dialer, Session{PeerIncarnation: 1, Key: testKey}); err != nil {
 		t.Fatal(err)
 	}
 	before := openFiles(t)
 	for name, tc := range map[string]struct {
 		files func(bell, event, segment int) []int
-		says  string
+		want  string
 	}{
 		"none":                {func(_, _, _ int) []int { return nil }, "0 descriptors"},
 		"one":                 {func(b, _, _ int) []int { return []int{b} }, "1 descriptors"},
@@ -40,21 +40,21 @@ func TestDescriptors(t *testing.T) {
 		"no event":            {func(b, _, s int) []int { return []int{b, s, s} }, "not an event"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := config(dir, mate)
+			cfg := config(dir, dialer)
 			m, err := newMedium(&cfg)
 			if err != nil {
 				t.Fatal(err)
 			}
-			q := onesided.New(cfg.Config, &wrongFiles{m, tc.files}, fabric.Capabilities{Name: "shm"}, newListener())
+			q := onesided.New(cfg.Options, &wrongFiles{m, tc.files}, fabric.Capabilities{Name: "shm"}, newListener())
 			defer q.Close()
-			if err := q.Connect(self, onesided.Session{PeerIncarnation: 1, Key: testKey, Address: p.Socket()}); err != nil {
+			if err := q.Connect(self, Session{PeerIncarnation: 1, Key: testKey, Address: p.Socket()}); err != nil {
 				t.Fatal(err)
 			}
 			for {
 				err := q.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}}})
 				if errors.Is(err, onesided.ErrRefused) {
-					if !strings.Contains(err.Error(), tc.says) {
-						t.Errorf("%v, want %q", err, tc.says)
+					if !strings.Contains(err.Error(), tc.want) {
+						t.Errorf("%v, want %q", err, tc.want)
 					}
 					return
 				}
@@ -88,11 +88,11 @@ type wrongConn struct {
 	m *wrongFiles
 }
 
-func (c *wrongConn) Hello(b []byte) error {
+func (c *wrongConn) SendHello(b []byte) error {
 	return send(c.UnixConn, b, c.m.files(c.bell.mem.fd, int(c.bell.event), c.file)...)
 }
 
-func TestDirectory(t *testing.T) {
+func TestUnsafeDirectoryIsRejected(t *testing.T) {
 	open := func(dir string, id fabric.MemberID) error {
 		p, err := New(config(dir, id), newListener())
 		if err == nil {
@@ -140,7 +140,7 @@ func TestDirectory(t *testing.T) {
 	}
 }
 
-func TestPlaceInTheDirectory(t *testing.T) {
+func TestSocketIsExclusiveAndReplacedAfterCrash(t *testing.T) {
 	dir := testDir(t)
 	cfg := config(dir, self)
 	first := newTestPort(t, cfg, newListener())
@@ -153,7 +153,7 @@ func TestPlaceInTheDirectory(t *testing.T) {
 	if _, err := New(cfg, newListener()); !errors.Is(err, ErrInUse) {
 		t.Errorf("a second port of one member: %v", err)
 	}
-	mustPort(t, config(dir, mate), newListener()) // another member may
+	mustPort(t, config(dir, dialer), newListener()) // another member may
 	first.m.crashed = true
 	first.Close()
 	if _, err := os.Stat(socket); err != nil {
@@ -166,7 +166,7 @@ func TestPlaceInTheDirectory(t *testing.T) {
 	}
 }
 
-func TestUserIsChecked(t *testing.T) {
+func TestOtherUserIsRejected(t *testing.T) {
 	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ type event int
 
 // There is no port here: takePlace says so, and nothing else is ever called.
 
-func takePlace(*Config) (*place, error) { return nil, ErrUnsupported }
+func openEndpoint(*Config) (*endpoint, error) { return nil, ErrUnsupported }
 
 func newMemory(string, int) (*memory, error)       { return nil, ErrUnsupported }
 func openMemory(int, int) (*memory, error)         { return nil, ErrUnsupported }

@@ -7,15 +7,15 @@ import (
 	"path/filepath"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
 // Port is one member's attachment to the shared memory of its host. Its methods
 // may be called concurrently; Close not from a handler.
 type Port struct {
 	*onesided.Port
-	dir string
-	at  *place
+	dir      string
+	endpoint *endpoint
 }
 
 // New opens a port. The error lists all faults of the configuration, or says
@@ -25,16 +25,16 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Port{onesided.New(cfg.Config, m, fabric.Capabilities{Name: "shm", SameHost: true}, h), cfg.Dir, m.place}, nil
+	return &Port{onesided.New(cfg.Options, m, fabric.Capabilities{Name: "shm", SameHost: true}, h), cfg.Dir, m.endpoint}, nil
 }
 
 // Socket is the path at which peers meet this member.
-func (p *Port) Socket() string { return p.at.path }
+func (p *Port) Socket() string { return p.endpoint.path }
 
 // Connect has the port meet a peer; see [onesided.Port.Connect]. The address is the peer's socket; the default is in this
 // member's own directory. Without a key, being a process of the same user that has reached the directory is all the
 // proof there is.
-func (p *Port) Connect(id fabric.MemberID, s onesided.Session) error {
+func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if s.Address == "" {
 		s.Address = socketPath(p.dir, id)
 	}
@@ -46,7 +46,7 @@ func (p *Port) Connect(id fabric.MemberID, s onesided.Session) error {
 
 // medium is the memory of this host.
 type medium struct {
-	*place
+	*endpoint
 	*bell
 }
 
@@ -57,14 +57,14 @@ func newMedium(cfg *Config) (*medium, error) {
 	// The directory that is checked has to be the one that is used: the system follows a link before a
 	// slash, and path/filepath does not.
 	cfg.Dir = filepath.Clean(cfg.Dir)
-	at, err := takePlace(cfg)
+	at, err := openEndpoint(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("shm: member %s: %w", cfg.Self, err)
 	}
 	b, err := newBell()
 	if err != nil {
 		at.Close()
-		at.leave()
+		at.remove()
 		return nil, fmt.Errorf("shm: member %s: %w", cfg.Self, err)
 	}
 	return &medium{at, b}, nil
@@ -100,22 +100,22 @@ func (m *medium) Dial(address string) (onesided.Conn, error) {
 // Release implements onesided.Medium.
 func (m *medium) Release() {
 	m.bell.release()
-	m.leave()
+	m.remove()
 }
 
-// place is where a member is met: its socket, and the lock that keeps others
+// endpoint is where a member is met: its socket, and the lock that keeps others
 // from taking it over.
-type place struct {
+type endpoint struct {
 	path string
 	lock *os.File
 	l    *net.UnixListener
 }
 
 // Close stops listening.
-func (at *place) Close() { at.l.Close() }
+func (at *endpoint) Close() { at.l.Close() }
 
-// leave gives up the place.
-func (at *place) leave() {
+// remove gives up the place.
+func (at *endpoint) remove() {
 	os.Remove(at.path) // the lock is held: nobody else has put it there
 	at.lock.Close()
 }

@@ -15,12 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/onesided"
 )
 
 const (
-	self = fabric.MemberID(0x20)
-	mate = fabric.MemberID(0x10) // lower: it dials
+	self   = fabric.MemberID(0x20)
+	dialer = fabric.MemberID(0x10) // lower: it dials
 )
 
 var testKey = []byte("a key of some length")
@@ -66,7 +65,7 @@ func (l *listener) await(cond func() bool) {
 }
 
 func config(dir string, id fabric.MemberID) Config {
-	return Config{Dir: dir, Config: onesided.Config{Self: id, Incarnation: 1, MaxFrame: 64 << 10}}
+	return Config{Dir: dir, Options: Options{Self: id, Incarnation: 1, MaxFrame: 64 << 10}}
 }
 
 func mustPort(tb testing.TB, cfg Config, h fabric.Handler) *Port {
@@ -79,9 +78,9 @@ func mustPort(tb testing.TB, cfg Config, h fabric.Handler) *Port {
 	return p
 }
 
-func TestConfig(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	for want, c := range map[string]Config{
-		"Dir is empty": {Config: onesided.Config{Self: 1}}, "Self is 0": {Dir: "/x"},
+		"Dir is empty": {Options: Options{Self: 1}}, "Self is 0": {Dir: "/x"},
 		"too long": config("/"+strings.Repeat("x", maxPath), 1),
 	} {
 		if _, err := New(c, newListener()); err == nil || !strings.Contains(err.Error(), want) {
@@ -89,12 +88,12 @@ func TestConfig(t *testing.T) {
 		}
 	}
 	p := mustPort(t, config(testDir(t), self), newListener())
-	if err := p.Connect(mate, onesided.Session{Address: strings.Repeat("x", maxPath+1), Key: testKey}); err == nil {
+	if err := p.Connect(dialer, Session{Address: strings.Repeat("x", maxPath+1), Key: testKey}); err == nil {
 		t.Error("a socket's path that is too long is taken")
 	}
 }
 
-func TestHostID(t *testing.T) {
+func TestHostIDIsStable(t *testing.T) {
 	if id := HostID(); id == "" || id != HostID() {
 		t.Errorf("host id %q", id)
 	}
@@ -102,7 +101,7 @@ func TestHostID(t *testing.T) {
 
 // No ring is missed: the owner sleeps only if nothing rang since it looked. A
 // lost wake-up would cost bellPatience each time.
-func TestBellMissesNoRing(t *testing.T) {
+func TestDoorbellDoesNotLoseWakeups(t *testing.T) {
 	b, err := newBell()
 	if err != nil {
 		t.Fatal(err)
@@ -115,16 +114,16 @@ func TestBellMissesNoRing(t *testing.T) {
 	go func() {
 		for range rounds {
 			<-turn
-			other.Ring()
+			other.Wake()
 		}
 	}()
 	for range rounds {
-		seen := b.Rings()
+		seen := b.Wakeups()
 		turn <- struct{}{}
 		start := time.Now()
-		for b.Rings() == seen {
+		for b.Wakeups() == seen {
 			b.Sleep(seen)
-			if b.Rings() != seen && time.Since(start) >= bellPatience {
+			if b.Wakeups() != seen && time.Since(start) >= maxSleep {
 				lost++
 			}
 		}
@@ -137,7 +136,7 @@ func TestBellMissesNoRing(t *testing.T) {
 
 // Two readers may sleep at the same time, one of them retired: a ring wakes
 // both, although an event wakes one.
-func TestBellWakesAllSleepers(t *testing.T) {
+func TestDoorbellWakesAllSleepers(t *testing.T) {
 	b, err := newBell()
 	if err != nil {
 		t.Fatal(err)
@@ -146,10 +145,10 @@ func TestBellWakesAllSleepers(t *testing.T) {
 	if err := b.file.SetReadDeadline(b.deadline); err != nil {
 		t.Fatal(err)
 	}
-	seen, woken := b.Rings(), make(chan struct{})
+	seen, woken := b.Wakeups(), make(chan struct{})
 	for range 2 {
 		go func() {
-			for b.Rings() == seen {
+			for b.Wakeups() == seen {
 				b.Sleep(seen)
 			}
 			woken <- struct{}{}
@@ -160,7 +159,7 @@ func TestBellWakesAllSleepers(t *testing.T) {
 		both = b.sleepers == 2
 		b.mu.Unlock()
 	}
-	b.Ring()
+	b.Wake()
 	for n := range 2 {
 		select {
 		case <-woken:
@@ -172,16 +171,16 @@ func TestBellWakesAllSleepers(t *testing.T) {
 }
 
 // A peer that scribbles over the doorbell cannot keep others from being heard.
-func TestDoorbellThatIsScribbledOver(t *testing.T) {
+func TestCorruptedDoorbellDoesNotStopDelivery(t *testing.T) {
 	dir := testDir(t)
-	a := mustPort(t, config(dir, mate), newListener())
+	a := mustPort(t, config(dir, dialer), newListener())
 	at := newListener()
 	b := newTestPort(t, config(dir, self), at)
 	defer b.Close()
 	for id, p := range map[fabric.MemberID]interface {
-		Connect(fabric.MemberID, onesided.Session) error
-	}{self: a, mate: b} {
-		if err := p.Connect(id, onesided.Session{PeerIncarnation: 1, Address: socketPath(dir, id), Key: testKey}); err != nil {
+		Connect(fabric.MemberID, Session) error
+	}{self: a, dialer: b} {
+		if err := p.Connect(id, Session{PeerIncarnation: 1, Address: socketPath(dir, id), Key: testKey}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -209,7 +208,7 @@ func TestDoorbellThatIsScribbledOver(t *testing.T) {
 	<-done
 }
 
-func TestMemoryThatIsNotSealed(t *testing.T) {
+func TestOpenMemoryRejectsInvalidMemfd(t *testing.T) {
 	const page, size = 4096, 2 * 4096
 	memfd := func(seal, size int) int {
 		fd, err := unix.MemfdCreate("test", unix.MFD_ALLOW_SEALING|unix.MFD_CLOEXEC)

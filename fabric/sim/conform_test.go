@@ -29,7 +29,7 @@ func factory(cfg Config) fabrictest.Factory {
 			}
 			return &fabrictest.Cluster{
 				Port: func(id fabric.MemberID) fabric.Port { return n.Port(id) },
-				Kill: n.Kill, Restart: join, Cut: n.Cut, Mend: n.Mend, Stall: n.Stall, Unstall: n.Unstall, Advance: n.Advance,
+				Kill: n.Kill, Restart: join, Cut: n.Cut, Restore: n.Restore, Stall: n.Stall, Unstall: n.Unstall, Advance: n.Advance,
 				Close: func() {
 					for _, id := range ids {
 						if err := n.Port(id).Close(); err != nil {

@@ -30,11 +30,11 @@ func (n *Network) SetLink(from, to fabric.MemberID, f Faults) error {
 func (n *Network) Cut(from, to fabric.MemberID) {
 	a, b := n.port(from), n.port(to)
 	n.cut[[2]int{a.rank, b.rank}]++
-	n.broken(a, b)
+	n.pathBroken(a, b)
 }
 
-// Mend takes one Cut back; without one it does nothing.
-func (n *Network) Mend(from, to fabric.MemberID) {
+// Restore takes one Cut back; without one it does nothing.
+func (n *Network) Restore(from, to fabric.MemberID) {
 	a, b := n.port(from), n.port(to)
 	pair := [2]int{a.rank, b.rank}
 	if n.cut[pair] == 0 {
@@ -43,7 +43,7 @@ func (n *Network) Mend(from, to fabric.MemberID) {
 	if n.cut[pair]--; n.cut[pair] == 0 {
 		delete(n.cut, pair) // isCut is asked for each packet
 	}
-	n.mended(a, b)
+	n.pathRestored(a, b)
 }
 
 func (n *Network) isCut(from, to *Port) bool {
@@ -59,7 +59,7 @@ func (n *Network) Pause(id fabric.MemberID) {
 	p.paused = true
 	for _, m := range n.members {
 		if m.port != p {
-			n.broken(p, m.port)
+			n.pathBroken(p, m.port)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func (n *Network) Resume(id fabric.MemberID) {
 	p.held, p.heldPackets = nil, 0
 	for _, m := range n.members {
 		if m.port != p {
-			n.mended(p, m.port)
+			n.pathRestored(p, m.port)
 		}
 	}
 	n.drainAll(p) // a stall may have ended meanwhile
@@ -132,7 +132,7 @@ func (n *Network) Kill(id fabric.MemberID) {
 	p.die()
 	for _, m := range n.members {
 		if m.port != p {
-			n.broken(p, m.port)
+			n.pathBroken(p, m.port)
 		}
 	}
 }
@@ -145,9 +145,9 @@ func (n *Network) SetClock(id fabric.MemberID, offset time.Duration, drift float
 	m.offset, m.drift = offset, drift
 }
 
-// broken looks, LinkTimeout from now, whether two members still reach each
+// pathBroken looks, LinkTimeout from now, whether two members still reach each
 // other.
-func (n *Network) broken(a, b *Port) {
+func (n *Network) pathBroken(a, b *Port) {
 	for _, l := range []*link{a.out[b.rank], b.out[a.rank]} {
 		if l != nil {
 			l.gen++
@@ -157,8 +157,8 @@ func (n *Network) broken(a, b *Port) {
 	}
 }
 
-// mended lets two members find each other again, if nothing else is in the way.
-func (n *Network) mended(a, b *Port) {
+// pathRestored lets two members find each other again, if nothing else is in the way.
+func (n *Network) pathRestored(a, b *Port) {
 	if a.dead || b.dead {
 		return
 	}
@@ -174,12 +174,12 @@ func (n *Network) reachable(l *link) bool {
 	return !l.from.dead && !l.to.dead && !l.to.paused && !n.isCut(l.from, l.to) && !n.isCut(l.to, l.from)
 }
 
-var errSilent = errors.New("no sign of life within the link timeout")
+var errLinkTimeout = errors.New("no sign of life within the link timeout")
 
 // check calls a link down that has been broken since check was scheduled.
 func (n *Network) check(l *link, gen uint32) {
 	if l.gen == gen && !n.reachable(l) {
-		n.down(l, errSilent)
+		n.markDown(l, errLinkTimeout)
 	}
 }
 
@@ -192,8 +192,8 @@ func (n *Network) startNemesis() {
 		}
 		n.Cut(from.id, to.id)
 		n.After(n.exponential(f.CutFor), func() {
-			if !n.calm {
-				n.Mend(from.id, to.id)
+			if !n.healed {
+				n.Restore(from.id, to.id)
 			}
 		})
 	})
@@ -231,7 +231,7 @@ func (n *Network) startNemesis() {
 }
 
 func (n *Network) revive(m *member) {
-	if !m.port.dead || n.calm {
+	if !m.port.dead || n.healed {
 		return
 	}
 	if _, err := n.Join(m.id, n.cfg.Restart(m.id, m.inc+1)); err != nil {
@@ -245,7 +245,7 @@ func (n *Network) nemesis(mean time.Duration, strike func()) {
 		return
 	}
 	n.After(n.exponential(mean), func() {
-		if n.calm {
+		if n.healed {
 			return
 		}
 		strike()
@@ -267,11 +267,11 @@ func (n *Network) exponential(mean time.Duration) time.Duration {
 // Heal ends all cuts, pauses and stalls, and what Faults does at random times,
 // for good. It returns the members that are dead.
 func (n *Network) Heal() (dead []fabric.MemberID) {
-	n.calm = true
+	n.healed = true
 	for i, a := range n.members {
 		for j, b := range n.members {
 			for n.cut[[2]int{i, j}] > 0 {
-				n.Mend(a.id, b.id)
+				n.Restore(a.id, b.id)
 			}
 		}
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// sheet is a fabric's data sheet, written down a second time and by hand: what
+// dataSheet is a fabric's data sheet, written down a second time and by hand: what
 // the models imply is computed from here, never from the models.
-type sheet struct {
+type dataSheet struct {
 	rate                   float64 // bytes per second
 	payload, header, least int     // bytes of a packet
 	send, delay, receive   time.Duration
@@ -20,7 +20,7 @@ type sheet struct {
 	cycle, slot, guard     time.Duration
 }
 
-var sheets = map[string]sheet{
+var sheets = map[string]dataSheet{
 	"data-vortex": {rate: 2 * 4.4e9, payload: 64 / 8, header: 64 / 8, send: 300, delay: 600, receive: 300},
 	"ethernet":    {rate: 25e9 / 8, payload: 1500 - 20 - 8, header: 8 + 18 + 12 + 20 + 8, least: 64 + 8 + 12, send: 3_000, delay: 1_200, receive: 9_000},
 	"ib-rc":       {rate: 4 * 25e9 / 8, payload: 4096, header: 8 + 12 + 16 + 4 + 2, send: 200, delay: 510, receive: 200},
@@ -34,7 +34,7 @@ var sheets = map[string]sheet{
 }
 
 // wire is how long the packets of a message take, one after the other.
-func (s *sheet) wire(size int) (packets []time.Duration) {
+func (s *dataSheet) wire(size int) (packets []time.Duration) {
 	for first := true; first || size > 0; first = false {
 		n := min(size, s.payload)
 		size -= n
@@ -48,7 +48,7 @@ func (s *sheet) wire(size int) (packets []time.Duration) {
 // member with a rank, are on the wire as a whole: a host that prepares one frame
 // after the other, and a wire that takes packets one after the other, in slots
 // if there are any.
-func (s *sheet) leaves(at time.Duration, rank, size, frames int) (ends []time.Duration) {
+func (s *dataSheet) leaves(at time.Duration, rank, size, frames int) (ends []time.Duration) {
 	ready, wire := at, at
 	for range frames {
 		ready += s.send
@@ -66,7 +66,7 @@ func (s *sheet) leaves(at time.Duration, rank, size, frames int) (ends []time.Du
 }
 
 // together is how long the packets of a message take without a pause.
-func (s *sheet) together(size int) time.Duration {
+func (s *dataSheet) together(size int) time.Duration {
 	bytes := 0
 	for first := true; first || size > 0; first = false {
 		bytes += max(min(size, s.payload)+s.header, s.least)
@@ -76,7 +76,7 @@ func (s *sheet) together(size int) time.Duration {
 }
 
 // open is when a packet may start.
-func (s *sheet) open(t time.Duration, rank int, p time.Duration) time.Duration {
+func (s *dataSheet) open(t time.Duration, rank int, p time.Duration) time.Duration {
 	for k := t/s.cycle - 1; ; k++ {
 		start := k*s.cycle + time.Duration(rank)*s.slot + s.guard
 		if end := start + s.slot - 2*s.guard; max(start, t)+p <= end {
@@ -172,7 +172,7 @@ func (l *lab) send(size, frames, to int) error {
 const rounding = 1.0
 
 // check measures a model and compares it with a data sheet.
-func (s *sheet) check(m Model) error {
+func (s *dataSheet) check(m Model) error {
 	return errors.Join(s.checkLatency(m), s.checkRoundTrip(m), s.checkRate(m), s.checkSmall(m), s.checkLarge(m), s.checkFanOut(m))
 }
 
@@ -187,7 +187,7 @@ const small, frameBytes = 256, 32
 
 // checkLatency: how long a small frame takes to the other's handler, and until
 // its ack is back.
-func (s *sheet) checkLatency(m Model) error {
+func (s *dataSheet) checkLatency(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
 		return err
@@ -207,7 +207,7 @@ func (s *sheet) checkLatency(m Model) error {
 }
 
 // checkRoundTrip: the other answers at once with as much.
-func (s *sheet) checkRoundTrip(m Model) error {
+func (s *dataSheet) checkRoundTrip(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
 		return err
@@ -229,7 +229,7 @@ func (s *sheet) checkRoundTrip(m Model) error {
 }
 
 // checkRate: many frames in a row leave as fast as host and wire can.
-func (s *sheet) checkRate(m Model) error {
+func (s *dataSheet) checkRate(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
 		return err
@@ -247,7 +247,7 @@ func (s *sheet) checkRate(m Model) error {
 }
 
 // checkSmall: many small frames in a row, until their acks are back.
-func (s *sheet) checkSmall(m Model) error {
+func (s *dataSheet) checkSmall(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
 		return err
@@ -261,7 +261,7 @@ func (s *sheet) checkSmall(m Model) error {
 }
 
 // checkLarge: one frame of many packets.
-func (s *sheet) checkLarge(m Model) error {
+func (s *dataSheet) checkLarge(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
 		return err
@@ -274,7 +274,7 @@ func (s *sheet) checkLarge(m Model) error {
 }
 
 // checkFanOut: the last of four receivers of one frame.
-func (s *sheet) checkFanOut(m Model) error {
+func (s *dataSheet) checkFanOut(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
 		return err
@@ -291,8 +291,8 @@ func (s *sheet) checkFanOut(m Model) error {
 	return differ("8 KiB to four", l.probes[to].arrived[0]-l.at, want-l.at, to)
 }
 
-// TestFigures: what is measured in virtual time is what the figures imply.
-func TestFigures(t *testing.T) {
+// TestModelsMatchDataSheets: what is measured in virtual time is what the figures imply.
+func TestModelsMatchDataSheets(t *testing.T) {
 	for _, m := range Models() {
 		s, ok := sheets[m.Name]
 		if !ok {
@@ -305,9 +305,9 @@ func TestFigures(t *testing.T) {
 	}
 }
 
-// TestWrongFiguresShow is the negative control of TestFigures: a figure that is
+// TestDataSheetCheckDetectsWrongParameter is the negative control of TestFigures: a figure that is
 // off by a tenth, or a yes that should be a no, is found in every model.
-func TestWrongFiguresShow(t *testing.T) {
+func TestDataSheetCheckDetectsWrongParameter(t *testing.T) {
 	tenth := func(v int) int { return v + v/10 + 1 }
 	later := func(d time.Duration) time.Duration { return d + d/10 }
 	for what, change := range map[string]func(m *Model) (applies bool){
@@ -338,9 +338,9 @@ func TestWrongFiguresShow(t *testing.T) {
 	}
 }
 
-// TestPublishedFigures holds the models against what was published of whole
+// TestModelsMatchPublishedLatencies holds the models against what was published of whole
 // operations.
-func TestPublishedFigures(t *testing.T) {
+func TestModelsMatchPublishedLatencies(t *testing.T) {
 	within := func(what string, got time.Duration, low, high float64) {
 		if us := float64(got) / 1e3; us < low || us > high {
 			t.Errorf("%s takes %v, published are %v to %v µs", what, got, low, high)

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// TestHashesStay: runs of networks without a Medium are what they were before
+// TestRunHashesAreStable: runs of networks without a Medium are what they were before
 // there was one. A change of these hashes changes what every recorded seed
 // replays; make it on purpose or not at all.
-func TestHashesStay(t *testing.T) {
+func TestRunHashesAreStable(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		cfg    Config
@@ -20,7 +20,7 @@ func TestHashesStay(t *testing.T) {
 		{"slow receivers, over the wire", Config{Seed: 13, Wire: true, Faults: Faults{
 			Delay: 20 * time.Microsecond, Handling: time.Microsecond,
 		}}, 0x370ee74bb2e0e946, 9099},
-		{"everything", Config{Seed: 14, Faults: everything, LinkTimeout: 50 * time.Millisecond, MaxFrame: 4 << 10}, 0xdae0d843f876a2af, 8456},
+		{"everything", Config{Seed: 14, Faults: allFaults, LinkTimeout: 50 * time.Millisecond, MaxFrame: 4 << 10}, 0xdae0d843f876a2af, 8456},
 	} {
 		w := newWorld(t, 4, c.cfg)
 		w.n.Run(200 * time.Millisecond)

@@ -35,7 +35,7 @@ type link struct {
 
 	// Of the receiver.
 	rowAckQueued bool        // waits in the nic of to
-	paid         claim       // Medium.ReceiveCost: what the host works on until busyUntil
+	work         hostWork    // Medium.ReceiveCost: what the host works on until busyUntil
 	rowIn        *fabric.Row // received and not delivered: the newest
 	rowCount     uint64      // of the newest received: which of Port.published it is
 	busyUntil    int64
@@ -56,14 +56,14 @@ type lane struct {
 	held int // weight of base to next-1
 
 	// Of the sender.
-	floor   uint64 // the lowest that is not resolved
-	bytes   int    // weight of what is not resolved
-	queued  int
-	told    uint64 // the receiver is known to be at least here
-	movedAt int64  // when it last acknowledged something
-	timing  bool   // an evTimer is scheduled
-	backoff uint8
-	rtt     int64
+	floor      uint64 // the lowest that is not resolved
+	bytes      int    // weight of what is not resolved
+	queued     int
+	peerNext   uint64 // the receiver is known to be at least here
+	progressAt int64  // when it last acknowledged something
+	timing     bool   // an evTimer is scheduled
+	backoff    uint8
+	rtt        int64
 
 	// Of the receiver.
 	expected  uint64     // next to deliver
@@ -76,19 +76,19 @@ type lane struct {
 
 // record is a frame in the ring.
 type record struct {
-	body, patch []byte
-	stream      uint64
-	ticket      uint64
-	stamp       fabric.Timestamp
-	at          int64 // when it was accepted
-	sentAt      int64 // of the last transmission
-	weight      int32
-	kind        fabric.Kind
-	class       fabric.Class
-	resolved    bool // at the sender
-	again       bool // was retransmitted
-	safe        bool // known to have arrived
-	arrived     bool // at the receiver
+	body, patch   []byte
+	stream        uint64
+	ticket        uint64
+	timestamp     fabric.Timestamp
+	at            int64 // when it was accepted
+	sentAt        int64 // of the last transmission
+	weight        int32
+	kind          fabric.Kind
+	class         fabric.Class
+	resolved      bool // at the sender
+	retransmitted bool // was retransmitted
+	received      bool // known to have arrived
+	arrived       bool // at the receiver
 }
 
 func (l *lane) at(seq uint64) *record { return &l.ring[seq&uint64(len(l.ring)-1)] }
@@ -131,7 +131,7 @@ func (n *Network) newLink(from, to *Port) *link {
 	}
 	for i := range l.lanes {
 		ln := &l.lanes[i]
-		ln.base, ln.next, ln.floor, ln.told, ln.expected, ln.missing, ln.floorIn = 1, 1, 1, 1, 1, 1, 1
+		ln.base, ln.next, ln.floor, ln.peerNext, ln.expected, ln.missing, ln.floorIn = 1, 1, 1, 1, 1, 1, 1
 	}
 	return l
 }
@@ -147,7 +147,7 @@ func (n *Network) scheduleUp(l *link) {
 func (n *Network) tryUp(l *link) {
 	if !l.up && n.reachable(l) && l.from.known[l.to.rank] == l {
 		n.adopt(l)
-		n.raise(l)
+		n.markUp(l)
 	}
 }
 
@@ -161,15 +161,15 @@ func (n *Network) adopt(l *link) {
 		return
 	}
 	if old != nil {
-		n.down(old, errRestarted)
+		n.markDown(old, errRestarted)
 	}
 	l.from.out[l.to.rank] = l
 }
 
-func (n *Network) raise(l *link) {
+func (n *Network) markUp(l *link) {
 	l.up, l.wasUp = true, true
 	for i := range l.lanes {
-		if ln := &l.lanes[i]; ln.floor < ln.next || ln.told < ln.floor {
+		if ln := &l.lanes[i]; ln.floor < ln.next || ln.peerNext < ln.floor {
 			ln.backoff = 0
 			n.arm(l, i, n.now)
 		}
@@ -180,8 +180,8 @@ func (n *Network) raise(l *link) {
 	l.from.h.Link(l.to.m.id, fabric.LinkState{Up: true, Incarnation: l.to.inc})
 }
 
-// down calls a link down and gives up what waits on it.
-func (n *Network) down(l *link, why error) {
+// markDown calls a link down and gives up what waits on it.
+func (n *Network) markDown(l *link, why error) {
 	if !l.up {
 		return
 	}
@@ -205,11 +205,11 @@ func (n *Network) loseAll(l *link, why error) {
 	l.flush()
 }
 
-var errGoodbye = errors.New("the peer has closed its port")
+var errPeerClosed = errors.New("the peer has closed its port")
 
 func (n *Network) bye(l *link) {
 	if l.to.out[l.from.rank] == l.back {
-		n.down(l.back, errGoodbye)
+		n.markDown(l.back, errPeerClosed)
 	}
 }
 

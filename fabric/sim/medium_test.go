@@ -12,7 +12,7 @@ import (
 // plain is a Medium whose arithmetic is easy: a byte takes a nanosecond.
 var plain = Medium{Name: "plain", Rate: 1e9, PayloadBytes: 1000, HeaderBytes: 100}
 
-func TestMediumValidate(t *testing.T) {
+func TestMediumValidateReportsInvalidFields(t *testing.T) {
 	for what, c := range map[string]struct {
 		change func(*Config)
 		want   string
@@ -45,7 +45,7 @@ func TestMediumValidate(t *testing.T) {
 	}
 }
 
-func TestWireBytes(t *testing.T) {
+func TestWireBytesIncludesHeadersAndPadding(t *testing.T) {
 	m := Medium{Rate: 3, PayloadBytes: 10, HeaderBytes: 4, MinPacket: 9}
 	for _, c := range []struct{ size, packets, bytes int }{{0, 1, 9}, {5, 1, 9}, {6, 1, 10}, {10, 1, 14}, {11, 2, 23}, {30, 3, 42}, {31, 4, 51}} {
 		if p, b := m.packets(c.size), m.wireBytes(c.size, 0, c.packets); p != c.packets || b != c.bytes {
@@ -86,9 +86,9 @@ func slotWatch(cfg *Config, outside *int, seen *int) {
 	}
 }
 
-// TestSlots: with clocks within their error, nobody sends in a slot of others;
+// TestMembersSendOnlyInOwnTimeSlot: with clocks within their error, nobody sends in a slot of others;
 // with one that is off by more, it shows.
-func TestSlots(t *testing.T) {
+func TestMembersSendOnlyInOwnTimeSlot(t *testing.T) {
 	run := func(off time.Duration) (seen, outside int) {
 		cfg := modelConfig(t, "tte")
 		cfg.Seed, cfg.Faults.Jitter = Seed(t, 21), 0
@@ -138,8 +138,8 @@ func TestSlots(t *testing.T) {
 	}
 }
 
-// TestSlotsFollowTheClock: a member whose clock drifts sends by it.
-func TestSlotsFollowTheClock(t *testing.T) {
+// TestTimeSlotsFollowLocalClock: a member whose clock drifts sends by it.
+func TestTimeSlotsFollowLocalClock(t *testing.T) {
 	cfg := modelConfig(t, "tte")
 	n, _ := pair(t, cfg)
 	n.SetClock(1, 3*time.Microsecond, 1e-3)
@@ -154,7 +154,7 @@ func TestSlotsFollowTheClock(t *testing.T) {
 	}
 }
 
-func TestSlotsRunOut(t *testing.T) {
+func TestJoinFailsWhenScheduleIsFull(t *testing.T) {
 	n, err := New(modelConfig(t, "tte"))
 	if err != nil {
 		t.Fatal(err)
@@ -173,9 +173,9 @@ func TestSlotsRunOut(t *testing.T) {
 	}
 }
 
-// TestInOrder: on a fabric that keeps the order nothing overtakes within a lane;
+// TestInOrderMediumPreservesPacketOrder: on a fabric that keeps the order nothing overtakes within a lane;
 // on one that does not, packets do, and only frames are handed over in order.
-func TestInOrder(t *testing.T) {
+func TestInOrderMediumPreservesPacketOrder(t *testing.T) {
 	overtaken := func(inOrder bool) (n int) {
 		cfg := Config{Seed: Seed(t, 5), Medium: plain, Faults: Faults{Delay: 10_000, Jitter: 20_000, Reorder: 0.05, ReorderBy: time.Millisecond}}
 		cfg.Medium.InOrder = inOrder
@@ -207,9 +207,9 @@ func TestInOrder(t *testing.T) {
 	}
 }
 
-// TestUrgentOvertakes: an urgent frame waits for 64 KiB of a large one, not for
+// TestControlFramePreemptsBulkFrame: an urgent frame waits for 64 KiB of a large one, not for
 // all of it; a frame as urgent waits for all.
-func TestUrgentOvertakes(t *testing.T) {
+func TestControlFramePreemptsBulkFrame(t *testing.T) {
 	arrival := func(lane fabric.Lane) time.Duration {
 		n, rs := pair(t, Config{Medium: plain})
 		start := n.Now()
@@ -261,8 +261,8 @@ func TestMulticastCarriesAllPatches(t *testing.T) {
 	}
 }
 
-// TestLatencyIsDistributed: chance adds to the figures what the model says.
-func TestLatencyIsDistributed(t *testing.T) {
+// TestLatencyDistributionMatchesModel: chance adds to the figures what the model says.
+func TestLatencyDistributionMatchesModel(t *testing.T) {
 	for _, m := range Models() {
 		cfg := Config{Seed: Seed(t, 3)}
 		m.Apply(&cfg)

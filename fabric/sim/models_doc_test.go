@@ -14,9 +14,9 @@ import (
 
 const modelsDoc = "../../docs/link-models.md"
 
-// TestModelsDoc: the page says of each model what the code says, with a source and a
+// TestDocumentationMatchesModels: the page says of each model what the code says, with a source and a
 // plausible range for each figure.
-func TestModelsDoc(t *testing.T) {
+func TestDocumentationMatchesModels(t *testing.T) {
 	b, err := os.ReadFile(modelsDoc)
 	if err != nil {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ func modelConfig(tb testing.TB, name string) Config {
 	return c
 }
 
-func TestModelsAreSound(t *testing.T) {
+func TestModelsAreValid(t *testing.T) {
 	var names []string
 	for _, m := range Models() {
 		names = append(names, m.Name)
@@ -51,8 +51,8 @@ func TestModelByName(t *testing.T) {
 	}
 }
 
-// TestModelsConform: every model is a fabric that keeps the contract.
-func TestModelsConform(t *testing.T) {
+// TestModelsPassConformanceSuite: every model is a fabric that keeps the contract.
+func TestModelsPassConformanceSuite(t *testing.T) {
 	for i, m := range Models() {
 		t.Run(m.Name, func(t *testing.T) {
 			cfg := modelConfig(t, m.Name)
@@ -64,9 +64,9 @@ func TestModelsConform(t *testing.T) {
 	}
 }
 
-// TestModelsUnderAllFaults: F1, F2 and P5 hold for every model whatever happens
+// TestModelsKeepContractUnderAllFaults: F1, F2 and P5 hold for every model whatever happens
 // to members and links, and the same seed gives the same run.
-func TestModelsUnderAllFaults(t *testing.T) {
+func TestModelsKeepContractUnderAllFaults(t *testing.T) {
 	for i, m := range Models() {
 		t.Run(m.Name, func(t *testing.T) {
 			run := func() *world {
@@ -92,8 +92,8 @@ func TestModelsUnderAllFaults(t *testing.T) {
 	}
 }
 
-// TestModelCapabilities: ports say what the model is.
-func TestModelCapabilities(t *testing.T) {
+// TestCapabilitiesReflectModel: ports say what the model is.
+func TestCapabilitiesReflectModel(t *testing.T) {
 	const multicast, oneSided, scheduled, lossless, logical = 1, 2, 4, 8, 16
 	want := map[string]int{
 		"data-vortex": oneSided | lossless | logical, "ethernet": logical, "ib-rc": oneSided | lossless | logical,
@@ -116,8 +116,8 @@ func TestModelCapabilities(t *testing.T) {
 	}
 }
 
-// TestApplyKeepsTheRest: a model changes nothing that is not its own.
-func TestApplyKeepsTheRest(t *testing.T) {
+// TestApplyPreservesUnrelatedFields: a model changes nothing that is not its own.
+func TestApplyPreservesUnrelatedFields(t *testing.T) {
 	c := Config{Seed: 5, MaxFrame: 100, Faults: Faults{CutEvery: time.Second, Handling: time.Millisecond, Loss: 0.5}}
 	m, err := ModelByName("wan")
 	if err != nil {

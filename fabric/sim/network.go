@@ -13,20 +13,20 @@ import (
 // Invariant: every event is handled by the goroutine that calls Step, and an
 // event is only ever scheduled at or after now.
 type Network struct {
-	cfg     Config
-	rng     *rand.Rand
-	q       queue
-	now     int64
-	hash    uint64
-	events  uint64
-	members []*member // by rank: the order of their first Join
-	rank    map[fabric.MemberID]int
-	cut     map[[2]int]int // how many cuts are on, by ranks
-	faults  map[[2]int]*Faults
-	arena   []byte
-	left    []*packetRun // that have left, for reuse
-	wire    []byte       // scratch of the encoder
-	calm    bool         // Heal was called
+	cfg      Config
+	rng      *rand.Rand
+	q        queue
+	now      int64
+	hash     uint64
+	events   uint64
+	members  []*member // by rank: the order of their first Join
+	rank     map[fabric.MemberID]int
+	cut      map[[2]int]int // how many cuts are on, by ranks
+	faults   map[[2]int]*Faults
+	arena    []byte
+	freeRuns []*packetRun // that have left, for reuse
+	wire     []byte       // scratch of the encoder
+	healed   bool         // Heal was called
 }
 
 type member struct {

@@ -54,24 +54,24 @@ func (q *runs) pop() {
 	}
 }
 
-// run returns one to be filled in: of those that have left, if there is one.
-func (n *Network) run(kind kind, lane uint8, l *link) *packetRun {
-	if last := len(n.left) - 1; last >= 0 {
-		r := n.left[last]
-		n.left = n.left[:last]
+// newRun returns one to be filled in: of those that have left, if there is one.
+func (n *Network) newRun(kind kind, lane uint8, l *link) *packetRun {
+	if last := len(n.freeRuns) - 1; last >= 0 {
+		r := n.freeRuns[last]
+		n.freeRuns = n.freeRuns[:last]
 		*r = packetRun{kind: kind, lane: lane, link: l, targets: r.targets[:0]}
 		return r
 	}
 	return &packetRun{kind: kind, lane: lane, link: l}
 }
 
-// maxLeft bounds the runs that are kept for later.
-const maxLeft = 1024
+// maxFreeRuns bounds the runs that are kept for later.
+const maxFreeRuns = 1024
 
-// leave takes a run that nothing refers to any more.
-func (n *Network) leave(r *packetRun) {
-	if len(n.left) < maxLeft {
-		n.left = append(n.left, r)
+// recycle takes a run that nothing refers to any more.
+func (n *Network) recycle(r *packetRun) {
+	if len(n.freeRuns) < maxFreeRuns {
+		n.freeRuns = append(n.freeRuns, r)
 	}
 }
 
@@ -108,7 +108,7 @@ func (n *Network) queues(c *nic) (list [1 + fabric.Lanes]*runs, count int) {
 		for !q.empty() && !q.first().wanted() {
 			r := q.first()
 			q.pop()
-			n.leave(r)
+			n.recycle(r)
 		}
 		if !q.empty() {
 			list[count] = q
@@ -144,7 +144,7 @@ func (n *Network) serve(p *Port) {
 		if r := queue.first(); n.transmitSome(p, r, until) {
 			queue.pop()
 			n.depart(p, r)
-			n.leave(r)
+			n.recycle(r)
 		}
 	}
 }
@@ -262,16 +262,16 @@ func (n *Network) departFrame(p *Port, t target, r *packetRun) {
 	n.launch(t.l, ev, p.nic.free, r.sent)
 }
 
-// queueAgain queues frames first to end-1 of a lane that are sent again. If
+// queueRetransmit queues frames first to end-1 of a lane that are sent again. If
 // there are none, the receiver is told what the sender has given up.
-func (n *Network) queueAgain(l *link, lane int, first, end uint64) {
+func (n *Network) queueRetransmit(l *link, lane int, first, end uint64) {
 	if first == end {
-		l.from.put(n.run(evFrames, uint8(lane), l))
+		l.from.put(n.newRun(evFrames, uint8(lane), l))
 	}
 	for seq := first; seq < end; seq++ {
 		rec := l.lanes[lane].at(seq)
 		rec.sentAt = never
-		r := n.run(evFrames, uint8(lane), nil)
+		r := n.newRun(evFrames, uint8(lane), nil)
 		r.targets, r.size = append(r.targets, target{l, seq}), int(rec.weight)
 		l.from.put(r)
 	}
@@ -301,7 +301,7 @@ func (p *Port) accept(l *link, lane uint8, body, patch int, again bool) {
 		r.size += patch
 		return
 	}
-	r := p.n.run(evFrames, lane, nil)
+	r := p.n.newRun(evFrames, lane, nil)
 	r.targets, r.size = append(r.targets, t), body+patch+frameOverhead
 	p.accepted = append(p.accepted, r)
 }
@@ -313,7 +313,7 @@ func (n *Network) queueAck(l *link, lane uint8, lo, hi uint64, room bool) {
 		r.lo, r.hi, r.room = min(r.lo, lo), max(r.hi, hi), r.room || room
 		return
 	}
-	r := n.run(evAck, lane, l)
+	r := n.newRun(evAck, lane, l)
 	r.lo, r.hi, r.room = lo, hi, room
 	ln.ackQueued = r
 	l.to.put(r)
@@ -329,7 +329,7 @@ func (n *Network) queueRow(l *link) {
 		return
 	}
 	l.rowQueued = true
-	l.from.put(n.run(evRow, 0, l))
+	l.from.put(n.newRun(evRow, 0, l))
 }
 
 // rowArrived settles the versions up to one, and makes room for a newer.
@@ -349,7 +349,7 @@ func (n *Network) queueRowAck(l *link) {
 		return
 	}
 	l.rowAckQueued = true
-	l.to.put(n.run(evRowAck, 0, l))
+	l.to.put(n.newRun(evRowAck, 0, l))
 }
 
 // anyOf is the probability that something happens to one of count packets.

@@ -101,7 +101,7 @@ func (p *Port) Close() error {
 	p.die()
 	for _, m := range p.n.members {
 		if m.port != p {
-			p.n.broken(p, m.port) // the goodbye may be lost
+			p.n.pathBroken(p, m.port) // the goodbye may be lost
 		}
 	}
 	return nil

@@ -16,7 +16,7 @@ func (n *Network) accepts(l *link) bool {
 		n.adopt(back)
 	}
 	if !back.wasUp && n.reachable(back) {
-		n.raise(back)
+		n.markUp(back)
 	}
 	return true
 }
@@ -35,15 +35,15 @@ func (n *Network) frames(l *link, ev *event) {
 	s.DatagramsReceived++
 	ln := &l.lanes[ev.lane]
 	ln.floorIn = max(ln.floorIn, ev.floor)
-	end := n.take(l, ln, ev.lo, ev.hi)
+	end := n.store(l, ln, ev.lo, ev.hi)
 	ln.advance()
 	n.drain(l)
 	n.sendAck(l, ev.lane, ev.lo, end, false)
 }
 
-// take puts frames into the receiver's memory until it is full, and returns the
+// store puts frames into the receiver's memory until it is full, and returns the
 // first that did not fit.
-func (n *Network) take(l *link, ln *lane, lo, hi uint64) uint64 {
+func (n *Network) store(l *link, ln *lane, lo, hi uint64) uint64 {
 	s := l.to.stats(l.from.rank)
 	for seq := max(lo, ln.missing); seq < hi; seq++ {
 		r := ln.at(seq)
@@ -103,8 +103,8 @@ func (n *Network) drain(l *link) {
 
 // deliver makes one call of the handler, if there is a reason.
 func (n *Network) deliver(l *link) bool {
-	if l.paid.frames > 0 {
-		return n.deliverPaid(l)
+	if l.work.frames > 0 {
+		return n.deliverProcessed(l)
 	}
 	if l.rowIn != nil {
 		return n.deliverRow(l)
@@ -118,7 +118,7 @@ func (n *Network) deliver(l *link) bool {
 }
 
 func (n *Network) deliverRow(l *link) bool {
-	if n.charge(l, claim{frames: 1, row: true}) {
+	if n.charge(l, hostWork{frames: 1, row: true}) {
 		return false
 	}
 	row := l.rowIn
@@ -138,7 +138,7 @@ func (n *Network) deliverLane(l *link, ln *lane, i, limit int) bool {
 		l.to.h.Gap(l.from.m.id, gap)
 		return true
 	}
-	if n.charge(l, claim{frames: ln.deliverable(limit), lane: i}) {
+	if n.charge(l, hostWork{frames: ln.deliverable(limit), lane: i}) {
 		return false
 	}
 	l.frames = l.frames[:0]
@@ -157,7 +157,7 @@ func (n *Network) deliverLane(l *link, ln *lane, i, limit int) bool {
 	l.busyUntil = n.now + int64(l.faults.Handling)*int64(len(l.frames))
 	l.to.h.Deliver(l.from.m.id, l.frames)
 	ln.trim()
-	n.roomAgain(l, ln, i)
+	n.reopenWindow(l, ln, i)
 	return true
 }
 
@@ -172,8 +172,8 @@ func (l *lane) deliverable(limit int) (count int) {
 	return count
 }
 
-// roomAgain asks for what was refused.
-func (n *Network) roomAgain(l *link, ln *lane, i int) {
+// reopenWindow asks for what was refused.
+func (n *Network) reopenWindow(l *link, ln *lane, i int) {
 	if ln.refused && ln.in < n.cfg.QueueBytes/2 {
 		ln.refused = false
 		n.sendAck(l, uint8(i), ln.missing, ln.missing, true)
@@ -201,12 +201,12 @@ func (n *Network) nextGap(l *link, ln *lane, lane fabric.Lane) fabric.Gap {
 func (n *Network) frame(l *link, r *record, lane fabric.Lane, seq uint64) fabric.Frame {
 	f := fabric.Frame{
 		Header: fabric.Header{
-			Kind: r.kind, Class: r.class, Lane: lane, BodyLen: uint32(len(r.body)), Link: seq, Stream: r.stream, Timestamp: r.stamp,
+			Kind: r.kind, Class: r.class, Lane: lane, BodyLen: uint32(len(r.body)), Link: seq, Stream: r.stream, Timestamp: r.timestamp,
 		},
 		Patch: r.patch, Body: r.body,
 	}
-	if !r.stamp.IsZero() {
-		f.Has |= fabric.HasStamp
+	if !r.timestamp.IsZero() {
+		f.Has |= fabric.HasTimestamp
 	}
 	if len(r.patch) > 0 {
 		f.Has |= fabric.HasPatch

@@ -13,7 +13,7 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	if err := port.CheckRow(p.m.id, &row, p.row); err != nil {
 		return err
 	}
-	row.Sections = p.n.keep(row.Sections)
+	row.Sections = p.n.copyBytes(row.Sections)
 	p.row = &row
 	p.published++
 	for _, id := range prompt {

@@ -19,7 +19,7 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 			continue
 		}
 		o := &batch[i]
-		body := p.n.keep(o.Body)
+		body := p.n.copyBytes(o.Body)
 		again := false // somebody else has been sent this frame
 		for k, to := range o.To {
 			patch := port.Patch(o, k)
@@ -67,7 +67,7 @@ func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, patch, body []byte
 	p.touch(l, int(o.Lane))
 	r := ln.push()
 	*r = record{
-		body: body, patch: p.n.keep(patch), stream: o.Stream, ticket: o.Ticket, stamp: o.Timestamp, weight: int32(weight),
+		body: body, patch: p.n.copyBytes(patch), stream: o.Stream, ticket: o.Ticket, timestamp: o.Timestamp, weight: int32(weight),
 		kind: cmp.Or(o.Kind, fabric.KindData), class: o.Class, at: p.n.now,
 	}
 	ln.bytes += weight
@@ -91,8 +91,8 @@ func (p *Port) touch(l *link, lane int) {
 // and more get memory of their own.
 const arenaSize = 64 << 10
 
-// keep copies bytes of the caller (duty 1 of package fabric).
-func (n *Network) keep(b []byte) []byte {
+// copyBytes copies bytes of the caller (duty 1 of package fabric).
+func (n *Network) copyBytes(b []byte) []byte {
 	if len(b) == 0 {
 		return nil
 	}
@@ -111,7 +111,7 @@ func (n *Network) keep(b []byte) []byte {
 // frame.
 func (n *Network) transmit(l *link, lane int, first, end uint64) {
 	if n.hasMedium() {
-		n.queueAgain(l, lane, first, end)
+		n.queueRetransmit(l, lane, first, end)
 		return
 	}
 	ln := &l.lanes[lane]
@@ -194,16 +194,16 @@ func (n *Network) arm(l *link, lane int, at int64) {
 		return
 	}
 	ln.timing = true
-	ev := n.schedule(min(at, ln.patience(n.cfg.TicketTimeout)), evTimer)
+	ev := n.schedule(min(at, ln.expiryTime(n.cfg.TicketTimeout)), evTimer)
 	ev.link, ev.lane = l, uint8(lane)
 }
 
-// patience is when the first frame may have to be given up.
-func (l *lane) patience(timeout time.Duration) int64 {
+// expiryTime is when the first frame may have to be given up.
+func (l *lane) expiryTime(timeout time.Duration) int64 {
 	if l.floor == l.next {
 		return math.MaxInt64
 	}
-	return fabric.Patience(l.at(l.floor).at, l.movedAt, timeout)
+	return fabric.ExpiryTime(l.at(l.floor).at, l.progressAt, timeout)
 }
 
 // maxBackoff is how often the time between retransmissions doubles.
@@ -220,7 +220,7 @@ func (n *Network) timer(l *link, lane uint8) {
 	if !l.up {
 		return // raise arms it again
 	}
-	lost, before := false, fabric.GivenUp(n.now, ln.movedAt, n.cfg.TicketTimeout)
+	lost, before := false, fabric.ExpiryCutoff(n.now, ln.progressAt, n.cfg.TicketTimeout)
 	for ; ln.floor < ln.next; ln.floor++ {
 		r := ln.at(ln.floor)
 		if !r.resolved && r.at > before {
@@ -233,7 +233,7 @@ func (n *Network) timer(l *link, lane uint8) {
 	}
 	ln.trim()
 	n.retransmit(l, int(lane), n.now-n.rto(ln.backoff), lost)
-	if ln.floor < ln.next || ln.told < ln.floor {
+	if ln.floor < ln.next || ln.peerNext < ln.floor {
 		n.arm(l, int(lane), n.now+n.rto(ln.backoff))
 	}
 	l.flush()
@@ -249,7 +249,7 @@ func (n *Network) retransmit(l *link, lane int, before int64, lost bool) {
 	for seq := ln.floor; seq < ln.next; {
 		first := seq
 		for seq < ln.next && ln.at(seq).needed(before) {
-			ln.at(seq).again = true
+			ln.at(seq).retransmitted = true
 			seq++
 		}
 		if seq > first {
@@ -260,7 +260,7 @@ func (n *Network) retransmit(l *link, lane int, before int64, lost bool) {
 		}
 		seq++
 	}
-	if !again && (lost || ln.told < ln.floor && ln.floor == ln.next) {
+	if !again && (lost || ln.peerNext < ln.floor && ln.floor == ln.next) {
 		again = true
 		n.transmit(l, lane, ln.next, ln.next) // carries the floor
 	}
@@ -283,20 +283,20 @@ func (n *Network) ack(l *link, ev *event) {
 	// Behind a hole a frame is in memory but cannot be delivered if the sender
 	// dies now: it is not sent again, and its ticket waits.
 	for seq := max(ev.lo, ln.floor); seq < min(ev.hi, ln.next); seq++ {
-		ln.at(seq).safe = true
+		ln.at(seq).received = true
 	}
 	for ln.floor < ln.next && ln.at(ln.floor).resolved {
 		ln.floor++
 	}
-	if ev.floor > ln.told {
-		ln.told, ln.backoff = ev.floor, 0
+	if ev.floor > ln.peerNext {
+		ln.peerNext, ln.backoff = ev.floor, 0
 	}
 	ln.trim()
 	if ev.room {
 		ln.backoff = 0
 		n.retransmit(l, int(ev.lane), n.now-1, false)
 	}
-	if ln.floor < ln.next || ln.told < ln.floor {
+	if ln.floor < ln.next || ln.peerNext < ln.floor {
 		n.arm(l, int(ev.lane), n.now+n.rto(ln.backoff))
 	}
 	l.flush()
@@ -304,15 +304,15 @@ func (n *Network) ack(l *link, ev *event) {
 
 // needed reports whether a frame has to be sent again that was last sent at or
 // before an instant.
-func (r *record) needed(before int64) bool { return !r.resolved && !r.safe && r.sentAt <= before }
+func (r *record) needed(before int64) bool { return !r.resolved && !r.received && r.sentAt <= before }
 
 func (n *Network) acked(l *link, ln *lane, lane uint8, seq uint64) {
 	r := ln.at(seq)
 	if r.resolved || !r.arrived {
 		return
 	}
-	ln.movedAt = n.now
-	if !r.again {
+	ln.progressAt = n.now
+	if !r.retransmitted {
 		sample := n.now - r.sentAt
 		if ln.rtt == 0 {
 			ln.rtt = sample

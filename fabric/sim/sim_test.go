@@ -16,8 +16,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// everything is all faults at once.
-var everything = Faults{
+// allFaults is all faults at once.
+var allFaults = Faults{
 	Delay: 200 * time.Microsecond, Jitter: 300 * time.Microsecond, Loss: 0.05, Duplicate: 0.05, Corrupt: 0.02, Reorder: 0.05,
 	Handling: time.Microsecond, ClockError: time.Millisecond,
 	CutEvery: 150 * time.Millisecond, CutFor: 100 * time.Millisecond,
@@ -36,7 +36,7 @@ func TestContractUnderAllFaults(t *testing.T) {
 	for i := range uint64(seeds) {
 		t.Run(fmt.Sprintf("seed %#x", base+i), func(t *testing.T) {
 			w := newWorld(t, 3+int(i)%4, Config{
-				Seed: base + i, Faults: everything, Wire: i%2 == 0, LinkTimeout: 50 * time.Millisecond, TicketTimeout: 300 * time.Millisecond,
+				Seed: base + i, Faults: allFaults, Wire: i%2 == 0, LinkTimeout: 50 * time.Millisecond, TicketTimeout: 300 * time.Millisecond,
 				QueueBytes: 64 << 10, MaxFrame: 4 << 10,
 			})
 			w.n.Run(1500 * time.Millisecond)
@@ -49,13 +49,13 @@ func TestContractUnderAllFaults(t *testing.T) {
 }
 
 func runOnce(tb testing.TB, seed uint64) *Network {
-	w := newWorld(tb, 5, Config{Seed: seed, Faults: everything, Wire: seed%2 == 0, LinkTimeout: 50 * time.Millisecond, MaxFrame: 4 << 10})
+	w := newWorld(tb, 5, Config{Seed: seed, Faults: allFaults, Wire: seed%2 == 0, LinkTimeout: 50 * time.Millisecond, MaxFrame: 4 << 10})
 	w.n.Run(400 * time.Millisecond)
 	return w.n
 }
 
-// TestDeterminism: the same seed gives the same run, another one another.
-func TestDeterminism(t *testing.T) {
+// TestSameSeedGivesSameRun: the same seed gives the same run, another one another.
+func TestSameSeedGivesSameRun(t *testing.T) {
 	seen := map[uint64]uint64{}
 	for seed := range uint64(4) {
 		first, second := runOnce(t, seed), runOnce(t, seed)
@@ -89,9 +89,9 @@ func TestDeterminismAcrossProcesses(t *testing.T) {
 	}
 }
 
-// TestHashSeesEverything is the hash's negative control: runs that differ in
+// TestDifferentRunsHaveDifferentHashes is the hash's negative control: runs that differ in
 // one thing have different hashes.
-func TestHashSeesEverything(t *testing.T) {
+func TestDifferentRunsHaveDifferentHashes(t *testing.T) {
 	run := func(change func(p *Port, o *fabric.Outgoing)) uint64 {
 		n, h := pair(t, Config{Seed: 5, Faults: Faults{Delay: time.Millisecond}})
 		_ = h
@@ -180,9 +180,9 @@ func sendN(tb testing.TB, n *Network, count int, lane fabric.Lane, size int) {
 
 func stats(n *Network, id fabric.MemberID) fabric.LinkStats { return n.Port(id).Stats(nil)[0] }
 
-// TestFaultsShow: each fault of the struct does what it says, and a network
+// TestEachFaultHasVisibleEffect: each fault of the struct does what it says, and a network
 // without it does not.
-func TestFaultsShow(t *testing.T) {
+func TestEachFaultHasVisibleEffect(t *testing.T) {
 	const frames = 400
 	run := func(f Faults) (a, b fabric.LinkStats, r *recorder) {
 		n, rs := pair(t, Config{Seed: Seed(t, 3), Faults: f, Wire: true})
@@ -347,20 +347,20 @@ func TestCutIsOneWay(t *testing.T) {
 	if len(rs[2].frames) != 3 || len(rs[1].settled) != 3 || rs[1].settled[0].Err == nil {
 		t.Errorf("acks cut: %d delivered, tickets %+v", len(rs[2].frames), rs[1].settled)
 	}
-	n.Mend(2, 1)
-	n.Mend(2, 1) // does nothing
+	n.Restore(2, 1)
+	n.Restore(2, 1) // does nothing
 	n.Cut(1, 2)
 	sendN(t, n, 3, 0, 10)
 	n.Advance(100 * time.Millisecond)
-	n.Mend(1, 2)
+	n.Restore(1, 2)
 	n.Advance(100 * time.Millisecond)
 	if len(rs[2].frames) != 3 || len(rs[2].gaps) != 1 || rs[2].gaps[0] != (fabric.Gap{First: 4, Count: 3}) {
 		t.Errorf("frames cut: %d delivered, gaps %+v", len(rs[2].frames), rs[2].gaps)
 	}
 }
 
-// TestSetLink: one link's faults are its own.
-func TestSetLink(t *testing.T) {
+// TestSetLinkOverridesFaults: one link's faults are its own.
+func TestSetLinkOverridesFaults(t *testing.T) {
 	n, rs := pair(t, Config{Seed: 1})
 	if err := n.SetLink(1, 2, Faults{Loss: 2}); err == nil {
 		t.Error("a loss of 200% was accepted")
@@ -376,7 +376,7 @@ func TestSetLink(t *testing.T) {
 	}
 }
 
-func TestClocks(t *testing.T) {
+func TestClocksApplyOffsetAndDrift(t *testing.T) {
 	n, _ := pair(t, Config{Seed: 9, Faults: Faults{ClockError: time.Millisecond}})
 	a, b := n.Port(1).Now(), n.Port(2).Now()
 	if a == b || a.Error != time.Millisecond || a.Logical || time.Duration(max(a.Nanos-b.Nanos, b.Nanos-a.Nanos)) > 2*time.Millisecond {
@@ -389,7 +389,7 @@ func TestClocks(t *testing.T) {
 	}
 }
 
-func TestConfigValidate(t *testing.T) {
+func TestValidateReportsEveryInvalidField(t *testing.T) {
 	if err := (&Config{}).Validate(); err != nil {
 		t.Errorf("the zero value: %v", err)
 	}
@@ -416,8 +416,8 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-// TestQueue: events come out by time, then in the order in which they went in.
-func TestQueue(t *testing.T) {
+// TestQueueOrdersByTimeThenInsertion: events come out by time, then in the order in which they went in.
+func TestQueueOrdersByTimeThenInsertion(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var q queue
 		var model sorted
@@ -452,9 +452,9 @@ func (s *sorted) Pop() any {
 	return x
 }
 
-// TestLaneMemory: what lanes hold is bounded however long a receiver is cut off
+// TestLaneMemoryIsBoundedDuringCut: what lanes hold is bounded however long a receiver is cut off
 // while its link is up (F3).
-func TestLaneMemory(t *testing.T) {
+func TestLaneMemoryIsBoundedDuringCut(t *testing.T) {
 	n, _ := pair(t, Config{Seed: 1, LinkTimeout: time.Hour, TicketTimeout: 10 * time.Millisecond, QueueBytes: 64 << 10, MaxFrame: 1 << 10})
 	n.Cut(1, 2)
 	for i := range 20_000 {
@@ -465,15 +465,15 @@ func TestLaneMemory(t *testing.T) {
 	if ln.held > heldFactor*64<<10 || ln.bytes > 64<<10 {
 		t.Errorf("the lane holds %d bytes, %d of them not resolved", ln.held, ln.bytes)
 	}
-	n.Mend(1, 2)
+	n.Restore(1, 2)
 	n.Advance(time.Second)
 	if ln.held != 0 || ln.bytes != 0 {
 		t.Errorf("after the cut the lane holds %d bytes, %d of them not resolved", ln.held, ln.bytes)
 	}
 }
 
-// TestTrace: a line for each event, and none without.
-func TestTrace(t *testing.T) {
+// TestTraceReportsEveryEvent: a line for each event, and none without.
+func TestTraceReportsEveryEvent(t *testing.T) {
 	var lines []string
 	n, _ := pair(t, Config{Seed: 1, Faults: Faults{Delay: time.Millisecond, Corrupt: 0.3}, Trace: func(e Event) { lines = append(lines, e.String()) }})
 	sendN(t, n, 20, fabric.LaneAppend, 10)

@@ -8,10 +8,10 @@ import (
 )
 
 // Frames that a slow receiver takes in one by one wait as long as it does, but for no
-// longer than PatienceFactor timeouts (F2).
-func TestTrickle(t *testing.T) {
+// longer than MaxTimeoutFactor timeouts (F2).
+func TestSlowReceiverExtendsTicketTimeout(t *testing.T) {
 	const timeout, handling, frames = 50 * time.Millisecond, 600 * time.Microsecond, 4000
-	const bound = fabric.PatienceFactor * timeout
+	const bound = fabric.MaxTimeoutFactor * timeout
 	n, rs := pair(t, Config{
 		Seed: 1, LinkTimeout: time.Hour, TicketTimeout: timeout, MaxFrame: 1, QueueBytes: frames * frameOverhead, Faults: Faults{Handling: handling},
 	})

@@ -6,9 +6,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestWorldSeesBreaches is the negative control of the checks that
+// TestWorldDetectsContractViolations is the negative control of the checks that
 // TestContractUnderAllFaults relies on.
-func TestWorldSeesBreaches(t *testing.T) {
+func TestWorldDetectsContractViolations(t *testing.T) {
 	frame := func(stream, link uint64) []fabric.Frame {
 		return []fabric.Frame{{Header: fabric.Header{Stream: stream, Link: link, Lane: fabric.LaneAppend}}}
 	}
@@ -33,7 +33,7 @@ func TestWorldSeesBreaches(t *testing.T) {
 		w := newWorld(t, 2, Config{Seed: 1})
 		a, b := w.peers[w.ids[0]], w.peers[w.ids[1]]
 		w.sent[1] = &sending{from: a, to: b, lane: fabric.LaneAppend}
-		if breach(w, a, b); len(w.wrong) == 0 {
+		if breach(w, a, b); len(w.violations) == 0 {
 			t.Errorf("%s: not noticed", name)
 		}
 	}
@@ -42,7 +42,7 @@ func TestWorldSeesBreaches(t *testing.T) {
 	w.sent[1] = &sending{from: a, to: b, lane: fabric.LaneAppend}
 	b.Deliver(a.id, frame(1, 1))
 	a.Resolve([]fabric.Resolution{{Ticket: 1}})
-	if w.check(); len(w.wrong) > 0 {
-		t.Errorf("a clean run: %q", w.wrong)
+	if w.check(); len(w.violations) > 0 {
+		t.Errorf("a clean run: %q", w.violations)
 	}
 }

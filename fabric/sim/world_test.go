@@ -15,13 +15,13 @@ import (
 // F1 and F2 themselves, without the conformance suite: it may lose frames, cut
 // links and kill members.
 type world struct {
-	n     *Network
-	rng   *rand.Rand
-	ids   []fabric.MemberID
-	peers map[fabric.MemberID]*actor
-	sent  map[uint64]*sending // by stream sequence
-	count uint64
-	wrong []string
+	n          *Network
+	rng        *rand.Rand
+	ids        []fabric.MemberID
+	peers      map[fabric.MemberID]*actor
+	sent       map[uint64]*sending // by stream sequence
+	count      uint64
+	violations []string
 
 	delivered, gapped, acked, lost, refused, rows int
 }
@@ -79,8 +79,8 @@ func (w *world) actor(id fabric.MemberID, inc uint64) *actor {
 }
 
 func (w *world) fail(format string, args ...any) {
-	if len(w.wrong) < 10 {
-		w.wrong = append(w.wrong, fmt.Sprintf("%v: ", w.n.Now())+fmt.Sprintf(format, args...))
+	if len(w.violations) < 10 {
+		w.violations = append(w.violations, fmt.Sprintf("%v: ", w.n.Now())+fmt.Sprintf(format, args...))
 	}
 }
 
@@ -219,7 +219,7 @@ func (w *world) settle(tb testing.TB) {
 	}
 	w.n.Advance(w.n.cfg.TicketTimeout + 2*time.Second)
 	w.check()
-	for _, s := range w.wrong {
+	for _, s := range w.violations {
 		tb.Error(s)
 	}
 }

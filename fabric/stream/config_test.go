@@ -77,7 +77,7 @@ func TestCapabilities(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	want := fabric.Capabilities{Name: "stream", MaxFrame: 5000, MaxRow: fabric.MaxRowSections, Sealed: true, TicketTimeout: defaultTicketTimeout}
+	want := fabric.Capabilities{Name: "stream", MaxFrame: 5000, MaxRow: fabric.MaxRowSections, Encrypted: true, TicketTimeout: defaultTicketTimeout}
 	if got := p.Capabilities(); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}

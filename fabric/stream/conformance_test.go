@@ -28,7 +28,7 @@ func factory(n network) fabrictest.Factory {
 				Kill:    w.kill,
 				Restart: w.restart,
 				Cut:     w.relays.Cut,
-				Mend:    w.relays.Mend,
+				Restore: w.relays.Restore,
 				// It replaces the connection of dialLoop, which then dials again.
 				Sessions: fabrictest.Sessions{Connect: func(at, to fabric.MemberID, _ uint64) { w.node(at).dial(to) }},
 				Close:    w.close,
@@ -48,4 +48,4 @@ func configFor(opt fabrictest.Options) Config {
 	return cfg
 }
 
-func TestChurn(t *testing.T) { fabrictest.Churn(t, factory(network{name: "tcp", family: "tcp"})) }
+func TestChurn(t *testing.T) { fabrictest.RunChurn(t, factory(network{name: "tcp", family: "tcp"})) }

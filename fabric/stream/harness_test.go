@@ -85,7 +85,7 @@ type world struct {
 	mu      sync.Mutex
 	members map[fabric.MemberID]*node
 	starts  map[fabric.MemberID]uint64
-	relays  *fabrictest.Relays
+	relays  *fabrictest.Proxies
 	closing sync.Once
 }
 
@@ -111,7 +111,7 @@ func newWorld(tb testing.TB, n network, cfg Config, ids []fabric.MemberID, handl
 		tb: tb, net: n, cfg: cfg, ids: ids, dir: dir,
 		members: map[fabric.MemberID]*node{}, starts: map[fabric.MemberID]uint64{},
 	}
-	w.relays = fabrictest.NewRelays(func(id fabric.MemberID) net.Addr { return w.node(id).listener.Addr() })
+	w.relays = fabrictest.NewProxies(func(id fabric.MemberID) net.Addr { return w.node(id).listener.Addr() })
 	for _, id := range ids {
 		w.listen(id)
 	}
@@ -312,7 +312,7 @@ func (n *node) close() {
 
 // kill ends a member as the end of its host does: its peers are told nothing.
 func (w *world) kill(id fabric.MemberID) {
-	w.relays.Abandon(id)
+	w.relays.Blackhole(id)
 	w.node(id).close()
 }
 

@@ -93,7 +93,7 @@ func (l *sendLane) append(h *fabric.Header, patch, body []byte, e entry) {
 	if len(body) <= pieceLen {
 		k := l.room(fabric.FrameSize(h, patch, body))
 		before := len(k.b)
-		k.b = fabric.AppendUnsummed(k.b, h, patch, body)
+		k.b = fabric.AppendFrameNoChecksum(k.b, h, patch, body)
 		k.begun, k.ended = l.next, l.next
 		e.wire = len(k.b) - before
 	} else {
@@ -111,7 +111,7 @@ func (l *sendLane) appendPieces(h *fabric.Header, patch, body []byte) (wire int)
 		n := min(pieceLen, len(body))
 		k := l.room(fabric.FrameSize(h, patch, body[:n]))
 		before := len(k.b)
-		k.b = fabric.AppendUnsummed(k.b, h, patch, body[:n])
+		k.b = fabric.AppendFrameNoChecksum(k.b, h, patch, body[:n])
 		wire += len(k.b) - before
 		if h.Fragment.Index == 0 {
 			k.begun = l.next

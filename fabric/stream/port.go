@@ -55,7 +55,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 		leaving: map[fabric.MemberID]*peer{},
 		caps: fabric.Capabilities{
 			Name: Name, MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections,
-			Sealed: cfg.Sealed, TicketTimeout: cfg.TicketTimeout,
+			Encrypted: cfg.Sealed, TicketTimeout: cfg.TicketTimeout,
 		},
 	}
 	p.peers.Store(&map[fabric.MemberID]*peer{})
@@ -206,8 +206,8 @@ func (p *Port) LastAck(id fabric.MemberID) time.Time {
 	return time.Time{}
 }
 
-// Owes implements [fabric.ContactReporter]: what a connection owes is the kernel's to know.
-func (p *Port) Owes(fabric.MemberID) time.Time { return time.Time{} }
+// AckPendingSince implements [fabric.ContactReporter]: what a connection owes is the kernel's to know.
+func (p *Port) AckPendingSince(fabric.MemberID) time.Time { return time.Time{} }
 
 var _ fabric.ContactReporter = (*Port)(nil)
 

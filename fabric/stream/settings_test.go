@@ -74,7 +74,7 @@ func setupFactory(w setup, wrap func(fabric.Handler) fabric.Handler, look func(*
 func TestSettingsChangeNothing(t *testing.T) {
 	for _, w := range setups() {
 		t.Run(w.name, func(t *testing.T) {
-			for _, v := range fabrictest.Mixed(t, setupFactory(w, nil, func(world *world) { checkSetup(t, w, world) })) {
+			for _, v := range fabrictest.MixedLoadViolations(t, setupFactory(w, nil, func(world *world) { checkSetup(t, w, world) })) {
 				t.Error(v.Message)
 			}
 		})
@@ -127,7 +127,7 @@ func TestPlantedFaultsShow(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			var struck atomic.Bool
 			wrap := func(h fabric.Handler) fabric.Handler { return &planter{Handler: h, struck: &struck, bug: bug} }
-			found := fabrictest.Mixed(t, setupFactory(plain, wrap, nil))
+			found := fabrictest.MixedLoadViolations(t, setupFactory(plain, wrap, nil))
 			if !struck.Load() {
 				t.Fatal("the fault never struck: it proves nothing")
 			}

@@ -210,7 +210,7 @@ func (c *sendConn) overdue(now int64) error {
 	timeout, busy := c.p.cfg.TicketTimeout, c.busy.Load()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	before := fabric.GivenUp(now, c.movedAt, timeout)
+	before := fabric.ExpiryCutoff(now, c.movedAt, timeout)
 	for i := range c.lanes {
 		if c.lanes[i].late(before) {
 			return fmt.Errorf("%w (%v lane)", fabric.ErrTimeout, fabric.Lane(i))
@@ -246,7 +246,7 @@ func (c *sendConn) expireSome(lane fabric.Lane, now int64) (lost []fabric.Resolu
 		return nil
 	}
 	timeout := c.p.cfg.TicketTimeout
-	before := fabric.GivenUp(now, c.movedAt, timeout-timeout/patience)
+	before := fabric.ExpiryCutoff(now, c.movedAt, timeout-timeout/patience)
 	for len(lost) < settleBatch {
 		e, ok := c.lanes[lane].expire(before)
 		if !ok {

@@ -291,10 +291,10 @@ func (s *slowPeer) takes(kind fabric.Kind, link uint64) fabric.Frame {
 func (s *slowPeer) acks() { s.write(fabric.KindAck, 0, 0, s.ack.append(nil)) }
 
 // Frames wait for as long as the receiver takes in what is before them, and no longer than
-// PatienceFactor timeouts (F2).
+// MaxTimeoutFactor timeouts (F2).
 func TestPatience(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const frames = fabric.PatienceFactor * 5 / 3
+		const frames = fabric.MaxTimeoutFactor * 5 / 3
 		p, r, far := newSlowPeer(t, time.Second)
 		for i := range uint64(frames) {
 			mustSend(t, p, frameTo(mate, fabric.LaneAppend, i+1, make([]byte, 15<<10)))
@@ -306,7 +306,7 @@ func TestPatience(t *testing.T) {
 			far.acks()
 			synctest.Wait()
 		}
-		if least := fabric.PatienceFactor * (patience - 1) / patience; taken < least || taken >= frames {
+		if least := fabric.MaxTimeoutFactor * (patience - 1) / patience; taken < least || taken >= frames {
 			t.Errorf("%d frames arrived before others were given up, want %d at least and not all %d", taken, least, frames)
 		}
 		if e := r.told().ended; len(e) > 0 {

@@ -104,7 +104,7 @@ func factory(v variant) fabrictest.Factory {
 				Kill:    func(id fabric.MemberID) { c.ports[id].crash() },
 				Restart: c.restart,
 				Cut:     func(from, to fabric.MemberID) { c.net.setCut(c.addr[from], c.addr[to], true) },
-				Mend:    func(from, to fabric.MemberID) { c.net.setCut(c.addr[from], c.addr[to], false) },
+				Restore: func(from, to fabric.MemberID) { c.net.setCut(c.addr[from], c.addr[to], false) },
 				Sessions: fabrictest.Sessions{
 					Connect:    c.begin,
 					Disconnect: func(at, to fabric.MemberID) { c.ports[at].Disconnect(to) },
@@ -157,7 +157,7 @@ func TestConformance(t *testing.T) {
 }
 
 func TestChurn(t *testing.T) {
-	fabrictest.Churn(t, factory(variant{host: "127.0.0.1", offload: true, idle: 300 * time.Millisecond, faults: func(n *testNet) {
+	fabrictest.RunChurn(t, factory(variant{host: "127.0.0.1", offload: true, idle: 300 * time.Millisecond, faults: func(n *testNet) {
 		n.loss, n.double, n.reorder = 0.05, 0.05, 0.1
 	}}))
 }

@@ -402,7 +402,7 @@ func (l *link) expireTickets(now int64, ev *events) {
 	timeout := time.Duration(l.cfg.ticketTimeout)
 	for i := range l.out {
 		if o := &l.out[i]; o.patience(timeout) <= now {
-			ev.settled = o.expire(fabric.GivenUp(now, o.movedAt, timeout), now, errTicketTimeout, l.cfg.peer, ev.settled)
+			ev.settled = o.expire(fabric.ExpiryCutoff(now, o.movedAt, timeout), now, errTicketTimeout, l.cfg.peer, ev.settled)
 		}
 	}
 }

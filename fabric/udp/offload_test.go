@@ -175,7 +175,7 @@ func TestOffloadsChangeNothing(t *testing.T) {
 		t.Run(w.String(), func(t *testing.T) {
 			w.require(t)
 			s := &spy{single: w.single}
-			for _, v := range fabrictest.Mixed(t, offloadFactory(w, s, nil)) {
+			for _, v := range fabrictest.MixedLoadViolations(t, offloadFactory(w, s, nil)) {
 				t.Error(v.Message)
 			}
 			checkOffload(t, w, s)
@@ -272,7 +272,7 @@ func TestComparisonFindsPlantedFaults(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			var planters []*planter
-			found := fabrictest.Mixed(t, offloadFactory(w, &spy{}, func(h fabric.Handler) fabric.Handler {
+			found := fabrictest.MixedLoadViolations(t, offloadFactory(w, &spy{}, func(h fabric.Handler) fabric.Handler {
 				p := &planter{Handler: h, bug: bug}
 				planters = append(planters, p)
 				return p
@@ -320,7 +320,7 @@ func TestWrongSplitShows(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			s := &spy{split: split()}
-			found := fmt.Sprint(fabrictest.Mixed(t, offloadFactory(w, s, nil)))
+			found := fmt.Sprint(fabrictest.MixedLoadViolations(t, offloadFactory(w, s, nil)))
 			if s.coalesced.Load() == 0 {
 				t.Fatal("nothing was put together: it proves nothing")
 			}

@@ -92,7 +92,7 @@ func newPort(cfg *Config, h fabric.Handler, c conduit) *Port {
 		known: make(map[fabric.MemberID]*peer), used: make(map[[16]byte]bool),
 		done: make(chan struct{}), gone: make(chan struct{}),
 		caps: fabric.Capabilities{
-			Name: "udp", MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections, Sealed: true, TicketTimeout: cfg.TicketTimeout,
+			Name: "udp", MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections, Encrypted: true, TicketTimeout: cfg.TicketTimeout,
 		},
 	}
 	if cfg.Spin > 0 && runtime.GOMAXPROCS(0) > 1 {

@@ -47,7 +47,7 @@ func BenchmarkRowAfterPause(b *testing.B) {
 			for h.up.Load() < int64(n) {
 				time.Sleep(time.Millisecond)
 			}
-			row := fabric.Row{Owner: 1, Incarnation: 1, Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionArbiter, Version: 1, Value: make([]byte, 180)})}
+			row := fabric.Row{Owner: 1, Incarnation: 1, Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionElection, Version: 1, Value: make([]byte, 180)})}
 			var took []time.Duration
 			cpu := testenv.CPUTime()
 			for b.Loop() {

@@ -19,7 +19,7 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 		wanted -= pe.enqueue(now, batch, &r)
 	}
 	if wanted > 0 {
-		r.Unknown(batch, func(id fabric.MemberID) bool { return set.byID[id] != nil })
+		r.AddUnknown(batch, func(id fabric.MemberID) bool { return set.byID[id] != nil })
 	}
 	return r.Err()
 }

@@ -207,7 +207,7 @@ func (l *sendLane) patience(timeout time.Duration) int64 {
 	if l.frames.Len() == 0 {
 		return farFuture
 	}
-	return fabric.Patience(l.frames.Front().at, l.movedAt, timeout)
+	return fabric.ExpiryTime(l.frames.Front().at, l.movedAt, timeout)
 }
 
 // expire gives up the frames that were accepted before since and are not

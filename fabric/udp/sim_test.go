@@ -354,7 +354,7 @@ func (n *simNode) resolve() {
 				n.s.fail("F2: %s: loss without ErrLost: %v", n.name, r.Err)
 			}
 		}
-		if took := n.s.now - rec.at; took > fabric.PatienceFactor*n.l.cfg.ticketTimeout+int64(time.Millisecond) {
+		if took := n.s.now - rec.at; took > fabric.MaxTimeoutFactor*n.l.cfg.ticketTimeout+int64(time.Millisecond) {
 			n.s.fail("F2: %s: ticket resolved after %v", n.name, time.Duration(took))
 		}
 	}

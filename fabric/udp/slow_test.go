@@ -77,7 +77,7 @@ func TestSlowPath(t *testing.T) {
 	}
 }
 
-// A lane that trickles holds a ticket for PatienceFactor timeouts at most.
+// A lane that trickles holds a ticket for MaxTimeoutFactor timeouts at most.
 func TestTrickle(t *testing.T) {
 	s := newSim(1, t.Errorf)
 	a, _ := simPair(s, simFaults{delay: time.Millisecond, rate: 2_000, queue: 5_000}, func(c *linkConfig) {
@@ -95,7 +95,7 @@ func TestTrickle(t *testing.T) {
 	}
 	s.run(s.now + 3_000*ms)
 	if countState(a, fabric.LaneAppend, "lost") != 1 {
-		t.Error("still waited for after PatienceFactor ticket timeouts")
+		t.Error("still waited for after MaxTimeoutFactor ticket timeouts")
 	}
 }
 

@@ -53,8 +53,8 @@ func (p *Port) LastAck(id fabric.MemberID) time.Time {
 	return p.last(id, func(l *link) int64 { return l.ackedAt })
 }
 
-// Owes implements [fabric.ContactReporter].
-func (p *Port) Owes(id fabric.MemberID) time.Time {
+// AckPendingSince implements [fabric.ContactReporter].
+func (p *Port) AckPendingSince(id fabric.MemberID) time.Time {
 	return p.last(id, func(l *link) int64 { return l.waitSince })
 }
 

@@ -8,26 +8,24 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/raftdv/dv/fabric/onesided"
 )
 
 // Defaults of Device.
 const (
-	DefaultTimeout = 67 * time.Millisecond
-	DefaultRetries = 3
-	DefaultPeers   = 8
+	defaultTimeout = 67 * time.Millisecond
+	defaultRetries = 3
+	defaultPeers   = 8
 
 	// maxRetries: one more means endless to some drivers.
 	maxRetries = 6
-	// maxSilence bounds Timeout × (1 + Retries).
-	maxSilence = 5 * time.Second
+	// maxRetryTime bounds Timeout × (1 + Retries).
+	maxRetryTime = 5 * time.Second
 )
 
 // Config says how a port works. The zero value of a field means the default that is stated with it.
 type Config struct {
 	// Config is the same for all members, but for Self and Incarnation: their segments have one shape.
-	onesided.Config
+	Options
 	Device
 	// Addresses are those that this member is reached by. Where Device.GID is not given, one of them is taken if it is
 	// a GID, else any.
@@ -97,7 +95,7 @@ func ParseDevice(text string) (d Device, err error) {
 }
 
 func (d Device) withDefaults() Device {
-	d.Timeout, d.Retries, d.Peers = cmp.Or(d.Timeout, DefaultTimeout), cmp.Or(d.Retries, DefaultRetries), cmp.Or(d.Peers, DefaultPeers)
+	d.Timeout, d.Retries, d.Peers = cmp.Or(d.Timeout, defaultTimeout), cmp.Or(d.Retries, defaultRetries), cmp.Or(d.Peers, defaultPeers)
 	return d
 }
 
@@ -105,8 +103,8 @@ func (d Device) withDefaults() Device {
 func (d Device) Validate() error {
 	var errs []error
 	d = d.withDefaults()
-	if d.Timeout < 0 || d.Retries < 0 || d.Retries > maxRetries || d.Timeout*time.Duration(1+d.Retries) > maxSilence {
-		errs = append(errs, fmt.Errorf("a timeout of %v and %d retries: use at most %d retries, and %v together", d.Timeout, d.Retries, maxRetries, maxSilence))
+	if d.Timeout < 0 || d.Retries < 0 || d.Retries > maxRetries || d.Timeout*time.Duration(1+d.Retries) > maxRetryTime {
+		errs = append(errs, fmt.Errorf("a timeout of %v and %d retries: use at most %d retries, and %v together", d.Timeout, d.Retries, maxRetries, maxRetryTime))
 	}
 	if d.Peers < 0 {
 		errs = append(errs, fmt.Errorf("memory for %d peers: use at least 1", d.Peers))
@@ -119,7 +117,7 @@ func (d Device) Validate() error {
 
 // Validate lists all faults.
 func (c *Config) Validate() error {
-	if err := errors.Join(c.Config.Validate(), c.Device.Validate()); err != nil {
+	if err := errors.Join(c.Options.Validate(), c.Device.Validate()); err != nil {
 		return fmt.Errorf("verbs: bad configuration: %w", err)
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
 // cluster is a set of ports that know each other.
@@ -28,7 +28,7 @@ func (c *cluster) start(id fabric.MemberID, h fabric.Handler) {
 	cfg := c.cfg
 	c.inc[id]++
 	cfg.Self, cfg.Incarnation = id, c.inc[id]
-	cfg.Config, cfg.Device = cfg.WithDefaults(), cfg.Device.withDefaults()
+	cfg.Options, cfg.Device = cfg.WithDefaults(), cfg.Device.withDefaults()
 	open, l := c.open(id)
 	c.ports[id], c.dead[id] = newPort(open, l, cfg, h), false
 }
@@ -43,7 +43,7 @@ func listen(tb testing.TB) net.Listener {
 
 // begin has at begin its half of a session with to.
 func (c *cluster) begin(at, to fabric.MemberID, session uint64) {
-	s := onesided.Session{PeerIncarnation: c.inc[to], Address: c.ports[to].Address().String(), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
+	s := Session{PeerIncarnation: c.inc[to], Address: c.ports[to].Address().String(), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].Connect(to, s); err != nil && !errors.Is(err, fabric.ErrClosed) {
 		c.tb.Errorf("connect %s to %s: %v", at, to, err)
 	}
@@ -69,7 +69,7 @@ func (c *cluster) close() {
 	}
 }
 
-func (c *cluster) asTested() *fabrictest.Cluster {
+func (c *cluster) suiteCluster() *fabrictest.Cluster {
 	return &fabrictest.Cluster{
 		Port: func(id fabric.MemberID) fabric.Port { return c.ports[id] },
 		Kill: c.kill,
@@ -77,8 +77,8 @@ func (c *cluster) asTested() *fabrictest.Cluster {
 			c.start(id, h)
 			c.connect(id, c.members)
 		},
-		Cut:  func(from, to fabric.MemberID) { c.cut(from, to, true) },
-		Mend: func(from, to fabric.MemberID) { c.cut(from, to, false) },
+		Cut:     func(from, to fabric.MemberID) { c.cut(from, to, true) },
+		Restore: func(from, to fabric.MemberID) { c.cut(from, to, false) },
 		Sessions: fabrictest.Sessions{
 			Connect:    c.begin,
 			Disconnect: func(at, to fabric.MemberID) { c.ports[at].Disconnect(to) },
@@ -90,25 +90,25 @@ func (c *cluster) asTested() *fabrictest.Cluster {
 
 func newCluster(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *cluster {
 	c := &cluster{tb: tb, members: members, ports: map[fabric.MemberID]*Port{}, dead: map[fabric.MemberID]bool{}, inc: map[fabric.MemberID]uint64{}}
-	c.cfg.Config = onesided.Config{MaxFrame: opt.MaxFrame, TicketTimeout: opt.TicketTimeout, RowInterval: opt.RowInterval}
+	c.cfg.Options = Options{MaxFrame: opt.MaxFrame, TicketTimeout: opt.TicketTimeout, RowInterval: opt.RowInterval}
 	for i := range c.cfg.Slots {
 		c.cfg.Slots[i] = opt.QueueBytes / onesided.DefaultSlotSize
 	}
 	return c
 }
 
-func (c *cluster) begins(handlers map[fabric.MemberID]fabric.Handler) *fabrictest.Cluster {
+func (c *cluster) startAll(handlers map[fabric.MemberID]fabric.Handler) *fabrictest.Cluster {
 	for _, id := range c.members {
 		c.start(id, handlers[id])
 	}
 	for i, id := range c.members {
 		c.connect(id, c.members[i+1:])
 	}
-	return c.asTested()
+	return c.suiteCluster()
 }
 
-// scattered are cards whose writes land in any order.
-func scattered(early bool) fabrictest.Factory {
+// reorderingNICs are cards whose writes land in any order.
+func reorderingNICs(early bool) fabrictest.Factory {
 	return fabrictest.Factory{
 		Name: "verbs",
 		New: func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
@@ -119,21 +119,21 @@ func scattered(early bool) fabrictest.Factory {
 				return cards[id].open, listen(tb)
 			}
 			c.cut = func(from, to fabric.MemberID, on bool) { all.cut(cards[from], cards[to], on) }
-			return c.begins(handlers)
+			return c.startAll(handlers)
 		},
 	}
 }
 
 // TestConformance runs natively, on cards that promise no more than verbs do.
-func TestConformance(t *testing.T) { fabrictest.Run(t, scattered(false)) }
+func TestConformance(t *testing.T) { fabrictest.Run(t, reorderingNICs(false)) }
 
-func TestChurn(t *testing.T) { fabrictest.Churn(t, scattered(false)) }
+func TestChurn(t *testing.T) { fabrictest.RunChurn(t, reorderingNICs(false)) }
 
 // TestSuiteFindsPlantedBug: a card that tells of writes before they are there is what a reader would see that goes
 // by the memory instead of completions.
 func TestSuiteFindsPlantedBug(t *testing.T) {
-	f := scattered(true)
-	f.Patience = 5 * time.Second // waited for in vain
+	f := reorderingNICs(true)
+	f.Timeout = 5 * time.Second // waited for in vain
 	found := fabrictest.Violations(t, f, "order/mixed")
 	if len(found) == 0 {
 		t.Error("nobody notices")

@@ -29,7 +29,7 @@ func cards() fabrictest.Factory {
 			c.cut = func(from, to fabric.MemberID, on bool) {
 				cutCable(tb, slices.Index(members, from), slices.Index(members, to), on)
 			}
-			return c.begins(handlers)
+			return c.startAll(handlers)
 		},
 	}
 }
@@ -84,6 +84,6 @@ func TestDeviceLoss(t *testing.T) {
 	fabrictest.Run(t, cards(), short...)
 }
 
-func TestDeviceChurn(t *testing.T) { fabrictest.Churn(t, cards()) }
+func TestDeviceChurn(t *testing.T) { fabrictest.RunChurn(t, cards()) }
 
-func TestDeviceSuiteFindsPlantedBugs(t *testing.T) { fabrictest.Bugs(t, cards()) }
+func TestDeviceSuiteFindsPlantedBugs(t *testing.T) { fabrictest.RunInjectedBugs(t, cards()) }

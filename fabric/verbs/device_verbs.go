@@ -82,7 +82,7 @@ type card struct {
 
 // NewQueuePair asks for less inline where the card cannot do as much.
 func (c *card) NewQueuePair(cfg ibv.Config) (queuePair, ibv.End, int, error) {
-	for _, inline := range inlines {
+	for _, inline := range inlineSizes {
 		cfg.Inline = inline
 		q, err := c.Device.NewQueuePair(cfg)
 		if err == nil {
@@ -91,7 +91,7 @@ func (c *card) NewQueuePair(cfg ibv.Config) (queuePair, ibv.End, int, error) {
 			}
 			return q, q.Local, inline, nil
 		}
-		if inline == inlines[len(inlines)-1] || !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOMEM) {
+		if inline == inlineSizes[len(inlineSizes)-1] || !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOMEM) {
 			return nil, ibv.End{}, 0, err
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"unsafe"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
@@ -13,17 +13,17 @@ import (
 const (
 	countBits = 10
 	maxCount  = 1<<countBits - 1
-	row       = 1 << 30
-	look      = 1 << 31
+	immRow    = 1 << 30
+	immWake   = 1 << 31
 
-	// spare are requests beyond those for slots: credit and rows.
-	spare = 512
+	// spareRequests are requests beyond those for slots: credit and rows.
+	spareRequests = 512
 	// maxRows bounds the rows that are under way. The next ones wait, and replace each other.
 	maxRows = 16
 )
 
-// inlines are what cards are asked to copy; some can do as little as the last. Credit fits.
-var inlines = [...]int{256, 96, 48}
+// inlineSizes are what cards are asked to copy; some can do as little as the last. Credit fits.
+var inlineSizes = [...]int{256, 96, 48}
 
 // queuePair is an *ibv.QueuePair.
 type queuePair interface {
@@ -43,50 +43,50 @@ type link struct {
 	arrived   onesided.Arrived
 	failed    func() // ends the meeting
 
-	mu     sync.Mutex // guards the fields below, and in far the credit and the row
-	ended  bool
-	why    error // the queue pair has failed
-	chain  []ibv.Write
-	untold [fabric.Lanes]uint32 // slots of the chain, and of those before it, that no immediate has told of
-	row    []byte               // waits for room; empty: none does
-	rowAt  int
-	rows   int             // posted
-	ends   [maxRows]uint64 // done, when the last rows are
-	told   uint32          // what else the next immediate says
-	credit int             // length of the new credit at the front of far; 0: the peer knows it
-	posted uint64          // writes
-	done   uint64          // of these have completed
-	polled [32]ibv.Completion
+	mu          sync.Mutex // guards the fields below, and in far the credit and the row
+	ended       bool
+	err         error // the queue pair has failed
+	chain       []ibv.Write
+	unannounced [fabric.Lanes]uint32 // slots of the chain, and of those before it, that no immediate has told of
+	row         []byte               // waits for room; empty: none does
+	rowAt       int
+	rows        int             // posted
+	rowEnds     [maxRows]uint64 // done, when the last rows are
+	flags       uint32          // what else the next immediate says
+	credit      int             // length of the new credit at the front of far; 0: the peer knows it
+	posted      uint64          // writes
+	done        uint64          // of these have completed
+	polled      [32]ibv.Completion
 }
 
 // Arrived implements onesided.Network.
 func (l *link) Arrived() *onesided.Arrived { return &l.arrived }
 
-// Room implements onesided.Network.
-func (l *link) Room(slots int) bool {
+// HasRoom implements onesided.Network.
+func (l *link) HasRoom(slots int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.room(slots + spare)
+	return l.hasRoom(slots + spareRequests)
 }
 
-// room reports whether n more writes can be under way.
-func (l *link) room(n int) bool {
-	if l.underWay()+n > l.m.depth {
-		l.take()
+// hasRoom reports whether n more writes can be under way.
+func (l *link) hasRoom(n int) bool {
+	if l.inFlight()+n > l.m.depth {
+		l.drainCompletions()
 	}
-	return l.underWay()+n <= l.m.depth
+	return l.inFlight()+n <= l.m.depth
 }
 
-func (l *link) underWay() int { return int(l.posted-l.done) + len(l.chain) }
+func (l *link) inFlight() int { return int(l.posted-l.done) + len(l.chain) }
 
-// Slot implements onesided.Network.
-func (l *link) Slot(lane fabric.Lane, b []byte) {
+// WriteSlot implements onesided.Network.
+func (l *link) WriteSlot(lane fabric.Lane, b []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.untold[lane] == maxCount { // now, not before: the chain's last write may have to tell more
+	if l.unannounced[lane] == maxCount { // now, not before: the chain's last write may have to tell more
 		l.notify()
 	}
-	l.untold[lane]++
+	l.unannounced[lane]++
 	l.add(int(uintptr(unsafe.Pointer(unsafe.SliceData(b)))-uintptr(unsafe.Pointer(unsafe.SliceData(l.far)))), len(b))
 }
 
@@ -98,22 +98,22 @@ func (l *link) add(at, n int) {
 // notify has the last write of the chain tell the peer what has come.
 func (l *link) notify() {
 	w := &l.chain[len(l.chain)-1]
-	w.Notify, w.Immediate = true, l.told
-	for lane, n := range l.untold {
+	w.Notify, w.Immediate = true, l.flags
+	for lane, n := range l.unannounced {
 		w.Immediate |= n << (lane * countBits)
 	}
-	l.told, l.untold = 0, [fabric.Lanes]uint32{}
+	l.flags, l.unannounced = 0, [fabric.Lanes]uint32{}
 }
 
-// Credit implements onesided.Network.
-func (l *link) Credit(b []byte) {
+// WriteCredit implements onesided.Network.
+func (l *link) WriteCredit(b []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.credit = copy(l.far, b)
 }
 
-// Row implements onesided.Network.
-func (l *link) Row(at int, b []byte) {
+// WriteRow implements onesided.Network.
+func (l *link) WriteRow(at int, b []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.rowAt, l.row = at, append(l.row[:0], b...)
@@ -127,25 +127,25 @@ func (l *link) Flush() {
 	l.send()
 }
 
-// ring has the peer look.
-func (l *link) ring() {
+// wakePeer has the peer look.
+func (l *link) wakePeer() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.told |= look
+	l.flags |= immWake
 	l.send()
 }
 
 // send posts. If something has to wait, the reader, which may sleep, looks after it from now on.
 func (l *link) send() {
 	l.post()
-	if l.waits() {
-		l.m.Ring()
+	if l.hasDeferred() {
+		l.m.Wake()
 	}
 }
 
 // post posts the chain, with the row and the credit if they are new and there is room. What has none waits for the next look.
 func (l *link) post() {
-	if l.ended || l.why != nil {
+	if l.ended || l.err != nil {
 		return
 	}
 	if n := len(l.row); n > 0 && l.rowFits() {
@@ -153,12 +153,12 @@ func (l *link) post() {
 		for at := 0; at < n; at += l.inline {
 			l.add(l.rowAt+at, min(l.inline, n-at))
 		}
-		l.row, l.told = l.row[:0], l.told|row
-		l.ends[l.rows%maxRows] = l.posted + uint64(len(l.chain))
+		l.row, l.flags = l.row[:0], l.flags|immRow
+		l.rowEnds[l.rows%maxRows] = l.posted + uint64(len(l.chain))
 		l.rows++
 	}
-	tell := l.told != 0 || l.untold != [fabric.Lanes]uint32{}
-	if (l.credit > 0 || tell && len(l.chain) == 0) && l.room(1) { // a write of nothing can tell, too
+	tell := l.flags != 0 || l.unannounced != [fabric.Lanes]uint32{}
+	if (l.credit > 0 || tell && len(l.chain) == 0) && l.hasRoom(1) { // a write of nothing can tell, too
 		l.add(0, l.credit)
 		l.credit = 0
 	}
@@ -180,16 +180,16 @@ func (l *link) post() {
 
 // rowFits reports whether the row can be under way, too.
 func (l *link) rowFits() bool {
-	oldest := l.ends[l.rows%maxRows]
+	oldest := l.rowEnds[l.rows%maxRows]
 	if l.done < oldest {
-		l.take()
+		l.drainCompletions()
 	}
-	return l.done >= oldest && l.room(len(l.row)/l.inline+2)
+	return l.done >= oldest && l.hasRoom(len(l.row)/l.inline+2)
 }
 
 func (l *link) fail(why error) {
-	if l.why == nil {
-		l.why = why
+	if l.err == nil {
+		l.err = why
 		l.failed()
 	}
 }
@@ -201,28 +201,28 @@ func (l *link) end(why error) {
 	l.fail(why)
 }
 
-// look takes what has completed, and posts what has waited for that. It reports whether something still waits. wait: also when
+// poll takes what has completed, and posts what has waited for that. It reports whether something still waits. wait: also when
 // another goroutine is at it.
-func (l *link) look(wait bool) (waits bool) {
+func (l *link) poll(wait bool) (waits bool) {
 	if wait {
 		l.mu.Lock()
 	} else if !l.mu.TryLock() {
 		return false
 	}
 	defer l.mu.Unlock()
-	l.take()
-	if l.waits() {
+	l.drainCompletions()
+	if l.hasDeferred() {
 		l.post()
 	}
-	return l.waits()
+	return l.hasDeferred()
 }
 
-func (l *link) waits() bool {
-	return !l.ended && l.why == nil && (len(l.row) > 0 || l.credit > 0 || l.told != 0)
+func (l *link) hasDeferred() bool {
+	return !l.ended && l.err == nil && (len(l.row) > 0 || l.credit > 0 || l.flags != 0)
 }
 
-// take takes what has completed.
-func (l *link) take() {
+// drainCompletions takes what has completed.
+func (l *link) drainCompletions() {
 	for n := len(l.polled); n == len(l.polled) && !l.ended; {
 		n = l.pair.Poll(l.polled[:])
 		for _, c := range l.polled[:n] {
@@ -243,18 +243,18 @@ func (l *link) receive(immediate uint32) {
 	for lane := range l.arrived.Slots {
 		l.arrived.Slots[lane].Add(uint64(immediate >> (lane * countBits) & maxCount))
 	}
-	if immediate&row != 0 {
+	if immediate&immRow != 0 {
 		l.arrived.Rows.Add(1)
 	}
-	l.m.rings.Add(1)
+	l.m.wakeups.Add(1)
 }
 
-// End implements onesided.Network. What has come can still be read.
-func (l *link) End() {
+// Stop implements onesided.Network. What has come can still be read.
+func (l *link) Stop() {
 	l.m.remove(l)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.take()
+	l.drainCompletions()
 	l.ended = true
 	l.pair.Close()
 }
@@ -262,5 +262,5 @@ func (l *link) End() {
 func (l *link) reason() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.why
+	return l.err
 }

@@ -10,37 +10,39 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
-// told is a handler that hears of bodies and of links.
-type told struct {
+// chanHandler is a handler that hears of bodies and of links.
+type chanHandler struct {
 	bodies chan []byte
 	links  chan fabric.LinkState
 }
 
-func newTold() *told { return &told{make(chan []byte, 16), make(chan fabric.LinkState, 16)} }
+func newChanHandler() *chanHandler {
+	return &chanHandler{make(chan []byte, 16), make(chan fabric.LinkState, 16)}
+}
 
-func (h *told) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
+func (h *chanHandler) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
 	for i := range frames {
 		h.bodies <- bytes.Clone(frames[i].Body)
 	}
 }
-func (h *told) Gap(fabric.MemberID, fabric.Gap)            {}
-func (h *told) Row(fabric.MemberID, fabric.Row)            {}
-func (h *told) Resolve([]fabric.Resolution)                {}
-func (h *told) Link(_ fabric.MemberID, s fabric.LinkState) { h.links <- s }
+func (h *chanHandler) Gap(fabric.MemberID, fabric.Gap)            {}
+func (h *chanHandler) Row(fabric.MemberID, fabric.Row)            {}
+func (h *chanHandler) Resolve([]fabric.Resolution)                {}
+func (h *chanHandler) Link(_ fabric.MemberID, s fabric.LinkState) { h.links <- s }
 
 // No frame can be read on the wire, and nothing that was changed there is delivered.
-func TestWire(t *testing.T) {
+func TestFramesAreEncryptedAndAuthenticated(t *testing.T) {
 	secret := []byte("nobody else reads this")
-	all, a, b := newNICs(1), newTold(), newTold()
+	all, a, b := newNICs(1), newChanHandler(), newChanHandler()
 	handlers := map[fabric.MemberID]fabric.Handler{1: a, 2: b}
 	c := newCluster(t, []fabric.MemberID{1, 2}, handlers, fabrictest.Options{})
-	c.cfg.Config = onesided.Config{MaxFrame: 1 << 16}
+	c.cfg.Options = Options{MaxFrame: 1 << 16}
 	c.open = func(fabric.MemberID) (func() (device, error), net.Listener) { return (&nic{all: all}).open, listen(t) }
-	c.begins(handlers)
+	c.startAll(handlers)
 	defer c.close()
 	send := func() {
 		if err := c.ports[1].Send([]fabric.Outgoing{{To: []fabric.MemberID{2}, Body: secret}}); err != nil {
@@ -68,10 +70,10 @@ func TestWire(t *testing.T) {
 
 var pair = []fabric.MemberID{1, 2}
 
-// TestFullCount: a chain may hold as many slots as an immediate can count, and more.
-func TestFullCount(t *testing.T) {
-	a, b := newTold(), newTold()
-	c := scattered(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 3 * maxCount * onesided.DefaultSlotSize, MaxFrame: 1 << 12})
+// TestChainMayExceedImmediateCount: a chain may hold as many slots as an immediate can count, and more.
+func TestChainMayExceedImmediateCount(t *testing.T) {
+	a, b := newChanHandler(), newChanHandler()
+	c := reorderingNICs(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 3 * maxCount * onesided.DefaultSlotSize, MaxFrame: 1 << 12})
 	defer c.Close()
 	<-a.links
 	<-b.links
@@ -91,7 +93,7 @@ func TestFullCount(t *testing.T) {
 
 // rowCount counts rows, and hears of the last one.
 type rowCount struct {
-	*told
+	*chanHandler
 	n    int
 	last chan int
 }
@@ -102,10 +104,10 @@ func (h *rowCount) Row(_ fabric.MemberID, r fabric.Row) {
 	}
 }
 
-// TestRowsWait: a network that is slow carries the newest row, not all that there were.
-func TestRowsWait(t *testing.T) {
-	a, b := newTold(), &rowCount{told: newTold(), last: make(chan int, 1)}
-	c := scattered(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
+// TestSlowNetworkSkipsOldRows: a network that is slow carries the newest row, not all that there were.
+func TestSlowNetworkSkipsOldRows(t *testing.T) {
+	a, b := newChanHandler(), &rowCount{chanHandler: newChanHandler(), last: make(chan int, 1)}
+	c := reorderingNICs(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
 	defer c.Close()
 	<-a.links
 	<-b.links
@@ -115,14 +117,14 @@ func TestRowsWait(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c.Mend(1, 2)
+	c.Restore(1, 2)
 	if n := <-b.last; n > maxRows+1 {
 		t.Errorf("%d of 500 rows have come", n)
 	}
 }
 
-// TestReaderLooks: the reader is woken to look after a row that has to wait.
-func TestReaderLooks(t *testing.T) {
+// TestDeferredRowWakesReader: the reader is woken to look after a row that has to wait.
+func TestDeferredRowWakesReader(t *testing.T) {
 	card := &nic{all: newNICs(1)}
 	card.all.cuts[[2]*nic{card, card}] = true
 	d, err := card.open()
@@ -141,28 +143,28 @@ func TestReaderLooks(t *testing.T) {
 	}
 	l := &link{m: m, pair: p, near: near, far: far, inline: inline}
 	for n := range maxRows + 1 {
-		before := m.rings.Load()
-		l.Row(0, []byte("a row"))
-		if woken := m.rings.Load() > before; woken != (n == maxRows) {
+		before := m.wakeups.Load()
+		l.WriteRow(0, []byte("a row"))
+		if woken := m.wakeups.Load() > before; woken != (n == maxRows) {
 			t.Errorf("after row %d: woken: %v", n+1, woken)
 		}
 	}
 }
 
-// lost is a device that was taken out.
-type lost struct{ device }
+// removedDevice is a device that was taken out.
+type removedDevice struct{ device }
 
-func (lost) Wait() error { return errors.New("not pollable") }
+func (removedDevice) Wait() error { return errors.New("not pollable") }
 
-// TestLostDevice: a reader that cannot wait takes its time all the same.
-func TestLostDevice(t *testing.T) {
+// TestSleepDoesNotSpinOnRemovedDevice: a reader that cannot wait takes its time all the same.
+func TestSleepDoesNotSpinOnRemovedDevice(t *testing.T) {
 	m := newMedium(nil, nil, &Config{})
-	m.dev.Store(new(device(lost{&openNIC{}})))
+	m.dev.Store(new(device(removedDevice{&openNIC{}})))
 	begin := time.Now()
 	for range 10 {
-		m.Sleep(m.Rings())
+		m.Sleep(m.Wakeups())
 	}
-	if d := time.Since(begin); d < 10*shortPatience {
+	if d := time.Since(begin); d < 10*retrySleep {
 		t.Errorf("ten sleeps took %v", d)
 	}
 }

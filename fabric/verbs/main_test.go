@@ -9,26 +9,25 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/fabric/onesided"
 )
 
 func TestMain(m *testing.M) {
-	fabrictest.BeWriter(openMember)
+	fabrictest.RunWriterProcess(openMember)
 	goleak.VerifyTestMain(m)
 }
 
 // openMember opens the port of a member of a test with two processes. The reader is met at place.
 func openMember(place string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, func(fabric.MemberID, uint64) error, error) {
 	cfg := Config{
-		Config: onesided.Config{Self: self, Incarnation: incarnation, MaxFrame: 1 << 15, Slots: [fabric.Lanes]int{64, 64, 64}},
-		Device: Device{Name: fmt.Sprintf("rxe%d", self)},
+		Options: Options{Self: self, Incarnation: incarnation, MaxFrame: 1 << 15, Slots: [fabric.Lanes]int{64, 64, 64}},
+		Device:  Device{Name: fmt.Sprintf("rxe%d", self)},
 	}
 	if self == fabrictest.Reader {
 		cfg.Listen = place
 	}
 	p, err := New(cfg, h)
 	return p, func(peer fabric.MemberID, incarnation uint64) error {
-		return p.Connect(peer, onesided.Session{PeerIncarnation: incarnation, Address: place, Key: []byte("a key for two processes")})
+		return p.Connect(peer, Session{PeerIncarnation: incarnation, Address: place, Key: []byte("a key for two processes")})
 	}, err
 }
 
@@ -44,11 +43,11 @@ func eventually(t testing.TB, wrong func() string) {
 	}
 }
 
-// deaf is a handler that hears nothing.
-type deaf struct{}
+// nopHandler is a handler that hears nothing.
+type nopHandler struct{}
 
-func (deaf) Deliver(fabric.MemberID, []fabric.Frame) {}
-func (deaf) Gap(fabric.MemberID, fabric.Gap)         {}
-func (deaf) Row(fabric.MemberID, fabric.Row)         {}
-func (deaf) Resolve([]fabric.Resolution)             {}
-func (deaf) Link(fabric.MemberID, fabric.LinkState)  {}
+func (nopHandler) Deliver(fabric.MemberID, []fabric.Frame) {}
+func (nopHandler) Gap(fabric.MemberID, fabric.Gap)         {}
+func (nopHandler) Row(fabric.MemberID, fabric.Row)         {}
+func (nopHandler) Resolve([]fabric.Resolution)             {}
+func (nopHandler) Link(fabric.MemberID, fabric.LinkState)  {}

@@ -14,19 +14,19 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
 const (
-	// patience bounds a sleep, and shortPatience one while something waits for room in a queue pair.
-	patience      = 250 * time.Millisecond
-	shortPatience = time.Millisecond
+	// maxSleep bounds a sleep, and shortPatience one while something waits for room in a queue pair.
+	maxSleep   = 250 * time.Millisecond
+	retrySleep = time.Millisecond
 	// dialTimeout bounds the connection that members meet by.
 	dialTimeout = 2 * time.Second
-	// longest is the length of the longest packet, and tryPause the time between two looks whether it got through.
-	longest  = 4096
-	tryPause = 100 * time.Microsecond
+	// probeSize is the length of the longest packet, and tryPause the time between two looks whether it got through.
+	probeSize         = 4096
+	probePollInterval = 100 * time.Microsecond
 )
 
 // device is an *ibv.Device.
@@ -45,15 +45,15 @@ type device interface {
 // medium is an RDMA device, open as long as there are sessions: whoever begins the first one takes what is there then.
 type medium struct {
 	net.Listener
-	open  func() (device, error)
-	path  ibv.Path
-	depth int // of queue pairs
-	self  fabric.MemberID
-	peers int // memory is locked for so many at most
-	rings atomic.Uint32
-	bell  chan struct{}   // rung for a reader that has no device to wait at
-	done  context.Context // ends with Close
-	close context.CancelFunc
+	open    func() (device, error)
+	path    ibv.Path
+	depth   int // of queue pairs
+	self    fabric.MemberID
+	peers   int // memory is locked for so many at most
+	wakeups atomic.Uint32
+	bell    chan struct{}   // rung for a reader that has no device to wait at
+	done    context.Context // ends with Close
+	close   context.CancelFunc
 
 	dev      atomic.Pointer[device] // nil: closed
 	links    atomic.Pointer[[]*link]
@@ -64,7 +64,7 @@ type medium struct {
 }
 
 func newMedium(open func() (device, error), l net.Listener, cfg *Config) *medium {
-	m := &medium{Listener: l, open: open, depth: spare, self: cfg.Self, peers: cfg.Peers, bell: make(chan struct{}, 1), path: ibv.Path{
+	m := &medium{Listener: l, open: open, depth: spareRequests, self: cfg.Self, peers: cfg.Peers, bell: make(chan struct{}, 1), path: ibv.Path{
 		Timeout: cfg.Timeout, Retries: uint8(cfg.Retries), TrafficClass: cfg.TrafficClass, ServiceLevel: cfg.ServiceLevel,
 	}}
 	for _, n := range cfg.Slots {
@@ -86,17 +86,17 @@ func (m *medium) remove(l *link) {
 	m.change(func(all []*link) []*link { return slices.DeleteFunc(all, func(x *link) bool { return x == l }) })
 }
 
-// Rings implements onesided.Medium.
-func (m *medium) Rings() uint32 {
+// Wakeups implements onesided.Medium.
+func (m *medium) Wakeups() uint32 {
 	for _, l := range *m.links.Load() {
-		l.look(false)
+		l.poll(false)
 	}
-	return m.rings.Load()
+	return m.wakeups.Load()
 }
 
-// Ring implements onesided.Medium.
-func (m *medium) Ring() {
-	m.rings.Add(1)
+// Wake implements onesided.Medium.
+func (m *medium) Wake() {
+	m.wakeups.Add(1)
 	select {
 	case m.bell <- struct{}{}:
 	default:
@@ -112,23 +112,23 @@ func (m *medium) Sleep(seen uint32) {
 	if d == nil {
 		select {
 		case <-m.bell:
-		case <-time.After(patience):
+		case <-time.After(maxSleep):
 		}
 		return
 	}
-	most := patience
+	most := maxSleep
 	for _, l := range *m.links.Load() {
 		_ = l.pair.Arm() // fails only if the queue pair is closed
-		if l.look(true) {
-			most = shortPatience
+		if l.poll(true) {
+			most = retrySleep
 		}
 	}
 	_ = (*d).SetDeadline(time.Now().Add(most)) // before rings is read: Ring sets it after it has rung
-	if m.rings.Load() != seen {
+	if m.wakeups.Load() != seen {
 		return
 	}
 	if err := (*d).Wait(); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		time.Sleep(shortPatience) // the device is gone, and nothing can be waited for
+		time.Sleep(retrySleep) // the device is gone, and nothing can be waited for
 	}
 }
 
@@ -239,20 +239,20 @@ func (c *conn) Prepare(size int) (details []byte, err error) {
 	return binary.Append(nil, binary.LittleEndian, local)
 }
 
-// Hello implements onesided.Conn.
-func (c *conn) Hello(b []byte) error {
-	err := c.Refuse(b)
+// SendHello implements onesided.Conn.
+func (c *conn) SendHello(b []byte) error {
+	err := c.Send(b)
 	if err == nil && !c.dialled {
-		err = c.begin()
+		err = c.activate()
 	}
 	return err
 }
 
-// begin ends a meeting, at both ends: when packets of any length get through both ways the link begins.
-func (c *conn) begin() error {
-	steps := []func() error{c.hear, c.try, c.say}
+// activate ends a meeting, at both ends: when packets of any length get through both ways the link begins.
+func (c *conn) activate() error {
+	steps := []func() error{c.awaitReady, c.probe, c.sendReady}
 	if c.dialled {
-		steps = []func() error{c.try, c.say, c.hear}
+		steps = []func() error{c.probe, c.sendReady, c.awaitReady}
 	}
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -265,28 +265,28 @@ func (c *conn) begin() error {
 		}
 		return append(all, c.link)
 	})
-	c.m.Ring() // the reader is to arm it
+	c.m.Wake() // the reader is to arm it
 	return nil
 }
 
-// say tells the peer that this end is as far, and hear waits for that.
-func (c *conn) say() error { return c.Refuse(nil) }
+// sendReady tells the peer that this end is as far, and hear waits for that.
+func (c *conn) sendReady() error { return c.Send(nil) }
 
-func (c *conn) hear() error {
+func (c *conn) awaitReady() error {
 	b, err := c.Receive()
 	if err == nil && len(b) > 0 {
-		err = onesided.Refusal(b)
+		err = onesided.ParseRefusal(b)
 	}
 	return err
 }
 
-// try has the peer's card take in the longest packet there is, of zeros that replace zeros.
-func (c *conn) try() error {
-	if err := c.link.pair.Post([]ibv.Write{{Length: longest, Signal: true}}); err != nil {
+// probe has the peer's card take in the longest packet there is, of zeros that replace zeros.
+func (c *conn) probe() error {
+	if err := c.link.pair.Post([]ibv.Write{{Length: probeSize, Signal: true}}); err != nil {
 		return err
 	}
 	var ends [1]ibv.Completion
-	for begin := time.Now(); time.Since(begin) < dialTimeout && c.m.done.Err() == nil; time.Sleep(tryPause) {
+	for begin := time.Now(); time.Since(begin) < dialTimeout && c.m.done.Err() == nil; time.Sleep(probePollInterval) {
 		if c.link.pair.Poll(ends[:]) == 0 {
 			continue
 		}
@@ -298,8 +298,8 @@ func (c *conn) try() error {
 	return ibv.Unanswered
 }
 
-// Refuse implements onesided.Conn.
-func (c *conn) Refuse(b []byte) error {
+// Send implements onesided.Conn.
+func (c *conn) Send(b []byte) error {
 	_, err := c.Write(append(binary.LittleEndian.AppendUint16(nil, uint16(len(b))), b...))
 	return err
 }
@@ -334,13 +334,13 @@ func (c *conn) Join(details []byte, size int) (*onesided.Link, error) {
 	l := &link{m: c.m, pair: c.pair, near: memory[:size], far: memory[size:], inline: c.inline, failed: func() { c.Close() }}
 	c.link = l
 	if c.dialled {
-		if err := c.begin(); err != nil {
+		if err := c.activate(); err != nil {
 			return nil, err
 		}
 	}
 	c.memory, c.pair = nil, nil
-	return &onesided.Link{Own: l.near, Far: l.far, Ring: l.ring, Network: l, Release: func() {
-		l.End()
+	return &onesided.Link{Local: l.near, Remote: l.far, WakePeer: l.wakePeer, Network: l, Release: func() {
+		l.Stop()
 		c.m.free(memory)
 	}}, nil
 }
@@ -355,8 +355,8 @@ func (c *conn) Wait() error {
 	return errors.Join(c.link.reason(), err)
 }
 
-// Drop implements onesided.Conn.
-func (c *conn) Drop() {
+// Cleanup implements onesided.Conn.
+func (c *conn) Cleanup() {
 	if c.pair != nil {
 		c.pair.Close()
 	}

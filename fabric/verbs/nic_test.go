@@ -46,15 +46,15 @@ func (all *nics) tap(f func(line []byte)) {
 
 // nic is a card. nics.mu guards it.
 type nic struct {
-	all  *nics
-	out  bool
-	user *openNIC // newest; nil: there was none
+	all     *nics
+	removed bool
+	user    *openNIC // newest; nil: there was none
 }
 
 func (d *nic) open() (device, error) {
 	d.all.mu.Lock()
 	defer d.all.mu.Unlock()
-	if d.out {
+	if d.removed {
 		return nil, errNoCard
 	}
 	d.user = &openNIC{nic: d}
@@ -64,11 +64,11 @@ func (d *nic) open() (device, error) {
 
 var errNoCard = errors.New("there is no card")
 
-// pull has the card removed, or adds it again. As soft-RoCE, it works on for who has it open and does not hear of that.
-func (d *nic) pull(out bool) {
+// setRemoved has the card removed, or adds it again. As soft-RoCE, it works on for who has it open and does not hear of that.
+func (d *nic) setRemoved(out bool) {
 	d.all.mu.Lock()
 	defer d.all.mu.Unlock()
-	if d.out = out; out && d.user != nil {
+	if d.removed = out; out && d.user != nil {
 		d.user.change(&d.user.lost)
 	}
 }
@@ -170,7 +170,7 @@ func (d *openNIC) NewQueuePair(c ibv.Config) (queuePair, ibv.End, int, error) {
 	defer d.all.mu.Unlock()
 	p := &nicPair{d: d, number: uint32(len(d.all.pairs)), near: c.Near, far: c.Far}
 	d.all.pairs = append(d.all.pairs, p)
-	return p, ibv.End{Number: p.number}, inlines[0], nil
+	return p, ibv.End{Number: p.number}, inlineSizes[0], nil
 }
 
 func (p *nicPair) Connect(peer ibv.End, _ ibv.Path) error {
@@ -192,7 +192,7 @@ func (p *nicPair) Post(chain []ibv.Write) error {
 	}
 	for _, w := range chain {
 		x := &nicWrite{Write: w, data: p.far[w.Offset:][:w.Length]}
-		if int(w.Length) <= inlines[0] {
+		if int(w.Length) <= inlineSizes[0] {
 			x.data = slices.Clone(x.data)
 		}
 		for at := 0; at < len(x.data); at += 64 {

@@ -17,23 +17,25 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
-// meetingPlace is an address of the second host.
-const meetingPlace = "10.8.0.2:4000"
+// readerAddress is an address of the second host.
+const readerAddress = "10.8.0.2:4000"
 
-func TestKilledPeer(t *testing.T) {
-	before := held(t)
-	fabrictest.Killed(t, openMember, meetingPlace, 200, 10*time.Minute, 1)
-	leftNothing(t, before)
+func TestKilledPeerCorruptsAndLeaksNothing(t *testing.T) {
+	before := resourceUsage(t)
+	fabrictest.RunKilledWriter(t, openMember, readerAddress, 200, 10*time.Minute, 1)
+	awaitNoLeak(t, before)
 }
 
-func TestStoppedPeer(t *testing.T) { fabrictest.Stopped(t, openMember, meetingPlace) }
+func TestLinkSurvivesStoppedPeer(t *testing.T) {
+	fabrictest.RunStoppedWriter(t, openMember, readerAddress)
+}
 
-// held is what this machine has of RDMA, and this process of memory that is locked and of descriptors.
-func held(t *testing.T) string {
+// resourceUsage is what this machine has of RDMA, and this process of memory that is locked and of descriptors.
+func resourceUsage(t *testing.T) string {
 	t.Helper()
 	out, err := exec.Command("sh", "-c", "rdma resource show; grep VmPin /proc/$PPID/status; ls /proc/$PPID/fd | wc -l").CombinedOutput()
 	if err != nil {
@@ -42,11 +44,11 @@ func held(t *testing.T) string {
 	return string(out)
 }
 
-// leftNothing waits until no more is held than before.
-func leftNothing(t *testing.T, before string) {
+// awaitNoLeak waits until no more is held than before.
+func awaitNoLeak(t *testing.T, before string) {
 	t.Helper()
 	eventually(t, func() string {
-		after := held(t)
+		after := resourceUsage(t)
 		if after == before {
 			return ""
 		}
@@ -54,20 +56,20 @@ func leftNothing(t *testing.T, before string) {
 	})
 }
 
-// TestReconnects: a thousand sessions leave nothing behind, whatever was under way when they ended.
-func TestReconnects(t *testing.T) {
+// TestReconnectsLeakNothing: a thousand sessions leave nothing behind, whatever was under way when they ended.
+func TestReconnectsLeakNothing(t *testing.T) {
 	ids := []fabric.MemberID{fabrictest.Writer, fabrictest.Reader}
 	var ports [2]*Port
 	var connect [2]func(fabric.MemberID, uint64) error
 	for i, id := range ids {
-		p, f, err := openMember(meetingPlace, id, 1, deaf{})
+		p, f, err := openMember(readerAddress, id, 1, nopHandler{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer p.Close()
 		ports[i], connect[i] = p.(*Port), f
 	}
-	before := held(t)
+	before := resourceUsage(t)
 	batch := slices.Repeat([]fabric.Outgoing{{To: ids[1:], Body: make([]byte, 9000)}}, 10)
 	for n := range 1000 {
 		for i, peer := range []int{1, 0} {
@@ -87,19 +89,19 @@ func TestReconnects(t *testing.T) {
 		ports[n%2].Disconnect(ids[1-n%2])
 		ports[1-n%2].Disconnect(ids[n%2])
 	}
-	leftNothing(t, before)
+	awaitNoLeak(t, before)
 }
 
-// settler waits for acks.
-type settler struct {
-	deaf
+// ackWaiter waits for acks.
+type ackWaiter struct {
+	nopHandler
 	port  fabric.Port
 	sent  int64
 	acked atomic.Int64
 	woken chan struct{}
 }
 
-func (h *settler) Resolve(s []fabric.Resolution) {
+func (h *ackWaiter) Resolve(s []fabric.Resolution) {
 	for i := range s {
 		if s[i].Err == nil {
 			h.acked.Add(1)
@@ -112,7 +114,7 @@ func (h *settler) Resolve(s []fabric.Resolution) {
 }
 
 // send sends a batch, and returns when all of it is acked.
-func (h *settler) send(tb testing.TB, batch []fabric.Outgoing) {
+func (h *ackWaiter) send(tb testing.TB, batch []fabric.Outgoing) {
 	if err := h.port.Send(batch); err != nil {
 		tb.Fatal(err)
 	}
@@ -121,11 +123,11 @@ func (h *settler) send(tb testing.TB, batch []fabric.Outgoing) {
 	}
 }
 
-// settlerOn connects two ports, and returns what sends on the first one.
-func settlerOn(tb testing.TB, open fabrictest.Opener, place string) *settler {
-	h := &settler{woken: make(chan struct{}, 1)}
+// newAckWaiter connects two ports, and returns what sends on the first one.
+func newAckWaiter(tb testing.TB, open fabrictest.Opener, place string) *ackWaiter {
+	h := &ackWaiter{woken: make(chan struct{}, 1)}
 	up := func(p fabric.Port) bool { return p.(fabric.StatsReporter).Stats(nil)[0].Up }
-	for id, handler := range map[fabric.MemberID]fabric.Handler{fabrictest.Writer: h, fabrictest.Reader: deaf{}} {
+	for id, handler := range map[fabric.MemberID]fabric.Handler{fabrictest.Writer: h, fabrictest.Reader: nopHandler{}} {
 		p, connect, err := open(place, id, 1, handler)
 		if err != nil {
 			tb.Fatal(err)
@@ -156,9 +158,9 @@ func frames(n int) []fabric.Outgoing {
 	return all
 }
 
-// TestPortDown: whatever members do while a port goes down, they come back when it does.
-func TestPortDown(t *testing.T) {
-	h := settlerOn(t, openMember, meetingPlace)
+// TestLinkRecoversAfterPortDown: whatever members do while a port goes down, they come back when it does.
+func TestLinkRecoversAfterPortDown(t *testing.T) {
+	h := newAckWaiter(t, openMember, readerAddress)
 	link := func(state string) { run(t, "ip link set port1 %s", state) }
 	defer link("up")
 	for range 20 {
@@ -185,9 +187,9 @@ func TestPortDown(t *testing.T) {
 	}
 }
 
-// TestCardRemoved: members go on with a device that was removed while they used it, when it is there again.
-func TestCardRemoved(t *testing.T) {
-	h := settlerOn(t, openMember, meetingPlace)
+// TestLinkRecoversAfterDeviceRemoval: members go on with a device that was removed while they used it, when it is there again.
+func TestLinkRecoversAfterDeviceRemoval(t *testing.T) {
+	h := newAckWaiter(t, openMember, readerAddress)
 	for _, card := range []int{1, 2, 1} {
 		run(t, "rdma link delete rxe%d", card) // waits until nobody has it open
 		eventually(t, func() string {
@@ -209,7 +211,7 @@ func TestCardRemoved(t *testing.T) {
 
 // linkCount is a handler that counts what it hears of links.
 type linkCount struct {
-	deaf
+	nopHandler
 	n *atomic.Int32
 }
 
@@ -230,8 +232,8 @@ func noLink(t *testing.T, p fabric.Port, batch []fabric.Outgoing, why error) {
 	})
 }
 
-// TestBadNetwork: a link is up only if the network carries RDMA, and packets of any length. That members meet says neither.
-func TestBadNetwork(t *testing.T) {
+// TestLinkStaysDownWithoutRDMAPath: a link is up only if the network carries RDMA, and packets of any length. That members meet says neither.
+func TestLinkStaysDownWithoutRDMAPath(t *testing.T) {
 	short := func(on bool) { run(t, "ip link set port1 mtu %d", map[bool]int{true: 600, false: 1500}[on]) }
 	for name, spoil := range map[string]func(on bool){
 		"one way":       func(on bool) { cutCable(t, 0, 1, on) },
@@ -246,8 +248,8 @@ func TestBadNetwork(t *testing.T) {
 				}
 			}()
 			a, b := linkCount{n: new(atomic.Int32)}, linkCount{n: new(atomic.Int32)}
-			p, connectA, err1 := openMember(meetingPlace, fabrictest.Writer, 1, a)
-			q, connectB, err2 := openMember(meetingPlace, fabrictest.Reader, 1, b)
+			p, connectA, err1 := openMember(readerAddress, fabrictest.Writer, 1, a)
+			q, connectB, err2 := openMember(readerAddress, fabrictest.Reader, 1, b)
 			if err := errors.Join(err1, err2); err != nil {
 				t.Fatal(err)
 			}
@@ -298,10 +300,10 @@ func (p *spiedPair) Connect(peer ibv.End, path ibv.Path) error {
 	return p.queuePair.Connect(peer, path)
 }
 
-// TestThief: a member that knows where another one may write, and by which key, changes nothing there.
-func TestThief(t *testing.T) {
+// TestStolenRemoteKeyGrantsNoAccess: a member that knows where another one may write, and by which key, changes nothing there.
+func TestStolenRemoteKeyGrantsNoAccess(t *testing.T) {
 	const honest, thief, owner = 1, 2, 3 // those that write also dial
-	h := map[fabric.MemberID]*told{honest: newTold(), owner: newTold(), thief: newTold()}
+	h := map[fabric.MemberID]*chanHandler{honest: newChanHandler(), owner: newChanHandler(), thief: newChanHandler()}
 	c := newCluster(t, []fabric.MemberID{honest, thief, owner}, nil, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
 	spies := map[fabric.MemberID]*spied{}
 	c.open = func(id fabric.MemberID) (func() (device, error), net.Listener) {

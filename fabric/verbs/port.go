@@ -7,7 +7,7 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/internal/aead"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
 // ErrUnsupported: the program was built without RDMA.
@@ -27,7 +27,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := aead.Available(); err != nil {
 		return nil, err
 	}
-	cfg.Config, cfg.Device = cfg.WithDefaults(), cfg.Device.withDefaults()
+	cfg.Options, cfg.Device = cfg.WithDefaults(), cfg.Device.withDefaults()
 	dev, address, err := openDevice(&cfg)
 	if err != nil {
 		return nil, fmt.Errorf("verbs: member %s: %w", cfg.Self, err)
@@ -48,7 +48,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 }
 
 func newPort(open func() (device, error), l net.Listener, cfg Config, h fabric.Handler) *Port {
-	return &Port{onesided.New(cfg.Config, newMedium(open, l, &cfg), fabric.Capabilities{Name: "verbs", Sealed: true}, h), l.Addr()}
+	return &Port{onesided.New(cfg.Options, newMedium(open, l, &cfg), fabric.Capabilities{Name: "verbs", Encrypted: true}, h), l.Addr()}
 }
 
 // Address is where peers meet this member.

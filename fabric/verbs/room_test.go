@@ -10,11 +10,11 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/fabrictest"
-	"github.com/raftdv/dv/fabric/onesided"
+	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// narrow starts members of which the second locks memory for one peer only.
-func narrow(t *testing.T, meets func(net.Listener) net.Listener) *cluster {
+// limitedCluster starts members of which the second locks memory for one peer only.
+func limitedCluster(t *testing.T, meets func(net.Listener) net.Listener) *cluster {
 	all, members := newNICs(1), []fabric.MemberID{1, 2, 3}
 	c := newCluster(t, members, nil, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
 	c.open = func(fabric.MemberID) (func() (device, error), net.Listener) {
@@ -25,7 +25,7 @@ func narrow(t *testing.T, meets func(net.Listener) net.Listener) *cluster {
 		if id == 2 {
 			c.cfg.Peers = 1
 		}
-		c.start(id, deaf{})
+		c.start(id, nopHandler{})
 	}
 	t.Cleanup(c.close)
 	return c
@@ -48,7 +48,7 @@ func (c *cluster) up(a, b fabric.MemberID) {
 		if x.Up && y.Up {
 			return ""
 		}
-		return fmt.Sprintf("%s and %s do not meet: %v, %v", a, b, x.Why, y.Why)
+		return fmt.Sprintf("%s and %s do not meet: %v, %v", a, b, x.DownReason, y.DownReason)
 	})
 }
 
@@ -57,17 +57,17 @@ func (c *cluster) down(at, to fabric.MemberID, why error, text string) {
 	c.tb.Helper()
 	eventually(c.tb, func() string {
 		s := c.stats(at, to)
-		if !s.Up && errors.Is(s.Why, why) && strings.Contains(s.Why.Error(), text) {
+		if !s.Up && errors.Is(s.DownReason, why) && strings.Contains(s.DownReason.Error(), text) {
 			return ""
 		}
-		return fmt.Sprintf("%s and %s: up: %v, %v; want %v", at, to, s.Up, s.Why, why)
+		return fmt.Sprintf("%s and %s: up: %v, %v; want %v", at, to, s.Up, s.DownReason, why)
 	})
 }
 
-// TestNoRoom: whoever no memory is left for is not met until another one has left, and both members say why.
-func TestNoRoom(t *testing.T) {
+// TestPeerLimitRefusesExtraPeer: whoever no memory is left for is not met until another one has left, and both members say why.
+func TestPeerLimitRefusesExtraPeer(t *testing.T) {
 	const full = "member 2 locks memory for peers=1 at most"
-	c := narrow(t, func(l net.Listener) net.Listener { return l })
+	c := limitedCluster(t, func(l net.Listener) net.Listener { return l })
 	c.begin(1, 2, 0)
 	c.begin(2, 1, 0)
 	c.up(1, 2)
@@ -90,26 +90,26 @@ func TestNoRoom(t *testing.T) {
 	c.up(1, 2)
 }
 
-// unheard are connections whose end is not heard of: the network has lost it.
-type unheard struct{ net.Listener }
+// halfOpenListener are connections whose end is not heard of: the network has lost it.
+type halfOpenListener struct{ net.Listener }
 
-func (l unheard) Accept() (net.Conn, error) {
+func (l halfOpenListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	x := &unheardConn{Conn: c}
+	x := &halfOpenConn{Conn: c}
 	x.closed, x.close = context.WithCancel(context.Background())
 	return x, nil
 }
 
-type unheardConn struct {
+type halfOpenConn struct {
 	net.Conn
 	closed context.Context
 	close  context.CancelFunc
 }
 
-func (c *unheardConn) Read(b []byte) (int, error) {
+func (c *halfOpenConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n == 0 {
 		<-c.closed.Done()
@@ -117,14 +117,14 @@ func (c *unheardConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (c *unheardConn) Close() error {
+func (c *halfOpenConn) Close() error {
 	c.close()
 	return c.Conn.Close()
 }
 
-// TestRoomForTheNext: a session that replaces another one needs no more memory than that one had.
-func TestRoomForTheNext(t *testing.T) {
-	c := narrow(t, func(l net.Listener) net.Listener { return unheard{l} })
+// TestReplacementSessionFitsPeerLimit: a session that replaces another one needs no more memory than that one had.
+func TestReplacementSessionFitsPeerLimit(t *testing.T) {
+	c := limitedCluster(t, func(l net.Listener) net.Listener { return halfOpenListener{l} })
 	for n := range uint64(20) {
 		c.begin(1, 2, n)
 		c.begin(2, 1, n)
@@ -132,7 +132,7 @@ func TestRoomForTheNext(t *testing.T) {
 	}
 	c.kill(1)
 	c.inc[1]-- // it has lost the session only
-	c.start(1, deaf{})
+	c.start(1, nopHandler{})
 	c.begin(1, 2, 19)
 	c.up(1, 2)
 }

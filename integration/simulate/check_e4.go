@@ -37,7 +37,7 @@ type word struct {
 }
 
 func (k *endorsementCheck) published(n *node, row *fabric.Row) {
-	s, ok := fabric.FindSection(row.Sections, fabric.SectionArbiter)
+	s, ok := fabric.FindSection(row.Sections, fabric.SectionElection)
 	if !ok || len(s.Value) < endorsedNominee+8 {
 		return
 	}

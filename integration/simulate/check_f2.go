@@ -44,7 +44,7 @@ func (l *ledger) resolved(n *node, r *fabric.Resolution) {
 // timers.
 func (l *ledger) overdue(p *parcel) bool {
 	moved := l.book(p.from, p.to)[p.lane].moved
-	return l.c.net.Now() > fabric.Patience(max(p.at, p.from.up), moved, ticketTimeout)+resolveSlack
+	return l.c.net.Now() > fabric.ExpiryTime(max(p.at, p.from.up), moved, ticketTimeout)+resolveSlack
 }
 
 // running: the incarnation that sent p is alive and not paused.

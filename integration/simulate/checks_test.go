@@ -118,7 +118,7 @@ func TestLedgerSeesBreaches(t *testing.T) {
 		{"resolved late while the lane moves on", "F2: ticket 2 of 1 to 2 resolves 1m2s after it was sent", func(c *cluster, l *ledger, a, b *node) {
 			l.resolved(a, resolution(b, sent(c, a, b, lane), nil))
 			f := sent(c, a, b, lane)
-			l.find(f.Stream, b.m).at -= fabric.PatienceFactor*ticketTimeout + 2*time.Second
+			l.find(f.Stream, b.m).at -= fabric.MaxTimeoutFactor*ticketTimeout + 2*time.Second
 			a.m.up = -time.Hour
 			l.resolved(a, resolution(b, f, nil))
 		}},

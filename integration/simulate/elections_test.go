@@ -289,7 +289,7 @@ func TestEndorsements(t *testing.T) {
 				binary.LittleEndian.PutUint32(v[endorsedAttempt:], attempt)
 				binary.LittleEndian.PutUint64(v[endorsedNominee:], nominee)
 				a.inc = inc
-				k.published(a, &fabric.Row{Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionArbiter, Value: v})})
+				k.published(a, &fabric.Row{Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionElection, Value: v})})
 			}
 			say(1, 1, 2, 1)
 			c.net.Advance(tc.after)

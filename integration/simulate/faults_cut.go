@@ -14,7 +14,7 @@ type cuts struct {
 // set cuts exactly the links given, of those that it is about.
 func (k *cuts) set(links [][2]*member) {
 	for _, l := range k.on {
-		k.c.net.Mend(l[0].id, l[1].id)
+		k.c.net.Restore(l[0].id, l[1].id)
 		k.c.cut[l]--
 	}
 	k.on = links

@@ -161,7 +161,7 @@ func agreedPatch(s *ordered.Send) []byte {
 func agreedFrame(f *fabric.Frame) *fabric.Frame {
 	le, b := binary.LittleEndian, f.Patch
 	own := &fabric.Frame{Body: bytes.Clone(f.Body)}
-	own.Class, own.Has = fabric.Class(b[1]), fabric.HasStamp
+	own.Class, own.Has = fabric.Class(b[1]), fabric.HasTimestamp
 	own.Stream, own.Timestamp = le.Uint64(b[2:]), fabric.Timestamp{Time: int64(le.Uint64(b[10:])), Logical: le.Uint32(b[18:])}
 	return own
 }

@@ -260,7 +260,7 @@ type turncoat struct {
 
 func (c *turncoat) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = altered(c.engine, now)
-	if s, found := fabric.FindSection(row.Sections, fabric.SectionArbiter); found && c.id == 3 {
+	if s, found := fabric.FindSection(row.Sections, fabric.SectionElection); found && c.id == 3 {
 		if c.rows++; c.rows%2 == 0 && binary.LittleEndian.Uint64(s.Value[endorsedNominee:]) != 0 {
 			binary.LittleEndian.PutUint64(s.Value[endorsedNominee:], uint64(c.id))
 		}
@@ -276,7 +276,7 @@ type forgetful struct {
 
 func (f *forgetful) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = altered(f.engine, now)
-	if s, found := fabric.FindSection(row.Sections, fabric.SectionArbiter); found {
+	if s, found := fabric.FindSection(row.Sections, fabric.SectionElection); found {
 		if f.rows++; f.rows%100 == 0 {
 			clear(s.Value[:20])
 		}

@@ -131,7 +131,7 @@ func (p *relayPort) Send(batch []fabric.Outgoing) error {
 			f := fabric.Frame{Patch: bytes.Clone(o.Patch[k]), Body: bytes.Clone(o.Body)}
 			f.Class, f.Lane, f.Stream, f.Timestamp = o.Class, o.Lane, o.Stream, o.Timestamp
 			if !o.Timestamp.IsZero() {
-				f.Has = fabric.HasStamp
+				f.Has = fabric.HasTimestamp
 			}
 			r := fabric.Resolution{To: to, Ticket: o.Ticket, Lane: o.Lane}
 			e.sent = append(e.sent, r)

@@ -82,7 +82,7 @@ func ParseMessage(b []byte) (m Message, err error) {
 	return m, err
 }
 
-// summary is what a row says of its owner's auditor: section fabric.SectionClaims.
+// summary is what a row says of its owner's auditor: section fabric.SectionAudit.
 //
 //	offset  size  field
 //	     0     1  1: it would hold those that are exposed

@@ -339,7 +339,7 @@ func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
 	if row.Incarnation < p.incarnation || row.Incarnation == p.incarnation && row.Version <= p.version {
 		return nil
 	}
-	raw, ok := fabric.FindSection(row.Sections, fabric.SectionArbiter)
+	raw, ok := fabric.FindSection(row.Sections, fabric.SectionElection)
 	if !ok {
 		a.noteAlive(p)
 		if row.Incarnation != p.incarnation {

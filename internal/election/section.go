@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Section fabric.SectionArbiter, version 1: what an arbiter says of itself. All numbers are
+// Section fabric.SectionElection, version 1: what an arbiter says of itself. All numbers are
 // little-endian. The last column says how a field may change within one incarnation.
 //
 //	offset  size  field                  changes
@@ -129,7 +129,7 @@ func (s *section) append(dst []byte) []byte {
 	for _, id := range s.ids {
 		v = le.AppendUint64(v, uint64(id))
 	}
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionArbiter, Version: sectionVersion, Value: v})
+	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionElection, Version: sectionVersion, Value: v})
 }
 
 // parse decodes into s, and reuses its slice. After an error s has no meaning.

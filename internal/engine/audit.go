@@ -110,7 +110,7 @@ func (e *Engine) noteRow(p *peer, row *fabric.Row) {
 		return
 	}
 	p.audit.heardAt = e.now.Mono
-	if s, ok := fabric.FindSection(row.Sections, fabric.SectionClaims); ok && !bytes.Equal(s.Value, p.audit.summary) {
+	if s, ok := fabric.FindSection(row.Sections, fabric.SectionAudit); ok && !bytes.Equal(s.Value, p.audit.summary) {
 		p.audit.summary = bytes.Clone(s.Value)
 		e.auditSoon()
 	}

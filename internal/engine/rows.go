@@ -184,7 +184,7 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 		r.sections = e.disk.says.AppendSection(r.sections, r.version)
 	}
 	if a := e.audit; a != nil && len(r.sections)+fabric.SectionHeaderLen+len(a.summary) <= limit {
-		r.sections = fabric.AppendSection(r.sections, fabric.Section{ID: fabric.SectionClaims, Version: 1, Value: a.summary})
+		r.sections = fabric.AppendSection(r.sections, fabric.Section{ID: fabric.SectionAudit, Version: 1, Value: a.summary})
 	}
 	if confirmation != nil {
 		r.sections = confirmation.AppendSection(r.sections)

@@ -10,7 +10,7 @@ import (
 // Early is what a member says so that others learn of commits early, and have their reads answered
 // by a majority (internal/engine/early.go). It is in the row while anybody waits for that.
 //
-// Section SectionEarly, version 1:
+// Section SectionEarlyCommit, version 1:
 //
 //	offset  size  field           moves
 //	     0     4  flags           any: 1 waits
@@ -76,12 +76,12 @@ func (s *Early) AppendSection(dst []byte) []byte {
 			value = le.AppendUint64(value, v)
 		}
 	}
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionEarly, Version: earlyVersion, Value: value})
+	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionEarlyCommit, Version: earlyVersion, Value: value})
 }
 
 // Parse reads the section of a row, and reports whether it has one. It uses the memory of s.Asked again.
 func (s *Early) Parse(sections []byte) (ok bool, err error) {
-	section, ok := fabric.FindSection(sections, fabric.SectionEarly)
+	section, ok := fabric.FindSection(sections, fabric.SectionEarlyCommit)
 	if !ok {
 		return false, nil
 	}

@@ -33,7 +33,7 @@ func TestEarlyRefuses(t *testing.T) {
 	value := good.AppendSection(nil)[fabric.SectionHeaderLen:]
 	parse := func(version uint16, change func(b []byte) []byte) (bool, error) {
 		b := change(bytes.Clone(value))
-		return new(Early).Parse(fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionEarly, Version: version, Value: b}))
+		return new(Early).Parse(fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionEarlyCommit, Version: version, Value: b}))
 	}
 	set := func(at int, v byte) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] = v; return b }
@@ -66,7 +66,7 @@ func FuzzEarly(f *testing.F) {
 		f.Add(s.AppendSection(nil)[fabric.SectionHeaderLen:])
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
-		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionEarly, Version: earlyVersion, Value: value})
+		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionEarlyCommit, Version: earlyVersion, Value: value})
 		var s Early
 		if ok, err := s.Parse(row); ok != (err == nil) {
 			t.Fatal(ok, err)

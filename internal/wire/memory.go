@@ -10,7 +10,7 @@ import (
 // Memory is how far a member has come, and what it knows of others' earlier processes: so one is found out whose disk has
 // less than it had (internal/engine/disk.go).
 //
-// Section SectionMemory, version 1. A spot takes 24 bytes: its three fields in their order.
+// Section SectionRollback, version 1. A spot takes 24 bytes: its three fields in their order.
 //
 //	offset  size  field           moves
 //	     0     4  flags           any: 1 asks, 2 came back with less, this moment or a while ago
@@ -115,12 +115,12 @@ func (s *Memory) AppendSection(dst []byte, first uint64) []byte {
 		v = a.Past.append(le.AppendUint64(le.AppendUint64(v, uint64(a.Member)), a.Incarnation))
 		v = le.AppendUint64(v, a.Bar)
 	}
-	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionMemory, Version: memoryVersion, Value: v})
+	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionRollback, Version: memoryVersion, Value: v})
 }
 
 // Parse reads the section of a row, and reports whether it has one. It uses the memory of s.Answers again.
 func (s *Memory) Parse(sections []byte) (ok bool, err error) {
-	section, ok := fabric.FindSection(sections, fabric.SectionMemory)
+	section, ok := fabric.FindSection(sections, fabric.SectionRollback)
 	if !ok {
 		return false, nil
 	}

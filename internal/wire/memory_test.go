@@ -67,12 +67,12 @@ func TestMemoryRefuses(t *testing.T) {
 		"short": value[:39], "without its answer": value[:len(value)-1], "more": append(bytes.Clone(value), 1),
 		"an unknown flag": append([]byte{4}, value[1:]...), "an answer that is not there": append([]byte{1, 0, 0, 0, 2}, value[5:]...),
 	} {
-		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionMemory, Version: memoryVersion, Value: b})
+		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: memoryVersion, Value: b})
 		if ok, err := new(Memory).Parse(row); ok || err == nil {
 			t.Errorf("%s: taken", what)
 		}
 	}
-	later := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionMemory, Version: memoryVersion + 1, Value: append(bytes.Clone(value), 1)})
+	later := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: memoryVersion + 1, Value: append(bytes.Clone(value), 1)})
 	if ok, err := new(Memory).Parse(later); !ok || err != nil {
 		t.Errorf("a later version is not read: %v", err)
 	}
@@ -84,7 +84,7 @@ func FuzzMemory(f *testing.F) {
 		f.Add(s.AppendSection(nil, 0)[fabric.SectionHeaderLen:])
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
-		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionMemory, Version: memoryVersion, Value: value})
+		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: memoryVersion, Value: value})
 		var s Memory
 		if ok, err := s.Parse(row); ok != (err == nil) {
 			t.Fatal(ok, err)

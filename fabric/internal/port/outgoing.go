@@ -17,8 +17,8 @@ func Patch(o *fabric.Outgoing, i int) []byte {
 // FillHeader copies what a caller says of a frame. Link sequence and other sections stay.
 func FillHeader(h *fabric.Header, o *fabric.Outgoing) {
 	h.Kind, h.Class, h.Lane, h.Stream, h.Timestamp = cmp.Or(o.Kind, fabric.KindData), o.Class, o.Lane, o.Stream, o.Timestamp
-	h.Has &^= fabric.HasStamp
+	h.Has &^= fabric.HasTimestamp
 	if !o.Timestamp.IsZero() {
-		h.Has |= fabric.HasStamp
+		h.Has |= fabric.HasTimestamp
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/fabric/shm"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
@@ -28,7 +27,7 @@ func OpenShm(cfg Config, h fabric.Handler) (Port, error) {
 	if host == "" {
 		return nil, shm.ErrUnsupported
 	}
-	port, err := shm.New(shm.Config{Dir: cfg.ShmDir, Config: onesided.Config{
+	port, err := shm.New(shm.Config{Dir: cfg.ShmDir, Options: shm.Options{
 		Self: cfg.Self, Incarnation: cfg.Incarnation, TicketTimeout: cfg.TicketTimeout, Spin: cfg.Spin, RowInterval: cfg.RowInterval,
 	}}, h)
 	if err != nil {
@@ -62,5 +61,5 @@ func (s *shmPort) Connect(_ context.Context, peer fabric.MemberID, with bootstra
 	if s.self < peer {
 		key = with.Send
 	}
-	return s.Port.Connect(peer, onesided.Session{PeerIncarnation: with.Incarnation, Address: theirs.Addr, Key: key})
+	return s.Port.Connect(peer, shm.Session{PeerIncarnation: with.Incarnation, Address: theirs.Addr, Key: key})
 }

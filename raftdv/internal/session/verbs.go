@@ -7,7 +7,6 @@ import (
 	"strconv"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/fabric/onesided"
 	"github.com/raftdv/dv/fabric/verbs"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
@@ -20,7 +19,7 @@ type verbsPort struct {
 // OpenVerbs opens RDMA.
 func OpenVerbs(cfg Config, h fabric.Handler) (Port, error) {
 	port, err := verbs.New(verbs.Config{
-		Config: onesided.Config{
+		Options: verbs.Options{
 			Self: cfg.Self, Incarnation: cfg.Incarnation, TicketTimeout: cfg.TicketTimeout, Spin: cfg.Spin, RowInterval: cfg.RowInterval,
 		},
 		Device: cfg.RDMA, Addresses: cfg.addresses(),
@@ -66,5 +65,5 @@ func (s *verbsPort) Connect(ctx context.Context, peer fabric.MemberID, with boot
 	if s.cfg.Self < peer {
 		key = with.Send
 	}
-	return s.Port.Connect(peer, onesided.Session{PeerIncarnation: with.Incarnation, Address: addr.String(), Key: key})
+	return s.Port.Connect(peer, verbs.Session{PeerIncarnation: with.Incarnation, Address: addr.String(), Key: key})
 }

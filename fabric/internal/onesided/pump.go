@@ -1,0 +1,103 @@
+package onesided
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// timerGranularity is the least time between two runs of the timers.
+const timerGranularity = 20 * time.Microsecond
+
+// timerLoop is the goroutine that runs timers. It never calls the handler: what has
+// to be told, a reader tells.
+type timerLoop struct {
+	port  *Port
+	timer *time.Timer
+	// at is the time that the timer is set for; armMu orders changes.
+	at    atomic.Int64
+	armMu sync.Mutex
+	// watching: handler calls are looked after every StuckAfter.
+	watching atomic.Bool
+	lastSeen uint64 // pump goroutine only
+}
+
+func (p *timerLoop) init(port *Port) {
+	p.port = port
+	p.timer = time.NewTimer(time.Hour)
+	p.at.Store(int64(never))
+}
+
+// arm has the timers run at t at the latest.
+func (p *timerLoop) arm(t time.Duration) {
+	if int64(t) >= p.at.Load() {
+		return
+	}
+	p.armMu.Lock()
+	defer p.armMu.Unlock()
+	if int64(t) < p.at.Load() {
+		p.at.Store(int64(t))
+		p.timer.Reset(max(t-p.port.now(), 0))
+	}
+}
+
+// watch has handler calls looked after, beginning with that of d.
+func (p *timerLoop) watch(d *deliverer) {
+	if !p.watching.Load() {
+		now := p.port.now()
+		d.markSeen(now)
+		p.watching.Store(true)
+		p.arm(now + p.port.cfg.StuckAfter)
+	}
+}
+
+func (p *timerLoop) run() {
+	defer p.timer.Stop()
+	for {
+		select {
+		case <-p.timer.C:
+		case <-p.port.done:
+			return
+		}
+		if int64(p.port.now()) >= p.at.Load() {
+			p.tick()
+		}
+	}
+}
+
+// tick runs what is due for all peers.
+func (p *timerLoop) tick() {
+	p.armMu.Lock()
+	p.at.Store(int64(never))
+	p.armMu.Unlock()
+	next := p.checkReader()
+	for _, pe := range p.port.peers.Load().known {
+		next = min(next, pe.tick(p.port.now()))
+	}
+	p.arm(max(next, p.port.now()+timerGranularity))
+}
+
+// checkReader replaces the reader if it is stuck in a handler call, and returns
+// when to look again.
+func (p *timerLoop) checkReader() time.Duration {
+	if !p.watching.Load() {
+		return never
+	}
+	d, now := p.port.reader.Load().d, p.port.now()
+	d.markSeen(now)
+	since, seen, from := time.Duration(d.since.Load()), d.calls.Load(), now
+	switch {
+	case since > 0 && now-since >= p.port.cfg.StuckAfter:
+		p.port.replaceReader()
+	case since > 0:
+		from = since
+	case since == 0 && seen == p.lastSeen:
+		p.watching.Store(false)
+		if d.since.Load() == 0 {
+			return never
+		}
+		p.watching.Store(true)
+	}
+	p.lastSeen = seen
+	return from + p.port.cfg.StuckAfter
+}

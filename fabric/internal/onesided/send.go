@@ -1,0 +1,203 @@
+package onesided
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/internal/port"
+)
+
+// Send implements fabric.Port: the caller itself writes the frames into the
+// memory of their receivers.
+func (p *Port) Send(batch []fabric.Outgoing) error {
+	var r fabric.Refusals
+	wanted := r.Check(batch, &p.caps, p.isClosed())
+	set, now := p.peers.Load(), p.now()
+	for _, pe := range set.list {
+		if wanted == 0 {
+			return r.Err()
+		}
+		wanted -= pe.write(now, batch, &r)
+	}
+	if wanted > 0 {
+		r.AddUnknown(batch, func(id fabric.MemberID) bool { return set.byID[id] != nil })
+	}
+	return r.Err()
+}
+
+// write writes the frames of a batch that are for this peer, and rings once. It
+// returns how many those were.
+func (pe *peer) write(now time.Duration, batch []fabric.Outgoing, r *fabric.Refusals) (found int) {
+	written := false
+	for i := range batch {
+		o := &batch[i]
+		j := slices.Index(o.To, pe.id)
+		if j < 0 || r.Skip(i) {
+			continue
+		}
+		if found++; found == 1 {
+			pe.mu.Lock()
+		}
+		if err := pe.accept(now, o, j); err != nil {
+			r.Add(i, o, pe.id, err)
+		} else {
+			written = true
+		}
+	}
+	if found == 0 {
+		return 0
+	}
+	if written && pe.sess != nil {
+		pe.port.timers.arm(now + pe.port.cfg.TicketTimeout/creditPollsPerTimeout)
+		pe.sess.WakePeer()
+	}
+	pe.mu.Unlock()
+	return found
+}
+
+// accept writes one frame for destination j of o, or nothing. mu is held.
+func (pe *peer) accept(now time.Duration, o *fabric.Outgoing, j int) error {
+	s := pe.sess
+	switch {
+	case pe.closed:
+		return fabric.ErrClosed
+	case pe.want == nil: // disconnected since Send looked
+		return fmt.Errorf("%w: %s", fabric.ErrUnknownPeer, pe.id)
+	case s == nil:
+		return linkDown(pe.downReason)
+	}
+	patch := port.Patch(o, j)
+	if n := len(patch) + len(o.Body); n > s.layout.maxFrame {
+		return fmt.Errorf("%w: patch and body of %d bytes, %s takes at most %d", fabric.ErrTooLarge, n, pe.id, s.layout.maxFrame)
+	}
+	return s.put(now, pe, o, patch)
+}
+
+// put writes a frame into the ring, as one slot or in pieces.
+func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, patch []byte) error {
+	l := &s.lane[o.Lane]
+	h := fabric.Header{Link: pe.send[o.Lane]}
+	port.FillHeader(&h, o)
+	n, first := fragmentsFor(l.ring.capacity(), &h, patch, o.Body)
+	if !s.hasRoom(o.Lane, n) { // nobody may have looked
+		pe.collect(now, s)
+	}
+	if pe.sess != s {
+		return linkDown(pe.downReason)
+	}
+	if !s.hasRoom(o.Lane, n) || len(pe.unreported) >= maxUnreported {
+		pe.stats.Lane[o.Lane].NoCredit.Add(1)
+		return fabric.ErrNoCredit
+	}
+	e := entry{ticket: o.Ticket, end: l.ring.head + uint64(n), at: now, slots: n, wait: o.Ticket != 0 || now-l.sampled >= sampleEvery}
+	if e.wait {
+		l.sampled, l.awaited = now, e.end
+	}
+	if n == 1 {
+		l.ring.putFrame(&h, patch, o.Body, e.wait)
+	} else {
+		l.ring.putFragments(&h, patch, o.Body, n, first, e.wait)
+	}
+	pe.send[o.Lane]++
+	pe.stats.Lane[o.Lane].Sent.Add(1)
+	pe.stats.DatagramsSent.Add(uint64(n))
+	pe.stats.BytesSent.Add(uint64(len(patch) + len(o.Body) + n*framePreludeLen))
+	l.entries.Push(e)
+	return nil
+}
+
+// sampleEvery is how often, at most, the peer is to ring for a frame without a ticket: so the
+// round trip is known.
+const sampleEvery = 10 * time.Millisecond
+
+// putFrame writes one slot: the frame is encoded where it will be read. For wait see commit.
+func (w *ringWriter) putFrame(h *fabric.Header, patch, body []byte, wait bool) {
+	n := fabric.FrameSize(h, patch, body)
+	b := w.begin(n + w.cipher.overhead())
+	frame := fabric.AppendFrame(b[validLen:validLen:validLen+n], h, patch, body)
+	if w.cipher != nil {
+		n = len(w.cipher.encrypt(b[validLen:validLen], frame, nil, w.head))
+	}
+	w.commit(b, n, wait)
+}
+
+// putFragments writes a frame of n pieces; the first one has the patch, the stamp
+// and as much of the body as fits.
+func (w *ringWriter) putFragments(h *fabric.Header, patch, body []byte, n, first int, wait bool) {
+	g := fabric.Fragment{Count: uint32(n), Total: uint64(len(body))}
+	h.Has |= fabric.HasFragment
+	h.Fragment = g
+	w.putFrame(h, patch, body[:first], false)
+	body = body[first:]
+	h.Has, h.Timestamp = fabric.HasFragment, fabric.Timestamp{}
+	for ; len(body) > 0; body = body[first:] {
+		h.Fragment.Index++
+		first = min(len(body), w.capacity()-fragmentHeaderLen)
+		w.putFrame(h, nil, body[:first], wait && first == len(body))
+	}
+}
+
+// Publish implements fabric.Port. The row's owner is this member.
+func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
+	p.rowMu.Lock()
+	defer p.rowMu.Unlock()
+	if p.isClosed() {
+		return fabric.ErrClosed
+	}
+	if err := p.row.Replace(p.cfg.Self, &row); err != nil {
+		return err
+	}
+	set := p.peers.Load()
+	for _, id := range prompt { // who waits most comes first
+		if pe := set.byID[id]; pe != nil {
+			pe.publish(p.row.Encoded, true)
+		}
+	}
+	for _, pe := range set.list {
+		if !slices.Contains(prompt, pe.id) {
+			pe.publish(p.row.Encoded, false)
+		}
+	}
+	return nil
+}
+
+// WithholdRow implements [fabric.RowWithholder].
+func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
+	pe := p.peers.Load().find(id)
+	if pe == nil {
+		return
+	}
+	p.rowMu.Lock() // no row is published meanwhile
+	defer p.rowMu.Unlock()
+	pe.mu.Lock()
+	was := pe.withheld
+	pe.withheld = on
+	pe.mu.Unlock()
+	if was && !on && p.row.Encoded != nil {
+		pe.publish(p.row.Encoded, true)
+	}
+}
+
+var _ fabric.RowWithholder = (*Port)(nil)
+
+// publish writes the row to the peer's memory: only when it is told of it can
+// wait.
+func (pe *peer) publish(row []byte, prompt bool) {
+	pe.mu.Lock()
+	defer pe.mu.Unlock()
+	pe.row = append(pe.row[:0], row...)
+	s := pe.sess
+	if s == nil || pe.withheld {
+		return
+	}
+	s.row.put(row)
+	pe.stats.RowsSent.Add(1)
+	if prompt {
+		s.notifyRow()
+	} else if s.rowAt == 0 {
+		s.rowAt = pe.port.now() + pe.port.cfg.RowInterval
+		pe.port.timers.arm(s.rowAt)
+	}
+}
