@@ -131,7 +131,9 @@ func (n *Network) newLink(from, to *Port) *link {
 	}
 	for i := range l.lanes {
 		ln := &l.lanes[i]
-		ln.base, ln.next, ln.floor, ln.peerNext, ln.expected, ln.missing, ln.floorIn = 1, 1, 1, 1, 1, 1, 1
+		ln.base, ln.next = 1, 1
+		ln.floor, ln.peerNext = 1, 1
+		ln.expected, ln.missing, ln.floorIn = 1, 1, 1
 	}
 	return l
 }

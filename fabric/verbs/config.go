@@ -95,7 +95,9 @@ func ParseDevice(text string) (d Device, err error) {
 }
 
 func (d Device) withDefaults() Device {
-	d.Timeout, d.Retries, d.Peers = cmp.Or(d.Timeout, defaultTimeout), cmp.Or(d.Retries, defaultRetries), cmp.Or(d.Peers, defaultPeers)
+	d.Timeout = cmp.Or(d.Timeout, defaultTimeout)
+	d.Retries = cmp.Or(d.Retries, defaultRetries)
+	d.Peers = cmp.Or(d.Peers, defaultPeers)
 	return d
 }
 

@@ -2,7 +2,7 @@
 // Debian's stock kernel under QEMU, emulated, so that neither root nor KVM is needed. Its soft-RoCE devices speak real
 // verbs, 10 to 25 times slower than the processor could: for tests of what happens, not of how fast.
 //
-// On a busy machine some links fail in the test that kills writers (TestKilledPeer in fabric/verbs). With Linux 6.12 in the place of
+// On a busy machine some links fail in the test that kills writers (TestKilledPeerCorruptsAndLeaksNothing in fabric/verbs). With Linux 6.12 in the place of
 // this kernel none did in 75 kills, but a member takes up to 2.4 s there to lock its memory for a peer.
 //
 //	go run -C integration ./vm/run ibv_devinfo                  # a program of the guest

@@ -231,7 +231,7 @@ func begun(r *ringReader, n uint64) bool {
 
 func realTake(r *ringReader, buf []byte) (_, content []byte, err error) { return r.take(buf) }
 
-func TestRingSurvivesKilledWriter(t *testing.T) {
+func TestKilledWriterDoesNotCorruptRing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(*killSeed, 1))
 	mid, n := 0, 0
 	for start := time.Now(); n < *kills && time.Since(start) < *killTime; n++ {

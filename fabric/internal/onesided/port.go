@@ -66,7 +66,11 @@ func (s *peerSet) find(id fabric.MemberID) *peer {
 // fabric is called, and what the medium adds.
 func New(cfg Config, m Medium, caps fabric.Capabilities, h fabric.Handler) *Port {
 	cfg = cfg.WithDefaults()
-	caps.MaxFrame, caps.MaxRow, caps.OneSided, caps.Lossless, caps.TicketTimeout = cfg.MaxFrame, fabric.MaxRowSections, true, true, cfg.TicketTimeout
+	caps.MaxFrame = cfg.MaxFrame
+	caps.MaxRow = fabric.MaxRowSections
+	caps.OneSided = true
+	caps.Lossless = true
+	caps.TicketTimeout = cfg.TicketTimeout
 	p := &Port{
 		cfg: cfg, caps: caps, handler: h, layout: cfg.geometry(), opened: time.Now(), clock: fabric.NewLocalClock(), medium: m,
 		conns: make(map[Conn]bool), done: make(chan struct{}), gone: make(chan struct{}),

@@ -13,7 +13,7 @@ const begin, end = "<!-- rdma-table -->\n", "<!-- /rdma-table -->"
 // columns are what is asked of a fabric, and the tests that show it.
 var columns = [][2]string{
 	{"conformance", "TestDeviceConformance"}, {"raft group", "TestRaftGroup"}, {"etcd", "TestEtcd"},
-	{"1 % of packets lost", "TestDeviceLoss"}, {"port down", "TestPortDown"}, {"card removed", "TestCardRemoved"}, {"member killed", "TestKilledPeer"},
+	{"1 % of packets lost", "TestDeviceLoss"}, {"port down", "TestLinkRecoversAfterPortDown"}, {"card removed", "TestLinkRecoversAfterDeviceRemoval"}, {"member killed", "TestKilledPeerCorruptsAndLeaksNothing"},
 }
 
 func main() {

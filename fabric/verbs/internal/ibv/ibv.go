@@ -36,8 +36,8 @@ var load = sync.OnceValue(func() error {
 	return nil
 })
 
-// failed wraps an errno, and says what to do where that is known.
-func failed(what string, err error) error {
+// wrapErrno wraps an errno, and says what to do where that is known.
+func wrapErrno(what string, err error) error {
 	var hint string
 	switch err {
 	case unix.ENOMEM:
@@ -103,7 +103,7 @@ func open(name string) (*C.struct_ibv_context, error) {
 	defer C.free(unsafe.Pointer(text))
 	context, err := C.open_device(text)
 	if context == nil {
-		return nil, failed("RDMA device "+name, err)
+		return nil, wrapErrno("RDMA device "+name, err)
 	}
 	return context, nil
 }
@@ -115,7 +115,7 @@ func query(context *C.struct_ibv_context, name string, number int) (p Port, port
 	gids := make([]C.struct_ibv_gid_entry, 1024) // 64 KiB are refused
 	n := C.query(context, C.uint8_t(number), &device, &port, &gids[0], C.int(len(gids)))
 	if n < 0 {
-		return p, 0, failed(fmt.Sprintf("port %d of RDMA device %s", number, name), syscall.Errno(-n))
+		return p, 0, wrapErrno(fmt.Sprintf("port %d of RDMA device %s", number, name), syscall.Errno(-n))
 	}
 	p = Port{
 		Device: name, Number: number, State: C.GoString(C.state_name(port.state)), LID: uint16(port.lid), MTU: 128 << port.active_mtu,
@@ -161,8 +161,8 @@ func (s *source) wait() (C.int, error) {
 	return s.got, nil
 }
 
-// lookInterval is how often Lost looks for the device's file.
-const lookInterval = time.Second
+// removalPollInterval is how often Lost looks for the device's file.
+const removalPollInterval = time.Second
 
 // Device is an open device, of which one port and one GID are used.
 type Device struct {
@@ -185,7 +185,7 @@ func OpenDevice(name string, port, gid int) (*Device, error) {
 	channel, err := C.open_channel(context)
 	if channel == nil {
 		C.close_device(context)
-		return nil, failed("RDMA device "+name, err)
+		return nil, wrapErrno("RDMA device "+name, err)
 	}
 	return &Device{
 		name: name, file: "/dev/infiniband/" + C.GoString(&context.device.dev_name[0]), port: port, gid: gid, context: context, channel: channel,
@@ -224,7 +224,7 @@ func (d *Device) Event() (string, error) {
 		err = unix.ENODEV
 	}
 	if err != nil {
-		return "", failed("RDMA device "+d.name, err)
+		return "", wrapErrno("RDMA device "+d.name, err)
 	}
 	return C.GoString(C.event_name(uint32(event))), nil
 }
@@ -233,7 +233,7 @@ func (d *Device) Event() (string, error) {
 // it, and tell them nothing; but its file is gone then.
 func (d *Device) Lost() error {
 	for {
-		_ = d.events.SetReadDeadline(time.Now().Add(lookInterval)) // fails only if the device is closed
+		_ = d.events.SetReadDeadline(time.Now().Add(removalPollInterval)) // fails only if the device is closed
 		if _, err := d.Event(); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 			return err
 		}
@@ -278,7 +278,7 @@ func (d *Device) NewQueuePair(c Config) (*QueuePair, error) {
 		unsafe.Pointer(unsafe.SliceData(c.Near)), C.size_t(len(c.Near)), unsafe.Pointer(unsafe.SliceData(c.Far)), C.size_t(len(c.Far)),
 		C.uint32_t(c.Sends), C.uint32_t(c.Receives), C.uint32_t(c.Inline))
 	if pair == nil {
-		return nil, failed(fmt.Sprintf("%s: queue pair for %d sends and %d receives (at most %d each, %d together), %d bytes inline, %d bytes of memory",
+		return nil, wrapErrno(fmt.Sprintf("%s: queue pair for %d sends and %d receives (at most %d each, %d together), %d bytes inline, %d bytes of memory",
 			what, c.Sends, c.Receives, port.MaxRequests, port.MaxCompletions, c.Inline, len(c.Near)+len(c.Far)), err)
 	}
 	return &QueuePair{device: d, pair: pair, Local: End{
@@ -312,7 +312,7 @@ func (q *QueuePair) Connect(peer End, path Path) error {
 		},
 	}
 	if e := C.connect_pair(q.pair, &attr); e != 0 {
-		return failed(fmt.Sprintf("RDMA connection from %s to %s", netip.AddrFrom16(q.Local.GID).Unmap(), netip.AddrFrom16(peer.GID).Unmap()), syscall.Errno(e))
+		return wrapErrno(fmt.Sprintf("RDMA connection from %s to %s", netip.AddrFrom16(q.Local.GID).Unmap(), netip.AddrFrom16(peer.GID).Unmap()), syscall.Errno(e))
 	}
 	return nil
 }

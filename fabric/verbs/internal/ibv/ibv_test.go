@@ -139,8 +139,8 @@ func (e end) post(t testing.TB, chain ...Write) {
 	}
 }
 
-// TestWrites: chains, short and long ones, arrive whole and in order, both ways.
-func TestWrites(t *testing.T) {
+// TestWriteChainsArriveInOrder: chains, short and long ones, arrive whole and in order, both ways.
+func TestWriteChainsArriveInOrder(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
 	random := rand.NewChaCha8([32]byte{1})
@@ -166,8 +166,8 @@ func TestWrites(t *testing.T) {
 	}
 }
 
-// TestSlowReceiver: what notifies a peer that has no receive left waits for one.
-func TestSlowReceiver(t *testing.T) {
+// TestNotificationsWaitForReceiveRequests: what notifies a peer that has no receive left waits for one.
+func TestNotificationsWaitForReceiveRequests(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
 	for i := range uint32(depth + 20) {
@@ -181,17 +181,17 @@ func TestSlowReceiver(t *testing.T) {
 	}
 }
 
-// TestForbidden: who does not have the key, or has that of another one's memory, writes nothing.
-func TestForbidden(t *testing.T) {
+// TestUnauthorizedWriteIsRejected: who does not have the key, or has that of another one's memory, writes nothing.
+func TestUnauthorizedWriteIsRejected(t *testing.T) {
 	a, b := openPorts(t)
-	for name, lie := range map[string]func(y, other End) End{
+	for name, forge := range map[string]func(y, other End) End{
 		"wrong key":            func(y, _ End) End { y.RKey ^= 0x5500; return y },
 		"beyond the memory":    func(y, _ End) End { y.Address += size - 4; return y },
 		"another one's memory": func(y, other End) End { y.Address, y.RKey = other.Address, other.RKey; return y },
 	} {
 		t.Run(name, func(t *testing.T) {
 			x, y, other := mustEnd(t, a), mustEnd(t, b), mustEnd(t, b)
-			if err := errors.Join(x.connect(lie(y.Local, other.Local)), y.connect(x.Local)); err != nil {
+			if err := errors.Join(x.connect(forge(y.Local, other.Local)), y.connect(x.Local)); err != nil {
 				t.Fatal(err)
 			}
 			copy(x.far, "something")
@@ -206,8 +206,8 @@ func TestForbidden(t *testing.T) {
 	}
 }
 
-// TestBeyondFar: no byte beyond Far is sent, inlined or not.
-func TestBeyondFar(t *testing.T) {
+// TestPostRejectsOutOfBoundsWrite: no byte beyond Far is sent, inlined or not.
+func TestPostRejectsOutOfBoundsWrite(t *testing.T) {
 	a, b := openPorts(t)
 	x, _ := newPair(t, a, b)
 	if err := x.Post([]Write{{Offset: size - 4, Length: 8}}); !errors.Is(err, unix.EFAULT) {
@@ -215,8 +215,8 @@ func TestBeyondFar(t *testing.T) {
 	}
 }
 
-// TestClose: who writes all the time is cut off, and nothing arrives after Close.
-func TestClose(t *testing.T) {
+// TestCloseStopsIncomingWrites: who writes all the time is cut off, and nothing arrives after Close.
+func TestCloseStopsIncomingWrites(t *testing.T) {
 	a, b := openPorts(t)
 	for round := range byte(20) {
 		x, y := newPair(t, a, b)
@@ -247,8 +247,8 @@ func TestClose(t *testing.T) {
 	}
 }
 
-// TestWait: a sleeper wakes when something has come, at the deadline and when the device is closed.
-func TestWait(t *testing.T) {
+// TestWaitReturnsOnCompletionDeadlineAndClose: a sleeper wakes when something has come, at the deadline and when the device is closed.
+func TestWaitReturnsOnCompletionDeadlineAndClose(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
 	woken := make(chan error)
@@ -301,8 +301,8 @@ func TestWait(t *testing.T) {
 	}
 }
 
-// TestCloseAtAnyTime: Close hurts nobody who uses the queue pair.
-func TestCloseAtAnyTime(t *testing.T) {
+// TestConcurrentCloseIsSafe: Close hurts nobody who uses the queue pair.
+func TestConcurrentCloseIsSafe(t *testing.T) {
 	a, b := openPorts(t)
 	for range 50 {
 		x, y := newPair(t, a, b)

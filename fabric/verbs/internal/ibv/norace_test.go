@@ -4,8 +4,8 @@ package ibv
 
 import "testing"
 
-// TestNoRaceAllocations: what happens for each message allocates nothing.
-func TestNoRaceAllocations(t *testing.T) {
+// TestNoRaceDataPathDoesNotAllocate: what happens for each message allocates nothing.
+func TestNoRaceDataPathDoesNotAllocate(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
 	var chain [4]Write

@@ -54,7 +54,8 @@ func (s *session) enableEncryption(secret []byte, mine, theirs *hello) error {
 	for i := range s.lane {
 		s.lane[i].ring.cipher, s.in[i].ring.cipher = out[i], in[i]
 	}
-	s.row.cipher, s.rows.cipher, s.creditOut.cipher, s.creditIn.cipher = out[rowKey], in[rowKey], out[creditKey], in[creditKey]
+	s.row.cipher, s.rows.cipher = out[rowKey], in[rowKey]
+	s.creditOut.cipher, s.creditIn.cipher = out[creditKey], in[creditKey]
 	return err
 }
 

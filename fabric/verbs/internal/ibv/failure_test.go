@@ -36,29 +36,29 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-var roles = map[string]func() error{"peer": bePeer, "poor": bePoor}
+var roles = map[string]func() error{"peer": runPeer, "unprivileged": runUnprivileged}
 
-func another(role string) *exec.Cmd {
+func childProcess(role string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), roleEnv+"="+role)
 	return cmd
 }
 
-// TestPeerKilled: the end of a process whose peer was killed fails in bounded time.
-func TestPeerKilled(t *testing.T) {
+// TestWriteToKilledPeerFails: the end of a process whose peer was killed fails in bounded time.
+func TestWriteToKilledPeerFails(t *testing.T) {
 	a, _ := openPorts(t)
 	x := mustEnd(t, a)
-	cmd := another("peer")
+	cmd := childProcess("peer")
 	in, err1 := cmd.StdinPipe()
 	out, err2 := cmd.StdoutPipe()
-	var said bytes.Buffer
-	cmd.Stderr = &said
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
 	if err := errors.Join(err1, err2, cmd.Start()); err != nil {
 		t.Fatal(err)
 	}
 	var peer End
 	if err := errors.Join(binary.Write(in, binary.NativeEndian, x.Local), binary.Read(out, binary.NativeEndian, &peer)); err != nil {
-		t.Fatalf("%v: %s", err, &said)
+		t.Fatalf("%v: %s", err, &stderr)
 	}
 	if err := x.connect(peer); err != nil {
 		t.Fatal(err)
@@ -72,7 +72,7 @@ func TestPeerKilled(t *testing.T) {
 	t.Logf("known after %v", time.Since(begin))
 }
 
-func bePeer() error {
+func runPeer() error {
 	d, err := openPort(1)
 	if err != nil {
 		return err
@@ -92,12 +92,12 @@ func bePeer() error {
 	return err
 }
 
-// TestPortDown: writes fail in bounded time, the device says why, and a new connection works when the port is back.
-func TestPortDown(t *testing.T) {
+// TestLinkRecoversAfterPortDown: writes fail in bounded time, the device says why, and a new connection works when the port is back.
+func TestLinkRecoversAfterPortDown(t *testing.T) {
 	a, b := openPorts(t)
 	x, _ := newPair(t, a, b)
 	// A device whose interface loses its carrier keeps its addresses and routes.
-	other, err := strconv.Atoi(word(t, "/sys/class/net/"+softRoCE(t, a)+"/iflink"))
+	other, err := strconv.Atoi(readSysfs(t, "/sys/class/net/"+softRoCE(t, a)+"/iflink"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,10 +151,10 @@ func softRoCE(t *testing.T, d *Device) string {
 		_, err := os.Stat(file)
 		return err
 	}})
-	return word(t, file)
+	return readSysfs(t, file)
 }
 
-func word(t *testing.T, file string) string {
+func readSysfs(t *testing.T, file string) string {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -163,8 +163,8 @@ func word(t *testing.T, file string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// TestLeaks: a thousand connections leave nothing behind, whatever state they were in.
-func TestLeaks(t *testing.T) {
+// TestConnectionsLeakNothing: a thousand connections leave nothing behind, whatever state they were in.
+func TestConnectionsLeakNothing(t *testing.T) {
 	a, b := openPorts(t)
 	count := func() string {
 		t.Helper()
@@ -199,8 +199,8 @@ func TestLeaks(t *testing.T) {
 	}
 }
 
-// TestPoor: who may not lock memory, or not open the device, is told what to do.
-func TestPoor(t *testing.T) {
+// TestPermissionErrorsIncludeHint: who may not lock memory, or not open the device, is told what to do.
+func TestPermissionErrorsIncludeHint(t *testing.T) {
 	a, _ := openPorts(t)
 	softRoCE(t, a)
 	files, _ := filepath.Glob("/dev/infiniband/uverbs*")
@@ -213,7 +213,7 @@ func TestPoor(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		cmd := another("poor")
+		cmd := childProcess("unprivileged")
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 		out, _ := cmd.CombinedOutput()
 		t.Logf("%s", out)
@@ -223,7 +223,7 @@ func TestPoor(t *testing.T) {
 	}
 }
 
-func bePoor() error {
+func runUnprivileged() error {
 	if err := unix.Setrlimit(unix.RLIMIT_MEMLOCK, &unix.Rlimit{Cur: size, Max: size}); err != nil {
 		return err
 	}
