@@ -12,7 +12,7 @@ import (
 )
 
 // newDoctorCmd prints what examine finds.
-func newDoctorCmd(examine func(context.Context) doctor.Report) *cobra.Command {
+func newDoctorCmd(diagnose func(context.Context) doctor.Report) *cobra.Command {
 	var asJSON bool
 	var required []string
 	cmd := &cobra.Command{
@@ -26,7 +26,7 @@ names cannot be run, or nobody can tell. It also says whether eBPF can see a han
 disk; that answer is no without privileges.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r := examine(cmd.Context())
+			r := diagnose(cmd.Context())
 			failing, unknown := r.Failing(required)
 			if len(unknown) > 0 {
 				return fmt.Errorf("--require: there is no fabric %s: use any of %s", strings.Join(unknown, ", "), strings.Join(doctor.Fabrics(), ", "))

@@ -20,7 +20,7 @@ func runDoctor(examine func(context.Context) doctor.Report, args ...string) (str
 	return out.String(), err
 }
 
-func TestDoctor(t *testing.T) {
+func TestDoctorPrintsTextAndJSON(t *testing.T) {
 	text, err := runDoctor(doctor.Run, "--json")
 	var r doctor.Report
 	if err != nil || json.Unmarshal([]byte(text), &r) != nil || len(r.Verdicts) != len(doctor.Fabrics()) {
@@ -31,7 +31,7 @@ func TestDoctor(t *testing.T) {
 	}
 }
 
-func TestDoctorExitStatus(t *testing.T) {
+func TestDoctorFailsIfRequiredFabricIsUnavailable(t *testing.T) {
 	broken := func(context.Context) doctor.Report {
 		return doctor.Report{Verdicts: []doctor.Verdict{{Fabric: "stream", State: doctor.Works}, {Fabric: "shm", State: doctor.Fails}}}
 	}

@@ -67,7 +67,7 @@ func runElections(ctx context.Context, cfg adminclient.Config, mode string, w io
 	return errors.Join(errs...)
 }
 
-func setElections(ctx context.Context, a *adminclient.Asker, endpoint, mode string) ([]string, error) {
+func setElections(ctx context.Context, a *adminclient.Client, endpoint, mode string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	ctx, client, conn, err := a.Connect(ctx, endpoint)
@@ -87,7 +87,7 @@ func setElections(ctx context.Context, a *adminclient.Asker, endpoint, mode stri
 	case codes.PermissionDenied:
 		return nil, fmt.Errorf("%s (--user root:PASSWORD at a client URL may)", status.Convert(err).Message())
 	case codes.DeadlineExceeded:
-		return nil, adminclient.Explain(context.DeadlineExceeded)
+		return nil, adminclient.WithHint(context.DeadlineExceeded)
 	}
 	return nil, fmt.Errorf("is the member running, and is this its client URL? %s", status.Convert(err).Message())
 }

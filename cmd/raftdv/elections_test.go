@@ -17,32 +17,32 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// guardedMember takes SetElections from whoever has logged in, if guarded.
-type guardedMember struct {
+// authMember takes SetElections from whoever has logged in, if guarded.
+type authMember struct {
 	adminpb.UnimplementedAdminServer
 	etcdserverpb.UnimplementedAuthServer
-	guarded bool
-	members []string
-	mode    string
+	requireAuth bool
+	members     []string
+	mode        string
 }
 
-func (m *guardedMember) Authenticate(_ context.Context, r *etcdserverpb.AuthenticateRequest) (*etcdserverpb.AuthenticateResponse, error) {
+func (m *authMember) Authenticate(_ context.Context, r *etcdserverpb.AuthenticateRequest) (*etcdserverpb.AuthenticateResponse, error) {
 	if r.GetName() != "root" || r.GetPassword() != "a:b" {
 		return nil, status.Error(codes.InvalidArgument, "authentication failed, invalid user ID or password")
 	}
 	return &etcdserverpb.AuthenticateResponse{Token: "let me in"}, nil
 }
 
-func (m *guardedMember) SetElections(ctx context.Context, r *adminpb.SetElectionsRequest) (*adminpb.SetElectionsResponse, error) {
+func (m *authMember) SetElections(ctx context.Context, r *adminpb.SetElectionsRequest) (*adminpb.SetElectionsResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
-	if token := md.Get("token"); m.guarded && (len(token) != 1 || token[0] != "let me in") {
+	if token := md.Get("token"); m.requireAuth && (len(token) != 1 || token[0] != "let me in") {
 		return nil, status.Error(codes.PermissionDenied, "user name is empty: only root may change this")
 	}
 	m.mode = r.GetMode()
 	return &adminpb.SetElectionsResponse{Members: m.members}, nil
 }
 
-func (m *guardedMember) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
+func (m *authMember) Status(ctx context.Context, _ *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
 	if md, _ := metadata.FromIncomingContext(ctx); len(md.Get("token")) == 0 {
 		return nil, status.Error(codes.Unauthenticated, "user name is empty")
 	}
@@ -50,7 +50,7 @@ func (m *guardedMember) Status(ctx context.Context, _ *adminpb.StatusRequest) (*
 	return &adminpb.StatusResponse{Members: []*adminpb.MemberStatus{admin.StateToProto(&state)}}, nil
 }
 
-func (m *guardedMember) serve(t *testing.T) string {
+func (m *authMember) serve(t *testing.T) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -76,8 +76,8 @@ func runElectionsCmd(t *testing.T, args ...string) (string, error) {
 }
 
 // All endpoints are switched, whatever becomes of the others.
-func TestElectionsCommand(t *testing.T) {
-	a, b, off := &guardedMember{members: []string{"a"}}, &guardedMember{members: []string{"b"}, guarded: true}, &guardedMember{}
+func TestElectionsContinuesAfterFailedEndpoint(t *testing.T) {
+	a, b, off := &authMember{members: []string{"a"}}, &authMember{members: []string{"b"}, requireAuth: true}, &authMember{}
 	stock := grpc.NewServer()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -111,11 +111,11 @@ func TestElectionsCommand(t *testing.T) {
 	}
 }
 
-// TestStatusOfAUser: where authentication is on, status and --watch take a user as etcdctl does.
-func TestStatusOfAUser(t *testing.T) {
-	endpoint := new(guardedMember).serve(t)
+// TestStatusLogsInWithUserFlag: where authentication is on, status and --watch take a user as etcdctl does.
+func TestStatusLogsInWithUserFlag(t *testing.T) {
+	endpoint := new(authMember).serve(t)
 	for _, args := range [][]string{{"--user", "root:a:b"}, {"--user", "root", "--password", "a:b"}} {
-		if out, err := askStatus(t, append(args, "--endpoints", endpoint)...); err != nil || !strings.Contains(out, "member 8e9e05c52164694d") {
+		if out, err := runStatusCmd(t, append(args, "--endpoints", endpoint)...); err != nil || !strings.Contains(out, "member 8e9e05c52164694d") {
 			t.Errorf("%v: %v\n%s", args, err, out)
 		}
 	}
@@ -125,7 +125,7 @@ func TestStatusOfAUser(t *testing.T) {
 		"--password":     {"--user", "root"},
 		"give --user":    {"--watch"},
 	} {
-		if out, err := askStatus(t, append(args, "--endpoints", endpoint)...); err == nil || !strings.Contains(err.Error(), want) {
+		if out, err := runStatusCmd(t, append(args, "--endpoints", endpoint)...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: no %q in %v\n%s", args, want, err, out)
 		}
 	}

@@ -40,7 +40,7 @@ whether all could be read: alert on the metric raftdv_claims_exposed.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if len(paths) == 0 {
-				return askEvidence(cmd.Context(), cfg, cmd.OutOrStdout())
+				return showAuditReports(cmd.Context(), cfg, cmd.OutOrStdout())
 			}
 			return undecided(listEvidence(paths, cmd.OutOrStdout())) // a mistyped "verify" must not say "not proven"
 		},
@@ -50,7 +50,7 @@ whether all could be read: alert on the metric raftdv_claims_exposed.`,
 	return cmd
 }
 
-func askEvidence(ctx context.Context, cfg adminclient.Config, w io.Writer) error {
+func showAuditReports(ctx context.Context, cfg adminclient.Config, w io.Writer) error {
 	a, err := adminclient.New(cfg)
 	if err != nil {
 		return err
@@ -58,13 +58,13 @@ func askEvidence(ctx context.Context, cfg adminclient.Config, w io.Writer) error
 	defer a.Close()
 	var errs []error
 	for _, e := range a.Endpoints {
-		s, err := askEndpoint(ctx, a, e)
+		s, err := fetchStatus(ctx, a, e)
 		if errs = append(errs, err); err != nil {
 			continue
 		}
 		lines := []string{"claims are off"}
 		if len(s.Members) > 0 && s.Members[0].Audit != nil {
-			lines = claimsText(s.Members[0].Audit, time.Now())
+			lines = auditText(s.Members[0].Audit, time.Now())
 		}
 		for _, line := range lines {
 			fmt.Fprintf(w, "%s: %s\n", e, line)
@@ -73,8 +73,8 @@ func askEvidence(ctx context.Context, cfg adminclient.Config, w io.Writer) error
 	return errors.Join(errs...)
 }
 
-// claimsText names the members that are exposed or suspected; s may be nil.
-func claimsText(s *raftdv.AuditState, now time.Time) (lines []string) {
+// auditText names the members that are exposed or suspected; s may be nil.
+func auditText(s *raftdv.AuditState, now time.Time) (lines []string) {
 	if s == nil {
 		return nil
 	}

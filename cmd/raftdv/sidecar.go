@@ -23,21 +23,21 @@ import (
 	"github.com/raftdv/dv/internal/sidecar"
 )
 
-// besideUser has name:password where a flag would show it to all users of a host.
-const besideUser = "RAFTDV_USER"
+// userEnv has name:password where a flag would show it to all users of a host.
+const userEnv = "RAFTDV_USER"
 
 // metricsHeaderTimeout bounds how long a client of --listen-metrics may take to send its headers.
 const metricsHeaderTimeout = 10 * time.Second
 
-// besideOptions are the flags of raftdv sidecar.
-type besideOptions struct {
+// sidecarOptions are the flags of raftdv sidecar.
+type sidecarOptions struct {
 	sidecar.Config
 	manifest, metrics string
 	pid               int
 }
 
 func newSidecarCmd() *cobra.Command {
-	var o besideOptions
+	var o sidecarOptions
 	cmd := &cobra.Command{
 		Use:   "sidecar [-- ETCD'S FLAGS]",
 		Short: "Give a member of stock etcd fast failover, without changing or restarting it",
@@ -71,12 +71,12 @@ Observers talk over UDP, one above the peer port. docs/beside.md has the rest.`,
 	f.StringVar(&o.Access.TLS.TrustedCAFile, "cacert", "", "CA bundle for that URL (default: the member's --trusted-ca-file)")
 	f.StringVar(&o.Access.TLS.CertFile, "cert", "", "client certificate for that URL (default: the member's --cert-file)")
 	f.StringVar(&o.Access.TLS.KeyFile, "key", "", "key of --cert")
-	f.StringVar(&o.Access.User, "user", "", "name:password, where authentication is on (default: $"+besideUser+")")
+	f.StringVar(&o.Access.User, "user", "", "name:password, where authentication is on (default: $"+userEnv+")")
 	cmd.MarkFlagsRequiredTogether("cert", "key")
 	return cmd
 }
 
-func (o *besideOptions) usualOwners() []int {
+func (o *sidecarOptions) defaultOwners() []int {
 	owners := []int{0, os.Getuid()}
 	if u, err := user.Lookup("etcd"); err == nil {
 		if uid, err := strconv.Atoi(u.Uid); err == nil {
@@ -89,7 +89,7 @@ func (o *besideOptions) usualOwners() []int {
 	return slices.Compact(owners)
 }
 
-func (o *besideOptions) settings(flags []string) (sidecar.Settings, error) {
+func (o *sidecarOptions) settings(flags []string) (sidecar.Settings, error) {
 	switch manifest, pid, flagged := o.manifest != "", o.pid != 0, len(flags) > 0; {
 	case manifest && pid, flagged && (manifest || pid):
 		return nil, errors.New("name the member in one way: --from-manifest, --from-pid, or its flags after --")
@@ -103,15 +103,15 @@ func (o *besideOptions) settings(flags []string) (sidecar.Settings, error) {
 	return sidecar.Find(o.Owners)
 }
 
-func (o *besideOptions) run(cmd *cobra.Command, flags []string) (err error) {
+func (o *sidecarOptions) run(cmd *cobra.Command, flags []string) (err error) {
 	if o.Owners == nil {
-		o.Owners = o.usualOwners()
+		o.Owners = o.defaultOwners()
 	}
 	if o.Settings, err = o.settings(flags); err != nil {
 		return err
 	}
 	if o.Access.User == "" {
-		o.Access.User = os.Getenv(besideUser)
+		o.Access.User = os.Getenv(userEnv)
 	}
 	o.Access.User, o.Access.Password, _ = strings.Cut(o.Access.User, ":")
 	if o.Logger, err = logutil.CreateDefaultZapLogger(zap.InfoLevel); err != nil {

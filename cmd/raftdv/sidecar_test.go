@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/internal/cli/clitest"
 )
 
-// TestBesideExamples: what people install has flags that there are, and changes nothing until they say so.
-func TestBesideExamples(t *testing.T) {
+// TestSidecarExamplesParseAndDefaultToDryRun: what people install has flags that there are, and changes nothing until they say so.
+func TestSidecarExamplesParseAndDefaultToDryRun(t *testing.T) {
 	for file, command := range map[string]string{"kubernetes/beside.yaml": `(?m)(^ +- (sidecar|--\S+)\n)+`, "systemd/raftdv-beside.service": `(?m)^ExecStart=\S+ .*`} {
 		text, err := os.ReadFile("../../docs/examples/" + file)
 		if err != nil {
@@ -24,7 +24,7 @@ func TestBesideExamples(t *testing.T) {
 	}
 }
 
-func TestBesideRefuses(t *testing.T) {
+func TestSidecarRejectsInvalidArguments(t *testing.T) {
 	for args, want := range map[string]string{
 		"--name=m1":                     "unknown flag",
 		"m1":                            "after --",

@@ -71,7 +71,7 @@ type endpointStatus struct {
 	Endpoint string         `json:"endpoint"`
 	Error    string         `json:"error,omitempty"`
 	Members  []raftdv.State `json:"members"`
-	Observer *sidecar.State `json:"observer,omitempty"`
+	Sidecar  *sidecar.State `json:"sidecar,omitempty"`
 }
 
 func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
@@ -81,23 +81,23 @@ func runStatus(ctx context.Context, cfg statusConfig, w io.Writer) error {
 	}
 	defer a.Close()
 	if cfg.watch {
-		return (&watcher{Asker: a, json: cfg.json, w: w}).run(ctx)
+		return (&watcher{Client: a, json: cfg.json, w: w}).run(ctx)
 	}
 	all := make([]endpointStatus, len(a.Endpoints))
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, e := range a.Endpoints {
-		wg.Go(func() { all[i], errs[i] = askEndpoint(ctx, a, e) })
+		wg.Go(func() { all[i], errs[i] = fetchStatus(ctx, a, e) })
 	}
 	wg.Wait()
 	return errors.Join(append(errs, writeAll(w, all, cfg.json))...)
 }
 
-func askEndpoint(ctx context.Context, a *adminclient.Asker, endpoint string) (endpointStatus, error) {
+func fetchStatus(ctx context.Context, a *adminclient.Client, endpoint string) (endpointStatus, error) {
 	members, err := a.States(ctx, endpoint)
 	s := endpointStatus{Endpoint: endpoint, Members: append([]raftdv.State{}, members...)}
 	if errors.Is(err, adminclient.ErrNotFound) {
-		s.Observer, err = askObserver(ctx, a, endpoint)
+		s.Sidecar, err = fetchSidecarState(ctx, a, endpoint)
 	}
 	if err != nil {
 		s.Error = err.Error()

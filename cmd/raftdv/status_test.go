@@ -61,8 +61,8 @@ func healthy() raftdv.State {
 	return s
 }
 
-// troubled has every fault that the text knows.
-func troubled() raftdv.State {
+// degraded has every fault that the text knows.
+func degraded() raftdv.State {
 	s := healthy()
 	s.RequireFabric, s.Liveness, s.ClusterFeatures = true, "fabric", nil
 	s.Elections = &raftdv.ElectionState{
@@ -86,14 +86,14 @@ func troubled() raftdv.State {
 	return s
 }
 
-func TestStatusText(t *testing.T) {
+func TestStatusTextMatchesGoldenFile(t *testing.T) {
 	broken := healthy()
 	broken.Fabrics[0] = raftdv.FabricState{Name: "udp", Error: "bind udp 10.0.0.1:2380: address already in use"}
 	broken.Peers, broken.Elections = nil, nil
 	var b strings.Builder
 	err := writeStatus(&b, []endpointStatus{
 		{Endpoint: "http://10.0.0.1:2379", Members: []raftdv.State{healthy()}},
-		{Endpoint: "http://10.0.0.2:2379", Members: []raftdv.State{troubled()}},
+		{Endpoint: "http://10.0.0.2:2379", Members: []raftdv.State{degraded()}},
 		{Endpoint: "http://10.0.0.3:2379", Members: []raftdv.State{broken}},
 		{Endpoint: "http://10.0.0.4:2379"},
 		{Endpoint: "http://10.0.0.5:2379", Error: "nobody listens there"},
@@ -121,9 +121,9 @@ func serve(t *testing.T, h http.HandlerFunc) *httptest.Server {
 	return s
 }
 
-// hangsUp is the address of a server that ends connections which it does not understand, as
+// closingServer is the address of a server that ends connections which it does not understand, as
 // one does that has HTTP and gRPC on one port.
-func hangsUp(t *testing.T) string {
+func closingServer(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -142,7 +142,7 @@ func hangsUp(t *testing.T) string {
 	return l.Addr().String()
 }
 
-func askStatus(t *testing.T, args ...string) (string, error) {
+func runStatusCmd(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	cmd := newRootCmd()
 	var out strings.Builder
@@ -153,10 +153,10 @@ func askStatus(t *testing.T, args ...string) (string, error) {
 	return out.String(), err
 }
 
-func TestStatusAsksAllEndpoints(t *testing.T) {
-	a, b := serveStates(t, healthy()), serveStates(t, troubled())
+func TestStatusQueriesAllEndpoints(t *testing.T) {
+	a, b := serveStates(t, healthy()), serveStates(t, degraded())
 	// The second without a scheme, as etcdctl takes it.
-	out, err := askStatus(t, "--endpoints", a.URL+"/,"+strings.TrimPrefix(b.URL, "http://"))
+	out, err := runStatusCmd(t, "--endpoints", a.URL+"/,"+strings.TrimPrefix(b.URL, "http://"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -167,10 +167,10 @@ func TestStatusAsksAllEndpoints(t *testing.T) {
 	}
 }
 
-func TestStatusJSON(t *testing.T) {
+func TestStatusJSONIncludesFailedEndpoints(t *testing.T) {
 	good := serveStates(t, healthy())
 	bad := serve(t, http.NotFound)
-	out, err := askStatus(t, "--json", "--endpoints", good.URL+","+bad.URL)
+	out, err := runStatusCmd(t, "--json", "--endpoints", good.URL+","+bad.URL)
 	if err == nil {
 		t.Error("an endpoint without a state is no error")
 	}
@@ -188,7 +188,7 @@ func TestStatusJSON(t *testing.T) {
 
 // One endpoint that does not answer fails the command; what the others say is
 // shown all the same, and the error says what to do.
-func TestStatusSaysWhatToDo(t *testing.T) {
+func TestStatusErrorsSuggestAFix(t *testing.T) {
 	tlsServer := httptest.NewTLSServer(http.NotFoundHandler())
 	t.Cleanup(tlsServer.Close)
 	demanding := httptest.NewUnstartedServer(http.NotFoundHandler())
@@ -223,7 +223,7 @@ func TestStatusSaysWhatToDo(t *testing.T) {
 		"stuck":       {stuck.URL, []string{"--timeout=50ms"}, "--timeout waits longer"},
 		"needs TLS":   {strings.Replace(tlsServer.URL, "https", "http", 1), nil, "wants TLS there: write https://"},
 		"no TLS":      {overTLS, nil, "write http://"},
-		"hangs up":    {"https://" + hangsUp(t), nil, "write http://"},
+		"hangs up":    {"https://" + closingServer(t), nil, "write http://"},
 		"no CA":       {tlsServer.URL, nil, "give the CA of the members with --cacert"},
 		"with CA":     {tlsServer.URL, []string{"--cacert", ca}, "stock etcd"},
 		"not checked": {tlsServer.URL, []string{"--insecure-skip-tls-verify"}, "stock etcd"},
@@ -231,7 +231,7 @@ func TestStatusSaysWhatToDo(t *testing.T) {
 		"no host":     {"http://a b", nil, "write it like http://"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			out, err := askStatus(t, append(tc.args, "--endpoints", plain.URL+","+tc.endpoint)...)
+			out, err := runStatusCmd(t, append(tc.args, "--endpoints", plain.URL+","+tc.endpoint)...)
 			if !strings.Contains(out, "at "+plain.URL) {
 				t.Errorf("the endpoint that answers is not shown:\n%s", out)
 			}
@@ -244,7 +244,7 @@ func TestStatusSaysWhatToDo(t *testing.T) {
 		"half a pair": {"--cert=x"}, "no endpoints": {"--endpoints="}, "no such file": {"--cacert=" + ca + "x"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if _, err := askStatus(t, args...); err == nil {
+			if _, err := runStatusCmd(t, args...); err == nil {
 				t.Error("no error")
 			}
 		})
@@ -252,7 +252,7 @@ func TestStatusSaysWhatToDo(t *testing.T) {
 }
 
 // A relay is used although links are up while the two members do not hear each other.
-func TestStatusOfARelayBesideLinksThatAreUp(t *testing.T) {
+func TestStatusExplainsRelayWhileDirectLinksAreUp(t *testing.T) {
 	s := healthy()
 	s.Peers[0].Route, s.Peers[0].Relay = raftdv.FabricRelay, "c"
 	s.Fabrics = append(s.Fabrics, raftdv.FabricState{Name: raftdv.FabricRelay})
@@ -269,7 +269,7 @@ func TestStatusOfARelayBesideLinksThatAreUp(t *testing.T) {
 }
 
 // A member without peers sends nothing that says who leads: it leads itself.
-func TestStatusOfALoneMember(t *testing.T) {
+func TestStatusShowsSingleMemberAsLeader(t *testing.T) {
 	started := healthy()
 	started.Peers = nil
 	started.Elections = &raftdv.ElectionState{Mode: "on", ConfiguredMode: "on", AbstainReason: "position unknown"}

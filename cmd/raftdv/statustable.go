@@ -21,8 +21,8 @@ func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 		switch {
 		case e.Error != "":
 			fmt.Fprintf(w, "%s: %s\n", e.Endpoint, e.Error)
-		case e.Observer != nil:
-			writeObserver(w, e.Endpoint, e.Observer)
+		case e.Sidecar != nil:
+			writeSidecar(w, e.Endpoint, e.Sidecar)
 		case len(e.Members) == 0:
 			fmt.Fprintf(w, "%s: no transport is running: the member is starting or stopping\n", e.Endpoint)
 		}
@@ -47,7 +47,7 @@ func writeMember(w io.Writer, endpoint string, s *raftdv.State, now time.Time) e
 	for _, f := range s.Fabrics {
 		fmt.Fprintf(w, "  fabric %s: %s\n", f.Name, fabricText(f))
 	}
-	for _, line := range slices.Concat(electionText(s, now), orderText(s), diskText(s, now), claimsText(s.Audit, now)) {
+	for _, line := range slices.Concat(electionText(s, now), orderText(s), rollbackText(s, now), auditText(s.Audit, now)) {
 		fmt.Fprintf(w, "  %s\n", line)
 	}
 	if len(s.Peers) == 0 {
@@ -83,21 +83,21 @@ func writePeers(w io.Writer, s *raftdv.State, now time.Time) error {
 	for i := range s.Peers {
 		p := &s.Peers[i]
 		sum := sumLinks(p)
-		fmt.Fprintf(t, "  %s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%d\t%d\n", p.Member, p.Route, heard(p, now), suspectAfter(p), routeRTT(p),
-			queued(&sum), sum.sent, sum.received, sum.lost, sum.noCredit, sum.again, sum.refused)
+		fmt.Fprintf(t, "  %s\t%s\t%s\t%s\t%s\t%s\t%d\t%d\t%d\t%d\t%d\t%d\n", p.Member, p.Route, activeFor(p, now), suspectAfter(p), routeRTT(p),
+			queued(&sum), sum.sent, sum.received, sum.lost, sum.noCredit, sum.retransmitted, sum.refused)
 	}
 	return t.Flush()
 }
 
 // linkSum adds up the links to one peer.
 type linkSum struct {
-	queued, queuedBytes                            int
-	sent, received, lost, noCredit, again, refused uint64
+	queued, queuedBytes                                    int
+	sent, received, lost, noCredit, retransmitted, refused uint64
 }
 
 func sumLinks(p *raftdv.PeerState) (s linkSum) {
 	for _, l := range p.Links {
-		s.again += l.Retransmissions
+		s.retransmitted += l.Retransmissions
 		s.refused += l.Refused
 		for _, lane := range l.Lanes {
 			s.queued += lane.Queued
@@ -142,7 +142,7 @@ func electionText(s *raftdv.State, now time.Time) (lines []string) {
 	}
 	if l := e.Last; l != nil {
 		text := fmt.Sprintf("last election: %v ago, %s; %s after the last sign of %s, %s later %s led term %d", since(now, l.Ended), rounds(l.Rounds),
-			ms(l.Detection), cmp.Or(l.Previous, "nobody"), ms(l.Duration), l.Leader, l.Term)
+			ms(l.Detection), cmp.Or(l.Previous, "(none)"), ms(l.Duration), l.Leader, l.Term)
 		if l.Reason != "" {
 			text += " (suspected: " + l.Reason + ")"
 		}
@@ -192,8 +192,8 @@ func orderText(s *raftdv.State) (lines []string) {
 	return lines
 }
 
-// diskText names the members whose disks went back.
-func diskText(s *raftdv.State, now time.Time) (lines []string) {
+// rollbackText names the members whose disks went back.
+func rollbackText(s *raftdv.State, now time.Time) (lines []string) {
 	for i := range s.Rollbacks {
 		r := &s.Rollbacks[i]
 		text := fmt.Sprintf("%v ago %s", since(now, r.Time), r)
@@ -233,9 +233,9 @@ func suspectAfter(p *raftdv.PeerState) string {
 	return fmt.Sprintf("%.0fms", p.SuspectAfter)
 }
 
-func heard(p *raftdv.PeerState, now time.Time) string {
+func activeFor(p *raftdv.PeerState, now time.Time) string {
 	if p.ActiveSince == nil {
-		return "not heard"
+		return "inactive"
 	}
 	return since(now, *p.ActiveSince).String()
 }
@@ -267,7 +267,7 @@ func peerNotes(s *raftdv.State, p *raftdv.PeerState) (notes []string) {
 		if i == best || f.Name == raftdv.FabricRelay {
 			break
 		}
-		notes = append(notes, fmt.Sprintf("%s is not used: %s", f.Name, whyNot(f, p)))
+		notes = append(notes, fmt.Sprintf("%s is not used: %s", f.Name, whyUnused(f, p)))
 	}
 	if p.Relay != "" && p.Route == raftdv.FabricRelay {
 		notes = append(notes, "its messages come by way of "+p.Relay)
@@ -284,7 +284,7 @@ func peerNotes(s *raftdv.State, p *raftdv.PeerState) (notes []string) {
 	return notes
 }
 
-func whyNot(f raftdv.FabricState, p *raftdv.PeerState) string {
+func whyUnused(f raftdv.FabricState, p *raftdv.PeerState) string {
 	if f.Error != "" {
 		return f.Error
 	}

@@ -18,12 +18,12 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// watchRetry is the pause before a member that is gone is asked again.
-const watchRetry = time.Second
+// watchRetryInterval is the pause before a member that is gone is asked again.
+const watchRetryInterval = time.Second
 
 // A watcher prints what happens at many endpoints. Lines do not mix.
 type watcher struct {
-	*adminclient.Asker
+	*adminclient.Client
 	json bool
 	mu   sync.Mutex // guards w
 	w    io.Writer
@@ -52,8 +52,8 @@ func (w *watcher) run(ctx context.Context) error {
 
 // follow watches one endpoint, again and again.
 func (w *watcher) follow(ctx context.Context, endpoint string) error {
-	for said := ""; ctx.Err() == nil; {
-		err := w.watch(ctx, endpoint, &said)
+	for lastError := ""; ctx.Err() == nil; {
+		err := w.watch(ctx, endpoint, &lastError)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -63,12 +63,12 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 			return fmt.Errorf("%s: %s: give --user, at one of its client URLs", endpoint, status.Convert(err).Message())
 		case errors.Is(err, adminclient.ErrLogin):
 			return fmt.Errorf("%s: %w", endpoint, err)
-		case err.Error() != said: // once, however long it is away
-			said = err.Error()
-			w.print(watchLine{Endpoint: endpoint, Error: said})
+		case err.Error() != lastError: // once, however long it is away
+			lastError = err.Error()
+			w.print(watchLine{Endpoint: endpoint, Error: lastError})
 		}
 		select {
-		case <-time.After(watchRetry):
+		case <-time.After(watchRetryInterval):
 		case <-ctx.Done():
 		}
 	}
@@ -76,17 +76,17 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 }
 
 // watch prints the state and then events until something fails.
-func (w *watcher) watch(ctx context.Context, endpoint string, said *string) error {
-	members, last, err := w.Admin(ctx, endpoint)
+func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string) error {
+	members, last, err := w.AdminStatus(ctx, endpoint)
 	if status.Code(err) == codes.Unavailable { // gRPC tells less of why
-		if _, why := w.Debug(ctx, endpoint); why != nil {
+		if _, why := w.DebugStatus(ctx, endpoint); why != nil {
 			return why
 		}
 	}
 	if err != nil {
 		return err
 	}
-	*said = ""
+	*lastError = ""
 	w.print(watchLine{Endpoint: endpoint, Members: members})
 	ctx, client, conn, err := w.Connect(ctx, endpoint)
 	if err != nil {

@@ -19,20 +19,20 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-const patience = 30 * time.Second
+const waitTimeout = 30 * time.Second
 
 // fakeAdmin is a member whose events a test makes.
 type fakeAdmin struct {
 	adminpb.UnimplementedAdminServer
-	state  raftdv.State
-	fail   error
-	events chan *adminpb.WatchResponse
-	ended  chan struct{} // a watch ends when something is in here
-	after  chan uint64   // what watchers ask for
+	state      raftdv.State
+	fail       error
+	events     chan *adminpb.WatchResponse
+	disconnect chan struct{} // a watch ends when something is in here
+	after      chan uint64   // what watchers ask for
 }
 
 func newFakeAdmin() *fakeAdmin {
-	return &fakeAdmin{state: healthy(), events: make(chan *adminpb.WatchResponse), ended: make(chan struct{}), after: make(chan uint64, 16)}
+	return &fakeAdmin{state: healthy(), events: make(chan *adminpb.WatchResponse), disconnect: make(chan struct{}), after: make(chan uint64, 16)}
 }
 
 func (f *fakeAdmin) Status(context.Context, *adminpb.StatusRequest) (*adminpb.StatusResponse, error) {
@@ -50,7 +50,7 @@ func (f *fakeAdmin) Watch(r *adminpb.WatchRequest, s grpc.ServerStreamingServer[
 			if err := s.Send(e); err != nil {
 				return err
 			}
-		case <-f.ended:
+		case <-f.disconnect:
 			return status.Error(codes.Unavailable, "the member stops")
 		case <-s.Context().Done():
 			return nil
@@ -87,20 +87,20 @@ func (f *fakeAdmin) serve(t *testing.T, debug http.Handler) (endpoint string) {
 	return "http://" + l.Addr().String()
 }
 
-func TestStatusAsksTheAdminAPI(t *testing.T) {
+func TestStatusUsesAdminAPI(t *testing.T) {
 	f := newFakeAdmin()
-	out, err := askStatus(t, "--endpoints", f.serve(t, nil))
+	out, err := runStatusCmd(t, "--endpoints", f.serve(t, nil))
 	if err != nil || !strings.Contains(out, "member 8e9e05c52164694d of cluster") {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
 
 // A member that refuses gRPC still shows its state.
-func TestStatusFallsBack(t *testing.T) {
+func TestStatusFallsBackToDebugEndpoint(t *testing.T) {
 	f := newFakeAdmin()
 	f.fail = status.Error(codes.Unavailable, "etcdserver: rpc not supported for learner")
 	debug := serveStates(t, healthy()).Config.Handler
-	out, err := askStatus(t, "--endpoints", f.serve(t, debug))
+	out, err := runStatusCmd(t, "--endpoints", f.serve(t, debug))
 	if err != nil || !strings.Contains(out, "member 8e9e05c52164694d of cluster") {
 		t.Errorf("%v\n%s", err, out)
 	}
@@ -133,7 +133,7 @@ func (o *output) String() string {
 
 func (o *output) wait(t *testing.T, what string, count int) {
 	t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(waitTimeout)
 	for strings.Count(o.String(), what) < count {
 		select {
 		case <-o.changed:
@@ -165,7 +165,7 @@ func event(number uint64, reason string) *adminpb.WatchResponse {
 	return &adminpb.WatchResponse{What: &adminpb.WatchResponse_Event{Event: admin.EventToProto(&e)}}
 }
 
-func TestStatusWatch(t *testing.T) {
+func TestStatusWatchPrintsEventsAndReconnects(t *testing.T) {
 	f, other := newFakeAdmin(), newFakeAdmin()
 	out, end := startWatch(t, "--endpoints", f.serve(t, nil)+","+other.serve(t, nil))
 	out.wait(t, "member 8e9e05c52164694d of cluster", 2)
@@ -179,7 +179,7 @@ func TestStatusWatch(t *testing.T) {
 		t.Errorf("asked for events after %d, the status said 41", after)
 	}
 	// A member that goes and comes back is watched again.
-	f.ended <- struct{}{}
+	f.disconnect <- struct{}{}
 	out.wait(t, "cannot be watched, and is tried again: ", 1)
 	out.wait(t, "member 8e9e05c52164694d of cluster", 3)
 	f.events <- event(44, "again")
@@ -189,7 +189,7 @@ func TestStatusWatch(t *testing.T) {
 	}
 }
 
-func TestStatusWatchJSON(t *testing.T) {
+func TestStatusWatchPrintsJSONLines(t *testing.T) {
 	f := newFakeAdmin()
 	out, end := startWatch(t, "--json", "--endpoints", f.serve(t, nil))
 	f.events <- event(42, "timeout")
@@ -211,7 +211,7 @@ func TestStatusWatchJSON(t *testing.T) {
 }
 
 // There is no use in waiting for a server that will never have the API.
-func TestStatusWatchRefusesStock(t *testing.T) {
+func TestStatusWatchFailsOnStockEtcd(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -219,7 +219,7 @@ func TestStatusWatchRefusesStock(t *testing.T) {
 	s := grpc.NewServer()
 	go s.Serve(l)
 	t.Cleanup(s.Stop)
-	if _, err := askStatus(t, "--watch", "--endpoints", l.Addr().String()); err == nil || !strings.Contains(err.Error(), "stock etcd") {
+	if _, err := runStatusCmd(t, "--watch", "--endpoints", l.Addr().String()); err == nil || !strings.Contains(err.Error(), "stock etcd") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -32,8 +32,8 @@ func (c *Config) credentials() (name, password string, err error) {
 
 // Login gets a token from etcd, as its own clients do. There is none where authentication is off, and where
 // only metrics are served. A login is an entry in raft's log, and needs a leader.
-func (a *Asker) Login(ctx context.Context, conn *grpc.ClientConn) (token string, err error) {
-	name, password, err := a.credentials()
+func (c *Client) Login(ctx context.Context, conn *grpc.ClientConn) (token string, err error) {
+	name, password, err := c.credentials()
 	if err != nil || name == "" {
 		return "", err
 	}

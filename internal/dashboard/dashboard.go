@@ -45,7 +45,7 @@ type Config struct {
 
 // A Dashboard watches a cluster and serves its page.
 type Dashboard struct {
-	asker   *adminclient.Asker
+	asker   *adminclient.Client
 	address *net.TCPAddr
 	hosts   []string
 	server  *http.Server

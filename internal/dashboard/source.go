@@ -147,7 +147,7 @@ func (c *session) askTransport(ctx context.Context, r *report) (events bool) {
 		return false
 	}
 	if events = err == nil; !events { // a learner
-		if states, err = c.asker.Debug(ctx, c.endpoint); err != nil {
+		if states, err = c.asker.DebugStatus(ctx, c.endpoint); err != nil {
 			return false
 		}
 	}
@@ -172,7 +172,7 @@ func (c *session) explain(ctx context.Context, err error) error {
 		offer(c.refused, struct{}{})
 		return errNoLogin
 	case code == codes.DeadlineExceeded:
-		return adminclient.Explain(context.DeadlineExceeded)
+		return adminclient.WithHint(context.DeadlineExceeded)
 	case code == codes.Unimplemented:
 		return errNoClients
 	case code == codes.Unavailable: // gRPC tells less of why

@@ -46,8 +46,8 @@ type Verdict struct {
 	State  State  `json:"state"`
 	// Missing names the findings that are not yes and stop it, Wanting those
 	// that only limit it.
-	Missing []string `json:"missing,omitempty"`
-	Wanting []string `json:"wanting,omitempty"`
+	Missing     []string `json:"missing,omitempty"`
+	Recommended []string `json:"recommended,omitempty"`
 }
 
 // A Report is everything.
@@ -60,38 +60,38 @@ type Report struct {
 // A probe asks one question. An error means that it cannot tell.
 type probe struct {
 	name, about string
-	ask         func(*machine) (ok bool, detail string, err error)
+	check       func(*machine) (ok bool, detail string, err error)
 	remedy      string // for no
 }
 
 // A fabric's needs, by probe name.
 type fabric struct {
-	name         string
-	needs, likes []string
+	name                  string
+	required, recommended []string
 }
 
 // probeTimeout bounds one probe.
 const probeTimeout = time.Second
 
 // Run asks everything.
-func Run(ctx context.Context) Report { return examine(ctx, thisMachine(), probes, fabrics) }
+func Run(ctx context.Context) Report { return runProbes(ctx, thisMachine(), probes, fabrics) }
 
-func examine(ctx context.Context, m *machine, probes []probe, fabrics []fabric) Report {
+func runProbes(ctx context.Context, m *machine, probes []probe, fabrics []fabric) Report {
 	r := Report{Kernel: m.kernel()}
 	for _, p := range probes {
-		if !moot(p.name, r.Findings) {
+		if !skipped(p.name, r.Findings) {
 			r.Findings = append(r.Findings, p.run(ctx, m))
 		}
 	}
 	for _, f := range fabrics {
-		r.Verdicts = append(r.Verdicts, f.judge(r.Findings))
+		r.Verdicts = append(r.Verdicts, f.verdict(r.Findings))
 	}
 	return r
 }
 
-// moot reports whether a question makes no sense after these findings.
-func moot(name string, findings []Finding) bool {
-	first, ok := after[name]
+// skipped reports whether a question makes no sense after these findings.
+func skipped(name string, findings []Finding) bool {
+	first, ok := prerequisites[name]
 	return ok && !slices.ContainsFunc(findings, func(f Finding) bool { return f.Name == first && f.Answer == Yes })
 }
 
@@ -106,7 +106,7 @@ func (p *probe) run(ctx context.Context, m *machine) Finding {
 	}
 	done := make(chan result, 1)
 	go func() {
-		ok, detail, err := p.ask(m)
+		ok, detail, err := p.check(m)
 		done <- result{ok, detail, err}
 	}()
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -129,21 +129,21 @@ func (p *probe) run(ctx context.Context, m *machine) Finding {
 	return f
 }
 
-// judge makes a verdict of the findings. What was not asked is not known.
-func (f *fabric) judge(findings []Finding) Verdict {
+// verdict makes a verdict of the findings. What was not asked is not known.
+func (f *fabric) verdict(findings []Finding) Verdict {
 	answers := map[string]Answer{}
 	for _, x := range findings {
 		answers[x.Name] = x.Answer
 	}
 	v := Verdict{Fabric: f.name, State: Works}
-	for _, name := range f.likes {
+	for _, name := range f.recommended {
 		if answers[name] != Yes {
 			v.State = Limited
-			v.Wanting = append(v.Wanting, name)
+			v.Recommended = append(v.Recommended, name)
 		}
 	}
-	for _, name := range f.needs {
-		if answers[name] != Yes && !moot(name, findings) {
+	for _, name := range f.required {
+		if answers[name] != Yes && !skipped(name, findings) {
 			v.Missing = append(v.Missing, name)
 			if v.State != Fails {
 				v.State = Undecided

@@ -14,12 +14,12 @@ import (
 	"github.com/raftdv/dv/internal/fsync"
 )
 
-var errOdd = errors.New("something odd")
+var errUnexpected = errors.New("something odd")
 
 const port = rdmaDevices + "/mlx5_0/ports/1/"
 
-// able is a machine that has everything.
-func able() *machine {
+// capableMachine is a machine that has everything.
+func capableMachine() *machine {
 	return &machine{
 		option:   func(string, int, int, int) error { return nil },
 		buffer:   func(size int) (int, error) { return size, nil },
@@ -28,7 +28,7 @@ func able() *machine {
 		peerUser: func() (int, error) { return 7, nil },
 		uid:      7,
 		access:   func(string) error { return nil },
-		locked:   func() (uint64, error) { return wantedLocked, nil },
+		locked:   func() (uint64, error) { return minLockedMemory, nil },
 		files: fstest.MapFS{
 			"dev/infiniband/uverbs0":   {},
 			port + "state":             {Data: []byte("4: ACTIVE\n")},
@@ -46,9 +46,9 @@ func able() *machine {
 	}
 }
 
-// breaks says, for each probe, how a machine answers no, and how it keeps the
+// probeFaults says, for each probe, how a machine answers no, and how it keeps the
 // probe from telling.
-var breaks = map[string]struct{ no, odd func(*machine) }{
+var probeFaults = map[string]struct{ no, unknown func(*machine) }{
 	tcpLoopback: onExchange("tcp"),
 	udpSocket:   onExchange("udp"),
 	udpSegment:  onOption(unix.IPPROTO_UDP, unix.UDP_SEGMENT),
@@ -56,11 +56,11 @@ var breaks = map[string]struct{ no, odd func(*machine) }{
 	pathMTU:     onOption(unix.IPPROTO_IP, unix.IP_MTU_DISCOVER),
 	udpBuffers: {
 		func(m *machine) { m.buffer = func(int) (int, error) { return 200 << 10, nil } },
-		func(m *machine) { m.buffer = func(int) (int, error) { return 0, errOdd } },
+		func(m *machine) { m.buffer = func(int) (int, error) { return 0, errUnexpected } },
 	},
 	freeCore: {
 		func(m *machine) { m.load = func() (float64, error) { return 3.5, nil } },
-		func(m *machine) { m.load = func() (float64, error) { return 0, errOdd } },
+		func(m *machine) { m.load = func() (float64, error) { return 0, errUnexpected } },
 	},
 	sharedMem: {
 		func(m *machine) { m.memory = func() error { return unix.ENOSYS } },
@@ -72,7 +72,7 @@ var breaks = map[string]struct{ no, odd func(*machine) }{
 	},
 	aesGCM: {
 		func(m *machine) { m.gcm = func() (_, _ error) { return errors.ErrUnsupported, nil } },
-		func(m *machine) { m.gcm = func() (_, _ error) { return nil, errOdd } },
+		func(m *machine) { m.gcm = func() (_, _ error) { return nil, errUnexpected } },
 	},
 	rdmaDevice: {
 		func(m *machine) { m.files = fstest.MapFS{} },
@@ -82,15 +82,15 @@ var breaks = map[string]struct{ no, odd func(*machine) }{
 		func(m *machine) { m.access = func(string) error { return unix.EACCES } },
 		func(m *machine) { m.access = func(string) error { return unix.EMFILE } },
 	},
-	hangingDisk: {
+	diskStallProbe: {
 		func(m *machine) { m.syncs = func() error { return fsync.ErrUnavailable } },
-		func(m *machine) { m.syncs = func() error { return errOdd } },
+		func(m *machine) { m.syncs = func() error { return errUnexpected } },
 	},
 	rdmaPort: onFile(port+"state", "1: DOWN\n"),
 	rdmaGID:  onFile(port+"gids/1", "fe80::1\n"),
 	lockedMem: {
 		func(m *machine) { m.locked = func() (uint64, error) { return 8 << 20, nil } },
-		func(m *machine) { m.locked = func() (uint64, error) { return 0, errOdd } },
+		func(m *machine) { m.locked = func() (uint64, error) { return 0, errUnexpected } },
 	},
 }
 
@@ -102,7 +102,7 @@ func onFile(name, no string) pair {
 	return pair{with(&fstest.MapFile{Data: []byte(no)}), with(&fstest.MapFile{Mode: fs.ModeDir})}
 }
 
-type pair = struct{ no, odd func(*machine) }
+type pair = struct{ no, unknown func(*machine) }
 
 func onExchange(network string) pair {
 	with := func(err error) func(*machine) {
@@ -134,25 +134,25 @@ func onOption(level, name int) pair {
 
 func answers(m *machine) map[string]Finding {
 	all := map[string]Finding{}
-	for _, f := range examine(context.Background(), m, probes, fabrics).Findings {
+	for _, f := range runProbes(context.Background(), m, probes, fabrics).Findings {
 		all[f.Name] = f
 	}
 	return all
 }
 
 // Every probe is asked all three ways, and what breaks one leaves the others.
-func TestEveryProbeAnswersAllWays(t *testing.T) {
-	if len(breaks) != len(probes) {
-		t.Errorf("%d probes, %d of them tested", len(probes), len(breaks))
+func TestEveryProbeReportsYesNoAndUnknown(t *testing.T) {
+	if len(probeFaults) != len(probes) {
+		t.Errorf("%d probes, %d of them tested", len(probes), len(probeFaults))
 	}
 	for _, p := range probes {
-		b, ok := breaks[p.name]
+		b, ok := probeFaults[p.name]
 		if !ok {
 			t.Errorf("%s is not tested", p.name)
 			continue
 		}
-		for want, change := range map[Answer]func(*machine){Yes: func(*machine) {}, No: b.no, Unknown: b.odd} {
-			m := able()
+		for want, change := range map[Answer]func(*machine){Yes: func(*machine) {}, No: b.no, Unknown: b.unknown} {
+			m := capableMachine()
 			change(m)
 			for name, f := range answers(m) {
 				expected := Yes
@@ -167,24 +167,24 @@ func TestEveryProbeAnswersAllWays(t *testing.T) {
 	}
 }
 
-func TestVerdicts(t *testing.T) {
-	built := []fabric{{name: "x", needs: []string{udpSocket}, likes: []string{udpGRO}}}
+func TestVerdictFollowsRequiredAndRecommendedProbes(t *testing.T) {
+	built := []fabric{{name: "x", required: []string{udpSocket}, recommended: []string{udpGRO}}}
 	for name, c := range map[string]struct {
 		change func(*machine)
 		want   State
 		miss   []string
 	}{
 		"all":                {func(*machine) {}, Works, nil},
-		"wish denied":        {breaks[udpGRO].no, Limited, nil},
-		"wish not known":     {breaks[udpGRO].odd, Limited, nil},
-		"need denied":        {breaks[udpSocket].no, Fails, []string{udpSocket}},
-		"need not known":     {breaks[udpSocket].odd, Undecided, []string{udpSocket}},
-		"both not":           {func(m *machine) { breaks[udpSocket].no(m); breaks[udpGRO].no(m) }, Fails, []string{udpSocket}},
-		"of no concern to x": {breaks[peerUser].no, Works, nil},
+		"wish denied":        {probeFaults[udpGRO].no, Limited, nil},
+		"wish not known":     {probeFaults[udpGRO].unknown, Limited, nil},
+		"need denied":        {probeFaults[udpSocket].no, Fails, []string{udpSocket}},
+		"need not known":     {probeFaults[udpSocket].unknown, Undecided, []string{udpSocket}},
+		"both not":           {func(m *machine) { probeFaults[udpSocket].no(m); probeFaults[udpGRO].no(m) }, Fails, []string{udpSocket}},
+		"of no concern to x": {probeFaults[peerUser].no, Works, nil},
 	} {
-		m := able()
+		m := capableMachine()
 		c.change(m)
-		r := examine(t.Context(), m, probes, built)
+		r := runProbes(t.Context(), m, probes, built)
 		if v := r.Verdicts[0]; v.State != c.want || !slices.Equal(v.Missing, c.miss) {
 			t.Errorf("%s: %+v, want %s, missing %v", name, v, c.want, c.miss)
 		}
@@ -194,16 +194,16 @@ func TestVerdicts(t *testing.T) {
 		}
 	}
 	// What nobody asked is not known.
-	if v := built[0].judge(nil); v.State != Undecided {
+	if v := built[0].verdict(nil); v.State != Undecided {
 		t.Errorf("without findings: %+v", v)
 	}
 }
 
 // A machine without RDMA lacks one thing, not all that a device needs besides.
-func TestNoRDMA(t *testing.T) {
-	m := able()
-	breaks[rdmaDevice].no(m)
-	for _, v := range examine(t.Context(), m, probes, fabrics).Verdicts {
+func TestMissingRDMADeviceSkipsDependentProbes(t *testing.T) {
+	m := capableMachine()
+	probeFaults[rdmaDevice].no(m)
+	for _, v := range runProbes(t.Context(), m, probes, fabrics).Verdicts {
 		if v.Fabric == "verbs" && (v.State != Fails || !slices.Equal(v.Missing, []string{rdmaDevice})) {
 			t.Errorf("%+v", v)
 		}
@@ -211,12 +211,12 @@ func TestNoRDMA(t *testing.T) {
 }
 
 // A probe that never returns is given up.
-func TestStuckProbe(t *testing.T) {
+func TestStuckProbeReportsUnknown(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	asked := make(chan struct{})
 	release := make(chan struct{})
 	defer close(release)
-	p := probe{name: "stuck", ask: func(*machine) (bool, string, error) {
+	p := probe{name: "stuck", check: func(*machine) (bool, string, error) {
 		close(asked)
 		<-release
 		return true, "", nil
@@ -225,16 +225,16 @@ func TestStuckProbe(t *testing.T) {
 		<-asked
 		cancel()
 	}()
-	if f := p.run(ctx, able()); f.Answer != Unknown || f.Remedy == "" {
+	if f := p.run(ctx, capableMachine()); f.Answer != Unknown || f.Remedy == "" {
 		t.Errorf("%+v", f)
 	}
 }
 
 // Fabrics name probes that exist, and no probe is there for nothing.
-func TestProbesAndFabricsMatch(t *testing.T) {
-	used := map[string]bool{hangingDisk: true}
+func TestEveryProbeExistsAndIsUsed(t *testing.T) {
+	used := map[string]bool{diskStallProbe: true}
 	for _, f := range fabrics {
-		for _, n := range slices.Concat(f.needs, f.likes) {
+		for _, n := range slices.Concat(f.required, f.recommended) {
 			used[n] = true
 			if !slices.ContainsFunc(probes, func(p probe) bool { return p.name == n }) {
 				t.Errorf("%s wants %s: there is no such probe", f.name, n)
@@ -249,7 +249,7 @@ func TestProbesAndFabricsMatch(t *testing.T) {
 }
 
 // On the machine of the test the fabrics that its other tests run must work.
-func TestThisMachine(t *testing.T) {
+func TestStreamAndUDPWorkOnThisMachine(t *testing.T) {
 	r := Run(t.Context())
 	if failing, unknown := r.Failing([]string{"stream", "udp"}); len(failing)+len(unknown) > 0 {
 		t.Errorf("%v, %v: %+v", failing, unknown, r.Findings)
@@ -259,7 +259,7 @@ func TestThisMachine(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, p := range probes {
-		if !moot(p.name, r.Findings) && !strings.Contains(b.String(), p.name) {
+		if !skipped(p.name, r.Findings) && !strings.Contains(b.String(), p.name) {
 			t.Errorf("%s is missing in\n%s", p.name, b.String())
 		}
 	}

@@ -14,7 +14,7 @@ func (r *Report) Write(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "kernel %s\n\nFABRIC\tSTATE\tMISSING\tWOULD HELP\n", r.Kernel)
 	for _, v := range r.Verdicts {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", v.Fabric, v.State, list(v.Missing), list(v.Wanting))
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", v.Fabric, v.State, list(v.Missing), list(v.Recommended))
 	}
 	fmt.Fprint(t, "\nPROBE\tANSWER\tABOUT\tSEEN\n")
 	remedies := 0

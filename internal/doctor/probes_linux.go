@@ -37,7 +37,7 @@ type machine struct {
 func thisMachine() *machine {
 	return &machine{
 		option: setOption, buffer: receiveBuffer, exchange: exchange, memory: shareMemory, peerUser: ownPeerUser, uid: os.Getuid(),
-		files: os.DirFS("/"), access: func(name string) error { return unix.Access(name, unix.R_OK|unix.W_OK) }, locked: lockable,
+		files: os.DirFS("/"), access: func(name string) error { return unix.Access(name, unix.R_OK|unix.W_OK) }, locked: lockedMemoryLimit,
 		cores: runtime.GOMAXPROCS(0), load: loadAverage, syncs: fsync.Probe, gcm: tryGCM,
 	}
 }
@@ -51,43 +51,43 @@ func (m *machine) kernel() string {
 }
 
 var probes = []probe{
-	{tcpLoopback, "TCP over loopback", func(m *machine) (bool, string, error) { return worked(m.exchange("tcp")) },
+	{tcpLoopback, "TCP over loopback", func(m *machine) (bool, string, error) { return classify(m.exchange("tcp")) },
 		"allow TCP on the loopback interface: ip link set lo up"},
-	{udpSocket, "UDP over loopback", func(m *machine) (bool, string, error) { return worked(m.exchange("udp")) },
+	{udpSocket, "UDP over loopback", func(m *machine) (bool, string, error) { return classify(m.exchange("udp")) },
 		"allow UDP on the loopback interface, and on the port of the peer URL between members"},
 	{udpSegment, "many datagrams in one call to send (UDP_SEGMENT)", hasOption("udp", unix.IPPROTO_UDP, unix.UDP_SEGMENT, 1200),
 		"run Linux 4.18 or newer"},
 	{udpGRO, "many datagrams in one call to receive (UDP_GRO)", hasOption("udp", unix.IPPROTO_UDP, unix.UDP_GRO, 1),
 		"run Linux 5.0 or newer"},
-	{udpBuffers, fmt.Sprintf("socket buffers of %d KiB", wantedBuffer>>10), askBuffers,
-		fmt.Sprintf("sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d, and keep it in /etc/sysctl.d", wantedBuffer)},
+	{udpBuffers, fmt.Sprintf("socket buffers of %d KiB", socketBufferSize>>10), checkBuffers,
+		fmt.Sprintf("sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d, and keep it in /etc/sysctl.d", socketBufferSize)},
 	{pathMTU, "datagrams larger than 1,200 bytes (path MTU discovery)", hasOption("udp", unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE),
 		"run a kernel with IP_MTU_DISCOVER"},
-	{freeCore, "a core for a receiver that polls", askCore,
+	{freeCore, "a core for a receiver that polls", checkFreeCore,
 		"give the process a core more (cgroup, taskset), or take load from the machine; without it nothing polls"},
-	{sharedMem, "shared memory without a file (memfd)", func(m *machine) (bool, string, error) { return worked(m.memory()) },
+	{sharedMem, "shared memory without a file (memfd)", func(m *machine) (bool, string, error) { return classify(m.memory()) },
 		"run Linux 3.17 or newer, and allow memfd_create in the seccomp profile"},
-	{peerUser, "the user behind a unix socket (SO_PEERCRED)", askPeerUser,
+	{peerUser, "the user behind a unix socket (SO_PEERCRED)", checkPeerUser,
 		"let members of one host run in one user namespace, as one user"},
-	{aesGCM, "encryption by AES-GCM with counter nonces", askGCM,
+	{aesGCM, "encryption by AES-GCM with counter nonces", checkGCM,
 		"nothing, if you need GODEBUG=fips140=only: then members use stream, and shm on one host"},
-	{rdmaDevice, "a network card for RDMA", askDevice,
+	{rdmaDevice, "a network card for RDMA", checkDevice,
 		"nothing, unless you want RDMA: then load the card's driver"},
-	{rdmaAccess, "the right to use it (/dev/infiniband/uverbs*)", askAccess,
+	{rdmaAccess, "the right to use it (/dev/infiniband/uverbs*)", checkAccess,
 		"load the module ib_uverbs, let this user read and write the files, and pass them on to containers"},
-	{rdmaPort, "an active port of it", askPort,
+	{rdmaPort, "an active port of it", checkPort,
 		"plug in the cable; Ethernet: ip link set DEVICE up; InfiniBand: run a subnet manager (opensm)"},
-	{rdmaGID, "an address for RoCE v2 or InfiniBand (GID)", askGID,
+	{rdmaGID, "an address for RoCE v2 or InfiniBand (GID)", checkGID,
 		"give the card's network device an IP address"},
-	{lockedMem, fmt.Sprintf("%d MiB of memory that may be locked", wantedLocked>>20), askLocked,
+	{lockedMem, fmt.Sprintf("%d MiB of memory that may be locked", minLockedMemory>>20), checkLockedMemory,
 		"LimitMEMLOCK=infinity in the systemd unit, ulimit -l unlimited in a shell"},
-	{hangingDisk, "seeing that a member's disk hangs (eBPF)", askSyncs,
+	{diskStallProbe, "seeing that a member's disk hangs (eBPF)", checkSyncTracing,
 		"nothing, unless a leader whose disk hangs shall be succeeded at once: then do what SEEN says"},
 }
 
-// worked makes an answer of an attempt: what the kernel does not have or does
+// classify makes an answer of an attempt: what the kernel does not have or does
 // not allow is a no, all else leaves it open.
-func worked(err error) (bool, string, error) {
+func classify(err error) (bool, string, error) {
 	for _, no := range []error{
 		unix.ENOSYS, unix.ENOPROTOOPT, unix.EOPNOTSUPP, unix.EPERM, unix.EACCES, unix.EINVAL, unix.ENETUNREACH, unix.EADDRNOTAVAIL,
 		unix.EAFNOSUPPORT, os.ErrDeadlineExceeded,
@@ -100,28 +100,28 @@ func worked(err error) (bool, string, error) {
 }
 
 func hasOption(network string, level, name, value int) func(*machine) (bool, string, error) {
-	return func(m *machine) (bool, string, error) { return worked(m.option(network, level, name, value)) }
+	return func(m *machine) (bool, string, error) { return classify(m.option(network, level, name, value)) }
 }
 
-func askBuffers(m *machine) (bool, string, error) {
-	got, err := m.buffer(wantedBuffer)
-	return got >= wantedBuffer, fmt.Sprintf("%d KiB", got>>10), err
+func checkBuffers(m *machine) (bool, string, error) {
+	got, err := m.buffer(socketBufferSize)
+	return got >= socketBufferSize, fmt.Sprintf("%d KiB", got>>10), err
 }
 
-func askCore(m *machine) (bool, string, error) {
+func checkFreeCore(m *machine) (bool, string, error) {
 	load, err := m.load()
 	return float64(m.cores)-load >= 1, fmt.Sprintf("%d usable, load %.1f", m.cores, load), err
 }
 
-func askPeerUser(m *machine) (bool, string, error) {
+func checkPeerUser(m *machine) (bool, string, error) {
 	uid, err := m.peerUser()
 	if err != nil {
-		return worked(err)
+		return classify(err)
 	}
 	return uid == m.uid, fmt.Sprintf("user %d at both ends: %v", m.uid, uid == m.uid), nil
 }
 
-func askGCM(m *machine) (bool, string, error) {
+func checkGCM(m *machine) (bool, string, error) {
 	refused, err := m.gcm()
 	if refused != nil {
 		return false, refused.Error(), nil
@@ -139,7 +139,7 @@ func tryGCM() (refused, err error) {
 	return refused, nil
 }
 
-func askSyncs(m *machine) (bool, string, error) {
+func checkSyncTracing(m *machine) (bool, string, error) {
 	err := m.syncs()
 	if errors.Is(err, fsync.ErrUnavailable) {
 		return false, strings.TrimPrefix(err.Error(), fsync.ErrUnavailable.Error()+": "), nil

@@ -15,7 +15,7 @@ import (
 // rdmaDevices has a folder for each RDMA device.
 const rdmaDevices = "sys/class/infiniband"
 
-func askDevice(m *machine) (bool, string, error) {
+func checkDevice(m *machine) (bool, string, error) {
 	all, err := fs.ReadDir(m.files, rdmaDevices)
 	if errors.Is(err, fs.ErrNotExist) || err == nil && len(all) == 0 {
 		return false, "no RDMA device", nil
@@ -27,54 +27,54 @@ func askDevice(m *machine) (bool, string, error) {
 	return true, strings.Join(names, ", "), err
 }
 
-func askAccess(m *machine) (ok bool, seen string, err error) {
+func checkAccess(m *machine) (ok bool, detail string, err error) {
 	files, err := fs.Glob(m.files, "dev/infiniband/uverbs*")
 	if len(files) == 0 {
 		return false, "not there", err
 	}
 	for _, name := range files {
-		if ok, seen, err = worked(m.access("/" + name)); ok {
+		if ok, detail, err = classify(m.access("/" + name)); ok {
 			break
 		}
 	}
-	return ok, seen, err
+	return ok, detail, err
 }
 
 // eachPort asks about the folder of each port. One that is good is enough.
-func (m *machine) eachPort(ask func(folder string) (good bool, seen string, err error)) (ok bool, _ string, err error) {
-	folders, err := fs.Glob(m.files, rdmaDevices+"/*/ports/*")
+func (m *machine) eachPort(check func(dir string) (good bool, detail string, err error)) (ok bool, _ string, err error) {
+	dirs, err := fs.Glob(m.files, rdmaDevices+"/*/ports/*")
 	var all []string
-	for _, folder := range folders {
-		good, seen, err := ask(folder)
+	for _, dir := range dirs {
+		good, detail, err := check(dir)
 		if err != nil {
 			return false, "", err
 		}
 		ok = ok || good
-		all = append(all, fmt.Sprintf("%s:%s %s", path.Base(path.Dir(path.Dir(folder))), path.Base(folder), seen))
+		all = append(all, fmt.Sprintf("%s:%s %s", path.Base(path.Dir(path.Dir(dir))), path.Base(dir), detail))
 	}
 	return ok, strings.Join(all, ", "), err
 }
 
-func askPort(m *machine) (bool, string, error) {
-	return m.eachPort(func(folder string) (bool, string, error) {
-		text, err := fs.ReadFile(m.files, folder+"/state")
+func checkPort(m *machine) (bool, string, error) {
+	return m.eachPort(func(dir string) (bool, string, error) {
+		text, err := fs.ReadFile(m.files, dir+"/state")
 		_, state, _ := strings.Cut(strings.TrimSpace(string(text)), " ") // 4: ACTIVE
 		return state == "ACTIVE", state, err
 	})
 }
 
-// askGID looks for the first address that peers can be told: InfiniBand's own, or an IP address.
-func askGID(m *machine) (bool, string, error) {
-	return m.eachPort(func(folder string) (bool, string, error) {
-		layer, err := fs.ReadFile(m.files, folder+"/link_layer")
+// checkGID looks for the first address that peers can be told: InfiniBand's own, or an IP address.
+func checkGID(m *machine) (bool, string, error) {
+	return m.eachPort(func(dir string) (bool, string, error) {
+		layer, err := fs.ReadFile(m.files, dir+"/link_layer")
 		for i := 0; err == nil; i++ {
 			var text []byte
-			text, err = fs.ReadFile(m.files, fmt.Sprintf("%s/gids/%d", folder, i))
+			text, err = fs.ReadFile(m.files, fmt.Sprintf("%s/gids/%d", dir, i))
 			gid, _ := netip.ParseAddr(strings.TrimSpace(string(text)))
 			if !gid.IsValid() || gid.IsUnspecified() {
 				continue
 			}
-			kind, _ := fs.ReadFile(m.files, fmt.Sprintf("%s/gid_attrs/types/%d", folder, i))
+			kind, _ := fs.ReadFile(m.files, fmt.Sprintf("%s/gid_attrs/types/%d", dir, i))
 			if strings.HasPrefix(string(layer), "InfiniBand") || strings.HasPrefix(string(kind), "RoCE v2") && !gid.IsLinkLocalUnicast() {
 				return true, fmt.Sprintf("%v (gid %d)", gid.Unmap(), i), nil
 			}
@@ -86,16 +86,16 @@ func askGID(m *machine) (bool, string, error) {
 	})
 }
 
-func askLocked(m *machine) (bool, string, error) {
+func checkLockedMemory(m *machine) (bool, string, error) {
 	got, err := m.locked()
 	if got == math.MaxUint64 {
 		return true, "no limit", err
 	}
-	return got >= wantedLocked, fmt.Sprintf("%d MiB", got>>20), err
+	return got >= minLockedMemory, fmt.Sprintf("%d MiB", got>>20), err
 }
 
-// lockable is how much memory this process may lock. The kernel asks whoever has the capability for no limit.
-func lockable() (uint64, error) {
+// lockedMemoryLimit is how much memory this process may lock. The kernel asks whoever has the capability for no limit.
+func lockedMemoryLimit() (uint64, error) {
 	header, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
 	if err := unix.Capget(&header, &sets[0]); err != nil {
 		return 0, err

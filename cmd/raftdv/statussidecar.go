@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/sidecar"
 )
 
-func askObserver(ctx context.Context, a *adminclient.Asker, endpoint string) (*sidecar.State, error) {
+func fetchSidecarState(ctx context.Context, a *adminclient.Client, endpoint string) (*sidecar.State, error) {
 	page, err := a.Get(ctx, endpoint, sidecar.StatePath)
 	if err != nil {
 		return nil, err
@@ -24,7 +24,7 @@ func askObserver(ctx context.Context, a *adminclient.Asker, endpoint string) (*s
 	return s, nil
 }
 
-func writeObserver(w io.Writer, endpoint string, s *sidecar.State) {
+func writeSidecar(w io.Writer, endpoint string, s *sidecar.State) {
 	fmt.Fprintf(w, "observer of %s at %s\n", s.Name, endpoint)
 	line := func(format string, args ...any) { fmt.Fprintf(w, "  "+format+"\n", args...) }
 	if s.Member != "" {

@@ -33,12 +33,12 @@ const (
 	// DefaultEndpoint and DefaultTimeout are those of etcdctl.
 	DefaultEndpoint = "http://127.0.0.1:2379"
 	DefaultTimeout  = 5 * time.Second
-	// maxAnswer bounds what one endpoint may answer, maxReason what is read of a refusal.
-	maxAnswer = 8 << 20
-	maxReason = 1 << 10
+	// maxResponseSize bounds what one endpoint may answer, maxReason what is read of a refusal.
+	maxResponseSize  = 8 << 20
+	maxErrorBodySize = 1 << 10
 
-	noTLS    = "the member does not use TLS there: write http://"
-	wantsTLS = "the member wants TLS there: write https://, with --cacert, --cert and --key as for etcdctl"
+	hintUseHTTP  = "the member does not use TLS there: write http://"
+	hintUseHTTPS = "the member wants TLS there: write https://, with --cacert, --cert and --key as for etcdctl"
 )
 
 // ErrNotFound is what stock etcd says when it is asked for its transport.
@@ -58,7 +58,7 @@ type Config struct {
 }
 
 // An Asker asks endpoints for what they know.
-type Asker struct {
+type Client struct {
 	// Config has its defaults, and each endpoint a scheme.
 	Config
 	tls  *tls.Config
@@ -66,7 +66,7 @@ type Asker struct {
 }
 
 // New reads the certificates, and asks nobody yet. The caller closes the Asker.
-func New(cfg Config) (*Asker, error) {
+func New(cfg Config) (*Client, error) {
 	if (cfg.TLS.CertFile == "") != (cfg.TLS.KeyFile == "") {
 		return nil, errors.New("--cert and --key belong together: give both or none")
 	}
@@ -84,31 +84,31 @@ func New(cfg Config) (*Asker, error) {
 		}
 	}
 	tlsConfig.InsecureSkipVerify = tlsConfig.InsecureSkipVerify || cfg.SkipVerify
-	a := &Asker{Config: cfg, tls: tlsConfig}
-	a.Endpoints, a.Timeout = nil, cmp.Or(cfg.Timeout, DefaultTimeout)
+	c := &Client{Config: cfg, tls: tlsConfig}
+	c.Endpoints, c.Timeout = nil, cmp.Or(cfg.Timeout, DefaultTimeout)
 	for _, e := range cfg.Endpoints {
 		e = withScheme(e, cfg)
 		if scheme, _, _ := strings.Cut(e, ":"); !slices.Contains([]string{"http", "https", "unix"}, scheme) {
 			return nil, fmt.Errorf("--endpoints=%s: use http://, https://, unix:// or host:port", e)
 		}
-		a.Endpoints = append(a.Endpoints, e)
+		c.Endpoints = append(c.Endpoints, e)
 	}
-	a.http = &http.Client{
-		Timeout: a.Timeout, Transport: &http.Transport{TLSClientConfig: tlsConfig, DialContext: dial},
+	c.http = &http.Client{
+		Timeout: c.Timeout, Transport: &http.Transport{TLSClientConfig: tlsConfig, DialContext: dial},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // a member sends us nowhere
 	}
-	return a, nil
+	return c, nil
 }
 
 // Close ends the connections of Get.
-func (a *Asker) Close() { a.http.CloseIdleConnections() }
+func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// socketHost ends the host names that stand for unix sockets, whose paths are before it in hexadecimal.
-const socketHost = ".socket.invalid"
+// socketHostSuffix ends the host names that stand for unix sockets, whose paths are before it in hexadecimal.
+const socketHostSuffix = ".socket.invalid"
 
 func parse(endpoint string) (*url.URL, error) {
 	if path, ok := strings.CutPrefix(endpoint, "unix://"); ok {
-		return &url.URL{Scheme: "http", Host: hex.EncodeToString([]byte(path)) + socketHost}, nil
+		return &url.URL{Scheme: "http", Host: hex.EncodeToString([]byte(path)) + socketHostSuffix}, nil
 	}
 	u, err := url.Parse(endpoint)
 	if err != nil {
@@ -118,7 +118,7 @@ func parse(endpoint string) (*url.URL, error) {
 }
 
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
-	name, _, ok := strings.Cut(address, socketHost)
+	name, _, ok := strings.Cut(address, socketHostSuffix)
 	if path, err := hex.DecodeString(name); ok && err == nil {
 		network, address = "unix", string(path)
 	}
@@ -139,52 +139,52 @@ func withScheme(endpoint string, cfg Config) string {
 // States returns what the transports of an endpoint know. It prefers the admin API. That cannot be had where there is HTTP only,
 // without a user where authentication is on, or from a member that refuses gRPC: learners do, and those without a leader since
 // they were started.
-func (a *Asker) States(ctx context.Context, endpoint string) ([]raftdv.State, error) {
-	members, _, err := a.Admin(ctx, endpoint)
+func (c *Client) States(ctx context.Context, endpoint string) ([]raftdv.State, error) {
+	members, _, err := c.AdminStatus(ctx, endpoint)
 	switch {
 	case err == nil, errors.Is(err, ErrLogin):
 		return members, err
 	case status.Code(err) == codes.DeadlineExceeded: // it would answer nothing else, either
-		return nil, Explain(context.DeadlineExceeded)
+		return nil, WithHint(context.DeadlineExceeded)
 	}
-	return a.Debug(ctx, endpoint)
+	return c.DebugStatus(ctx, endpoint)
 }
 
 // Dial makes a connection on which nobody has logged in. The caller closes it.
-func (a *Asker) Dial(endpoint string) (*grpc.ClientConn, error) {
+func (c *Client) Dial(endpoint string) (*grpc.ClientConn, error) {
 	u, err := parse(endpoint)
 	if err != nil {
 		return nil, err
 	}
 	creds, target := insecure.NewCredentials(), "passthrough:///"+u.Host
 	if u.Scheme == "https" {
-		creds = credentials.NewTLS(a.tls.Clone())
+		creds = credentials.NewTLS(c.tls.Clone())
 	}
 	if path, ok := strings.CutPrefix(endpoint, "unix://"); ok {
 		target = "unix:" + path
 	}
-	return grpc.NewClient(target, grpc.WithTransportCredentials(creds), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)))
+	return grpc.NewClient(target, grpc.WithTransportCredentials(creds), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseSize)))
 }
 
 // Connect makes a client of the admin API, with the context that its calls take: it says who
 // has logged in. The caller closes the connection.
-func (a *Asker) Connect(ctx context.Context, endpoint string) (context.Context, adminpb.AdminClient, io.Closer, error) {
-	conn, err := a.Dial(endpoint)
+func (c *Client) Connect(ctx context.Context, endpoint string) (context.Context, adminpb.AdminClient, io.Closer, error) {
+	conn, err := c.Dial(endpoint)
 	if err != nil {
 		return ctx, nil, nil, err
 	}
-	token, err := a.Login(ctx, conn)
+	token, err := c.Login(ctx, conn)
 	if err != nil {
 		conn.Close()
 	}
 	return WithToken(ctx, token), adminpb.NewAdminClient(conn), conn, err
 }
 
-// Admin returns what the admin API says, and the number of the last event before.
-func (a *Asker) Admin(ctx context.Context, endpoint string) (members []raftdv.State, last uint64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+// AdminStatus returns what the admin API says, and the number of the last event before.
+func (c *Client) AdminStatus(ctx context.Context, endpoint string) (members []raftdv.State, last uint64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	ctx, client, conn, err := a.Connect(ctx, endpoint)
+	ctx, client, conn, err := c.Connect(ctx, endpoint)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -199,9 +199,9 @@ func (a *Asker) Admin(ctx context.Context, endpoint string) (members []raftdv.St
 	return members, r.GetLastEvent(), nil
 }
 
-// Debug returns what raftdv.DebugPath says.
-func (a *Asker) Debug(ctx context.Context, endpoint string) (members []raftdv.State, err error) {
-	page, err := a.Get(ctx, endpoint, raftdv.DebugPath)
+// DebugStatus returns what raftdv.DebugPath says.
+func (c *Client) DebugStatus(ctx context.Context, endpoint string) (members []raftdv.State, err error) {
+	page, err := c.Get(ctx, endpoint, raftdv.DebugPath)
 	if err != nil {
 		return nil, err
 	}
@@ -212,7 +212,7 @@ func (a *Asker) Debug(ctx context.Context, endpoint string) (members []raftdv.St
 }
 
 // Get returns a page of an endpoint, or ErrNotFound.
-func (a *Asker) Get(ctx context.Context, endpoint, path string) ([]byte, error) {
+func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error) {
 	u, err := parse(endpoint)
 	if err != nil {
 		return nil, err
@@ -222,48 +222,48 @@ func (a *Asker) Get(ctx context.Context, endpoint, path string) ([]byte, error) 
 		return nil, fmt.Errorf("%w: write it like %s", err, DefaultEndpoint)
 	}
 	req.Header.Set("Accept-Encoding", "identity") // to compress costs a member more than to answer
-	resp, err := a.http.Do(req)
+	resp, err := c.http.Do(req)
 	if err != nil {
-		return nil, Explain(err)
+		return nil, WithHint(err)
 	}
 	defer resp.Body.Close()
 	switch resp.StatusCode {
 	case http.StatusOK:
-		return io.ReadAll(http.MaxBytesReader(nil, resp.Body, maxAnswer))
+		return io.ReadAll(http.MaxBytesReader(nil, resp.Body, maxResponseSize))
 	case http.StatusNotFound:
 		return nil, ErrNotFound
 	}
-	if text, _ := io.ReadAll(io.LimitReader(resp.Body, maxReason)); strings.Contains(string(text), "HTTP request to an HTTPS server") {
-		return nil, errors.New(wantsTLS)
+	if text, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodySize)); strings.Contains(string(text), "HTTP request to an HTTPS server") {
+		return nil, errors.New(hintUseHTTPS)
 	}
 	return nil, fmt.Errorf("it answered %s: look into the member's log", resp.Status)
 }
 
-// Explain adds what to do to the usual reasons of a failed request.
-func Explain(err error) error {
+// WithHint adds what to do to the usual reasons of a failed request.
+func WithHint(err error) error {
 	urlErr := &url.Error{}
 	if errors.As(err, &urlErr) {
 		err = urlErr.Err // the caller names the endpoint
 	}
 	text := err.Error()
-	var remedy string
+	var hint string
 	switch {
 	case errors.Is(err, context.DeadlineExceeded) || strings.Contains(text, "Client.Timeout"):
-		remedy = "no answer in time: is the member stuck, or a firewall between? --timeout waits longer"
+		hint = "no answer in time: is the member stuck, or a firewall between? --timeout waits longer"
 	case errors.Is(err, syscall.ECONNREFUSED):
-		remedy = "nobody listens there: is the member running, and is this one of its --listen-client-urls?"
+		hint = "nobody listens there: is the member running, and is this one of its --listen-client-urls?"
 	case strings.Contains(text, "HTTP response to HTTPS client"):
-		remedy = noTLS
+		hint = hintUseHTTP
 	case errors.Is(err, io.EOF) && strings.HasPrefix(urlErr.URL, "https:"):
-		remedy = noTLS
+		hint = hintUseHTTP
 	case strings.Contains(text, "malformed HTTP response"), errors.Is(err, io.EOF):
-		remedy = wantsTLS
+		hint = hintUseHTTPS
 	case strings.Contains(text, "unknown authority"):
-		remedy = "give the CA of the members with --cacert"
+		hint = "give the CA of the members with --cacert"
 	case strings.Contains(text, "certificate required"), strings.Contains(text, "bad certificate"), strings.Contains(text, "unknown certificate authority"):
-		remedy = "the member wants a client certificate that it trusts: give --cert and --key"
+		hint = "the member wants a client certificate that it trusts: give --cert and --key"
 	default:
 		return err
 	}
-	return fmt.Errorf("%w: %s", err, remedy)
+	return fmt.Errorf("%w: %s", err, hint)
 }

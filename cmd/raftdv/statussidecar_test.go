@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/internal/sidecar"
 )
 
-func TestStatusOfAnObserver(t *testing.T) {
+func TestStatusPrintsSidecarState(t *testing.T) {
 	s := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != sidecar.StatePath {
 			http.NotFound(w, r)
@@ -34,13 +34,13 @@ func TestStatusOfAnObserver(t *testing.T) {
   does not see the disk: no tracefs
   leaders lost: 5; posts: 1 sent, 2 in a dry run, 3 needless, 4 failed
 `
-	if out, err := askStatus(t, "--endpoints", s.URL); err != nil || out != want {
+	if out, err := runStatusCmd(t, "--endpoints", s.URL); err != nil || out != want {
 		t.Errorf("%v\n%s\nwant\n%s", err, out, want)
 	}
 }
 
 // An observer that never finds its member says so, to people and to alerts.
-func TestStatusOfAnObserverWithoutAMember(t *testing.T) {
+func TestSidecarWithoutMemberReportsNotReady(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	udp, err2 := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil || err2 != nil {
@@ -57,15 +57,15 @@ func TestStatusOfAnObserverWithoutAMember(t *testing.T) {
 	wg.Go(func() {
 		defer cancel()
 		cmd := newRootCmd()
-		cmd.SetArgs([]string{"beside", "--listen-metrics", at, "--port", port, "--", "--listen-peer-urls=http://127.0.0.1:1"})
+		cmd.SetArgs([]string{"sidecar", "--listen-metrics", at, "--port", port, "--", "--listen-peer-urls=http://127.0.0.1:1"})
 		if err := cmd.ExecuteContext(ctx); err != nil {
 			t.Error(err)
 		}
 	})
 	for {
-		out, err := askStatus(t, "--json", "--endpoints", at)
+		out, err := runStatusCmd(t, "--json", "--endpoints", at)
 		var got []endpointStatus
-		if err == nil && json.Unmarshal([]byte(out), &got) == nil && strings.Contains(got[0].Observer.WhyNotReady, "nothing listens at 127.0.0.1:1") {
+		if err == nil && json.Unmarshal([]byte(out), &got) == nil && strings.Contains(got[0].Sidecar.WhyNotReady, "nothing listens at 127.0.0.1:1") {
 			break
 		}
 		select {
