@@ -12,14 +12,14 @@ func newDashboardCmd() *cobra.Command {
 	var cfg dashboard.Config
 	cmd := &cobra.Command{
 		Use:   "dashboard",
-		Short: "Serve a live page about a running cluster",
-		Long: `Dashboard serves a page that shows a cluster as it runs, until Ctrl-C: members, who
-leads, the route of each pair and what is cut, elections with their rounds, commit
-latency, and suspicions. It only reads. One endpoint is enough if the members can
-be reached at the client URLs that they advertise.
+		Short: "Serve a live web dashboard for a running cluster",
+		Long: `Dashboard serves a read-only web page that shows the live state of a cluster: members,
+the leader, routes and broken links, elections, commit latency, and suspected members.
+It runs until interrupted. One endpoint is enough if the other members are reachable
+at their advertised client URLs.
 
-The page asks for no password: whoever can reach --listen sees what the user of
---cert or --user may see of the cluster. Keys and values are never read.`,
+The page has no authentication. Anyone who can reach --listen sees the cluster state
+that the --cert or --user credentials give access to. Keys and values are never read.`,
 		Example: `  raftdv dashboard --endpoints=https://10.0.0.11:2379 --cacert=ca.crt --cert=client.crt --key=client.key`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -29,16 +29,16 @@ The page asks for no password: whoever can reach --listen sees what the user of
 			}
 			defer d.Close()
 			if d.Public() {
-				fmt.Fprintf(cmd.ErrOrStderr(), "raftdv: whoever reaches %s can see the page, without TLS or a password\n", cfg.Listen)
+				fmt.Fprintf(cmd.ErrOrStderr(), "raftdv: warning: the dashboard on %s is reachable from other hosts without TLS or authentication\n", cfg.Listen)
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "The dashboard is at %s until Ctrl-C.\n", d.URL())
+			fmt.Fprintf(cmd.OutOrStdout(), "Serving the dashboard at %s until Ctrl-C.\n", d.URL())
 			<-cmd.Context().Done()
 			return nil
 		},
 	}
 	f := cmd.Flags()
 	addEndpointFlags(f, &cfg.Ask, "client URLs of one or more members")
-	f.StringVar(&cfg.Listen, "listen", dashboard.DefaultListen, "host:port of the page; port 0 finds a free one")
-	f.StringSliceVar(&cfg.Hosts, "allow-host", nil, "names by which browsers may ask for the page, besides localhost and IP addresses")
+	f.StringVar(&cfg.Listen, "listen", dashboard.DefaultListen, "host:port to serve the dashboard on; port 0 picks a free port")
+	f.StringSliceVar(&cfg.Hosts, "allow-host", nil, "host names to accept in requests, in addition to localhost and IP addresses")
 	return cmd
 }

@@ -11,25 +11,26 @@ import (
 	"github.com/raftdv/dv/internal/doctor"
 )
 
-// newDoctorCmd prints what examine finds.
+// newDoctorCmd returns the doctor command, which prints the report that diagnose returns.
 func newDoctorCmd(diagnose func(context.Context) doctor.Report) *cobra.Command {
 	var asJSON bool
 	var required []string
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Find out which fabrics this machine can run, and what mends the rest",
-		Long: `Doctor asks the machine what the fabrics need: kernel features, privileges, socket
-buffers, locked memory, clocks, a free core. Each question is answered with yes, no
-or unknown; a no and an unknown come with a remedy. It changes nothing, needs no
-privilege, and uses no network but loopback. It fails if a fabric that --require
-names cannot be run, or nobody can tell. It also says whether eBPF can see a hanging
-disk; that answer is no without privileges.`,
+		Short: "Check which fabrics this machine supports, and suggest fixes",
+		Long: `Doctor checks the prerequisites of each fabric: kernel features, privileges, socket
+buffers, locked memory and a free CPU core. Each probe reports yes, no or unknown, and
+the last two come with a suggested fix. Doctor also checks whether eBPF is available
+for detecting disk stalls; that probe reports no when run without privileges.
+
+Doctor changes nothing, needs no privileges and uses only the loopback interface. It
+exits with code 1 if a fabric listed in --require is unavailable or could not be checked.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			r := diagnose(cmd.Context())
 			failing, unknown := r.Failing(required)
 			if len(unknown) > 0 {
-				return fmt.Errorf("--require: there is no fabric %s: use any of %s", strings.Join(unknown, ", "), strings.Join(doctor.Fabrics(), ", "))
+				return fmt.Errorf("--require: unknown fabric %s: valid fabrics are %s", strings.Join(unknown, ", "), strings.Join(doctor.Fabrics(), ", "))
 			}
 			var err error
 			if asJSON {
@@ -40,12 +41,12 @@ disk; that answer is no without privileges.`,
 				err = r.Write(cmd.OutOrStdout())
 			}
 			if err == nil && len(failing) > 0 {
-				err = fmt.Errorf("required, and this machine cannot run it: %s: see MISSING above", strings.Join(failing, ", "))
+				err = fmt.Errorf("required fabric is not available on this machine: %s: see the MISSING column", strings.Join(failing, ", "))
 			}
 			return err
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	cmd.Flags().StringSliceVar(&required, "require", []string{"udp", "stream"}, "fabrics without which the exit status is 1")
+	cmd.Flags().StringSliceVar(&required, "require", []string{"udp", "stream"}, "exit with code 1 if any of these fabrics is unavailable")
 	return cmd
 }

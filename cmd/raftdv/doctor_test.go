@@ -24,10 +24,10 @@ func TestDoctorPrintsTextAndJSON(t *testing.T) {
 	text, err := runDoctor(doctor.Run, "--json")
 	var r doctor.Report
 	if err != nil || json.Unmarshal([]byte(text), &r) != nil || len(r.Verdicts) != len(doctor.Fabrics()) {
-		t.Errorf("%v\n%s", err, text)
+		t.Errorf("doctor returned error %v and unexpected output:\n%s", err, text)
 	}
 	if text, err := runDoctor(doctor.Run); err != nil || !strings.Contains(text, "FABRIC") {
-		t.Errorf("%v\n%s", err, text)
+		t.Errorf("doctor returned error %v and unexpected output:\n%s", err, text)
 	}
 }
 
@@ -37,9 +37,9 @@ func TestDoctorFailsIfRequiredFabricIsUnavailable(t *testing.T) {
 	}
 	text, err := runDoctor(broken, "--require=stream,shm")
 	if err == nil || !strings.Contains(err.Error(), "shm") || strings.Contains(err.Error(), "stream") || !strings.Contains(text, "shm") {
-		t.Errorf("%v\n%s", err, text)
+		t.Errorf("doctor returned error %v and unexpected output:\n%s", err, text)
 	}
 	if _, err := runDoctor(doctor.Run, "--require=carrier-pigeon"); err == nil || !strings.Contains(err.Error(), "carrier-pigeon") || !strings.Contains(err.Error(), "udp") {
-		t.Errorf("%v", err)
+		t.Errorf("error = %v, want it to name the unknown fabric and the valid ones", err)
 	}
 }

@@ -20,21 +20,20 @@ func newElectionsCmd() *cobra.Command {
 	var cfg adminclient.Config
 	cmd := &cobra.Command{
 		Use:   "elections off|observe|on",
-		Short: "Switch how the leader of a running cluster is elected",
-		Long: `Elections switches the arbiter of each endpoint's member, at once and until
-that member is started again (--dv-elections says how it starts):
+		Short: "Change the election mode of running members",
+		Long: `Elections sets the election mode of the member at each endpoint. The change takes effect
+immediately and lasts until the member restarts, when --dv-elections applies again.
 
-  on       elections are arbitrated and end in at most three rounds
-  observe  what would be done is only said, in the log and the metrics
-  off      elections are raft's own
+  on       coordinate elections so that they finish in at most three rounds
+  observe  use raft's own elections, but log and count what "on" would have done
+  off      use raft's own elections
 
-Give the client URLs of all members: an election is arbitrated by a majority of
-them. With etcd's authentication on, --user has to be root. What is in force,
-and why it may be another mode than the one that was set, is shown by "raftdv
-status".`,
+Pass the client URLs of all members, because coordinated elections need a majority.
+If etcd authentication is enabled, --user must be root. "raftdv status" shows the
+effective mode and explains why it differs from the configured one, if it does.`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return errors.New("elections: give one of off, observe, on")
+				return errors.New("elections: expected one argument: off, observe or on")
 			}
 			_, err := election.ParseMode(args[0])
 			return err
@@ -43,12 +42,12 @@ status".`,
 			return runElections(cmd.Context(), cfg, args[0], cmd.OutOrStdout())
 		},
 	}
-	addEndpointFlags(cmd.Flags(), &cfg, "client URLs of the members to switch")
+	addEndpointFlags(cmd.Flags(), &cfg, "client URLs of the members to change")
 	return cmd
 }
 
-// runElections goes on after an endpoint that fails: a cluster that is switched
-// in part is no danger, only elections that a minority arbitrates.
+// runElections sets the election mode at every endpoint. It continues after an endpoint fails,
+// because it is safe for members to run in different modes.
 func runElections(ctx context.Context, cfg adminclient.Config, mode string, w io.Writer) error {
 	a, err := adminclient.New(cfg)
 	if err != nil {
@@ -62,7 +61,7 @@ func runElections(ctx context.Context, cfg adminclient.Config, mode string, w io
 			errs = append(errs, fmt.Errorf("%s: %w", e, err))
 			continue
 		}
-		fmt.Fprintf(w, "%s: elections %s at %s\n", e, mode, strings.Join(members, ", "))
+		fmt.Fprintf(w, "%s: set election mode %s on member %s\n", e, mode, strings.Join(members, ", "))
 	}
 	return errors.Join(errs...)
 }
@@ -79,15 +78,15 @@ func setElections(ctx context.Context, a *adminclient.Client, endpoint, mode str
 	switch status.Code(err) {
 	case codes.OK:
 		if len(r.GetMembers()) == 0 {
-			return nil, errors.New("no transport is running there, because the member is starting or stopping: try again")
+			return nil, errors.New("no transport is running because the member is starting or stopping: try again")
 		}
 		return r.GetMembers(), nil
 	case codes.Unimplemented:
-		return nil, errors.New("it has no such call: either this is stock etcd, or etcd-dv with --dv-mode=off, or the URL is none of --listen-client-urls")
+		return nil, errors.New("admin API not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls")
 	case codes.PermissionDenied:
-		return nil, fmt.Errorf("%s (--user root:PASSWORD at a client URL may)", status.Convert(err).Message())
+		return nil, fmt.Errorf("%s (use a client URL and pass --user root:PASSWORD)", status.Convert(err).Message())
 	case codes.DeadlineExceeded:
 		return nil, adminclient.WithHint(context.DeadlineExceeded)
 	}
-	return nil, fmt.Errorf("is the member running, and is this its client URL? %s", status.Convert(err).Message())
+	return nil, fmt.Errorf("%s (is the member running, and is this its client URL?)", status.Convert(err).Message())
 }

@@ -17,7 +17,8 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// authMember takes SetElections from whoever has logged in, if guarded.
+// An authMember is a fake member. If requireAuth is set, it accepts SetElections only from a client
+// that has logged in.
 type authMember struct {
 	adminpb.UnimplementedAdminServer
 	etcdserverpb.UnimplementedAuthServer
@@ -75,7 +76,6 @@ func runElectionsCmd(t *testing.T, args ...string) (string, error) {
 	return out.String(), err
 }
 
-// All endpoints are switched, whatever becomes of the others.
 func TestElectionsContinuesAfterFailedEndpoint(t *testing.T) {
 	a, b, off := &authMember{members: []string{"a"}}, &authMember{members: []string{"b"}, requireAuth: true}, &authMember{}
 	stock := grpc.NewServer()
@@ -89,29 +89,30 @@ func TestElectionsContinuesAfterFailedEndpoint(t *testing.T) {
 	out, err := runElectionsCmd(t, "observe", "--endpoints", endpoints)
 	for _, want := range []string{"root:PASSWORD", "stock etcd", "dv-mode=off", "no transport is running"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("no %q in %v", want, err)
+			t.Errorf("error does not contain %q: %v", want, err)
 		}
 	}
-	if a.mode != "observe" || b.mode != "" || !strings.Contains(out, "elections observe at a") {
-		t.Errorf("a has %q, b %q\n%s", a.mode, b.mode, out)
+	if a.mode != "observe" || b.mode != "" || !strings.Contains(out, "set election mode observe on member a") {
+		t.Errorf("modes = %q and %q, want observe and unchanged; output:\n%s", a.mode, b.mode, out)
 	}
 	if out, err := runElectionsCmd(t, "on", "--user", "root:a:b", "--endpoints", b.serve(t)); err != nil || b.mode != "on" {
-		t.Errorf("as root: %v, mode %q\n%s", err, b.mode, out)
+		t.Errorf("elections on as root: error %v, mode %q, want on; output:\n%s", err, b.mode, out)
 	}
 	for want, args := range map[string][]string{
 		"log in as root":         {"on", "--user", "root:c", "--endpoints", b.serve(t)},
 		"root:PASSWORD":          {"on", "--user", "root", "--endpoints", b.serve(t)},
-		"give one of":            {},
+		"expected one argument":  {},
 		"use off, observe or on": {"perhaps"},
 		"is the member running":  {"on", "--endpoints", "127.0.0.1:1"},
 	} {
 		if _, err := runElectionsCmd(t, args...); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v: no %q in %v", args, want, err)
+			t.Errorf("elections %v: error does not contain %q: %v", args, want, err)
 		}
 	}
 }
 
-// TestStatusLogsInWithUserFlag: where authentication is on, status and --watch take a user as etcdctl does.
+// With authentication enabled, status and status --watch accept --user and --password as etcdctl
+// does.
 func TestStatusLogsInWithUserFlag(t *testing.T) {
 	endpoint := new(authMember).serve(t)
 	for _, args := range [][]string{{"--user", "root:a:b"}, {"--user", "root", "--password", "a:b"}} {
@@ -123,10 +124,10 @@ func TestStatusLogsInWithUserFlag(t *testing.T) {
 		"log in as root": {"--user", "root:c"},
 		"log in as anna": {"--user", "anna:c", "--watch"},
 		"--password":     {"--user", "root"},
-		"give --user":    {"--watch"},
+		"pass --user":    {"--watch"},
 	} {
 		if out, err := runStatusCmd(t, append(args, "--endpoints", endpoint)...); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v: no %q in %v\n%s", args, want, err, out)
+			t.Errorf("status %v: error does not contain %q: %v\n%s", args, want, err, out)
 		}
 	}
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// The exit codes of raftdv evidence verify.
+// Exit codes of "raftdv evidence verify".
 const (
 	exitNotProven = 1
 	exitUndecided = 2
@@ -30,22 +30,26 @@ const (
 func newEvidenceCmd() *cobra.Command {
 	var cfg adminclient.Config
 	cmd := &cobra.Command{
-		Use:   "evidence [FILE|FOLDER...]",
-		Short: "List and explain evidence that a member has lied",
-		Long: `Evidence asks members whom they have exposed or suspect, and where they keep the
-evidence. Given files, or folders such as a member's data folder, it explains the
-evidence in those and needs no cluster. Whose key has signed it, only "raftdv evidence
-verify" finds out. docs/claims.md says what to do then. The exit code only tells
-whether all could be read: alert on the metric raftdv_claims_exposed.`,
+		Use:   "evidence [FILE|DIR...]",
+		Short: "List and explain evidence of Byzantine behavior",
+		Long: `Without arguments, evidence asks each endpoint which members it has exposed or suspects
+and where it stored the evidence. With arguments, it explains the given evidence files,
+or those found in the given directories (such as a member's data directory), and needs
+no running cluster.
+
+This command does not check who signed the evidence; use "raftdv evidence verify" for
+that. See docs/claims.md for how to respond to an exposed member. The exit code reports
+only whether everything could be read, so alert on the raftdv_claims_exposed metric.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if len(paths) == 0 {
 				return showAuditReports(cmd.Context(), cfg, cmd.OutOrStdout())
 			}
-			return undecided(listEvidence(paths, cmd.OutOrStdout())) // a mistyped "verify" must not say "not proven"
+			// If "verify" is mistyped, the exit code must not mean "not proven".
+			return undecided(listEvidence(paths, cmd.OutOrStdout()))
 		},
 	}
-	addEndpointFlags(cmd.Flags(), &cfg, "client or metrics URLs of the members to ask")
+	addEndpointFlags(cmd.Flags(), &cfg, "client or metrics URLs of the members to query")
 	cmd.AddCommand(newVerifyCmd())
 	return cmd
 }
@@ -62,7 +66,7 @@ func showAuditReports(ctx context.Context, cfg adminclient.Config, w io.Writer) 
 		if errs = append(errs, err); err != nil {
 			continue
 		}
-		lines := []string{"claims are off"}
+		lines := []string{"auditing is disabled"}
 		if len(s.Members) > 0 && s.Members[0].Audit != nil {
 			lines = auditText(s.Members[0].Audit, time.Now())
 		}
@@ -73,16 +77,16 @@ func showAuditReports(ctx context.Context, cfg adminclient.Config, w io.Writer) 
 	return errors.Join(errs...)
 }
 
-// auditText names the members that are exposed or suspected; s may be nil.
+// auditText returns lines that list the exposed and suspected members. It returns nil if s is nil.
 func auditText(s *raftdv.AuditState, now time.Time) (lines []string) {
 	if s == nil {
 		return nil
 	}
 	if len(s.Reports) == 0 {
-		return []string{"claims: nobody is exposed or suspected"}
+		return []string{"audit: no member is exposed or suspected"}
 	}
 	for _, r := range s.Reports {
-		if lines = append(lines, fmt.Sprintf("%v ago %s", since(now, r.Time), &r)); r.File != "" {
+		if lines = append(lines, fmt.Sprintf("%v ago: %s", since(now, r.Time), &r)); r.File != "" {
 			lines = append(lines, "  evidence: "+r.File)
 		}
 	}
@@ -93,7 +97,8 @@ func listEvidence(paths []string, w io.Writer) error {
 	var errs []error
 	for _, root := range paths {
 		if info, err := os.Stat(root); err == nil && info.IsDir() {
-			root = filepath.Clean(root) + string(filepath.Separator) // so that a link to it is followed
+			// The trailing separator makes WalkDir follow a symbolic link to the directory.
+			root = filepath.Clean(root) + string(filepath.Separator)
 		}
 		found := false
 		err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
@@ -102,12 +107,12 @@ func listEvidence(paths []string, w io.Writer) error {
 			}
 			e, err := readEvidence(path)
 			if errs, found = append(errs, err), true; err == nil {
-				fmt.Fprintf(w, "%s says: in cluster %x %v\n", path, e.Key.Cluster, e)
+				fmt.Fprintf(w, "%s (unverified): cluster %x: %v\n", path, e.Key.Cluster, e)
 			}
 			return nil
 		})
 		if errs = append(errs, err); err == nil && !found {
-			fmt.Fprintf(w, "%s has no evidence\n", root)
+			fmt.Fprintf(w, "%s: no evidence found\n", root)
 		}
 	}
 	return errors.Join(errs...)
@@ -136,13 +141,16 @@ func newVerifyCmd() *cobra.Command {
 	var ca, members, at string
 	cmd := &cobra.Command{
 		Use:   "verify FILE",
-		Short: "Check offline whether a file proves that a member has lied",
-		Long: `Verify checks that the two statements in a file contradict each other, that one key
-has signed both, and that only the accused member can have made that key. It needs no
-cluster, and trusts nothing but the CA's certificate and the member list.
+		Short: "Verify offline that an evidence file proves a member Byzantine",
+		Long: `Verify checks that the two statements in an evidence file contradict each other, that
+both are signed with the same key, and that the key belongs to the accused member. It
+needs no running cluster and trusts only the CA certificate and the member list.
 
-Exit code 0: proven. 1: not proven. 2: cannot be decided, as the cluster has no peer
-TLS, one certificate fits several members or has expired, or an argument is wrong.`,
+Exit codes:
+  0  proven
+  1  not proven
+  2  undecided: the cluster has no peer TLS, the certificate matches several members
+     or has expired, or an argument is invalid`,
 		Example: `  raftdv evidence verify 8e9e05c52164694d.evidence --cacert=ca.pem --members=members.json`,
 		Args:    func(cmd *cobra.Command, args []string) error { return undecided(cobra.ExactArgs(1)(cmd, args)) },
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -159,32 +167,32 @@ TLS, one certificate fits several members or has expired, or an argument is wron
 			} else if err != nil {
 				return cli.Exit(exitNotProven, fmt.Errorf("not proven: %w", err))
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "proven: %v\nIts peer URL is %s.\n", e, roster.URLs[e.Key.Member][0])
+			fmt.Fprintf(cmd.OutOrStdout(), "proven: %v\nThe member's peer URL is %s.\n", e, roster.URLs[e.Key.Member][0])
 			return nil
 		},
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return undecided(err) })
 	f := cmd.Flags()
-	f.StringVar(&ca, "cacert", "", "the members' --peer-trusted-ca-file")
+	f.StringVar(&ca, "cacert", "", "CA bundle that the members use as --peer-trusted-ca-file")
 	f.StringVar(&members, "members", "", `file with the output of "etcdctl member list -w json"`)
-	f.StringVar(&at, "at", "", "time at which certificates have to be valid, as 2026-01-31T12:00:00Z (default now)")
+	f.StringVar(&at, "at", "", "check certificate validity at this time, such as 2026-01-31T12:00:00Z (default now)")
 	return cmd
 }
 
 func readRoster(ca, members, at string) (*audit.Roster, error) {
 	r := &audit.Roster{URLs: map[fabric.MemberID][]string{}}
-	if ca == "" { // as without TLS: enough to find that a file proves nothing
+	if ca == "" { // Without a CA nothing can be proven, but invalid evidence can still be rejected.
 		return r, nil
 	}
 	if members == "" {
-		return nil, errors.New(`--cacert needs --members, a file with the output of "etcdctl member list -w json"`)
+		return nil, errors.New(`--cacert requires --members, a file with the output of "etcdctl member list -w json"`)
 	}
 	b, err := os.ReadFile(ca)
 	if err != nil {
 		return nil, fmt.Errorf("--cacert: %w", err)
 	}
 	if r.Roots = x509.NewCertPool(); !r.Roots.AppendCertsFromPEM(b) {
-		return nil, fmt.Errorf("--cacert: %s has no certificate in PEM", ca)
+		return nil, fmt.Errorf("--cacert: %s contains no PEM certificate", ca)
 	}
 	var list struct {
 		Header struct {
@@ -199,7 +207,7 @@ func readRoster(ca, members, at string) (*audit.Roster, error) {
 		return nil, fmt.Errorf("--members: %w", err)
 	}
 	if json.Unmarshal(b, &list) != nil || list.Header.Cluster == 0 {
-		return nil, fmt.Errorf(`--members: %s is not what "etcdctl member list -w json" prints, without --hex`, members)
+		return nil, fmt.Errorf(`--members: %s must contain the output of "etcdctl member list -w json" (without --hex)`, members)
 	}
 	r.Cluster = list.Header.Cluster
 	for _, m := range list.Members {
@@ -207,7 +215,7 @@ func readRoster(ca, members, at string) (*audit.Roster, error) {
 	}
 	if at != "" {
 		if r.At, err = time.Parse(time.RFC3339, at); err != nil {
-			return nil, fmt.Errorf("--at=%s: write it as 2026-01-31T12:00:00Z", at)
+			return nil, fmt.Errorf("invalid --at=%s: use RFC 3339, such as 2026-01-31T12:00:00Z", at)
 		}
 	}
 	return r, nil

@@ -23,13 +23,14 @@ import (
 	"github.com/raftdv/dv/internal/sidecar"
 )
 
-// userEnv has name:password where a flag would show it to all users of a host.
+// userEnv is the environment variable that provides the default of --user. Unlike a flag, it does
+// not expose the password to other users of the host.
 const userEnv = "RAFTDV_USER"
 
 // metricsHeaderTimeout bounds how long a client of --listen-metrics may take to send its headers.
 const metricsHeaderTimeout = 10 * time.Second
 
-// sidecarOptions are the flags of raftdv sidecar.
+// sidecarOptions holds the flags of "raftdv sidecar".
 type sidecarOptions struct {
 	sidecar.Config
 	manifest, metrics string
@@ -39,39 +40,41 @@ type sidecarOptions struct {
 func newSidecarCmd() *cobra.Command {
 	var o sidecarOptions
 	cmd := &cobra.Command{
-		Use:   "sidecar [-- ETCD'S FLAGS]",
-		Short: "Give a member of stock etcd fast failover, without changing or restarting it",
-		Long: `Sidecar runs an observer for the member of etcd on this host. Run one beside each
-member. When the leader's process ends, is stopped, or waits for its disk, the observers
-agree on a successor and tell it to campaign at once. Ending an observer leaves plain etcd.
+		Use:   "sidecar [-- ETCD_FLAGS...]",
+		Short: "Add fast failover to a stock etcd member without modifying or restarting it",
+		Long: `Sidecar monitors the etcd member on this host. Run one sidecar next to each member. When
+the leader's process exits, is stopped, or stalls on its disk, the sidecars agree on a
+successor and make it campaign immediately. Stopping a sidecar does not affect etcd.
 
-Addresses, certificates and timers are the member's own. Name it by one of --from-manifest,
---from-pid, or etcd's flags after --. If the host has one member only, it is found.
-Observers talk over UDP, one above the peer port. docs/beside.md has the rest.`,
+The sidecar takes addresses, certificates and timeouts from the member's configuration.
+Identify the member with --from-manifest, with --from-pid, or by passing etcd's flags
+after "--". If the host runs only one member, the sidecar finds it automatically.
+
+Sidecars communicate over UDP on the peer port plus one. See docs/beside.md for details.`,
 		Example: `  raftdv sidecar --from-manifest /etc/kubernetes/manifests/etcd.yaml --dry-run
   raftdv sidecar --from-pid 1234 --listen-metrics 127.0.0.1:2384
   raftdv sidecar -- --config-file /var/lib/rancher/k3s/server/db/etcd/config`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
-				return fmt.Errorf("%q: etcd's flags stand after --", args[0])
+				return fmt.Errorf("unexpected argument %q: pass etcd's flags after --", args[0])
 			}
 			return nil
 		},
 		RunE: o.run,
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.manifest, "from-manifest", "", "the static pod of the member (kubeadm, RKE2)")
-	f.IntVar(&o.pid, "from-pid", 0, "the member's process as it runs now; later ones are followed")
-	f.IntSliceVar(&o.Owners, "etcd-uid", nil, "users that the member may run as (default: root, etcd, this user, and that of --from-pid)")
-	f.BoolVar(&o.DryRun, "dry-run", false, "only log when the member would be told to campaign")
-	f.DurationVar(&o.SuspectAfter, "suspect-after", 0, "how long a leader may be stopped (default: not at all, but with --election-timeout above 1000 only an ended leader is replaced)")
-	f.IntVar(&o.Port, "port", 0, "UDP port of all observers (default: one above each member's peer port)")
-	f.StringVar(&o.metrics, "listen-metrics", "", "host:port at which to serve /metrics and raftdv status (default none)")
-	f.StringVar(&o.Access.Endpoint, "endpoint", "", "client URL of the member (default: its own, on loopback if it has one there)")
-	f.StringVar(&o.Access.TLS.TrustedCAFile, "cacert", "", "CA bundle for that URL (default: the member's --trusted-ca-file)")
-	f.StringVar(&o.Access.TLS.CertFile, "cert", "", "client certificate for that URL (default: the member's --cert-file)")
-	f.StringVar(&o.Access.TLS.KeyFile, "key", "", "key of --cert")
-	f.StringVar(&o.Access.User, "user", "", "name:password, where authentication is on (default: $"+userEnv+")")
+	f.StringVar(&o.manifest, "from-manifest", "", "read the member's configuration from this static pod manifest (kubeadm, RKE2)")
+	f.IntVar(&o.pid, "from-pid", 0, "read the member's configuration from this process; the sidecar follows the member across restarts")
+	f.IntSliceVar(&o.Owners, "etcd-uid", nil, "user IDs that the member may run as (default: root, etcd, the current user, and the owner of --from-pid)")
+	f.BoolVar(&o.DryRun, "dry-run", false, "log when the member would be asked to campaign, but do not ask it")
+	f.DurationVar(&o.SuspectAfter, "suspect-after", 0, "how long the leader's process may be stopped before it is replaced (default: no delay; if etcd's --election-timeout exceeds 1000, only a leader that has exited is replaced)")
+	f.IntVar(&o.Port, "port", 0, "UDP port of all sidecars (default: each member's peer port plus one)")
+	f.StringVar(&o.metrics, "listen-metrics", "", "host:port on which to serve /metrics and the state shown by \"raftdv status\" (default: disabled)")
+	f.StringVar(&o.Access.Endpoint, "endpoint", "", "client URL of the member (default: one of its --listen-client-urls, preferring loopback)")
+	f.StringVar(&o.Access.TLS.TrustedCAFile, "cacert", "", "CA bundle for --endpoint (default: the member's --trusted-ca-file)")
+	f.StringVar(&o.Access.TLS.CertFile, "cert", "", "client certificate for --endpoint (default: the member's --cert-file)")
+	f.StringVar(&o.Access.TLS.KeyFile, "key", "", "private key for --cert")
+	f.StringVar(&o.Access.User, "user", "", "name:password for etcd authentication (default: $"+userEnv+")")
 	cmd.MarkFlagsRequiredTogether("cert", "key")
 	return cmd
 }
@@ -92,7 +95,7 @@ func (o *sidecarOptions) defaultOwners() []int {
 func (o *sidecarOptions) settings(flags []string) (sidecar.Settings, error) {
 	switch manifest, pid, flagged := o.manifest != "", o.pid != 0, len(flags) > 0; {
 	case manifest && pid, flagged && (manifest || pid):
-		return nil, errors.New("name the member in one way: --from-manifest, --from-pid, or its flags after --")
+		return nil, errors.New("use only one of --from-manifest, --from-pid, and etcd flags after --")
 	case manifest:
 		return sidecar.FromManifest(o.manifest)
 	case pid:
@@ -118,7 +121,8 @@ func (o *sidecarOptions) run(cmd *cobra.Command, flags []string) (err error) {
 		return err
 	}
 	o.Logger = o.Logger.WithOptions(zap.WithCaller(false))
-	// Reports are a few bytes: the library's warning about small socket buffers would only worry people.
+	// Sidecars exchange only a few bytes, so quic-go's warning about small socket buffers is
+	// irrelevant.
 	os.Setenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING", "true")
 	if o.metrics != "" {
 		l, err := net.Listen("tcp", o.metrics)

@@ -9,7 +9,8 @@ import (
 	"github.com/raftdv/dv/internal/cli/clitest"
 )
 
-// TestSidecarExamplesParseAndDefaultToDryRun: what people install has flags that there are, and changes nothing until they say so.
+// The example deployments must use valid flags, and must not trigger elections until the operator
+// removes --dry-run.
 func TestSidecarExamplesParseAndDefaultToDryRun(t *testing.T) {
 	for file, command := range map[string]string{"kubernetes/beside.yaml": `(?m)(^ +- (sidecar|--\S+)\n)+`, "systemd/raftdv-beside.service": `(?m)^ExecStart=\S+ .*`} {
 		text, err := os.ReadFile("../../docs/examples/" + file)
@@ -28,13 +29,13 @@ func TestSidecarRejectsInvalidArguments(t *testing.T) {
 	for args, want := range map[string]string{
 		"--name=m1":                     "unknown flag",
 		"m1":                            "after --",
-		"--from-pid=1 -- --name=m1":     "in one way",
+		"--from-pid=1 -- --name=m1":     "use only one of",
 		"--from-manifest=nowhere":       "nowhere",
 		"--port=2380 -- --name=m1":      "is the peer port",
 		"-- --election-timeout=forever": "election-timeout",
 	} {
 		if got := clitest.RunMain(t, t.TempDir(), append([]string{"sidecar"}, strings.Fields(args)...)...); got.Code != 1 || !strings.Contains(got.Stderr, want) {
-			t.Errorf("%s: %+v, want %q", args, got, want)
+			t.Errorf("sidecar %s = %+v, want exit code 1 and %q", args, got, want)
 		}
 	}
 }

@@ -26,47 +26,49 @@ func newStatusCmd() *cobra.Command {
 	var cfg statusConfig
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show how the members of a cluster reach each other",
-		Long: `Status asks the admin API of each endpoint (gRPC service raftdv.v1.Admin; if that
-cannot be had, ` + raftdv.DebugPath + `) and prints what its transport knows: the fabrics of
-the member, elections, and for each peer the fabric that messages take, since when
-it is heard, the silence after which it is suspected, round-trip time, queues,
-losses, and why a better one is not used. An
-endpoint is a URL of --listen-client-urls or --listen-metrics-urls. It fails if
-an endpoint does not answer. With etcd's authentication on, the admin API wants
---user; without it only ` + raftdv.DebugPath + ` is read.
+		Short: "Show the transport state of cluster members",
+		Long: `Status prints the transport state of the member at each endpoint: its fabrics and its
+election state and, for each peer, the route, how long the peer has been active, the
+suspicion timeout, round-trip time, queue length, losses, and why a preferred fabric
+is not in use. It fails if any endpoint does not respond.
 
-An endpoint may also be the --listen-metrics of raftdv sidecar: then it prints the
-state of that observer, which has nothing to --watch.
+An endpoint is one of a member's --listen-client-urls or --listen-metrics-urls. Status
+calls the gRPC service raftdv.v1.Admin and falls back to ` + raftdv.DebugPath + `. If etcd
+authentication is enabled, the gRPC service requires --user; without --user, status
+reads only ` + raftdv.DebugPath + `.
 
-With --watch it then goes on to print what happens, as it happens, until it is
-interrupted: routes that change, links that go up or down, peers that are heard
-or not, suspicions and elections. A member that is gone is waited for.`,
+An endpoint can also be the --listen-metrics address of "raftdv sidecar". Status then
+prints the state of the sidecar, which does not support --watch.
+
+With --watch, status keeps running until interrupted and prints events as they occur:
+route changes, links going up or down, peers becoming active or inactive, suspicions
+and elections. It reconnects to members that become unreachable.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runStatus(cmd.Context(), cfg, cmd.OutOrStdout())
 		},
 	}
 	f := cmd.Flags()
-	addEndpointFlags(f, &cfg.Config, "client or metrics URLs of the members to ask")
-	f.BoolVar(&cfg.json, "json", false, "print JSON: a list of endpoints with their states")
-	f.BoolVar(&cfg.watch, "watch", false, "go on and print what happens; with --json a JSON object for each event")
+	addEndpointFlags(f, &cfg.Config, "client or metrics URLs of the members to query")
+	f.BoolVar(&cfg.json, "json", false, "print the endpoints and their states as JSON")
+	f.BoolVar(&cfg.watch, "watch", false, "keep running and print events; with --json, print one object per line")
 	return cmd
 }
 
-// addEndpointFlags says whom to ask, and how.
+// addEndpointFlags adds the flags that select endpoints and credentials. The endpoints argument is
+// the help text of --endpoints.
 func addEndpointFlags(f *pflag.FlagSet, cfg *adminclient.Config, endpoints string) {
 	f.StringSliceVar(&cfg.Endpoints, "endpoints", []string{adminclient.DefaultEndpoint}, endpoints)
-	f.DurationVar(&cfg.Timeout, "timeout", adminclient.DefaultTimeout, "how long an endpoint may take")
+	f.DurationVar(&cfg.Timeout, "timeout", adminclient.DefaultTimeout, "timeout for each endpoint")
 	f.StringVar(&cfg.TLS.TrustedCAFile, "cacert", "", "verify the members' certificates with this CA bundle")
-	f.StringVar(&cfg.TLS.CertFile, "cert", "", "client certificate to show to the members")
-	f.StringVar(&cfg.TLS.KeyFile, "key", "", "key of --cert")
-	f.StringVar(&cfg.User, "user", "", "name[:password], where authentication is on")
-	f.StringVar(&cfg.Password, "password", "", "password of --user, which then is a name alone")
-	f.BoolVar(&cfg.SkipVerify, "insecure-skip-tls-verify", false, "accept any certificate")
+	f.StringVar(&cfg.TLS.CertFile, "cert", "", "client certificate to present to the members")
+	f.StringVar(&cfg.TLS.KeyFile, "key", "", "private key for --cert")
+	f.StringVar(&cfg.User, "user", "", "name[:password] for etcd authentication")
+	f.StringVar(&cfg.Password, "password", "", "password for --user; if set, --user is only the name")
+	f.BoolVar(&cfg.SkipVerify, "insecure-skip-tls-verify", false, "do not verify the members' certificates")
 }
 
-// endpointStatus is what one endpoint answered.
+// endpointStatus is the response of one endpoint.
 type endpointStatus struct {
 	Endpoint string         `json:"endpoint"`
 	Error    string         `json:"error,omitempty"`

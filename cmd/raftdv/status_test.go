@@ -30,7 +30,7 @@ func lanes(control, appends raftdv.LaneState) []raftdv.LaneState {
 	return []raftdv.LaneState{control, appends, {Lane: "bulk"}}
 }
 
-// healthy is a member whose peers are all on the best fabric.
+// healthy returns the state of a member that reaches all its peers over the preferred fabric.
 func healthy() raftdv.State {
 	s := raftdv.State{
 		Member: "8e9e05c52164694d", Cluster: "cdf818194e3a8c32", Incarnation: 1772366400000, Started: started,
@@ -61,12 +61,12 @@ func healthy() raftdv.State {
 	return s
 }
 
-// degraded has every fault that the text knows.
+// degraded returns the state of a member with many kinds of problems.
 func degraded() raftdv.State {
 	s := healthy()
 	s.RequireFabric, s.Liveness, s.ClusterFeatures = true, "fabric", nil
 	s.Elections = &raftdv.ElectionState{
-		Mode: "off", ConfiguredMode: "on", ModeReason: "voter fd422379fda50e48 speaks rafthttp only", Term: 7, LeaderOrCandidate: "91bc3c398fb3c146", Suspected: true,
+		Mode: "off", ConfiguredMode: "on", ModeReason: "voter fd422379fda50e48 supports only rafthttp", Term: 7, LeaderOrCandidate: "91bc3c398fb3c146", Suspected: true,
 		AbstainReason: "position unknown",
 	}
 	s.Peers[1].Suspected = true
@@ -81,7 +81,7 @@ func degraded() raftdv.State {
 	}
 	p := &s.Peers[1]
 	p.Route, p.ActiveSince, p.Paused, p.Authenticated = "rafthttp", nil, true, false
-	p.DialError, p.SessionError = "connection refused", "the peer does not offer it"
+	p.DialError, p.SessionError = "connection refused", "not offered by the peer"
 	p.Links[0].Up, p.Links[1].Up, p.Links[1].DownReason = false, false, "connection reset"
 	return s
 }
@@ -96,7 +96,7 @@ func TestStatusTextMatchesGoldenFile(t *testing.T) {
 		{Endpoint: "http://10.0.0.2:2379", Members: []raftdv.State{degraded()}},
 		{Endpoint: "http://10.0.0.3:2379", Members: []raftdv.State{broken}},
 		{Endpoint: "http://10.0.0.4:2379"},
-		{Endpoint: "http://10.0.0.5:2379", Error: "nobody listens there"},
+		{Endpoint: "http://10.0.0.5:2379", Error: "connection refused"},
 	}, now)
 	if err != nil {
 		t.Fatal(err)
@@ -104,7 +104,7 @@ func TestStatusTextMatchesGoldenFile(t *testing.T) {
 	golden.Compare(t, "testdata/status.txt", b.String())
 }
 
-// serveStates answers as a member does.
+// serveStates starts a server that returns the given states at raftdv.DebugPath.
 func serveStates(t *testing.T, states ...raftdv.State) *httptest.Server {
 	return serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != raftdv.DebugPath || r.Method != http.MethodGet {
@@ -121,8 +121,9 @@ func serve(t *testing.T, h http.HandlerFunc) *httptest.Server {
 	return s
 }
 
-// closingServer is the address of a server that ends connections which it does not understand, as
-// one does that has HTTP and gRPC on one port.
+// closingServer returns the address of a server that closes each connection after the first read. A
+// server that multiplexes HTTP and gRPC on one port does this when it does not recognize the
+// protocol.
 func closingServer(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -155,14 +156,14 @@ func runStatusCmd(t *testing.T, args ...string) (string, error) {
 
 func TestStatusQueriesAllEndpoints(t *testing.T) {
 	a, b := serveStates(t, healthy()), serveStates(t, degraded())
-	// The second without a scheme, as etcdctl takes it.
+	// The second endpoint has no scheme, which etcdctl also accepts.
 	out, err := runStatusCmd(t, "--endpoints", a.URL+"/,"+strings.TrimPrefix(b.URL, "http://"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"at " + a.URL, "at " + b.URL, "no answer to 5 probes"} {
 		if !strings.Contains(out, want) {
-			t.Errorf("no %q in\n%s", want, out)
+			t.Errorf("output does not contain %q:\n%s", want, out)
 		}
 	}
 }
@@ -172,22 +173,22 @@ func TestStatusJSONIncludesFailedEndpoints(t *testing.T) {
 	bad := serve(t, http.NotFound)
 	out, err := runStatusCmd(t, "--json", "--endpoints", good.URL+","+bad.URL)
 	if err == nil {
-		t.Error("an endpoint without a state is no error")
+		t.Error("status succeeded although an endpoint returned 404")
 	}
 	var got []endpointStatus
 	if err := json.Unmarshal([]byte(out), &got); err != nil {
-		t.Fatalf("%v in\n%s", err, out)
+		t.Fatalf("decode output: %v\n%s", err, out)
 	}
 	if len(got) != 2 || len(got[0].Members) != 1 || got[0].Members[0].Peers[1].Links[0].RTT != 41.7 || got[0].Error != "" {
-		t.Errorf("%+v", got)
+		t.Errorf("statuses = %+v, want two, of which the first has the healthy state", got)
 	}
 	if got[1].Endpoint != bad.URL || got[1].Members == nil || !strings.Contains(got[1].Error, "stock etcd") {
-		t.Errorf("%+v", got[1])
+		t.Errorf("second status = %+v, want no members and an error about stock etcd", got[1])
 	}
 }
 
-// One endpoint that does not answer fails the command; what the others say is
-// shown all the same, and the error says what to do.
+// A failing endpoint makes the command fail with an error that suggests a fix. The state of the
+// other endpoints is still printed.
 func TestStatusErrorsSuggestAFix(t *testing.T) {
 	tlsServer := httptest.NewTLSServer(http.NotFoundHandler())
 	t.Cleanup(tlsServer.Close)
@@ -216,42 +217,43 @@ func TestStatusErrorsSuggestAFix(t *testing.T) {
 		args     []string
 		want     string
 	}{
-		"nobody":      {"http://" + closed.Addr().String(), nil, "is the member running"},
-		"stock":       {serve(t, http.NotFound).URL, nil, "either this is stock etcd"},
-		"failing":     {serve(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "x", 500) }).URL, nil, "look into the member's log"},
-		"other":       {serve(t, func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("hello")) }).URL, nil, "belongs to the member's version"},
-		"stuck":       {stuck.URL, []string{"--timeout=50ms"}, "--timeout waits longer"},
-		"needs TLS":   {strings.Replace(tlsServer.URL, "https", "http", 1), nil, "wants TLS there: write https://"},
-		"no TLS":      {overTLS, nil, "write http://"},
-		"hangs up":    {"https://" + closingServer(t), nil, "write http://"},
-		"no CA":       {tlsServer.URL, nil, "give the CA of the members with --cacert"},
-		"with CA":     {tlsServer.URL, []string{"--cacert", ca}, "stock etcd"},
-		"not checked": {tlsServer.URL, []string{"--insecure-skip-tls-verify"}, "stock etcd"},
-		"no cert":     {demanding.URL, []string{"--insecure-skip-tls-verify"}, "give --cert and --key"},
-		"no host":     {"http://a b", nil, "write it like http://"},
+		"connection refused":   {"http://" + closed.Addr().String(), nil, "is the member running"},
+		"stock":                {serve(t, http.NotFound).URL, nil, "the server is stock etcd"},
+		"failing":              {serve(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "x", 500) }).URL, nil, "check the member's log"},
+		"invalid response":     {serve(t, func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte("hello")) }).URL, nil, "same raftdv version as the member"},
+		"stuck":                {stuck.URL, []string{"--timeout=50ms"}, "increase --timeout"},
+		"needs TLS":            {strings.Replace(tlsServer.URL, "https", "http", 1), nil, "requires TLS: use https://"},
+		"no TLS":               {overTLS, nil, "use http://"},
+		"closes connection":    {"https://" + closingServer(t), nil, "use http://"},
+		"no CA":                {tlsServer.URL, nil, "pass the members' CA bundle with --cacert"},
+		"with CA":              {tlsServer.URL, []string{"--cacert", ca}, "stock etcd"},
+		"verification skipped": {tlsServer.URL, []string{"--insecure-skip-tls-verify"}, "stock etcd"},
+		"no cert":              {demanding.URL, []string{"--insecure-skip-tls-verify"}, "pass --cert and --key"},
+		"invalid host":         {"http://a b", nil, "use a URL such as http://"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out, err := runStatusCmd(t, append(tc.args, "--endpoints", plain.URL+","+tc.endpoint)...)
 			if !strings.Contains(out, "at "+plain.URL) {
-				t.Errorf("the endpoint that answers is not shown:\n%s", out)
+				t.Errorf("output does not show the healthy endpoint:\n%s", out)
 			}
 			if err == nil || !strings.Contains(err.Error(), tc.want) || !strings.Contains(err.Error(), tc.endpoint) {
-				t.Errorf("got %v, want %q", err, tc.want)
+				t.Errorf("error = %v, want it to name the endpoint and contain %q", err, tc.want)
 			}
 		})
 	}
 	for name, args := range map[string][]string{
-		"half a pair": {"--cert=x"}, "no endpoints": {"--endpoints="}, "no such file": {"--cacert=" + ca + "x"},
+		"cert without key": {"--cert=x"}, "no endpoints": {"--endpoints="}, "no such file": {"--cacert=" + ca + "x"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if _, err := runStatusCmd(t, args...); err == nil {
-				t.Error("no error")
+				t.Error("status succeeded, want an error")
 			}
 		})
 	}
 }
 
-// A relay is used although links are up while the two members do not hear each other.
+// Two members that cannot reach each other use a relay even if their direct links are still
+// reported as up.
 func TestStatusExplainsRelayWhileDirectLinksAreUp(t *testing.T) {
 	s := healthy()
 	s.Peers[0].Route, s.Peers[0].Relay = raftdv.FabricRelay, "c"
@@ -263,25 +265,26 @@ func TestStatusExplainsRelayWhileDirectLinksAreUp(t *testing.T) {
 	if err := writeStatus(&b, []endpointStatus{{Endpoint: "http://10.0.0.1:2379", Members: []raftdv.State{s}}}, now); err != nil {
 		t.Fatal(err)
 	}
-	if want := "udp is not used: its link is up, but the two did not hear each other"; !strings.Contains(b.String(), want) {
-		t.Errorf("%q is missing in\n%s", want, b.String())
+	if want := "udp is not used: the link is up, but the members could not reach each other"; !strings.Contains(b.String(), want) {
+		t.Errorf("output does not contain %q:\n%s", want, b.String())
 	}
 }
 
-// A member without peers sends nothing that says who leads: it leads itself.
+// A member without peers exchanges no messages from which to learn the leader, but it must be the
+// leader itself.
 func TestStatusShowsSingleMemberAsLeader(t *testing.T) {
 	started := healthy()
 	started.Peers = nil
 	started.Elections = &raftdv.ElectionState{Mode: "on", ConfiguredMode: "on", AbstainReason: "position unknown"}
-	left := healthy() // the others, the leader among them, were removed
+	left := healthy() // the leader and the other members were removed
 	left.Peers = nil
-	for name, s := range map[string]raftdv.State{"started alone": started, "left alone": left} {
+	for name, s := range map[string]raftdv.State{"started alone": started, "others removed": left} {
 		text := strings.Join(electionText(&s, now), "\n")
-		if want := "elections on; this member is the only one, and leads"; !strings.HasPrefix(text, want) {
+		if want := "elections on; this is the only member, so it is the leader"; !strings.HasPrefix(text, want) {
 			t.Errorf("%s: got %q, want it to begin with %q", name, text, want)
 		}
 		if strings.Contains(text, "endorse") {
-			t.Errorf("%s: speaks of endorsing: %s", name, text)
+			t.Errorf("%s: output mentions endorsements: %s", name, text)
 		}
 	}
 }

@@ -19,16 +19,16 @@ func fetchSidecarState(ctx context.Context, a *adminclient.Client, endpoint stri
 	}
 	s := new(sidecar.State)
 	if err := json.Unmarshal(page, s); err != nil {
-		return nil, fmt.Errorf("it answered something that is no state: %w: use the raftdv that belongs to the observer's version", err)
+		return nil, fmt.Errorf("decode sidecar state: %w: use the same raftdv version as the sidecar", err)
 	}
 	return s, nil
 }
 
 func writeSidecar(w io.Writer, endpoint string, s *sidecar.State) {
-	fmt.Fprintf(w, "observer of %s at %s\n", s.Name, endpoint)
+	fmt.Fprintf(w, "sidecar for %s at %s\n", s.Name, endpoint)
 	line := func(format string, args ...any) { fmt.Fprintf(w, "  "+format+"\n", args...) }
 	if s.Member != "" {
-		line("member %s of cluster %s; term %d, %s leads", s.Member, s.Cluster, s.Term, cmp.Or(s.Leader, "nobody"))
+		line("member %s of cluster %s; term %d, leader %s", s.Member, s.Cluster, s.Term, cmp.Or(s.Leader, "none"))
 	}
 	if s.Ready {
 		line("ready")
@@ -36,16 +36,16 @@ func writeSidecar(w io.Writer, endpoint string, s *sidecar.State) {
 		line("not ready: %s", s.WhyNotReady)
 	}
 	if s.DryRun {
-		line("dry run: it tells no member to campaign")
+		line("dry run: the member is never asked to campaign")
 	}
-	line("observers heard: %s", cmp.Or(strings.Join(s.Heard, ", "), "none"))
+	line("reachable sidecars: %s", cmp.Or(strings.Join(s.Heard, ", "), "none"))
 	if len(s.NotHeard) > 0 {
-		line("observers not heard: %s; the log says why", strings.Join(s.NotHeard, ", "))
+		line("unreachable sidecars: %s; see the log for details", strings.Join(s.NotHeard, ", "))
 	}
 	if s.SeesDisk {
-		line("sees the disk")
+		line("disk monitoring: enabled")
 	} else {
-		line("does not see the disk: %s", s.WhyNotDisk)
+		line("disk monitoring: unavailable: %s", s.WhyNotDisk)
 	}
-	line("leaders lost: %d; posts: %d sent, %d in a dry run, %d needless, %d failed", s.LeadersLost, s.Posts.Sent, s.Posts.DryRun, s.Posts.Needless, s.Posts.Failed)
+	line("leader failures: %d; campaign requests: %d sent, %d skipped in dry run, %d unnecessary, %d failed", s.LeadersLost, s.Posts.Sent, s.Posts.DryRun, s.Posts.Needless, s.Posts.Failed)
 }

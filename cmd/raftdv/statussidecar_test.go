@@ -25,21 +25,22 @@ func TestStatusPrintsSidecarState(t *testing.T) {
 			WhyNotDisk: "no tracefs", LeadersLost: 5, Posts: sidecar.Posts{Sent: 1, DryRun: 2, Needless: 3, Failed: 4},
 		})
 	})
-	want := "observer of cp1 at " + s.URL + `
-  member a of cluster f; term 7, b leads
+	want := "sidecar for cp1 at " + s.URL + `
+  member a of cluster f; term 7, leader b
   ready
-  dry run: it tells no member to campaign
-  observers heard: b
-  observers not heard: c; the log says why
-  does not see the disk: no tracefs
-  leaders lost: 5; posts: 1 sent, 2 in a dry run, 3 needless, 4 failed
+  dry run: the member is never asked to campaign
+  reachable sidecars: b
+  unreachable sidecars: c; see the log for details
+  disk monitoring: unavailable: no tracefs
+  leader failures: 5; campaign requests: 1 sent, 2 skipped in dry run, 3 unnecessary, 4 failed
 `
 	if out, err := runStatusCmd(t, "--endpoints", s.URL); err != nil || out != want {
 		t.Errorf("%v\n%s\nwant\n%s", err, out, want)
 	}
 }
 
-// An observer that never finds its member says so, to people and to alerts.
+// A sidecar that cannot find its member reports that it is not ready, both in its status and in its
+// metrics.
 func TestSidecarWithoutMemberReportsNotReady(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	udp, err2 := net.ListenPacket("udp", "127.0.0.1:0")
@@ -71,7 +72,7 @@ func TestSidecarWithoutMemberReportsNotReady(t *testing.T) {
 		select {
 		case <-time.After(20 * time.Millisecond):
 		case <-ctx.Done():
-			t.Fatalf("%v\n%s", err, out)
+			t.Fatalf("status returned error %v and unexpected output:\n%s", err, out)
 		}
 	}
 	resp, err := http.Get("http://" + at + "/metrics")
@@ -80,6 +81,6 @@ func TestSidecarWithoutMemberReportsNotReady(t *testing.T) {
 	}
 	defer resp.Body.Close()
 	if page, _ := io.ReadAll(resp.Body); !strings.Contains(string(page), "\nraftdv_beside_ready 0\n") {
-		t.Errorf("the metrics do not say that it is not ready:\n%s", page)
+		t.Errorf("metrics do not report the sidecar as not ready:\n%s", page)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// writeStatus writes what the endpoints answered for people.
+// writeStatus writes the endpoints' responses in human-readable form.
 func writeStatus(w io.Writer, all []endpointStatus, now time.Time) error {
 	for i, e := range all {
 		if i > 0 {
@@ -41,9 +41,9 @@ func writeMember(w io.Writer, endpoint string, s *raftdv.State, now time.Time) e
 	if s.RequireFabric {
 		fallback = "not allowed"
 	}
-	fmt.Fprintf(w, "  incarnation %d, up for %v, wire version %d to %d, liveness %s, rafthttp as last resort %s\n",
+	fmt.Fprintf(w, "  incarnation %d, up for %v, wire version %d to %d, liveness %s, rafthttp fallback %s\n",
 		s.Incarnation, since(now, s.Started), s.WireMin, s.WireMax, s.Liveness, fallback)
-	fmt.Fprintf(w, "  features that all members have: %s\n", cmp.Or(strings.Join(s.ClusterFeatures, ", "), "none"))
+	fmt.Fprintf(w, "  features supported by all members: %s\n", cmp.Or(strings.Join(s.ClusterFeatures, ", "), "none"))
 	for _, f := range s.Fabrics {
 		fmt.Fprintf(w, "  fabric %s: %s\n", f.Name, fabricText(f))
 	}
@@ -68,9 +68,9 @@ func writeMember(w io.Writer, endpoint string, s *raftdv.State, now time.Time) e
 
 func fabricText(f raftdv.FabricState) string {
 	if f.Error != "" {
-		return "not usable: " + f.Error
+		return "unavailable: " + f.Error
 	}
-	text := cmp.Or(f.Address, "on the connections to peer URLs")
+	text := cmp.Or(f.Address, "uses the connections to peer URLs")
 	if f.MaxFrame > 0 {
 		text += fmt.Sprintf(", frames up to %s", size(f.MaxFrame))
 	}
@@ -79,7 +79,7 @@ func fabricText(f raftdv.FabricState) string {
 
 func writePeers(w io.Writer, s *raftdv.State, now time.Time) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "  PEER\tROUTE\tHEARD FOR\tSUSPECT AFTER\tRTT\tQUEUED\tSENT\tRECEIVED\tLOST\tNO CREDIT\tSENT AGAIN\tDISCARDED")
+	fmt.Fprintln(t, "  PEER\tROUTE\tACTIVE FOR\tSUSPECT AFTER\tRTT\tQUEUED\tSENT\tRECEIVED\tLOST\tNO CREDIT\tRETRANSMITTED\tDISCARDED")
 	for i := range s.Peers {
 		p := &s.Peers[i]
 		sum := sumLinks(p)
@@ -89,7 +89,7 @@ func writePeers(w io.Writer, s *raftdv.State, now time.Time) error {
 	return t.Flush()
 }
 
-// linkSum adds up the links to one peer.
+// linkSum holds the counters of all links to one peer, added up.
 type linkSum struct {
 	queued, queuedBytes                                    int
 	sent, received, lost, noCredit, retransmitted, refused uint64
@@ -111,8 +111,8 @@ func sumLinks(p *raftdv.PeerState) (s linkSum) {
 	return s
 }
 
-// electionText says how the leader is elected, who it is, and what the last
-// election was like.
+// electionText returns lines that describe the election mode, the current leader and the last
+// election.
 func electionText(s *raftdv.State, now time.Time) (lines []string) {
 	e := s.Elections
 	if e == nil {
@@ -120,56 +120,57 @@ func electionText(s *raftdv.State, now time.Time) (lines []string) {
 	}
 	first := "elections " + e.Mode
 	if e.Mode != e.ConfiguredMode {
-		first += fmt.Sprintf(" (%s is wanted: %s)", e.ConfiguredMode, cmp.Or(e.ModeReason, "it is not in force yet"))
+		first += fmt.Sprintf(" (configured as %s: %s)", e.ConfiguredMode, cmp.Or(e.ModeReason, "not yet in effect"))
 	}
-	if len(s.Peers) == 0 { // it sends nothing, and what is known here comes from messages
-		return []string{first + "; this member is the only one, and leads"}
+	if len(s.Peers) == 0 { // The election state is derived from messages, and a single member sends none.
+		return []string{first + "; this is the only member, so it is the leader"}
 	}
 	switch {
 	case e.LeaderOrCandidate == "":
-		first += fmt.Sprintf("; term %d, no leader is known", e.Term)
+		first += fmt.Sprintf("; term %d, no known leader", e.Term)
 	case e.HasLeader:
-		first += fmt.Sprintf("; term %d, %s leads", e.Term, e.LeaderOrCandidate)
+		first += fmt.Sprintf("; term %d, leader %s", e.Term, e.LeaderOrCandidate)
 	default:
-		first += fmt.Sprintf("; term %d, %s campaigns", e.Term, e.LeaderOrCandidate)
+		first += fmt.Sprintf("; term %d, candidate %s", e.Term, e.LeaderOrCandidate)
 	}
 	if e.Suspected {
-		first += " and is suspected"
+		first += " (suspected)"
 	}
 	lines = append(lines, first)
 	if e.LeaderSuspectAfter > 0 {
-		lines = append(lines, fmt.Sprintf("failover: this member suspects a busy leader after %.0fms of silence", e.LeaderSuspectAfter))
+		lines = append(lines, fmt.Sprintf("failover: this member suspects a leader with pending work after %.0fms of silence", e.LeaderSuspectAfter))
 	}
 	if l := e.Last; l != nil {
-		text := fmt.Sprintf("last election: %v ago, %s; %s after the last sign of %s, %s later %s led term %d", since(now, l.Ended), rounds(l.Rounds),
+		text := fmt.Sprintf("last election: %v ago, %s; %s to detect the loss of leader %s, %s to elect %s in term %d", since(now, l.Ended), rounds(l.Rounds),
 			ms(l.Detection), cmp.Or(l.Previous, "(none)"), ms(l.Duration), l.Leader, l.Term)
 		if l.Reason != "" {
-			text += " (suspected: " + l.Reason + ")"
+			text += " (reason: " + l.Reason + ")"
 		}
-		lines = append(lines, fmt.Sprintf("%s; %d in all, %d false suspicions", text, e.Elections, e.FalseSuspicions))
+		lines = append(lines, fmt.Sprintf("%s; %d elections in total, %d false suspicions", text, e.Elections, e.FalseSuspicions))
 	}
 	if e.AbstainReason != "" && !e.HasLeader {
-		lines = append(lines, "this member would not endorse anybody now: "+e.AbstainReason)
+		lines = append(lines, "this member would not endorse a candidate now: "+e.AbstainReason)
 	}
 	return lines
 }
 
-// orderText says which view the member is in, what it relays, and how often its clients waited for one round trip only.
+// orderText returns lines that describe the member's view, the connections that it relays, and its
+// use of early commits and quorum reads.
 func orderText(s *raftdv.State) (lines []string) {
 	if o := s.Order; o != nil {
 		first := "delivery " + o.Delivery
 		switch {
 		case o.Why != "":
-			first += "; in no view: " + o.Why
+			first += "; no view: " + o.Why
 		case o.Changing:
-			first += fmt.Sprintf("; view %d is about to change", o.View)
+			first += fmt.Sprintf("; view %d is changing", o.View)
 		case !o.Member:
-			first += fmt.Sprintf("; not a member of view %d (%s): waits to join the next", o.View, strings.Join(o.Members, ", "))
+			first += fmt.Sprintf("; not a member of view %d (%s): waiting to join the next view", o.View, strings.Join(o.Members, ", "))
 		default:
-			first += fmt.Sprintf("; view %d of %s, %d messages agreed in it", o.View, strings.Join(o.Members, ", "), o.InView)
+			first += fmt.Sprintf("; view %d with members %s, %d messages delivered in agreed order", o.View, strings.Join(o.Members, ", "), o.InView)
 		}
 		if o.Mixed != "" {
-			first += "; nothing is sent in agreed order: " + o.Mixed
+			first += "; agreed delivery is inactive: " + o.Mixed
 		}
 		lines = append(lines, first)
 		if o.Error != "" {
@@ -177,7 +178,7 @@ func orderText(s *raftdv.State) (lines []string) {
 		}
 	}
 	if r := s.Relays; r != nil && r.Made > 0 {
-		lines = append(lines, fmt.Sprintf("relays %d connections for others, %d since its start", r.Open, r.Made))
+		lines = append(lines, fmt.Sprintf("relaying %d connections for other members, %d since startup", r.Open, r.Made))
 	}
 	if r := s.Follower; r != nil && len(s.Peers) > 0 {
 		able := 0
@@ -186,27 +187,27 @@ func orderText(s *raftdv.State) (lines []string) {
 				able++
 			}
 		}
-		lines = append(lines, fmt.Sprintf("one round trip with %d of %d peers: found %d commits itself, heard of %d by the leader; a majority answered %d reads, the leader %d",
+		lines = append(lines, fmt.Sprintf("early commit and quorum reads with %d of %d peers: %d commits learned early, %d from the leader; %d reads confirmed by a quorum, %d by the leader",
 			able, len(s.Peers), r.EarlyCommits, r.LeaderCommits, r.QuorumReads, r.LeaderReads))
 	}
 	return lines
 }
 
-// rollbackText names the members whose disks went back.
+// rollbackText returns a line for each member whose disk was rolled back.
 func rollbackText(s *raftdv.State, now time.Time) (lines []string) {
 	for i := range s.Rollbacks {
 		r := &s.Rollbacks[i]
-		text := fmt.Sprintf("%v ago %s", since(now, r.Time), r)
+		text := fmt.Sprintf("%v ago: %s", since(now, r.Time), r)
 		if r.Count > 1 {
-			text += fmt.Sprintf(" (%d returns so far)", r.Count)
+			text += fmt.Sprintf(" (%d rollbacks so far)", r.Count)
 		}
 		switch {
 		case r.Recovered:
-			text += "; it has caught up since"
+			text += "; recovered"
 		case r.BlockedReason != "":
 			text += "; " + r.BlockedReason
 		default:
-			text += "; it has not caught up yet: if that lasts, its log says why"
+			text += "; not yet recovered: if this persists, check that member's log"
 		}
 		lines = append(lines, text)
 	}
@@ -222,7 +223,7 @@ func rounds(n int) string {
 
 func ms(v float64) string { return fmt.Sprintf("%.1fms", v) }
 
-// suspectAfter is the silence after which a peer is suspected.
+// suspectAfter formats how long a peer may be silent before it is suspected.
 func suspectAfter(p *raftdv.PeerState) string {
 	switch {
 	case p.SuspectAfter == 0:
@@ -256,12 +257,14 @@ func queued(s *linkSum) string {
 	return fmt.Sprintf("%d (%s)", s.queued, size(s.queuedBytes))
 }
 
-// peerNotes say what is not as good as it could be, and why.
+// peerNotes explains why the connection to a peer is degraded. It returns nil if the connection is
+// healthy.
 func peerNotes(s *raftdv.State, p *raftdv.PeerState) (notes []string) {
 	if p.Paused {
-		notes = append(notes, "paused: everything to and from it is dropped")
+		notes = append(notes, "paused: all messages to and from this peer are dropped")
 	}
-	// Fabrics are listed best first: only what comes before the route matters.
+	// Fabrics are listed in order of preference, so only those before the current route need an
+	// explanation.
 	best := slices.IndexFunc(s.Fabrics, func(f raftdv.FabricState) bool { return f.Name == p.Route })
 	for i, f := range s.Fabrics {
 		if i == best || f.Name == raftdv.FabricRelay {
@@ -270,16 +273,16 @@ func peerNotes(s *raftdv.State, p *raftdv.PeerState) (notes []string) {
 		notes = append(notes, fmt.Sprintf("%s is not used: %s", f.Name, whyUnused(f, p)))
 	}
 	if p.Relay != "" && p.Route == raftdv.FabricRelay {
-		notes = append(notes, "its messages come by way of "+p.Relay)
+		notes = append(notes, "messages are relayed through "+p.Relay)
 	}
 	if p.RelayError != "" && !p.Linked {
-		notes = append(notes, "nobody relays its messages: "+p.RelayError)
+		notes = append(notes, "no relay is available: "+p.RelayError)
 	}
 	if p.DialError != "" {
 		notes = append(notes, "no control stream to "+strings.Join(p.URLs, ", ")+": "+p.DialError)
 	}
 	if best >= 0 && !p.Authenticated {
-		notes = append(notes, "whoever receives our frames has not proved yet that the peer URL is its own")
+		notes = append(notes, "not authenticated: the receiver of our frames has not yet proven that it owns the peer URL")
 	}
 	return notes
 }
@@ -294,17 +297,17 @@ func whyUnused(f raftdv.FabricState, p *raftdv.PeerState) string {
 		}
 		switch {
 		case l.Up && p.Route == raftdv.FabricRelay:
-			return "its link is up, but the two did not hear each other, or the fabric is not among those to use"
+			return "the link is up, but the members could not reach each other over it or the fabric is not enabled"
 		case l.Up:
-			return "its link is up; the fabric is not among those to use"
+			return "the link is up, but the fabric is not enabled"
 		case l.DownReason != "":
 			return l.DownReason
 		}
 	}
-	return cmp.Or(p.SessionError, "its link has never been up")
+	return cmp.Or(p.SessionError, "the link has never been up")
 }
 
-// since rounds to what a reader wants to know.
+// since returns the time from then to now, rounded for display.
 func since(now, then time.Time) time.Duration {
 	d := now.Sub(then)
 	if d < time.Minute {

@@ -18,10 +18,10 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// watchRetryInterval is the pause before a member that is gone is asked again.
+// watchRetryInterval is the delay before reconnecting to an unreachable member.
 const watchRetryInterval = time.Second
 
-// A watcher prints what happens at many endpoints. Lines do not mix.
+// A watcher prints the events of several endpoints without interleaving their lines.
 type watcher struct {
 	*adminclient.Client
 	json bool
@@ -29,7 +29,7 @@ type watcher struct {
 	w    io.Writer
 }
 
-// watchLine is one line of JSON output: one of the fields is set.
+// watchLine is one line of JSON output. Exactly one field besides Endpoint is set.
 type watchLine struct {
 	Endpoint string         `json:"endpoint"`
 	Members  []raftdv.State `json:"members,omitempty"`
@@ -38,8 +38,8 @@ type watchLine struct {
 	Error    string         `json:"error,omitempty"`
 }
 
-// run ends when it is interrupted, without an error, or when there is no
-// endpoint that can be watched.
+// run watches all endpoints until ctx is canceled or every endpoint has failed permanently.
+// Cancellation is not an error.
 func (w *watcher) run(ctx context.Context) error {
 	errs := make([]error, len(w.Endpoints))
 	var wg sync.WaitGroup
@@ -50,7 +50,7 @@ func (w *watcher) run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// follow watches one endpoint, again and again.
+// follow watches one endpoint and reconnects after transient errors.
 func (w *watcher) follow(ctx context.Context, endpoint string) error {
 	for lastError := ""; ctx.Err() == nil; {
 		err := w.watch(ctx, endpoint, &lastError)
@@ -58,12 +58,12 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 		case ctx.Err() != nil:
 			return nil
 		case status.Code(err) == codes.Unimplemented:
-			return fmt.Errorf("%s: it has no admin API: either this is stock etcd, or etcd-dv with --dv-mode=off, or the URL is none of --listen-client-urls and --listen-metrics-urls", endpoint)
+			return fmt.Errorf("%s: admin API not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls or --listen-metrics-urls", endpoint)
 		case status.Code(err) == codes.Unauthenticated:
-			return fmt.Errorf("%s: %s: give --user, at one of its client URLs", endpoint, status.Convert(err).Message())
+			return fmt.Errorf("%s: %s: use a client URL and pass --user", endpoint, status.Convert(err).Message())
 		case errors.Is(err, adminclient.ErrLogin):
 			return fmt.Errorf("%s: %w", endpoint, err)
-		case err.Error() != lastError: // once, however long it is away
+		case err.Error() != lastError: // print a repeated error only once
 			lastError = err.Error()
 			w.print(watchLine{Endpoint: endpoint, Error: lastError})
 		}
@@ -75,10 +75,10 @@ func (w *watcher) follow(ctx context.Context, endpoint string) error {
 	return nil
 }
 
-// watch prints the state and then events until something fails.
+// watch prints the endpoint's state and then its events, until an error occurs.
 func (w *watcher) watch(ctx context.Context, endpoint string, lastError *string) error {
 	members, last, err := w.AdminStatus(ctx, endpoint)
-	if status.Code(err) == codes.Unavailable { // gRPC tells less of why
+	if status.Code(err) == codes.Unavailable { // An HTTP request yields a more specific error than gRPC does.
 		if _, why := w.DebugStatus(ctx, endpoint); why != nil {
 			return why
 		}
@@ -121,7 +121,7 @@ func (w *watcher) print(l watchLine) {
 	case l.Missed > 0:
 		fmt.Fprintf(w.w, "%s: %d events were missed\n", l.Endpoint, l.Missed)
 	case l.Error != "":
-		fmt.Fprintf(w.w, "%s: cannot be watched, and is tried again: %s\n", l.Endpoint, l.Error)
+		fmt.Fprintf(w.w, "%s: watch failed, retrying: %s\n", l.Endpoint, l.Error)
 	default:
 		writeStatus(w.w, []endpointStatus{{Endpoint: l.Endpoint, Members: l.Members}}, time.Now())
 	}

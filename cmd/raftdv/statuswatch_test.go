@@ -21,14 +21,14 @@ import (
 
 const waitTimeout = 30 * time.Second
 
-// fakeAdmin is a member whose events a test makes.
+// fakeAdmin is an admin server that streams the events that a test sends to it.
 type fakeAdmin struct {
 	adminpb.UnimplementedAdminServer
 	state      raftdv.State
 	fail       error
 	events     chan *adminpb.WatchResponse
-	disconnect chan struct{} // a watch ends when something is in here
-	after      chan uint64   // what watchers ask for
+	disconnect chan struct{} // each value ends one Watch call
+	after      chan uint64   // receives the After field of each WatchRequest
 }
 
 func newFakeAdmin() *fakeAdmin {
@@ -51,14 +51,14 @@ func (f *fakeAdmin) Watch(r *adminpb.WatchRequest, s grpc.ServerStreamingServer[
 				return err
 			}
 		case <-f.disconnect:
-			return status.Error(codes.Unavailable, "the member stops")
+			return status.Error(codes.Unavailable, "member is stopping")
 		case <-s.Context().Done():
 			return nil
 		}
 	}
 }
 
-// serve answers gRPC only; debug answers the rest, if it is there.
+// serve starts a gRPC server. If debug is not nil, it handles HTTP/1 requests on the same port.
 func (f *fakeAdmin) serve(t *testing.T, debug http.Handler) (endpoint string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -91,22 +91,22 @@ func TestStatusUsesAdminAPI(t *testing.T) {
 	f := newFakeAdmin()
 	out, err := runStatusCmd(t, "--endpoints", f.serve(t, nil))
 	if err != nil || !strings.Contains(out, "member 8e9e05c52164694d of cluster") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("status returned error %v and unexpected output:\n%s", err, out)
 	}
 }
 
-// A member that refuses gRPC still shows its state.
+// The state of a member that refuses gRPC calls, such as a learner, is read over HTTP.
 func TestStatusFallsBackToDebugEndpoint(t *testing.T) {
 	f := newFakeAdmin()
 	f.fail = status.Error(codes.Unavailable, "etcdserver: rpc not supported for learner")
 	debug := serveStates(t, healthy()).Config.Handler
 	out, err := runStatusCmd(t, "--endpoints", f.serve(t, debug))
 	if err != nil || !strings.Contains(out, "member 8e9e05c52164694d of cluster") {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("status returned error %v and unexpected output:\n%s", err, out)
 	}
 }
 
-// output collects what a command prints while it runs.
+// output collects the output of a running command.
 type output struct {
 	mu      sync.Mutex
 	text    strings.Builder
@@ -138,12 +138,12 @@ func (o *output) wait(t *testing.T, what string, count int) {
 		select {
 		case <-o.changed:
 		case <-deadline:
-			t.Fatalf("not %d times %q in\n%s", count, what, o)
+			t.Fatalf("timed out waiting for %d occurrences of %q in:\n%s", count, what, o)
 		}
 	}
 }
 
-// startWatch runs status --watch until the test ends it.
+// startWatch runs "status --watch" until the returned function is called.
 func startWatch(t *testing.T, args ...string) (out *output, end func() error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -176,16 +176,16 @@ func TestStatusWatchPrintsEventsAndReconnects(t *testing.T) {
 	other.events <- event(43, "cut")
 	out.wait(t, "cut\n", 1)
 	if after := <-f.after; after != 41 {
-		t.Errorf("asked for events after %d, the status said 41", after)
+		t.Errorf("WatchRequest.After = %d, want 41, the last event in the status", after)
 	}
-	// A member that goes and comes back is watched again.
+	// The command reconnects when the stream ends.
 	f.disconnect <- struct{}{}
-	out.wait(t, "cannot be watched, and is tried again: ", 1)
+	out.wait(t, "watch failed, retrying: ", 1)
 	out.wait(t, "member 8e9e05c52164694d of cluster", 3)
 	f.events <- event(44, "again")
 	out.wait(t, "again\n", 1)
 	if err := end(); err != nil {
-		t.Errorf("an interrupted watch ends with %v", err)
+		t.Errorf("interrupted watch returned %v, want nil", err)
 	}
 }
 
@@ -206,11 +206,11 @@ func TestStatusWatchPrintsJSONLines(t *testing.T) {
 		lines = append(lines, l)
 	}
 	if len(lines) != 2 || len(lines[0].Members) != 1 || lines[1].Event.Route.To != "stream" || lines[1].Event.Number != 42 {
-		t.Errorf("got %s", out)
+		t.Errorf("want a state line followed by event 42, got:\n%s", out)
 	}
 }
 
-// There is no use in waiting for a server that will never have the API.
+// Retrying is pointless if the server does not implement the admin API.
 func TestStatusWatchFailsOnStockEtcd(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -220,6 +220,6 @@ func TestStatusWatchFailsOnStockEtcd(t *testing.T) {
 	go s.Serve(l)
 	t.Cleanup(s.Stop)
 	if _, err := runStatusCmd(t, "--watch", "--endpoints", l.Addr().String()); err == nil || !strings.Contains(err.Error(), "stock etcd") {
-		t.Errorf("got %v", err)
+		t.Errorf("error = %v, want it to mention stock etcd", err)
 	}
 }

@@ -82,7 +82,7 @@ func TestBrowserSeesTheLeaderDie(t *testing.T) {
 	p.says(".election[aria-expanded=true]", old.Name+" → "+next.Name)
 	p.says(".steps b", next.Name+" campaigns")
 	p.Click(".node.down")
-	p.says("#members .facts", "nobody listens there")
+	p.says("#members .facts", "is the member running")
 	p.Click(".member[aria-expanded=true]")
 	p.has("#members .facts", 0)
 	p.curves(8)
@@ -116,7 +116,7 @@ func TestBrowserThemes(t *testing.T) {
 	}
 	p.Navigate(d.URL())
 	p.says("h1", "No member answers")
-	p.says(".verdict", "nobody listens there")
+	p.says(".verdict", "is the member running")
 	p.Look("nobody")
 	dark(false)
 	p.ColorScheme("dark")

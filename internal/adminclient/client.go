@@ -30,57 +30,60 @@ import (
 )
 
 const (
-	// DefaultEndpoint and DefaultTimeout are those of etcdctl.
+	// DefaultEndpoint and DefaultTimeout match the defaults of etcdctl.
 	DefaultEndpoint = "http://127.0.0.1:2379"
 	DefaultTimeout  = 5 * time.Second
-	// maxResponseSize bounds what one endpoint may answer, maxReason what is read of a refusal.
+	// These limits, in bytes, apply to a successful response and to the body of an error response.
 	maxResponseSize  = 8 << 20
 	maxErrorBodySize = 1 << 10
 
-	hintUseHTTP  = "the member does not use TLS there: write http://"
-	hintUseHTTPS = "the member wants TLS there: write https://, with --cacert, --cert and --key as for etcdctl"
+	hintUseHTTP  = "the endpoint does not use TLS: use http://"
+	hintUseHTTPS = "the endpoint requires TLS: use https:// with --cacert, --cert and --key, as for etcdctl"
 )
 
-// ErrNotFound is what stock etcd says when it is asked for its transport.
-var ErrNotFound = errors.New("it answers but has no transport to show: either this is stock etcd, or etcd-dv with --dv-mode=off, or the URL is none of --listen-client-urls and --listen-metrics-urls")
+// ErrNotFound is returned when an endpoint responds with HTTP 404, as stock etcd does when asked
+// for its transport state.
+var ErrNotFound = errors.New("transport state not found: the server is stock etcd or runs with --dv-mode=off, or the URL is not one of its --listen-client-urls or --listen-metrics-urls")
 
-// Config says whom to ask, and how, as the flags of etcdctl do. Endpoints are required.
+// Config selects endpoints and credentials. Its fields correspond to the flags of etcdctl.
 type Config struct {
-	// Endpoints are URLs (http, https or unix), or host:port.
+	// Endpoints lists http, https or unix URLs, or host:port pairs. At least one is required.
 	Endpoints []string
-	// Timeout is how long an endpoint may take. Default DefaultTimeout.
+	// Timeout bounds each request to an endpoint. The default is DefaultTimeout.
 	Timeout time.Duration
-	// User is name:password, or a name if there is a Password. Default: nobody logs in.
+	// User is name:password, or only the name if Password is set. If User is empty, the client does
+	// not log in.
 	User, Password string
 	TLS            transport.TLSInfo
-	// SkipVerify accepts any certificate.
+	// SkipVerify disables verification of the server's certificate.
 	SkipVerify bool
 }
 
-// An Asker asks endpoints for what they know.
+// A Client queries the state of cluster members. It is safe for concurrent use.
 type Client struct {
-	// Config has its defaults, and each endpoint a scheme.
+	// Config has its defaults applied, and every endpoint in it has a scheme.
 	Config
 	tls  *tls.Config
 	http *http.Client
 }
 
-// New reads the certificates, and asks nobody yet. The caller closes the Asker.
+// New validates cfg and loads its certificates. It does not connect to any endpoint. The caller
+// must close the Client.
 func New(cfg Config) (*Client, error) {
 	if (cfg.TLS.CertFile == "") != (cfg.TLS.KeyFile == "") {
-		return nil, errors.New("--cert and --key belong together: give both or none")
+		return nil, errors.New("--cert and --key must be used together")
 	}
 	if _, _, err := cfg.credentials(); err != nil {
 		return nil, err
 	}
 	if len(cfg.Endpoints) == 0 {
-		return nil, errors.New("no endpoint to ask: give --endpoints")
+		return nil, errors.New("--endpoints must not be empty")
 	}
 	tlsConfig := &tls.Config{}
 	if cfg.TLS.TrustedCAFile != "" || cfg.TLS.CertFile != "" {
 		var err error
 		if tlsConfig, err = cfg.TLS.ClientConfig(); err != nil {
-			return nil, fmt.Errorf("TLS files: %w", err)
+			return nil, fmt.Errorf("load TLS files: %w", err)
 		}
 	}
 	tlsConfig.InsecureSkipVerify = tlsConfig.InsecureSkipVerify || cfg.SkipVerify
@@ -89,21 +92,22 @@ func New(cfg Config) (*Client, error) {
 	for _, e := range cfg.Endpoints {
 		e = withScheme(e, cfg)
 		if scheme, _, _ := strings.Cut(e, ":"); !slices.Contains([]string{"http", "https", "unix"}, scheme) {
-			return nil, fmt.Errorf("--endpoints=%s: use http://, https://, unix:// or host:port", e)
+			return nil, fmt.Errorf("invalid endpoint %s: use http://, https://, unix:// or host:port", e)
 		}
 		c.Endpoints = append(c.Endpoints, e)
 	}
 	c.http = &http.Client{
 		Timeout: c.Timeout, Transport: &http.Transport{TLSClientConfig: tlsConfig, DialContext: dial},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // a member sends us nowhere
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // never follow redirects
 	}
 	return c, nil
 }
 
-// Close ends the connections of Get.
+// Close closes idle HTTP connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// socketHostSuffix ends the host names that stand for unix sockets, whose paths are before it in hexadecimal.
+// socketHostSuffix marks a synthetic host name that stands for a Unix socket. The part before the
+// suffix is the socket's path in hexadecimal.
 const socketHostSuffix = ".socket.invalid"
 
 func parse(endpoint string) (*url.URL, error) {
@@ -112,7 +116,7 @@ func parse(endpoint string) (*url.URL, error) {
 	}
 	u, err := url.Parse(endpoint)
 	if err != nil {
-		return nil, fmt.Errorf("%w: write it like %s", err, DefaultEndpoint)
+		return nil, fmt.Errorf("%w: use a URL such as %s", err, DefaultEndpoint)
 	}
 	return u, nil
 }
@@ -125,7 +129,8 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, network, address)
 }
 
-// withScheme completes an endpoint that etcdctl would take without one.
+// withScheme adds a scheme to an endpoint that has none: https if any TLS option is set, otherwise
+// http.
 func withScheme(endpoint string, cfg Config) string {
 	switch {
 	case strings.Contains(endpoint, "://"):
@@ -136,21 +141,24 @@ func withScheme(endpoint string, cfg Config) string {
 	return "http://" + endpoint
 }
 
-// States returns what the transports of an endpoint know. It prefers the admin API. That cannot be had where there is HTTP only,
-// without a user where authentication is on, or from a member that refuses gRPC: learners do, and those without a leader since
-// they were started.
+// States returns the states of the transports at an endpoint.
+//
+// It tries the gRPC admin API first and falls back to raftdv.DebugPath. The fallback is needed if
+// the endpoint serves only HTTP, if authentication is enabled and no user is configured, or if the
+// member refuses gRPC calls, as learners do and as members do that have had no leader since they
+// started.
 func (c *Client) States(ctx context.Context, endpoint string) ([]raftdv.State, error) {
 	members, _, err := c.AdminStatus(ctx, endpoint)
 	switch {
 	case err == nil, errors.Is(err, ErrLogin):
 		return members, err
-	case status.Code(err) == codes.DeadlineExceeded: // it would answer nothing else, either
+	case status.Code(err) == codes.DeadlineExceeded: // the fallback would time out as well
 		return nil, WithHint(context.DeadlineExceeded)
 	}
 	return c.DebugStatus(ctx, endpoint)
 }
 
-// Dial makes a connection on which nobody has logged in. The caller closes it.
+// Dial returns an unauthenticated gRPC connection to an endpoint. The caller must close it.
 func (c *Client) Dial(endpoint string) (*grpc.ClientConn, error) {
 	u, err := parse(endpoint)
 	if err != nil {
@@ -166,8 +174,9 @@ func (c *Client) Dial(endpoint string) (*grpc.ClientConn, error) {
 	return grpc.NewClient(target, grpc.WithTransportCredentials(creds), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseSize)))
 }
 
-// Connect makes a client of the admin API, with the context that its calls take: it says who
-// has logged in. The caller closes the connection.
+// Connect dials an endpoint and logs in. It returns a context that carries the authentication
+// token, which the caller must use for calls on the returned client. The caller must close the
+// connection.
 func (c *Client) Connect(ctx context.Context, endpoint string) (context.Context, adminpb.AdminClient, io.Closer, error) {
 	conn, err := c.Dial(endpoint)
 	if err != nil {
@@ -180,7 +189,8 @@ func (c *Client) Connect(ctx context.Context, endpoint string) (context.Context,
 	return WithToken(ctx, token), adminpb.NewAdminClient(conn), conn, err
 }
 
-// AdminStatus returns what the admin API says, and the number of the last event before.
+// AdminStatus returns the states that the gRPC admin API reports, and the number of the last event
+// that preceded them.
 func (c *Client) AdminStatus(ctx context.Context, endpoint string) (members []raftdv.State, last uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -199,19 +209,20 @@ func (c *Client) AdminStatus(ctx context.Context, endpoint string) (members []ra
 	return members, r.GetLastEvent(), nil
 }
 
-// DebugStatus returns what raftdv.DebugPath says.
+// DebugStatus returns the states that the endpoint serves at raftdv.DebugPath.
 func (c *Client) DebugStatus(ctx context.Context, endpoint string) (members []raftdv.State, err error) {
 	page, err := c.Get(ctx, endpoint, raftdv.DebugPath)
 	if err != nil {
 		return nil, err
 	}
 	if err := json.Unmarshal(page, &members); err != nil {
-		return nil, fmt.Errorf("it answered something that is no state: %w: use the raftdv that belongs to the member's version", err)
+		return nil, fmt.Errorf("decode transport state: %w: use the same raftdv version as the member", err)
 	}
 	return members, nil
 }
 
-// Get returns a page of an endpoint, or ErrNotFound.
+// Get sends an HTTP GET request for path and returns the response body. It returns ErrNotFound for
+// status 404.
 func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error) {
 	u, err := parse(endpoint)
 	if err != nil {
@@ -219,9 +230,10 @@ func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error)
 	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, u.JoinPath(path).String(), nil)
 	if err != nil {
-		return nil, fmt.Errorf("%w: write it like %s", err, DefaultEndpoint)
+		return nil, fmt.Errorf("%w: use a URL such as %s", err, DefaultEndpoint)
 	}
-	req.Header.Set("Accept-Encoding", "identity") // to compress costs a member more than to answer
+	// Compressing the response would cost the member more CPU than producing it.
+	req.Header.Set("Accept-Encoding", "identity")
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, WithHint(err)
@@ -236,22 +248,22 @@ func (c *Client) Get(ctx context.Context, endpoint, path string) ([]byte, error)
 	if text, _ := io.ReadAll(io.LimitReader(resp.Body, maxErrorBodySize)); strings.Contains(string(text), "HTTP request to an HTTPS server") {
 		return nil, errors.New(hintUseHTTPS)
 	}
-	return nil, fmt.Errorf("it answered %s: look into the member's log", resp.Status)
+	return nil, fmt.Errorf("unexpected HTTP status %s: check the member's log", resp.Status)
 }
 
-// WithHint adds what to do to the usual reasons of a failed request.
+// WithHint appends a suggested fix to err if err is a common connection or TLS error.
 func WithHint(err error) error {
 	urlErr := &url.Error{}
 	if errors.As(err, &urlErr) {
-		err = urlErr.Err // the caller names the endpoint
+		err = urlErr.Err // drop the URL, which the caller adds
 	}
 	text := err.Error()
 	var hint string
 	switch {
 	case errors.Is(err, context.DeadlineExceeded) || strings.Contains(text, "Client.Timeout"):
-		hint = "no answer in time: is the member stuck, or a firewall between? --timeout waits longer"
+		hint = "request timed out: check for a stalled member or a firewall, or increase --timeout"
 	case errors.Is(err, syscall.ECONNREFUSED):
-		hint = "nobody listens there: is the member running, and is this one of its --listen-client-urls?"
+		hint = "is the member running, and is this one of its --listen-client-urls?"
 	case strings.Contains(text, "HTTP response to HTTPS client"):
 		hint = hintUseHTTP
 	case errors.Is(err, io.EOF) && strings.HasPrefix(urlErr.URL, "https:"):
@@ -259,9 +271,9 @@ func WithHint(err error) error {
 	case strings.Contains(text, "malformed HTTP response"), errors.Is(err, io.EOF):
 		hint = hintUseHTTPS
 	case strings.Contains(text, "unknown authority"):
-		hint = "give the CA of the members with --cacert"
+		hint = "pass the members' CA bundle with --cacert"
 	case strings.Contains(text, "certificate required"), strings.Contains(text, "bad certificate"), strings.Contains(text, "unknown certificate authority"):
-		hint = "the member wants a client certificate that it trusts: give --cert and --key"
+		hint = "the member requires a trusted client certificate: pass --cert and --key"
 	default:
 		return err
 	}

@@ -1,3 +1,3 @@
-// Package adminclient asks the members of a running cluster what they know, with the user's certificates and login, and says what to
-// do when that fails. An Asker may be used by several goroutines.
+// Package adminclient queries the transport state of running etcd-dv members over gRPC or HTTP. It
+// handles TLS and etcd authentication as etcdctl does, and adds suggested fixes to common errors.
 package adminclient

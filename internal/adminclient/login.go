@@ -15,23 +15,25 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// ErrLogin: the member does not know the user, or not with this password.
+// ErrLogin is wrapped by the error that is returned when a member rejects the user name or
+// password.
 var ErrLogin = errors.New("log in")
 
-// credentials are those of --user and --password, which etcdctl has as well.
+// credentials returns the user name and password, interpreting User and Password as etcdctl does.
 func (c *Config) credentials() (name, password string, err error) {
 	name, password = c.User, c.Password
 	if name != "" && password == "" {
 		var ok bool
 		if name, password, ok = strings.Cut(c.User, ":"); !ok {
-			return "", "", errors.New("--user: write it like root:PASSWORD, or give --password")
+			return "", "", errors.New("--user has no password: use the form root:PASSWORD, or pass --password")
 		}
 	}
 	return name, password, nil
 }
 
-// Login gets a token from etcd, as its own clients do. There is none where authentication is off, and where
-// only metrics are served. A login is an entry in raft's log, and needs a leader.
+// Login authenticates with etcd and returns a token. The token is empty if no user is configured,
+// authentication is disabled, or the endpoint serves only metrics. Logging in appends an entry to
+// the raft log, so it requires a leader.
 func (c *Client) Login(ctx context.Context, conn *grpc.ClientConn) (token string, err error) {
 	name, password, err := c.credentials()
 	if err != nil || name == "" {
@@ -49,7 +51,8 @@ func (c *Client) Login(ctx context.Context, conn *grpc.ClientConn) (token string
 	return "", err
 }
 
-// WithToken returns the context for calls of the user who got the token, which may be empty.
+// WithToken returns a context that attaches token to outgoing gRPC calls. It returns ctx if token
+// is empty.
 func WithToken(ctx context.Context, token string) context.Context {
 	if token == "" {
 		return ctx

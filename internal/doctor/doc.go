@@ -1,10 +1,8 @@
-// Package doctor finds out which fabrics a machine can run, what is missing,
-// and what mends it.
+// Package doctor checks which fabrics a machine supports and suggests fixes for missing
+// prerequisites.
 //
-// A [probe] asks the machine one question. There are three answers: yes, no,
-// and that it cannot tell, with the reason; a no and an unknown come with a
-// remedy. What a fabric needs is a list of questions, of which some must be
-// answered with yes and others only make it faster. Probes look at this process
-// and its machine alone: they bind nothing but loopback, change nothing, and
-// need no privilege.
+// Each probe checks one prerequisite and reports yes, no or unknown. A result other than yes comes
+// with a remedy. Each fabric has required probes, which must pass for it to work, and recommended
+// probes, which only affect its performance. Probes inspect only the local machine: they use no
+// network other than loopback, change nothing, and need no privileges.
 package doctor

@@ -7,32 +7,32 @@ import (
 	"time"
 )
 
-// Answer is what a probe found.
+// Answer is the result of a probe.
 type Answer string
 
-// The answers. Unknown is no answer: the probe itself failed.
+// The results of a probe. Unknown means that the probe itself failed.
 const (
 	Yes     Answer = "yes"
 	No      Answer = "no"
 	Unknown Answer = "unknown"
 )
 
-// A Finding is the answer to one question.
+// A Finding is the outcome of one probe.
 type Finding struct {
 	Name   string `json:"name"`
 	About  string `json:"about"`
 	Answer Answer `json:"answer"`
-	// Detail says what was seen.
+	// Detail describes what the probe observed.
 	Detail string `json:"detail"`
-	// Remedy says what to do; empty where nothing needs to be done.
+	// Remedy suggests a fix. It is empty if the answer is Yes.
 	Remedy string `json:"remedy,omitempty"`
 }
 
-// State is what a fabric is good for on this machine.
+// State describes how well a fabric works on this machine.
 type State string
 
-// The states. A fabric is Limited when it works but something that would make
-// it better is missing, Undecided when a probe that counts could not tell.
+// The states of a fabric. Limited means that the fabric works but a recommended probe did not pass.
+// Undecided means that no required probe failed but at least one reported Unknown.
 const (
 	Works     State = "works"
 	Limited   State = "limited"
@@ -40,40 +40,40 @@ const (
 	Undecided State = "undecided"
 )
 
-// A Verdict is about one fabric.
+// A Verdict summarizes the findings for one fabric.
 type Verdict struct {
 	Fabric string `json:"fabric"`
 	State  State  `json:"state"`
-	// Missing names the findings that are not yes and stop it, Wanting those
-	// that only limit it.
+	// Missing lists the required probes that did not pass, and Recommended lists the recommended
+	// probes that did not pass.
 	Missing     []string `json:"missing,omitempty"`
 	Recommended []string `json:"recommended,omitempty"`
 }
 
-// A Report is everything.
+// A Report holds the results of all probes and the verdicts on all fabrics.
 type Report struct {
 	Kernel   string    `json:"kernel"`
 	Verdicts []Verdict `json:"fabrics"`
 	Findings []Finding `json:"findings"`
 }
 
-// A probe asks one question. An error means that it cannot tell.
+// A probe checks one prerequisite. If check returns an error, the answer is Unknown.
 type probe struct {
 	name, about string
 	check       func(*machine) (ok bool, detail string, err error)
-	remedy      string // for no
+	remedy      string // suggested if the answer is No
 }
 
-// A fabric's needs, by probe name.
+// A fabric lists the names of the probes that apply to it.
 type fabric struct {
 	name                  string
 	required, recommended []string
 }
 
-// probeTimeout bounds one probe.
+// probeTimeout bounds the duration of one probe.
 const probeTimeout = time.Second
 
-// Run asks everything.
+// Run runs all probes on this machine.
 func Run(ctx context.Context) Report { return runProbes(ctx, thisMachine(), probes, fabrics) }
 
 func runProbes(ctx context.Context, m *machine, probes []probe, fabrics []fabric) Report {
@@ -89,14 +89,14 @@ func runProbes(ctx context.Context, m *machine, probes []probe, fabrics []fabric
 	return r
 }
 
-// skipped reports whether a question makes no sense after these findings.
+// skipped reports whether the named probe is skipped because its prerequisite has not passed.
 func skipped(name string, findings []Finding) bool {
 	first, ok := prerequisites[name]
 	return ok && !slices.ContainsFunc(findings, func(f Finding) bool { return f.Name == first && f.Answer == Yes })
 }
 
-// run asks, for at most probeTimeout. A probe that does not return is left
-// behind: it is stuck in the kernel.
+// run runs the probe for at most probeTimeout. A probe that takes longer is probably blocked in a
+// system call, so its goroutine is abandoned.
 func (p *probe) run(ctx context.Context, m *machine) Finding {
 	f := Finding{Name: p.name, About: p.about}
 	type result struct {
@@ -116,20 +116,21 @@ func (p *probe) run(ctx context.Context, m *machine) Finding {
 		switch {
 		case got.err != nil:
 			f.Answer, f.Detail = Unknown, got.err.Error()
-			f.Remedy = "mend what keeps the probe from looking, or ignore it"
+			f.Remedy = "fix the error that prevented the probe from running, or ignore this result"
 		case got.ok:
 			f.Answer, f.Detail = Yes, got.detail
 		default:
 			f.Answer, f.Detail, f.Remedy = No, got.detail, p.remedy
 		}
 	case <-ctx.Done():
-		f.Answer, f.Detail = Unknown, fmt.Sprintf("no answer: %v", context.Cause(ctx))
-		f.Remedy = "look at what the machine is busy with, and ask again"
+		f.Answer, f.Detail = Unknown, fmt.Sprintf("probe did not finish: %v", context.Cause(ctx))
+		f.Remedy = "check whether the machine is overloaded, and try again"
 	}
 	return f
 }
 
-// verdict makes a verdict of the findings. What was not asked is not known.
+// verdict derives the fabric's state from the findings. A probe without a finding counts as
+// Unknown.
 func (f *fabric) verdict(findings []Finding) Verdict {
 	answers := map[string]Answer{}
 	for _, x := range findings {
@@ -156,8 +157,8 @@ func (f *fabric) verdict(findings []Finding) Verdict {
 	return v
 }
 
-// Failing returns, of the fabrics named, those that do not work for sure, and
-// those that are not known.
+// Failing returns those of the named fabrics whose state is Fails or Undecided, and the names that
+// do not belong to any fabric.
 func (r *Report) Failing(names []string) (failing, unknown []string) {
 	for _, n := range names {
 		i := slices.IndexFunc(r.Verdicts, func(v Verdict) bool { return v.Fabric == n })
@@ -171,7 +172,7 @@ func (r *Report) Failing(names []string) (failing, unknown []string) {
 	return failing, unknown
 }
 
-// Fabrics are the names that verdicts are about.
+// Fabrics returns the names of the fabrics that Run checks.
 func Fabrics() []string {
 	var names []string
 	for _, f := range fabrics {

@@ -14,11 +14,11 @@ import (
 	"github.com/raftdv/dv/internal/fsync"
 )
 
-var errUnexpected = errors.New("something odd")
+var errUnexpected = errors.New("unexpected error")
 
 const port = rdmaDevices + "/mlx5_0/ports/1/"
 
-// capableMachine is a machine that has everything.
+// capableMachine returns a fake machine that passes all probes.
 func capableMachine() *machine {
 	return &machine{
 		option:   func(string, int, int, int) error { return nil },
@@ -46,8 +46,8 @@ func capableMachine() *machine {
 	}
 }
 
-// probeFaults says, for each probe, how a machine answers no, and how it keeps the
-// probe from telling.
+// probeFaults holds, for each probe, changes to a machine that make the probe report No and
+// Unknown.
 var probeFaults = map[string]struct{ no, unknown func(*machine) }{
 	tcpLoopback: onExchange("tcp"),
 	udpSocket:   onExchange("udp"),
@@ -94,7 +94,7 @@ var probeFaults = map[string]struct{ no, unknown func(*machine) }{
 	},
 }
 
-// onFile breaks a file of the machine: it says no, or cannot be read.
+// onFile returns faults that give a file the contents no, or make it unreadable.
 func onFile(name, no string) pair {
 	with := func(f *fstest.MapFile) func(*machine) {
 		return func(m *machine) { m.files.(fstest.MapFS)[name] = f }
@@ -140,15 +140,15 @@ func answers(m *machine) map[string]Finding {
 	return all
 }
 
-// Every probe is asked all three ways, and what breaks one leaves the others.
+// Every probe can report all three answers, and a fault for one probe does not affect the others.
 func TestEveryProbeReportsYesNoAndUnknown(t *testing.T) {
 	if len(probeFaults) != len(probes) {
-		t.Errorf("%d probes, %d of them tested", len(probes), len(probeFaults))
+		t.Errorf("there are %d probes, but faults for %d", len(probes), len(probeFaults))
 	}
 	for _, p := range probes {
 		b, ok := probeFaults[p.name]
 		if !ok {
-			t.Errorf("%s is not tested", p.name)
+			t.Errorf("probe %s has no faults defined", p.name)
 			continue
 		}
 		for want, change := range map[Answer]func(*machine){Yes: func(*machine) {}, No: b.no, Unknown: b.unknown} {
@@ -160,7 +160,7 @@ func TestEveryProbeReportsYesNoAndUnknown(t *testing.T) {
 					expected = want
 				}
 				if f.Answer != expected || (f.Remedy == "") != (expected == Yes) {
-					t.Errorf("%s broken (%s): %+v, want %s", p.name, want, f, expected)
+					t.Errorf("with probe %s forced to %s: finding = %+v, want answer %s", p.name, want, f, expected)
 				}
 			}
 		}
@@ -174,43 +174,42 @@ func TestVerdictFollowsRequiredAndRecommendedProbes(t *testing.T) {
 		want   State
 		miss   []string
 	}{
-		"all":                {func(*machine) {}, Works, nil},
-		"wish denied":        {probeFaults[udpGRO].no, Limited, nil},
-		"wish not known":     {probeFaults[udpGRO].unknown, Limited, nil},
-		"need denied":        {probeFaults[udpSocket].no, Fails, []string{udpSocket}},
-		"need not known":     {probeFaults[udpSocket].unknown, Undecided, []string{udpSocket}},
-		"both not":           {func(m *machine) { probeFaults[udpSocket].no(m); probeFaults[udpGRO].no(m) }, Fails, []string{udpSocket}},
-		"of no concern to x": {probeFaults[peerUser].no, Works, nil},
+		"all":                       {func(*machine) {}, Works, nil},
+		"recommended probe fails":   {probeFaults[udpGRO].no, Limited, nil},
+		"recommended probe unknown": {probeFaults[udpGRO].unknown, Limited, nil},
+		"required probe fails":      {probeFaults[udpSocket].no, Fails, []string{udpSocket}},
+		"required probe unknown":    {probeFaults[udpSocket].unknown, Undecided, []string{udpSocket}},
+		"both probes fail":          {func(m *machine) { probeFaults[udpSocket].no(m); probeFaults[udpGRO].no(m) }, Fails, []string{udpSocket}},
+		"unrelated probe fails":     {probeFaults[peerUser].no, Works, nil},
 	} {
 		m := capableMachine()
 		c.change(m)
 		r := runProbes(t.Context(), m, probes, built)
 		if v := r.Verdicts[0]; v.State != c.want || !slices.Equal(v.Missing, c.miss) {
-			t.Errorf("%s: %+v, want %s, missing %v", name, v, c.want, c.miss)
+			t.Errorf("%s: verdict = %+v, want state %s and missing %v", name, v, c.want, c.miss)
 		}
 		failing, unknown := r.Failing([]string{"x", "nonsense"})
 		if wantFail := c.want == Fails || c.want == Undecided; (len(failing) == 1) != wantFail || !slices.Equal(unknown, []string{"nonsense"}) {
-			t.Errorf("%s: failing %v, unknown %v", name, failing, unknown)
+			t.Errorf("%s: unexpected Failing() = %v, %v", name, failing, unknown)
 		}
 	}
-	// What nobody asked is not known.
+	// A probe that did not run counts as Unknown.
 	if v := built[0].verdict(nil); v.State != Undecided {
-		t.Errorf("without findings: %+v", v)
+		t.Errorf("verdict(nil) = %+v, want state undecided", v)
 	}
 }
 
-// A machine without RDMA lacks one thing, not all that a device needs besides.
+// A machine without an RDMA device reports only the device as missing, not its ports and addresses.
 func TestMissingRDMADeviceSkipsDependentProbes(t *testing.T) {
 	m := capableMachine()
 	probeFaults[rdmaDevice].no(m)
 	for _, v := range runProbes(t.Context(), m, probes, fabrics).Verdicts {
 		if v.Fabric == "verbs" && (v.State != Fails || !slices.Equal(v.Missing, []string{rdmaDevice})) {
-			t.Errorf("%+v", v)
+			t.Errorf("verdict = %+v, want only the device to be missing", v)
 		}
 	}
 }
 
-// A probe that never returns is given up.
 func TestStuckProbeReportsUnknown(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	asked := make(chan struct{})
@@ -226,33 +225,32 @@ func TestStuckProbeReportsUnknown(t *testing.T) {
 		cancel()
 	}()
 	if f := p.run(ctx, capableMachine()); f.Answer != Unknown || f.Remedy == "" {
-		t.Errorf("%+v", f)
+		t.Errorf("finding = %+v, want answer unknown and a remedy", f)
 	}
 }
 
-// Fabrics name probes that exist, and no probe is there for nothing.
 func TestEveryProbeExistsAndIsUsed(t *testing.T) {
 	used := map[string]bool{diskStallProbe: true}
 	for _, f := range fabrics {
 		for _, n := range slices.Concat(f.required, f.recommended) {
 			used[n] = true
 			if !slices.ContainsFunc(probes, func(p probe) bool { return p.name == n }) {
-				t.Errorf("%s wants %s: there is no such probe", f.name, n)
+				t.Errorf("fabric %s refers to unknown probe %s", f.name, n)
 			}
 		}
 	}
 	for _, p := range probes {
 		if !used[p.name] || p.remedy == "" || p.about == "" {
-			t.Errorf("%s: used %v, remedy %q", p.name, used[p.name], p.remedy)
+			t.Errorf("probe %s must be used and have a description and a remedy: used %v, remedy %q", p.name, used[p.name], p.remedy)
 		}
 	}
 }
 
-// On the machine of the test the fabrics that its other tests run must work.
+// The other tests in this repository rely on these two fabrics.
 func TestStreamAndUDPWorkOnThisMachine(t *testing.T) {
 	r := Run(t.Context())
 	if failing, unknown := r.Failing([]string{"stream", "udp"}); len(failing)+len(unknown) > 0 {
-		t.Errorf("%v, %v: %+v", failing, unknown, r.Findings)
+		t.Errorf("Failing() = %v, %v, want none; findings: %+v", failing, unknown, r.Findings)
 	}
 	var b strings.Builder
 	if err := r.Write(&b); err != nil {
@@ -260,7 +258,7 @@ func TestStreamAndUDPWorkOnThisMachine(t *testing.T) {
 	}
 	for _, p := range probes {
 		if !skipped(p.name, r.Findings) && !strings.Contains(b.String(), p.name) {
-			t.Errorf("%s is missing in\n%s", p.name, b.String())
+			t.Errorf("report does not mention probe %s:\n%s", p.name, b.String())
 		}
 	}
 }

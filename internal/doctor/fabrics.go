@@ -1,6 +1,6 @@
 package doctor
 
-// The names of probes.
+// Probe names.
 const (
 	tcpLoopback    = "tcp-loopback"
 	udpSocket      = "udp-socket"
@@ -17,10 +17,10 @@ const (
 	rdmaPort       = "rdma-port"
 	rdmaGID        = "rdma-gid"
 	lockedMem      = "locked-memory"
-	diskStallProbe = "disk-stall" // of no concern to fabrics
+	diskStallProbe = "disk-stall" // not needed by any fabric
 )
 
-// fabrics lists them by name, with what they need and what they are better with.
+// fabrics lists the required and recommended probes of each fabric.
 var fabrics = []fabric{
 	{name: "stream", required: []string{tcpLoopback}},
 	{name: "udp", required: []string{udpSocket, aesGCM}, recommended: []string{udpSegment, udpGRO, udpBuffers, pathMTU, freeCore}},
@@ -28,11 +28,12 @@ var fabrics = []fabric{
 	{name: "verbs", required: []string{rdmaDevice, rdmaAccess, rdmaPort, rdmaGID, lockedMem, aesGCM}, recommended: []string{freeCore}},
 }
 
-// prerequisites has questions that make sense only where another one was answered with yes.
+// prerequisites maps a probe to another probe that must pass first.
 var prerequisites = map[string]string{rdmaAccess: rdmaDevice, rdmaPort: rdmaDevice, rdmaGID: rdmaDevice, lockedMem: rdmaDevice}
 
-// socketBufferSize is what the udp fabric asks of the kernel for each direction.
+// socketBufferSize is the size in bytes of the send and receive buffers that the udp fabric
+// requests.
 const socketBufferSize = 2 << 20
 
-// minLockedMemory is what the verbs fabric locks for two peers, and some to spare.
+// minLockedMemory is the number of bytes that the verbs fabric locks for two peers, plus a margin.
 const minLockedMemory = 64 << 20

@@ -8,15 +8,15 @@ import (
 	"text/tabwriter"
 )
 
-// Write prints a report for people: what each fabric is good for, then every
-// finding, then the remedies.
+// Write prints the report as three tables: the state of each fabric, the findings, and the
+// remedies.
 func (r *Report) Write(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "kernel %s\n\nFABRIC\tSTATE\tMISSING\tWOULD HELP\n", r.Kernel)
+	fmt.Fprintf(t, "kernel %s\n\nFABRIC\tSTATE\tMISSING\tRECOMMENDED\n", r.Kernel)
 	for _, v := range r.Verdicts {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", v.Fabric, v.State, list(v.Missing), list(v.Recommended))
 	}
-	fmt.Fprint(t, "\nPROBE\tANSWER\tABOUT\tSEEN\n")
+	fmt.Fprint(t, "\nPROBE\tANSWER\tABOUT\tDETAIL\n")
 	remedies := 0
 	for _, f := range r.Findings {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", f.Name, f.Answer, f.About, cmp.Or(f.Detail, "–"))
@@ -25,7 +25,7 @@ func (r *Report) Write(w io.Writer) error {
 		}
 	}
 	if remedies > 0 {
-		fmt.Fprint(t, "\nPROBE\tWHAT MENDS IT\n")
+		fmt.Fprint(t, "\nPROBE\tREMEDY\n")
 	}
 	for _, f := range r.Findings {
 		if f.Remedy != "" {

@@ -17,20 +17,20 @@ import (
 	"github.com/raftdv/dv/internal/fsync"
 )
 
-// machine is what probes look at. Tests put others in the places.
+// A machine provides the system calls that probes use. Tests substitute fakes.
 type machine struct {
-	option   func(network string, level, name, value int) error // sets it on a new socket
-	buffer   func(size int) (int, error)                        // granted when asked for
-	exchange func(network string) error                         // over loopback
+	option   func(network string, level, name, value int) error // sets a socket option on a new socket
+	buffer   func(size int) (int, error)                        // requests a receive buffer and returns its actual size
+	exchange func(network string) error                         // sends a few bytes over loopback
 	memory   func() error
 	peerUser func() (uid int, err error)
 	uid      int
-	files    fs.FS // from the root
+	files    fs.FS // the root file system
 	access   func(name string) error
-	locked   func() (bytes uint64, err error) // may be
+	locked   func() (bytes uint64, err error) // returns the limit on locked memory
 	cores    int
 	load     func() (float64, error)
-	syncs    func() error // can be watched
+	syncs    func() error // checks that fsync calls can be traced
 	gcm      func() (refused, err error)
 }
 
@@ -55,38 +55,38 @@ var probes = []probe{
 		"allow TCP on the loopback interface: ip link set lo up"},
 	{udpSocket, "UDP over loopback", func(m *machine) (bool, string, error) { return classify(m.exchange("udp")) },
 		"allow UDP on the loopback interface, and on the port of the peer URL between members"},
-	{udpSegment, "many datagrams in one call to send (UDP_SEGMENT)", hasOption("udp", unix.IPPROTO_UDP, unix.UDP_SEGMENT, 1200),
+	{udpSegment, "UDP segmentation offload (UDP_SEGMENT)", hasOption("udp", unix.IPPROTO_UDP, unix.UDP_SEGMENT, 1200),
 		"run Linux 4.18 or newer"},
-	{udpGRO, "many datagrams in one call to receive (UDP_GRO)", hasOption("udp", unix.IPPROTO_UDP, unix.UDP_GRO, 1),
+	{udpGRO, "UDP receive offload (UDP_GRO)", hasOption("udp", unix.IPPROTO_UDP, unix.UDP_GRO, 1),
 		"run Linux 5.0 or newer"},
 	{udpBuffers, fmt.Sprintf("socket buffers of %d KiB", socketBufferSize>>10), checkBuffers,
-		fmt.Sprintf("sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d, and keep it in /etc/sysctl.d", socketBufferSize)},
+		fmt.Sprintf("run sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d, and persist it in /etc/sysctl.d", socketBufferSize)},
 	{pathMTU, "datagrams larger than 1,200 bytes (path MTU discovery)", hasOption("udp", unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE),
-		"run a kernel with IP_MTU_DISCOVER"},
-	{freeCore, "a core for a receiver that polls", checkFreeCore,
-		"give the process a core more (cgroup, taskset), or take load from the machine; without it nothing polls"},
-	{sharedMem, "shared memory without a file (memfd)", func(m *machine) (bool, string, error) { return classify(m.memory()) },
+		"run a kernel that supports IP_MTU_DISCOVER"},
+	{freeCore, "a free CPU core for busy polling", checkFreeCore,
+		"allow the process another core (cgroup, taskset) or reduce the machine's load; without a free core, receivers do not poll"},
+	{sharedMem, "anonymous shared memory (memfd)", func(m *machine) (bool, string, error) { return classify(m.memory()) },
 		"run Linux 3.17 or newer, and allow memfd_create in the seccomp profile"},
-	{peerUser, "the user behind a unix socket (SO_PEERCRED)", checkPeerUser,
-		"let members of one host run in one user namespace, as one user"},
-	{aesGCM, "encryption by AES-GCM with counter nonces", checkGCM,
-		"nothing, if you need GODEBUG=fips140=only: then members use stream, and shm on one host"},
-	{rdmaDevice, "a network card for RDMA", checkDevice,
-		"nothing, unless you want RDMA: then load the card's driver"},
-	{rdmaAccess, "the right to use it (/dev/infiniband/uverbs*)", checkAccess,
-		"load the module ib_uverbs, let this user read and write the files, and pass them on to containers"},
-	{rdmaPort, "an active port of it", checkPort,
+	{peerUser, "peer credentials of Unix sockets (SO_PEERCRED)", checkPeerUser,
+		"run the members on a host as the same user and in the same user namespace"},
+	{aesGCM, "AES-GCM with counter nonces", checkGCM,
+		"unset GODEBUG=fips140=only; if you need it, members use stream, or shm on the same host"},
+	{rdmaDevice, "an RDMA-capable network card", checkDevice,
+		"to use RDMA, load the card's driver; otherwise no action is needed"},
+	{rdmaAccess, "access to /dev/infiniband/uverbs*", checkAccess,
+		"load the ib_uverbs module, give this user read and write access to the devices, and pass them to containers"},
+	{rdmaPort, "an active RDMA port", checkPort,
 		"plug in the cable; Ethernet: ip link set DEVICE up; InfiniBand: run a subnet manager (opensm)"},
-	{rdmaGID, "an address for RoCE v2 or InfiniBand (GID)", checkGID,
-		"give the card's network device an IP address"},
-	{lockedMem, fmt.Sprintf("%d MiB of memory that may be locked", minLockedMemory>>20), checkLockedMemory,
-		"LimitMEMLOCK=infinity in the systemd unit, ulimit -l unlimited in a shell"},
-	{diskStallProbe, "seeing that a member's disk hangs (eBPF)", checkSyncTracing,
-		"nothing, unless a leader whose disk hangs shall be succeeded at once: then do what SEEN says"},
+	{rdmaGID, "a RoCE v2 or InfiniBand address (GID)", checkGID,
+		"assign an IP address to the card's network interface"},
+	{lockedMem, fmt.Sprintf("%d MiB of lockable memory", minLockedMemory>>20), checkLockedMemory,
+		"set LimitMEMLOCK=infinity in the systemd unit, or run ulimit -l unlimited in the shell"},
+	{diskStallProbe, "disk stall detection (eBPF)", checkSyncTracing,
+		"optional: to replace a leader with a stalled disk immediately, fix the problem in the DETAIL column"},
 }
 
-// classify makes an answer of an attempt: what the kernel does not have or does
-// not allow is a no, all else leaves it open.
+// classify converts the result of an operation to a probe result. Errors that mean that the kernel
+// lacks or forbids the feature count as No. Other errors count as Unknown.
 func classify(err error) (bool, string, error) {
 	for _, no := range []error{
 		unix.ENOSYS, unix.ENOPROTOOPT, unix.EOPNOTSUPP, unix.EPERM, unix.EACCES, unix.EINVAL, unix.ENETUNREACH, unix.EADDRNOTAVAIL,
@@ -118,7 +118,7 @@ func checkPeerUser(m *machine) (bool, string, error) {
 	if err != nil {
 		return classify(err)
 	}
-	return uid == m.uid, fmt.Sprintf("user %d at both ends: %v", m.uid, uid == m.uid), nil
+	return uid == m.uid, fmt.Sprintf("user ID %d at both ends: %v", m.uid, uid == m.uid), nil
 }
 
 func checkGCM(m *machine) (bool, string, error) {
@@ -129,7 +129,8 @@ func checkGCM(m *machine) (bool, string, error) {
 	return err == nil, "", err
 }
 
-// tryGCM makes the cipher that udp and verbs encrypt with. Go refuses that in FIPS 140-only mode.
+// tryGCM creates the cipher that the udp and verbs fabrics use. Go refuses to create it in FIPS
+// 140-only mode.
 func tryGCM() (refused, err error) {
 	block, err := aes.NewCipher(make([]byte, 16))
 	if err != nil {
@@ -164,8 +165,8 @@ func newSocket(network string) (int, error) {
 	return unix.Socket(unix.AF_INET, kind|unix.SOCK_CLOEXEC, 0)
 }
 
-// receiveBuffer asks as the udp fabric does. The kernel counts twice what it
-// grants.
+// receiveBuffer requests a receive buffer in the same way as the udp fabric and returns the granted
+// size. The kernel reports twice that size.
 func receiveBuffer(size int) (int, error) {
 	fd, err := newSocket("udp")
 	if err != nil {
@@ -181,7 +182,7 @@ func receiveBuffer(size int) (int, error) {
 	return got / 2, err
 }
 
-// exchange sends a few bytes to itself.
+// exchange sends a few bytes over the loopback interface and receives them.
 func exchange(network string) error {
 	until := time.Now().Add(probeTimeout / 2)
 	if network == "udp" {
@@ -253,7 +254,7 @@ func ownPeerUser() (int, error) {
 	return int(cred.Uid), nil
 }
 
-// loadAverage is that of the last minute, on all cores.
+// loadAverage returns the system's one-minute load average.
 func loadAverage() (load float64, err error) {
 	text, err := os.ReadFile("/proc/loadavg")
 	if err != nil {

@@ -4,7 +4,7 @@ package doctor
 
 import "runtime"
 
-// machine is not looked at here: the fabrics are made for Linux.
+// machine is empty because the probes are implemented only for Linux.
 type machine struct{}
 
 func thisMachine() *machine { return &machine{} }

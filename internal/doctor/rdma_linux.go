@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// rdmaDevices has a folder for each RDMA device.
+// rdmaDevices is the sysfs directory that has an entry for each RDMA device.
 const rdmaDevices = "sys/class/infiniband"
 
 func checkDevice(m *machine) (bool, string, error) {
@@ -30,7 +30,7 @@ func checkDevice(m *machine) (bool, string, error) {
 func checkAccess(m *machine) (ok bool, detail string, err error) {
 	files, err := fs.Glob(m.files, "dev/infiniband/uverbs*")
 	if len(files) == 0 {
-		return false, "not there", err
+		return false, "no such device file", err
 	}
 	for _, name := range files {
 		if ok, detail, err = classify(m.access("/" + name)); ok {
@@ -40,7 +40,8 @@ func checkAccess(m *machine) (ok bool, detail string, err error) {
 	return ok, detail, err
 }
 
-// eachPort asks about the folder of each port. One that is good is enough.
+// eachPort calls check with the sysfs directory of each RDMA port. It reports whether at least one
+// port passed.
 func (m *machine) eachPort(check func(dir string) (good bool, detail string, err error)) (ok bool, _ string, err error) {
 	dirs, err := fs.Glob(m.files, rdmaDevices+"/*/ports/*")
 	var all []string
@@ -58,12 +59,13 @@ func (m *machine) eachPort(check func(dir string) (good bool, detail string, err
 func checkPort(m *machine) (bool, string, error) {
 	return m.eachPort(func(dir string) (bool, string, error) {
 		text, err := fs.ReadFile(m.files, dir+"/state")
-		_, state, _ := strings.Cut(strings.TrimSpace(string(text)), " ") // 4: ACTIVE
+		_, state, _ := strings.Cut(strings.TrimSpace(string(text)), " ") // for example, "4: ACTIVE"
 		return state == "ACTIVE", state, err
 	})
 }
 
-// checkGID looks for the first address that peers can be told: InfiniBand's own, or an IP address.
+// checkGID looks for a GID that peers can use: an InfiniBand GID, or a RoCE v2 GID that is not
+// link-local.
 func checkGID(m *machine) (bool, string, error) {
 	return m.eachPort(func(dir string) (bool, string, error) {
 		layer, err := fs.ReadFile(m.files, dir+"/link_layer")
@@ -79,7 +81,7 @@ func checkGID(m *machine) (bool, string, error) {
 				return true, fmt.Sprintf("%v (gid %d)", gid.Unmap(), i), nil
 			}
 		}
-		if errors.Is(err, fs.ErrNotExist) { // that was the last one
+		if errors.Is(err, fs.ErrNotExist) { // end of the GID table
 			err = nil
 		}
 		return false, "none", err
@@ -94,7 +96,8 @@ func checkLockedMemory(m *machine) (bool, string, error) {
 	return got >= minLockedMemory, fmt.Sprintf("%d MiB", got>>20), err
 }
 
-// lockedMemoryLimit is how much memory this process may lock. The kernel asks whoever has the capability for no limit.
+// lockedMemoryLimit returns how many bytes this process may lock. A process with CAP_IPC_LOCK has
+// no limit.
 func lockedMemoryLimit() (uint64, error) {
 	header, sets := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
 	if err := unix.Capget(&header, &sets[0]); err != nil {

@@ -57,7 +57,7 @@ func TestAttackAndEvidence(t *testing.T) {
 		args, says string
 		code       int
 	}{
-		{".", "liar.evidence says: in cluster", 0},
+		{".", "liar.evidence (unverified): cluster", 0},
 		{"verify liar.evidence" + trusted, "proven: member", 0},
 		{"verify changed" + trusted, "not proven", exitNotProven},
 		{"verify liar.evidence", "cannot be decided", exitUndecided},
