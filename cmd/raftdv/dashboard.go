@@ -37,7 +37,7 @@ that the --cert or --user credentials give access to. Keys and values are never 
 		},
 	}
 	f := cmd.Flags()
-	addEndpointFlags(f, &cfg.Ask, "client URLs of one or more members")
+	addEndpointFlags(f, &cfg.Client, "client URLs of one or more members")
 	f.StringVar(&cfg.Listen, "listen", dashboard.DefaultListen, "host:port to serve the dashboard on; port 0 picks a free port")
 	f.StringSliceVar(&cfg.Hosts, "allow-host", nil, "host names to accept in requests, in addition to localhost and IP addresses")
 	return cmd

@@ -71,8 +71,8 @@ func TestBrowserFailsTheTestOnPageErrors(t *testing.T) {
 	p.tb, p.waitTimeout = f, 200*time.Millisecond
 	for want, do := range map[string]func(){
 		"1 == 2":          func() { p.Wait("1 == 2") },
-		"gone.png":        func() { p.Eval(`document.body.style.width = ""`, nil); p.Look("broken") },
-		"500 pixels wide": func() { p.Eval(`document.body.style.width = "500px"`, nil); p.Look("wide") },
+		"gone.png":        func() { p.Eval(`document.body.style.width = ""`, nil); p.CheckLayout("broken") },
+		"500 pixels wide": func() { p.Eval(`document.body.style.width = "500px"`, nil); p.CheckLayout("wide") },
 		"#hidden":         func() { p.Click("#hidden") },
 		"ReferenceError":  func() { p.Eval("missing()", nil) },
 	} {

@@ -174,13 +174,13 @@ func (p *Page) Screenshot(file string) {
 	}
 }
 
-// Look takes screenshots in the dark and light themes at widths of 390 and 1280 pixels. It fails the
+// CheckLayout takes screenshots in the dark and light themes at widths of 390 and 1280 pixels. It fails the
 // test if the page overflows the window horizontally or the console has errors. Afterwards the page
 // has the light theme and is 1280 pixels wide.
 //
 // The files have names like name-dark-390.png. They are saved in $RAFTDV_SCREENSHOTS, or in the
 // test's artifact directory if that variable is empty.
-func (p *Page) Look(name string) {
+func (p *Page) CheckLayout(name string) {
 	p.tb.Helper()
 	dir := cmp.Or(os.Getenv("RAFTDV_SCREENSHOTS"), p.tb.ArtifactDir())
 	for _, width := range []int{390, 1280} {

@@ -26,25 +26,25 @@ import (
 // tab is the page in a browser.
 type tab struct{ *browser.Page }
 
-// says waits until an element of the selector has the text.
-func (p tab) says(selector, text string) {
+// waitForText waits until an element of the selector has the text.
+func (p tab) waitForText(selector, text string) {
 	p.Wait(fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => e.textContent.includes(%q))`, selector, text))
 }
 
-func (p tab) has(selector string, n int) {
+func (p tab) waitForCount(selector string, n int) {
 	p.Wait(fmt.Sprintf(`document.querySelectorAll(%q).length == %d`, selector, n))
 }
 
-// curves waits until the latency of so many more seconds is drawn, or of most of the minute.
-func (p tab) curves(seconds int) {
+// waitForLatencyCurve waits until the latency of so many more seconds is drawn, or of most of the minute.
+func (p tab) waitForLatencyCurve(seconds int) {
 	const drawn = `[...document.querySelectorAll(".curve.mean")].flatMap(e => e.getAttribute("d").match(/L/g)).length`
 	var n int
 	p.Eval(drawn, &n)
 	p.Wait(fmt.Sprintf("%s >= %d", drawn, min(n+seconds, 45)))
 }
 
-// write writes until the test ends.
-func write(t *testing.T, c *cluster.Cluster) {
+// startWriter writes until the test ends.
+func startWriter(t *testing.T, c *cluster.Cluster) {
 	cli := must(c.Client())(t)
 	var writer sync.WaitGroup
 	t.Cleanup(func() { writer.Wait(); cli.Close() })
@@ -57,81 +57,81 @@ func write(t *testing.T, c *cluster.Cluster) {
 	})
 }
 
-func TestBrowserSeesTheLeaderDie(t *testing.T) {
+func TestBrowserShowsLeaderFailure(t *testing.T) {
 	p := tab{browser.Start(t)}
 	c := newCluster(t, cluster.Config{TLS: true})
-	d := start(t, dashboard.Config{Ask: firstOf(c)})
-	write(t, c)
+	d := start(t, dashboard.Config{Client: firstEndpoint(c)})
+	startWriter(t, c)
 	old := must(c.Leader(t.Context()))(t)
 	p.Navigate(d.URL())
-	p.says("h1", old.Name+" leads")
-	p.says(".pill", "Healthy")
-	p.has("#routes td.up", 6)
-	p.says("#routes td.up", "udp")
-	p.curves(10)
-	p.Look("healthy")
+	p.waitForText("h1", old.Name+" leads")
+	p.waitForText(".pill", "Healthy")
+	p.waitForCount("#routes td.up", 6)
+	p.waitForText("#routes td.up", "udp")
+	p.waitForLatencyCurve(10)
+	p.CheckLayout("healthy")
 
 	old.Kill()
 	next := must(c.Leader(t.Context()))(t)
-	p.says("h1", next.Name+" leads")
-	p.says(".verdict", old.Name+" is down")
-	p.says(".node.down", old.Name)
-	p.says("#suspicions li", old.Name+" is suspected by")
-	p.has("#routes td.absent", 4)
+	p.waitForText("h1", next.Name+" leads")
+	p.waitForText(".verdict", old.Name+" is down")
+	p.waitForText(".node.down", old.Name)
+	p.waitForText("#suspicions li", old.Name+" is suspected by")
+	p.waitForCount("#routes td.absent", 4)
 	p.Click(".flag .pin")
-	p.says(".election[aria-expanded=true]", old.Name+" → "+next.Name)
-	p.says(".steps b", next.Name+" campaigns")
+	p.waitForText(".election[aria-expanded=true]", old.Name+" → "+next.Name)
+	p.waitForText(".steps b", next.Name+" campaigns")
 	p.Click(".node.down")
-	p.says("#members .facts", "is the member running")
+	p.waitForText("#members .facts", "is the member running")
 	p.Click(".member[aria-expanded=true]")
-	p.has("#members .facts", 0)
-	p.curves(8)
-	p.Look("killed")
+	p.waitForCount("#members .facts", 0)
+	p.waitForLatencyCurve(8)
+	p.CheckLayout("killed")
 
 	check(t, old.Empty())
 	check(t, old.Restart(t.Context()))
-	p.says("#suspicions .over", "A disk went back: "+old.Name)
-	p.says(".pill", "Healthy")
-	p.says("#incidents .over", old.Name+" is down")
-	p.curves(8)
-	p.Look("back")
+	p.waitForText("#suspicions .over", "A disk went back: "+old.Name)
+	p.waitForText(".pill", "Healthy")
+	p.waitForText("#incidents .over", old.Name+" is down")
+	p.waitForLatencyCurve(8)
+	p.CheckLayout("back")
 	p.Click(".fill.rate")
-	p.has(".cursor", 1)
+	p.waitForCount(".cursor", 1)
 	p.Click(`[data-window="3600"]`)
 	p.Wait(`document.querySelector(".chart").ariaLabel.endsWith("1 h") && performance.getEntries().some(e => e.name.endsWith("window=3600s"))`)
 
 	d.Close()
-	p.says("#lost", "lost its server")
+	p.waitForText("#lost", "lost its server")
 	p.Wait(`document.title.startsWith("Not connected")`)
-	start(t, dashboard.Config{Ask: firstOf(c), Listen: must(url.Parse(d.URL()))(t).Host})
-	p.has("#lost p", 0)
-	p.says("#elections", old.Name+" → "+next.Name) // the members remember it
+	start(t, dashboard.Config{Client: firstEndpoint(c), Listen: must(url.Parse(d.URL()))(t).Host})
+	p.waitForCount("#lost p", 0)
+	p.waitForText("#elections", old.Name+" → "+next.Name) // the members remember it
 }
 
-func TestBrowserThemes(t *testing.T) {
+func TestBrowserSwitchesAndRemembersTheme(t *testing.T) {
 	p := tab{browser.Start(t)}
-	d := start(t, dashboard.Config{Ask: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}})
+	d := start(t, dashboard.Config{Client: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}})
 	dark := func(is bool) {
 		p.Wait(fmt.Sprintf(`getComputedStyle(document.body).backgroundColor.match(/\d+/) < 128 == %v`, is))
 	}
 	p.Navigate(d.URL())
-	p.says("h1", "No member answers")
-	p.says(".verdict", "is the member running")
-	p.Look("nobody")
+	p.waitForText("h1", "No member answers")
+	p.waitForText(".verdict", "is the member running")
+	p.CheckLayout("nobody")
 	dark(false)
 	p.ColorScheme("dark")
 	dark(true)
 	p.Click("#theme")
 	dark(false)
 	p.Navigate(d.URL()) // the choice is kept
-	p.says("#theme", "light")
+	p.waitForText("#theme", "light")
 	dark(false)
 	p.ColorScheme("light")
 	p.Click("#theme")
 	dark(true)
 }
 
-func TestBrowserSeesCutLinks(t *testing.T) {
+func TestBrowserShowsCutLinks(t *testing.T) {
 	p := tab{browser.Start(t)}
 	const size = 5
 	network, err := netns.New(t.Context(), size)
@@ -140,28 +140,28 @@ func TestBrowserSeesCutLinks(t *testing.T) {
 	}
 	t.Cleanup(func() { network.Close() })
 	c := newCluster(t, cluster.Config{Size: size, Place: network.Place})
-	write(t, c)
-	p.Navigate(start(t, dashboard.Config{Ask: firstOf(c)}).URL())
-	p.has("#routes td.up", size*(size-1))
+	startWriter(t, c)
+	p.Navigate(start(t, dashboard.Config{Client: firstEndpoint(c)}).URL())
+	p.waitForCount("#routes td.up", size*(size-1))
 	members := c.Members()
 	leader := slices.Index(members, must(c.Leader(t.Context()))(t))
 	far, lone := (leader+1)%size, (leader+3)%size
-	p.curves(3)
+	p.waitForLatencyCurve(3)
 
 	check(t, network.Only(netns.Both(leader, far)))
-	p.has("#routes td.relay", 2)
-	p.says(".verdict", "by way of m")
-	p.curves(3)
+	p.waitForCount("#routes td.relay", 2)
+	p.waitForText(".verdict", "by way of m")
+	p.waitForLatencyCurve(3)
 	check(t, network.Only(append(netns.Around(lone, size), netns.Both(leader, far)...)))
-	p.has("#routes td.cut", 2*(size-1))
-	p.says(".node.adrift", members[lone].Name)
-	p.says(".tile", "4 of 5")
-	p.curves(8)
-	p.has("#routes td.cut", 2*(size-1)) // also when the routes have fallen back to rafthttp
-	p.Look("cut")
+	p.waitForCount("#routes td.cut", 2*(size-1))
+	p.waitForText(".node.adrift", members[lone].Name)
+	p.waitForText(".tile", "4 of 5")
+	p.waitForLatencyCurve(8)
+	p.waitForCount("#routes td.cut", 2*(size-1)) // also when the routes have fallen back to rafthttp
+	p.CheckLayout("cut")
 
 	check(t, network.Only(nil))
-	p.says(".pill", "Healthy")
+	p.waitForText(".pill", "Healthy")
 }
 
 func addLearner(t *testing.T, c *cluster.Cluster, name string) {
@@ -188,14 +188,14 @@ func addLearner(t *testing.T, c *cluster.Cluster, name string) {
 }
 
 // Nine members, of which some are stock etcd, one a learner with markup for a name, and one only added.
-func TestBrowserSeesAllKindsOfMembers(t *testing.T) {
+func TestBrowserShowsStockMembersAndLearners(t *testing.T) {
 	p := tab{browser.Start(t)}
 	const markup = `<img><script>alert(1)</script>`
 	stock := must(cluster.Build(t.Context(), cluster.Etcd))(t)
 	c := newCluster(t, cluster.Config{Size: 1})
-	p.Navigate(start(t, dashboard.Config{Ask: firstOf(c)}).URL())
-	p.says(".verdict", "only member")
-	p.Look("one")
+	p.Navigate(start(t, dashboard.Config{Client: firstEndpoint(c)}).URL())
+	p.waitForText(".verdict", "only member")
+	p.CheckLayout("one")
 
 	c = newCluster(t, cluster.Config{Size: 7, Args: []string{"--max-learners=2", "--strict-reconfig-check=false"}, Place: func(i int, _ string) (p cluster.Place, _ error) {
 		if i >= 5 {
@@ -203,26 +203,26 @@ func TestBrowserSeesAllKindsOfMembers(t *testing.T) {
 		}
 		return p, nil
 	}})
-	p.Navigate(start(t, dashboard.Config{Ask: firstOf(c)}).URL())
-	p.has(".node", 7)
+	p.Navigate(start(t, dashboard.Config{Client: firstEndpoint(c)}).URL())
+	p.waitForCount(".node", 7)
 	addLearner(t, c, markup)
-	p.has(".node.learner", 1)
+	p.waitForCount(".node.learner", 1)
 	cli := must(c.Client(c.Members()[0]))(t)
 	defer cli.Close()
 	added := must(cli.MemberAddAsLearner(t.Context(), []string{"http://127.0.0.1:1"}))(t)
-	p.has(".node", 9)
-	p.has(".node.added", 1)
-	p.says(".member", markup)
-	p.says(".member", "stock etcd")
-	p.says("#suspicions", "Not known from m6, m7")
-	p.has("#routes td.absent", 2*8)
-	p.has("#routes td.cut", 0)
-	p.says("#routes td.up", "rafthttp")
-	p.says("#routes td.unknown", "rafthttp?") // from a stock follower to another follower
+	p.waitForCount(".node", 9)
+	p.waitForCount(".node.added", 1)
+	p.waitForText(".member", markup)
+	p.waitForText(".member", "stock etcd")
+	p.waitForText("#suspicions", "Not known from m6, m7")
+	p.waitForCount("#routes td.absent", 2*8)
+	p.waitForCount("#routes td.cut", 0)
+	p.waitForText("#routes td.up", "rafthttp")
+	p.waitForText("#routes td.unknown", "rafthttp?") // from a stock follower to another follower
 	p.Wait(`!document.querySelector("main img, main script")`)
-	p.Look("nine")
+	p.CheckLayout("nine")
 
 	must(cli.MemberRemove(t.Context(), added.Member.ID))(t)
-	p.has(".node", 8)
-	p.says("#incidents", "was removed")
+	p.waitForCount(".node", 8)
+	p.waitForText("#incidents", "was removed")
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/internal/dashboard"
 )
 
-const patience = time.Minute
+const waitTimeout = time.Minute
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -42,8 +42,8 @@ func newCluster(t *testing.T, cfg cluster.Config) *cluster.Cluster {
 	return c
 }
 
-// firstOf names one member only: the others have to be found.
-func firstOf(c *cluster.Cluster) (cfg adminclient.Config) {
+// firstEndpoint names one member only: the others have to be found.
+func firstEndpoint(c *cluster.Cluster) (cfg adminclient.Config) {
 	flags := c.Flags()
 	cfg.Endpoints = c.Endpoints()[:1]
 	cfg.TLS.TrustedCAFile, cfg.TLS.CertFile, cfg.TLS.KeyFile = flags["cacert"], flags["cert"], flags["key"]
@@ -70,7 +70,7 @@ func get(t *testing.T, url string) *http.Response {
 // await fetches views until one is as wanted.
 func await(t *testing.T, d *dashboard.Dashboard, what string, is func(*dashboard.View) bool) *dashboard.View {
 	t.Helper()
-	for tick, end := time.Tick(100*time.Millisecond), time.Now().Add(patience); ; <-tick {
+	for tick, end := time.Tick(100*time.Millisecond), time.Now().Add(waitTimeout); ; <-tick {
 		v, resp := new(dashboard.View), get(t, d.URL()+"view?window=1m")
 		check(t, json.NewDecoder(resp.Body).Decode(v))
 		if resp.Body.Close(); is(v) {
@@ -91,7 +91,7 @@ func roles(v *dashboard.View) string {
 	return strings.Join(all, " ")
 }
 
-func TestClusterWithLoginLosesItsMajority(t *testing.T) {
+func TestDashboardFollowsAuthenticatedClusterThroughQuorumLoss(t *testing.T) {
 	c := newCluster(t, cluster.Config{})
 	cli := must(c.Client())(t)
 	defer cli.Close()
@@ -99,15 +99,15 @@ func TestClusterWithLoginLosesItsMajority(t *testing.T) {
 	must(cli.UserGrantRole(t.Context(), "root", "root"))(t)
 	must(cli.AuthEnable(t.Context()))(t)
 
-	cfg := firstOf(c)
+	cfg := firstEndpoint(c)
 	for user, want := range map[string]string{"": "give --user", "root:wrong": "log in as root: "} {
 		cfg.User = user
-		d := start(t, dashboard.Config{Ask: cfg})
+		d := start(t, dashboard.Config{Client: cfg})
 		await(t, d, want, func(v *dashboard.View) bool { return strings.Contains(fmt.Sprint(v.Failures, v.Members), want) })
 		d.Close()
 	}
 	cfg.User = "root:secret"
-	d := start(t, dashboard.Config{Ask: cfg})
+	d := start(t, dashboard.Config{Client: cfg})
 	applied := func(v *dashboard.View) (most uint64) {
 		for _, m := range v.Members {
 			most = max(most, m.Applied)
@@ -132,18 +132,18 @@ func TestClusterWithLoginLosesItsMajority(t *testing.T) {
 	old.Kill()
 	await(t, d, "the election, with its steps", func(v *dashboard.View) bool {
 		return roles(v) == "down follower leader" && slices.ContainsFunc(v.Elections, func(a dashboard.Election) bool {
-			return a.Lost == old.Name && a.Took > 0 && a.Rounds > 0 && len(a.Steps) > a.Rounds
+			return a.Previous == old.Name && a.Duration > 0 && a.Rounds > 0 && len(a.Steps) > a.Rounds
 		})
 	})
 	c.Members()[(slices.Index(c.Members(), old)+1)%3].Kill()
 	await(t, d, "the last member, at which nobody can log in", func(v *dashboard.View) bool { return roles(v) == "adrift down down" && v.Leader == "" })
 }
 
-func TestWritesAreCountedOnce(t *testing.T) {
+func TestWritesAreCountedOnceWithDuplicateEndpoints(t *testing.T) {
 	c := newCluster(t, cluster.Config{Size: 1, TLS: true})
-	cfg := firstOf(c)
+	cfg := firstEndpoint(c)
 	cfg.Endpoints = append(cfg.Endpoints, cfg.Endpoints[0]+"/") // the same member
-	d := start(t, dashboard.Config{Ask: cfg})
+	d := start(t, dashboard.Config{Client: cfg})
 	await(t, d, "metrics", func(v *dashboard.View) bool { return len(v.Points) > 0 })
 	cli := must(c.Client())(t)
 	defer cli.Close()

@@ -26,7 +26,7 @@ func (r *run) show(ctx context.Context) (err error) {
 	flags := r.cluster.Flags()
 	cfg := adminclient.Config{Endpoints: r.cluster.Endpoints()}
 	cfg.TLS.TrustedCAFile, cfg.TLS.CertFile, cfg.TLS.KeyFile = flags["cacert"], flags["cert"], flags["key"]
-	if r.page, err = dashboard.Start(dashboard.Config{Ask: cfg, Listen: r.cfg.Listen}); err != nil {
+	if r.page, err = dashboard.Start(dashboard.Config{Client: cfg, Listen: r.cfg.Listen}); err != nil {
 		return err
 	}
 	r.out.step("watch it at %s", r.page.URL())

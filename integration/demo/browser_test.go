@@ -59,5 +59,5 @@ func TestBrowserSeesTheDemo(t *testing.T) {
 	read(`(stays up)`)
 	io.WriteString(keyboard, "\n")
 	see()
-	p.Look("demo")
+	p.CheckLayout("demo")
 }

@@ -18,7 +18,7 @@ import (
 // exitUsage is the exit code of etcd-dv for an invalid configuration.
 const exitUsage = 2
 
-func program(t *testing.T, p cluster.Program) string {
+func binary(t *testing.T, p cluster.Program) string {
 	t.Helper()
 	path, err := cluster.Build(t.Context(), p)
 	if err != nil {
@@ -48,9 +48,9 @@ func run(t *testing.T, path string, env []string, args ...string) output {
 }
 
 // Programs parse etcd's version, so its lines come first, unchanged.
-func TestVersion(t *testing.T) {
-	stock := run(t, program(t, cluster.Etcd), nil, "--version")
-	ours := run(t, program(t, cluster.EtcdDV), nil, "--version")
+func TestVersionExtendsEtcdOutput(t *testing.T) {
+	stock := run(t, binary(t, cluster.Etcd), nil, "--version")
+	ours := run(t, binary(t, cluster.EtcdDV), nil, "--version")
 	rest, ok := strings.CutPrefix(ours.stdout, stock.stdout)
 	if !ok || ours.code != 0 {
 		t.Errorf("stock:\n%s\nours (status %d):\n%s", stock.stdout, ours.code, ours.stdout)
@@ -60,9 +60,9 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-func TestHelp(t *testing.T) {
-	stock := run(t, program(t, cluster.Etcd), nil, "--help")
-	ours := run(t, program(t, cluster.EtcdDV), nil, "--help")
+func TestHelpIncludesEtcdAndTransportFlags(t *testing.T) {
+	stock := run(t, binary(t, cluster.Etcd), nil, "--help")
+	ours := run(t, binary(t, cluster.EtcdDV), nil, "--help")
 	if !strings.HasSuffix(ours.stdout, stock.stdout) || ours.code != 0 {
 		t.Errorf("etcd's help is not in ours (status %d):\n%s", ours.code, ours.stdout)
 	}
@@ -71,16 +71,16 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-func TestSubcommandsAreEtcds(t *testing.T) {
-	got := run(t, program(t, cluster.EtcdDV), nil, "gateway", "--help")
+func TestEtcdSubcommandsWork(t *testing.T) {
+	got := run(t, binary(t, cluster.EtcdDV), nil, "gateway", "--help")
 	if got.code != 0 || !strings.Contains(got.stdout, "gateway") {
 		t.Errorf("status %d: %s%s", got.code, got.stdout, got.stderr)
 	}
 }
 
 // Without the hook every setting would be ignored in silence.
-func TestUnhookedRefuses(t *testing.T) {
-	bin := program(t, cluster.Unhooked)
+func TestUnpatchedBuildRefusesToStart(t *testing.T) {
+	bin := binary(t, cluster.Unhooked)
 	got := run(t, bin, nil, "--dv-mode=x")
 	if got.code != exitUsage {
 		t.Errorf("status %d, want %d", got.code, exitUsage)
@@ -95,8 +95,8 @@ func TestUnhookedRefuses(t *testing.T) {
 	}
 }
 
-func TestFaultsAreListedTogether(t *testing.T) {
-	got := run(t, program(t, cluster.EtcdDV), []string{"ETCD_DV_MOOD=x"}, "--dv-mode=x", "--dv-listen-udp=y", "--dv-none=z")
+func TestAllInvalidSettingsAreReportedTogether(t *testing.T) {
+	got := run(t, binary(t, cluster.EtcdDV), []string{"ETCD_DV_MOOD=x"}, "--dv-mode=x", "--dv-listen-udp=y", "--dv-none=z")
 	if got.code != exitUsage {
 		t.Errorf("status %d, want %d", got.code, exitUsage)
 	}
@@ -112,7 +112,7 @@ func TestFaultsAreListedTogether(t *testing.T) {
 
 // etcd warns of every ETCD_* variable that it does not know. The second
 // member is the control: the warning is there to be seen.
-func TestEnvironmentRaisesNoWarning(t *testing.T) {
+func TestTransportVariablesCauseNoEtcdWarning(t *testing.T) {
 	const warning = "unrecognized environment variable"
 	for name, tc := range map[string]struct {
 		variable string
@@ -123,7 +123,7 @@ func TestEnvironmentRaisesNoWarning(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, err := cluster.New(t.Context(), cluster.Config{
-				Binary: program(t, cluster.EtcdDV), Size: 1,
+				Binary: binary(t, cluster.EtcdDV), Size: 1,
 				Env: map[string]string{tc.variable: "off"},
 			})
 			if err != nil {
@@ -142,8 +142,8 @@ func TestEnvironmentRaisesNoWarning(t *testing.T) {
 }
 
 // Told to use RDMA, it says once which program can, and goes on without.
-func TestWithoutRDMA(t *testing.T) {
-	c, err := cluster.New(t.Context(), cluster.Config{Binary: program(t, cluster.EtcdDV), Size: 1, Args: []string{"--dv-fabrics=verbs"}})
+func TestBuildWithoutRDMAWarnsOnceAndStarts(t *testing.T) {
+	c, err := cluster.New(t.Context(), cluster.Config{Binary: binary(t, cluster.EtcdDV), Size: 1, Args: []string{"--dv-fabrics=verbs"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,8 +156,8 @@ func TestWithoutRDMA(t *testing.T) {
 
 // The dv map changes nothing of what etcd reads from its file, relative paths
 // included.
-func TestConfigFile(t *testing.T) {
-	bin := program(t, cluster.EtcdDV)
+func TestConfigFileConfiguresEtcdAndTransport(t *testing.T) {
+	bin := binary(t, cluster.EtcdDV)
 	c, err := cluster.New(t.Context(), cluster.Config{Binary: bin, Size: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -194,10 +194,10 @@ dv:
 		t.Fatal(err)
 	}
 	err = m.WaitAnswer(ctx)
-	transports, asked := m.States(ctx)
+	transports, statesErr := m.States(ctx)
 	cmd.Process.Kill()
 	cmd.Wait()
-	if err := errors.Join(err, asked); err != nil {
+	if err := errors.Join(err, statesErr); err != nil {
 		t.Fatalf("%v\n%s", err, log.String())
 	}
 	if _, err := os.Stat(filepath.Join(dir, "rel", "data", "member")); err != nil {

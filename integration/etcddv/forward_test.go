@@ -34,7 +34,7 @@ func startForwarding(t *testing.T, cfg cluster.Config) *forwarding {
 			t.Fatal(err)
 		}
 	}
-	cfg.Binary, cfg.Args = program(t, cluster.EtcdDV), []string{"--strict-reconfig-check=false"}
+	cfg.Binary, cfg.Args = binary(t, cluster.EtcdDV), []string{"--strict-reconfig-check=false"}
 	c, err := cluster.New(t.Context(), cfg)
 	check(err)
 	t.Cleanup(c.Close)
@@ -60,9 +60,9 @@ func startForwarding(t *testing.T, cfg cluster.Config) *forwarding {
 	return f
 }
 
-// expectAnswers sends the follower each request that it forwards, and expects a leader's answer.
+// checkForwarding sends the follower each request that it forwards, and expects a leader's answer.
 // Stock etcd reports a timeout when the leader that it has chosen does not respond.
-func (f *forwarding) expectAnswers(t *testing.T) {
+func (f *forwarding) checkForwarding(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var wg sync.WaitGroup
@@ -100,7 +100,7 @@ func TestForwardedRequestsReachTheSuccessorOfAHungLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer leader.Kill()
-	f.expectAnswers(t)
+	f.checkForwarding(t)
 }
 
 func TestForwardedRequestsReachTheLeaderThroughARelay(t *testing.T) {
@@ -114,6 +114,6 @@ func TestForwardedRequestsReachTheLeaderThroughARelay(t *testing.T) {
 	if err := network.Cut(t.Context(), netns.Both(f.leader, f.follower)); err != nil {
 		t.Fatal(err)
 	}
-	f.expectAnswers(t) // these are in flight while the route changes
-	f.expectAnswers(t)
+	f.checkForwarding(t) // these are in flight while the route changes
+	f.checkForwarding(t)
 }

@@ -28,7 +28,7 @@ func TestBrowserReport(t *testing.T) {
 	look := func(name, shown string) {
 		t.Helper()
 		p.Wait(`document.readyState == "complete" && ` + shown)
-		p.Look("jepsen-" + name)
+		p.CheckLayout("jepsen-" + name)
 	}
 	p.Navigate(regexp.MustCompile(`http://\S+`).FindString(line))
 	look("tests", `document.querySelectorAll("td a").length == 2`)

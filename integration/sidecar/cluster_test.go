@@ -24,21 +24,21 @@ import (
 	"github.com/raftdv/dv/internal/testlog"
 )
 
-// patience bounds each wait.
-const patience = time.Minute
+// waitTimeout bounds each wait.
+const waitTimeout = time.Minute
 
 // protocol is the ALPN protocol name that sidecars use.
 const protocol = "raftdv-beside/1"
 
 // Values of the result label of the posts_total metric.
 const (
-	postSent   = "sent"
-	postDry    = "dry-run"
-	postFailed = "failed"
+	resultSent   = "sent"
+	resultDryRun = "dry-run"
+	resultFailed = "failed"
 )
 
-// observed is a cluster of real processes with observers in this one.
-type observed struct {
+// testCluster is a cluster of real processes with observers in this one.
+type testCluster struct {
 	*testing.T
 	*cluster.Cluster
 	metrics []*prometheus.Registry
@@ -52,9 +52,9 @@ func build(t *testing.T, p cluster.Program) string {
 	return path
 }
 
-// observe reads each member's settings as on a node of kubeadm, but for the first one's, which come from its process. etcd's own
+// startCluster reads each member's settings as on a node of kubeadm, but for the first one's, which come from its process. etcd's own
 // elections take 3 to 6 s, so that they do not come first on a busy machine.
-func observe(t *testing.T, cfg cluster.Config, dryRun bool) *observed {
+func startCluster(t *testing.T, cfg cluster.Config, dryRun bool) *testCluster {
 	t.Parallel()
 	cfg.Binary, cfg.Args = build(t, cluster.Etcd), []string{"--election-timeout=3000"}
 	c, err := cluster.New(t.Context(), cfg)
@@ -62,7 +62,7 @@ func observe(t *testing.T, cfg cluster.Config, dryRun bool) *observed {
 		t.Fatal(err)
 	}
 	t.Cleanup(c.Close)
-	o := &observed{T: t, Cluster: c}
+	o := &testCluster{T: t, Cluster: c}
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
 	for i, m := range c.Members() {
@@ -98,7 +98,7 @@ func manifestOf(t *testing.T, m *cluster.Member) string {
 }
 
 // sum adds up a metric of all observers.
-func (o *observed) sum(name, label string) (n int) {
+func (o *testCluster) sum(name, label string) (n int) {
 	for _, r := range o.metrics {
 		families, err := r.Gather()
 		if err != nil {
@@ -115,18 +115,18 @@ func (o *observed) sum(name, label string) (n int) {
 	return n
 }
 
-func (o *observed) eventually(what string, ok func() bool) {
+func (o *testCluster) eventually(what string, ok func() bool) {
 	o.Helper()
 	for begin, tick := time.Now(), time.Tick(20*time.Millisecond); !ok(); <-tick {
-		if time.Since(begin) > patience {
-			o.Fatalf("not within %v: %s", patience, what)
+		if time.Since(begin) > waitTimeout {
+			o.Fatalf("not within %v: %s", waitTimeout, what)
 		}
 	}
 }
 
-func (o *observed) leader() *cluster.Member {
+func (o *testCluster) leader() *cluster.Member {
 	o.Helper()
-	ctx, cancel := context.WithTimeout(o.Context(), patience)
+	ctx, cancel := context.WithTimeout(o.Context(), waitTimeout)
 	defer cancel()
 	m, err := o.Leader(ctx)
 	if err != nil {
@@ -135,17 +135,17 @@ func (o *observed) leader() *cluster.Member {
 	return m
 }
 
-func (o *observed) ready() {
+func (o *testCluster) waitReady() {
 	o.Helper()
 	o.eventually("all observers are ready", func() bool { return o.sum("ready", "") == 3 && o.sum("observers_heard", "") == 6 })
 }
 
-// strike breaks leaders until a post has come of it: on a busy machine observers stand aside.
-func (o *observed) strike(result string, fault func(*cluster.Member) error) {
+// failLeader breaks leaders until a post has come of it: on a busy machine observers stand aside.
+func (o *testCluster) failLeader(result string, fault func(*cluster.Member) error) {
 	o.Helper()
 	before := o.sum("posts_total", result)
 	o.eventually("a post is "+result, func() bool {
-		o.ready()
+		o.waitReady()
 		was := o.leader()
 		if err := fault(was); err != nil {
 			o.Fatal(err)
@@ -155,29 +155,29 @@ func (o *observed) strike(result string, fault func(*cluster.Member) error) {
 			o.Fatal(was.LogTail())
 		}
 		log, _ := os.ReadFile(next.LogPath())
-		return o.sum("posts_total", result) > before && (result == postDry || strings.Contains(string(log), "received MsgTimeoutNow"))
+		return o.sum("posts_total", result) > before && (result == resultDryRun || strings.Contains(string(log), "received MsgTimeoutNow"))
 	})
 }
 
 func kill(m *cluster.Member) error { m.Kill(); return nil }
 
-// TestFailover: with mutual TLS, and a member that is followed from one process to the next.
-func TestFailover(t *testing.T) {
-	o := observe(t, cluster.Config{TLS: true}, false)
-	o.ready()
+// TestSidecarsReplaceKilledAndStoppedLeaders: with mutual TLS, and a member that is followed from one process to the next.
+func TestSidecarsReplaceKilledAndStoppedLeaders(t *testing.T) {
+	o := startCluster(t, cluster.Config{TLS: true}, false)
+	o.waitReady()
 	planned := o.leader()
 	if planned.Stop(); planned.Restart(t.Context()) != nil || o.sum("posts_total", "") != 0 {
 		t.Errorf("%d posts after a handover", o.sum("posts_total", ""))
 	}
-	o.strike(postSent, kill)
-	o.strike(postSent, (*cluster.Member).Pause)
-	if n := o.sum("posts_total", postFailed); n > 0 {
+	o.failLeader(resultSent, kill)
+	o.failLeader(resultSent, (*cluster.Member).Pause)
+	if n := o.sum("posts_total", resultFailed); n > 0 {
 		t.Log(n, "posts came too late")
 	}
 
 	peer, _ := url.Parse(planned.PeerURL)
 	port, _ := strconv.Atoi(peer.Port())
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	conn, err := quic.DialAddr(ctx, fmt.Sprintf("127.0.0.1:%d", port+1), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}}, &quic.Config{EnableDatagrams: true})
 	if err == nil {
@@ -189,9 +189,9 @@ func TestFailover(t *testing.T) {
 	}
 }
 
-func TestDryRun(t *testing.T) {
-	o := observe(t, cluster.Config{}, true)
-	o.strike(postDry, kill)
+func TestDryRunDoesNotTriggerElections(t *testing.T) {
+	o := startCluster(t, cluster.Config{}, true)
+	o.failLeader(resultDryRun, kill)
 	for _, m := range o.Members() {
 		if log, _ := os.ReadFile(m.LogPath()); strings.Contains(string(log), "MsgTimeoutNow") {
 			t.Errorf("%s was told to campaign", m.Name)
@@ -205,11 +205,11 @@ func TestDryRun(t *testing.T) {
 	}
 }
 
-// TestSwap: while a voter is stock, observers serve members of etcd-dv too. They go on standby when the last
+// TestSidecarsStandByWhileAllVotersRunEtcdDV: while a voter is stock, observers serve members of etcd-dv too. They go on standby when the last
 // voter is etcd-dv, and resume when a stock voter returns.
-func TestSwap(t *testing.T) {
+func TestSidecarsStandByWhileAllVotersRunEtcdDV(t *testing.T) {
 	dv := build(t, cluster.EtcdDV)
-	o := observe(t, cluster.Config{Place: func(i int, _ string) (p cluster.Place, _ error) {
+	o := startCluster(t, cluster.Config{Place: func(i int, _ string) (p cluster.Place, _ error) {
 		if i > 0 {
 			p.Binary = dv
 		}
@@ -217,7 +217,7 @@ func TestSwap(t *testing.T) {
 	}}, false)
 	stock := o.Members()[0]
 	o.eventually("a member of etcd-dv takes a post", func() bool {
-		o.strike(postSent, kill)
+		o.failLeader(resultSent, kill)
 		return o.leader() != stock
 	})
 	stock.Stop()
@@ -229,5 +229,5 @@ func TestSwap(t *testing.T) {
 	if stock.SetBinary(build(t, cluster.Etcd)); stock.Restart(t.Context()) != nil {
 		t.Fatal(stock.LogTail())
 	}
-	o.strike(postSent, kill)
+	o.failLeader(resultSent, kill)
 }

@@ -21,11 +21,11 @@ const (
 
 	// Members are asked every PollInterval, and after a step in which one had news.
 	PollInterval = time.Second
-	step         = 100 * time.Millisecond
-	// loginEvery is the least time between two logins.
-	loginEvery = 5 * time.Second
-	// watchedFor is how long a page counts as open after it has asked.
-	watchedFor = 3 * time.Second
+	tickInterval = 100 * time.Millisecond
+	// minLoginInterval is the least time between two logins.
+	minLoginInterval = 5 * time.Second
+	// viewerTimeout is how long a page counts as open after it has asked.
+	viewerTimeout = 3 * time.Second
 
 	// maxConnections are served at a time; others wait. httpTimeout ends those that are slow or idle.
 	maxConnections = 64
@@ -35,8 +35,8 @@ const (
 
 // Config says what to show, and where.
 type Config struct {
-	// Ask has client URLs of one cluster. One is enough if the members can be reached at the URLs that they advertise.
-	Ask adminclient.Config
+	// Client has client URLs of one cluster. One is enough if the members can be reached at the URLs that they advertise.
+	Client adminclient.Config
 	// Listen is host:port. Default DefaultListen.
 	Listen string
 	// Hosts are the names by which browsers may ask for the page, besides localhost, the host of Listen and IP addresses.
@@ -45,24 +45,24 @@ type Config struct {
 
 // A Dashboard watches a cluster and serves its page.
 type Dashboard struct {
-	asker   *adminclient.Client
-	address *net.TCPAddr
-	hosts   []string
-	server  *http.Server
-	stop    context.CancelFunc
-	running sync.WaitGroup
-	refused chan struct{} // a member wants a login
+	client    *adminclient.Client
+	address   *net.TCPAddr
+	hosts     []string
+	server    *http.Server
+	stop      context.CancelFunc
+	running   sync.WaitGroup
+	needLogin chan struct{} // a member wants a login
 
-	mu      sync.Mutex // guards the fields below
-	model   *model
-	token   string
-	watched time.Time // when a page has last asked
+	mu         sync.Mutex // guards the fields below
+	model      *model
+	token      string
+	lastViewed time.Time // when a page has last asked
 }
 
 // Start listens, and begins to ask members. Members that do not answer are no error: the page says so. The caller closes the
 // Dashboard.
 func Start(cfg Config) (*Dashboard, error) {
-	asker, err := adminclient.New(cfg.Ask)
+	client, err := adminclient.New(cfg.Client)
 	if err != nil {
 		return nil, err
 	}
@@ -76,8 +76,8 @@ func Start(cfg Config) (*Dashboard, error) {
 	host, _, _ := net.SplitHostPort(cfg.Listen) // Listen has checked it
 	ctx, stop := context.WithCancel(context.Background())
 	d := &Dashboard{
-		asker: asker, address: l.Addr().(*net.TCPAddr), hosts: append([]string{"localhost", host}, cfg.Hosts...),
-		stop: stop, refused: make(chan struct{}, 1), model: newModel(asker.Endpoints, time.Now()),
+		client: client, address: l.Addr().(*net.TCPAddr), hosts: append([]string{"localhost", host}, cfg.Hosts...),
+		stop: stop, needLogin: make(chan struct{}, 1), model: newModel(client.Endpoints, time.Now()),
 	}
 	d.server = &http.Server{Handler: d.handler(), ReadTimeout: httpTimeout, WriteTimeout: httpTimeout, MaxHeaderBytes: maxHeader}
 	d.running.Go(func() { d.server.Serve(netutil.LimitListener(l, maxConnections)) })
@@ -91,7 +91,7 @@ func (d *Dashboard) Close() {
 	d.stop()
 	d.server.Close()
 	d.running.Wait()
-	d.asker.Close()
+	d.client.Close()
 }
 
 // URL is where a browser on this machine finds the page.
@@ -109,22 +109,22 @@ func (d *Dashboard) Public() bool { return !d.address.IP.IsLoopback() }
 func (d *Dashboard) Watched() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return time.Since(d.watched) < watchedFor
+	return time.Since(d.lastViewed) < viewerTimeout
 }
 
 // run advances the model, keeps a source for each endpoint that it wants, and wakes all of them together: what they report is
 // then of one moment.
 func (d *Dashboard) run(ctx context.Context) {
-	sources := map[string]*source{}
-	t := time.NewTicker(step)
+	pollers := map[string]*poller{}
+	t := time.NewTicker(tickInterval)
 	defer t.Stop()
 	for n := 0; ctx.Err() == nil; n++ {
-		round, begins := n/int(PollInterval/step), n%int(PollInterval/step) == 0
+		round, begins := n/int(PollInterval/tickInterval), n%int(PollInterval/tickInterval) == 0
 		d.mu.Lock()
-		news := d.model.advance(time.Now(), begins)
+		pollNow := d.model.advance(time.Now(), begins)
 		wanted := d.model.endpoints()
 		d.mu.Unlock()
-		maps.DeleteFunc(sources, func(endpoint string, s *source) bool {
+		maps.DeleteFunc(pollers, func(endpoint string, s *poller) bool {
 			gone := !slices.Contains(wanted, endpoint)
 			if gone {
 				s.stop()
@@ -132,19 +132,19 @@ func (d *Dashboard) run(ctx context.Context) {
 			return gone
 		})
 		for _, endpoint := range wanted {
-			if sources[endpoint] == nil {
-				sources[endpoint] = d.startSource(ctx, endpoint)
-			} else if !begins && !news {
+			if pollers[endpoint] == nil {
+				pollers[endpoint] = d.startPoller(ctx, endpoint)
+			} else if !begins && !pollNow {
 				continue
 			}
-			offer(sources[endpoint].wake, round)
+			trySend(pollers[endpoint].wake, round)
 		}
 		<-t.C
 	}
 }
 
-// offer sends unless the receiver has something to do already.
-func offer[T any](c chan<- T, v T) {
+// trySend sends unless the receiver has something to do already.
+func trySend[T any](c chan<- T, v T) {
 	select {
 	case c <- v:
 	default:
@@ -154,22 +154,22 @@ func offer[T any](c chan<- T, v T) {
 // keepLoggedIn logs in when a member asks for it, and not before: a login is written to raft's log. All members take the token,
 // also learners, at which nobody can log in, and also while there is no leader.
 func (d *Dashboard) keepLoggedIn(ctx context.Context) {
-	t := time.NewTicker(loginEvery)
+	t := time.NewTicker(minLoginInterval)
 	defer t.Stop()
 	for {
 		select {
-		case <-d.refused:
+		case <-d.needLogin:
 			d.login(ctx)
 		case <-ctx.Done():
 			return
 		}
-		t.Reset(loginEvery)
+		t.Reset(minLoginInterval)
 		select {
 		case <-t.C:
 		case <-ctx.Done():
 		}
 		select {
-		case <-d.refused: // it may be about the token before
+		case <-d.needLogin: // it may be about the token before
 		default:
 		}
 	}

@@ -14,50 +14,50 @@ const maxSteps = 32
 
 // An Election is what one member says of an election, so that all its times are of one clock. Times are in milliseconds.
 type Election struct {
-	At     int64  `json:"at"` // when it ended
-	Term   uint64 `json:"term"`
-	Leader string `json:"leader"`
-	Lost   string `json:"lost"`
+	At       int64  `json:"at"` // when it ended
+	Term     uint64 `json:"term"`
+	Leader   string `json:"leader"`
+	Previous string `json:"lost"`
 	// Reason is why Lost was suspected.
 	Reason string `json:"reason"`
 	// Detection is from the last sign of Lost to the start, Took from there to a leader. Both are 0 where no arbiter has
 	// measured it: with stock members, and after a handover.
-	Detection float64 `json:"detection"`
-	Took      float64 `json:"took"`
-	Rounds    int     `json:"rounds"`
-	Witness   string  `json:"witness"`
-	Steps     []event `json:"steps"`
+	Detection float64        `json:"detection"`
+	Duration  float64        `json:"took"`
+	Rounds    int            `json:"rounds"`
+	Reporter  string         `json:"witness"`
+	Steps     []electionStep `json:"steps"`
 }
 
 // An event is a step of an election, At so long after the last sign of the old leader.
-type event struct {
+type electionStep struct {
 	At    float64 `json:"at"`
 	Round bool    `json:"round"`
 	Text  string  `json:"text"`
 }
 
-func summary(e *raftdv.LastElection) *Election {
+func summarizeElection(e *raftdv.LastElection) *Election {
 	return &Election{
-		At: e.Ended.UnixMilli(), Term: e.Term, Leader: clip(e.Leader, maxName), Lost: clip(e.Previous, maxName), Reason: clip(e.Reason, maxName),
-		Detection: sane(e.Detection), Took: sane(e.Duration), Rounds: e.Rounds,
+		At: e.Ended.UnixMilli(), Term: e.Term, Leader: clip(e.Leader, maxName), Previous: clip(e.Previous, maxName), Reason: clip(e.Reason, maxName),
+		Detection: sanitize(e.Detection), Duration: sanitize(e.Duration), Rounds: e.Rounds,
 	}
 }
 
-// elected keeps the best account of each term: one that was measured, with all its rounds, with steps, by the winner.
-func (m *model) elected(a *Election) {
-	worth := func(a *Election) []bool {
-		return []bool{a.Took+a.Detection > 0, a.Witness != "", a.Witness == a.Leader}
+// recordElection keeps the best account of each term: one that was measured, with all its rounds, with steps, by the winner.
+func (m *model) recordElection(a *Election) {
+	quality := func(a *Election) []bool {
+		return []bool{a.Duration+a.Detection > 0, a.Reporter != "", a.Reporter == a.Leader}
 	}
 	i, found := slices.BinarySearchFunc(m.elections, a.Term, func(e *Election, term uint64) int { return cmp.Compare(e.Term, term) })
 	if !found {
-		m.elections = newest(slices.Insert(m.elections, i, a), maxElections)
+		m.elections = keepLast(slices.Insert(m.elections, i, a), maxElections)
 		return
 	}
 	old := m.elections[i]
-	if cmp.Or(cmp.Compare(a.Rounds, old.Rounds), slices.CompareFunc(worth(a), worth(old), compareBool)) > 0 {
+	if cmp.Or(cmp.Compare(a.Rounds, old.Rounds), slices.CompareFunc(quality(a), quality(old), compareBool)) > 0 {
 		m.elections[i] = a
 	}
-	m.elections[i].Lost = cmp.Or(m.elections[i].Lost, old.Lost, a.Lost)
+	m.elections[i].Previous = cmp.Or(m.elections[i].Previous, old.Previous, a.Previous)
 }
 
 func compareBool(a, b bool) int {
@@ -71,30 +71,30 @@ func compareBool(a, b bool) int {
 }
 
 // A witness follows the events of one member.
-type witness struct {
-	events []raftdv.Event // since the last leader
-	led    uint64         // its term
+type electionTracker struct {
+	events     []raftdv.Event // since the last leader
+	leaderTerm uint64         // its term
 }
 
-// see takes an event of an election, and returns the account that it ends, if any.
-func (w *witness) see(e *raftdv.Event) *Election {
+// observe takes an event of an election, and returns the account that it ends, if any.
+func (w *electionTracker) observe(e *raftdv.Event) *Election {
 	switch e.Election.Kind {
 	case election.EventLate.String(), election.EventAttemptTimeout.String():
 		return nil
 	case election.EventRound.String():
-		if e.Election.Term <= w.led { // a row tells who leads before the vote requests arrive
+		if e.Election.Term <= w.leaderTerm { // a row tells who leads before the vote requests arrive
 			return nil
 		}
 	}
-	if w.events = newest(append(w.events, *e), maxSteps); e.Election.Kind != election.EventElected.String() {
+	if w.events = keepLast(append(w.events, *e), maxSteps); e.Election.Kind != election.EventElected.String() {
 		return nil
 	}
 	events := w.events
-	w.events, w.led = nil, e.Election.Term
-	a := summary(&raftdv.LastElection{Ended: e.Time, Term: e.Election.Term, Leader: e.Peer, Detection: e.Election.Detection, Duration: e.Election.Duration})
-	a.Witness = clip(e.Member, maxName)
+	w.events, w.leaderTerm = nil, e.Election.Term
+	a := summarizeElection(&raftdv.LastElection{Ended: e.Time, Term: e.Election.Term, Leader: e.Peer, Detection: e.Election.Detection, Duration: e.Election.Duration})
+	a.Reporter = clip(e.Member, maxName)
 	switch {
-	case a.Detection+a.Took > 0:
+	case a.Detection+a.Duration > 0:
 		a.addSteps(events, e.Time)
 	case e.Peer != e.Member: // it may hear of a leader that was elected long ago
 		return nil
@@ -104,20 +104,20 @@ func (w *witness) see(e *raftdv.Event) *Election {
 
 func (a *Election) addSteps(events []raftdv.Event, end time.Time) {
 	for _, e := range events {
-		at := a.Detection + a.Took - float64(end.Sub(e.Time))/float64(time.Millisecond)
+		at := a.Detection + a.Duration - float64(end.Sub(e.Time))/float64(time.Millisecond)
 		if at < 0 { // before the last sign of the old leader: it came to nothing
 			continue
 		}
-		s := event{At: at, Text: clip(e.String(), maxText)}
+		s := electionStep{At: at, Text: clip(e.String(), maxText)}
 		switch e.Election.Kind {
 		case election.EventSuspected.String():
 			a.Reason = clip(e.Election.Reason, maxName)
 		case election.EventStarted.String():
-			a.Lost = clip(e.Peer, maxName)
+			a.Previous = clip(e.Peer, maxName)
 		case election.EventElected.String():
 			s.Text = a.Leader + " leads"
 		case election.EventRound.String():
-			if slices.ContainsFunc(a.Steps, func(o event) bool { return o.Text == s.Text }) {
+			if slices.ContainsFunc(a.Steps, func(o electionStep) bool { return o.Text == s.Text }) {
 				continue
 			}
 			s.Round = true

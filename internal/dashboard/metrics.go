@@ -23,8 +23,8 @@ const (
 	receivedMetric = "etcd_network_peer_received_bytes_total"
 )
 
-// reads are the types of requests that are no proposals.
-var reads = []string{"Range", "ReadonlyTxn"}
+// readRequestTypes are the types of requests that are no proposals.
+var readRequestTypes = []string{"Range", "ReadonlyTxn"}
 
 // metrics are what the page needs of a member's metrics.
 type metrics struct {
@@ -33,16 +33,16 @@ type metrics struct {
 }
 
 type peerMetrics struct {
-	active   bool // it stays so for minutes if packets get lost
-	received float64
-	quiet    int // for how many rounds nothing was received
+	active     bool // it stays so for minutes if packets get lost
+	received   float64
+	idleRounds int // for how many rounds nothing was received
 }
 
 // writes counts proposals.
 type writes struct {
-	upTo   [buckets]float64 // those that took no longer than the end of the bucket
-	millis float64          // what these took together
-	failed float64
+	cumulative [buckets]float64 // those that took no longer than the end of the bucket
+	millis     float64          // what these took together
+	failed     float64
 }
 
 // parseMetrics returns nil if it cannot.
@@ -69,24 +69,24 @@ func parseMetrics(page []byte) *metrics {
 		m.peers[id] = peerMetrics{active: series.GetUntyped().GetValue() > 0, received: m.peers[id].received}
 	}
 	for _, series := range families[failedMetric].GetMetric() {
-		m.writes.failed = sane(series.GetUntyped().GetValue())
+		m.writes.failed = sanitize(series.GetUntyped().GetValue())
 	}
 	for _, series := range families[requestMetric].GetMetric() {
-		if h := series.GetHistogram(); label(series, "success") == "true" && !slices.Contains(reads, label(series, "type")) {
-			m.writes.millis += sane(h.GetSampleSum() * 1000)
+		if h := series.GetHistogram(); label(series, "success") == "true" && !slices.Contains(readRequestTypes, label(series, "type")) {
+			m.writes.millis += sanitize(h.GetSampleSum() * 1000)
 			for i, b := range h.GetBucket()[:min(len(h.GetBucket()), buckets)] {
-				m.writes.upTo[i] += float64(b.GetCumulativeCount())
+				m.writes.cumulative[i] += float64(b.GetCumulativeCount())
 			}
 		}
 	}
 	return m
 }
 
-// follow compares with the metrics of the round before, and returns the writes between.
-func (m *metrics) follow(before *metrics) *writes {
+// compareWith compares with the metrics of the round before, and returns the writes between.
+func (m *metrics) compareWith(before *metrics) *writes {
 	for id, p := range m.peers {
 		if old, ok := before.peers[id]; ok && old.received == p.received {
-			p.quiet = old.quiet + 1
+			p.idleRounds = old.idleRounds + 1
 			m.peers[id] = p
 		}
 	}
@@ -102,8 +102,8 @@ func label(m *dto.Metric, name string) string {
 	return ""
 }
 
-// sane makes 0 of a number from a member that is no amount. JSON has no NaN, so one would end the whole page.
-func sane(v float64) float64 {
+// sanitize makes 0 of a number from a member that is no amount. JSON has no NaN, so one would end the whole page.
+func sanitize(v float64) float64 {
 	const huge = 1e15
 	if v >= 0 && v < huge {
 		return v
@@ -111,12 +111,12 @@ func sane(v float64) float64 {
 	return 0
 }
 
-func (w *writes) count() float64 { return w.upTo[buckets-1] }
+func (w *writes) count() float64 { return w.cumulative[buckets-1] }
 
 // add adds o so many times.
 func (w *writes) add(o writes, times float64) {
-	for i := range w.upTo {
-		w.upTo[i] += o.upTo[i] * times
+	for i := range w.cumulative {
+		w.cumulative[i] += o.cumulative[i] * times
 	}
 	w.millis += o.millis * times
 	w.failed += o.failed * times
@@ -133,10 +133,10 @@ func (w writes) since(before writes) writes {
 // quantile is in milliseconds. As Prometheus does, it takes the writes of a bucket to be spread evenly.
 func (w *writes) quantile(q float64) float64 {
 	rank, below, begin := q*w.count(), 0.0, 0.0
-	for i, upTo := range w.upTo[:buckets-1] {
+	for i, upTo := range w.cumulative[:buckets-1] {
 		end := math.Ldexp(1, i)
 		if upTo >= rank {
-			return sane(begin + (end-begin)*(rank-below)/(upTo-below))
+			return sanitize(begin + (end-begin)*(rank-below)/(upTo-below))
 		}
 		below, begin = upTo, end
 	}
@@ -168,7 +168,7 @@ func sum(samples []sample) point {
 	}
 	return point{
 		From: samples[0].from.UnixMilli(), To: samples[len(samples)-1].to.UnixMilli(),
-		Rate: sane(w.count() / took.Seconds()), Mean: sane(w.millis / w.count()), P99: w.quantile(0.99), Failed: sane(w.failed),
+		Rate: sanitize(w.count() / took.Seconds()), Mean: sanitize(w.millis / w.count()), P99: w.quantile(0.99), Failed: sanitize(w.failed),
 	}
 }
 

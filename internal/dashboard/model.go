@@ -18,9 +18,9 @@ import (
 
 const (
 	// A report counts for freshFor: a member that hangs is not shown as it was until its time is out.
-	freshFor = 5 * PollInterval / 2
-	// maxQuiet is for how many rounds nothing may arrive between a leader and a follower.
-	maxQuiet = 2
+	reportTTL = 5 * PollInterval / 2
+	// maxIdleRounds is for how many rounds nothing may arrive between a leader and a follower.
+	maxIdleRounds = 2
 
 	// history is how far back the timeline goes. Of everything else the newest are kept.
 	history      = time.Hour
@@ -36,40 +36,40 @@ const (
 
 // A model is all that is known of a cluster.
 type model struct {
-	given      []string
+	configured []string
 	began      time.Time
 	reports    map[string]*report // the last of each endpoint
 	loginError error
-	news       bool // since the last advance: members should be asked now
-	known
+	pollNow    bool // since the last advance: members should be asked now
+	clusterState
 }
 
-// known is what is forgotten when the endpoints have become another cluster.
-type known struct {
+// clusterState is what is forgotten when the endpoints have become another cluster.
+type clusterState struct {
 	cluster uint64
 	members []*member // by name
 	leader  string    // "" if nobody
 	term    uint64
-	// led is the last that was seen to lead, in ledTerm.
-	led       string
-	ledTerm   uint64
-	elections []*Election // by term
-	notes     []*note     // oldest first
-	open      sample
-	counted   bool // somebody has added to open
-	samples   []sample
+	// lastLeader is the last that was seen to lead, in ledTerm.
+	lastLeader     string
+	lastLeaderTerm uint64
+	elections      []*Election // by term
+	notes          []*note     // oldest first
+	current        sample
+	hasData        bool // somebody has added to open
+	samples        []sample
 }
 
 type member struct {
 	id, name string
 	listed   *etcdserverpb.Member // nil while nobody tells who the members are
 	// endpoint is where it has last answered, report what it says there now: nil if it does not answer.
-	endpoint string
-	report   *report
-	program  string
-	role     string
-	spans    []span
-	beats    bool // it has led for so long that its heartbeats and their answers must show in metrics
+	endpoint          string
+	report            *report
+	server            string
+	role              string
+	spans             []span
+	establishedLeader bool // it has led for so long that its heartbeats and their answers must show in metrics
 }
 
 // A span is a role from a time until the next span.
@@ -80,18 +80,18 @@ type span struct {
 
 // The roles of members. The page knows them by these names.
 const (
-	roleLeader   = "leader"
-	roleFollower = "follower"
-	roleLearner  = "learner"
-	roleAdrift   = "adrift"  // it answers, and does not follow the leader, or there is none
-	roleHeard    = "heard"   // it does not answer, and others hear it
-	roleDown     = "down"    // it does not answer, and others do not hear it
-	roleUnknown  = "unknown" // it does not answer, and nobody can tell
-	roleAdded    = "added"   // it has never run
+	roleLeader     = "leader"
+	roleFollower   = "follower"
+	roleLearner    = "learner"
+	roleLeaderless = "adrift"  // it answers, and does not follow the leader, or there is none
+	roleRunning    = "heard"   // it does not answer, and others hear it
+	roleDown       = "down"    // it does not answer, and others do not hear it
+	roleUnknown    = "unknown" // it does not answer, and nobody can tell
+	roleAdded      = "added"   // it has never run
 )
 
 func newModel(endpoints []string, now time.Time) *model {
-	return &model{given: endpoints, began: now, reports: map[string]*report{}, known: known{open: sample{from: now}}}
+	return &model{configured: endpoints, began: now, reports: map[string]*report{}, clusterState: clusterState{current: sample{from: now}}}
 }
 
 func idText(id uint64) string { return strconv.FormatUint(id, 16) }
@@ -110,8 +110,8 @@ func clip(s string, n int) string {
 	return s
 }
 
-// newest drops all but the last n.
-func newest[T any](all []T, n int) []T { return slices.Delete(all, 0, max(0, len(all)-n)) }
+// keepLast drops all but the last n.
+func keepLast[T any](all []T, n int) []T { return slices.Delete(all, 0, max(0, len(all)-n)) }
 
 func (r *report) id() string { return idText(r.status.GetHeader().GetMemberId()) }
 
@@ -124,94 +124,94 @@ func (m *model) member(id string) *member {
 
 func (m *model) report(r *report) {
 	if old := m.reports[r.endpoint]; old != nil && old.status.GetLeader() != r.status.GetLeader() {
-		m.news = true
+		m.pollNow = true
 	}
 	m.reports[r.endpoint] = r
 	if x := m.member(r.id()); x != nil && x.endpoint == r.endpoint && r.writes != nil { // two endpoints may be one member
-		m.open.add(*r.writes, 1)
-		m.counted = true
+		m.current.add(*r.writes, 1)
+		m.hasData = true
 	}
 }
 
 // event takes an event of the member that w stands for.
-func (m *model) event(w *witness, e *raftdv.Event) {
-	m.news = m.news || e.Route != nil || e.Activity != nil
+func (m *model) event(w *electionTracker, e *raftdv.Event) {
+	m.pollNow = m.pollNow || e.Route != nil || e.Activity != nil
 	if e.Election == nil {
 		return
 	}
 	switch e.Election.Kind {
 	case election.EventElected.String():
-		m.news = true
+		m.pollNow = true
 	case election.EventFalseSuspicion.String(), election.EventDisruptive.String(), election.EventGaveUp.String():
-		m.happened(kindSuspicion, e.Time, clip(e.Member+" says: "+e.String(), maxText))
+		m.addInstantNote(kindSuspicion, e.Time, clip(e.Member+" says: "+e.String(), maxText))
 	}
-	if a := w.see(e); a != nil {
-		m.elected(a)
+	if a := w.observe(e); a != nil {
+		m.recordElection(a)
 	}
 }
 
 // endpoints are those to ask: the given ones, and what is advertised by members that have answered at none of these.
 func (m *model) endpoints() []string {
-	all := slices.Clone(m.given)
+	all := slices.Clone(m.configured)
 	for _, x := range m.members {
-		if slices.Contains(m.given, x.endpoint) && x.report != nil {
+		if slices.Contains(m.configured, x.endpoint) && x.report != nil {
 			continue
 		}
 		urls := x.listed.GetClientURLs()
-		if i := slices.IndexFunc(urls, m.mayAsk); i >= 0 && !slices.Contains(all, urls[i]) {
+		if i := slices.IndexFunc(urls, m.mayPoll); i >= 0 && !slices.Contains(all, urls[i]) {
 			all = append(all, urls[i])
 		}
 	}
 	return all
 }
 
-// mayAsk keeps a member from having the user's login sent in clear, or to a socket of this machine.
-func (m *model) mayAsk(url string) bool {
+// mayPoll keeps a member from having the user's login sent in clear, or to a socket of this machine.
+func (m *model) mayPoll(url string) bool {
 	scheme, _, _ := strings.Cut(url, "://")
-	return scheme == "https" || slices.ContainsFunc(m.given, func(g string) bool { return strings.HasPrefix(g, scheme+"://") })
+	return scheme == "https" || slices.ContainsFunc(m.configured, func(g string) bool { return strings.HasPrefix(g, scheme+"://") })
 }
 
 // advance draws conclusions from the reports, ends the sample if a round begins, and reports whether there was news.
-func (m *model) advance(now time.Time, round bool) (news bool) {
-	answers := m.answers(now)
+func (m *model) advance(now time.Time, round bool) (pollNow bool) {
+	answers := m.freshReports(now)
 	m.setMembers(answers, now)
 	m.setLeader(now)
 	for _, x := range m.members {
 		if role := m.roleOf(x); role != x.role {
-			x.role, x.spans = role, newest(append(x.spans, span{now.UnixMilli(), role}), maxSpans)
+			x.role, x.spans = role, keepLast(append(x.spans, span{now.UnixMilli(), role}), maxSpans)
 		}
-		x.beats = x.role == roleLeader && now.UnixMilli()-x.spans[len(x.spans)-1].From > freshFor.Milliseconds()
+		x.establishedLeader = x.role == roleLeader && now.UnixMilli()-x.spans[len(x.spans)-1].From > reportTTL.Milliseconds()
 	}
 	m.track(m.findings(), now)
 	if round { // the metrics that were read in this round tell of the one before
-		if m.open.to = now.Add(-PollInterval); m.counted {
-			m.samples = newest(append(m.samples, m.open), maxSamples)
+		if m.current.to = now.Add(-PollInterval); m.hasData {
+			m.samples = keepLast(append(m.samples, m.current), maxSamples)
 		}
-		m.open, m.counted = sample{from: m.open.to}, false
+		m.current, m.hasData = sample{from: m.current.to}, false
 	}
-	news, m.news = m.news, false
-	return news
+	pollNow, m.pollNow = m.pollNow, false
+	return pollNow
 }
 
-// answers returns the fresh reports of the cluster, those of given endpoints first.
-func (m *model) answers(now time.Time) (all []*report) {
+// freshReports returns the fresh reports of the cluster, those of given endpoints first.
+func (m *model) freshReports(now time.Time) (all []*report) {
 	endpoints := m.endpoints()
 	maps.DeleteFunc(m.reports, func(endpoint string, _ *report) bool { return !slices.Contains(endpoints, endpoint) })
 	for _, e := range endpoints {
-		if r := m.reports[e]; r != nil && r.err == nil && now.Sub(r.at) < freshFor {
+		if r := m.reports[e]; r != nil && r.err == nil && now.Sub(r.at) < reportTTL {
 			all = append(all, r)
 		}
 	}
-	if len(all) > 0 && !slices.ContainsFunc(all, m.ours) {
+	if len(all) > 0 && !slices.ContainsFunc(all, m.sameCluster) {
 		if m.cluster != 0 {
-			m.known = known{open: sample{from: m.open.from}}
+			m.clusterState = clusterState{current: sample{from: m.current.from}}
 		}
 		m.cluster = all[0].status.GetHeader().GetClusterId()
 	}
-	return slices.DeleteFunc(all, func(r *report) bool { return !m.ours(r) })
+	return slices.DeleteFunc(all, func(r *report) bool { return !m.sameCluster(r) })
 }
 
-func (m *model) ours(r *report) bool { return r.status.GetHeader().GetClusterId() == m.cluster }
+func (m *model) sameCluster(r *report) bool { return r.status.GetHeader().GetClusterId() == m.cluster }
 
 // setMembers takes the list of the member that has applied most.
 func (m *model) setMembers(answers []*report, now time.Time) {
@@ -233,7 +233,7 @@ func (m *model) setMembers(answers []*report, now time.Time) {
 			m.members = append(m.members, &member{id: r.id(), name: shortID(r.id())})
 		}
 		if x := m.member(r.id()); x != nil && x.report == nil {
-			x.endpoint, x.report, x.program = r.endpoint, r, cmp.Or(r.program, x.program)
+			x.endpoint, x.report, x.server = r.endpoint, r, cmp.Or(r.server, x.server)
 		}
 	}
 }
@@ -244,7 +244,7 @@ func (m *model) setList(list []*etcdserverpb.Member, changes bool, now time.Time
 		x := m.member(idText(l.GetID()))
 		if x == nil {
 			if x = (&member{id: idText(l.GetID())}); changes {
-				m.happened(kindMember, now, x.id+" was added to the cluster")
+				m.addInstantNote(kindMember, now, x.id+" was added to the cluster")
 			}
 		}
 		x.listed, x.name = l, cmp.Or(clip(l.GetName(), maxName), shortID(x.id))
@@ -252,7 +252,7 @@ func (m *model) setList(list []*etcdserverpb.Member, changes bool, now time.Time
 	}
 	for _, x := range m.members {
 		if !slices.Contains(next, x) {
-			m.happened(kindMember, now, x.id+" was removed from the cluster")
+			m.addInstantNote(kindMember, now, x.id+" was removed from the cluster")
 			m.keepName(x)
 		}
 	}
@@ -273,7 +273,7 @@ func (m *model) setLeader(now time.Time) {
 			m.leader, term = idText(s.GetLeader()), s.GetRaftTerm()
 		}
 		if state := x.report.state; state != nil && state.Elections != nil && state.Elections.Last != nil {
-			m.elected(summary(state.Elections.Last)) // its events may be gone
+			m.recordElection(summarizeElection(state.Elections.Last)) // its events may be gone
 		}
 	}
 	if x := m.member(m.leader); x != nil && (m.roleOf(x) == roleDown || x.report != nil && x.report.status.GetLeader() == 0) {
@@ -282,11 +282,11 @@ func (m *model) setLeader(now time.Time) {
 	if m.leader == "" {
 		return
 	}
-	if m.term = term; term > m.ledTerm {
-		if m.led != "" {
-			m.elected(&Election{At: now.UnixMilli(), Term: term, Leader: m.leader, Lost: m.led})
+	if m.term = term; term > m.lastLeaderTerm {
+		if m.lastLeader != "" {
+			m.recordElection(&Election{At: now.UnixMilli(), Term: term, Leader: m.leader, Previous: m.lastLeader})
 		}
-		m.led, m.ledTerm = m.leader, term
+		m.lastLeader, m.lastLeaderTerm = m.leader, term
 	}
 }
 
@@ -296,7 +296,7 @@ func (m *model) roleOf(x *member) string {
 		case m.leader == x.id:
 			return roleLeader
 		case m.leader != idText(r.status.GetLeader()):
-			return roleAdrift
+			return roleLeaderless
 		case r.status.GetIsLearner():
 			return roleLearner
 		}
@@ -307,11 +307,11 @@ func (m *model) roleOf(x *member) string {
 	}
 	role := roleUnknown
 	for _, other := range m.members {
-		switch heard, known := other.hears(x); {
+		switch heard, known := other.receivesFrom(x); {
 		case heard && m.leader == x.id:
 			return roleLeader
 		case heard:
-			return roleHeard
+			return roleRunning
 		case known:
 			role = roleDown
 		}
@@ -331,13 +331,13 @@ func (x *member) peer(other *member) *raftdv.PeerState {
 	return nil
 }
 
-// unanswered tells a dial that reached nobody from one that stock etcd or a proxy has refused.
-var unanswered = regexp.MustCompile(`timeout|timed out|deadline|connection refused|unreachable|no route|no such host|nobody answered`)
+// unreachableError tells a dial that reached nobody from one that stock etcd or a proxy has refused.
+var unreachableError = regexp.MustCompile(`timeout|timed out|deadline|connection refused|unreachable|no route|no such host|nobody answered`)
 
-func (x *member) hears(other *member) (heard, known bool) {
+func (x *member) receivesFrom(other *member) (heard, known bool) {
 	if p := x.peer(other); p != nil {
 		// rafthttp calls a peer active long after its last packet. The dials for a control stream know better.
-		lost := p.Route == rafthttp && (unanswered.MatchString(p.DialError) || p.DialError == "" && !p.Authenticated)
+		lost := p.Route == rafthttp && (unreachableError.MatchString(p.DialError) || p.DialError == "" && !p.Authenticated)
 		return p.ActiveSince != nil && !p.Suspected && !lost, true
 	}
 	if x.report == nil || x.report.metrics == nil || x.report.state != nil {
@@ -345,8 +345,8 @@ func (x *member) hears(other *member) (heard, known bool) {
 	}
 	// Between two followers of stock etcd silence means nothing.
 	p := x.report.metrics.peers[other.id]
-	heard = p.active && p.quiet < maxQuiet
-	return heard, heard || !p.active || x.beats || other.beats
+	heard = p.active && p.idleRounds < maxIdleRounds
+	return heard, heard || !p.active || x.establishedLeader || other.establishedLeader
 }
 
 func (x *member) learner() bool {

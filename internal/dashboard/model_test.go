@@ -17,7 +17,7 @@ import (
 )
 
 // A scene is a model and what three members answer: m0 leads term 2, and all is well.
-type scene struct {
+type fixture struct {
 	*model
 	now     time.Time
 	answers []*report
@@ -27,14 +27,14 @@ const firstID = 0xabcdef0123456780
 
 func id(i int) string { return idText(firstID + uint64(i)) }
 
-func newScene() *scene {
-	s := &scene{now: time.Unix(1e9, 0)}
+func newFixture() *fixture {
+	s := &fixture{now: time.Unix(1e9, 0)}
 	var list []*etcdserverpb.Member
 	for i := range 3 {
 		list = append(list, &etcdserverpb.Member{ID: firstID + uint64(i), Name: fmt.Sprint("m", i), ClientURLs: []string{fmt.Sprint("https://m", i)}})
 	}
 	for i, l := range list {
-		r := &report{endpoint: l.ClientURLs[0], members: list, program: programDV, state: &raftdv.State{}, metrics: &metrics{}}
+		r := &report{endpoint: l.ClientURLs[0], members: list, server: serverDV, state: &raftdv.State{}, metrics: &metrics{}}
 		r.status = &etcdserverpb.StatusResponse{Header: &etcdserverpb.ResponseHeader{ClusterId: 1, MemberId: l.ID}, Leader: firstID, RaftTerm: 2}
 		for j := range list { // itself too, so that Peers[j] is about j
 			r.state.Peers = append(r.state.Peers, raftdv.PeerState{Member: id(j), Route: "udp", ActiveSince: &s.now, Authenticated: i != j})
@@ -42,27 +42,27 @@ func newScene() *scene {
 		s.answers = append(s.answers, r)
 	}
 	s.model = newModel([]string{"https://m0"}, s.now)
-	s.pass(PollInterval)
+	s.runFor(PollInterval)
 	return s
 }
 
-func (s *scene) peer(from, to int) *raftdv.PeerState { return &s.answers[from].state.Peers[to] }
+func (s *fixture) peer(from, to int) *raftdv.PeerState { return &s.answers[from].state.Peers[to] }
 
-func (s *scene) fail(i int) {
+func (s *fixture) fail(i int) {
 	s.answers[i] = &report{endpoint: s.answers[i].endpoint, err: errors.New("refused")}
 }
 
-func (s *scene) kill(i int) {
+func (s *fixture) kill(i int) {
 	for _, r := range s.answers {
 		r.state.Peers[i].Suspected = true
 	}
 	s.fail(i)
 }
 
-// pass lets time pass, in which all answer that are not nil.
-func (s *scene) pass(d time.Duration) *scene {
-	for range d / step {
-		s.now = s.now.Add(step)
+// runFor lets time pass, in which all answer that are not nil.
+func (s *fixture) runFor(d time.Duration) *fixture {
+	for range d / tickInterval {
+		s.now = s.now.Add(tickInterval)
 		for _, r := range s.answers {
 			if r != nil {
 				fresh := *r
@@ -75,10 +75,10 @@ func (s *scene) pass(d time.Duration) *scene {
 	return s
 }
 
-func (s *scene) look() *View { return s.view(s.now, time.Minute) }
+func (s *fixture) currentView() *View { return s.view(s.now, time.Minute) }
 
-// told has the roles, the links that are not up, and the notes: those that last with an exclamation mark.
-func told(v *View) string {
+// describeView has the roles, the links that are not up, and the notes: those that last with an exclamation mark.
+func describeView(v *View) string {
 	var all []string
 	for _, m := range v.Members {
 		all = append(all, m.Role)
@@ -94,127 +94,131 @@ func told(v *View) string {
 	return strings.Join(all, " ")
 }
 
-func TestWhatIsShown(t *testing.T) {
-	const well = "leader follower follower"
+func TestViewReflectsClusterState(t *testing.T) {
+	const healthy = "leader follower follower"
 	for name, c := range map[string]struct {
-		do   func(*scene)
+		do   func(*fixture)
 		want string
 	}{
-		"all is well": {func(*scene) {}, well},
-		"the others have not noticed yet that their leader is dead": {func(s *scene) { s.kill(0) },
+		"all is well": {func(*fixture) {}, healthy},
+		"the others have not noticed yet that their leader is dead": {func(s *fixture) { s.kill(0) },
 			"down adrift adrift | Nobody leads: writes wait! | m0 is down! | m0 is suspected by m1, m2!"},
-		"only the dashboard misses the leader": {func(s *scene) { s.fail(0) }, well + " 01:unknown 02:unknown | m0 does not answer the dashboard!"},
-		"a member hangs":                       {func(s *scene) { s.answers[2] = nil }, "leader follower heard 20:unknown 21:unknown | m2 does not answer the dashboard!"},
-		"nobody answers": {func(s *scene) { s.fail(0); s.fail(1); s.fail(2) },
+		"only the dashboard misses the leader": {func(s *fixture) { s.fail(0) }, healthy + " 01:unknown 02:unknown | m0 does not answer the dashboard!"},
+		"a member hangs":                       {func(s *fixture) { s.answers[2] = nil }, "leader follower heard 20:unknown 21:unknown | m2 does not answer the dashboard!"},
+		"nobody answers": {func(s *fixture) { s.fail(0); s.fail(1); s.fail(2) },
 			"unknown unknown unknown | m0 does not answer the dashboard! | m1 does not answer the dashboard! | m2 does not answer the dashboard!"},
-		"a leader of an old term": {func(s *scene) {
+		"a leader of an old term": {func(s *fixture) {
 			for _, r := range s.answers[1:] {
 				r.status.Leader, r.status.RaftTerm = firstID+1, 3
 			}
 		}, "adrift leader follower | m0 does not follow the leader!"},
-		"one direction is relayed": {func(s *scene) { s.peer(2, 1).Route, s.peer(2, 1).Relay = "relay", id(0) }, well + " 21:relay | m2 reaches m1 by way of m0!"},
-		"rafthttp has not noticed a cut": {func(s *scene) {
+		"one direction is relayed": {func(s *fixture) { s.peer(2, 1).Route, s.peer(2, 1).Relay = "relay", id(0) }, healthy + " 21:relay | m2 reaches m1 by way of m0!"},
+		"rafthttp has not noticed a cut": {func(s *fixture) {
 			s.peer(1, 2).Route, s.peer(1, 2).DialError = rafthttp, "i/o timeout"
 			s.peer(2, 1).Route, s.peer(2, 1).Authenticated = rafthttp, false
-		}, well + " 12:cut 21:cut | m1 and m2 are cut off from each other!"},
-		"a member is alone": {func(s *scene) {
+		}, healthy + " 12:cut 21:cut | m1 and m2 are cut off from each other!"},
+		"a member is alone": {func(s *fixture) {
 			for i := range 2 {
 				s.peer(i, 2).ActiveSince, s.peer(2, i).ActiveSince = nil, nil
 			}
-		}, well + " 02:cut 12:cut 20:cut 21:cut | m2 is cut off from all others!"},
-		"a stock member misses one peer": {func(s *scene) {
+		}, healthy + " 02:cut 12:cut 20:cut 21:cut | m2 is cut off from all others!"},
+		"a stock member misses one peer": {func(s *fixture) {
 			s.peer(0, 2).Route, s.peer(0, 2).DialError = rafthttp, "peer speaks rafthttp only"
 			s.answers[2].state, s.answers[2].metrics.peers = nil, map[string]peerMetrics{id(0): {active: true}}
-		}, well + " 21:cut | m2 has lost m1!"},
-		"a stock member gets nothing, and calls its peers active": {func(s *scene) {
-			s.answers[2].state, s.answers[2].metrics.peers = nil, map[string]peerMetrics{id(0): {true, 1, maxQuiet}, id(1): {true, 1, maxQuiet}}
-		}, well + " 20:cut 21:unknown | m2 has lost m0!"},
-		"a moment's trouble": {func(s *scene) { s.peer(1, 2).Suspected = true; s.pass(PollInterval); s.peer(1, 2).Suspected = false }, well},
-		"trouble that is over": {func(s *scene) {
+		}, healthy + " 21:cut | m2 has lost m1!"},
+		"a stock member gets nothing, and calls its peers active": {func(s *fixture) {
+			s.answers[2].state, s.answers[2].metrics.peers = nil, map[string]peerMetrics{id(0): {true, 1, maxIdleRounds}, id(1): {true, 1, maxIdleRounds}}
+		}, healthy + " 20:cut 21:unknown | m2 has lost m0!"},
+		"a moment's trouble": {func(s *fixture) {
+			s.peer(1, 2).Suspected = true
+			s.runFor(PollInterval)
+			s.peer(1, 2).Suspected = false
+		}, healthy},
+		"trouble that is over": {func(s *fixture) {
 			s.answers[1].status.Leader = 0
-			s.pass(2 * PollInterval)
+			s.runFor(2 * PollInterval)
 			s.answers[1].status.Leader = firstID
 		},
-			well + " | m1 does not follow the leader"},
-		"an alarm": {func(s *scene) {
+			healthy + " | m1 does not follow the leader"},
+		"an alarm": {func(s *fixture) {
 			for _, r := range s.answers {
 				r.status.Errors = []string{"NOSPACE"}
 			}
 			s.peer(0, 1).Suspected = true
-		}, well + " 01:cut | Alarm: NOSPACE! | m1 is suspected by m0! | m0 has lost m1!"},
-		"a member is removed": {func(s *scene) {
+		}, healthy + " 01:cut | Alarm: NOSPACE! | m1 is suspected by m0! | m0 has lost m1!"},
+		"a member is removed": {func(s *fixture) {
 			s.answers[1].members, s.answers[1].status.RaftAppliedIndex = s.answers[1].members[:2], 1
 		},
 			"leader follower | m2 was removed from the cluster"},
-		"a liar is exposed": {func(s *scene) {
+		"a liar is exposed": {func(s *fixture) {
 			for _, r := range s.answers[1:] {
 				r.state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Exposed, Text: "member " + id(0) + " lied", Time: s.now}}}
 			}
-		}, well + " | According to m1, m2: EXPOSED: m0 lied. Stop it, then run: etcdctl member remove " + id(0) + "!"},
-		"an old suspicion of claims": {func(s *scene) {
-			s.answers[1].state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Missing, Text: "none", Time: s.now.Add(-claimsRepeat)}}}
-		}, well + " | According to m1: suspicion (missing), no evidence: none"},
-		"another cluster answers at one endpoint": {func(s *scene) { s.answers[1].status.Header.ClusterId = 2 },
+		}, healthy + " | According to m1, m2: EXPOSED: m0 lied. Stop it, then run: etcdctl member remove " + id(0) + "!"},
+		"an old suspicion of claims": {func(s *fixture) {
+			s.answers[1].state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Missing, Text: "none", Time: s.now.Add(-auditRepeatInterval)}}}
+		}, healthy + " | According to m1: suspicion (missing), no evidence: none"},
+		"another cluster answers at one endpoint": {func(s *fixture) { s.answers[1].status.Header.ClusterId = 2 },
 			"leader heard follower 10:unknown 12:unknown | m1 does not answer the dashboard!"},
-		"the cluster is made anew": {func(s *scene) {
-			s.happened(kindMember, s.now, "forgotten")
+		"the cluster is made anew": {func(s *fixture) {
+			s.addInstantNote(kindMember, s.now, "forgotten")
 			for _, r := range s.answers {
 				r.status.Header.ClusterId = 2
 			}
-		}, well},
+		}, healthy},
 	} {
-		s := newScene()
+		s := newFixture()
 		c.do(s)
-		if got := told(s.pass(5 * PollInterval).look()); got != c.want {
+		if got := describeView(s.runFor(5 * PollInterval).currentView()); got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", name, got, c.want)
 		}
 	}
 }
 
-func TestLoginIsNotSentWhereAMemberWantsIt(t *testing.T) {
-	s := newScene()
+func TestInsecureAdvertisedURLsAreNotPolled(t *testing.T) {
+	s := newFixture()
 	s.answers[0].members[1].ClientURLs = []string{"http://m1", "unix:///var/run/socket"}
-	v := s.pass(PollInterval).look()
+	v := s.runFor(PollInterval).currentView()
 	if got := s.endpoints(); !slices.Equal(got, []string{"https://m0", "https://m2"}) || !strings.Contains(v.Members[1].Error, "--endpoints") {
 		t.Errorf("asks %v, and says %q", got, v.Members[1].Error)
 	}
 }
 
-func TestElectionsAreToldOnce(t *testing.T) {
-	s := newScene()
+func TestElectionIsListedOnceWithTheBestReport(t *testing.T) {
+	s := newFixture()
 	play := func(member int, took float64, rounds ...int) {
-		w := new(witness)
-		say := func(ms, peer int, e raftdv.ElectionEvent) {
+		w := new(electionTracker)
+		emit := func(ms, peer int, e raftdv.ElectionEvent) {
 			s.event(w, &raftdv.Event{Time: s.now.Add(time.Duration(ms) * time.Millisecond), Member: id(member), Peer: id(peer), Election: &e})
 		}
-		say(-900, 0, raftdv.ElectionEvent{Kind: "elected", Term: 2}) // it has started, and hears who leads
-		say(-500, 0, raftdv.ElectionEvent{Kind: "suspected", Term: 2, Reason: "silence"})
-		say(4, 0, raftdv.ElectionEvent{Kind: "round", Term: 2})
-		say(5, 0, raftdv.ElectionEvent{Kind: "started", Term: 2})
+		emit(-900, 0, raftdv.ElectionEvent{Kind: "elected", Term: 2}) // it has started, and hears who leads
+		emit(-500, 0, raftdv.ElectionEvent{Kind: "suspected", Term: 2, Reason: "silence"})
+		emit(4, 0, raftdv.ElectionEvent{Kind: "round", Term: 2})
+		emit(5, 0, raftdv.ElectionEvent{Kind: "started", Term: 2})
 		for _, r := range rounds {
-			say(6+r, r, raftdv.ElectionEvent{Kind: "round", Term: uint64(2 + r)})
+			emit(6+r, r, raftdv.ElectionEvent{Kind: "round", Term: uint64(2 + r)})
 		}
-		say(20, 2, raftdv.ElectionEvent{Kind: "elected", Term: 4, Detection: 5, Duration: took})
+		emit(20, 2, raftdv.ElectionEvent{Kind: "elected", Term: 4, Detection: 5, Duration: took})
 	}
 	for _, r := range s.answers {
 		r.status.Leader, r.status.RaftTerm = firstID+2, 4
 	}
-	if all := s.pass(step).look().Elections; len(all) != 1 || all[0].Lost != "m0" || all[0].Leader != "m2" || all[0].Took != 0 {
+	if all := s.runFor(tickInterval).currentView().Elections; len(all) != 1 || all[0].Previous != "m0" || all[0].Leader != "m2" || all[0].Duration != 0 {
 		t.Errorf("without events: %+v", all)
 	}
 	play(1, 15, 1, 2, 2)
 	play(2, 14, 2) // the winner has missed a round
-	all := s.pass(step).look().Elections
-	want := []event{{5, false, "a majority suspects m0, who had term 2"}, {7, true, "m1 campaigns for term 3"}, {8, true, "m2 campaigns for term 4"}, {20, false, "m2 leads"}}
-	if len(all) != 1 || all[0].Rounds != 2 || all[0].Took != 15 || all[0].Witness != "m1" || !slices.Equal(all[0].Steps, want) {
+	all := s.runFor(tickInterval).currentView().Elections
+	want := []electionStep{{5, false, "a majority suspects m0, who had term 2"}, {7, true, "m1 campaigns for term 3"}, {8, true, "m2 campaigns for term 4"}, {20, false, "m2 leads"}}
+	if len(all) != 1 || all[0].Rounds != 2 || all[0].Duration != 15 || all[0].Reporter != "m1" || !slices.Equal(all[0].Steps, want) {
 		t.Errorf("with events: %+v", all)
 	}
 }
 
 // A member that says too much, and numbers that are none, neither fill the memory nor end the page.
-func TestBounds(t *testing.T) {
-	s := newScene()
-	long, w := strings.Repeat("é", 1<<12), new(witness)
+func TestViewStaysBoundedWithHostileInput(t *testing.T) {
+	s := newFixture()
+	long, w := strings.Repeat("é", 1<<12), new(electionTracker)
 	s.peer(0, 1).Links = []raftdv.LinkState{{Fabric: "udp", RTT: math.NaN()}}
 	s.peer(0, 1).DialError, s.answers[0].members[1].Name = long, long
 	for i := range 2 * maxSpans {
@@ -222,13 +226,13 @@ func TestBounds(t *testing.T) {
 		for _, kind := range []string{"false-suspicion", "failed", "elected"} {
 			s.event(w, &raftdv.Event{Time: s.now, Peer: long, Election: &raftdv.ElectionEvent{Kind: kind, Term: uint64(i), Reason: long, Duration: math.Inf(1), Detection: 1}})
 		}
-		s.pass(step)
+		s.runFor(tickInterval)
 	}
 	for range maxSamples + 1 {
 		s.samples = append(s.samples, sample{from: s.now, to: s.now})
 	}
 	s.answers[0].writes = &writes{millis: math.NaN()}
-	s.pass(PollInterval)
+	s.runFor(PollInterval)
 	v := s.view(s.now, history)
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -239,23 +243,23 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-func TestQuietPeers(t *testing.T) {
+func TestMetricsCountIdleRoundsPerPeer(t *testing.T) {
 	page := func(a, b int) *metrics {
 		return parseMetrics(fmt.Appendf(nil, "%[1]s{From=\"a\"} %[2]d\n%[1]s{From=\"b\"} %[3]d\n%[4]s{Remote=\"b\"} 1\n%[5]s %[2]d\n", receivedMetric, a, b, activeMetric, failedMetric))
 	}
 	second, third := page(2, 7), page(5, 7)
-	second.follow(page(2, 7))
-	if w := third.follow(second); w.failed != 3 || third.peers["a"] != (peerMetrics{false, 5, 0}) || third.peers["b"] != (peerMetrics{true, 7, 2}) {
+	second.compareWith(page(2, 7))
+	if w := third.compareWith(second); w.failed != 3 || third.peers["a"] != (peerMetrics{false, 5, 0}) || third.peers["b"] != (peerMetrics{true, 7, 2}) {
 		t.Errorf("%+v, %+v", w, third.peers)
 	}
 }
 
-func TestLatency(t *testing.T) {
+func TestSamplesYieldRateAndLatency(t *testing.T) {
 	before := writes{millis: 10, failed: 1}
 	after := writes{millis: 310, failed: 3}
 	for i := range buckets {
-		before.upTo[i] = 10
-		after.upTo[i] = 10 + map[bool]float64{true: 90}[i >= 1] + map[bool]float64{true: 10}[i >= 4] // 90 of 1 to 2 ms, 10 of 8 to 16 ms
+		before.cumulative[i] = 10
+		after.cumulative[i] = 10 + map[bool]float64{true: 90}[i >= 1] + map[bool]float64{true: 10}[i >= 4] // 90 of 1 to 2 ms, 10 of 8 to 16 ms
 	}
 	begin := time.Unix(600, 0)
 	var samples []sample

@@ -17,9 +17,9 @@ import (
 const (
 	// A finding that lasts less than settle is forgotten: members are not asked at the same instant, and one that starts needs
 	// a moment for its links.
-	settle = 3 * PollInterval / 2
-	// claimsRepeat is a little more than the time after which an auditor repeats a suspicion that still holds.
-	claimsRepeat = 90 * time.Second
+	minNoteDuration = 3 * PollInterval / 2
+	// auditRepeatInterval is a little more than the time after which an auditor repeats a suspicion that still holds.
+	auditRepeatInterval = 90 * time.Second
 	// maxFindings bounds those of one moment.
 	maxFindings = maxNotes / 2
 )
@@ -29,24 +29,24 @@ const (
 	kindMember    = "member"
 	kindLink      = "link"
 	kindSuspicion = "suspicion" // of the failure detector
-	kindClaims    = "claims"
-	kindDisk      = "disk"
+	kindAudit     = "claims"
+	kindRollback  = "disk"
 )
 
 // A note is something that is so, or was. It has ids of members, which become names in a view.
 type note struct {
-	key   string // the same while a finding lasts, whatever its text
-	most  string // its longest text, which is kept when it is over
-	Kind  string `json:"kind"`
-	Text  string `json:"text"`
-	Grave bool   `json:"grave"`
+	key         string // the same while a finding lasts, whatever its text
+	longestText string // its longest text, which is kept when it is over
+	Kind        string `json:"kind"`
+	Text        string `json:"text"`
+	Critical    bool   `json:"grave"`
 	// From and To are in milliseconds. To is 0 while it lasts, and From if it has no duration.
 	From int64 `json:"from"`
 	To   int64 `json:"to"`
 }
 
-// happened notes something that has no duration, once.
-func (m *model) happened(kind string, at time.Time, text string) {
+// addInstantNote notes something that has no duration, once.
+func (m *model) addInstantNote(kind string, at time.Time, text string) {
 	n := note{Kind: kind, Text: text, From: at.UnixMilli(), To: at.UnixMilli()}
 	if !slices.ContainsFunc(m.notes, func(o *note) bool { return *o == n }) {
 		m.notes = append(m.notes, &n)
@@ -75,14 +75,14 @@ func (m *model) track(found []note, now time.Time) {
 			return false
 		}
 		if i := slices.IndexFunc(found, func(f note) bool { return f.key == n.key }); i >= 0 {
-			if n.Text, n.Grave = found[i].Text, found[i].Grave; len(n.Text) > len(n.most) {
-				n.most = n.Text
+			if n.Text, n.Critical = found[i].Text, found[i].Critical; len(n.Text) > len(n.longestText) {
+				n.longestText = n.Text
 			}
 			found = slices.Delete(found, i, i+1)
 			return false
 		}
-		n.To, n.Text = now.UnixMilli(), cmp.Or(n.most, n.Text)
-		return n.To-n.From < settle.Milliseconds()
+		n.To, n.Text = now.UnixMilli(), cmp.Or(n.longestText, n.Text)
+		return n.To-n.From < minNoteDuration.Milliseconds()
 	})
 	for _, f := range found {
 		f.From = now.UnixMilli()
@@ -93,8 +93,8 @@ func (m *model) track(found []note, now time.Time) {
 
 // findings are what is wrong now.
 func (m *model) findings() (all []note) {
-	add := func(kind, key string, grave bool, text string) {
-		all = append(all, note{key: kind + " " + key, Kind: kind, Grave: grave, Text: clip(text, maxText)})
+	add := func(kind, key string, critical bool, text string) {
+		all = append(all, note{key: kind + " " + key, Kind: kind, Critical: critical, Text: clip(text, maxText)})
 	}
 	if m.leader == "" && m.term > 0 {
 		add(kindMember, "leader", true, "Nobody leads: writes wait")
@@ -108,7 +108,7 @@ func (m *model) findings() (all []note) {
 			add(kindMember, x.id+" added", false, x.id+" has not started yet")
 		case x.report == nil:
 			add(kindMember, x.id+" silent", false, x.id+" does not answer the dashboard")
-		case x.role == roleAdrift && m.leader != "":
+		case x.role == roleLeaderless && m.leader != "":
 			add(kindMember, x.id+" adrift", false, x.id+" does not follow the leader")
 		}
 		if x.report != nil && len(alarms) == 0 { // all members have the same
@@ -117,12 +117,12 @@ func (m *model) findings() (all []note) {
 				add(kindMember, "alarm", true, "Alarm: "+strings.Join(alarms, "; "))
 			}
 		}
-		if by := m.suspecters(x); len(by) > 0 {
+		if by := m.suspectedBy(x); len(by) > 0 {
 			add(kindSuspicion, x.id, false, x.id+" is suspected by "+strings.Join(by, ", "))
 		}
 	}
 	connected := slices.DeleteFunc(slices.Clone(m.members), func(x *member) bool {
-		alone := m.alone(x)
+		alone := m.isolated(x)
 		if alone {
 			add(kindLink, x.id, false, x.id+" is cut off from all others")
 		}
@@ -130,7 +130,7 @@ func (m *model) findings() (all []note) {
 	})
 	for i, a := range connected {
 		for _, b := range connected[i+1:] {
-			if text := trouble(m.link(a, b), m.link(b, a)); text != "" {
+			if text := describeLinkProblem(m.link(a, b), m.link(b, a)); text != "" {
 				add(kindLink, a.id+" "+b.id, false, text)
 			}
 		}
@@ -138,8 +138,8 @@ func (m *model) findings() (all []note) {
 	return all
 }
 
-// alone: x hears none of two or more others that run.
-func (m *model) alone(x *member) bool {
+// isolated: x hears none of two or more others that run.
+func (m *model) isolated(x *member) bool {
 	cut := 0
 	for _, other := range m.members {
 		switch state := m.link(x, other).State; {
@@ -153,7 +153,7 @@ func (m *model) alone(x *member) bool {
 	return cut > 1
 }
 
-func (m *model) suspecters(x *member) (ids []string) {
+func (m *model) suspectedBy(x *member) (ids []string) {
 	for _, other := range m.members {
 		if p := other.peer(x); p != nil && p.Suspected {
 			ids = append(ids, other.id)
@@ -162,8 +162,8 @@ func (m *model) suspecters(x *member) (ids []string) {
 	return ids
 }
 
-// trouble describes the two directions of a pair, "" if they are fine.
-func trouble(there, back link) string {
+// describeLinkProblem describes the two directions of a pair, "" if they are fine.
+func describeLinkProblem(there, back link) string {
 	if back.State == linkCut || there.State != linkCut && there.State != linkRelay {
 		there, back = back, there
 	}
@@ -178,14 +178,14 @@ func trouble(there, back link) string {
 	return ""
 }
 
-// accusations are what members remember of each other's claims and disks. Each says who says so: that one may be the liar.
-func (m *model) accusations(now time.Time) (all []note) {
+// reportedNotes are what members remember of each other's claims and disks. Each says who says so: that one may be the liar.
+func (m *model) reportedNotes(now time.Time) (all []note) {
 	by := map[string][]string{}
-	add := func(x *member, n note, lasts bool) {
-		if n.Text = clip(n.Text, maxText); !lasts {
+	add := func(x *member, n note, ongoing bool) {
+		if n.Text = clip(n.Text, maxText); !ongoing {
 			n.To = n.From
 		}
-		if n.key = fmt.Sprint(n.key, lasts); by[n.key] == nil && len(all) < maxNotes {
+		if n.key = fmt.Sprint(n.key, ongoing); by[n.key] == nil && len(all) < maxNotes {
 			all = append(all, n)
 		}
 		by[n.key] = append(by[n.key], x.id)
@@ -201,12 +201,12 @@ func (m *model) accusations(now time.Time) (all []note) {
 			} else {
 				text += cmp.Or(d.BlockedReason, "it has not caught up yet")
 			}
-			add(x, note{key: "disk " + d.Member, Kind: kindDisk, Text: text, From: d.Time.UnixMilli()}, !d.Recovered)
+			add(x, note{key: "disk " + d.Member, Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}, !d.Recovered)
 		}
 		for _, r := range cmp.Or(x.report.state.Audit, &raftdv.AuditState{}).Reports {
-			grave := r.Verdict == audit.Exposed || r.Verdict == audit.Held
-			add(x, note{key: string(r.Verdict) + " " + r.Member, Kind: kindClaims, Text: r.String(), Grave: grave, From: r.Time.UnixMilli()},
-				grave || r.Verdict != audit.Released && now.Sub(r.Time) < claimsRepeat)
+			critical := r.Verdict == audit.Exposed || r.Verdict == audit.Held
+			add(x, note{key: string(r.Verdict) + " " + r.Member, Kind: kindAudit, Text: r.String(), Critical: critical, From: r.Time.UnixMilli()},
+				critical || r.Verdict != audit.Released && now.Sub(r.Time) < auditRepeatInterval)
 		}
 	}
 	for i := range all {
@@ -215,14 +215,14 @@ func (m *model) accusations(now time.Time) (all []note) {
 	return all
 }
 
-// ids finds ids of members in a text, and the command before one, which needs it as it is.
-var ids = regexp.MustCompile(`(member remove |member )?\b[0-9a-f]{10,16}\b`)
+// idPattern finds ids of members in a text, and the command before one, which needs it as it is.
+var idPattern = regexp.MustCompile(`(member remove |member )?\b[0-9a-f]{10,16}\b`)
 
 func shortID(id string) string { return id[:min(len(id), 8)] }
 
-// named puts names for the ids in a text.
-func (m *model) named(text string) string {
-	return ids.ReplaceAllStringFunc(text, func(s string) string {
+// withNames puts names for the ids in a text.
+func (m *model) withNames(text string) string {
+	return idPattern.ReplaceAllStringFunc(text, func(s string) string {
 		if x := m.member(strings.TrimPrefix(s, "member ")); x != nil {
 			return x.name
 		}
@@ -237,9 +237,9 @@ func (m *model) keepName(x *member) {
 			*t = strings.ReplaceAll(*t, x.id, x.name)
 		}
 	}
-	rename(&m.led)
+	rename(&m.lastLeader)
 	for _, n := range m.notes {
-		rename(&n.Text, &n.most)
+		rename(&n.Text, &n.longestText)
 	}
 	for _, a := range m.elections {
 		a.eachText(func(t *string) { rename(t) })
@@ -248,8 +248,8 @@ func (m *model) keepName(x *member) {
 
 func (a *Election) eachText(do func(*string)) {
 	do(&a.Leader)
-	do(&a.Lost)
-	do(&a.Witness)
+	do(&a.Previous)
+	do(&a.Reporter)
 	for i := range a.Steps {
 		do(&a.Steps[i].Text)
 	}

@@ -15,8 +15,8 @@ import (
 //go:embed page
 var page embed.FS
 
-// policy lets the page load its own files and nothing else, and has the browser refuse markup that a script makes of a string.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
+// contentSecurityPolicy lets the page load its own files and nothing else, and has the browser refuse markup that a script makes of a string.
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 
 func (d *Dashboard) handler() http.Handler {
@@ -26,11 +26,11 @@ func (d *Dashboard) handler() http.Handler {
 	mux.HandleFunc("GET /view", d.serveView)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
-		h.Set("Content-Security-Policy", policy)
+		h.Set("Content-Security-Policy", contentSecurityPolicy)
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Cache-Control", "no-store")
-		if !d.knows((&url.URL{Host: r.Host}).Hostname()) {
+		if !d.allowsHost((&url.URL{Host: r.Host}).Hostname()) {
 			http.Error(w, "raftdv dashboard is not known by this name: open it by its address, or start it with --allow-host", http.StatusMisdirectedRequest)
 			return
 		}
@@ -38,8 +38,8 @@ func (d *Dashboard) handler() http.Handler {
 	})
 }
 
-// knows refuses names that somebody else's DNS may have pointed here, to read with a user's browser what the user may see.
-func (d *Dashboard) knows(host string) bool {
+// allowsHost refuses names that somebody else's DNS may have pointed here, to read with a user's browser what the user may see.
+func (d *Dashboard) allowsHost(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil || slices.ContainsFunc(d.hosts, func(h string) bool { return strings.EqualFold(h, host) })
 }
@@ -51,8 +51,8 @@ func (d *Dashboard) serveView(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	d.mu.Lock()
-	d.watched = time.Now()
-	v := d.model.view(d.watched, window)
+	d.lastViewed = time.Now()
+	v := d.model.view(d.lastViewed, window)
 	d.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json")
 	json.NewEncoder(w).Encode(v)

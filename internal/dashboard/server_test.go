@@ -12,8 +12,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestRequests(t *testing.T) {
-	d, err := Start(Config{Listen: "127.0.0.1:0", Ask: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}, Hosts: []string{"etcd.example"}})
+func TestServerChecksHostMethodAndWindow(t *testing.T) {
+	d, err := Start(Config{Listen: "127.0.0.1:0", Client: adminclient.Config{Endpoints: []string{"127.0.0.1:1"}}, Hosts: []string{"etcd.example"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestRequests(t *testing.T) {
 	if !d.Watched() {
 		t.Error("it was asked, and is not watched")
 	}
-	if _, err := Start(Config{Ask: d.asker.Config, Listen: d.address.String()}); err == nil || !strings.Contains(err.Error(), "--listen") {
+	if _, err := Start(Config{Client: d.client.Config, Listen: d.address.String()}); err == nil || !strings.Contains(err.Error(), "--listen") {
 		t.Errorf("a port that is taken: %v", err)
 	}
 }

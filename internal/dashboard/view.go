@@ -12,8 +12,8 @@ import (
 const (
 	// maxPoints is about how many a curve has.
 	maxPoints = 120
-	// recent is how many samples make the numbers at the top.
-	recent = 5
+	// recentSamples is how many samples make the numbers at the top.
+	recentSamples = 5
 )
 
 // A View is all that the page shows. Times are in milliseconds, and members are named by their ids but in texts and elections.
@@ -39,7 +39,7 @@ type memberView struct {
 	Role     string `json:"role"`
 	Learner  bool   `json:"learner"`
 	Absent   bool   `json:"absent"`
-	Program  string `json:"program"`
+	Server   string `json:"program"`
 	Endpoint string `json:"endpoint"`
 	Spans    []span `json:"spans"`
 	// Error says why it does not answer. The rest is missing then.
@@ -60,7 +60,7 @@ type link struct {
 	Route string  `json:"route"`
 	Via   string  `json:"via"`
 	RTT   float64 `json:"rtt"`
-	Why   string  `json:"why"`
+	Error string  `json:"why"`
 }
 
 // The states of links. The page knows them by these names.
@@ -77,17 +77,17 @@ const rafthttp = "rafthttp"
 func (m *model) link(from, to *member) link {
 	l := link{From: from.id, To: to.id, State: linkUp, Route: rafthttp}
 	if p := from.peer(to); p != nil {
-		l.Route, l.Why = clip(p.Route, maxName), clip(cmp.Or(p.DialError, p.RelayError), maxText)
+		l.Route, l.Error = clip(p.Route, maxName), clip(cmp.Or(p.DialError, p.RelayError), maxText)
 		for _, f := range p.Links {
 			if f.Fabric == p.Route {
-				l.RTT = sane(f.RTT / 1000)
+				l.RTT = sanitize(f.RTT / 1000)
 			}
 		}
 		if p.Route == raftdv.FabricRelay {
 			l.State, l.Via = linkRelay, clip(p.Relay, maxName)
 		}
 	}
-	switch heard, known := from.hears(to); {
+	switch heard, known := from.receivesFrom(to); {
 	case from.absent() || to.absent():
 		l.State = linkAbsent
 	case !known:
@@ -110,40 +110,40 @@ func (m *model) view(now time.Time, window time.Duration) *View {
 	if m.cluster != 0 {
 		v.Cluster = idText(m.cluster)
 	}
-	if n := len(m.samples); n > 0 && now.Sub(m.samples[n-1].to) < PollInterval+freshFor {
-		v.Recent = new(sum(m.samples[max(0, n-recent):]))
+	if n := len(m.samples); n > 0 && now.Sub(m.samples[n-1].to) < PollInterval+reportTTL {
+		v.Recent = new(sum(m.samples[max(0, n-recentSamples):]))
 	}
 	for _, x := range m.members {
 		v.Members = append(v.Members, m.memberView(x, from))
 		for _, to := range m.members {
 			if l := m.link(x, to); to != x {
-				l.Why = m.named(l.Why)
+				l.Error = m.withNames(l.Error)
 				v.Links = append(v.Links, l)
 			}
 		}
 	}
 	for _, e := range m.elections {
 		a := *e
-		a.Steps = append([]event{}, a.Steps...)
-		a.eachText(func(t *string) { *t = m.named(*t) })
+		a.Steps = append([]electionStep{}, a.Steps...)
+		a.eachText(func(t *string) { *t = m.withNames(*t) })
 		v.Elections = append(v.Elections, a)
 	}
 	for _, n := range m.notes {
 		// What is wrong with a member shows at once, as its role does.
-		if n.To != 0 || n.Kind != kindLink || v.Now-n.From >= settle.Milliseconds() {
+		if n.To != 0 || n.Kind != kindLink || v.Now-n.From >= minNoteDuration.Milliseconds() {
 			v.Notes = append(v.Notes, *n)
 		}
 	}
-	v.Notes = append(v.Notes, m.accusations(now)...)
+	v.Notes = append(v.Notes, m.reportedNotes(now)...)
 	slices.SortStableFunc(v.Notes, func(a, b note) int { return cmp.Compare(a.From, b.From) })
 	for i := range v.Notes {
-		v.Notes[i].Text = m.named(v.Notes[i].Text)
+		v.Notes[i].Text = m.withNames(v.Notes[i].Text)
 	}
 	return v
 }
 
 func (m *model) memberView(x *member, from time.Time) memberView {
-	v := memberView{ID: x.id, Name: x.name, Role: x.role, Learner: x.learner(), Absent: x.absent(), Program: x.program}
+	v := memberView{ID: x.id, Name: x.name, Role: x.role, Learner: x.learner(), Absent: x.absent(), Server: x.server}
 	first := 0
 	for first+1 < len(x.spans) && x.spans[first+1].From < from.UnixMilli() {
 		first++
@@ -164,7 +164,7 @@ func (m *model) memberView(x *member, from time.Time) memberView {
 		v.Started = state.Started.UnixMilli()
 		if e := state.Elections; e != nil {
 			if v.Elections = clip(e.Mode, maxName); e.Mode != e.ConfiguredMode && e.ModeReason != "" {
-				v.Elections = m.named(clip(e.Mode+": "+e.ModeReason, maxText))
+				v.Elections = m.withNames(clip(e.Mode+": "+e.ModeReason, maxText))
 			}
 		}
 	}
@@ -173,11 +173,11 @@ func (m *model) memberView(x *member, from time.Time) memberView {
 
 // endpointOf is where a member answers or should, "" if nowhere.
 func (m *model) endpointOf(x *member) string {
-	if x.report != nil || slices.Contains(m.given, x.endpoint) {
+	if x.report != nil || slices.Contains(m.configured, x.endpoint) {
 		return x.endpoint
 	}
 	urls := x.listed.GetClientURLs()
-	if i := slices.IndexFunc(urls, m.mayAsk); i >= 0 {
+	if i := slices.IndexFunc(urls, m.mayPoll); i >= 0 {
 		return urls[i]
 	}
 	return ""
@@ -188,11 +188,11 @@ func (m *model) failure(endpoint string) string {
 	switch r := m.reports[endpoint]; {
 	case r == nil:
 		return "no answer yet"
-	case errors.Is(r.err, errNoLogin) && m.loginError != nil:
+	case errors.Is(r.err, errLoginRequired) && m.loginError != nil:
 		return clip(m.loginError.Error(), maxText)
 	case r.err != nil:
 		return clip(r.err.Error(), maxText)
-	case !m.ours(r):
+	case !m.sameCluster(r):
 		return "a member of another cluster answers there"
 	case m.member(r.id()) == nil || m.member(r.id()).report != nil:
 		return "another member answers there: add its own client URL to --endpoints"
@@ -203,9 +203,9 @@ func (m *model) failure(endpoint string) string {
 // failures are about given endpoints that belong to no member.
 func (m *model) failures() []string {
 	all := []string{}
-	for _, e := range m.given {
+	for _, e := range m.configured {
 		r := m.reports[e]
-		if r != nil && (r.err != nil || !m.ours(r)) && !slices.ContainsFunc(m.members, func(x *member) bool { return m.endpointOf(x) == e }) {
+		if r != nil && (r.err != nil || !m.sameCluster(r)) && !slices.ContainsFunc(m.members, func(x *member) bool { return m.endpointOf(x) == e }) {
 			all = append(all, e+": "+m.failure(e))
 		}
 	}

@@ -1,7 +1,7 @@
 // The parts of the page that are text.
 
 import {html, svg} from "./dom.js"
-import {roles, age, bytes, count, describe, latency, moment, nameOf, number, short, took, via} from "./words.js"
+import {roles, age, bytes, count, describe, latency, moment, nameOf, number, short, took, via} from "./format.js"
 
 // maxProblems are listed at the top; the rest is below.
 const maxProblems = 2

@@ -1,7 +1,7 @@
 // Fetches the view (view.go) again and again, and draws it.
 
 import {html, show, width} from "./dom.js"
-import {age, clock} from "./words.js"
+import {age, clock} from "./format.js"
 import {map} from "./map.js"
 import {timeline} from "./timeline.js"
 import * as cards from "./cards.js"

@@ -1,7 +1,7 @@
 // The members on a ring, with an arrow for each direction of each pair.
 
 import {html, svg} from "./dom.js"
-import {roles, describe, short, via} from "./words.js"
+import {roles, describe, short, via} from "./format.js"
 
 export function map(view, ui, width) {
   const n = view.members.length, height = n > 5 ? 340 : 290, size = n > 6 ? 17 : n > 4 ? 21 : 25

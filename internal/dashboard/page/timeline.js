@@ -1,7 +1,7 @@
 // Elections, roles, latency and writes on one axis of time.
 
 import {html, svg} from "./dom.js"
-import {roles, clock, count, latency, number, short, took} from "./words.js"
+import {roles, clock, count, latency, number, short, took} from "./format.js"
 
 // Windows in seconds, with the seconds between two marks of the axis.
 export const windows = {60: {name: "1 min", mark: 5}, 300: {name: "5 min", mark: 60}, 3600: {name: "1 h", mark: 900}}
