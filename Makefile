@@ -330,7 +330,7 @@ ELECTION_RESULTS ?= $(RESULTS)/elections-$(FIRST).jsonl
 
 .PHONY: elections
 elections: ## elections of 3 to 9 members with failing nominees, checked; resumable (TRIALS=6000 FIRST=1)
-	@mkdir -p $(RESULTS); $(GO) test -count=1 -v -timeout 0 -run '^TestCampaign$$' ./internal/election \
+	@mkdir -p $(RESULTS); $(GO) test -count=1 -v -timeout 0 -run '^TestBatchOfElectionsKeepsInvariants$$' ./internal/election \
 		-seed $(FIRST) -elections $(TRIALS) -results "$(abspath $(ELECTION_RESULTS))"
 
 .PHONY: invariants

@@ -62,9 +62,9 @@ type Arbiter struct {
 	failedCampaigns   int           // seen since there was a leader
 	electionStart     time.Duration // when the first seal since the last leader was set
 	electing          bool          // electionStart is valid
-	sealed            bool
-	sealedAt          time.Duration
-	unfit             string      // why this member endorses nobody, as its owner says; "" if it may
+	fenced            bool
+	fencedAt          time.Duration
+	abstainReason     string      // why this member endorses nobody, as its owner says; "" if it may
 	withheld          bool        // see Withhold
 	endorsement       endorsement // the last one of this member
 	endorsedAt        time.Duration
@@ -78,7 +78,7 @@ type Arbiter struct {
 	nominated         endorsement       // the last endorsement for which this member's raft was told to campaign
 	abstainReported   string            // reason that was last reported
 
-	held      []held
+	held      []heldMessage
 	heldBytes int
 
 	lastSection section // as last published
@@ -150,7 +150,7 @@ func (a *Arbiter) SetMembers(now time.Duration, m Members) (err error) {
 	}
 	a.voterIDs = nil
 	for _, p := range a.peers {
-		if a.votes(p.id) && !m.Stock {
+		if a.isVoter(p.id) && !m.Stock {
 			a.voterIDs = append(a.voterIDs, p.id)
 		}
 	}
@@ -161,7 +161,7 @@ func (a *Arbiter) SetMembers(now time.Duration, m Members) (err error) {
 // modeChanged resets what depends on the mode.
 func (a *Arbiter) modeChanged() {
 	if a.mode() == Off {
-		a.suspects, a.sealed, a.endorsing, a.electing, a.pledgedTo = false, false, false, false, 0
+		a.suspects, a.fenced, a.endorsing, a.electing, a.pledgedTo = false, false, false, false, 0
 		a.excluded = nil
 	}
 	if a.mode() != On {
@@ -189,8 +189,8 @@ func (a *Arbiter) setNow(now time.Duration) {
 	if late > a.cfg.AttemptTimeout/2 {
 		a.abstainUntil = max(a.abstainUntil, now+a.cfg.AttemptTimeout)
 		a.withdrawEndorsement()
-		if a.sealed {
-			a.sealedAt = now
+		if a.fenced {
+			a.fencedAt = now
 		}
 	}
 	if late > a.cfg.SuspectAfter/2 {
@@ -267,7 +267,7 @@ func (a *Arbiter) Pending(now time.Duration, id fabric.MemberID) {
 // deliver what a dead member has sent.
 func (a *Arbiter) Receiving(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
-	if p := a.peer(id); p != nil && p.Heard && !p.Down && !p.Silent && now-p.spokeAt < a.cfg.MaxSuspectAfter {
+	if p := a.peer(id); p != nil && p.Heard && !p.Down && !p.Silent && now-p.lastMessageAt < a.cfg.MaxSuspectAfter {
 		p.Last = now
 	}
 }
@@ -310,7 +310,7 @@ func (a *Arbiter) noteAlive(p *peer) {
 		return
 	}
 	wasSuspected := p.suspected()
-	p.spokeAt = a.now
+	p.lastMessageAt = a.now
 	if !p.Heard || a.now-p.Last >= a.cfg.Backoff/2 {
 		a.noteReturn(p)
 	}
@@ -358,8 +358,8 @@ func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
 		return fmt.Errorf("%w: row %d of %s: %w", ErrRow, row.Version, row.Owner, err)
 	}
 	a.noteAlive(p)
-	idle := p.seen && row.Incarnation == p.incarnation && !s.hasNews(&p.row) && !s.is(flagUnanswered) && !a.inElection() && len(a.held) == 0
-	a.takeRow(p, row)
+	idle := p.seen && row.Incarnation == p.incarnation && !s.needsPublishing(&p.row) && !s.is(flagUnanswered) && !a.inElection() && len(a.held) == 0
+	a.applyRow(p, row)
 	if idle { // only acks have changed, as many times in a millisecond
 		a.stepIfDue()
 	} else {
@@ -368,8 +368,8 @@ func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
 	return nil
 }
 
-// takeRow makes p.next the peer's row.
-func (a *Arbiter) takeRow(p *peer, row *fabric.Row) {
+// applyRow makes p.next the peer's row.
+func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	s := &p.next
 	if row.Incarnation != p.incarnation {
 		a.noteRestart(p)
@@ -399,8 +399,8 @@ func (a *Arbiter) takeRow(p *peer, row *fabric.Row) {
 	if s.claim == a.claim && s.claim.kind == claimLead && s.claim.member == p.id && s.transfer != 0 {
 		a.successor, a.successorUntil = s.transfer, a.now+a.cfg.Backoff
 	}
-	if s.claim.above(a.claim) && s.is(flagObserves|flagActs) && a.votes(p.id) && a.mode() != Off && a.trustsClaim(p.id, s.claim) {
-		a.takeClaim(s.claim)
+	if s.claim.above(a.claim) && s.is(flagObserves|flagActs) && a.isVoter(p.id) && a.mode() != Off && a.trustsClaim(p.id, s.claim) {
+		a.adoptClaim(s.claim)
 	}
 }
 
@@ -422,11 +422,11 @@ func (a *Arbiter) trustsClaim(from fabric.MemberID, c claim) bool {
 		a.event(Event{Kind: EventRefusedTerm, Member: from, Term: c.term})
 		return false
 	}
-	return a.claim.kind != claimLead || from == a.claim.member || c.member == a.transferee() || !a.leaderWorks()
+	return a.claim.kind != claimLead || from == a.claim.member || c.member == a.transferee() || !a.leaderHealthy()
 }
 
-// votes reports whether id is a voter of either half of the configuration.
-func (a *Arbiter) votes(id fabric.MemberID) bool {
+// isVoter reports whether id is a voter of either half of the configuration.
+func (a *Arbiter) isVoter(id fabric.MemberID) bool {
 	return slices.Contains(a.members.Voters, id) || slices.Contains(a.members.Outgoing, id)
 }
 
@@ -468,7 +468,7 @@ func (a *Arbiter) AppendSection(dst []byte) []byte {
 func (a *Arbiter) updateSection() (news bool) {
 	old := a.lastSection
 	a.lastSection = a.section()
-	return a.lastSection.hasNews(&old)
+	return a.lastSection.needsPublishing(&old)
 }
 
 func (a *Arbiter) section() (s section) {
@@ -482,8 +482,8 @@ func (a *Arbiter) section() (s section) {
 		}
 	}
 	set(a.suspects, flagSuspects)
-	set(a.sealed, flagSealed)
-	set(a.whyAbstains() == "", flagCanEndorse)
+	set(a.fenced, flagFenced)
+	set(a.whyAbstaining() == "", flagCanEndorse)
 	set(a.isPledged(), flagPledged)
 	set(a.mode() == Observe, flagObserves)
 	set(a.mode() == On, flagActs)

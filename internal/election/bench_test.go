@@ -8,13 +8,13 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-func benchArbiter(b *testing.B) *table {
-	t := newTable(b, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	for i := range t.arbs {
+func benchArbiter(b *testing.B) *testCluster {
+	t := newTestCluster(b, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	for i := range t.arbiters {
 		t.publish(i)
 	}
 	t.lead(1, 5)
-	t.pass(100 * ms)
+	t.advance(100 * ms)
 	b.ReportAllocs()
 	return t
 }
@@ -23,7 +23,7 @@ func BenchmarkReceive(b *testing.B) {
 	t := benchArbiter(b)
 	m := msg(raftpb.MsgHeartbeat, 1, 2, 5)
 	for b.Loop() {
-		t.arbs[1].Receive(t.now, m)
+		t.arbiters[1].Receive(t.now, m)
 	}
 }
 
@@ -31,7 +31,7 @@ func BenchmarkSent(b *testing.B) {
 	t := benchArbiter(b)
 	m := []*raftpb.Message{acceptMsg(2, 1, 5, 10)}
 	for b.Loop() {
-		t.arbs[1].Sent(t.now, m)
+		t.arbiters[1].Sent(t.now, m)
 	}
 }
 
@@ -40,9 +40,9 @@ func BenchmarkRow(b *testing.B) {
 	row := fabric.Row{Owner: 1, Incarnation: 1, Version: 1 << 40}
 	for b.Loop() {
 		row.Version++
-		t.arbs[0].progress++
-		row.Sections = t.arbs[0].AppendSection(row.Sections[:0])
-		if err := t.arbs[1].Row(t.now, &row); err != nil {
+		t.arbiters[0].progress++
+		row.Sections = t.arbiters[0].AppendSection(row.Sections[:0])
+		if err := t.arbiters[1].Row(t.now, &row); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -50,13 +50,13 @@ func BenchmarkRow(b *testing.B) {
 
 // Rows of acks arrive up to 100,000 times a second, so taking one must not allocate.
 func TestRowsDoNotAllocate(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	row := fabric.Row{Owner: 1, Incarnation: 1, Version: 1 << 40}
 	version := func() {
 		row.Version++
-		b.arbs[0].progress++
-		row.Sections = b.arbs[0].AppendSection(row.Sections[:0])
-		must(b.arbs[1].Row(b.now, &row))
+		b.arbiters[0].progress++
+		row.Sections = b.arbiters[0].AppendSection(row.Sections[:0])
+		must(b.arbiters[1].Row(b.now, &row))
 	}
 	version()
 	version() // both of a peer's sections have their room
@@ -65,8 +65,8 @@ func TestRowsDoNotAllocate(t *testing.T) {
 	}
 	beat, accept := msg(raftpb.MsgHeartbeat, 1, 2, 5), []*raftpb.Message{acceptMsg(2, 1, 5, 10)}
 	if n := testing.AllocsPerRun(100, func() {
-		b.arbs[1].Receive(b.now, beat)
-		b.arbs[1].Sent(b.now, accept)
+		b.arbiters[1].Receive(b.now, beat)
+		b.arbiters[1].Sent(b.now, accept)
 	}); n > 0 {
 		t.Errorf("%v allocations for a heartbeat and an answer", n)
 	}
@@ -76,6 +76,6 @@ func BenchmarkAppendSection(b *testing.B) {
 	t := benchArbiter(b)
 	var room []byte
 	for b.Loop() {
-		room = t.arbs[0].AppendSection(room[:0])
+		room = t.arbiters[0].AppendSection(room[:0])
 	}
 }

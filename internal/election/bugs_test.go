@@ -14,20 +14,20 @@ var plantedBugs = []struct {
 	name   string
 	how    error
 	voters int
-	plant  func(*kill)
+	plant  func(*electionRun)
 }{
-	{"endorses by its lower bound only, and takes others' upper bounds for settled", errE1, 5, func(k *kill) {
+	{"endorses by its lower bound only, and takes others' upper bounds for settled", errE1, 5, func(k *electionRun) {
 		k.unequal, k.plan = true, nil
 		k.setup.tamper = func(a *Arbiter) {
 			a.position.lower = entry{a.position.lower.term, 5}
 			a.position.upper, a.position.pending, a.position.overflow = a.position.lower, nil, entry{}
 		}
 	}},
-	{"does not check whether the nominee is behind", errE1, 5, func(k *kill) {
+	{"does not check whether the nominee is behind", errE1, 5, func(k *electionRun) {
 		k.unequal, k.plan = true, nil
 		k.setup.tamper = forgetLogs
 	}},
-	{"endorses twice in an attempt", errE4, 5, func(k *kill) {
+	{"endorses twice in an attempt", errE4, 5, func(k *electionRun) {
 		k.setup.tamper = func(a *Arbiter) {
 			if a.endorsing && a.endorsement.nominee != a.cfg.Self {
 				a.endorsing, a.excluded = false, append(a.excluded, a.endorsement.nominee)
@@ -35,44 +35,44 @@ var plantedBugs = []struct {
 			}
 		}
 	}},
-	{"endorses right after a restart", errE4, 4, func(k *kill) {
+	{"endorses right after a restart", errE4, 4, func(k *electionRun) {
 		k.plan = []crash{{at: atEndorsed}, {at: atEndorsed}}
-		k.revival = time.Millisecond
+		k.restartDelay = time.Millisecond
 		k.setup.tamper = func(a *Arbiter) { a.startedAt = -time.Hour }
 	}},
-	{"is nominated by itself alone", errE1, 5, func(k *kill) {
+	{"is nominated by itself alone", errE1, 5, func(k *electionRun) {
 		k.plan = nil
 		k.setup.tamper = func(a *Arbiter) {
-			if a.sealed {
+			if a.fenced {
 				a.members.Voters = []fabric.MemberID{a.cfg.Self}
 			}
 		}
 	}},
-	{"gives up its nominee at once", errE1, 5, func(k *kill) {
+	{"gives up its nominee at once", errE1, 5, func(k *electionRun) {
 		k.plan = nil
 		k.setup.tamper = func(a *Arbiter) { a.cfg.AttemptTimeout = time.Millisecond }
 	}},
-	{"endorses anew while its last word is out", errE1, 7, func(k *kill) {
+	{"endorses anew while its last word is out", errE1, 7, func(k *electionRun) {
 		k.plan, k.setup.lossy = nil, true
 		k.setup.tamper = forgetEndorsement
 	}},
-	{"takes its word back as soon as anything happens", errAttempts, 5, func(k *kill) {
+	{"takes its word back as soon as anything happens", errAttempts, 5, func(k *electionRun) {
 		k.setup.tamper = func(a *Arbiter) { a.endorsing = false }
 	}},
-	{"holds without bound", errE3, 3, func(k *kill) {
-		k.plan, k.slow, k.setup.together = nil, true, true
+	{"holds without bound", errE3, 3, func(k *electionRun) {
+		k.plan, k.slow, k.setup.synchronizedTicks = nil, true, true
 		k.setup.tamper = func(a *Arbiter) {
 			for i := range a.held {
 				a.held[i].until = endless
 			}
 		}
 	}},
-	{"restarts with an empty disk", errE2, 3, func(k *kill) {
-		k.setup.forget, k.outside = true, true
+	{"restarts with an empty disk", errE2, 3, func(k *electionRun) {
+		k.setup.loseDisk, k.skipBoundCheck = true, true
 		k.plan = []crash{{at: atFirstGrant}}
 	}},
-	{"lets every pre-vote pass", errE1, 7, func(k *kill) {
-		k.slow, k.plan, k.setup.deaf, k.setup.together = true, nil, true, true
+	{"lets every pre-vote pass", errE1, 7, func(k *electionRun) {
+		k.slow, k.plan, k.setup.neverHold, k.setup.synchronizedTicks = true, nil, true, true
 		k.setup.tamper = func(a *Arbiter) { a.pledgedTo, a.preCandidate = 0, preCandidate{} }
 	}},
 }
@@ -92,8 +92,8 @@ func forgetLogs(a *Arbiter) {
 	a.position.lower, a.position.upper, a.position.pending, a.position.overflow = entry{}, entry{}, nil, entry{}
 }
 
-// TestPlantedBugs: every check can fail.
-func TestPlantedBugs(t *testing.T) {
+// TestCheckersCatchPlantedBugs: every check can fail.
+func TestCheckersCatchPlantedBugs(t *testing.T) {
 	const most = 1500
 	for _, b := range plantedBugs {
 		t.Run(b.name, func(t *testing.T) {

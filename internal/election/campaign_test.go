@@ -30,11 +30,11 @@ const (
 	chunkSize = 500
 	// stockShare: stock raft runs on the first of every so many seeds.
 	stockShare = 20
-	// campaignGC suits this program, in which few objects live long.
-	campaignGC = 1000
+	// batchGCPercent suits this program, in which few objects live long.
+	batchGCPercent = 1000
 )
 
-var campaignSizes = []int{3, 4, 5, 6, 7, 9}
+var batchSizes = []int{3, 4, 5, 6, 7, 9}
 
 // Everything that decides the course of an election: the package, and its simulation.
 var sources embed.FS
@@ -90,26 +90,26 @@ type chunkKey struct {
 	first   uint64
 }
 
-// campaign runs the elections that its file does not have.
-type campaign struct {
+// batch runs the elections that its file does not have.
+type batch struct {
 	file    string
 	version string
 	first   uint64
 	total   int
 	chunk   int
-	tamper  func(*kill) // a planted bug
+	tamper  func(*electionRun) // a planted bug
 	done    func(k *chunk, all int)
 }
 
 // run stops after a chunk with a violation. Run again, it goes on after that.
-func (c *campaign) run() (all []chunk, err error) {
+func (c *batch) run() (all []chunk, err error) {
 	f, done, err := c.open()
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
 	for left, i := c.total, 0; left > 0; i++ {
-		for _, n := range campaignSizes {
+		for _, n := range batchSizes {
 			if left <= 0 {
 				break
 			}
@@ -136,10 +136,10 @@ func (c *campaign) run() (all []chunk, err error) {
 }
 
 // elect runs one chunk.
-func (c *campaign) elect(members int, first uint64) chunk {
+func (c *batch) elect(members int, first uint64) chunk {
 	k, start := chunk{Members: members, First: first}, time.Now()
 	for seed := first; seed < first+uint64(c.chunk); seed++ {
-		e := drawn(seed, members, On)
+		e := batchScenario(seed, members, On)
 		if c.tamper != nil {
 			c.tamper(&e)
 		}
@@ -151,7 +151,7 @@ func (c *campaign) elect(members int, first uint64) chunk {
 	}
 	k.Real = time.Since(start)
 	for seed := first; seed < first+uint64(max(1, c.chunk/stockShare)); seed++ {
-		e := drawn(seed, members, Off)
+		e := batchScenario(seed, members, Off)
 		e.plan = nil
 		r, err := e.run()
 		k.Stock.add(r)
@@ -170,10 +170,10 @@ func writeLine(w io.Writer, v any) error {
 	return err
 }
 
-var errOtherCore = errors.New("results of another core")
+var errOtherVersion = errors.New("results of another core")
 
 // open reads the results so far, up to the last complete line.
-func (c *campaign) open() (*os.File, map[chunkKey]chunk, error) {
+func (c *batch) open() (*os.File, map[chunkKey]chunk, error) {
 	f, err := os.OpenFile(c.file, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
 		return nil, nil, err
@@ -188,7 +188,7 @@ func (c *campaign) open() (*os.File, map[chunkKey]chunk, error) {
 			var version string
 			if err := json.Unmarshal(line, &version); err != nil || version != c.version {
 				f.Close()
-				return nil, nil, fmt.Errorf("%w: %s is of %q, this is %q: name another file", errOtherCore, c.file, version, c.version)
+				return nil, nil, fmt.Errorf("%w: %s is of %q, this is %q: name another file", errOtherVersion, c.file, version, c.version)
 			}
 		} else {
 			var k chunk
@@ -214,9 +214,9 @@ type summary struct {
 	broken         []string
 }
 
-func summarise(all []chunk) *summary {
+func summarize(all []chunk) *summary {
 	s := &summary{map[int]*tally{}, map[int]*tally{}, map[int]time.Duration{}, nil}
-	for _, n := range append([]int{0}, campaignSizes...) { // 0: all
+	for _, n := range append([]int{0}, batchSizes...) { // 0: all
 		s.arbiter[n], s.stock[n] = &tally{}, &tally{}
 	}
 	for _, k := range all {
@@ -263,7 +263,7 @@ func (y *tally) beyond(n int) float64 {
 func (s *summary) write(w io.Writer) {
 	tab := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tab, "n\telections\tnone fails: 1\tone: 1 / 2\ttwo: 1 / 2 / 3\tabove\tmost\tmean\treal time each\tstock: >1 / >2 / >3 (most) of")
-	for _, n := range append(campaignSizes, 0) {
+	for _, n := range append(batchSizes, 0) {
 		a, k, name := s.arbiter[n], s.stock[n], fmt.Sprint(n)
 		if n == 0 {
 			name = "all"
@@ -281,7 +281,7 @@ func (s *summary) write(w io.Writer) {
 	fmt.Fprintln(tab, "nominees failed at\t3\t4\t5\t6\t7\t9\tall")
 	for p := range phases {
 		fmt.Fprintf(tab, "%v", p)
-		for _, n := range append(campaignSizes, 0) {
+		for _, n := range append(batchSizes, 0) {
 			fmt.Fprintf(tab, "\t%d", s.arbiter[n].Phases[p])
 		}
 		fmt.Fprintln(tab)
@@ -289,10 +289,10 @@ func (s *summary) write(w io.Writer) {
 	tab.Flush()
 }
 
-// TestCampaign runs a campaign, or goes on with one, and fails if an election
+// TestBatchOfElectionsKeepsInvariants runs a campaign, or goes on with one, and fails if an election
 // broke an invariant.
-func TestCampaign(t *testing.T) {
-	c := campaign{file: *results, version: coreVersion(), first: *firstSeed, total: *most, chunk: chunkSize}
+func TestBatchOfElectionsKeepsInvariants(t *testing.T) {
+	c := batch{file: *results, version: coreVersion(), first: *firstSeed, total: *most, chunk: chunkSize}
 	if c.file == "" {
 		c.file, c.chunk = filepath.Join(t.TempDir(), "results"), 20
 	} else {
@@ -302,12 +302,12 @@ func TestCampaign(t *testing.T) {
 				k.Members, k.First, k.Arbiter.Elections, above, worst, (k.Real / time.Duration(k.Arbiter.Elections)).Round(10*time.Microsecond))
 		}
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(campaignGC))
+	defer debug.SetGCPercent(debug.SetGCPercent(batchGCPercent))
 	all, err := c.run()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := summarise(all)
+	s := summarize(all)
 	var out strings.Builder
 	s.write(&out)
 	t.Logf("core %s\n%s", c.version, &out)
@@ -317,8 +317,8 @@ func TestCampaign(t *testing.T) {
 }
 
 // A campaign that was stopped keeps its results, and counts no election twice.
-func TestCampaignGoesOn(t *testing.T) {
-	small := campaign{file: filepath.Join(t.TempDir(), "results"), version: "1", first: 70, total: 60, chunk: 5}
+func TestInterruptedBatchResumesWithoutDuplicates(t *testing.T) {
+	small := batch{file: filepath.Join(t.TempDir(), "results"), version: "1", first: 70, total: 60, chunk: 5}
 	whole, err := small.run()
 	must(err)
 	b, err := os.ReadFile(small.file)
@@ -327,7 +327,7 @@ func TestCampaignGoesOn(t *testing.T) {
 	must(os.WriteFile(small.file, []byte(strings.Join(lines[:6], "")+lines[6][:20]), 0o644))
 	again, err := small.run()
 	must(err)
-	a, o := summarise(whole), summarise(again)
+	a, o := summarize(whole), summarize(again)
 	for n, y := range a.arbiter {
 		if y.String() != o.arbiter[n].String() || y.Elections != map[bool]int{true: 60, false: 10}[n == 0] {
 			t.Errorf("n=%d: %v\nand after a stop: %v", n, y, o.arbiter[n])
@@ -337,22 +337,22 @@ func TestCampaignGoesOn(t *testing.T) {
 		t.Errorf("the file has %d lines, %v", strings.Count(string(old), "\n"), err)
 	}
 	small.version = "2"
-	if _, err := small.run(); !errors.Is(err, errOtherCore) {
+	if _, err := small.run(); !errors.Is(err, errOtherVersion) {
 		t.Errorf("results of another core are continued: %v", err)
 	}
 }
 
 // A violation stops a campaign, names the command that replays it, and is not
 // forgotten when the campaign goes on.
-func TestCampaignStops(t *testing.T) {
-	bad := campaign{file: filepath.Join(t.TempDir(), "results"), version: "1", first: 1, total: 360, chunk: 20}
-	bad.tamper = func(k *kill) {
+func TestViolationStopsBatchAndIsRemembered(t *testing.T) {
+	bad := batch{file: filepath.Join(t.TempDir(), "results"), version: "1", first: 1, total: 360, chunk: 20}
+	bad.tamper = func(k *electionRun) {
 		k.plan = nil
 		k.setup.tamper = func(a *Arbiter) { a.cfg.AttemptTimeout = time.Millisecond }
 	}
 	all, err := bad.run()
 	must(err)
-	s := summarise(all)
+	s := summarize(all)
 	if len(s.broken) == 0 || s.arbiter[0].Elections == 360 || len(all[len(all)-1].Violation) == 0 {
 		t.Fatalf("%d elections, broken: %v", s.arbiter[0].Elections, s.broken)
 	}
@@ -365,20 +365,20 @@ func TestCampaignStops(t *testing.T) {
 	}
 	more, err := bad.run()
 	must(err)
-	if len(more) <= len(all) || len(summarise(more).broken) < len(s.broken) {
+	if len(more) <= len(all) || len(summarize(more).broken) < len(s.broken) {
 		t.Errorf("%d chunks, then %d", len(all), len(more))
 	}
 }
 
 // The sums of a summary are those of its chunks.
-func TestSummary(t *testing.T) {
+func TestSummaryAddsUpChunks(t *testing.T) {
 	one := chunk{Members: 3, Arbiter: tally{Elections: 3, Took: 3 * time.Second}}
 	one.Arbiter.Rounds[0][1], one.Arbiter.Rounds[1][2], one.Arbiter.Rounds[2][3] = 1, 1, 1
 	one.Arbiter.Phases[atElected] = 3
 	two := chunk{Members: 5, Arbiter: tally{Elections: 2}, Stock: tally{Elections: 4}, Violation: []violation{{9, "E1"}}}
 	two.Arbiter.Rounds[0][1], two.Arbiter.Rounds[1][4] = 1, 1
 	two.Stock.Rounds[0][1], two.Stock.Rounds[0][2], two.Stock.Rounds[0][5] = 2, 1, 1
-	s := summarise([]chunk{one, two, one})
+	s := summarize([]chunk{one, two, one})
 	if a, w := s.arbiter[3].above(); a != 0 || w != 3 || s.arbiter[3].Elections != 6 || s.arbiter[3].Phases[atElected] != 6 {
 		t.Errorf("n=3: %d above, at most %d: %v", a, w, s.arbiter[3])
 	}

@@ -30,23 +30,23 @@ func forcedVote(from, to, term uint64) *raftpb.Message {
 //
 //	2 > 4 MsgPreVote 6    granted
 //	3 > 4 MsgPreVote 6    granted as well: 2 and 3 campaign, 4 can vote for one only
-func TestOnePreCandidateAlsoWithoutAMajority(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
-	b.arbs[3].position = position{} // 4 has restarted
-	b.pass(10 * ms)
+func TestOnlyOnePreVotePassesWhenArbiterAbstains(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
+	b.arbiters[3].position = position{} // 4 has restarted
+	b.advance(10 * ms)
 	b.kill(0)
-	b.pass(2 * ms)
+	b.advance(2 * ms)
 	if b.out[1].Inject != nil || b.event(1, EventAbstained).Reason != "majority unknown" {
 		t.Fatalf("2 is told %v", b.out[1].Inject)
 	}
-	if v := b.arbs[3].Receive(b.now, preVote(2, 4, 6)); v != Pass {
+	if v := b.arbiters[3].Receive(b.now, preVote(2, 4, 6)); v != Pass {
 		t.Fatalf("2's pre-vote: %v", v)
 	}
 	second := preVote(3, 4, 6)
-	if v := b.arbs[3].Receive(b.now, second); v != Hold {
+	if v := b.arbiters[3].Receive(b.now, second); v != Hold {
 		t.Errorf("3's pre-vote beside it: %v", v)
 	}
-	b.pass(150 * ms)
+	b.advance(150 * ms)
 	if slices.Contains(b.out[3].Release, second) {
 		t.Error("3's pre-vote is released later")
 	}
@@ -59,24 +59,24 @@ func TestOnePreCandidateAlsoWithoutAMajority(t *testing.T) {
 //	all suspect 1; 2, 3 and 4 endorse 2, its vote requests for 6 leave, it dies
 //	without it no majority is left: 3 releases 4's pre-vote and grants it
 //	4 campaigns for 6 as well, in which 3 votes for 2: nobody wins
-func TestEndorsementOutrunsPreVotes(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
+func TestEndorsementSupersedesEarlierPreVotes(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	early := preVote(4, 3, 6)
-	b.arbs[3].Sent(b.now, []*raftpb.Message{early})
-	if v := b.arbs[2].Receive(b.now, early); v != Hold {
+	b.arbiters[3].Sent(b.now, []*raftpb.Message{early})
+	if v := b.arbiters[2].Receive(b.now, early); v != Hold {
 		t.Fatalf("4's pre-vote against a leader that works: %v", v)
 	}
 	b.kill(0)
-	b.pass(30 * ms)
-	if b.out[1].Inject == nil || b.arbs[3].endorsement.nominee != 2 || b.arbs[2].endorsement.nominee != 2 {
-		t.Fatalf("3 endorses %v, 4 %v", b.arbs[2].endorsement, b.arbs[3].endorsement)
+	b.advance(30 * ms)
+	if b.out[1].Inject == nil || b.arbiters[3].endorsement.nominee != 2 || b.arbiters[2].endorsement.nominee != 2 {
+		t.Fatalf("3 endorses %v, 4 %v", b.arbiters[2].endorsement, b.arbiters[3].endorsement)
 	}
 	b.kill(1)
-	b.pass(10 * ms)
+	b.advance(10 * ms)
 	if slices.Contains(b.out[2].Release, early) {
 		t.Error("4's pre-vote is released after the election")
 	}
-	if v := b.arbs[3].Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 4, 6)); v != Discard {
+	if v := b.arbiters[3].Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 4, 6)); v != Discard {
 		t.Errorf("a grant of it: %v", v)
 	}
 }
@@ -86,19 +86,19 @@ func TestEndorsementOutrunsPreVotes(t *testing.T) {
 //
 //	no majority endorses; 2 > 3 MsgPreVote 6   granted
 //	4's MsgVote 6 comes, 4 is dead: 3 votes for it, and refuses 2
-func TestPledgedMemberDoesNotVoteForTheDead(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
+func TestPledgedMemberDoesNotVoteForCrashedCandidate(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	b.kill(0)
 	b.kill(3)
-	b.pass(2 * ms)
-	if v := b.arbs[2].Receive(b.now, preVote(2, 3, 6)); v != Pass {
+	b.advance(2 * ms)
+	if v := b.arbiters[2].Receive(b.now, preVote(2, 3, 6)); v != Pass {
 		t.Fatalf("2's pre-vote: %v", v)
 	}
 	late := msg(raftpb.MsgVote, 4, 3, 6)
-	if v := b.arbs[2].Receive(b.now, late); v != Hold {
+	if v := b.arbiters[2].Receive(b.now, late); v != Hold {
 		t.Errorf("the dead candidate's request: %v", v)
 	}
-	b.pass(150 * ms)
+	b.advance(150 * ms)
 	if slices.Contains(b.out[2].Release, late) {
 		t.Error("it is released later")
 	}
@@ -109,17 +109,17 @@ func TestPledgedMemberDoesNotVoteForTheDead(t *testing.T) {
 //
 //	2 gives up, and backs off; 3 stood still, and starts while 2 backs off; it gives up
 //	2 starts while 3 backs off …
-func TestMembersMeetAfterBackoff(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbs[1].backoffUntil = b.now + 60*ms
-	b.arbs[2].backoffUntil = b.now + 140*ms // longer than an election of 2's would last
-	b.pass(10 * ms)
+func TestElectionWaitsUntilMajorityHasFinishedBackoff(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	b.arbiters[1].backoffUntil = b.now + 60*ms
+	b.arbiters[2].backoffUntil = b.now + 140*ms // longer than an election of 2's would last
+	b.advance(10 * ms)
 	b.kill(0)
-	b.pass(120 * ms)
-	if b.has(1, EventEndorsed) || b.arbs[1].sealed {
+	b.advance(120 * ms)
+	if b.has(1, EventEndorsed) || b.arbiters[1].fenced {
 		t.Error("2 begins while 3 rests")
 	}
-	b.pass(20 * ms)
+	b.advance(20 * ms)
 	if b.out[1].Inject == nil {
 		t.Error("2 is not nominated when both can")
 	}
@@ -130,20 +130,20 @@ func TestMembersMeetAfterBackoff(t *testing.T) {
 //
 //	2 stops; 3 endorses 2, then 3, then 2, …
 //	2 goes on: it sees itself endorsed by a majority, and campaigns beside 3
-func TestEndorsementsThatWaited(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
+func TestEndorsementsQueuedDuringStallDoNotNominate(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.down[1] = true
 	b.kill(0)
-	b.arbs[1].Down(b.now, 1)
-	s := b.arbs[2].lastSection
-	s.flags |= flagSuspects | flagSealed
+	b.arbiters[1].Down(b.now, 1)
+	s := b.arbiters[2].lastSection
+	s.flags |= flagSuspects | flagFenced
 	s.endorsement = endorsement{5, 1, 2}
-	b.now = b.arbs[1].Deadline() + b.arbs[1].cfg.AttemptTimeout/2 + ms
-	must(b.arbs[1].Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}))
-	if out := b.arbs[1].Take(); out.Inject != nil {
+	b.now = b.arbiters[1].Deadline() + b.arbiters[1].cfg.AttemptTimeout/2 + ms
+	must(b.arbiters[1].Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}))
+	if out := b.arbiters[1].Take(); out.Inject != nil {
 		t.Error("2 is nominated with an old word")
 	}
-	if why := b.arbs[1].whyAbstains(); why != "late" {
+	if why := b.arbiters[1].whyAbstaining(); why != "late" {
 		t.Errorf("2 could endorse: %q", why)
 	}
 	if b.has(1, EventLate) {
@@ -156,16 +156,16 @@ func TestEndorsementsThatWaited(t *testing.T) {
 //	2, 3 and 4 endorse 2; 2 is lifted to term 6, and hangs before its requests for 7 leave
 //	3, 4 and 5 endorse 3: it wins term 6
 //	2 goes on, and its requests for 7 depose 3
-func TestLaterAttemptsAreAbove(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	b.arbs[1].role = roleCampaigner // a candidate's term has to be lifted
+func TestLaterAttemptsUseHigherTerms(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	b.arbiters[1].role = roleCampaigner // a candidate's term has to be lifted
 	b.kill(0)
-	b.pass(25 * ms)
+	b.advance(25 * ms)
 	first := b.out[1].Inject
 	if first == nil || first.GetTerm() != 6 {
 		t.Fatalf("2 is told %v", first)
 	}
-	b.pass(25 * ms)
+	b.advance(25 * ms)
 	if second := b.out[2].Inject; second == nil || second.GetTerm()+1 <= first.GetTerm()+1 {
 		t.Errorf("2 may campaign for %d, 3 is told %v", first.GetTerm()+1, second)
 	}
@@ -178,40 +178,40 @@ func TestLaterAttemptsAreAbove(t *testing.T) {
 //	the request for 6 makes all start again in term 6: 4 wins term 7 in attempt 1
 //	3 goes on, and its requests for 8 depose 4
 func TestAttemptsAreCountedAcrossTerms(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(0)
-	b.pass(25 * ms)
-	if m := b.out[2].Inject; m == nil || b.arbs[3].endorsement != (endorsement{5, 2, 3}) {
-		t.Fatalf("3 is told %v, 4 endorses %+v", m, b.arbs[3].endorsement)
+	b.advance(25 * ms)
+	if m := b.out[2].Inject; m == nil || b.arbiters[3].endorsement != (endorsement{5, 2, 3}) {
+		t.Fatalf("3 is told %v, 4 endorses %+v", m, b.arbiters[3].endorsement)
 	}
 	reach := b.out[2].Inject.GetTerm() + 1
-	b.arbs[4].takeClaim(claim{6, 2, claimCampaign}) // its raft says so
-	b.arbs[4].step()
+	b.arbiters[4].adoptClaim(claim{6, 2, claimCampaign}) // its raft says so
+	b.arbiters[4].step()
 	b.exchange()
 	b.kill(1)
 	b.down[2] = true
-	b.pass(100 * ms)
+	b.advance(100 * ms)
 	if m := b.out[3].Inject; m == nil || m.GetTerm()+1 <= reach {
-		t.Errorf("3 may campaign for %d, 4 is told %v in attempt %+v", reach, m, b.arbs[3].endorsement)
+		t.Errorf("3 may campaign for %d, 4 is told %v in attempt %+v", reach, m, b.arbiters[3].endorsement)
 	}
 }
 
 // A nominee whose disk is slow endorses another one before its own requests leave.
-func TestNomineeIsPledged(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
+func TestNomineeIsPledgedToItself(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
-	b.pass(2 * ms)
-	if b.out[1].Inject == nil || !b.arbs[1].isPledged() {
-		t.Errorf("2 is told %v, tied: %v", b.out[1].Inject, b.arbs[1].isPledged())
+	b.advance(2 * ms)
+	if b.out[1].Inject == nil || !b.arbiters[1].isPledged() {
+		t.Errorf("2 is told %v, tied: %v", b.out[1].Inject, b.arbiters[1].isPledged())
 	}
 }
 
 // The answer to a leader of an older term replaces the one to the newer leader's append, since etcd
 // sends only the last MsgAppResp of a Ready. Then the end of the log stays uncertain, and the
 // member that seems to have the longest log is nominated.
-func TestAnswerToAnOldLeaderWaits(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbs[2]
+func TestOldLeaderMessageIsHeldWhileAppendIsPending(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[2]
 	if v := a.Receive(b.now, appendMsg(2, 3, 6, 5, 20, 6)); v != Pass {
 		t.Fatal(v)
 	}
@@ -228,9 +228,9 @@ func TestAnswerToAnOldLeaderWaits(t *testing.T) {
 }
 
 // A vote request for a term that raft has left has no effect on it, and is no round.
-func TestOldVoteRequest(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbs[2]
+func TestVoteRequestForOldTermIsDiscarded(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[2]
 	a.Receive(b.now, msg(raftpb.MsgHeartbeat, 2, 3, 8))
 	if v := a.Receive(b.now, msg(raftpb.MsgVote, 1, 3, 7)); v != Discard {
 		t.Errorf("a request of an older term: %v", v)
@@ -245,30 +245,30 @@ func TestOldVoteRequest(t *testing.T) {
 //	2 > 3 MsgPreVote 7      as the claim is 2's, 2 and 3 are not pledged for it: granted as well
 //	2 and 4 both campaign for 7, and neither wins
 func TestCampaignThatIsOverIsNotPreferred(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
+	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	b.kill(0)
-	for _, a := range b.arbs[1:] {
+	for _, a := range b.arbiters[1:] {
 		a.position = position{}
-		a.takeClaim(claim{6, 2, claimCampaign})
+		a.adoptClaim(claim{6, 2, claimCampaign})
 	}
-	if v := b.arbs[2].Receive(b.now, msg(raftpb.MsgVote, 2, 3, 6)); v != Pass {
+	if v := b.arbiters[2].Receive(b.now, msg(raftpb.MsgVote, 2, 3, 6)); v != Pass {
 		t.Fatalf("2's request for the term that it claims: %v", v)
 	}
-	for _, a := range b.arbs[1:] {
+	for _, a := range b.arbiters[1:] {
 		a.raiseTerm(6)
 	}
-	b.pass(150 * ms)
+	b.advance(150 * ms)
 	for i, to := range []uint64{2, 3} {
-		if v := b.arbs[i+1].Receive(b.now, preVote(4, to, 7)); v != Pass {
+		if v := b.arbiters[i+1].Receive(b.now, preVote(4, to, 7)); v != Pass {
 			t.Fatalf("4's pre-vote to %d: %v", to, v)
 		}
 	}
 	second := preVote(2, 3, 7)
-	b.arbs[1].Sent(b.now, []*raftpb.Message{second})
-	if v := b.arbs[2].Receive(b.now, second); v != Hold {
+	b.arbiters[1].Sent(b.now, []*raftpb.Message{second})
+	if v := b.arbiters[2].Receive(b.now, second); v != Hold {
 		t.Errorf("2's pre-vote beside it: %v", v)
 	}
-	if v := b.arbs[1].Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 2, 7)); v != Discard {
+	if v := b.arbiters[1].Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 2, 7)); v != Discard {
 		t.Errorf("a grant of it: %v", v)
 	}
 }
@@ -279,28 +279,28 @@ func TestCampaignThatIsOverIsNotPreferred(t *testing.T) {
 //	attempts 1, 2, 3: 2, 3 and 4 are endorsed, and do not campaign
 //	2, 3, 4 give up and forget that; 5 does not: its election ends as no majority is left
 //	after Backoff 2, 3 and 4 endorse 2; 5 endorses itself, since the others failed
-func TestFailuresAreForgottenByAll(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
+func TestAllMembersClearExclusionsWhenElectionEnds(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	b.kill(5)
 	b.kill(0)
-	b.pass(20 * ms)
-	b.arbs[4].sealedAt += 5 * ms
-	b.pass(200 * ms)
-	if !b.has(1, EventGaveUp) || b.has(4, EventGaveUp) || b.arbs[4].endorsement != (endorsement{5, 3, 4}) {
-		t.Fatalf("2 gave up: %v, 5: %v, %+v", b.has(1, EventGaveUp), b.has(4, EventGaveUp), b.arbs[4].endorsement)
+	b.advance(20 * ms)
+	b.arbiters[4].fencedAt += 5 * ms
+	b.advance(200 * ms)
+	if !b.has(1, EventGaveUp) || b.has(4, EventGaveUp) || b.arbiters[4].endorsement != (endorsement{5, 3, 4}) {
+		t.Fatalf("2 gave up: %v, 5: %v, %+v", b.has(1, EventGaveUp), b.has(4, EventGaveUp), b.arbiters[4].endorsement)
 	}
 	b.out[1] = Output{}
-	b.pass(b.arbs[1].cfg.Backoff - 80*ms)
-	if want := (endorsement{5, 4, 2}); b.out[1].Inject == nil || b.arbs[4].endorsement != want {
-		t.Errorf("after the rest 5 endorses %+v, 2 is told %v", b.arbs[4].endorsement, b.out[1].Inject)
+	b.advance(b.arbiters[1].cfg.Backoff - 80*ms)
+	if want := (endorsement{5, 4, 2}); b.out[1].Inject == nil || b.arbiters[4].endorsement != want {
+		t.Errorf("after the rest 5 endorses %+v, 2 is told %v", b.arbiters[4].endorsement, b.out[1].Inject)
 	}
 }
 
-// divided is six members of which two die, and of the others each two know of
+// splitCluster is six members of which two die, and of the others each two know of
 // failures of the other two.
-func divided(t *testing.T) *table {
-	b := steady(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
-	for i, a := range b.arbs[1:5] {
+func splitCluster(t *testing.T) *testCluster {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
+	for i, a := range b.arbiters[1:5] {
 		a.excluded = [][]fabric.MemberID{{4, 5}, {2, 3}}[i/2]
 	}
 	b.kill(5)
@@ -313,18 +313,18 @@ func divided(t *testing.T) *table {
 //	2 and 3 endorse 2; 4 and 5 endorse 4
 //	2 and 3 start attempt 2 without exclusions, with 2
 //	4 and 5 see that, move on with theirs, and endorse 4 again
-func TestSplitEndsForThoseThatFollow(t *testing.T) {
-	b := divided(t)
-	b.pass(2 * ms)
-	if two, four := b.arbs[2].endorsement.nominee, b.arbs[4].endorsement.nominee; two != 2 || four != 4 {
+func TestSplitClearsExclusionsAtAllMembers(t *testing.T) {
+	b := splitCluster(t)
+	b.advance(2 * ms)
+	if two, four := b.arbiters[2].endorsement.nominee, b.arbiters[4].endorsement.nominee; two != 2 || four != 4 {
 		t.Fatalf("3 endorses %d, 5 endorses %d", two, four)
 	}
-	for _, a := range b.arbs[1:3] {
+	for _, a := range b.arbiters[1:3] {
 		a.endorsedAt -= 2 * ms
 	}
-	b.pass(b.arbs[1].cfg.AttemptTimeout)
-	if want := (endorsement{5, 2, 2}); b.out[1].Inject == nil || b.arbs[3].endorsement != want {
-		t.Errorf("in attempt 2 4 endorses %+v, 2 is told %v", b.arbs[3].endorsement, b.out[1].Inject)
+	b.advance(b.arbiters[1].cfg.AttemptTimeout)
+	if want := (endorsement{5, 2, 2}); b.out[1].Inject == nil || b.arbiters[3].endorsement != want {
+		t.Errorf("in attempt 2 4 endorses %+v, 2 is told %v", b.arbiters[3].endorsement, b.out[1].Inject)
 	}
 }
 
@@ -333,29 +333,29 @@ func TestSplitEndsForThoseThatFollow(t *testing.T) {
 //	3 is nominated in attempt 1 of term 5, its request for 7 reaches 4 alone, it dies
 //	5, 6, 7, 8 and 9, a majority, endorse 4 in attempt 2 of term 5; 4's raft is at 7
 //	4 endorses itself in term 7; the others wait for attempt 2 until their time is over, and exclude 4
-func TestNomineeThatHasMovedOn(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5, 6, 7, 8, 9), 1, 2, 3, 4, 5, 6, 7, 8, 9)
+func TestEndorsementEndsWhenNomineeReachesNewerTerm(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7, 8, 9), 1, 2, 3, 4, 5, 6, 7, 8, 9)
 	b.kill(1)
 	b.kill(0)
-	b.pass(2 * ms)
+	b.advance(2 * ms)
 	if b.out[2].Inject == nil {
-		t.Fatalf("5 endorses %+v", b.arbs[4].endorsement)
+		t.Fatalf("5 endorses %+v", b.arbiters[4].endorsement)
 	}
-	if v := b.arbs[3].Receive(b.now, forcedVote(3, 4, 7)); v != Pass {
+	if v := b.arbiters[3].Receive(b.now, forcedVote(3, 4, 7)); v != Pass {
 		t.Fatalf("3's request: %v", v)
 	}
 	b.down[2] = true
-	for _, a := range b.arbs[4:] { // before 4's row comes
+	for _, a := range b.arbiters[4:] { // before 4's row comes
 		a.Down(b.now, 3)
 		a.endorsement = endorsement{5, 2, 4}
 		a.endorsing, a.endorsedAt = true, b.now
 		a.step()
 	}
-	b.arbs[3].Down(b.now, 3)
+	b.arbiters[3].Down(b.now, 3)
 	b.exchange()
-	b.pass(ms)
-	if want := (endorsement{7, 3, 4}); b.out[3].Inject == nil || b.arbs[8].endorsement != want {
-		t.Errorf("9 endorses %+v, open: %v; 4 endorses %+v, and is told %v", b.arbs[8].endorsement, b.arbs[8].endorsing, b.arbs[3].endorsement, b.out[3].Inject)
+	b.advance(ms)
+	if want := (endorsement{7, 3, 4}); b.out[3].Inject == nil || b.arbiters[8].endorsement != want {
+		t.Errorf("9 endorses %+v, open: %v; 4 endorses %+v, and is told %v", b.arbiters[8].endorsement, b.arbiters[8].endorsing, b.arbiters[3].endorsement, b.out[3].Inject)
 	}
 }
 
@@ -365,37 +365,37 @@ func TestNomineeThatHasMovedOn(t *testing.T) {
 //	3 and 4 endorse 3 in attempt 2, 5 endorses 4, and learns of a newer term
 //	3 and 4 wait for 2's endorsement until their time is over, and exclude 3
 func TestAbsentMembersAreNotWaitedFor(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.down[1] = true
 	b.kill(0)
-	b.pass(b.arbs[3].cfg.IdleBeat + b.arbs[3].cfg.AttemptTimeout + 2*ms)
-	for _, a := range b.arbs[2:4] {
+	b.advance(b.arbiters[3].cfg.IdleBeat + b.arbiters[3].cfg.AttemptTimeout + 2*ms)
+	for _, a := range b.arbiters[2:4] {
 		a.endorsement, a.endorsing, a.endorsedAt = endorsement{5, 20, 3}, true, b.now
 	}
 	b.publish(2)
-	b.arbs[4].endorsement = endorsement{5, 20, 4}
-	b.arbs[4].takeClaim(claim{6, 2, claimCampaign})
+	b.arbiters[4].endorsement = endorsement{5, 20, 4}
+	b.arbiters[4].adoptClaim(claim{6, 2, claimCampaign})
 	b.publish(4)
-	if a := b.arbs[3]; !a.hears(2) || a.canStillBeNominated() || a.mayHaveBeenNominated() {
+	if a := b.arbiters[3]; !a.hears(2) || a.canStillBeNominated() || a.mayHaveBeenNominated() {
 		t.Errorf("2 is heard: %v, 3 may be nominated: %v, may have been: %v", a.hears(2), a.canStillBeNominated(), a.mayHaveBeenNominated())
 	}
-	b.arbs[3].peer(2).Last = b.now // the control: 2 may be about to endorse somebody
-	if a := b.arbs[3]; !a.canStillBeNominated() || !a.mayHaveBeenNominated() {
+	b.arbiters[3].peer(2).Last = b.now // the control: 2 may be about to endorse somebody
+	if a := b.arbiters[3]; !a.canStillBeNominated() || !a.mayHaveBeenNominated() {
 		t.Errorf("with 2 at work 3 may be nominated: %v, may have been: %v", a.canStillBeNominated(), a.mayHaveBeenNominated())
 	}
 }
 
 // Nobody is endorsed who would need an absent member's endorsement. Otherwise the attempt would be
 // over at once, and the next one, as often as anything happens.
-func TestAbsentMembersMakeNoAttempts(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbs[1].pledgedTo, b.arbs[1].pledgedUntil = 3, b.now+time.Second // it is alive and endorses nobody
+func TestNoAttemptStartsThatNeedsAbsentMember(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	b.arbiters[1].pledgedTo, b.arbiters[1].pledgedUntil = 3, b.now+time.Second // it is alive and endorses nobody
 	b.kill(0)
-	b.pass(5 * ms)
+	b.advance(5 * ms)
 	b.down[1] = true
-	b.pass(55 * ms)
-	if a := b.arbs[2]; !a.hears(2) || !a.sealed || a.endorsement.attempt > 1 || a.endorsing {
-		t.Errorf("2 is heard: %v; 3 is sealed: %v, endorses %+v, open: %v", a.hears(2), a.sealed, a.endorsement, a.endorsing)
+	b.advance(55 * ms)
+	if a := b.arbiters[2]; !a.hears(2) || !a.fenced || a.endorsement.attempt > 1 || a.endorsing {
+		t.Errorf("2 is heard: %v; 3 is sealed: %v, endorses %+v, open: %v", a.hears(2), a.fenced, a.endorsement, a.endorsing)
 	}
 }
 
@@ -404,14 +404,14 @@ func TestAbsentMembersMakeNoAttempts(t *testing.T) {
 //	3 campaigned for 8, its request reached 5 alone, it died
 //	2 > 4, 5 MsgPreVote 6   4 grants it; 5, at 8, rejects it
 //	2 campaigns for 6, and follows 5 to term 8 before anybody votes
-func TestGrantBelowAClaimWaits(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+func TestPreVoteGrantBelowClaimedTermIsDelayed(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(0)
 	b.kill(2)
-	a := b.arbs[1]
+	a := b.arbiters[1]
 	a.position = position{}
 	a.backoffUntil = b.now + time.Second
-	a.takeClaim(claim{8, 3, claimCampaign})
+	a.adoptClaim(claim{8, 3, claimCampaign})
 	a.Sent(b.now, []*raftpb.Message{preVote(2, 4, 6)})
 	grant := msg(raftpb.MsgPreVoteResp, 4, 2, 6)
 	a.ignoreGrants, a.backoffUntil = false, b.now+time.Second
@@ -419,11 +419,11 @@ func TestGrantBelowAClaimWaits(t *testing.T) {
 		t.Fatalf("a grant below the claim: %v", v)
 	}
 	b.out[1] = Output{}
-	b.pass(a.cfg.AttemptTimeout/2 - 2*ms)
+	b.advance(a.cfg.AttemptTimeout/2 - 2*ms)
 	if slices.Contains(b.out[1].Release, grant) {
 		t.Error("released at once")
 	}
-	b.pass(4 * ms)
+	b.advance(4 * ms)
 	if !slices.Contains(b.out[1].Release, grant) {
 		t.Error("not released when nobody objects")
 	}
@@ -439,10 +439,10 @@ func TestGrantBelowAClaimWaits(t *testing.T) {
 //	5 > 2 MsgPreVoteResp 8, rejected   2's raft is at 8, and says nothing
 //	1 > 2 MsgApp 5                     given to raft, and dropped
 //	all endorse 2, by its upper bound
-func TestAnswersTellOfTerms(t *testing.T) {
+func TestResponsesRaiseTrackedTerm(t *testing.T) {
 	for _, typ := range []raftpb.MessageType{raftpb.MsgPreVoteResp, raftpb.MsgVoteResp, raftpb.MsgAppResp, raftpb.MsgHeartbeatResp} {
-		b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-		a := b.arbs[1]
+		b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+		a := b.arbiters[1]
 		a.Down(b.now, 1) // while it works, it is asked first
 		m := msg(typ, 5, 2, 8)
 		m.Reject = new(true)
@@ -454,8 +454,8 @@ func TestAnswersTellOfTerms(t *testing.T) {
 			t.Errorf("after %v: at %d, position %+v", typ, a.term, a.position.highest())
 		}
 	}
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbs[1]
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1]
 	a.Down(b.now, 1)
 	a.Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 2, 8)) // granted: says nothing of terms
 	a.Receive(b.now, msg(raftpb.MsgAppResp, 9, 2, 8))     // of somebody whom raft does not know
@@ -466,18 +466,18 @@ func TestAnswersTellOfTerms(t *testing.T) {
 
 // Two of six are dead. All exclude 3 because its last campaign failed, and 3 has the longest log:
 // it endorses nobody else, and nobody else can win without its endorsement.
-func TestWhoCannotWinIsNotEndorsed(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
-	b.arbs[2].position.set(entry{5, 11})
+func TestMemberThatCannotWinIsNotEndorsed(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
+	b.arbiters[2].position.set(entry{5, 11})
 	b.publish(2)
-	for _, a := range b.arbs[1:5] {
+	for _, a := range b.arbiters[1:5] {
 		a.excluded = []fabric.MemberID{3}
 	}
 	b.kill(5)
 	b.kill(0)
-	b.pass(2 * ms)
-	if want := (endorsement{5, 1, 3}); b.out[2].Inject == nil || b.arbs[1].endorsement != want || b.arbs[4].endorsement != want {
-		t.Errorf("2 endorses %+v, 5 %+v, 3 is told %v", b.arbs[1].endorsement, b.arbs[4].endorsement, b.out[2].Inject)
+	b.advance(2 * ms)
+	if want := (endorsement{5, 1, 3}); b.out[2].Inject == nil || b.arbiters[1].endorsement != want || b.arbiters[4].endorsement != want {
+		t.Errorf("2 endorses %+v, 5 %+v, 3 is told %v", b.arbiters[1].endorsement, b.arbiters[4].endorsement, b.out[2].Inject)
 	}
 }
 
@@ -489,9 +489,9 @@ func TestWhoCannotWinIsNotEndorsed(t *testing.T) {
 //	2 > 4 MsgAppResp 6                 without an index
 //	2 > * MsgPreVote 7                 says where its log ends
 //	all endorse 2, by its upper bound; its log is too short, and nobody votes for it
-func TestAppendOfATermThatIsOverIsForgotten(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	a := b.arbs[1]
+func TestPreVoteClearsPendingAppendOfOldTerm(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	a := b.arbiters[1]
 	if v := a.Receive(b.now, appendMsg(1, 2, 5, 5, 20, 5)); v != Pass {
 		t.Fatalf("the append: %v", v)
 	}

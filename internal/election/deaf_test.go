@@ -10,10 +10,10 @@ import (
 // an append that is let through right after the vote request can overtake it. The voter's log would
 // then be longer than the nominee's.
 func TestOldLeadersAppendsStayHeldUntilElectionEnds(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
-	b.pass(2 * ms)
-	voter := b.arbs[2]
+	b.advance(2 * ms)
+	voter := b.arbiters[2]
 	if got := voter.Receive(b.now, appendMsg(1, 3, 5, 5, 10, 5)); got != Hold {
 		t.Fatalf("an append after the endorsement got verdict %v, want it held", got)
 	}
@@ -27,7 +27,7 @@ func TestOldLeadersAppendsStayHeldUntilElectionEnds(t *testing.T) {
 		t.Errorf("%d appends are held after the vote request, want 2", held)
 	}
 	b.lead(2, 6)
-	b.pass(2 * voter.cfg.AttemptTimeout)
+	b.advance(2 * voter.cfg.AttemptTimeout)
 	if held := voter.State().Held; held != 0 {
 		t.Errorf("%d appends are held after the election, want none", held)
 	}

@@ -133,7 +133,7 @@ func (a *Arbiter) isRefused(m *raftpb.Message) bool {
 	case m.GetTerm() <= a.claim.term:
 		return false // other members' rafts have that term
 	}
-	works := a.claim.kind == claimLead && !a.suspects && a.leaderWorks()
+	works := a.claim.kind == claimLead && !a.suspects && a.leaderHealthy()
 	if works && a.role == roleFollower {
 		return true
 	}

@@ -11,16 +11,16 @@ import (
 
 // disruptiveMember is an attack by the last member of a world, and what happens beside it.
 type disruptiveMember struct {
-	voters   int
-	mode     Mode
-	every    time.Duration
-	duration time.Duration
-	behind   bool // the attacker's log is short when it begins
-	headless bool // the leader dies when it begins
-	blind    bool // nobody knows where its log ends: raft's timers elect
-	// with is what it does each time, nil: its raft campaigns by force, at a term of
+	voters           int
+	mode             Mode
+	every            time.Duration
+	duration         time.Duration
+	behind           bool // the attacker's log is short when it begins
+	leaderCrashes    bool // the leader dies when it begins
+	unknownPositions bool // nobody knows where its log ends: raft's timers elect
+	// attack is what it does each time, nil: its raft campaigns by force, at a term of
 	// its own, unless it leads.
-	with   func(w *world, bad *node, time int)
+	attack func(w *world, bad *node, time int)
 	tamper func(*Arbiter)
 }
 
@@ -28,14 +28,14 @@ type disruptiveMember struct {
 func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders int) {
 	t.Helper()
 	tamper := k.tamper
-	if k.blind {
+	if k.unknownPositions {
 		tamper = func(a *Arbiter) { a.position.known = false }
 	}
 	w := newWorld(setup{seed: seed, voters: k.voters, mode: k.mode, preVote: true, checkQuorum: true, tamper: tamper})
 	w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
 	w.run(300*time.Millisecond, nil)
 	bad := w.nodes[k.voters-1]
-	with := k.with
+	with := k.attack
 	if with == nil {
 		with = force
 	}
@@ -64,10 +64,10 @@ func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders 
 	write()
 	w.run(w.now+50*time.Millisecond, nil)
 	clear(w.cut)
-	if k.headless {
+	if k.leaderCrashes {
 		w.crash(w.nodes[0], false)
 	}
-	before, led := len(w.decided), len(w.leaders)
+	before, led := len(w.committed), len(w.leaders)
 	of = 0
 	w.counting = *verbose
 	insist()
@@ -75,7 +75,7 @@ func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders 
 	if err := w.err(); err != nil {
 		t.Fatal(err)
 	}
-	return len(w.decided) - before, of, len(w.leaders) - led
+	return len(w.committed) - before, of, len(w.leaders) - led
 }
 
 // force has a raft campaign, whatever its lease says.
@@ -99,10 +99,10 @@ func toAll(w *world, bad *node, typ raftpb.MessageType, term uint64) {
 
 // A member forces campaigns again and again, and its answers tell the leader of higher terms. That
 // costs some changes of leader, but not the cluster.
-func TestDisruptiveCampaigns(t *testing.T) {
+func TestWritesContinueDespiteDisruptiveMember(t *testing.T) {
 	for _, c := range []struct {
 		name             string
-		insisting        disruptiveMember
+		attacker         disruptiveMember
 		percent, leaders int
 	}{
 		// Of two members that are left one has led, and does not know where its log ends: raft's timers elect.
@@ -110,28 +110,28 @@ func TestDisruptiveCampaigns(t *testing.T) {
 		{"every 50 ms, five members", disruptiveMember{voters: 5, every: 50 * ms}, 90, 3},
 		{"every 50 ms, its log is behind", disruptiveMember{voters: 3, every: 50 * ms, behind: true}, 65, 3},
 		{"every 5 ms, its log is behind", disruptiveMember{voters: 5, every: 5 * ms, behind: true}, 90, 3},
-		{"every 50 ms, and the leader dies", disruptiveMember{voters: 5, every: 50 * ms, behind: true, headless: true}, 90, 4},
+		{"every 50 ms, and the leader dies", disruptiveMember{voters: 5, every: 50 * ms, behind: true, leaderCrashes: true}, 90, 4},
 		{"every 600 ms", disruptiveMember{voters: 5, every: 600 * ms, behind: true}, 90, 6},
 		{"every 1100 ms, which is as often as raft does", disruptiveMember{voters: 5, every: 1100 * ms, behind: true}, 90, 6},
-		{"every 550 ms, raft elects", disruptiveMember{voters: 5, every: 550 * ms, behind: true, headless: true, blind: true, duration: 12 * time.Second}, 50, 6},
-		{"first for a term far away", disruptiveMember{voters: 5, every: 50 * ms, behind: true, with: func(w *world, bad *node, time int) {
+		{"every 550 ms, raft elects", disruptiveMember{voters: 5, every: 550 * ms, behind: true, leaderCrashes: true, unknownPositions: true, duration: 12 * time.Second}, 50, 6},
+		{"first for a term far away", disruptiveMember{voters: 5, every: 50 * ms, behind: true, attack: func(w *world, bad *node, time int) {
 			if time == 0 {
 				toAll(w, bad, raftpb.MsgVote, 1<<63)
 			}
 			force(w, bad, time)
 		}}, 90, 4},
-		{"answers whose terms rise", disruptiveMember{voters: 5, every: 5 * ms, with: func(w *world, bad *node, _ int) {
+		{"answers whose terms rise", disruptiveMember{voters: 5, every: 5 * ms, attack: func(w *world, bad *node, _ int) {
 			toAll(w, bad, raftpb.MsgAppResp, w.highest()+1)
 		}}, 75, 14},
-		{"answers whose terms rise, and the leader dies", disruptiveMember{voters: 5, every: 5 * ms, headless: true, with: func(w *world, bad *node, _ int) {
+		{"answers whose terms rise, and the leader dies", disruptiveMember{voters: 5, every: 5 * ms, leaderCrashes: true, attack: func(w *world, bad *node, _ int) {
 			toAll(w, bad, raftpb.MsgAppResp, w.highest()+1)
 		}}, 65, 14},
-		{"other messages whose terms rise", disruptiveMember{voters: 5, every: 5 * ms, with: func(w *world, bad *node, _ int) {
+		{"other messages whose terms rise", disruptiveMember{voters: 5, every: 5 * ms, attack: func(w *world, bad *node, _ int) {
 			toAll(w, bad, raftpb.MsgTransferLeader, w.highest()+1)
 			toAll(w, bad, raftpb.MsgReadIndexResp, w.highest()+1)
 		}}, 75, 14},
 	} {
-		k := c.insisting
+		k := c.attacker
 		k.mode, k.duration = On, max(k.duration, 6*time.Second)
 		for seed := range uint64(5) {
 			got, of, leaders := k.play(t, seed)
@@ -145,17 +145,17 @@ func TestDisruptiveCampaigns(t *testing.T) {
 
 // A vote that is needed passes, although its nominee campaigned not long ago and a row of somebody
 // else told of it first. (Of four voters one is dead, so the third vote is needed.)
-func TestNomineeOfAnotherRow(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
-	a := b.arbs[3]
+func TestNomineeIsNotTreatedAsDisruptive(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
+	a := b.arbiters[3]
 	p := a.peer(2)
 	a.noteCampaign(p, 6) // and a moment ago
 	b.kill(0)
-	b.pass(5 * ms)
+	b.advance(5 * ms)
 	if a.endorsement.nominee != 2 || !a.endorsing {
 		t.Fatalf("%+v", a.endorsement)
 	}
-	s := b.arbs[2].lastSection
+	s := b.arbiters[2].lastSection
 	s.claim = claim{7, 2, claimCampaign}
 	if err := a.Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}); err != nil {
 		t.Fatal(err)
@@ -166,7 +166,7 @@ func TestNomineeOfAnotherRow(t *testing.T) {
 }
 
 // The control: without the rule no leader lasts.
-func TestDisruptionMatters(t *testing.T) {
+func TestMostWritesFailWithoutDisruptionRule(t *testing.T) {
 	forget := func(a *Arbiter) {
 		for _, p := range a.peers {
 			p.disruption = disruption{}
@@ -182,7 +182,7 @@ func TestDisruptionMatters(t *testing.T) {
 
 // A member was cut off, and campaigned meanwhile as often as its raft does. When it comes back
 // there is one change of leader, and it follows.
-func TestHonestReturn(t *testing.T) {
+func TestPartitionedMemberWithHigherTermRejoins(t *testing.T) {
 	for seed := range uint64(5) {
 		w := newWorld(setup{seed: seed, voters: 5, mode: On, checkQuorum: true})
 		w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
@@ -209,21 +209,21 @@ func TestHonestReturn(t *testing.T) {
 
 // When a member was not heard for a while nobody knows when it campaigned. Two campaigns that show
 // together are not disruptive; two that show one after the other are.
-func TestCampaignsThatWaited(t *testing.T) {
+func TestCampaignsObservedAfterAbsenceAreNotDisruptive(t *testing.T) {
 	for _, away := range []bool{false, true} {
-		b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-		a := b.arbs[1]
+		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+		a := b.arbiters[1]
 		if away {
 			b.down[2] = true
-			b.pass(600 * ms)
+			b.advance(600 * ms)
 			b.down[2] = false
 		}
-		s := b.arbs[2].lastSection
+		s := b.arbiters[2].lastSection
 		s.claim = claim{9, 3, claimCampaign}
 		if err := a.Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}); err != nil {
 			t.Fatal(err)
 		}
-		b.pass(10 * ms)
+		b.advance(10 * ms)
 		a.Receive(b.now, forcedVote(3, 2, 10))
 		if got := a.isDisruptive(a.peer(3)); got == away {
 			t.Errorf("away before: %v; insists: %v", away, got)
@@ -232,9 +232,9 @@ func TestCampaignsThatWaited(t *testing.T) {
 }
 
 // Requests of one member do not use up the room for held messages, whatever their terms.
-func TestOneRequestIsHeld(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbs[1]
+func TestOnlyLatestVoteRequestOfMemberIsHeld(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1]
 	for i := range uint64(200) {
 		for _, typ := range []raftpb.MessageType{raftpb.MsgVote, raftpb.MsgPreVote} {
 			a.Receive(b.now, msg(typ, 3, 2, 300-i))
@@ -247,9 +247,9 @@ func TestOneRequestIsHeld(t *testing.T) {
 }
 
 // A dropped answer is reported once in a Backoff for each member.
-func TestRefusedAnswersAreReportedOnce(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbs[1] // a follower of a leader that works
+func TestDiscardedResponsesAreReportedOncePerBackoff(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1] // a follower of a leader that works
 	a.Take()
 	for i := range uint64(100) {
 		if v := a.Receive(b.now, msg(raftpb.MsgAppResp, 3, 2, 100+i)); v != Discard {

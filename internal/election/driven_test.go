@@ -9,28 +9,28 @@ import (
 
 // An election ends when the leader turns out to be alive. State, and with it
 // raftdv_election_running, must say so, and the next election has a start of its own.
-func TestFalseAlarmEnds(t *testing.T) {
-	b := steady(t, Observe, voters(1, 2, 3), 1, 2, 3)
+func TestElectionEndsWhenLeaderProvesAlive(t *testing.T) {
+	b := steadyCluster(t, Observe, voters(1, 2, 3), 1, 2, 3)
 	b.down[0] = true
-	b.pass(100 * ms)
+	b.advance(100 * ms)
 	b.down[0] = false
 	work := func(d time.Duration) { // heartbeats, as raft makes them
 		for range d / (100 * ms) {
 			b.lead(1, 5)
-			b.pass(100 * ms)
+			b.advance(100 * ms)
 		}
 	}
 	work(time.Second)
-	if !b.has(1, EventStarted) || b.arbs[1].State().Suspects {
+	if !b.has(1, EventStarted) || b.arbiters[1].State().Suspects {
 		t.Fatalf("no false alarm: %+v", b.out[1].Events)
 	}
-	if b.arbs[1].State().Electing {
+	if b.arbiters[1].State().Electing {
 		t.Error("the leader was heard for a second, and an election is still said to be on")
 	}
 	b.out[1].Events = nil
 	work(time.Minute)
 	b.kill(0)
-	b.pass(5 * ms)
+	b.advance(5 * ms)
 	if !b.has(1, EventStarted) {
 		t.Error("nobody is told that the second election began")
 	}
@@ -41,9 +41,9 @@ func TestFalseAlarmEnds(t *testing.T) {
 }
 
 // A row that goes to some members for another reason must not swallow the news that all wait for.
-func TestNewsOutlivesAcks(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbs[1]
+func TestRowSentToOnePeerDoesNotSuppressPublish(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1]
 	a.Down(b.now, 1)
 	a.Take()
 	if v := a.Receive(b.now, msg(raftpb.MsgPreVote, 3, 2, 6)); v != Pass {

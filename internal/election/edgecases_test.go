@@ -19,23 +19,23 @@ import (
 //	1 dies; all, 5 as well, endorse 2; 2 is told to campaign
 //	5 > * MsgVote 6
 //	2 > * MsgVote 6          two campaigns for one term, and nobody failed
-func TestTransfereeIsPledged(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	if v := b.arbs[4].Receive(b.now, msg(raftpb.MsgTimeoutNow, 1, 5, 5)); v != Pass {
+func TestTransfereeEndorsesNobodyElse(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	if v := b.arbiters[4].Receive(b.now, msg(raftpb.MsgTimeoutNow, 1, 5, 5)); v != Pass {
 		t.Fatalf("the leader's word: %v", v)
 	}
 	b.kill(0)
-	b.pass(2 * ms)
-	if b.out[1].Inject != nil || b.arbs[4].endorsement.nominee != 0 {
-		t.Errorf("5 endorses %+v, and 2 is told %v", b.arbs[4].endorsement, b.out[1].Inject)
+	b.advance(2 * ms)
+	if b.out[1].Inject != nil || b.arbiters[4].endorsement.nominee != 0 {
+		t.Errorf("5 endorses %+v, and 2 is told %v", b.arbiters[4].endorsement, b.out[1].Inject)
 	}
 }
 
 // The same on rafts: a transfer is requested just before the leader dies.
-func TestTransferAndDeath(t *testing.T) {
+func TestRoundBoundHoldsWhenLeaderCrashesDuringTransfer(t *testing.T) {
 	bad := 0
 	for seed := range uint64(300) {
-		k := kill{setup: setup{seed: seed, voters: 5, mode: On, preVote: true, checkQuorum: true}}
+		k := electionRun{setup: setup{seed: seed, voters: 5, mode: On, preVote: true, checkQuorum: true}}
 		k.before = func(w *world, l *node, at time.Duration) {
 			w.counting = true
 			w.at(at-time.Millisecond, func() { l.rn.TransferLeader(l.id%5 + 1); w.pump(l) })
@@ -58,21 +58,21 @@ func TestTransferAndDeath(t *testing.T) {
 //	1 dies; 4 has sealed; 1 > 4 MsgTimeoutNow 5   held
 //	2 wins term 6 with the others' votes; 4 knows from 2's row alone
 //	4's raft is at 5: it gets the message, and campaigns for 6
-func TestTransferThatWaitedIsLost(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+func TestHeldTimeoutNowIsDiscardedAfterElection(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(0)
-	b.pass(ms)
-	a := b.arbs[3]
+	b.advance(ms)
+	a := b.arbiters[3]
 	word := msg(raftpb.MsgTimeoutNow, 1, 4, 5)
 	if v := a.Receive(b.now, word); v == Pass {
 		t.Fatalf("the old leader's word: %v", v)
 	}
-	b.arbs[1].Sent(b.now, []*raftpb.Message{forcedVote(2, 3, 6)})
+	b.arbiters[1].Sent(b.now, []*raftpb.Message{forcedVote(2, 3, 6)})
 	b.exchange()
-	b.pass(5 * ms)
-	b.arbs[1].Sent(b.now, []*raftpb.Message{msg(raftpb.MsgHeartbeat, 2, 3, 6)})
+	b.advance(5 * ms)
+	b.arbiters[1].Sent(b.now, []*raftpb.Message{msg(raftpb.MsgHeartbeat, 2, 3, 6)})
 	b.exchange()
-	b.pass(150 * ms)
+	b.advance(150 * ms)
 	for _, m := range b.out[3].Release {
 		if m == word {
 			t.Errorf("4's raft is told to campaign at term %d, while 2 leads %d", a.term, a.claim.term)
@@ -81,7 +81,7 @@ func TestTransferThatWaitedIsLost(t *testing.T) {
 }
 
 // A single voter sends nothing that shows that it leads.
-func TestOnlyVoter(t *testing.T) {
+func TestSingleVoterKeepsItsTerm(t *testing.T) {
 	w := newWorld(setup{seed: 1, voters: 1, mode: On, preVote: true, checkQuorum: true})
 	n := w.nodes[0]
 	w.at(time.Millisecond, func() { must(n.rn.Campaign()); w.pump(n) })
@@ -95,25 +95,25 @@ func TestOnlyVoter(t *testing.T) {
 
 // A row names the greatest possible attempt. If all followed it, the next endorsement would be
 // invalid, and their rows refused for ever.
-func TestAttemptsEnd(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	s := b.arbs[4].lastSection
+func TestExcessiveAttemptNumberIsNotAdopted(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	s := b.arbiters[4].lastSection
 	s.endorsement = endorsement{5, math.MaxUint32, 5}
 	b.down[4] = true
 	b.kill(0)
-	for _, a := range b.arbs[1:4] {
+	for _, a := range b.arbiters[1:4] {
 		_ = a.Row(b.now, &fabric.Row{Owner: 5, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)})
 	}
 	for range 200 {
 		b.now += ms
-		for i, a := range b.arbs[1:4] {
+		for i, a := range b.arbiters[1:4] {
 			a.Advance(b.now)
 			if !a.Take().Publish {
 				continue
 			}
 			b.rowNum++
 			row := fabric.Row{Owner: a.cfg.Self, Incarnation: 1, Version: b.rowNum, Sections: a.AppendSection(nil)}
-			for j, o := range b.arbs[1:4] {
+			for j, o := range b.arbiters[1:4] {
 				if i == j {
 					continue
 				}
@@ -127,13 +127,13 @@ func TestAttemptsEnd(t *testing.T) {
 
 // Of six two are dead, so all others have to agree. In one attempt two endorse 2, and two endorse
 // 4. All see that nobody can be nominated in it.
-func TestSplitIsSeen(t *testing.T) {
-	b := divided(t)
-	b.pass(b.arbs[1].cfg.SettleTimeout + 2*ms)
-	if b.arbs[1].peer(4).endorsements[0].nominee == 0 || b.arbs[3].peer(2).endorsements[0].nominee == 0 {
+func TestSplitEndsAttemptAfterSettleTimeout(t *testing.T) {
+	b := splitCluster(t)
+	b.advance(b.arbiters[1].cfg.SettleTimeout + 2*ms)
+	if b.arbiters[1].peer(4).endorsements[0].nominee == 0 || b.arbiters[3].peer(2).endorsements[0].nominee == 0 {
 		t.Fatal("the words are not seen")
 	}
-	for i, a := range b.arbs[1:5] {
+	for i, a := range b.arbiters[1:5] {
 		if a.endorsing && a.endorsement.attempt == 1 {
 			t.Errorf("the word of %d for %d is open SettleTimeout after the split was seen", i+2, a.endorsement.nominee)
 		}
@@ -148,43 +148,43 @@ func TestSplitIsSeen(t *testing.T) {
 //
 //	2 is nominated, and dies; 4, 5, 6 and 7 endorse 3
 //	3 restarts, silently
-func TestNomineeThatRestarted(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
+func TestRestartedNomineeIsExcluded(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(0)
-	b.pass(2 * ms)
+	b.advance(2 * ms)
 	b.down[2] = true
 	b.kill(1)
-	b.pass(ms)
-	if want := (endorsement{5, 2, 3}); b.arbs[3].endorsement != want || b.arbs[6].endorsement != want {
-		t.Fatalf("4 endorses %+v", b.arbs[3].endorsement)
+	b.advance(ms)
+	if want := (endorsement{5, 2, 3}); b.arbiters[3].endorsement != want || b.arbiters[6].endorsement != want {
+		t.Fatalf("4 endorses %+v", b.arbiters[3].endorsement)
 	}
 	a, err := New(Config{Self: 3, PreVote: true, CheckQuorum: true}, b.now)
 	must(err)
 	must(a.SetMembers(b.now, voters(1, 2, 3, 4, 5, 6, 7)))
 	a.SetMode(b.now, On)
 	a.Position(b.now, 5, 5, 10)
-	b.arbs[2], b.lives[2], b.down[2] = a, 2, false
+	b.arbiters[2], b.incarnations[2], b.down[2] = a, 2, false
 	for _, id := range []fabric.MemberID{4, 5, 6, 7} {
-		b.arbs[id-1].Up(b.now, 3)
+		b.arbiters[id-1].Up(b.now, 3)
 		a.Up(b.now, id)
 	}
 	b.exchange()
-	b.pass(15 * ms) // SettleTimeout: 3 has not sealed
-	if b.arbs[3].peer(3).incarnation != 2 {
+	b.advance(15 * ms) // SettleTimeout: 3 has not sealed
+	if b.arbiters[3].peer(3).incarnation != 2 {
 		t.Fatal("4 does not know that 3 has begun anew")
 	}
-	if b.arbs[3].endorsement.nominee == 3 && b.arbs[3].endorsing || b.out[3].Inject == nil {
-		t.Errorf("4 endorses %+v, open: %v, and is told %v", b.arbs[3].endorsement, b.arbs[3].endorsing, b.out[3].Inject)
+	if b.arbiters[3].endorsement.nominee == 3 && b.arbiters[3].endorsing || b.out[3].Inject == nil {
+		t.Errorf("4 endorses %+v, open: %v, and is told %v", b.arbiters[3].endorsement, b.arbiters[3].endorsing, b.out[3].Inject)
 	}
 }
 
 // On a network measured as slow a member restarts, and hears nobody for longer than five of the
 // configured attempt timeouts. The endorsement of its last process binds for four of those in
 // force.
-func TestScaleAfterALonelyStart(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	s := b.arbs[2].lastSection
-	s.attemptTimeout = 8 * b.arbs[2].cfg.AttemptTimeout
+func TestMemberIsolatedAtStartAdoptsPeerTimeouts(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	s := b.arbiters[2].lastSection
+	s.attemptTimeout = 8 * b.arbiters[2].cfg.AttemptTimeout
 	a, err := New(Config{Self: 2, PreVote: true, CheckQuorum: true}, 0)
 	must(err)
 	must(a.SetMembers(0, voters(1, 2, 3)))
@@ -196,23 +196,23 @@ func TestScaleAfterALonelyStart(t *testing.T) {
 		}
 		a.Advance(now)
 	}
-	if why := a.whyAbstains(); why != "restarted" || a.cfg.AttemptTimeout != s.attemptTimeout {
+	if why := a.whyAbstaining(); why != "restarted" || a.cfg.AttemptTimeout != s.attemptTimeout {
 		t.Errorf("200ms after the start AttemptTimeout is %v, others' %v, and the member abstains as %q", a.cfg.AttemptTimeout, s.attemptTimeout, why)
 	}
 }
 
 // thirdAttempt kills the leader and lets two nominees fail: 5 endorses 4.
-func (b *table) thirdAttempt() (giver, nominee *Arbiter) {
+func (b *testCluster) thirdAttempt() (giver, nominee *Arbiter) {
 	b.t.Helper()
 	b.kill(0)
-	b.pass(55 * ms)
+	b.advance(55 * ms)
 	b.down[1], b.down[2] = true, true // their endorsements would nominate 4 at once
-	giver, nominee = b.arbs[4], b.arbs[3]
+	giver, nominee = b.arbiters[4], b.arbiters[3]
 	for range maxHoldOfTests / ms {
 		if giver.endorsement == (endorsement{5, 3, 4}) {
 			return giver, nominee
 		}
-		b.pass(ms)
+		b.advance(ms)
 	}
 	b.t.Fatalf("5 endorses %+v", giver.endorsement)
 	return nil, nil
@@ -223,8 +223,8 @@ const maxHoldOfTests = 200 * ms
 
 // A loop that was late by half an AttemptTimeout ends its endorsement, and gives no other one for
 // an AttemptTimeout. In the third attempt its nominee counts on the old one for twice as long.
-func TestLateEndorsementOfALaterAttempt(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+func TestStalledMemberAbstainsUntilItsEndorsementExpires(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	a, nominee := b.thirdAttempt()
 	was, given := a.endorsement, a.endorsedAt
 	b.down[4] = true
@@ -241,25 +241,25 @@ func TestLateEndorsementOfALaterAttempt(t *testing.T) {
 // A member gives up an election right after its last endorsement. Then another member comes back,
 // which ends the backoff, so it endorses again while its nominee still counts on the first
 // endorsement.
-func TestEndorsementOutlivesGivingUp(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
+func TestEndorsementStillBindsAfterElectionIsAbandoned(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(5)
-	b.pass(50 * ms)
+	b.advance(50 * ms)
 	a, nominee := b.thirdAttempt()
 	was, given := a.endorsement, a.endorsedAt
-	a.sealedAt = b.now - a.cfg.Hold + ms
-	b.pass(2 * ms)
+	a.fencedAt = b.now - a.cfg.Hold + ms
+	b.advance(2 * ms)
 	if !b.has(4, EventGaveUp) {
 		t.Fatal("5 has not given up")
 	}
 	counts := nominee.peer(5).endorsementAt + nominee.peerEndorsementTimeout(nominee.peer(5))/2
-	s := b.arbs[5].lastSection
+	s := b.arbiters[5].lastSection
 	s.endorsement, s.claim, s.flags = endorsement{}, claim{term: 4}, flagActs
 	a.Up(b.now, 6)
 	must(a.Row(b.now, &fabric.Row{Owner: 6, Incarnation: 2, Version: 1, Sections: s.append(nil)}))
 	b.exchange()
 	for a.endorsement == was && b.now < given+200*ms {
-		b.pass(ms)
+		b.advance(ms)
 	}
 	if b.now <= counts {
 		t.Errorf("5 endorses %+v %v after %+v, on which 4 counts for %v", a.endorsement, b.now-given, was, counts-given)
@@ -269,20 +269,20 @@ func TestEndorsementOutlivesGivingUp(t *testing.T) {
 // A member that failed before comes back, and the nominee is the first to hear it. It waits for it
 // for SettleTimeout, but endorsements count for half an attempt timeout, which is less. So it is
 // excluded, although it is alive and everybody endorses it.
-func TestNomineeThatWaits(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+func TestDecidingEndorsementIsNotDelayed(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(4)
-	b.pass(50 * ms)
+	b.advance(50 * ms)
 	back, err := New(Config{Self: 5, PreVote: true, CheckQuorum: true}, b.now)
 	must(err)
 	must(back.SetMembers(b.now, voters(1, 2, 3, 4, 5)))
 	back.SetMode(b.now, On)
 	back.Position(b.now, 5, 5, 10)
-	b.arbs[1].Up(b.now, 5)
-	must(b.arbs[1].Row(b.now, &fabric.Row{Owner: 5, Incarnation: 2, Version: 1, Sections: back.AppendSection(nil)}))
+	b.arbiters[1].Up(b.now, 5)
+	must(b.arbiters[1].Row(b.now, &fabric.Row{Owner: 5, Incarnation: 2, Version: 1, Sections: back.AppendSection(nil)}))
 	b.exchange()
 	b.kill(0)
-	b.pass(10 * ms)
+	b.advance(10 * ms)
 	if b.out[1].Inject == nil || b.event(2, EventFailed).Member == 2 {
 		t.Errorf("2 is told %v; 3 says %+v", b.out[1].Inject, b.event(2, EventFailed))
 	}
@@ -294,14 +294,14 @@ func TestNomineeThatWaits(t *testing.T) {
 //	1 > 2 MsgApp 11..20     2's acknowledgement is under way
 //	1 > 2 MsgApp commit 20
 //	1 > 2 MsgApp 11..25     sent again from where 1 knows 2, by a probe; 1 dies
-func TestAppendBeforeWhatIsDecided(t *testing.T) {
+func TestAppendBelowCommitIndexDoesNotRaisePosition(t *testing.T) {
 	s := raft.NewMemoryStorage()
 	must(s.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(10)), Term: new(uint64(5)), ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}}))
 	must(s.SetHardState(&raftpb.HardState{Term: new(uint64(5)), Commit: new(uint64(10))}))
 	rn, err := raft.NewRawNode(&raft.Config{ID: 2, ElectionTick: 10, HeartbeatTick: 1, Storage: s, Applied: 10, MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 16, Logger: quietLogger{}})
 	must(err)
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbs[1]
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1]
 	terms := func(n int) (ts []uint64) {
 		for range n {
 			ts = append(ts, 5)
@@ -327,9 +327,9 @@ func TestAppendBeforeWhatIsDecided(t *testing.T) {
 	if high := a.position.highest(); high.index != last {
 		t.Errorf("raft's log ends at %d, all appends are answered, and the arbiter takes it for %d to %d", last, a.position.lower.index, high.index)
 	}
-	b.arbs[2].position.set(entry{5, 22})
+	b.arbiters[2].position.set(entry{5, 22})
 	b.kill(0)
-	b.pass(20 * ms)
+	b.advance(20 * ms)
 	if b.out[1].Inject != nil {
 		t.Errorf("2 is nominated, and 3, whose log ends at 22, will not vote for it")
 	}
@@ -337,11 +337,11 @@ func TestAppendBeforeWhatIsDecided(t *testing.T) {
 
 // A modified member's rows say that it campaigns, in one term after another. It sends no raft
 // message at all.
-func TestEndlessClaims(t *testing.T) {
+func TestFalseCampaignClaimsDoNotDeposeLeader(t *testing.T) {
 	w := newWorld(setup{seed: 1, voters: 5, mode: On, preVote: true, checkQuorum: true})
 	w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
 	w.run(300*time.Millisecond, nil)
-	before, led := len(w.decided), len(w.leaders)
+	before, led := len(w.committed), len(w.leaders)
 	bad := w.nodes[4]
 	w.crash(bad, true) // what it does from now on is below
 	s, term, version := bad.arb.lastSection, bad.arb.claim.term, uint64(1<<40)
@@ -350,7 +350,7 @@ func TestEndlessClaims(t *testing.T) {
 		term, version = term+1, version+1
 		s.claim, s.progress = claim{term, 5, claimCampaign}, s.progress+1
 		for _, n := range w.nodes[:4] {
-			w.events.push(w.now+w.delay(), happening{n: n, life: n.life, row: &fabric.Row{Owner: 5, Incarnation: bad.life, Version: version, Sections: s.append(nil)}})
+			w.events.push(w.now+w.delay(), simEvent{n: n, incarnation: n.incarnation, row: &fabric.Row{Owner: 5, Incarnation: bad.incarnation, Version: version, Sections: s.append(nil)}})
 		}
 		w.at(w.now+100*time.Millisecond, claims)
 	}
@@ -366,14 +366,14 @@ func TestEndlessClaims(t *testing.T) {
 	claims()
 	write()
 	w.run(w.now+3*time.Second, nil)
-	if n := len(w.decided) - before; n < 290 || len(w.leaders) != led || w.err() != nil {
+	if n := len(w.committed) - before; n < 290 || len(w.leaders) != led || w.err() != nil {
 		t.Errorf("%d of 300 writes, %d more leaders: %v", n, len(w.leaders)-led, w.err())
 	}
 }
 
 // A modified member asks for pre-votes without end, with a log that none can beat, and never
 // campaigns. The leader dies. Stock raft elects another one, as pre-votes cost nothing.
-func TestEndlessPreVotes(t *testing.T) {
+func TestPreVoteFloodDoesNotBlockElection(t *testing.T) {
 	took := func(mode Mode) time.Duration {
 		unknown := func(a *Arbiter) { a.position.known = false } // raft is on its own
 		w := newWorld(setup{seed: 1, voters: 5, mode: mode, preVote: true, checkQuorum: true, tamper: unknown})
@@ -408,46 +408,46 @@ func TestEndlessPreVotes(t *testing.T) {
 
 // In a joint configuration only a voter that is about to leave can win. An election that could
 // choose nobody would hold raft's own pre-votes, and drop their grants.
-func TestOutgoingVoterWhereNobodyElseCanWin(t *testing.T) {
+func TestOutgoingVoterIsNominatedIfNobodyElseCanWin(t *testing.T) {
 	m := Members{Voters: []fabric.MemberID{1, 2, 3}, Outgoing: []fabric.MemberID{4, 5, 6}}
-	b := steady(t, On, m, 1, 2, 3, 4, 5, 6)
-	b.arbs[4].position.set(entry{5, 11})
-	b.arbs[5].position.set(entry{5, 12})
+	b := steadyCluster(t, On, m, 1, 2, 3, 4, 5, 6)
+	b.arbiters[4].position.set(entry{5, 11})
+	b.arbiters[5].position.set(entry{5, 12})
 	b.publish(4)
 	b.publish(5)
 	b.kill(0)
-	b.pass(5 * ms)
+	b.advance(5 * ms)
 	if b.out[5].Inject == nil {
-		t.Errorf("2 endorses %+v, 6 %+v", b.arbs[1].endorsement, b.arbs[5].endorsement)
+		t.Errorf("2 endorses %+v, 6 %+v", b.arbiters[1].endorsement, b.arbiters[5].endorsement)
 	}
 }
 
 // MaxTermLift bounds how far one row lifts a term. Two rows together could lift it further; then
 // all would abstain, as the term is too far, until they restart.
-func TestTermTooFarInSteps(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	s := b.arbs[4].lastSection
+func TestTermLimitCannotBeExceededInSteps(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
+	s := b.arbiters[4].lastSection
 	b.down[4] = true
 	for i := range uint64(2) {
 		s.claim = claim{5 + (i+1)*MaxTermLift, 5, claimCampaign}
-		for _, a := range b.arbs[:4] {
+		for _, a := range b.arbiters[:4] {
 			_ = a.Row(b.now, &fabric.Row{Owner: 5, Incarnation: 1, Version: 1<<40 + i, Sections: s.append(nil)})
 		}
 	}
 	b.exchange()
-	if why := b.arbs[1].whyAbstains(); why != "" {
-		t.Errorf("2 abstains: %q, its raft is at %d, the claim at %d", why, b.arbs[1].term, b.arbs[1].claim.term)
+	if why := b.arbiters[1].whyAbstaining(); why != "" {
+		t.Errorf("2 abstains: %q, its raft is at %d, the claim at %d", why, b.arbiters[1].term, b.arbiters[1].claim.term)
 	}
 }
 
 // A member that does not know its own term must not believe every other.
-func TestTermTooFarAtTheStart(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
+func TestMemberWithUnknownTermIgnoresClaims(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a, err := New(Config{Self: 2, PreVote: true, CheckQuorum: true}, 0)
 	must(err)
 	must(a.SetMembers(0, voters(1, 2, 3)))
 	a.SetMode(0, On)
-	s := b.arbs[2].lastSection
+	s := b.arbiters[2].lastSection
 	s.claim = claim{math.MaxUint64, 3, claimLead}
 	err = a.Row(ms, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1, Sections: s.append(nil)})
 	a.Receive(2*ms, msg(raftpb.MsgHeartbeat, 1, 2, 5))

@@ -36,8 +36,8 @@ func (a *Arbiter) step() {
 	for range maxPasses {
 		if a.mode() != Off {
 			a.suspectSilent()
-			a.suspect()
-			a.seal()
+			a.updateSuspicion()
+			a.updateFence()
 			a.closeAttempt()
 			a.endorse()
 			a.nominate()
@@ -80,15 +80,15 @@ func (a *Arbiter) schedule() {
 	}
 	if p := a.peer(a.claim.member); p != nil {
 		due(a.claimSince + p.SuspectAfter + 1)
-		due(max(p.spokeAt, a.startedAt) + a.patience() + 1)
+		due(max(p.lastMessageAt, a.startedAt) + a.patience() + 1)
 		due(a.startedAt + a.cfg.WarmUp)
 		due(a.stallDue(p) + 1)
 		due(a.own.graceUntil)
 	}
 	due(a.startedAt + startTimeouts*a.cfg.AttemptTimeout)
-	due(a.sealedAt + a.cfg.SettleTimeout)
-	due(a.sealedAt + a.cfg.SettleTimeout + a.cfg.AttemptTimeout)
-	due(a.sealedAt + a.cfg.Hold)
+	due(a.fencedAt + a.cfg.SettleTimeout)
+	due(a.fencedAt + a.cfg.SettleTimeout + a.cfg.AttemptTimeout)
+	due(a.fencedAt + a.cfg.Hold)
 	due(a.endorsedAt + a.cfg.SettleTimeout)
 	due(a.endorsedAt + a.endorsementTimeout())
 	for _, h := range a.held {
@@ -141,9 +141,9 @@ func (a *Arbiter) hears(id fabric.MemberID) bool {
 
 func (a *Arbiter) hearsMajority() bool { return a.majority(a.hears) }
 
-// suspect decides whether this member suspects the claim. A member that hears no majority does not:
+// updateSuspicion decides whether this member suspects the claim. A member that hears no majority does not:
 // the fault may be its own.
-func (a *Arbiter) suspect() {
+func (a *Arbiter) updateSuspicion() {
 	reason := ""
 	if len(a.voterIDs) > 0 && a.hearsMajority() { // a single voter leads, and sends nothing that shows it
 		reason = a.suspicionReason()
@@ -185,7 +185,7 @@ func (a *Arbiter) suspicionReason() string {
 		return "closed"
 	case p.suspected():
 		// A member that was never heard gets as much time as one that was.
-		return reasonIf((p.Heard || a.now > a.claimSince+p.SuspectAfter) && a.waitedForLeader(p.spokeAt), "silence")
+		return reasonIf((p.Heard || a.now > a.claimSince+p.SuspectAfter) && a.waitedForLeader(p.lastMessageAt), "silence")
 	case p.seen && p.row.claim == c && p.row.is(flagSuspects):
 		return "denied"
 	case c.kind == claimLead && p.seen && p.row.claim.term == 0 && a.now > a.claimSince+p.SuspectAfter:
@@ -205,12 +205,12 @@ func reasonIf(yes bool, reason string) string {
 	return ""
 }
 
-// seal keeps the suspected leader's messages from raft while a majority suspects it, so that the
+// updateFence keeps the suspected leader's messages from raft while a majority suspects it, so that the
 // logs come to rest.
 //
 // An election without a campaign ends after Hold. Then raft is left alone for Backoff. The list of
 // failed nominees ends with the election, also at members that only see the others back off.
-func (a *Arbiter) seal() {
+func (a *Arbiter) updateFence() {
 	wanted := a.suspects && a.now >= a.backoffUntil && a.majority(a.sharesSuspicion)
 	if (wanted || len(a.excluded) > 0) && !a.majority(a.canEndorse) {
 		if wanted {
@@ -219,12 +219,12 @@ func (a *Arbiter) seal() {
 		wanted, a.excluded = false, nil
 	}
 	switch {
-	case wanted && a.sealed && a.now >= a.sealedAt+a.cfg.Hold:
+	case wanted && a.fenced && a.now >= a.fencedAt+a.cfg.Hold:
 		a.event(Event{Kind: EventGaveUp, Member: a.claim.member, Term: a.claim.term})
 		a.withdrawEndorsement()
-		a.sealed, a.backoffUntil, a.excluded = false, a.now+a.cfg.Backoff, nil
-	case wanted && !a.sealed:
-		a.sealed, a.sealedAt = true, a.now
+		a.fenced, a.backoffUntil, a.excluded = false, a.now+a.cfg.Backoff, nil
+	case wanted && !a.fenced:
+		a.fenced, a.fencedAt = true, a.now
 		if a.claim.kind == claimCampaign {
 			a.excludeNominee(a.claim.member, 0, "campaign")
 		}
@@ -233,7 +233,7 @@ func (a *Arbiter) seal() {
 			a.event(Event{Kind: EventStarted, Member: a.claim.member, Term: a.claim.term, Took: a.now - a.leaderLastHeard})
 		}
 	case !wanted:
-		a.sealed = false
+		a.fenced = false
 		if a.claim.kind == claimLead && !a.suspects {
 			a.electing = false // the leader is alive
 		}
@@ -261,10 +261,10 @@ func (a *Arbiter) sharesSuspicion(id fabric.MemberID) bool {
 // is held, as that would be for nothing.
 func (a *Arbiter) canEndorse(id fabric.MemberID) bool {
 	if id == a.cfg.Self {
-		return a.whyAbstains() == ""
+		return a.whyAbstaining() == ""
 	}
 	p := a.peer(id)
-	return a.takesPart(p) && p.row.is(flagCanEndorse)
+	return a.participates(p) && p.row.is(flagCanEndorse)
 }
 
 // excludeNominee takes a nominee or candidate that failed out of this election. If it merely took
@@ -360,19 +360,19 @@ func (a *Arbiter) mayHaveBeenNominated() bool {
 	})
 }
 
-// takesPart reports whether a peer takes part in elections. A member in mode On counts those in
+// participates reports whether a peer takes part in elections. A member in mode On counts those in
 // mode On, one in mode Observe also those that observe.
-func (a *Arbiter) takesPart(p *peer) bool {
+func (a *Arbiter) participates(p *peer) bool {
 	return !p.suspected() && p.seen && (p.row.is(flagActs) || a.mode() == Observe && p.row.is(flagObserves))
 }
 
-// whyAbstains is why this member endorses nobody, "" if it does.
-func (a *Arbiter) whyAbstains() string {
+// whyAbstaining is why this member endorses nobody, "" if it does.
+func (a *Arbiter) whyAbstaining() string {
 	switch {
-	case !a.votes(a.cfg.Self):
+	case !a.isVoter(a.cfg.Self):
 		return "learner"
-	case a.unfit != "":
-		return a.unfit
+	case a.abstainReason != "":
+		return a.abstainReason
 	case a.justStarted():
 		return "restarted"
 	case a.now < a.abstainUntil:
@@ -413,10 +413,10 @@ func (a *Arbiter) abstainFor(reason string) {
 
 // endorse publishes this member's endorsement for the attempt that is on, once (E4).
 func (a *Arbiter) endorse() {
-	if !a.sealed || a.endorsing || a.withheld || a.own.probing {
+	if !a.fenced || a.endorsing || a.withheld || a.own.probing {
 		return
 	}
-	if why := a.whyAbstains(); why != "" {
+	if why := a.whyAbstaining(); why != "" {
 		a.abstainFor(why)
 		return
 	}
@@ -431,7 +431,7 @@ func (a *Arbiter) endorse() {
 	}
 	attempt := a.nextAttempt()
 	nominee := a.choose(attempt, settled)
-	if !settled && a.now < a.sealedAt+wait && !a.isDeciding(nominee, attempt) {
+	if !settled && a.now < a.fencedAt+wait && !a.isDeciding(nominee, attempt) {
 		return
 	}
 	if nominee == 0 && len(a.excluded) > 0 {
@@ -464,7 +464,7 @@ func (a *Arbiter) nextAttempt() uint32 {
 		n = a.endorsement.attempt + 1
 	}
 	for _, p := range a.peers {
-		if e := p.row.endorsement; !a.votes(p.id) || !a.takesPart(p) || e.term < a.lastLeaderTerm || e.attempt > maxAttempt/2 {
+		if e := p.row.endorsement; !a.isVoter(p.id) || !a.participates(p) || e.term < a.lastLeaderTerm || e.attempt > maxAttempt/2 {
 			continue
 		} else if e.term == a.claim.term {
 			n = max(n, e.attempt)
@@ -480,10 +480,10 @@ func (a *Arbiter) nextAttempt() uint32 {
 func (a *Arbiter) positionsSettled() (settled, pledged bool) {
 	settled = a.position.lower == a.position.highest()
 	for _, p := range a.peers {
-		if !a.votes(p.id) || !a.takesPart(p) || a.isDisruptive(p) || p.row.is(flagUnanswered) {
+		if !a.isVoter(p.id) || !a.participates(p) || a.isDisruptive(p) || p.row.is(flagUnanswered) {
 			continue // a deaf leader does not learn of the election, so it never seals
 		}
-		if p.row.claim.term != a.claim.term || !p.row.is(flagSealed) || p.row.is(flagCanEndorse) && p.row.lower != p.row.upper {
+		if p.row.claim.term != a.claim.term || !p.row.is(flagFenced) || p.row.is(flagCanEndorse) && p.row.lower != p.row.upper {
 			settled = false
 		}
 		pledged = pledged || p.row.is(flagPledged)

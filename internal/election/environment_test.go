@@ -13,7 +13,7 @@ import (
 
 // E4: a member that endorsed, and restarts while that attempt is on, does not endorse in it again,
 // whether it was the nominee in any phase or any other member.
-func TestRestartWithinAttempt(t *testing.T) {
+func TestRestartedMemberDoesNotEndorseTwiceInAttempt(t *testing.T) {
 	for point := range phases + 1 {
 		name := "any that endorsed"
 		if point < phases {
@@ -27,7 +27,7 @@ func TestRestartWithinAttempt(t *testing.T) {
 				if err != nil {
 					t.Fatalf("seed %d: %v", seed, err)
 				}
-				restarts += r.failed + k.blinks - r.blinks
+				restarts += r.failed + k.quickRestarts - r.quickRestarts
 				endorsed += r.seen[EventEndorsed]
 			}
 			if restarts < 80 || endorsed < 80 {
@@ -39,11 +39,11 @@ func TestRestartWithinAttempt(t *testing.T) {
 
 // restarting is an election in which nominees restart at a point, or two members
 // that have endorsed.
-func restarting(seed uint64, point phase) kill {
+func restarting(seed uint64, point phase) electionRun {
 	k := scenario(seed, []int{3, 4, 5}[seed%3], On)
-	k.outside, k.plan, k.blinks = true, nil, 2
+	k.skipBoundCheck, k.plan, k.quickRestarts = true, nil, 2
 	if point < phases {
-		k.plan, k.blinks = []crash{{at: point, blink: true}, {at: point, blink: true}}, 0
+		k.plan, k.quickRestarts = []crash{{at: point, quickRestart: true}, {at: point, quickRestart: true}}, 0
 	}
 	if seed&1 != 0 { // the leader comes back as well, so that all know at once that nobody leads
 		k.before = func(w *world, l *node, at time.Duration) {
@@ -54,7 +54,7 @@ func restarting(seed uint64, point phase) kill {
 }
 
 // Without the wait after a start these elections break E4.
-func TestRestartWithinAttemptSeesMistakes(t *testing.T) {
+func TestCheckerCatchesEndorsementRightAfterRestart(t *testing.T) {
 	for point := range phases + 1 {
 		for seed := range uint64(80) {
 			k := restarting(seed, point)
@@ -69,7 +69,7 @@ func TestRestartWithinAttemptSeesMistakes(t *testing.T) {
 
 // Clocks run at 80 to 120 % of the time. E1 holds if AttemptTimeout is long enough on the fastest
 // of them.
-func TestClockRates(t *testing.T) {
+func TestRoundBoundHoldsWithClockSkew(t *testing.T) {
 	for _, voters := range []int{3, 5, 7} {
 		var y tally
 		for seed := range uint64(max(150, *trials/4)) {
@@ -88,13 +88,13 @@ func TestClockRates(t *testing.T) {
 
 // One direction of some links fails when the leader dies, for rows as for
 // messages, and comes back after three seconds.
-func TestOneWayCuts(t *testing.T) {
+func TestLeaderIsElectedDespiteOneWayCuts(t *testing.T) {
 	var on, off tally
 	cuts := 0
 	for seed := range uint64(max(150, *trials/4)) {
 		for _, mode := range []Mode{On, Off} {
 			k := scenario(seed, []int{3, 4, 5, 7}[seed%4], mode)
-			k.outside, k.plan = true, nil
+			k.skipBoundCheck, k.plan = true, nil
 			k.before = func(w *world, _ *node, at time.Duration) {
 				w.at(at-w.between(0, 20*time.Millisecond), func() {
 					for _, a := range w.nodes {
@@ -125,7 +125,7 @@ func TestOneWayCuts(t *testing.T) {
 // The configuration changes while the leader dies: the change is proposed, on some disks,
 // committed, or applied by some. A voter becomes a learner, a learner a voter, a voter leaves, or
 // several of these through a joint configuration.
-func TestConfigurationChanges(t *testing.T) {
+func TestLeaderIsElectedDuringConfigurationChange(t *testing.T) {
 	change := func(typ raftpb.ConfChangeType, id uint64) *raftpb.ConfChangeSingle {
 		return &raftpb.ConfChangeSingle{Type: typ.Enum(), NodeId: &id}
 	}
@@ -143,7 +143,7 @@ func TestConfigurationChanges(t *testing.T) {
 			for seed := range uint64(max(60, *trials/8)) {
 				for _, mode := range []Mode{On, Off} {
 					k := scenario(seed, 5, mode)
-					k.outside, k.plan = true, nil
+					k.skipBoundCheck, k.plan = true, nil
 					k.setup.conf = &raftpb.ConfState{Voters: []uint64{1, 2, 3, 4, 5}, Learners: []uint64{6}}
 					k.before = func(w *world, l *node, at time.Duration) {
 						w.at(at-w.between(0, 10*time.Millisecond), func() {
@@ -175,12 +175,12 @@ func TestConfigurationChanges(t *testing.T) {
 
 // A slow network that the leader has measured: E1 holds as on a fast one, with
 // nominees that fail.
-func TestSlowNetworks(t *testing.T) {
+func TestRoundBoundHoldsOnSlowNetworks(t *testing.T) {
 	for _, slow := range []int{4, 16} {
 		var y tally
 		for seed := range uint64(max(80, *trials/8)) {
 			k := scenario(seed, []int{5, 7}[seed%2], On)
-			k.setup.stretch = slow
+			k.setup.slowdown = slow
 			r, err := k.run()
 			if err != nil {
 				t.Fatalf("%d times as slow, seed %d: %v", slow, seed, err)

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// held is a message that raft does not have yet.
-type held struct {
+// heldMessage is a message that raft does not have yet.
+type heldMessage struct {
 	m      *raftpb.Message
 	reason holdReason
 	since  time.Duration
@@ -22,8 +22,8 @@ type held struct {
 type holdReason uint8
 
 const (
-	holdNot        holdReason = iota
-	holdSealed                // from a leader that a majority suspects
+	holdNone       holdReason = iota
+	holdFenced                // from a leader that a majority suspects
 	holdElection              // campaign beside the preferred one
 	holdLeader                // campaign against a working leader
 	holdTerm                  // grant of a pre-vote for a term that others have left
@@ -60,12 +60,12 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 		return Discard
 	}
 	reason := a.reasonToHold(m)
-	if reason != holdNot && a.replaceHeld(m) {
+	if reason != holdNone && a.replaceHeld(m) {
 		return Discard
 	}
-	if reason == holdNot || !a.hold(m, reason) {
+	if reason == holdNone || !a.hold(m, reason) {
 		before, bound := a.claim, a.pledgedTo
-		a.delivered(m)
+		a.observeDelivered(m)
 		if a.claim != before || a.pledgedTo != bound {
 			a.step()
 		}
@@ -84,7 +84,7 @@ func (a *Arbiter) isOldGrant(m *raftpb.Message) bool {
 	if m.GetTerm() <= a.term {
 		return true
 	}
-	if (a.sealed || a.endorsing) && (a.pledgedTo != a.cfg.Self || a.now >= a.pledgedUntil) {
+	if (a.fenced || a.endorsing) && (a.pledgedTo != a.cfg.Self || a.now >= a.pledgedUntil) {
 		a.ignoreGrants = true
 	}
 	return a.ignoreGrants
@@ -98,9 +98,9 @@ func (a *Arbiter) isOldVote(m *raftpb.Message) bool {
 // isOldTransfer reports whether a held MsgTimeoutNow comes too late. It was held because of an
 // election, and is good only if its sender turned out to lead on. Otherwise it would start a second
 // campaign.
-func (a *Arbiter) isOldTransfer(h *held) bool {
+func (a *Arbiter) isOldTransfer(h *heldMessage) bool {
 	leads := claim{h.m.GetTerm(), fabric.MemberID(h.m.GetFrom()), claimLead}
-	return h.m.GetType() == raftpb.MsgTimeoutNow && h.reason == holdSealed && a.mode() == On && (a.claim != leads || a.suspects)
+	return h.m.GetType() == raftpb.MsgTimeoutNow && h.reason == holdFenced && a.mode() == On && (a.claim != leads || a.suspects)
 }
 
 // forwarded reports whether From is the member that first sent the message, not the one that it
@@ -130,7 +130,7 @@ func (a *Arbiter) hold(m *raftpb.Message, why holdReason) bool {
 	if why == holdTerm {
 		until = a.now + a.cfg.AttemptTimeout/2
 	}
-	a.held = append(a.held, held{m, why, a.now, until, size})
+	a.held = append(a.held, heldMessage{m, why, a.now, until, size})
 	a.heldBytes += size
 	a.deadline = min(a.deadline, until)
 	return true
@@ -142,7 +142,7 @@ func (a *Arbiter) replaceHeld(m *raftpb.Message) (over bool) {
 	if m.GetType() != raftpb.MsgVote && m.GetType() != raftpb.MsgPreVote || a.mode() != On {
 		return false
 	}
-	i := slices.IndexFunc(a.held, func(h held) bool { return h.m.GetType() == m.GetType() && h.m.GetFrom() == m.GetFrom() })
+	i := slices.IndexFunc(a.held, func(h heldMessage) bool { return h.m.GetType() == m.GetType() && h.m.GetFrom() == m.GetFrom() })
 	if i < 0 {
 		return false
 	}
@@ -159,7 +159,7 @@ func (a *Arbiter) replaceHeld(m *raftpb.Message) (over bool) {
 // reasonToHold is why a message should be held now.
 func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 	if a.mode() == Off {
-		return holdNot
+		return holdNone
 	}
 	from := fabric.MemberID(m.GetFrom())
 	switch m.GetType() {
@@ -172,8 +172,8 @@ func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 		// only the last answer of a Ready, and the one to the older leader would replace the one
 		// that settles the position.
 		t := m.GetTerm()
-		if t < a.term && len(a.position.pending) > 0 && a.position.sourceTerm == a.term || t >= a.term && (a.sealed && t <= a.claim.term || a.endorsing && t <= a.endorsement.term) || a.inElection() && t < a.claim.term {
-			return holdSealed
+		if t < a.term && len(a.position.pending) > 0 && a.position.sourceTerm == a.term || t >= a.term && (a.fenced && t <= a.claim.term || a.endorsing && t <= a.endorsement.term) || a.inElection() && t < a.claim.term {
+			return holdFenced
 		}
 	case raftpb.MsgVote, raftpb.MsgPreVote:
 		switch {
@@ -186,7 +186,7 @@ func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 			}
 		case m.GetType() == raftpb.MsgPreVote && a.isOutranked(m):
 			return holdElection
-		case a.claim.kind == claimLead && from != a.transferee() && a.leaderWorks():
+		case a.claim.kind == claimLead && from != a.transferee() && a.leaderHealthy():
 			return holdLeader
 		}
 	case raftpb.MsgPreVoteResp:
@@ -197,24 +197,24 @@ func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 		}
 	case raftpb.MsgTimeoutNow:
 		switch {
-		case from != a.claim.member && (a.claim.kind == claimLead && a.leaderWorks() || a.inElection()):
+		case from != a.claim.member && (a.claim.kind == claimLead && a.leaderHealthy() || a.inElection()):
 			return holdLeader
-		case a.sealed:
-			return holdSealed
+		case a.fenced:
+			return holdFenced
 		}
 	}
-	return holdNot
+	return holdNone
 }
 
-// Heeds reports whether a heartbeat would reach raft now, and nobody here suspects its leader. Unlike Receive it is no sign of life.
-func (a *Arbiter) Heeds(heartbeat *raftpb.Message) bool {
-	return !a.suspects && a.reasonToHold(heartbeat) == holdNot
+// AcceptsHeartbeat reports whether a heartbeat would reach raft now, and nobody here suspects its leader. Unlike Receive it is no sign of life.
+func (a *Arbiter) AcceptsHeartbeat(heartbeat *raftpb.Message) bool {
+	return !a.suspects && a.reasonToHold(heartbeat) == holdNone
 }
 
 // inElection reports whether one campaign is preferred to others: from the seal, or the
 // endorsement, until somebody leads or the campaign has run out of time.
 func (a *Arbiter) inElection() bool {
-	return a.sealed || a.endorsing || a.pledgedTo != 0 && a.now < a.pledgedUntil || a.claim.kind == claimCampaign && !a.suspects && a.now < a.claimSince+campaignTimeouts*a.cfg.AttemptTimeout
+	return a.fenced || a.endorsing || a.pledgedTo != 0 && a.now < a.pledgedUntil || a.claim.kind == claimCampaign && !a.suspects && a.now < a.claimSince+campaignTimeouts*a.cfg.AttemptTimeout
 }
 
 // isOutranked reports whether there is a better pre-candidate than the one of m. A member grants
@@ -285,9 +285,9 @@ func (a *Arbiter) transferee() fabric.MemberID {
 	return 0
 }
 
-// leaderWorks reports whether a majority of voters hears the leader and sees it make progress. Each
+// leaderHealthy reports whether a majority of voters hears the leader and sees it make progress. Each
 // voter says so itself.
-func (a *Arbiter) leaderWorks() bool {
+func (a *Arbiter) leaderHealthy() bool {
 	return a.majority(func(id fabric.MemberID) bool {
 		if id == a.cfg.Self {
 			return !a.suspects && a.hearsMajority()
@@ -302,17 +302,17 @@ func (a *Arbiter) reviewHeld() (released bool) {
 	kept := a.held[:0]
 	for _, h := range a.held {
 		reason := a.reasonToHold(h.m)
-		if reason == holdNot && a.staysHeldBack(&h) {
+		if reason == holdNone && a.staysHeldBack(&h) {
 			reason = holdLeader
 			if h.reason == holdDisruptive {
 				reason = holdDisruptive
 			}
 		}
 		switch {
-		case reason != holdNot && a.now < h.until:
+		case reason != holdNone && a.now < h.until:
 			kept = append(kept, h)
 			continue
-		case reason != holdNot && a.isStale(h.m, reason), a.isOldVote(h.m), a.isOldGrant(h.m), a.isOldTransfer(&h):
+		case reason != holdNone && a.isStale(h.m, reason), a.isOldVote(h.m), a.isOldGrant(h.m), a.isOldTransfer(&h):
 			a.event(Event{Kind: EventDiscarded, Member: fabric.MemberID(h.m.GetFrom()), Term: h.m.GetTerm()})
 			a.output.Discard = append(a.output.Discard, h.m)
 		default:
@@ -333,11 +333,11 @@ func (a *Arbiter) reviewHeld() (released bool) {
 //     released depends on who suspects first, and the election that follows does not need it.
 //   - A campaign that was held beside the one that won. Its term may be above that of the new
 //     leader, which a majority does not follow yet.
-func (a *Arbiter) staysHeldBack(h *held) bool {
+func (a *Arbiter) staysHeldBack(h *heldMessage) bool {
 	if h.reason == holdDisruptive {
 		return !a.isSolicited(fabric.MemberID(h.m.GetFrom()), h.m.GetTerm())
 	}
-	if h.reason == holdSealed || h.m.GetTerm() <= a.term || a.mode() != On || a.isPreferred(h.m) {
+	if h.reason == holdFenced || h.m.GetTerm() <= a.term || a.mode() != On || a.isPreferred(h.m) {
 		return false
 	}
 	isPreVote := h.m.GetType() == raftpb.MsgPreVote
@@ -359,7 +359,7 @@ func (a *Arbiter) staysHeldBack(h *held) bool {
 //   - A vote request of a candidate that is gone. The next candidate would miss that vote.
 func (a *Arbiter) isStale(m *raftpb.Message, reason holdReason) bool {
 	switch reason {
-	case holdSealed, holdTerm:
+	case holdFenced, holdTerm:
 		return false
 	case holdDisruptive:
 		return true
@@ -371,7 +371,7 @@ func (a *Arbiter) isStale(m *raftpb.Message, reason holdReason) bool {
 
 func (a *Arbiter) release(m *raftpb.Message) {
 	a.output.Release = append(a.output.Release, m)
-	a.delivered(m)
+	a.observeDelivered(m)
 }
 
 func (a *Arbiter) releaseAll() {

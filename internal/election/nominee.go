@@ -10,7 +10,7 @@ import (
 
 // canBeNominee reports whether a peer can be nominated, apart from its log.
 func (a *Arbiter) canBeNominee(p *peer) bool {
-	return a.takesPart(p) && p.row.claim.term == a.claim.term && p.row.is(flagSealed) && p.row.is(flagCanEndorse) && !p.row.is(flagPledged)
+	return a.participates(p) && p.row.claim.term == a.claim.term && p.row.is(flagFenced) && p.row.is(flagCanEndorse) && !p.row.is(flagPledged)
 }
 
 // candidate is a member that can be nominated.
@@ -26,7 +26,7 @@ type candidate struct {
 func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 	best, highest := candidate{}, a.position.highest()
 	for _, p := range a.peers {
-		if a.votes(p.id) && a.canBeNominee(p) {
+		if a.isVoter(p.id) && a.canBeNominee(p) {
 			highest = maxEntry(highest, p.row.upper)
 		}
 	}
@@ -106,7 +106,7 @@ func (a *Arbiter) candidate(id fabric.MemberID) (candidate, bool) {
 // endorsers counts who already endorses id in an attempt.
 func (a *Arbiter) endorsers(id fabric.MemberID, attempt uint32) (n int) {
 	for _, p := range a.peers {
-		if a.votes(p.id) && a.endorsesAt(p, id, attempt) {
+		if a.isVoter(p.id) && a.endorsesAt(p, id, attempt) {
 			n++
 		}
 	}
@@ -114,7 +114,7 @@ func (a *Arbiter) endorsers(id fabric.MemberID, attempt uint32) (n int) {
 }
 
 func (a *Arbiter) endorsesAt(p *peer, id fabric.MemberID, attempt uint32) bool {
-	return p != nil && a.takesPart(p) && p.row.endorsement == endorsement{a.claim.term, attempt, id}
+	return p != nil && a.participates(p) && p.row.endorsement == endorsement{a.claim.term, attempt, id}
 }
 
 // nominate tells this member's raft to campaign once a majority endorses it, once in each attempt,
@@ -131,7 +131,7 @@ func (a *Arbiter) nominate() {
 	}
 	if !a.majority(func(id fabric.MemberID) bool {
 		p := a.peer(id)
-		return id == a.cfg.Self || p != nil && a.takesPart(p) && p.row.endorsement == e && a.now <= p.endorsementAt+a.peerEndorsementTimeout(p)/2
+		return id == a.cfg.Self || p != nil && a.participates(p) && p.row.endorsement == e && a.now <= p.endorsementAt+a.peerEndorsementTimeout(p)/2
 	}) {
 		return
 	}

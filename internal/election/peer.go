@@ -10,19 +10,19 @@ import (
 // peer is what is known of another member.
 type peer struct {
 	suspect.Monitor
-	id          fabric.MemberID
-	pledgedAt   time.Duration // when its pre-vote last pledged this member, 0: not since it campaigned
-	grantOwed   bool          // raft has not granted that pre-vote yet
-	preVotedAt  time.Duration // when its pre-vote was last the best one, 0: not since it campaigned
-	disruption  disruption
-	incarnation uint64
-	version     uint64
-	seen        bool // row is valid
-	row         section
-	next        section       // memory for the next row
-	progressAt  time.Duration // when its progress counter last rose
-	spokeAt     time.Duration // when its last row or message came
-	rtt         rttEstimator
+	id            fabric.MemberID
+	pledgedAt     time.Duration // when its pre-vote last pledged this member, 0: not since it campaigned
+	grantOwed     bool          // raft has not granted that pre-vote yet
+	preVotedAt    time.Duration // when its pre-vote was last the best one, 0: not since it campaigned
+	disruption    disruption
+	incarnation   uint64
+	version       uint64
+	seen          bool // row is valid
+	row           section
+	next          section       // memory for the next row
+	progressAt    time.Duration // when its progress counter last rose
+	lastMessageAt time.Duration // when its last row or message came
+	rtt           rttEstimator
 	// askedAt is when this member, as leader, sent the first message since the peer's last sign of
 	// life. It is not after Last if no answer is due.
 	askedAt time.Duration
@@ -53,7 +53,7 @@ func (p *peer) beat(cfg *Config) time.Duration {
 // isActive reports whether others wait for each row of its owner: it campaigns, takes part in an
 // election, or leads and has something to do.
 func (s *section) isActive(owner fabric.MemberID) bool {
-	return s.claim.member == owner && !s.is(flagIdle) || s.is(flagSuspects|flagSealed|flagPledged)
+	return s.claim.member == owner && !s.is(flagIdle) || s.is(flagSuspects|flagFenced|flagPledged)
 }
 
 func (c *Config) limits() suspect.Limits {

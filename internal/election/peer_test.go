@@ -8,7 +8,7 @@ import (
 )
 
 // suspect-after depends on the beat that a peer announces.
-func TestSuspectAfterOfBeats(t *testing.T) {
+func TestSuspicionThresholdFollowsAnnouncedBeat(t *testing.T) {
 	cfg := Config{Self: 1}.withDefaults()
 	leader := section{claim: claim{5, 2, claimLead}, flags: flagActs}
 	p := &peer{id: 2, seen: true, row: leader}
@@ -29,7 +29,7 @@ func TestSuspectAfterOfBeats(t *testing.T) {
 	limit("beats that come in time", cfg.SuspectAfter)
 	p.row.claim.member = 3
 	limit("a follower", 3*cfg.IdleBeat)
-	p.row.flags |= flagSealed
+	p.row.flags |= flagFenced
 	limit("in an election", cfg.SuspectAfter)
 	p.row.flags = 0
 	limit("one that does not beat", cfg.MaxSuspectAfter)
@@ -39,19 +39,19 @@ func TestSuspectAfterOfBeats(t *testing.T) {
 }
 
 func TestFalseSuspicionRaisesThresholdForSeconds(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbs[1]
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1]
 	b.down[2] = true
-	b.pass(3*a.cfg.IdleBeat + 20*ms)
+	b.advance(3*a.cfg.IdleBeat + 20*ms)
 	if !a.State().Peers[1].Suspected {
 		t.Fatal("3 is not suspected after three beats")
 	}
 	b.down[2] = false
-	b.pass(a.cfg.IdleBeat)
+	b.advance(a.cfg.IdleBeat)
 	if !b.has(1, EventFalseSuspicion) || a.peer(3).SuspectAfter < 6*a.cfg.IdleBeat {
 		t.Errorf("3 came back: suspect-after %v", a.peer(3).SuspectAfter)
 	}
-	b.pass(4 * time.Second)
+	b.advance(4 * time.Second)
 	if got := a.peer(3).Threshold(a.cfg.IdleBeat, a.cfg.limits()); got != 3*a.cfg.IdleBeat {
 		t.Errorf("four seconds later: suspect-after %v", got)
 	}
@@ -60,12 +60,12 @@ func TestFalseSuspicionRaisesThresholdForSeconds(t *testing.T) {
 // A member was away for so long that no setting would have waited. That was no false suspicion, so
 // the next time it is suspected as early.
 func TestLongAbsenceKeepsThreshold(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbs[1]
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1]
 	b.down[2] = true
-	b.pass(a.cfg.MaxSuspectAfter + 50*ms)
+	b.advance(a.cfg.MaxSuspectAfter + 50*ms)
 	b.down[2] = false
-	b.pass(100 * ms)
+	b.advance(100 * ms)
 	if p := a.peer(3); p.suspected() || p.SuspectAfter != 3*a.cfg.IdleBeat || b.has(1, EventFalseSuspicion) {
 		t.Errorf("after a second of absence: suspected %v, suspect-after %v", p.suspected(), p.SuspectAfter)
 	}
@@ -73,8 +73,8 @@ func TestLongAbsenceKeepsThreshold(t *testing.T) {
 
 // A sign of life that was under way when the port reported the end does not count.
 func TestDownIsNotUndoneByLateFrames(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbs[1]
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	a := b.arbiters[1]
 	a.Down(b.now, 1)
 	a.Heard(b.now+ms, 1)
 	a.Receive(b.now+ms, msg(raftpb.MsgHeartbeat, 1, 2, 5))
@@ -93,10 +93,10 @@ func TestDownIsNotUndoneByLateFrames(t *testing.T) {
 }
 
 func TestStateShowsLeaderThreshold(t *testing.T) {
-	b, cfg := idleTable(t)
+	b, cfg := idleCluster(t)
 	want := func(when string, i int, threshold, least time.Duration) {
 		t.Helper()
-		if s := b.arbs[i].State(); s.LeaderSuspectAfter != threshold || s.MinLeaderSuspectAfter != least {
+		if s := b.arbiters[i].State(); s.LeaderSuspectAfter != threshold || s.MinLeaderSuspectAfter != least {
 			t.Errorf("%s: the threshold is %v and its minimum %v, want %v and %v", when, s.LeaderSuspectAfter, s.MinLeaderSuspectAfter, threshold, least)
 		}
 	}
@@ -104,22 +104,22 @@ func TestStateShowsLeaderThreshold(t *testing.T) {
 	want("with an idle leader", 1, cfg.SuspectAfter, cfg.SuspectAfter)
 	b.down[0] = true
 	b.down[2] = true // so that nobody is elected
-	b.pass(800 * ms)
+	b.advance(800 * ms)
 	b.down[0] = false
-	b.pass(ms)
+	b.advance(ms)
 	want("after a pause of the leader", 1, cfg.MaxSuspectAfter, cfg.SuspectAfter)
-	b.arbs[1].SetMode(b.now, Off)
+	b.arbiters[1].SetMode(b.now, Off)
 	want("without fast elections", 1, cfg.StallAfter, cfg.StallAfter)
 }
 
-func TestState(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	s := b.arbs[1].State()
+func TestStateReportsLeaderAndSuspicion(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	s := b.arbiters[1].State()
 	if s.Mode != On || s.Term != 5 || s.Claimant != 1 || !s.Leads || s.Suspects || s.Abstains != "" || len(s.Peers) != 2 || s.Peers[0].Mode != On {
 		t.Errorf("%+v", s)
 	}
 	b.kill(0)
-	if s := b.arbs[1].State(); !s.Suspects || !s.Peers[0].Suspected {
+	if s := b.arbiters[1].State(); !s.Suspects || !s.Peers[0].Suspected {
 		t.Errorf("after the leader's end %+v", s)
 	}
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // A transcript of what raft is given and answers, with the bounds after each line.
-func TestPosition(t *testing.T) {
+func TestPositionBoundsFollowAppendsAndResponses(t *testing.T) {
 	reject := func(term, index uint64) *raftpb.Message {
 		m := acceptMsg(2, 1, term, index)
 		m.Reject = new(true)
@@ -89,7 +89,7 @@ func TestPosition(t *testing.T) {
 }
 
 // A former leader may have more entries than it sent.
-func TestPositionOfALeader(t *testing.T) {
+func TestLeaderPositionIsUnknownUntilItFollows(t *testing.T) {
 	var p position
 	p.set(entry{5, 10})
 	p.appended(appendMsg(2, 1, 6, 5, 10, 6))
@@ -104,7 +104,7 @@ func TestPositionOfALeader(t *testing.T) {
 }
 
 // The leader's row shows that nothing that it sent is missing.
-func TestPositionByTheLeadersRow(t *testing.T) {
+func TestPositionIsKnownOnceItMatchesLeaderRow(t *testing.T) {
 	var p position
 	p.deliver(appendMsg(1, 2, 5, 4, 9, 5))
 	p.answer(acceptMsg(2, 1, 5, 10), entry{5, 11})
@@ -119,7 +119,7 @@ func TestPositionByTheLeadersRow(t *testing.T) {
 }
 
 // F3: what is remembered is bounded, and errs on the safe side.
-func TestPositionIsBounded(t *testing.T) {
+func TestPositionTrackingUsesBoundedMemory(t *testing.T) {
 	var p position
 	p.set(entry{5, 0})
 	for i := range uint64(1000) {

@@ -65,7 +65,7 @@ func (a *Arbiter) DiskProbed(now time.Duration) {
 func (a *Arbiter) finishProbe() {
 	o := &a.own
 	o.probing, o.probedAt = false, o.probeAt
-	if !a.sealed { // an election that is under way goes on
+	if !a.fenced { // an election that is under way goes on
 		o.graceUntil = max(o.graceUntil, a.now+min(a.now-o.probeAt, a.cfg.StallAfter))
 	}
 }

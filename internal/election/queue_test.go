@@ -8,22 +8,22 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// happening is a future event: of a member, in the process in which it was planned, or of the
+// simEvent is a future event: of a member, in the process in which it was planned, or of the
 // world. With a message or a row it is the arrival of that. With nothing it is the time at which
 // the member's arbiter wants to be called.
-type happening struct {
-	n    *node
-	life uint64
-	m    *raftpb.Message
-	row  *fabric.Row
-	do   func()
+type simEvent struct {
+	n           *node
+	incarnation uint64
+	m           *raftpb.Message
+	row         *fabric.Row
+	do          func()
 }
 
 // queue holds future events, the earliest first, in the order in which they were planned. The heap
 // has no pointers, so the garbage collector does not scan it.
 type queue struct {
 	heap  []key
-	slots []happening
+	slots []simEvent
 	free  []int32
 	seq   uint64
 }
@@ -39,7 +39,7 @@ func (k *key) before(o *key) bool { return k.at < o.at || k.at == o.at && k.seq 
 // due reports whether something happens until then.
 func (q *queue) due(until time.Duration) bool { return len(q.heap) > 0 && q.heap[0].at <= until }
 
-func (q *queue) push(at time.Duration, h happening) {
+func (q *queue) push(at time.Duration, h simEvent) {
 	slot := int32(len(q.slots))
 	if n := len(q.free); n > 0 {
 		slot, q.free = q.free[n-1], q.free[:n-1]
@@ -62,7 +62,7 @@ func (q *queue) push(at time.Duration, h happening) {
 	q.heap[i] = k
 }
 
-func (q *queue) pop() (time.Duration, happening) {
+func (q *queue) pop() (time.Duration, simEvent) {
 	top, n := q.heap[0], len(q.heap)-1
 	k := q.heap[n]
 	q.heap = q.heap[:n]
@@ -79,7 +79,7 @@ func (q *queue) pop() (time.Duration, happening) {
 		i = down
 	}
 	h := q.slots[top.slot]
-	q.slots[top.slot] = happening{}
+	q.slots[top.slot] = simEvent{}
 	q.free = append(q.free, top.slot)
 	return top.at, h
 }

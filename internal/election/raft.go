@@ -16,7 +16,7 @@ func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 	claim, transfer := a.claim, a.transfer
 	for _, m := range msgs {
 		if m.GetFrom() == uint64(a.cfg.Self) {
-			a.takeSent(m)
+			a.observeSent(m)
 		}
 	}
 	if a.claim != claim || a.transfer != transfer || a.inElection() || len(a.held) > 0 || a.lastSection.is(flagIdle) && !a.idle() {
@@ -26,13 +26,13 @@ func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 	a.stepIfDue()
 }
 
-// takeSent takes one message that raft sends.
-func (a *Arbiter) takeSent(m *raftpb.Message) {
+// observeSent takes one message that raft sends.
+func (a *Arbiter) observeSent(m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 		a.raiseTerm(m.GetTerm())
 		a.role = roleLeader
-		a.takeClaim(claim{m.GetTerm(), a.cfg.Self, claimLead})
+		a.adoptClaim(claim{m.GetTerm(), a.cfg.Self, claimLead})
 		a.measureRoundTrip(m)
 		a.expectAnswer(m)
 		if m.GetType() == raftpb.MsgApp {
@@ -46,7 +46,7 @@ func (a *Arbiter) takeSent(m *raftpb.Message) {
 		a.role = roleCampaigner
 		a.position.campaigned(m)
 		a.noteRound(claim{m.GetTerm(), a.cfg.Self, claimCampaign})
-		a.takeClaim(a.lastCampaign)
+		a.adoptClaim(a.lastCampaign)
 		a.pledge(a.cfg.Self)
 	case raftpb.MsgPreVote:
 		a.role, a.preVoteTerm, a.own.raftTimedOutAt = roleCampaigner, m.GetTerm(), a.now
@@ -57,7 +57,7 @@ func (a *Arbiter) takeSent(m *raftpb.Message) {
 		a.notePreVote(m)
 		a.pledge(a.cfg.Self)
 	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
-		a.takeVoteAnswer(m)
+		a.observeVoteResponse(m)
 	case raftpb.MsgAppResp:
 		a.raiseTerm(m.GetTerm())
 		if m.GetIndex() == 0 && !m.GetReject() {
@@ -75,9 +75,9 @@ func (a *Arbiter) takeSent(m *raftpb.Message) {
 	}
 }
 
-// takeVoteAnswer takes raft's answer to a campaign. A vote request raises raft's term whether it is
+// observeVoteResponse takes raft's answer to a campaign. A vote request raises raft's term whether it is
 // granted or not. A granted pre-vote says nothing of the term.
-func (a *Arbiter) takeVoteAnswer(m *raftpb.Message) {
+func (a *Arbiter) observeVoteResponse(m *raftpb.Message) {
 	candidate := fabric.MemberID(m.GetTo())
 	isPreVote := m.GetType() == raftpb.MsgPreVoteResp
 	if !isPreVote || m.GetReject() {
@@ -115,18 +115,18 @@ func (a *Arbiter) raiseTerm(term uint64) {
 	a.term = term
 	a.role = roleFollower
 	if a.lastCampaign.term == term {
-		a.takeClaim(a.lastCampaign)
+		a.adoptClaim(a.lastCampaign)
 	}
-	a.takeClaim(claim{term: term})
+	a.adoptClaim(claim{term: term})
 }
 
-// takeClaim takes a claim that is certain.
-func (a *Arbiter) takeClaim(c claim) {
+// adoptClaim takes a claim that is certain.
+func (a *Arbiter) adoptClaim(c claim) {
 	if !c.above(a.claim) {
 		return
 	}
 	old := a.claim
-	a.claim, a.claimSince, a.backoffUntil, a.sealed, a.abstainReported = c, a.now, 0, false, ""
+	a.claim, a.claimSince, a.backoffUntil, a.fenced, a.abstainReported = c, a.now, 0, false, ""
 	if c.term > old.term {
 		a.transfer = 0
 	}
@@ -196,8 +196,8 @@ func (a *Arbiter) noteRound(c claim) {
 	}
 }
 
-// delivered takes a message that goes to raft now.
-func (a *Arbiter) delivered(m *raftpb.Message) {
+// observeDelivered takes a message that goes to raft now.
+func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 	from := fabric.MemberID(m.GetFrom())
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgHeartbeat:
@@ -206,7 +206,7 @@ func (a *Arbiter) delivered(m *raftpb.Message) {
 		}
 		a.raiseTerm(m.GetTerm())
 		a.role = roleFollower
-		a.takeClaim(claim{m.GetTerm(), from, claimLead})
+		a.adoptClaim(claim{m.GetTerm(), from, claimLead})
 		if m.GetType() != raftpb.MsgHeartbeat {
 			if !a.writing() {
 				a.own.writeAt = a.now
@@ -232,14 +232,14 @@ func (a *Arbiter) delivered(m *raftpb.Message) {
 		}
 	default:
 		if raisesTerm(m) {
-			a.takeAnswer(m)
+			a.observeResponse(m)
 		}
 	}
 }
 
-// takeAnswer takes an answer. raft adopts its term, whatever it answers, unless the sender is
+// observeResponse takes an answer. raft adopts its term, whatever it answers, unless the sender is
 // unknown. From then on it ignores what an older leader sends.
-func (a *Arbiter) takeAnswer(m *raftpb.Message) {
+func (a *Arbiter) observeResponse(m *raftpb.Message) {
 	if a.peer(fabric.MemberID(m.GetFrom())) != nil {
 		a.raiseTerm(m.GetTerm())
 	}

@@ -15,32 +15,32 @@ var (
 	firstSeed = flag.Uint64("seed", 1, "seed of the first of them")
 )
 
-// kill is one election: a cluster works, its leader dies, nominees crash as planned, until somebody
+// electionRun is one election: a cluster works, its leader dies, nominees crash as planned, until somebody
 // leads.
-type kill struct {
-	setup   setup
-	unequal bool
-	silent  bool // no port tells that the leader is gone
-	slow    bool // suspicion comes when raft's own timeouts do
-	plan    []crash
-	outside bool // outside of the assumption: E1 is not checked
-	script  []time.Duration
-	check   func(*world, *node)                            // after every input of an arbiter
-	skewed  bool                                           // clocks run at 80 to 120 %
-	blinks  int                                            // members that restart at once when they have endorsed
-	before  func(w *world, leader *node, at time.Duration) // what else happens about the time of its death
-	revival time.Duration                                  // least time after which crashed members come back
+type electionRun struct {
+	setup          setup
+	unequal        bool
+	silent         bool // no port tells that the leader is gone
+	slow           bool // suspicion comes when raft's own timeouts do
+	plan           []crash
+	skipBoundCheck bool // outside of the assumption: E1 is not checked
+	script         []time.Duration
+	check          func(*world, *node)                            // after every input of an arbiter
+	skewed         bool                                           // clocks run at 80 to 120 %
+	quickRestarts  int                                            // members that restart at once when they have endorsed
+	before         func(w *world, leader *node, at time.Duration) // what else happens about the time of its death
+	restartDelay   time.Duration                                  // least time after which crashed members come back
 }
 
 // result is the outcome of an election.
 type result struct {
-	rounds int
-	failed int
-	took   time.Duration
-	phases map[phase]int
-	seen   map[EventKind]int
-	blinks int // restarts of endorsers that did not come
-	change int // changes of the configuration that members applied
+	rounds        int
+	failed        int
+	took          time.Duration
+	phases        map[phase]int
+	seen          map[EventKind]int
+	quickRestarts int // restarts of endorsers that did not come
+	change        int // changes of the configuration that members applied
 }
 
 const (
@@ -52,7 +52,7 @@ const (
 	maxAttempts = 10
 )
 
-func (k *kill) run() (r result, err error) {
+func (k *electionRun) run() (r result, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("%w: panic: %v", errE2, p)
@@ -71,11 +71,11 @@ func (k *kill) run() (r result, err error) {
 		}
 	}
 	w.script, w.check = k.script, k.check
-	if w.revival = k.revival; w.revival == 0 {
-		w.revival = 30 * time.Millisecond
+	if w.restartDelay = k.restartDelay; w.restartDelay == 0 {
+		w.restartDelay = 30 * time.Millisecond
 	}
 	early := time.Duration(0)
-	if k.setup.stretch > 1 && !k.setup.sudden {
+	if k.setup.slowdown > 1 && !k.setup.sudden {
 		early = 2 * time.Second // delays are to be noticed
 	}
 	l := w.nodes[w.rng.IntN(k.setup.voters)]
@@ -90,7 +90,10 @@ func (k *kill) run() (r result, err error) {
 	if k.before != nil {
 		k.before(w, l, killAt)
 	}
-	w.at(killAt, func() { w.crash(l, k.silent || k.slow); w.counting, w.plan, w.blinks = true, k.plan, k.blinks })
+	w.at(killAt, func() {
+		w.crash(l, k.silent || k.slow)
+		w.counting, w.plan, w.quickRestarts = true, k.plan, k.quickRestarts
+	})
 	w.run(w.now+raftTick, nil)
 	clear(w.cut)
 	start := w.now
@@ -101,11 +104,11 @@ func (k *kill) run() (r result, err error) {
 	if k.setup.mode == On {
 		w.run(w.now+tailTime, nil)
 	}
-	r.rounds, r.failed, r.change, r.blinks = len(w.rounds), w.crashed, w.changed, w.blinks
-	if k.setup.mode == On && !k.outside && r.rounds > 1+r.failed {
+	r.rounds, r.failed, r.change, r.quickRestarts = len(w.rounds), w.crashed, w.changed, w.quickRestarts
+	if k.setup.mode == On && !k.skipBoundCheck && r.rounds > 1+r.failed {
 		w.fail("%w: %d rounds with %d failed nominees: %v", errE1, r.rounds, r.failed, w.rounds)
 	}
-	if k.setup.mode == On && !k.outside && w.attempts > maxAttempts {
+	if k.setup.mode == On && !k.skipBoundCheck && w.attempts > maxAttempts {
 		w.fail("%w: attempt %d", errAttempts, w.attempts)
 	}
 	return r, w.err()
@@ -130,10 +133,10 @@ func (w *world) load(l *node, unequal bool) {
 }
 
 // scenario is the one of a seed.
-func scenario(seed uint64, voters int, mode Mode) kill {
+func scenario(seed uint64, voters int, mode Mode) electionRun {
 	rng := mathrand.New(mathrand.NewPCG(seed, 3))
 	bit := func() bool { return rng.IntN(2) == 0 }
-	k := kill{setup: setup{seed: seed, voters: voters, mode: mode, preVote: true, checkQuorum: true, lossy: bit(), together: bit()},
+	k := electionRun{setup: setup{seed: seed, voters: voters, mode: mode, preVote: true, checkQuorum: true, lossy: bit(), synchronizedTicks: bit()},
 		unequal: bit(), silent: bit(), slow: rng.IntN(12) == 0}
 	for range rng.IntN(3) {
 		k.plan = append(k.plan, crash{at: phase(rng.IntN(int(phases))), silent: bit()})
@@ -144,9 +147,9 @@ func scenario(seed uint64, voters int, mode Mode) kill {
 	return k
 }
 
-// drawn is the election of a seed of a campaign. In one of four, two nominees are made to fail,
+// batchScenario is the election of a seed of a campaign. In one of four, two nominees are made to fail,
 // half of them by hanging, and come back soon.
-func drawn(seed uint64, voters int, mode Mode) kill {
+func batchScenario(seed uint64, voters int, mode Mode) electionRun {
 	k := scenario(seed, voters, mode)
 	if seed%4 != 0 {
 		return k
@@ -156,13 +159,13 @@ func drawn(seed uint64, voters int, mode Mode) kill {
 	for range 2 {
 		k.plan = append(k.plan, crash{at: phase(rng.IntN(int(phases))), silent: rng.IntN(2) == 0, hang: rng.IntN(2) == 0})
 	}
-	k.revival = []time.Duration{10, 20, 30, 60, 120, 250}[rng.IntN(6)] * time.Millisecond
+	k.restartDelay = []time.Duration{10, 20, 30, 60, 120, 250}[rng.IntN(6)] * time.Millisecond
 	return k
 }
 
-// TestRounds: E1, with E2, E3 and E4 checked in the same runs; stock raft on the
+// TestRoundsStayWithinBound: E1, with E2, E3 and E4 checked in the same runs; stock raft on the
 // same seeds beside it.
-func TestRounds(t *testing.T) {
+func TestRoundsStayWithinBound(t *testing.T) {
 	for _, voters := range []int{3, 4, 5, 6, 7, 9} {
 		t.Run(fmt.Sprintf("n=%d", voters), func(t *testing.T) { rounds(t, voters, *trials) })
 	}
@@ -172,7 +175,7 @@ func rounds(t *testing.T, voters, trials int) {
 	var dv, stock tally
 	start := time.Now()
 	for i := range uint64(trials) {
-		k := drawn(*firstSeed+i, voters, On)
+		k := batchScenario(*firstSeed+i, voters, On)
 		r, err := k.run()
 		if err != nil {
 			t.Fatalf("go test ./internal/election -run 'TestRounds/n=%d' -trials 1 -seed %d: %+v: %v", voters, *firstSeed+i, k, err)
@@ -181,7 +184,7 @@ func rounds(t *testing.T, voters, trials int) {
 	}
 	took := time.Since(start)
 	for i := range uint64(min(trials, max(200, trials/10))) {
-		k := drawn(*firstSeed+i, voters, Off)
+		k := batchScenario(*firstSeed+i, voters, Off)
 		k.plan = nil
 		r, err := k.run()
 		if err != nil {

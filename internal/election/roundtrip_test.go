@@ -9,18 +9,18 @@ import (
 )
 
 // write has the leader's raft append an entry at all members, which answer after a round trip.
-func (b *table) write(leader, trip time.Duration, but ...int) {
-	l, index := b.arbs[leader], uint64(10)
+func (b *testCluster) write(leader, trip time.Duration, but ...int) {
+	l, index := b.arbiters[leader], uint64(10)
 	for _, p := range l.peers {
 		index = max(index, p.rtt.lastSent)
 	}
-	for i := range b.arbs {
+	for i := range b.arbiters {
 		if i != int(leader) {
 			l.Sent(b.now, []*raftpb.Message{appendMsg(uint64(leader)+1, uint64(i)+1, 5, 5, index, 5)})
 		}
 	}
-	b.pass(trip)
-	for i := range b.arbs {
+	b.advance(trip)
+	for i := range b.arbiters {
 		if i != int(leader) && !slices.Contains(but, i) {
 			m := msg(raftpb.MsgAppResp, uint64(i)+1, uint64(leader)+1, 5)
 			m.Index = new(index + 1)
@@ -28,16 +28,16 @@ func (b *table) write(leader, trip time.Duration, but ...int) {
 		}
 	}
 	b.exchange()
-	b.pass(10 * ms)
+	b.advance(10 * ms)
 }
 
 // The timeouts of all members follow the network as the leader measures it. They are bounded, and
 // fall again after a while.
-func TestScale(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
+func TestTimeoutsFollowMeasuredRoundTrip(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	inForce := func(want time.Duration, when string) {
 		t.Helper()
-		for i, a := range b.arbs {
+		for i, a := range b.arbiters {
 			if c := a.cfg; c.AttemptTimeout != want || c.Hold != want*5 || c.SettleTimeout != want*3/4 || a.lastSection.attemptTimeout != want {
 				t.Errorf("%s: %d has AttemptTimeout %v, Hold %v, SettleTimeout %v, says %v; want %v", when, i+1, c.AttemptTimeout, c.Hold, c.SettleTimeout, a.lastSection.attemptTimeout, want)
 			}
@@ -55,7 +55,7 @@ func TestScale(t *testing.T) {
 		b.write(0, 400*ms)
 	}
 	inForce(160*ms, "400ms: at most MaxHold")
-	if e, st := b.event(1, EventAttemptTimeout), b.arbs[1].State(); e.Took != 160*ms || st.AttemptTimeout != 160*ms || st.Hold != 800*ms {
+	if e, st := b.event(1, EventAttemptTimeout), b.arbiters[1].State(); e.Took != 160*ms || st.AttemptTimeout != 160*ms || st.Hold != 800*ms {
 		t.Errorf("told as %+v, shown as %v and %v", e, st.AttemptTimeout, st.Hold)
 	}
 	for range 30 {
@@ -69,25 +69,25 @@ func TestScale(t *testing.T) {
 }
 
 // One slow or dead member does not slow down a majority.
-func TestScaleIsThatOfAMajority(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
+func TestOneUnresponsiveMemberDoesNotRaiseTimeouts(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	for range 30 {
 		b.write(0, 5*ms, 2)
 	}
-	if p := b.arbs[0].cfg.AttemptTimeout; p != 20*ms {
+	if p := b.arbiters[0].cfg.AttemptTimeout; p != 20*ms {
 		t.Errorf("AttemptTimeout %v", p)
 	}
 	for range 30 {
 		b.write(0, 30*ms, 1)
 	}
-	if p := b.arbs[0].cfg.AttemptTimeout; p != 20*ms {
+	if p := b.arbiters[0].cfg.AttemptTimeout; p != 20*ms {
 		t.Errorf("AttemptTimeout %v", p)
 	}
 }
 
-// TestRoundTripEstimator: several messages under way at the same time do not make a round trip look
+// TestRoundTripEstimateIsCorrectWithPipelinedMessages: several messages under way at the same time do not make a round trip look
 // shorter. Heartbeats alone keep the estimate up to date where they can.
-func TestRoundTripEstimator(t *testing.T) {
+func TestRoundTripEstimateIsCorrectWithPipelinedMessages(t *testing.T) {
 	type event struct {
 		at time.Duration
 		do func(r *rttEstimator, now time.Duration)
@@ -136,44 +136,44 @@ func TestRoundTripEstimator(t *testing.T) {
 }
 
 // Endorsements bind for as long as they said when they were given.
-func TestScaleWaitsForTheElection(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbs[1].pledge(3)
-	b.arbs[1].setScale(2)
-	if p := b.arbs[1].cfg.AttemptTimeout; p != 20*ms {
+func TestTimeoutsDoNotChangeDuringElection(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	b.arbiters[1].pledge(3)
+	b.arbiters[1].setScale(2)
+	if p := b.arbiters[1].cfg.AttemptTimeout; p != 20*ms {
 		t.Errorf("AttemptTimeout becomes %v", p)
 	}
-	b.pass(50 * ms)
-	b.arbs[1].setScale(2)
-	if p := b.arbs[1].cfg.AttemptTimeout; p != 80*ms {
+	b.advance(50 * ms)
+	b.arbiters[1].setScale(2)
+	if p := b.arbiters[1].cfg.AttemptTimeout; p != 80*ms {
 		t.Errorf("AttemptTimeout stays %v", p)
 	}
 }
 
 // A member that restarts adopts the timeouts that others announce: the wait after its start has to
 // cover endorsements of its last process (E4).
-func TestScaleAfterAStart(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbs[1].setScale(2)
+func TestRestartedMemberAdoptsPeerTimeouts(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
+	b.arbiters[1].setScale(2)
 	b.kill(0)
 	fresh, err := New(Config{Self: 3, PreVote: true, CheckQuorum: true}, b.now)
 	must(err)
 	must(fresh.SetMembers(b.now, voters(1, 2, 3)))
 	fresh.SetMode(b.now, On)
 	fresh.Position(b.now, 5, 5, 10)
-	b.arbs[2], b.lives[2] = fresh, 2
+	b.arbiters[2], b.incarnations[2] = fresh, 2
 	b.publish(1)
-	b.pass(399 * ms)
-	if why := fresh.whyAbstains(); why != "restarted" || fresh.cfg.AttemptTimeout != 80*ms {
+	b.advance(399 * ms)
+	if why := fresh.whyAbstaining(); why != "restarted" || fresh.cfg.AttemptTimeout != 80*ms {
 		t.Errorf("%q with AttemptTimeout %v", why, fresh.cfg.AttemptTimeout)
 	}
-	b.pass(2 * ms)
-	if why := fresh.whyAbstains(); why == "restarted" {
+	b.advance(2 * ms)
+	if why := fresh.whyAbstaining(); why == "restarted" {
 		t.Error("it waits for longer than five attempt timeouts")
 	}
 }
 
-func TestMaxHold(t *testing.T) {
+func TestMaxHoldLimitsTimeoutScaling(t *testing.T) {
 	for _, c := range []struct {
 		c     Config
 		level int

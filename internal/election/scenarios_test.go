@@ -14,10 +14,10 @@ import (
 
 var depth = flag.Int("depth", 5, "frames after the kill whose delays TestEveryOrder tries in all ways")
 
-// TestEveryOrder tries, for each crash point of a nominee, reported by a port or not, with equal
+// TestRoundBoundHoldsForEveryDelayAssignment tries, for each crash point of a nominee, reported by a port or not, with equal
 // and unequal logs, every assignment of the shortest and the longest delay to the first frames
 // after the leader's death.
-func TestEveryOrder(t *testing.T) {
+func TestRoundBoundHoldsForEveryDelayAssignment(t *testing.T) {
 	for _, voters := range []int{3, 5} {
 		d := *depth
 		if voters == 5 {
@@ -27,7 +27,7 @@ func TestEveryOrder(t *testing.T) {
 		for point := range phases + 1 {
 			for variant := range 4 {
 				for bits := range 1 << d {
-					k := orderly(voters, point, variant, bits, d)
+					k := scriptedScenario(voters, point, variant, bits, d)
 					if _, err := k.run(); err != nil {
 						t.Fatalf("n=%d, crash at %d, variant %d, delays %b: %v", voters, point, variant, bits, err)
 					}
@@ -39,8 +39,8 @@ func TestEveryOrder(t *testing.T) {
 	}
 }
 
-func orderly(voters int, point phase, variant, bits, depth int) kill {
-	k := kill{setup: setup{seed: 1, voters: voters, mode: On, preVote: true, checkQuorum: true}, unequal: variant&1 != 0}
+func scriptedScenario(voters int, point phase, variant, bits, depth int) electionRun {
+	k := electionRun{setup: setup{seed: 1, voters: voters, mode: On, preVote: true, checkQuorum: true}, unequal: variant&1 != 0}
 	if point < phases {
 		k.plan = []crash{{at: point, silent: variant&2 != 0}}
 	}
@@ -53,9 +53,9 @@ func orderly(voters int, point phase, variant, bits, depth int) kill {
 	return k
 }
 
-func TestEveryOrderSeesMistakes(t *testing.T) {
+func TestDelayEnumerationCatchesIgnoredLogPositions(t *testing.T) {
 	for bits := range 1 << *depth {
-		k := orderly(5, phases, 1, bits, *depth)
+		k := scriptedScenario(5, phases, 1, bits, *depth)
 		k.setup.tamper = forgetLogs
 		if _, err := k.run(); errors.Is(err, errE1) {
 			return
@@ -64,15 +64,15 @@ func TestEveryOrderSeesMistakes(t *testing.T) {
 	t.Error("members that do not compare logs keep E1 in every order")
 }
 
-// TestSettingsOfRaft: safe and live with PreVote and CheckQuorum on and off. E1
+// TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting: safe and live with PreVote and CheckQuorum on and off. E1
 // assumes PreVote.
-func TestSettingsOfRaft(t *testing.T) {
+func TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting(t *testing.T) {
 	for i := range 4 {
 		preVote, checkQuorum := i&1 != 0, i&2 != 0
 		var y tally
 		for seed := range uint64(150) {
 			k := scenario(seed, 5, On)
-			k.setup.preVote, k.setup.checkQuorum, k.outside = preVote, checkQuorum, !preVote
+			k.setup.preVote, k.setup.checkQuorum, k.skipBoundCheck = preVote, checkQuorum, !preVote
 			r, err := k.run()
 			if err != nil {
 				t.Fatalf("PreVote %v, CheckQuorum %v, seed %d: %v", preVote, checkQuorum, seed, err)
@@ -83,20 +83,20 @@ func TestSettingsOfRaft(t *testing.T) {
 	}
 }
 
-// TestOutside: frames and disks that take longer than AttemptTimeout covers, and members that do
+// TestArbiterIsNoWorseThanStockOutsideAssumptions: frames and disks that take longer than AttemptTimeout covers, and members that do
 // not know the ends of their logs. Raft stays safe and gets its leader, and E3 and E4 hold. The
 // rounds are printed, with those of stock raft beside them.
-func TestOutside(t *testing.T) {
+func TestArbiterIsNoWorseThanStockOutsideAssumptions(t *testing.T) {
 	for _, o := range []struct {
 		name   string
-		change func(*kill)
+		change func(*electionRun)
 	}{
-		{"4 times as slow", func(k *kill) { k.setup.stretch = 4 }},
-		{"8 times as slow", func(k *kill) { k.setup.stretch = 8 }},
-		{"16 times as slow", func(k *kill) { k.setup.stretch = 16 }},
-		{"suddenly 4 times as slow", func(k *kill) { k.setup.stretch, k.setup.sudden = 4, true }},
-		{"suddenly 16 times as slow", func(k *kill) { k.setup.stretch, k.setup.sudden = 16, true }},
-		{"positions after restart", func(k *kill) { k.setup.blind = true }},
+		{"4 times as slow", func(k *electionRun) { k.setup.slowdown = 4 }},
+		{"8 times as slow", func(k *electionRun) { k.setup.slowdown = 8 }},
+		{"16 times as slow", func(k *electionRun) { k.setup.slowdown = 16 }},
+		{"suddenly 4 times as slow", func(k *electionRun) { k.setup.slowdown, k.setup.sudden = 4, true }},
+		{"suddenly 16 times as slow", func(k *electionRun) { k.setup.slowdown, k.setup.sudden = 16, true }},
+		{"positions after restart", func(k *electionRun) { k.setup.unknownPositions = true }},
 	} {
 		t.Run(o.name, func(t *testing.T) {
 			n := max(100, *trials/4)
@@ -104,7 +104,7 @@ func TestOutside(t *testing.T) {
 			for i, mode := range []Mode{On, Off} {
 				for seed := range uint64(n) {
 					k := scenario(seed, 5, mode)
-					k.outside, k.plan = true, nil
+					k.skipBoundCheck, k.plan = true, nil
 					o.change(&k)
 					r, err := k.run()
 					if err != nil {
@@ -124,8 +124,8 @@ func TestOutside(t *testing.T) {
 	}
 }
 
-// TestConfigurations: joint consensus and learners, with raft itself.
-func TestConfigurations(t *testing.T) {
+// TestJointAndLearnerConfigurationsElectInOneRound: joint consensus and learners, with raft itself.
+func TestJointAndLearnerConfigurationsElectInOneRound(t *testing.T) {
 	for name, conf := range map[string]*raftpb.ConfState{
 		"joint":           {Voters: []uint64{1, 2, 3}, VotersOutgoing: []uint64{1, 2, 3, 4, 5}},
 		"joint, disjoint": {Voters: []uint64{1, 2, 3}, VotersOutgoing: []uint64{4, 5, 6}},
@@ -147,13 +147,13 @@ func TestConfigurations(t *testing.T) {
 	}
 }
 
-// TestPositionsFromMessages: raft's messages are enough to know where the logs of members end that
+// TestPositionsAreDerivedFromRaftMessages: raft's messages are enough to know where the logs of members end that
 // did not restart.
-func TestPositionsFromMessages(t *testing.T) {
+func TestPositionsAreDerivedFromRaftMessages(t *testing.T) {
 	nominated := 0
 	for seed := range uint64(200) {
 		k := scenario(seed, 5, On)
-		k.plan, k.setup.blind, k.slow = nil, true, false
+		k.plan, k.setup.unknownPositions, k.slow = nil, true, false
 		r, err := k.run()
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
@@ -167,12 +167,12 @@ func TestPositionsFromMessages(t *testing.T) {
 	}
 }
 
-// TestPositionsAreTrue: whenever a position is known, raft's log ends within its bounds.
-func TestPositionsAreTrue(t *testing.T) {
+// TestLogEndLiesWithinPositionBounds: whenever a position is known, raft's log ends within its bounds.
+func TestLogEndLiesWithinPositionBounds(t *testing.T) {
 	known := 0
 	for seed := range uint64(100) {
 		k := scenario(seed, 5, On)
-		k.setup.blind, k.outside = true, true
+		k.setup.unknownPositions, k.skipBoundCheck = true, true
 		k.check = func(w *world, n *node) {
 			p := &n.arb.position
 			if !p.known || n.busy || n.leads || n.arb.role == roleLeader {
@@ -194,8 +194,8 @@ func TestPositionsAreTrue(t *testing.T) {
 
 var errPosition = errors.New("position")
 
-// TestTransferWithRaft: an operator's transfer works as without an arbiter.
-func TestTransferWithRaft(t *testing.T) {
+// TestLeadershipTransferTakesOneRound: an operator's transfer works as without an arbiter.
+func TestLeadershipTransferTakesOneRound(t *testing.T) {
 	for seed := range uint64(40) {
 		w := newWorld(setup{seed: seed, voters: 5, mode: On, preVote: seed&1 == 0, checkQuorum: seed&2 == 0, lossy: seed&4 == 0})
 		l := w.nodes[0]
@@ -219,7 +219,7 @@ func attack(mode Mode, typ raftpb.MessageType, seed uint64) (decided int, err er
 	w := newWorld(setup{seed: seed, voters: 5, mode: mode, preVote: true, checkQuorum: true})
 	w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
 	w.run(300*time.Millisecond, nil)
-	before := len(w.decided)
+	before := len(w.committed)
 	bad, term := w.nodes[4], uint64(10)
 	var strike, write func()
 	strike = func() {
@@ -246,11 +246,11 @@ func attack(mode Mode, typ raftpb.MessageType, seed uint64) (decided int, err er
 	if mode == On && w.nodes[0].arb.peer(5) == nil {
 		return 0, errors.New("the attacker is no member")
 	}
-	return len(w.decided) - before, w.err()
+	return len(w.committed) - before, w.err()
 }
 
 // Endless campaigns without cause are held back, and writes go on.
-func TestEndlessCampaigns(t *testing.T) {
+func TestWritesContinueDuringCampaignFlood(t *testing.T) {
 	for _, typ := range []raftpb.MessageType{raftpb.MsgVote, raftpb.MsgPreVote, raftpb.MsgTimeoutNow} {
 		for seed := range uint64(5) {
 			on, err := attack(On, typ, seed)
@@ -272,23 +272,23 @@ func TestEndlessCampaigns(t *testing.T) {
 	}
 }
 
-// TestRefusedNominee: raft silently refuses to campaign with a configuration that it did not apply.
+// TestNextMemberIsNominatedWhenRaftRefusesToCampaign: raft silently refuses to campaign with a configuration that it did not apply.
 // The next best member is nominated.
-func TestRefusedNominee(t *testing.T) {
-	b := steady(t, On, voters(1, 2, 3), 1, 2, 3)
+func TestNextMemberIsNominatedWhenRaftRefusesToCampaign(t *testing.T) {
+	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
-	b.pass(2 * ms)
+	b.advance(2 * ms)
 	if b.out[1].Inject == nil {
 		t.Fatal("2 is not nominated")
 	}
-	b.pass(25 * ms) // 2's raft does nothing
+	b.advance(25 * ms) // 2's raft does nothing
 	if b.out[2].Inject == nil {
 		t.Error("3 is not nominated after it")
 	}
 }
 
-// TestDeterministic: the same seed gives the same run.
-func TestDeterministic(t *testing.T) {
+// TestSimulationIsDeterministic: the same seed gives the same run.
+func TestSimulationIsDeterministic(t *testing.T) {
 	course := func() uint64 {
 		h := fnv.New64a()
 		for seed := range uint64(20) {

@@ -47,7 +47,7 @@ const (
 
 const (
 	flagSuspects = 1 << iota
-	flagSealed
+	flagFenced
 	flagCanEndorse
 	flagObserves
 	flagActs
@@ -177,10 +177,10 @@ func (s *section) validate() error {
 	return nil
 }
 
-// hasNews reports whether s says something new that others wait for.
-func (s *section) hasNews(old *section) bool {
+// needsPublishing reports whether s says something new that others wait for.
+func (s *section) needsPublishing(old *section) bool {
 	return s.claim != old.claim || s.flags != old.flags || s.endorsement != old.endorsement || s.transfer != old.transfer ||
-		s.heard != old.heard || !slices.Equal(s.ids, old.ids) || s.is(flagSealed) && (s.lower != old.lower || s.upper != old.upper)
+		s.heard != old.heard || !slices.Equal(s.ids, old.ids) || s.is(flagFenced) && (s.lower != old.lower || s.upper != old.upper)
 }
 
 // checkAfter returns an error if an honest member cannot have published s after old.

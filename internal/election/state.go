@@ -47,7 +47,7 @@ type PeerState struct {
 func (a *Arbiter) State() State {
 	s := State{
 		Mode: a.mode(), Term: a.claim.term, Claimant: a.claim.member, Leads: a.claim.kind == claimLead,
-		Suspects: a.suspects, Electing: a.electing, Abstains: a.whyAbstains(), Held: len(a.held),
+		Suspects: a.suspects, Electing: a.electing, Abstains: a.whyAbstaining(), Held: len(a.held),
 		AttemptTimeout: a.cfg.AttemptTimeout, Hold: a.cfg.Hold,
 	}
 	s.MinLeaderSuspectAfter = max(a.cfg.SuspectAfter, a.cfg.LeaderTimeout)
@@ -62,7 +62,7 @@ func (a *Arbiter) State() State {
 	}
 	for _, p := range a.peers {
 		ps := PeerState{ID: p.id, Suspected: p.suspected(), SuspectAfter: max(p.SuspectAfter, a.cfg.LeaderTimeout), LastHeard: p.Last, Heard: p.Heard}
-		if p.Silent && !p.Down && a.now < p.spokeAt+a.patience() {
+		if p.Silent && !p.Down && a.now < p.lastMessageAt+a.patience() {
 			ps.Suspected = false
 		}
 		switch {
@@ -79,7 +79,7 @@ func (a *Arbiter) State() State {
 // Abstain has this member endorse nobody, for a reason that the caller knows; with "" it may again.
 func (a *Arbiter) Abstain(now time.Duration, why string) {
 	a.setNow(now)
-	if a.unfit = why; why != "" {
+	if a.abstainReason = why; why != "" {
 		a.withdrawEndorsement()
 	}
 	a.step()

@@ -30,37 +30,37 @@ type world struct {
 	cut     map[[2]uint64]bool // messages of raft get lost
 	severed map[[2]uint64]bool // rows as well: one way
 
-	counting  bool
-	rounds    map[claim]bool
-	leaders   map[uint64]uint64 // term: id
-	decided   []string          // by index: term and data
-	decidedIn []uint64          // the highest term that was led then
-	words     map[wordKey]word
-	seen      map[EventKind]int
-	errs      []error
+	counting        bool
+	rounds          map[claim]bool
+	leaders         map[uint64]uint64 // term: id
+	committed       []string          // by index: term and data
+	committedInTerm []uint64          // the highest term that was led then
+	endorsements    map[endorsementKey]endorsementRecord
+	seen            map[EventKind]int
+	errs            []error
 
 	script   []time.Duration // delays of the first frames after the kill, if not random
 	scripted int
 	check    func(*world, *node)
 
-	plan    []crash
-	revival time.Duration
+	plan         []crash
+	restartDelay time.Duration
 	// attempts is the highest number of one since the start.
-	attempts uint32
-	crashed  int
-	changed  int // changes of the configuration applied
-	blinks   int // endorsers that will restart at once
-	phases   map[phase]int
-	targets  []fabric.MemberID // crashed nominees
+	attempts      uint32
+	crashed       int
+	changed       int // changes of the configuration applied
+	quickRestarts int // endorsers that will restart at once
+	phases        map[phase]int
+	targets       []fabric.MemberID // crashed nominees
 }
 
-type wordKey struct {
+type endorsementKey struct {
 	member  uint64
 	term    uint64
 	attempt uint32
 }
 
-type word struct {
+type endorsementRecord struct {
 	nominee fabric.MemberID
 	at      time.Duration
 }
@@ -68,21 +68,21 @@ type word struct {
 // setup is the configuration of a world. Delays are bounded by reach. The arbiters' AttemptTimeout
 // has to cover three of these and two of slowest.
 type setup struct {
-	seed        uint64
-	voters      int
-	conf        *raftpb.ConfState // instead of voters
-	mode        Mode
-	lossy       bool
-	preVote     bool
-	checkQuorum bool
-	cfg         Config
-	blind       bool           // nobody is given its position
-	tamper      func(*Arbiter) // a planted bug
-	forget      bool           // disks are empty after a restart: a planted bug
-	stretch     int            // delays and disks take so many times as long
-	sudden      bool           // from the kill on
-	together    bool           // all members tick at about the same time
-	deaf        bool           // nothing is ever held: a planted bug
+	seed              uint64
+	voters            int
+	conf              *raftpb.ConfState // instead of voters
+	mode              Mode
+	lossy             bool
+	preVote           bool
+	checkQuorum       bool
+	cfg               Config
+	unknownPositions  bool           // nobody is given its position
+	tamper            func(*Arbiter) // a planted bug
+	loseDisk          bool           // disks are empty after a restart: a planted bug
+	slowdown          int            // delays and disks take so many times as long
+	sudden            bool           // from the kill on
+	synchronizedTicks bool           // all members tick at about the same time
+	neverHold         bool           // nothing is ever held: a planted bug
 }
 
 const (
@@ -101,8 +101,8 @@ type node struct {
 	id           uint64
 	rate         time.Duration // of its clock, in percent
 	up, reviving bool
-	hangs        time.Duration // until then it does nothing
-	life         uint64
+	pausedUntil  time.Duration // until then it does nothing
+	incarnation  uint64
 	rn           *raft.RawNode
 	storage      *raft.MemoryStorage
 	arb          *Arbiter
@@ -111,18 +111,18 @@ type node struct {
 	applied      uint64
 	version      uint64
 	wake         time.Duration
-	since        map[*raftpb.Message]custody // what is held
-	arrivals     map[uint64]time.Duration    // of the newest message to each member
+	since        map[*raftpb.Message]holdRecord // what is held
+	arrivals     map[uint64]time.Duration       // of the newest message to each member
 }
 
-// custody says since when a message is held, and for how long it may be.
-type custody struct{ at, limit time.Duration }
+// holdRecord says since when a message is held, and for how long it may be.
+type holdRecord struct{ at, limit time.Duration }
 
 // phase is when a nominee crashes. All of them are tried.
 type phase int
 
 const (
-	atSeal        phase = iota // the best member, before anybody endorses it
+	atFence       phase = iota // the best member, before anybody endorses it
 	atEndorsed                 // when it has endorsed itself
 	atNominated                // when it has seen its majority
 	atInjected                 // raft campaigns, nothing is on disk
@@ -144,7 +144,7 @@ func (p phase) String() string { return phaseNames[p] }
 type crash struct {
 	at           phase
 	silent, hang bool
-	blink        bool // it comes back at once
+	quickRestart bool // it comes back at once
 }
 
 // raftRandom makes raft's election timeouts repeatable.
@@ -160,7 +160,7 @@ func (r raftRandom) Read(b []byte) (int, error) {
 func newWorld(s setup) *world {
 	rand.Reader = raftRandom{mathrand.NewPCG(s.seed, 1)}
 	w := &world{setup: s, rng: mathrand.New(mathrand.NewPCG(s.seed, 2)), cut: map[[2]uint64]bool{}, severed: map[[2]uint64]bool{},
-		rounds: map[claim]bool{}, leaders: map[uint64]uint64{}, words: map[wordKey]word{}, seen: map[EventKind]int{}, phases: map[phase]int{}}
+		rounds: map[claim]bool{}, leaders: map[uint64]uint64{}, endorsements: map[endorsementKey]endorsementRecord{}, seen: map[EventKind]int{}, phases: map[phase]int{}}
 	conf := s.conf
 	if conf == nil {
 		conf = &raftpb.ConfState{}
@@ -175,7 +175,7 @@ func newWorld(s setup) *world {
 		n.format(conf)
 		w.nodes = append(w.nodes, n)
 	}
-	w.conf, w.decided, w.decidedIn = conf, []string{"", "1:"}, []uint64{0, 1}
+	w.conf, w.committed, w.committedInTerm = conf, []string{"", "1:"}, []uint64{0, 1}
 	for _, n := range w.nodes {
 		w.start(n)
 	}
@@ -208,19 +208,19 @@ func (w *world) fail(format string, args ...any) {
 	w.errs = append(w.errs, fmt.Errorf("at %v: "+format, append([]any{w.now}, args...)...))
 }
 
-func (w *world) at(t time.Duration, do func()) { w.events.push(t, happening{do: do}) }
+func (w *world) at(t time.Duration, do func()) { w.events.push(t, simEvent{do: do}) }
 
 // after runs do for a node, unless it crashed meanwhile.
 func (w *world) after(d time.Duration, n *node, do func()) {
-	w.events.push(w.now+d, happening{n: n, life: n.life, do: do})
+	w.events.push(w.now+d, simEvent{n: n, incarnation: n.incarnation, do: do})
 }
 
-// happen does what is due.
-func (w *world) happen(h happening) {
+// dispatch does what is due.
+func (w *world) dispatch(h simEvent) {
 	switch n := h.n; {
-	case n != nil && (!n.up || n.life != h.life):
-	case n != nil && n.hangs > w.now:
-		w.events.push(n.hangs, h)
+	case n != nil && (!n.up || n.incarnation != h.incarnation):
+	case n != nil && n.pausedUntil > w.now:
+		w.events.push(n.pausedUntil, h)
 	case h.m != nil:
 		w.deliver(n, h.m)
 	case h.row != nil:
@@ -238,7 +238,7 @@ func (w *world) run(until time.Duration, done func() bool) bool {
 	for w.events.due(until) && len(w.errs) == 0 {
 		at, h := w.events.pop()
 		w.now = at
-		w.happen(h)
+		w.dispatch(h)
 		if done != nil && done() {
 			return true
 		}
@@ -277,24 +277,24 @@ func (w *world) delay() time.Duration {
 // stretched is how long it takes.
 func (w *world) stretched(d time.Duration) time.Duration {
 	if w.counting || !w.setup.sudden {
-		d *= time.Duration(max(1, w.setup.stretch))
+		d *= time.Duration(max(1, w.setup.slowdown))
 	}
 	return d
 }
 
 func (w *world) start(n *node) {
 	var err error
-	n.up, n.busy, n.leads, n.wake, n.since = true, false, false, 0, map[*raftpb.Message]custody{}
-	n.life++
+	n.up, n.busy, n.leads, n.wake, n.since = true, false, false, 0, map[*raftpb.Message]holdRecord{}
+	n.incarnation++
 	n.version = 0
-	if w.setup.forget && n.life > 1 {
+	if w.setup.loseDisk && n.incarnation > 1 {
 		n.format(w.conf)
 	}
 	n.rn, err = raft.NewRawNode(&raft.Config{ID: n.id, ElectionTick: raftElect, HeartbeatTick: 1, Storage: n.storage, Applied: n.applied,
 		MaxSizePerMsg: 1 << 20, MaxInflightMsgs: 512, CheckQuorum: w.setup.checkQuorum, PreVote: w.setup.preVote, Logger: quietLogger{}})
 	must(err)
 	phase := w.between(0, raftTick)
-	if w.setup.together {
+	if w.setup.synchronizedTicks {
 		phase = raftTick/2 + w.between(0, time.Millisecond)
 	}
 	w.after(phase, n, func() { w.tick(n) })
@@ -307,7 +307,7 @@ func (w *world) start(n *node) {
 	must(err)
 	n.arb.SetMode(w.clock(n), w.setup.mode)
 	must(n.arb.SetMembers(w.clock(n), w.members(n)))
-	if !w.setup.blind {
+	if !w.setup.unknownPositions {
 		hs, _, err := n.storage.InitialState()
 		must(err)
 		last, err := n.storage.LastIndex()
@@ -358,7 +358,7 @@ func (w *world) tick(n *node) {
 // crash stops a member; what its disk does not have is lost.
 func (w *world) crash(n *node, silent bool) {
 	n.up = false
-	n.life++
+	n.incarnation++
 	if silent {
 		return
 	}
@@ -385,17 +385,17 @@ func (w *world) crashAsPlanned(n *node, at phase) bool {
 	w.phases[at]++
 	w.targets = append(w.targets, fabric.MemberID(n.id))
 	if c.hang {
-		least := w.between(minHang, w.revival) // shorter ones are delays, which AttemptTimeout covers
-		n.hangs = max(n.hangs, w.now+w.between(least, []time.Duration{2, 20}[w.rng.IntN(2)]*w.revival))
+		least := w.between(minHang, w.restartDelay) // shorter ones are delays, which AttemptTimeout covers
+		n.pausedUntil = max(n.pausedUntil, w.now+w.between(least, []time.Duration{2, 20}[w.rng.IntN(2)]*w.restartDelay))
 		return false
 	}
-	if c.blink {
+	if c.quickRestart {
 		w.restartAtOnce(n)
 		return true
 	}
 	w.crash(n, c.silent)
 	if w.upVoters() <= w.voterCount()/2 && w.reviving() < 1+w.voterCount()/2-w.upVoters() {
-		w.reviveSomebody()
+		w.restartOneMember()
 	}
 	return true
 }
@@ -420,8 +420,8 @@ func (w *world) upVoters() (n int) {
 	return n
 }
 
-// reviveSomebody restarts a member, so that a majority is alive.
-func (w *world) reviveSomebody() {
+// restartOneMember restarts a member, so that a majority is alive.
+func (w *world) restartOneMember() {
 	var dead []*node
 	for _, n := range w.nodes {
 		if !n.up && !n.reviving {
@@ -430,7 +430,7 @@ func (w *world) reviveSomebody() {
 	}
 	n := dead[w.rng.IntN(len(dead))]
 	n.reviving = true
-	w.at(w.now+w.between(w.revival, 10*w.revival), func() {
+	w.at(w.now+w.between(w.restartDelay, 10*w.restartDelay), func() {
 		n.reviving = false
 		w.start(n)
 	})
@@ -465,7 +465,7 @@ func (w *world) pump(n *node) {
 				return
 			}
 			for _, e := range rd.CommittedEntries {
-				w.decide(n, e)
+				w.commit(n, e)
 			}
 			if !leads {
 				w.send(n, msgs)
@@ -557,18 +557,18 @@ func (w *world) route(n *node, m *raftpb.Message) {
 	if *verbose && w.counting && isCampaign(m) {
 		fmt.Printf("%v %d: > %v\n", w.now, n.id, raft.DescribeMessage(m, nil))
 	}
-	at := max(max(w.now, n.hangs)+w.delay(), n.arrivals[to.id]+1)
+	at := max(max(w.now, n.pausedUntil)+w.delay(), n.arrivals[to.id]+1)
 	n.arrivals[to.id] = at
-	w.events.push(at, happening{n: to, life: to.life, m: m})
+	w.events.push(at, simEvent{n: to, incarnation: to.incarnation, m: m})
 }
 
 func (w *world) deliver(n *node, m *raftpb.Message) {
 	if n.arb != nil {
 		switch v := n.arb.Receive(w.clock(n), m); {
 		case v == Hold:
-			n.since[m] = custody{w.now, n.arb.cfg.Hold}
+			n.since[m] = holdRecord{w.now, n.arb.cfg.Hold}
 			w.act(n)
-			if !w.setup.deaf {
+			if !w.setup.neverHold {
 				return
 			}
 		case v == Discard:
@@ -630,7 +630,7 @@ func (w *world) act(n *node) {
 		w.publish(n)
 	}
 	for _, e := range out.Events {
-		if w.strikeAt(n, e) {
+		if w.injectFaultAt(n, e) {
 			return
 		}
 	}
@@ -645,19 +645,19 @@ func (w *world) act(n *node) {
 	}
 	if at := w.when(n, n.arb.Deadline()); n.wake <= w.now || at < n.wake {
 		n.wake = at
-		w.events.push(max(w.now, at), happening{n: n, life: n.life})
+		w.events.push(max(w.now, at), simEvent{n: n, incarnation: n.incarnation})
 	}
 	w.pump(n)
 }
 
-func (w *world) strikeAt(n *node, e Event) bool {
+func (w *world) injectFaultAt(n *node, e Event) bool {
 	switch {
-	case e.Kind == EventEndorsed && w.blinks > 0 && w.counting:
-		w.blinks--
+	case e.Kind == EventEndorsed && w.quickRestarts > 0 && w.counting:
+		w.quickRestarts--
 		w.restartAtOnce(n)
 		return true
 	case e.Kind == EventStarted:
-		return n.id == w.best() && w.crashAsPlanned(n, atSeal)
+		return n.id == w.best() && w.crashAsPlanned(n, atFence)
 	case e.Kind == EventEndorsed && e.Member == fabric.MemberID(n.id):
 		return w.crashAsPlanned(n, atEndorsed)
 	case e.Kind == EventNominated:
@@ -695,30 +695,30 @@ func (n *node) last() entry {
 // checkE4: an attempt is over for everybody three attempt timeouts after anybody's endorsement,
 // also across restarts.
 func (w *world) checkE4(n *node, e Event) {
-	key := wordKey{n.id, e.Term, e.Attempt}
-	if was, ok := w.words[key]; ok && w.now < was.at+startTimeouts*n.arb.cfg.AttemptTimeout*100/n.rate {
+	key := endorsementKey{n.id, e.Term, e.Attempt}
+	if was, ok := w.endorsements[key]; ok && w.now < was.at+startTimeouts*n.arb.cfg.AttemptTimeout*100/n.rate {
 		w.fail("%w: %d endorses %v and %v in attempt %d of term %d, %v later", errE4, n.id, was.nominee, e.Member, e.Attempt, e.Term, w.now-was.at)
 	}
-	w.words[key] = word{e.Member, w.now}
+	w.endorsements[key] = endorsementRecord{e.Member, w.now}
 	w.attempts = max(w.attempts, e.Attempt)
 }
 
 // checkE3: no message is held for too long.
 func (w *world) checkE3(n *node, m *raftpb.Message) {
 	c := n.since[m]
-	if kept := (w.now - max(c.at, n.hangs)) * n.rate / 100; kept > c.limit || c.limit > n.arb.base.MaxHold {
+	if kept := (w.now - max(c.at, n.pausedUntil)) * n.rate / 100; kept > c.limit || c.limit > n.arb.base.MaxHold {
 		w.fail("%w: %d keeps %v for %v", errE3, n.id, m.GetType(), kept)
 	}
 }
 
 func (w *world) publish(n *node) {
 	n.version++
-	row := &fabric.Row{Owner: fabric.MemberID(n.id), Incarnation: n.life, Version: n.version, Sections: n.arb.AppendSection(nil)}
+	row := &fabric.Row{Owner: fabric.MemberID(n.id), Incarnation: n.incarnation, Version: n.version, Sections: n.arb.AppendSection(nil)}
 	for _, p := range w.nodes {
 		if p == n || !p.up || w.severed[[2]uint64{n.id, p.id}] {
 			continue
 		}
-		w.events.push(max(w.now, n.hangs)+w.delay(), happening{n: p, life: p.life, row: row})
+		w.events.push(max(w.now, n.pausedUntil)+w.delay(), simEvent{n: p, incarnation: p.incarnation, row: row})
 	}
 }
 
@@ -737,17 +737,17 @@ func (w *world) elected(n *node) (struck bool) {
 	}
 	w.leaders[st.GetTerm()] = n.id
 	last := n.last().index
-	for i := 2; i < len(w.decided); i++ {
-		if w.decidedIn[i] >= st.GetTerm() {
+	for i := 2; i < len(w.committed); i++ {
+		if w.committedInTerm[i] >= st.GetTerm() {
 			continue // who wakes up to lead an older term may lack it
 		}
 		if uint64(i) > last {
-			w.fail("%w: leader %d of term %d ends at %d, %d was decided", errE2, n.id, st.GetTerm(), last, len(w.decided)-1)
+			w.fail("%w: leader %d of term %d ends at %d, %d was decided", errE2, n.id, st.GetTerm(), last, len(w.committed)-1)
 			break
 		}
 		es, err := n.storage.Entries(uint64(i), uint64(i+1), 1<<20)
-		if err != nil || len(es) != 1 || text(es[0]) != w.decided[i] {
-			w.fail("%w: leader %d of term %d lacks %q, which was decided at %d", errE2, n.id, st.GetTerm(), w.decided[i], i)
+		if err != nil || len(es) != 1 || text(es[0]) != w.committed[i] {
+			w.fail("%w: leader %d of term %d lacks %q, which was decided at %d", errE2, n.id, st.GetTerm(), w.committed[i], i)
 		}
 	}
 	return w.crashAsPlanned(n, atElected)
@@ -755,17 +755,17 @@ func (w *world) elected(n *node) (struck bool) {
 
 func text(e *raftpb.Entry) string { return fmt.Sprintf("%d:%s", e.GetTerm(), e.GetData()) }
 
-func (w *world) decide(n *node, e *raftpb.Entry) {
+func (w *world) commit(n *node, e *raftpb.Entry) {
 	i := int(e.GetIndex())
 	n.applied = e.GetIndex()
 	switch {
-	case i < len(w.decided) && w.decided[i] != text(e):
-		w.fail("%w: %d decides %q at %d, others %q", errE2, n.id, text(e), i, w.decided[i])
-	case i == len(w.decided):
-		w.decided = append(w.decided, text(e))
-		w.decidedIn = append(w.decidedIn, w.highest())
-	case i > len(w.decided):
-		w.fail("%w: %d decides %d before %d", errE2, n.id, i, len(w.decided))
+	case i < len(w.committed) && w.committed[i] != text(e):
+		w.fail("%w: %d decides %q at %d, others %q", errE2, n.id, text(e), i, w.committed[i])
+	case i == len(w.committed):
+		w.committed = append(w.committed, text(e))
+		w.committedInTerm = append(w.committedInTerm, w.highest())
+	case i > len(w.committed):
+		w.fail("%w: %d decides %d before %d", errE2, n.id, i, len(w.committed))
 	}
 	w.reconfigure(n, e)
 }

@@ -376,7 +376,7 @@ func (e *Engine) commitEarly() {
 		return
 	}
 	m := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(l.id)), To: new(uint64(e.cfg.Self)), Term: new(a.term), Commit: &index, Context: []byte(earlyContext)}
-	if e.arbiter != nil && !e.arbiter.Heeds(m) {
+	if e.arbiter != nil && !e.arbiter.AcceptsHeartbeat(m) {
 		return
 	}
 	y.commit = index

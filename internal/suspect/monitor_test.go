@@ -15,27 +15,27 @@ const (
 
 var limits = Limits{After: 50 * ms, Max: time.Second}
 
-// heard is a member that beats, and is suspected as its owner would.
-type heard struct {
+// simulatedPeer is a member that beats, and is suspected as its owner would.
+type simulatedPeer struct {
 	Monitor
 	now time.Duration
 }
 
 // after takes a sign of life that comes so much after the one before.
-func (h *heard) after(d time.Duration) (wrong bool) {
+func (h *simulatedPeer) after(d time.Duration) (wrong bool) {
 	h.now += d
 	h.Silent = d > h.SuspectAfter && h.SuspectAfter > 0
 	return h.Alive(h.now, beat, limits)
 }
 
 // steady takes signs of life with the given gap for the duration d.
-func (h *heard) steady(d, gap time.Duration) {
+func (h *simulatedPeer) steady(d, gap time.Duration) {
 	for range d / gap {
 		h.after(gap)
 	}
 }
 
-func (h *heard) want(t *testing.T, when string, low, high time.Duration) {
+func (h *simulatedPeer) want(t *testing.T, when string, low, high time.Duration) {
 	t.Helper()
 	if h.SuspectAfter < low || h.SuspectAfter > high {
 		t.Errorf("%s: the threshold is %v, want %v to %v", when, h.SuspectAfter, low, high)
@@ -43,7 +43,7 @@ func (h *heard) want(t *testing.T, when string, low, high time.Duration) {
 }
 
 func TestThresholdFollowsBeat(t *testing.T) {
-	var h heard
+	var h simulatedPeer
 	h.steady(Memory, beat+ms)
 	h.want(t, "with punctual beats", least, least)
 	h.SetBeat(10*beat, limits)
@@ -53,7 +53,7 @@ func TestThresholdFollowsBeat(t *testing.T) {
 }
 
 func TestJitterRaisesThresholdWithinBounds(t *testing.T) {
-	var h heard
+	var h simulatedPeer
 	h.steady(5*time.Second, beat+10*ms)
 	h.want(t, "with beats 10ms late", beat+80*ms, beat+80*ms)
 	h.steady(5*time.Second, beat+40*ms)
@@ -63,7 +63,7 @@ func TestJitterRaisesThresholdWithinBounds(t *testing.T) {
 }
 
 func TestSinglePauseIsForgottenWithinThreeSeconds(t *testing.T) {
-	var h heard
+	var h simulatedPeer
 	h.steady(time.Second, beat)
 	if !h.after(200 * ms) {
 		t.Error("the pause caused no false suspicion")
@@ -75,7 +75,7 @@ func TestSinglePauseIsForgottenWithinThreeSeconds(t *testing.T) {
 }
 
 func TestLongDisturbanceIsForgottenAsQuicklyAsShortOne(t *testing.T) {
-	var h heard
+	var h simulatedPeer
 	h.steady(time.Hour, 900*ms)
 	h.want(t, "during the disturbance", limits.Max, limits.Max)
 	h.steady(3*time.Second, beat)
@@ -85,7 +85,7 @@ func TestLongDisturbanceIsForgottenAsQuicklyAsShortOne(t *testing.T) {
 // Periodic pauses count however many messages come between them.
 func TestPeriodicPausesAreTolerated(t *testing.T) {
 	for _, period := range []time.Duration{time.Second, 5 * time.Second, 12 * time.Second} {
-		var h heard
+		var h simulatedPeer
 		for i := range 10 {
 			h.steady(period, ms)
 			if h.after(300*ms) && i >= 2 {
@@ -103,7 +103,7 @@ func TestUnrelatedPausesAreNotPeriodic(t *testing.T) {
 		{800 * ms, 10 * time.Second, 400 * ms},
 		{400 * ms, 15 * time.Second, 400 * ms},
 	} {
-		var h heard
+		var h simulatedPeer
 		h.steady(time.Second, beat)
 		h.after(tc.first)
 		h.steady(tc.between, beat)
@@ -114,7 +114,7 @@ func TestUnrelatedPausesAreNotPeriodic(t *testing.T) {
 }
 
 func TestMemberWithoutBeatIsNeverLate(t *testing.T) {
-	var h heard
+	var h simulatedPeer
 	for range 2000 {
 		h.now += 100 * ms
 		h.Alive(h.now, 0, limits)
@@ -124,7 +124,7 @@ func TestMemberWithoutBeatIsNeverLate(t *testing.T) {
 }
 
 func TestAbsenceAndReturnKeepThresholdLow(t *testing.T) {
-	var h heard
+	var h simulatedPeer
 	h.steady(time.Second, beat)
 	if h.after(2 * time.Second) {
 		t.Error("an absence counts as a false suspicion")
