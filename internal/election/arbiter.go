@@ -12,91 +12,91 @@ import (
 	"github.com/raftdv/dv/internal/suspect"
 )
 
-// Roles of this member's raft, as its messages show.
+// Roles of the local raft node, as inferred from the messages it sends.
 const (
 	roleFollower = iota
 	roleCampaigner
 	roleLeader
 )
 
-// Arbiter is one member's state machine. It is not safe for concurrent use. The package comment
-// says what its caller has to do.
+// Arbiter is the election state machine of one member. It is not safe for concurrent use. The
+// package comment lists the caller's duties.
 type Arbiter struct {
-	base          Config        // as configured
-	cfg           Config        // in force: base with the timeouts scaled to the network
-	scale         int           // how often the timeouts are doubled
-	scaleNeededAt time.Duration // when the network last needed that scale
+	base          Config        // the configuration passed to New
+	cfg           Config        // base with its timeouts scaled to the network
+	scale         int           // number of times the timeouts are doubled
+	scaleNeededAt time.Duration // when round trips last required this scale
 	scaledAt      time.Duration // when the scale was last computed
 	wantedMode    Mode
 	members       Members
-	peers         []*peer           // by id; all members but this one
-	voterIDs      []fabric.MemberID // of the peers that vote; replaced, never modified
+	peers         []*peer           // all other members, sorted by ID
+	voterIDs      []fabric.MemberID // IDs of the voting peers; the slice is replaced, never modified
 	now           time.Duration
 	deadline      time.Duration
 	output        Output
 
-	// This member's raft.
+	// State of the local raft node.
 	role         int
 	term         uint64
 	position     position
 	progress     uint64
 	own          ownProgress
-	preVoteTerm  uint64 // of its last pre-vote
-	lastCampaign claim  // that raft was given or started
+	preVoteTerm  uint64 // term of raft's last pre-vote
+	lastCampaign claim  // last campaign that raft received or started
 
-	// The claim on the highest term.
+	// The leadership claim for the highest known term, and this member's opinion of it.
 	claim           claim
 	claimSince      time.Duration
-	leaderLastHeard time.Duration   // last sign of life of the leader before the claim was suspected
+	leaderLastHeard time.Duration   // when the leader was last heard before it was suspected
 	suspects        bool            // this member suspects the claim
 	lastLeaderTerm  uint64          // highest term with a known leader
-	transfer        fabric.MemberID // to whom this member, as leader, transfers leadership; 0: nobody
+	transfer        fabric.MemberID // transfer is the member to which this leader is transferring leadership, or 0.
 	transferAt      time.Duration
-	successor       fabric.MemberID // to whom a leader was last seen to transfer leadership
-	successorUntil  time.Duration   // until then it may campaign for that reason
+	successor       fabric.MemberID // successor is the target of the last leadership transfer that was observed.
+	successorUntil  time.Duration   // until then, the transfer justifies a campaign by successor
 
-	// The election.
+	// State of the current election.
 	startedAt         time.Duration
-	abstainUntil      time.Duration // after the loop stood still
-	backoffUntil      time.Duration // after an election that was given up
-	failedCampaigns   int           // seen since there was a leader
-	electionStart     time.Duration // when the first seal since the last leader was set
+	abstainUntil      time.Duration // set after a local stall or a withdrawn endorsement
+	backoffUntil      time.Duration // set after an abandoned election
+	failedCampaigns   int           // campaigns seen since the last leader
+	electionStart     time.Duration // when this member first fenced the last leader
 	electing          bool          // electionStart is valid
 	fenced            bool
 	fencedAt          time.Duration
-	abstainReason     string      // why this member endorses nobody, as its owner says; "" if it may
+	abstainReason     string      // the reason passed to Abstain, or empty
 	withheld          bool        // see Withhold
-	endorsement       endorsement // the last one of this member
+	endorsement       endorsement // this member's latest endorsement
 	endorsedAt        time.Duration
 	endorsing         bool            // endorsement still binds this member
 	pledgedTo         fabric.MemberID // see pledge
 	pledgedUntil      time.Duration
-	preCandidate      preCandidate // the best recent one
+	preCandidate      preCandidate // best recent sender of a pre-vote
 	preCandidateUntil time.Duration
-	ignoreGrants      bool              // grants for the own raft's last pre-vote do not count
+	ignoreGrants      bool              // discard grants for the local raft's last pre-vote
 	excluded          []fabric.MemberID // nominees that failed in this election
-	nominated         endorsement       // the last endorsement for which this member's raft was told to campaign
-	abstainReported   string            // reason that was last reported
+	nominated         endorsement       // nominated is the last endorsement for which the local raft was told to campaign.
+	abstainReported   string            // reason in the last EventAbstained
 
 	held      []heldMessage
 	heldBytes int
 
-	lastSection section // as last published
+	lastSection section // the section as last published
 	publishedAt time.Duration
-	// activeUntil: until then the row is published with the short beat.
+	// activeUntil is the time until which the row is published every Beat and not every IdleBeat.
 	activeUntil time.Duration
-	// lastWork is when this member's raft last did something as leader: an entry, a snapshot, or a
-	// read that it confirmed with a majority.
+	// lastWork is when the local raft, as leader, last sent an entry or a snapshot or confirmed a
+	// read with a majority.
 	lastWork time.Duration
 }
 
-// startTimeouts is for how many attempt timeouts a member endorses nobody after its start. The
-// longest attempt takes four, and may have begun one later elsewhere.
+// startTimeouts is the number of attempt timeouts for which a member abstains after it starts. The
+// longest attempt takes four, and another member may have begun it one timeout later.
 const startTimeouts = 1<<maxTimeoutDoublings + 1
 
-// New returns an arbiter that begins at time now, with mode Off and no members. It endorses nobody
-// for five attempt timeouts: by then everything that an earlier process of this member endorsed is
-// over (E4).
+// New returns an arbiter whose clock starts at now, in mode Off and without members. The arbiter
+// abstains for five attempt timeouts, by which time any endorsement of an earlier incarnation has
+// expired (E4).
 func New(cfg Config, now time.Duration) (*Arbiter, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -105,10 +105,11 @@ func New(cfg Config, now time.Duration) (*Arbiter, error) {
 	return &Arbiter{base: cfg, cfg: cfg, now: now, startedAt: now, claimSince: now, publishedAt: now, deadline: now + cfg.Beat}, nil
 }
 
-// ErrTooMany: there are more members than a row has room for. The arbiter is off.
+// ErrTooMany is returned by SetMembers if the configuration has more than MaxMembers members.
 var ErrTooMany = errors.New("election: too many members")
 
-// mode is the mode in force.
+// mode returns the effective mode, which is Off while there are no voters or a voter runs stock
+// etcd.
 func (a *Arbiter) mode() Mode {
 	if a.members.Stock || len(a.members.Voters) == 0 {
 		return Off
@@ -116,14 +117,15 @@ func (a *Arbiter) mode() Mode {
 	return a.wantedMode
 }
 
-// SetMode sets the mode. Off releases everything that is held at once.
+// SetMode sets the mode. Any mode other than On immediately releases all held messages.
 func (a *Arbiter) SetMode(now time.Duration, m Mode) {
 	a.setNow(now)
 	a.wantedMode = m
 	a.modeChanged()
 }
 
-// SetMembers sets the configuration in force. With ErrTooMany it is set as if Stock were.
+// SetMembers sets the current configuration. If it has too many members, SetMembers returns
+// ErrTooMany and disables the arbiter as if Members.Stock were set.
 func (a *Arbiter) SetMembers(now time.Duration, m Members) (err error) {
 	a.setNow(now)
 	m.Voters, m.Outgoing, m.Learners = slices.Clone(m.Voters), slices.Clone(m.Outgoing), slices.Clone(m.Learners)
@@ -131,7 +133,7 @@ func (a *Arbiter) SetMembers(now time.Duration, m Members) (err error) {
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	if len(ids) > MaxMembers {
-		err = fmt.Errorf("%w: %d, at most %d; raft elects without the arbiter", ErrTooMany, len(ids), MaxMembers)
+		err = fmt.Errorf("%w: %d exceeds the limit of %d; falling back to raft's own elections", ErrTooMany, len(ids), MaxMembers)
 		m.Stock = true
 	}
 	a.members = m
@@ -158,7 +160,7 @@ func (a *Arbiter) SetMembers(now time.Duration, m Members) (err error) {
 	return err
 }
 
-// modeChanged resets what depends on the mode.
+// modeChanged resets the state that depends on the mode.
 func (a *Arbiter) modeChanged() {
 	if a.mode() == Off {
 		a.suspects, a.fenced, a.endorsing, a.electing, a.pledgedTo = false, false, false, false, 0
@@ -179,10 +181,10 @@ func (a *Arbiter) peer(id fabric.MemberID) *peer {
 	return nil
 }
 
-// setNow starts an input. If the loop stood still, this member had no chance to hear anybody, so
-// nobody is suspected for that time. Rows that waited meanwhile look new although the endorsements
-// in them are old. So after half an attempt timeout already this member's own endorsement ends, and
-// it gives no other one for a while.
+// setNow advances the clock at the start of every input, and detects local stalls. A stalled member
+// could not receive anything, so it does not count that time against its peers. Rows that queued up
+// during the stall look new although their endorsements are old. Therefore a stall of half an
+// attempt timeout already ends this member's endorsement and makes it abstain for a while.
 func (a *Arbiter) setNow(now time.Duration) {
 	now = max(now, a.now)
 	late := now - a.deadline
@@ -196,7 +198,9 @@ func (a *Arbiter) setNow(now time.Duration) {
 	if late > a.cfg.SuspectAfter/2 {
 		for _, p := range a.peers {
 			p.Last = now
-			if !a.suspects { // only the lost time is discounted, or a busy machine would never see a stall
+			// Discount only the lost time. Resetting the timer would keep a busy machine from ever
+			// detecting a stalled leader.
+			if !a.suspects {
 				p.progressAt = min(p.progressAt+late, now)
 			}
 			p.disruption.campaigns = [len(p.disruption.campaigns)]time.Duration{}
@@ -221,23 +225,23 @@ func (a *Arbiter) event(e Event) {
 	a.output.Events = append(a.output.Events, e)
 }
 
-// Take returns what is to be done since the last call.
+// Take returns and clears the output that has accumulated since the last call.
 func (a *Arbiter) Take() Output {
 	out := a.output
 	a.output = Output{}
 	return out
 }
 
-// Deadline is when Advance has to be called at the latest.
+// Deadline returns the time by which the caller must call Advance.
 func (a *Arbiter) Deadline() time.Duration { return a.deadline }
 
-// Advance lets time pass.
+// Advance moves the arbiter's clock to now and runs the timers that have expired.
 func (a *Arbiter) Advance(now time.Duration) {
 	a.setNow(now)
 	a.step()
 }
 
-// Heard records a sign of life that is neither a row nor a message.
+// Heard records that a peer is alive, for traffic that is neither a row nor a raft message.
 func (a *Arbiter) Heard(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
 	if p := a.peer(id); p != nil {
@@ -246,8 +250,8 @@ func (a *Arbiter) Heard(now time.Duration, id fabric.MemberID) {
 	a.stepIfDue()
 }
 
-// Pending says that a message of this peer waits for this member's raft, and whatever it sends next
-// waits behind that. So the peer is not silent.
+// Pending records that a message from the peer is waiting for the local raft. Later messages queue
+// up behind that one, so the peer must not be treated as silent.
 func (a *Arbiter) Pending(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
 	p := a.peer(id)
@@ -257,14 +261,15 @@ func (a *Arbiter) Pending(now time.Duration, id fabric.MemberID) {
 	if !p.Down {
 		p.Last, p.progressAt = now, now
 	}
-	if a.now >= p.disruption.returnedAt+a.cfg.Backoff { // only once in a Backoff, because the peer may cause the wait on purpose
+	// Do this at most once per Backoff, because the peer may be causing the wait deliberately.
+	if a.now >= p.disruption.returnedAt+a.cfg.Backoff {
 		a.noteReturn(p)
 	}
 }
 
-// Receiving says that bytes of a peer arrive, but no whole row or message yet. So it is not silent.
-// This counts for at most MaxSuspectAfter after its last row or message, as a network may still
-// deliver what a dead member has sent.
+// Receiving records that bytes are arriving from a peer although no complete row or message has.
+// The peer then counts as alive, but for at most MaxSuspectAfter after its last row or message,
+// because the network may still be delivering data from a member that has crashed.
 func (a *Arbiter) Receiving(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
 	if p := a.peer(id); p != nil && p.Heard && !p.Down && !p.Silent && now-p.lastMessageAt < a.cfg.MaxSuspectAfter {
@@ -272,29 +277,30 @@ func (a *Arbiter) Receiving(now time.Duration, id fabric.MemberID) {
 	}
 }
 
-// AttemptTimeout is the one in force.
+// AttemptTimeout returns Config.AttemptTimeout as scaled to the network.
 func (a *Arbiter) AttemptTimeout() time.Duration { return a.cfg.AttemptTimeout }
 
-// Down says that a port lost a peer. It is suspected at once, until Up, or until a sign of life
-// that comes an attempt timeout later and so cannot have been under way.
+// Down records that a port has lost a peer, which is suspected immediately. The suspicion ends with
+// Up, or with a heartbeat that arrives at least an attempt timeout later and so cannot have been in
+// flight.
 func (a *Arbiter) Down(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
 	if p := a.peer(id); p != nil && !p.Down {
 		p.Down, p.DownAt = true, now
-		p.seen = false // it may come back as another process
+		p.seen = false // The peer may return as a new incarnation.
 	}
 	a.step()
 }
 
-// Restarted says that a peer's next row is of another process, even if its incarnation is lower:
-// the one known so far was wrong.
+// Restarted makes the arbiter accept the peer's next row even if its incarnation is lower than the
+// recorded one. The caller uses it when the recorded incarnation has turned out to be wrong.
 func (a *Arbiter) Restarted(id fabric.MemberID) {
 	if p := a.peer(id); p != nil {
 		p.incarnation, p.version, p.seen = 0, 0, false
 	}
 }
 
-// Up says that a port reaches a peer again.
+// Up records that a port can reach a peer again.
 func (a *Arbiter) Up(now time.Duration, id fabric.MemberID) {
 	a.setNow(now)
 	if p := a.peer(id); p != nil {
@@ -304,7 +310,7 @@ func (a *Arbiter) Up(now time.Duration, id fabric.MemberID) {
 	a.step()
 }
 
-// noteAlive records a sign of life of a peer.
+// noteAlive records that a row, a message or other traffic has arrived from a peer.
 func (a *Arbiter) noteAlive(p *peer) {
 	if p.Down && a.now < p.DownAt+a.cfg.AttemptTimeout {
 		return
@@ -321,15 +327,16 @@ func (a *Arbiter) noteAlive(p *peer) {
 		p.rtt.timedAt = 0
 	}
 	if wasSuspected || a.lastSection.is(flagUnanswered) {
-		a.deadline = a.now // makes stepIfDue step
+		a.deadline = a.now // Force the next stepIfDue to step.
 	}
 }
 
-// ErrRow: no honest member publishes such a row. It is ignored.
-var ErrRow = errors.New("election: row refused")
+// ErrRow is returned by Row for a row that a correct member cannot have published. The row is
+// ignored.
+var ErrRow = errors.New("election: invalid row")
 
-// Row takes a peer's row. Rows of members outside of the configuration are ignored. Those without
-// this package's section are only signs of life.
+// Row processes a row received from a peer. It ignores rows from members outside the configuration.
+// A row without an election section only shows that the peer is alive.
 func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
 	a.setNow(now)
 	p := a.peer(row.Owner)
@@ -360,7 +367,7 @@ func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
 	a.noteAlive(p)
 	idle := p.seen && row.Incarnation == p.incarnation && !s.needsPublishing(&p.row) && !s.is(flagUnanswered) && !a.inElection() && len(a.held) == 0
 	a.applyRow(p, row)
-	if idle { // only acks have changed, as many times in a millisecond
+	if idle { // Only acknowledgements have changed, which happens many times per millisecond under load.
 		a.stepIfDue()
 	} else {
 		a.step()
@@ -368,16 +375,16 @@ func (a *Arbiter) Row(now time.Duration, row *fabric.Row) error {
 	return nil
 }
 
-// applyRow makes p.next the peer's row.
+// applyRow installs p.next as the peer's current row and reacts to its changes.
 func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	s := &p.next
 	if row.Incarnation != p.incarnation {
 		a.noteRestart(p)
 		if a.failedCampaigns < maxFailedCampaigns {
-			a.backoffUntil = 0 // an election that failed without it may succeed with it
+			a.backoffUntil = 0 // An election that failed without this peer may succeed with it.
 		}
 		if a.endorsing && a.endorsement.nominee == p.id && p.seen {
-			a.endorsing = false // it abstains for longer than this attempt lasts
+			a.endorsing = false // The restarted nominee abstains for longer than this attempt lasts.
 			a.excludeNominee(p.id, a.endorsement.attempt, "restarted")
 		}
 	}
@@ -404,14 +411,15 @@ func (a *Arbiter) applyRow(p *peer, row *fabric.Row) {
 	}
 }
 
-// trustsClaim reports whether a peer's word on a claim is taken for certain. There are three
+// trustsClaim reports whether the arbiter accepts a claim from a peer's row. It does, with three
 // exceptions:
 //
-//   - While a majority hears the leader, a claim is believed only if it comes from the leader, or
-//     is of the member to which the leader transfers leadership. Others that campaign show it to
-//     rafts, and each member says so when its own raft follows.
-//   - A member that does not know its own raft's term believes nothing: any term may be far off.
-//   - Terms far above the own raft's are refused, as are campaigns of disruptive members.
+//   - While a majority hears the leader, a claim is accepted only if it comes from the leader or
+//     names the target of a leadership transfer. Any other campaign must first reach a raft node,
+//     whose member then reports the new term.
+//   - A member that does not know its own raft's term accepts no claim, because it cannot tell
+//     whether the term is plausible.
+//   - Terms far above the local raft's are refused, as are campaigns of disruptive members.
 func (a *Arbiter) trustsClaim(from fabric.MemberID, c claim) bool {
 	switch {
 	case a.term == 0:
@@ -425,7 +433,7 @@ func (a *Arbiter) trustsClaim(from fabric.MemberID, c claim) bool {
 	return a.claim.kind != claimLead || from == a.claim.member || c.member == a.transferee() || !a.leaderHealthy()
 }
 
-// isVoter reports whether id is a voter of either half of the configuration.
+// isVoter reports whether id is a voter in either half of the configuration.
 func (a *Arbiter) isVoter(id fabric.MemberID) bool {
 	return slices.Contains(a.members.Voters, id) || slices.Contains(a.members.Outgoing, id)
 }
@@ -446,9 +454,9 @@ func (a *Arbiter) majority(f func(fabric.MemberID) bool) bool {
 	return len(a.members.Voters) > 0
 }
 
-// Position says what this member's storage contains: the last entry's term and index, and raft's
-// term (0: unknown). Call it at the start if possible. While raft leads, or has appends that it did
-// not answer, the log may be longer.
+// Position tells the arbiter what raft's storage contains: the current term (0 if unknown) and the
+// term and index of the last entry. Call it at startup if possible. The log may be longer while
+// raft leads or has unanswered appends.
 func (a *Arbiter) Position(now time.Duration, term, lastTerm, lastIndex uint64) {
 	a.setNow(now)
 	if a.role != roleLeader {
@@ -458,13 +466,16 @@ func (a *Arbiter) Position(now time.Duration, term, lastTerm, lastIndex uint64) 
 	a.step()
 }
 
-// AppendSection appends this package's section of the row, header included.
+// AppendSection appends the election section of this member's row to dst, including the section
+// header.
 func (a *Arbiter) AppendSection(dst []byte) []byte {
-	s := a.section() // lastSection stays as it is: this row may go to one member only, so its news is still news for the others
+	// Do not update lastSection. This row may go to a single peer, and the others must still be
+	// sent the change.
+	s := a.section()
 	return s.append(dst)
 }
 
-// updateSection updates lastSection, and reports whether it has news.
+// updateSection updates lastSection and reports whether peers need to see the change immediately.
 func (a *Arbiter) updateSection() (news bool) {
 	old := a.lastSection
 	a.lastSection = a.section()
@@ -497,7 +508,7 @@ func (a *Arbiter) section() (s section) {
 	return s
 }
 
-// messageSize is what a message counts in MaxHeldBytes.
+// messageSize returns the size of a message as counted against MaxHeldBytes.
 func messageSize(m *raftpb.Message) (n int) {
 	for _, e := range m.GetEntries() {
 		n += len(e.GetData())

@@ -34,12 +34,12 @@ func acceptMsg(from, to, term, index uint64) *raftpb.Message {
 	return m
 }
 
-// testCluster is a set of arbiters without rafts. Their rows and campaigns arrive at once.
+// testCluster is a set of arbiters without raft nodes. Rows are delivered instantly.
 type testCluster struct {
 	t            testing.TB
 	now          time.Duration
 	arbiters     []*Arbiter
-	out          []Output // of each, added up
+	out          []Output // accumulated output of each arbiter
 	down         []bool
 	incarnations []uint64
 	rowNum       uint64
@@ -51,7 +51,7 @@ func newTestCluster(t testing.TB, mode Mode, m Members, self ...fabric.MemberID)
 	for _, id := range self {
 		a, err := New(Config{Self: id, PreVote: true, CheckQuorum: true}, 0)
 		must(err)
-		a.deadline = b.now // no time was slept through
+		a.deadline = b.now // Keep the jump to b.now from being treated as a local stall.
 		must(a.SetMembers(b.now, m))
 		a.SetMode(b.now, mode)
 		a.Position(b.now, 5, 5, 10)
@@ -62,7 +62,7 @@ func newTestCluster(t testing.TB, mode Mode, m Members, self ...fabric.MemberID)
 
 func voters(ids ...fabric.MemberID) Members { return Members{Voters: ids} }
 
-// exchange takes outputs and hands rows around until nobody has news.
+// exchange collects outputs and delivers rows until no arbiter has anything to publish.
 func (b *testCluster) exchange() {
 	for range 50 {
 		moved := false
@@ -85,7 +85,7 @@ func (b *testCluster) exchange() {
 			return
 		}
 	}
-	b.t.Fatal("rows never come to rest")
+	b.t.Fatal("the arbiters keep publishing rows without converging")
 }
 
 func (b *testCluster) publish(i int) {
@@ -100,7 +100,7 @@ func (b *testCluster) publish(i int) {
 	}
 }
 
-// advance lets time go by in small steps, in which rows are published.
+// advance moves time forward by d in steps of 1ms, exchanging rows after each step.
 func (b *testCluster) advance(d time.Duration) {
 	for end := b.now + d; b.now < end; {
 		b.now += ms
@@ -113,7 +113,8 @@ func (b *testCluster) advance(d time.Duration) {
 	}
 }
 
-// lead has id announce that it leads term, and the others hear it.
+// lead makes member id the leader of term by delivering one heartbeat from it to every other
+// member.
 func (b *testCluster) lead(id fabric.MemberID, term uint64) {
 	for _, a := range b.arbiters {
 		if a.cfg.Self == id {
@@ -126,7 +127,7 @@ func (b *testCluster) lead(id fabric.MemberID, term uint64) {
 	b.exchange()
 }
 
-// kill ends a member's arbiter; ports tell the others.
+// kill stops the i-th arbiter and reports it as down to the others.
 func (b *testCluster) kill(i int) {
 	b.down[i] = true
 	for j, a := range b.arbiters {
@@ -166,13 +167,13 @@ func TestLowestIDIsNominatedAmongEqualLogs(t *testing.T) {
 	b.kill(0)
 	b.advance(2 * ms)
 	if m := b.out[1].Inject; m == nil || m.GetType() != raftpb.MsgTimeoutNow || m.GetTerm() != 5 || m.GetTo() != 2 || m.GetFrom() != 2 {
-		t.Fatalf("2 is told %v", m)
+		t.Fatalf("member 2 injected %v, want MsgTimeoutNow for term 5", m)
 	}
 	if b.out[2].Inject != nil {
-		t.Error("3 is told to campaign as well")
+		t.Error("member 3 was told to campaign as well as member 2")
 	}
 	if e := b.event(1, EventSuspected); e.Reason != "closed" || e.Member != 1 {
-		t.Errorf("suspected by %+v", e)
+		t.Errorf("suspicion event = %+v, want member 1 with reason closed", e)
 	}
 }
 
@@ -182,27 +183,27 @@ func TestLongestLogIsPreferredToLowestID(t *testing.T) {
 	b.kill(0)
 	b.advance(2 * ms)
 	if b.out[1].Inject != nil || b.out[2].Inject == nil {
-		t.Errorf("nominated: 2 %v, 3 %v", b.out[1].Inject, b.out[2].Inject)
+		t.Errorf("injected %v at member 2 and %v at member 3, want a campaign at member 3 only", b.out[1].Inject, b.out[2].Inject)
 	}
 }
 
-// A member endorses only a nominee whose log is not behind its own upper bound.
+// A member must not endorse a nominee whose log is behind the upper bound of its own position.
 func TestMemberDoesNotEndorseLogThatMayBeBehindItsOwn(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	// 3 was handed an entry that its raft did not answer, and does not.
+	// Member 3 receives an entry that its raft never acknowledges.
 	if v := b.arbiters[2].Receive(b.now, appendMsg(1, 3, 5, 5, 10, 5)); v != Pass {
 		t.Fatal("held")
 	}
 	b.kill(0)
 	b.advance(60 * ms)
 	if e := b.event(2, EventEndorsed); e.Member != 3 {
-		t.Errorf("3 endorses %+v", e)
+		t.Errorf("member 3 endorsed %+v, want itself", e)
 	}
 	if e := b.event(1, EventEndorsed); e.Took < 14*ms {
-		t.Errorf("2 endorses before positions could settle: %+v", e)
+		t.Errorf("member 2 endorsed before the positions could settle: %+v", e)
 	}
 	if b.out[1].Inject != nil {
-		t.Error("2 was nominated")
+		t.Error("member 2 was nominated although its log may be behind")
 	}
 }
 
@@ -211,26 +212,26 @@ func TestSilentLeaderIsSuspectedOnlyAfterThreshold(t *testing.T) {
 	b.down[0] = true
 	b.advance(40 * ms)
 	if b.out[1].Inject != nil {
-		t.Fatal("suspected within suspect-after")
+		t.Fatal("the leader was replaced before the suspicion threshold")
 	}
 	b.advance(60 * ms)
 	if b.out[1].Inject == nil || b.event(1, EventSuspected).Reason != "silence" {
-		t.Errorf("nominated %v after %+v", b.out[1].Inject, b.event(1, EventSuspected))
+		t.Errorf("injected %v after %+v, want a campaign after a suspicion for silence", b.out[1].Inject, b.event(1, EventSuspected))
 	}
 }
 
-// One member alone starts no election while a majority of voters hears the leader.
+// A single member's suspicion must not start an election while a majority hears the leader.
 func TestSingleSuspicionStartsNoElection(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[1].Down(b.now, 1)
 	b.exchange()
 	b.arbiters[1].Advance(b.now)
 	if !b.has(1, EventSuspected) || b.has(1, EventStarted) || b.has(2, EventStarted) {
-		t.Errorf("events of 2: %+v", b.out[1].Events)
+		t.Errorf("events of member 2 = %+v, want a suspicion but no election", b.out[1].Events)
 	}
 }
 
-// A member that hears no majority does not suspect the others.
+// A member that cannot hear a majority must assume that the fault is its own.
 func TestIsolatedMemberDoesNotSuspectLeader(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.down[0], b.down[1] = true, true
@@ -238,11 +239,11 @@ func TestIsolatedMemberDoesNotSuspectLeader(t *testing.T) {
 	b.arbiters[2].Down(b.now, 1)
 	b.advance(200 * ms)
 	if b.has(2, EventSuspected) || b.arbiters[2].suspects {
-		t.Errorf("3 alone suspects: %+v", b.out[2].Events)
+		t.Errorf("isolated member 3 suspects the leader: %+v", b.out[2].Events)
 	}
 }
 
-// After a loop that ran late timers start again, and nobody is suspected.
+// After a local stall, the failure detector's timers restart and no peer is suspected.
 func TestLocalStallCausesNoSuspicion(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.now += 500 * ms
@@ -251,56 +252,56 @@ func TestLocalStallCausesNoSuspicion(t *testing.T) {
 	}
 	b.exchange()
 	if b.has(1, EventSuspected) || !b.has(1, EventLate) {
-		t.Errorf("events %+v", b.out[1].Events)
+		t.Errorf("events = %+v, want EventLate and no suspicion", b.out[1].Events)
 	}
 }
 
 func TestLeaderWithoutProgressIsReplaced(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.advance(900 * ms) // rows beat; raft's Send stands still
+	b.advance(900 * ms) // Rows keep arriving, but the leader's raft sends nothing.
 	if b.has(1, EventSuspected) {
-		t.Fatal("suspected too early")
+		t.Fatal("the leader was suspected before StallAfter")
 	}
 	b.advance(200 * ms)
 	if e := b.event(1, EventSuspected); e.Reason != "stalled" {
-		t.Fatalf("suspected by %+v", e)
+		t.Fatalf("suspicion event = %+v, want reason stalled", e)
 	}
 	if b.out[0].Inject != nil || b.out[1].Inject == nil {
-		t.Errorf("nominated: 1 %v, 2 %v", b.out[0].Inject, b.out[1].Inject)
+		t.Errorf("injected %v at member 1 and %v at member 2, want a campaign at member 2 only", b.out[0].Inject, b.out[1].Inject)
 	}
 }
 
-// Learners do not count, and are not nominated.
+// A learner neither endorses nor is nominated, even if it has the longest log.
 func TestLearnerNeitherEndorsesNorIsNominated(t *testing.T) {
 	b := steadyCluster(t, On, Members{Voters: []fabric.MemberID{1, 3, 4}, Learners: []fabric.MemberID{2}}, 1, 2, 3, 4)
 	b.arbiters[1].Position(b.now, 5, 5, 50)
 	b.kill(0)
 	b.advance(2 * ms)
 	if b.out[1].Inject != nil || b.has(1, EventEndorsed) || b.out[2].Inject == nil {
-		t.Errorf("learner %v, 3 %v", b.out[1].Inject, b.out[2].Inject)
+		t.Errorf("injected %v at the learner and %v at member 3, want a campaign at member 3 only", b.out[1].Inject, b.out[2].Inject)
 	}
 }
 
-// Both halves of a joint configuration have to suspect and to endorse.
+// An election needs a majority of each half of a joint configuration.
 func TestJointConfigurationNeedsBothMajorities(t *testing.T) {
 	m := Members{Voters: []fabric.MemberID{1, 2, 3}, Outgoing: []fabric.MemberID{1, 4, 5}}
 	b := steadyCluster(t, On, m, 1, 2, 3, 4, 5)
-	b.kill(3) // of the outgoing half 5 and the leader are left
+	b.kill(3) // Only member 5 and the leader remain of the outgoing half.
 	b.advance(2 * ms)
 	b.kill(0)
 	b.advance(50 * ms)
 	if b.has(1, EventStarted) {
-		t.Errorf("an election without a majority of the outgoing half: %+v", b.out[1].Events)
+		t.Errorf("an election started without a majority of the outgoing half: %+v", b.out[1].Events)
 	}
 	b = steadyCluster(t, On, m, 1, 2, 3, 4, 5)
 	b.kill(0)
 	b.advance(2 * ms)
 	if b.out[1].Inject == nil {
-		t.Error("with both majorities nobody is nominated")
+		t.Error("no member was nominated although both majorities are alive")
 	}
 }
 
-// An outgoing voter is not nominated however good its log.
+// An outgoing voter is not nominated if an incoming voter can win.
 func TestOutgoingVoterIsNotNominated(t *testing.T) {
 	b := steadyCluster(t, On, Members{Voters: []fabric.MemberID{1, 3, 4}, Outgoing: []fabric.MemberID{1, 2, 3}}, 1, 2, 3, 4)
 	b.kill(0)
@@ -326,14 +327,14 @@ func TestObserveModeDoesNotInterfereWithRaft(t *testing.T) {
 	b.kill(0)
 	b.advance(2 * ms)
 	if !b.has(1, EventNominated) || b.out[1].Inject != nil {
-		t.Errorf("nominated %v, told %v", b.has(1, EventNominated), b.out[1].Inject)
+		t.Errorf("nominated = %v and injected %v, want a nomination event without an injected message", b.has(1, EventNominated), b.out[1].Inject)
 	}
 	if v := b.arbiters[2].Receive(b.now, msg(raftpb.MsgHeartbeat, 1, 3, 5)); v != Pass || len(b.arbiters[2].held) > 0 {
-		t.Errorf("an observer holds: %v", v)
+		t.Errorf("verdict in mode Observe = %v, want Pass with nothing held", v)
 	}
 }
 
-// A member in mode On does not count on members that only observe.
+// A member in mode On must not count endorsements from members in mode Observe.
 func TestEndorsementFromObserveModeDoesNotCount(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[2].SetMode(b.now, Observe)
@@ -341,7 +342,7 @@ func TestEndorsementFromObserveModeDoesNotCount(t *testing.T) {
 	b.kill(0)
 	b.advance(50 * ms)
 	if b.out[1].Inject != nil {
-		t.Error("nominated with the word of an observer")
+		t.Error("member 2 was nominated with an endorsement from a member in mode Observe")
 	}
 }
 
@@ -352,18 +353,18 @@ func TestSwitchingOffReleasesHeldMessages(t *testing.T) {
 	first, second := msg(raftpb.MsgHeartbeat, 1, 3, 5), appendMsg(1, 3, 5, 5, 10, 5)
 	for _, m := range []*raftpb.Message{first, second} {
 		if v := b.arbiters[2].Receive(b.now, m); v != Hold {
-			t.Fatalf("%v is not held: %v", m.GetType(), v)
+			t.Fatalf("verdict for %v = %v, want Hold", m.GetType(), v)
 		}
 	}
 	b.arbiters[2].SetMode(b.now, Off)
 	if out := b.arbiters[2].Take(); !slices.Equal(out.Release, []*raftpb.Message{first, second}) {
-		t.Errorf("released %v", out.Release)
+		t.Errorf("released %v, want both held messages in order", out.Release)
 	}
 	b.arbiters[2].SetMode(b.now, On)
 	b.exchange()
 }
 
-// E3, and order: what is held is released after Hold, in the order in which it came.
+// A held message must be released within Config.Hold (E3).
 func TestMessageIsReleasedWithinHoldLimit(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
@@ -376,7 +377,7 @@ func TestMessageIsReleasedWithinHoldLimit(t *testing.T) {
 		b.advance(ms)
 	}
 	if took := b.now - start; took > 100*ms || len(b.out[2].Release) != 1 {
-		t.Errorf("released %v after %v", b.out[2].Release, took)
+		t.Errorf("released %v after %v, want one message within 100ms", b.out[2].Release, took)
 	}
 }
 
@@ -393,29 +394,28 @@ func TestHeldMessagesAreBoundedInCountAndSize(t *testing.T) {
 		want Verdict
 	}{{big, Pass}, {beat(), Hold}, {beat(), Hold}, {beat(), Pass}} {
 		if v := b.arbiters[2].Receive(b.now, c.m); v != c.want {
-			t.Errorf("%d: verdict %v, want %v", i, v, c.want)
+			t.Errorf("message %d: verdict = %v, want %v", i, v, c.want)
 		}
 	}
 }
 
-// A nominee whose raft does not campaign is excluded.
 func TestNomineeThatDoesNotCampaignIsExcluded(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(30 * ms)
 	if b.out[1].Inject == nil || b.out[2].Inject == nil {
-		t.Fatalf("nominated: 2 %v, 3 %v", b.out[1].Inject, b.out[2].Inject)
+		t.Fatalf("injected %v at member 2 and %v at member 3, want a campaign at both in turn", b.out[1].Inject, b.out[2].Inject)
 	}
 	if e := b.event(2, EventFailed); e.Member != 2 || e.Reason != "timeout" {
-		t.Errorf("failed: %+v", e)
+		t.Errorf("failure event = %+v, want member 2 with reason timeout", e)
 	}
 	if got := b.arbiters[2].endorsement; got != (endorsement{5, 2, 3}) {
-		t.Errorf("endorses %+v", got)
+		t.Errorf("member 3 endorses %+v, want itself in attempt 2", got)
 	}
 }
 
-// Campaigns that elect nobody: after three in a row raft's timeouts are left to run out, then the
-// arbiter tries again.
+// After three consecutive failed campaigns, the arbiter lets raft's own timers expire before it
+// tries again.
 func TestArbiterBacksOffAfterThreeFailedCampaigns(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
@@ -441,31 +441,31 @@ func TestArbiterBacksOffAfterThreeFailedCampaigns(t *testing.T) {
 		t.Errorf("%d campaigns in the first second, want %d", n, maxFailedCampaigns)
 	}
 	if n := campaigns(time.Second); n != 0 {
-		t.Errorf("%d campaigns in the second one, want none", n)
+		t.Errorf("%d campaigns in the following second, want none", n)
 	}
 	if n := campaigns(time.Second); n == 0 {
-		t.Error("it is never tried again")
+		t.Error("the arbiter did not try again after the backoff")
 	}
 	b.lead(2, b.arbiters[1].claim.term+1)
 	if n := b.arbiters[2].failedCampaigns; n != 0 {
-		t.Errorf("with a leader %d campaigns are counted", n)
+		t.Errorf("failedCampaigns = %d after a leader was elected, want 0", n)
 	}
 }
 
-// Members that have endorsed somebody hold back other campaigns.
+// A member that has endorsed a nominee holds back the campaigns of other members.
 func TestCompetingCampaignsAreHeldBack(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(0)
 	b.advance(ms)
 	if v := b.arbiters[4].Receive(b.now, msg(raftpb.MsgVote, 3, 5, 6)); v != Hold {
-		t.Errorf("3's campaign beside 2's: %v", v)
+		t.Errorf("verdict for member 3's competing campaign = %v, want Hold", v)
 	}
 	if v := b.arbiters[4].Receive(b.now, msg(raftpb.MsgVote, 2, 5, 6)); v != Pass {
-		t.Errorf("2's campaign: %v", v)
+		t.Errorf("verdict for the nominee's campaign = %v, want Pass", v)
 	}
 }
 
-// A pre-vote of raft's own during an election makes no second candidate.
+// A pre-vote that the local raft starts during an election must not create a second candidate.
 func TestLocalPreVoteDuringElectionCreatesNoCandidate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
@@ -474,24 +474,24 @@ func TestLocalPreVoteDuringElectionCreatesNoCandidate(t *testing.T) {
 	pre.LogTerm, pre.Index = new(uint64(5)), new(uint64(10))
 	b.arbiters[2].Sent(b.now, []*raftpb.Message{pre})
 	if b.arbiters[2].isPledged() {
-		t.Error("it ties its member")
+		t.Error("the pre-vote pledged its own member")
 	}
 	grant := msg(raftpb.MsgPreVoteResp, 2, 3, 6)
 	if v := b.arbiters[2].Receive(b.now, grant); v != Discard {
-		t.Errorf("a grant: %v", v)
+		t.Errorf("verdict for a grant during the election = %v, want Discard", v)
 	}
 	b.advance(300 * ms)
 	if v := b.arbiters[2].Receive(b.now, grant); v != Discard {
-		t.Errorf("a grant of long ago: %v", v)
+		t.Errorf("verdict for a late grant of the same pre-vote = %v, want Discard", v)
 	}
 	b.arbiters[2].Sent(b.now, []*raftpb.Message{pre})
 	if v := b.arbiters[2].Receive(b.now, grant); v != Pass {
-		t.Errorf("a grant of the next one, after the election was given up: %v", v)
+		t.Errorf("verdict for a grant of a new pre-vote after the election was abandoned = %v, want Pass", v)
 	}
 }
 
-// A grant for a term that raft has reached meanwhile must not count for raft's next pre-vote,
-// although raft would count it.
+// Raft would count a grant for a term that it has already reached towards its next pre-vote. The
+// arbiter must drop such a grant.
 func TestPreVoteGrantForEarlierTermIsDiscarded(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
@@ -501,19 +501,19 @@ func TestPreVoteGrantForEarlierTermIsDiscarded(t *testing.T) {
 		pre.LogTerm, pre.Index = new(uint64(5)), new(uint64(10))
 		b.arbiters[2].Sent(b.now, []*raftpb.Message{pre})
 		if v := b.arbiters[2].Receive(b.now, msg(raftpb.MsgPreVoteResp, 2, 3, term)); v != want {
-			t.Errorf("a grant for term %d, raft is at 5: %v, want %v", term, v, want)
+			t.Errorf("verdict for a grant for term %d with raft at term 5 = %v, want %v", term, v, want)
 		}
 	}
 }
 
-// A leader's raft answers a leader of an older term with a MsgAppResp without an index. It still
-// leads.
+// A leader responds to a leader of an older term with a MsgAppResp that has no index. The arbiter
+// must not conclude that it has become a follower.
 func TestLeaderRespondingToOldLeaderKeepsItsRole(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[0].Sent(b.now, []*raftpb.Message{msg(raftpb.MsgAppResp, 1, 3, 5)})
 	b.advance(20 * ms)
 	if b.has(0, EventSuspected) || b.has(1, EventSuspected) {
-		t.Errorf("it is suspected: %+v", b.out[0].Events)
+		t.Errorf("the leader is suspected: %+v", b.out[0].Events)
 	}
 }
 
@@ -526,7 +526,7 @@ func TestPreCandidateIsRejectedBeforeItCampaigns(t *testing.T) {
 	b.kill(0)
 	b.advance(40 * ms)
 	if o := b.out[1]; o.Inject.GetTerm() != 5 || len(o.Rejections) != 2 {
-		t.Errorf("told %v after %v, want term 5 after a rejection from each peer", o.Inject, o.Rejections)
+		t.Errorf("injected %v after %v, want term 5 after a rejection from each peer", o.Inject, o.Rejections)
 	}
 }
 
@@ -538,7 +538,7 @@ func TestExcessiveTermInRowIsRefused(t *testing.T) {
 	must(b.arbiters[1].Row(b.now, &row))
 	b.exchange()
 	if !b.has(1, EventRefusedTerm) || b.arbiters[1].claim.term != 5 {
-		t.Errorf("claim %+v", b.arbiters[1].claim)
+		t.Errorf("claim = %+v, want term 5 and an EventRefusedTerm", b.arbiters[1].claim)
 	}
 }
 
@@ -550,14 +550,15 @@ func TestMembersAbstainWhenMajorityOfLogPositionsIsUnknown(t *testing.T) {
 	b.kill(0)
 	b.advance(50 * ms)
 	if b.out[1].Inject != nil || b.event(1, EventAbstained).Reason != "majority unknown" {
-		t.Errorf("nominated %v, %+v", b.out[1].Inject, b.event(1, EventAbstained))
+		t.Errorf("injected %v with event %+v, want member 2 to abstain", b.out[1].Inject, b.event(1, EventAbstained))
 	}
 	if v := b.arbiters[1].Receive(b.now, msg(raftpb.MsgPreVote, 3, 2, 6)); v != Pass {
-		t.Errorf("raft's own pre-vote: %v", v)
+		t.Errorf("verdict for raft's own pre-vote = %v, want Pass", v)
 	}
 }
 
-// E4: a member that restarts abstains for five attempt timeouts.
+// A restarted member must wait until the endorsements of its previous incarnation have expired
+// (E4).
 func TestRestartedMemberAbstainsForFiveAttemptTimeouts(t *testing.T) {
 	a, err := New(Config{Self: 1}, 0)
 	must(err)
@@ -565,15 +566,15 @@ func TestRestartedMemberAbstainsForFiveAttemptTimeouts(t *testing.T) {
 	a.SetMode(0, On)
 	a.Position(0, 5, 5, 10)
 	if why := a.whyAbstaining(); why != "restarted" {
-		t.Errorf("at once: %q", why)
+		t.Errorf("reason to abstain at startup = %q, want restarted", why)
 	}
 	a.now = 5 * a.cfg.AttemptTimeout
 	if why := a.whyAbstaining(); why != "" {
-		t.Errorf("later: %q", why)
+		t.Errorf("reason to abstain after five attempt timeouts = %q, want none", why)
 	}
 }
 
-// An operator transfers leadership: the transferee's campaign passes, and nobody else's.
+// During a leadership transfer, the target's campaign passes and all others are held.
 func TestLeadershipTransferAdmitsOnlyTransfereeCampaign(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	vote := func(from, to uint64) *raftpb.Message {
@@ -582,30 +583,30 @@ func TestLeadershipTransferAdmitsOnlyTransfereeCampaign(t *testing.T) {
 		return m
 	}
 	if v := b.arbiters[2].Receive(b.now, msg(raftpb.MsgTimeoutNow, 1, 3, 5)); v != Pass {
-		t.Errorf("the leader's MsgTimeoutNow: %v", v)
+		t.Errorf("verdict for the leader's MsgTimeoutNow = %v, want Pass", v)
 	}
 	if v := b.arbiters[1].Receive(b.now, msg(raftpb.MsgTimeoutNow, 5, 2, 5)); v != Hold {
-		t.Errorf("a MsgTimeoutNow of somebody else: %v", v)
+		t.Errorf("verdict for a follower's MsgTimeoutNow = %v, want Hold", v)
 	}
 	early := vote(3, 4)
 	if v := b.arbiters[3].Receive(b.now, early); v != Hold {
-		t.Fatalf("a campaign without a cause: %v", v)
+		t.Fatalf("verdict for a campaign before the transfer is announced = %v, want Hold", v)
 	}
 	b.arbiters[0].Sent(b.now, []*raftpb.Message{msg(raftpb.MsgTimeoutNow, 1, 3, 5)})
 	b.exchange()
 	if !slices.Contains(b.out[3].Release, early) {
-		t.Error("the transferee's campaign is not released when the leader's row says so")
+		t.Error("the target's campaign was not released after the leader's row announced the transfer")
 	}
 	if v := b.arbiters[4].Receive(b.now, vote(3, 5)); v != Pass {
-		t.Errorf("the transferee's campaign: %v", v)
+		t.Errorf("verdict for the target's campaign = %v, want Pass", v)
 	}
 	if v := b.arbiters[1].Receive(b.now, vote(5, 2)); v != Hold {
-		t.Errorf("another one's: %v", v)
+		t.Errorf("verdict for another member's campaign = %v, want Hold", v)
 	}
 }
 
-// Without pre-votes and quorum checks only a campaign frees a member that is ahead. So it is
-// delayed, not dropped.
+// Without PreVote and CheckQuorum, a member whose term is ahead can rejoin only by campaigning. Its
+// campaign must then be delayed and not dropped.
 func TestCampaignAgainstHealthyLeaderIsDroppedOnlyWithPreVoteOrCheckQuorum(t *testing.T) {
 	for _, guarded := range []bool{true, false} {
 		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
@@ -617,7 +618,7 @@ func TestCampaignAgainstHealthyLeaderIsDroppedOnlyWithPreVoteOrCheckQuorum(t *te
 		}
 		b.advance(101 * ms)
 		if released := slices.Contains(b.out[1].Release, m); released == guarded || b.has(1, EventDiscarded) != guarded || len(a.held) > 0 {
-			t.Errorf("with PreVote and CheckQuorum %v: released %v", guarded, released)
+			t.Errorf("with PreVote and CheckQuorum set to %v, released = %v", guarded, released)
 		}
 	}
 }
@@ -633,16 +634,16 @@ func TestInvalidRowsAreRejected(t *testing.T) {
 	}
 	must(row(good))
 	for name, change := range map[string]func(*section){
-		"claim falls from":        func(s *section) { s.claim.term-- },
-		"claim changes from":      func(s *section) { s.claim.member = 2 },
-		"endorses twice":          func(s *section) { s.endorsement.nominee = 2 },
-		"endorsement falls":       func(s *section) { s.endorsement.attempt = 1 },
-		"progress falls":          func(s *section) { s.progress-- },
-		"above its upper bound":   func(s *section) { s.upper = entry{} },
-		"reserved bits":           func(s *section) { s.flags |= 1 << 31 },
-		"both mode flags are set": func(s *section) { s.flags |= flagObserves },
-		"invalid claim":           func(s *section) { s.claim.kind = claimNone },
-		"invalid endorsement":     func(s *section) { s.endorsement = endorsement{0, 0, 3} },
+		"claim decreased":            func(s *section) { s.claim.term-- },
+		"claimant changed":           func(s *section) { s.claim.member = 2 },
+		"two endorsements":           func(s *section) { s.endorsement.nominee = 2 },
+		"endorsement decreased":      func(s *section) { s.endorsement.attempt = 1 },
+		"progress counter decreased": func(s *section) { s.progress-- },
+		"above its upper bound":      func(s *section) { s.upper = entry{} },
+		"reserved bits":              func(s *section) { s.flags |= 1 << 31 },
+		"both mode flags are set":    func(s *section) { s.flags |= flagObserves },
+		"invalid claim":              func(s *section) { s.claim.kind = claimNone },
+		"invalid endorsement":        func(s *section) { s.endorsement = endorsement{0, 0, 3} },
 	} {
 		bad := good
 		change(&bad)
@@ -651,10 +652,10 @@ func TestInvalidRowsAreRejected(t *testing.T) {
 		}
 	}
 	if b.arbiters[1].peer(3).row.endorsement != good.endorsement {
-		t.Error("a refused row was kept")
+		t.Error("an invalid row replaced the peer's last valid row")
 	}
 	if err := b.arbiters[1].Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: version + 1, Sections: fabric.AppendSection(nil, fabric.Section{ID: 77})}); err != nil {
-		t.Errorf("a row of unknown sections: %v", err)
+		t.Errorf("Row() with only unknown sections = %v, want nil", err)
 	}
 }
 
@@ -665,7 +666,7 @@ func TestParseModeInvertsString(t *testing.T) {
 		}
 	}
 	if _, err := ParseMode("perhaps"); err == nil {
-		t.Error("perhaps is a mode")
+		t.Error("ParseMode accepted an unknown mode")
 	}
 }
 
@@ -673,14 +674,14 @@ func TestValidateReportsEveryInvalidField(t *testing.T) {
 	err := Config{AttemptTimeout: time.Second, Beat: time.Second, MaxHeld: -1}.Validate()
 	for _, want := range []string{"Self", "Hold", "Beat", "MaxHeld"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v lacks %s", err, want)
+			t.Errorf("error %v does not mention %s", err, want)
 		}
 	}
 	if err := (Config{Self: 1}).Validate(); err != nil {
-		t.Errorf("the defaults: %v", err)
+		t.Errorf("Validate() of the defaults = %v, want nil", err)
 	}
 	if _, err := New(Config{}, 0); err == nil {
-		t.Error("New takes what Validate refuses")
+		t.Error("New accepted an invalid Config")
 	}
 }
 
@@ -697,8 +698,7 @@ func TestTooManyMembersDisableArbiter(t *testing.T) {
 	}
 }
 
-// TestLowerIncarnationIsAcceptedAfterRestarted: rows of a lower incarnation count when the caller knows that the process before had
-// no right to its own.
+// After Restarted, the arbiter accepts a row whose incarnation is lower than the recorded one.
 func TestLowerIncarnationIsAcceptedAfterRestarted(t *testing.T) {
 	b := newTestCluster(t, On, Members{Voters: []fabric.MemberID{1, 2, 3}}, 1, 2, 3)
 	a := b.arbiters[0]
@@ -707,10 +707,10 @@ func TestLowerIncarnationIsAcceptedAfterRestarted(t *testing.T) {
 		return a.peer(2).incarnation == incarnation
 	}
 	if !counts(math.MaxUint64) || counts(7) {
-		t.Error("incarnations do not rise")
+		t.Error("the arbiter did not keep the highest incarnation")
 	}
 	a.Restarted(2)
 	if !counts(7) || !counts(8) {
-		t.Error("another process is not heard")
+		t.Error("rows of the new incarnation were ignored after Restarted")
 	}
 }

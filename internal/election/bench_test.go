@@ -48,7 +48,8 @@ func BenchmarkRow(b *testing.B) {
 	}
 }
 
-// Rows of acks arrive up to 100,000 times a second, so taking one must not allocate.
+// Rows that carry acknowledgements arrive up to 100,000 times per second, so processing one must
+// not allocate.
 func TestRowsDoNotAllocate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	row := fabric.Row{Owner: 1, Incarnation: 1, Version: 1 << 40}
@@ -59,16 +60,16 @@ func TestRowsDoNotAllocate(t *testing.T) {
 		must(b.arbiters[1].Row(b.now, &row))
 	}
 	version()
-	version() // both of a peer's sections have their room
+	version() // The second call allocates the other of the peer's two section buffers.
 	if n := testing.AllocsPerRun(100, version); n > 0 {
-		t.Errorf("%v allocations for a version of a row", n)
+		t.Errorf("%v allocations per row, want 0", n)
 	}
 	beat, accept := msg(raftpb.MsgHeartbeat, 1, 2, 5), []*raftpb.Message{acceptMsg(2, 1, 5, 10)}
 	if n := testing.AllocsPerRun(100, func() {
 		b.arbiters[1].Receive(b.now, beat)
 		b.arbiters[1].Sent(b.now, accept)
 	}); n > 0 {
-		t.Errorf("%v allocations for a heartbeat and an answer", n)
+		t.Errorf("%v allocations per heartbeat and response, want 0", n)
 	}
 }
 

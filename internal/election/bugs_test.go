@@ -8,22 +8,22 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A planted bug changes an arbiter after every input, or what drives it. The check for it has to
-// catch it.
+// plantedBugs lists deliberate faults and the invariant that each must violate. A bug modifies
+// either the arbiter's state after every input or the simulation around it.
 var plantedBugs = []struct {
 	name   string
 	how    error
 	voters int
 	plant  func(*electionRun)
 }{
-	{"endorses by its lower bound only, and takes others' upper bounds for settled", errE1, 5, func(k *electionRun) {
+	{"treats uncertain log positions as exact", errE1, 5, func(k *electionRun) {
 		k.unequal, k.plan = true, nil
 		k.setup.tamper = func(a *Arbiter) {
 			a.position.lower = entry{a.position.lower.term, 5}
 			a.position.upper, a.position.pending, a.position.overflow = a.position.lower, nil, entry{}
 		}
 	}},
-	{"does not check whether the nominee is behind", errE1, 5, func(k *electionRun) {
+	{"does not check whether the nominee's log is behind", errE1, 5, func(k *electionRun) {
 		k.unequal, k.plan = true, nil
 		k.setup.tamper = forgetLogs
 	}},
@@ -40,7 +40,7 @@ var plantedBugs = []struct {
 		k.restartDelay = time.Millisecond
 		k.setup.tamper = func(a *Arbiter) { a.startedAt = -time.Hour }
 	}},
-	{"is nominated by itself alone", errE1, 5, func(k *electionRun) {
+	{"campaigns with only its own endorsement", errE1, 5, func(k *electionRun) {
 		k.plan = nil
 		k.setup.tamper = func(a *Arbiter) {
 			if a.fenced {
@@ -48,18 +48,18 @@ var plantedBugs = []struct {
 			}
 		}
 	}},
-	{"gives up its nominee at once", errE1, 5, func(k *electionRun) {
+	{"abandons its nominee immediately", errE1, 5, func(k *electionRun) {
 		k.plan = nil
 		k.setup.tamper = func(a *Arbiter) { a.cfg.AttemptTimeout = time.Millisecond }
 	}},
-	{"endorses anew while its last word is out", errE1, 7, func(k *electionRun) {
+	{"endorses again while its last endorsement is binding", errE1, 7, func(k *electionRun) {
 		k.plan, k.setup.lossy = nil, true
 		k.setup.tamper = forgetEndorsement
 	}},
-	{"takes its word back as soon as anything happens", errAttempts, 5, func(k *electionRun) {
+	{"withdraws its endorsement after every input", errAttempts, 5, func(k *electionRun) {
 		k.setup.tamper = func(a *Arbiter) { a.endorsing = false }
 	}},
-	{"holds without bound", errE3, 3, func(k *electionRun) {
+	{"holds messages forever", errE3, 3, func(k *electionRun) {
 		k.plan, k.slow, k.setup.synchronizedTicks = nil, true, true
 		k.setup.tamper = func(a *Arbiter) {
 			for i := range a.held {
@@ -77,14 +77,15 @@ var plantedBugs = []struct {
 	}},
 }
 
-// forgetEndorsement is a bug: a member endorses again while its last endorsement still binds.
+// forgetEndorsement plants a bug that makes a member endorse again while its last endorsement is
+// still binding.
 func forgetEndorsement(a *Arbiter) {
 	if a.endorsing && a.now > a.endorsedAt+time.Millisecond {
 		a.endorsing, a.excluded = false, append(a.excluded, a.endorsement.nominee)
 	}
 }
 
-// forgetLogs is a bug: all logs look the same.
+// forgetLogs plants a bug that makes all logs look equal.
 func forgetLogs(a *Arbiter) {
 	for _, p := range a.peers {
 		p.row.lower, p.row.upper = entry{}, entry{}
@@ -92,7 +93,6 @@ func forgetLogs(a *Arbiter) {
 	a.position.lower, a.position.upper, a.position.pending, a.position.overflow = entry{}, entry{}, nil, entry{}
 }
 
-// TestCheckersCatchPlantedBugs: every check can fail.
 func TestCheckersCatchPlantedBugs(t *testing.T) {
 	const most = 1500
 	for _, b := range plantedBugs {
@@ -105,7 +105,7 @@ func TestCheckersCatchPlantedBugs(t *testing.T) {
 					return
 				}
 			}
-			t.Errorf("not caught as %v in %d elections", b.how, most)
+			t.Errorf("the bug did not violate %v in %d elections", b.how, most)
 		})
 	}
 }

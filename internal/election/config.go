@@ -10,20 +10,21 @@ import (
 	"github.com/raftdv/dv/internal/suspect"
 )
 
-// Mode says what an arbiter does.
+// Mode selects whether an arbiter is disabled, only reports, or controls elections.
 type Mode uint8
 
 const (
-	// Off: nothing. The zero value.
+	// Off disables the arbiter. It is the zero value.
 	Off Mode = iota
-	// Observe: it decides and reports, and does not interfere.
+	// Observe makes the arbiter compute and report its decisions without interfering with raft.
 	Observe
-	// On: it decides and acts.
+	// On makes the arbiter act on its decisions.
 	On
 )
 
 var modeNames = [...]string{"off", "observe", "on"}
 
+// String returns "off", "observe" or "on".
 func (m Mode) String() string {
 	if int(m) < len(modeNames) {
 		return modeNames[m]
@@ -36,83 +37,87 @@ func ParseMode(s string) (Mode, error) {
 	if i := slices.Index(modeNames[:], s); i >= 0 {
 		return Mode(i), nil
 	}
-	return Off, fmt.Errorf("election: no mode %q: use off, observe or on", s)
+	return Off, fmt.Errorf("election: unknown mode %q: use off, observe or on", s)
 }
 
-// Bounds that are not settings.
+// Fixed limits.
 const (
-	// MaxMembers bounds the voters, outgoing ones included. With more the arbiter is off.
+	// MaxMembers is the largest supported configuration, counting outgoing voters and learners. The
+	// arbiter is disabled for larger ones.
 	MaxMembers = 32
-	// MaxTermLift bounds how far a term in a peer's row may be above the own raft's. Otherwise one
-	// wrong term would be forced on everybody.
+	// MaxTermLift bounds how far a term in a peer's row may exceed the local raft's term. Without
+	// the bound, one corrupt term would spread to every member.
 	MaxTermLift = 1 << 16
-	// maxAttempt bounds the attempts that a row may name. Rows beyond half of it are not followed,
-	// so that nobody is led to the end of them.
+	// maxAttempt bounds the attempt number in a row. Numbers above half of it are not adopted, so
+	// that a faulty peer cannot make correct members exhaust the range.
 	maxAttempt = 1 << 31
-	// maxTermRuns bounds the terms whose first index is remembered, see position. maxPendingAppends
-	// bounds the messages with entries that raft did not answer yet.
+	// maxTermRuns bounds the number of terms whose first index is remembered; see position.
+	// maxPendingAppends bounds the number of tracked appends that raft has not answered.
 	maxTermRuns       = 16
 	maxPendingAppends = 64
-	// maxEvents bounds the events that wait for Take. The oldest are dropped.
+	// maxEvents bounds the events that accumulate between calls to Take. The oldest are dropped.
 	maxEvents = 256
 )
 
-// Config are an arbiter's settings. Zero stands for the default, except for Self.
+// Config holds the settings of an arbiter. A zero field selects its default, except for Self.
 type Config struct {
-	// Self is this member.
+	// Self is the ID of this member. It is required.
 	Self fabric.MemberID
-	// SuspectAfter is the least silence after which a peer is suspected. For a peer whose mode is
-	// Off, and that announces no beat, it is MaxSuspectAfter. Default 60ms.
+	// SuspectAfter is the minimum silence after which a peer is suspected. A peer in mode Off
+	// announces no heartbeats and is suspected only after MaxSuspectAfter. The default is 60ms.
 	SuspectAfter time.Duration
-	// MaxSuspectAfter bounds the suspect-after that results from observed delays. Default 1s.
+	// MaxSuspectAfter bounds how far observed delays can raise the suspicion threshold. The default
+	// is 1s.
 	MaxSuspectAfter time.Duration
-	// StallAfter is how long a leader's progress counter may stand still. It should be raft's
-	// election timeout. Default 1s, as in etcd.
+	// StallAfter is how long a leader's progress counter may stay unchanged before the leader is
+	// suspected. It should equal raft's election timeout. The default is 1s, as in etcd.
 	StallAfter time.Duration
-	// LeaderTimeout is the least silence after which a leader is suspected, if that is to be longer
-	// than SuspectAfter. If it equals StallAfter, a silent or stalled leader is also not suspected
-	// until the election timer of some member's raft has fired. It does not delay the suspicion of
-	// a leader that is Down, and members may differ in it. At most StallAfter. Default none.
+	// LeaderTimeout, if it exceeds SuspectAfter, is the minimum silence after which a leader is
+	// suspected. If it equals StallAfter, a silent or stalled leader is also not suspected until
+	// the election timer of some member's raft has fired. It does not delay the suspicion of a
+	// leader that is Down, and members may use different values. It must not exceed StallAfter. The
+	// default is 0.
 	LeaderTimeout time.Duration
-	// WarmUp is for how long after its start this member waits StallAfter for its leader, unless
-	// another voter suspects the leader too. Default none.
+	// WarmUp is the period after startup during which this member waits StallAfter for its leader,
+	// unless another voter suspects the leader too. The default is 0.
 	WarmUp time.Duration
-	// ProbesDisk says that the caller answers Output.ProbeDisk. Otherwise the disk is assumed to
-	// be responsive unless raft fails to acknowledge entries.
+	// ProbesDisk declares that the caller responds to Output.ProbeDisk. Otherwise the disk is
+	// assumed to be responsive unless raft fails to acknowledge entries.
 	ProbesDisk bool
-	// SettleTimeout bounds the wait for the ends of all logs to be known and published. Default
-	// 15ms.
+	// SettleTimeout bounds how long a member waits for all peers to publish their exact log
+	// positions. The default is 15ms.
 	SettleTimeout time.Duration
-	// AttemptTimeout bounds an attempt: from an endorsement to the nominee's campaign, and from its
-	// campaign until it leads. It has to cover three times the delay of a frame and two fsyncs.
-	// Default 20ms.
+	// AttemptTimeout bounds the time from an endorsement to the nominee's campaign. It must cover
+	// three one-way network delays and two fsyncs. The default is 20ms.
 	AttemptTimeout time.Duration
-	// Hold bounds how long a message is kept from raft (E3, with MaxHold), and an election that
-	// leads to no campaign. At least SettleTimeout + 4 × AttemptTimeout. Default 100ms, etcd's
-	// tick.
+	// Hold bounds how long a message is withheld from raft (E3), and how long an election may last
+	// without a campaign. It must be at least SettleTimeout + 4 × AttemptTimeout. The default is
+	// 100ms, which is etcd's tick.
 	Hold time.Duration
 	// MaxHold bounds Hold on a slow network, where SettleTimeout, AttemptTimeout and Hold are
-	// doubled together as round trips require. Default 8 × Hold. Below 2 × Hold they never change.
+	// doubled together as round trips require. A value below 2 × Hold disables that scaling. The
+	// default is 8 × Hold.
 	MaxHold time.Duration
-	// Backoff is the pause after an election that was given up. Also for how long a transfer of
-	// leadership is remembered. Default 1s, etcd's election timeout.
+	// Backoff is the pause after an abandoned election, and also how long a leadership transfer is
+	// remembered. The default is 1s, which is etcd's election timeout.
 	Backoff time.Duration
-	// Beat is how often a leader or candidate publishes its row at least, and everybody during an
-	// election. Each row is a sign of life. Default 20ms, at most a third of SuspectAfter.
+	// Beat is the heartbeat interval: a leader, a candidate and every member in an election publish
+	// their rows at least this often. It must not exceed a third of SuspectAfter. The default is
+	// 20ms.
 	Beat time.Duration
-	// IdleBeat is the beat of all others. They are not suspected for less than three missed beats.
-	// Default 5 × Beat.
+	// IdleBeat is the heartbeat interval of all other members, which are suspected only after
+	// missing three such heartbeats. The default is 5 × Beat.
 	IdleBeat time.Duration
-	// IdleAfter is how long a leader has nothing to replicate, and no read to confirm, before it
-	// uses IdleBeat too. Default 10s.
+	// IdleAfter is how long a leader must have had no entry to replicate and no read to confirm
+	// before it switches to IdleBeat. The default is 10s.
 	IdleAfter time.Duration
-	// MaxHeld and MaxHeldBytes bound what is held. Messages beyond that go to raft at once. Default
-	// 1024 messages, 16 MiB.
+	// MaxHeld and MaxHeldBytes bound the number and size of held messages. Further messages go to
+	// raft immediately. The defaults are 1024 messages and 16 MiB.
 	MaxHeld      int
 	MaxHeldBytes int
-	// PreVote and CheckQuorum are raft's settings. With either of them raft itself frees a member
-	// whose term is ahead, so campaigns against a working leader can be discarded. With neither
-	// they are only delayed.
+	// PreVote and CheckQuorum must match raft's settings. With either of them, raft can reintegrate
+	// a member whose term is ahead, so campaigns against a healthy leader can be discarded. With
+	// neither, such campaigns are only delayed.
 	PreVote, CheckQuorum bool
 }
 
@@ -140,7 +145,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate returns all faults of the settings, after defaults are filled in.
+// Validate applies the defaults and returns an error that lists every invalid setting.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
@@ -163,32 +168,33 @@ func (c Config) Validate() error {
 	bad(c.MaxHeld < 1, "MaxHeld: %d is not positive", c.MaxHeld)
 	bad(c.MaxHeldBytes < 1, "MaxHeldBytes: %d is not positive", c.MaxHeldBytes)
 	bad(c.MaxSuspectAfter < c.SuspectAfter, "MaxSuspectAfter: %v is below SuspectAfter %v", c.MaxSuspectAfter, c.SuspectAfter)
-	bad(c.LeaderTimeout < 0 || c.LeaderTimeout > c.StallAfter, "LeaderTimeout: %v is not between 0 and StallAfter %v: raft's own elections would be held back", c.LeaderTimeout, c.StallAfter)
+	bad(c.LeaderTimeout < 0 || c.LeaderTimeout > c.StallAfter, "LeaderTimeout: %v is not between 0 and StallAfter %v; a longer timeout would delay raft's own elections", c.LeaderTimeout, c.StallAfter)
 	bad(c.MaxHold < c.Hold, "MaxHold: %v is below Hold %v", c.MaxHold, c.Hold)
-	bad(c.Beat > c.SuspectAfter/suspect.MissedBeats, "Beat: %v is more than a third of SuspectAfter %v: a peer would be suspected for too few beats missed", c.Beat, c.SuspectAfter)
+	bad(c.Beat > c.SuspectAfter/suspect.MissedBeats, "Beat: %v is more than a third of SuspectAfter %v; a peer must miss three heartbeats before it is suspected", c.Beat, c.SuspectAfter)
 	bad(c.IdleBeat < c.Beat, "IdleBeat: %v is below Beat %v", c.IdleBeat, c.Beat)
 	bad(c.IdleBeat > c.MaxSuspectAfter/suspect.MissedBeats, "IdleBeat: %v is more than a third of MaxSuspectAfter %v", c.IdleBeat, c.MaxSuspectAfter)
-	bad(c.Hold < c.SettleTimeout+4*c.AttemptTimeout, "Hold: %v is below SettleTimeout + 4 × AttemptTimeout = %v: a third attempt would come too late", c.Hold, c.SettleTimeout+4*c.AttemptTimeout)
+	bad(c.Hold < c.SettleTimeout+4*c.AttemptTimeout, "Hold: %v is below SettleTimeout + 4 × AttemptTimeout = %v, which leaves no time for a third attempt", c.Hold, c.SettleTimeout+4*c.AttemptTimeout)
 	return errors.Join(errs...)
 }
 
-// Members is the configuration as this member knows it. Ids may be in both Voters and Outgoing, as
-// the halves of a joint configuration overlap.
+// Members is the cluster configuration as this member knows it. An ID may be in both Voters and
+// Outgoing, because the halves of a joint configuration overlap.
 type Members struct {
-	// Voters are the voters of the configuration in force, or the incoming half of a joint one.
+	// Voters are the current voters, or the incoming half of a joint configuration.
 	Voters []fabric.MemberID
-	// Outgoing are the voters of a joint configuration's other half.
+	// Outgoing is the outgoing half of a joint configuration.
 	Outgoing []fabric.MemberID
-	// Learners count in no majority.
+	// Learners are the non-voting members.
 	Learners []fabric.MemberID
-	// Epoch rises with each change, and is the same at all members for the same configuration; the
-	// index of the entry that changed it will do. 0: unknown. Elections work without it, views do
-	// not.
+	// Epoch increases with every change and is equal at all members for the same configuration. The
+	// index of the entry that made the change is a suitable value. Zero means unknown. Views
+	// require an epoch; elections do not.
 	Epoch uint64
-	// Stock: a voter publishes no rows. The arbiter is off then, since such a member neither
-	// endorses nor holds back campaigns.
+	// Stock reports that some voter publishes no rows, for example because it runs stock etcd. Such
+	// a voter neither endorses nor holds back campaigns, so the arbiter is disabled.
 	Stock bool
-	// Applied: the configuration has all changes up to this index at least. So the applied index is
-	// read first, and the members after it. 0: unknown. Elections and views work without it.
+	// Applied is a log index up to which the configuration includes all changes. The caller must
+	// therefore read its applied index before it reads the members. Zero means unknown. Neither
+	// elections nor views require it.
 	Applied uint64
 }

@@ -10,8 +10,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Counterexamples: interleavings that once broke E1 in a campaign of simulations, each as small as
-// possible. At the start 1 leads term 5, and all logs end at (5, 10); see steady.
+// This file holds minimal interleavings that once violated E1 in the simulation. Each comment
+// describes the failure that the test guards against. In the traces, "2 > 4 MsgPreVote 6" means
+// that member 2 sends member 4 a pre-vote for term 6. Initially member 1 leads term 5 and all logs
+// end at term 5, index 10; see steadyCluster.
 
 func preVote(from, to, term uint64) *raftpb.Message {
 	m := msg(raftpb.MsgPreVote, from, to, term)
@@ -25,111 +27,109 @@ func forcedVote(from, to, term uint64) *raftpb.Message {
 	return m
 }
 
-// No majority knows the ends of its logs, so raft is on its own, and two members' timers fire
-// together. A third one grants both pre-votes, and both campaign.
+// A majority does not know its log positions, so the arbiter abstains and raft's timers decide. Two
+// timers fire together, and a third member grants both pre-votes.
 //
-//	2 > 4 MsgPreVote 6    granted
-//	3 > 4 MsgPreVote 6    granted as well: 2 and 3 campaign, 4 can vote for one only
+//	2 > 4 MsgPreVote 6  granted
+//	3 > 4 MsgPreVote 6  granted too: 2 and 3 campaign, and 4 can vote for only one
 func TestOnlyOnePreVotePassesWhenArbiterAbstains(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
-	b.arbiters[3].position = position{} // 4 has restarted
+	b.arbiters[3].position = position{} // Member 4 has restarted.
 	b.advance(10 * ms)
 	b.kill(0)
 	b.advance(2 * ms)
 	if b.out[1].Inject != nil || b.event(1, EventAbstained).Reason != "majority unknown" {
-		t.Fatalf("2 is told %v", b.out[1].Inject)
+		t.Fatalf("member 2 injected %v, want it to abstain", b.out[1].Inject)
 	}
 	if v := b.arbiters[3].Receive(b.now, preVote(2, 4, 6)); v != Pass {
-		t.Fatalf("2's pre-vote: %v", v)
+		t.Fatalf("verdict for member 2's pre-vote = %v, want Pass", v)
 	}
 	second := preVote(3, 4, 6)
 	if v := b.arbiters[3].Receive(b.now, second); v != Hold {
-		t.Errorf("3's pre-vote beside it: %v", v)
+		t.Errorf("verdict for member 3's competing pre-vote = %v, want Hold", v)
 	}
 	b.advance(150 * ms)
 	if slices.Contains(b.out[3].Release, second) {
-		t.Error("3's pre-vote is released later")
+		t.Error("member 3's pre-vote was released later, want it dropped")
 	}
 }
 
-// A pre-vote from before an election comes to raft after it.
+// A pre-vote from before an election must not reach raft after the election.
 //
-//	4 > 3 MsgPreVote 6    held: 3 does not suspect the leader yet
-//	4 > 2 MsgPreVote 6    granted
-//	all suspect 1; 2, 3 and 4 endorse 2, its vote requests for 6 leave, it dies
-//	without it no majority is left: 3 releases 4's pre-vote and grants it
-//	4 campaigns for 6 as well, in which 3 votes for 2: nobody wins
+//	4 > 3 MsgPreVote 6  held, because 3 does not suspect the leader yet
+//	4 > 2 MsgPreVote 6  granted
+//	All suspect 1 and endorse 2, which sends its vote requests for term 6 and crashes.
+//	No majority can endorse now, so 3 releases 4's pre-vote and grants it.
+//	4 also campaigns for term 6, in which 3 votes for 2, and nobody wins.
 func TestEndorsementSupersedesEarlierPreVotes(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	early := preVote(4, 3, 6)
 	b.arbiters[3].Sent(b.now, []*raftpb.Message{early})
 	if v := b.arbiters[2].Receive(b.now, early); v != Hold {
-		t.Fatalf("4's pre-vote against a leader that works: %v", v)
+		t.Fatalf("verdict for a pre-vote against a healthy leader = %v, want Hold", v)
 	}
 	b.kill(0)
 	b.advance(30 * ms)
 	if b.out[1].Inject == nil || b.arbiters[3].endorsement.nominee != 2 || b.arbiters[2].endorsement.nominee != 2 {
-		t.Fatalf("3 endorses %v, 4 %v", b.arbiters[2].endorsement, b.arbiters[3].endorsement)
+		t.Fatalf("member 3 endorses %v and member 4 %v, want member 2 from both", b.arbiters[2].endorsement, b.arbiters[3].endorsement)
 	}
 	b.kill(1)
 	b.advance(10 * ms)
 	if slices.Contains(b.out[2].Release, early) {
-		t.Error("4's pre-vote is released after the election")
+		t.Error("member 4's pre-vote was released after the election")
 	}
 	if v := b.arbiters[3].Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 4, 6)); v != Discard {
-		t.Errorf("a grant of it: %v", v)
+		t.Errorf("verdict for a grant of the superseded pre-vote = %v, want Discard", v)
 	}
 }
 
-// A vote request is still under way when its candidate is dead and another pre-vote has been
-// granted. If it got the vote, the other one could not win.
+// A crashed candidate's vote request arrives after another member's pre-vote was granted. If the
+// crashed candidate got the vote, the live one could not win.
 //
-//	no majority endorses; 2 > 3 MsgPreVote 6   granted
-//	4's MsgVote 6 comes, 4 is dead: 3 votes for it, and refuses 2
+//	No majority can endorse.
+//	2 > 3 MsgPreVote 6  granted
+//	4 > 3 MsgVote 6     4 has crashed; 3 votes for it and rejects 2
 func TestPledgedMemberDoesNotVoteForCrashedCandidate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	b.kill(0)
 	b.kill(3)
 	b.advance(2 * ms)
 	if v := b.arbiters[2].Receive(b.now, preVote(2, 3, 6)); v != Pass {
-		t.Fatalf("2's pre-vote: %v", v)
+		t.Fatalf("verdict for member 2's pre-vote = %v, want Pass", v)
 	}
 	late := msg(raftpb.MsgVote, 4, 3, 6)
 	if v := b.arbiters[2].Receive(b.now, late); v != Hold {
-		t.Errorf("the dead candidate's request: %v", v)
+		t.Errorf("verdict for the crashed candidate's request = %v, want Hold", v)
 	}
 	b.advance(150 * ms)
 	if slices.Contains(b.out[2].Release, late) {
-		t.Error("it is released later")
+		t.Error("the crashed candidate's request was released later, want it dropped")
 	}
 }
 
-// Two members gave up an election at different times. Each starts again when its backoff is over,
-// while the other one backs off, for ever.
-//
-//	2 gives up, and backs off; 3 stood still, and starts while 2 backs off; it gives up
-//	2 starts while 3 backs off …
+// Two members abandoned an election at different times. If each started a new one as soon as its
+// own backoff ended, it would always find the other one backing off, and no election would succeed.
 func TestElectionWaitsUntilMajorityHasFinishedBackoff(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[1].backoffUntil = b.now + 60*ms
-	b.arbiters[2].backoffUntil = b.now + 140*ms // longer than an election of 2's would last
+	b.arbiters[2].backoffUntil = b.now + 140*ms // This outlasts an election that member 2 starts alone.
 	b.advance(10 * ms)
 	b.kill(0)
 	b.advance(120 * ms)
 	if b.has(1, EventEndorsed) || b.arbiters[1].fenced {
-		t.Error("2 begins while 3 rests")
+		t.Error("member 2 started an election while member 3 was backing off")
 	}
 	b.advance(20 * ms)
 	if b.out[1].Inject == nil {
-		t.Error("2 is not nominated when both can")
+		t.Error("member 2 was not nominated after both backoffs ended")
 	}
 }
 
-// A member stands still for less than suspect-after. Meanwhile endorsements of an attempt that is
-// long over wait for it.
+// A member stalls for less than the suspicion threshold, while endorsements from attempts that have
+// since ended queue up for it.
 //
-//	2 stops; 3 endorses 2, then 3, then 2, …
-//	2 goes on: it sees itself endorsed by a majority, and campaigns beside 3
+//	2 stalls; 3 endorses 2, then 3, then 2, and so on.
+//	2 resumes, sees a majority endorsing it, and campaigns at the same time as 3.
 func TestEndorsementsQueuedDuringStallDoNotNominate(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.down[1] = true
@@ -141,74 +141,75 @@ func TestEndorsementsQueuedDuringStallDoNotNominate(t *testing.T) {
 	b.now = b.arbiters[1].Deadline() + b.arbiters[1].cfg.AttemptTimeout/2 + ms
 	must(b.arbiters[1].Row(b.now, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1 << 40, Sections: s.append(nil)}))
 	if out := b.arbiters[1].Take(); out.Inject != nil {
-		t.Error("2 is nominated with an old word")
+		t.Error("member 2 was nominated with an expired endorsement")
 	}
 	if why := b.arbiters[1].whyAbstaining(); why != "late" {
-		t.Errorf("2 could endorse: %q", why)
+		t.Errorf("member 2's reason to abstain = %q, want late", why)
 	}
 	if b.has(1, EventLate) {
-		t.Error("half an AttemptTimeout is reported as a loop that stood still")
+		t.Error("a stall of half an AttemptTimeout was reported as EventLate")
 	}
 }
 
-// A nominee campaigns after it was given up.
+// A nominee campaigns after the others have given up on it. It must not depose the next nominee.
 //
-//	2, 3 and 4 endorse 2; 2 is lifted to term 6, and hangs before its requests for 7 leave
-//	3, 4 and 5 endorse 3: it wins term 6
-//	2 goes on, and its requests for 7 depose 3
+//	2, 3 and 4 endorse 2, which moves to term 6 and stalls before it requests votes for 7.
+//	3, 4 and 5 endorse 3, which wins term 6.
+//	2 resumes, and its requests for term 7 depose 3.
 func TestLaterAttemptsUseHigherTerms(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
-	b.arbiters[1].role = roleCampaigner // a candidate's term has to be lifted
+	b.arbiters[1].role = roleCampaigner // A nominee that is already a candidate must raise its term.
 	b.kill(0)
 	b.advance(25 * ms)
 	first := b.out[1].Inject
 	if first == nil || first.GetTerm() != 6 {
-		t.Fatalf("2 is told %v", first)
+		t.Fatalf("member 2 injected %v, want MsgTimeoutNow for term 6", first)
 	}
 	b.advance(25 * ms)
 	if second := b.out[2].Inject; second == nil || second.GetTerm()+1 <= first.GetTerm()+1 {
-		t.Errorf("2 may campaign for %d, 3 is told %v", first.GetTerm()+1, second)
+		t.Errorf("member 2 may campaign for term %d, but member 3 injected %v, want a higher term", first.GetTerm()+1, second)
 	}
 }
 
-// The same when a campaign has raised the term between the two.
+// A stalled nominee must not depose a later one even if another campaign has raised the term
+// between the two attempts.
 //
-//	1 is dead; 2 is nominated, its request for 6 reaches 5, it dies
-//	3 is nominated in attempt 2 of term 5, and hangs before its requests for 8 leave
-//	the request for 6 makes all start again in term 6: 4 wins term 7 in attempt 1
-//	3 goes on, and its requests for 8 depose 4
+//	1 crashes. 2 is nominated and crashes after its request for term 6 reaches 5.
+//	3 is nominated in attempt 2 of term 5, and stalls before it requests votes for 8.
+//	The request for 6 restarts the election in term 6, and 4 wins term 7 in attempt 1.
+//	3 resumes, and its requests for term 8 depose 4.
 func TestAttemptsAreCountedAcrossTerms(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(0)
 	b.advance(25 * ms)
 	if m := b.out[2].Inject; m == nil || b.arbiters[3].endorsement != (endorsement{5, 2, 3}) {
-		t.Fatalf("3 is told %v, 4 endorses %+v", m, b.arbiters[3].endorsement)
+		t.Fatalf("member 3 injected %v and member 4 endorses %+v, want member 3 nominated in attempt 2", m, b.arbiters[3].endorsement)
 	}
 	reach := b.out[2].Inject.GetTerm() + 1
-	b.arbiters[4].adoptClaim(claim{6, 2, claimCampaign}) // its raft says so
+	b.arbiters[4].adoptClaim(claim{6, 2, claimCampaign}) // Member 5's raft has received member 2's vote request.
 	b.arbiters[4].step()
 	b.exchange()
 	b.kill(1)
 	b.down[2] = true
 	b.advance(100 * ms)
 	if m := b.out[3].Inject; m == nil || m.GetTerm()+1 <= reach {
-		t.Errorf("3 may campaign for %d, 4 is told %v in attempt %+v", reach, m, b.arbiters[3].endorsement)
+		t.Errorf("member 3 may campaign for term %d, but member 4 injected %v in attempt %+v, want a higher term", reach, m, b.arbiters[3].endorsement)
 	}
 }
 
-// A nominee whose disk is slow endorses another one before its own requests leave.
+// A nominee with a slow disk must not endorse another member before its own vote requests are sent.
 func TestNomineeIsPledgedToItself(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(2 * ms)
 	if b.out[1].Inject == nil || !b.arbiters[1].isPledged() {
-		t.Errorf("2 is told %v, tied: %v", b.out[1].Inject, b.arbiters[1].isPledged())
+		t.Errorf("member 2 injected %v and pledged = %v, want a campaign and a pledge", b.out[1].Inject, b.arbiters[1].isPledged())
 	}
 }
 
-// The answer to a leader of an older term replaces the one to the newer leader's append, since etcd
-// sends only the last MsgAppResp of a Ready. Then the end of the log stays uncertain, and the
-// member that seems to have the longest log is nominated.
+// etcd sends only the last MsgAppResp of a Ready, so a response to an old leader can replace the
+// response to the new leader's append. The log position would then stay uncertain, and a member
+// that only seems to have the longest log would be nominated.
 func TestOldLeaderMessageIsHeldWhileAppendIsPending(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[2]
@@ -217,33 +218,33 @@ func TestOldLeaderMessageIsHeldWhileAppendIsPending(t *testing.T) {
 	}
 	old := msg(raftpb.MsgHeartbeat, 1, 3, 5)
 	if v := a.Receive(b.now, old); v != Hold {
-		t.Errorf("the old leader's heartbeat: %v", v)
+		t.Errorf("verdict for the old leader's heartbeat = %v, want Hold", v)
 	}
 	reject := acceptMsg(3, 2, 6, 20)
 	reject.Reject = new(true)
 	a.Sent(b.now, []*raftpb.Message{reject})
 	if out := a.Take(); !slices.Contains(out.Release, old) || a.position.highest() != (entry{5, 10}) {
-		t.Errorf("after the answer: released %v, position %+v", out.Release, a.position)
+		t.Errorf("after the response, released %v with position %+v, want the heartbeat released and the log ending at {5 10}", out.Release, a.position)
 	}
 }
 
-// A vote request for a term that raft has left has no effect on it, and is no round.
+// Raft ignores a vote request for an old term, so the request must not count as a round.
 func TestVoteRequestForOldTermIsDiscarded(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[2]
 	a.Receive(b.now, msg(raftpb.MsgHeartbeat, 2, 3, 8))
 	if v := a.Receive(b.now, msg(raftpb.MsgVote, 1, 3, 7)); v != Discard {
-		t.Errorf("a request of an older term: %v", v)
+		t.Errorf("verdict for a vote request of an old term = %v, want Discard", v)
 	}
 }
 
-// Raft is on its own. The claim on the term is of a campaign that is long over, and its candidate
-// is alive.
+// The arbiter abstains, and the current claim names a live candidate whose campaign failed long
+// ago. That candidate's later pre-votes must get no preference.
 //
-//	2 campaigned for 6 and did not win; nobody knows the end of its log
-//	4 > 2, 3 MsgPreVote 7   granted
-//	2 > 3 MsgPreVote 7      as the claim is 2's, 2 and 3 are not pledged for it: granted as well
-//	2 and 4 both campaign for 7, and neither wins
+//	2 campaigned for term 6 and lost; no member knows its log position.
+//	4 > 2, 3 MsgPreVote 7  granted
+//	2 > 3 MsgPreVote 7     granted too, because the claim names 2
+//	2 and 4 both campaign for term 7, and neither wins.
 func TestCampaignThatIsOverIsNotPreferred(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	b.kill(0)
@@ -252,7 +253,7 @@ func TestCampaignThatIsOverIsNotPreferred(t *testing.T) {
 		a.adoptClaim(claim{6, 2, claimCampaign})
 	}
 	if v := b.arbiters[2].Receive(b.now, msg(raftpb.MsgVote, 2, 3, 6)); v != Pass {
-		t.Fatalf("2's request for the term that it claims: %v", v)
+		t.Fatalf("verdict for member 2's request for its claimed term = %v, want Pass", v)
 	}
 	for _, a := range b.arbiters[1:] {
 		a.raiseTerm(6)
@@ -260,25 +261,25 @@ func TestCampaignThatIsOverIsNotPreferred(t *testing.T) {
 	b.advance(150 * ms)
 	for i, to := range []uint64{2, 3} {
 		if v := b.arbiters[i+1].Receive(b.now, preVote(4, to, 7)); v != Pass {
-			t.Fatalf("4's pre-vote to %d: %v", to, v)
+			t.Fatalf("verdict for member 4's pre-vote at member %d = %v, want Pass", to, v)
 		}
 	}
 	second := preVote(2, 3, 7)
 	b.arbiters[1].Sent(b.now, []*raftpb.Message{second})
 	if v := b.arbiters[2].Receive(b.now, second); v != Hold {
-		t.Errorf("2's pre-vote beside it: %v", v)
+		t.Errorf("verdict for member 2's competing pre-vote = %v, want Hold", v)
 	}
 	if v := b.arbiters[1].Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 2, 7)); v != Discard {
-		t.Errorf("a grant of it: %v", v)
+		t.Errorf("verdict for a grant of member 2's pre-vote = %v, want Discard", v)
 	}
 }
 
-// Two of six are dead, so all others have to agree. All but 5 give up an election, and 5 sees that
-// they back off.
+// Two of six members have crashed, so the other four must agree. Three of them abandon an election,
+// and member 5 only sees them back off.
 //
-//	attempts 1, 2, 3: 2, 3 and 4 are endorsed, and do not campaign
-//	2, 3, 4 give up and forget that; 5 does not: its election ends as no majority is left
-//	after Backoff 2, 3 and 4 endorse 2; 5 endorses itself, since the others failed
+//	Members 2, 3 and 4 are endorsed in attempts 1 to 3 and do not campaign.
+//	2, 3 and 4 give up and clear their exclusions, but 5 keeps its own.
+//	After Backoff, 2, 3 and 4 endorse 2, while 5 endorses itself.
 func TestAllMembersClearExclusionsWhenElectionEnds(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	b.kill(5)
@@ -287,17 +288,17 @@ func TestAllMembersClearExclusionsWhenElectionEnds(t *testing.T) {
 	b.arbiters[4].fencedAt += 5 * ms
 	b.advance(200 * ms)
 	if !b.has(1, EventGaveUp) || b.has(4, EventGaveUp) || b.arbiters[4].endorsement != (endorsement{5, 3, 4}) {
-		t.Fatalf("2 gave up: %v, 5: %v, %+v", b.has(1, EventGaveUp), b.has(4, EventGaveUp), b.arbiters[4].endorsement)
+		t.Fatalf("member 2 gave up = %v, member 5 gave up = %v with endorsement %+v; want only member 2 to give up", b.has(1, EventGaveUp), b.has(4, EventGaveUp), b.arbiters[4].endorsement)
 	}
 	b.out[1] = Output{}
 	b.advance(b.arbiters[1].cfg.Backoff - 80*ms)
 	if want := (endorsement{5, 4, 2}); b.out[1].Inject == nil || b.arbiters[4].endorsement != want {
-		t.Errorf("after the rest 5 endorses %+v, 2 is told %v", b.arbiters[4].endorsement, b.out[1].Inject)
+		t.Errorf("after the backoff, member 5 endorses %+v and member 2 injected %v, want member 2 nominated", b.arbiters[4].endorsement, b.out[1].Inject)
 	}
 }
 
-// splitCluster is six members of which two die, and of the others each two know of
-// failures of the other two.
+// splitCluster returns a cluster of six members of which two have crashed. The other four form two
+// pairs, and each pair has excluded the other as failed nominees.
 func splitCluster(t *testing.T) *testCluster {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	for i, a := range b.arbiters[1:5] {
@@ -308,44 +309,44 @@ func splitCluster(t *testing.T) *testCluster {
 	return b
 }
 
-// The same four. Each two of them know of failures that the others do not know of.
+// Members that leave a split attempt because others have moved on must clear their exclusions too.
 //
-//	2 and 3 endorse 2; 4 and 5 endorse 4
-//	2 and 3 start attempt 2 without exclusions, with 2
-//	4 and 5 see that, move on with theirs, and endorse 4 again
+//	2 and 3 endorse 2; 4 and 5 endorse 4.
+//	2 and 3 clear their exclusions and endorse 2 in attempt 2.
+//	4 and 5 follow them to attempt 2, keep their exclusions, and endorse 4 again.
 func TestSplitClearsExclusionsAtAllMembers(t *testing.T) {
 	b := splitCluster(t)
 	b.advance(2 * ms)
 	if two, four := b.arbiters[2].endorsement.nominee, b.arbiters[4].endorsement.nominee; two != 2 || four != 4 {
-		t.Fatalf("3 endorses %d, 5 endorses %d", two, four)
+		t.Fatalf("member 3 endorses %d and member 5 endorses %d, want 2 and 4", two, four)
 	}
 	for _, a := range b.arbiters[1:3] {
 		a.endorsedAt -= 2 * ms
 	}
 	b.advance(b.arbiters[1].cfg.AttemptTimeout)
 	if want := (endorsement{5, 2, 2}); b.out[1].Inject == nil || b.arbiters[3].endorsement != want {
-		t.Errorf("in attempt 2 4 endorses %+v, 2 is told %v", b.arbiters[3].endorsement, b.out[1].Inject)
+		t.Errorf("in attempt 2, member 4 endorses %+v and member 2 injected %v, want member 2 nominated", b.arbiters[3].endorsement, b.out[1].Inject)
 	}
 }
 
 // A nominee learns of a newer term before it has endorsed itself.
 //
-//	3 is nominated in attempt 1 of term 5, its request for 7 reaches 4 alone, it dies
-//	5, 6, 7, 8 and 9, a majority, endorse 4 in attempt 2 of term 5; 4's raft is at 7
-//	4 endorses itself in term 7; the others wait for attempt 2 until their time is over, and exclude 4
+//	3 is nominated in attempt 1 of term 5 and crashes after its request for 7 reaches only 4.
+//	5 to 9, a majority, endorse 4 in attempt 2 of term 5, but 4's raft is at term 7.
+//	4 endorses itself in term 7. The others wait until attempt 2 expires and exclude 4.
 func TestEndorsementEndsWhenNomineeReachesNewerTerm(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7, 8, 9), 1, 2, 3, 4, 5, 6, 7, 8, 9)
 	b.kill(1)
 	b.kill(0)
 	b.advance(2 * ms)
 	if b.out[2].Inject == nil {
-		t.Fatalf("5 endorses %+v", b.arbiters[4].endorsement)
+		t.Fatalf("member 3 was not nominated; member 5 endorses %+v", b.arbiters[4].endorsement)
 	}
 	if v := b.arbiters[3].Receive(b.now, forcedVote(3, 4, 7)); v != Pass {
-		t.Fatalf("3's request: %v", v)
+		t.Fatalf("verdict for member 3's vote request = %v, want Pass", v)
 	}
 	b.down[2] = true
-	for _, a := range b.arbiters[4:] { // before 4's row comes
+	for _, a := range b.arbiters[4:] { // These members endorse before member 4's row arrives.
 		a.Down(b.now, 3)
 		a.endorsement = endorsement{5, 2, 4}
 		a.endorsing, a.endorsedAt = true, b.now
@@ -355,15 +356,15 @@ func TestEndorsementEndsWhenNomineeReachesNewerTerm(t *testing.T) {
 	b.exchange()
 	b.advance(ms)
 	if want := (endorsement{7, 3, 4}); b.out[3].Inject == nil || b.arbiters[8].endorsement != want {
-		t.Errorf("9 endorses %+v, open: %v; 4 endorses %+v, and is told %v", b.arbiters[8].endorsement, b.arbiters[8].endorsing, b.arbiters[3].endorsement, b.out[3].Inject)
+		t.Errorf("member 9 endorses %+v (binding: %v); member 4 endorses %+v and injected %v; want member 4 nominated in term 7", b.arbiters[8].endorsement, b.arbiters[8].endorsing, b.arbiters[3].endorsement, b.out[3].Inject)
 	}
 }
 
-// Others wait for a member that hangs and is not suspected yet.
+// Members must not wait for the endorsement of a member that is stalled but not yet suspected.
 //
-//	1 is dead, 2 was nominated and hangs, which only silence shows
-//	3 and 4 endorse 3 in attempt 2, 5 endorses 4, and learns of a newer term
-//	3 and 4 wait for 2's endorsement until their time is over, and exclude 3
+//	1 has crashed. 2 was nominated and has stalled silently.
+//	3 and 4 endorse 3 in attempt 2; 5 endorses 4 and learns of a newer term.
+//	3 and 4 wait for 2's endorsement until the attempt expires, and exclude 3.
 func TestAbsentMembersAreNotWaitedFor(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.down[1] = true
@@ -377,33 +378,35 @@ func TestAbsentMembersAreNotWaitedFor(t *testing.T) {
 	b.arbiters[4].adoptClaim(claim{6, 2, claimCampaign})
 	b.publish(4)
 	if a := b.arbiters[3]; !a.hears(2) || a.canStillBeNominated() || a.mayHaveBeenNominated() {
-		t.Errorf("2 is heard: %v, 3 may be nominated: %v, may have been: %v", a.hears(2), a.canStillBeNominated(), a.mayHaveBeenNominated())
+		t.Errorf("hears(2) = %v, canStillBeNominated = %v, mayHaveBeenNominated = %v; want true, false, false", a.hears(2), a.canStillBeNominated(), a.mayHaveBeenNominated())
 	}
-	b.arbiters[3].peer(2).Last = b.now // the control: 2 may be about to endorse somebody
+	b.arbiters[3].peer(2).Last = b.now // As a control, make member 2 present, so that it may be about to endorse.
 	if a := b.arbiters[3]; !a.canStillBeNominated() || !a.mayHaveBeenNominated() {
-		t.Errorf("with 2 at work 3 may be nominated: %v, may have been: %v", a.canStillBeNominated(), a.mayHaveBeenNominated())
+		t.Errorf("with member 2 present, canStillBeNominated = %v and mayHaveBeenNominated = %v, want both true", a.canStillBeNominated(), a.mayHaveBeenNominated())
 	}
 }
 
-// Nobody is endorsed who would need an absent member's endorsement. Otherwise the attempt would be
-// over at once, and the next one, as often as anything happens.
+// A member must not endorse a nominee that would need an absent member's endorsement. Such an
+// attempt would end immediately, and every further input would start another one.
 func TestNoAttemptStartsThatNeedsAbsentMember(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	b.arbiters[1].pledgedTo, b.arbiters[1].pledgedUntil = 3, b.now+time.Second // it is alive and endorses nobody
+	// Member 2 is alive but endorses nobody.
+	b.arbiters[1].pledgedTo, b.arbiters[1].pledgedUntil = 3, b.now+time.Second
 	b.kill(0)
 	b.advance(5 * ms)
 	b.down[1] = true
 	b.advance(55 * ms)
 	if a := b.arbiters[2]; !a.hears(2) || !a.fenced || a.endorsement.attempt > 1 || a.endorsing {
-		t.Errorf("2 is heard: %v; 3 is sealed: %v, endorses %+v, open: %v", a.hears(2), a.fenced, a.endorsement, a.endorsing)
+		t.Errorf("hears(2) = %v; member 3 has fenced = %v, endorsement %+v, binding = %v; want no attempt after the first", a.hears(2), a.fenced, a.endorsement, a.endorsing)
 	}
 }
 
-// Raft is on its own, after a campaign for a raised term that reached few.
+// The arbiter abstains after a campaign for a raised term that reached only one member. A later
+// pre-vote for a lower term must not lead to a futile round.
 //
-//	3 campaigned for 8, its request reached 5 alone, it died
-//	2 > 4, 5 MsgPreVote 6   4 grants it; 5, at 8, rejects it
-//	2 campaigns for 6, and follows 5 to term 8 before anybody votes
+//	3 campaigned for term 8 and crashed after its request reached only 5.
+//	2 > 4, 5 MsgPreVote 6  4 grants it; 5 is at term 8 and rejects it
+//	2 campaigns for term 6, and follows 5 to term 8 before any member votes.
 func TestPreVoteGrantBelowClaimedTermIsDelayed(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(0)
@@ -416,56 +419,58 @@ func TestPreVoteGrantBelowClaimedTermIsDelayed(t *testing.T) {
 	grant := msg(raftpb.MsgPreVoteResp, 4, 2, 6)
 	a.ignoreGrants, a.backoffUntil = false, b.now+time.Second
 	if v := a.Receive(b.now, grant); v != Hold {
-		t.Fatalf("a grant below the claim: %v", v)
+		t.Fatalf("verdict for a grant below the claimed term = %v, want Hold", v)
 	}
 	b.out[1] = Output{}
 	b.advance(a.cfg.AttemptTimeout/2 - 2*ms)
 	if slices.Contains(b.out[1].Release, grant) {
-		t.Error("released at once")
+		t.Error("the grant was released before half an AttemptTimeout")
 	}
 	b.advance(4 * ms)
 	if !slices.Contains(b.out[1].Release, grant) {
-		t.Error("not released when nobody objects")
+		t.Error("the grant was not released although no rejection arrived")
 	}
 	reject := msg(raftpb.MsgPreVoteResp, 5, 2, 8)
 	reject.Reject = new(true)
 	if v := a.Receive(b.now, reject); v != Pass || a.term != 8 {
-		t.Errorf("a rejection: %v, raft is at %d", v, a.term)
+		t.Errorf("verdict for a rejection = %v with raft at term %d, want Pass at term 8", v, a.term)
 	}
 }
 
-// Raft has left the term of an append that comes late. Only an answer that it was given shows that.
+// Raft silently adopts the term of a response, and then ignores a late append from an older term.
+// The arbiter must not count that append towards the log position.
 //
-//	5 > 2 MsgPreVoteResp 8, rejected   2's raft is at 8, and says nothing
-//	1 > 2 MsgApp 5                     given to raft, and dropped
-//	all endorse 2, by its upper bound
+//	5 > 2 MsgPreVoteResp 8  rejected; 2's raft moves to term 8 and sends nothing
+//	1 > 2 MsgApp 5          passed to raft, which drops it
+//	All members endorse 2 because of its inflated upper bound.
 func TestResponsesRaiseTrackedTerm(t *testing.T) {
 	for _, typ := range []raftpb.MessageType{raftpb.MsgPreVoteResp, raftpb.MsgVoteResp, raftpb.MsgAppResp, raftpb.MsgHeartbeatResp} {
 		b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 		a := b.arbiters[1]
-		a.Down(b.now, 1) // while it works, it is asked first
+		a.Down(b.now, 1) // While the leader is healthy, a follower would discard the response.
 		m := msg(typ, 5, 2, 8)
 		m.Reject = new(true)
 		a.Receive(b.now, m)
 		if v := a.Receive(b.now, appendMsg(1, 2, 5, 5, 20, 5)); v != Pass {
-			t.Fatalf("the append: %v", v)
+			t.Fatalf("verdict for the append = %v, want Pass", v)
 		}
 		if a.term != 8 || a.position.highest() != (entry{5, 10}) {
-			t.Errorf("after %v: at %d, position %+v", typ, a.term, a.position.highest())
+			t.Errorf("after %v, term = %d and position = %+v, want 8 and {5 10}", typ, a.term, a.position.highest())
 		}
 	}
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
 	a.Down(b.now, 1)
-	a.Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 2, 8)) // granted: says nothing of terms
-	a.Receive(b.now, msg(raftpb.MsgAppResp, 9, 2, 8))     // of somebody whom raft does not know
+	a.Receive(b.now, msg(raftpb.MsgPreVoteResp, 3, 2, 8)) // A grant does not raise raft's term.
+	a.Receive(b.now, msg(raftpb.MsgAppResp, 9, 2, 8))     // Raft ignores a response from an unknown member.
 	if a.term != 5 {
-		t.Errorf("at %d after a grant and a stranger's answer", a.term)
+		t.Errorf("term = %d after a grant and a response from an unknown member, want 5", a.term)
 	}
 }
 
-// Two of six are dead. All exclude 3 because its last campaign failed, and 3 has the longest log:
-// it endorses nobody else, and nobody else can win without its endorsement.
+// Two of six members have crashed. All have excluded member 3 because its last campaign failed, but
+// it has the longest log. It endorses no other member, and no other member can win without its
+// endorsement.
 func TestMemberThatCannotWinIsNotEndorsed(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6), 1, 2, 3, 4, 5, 6)
 	b.arbiters[2].position.set(entry{5, 11})
@@ -477,34 +482,35 @@ func TestMemberThatCannotWinIsNotEndorsed(t *testing.T) {
 	b.kill(0)
 	b.advance(2 * ms)
 	if want := (endorsement{5, 1, 3}); b.out[2].Inject == nil || b.arbiters[1].endorsement != want || b.arbiters[4].endorsement != want {
-		t.Errorf("2 endorses %+v, 5 %+v, 3 is told %v", b.arbiters[1].endorsement, b.arbiters[4].endorsement, b.out[2].Inject)
+		t.Errorf("member 2 endorses %+v, member 5 endorses %+v and member 3 injected %v, want member 3 nominated", b.arbiters[1].endorsement, b.arbiters[4].endorsement, b.out[2].Inject)
 	}
 }
 
-// Raft never accepts an append of a leader whose term it has left. If its answer names no index,
-// the end of the log stays uncertain, and the shortest log seems to be the longest.
+// Raft never accepts an append from an older term, but its response carries no index. The log
+// position stays uncertain, and the shortest log may seem the longest, until raft's next pre-vote
+// reveals it.
 //
-//	5 > 2 MsgPreVoteResp 6, rejected   2's raft is at 6, which nobody was told
-//	4 > 2 MsgApp 5                     given to raft, and dropped
-//	2 > 4 MsgAppResp 6                 without an index
-//	2 > * MsgPreVote 7                 says where its log ends
-//	all endorse 2, by its upper bound; its log is too short, and nobody votes for it
+//	5 > 2 MsgPreVoteResp 6  rejected; 2's raft silently moves to term 6
+//	4 > 2 MsgApp 5          passed to raft, which drops it
+//	2 > 4 MsgAppResp 6      without an index
+//	2 > * MsgPreVote 7      reports where the log ends
+//	All endorse 2 because of its upper bound, but its log is too short to get votes.
 func TestPreVoteClearsPendingAppendOfOldTerm(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	a := b.arbiters[1]
 	if v := a.Receive(b.now, appendMsg(1, 2, 5, 5, 20, 5)); v != Pass {
-		t.Fatalf("the append: %v", v)
+		t.Fatalf("verdict for the append = %v, want Pass", v)
 	}
 	a.Sent(b.now, []*raftpb.Message{msg(raftpb.MsgAppResp, 2, 1, 6)})
 	if a.position.highest() != (entry{5, 21}) {
-		t.Errorf("before the pre-vote: %+v", a.position.highest())
+		t.Errorf("upper bound before the pre-vote = %+v, want {5 21}", a.position.highest())
 	}
-	a.Sent(b.now, []*raftpb.Message{preVote(2, 3, 6)}) // raft is at 5: it may still take it
+	a.Sent(b.now, []*raftpb.Message{preVote(2, 3, 6)}) // Raft is still at term 5 and may yet accept the append.
 	if a.position.highest() != (entry{5, 21}) {
-		t.Errorf("after a pre-vote from the append's own term: %+v", a.position.highest())
+		t.Errorf("upper bound after a pre-vote from the append's term = %+v, want {5 21}", a.position.highest())
 	}
 	a.Sent(b.now, []*raftpb.Message{preVote(2, 3, 7)})
 	if a.position.highest() != (entry{5, 10}) {
-		t.Errorf("after the pre-vote: %+v", a.position.highest())
+		t.Errorf("upper bound after a pre-vote from a later term = %+v, want {5 10}", a.position.highest())
 	}
 }

@@ -16,11 +16,12 @@ import (
 // with frequent rows, which need neither raft nor a disk, and the first reply from a majority clears
 // it. A follower suspects the leader if the flag stays although the follower keeps replying.
 
-// replyBeats is for how many beats a follower keeps replying after a row with flagUnanswered.
+// replyBeats is the number of beats for which a follower keeps replying after it receives a row
+// with flagUnanswered.
 const replyBeats = 2
 
-// expectAnswer records that this member's raft, as leader, has sent a message that calls for an
-// answer. Any later sign of life of the receiver counts as one.
+// expectAnswer records that the local raft, as leader, has sent a message that requires a response.
+// Any later traffic from the receiver counts as that response.
 func (a *Arbiter) expectAnswer(m *raftpb.Message) {
 	if p := a.peer(fabric.MemberID(m.GetTo())); p != nil && p.askedAt <= p.Last {
 		p.askedAt = a.now
@@ -59,5 +60,5 @@ func (a *Arbiter) deaf(p *peer) bool {
 // deafSince returns when the leader p began to wait, which was SuspectAfter before it set the flag.
 func (a *Arbiter) deafSince(p *peer) time.Duration { return a.now - p.deafFor - a.cfg.SuspectAfter }
 
-// roundTrip returns the longest round trip that the timeouts in force allow for.
+// roundTrip returns the longest round trip that the current timeouts allow for.
 func (a *Arbiter) roundTrip() time.Duration { return a.cfg.AttemptTimeout / tripsPerAttempt }

@@ -8,49 +8,53 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Disruptive members: a member's raft may campaign again and again, whatever leases say, so that
-// its term is always ahead of all others. Holding back its vote requests while a leader works is
-// not enough. It answers the leader with its own term, and raft steps down at that answer. Then its
-// requests make every raft start its timeout again, and its claims make every arbiter wait for it
-// to win.
+// This file protects a cluster from a disruptive member: one whose raft campaigns repeatedly,
+// regardless of the leader's lease, so that its term is always the highest. Holding back its vote
+// requests while the leader is healthy is not enough. The member responds to the leader with its
+// higher term, which makes the leader step down. Its vote requests then reset every raft's election
+// timer, and its claims make every arbiter wait for it to win.
 //
-// raft waits for its election timeout between two campaigns, and an arbiter starts one only with a
-// majority's endorsement. So a member that campaigns again sooner, without that, is disruptive. Its
-// campaigns are dropped, and also what its answers say of its term, until it has stopped for a
-// Backoff.
+// Raft waits for an election timeout between two campaigns, and an arbiter starts one only with the
+// endorsement of a majority. A member that campaigns sooner without such an endorsement is
+// therefore disruptive. The arbiter drops its campaigns, and its responses that carry a higher
+// term, until it has stopped for one Backoff.
 
 const (
-	// So many campaigns of a member within campaignWindow Backoffs are too many, however they are
-	// spread. raft's timeouts last at least one Backoff and 1.5 on average, and clocks differ.
+	// A member is disruptive if it campaigns maxCampaigns times within campaignWindow Backoffs,
+	// however the campaigns are spaced. Raft's randomized timeout lasts at least one Backoff and
+	// 1.5 on average; the window leaves a margin for clock skew.
 	maxCampaigns   = 5
 	campaignWindow = 3.9
-	// maxDeposals bounds how often the pause is doubled before a member may depose a working leader
-	// by its term again.
+	// maxDeposals bounds the number of times the pause doubles after which a member's higher term
+	// may depose a healthy leader again.
 	maxDeposals = 4
-	// maxRaises bounds how often in a Backoff a peer's answers may raise the own raft's term above
-	// all claims.
+	// maxRaises bounds how often per Backoff a peer's responses may raise the local raft's term
+	// above all claims.
 	maxRaises = 8
 )
 
 // disruption is the recent history of a peer's campaigns.
 type disruption struct {
-	lastTerm     uint64                          // of its newest campaign, as a vote request or its row showed
-	campaigns    [maxCampaigns - 1]time.Duration // when its last unsolicited campaigns showed, newest first; 0: none since it led, or since this loop was late
-	acceptedTerm uint64                          // of its newest campaign that did not come too soon
-	tooSoonAt    time.Duration                   // when a campaign last came too soon; 0: never
-	restartedAt  time.Duration                   // when it last restarted
-	returnedAt   time.Duration                   // when it was last heard after a pause
-	// deposals counts how often its term deposed a working leader without a long pause in between,
-	// the last time at deposedAt.
+	lastTerm uint64 // term of the newest campaign seen in a vote request or row
+	// campaigns holds the times of the latest unsolicited campaigns, newest first. It is cleared
+	// when the peer becomes leader and after a local stall.
+	campaigns    [maxCampaigns - 1]time.Duration
+	acceptedTerm uint64        // term of the newest campaign that did not come too soon
+	tooSoonAt    time.Duration // when a campaign last came too soon, or 0
+	restartedAt  time.Duration // when the peer last restarted
+	returnedAt   time.Duration // when the peer last resumed after a silence
+	// deposals counts how often the peer's term has deposed a healthy leader without a long pause
+	// in between, most recently at deposedAt.
 	deposals  int
 	deposedAt time.Duration
-	// termRaises counts how often its answers raised the own raft's term since raisedAt.
+	// termRaises counts how often the peer's responses have raised the local raft's term since
+	// raisedAt.
 	termRaises int
 	raisedAt   time.Duration
-	refusedAt  time.Duration // when a dropped answer was last reported; 0: never
+	refusedAt  time.Duration // when a dropped response was last reported, or 0
 }
 
-// noteCampaign records a campaign of a peer, which its row or a vote request shows.
+// noteCampaign records a peer's campaign, as seen in its row or in a vote request.
 func (a *Arbiter) noteCampaign(p *peer, term uint64) {
 	d := &p.disruption
 	if term <= d.lastTerm || term <= a.term || a.term != 0 && term > a.term+MaxTermLift {
@@ -59,7 +63,7 @@ func (a *Arbiter) noteCampaign(p *peer, term uint64) {
 	oldest := d.campaigns[len(d.campaigns)-1]
 	d.lastTerm = term
 	if a.mode() == Off || a.isSolicited(p.id, term) || d.returnedAt != 0 && a.now < d.returnedAt+a.cfg.AttemptTimeout {
-		d.acceptedTerm = term // it was solicited, or nobody knows when it began
+		d.acceptedTerm = term // The campaign was solicited, or its start time is unknown.
 		return
 	}
 	tooSoon := a.isTooSoon(d.campaigns[0]) || oldest != 0 && a.now < oldest+time.Duration(campaignWindow*float64(a.cfg.Backoff))
@@ -74,8 +78,8 @@ func (a *Arbiter) noteCampaign(p *peer, term uint64) {
 	d.tooSoonAt = a.now
 }
 
-// noteRestart records that a peer restarted. Its new process campaigns when its own timer says so,
-// so the history starts again, at most once in a Backoff.
+// noteRestart records that a peer has restarted. The new process has a new election timer, so the
+// campaign history is reset, at most once per Backoff.
 func (a *Arbiter) noteRestart(p *peer) {
 	if d := &p.disruption; d.restartedAt == 0 || a.now >= d.restartedAt+a.cfg.Backoff {
 		*d = disruption{restartedAt: a.now, returnedAt: d.returnedAt, tooSoonAt: d.tooSoonAt, deposals: d.deposals, deposedAt: d.deposedAt}
@@ -87,21 +91,22 @@ func (a *Arbiter) isDisruptive(p *peer) bool {
 	return p.disruption.tooSoonAt != 0 && a.now < p.disruption.tooSoonAt+a.cfg.Backoff && a.mode() != Off
 }
 
-// noteReturn records that what a peer says from now on may be old: it was not heard for a while, or
-// its messages waited. Campaigns that waited together look as if they came quickly.
+// noteReturn records that the peer's next messages may be old, because the peer was silent for a
+// while or its messages were queued. Campaigns that were queued together would otherwise seem to
+// follow each other too quickly.
 func (a *Arbiter) noteReturn(p *peer) { p.disruption.returnedAt = max(a.now, 1) }
 
-// isSolicited reports whether somebody asked a member for a campaign: this member by its
-// endorsement (others may have seen it end before the campaign came); the leader; or rafts that
-// already follow the campaign, as rows of others say.
+// isSolicited reports whether a member's campaign is justified. That is so if this member recently
+// endorsed it, if the leader is transferring leadership to it, or if the campaign is already the
+// accepted claim.
 func (a *Arbiter) isSolicited(id fabric.MemberID, term uint64) bool {
 	return a.endorsement.nominee == id && a.endorsement.attempt != 0 && a.now < a.endorsedAt+2*a.endorsementTimeout() ||
 		id == a.transferee() || id == a.successor && a.now < a.successorUntil ||
 		a.claim == claim{term, id, claimCampaign}
 }
 
-// isUnsolicited reports whether a campaign came too soon after the last one of its member, or is
-// over because that member has campaigned for a later term.
+// isUnsolicited reports whether an unjustified campaign came too soon after the member's previous
+// one, or has been superseded by the member's campaign for a later term.
 func (a *Arbiter) isUnsolicited(id fabric.MemberID, term uint64) bool {
 	p := a.peer(id)
 	if p == nil || a.mode() == Off {
@@ -111,13 +116,14 @@ func (a *Arbiter) isUnsolicited(id fabric.MemberID, term uint64) bool {
 	return (term < d.lastTerm || a.isDisruptive(p) && term > d.acceptedTerm) && !a.isSolicited(id, term)
 }
 
-// isRefused reports whether a message is dropped for the term to which it would raise raft. That is
-// the case for messages of
+// isRefused reports whether a message must be dropped because it would raise raft's term. This
+// applies to messages from
 //
-//   - members that are disruptive, or that raise terms without end;
-//   - anybody, at a follower whose leader works: it hears of terms that matter from that leader;
-//   - a member that has deposed a working leader not long ago, at a leader that works. Once is
-//     allowed, as raft frees a member that is ahead in that way.
+//   - members that are disruptive or that keep raising the term;
+//   - any member, at a follower of a healthy leader, because the follower learns of relevant terms
+//     from that leader;
+//   - a member that has recently deposed a healthy leader, at a healthy leader. The first time is
+//     allowed, because that is how raft reintegrates a member whose term is ahead.
 func (a *Arbiter) isRefused(m *raftpb.Message) bool {
 	if m.GetTerm() <= a.term || !raisesTerm(m) || a.mode() != On {
 		return false
@@ -125,13 +131,13 @@ func (a *Arbiter) isRefused(m *raftpb.Message) bool {
 	p := a.peer(fabric.MemberID(m.GetFrom()))
 	switch {
 	case forwarded(m):
-		return true // its sender is not certain
+		return true // The sender of a forwarded message cannot be verified.
 	case p == nil || a.isSolicited(p.id, m.GetTerm()):
 		return false
 	case a.isDisruptive(p):
 		return true
 	case m.GetTerm() <= a.claim.term:
-		return false // other members' rafts have that term
+		return false // Other members have already reached this term.
 	}
 	works := a.claim.kind == claimLead && !a.suspects && a.leaderHealthy()
 	if works && a.role == roleFollower {
@@ -159,7 +165,7 @@ func (a *Arbiter) isRefused(m *raftpb.Message) bool {
 	return false
 }
 
-// reportRefused reports that an answer was dropped, once in a Backoff for each peer.
+// reportRefused emits EventRefused for a dropped response, at most once per Backoff and peer.
 func (a *Arbiter) reportRefused(m *raftpb.Message) {
 	p := a.peer(fabric.MemberID(m.GetFrom()))
 	if p == nil || p.disruption.refusedAt != 0 && a.now < p.disruption.refusedAt+a.cfg.Backoff {
@@ -169,8 +175,8 @@ func (a *Arbiter) reportRefused(m *raftpb.Message) {
 	a.event(Event{Kind: EventRefused, Member: p.id, Term: m.GetTerm()})
 }
 
-// raisesTerm reports whether raft adopts the term of a message that is neither a campaign nor a
-// leader's. It does so with all that have one, except for grants of pre-votes.
+// raisesTerm reports whether m is a message, other than a campaign or a leader's message, whose
+// term raft adopts. Raft adopts the term of all such messages except granted pre-votes.
 func raisesTerm(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote, raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap, raftpb.MsgTimeoutNow:

@@ -9,22 +9,22 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// disruptiveMember is an attack by the last member of a world, and what happens beside it.
+// disruptiveMember describes a simulation in which the last member repeatedly attacks the cluster.
 type disruptiveMember struct {
 	voters           int
 	mode             Mode
 	every            time.Duration
 	duration         time.Duration
-	behind           bool // the attacker's log is short when it begins
-	leaderCrashes    bool // the leader dies when it begins
-	unknownPositions bool // nobody knows where its log ends: raft's timers elect
-	// attack is what it does each time, nil: its raft campaigns by force, at a term of
-	// its own, unless it leads.
+	behind           bool // the attacker's log is behind when the attack begins
+	leaderCrashes    bool // the leader crashes when the attack begins
+	unknownPositions bool // No member knows its log position, so raft's timers decide elections.
+	// attack performs one step of the attack. If it is nil, force is used.
 	attack func(w *world, bad *node, time int)
 	tamper func(*Arbiter)
 }
 
-// play returns how many of the proposed writes were committed, and how many leaders there were.
+// play runs the simulation. It returns the number of committed writes, of proposed writes and of
+// newly elected leaders.
 func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders int) {
 	t.Helper()
 	tamper := k.tamper
@@ -56,7 +56,7 @@ func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders 
 		attacks++
 		w.at(w.now+k.every, insist)
 	}
-	if k.behind { // it missed some entries
+	if k.behind { // Cut the attacker off so that it misses some entries.
 		for _, n := range w.nodes {
 			w.cut[[2]uint64{n.id, bad.id}] = true
 		}
@@ -78,7 +78,8 @@ func (k *disruptiveMember) play(t *testing.T, seed uint64) (writes, of, leaders 
 	return len(w.committed) - before, of, len(w.leaders) - led
 }
 
-// force has a raft campaign, whatever its lease says.
+// force makes the attacker's raft campaign regardless of the leader's lease, unless it already
+// leads.
 func force(w *world, bad *node, _ int) {
 	if bad.leads {
 		return
@@ -88,7 +89,7 @@ func force(w *world, bad *node, _ int) {
 	w.pump(bad)
 }
 
-// toAll sends a message of the attacker's to all others.
+// toAll sends a message from the attacker to every other member.
 func toAll(w *world, bad *node, typ raftpb.MessageType, term uint64) {
 	for _, n := range w.nodes {
 		if n != bad {
@@ -97,36 +98,37 @@ func toAll(w *world, bad *node, typ raftpb.MessageType, term uint64) {
 	}
 }
 
-// A member forces campaigns again and again, and its answers tell the leader of higher terms. That
-// costs some changes of leader, but not the cluster.
+// A member forces campaigns repeatedly, and its responses carry higher terms to the leader. That
+// may cost a few leader changes, but most writes must still commit.
 func TestWritesContinueDespiteDisruptiveMember(t *testing.T) {
 	for _, c := range []struct {
 		name             string
 		attacker         disruptiveMember
 		percent, leaders int
 	}{
-		// Of two members that are left one has led, and does not know where its log ends: raft's timers elect.
+		// With three members, one of the two correct ones is a former leader that does not know its
+		// log position, so raft's timers decide and more writes fail.
 		{"every 50 ms", disruptiveMember{voters: 3, every: 50 * ms}, 65, 3},
 		{"every 50 ms, five members", disruptiveMember{voters: 5, every: 50 * ms}, 90, 3},
-		{"every 50 ms, its log is behind", disruptiveMember{voters: 3, every: 50 * ms, behind: true}, 65, 3},
-		{"every 5 ms, its log is behind", disruptiveMember{voters: 5, every: 5 * ms, behind: true}, 90, 3},
-		{"every 50 ms, and the leader dies", disruptiveMember{voters: 5, every: 50 * ms, behind: true, leaderCrashes: true}, 90, 4},
+		{"every 50 ms, with a stale log", disruptiveMember{voters: 3, every: 50 * ms, behind: true}, 65, 3},
+		{"every 5 ms, with a stale log", disruptiveMember{voters: 5, every: 5 * ms, behind: true}, 90, 3},
+		{"every 50 ms, and the leader crashes", disruptiveMember{voters: 5, every: 50 * ms, behind: true, leaderCrashes: true}, 90, 4},
 		{"every 600 ms", disruptiveMember{voters: 5, every: 600 * ms, behind: true}, 90, 6},
-		{"every 1100 ms, which is as often as raft does", disruptiveMember{voters: 5, every: 1100 * ms, behind: true}, 90, 6},
-		{"every 550 ms, raft elects", disruptiveMember{voters: 5, every: 550 * ms, behind: true, leaderCrashes: true, unknownPositions: true, duration: 12 * time.Second}, 50, 6},
-		{"first for a term far away", disruptiveMember{voters: 5, every: 50 * ms, behind: true, attack: func(w *world, bad *node, time int) {
+		{"every 1100 ms, like an unmodified raft", disruptiveMember{voters: 5, every: 1100 * ms, behind: true}, 90, 6},
+		{"every 550 ms, while the arbiter abstains", disruptiveMember{voters: 5, every: 550 * ms, behind: true, leaderCrashes: true, unknownPositions: true, duration: 12 * time.Second}, 50, 6},
+		{"starting with a huge term", disruptiveMember{voters: 5, every: 50 * ms, behind: true, attack: func(w *world, bad *node, time int) {
 			if time == 0 {
 				toAll(w, bad, raftpb.MsgVote, 1<<63)
 			}
 			force(w, bad, time)
 		}}, 90, 4},
-		{"answers whose terms rise", disruptiveMember{voters: 5, every: 5 * ms, attack: func(w *world, bad *node, _ int) {
+		{"responses with rising terms", disruptiveMember{voters: 5, every: 5 * ms, attack: func(w *world, bad *node, _ int) {
 			toAll(w, bad, raftpb.MsgAppResp, w.highest()+1)
 		}}, 75, 14},
-		{"answers whose terms rise, and the leader dies", disruptiveMember{voters: 5, every: 5 * ms, leaderCrashes: true, attack: func(w *world, bad *node, _ int) {
+		{"responses with rising terms, and the leader crashes", disruptiveMember{voters: 5, every: 5 * ms, leaderCrashes: true, attack: func(w *world, bad *node, _ int) {
 			toAll(w, bad, raftpb.MsgAppResp, w.highest()+1)
 		}}, 65, 14},
-		{"other messages whose terms rise", disruptiveMember{voters: 5, every: 5 * ms, attack: func(w *world, bad *node, _ int) {
+		{"other messages with rising terms", disruptiveMember{voters: 5, every: 5 * ms, attack: func(w *world, bad *node, _ int) {
 			toAll(w, bad, raftpb.MsgTransferLeader, w.highest()+1)
 			toAll(w, bad, raftpb.MsgReadIndexResp, w.highest()+1)
 		}}, 75, 14},
@@ -137,19 +139,20 @@ func TestWritesContinueDespiteDisruptiveMember(t *testing.T) {
 			got, of, leaders := k.play(t, seed)
 			t.Logf("%s, seed %d: %d of %d writes, %d leaders", c.name, seed, got, of, leaders)
 			if got*100 < of*c.percent || leaders > c.leaders {
-				t.Errorf("%s, seed %d: %d of %d writes, %d leaders", c.name, seed, got, of, leaders)
+				t.Errorf("%s, seed %d: too few writes or too many leaders: %d of %d writes, %d leaders", c.name, seed, got, of, leaders)
 			}
 		}
 	}
 }
 
-// A vote that is needed passes, although its nominee campaigned not long ago and a row of somebody
-// else told of it first. (Of four voters one is dead, so the third vote is needed.)
+// A nominee's vote request must pass even if the nominee campaigned a moment ago and another
+// member's row announced the campaign first. One of four voters has crashed, so this member's vote
+// is needed.
 func TestNomineeIsNotTreatedAsDisruptive(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4), 1, 2, 3, 4)
 	a := b.arbiters[3]
 	p := a.peer(2)
-	a.noteCampaign(p, 6) // and a moment ago
+	a.noteCampaign(p, 6) // Member 2 has just campaigned.
 	b.kill(0)
 	b.advance(5 * ms)
 	if a.endorsement.nominee != 2 || !a.endorsing {
@@ -161,11 +164,11 @@ func TestNomineeIsNotTreatedAsDisruptive(t *testing.T) {
 		t.Fatal(err)
 	}
 	if v := a.Receive(b.now, forcedVote(2, 4, 7)); v != Pass {
-		t.Errorf("verdict %v, insists: %v, open: %v", v, a.isDisruptive(p), a.endorsing)
+		t.Errorf("verdict = %v (disruptive: %v, endorsing: %v), want Pass", v, a.isDisruptive(p), a.endorsing)
 	}
 }
 
-// The control: without the rule no leader lasts.
+// This is the negative control: without the rule against disruptive members, no leader lasts.
 func TestMostWritesFailWithoutDisruptionRule(t *testing.T) {
 	forget := func(a *Arbiter) {
 		for _, p := range a.peers {
@@ -175,13 +178,13 @@ func TestMostWritesFailWithoutDisruptionRule(t *testing.T) {
 	for _, voters := range []int{3, 5} {
 		k := disruptiveMember{voters: voters, mode: On, every: 50 * ms, duration: 6 * time.Second, behind: true, tamper: forget}
 		if got, of, _ := k.play(t, 1); got*2 > of {
-			t.Errorf("%d members: %d of %d writes without the rule: it is not needed", voters, got, of)
+			t.Errorf("%d members: %d of %d writes committed without the rule, so the attack does not test it", voters, got, of)
 		}
 	}
 }
 
-// A member was cut off, and campaigned meanwhile as often as its raft does. When it comes back
-// there is one change of leader, and it follows.
+// A partitioned member keeps campaigning at raft's normal rate. When the partition heals, it must
+// rejoin the cluster despite its higher term.
 func TestPartitionedMemberWithHigherTermRejoins(t *testing.T) {
 	for seed := range uint64(5) {
 		w := newWorld(setup{seed: seed, voters: 5, mode: On, checkQuorum: true})
@@ -193,7 +196,7 @@ func TestPartitionedMemberWithHigherTermRejoins(t *testing.T) {
 		}
 		w.run(w.now+10*time.Second, nil)
 		if ahead := away.rn.BasicStatus().GetTerm(); ahead < w.nodes[0].rn.BasicStatus().GetTerm()+3 {
-			t.Fatalf("seed %d: it did not campaign: term %d", seed, ahead)
+			t.Fatalf("seed %d: the partitioned member did not campaign: its term is %d", seed, ahead)
 		}
 		clear(w.cut)
 		back := w.now
@@ -201,14 +204,14 @@ func TestPartitionedMemberWithHigherTermRejoins(t *testing.T) {
 			l := w.leader()
 			return l != nil && l != away && away.rn.BasicStatus().Lead == l.id || l == away && w.nodes[0].rn.BasicStatus().Lead == l.id
 		}) {
-			t.Errorf("seed %d: it did not come back in 10 s", seed)
+			t.Errorf("seed %d: the member did not rejoin within 10s", seed)
 		}
-		t.Logf("seed %d: back after %v", seed, w.now-back)
+		t.Logf("seed %d: rejoined after %v", seed, w.now-back)
 	}
 }
 
-// When a member was not heard for a while nobody knows when it campaigned. Two campaigns that show
-// together are not disruptive; two that show one after the other are.
+// Two campaigns in quick succession are disruptive, unless the member has just returned from a
+// silence. In that case the times at which it campaigned are unknown.
 func TestCampaignsObservedAfterAbsenceAreNotDisruptive(t *testing.T) {
 	for _, away := range []bool{false, true} {
 		b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
@@ -226,12 +229,12 @@ func TestCampaignsObservedAfterAbsenceAreNotDisruptive(t *testing.T) {
 		b.advance(10 * ms)
 		a.Receive(b.now, forcedVote(3, 2, 10))
 		if got := a.isDisruptive(a.peer(3)); got == away {
-			t.Errorf("away before: %v; insists: %v", away, got)
+			t.Errorf("previously silent = %v, disruptive = %v; want them to differ", away, got)
 		}
 	}
 }
 
-// Requests of one member do not use up the room for held messages, whatever their terms.
+// The requests of a single member must not fill the buffer of held messages, whatever their terms.
 func TestOnlyLatestVoteRequestOfMemberIsHeld(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
@@ -242,18 +245,17 @@ func TestOnlyLatestVoteRequestOfMemberIsHeld(t *testing.T) {
 		}
 	}
 	if n := len(a.held); n == 0 || n > 2 {
-		t.Errorf("%d requests of one member are held", n)
+		t.Errorf("%d requests of one member are held, want 1 or 2", n)
 	}
 }
 
-// A dropped answer is reported once in a Backoff for each member.
 func TestDiscardedResponsesAreReportedOncePerBackoff(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
-	a := b.arbiters[1] // a follower of a leader that works
+	a := b.arbiters[1] // a follower of a healthy leader
 	a.Take()
 	for i := range uint64(100) {
 		if v := a.Receive(b.now, msg(raftpb.MsgAppResp, 3, 2, 100+i)); v != Discard {
-			t.Fatalf("verdict %v", v)
+			t.Fatalf("verdict = %v, want Discard", v)
 		}
 	}
 	told := 0
@@ -263,6 +265,6 @@ func TestDiscardedResponsesAreReportedOncePerBackoff(t *testing.T) {
 		}
 	}
 	if told != 1 {
-		t.Errorf("100 answers that were lost made %d events", told)
+		t.Errorf("100 discarded responses caused %d events, want 1", told)
 	}
 }

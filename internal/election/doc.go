@@ -1,51 +1,51 @@
-// Package election arbitrates raft elections: of the members that have lost their leader it lets one
-// campaign, the one that can win. Without it several raft nodes campaign when their timers fire, and
-// may split the vote.
+// Package election arbitrates raft elections. When the leader is lost, the members agree on one
+// candidate that can win, and only that member campaigns. Plain raft lets every node campaign when
+// its timer fires, which takes longer and can split the vote.
 //
-// An Arbiter is a deterministic state machine: no goroutine, no clock, no I/O. It reads the messages
-// that raft sends and receives, and decides when a received one may go on to raft. It makes messages
-// only for its own raft: MsgTimeoutNow, preceded by rejections of that raft's pre-vote if one is
-// under way. It does not change raft.
+// An Arbiter is a deterministic state machine without goroutines, clocks or I/O. It observes the
+// messages that raft sends and receives, and decides when a received message may be passed to raft.
+// It creates messages only for the local raft node: MsgTimeoutNow, preceded by rejections of the
+// node's pre-vote if one is in progress. Raft itself is unmodified.
 //
 // # Terms
 //
-//   - Claim: who leads or campaigns in a term. Members agree on the highest claim, and an election
-//     is about replacing it.
-//   - Seal: a member that sees a majority suspect the leader keeps the leader's messages from its
-//     raft, so that the logs come to rest and can be compared.
-//   - Endorsement: a member's published support for the next candidate, one in each attempt. The
-//     one that a majority endorses is nominated: its raft is told to campaign.
-//   - Pledge: this member's raft has voted, or may have, for a candidate. Until that campaign is
-//     over the member endorses nobody else.
+//   - A claim names the member that leads or campaigns in a term. Members converge on the highest
+//     claim, and an election replaces it.
+//   - A member fences a leader that a majority suspects: it withholds the leader's messages from
+//     raft, so that the logs stop growing and can be compared.
+//   - An endorsement is a member's published support for the next candidate. A member gives one per
+//     attempt. The member that a majority endorses is nominated, and its raft is told to campaign.
+//   - A member is pledged when its raft has voted, or may have voted, for a candidate. It endorses
+//     no other member until that campaign is over.
 //
-// # What the caller has to do
+// # The caller's duties
 //
-//  1. Serialise all calls, with a time that never falls. It may start anywhere.
-//  2. Give Sent every message that raft hands over to be sent, before it goes out.
-//  3. Give Receive every message for raft, before raft gets it. Pass goes on to raft, in the order
-//     of the calls. Hold stays with the arbiter until an Output releases it. Discard is lost.
-//  4. After each input, take the output and act on it: what Receive passed goes to raft, then
-//     Release, Rejections and Inject; then the row is published if Publish is set. With several goroutines,
-//     put input and Take under one lock. The output may be carried out without the lock, by the
-//     goroutine that took it: raft allows messages of different calls to arrive in any order.
-//  5. Give Row every row of a peer, and Heard every other sign of life. Call Down when a peer has
-//     certainly ended, for example because its connection was closed, after everything that came
-//     through it.
-//  6. Call Advance at Deadline. If a call comes late by more than half of suspect-after, the loop
-//     is assumed to have stood still, and nobody is suspected for that time.
-//  7. Call AppendSection when the row is encoded. The versions of the rows must rise in the order
-//     of these calls.
-//  8. With Config.ProbesDisk, answer each Output.ProbeDisk with DiskProbed.
+//  1. Serialize all calls and pass a monotonic time. The time may start at any value.
+//  2. Pass every outgoing raft message to Sent before sending it.
+//  3. Pass every incoming message to Receive before raft sees it. Step messages with the verdict
+//     Pass into raft in the order of the calls. The arbiter keeps those with the verdict Hold until
+//     an Output releases them. Drop those with the verdict Discard.
+//  4. After each input, call Take. Step the message that Receive passed, then Release, Rejections
+//     and Inject, and then publish the row if Publish is set. With several goroutines, hold one
+//     lock across the input and Take. The output may be processed without the lock, because raft
+//     tolerates reordering.
+//  5. Pass every peer's row to Row, and report other traffic to Heard. Call Down when a peer has
+//     certainly exited, after delivering everything that was received from it.
+//  6. Call Advance at Deadline. If a call is late by more than half of Config.SuspectAfter, the
+//     arbiter assumes that the local process was stalled and does not count that time against its
+//     peers.
+//  7. Call AppendSection when encoding the row. Row versions must increase in the order of these
+//     calls.
+//  8. If Config.ProbesDisk is set, answer each Output.ProbeDisk with DiskProbed.
 //
 // # Invariants
 //
-//   - E1: rounds ≤ 1 + nominees that failed, under the assumptions in docs/elections.md. A round is
-//     one campaign.
-//   - E2: raft stays as safe as it is. Messages are only delayed or lost, and MsgTimeoutNow and
-//     rejections of pre-votes are made; raft allows for all of that. Lease-based reads are not safe with forced campaigns: raft
-//     has to use ReadOnlySafe.
-//   - E3: no message is held for longer than Config.Hold, or Config.MaxHold on a network measured
-//     as slow.
-//   - E4: one endorsement per member and attempt. A member that restarts abstains until the
-//     attempts in which it may have endorsed somebody are over.
+//   - E1: An election takes at most 1 + f rounds if f nominees fail, under the assumptions in
+//     docs/elections.md. A round is one campaign.
+//   - E2: Raft's safety is unaffected. The arbiter only delays or drops messages and injects
+//     MsgTimeoutNow and pre-vote rejections, all of which raft tolerates. Lease-based reads are
+//     unsafe with forced campaigns, so raft must use ReadOnlySafe.
+//   - E3: No message is held for longer than Config.Hold, or Config.MaxHold on a slow network.
+//   - E4: A member gives at most one endorsement per attempt. After a restart it abstains until
+//     every attempt in which it may have endorsed is over.
 package election

@@ -12,26 +12,26 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The leader transfers leadership, and dies. Its MsgTimeoutNow is with raft, whose vote request
-// waits for the disk.
+// The leader transfers leadership and crashes. The target's raft has received MsgTimeoutNow, but
+// its vote requests are waiting for the disk. The trace shows the failure to avoid:
 //
-//	1 > 5 MsgTimeoutNow 5    given to 5's raft
-//	1 dies; all, 5 as well, endorse 2; 2 is told to campaign
+//	1 > 5 MsgTimeoutNow 5  passed to 5's raft
+//	1 crashes. All members, including 5, endorse 2.
 //	5 > * MsgVote 6
-//	2 > * MsgVote 6          two campaigns for one term, and nobody failed
+//	2 > * MsgVote 6        two campaigns for one term, although no nominee failed
 func TestTransfereeEndorsesNobodyElse(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	if v := b.arbiters[4].Receive(b.now, msg(raftpb.MsgTimeoutNow, 1, 5, 5)); v != Pass {
-		t.Fatalf("the leader's word: %v", v)
+		t.Fatalf("verdict for the leader's MsgTimeoutNow = %v, want Pass", v)
 	}
 	b.kill(0)
 	b.advance(2 * ms)
 	if b.out[1].Inject != nil || b.arbiters[4].endorsement.nominee != 0 {
-		t.Errorf("5 endorses %+v, and 2 is told %v", b.arbiters[4].endorsement, b.out[1].Inject)
+		t.Errorf("member 5 endorses %+v and member 2 injected %v, want neither", b.arbiters[4].endorsement, b.out[1].Inject)
 	}
 }
 
-// The same on rafts: a transfer is requested just before the leader dies.
+// This test uses real raft nodes and requests a transfer just before the leader crashes.
 func TestRoundBoundHoldsWhenLeaderCrashesDuringTransfer(t *testing.T) {
 	bad := 0
 	for seed := range uint64(300) {
@@ -48,16 +48,16 @@ func TestRoundBoundHoldsWhenLeaderCrashesDuringTransfer(t *testing.T) {
 		}
 	}
 	if bad > 0 {
-		t.Errorf("%d of 300 elections above the bound", bad)
+		t.Errorf("%d of 300 elections exceeded the bound on rounds", bad)
 	}
 }
 
-// A MsgTimeoutNow that was held because of an election reaches raft when somebody else has won.
-// That raft then campaigns for the term of the new leader.
+// A MsgTimeoutNow that was held during an election must not reach raft after another member has
+// won, or raft would campaign for the new leader's term.
 //
-//	1 dies; 4 has sealed; 1 > 4 MsgTimeoutNow 5   held
-//	2 wins term 6 with the others' votes; 4 knows from 2's row alone
-//	4's raft is at 5: it gets the message, and campaigns for 6
+//	1 crashes, and 4 fences it. 1 > 4 MsgTimeoutNow 5 is held.
+//	2 wins term 6 with the other votes, which 4 learns only from 2's row.
+//	4's raft is still at term 5, receives the message and campaigns for 6.
 func TestHeldTimeoutNowIsDiscardedAfterElection(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(0)
@@ -65,7 +65,7 @@ func TestHeldTimeoutNowIsDiscardedAfterElection(t *testing.T) {
 	a := b.arbiters[3]
 	word := msg(raftpb.MsgTimeoutNow, 1, 4, 5)
 	if v := a.Receive(b.now, word); v == Pass {
-		t.Fatalf("the old leader's word: %v", v)
+		t.Fatalf("verdict for the old leader's MsgTimeoutNow = %v, want it withheld", v)
 	}
 	b.arbiters[1].Sent(b.now, []*raftpb.Message{forcedVote(2, 3, 6)})
 	b.exchange()
@@ -75,12 +75,13 @@ func TestHeldTimeoutNowIsDiscardedAfterElection(t *testing.T) {
 	b.advance(150 * ms)
 	for _, m := range b.out[3].Release {
 		if m == word {
-			t.Errorf("4's raft is told to campaign at term %d, while 2 leads %d", a.term, a.claim.term)
+			t.Errorf("member 4's raft was told to campaign at term %d while member 2 leads term %d", a.term, a.claim.term)
 		}
 	}
 }
 
-// A single voter sends nothing that shows that it leads.
+// A sole voter sends no message that shows it leads. The arbiter must not mistake that for a
+// missing leader.
 func TestSingleVoterKeepsItsTerm(t *testing.T) {
 	w := newWorld(setup{seed: 1, voters: 1, mode: On, preVote: true, checkQuorum: true})
 	n := w.nodes[0]
@@ -89,12 +90,12 @@ func TestSingleVoterKeepsItsTerm(t *testing.T) {
 	term := n.rn.BasicStatus().GetTerm()
 	w.run(10*time.Second, nil)
 	if now := n.rn.BasicStatus().GetTerm(); now != term || w.err() != nil {
-		t.Errorf("it led term %d, and leads %d, %v", term, now, w.err())
+		t.Errorf("the term changed from %d to %d (error %v)", term, now, w.err())
 	}
 }
 
-// A row names the greatest possible attempt. If all followed it, the next endorsement would be
-// invalid, and their rows refused for ever.
+// A faulty row names the highest possible attempt. If the others adopted it, their next
+// endorsements would be invalid and their rows would be rejected forever.
 func TestExcessiveAttemptNumberIsNotAdopted(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	s := b.arbiters[4].lastSection
@@ -118,36 +119,36 @@ func TestExcessiveAttemptNumberIsNotAdopted(t *testing.T) {
 					continue
 				}
 				if err := o.Row(b.now, &row); err != nil {
-					t.Fatalf("%d refuses an honest row: %v", j+2, err)
+					t.Fatalf("member %d rejected a correct row: %v", j+2, err)
 				}
 			}
 		}
 	}
 }
 
-// Of six two are dead, so all others have to agree. In one attempt two endorse 2, and two endorse
-// 4. All see that nobody can be nominated in it.
+// Two of six members have crashed, so the other four must agree. Two endorse member 2 and two
+// endorse member 4, and all must notice that this attempt cannot succeed.
 func TestSplitEndsAttemptAfterSettleTimeout(t *testing.T) {
 	b := splitCluster(t)
 	b.advance(b.arbiters[1].cfg.SettleTimeout + 2*ms)
 	if b.arbiters[1].peer(4).endorsements[0].nominee == 0 || b.arbiters[3].peer(2).endorsements[0].nominee == 0 {
-		t.Fatal("the words are not seen")
+		t.Fatal("the members have not seen each other's endorsements")
 	}
 	for i, a := range b.arbiters[1:5] {
 		if a.endorsing && a.endorsement.attempt == 1 {
-			t.Errorf("the word of %d for %d is open SettleTimeout after the split was seen", i+2, a.endorsement.nominee)
+			t.Errorf("member %d still endorses member %d one SettleTimeout after the split", i+2, a.endorsement.nominee)
 		}
 	}
 	if b.out[1].Inject == nil {
-		t.Error("2 is not nominated in a second attempt")
+		t.Error("member 2 was not nominated in a second attempt")
 	}
 }
 
-// A nominee restarts before it has endorsed itself. It abstains for five attempt timeouts, and says
-// so, while endorsements for it still bind.
+// A nominee restarts before it has endorsed itself. It then abstains for five attempt timeouts, so
+// the others must not keep endorsing it.
 //
-//	2 is nominated, and dies; 4, 5, 6 and 7 endorse 3
-//	3 restarts, silently
+//	2 is nominated and crashes; 4, 5, 6 and 7 endorse 3.
+//	3 restarts without its peers seeing a closed connection.
 func TestRestartedNomineeIsExcluded(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
 	b.kill(0)
@@ -156,7 +157,7 @@ func TestRestartedNomineeIsExcluded(t *testing.T) {
 	b.kill(1)
 	b.advance(ms)
 	if want := (endorsement{5, 2, 3}); b.arbiters[3].endorsement != want || b.arbiters[6].endorsement != want {
-		t.Fatalf("4 endorses %+v", b.arbiters[3].endorsement)
+		t.Fatalf("member 4 endorses %+v, want member 3 in attempt 2", b.arbiters[3].endorsement)
 	}
 	a, err := New(Config{Self: 3, PreVote: true, CheckQuorum: true}, b.now)
 	must(err)
@@ -169,18 +170,18 @@ func TestRestartedNomineeIsExcluded(t *testing.T) {
 		a.Up(b.now, id)
 	}
 	b.exchange()
-	b.advance(15 * ms) // SettleTimeout: 3 has not sealed
+	b.advance(15 * ms) // Wait for SettleTimeout, because member 3 has not fenced the leader.
 	if b.arbiters[3].peer(3).incarnation != 2 {
-		t.Fatal("4 does not know that 3 has begun anew")
+		t.Fatal("member 4 has not seen the new incarnation of member 3")
 	}
 	if b.arbiters[3].endorsement.nominee == 3 && b.arbiters[3].endorsing || b.out[3].Inject == nil {
-		t.Errorf("4 endorses %+v, open: %v, and is told %v", b.arbiters[3].endorsement, b.arbiters[3].endorsing, b.out[3].Inject)
+		t.Errorf("member 4 endorses %+v (binding: %v) and injected %v, want member 4 nominated", b.arbiters[3].endorsement, b.arbiters[3].endorsing, b.out[3].Inject)
 	}
 }
 
-// On a network measured as slow a member restarts, and hears nobody for longer than five of the
-// configured attempt timeouts. The endorsement of its last process binds for four of those in
-// force.
+// On a slow network, a member restarts and hears from no peer for more than five configured attempt
+// timeouts. Its previous endorsement may be binding for four scaled timeouts, so it must resume
+// abstaining once it learns the scale.
 func TestMemberIsolatedAtStartAdoptsPeerTimeouts(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	s := b.arbiters[2].lastSection
@@ -197,16 +198,17 @@ func TestMemberIsolatedAtStartAdoptsPeerTimeouts(t *testing.T) {
 		a.Advance(now)
 	}
 	if why := a.whyAbstaining(); why != "restarted" || a.cfg.AttemptTimeout != s.attemptTimeout {
-		t.Errorf("200ms after the start AttemptTimeout is %v, others' %v, and the member abstains as %q", a.cfg.AttemptTimeout, s.attemptTimeout, why)
+		t.Errorf("200ms after startup, AttemptTimeout = %v, want %v; reason to abstain = %q, want restarted", a.cfg.AttemptTimeout, s.attemptTimeout, why)
 	}
 }
 
-// thirdAttempt kills the leader and lets two nominees fail: 5 endorses 4.
+// thirdAttempt kills the leader and lets two nominees fail. It returns once member 5 endorses
+// member 4.
 func (b *testCluster) thirdAttempt() (giver, nominee *Arbiter) {
 	b.t.Helper()
 	b.kill(0)
 	b.advance(55 * ms)
-	b.down[1], b.down[2] = true, true // their endorsements would nominate 4 at once
+	b.down[1], b.down[2] = true, true // Their endorsements would nominate member 4 immediately.
 	giver, nominee = b.arbiters[4], b.arbiters[3]
 	for range maxHoldOfTests / ms {
 		if giver.endorsement == (endorsement{5, 3, 4}) {
@@ -214,32 +216,33 @@ func (b *testCluster) thirdAttempt() (giver, nominee *Arbiter) {
 		}
 		b.advance(ms)
 	}
-	b.t.Fatalf("5 endorses %+v", giver.endorsement)
+	b.t.Fatalf("member 5 endorses %+v, want member 4 in attempt 3", giver.endorsement)
 	return nil, nil
 }
 
-// maxHoldOfTests is longer than an election of the default settings lasts.
+// maxHoldOfTests exceeds the duration of an election with the default settings.
 const maxHoldOfTests = 200 * ms
 
-// A loop that was late by half an AttemptTimeout ends its endorsement, and gives no other one for
-// an AttemptTimeout. In the third attempt its nominee counts on the old one for twice as long.
+// A member that stalls for half an AttemptTimeout withdraws its endorsement. In the third attempt
+// the nominee relies on that endorsement for longer than one AttemptTimeout, so the member must
+// abstain for that long too.
 func TestStalledMemberAbstainsUntilItsEndorsementExpires(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	a, nominee := b.thirdAttempt()
 	was, given := a.endorsement, a.endorsedAt
 	b.down[4] = true
-	a.deadline = b.now + ms // something was due
+	a.deadline = b.now + ms // Make a timer due, so that the stall is noticed.
 	b.now += a.cfg.AttemptTimeout/2 + 2*ms
 	for ; a.endorsement == was && b.now < given+200*ms; b.now += ms {
 		a.Advance(b.now)
 	}
 	if counts := nominee.peer(5).endorsementAt + nominee.peerEndorsementTimeout(nominee.peer(5))/2; b.now <= counts {
-		t.Errorf("5 endorses %+v %v after %+v, on which 4 counts for %v", a.endorsement, b.now-given, was, counts-given)
+		t.Errorf("member 5 endorsed %+v only %v after %+v, on which member 4 relies for %v", a.endorsement, b.now-given, was, counts-given)
 	}
 }
 
-// A member gives up an election right after its last endorsement. Then another member comes back,
-// which ends the backoff, so it endorses again while its nominee still counts on the first
+// A member abandons an election right after its last endorsement, and a returning peer then ends
+// its backoff. The member must not endorse again while the nominee still relies on the first
 // endorsement.
 func TestEndorsementStillBindsAfterElectionIsAbandoned(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5, 6, 7), 1, 2, 3, 4, 5, 6, 7)
@@ -250,7 +253,7 @@ func TestEndorsementStillBindsAfterElectionIsAbandoned(t *testing.T) {
 	a.fencedAt = b.now - a.cfg.Hold + ms
 	b.advance(2 * ms)
 	if !b.has(4, EventGaveUp) {
-		t.Fatal("5 has not given up")
+		t.Fatal("member 5 did not abandon the election")
 	}
 	counts := nominee.peer(5).endorsementAt + nominee.peerEndorsementTimeout(nominee.peer(5))/2
 	s := b.arbiters[5].lastSection
@@ -262,13 +265,13 @@ func TestEndorsementStillBindsAfterElectionIsAbandoned(t *testing.T) {
 		b.advance(ms)
 	}
 	if b.now <= counts {
-		t.Errorf("5 endorses %+v %v after %+v, on which 4 counts for %v", a.endorsement, b.now-given, was, counts-given)
+		t.Errorf("member 5 endorsed %+v only %v after %+v, on which member 4 relies for %v", a.endorsement, b.now-given, was, counts-given)
 	}
 }
 
-// A member that failed before comes back, and the nominee is the first to hear it. It waits for it
-// for SettleTimeout, but endorsements count for half an attempt timeout, which is less. So it is
-// excluded, although it is alive and everybody endorses it.
+// A failed member returns, and only the nominee has heard from it. If the nominee waited
+// SettleTimeout for that member, the other endorsements would expire, and the nominee would be
+// excluded although all endorse it.
 func TestDecidingEndorsementIsNotDelayed(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	b.kill(4)
@@ -284,16 +287,16 @@ func TestDecidingEndorsementIsNotDelayed(t *testing.T) {
 	b.kill(0)
 	b.advance(10 * ms)
 	if b.out[1].Inject == nil || b.event(2, EventFailed).Member == 2 {
-		t.Errorf("2 is told %v; 3 says %+v", b.out[1].Inject, b.event(2, EventFailed))
+		t.Errorf("member 2 injected %v and member 3 reported %+v, want member 2 nominated and not excluded", b.out[1].Inject, b.event(2, EventFailed))
 	}
 }
 
-// raft does not accept an append that begins before its commit index, and answers with that. The
-// append's entries seem to be in the log.
+// Raft does not accept an append that starts below its commit index, and responds with the commit
+// index. The arbiter must not assume that the append's entries are in the log.
 //
-//	1 > 2 MsgApp 11..20     2's acknowledgement is under way
+//	1 > 2 MsgApp 11..20     2's acknowledgement is in flight
 //	1 > 2 MsgApp commit 20
-//	1 > 2 MsgApp 11..25     sent again from where 1 knows 2, by a probe; 1 dies
+//	1 > 2 MsgApp 11..25     a probe from 2's last known index; then 1 crashes
 func TestAppendBelowCommitIndexDoesNotRaisePosition(t *testing.T) {
 	s := raft.NewMemoryStorage()
 	must(s.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(10)), Term: new(uint64(5)), ConfState: &raftpb.ConfState{Voters: []uint64{1, 2, 3}}}}))
@@ -325,25 +328,25 @@ func TestAppendBelowCommitIndexDoesNotRaisePosition(t *testing.T) {
 	last, err := s.LastIndex()
 	must(err)
 	if high := a.position.highest(); high.index != last {
-		t.Errorf("raft's log ends at %d, all appends are answered, and the arbiter takes it for %d to %d", last, a.position.lower.index, high.index)
+		t.Errorf("raft's log ends at %d and all appends are answered, but the arbiter's bounds are %d to %d", last, a.position.lower.index, high.index)
 	}
 	b.arbiters[2].position.set(entry{5, 22})
 	b.kill(0)
 	b.advance(20 * ms)
 	if b.out[1].Inject != nil {
-		t.Errorf("2 is nominated, and 3, whose log ends at 22, will not vote for it")
+		t.Errorf("member 2 was nominated although member 3 has a longer log")
 	}
 }
 
-// A modified member's rows say that it campaigns, in one term after another. It sends no raft
-// message at all.
+// A faulty member's rows claim a campaign in one term after another, but the member sends no raft
+// message.
 func TestFalseCampaignClaimsDoNotDeposeLeader(t *testing.T) {
 	w := newWorld(setup{seed: 1, voters: 5, mode: On, preVote: true, checkQuorum: true})
 	w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
 	w.run(300*time.Millisecond, nil)
 	before, led := len(w.committed), len(w.leaders)
 	bad := w.nodes[4]
-	w.crash(bad, true) // what it does from now on is below
+	w.crash(bad, true) // Stop the real member; the code below impersonates it.
 	s, term, version := bad.arb.lastSection, bad.arb.claim.term, uint64(1<<40)
 	var claims, write func()
 	claims = func() {
@@ -367,15 +370,15 @@ func TestFalseCampaignClaimsDoNotDeposeLeader(t *testing.T) {
 	write()
 	w.run(w.now+3*time.Second, nil)
 	if n := len(w.committed) - before; n < 290 || len(w.leaders) != led || w.err() != nil {
-		t.Errorf("%d of 300 writes, %d more leaders: %v", n, len(w.leaders)-led, w.err())
+		t.Errorf("%d of 300 writes committed with %d leader changes (error %v), want at least 290 and none", n, len(w.leaders)-led, w.err())
 	}
 }
 
-// A modified member asks for pre-votes without end, with a log that none can beat, and never
-// campaigns. The leader dies. Stock raft elects another one, as pre-votes cost nothing.
+// A faulty member floods pre-votes with an unbeatable log and never campaigns. When the leader
+// crashes, the election must be about as fast as with stock raft, which is unaffected by pre-votes.
 func TestPreVoteFloodDoesNotBlockElection(t *testing.T) {
 	took := func(mode Mode) time.Duration {
-		unknown := func(a *Arbiter) { a.position.known = false } // raft is on its own
+		unknown := func(a *Arbiter) { a.position.known = false } // Make the arbiter abstain.
 		w := newWorld(setup{seed: 1, voters: 5, mode: mode, preVote: true, checkQuorum: true, tamper: unknown})
 		w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
 		w.run(300*time.Millisecond, nil)
@@ -402,12 +405,12 @@ func TestPreVoteFloodDoesNotBlockElection(t *testing.T) {
 	}
 	stock, on := took(Off), took(On)
 	if on > 2*stock {
-		t.Errorf("a leader after %v, with stock raft after %v", on, stock)
+		t.Errorf("the election took %v, and %v with stock raft", on, stock)
 	}
 }
 
-// In a joint configuration only a voter that is about to leave can win. An election that could
-// choose nobody would hold raft's own pre-votes, and drop their grants.
+// In this joint configuration only an outgoing voter can win. An election without a nominee would
+// block raft, because it holds back pre-votes and drops their grants.
 func TestOutgoingVoterIsNominatedIfNobodyElseCanWin(t *testing.T) {
 	m := Members{Voters: []fabric.MemberID{1, 2, 3}, Outgoing: []fabric.MemberID{4, 5, 6}}
 	b := steadyCluster(t, On, m, 1, 2, 3, 4, 5, 6)
@@ -418,12 +421,12 @@ func TestOutgoingVoterIsNominatedIfNobodyElseCanWin(t *testing.T) {
 	b.kill(0)
 	b.advance(5 * ms)
 	if b.out[5].Inject == nil {
-		t.Errorf("2 endorses %+v, 6 %+v", b.arbiters[1].endorsement, b.arbiters[5].endorsement)
+		t.Errorf("member 6 was not nominated; member 2 endorses %+v and member 6 endorses %+v", b.arbiters[1].endorsement, b.arbiters[5].endorsement)
 	}
 }
 
-// MaxTermLift bounds how far one row lifts a term. Two rows together could lift it further; then
-// all would abstain, as the term is too far, until they restart.
+// MaxTermLift is measured from raft's term and not from the last claim. Otherwise two rows could
+// exceed it together, and all members would abstain until they restart.
 func TestTermLimitCannotBeExceededInSteps(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3, 4, 5), 1, 2, 3, 4, 5)
 	s := b.arbiters[4].lastSection
@@ -436,11 +439,11 @@ func TestTermLimitCannotBeExceededInSteps(t *testing.T) {
 	}
 	b.exchange()
 	if why := b.arbiters[1].whyAbstaining(); why != "" {
-		t.Errorf("2 abstains: %q, its raft is at %d, the claim at %d", why, b.arbiters[1].term, b.arbiters[1].claim.term)
+		t.Errorf("member 2 abstains (%q) with raft at term %d and the claim at term %d", why, b.arbiters[1].term, b.arbiters[1].claim.term)
 	}
 }
 
-// A member that does not know its own term must not believe every other.
+// A member that does not know its own term cannot judge whether a claimed term is plausible.
 func TestMemberWithUnknownTermIgnoresClaims(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a, err := New(Config{Self: 2, PreVote: true, CheckQuorum: true}, 0)
@@ -452,6 +455,6 @@ func TestMemberWithUnknownTermIgnoresClaims(t *testing.T) {
 	err = a.Row(ms, &fabric.Row{Owner: 3, Incarnation: 1, Version: 1, Sections: s.append(nil)})
 	a.Receive(2*ms, msg(raftpb.MsgHeartbeat, 1, 2, 5))
 	if a.claim != (claim{5, 1, claimLead}) && !errors.Is(err, ErrRow) {
-		t.Errorf("1 leads term 5, and 2 believes in %+v for ever", a.claim)
+		t.Errorf("member 1 leads term 5, but member 2 keeps the claim %+v", a.claim)
 	}
 }

@@ -7,22 +7,23 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// campaignTimeouts is how many attempt timeouts a candidate that is heard has to win. Votes are on
-// their way to it, and another campaign would only take them away. A candidate that is gone is
-// suspected for that.
+// campaignTimeouts is the number of attempt timeouts that a live candidate is given to win. Votes
+// for it are in flight, and a second campaign would only take them away. A candidate that has
+// crashed is suspected by the failure detector without this wait.
 const campaignTimeouts = 4
 
-// maxTermSkip bounds how many terms above the claim a nominee of a later attempt campaigns.
+// maxTermSkip bounds how far above the claim's term the nominee of a later attempt campaigns.
 const maxTermSkip = 16
 
-// maxTimeoutDoublings bounds how often AttemptTimeout is doubled in later attempts.
+// maxTimeoutDoublings bounds the number of times AttemptTimeout is doubled in later attempts.
 const maxTimeoutDoublings = 2
 
-// maxFailedCampaigns bounds the campaigns in a row that the arbiter takes part in and that elect
-// nobody. E1 allows for so many, with two nominees that fail. The next campaign is raft's own.
+// maxFailedCampaigns is the number of consecutive failed campaigns after which the arbiter backs
+// off and leaves the election to raft. It equals the number of rounds that E1 allows when two
+// nominees fail.
 const maxFailedCampaigns = 3
 
-// maxPasses bounds how often a step starts over because raft got a message.
+// maxPasses bounds how often step repeats because it has released a message to raft.
 const maxPasses = 4
 
 func (a *Arbiter) stepIfDue() {
@@ -31,7 +32,7 @@ func (a *Arbiter) stepIfDue() {
 	}
 }
 
-// step does everything that the inputs so far require.
+// step runs every transition that the inputs so far have enabled, and computes the next deadline.
 func (a *Arbiter) step() {
 	for range maxPasses {
 		if a.mode() != Off {
@@ -58,7 +59,7 @@ func (a *Arbiter) step() {
 	a.schedule()
 }
 
-// schedule finds the next time at which something may be due.
+// schedule sets the deadline to the earliest time at which a timer may expire.
 func (a *Arbiter) schedule() {
 	at := a.publishedAt + a.beat()
 	if a.mode() == Off {
@@ -105,8 +106,8 @@ func (a *Arbiter) schedule() {
 	a.deadline = max(at, a.now+1)
 }
 
-// beat is the longest pause between two publications. It gets longer only some time after the row
-// has said so, as that row may be lost.
+// beat returns the current interval between publications of the row. The interval grows only some
+// time after the row has announced the change, because that row may be lost.
 func (a *Arbiter) beat() time.Duration {
 	if a.lastSection.isActive(a.cfg.Self) || a.now < a.activeUntil {
 		return a.cfg.Beat
@@ -114,15 +115,15 @@ func (a *Arbiter) beat() time.Duration {
 	return a.cfg.IdleBeat
 }
 
-// idle reports whether this member leads and has had nothing to do for a while, so that nobody
-// would miss it at once.
+// idle reports whether this member leads and has had no work for IdleAfter. The failure of an idle
+// leader need not be detected quickly.
 func (a *Arbiter) idle() bool {
 	return a.role == roleLeader && a.claim.kind == claimLead && a.claim.member == a.cfg.Self && a.now >= a.idleAt()
 }
 
 func (a *Arbiter) idleAt() time.Duration { return max(a.lastWork, a.claimSince) + a.cfg.IdleAfter }
 
-// suspectSilent suspects peers that were silent for longer than suspect-after.
+// suspectSilent marks the peers whose silence exceeds their threshold.
 func (a *Arbiter) suspectSilent() {
 	for _, p := range a.peers {
 		if p.Heard && !p.Down && !p.Silent && a.now-p.Last > p.SuspectAfter {
@@ -141,11 +142,12 @@ func (a *Arbiter) hears(id fabric.MemberID) bool {
 
 func (a *Arbiter) hearsMajority() bool { return a.majority(a.hears) }
 
-// updateSuspicion decides whether this member suspects the claim. A member that hears no majority does not:
-// the fault may be its own.
+// updateSuspicion decides whether this member suspects the current claim. A member that cannot hear
+// a majority suspects nobody, because the fault may be its own.
 func (a *Arbiter) updateSuspicion() {
 	reason := ""
-	if len(a.voterIDs) > 0 && a.hearsMajority() { // a single voter leads, and sends nothing that shows it
+	// A sole voter is exempt: it leads without sending any message that would show it.
+	if len(a.voterIDs) > 0 && a.hearsMajority() {
 		reason = a.suspicionReason()
 	}
 	if now := reason != ""; now != a.suspects {
@@ -165,7 +167,7 @@ func (a *Arbiter) updateSuspicion() {
 	}
 }
 
-// suspicionReason is why the claim is suspected, "" if it is not.
+// suspicionReason returns why the current claim is suspected, or "" if it is not.
 func (a *Arbiter) suspicionReason() string {
 	c := a.claim
 	if c.kind == claimNone {
@@ -184,12 +186,12 @@ func (a *Arbiter) suspicionReason() string {
 	case p.Down:
 		return "closed"
 	case p.suspected():
-		// A member that was never heard gets as much time as one that was.
+		// A member that was never heard from gets the same timeout, counted from the claim.
 		return reasonIf((p.Heard || a.now > a.claimSince+p.SuspectAfter) && a.waitedForLeader(p.lastMessageAt), "silence")
 	case p.seen && p.row.claim == c && p.row.is(flagSuspects):
 		return "denied"
 	case c.kind == claimLead && p.seen && p.row.claim.term == 0 && a.now > a.claimSince+p.SuspectAfter:
-		return "denied" // it has started again, without its disk, and knows no term
+		return "denied" // The leader has restarted with an empty disk and knows no term.
 	case a.deaf(p):
 		return "deaf"
 	case p.seen && p.row.is(flagActs|flagObserves) && a.stalled(p):
@@ -205,11 +207,12 @@ func reasonIf(yes bool, reason string) string {
 	return ""
 }
 
-// updateFence keeps the suspected leader's messages from raft while a majority suspects it, so that the
-// logs come to rest.
+// updateFence fences the leader while a majority suspects it. The leader's messages are then
+// withheld from raft, so that the logs stop growing.
 //
-// An election without a campaign ends after Hold. Then raft is left alone for Backoff. The list of
-// failed nominees ends with the election, also at members that only see the others back off.
+// An election that produces no campaign is abandoned after Hold, and the arbiter leaves raft alone
+// for Backoff. The list of failed nominees is cleared when the election ends, including at members
+// that merely see the others back off.
 func (a *Arbiter) updateFence() {
 	wanted := a.suspects && a.now >= a.backoffUntil && a.majority(a.sharesSuspicion)
 	if (wanted || len(a.excluded) > 0) && !a.majority(a.canEndorse) {
@@ -235,13 +238,13 @@ func (a *Arbiter) updateFence() {
 	case !wanted:
 		a.fenced = false
 		if a.claim.kind == claimLead && !a.suspects {
-			a.electing = false // the leader is alive
+			a.electing = false // The leader turned out to be alive.
 		}
 	}
 }
 
-// withdrawEndorsement ends this member's endorsement early. The nominee may count on it for as long
-// as it was meant to bind, so there is no other one until then.
+// withdrawEndorsement ends this member's endorsement early. The nominee may rely on the endorsement
+// until its original expiry, so the member abstains until then.
 func (a *Arbiter) withdrawEndorsement() {
 	if a.endorsing {
 		a.endorsing, a.abstainUntil = false, max(a.abstainUntil, a.endorsedAt+a.endorsementTimeout())
@@ -257,8 +260,8 @@ func (a *Arbiter) sharesSuspicion(id fabric.MemberID) bool {
 	return !p.suspected() && p.seen && p.row.is(flagSuspects) && p.row.claim.term == a.claim.term && p.row.claim.kind == a.claim.kind
 }
 
-// canEndorse reports whether a member can endorse somebody. Without a majority that can, no message
-// is held, as that would be for nothing.
+// canEndorse reports whether a member is able to endorse a nominee. Unless a majority is, no
+// election can succeed, and the arbiter does not fence the leader.
 func (a *Arbiter) canEndorse(id fabric.MemberID) bool {
 	if id == a.cfg.Self {
 		return a.whyAbstaining() == ""
@@ -267,9 +270,9 @@ func (a *Arbiter) canEndorse(id fabric.MemberID) bool {
 	return a.participates(p) && p.row.is(flagCanEndorse)
 }
 
-// excludeNominee takes a nominee or candidate that failed out of this election. If it merely took
-// too long, the cause may be a stall of all disks, and each further nominee would only raise the
-// term. So this member endorses nobody else until its own disk has answered a probe.
+// excludeNominee removes a failed nominee or candidate from this election. If it merely took too
+// long, all disks may be stalled, and each further nominee would only raise the term. This member
+// therefore endorses no other nominee until its own disk has answered a probe.
 func (a *Arbiter) excludeNominee(id fabric.MemberID, attempt uint32, reason string) {
 	if !slices.Contains(a.excluded, id) {
 		a.excluded = append(a.excluded, id)
@@ -280,7 +283,8 @@ func (a *Arbiter) excludeNominee(id fabric.MemberID, attempt uint32, reason stri
 	a.event(Event{Kind: EventFailed, Member: id, Term: a.claim.term, Attempt: attempt, Reason: reason})
 }
 
-// closeAttempt ends an endorsement whose nominee failed, or whose time is over.
+// closeAttempt ends this member's endorsement if the nominee has failed or the endorsement has
+// expired.
 func (a *Arbiter) closeAttempt() {
 	if !a.endorsing {
 		return
@@ -302,23 +306,23 @@ func (a *Arbiter) closeAttempt() {
 		a.endorsing = false
 		switch {
 		case !a.mayHaveBeenNominated():
-			a.excluded = nil // members disagree about who failed: start again with all candidates
-		case possible: // otherwise others have moved on, and the nominee is not to blame
+			a.excluded = nil // Members disagree about which nominees failed, so start over with all candidates.
+		case possible: // The nominee is to blame only if the others have not already moved to a later attempt.
 			a.excludeNominee(nominee, a.endorsement.attempt, "timeout")
 		}
 	}
 }
 
-// endorsementTimeout is how long this member's endorsement binds. It is doubled in each later
-// attempt, since nobody knows whether the nominee failed or the network is slow.
+// endorsementTimeout returns how long this member's endorsement is binding. The timeout doubles in
+// each later attempt, because a failed nominee cannot be distinguished from a slow network.
 func (a *Arbiter) endorsementTimeout() time.Duration {
 	return a.cfg.AttemptTimeout << doublings(a.endorsement.attempt)
 }
 
-// canStillBeNominated reports whether this member's nominee can still get a majority of
-// endorsements in this attempt. Rows never go back, so a member does not count if it has endorsed
-// something newer or knows a newer term. Nor does an absent member. The nominee has to endorse
-// itself: without that no majority of others makes it campaign.
+// canStillBeNominated reports whether this member's nominee can still collect a majority of
+// endorsements in this attempt. Rows are monotonic, so a member that has endorsed in a later
+// attempt or knows a newer term cannot contribute. Neither can an absent member. The majority must
+// include the nominee, which does not campaign unless it has endorsed itself.
 func (a *Arbiter) canStillBeNominated() bool {
 	can := func(id fabric.MemberID) bool {
 		p := a.peer(id)
@@ -328,8 +332,9 @@ func (a *Arbiter) canStillBeNominated() bool {
 	return can(a.endorsement.nominee) && a.majority(can)
 }
 
-// isSplit reports whether too many members endorse others in this attempt. All members see that,
-// though not at the same time, so they wait for each other for SettleTimeout.
+// isSplit reports whether so many members endorse other nominees in this attempt that this member's
+// nominee cannot win. Members notice a split at different times, so they wait SettleTimeout before
+// the next attempt.
 func (a *Arbiter) isSplit() bool {
 	return !a.majority(func(id fabric.MemberID) bool {
 		p := a.peer(id)
@@ -341,14 +346,14 @@ func (a *Arbiter) isSplit() bool {
 	})
 }
 
-// isPresent reports whether a peer is running: otherwise its last beat would have been missed. A
-// peer that stood still endorses nobody for an attempt timeout after it comes back.
+// isPresent reports whether a peer's latest heartbeat arrived on time. A peer that missed it is
+// stalled, and will abstain for an attempt timeout after it resumes.
 func (a *Arbiter) isPresent(p *peer) bool {
 	return a.now <= p.Last+p.beat(&a.cfg)+a.cfg.AttemptTimeout
 }
 
-// mayHaveBeenNominated reports whether this member's nominee may have had a majority. It had none
-// if too many are known to have endorsed others. Then the split is nobody's fault.
+// mayHaveBeenNominated reports whether this member's nominee may have had a majority. If too many
+// members are known to have endorsed others, the attempt was split and the nominee is not at fault.
 func (a *Arbiter) mayHaveBeenNominated() bool {
 	return a.majority(func(id fabric.MemberID) bool {
 		if id == a.cfg.Self {
@@ -360,13 +365,13 @@ func (a *Arbiter) mayHaveBeenNominated() bool {
 	})
 }
 
-// participates reports whether a peer takes part in elections. A member in mode On counts those in
-// mode On, one in mode Observe also those that observe.
+// participates reports whether a peer takes part in elections. A member in mode On counts only
+// peers in mode On. A member in mode Observe also counts peers in mode Observe.
 func (a *Arbiter) participates(p *peer) bool {
 	return !p.suspected() && p.seen && (p.row.is(flagActs) || a.mode() == Observe && p.row.is(flagObserves))
 }
 
-// whyAbstaining is why this member endorses nobody, "" if it does.
+// whyAbstaining returns the reason why this member cannot endorse, or "" if it can.
 func (a *Arbiter) whyAbstaining() string {
 	switch {
 	case !a.isVoter(a.cfg.Self):
@@ -378,7 +383,9 @@ func (a *Arbiter) whyAbstaining() string {
 	case a.now < a.abstainUntil:
 		return "late"
 	case a.now < a.backoffUntil:
-		return "backing off" // members that back off at different times would never meet in an election
+		// Peers must know this. Otherwise members with staggered backoffs would never be in an
+		// election at the same time.
+		return "backing off"
 	case a.suspects && a.writeOverdue():
 		return "slow disk"
 	case !a.position.known && a.role == roleLeader:
@@ -391,19 +398,19 @@ func (a *Arbiter) whyAbstaining() string {
 	return ""
 }
 
-// justStarted reports whether an endorsement of an earlier process of this member may still bind
-// (E4).
+// justStarted reports whether an endorsement by an earlier incarnation of this member may still be
+// binding (E4).
 func (a *Arbiter) justStarted() bool { return a.now < a.startedAt+startTimeouts*a.cfg.AttemptTimeout }
 
-// isPledged reports whether this member's raft may have voted for a candidate that can still win;
-// see pledge. If the candidate is gone the pledge is void, with one exception: while raft has not
-// answered a vote request, that may still raise its term, and then no nominee of an older term can
-// win here.
+// isPledged reports whether the local raft may have voted for a candidate that can still win; see
+// pledge. The pledge is void if the candidate has failed, unless raft has not yet answered its vote
+// request. That request may still raise raft's term, after which no nominee of an older term can
+// get this member's vote.
 func (a *Arbiter) isPledged() bool {
 	return a.pledgedTo != 0 && a.now < a.pledgedUntil && (a.hears(a.pledgedTo) || a.lastCampaign.term > a.term)
 }
 
-// abstainFor reports once why this member abstains.
+// abstainFor emits EventAbstained unless the same reason was just reported.
 func (a *Arbiter) abstainFor(reason string) {
 	if reason != a.abstainReported {
 		a.abstainReported = reason
@@ -411,7 +418,8 @@ func (a *Arbiter) abstainFor(reason string) {
 	}
 }
 
-// endorse publishes this member's endorsement for the attempt that is on, once (E4).
+// endorse chooses and publishes this member's endorsement for the current attempt, at most once
+// (E4).
 func (a *Arbiter) endorse() {
 	if !a.fenced || a.endorsing || a.withheld || a.own.probing {
 		return
@@ -427,7 +435,9 @@ func (a *Arbiter) endorse() {
 	settled, anyPledged := a.positionsSettled()
 	wait := a.cfg.SettleTimeout
 	if anyPledged {
-		wait += a.cfg.AttemptTimeout // endorsements have to come together to form a majority
+		// Wait for the pledge to expire, because endorsements must overlap in time to form a
+		// majority.
+		wait += a.cfg.AttemptTimeout
 	}
 	attempt := a.nextAttempt()
 	nominee := a.choose(attempt, settled)
@@ -443,21 +453,22 @@ func (a *Arbiter) endorse() {
 	}
 	a.endorsement = endorsement{a.claim.term, attempt, nominee}
 	a.endorsing, a.endorsedAt = true, a.now
-	a.ignoreGrants = a.mode() == On // the endorsement replaces this member's own pre-vote, if one is under way
+	// The endorsement supersedes any pre-vote that the local raft has in progress.
+	a.ignoreGrants = a.mode() == On
 	a.event(Event{Kind: EventEndorsed, Member: nominee, Term: a.claim.term, Attempt: attempt, Took: a.now - a.electionStart})
 }
 
-// isDeciding reports whether this member's endorsement is the last that n needs. The others do not
-// wait for what this member waits for, and their endorsements expire.
+// isDeciding reports whether this member's endorsement would complete a majority for n. In that
+// case the member must not keep waiting, or the others' endorsements would expire.
 func (a *Arbiter) isDeciding(n fabric.MemberID, attempt uint32) bool {
 	return n != 0 && a.majority(func(id fabric.MemberID) bool {
 		return id == a.cfg.Self || a.endorsesAt(a.peer(id), n, attempt)
 	})
 }
 
-// nextAttempt is the number of the next attempt that this member can take part in. Attempts are
-// counted since there was a leader, also if a campaign has raised the term since. The terms of
-// nominees rise with them.
+// nextAttempt returns the number of the next attempt in which this member can take part. Attempts
+// are counted from the last leader, even if failed campaigns have raised the term since. Nominees
+// of later attempts campaign for higher terms.
 func (a *Arbiter) nextAttempt() uint32 {
 	n := uint32(1)
 	if a.endorsement.term >= a.lastLeaderTerm {
@@ -475,13 +486,16 @@ func (a *Arbiter) nextAttempt() uint32 {
 	return n
 }
 
-// positionsSettled reports whether the logs have come to rest: all that take part have sealed, and
-// those that know the end of their log know it exactly and are not pledged. pledged: somebody is.
+// positionsSettled reports whether the logs have stopped growing: every participant has fenced the
+// leader, every participant that can endorse knows its exact log position, and none is pledged. It
+// also reports whether any participant is pledged.
 func (a *Arbiter) positionsSettled() (settled, pledged bool) {
 	settled = a.position.lower == a.position.highest()
 	for _, p := range a.peers {
 		if !a.isVoter(p.id) || !a.participates(p) || a.isDisruptive(p) || p.row.is(flagUnanswered) {
-			continue // a deaf leader does not learn of the election, so it never seals
+			// A deaf leader does not learn of the election and a disruptive member ignores it, so
+			// do not wait for them.
+			continue
 		}
 		if p.row.claim.term != a.claim.term || !p.row.is(flagFenced) || p.row.is(flagCanEndorse) && p.row.lower != p.row.upper {
 			settled = false

@@ -8,14 +8,14 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// Scenarios that the campaigns of simulations do not have. All of them check E2, E3, E4, and that
-// somebody leads in the end; E1 where its assumptions hold.
+// This file covers conditions that the random scenarios do not generate. Every test checks E2, E3
+// and E4 and that a leader is elected. E1 is checked where its assumptions hold.
 
-// E4: a member that endorsed, and restarts while that attempt is on, does not endorse in it again,
-// whether it was the nominee in any phase or any other member.
+// A member that endorses and then restarts during the attempt must not endorse again in that
+// attempt (E4), whether it is the nominee in any phase or another member.
 func TestRestartedMemberDoesNotEndorseTwiceInAttempt(t *testing.T) {
 	for point := range phases + 1 {
-		name := "any that endorsed"
+		name := "any endorser"
 		if point < phases {
 			name = point.String()
 		}
@@ -31,21 +31,21 @@ func TestRestartedMemberDoesNotEndorseTwiceInAttempt(t *testing.T) {
 				endorsed += r.seen[EventEndorsed]
 			}
 			if restarts < 80 || endorsed < 80 {
-				t.Errorf("%d restarts and %d endorsements in 80 elections", restarts, endorsed)
+				t.Errorf("only %d restarts and %d endorsements in 80 elections, want at least 80 of each", restarts, endorsed)
 			}
 		})
 	}
 }
 
-// restarting is an election in which nominees restart at a point, or two members
-// that have endorsed.
+// restarting returns an election in which two nominees restart in the given phase. If point equals
+// phases, two members restart right after they have endorsed.
 func restarting(seed uint64, point phase) electionRun {
 	k := scenario(seed, []int{3, 4, 5}[seed%3], On)
 	k.skipBoundCheck, k.plan, k.quickRestarts = true, nil, 2
 	if point < phases {
 		k.plan, k.quickRestarts = []crash{{at: point, quickRestart: true}, {at: point, quickRestart: true}}, 0
 	}
-	if seed&1 != 0 { // the leader comes back as well, so that all know at once that nobody leads
+	if seed&1 != 0 { // Restart the leader too, so that all members learn immediately that there is no leader.
 		k.before = func(w *world, l *node, at time.Duration) {
 			w.at(at+w.between(time.Millisecond, 8*time.Millisecond), func() { w.start(l) })
 		}
@@ -53,7 +53,7 @@ func restarting(seed uint64, point phase) electionRun {
 	return k
 }
 
-// Without the wait after a start these elections break E4.
+// This is the negative control: without the wait after startup, these elections violate E4.
 func TestCheckerCatchesEndorsementRightAfterRestart(t *testing.T) {
 	for point := range phases + 1 {
 		for seed := range uint64(80) {
@@ -64,11 +64,11 @@ func TestCheckerCatchesEndorsementRightAfterRestart(t *testing.T) {
 			}
 		}
 	}
-	t.Error("members that endorse right after a restart keep E4")
+	t.Error("E4 was not violated although members endorse right after a restart")
 }
 
-// Clocks run at 80 to 120 % of the time. E1 holds if AttemptTimeout is long enough on the fastest
-// of them.
+// Clocks run at 80 to 120 % of real time. E1 holds if AttemptTimeout is long enough on the fastest
+// clock.
 func TestRoundBoundHoldsWithClockSkew(t *testing.T) {
 	for _, voters := range []int{3, 5, 7} {
 		var y tally
@@ -86,8 +86,8 @@ func TestRoundBoundHoldsWithClockSkew(t *testing.T) {
 	}
 }
 
-// One direction of some links fails when the leader dies, for rows as for
-// messages, and comes back after three seconds.
+// One direction of some links fails for three seconds, for both rows and messages, when the leader
+// crashes.
 func TestLeaderIsElectedDespiteOneWayCuts(t *testing.T) {
 	var on, off tally
 	cuts := 0
@@ -116,26 +116,26 @@ func TestLeaderIsElectedDespiteOneWayCuts(t *testing.T) {
 		}
 	}
 	if cuts < 300 {
-		t.Errorf("%d cuts", cuts)
+		t.Errorf("only %d links were cut, want at least 300", cuts)
 	}
-	t.Logf("on: %v", &on)
-	t.Logf("off: %v", &off)
+	t.Logf("with the arbiter: %v", &on)
+	t.Logf("stock raft: %v", &off)
 }
 
-// The configuration changes while the leader dies: the change is proposed, on some disks,
-// committed, or applied by some. A voter becomes a learner, a learner a voter, a voter leaves, or
-// several of these through a joint configuration.
+// The leader crashes while a configuration change is proposed, partly persisted, committed or
+// partly applied. The change demotes, promotes or removes a member, or does several of these
+// through a joint configuration.
 func TestLeaderIsElectedDuringConfigurationChange(t *testing.T) {
 	change := func(typ raftpb.ConfChangeType, id uint64) *raftpb.ConfChangeSingle {
 		return &raftpb.ConfChangeSingle{Type: typ.Enum(), NodeId: &id}
 	}
 	add, drop, learn := raftpb.ConfChangeAddNode, raftpb.ConfChangeRemoveNode, raftpb.ConfChangeAddLearnerNode
 	for name, cs := range map[string][]*raftpb.ConfChangeSingle{
-		"a learner is promoted":       {change(add, 6)},
-		"a voter becomes a learner":   {change(learn, 2)},
-		"a voter goes":                {change(drop, 3)},
-		"a learner replaces a voter":  {change(add, 6), change(drop, 4)},
-		"two voters become a learner": {change(learn, 1), change(drop, 2), change(add, 6)},
+		"a learner is promoted":                    {change(add, 6)},
+		"a voter becomes a learner":                {change(learn, 2)},
+		"a voter is removed":                       {change(drop, 3)},
+		"a learner replaces a voter":               {change(add, 6), change(drop, 4)},
+		"demotion, removal and promotion together": {change(learn, 1), change(drop, 2), change(add, 6)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var on, off tally
@@ -165,16 +165,16 @@ func TestLeaderIsElectedDuringConfigurationChange(t *testing.T) {
 				}
 			}
 			if applied < 60 || partly < 5 {
-				t.Errorf("changes were applied %d times, in %d elections by some members only", applied, partly)
+				t.Errorf("changes were applied %d times and partly applied in %d elections, want at least 60 and 5", applied, partly)
 			}
-			t.Logf("on: %v", &on)
-			t.Logf("off: %v", &off)
+			t.Logf("with the arbiter: %v", &on)
+			t.Logf("stock raft: %v", &off)
 		})
 	}
 }
 
-// A slow network that the leader has measured: E1 holds as on a fast one, with
-// nominees that fail.
+// Once the leader has measured a slow network, E1 holds as on a fast one, including when nominees
+// fail.
 func TestRoundBoundHoldsOnSlowNetworks(t *testing.T) {
 	for _, slow := range []int{4, 16} {
 		var y tally
@@ -188,7 +188,7 @@ func TestRoundBoundHoldsOnSlowNetworks(t *testing.T) {
 			y.add(r)
 		}
 		if y.Rounds[0][1] == y.Elections {
-			t.Error("no nominee fails")
+			t.Error("no election had a failing nominee")
 		}
 		t.Logf("%d times as slow: %v", slow, &y)
 	}

@@ -8,65 +8,71 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// EventKind says what an Event reports.
+// EventKind identifies the type of an Event.
 type EventKind uint8
 
 const (
-	// EventSuspected: Member is suspected. Reason is "silence", "closed", "deaf", "stalled" or another one
-	// of suspicionReason. Took is the silence.
+	// EventSuspected reports that this member suspects Member. Reason is "silence", "closed",
+	// "deaf", "stalled" or another result of suspicionReason. Took is the length of the silence.
 	EventSuspected EventKind = iota + 1
-	// EventFalseSuspicion: Member was suspected for its silence, and is alive. Took is the silence.
+	// EventFalseSuspicion reports that Member, which was suspected for its silence, is alive. Took
+	// is the length of the silence.
 	EventFalseSuspicion
-	// EventStarted: a majority suspects the claim on Term. Member is who leads or campaigns in it,
-	// 0 if nobody. Took is the time since Member was heard.
+	// EventStarted reports that a majority suspects the claim for Term. Member is the leader or
+	// candidate of that term, or 0 if there is none. Took is the time since Member was last heard.
 	EventStarted
-	// EventEndorsed: this member endorses Member in Attempt. Took is the time since the election
-	// started here.
+	// EventEndorsed reports that this member endorses Member in Attempt. Took is the time since the
+	// election started at this member.
 	EventEndorsed
-	// EventNominated: a majority endorses this member, and its raft is told to campaign. Reason is
-	// "own term" or "raised term".
+	// EventNominated reports that a majority endorses this member, whose raft is told to campaign.
+	// Reason is "own term" or "raised term".
 	EventNominated
-	// EventFailed: nominee Member did not campaign, or did not win. Reason is "closed", "timeout",
-	// "restarted" or "campaign".
+	// EventFailed reports that the nominee Member did not campaign or did not win. Reason is
+	// "closed", "timeout", "restarted" or "campaign".
 	EventFailed
-	// EventRound: Member campaigns for Term, and this member's raft knows.
+	// EventRound reports that the local raft has received or started Member's campaign for Term.
 	EventRound
-	// EventElected: Member leads Term. Took is the time since the election started here, Detection
-	// the time from the last sign of life of the former leader to that start. Both are 0 if none
-	// started here.
+	// EventElected reports that Member leads Term. Took is the time since the election started at
+	// this member, and Detection is the time from the former leader's last heartbeat to that start.
+	// Both are 0 if this member saw no election.
 	EventElected
-	// EventHeldBack: a campaign of Member is held back. Reason is "election", "leader", or
-	// "disruptive" if it came too soon after Member's last one.
+	// EventHeldBack reports that a campaign of Member is being withheld from raft. Reason is
+	// "election", "leader", or "disruptive" if it came too soon after Member's previous campaign.
 	EventHeldBack
-	// EventDiscarded: a message of Member's campaign that was held back is dropped.
+	// EventDiscarded reports that a message of Member's campaign was dropped.
 	EventDiscarded
-	// EventAbstained: this member does not endorse anybody, for Reason.
+	// EventAbstained reports that this member endorses nobody, for the given Reason.
 	EventAbstained
-	// EventGaveUp: an election lasted for Config.Hold without a campaign.
+	// EventGaveUp reports that an election was abandoned after Config.Hold without a campaign.
 	EventGaveUp
-	// EventRefusedTerm: Member's row names Term, which is too far above what is known.
+	// EventRefusedTerm reports that Member's row names a Term that is implausibly far ahead.
 	EventRefusedTerm
-	// EventLate: the loop that drives the arbiter came late by Took. Timers start again.
+	// EventLate reports that the caller missed the arbiter's deadline by Took. The failure
+	// detector's timers are restarted.
 	EventLate
-	// EventOverflow: a message went to raft that should have been held, as there was no room.
+	// EventOverflow reports that a message was passed to raft because the limit on held messages
+	// was reached.
 	EventOverflow
-	// EventAttemptTimeout: the attempt timeout is Took from now on, as round trips require.
+	// EventAttemptTimeout reports that the attempt timeout has changed to Took to match the
+	// network.
 	EventAttemptTimeout
-	// EventDisruptive: Member campaigns again and again, sooner than raft does, without a
-	// majority's endorsement. These campaigns are dropped, and for Config.Backoff after each of
-	// them also what Member's answers say of its term.
+	// EventDisruptive reports that Member campaigns more often than raft would, without the
+	// endorsement of a majority. Its campaigns are dropped, and for Config.Backoff after each of
+	// them so are its responses with a higher term.
 	EventDisruptive
-	// EventRefused: an answer of Member was dropped because it would have raised this member's raft
-	// to Term. Reported at most once in a Config.Backoff for each member.
+	// EventRefused reports that a response from Member was dropped because it would have raised the
+	// local raft to Term. It is emitted at most once per Config.Backoff and member.
 	EventRefused
 )
 
 var eventNames = [...]string{"", "suspected", "false-suspicion", "started", "endorsed", "nominated", "failed", "round", "elected",
 	"held-back", "discarded", "abstained", "gave-up", "refused-term", "late", "overflow", "attempt-timeout", "disruptive", "refused"}
 
+// String returns the name of the kind as used in logs and metrics.
 func (k EventKind) String() string { return eventNames[k] }
 
-// Event is for logs and metrics. Fields that the event's kind does not mention are zero.
+// Event describes a step of an election, for logs and metrics. Fields that the documentation of its
+// kind does not mention are zero.
 type Event struct {
 	At        time.Duration
 	Kind      EventKind
@@ -78,17 +84,18 @@ type Event struct {
 	Detection time.Duration
 }
 
-// Output is what an arbiter wants done since the last Take, in the order of the fields.
+// Output lists the actions that an arbiter has requested since the last Take. The caller performs
+// them in the order of the fields.
 type Output struct {
-	// Release goes to raft: messages that were held.
+	// Release holds messages that were withheld and must now be stepped into raft.
 	Release []*raftpb.Message
-	// Discard are messages that were held and are lost.
+	// Discard holds messages that were withheld and are now dropped.
 	Discard []*raftpb.Message
-	// Rejections go to raft just before Inject. They end raft's own pre-vote.
+	// Rejections must be stepped into raft just before Inject. They end raft's pre-vote.
 	Rejections []*raftpb.Message
-	// Inject goes to raft after them: MsgTimeoutNow, or nil.
+	// Inject is a MsgTimeoutNow to step into raft, or nil.
 	Inject *raftpb.Message
-	// Publish: the row has news for the peers.
+	// Publish asks the caller to send this member's row to its peers.
 	Publish bool
 	// ProbeDisk asks the caller to write and sync a file on the disk of raft's log, and then to call
 	// DiskProbed. It is set only with Config.ProbesDisk, and never while a probe is outstanding.
@@ -97,14 +104,15 @@ type Output struct {
 	Events []Event
 }
 
-// Verdict says what to do with a message on its way to raft.
+// Verdict tells the caller of Receive what to do with a message.
 type Verdict uint8
 
 const (
-	// Pass: give it to raft.
+	// Pass means that the caller steps the message into raft.
 	Pass Verdict = iota
-	// Hold: the arbiter keeps it. An Output releases it within Config.Hold, or it is dropped.
+	// Hold means that the arbiter keeps the message. An Output releases or discards it within
+	// Config.Hold.
 	Hold
-	// Discard: drop it.
+	// Discard means that the caller drops the message.
 	Discard
 )

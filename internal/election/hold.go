@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// heldMessage is a message that raft does not have yet.
+// heldMessage is a received message that is being withheld from raft.
 type heldMessage struct {
 	m      *raftpb.Message
 	reason holdReason
@@ -18,23 +18,24 @@ type heldMessage struct {
 	size   int
 }
 
-// holdReason is why a message is held.
+// holdReason is the reason for withholding a message.
 type holdReason uint8
 
 const (
 	holdNone       holdReason = iota
-	holdFenced                // from a leader that a majority suspects
-	holdElection              // campaign beside the preferred one
-	holdLeader                // campaign against a working leader
-	holdTerm                  // grant of a pre-vote for a term that others have left
-	holdDisruptive            // campaign too soon after another one of the same member
+	holdFenced                // message from a leader that a majority suspects
+	holdElection              // campaign that competes with the preferred one
+	holdLeader                // campaign against a healthy leader
+	holdTerm                  // pre-vote grant for a term that other members have passed
+	holdDisruptive            // campaign too soon after the same member's previous one
 )
 
-// campaignHoldReasons are the reasons for holding campaigns, as events name them.
+// campaignHoldReasons maps the reasons for holding a campaign to their names in events.
 var campaignHoldReasons = map[holdReason]string{holdElection: "election", holdLeader: "leader", holdDisruptive: "disruptive"}
 
-// Receive says what to do with a message for raft. It counts as a sign of life of its sender:
-// except for forwarded messages, From has to be the peer that it came from.
+// Receive decides whether an incoming message is passed to raft, held or discarded. The message
+// also counts as a heartbeat of its sender, so unless it is a forwarded message the caller must
+// have verified that From is the peer it came from.
 func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 	a.setNow(now)
 	if p := a.peer(fabric.MemberID(m.GetFrom())); p != nil && !forwarded(m) {
@@ -74,9 +75,9 @@ func (a *Arbiter) Receive(now time.Duration, m *raftpb.Message) Verdict {
 	return Hold
 }
 
-// isOldGrant reports whether m grants a pre-vote of this member's raft that is over. If an election
-// has replaced that pre-vote, a grant would make a second candidate. A grant for a term that raft
-// has already reached would be counted for its present pre-vote, which is for the term after that.
+// isOldGrant reports whether m grants a pre-vote of the local raft that is over. If an election has
+// superseded that pre-vote, the grant would create a second candidate. If raft has already reached
+// the grant's term, raft would wrongly count the grant for its current pre-vote.
 func (a *Arbiter) isOldGrant(m *raftpb.Message) bool {
 	if m.GetType() != raftpb.MsgPreVoteResp || m.GetReject() || a.mode() != On {
 		return false
@@ -90,21 +91,20 @@ func (a *Arbiter) isOldGrant(m *raftpb.Message) bool {
 	return a.ignoreGrants
 }
 
-// isOldVote reports whether m asks for a vote in a term that raft has left. raft would ignore it.
+// isOldVote reports whether m requests a vote for a term below raft's. Raft would ignore it.
 func (a *Arbiter) isOldVote(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgVote && m.GetTerm() < a.term && a.mode() == On
 }
 
-// isOldTransfer reports whether a held MsgTimeoutNow comes too late. It was held because of an
-// election, and is good only if its sender turned out to lead on. Otherwise it would start a second
-// campaign.
+// isOldTransfer reports whether a MsgTimeoutNow that was held during an election is obsolete. It
+// remains valid only if its sender is still the leader. Otherwise it would start a second campaign.
 func (a *Arbiter) isOldTransfer(h *heldMessage) bool {
 	leads := claim{h.m.GetTerm(), fabric.MemberID(h.m.GetFrom()), claimLead}
 	return h.m.GetType() == raftpb.MsgTimeoutNow && h.reason == holdFenced && a.mode() == On && (a.claim != leads || a.suspects)
 }
 
-// forwarded reports whether From is the member that first sent the message, not the one that it
-// came from.
+// forwarded reports whether m is of a type that raft forwards, in which case From names the
+// original sender and not the last hop.
 func forwarded(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgProp, raftpb.MsgReadIndex, raftpb.MsgTransferLeader:
@@ -113,7 +113,7 @@ func forwarded(m *raftpb.Message) bool {
 	return false
 }
 
-// hold keeps a message, if mode and bounds allow it.
+// hold withholds a message from raft. It returns false if the mode or the limits do not allow that.
 func (a *Arbiter) hold(m *raftpb.Message, why holdReason) bool {
 	if reason := campaignHoldReasons[why]; reason != "" {
 		a.event(Event{Kind: EventHeldBack, Member: fabric.MemberID(m.GetFrom()), Term: m.GetTerm(), Reason: reason})
@@ -136,8 +136,9 @@ func (a *Arbiter) hold(m *raftpb.Message, why holdReason) bool {
 	return true
 }
 
-// replaceHeld keeps only one held request of each kind and member, that for the highest term: the
-// others are over, and there may be any number of them. It reports whether m itself is over.
+// replaceHeld ensures that at most one vote request and one pre-vote per member are held, namely
+// those with the highest term. Older ones are obsolete, and a peer could send any number of them.
+// It reports whether m itself is obsolete.
 func (a *Arbiter) replaceHeld(m *raftpb.Message) (over bool) {
 	if m.GetType() != raftpb.MsgVote && m.GetType() != raftpb.MsgPreVote || a.mode() != On {
 		return false
@@ -156,7 +157,7 @@ func (a *Arbiter) replaceHeld(m *raftpb.Message) (over bool) {
 	return false
 }
 
-// reasonToHold is why a message should be held now.
+// reasonToHold returns why m should be withheld now, or holdNone.
 func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 	if a.mode() == Off {
 		return holdNone
@@ -164,13 +165,14 @@ func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 	from := fabric.MemberID(m.GetFrom())
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgHeartbeat:
-		// A claim may be known from a row before raft hears of it. Until then raft would still take
-		// entries of the old leader, and its log would get longer than the nominee's. That
-		// remains possible after the vote request has passed, since other messages can overtake it.
+		// A row may announce a new claim before raft learns of it. Until then raft would still
+		// accept entries from the old leader, and its log could grow longer than the nominee's.
+		// That remains possible after the vote request has passed, since other messages can
+		// overtake it.
 		//
-		// Messages of an older leader are held, too, while raft has appends to answer: etcd sends
-		// only the last answer of a Ready, and the one to the older leader would replace the one
-		// that settles the position.
+		// Messages from an older leader are also held while raft has appends to answer. etcd sends
+		// only the last MsgAppResp of a Ready, so the response to the older leader would replace
+		// the one that establishes the log position.
 		t := m.GetTerm()
 		if t < a.term && len(a.position.pending) > 0 && a.position.sourceTerm == a.term || t >= a.term && (a.fenced && t <= a.claim.term || a.endorsing && t <= a.endorsement.term) || a.inElection() && t < a.claim.term {
 			return holdFenced
@@ -190,8 +192,9 @@ func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 			return holdLeader
 		}
 	case raftpb.MsgPreVoteResp:
-		// The claim shows that somebody is beyond the term of this pre-vote. Its rejection should
-		// reach raft before this grant does: otherwise raft starts a campaign that is already lost.
+		// The claim shows that some member has passed the term of this pre-vote. That member's
+		// rejection should reach raft before this grant, or raft would start a campaign that is
+		// already lost.
 		if !m.GetReject() && m.GetTerm() > a.term && m.GetTerm() <= a.claim.term {
 			return holdTerm
 		}
@@ -206,20 +209,22 @@ func (a *Arbiter) reasonToHold(m *raftpb.Message) holdReason {
 	return holdNone
 }
 
-// AcceptsHeartbeat reports whether a heartbeat would reach raft now, and nobody here suspects its leader. Unlike Receive it is no sign of life.
+// AcceptsHeartbeat reports whether a raft heartbeat would be passed to raft now and this member
+// does not suspect the leader. Unlike Receive, it does not update the failure detector.
 func (a *Arbiter) AcceptsHeartbeat(heartbeat *raftpb.Message) bool {
 	return !a.suspects && a.reasonToHold(heartbeat) == holdNone
 }
 
-// inElection reports whether one campaign is preferred to others: from the seal, or the
-// endorsement, until somebody leads or the campaign has run out of time.
+// inElection reports whether the arbiter currently prefers one campaign to all others. That period
+// begins with the fence, an endorsement or a pledge, and ends when a leader is elected or the
+// campaign times out.
 func (a *Arbiter) inElection() bool {
 	return a.fenced || a.endorsing || a.pledgedTo != 0 && a.now < a.pledgedUntil || a.claim.kind == claimCampaign && !a.suspects && a.now < a.claimSince+campaignTimeouts*a.cfg.AttemptTimeout
 }
 
-// isOutranked reports whether there is a better pre-candidate than the one of m. A member grants
-// any number of pre-votes, so two pre-candidates may both get a majority. Therefore pre-votes pass
-// only one at a time, each better than the one before.
+// isOutranked reports whether a better pre-candidate than the sender of m is active. Raft grants
+// any number of pre-votes, so two pre-candidates could both get a majority. The arbiter therefore
+// passes a pre-vote only if it is better than the previous one.
 func (a *Arbiter) isOutranked(m *raftpb.Message) bool {
 	is := preCandidateOf(m)
 	return a.preCandidate.id != is.id && a.now < a.preCandidateUntil && a.hears(a.preCandidate.id) && a.preCandidate.outranks(is)
@@ -239,8 +244,8 @@ func (r preCandidate) outranks(o preCandidate) bool {
 	return o.last.less(r.last) || o.last == r.last && r.id < o.id
 }
 
-// notePreVote records a pre-vote that was received or that this member's raft sent. It is
-// remembered for longer than any earlier one is held.
+// notePreVote records a pre-vote that the local raft received or sent. The pre-candidate is
+// remembered for longer than any competing pre-vote can be held.
 func (a *Arbiter) notePreVote(m *raftpb.Message) {
 	r := preCandidateOf(m)
 	if a.now < a.preCandidateUntil && !r.outranks(a.preCandidate) {
@@ -255,16 +260,17 @@ func (a *Arbiter) notePreVote(m *raftpb.Message) {
 	a.preCandidate, a.preCandidateUntil = r, a.now+2*a.cfg.Hold
 }
 
-// isTooSoon reports whether a member asks again too soon after the given time. raft itself waits
-// for its election timeout. A member that asks without end would keep the others from being heard.
+// isTooSoon reports whether less than half a Backoff has passed since a member's previous request
+// at the given time. Raft waits a full election timeout between requests, and a member that floods
+// requests must not block the others.
 func (a *Arbiter) isTooSoon(at time.Duration) bool { return at != 0 && a.now < at+a.cfg.Backoff/2 }
 
 // isPreferred reports whether m belongs to the preferred campaign. Two kinds of messages do not:
 //
 //   - A nominee's pre-vote. The nominee needs none, and with grants from before the election it
 //     could become a candidate without a majority of endorsements.
-//   - Requests of a candidate whose campaign is over. The claim keeps its term until there is a
-//     newer one.
+//   - Requests from a candidate whose campaign is over. The claim continues to name that candidate
+//     until a newer claim replaces it.
 func (a *Arbiter) isPreferred(m *raftpb.Message) bool {
 	id := fabric.MemberID(m.GetFrom())
 	if a.endorsing {
@@ -274,7 +280,7 @@ func (a *Arbiter) isPreferred(m *raftpb.Message) bool {
 	return a.pledgedTo == id && a.now < a.pledgedUntil || a.claim == ask && m.GetType() == raftpb.MsgVote
 }
 
-// transferee is the member to which the leader transfers leadership, 0 if there is none.
+// transferee returns the member to which the leader is transferring leadership, or 0.
 func (a *Arbiter) transferee() fabric.MemberID {
 	if a.claim.member == a.cfg.Self {
 		return a.transfer
@@ -285,8 +291,8 @@ func (a *Arbiter) transferee() fabric.MemberID {
 	return 0
 }
 
-// leaderHealthy reports whether a majority of voters hears the leader and sees it make progress. Each
-// voter says so itself.
+// leaderHealthy reports whether a majority of voters, according to their own rows, hear the leader
+// and see it make progress.
 func (a *Arbiter) leaderHealthy() bool {
 	return a.majority(func(id fabric.MemberID) bool {
 		if id == a.cfg.Self {
@@ -297,7 +303,8 @@ func (a *Arbiter) leaderHealthy() bool {
 	})
 }
 
-// reviewHeld looks again at everything that is held. It reports whether raft got something.
+// reviewHeld releases or discards the held messages that need no longer be held. It reports whether
+// it released any.
 func (a *Arbiter) reviewHeld() (released bool) {
 	kept := a.held[:0]
 	for _, h := range a.held {
@@ -326,13 +333,14 @@ func (a *Arbiter) reviewHeld() (released bool) {
 	return released
 }
 
-// staysHeldBack reports whether a held campaign stays held although a new one like it would pass:
+// staysHeldBack reports whether a held campaign must remain held although an identical new message
+// would pass. This applies to:
 //
-//   - A pre-vote that was held before this member's last endorsement, which replaces it.
-//   - A pre-vote that was held because a leader worked, when that leader is lost. When it would be
-//     released depends on who suspects first, and the election that follows does not need it.
-//   - A campaign that was held beside the one that won. Its term may be above that of the new
-//     leader, which a majority does not follow yet.
+//   - A pre-vote that was held before this member's last endorsement, which supersedes it.
+//   - A pre-vote that was held because the leader was healthy, once that leader is lost. Members
+//     would release it at different times, and the coming election does not need it.
+//   - A campaign that competed with the winner. Its term may exceed that of the new leader, which a
+//     majority does not follow yet.
 func (a *Arbiter) staysHeldBack(h *heldMessage) bool {
 	if h.reason == holdDisruptive {
 		return !a.isSolicited(fabric.MemberID(h.m.GetFrom()), h.m.GetTerm())
@@ -350,13 +358,14 @@ func (a *Arbiter) staysHeldBack(h *heldMessage) bool {
 	return isPreVote && a.majority(a.canEndorse)
 }
 
-// isStale reports whether a campaign that was held for the longest possible time is better dropped:
+// isStale reports whether a campaign that has been held for the maximum time should be dropped and
+// not released. This applies to:
 //
-//   - An old pre-vote. Some members would grant it together with later ones, which makes a second
+//   - A pre-vote. Some members would grant it together with later ones, which creates a second
 //     candidate.
-//   - A campaign against a working leader, as it has no cause. With pre-votes or a quorum check
-//     raft itself frees a member that needs a campaign to be heard.
-//   - A vote request of a candidate that is gone. The next candidate would miss that vote.
+//   - A campaign against a healthy leader, provided that PreVote or CheckQuorum lets raft
+//     reintegrate the candidate without an election.
+//   - A vote request from a candidate that has failed. The next candidate would lack that vote.
 func (a *Arbiter) isStale(m *raftpb.Message, reason holdReason) bool {
 	switch reason {
 	case holdFenced, holdTerm:

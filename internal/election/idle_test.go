@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// rows counts what member i publishes while d passes; the leader sends
-// heartbeats, as raft does.
+// rows returns how many rows the i-th member publishes during d, while the leader sends raft
+// heartbeats.
 func (b *testCluster) rows(i int, d time.Duration) (n int) {
 	for end := b.now + d; b.now < end; {
 		for range 100 {
@@ -36,25 +36,26 @@ func idleCluster(t *testing.T) (b *testCluster, cfg Config) {
 	return b, cfg
 }
 
-// An idle leader publishes its row as rarely as the others, and they know.
+// An idle leader publishes its row as rarely as a follower, and the followers raise their threshold
+// to match.
 func TestIdleLeaderPublishesLessOften(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	cfg := b.arbiters[0].cfg
 	if n := b.rows(0, time.Second); n < int(time.Second/cfg.Beat)*9/10 {
-		t.Errorf("%d rows in the first second", n)
+		t.Errorf("the leader published %d rows in the first second, want one per Beat", n)
 	}
 	b.rows(0, cfg.IdleAfter+2*cfg.Backoff)
 	if n := b.rows(0, time.Second); n > int(time.Second/cfg.IdleBeat)*11/10 {
-		t.Errorf("%d rows in a second of idleness", n)
+		t.Errorf("the idle leader published %d rows in a second, want one per IdleBeat", n)
 	}
 	for _, a := range b.arbiters[1:] {
 		if p := a.peer(1); p.suspected() || p.SuspectAfter != 3*cfg.IdleBeat {
-			t.Errorf("%v: the leader is suspected %v, after %v", a.cfg.Self, p.suspected(), p.SuspectAfter)
+			t.Errorf("member %v: leader suspected = %v with threshold %v, want false with three idle beats", a.cfg.Self, p.suspected(), p.SuspectAfter)
 		}
 	}
 }
 
-// Any work ends that at once: its row goes out in the same input.
+// Any work ends the idle state, and the leader publishes its row during the same input.
 func TestIdleLeaderPublishesImmediatelyOnNewWork(t *testing.T) {
 	read := msg(raftpb.MsgHeartbeat, 1, 2, 5)
 	read.Context = []byte("12345678")
@@ -67,23 +68,24 @@ func TestIdleLeaderPublishesImmediatelyOnNewWork(t *testing.T) {
 		a := b.arbiters[0]
 		a.Sent(b.now, []*raftpb.Message{msg(raftpb.MsgHeartbeat, 1, 2, 5), appendMsg(1, 2, 5, 5, 10)})
 		if a.output.Publish || !a.lastSection.is(flagIdle) {
-			t.Errorf("%s: a heartbeat and a commit are work", what)
+			t.Errorf("%s: a heartbeat and a commit update ended the idle state", what)
 		}
 		a.Sent(b.now, []*raftpb.Message{m})
 		if !a.output.Publish || a.lastSection.is(flagIdle) {
-			t.Errorf("%s: the row does not go out at once", what)
+			t.Errorf("%s: the row was not published immediately", what)
 		}
 		b.exchange()
 		if p := b.arbiters[1].peer(1); p.SuspectAfter != cfg.SuspectAfter {
-			t.Errorf("%s: suspect-after %v", what, p.SuspectAfter)
+			t.Errorf("%s: the follower's threshold is %v, want SuspectAfter", what, p.SuspectAfter)
 		}
 		if n := b.rows(0, time.Second); n < int(time.Second/cfg.Beat)*9/10 {
-			t.Errorf("%s: %d rows in the second after it", what, n)
+			t.Errorf("%s: %d rows in the following second, want one per Beat", what, n)
 		}
 	}
 }
 
-// An idle leader is still suspected: later for silence, at once for a closed connection.
+// An idle leader is replaced after three idle beats of silence, or immediately if its connection
+// closes.
 func TestIdleLeaderIsReplaced(t *testing.T) {
 	b, cfg := idleCluster(t)
 	b.down[0] = true
@@ -92,17 +94,17 @@ func TestIdleLeaderIsReplaced(t *testing.T) {
 		b.advance(ms)
 	}
 	if took := b.now - began; took < 2*cfg.IdleBeat || took > 3*cfg.IdleBeat+10*ms {
-		t.Errorf("after %v of silence its successor is told to campaign", took)
+		t.Errorf("the successor was told to campaign after %v of silence, want two to three idle beats", took)
 	}
 	b, _ = idleCluster(t)
 	b.kill(0)
 	b.advance(2 * ms)
 	if b.out[1].Inject == nil {
-		t.Error("its connection was closed and nobody campaigns")
+		t.Error("no member campaigned after the leader's connection closed")
 	}
 }
 
-// A leader that was just elected is not idle, whatever was before.
+// A newly elected leader is not idle, even if its predecessor was.
 func TestNewLeaderIsNotIdle(t *testing.T) {
 	b, cfg := idleCluster(t)
 	b.kill(0)
@@ -110,6 +112,6 @@ func TestNewLeaderIsNotIdle(t *testing.T) {
 	b.lead(2, 6)
 	b.advance(cfg.Backoff)
 	if b.arbiters[1].lastSection.is(flagIdle) {
-		t.Error("a leader is idle a second after its election")
+		t.Error("the leader is idle one second after its election")
 	}
 }

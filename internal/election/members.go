@@ -6,8 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// MembersOf converts a configuration as raft's ApplyConfChange returns it, or a snapshot contains
-// it.
+// MembersOf converts a raft ConfState, as returned by ApplyConfChange or stored in a snapshot, to
+// Members.
 func MembersOf(c *raftpb.ConfState) Members {
 	ids := func(from ...uint64) (to []fabric.MemberID) {
 		for _, id := range from {

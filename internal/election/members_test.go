@@ -14,6 +14,6 @@ func TestMembersOfConvertsJointConfiguration(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	if got := MembersOf(nil); !reflect.DeepEqual(got, Members{}) {
-		t.Errorf("of nothing: %+v", got)
+		t.Errorf("MembersOf(nil) = %+v, want the zero value", got)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// canBeNominee reports whether a peer can be nominated, apart from its log.
+// canBeNominee reports whether a peer is eligible for nomination, without considering its log.
 func (a *Arbiter) canBeNominee(p *peer) bool {
 	return a.participates(p) && p.row.claim.term == a.claim.term && p.row.is(flagFenced) && p.row.is(flagCanEndorse) && !p.row.is(flagPledged)
 }
@@ -20,9 +20,9 @@ type candidate struct {
 	endorsed     int // number of endorsements in this attempt
 }
 
-// choose finds the nominee. It prefers the most up-to-date log, then the member that most others
-// endorse already, then the lowest id. If positions did not settle, their upper bounds are
-// compared.
+// choose returns the member to endorse, or 0 if there is none. It prefers the most up-to-date log,
+// then the member with the most endorsements so far, then the lowest ID. If log positions have not
+// settled, it compares their upper bounds.
 func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 	best, highest := candidate{}, a.position.highest()
 	for _, p := range a.peers {
@@ -32,7 +32,7 @@ func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 	}
 	for _, half := range [...][]fabric.MemberID{a.members.Voters, a.members.Outgoing} {
 		if best.id != 0 {
-			break // a member that will be no voter only leads if nobody else can win
+			break // Consider outgoing voters only if no incoming voter can win.
 		}
 		for _, id := range half {
 			c, ok := a.candidate(id)
@@ -40,10 +40,10 @@ func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 				continue
 			}
 			if reach := c.logEnd(settled); reach.less(a.position.highest()) {
-				continue // never endorse a log that may be behind this member's own
+				continue // Never endorse a log that may be behind this member's own.
 			}
 			if !a.winnable(&c, settled) {
-				continue // endorsements for it would be wasted
+				continue // An endorsement of this candidate would be wasted.
 			}
 			c.endorsed = a.endorsers(id, attempt)
 			if best.id == 0 || c.better(&best, highest, settled) {
@@ -54,8 +54,8 @@ func (a *Arbiter) choose(attempt uint32, settled bool) fabric.MemberID {
 	return best.id
 }
 
-// winnable reports whether a majority that is present can endorse c. Members with a longer log
-// never do.
+// winnable reports whether a majority of present members could endorse c. A member with a longer
+// log than c's never does.
 func (a *Arbiter) winnable(c *candidate, settled bool) bool {
 	end := c.logEnd(settled)
 	return a.majority(func(id fabric.MemberID) bool {
@@ -67,8 +67,8 @@ func (a *Arbiter) winnable(c *candidate, settled bool) bool {
 	})
 }
 
-// logEnd is the end of the candidate's log: exact if positions have settled, otherwise the greatest
-// possible one.
+// logEnd returns the candidate's last log entry if positions have settled, and its upper bound
+// otherwise.
 func (c *candidate) logEnd(settled bool) entry {
 	if settled {
 		return c.lower
@@ -98,12 +98,12 @@ func (a *Arbiter) candidate(id fabric.MemberID) (candidate, bool) {
 	if !a.canBeNominee(p) || !a.isPresent(p) || !a.majority(func(o fabric.MemberID) bool { return o == id || p.row.hears(o) }) {
 		return candidate{}, false
 	}
-	// A leader that is alive and was suspected by a majority is stuck.
+	// A leader that is alive but suspected by a majority is stuck and must not be nominated again.
 	stuck := a.claim.kind == claimLead && a.claim.member == id && !p.row.is(flagSuspects)
 	return candidate{id: id, lower: p.row.lower, upper: p.row.upper}, !stuck
 }
 
-// endorsers counts who already endorses id in an attempt.
+// endorsers returns the number of peers that endorse id in the given attempt.
 func (a *Arbiter) endorsers(id fabric.MemberID, attempt uint32) (n int) {
 	for _, p := range a.peers {
 		if a.isVoter(p.id) && a.endorsesAt(p, id, attempt) {
@@ -117,13 +117,13 @@ func (a *Arbiter) endorsesAt(p *peer, id fabric.MemberID, attempt uint32) bool {
 	return p != nil && a.participates(p) && p.row.endorsement == endorsement{a.claim.term, attempt, id}
 }
 
-// nominate tells this member's raft to campaign once a majority endorses it, once in each attempt,
-// and never while it leads. Old endorsements do not count: their owners may endorse somebody else
-// before the campaign reaches them.
+// nominate tells the local raft to campaign once a majority endorses this member. It does so at
+// most once per attempt and never while raft leads. Old endorsements do not count, because their
+// authors may endorse another member before the vote request reaches them.
 //
 // The nominee of a first attempt campaigns for at most two terms above the claim, possibly after
-// others have given it up. Nominees of later attempts use higher terms, so that such a late
-// campaign neither takes their votes nor deposes the one that has won.
+// the others have given up on it. Nominees of later attempts use higher terms, so that such a late
+// campaign can neither take their votes nor depose the winner.
 func (a *Arbiter) nominate() {
 	e := a.endorsement
 	if !a.endorsing || e.nominee != a.cfg.Self || a.nominated == e || a.role == roleLeader {
@@ -146,7 +146,7 @@ func (a *Arbiter) nominate() {
 	}
 	a.event(Event{Kind: EventNominated, Member: a.cfg.Self, Term: term, Attempt: e.attempt, Reason: reason})
 	if a.mode() == On {
-		a.pledge(a.cfg.Self) // raft will campaign, however slow its disk is
+		a.pledge(a.cfg.Self) // Raft will campaign, however slow its disk is.
 		if preCandidate && term == a.term {
 			a.rejectOwnPreVote()
 		}

@@ -7,29 +7,34 @@ import (
 	"github.com/raftdv/dv/internal/suspect"
 )
 
-// peer is what is known of another member.
+// peer holds the arbiter's knowledge of another member.
 type peer struct {
 	suspect.Monitor
-	id            fabric.MemberID
-	pledgedAt     time.Duration // when its pre-vote last pledged this member, 0: not since it campaigned
-	grantOwed     bool          // raft has not granted that pre-vote yet
-	preVotedAt    time.Duration // when its pre-vote was last the best one, 0: not since it campaigned
+	id fabric.MemberID
+	// pledgedAt is when the peer's pre-vote last pledged this member. It is reset to 0 when the
+	// peer campaigns.
+	pledgedAt time.Duration
+	grantOwed bool // raft has not granted that pre-vote yet
+	// preVotedAt is when the peer last became the best pre-candidate. It is reset to 0 when the
+	// peer campaigns.
+	preVotedAt    time.Duration
 	disruption    disruption
 	incarnation   uint64
 	version       uint64
 	seen          bool // row is valid
 	row           section
-	next          section       // memory for the next row
-	progressAt    time.Duration // when its progress counter last rose
-	lastMessageAt time.Duration // when its last row or message came
+	next          section       // scratch space for decoding the next row
+	progressAt    time.Duration // when the peer's progress counter last increased
+	lastMessageAt time.Duration // when the peer's last row or message arrived
 	rtt           rttEstimator
-	// askedAt is when this member, as leader, sent the first message since the peer's last sign of
-	// life. It is not after Last if no answer is due.
+	// askedAt is when this member, as leader, sent the first message since it last heard from the
+	// peer. A response is outstanding only if askedAt is after Last.
 	askedAt time.Duration
-	// deafFor is for how long the peer's rows have had flagUnanswered, most recently at unansweredAt.
+	// deafFor is how long the peer's rows have had flagUnanswered set, most recently at
+	// unansweredAt.
 	deafFor, unansweredAt time.Duration
-	// endorsements are those that its rows showed, newest first. endorsementAt is when the newest
-	// was seen.
+	// endorsements holds the endorsements seen in the peer's rows, newest first. endorsementAt is
+	// when the newest was seen.
 	endorsements  [maxEndorsements]endorsement
 	endorsementAt time.Duration
 }
@@ -39,7 +44,8 @@ const maxEndorsements = 4
 
 func (p *peer) suspected() bool { return p.Down || p.Silent || !p.Heard }
 
-// beat is the pause between two signs of life that the peer intends, 0 if it announces none.
+// beat returns the heartbeat interval that the peer's row implies, or 0 if the peer announces no
+// heartbeats.
 func (p *peer) beat(cfg *Config) time.Duration {
 	switch {
 	case !p.seen || !p.row.is(flagActs|flagObserves):
@@ -50,8 +56,8 @@ func (p *peer) beat(cfg *Config) time.Duration {
 	return cfg.IdleBeat
 }
 
-// isActive reports whether others wait for each row of its owner: it campaigns, takes part in an
-// election, or leads and has something to do.
+// isActive reports whether the section's owner publishes at the short interval, which it does while
+// it campaigns, takes part in an election, or leads and is not idle.
 func (s *section) isActive(owner fabric.MemberID) bool {
 	return s.claim.member == owner && !s.is(flagIdle) || s.is(flagSuspects|flagFenced|flagPledged)
 }
@@ -60,7 +66,8 @@ func (c *Config) limits() suspect.Limits {
 	return suspect.Limits{After: c.SuspectAfter, Max: c.MaxSuspectAfter}
 }
 
-// endorsementIn is whom the peer endorsed in an attempt, if its rows showed that.
+// endorsementIn returns the member that the peer endorsed in an attempt, if one of its rows showed
+// that.
 func (p *peer) endorsementIn(term uint64, attempt uint32) (fabric.MemberID, bool) {
 	for _, e := range p.endorsements {
 		if e.term == term && e.attempt == attempt {

@@ -7,7 +7,6 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// suspect-after depends on the beat that a peer announces.
 func TestSuspicionThresholdFollowsAnnouncedBeat(t *testing.T) {
 	cfg := Config{Self: 1}.withDefaults()
 	leader := section{claim: claim{5, 2, claimLead}, flags: flagActs}
@@ -22,20 +21,20 @@ func TestSuspicionThresholdFollowsAnnouncedBeat(t *testing.T) {
 	limit := func(what string, want time.Duration) {
 		t.Helper()
 		if p.SetBeat(p.beat(&cfg), cfg.limits()); p.SuspectAfter != want {
-			t.Errorf("%s: suspect-after %v, want %v", what, p.SuspectAfter, want)
+			t.Errorf("%s: threshold = %v, want %v", what, p.SuspectAfter, want)
 		}
 	}
 	hear(3000, 21*ms)
-	limit("beats that come in time", cfg.SuspectAfter)
+	limit("leader with punctual heartbeats", cfg.SuspectAfter)
 	p.row.claim.member = 3
-	limit("a follower", 3*cfg.IdleBeat)
+	limit("follower", 3*cfg.IdleBeat)
 	p.row.flags |= flagFenced
-	limit("in an election", cfg.SuspectAfter)
+	limit("member in an election", cfg.SuspectAfter)
 	p.row.flags = 0
-	limit("one that does not beat", cfg.MaxSuspectAfter)
+	limit("member without heartbeats", cfg.MaxSuspectAfter)
 	p.row = leader
 	hear(3000, time.Second)
-	limit("a beat in a second", cfg.MaxSuspectAfter)
+	limit("leader with one heartbeat per second", cfg.MaxSuspectAfter)
 }
 
 func TestFalseSuspicionRaisesThresholdForSeconds(t *testing.T) {
@@ -44,21 +43,21 @@ func TestFalseSuspicionRaisesThresholdForSeconds(t *testing.T) {
 	b.down[2] = true
 	b.advance(3*a.cfg.IdleBeat + 20*ms)
 	if !a.State().Peers[1].Suspected {
-		t.Fatal("3 is not suspected after three beats")
+		t.Fatal("member 3 is not suspected after three missed heartbeats")
 	}
 	b.down[2] = false
 	b.advance(a.cfg.IdleBeat)
 	if !b.has(1, EventFalseSuspicion) || a.peer(3).SuspectAfter < 6*a.cfg.IdleBeat {
-		t.Errorf("3 came back: suspect-after %v", a.peer(3).SuspectAfter)
+		t.Errorf("after member 3 resumed, its threshold is %v, want a false suspicion to have doubled it", a.peer(3).SuspectAfter)
 	}
 	b.advance(4 * time.Second)
 	if got := a.peer(3).Threshold(a.cfg.IdleBeat, a.cfg.limits()); got != 3*a.cfg.IdleBeat {
-		t.Errorf("four seconds later: suspect-after %v", got)
+		t.Errorf("four seconds later the threshold is %v, want three idle beats", got)
 	}
 }
 
-// A member was away for so long that no setting would have waited. That was no false suspicion, so
-// the next time it is suspected as early.
+// A silence longer than MaxSuspectAfter is not a false suspicion, so it must not raise the
+// threshold.
 func TestLongAbsenceKeepsThreshold(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
@@ -67,11 +66,11 @@ func TestLongAbsenceKeepsThreshold(t *testing.T) {
 	b.down[2] = false
 	b.advance(100 * ms)
 	if p := a.peer(3); p.suspected() || p.SuspectAfter != 3*a.cfg.IdleBeat || b.has(1, EventFalseSuspicion) {
-		t.Errorf("after a second of absence: suspected %v, suspect-after %v", p.suspected(), p.SuspectAfter)
+		t.Errorf("after a long absence, suspected = %v and threshold = %v, want false and three idle beats", p.suspected(), p.SuspectAfter)
 	}
 }
 
-// A sign of life that was under way when the port reported the end does not count.
+// A frame that was in flight when the port reported the peer down must not clear the suspicion.
 func TestDownIsNotUndoneByLateFrames(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	a := b.arbiters[1]
@@ -79,16 +78,16 @@ func TestDownIsNotUndoneByLateFrames(t *testing.T) {
 	a.Heard(b.now+ms, 1)
 	a.Receive(b.now+ms, msg(raftpb.MsgHeartbeat, 1, 2, 5))
 	if !a.peer(1).suspected() {
-		t.Error("a frame that came late undid it")
+		t.Error("a late frame cleared the suspicion")
 	}
 	a.Up(b.now+2*ms, 1)
 	if a.peer(1).suspected() {
-		t.Error("the port says that it is back")
+		t.Error("the peer is still suspected after Up")
 	}
 	a.Down(b.now+3*ms, 1)
 	a.Heard(b.now+30*ms, 1)
 	if a.peer(1).suspected() {
-		t.Error("a sign of life of long after does not count")
+		t.Error("a frame that arrived an attempt timeout after Down did not clear the suspicion")
 	}
 }
 
@@ -103,7 +102,7 @@ func TestStateShowsLeaderThreshold(t *testing.T) {
 	want("at the leader", 0, 0, cfg.SuspectAfter)
 	want("with an idle leader", 1, cfg.SuspectAfter, cfg.SuspectAfter)
 	b.down[0] = true
-	b.down[2] = true // so that nobody is elected
+	b.down[2] = true // Stop member 3 too, so that no election can succeed.
 	b.advance(800 * ms)
 	b.down[0] = false
 	b.advance(ms)
@@ -120,6 +119,6 @@ func TestStateReportsLeaderAndSuspicion(t *testing.T) {
 	}
 	b.kill(0)
 	if s := b.arbiters[1].State(); !s.Suspects || !s.Peers[0].Suspected {
-		t.Errorf("after the leader's end %+v", s)
+		t.Errorf("state after the leader crashed = %+v, want the leader suspected", s)
 	}
 }

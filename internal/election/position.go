@@ -6,36 +6,38 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// position bounds the last entry of this member's raft log, by what raft was given and what it
-// said. The two bounds differ while raft has appends that it did not answer.
+// position tracks a lower and an upper bound for the last entry of the local raft log. It derives
+// them from the appends that raft receives and from raft's responses. The bounds differ while raft
+// has unanswered appends.
 //
-// The last entry is known exactly once raft accepted an entry that the leader of the message's term
-// made itself: only what raft was given since can be beyond it. An older entry that was accepted is
-// only a lower bound, as entries of an earlier leader may still be behind it.
+// The last entry is known exactly once raft has accepted an entry that was created in the current
+// leader's term, because only appends received since then can extend the log. An accepted entry of
+// an older term gives only a lower bound, because entries from an earlier leader may still follow
+// it.
 //
-// After a restart there may also be entries on disk that this process does not know of. They are
-// excluded by a newer leader than the first one seen, by an append without entries (it ends where
-// the leader's log ends), or by reaching what the leader's row says that it has sent.
+// After a restart, the log on disk may contain entries that this process has not seen. They are
+// ruled out by a leader newer than the first one observed, by an empty append (which ends where the
+// leader's log ends), or by reaching the last entry that the leader's row reports as sent.
 type position struct {
-	known        bool            // lower and upper are exact, apart from pending
-	lower, upper entry           // of what was answered
-	sourceTerm   uint64          // of the leader whose appends are tracked
-	firstTerm    uint64          // of the first append that this process saw
+	known        bool            // lower and upper are exact, apart from pending appends
+	lower, upper entry           // bounds that follow from answered appends
+	sourceTerm   uint64          // term of the leader whose appends are tracked
+	firstTerm    uint64          // term of the first append that this process saw
 	termRuns     []entry         // first known index of each term in that leader's log
-	pending      []pendingAppend // appends without an answer
-	committed    uint64          // at least so much is committed by that leader's accepted appends
-	overflow     entry           // greatest end of appends for which pending had no room
+	pending      []pendingAppend // appends that raft has not answered
+	committed    uint64          // lower bound of raft's commit index, from that leader's accepted appends
+	overflow     entry           // highest end of the appends that were evicted from pending
 }
 
-// pendingAppend is an append or a snapshot that raft has and did not answer.
+// pendingAppend is an append or snapshot that raft has received but not answered.
 type pendingAppend struct {
-	term      uint64 // of the leader
+	term      uint64 // the leader's term
 	prev, end entry
-	commit    uint64 // what is committed if it is accepted, as far as it reaches
+	commit    uint64 // raft's commit index if it accepts the append
 	empty     bool
 }
 
-// deliver takes an append or a snapshot on its way to raft.
+// deliver records an append or snapshot that is being passed to raft.
 func (p *position) deliver(m *raftpb.Message) {
 	h := pendingAppend{term: m.GetTerm(), prev: entry{m.GetLogTerm(), m.GetIndex()}}
 	if m.GetType() == raftpb.MsgSnap {
@@ -43,7 +45,7 @@ func (p *position) deliver(m *raftpb.Message) {
 		h.prev = entry{meta.GetTerm(), meta.GetIndex()}
 	}
 	if h.term < p.sourceTerm {
-		return // raft drops it
+		return // Raft drops messages from older leaders.
 	}
 	if p.firstTerm == 0 {
 		p.firstTerm = h.term
@@ -59,10 +61,10 @@ func (p *position) deliver(m *raftpb.Message) {
 	}
 	h.commit = min(m.GetCommit(), h.end.index)
 	if h.prev.index < p.committed {
-		return // raft answers with what is committed, and accepts nothing
+		return // Raft responds with its commit index and appends nothing.
 	}
 	if h.end.less(p.lower) && p.lower.term < h.term {
-		p.lower = h.end // the log may be cut to that
+		p.lower = h.end // The append may truncate the log to this entry.
 	}
 	if len(p.pending) == maxPendingAppends {
 		p.overflow = maxEntry(p.overflow, p.pending[0].end)
@@ -96,7 +98,7 @@ func (p *position) trimRuns() {
 	}
 }
 
-// termAt is the term at an index of the leader's log, 0 if unknown.
+// termAt returns the term at an index of the leader's log, or 0 if it is unknown.
 func (p *position) termAt(index uint64) (term uint64) {
 	for _, r := range p.termRuns {
 		if r.index <= index {
@@ -106,8 +108,8 @@ func (p *position) termAt(index uint64) (term uint64) {
 	return term
 }
 
-// answer takes raft's answer to an append. leaderHas is the last entry that the leader's row says
-// it has sent.
+// answer records raft's response to an append. leaderHas is the last entry that the leader's row
+// reports as sent.
 func (p *position) answer(m *raftpb.Message, leaderHas entry) {
 	if m.GetTerm() != p.sourceTerm || m.GetIndex() == 0 {
 		return
@@ -132,7 +134,7 @@ func (p *position) answer(m *raftpb.Message, leaderHas entry) {
 		if h.term == p.sourceTerm && h.end.index <= at.index {
 			p.committed = max(p.committed, h.commit)
 		} else if h.term == p.sourceTerm && h.prev.index < p.committed {
-			kept = kept[:len(kept)-1] // it came after that was committed, so raft has not accepted it
+			kept = kept[:len(kept)-1] // This append starts below the commit index, so raft has not accepted it.
 		}
 	}
 	p.pending = kept
@@ -147,8 +149,8 @@ func (p *position) answer(m *raftpb.Message, leaderHas entry) {
 	}
 }
 
-// rejected handles an answer that the log does not match at index. So raft accepted no earlier
-// append of this leader that reached it.
+// rejected records that raft's log does not match the leader's at index. Raft therefore has not
+// accepted any earlier append of this leader that reached that index.
 func (p *position) rejected(index uint64) {
 	last := -1
 	for i, h := range p.pending {
@@ -167,9 +169,9 @@ func (p *position) rejected(index uint64) {
 	p.pending = kept
 }
 
-// campaigned takes the last entry from a campaign of this member's raft. An append of an older term
-// is either in that log already, or will never be accepted. In a pre-vote the term is one above
-// raft's.
+// campaigned records the last entry that the local raft reports in a vote or pre-vote request. An
+// append of an older term is either in that log already or will never be accepted. A pre-vote
+// carries a term one above raft's.
 func (p *position) campaigned(m *raftpb.Message) {
 	at := entry{m.GetLogTerm(), m.GetIndex()}
 	if m.GetType() == raftpb.MsgVote {
@@ -179,8 +181,8 @@ func (p *position) campaigned(m *raftpb.Message) {
 	p.known, p.lower, p.upper = true, at, at
 }
 
-// appended takes an append that this member's raft sends. It leads then, and its log may be longer
-// than what it sent.
+// appended records an append that the local raft sends as leader. A leader's log may be longer than
+// what it has sent, so the position becomes unknown.
 func (p *position) appended(m *raftpb.Message) {
 	at := entry{m.GetLogTerm(), m.GetIndex()}
 	if es := m.GetEntries(); len(es) > 0 {
@@ -191,7 +193,7 @@ func (p *position) appended(m *raftpb.Message) {
 	p.pending, p.overflow, p.firstTerm = p.pending[:0], entry{}, max(p.firstTerm, m.GetTerm())
 }
 
-// set sets the last entry, from somebody who sees the storage.
+// set records the last entry as read from raft's storage.
 func (p *position) set(at entry) {
 	p.known, p.lower, p.upper, p.overflow = true, at, at, entry{}
 	kept := p.pending[:0]
@@ -203,7 +205,8 @@ func (p *position) set(at entry) {
 	p.pending = kept
 }
 
-// highest is the greatest possible last entry, valid if known.
+// highest returns the upper bound of the last entry, including pending appends. It is valid only if
+// known is set.
 func (p *position) highest() entry {
 	high := maxEntry(p.upper, p.overflow)
 	for _, h := range p.pending {

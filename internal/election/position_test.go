@@ -6,7 +6,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// A transcript of what raft is given and answers, with the bounds after each line.
+// Each case lists the messages that raft receives and sends, with the expected bounds after each
+// message.
 func TestPositionBoundsFollowAppendsAndResponses(t *testing.T) {
 	reject := func(term, index uint64) *raftpb.Message {
 		m := acceptMsg(2, 1, term, index)
@@ -24,18 +25,19 @@ func TestPositionBoundsFollowAppendsAndResponses(t *testing.T) {
 		lower, high entry
 	}
 	for name, steps := range map[string][]step{
-		"a first life: entries of the leader's own term do not show what the disk had": {
+		"after startup, entries of the first leader do not rule out a longer log on disk": {
 			{appendMsg(1, 2, 5, 4, 9, 5, 5), false, entry{}, entry{5, 11}},
 			{acceptMsg(2, 1, 5, 11), false, entry{5, 11}, entry{5, 11}},
-			{appendMsg(1, 2, 5, 5, 11), false, entry{5, 11}, entry{5, 11}}, // empty: the leader has no more
+			// An empty append shows where the leader's log ends.
+			{appendMsg(1, 2, 5, 5, 11), false, entry{5, 11}, entry{5, 11}},
 			{acceptMsg(2, 1, 5, 11), true, entry{5, 11}, entry{5, 11}},
 		},
-		"a newer leader than the first": {
+		"a second leader makes the position known": {
 			{appendMsg(1, 2, 5, 4, 9, 5), false, entry{}, entry{5, 10}},
 			{appendMsg(3, 2, 6, 5, 10, 6), false, entry{}, entry{6, 11}},
 			{acceptMsg(2, 3, 6, 11), true, entry{6, 11}, entry{6, 11}},
 		},
-		"handed and not answered": {
+		"unanswered appends raise only the upper bound": {
 			{campaign(raftpb.MsgVote, 6, 5, 10), true, entry{5, 10}, entry{5, 10}},
 			{appendMsg(1, 2, 7, 5, 10, 7, 7), true, entry{5, 10}, entry{7, 12}},
 			{acceptMsg(2, 1, 7, 11), true, entry{7, 11}, entry{7, 12}},
@@ -46,25 +48,25 @@ func TestPositionBoundsFollowAppendsAndResponses(t *testing.T) {
 			{appendMsg(1, 2, 7, 7, 100, 7), true, entry{5, 10}, entry{7, 101}},
 			{reject(7, 100), true, entry{5, 10}, entry{5, 10}},
 		},
-		"a rejection says nothing of what came after it": {
+		"a rejection does not affect later appends": {
 			{campaign(raftpb.MsgVote, 6, 5, 10), true, entry{5, 10}, entry{5, 10}},
 			{appendMsg(1, 2, 7, 7, 100, 7), true, entry{5, 10}, entry{7, 101}},
 			{appendMsg(1, 2, 7, 5, 10, 7, 7), true, entry{5, 10}, entry{7, 101}},
 			{reject(7, 100), true, entry{5, 10}, entry{7, 12}},
 		},
-		"a new leader may cut the log": {
+		"a new leader may truncate the log": {
 			{campaign(raftpb.MsgVote, 6, 5, 10), true, entry{5, 10}, entry{5, 10}},
 			{appendMsg(1, 2, 7, 3, 8, 3), true, entry{3, 9}, entry{5, 10}},
 			{acceptMsg(2, 1, 7, 9), true, entry{3, 9}, entry{5, 10}},
 			{appendMsg(1, 2, 7, 3, 9, 7), true, entry{3, 9}, entry{7, 10}},
 			{acceptMsg(2, 1, 7, 10), true, entry{7, 10}, entry{7, 10}},
 		},
-		"answers of another term do not count": {
+		"responses of another term are ignored": {
 			{campaign(raftpb.MsgVote, 6, 5, 10), true, entry{5, 10}, entry{5, 10}},
 			{appendMsg(1, 2, 7, 5, 10, 7), true, entry{5, 10}, entry{7, 11}},
 			{acceptMsg(2, 1, 6, 11), true, entry{5, 10}, entry{7, 11}},
 		},
-		"a pre-vote says where the log ends, and forgets nothing that is under way": {
+		"a pre-vote reveals the log end and keeps pending appends": {
 			{appendMsg(1, 2, 7, 5, 10, 7), false, entry{}, entry{7, 11}},
 			{campaign(raftpb.MsgPreVote, 8, 5, 10), true, entry{5, 10}, entry{7, 11}},
 		},
@@ -94,22 +96,23 @@ func TestLeaderPositionIsUnknownUntilItFollows(t *testing.T) {
 	p.set(entry{5, 10})
 	p.appended(appendMsg(2, 1, 6, 5, 10, 6))
 	if p.known {
-		t.Error("a leader's position is known from what it sent")
+		t.Error("a leader's position is considered known from the appends it sent")
 	}
 	p.deliver(appendMsg(1, 2, 7, 6, 11, 7))
 	p.answer(acceptMsg(2, 1, 7, 12), entry{^uint64(0), 0})
 	if !p.known || p.lower != (entry{7, 12}) {
-		t.Errorf("after it follows: %+v", p)
+		t.Errorf("position after following a new leader = %+v, want known at {7 12}", p)
 	}
 }
 
-// The leader's row shows that nothing that it sent is missing.
+// The position is known once the follower has acknowledged everything that the leader's row reports
+// as sent.
 func TestPositionIsKnownOnceItMatchesLeaderRow(t *testing.T) {
 	var p position
 	p.deliver(appendMsg(1, 2, 5, 4, 9, 5))
 	p.answer(acceptMsg(2, 1, 5, 10), entry{5, 11})
 	if p.known {
-		t.Error("the leader sent more")
+		t.Error("the position is known although the leader has sent more entries")
 	}
 	p.deliver(appendMsg(1, 2, 5, 5, 10, 5))
 	p.answer(acceptMsg(2, 1, 5, 11), entry{5, 11})
@@ -118,7 +121,7 @@ func TestPositionIsKnownOnceItMatchesLeaderRow(t *testing.T) {
 	}
 }
 
-// F3: what is remembered is bounded, and errs on the safe side.
+// When the tracking buffers overflow, the upper bound must stay conservative.
 func TestPositionTrackingUsesBoundedMemory(t *testing.T) {
 	var p position
 	p.set(entry{5, 0})
@@ -126,13 +129,13 @@ func TestPositionTrackingUsesBoundedMemory(t *testing.T) {
 		p.deliver(appendMsg(1, 2, 6, 6, i, 6))
 	}
 	if len(p.pending) > maxPendingAppends || p.highest() != (entry{6, 1000}) {
-		t.Errorf("%d remembered, up to %v", len(p.pending), p.highest())
+		t.Errorf("%d pending appends with upper bound %v, want at most maxPendingAppends and {6 1000}", len(p.pending), p.highest())
 	}
 	var q position
 	for i := range uint64(100) {
 		q.deliver(appendMsg(1, 2, 200, i, i, i+1))
 	}
 	if len(q.termRuns) > maxTermRuns {
-		t.Errorf("%d runs", len(q.termRuns))
+		t.Errorf("%d term runs, want at most maxTermRuns", len(q.termRuns))
 	}
 }

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// This file decides when a leader that is alive is worth replacing. An election needs a disk write
-// of the candidate and of each voter, so it cannot help while their disks are stalled too. And an
-// operator may have asked for more patience with the leader than the failure detector has.
-// docs/decisions/0003-elections.md has the reasons under "Elections that cannot help".
+// This file decides when a live leader is worth replacing. An election needs a disk write at the
+// candidate and at each voter, so it cannot help while their disks are stalled too. An operator may
+// also have configured a longer timeout for the leader than the failure detector's. See "Elections
+// that cannot help" in docs/decisions/0003-elections.md.
 
 // ownProgress is what an arbiter knows about the progress of its own raft and disk.
 type ownProgress struct {
@@ -22,7 +22,7 @@ type ownProgress struct {
 	probedAt time.Duration
 	// graceUntil is the time before which no stall counts, because this member's disk was slow too.
 	graceUntil time.Duration
-	// raftTimedOutAt is when the election timer of any member's raft was last seen to fire.
+	// raftTimedOutAt is when this member last observed the election timer of any raft node firing.
 	raftTimedOutAt time.Duration
 }
 
@@ -65,7 +65,7 @@ func (a *Arbiter) DiskProbed(now time.Duration) {
 func (a *Arbiter) finishProbe() {
 	o := &a.own
 	o.probing, o.probedAt = false, o.probeAt
-	if !a.fenced { // an election that is under way goes on
+	if !a.fenced { // An election that is already in progress continues.
 		o.graceUntil = max(o.graceUntil, a.now+min(a.now-o.probeAt, a.cfg.StallAfter))
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// simEvent is a future event: of a member, in the process in which it was planned, or of the
-// world. With a message or a row it is the arrival of that. With nothing it is the time at which
-// the member's arbiter wants to be called.
+// simEvent is a scheduled event of the simulation, optionally tied to one incarnation of a node. It
+// delivers a message, delivers a row or runs a function. If none of those is set, it wakes the
+// node's arbiter at its deadline.
 type simEvent struct {
 	n           *node
 	incarnation uint64
@@ -19,8 +19,8 @@ type simEvent struct {
 	do          func()
 }
 
-// queue holds future events, the earliest first, in the order in which they were planned. The heap
-// has no pointers, so the garbage collector does not scan it.
+// queue is a priority queue of events, ordered by time and then by insertion. The heap contains no
+// pointers, so the garbage collector does not scan it.
 type queue struct {
 	heap  []key
 	slots []simEvent
@@ -36,7 +36,7 @@ type key struct {
 
 func (k *key) before(o *key) bool { return k.at < o.at || k.at == o.at && k.seq < o.seq }
 
-// due reports whether something happens until then.
+// due reports whether an event is scheduled at or before the given time.
 func (q *queue) due(until time.Duration) bool { return len(q.heap) > 0 && q.heap[0].at <= until }
 
 func (q *queue) push(at time.Duration, h simEvent) {

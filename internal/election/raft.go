@@ -8,11 +8,11 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Sent takes messages that raft handed over to be sent, in their order. Only their terms show for
-// certain which term raft is in, as it may silently ignore what it receives.
+// Sent records the messages that raft is about to send, in order. They are the only reliable
+// evidence of raft's term, because raft may silently ignore a message that it receives.
 func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 	a.setNow(now)
-	a.progress++ // only raft's own cycle advances it
+	a.progress++ // Only raft's Ready loop calls Sent, so the counter stops when that loop stalls.
 	claim, transfer := a.claim, a.transfer
 	for _, m := range msgs {
 		if m.GetFrom() == uint64(a.cfg.Self) {
@@ -26,7 +26,7 @@ func (a *Arbiter) Sent(now time.Duration, msgs []*raftpb.Message) {
 	a.stepIfDue()
 }
 
-// observeSent takes one message that raft sends.
+// observeSent updates the arbiter's model of raft from one outgoing message.
 func (a *Arbiter) observeSent(m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
@@ -52,7 +52,7 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 		a.role, a.preVoteTerm, a.own.raftTimedOutAt = roleCampaigner, m.GetTerm(), a.now
 		a.position.campaigned(m)
 		if a.ignoreGrants = a.mode() == On && a.inElection() && !a.isPreferred(m); a.ignoreGrants {
-			return // nobody will get to see it
+			return // The other members will hold this pre-vote back.
 		}
 		a.notePreVote(m)
 		a.pledge(a.cfg.Self)
@@ -61,7 +61,9 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 	case raftpb.MsgAppResp:
 		a.raiseTerm(m.GetTerm())
 		if m.GetIndex() == 0 && !m.GetReject() {
-			return // raft answers a leader of an older term like that in any role
+			// Raft sends this response to a leader of an older term in any role, so it says nothing
+			// about the role.
+			return
 		}
 		a.role, a.own.writeAt = roleFollower, a.now
 		a.position.answer(m, a.leaderLastEntry(fabric.MemberID(m.GetTo())))
@@ -75,8 +77,8 @@ func (a *Arbiter) observeSent(m *raftpb.Message) {
 	}
 }
 
-// observeVoteResponse takes raft's answer to a campaign. A vote request raises raft's term whether it is
-// granted or not. A granted pre-vote says nothing of the term.
+// observeVoteResponse records raft's response to a vote or pre-vote request. A vote request raises
+// raft's term whether or not it is granted. A granted pre-vote does not reveal raft's term.
 func (a *Arbiter) observeVoteResponse(m *raftpb.Message) {
 	candidate := fabric.MemberID(m.GetTo())
 	isPreVote := m.GetType() == raftpb.MsgPreVoteResp
@@ -99,7 +101,7 @@ func (a *Arbiter) observeVoteResponse(m *raftpb.Message) {
 	}
 }
 
-// leaderLastEntry is the last entry that a leader's row says it has sent.
+// leaderLastEntry returns the last entry that the leader's row reports as sent.
 func (a *Arbiter) leaderLastEntry(id fabric.MemberID) entry {
 	if p := a.peer(id); p != nil && p.seen && p.row.claim.member == id && p.row.claim.kind == claimLead {
 		return p.row.lower
@@ -120,7 +122,8 @@ func (a *Arbiter) raiseTerm(term uint64) {
 	a.adoptClaim(claim{term: term})
 }
 
-// adoptClaim takes a claim that is certain.
+// adoptClaim makes c the current claim if it is higher. The caller has established that c is
+// trustworthy.
 func (a *Arbiter) adoptClaim(c claim) {
 	if !c.above(a.claim) {
 		return
@@ -135,7 +138,7 @@ func (a *Arbiter) adoptClaim(c claim) {
 	}
 	a.countCampaign(c)
 	if a.endorsing && c.term > a.endorsement.term && (c.member == a.endorsement.nominee || c.kind == claimLead) {
-		a.endorsing = false // it campaigns, or nobody needs to
+		a.endorsing = false // The nominee is campaigning, or a leader has been elected.
 	}
 	if c.kind == claimLead {
 		a.lastLeaderTerm = c.term
@@ -158,9 +161,9 @@ func (a *Arbiter) adoptClaim(c claim) {
 	}
 }
 
-// countCampaign leaves raft alone when campaigns elect nobody. Each of them makes every raft start
-// its election timeout again, also that of the only member that could win, if the arbiter does not
-// know enough of that one. raft itself never waits for longer than two Backoffs.
+// countCampaign makes the arbiter back off after repeated failed campaigns. Each campaign resets
+// the election timer of every raft node. That can starve the only member able to win if the arbiter
+// does not know its log position. Raft's own timeout is at most two Backoffs.
 func (a *Arbiter) countCampaign(c claim) {
 	switch c.kind {
 	case claimLead:
@@ -172,31 +175,31 @@ func (a *Arbiter) countCampaign(c claim) {
 	}
 }
 
-// pledge records that this member's raft has voted, or may have, for a candidate. Until that
-// campaign shows itself or fails nobody else is endorsed.
+// pledge records that the local raft has voted, or may have voted, for a candidate. This member
+// endorses no other nominee until that campaign succeeds or fails.
 func (a *Arbiter) pledge(to fabric.MemberID) {
 	a.pledgedTo, a.pledgedUntil = to, a.now+a.cfg.AttemptTimeout
 }
 
-// forced reports whether raft takes part in a campaign whatever its lease says, so that its term
-// rises.
+// forced reports whether m is a campaign that overrides the leader's lease, so that raft always
+// adopts its term.
 func forced(m *raftpb.Message) bool { return string(m.GetContext()) == "CampaignTransfer" }
 
-// noteRound records a campaign that raft knows of.
+// noteRound records a campaign that raft has received or started.
 func (a *Arbiter) noteRound(c claim) {
 	if c == a.lastCampaign {
 		return
 	}
 	a.lastCampaign = c
 	if p := a.peer(c.member); p != nil {
-		p.pledgedAt, p.preVotedAt = 0, 0 // its pre-vote has led to a campaign
+		p.pledgedAt, p.preVotedAt = 0, 0 // The peer's pre-vote has led to a campaign.
 	}
 	if a.mode() != Off {
 		a.event(Event{Kind: EventRound, Member: c.member, Term: c.term})
 	}
 }
 
-// observeDelivered takes a message that goes to raft now.
+// observeDelivered updates the arbiter's model of raft from a message that is being passed to raft.
 func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 	from := fabric.MemberID(m.GetFrom())
 	switch m.GetType() {
@@ -228,7 +231,7 @@ func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 		}
 	case raftpb.MsgTimeoutNow:
 		if m.GetTerm() >= a.term && a.role != roleLeader {
-			a.pledge(a.cfg.Self) // raft will campaign, however long its disk takes
+			a.pledge(a.cfg.Self) // Raft will campaign, however long its disk takes.
 		}
 	default:
 		if raisesTerm(m) {
@@ -237,8 +240,8 @@ func (a *Arbiter) observeDelivered(m *raftpb.Message) {
 	}
 }
 
-// observeResponse takes an answer. raft adopts its term, whatever it answers, unless the sender is
-// unknown. From then on it ignores what an older leader sends.
+// observeResponse records a response that is being passed to raft. Raft adopts the term of any
+// response from a known member, and from then on ignores older leaders.
 func (a *Arbiter) observeResponse(m *raftpb.Message) {
 	if a.peer(fabric.MemberID(m.GetFrom())) != nil {
 		a.raiseTerm(m.GetTerm())

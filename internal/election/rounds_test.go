@@ -10,26 +10,27 @@ import (
 )
 
 var (
-	trials    = flag.Int("trials", 400, "elections for each number of members in TestRounds")
-	verbose   = flag.Bool("events", false, "print what arbiters report")
-	firstSeed = flag.Uint64("seed", 1, "seed of the first of them")
+	trials    = flag.Int("trials", 400, "number of simulated elections per cluster size")
+	verbose   = flag.Bool("events", false, "print the arbiters' events")
+	firstSeed = flag.Uint64("seed", 1, "seed of the first election")
 )
 
-// electionRun is one election: a cluster works, its leader dies, nominees crash as planned, until somebody
-// leads.
+// electionRun describes one simulated election. The cluster runs normally, the leader crashes,
+// nominees fail as planned, and the run ends when a new leader has been elected.
 type electionRun struct {
 	setup          setup
 	unequal        bool
-	silent         bool // no port tells that the leader is gone
-	slow           bool // suspicion comes when raft's own timeouts do
+	silent         bool // no port reports the leader's crash
+	slow           bool // the failure detector is as slow as raft's own timers
 	plan           []crash
-	skipBoundCheck bool // outside of the assumption: E1 is not checked
+	skipBoundCheck bool // the run violates the assumptions of E1
 	script         []time.Duration
-	check          func(*world, *node)                            // after every input of an arbiter
-	skewed         bool                                           // clocks run at 80 to 120 %
-	quickRestarts  int                                            // members that restart at once when they have endorsed
-	before         func(w *world, leader *node, at time.Duration) // what else happens about the time of its death
-	restartDelay   time.Duration                                  // least time after which crashed members come back
+	check          func(*world, *node) // called after every input to an arbiter
+	skewed         bool                // clocks run at 80 to 120 % of real time
+	quickRestarts  int                 // number of members that restart right after endorsing
+	// before schedules additional events around the time of the leader's crash.
+	before       func(w *world, leader *node, at time.Duration)
+	restartDelay time.Duration // minimum time before a crashed member restarts
 }
 
 // result is the outcome of an election.
@@ -39,16 +40,16 @@ type result struct {
 	took          time.Duration
 	phases        map[phase]int
 	seen          map[EventKind]int
-	quickRestarts int // restarts of endorsers that did not come
-	change        int // changes of the configuration that members applied
+	quickRestarts int // planned restarts of endorsers that did not happen
+	change        int // number of configuration changes that members applied
 }
 
 const (
 	warmUp   = 150 * time.Millisecond
 	endless  = 20 * time.Second
-	tailTime = 120 * time.Millisecond // longer than messages are held
-	// maxAttempts bounds those of an election in which two nominees fail; 5 were
-	// the most in 8,000.
+	tailTime = 120 * time.Millisecond // longer than any message is held
+	// maxAttempts bounds the attempts of an election in which two nominees fail. The highest number
+	// seen in 8,000 such elections was 5.
 	maxAttempts = 10
 )
 
@@ -76,14 +77,14 @@ func (k *electionRun) run() (r result, err error) {
 	}
 	early := time.Duration(0)
 	if k.setup.slowdown > 1 && !k.setup.sudden {
-		early = 2 * time.Second // delays are to be noticed
+		early = 2 * time.Second // Give the leader time to measure the slow network.
 	}
 	l := w.nodes[w.rng.IntN(k.setup.voters)]
 	w.at(time.Millisecond, func() { must(l.rn.Campaign()); w.pump(l) })
 	w.at(early+w.between(warmUp/2, warmUp), func() { w.load(l, k.unequal) })
 	w.run(early+warmUp*2, nil)
 	if w.leader() != l && len(w.errs) == 0 {
-		w.fail("%w: no leader to kill", errLive)
+		w.fail("%w: the initial leader was not elected", errLive)
 	}
 	term := l.rn.BasicStatus().GetTerm()
 	killAt := w.now + w.between(0, raftTick)
@@ -98,7 +99,7 @@ func (k *electionRun) run() (r result, err error) {
 	clear(w.cut)
 	start := w.now
 	if !w.run(w.now+endless, func() bool { n := w.leader(); return n != nil && n.rn.BasicStatus().GetTerm() > term }) && len(w.errs) == 0 {
-		w.fail("%w: nobody leads", errLive)
+		w.fail("%w: no new leader was elected", errLive)
 	}
 	r = result{took: w.now - start, phases: w.phases, seen: w.seen}
 	if k.setup.mode == On {
@@ -114,7 +115,8 @@ func (k *electionRun) run() (r result, err error) {
 	return r, w.err()
 }
 
-// load proposes; with unequal logs, followers are cut off one after another.
+// load proposes 20 entries at the leader. If unequal is set, it cuts the followers off at random
+// times, so that their logs differ.
 func (w *world) load(l *node, unequal bool) {
 	for i := range 20 {
 		w.after(time.Duration(i)*time.Millisecond, l, func() {
@@ -132,7 +134,7 @@ func (w *world) load(l *node, unequal bool) {
 	}
 }
 
-// scenario is the one of a seed.
+// scenario derives a random election from a seed.
 func scenario(seed uint64, voters int, mode Mode) electionRun {
 	rng := mathrand.New(mathrand.NewPCG(seed, 3))
 	bit := func() bool { return rng.IntN(2) == 0 }
@@ -147,8 +149,8 @@ func scenario(seed uint64, voters int, mode Mode) electionRun {
 	return k
 }
 
-// batchScenario is the election of a seed of a campaign. In one of four, two nominees are made to fail,
-// half of them by hanging, and come back soon.
+// batchScenario is like scenario, but in one of four elections it forces two nominees to fail. Half
+// of those stall and the others crash.
 func batchScenario(seed uint64, voters int, mode Mode) electionRun {
 	k := scenario(seed, voters, mode)
 	if seed%4 != 0 {
@@ -163,8 +165,8 @@ func batchScenario(seed uint64, voters int, mode Mode) electionRun {
 	return k
 }
 
-// TestRoundsStayWithinBound: E1, with E2, E3 and E4 checked in the same runs; stock raft on the
-// same seeds beside it.
+// This test checks E1 to E4 on random elections, and logs the results of stock raft on the same
+// seeds for comparison.
 func TestRoundsStayWithinBound(t *testing.T) {
 	for _, voters := range []int{3, 4, 5, 6, 7, 9} {
 		t.Run(fmt.Sprintf("n=%d", voters), func(t *testing.T) { rounds(t, voters, *trials) })
@@ -178,7 +180,7 @@ func rounds(t *testing.T, voters, trials int) {
 		k := batchScenario(*firstSeed+i, voters, On)
 		r, err := k.run()
 		if err != nil {
-			t.Fatalf("go test ./internal/election -run 'TestRounds/n=%d' -trials 1 -seed %d: %+v: %v", voters, *firstSeed+i, k, err)
+			t.Fatalf("go test ./internal/election -run 'TestRoundsStayWithinBound/n=%d' -trials 1 -seed %d: %+v: %v", voters, *firstSeed+i, k, err)
 		}
 		dv.add(r)
 	}
@@ -196,10 +198,10 @@ func rounds(t *testing.T, voters, trials int) {
 	t.Logf("stock, no nominee crashes: %v", &stock)
 }
 
-// tally sums up results.
+// tally aggregates the results of many elections.
 type tally struct {
 	Elections int               `json:"elections"`
-	Rounds    [3][16]int        `json:"rounds"` // by failed nominees, by rounds
+	Rounds    [3][16]int        `json:"rounds"` // indexed by failed nominees, then by rounds
 	Took      time.Duration     `json:"took"`
 	Phases    [phases]int       `json:"phases"`
 	Seen      map[EventKind]int `json:"seen"`

@@ -9,36 +9,37 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The timeouts of elections follow the network. The leader measures round trips, from what its raft
-// sends to the answers, with TCP's estimator (RFC 6298). Its row says which AttemptTimeout results:
-// the configured one, doubled as often as needed. SettleTimeout and Hold are doubled with it. All
-// members adopt that while no election is on, and keep it when the leader is lost.
+// This file scales the election timeouts to the network. The leader measures the round trips of its
+// raft messages with TCP's estimator (RFC 6298) and publishes the resulting AttemptTimeout in its
+// row: the configured value, doubled as often as needed. SettleTimeout and Hold are doubled with
+// it. All members adopt that value while no election is in progress, and keep it when the leader is
+// lost.
 const (
-	// tripsPerAttempt is how many round trips have to fit into an attempt: three frames and two
-	// writes to disk.
+	// tripsPerAttempt is the number of round trips that must fit into an attempt. Two round trips
+	// cover three one-way delays and two disk writes.
 	tripsPerAttempt = 2
-	// minSamples is how many round trips have to be seen before they count.
+	// minSamples is the number of samples required before an estimate is used.
 	minSamples = 4
 )
 
-// rttEstimator estimates the round trip to a peer. An answer to an append says what it answers. An
-// answer to a heartbeat does not. It is taken for one to the last heartbeat if appends show that it
-// would arrive before the next heartbeat is sent.
+// rttEstimator estimates the round-trip time to a peer. A response to an append identifies the
+// append, but a response to a heartbeat does not identify the heartbeat. It is attributed to the
+// latest heartbeat only if appends show that the round trip is shorter than the heartbeat interval.
 type rttEstimator struct {
-	timedAt     time.Duration    // when the append that is timed was sent; 0: none is
-	timedIndex  uint64           // its last entry
-	lastSent    uint64           // last entry that was sent
-	lastAppends [2]time.Duration // round trips of the last two appends; 0: there was none
+	timedAt     time.Duration    // when the timed append was sent, or 0 if there is none
+	timedIndex  uint64           // last index of the timed append
+	lastSent    uint64           // highest index sent so far
+	lastAppends [2]time.Duration // round trips of the last two appends, or 0
 	beatAt      time.Duration    // when the last heartbeat was sent
-	beatGap     time.Duration    // time between the last two
+	beatGap     time.Duration    // time between the last two heartbeats
 	beatDone    bool             // the last heartbeat was answered
 
 	samples         int
 	mean, deviation time.Duration
 }
 
-// appendSent records an append that ends with the given entry. Repeated entries are not timed, as
-// the answer may be to the first copy.
+// appendSent records an append that ends at the given index. Retransmissions are not timed, because
+// the response may belong to the first copy.
 func (r *rttEstimator) appendSent(now time.Duration, last uint64) {
 	if last <= r.lastSent {
 		return
@@ -64,7 +65,7 @@ func (r *rttEstimator) beatSent(now time.Duration) {
 func (r *rttEstimator) beatAnswered(now time.Duration) {
 	fast := r.lastAppends[0]
 	if r.lastAppends[1] != 0 {
-		fast = min(fast, r.lastAppends[1]) // one of the two may have waited for a disk
+		fast = min(fast, r.lastAppends[1]) // Use the faster of the two, because one may have waited for a disk.
 	}
 	if r.beatDone || fast == 0 || fast >= r.beatGap {
 		return
@@ -83,12 +84,14 @@ func (r *rttEstimator) add(d time.Duration) {
 	r.mean += (d - r.mean) / 8
 }
 
-// upperBound is what a round trip rarely exceeds; false if too few were seen.
+// upperBound returns a time that round trips rarely exceed. It returns false if there are too few
+// samples.
 func (r *rttEstimator) upperBound() (time.Duration, bool) {
 	return r.mean + 4*r.deviation, r.samples >= minSamples
 }
 
-// measureRoundTrip takes a message that this member's raft sends or receives as leader.
+// measureRoundTrip updates the estimators from a message that the local raft sends or receives as
+// leader.
 func (a *Arbiter) measureRoundTrip(m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgHeartbeat:
@@ -116,18 +119,18 @@ func (a *Arbiter) measureRoundTrip(m *raftpb.Message) {
 	}
 }
 
-// rescale computes the scale from what the round trips of a majority require.
+// rescale sets the scale to the lowest level that covers the round trips of a majority.
 func (a *Arbiter) rescale() {
 	if !a.majority(func(id fabric.MemberID) bool {
 		p := a.peer(id)
 		return p == nil || p.rtt.samples >= minSamples
 	}) {
-		return // keep what is in force
+		return // There are too few samples, so keep the current scale.
 	}
 	enough := func(level int) bool {
 		limit := a.base.AttemptTimeout << level / tripsPerAttempt
 		if level < a.scale {
-			limit -= limit / 8 // hysteresis
+			limit -= limit / 8 // Apply hysteresis when scaling down.
 		}
 		return a.majority(func(id fabric.MemberID) bool {
 			p := a.peer(id)
@@ -143,7 +146,7 @@ func (a *Arbiter) rescale() {
 		level++
 	}
 	if level < a.scale && a.now < a.scaleNeededAt+a.cfg.Backoff {
-		return // wait: it may only be a lull
+		return // Wait before scaling down, because the improvement may be temporary.
 	}
 	if level >= a.scale {
 		a.scaleNeededAt = a.now
@@ -151,10 +154,11 @@ func (a *Arbiter) rescale() {
 	a.setScale(level)
 }
 
-// maxScale is the greatest scale that MaxHold allows.
+// maxScale returns the highest scale that MaxHold allows.
 func (a *Arbiter) maxScale() int { return bits.Len64(uint64(a.base.MaxHold/a.base.Hold)) - 1 }
 
-// setScale sets the scale, except while endorsements are out that were given with another one.
+// setScale changes the scale, unless an election is in progress whose endorsements rely on the
+// current one.
 func (a *Arbiter) setScale(level int) {
 	if level = min(level, a.maxScale()); level == a.scale || a.suspects || a.inElection() {
 		return
@@ -166,14 +170,15 @@ func (a *Arbiter) setScale(level int) {
 	}
 }
 
-// followScale adopts the leader's scale. After a start it adopts that of any peer.
+// followScale adopts the scale in the leader's row. A member that has just started adopts a higher
+// scale from any peer.
 func (a *Arbiter) followScale(p *peer) {
 	if a.role == roleLeader {
 		return
 	}
 	lead := a.claim.kind == claimLead && a.claim.member == p.id && p.row.claim == a.claim
 	if !lead && !a.justStarted() && a.lastLeaderTerm != 0 {
-		return // a member that has known a leader only follows leaders
+		return // Once a member has known a leader, it follows only leaders.
 	}
 	level := 0
 	for level < a.maxScale() && a.base.AttemptTimeout<<level < p.row.attemptTimeout {
@@ -184,7 +189,8 @@ func (a *Arbiter) followScale(p *peer) {
 	}
 }
 
-// peerEndorsementTimeout is how long a peer's endorsement in this member's attempt binds that peer.
+// peerEndorsementTimeout returns how long a peer is bound by its endorsement in the current
+// attempt.
 func (a *Arbiter) peerEndorsementTimeout(p *peer) time.Duration {
 	return min(a.cfg.AttemptTimeout, max(p.row.attemptTimeout, a.base.AttemptTimeout)) << doublings(a.endorsement.attempt)
 }

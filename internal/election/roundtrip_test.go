@@ -8,7 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// write has the leader's raft append an entry at all members, which answer after a round trip.
+// write makes the leader send an append to every follower. All followers except those listed in but
+// respond after the given round trip.
 func (b *testCluster) write(leader, trip time.Duration, but ...int) {
 	l, index := b.arbiters[leader], uint64(10)
 	for _, p := range l.peers {
@@ -31,15 +32,15 @@ func (b *testCluster) write(leader, trip time.Duration, but ...int) {
 	b.advance(10 * ms)
 }
 
-// The timeouts of all members follow the network as the leader measures it. They are bounded, and
-// fall again after a while.
+// The timeouts of all members grow with the round trip that the leader measures, stay within
+// MaxHold, and shrink some time after the network recovers.
 func TestTimeoutsFollowMeasuredRoundTrip(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	inForce := func(want time.Duration, when string) {
 		t.Helper()
 		for i, a := range b.arbiters {
 			if c := a.cfg; c.AttemptTimeout != want || c.Hold != want*5 || c.SettleTimeout != want*3/4 || a.lastSection.attemptTimeout != want {
-				t.Errorf("%s: %d has AttemptTimeout %v, Hold %v, SettleTimeout %v, says %v; want %v", when, i+1, c.AttemptTimeout, c.Hold, c.SettleTimeout, a.lastSection.attemptTimeout, want)
+				t.Errorf("%s: member %d has AttemptTimeout %v, Hold %v and SettleTimeout %v, and publishes %v; want AttemptTimeout %v", when, i+1, c.AttemptTimeout, c.Hold, c.SettleTimeout, a.lastSection.attemptTimeout, want)
 			}
 		}
 	}
@@ -54,54 +55,55 @@ func TestTimeoutsFollowMeasuredRoundTrip(t *testing.T) {
 	for range 60 {
 		b.write(0, 400*ms)
 	}
-	inForce(160*ms, "400ms: at most MaxHold")
+	inForce(160*ms, "400ms, limited by MaxHold")
 	if e, st := b.event(1, EventAttemptTimeout), b.arbiters[1].State(); e.Took != 160*ms || st.AttemptTimeout != 160*ms || st.Hold != 800*ms {
-		t.Errorf("told as %+v, shown as %v and %v", e, st.AttemptTimeout, st.Hold)
+		t.Errorf("event = %+v, and State reports %v and %v, want 160ms and 800ms", e, st.AttemptTimeout, st.Hold)
 	}
 	for range 30 {
 		b.write(0, 2*ms)
 	}
-	inForce(160*ms, "a lull")
+	inForce(160*ms, "shortly after the network recovers")
 	for range 200 {
 		b.write(0, 2*ms)
 	}
-	inForce(20*ms, "fast again")
+	inForce(20*ms, "long after the network recovers")
 }
 
-// One slow or dead member does not slow down a majority.
+// The timeouts depend on the round trips of a majority, so one slow or crashed member does not
+// raise them.
 func TestOneUnresponsiveMemberDoesNotRaiseTimeouts(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	for range 30 {
 		b.write(0, 5*ms, 2)
 	}
 	if p := b.arbiters[0].cfg.AttemptTimeout; p != 20*ms {
-		t.Errorf("AttemptTimeout %v", p)
+		t.Errorf("AttemptTimeout = %v, want 20ms", p)
 	}
 	for range 30 {
 		b.write(0, 30*ms, 1)
 	}
 	if p := b.arbiters[0].cfg.AttemptTimeout; p != 20*ms {
-		t.Errorf("AttemptTimeout %v", p)
+		t.Errorf("AttemptTimeout = %v, want 20ms", p)
 	}
 }
 
-// TestRoundTripEstimateIsCorrectWithPipelinedMessages: several messages under way at the same time do not make a round trip look
-// shorter. Heartbeats alone keep the estimate up to date where they can.
+// Several messages in flight must not make the round trip look shorter. Heartbeats alone keep the
+// estimate current if their responses can be attributed.
 func TestRoundTripEstimateIsCorrectWithPipelinedMessages(t *testing.T) {
 	type event struct {
 		at time.Duration
 		do func(r *rttEstimator, now time.Duration)
 	}
 	for name, c := range map[string]struct {
-		trip, every time.Duration // of an append and a heartbeat each
+		trip, every time.Duration // every is the interval between appends and between heartbeats
 		writes      int
 		want        time.Duration
 	}{
-		"near, busy":         {ms, 2 * ms, 200, ms},
-		"near, idle":         {ms, 100 * ms, 1, ms},
-		"far, busy":          {100 * ms, 3 * ms, 2000, 100 * ms},
-		"far, as heartbeats": {100 * ms, 100 * ms, 50, 100 * ms},
-		"far, idle":          {90 * ms, 100 * ms, 4, 90 * ms},
+		"near, busy": {ms, 2 * ms, 200, ms},
+		"near, idle": {ms, 100 * ms, 1, ms},
+		"far, busy":  {100 * ms, 3 * ms, 2000, 100 * ms},
+		"far, round trip equals the heartbeat interval": {100 * ms, 100 * ms, 50, 100 * ms},
+		"far, idle": {90 * ms, 100 * ms, 4, 90 * ms},
 	} {
 		var events []event
 		for i := range time.Duration(max(c.writes, 50)) {
@@ -119,10 +121,11 @@ func TestRoundTripEstimateIsCorrectWithPipelinedMessages(t *testing.T) {
 			e.do(&r, e.at)
 		}
 		if b, ok := r.upperBound(); !ok || b < c.want || b > 2*c.want {
-			t.Errorf("%s: %v, %v after %d; want %v to twice that", name, b, ok, r.samples, c.want)
+			t.Errorf("%s: upperBound() = %v, %v after %d samples; want between %v and twice that", name, b, ok, r.samples, c.want)
 		}
 	}
-	// One that is sent again is not timed, nor what is answered by an earlier answer.
+	// A retransmitted append is not timed, and a response to an earlier append does not end the
+	// measurement.
 	var r rttEstimator
 	r.appendSent(1*ms, 5)
 	r.appendSent(2*ms, 6)
@@ -135,23 +138,23 @@ func TestRoundTripEstimateIsCorrectWithPipelinedMessages(t *testing.T) {
 	}
 }
 
-// Endorsements bind for as long as they said when they were given.
+// An endorsement must stay binding for the timeout that was in effect when it was given.
 func TestTimeoutsDoNotChangeDuringElection(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[1].pledge(3)
 	b.arbiters[1].setScale(2)
 	if p := b.arbiters[1].cfg.AttemptTimeout; p != 20*ms {
-		t.Errorf("AttemptTimeout becomes %v", p)
+		t.Errorf("AttemptTimeout changed to %v during an election", p)
 	}
 	b.advance(50 * ms)
 	b.arbiters[1].setScale(2)
 	if p := b.arbiters[1].cfg.AttemptTimeout; p != 80*ms {
-		t.Errorf("AttemptTimeout stays %v", p)
+		t.Errorf("AttemptTimeout = %v after the election, want 80ms", p)
 	}
 }
 
-// A member that restarts adopts the timeouts that others announce: the wait after its start has to
-// cover endorsements of its last process (E4).
+// A restarted member adopts the timeouts that its peers announce, because its wait after startup
+// must cover the endorsements of its previous incarnation (E4).
 func TestRestartedMemberAdoptsPeerTimeouts(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.arbiters[1].setScale(2)
@@ -165,11 +168,11 @@ func TestRestartedMemberAdoptsPeerTimeouts(t *testing.T) {
 	b.publish(1)
 	b.advance(399 * ms)
 	if why := fresh.whyAbstaining(); why != "restarted" || fresh.cfg.AttemptTimeout != 80*ms {
-		t.Errorf("%q with AttemptTimeout %v", why, fresh.cfg.AttemptTimeout)
+		t.Errorf("reason to abstain = %q with AttemptTimeout %v, want restarted with 80ms", why, fresh.cfg.AttemptTimeout)
 	}
 	b.advance(2 * ms)
 	if why := fresh.whyAbstaining(); why == "restarted" {
-		t.Error("it waits for longer than five attempt timeouts")
+		t.Error("the member abstains for longer than five attempt timeouts")
 	}
 }
 
@@ -183,10 +186,10 @@ func TestMaxHoldLimitsTimeoutScaling(t *testing.T) {
 		must(a.SetMembers(0, voters(1, 2, 3)))
 		a.setScale(10)
 		if a.scale != c.level || a.cfg.Hold > a.base.MaxHold {
-			t.Errorf("%+v: level %d, Hold %v", c.c, a.scale, a.cfg.Hold)
+			t.Errorf("%+v: scale = %d and Hold = %v, which does not match MaxHold", c.c, a.scale, a.cfg.Hold)
 		}
 	}
 	if err := (Config{Self: 1, MaxHold: ms}).Validate(); err == nil {
-		t.Error("MaxHold below Hold is taken")
+		t.Error("Validate accepted a MaxHold below Hold")
 	}
 }

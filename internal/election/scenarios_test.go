@@ -12,11 +12,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-var depth = flag.Int("depth", 5, "frames after the kill whose delays TestEveryOrder tries in all ways")
+var depth = flag.Int("depth", 5, "number of frames after the leader's crash whose delays are enumerated")
 
-// TestRoundBoundHoldsForEveryDelayAssignment tries, for each crash point of a nominee, reported by a port or not, with equal
-// and unequal logs, every assignment of the shortest and the longest delay to the first frames
-// after the leader's death.
+// This test enumerates every assignment of the shortest and the longest delay to the first frames
+// after the leader's crash. It does so for each phase in which a nominee can crash, with and
+// without a port reporting that crash, and with equal and unequal logs.
 func TestRoundBoundHoldsForEveryDelayAssignment(t *testing.T) {
 	for _, voters := range []int{3, 5} {
 		d := *depth
@@ -35,7 +35,7 @@ func TestRoundBoundHoldsForEveryDelayAssignment(t *testing.T) {
 				}
 			}
 		}
-		t.Logf("n=%d: %d elections: %d crash points, told and not, equal and unequal logs, all delays of the first %d frames", voters, n, phases+1, d)
+		t.Logf("n=%d: %d elections with %d crash points, reported and silent, equal and unequal logs, and all delays of the first %d frames", voters, n, phases+1, d)
 	}
 }
 
@@ -61,11 +61,11 @@ func TestDelayEnumerationCatchesIgnoredLogPositions(t *testing.T) {
 			return
 		}
 	}
-	t.Error("members that do not compare logs keep E1 in every order")
+	t.Error("E1 held for every delay assignment although members do not compare logs")
 }
 
-// TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting: safe and live with PreVote and CheckQuorum on and off. E1
-// assumes PreVote.
+// Elections must be safe and live with PreVote and CheckQuorum on or off. E1 is checked only with
+// PreVote, which it assumes.
 func TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting(t *testing.T) {
 	for i := range 4 {
 		preVote, checkQuorum := i&1 != 0, i&2 != 0
@@ -83,9 +83,9 @@ func TestElectionSucceedsWithAnyPreVoteAndCheckQuorumSetting(t *testing.T) {
 	}
 }
 
-// TestArbiterIsNoWorseThanStockOutsideAssumptions: frames and disks that take longer than AttemptTimeout covers, and members that do
-// not know the ends of their logs. Raft stays safe and gets its leader, and E3 and E4 hold. The
-// rounds are printed, with those of stock raft beside them.
+// This test violates the assumptions of E1 with networks and disks that are slower than
+// AttemptTimeout allows, and with members that do not know their log positions. Raft must stay safe
+// and elect a leader, E3 and E4 must hold, and the results must be no worse than stock raft's.
 func TestArbiterIsNoWorseThanStockOutsideAssumptions(t *testing.T) {
 	for _, o := range []struct {
 		name   string
@@ -96,7 +96,7 @@ func TestArbiterIsNoWorseThanStockOutsideAssumptions(t *testing.T) {
 		{"16 times as slow", func(k *electionRun) { k.setup.slowdown = 16 }},
 		{"suddenly 4 times as slow", func(k *electionRun) { k.setup.slowdown, k.setup.sudden = 4, true }},
 		{"suddenly 16 times as slow", func(k *electionRun) { k.setup.slowdown, k.setup.sudden = 16, true }},
-		{"positions after restart", func(k *electionRun) { k.setup.unknownPositions = true }},
+		{"log positions unknown after restart", func(k *electionRun) { k.setup.unknownPositions = true }},
 	} {
 		t.Run(o.name, func(t *testing.T) {
 			n := max(100, *trials/4)
@@ -118,13 +118,12 @@ func TestArbiterIsNoWorseThanStockOutsideAssumptions(t *testing.T) {
 			_, worst := on.above()
 			_, stockWorst := off.above()
 			if worst > stockWorst || on.Took > off.Took || !strings.HasPrefix(o.name, "suddenly") && on.beyond(1) > off.beyond(1) {
-				t.Errorf("worse than stock raft")
+				t.Errorf("the arbiter needs more rounds or more time than stock raft")
 			}
 		})
 	}
 }
 
-// TestJointAndLearnerConfigurationsElectInOneRound: joint consensus and learners, with raft itself.
 func TestJointAndLearnerConfigurationsElectInOneRound(t *testing.T) {
 	for name, conf := range map[string]*raftpb.ConfState{
 		"joint":           {Voters: []uint64{1, 2, 3}, VotersOutgoing: []uint64{1, 2, 3, 4, 5}},
@@ -140,15 +139,15 @@ func TestJointAndLearnerConfigurationsElectInOneRound(t *testing.T) {
 					t.Fatalf("seed %d: %v", seed, err)
 				}
 				if r.rounds != 1 {
-					t.Fatalf("seed %d: %d rounds", seed, r.rounds)
+					t.Fatalf("seed %d: %d rounds, want 1", seed, r.rounds)
 				}
 			}
 		})
 	}
 }
 
-// TestPositionsAreDerivedFromRaftMessages: raft's messages are enough to know where the logs of members end that
-// did not restart.
+// A member that has not restarted can derive its log position from raft's messages alone, without a
+// call to Position.
 func TestPositionsAreDerivedFromRaftMessages(t *testing.T) {
 	nominated := 0
 	for seed := range uint64(200) {
@@ -167,7 +166,7 @@ func TestPositionsAreDerivedFromRaftMessages(t *testing.T) {
 	}
 }
 
-// TestLogEndLiesWithinPositionBounds: whenever a position is known, raft's log ends within its bounds.
+// Whenever the arbiter considers a position known, raft's log must end within its bounds.
 func TestLogEndLiesWithinPositionBounds(t *testing.T) {
 	known := 0
 	for seed := range uint64(100) {
@@ -180,7 +179,7 @@ func TestLogEndLiesWithinPositionBounds(t *testing.T) {
 			}
 			known++
 			if at := n.last(); p.highest().less(at) || at.less(p.lower) && len(p.pending) == 0 {
-				w.fail("%w: %d ends at %v, its arbiter says %v to %v", errPosition, n.id, at, p.lower, p.highest())
+				w.fail("%w: the log of member %d ends at %v, but its arbiter's bounds are %v to %v", errPosition, n.id, at, p.lower, p.highest())
 			}
 		}
 		if _, err := k.run(); err != nil {
@@ -188,13 +187,13 @@ func TestLogEndLiesWithinPositionBounds(t *testing.T) {
 		}
 	}
 	if known < 10000 {
-		t.Errorf("positions were known %d times", known)
+		t.Errorf("positions were checked only %d times, want at least 10000", known)
 	}
 }
 
 var errPosition = errors.New("position")
 
-// TestLeadershipTransferTakesOneRound: an operator's transfer works as without an arbiter.
+// A leadership transfer must work as it does without an arbiter.
 func TestLeadershipTransferTakesOneRound(t *testing.T) {
 	for seed := range uint64(40) {
 		w := newWorld(setup{seed: seed, voters: 5, mode: On, preVote: seed&1 == 0, checkQuorum: seed&2 == 0, lossy: seed&4 == 0})
@@ -205,16 +204,16 @@ func TestLeadershipTransferTakesOneRound(t *testing.T) {
 		l.rn.TransferLeader(4)
 		w.pump(l)
 		if !w.run(w.now+time.Second, func() bool { n := w.leader(); return n != nil && n.id == 4 }) || w.err() != nil {
-			t.Fatalf("seed %d: 4 does not lead: %v", seed, w.err())
+			t.Fatalf("seed %d: member 4 did not become leader: %v", seed, w.err())
 		}
 		if took := w.now - 300*time.Millisecond; len(w.rounds) != 1 || took > 50*time.Millisecond {
-			t.Errorf("seed %d: %v, after %v", seed, w.rounds, took)
+			t.Errorf("seed %d: the transfer took rounds %v and %v, want one round within 50ms", seed, w.rounds, took)
 		}
 	}
 }
 
-// attack has one modified member campaign without end. It counts the writes that are committed
-// meanwhile; one is proposed every 10ms.
+// attack makes one faulty member campaign continuously while a write is proposed every 10ms. It
+// returns the number of committed writes.
 func attack(mode Mode, typ raftpb.MessageType, seed uint64) (decided int, err error) {
 	w := newWorld(setup{seed: seed, voters: 5, mode: mode, preVote: true, checkQuorum: true})
 	w.at(time.Millisecond, func() { must(w.nodes[0].rn.Campaign()); w.pump(w.nodes[0]) })
@@ -244,12 +243,12 @@ func attack(mode Mode, typ raftpb.MessageType, seed uint64) (decided int, err er
 	write()
 	w.run(w.now+3*time.Second, nil)
 	if mode == On && w.nodes[0].arb.peer(5) == nil {
-		return 0, errors.New("the attacker is no member")
+		return 0, errors.New("the attacker is not in the configuration")
 	}
 	return len(w.committed) - before, w.err()
 }
 
-// Endless campaigns without cause are held back, and writes go on.
+// Unjustified campaigns are held back, so that writes continue.
 func TestWritesContinueDuringCampaignFlood(t *testing.T) {
 	for _, typ := range []raftpb.MessageType{raftpb.MsgVote, raftpb.MsgPreVote, raftpb.MsgTimeoutNow} {
 		for seed := range uint64(5) {
@@ -264,30 +263,29 @@ func TestWritesContinueDuringCampaignFlood(t *testing.T) {
 			if on < 290 {
 				t.Errorf("%v, seed %d: %d of 300 writes with the arbiter, %d without", typ, seed, on, off)
 			}
-			if typ == raftpb.MsgVote && off > 100 { // the check must be able to fail
-				t.Errorf("%v, seed %d: stock raft decides %d of 300 writes: this is no attack", typ, seed, off)
+			if typ == raftpb.MsgVote && off > 100 { // As a negative control, the attack must hurt stock raft.
+				t.Errorf("%v, seed %d: stock raft committed %d of 300 writes, so the attack is ineffective", typ, seed, off)
 			}
 			t.Logf("%v, seed %d: %d of 300 writes with the arbiter, %d without", typ, seed, on, off)
 		}
 	}
 }
 
-// TestNextMemberIsNominatedWhenRaftRefusesToCampaign: raft silently refuses to campaign with a configuration that it did not apply.
-// The next best member is nominated.
+// Raft silently refuses to campaign while it has an unapplied configuration change. The next best
+// member must then be nominated.
 func TestNextMemberIsNominatedWhenRaftRefusesToCampaign(t *testing.T) {
 	b := steadyCluster(t, On, voters(1, 2, 3), 1, 2, 3)
 	b.kill(0)
 	b.advance(2 * ms)
 	if b.out[1].Inject == nil {
-		t.Fatal("2 is not nominated")
+		t.Fatal("member 2 was not nominated")
 	}
-	b.advance(25 * ms) // 2's raft does nothing
+	b.advance(25 * ms) // Member 2's raft does not campaign.
 	if b.out[2].Inject == nil {
-		t.Error("3 is not nominated after it")
+		t.Error("member 3 was not nominated after member 2 failed")
 	}
 }
 
-// TestSimulationIsDeterministic: the same seed gives the same run.
 func TestSimulationIsDeterministic(t *testing.T) {
 	course := func() uint64 {
 		h := fnv.New64a()
@@ -301,6 +299,6 @@ func TestSimulationIsDeterministic(t *testing.T) {
 		return h.Sum64()
 	}
 	if a, b := course(), course(); a != b {
-		t.Error("two runs differ")
+		t.Error("two runs with the same seeds differ")
 	}
 }

@@ -57,20 +57,20 @@ const (
 	knownFlags = 1<<iota - 1
 )
 
-// claim says who campaigns or leads in a term.
+// claim names the member that campaigns or leads in a term.
 type claim struct {
 	term   uint64
 	member fabric.MemberID
 	kind   uint32
 }
 
-// above reports whether c replaces o. One term has one leader. Of several candidates of one term
-// the first one counts.
+// above reports whether c supersedes o. A leader supersedes a candidate of the same term. Among
+// several candidates of one term, the first one seen is kept.
 func (c claim) above(o claim) bool {
 	return c.term > o.term || c.term == o.term && c.kind > o.kind
 }
 
-// endorsement names a nominee, once in each attempt.
+// endorsement is a member's support for a nominee in one attempt.
 type endorsement struct {
 	term    uint64
 	attempt uint32
@@ -81,14 +81,15 @@ func (e endorsement) above(o endorsement) bool {
 	return e.term > o.term || e.term == o.term && e.attempt > o.attempt
 }
 
-// entry identifies the last entry of a log. Logs are compared as raft does it.
+// entry identifies a log entry. Entries are ordered by term and then by index, as raft compares
+// logs.
 type entry struct{ term, index uint64 }
 
 func (e entry) less(o entry) bool {
 	return e.term < o.term || e.term == o.term && e.index < o.index
 }
 
-// section is the decoded form.
+// section is the decoded election section of a row.
 type section struct {
 	claim          claim
 	flags          uint32
@@ -132,15 +133,15 @@ func (s *section) append(dst []byte) []byte {
 	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionElection, Version: sectionVersion, Value: v})
 }
 
-// parse decodes into s, and reuses its slice. After an error s has no meaning.
+// parse decodes raw into s, reusing s.ids. After an error, the contents of s are undefined.
 func (s *section) parse(raw *fabric.Section) error {
 	b, le := raw.Value, binary.LittleEndian
 	if raw.Version < sectionVersion || len(b) < sectionFixedLen {
-		return fmt.Errorf("section of version %d with %d bytes", raw.Version, len(b))
+		return fmt.Errorf("unsupported or truncated section: version %d, %d bytes", raw.Version, len(b))
 	}
 	n := le.Uint32(b[36:])
 	if want := sectionFixedLen + 8*int(n); n > MaxMembers || len(b) < want || raw.Version == sectionVersion && len(b) != want {
-		return fmt.Errorf("section of version %d with %d members in %d bytes", raw.Version, n, len(b))
+		return fmt.Errorf("section of version %d lists %d members, which does not match its length of %d bytes", raw.Version, n, len(b))
 	}
 	*s = section{
 		claim:       claim{le.Uint64(b), fabric.MemberID(le.Uint64(b[8:])), le.Uint32(b[16:])},
@@ -154,7 +155,7 @@ func (s *section) parse(raw *fabric.Section) error {
 		s.ids = append(s.ids, fabric.MemberID(le.Uint64(b[sectionFixedLen+8*i:])))
 	}
 	if raw.Version == sectionVersion && (s.flags&^knownFlags != 0 || s.heard>>n != 0) {
-		return fmt.Errorf("reserved bits: flags %#x, mask %#x of %d members", s.flags, s.heard, n)
+		return fmt.Errorf("reserved bits are set: flags %#x, mask %#x for %d members", s.flags, s.heard, n)
 	}
 	return s.validate()
 }
@@ -168,7 +169,7 @@ func (s *section) validate() error {
 	case s.endorsement.attempt > maxAttempt:
 		return fmt.Errorf("attempt %d is too large", s.endorsement.attempt)
 	case s.is(flagCanEndorse) && s.upper.less(s.lower):
-		return fmt.Errorf("position %v above its upper bound %v", s.lower, s.upper)
+		return fmt.Errorf("log position %v is above its upper bound %v", s.lower, s.upper)
 	case s.attemptTimeout < 0:
 		return fmt.Errorf("attempt timeout %d is negative", s.attemptTimeout)
 	case s.is(flagObserves) && s.is(flagActs):
@@ -177,26 +178,26 @@ func (s *section) validate() error {
 	return nil
 }
 
-// needsPublishing reports whether s says something new that others wait for.
+// needsPublishing reports whether s differs from old in a way that peers must see immediately.
 func (s *section) needsPublishing(old *section) bool {
 	return s.claim != old.claim || s.flags != old.flags || s.endorsement != old.endorsement || s.transfer != old.transfer ||
 		s.heard != old.heard || !slices.Equal(s.ids, old.ids) || s.is(flagFenced) && (s.lower != old.lower || s.upper != old.upper)
 }
 
-// checkAfter returns an error if an honest member cannot have published s after old.
+// checkAfter returns an error if a correct member cannot have published s after old.
 func (s *section) checkAfter(old *section) error {
 	same := func(a, b claim) bool { return a.term == b.term && a.kind == b.kind }
 	switch {
 	case old.claim.above(s.claim):
-		return fmt.Errorf("claim falls from %v to %v", old.claim, s.claim)
+		return fmt.Errorf("claim decreased from %v to %v", old.claim, s.claim)
 	case same(s.claim, old.claim) && s.claim.member != old.claim.member:
-		return fmt.Errorf("claim changes from %v to %v", old.claim, s.claim)
+		return fmt.Errorf("claimant changed within a term from %v to %v", old.claim, s.claim)
 	case old.endorsement.above(s.endorsement):
-		return fmt.Errorf("endorsement falls from %v to %v", old.endorsement, s.endorsement)
+		return fmt.Errorf("endorsement decreased from %v to %v", old.endorsement, s.endorsement)
 	case !s.endorsement.above(old.endorsement) && s.endorsement != old.endorsement:
-		return fmt.Errorf("endorses twice in one attempt: %v, then %v", old.endorsement, s.endorsement)
+		return fmt.Errorf("two endorsements in one attempt: %v and %v", old.endorsement, s.endorsement)
 	case s.progress < old.progress:
-		return fmt.Errorf("progress falls from %d to %d", old.progress, s.progress)
+		return fmt.Errorf("progress counter decreased from %d to %d", old.progress, s.progress)
 	}
 	return nil
 }

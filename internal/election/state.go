@@ -6,22 +6,23 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// State is what an arbiter knows, for metrics and people.
+// State is a snapshot of an arbiter, for metrics and status output.
 type State struct {
-	// Mode is the one in force. It is Off while a voter is stock.
+	// Mode is the effective mode. It is Off while a voter runs stock etcd.
 	Mode Mode
-	// Term is the highest known one. Claimant leads in it if Leads is set, and campaigns otherwise;
-	// 0: nobody.
+	// Term is the highest known term. Claimant is its leader if Leads is set and its candidate
+	// otherwise, or 0 if the term has neither.
 	Term     uint64
 	Claimant fabric.MemberID
 	Leads    bool
-	// Suspects: this member suspects the claimant. Electing: an election is under way.
+	// Suspects reports whether this member suspects the claimant, and Electing whether an election
+	// is in progress.
 	Suspects, Electing bool
-	// Abstains is why this member would not endorse anybody now; empty if it would.
+	// Abstains is the reason why this member cannot endorse a nominee now, or empty if it can.
 	Abstains string
-	// Held is the number of messages that are held.
+	// Held is the number of messages being withheld from raft.
 	Held int
-	// AttemptTimeout and Hold are those in force on this network.
+	// AttemptTimeout and Hold are the configured timeouts as scaled to the network.
 	AttemptTimeout, Hold time.Duration
 	// LeaderSuspectAfter is the silence after which this member would suspect its leader, if that
 	// leader has work to do. It is 0 unless another member leads. MinLeaderSuspectAfter is the value
@@ -30,20 +31,20 @@ type State struct {
 	Peers                                     []PeerState
 }
 
-// PeerState is what an arbiter knows of another member.
+// PeerState is an arbiter's view of another member.
 type PeerState struct {
 	ID        fabric.MemberID
 	Suspected bool
-	// SuspectAfter is the silence after which it is suspected, adapted to observed delays, and at
-	// least Config.LeaderTimeout.
+	// SuspectAfter is the silence after which the peer is suspected. It is adapted to observed
+	// delays and is at least Config.LeaderTimeout.
 	SuspectAfter time.Duration
-	// LastHeard is the time of its last sign of life; valid if Heard is set.
+	// LastHeard is when the peer was last heard from. It is valid if Heard is set.
 	LastHeard time.Duration
 	Heard     bool
 	Mode      Mode
 }
 
-// State returns a copy of the state.
+// State returns a snapshot of the arbiter's state.
 func (a *Arbiter) State() State {
 	s := State{
 		Mode: a.mode(), Term: a.claim.term, Claimant: a.claim.member, Leads: a.claim.kind == claimLead,
@@ -76,7 +77,8 @@ func (a *Arbiter) State() State {
 	return s
 }
 
-// Abstain has this member endorse nobody, for a reason that the caller knows; with "" it may again.
+// Abstain withdraws this member's endorsement and prevents further ones for the given reason. An
+// empty reason allows endorsements again.
 func (a *Arbiter) Abstain(now time.Duration, why string) {
 	a.setNow(now)
 	if a.abstainReason = why; why != "" {
@@ -85,13 +87,14 @@ func (a *Arbiter) Abstain(now time.Duration, why string) {
 	a.step()
 }
 
-// Withhold has this member give no further endorsement while it is on. Unlike Abstain it leaves the one that was given as it is.
+// Withhold prevents further endorsements while on is true. Unlike Abstain, it leaves the current
+// endorsement in place.
 func (a *Arbiter) Withhold(on bool) { a.withheld = on }
 
-// Hears reports whether a peer is heard, and not suspected.
+// Hears reports whether a peer has been heard from and is not suspected.
 func (a *Arbiter) Hears(id fabric.MemberID) bool { return a.hears(id) }
 
-// Endorsement is the last one that a peer's row has shown; nominee 0: none.
+// Endorsement returns the endorsement in a peer's latest row. The nominee is 0 if there is none.
 func (a *Arbiter) Endorsement(id fabric.MemberID) (term uint64, attempt uint32, nominee fabric.MemberID) {
 	if p := a.peer(id); p != nil && p.seen {
 		return p.row.endorsement.term, p.row.endorsement.attempt, p.row.endorsement.nominee

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// twoFail is an election of 4 to 9 members in which two nominees fail in any case,
-// half of them by standing still: the mix in which rare faults were found first.
+// twoFail returns an election among 4 to 9 members in which two nominees always fail, half of them
+// by stalling. This mix has been the quickest to expose rare bugs.
 func twoFail(seed uint64) electionRun {
 	rng := mathrand.New(mathrand.NewPCG(seed, 77))
 	bit := func() bool { return rng.IntN(2) == 0 }
@@ -21,14 +21,14 @@ func twoFail(seed uint64) electionRun {
 	return k
 }
 
-// TestRoundBoundHoldsWhenTwoNomineesFail: E1 in elections of that mix; -trials and -seed as for TestRounds.
+// The flags -trials and -seed select the elections.
 func TestRoundBoundHoldsWhenTwoNomineesFail(t *testing.T) {
 	var all tally
 	for i := range uint64(*trials) {
 		k := twoFail(*firstSeed + i)
 		r, err := k.run()
 		if err != nil {
-			t.Errorf("go test ./internal/election -run TestTwoFail -trials 1 -seed %d: n = %d: %v", *firstSeed+i, k.setup.voters, err)
+			t.Errorf("go test ./internal/election -run TestRoundBoundHoldsWhenTwoNomineesFail -trials 1 -seed %d: n = %d: %v", *firstSeed+i, k.setup.voters, err)
 		}
 		all.add(r)
 	}

@@ -16,10 +16,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// world runs real raft nodes with arbiters in virtual time, on one thread. The network has delays,
-// keeps the order for each pair, and sends lost messages again. Disks take time. Members crash,
-// lose what they did not sync, and come back. The world counts rounds and checks E2, E3 and E4
-// while it runs.
+// world simulates real raft nodes with arbiters in virtual time, on one goroutine. The network
+// delays messages, preserves their order between each pair of members, and retransmits lost ones.
+// Disk writes take time. Members crash, lose unsynced state and restart. The world counts rounds
+// and checks E2, E3 and E4 as it runs.
 type world struct {
 	setup   setup
 	rng     *mathrand.Rand
@@ -27,29 +27,29 @@ type world struct {
 	now     time.Duration
 	events  queue
 	nodes   []*node
-	cut     map[[2]uint64]bool // messages of raft get lost
-	severed map[[2]uint64]bool // rows as well: one way
+	cut     map[[2]uint64]bool // directed links that drop raft messages
+	severed map[[2]uint64]bool // directed links that drop both messages and rows
 
 	counting        bool
 	rounds          map[claim]bool
-	leaders         map[uint64]uint64 // term: id
-	committed       []string          // by index: term and data
-	committedInTerm []uint64          // the highest term that was led then
+	leaders         map[uint64]uint64 // leader ID by term
+	committed       []string          // term and data of each committed entry, by index
+	committedInTerm []uint64          // highest term with a leader when each entry was committed
 	endorsements    map[endorsementKey]endorsementRecord
 	seen            map[EventKind]int
 	errs            []error
 
-	script   []time.Duration // delays of the first frames after the kill, if not random
+	script   []time.Duration // If set, script fixes the delays of the first frames after the leader's crash.
 	scripted int
 	check    func(*world, *node)
 
 	plan         []crash
 	restartDelay time.Duration
-	// attempts is the highest number of one since the start.
+	// attempts is the highest attempt number seen so far.
 	attempts      uint32
 	crashed       int
-	changed       int // changes of the configuration applied
-	quickRestarts int // endorsers that will restart at once
+	changed       int // number of applied configuration changes
+	quickRestarts int // number of endorsers that are still to be restarted
 	phases        map[phase]int
 	targets       []fabric.MemberID // crashed nominees
 }
@@ -65,30 +65,30 @@ type endorsementRecord struct {
 	at      time.Duration
 }
 
-// setup is the configuration of a world. Delays are bounded by reach. The arbiters' AttemptTimeout
-// has to cover three of these and two of slowest.
+// setup configures a world. For E1 to hold, the arbiters' AttemptTimeout must cover three of the
+// longest network delays and two of the slowest disk writes.
 type setup struct {
 	seed              uint64
 	voters            int
-	conf              *raftpb.ConfState // instead of voters
+	conf              *raftpb.ConfState // overrides voters if set
 	mode              Mode
 	lossy             bool
 	preVote           bool
 	checkQuorum       bool
 	cfg               Config
-	unknownPositions  bool           // nobody is given its position
-	tamper            func(*Arbiter) // a planted bug
-	loseDisk          bool           // disks are empty after a restart: a planted bug
-	slowdown          int            // delays and disks take so many times as long
-	sudden            bool           // from the kill on
+	unknownPositions  bool           // Position is never called
+	tamper            func(*Arbiter) // plants a bug, if set
+	loseDisk          bool           // planted bug: disks are empty after a restart
+	slowdown          int            // factor applied to network and disk delays
+	sudden            bool           // slowdown applies only after the leader's crash
 	synchronizedTicks bool           // all members tick at about the same time
-	neverHold         bool           // nothing is ever held: a planted bug
+	neverHold         bool           // planted bug: held messages reach raft anyway
 }
 
 const (
 	minDelay   = 50 * time.Microsecond
 	maxDelay   = time.Millisecond
-	resendTime = time.Millisecond // a loss costs as much
+	resendTime = time.Millisecond // delay added by one lost packet
 	maxResends = 3
 	minSync    = 100 * time.Microsecond
 	maxSync    = 3 * time.Millisecond
@@ -99,9 +99,9 @@ const (
 
 type node struct {
 	id           uint64
-	rate         time.Duration // of its clock, in percent
+	rate         time.Duration // clock rate in percent of real time
 	up, reviving bool
-	pausedUntil  time.Duration // until then it does nothing
+	pausedUntil  time.Duration // the node processes no events until then
 	incarnation  uint64
 	rn           *raft.RawNode
 	storage      *raft.MemoryStorage
@@ -111,43 +111,43 @@ type node struct {
 	applied      uint64
 	version      uint64
 	wake         time.Duration
-	since        map[*raftpb.Message]holdRecord // what is held
-	arrivals     map[uint64]time.Duration       // of the newest message to each member
+	since        map[*raftpb.Message]holdRecord // messages that the arbiter holds
+	arrivals     map[uint64]time.Duration       // arrival time of the latest message to each member
 }
 
-// holdRecord says since when a message is held, and for how long it may be.
+// holdRecord stores when a message was held and for how long it may be held.
 type holdRecord struct{ at, limit time.Duration }
 
-// phase is when a nominee crashes. All of them are tried.
+// phase is a point in an election at which a nominee can fail.
 type phase int
 
 const (
-	atFence       phase = iota // the best member, before anybody endorses it
-	atEndorsed                 // when it has endorsed itself
-	atNominated                // when it has seen its majority
-	atInjected                 // raft campaigns, nothing is on disk
-	atPersisted                // its vote is on disk, nothing is sent
-	atSomeVotes                // some of its MsgVotes are out
-	atAllVotes                 // all are
-	atFirstGrant               // one vote has come in
-	atElected                  // it leads, and nobody knows
-	atSomeAppends              // some of its first MsgApps are out
+	atFence       phase = iota // the best member has not been endorsed yet
+	atEndorsed                 // the nominee has endorsed itself
+	atNominated                // the nominee has seen a majority
+	atInjected                 // raft campaigns, but nothing is persisted
+	atPersisted                // the vote is persisted, but nothing is sent
+	atSomeVotes                // some vote requests are sent
+	atAllVotes                 // all vote requests are sent
+	atFirstGrant               // one vote has arrived
+	atElected                  // the nominee leads, but no other member knows
+	atSomeAppends              // some of the first appends are sent
 	phases
 )
 
-var phaseNames = [...]string{"seal", "endorsed", "nominated", "injected", "persisted", "some votes", "all votes", "first grant", "elected", "some appends"}
+var phaseNames = [...]string{"fence", "endorsed", "nominated", "injected", "persisted", "some votes", "all votes", "first grant", "elected", "some appends"}
 
 func (p phase) String() string { return phaseNames[p] }
 
-// crash is one of a nominee; silent: no port tells; hang: it stands still, and
-// goes on later where it was.
+// crash is a planned failure of a nominee. If silent is set, no port reports it. If hang is set,
+// the nominee only stalls and later resumes.
 type crash struct {
 	at           phase
 	silent, hang bool
-	quickRestart bool // it comes back at once
+	quickRestart bool // the nominee restarts immediately
 }
 
-// raftRandom makes raft's election timeouts repeatable.
+// raftRandom replaces crypto/rand's reader to make raft's election timeouts reproducible.
 type raftRandom struct{ *mathrand.PCG }
 
 func (r raftRandom) Read(b []byte) (int, error) {
@@ -182,7 +182,7 @@ func newWorld(s setup) *world {
 	return w
 }
 
-// format gives a member a disk as all start with it.
+// format gives a node fresh storage with the initial configuration.
 func (n *node) format(conf *raftpb.ConfState) {
 	n.storage, n.applied = raft.NewMemoryStorage(), 1
 	must(n.storage.ApplySnapshot(&raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}}))
@@ -210,12 +210,13 @@ func (w *world) fail(format string, args ...any) {
 
 func (w *world) at(t time.Duration, do func()) { w.events.push(t, simEvent{do: do}) }
 
-// after runs do for a node, unless it crashed meanwhile.
+// after schedules do to run after d, unless the node crashes before then.
 func (w *world) after(d time.Duration, n *node, do func()) {
 	w.events.push(w.now+d, simEvent{n: n, incarnation: n.incarnation, do: do})
 }
 
-// dispatch does what is due.
+// dispatch processes one event. It drops events of crashed nodes and postpones those of stalled
+// nodes.
 func (w *world) dispatch(h simEvent) {
 	switch n := h.n; {
 	case n != nil && (!n.up || n.incarnation != h.incarnation):
@@ -233,7 +234,8 @@ func (w *world) dispatch(h simEvent) {
 	}
 }
 
-// run lets time pass until done, or until the end.
+// run processes events until done returns true or the given time is reached. It reports whether
+// done returned true.
 func (w *world) run(until time.Duration, done func() bool) bool {
 	for w.events.due(until) && len(w.errs) == 0 {
 		at, h := w.events.pop()
@@ -253,7 +255,7 @@ func (w *world) between(low, high time.Duration) time.Duration {
 	return low + time.Duration(w.rng.Int64N(int64(high-low)+1))
 }
 
-// delay is how long a frame takes.
+// delay returns the network delay of the next frame.
 func (w *world) delay() time.Duration {
 	if w.script != nil {
 		if w.counting && w.scripted < len(w.script) {
@@ -274,7 +276,7 @@ func (w *world) delay() time.Duration {
 	return w.stretched(d)
 }
 
-// stretched is how long it takes.
+// stretched applies the configured slowdown to a delay.
 func (w *world) stretched(d time.Duration) time.Duration {
 	if w.counting || !w.setup.sudden {
 		d *= time.Duration(max(1, w.setup.slowdown))
@@ -330,7 +332,7 @@ func (w *world) start(n *node) {
 	w.act(n)
 }
 
-// clock is what a member's clock shows, when the time at which it shows t.
+// clock returns the node's local time. The method when is its inverse.
 func (w *world) clock(n *node) time.Duration { return w.now * n.rate / 100 }
 
 func (w *world) when(n *node, t time.Duration) time.Duration { return (t*100 + n.rate - 1) / n.rate }
@@ -355,7 +357,8 @@ func (w *world) tick(n *node) {
 	w.after(raftTick*100/n.rate, n, func() { w.tick(n) })
 }
 
-// crash stops a member; what its disk does not have is lost.
+// crash stops a node, which loses its unsynced state. Unless silent is set, its peers' ports report
+// it down.
 func (w *world) crash(n *node, silent bool) {
 	n.up = false
 	n.incarnation++
@@ -374,7 +377,8 @@ func (w *world) crash(n *node, silent bool) {
 	}
 }
 
-// crashAsPlanned crashes a nominee if that is planned for now.
+// crashAsPlanned makes a nominee fail if the plan calls for that in the given phase. It reports
+// whether the node has crashed.
 func (w *world) crashAsPlanned(n *node, at phase) bool {
 	if len(w.plan) == 0 || w.plan[0].at != at || !n.up || !w.counting {
 		return false
@@ -385,7 +389,8 @@ func (w *world) crashAsPlanned(n *node, at phase) bool {
 	w.phases[at]++
 	w.targets = append(w.targets, fabric.MemberID(n.id))
 	if c.hang {
-		least := w.between(minHang, w.restartDelay) // shorter ones are delays, which AttemptTimeout covers
+		// Shorter stalls count as ordinary delays, which AttemptTimeout covers.
+		least := w.between(minHang, w.restartDelay)
 		n.pausedUntil = max(n.pausedUntil, w.now+w.between(least, []time.Duration{2, 20}[w.rng.IntN(2)]*w.restartDelay))
 		return false
 	}
@@ -420,7 +425,7 @@ func (w *world) upVoters() (n int) {
 	return n
 }
 
-// restartOneMember restarts a member, so that a majority is alive.
+// restartOneMember schedules the restart of a crashed member, so that a majority will be alive.
 func (w *world) restartOneMember() {
 	var dead []*node
 	for _, n := range w.nodes {
@@ -436,7 +441,7 @@ func (w *world) restartOneMember() {
 	})
 }
 
-// pump handles raft's Ready in etcd's order: a leader sends before it writes.
+// pump processes raft's Ready in the same order as etcd, in which a leader sends before it writes.
 func (w *world) pump(n *node) {
 	for n.up && !n.busy && n.rn.HasReady() {
 		n.busy = true
@@ -496,7 +501,7 @@ func isCampaign(m *raftpb.Message) bool {
 
 func isVote(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgVote }
 
-// outgoing is what etcd sends of a Ready: the last of several MsgAppResps.
+// outgoing filters the messages of a Ready as etcd does, keeping only the last MsgAppResp.
 func outgoing(msgs []*raftpb.Message) (out []*raftpb.Message) {
 	for i, m := range msgs {
 		if m.GetType() == raftpb.MsgAppResp && slices.ContainsFunc(msgs[i+1:], func(o *raftpb.Message) bool { return o.GetType() == raftpb.MsgAppResp }) {
@@ -507,7 +512,8 @@ func outgoing(msgs []*raftpb.Message) (out []*raftpb.Message) {
 	return out
 }
 
-// send puts messages on the wire, or some of them before a crash.
+// send transmits a node's messages. If a crash is planned for this point, it transmits only some of
+// them.
 func (w *world) send(n *node, msgs []*raftpb.Message) {
 	if len(msgs) == 0 {
 		return
@@ -583,7 +589,7 @@ func (w *world) deliver(n *node, m *raftpb.Message) {
 	w.pump(n)
 }
 
-// step hands a message to raft, and counts rounds.
+// step passes a message to raft and counts the rounds.
 func (w *world) step(n *node, m *raftpb.Message) {
 	if *verbose && w.counting && isCampaign(m) {
 		fmt.Printf("%v %d: < %v\n", w.now, n.id, raft.DescribeMessage(m, nil))
@@ -591,13 +597,13 @@ func (w *world) step(n *node, m *raftpb.Message) {
 	if w.counting && m.GetType() == raftpb.MsgVote {
 		w.rounds[claim{m.GetTerm(), fabric.MemberID(m.GetFrom()), claimCampaign}] = true
 	}
-	_ = n.rn.Step(m) // dropped proposals and the like
+	_ = n.rn.Step(m) // Errors such as dropped proposals are expected.
 	if m.GetType() == raftpb.MsgVoteResp && !m.GetReject() {
 		w.crashAsPlanned(n, atFirstGrant)
 	}
 }
 
-// act does what an arbiter wants.
+// act carries out the output of a node's arbiter and checks the invariants.
 func (w *world) act(n *node) {
 	if !n.up {
 		return
@@ -666,14 +672,14 @@ func (w *world) injectFaultAt(n *node, e Event) bool {
 	return false
 }
 
-// restartAtOnce restarts a member without a pause.
+// restartAtOnce crashes a node and restarts it within 5ms.
 func (w *world) restartAtOnce(n *node) {
 	w.crash(n, w.rng.IntN(2) == 0)
 	w.at(w.now+w.between(minDelay, 5*time.Millisecond), func() { w.start(n) })
 }
 
-// best is the member that will be nominated first: the longest log, then the
-// lowest id.
+// best returns the member that will be nominated first: the one with the longest log, and among
+// those the lowest ID.
 func (w *world) best() (id uint64) {
 	var high entry
 	for _, n := range w.nodes {
@@ -692,22 +698,22 @@ func (n *node) last() entry {
 	return entry{t, i}
 }
 
-// checkE4: an attempt is over for everybody three attempt timeouts after anybody's endorsement,
-// also across restarts.
+// checkE4 fails the run if a member endorses twice in one attempt, even across a restart. An
+// attempt number may be reused only after startTimeouts attempt timeouts.
 func (w *world) checkE4(n *node, e Event) {
 	key := endorsementKey{n.id, e.Term, e.Attempt}
 	if was, ok := w.endorsements[key]; ok && w.now < was.at+startTimeouts*n.arb.cfg.AttemptTimeout*100/n.rate {
-		w.fail("%w: %d endorses %v and %v in attempt %d of term %d, %v later", errE4, n.id, was.nominee, e.Member, e.Attempt, e.Term, w.now-was.at)
+		w.fail("%w: member %d endorsed %v and %v in attempt %d of term %d, %v apart", errE4, n.id, was.nominee, e.Member, e.Attempt, e.Term, w.now-was.at)
 	}
 	w.endorsements[key] = endorsementRecord{e.Member, w.now}
 	w.attempts = max(w.attempts, e.Attempt)
 }
 
-// checkE3: no message is held for too long.
+// checkE3 fails the run if m has been held for too long.
 func (w *world) checkE3(n *node, m *raftpb.Message) {
 	c := n.since[m]
 	if kept := (w.now - max(c.at, n.pausedUntil)) * n.rate / 100; kept > c.limit || c.limit > n.arb.base.MaxHold {
-		w.fail("%w: %d keeps %v for %v", errE3, n.id, m.GetType(), kept)
+		w.fail("%w: member %d held %v for %v", errE3, n.id, m.GetType(), kept)
 	}
 }
 
@@ -729,25 +735,26 @@ func (w *world) takeRow(n *node, row *fabric.Row) {
 	w.act(n)
 }
 
-// elected checks that a term has one leader, and that it has everything that was committed.
+// elected checks that the new leader is the only one in its term and has every committed entry. It
+// reports whether the leader then crashed as planned.
 func (w *world) elected(n *node) (struck bool) {
 	st := n.rn.BasicStatus()
 	if other, ok := w.leaders[st.GetTerm()]; ok && other != n.id {
-		w.fail("%w: %d and %d lead term %d", errE2, other, n.id, st.GetTerm())
+		w.fail("%w: members %d and %d both lead term %d", errE2, other, n.id, st.GetTerm())
 	}
 	w.leaders[st.GetTerm()] = n.id
 	last := n.last().index
 	for i := 2; i < len(w.committed); i++ {
 		if w.committedInTerm[i] >= st.GetTerm() {
-			continue // who wakes up to lead an older term may lack it
+			continue // A stalled member that wins an older term may lack later entries.
 		}
 		if uint64(i) > last {
-			w.fail("%w: leader %d of term %d ends at %d, %d was decided", errE2, n.id, st.GetTerm(), last, len(w.committed)-1)
+			w.fail("%w: the log of leader %d of term %d ends at %d, but index %d is committed", errE2, n.id, st.GetTerm(), last, len(w.committed)-1)
 			break
 		}
 		es, err := n.storage.Entries(uint64(i), uint64(i+1), 1<<20)
 		if err != nil || len(es) != 1 || text(es[0]) != w.committed[i] {
-			w.fail("%w: leader %d of term %d lacks %q, which was decided at %d", errE2, n.id, st.GetTerm(), w.committed[i], i)
+			w.fail("%w: leader %d of term %d lacks %q, which was committed at index %d", errE2, n.id, st.GetTerm(), w.committed[i], i)
 		}
 	}
 	return w.crashAsPlanned(n, atElected)
@@ -760,17 +767,17 @@ func (w *world) commit(n *node, e *raftpb.Entry) {
 	n.applied = e.GetIndex()
 	switch {
 	case i < len(w.committed) && w.committed[i] != text(e):
-		w.fail("%w: %d decides %q at %d, others %q", errE2, n.id, text(e), i, w.committed[i])
+		w.fail("%w: member %d committed %q at index %d, but others committed %q", errE2, n.id, text(e), i, w.committed[i])
 	case i == len(w.committed):
 		w.committed = append(w.committed, text(e))
 		w.committedInTerm = append(w.committedInTerm, w.highest())
 	case i > len(w.committed):
-		w.fail("%w: %d decides %d before %d", errE2, n.id, i, len(w.committed))
+		w.fail("%w: member %d committed index %d before index %d", errE2, n.id, i, len(w.committed))
 	}
 	w.reconfigure(n, e)
 }
 
-// reconfigure applies a change of the configuration at one member.
+// reconfigure applies a configuration change at one node.
 func (w *world) reconfigure(n *node, e *raftpb.Entry) {
 	if e.GetType() != raftpb.EntryConfChangeV2 {
 		return
@@ -785,17 +792,18 @@ func (w *world) reconfigure(n *node, e *raftpb.Entry) {
 	}
 }
 
-// The invariants, as errors.
+// These errors identify the invariant that a run has violated.
 var (
 	errE1       = errors.New("E1")
 	errE2       = errors.New("E2")
 	errE3       = errors.New("E3")
 	errE4       = errors.New("E4")
-	errLive     = errors.New("not live")
-	errAttempts = errors.New("attempts without end")
+	errLive     = errors.New("liveness violation")
+	errAttempts = errors.New("too many attempts")
 )
 
-// leader is the leader of the highest term that has committed something in it.
+// leader returns the leader of the highest term if it has committed an entry in that term, and nil
+// otherwise.
 func (w *world) leader() *node {
 	for _, n := range w.nodes {
 		if !n.up || !n.leads {
@@ -818,7 +826,7 @@ func (w *world) highest() (term uint64) {
 
 func (w *world) err() error { return errors.Join(w.errs...) }
 
-// quietLogger keeps raft's panics and drops the rest.
+// quietLogger discards raft's log output but keeps its panics.
 type quietLogger struct{ raft.Logger }
 
 func (quietLogger) Debug(...any)              {}

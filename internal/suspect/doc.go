@@ -1,5 +1,5 @@
-// Package suspect is the failure detector's core: how long may a member be silent before it is
-// suspected? The answer adapts to the delays that were observed. The detector of views
-// (package barrier) and the arbiter of elections (package election) both use it. It has no
-// clock of its own: every input comes with its time.
+// Package suspect is the core of the failure detector. It computes how long a member may be silent
+// before it is suspected, and adapts that threshold to the delays it has observed. Package barrier
+// uses it for views and package election for leader elections. The package reads no clock: the
+// caller passes the time with every input.
 package suspect

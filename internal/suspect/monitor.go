@@ -5,20 +5,21 @@ import (
 	"time"
 )
 
-// MissedBeats is the least number of beats that a member must miss to be suspected.
+// MissedBeats is the minimum number of heartbeats that a member must miss before it is suspected.
 const MissedBeats = 3
 
-// A delay is how much later than its beat a sign of life arrives. The threshold is one beat plus
-// the larger of two margins, and both are computed from the longest delay of each recent second:
+// A beat is the interval at which a member intends to send heartbeats, and a delay is how much
+// later than that a heartbeat arrives. The suspicion threshold is one beat plus the larger of two
+// margins. Both are computed from the longest delay in each recent second:
 //
 //   - The pause margin is pauseFactor times the longest delay that may be about to repeat; see
 //     history.pause. It can raise the threshold to Limits.Max.
 //   - The jitter margin is jitterFactor times a delay that was reached in jitterRank of the last
 //     jitterSlots seconds. The large factor covers the rare outliers of a busy machine. It can at
-//     most multiply the least threshold by jitterCap, so jitter alone never makes failover slow.
+//     most multiply the minimum threshold by jitterCap, so jitter alone never makes failover slow.
 //
-// The history ages with time and not with the number of samples, so nothing that happened more
-// than Memory ago has any effect.
+// The history ages with time and not with the number of samples, so nothing that happened more than
+// Memory ago has any effect.
 const (
 	slotLength = time.Second
 	slots      = 32
@@ -26,7 +27,7 @@ const (
 	Memory = slots * slotLength
 
 	pauseFactor = 3
-	recentSlots = 3 // every delay counts as a pause in so many slots, including the current one
+	recentSlots = 3 // Every delay counts as a pause for this many slots, including the current one.
 	// maxPeriodSlots is the longest interval at which two pauses count as periodic.
 	maxPeriodSlots = 13
 
@@ -35,7 +36,7 @@ const (
 	jitterRank   = 4
 	jitterCap    = 3
 
-	// returnFactor times Limits.Max is how long a member counts as returning after an absence.
+	// A member counts as returning for returnFactor times Limits.Max after an absence.
 	returnFactor = 4
 )
 
@@ -74,35 +75,37 @@ func (h *history) jitter() time.Duration {
 	return sorted[jitterSlots-jitterRank]
 }
 
-// Limits are a detector's settings.
+// Limits bounds the suspicion threshold.
 type Limits struct {
-	// After is the least silence after which a member is suspected. Max bounds what observed delays
-	// make of it, and applies to members that announce no beat.
+	// After is the minimum silence after which a member is suspected. Max is the upper limit for
+	// the adapted threshold, and is also the threshold for members that announce no heartbeats.
 	After, Max time.Duration
 }
 
-// Monitor tracks one member's signs of life.
+// Monitor tracks the heartbeats of one member. Any message counts as a heartbeat.
 type Monitor struct {
-	Heard        bool          // at least once
-	Last         time.Duration // last sign of life
-	Down         bool          // a port said that the member is gone
-	DownAt       time.Duration
-	Silent       bool          // suspected for its silence; set by the monitor's owner
-	SuspectAfter time.Duration // in force: the silence after which the member is to be suspected
+	Heard  bool          // a heartbeat has arrived at least once
+	Last   time.Duration // arrival time of the last heartbeat
+	Down   bool          // a port reported that the member has exited
+	DownAt time.Duration
+	Silent bool // Silent is set by the monitor's owner while it suspects the member for its silence.
+	// SuspectAfter is the current threshold: the silence after which the member should be
+	// suspected.
+	SuspectAfter time.Duration
 
 	delays         history
-	slotStart      time.Duration // when delays[0] began
-	pause, jitter  time.Duration // cached results of the methods of delays
-	returningUntil time.Duration // until then the member counts as just returned
+	slotStart      time.Duration // start of the slot delays[0]
+	pause, jitter  time.Duration // cached results of delays.pause and delays.jitter
+	returningUntil time.Duration // end of the period that follows an absence
 }
 
-// Alive records a sign of life of a member that intends one each beat. It reports whether the
-// member was wrongly suspected for its silence. A beat of 0 means that the member has promised
-// nothing, as a stock member has not, so it cannot be late.
+// Alive records a heartbeat from a member that intends to send one every beat. It reports whether
+// the member was falsely suspected for its silence. A beat of 0 means that the member announces no
+// heartbeats, as is the case for stock etcd, so it cannot be late.
 //
 // A member that was silent for longer than Limits.Max was really absent, which is neither a delay
-// nor a false suspicion. Its connections stutter as they come back, so for a while its delays raise
-// the threshold no further than jitter can.
+// nor a false suspicion. Its connections deliver irregularly while they recover, so for a while its
+// delays raise the threshold no further than jitter can.
 func (m *Monitor) Alive(now, beat time.Duration, l Limits) (wrong bool) {
 	silence := now - m.Last
 	delay := silence - beat

@@ -15,20 +15,20 @@ const (
 
 var limits = Limits{After: 50 * ms, Max: time.Second}
 
-// simulatedPeer is a member that beats, and is suspected as its owner would.
+// simulatedPeer feeds heartbeats to a Monitor and sets Silent as the monitor's owner would.
 type simulatedPeer struct {
 	Monitor
 	now time.Duration
 }
 
-// after takes a sign of life that comes so much after the one before.
+// after records a heartbeat that arrives d after the previous one.
 func (h *simulatedPeer) after(d time.Duration) (wrong bool) {
 	h.now += d
 	h.Silent = d > h.SuspectAfter && h.SuspectAfter > 0
 	return h.Alive(h.now, beat, limits)
 }
 
-// steady takes signs of life with the given gap for the duration d.
+// steady records heartbeats with the given gap for the duration d.
 func (h *simulatedPeer) steady(d, gap time.Duration) {
 	for range d / gap {
 		h.after(gap)
@@ -82,7 +82,7 @@ func TestLongDisturbanceIsForgottenAsQuicklyAsShortOne(t *testing.T) {
 	h.want(t, "three seconds later", least, 3*least)
 }
 
-// Periodic pauses count however many messages come between them.
+// Periodic pauses must be recognized regardless of how many messages arrive between them.
 func TestPeriodicPausesAreTolerated(t *testing.T) {
 	for _, period := range []time.Duration{time.Second, 5 * time.Second, 12 * time.Second} {
 		var h simulatedPeer

@@ -18,28 +18,30 @@ import (
 	"time"
 )
 
-// A campaign is many elections of all sizes, as `make elections` runs them. Each chunk adds a line
-// to a results file, and what is in the file is not run again.
+// A batch is a long run of simulated elections in clusters of all sizes. Each finished chunk
+// appends a line to a results file, and a later run skips the chunks that the file already
+// contains.
 
 var (
-	results = flag.String("results", "", "results file of TestCampaign, which is continued; none: a small campaign")
-	most    = flag.Int("elections", 120, "elections of TestCampaign, shared by all numbers of members")
+	results = flag.String("results", "", "results file of TestBatchOfElectionsKeepsInvariants, resumed if it exists; without it a small batch runs")
+	most    = flag.Int("elections", 120, "number of elections in TestBatchOfElectionsKeepsInvariants, divided among the cluster sizes")
 )
 
 const (
 	chunkSize = 500
-	// stockShare: stock raft runs on the first of every so many seeds.
+	// Stock raft runs on one in stockShare seeds, for comparison.
 	stockShare = 20
-	// batchGCPercent suits this program, in which few objects live long.
+	// batchGCPercent is high because the simulation has few long-lived objects.
 	batchGCPercent = 1000
 )
 
 var batchSizes = []int{3, 4, 5, 6, 7, 9}
 
-// Everything that decides the course of an election: the package, and its simulation.
+// sources holds the files that determine the course of an election: the package and its simulation.
 var sources embed.FS
 
-// coreVersion names what is simulated; results of another one are not continued.
+// coreVersion returns a hash of the simulated code. Results from a different version are not
+// resumed.
 func coreVersion() string {
 	h := sha256.New()
 	files, err := sources.ReadDir(".")
@@ -53,7 +55,7 @@ func coreVersion() string {
 			h.Write(b)
 		}
 	}
-	shared, err := filepath.Glob("../../internal/suspect/*.go") // suspicion is shared with views
+	shared, err := filepath.Glob("../../internal/suspect/*.go") // The failure detector lives in its own package.
 	must(err)
 	for _, name := range shared {
 		if !strings.HasSuffix(name, "_test.go") {
@@ -65,7 +67,7 @@ func coreVersion() string {
 	return fmt.Sprintf("%x", h.Sum(nil)[:8])
 }
 
-// chunk is a line of a results file.
+// chunk is one line of a results file.
 type chunk struct {
 	Members   int           `json:"members"`
 	First     uint64        `json:"first"`
@@ -82,7 +84,7 @@ type violation struct {
 }
 
 func (c *chunk) replay(v violation) string {
-	return fmt.Sprintf("go test ./internal/election -run 'TestRounds/n=%d$' -trials 1 -seed %d -events", c.Members, v.Seed)
+	return fmt.Sprintf("go test ./internal/election -run 'TestRoundsStayWithinBound/n=%d$' -trials 1 -seed %d -events", c.Members, v.Seed)
 }
 
 type chunkKey struct {
@@ -90,18 +92,19 @@ type chunkKey struct {
 	first   uint64
 }
 
-// batch runs the elections that its file does not have.
+// batch runs the elections that its results file does not contain yet.
 type batch struct {
 	file    string
 	version string
 	first   uint64
 	total   int
 	chunk   int
-	tamper  func(*electionRun) // a planted bug
+	tamper  func(*electionRun) // plants a bug, if set
 	done    func(k *chunk, all int)
 }
 
-// run stops after a chunk with a violation. Run again, it goes on after that.
+// run returns after the first new chunk that has a violation. A later call continues after that
+// chunk.
 func (c *batch) run() (all []chunk, err error) {
 	f, done, err := c.open()
 	if err != nil {
@@ -135,7 +138,7 @@ func (c *batch) run() (all []chunk, err error) {
 	return all, nil
 }
 
-// elect runs one chunk.
+// elect simulates the elections of one chunk.
 func (c *batch) elect(members int, first uint64) chunk {
 	k, start := chunk{Members: members, First: first}, time.Now()
 	for seed := first; seed < first+uint64(c.chunk); seed++ {
@@ -170,9 +173,9 @@ func writeLine(w io.Writer, v any) error {
 	return err
 }
 
-var errOtherVersion = errors.New("results of another core")
+var errOtherVersion = errors.New("the results file was written by a different version of the code")
 
-// open reads the results so far, up to the last complete line.
+// open opens the results file, reads its complete lines and truncates any partial last line.
 func (c *batch) open() (*os.File, map[chunkKey]chunk, error) {
 	f, err := os.OpenFile(c.file, os.O_RDWR|os.O_CREATE, 0o644)
 	if err != nil {
@@ -182,13 +185,13 @@ func (c *batch) open() (*os.File, map[chunkKey]chunk, error) {
 	for {
 		line, err := in.ReadBytes('\n')
 		if err != nil {
-			break // a part of a line is of a campaign that was stopped
+			break // A partial line was left by an interrupted run.
 		}
 		if whole == 0 {
 			var version string
 			if err := json.Unmarshal(line, &version); err != nil || version != c.version {
 				f.Close()
-				return nil, nil, fmt.Errorf("%w: %s is of %q, this is %q: name another file", errOtherVersion, c.file, version, c.version)
+				return nil, nil, fmt.Errorf("%w: %s has version %q and the code has %q; use another file", errOtherVersion, c.file, version, c.version)
 			}
 		} else {
 			var k chunk
@@ -207,7 +210,7 @@ func (c *batch) open() (*os.File, map[chunkKey]chunk, error) {
 	return f, done, err
 }
 
-// summary is the result of a campaign, by number of members.
+// summary aggregates the results of a batch by cluster size.
 type summary struct {
 	arbiter, stock map[int]*tally
 	real           map[int]time.Duration
@@ -216,7 +219,7 @@ type summary struct {
 
 func summarize(all []chunk) *summary {
 	s := &summary{map[int]*tally{}, map[int]*tally{}, map[int]time.Duration{}, nil}
-	for _, n := range append([]int{0}, batchSizes...) { // 0: all
+	for _, n := range append([]int{0}, batchSizes...) { // Size 0 stands for the total.
 		s.arbiter[n], s.stock[n] = &tally{}, &tally{}
 	}
 	for _, k := range all {
@@ -232,7 +235,8 @@ func summarize(all []chunk) *summary {
 	return s
 }
 
-// above counts elections above 1 + failed nominees, worst is the most rounds.
+// above returns the number of elections that took more than 1 + f rounds with f failed nominees,
+// and the highest number of rounds.
 func (y *tally) above() (above, worst int) {
 	for failed, by := range y.Rounds {
 		for n, count := range by {
@@ -247,7 +251,7 @@ func (y *tally) above() (above, worst int) {
 	return above, worst
 }
 
-// beyond is the share in percent of the elections with more than n rounds.
+// beyond returns the percentage of elections that took more than n rounds.
 func (y *tally) beyond(n int) float64 {
 	count := 0
 	for _, by := range y.Rounds {
@@ -289,8 +293,7 @@ func (s *summary) write(w io.Writer) {
 	tab.Flush()
 }
 
-// TestBatchOfElectionsKeepsInvariants runs a campaign, or goes on with one, and fails if an election
-// broke an invariant.
+// This test runs or resumes a batch, and fails if any election violated an invariant.
 func TestBatchOfElectionsKeepsInvariants(t *testing.T) {
 	c := batch{file: *results, version: coreVersion(), first: *firstSeed, total: *most, chunk: chunkSize}
 	if c.file == "" {
@@ -310,13 +313,13 @@ func TestBatchOfElectionsKeepsInvariants(t *testing.T) {
 	s := summarize(all)
 	var out strings.Builder
 	s.write(&out)
-	t.Logf("core %s\n%s", c.version, &out)
+	t.Logf("code version %s\n%s", c.version, &out)
 	for _, b := range s.broken {
 		t.Error(b)
 	}
 }
 
-// A campaign that was stopped keeps its results, and counts no election twice.
+// An interrupted batch keeps its results and counts no election twice.
 func TestInterruptedBatchResumesWithoutDuplicates(t *testing.T) {
 	small := batch{file: filepath.Join(t.TempDir(), "results"), version: "1", first: 70, total: 60, chunk: 5}
 	whole, err := small.run()
@@ -330,20 +333,20 @@ func TestInterruptedBatchResumesWithoutDuplicates(t *testing.T) {
 	a, o := summarize(whole), summarize(again)
 	for n, y := range a.arbiter {
 		if y.String() != o.arbiter[n].String() || y.Elections != map[bool]int{true: 60, false: 10}[n == 0] {
-			t.Errorf("n=%d: %v\nand after a stop: %v", n, y, o.arbiter[n])
+			t.Errorf("n=%d: uninterrupted: %v\nresumed: %v", n, y, o.arbiter[n])
 		}
 	}
 	if old, err := os.ReadFile(small.file); err != nil || strings.Count(string(old), "\n") != 13 {
-		t.Errorf("the file has %d lines, %v", strings.Count(string(old), "\n"), err)
+		t.Errorf("the results file has %d lines (error %v), want 13", strings.Count(string(old), "\n"), err)
 	}
 	small.version = "2"
 	if _, err := small.run(); !errors.Is(err, errOtherVersion) {
-		t.Errorf("results of another core are continued: %v", err)
+		t.Errorf("run() with the results of another version = %v, want errOtherVersion", err)
 	}
 }
 
-// A violation stops a campaign, names the command that replays it, and is not
-// forgotten when the campaign goes on.
+// A violation stops a batch, is reported with the command that replays it, and is still reported
+// when the batch is resumed.
 func TestViolationStopsBatchAndIsRemembered(t *testing.T) {
 	bad := batch{file: filepath.Join(t.TempDir(), "results"), version: "1", first: 1, total: 360, chunk: 20}
 	bad.tamper = func(k *electionRun) {
@@ -354,23 +357,22 @@ func TestViolationStopsBatchAndIsRemembered(t *testing.T) {
 	must(err)
 	s := summarize(all)
 	if len(s.broken) == 0 || s.arbiter[0].Elections == 360 || len(all[len(all)-1].Violation) == 0 {
-		t.Fatalf("%d elections, broken: %v", s.arbiter[0].Elections, s.broken)
+		t.Fatalf("ran %d elections with violations %v, want an early stop at a violation", s.arbiter[0].Elections, s.broken)
 	}
 	v := all[len(all)-1].Violation[0]
-	if want := fmt.Sprintf("-run 'TestRounds/n=%d$' -trials 1 -seed %d", all[len(all)-1].Members, v.Seed); !strings.Contains(s.broken[0], want) {
-		t.Errorf("%q lacks %q", s.broken[0], want)
+	if want := fmt.Sprintf("-run 'TestRoundsStayWithinBound/n=%d$' -trials 1 -seed %d", all[len(all)-1].Members, v.Seed); !strings.Contains(s.broken[0], want) {
+		t.Errorf("%q does not contain %q", s.broken[0], want)
 	}
 	if above, worst := s.arbiter[0].above(); above == 0 || worst < 2 {
-		t.Errorf("%d above the bound, at most %d rounds", above, worst)
+		t.Errorf("%d elections above the bound and at most %d rounds, want the violation to be counted", above, worst)
 	}
 	more, err := bad.run()
 	must(err)
 	if len(more) <= len(all) || len(summarize(more).broken) < len(s.broken) {
-		t.Errorf("%d chunks, then %d", len(all), len(more))
+		t.Errorf("the first run had %d chunks and the resumed run %d, want more chunks and the same violations", len(all), len(more))
 	}
 }
 
-// The sums of a summary are those of its chunks.
 func TestSummaryAddsUpChunks(t *testing.T) {
 	one := chunk{Members: 3, Arbiter: tally{Elections: 3, Took: 3 * time.Second}}
 	one.Arbiter.Rounds[0][1], one.Arbiter.Rounds[1][2], one.Arbiter.Rounds[2][3] = 1, 1, 1
@@ -380,13 +382,13 @@ func TestSummaryAddsUpChunks(t *testing.T) {
 	two.Stock.Rounds[0][1], two.Stock.Rounds[0][2], two.Stock.Rounds[0][5] = 2, 1, 1
 	s := summarize([]chunk{one, two, one})
 	if a, w := s.arbiter[3].above(); a != 0 || w != 3 || s.arbiter[3].Elections != 6 || s.arbiter[3].Phases[atElected] != 6 {
-		t.Errorf("n=3: %d above, at most %d: %v", a, w, s.arbiter[3])
+		t.Errorf("n=3: %d above the bound and at most %d rounds, want 0 and 3: %v", a, w, s.arbiter[3])
 	}
 	if a, w := s.arbiter[0].above(); a != 1 || w != 4 || s.arbiter[0].Elections != 8 {
-		t.Errorf("all: %d above, at most %d: %v", a, w, s.arbiter[0])
+		t.Errorf("total: %d above the bound and at most %d rounds, want 1 and 4: %v", a, w, s.arbiter[0])
 	}
 	if b := s.stock[0]; b.beyond(1) != 50 || b.beyond(2) != 25 || b.beyond(5) != 0 {
-		t.Errorf("stock: %v, %v, %v", b.beyond(1), b.beyond(2), b.beyond(5))
+		t.Errorf("percentages for stock raft = %v, %v, %v, want 50, 25, 0", b.beyond(1), b.beyond(2), b.beyond(5))
 	}
 	var out strings.Builder
 	if s.write(&out); !strings.Contains(out.String(), "50.0 / 25.0 / 25.0 % (5) of 4") || len(s.broken) != 1 {
