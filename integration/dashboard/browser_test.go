@@ -23,10 +23,10 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// tab is the page in a browser.
+// A tab is a browser page that shows the dashboard.
 type tab struct{ *browser.Page }
 
-// waitForText waits until an element of the selector has the text.
+// waitForText waits until an element that matches selector contains text.
 func (p tab) waitForText(selector, text string) {
 	p.Wait(fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => e.textContent.includes(%q))`, selector, text))
 }
@@ -35,7 +35,8 @@ func (p tab) waitForCount(selector string, n int) {
 	p.Wait(fmt.Sprintf(`document.querySelectorAll(%q).length == %d`, selector, n))
 }
 
-// waitForLatencyCurve waits until the latency of so many more seconds is drawn, or of most of the minute.
+// waitForLatencyCurve waits until the latency curve has grown by the given number of seconds or
+// covers 45 seconds.
 func (p tab) waitForLatencyCurve(seconds int) {
 	const drawn = `[...document.querySelectorAll(".curve.mean")].flatMap(e => e.getAttribute("d").match(/L/g)).length`
 	var n int
@@ -43,7 +44,7 @@ func (p tab) waitForLatencyCurve(seconds int) {
 	p.Wait(fmt.Sprintf("%s >= %d", drawn, min(n+seconds, 45)))
 }
 
-// startWriter writes until the test ends.
+// startWriter writes to the cluster until the test finishes.
 func startWriter(t *testing.T, c *cluster.Cluster) {
 	cli := must(c.Client())(t)
 	var writer sync.WaitGroup
@@ -64,7 +65,7 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 	startWriter(t, c)
 	old := must(c.Leader(t.Context()))(t)
 	p.Navigate(d.URL())
-	p.waitForText("h1", old.Name+" leads")
+	p.waitForText("h1", old.Name+" is the leader")
 	p.waitForText(".pill", "Healthy")
 	p.waitForCount("#routes td.up", 6)
 	p.waitForText("#routes td.up", "udp")
@@ -73,7 +74,7 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 
 	old.Kill()
 	next := must(c.Leader(t.Context()))(t)
-	p.waitForText("h1", next.Name+" leads")
+	p.waitForText("h1", next.Name+" is the leader")
 	p.waitForText(".verdict", old.Name+" is down")
 	p.waitForText(".node.down", old.Name)
 	p.waitForText("#suspicions li", old.Name+" is suspected by")
@@ -90,7 +91,7 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 
 	check(t, old.Empty())
 	check(t, old.Restart(t.Context()))
-	p.waitForText("#suspicions .over", "A disk went back: "+old.Name)
+	p.waitForText("#suspicions .over", "Disk rollback: "+old.Name)
 	p.waitForText(".pill", "Healthy")
 	p.waitForText("#incidents .over", old.Name+" is down")
 	p.waitForLatencyCurve(8)
@@ -101,11 +102,12 @@ func TestBrowserShowsLeaderFailure(t *testing.T) {
 	p.Wait(`document.querySelector(".chart").ariaLabel.endsWith("1 h") && performance.getEntries().some(e => e.name.endsWith("window=3600s"))`)
 
 	d.Close()
-	p.waitForText("#lost", "lost its server")
+	p.waitForText("#lost", "Lost the connection")
 	p.Wait(`document.title.startsWith("Not connected")`)
 	start(t, dashboard.Config{Client: firstEndpoint(c), Listen: must(url.Parse(d.URL()))(t).Host})
 	p.waitForCount("#lost p", 0)
-	p.waitForText("#elections", old.Name+" → "+next.Name) // the members remember it
+	// The new dashboard learns of the election from the members.
+	p.waitForText("#elections", old.Name+" → "+next.Name)
 }
 
 func TestBrowserSwitchesAndRemembersTheme(t *testing.T) {
@@ -115,15 +117,15 @@ func TestBrowserSwitchesAndRemembersTheme(t *testing.T) {
 		p.Wait(fmt.Sprintf(`getComputedStyle(document.body).backgroundColor.match(/\d+/) < 128 == %v`, is))
 	}
 	p.Navigate(d.URL())
-	p.waitForText("h1", "No member answers")
+	p.waitForText("h1", "No member responds")
 	p.waitForText(".verdict", "is the member running")
-	p.CheckLayout("nobody")
+	p.CheckLayout("unreachable")
 	dark(false)
 	p.ColorScheme("dark")
 	dark(true)
 	p.Click("#theme")
 	dark(false)
-	p.Navigate(d.URL()) // the choice is kept
+	p.Navigate(d.URL()) // the theme survives a reload
 	p.waitForText("#theme", "light")
 	dark(false)
 	p.ColorScheme("light")
@@ -150,14 +152,14 @@ func TestBrowserShowsCutLinks(t *testing.T) {
 
 	check(t, network.Only(netns.Both(leader, far)))
 	p.waitForCount("#routes td.relay", 2)
-	p.waitForText(".verdict", "by way of m")
+	p.waitForText(".verdict", "through m")
 	p.waitForLatencyCurve(3)
 	check(t, network.Only(append(netns.Around(lone, size), netns.Both(leader, far)...)))
 	p.waitForCount("#routes td.cut", 2*(size-1))
-	p.waitForText(".node.adrift", members[lone].Name)
+	p.waitForText(".node.leaderless", members[lone].Name)
 	p.waitForText(".tile", "4 of 5")
 	p.waitForLatencyCurve(8)
-	p.waitForCount("#routes td.cut", 2*(size-1)) // also when the routes have fallen back to rafthttp
+	p.waitForCount("#routes td.cut", 2*(size-1)) // still cut after the routes have fallen back to rafthttp
 	p.CheckLayout("cut")
 
 	check(t, network.Only(nil))
@@ -187,7 +189,8 @@ func addLearner(t *testing.T, c *cluster.Cluster, name string) {
 	t.Cleanup(func() { cmd.Wait() })
 }
 
-// Nine members, of which some are stock etcd, one a learner with markup for a name, and one only added.
+// The cluster grows to nine members. Two run stock etcd, one is a learner whose name contains HTML,
+// and one is added but never started.
 func TestBrowserShowsStockMembersAndLearners(t *testing.T) {
 	p := tab{browser.Start(t)}
 	const markup = `<img><script>alert(1)</script>`
@@ -214,7 +217,7 @@ func TestBrowserShowsStockMembersAndLearners(t *testing.T) {
 	p.waitForCount(".node.added", 1)
 	p.waitForText(".member", markup)
 	p.waitForText(".member", "stock etcd")
-	p.waitForText("#suspicions", "Not known from m6, m7")
+	p.waitForText("#suspicions", "No information from m6, m7")
 	p.waitForCount("#routes td.absent", 2*8)
 	p.waitForCount("#routes td.cut", 0)
 	p.waitForText("#routes td.up", "rafthttp")

@@ -42,7 +42,8 @@ func newCluster(t *testing.T, cfg cluster.Config) *cluster.Cluster {
 	return c
 }
 
-// firstEndpoint names one member only: the others have to be found.
+// firstEndpoint returns a configuration with only the first member's URL, so that the dashboard has
+// to discover the others.
 func firstEndpoint(c *cluster.Cluster) (cfg adminclient.Config) {
 	flags := c.Flags()
 	cfg.Endpoints = c.Endpoints()[:1]
@@ -67,7 +68,7 @@ func get(t *testing.T, url string) *http.Response {
 	return resp
 }
 
-// await fetches views until one is as wanted.
+// await fetches the view until it satisfies the condition.
 func await(t *testing.T, d *dashboard.Dashboard, what string, is func(*dashboard.View) bool) *dashboard.View {
 	t.Helper()
 	for tick, end := time.Tick(100*time.Millisecond), time.Now().Add(waitTimeout); ; <-tick {
@@ -77,7 +78,7 @@ func await(t *testing.T, d *dashboard.Dashboard, what string, is func(*dashboard
 			return v
 		}
 		if time.Now().After(end) {
-			t.Fatalf("never: %s\n%+v", what, v)
+			t.Fatalf("timed out waiting for %s; last view:\n%+v", what, v)
 		}
 	}
 }
@@ -100,7 +101,7 @@ func TestDashboardFollowsAuthenticatedClusterThroughQuorumLoss(t *testing.T) {
 	must(cli.AuthEnable(t.Context()))(t)
 
 	cfg := firstEndpoint(c)
-	for user, want := range map[string]string{"": "give --user", "root:wrong": "log in as root: "} {
+	for user, want := range map[string]string{"": "pass --user", "root:wrong": "log in as root: "} {
 		cfg.User = user
 		d := start(t, dashboard.Config{Client: cfg})
 		await(t, d, want, func(v *dashboard.View) bool { return strings.Contains(fmt.Sprint(v.Failures, v.Members), want) })
@@ -114,9 +115,9 @@ func TestDashboardFollowsAuthenticatedClusterThroughQuorumLoss(t *testing.T) {
 		}
 		return most
 	}
-	first := await(t, d, "all are found", func(v *dashboard.View) bool { return roles(v) == "follower follower leader" })
-	quiet := await(t, d, "three rounds in which the log does not grow", func(v *dashboard.View) bool {
-		if applied(v) != applied(first) { // a young cluster has entries of its own
+	first := await(t, d, "all members to be discovered", func(v *dashboard.View) bool { return roles(v) == "follower follower leader" })
+	quiet := await(t, d, "three polling rounds without new log entries", func(v *dashboard.View) bool {
+		if applied(v) != applied(first) { // A new cluster writes a few entries of its own.
 			first = v
 		}
 		return v.Now-first.Now > 3*dashboard.PollInterval.Milliseconds() && roles(v) == "follower follower leader"
@@ -130,19 +131,19 @@ func TestDashboardFollowsAuthenticatedClusterThroughQuorumLoss(t *testing.T) {
 		}
 	}
 	old.Kill()
-	await(t, d, "the election, with its steps", func(v *dashboard.View) bool {
+	await(t, d, "the election and its steps", func(v *dashboard.View) bool {
 		return roles(v) == "down follower leader" && slices.ContainsFunc(v.Elections, func(a dashboard.Election) bool {
 			return a.Previous == old.Name && a.Duration > 0 && a.Rounds > 0 && len(a.Steps) > a.Rounds
 		})
 	})
 	c.Members()[(slices.Index(c.Members(), old)+1)%3].Kill()
-	await(t, d, "the last member, at which nobody can log in", func(v *dashboard.View) bool { return roles(v) == "adrift down down" && v.Leader == "" })
+	await(t, d, "the state of the last member, which cannot accept logins", func(v *dashboard.View) bool { return roles(v) == "down down leaderless" && v.Leader == "" })
 }
 
 func TestWritesAreCountedOnceWithDuplicateEndpoints(t *testing.T) {
 	c := newCluster(t, cluster.Config{Size: 1, TLS: true})
 	cfg := firstEndpoint(c)
-	cfg.Endpoints = append(cfg.Endpoints, cfg.Endpoints[0]+"/") // the same member
+	cfg.Endpoints = append(cfg.Endpoints, cfg.Endpoints[0]+"/") // a second URL for the same member
 	d := start(t, dashboard.Config{Client: cfg})
 	await(t, d, "metrics", func(v *dashboard.View) bool { return len(v.Points) > 0 })
 	cli := must(c.Client())(t)
@@ -153,12 +154,12 @@ func TestWritesAreCountedOnceWithDuplicateEndpoints(t *testing.T) {
 		must(cli.Get(t.Context(), "key"))(t)
 	}
 	written := time.Now()
-	v := await(t, d, "two rounds", func(v *dashboard.View) bool { return v.Points[len(v.Points)-1].From > written.UnixMilli() })
+	v := await(t, d, "a sample that starts after the last write", func(v *dashboard.View) bool { return v.Points[len(v.Points)-1].From > written.UnixMilli() })
 	var writes float64
 	for _, p := range v.Points {
 		writes += p.Rate * float64(p.To-p.From) / 1000
 	}
 	if writes < puts-0.5 || writes > puts+0.5 || v.Recent.Mean <= 0 {
-		t.Errorf("%.1f writes, want %d: %+v", writes, puts, v.Points)
+		t.Errorf("counted %.1f writes, want %d: %+v", writes, puts, v.Points)
 	}
 }

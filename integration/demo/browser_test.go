@@ -51,7 +51,7 @@ func TestBrowserSeesTheDemo(t *testing.T) {
 	p.Navigate(read(`open (http\S+) to see`))
 	see := func() {
 		dead, next := read(`kill -9 of the leader (\w+)`), read(`after the kill; (\w+) leads`)
-		p.Wait(`document.querySelector(".node.down .name").textContent == "` + dead + `" && document.querySelector("h1").textContent == "` + next + ` leads"`)
+		p.Wait(`document.querySelector(".node.down .name").textContent == "` + dead + `" && document.querySelector("h1").textContent == "` + next + ` is the leader"`)
 		p.Wait(`document.querySelector(".election").textContent.startsWith("` + dead + ` → ` + next + `")`)
 		p.Wait(`document.querySelector(".pill.good")`)
 	}

@@ -30,7 +30,7 @@ func binary(t *testing.T, p cluster.Program) string {
 type output struct {
 	stdout, stderr string
 	code           int
-	dir            string // it ran in
+	dir            string // working directory of the process
 }
 
 func run(t *testing.T, path string, env []string, args ...string) output {
@@ -47,16 +47,16 @@ func run(t *testing.T, path string, env []string, args ...string) output {
 	return output{stdout.String(), stderr.String(), cmd.ProcessState.ExitCode(), cmd.Dir}
 }
 
-// Programs parse etcd's version, so its lines come first, unchanged.
+// Other programs parse the output of etcd --version, so its lines must come first and be unchanged.
 func TestVersionExtendsEtcdOutput(t *testing.T) {
 	stock := run(t, binary(t, cluster.Etcd), nil, "--version")
 	ours := run(t, binary(t, cluster.EtcdDV), nil, "--version")
 	rest, ok := strings.CutPrefix(ours.stdout, stock.stdout)
 	if !ok || ours.code != 0 {
-		t.Errorf("stock:\n%s\nours (status %d):\n%s", stock.stdout, ours.code, ours.stdout)
+		t.Errorf("--version does not begin with etcd's output\netcd:\n%s\netcd-dv (exit code %d):\n%s", stock.stdout, ours.code, ours.stdout)
 	}
 	if !strings.Contains(rest, "raftdv Version: ") || !strings.Contains(rest, "raftdv Hook: etcd server v3.") || !strings.Contains(rest, "raftdv RDMA: no (take etcd-dv-verbs)") {
-		t.Errorf("our part: %q", rest)
+		t.Errorf("unexpected raftdv lines in --version: %q", rest)
 	}
 }
 
@@ -64,62 +64,62 @@ func TestHelpIncludesEtcdAndTransportFlags(t *testing.T) {
 	stock := run(t, binary(t, cluster.Etcd), nil, "--help")
 	ours := run(t, binary(t, cluster.EtcdDV), nil, "--help")
 	if !strings.HasSuffix(ours.stdout, stock.stdout) || ours.code != 0 {
-		t.Errorf("etcd's help is not in ours (status %d):\n%s", ours.code, ours.stdout)
+		t.Errorf("--help does not end with etcd's help (exit code %d):\n%s", ours.code, ours.stdout)
 	}
 	if !strings.Contains(ours.stdout, "--dv-mode 'auto'") {
-		t.Errorf("our flags are not in:\n%.500s", ours.stdout)
+		t.Errorf("--help does not list the --dv flags:\n%.500s", ours.stdout)
 	}
 }
 
 func TestEtcdSubcommandsWork(t *testing.T) {
 	got := run(t, binary(t, cluster.EtcdDV), nil, "gateway", "--help")
 	if got.code != 0 || !strings.Contains(got.stdout, "gateway") {
-		t.Errorf("status %d: %s%s", got.code, got.stdout, got.stderr)
+		t.Errorf("gateway --help exited with code %d: %s%s", got.code, got.stdout, got.stderr)
 	}
 }
 
-// Without the hook every setting would be ignored in silence.
+// A binary that was built without the server patch would silently ignore all transport settings.
 func TestUnpatchedBuildRefusesToStart(t *testing.T) {
 	bin := binary(t, cluster.Unhooked)
 	got := run(t, bin, nil, "--dv-mode=x")
 	if got.code != exitUsage {
-		t.Errorf("status %d, want %d", got.code, exitUsage)
+		t.Errorf("exit code = %d, want %d", got.code, exitUsage)
 	}
 	for _, want := range []string{"make build", "go run ./internal/patch", `dv-mode="x" is unknown`} {
 		if !strings.Contains(got.stderr, want) {
-			t.Errorf("no %q in:\n%s", want, got.stderr)
+			t.Errorf("stderr does not contain %q:\n%s", want, got.stderr)
 		}
 	}
 	if v := run(t, bin, nil, "--version"); !strings.Contains(v.stdout, "raftdv Hook: absent") {
-		t.Errorf("version: %s", v.stdout)
+		t.Errorf("--version does not report the missing hook: %s", v.stdout)
 	}
 }
 
 func TestAllInvalidSettingsAreReportedTogether(t *testing.T) {
 	got := run(t, binary(t, cluster.EtcdDV), []string{"ETCD_DV_MOOD=x"}, "--dv-mode=x", "--dv-listen-udp=y", "--dv-none=z")
 	if got.code != exitUsage {
-		t.Errorf("status %d, want %d", got.code, exitUsage)
+		t.Errorf("exit code = %d, want %d", got.code, exitUsage)
 	}
 	for _, want := range []string{"ETCD_DV_MOOD is unknown", `dv-mode="x"`, `dv-listen-udp="y"`, "--dv-none is unknown"} {
 		if !strings.Contains(got.stderr, want) {
-			t.Errorf("no %q in:\n%s", want, got.stderr)
+			t.Errorf("stderr does not contain %q:\n%s", want, got.stderr)
 		}
 	}
 	if _, err := os.Stat(filepath.Join(got.dir, "default.etcd")); err == nil {
-		t.Error("a member was made all the same")
+		t.Error("a data directory was created despite the invalid settings")
 	}
 }
 
-// etcd warns of every ETCD_* variable that it does not know. The second
-// member is the control: the warning is there to be seen.
+// etcd warns about every ETCD_* variable that it does not recognize. The second case is a control
+// that shows that the test would see the warning.
 func TestTransportVariablesCauseNoEtcdWarning(t *testing.T) {
 	const warning = "unrecognized environment variable"
 	for name, tc := range map[string]struct {
 		variable string
 		warns    bool
 	}{
-		"ours":       {"ETCD_DV_MODE", false},
-		"a stranger": {"ETCD_XDV_MODE", true},
+		"transport variable": {"ETCD_DV_MODE", false},
+		"unknown variable":   {"ETCD_XDV_MODE", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, err := cluster.New(t.Context(), cluster.Config{
@@ -135,13 +135,14 @@ func TestTransportVariablesCauseNoEtcdWarning(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := bytes.Contains(log, []byte(warning)); got != tc.warns {
-				t.Errorf("warned: %v, want %v", got, tc.warns)
+				t.Errorf("warning logged = %v, want %v", got, tc.warns)
 			}
 		})
 	}
 }
 
-// Told to use RDMA, it says once which program can, and goes on without.
+// If the verbs fabric is requested, a build without RDMA logs once which binary to use, and starts
+// anyway.
 func TestBuildWithoutRDMAWarnsOnceAndStarts(t *testing.T) {
 	c, err := cluster.New(t.Context(), cluster.Config{Binary: binary(t, cluster.EtcdDV), Size: 1, Args: []string{"--dv-fabrics=verbs"}})
 	if err != nil {
@@ -150,12 +151,12 @@ func TestBuildWithoutRDMAWarnsOnceAndStarts(t *testing.T) {
 	defer c.Close()
 	log, err := os.ReadFile(c.Members()[0].LogPath())
 	if n := bytes.Count(log, []byte("take etcd-dv-verbs")); n != 1 || err != nil {
-		t.Errorf("said %d times: %v\n%s", n, err, log)
+		t.Errorf("the hint was logged %d times, want once (error %v):\n%s", n, err, log)
 	}
 }
 
-// The dv map changes nothing of what etcd reads from its file, relative paths
-// included.
+// The dv section must not change how etcd reads the rest of its configuration file, including
+// relative paths.
 func TestConfigFileConfiguresEtcdAndTransport(t *testing.T) {
 	bin := binary(t, cluster.EtcdDV)
 	c, err := cluster.New(t.Context(), cluster.Config{Binary: bin, Size: 1})
@@ -164,10 +165,11 @@ func TestConfigFileConfiguresEtcdAndTransport(t *testing.T) {
 	}
 	defer c.Close()
 	m := c.Members()[0]
-	if states, err := m.States(t.Context()); len(states) != 1 { // the control: without the dv map
-		t.Errorf("%d transports, want 1: %v", len(states), err)
+	// As a control, a member without the dv section runs a transport.
+	if states, err := m.States(t.Context()); len(states) != 1 {
+		t.Errorf("found %d transports, want 1 (error %v)", len(states), err)
 	}
-	m.Stop() // its ports are free and known to c
+	m.Stop() // the process below reuses the member's ports
 
 	dir := t.TempDir()
 	text := fmt.Sprintf(`
@@ -204,6 +206,6 @@ dv:
 		t.Error(err)
 	}
 	if len(transports) != 0 {
-		t.Errorf("the dv map did not reach the transport: %v", transports)
+		t.Errorf("found transports although the file sets mode off: %v", transports)
 	}
 }

@@ -16,14 +16,15 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// forwarding is a cluster with a follower that has a lease and a learner to forward requests about.
+// forwarding is a cluster with a lease and a learner, so that a follower can be sent each kind of
+// request that it forwards to the leader.
 type forwarding struct {
 	leader, follower int
 	members          []*cluster.Member
-	leases           pb.LeaseClient // of the follower; unlike clientv3, these clients do not retry
+	leases           pb.LeaseClient // These clients connect to the follower. Unlike clientv3, they do not retry.
 	membership       pb.ClusterClient
 	lease            int64
-	learner          uint64 // is never started
+	learner          uint64 // added but never started
 }
 
 func startForwarding(t *testing.T, cfg cluster.Config) *forwarding {
@@ -54,14 +55,15 @@ func startForwarding(t *testing.T, cfg cluster.Config) *forwarding {
 	follower, err := f.members[f.follower].Client()
 	check(err)
 	t.Cleanup(func() { follower.Close() })
-	_, err = follower.Get(t.Context(), "key") // it is connected, and has applied the above
+	// Wait until the client is connected and the follower has applied the changes above.
+	_, err = follower.Get(t.Context(), "key")
 	check(err)
 	f.leases, f.membership = pb.NewLeaseClient(follower.ActiveConnection()), pb.NewClusterClient(follower.ActiveConnection())
 	return f
 }
 
-// checkForwarding sends the follower each request that it forwards, and expects a leader's answer.
-// Stock etcd reports a timeout when the leader that it has chosen does not respond.
+// checkForwarding sends the follower one request of each kind that it forwards, and expects the
+// leader's response. Stock etcd would time out if the leader to which it forwards does not respond.
 func (f *forwarding) checkForwarding(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -77,18 +79,18 @@ func (f *forwarding) checkForwarding(t *testing.T) {
 			resp, err = stream.Recv()
 		}
 		if resp.GetTTL() <= 0 {
-			t.Errorf("renewal: got %v, %v", resp, err)
+			t.Errorf("LeaseKeepAlive() = %v, %v, want a positive TTL", resp, err)
 		}
 	})
 	wg.Go(func() {
 		if resp, err := f.leases.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: f.lease}); resp.GetTTL() <= 0 {
-			t.Errorf("time to live: got %v, %v", resp, err)
+			t.Errorf("LeaseTimeToLive() = %v, %v, want a positive TTL", resp, err)
 		}
 	})
 	wg.Go(func() {
 		_, err := f.membership.MemberPromote(ctx, &pb.MemberPromoteRequest{ID: f.learner})
 		if !errors.Is(rpctypes.Error(err), rpctypes.ErrMemberLearnerNotReady) {
-			t.Errorf("promotion: got %v, want %v", err, rpctypes.ErrMemberLearnerNotReady)
+			t.Errorf("MemberPromote() = %v, want %v", err, rpctypes.ErrMemberLearnerNotReady)
 		}
 	})
 }
@@ -114,6 +116,6 @@ func TestForwardedRequestsReachTheLeaderThroughARelay(t *testing.T) {
 	if err := network.Cut(t.Context(), netns.Both(f.leader, f.follower)); err != nil {
 		t.Fatal(err)
 	}
-	f.checkForwarding(t) // these are in flight while the route changes
+	f.checkForwarding(t) // these requests are in flight while the route changes
 	f.checkForwarding(t)
 }

@@ -24,7 +24,7 @@ import (
 	"github.com/raftdv/dv/internal/testlog"
 )
 
-// waitTimeout bounds each wait.
+// waitTimeout bounds each wait for a condition.
 const waitTimeout = time.Minute
 
 // protocol is the ALPN protocol name that sidecars use.
@@ -37,7 +37,7 @@ const (
 	resultFailed = "failed"
 )
 
-// testCluster is a cluster of real processes with observers in this one.
+// A testCluster is a cluster of etcd processes whose sidecars run in the test process.
 type testCluster struct {
 	*testing.T
 	*cluster.Cluster
@@ -52,8 +52,9 @@ func build(t *testing.T, p cluster.Program) string {
 	return path
 }
 
-// startCluster reads each member's settings as on a node of kubeadm, but for the first one's, which come from its process. etcd's own
-// elections take 3 to 6 s, so that they do not come first on a busy machine.
+// startCluster starts a cluster and its sidecars. The first sidecar reads the member's
+// configuration from its process, and the others from static pod manifests as under kubeadm. etcd's
+// own elections are slowed to 3 to 6 s, so that the sidecars act first even on a busy machine.
 func startCluster(t *testing.T, cfg cluster.Config, dryRun bool) *testCluster {
 	t.Parallel()
 	cfg.Binary, cfg.Args = build(t, cluster.Etcd), []string{"--election-timeout=3000"}
@@ -79,7 +80,7 @@ func startCluster(t *testing.T, cfg cluster.Config, dryRun bool) *testCluster {
 			if err := sidecar.Run(t.Context(), sidecar.Config{Settings: s, Owners: []int{os.Getuid()}, DryRun: dryRun, SuspectAfter: time.Millisecond, Logger: testlog.New(t, zap.InfoLevel).Named(m.Name), Metrics: registry}); err != nil {
 				t.Error(err)
 			} else if t.Context().Err() == nil {
-				t.Errorf("the observer of %s exited", m.Name)
+				t.Errorf("the sidecar of %s exited early", m.Name)
 			}
 		})
 	}
@@ -97,7 +98,7 @@ func manifestOf(t *testing.T, m *cluster.Member) string {
 	return path
 }
 
-// sum adds up a metric of all observers.
+// sum returns the total of a metric over all sidecars.
 func (o *testCluster) sum(name, label string) (n int) {
 	for _, r := range o.metrics {
 		families, err := r.Gather()
@@ -119,7 +120,7 @@ func (o *testCluster) eventually(what string, ok func() bool) {
 	o.Helper()
 	for begin, tick := time.Now(), time.Tick(20*time.Millisecond); !ok(); <-tick {
 		if time.Since(begin) > waitTimeout {
-			o.Fatalf("not within %v: %s", waitTimeout, what)
+			o.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
 		}
 	}
 }
@@ -137,14 +138,16 @@ func (o *testCluster) leader() *cluster.Member {
 
 func (o *testCluster) waitReady() {
 	o.Helper()
-	o.eventually("all observers are ready", func() bool { return o.sum("ready", "") == 3 && o.sum("observers_heard", "") == 6 })
+	o.eventually("all sidecars are ready", func() bool { return o.sum("ready", "") == 3 && o.sum("observers_heard", "") == 6 })
 }
 
-// failLeader breaks leaders until a post has come of it: on a busy machine observers stand aside.
+// failLeader injects the fault into successive leaders until a sidecar records a campaign request
+// with the given result. Several attempts may be needed, because sidecars do not act when the
+// machine is overloaded.
 func (o *testCluster) failLeader(result string, fault func(*cluster.Member) error) {
 	o.Helper()
 	before := o.sum("posts_total", result)
-	o.eventually("a post is "+result, func() bool {
+	o.eventually("a campaign request has the result "+result, func() bool {
 		o.waitReady()
 		was := o.leader()
 		if err := fault(was); err != nil {
@@ -161,18 +164,19 @@ func (o *testCluster) failLeader(result string, fault func(*cluster.Member) erro
 
 func kill(m *cluster.Member) error { m.Kill(); return nil }
 
-// TestSidecarsReplaceKilledAndStoppedLeaders: with mutual TLS, and a member that is followed from one process to the next.
+// The cluster uses mutual TLS. The sidecars must follow their members across restarts and reject
+// clients that have no certificate.
 func TestSidecarsReplaceKilledAndStoppedLeaders(t *testing.T) {
 	o := startCluster(t, cluster.Config{TLS: true}, false)
 	o.waitReady()
 	planned := o.leader()
 	if planned.Stop(); planned.Restart(t.Context()) != nil || o.sum("posts_total", "") != 0 {
-		t.Errorf("%d posts after a handover", o.sum("posts_total", ""))
+		t.Errorf("%d campaign requests after a graceful leadership transfer, want 0", o.sum("posts_total", ""))
 	}
 	o.failLeader(resultSent, kill)
 	o.failLeader(resultSent, (*cluster.Member).Pause)
 	if n := o.sum("posts_total", resultFailed); n > 0 {
-		t.Log(n, "posts came too late")
+		t.Log(n, "campaign requests came too late")
 	}
 
 	peer, _ := url.Parse(planned.PeerURL)
@@ -185,7 +189,7 @@ func TestSidecarsReplaceKilledAndStoppedLeaders(t *testing.T) {
 		conn.CloseWithError(0, "")
 	}
 	if err == nil {
-		t.Error("somebody without a certificate gets reports")
+		t.Error("a client without a certificate received reports")
 	}
 }
 
@@ -194,19 +198,19 @@ func TestDryRunDoesNotTriggerElections(t *testing.T) {
 	o.failLeader(resultDryRun, kill)
 	for _, m := range o.Members() {
 		if log, _ := os.ReadFile(m.LogPath()); strings.Contains(string(log), "MsgTimeoutNow") {
-			t.Errorf("%s was told to campaign", m.Name)
+			t.Errorf("%s was asked to campaign in a dry run", m.Name)
 		}
 	}
 	if _, err := sidecar.Find(nil); err == nil || strings.Contains(err.Error(), "--from-pid=") {
-		t.Errorf("members of other users are found: %v", err)
+		t.Errorf("Find(nil) = %v, want an error that lists no members, because no user is allowed", err)
 	}
 	if _, err := sidecar.Find([]int{os.Getuid()}); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("--from-pid=%d  m2", o.Members()[1].Pid())) && !errors.Is(err, os.ErrPermission) {
-		t.Errorf("with several members on the host: %v", err)
+		t.Errorf("Find() with several members = %v, want an error that lists them", err)
 	}
 }
 
-// TestSidecarsStandByWhileAllVotersRunEtcdDV: while a voter is stock, observers serve members of etcd-dv too. They go on standby when the last
-// voter is etcd-dv, and resume when a stock voter returns.
+// While any voter runs stock etcd, the sidecars also serve the etcd-dv members. They go on standby
+// when all voters run etcd-dv, and resume when a stock voter returns.
 func TestSidecarsStandByWhileAllVotersRunEtcdDV(t *testing.T) {
 	dv := build(t, cluster.EtcdDV)
 	o := startCluster(t, cluster.Config{Place: func(i int, _ string) (p cluster.Place, _ error) {
@@ -216,7 +220,7 @@ func TestSidecarsStandByWhileAllVotersRunEtcdDV(t *testing.T) {
 		return p, nil
 	}}, false)
 	stock := o.Members()[0]
-	o.eventually("a member of etcd-dv takes a post", func() bool {
+	o.eventually("an etcd-dv member is elected at a sidecar's request", func() bool {
 		o.failLeader(resultSent, kill)
 		return o.leader() != stock
 	})
@@ -224,7 +228,7 @@ func TestSidecarsStandByWhileAllVotersRunEtcdDV(t *testing.T) {
 	if stock.SetBinary(dv); stock.Restart(t.Context()) != nil {
 		t.Fatal(stock.LogTail())
 	}
-	o.eventually("all observers are on standby", func() bool { return o.sum("standby", "") == 3 && o.sum("ready", "") == 0 })
+	o.eventually("all sidecars are on standby", func() bool { return o.sum("standby", "") == 3 && o.sum("ready", "") == 0 })
 	stock.Stop()
 	if stock.SetBinary(build(t, cluster.Etcd)); stock.Restart(t.Context()) != nil {
 		t.Fatal(stock.LogTail())

@@ -16,34 +16,38 @@ import (
 )
 
 const (
-	// DefaultListen is on loopback: the page asks nobody for a password.
+	// DefaultListen is a loopback address because the page has no authentication.
 	DefaultListen = "127.0.0.1:8379"
 
-	// Members are asked every PollInterval, and after a step in which one had news.
+	// PollInterval is the length of a polling round. Members are polled at the start of each round,
+	// and again at the next tick after a change of leader, route or peer activity.
 	PollInterval = time.Second
 	tickInterval = 100 * time.Millisecond
-	// minLoginInterval is the least time between two logins.
+	// minLoginInterval is the minimum time between two logins.
 	minLoginInterval = 5 * time.Second
-	// viewerTimeout is how long a page counts as open after it has asked.
+	// viewerTimeout is how long the page counts as open after a browser last fetched the view.
 	viewerTimeout = 3 * time.Second
 
-	// maxConnections are served at a time; others wait. httpTimeout ends those that are slow or idle.
+	// maxConnections bounds the number of concurrent HTTP connections; further clients wait.
+	// httpTimeout closes connections that are slow or idle.
 	maxConnections = 64
 	httpTimeout    = 10 * time.Second
 	maxHeader      = 64 << 10
 )
 
-// Config says what to show, and where.
+// Config configures a Dashboard.
 type Config struct {
-	// Client has client URLs of one cluster. One is enough if the members can be reached at the URLs that they advertise.
+	// Client holds the client URLs of one cluster and the credentials for them. One URL is enough
+	// if the other members are reachable at their advertised URLs.
 	Client adminclient.Config
-	// Listen is host:port. Default DefaultListen.
+	// Listen is the host:port to serve on. The default is DefaultListen.
 	Listen string
-	// Hosts are the names by which browsers may ask for the page, besides localhost, the host of Listen and IP addresses.
+	// Hosts lists additional names that are accepted in the Host header. IP addresses, localhost
+	// and the host of Listen are always accepted.
 	Hosts []string
 }
 
-// A Dashboard watches a cluster and serves its page.
+// A Dashboard polls a cluster and serves a web page that shows its state.
 type Dashboard struct {
 	client    *adminclient.Client
 	address   *net.TCPAddr
@@ -51,16 +55,16 @@ type Dashboard struct {
 	server    *http.Server
 	stop      context.CancelFunc
 	running   sync.WaitGroup
-	needLogin chan struct{} // a member wants a login
+	needLogin chan struct{} // signaled when a member requires authentication
 
 	mu         sync.Mutex // guards the fields below
 	model      *model
 	token      string
-	lastViewed time.Time // when a page has last asked
+	lastViewed time.Time // when a browser last fetched the view
 }
 
-// Start listens, and begins to ask members. Members that do not answer are no error: the page says so. The caller closes the
-// Dashboard.
+// Start starts serving the page and polling the members. Unreachable members are shown on the page
+// and do not cause an error. The caller must close the Dashboard.
 func Start(cfg Config) (*Dashboard, error) {
 	client, err := adminclient.New(cfg.Client)
 	if err != nil {
@@ -71,9 +75,9 @@ func Start(cfg Config) (*Dashboard, error) {
 	}
 	l, err := net.Listen("tcp", cfg.Listen)
 	if err != nil {
-		return nil, fmt.Errorf("dashboard: %w: give --listen a host:port that is free; port 0 finds one", err)
+		return nil, fmt.Errorf("dashboard: %w: pass a free host:port to --listen, or port 0 to pick one", err)
 	}
-	host, _, _ := net.SplitHostPort(cfg.Listen) // Listen has checked it
+	host, _, _ := net.SplitHostPort(cfg.Listen) // already validated by net.Listen
 	ctx, stop := context.WithCancel(context.Background())
 	d := &Dashboard{
 		client: client, address: l.Addr().(*net.TCPAddr), hosts: append([]string{"localhost", host}, cfg.Hosts...),
@@ -86,7 +90,8 @@ func Start(cfg Config) (*Dashboard, error) {
 	return d, nil
 }
 
-// Close returns when nothing is served or asked any more. It may be called again.
+// Close stops serving and polling and waits for all goroutines to exit. It may be called more than
+// once.
 func (d *Dashboard) Close() {
 	d.stop()
 	d.server.Close()
@@ -94,7 +99,7 @@ func (d *Dashboard) Close() {
 	d.client.Close()
 }
 
-// URL is where a browser on this machine finds the page.
+// URL returns the address of the page for a browser on this machine.
 func (d *Dashboard) URL() string {
 	if d.address.IP.IsUnspecified() {
 		return fmt.Sprintf("http://localhost:%d/", d.address.Port)
@@ -105,15 +110,15 @@ func (d *Dashboard) URL() string {
 // Public reports whether other machines can open the page.
 func (d *Dashboard) Public() bool { return !d.address.IP.IsLoopback() }
 
-// Watched reports whether somebody has the page open.
+// Watched reports whether a browser currently has the page open.
 func (d *Dashboard) Watched() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return time.Since(d.lastViewed) < viewerTimeout
 }
 
-// run advances the model, keeps a source for each endpoint that it wants, and wakes all of them together: what they report is
-// then of one moment.
+// run advances the model on every tick and maintains one poller for each endpoint that the model
+// needs. It wakes all pollers at once, so that their reports describe the same moment.
 func (d *Dashboard) run(ctx context.Context) {
 	pollers := map[string]*poller{}
 	t := time.NewTicker(tickInterval)
@@ -143,7 +148,7 @@ func (d *Dashboard) run(ctx context.Context) {
 	}
 }
 
-// trySend sends unless the receiver has something to do already.
+// trySend sends v on c unless the send would block.
 func trySend[T any](c chan<- T, v T) {
 	select {
 	case c <- v:
@@ -151,8 +156,9 @@ func trySend[T any](c chan<- T, v T) {
 	}
 }
 
-// keepLoggedIn logs in when a member asks for it, and not before: a login is written to raft's log. All members take the token,
-// also learners, at which nobody can log in, and also while there is no leader.
+// keepLoggedIn logs in only when a member demands it, because every login is written to the raft
+// log. The token is shared by all pollers. It is also valid at learners, which do not accept
+// logins, and while the cluster has no leader.
 func (d *Dashboard) keepLoggedIn(ctx context.Context) {
 	t := time.NewTicker(minLoginInterval)
 	defer t.Stop()
@@ -169,7 +175,7 @@ func (d *Dashboard) keepLoggedIn(ctx context.Context) {
 		case <-ctx.Done():
 		}
 		select {
-		case <-d.needLogin: // it may be about the token before
+		case <-d.needLogin: // the pending signal may refer to the previous token
 		default:
 		}
 	}

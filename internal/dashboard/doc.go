@@ -1,6 +1,8 @@
-// Package dashboard serves a live page about a running cluster (docs/dashboard.md). It only reads.
+// Package dashboard serves a read-only web page that shows the live state of a cluster. See
+// docs/dashboard.md.
 //
-// A source asks one endpoint again and again, and hands reports and events to the model. The model has no clock and no
-// socket: it keeps the history, and makes the view, which the page fetches as JSON and draws. All text in a view may come
-// from a member, so the page never takes it for markup.
+// One poller for each endpoint passes reports and events to the model. The model does no I/O and
+// does not read the clock. It keeps the history and produces a [View], which the page fetches as
+// JSON and renders. Any string in a View may come from an untrusted member, so the page never
+// interprets one as HTML.
 package dashboard

@@ -9,27 +9,30 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// maxSteps bounds what is kept of one election.
+// maxSteps bounds the number of events that are kept for one election.
 const maxSteps = 32
 
-// An Election is what one member says of an election, so that all its times are of one clock. Times are in milliseconds.
+// An Election describes one election as seen by a single member, so that all its times come from
+// one clock. Times are in milliseconds.
 type Election struct {
-	At       int64  `json:"at"` // when it ended
+	At       int64  `json:"at"` // when the election ended
 	Term     uint64 `json:"term"`
 	Leader   string `json:"leader"`
-	Previous string `json:"lost"`
-	// Reason is why Lost was suspected.
+	Previous string `json:"previous"`
+	// Reason is why the previous leader was suspected.
 	Reason string `json:"reason"`
-	// Detection is from the last sign of Lost to the start, Took from there to a leader. Both are 0 where no arbiter has
-	// measured it: with stock members, and after a handover.
+	// Detection is the time from the last message of the previous leader to the start of the
+	// election, and Duration is the time from then until a leader was elected. Both are zero if the
+	// election was not measured, as with stock members or after a leadership transfer.
 	Detection float64        `json:"detection"`
-	Duration  float64        `json:"took"`
+	Duration  float64        `json:"duration"`
 	Rounds    int            `json:"rounds"`
-	Reporter  string         `json:"witness"`
+	Reporter  string         `json:"reporter"`
 	Steps     []electionStep `json:"steps"`
 }
 
-// An event is a step of an election, At so long after the last sign of the old leader.
+// An electionStep is an event during an election. At is the number of milliseconds since the last
+// message of the previous leader.
 type electionStep struct {
 	At    float64 `json:"at"`
 	Round bool    `json:"round"`
@@ -43,7 +46,8 @@ func summarizeElection(e *raftdv.LastElection) *Election {
 	}
 }
 
-// recordElection keeps the best account of each term: one that was measured, with all its rounds, with steps, by the winner.
+// recordElection keeps the best report of each term's election. It prefers the report with the most
+// rounds, then one with timings, then one with steps, then the winner's own.
 func (m *model) recordElection(a *Election) {
 	quality := func(a *Election) []bool {
 		return []bool{a.Duration+a.Detection > 0, a.Reporter != "", a.Reporter == a.Leader}
@@ -70,19 +74,20 @@ func compareBool(a, b bool) int {
 	return -1
 }
 
-// A witness follows the events of one member.
+// An electionTracker assembles elections from the events of one member.
 type electionTracker struct {
-	events     []raftdv.Event // since the last leader
-	leaderTerm uint64         // its term
+	events     []raftdv.Event // since the last leader was elected
+	leaderTerm uint64         // term of the last leader
 }
 
-// observe takes an event of an election, and returns the account that it ends, if any.
+// observe processes an election event. It returns the election that the event completes, or nil.
 func (w *electionTracker) observe(e *raftdv.Event) *Election {
 	switch e.Election.Kind {
 	case election.EventLate.String(), election.EventAttemptTimeout.String():
 		return nil
 	case election.EventRound.String():
-		if e.Election.Term <= w.leaderTerm { // a row tells who leads before the vote requests arrive
+		// A member can learn of the winner from a row before the vote requests arrive.
+		if e.Election.Term <= w.leaderTerm {
 			return nil
 		}
 	}
@@ -96,7 +101,7 @@ func (w *electionTracker) observe(e *raftdv.Event) *Election {
 	switch {
 	case a.Detection+a.Duration > 0:
 		a.addSteps(events, e.Time)
-	case e.Peer != e.Member: // it may hear of a leader that was elected long ago
+	case e.Peer != e.Member: // A member that starts also reports a leader that was elected long ago.
 		return nil
 	}
 	return a
@@ -105,7 +110,7 @@ func (w *electionTracker) observe(e *raftdv.Event) *Election {
 func (a *Election) addSteps(events []raftdv.Event, end time.Time) {
 	for _, e := range events {
 		at := a.Detection + a.Duration - float64(end.Sub(e.Time))/float64(time.Millisecond)
-		if at < 0 { // before the last sign of the old leader: it came to nothing
+		if at < 0 { // The previous leader was still alive after this event, so it did not lead to this election.
 			continue
 		}
 		s := electionStep{At: at, Text: clip(e.String(), maxText)}
@@ -115,7 +120,7 @@ func (a *Election) addSteps(events []raftdv.Event, end time.Time) {
 		case election.EventStarted.String():
 			a.Previous = clip(e.Peer, maxName)
 		case election.EventElected.String():
-			s.Text = a.Leader + " leads"
+			s.Text = a.Leader + " becomes leader"
 		case election.EventRound.String():
 			if slices.ContainsFunc(a.Steps, func(o electionStep) bool { return o.Text == s.Text }) {
 				continue

@@ -12,40 +12,43 @@ import (
 )
 
 const (
-	// requestMetric is the time that a member takes from a client's request to its answer: for a write, from the proposal until
-	// it is committed and applied. Bucket i ends at 2^i ms, and the last one has the rest.
+	// requestMetric is etcd's histogram of request durations. For a write, it measures the time
+	// from the proposal until the entry is committed and applied. The upper bound of bucket i is
+	// 2^i ms, and the last bucket is unbounded.
 	requestMetric = "etcd_server_request_duration_seconds"
 	buckets       = 15
-	// failedMetric also has the writes that ran out of time, which requestMetric takes for successes.
+	// failedMetric counts failed proposals. It includes writes that timed out, which requestMetric
+	// counts as successful.
 	failedMetric = "etcd_server_proposals_failed_total"
-	// These two are all that stock etcd tells of its links.
+	// These two metrics are the only information that stock etcd provides about its peer
+	// connections.
 	activeMetric   = "etcd_network_active_peers"
 	receivedMetric = "etcd_network_peer_received_bytes_total"
 )
 
-// readRequestTypes are the types of requests that are no proposals.
+// readRequestTypes lists the request types that do not cause a proposal.
 var readRequestTypes = []string{"Range", "ReadonlyTxn"}
 
-// metrics are what the page needs of a member's metrics.
+// metrics holds the subset of a member's metrics that the dashboard uses.
 type metrics struct {
-	writes writes // since its start
+	writes writes // since the member started
 	peers  map[string]peerMetrics
 }
 
 type peerMetrics struct {
-	active     bool // it stays so for minutes if packets get lost
+	active     bool // can stay true for minutes while packets are being dropped
 	received   float64
-	idleRounds int // for how many rounds nothing was received
+	idleRounds int // consecutive rounds in which nothing was received
 }
 
-// writes counts proposals.
+// writes is a latency histogram of proposals.
 type writes struct {
-	cumulative [buckets]float64 // those that took no longer than the end of the bucket
-	millis     float64          // what these took together
+	cumulative [buckets]float64 // cumulative count of each bucket
+	millis     float64          // sum of all latencies
 	failed     float64
 }
 
-// parseMetrics returns nil if it cannot.
+// parseMetrics parses the Prometheus text format. It returns nil if page is malformed.
 func parseMetrics(page []byte) *metrics {
 	wanted := bytes.NewBufferString("# TYPE " + requestMetric + " histogram\n")
 	for line := range bytes.Lines(page) {
@@ -82,7 +85,8 @@ func parseMetrics(page []byte) *metrics {
 	return m
 }
 
-// compareWith compares with the metrics of the round before, and returns the writes between.
+// compareWith updates the idle counters from the previous round's metrics and returns the writes
+// that happened in between.
 func (m *metrics) compareWith(before *metrics) *writes {
 	for id, p := range m.peers {
 		if old, ok := before.peers[id]; ok && old.received == p.received {
@@ -102,7 +106,8 @@ func label(m *dto.Metric, name string) string {
 	return ""
 }
 
-// sanitize makes 0 of a number from a member that is no amount. JSON has no NaN, so one would end the whole page.
+// sanitize returns v, or 0 if v is negative, implausibly large or NaN. JSON cannot encode NaN, so a
+// single one from a member would break the whole view.
 func sanitize(v float64) float64 {
 	const huge = 1e15
 	if v >= 0 && v < huge {
@@ -113,7 +118,7 @@ func sanitize(v float64) float64 {
 
 func (w *writes) count() float64 { return w.cumulative[buckets-1] }
 
-// add adds o so many times.
+// add adds o, multiplied by times, to w.
 func (w *writes) add(o writes, times float64) {
 	for i := range w.cumulative {
 		w.cumulative[i] += o.cumulative[i] * times
@@ -122,7 +127,8 @@ func (w *writes) add(o writes, times float64) {
 	w.failed += o.failed * times
 }
 
-// since returns what was added to before. If the counts went back the member was started again, and all are new.
+// since returns the difference between w and before. If a counter has decreased, the member was
+// restarted, and since returns w unchanged.
 func (w writes) since(before writes) writes {
 	if w.count() >= before.count() && w.failed >= before.failed {
 		w.add(before, -1)
@@ -130,7 +136,8 @@ func (w writes) since(before writes) writes {
 	return w
 }
 
-// quantile is in milliseconds. As Prometheus does, it takes the writes of a bucket to be spread evenly.
+// quantile estimates a latency quantile in milliseconds. Like Prometheus, it interpolates linearly
+// within a bucket.
 func (w *writes) quantile(q float64) float64 {
 	rank, below, begin := q*w.count(), 0.0, 0.0
 	for i, upTo := range w.cumulative[:buckets-1] {
@@ -143,13 +150,14 @@ func (w *writes) quantile(q float64) float64 {
 	return begin
 }
 
-// A sample has the writes of one round, through all members.
+// A sample holds the writes of all members during one polling round.
 type sample struct {
 	from, to time.Time
 	writes
 }
 
-// A point sums up samples. Times are in milliseconds, Rate is in writes a second.
+// A point aggregates consecutive samples. Times are in milliseconds, and Rate is in writes per
+// second.
 type point struct {
 	From   int64   `json:"from"`
 	To     int64   `json:"to"`
@@ -172,8 +180,8 @@ func sum(samples []sample) point {
 	}
 }
 
-// points sums up the samples after from, those of each width together. The cuts are at fixed times, so that a curve keeps its
-// shape while it moves.
+// points aggregates the samples after from into intervals of the given width. The intervals are
+// aligned to fixed times, so that a curve keeps its shape as it scrolls.
 func points(samples []sample, from time.Time, width time.Duration) []point {
 	all := []point{}
 	for len(samples) > 0 {

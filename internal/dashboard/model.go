@@ -17,77 +17,82 @@ import (
 )
 
 const (
-	// A report counts for freshFor: a member that hangs is not shown as it was until its time is out.
+	// reportTTL is how long a report stays valid. Without it, a member that hangs would be shown as
+	// healthy until the request timed out.
 	reportTTL = 5 * PollInterval / 2
-	// maxIdleRounds is for how many rounds nothing may arrive between a leader and a follower.
+	// maxIdleRounds is the number of rounds without traffic after which the link between a leader
+	// and a follower counts as cut.
 	maxIdleRounds = 2
 
-	// history is how far back the timeline goes. Of everything else the newest are kept.
+	// history is the length of the timeline. When any of the following limits is reached, the
+	// oldest entries are dropped.
 	history      = time.Hour
 	maxSamples   = int(history / PollInterval)
-	maxSpans     = 256 // of one member
+	maxSpans     = 256 // per member
 	maxElections = 50
 	maxNotes     = 100
 	maxMembers   = 32
-	// maxText bounds a text from a member, maxName its name.
+	// These limits, in bytes, apply to messages and names that come from members.
 	maxText = 500
 	maxName = 64
 )
 
-// A model is all that is known of a cluster.
+// A model holds the current state and the history of a cluster.
 type model struct {
 	configured []string
 	began      time.Time
-	reports    map[string]*report // the last of each endpoint
+	reports    map[string]*report // the latest report of each endpoint
 	loginError error
-	pollNow    bool // since the last advance: members should be asked now
+	pollNow    bool // something changed since the last advance
 	clusterState
 }
 
-// clusterState is what is forgotten when the endpoints have become another cluster.
+// clusterState is the part of the model that is reset when the endpoints start to serve a different
+// cluster.
 type clusterState struct {
 	cluster uint64
-	members []*member // by name
-	leader  string    // "" if nobody
+	members []*member // sorted by name
+	leader  string    // empty if there is no leader
 	term    uint64
-	// lastLeader is the last that was seen to lead, in ledTerm.
+	// lastLeader is the most recent leader that was seen, and lastLeaderTerm is its term.
 	lastLeader     string
 	lastLeaderTerm uint64
-	elections      []*Election // by term
+	elections      []*Election // sorted by term
 	notes          []*note     // oldest first
 	current        sample
-	hasData        bool // somebody has added to open
+	hasData        bool // some member has contributed to current
 	samples        []sample
 }
 
 type member struct {
 	id, name string
-	listed   *etcdserverpb.Member // nil while nobody tells who the members are
-	// endpoint is where it has last answered, report what it says there now: nil if it does not answer.
+	listed   *etcdserverpb.Member // nil until a member list has been received
+	// endpoint is where the member last responded. report is its current report, or nil if it does
+	// not respond.
 	endpoint          string
 	report            *report
 	server            string
 	role              string
 	spans             []span
-	establishedLeader bool // it has led for so long that its heartbeats and their answers must show in metrics
+	establishedLeader bool // The member has been leader long enough for its heartbeats to appear in the metrics.
 }
 
-// A span is a role from a time until the next span.
+// A span records the role that a member had from a point in time until the next span.
 type span struct {
 	From int64  `json:"from"`
 	Role string `json:"role"`
 }
 
-// The roles of members. The page knows them by these names.
+// Member roles. The page's scripts and style sheet use the same names.
 const (
 	roleLeader     = "leader"
 	roleFollower   = "follower"
 	roleLearner    = "learner"
-	roleLeaderless = "adrift"  // it answers, and does not follow the leader, or there is none
-	roleRunning    = "heard"   // it does not answer, and others hear it
-	roleDown       = "down"    // it does not answer, and others do not hear it
-	roleUnknown    = "unknown" // it does not answer, and nobody can tell
-	roleAdded      = "added"   // it has never run
+	roleLeaderless = "leaderless" // responds, but does not follow the current leader
+	roleRunning    = "running"    // does not respond, but its peers receive its messages
+	roleDown       = "down"       // does not respond, and its peers receive nothing from it
+	roleUnknown    = "unknown"    // does not respond, and no peer has information about it
+	roleAdded      = "added"      // was added to the cluster but has never started
 )
 
 func newModel(endpoints []string, now time.Time) *model {
@@ -96,7 +101,8 @@ func newModel(endpoints []string, now time.Time) *model {
 
 func idText(id uint64) string { return strconv.FormatUint(id, 16) }
 
-// clip makes a member's text fit for the page: short, and without marks that turn what follows around.
+// clip truncates an untrusted string to n bytes and removes Unicode format characters, such as
+// those that reverse the text direction.
 func clip(s string, n int) string {
 	s = strings.Map(func(r rune) rune {
 		if unicode.Is(unicode.Cf, r) {
@@ -110,7 +116,7 @@ func clip(s string, n int) string {
 	return s
 }
 
-// keepLast drops all but the last n.
+// keepLast returns the last n elements of all.
 func keepLast[T any](all []T, n int) []T { return slices.Delete(all, 0, max(0, len(all)-n)) }
 
 func (r *report) id() string { return idText(r.status.GetHeader().GetMemberId()) }
@@ -127,13 +133,14 @@ func (m *model) report(r *report) {
 		m.pollNow = true
 	}
 	m.reports[r.endpoint] = r
-	if x := m.member(r.id()); x != nil && x.endpoint == r.endpoint && r.writes != nil { // two endpoints may be one member
+	// Two endpoints can belong to the same member, whose writes must be counted only once.
+	if x := m.member(r.id()); x != nil && x.endpoint == r.endpoint && r.writes != nil {
 		m.current.add(*r.writes, 1)
 		m.hasData = true
 	}
 }
 
-// event takes an event of the member that w stands for.
+// event processes an event from the member that w tracks.
 func (m *model) event(w *electionTracker, e *raftdv.Event) {
 	m.pollNow = m.pollNow || e.Route != nil || e.Activity != nil
 	if e.Election == nil {
@@ -143,14 +150,15 @@ func (m *model) event(w *electionTracker, e *raftdv.Event) {
 	case election.EventElected.String():
 		m.pollNow = true
 	case election.EventFalseSuspicion.String(), election.EventDisruptive.String(), election.EventGaveUp.String():
-		m.addInstantNote(kindSuspicion, e.Time, clip(e.Member+" says: "+e.String(), maxText))
+		m.addInstantNote(kindSuspicion, e.Time, clip(e.Member+" reports: "+e.String(), maxText))
 	}
 	if a := w.observe(e); a != nil {
 		m.recordElection(a)
 	}
 }
 
-// endpoints are those to ask: the given ones, and what is advertised by members that have answered at none of these.
+// endpoints returns the URLs to poll: the configured ones, and an advertised URL of each member
+// that does not respond at a configured one.
 func (m *model) endpoints() []string {
 	all := slices.Clone(m.configured)
 	for _, x := range m.members {
@@ -165,13 +173,16 @@ func (m *model) endpoints() []string {
 	return all
 }
 
-// mayPoll keeps a member from having the user's login sent in clear, or to a socket of this machine.
+// mayPoll reports whether an advertised URL uses https or the scheme of a configured endpoint. This
+// prevents a member from redirecting the user's credentials to a plaintext URL or a local socket.
 func (m *model) mayPoll(url string) bool {
 	scheme, _, _ := strings.Cut(url, "://")
 	return scheme == "https" || slices.ContainsFunc(m.configured, func(g string) bool { return strings.HasPrefix(g, scheme+"://") })
 }
 
-// advance draws conclusions from the reports, ends the sample if a round begins, and reports whether there was news.
+// advance updates the model from the latest reports and reports whether the members should be
+// polled immediately. If round is true, a new polling round begins and the current sample is
+// completed.
 func (m *model) advance(now time.Time, round bool) (pollNow bool) {
 	answers := m.freshReports(now)
 	m.setMembers(answers, now)
@@ -183,7 +194,7 @@ func (m *model) advance(now time.Time, round bool) (pollNow bool) {
 		x.establishedLeader = x.role == roleLeader && now.UnixMilli()-x.spans[len(x.spans)-1].From > reportTTL.Milliseconds()
 	}
 	m.track(m.findings(), now)
-	if round { // the metrics that were read in this round tell of the one before
+	if round { // The metrics that were read during a round describe the round before it.
 		if m.current.to = now.Add(-PollInterval); m.hasData {
 			m.samples = keepLast(append(m.samples, m.current), maxSamples)
 		}
@@ -193,7 +204,8 @@ func (m *model) advance(now time.Time, round bool) (pollNow bool) {
 	return pollNow
 }
 
-// freshReports returns the fresh reports of the cluster, those of given endpoints first.
+// freshReports returns the unexpired reports from this cluster, starting with those of the
+// configured endpoints.
 func (m *model) freshReports(now time.Time) (all []*report) {
 	endpoints := m.endpoints()
 	maps.DeleteFunc(m.reports, func(endpoint string, _ *report) bool { return !slices.Contains(endpoints, endpoint) })
@@ -213,7 +225,8 @@ func (m *model) freshReports(now time.Time) (all []*report) {
 
 func (m *model) sameCluster(r *report) bool { return r.status.GetHeader().GetClusterId() == m.cluster }
 
-// setMembers takes the list of the member that has applied most.
+// setMembers adopts the member list from the report with the highest applied index, and assigns
+// each report to its member.
 func (m *model) setMembers(answers []*report, now time.Time) {
 	var best *report
 	for _, r := range answers {
@@ -260,7 +273,8 @@ func (m *model) setList(list []*etcdserverpb.Member, changes bool, now time.Time
 	m.members = next
 }
 
-// setLeader takes the leader of the highest term that has one, unless it is down or has stepped down.
+// setLeader selects the leader of the highest term that has one, unless that member is down or has
+// stepped down.
 func (m *model) setLeader(now time.Time) {
 	var term uint64
 	m.leader, m.term = "", 0
@@ -273,7 +287,8 @@ func (m *model) setLeader(now time.Time) {
 			m.leader, term = idText(s.GetLeader()), s.GetRaftTerm()
 		}
 		if state := x.report.state; state != nil && state.Elections != nil && state.Elections.Last != nil {
-			m.recordElection(summarizeElection(state.Elections.Last)) // its events may be gone
+			// The member may no longer have the events of this election.
+			m.recordElection(summarizeElection(state.Elections.Last))
 		}
 	}
 	if x := m.member(m.leader); x != nil && (m.roleOf(x) == roleDown || x.report != nil && x.report.status.GetLeader() == 0) {
@@ -319,7 +334,7 @@ func (m *model) roleOf(x *member) string {
 	return role
 }
 
-// peer returns what x's transport knows of another member, nil if nothing.
+// peer returns the state that x's transport reports for another member, or nil if there is none.
 func (x *member) peer(other *member) *raftdv.PeerState {
 	if x.report == nil || x.report.state == nil {
 		return nil
@@ -331,19 +346,22 @@ func (x *member) peer(other *member) *raftdv.PeerState {
 	return nil
 }
 
-// unreachableError tells a dial that reached nobody from one that stock etcd or a proxy has refused.
+// unreachableError matches dial errors that mean the peer is unreachable, as opposed to an upgrade
+// that stock etcd or a proxy rejected.
 var unreachableError = regexp.MustCompile(`timeout|timed out|deadline|connection refused|unreachable|no route|no such host|nobody answered`)
 
 func (x *member) receivesFrom(other *member) (heard, known bool) {
 	if p := x.peer(other); p != nil {
-		// rafthttp calls a peer active long after its last packet. The dials for a control stream know better.
+		// rafthttp reports a peer as active long after its last packet. The attempts to dial a
+		// control stream detect a failure sooner.
 		lost := p.Route == rafthttp && (unreachableError.MatchString(p.DialError) || p.DialError == "" && !p.Authenticated)
 		return p.ActiveSince != nil && !p.Suspected && !lost, true
 	}
 	if x.report == nil || x.report.metrics == nil || x.report.state != nil {
 		return false, false
 	}
-	// Between two followers of stock etcd silence means nothing.
+	// Followers of stock etcd do not exchange messages, so an idle link between two of them proves
+	// nothing.
 	p := x.report.metrics.peers[other.id]
 	heard = p.active && p.idleRounds < maxIdleRounds
 	return heard, heard || !p.active || x.establishedLeader || other.establishedLeader
@@ -353,7 +371,7 @@ func (x *member) learner() bool {
 	return x.listed.GetIsLearner() || x.report != nil && x.report.status.GetIsLearner()
 }
 
-// absent: there is no sign that it runs.
+// absent reports whether there is no evidence that the member is running.
 func (x *member) absent() bool {
 	return x.role == roleDown || x.role == roleUnknown || x.role == roleAdded
 }

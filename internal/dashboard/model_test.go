@@ -16,7 +16,8 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// A scene is a model and what three members answer: m0 leads term 2, and all is well.
+// A fixture is a model and the reports of three members. Initially the cluster is healthy and m0 is
+// the leader in term 2.
 type fixture struct {
 	*model
 	now     time.Time
@@ -36,7 +37,7 @@ func newFixture() *fixture {
 	for i, l := range list {
 		r := &report{endpoint: l.ClientURLs[0], members: list, server: serverDV, state: &raftdv.State{}, metrics: &metrics{}}
 		r.status = &etcdserverpb.StatusResponse{Header: &etcdserverpb.ResponseHeader{ClusterId: 1, MemberId: l.ID}, Leader: firstID, RaftTerm: 2}
-		for j := range list { // itself too, so that Peers[j] is about j
+		for j := range list { // Include the member itself, so that Peers[j] describes member j.
 			r.state.Peers = append(r.state.Peers, raftdv.PeerState{Member: id(j), Route: "udp", ActiveSince: &s.now, Authenticated: i != j})
 		}
 		s.answers = append(s.answers, r)
@@ -59,7 +60,7 @@ func (s *fixture) kill(i int) {
 	s.fail(i)
 }
 
-// runFor lets time pass, in which all answer that are not nil.
+// runFor advances the time by d and submits every non-nil report on each tick.
 func (s *fixture) runFor(d time.Duration) *fixture {
 	for range d / tickInterval {
 		s.now = s.now.Add(tickInterval)
@@ -77,7 +78,8 @@ func (s *fixture) runFor(d time.Duration) *fixture {
 
 func (s *fixture) currentView() *View { return s.view(s.now, time.Minute) }
 
-// describeView has the roles, the links that are not up, and the notes: those that last with an exclamation mark.
+// describeView summarizes the roles, the links that are not up, and the notes. Ongoing notes end
+// with an exclamation mark.
 func describeView(v *View) string {
 	var all []string
 	for _, m := range v.Members {
@@ -100,41 +102,41 @@ func TestViewReflectsClusterState(t *testing.T) {
 		do   func(*fixture)
 		want string
 	}{
-		"all is well": {func(*fixture) {}, healthy},
-		"the others have not noticed yet that their leader is dead": {func(s *fixture) { s.kill(0) },
-			"down adrift adrift | Nobody leads: writes wait! | m0 is down! | m0 is suspected by m1, m2!"},
-		"only the dashboard misses the leader": {func(s *fixture) { s.fail(0) }, healthy + " 01:unknown 02:unknown | m0 does not answer the dashboard!"},
-		"a member hangs":                       {func(s *fixture) { s.answers[2] = nil }, "leader follower heard 20:unknown 21:unknown | m2 does not answer the dashboard!"},
-		"nobody answers": {func(s *fixture) { s.fail(0); s.fail(1); s.fail(2) },
-			"unknown unknown unknown | m0 does not answer the dashboard! | m1 does not answer the dashboard! | m2 does not answer the dashboard!"},
-		"a leader of an old term": {func(s *fixture) {
+		"healthy cluster": {func(*fixture) {}, healthy},
+		"leader is down and not yet replaced": {func(s *fixture) { s.kill(0) },
+			"down leaderless leaderless | No leader: writes are blocked! | m0 is down! | m0 is suspected by m1, m2!"},
+		"leader is unreachable only for the dashboard": {func(s *fixture) { s.fail(0) }, healthy + " 01:unknown 02:unknown | m0 does not respond to the dashboard!"},
+		"a member hangs": {func(s *fixture) { s.answers[2] = nil }, "leader follower running 20:unknown 21:unknown | m2 does not respond to the dashboard!"},
+		"no member responds": {func(s *fixture) { s.fail(0); s.fail(1); s.fail(2) },
+			"unknown unknown unknown | m0 does not respond to the dashboard! | m1 does not respond to the dashboard! | m2 does not respond to the dashboard!"},
+		"stale leader": {func(s *fixture) {
 			for _, r := range s.answers[1:] {
 				r.status.Leader, r.status.RaftTerm = firstID+1, 3
 			}
-		}, "adrift leader follower | m0 does not follow the leader!"},
-		"one direction is relayed": {func(s *fixture) { s.peer(2, 1).Route, s.peer(2, 1).Relay = "relay", id(0) }, healthy + " 21:relay | m2 reaches m1 by way of m0!"},
-		"rafthttp has not noticed a cut": {func(s *fixture) {
+		}, "leaderless leader follower | m0 does not follow the leader!"},
+		"one direction is relayed": {func(s *fixture) { s.peer(2, 1).Route, s.peer(2, 1).Relay = "relay", id(0) }, healthy + " 21:relay | m2 reaches m1 through m0!"},
+		"cut link that rafthttp still reports as active": {func(s *fixture) {
 			s.peer(1, 2).Route, s.peer(1, 2).DialError = rafthttp, "i/o timeout"
 			s.peer(2, 1).Route, s.peer(2, 1).Authenticated = rafthttp, false
 		}, healthy + " 12:cut 21:cut | m1 and m2 are cut off from each other!"},
-		"a member is alone": {func(s *fixture) {
+		"isolated member": {func(s *fixture) {
 			for i := range 2 {
 				s.peer(i, 2).ActiveSince, s.peer(2, i).ActiveSince = nil, nil
 			}
-		}, healthy + " 02:cut 12:cut 20:cut 21:cut | m2 is cut off from all others!"},
-		"a stock member misses one peer": {func(s *fixture) {
-			s.peer(0, 2).Route, s.peer(0, 2).DialError = rafthttp, "peer speaks rafthttp only"
+		}, healthy + " 02:cut 12:cut 20:cut 21:cut | m2 is cut off from all other members!"},
+		"stock member with one inactive peer": {func(s *fixture) {
+			s.peer(0, 2).Route, s.peer(0, 2).DialError = rafthttp, "peer supports only rafthttp"
 			s.answers[2].state, s.answers[2].metrics.peers = nil, map[string]peerMetrics{id(0): {active: true}}
-		}, healthy + " 21:cut | m2 has lost m1!"},
-		"a stock member gets nothing, and calls its peers active": {func(s *fixture) {
+		}, healthy + " 21:cut | m2 receives nothing from m1!"},
+		"stock member receives nothing but reports active peers": {func(s *fixture) {
 			s.answers[2].state, s.answers[2].metrics.peers = nil, map[string]peerMetrics{id(0): {true, 1, maxIdleRounds}, id(1): {true, 1, maxIdleRounds}}
-		}, healthy + " 20:cut 21:unknown | m2 has lost m0!"},
-		"a moment's trouble": {func(s *fixture) {
+		}, healthy + " 20:cut 21:unknown | m2 receives nothing from m0!"},
+		"brief problem is dropped": {func(s *fixture) {
 			s.peer(1, 2).Suspected = true
 			s.runFor(PollInterval)
 			s.peer(1, 2).Suspected = false
 		}, healthy},
-		"trouble that is over": {func(s *fixture) {
+		"resolved problem stays in the history": {func(s *fixture) {
 			s.answers[1].status.Leader = 0
 			s.runFor(2 * PollInterval)
 			s.answers[1].status.Leader = firstID
@@ -145,22 +147,22 @@ func TestViewReflectsClusterState(t *testing.T) {
 				r.status.Errors = []string{"NOSPACE"}
 			}
 			s.peer(0, 1).Suspected = true
-		}, healthy + " 01:cut | Alarm: NOSPACE! | m1 is suspected by m0! | m0 has lost m1!"},
+		}, healthy + " 01:cut | Alarm: NOSPACE! | m1 is suspected by m0! | m0 receives nothing from m1!"},
 		"a member is removed": {func(s *fixture) {
 			s.answers[1].members, s.answers[1].status.RaftAppliedIndex = s.answers[1].members[:2], 1
 		},
 			"leader follower | m2 was removed from the cluster"},
-		"a liar is exposed": {func(s *fixture) {
+		"Byzantine member is exposed": {func(s *fixture) {
 			for _, r := range s.answers[1:] {
 				r.state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Exposed, Text: "member " + id(0) + " lied", Time: s.now}}}
 			}
 		}, healthy + " | According to m1, m2: EXPOSED: m0 lied. Stop it, then run: etcdctl member remove " + id(0) + "!"},
-		"an old suspicion of claims": {func(s *fixture) {
+		"expired audit suspicion": {func(s *fixture) {
 			s.answers[1].state.Audit = &raftdv.AuditState{Reports: []raftdv.AuditReport{{Member: id(0), Verdict: audit.Missing, Text: "none", Time: s.now.Add(-auditRepeatInterval)}}}
 		}, healthy + " | According to m1: suspicion (missing), no evidence: none"},
-		"another cluster answers at one endpoint": {func(s *fixture) { s.answers[1].status.Header.ClusterId = 2 },
-			"leader heard follower 10:unknown 12:unknown | m1 does not answer the dashboard!"},
-		"the cluster is made anew": {func(s *fixture) {
+		"one endpoint belongs to another cluster": {func(s *fixture) { s.answers[1].status.Header.ClusterId = 2 },
+			"leader running follower 10:unknown 12:unknown | m1 does not respond to the dashboard!"},
+		"cluster is recreated": {func(s *fixture) {
 			s.addInstantNote(kindMember, s.now, "forgotten")
 			for _, r := range s.answers {
 				r.status.Header.ClusterId = 2
@@ -180,7 +182,7 @@ func TestInsecureAdvertisedURLsAreNotPolled(t *testing.T) {
 	s.answers[0].members[1].ClientURLs = []string{"http://m1", "unix:///var/run/socket"}
 	v := s.runFor(PollInterval).currentView()
 	if got := s.endpoints(); !slices.Equal(got, []string{"https://m0", "https://m2"}) || !strings.Contains(v.Members[1].Error, "--endpoints") {
-		t.Errorf("asks %v, and says %q", got, v.Members[1].Error)
+		t.Errorf("endpoints() = %v and m1's error = %q, want m1 to be skipped with a hint about --endpoints", got, v.Members[1].Error)
 	}
 }
 
@@ -191,7 +193,8 @@ func TestElectionIsListedOnceWithTheBestReport(t *testing.T) {
 		emit := func(ms, peer int, e raftdv.ElectionEvent) {
 			s.event(w, &raftdv.Event{Time: s.now.Add(time.Duration(ms) * time.Millisecond), Member: id(member), Peer: id(peer), Election: &e})
 		}
-		emit(-900, 0, raftdv.ElectionEvent{Kind: "elected", Term: 2}) // it has started, and hears who leads
+		// the member starts and learns the current leader
+		emit(-900, 0, raftdv.ElectionEvent{Kind: "elected", Term: 2})
 		emit(-500, 0, raftdv.ElectionEvent{Kind: "suspected", Term: 2, Reason: "silence"})
 		emit(4, 0, raftdv.ElectionEvent{Kind: "round", Term: 2})
 		emit(5, 0, raftdv.ElectionEvent{Kind: "started", Term: 2})
@@ -204,18 +207,19 @@ func TestElectionIsListedOnceWithTheBestReport(t *testing.T) {
 		r.status.Leader, r.status.RaftTerm = firstID+2, 4
 	}
 	if all := s.runFor(tickInterval).currentView().Elections; len(all) != 1 || all[0].Previous != "m0" || all[0].Leader != "m2" || all[0].Duration != 0 {
-		t.Errorf("without events: %+v", all)
+		t.Errorf("elections without events = %+v, want one unmeasured election from m0 to m2", all)
 	}
 	play(1, 15, 1, 2, 2)
-	play(2, 14, 2) // the winner has missed a round
+	play(2, 14, 2) // the winner missed one round
 	all := s.runFor(tickInterval).currentView().Elections
-	want := []electionStep{{5, false, "a majority suspects m0, who had term 2"}, {7, true, "m1 campaigns for term 3"}, {8, true, "m2 campaigns for term 4"}, {20, false, "m2 leads"}}
+	want := []electionStep{{5, false, "a majority suspects m0, who had term 2"}, {7, true, "m1 campaigns for term 3"}, {8, true, "m2 campaigns for term 4"}, {20, false, "m2 becomes leader"}}
 	if len(all) != 1 || all[0].Rounds != 2 || all[0].Duration != 15 || all[0].Reporter != "m1" || !slices.Equal(all[0].Steps, want) {
-		t.Errorf("with events: %+v", all)
+		t.Errorf("elections with events = %+v, want only m1's report with two rounds", all)
 	}
 }
 
-// A member that says too much, and numbers that are none, neither fill the memory nor end the page.
+// A member that sends oversized strings, floods of events or NaNs must not exhaust memory or break
+// the JSON encoding.
 func TestViewStaysBoundedWithHostileInput(t *testing.T) {
 	s := newFixture()
 	long, w := strings.Repeat("é", 1<<12), new(electionTracker)
@@ -239,7 +243,7 @@ func TestViewStaysBoundedWithHostileInput(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(b) > 200<<10 || len(v.Notes) > maxNotes || len(v.Elections) > maxElections || len(s.member(id(1)).spans) > maxSpans || len(s.samples) > maxSamples {
-		t.Errorf("%d bytes, %d notes, %d elections, %d spans, %d samples", len(b), len(v.Notes), len(v.Elections), len(s.member(id(1)).spans), len(s.samples))
+		t.Errorf("view exceeds its limits: %d bytes, %d notes, %d elections, %d spans, %d samples", len(b), len(v.Notes), len(v.Elections), len(s.member(id(1)).spans), len(s.samples))
 	}
 }
 
@@ -250,7 +254,7 @@ func TestMetricsCountIdleRoundsPerPeer(t *testing.T) {
 	second, third := page(2, 7), page(5, 7)
 	second.compareWith(page(2, 7))
 	if w := third.compareWith(second); w.failed != 3 || third.peers["a"] != (peerMetrics{false, 5, 0}) || third.peers["b"] != (peerMetrics{true, 7, 2}) {
-		t.Errorf("%+v, %+v", w, third.peers)
+		t.Errorf("writes = %+v, peers = %+v, want 3 failures, a not idle, and b idle for 2 rounds", w, third.peers)
 	}
 }
 
@@ -259,7 +263,8 @@ func TestSamplesYieldRateAndLatency(t *testing.T) {
 	after := writes{millis: 310, failed: 3}
 	for i := range buckets {
 		before.cumulative[i] = 10
-		after.cumulative[i] = 10 + map[bool]float64{true: 90}[i >= 1] + map[bool]float64{true: 10}[i >= 4] // 90 of 1 to 2 ms, 10 of 8 to 16 ms
+		// 90 writes of 1 to 2 ms, and 10 of 8 to 16 ms
+		after.cumulative[i] = 10 + map[bool]float64{true: 90}[i >= 1] + map[bool]float64{true: 10}[i >= 4]
 	}
 	begin := time.Unix(600, 0)
 	var samples []sample
@@ -267,12 +272,12 @@ func TestSamplesYieldRateAndLatency(t *testing.T) {
 		samples = append(samples, sample{begin.Add(i * time.Second), begin.Add((i + 1) * time.Second), after.since(before)})
 	}
 	if got := sum(samples[:2]); got.Rate != 100 || got.Mean != 3 || got.P99 != 15.2 || got.Failed != 4 {
-		t.Errorf("%+v", got)
+		t.Errorf("sum() = %+v, want rate 100, mean 3, p99 15.2 and 4 failures", got)
 	}
 	if got := before.since(after); got != before {
-		t.Errorf("after a restart: %+v", got)
+		t.Errorf("since() after a restart = %+v, want the new counters unchanged", got)
 	}
 	if got := points(samples, begin.Add(time.Minute), 10*time.Second); len(got) != 4 || got[1].To-got[1].From != 10e3 || got[1].Rate != 100 {
-		t.Errorf("%+v", got)
+		t.Errorf("points() = %+v, want 4 points of 10s with rate 100", got)
 	}
 }

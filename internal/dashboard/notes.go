@@ -15,37 +15,41 @@ import (
 )
 
 const (
-	// A finding that lasts less than settle is forgotten: members are not asked at the same instant, and one that starts needs
-	// a moment for its links.
+	// minNoteDuration is the duration below which a problem is not kept in the history. Short ones
+	// are normal, because members are not polled at exactly the same time and a starting member
+	// needs a moment to connect.
 	minNoteDuration = 3 * PollInterval / 2
-	// auditRepeatInterval is a little more than the time after which an auditor repeats a suspicion that still holds.
+	// auditRepeatInterval is slightly longer than the interval at which an auditor repeats a
+	// suspicion that still holds.
 	auditRepeatInterval = 90 * time.Second
-	// maxFindings bounds those of one moment.
+	// maxFindings bounds the number of problems that are tracked at the same time.
 	maxFindings = maxNotes / 2
 )
 
-// The kinds of notes. The page knows them by these names.
+// The kinds of notes. The page's scripts use the same names.
 const (
 	kindMember    = "member"
 	kindLink      = "link"
-	kindSuspicion = "suspicion" // of the failure detector
-	kindAudit     = "claims"
-	kindRollback  = "disk"
+	kindSuspicion = "suspicion" // raised by the failure detector
+	kindAudit     = "audit"
+	kindRollback  = "rollback"
 )
 
-// A note is something that is so, or was. It has ids of members, which become names in a view.
+// A note describes a current or past problem or event. Its text contains member IDs, which are
+// replaced with names when the view is built.
 type note struct {
-	key         string // the same while a finding lasts, whatever its text
-	longestText string // its longest text, which is kept when it is over
+	key         string // identifies an ongoing problem even if its text changes
+	longestText string // becomes Text when the problem ends
 	Kind        string `json:"kind"`
 	Text        string `json:"text"`
-	Critical    bool   `json:"grave"`
-	// From and To are in milliseconds. To is 0 while it lasts, and From if it has no duration.
+	Critical    bool   `json:"critical"`
+	// From and To are Unix times in milliseconds. To is zero while the problem is ongoing, and
+	// equals From for an instantaneous event.
 	From int64 `json:"from"`
 	To   int64 `json:"to"`
 }
 
-// addInstantNote notes something that has no duration, once.
+// addInstantNote records an instantaneous event unless it is already recorded.
 func (m *model) addInstantNote(kind string, at time.Time, text string) {
 	n := note{Kind: kind, Text: text, From: at.UnixMilli(), To: at.UnixMilli()}
 	if !slices.ContainsFunc(m.notes, func(o *note) bool { return *o == n }) {
@@ -54,7 +58,7 @@ func (m *model) addInstantNote(kind string, at time.Time, text string) {
 	}
 }
 
-// trimNotes drops the oldest of those that are over.
+// trimNotes drops the oldest finished notes until at most maxNotes remain.
 func (m *model) trimNotes() {
 	slices.SortStableFunc(m.notes, func(a, b *note) int { return cmp.Compare(a.From, b.From) })
 	extra := len(m.notes) - maxNotes
@@ -67,7 +71,8 @@ func (m *model) trimNotes() {
 	})
 }
 
-// track begins a note for each finding that is new, and ends those that are not found any more.
+// track opens a note for each new problem and closes the notes of problems that are no longer
+// found.
 func (m *model) track(found []note, now time.Time) {
 	found = found[:min(len(found), maxFindings)]
 	m.notes = slices.DeleteFunc(m.notes, func(n *note) bool {
@@ -91,13 +96,13 @@ func (m *model) track(found []note, now time.Time) {
 	m.trimNotes()
 }
 
-// findings are what is wrong now.
+// findings returns the current problems.
 func (m *model) findings() (all []note) {
 	add := func(kind, key string, critical bool, text string) {
 		all = append(all, note{key: kind + " " + key, Kind: kind, Critical: critical, Text: clip(text, maxText)})
 	}
 	if m.leader == "" && m.term > 0 {
-		add(kindMember, "leader", true, "Nobody leads: writes wait")
+		add(kindMember, "leader", true, "No leader: writes are blocked")
 	}
 	var alarms []string
 	for _, x := range m.members {
@@ -107,11 +112,11 @@ func (m *model) findings() (all []note) {
 		case x.role == roleAdded:
 			add(kindMember, x.id+" added", false, x.id+" has not started yet")
 		case x.report == nil:
-			add(kindMember, x.id+" silent", false, x.id+" does not answer the dashboard")
+			add(kindMember, x.id+" silent", false, x.id+" does not respond to the dashboard")
 		case x.role == roleLeaderless && m.leader != "":
-			add(kindMember, x.id+" adrift", false, x.id+" does not follow the leader")
+			add(kindMember, x.id+" leaderless", false, x.id+" does not follow the leader")
 		}
-		if x.report != nil && len(alarms) == 0 { // all members have the same
+		if x.report != nil && len(alarms) == 0 { // all members report the same alarms
 			alarms = slices.DeleteFunc(slices.Clone(x.report.status.GetErrors()), func(e string) bool { return e == rpctypes.ErrNoLeader.Error() })
 			if len(alarms) > 0 {
 				add(kindMember, "alarm", true, "Alarm: "+strings.Join(alarms, "; "))
@@ -124,7 +129,7 @@ func (m *model) findings() (all []note) {
 	connected := slices.DeleteFunc(slices.Clone(m.members), func(x *member) bool {
 		alone := m.isolated(x)
 		if alone {
-			add(kindLink, x.id, false, x.id+" is cut off from all others")
+			add(kindLink, x.id, false, x.id+" is cut off from all other members")
 		}
 		return alone
 	})
@@ -138,7 +143,8 @@ func (m *model) findings() (all []note) {
 	return all
 }
 
-// isolated: x hears none of two or more others that run.
+// isolated reports whether at least two other members are running and x receives messages from none
+// of them.
 func (m *model) isolated(x *member) bool {
 	cut := 0
 	for _, other := range m.members {
@@ -162,7 +168,8 @@ func (m *model) suspectedBy(x *member) (ids []string) {
 	return ids
 }
 
-// describeLinkProblem describes the two directions of a pair, "" if they are fine.
+// describeLinkProblem describes what is wrong with the two directions of a link. It returns "" if
+// both work.
 func describeLinkProblem(there, back link) string {
 	if back.State == linkCut || there.State != linkCut && there.State != linkRelay {
 		there, back = back, there
@@ -171,14 +178,15 @@ func describeLinkProblem(there, back link) string {
 	case there.State == linkCut && back.State == linkCut:
 		return fmt.Sprintf("%s and %s are cut off from each other", back.From, back.To)
 	case there.State == linkCut:
-		return fmt.Sprintf("%s has lost %s", there.From, there.To)
+		return fmt.Sprintf("%s receives nothing from %s", there.From, there.To)
 	case there.State == linkRelay:
-		return fmt.Sprintf("%s reaches %s by way of %s", there.From, there.To, cmp.Or(there.Via, "a relay"))
+		return fmt.Sprintf("%s reaches %s through %s", there.From, there.To, cmp.Or(there.Via, "a relay"))
 	}
 	return ""
 }
 
-// reportedNotes are what members remember of each other's claims and disks. Each says who says so: that one may be the liar.
+// reportedNotes returns the audit results and disk rollbacks that members report about each other.
+// Each note names its reporters, because a reporter may itself be Byzantine.
 func (m *model) reportedNotes(now time.Time) (all []note) {
 	by := map[string][]string{}
 	add := func(x *member, n note, ongoing bool) {
@@ -195,11 +203,11 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 			continue
 		}
 		for _, d := range x.report.state.Rollbacks {
-			text := "A disk went back: " + d.String() + "; "
+			text := "Disk rollback: " + d.String() + "; "
 			if d.Recovered {
-				text += "it has caught up since"
+				text += "recovered"
 			} else {
-				text += cmp.Or(d.BlockedReason, "it has not caught up yet")
+				text += cmp.Or(d.BlockedReason, "not yet recovered")
 			}
 			add(x, note{key: "disk " + d.Member, Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}, !d.Recovered)
 		}
@@ -215,12 +223,13 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 	return all
 }
 
-// idPattern finds ids of members in a text, and the command before one, which needs it as it is.
+// idPattern matches a member ID. It also matches a preceding "member remove", so that the ID in
+// that etcdctl command is not replaced with a name.
 var idPattern = regexp.MustCompile(`(member remove |member )?\b[0-9a-f]{10,16}\b`)
 
 func shortID(id string) string { return id[:min(len(id), 8)] }
 
-// withNames puts names for the ids in a text.
+// withNames replaces the member IDs in text with names.
 func (m *model) withNames(text string) string {
 	return idPattern.ReplaceAllStringFunc(text, func(s string) string {
 		if x := m.member(strings.TrimPrefix(s, "member ")); x != nil {
@@ -230,7 +239,8 @@ func (m *model) withNames(text string) string {
 	})
 }
 
-// keepName writes the name of a member that leaves into what is remembered of it.
+// keepName replaces the ID of a removed member with its name throughout the history, because
+// withNames can no longer resolve it.
 func (m *model) keepName(x *member) {
 	rename := func(texts ...*string) {
 		for _, t := range texts {

@@ -21,18 +21,19 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// A report is what an endpoint has answered. It has an err or a status; the rest may be missing.
+// A report is the result of polling an endpoint once. Either err or status is set. The fields after
+// status are optional.
 type report struct {
 	endpoint string
 	at       time.Time
 	err      error
 	status   *etcdserverpb.StatusResponse
-	members  []*etcdserverpb.Member // a learner does not tell them
-	// server is what runs there, "" if that is not known. Only programDV has a state.
+	members  []*etcdserverpb.Member // empty if the endpoint is a learner
+	// server is the kind of server at the endpoint, or empty if unknown. Only serverDV has a state.
 	server  string
 	state   *raftdv.State
 	metrics *metrics
-	writes  *writes // of the last round, once
+	writes  *writes // writes of the last round; set in only one report per round
 }
 
 const (
@@ -41,17 +42,18 @@ const (
 	serverStock = "stock etcd"
 )
 
-var errLoginRequired = errors.New("authentication is on, and the member wants a login")
+var errLoginRequired = errors.New("authentication is required")
 
-// A source asks one endpoint whenever it is woken. The goroutine of run owns it.
+// A poller polls one endpoint each time it is woken. Dashboard.run starts and stops it.
 type poller struct {
 	*Dashboard
 	endpoint string
-	wake     chan int // the round: metrics are read once in each
+	wake     chan int // carries the round number; metrics are read once per round
 	stop     context.CancelFunc
 }
 
-// A session lasts until the endpoint fails to answer, so that nothing of a connection or process before is trusted.
+// A session is a poller's connection to an endpoint. It ends at the first failure, so that no state
+// carries over to a new connection or a restarted member.
 type session struct {
 	*poller
 	conn     *grpc.ClientConn
@@ -96,7 +98,7 @@ func (s *poller) session(ctx context.Context) error {
 			if c.conn, err = s.client.Dial(s.endpoint); err != nil {
 				return err
 			}
-			defer c.conn.Close() // ends the watcher
+			defer c.conn.Close() // also stops the event watcher
 		}
 		r, err := c.poll(ctx, round)
 		if err != nil {
@@ -135,7 +137,8 @@ func (c *session) poll(ctx context.Context, round int) (r *report, err error) {
 	return r, call.Err()
 }
 
-// pollTransport adds what runs there and what its transport knows, and reports whether there are events to watch.
+// pollTransport adds the kind of server and its transport state to r. It reports whether the
+// endpoint can stream events.
 func (c *session) pollTransport(ctx context.Context, r *report) (events bool) {
 	var states []raftdv.State
 	answer, err := adminpb.NewAdminClient(c.conn).Status(ctx, &adminpb.StatusRequest{})
@@ -146,7 +149,7 @@ func (c *session) pollTransport(ctx context.Context, r *report) (events bool) {
 		r.server = serverStock
 		return false
 	}
-	if events = err == nil; !events { // a learner
+	if events = err == nil; !events { // learners refuse gRPC calls
 		if states, err = c.client.DebugStatus(ctx, c.endpoint); err != nil {
 			return false
 		}
@@ -160,14 +163,14 @@ func (c *session) pollTransport(ctx context.Context, r *report) (events bool) {
 	return events && r.state != nil
 }
 
-var errNotClientURL = errors.New("it does not serve etcd's clients: give one of --listen-client-urls")
+var errNotClientURL = errors.New("the endpoint does not serve the etcd client API: use one of the member's --listen-client-urls")
 
-// explain says why etcd's Status has failed.
+// explain converts an error from etcd's Status call into one that suggests a fix.
 func (c *session) explain(ctx context.Context, err error) error {
 	switch code := status.Code(err); {
 	case code == codes.Unauthenticated, errors.Is(rpctypes.Error(err), rpctypes.ErrUserEmpty):
 		if c.client.User == "" {
-			return fmt.Errorf("%w: give --user", errLoginRequired)
+			return fmt.Errorf("%w: pass --user", errLoginRequired)
 		}
 		trySend(c.needLogin, struct{}{})
 		return errLoginRequired
@@ -175,18 +178,20 @@ func (c *session) explain(ctx context.Context, err error) error {
 		return adminclient.WithHint(context.DeadlineExceeded)
 	case code == codes.Unimplemented:
 		return errNotClientURL
-	case code == codes.Unavailable: // gRPC tells less of why
+	case code == codes.Unavailable: // An HTTP request yields a more specific error than gRPC does.
 		if _, why := c.client.Get(ctx, c.endpoint, "/version"); why != nil && !errors.Is(why, adminclient.ErrNotFound) {
 			return why
 		}
-		if strings.Contains(err.Error(), "server preface") { // HTTP without gRPC, as at a peer URL
+		// The endpoint serves HTTP but not gRPC, as a peer URL does.
+		if strings.Contains(err.Error(), "server preface") {
 			return errNotClientURL
 		}
 	}
 	return errors.New(status.Convert(err).Message())
 }
 
-// watch hands over all events that the member still has, and those to come. The model takes none twice.
+// watch passes the member's buffered events and all later ones to the model, which ignores
+// duplicates.
 func (c *session) watch(ctx context.Context) {
 	stream, err := adminpb.NewAdminClient(c.conn).Watch(ctx, &adminpb.WatchRequest{})
 	for w := new(electionTracker); err == nil; {
@@ -200,7 +205,7 @@ func (c *session) watch(ctx context.Context) {
 	}
 }
 
-// login tries the endpoints, until one gives a token or refuses the user.
+// login tries each endpoint until one returns a token or rejects the credentials.
 func (d *Dashboard) login(ctx context.Context) {
 	d.mu.Lock()
 	endpoints := d.model.endpoints()

@@ -15,12 +15,13 @@ import (
 //go:embed page
 var page embed.FS
 
-// contentSecurityPolicy lets the page load its own files and nothing else, and has the browser refuse markup that a script makes of a string.
+// contentSecurityPolicy allows the page to load only its own files, and forbids scripts to turn
+// strings into HTML.
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 
 func (d *Dashboard) handler() http.Handler {
-	files, _ := fs.Sub(page, "page") // the name is valid
+	files, _ := fs.Sub(page, "page") // cannot fail for a valid path
 	mux := http.NewServeMux()
 	mux.Handle("GET /", http.FileServerFS(files))
 	mux.HandleFunc("GET /view", d.serveView)
@@ -31,14 +32,16 @@ func (d *Dashboard) handler() http.Handler {
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Cache-Control", "no-store")
 		if !d.allowsHost((&url.URL{Host: r.Host}).Hostname()) {
-			http.Error(w, "raftdv dashboard is not known by this name: open it by its address, or start it with --allow-host", http.StatusMisdirectedRequest)
+			http.Error(w, "host name not allowed: open the dashboard by IP address, or start it with --allow-host", http.StatusMisdirectedRequest)
 			return
 		}
 		mux.ServeHTTP(w, r)
 	})
 }
 
-// allowsHost refuses names that somebody else's DNS may have pointed here, to read with a user's browser what the user may see.
+// allowsHost reports whether host is an IP address or an allowed name. Rejecting other names
+// prevents DNS rebinding, with which a web site could read the dashboard through the user's
+// browser.
 func (d *Dashboard) allowsHost(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil || slices.ContainsFunc(d.hosts, func(h string) bool { return strings.EqualFold(h, host) })
@@ -47,7 +50,7 @@ func (d *Dashboard) allowsHost(host string) bool {
 func (d *Dashboard) serveView(w http.ResponseWriter, r *http.Request) {
 	window, err := time.ParseDuration(r.URL.Query().Get("window"))
 	if err != nil || window < PollInterval || window > history {
-		http.Error(w, "window: give a duration from 1s to 1h", http.StatusBadRequest)
+		http.Error(w, "window must be a duration between 1s and 1h", http.StatusBadRequest)
 		return
 	}
 	d.mu.Lock()

@@ -19,7 +19,7 @@ func TestServerChecksHostMethodAndWindow(t *testing.T) {
 	}
 	defer d.Close()
 	if d.Public() || d.Watched() {
-		t.Errorf("public: %v, watched: %v", d.Public(), d.Watched())
+		t.Errorf("Public() = %v, Watched() = %v, want both false", d.Public(), d.Watched())
 	}
 	for _, c := range []struct {
 		method, path, host string
@@ -45,13 +45,13 @@ func TestServerChecksHostMethodAndWindow(t *testing.T) {
 		}
 		resp.Body.Close()
 		if resp.StatusCode != c.want || !strings.HasPrefix(resp.Header.Get("Content-Security-Policy"), "default-src 'none'") {
-			t.Errorf("%+v: %s, %v", c, resp.Status, resp.Header)
+			t.Errorf("request %+v: unexpected status %s or headers %v", c, resp.Status, resp.Header)
 		}
 	}
 	if !d.Watched() {
-		t.Error("it was asked, and is not watched")
+		t.Error("Watched() = false after the view was fetched")
 	}
 	if _, err := Start(Config{Client: d.client.Config, Listen: d.address.String()}); err == nil || !strings.Contains(err.Error(), "--listen") {
-		t.Errorf("a port that is taken: %v", err)
+		t.Errorf("Start() on a port in use = %v, want an error that mentions --listen", err)
 	}
 }

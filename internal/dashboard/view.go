@@ -10,27 +10,28 @@ import (
 )
 
 const (
-	// maxPoints is about how many a curve has.
+	// maxPoints is the approximate number of points in a curve.
 	maxPoints = 120
-	// recentSamples is how many samples make the numbers at the top.
+	// recentSamples is the number of samples that the summary at the top of the page averages over.
 	recentSamples = 5
 )
 
-// A View is all that the page shows. Times are in milliseconds, and members are named by their ids but in texts and elections.
+// A View is the data that the page renders. Times are in milliseconds. Members are referred to by
+// ID, except in texts and elections, which use their names.
 type View struct {
 	Now     int64  `json:"now"`
 	Began   int64  `json:"began"`
-	Cluster string `json:"cluster"` // "" until a member has answered
+	Cluster string `json:"cluster"` // empty until a member has responded
 	Leader  string `json:"leader"`
-	Term    uint64 `json:"term"` // 0 if nobody answers
-	// Failures are those of endpoints at which no member of the cluster answers.
+	Term    uint64 `json:"term"` // zero if no member responds
+	// Failures lists the errors of configured endpoints that do not belong to any known member.
 	Failures  []string     `json:"failures"`
 	Members   []memberView `json:"members"`
 	Links     []link       `json:"links"`
-	Elections []Election   `json:"elections"` // oldest first, as the rest
+	Elections []Election   `json:"elections"` // oldest first, like Notes and Points
 	Notes     []note       `json:"notes"`
 	Points    []point      `json:"points"`
-	Recent    *point       `json:"recent"` // nil if nobody shows metrics
+	Recent    *point       `json:"recent"` // nil if no member serves metrics
 }
 
 type memberView struct {
@@ -39,10 +40,10 @@ type memberView struct {
 	Role     string `json:"role"`
 	Learner  bool   `json:"learner"`
 	Absent   bool   `json:"absent"`
-	Server   string `json:"program"`
+	Server   string `json:"server"`
 	Endpoint string `json:"endpoint"`
 	Spans    []span `json:"spans"`
-	// Error says why it does not answer. The rest is missing then.
+	// Error explains why the member does not respond. If it is set, the fields below are empty.
 	Error     string `json:"error"`
 	Version   string `json:"version,omitempty"`
 	Term      uint64 `json:"term,omitempty"`
@@ -52,7 +53,7 @@ type memberView struct {
 	Elections string `json:"elections,omitempty"`
 }
 
-// A link is the way from one member to another, as the first sees it.
+// A link is the connection from one member to another, as reported by the first.
 type link struct {
 	From  string  `json:"from"`
 	To    string  `json:"to"`
@@ -60,15 +61,15 @@ type link struct {
 	Route string  `json:"route"`
 	Via   string  `json:"via"`
 	RTT   float64 `json:"rtt"`
-	Error string  `json:"why"`
+	Error string  `json:"error"`
 }
 
-// The states of links. The page knows them by these names.
+// Link states. The page's scripts and style sheet use the same names.
 const (
 	linkUp      = "up"
 	linkRelay   = "relay"
 	linkCut     = "cut"
-	linkAbsent  = "absent" // one of the two is
+	linkAbsent  = "absent" // one of the two members is not running
 	linkUnknown = "unknown"
 )
 
@@ -100,7 +101,7 @@ func (m *model) link(from, to *member) link {
 	return l
 }
 
-// view shows the last window of time.
+// view returns the current state and the history of the given window before now.
 func (m *model) view(now time.Time, window time.Duration) *View {
 	from := now.Add(-window)
 	v := &View{
@@ -129,7 +130,8 @@ func (m *model) view(now time.Time, window time.Duration) *View {
 		v.Elections = append(v.Elections, a)
 	}
 	for _, n := range m.notes {
-		// What is wrong with a member shows at once, as its role does.
+		// Link problems are shown only after minNoteDuration. Other problems are shown immediately,
+		// as role changes are.
 		if n.To != 0 || n.Kind != kindLink || v.Now-n.From >= minNoteDuration.Milliseconds() {
 			v.Notes = append(v.Notes, *n)
 		}
@@ -152,7 +154,7 @@ func (m *model) memberView(x *member, from time.Time) memberView {
 	endpoint := m.endpointOf(x)
 	v.Endpoint = clip(endpoint, maxText)
 	if x.report == nil {
-		v.Error = "it advertises no client URL that may be asked: add one to --endpoints"
+		v.Error = "the member advertises no usable client URL: add one to --endpoints"
 		if endpoint != "" {
 			v.Error = m.failure(endpoint)
 		}
@@ -171,7 +173,7 @@ func (m *model) memberView(x *member, from time.Time) memberView {
 	return v
 }
 
-// endpointOf is where a member answers or should, "" if nowhere.
+// endpointOf returns the URL at which a member responds or is expected to, or "" if there is none.
 func (m *model) endpointOf(x *member) string {
 	if x.report != nil || slices.Contains(m.configured, x.endpoint) {
 		return x.endpoint
@@ -183,24 +185,24 @@ func (m *model) endpointOf(x *member) string {
 	return ""
 }
 
-// failure says why the member that should be at an endpoint does not answer there.
+// failure explains why the expected member does not respond at an endpoint.
 func (m *model) failure(endpoint string) string {
 	switch r := m.reports[endpoint]; {
 	case r == nil:
-		return "no answer yet"
+		return "no response yet"
 	case errors.Is(r.err, errLoginRequired) && m.loginError != nil:
 		return clip(m.loginError.Error(), maxText)
 	case r.err != nil:
 		return clip(r.err.Error(), maxText)
 	case !m.sameCluster(r):
-		return "a member of another cluster answers there"
+		return "the endpoint belongs to a different cluster"
 	case m.member(r.id()) == nil || m.member(r.id()).report != nil:
-		return "another member answers there: add its own client URL to --endpoints"
+		return "the endpoint belongs to a different member: add this member's client URL to --endpoints"
 	}
-	return "no answer in time: is it stuck, or a firewall between?"
+	return "request timed out: check for a stalled member or a firewall"
 }
 
-// failures are about given endpoints that belong to no member.
+// failures returns the errors of configured endpoints that do not belong to any known member.
 func (m *model) failures() []string {
 	all := []string{}
 	for _, e := range m.configured {

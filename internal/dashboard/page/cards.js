@@ -1,34 +1,34 @@
-// The parts of the page that are text.
+// The summary and the cards that consist mainly of text.
 
 import {html, svg} from "./dom.js"
 import {roles, age, bytes, count, describe, latency, moment, nameOf, number, short, took, via} from "./format.js"
 
-// maxProblems are listed at the top; the rest is below.
+// maxProblems is the number of problems that the summary lists. The cards list all of them.
 const maxProblems = 2
 
-const reasons = {closed: "its connections closed", silence: "it was silent", stalled: "it stood still"}
+const reasons = {closed: "its connections closed", silence: "it was silent", stalled: "it stalled"}
 
-// verdict sums the cluster up. level is good, warn, bad or idle.
+// verdict summarizes the cluster's health. Its level is good, warn, bad or idle.
 export function verdict(view) {
-  const lasting = view.notes.filter(n => !n.to && n.kind != "suspicion").sort((a, b) => b.grave - a.grave || (a.kind == "link") - (b.kind == "link"))
-  const problems = [...lasting.map(n => n.text), ...view.failures]
+  const ongoing = view.notes.filter(n => !n.to && n.kind != "suspicion").sort((a, b) => b.critical - a.critical || (a.kind == "link") - (b.kind == "link"))
+  const problems = [...ongoing.map(n => n.text), ...view.failures]
   if (!view.term) {
     const why = [...view.failures, ...view.members.map(m => `${m.name}: ${m.error}`)]
-    return why.length ? {level: "bad", word: "No answer", headline: "No member answers", problems: why}
-      : {level: "idle", word: "Waiting", headline: "Asking the members", problems: []}
+    return why.length ? {level: "bad", word: "Unreachable", headline: "No member responds", problems: why}
+      : {level: "idle", word: "Waiting", headline: "Connecting to the members", problems: []}
   }
-  if (!view.leader) return {level: "bad", word: "No leader", headline: "Nobody leads", problems: problems.filter(p => !p.startsWith("Nobody leads"))}
-  const headline = `${nameOf(view, view.leader)} leads`
-  if (lasting.some(n => n.grave)) return {level: "bad", word: "Needs you", headline, problems}
-  return lasting.length ? {level: "warn", word: "Degraded", headline, problems} : {level: "good", word: "Healthy", headline, problems}
+  if (!view.leader) return {level: "bad", word: "Unavailable", headline: "No leader", problems: problems.filter(p => !p.startsWith("No leader"))}
+  const headline = `${nameOf(view, view.leader)} is the leader`
+  if (ongoing.some(n => n.critical)) return {level: "bad", word: "Needs attention", headline, problems}
+  return ongoing.length ? {level: "warn", word: "Degraded", headline, problems} : {level: "good", word: "Healthy", headline, problems}
 }
 
 export function summary(view) {
   const {level, word, headline, problems} = verdict(view), last = view.elections.at(-1), recent = view.recent
-  const voters = view.members.filter(m => !m.learner), up = voters.filter(m => !m.absent && !(view.leader && m.role == "adrift")).length
+  const voters = view.members.filter(m => !m.learner), up = voters.filter(m => !m.absent && !(view.leader && m.role == "leaderless")).length
   const spare = up - (voters.length >> 1) - 1
   const tile = (name, value, detail) => html("div.tile", null, html("dt", null, name), html("dd.value", null, value), html("dd", null, detail))
-  const none = recent?.failed ? "no write succeeds" : recent ? "nobody writes" : "not known"
+  const none = recent?.failed ? "all writes fail" : recent ? "no writes" : "unknown"
   return [
     html("div.verdict", {role: "status"},
       html("div.headline", null, html("h1", null, headline), html(`span.pill.${level}`, null, {good: "✓ ", warn: "▲ ", bad: "✕ ", idle: ""}[level] + word)),
@@ -36,7 +36,7 @@ export function summary(view) {
         i == maxProblems - 1 && problems.length > maxProblems && ` (and ${problems.length - maxProblems} more)`)),
         level == "good" && !problems.length && html("li", null, view.members.length > 1 ? `All members follow it in term ${view.term}.` : "It is the only member."))),
     view.members.length > 0 && html("dl.tiles", null,
-      !view.term || !voters.length ? tile("Voters up", "–", "not known")
+      !view.term || !voters.length ? tile("Voters up", "–", "unknown")
         : tile("Voters up", `${up} of ${voters.length}`, spare < 0 ? "no majority" : !view.leader ? "no leader" : spare ? `${spare} may fail` : "none may fail"),
       tile("Last election", last && took(last) ? latency(took(last)) : "–",
         last ? `${took(last) ? count(last.rounds, "round") : "not timed"}, ${age(view.now - last.at)} ago` : "none seen"),
@@ -54,12 +54,12 @@ export function members(view, ui) {
       html("button.row.member", {type: "button", "data-member": m.id, "aria-expanded": open},
         html("b", null, m.name),
         html(`span.role.${m.role}`, null, `${sign} ${word}`),
-        html("span.quiet", null, [m.program, m.learner && m.role != "learner" && "learner"].filter(Boolean).join(", ")),
+        html("span.quiet", null, [m.server, m.learner && m.role != "learner" && "learner"].filter(Boolean).join(", ")),
         html("span.quiet.last", null, `for ${m.spans.at(-1).from - view.began < 2500 ? "≥ " : ""}${age(view.now - m.spans.at(-1).from)}`)),
       open && facts([
-        ["Id", m.id], ["Client URL", m.endpoint], ["No answer", m.error], ["Version", m.version], ["Running for", m.started && age(view.now - m.started)],
+        ["ID", m.id], ["Client URL", m.endpoint], ["Error", m.error], ["Version", m.version], ["Running for", m.started && age(view.now - m.started)],
         ["Term", m.term], ["Applied index", m.applied && number(m.applied)], ["Database", m.size && bytes(m.size)], ["Fast elections", m.elections],
-        ...view.links.filter(l => l.from == m.id && !m.error).map(l => ["Route", describe(view, l) + (l.state != "up" && l.why ? ` (${l.why})` : "")]),
+        ...view.links.filter(l => l.from == m.id && !m.error).map(l => ["Route", describe(view, l) + (l.state != "up" && l.error ? ` (${l.error})` : "")]),
       ]))
   }))]
 }
@@ -71,7 +71,7 @@ export function routes(view, ui) {
     l.rtt > 0 && (l.state == "up" || l.state == "relay") && html("small", null, latency(l.rtt)))
   return [
     html("div.bar", null, html("h2", null, "Routes"), html("span.quiet", null, "from row to column")),
-    all.length < 2 ? html("p.quiet", null, "One member needs none.") : html("div.wide", {tabindex: 0}, html(all.length <= 5 ? "table.roomy" : "table", null,
+    all.length < 2 ? html("p.quiet", null, "A single member has no routes.") : html("div.wide", {tabindex: 0}, html(all.length <= 5 ? "table.roomy" : "table", null,
       html("tr", null, html("td"), all.map(m => html("th", {scope: "col", title: m.name, width: `${100 / all.length}%`}, short(m.name, 8)))),
       all.map(from => html("tr", null, html("th", {scope: "row", title: from.name}, short(from.name, 8)), all.map(to => cell(links.get(from.id + " " + to.id))))))),
   ]
@@ -83,8 +83,8 @@ export function elections(view, ui) {
   const swatch = (kind, word) => html("span", null, svg("svg", {width: 14, height: 10}, svg(`rect.${kind}`, kind == "round" ? {x: 6, width: 2, height: 10} : {width: 14, height: 10})), word)
   return [
     html("div.bar", null, html("h2", null, "Elections"),
-      longest > 0 && html("p.legend", null, swatch("detection", "noticing"), swatch("voting", "electing"), swatch("round", "round"))),
-    off && html("p.quiet", null, `At ${off.name} fast elections are ${off.elections}.`),
+      longest > 0 && html("p.legend", null, swatch("detection", "detection"), swatch("voting", "election"), swatch("round", "round"))),
+    off && html("p.quiet", null, `Fast elections on ${off.name} are ${off.elections}.`),
     view.elections.length ? html("ul.rows.scroll", null, view.elections.toReversed().map(e => election(view, e, ui.election == e.term, longest)))
       : html("p.quiet", null, "None seen yet."),
   ]
@@ -94,43 +94,43 @@ function election(view, e, open, longest) {
   const share = ms => `${99.5 * ms / longest}%`
   return html("li", null,
     html("button.row.election", {type: "button", "data-election": e.term, "aria-expanded": open},
-      html("b", null, e.lost && e.lost != e.leader ? `${e.lost} → ${e.leader}` : e.leader),
+      html("b", null, e.previous && e.previous != e.leader ? `${e.previous} → ${e.leader}` : e.leader),
       html("span.quiet", null, `term ${e.term}, ${moment(e.at, view.now)}`),
       took(e) ? html("span.last", null, html("b", null, latency(took(e))), `, ${count(e.rounds, "round")}`) : html("span.quiet.last", null, "not timed"),
       took(e) > 0 && svg("svg", {height: 12, "aria-hidden": true},
-        svg("rect.detection", {y: 3, height: 6, width: share(e.detection)}), svg("rect.voting", {y: 1, height: 10, x: share(e.detection), width: share(e.took)}),
+        svg("rect.detection", {y: 3, height: 6, width: share(e.detection)}), svg("rect.voting", {y: 1, height: 10, x: share(e.detection), width: share(e.duration)}),
         e.steps.filter(s => s.round).map(s => svg("rect.round", {x: share(s.at), width: 2, height: 12})))),
     open && html("div.steps", null, !took(e)
-      ? html("p", null, "No arbiter has timed it: it was raft's own election, as at a cluster's start or with stock members, or a handover.")
-      : [html("p", null, `${latency(e.detection)} until a majority ${e.lost ? `suspected ${e.lost}` : "knew that nobody led"}${reasons[e.reason] ? ` (${reasons[e.reason]})` : ""}, ` +
-          `${latency(e.took)} more until ${e.leader} led.${e.steps.length ? ` As ${e.witness} saw it:` : ""}`),
-        facts(e.steps.map(s => [`+${latency(s.at)}`, s.round ? html("b", null, s.text) : s.text.replace("this member", () => e.witness)]))]))
+      ? html("p", null, "This election was not timed. It was either a leadership transfer or an ordinary raft election, as at cluster startup or with stock members.")
+      : [html("p", null, `${latency(e.detection)} until a majority ${e.previous ? `suspected ${e.previous}` : "knew that there was no leader"}${reasons[e.reason] ? ` (${reasons[e.reason]})` : ""}, ` +
+          `${latency(e.duration)} more until ${e.leader} was elected.${e.steps.length ? ` Events as seen by ${e.reporter}:` : ""}`),
+        facts(e.steps.map(s => [`+${latency(s.at)}`, s.round ? html("b", null, s.text) : s.text.replace("this member", () => e.reporter)]))]))
 }
 
-const suspicious = n => ["suspicion", "claims", "disk"].includes(n.kind)
+const suspicious = n => ["suspicion", "audit", "rollback"].includes(n.kind)
 
 export function suspicions(view) {
-  const mute = view.members.filter(m => m.program && m.program != "etcd-dv")
+  const stock = view.members.filter(m => m.server && m.server != "etcd-dv")
   const off = view.members.filter(m => m.elections?.startsWith("off")), names = all => all.map(m => m.name).join(", ")
-  const silent = !view.term || mute.length == view.members.length
+  const silent = !view.term || stock.length == view.members.length
   return [
     html("h2", null, "Suspicions"),
-    !silent && !view.notes.some(n => suspicious(n) && !n.to) && html("p.calm", null, `✓ Nobody is ${off.length ? "" : "suspected or "}exposed, and no disk is behind.`),
-    mute.length > 0 && html("p.quiet", null, `Not known from ${names(mute)}: stock etcd's transport does not tell.`),
-    off.length > 0 && html("p.quiet", null, `Silence is not watched by ${names(off)}: fast elections are off there.`),
-    !view.term && html("p.quiet", null, "Not known while nobody answers."),
+    !silent && !view.notes.some(n => suspicious(n) && !n.to) && html("p.calm", null, `✓ No member is ${off.length ? "" : "suspected or "}exposed, and no disk is rolled back.`),
+    stock.length > 0 && html("p.quiet", null, `No information from ${names(stock)}: stock etcd's transport does not report suspicions.`),
+    off.length > 0 && html("p.quiet", null, `Failure detection is disabled on ${names(off)}, because fast elections are off.`),
+    !view.term && html("p.quiet", null, "Unknown while no member responds."),
     notes(view, view.notes.filter(suspicious)),
   ]
 }
 
 export function incidents(view) {
   const all = view.notes.filter(n => !suspicious(n))
-  return [html("h2", null, "Incidents"), notes(view, all), !all.length && html("p.calm", null, `✓ Nothing was wrong for more than 1.5 s since ${moment(view.began, view.now)}.`)]
+  return [html("h2", null, "Incidents"), notes(view, all), !all.length && html("p.calm", null, `✓ No problem has lasted longer than 1.5 s since ${moment(view.began, view.now)}.`)]
 }
 
-// What lasts comes first, then the newest.
+// notes lists ongoing problems first, and otherwise the newest first.
 function notes(view, all) {
-  return html("ul.notes.scroll", {tabindex: all.length > 4 ? 0 : null}, all.toReversed().sort((a, b) => !b.to - !a.to).map(n => html(`li.${n.to ? "over" : n.grave ? "bad" : "warn"}`, null,
-    html("span.sign", {"aria-hidden": true}, n.to ? "○" : n.grave ? "✕" : "▲"), html("span", null, n.text),
-    html("small", null, moment(n.from, view.now) + (!n.to ? `, for ${age(view.now - n.from)} now` : n.to > n.from ? `, over after ${age(n.to - n.from)}` : "")))))
+  return html("ul.notes.scroll", {tabindex: all.length > 4 ? 0 : null}, all.toReversed().sort((a, b) => !b.to - !a.to).map(n => html(`li.${n.to ? "over" : n.critical ? "bad" : "warn"}`, null,
+    html("span.sign", {"aria-hidden": true}, n.to ? "○" : n.critical ? "✕" : "▲"), html("span", null, n.text),
+    html("small", null, moment(n.from, view.now) + (!n.to ? `, ongoing for ${age(view.now - n.from)}` : n.to > n.from ? `, resolved after ${age(n.to - n.from)}` : "")))))
 }

@@ -1,6 +1,6 @@
-// Elements are made here and nowhere else. Strings become text nodes, never markup: they may come from a member.
+// All DOM elements are created in this file. Strings may come from an untrusted member, so they become text nodes and are never parsed as HTML.
 
-const maker = namespace => (name, attributes, ...children) => {
+const elementFactory = namespace => (name, attributes, ...children) => {
   const [tag, ...classes] = name.split(".")
   const e = document.createElementNS(namespace, tag)
   if (classes.length) e.setAttribute("class", classes.join(" "))
@@ -13,11 +13,11 @@ const maker = namespace => (name, attributes, ...children) => {
 
 const present = children => children.flat(Infinity).filter(c => c || c === 0)
 
-// html("p.small", {id: "x"}, "text", child) makes an element; children that are false, null or "" are left out.
-export const html = maker("http://www.w3.org/1999/xhtml")
-export const svg = maker("http://www.w3.org/2000/svg")
+// html("p.small", {id: "x"}, "text", child) creates an element. Children that are false, null or "" are omitted.
+export const html = elementFactory("http://www.w3.org/1999/xhtml")
+export const svg = elementFactory("http://www.w3.org/2000/svg")
 
-// show gives an element these children. It changes only what differs, so that focus, selection and scrolling stay.
+// show replaces the children of an element. It changes only the nodes that differ, which preserves focus, selection and scroll position.
 export function show(id, ...children) {
   patch(document.getElementById(id), html("div", null, children))
 }
@@ -36,7 +36,7 @@ function patch(have, want) {
   })
 }
 
-// width is the room inside a card, in pixels. Charts are drawn to it, so that their text keeps its size.
+// width returns the inner width of a card in pixels. Charts are drawn at that width instead of being scaled, so that their text keeps its size.
 export function width(id) {
   const e = document.getElementById(id)
   return Math.max(200, e.clientWidth - 2 * parseFloat(getComputedStyle(e).paddingLeft))

@@ -1,30 +1,31 @@
-// How numbers and states are written. Each state has a sign and a word besides its colour.
+// Formatting of numbers and states. Every state has a symbol and a label, so that it does not depend on color alone.
 
 export const roles = {
   leader: {sign: "★", word: "leader"},
   follower: {sign: "●", word: "follower"},
   learner: {sign: "○", word: "learner"},
-  adrift: {sign: "!", word: "no leader"},
-  heard: {sign: "?", word: "heard by peers"},
+  leaderless: {sign: "!", word: "no leader"},
+  running: {sign: "?", word: "seen by peers"},
   down: {sign: "✕", word: "down"},
-  unknown: {sign: "?", word: "no answer"},
+  unknown: {sign: "?", word: "no response"},
   added: {sign: "+", word: "not started"},
 }
 
 export const number = n => n.toLocaleString("en", {maximumFractionDigits: n < 10 ? 1 : 0})
 export const count = (n, noun) => `${number(n)} ${noun}${n == 1 ? "" : "s"}`
 export const clock = t => new Date(t).toLocaleTimeString("en-GB")
-export const short = (name, n) => name.length > n ? name.slice(0, 2) + "…" + name.slice(3 - n) : name // names differ in their ends
+export const short = (name, n) => name.length > n ? name.slice(0, 2) + "…" + name.slice(3 - n) : name // keep the end, where names usually differ
 
-// moment is a time of day, with its date if that is long ago.
+// moment formats a time of day, and adds the date if the time is more than 12 hours ago.
 export const moment = (t, now) => now - t < 12 * 3600e3 ? clock(t) : new Date(t).toLocaleDateString("en-GB", {day: "numeric", month: "short"}) + " " + clock(t)
 
-// latency writes milliseconds that were measured, age those that pass.
+// latency formats a measured duration in milliseconds.
 export function latency(ms) {
   if (ms < 0.9995) return `${Math.round(ms * 1000)} µs`
   return ms < 999.5 ? `${number(ms)} ms` : `${number(ms / 1000)} s`
 }
 
+// age formats an elapsed time in milliseconds, rounded to a single unit.
 export function age(ms) {
   const s = Math.max(0, Math.round(ms / 1000))
   if (s < 120) return `${s} s`
@@ -38,16 +39,16 @@ export const nameOf = (view, id) => view.members.find(m => m.id == id)?.name ?? 
 
 export const via = (view, l) => `via ${short(nameOf(view, l.via), 8) || "relay"}`
 
-// took is the time without a leader that an election stands for, 0 if nobody has measured it.
-export const took = e => e.detection + e.took
+// took returns how long the cluster had no leader during an election, or 0 if that was not measured.
+export const took = e => e.detection + e.duration
 
 export function describe(view, l) {
   const from = nameOf(view, l.from), to = nameOf(view, l.to), rtt = l.rtt ? `, round trip ${latency(l.rtt)}` : ""
   return `${from} → ${to}: ` + {
     up: l.route + rtt,
-    relay: `by way of ${nameOf(view, l.via) || "a relay"}${rtt}`,
-    cut: `cut, ${from} does not hear ${to}`,
-    absent: "one of the two is away",
-    unknown: l.route ? `${l.route}; ${from} does not tell whether it works` : `not known, ${from} does not answer`,
+    relay: `relayed through ${nameOf(view, l.via) || "a relay"}${rtt}`,
+    cut: `cut, ${from} receives nothing from ${to}`,
+    absent: "one of the two members is not running",
+    unknown: l.route ? `${l.route}; ${from} does not report the state of this link` : `unknown, ${from} does not respond`,
   }[l.state]
 }

@@ -1,4 +1,4 @@
-// Fetches the view (view.go) again and again, and draws it.
+// Polls the server for the view (see view.go) and renders it.
 
 import {html, show, width} from "./dom.js"
 import {age, clock} from "./format.js"
@@ -6,13 +6,13 @@ import {map} from "./map.js"
 import {timeline} from "./timeline.js"
 import * as cards from "./cards.js"
 
-// In milliseconds: the pause between two fetches, and how long one may take.
-const pause = 400, patience = 3000
+// The delay between two fetches and the timeout of one fetch, in milliseconds.
+const pollInterval = 400, fetchTimeout = 3000
 
 const themes = ["system", "light", "dark"]
-const colours = {good: "#12a150", warn: "#e39a00", bad: "#e5484d", idle: "#8b93a1"}
+const colors = {good: "#12a150", warn: "#e39a00", bad: "#e5484d", idle: "#8b93a1"}
 
-// What the reader has chosen: seconds shown, a member's id, an election's term, the pointer's place in the timeline.
+// The user's selections: the time window in seconds, a member ID, an election's term, and the pointer's position in the timeline.
 const ui = {window: 60, member: null, election: null, pointer: null}
 let view, fetched, lost = false
 
@@ -20,13 +20,13 @@ function draw() {
   const {level, headline} = lost || !view ? {level: "idle", headline: lost ? "Not connected" : "Connecting"} : cards.verdict(view)
   document.title = `${level == "warn" || level == "bad" ? "▲ " : ""}${headline} · raftdv`
   const icon = document.querySelector("link[rel=icon]")
-  const image = "data:image/svg+xml," + encodeURIComponent(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 2 2"><circle cx="1" cy="1" r=".8" fill="${colours[level]}"/></svg>`)
+  const image = "data:image/svg+xml," + encodeURIComponent(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 2 2"><circle cx="1" cy="1" r=".8" fill="${colors[level]}"/></svg>`)
   if (icon.href != image) icon.href = image
   document.body.classList.toggle("lost", lost)
   document.body.classList.toggle("empty", !view?.members.length)
   show("live", lost ? `✕ offline${view ? ` for ${age(Date.now() - fetched)}` : ""}` : "● live")
-  show("lost", lost && html("p", null, html("b", null, "This page has lost its server. "),
-    view && `It shows the cluster as it was at ${clock(view.now)}. `, "Is raftdv still running? The page keeps trying."))
+  show("lost", lost && html("p", null, html("b", null, "Lost the connection to the dashboard server. "),
+    view && `The page shows the cluster as it was at ${clock(view.now)}. `, "Is raftdv still running? Retrying."))
   if (!view) return
   if (!view.members.some(m => m.id == ui.member)) ui.member = null
   show("cluster", view.cluster && `cluster ${view.cluster}`)
@@ -39,14 +39,14 @@ function draw() {
 
 async function poll() {
   try {
-    const answer = await fetch(`view?window=${ui.window}s`, {signal: AbortSignal.timeout(patience)})
-    view = await answer.json()
+    const response = await fetch(`view?window=${ui.window}s`, {signal: AbortSignal.timeout(fetchTimeout)})
+    view = await response.json()
     fetched = Date.now()
     lost = false
   } catch {
     lost = true
   }
-  setTimeout(poll, pause)
+  setTimeout(poll, pollInterval)
   draw()
 }
 
@@ -55,7 +55,7 @@ function setTheme(theme) {
   show("theme", `◐ Theme: ${theme}`)
 }
 
-// stored reads or writes what outlives the page, where the browser allows it.
+// stored calls use with localStorage. It returns null if the browser denies access.
 function stored(use) {
   try { return use(localStorage) } catch { return null }
 }

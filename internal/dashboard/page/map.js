@@ -1,4 +1,4 @@
-// The members on a ring, with an arrow for each direction of each pair.
+// Draws the members on a ring, with an arrow for each direction of each link.
 
 import {html, svg} from "./dom.js"
 import {roles, describe, short, via} from "./format.js"
@@ -7,7 +7,7 @@ export function map(view, ui, width) {
   const n = view.members.length, height = n > 5 ? 340 : 290, size = n > 6 ? 17 : n > 4 ? 21 : 25
   const rx = n == 1 ? 0 : Math.min(width / 2 - 46, 150), ry = n < 3 ? 0 : height / 2 - size - 36
   const angle = i => 2 * Math.PI * (i - (n % 2 ? 0 : 0.5)) / n
-  // An odd ring has a member at the top and none at the bottom: it is stretched to fill the height.
+  // With an odd number of members, none is at the very bottom, so the ring is stretched to fill the height.
   const top = Math.cos(angle(0)), bottom = Math.cos(angle(n >> 1) + (n % 2 ? 0 : 2 * Math.PI / n))
   const places = new Map(view.members.map((m, i) => [m.id, {
     x: width / 2 + rx * Math.sin(angle(i)) * (n == 2 ? 0.8 : 1),
@@ -27,7 +27,7 @@ export function map(view, ui, width) {
 
 const cross = (x, y, r) => svg("path.cross", {d: `M${x - r} ${y - r}l${2 * r} ${2 * r}m0 ${-2 * r}l${-2 * r} ${2 * r}`})
 
-// An arrow keeps to its right, as traffic does.
+// arrow draws one direction of a link. It is offset to the right, so that the two directions do not overlap.
 function arrow(view, ui, l, places, size) {
   const a = places.get(l.from), b = places.get(l.to), length = Math.hypot(b.x - a.x, b.y - a.y), end = length - size - 9
   const about = id => id == l.from || id == l.to
@@ -38,7 +38,7 @@ function arrow(view, ui, l, places, size) {
     l.state == "cut" ? cross(length / 2 - 9, 0, 4) : svg("path.head", {d: `M${end + 2} 0l-9 -3.5v7z`}))
 }
 
-// relay names who relays, once if it does so in both directions.
+// relay labels a link with the relay's name. If both directions use the same relay, only one is labeled.
 function relay(view, l, places) {
   const back = view.links.find(o => o.from == l.to && o.to == l.from), both = back.state == "relay" && back.via == l.via
   const a = places.get(l.from), b = places.get(l.to), t = both ? 0.5 : 0.38

@@ -1,15 +1,15 @@
-// Elections, roles, latency and writes on one axis of time.
+// Draws elections, roles, latency and write rate on a shared time axis.
 
 import {html, svg} from "./dom.js"
 import {roles, clock, count, latency, number, short, took} from "./format.js"
 
-// Windows in seconds, with the seconds between two marks of the axis.
+// The selectable time windows, keyed by their length in seconds. mark is the number of seconds between axis ticks.
 export const windows = {60: {name: "1 min", mark: 5}, 300: {name: "5 min", mark: 60}, 3600: {name: "1 h", mark: 900}}
 
 const left = 64, flags = 26, latencyHeight = 96, rateHeight = 40, caption = 36
 
 export function timeline(view, ui, width) {
-  // The shortest window begins at half its length, and grows with the history.
+  // The shortest window starts at half its length and grows as history accumulates.
   const span = ui.window == 60 ? Math.min(60e3, Math.max(30e3, view.now - view.began + 3e3)) : ui.window * 1000, begin = view.now - span
   const x = t => left + (width - left) * Math.min(1, Math.max(0, (t - begin) / span))
   const pitch = view.members.length > 5 ? 16 : 22, lanesEnd = flags + pitch * view.members.length
@@ -47,29 +47,29 @@ function lane({view, x, width}, m, y, height) {
     svg("text.end.name", {x: left - 8, y: y + height / 2 + 4}, short(m.name, 7)),
     svg("rect.track", {x: left, y, width: width - left, height, rx: 3}),
     m.spans.map((s, i) => {
-      const from = x(s.from), room = x(m.spans[i + 1]?.from ?? view.now) - from, {sign, word} = roles[s.role]
-      const text = room > 22 + 6.5 * word.length ? `${sign} ${word}` : room > 16 && sign
+      const from = x(s.from), extent = x(m.spans[i + 1]?.from ?? view.now) - from, {sign, word} = roles[s.role]
+      const text = extent > 22 + 6.5 * word.length ? `${sign} ${word}` : extent > 16 && sign
       return svg(`g.span.${s.role}`, null, svg("title", null, `${m.name}: ${word} from ${clock(s.from)}`),
-        svg("rect", {x: from, y, width: room, height, rx: 2}),
+        svg("rect", {x: from, y, width: extent, height, rx: 2}),
         text && svg("text", {x: from + 4, y: y + height / 2 + 3.5}, text))
     }))
 }
 
-// A label stands after its pin, or else before it, where there is room.
+// elections draws a marker for each election. Its label goes to the right of the marker if it fits, and otherwise to the left.
 function elections({view, x, width}, begin, bottom) {
   let free = width + 8
   return view.elections.filter(e => e.at > begin).reverse().map((e, i, all) => {
     const labels = took(e) ? [`${latency(took(e))}, ${count(e.rounds, "round")}`, latency(took(e))] : [`term ${e.term}`]
-    const at = x(e.at), room = text => 6.8 * text.length + 10
-    const after = labels.find(l => at + room(l) < free - 8), label = after ?? labels.find(l => at - room(l) > (all[i + 1] ? x(all[i + 1].at) + 8 : 0))
-    free = label && !after ? at - room(label) : at
-    return svg("g.flag", {"data-election": e.term}, svg("title", null, `${e.leader} leads term ${e.term}: ${labels[0]}`),
+    const at = x(e.at), extent = text => 6.8 * text.length + 10
+    const after = labels.find(l => at + extent(l) < free - 8), label = after ?? labels.find(l => at - extent(l) > (all[i + 1] ? x(all[i + 1].at) + 8 : 0))
+    free = label && !after ? at - extent(label) : at
+    return svg("g.flag", {"data-election": e.term}, svg("title", null, `${e.leader} was elected in term ${e.term}: ${labels[0]}`),
       svg("path.stem", {d: `M${at} 14V${bottom}`}), svg("path.pin", {d: `M${at} 5l6 6l-6 6l-6 -6z`}),
       label && svg(after ? "text" : "text.end", {x: at + (after ? 10 : -10), y: 15}, label))
   })
 }
 
-// runs splits points where there are none, or none with writes: a curve has a gap there.
+// runs groups the wanted points into contiguous runs. A curve has a gap between two runs.
 function runs(points, wanted) {
   const all = []
   points.forEach((p, i) => {
@@ -83,7 +83,7 @@ const line = (run, x, y) => `M${x(run[0].from)} ${y(run[0])}` + run.map(p => `L$
 const area = (run, x, y, floor) => `${line(run, x, y)}V${floor}H${x(run[0].from)}z`
 const rule = (width, y, text) => [svg("path.grid", {d: `M${left} ${y}H${width}`}), svg("text.end", {x: left - 8, y: y + 4}, text)]
 
-// The scale is logarithmic: one slow second should not flatten an hour.
+// latencies uses a logarithmic scale, so that one slow second does not flatten the rest of the curve.
 function latencies({view, x, width, at}, top) {
   const all = runs(view.points, p => p.rate > 0), values = all.flat().flatMap(p => [p.mean, p.p99]).filter(v => v > 0)
   const low = Math.floor(Math.log10(Math.min(1, ...values))), high = Math.ceil(Math.log10(Math.max(10, ...values)))
@@ -97,7 +97,7 @@ function latencies({view, x, width, at}, top) {
       svg("path.fill.mean", {d: area(run, x, p => y(p.mean), top + latencyHeight)}),
       svg("path.curve.p99", {d: line(run, x, p => y(p.p99))}), svg("path.curve.mean", {d: line(run, x, p => y(p.mean))})]),
     !all.length && svg("text.middle.empty", {x: (left + width) / 2, y: top + latencyHeight / 2 + 4},
-      view.points.length ? "No client has written in this time" : "No metrics have come in this time"),
+      view.points.length ? "No writes in this time window" : "No metrics in this time window"),
   ]
 }
 
@@ -105,7 +105,7 @@ function rates({view, x, width, at}, top) {
   const most = Math.max(1, ...view.points.map(p => p.rate)), unit = Math.max(1, 10 ** Math.floor(Math.log10(most)) / 2), high = Math.ceil(most / unit) * unit
   const floor = top + rateHeight, y = p => floor - rateHeight * p.rate / high, failed = view.points.filter(p => p.failed)
   return [
-    svg("text.caption", {x: 0, y: top - 11}, "Writes a second"),
+    svg("text.caption", {x: 0, y: top - 11}, "Writes per second"),
     svg("text.end", {x: width, y: top - 11}, at ? `${number(at.rate)}${at.failed ? `, ${number(at.failed)} failed` : ""} at ${clock(at.to)}`
       : failed.length > 0 && [svg("tspan.failed", null, "▲ "), "some failed"]),
     rule(width, top, number(high)), rule(width, floor, "0"),
