@@ -23,8 +23,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// dialRaw opens a control stream to n by hand, as member from, and returns the
-// answer and the connection. change may alter the hello.
+// dialRaw opens a control stream to n without a transport, claiming to be member from. It calls
+// change to let the test modify the hello message, and returns the response and the connection.
 func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change func(hello map[string]any)) (*http.Response, net.Conn) {
 	t.Helper()
 	priv, err := ecdh.P256().GenerateKey(rand.Reader)
@@ -68,28 +68,28 @@ func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change fu
 	return resp, conn
 }
 
-// asNewer has dialRaw speak for a newer process than n's.
+// asNewer returns a change function for dialRaw that claims a higher incarnation than n's.
 func asNewer(n *node) func(map[string]any) {
 	return func(hello map[string]any) { hello["incarnation"] = n.dv.incarnation + 1 }
 }
 
-// proven reports whether b has shown a that it was reached under its URL.
+// proven reports whether a has verified that b owns its peer URL.
 func proven(a, b *node) bool { return a.dv.peer(b.id).control.State().Proven }
 
-// Somebody who dials in a member's name, without having been reached under its
-// URL, does not take over that member's stream.
+// A dialer that uses a member's ID but does not own its peer URL must not replace that member's
+// control stream.
 func TestImpostorDoesNotDisplace(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
-	eventually(t, "b's stream is proven", func() bool { return proven(a, b) })
+	eventually(t, "b's stream is authenticated", func() bool { return proven(a, b) })
 	if resp, _ := dialRaw(t, a, b.id, nil, asNewer(b)); resp.StatusCode != http.StatusConflict {
-		t.Errorf("the impostor got %s", resp.Status)
+		t.Errorf("the impostor's dial returned %s, want 409", resp.Status)
 	}
 	exchange(t, nodes)
 }
 
-// blackhole forwards connections to a peer URL until it is told to swallow.
+// blackhole is a TCP proxy that silently discards all data once swallow is closed.
 type blackhole struct {
 	net.Listener
 	target  string
@@ -147,7 +147,7 @@ func (b *blackhole) serve(t *testing.T, in net.Conn) {
 	pipe(in, out)
 }
 
-// The udp fabric stands where the peer listener does.
+// By default the udp fabric binds the same address as the peer listener.
 func TestUDPBindsPeerListener(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	_, port, err := net.SplitHostPort(n.listener.Addr().String())
@@ -162,27 +162,27 @@ func TestUDPBindsPeerListener(t *testing.T) {
 	}
 }
 
-// A member behind a proxy or a port mapping uses udp only if it is told where.
+// A member behind a proxy or a port mapping offers udp only if its udp address is configured.
 func TestForwardedMemberOffersNoUDP(t *testing.T) {
 	for name, c := range map[string]struct {
 		config Config
 		want   string
 	}{
-		"not told":       {Config{PeerListener: "127.0.0.1:1"}, FabricStream},
-		"told to listen": {Config{PeerListener: "127.0.0.1:1", ListenUDP: "127.0.0.1:0"}, FabricUDP},
+		"default address": {Config{PeerListener: "127.0.0.1:1"}, FabricStream},
+		"ListenUDP set":   {Config{PeerListener: "127.0.0.1:1", ListenUDP: "127.0.0.1:0"}, FabricUDP},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: c.config}, nodeOptions{})
 			onRoute(t, c.want, nodes...)
 			if err := nodes[0].dv.ports[0].err; errors.Is(err, session.ErrForwarded) != (c.want == FabricStream) {
-				t.Errorf("reason: %v", err)
+				t.Errorf("udp open error = %v, want ErrForwarded only if udp is unused", err)
 			}
 		})
 	}
 }
 
-// Side fabrics obey the peer URL: when it goes silent, frames stop using them,
-// although nothing is wrong with them.
+// When the peer URL stops responding, the transport stops using udp and shm even though they still
+// work. TrustFabric lifts this rule for fabrics whose address was configured.
 func TestSideFabricObeysPeerURL(t *testing.T) {
 	t.Run("udp", func(t *testing.T) { obeysPeerURL(t, Config{}, FabricUDP, false) })
 	t.Run("udp is trusted", func(t *testing.T) {
@@ -194,7 +194,7 @@ func TestSideFabricObeysPeerURL(t *testing.T) {
 		c.TrustFabric = true
 		obeysPeerURL(t, c, FabricShm, true)
 	})
-	t.Run("trust is for what was given", func(t *testing.T) {
+	t.Run("default udp address is not trusted", func(t *testing.T) {
 		c := withShm(t)
 		c.TrustFabric, c.Fabrics = true, []string{FabricUDP, FabricShm}
 		obeysPeerURL(t, c, FabricUDP, false)
@@ -215,33 +215,33 @@ func obeysPeerURL(t *testing.T, config Config, name string, trusted bool) {
 	onRoute(t, name, a, b)
 	close(hole.swallow)
 	if trusted {
-		eventually(t, "the stream is given up", func() bool { return !b.dv.peer(1).control.Dialled() })
+		eventually(t, "the control stream is closed", func() bool { return !b.dv.peer(1).control.Dialled() })
 		if got := b.dv.peer(1).routeName(); got != name {
-			t.Errorf("a trusted fabric was given up for %s", got)
+			t.Errorf("route = %s, want the trusted fabric", got)
 		}
 		return
 	}
-	eventually(t, "a gives it up", func() bool { return a.dv.peer(2).routeName() != name })
-	eventually(t, "b gives it up", func() bool { return b.dv.peer(1).routeName() != name })
+	eventually(t, "a stops using the fabric", func() bool { return a.dv.peer(2).routeName() != name })
+	eventually(t, "b stops using the fabric", func() bool { return b.dv.peer(1).routeName() != name })
 }
 
-// A member that ran late itself suspects nobody for the time that it lost, and
-// does so afterwards.
+// Time during which this process was stalled does not count as a peer's silence, but later silence
+// does.
 func TestLateLoopStartsAnew(t *testing.T) {
 	tr := &Transport{cfg: Config{ControlTimeout: time.Hour}}
 	p := &peer{t: tr}
 	now := time.Now()
 	for _, c := range []struct {
 		name        string
-		heard, late time.Duration // ago; 0: never
+		heard, late time.Duration // time before now; 0 means never
 		want        bool
 	}{
 		{"never heard", 0, time.Minute, false},
 		{"heard", time.Minute, 0, true},
 		{"silent", 2 * time.Hour, 0, false},
-		{"silent, and late just now", time.Hour + time.Second, time.Hour - 5*time.Second, true},
-		{"silent, and late long ago", 2 * time.Hour, time.Hour + time.Minute, false},
-		{"silent for longer than lateness explains", 2 * time.Hour, time.Minute, false},
+		{"silent during a recent stall", time.Hour + time.Second, time.Hour - 5*time.Second, true},
+		{"silent long after a stall", 2 * time.Hour, time.Hour + time.Minute, false},
+		{"silent for longer than the stall explains", 2 * time.Hour, time.Minute, false},
 	} {
 		var heard time.Time
 		if c.heard != 0 {
@@ -252,7 +252,7 @@ func TestLateLoopStartsAnew(t *testing.T) {
 			tr.late.Set(now.Add(-c.late))
 		}
 		if got := p.fresh(heard, time.Hour); got != c.want {
-			t.Errorf("%s: fresh is %v", c.name, got)
+			t.Errorf("%s: fresh() = %v, want the opposite", c.name, got)
 		}
 	}
 }

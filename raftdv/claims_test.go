@@ -13,7 +13,8 @@ import (
 	"github.com/raftdv/dv/internal/audit"
 )
 
-// TestClaims: a follower whose disk has other entries than its leader signs says so, in state, events and metrics.
+// A follower whose log differs from what its leader signed reports the mismatch in its state,
+// events and metrics.
 func TestClaims(t *testing.T) {
 	o := nodeOptions{config: Config{Audit: true, Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2}} }}}
 	nodes, index := startNodes(t, o, o), uint64(0)
@@ -36,6 +37,6 @@ func TestClaims(t *testing.T) {
 		}
 	}
 	if exposed, shown := sums["raftdv_claims_exposed"]; err != nil || !shown || exposed != 0 || sums["raftdv_claims_suspicions_total"] == 0 {
-		t.Errorf("metrics: %v, %v", sums, err)
+		t.Errorf("metrics = %v, %v, want a suspicion and no exposed member", sums, err)
 	}
 }

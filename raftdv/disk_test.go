@@ -17,7 +17,8 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// TestDisksAreRemembered: two members stop and start again. One disk has less than it had, and only the other one's file knows.
+// Both members restart, and the second one has lost log entries. Only the first member's
+// PeerPositionsFile records how long that log was.
 func TestDisksAreRemembered(t *testing.T) {
 	dir := t.TempDir()
 	live := func(index uint64, logged func(zapcore.Entry) error) []*node {
@@ -36,7 +37,7 @@ func TestDisksAreRemembered(t *testing.T) {
 		}
 	}
 	nodes := live(139, nil)
-	eventually(t, "the first one knows the second one's disk", func() bool {
+	eventually(t, "member 1 knows member 2's log position", func() bool {
 		g := &nodes[0].dv.driver
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -47,10 +48,10 @@ func TestDisksAreRemembered(t *testing.T) {
 
 	nodes = live(38, nil)
 	for _, n := range nodes {
-		eventually(t, "all say what the second one had", func() bool { return len(n.dv.State().Rollbacks) > 0 })
+		eventually(t, "the member reports the rollback", func() bool { return len(n.dv.State().Rollbacks) > 0 })
 		r := n.dv.State().Rollbacks[0]
 		if r.Member != "2" || r.Previous != (LogPosition{2, 2, 139}) || r.Current != (LogPosition{2, 2, 38}) || r.Recovered || r.Count != 1 {
-			t.Errorf("member %s says %+v", n.id, r)
+			t.Errorf("member %s reports %+v, want one rollback of member 2 from index 139 to 38", n.id, r)
 		}
 		eventually(t, "the member publishes the event", func() bool {
 			events, _, _ := EventsAfter(0)
@@ -72,7 +73,7 @@ func TestDisksAreRemembered(t *testing.T) {
 		return nil
 	}))
 	if len(warned) != 1 {
-		t.Errorf("%d members complain of a damaged file, want 1", len(warned))
+		t.Errorf("%d members warned about the corrupt file, want 1", len(warned))
 	}
 }
 
@@ -81,13 +82,13 @@ func TestRollbackIsReportedOnErrorC(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{LogPosition: position}}, nodeOptions{config: Config{LogPosition: position}})
 	onRoute(t, FabricUDP, nodes[0], nodes[1])
 	nodes[0].tr.Send([]*raftpb.Message{{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(2)), Commit: new(uint64(139))}})
-	eventually(t, "the member is told to stop", func() bool { return len(nodes[1].errorC) > 0 })
+	eventually(t, "the member receives a fatal error", func() bool { return len(nodes[1].errorC) > 0 })
 	if err, ok := errors.AsType[*RollbackError](<-nodes[1].errorC); !ok || *err != (RollbackError{Leader: 1, Commit: 139, LastIndex: 38}) {
-		t.Errorf("got %v", err)
+		t.Errorf("ErrorC received %v, want a RollbackError from index 139 to 38", err)
 	}
 }
 
-// A number taken from a file that cannot be updated would be used again by the next process.
+// An incarnation derived from a file that cannot be updated would be reused by the next process.
 func TestIncarnationsDifferWhenTheFileCannotBeWritten(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "incarnation")
 	if err := os.MkdirAll(filepath.Join(file+".tmp", "x"), 0o700); err != nil {
@@ -95,7 +96,8 @@ func TestIncarnationsDifferWhenTheFileCannotBeWritten(t *testing.T) {
 	}
 	seen := map[uint64]bool{}
 	for range 2 {
-		if err := os.WriteFile(file, []byte("9000000000000000000"), 0o600); err != nil { // the clock was set back
+		// as if the clock had been set back
+		if err := os.WriteFile(file, []byte("9000000000000000000"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		n := newNode(t, 1, nodeOptions{})
@@ -104,11 +106,11 @@ func TestIncarnationsDifferWhenTheFileCannotBeWritten(t *testing.T) {
 		n.stop()
 	}
 	if len(seen) != 2 {
-		t.Errorf("two processes had the incarnations %v", seen)
+		t.Errorf("incarnations of two processes = %v, want two distinct values", seen)
 	}
 }
 
-// TestDiskEvents: what is logged, and what is left of it in the state.
+// Each rollback event has a log message and updates the member's RollbackState.
 func TestDiskEvents(t *testing.T) {
 	spot := func(term, lastTerm, lastIndex uint64) wire.Spot {
 		return wire.Spot{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
@@ -135,10 +137,10 @@ func TestDiskEvents(t *testing.T) {
 		}
 		g.disk(&c.event)
 		if r := g.record.disks[2]; r.Recovered != c.mended || (r.BlockedReason != "") != c.waits {
-			t.Errorf("after %q: %+v", c.text, r)
+			t.Errorf("unexpected state after %q: %+v", c.text, r)
 		}
 	}
 	if n := g.record.disks[2].Count; n != 2 {
-		t.Errorf("it came back %d times, want 2", n)
+		t.Errorf("Count = %d, want 2", n)
 	}
 }

@@ -25,14 +25,14 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// noticed is how long a test looks for what must not happen.
+// noticed is how long a test watches for something that must not happen.
 const noticed = time.Second
 
 func votersOf(ids ...fabric.MemberID) func() Members {
 	return func() Members { return Members{Voters: ids} }
 }
 
-// lonely starts member 1, whose peers 2 and 3 are played by the test.
+// lonely starts member 1 alone. The test simulates its peers, 2 and 3.
 func lonely(t *testing.T, mode ElectionMode) *node { return lonelyAt(t, mode, false) }
 
 func lonelyAt(t *testing.T, mode ElectionMode, young bool) *node {
@@ -45,7 +45,7 @@ func lonelyAt(t *testing.T, mode ElectionMode, young bool) *node {
 	return nodes[0]
 }
 
-// actor is the arbiter of a member that the test plays.
+// actor is the arbiter of a simulated peer.
 type actor struct {
 	*election.Arbiter
 	id      fabric.MemberID
@@ -70,7 +70,7 @@ func (a *actor) row() *fabric.Row {
 	return &fabric.Row{Owner: a.id, Incarnation: 1, Version: a.version, Sections: a.AppendSection(nil)}
 }
 
-// lead has 2 lead term 5, with nothing to do, and 1 and 3 hear of it.
+// lead makes member 2 the idle leader of term 5, known to members 1 and 3.
 func lead(t *testing.T, g *driver) (second, third *actor) {
 	second, third = newActor(t, 2), newActor(t, 3)
 	second.Sent(1, []*raftpb.Message{beatMsg(2, 1, 5)})
@@ -85,7 +85,7 @@ func lead(t *testing.T, g *driver) (second, third *actor) {
 	return second, third
 }
 
-// receive and row give the engine what a played member says.
+// receive passes a message from a simulated peer to the engine.
 func (g *driver) receive(m *raftpb.Message) (pass bool) {
 	g.input(func(e *engine.Engine, now ordered.Instant) { pass = e.Receive(now, fabric.MemberID(m.GetFrom()), m) })
 	return pass
@@ -96,7 +96,7 @@ func (g *driver) row(row *fabric.Row) (err error) {
 	return err
 }
 
-// deadline is how far away the arbiter's is.
+// deadline returns the arbiter's next deadline and the time remaining until then.
 func (g *driver) deadline() (at, in time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -104,29 +104,29 @@ func (g *driver) deadline() (at, in time.Duration) {
 	return at, at - time.Since(g.t.started)
 }
 
-// section is what the member says of elections in its row.
+// section returns the election section of the member's row.
 func (g *driver) section() []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.m.Arbiter().AppendSection(nil)
 }
 
-// isUp reports whether a port reaches the peer.
+// isUp reports whether the link to the peer is up on the given port.
 func (p *peer) isUp(port int) bool { return p.t.driver.reach(p).Up[port] }
 
-// linkedWith reports whether this member and a peer hear each other without relays.
+// linkedWith reports whether this member and the peer are connected without a relay.
 func (g *driver) linkedWith(id types.ID) bool { return g.reach(g.t.peer(id)).Direct }
 
-// asleep waits until the loop waits for something that is far away.
+// asleep waits until the driver's next deadline is far in the future.
 func asleep(t *testing.T, g *driver) {
 	t.Helper()
-	eventually(t, "the loop sleeps", func() bool {
+	eventually(t, "the timer loop is idle", func() bool {
 		_, in := g.deadline()
 		return in > 600*time.Millisecond
 	})
 }
 
-// The loop keeps a deadline that an input moved to an earlier time.
+// The timer loop must wake up for a deadline that an input has moved to an earlier time.
 func TestDeadlineMovesForward(t *testing.T) {
 	n := lonely(t, ElectionsOff)
 	g := &n.dv.driver
@@ -137,23 +137,23 @@ func TestDeadlineMovesForward(t *testing.T) {
 		t.Fatal(err)
 	}
 	next, _ := g.deadline()
-	eventually(t, "the loop looks again", func() bool {
+	eventually(t, "the timer loop runs again", func() bool {
 		at, _ := g.deadline()
 		return at != next
 	})
 	events, _, _ := EventsAfter(before)
 	for _, v := range events {
 		if v.Election != nil && v.Election.Kind == "late" && v.Election.Duration > 300 {
-			t.Errorf("nobody slept, and the loop was late by %.0f ms", v.Election.Duration)
+			t.Errorf("the timer loop woke up %.0f ms late", v.Election.Duration)
 		}
 	}
 	g.mu.Lock()
 	late := g.record.counts[eventCount{election.EventLate, ""}]
 	g.mu.Unlock()
-	t.Logf("late %d times", late)
+	t.Logf("the timer loop was late %d times", late)
 }
 
-// Switched on in a cluster at rest, arbiters suspect nobody.
+// Enabling elections in an idle cluster must not cause any suspicion.
 func TestSwitchedOnAtRest(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOff)
 	leaderOf(t, rafts)
@@ -162,10 +162,10 @@ func TestSwitchedOnAtRest(t *testing.T) {
 	}
 }
 
-// switchOn has arbiters begin for a while, and returns what they say that they should not.
+// switchOn enables elections for a while and returns the events that should not have occurred.
 func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	for _, r := range rafts {
-		eventually(t, "loops sleep", func() bool {
+		eventually(t, "the timer loop is idle", func() bool {
 			_, in := r.dv.driver.deadline()
 			return in > 100*time.Millisecond
 		})
@@ -188,8 +188,8 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 			wrong = append(wrong, fmt.Sprintf("member %s: %s", e.Member, e.String()))
 		}
 	}
-	if late > 2*len(rafts) { // some are the machine's
-		wrong = append(wrong, fmt.Sprintf("loops were late %d times", late))
+	if late > 2*len(rafts) { // A loaded machine causes a few.
+		wrong = append(wrong, fmt.Sprintf("the timer loops were late %d times", late))
 	}
 	for _, r := range rafts {
 		if err := r.dv.SetElections(ElectionsOff); err != nil {
@@ -199,7 +199,8 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 	return wrong
 }
 
-// E3: no message is held longer than Hold, whatever the loop waited for before.
+// Invariant E3: no message is delayed for longer than the hold limit, even if the timer loop was
+// waiting for a later deadline.
 func TestHeldUntilHold(t *testing.T) {
 	n := lonely(t, ElectionsOff)
 	g := &n.dv.driver
@@ -216,31 +217,31 @@ func TestHeldUntilHold(t *testing.T) {
 	began := time.Now()
 	ask := &raftpb.Message{Type: raftpb.MsgPreVote.Enum(), From: new(uint64(3)), To: new(uint64(1)), Term: new(uint64(6)), LogTerm: new(uint64(5)), Index: new(uint64(10))}
 	if g.receive(ask) {
-		t.Fatal("not held")
+		t.Fatal("the pre-vote request was not held")
 	}
-	eventually(t, "it is let go", func() bool { return n.dv.State().Elections.HeldMessages == 0 })
+	eventually(t, "the request is released", func() bool { return n.dv.State().Elections.HeldMessages == 0 })
 	if took := time.Since(began); took > 4*holdLimit {
-		t.Errorf("held for %v", took)
+		t.Errorf("the request was held for %v", took)
 	}
 }
 
-// A server whose membership is locked for a while still lives: time passes for its
-// arbiter, which beats on. No peer sends anything that would move it.
+// The arbiter must keep sending heartbeats while Config.Members blocks. No peer sends anything, so
+// only the timer can advance it.
 func TestMembersMayBlock(t *testing.T) {
 	g := &lonely(t, ElectionsOn).dv.driver
-	g.membership.asking.Lock() // as while etcd writes a change of its cluster
+	g.membership.asking.Lock() // as when etcd is applying a membership change
 	defer g.membership.asking.Unlock()
 	g.kick()
 	for beat := range 10 {
 		was, _ := g.deadline()
-		eventually(t, fmt.Sprintf("beat %d of a member that asks who the members are", beat), func() bool {
+		eventually(t, fmt.Sprintf("heartbeat %d is sent while Config.Members is blocked", beat), func() bool {
 			at, _ := g.deadline()
 			return at != was
 		})
 	}
 }
 
-// within reports whether ok becomes true.
+// within reports whether ok returns true within d.
 func within(d time.Duration, ok func() bool) bool {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if ok() {
@@ -250,8 +251,7 @@ func within(d time.Duration, ok func() bool) bool {
 	return false
 }
 
-// A raft that takes nothing for a while is no word on the peers whose messages
-// wait for it.
+// A peer must not be suspected while its messages are waiting for a blocked local raft.
 func TestBlockedRaftSuspectsNobody(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	testenv.RetryTiming(t, inTime, func() (wrong []string) {
@@ -272,13 +272,13 @@ func TestBlockedRaftSuspectsNobody(t *testing.T) {
 		}
 		before := LastEvent()
 		if within(noticed/2, func() bool { return eventKinds(before)["suspected"] }) {
-			wrong = append(wrong, "the leader, whose rows and beats wait in the sockets, is suspected")
+			wrong = append(wrong, "the leader was suspected although its rows and heartbeats were waiting to be read")
 		}
 		return wrong
 	})
 }
 
-// Metrics may be gathered while a transport starts.
+// Gathering metrics concurrently with Start must be safe.
 func TestGatherWhileStarting(t *testing.T) {
 	var wg sync.WaitGroup
 	var over atomic.Bool
@@ -298,13 +298,13 @@ func TestGatherWhileStarting(t *testing.T) {
 	wg.Wait()
 }
 
-// What was held goes to raft before what came later from the same member.
+// A held message must reach raft before later messages from the same peer.
 func TestReleasedBeforeLater(t *testing.T) {
 	n := lonely(t, ElectionsOn)
 	g := &n.dv.driver
 	_, third := lead(t, g)
-	eventually(t, "it holds what the leader sends", func() bool {
-		n.dv.peer(2).Died() // what passed was a sign of life
+	eventually(t, "the leader's messages are held", func() bool {
+		n.dv.peer(2).Died() // A message that was not held has cleared the suspicion.
 		now := 3*time.Second + time.Since(n.dv.started)
 		third.version++
 		third.Row(now, &fabric.Row{Owner: 1, Incarnation: 1, Version: third.version, Sections: g.section()})
@@ -344,11 +344,11 @@ func TestReleasedBeforeLater(t *testing.T) {
 	close(gate)
 	<-passed
 	if overtakes {
-		t.Error("raft got the second append while the first one still waited")
+		t.Error("raft received the second append before the first")
 	}
 }
 
-// After elections are switched off nobody is told to campaign.
+// A queued MsgTimeoutNow must be discarded if elections are switched off before raft receives it.
 func TestNoCampaignAfterOff(t *testing.T) {
 	n := lonely(t, ElectionsOn)
 	g := &n.dv.driver
@@ -363,7 +363,7 @@ func TestNoCampaignAfterOff(t *testing.T) {
 	}
 	n.raft.mu.Unlock()
 	now := time.Since(n.dv.started)
-	g.hands.add([]engine.ToRaft{{Message: beatMsg(2, 1, 5)}}, now) // one that was held; raft is busy
+	g.hands.add([]engine.ToRaft{{Message: beatMsg(2, 1, 5)}}, now) // a released message that blocks raft
 	<-entered
 	campaign := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(1)), To: new(uint64(1)), Term: new(uint64(5))}
 	g.hands.add([]engine.ToRaft{{Message: campaign, Campaign: true}}, now)
@@ -376,11 +376,11 @@ func TestNoCampaignAfterOff(t *testing.T) {
 		defer n.raft.mu.Unlock()
 		return n.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgTimeoutNow })
 	}) {
-		t.Error("told to campaign")
+		t.Error("raft received MsgTimeoutNow after elections were switched off")
 	}
 }
 
-// stuckCore is a log that takes its time over one line.
+// stuckCore is a log core that blocks on the first occurrence of one message until gate is closed.
 type stuckCore struct {
 	zapcore.Core
 	line     string
@@ -402,8 +402,7 @@ func (c *stuckCore) Write(e zapcore.Entry, _ []zapcore.Field) error {
 	return nil
 }
 
-// "Send never blocks": nor does it for a log that is slow to say why elections
-// are raft's own.
+// Send must not block while the logger is blocked on a message about the election mode.
 func TestSlowLogHoldsUpNobody(t *testing.T) {
 	core := &stuckCore{Core: zapcore.NewNopCore(), line: "elections are raft's own", entered: make(chan struct{}), gate: make(chan struct{})}
 	var members atomic.Pointer[Members]
@@ -425,13 +424,13 @@ func TestSlowLogHoldsUpNobody(t *testing.T) {
 		tr.Send([]*raftpb.Message{beatMsg(1, 2, 5)})
 	}()
 	if !within(noticed/4, func() bool { return !open(sent) }) {
-		t.Error("Send waits for the log")
+		t.Error("Send blocked on the logger")
 	}
 	close(core.gate)
 	<-sent
 }
 
-// Of two that ask for the members at a time, the later answer stays.
+// When two goroutines refresh the membership concurrently, the later result must win.
 func TestRefreshKeepsTheNewest(t *testing.T) {
 	var asks atomic.Int32
 	var slow atomic.Bool
@@ -440,7 +439,7 @@ func TestRefreshKeepsTheNewest(t *testing.T) {
 		if slow.Load() && asks.Add(1) == 1 {
 			close(entered)
 			<-gate
-			return Members{Voters: []fabric.MemberID{1}} // as it was when asked
+			return Members{Voters: []fabric.MemberID{1}} // the stale result
 		}
 		return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{7}}
 	}}})
@@ -457,19 +456,19 @@ func TestRefreshKeepsTheNewest(t *testing.T) {
 		defer close(again)
 		g.refresh()
 	}()
-	within(noticed/4, func() bool { return !open(again) }) // it may as well wait for the first
+	within(noticed/4, func() bool { return !open(again) }) // The second refresh may also wait for the first.
 	close(gate)
 	<-done
 	<-again
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.membership.members.Learners) != 1 {
-		t.Error("an old membership replaced the new one")
+		t.Error("a stale membership replaced the newer one")
 	}
 }
 
-// What raft refuses says nothing to the arbiter: a member that was removed cannot
-// raise its term, and so have a working leader suspected.
+// A message that raft rejects must not affect the arbiter. Otherwise a removed member could raise
+// the arbiter's term and make it suspect a healthy leader.
 func TestRemovedMemberIsNotHeard(t *testing.T) {
 	n := lonely(t, ElectionsOn)
 	lead(t, &n.dv.driver)
@@ -487,18 +486,18 @@ func TestRemovedMemberIsNotHeard(t *testing.T) {
 		Type: raftpb.MsgVote.Enum(), From: new(uint64(9)), To: new(uint64(1)), Term: new(uint64(70)),
 		LogTerm: new(uint64(5)), Index: new(uint64(10)), Context: []byte("CampaignTransfer"),
 	}
-	n.dv.peer(2).Died() // else it is held back for the leader's sake
-	eventually(t, "it has asked the others for long enough", func() bool { return time.Since(n.dv.started) > defaultElectionTimeout })
+	n.dv.peer(2).Died() // Otherwise the request would be held to protect the leader.
+	eventually(t, "one election timeout has passed since the start", func() bool { return time.Since(n.dv.started) > defaultElectionTimeout })
 	if err := (innerRaft{n.dv}).Process(t.Context(), vote); err == nil {
-		t.Fatal("raft took it, or it is held")
+		t.Fatal("Process() = nil, want the vote request to reach raft and be rejected")
 	}
 	if after := n.dv.State().Elections; after.Term != before.Term {
-		t.Errorf("the arbiter knows term %d, of a campaign of %s, after %d", after.Term, after.LeaderOrCandidate, before.Term)
+		t.Errorf("the arbiter moved to term %d (candidate %s) from term %d", after.Term, after.LeaderOrCandidate, before.Term)
 	}
 }
 
-// The rounds of an election that nobody saw to its end are not those of the next
-// one.
+// Rounds of an election that was interrupted by a mode change must not be counted toward the next
+// election.
 func TestRoundsEndWithTheMode(t *testing.T) {
 	n := lonely(t, ElectionsOn)
 	g := &n.dv.driver
@@ -510,7 +509,7 @@ func TestRoundsEndWithTheMode(t *testing.T) {
 	}
 	note(election.Event{Kind: election.EventStarted, Member: 2, Term: 5})
 	note(election.Event{Kind: election.EventRound, Member: 3, Term: 6})
-	for _, m := range []ElectionMode{ElectionsOff, ElectionsOn} { // meanwhile 3 is elected, and nothing is told
+	for _, m := range []ElectionMode{ElectionsOff, ElectionsOn} { // Member 3 is elected unobserved in between.
 		if err := n.dv.SetElections(m); err != nil {
 			t.Fatal(err)
 		}
@@ -519,12 +518,12 @@ func TestRoundsEndWithTheMode(t *testing.T) {
 	note(election.Event{Kind: election.EventRound, Member: 2, Term: 7})
 	note(election.Event{Kind: election.EventElected, Member: 2, Term: 7, Took: time.Millisecond})
 	if last := n.dv.State().Elections.Last; last == nil || last.Rounds != 1 {
-		t.Errorf("an election of one round is remembered as %+v", last)
+		t.Errorf("last election = %+v, want one round", last)
 	}
 }
 
-// The membership is asked for as often while elections are off: that is what
-// switches them on.
+// Config.Members must be polled while the arbiter is off, because its result is what turns the
+// arbiter on.
 func TestMembersAreAskedWhileOff(t *testing.T) {
 	var asked atomic.Int32
 	nodes := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: func() (m Members) {
@@ -534,23 +533,23 @@ func TestMembersAreAskedWhileOff(t *testing.T) {
 	asleep(t, &nodes[0].dv.driver)
 	before := asked.Load()
 	if !within(2*membersEvery, func() bool { return asked.Load() > before }) {
-		t.Errorf("not asked within %v", 2*membersEvery)
+		t.Errorf("Config.Members was not called within %v", 2*membersEvery)
 	}
 }
 
-// stuckPort is a port whose Publish takes until free is closed.
+// stuckPort is a port whose Publish blocks until free is closed.
 type stuckPort struct {
 	fabric.Port
-	entered chan struct{} // holds one
+	entered chan struct{} // signaled when Publish is called
 	free    chan struct{}
-	rows    chan fabric.Row // without sections; holds a few; nil: nobody looks
+	rows    chan fabric.Row // receives the published rows without sections, unless nil
 }
 
 func newStuckPort() *stuckPort {
 	return &stuckPort{entered: make(chan struct{}, 1), free: make(chan struct{}), rows: make(chan fabric.Row, 16)}
 }
 
-// newIdlePort is one that takes everything, and brings nothing.
+// newIdlePort returns a port that accepts everything and delivers nothing.
 func newIdlePort() *stuckPort {
 	p := newStuckPort()
 	p.rows = nil
@@ -576,7 +575,8 @@ func (p *stuckPort) Publish(row fabric.Row, _ []fabric.MemberID) error {
 	return nil
 }
 
-// bareTransport is one whose only fabric is port, which reaches these peers.
+// bareTransport returns a transport whose only fabric is port, connected to the given peers. It
+// starts no goroutines.
 func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID) *Transport {
 	tr := &Transport{ID: 1, incarnation: 1, started: time.Now(), lg: zap.NewNop(), cfg: cfg.withDefaults()}
 	tr.cfg.grown = true
@@ -603,7 +603,7 @@ func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID
 	return tr
 }
 
-// reach adds a peer that the only fabric reaches.
+// reach adds a peer and marks its link on the only fabric as up.
 func (t *Transport) reach(id types.ID) {
 	p := newPeer(t, id, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, true) })
@@ -612,7 +612,7 @@ func (t *Transport) reach(id types.ID) {
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, 0, true) })
 }
 
-// returns fails the test if f does not return.
+// returns fails the test with the message what if f does not return.
 func returns(t *testing.T, what string, f func()) {
 	t.Helper()
 	done := make(chan struct{})
@@ -624,8 +624,8 @@ func returns(t *testing.T, what string, f func()) {
 	}
 }
 
-// TestRowsWaitForNoSocket: while a port takes its time with the row, raft goes on to send, and what it says comes
-// with the next row.
+// Send must not block while a port is blocked in Publish. Acks sent in the meantime go out with the
+// next row.
 func TestRowsWaitForNoSocket(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{}, port, 2)
@@ -635,24 +635,24 @@ func TestRowsWaitForNoSocket(t *testing.T) {
 	say := func(index uint64) { tr.Send([]*raftpb.Message{acceptMsg(1, 2, 5, index)}) }
 	go say(1)
 	<-port.entered
-	returns(t, "raft waits for a port", func() { say(2); say(3) })
+	returns(t, "Send blocked on the port", func() { say(2); say(3) })
 	release()
 	if first, second := <-port.rows, <-port.rows; first.Version != 1 || second.Version != 2 {
-		t.Errorf("versions %d and %d", first.Version, second.Version)
+		t.Errorf("row versions = %d and %d, want 1 and 2", first.Version, second.Version)
 	}
-	eventually(t, "nobody waits for the row", func() bool {
+	eventually(t, "all rows are published", func() bool {
 		tr.driver.mu.Lock()
 		defer tr.driver.mu.Unlock()
 		return !tr.driver.publishing && tr.driver.m.Rows() == 0
 	})
 	say(4)
 	if row := <-port.rows; row.Version != 3 {
-		t.Errorf("version %d", row.Version)
+		t.Errorf("row version = %d, want 3", row.Version)
 	}
 }
 
-// TestRaftOrdersNothing: what is to be done for the sake of views and their order waits for ports, and raft's goroutine
-// does not.
+// Rows for views and ordering may block on a port, so raft's goroutine must not be the one that
+// publishes them.
 func TestRaftOrdersNothing(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{
@@ -666,7 +666,7 @@ func TestRaftOrdersNothing(t *testing.T) {
 	tr.wg.Go(g.save)
 	tr.wg.Go(g.publishRest)
 	g.refresh()
-	eventually(t, "a view of one", func() bool {
+	eventually(t, "a view with one member is installed", func() bool {
 		g.input(func(m *engine.Engine, now ordered.Instant) { m.Advance(now) })
 		s := State{}
 		g.describeOrder(&s)
@@ -678,16 +678,17 @@ func TestRaftOrdersNothing(t *testing.T) {
 		defer g.mu.Unlock()
 		return g.m.Endpoint().Deadline() <= time.Since(tr.started)
 	})
-	returns(t, "raft waits for a port", func() {
+	returns(t, "Send blocked on the port", func() {
 		tr.Send([]*raftpb.Message{{Type: raftpb.MsgVote.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(5))}})
 	})
-	<-port.entered // somebody else does it
+	<-port.entered // Another goroutine publishes the row.
 }
 
-// TestLinksAtOnce: whatever fabrics say of a peer at the same time, what is believed of it in the end is true.
+// When several fabrics report link changes concurrently, the final route must match the final link
+// states.
 func TestLinksAtOnce(t *testing.T) {
 	n := startNodes(t, nodeOptions{config: Config{Fabrics: []string{FabricUDP, FabricStream}}})[0]
-	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"}) // nobody is there
+	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"}) // No server listens there.
 	p := n.dv.peer(2)
 	for i := range 10000 {
 		var wg sync.WaitGroup
@@ -696,13 +697,13 @@ func TestLinksAtOnce(t *testing.T) {
 		}
 		wg.Wait()
 		if _, off := p.rafthttp.since.Get(); off || p.route.Load() != int32(i%2) {
-			t.Fatalf("round %d: messages go by %s, and the peer counts as reached over rafthttp alone: %v", i, p.routeName(), off)
+			t.Fatalf("round %d: route = %s, marked as rafthttp-only = %v", i, p.routeName(), off)
 		}
 	}
 }
 
-// Advance is called when Deadline has come, also when an input has moved the deadline
-// to an earlier time than the one that the loop sleeps for.
+// Advance must be called on time even if an input moves the deadline before the one that the timer
+// loop is waiting for.
 func TestDeadlineThatMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		members := Members{Voters: []fabric.MemberID{1, 2, 3}}
@@ -712,7 +713,7 @@ func TestDeadlineThatMoves(t *testing.T) {
 		g.refresh()
 		tr.wg.Go(g.run)
 		tr.wg.Go(g.publishRest)
-		for range 200 { // past the first five Patiences
+		for range 200 { // Wait out the first five attempt timeouts.
 			g.receive(beatMsg(2, 1, 5))
 			time.Sleep(time.Millisecond)
 		}
@@ -728,7 +729,7 @@ func TestDeadlineThatMoves(t *testing.T) {
 		tr.cancel()
 		tr.wg.Wait()
 		if late > time.Millisecond {
-			t.Errorf("Advance comes %v after Deadline", late)
+			t.Errorf("Advance was called %v after the deadline", late)
 		}
 	})
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// reading does what a program owes for reads in one round trip.
+// reading performs the part of Ready handling that quorum reads and early commit require.
 func (r *raftNode) reading(rd *raft.Ready) {
 	if rd.SoftState != nil {
 		r.lead.Store(rd.SoftState.Lead)
@@ -34,7 +34,7 @@ func (r *raftNode) Lead() uint64                           { return r.lead.Load(
 func (r *raftNode) AppliedIndex() uint64                   { return r.applied.Load() }
 func (r *raftNode) ApplyWait(index uint64) <-chan struct{} { return r.reached.Wait(index) }
 
-// readIndex is a read by raft.
+// readIndex performs a linearizable read using raft's ReadIndex.
 func (r *raftNode) readIndex(ctx context.Context) error {
 	index := make(chan uint64, 1)
 	key := fmt.Sprintf("%p", index)
@@ -57,14 +57,14 @@ func (r *raftNode) readIndex(ctx context.Context) error {
 
 func oneRoundTrip(_ int, c *Config) { c.QuorumReads, c.EarlyCommit = true, true }
 
-// TestOneRoundTrip: followers learn of commits early and have their reads answered by a majority, and the leader answers no read from
-// before what they know, although it has not heard that it is committed.
+// Followers commit early and serve quorum reads. A read at the leader must include a write that a
+// follower has committed early, even though the leader does not know yet that it is committed.
 func TestOneRoundTrip(t *testing.T) {
 	rafts := startRaftsWith(t, 3, ElectionsOn, oneRoundTrip)
 	leader := leaderOf(t, rafts)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	var deaf atomic.Bool // the leader hears of no accept
+	var deaf atomic.Bool // if set, the leader drops all MsgAppResp messages
 	leader.node.raft.update(func() {
 		leader.node.raft.process = func(ctx context.Context, m *raftpb.Message) error {
 			if deaf.Load() && m.GetType() == raftpb.MsgAppResp {
@@ -88,22 +88,23 @@ func TestOneRoundTrip(t *testing.T) {
 		eventually(t, r.id.String()+" learns that its write is committed", func() bool { return r.applied.Load() > before })
 		known := r.applied.Load()
 		if floor := leader.dv.Floor(); leader.applied.Load() >= known || floor < known {
-			t.Errorf("the leader has applied %d, its floor is %d: want %d above the first only", leader.applied.Load(), floor, known)
+			t.Errorf("leader: applied = %d, Floor() = %d, want applied < %d <= Floor()", leader.applied.Load(), floor, known)
 		}
 		err := leader.dv.Read(ctx, leader, func(ctx context.Context) error {
 			defer deaf.Store(false)
 			return leader.readIndex(ctx)
 		})
 		if got := leader.applied.Load(); err != nil || got < known {
-			t.Errorf("the leader answers as of %d what is known to be %d: %v", got, known, err)
+			t.Errorf("the leader served a read at index %d, want at least %d (error: %v)", got, known, err)
 		}
 	}
 	if s := leader.dv.State().Follower; s.QuorumReads+s.LeaderReads > 0 {
-		t.Errorf("the leader counts its own reads: %+v", s)
+		t.Errorf("the leader counted its own reads as follower reads: %+v", s)
 	}
 }
 
-// listening starts members that have met, and write nothing: nobody can say what is on a majority's disks.
+// listening starts three connected members that store no entries, so that no quorum read can
+// complete. It returns the first member's transport.
 func listening(t *testing.T) *Transport {
 	members := func() Members {
 		return Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1, Applied: 1}
@@ -114,29 +115,30 @@ func listening(t *testing.T) *Transport {
 	return nodes[0].dv
 }
 
-// idle is a program that has applied nothing, and is a follower.
+// idle is the state machine of a follower that has applied nothing.
 type idle struct{}
 
 func (idle) Lead() uint64                     { return 2 }
 func (idle) AppliedIndex() uint64             { return 0 }
 func (idle) ApplyWait(uint64) <-chan struct{} { return nil }
 
-// TestReadAsksRaft: a read ends by raft's answer, whatever that is, if no majority answers.
+// If no quorum responds, Read returns the result of raft's ReadIndex.
 func TestReadAsksRaft(t *testing.T) {
 	tr := listening(t)
 	for _, want := range []error{nil, errRefusedByTest} {
 		asked := 0
 		err := tr.Read(t.Context(), idle{}, func(context.Context) error { asked++; return want })
 		if !errors.Is(err, want) || asked != 1 {
-			t.Errorf("raft was asked %d times, and said %v: %v", asked, want, err)
+			t.Errorf("readIndex was called %d times and returned %v, and Read() = %v", asked, want, err)
 		}
 	}
 	if s := tr.State().Follower; s.QuorumReads != 0 || s.LeaderReads != 1 {
-		t.Errorf("counted as %+v", s)
+		t.Errorf("counters = %+v, want one leader read", s)
 	}
 }
 
-// TestReadEnds: with its context, and with the transport, when raft's own way says what is wrong. Nothing is left of it.
+// Read returns when its context is done, and leaves no state behind. When the transport stops, Read
+// returns the error from readIndex.
 func TestReadEnds(t *testing.T) {
 	tr := listening(t)
 	hang := func(ctx context.Context) error {
@@ -149,21 +151,22 @@ func TestReadEnds(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := tr.Read(ctx, idle{}, hang); err == nil {
-		t.Error("a read that nobody answers is done")
+		t.Error("Read() = nil although no member responded")
 	}
 	tr.driver.mu.Lock()
 	waiting := len(tr.driver.readers)
 	tr.driver.mu.Unlock()
 	if waiting != 0 {
-		t.Errorf("%d reads still wait", waiting)
+		t.Errorf("%d reads are still registered", waiting)
 	}
 	time.AfterFunc(50*time.Millisecond, tr.Stop)
 	if err := tr.Read(t.Context(), idle{}, hang); !errors.Is(err, errRefusedByTest) {
-		t.Errorf("when the transport stops: %v", err)
+		t.Errorf("Read() during Stop = %v, want the error from readIndex", err)
 	}
 }
 
-// TestOneRoundTripOff: raft alone is asked, and peers know that.
+// With both features disabled, Read uses only ReadIndex, and the member does not advertise quorum
+// reads.
 func TestOneRoundTripOff(t *testing.T) {
 	members := func() Members { return Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1} }
 	on := nodeOptions{config: Config{Fabrics: []string{FabricStream}, Members: members, QuorumReads: true, EarlyCommit: true}}
@@ -174,14 +177,14 @@ func TestOneRoundTripOff(t *testing.T) {
 	asked := 0
 	err := nodes[0].dv.Read(t.Context(), nil, func(context.Context) error { asked++; return errRefusedByTest })
 	if asked != 1 || !errors.Is(err, errRefusedByTest) || nodes[0].dv.Floor() != 0 || nodes[0].dv.State().Follower != nil {
-		t.Errorf("raft was asked %d times: %v", asked, err)
+		t.Errorf("readIndex was called %d times, and Read() = %v", asked, err)
 	}
-	for i, want := range []bool{true, false} { // what each says of the other
+	for i, want := range []bool{true, false} { // each member's view of its peer
 		if got := slices.Contains(nodes[i].dv.State().Peers[0].Features, "quorum-reads"); got != want {
-			t.Errorf("member %d says of its peer: %v", i+1, got)
+			t.Errorf("member %d: peer advertises quorum-reads = %v", i+1, got)
 		}
 	}
 	if err := (Config{QuorumReads: true}).Validate(); err == nil {
-		t.Error("on without Members")
+		t.Error("Validate() accepted QuorumReads without Members")
 	}
 }

@@ -16,28 +16,30 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// Who closes connections to a leader does not depose it, and who ends a leader
-// does (TestLeaderEnds).
+// Closing the connections to a live leader must not cause an election.
 func TestClosedConnectionsDeposeNobody(t *testing.T) {
 	testenv.RetryTiming(t, inTime, func() []string { return closeConnections(t, func(*raftNode, *raftNode) {}) })
 }
 
-// The control: were each closed connection a death, the leader would be deposed.
+// Negative control: if every closed connection were treated as a crash, the leader would be
+// deposed.
 func TestDeathsByConnectionDepose(t *testing.T) {
 	if deposed := closeConnections(t, func(r, leader *raftNode) { r.dv.peer(leader.id).Died() }); len(deposed) == 0 {
-		t.Error("a leader whom all others take for dead still leads")
+		t.Error("the leader was not deposed although all followers considered it dead")
 	}
 }
 
-// awaitStream waits until by has dialled n, and n knows that: routes may be up by n's own dial alone.
+// awaitStream waits until by has dialed n and n has accepted the stream. Waiting for routes is not
+// enough, because n's own dial can bring them up.
 func awaitStream(t *testing.T, n, by *node) {
 	t.Helper()
-	eventually(t, "there is a control stream", func() bool {
+	eventually(t, "the control stream is up", func() bool {
 		return by.dv.peer(n.id).control.Dialled() && n.dv.peer(by.id).isUp(n.dv.stream().index)
 	})
 }
 
-// anotherStream reports whether by has lost the control stream that it had dialled to n, and has another one.
+// anotherStream reports whether the control stream that by dialed to n has been lost and
+// re-established since the given event.
 func anotherStream(n, by *node, since uint64) bool {
 	lost, again := false, false
 	events, _, _ := EventsAfter(since)
@@ -49,8 +51,8 @@ func anotherStream(n, by *node, since uint64) bool {
 	return again && by.dv.peer(n.id).control.Dialled()
 }
 
-// closeConnections closes all that the others dialled to the leader, and says
-// which elections that brought.
+// closeConnections closes all connections that the followers dialed to the leader, and returns the
+// election activity that resulted.
 func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []string) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	defer func() {
@@ -69,7 +71,7 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 	leader.conns.cut()
 	for _, r := range rest {
 		also(r, leader)
-		eventually(t, fmt.Sprintf("member %s has lost its stream, and has one again", r.id), func() bool {
+		eventually(t, fmt.Sprintf("member %s has re-established its stream", r.id), func() bool {
 			return anotherStream(leader.node, r.node, before)
 		})
 	}
@@ -81,18 +83,18 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 		}
 	}
 	if now := leaderOf(t, rafts); now != leader || now.status().GetTerm() != term {
-		wrong = append(wrong, fmt.Sprintf("%s leads term %d, after %s in %d", now.id, now.status().GetTerm(), leader.id, term))
+		wrong = append(wrong, fmt.Sprintf("%s leads term %d, want %s in term %d", now.id, now.status().GetTerm(), leader.id, term))
 	}
 	return wrong
 }
 
-// Who resets a leader's connections, and the dial that follows, has nobody take it for dead;
-// neither has who closes its port while the connection that it has dialled lives.
+// A leader must not be declared dead when its connections and the next dial are reset, or when its
+// listener closes while its own outgoing connection is still open.
 func TestResetIsNoDeath(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		both, refusing bool
-	}{{"its connection and the next", false, false}, {"both connections and the next", true, false}, {"its port is closed", false, true}} {
+	}{{"inbound connection and redial reset", false, false}, {"both connections and redial reset", true, false}, {"listener closed", false, true}} {
 		t.Run(c.name, func(t *testing.T) {
 			streams := Config{Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true, Fabrics: []string{FabricStream}}
 			var resets, done atomic.Int64
@@ -121,27 +123,27 @@ func TestResetIsNoDeath(t *testing.T) {
 			}
 			second.conns.cut()
 			if c.refusing {
-				eventually(t, "a dial was refused", func() bool {
+				eventually(t, "a dial is refused", func() bool {
 					return strings.Contains(first.dv.peer(second.id).control.State().DialError, "refused")
 				})
 				second.listen(t, second.listener.Addr().String(), nodeOptions{})
 				go second.srv.Serve(second.listener)
 			}
-			eventually(t, "there is another stream", func() bool { return anotherStream(second, first, before) })
+			eventually(t, "the stream is re-established", func() bool { return anotherStream(second, first, before) })
 			if !c.refusing && done.Load() != 1 {
 				t.Fatal("the dial was not reset")
 			}
 			events, _, _ := EventsAfter(before)
 			for _, v := range events {
 				if v.Member == first.id.String() && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed" {
-					t.Errorf("taken for dead: %s", &v)
+					t.Errorf("the leader was declared dead: %s", &v)
 				}
 			}
 		})
 	}
 }
 
-// forwarder is a proxy in front of one of several servers.
+// forwarder is a TCP proxy whose target can be changed.
 type forwarder struct {
 	net.Listener
 	to atomic.Pointer[string]
@@ -187,8 +189,8 @@ func (f *forwarder) forward(in net.Conn) {
 	back.Wait()
 }
 
-// The leader behind a proxy, which accepts connections for a program that is
-// gone; and one that another life follows at once.
+// A leader's exit must be detected behind a proxy that keeps accepting connections, including when
+// a new incarnation starts immediately.
 func TestEndBehindProxy(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		t.Run(fmt.Sprintf("again=%v", again), func(t *testing.T) {
@@ -212,8 +214,8 @@ func TestEndBehindProxy(t *testing.T) {
 				to(start())
 			}
 			second.stop()
-			eventually(t, "member 1 takes 2 for dead", func() bool {
-				first.dv.driver.receive(beatMsg(2, 1, 5)) // it is not silent
+			eventually(t, "member 1 declares member 2 dead", func() bool {
+				first.dv.driver.receive(beatMsg(2, 1, 5)) // This rules out suspicion by silence.
 				events, _, _ := EventsAfter(before)
 				return slices.ContainsFunc(events, func(v Event) bool {
 					return v.Member == first.id.String() && v.Peer == "2" && v.Election != nil && v.Election.Kind == "suspected" && v.Election.Reason == "closed"

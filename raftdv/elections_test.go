@@ -26,15 +26,15 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// The timers of raft in these tests: elections of raft's own come late, so that
-// one that was arbitrated is told from them by its term and by who won.
+// Raft's timers in these tests. The election timeout is long, so that the term and the winner
+// distinguish an arbitrated election from one that raft started.
 const (
 	testTick      = 20 * time.Millisecond
 	testElection  = 50 // ticks
 	testHeartbeat = 5
 )
 
-// raftNode is a raft.Node on a transport, with its log in memory.
+// raftNode is a raft.Node with an in-memory log, running on a transport.
 type raftNode struct {
 	*node
 	raft    raft.Node
@@ -43,20 +43,21 @@ type raftNode struct {
 	reached wait.WaitTime
 	lead    atomic.Uint64
 	disk    sync.Mutex // held by a test to stall the Ready loop
-	reads   sync.Map   // by context: who waits for a read index
+	reads   sync.Map   // pending read index requests, by request context
 	mu      sync.Mutex // guards members
 	members Members
 	done    chan struct{}
 	end     context.CancelFunc
 }
 
-// startRafts starts members 1 to n, all voters, that know each other.
+// startRafts starts a cluster of n voters with IDs 1 to n. The members listed in stock use
+// rafthttp.
 func startRafts(t *testing.T, n int, mode ElectionMode, stock ...int) []*raftNode {
 	t.Helper()
 	return startRaftsWith(t, n, mode, nil, stock...)
 }
 
-// startRaftsWith is startRafts with other settings of the i-th member.
+// startRaftsWith is like startRafts, but calls tweak to adjust each member's Config.
 func startRaftsWith(t *testing.T, n int, mode ElectionMode, tweak func(i int, c *Config), stock ...int) []*raftNode {
 	t.Helper()
 	var rafts []*raftNode
@@ -152,11 +153,11 @@ func (r *raftNode) run(ctx context.Context) {
 
 func (r *raftNode) status() raft.Status { return r.raft.Status() }
 
-// leaderOf waits until one member leads and all of alive know it.
+// leaderOf waits until all members in alive agree on a leader, and returns it.
 func leaderOf(t *testing.T, alive []*raftNode) *raftNode {
 	t.Helper()
 	var leader *raftNode
-	eventually(t, "a leader that all know", func() bool {
+	eventually(t, "all members agree on a leader", func() bool {
 		leader = nil
 		for _, r := range alive {
 			if r.status().RaftState == raft.StateLeader {
@@ -173,7 +174,7 @@ func leaderOf(t *testing.T, alive []*raftNode) *raftNode {
 	return leader
 }
 
-// arbitrated waits until all members would take part in an election.
+// arbitrated waits until all members are ready to take part in an arbitrated election.
 func arbitrated(t *testing.T, alive []*raftNode) {
 	t.Helper()
 	for _, r := range alive {
@@ -186,7 +187,7 @@ func arbitrated(t *testing.T, alive []*raftNode) {
 				t.Logf("member %s: %+v, peers %+v", r.id, s.Elections, s.Peers)
 			}
 		})
-		eventually(t, fmt.Sprintf("member %s could endorse, and hears all others", r.id), func() bool {
+		eventually(t, fmt.Sprintf("member %s can endorse a nominee and suspects no peer", r.id), func() bool {
 			s = r.dv.State()
 			ok := s.Elections.Mode == "on" && (s.Elections.AbstainReason == "" || s.Elections.AbstainReason == "leads") && s.Elections.HasLeader
 			for _, p := range s.Peers {
@@ -206,12 +207,12 @@ func others(rafts []*raftNode, not *raftNode) (rest []*raftNode) {
 	return rest
 }
 
-// inTime is how late the members of a test may be run that are to elect somebody
-// within the time that is given them: a third of the shortest suspect-after.
+// inTime is the scheduling delay that timing-sensitive election tests tolerate. It is about a third
+// of MinSuspectAfter.
 const inTime = 20 * time.Millisecond
 
-// A leader whose process ends is succeeded by the member that was nominated, in
-// one round, and before raft's own timers would have it so.
+// When the leader's process exits, the nominee succeeds it in one round, before raft's own timers
+// fire.
 func TestLeaderEnds(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprintf("n=%d", n), func(t *testing.T) {
@@ -220,15 +221,16 @@ func TestLeaderEnds(t *testing.T) {
 	}
 }
 
-// The control: without an arbiter nobody is nominated.
+// Negative control: without an arbiter, no member is nominated.
 func TestLeaderEndsUnarbitrated(t *testing.T) {
 	wrong := leaderEnds(t, 3, ElectionsOff)
 	if !slices.ContainsFunc(wrong, func(w string) bool { return strings.Contains(w, "0 nominations of the leader") }) {
-		t.Errorf("without arbiters: %q", wrong)
+		t.Errorf("problems without an arbiter = %q, want a missing nomination", wrong)
 	}
 }
 
-// leaderEnds kills a leader, and says what is wrong with its succession.
+// leaderEnds kills the leader and returns everything that deviates from a one-round arbitrated
+// election.
 func leaderEnds(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 	expect := func(ok bool, format string, args ...any) {
 		if !ok {
@@ -250,21 +252,20 @@ func leaderEnds(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 	old.kill()
 	leader := leaderOf(t, others(rafts, old))
 	got := leader.status().GetTerm()
-	expect(got == term+1, "term %d after %d: not one round", got, term)
+	expect(got == term+1, "term = %d after term %d, want a single round", got, term)
 	last := leader.dv.State().Elections.Last
-	expect(last != nil && last.Rounds == 1 && last.Nominee == leader.id.String() && last.Previous == old.id.String() && last.Reason == "closed", "the leader remembers %+v", last)
+	expect(last != nil && last.Rounds == 1 && last.Nominee == leader.id.String() && last.Previous == old.id.String() && last.Reason == "closed", "unexpected last election: %+v", last)
 	told := eventKinds(before)
 	for _, want := range []string{"suspected", "started", "endorsed", "nominated", "elected"} {
-		expect(told[want], "no event %q was told: %v", want, told)
+		expect(told[want], "event %q is missing from %v", want, told)
 	}
 	nominations, rounds := countOf(t, leader, "events_total", "nominated"), countOf(t, leader, "rounds", "")
 	expect(nominations == 1, "%v nominations of the leader are counted", nominations)
-	expect(rounds == 1, "%v elections are counted", rounds)
+	expect(rounds == 1, "%v elections are counted, want 1", rounds)
 	return wrong
 }
 
-// kill ends a member as a signal does: its connections are closed, nothing is
-// said.
+// kill stops a member as a signal would. Its connections close without any notice to its peers.
 func (r *raftNode) kill() { r.end() }
 
 func eventKinds(after uint64) map[string]bool {
@@ -278,8 +279,8 @@ func eventKinds(after uint64) map[string]bool {
 	return kinds
 }
 
-// countOf adds up series of the member's election metrics: counters, or how
-// often a histogram observed.
+// countOf sums the member's series of an election metric. For a histogram it sums the sample
+// counts.
 func countOf(t *testing.T, r *raftNode, name, event string) (sum float64) {
 	t.Helper()
 	families, err := prometheus.DefaultGatherer.Gather()
@@ -303,11 +304,11 @@ func countOf(t *testing.T, r *raftNode, name, event string) (sum float64) {
 	return sum
 }
 
-// course is what a member told of the election that it won: why it suspected the old
-// leader first, and its last nomination. since is the event before it began.
+// course returns two events of the election that won has won: its first suspicion of the old
+// leader, and its last nomination. It considers the events after number since.
 func course(t *testing.T, won, old *raftNode, since uint64) (suspicion, nomination ElectionEvent) {
 	t.Helper()
-	eventually(t, "the election of "+won.id.String()+" is told", func() bool {
+	eventually(t, "the election of "+won.id.String()+" is reported", func() bool {
 		events, missed, _ := happened.after(since)
 		if missed > 0 {
 			t.Fatalf("%d events are missing", missed)
@@ -335,9 +336,8 @@ func course(t *testing.T, won, old *raftNode, since uint64) (suspicion, nominati
 	return suspicion, nomination
 }
 
-// A member that says nothing any more is suspected by silence, and replaced in the next
-// term. On a busy machine the first attempt may have no time: later ones are for terms above those of
-// all before them.
+// A silent leader is suspected and replaced in the next term. On a loaded machine the first attempt
+// may time out; each later attempt uses a higher term than all earlier ones.
 func TestLeaderIsSilent(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
@@ -355,20 +355,20 @@ func TestLeaderIsSilent(t *testing.T) {
 	suspicion, nomination := course(t, leader, old, since)
 	last, now := leader.dv.State().Elections.Last, leader.status().GetTerm()
 	if suspicion.Reason != "silence" || last == nil || last.Rounds > nomination.Attempt || now != nomination.Term+1 || nomination.Attempt == 1 && now != term+1 {
-		t.Errorf("term %d after %d; %+v; %+v; %+v", now, term, suspicion, nomination, last)
+		t.Errorf("unexpected election to term %d from term %d: suspicion %+v, nomination %+v, summary %+v", now, term, suspicion, nomination, last)
 	}
-	// It comes back, and is heard again.
+	// The old leader reconnects and rejoins as a follower.
 	old.dv.Resume()
 	for _, r := range rest {
 		r.dv.MendPeer(old.id)
 	}
 	if got := leaderOf(t, rafts); got != leader {
-		t.Errorf("%s leads after the old leader came back, not %s", got.id, leader.id)
+		t.Errorf("leader after the old leader reconnected = %s, want %s", got.id, leader.id)
 	}
 	arbitrated(t, rafts)
 }
 
-// The status shows the threshold that results from the election timeout and SuspectAfter.
+// The state shows the threshold that results from ElectionTimeout and SuspectAfter.
 func TestRaisedElectionTimeoutRaisesSuspectAfter(t *testing.T) {
 	const ms = time.Millisecond
 	for _, tc := range []struct{ election, suspectAfter, least, most time.Duration }{
@@ -388,8 +388,8 @@ func TestRaisedElectionTimeoutRaisesSuspectAfter(t *testing.T) {
 	}
 }
 
-// A paused leader's rows must not show it to be alive: only it is paused here,
-// the others listen.
+// Pause must also suppress rows, which would show that the leader is alive. Only the leader is
+// paused, so the followers would still accept its rows.
 func TestPauseWithholdsRows(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
@@ -400,13 +400,13 @@ func TestPauseWithholdsRows(t *testing.T) {
 	leaderOf(t, rafts)
 }
 
-// With a stock voter elections are raft's own, and are arbitrated once it is
-// gone from the configuration.
+// Arbitration is off while a voter runs stock rafthttp, and turns on once that member is no longer
+// a voter.
 func TestStockVoter(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn, 3)
 	leaderOf(t, rafts)
 	for _, r := range rafts[:2] {
-		eventually(t, "member "+r.id.String()+" names the stock voter", func() bool {
+		eventually(t, "member "+r.id.String()+" reports the stock voter", func() bool {
 			e := r.dv.State().Elections
 			return e.Mode == "off" && e.ConfiguredMode == "on" && strings.Contains(e.ModeReason, "voter 3 speaks rafthttp only")
 		})
@@ -417,23 +417,23 @@ func TestStockVoter(t *testing.T) {
 		r.mu.Unlock()
 	}
 	for _, r := range rafts[:2] {
-		eventually(t, "member "+r.id.String()+" arbitrates", func() bool {
+		eventually(t, "member "+r.id.String()+" enables arbitration", func() bool {
 			e := r.dv.State().Elections
 			return e.Mode == "on" && e.ModeReason == ""
 		})
 	}
 }
 
-// The mode can be switched while elections go on.
+// SetElections switches the mode of a running member.
 func TestSetElections(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsObserve)
 	old := leaderOf(t, rafts)
 	if err := old.dv.SetElections(ElectionMode(9)); err == nil {
-		t.Error("mode 9 is taken")
+		t.Error("SetElections(9) = nil, want an error")
 	}
 	for _, r := range rafts {
 		if got := r.dv.State().Elections; got.Mode != "observe" || got.ConfiguredMode != "observe" {
-			t.Errorf("starts with %+v", got)
+			t.Errorf("initial state = %+v, want mode observe", got)
 		}
 		if err := r.dv.SetElections(ElectionsOn); err != nil {
 			t.Error(err)
@@ -445,7 +445,7 @@ func TestSetElections(t *testing.T) {
 			t.Error(err)
 		}
 		if got := r.dv.State().Elections; got.Mode != "off" || got.ModeReason != "" {
-			t.Errorf("switched off: %+v", got)
+			t.Errorf("state after SetElections(off) = %+v, want mode off", got)
 		}
 	}
 	term := old.status().GetTerm()
@@ -453,15 +453,15 @@ func TestSetElections(t *testing.T) {
 	old.kill()
 	leaderOf(t, others(rafts, old))
 	if kinds := eventKinds(before); len(kinds) > 0 {
-		t.Errorf("switched off it still tells %v (term %d)", kinds, term)
+		t.Errorf("election events %v were reported in mode off (term %d)", kinds, term)
 	}
 }
 
-// In observe mode everything is decided and nothing is done.
+// In observe mode the arbiter reports its decisions but never starts a campaign.
 func TestObserveTouchesNothing(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsObserve)
 	old := leaderOf(t, rafts)
-	eventually(t, "all could endorse", func() bool {
+	eventually(t, "all members can endorse a nominee", func() bool {
 		for _, r := range rafts {
 			if why := r.dv.State().Elections.AbstainReason; why != "" && why != "leads" {
 				return false
@@ -474,13 +474,13 @@ func TestObserveTouchesNothing(t *testing.T) {
 	leaderOf(t, others(rafts, old))
 	kinds := eventKinds(before)
 	if !kinds["suspected"] || !kinds["started"] {
-		t.Errorf("it tells %v only", kinds)
+		t.Errorf("events = %v, want suspected and started", kinds)
 	}
 	for _, r := range others(rafts, old) {
 		r.node.raft.mu.Lock()
 		for _, m := range r.node.raft.got {
 			if m.GetType() == raftpb.MsgTimeoutNow {
-				t.Errorf("member %s was told to campaign", r.id)
+				t.Errorf("member %s received MsgTimeoutNow", r.id)
 			}
 		}
 		r.node.raft.mu.Unlock()
@@ -489,24 +489,25 @@ func TestObserveTouchesNothing(t *testing.T) {
 
 func TestElectionsNeedMembers(t *testing.T) {
 	if err := (Config{Elections: ElectionsOn}).Validate(); err == nil || !strings.Contains(err.Error(), "Config.Members") {
-		t.Errorf("got %v", err)
+		t.Errorf("Validate() = %v, want an error about Config.Members", err)
 	}
 	if err := (Config{Elections: 7, Members: func() (m Members) { return m }}).Validate(); err == nil || !strings.Contains(err.Error(), "off, observe or on") {
-		t.Errorf("got %v", err)
+		t.Errorf("Validate() = %v, want an error about the mode", err)
 	}
 	nodes := startNodes(t, nodeOptions{})
 	if nodes[0].dv.State().Elections != nil {
-		t.Error("a transport that nobody tells the members has a state of elections")
+		t.Error("State().Elections is set without Config.Members")
 	}
 	if err := nodes[0].dv.SetElections(ElectionsOn); err == nil {
-		t.Error("it can be switched on")
+		t.Error("SetElections(on) = nil without Config.Members, want an error")
 	}
 	if err := nodes[0].dv.SetElections(ElectionsOff); err != nil {
 		t.Error(err)
 	}
 }
 
-// raft's own timers must leave time for an election that is arbitrated.
+// Arbitration stays off if raft's election timeout is too short for an arbitrated election to
+// finish first.
 func TestShortElectionTimeout(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{
 		Elections: ElectionsOn, ElectionTimeout: 100 * time.Millisecond,
@@ -518,35 +519,36 @@ func TestShortElectionTimeout(t *testing.T) {
 	}
 }
 
-// A voter that only rafthttp reaches for a while is as good as stock; one that has
-// just lost its fabrics may have died.
+// A voter that has long been reachable only over rafthttp is treated as a stock member. A voter
+// that has just lost its fabrics is not, because it may have crashed.
 func TestOverRafthttp(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{RetryInterval: time.Hour}}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	p := nodes[0].dv.peer(2)
-	eventually(t, "rafthttp reaches it as well", func() bool { return !nodes[0].dv.inner.ActiveSince(2).IsZero() })
+	eventually(t, "rafthttp is connected too", func() bool { return !nodes[0].dv.inner.ActiveSince(2).IsZero() })
 	if p.overRafthttp() {
-		t.Error("a peer on a fabric")
+		t.Error("a peer on a fabric counts as rafthttp-only")
 	}
 	p.rafthttp.since.Set(time.Now())
 	if p.overRafthttp() {
-		t.Error("a peer that has just lost its fabric")
+		t.Error("a peer that has just lost its fabrics counts as rafthttp-only")
 	}
 	p.rafthttp.since.Set(time.Now().Add(-2 * time.Hour))
 	if !p.overRafthttp() {
-		t.Error("a peer without a fabric for two hours, which rafthttp reaches, is not counted as stock")
+		t.Error("a peer that only rafthttp has reached for two hours does not count as rafthttp-only")
 	}
 	m := election.Members{Voters: []fabric.MemberID{1, 2}}
 	if why := nodes[0].dv.driver.stock(&m); !strings.Contains(why, "voter 2 is reached over rafthttp only") {
-		t.Errorf("got %q", why)
+		t.Errorf("reason = %q, want rafthttp-only voter 2", why)
 	}
 	m.Voters = []fabric.MemberID{1, 9}
 	if why := nodes[0].dv.driver.stock(&m); !strings.Contains(why, "voter 9 is no peer") {
-		t.Errorf("got %q", why)
+		t.Errorf("reason = %q, want unknown voter 9", why)
 	}
 }
 
-// A voter that is cut off is not as good as stock, though rafthttp takes it for active: elections among the others stay fast.
+// A partitioned voter must not be treated as a stock member, even though rafthttp still considers
+// it active. Otherwise the remaining members would lose fast elections.
 func TestSilentVoter(t *testing.T) {
 	o := nodeOptions{config: Config{RetryInterval: time.Hour, ControlTimeout: 500 * time.Millisecond}}
 	nodes := startStrangers(t, o, o)
@@ -555,22 +557,23 @@ func TestSilentVoter(t *testing.T) {
 	nodes[1].tr.AddPeer(1, []string{nodes[0].url})
 	onRoute(t, FabricUDP, nodes...)
 	tr, p := nodes[0].dv, nodes[0].dv.peer(2)
-	eventually(t, "rafthttp reaches it as well", func() bool { return !tr.inner.ActiveSince(2).IsZero() })
+	eventually(t, "rafthttp is connected too", func() bool { return !tr.inner.ActiveSince(2).IsZero() })
 	close(hole.swallow)
-	eventually(t, "it is silent, and no voter like stock", func() bool {
+	eventually(t, "the peer is silent and does not count as rafthttp-only", func() bool {
 		p.rafthttp.since.Set(time.Now().Add(-2 * time.Hour))
 		return !p.connected() && !tr.inner.ActiveSince(2).IsZero() && !p.overRafthttp()
 	})
 	if err := (innerRaft{tr}).Process(t.Context(), beatMsg(2, 1, 1)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "one that is heard by rafthttp is", func() bool {
+	eventually(t, "the peer counts as rafthttp-only after a message over rafthttp", func() bool {
 		p.rafthttp.since.Set(time.Now().Add(-2 * time.Hour))
 		return p.overRafthttp()
 	})
 }
 
-// A reason holds for as long as what it names, however often it is asked for.
+// The reason why arbitration is off must survive repeated refreshes for as long as its cause
+// remains.
 func TestReasonsStay(t *testing.T) {
 	var many []fabric.MemberID
 	for i := range election.MaxMembers + 1 {
@@ -590,7 +593,7 @@ func TestReasonsStay(t *testing.T) {
 			for range 3 {
 				nodes[0].dv.driver.refresh()
 				if got := nodes[0].dv.State().Elections; got.Mode != "off" || !strings.Contains(got.ModeReason, want) {
-					t.Errorf("got %+v", got)
+					t.Errorf("state = %+v, want mode off with the reason", got)
 				}
 			}
 		})

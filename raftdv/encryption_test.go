@@ -69,13 +69,14 @@ func (w *wiretap) recorded() []byte {
 	return slices.Clone(w.seen)
 }
 
-// Behind a service mesh the peer URLs are http and only TCP is protected, so datagrams must be encrypted without peer TLS, too.
+// Behind a service mesh, peer URLs use http and only TCP is protected, so datagrams must be
+// encrypted even without peer TLS.
 func TestUDPIsEncryptedWithoutPeerTLS(t *testing.T) {
 	a, b := newNode(t, 1, nodeOptions{}), newNode(t, 2, nodeOptions{})
 	nodes := [2]*node{a, b}
 	tap := newWiretap(t, nodes)
 	for i, n := range nodes {
-		// With udp alone, whatever arrives has passed the wiretap.
+		// With udp as the only fabric, every message passes through the wiretap.
 		n.start(t, nodeOptions{config: Config{Fabrics: []string{FabricUDP}, RequireFabric: true, AdvertiseUDP: tap.ends[i].LocalAddr().String()}})
 		t.Cleanup(n.stop)
 	}
@@ -95,7 +96,7 @@ func TestUDPIsEncryptedWithoutPeerTLS(t *testing.T) {
 		t.Errorf("the secret was sent %d times in plaintext", n)
 	}
 
-	// The control: the wiretap finds the secret in a plaintext datagram.
+	// Negative control: the wiretap finds the secret in a plaintext datagram.
 	if _, err := tap.ends[0].WriteTo([]byte(secret), tap.ends[1].LocalAddr()); err != nil {
 		t.Fatal(err)
 	}
@@ -109,13 +110,13 @@ func TestUDPIsEncryptedWithoutPeerTLS(t *testing.T) {
 	for _, key := range [][]byte{keys.Send, keys.Recv} {
 		for _, text := range []string{hex.EncodeToString(key), base64.StdEncoding.EncodeToString(key)} {
 			if strings.Contains(string(state), text) {
-				t.Errorf("the state shows a key: %s", state)
+				t.Errorf("State() exposes a key: %s", state)
 			}
 		}
 	}
 }
 
-// TestFIPSOnlyModeUsesStream runs itself again in a process with GODEBUG=fips140=only, where an algorithm that is not approved
+// This test reruns itself in a process with GODEBUG=fips140=only, where any unapproved algorithm
 // fails or panics.
 func TestFIPSOnlyModeUsesStream(t *testing.T) {
 	const setting = "fips140=only"
@@ -143,7 +144,7 @@ func TestFIPSOnlyModeUsesStream(t *testing.T) {
 	t.Run("relay", TestRelay)
 }
 
-// mixedFIPSCluster runs two members in FIPS 140-only mode next to one for which it is not enforced.
+// mixedFIPSCluster runs two members in FIPS 140-only mode and a third without enforcement.
 func mixedFIPSCluster(t *testing.T, tls transport.TLSInfo) {
 	o := nodeOptions{tls: tls, config: Config{Audit: true, Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2, 3}} }}}
 	nodes := append(startStrangers(t, o, o), newNode(t, 3, o))

@@ -15,7 +15,7 @@ func TestEventLog(t *testing.T) {
 	select {
 	case <-changed:
 	default:
-		t.Error("a reader is not told of the first event")
+		t.Error("the channel was not closed by the first event")
 	}
 	for i := 2; i <= maxEvents+10; i++ {
 		l.add(Event{Peer: fmt.Sprint(i)})
@@ -35,35 +35,35 @@ func TestEventLog(t *testing.T) {
 		}
 		for i, e := range events {
 			if want := c.first + uint64(i); e.Number != want || e.Peer != fmt.Sprint(want) {
-				t.Errorf("after %d: event %d is number %d about %s, want %d", c.after, i, e.Number, e.Peer, want)
+				t.Errorf("after %d: event %d has number %d and peer %s, want %d", c.after, i, e.Number, e.Peer, want)
 			}
 		}
 		select {
 		case <-changed:
-			t.Errorf("after %d: told of a change that is not there", c.after)
+			t.Errorf("after %d: the channel is closed although no event was added", c.after)
 		default:
 		}
 	}
 }
 
-// What happens to a transport is told, by number and in order.
+// A transport publishes route, link and activity events with consecutive numbers.
 func TestTransportTellsWhatHappens(t *testing.T) {
 	before := LastEvent()
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
-	eventually(t, "b is heard", func() bool { return !a.tr.ActiveSince(b.id).IsZero() })
+	eventually(t, "b is active", func() bool { return !a.tr.ActiveSince(b.id).IsZero() })
 	b.stop()
 	seen := map[string]bool{}
 	after := before
-	eventually(t, "all is told", func() bool {
+	eventually(t, "all expected events are published", func() bool {
 		events, missed, _ := EventsAfter(after)
 		if missed > 0 {
 			t.Fatalf("%d events missed", missed)
 		}
 		for _, e := range events {
 			if e.Number != after+1 {
-				t.Fatalf("event %d after %d", e.Number, after)
+				t.Fatalf("event number = %d, want the successor of %d", e.Number, after)
 			}
 			after = e.Number
 			if e.Member == a.id.String() && e.Peer == b.id.String() {

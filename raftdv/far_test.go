@@ -10,8 +10,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// farAway is an address that leads to target, and half of rtt takes each way; TCP's
-// handshake takes a whole one.
+// farAway returns the address of a proxy to target that adds rtt/2 of latency in each direction,
+// and one rtt for the TCP handshake.
 func farAway(t *testing.T, target string, rtt time.Duration, dials *atomic.Int64) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -20,7 +20,7 @@ func farAway(t *testing.T, target string, rtt time.Duration, dials *atomic.Int64
 	t.Cleanup(func() { l.Close() })
 	type piece struct {
 		at time.Time
-		b  []byte // nil: the end
+		b  []byte // nil at the end of the stream
 	}
 	carry := func(to, from net.Conn, handshake time.Duration) {
 		begin, way := time.Now(), make(chan piece, 1024)
@@ -68,7 +68,8 @@ func farAway(t *testing.T, target string, rtt time.Duration, dials *atomic.Int64
 	return l.Addr().String()
 }
 
-// TestFarApart: members on two continents that start at the same time find each other.
+// Two members with a 300 ms round trip that start simultaneously must connect without repeatedly
+// canceling each other's dials.
 func TestFarApart(t *testing.T) {
 	o := nodeOptions{config: Config{RequireFabric: true, Fabrics: []string{FabricStream}}, tls: testTLS(t)}
 	a, b := newNode(t, 1, o), newNode(t, 2, o)
@@ -83,8 +84,8 @@ func TestFarApart(t *testing.T) {
 	toA, toB := to(a), to(b)
 	a.tr.AddPeer(types.ID(2), toB)
 	b.tr.AddPeer(types.ID(1), toA)
-	eventually(t, "they are connected", func() bool { return a.dv.peer(2).control.Dialled() && b.dv.peer(1).control.Dialled() })
+	eventually(t, "both members are connected", func() bool { return a.dv.peer(2).control.Dialled() && b.dv.peer(1).control.Dialled() })
 	if n := dials.Load(); n > 8 {
-		t.Errorf("it took %d dials", n)
+		t.Errorf("connecting took %d dials, want at most 8", n)
 	}
 }

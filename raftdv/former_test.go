@@ -16,31 +16,30 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// A peer that is removed and added again, as etcd does with all of them after a
-// snapshot, can go on with the tokens that there were. One at other URLs cannot.
+// After applying a snapshot, etcd removes all peers and adds them again. A peer that is added again
+// with the same URLs keeps its tokens, and a peer with different URLs does not.
 func TestPeerAddedAgain(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	a, b := nodes[0], nodes[1]
 	onRoute(t, FabricUDP, nodes...)
 	shown := func() bool { return proven(a, b) && proven(b, a) }
-	eventually(t, "both have shown their tokens", shown)
+	eventually(t, "both members are authenticated", shown)
 	tokens := b.dv.peer(1).control.Tokens()
 	b.tr.RemovePeer(1)
 	b.tr.AddPeer(1, []string{a.url})
 	if now := b.dv.peer(1).control.Tokens(); !reflect.DeepEqual(now, tokens) {
-		t.Error("the peer has other tokens than before")
+		t.Error("the peer's tokens changed")
 	}
 	onRoute(t, FabricUDP, nodes...)
-	eventually(t, "both have shown their tokens again", shown)
+	eventually(t, "both members are authenticated again", shown)
 
 	b.tr.RemovePeer(1)
 	b.tr.AddPeer(1, []string{"http://127.0.0.1:1"})
 	if b.dv.peer(1).control.Vouch("") != nil {
-		t.Error("a peer at another URL has the tokens of the old one")
+		t.Error("the peer kept its tokens although its URL changed")
 	}
 }
 
-// What is remembered is bounded.
 func TestFormerPeersAreBounded(t *testing.T) {
 	var f formerPeers
 	for id := range types.ID(3 * maxFormer) {
@@ -48,12 +47,12 @@ func TestFormerPeersAreBounded(t *testing.T) {
 		f.keep(&peer{id: id, control: new(bootstrap.Peer)})
 	}
 	if len(f.list) != maxFormer || f.list[0].id != 2*maxFormer {
-		t.Errorf("%d are remembered, the oldest is %v", len(f.list), f.list[0].id)
+		t.Errorf("%d removed peers are remembered, the oldest being %v; want only the newest maxFormer", len(f.list), f.list[0].id)
 	}
 }
 
-// TestHighestLife: a member's process says that it is the last one that there can be. When another one is there
-// in its place, which counts as honest ones do, that is heard by every fabric, in rows, in views and in what it forwards.
+// A process claims the highest possible incarnation. Its successor has an ordinary, lower one, and
+// must still be accepted on fabrics, in rows, in views and for forwarded proposals.
 func TestHighestLife(t *testing.T) {
 	options := func(name string) nodeOptions {
 		return nodeOptions{config: Config{
@@ -74,18 +73,18 @@ func TestHighestLife(t *testing.T) {
 	speaks := func(b *node, index uint64, data string) {
 		t.Helper()
 		onRoute(t, FabricUDP, a, b)
-		eventually(t, "both are in one view", func() bool {
+		eventually(t, "both members are in the same view", func() bool {
 			x, y := a.dv.State().Order, b.dv.State().Order
 			return x.Member && y.Member && len(x.Members) == 2 && x.View == y.View
 		})
 		b.tr.Send([]*raftpb.Message{acceptMsg(2, 1, 5, index), proposalMsg(b, a, data)})
-		a.raft.wait(t, "its accept arrives, in a row", func() bool {
+		a.raft.wait(t, "b's ack arrives in a row", func() bool {
 			return a.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgAppResp && m.GetIndex() == index })
 		})
-		eventually(t, "its proposal arrives", func() bool { return a.proposed()[data] == 1 })
+		eventually(t, "b's proposal arrives", func() bool { return a.proposed()[data] == 1 })
 	}
 	if speaks(b, 10, "first"); b.dv.incarnation != math.MaxUint64 {
-		t.Fatalf("it is process %d", b.dv.incarnation)
+		t.Fatalf("incarnation = %d, want the maximum", b.dv.incarnation)
 	}
 	addr := b.listener.Addr().String()
 	b.stop()
@@ -98,7 +97,8 @@ func TestHighestLife(t *testing.T) {
 	speaks(again, 3, "second")
 }
 
-// TestInventedLives: a member names processes that it never had. Those that it has are heard as before.
+// Proposals with invented sender incarnations are ignored, and must not block those of the sender's
+// real incarnation.
 func TestInventedLives(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	from := b.dv.peer(a.id)
@@ -110,8 +110,8 @@ func TestInventedLives(t *testing.T) {
 		}
 	}
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "real")})
-	eventually(t, "what it forwards arrives", func() bool { return b.proposed()["real"] == 1 })
+	eventually(t, "the real proposal arrives", func() bool { return b.proposed()["real"] == 1 })
 	if got := b.proposed(); len(got) != 1 {
-		t.Errorf("raft got %v", got)
+		t.Errorf("raft received %v, want only the real proposal", got)
 	}
 }

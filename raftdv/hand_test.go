@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/internal/engine"
 )
 
-// What raft does not take in time is bounded; the newest stays.
+// When the queue overflows, it drops the oldest messages.
 func TestHandQueueIsBounded(t *testing.T) {
 	var q handQueue
 	q.init()
@@ -20,26 +20,25 @@ func TestHandQueueIsBounded(t *testing.T) {
 		q.add([]engine.ToRaft{{Message: &raftpb.Message{Term: new(uint64(i))}}}, 0)
 	}
 	if n := len(q.items); n != maxHandQueue {
-		t.Fatalf("%d messages wait", n)
+		t.Fatalf("queue length = %d, want the limit", n)
 	}
 	if first, last := q.items[0].GetTerm(), q.items[maxHandQueue-1].GetTerm(); first != 10 || last != maxHandQueue+9 {
-		t.Errorf("terms %d to %d are left", first, last)
+		t.Errorf("the queue holds terms %d to %d, want the newest", first, last)
 	}
 	if _, lost := q.next(); lost != 10 {
-		t.Errorf("%d are told as lost", lost)
+		t.Errorf("lost = %d, want 10", lost)
 	}
 	if _, lost := q.next(); lost != 0 {
-		t.Errorf("%d are told as lost once more", lost)
+		t.Errorf("lost = %d on the second call, want 0", lost)
 	}
 }
 
-// Who waits for the queue goes on when the last one taken from it is handed over,
-// and not before.
+// The drained channel is closed only after the last dequeued message has been passed to raft.
 func TestHandQueueIsDrained(t *testing.T) {
 	var q handQueue
 	q.init()
 	if q.empty() != nil {
-		t.Fatal("an empty queue is waited for")
+		t.Fatal("an empty queue returned a channel to wait on")
 	}
 	q.add([]engine.ToRaft{{}, {Campaign: true}}, 0)
 	drained := q.empty()
@@ -59,11 +58,11 @@ func TestHandQueueIsDrained(t *testing.T) {
 		t.Fatalf("%+v, drained: %v", items, done())
 	}
 	if items, _ := q.next(); len(items) != 0 || !done() || q.empty() != nil {
-		t.Errorf("%+v, drained: %v, waited for: %v", items, done(), q.empty() != nil)
+		t.Errorf("%+v, drained: %v, must wait: %v", items, done(), q.empty() != nil)
 	}
 }
 
-// Who votes alone waits for nobody: there is no leader whose appends it could accept.
+// CatchUp does not wait at a sole voter, because no other leader exists that could replace its log.
 func TestCatchUpAlone(t *testing.T) {
 	voters := func(ids ...fabric.MemberID) func() Members {
 		return func() Members { return Members{Voters: ids, Learners: []fabric.MemberID{9}} }
@@ -72,8 +71,8 @@ func TestCatchUpAlone(t *testing.T) {
 		members func() Members
 		passes  bool
 	}{
-		"nobody says who votes": {nil, true}, "the only voter": {voters(1), true},
-		"one of two": {voters(1, 2), false}, "a learner": {voters(2), false}, "not known yet": {voters(), false},
+		"no Members function": {nil, true}, "sole voter": {voters(1), true},
+		"one of two voters": {voters(1, 2), false}, "learner": {voters(2), false}, "membership unknown": {voters(), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{Members: c.members}})[0]
@@ -84,7 +83,7 @@ func TestCatchUpAlone(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), wait)
 			defer cancel()
 			if n.dv.CatchUp(ctx); (ctx.Err() == nil) != c.passes {
-				t.Errorf("it passes: %v, want %v", !c.passes, c.passes)
+				t.Errorf("CatchUp returned before the deadline = %v, want %v", !c.passes, c.passes)
 			}
 		})
 	}
@@ -95,11 +94,11 @@ func TestCatchUpAlone(t *testing.T) {
 	select {
 	case <-done:
 	case <-time.After(patience):
-		t.Error("a transport that has ended holds back a proposal")
+		t.Error("CatchUp did not return after Stop")
 	}
 }
 
-// TestCatchUpAfterStandstill: proposals wait after this process stood still, and no longer than whoever makes them.
+// After the process has stalled, proposals wait briefly, but no longer than their context allows.
 func TestCatchUpAfterStandstill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := bareTransport(t, Config{Members: votersOf(1, 2)}, newIdlePort(), 2)
@@ -109,17 +108,17 @@ func TestCatchUpAfterStandstill(t *testing.T) {
 			return g.catchUp(ctx), time.Since(begin)
 		}
 		if lives, took := wait(t.Context()); !lives || took != 0 {
-			t.Errorf("who did not stand still waits for %v", took)
+			t.Errorf("waited %v without a stall, want 0", took)
 		}
 		g.refresh()
-		time.Sleep(time.Minute) // and nobody lets time pass for the engine
+		time.Sleep(time.Minute) // The timer loop is not running, so the engine sees a stall.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if lives, took := wait(ctx); lives || took != time.Millisecond {
-			t.Errorf("a wait that was given up counts: %v, after %v", lives, took)
+			t.Errorf("wait with an expiring context = %v after %v, want false after 1ms", lives, took)
 		}
 		if lives, took := wait(t.Context()); !lives || took == 0 || took > engine.SuspectAfter {
-			t.Errorf("a proposal waits for %v", took)
+			t.Errorf("waited %v after a stall, want up to SuspectAfter", took)
 		}
 	})
 }

@@ -29,12 +29,12 @@ import (
 	"github.com/raftdv/dv/internal/testlog"
 )
 
-// patience is how long a test waits for what has to happen; nothing is timed.
+// patience bounds how long a test waits for a condition.
 const patience = 30 * time.Second
 
 const testCluster = 0xc1
 
-// recorder is the raft of a test: it keeps what it is given.
+// recorder is a rafthttp.Raft that records all messages and reports.
 type recorder struct {
 	mu          sync.Mutex
 	changed     sync.Cond
@@ -42,7 +42,7 @@ type recorder struct {
 	unreachable map[uint64]int
 	snapshots   map[uint64][]raft.SnapshotStatus
 	removed     map[uint64]bool
-	// process, if set, decides on each message before it is kept.
+	// process, if set, is called for each message. The message is recorded unless process fails.
 	process func(context.Context, *raftpb.Message) error
 }
 
@@ -82,7 +82,7 @@ func (r *recorder) update(change func()) {
 	r.changed.Broadcast()
 }
 
-// wait blocks until ok, called with the lock held, holds.
+// wait blocks until ok returns true. It calls ok with r.mu held.
 func (r *recorder) wait(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	expired := false
@@ -92,7 +92,7 @@ func (r *recorder) wait(t testing.TB, what string, ok func() bool) {
 	defer r.mu.Unlock()
 	for !ok() {
 		if expired {
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("timed out after %v waiting until %s", patience, what)
 		}
 		r.changed.Wait()
 	}
@@ -102,12 +102,12 @@ func (r *recorder) has(match func(*raftpb.Message) bool) bool {
 	return slices.ContainsFunc(r.got, match)
 }
 
-// node is one member: a transport and the server of its peer URL.
+// node is a test member: a transport and the HTTP server at its peer URL.
 type node struct {
 	id       types.ID
 	raft     *recorder
 	tr       rafthttp.Transporter
-	dv       *Transport // nil if stock
+	dv       *Transport // nil for a stock rafthttp member
 	url      string
 	listener net.Listener
 	conns    *connTracker
@@ -121,14 +121,14 @@ type nodeOptions struct {
 	stock  bool
 	config Config
 	tls    transport.TLSInfo
-	unix   string // path of the socket, if any
+	unix   string // Unix socket path, or empty for TCP
 	lookup func(context.Context, string, string) ([]netip.Addr, error)
-	wrap   func(http.Handler) http.Handler // around the transport's handler
-	young  bool                            // silence counts from youth on, as in the product; in tests from the start
-	logged func(zapcore.Entry) error       // sees what is logged from warnings on
+	wrap   func(http.Handler) http.Handler // wraps the transport's handler
+	young  bool                            // enables the warm-up period, which tests skip by default
+	logged func(zapcore.Entry) error       // called for log entries at warning level and above
 }
 
-// newNode listens; start starts it.
+// newNode returns a node that is listening but not started.
 func newNode(t testing.TB, id types.ID, o nodeOptions) *node {
 	t.Helper()
 	n := &node{id: id, raft: newRecorder(), errorC: make(chan error, 4), snapDir: t.TempDir()}
@@ -145,7 +145,7 @@ func (n *node) listen(t testing.TB, addr string, o nodeOptions) {
 	if o.unix != "" {
 		scheme, addr = "unix", o.unix
 	}
-	// As etcd opens its peer listeners.
+	// Open the listener as etcd opens its peer listeners.
 	l, err := transport.NewListenerWithOpts(addr, scheme, transport.WithTLSInfo(&o.tls),
 		transport.WithTimeout(rafthttp.ConnReadTimeout, rafthttp.ConnWriteTimeout))
 	if err != nil {
@@ -199,7 +199,7 @@ func (n *node) stop() {
 	n.srv.Close()
 }
 
-// startNodes starts members 1 to len(options), connected to each other.
+// startNodes starts members 1 to len(options) and adds them to each other as peers.
 func startNodes(t testing.TB, options ...nodeOptions) []*node {
 	t.Helper()
 	nodes := startStrangers(t, options...)
@@ -213,7 +213,7 @@ func startNodes(t testing.TB, options ...nodeOptions) []*node {
 	return nodes
 }
 
-// startStrangers starts members 1 to len(options), which do not know each other.
+// startStrangers starts members 1 to len(options) without adding any peers.
 func startStrangers(t testing.TB, options ...nodeOptions) (nodes []*node) {
 	t.Helper()
 	for i, o := range options {
@@ -230,12 +230,12 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("timed out after %v waiting until %s", patience, what)
 		}
 	}
 }
 
-// onRoute waits until all members reach all others by the given path.
+// onRoute waits until every member uses the named route to every other member.
 func onRoute(t testing.TB, path string, nodes ...*node) {
 	t.Helper()
 	for _, n := range nodes {
@@ -246,7 +246,7 @@ func onRoute(t testing.TB, path string, nodes ...*node) {
 			if peer == n {
 				continue
 			}
-			eventually(t, fmt.Sprintf("member %s reaches %s by %s", n.id, peer.id, path), func() bool {
+			eventually(t, fmt.Sprintf("member %s reaches %s over %s", n.id, peer.id, path), func() bool {
 				return n.dv.peer(peer.id).routeName() == path
 			})
 		}
@@ -269,7 +269,7 @@ func acceptMsg(from, to, term, index uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(from), To: new(to), Term: new(term), Index: new(index)}
 }
 
-// connTracker knows the connections of a peer listener, to cut them.
+// connTracker is a listener that records accepted connections so that a test can close them.
 type connTracker struct {
 	net.Listener
 	mu    sync.Mutex
@@ -297,7 +297,7 @@ func (l *connTracker) cut() {
 
 var errRefusedByTest = errors.New("refused by the test")
 
-// introduce adds all nodes to each other's peers.
+// introduce adds every node as a peer of every other node.
 func introduce(nodes []*node) {
 	for _, n := range nodes {
 		for _, o := range nodes {
@@ -308,7 +308,7 @@ func introduce(nodes []*node) {
 	}
 }
 
-// open reports whether done was not closed.
+// open reports whether done is still open.
 func open(done <-chan struct{}) bool {
 	select {
 	case <-done:
@@ -318,7 +318,7 @@ func open(done <-chan struct{}) bool {
 	}
 }
 
-// scrape returns what this process shows of its metrics.
+// scrape returns the process's metrics in the Prometheus text format.
 func scrape(t *testing.T) string {
 	t.Helper()
 	families, err := prometheus.DefaultGatherer.Gather()
@@ -334,7 +334,8 @@ func scrape(t *testing.T) string {
 	return text.String()
 }
 
-// counted is the value of a counter of p, with other labels than those of the members; 0 if there is none.
+// counted returns the value of one of p's counters, or 0 if the series does not exist. labels holds
+// the labels that follow local and peer.
 func (p *peer) counted(t *testing.T, name, labels string) (n int) {
 	t.Helper()
 	series := fmt.Sprintf(`%s{local="%s",peer="%s"%s} `, name, p.t.ID, p.id, labels)

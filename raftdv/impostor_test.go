@@ -14,15 +14,14 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// Somebody who dials in a member's name while that one is away, and proves nothing, does
-// not shut it out when it comes back: a copy of its machine that was started by mistake,
-// say.
+// An unauthenticated dialer that uses the ID of a stopped member must not lock that member out when
+// it returns. A clone of its machine that was started by mistake would be such a dialer.
 func TestImpostorDoesNotShutOut(t *testing.T) {
 	t.Run("higher", func(t *testing.T) { shutOut(t, 1, 2) })
 	t.Run("lower", func(t *testing.T) { shutOut(t, 2, 1) })
 }
 
-// impostor dials a in b's name, as a newer process than any of b's.
+// impostor dials a using b's ID and an incarnation higher than any of b's.
 func impostor(t *testing.T, a, b *node) net.Conn {
 	t.Helper()
 	resp, conn := dialRaw(t, a, b.id, nil, func(hello map[string]any) {
@@ -31,7 +30,7 @@ func impostor(t *testing.T, a, b *node) net.Conn {
 		hello["fabrics"] = map[string]bootstrap.Offer{FabricUDP: {Addr: "127.0.0.1:1", Wire: udp.WireVersion}}
 	})
 	if resp.StatusCode != http.StatusSwitchingProtocols {
-		t.Fatalf("got %s", resp.Status)
+		t.Fatalf("the impostor's dial returned %s, want 101", resp.Status)
 	}
 	return conn
 }
@@ -46,13 +45,13 @@ func shutOut(t *testing.T, self, member types.ID) {
 	b.start(t, nodeOptions{})
 	t.Cleanup(b.stop)
 	b.tr.AddPeer(a.id, []string{a.url})
-	eventually(t, "both use udp", func() bool {
+	eventually(t, "both members use udp", func() bool {
 		return a.dv.peer(b.id).routeName() == FabricUDP && b.dv.peer(a.id).routeName() == FabricUDP
 	})
 }
 
-// The same with a copy that runs beside the member, was started after it, and is first
-// when a connection is lost: once the copy is stopped, all is as before.
+// A clone that started after the real member may win the race to reconnect. Once the clone is
+// stopped, the real member must be accepted again.
 func TestStoppedCopyDoesNotShutOut(t *testing.T) {
 	for _, require := range []bool{false, true} {
 		t.Run(fmt.Sprintf("require=%v", require), func(t *testing.T) {
@@ -62,42 +61,42 @@ func TestStoppedCopyDoesNotShutOut(t *testing.T) {
 			nodes := startNodes(t, o, o)
 			a, b := nodes[0], nodes[1]
 			onRoute(t, FabricUDP, nodes...)
-			eventually(t, "b's stream is proven", func() bool { return proven(a, b) })
+			eventually(t, "b's stream is authenticated", func() bool { return proven(a, b) })
 			for status := 0; status != http.StatusSwitchingProtocols; {
-				a.conns.cut() // a moment without a network
+				a.conns.cut() // a brief network outage
 				resp, conn := dialRaw(t, a, b.id, nil, asNewer(b))
 				status = resp.StatusCode
 				conn.Close()
 			}
 			onRoute(t, FabricUDP, nodes...)
-			eventually(t, "b's stream is proven again", func() bool { return proven(a, b) })
+			eventually(t, "b's stream is authenticated again", func() bool { return proven(a, b) })
 			exchange(t, nodes)
 		})
 	}
 }
 
-// As TestImpostorDoesNotShutOut, but the member applies a snapshot meanwhile: etcd removes
-// all peers then, and adds them again.
+// An impostor's token must not lock the real member out after the peer is removed and added again,
+// as etcd does when it applies a snapshot.
 func TestImpostorIsNotRestored(t *testing.T) {
 	a, b := newNode(t, 1, nodeOptions{}), newNode(t, 2, nodeOptions{})
 	a.start(t, nodeOptions{})
 	t.Cleanup(a.stop)
 	a.tr.AddPeer(b.id, []string{b.url})
 	conn := impostor(t, a, b)
-	eventually(t, "its token is there", func() bool { return a.dv.peer(b.id).control.Vouch("") != nil })
+	eventually(t, "a has the impostor's token", func() bool { return a.dv.peer(b.id).control.Vouch("") != nil })
 	conn.Close()
 	a.tr.RemovePeer(b.id)
 	a.tr.AddPeer(b.id, []string{b.url})
 	b.start(t, nodeOptions{})
 	t.Cleanup(b.stop)
 	b.tr.AddPeer(a.id, []string{a.url})
-	eventually(t, "both use udp", func() bool {
+	eventually(t, "both members use udp", func() bool {
 		return a.dv.peer(b.id).routeName() == FabricUDP && b.dv.peer(a.id).routeName() == FabricUDP
 	})
 }
 
-// The same by relays: what the impostor says there does not keep the member from
-// being reached by relays.
+// An impostor that dials through a relay must not keep the real member from being reached through
+// relays.
 func TestImpostorDoesNotShutOutRelays(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
@@ -107,15 +106,15 @@ func TestImpostorDoesNotShutOutRelays(t *testing.T) {
 		status = resp.StatusCode
 		conn.Close()
 	}
-	eventually(t, "b's stream is proven again", func() bool { return proven(a, b) })
+	eventually(t, "b's stream is authenticated again", func() bool { return proven(a, b) })
 	w.cut(a, b, true)
-	eventually(t, "a reaches b by a relay", func() bool {
+	eventually(t, "a reaches b through a relay", func() bool {
 		return a.dv.peer(b.id).routeName() == FabricRelay && b.dv.peer(a.id).routeName() == FabricRelay
 	})
 }
 
-// TestDisownKeepsRowsBack: a peer that is cut off stays so when this member forgets what
-// somebody else has said in its name.
+// CutPeer must stay in effect when the transport discards the state that an impostor left for that
+// peer.
 func TestDisownKeepsRowsBack(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
@@ -130,15 +129,15 @@ func TestDisownKeepsRowsBack(t *testing.T) {
 		}
 		return n
 	}
-	rows := func() bool { // within two intervals
+	rows := func() bool { // reports whether a row arrives within two row intervals
 		before := received()
 		return within(2*rowInterval+rowInterval/2, func() bool { return received() != before })
 	}
-	eventually(t, "b hears no row of a, which is cut off", func() bool { return !rows() }) // some were under way
+	eventually(t, "b stops receiving a's rows", func() bool { return !rows() }) // Some rows were in flight.
 	p := a.dv.peer(b.id)
 	p.disown(p.incarnation())
-	eventually(t, "b has dialled again", func() bool { return p.isUp(a.dv.stream().index) })
+	eventually(t, "b has dialed again", func() bool { return p.isUp(a.dv.stream().index) })
 	if rows() {
-		t.Error("b hears a's row, though it is cut off")
+		t.Error("b received a row from a despite CutPeer")
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// What running transports show where etcd shows its metrics, and that nothing
-// is left when they have stopped.
+// Running transports export their series in the default registry, and stopped transports leave none
+// behind.
 func TestMetricsOfTransports(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}}}
 	var a, b *node
@@ -42,17 +42,17 @@ func TestMetricsOfTransports(t *testing.T) {
 			t.Errorf("no round-trip time was sampled: %s", want)
 		}
 		a.tr.RemovePeer(b.id)
-		peers := map[string]bool{} // members with series of a peer
+		peers := map[string]bool{} // whether each member has per-peer series
 		for line := range strings.Lines(scrape(t)) {
 			for _, local := range []string{`local="1"`, `local="2"`} {
 				peers[local] = peers[local] || strings.Contains(line, local) && strings.Contains(line, `peer="`)
 			}
 		}
 		if peers[`local="1"`] || !peers[`local="2"`] {
-			t.Errorf("removing a peer removes its series, and no others: %v", peers)
+			t.Errorf("members with per-peer series after RemovePeer = %v, want only member 2", peers)
 		}
 	})
 	if text := scrape(t); strings.Contains(text, "raftdv_route{") {
-		t.Error("series are left of transports that have stopped")
+		t.Error("series of stopped transports are still exported")
 	}
 }

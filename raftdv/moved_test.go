@@ -14,8 +14,8 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// TestPeerMovesToTLS: a member whose peer URL becomes one of TLS is reached as before until it
-// answers there. Then nothing goes on under the former URL, and udp has new keys.
+// When a peer's URL changes to https, the old connection stays in use until the peer responds at
+// the new URL. After that, the old URL is no longer used and udp has new keys.
 func TestPeerMovesToTLS(t *testing.T) {
 	t.Run("higher", func(t *testing.T) { movesToTLS(t, 1, 2) })
 	t.Run("lower", func(t *testing.T) { movesToTLS(t, 2, 1) })
@@ -35,7 +35,7 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	}
 	onRoute(t, FabricUDP, both...)
 
-	// b's listener for TLS is there, and nobody behind it.
+	// b's TLS listener accepts connections but does not serve yet.
 	secure := newNode(t, member, o)
 	var serves atomic.Bool
 	var refused, streams atomic.Int64
@@ -56,16 +56,16 @@ func movesToTLS(t *testing.T, self, member types.ID) {
 	a.tr.UpdatePeer(b.id, []string{secure.url})
 	eventually(t, "a has tried the new URL", func() bool { return refused.Load() > 0 })
 	if p := a.dv.peer(b.id); p.routeName() != FabricUDP || !p.control.Dialled() {
-		t.Errorf("a has lost b, which does not answer under its new URL yet: route %s", p.routeName())
+		t.Errorf("a lost b before b responded at its new URL: route = %s", p.routeName())
 	}
 	exchange(t, both)
 
 	former := udpKeys(a, b)
 	serves.Store(true)
-	eventually(t, "the stream and udp's keys are of the new URL, and rafthttp's streams, too", func() bool {
+	eventually(t, "the udp keys are renewed and rafthttp streams use the new URL", func() bool {
 		return !bytes.Equal(udpKeys(a, b).Send, former.Send) && streams.Load() >= 2
 	})
-	eventually(t, "b makes the same keys", func() bool { return bytes.Equal(udpKeys(b, a).Recv, udpKeys(a, b).Send) })
+	eventually(t, "b derives the same keys", func() bool { return bytes.Equal(udpKeys(b, a).Recv, udpKeys(a, b).Send) })
 	onRoute(t, FabricUDP, both...)
 	exchange(t, both)
 }
@@ -82,7 +82,7 @@ func udpKeys(n, peer *node) bootstrap.Keys {
 	return session.Keys
 }
 
-// TestRelayFollowsURL: a relay to a peer that gets another URL is made anew there.
+// When a relayed peer's URL changes, the relay connection is re-established to the new URL.
 func TestRelayFollowsURL(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
@@ -101,6 +101,6 @@ func TestRelayFollowsURL(t *testing.T) {
 	for _, n := range []*node{a, c} {
 		n.tr.UpdatePeer(b.id, []string{other.url})
 	}
-	eventually(t, "the relay ends at the new URL", func() bool { return relayed.Load() > 0 })
+	eventually(t, "the relay connects to the new URL", func() bool { return relayed.Load() > 0 })
 	w.await(t, a, b, FabricRelay)
 }

@@ -15,18 +15,17 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// lock, as it may with rafthttp.
-// A program on raft.RawNode has one lock around raft, its configuration and the
-// transport's peers. It may remove a peer while a proposal of that peer waits for the
-// lock, as it may with rafthttp.
+// A program built on raft.RawNode may guard raft, its configuration and the transport's peers with
+// one lock. As with rafthttp, it must be able to remove a peer while a proposal from that peer is
+// waiting for the lock.
 func TestRemovePeerInLock(t *testing.T) {
 	for name, stock := range map[string]bool{"rafthttp": true, "raftdv": false} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{stock: stock}, nodeOptions{stock: stock})
 			a, b := nodes[0], nodes[1]
-			eventually(t, "both are active", func() bool { return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1 })
+			eventually(t, "both members are active", func() bool { return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1 })
 			if !stock {
-				onRoute(t, FabricUDP, nodes...) // what is posted while they meet may be refused
+				onRoute(t, FabricUDP, nodes...) // Messages posted during the handshake may be rejected.
 			}
 			var lock sync.Mutex
 			waits := make(chan struct{}, 1)
@@ -44,11 +43,12 @@ func TestRemovePeerInLock(t *testing.T) {
 			a.tr.Send([]*raftpb.Message{{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Entries: []*raftpb.Entry{{Data: []byte("x")}}}})
 			<-waits
 			done := make(chan struct{})
-			go func() { b.tr.RemovePeer(1); close(done) }() // a conf change is applied, in the lock
+			// as when a configuration change is applied under the lock
+			go func() { b.tr.RemovePeer(1); close(done) }()
 			select {
 			case <-done:
 			case <-time.After(3 * time.Second):
-				t.Error("RemovePeer waits for Process, which waits for the lock that the caller of RemovePeer has")
+				t.Error("deadlock: RemovePeer waits for Process, which waits for the caller's lock")
 			}
 			lock.Unlock()
 			<-done
@@ -56,13 +56,13 @@ func TestRemovePeerInLock(t *testing.T) {
 	}
 }
 
-// The same while a loss is being reported.
+// RemovePeer must not wait for a ReportUnreachable call that is blocked on the caller's lock.
 func TestRemovePeerWhileReporting(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	n.start(t, nodeOptions{config: Config{RequireFabric: true}})
 	t.Cleanup(n.stop)
 	r := &lockedRaft{recorder: n.raft, entered: make(chan struct{}, 1)}
-	n.dv.Raft = r // nobody has asked it yet
+	n.dv.Raft = r // The transport has not used the field yet.
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
 	r.lock.Lock()
 	n.tr.Send([]*raftpb.Message{beatMsg(1, 2, 1)})
@@ -72,7 +72,7 @@ func TestRemovePeerWhileReporting(t *testing.T) {
 	select {
 	case <-done:
 	case <-time.After(3 * time.Second):
-		t.Error("RemovePeer waits for ReportUnreachable, which waits for the lock that the caller of RemovePeer has")
+		t.Error("deadlock: RemovePeer waits for ReportUnreachable, which waits for the caller's lock")
 	}
 	r.lock.Unlock()
 	<-done
@@ -93,15 +93,15 @@ func (r *lockedRaft) ReportUnreachable(uint64) {
 	defer r.lock.Unlock()
 }
 
-// A leader that joined while a member was away reaches that member, which does not know
-// it yet: it learns of it by these very messages.
+// A leader that joined while a member was down must be able to reach that member, which learns of
+// the leader only from its messages.
 func TestLeaderNotKnownYet(t *testing.T) {
 	for name, o := range map[string]nodeOptions{"rafthttp": {stock: true}, "auto": {}, "require": {config: Config{RequireFabric: true}}} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startStrangers(t, o, o)
 			leader, away := nodes[0], nodes[1]
 			leader.tr.AddPeer(2, []string{away.url})
-			eventually(t, "something arrives", func() bool {
+			eventually(t, "a message arrives", func() bool {
 				leader.tr.Send([]*raftpb.Message{appendMsg(1, 2, 7, "add member 1")})
 				away.raft.mu.Lock()
 				defer away.raft.mu.Unlock()
@@ -111,21 +111,21 @@ func TestLeaderNotKnownYet(t *testing.T) {
 	}
 }
 
-// With require, rafthttp is used towards a peer that does not know this member yet, and no
-// longer: once the fabrics reach it, nobody dials rafthttp's streams any more. The peer has
-// no rafthttp peer for this member and answers 404, with a warning, each time.
+// With RequireFabric, rafthttp is used only while the peer does not know this member. Afterwards
+// its streams must no longer be dialed, because the peer would answer each dial with 404 and log a
+// warning.
 func TestKnownPeerLeavesRafthttp(t *testing.T) {
 	for name, meet := range map[string]func(t *testing.T, a, b *node){
 		"b learns of a": func(t *testing.T, a, b *node) {
 			a.tr.AddPeer(b.id, []string{b.url})
-			eventually(t, "b does not know a", func() bool { return a.dv.peer(b.id).rafthttp.stranger.Load() })
-			b.tr.AddPeer(a.id, []string{a.url}) // raft has told it
+			eventually(t, "a sees that b does not know it", func() bool { return a.dv.peer(b.id).rafthttp.stranger.Load() })
+			b.tr.AddPeer(a.id, []string{a.url}) // as when b applies the configuration change
 		},
 		"b applies a snapshot": func(t *testing.T, a, b *node) {
 			a.tr.AddPeer(b.id, []string{b.url})
 			b.tr.AddPeer(a.id, []string{a.url})
 			onRoute(t, FabricUDP, a, b)
-			b.dv.RemoveAllPeers() // as etcd does; then it reads the members, and adds them
+			b.dv.RemoveAllPeers() // etcd removes all peers and then adds those in the snapshot.
 			time.Sleep(5 * time.Millisecond)
 			b.tr.AddPeer(a.id, []string{a.url})
 		},
@@ -147,20 +147,20 @@ func TestKnownPeerLeavesRafthttp(t *testing.T) {
 			before := dials.Load()
 			time.Sleep(2 * time.Second)
 			if n := dials.Load() - before; n > 0 {
-				t.Errorf("a dialled rafthttp's streams %d times in 2 s, although both members use %s with each other", n, FabricUDP)
+				t.Errorf("rafthttp streams were dialed %d times in 2s although both members use %s", n, FabricUDP)
 			}
 		})
 	}
 }
 
-// With require, a member that ends says that it does not know the others, and may come back as
-// stock etcd, or with a release that this one does not understand: rafthttp is not used with that.
+// With RequireFabric, a peer that does not know this member may restart as stock etcd or with an
+// incompatible release. The temporary use of rafthttp must end then.
 func TestStrangerBecomesForeign(t *testing.T) {
 	for name, answer := range map[string]http.HandlerFunc{
 		"stock": http.NotFound,
 		"incompatible": func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("X-Dv-Wire", "98-99")
-			http.Error(w, bootstrap.ErrWireVersion.Error(), http.StatusPreconditionFailed) // as the bootstrap does
+			http.Error(w, bootstrap.ErrWireVersion.Error(), http.StatusPreconditionFailed) // as package bootstrap does
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -177,14 +177,14 @@ func TestStrangerBecomesForeign(t *testing.T) {
 			nodes := startStrangers(t, o, o)
 			a, b := nodes[0], nodes[1]
 			a.tr.AddPeer(b.id, []string{b.url})
-			eventually(t, "b does not know a", func() bool { return a.dv.peer(b.id).rafthttp.stranger.Load() })
+			eventually(t, "a sees that b does not know it", func() bool { return a.dv.peer(b.id).rafthttp.stranger.Load() })
 			foreign.Store(true)
-			eventually(t, "a leaves rafthttp", func() bool { return !a.dv.peer(b.id).rafthttp.stranger.Load() })
+			eventually(t, "a stops using rafthttp", func() bool { return !a.dv.peer(b.id).rafthttp.stranger.Load() })
 		})
 	}
 }
 
-// Programs that want no statistics leave them out, and rafthttp is used all the same.
+// The rafthttp fallback must work when ServerStats and LeaderStats are nil.
 func TestNoStats(t *testing.T) {
 	tr := &Transport{ID: 1, URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}), ClusterID: 1, Raft: newRecorder(), ErrorC: make(chan error, 1)}
 	if err := tr.Start(); err != nil {

@@ -20,7 +20,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// post sends m to n as rafthttp does, and returns the answer's status.
+// post sends m to n as rafthttp's pipeline does, and returns the response status.
 func post(t *testing.T, n *node, from types.ID, m *raftpb.Message, database string) int {
 	t.Helper()
 	b, err := proto.Marshal(m)
@@ -48,12 +48,12 @@ func post(t *testing.T, n *node, from types.ID, m *raftpb.Message, database stri
 	return resp.StatusCode
 }
 
-// TestPostInAnothersName: whoever reaches the peer URL speaks for no member that is connected.
-// Stock members, and those that this one does not know yet, have to be heard.
+// An unauthenticated POST must not be accepted on behalf of a connected member. Posts from stock
+// members and from members that are not known yet must still be accepted.
 func TestPostInAnothersName(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{stock: true})
 	a, b := nodes[0], nodes[1]
-	eventually(t, "a hears b", func() bool { return a.dv.peer(b.id).connected() })
+	eventually(t, "a is connected to b", func() bool { return a.dv.peer(b.id).connected() })
 	const stock, unknown = 3, 9
 	crowd := func(entries []*raftpb.Entry) *raftpb.Message {
 		m := appendMsg(stock, a.id, 8, "")
@@ -66,46 +66,46 @@ func TestPostInAnothersName(t *testing.T) {
 		database string
 		want     int
 	}{
-		"an append":                    {b.id, appendMsg(b.id, a.id, 7, "x"), "", http.StatusConflict},
-		"an append, by somebody else":  {unknown, appendMsg(b.id, a.id, 7, "x"), "", http.StatusConflict},
-		"a proposal":                   {b.id, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusConflict},
-		"a snapshot":                   {b.id, snapMsg(uint64(b.id), uint64(a.id), 7), "database", http.StatusConflict},
-		"an append of a stock member":  {stock, appendMsg(stock, a.id, 7, "x"), "", http.StatusNoContent},
-		"an append of an unknown one":  {unknown, appendMsg(unknown, a.id, 7, "x"), "", http.StatusNoContent},
-		"a snapshot of an unknown one": {unknown, snapMsg(unknown, uint64(a.id), 8), "database", http.StatusNoContent},
-		"a forwarded proposal":         {stock, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusNoContent},
-		"a change that raft panics on": {stock, proposalOf(raftpb.EntryConfChange, []byte{0xff}), "", http.StatusConflict},
-		"entries of two bytes each":    {stock, crowd(slices.Repeat([]*raftpb.Entry{{}}, 4*wire.MaxNested)), "", http.StatusBadRequest},
-		"as many entries as there are": {stock, crowd(slices.Repeat([]*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(8)), Type: raftpb.EntryNormal.Enum(), Data: []byte{}}}, 4*wire.MaxNested)), "", http.StatusNoContent},
-		"a message for another member": {unknown, appendMsg(unknown, 77, 7, "x"), "", http.StatusConflict},
+		"an append": {b.id, appendMsg(b.id, a.id, 7, "x"), "", http.StatusConflict},
+		"an append with a different sender header": {unknown, appendMsg(b.id, a.id, 7, "x"), "", http.StatusConflict},
+		"a proposal":                        {b.id, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusConflict},
+		"a snapshot":                        {b.id, snapMsg(uint64(b.id), uint64(a.id), 7), "database", http.StatusConflict},
+		"an append from a stock member":     {stock, appendMsg(stock, a.id, 7, "x"), "", http.StatusNoContent},
+		"an append from an unknown member":  {unknown, appendMsg(unknown, a.id, 7, "x"), "", http.StatusNoContent},
+		"a snapshot from an unknown member": {unknown, snapMsg(unknown, uint64(a.id), 8), "database", http.StatusNoContent},
+		"a forwarded proposal":              {stock, proposalOf(raftpb.EntryNormal, []byte("x")), "", http.StatusNoContent},
+		"a malformed configuration change":  {stock, proposalOf(raftpb.EntryConfChange, []byte{0xff}), "", http.StatusConflict},
+		"too many empty entries":            {stock, crowd(slices.Repeat([]*raftpb.Entry{{}}, 4*wire.MaxNested)), "", http.StatusBadRequest},
+		"many valid entries":                {stock, crowd(slices.Repeat([]*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(8)), Type: raftpb.EntryNormal.Enum(), Data: []byte{}}}, 4*wire.MaxNested)), "", http.StatusNoContent},
+		"a message for another member":      {unknown, appendMsg(unknown, 77, 7, "x"), "", http.StatusConflict},
 	} {
 		a.raft.update(func() { a.raft.got = nil })
 		if got := post(t, a, c.as, c.m, c.database); got != c.want {
-			t.Errorf("%s: answered %d, want %d", name, got, c.want)
+			t.Errorf("%s: status = %d, want %d", name, got, c.want)
 		}
 		a.raft.mu.Lock()
 		if taken := len(a.raft.got) > 0; taken != (c.want == http.StatusNoContent) {
-			t.Errorf("%s: reached raft: %v", name, taken)
+			t.Errorf("%s: reached raft = %v, want the opposite", name, taken)
 		}
 		a.raft.mu.Unlock()
 	}
 	files, err := os.ReadDir(a.snapDir)
 	if err != nil || len(files) != 1 {
-		t.Errorf("%d databases are on disk, want that of the unknown member alone: %v", len(files), err)
+		t.Errorf("%d snapshot files are on disk, want only the unknown member's (error: %v)", len(files), err)
 	}
 	b.stop()
-	eventually(t, "b may come back as a stock member", func() bool {
+	eventually(t, "posts from b are accepted after it has disconnected", func() bool {
 		return post(t, a, b.id, appendMsg(b.id, a.id, 7, "x"), "") == http.StatusNoContent
 	})
 }
 
-// TestPostsOfConnectedPeers: a member that has no fabric towards another one reaches it by posts
-// while their control streams live.
+// Two members that share no fabric must be able to post messages to each other while their control
+// streams are connected.
 func TestPostsOfConnectedPeers(t *testing.T) {
 	o := nodeOptions{wrap: func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix) {
-				http.Error(w, "no streams today", http.StatusServiceUnavailable)
+				http.Error(w, "streams are disabled", http.StatusServiceUnavailable)
 				return
 			}
 			h.ServeHTTP(w, r)
@@ -116,16 +116,16 @@ func TestPostsOfConnectedPeers(t *testing.T) {
 	other.config.Fabrics = []string{FabricStream}
 	nodes := startNodes(t, o, other)
 	a, b := nodes[0], nodes[1]
-	eventually(t, "b hears a, which has its token", func() bool {
+	eventually(t, "the members are connected and a has b's token", func() bool {
 		return a.dv.peer(b.id).control.Vouch("") != nil && b.dv.peer(a.id).connected()
 	})
 	if route := a.dv.peer(b.id).routeName(); route != metrics.Rafthttp {
-		t.Fatalf("a reaches b by %s", route)
+		t.Fatalf("route from a to b = %s, want rafthttp", route)
 	}
 	a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "x")})
 	b.raft.wait(t, "b's raft has the message", func() bool { return len(b.raft.got) == 1 })
 	if unknown := b.raft.got[0].ProtoReflect().GetUnknown(); len(unknown) > 0 {
-		t.Errorf("raft is given the proof, too: %x", unknown)
+		t.Errorf("the authentication field was passed on to raft: %x", unknown)
 	}
 	wantEnd(t, sendSnap(a, uint64(b.id), 9, strings.NewReader("database"), 8), true)
 }

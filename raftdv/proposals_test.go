@@ -21,7 +21,7 @@ func proposalMsg(from, to *node, data string) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(from.id)), To: new(uint64(to.id)), Entries: []*raftpb.Entry{{Data: []byte(data)}}}
 }
 
-// proposed counts how often raft got each proposal.
+// proposed returns how many times raft has received each proposal.
 func (n *node) proposed() map[string]int {
 	n.raft.mu.Lock()
 	defer n.raft.mu.Unlock()
@@ -34,18 +34,19 @@ func (n *node) proposed() map[string]int {
 	return got
 }
 
-// pairOn starts two members with these fabrics, and waits until they use the first one.
+// pairOn starts two members with the given fabrics and waits until they use the first one.
 func pairOn(t *testing.T, fabrics ...string) (a, b *node) {
 	t.Helper()
 	options := nodeOptions{config: Config{Fabrics: fabrics}}
 	nodes := startNodes(t, options, options)
 	onRoute(t, fabrics[0], nodes...)
 	a, b = nodes[0], nodes[1]
-	eventually(t, "b has dialled a: it takes what a forwards", b.dv.peer(a.id).control.Dialled)
+	eventually(t, "b has dialed a and can accept its proposals", b.dv.peer(a.id).control.Dialled)
 	return a, b
 }
 
-// stickAtAppend has raft take no more once it gets a MsgApp, which closes blocked, until free is closed.
+// stickAtAppend makes raft block on the next MsgApp. The blocked channel is closed when that
+// happens; close free to resume.
 func (n *node) stickAtAppend() (blocked, free chan struct{}) {
 	blocked, free = make(chan struct{}), make(chan struct{})
 	n.raft.update(func() {
@@ -60,8 +61,8 @@ func (n *node) stickAtAppend() (blocked, free chan struct{}) {
 	return blocked, free
 }
 
-// TestProposalsSurviveCuts: while the link to the leader comes and goes no forwarded proposal is lost, and none
-// arrives twice. The control is a peer that does not know what is sent again.
+// While the link to the leader flaps, every forwarded proposal arrives exactly once. The negative
+// control is a peer that does not support retransmitted proposals.
 func TestProposalsSurviveCuts(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		t.Run(fmt.Sprintf("known=%v", known), func(t *testing.T) {
@@ -93,45 +94,45 @@ func TestProposalsSurviveCuts(t *testing.T) {
 						missing++
 					case 1:
 					default:
-						t.Fatalf("proposal %d has come %d times", i, got[fmt.Sprint(i)])
+						t.Fatalf("proposal %d arrived %d times", i, got[fmt.Sprint(i)])
 					}
 				}
 				return missing
 			}
 			if !known {
 				if missing() == 0 {
-					t.Error("nothing is lost without: the test shows nothing")
+					t.Error("negative control: no proposal was lost without retransmission")
 				}
 				return
 			}
-			eventually(t, "all have arrived", func() bool { return missing() == 0 })
+			eventually(t, "all proposals have arrived", func() bool { return missing() == 0 })
 			if a.dv.peer(b.id).counted(t, "raftdv_proposals_resent_total", "") == 0 {
-				t.Error("no copy is counted")
+				t.Error("no retransmission was counted")
 			}
 		})
 	}
 }
 
-// TestProposalsWaitForAWay: where rafthttp is not allowed, what raft forwards while no fabric reaches the peer is sent
-// when one does.
+// With RequireFabric, a proposal forwarded while no fabric reaches the peer is sent once a route
+// exists.
 func TestProposalsWaitForAWay(t *testing.T) {
 	w := startPatchy(t, 2, func(_ int, o *nodeOptions) { o.config.RequireFabric = true })
 	a, b := w.nodes[0], w.nodes[1]
 	w.cut(a, b, true)
-	eventually(t, "there is no way", func() bool { return a.dv.peer(b.id).route.Load() == routeNone })
+	eventually(t, "the peer has no route", func() bool { return a.dv.peer(b.id).route.Load() == routeNone })
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "early")})
 	time.Sleep(100 * time.Millisecond)
 	w.cut(a, b, false)
-	eventually(t, "there is a way", func() bool { return a.dv.peer(b.id).route.Load() >= 0 })
+	eventually(t, "the peer has a route", func() bool { return a.dv.peer(b.id).route.Load() >= 0 })
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "late")})
-	eventually(t, "both have arrived", func() bool { return len(b.proposed()) == 2 })
+	eventually(t, "both proposals have arrived", func() bool { return len(b.proposed()) == 2 })
 	if got := b.proposed(); got["early"] != 1 || got["late"] != 1 {
-		t.Errorf("raft got %v", got)
+		t.Errorf("raft received %v, want each proposal once", got)
 	}
 }
 
-// TestRefusedProposalsGoByRafthttp: no port took the proposal, as the link was gone and the route not yet another one. So
-// there is no copy of it, and rafthttp may have it.
+// A port rejects a proposal because its link is down and the route has not changed yet. No copy is
+// in flight, so the proposal can safely be sent over rafthttp.
 func TestRefusedProposalsGoByRafthttp(t *testing.T) {
 	options := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true}}
 	nodes := startNodes(t, options, options)
@@ -139,24 +140,24 @@ func TestRefusedProposalsGoByRafthttp(t *testing.T) {
 	a, b := nodes[0], nodes[1]
 	blocked, free := a.stickAtAppend()
 	b.tr.Send([]*raftpb.Message{appendMsg(b.id, a.id, 7, "x")})
-	<-blocked // from now on the port cannot say that the link is gone
+	<-blocked // The port is now blocked and cannot report that the link is down.
 	a.dv.stream().str.RemovePeer(fabric.MemberID(b.id))
 	if route := a.dv.peer(b.id).routeName(); route != FabricStream {
-		t.Fatalf("the route is %s", route)
+		t.Fatalf("route = %s, want stream", route)
 	}
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "refused")})
 	time.Sleep(50 * time.Millisecond)
 	close(free)
 	eventually(t, "the route is rafthttp", func() bool { return a.dv.peer(b.id).route.Load() == routeRafthttp })
-	eventually(t, "the proposal is there", func() bool { return b.proposed()["refused"] > 0 })
+	eventually(t, "the proposal has arrived", func() bool { return b.proposed()["refused"] > 0 })
 	time.Sleep(100 * time.Millisecond)
 	if n := b.proposed()["refused"]; n != 1 {
-		t.Errorf("raft got the proposal %d times", n)
+		t.Errorf("raft received the proposal %d times, want 1", n)
 	}
 }
 
-// TestAgainIsForOneProcess: what is sent again to another life of this member is not taken; neither is anything but
-// a proposal.
+// A retransmitted proposal addressed to another incarnation of this member is ignored. A message
+// other than MsgProp that carries a proposal header is rejected.
 func TestAgainIsForOneProcess(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	from := b.dv.peer(a.id)
@@ -171,26 +172,26 @@ func TestAgainIsForOneProcess(t *testing.T) {
 	} {
 		f := fabric.Frame{Patch: wire.AppendPatch(wire.ProposalHeader{Receiver: c.to, Sender: c.from, Number: uint64(1000 + i)}.Append(nil), c.m), Body: wire.AppendBody(nil, c.m)}
 		if _, err := from.receive(new(wire.Decoder), &f); (err == nil) != (c.m.GetType() == raftpb.MsgProp) {
-			t.Errorf("%v with a proposal's number: %v", c.m.GetType(), err)
+			t.Errorf("receiving %v with a proposal header returned %v", c.m.GetType(), err)
 		}
 	}
-	eventually(t, "the last one is there", func() bool { return b.proposed()["last"] == 1 })
+	eventually(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
 	if got := b.proposed(); got["right"] != 1 || len(got) != 2 {
-		t.Errorf("raft got %v", got)
+		t.Errorf("raft received %v, want only right and last", got)
 	}
 	b.raft.mu.Lock()
 	defer b.raft.mu.Unlock()
 	if b.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp }) {
-		t.Error("an append that was sent again was taken")
+		t.Error("an append with a proposal header reached raft")
 	}
 	short := fabric.Frame{Patch: wire.ProposalHeader{Receiver: 1, Sender: 1, Number: 1}.Append(nil)[:5]}
 	if _, err := from.receive(new(wire.Decoder), &short); err == nil {
-		t.Error("a patch that ends early was taken")
+		t.Error("a truncated header was accepted")
 	}
 }
 
-// TestProposalsOnceWhoeverDials: the first copy of a proposal comes late, after raft got the second one and somebody
-// has dialled with another incarnation.
+// The original of a proposal arrives after its retransmission, and after a dial with a different
+// incarnation. It must still be recognized as a duplicate.
 func TestProposalsOnceWhoeverDials(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	from := b.dv.peer(a.id)
@@ -202,17 +203,17 @@ func TestProposalsOnceWhoeverDials(t *testing.T) {
 		}
 	}
 	give(b.dv.incarnation, 1000, m)
-	from.Met(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as when somebody dials
+	from.Met(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
 	give(0, 1000, m)
 	give(0, 1001, proposalMsg(a, b, "last"))
-	eventually(t, "the last one is there", func() bool { return b.proposed()["last"] == 1 })
+	eventually(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
 	if n := b.proposed()["once"]; n != 1 {
-		t.Errorf("raft got the proposal %d times", n)
+		t.Errorf("raft received the proposal %d times, want 1", n)
 	}
 }
 
-// TestNoRoomForProposals: a member has acknowledged more proposals than its raft has room for. All of them get there
-// once that takes them again, and other messages do not wait for them.
+// A member has acknowledged more proposals than its queue can hold. All of them must reach raft
+// once it accepts proposals again, and other messages must not wait behind them.
 func TestNoRoomForProposals(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, ProposalQueue: 1}}
 	nodes := startNodes(t, o, o)
@@ -234,20 +235,21 @@ func TestNoRoomForProposals(t *testing.T) {
 		a.tr.Send([]*raftpb.Message{proposalMsg(a, b, fmt.Sprint(i))})
 	}
 	a.tr.Send([]*raftpb.Message{beatMsg(a.id, b.id, 1)})
-	b.raft.wait(t, "a heartbeat passes", func() bool {
+	b.raft.wait(t, "a heartbeat overtakes the proposals", func() bool {
 		return b.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgHeartbeat })
 	})
-	eventually(t, "some come back and are sent again", func() bool { return a.dv.peer(b.id).counted(t, "raftdv_proposals_resent_total", "") > 0 })
+	eventually(t, "some proposals are returned and retransmitted", func() bool { return a.dv.peer(b.id).counted(t, "raftdv_proposals_resent_total", "") > 0 })
 	release()
-	eventually(t, "all have arrived", func() bool { return len(b.proposed()) == many })
+	eventually(t, "all proposals have arrived", func() bool { return len(b.proposed()) == many })
 	for data, n := range b.proposed() {
 		if n != 1 {
-			t.Errorf("proposal %s has come %d times", data, n)
+			t.Errorf("proposal %s arrived %d times", data, n)
 		}
 	}
 }
 
-// TestForgedReturns: what a peer gives back is a proposal of this process, and goes nowhere but to that peer.
+// A returned proposal is accepted only if this process sent it, and only from the peer that it was
+// sent to.
 func TestForgedReturns(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	from := a.dv.peer(b.id)
@@ -255,20 +257,20 @@ func TestForgedReturns(t *testing.T) {
 		life uint64
 		m    *raftpb.Message
 	}{
-		"of another process":  {a.dv.incarnation - 1, proposalMsg(a, b, "x")},
-		"for somebody else":   {a.dv.incarnation, proposalMsg(a, a, "x")},
-		"another message":     {a.dv.incarnation, appendMsg(a.id, b.id, 7, "x")},
-		"nothing is proposed": {a.dv.incarnation, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2))}},
+		"from another incarnation":    {a.dv.incarnation - 1, proposalMsg(a, b, "x")},
+		"addressed to another member": {a.dv.incarnation, proposalMsg(a, a, "x")},
+		"not a proposal":              {a.dv.incarnation, appendMsg(a.id, b.id, 7, "x")},
+		"no entries":                  {a.dv.incarnation, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2))}},
 	} {
 		patch := wire.ProposalHeader{Sender: c.life, Number: 1, Returned: true}.Append(nil)
 		if _, err := from.receive(new(wire.Decoder), &fabric.Frame{Patch: wire.AppendPatch(patch, c.m), Body: wire.AppendBody(nil, c.m)}); err == nil {
-			t.Errorf("%s: taken back", name)
+			t.Errorf("%s: the returned message was accepted", name)
 		}
 	}
 }
 
-// TestProposalsOnceOverTwoFabrics is the same with real copies: the first one waits in the udp port behind a message that
-// raft is slow to take, the second one comes by the stream.
+// Duplicates are also detected across fabrics. The original waits in the udp port behind a message
+// that blocks raft, and the retransmission arrives over the stream.
 func TestProposalsOnceOverTwoFabrics(t *testing.T) {
 	a, b := pairOn(t, FabricUDP, FabricStream)
 	blocked, free := b.stickAtAppend()
@@ -277,11 +279,11 @@ func TestProposalsOnceOverTwoFabrics(t *testing.T) {
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "once")})
 	time.Sleep(20 * time.Millisecond)
 	a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, fabric.MemberID(b.id), 0, false) })
-	time.Sleep(300 * time.Millisecond)                                                                                                       // the second copy is there
-	b.dv.peer(a.id).Met(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as when somebody dials
+	time.Sleep(300 * time.Millisecond)                                                                                                       // Let the retransmission arrive.
+	b.dv.peer(a.id).Met(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
 	close(free)
 	time.Sleep(300 * time.Millisecond)
 	if n := b.proposed()["once"]; n != 1 {
-		t.Errorf("raft got the proposal %d times", n)
+		t.Errorf("raft received the proposal %d times, want 1", n)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// directMarker stands for the direct connection to a peer URL. It responds with directStatus.
+// directMarker replaces the direct connection to a peer URL. It responds with directStatus.
 type directMarker struct{}
 
 const directStatus = http.StatusTeapot
@@ -21,7 +21,7 @@ func (directMarker) RoundTrip(*http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: directStatus, Body: http.NoBody}, nil
 }
 
-// request sends a GET with a token from a to b's URL.
+// request sends a GET with an Authorization header from a to b's URL.
 func request(t *testing.T, a, b *node, path string, direct http.RoundTripper) (status int, body []byte) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -43,7 +43,7 @@ func request(t *testing.T, a, b *node, path string, direct http.RoundTripper) (s
 }
 
 // requestArrives checks that a's requests reach b's handler intact without a direct connection,
-// also those with a response of several frames.
+// including a request whose response spans several frames.
 func requestArrives(t *testing.T, a, b *node) {
 	t.Helper()
 	padding := bytes.Repeat([]byte("0123456"), 400_000)
@@ -155,6 +155,6 @@ func TestRequestsUseATrustedFabricWhileThePeerURLIsCut(t *testing.T) {
 	a, b := w.nodes[0], w.nodes[1]
 	onRoute(t, FabricUDP, a, b)
 	w.cut(a, b, true)
-	eventually(t, "the control stream is given up", func() bool { return !a.dv.peer(b.id).control.Dialled() })
+	eventually(t, "the control stream is closed", func() bool { return !a.dv.peer(b.id).control.Dialled() })
 	requestArrives(t, a, b)
 }

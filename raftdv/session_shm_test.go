@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/session"
 )
 
-// withShm is a configuration whose members of one test meet.
+// withShm returns a Config with a new ShmDir. Members that use the same result can share memory.
 func withShm(t testing.TB) Config {
 	t.Helper()
 	testenv.Require(t, testenv.Kernel(3, 17)) // memfd_create
@@ -28,29 +28,28 @@ func withShm(t testing.TB) Config {
 	return Config{ShmDir: filepath.Join(dir, "shm")}
 }
 
-// Members that do not share memory with each other use the next fabric, and
-// say why where somebody has to mend it.
+// Members that cannot share memory fall back to the next fabric and report the reason.
 func TestShmNeedsCommonGround(t *testing.T) {
 	with := withShm(t)
 	for name, c := range map[string]struct {
 		other Config
 		why   string
 	}{
-		"peer without": {Config{}, "does not offer it"},
-		"elsewhere":    {withShm(t), "same --dv-shm-dir"},
+		"peer without shm": {Config{}, "does not offer it"},
+		"elsewhere":        {withShm(t), "same --dv-shm-dir"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: with}, nodeOptions{config: c.other})
 			onRoute(t, FabricUDP, nodes...)
 			exchange(t, nodes)
 			if why := nodes[0].dv.State().Peers[0].SessionError; !strings.Contains(why, c.why) {
-				t.Errorf("side error %q, want %q in it", why, c.why)
+				t.Errorf("SessionError = %q, want it to contain %q", why, c.why)
 			}
 		})
 	}
 }
 
-// That peers run on other hosts is the normal case: nothing is counted.
+// A peer on another host is the normal case, so it is not counted as a fallback.
 func TestNoSessionIsCounted(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	n.start(t, nodeOptions{})
@@ -59,14 +58,15 @@ func TestNoSessionIsCounted(t *testing.T) {
 	p := n.dv.peer(2)
 	count := func() int { return p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`) }
 	if p.noSession(n.dv.ports[0], session.ErrElsewhere); count() != 0 {
-		t.Errorf("counted %d for a peer on another host", count())
+		t.Errorf("counted %d fallbacks for a peer on another host, want 0", count())
 	}
 	if p.noSession(n.dv.ports[0], errors.New("the peer does not offer it")); count() != 1 {
-		t.Errorf("counted %d for a peer that does not offer the fabric", count())
+		t.Errorf("counted %d fallbacks for a peer that does not offer the fabric, want 1", count())
 	}
 }
 
-// What keeps a port from meeting a peer can be seen. It is told, once, if somebody has to mend it.
+// The state shows why a port has no link to a peer. A reason that needs an operator's attention is
+// also reported, once.
 func TestNotMet(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	n.start(t, nodeOptions{})
@@ -84,15 +84,15 @@ func TestNotMet(t *testing.T) {
 	} {
 		p.notMet(n.dv.ports[0], c.why)
 		if got := p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`); got != c.told {
-			t.Errorf("%v: told %d times, want %d", c.why, got, c.told)
+			t.Errorf("%v: reported %d times, want %d", c.why, got, c.told)
 		}
 		if got := n.dv.State().Peers[0].Links[0].DownReason; got != c.why.Error() {
-			t.Errorf("down: %q, want %q", got, c.why)
+			t.Errorf("DownReason = %q, want %q", got, c.why)
 		}
 	}
 }
 
-// A peer that dies is known to be gone at once: no timeout has to pass.
+// The exit of a shm peer is detected immediately, without waiting for a timeout.
 func TestShmHearsOfDeath(t *testing.T) {
 	config := withShm(t)
 	config.ControlTimeout, config.AckTimeout = time.Minute, time.Hour
@@ -104,7 +104,7 @@ func TestShmHearsOfDeath(t *testing.T) {
 	eventually(t, "a uses another route", func() bool { return a.dv.peer(b.id).routeName() != FabricShm })
 	for _, l := range a.dv.State().Peers[0].Links {
 		if l.Fabric == FabricShm && !strings.Contains(l.DownReason, shm.ErrPeerClosed.Error()) && !strings.Contains(l.DownReason, shm.ErrNotEstablished.Error()) {
-			t.Errorf("link is down for %q", l.DownReason)
+			t.Errorf("unexpected DownReason %q", l.DownReason)
 		}
 	}
 	want := beatMsg(a.id, b.id, 9)
@@ -112,7 +112,7 @@ func TestShmHearsOfDeath(t *testing.T) {
 	arrives(t, a, b, want)
 }
 
-// A message that is larger than what shared memory takes goes another way.
+// A message that exceeds shm's frame size is sent over another fabric.
 func TestShmLargeMessages(t *testing.T) {
 	o := nodeOptions{config: withShm(t)}
 	nodes := startNodes(t, o, o)
@@ -141,13 +141,13 @@ func TestShmConfig(t *testing.T) {
 	} {
 		err := c.config.Validate()
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v, want %q", name, err, c.want)
+			t.Errorf("%s: Validate() = %v, want %q", name, err, c.want)
 		}
 	}
 	if got := (Config{ShmDir: "/x"}).withDefaults().Fabrics; got[0] != FabricShm {
-		t.Errorf("with a directory the fabrics are %v", got)
+		t.Errorf("default fabrics with ShmDir = %v, want shm first", got)
 	}
 	if _, err := (&Transport{}).openSessionPort("carrier pigeon", nil); err == nil || errors.Is(err, shm.ErrUnsupported) {
-		t.Errorf("unknown fabric: %v", err)
+		t.Errorf("opening an unknown fabric returned %v", err)
 	}
 }

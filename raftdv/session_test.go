@@ -13,8 +13,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestRemovedPeerHasNoSession: what was begun for a peer before it was removed opens nothing
-// after that.
+// A session handshake that is in progress when its peer is removed must not leave a session open.
 func TestRemovedPeerHasNoSession(t *testing.T) {
 	asked := make(chan struct{}, 1)
 	late := func(ctx context.Context, _, host string) ([]netip.Addr, error) {
@@ -23,26 +22,26 @@ func TestRemovedPeerHasNoSession(t *testing.T) {
 		default:
 		}
 		<-ctx.Done()
-		time.Sleep(20 * time.Millisecond) // in which the fabrics would be told that the peer is gone
+		time.Sleep(20 * time.Millisecond) // Give RemovePeer time to notify the fabrics if it does not wait.
 		return []netip.Addr{netip.MustParseAddr(host)}, nil
 	}
 	nodes := startStrangers(t, nodeOptions{lookup: late}, nodeOptions{})
 	a, b := nodes[0], nodes[1]
 	introduce(nodes)
-	<-asked // a opens a session with b
+	<-asked // a is opening a session with b.
 	a.tr.RemovePeer(b.id)
 	for _, r := range a.dv.ports {
 		if r.session == nil {
 			continue
 		}
 		if sessions := r.port.(fabric.StatsReporter).Stats(nil); len(sessions) > 0 {
-			t.Errorf("%s has a session with a member that was removed: %+v", r.name, sessions)
+			t.Errorf("%s has a session with a removed member: %+v", r.name, sessions)
 		}
 	}
 }
 
-// A peer whose name cannot be looked up for a while, as happens where members
-// and their names are made at the same time, is reached by udp afterwards.
+// A peer whose host name does not resolve at first, as when members and DNS records are created
+// together, is reached over udp once the name resolves.
 func TestNameIsLookedUpAgain(t *testing.T) {
 	var works atomic.Bool
 	var asked atomic.Int32
@@ -69,27 +68,26 @@ func TestNameIsLookedUpAgain(t *testing.T) {
 	a.tr.AddPeer(b.id, []string{b.url})
 	b.tr.AddPeer(a.id, []string{a.url})
 	onRoute(t, FabricStream, a)
-	eventually(t, "a has asked again and again", func() bool { return asked.Load() > 3 })
+	eventually(t, "a has retried the lookup several times", func() bool { return asked.Load() > 3 })
 	if why := a.dv.State().Peers[0].SessionError; !strings.Contains(why, "no such host") {
-		t.Errorf("side error %q", why)
+		t.Errorf("SessionError = %q, want the lookup error", why)
 	}
 	if n := a.dv.peer(b.id).counted(t, "raftdv_fallbacks_total", `,reason="no-session"`); n != 1 {
-		t.Errorf("one reason was counted %d times", n)
+		t.Errorf("the same failure was counted %d times, want 1", n)
 	}
 	works.Store(true)
 	onRoute(t, FabricUDP, a, b)
 	if why := a.dv.State().Peers[0].SessionError; why != "" {
-		t.Errorf("side error %q of a peer that is reached", why)
+		t.Errorf("SessionError = %q for a connected peer, want none", why)
 	}
 	settled := asked.Load()
 	exchange(t, []*node{a, b})
 	if asked.Load() != settled {
-		t.Error("the name is still looked up")
+		t.Error("the name is still being looked up")
 	}
 }
 
-// TestStreamsDoNotWaitForNames: while the name service does not answer, a control stream that ends is dialled
-// again as soon as always.
+// A hanging DNS lookup must not delay redialing a control stream.
 func TestStreamsDoNotWaitForNames(t *testing.T) {
 	o := nodeOptions{config: Config{AdvertiseUDP: "udp.example:7"}, lookup: func(ctx context.Context, _, _ string) ([]netip.Addr, error) {
 		<-ctx.Done()
@@ -97,14 +95,14 @@ func TestStreamsDoNotWaitForNames(t *testing.T) {
 	}}
 	nodes := startNodes(t, o, o)
 	a, b := nodes[0], nodes[1]
-	eventually(t, "both have shown their tokens", func() bool { return proven(a, b) && proven(b, a) })
+	eventually(t, "both members are authenticated", func() bool { return proven(a, b) && proven(b, a) })
 	for range 3 {
 		b.conns.cut()
 		cut := time.Now()
 		time.Sleep(500 * time.Millisecond)
-		eventually(t, "a hears b again", a.dv.peer(b.id).control.Dialled)
+		eventually(t, "a has redialed b", a.dv.peer(b.id).control.Dialled)
 		if took := time.Since(cut); took > 3*time.Second {
-			t.Fatalf("a heard nothing of b for %v", took)
+			t.Fatalf("reconnecting took %v", took)
 		}
 	}
 }

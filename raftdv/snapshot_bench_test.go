@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 )
 
-// BenchmarkSnapshot sends a database of 10 MiB by each fabric, and between stock
-// transports; its receiver saves it as etcd does.
+// BenchmarkSnapshot sends a 10 MiB database over each fabric and over stock rafthttp. The receiver
+// saves it as etcd does.
 func BenchmarkSnapshot(b *testing.B) {
 	for _, route := range DefaultFabrics("/") {
 		b.Run(route, func(b *testing.B) {

@@ -22,7 +22,7 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// restart gives a member a new process at its old address.
+// restart replaces a member with a new incarnation at the same address.
 func restart(t *testing.T, n *node, o nodeOptions, peers ...*node) *node {
 	t.Helper()
 	addr := n.listener.Addr().String()
@@ -37,8 +37,8 @@ func restart(t *testing.T, n *node, o nodeOptions, peers ...*node) *node {
 	return again
 }
 
-// What a receiver says of a snapshot that the sender's former process began is not
-// taken for the end of one that its present process sends.
+// The receiver's response to a snapshot from the sender's previous incarnation must not complete a
+// snapshot from the current incarnation.
 func TestSnapshotOfFormerProcess(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, SnapshotWindow: minSnapshotWindow, NoRelays: true}}
 	nodes := startNodes(t, o, o)
@@ -50,7 +50,7 @@ func TestSnapshotOfFormerProcess(t *testing.T) {
 		b.raft.process = func(_ context.Context, m *raftpb.Message) error {
 			if m.GetSnapshot().GetMetadata().GetIndex() == 1 {
 				once.Do(func() { close(taken) })
-				<-release // a disk or a raft that takes a moment
+				<-release // simulates a slow disk or raft
 			}
 			return nil
 		}
@@ -63,14 +63,14 @@ func TestSnapshotOfFormerProcess(t *testing.T) {
 	}
 	a2 := restart(t, a, o, b)
 	onRoute(t, FabricStream, a2, b)
-	eventually(t, "snapshots go by frames", func() bool {
+	eventually(t, "snapshots can be sent as frames", func() bool {
 		p := a2.dv.peer(2)
 		return p.control.Dialled() && p.said().Features&bootstrap.FeatureSnapshots != 0
 	})
 	const size = 16 << 20
 	source := &pacedReader{Reader: bytes.NewReader(randomDB(size))}
 	end := sendSnap(a2, 2, 2, source, size)
-	eventually(t, "the second one is under way", func() bool { return source.read.Load() > 1<<20 })
+	eventually(t, "the second snapshot is in progress", func() bool { return source.read.Load() > 1<<20 })
 	close(release)
 	select {
 	case ok := <-end:
@@ -78,7 +78,7 @@ func TestSnapshotOfFormerProcess(t *testing.T) {
 		b.raft.mu.Lock()
 		arrived := b.raft.has(func(m *raftpb.Message) bool { return m.GetSnapshot().GetMetadata().GetIndex() == 2 })
 		b.raft.mu.Unlock()
-		eventually(t, "the end is reported", func() bool {
+		eventually(t, "the result is reported", func() bool {
 			a2.raft.mu.Lock()
 			defer a2.raft.mu.Unlock()
 			return len(a2.raft.snapshots[2]) > 0
@@ -86,16 +86,16 @@ func TestSnapshotOfFormerProcess(t *testing.T) {
 		a2.raft.mu.Lock()
 		defer a2.raft.mu.Unlock()
 		if !ok || !arrived || got < size {
-			t.Errorf("ended with success=%v after %d of %d bytes were read; it reached the follower's raft: %v; the leader's was told %v (1: SnapshotFinish)",
+			t.Errorf("the transfer ended with success=%v after %d of %d bytes; reached the follower's raft: %v; reported to the leader: %v (1 is SnapshotFinish)",
 				ok, got, size, arrived, a2.raft.snapshots[2])
 		}
 	case <-time.After(patience):
-		t.Error("the second snapshot does not end")
+		t.Error("the second snapshot did not finish")
 	}
 }
 
-// The same when the sender's process dies in the middle: the receiver waits for the rest
-// for SnapshotStall, and says so every second.
+// The sender is killed during a transfer. Its next incarnation must be able to send a snapshot
+// while the receiver is still waiting for the rest of the old one.
 func TestSnapshotAfterKill(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true}}
 	nodes := startNodes(t, o, o)
@@ -105,21 +105,22 @@ func TestSnapshotAfterKill(t *testing.T) {
 	db := randomDB(size)
 	source := &pacedReader{Reader: bytes.NewReader(db)}
 	m := snap.NewMessage(snapMsg(1, 2, 1), nil, size)
-	m.ReadCloser = io.NopCloser(source) // without etcd's counter around it
+	m.ReadCloser = io.NopCloser(source) // bypasses etcd's byte counter
 	a.tr.SendSnapshot(m)
-	eventually(t, "most of it is there", func() bool { return source.read.Load() > size*3/4 })
-	a.dv.CutPeer(2) // a process that is killed says no farewell
+	eventually(t, "most of the snapshot has been sent", func() bool { return source.read.Load() > size*3/4 })
+	a.dv.CutPeer(2) // A killed process cannot notify its peer.
 	a2 := restart(t, a, o, b)
 	onRoute(t, FabricStream, a2, b)
-	eventually(t, "snapshots go by frames", func() bool {
+	eventually(t, "snapshots can be sent as frames", func() bool {
 		p := a2.dv.peer(2)
 		return p.control.Dialled() && p.said().Features&bootstrap.FeatureSnapshots != 0
 	})
 	wantEnd(t, sendSnap(a2, 2, 2, &pacedReader{Reader: bytes.NewReader(db)}, size), true)
 }
 
-// A receiver that has ended, or does not know the sender, ends its snapshot at once: raft
-// sends nothing else meanwhile. One whose process may live does not.
+// A transfer fails immediately if the receiver has exited or does not know the sender, because raft
+// sends nothing else to that follower in the meantime. It continues if the receiver may still be
+// alive.
 func TestSnapshotReceiverGone(t *testing.T) {
 	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	for name, c := range map[string]struct {
@@ -127,25 +128,26 @@ func TestSnapshotReceiverGone(t *testing.T) {
 		nobody bool
 		ends   bool
 	}{
-		"nobody is there":          {refused, true, true},
-		"only a way there is shut": {refused, false, false},
-		"a stranger":               {bootstrap.ErrStranger, false, true},
-		"another transport":        {bootstrap.ErrNotDV, false, true},
+		"process exited":                        {refused, true, true},
+		"dial refused but process may be alive": {refused, false, false},
+		"receiver does not know the sender":     {bootstrap.ErrStranger, false, true},
+		"receiver uses another transport":       {bootstrap.ErrNotDV, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: time.Hour}})[0]
-			p := newPeer(n.dv, 2, types.MustNewURLs([]string{"http://127.0.0.1:1"})) // it does not dial by itself
+			// The peer is not started, so it does not dial.
+			p := newPeer(n.dv, 2, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
 			defer p.control.Stop()
 			end := sendTo(n, p, 1)
 			p.Failed(c.err, c.nobody)
 			if ended := !endsOnlyNow(n, end); ended != c.ends {
-				t.Errorf("the transfer ended: %v, want %v", ended, c.ends)
+				t.Errorf("transfer ended = %v, want %v", ended, c.ends)
 			}
 		})
 	}
 }
 
-// silentProcess is a process of a peer that takes every frame and says nothing.
+// silentProcess is an incarnation of a peer that accepts every frame and never responds.
 type silentProcess struct {
 	snapshotPeer
 	incarnation uint64
@@ -154,7 +156,7 @@ type silentProcess struct {
 func (p silentProcess) Incarnation() uint64        { return p.incarnation }
 func (p silentProcess) Send(fabric.Outgoing) error { return nil }
 
-// sendTo sends a snapshot to a process of a peer, and returns how it ended.
+// sendTo sends a snapshot to one incarnation of a peer. The returned channel receives the result.
 func sendTo(n *node, p *peer, incarnation uint64) <-chan error {
 	end := make(chan error, 1)
 	m := &snap.Message{Message: snapMsg(uint64(n.id), uint64(p.id), 1)}
@@ -162,15 +164,16 @@ func sendTo(n *node, p *peer, incarnation uint64) <-chan error {
 	return end
 }
 
-// endsOnlyNow ends what is sent to member 2, and reports whether that was still under way.
+// endsOnlyNow aborts all transfers to member 2, and reports whether the given transfer was still in
+// progress.
 func endsOnlyNow(n *node, end <-chan error) bool {
 	now := errors.New("ended by the test")
 	n.dv.snapshots.Forgotten(2, 0, now)
 	return errors.Is(<-end, now)
 }
 
-// The process that answers a dial ends what was sent to the one before it, whether or not
-// anybody tells the sender that it was forgotten.
+// When a new incarnation responds to a dial, transfers to earlier incarnations fail even if the
+// receiver never rejects them.
 func TestSnapshotEndsWithNextProcess(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true, SnapshotStallTimeout: time.Hour}}
 	nodes := startNodes(t, o, o)
@@ -178,20 +181,20 @@ func TestSnapshotEndsWithNextProcess(t *testing.T) {
 	a, b := nodes[0], nodes[1]
 	p := a.dv.peer(2)
 	old, same := sendTo(a, p, p.incarnation()-1), sendTo(a, p, p.incarnation())
-	b.conns.cut() // a dials again
+	b.conns.cut() // This makes a redial.
 	select {
 	case <-old:
 	case <-time.After(patience):
-		t.Fatal("what went to the former process goes on")
+		t.Fatal("the transfer to the previous incarnation is still running")
 	}
 	if !endsOnlyNow(a, same) {
-		t.Error("what goes to the process that answered has ended as well")
+		t.Error("the transfer to the current incarnation was aborted too")
 	}
 }
 
-// A receiver that is killed before it has read in the log who the sender is does not know
-// it when it comes back, and one may come back as stock etcd: no frame reaches either. The
-// snapshot has failed then, whatever SnapshotStall is, and the next one goes by rafthttp.
+// A killed receiver may restart without knowing the sender, or as stock etcd. Frames reach it in
+// neither case, so the transfer must fail without waiting for SnapshotStallTimeout, and the next
+// snapshot must use rafthttp.
 func TestSnapshotToForgetfulReceiver(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true, SnapshotStallTimeout: time.Hour, RetryInterval: 50 * time.Millisecond}}
 	for name, as := range map[string]nodeOptions{"stranger": o, "stock": {stock: true}} {
@@ -203,9 +206,9 @@ func TestSnapshotToForgetfulReceiver(t *testing.T) {
 			db := randomDB(size)
 			source := &pacedReader{Reader: bytes.NewReader(db)}
 			end := sendSnap(a, 2, 1, source, size)
-			eventually(t, "some of it is there", func() bool { return source.read.Load() > size/4 })
+			eventually(t, "part of the snapshot has been sent", func() bool { return source.read.Load() > size/4 })
 			b.listener.Close()
-			b.conns.cut() // a process that is killed says no farewell
+			b.conns.cut() // A killed process cannot notify its peer.
 			restart(t, b, as)
 			wantEnd(t, end, false)
 			wantEnd(t, sendSnap(a, 2, 2, bytes.NewReader(db), size), true)
@@ -213,7 +216,7 @@ func TestSnapshotToForgetfulReceiver(t *testing.T) {
 	}
 }
 
-// pacedReader is a database that takes its time.
+// pacedReader is a slow reader that counts the bytes read.
 type pacedReader struct {
 	io.Reader
 	read atomic.Int64
@@ -226,15 +229,15 @@ func (r *pacedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// A snapshot within its message that no fabric takes is reported: raft sends nothing more
-// to that follower otherwise.
+// If no fabric can carry a snapshot that is embedded in its message, the failure must be reported.
+// Otherwise raft would send nothing more to that follower.
 func TestSnapshotMessageIsReported(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	n.start(t, nodeOptions{config: Config{RequireFabric: true, SnapshotStallTimeout: 300 * time.Millisecond}})
 	t.Cleanup(n.stop)
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
 	n.tr.Send([]*raftpb.Message{snapMsg(1, 2, 9)})
-	eventually(t, "raft is told that the snapshot is lost", func() bool {
+	eventually(t, "the failure is reported to raft", func() bool {
 		n.raft.mu.Lock()
 		defer n.raft.mu.Unlock()
 		return slices.Contains(n.raft.snapshots[2], raft.SnapshotFailure)

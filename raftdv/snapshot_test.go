@@ -41,10 +41,11 @@ func randomDB(size int) []byte {
 	return b
 }
 
-// sendSnap sends a database as etcd does and returns how it ended.
+// sendSnap sends a database as etcd does. The returned channel reports whether the transfer
+// succeeded.
 func sendSnap(n *node, to, index uint64, db io.Reader, size int) <-chan bool {
 	m := snap.NewMessage(snapMsg(uint64(n.id), to, index), nil, int64(size))
-	m.ReadCloser = io.NopCloser(db) // without etcd's counter, which must not be closed while it is read
+	m.ReadCloser = io.NopCloser(db) // bypasses etcd's byte counter, which must not be closed during a read
 	n.tr.SendSnapshot(m)
 	return m.CloseNotify()
 }
@@ -61,7 +62,7 @@ func wantEnd(t testing.TB, end <-chan bool, want bool) {
 	}
 }
 
-// wantSaved checks the file that the receiver's snapshotter made.
+// wantSaved checks that the receiver's snapshotter saved db.
 func wantSaved(t *testing.T, n *node, index uint64, db []byte) {
 	t.Helper()
 	file, err := snap.New(n.logger, n.snapDir).DBFilePath(index)
@@ -73,11 +74,11 @@ func wantSaved(t *testing.T, n *node, index uint64, db []byte) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, db) {
-		t.Fatalf("saved %d bytes, which are not the %d that were sent", len(got), len(db))
+		t.Fatalf("the saved file (%d bytes) differs from the database that was sent (%d bytes)", len(got), len(db))
 	}
 }
 
-// onlyFabric is a configuration with one fabric.
+// onlyFabric returns a Config that lists a single fabric.
 func onlyFabric(t testing.TB, name string) (c Config) {
 	if name == FabricShm {
 		c = withShm(t)
@@ -101,7 +102,7 @@ func TestSnapshotArrives(t *testing.T) {
 					return nodes[1].raft.has(func(m *raftpb.Message) bool { return m.GetSnapshot().GetMetadata().GetIndex() == index })
 				})
 			}
-			nodes[0].raft.wait(t, "the ends are reported", func() bool {
+			nodes[0].raft.wait(t, "all transfers are reported as finished", func() bool {
 				s := nodes[0].raft.snapshots[2]
 				return len(s) == 6 && !slices.Contains(s, raft.SnapshotFailure)
 			})
@@ -109,7 +110,7 @@ func TestSnapshotArrives(t *testing.T) {
 	}
 }
 
-// A program whose state fits a message sends the snapshot as one.
+// A program with a small state can embed the whole snapshot in the message.
 func TestSnapshotInMessage(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
@@ -117,12 +118,12 @@ func TestSnapshotInMessage(t *testing.T) {
 	nodes[1].raft.wait(t, "raft has the snapshot", func() bool {
 		return nodes[1].raft.has(func(m *raftpb.Message) bool { return m.GetSnapshot().GetMetadata().GetIndex() == 9 })
 	})
-	nodes[0].raft.wait(t, "the end is reported", func() bool {
+	nodes[0].raft.wait(t, "the transfer is reported as finished", func() bool {
 		return slices.Equal(nodes[0].raft.snapshots[2], []raft.SnapshotStatus{raft.SnapshotFinish})
 	})
 }
 
-// What the receiver says against a snapshot reaches the sender's raft.
+// A failure at either end of a transfer is reported to the sender.
 func TestSnapshotFails(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
@@ -131,7 +132,7 @@ func TestSnapshotFails(t *testing.T) {
 		b.raft.update(func() { b.raft.process = func(context.Context, *raftpb.Message) error { return errRefusedByTest } })
 		defer b.raft.update(func() { b.raft.process = nil })
 		wantEnd(t, sendSnap(a, 2, 1, strings.NewReader("db"), 2), false)
-		a.raft.wait(t, "failure is reported", func() bool { return slices.Contains(a.raft.snapshots[2], raft.SnapshotFailure) })
+		a.raft.wait(t, "the failure is reported", func() bool { return slices.Contains(a.raft.snapshots[2], raft.SnapshotFailure) })
 	})
 	t.Run("receiver's disk", func(t *testing.T) {
 		os.RemoveAll(b.snapDir)
@@ -143,7 +144,7 @@ func TestSnapshotFails(t *testing.T) {
 	t.Run("sender's source", func(t *testing.T) {
 		wantEnd(t, sendSnap(a, 2, 3, io.MultiReader(strings.NewReader("d"), failingReader{}), 1<<20), false)
 		if left, _ := os.ReadDir(b.snapDir); len(left) > 0 {
-			eventually(t, "the receiver drops what it has", func() bool {
+			eventually(t, "the receiver removes the partial file", func() bool {
 				left, _ := os.ReadDir(b.snapDir)
 				return len(left) == 0
 			})
@@ -154,9 +155,9 @@ func TestSnapshotFails(t *testing.T) {
 
 type failingReader struct{}
 
-func (failingReader) Read([]byte) (int, error) { return 0, errors.New("disk on fire") }
+func (failingReader) Read([]byte) (int, error) { return 0, errors.New("injected read error") }
 
-// slowReader lets a test act while a snapshot is under way.
+// slowReader calls action once the given number of bytes has been read.
 type slowReader struct {
 	io.Reader
 	at     int
@@ -174,8 +175,7 @@ func (s *slowReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// A snapshot goes on after its connections were cut in the middle, and after
-// the route changed.
+// A transfer resumes after its connections are cut and after its route changes.
 func TestSnapshotResumes(t *testing.T) {
 	for _, route := range DefaultFabrics("/") {
 		t.Run(route, func(t *testing.T) {
@@ -185,18 +185,18 @@ func TestSnapshotResumes(t *testing.T) {
 			onRoute(t, route, nodes...)
 			a, b := nodes[0], nodes[1]
 			db := randomDB(4 << 20)
-			cut := func() { a.conns.cut(); b.conns.cut() } // udp and shm follow
+			cut := func() { a.conns.cut(); b.conns.cut() } // This also takes down udp and shm.
 			end := sendSnap(a, 2, 1, &slowReader{Reader: bytes.NewReader(db), at: 1 << 20, action: cut}, len(db))
 			wantEnd(t, end, true)
 			wantSaved(t, b, 1, db)
 		})
 	}
-	t.Run("path changes", func(t *testing.T) {
+	t.Run("route changes", func(t *testing.T) {
 		o := nodeOptions{config: Config{SnapshotWindow: minSnapshotWindow}}
 		nodes := startNodes(t, o, o)
 		onRoute(t, FabricUDP, nodes...)
 		a, b := nodes[0], nodes[1]
-		loseSnapshot(a, a.dv.stream()) // so that it begins by udp
+		loseSnapshot(a, a.dv.stream()) // This makes the transfer start on udp.
 		db := randomDB(4 << 20)
 		var udp uint64
 		end := sendSnap(a, 2, 1, &slowReader{Reader: bytes.NewReader(db), at: 1 << 20, action: func() {
@@ -206,17 +206,17 @@ func TestSnapshotResumes(t *testing.T) {
 		wantEnd(t, end, true)
 		wantSaved(t, b, 1, db)
 		if stream := bulkFrames(a.dv.stream()); udp == 0 || stream == 0 {
-			t.Errorf("%d frames went by udp, %d by the stream: want some by each", udp, stream)
+			t.Errorf("%d frames were sent over udp and %d over the stream, want some over each", udp, stream)
 		}
 	})
 }
 
-// loseSnapshot has a fabric lose a frame of a snapshot to member 2.
+// loseSnapshot simulates the loss of a snapshot frame to member 2 on the given fabric.
 func loseSnapshot(n *node, by *fabricPort) {
 	(&receiver{t: n.dv, port: by}).snapshotSettled(&fabric.Resolution{To: 2, Ticket: 1, Err: fabric.ErrLost})
 }
 
-// bulkFrames counts what a fabric took for its only peer.
+// bulkFrames returns the number of frames that a fabric has sent on the bulk lane.
 func bulkFrames(r *fabricPort) (frames uint64) {
 	for _, l := range r.port.(fabric.StatsReporter).Stats(nil) {
 		frames += l.Lane[fabric.LaneBulk].Sent
@@ -224,7 +224,7 @@ func bulkFrames(r *fabricPort) (frames uint64) {
 	return frames
 }
 
-// deafTo keeps a member from being dialled: what it says by frames arrives nowhere.
+// deafTo rejects incoming control streams, so that the member cannot send frames to its peers.
 func deafTo(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == bootstrap.Path {
@@ -235,46 +235,45 @@ func deafTo(h http.Handler) http.Handler {
 	})
 }
 
-// A member whose answers cannot arrive gets its snapshot by rafthttp. Frames reach it
-// all the same.
+// A member that can receive frames but cannot send them gets its snapshot over rafthttp.
 func TestSnapshotOneWay(t *testing.T) {
 	config := Config{Fabrics: []string{FabricStream}, SnapshotStallTimeout: time.Hour, NoRelays: true}
 	nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: deafTo})
 	a, b := nodes[0], nodes[1]
-	eventually(t, "frames go one way", func() bool {
+	eventually(t, "frames flow in one direction only", func() bool {
 		return a.dv.peer(2).routeName() == FabricStream && b.dv.peer(1).routeName() == metrics.Rafthttp
 	})
-	eventually(t, "rafthttp goes", func() bool { return !a.tr.ActiveSince(2).IsZero() })
+	eventually(t, "rafthttp is connected", func() bool { return !a.tr.ActiveSince(2).IsZero() })
 	db := randomDB(1 << 20)
 	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(db), len(db)), true)
 	wantSaved(t, b, 1, db)
 
 	if (snapshotPeer{b.dv.peer(1)}).Answerable() {
-		t.Error("the receiver takes snapshots that it cannot answer")
+		t.Error("Answerable() = true for a receiver that cannot respond")
 	}
 }
 
-// A receiver that never answered is sent the next snapshot by rafthttp, and the
-// one after that by frames again.
+// After a receiver fails to respond to a snapshot, the next snapshot uses rafthttp, and later ones
+// use frames again.
 func TestSnapshotUnanswered(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: 6 * time.Second}}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
 	p := a.dv.peer(2)
-	b.dv.peer(1).paused.Store(true) // it drops what comes
+	b.dv.peer(1).paused.Store(true) // b drops all incoming frames.
 	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(randomDB(100)), 100), false)
 	b.dv.peer(1).paused.Store(false)
 	for i, want := range []bool{false, true, true} {
 		if got := p.takesSnapshots(); got != want {
-			t.Errorf("%d snapshots later: by frames %v, want %v", i+1, got, want)
+			t.Errorf("snapshot %d after the failure: uses frames = %v, want %v", i+1, got, want)
 		}
 	}
 	wantEnd(t, sendSnap(a, 2, 2, bytes.NewReader(randomDB(100)), 100), true)
 }
 
-// stuckSource gives nothing until it is closed.
+// stuckSource is a reader that blocks until it is closed.
 type stuckSource struct {
-	asked  chan struct{} // holds one
+	asked  chan struct{} // signaled when Read is called
 	closed chan struct{}
 	once   sync.Once
 }
@@ -286,7 +285,7 @@ func (s *stuckSource) Read([]byte) (int, error) {
 }
 func (s *stuckSource) Close() error { s.once.Do(func() { close(s.closed) }); return nil }
 
-// A database that gives nothing holds up neither raft nor the transport's end.
+// A transfer whose source blocks must end after SnapshotStallTimeout, or when the peer is removed.
 func TestSnapshotSourceStuck(t *testing.T) {
 	for name, stall := range map[string]time.Duration{"stall": 300 * time.Millisecond, "stop": time.Hour} {
 		t.Run(name, func(t *testing.T) {
@@ -295,10 +294,10 @@ func TestSnapshotSourceStuck(t *testing.T) {
 			a := nodes[0]
 			m := snap.NewMessage(snapMsg(1, 2, 1), nil, 100)
 			source := &stuckSource{asked: make(chan struct{}, 1), closed: make(chan struct{})}
-			m.ReadCloser = source // without etcd's counter around it
+			m.ReadCloser = source // bypasses etcd's byte counter
 			a.tr.SendSnapshot(m)
 			select {
-			case <-source.asked: // the receiver waits
+			case <-source.asked: // The transfer is now blocked.
 			case <-time.After(patience):
 				t.Fatal("the snapshot did not begin")
 			}
@@ -310,8 +309,8 @@ func TestSnapshotSourceStuck(t *testing.T) {
 	}
 }
 
-// Where messages go by datagrams, snapshots go by streams; by datagrams where those are
-// not listed, not up, or have lost some of one.
+// When messages use udp, snapshots use the stream fabric. They use udp only if the stream is not
+// listed, is down, or has lost snapshot frames.
 func TestSnapshotRoad(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
@@ -322,20 +321,20 @@ func TestSnapshotRoad(t *testing.T) {
 	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(db), len(db)), true)
 	wantSaved(t, nodes[1], 1, db)
 	if udp := a.dv.ports[p.route.Load()]; udp.name != FabricUDP || bulkFrames(udp) != 0 || bulkFrames(stream) < 5 {
-		t.Errorf("%d frames of a snapshot went by %s, %d by the stream; want 0 and 5 or more", bulkFrames(udp), udp.name, bulkFrames(stream))
+		t.Errorf("%d snapshot frames were sent over %s and %d over the stream, want 0 and at least 5", bulkFrames(udp), udp.name, bulkFrames(stream))
 	}
 	want := func(what, name string) {
 		t.Helper()
 		if r := (snapshotPeer{p}).port(fabric.LaneBulk, 1000); r == nil || r.name != name {
-			t.Errorf("%s: a snapshot goes by %v, want %s", what, r, name)
+			t.Errorf("%s: snapshot port = %v, want %s", what, r, name)
 		}
 	}
-	want("all is well", FabricStream)
+	want("all links up", FabricStream)
 	link := func(up bool) {
 		a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, stream.index, up) })
 	}
 	link(false)
-	want("there is none", FabricUDP)
+	want("stream down", FabricUDP)
 	link(true)
 	loseSnapshot(a, a.dv.ports[0])
 	want("udp has lost frames", FabricStream)
@@ -349,7 +348,7 @@ func TestSnapshotRoad(t *testing.T) {
 		}
 		a.dv.CutPeer(2)
 		if err := (snapshotPeer{p}).Send(f); !errors.Is(err, fabric.ErrLinkDown) {
-			t.Errorf("lane %v: %v for a frame to a peer that is cut off", lane, err)
+			t.Errorf("lane %v: Send() after CutPeer = %v, want ErrLinkDown", lane, err)
 		}
 		a.dv.MendPeer(2)
 	}

@@ -31,7 +31,7 @@ func testTLS(t testing.TB) transport.TLSInfo {
 	return info
 }
 
-// Every message arrives as it was sent, by every fabric, with and without peer TLS.
+// Messages arrive unchanged over every fabric, with and without peer TLS.
 func TestMessagesArrive(t *testing.T) {
 	tls := testTLS(t)
 	for _, c := range []struct {
@@ -52,7 +52,7 @@ func TestMessagesArrive(t *testing.T) {
 		})
 	}
 	t.Run("unix", func(t *testing.T) {
-		t.Chdir(t.TempDir()) // etcd names sockets like hosts, relative to where it runs
+		t.Chdir(t.TempDir()) // etcd names Unix sockets like hosts, relative to the working directory.
 		o := func(i int) nodeOptions { return nodeOptions{unix: fmt.Sprintf("localhost:%d", i)} }
 		nodes := startNodes(t, o(1), o(2))
 		onRoute(t, FabricStream, nodes...)
@@ -60,7 +60,7 @@ func TestMessagesArrive(t *testing.T) {
 	})
 }
 
-// exchange sends messages of each kind between all members.
+// exchange sends appends and heartbeats between all members and waits for them to arrive.
 func exchange(t *testing.T, nodes []*node) {
 	t.Helper()
 	const count = 50
@@ -73,7 +73,7 @@ func exchange(t *testing.T, nodes []*node) {
 					continue
 				}
 				m := appendMsg(n.id, to.id, uint64(i+1), "")
-				m.Entries = entries // shared, as raft does
+				m.Entries = entries // Raft also shares entries between messages.
 				msgs = append(msgs, m, beatMsg(n.id, to.id, uint64(i+1)))
 			}
 		}
@@ -84,12 +84,12 @@ func exchange(t *testing.T, nodes []*node) {
 	}
 }
 
-// arrives waits for a message that was sent. What was reported lost is sent
-// again, as raft does; what is lost without a report is a failure.
+// arrives waits for a message to arrive. Like raft, it resends the message when a loss is reported.
+// A loss without a report fails the test.
 func arrives(t *testing.T, from, to *node, want *raftpb.Message) {
 	t.Helper()
 	reported := 0
-	eventually(t, fmt.Sprintf("%s has %v %d of %s", to.id, want.GetType(), want.GetTerm(), from.id), func() bool {
+	eventually(t, fmt.Sprintf("member %s has received %v of term %d from %s", to.id, want.GetType(), want.GetTerm(), from.id), func() bool {
 		to.raft.mu.Lock()
 		here := to.raft.has(func(m *raftpb.Message) bool { return proto.Equal(m, want) })
 		to.raft.mu.Unlock()
@@ -104,26 +104,26 @@ func arrives(t *testing.T, from, to *node, want *raftpb.Message) {
 	})
 }
 
-// Accepts and heartbeat answers travel as rows and come out as messages.
+// Append responses travel in rows and reach the leader's raft as messages.
 func TestRowAcks(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	leader, follower := nodes[0], nodes[1]
 	ack := &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(uint64(follower.id)), To: new(uint64(leader.id)), Term: new(uint64(3)), Index: new(uint64(9))}
-	for range 3 { // equal ones count: raft leaves probe by a repeated accept
+	for range 3 { // Identical acks must all arrive, because a repeated ack takes raft out of the probe state.
 		before := 0
 		leader.raft.wait(t, "", func() bool { before = len(leader.raft.got); return true })
 		follower.tr.Send([]*raftpb.Message{proto.Clone(ack).(*raftpb.Message)})
-		leader.raft.wait(t, "the accept arrives", func() bool {
+		leader.raft.wait(t, "the ack arrives", func() bool {
 			return len(leader.raft.got) > before && proto.Equal(leader.raft.got[len(leader.raft.got)-1], ack)
 		})
 	}
 	if got := nodes[2].raft; got.has(func(*raftpb.Message) bool { return true }) {
-		t.Error("a row made a message at a member that it was not for")
+		t.Error("a row produced a message at a member that it was not addressed to")
 	}
 }
 
-// Who speaks for another member is refused, forwarded messages excepted.
+// A message whose From field names another member is rejected, unless it is a forwarded message.
 func TestSenderIsChecked(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
@@ -141,15 +141,15 @@ func TestSenderIsChecked(t *testing.T) {
 	}
 }
 
-// A stock peer is reached over rafthttp, in both directions, and a member that
-// is swapped is reached over the fabrics afterwards.
+// A stock peer is reached over rafthttp in both directions, and over fabrics once it is replaced by
+// this transport.
 func TestStockPeerIsSwapped(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{stock: true})
 	a, b := nodes[0], nodes[1]
-	eventually(t, "both are active", func() bool { return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1 })
+	eventually(t, "both members are active", func() bool { return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1 })
 	exchange(t, nodes)
 	if got := a.dv.peer(b.id).routeName(); got != metrics.Rafthttp {
-		t.Errorf("path to a stock peer is %s", got)
+		t.Errorf("route to a stock peer = %s, want rafthttp", got)
 	}
 	addr := b.listener.Addr().String()
 	b.stop()
@@ -175,14 +175,14 @@ func TestPauseAndCut(t *testing.T) {
 	a, b, c := nodes[0], nodes[1], nodes[2]
 	a.dv.CutPeer(b.id)
 	a.tr.Send([]*raftpb.Message{beatMsg(1, 2, 1), beatMsg(1, 3, 1)})
-	c.raft.wait(t, "the other peer still hears", func() bool { return len(c.raft.got) == 1 })
+	c.raft.wait(t, "the other peer receives its message", func() bool { return len(c.raft.got) == 1 })
 	b.tr.Send([]*raftpb.Message{beatMsg(2, 1, 1)})
 	a.dv.MendPeer(b.id)
 	a.tr.Send([]*raftpb.Message{beatMsg(1, 2, 2)})
-	b.raft.wait(t, "the mended peer hears", func() bool { return len(b.raft.got) > 0 })
+	b.raft.wait(t, "the peer receives a message after MendPeer", func() bool { return len(b.raft.got) > 0 })
 	b.raft.mu.Lock()
 	if b.raft.got[0].GetTerm() != 2 {
-		t.Errorf("a message passed the cut: %v", b.raft.got[0])
+		t.Errorf("a message was delivered despite CutPeer: %v", b.raft.got[0])
 	}
 	b.raft.mu.Unlock()
 	a.dv.Pause()
@@ -193,13 +193,13 @@ func TestPauseAndCut(t *testing.T) {
 		n.raft.wait(t, "resumed", func() bool { return n.raft.has(func(m *raftpb.Message) bool { return m.GetTerm() == 4 }) })
 		n.raft.mu.Lock()
 		if n.raft.has(func(m *raftpb.Message) bool { return m.GetTerm() == 3 }) {
-			t.Errorf("a message passed the pause")
+			t.Errorf("a message was delivered despite Pause")
 		}
 		n.raft.mu.Unlock()
 	}
 }
 
-// A proposal that raft does not take must not hold up anything else.
+// A proposal that blocks in raft must not delay other messages.
 func TestProposalsDoNotBlock(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
@@ -214,12 +214,12 @@ func TestProposalsDoNotBlock(t *testing.T) {
 	})
 	prop := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Entries: []*raftpb.Entry{{Data: []byte("x")}}}
 	nodes[0].tr.Send([]*raftpb.Message{prop, prop, beatMsg(1, 2, 7)})
-	nodes[1].raft.wait(t, "the heartbeat passes the proposal", func() bool {
+	nodes[1].raft.wait(t, "the heartbeat overtakes the proposal", func() bool {
 		return nodes[1].raft.has(func(m *raftpb.Message) bool { return m.GetTerm() == 7 })
 	})
 }
 
-// A member that is gone is inactive and reported; when it is back it is reached.
+// A stopped peer becomes inactive, and messages to it are reported as unreachable.
 func TestDeadPeer(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
@@ -246,10 +246,10 @@ func TestRemovedMemberIsTold(t *testing.T) {
 	select {
 	case err := <-nodes[1].errorC:
 		if !strings.Contains(err.Error(), "removed") {
-			t.Errorf("ErrorC got %v", err)
+			t.Errorf("ErrorC received %v, want ErrMemberRemoved", err)
 		}
 	case <-time.After(patience):
-		t.Fatal("ErrorC was not told")
+		t.Fatal("ErrorC received no error")
 	}
 }
 
@@ -265,12 +265,12 @@ func TestRequireNeverFallsBack(t *testing.T) {
 	b.raft.mu.Lock()
 	defer b.raft.mu.Unlock()
 	if len(b.raft.got) > 0 {
-		t.Error("a message went over rafthttp")
+		t.Error("a message was sent over rafthttp")
 	}
 }
 
-// A peer that speaks rafthttp as well dials its streams ten times a second: the member that
-// takes none does not warn each time of a peer that is not in the cluster.
+// A peer that also uses rafthttp dials its streams ten times per second. A member with
+// RequireFabric must reject them without logging a warning each time.
 func TestRequireRefusesStreamsQuietly(t *testing.T) {
 	for name, peer := range map[string]nodeOptions{"auto": {}, "stock": {stock: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -292,9 +292,9 @@ func TestRequireRefusesStreamsQuietly(t *testing.T) {
 					return nil
 				},
 			}, peer)
-			eventually(t, "its streams are dialled", func() bool { return dials.Load() > 4 })
+			eventually(t, "the peer has dialed rafthttp streams several times", func() bool { return dials.Load() > 4 })
 			if n := warnings.Load(); n > 0 {
-				t.Errorf("%d warnings of %d dials", n, dials.Load())
+				t.Errorf("%d warnings were logged for %d dials, want none", n, dials.Load())
 			}
 			if name == "auto" {
 				exchange(t, nodes)
@@ -313,7 +313,7 @@ func TestUnknownAndZeroTargetsAreDropped(t *testing.T) {
 	}
 }
 
-// A fabric that does not reach a peer is left out, and says why.
+// A fabric that cannot reach a peer is skipped, and the state shows the reason.
 func TestUnreachableFabricIsLeftOut(t *testing.T) {
 	dead := func(port int) nodeOptions {
 		return nodeOptions{config: Config{AdvertiseUDP: fmt.Sprintf("127.0.0.1:%d", port)}}
@@ -331,7 +331,7 @@ func TestUnreachableFabricIsLeftOut(t *testing.T) {
 	})
 }
 
-// A message that is too large for the route takes the next one that carries it.
+// A message that is too large for the current route uses the next fabric that can carry it.
 func TestLargeMessageTakesTheNextRoad(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
@@ -343,8 +343,7 @@ func TestLargeMessageTakesTheNextRoad(t *testing.T) {
 	}
 }
 
-// What raft reports of a peer is bounded: a burst of losses is one report, and
-// the last loss is reported.
+// A burst of losses results in few ReportUnreachable calls, but in at least one.
 func TestLossesAreReportedOncePerBurst(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	n.start(t, nodeOptions{config: Config{RequireFabric: true}})
@@ -354,19 +353,18 @@ func TestLossesAreReportedOncePerBurst(t *testing.T) {
 	for i := range burst {
 		n.tr.Send([]*raftpb.Message{beatMsg(1, 2, uint64(i+1))})
 	}
-	n.raft.wait(t, "a report", func() bool { return n.raft.unreachable[2] > 0 })
+	n.raft.wait(t, "a loss is reported", func() bool { return n.raft.unreachable[2] > 0 })
 	n.raft.mu.Lock()
 	defer n.raft.mu.Unlock()
 	if got := n.raft.unreachable[2]; got > burst/10 {
-		t.Errorf("%d reports of %d losses in a row", got, burst)
+		t.Errorf("%d reports for a burst of %d losses, want at most a tenth", got, burst)
 	}
 }
 
-// A member that removes a peer and adds it again gives it another token: the
-// side fabric comes back all the same.
+// After a peer is removed and added again, udp must come back into use.
 func TestPeerIsAddedAgain(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
-	for _, i := range []int{0, 1} { // the lower id and the higher one
+	for _, i := range []int{0, 1} { // Try both the lower and the higher ID.
 		onRoute(t, FabricUDP, nodes...)
 		n, other := nodes[i], nodes[1-i]
 		n.tr.RemovePeer(other.id)
