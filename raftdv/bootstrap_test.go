@@ -78,7 +78,7 @@ func proven(a, b *node) bool { return a.dv.peer(b.id).control.State().Proven }
 
 // A dialer that uses a member's ID but does not own its peer URL must not replace that member's
 // control stream.
-func TestImpostorDoesNotDisplace(t *testing.T) {
+func TestImpostorCannotReplaceControlStream(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
@@ -148,7 +148,7 @@ func (b *blackhole) serve(t *testing.T, in net.Conn) {
 }
 
 // By default the udp fabric binds the same address as the peer listener.
-func TestUDPBindsPeerListener(t *testing.T) {
+func TestUDPBindsPeerListenerAddress(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	_, port, err := net.SplitHostPort(n.listener.Addr().String())
 	if err != nil {
@@ -163,7 +163,7 @@ func TestUDPBindsPeerListener(t *testing.T) {
 }
 
 // A member behind a proxy or a port mapping offers udp only if its udp address is configured.
-func TestForwardedMemberOffersNoUDP(t *testing.T) {
+func TestMemberBehindProxyOffersUDPOnlyIfConfigured(t *testing.T) {
 	for name, c := range map[string]struct {
 		config Config
 		want   string
@@ -183,7 +183,7 @@ func TestForwardedMemberOffersNoUDP(t *testing.T) {
 
 // When the peer URL stops responding, the transport stops using udp and shm even though they still
 // work. TrustFabric lifts this rule for fabrics whose address was configured.
-func TestSideFabricObeysPeerURL(t *testing.T) {
+func TestFabricIsUnusedWhilePeerURLIsDown(t *testing.T) {
 	t.Run("udp", func(t *testing.T) { obeysPeerURL(t, Config{}, FabricUDP, false) })
 	t.Run("udp is trusted", func(t *testing.T) {
 		obeysPeerURL(t, Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}, FabricUDP, true)
@@ -227,7 +227,7 @@ func obeysPeerURL(t *testing.T, config Config, name string, trusted bool) {
 
 // Time during which this process was stalled does not count as a peer's silence, but later silence
 // does.
-func TestLateLoopStartsAnew(t *testing.T) {
+func TestLocalStallDoesNotCountAsPeerSilence(t *testing.T) {
 	tr := &Transport{cfg: Config{ControlTimeout: time.Hour}}
 	p := &peer{t: tr}
 	now := time.Now()

@@ -15,7 +15,7 @@ import (
 
 // A follower whose log differs from what its leader signed reports the mismatch in its state,
 // events and metrics.
-func TestClaims(t *testing.T) {
+func TestAuditReportsLogMismatch(t *testing.T) {
 	o := nodeOptions{config: Config{Audit: true, Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2}} }}}
 	nodes, index := startNodes(t, o, o), uint64(0)
 	eventually(t, "the follower suspects its leader", func() bool {

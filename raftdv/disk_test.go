@@ -19,7 +19,7 @@ import (
 
 // Both members restart, and the second one has lost log entries. Only the first member's
 // PeerPositionsFile records how long that log was.
-func TestDisksAreRemembered(t *testing.T) {
+func TestRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 	dir := t.TempDir()
 	live := func(index uint64, logged func(zapcore.Entry) error) []*node {
 		var options []nodeOptions
@@ -111,7 +111,7 @@ func TestIncarnationsDifferWhenTheFileCannotBeWritten(t *testing.T) {
 }
 
 // Each rollback event has a log message and updates the member's RollbackState.
-func TestDiskEvents(t *testing.T) {
+func TestRollbackEventsUpdateState(t *testing.T) {
 	spot := func(term, lastTerm, lastIndex uint64) wire.Spot {
 		return wire.Spot{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
 	}

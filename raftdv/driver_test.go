@@ -127,7 +127,7 @@ func asleep(t *testing.T, g *driver) {
 }
 
 // The timer loop must wake up for a deadline that an input has moved to an earlier time.
-func TestDeadlineMovesForward(t *testing.T) {
+func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
 	n := lonely(t, ElectionsOff)
 	g := &n.dv.driver
 	lead(t, g)
@@ -154,7 +154,7 @@ func TestDeadlineMovesForward(t *testing.T) {
 }
 
 // Enabling elections in an idle cluster must not cause any suspicion.
-func TestSwitchedOnAtRest(t *testing.T) {
+func TestEnablingElectionsCausesNoSuspicion(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOff)
 	leaderOf(t, rafts)
 	for range 3 {
@@ -201,7 +201,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 
 // Invariant E3: no message is delayed for longer than the hold limit, even if the timer loop was
 // waiting for a later deadline.
-func TestHeldUntilHold(t *testing.T) {
+func TestHeldMessageIsReleasedWithinLimit(t *testing.T) {
 	n := lonely(t, ElectionsOff)
 	g := &n.dv.driver
 	second, third := lead(t, g)
@@ -227,7 +227,7 @@ func TestHeldUntilHold(t *testing.T) {
 
 // The arbiter must keep sending heartbeats while Config.Members blocks. No peer sends anything, so
 // only the timer can advance it.
-func TestMembersMayBlock(t *testing.T) {
+func TestHeartbeatsContinueWhileMembersBlocks(t *testing.T) {
 	g := &lonely(t, ElectionsOn).dv.driver
 	g.membership.asking.Lock() // as when etcd is applying a membership change
 	defer g.membership.asking.Unlock()
@@ -252,7 +252,7 @@ func within(d time.Duration, ok func() bool) bool {
 }
 
 // A peer must not be suspected while its messages are waiting for a blocked local raft.
-func TestBlockedRaftSuspectsNobody(t *testing.T) {
+func TestBlockedRaftCausesNoSuspicion(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	testenv.RetryTiming(t, inTime, func() (wrong []string) {
 		leader := leaderOf(t, rafts)
@@ -279,7 +279,7 @@ func TestBlockedRaftSuspectsNobody(t *testing.T) {
 }
 
 // Gathering metrics concurrently with Start must be safe.
-func TestGatherWhileStarting(t *testing.T) {
+func TestMetricsCanBeGatheredDuringStart(t *testing.T) {
 	var wg sync.WaitGroup
 	var over atomic.Bool
 	wg.Go(func() {
@@ -299,7 +299,7 @@ func TestGatherWhileStarting(t *testing.T) {
 }
 
 // A held message must reach raft before later messages from the same peer.
-func TestReleasedBeforeLater(t *testing.T) {
+func TestHeldMessagesAreNotOvertaken(t *testing.T) {
 	n := lonely(t, ElectionsOn)
 	g := &n.dv.driver
 	_, third := lead(t, g)
@@ -349,7 +349,7 @@ func TestReleasedBeforeLater(t *testing.T) {
 }
 
 // A queued MsgTimeoutNow must be discarded if elections are switched off before raft receives it.
-func TestNoCampaignAfterOff(t *testing.T) {
+func TestNoCampaignAfterElectionsAreDisabled(t *testing.T) {
 	n := lonely(t, ElectionsOn)
 	g := &n.dv.driver
 	entered, gate := make(chan struct{}), make(chan struct{})
@@ -403,7 +403,7 @@ func (c *stuckCore) Write(e zapcore.Entry, _ []zapcore.Field) error {
 }
 
 // Send must not block while the logger is blocked on a message about the election mode.
-func TestSlowLogHoldsUpNobody(t *testing.T) {
+func TestSlowLoggerDoesNotBlockSend(t *testing.T) {
 	core := &stuckCore{Core: zapcore.NewNopCore(), line: "elections are raft's own", entered: make(chan struct{}), gate: make(chan struct{})}
 	var members atomic.Pointer[Members]
 	members.Store(&Members{Voters: []fabric.MemberID{1}})
@@ -431,7 +431,7 @@ func TestSlowLogHoldsUpNobody(t *testing.T) {
 }
 
 // When two goroutines refresh the membership concurrently, the later result must win.
-func TestRefreshKeepsTheNewest(t *testing.T) {
+func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 	var asks atomic.Int32
 	var slow atomic.Bool
 	entered, gate := make(chan struct{}), make(chan struct{})
@@ -469,7 +469,7 @@ func TestRefreshKeepsTheNewest(t *testing.T) {
 
 // A message that raft rejects must not affect the arbiter. Otherwise a removed member could raise
 // the arbiter's term and make it suspect a healthy leader.
-func TestRemovedMemberIsNotHeard(t *testing.T) {
+func TestRemovedMemberCannotRaiseArbiterTerm(t *testing.T) {
 	n := lonely(t, ElectionsOn)
 	lead(t, &n.dv.driver)
 	n.raft.mu.Lock()
@@ -498,7 +498,7 @@ func TestRemovedMemberIsNotHeard(t *testing.T) {
 
 // Rounds of an election that was interrupted by a mode change must not be counted toward the next
 // election.
-func TestRoundsEndWithTheMode(t *testing.T) {
+func TestModeChangeResetsElectionRounds(t *testing.T) {
 	n := lonely(t, ElectionsOn)
 	g := &n.dv.driver
 	lead(t, g)
@@ -524,7 +524,7 @@ func TestRoundsEndWithTheMode(t *testing.T) {
 
 // Config.Members must be polled while the arbiter is off, because its result is what turns the
 // arbiter on.
-func TestMembersAreAskedWhileOff(t *testing.T) {
+func TestMembershipIsPolledWhileElectionsAreOff(t *testing.T) {
 	var asked atomic.Int32
 	nodes := startNodes(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: func() (m Members) {
 		asked.Add(1)
@@ -626,7 +626,7 @@ func returns(t *testing.T, what string, f func()) {
 
 // Send must not block while a port is blocked in Publish. Acks sent in the meantime go out with the
 // next row.
-func TestRowsWaitForNoSocket(t *testing.T) {
+func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{}, port, 2)
 	release := sync.OnceFunc(func() { close(port.free) })
@@ -653,7 +653,7 @@ func TestRowsWaitForNoSocket(t *testing.T) {
 
 // Rows for views and ordering may block on a port, so raft's goroutine must not be the one that
 // publishes them.
-func TestRaftOrdersNothing(t *testing.T) {
+func TestSendDoesNotPublishViewRows(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{
 		ViewFile: filepath.Join(t.TempDir(), "view"),
@@ -686,7 +686,7 @@ func TestRaftOrdersNothing(t *testing.T) {
 
 // When several fabrics report link changes concurrently, the final route must match the final link
 // states.
-func TestLinksAtOnce(t *testing.T) {
+func TestConcurrentLinkChangesLeaveCorrectRoute(t *testing.T) {
 	n := startNodes(t, nodeOptions{config: Config{Fabrics: []string{FabricUDP, FabricStream}}})[0]
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"}) // No server listens there.
 	p := n.dv.peer(2)
@@ -704,7 +704,7 @@ func TestLinksAtOnce(t *testing.T) {
 
 // Advance must be called on time even if an input moves the deadline before the one that the timer
 // loop is waiting for.
-func TestDeadlineThatMoves(t *testing.T) {
+func TestAdvanceIsOnTimeAfterDeadlineMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		members := Members{Voters: []fabric.MemberID{1, 2, 3}}
 		tr := bareTransport(t, Config{ElectionTimeout: time.Second, Elections: ElectionsOn, Members: func() Members { return members }, PreVote: true, CheckQuorum: true,

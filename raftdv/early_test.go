@@ -59,7 +59,7 @@ func oneRoundTrip(_ int, c *Config) { c.QuorumReads, c.EarlyCommit = true, true 
 
 // Followers commit early and serve quorum reads. A read at the leader must include a write that a
 // follower has committed early, even though the leader does not know yet that it is committed.
-func TestOneRoundTrip(t *testing.T) {
+func TestEarlyCommitAndQuorumReadsAreLinearizable(t *testing.T) {
 	rafts := startRaftsWith(t, 3, ElectionsOn, oneRoundTrip)
 	leader := leaderOf(t, rafts)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -123,7 +123,7 @@ func (idle) AppliedIndex() uint64             { return 0 }
 func (idle) ApplyWait(uint64) <-chan struct{} { return nil }
 
 // If no quorum responds, Read returns the result of raft's ReadIndex.
-func TestReadAsksRaft(t *testing.T) {
+func TestReadFallsBackToReadIndex(t *testing.T) {
 	tr := listening(t)
 	for _, want := range []error{nil, errRefusedByTest} {
 		asked := 0
@@ -139,7 +139,7 @@ func TestReadAsksRaft(t *testing.T) {
 
 // Read returns when its context is done, and leaves no state behind. When the transport stops, Read
 // returns the error from readIndex.
-func TestReadEnds(t *testing.T) {
+func TestReadReturnsOnCancelAndStop(t *testing.T) {
 	tr := listening(t)
 	hang := func(ctx context.Context) error {
 		select {
@@ -167,7 +167,7 @@ func TestReadEnds(t *testing.T) {
 
 // With both features disabled, Read uses only ReadIndex, and the member does not advertise quorum
 // reads.
-func TestOneRoundTripOff(t *testing.T) {
+func TestReadUsesReadIndexWhenQuorumReadsAreOff(t *testing.T) {
 	members := func() Members { return Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1} }
 	on := nodeOptions{config: Config{Fabrics: []string{FabricStream}, Members: members, QuorumReads: true, EarlyCommit: true}}
 	off := on

@@ -17,13 +17,13 @@ import (
 )
 
 // Closing the connections to a live leader must not cause an election.
-func TestClosedConnectionsDeposeNobody(t *testing.T) {
+func TestClosedConnectionsDoNotDeposeLeader(t *testing.T) {
 	testenv.RetryTiming(t, inTime, func() []string { return closeConnections(t, func(*raftNode, *raftNode) {}) })
 }
 
 // Negative control: if every closed connection were treated as a crash, the leader would be
 // deposed.
-func TestDeathsByConnectionDepose(t *testing.T) {
+func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
 	if deposed := closeConnections(t, func(r, leader *raftNode) { r.dv.peer(leader.id).Died() }); len(deposed) == 0 {
 		t.Error("the leader was not deposed although all followers considered it dead")
 	}
@@ -90,7 +90,7 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 
 // A leader must not be declared dead when its connections and the next dial are reset, or when its
 // listener closes while its own outgoing connection is still open.
-func TestResetIsNoDeath(t *testing.T) {
+func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		both, refusing bool
@@ -191,7 +191,7 @@ func (f *forwarder) forward(in net.Conn) {
 
 // A leader's exit must be detected behind a proxy that keeps accepting connections, including when
 // a new incarnation starts immediately.
-func TestEndBehindProxy(t *testing.T) {
+func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		t.Run(fmt.Sprintf("again=%v", again), func(t *testing.T) {
 			f := newForwarder(t)

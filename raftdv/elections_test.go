@@ -213,7 +213,7 @@ const inTime = 20 * time.Millisecond
 
 // When the leader's process exits, the nominee succeeds it in one round, before raft's own timers
 // fire.
-func TestLeaderEnds(t *testing.T) {
+func TestCrashedLeaderIsReplacedInOneRound(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprintf("n=%d", n), func(t *testing.T) {
 			testenv.RetryTiming(t, inTime, func() []string { return leaderEnds(t, n, ElectionsOn) })
@@ -222,7 +222,7 @@ func TestLeaderEnds(t *testing.T) {
 }
 
 // Negative control: without an arbiter, no member is nominated.
-func TestLeaderEndsUnarbitrated(t *testing.T) {
+func TestNoNominationWhenElectionsAreOff(t *testing.T) {
 	wrong := leaderEnds(t, 3, ElectionsOff)
 	if !slices.ContainsFunc(wrong, func(w string) bool { return strings.Contains(w, "0 nominations of the leader") }) {
 		t.Errorf("problems without an arbiter = %q, want a missing nomination", wrong)
@@ -338,7 +338,7 @@ func course(t *testing.T, won, old *raftNode, since uint64) (suspicion, nominati
 
 // A silent leader is suspected and replaced in the next term. On a loaded machine the first attempt
 // may time out; each later attempt uses a higher term than all earlier ones.
-func TestLeaderIsSilent(t *testing.T) {
+func TestSilentLeaderIsReplaced(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
 	arbitrated(t, rafts)
@@ -390,7 +390,7 @@ func TestRaisedElectionTimeoutRaisesSuspectAfter(t *testing.T) {
 
 // Pause must also suppress rows, which would show that the leader is alive. Only the leader is
 // paused, so the followers would still accept its rows.
-func TestPauseWithholdsRows(t *testing.T) {
+func TestPausedLeaderIsReplaced(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
 	arbitrated(t, rafts)
@@ -402,7 +402,7 @@ func TestPauseWithholdsRows(t *testing.T) {
 
 // Arbitration is off while a voter runs stock rafthttp, and turns on once that member is no longer
 // a voter.
-func TestStockVoter(t *testing.T) {
+func TestStockVoterDisablesArbitration(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn, 3)
 	leaderOf(t, rafts)
 	for _, r := range rafts[:2] {
@@ -425,7 +425,7 @@ func TestStockVoter(t *testing.T) {
 }
 
 // SetElections switches the mode of a running member.
-func TestSetElections(t *testing.T) {
+func TestSetElectionsSwitchesMode(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsObserve)
 	old := leaderOf(t, rafts)
 	if err := old.dv.SetElections(ElectionMode(9)); err == nil {
@@ -458,7 +458,7 @@ func TestSetElections(t *testing.T) {
 }
 
 // In observe mode the arbiter reports its decisions but never starts a campaign.
-func TestObserveTouchesNothing(t *testing.T) {
+func TestObserveModeStartsNoCampaign(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsObserve)
 	old := leaderOf(t, rafts)
 	eventually(t, "all members can endorse a nominee", func() bool {
@@ -487,7 +487,7 @@ func TestObserveTouchesNothing(t *testing.T) {
 	}
 }
 
-func TestElectionsNeedMembers(t *testing.T) {
+func TestElectionsRequireMembers(t *testing.T) {
 	if err := (Config{Elections: ElectionsOn}).Validate(); err == nil || !strings.Contains(err.Error(), "Config.Members") {
 		t.Errorf("Validate() = %v, want an error about Config.Members", err)
 	}
@@ -508,7 +508,7 @@ func TestElectionsNeedMembers(t *testing.T) {
 
 // Arbitration stays off if raft's election timeout is too short for an arbitrated election to
 // finish first.
-func TestShortElectionTimeout(t *testing.T) {
+func TestShortElectionTimeoutDisablesArbitration(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{
 		Elections: ElectionsOn, ElectionTimeout: 100 * time.Millisecond,
 		Members: func() Members { return Members{Voters: []fabric.MemberID{1}} },
@@ -521,7 +521,7 @@ func TestShortElectionTimeout(t *testing.T) {
 
 // A voter that has long been reachable only over rafthttp is treated as a stock member. A voter
 // that has just lost its fabrics is not, because it may have crashed.
-func TestOverRafthttp(t *testing.T) {
+func TestRafthttpOnlyVoterDisablesArbitration(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{RetryInterval: time.Hour}}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	p := nodes[0].dv.peer(2)
@@ -549,7 +549,7 @@ func TestOverRafthttp(t *testing.T) {
 
 // A partitioned voter must not be treated as a stock member, even though rafthttp still considers
 // it active. Otherwise the remaining members would lose fast elections.
-func TestSilentVoter(t *testing.T) {
+func TestPartitionedVoterIsNotTreatedAsStock(t *testing.T) {
 	o := nodeOptions{config: Config{RetryInterval: time.Hour, ControlTimeout: 500 * time.Millisecond}}
 	nodes := startStrangers(t, o, o)
 	hole := newBlackhole(t, nodes[1].listener.Addr().String())
@@ -574,7 +574,7 @@ func TestSilentVoter(t *testing.T) {
 
 // The reason why arbitration is off must survive repeated refreshes for as long as its cause
 // remains.
-func TestReasonsStay(t *testing.T) {
+func TestModeReasonSurvivesRefresh(t *testing.T) {
 	var many []fabric.MemberID
 	for i := range election.MaxMembers + 1 {
 		many = append(many, fabric.MemberID(i+1))

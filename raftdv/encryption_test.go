@@ -140,7 +140,7 @@ func TestFIPSOnlyModeUsesStream(t *testing.T) {
 		onRoute(t, FabricShm, nodes...)
 		exchange(t, nodes)
 	})
-	t.Run("claims", TestClaims)
+	t.Run("claims", TestAuditReportsLogMismatch)
 	t.Run("relay", TestRelay)
 }
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestEventLog(t *testing.T) {
+func TestEventLogKeepsNewestEvents(t *testing.T) {
 	var l eventLog
 	events, missed, changed := l.after(0)
 	if len(events) != 0 || missed != 0 {
@@ -47,7 +47,7 @@ func TestEventLog(t *testing.T) {
 }
 
 // A transport publishes route, link and activity events with consecutive numbers.
-func TestTransportTellsWhatHappens(t *testing.T) {
+func TestTransportPublishesPeerEvents(t *testing.T) {
 	before := LastEvent()
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
@@ -89,7 +89,7 @@ func note(seen map[string]bool, e *Event) {
 	}
 }
 
-func TestEventText(t *testing.T) {
+func TestEventString(t *testing.T) {
 	for want, e := range map[string]Event{
 		"messages to 2 take stream, not udp any more: timeout": {Peer: "2", Route: &RouteEvent{"udp", "stream", "timeout"}},
 		"messages to 2 take udp, not rafthttp any more":        {Peer: "2", Route: &RouteEvent{From: "rafthttp", To: "udp"}},

@@ -70,7 +70,7 @@ func farAway(t *testing.T, target string, rtt time.Duration, dials *atomic.Int64
 
 // Two members with a 300 ms round trip that start simultaneously must connect without repeatedly
 // canceling each other's dials.
-func TestFarApart(t *testing.T) {
+func TestDistantMembersConnectWithFewDials(t *testing.T) {
 	o := nodeOptions{config: Config{RequireFabric: true, Fabrics: []string{FabricStream}}, tls: testTLS(t)}
 	a, b := newNode(t, 1, o), newNode(t, 2, o)
 	for _, n := range []*node{a, b} {

@@ -18,7 +18,7 @@ import (
 
 // After applying a snapshot, etcd removes all peers and adds them again. A peer that is added again
 // with the same URLs keeps its tokens, and a peer with different URLs does not.
-func TestPeerAddedAgain(t *testing.T) {
+func TestReaddedPeerKeepsTokensOnlyForSameURLs(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	a, b := nodes[0], nodes[1]
 	onRoute(t, FabricUDP, nodes...)
@@ -40,7 +40,7 @@ func TestPeerAddedAgain(t *testing.T) {
 	}
 }
 
-func TestFormerPeersAreBounded(t *testing.T) {
+func TestRemovedPeerHistoryIsBounded(t *testing.T) {
 	var f formerPeers
 	for id := range types.ID(3 * maxFormer) {
 		f.keep(&peer{id: id, control: new(bootstrap.Peer)})
@@ -53,7 +53,7 @@ func TestFormerPeersAreBounded(t *testing.T) {
 
 // A process claims the highest possible incarnation. Its successor has an ordinary, lower one, and
 // must still be accepted on fabrics, in rows, in views and for forwarded proposals.
-func TestHighestLife(t *testing.T) {
+func TestMaximumIncarnationDoesNotBlockSuccessor(t *testing.T) {
 	options := func(name string) nodeOptions {
 		return nodeOptions{config: Config{
 			ViewFile: filepath.Join(t.TempDir(), name), Elections: ElectionsOn, IncarnationFile: filepath.Join(t.TempDir(), "life"),
@@ -99,7 +99,7 @@ func TestHighestLife(t *testing.T) {
 
 // Proposals with invented sender incarnations are ignored, and must not block those of the sender's
 // real incarnation.
-func TestInventedLives(t *testing.T) {
+func TestInventedIncarnationsDoNotBlockProposals(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	from := b.dv.peer(a.id)
 	for i := range uint64(8) {

@@ -13,7 +13,7 @@ import (
 )
 
 // When the queue overflows, it drops the oldest messages.
-func TestHandQueueIsBounded(t *testing.T) {
+func TestReleaseQueueDropsOldestWhenFull(t *testing.T) {
 	var q handQueue
 	q.init()
 	for i := range maxHandQueue + 10 {
@@ -34,7 +34,7 @@ func TestHandQueueIsBounded(t *testing.T) {
 }
 
 // The drained channel is closed only after the last dequeued message has been passed to raft.
-func TestHandQueueIsDrained(t *testing.T) {
+func TestReleaseQueueSignalsWhenDrained(t *testing.T) {
 	var q handQueue
 	q.init()
 	if q.empty() != nil {
@@ -63,7 +63,7 @@ func TestHandQueueIsDrained(t *testing.T) {
 }
 
 // CatchUp does not wait at a sole voter, because no other leader exists that could replace its log.
-func TestCatchUpAlone(t *testing.T) {
+func TestCatchUpDoesNotWaitAtSoleVoter(t *testing.T) {
 	voters := func(ids ...fabric.MemberID) func() Members {
 		return func() Members { return Members{Voters: ids, Learners: []fabric.MemberID{9}} }
 	}
@@ -99,7 +99,7 @@ func TestCatchUpAlone(t *testing.T) {
 }
 
 // After the process has stalled, proposals wait briefly, but no longer than their context allows.
-func TestCatchUpAfterStandstill(t *testing.T) {
+func TestCatchUpWaitsAfterProcessStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := bareTransport(t, Config{Members: votersOf(1, 2)}, newIdlePort(), 2)
 		g := &tr.driver

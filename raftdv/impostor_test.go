@@ -16,7 +16,7 @@ import (
 
 // An unauthenticated dialer that uses the ID of a stopped member must not lock that member out when
 // it returns. A clone of its machine that was started by mistake would be such a dialer.
-func TestImpostorDoesNotShutOut(t *testing.T) {
+func TestImpostorDoesNotLockOutMember(t *testing.T) {
 	t.Run("higher", func(t *testing.T) { shutOut(t, 1, 2) })
 	t.Run("lower", func(t *testing.T) { shutOut(t, 2, 1) })
 }
@@ -52,7 +52,7 @@ func shutOut(t *testing.T, self, member types.ID) {
 
 // A clone that started after the real member may win the race to reconnect. Once the clone is
 // stopped, the real member must be accepted again.
-func TestStoppedCopyDoesNotShutOut(t *testing.T) {
+func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
 	for _, require := range []bool{false, true} {
 		t.Run(fmt.Sprintf("require=%v", require), func(t *testing.T) {
 			o := nodeOptions{config: Config{RequireFabric: require, Elections: ElectionsOn, Members: func() Members {
@@ -77,7 +77,7 @@ func TestStoppedCopyDoesNotShutOut(t *testing.T) {
 
 // An impostor's token must not lock the real member out after the peer is removed and added again,
 // as etcd does when it applies a snapshot.
-func TestImpostorIsNotRestored(t *testing.T) {
+func TestImpostorDoesNotLockOutReaddedPeer(t *testing.T) {
 	a, b := newNode(t, 1, nodeOptions{}), newNode(t, 2, nodeOptions{})
 	a.start(t, nodeOptions{})
 	t.Cleanup(a.stop)
@@ -97,7 +97,7 @@ func TestImpostorIsNotRestored(t *testing.T) {
 
 // An impostor that dials through a relay must not keep the real member from being reached through
 // relays.
-func TestImpostorDoesNotShutOutRelays(t *testing.T) {
+func TestImpostorDoesNotBlockRelays(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	for status := 0; status != http.StatusSwitchingProtocols; {
@@ -115,7 +115,7 @@ func TestImpostorDoesNotShutOutRelays(t *testing.T) {
 
 // CutPeer must stay in effect when the transport discards the state that an impostor left for that
 // peer.
-func TestDisownKeepsRowsBack(t *testing.T) {
+func TestCutPeerSurvivesImpostorCleanup(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	a.dv.CutPeer(b.id)

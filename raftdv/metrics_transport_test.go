@@ -11,7 +11,7 @@ import (
 
 // Running transports export their series in the default registry, and stopped transports leave none
 // behind.
-func TestMetricsOfTransports(t *testing.T) {
+func TestMetricsAreExportedUntilStop(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}}}
 	var a, b *node
 	t.Run("running", func(t *testing.T) {

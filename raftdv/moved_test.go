@@ -16,7 +16,7 @@ import (
 
 // When a peer's URL changes to https, the old connection stays in use until the peer responds at
 // the new URL. After that, the old URL is no longer used and udp has new keys.
-func TestPeerMovesToTLS(t *testing.T) {
+func TestPeerURLCanChangeToTLS(t *testing.T) {
 	t.Run("higher", func(t *testing.T) { movesToTLS(t, 1, 2) })
 	t.Run("lower", func(t *testing.T) { movesToTLS(t, 2, 1) })
 }
@@ -83,7 +83,7 @@ func udpKeys(n, peer *node) bootstrap.Keys {
 }
 
 // When a relayed peer's URL changes, the relay connection is re-established to the new URL.
-func TestRelayFollowsURL(t *testing.T) {
+func TestRelayReconnectsAfterURLChange(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	w.cut(a, b, true)

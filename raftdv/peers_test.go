@@ -18,7 +18,7 @@ import (
 // A program built on raft.RawNode may guard raft, its configuration and the transport's peers with
 // one lock. As with rafthttp, it must be able to remove a peer while a proposal from that peer is
 // waiting for the lock.
-func TestRemovePeerInLock(t *testing.T) {
+func TestRemovePeerDoesNotWaitForProcess(t *testing.T) {
 	for name, stock := range map[string]bool{"rafthttp": true, "raftdv": false} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{stock: stock}, nodeOptions{stock: stock})
@@ -57,7 +57,7 @@ func TestRemovePeerInLock(t *testing.T) {
 }
 
 // RemovePeer must not wait for a ReportUnreachable call that is blocked on the caller's lock.
-func TestRemovePeerWhileReporting(t *testing.T) {
+func TestRemovePeerDoesNotWaitForReportUnreachable(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	n.start(t, nodeOptions{config: Config{RequireFabric: true}})
 	t.Cleanup(n.stop)
@@ -95,7 +95,7 @@ func (r *lockedRaft) ReportUnreachable(uint64) {
 
 // A leader that joined while a member was down must be able to reach that member, which learns of
 // the leader only from its messages.
-func TestLeaderNotKnownYet(t *testing.T) {
+func TestLeaderReachesMemberThatDoesNotKnowIt(t *testing.T) {
 	for name, o := range map[string]nodeOptions{"rafthttp": {stock: true}, "auto": {}, "require": {config: Config{RequireFabric: true}}} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startStrangers(t, o, o)
@@ -114,7 +114,7 @@ func TestLeaderNotKnownYet(t *testing.T) {
 // With RequireFabric, rafthttp is used only while the peer does not know this member. Afterwards
 // its streams must no longer be dialed, because the peer would answer each dial with 404 and log a
 // warning.
-func TestKnownPeerLeavesRafthttp(t *testing.T) {
+func TestRafthttpStopsOncePeerKnowsMember(t *testing.T) {
 	for name, meet := range map[string]func(t *testing.T, a, b *node){
 		"b learns of a": func(t *testing.T, a, b *node) {
 			a.tr.AddPeer(b.id, []string{b.url})
@@ -155,7 +155,7 @@ func TestKnownPeerLeavesRafthttp(t *testing.T) {
 
 // With RequireFabric, a peer that does not know this member may restart as stock etcd or with an
 // incompatible release. The temporary use of rafthttp must end then.
-func TestStrangerBecomesForeign(t *testing.T) {
+func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
 	for name, answer := range map[string]http.HandlerFunc{
 		"stock": http.NotFound,
 		"incompatible": func(w http.ResponseWriter, _ *http.Request) {
@@ -185,7 +185,7 @@ func TestStrangerBecomesForeign(t *testing.T) {
 }
 
 // The rafthttp fallback must work when ServerStats and LeaderStats are nil.
-func TestNoStats(t *testing.T) {
+func TestStatsAreOptional(t *testing.T) {
 	tr := &Transport{ID: 1, URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}), ClusterID: 1, Raft: newRecorder(), ErrorC: make(chan error, 1)}
 	if err := tr.Start(); err != nil {
 		t.Fatal(err)

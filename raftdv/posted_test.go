@@ -50,7 +50,7 @@ func post(t *testing.T, n *node, from types.ID, m *raftpb.Message, database stri
 
 // An unauthenticated POST must not be accepted on behalf of a connected member. Posts from stock
 // members and from members that are not known yet must still be accepted.
-func TestPostInAnothersName(t *testing.T) {
+func TestForgedPostsAreRejected(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{stock: true})
 	a, b := nodes[0], nodes[1]
 	eventually(t, "a is connected to b", func() bool { return a.dv.peer(b.id).connected() })
@@ -101,7 +101,7 @@ func TestPostInAnothersName(t *testing.T) {
 
 // Two members that share no fabric must be able to post messages to each other while their control
 // streams are connected.
-func TestPostsOfConnectedPeers(t *testing.T) {
+func TestConnectedPeersCanPostMessages(t *testing.T) {
 	o := nodeOptions{wrap: func(h http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.URL.Path, rafthttp.RaftStreamPrefix) {

@@ -6,7 +6,7 @@ import (
 )
 
 // Both Config.Validate and the udp port reject a priority that is out of range.
-func TestUDPPriority(t *testing.T) {
+func TestInvalidUDPPriorityIsRejected(t *testing.T) {
 	cfg := Config{ListenUDP: "127.0.0.1:0", UDPPriority: 16}
 	if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "UDPPriority is 16") {
 		t.Errorf("Validate() = %v, want an error about UDPPriority", err)

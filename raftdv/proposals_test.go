@@ -63,7 +63,7 @@ func (n *node) stickAtAppend() (blocked, free chan struct{}) {
 
 // While the link to the leader flaps, every forwarded proposal arrives exactly once. The negative
 // control is a peer that does not support retransmitted proposals.
-func TestProposalsSurviveCuts(t *testing.T) {
+func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		t.Run(fmt.Sprintf("known=%v", known), func(t *testing.T) {
 			w := startPatchy(t, 3, nil)
@@ -115,7 +115,7 @@ func TestProposalsSurviveCuts(t *testing.T) {
 
 // With RequireFabric, a proposal forwarded while no fabric reaches the peer is sent once a route
 // exists.
-func TestProposalsWaitForAWay(t *testing.T) {
+func TestProposalsWaitForRoute(t *testing.T) {
 	w := startPatchy(t, 2, func(_ int, o *nodeOptions) { o.config.RequireFabric = true })
 	a, b := w.nodes[0], w.nodes[1]
 	w.cut(a, b, true)
@@ -133,7 +133,7 @@ func TestProposalsWaitForAWay(t *testing.T) {
 
 // A port rejects a proposal because its link is down and the route has not changed yet. No copy is
 // in flight, so the proposal can safely be sent over rafthttp.
-func TestRefusedProposalsGoByRafthttp(t *testing.T) {
+func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
 	options := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true}}
 	nodes := startNodes(t, options, options)
 	onRoute(t, FabricStream, nodes...)
@@ -158,7 +158,7 @@ func TestRefusedProposalsGoByRafthttp(t *testing.T) {
 
 // A retransmitted proposal addressed to another incarnation of this member is ignored. A message
 // other than MsgProp that carries a proposal header is rejected.
-func TestAgainIsForOneProcess(t *testing.T) {
+func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	from := b.dv.peer(a.id)
 	for i, c := range []struct {
@@ -192,7 +192,7 @@ func TestAgainIsForOneProcess(t *testing.T) {
 
 // The original of a proposal arrives after its retransmission, and after a dial with a different
 // incarnation. It must still be recognized as a duplicate.
-func TestProposalsOnceWhoeverDials(t *testing.T) {
+func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	from := b.dv.peer(a.id)
 	m := proposalMsg(a, b, "once")
@@ -214,7 +214,7 @@ func TestProposalsOnceWhoeverDials(t *testing.T) {
 
 // A member has acknowledged more proposals than its queue can hold. All of them must reach raft
 // once it accepts proposals again, and other messages must not wait behind them.
-func TestNoRoomForProposals(t *testing.T) {
+func TestFullProposalQueueLosesNothing(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, ProposalQueue: 1}}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricStream, nodes...)
@@ -250,7 +250,7 @@ func TestNoRoomForProposals(t *testing.T) {
 
 // A returned proposal is accepted only if this process sent it, and only from the peer that it was
 // sent to.
-func TestForgedReturns(t *testing.T) {
+func TestForgedReturnedProposalsAreRejected(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
 	from := a.dv.peer(b.id)
 	for name, c := range map[string]struct {
@@ -271,7 +271,7 @@ func TestForgedReturns(t *testing.T) {
 
 // Duplicates are also detected across fabrics. The original waits in the udp port behind a message
 // that blocks raft, and the retransmission arrives over the stream.
-func TestProposalsOnceOverTwoFabrics(t *testing.T) {
+func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
 	a, b := pairOn(t, FabricUDP, FabricStream)
 	blocked, free := b.stickAtAppend()
 	a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, 7, "x")})

@@ -29,7 +29,7 @@ func withShm(t testing.TB) Config {
 }
 
 // Members that cannot share memory fall back to the next fabric and report the reason.
-func TestShmNeedsCommonGround(t *testing.T) {
+func TestShmFallsBackWithoutSharedDirectory(t *testing.T) {
 	with := withShm(t)
 	for name, c := range map[string]struct {
 		other Config
@@ -50,7 +50,7 @@ func TestShmNeedsCommonGround(t *testing.T) {
 }
 
 // A peer on another host is the normal case, so it is not counted as a fallback.
-func TestNoSessionIsCounted(t *testing.T) {
+func TestSessionFailureIsCountedUnlessPeerIsRemote(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	n.start(t, nodeOptions{})
 	t.Cleanup(n.stop)
@@ -67,7 +67,7 @@ func TestNoSessionIsCounted(t *testing.T) {
 
 // The state shows why a port has no link to a peer. A reason that needs an operator's attention is
 // also reported, once.
-func TestNotMet(t *testing.T) {
+func TestLinkSetupFailureIsReportedOnce(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	n.start(t, nodeOptions{})
 	t.Cleanup(n.stop)
@@ -93,7 +93,7 @@ func TestNotMet(t *testing.T) {
 }
 
 // The exit of a shm peer is detected immediately, without waiting for a timeout.
-func TestShmHearsOfDeath(t *testing.T) {
+func TestShmDetectsPeerExitImmediately(t *testing.T) {
 	config := withShm(t)
 	config.ControlTimeout, config.AckTimeout = time.Minute, time.Hour
 	o := nodeOptions{config: config}
@@ -113,7 +113,7 @@ func TestShmHearsOfDeath(t *testing.T) {
 }
 
 // A message that exceeds shm's frame size is sent over another fabric.
-func TestShmLargeMessages(t *testing.T) {
+func TestLargeMessagesArriveWithShm(t *testing.T) {
 	o := nodeOptions{config: withShm(t)}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricShm, nodes...)
@@ -125,7 +125,7 @@ func TestShmLargeMessages(t *testing.T) {
 	}
 }
 
-func TestShmConfig(t *testing.T) {
+func TestShmConfigIsValidated(t *testing.T) {
 	for name, c := range map[string]struct {
 		config Config
 		want   string

@@ -42,7 +42,7 @@ func TestRemovedPeerHasNoSession(t *testing.T) {
 
 // A peer whose host name does not resolve at first, as when members and DNS records are created
 // together, is reached over udp once the name resolves.
-func TestNameIsLookedUpAgain(t *testing.T) {
+func TestFailedDNSLookupIsRetried(t *testing.T) {
 	var works atomic.Bool
 	var asked atomic.Int32
 	lookup := func(_ context.Context, _, host string) ([]netip.Addr, error) {
@@ -88,7 +88,7 @@ func TestNameIsLookedUpAgain(t *testing.T) {
 }
 
 // A hanging DNS lookup must not delay redialing a control stream.
-func TestStreamsDoNotWaitForNames(t *testing.T) {
+func TestHangingDNSDoesNotDelayRedial(t *testing.T) {
 	o := nodeOptions{config: Config{AdvertiseUDP: "udp.example:7"}, lookup: func(ctx context.Context, _, _ string) ([]netip.Addr, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()

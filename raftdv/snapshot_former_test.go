@@ -39,7 +39,7 @@ func restart(t *testing.T, n *node, o nodeOptions, peers ...*node) *node {
 
 // The receiver's response to a snapshot from the sender's previous incarnation must not complete a
 // snapshot from the current incarnation.
-func TestSnapshotOfFormerProcess(t *testing.T) {
+func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, SnapshotWindow: minSnapshotWindow, NoRelays: true}}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricStream, nodes...)
@@ -96,7 +96,7 @@ func TestSnapshotOfFormerProcess(t *testing.T) {
 
 // The sender is killed during a transfer. Its next incarnation must be able to send a snapshot
 // while the receiver is still waiting for the rest of the old one.
-func TestSnapshotAfterKill(t *testing.T) {
+func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true}}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricStream, nodes...)
@@ -121,7 +121,7 @@ func TestSnapshotAfterKill(t *testing.T) {
 // A transfer fails immediately if the receiver has exited or does not know the sender, because raft
 // sends nothing else to that follower in the meantime. It continues if the receiver may still be
 // alive.
-func TestSnapshotReceiverGone(t *testing.T) {
+func TestSnapshotFailsWhenReceiverIsGone(t *testing.T) {
 	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	for name, c := range map[string]struct {
 		err    error
@@ -174,7 +174,7 @@ func endsOnlyNow(n *node, end <-chan error) bool {
 
 // When a new incarnation responds to a dial, transfers to earlier incarnations fail even if the
 // receiver never rejects them.
-func TestSnapshotEndsWithNextProcess(t *testing.T) {
+func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true, SnapshotStallTimeout: time.Hour}}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricStream, nodes...)
@@ -195,7 +195,7 @@ func TestSnapshotEndsWithNextProcess(t *testing.T) {
 // A killed receiver may restart without knowing the sender, or as stock etcd. Frames reach it in
 // neither case, so the transfer must fail without waiting for SnapshotStallTimeout, and the next
 // snapshot must use rafthttp.
-func TestSnapshotToForgetfulReceiver(t *testing.T) {
+func TestSnapshotFallsBackWhenReceiverForgetsSender(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true, SnapshotStallTimeout: time.Hour, RetryInterval: 50 * time.Millisecond}}
 	for name, as := range map[string]nodeOptions{"stranger": o, "stock": {stock: true}} {
 		t.Run(name, func(t *testing.T) {
@@ -231,7 +231,7 @@ func (r *pacedReader) Read(b []byte) (int, error) {
 
 // If no fabric can carry a snapshot that is embedded in its message, the failure must be reported.
 // Otherwise raft would send nothing more to that follower.
-func TestSnapshotMessageIsReported(t *testing.T) {
+func TestUnsendableSnapshotIsReportedAsFailed(t *testing.T) {
 	n := newNode(t, 1, nodeOptions{})
 	n.start(t, nodeOptions{config: Config{RequireFabric: true, SnapshotStallTimeout: 300 * time.Millisecond}})
 	t.Cleanup(n.stop)

@@ -87,7 +87,7 @@ func onlyFabric(t testing.TB, name string) (c Config) {
 	return c
 }
 
-func TestSnapshotArrives(t *testing.T) {
+func TestSnapshotArrivesOverEveryFabric(t *testing.T) {
 	for _, route := range DefaultFabrics("/") {
 		t.Run(route, func(t *testing.T) {
 			o := nodeOptions{config: onlyFabric(t, route)}
@@ -111,7 +111,7 @@ func TestSnapshotArrives(t *testing.T) {
 }
 
 // A program with a small state can embed the whole snapshot in the message.
-func TestSnapshotInMessage(t *testing.T) {
+func TestEmbeddedSnapshotArrives(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	nodes[0].tr.Send([]*raftpb.Message{snapMsg(1, 2, 9)})
@@ -124,7 +124,7 @@ func TestSnapshotInMessage(t *testing.T) {
 }
 
 // A failure at either end of a transfer is reported to the sender.
-func TestSnapshotFails(t *testing.T) {
+func TestSnapshotFailuresReachSender(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
@@ -176,7 +176,7 @@ func (s *slowReader) Read(b []byte) (int, error) {
 }
 
 // A transfer resumes after its connections are cut and after its route changes.
-func TestSnapshotResumes(t *testing.T) {
+func TestSnapshotResumesAfterInterruption(t *testing.T) {
 	for _, route := range DefaultFabrics("/") {
 		t.Run(route, func(t *testing.T) {
 			o := nodeOptions{config: onlyFabric(t, route)}
@@ -236,7 +236,7 @@ func deafTo(h http.Handler) http.Handler {
 }
 
 // A member that can receive frames but cannot send them gets its snapshot over rafthttp.
-func TestSnapshotOneWay(t *testing.T) {
+func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
 	config := Config{Fabrics: []string{FabricStream}, SnapshotStallTimeout: time.Hour, NoRelays: true}
 	nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: deafTo})
 	a, b := nodes[0], nodes[1]
@@ -255,7 +255,7 @@ func TestSnapshotOneWay(t *testing.T) {
 
 // After a receiver fails to respond to a snapshot, the next snapshot uses rafthttp, and later ones
 // use frames again.
-func TestSnapshotUnanswered(t *testing.T) {
+func TestUnansweredSnapshotFallsBackOnce(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: 6 * time.Second}}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
@@ -286,7 +286,7 @@ func (s *stuckSource) Read([]byte) (int, error) {
 func (s *stuckSource) Close() error { s.once.Do(func() { close(s.closed) }); return nil }
 
 // A transfer whose source blocks must end after SnapshotStallTimeout, or when the peer is removed.
-func TestSnapshotSourceStuck(t *testing.T) {
+func TestSnapshotWithBlockedSourceFails(t *testing.T) {
 	for name, stall := range map[string]time.Duration{"stall": 300 * time.Millisecond, "stop": time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: stall}}, nodeOptions{})
@@ -311,7 +311,7 @@ func TestSnapshotSourceStuck(t *testing.T) {
 
 // When messages use udp, snapshots use the stream fabric. They use udp only if the stream is not
 // listed, is down, or has lost snapshot frames.
-func TestSnapshotRoad(t *testing.T) {
+func TestSnapshotsPreferStreamOverUDP(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a := nodes[0]

@@ -32,7 +32,7 @@ func testTLS(t testing.TB) transport.TLSInfo {
 }
 
 // Messages arrive unchanged over every fabric, with and without peer TLS.
-func TestMessagesArrive(t *testing.T) {
+func TestMessagesArriveOverEveryFabric(t *testing.T) {
 	tls := testTLS(t)
 	for _, c := range []struct {
 		name, route string
@@ -105,7 +105,7 @@ func arrives(t *testing.T, from, to *node, want *raftpb.Message) {
 }
 
 // Append responses travel in rows and reach the leader's raft as messages.
-func TestRowAcks(t *testing.T) {
+func TestAcksInRowsReachLeaderAsMessages(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	leader, follower := nodes[0], nodes[1]
@@ -124,7 +124,7 @@ func TestRowAcks(t *testing.T) {
 }
 
 // A message whose From field names another member is rejected, unless it is a forwarded message.
-func TestSenderIsChecked(t *testing.T) {
+func TestForgedSenderIsRejected(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	forged := beatMsg(77, 2, 4)
@@ -143,7 +143,7 @@ func TestSenderIsChecked(t *testing.T) {
 
 // A stock peer is reached over rafthttp in both directions, and over fabrics once it is replaced by
 // this transport.
-func TestStockPeerIsSwapped(t *testing.T) {
+func TestUpgradedStockPeerMovesToFabric(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{stock: true})
 	a, b := nodes[0], nodes[1]
 	eventually(t, "both members are active", func() bool { return a.tr.ActivePeers() == 1 && b.tr.ActivePeers() == 1 })
@@ -169,7 +169,7 @@ func TestStockPeerIsSwapped(t *testing.T) {
 	exchange(t, []*node{a, b2})
 }
 
-func TestPauseAndCut(t *testing.T) {
+func TestPauseAndCutPeerDropMessages(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b, c := nodes[0], nodes[1], nodes[2]
@@ -200,7 +200,7 @@ func TestPauseAndCut(t *testing.T) {
 }
 
 // A proposal that blocks in raft must not delay other messages.
-func TestProposalsDoNotBlock(t *testing.T) {
+func TestBlockedProposalDoesNotDelayHeartbeats(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	nodes[1].raft.update(func() {
@@ -220,7 +220,7 @@ func TestProposalsDoNotBlock(t *testing.T) {
 }
 
 // A stopped peer becomes inactive, and messages to it are reported as unreachable.
-func TestDeadPeer(t *testing.T) {
+func TestStoppedPeerIsReportedUnreachable(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
@@ -238,7 +238,7 @@ func TestDeadPeer(t *testing.T) {
 	})
 }
 
-func TestRemovedMemberIsTold(t *testing.T) {
+func TestRemovedMemberReceivesError(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	nodes[0].raft.update(func() { nodes[0].raft.removed[2] = true })
@@ -253,7 +253,7 @@ func TestRemovedMemberIsTold(t *testing.T) {
 	}
 }
 
-func TestRequireNeverFallsBack(t *testing.T) {
+func TestRequireFabricNeverFallsBack(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{config: Config{RequireFabric: true}}, nodeOptions{stock: true})
 	a, b := nodes[0], nodes[1]
 	eventually(t, "a message to a stock peer is reported unreachable", func() bool {
@@ -271,7 +271,7 @@ func TestRequireNeverFallsBack(t *testing.T) {
 
 // A peer that also uses rafthttp dials its streams ten times per second. A member with
 // RequireFabric must reject them without logging a warning each time.
-func TestRequireRefusesStreamsQuietly(t *testing.T) {
+func TestRequireFabricRejectsStreamsWithoutWarnings(t *testing.T) {
 	for name, peer := range map[string]nodeOptions{"auto": {}, "stock": {stock: true}} {
 		t.Run(name, func(t *testing.T) {
 			var dials, warnings atomic.Int64
@@ -314,7 +314,7 @@ func TestUnknownAndZeroTargetsAreDropped(t *testing.T) {
 }
 
 // A fabric that cannot reach a peer is skipped, and the state shows the reason.
-func TestUnreachableFabricIsLeftOut(t *testing.T) {
+func TestUnreachableFabricIsSkipped(t *testing.T) {
 	dead := func(port int) nodeOptions {
 		return nodeOptions{config: Config{AdvertiseUDP: fmt.Sprintf("127.0.0.1:%d", port)}}
 	}
@@ -332,7 +332,7 @@ func TestUnreachableFabricIsLeftOut(t *testing.T) {
 }
 
 // A message that is too large for the current route uses the next fabric that can carry it.
-func TestLargeMessageTakesTheNextRoad(t *testing.T) {
+func TestOversizedMessageUsesNextFabric(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
@@ -362,7 +362,7 @@ func TestLossesAreReportedOncePerBurst(t *testing.T) {
 }
 
 // After a peer is removed and added again, udp must come back into use.
-func TestPeerIsAddedAgain(t *testing.T) {
+func TestUDPResumesAfterPeerIsReadded(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	for _, i := range []int{0, 1} { // Try both the lower and the higher ID.
 		onRoute(t, FabricUDP, nodes...)
