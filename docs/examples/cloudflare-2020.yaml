@@ -1,8 +1,8 @@
 name: cloudflare-2020
 claim: >
-  A switch that fails partly, as Cloudflare's did on 2020-11-02, leaves members that hear
-  some of the others. Stock raft changes leaders or stops while that lasts; with relays
-  there is one cluster.
+  When a switch fails partially, as Cloudflare's did on 2020-11-02, some members can reach
+  only some of their peers. Stock raft then keeps changing leaders or stalls. With relays
+  the cluster stays connected.
 matrix:
   transport: [stock, dv, dv-no-relays]
   members: [3, 5]

@@ -1,7 +1,8 @@
 name: omnipaxos-trio
 claim: >
-  The three partial partitions of Omni-Paxos (quorum-loss, constrained, chained), in which
-  raft may find no leader although a majority is connected: with relays there is one.
+  In the three partial partitions of the Omni-Paxos paper (quorum-loss, constrained,
+  chained), raft may fail to elect a leader although a majority is connected. With relays
+  the cluster elects one.
 matrix:
   transport: [stock, dv-no-relays, dv]
   members: 5

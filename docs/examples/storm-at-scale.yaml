@@ -1,7 +1,7 @@
 name: storm-at-scale
 claim: >
-  How elections grow with the number of voters, up to 101: rounds, time and messages.
-  Arbiters have room for 32 voters; with more, elections are raft's own.
+  Measures the rounds, time and messages that an election takes with up to 101 voters. The
+  election arbiter supports 32 voters, and larger clusters use raft's own elections.
 matrix:
   transport: [stock, dv-no-relays]
   members: [3, 5, 9, 17, 31, 51, 101]

@@ -1,7 +1,8 @@
 name: three-rounds-ablated
 claim: >
-  Without the arbiter three rounds are not enough, and elections take longer: the same
-  transport with the same faults violates what three-rounds expects (exit code 1).
+  Without the election arbiter, elections take more than three rounds and last longer. The
+  same transport under the same faults violates the expectations of three-rounds.yaml, so
+  this experiment exits with status 1.
 matrix:
   transport: dv-no-arbiter
   members: [5, 7]

@@ -1,8 +1,8 @@
 name: timeouts-sweep
 claim: >
-  Shorter timeouts end stock's elections sooner, until they are as short as the network is
-  late: what they cost and what they bring, for operators who choose them. With the arbiter
-  they hardly matter.
+  Shorter timeouts speed up stock etcd's elections until they approach the network delay.
+  This sweep shows operators the cost and benefit of each setting. With the election
+  arbiter the timeouts have little effect.
 matrix:
   transport: [stock, dv]
   members: [3, 5]

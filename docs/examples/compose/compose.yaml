@@ -1,17 +1,17 @@
-# Three members on one host, in a network of their own:
+# A three-member cluster on one host. From the root of the repository:
 #
-#   make image          # in the root of the repository
+#   docker build -t localhost/raftdv/etcd:3.7.3-dv .
 #   docker compose -f docs/examples/compose/compose.yaml up
 #
-# Clients of this host use http://127.0.0.1:2379, 22379 and 32379. Peers talk in
-# the network "peers", over TCP and UDP 2380, without TLS: nothing else may join
-# it. A member on a host of its own: member.yaml.
+# Clients on this host connect to http://127.0.0.1:2379, 22379 and 32379. Peers
+# use TCP and UDP port 2380 on the network "peers" without TLS, so do not attach
+# other containers to that network. To run one member per host, see member.yaml.
 name: etcd-dv
 
 x-member: &member
   image: ${ETCD_DV_IMAGE:-localhost/raftdv/etcd:3.7.3-dv}
   restart: unless-stopped
-  stop_grace_period: 30s # a leader hands over before it ends
+  stop_grace_period: 30s # gives a leader time to transfer leadership
   networks: [peers]
   expose: ["2380/tcp", "2380/udp"]
   healthcheck:
@@ -28,7 +28,7 @@ x-environment: &environment
   ETCD_INITIAL_CLUSTER: etcd1=http://etcd1:2380,etcd2=http://etcd2:2380,etcd3=http://etcd3:2380
   ETCD_INITIAL_CLUSTER_STATE: new
   ETCD_INITIAL_CLUSTER_TOKEN: etcd-dv-compose
-  # The peer transport: UDP where it passes, TCP elsewhere.
+  # The peer transport uses UDP where the network allows it, and TCP otherwise.
   ETCD_DV_MODE: auto
   ETCD_DV_FABRICS: udp,stream
 

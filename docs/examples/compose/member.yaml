@@ -1,16 +1,17 @@
-# One member on a host of its own, with published ports. On each of the hosts:
+# One member per host, with published ports. On each host:
 #
 #   export HOST=10.0.0.11 NAME=m1    # this host's address and the member's name
 #   export CLUSTER=m1=https://10.0.0.11:2380,m2=https://10.0.0.12:2380,m3=https://10.0.0.13:2380
 #   docker compose -f docs/examples/compose/member.yaml up -d
 #
-# Certificates: /etc/etcd-dv/{ca.crt,server.crt,server.key,peer.crt,peer.key},
-# whose names hold HOST, the server's 127.0.0.1 as well.
+# The certificates are
+# /etc/etcd-dv/{ca.crt,server.crt,server.key,peer.crt,peer.key}. They must be
+# valid for HOST, and the server certificate also for 127.0.0.1.
 #
-# Port 2380 is published for TCP and for UDP, under its own number: peers send
-# datagrams to the port of the peer URL. Under another number, or without UDP,
-# ETCD_DV_ADVERTISE_UDP has to say where they go, or the members use the
-# connection on the peer URL.
+# Port 2380 is published unchanged for both TCP and UDP, because peers send
+# datagrams to the port of the peer URL. If you publish UDP on another port, set
+# ETCD_DV_ADVERTISE_UDP to that address. Without UDP, members fall back to the TCP
+# connection to the peer URL.
 name: etcd-dv
 
 services:
@@ -25,7 +26,7 @@ services:
       ETCD_ADVERTISE_CLIENT_URLS: https://${HOST:?the address of this host}:2379
       ETCD_LISTEN_PEER_URLS: https://0.0.0.0:2380
       ETCD_INITIAL_ADVERTISE_PEER_URLS: https://${HOST}:2380
-      ETCD_INITIAL_CLUSTER: ${CLUSTER:?all members, name=URL, separated by commas}
+      ETCD_INITIAL_CLUSTER: ${CLUSTER:?a comma-separated list of name=URL for all members}
       ETCD_INITIAL_CLUSTER_STATE: new
       ETCD_INITIAL_CLUSTER_TOKEN: etcd-dv
       ETCD_TRUSTED_CA_FILE: /etc/etcd-dv/ca.crt
@@ -37,7 +38,8 @@ services:
       ETCD_PEER_KEY_FILE: /etc/etcd-dv/peer.key
       ETCD_PEER_CLIENT_CERT_AUTH: "true"
       ETCD_DV_MODE: auto
-      # What etcdctl of the health check and of "docker compose exec" uses.
+      # Settings for etcdctl, used by the health check and by "docker compose
+      # exec".
       ETCDCTL_ENDPOINTS: https://127.0.0.1:2379
       ETCDCTL_CACERT: /etc/etcd-dv/ca.crt
       ETCDCTL_CERT: /etc/etcd-dv/server.crt

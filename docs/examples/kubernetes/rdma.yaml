@@ -1,10 +1,9 @@
-# What to change in statefulset.yaml for nodes whose network cards do RDMA
-# (docs/rdma.md):
+# A patch to statefulset.yaml for nodes with RDMA network cards. See docs/rdma.md.
 #
 #   kubectl -n etcd patch statefulset etcd --patch-file docs/examples/kubernetes/rdma.yaml
 #
-# No pod can say how much memory it may lock. It has the limit of the node's
-# container runtime: give that one LimitMEMLOCK=infinity in its systemd unit.
+# A pod cannot set its own limit on locked memory and inherits that of the node's
+# container runtime. Set LimitMEMLOCK=infinity in the runtime's systemd unit.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -12,17 +11,18 @@ metadata:
 spec:
   template:
     spec:
-      # The cards' addresses are the node's.
+      # The RDMA devices use the node's addresses.
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       containers:
         - name: etcd
-          # docker build --target verbs
+          # Built with docker build --target verbs.
           image: localhost/raftdv-verbs/etcd:3.7.3-dv
           env:
             - name: ETCD_DV_FABRICS
               value: verbs,udp,stream
           resources:
-            # Passes /dev/infiniband on. The name is that of the example in
+            # Exposes /dev/infiniband to the container. The resource name comes
+            # from the example in
             # https://github.com/Mellanox/k8s-rdma-shared-dev-plugin.
             limits: {rdma/hca_shared_devices_a: 1}

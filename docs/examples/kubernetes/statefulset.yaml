@@ -1,22 +1,23 @@
-# Three members of etcd-dv in one namespace:
+# A three-member etcd-dv cluster in one namespace:
 #
 #   kubectl create namespace etcd
 #   kubectl -n etcd apply -f docs/examples/kubernetes/statefulset.yaml
 #
-# Image: build it and push it to where your nodes pull from, then replace
-# "localhost/raftdv/etcd:3.7.3-dv" below. Peers and clients talk without TLS: the NetworkPolicy
-# in the end keeps others from the peer port, if your network enforces it.
+# Build the image, push it to a registry that your nodes can reach, and replace
+# "localhost/raftdv/etcd:3.7.3-dv" below. Peers and clients do not use TLS. The
+# NetworkPolicy at the end restricts the peer port to members, if your network
+# plugin enforces policies.
 #
-# Membership is fixed at three: scaling a StatefulSet neither adds nor removes
-# members of etcd.
+# The cluster always has three members. Scaling the StatefulSet does not add or
+# remove etcd members.
 apiVersion: v1
 kind: Service
 metadata:
   name: etcd-peers
   labels: {app: etcd-dv}
 spec:
-  # One DNS name for each pod. A member has to be found before it is ready: it
-  # becomes ready by finding the others.
+  # Each pod gets a DNS name before it is ready, because a member becomes ready
+  # only after it has reached its peers.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app: etcd-dv}
@@ -52,7 +53,8 @@ metadata:
 spec:
   serviceName: etcd-peers
   replicas: 3
-  # The first start needs two members at once. Updates go one by one anyway.
+  # The first start needs two members running at once. Updates still replace one
+  # pod at a time.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
   selector:
@@ -61,8 +63,9 @@ spec:
     metadata:
       labels: {app: etcd-dv}
     spec:
-      # Kubernetes would set variables like ETCD_CLIENT_PORT for a Service called
-      # etcd-client: etcd warns of those, etcd-dv refuses unknown ETCD_DV_*.
+      # Kubernetes derives variables such as ETCD_CLIENT_PORT from Service names.
+      # etcd warns about unknown ETCD_* variables, and etcd-dv rejects unknown
+      # ETCD_DV_* variables.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
@@ -91,7 +94,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: ETCD_NAME
               value: $(POD_NAME)
-            # The mount point itself may hold lost+found.
+            # Use a subdirectory, because the mount point may contain lost+found.
             - name: ETCD_DATA_DIR
               value: /var/lib/etcd/data
             - name: ETCD_LISTEN_CLIENT_URLS
@@ -111,7 +114,8 @@ spec:
               value: new
             - name: ETCD_INITIAL_CLUSTER_TOKEN
               value: etcd-dv
-            # The peer transport: UDP where it passes, TCP elsewhere.
+            # The peer transport uses UDP where the network allows it, and TCP
+            # otherwise.
             - name: ETCD_DV_MODE
               value: auto
             - name: ETCD_DV_FABRICS

@@ -1,10 +1,11 @@
-# The static pod of etcd on a control-plane node, as kubeadm lays it out, with
-# only the image changed: in that image, the command etcd is etcd-dv. Do not
-# apply this file. Change your own /etc/kubernetes/manifests/etcd.yaml, one node
-# at a time, as docs/kubernetes.md describes.
+# The etcd static pod that kubeadm generates for a control-plane node, with only
+# the image changed. In that image the command etcd runs etcd-dv. Do not apply
+# this file. Edit your own /etc/kubernetes/manifests/etcd.yaml, one node at a
+# time, as docs/kubernetes.md describes.
 #
-# If the old manifest names etcd 3.6, putting it back is NOT enough to go back:
-# 3.6 cannot start on the data of 3.7. Follow docs/kubernetes.md#go-back.
+# If the old manifest runs etcd 3.6, restoring it is NOT enough to roll back,
+# because 3.6 cannot start on the data of 3.7. Follow the rollback procedure in
+# docs/kubernetes.md.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -16,8 +17,8 @@ metadata:
   annotations:
     kubeadm.kubernetes.io/etcd.advertise-client-urls: https://10.0.0.11:2379
 spec:
-  # UDP needs no entry here: the pod uses the node's network. The nodes'
-  # firewalls have to pass UDP 2380 between control-plane nodes.
+  # The pod uses the node's network, so UDP needs no port entry. Firewalls must
+  # allow UDP port 2380 between control-plane nodes.
   hostNetwork: true
   priority: 2000001000
   priorityClassName: system-node-critical

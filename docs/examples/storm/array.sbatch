@@ -1,11 +1,12 @@
 #!/bin/bash
-# An experiment as a Slurm array of eight parts, on a file system that all nodes see:
+# Runs an experiment as a Slurm job array of eight shards. All nodes must share a
+# file system and have raftdv-lab in PATH.
 #
 #   sbatch docs/examples/storm/array.sbatch docs/examples/three-rounds.yaml runs/three-rounds
 #   raftdv-lab storm merge --dir=runs/three-rounds runs/three-rounds.part-*   # afterwards
 #
-# A part that was requeued, or ran out of time, goes on where it ended when it runs again:
-# submit the same once more. raftdv has to be in the PATH.
+# If a shard runs out of time, submit the same command again. Requeued and
+# resubmitted shards resume where they stopped.
 #SBATCH --job-name=storm
 #SBATCH --array=1-8
 #SBATCH --ntasks=1
@@ -17,9 +18,10 @@
 #SBATCH --signal=B:INT@60
 set -euo pipefail
 
-spec=${1:?name a specification, and a folder for the results}
-dir=${2:?name a folder for the results}
+spec=${1:?usage: array.sbatch SPEC RESULTS_DIR}
+dir=${2:?usage: array.sbatch SPEC RESULTS_DIR}
 
-# Instead of this shell, so that it is told when time is about to run out (--signal).
+# Replace the shell, so that raftdv-lab receives the --signal warning before the
+# time limit.
 exec raftdv-lab storm "$spec" --shard="auto/$SLURM_ARRAY_TASK_COUNT" \
   --jobs="${SLURM_CPUS_PER_TASK:-1}" --dir="$dir.part-$SLURM_ARRAY_TASK_ID"

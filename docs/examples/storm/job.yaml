@@ -1,4 +1,4 @@
-# An experiment in eight parts, each in a pod:
+# Runs an experiment in eight shards, one pod each:
 #
 #   kubectl create namespace storm
 #   kubectl -n storm create configmap storm-spec --from-file=spec.yaml=docs/examples/three-rounds.yaml
@@ -6,20 +6,22 @@
 #   kubectl -n storm wait --for=condition=complete --timeout=1h job/storm
 #   kubectl -n storm apply -f docs/examples/storm/merge.yaml
 #
-# Image: build the Dockerfile's target "lab", push it to a registry that your nodes use, and replace
-# "localhost/raftdv-lab/etcd:3.7.3-dv" below. A pod that is evicted or fails is replaced, and its part
-# goes on where it ended: at most the trials that were under way are lost.
+# Build the Dockerfile's target "lab", push it to a registry that your nodes can
+# reach, and replace "localhost/raftdv-lab/etcd:3.7.3-dv" below. When a pod is
+# evicted or fails, its replacement resumes the shard and repeats only the trials
+# that were in progress.
 #
-# Volumes that ignore fsGroup, as some NFS ones do, have to be writable for user 65532.
+# A volume that ignores fsGroup, as some NFS volumes do, must be writable by user
+# 65532.
 #
-# Parts are as many as completions; the number behind --shard=auto/ is the same.
+# The number in --shard=auto/8 must equal the Job's completions.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: storm-runs
   labels: {app: storm}
 spec:
-  # All pods write here, each to a folder of its own.
+  # Each pod writes to its own directory on this volume.
   accessModes: [ReadWriteMany]
   resources:
     requests: {storage: 1Gi}
@@ -40,7 +42,7 @@ spec:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
-      # The trials that are under way end, and are kept.
+      # Gives running trials time to finish and be saved.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true

@@ -1,5 +1,6 @@
-# Makes one run of the parts that job.yaml left, with its report, in whole of the same
-# volume. The job fails, as raftdv-lab storm does, if not all that was expected holds.
+# Merges the shards that job.yaml produced, and writes the report to /runs/whole
+# on the same volume. The job fails if any expectation of the experiment is
+# violated.
 apiVersion: batch/v1
 kind: Job
 metadata:
