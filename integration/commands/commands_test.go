@@ -3,7 +3,6 @@ package commands
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -28,7 +27,8 @@ const (
 	farewell = 30 * time.Second
 )
 
-var long = flag.Bool("long", false, "run the commands that take long or need root, and not the others")
+// long selects the commands that are slow or need root, instead of the others. The build tag long sets it.
+var long bool
 
 // pages are those whose commands are for the reader to type; docs/decisions tell what was
 // run once. What several show runs with the first: those in which a command needs what
@@ -120,27 +120,13 @@ func (r *reader) run(c command, until string) error {
 	return nil
 }
 
-// elsewhere fails unless .ci/run or make test-long runs the target.
-func elsewhere(target string) error {
-	for file, runs := range map[string]string{".ci/run": `(?m)^[^#]*\bmake %s([ ']|$)`, "Makefile": `(?m)^LONG \?=(.*\\\n)*.*[\t ]%s([ ,]|$)`} {
-		text, err := os.ReadFile(filepath.Join(root, file))
-		if err != nil {
-			return err
-		}
-		if regexp.MustCompile(fmt.Sprintf(runs, target)).Match(text) {
-			return nil
-		}
-	}
-	return fmt.Errorf("neither .ci/run nor make test-long runs make %s any more: say in sizes_test.go how it is run", target)
-}
-
 // check runs a command on its smallest size, unless something else runs it.
 func (r *reader) check(c command) error {
 	switch s := sizeOf(c); {
 	case s == nil:
 		return fmt.Errorf("nothing runs %s: add its smallest size to sizes_test.go", c)
 	case s.by != "":
-		return elsewhere(s.by)
+		return errors.Join(checkRunByCI(s.by), checkSelectsTests(c))
 	default:
 		return r.run(c.with(s.add), s.until)
 	}
@@ -179,7 +165,7 @@ func TestCommands(t *testing.T) {
 			if s != nil {
 				text = c.with(s.add).String()
 			}
-			other := done[text] || s != nil && (s.long || s.root) != *long
+			other := done[text] || s != nil && (s.long || s.root) != long
 			done[text] = true
 			return other
 		})
@@ -212,13 +198,10 @@ func TestPlanted(t *testing.T) {
 		"make stork":                            "nothing runs make stork",
 		"raftdv-lab bench raft --pears=2":       "unknown flag: --pears",
 		"raftdv-lab storm nobody.yaml --schema": "exit status 1",
-		"make patch GO=false":                   "exit status 2",
+		"make install BIN=$other":               "exit status 2",
 	} {
 		if err := r.check(parse(line)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", line, err, want)
 		}
-	}
-	if err := elsewhere("demo"); err == nil {
-		t.Error("make demo is run elsewhere")
 	}
 }

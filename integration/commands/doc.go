@@ -1,9 +1,11 @@
-// Package commands runs the commands that the documentation shows.
+// Package commands tests the commands that the documentation shows.
 //
-// A test finds each make, raftdv, raftdv-lab, go test and go run command in the text, and each
-// target of make help, and runs it to its end on its smallest size: it must
-// succeed. What that size is stands in sizes_test.go; a command that is not there
-// fails the test.
-// Those that take long or need root are for make commands, a part of make
-// test-long.
+// The test extracts every make, raftdv, raftdv-lab, go test and go run command from the pages, adds
+// every target that make help lists, and checks that each one succeeds. The table in sizes_test.go
+// gives the arguments that reduce a command to its smallest size, or names the CI command that
+// already covers it. A command without an entry fails the test.
+//
+// Commands that are slow or need root run only with the build tag long:
+//
+//	make test-long PKG=./integration/commands
 package commands

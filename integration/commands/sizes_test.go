@@ -29,64 +29,38 @@ const asked = "--endpoints=$endpoints --cacert=$cacert --cert=$cert --key=$key"
 
 var sizes = []size{
 	{of: "make help"},
-	{of: "make patch-diff"},
-	{of: "make patch"},
-	{of: "make build build-verbs", long: true},
-	{of: "make build-verbs", long: true},
+	{of: "make build VARIANT=verbs", long: true},
 	{of: "make build"},
+	{of: "make lab"},
 	{of: "make stock"},
-	{of: "make byzantine"},
-	{of: "make attacks", by: "attacks"},
-	{of: "make jepsen-assert", by: "jepsen-assert"},
-	{of: "make jepsen-once", long: true},
-	{of: "make jepsen", by: "jepsen"},
-	{of: "make notices", add: "BIN=$other"},
+	{of: "make etcdctl", long: true},
+	{of: "make etcdutl", long: true},
+	{of: "make notices", add: "BIN=$other", long: true},
 	{of: "make install", add: "DESTDIR=$other"},
 	{of: "make uninstall", add: "DESTDIR=$other"},
 	{of: "make clean", add: "-C $other -f $root/Makefile"},
-	{of: "make etcdctl", long: true},
-	{of: "make etcdutl", long: true},
 	{of: "make demo DEMO=--beside", long: true},
+	{of: "make demo DEMO=--links", add: "DEMO+=--load=2s", root: true},
 	{of: "make demo", add: "DEMO+=--load=1s DEMO+=--deadline=2s"},
-	{of: "make demo-links", add: "DEMO+=--load=2s", root: true},
-	{of: "make bench", add: "BENCH=--members=2 BENCH+=--pairs=1 BENCH+=--duration=100ms BENCH+=--scheme=http"},
-	{of: "make bench-raft", add: "BENCH=--members=3 BENCH+=--pairs=1 BENCH+=--duration=500ms BENCH+=--in-flight=1"},
-	{of: "make bench-etcd", add: "BENCH=--members=3 BENCH+=--pairs=1 BENCH+=--duration=500ms BENCH+=--clients=1", long: true},
-	{of: "make bench-latency", add: "BENCH=--members=3 BENCH+=--rtt=2ms BENCH+=--pairs=1 BENCH+=--assert=false BENCH+=--results=", root: true},
-	{of: "make bench-failover", add: "BENCH=--members=3 BENCH+=--trials=1 BENCH+=--fault=kill", long: true},
-	{of: "make bad-links", add: "LINKS=mtu-1200 BENCH=--pairs=1 BENCH+=--duration=5s BENCH+=--assert=false BENCH+=--results=", root: true},
-	{of: "make storm", add: "STORM=--shard=712/2000 STORM+=--dir=$other/storm"},
-	{of: "make sim", add: "SEEDS=1 MEMBERS=3 SIM_RESULTS=$work/sim.jsonl"},
-	{of: "make test-long", add: "LONG=help"},
-	{of: "make commands", by: "commands"},
-	{of: "make check", by: "check"},
-	{of: "make test", by: "test"},
-	{of: "make test-lines", by: "test-lines"},
-	{of: "make elections", by: "elections"},
-	{of: "make etcd-suites", by: "etcd-suites"},
-	{of: "make etcd-suites-smoke", by: "etcd-suites-smoke"},
-	{of: "make explore", by: "explore"},
-	{of: "make fuzz", by: "fuzz"},
-	{of: "make invariants", by: "invariants"},
-	{of: "make browser-test", by: "browser-test"},
-	{of: "make faults", by: "faults"},
-	{of: "make monitoring", by: "monitoring"},
-	{of: "make package-test", by: "package-test"},
-	{of: "make robustness", by: "robustness"},
-	{of: "make pinned", by: "pinned"},
-	{of: "make rolling-swap", by: "rolling-swap"},
-	{of: "make far", by: "far"},
-	{of: "make returns", by: "returns"},
-	{of: "make storms", by: "storms"},
-	{of: "make test-rdma", by: "test-rdma"},
-	{of: "make test-scheduled", by: "test-scheduled"},
-	{of: "make test-kubernetes", by: "test-kubernetes"},
-	{of: "make image", add: "DOCKER=echo"}, // make package-test builds the Dockerfile
+	{of: "make check", by: "make check"},
+	{of: "make test", by: "make test"},
+	{of: "make test-long PKG=./barrier", by: "make test-long PKG=./barrier"},
+	{of: "make test-long PKG=./ordered", by: "make test-long PKG=./ordered"},
+	{of: "make test-long PKG=./internal/election", by: "make test-long PKG=./internal/election"},
+	{of: "make test-long PKG=./integration/simulate", by: "make test-long PKG=./integration/simulate"},
+	{of: "make test-long", by: "make test-long"},
+	{of: "make test-rdma", by: "make test-rdma"},
+	{of: "make test-kubernetes", by: "make test-kubernetes"},
+	{of: "make package-test", by: "make package-test"},
+	{of: "make etcd-suites-smoke", by: "make etcd-suites-smoke"},
+	{of: "make robustness", by: "make robustness"},
+	{of: "make dist", by: "make package-test"},
 
+	{of: "go run -C integration ./suites", by: "go run -C integration ./suites"},
 	{of: "go run ./internal/patch"},
 	{of: "go run -C integration ./grafana", add: "--out=$other/dashboards"},
-	{of: "go test -race", by: "test"},
-	{of: "go test -run Floor", by: "test"},
+	{of: "go test -race", by: "make test"},
+	{of: "go test -run Floor", by: "make test"},
 	{of: "go test -kills", add: "-kills=10"},
 	{of: "go test -bench Growth", add: "-bench=Growth/ethernet/3$ -o=$other/", long: true},
 	{of: "go test -bench", add: "-benchtime=1x -count=1 -o=$other/ -outputdir=$other", long: true},
@@ -98,11 +72,14 @@ var sizes = []size{
 	{of: "raftdv status --watch", add: asked, until: "liveness"},
 	{of: "raftdv status", add: asked},
 	{of: "raftdv dashboard", add: asked + " --listen=127.0.0.1:0", until: "until Ctrl-C"},
+	{of: "raftdv-lab attack --members=3", by: "raftdv-lab attack --members=3"},
 	{of: "raftdv-lab attack", add: "--stock="},
 	{of: "raftdv sidecar", add: "--help"}, // internal/sidecar runs observers
 	{of: "raftdv-lab jepsen serve", add: "--port=0", until: "until Ctrl-C", root: true},
 	{of: "raftdv-lab jepsen check", root: true},
 	{of: "raftdv-lab jepsen replay", root: true},
+	{of: "raftdv-lab jepsen --assert", by: "raftdv-lab jepsen --assert"},
+	{of: "raftdv-lab jepsen --test-count=3", by: "raftdv-lab jepsen --test-count=3"},
 	{of: "raftdv-lab jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
 	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"}, // of raftdv-lab attack
 	{of: "raftdv evidence", add: asked},
@@ -120,14 +97,14 @@ var sizes = []size{
 	{of: "raftdv-lab bench --help"},
 	{of: "raftdv-lab bench etcd --namespaces", add: "--members=3 --pairs=1 --turns=1 --duration=500ms --clients=1", root: true},
 	{of: "raftdv-lab bench etcd", add: "--members=3 --pairs=1 --duration=500ms --clients=1", long: true},
-	{of: "raftdv-lab bench latency", add: "--members=3 --rtt=2ms --pairs=1", root: true},
+	{of: "raftdv-lab bench latency", add: "--members=3 --rtt=2ms --pairs=1 --assert=false --results=", root: true},
 	{of: "raftdv-lab bench failover --beside", add: "--fault=kill --trials=1", long: true},
 	{of: "raftdv-lab bench quiet", add: "--duration=2s", root: true},
 	{of: "raftdv-lab bench attack", add: "--duration=2s --trials=1", long: true},
 	{of: "raftdv-lab bench failover --svg=plots", add: "--members=3 --trials=1 --deadline=2s", root: true}, // all faults
 	{of: "raftdv-lab bench failover", add: "--members=3 --trials=1 --deadline=2s --fault?=kill", root: true},
 	{of: "raftdv-lab bench partition", add: "--scenario?=followers --trials=1 --duration=2s", root: true},
-	{of: "raftdv-lab bench links", add: "--links=rate-10 --pairs=1 --duration=5s", root: true},
+	{of: "raftdv-lab bench links", add: "--links=rate-10 --pairs=1 --duration=5s --assert=false --results=", root: true},
 	{of: "raftdv-lab bench join", add: "--trials=1 --size=4 --writers=1", long: true},
 	{of: "raftdv-lab bench messages", add: "--members=3 --writers=1 --trials=1 --duration=1s", root: true},
 }
@@ -135,7 +112,7 @@ var sizes = []size{
 // sizeOf returns the size of a command, nil if nobody said it.
 func sizeOf(c command) *size {
 	for i := range sizes {
-		if has(c, strings.Fields(sizes[i].of)) {
+		if c.contains(strings.Fields(sizes[i].of)) {
 			return &sizes[i]
 		}
 	}
@@ -144,7 +121,7 @@ func sizeOf(c command) *size {
 
 // has reports whether c begins with the program and the first word of want, and has the
 // others in their order.
-func has(c command, want []string) bool {
+func (c command) contains(want []string) bool {
 	if len(c) < 2 || !slices.Equal(c[:2], want[:2]) {
 		return false
 	}
@@ -176,7 +153,7 @@ func (c command) with(add string) command {
 		case how == "+" || at < 0:
 		case how == "?":
 			continue
-		case c[at] == name:
+		case c[at] == name && at+1 < len(c) && !strings.HasPrefix(c[at+1], "-"):
 			c = slices.Delete(c, at, at+2)
 		default:
 			c = slices.Delete(c, at, at+1)
@@ -193,6 +170,7 @@ func TestWith(t *testing.T) {
 	for _, c := range []struct{ text, add, want string }{
 		{"raftdv a --n=3,5 --m 7 --x", "--n=1 --m=2 --o=3", "raftdv a --x --n=1 --m=2 --o=3"},
 		{"raftdv a --n=3 --m 7", "--n?=1 --m?=2 --o?=3", "raftdv a --n=3 --m 7 --o=3"},
+		{"raftdv a --x --y", "--x=false", "raftdv a --y --x=false"},
 		{"raftdv a b", "b c", "raftdv a b c"},
 		{"make a V=1 W=1", "V+=2 W=3", "make a V=1 V+=2 W=3"},
 	} {

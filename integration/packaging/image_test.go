@@ -121,6 +121,13 @@ func testLayout(t *testing.T, r *rig) {
 		if err != nil {
 			return err
 		}
+		const licenses = "/usr/share/doc/raftdv/THIRD-PARTY"
+		lines = slices.DeleteFunc(lines, func(line string) bool { return strings.Contains(line, licenses+"/") })
+		for _, name := range []string{"etcd-dv", "raftdv", "etcdctl", "etcdutl"} {
+			if err := checkLicenses(filepath.Join(dir, "usr/local/bin", name), filepath.Join(dir, licenses)); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
 		golden.Compare(t, "testdata/image.txt", strings.Join(lines, "\n")+"\n")
 		return CheckPrograms(filepath.Join(dir, "usr/local/bin"))
 	})

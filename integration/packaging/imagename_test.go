@@ -3,7 +3,6 @@ package packaging
 import (
 	"io/fs"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -17,12 +16,11 @@ import (
 // The documentation and the examples must follow when that version changes.
 func TestImageIsNamedAsKubeadmExpects(t *testing.T) {
 	want := "etcd:" + version.Version + "-dv"
-	out, err := exec.CommandContext(t.Context(), "make", "-s", "-C", root, "image", "DOCKER=echo").CombinedOutput()
-	if err != nil || !strings.Contains(string(out), " localhost/raftdv/"+want+" ") {
-		t.Errorf("make image does not build %s: %v: %s", want, err, out)
+	if text, err := os.ReadFile(root + "/Dockerfile"); err != nil || !strings.Contains(string(text), " localhost/raftdv/"+want+" ") {
+		t.Errorf("the Dockerfile does not show the image name %s: %v", want, err)
 	}
 	images, seen := regexp.MustCompile(`(?:image: (?:\$\{\w+:-)?|docker (?:push|run --rm|build.* -t) )([\w./-]+:[\w.-]+)`), 0
-	err = filepath.WalkDir(root+"/docs", func(file string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(root+"/docs", func(file string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}

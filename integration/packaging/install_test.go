@@ -67,16 +67,15 @@ func installed(t *testing.T, dir string) map[string]fs.FileMode {
 
 func TestInstall(t *testing.T) {
 	built := build(t, cluster.EtcdDV, cluster.Tool)
-	run(t, "make", "notices", "BIN="+built)
 	for name, c := range map[string]struct {
 		files []string // that were built
 		vars  []string
 		bin   string
 		want  map[string]fs.FileMode
 	}{
-		"default": {[]string{"etcd-dv", "raftdv", "THIRD-PARTY"}, nil, "/usr/local/bin", map[string]fs.FileMode{
+		"default": {[]string{"etcd-dv", "raftdv", "THIRD-PARTY/go/LICENSE"}, nil, "/usr/local/bin", map[string]fs.FileMode{
 			"/usr/local/bin/etcd-dv": 0o755, "/usr/local/bin/raftdv": 0o755, "/usr/local/lib/systemd/system/etcd-dv.service": 0o644,
-			"/usr/local/share/doc/raftdv/LICENSE": 0o644, "/usr/local/share/doc/raftdv/THIRD-PARTY": 0o644, "/usr/local/share/doc/raftdv/etcd-dv.default": 0o644,
+			"/usr/local/share/doc/raftdv/LICENSE": 0o644, "/usr/local/share/doc/raftdv/THIRD-PARTY/go/LICENSE": 0o644, "/usr/local/share/doc/raftdv/etcd-dv.default": 0o644,
 			"/usr/local/share/doc/raftdv/etcd.service.d/etcd-dv.conf": 0o644, "/usr/local/share/doc/raftdv/etcd-dv.service.d/rdma.conf": 0o644,
 		}},
 		"distribution": {[]string{"etcd-dv", "raftdv", "etcd-dv-verbs"}, []string{"PREFIX=/usr", "BINDIR=/usr/sbin"}, "/usr/sbin", map[string]fs.FileMode{
@@ -88,7 +87,9 @@ func TestInstall(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bin, dest := t.TempDir(), filepath.Join(t.TempDir(), "a folder")
 			for _, name := range c.files {
-				if err := os.Symlink(filepath.Join(built, strings.TrimSuffix(name, "-verbs")), filepath.Join(bin, name)); err != nil {
+				if strings.HasPrefix(name, "THIRD-PARTY/") {
+					run(t, "install", "-D", "-m", "644", "LICENSE", filepath.Join(bin, name))
+				} else if err := os.Symlink(filepath.Join(built, strings.TrimSuffix(name, "-verbs")), filepath.Join(bin, name)); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/raftdv/dv/integration/cluster"
 )
 
 // The checks of the image find an image that is wrong.
@@ -104,4 +106,28 @@ func checkProgram(path string) error {
 		}
 	}
 	return nil
+}
+
+// checkLicenses returns an error if a module that is linked into binary has no directory in
+// licenses, which is the output of make notices.
+func checkLicenses(binary, licenses string) error {
+	info, err := buildinfo.ReadFile(binary)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, module := range info.Deps {
+		if _, err := os.Stat(filepath.Join(licenses, module.Path)); err != nil {
+			errs = append(errs, fmt.Errorf("no license for module %s", module.Path))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func TestMissingLicenseIsDetected(t *testing.T) {
+	binary := filepath.Join(build(t, cluster.Tool), "raftdv")
+	const want = "no license for module github.com/spf13/cobra"
+	if err := checkLicenses(binary, t.TempDir()); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("checkLicenses() = %v, want an error with %q", err, want)
+	}
 }

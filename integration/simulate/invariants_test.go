@@ -29,7 +29,7 @@ func run(t testing.TB, cfg Config) *Report {
 	return r
 }
 
-// invariants are what make invariants prints a line for: the id, and how the
+// invariants are what TestInvariants prints a line for: the id, and how the
 // names of its checks begin.
 var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "D1", "D2", "D4", "D7", "A2", "raft", "linearizable"}
 

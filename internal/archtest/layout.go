@@ -18,6 +18,7 @@ var top = map[string]bool{
 	"Dockerfile": true, "Makefile": true,
 	"README.md": true, "LICENSE": true, "CHANGELOG.md": true, "CONTRIBUTING.md": true, "SECURITY.md": true,
 	".ci": true, ".gitignore": true,
+	"NOTICE": true, ".github": true, ".golangci.yml": true, ".goreleaser.yaml": true,
 }
 
 // TopLevel: nothing but the named folders and files, and all of them.

@@ -13,8 +13,8 @@
 // hooks.go lists every change, with its purpose and the flag that disables it. Each hook is located
 // in the syntax tree, and patch refuses a server in which it does not find exactly the expected
 // places. Code that needs the server's unexported names is in ordinary Go files below _overlay,
-// which are added to the copy. All other code is in package raftdv/etcdhook. The -diff flag, or
-// "make patch-diff", prints the result.
+// which are added to the copy. All other code is in package raftdv/etcdhook. The -diff flag
+// prints the result.
 //
 // With --dv-mode=off the patched server executes the same statements as etcd does. The kinds of
 // edits in edit.go guarantee this, and TestHooksAreInertWhenOff checks it.

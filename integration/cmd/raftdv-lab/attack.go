@@ -34,7 +34,7 @@ members make of that: in the simulator, as processes of etcd-dv, and as processe
 stock etcd. It fails if a liar is not found out as it should be, or if an honest
 member is exposed. It touches no cluster of yours.
 
-The liar is a program of its own, which "make byzantine" builds. Without a name all of
+The liar is a program of its own, which "make lab" builds. Without a name all of
 these attacks are made. The leader…
 ` + list.String(),
 		Example: `  raftdv-lab attack two-logs --keep=kept       # and keep the evidence

@@ -1,0 +1,82 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  long:
+    name: ${{ matrix.name }}
+    runs-on: ubuntu-24.04
+    # The tests need root for network namespaces, and some download Debian packages.
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init
+    timeout-minutes: 350
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: long tests
+            packages: prometheus chromium
+            run: make test-long
+          - name: view exploration
+            run: make test-long PKG=./barrier TESTFLAGS='-deep -states=1500000 -worlds=2000'
+          - name: ordered delivery
+            run: make test-long PKG=./ordered TESTFLAGS=-storms=180
+          - name: elections
+            run: make test-long PKG=./internal/election RUN=TestBatchOfElections TESTFLAGS=-elections=6000
+          - name: invariants
+            run: make test-long PKG=./integration/simulate RUN=Invariants TESTFLAGS=-seeds=20
+          - name: simulator
+            run: make lab && bin/raftdv-lab sim --seeds=1000 --members=3,5,7
+          - name: attacks
+            run: make lab && bin/raftdv-lab attack --members=3
+          - name: jepsen
+            run: make lab && bin/raftdv-lab jepsen --transport=dv,stock --nemesis=all --time-limit=300 --test-count=3 --members=3,5
+          - name: availability
+            run: make lab && bin/raftdv-lab jepsen --assert --nemesis=all --time-limit=600
+          - name: fuzzing
+            run: .ci/fuzz
+          - name: etcd smoke tests
+            run: make etcd-suites-smoke
+          - name: etcd robustness
+            run: make robustness
+          - name: etcd robustness with early commit
+            run: ETCD_DV_EARLY_COMMIT=on make robustness RUNS=100 SUITES=--pinned
+          - name: etcd test suites
+            run: go run -C integration ./suites
+          - name: RDMA
+            run: make test-rdma
+          - name: packages
+            packages: buildah podman crun debootstrap systemd
+            run: make package-test
+          - name: Kubernetes
+            packages: haproxy
+            kubernetes: v1.34.1
+            run: make test-kubernetes
+    steps:
+      - uses: actions/checkout@v5
+      - name: Install packages
+        run: |
+          git config --global --add safe.directory "$PWD"
+          apt-get update -q
+          apt-get install -qy --no-install-recommends iproute2 nftables e2fsprogs ${{ matrix.packages }}
+      - if: matrix.name == 'packages'
+        uses: goreleaser/goreleaser-action@v6
+        with:
+          version: v2.11.2
+          install-only: true
+      - if: matrix.kubernetes
+        name: Install Kubernetes
+        run: |
+          for name in kubeadm kubectl kube-apiserver kube-controller-manager; do
+            curl -fsSL -o "/usr/local/bin/$name" "https://dl.k8s.io/release/${{ matrix.kubernetes }}/bin/linux/amd64/$name"
+            chmod +x "/usr/local/bin/$name"
+          done
+      - name: Run
+        run: ${{ matrix.run }}

@@ -1,0 +1,20 @@
+version: "2"
+
+run:
+  build-tags: [long]
+
+linters:
+  default: standard # errcheck, govet, ineffassign, staticcheck, unused
+  enable:
+    - modernize
+  settings:
+    staticcheck:
+      # staticcheck's own defaults, without ST1005, because configuration
+      # errors begin with the capitalized name of a field.
+      checks: [all, -QF*, -SA9003, -ST1000, -ST1003, -ST1005, -ST1016, -ST1020, -ST1021, -ST1022, -ST1023]
+  exclusions:
+    presets: [std-error-handling]
+
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0

@@ -1,0 +1,5 @@
+//go:build long
+
+package commands
+
+func init() { long = true }
