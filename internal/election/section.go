@@ -10,29 +10,30 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Section fabric.SectionElection, version 1: what an arbiter says of itself. All numbers are
-// little-endian. The last column says how a field may change within one incarnation.
+// The election section of a row (fabric.SectionArbiter, version 1) has the following layout. All
+// numbers are little-endian. The last column states how a field may change within one incarnation.
 //
-//	offset  size  field                  changes
-//	     0     8  claim: term            rises
-//	     8     8  claim: member          only when the term or the kind rises
-//	    16     4  claim: kind            rises while the term stays: 0 nobody, 1 campaigns, 2 leads
-//	    20     4  flags                  any: 1 suspects the claim, 2 sealed, 4 can endorse, 8 mode Observe, 16 mode On, 32 pledged,
-//	                                     64 leads and is idle, 128 leads and gets no answer from a majority
-//	    24     8  endorsement: term      rises
-//	    32     4  endorsement: attempt   rises while its term stays
-//	    36     4  heard: members         any: how many ids follow
-//	    40     8  endorsement: nominee   only when its term or attempt rises (E4)
-//	    48     8  progress               rises
-//	    56     8  transfer: member       any; 0: none
-//	    64    16  position, lower        any, never above the upper one: term, index
-//	    80    16  position, upper        any
-//	    96     8  heard: mask            any; bit i: the i-th id is heard directly
-//	   104     8  attempt timeout        any; the one in force, in nanoseconds
-//	   112    8n  heard: ids             any
+//	offset  size  field                 allowed changes
+//	     0     8  claim term            increases
+//	     8     8  claim member          only when the term or kind increases
+//	    16     4  claim kind            increases within a term: 0 none, 1 candidate, 2 leader
+//	    20     4  flags                 any: 1 suspects the claim, 2 fenced, 4 can endorse,
+//	                                    8 mode Observe, 16 mode On, 32 pledged, 64 idle leader,
+//	                                    128 leader without responses from a majority
+//	    24     8  endorsement term      increases
+//	    32     4  endorsement attempt   increases within a term
+//	    36     4  number of peer IDs    any
+//	    40     8  endorsement nominee   only when its term or attempt increases (E4)
+//	    48     8  progress counter      increases
+//	    56     8  transfer target       any; 0 if none
+//	    64    16  log position, lower   any, but never above the upper bound: term, index
+//	    80    16  log position, upper   any
+//	    96     8  reachability mask     any; bit i is set if the i-th peer is heard directly
+//	   104     8  attempt timeout       any; the current value in nanoseconds
+//	   112    8n  peer IDs              any
 //
-// A position may fall, since a new leader may cut what its predecessor left. A later version
-// appends fields after the ids.
+// A position may decrease, because a new leader may truncate the log. Later versions append fields
+// after the IDs.
 const (
 	sectionVersion  = 1
 	sectionFixedLen = 112
