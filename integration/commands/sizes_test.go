@@ -39,7 +39,7 @@ var sizes = []size{
 	{of: "make install", add: "DESTDIR=$other"},
 	{of: "make uninstall", add: "DESTDIR=$other"},
 	{of: "make clean", add: "-C $other -f $root/Makefile"},
-	{of: "make demo DEMO=--beside", long: true},
+	{of: "make demo DEMO=--sidecar", long: true},
 	{of: "make demo DEMO=--links", add: "DEMO+=--load=2s", root: true},
 	{of: "make demo", add: "DEMO+=--load=1s DEMO+=--deadline=2s"},
 	{of: "make check", by: "make check"},
@@ -98,7 +98,7 @@ var sizes = []size{
 	{of: "raftdv-lab bench etcd --namespaces", add: "--members=3 --pairs=1 --turns=1 --duration=500ms --clients=1", root: true},
 	{of: "raftdv-lab bench etcd", add: "--members=3 --pairs=1 --duration=500ms --clients=1", long: true},
 	{of: "raftdv-lab bench latency", add: "--members=3 --rtt=2ms --pairs=1 --assert=false --results=", root: true},
-	{of: "raftdv-lab bench failover --beside", add: "--fault=kill --trials=1", long: true},
+	{of: "raftdv-lab bench failover --sidecar", add: "--fault=kill --trials=1", long: true},
 	{of: "raftdv-lab bench quiet", add: "--duration=2s", root: true},
 	{of: "raftdv-lab bench attack", add: "--duration=2s --trials=1", long: true},
 	{of: "raftdv-lab bench failover --svg=plots", add: "--members=3 --trials=1 --deadline=2s", root: true}, // all faults

@@ -38,17 +38,17 @@ The liar is a program of its own, which "make lab" builds. Without a name all of
 these attacks are made. The leader…
 ` + list.String(),
 		Example: `  raftdv-lab attack two-logs --keep=kept       # and keep the evidence
-  raftdv-lab attack two-logs --hold --members=5
+  raftdv-lab attack two-logs --quarantine --members=5
   raftdv-lab attack --simulated --members=3,5,7`,
 		RunE: o.run,
 	}
 	f := cmd.Flags()
 	f.IntSliceVar(&o.members, "members", []int{3}, "sizes of the clusters, 3 to 7")
 	f.BoolVar(&o.simulated, "simulated", false, "start no processes")
-	f.BoolVar(&o.Hold, "hold", false, "the honest processes run with --dv-exposed=hold")
+	f.BoolVar(&o.Hold, "quarantine", false, "the honest processes run with --dv-exposed=hold")
 	f.StringVar(&o.Keep, "keep", "", "folder for evidence, the CA's certificate and the member list")
 	f.BoolVar(&o.asJSON, "json", false, "print a JSON object for each attack, with times in nanoseconds")
-	f.StringVar(&o.Liar, "liar", "", "etcd-dv with a liar inside (default: the etcd-dv-byzantine beside this program)")
+	f.StringVar(&o.Liar, "byzantine", "", "etcd-dv with a liar inside (default: the etcd-dv-byzantine beside this program)")
 	f.StringVar(&o.DV, "dv", "", "etcd-dv (default: the one beside this program)")
 	f.StringVar(&o.Stock, "stock", "", "stock etcd, empty for none (default: the etcd beside this program)")
 	return cmd
@@ -61,7 +61,7 @@ func (o *attackOptions) run(cmd *cobra.Command, names []string) error {
 		}
 	}
 	attacks := make([]*byzantine.Attack, len(names))
-	err := o.findPrograms(cmd)
+	err := o.findBinaries(cmd)
 	for i := 0; i < len(names) && err == nil; i++ {
 		attacks[i], err = byzantine.Find(names[i])
 	}
@@ -88,7 +88,7 @@ func (o *attackOptions) run(cmd *cobra.Command, names []string) error {
 	return errors.Join(missed...)
 }
 
-func (o *attackOptions) findPrograms(cmd *cobra.Command) error {
+func (o *attackOptions) findBinaries(cmd *cobra.Command) error {
 	if o.simulated {
 		o.Liar = ""
 		return nil
@@ -98,11 +98,11 @@ func (o *attackOptions) findPrograms(cmd *cobra.Command) error {
 		if cmd.Flags().Changed(flag) {
 			return
 		}
-		if *path, _ = besideUs(name); *path == "" {
+		if *path, _ = siblingBinary(name); *path == "" {
 			errs = append(errs, fmt.Errorf("there is no %s beside this program: build it with make %s, or name it with --%s", name, target, flag))
 		}
 	}
-	find(&o.Liar, "liar", "etcd-dv-byzantine", "byzantine")
+	find(&o.Liar, "byzantine", "etcd-dv-byzantine", "byzantine")
 	find(&o.DV, "dv", "etcd-dv", "build")
 	find(&o.Stock, "stock", "etcd", "stock")
 	return errors.Join(errs...)

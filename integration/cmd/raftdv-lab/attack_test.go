@@ -15,8 +15,8 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 )
 
-// TestAttackAndEvidence has a real leader make two logs. A stranger then verifies the evidence, when the cluster is gone.
-func TestAttackAndEvidence(t *testing.T) {
+// TestAttackProducesEvidenceThatVerifiesOffline has a real leader make two logs. A stranger then verifies the evidence, when the cluster is gone.
+func TestAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 	built := func(p cluster.Program) []byte {
 		path, err := cluster.Build(t.Context(), p)
 		if err != nil {
@@ -35,7 +35,7 @@ func TestAttackAndEvidence(t *testing.T) {
 	program, kept := built(cluster.Tool), t.TempDir()
 	built(cluster.Lab)
 	lab, _ := cluster.Build(t.Context(), cluster.Lab)
-	out, err := exec.CommandContext(t.Context(), lab, "attack", "two-logs", "--hold", "--json", "--keep", kept).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), lab, "attack", "two-logs", "--quarantine", "--json", "--keep", kept).CombinedOutput()
 	var r attack.Result
 	if err != nil || json.Unmarshal(out, &r) != nil || !r.DV.Replaced || !strings.HasPrefix(r.Stock.Harm, "two logs") {
 		t.Fatalf("%v: %s", err, out)

@@ -45,12 +45,12 @@ cannot say.`,
 type measurement func(ctx context.Context, report func(measure.Result)) error
 
 // benchCommand gives a command what all have that measure in this process.
-func benchCommand(cmd *cobra.Command, say *func(string, ...any), run measurement) *cobra.Command {
+func benchCommand(cmd *cobra.Command, progress *func(string, ...any), run measurement) *cobra.Command {
 	var o benchOutput
 	o.flags(cmd)
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		*say = measure.Progress(cmd.ErrOrStderr())
+		*progress = measure.Progress(cmd.ErrOrStderr())
 		return o.run(cmd, run)
 	}
 	return cmd
@@ -60,11 +60,11 @@ func benchCommand(cmd *cobra.Command, say *func(string, ...any), run measurement
 func clusterBench(cmd *cobra.Command, p *failover.Programs, run measurement) *cobra.Command {
 	var o benchOutput
 	o.flags(cmd)
-	programs := addPrograms(cmd, p)
+	binaries := addBinaryFlags(cmd, p)
 	cmd.Flags().BoolVar(&o.check, "assert", false, "fail where a goal of docs/performance.md is missed, or etcd-dv is worse than stock")
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := programs(); err != nil {
+		if err := binaries(); err != nil {
 			return err
 		}
 		return o.run(cmd, run)
@@ -72,8 +72,8 @@ func clusterBench(cmd *cobra.Command, p *failover.Programs, run measurement) *co
 	return cmd
 }
 
-// addPrograms adds the flags of what is compared. What it returns finds or builds what was not named.
-func addPrograms(cmd *cobra.Command, p *failover.Programs) func() error {
+// addBinaryFlags adds the flags of what is compared. What it returns finds or builds what was not named.
+func addBinaryFlags(cmd *cobra.Command, p *failover.Programs) func() error {
 	var dvFlags, stockFlags string
 	f := cmd.Flags()
 	f.StringVar(&p.Stock, "stock", "", "stock etcd (default: the etcd beside this program, else built from the module)")
@@ -85,20 +85,20 @@ func addPrograms(cmd *cobra.Command, p *failover.Programs) func() error {
 	return func() error {
 		p.Progress = measure.Progress(cmd.ErrOrStderr())
 		p.DVArgs, p.StockArgs = strings.Fields(dvFlags), strings.Fields(stockFlags)
-		return findPrograms(cmd.Context(), p)
+		return findBinaries(cmd.Context(), p)
 	}
 }
 
-func findPrograms(ctx context.Context, p *failover.Programs) (err error) {
+func findBinaries(ctx context.Context, p *failover.Programs) (err error) {
 	if p.DV == "" {
-		if p.DV, err = besideUs("etcd-dv"); err != nil {
+		if p.DV, err = siblingBinary("etcd-dv"); err != nil {
 			return err
 		}
 	}
 	if p.Stock != "" {
 		return nil
 	}
-	if p.Stock, err = besideUs("etcd"); err == nil {
+	if p.Stock, err = siblingBinary("etcd"); err == nil {
 		return nil
 	}
 	p.Progress("building stock etcd (a first build takes minutes)")

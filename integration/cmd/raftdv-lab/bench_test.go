@@ -33,7 +33,7 @@ func runBench(t *testing.T, args ...string) (stdout, stderr string, err error) {
 
 var quick = []string{"transport", "--ports=stream", "--members=2", "--scheme=http", "--pairs=1", "--duration=60ms"}
 
-func TestBenchTransportJSON(t *testing.T) {
+func TestBenchTransportPrintsJSON(t *testing.T) {
 	out, progress, err := runBench(t, append(quick, "--json", "--acks", "--size=64", "--window=32")...)
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func TestBenchTransportJSON(t *testing.T) {
 	}
 }
 
-func TestBenchTransportTable(t *testing.T) {
+func TestBenchTransportPrintsTable(t *testing.T) {
 	out, _, err := runBench(t, quick...)
 	if err != nil {
 		t.Fatal(err)
@@ -68,7 +68,7 @@ func TestBenchTransportTable(t *testing.T) {
 
 var quickRaft = []string{"raft", "--ports=stream", "--members=3", "--in-flight=4", "--pairs=1", "--duration=100ms"}
 
-func TestBenchRaftJSON(t *testing.T) {
+func TestBenchRaftPrintsJSON(t *testing.T) {
 	out, progress, err := runBench(t, append(quickRaft, "--json", "--size=64", "--scheme=https")...)
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +90,7 @@ func TestBenchRaftJSON(t *testing.T) {
 	}
 }
 
-func TestBenchRaftTable(t *testing.T) {
+func TestBenchRaftPrintsTable(t *testing.T) {
 	out, _, err := runBench(t, quickRaft...)
 	if err != nil {
 		t.Fatal(err)
@@ -101,7 +101,7 @@ func TestBenchRaftTable(t *testing.T) {
 }
 
 // --svg draws what the run printed, and says where.
-func TestBenchSVG(t *testing.T) {
+func TestBenchWritesSVGPlots(t *testing.T) {
 	for _, args := range [][]string{quick, quickRaft} {
 		dir := filepath.Join(t.TempDir(), "plots")
 		out, progress, err := runBench(t, append(args, "--svg="+dir)...)
@@ -124,7 +124,7 @@ func TestBenchSVG(t *testing.T) {
 }
 
 // The help names every flag with its default and every port.
-func TestBenchHelp(t *testing.T) {
+func TestBenchHelpMatchesGoldenFile(t *testing.T) {
 	var all strings.Builder
 	for _, name := range []string{"", "transport", "raft", "etcd", "latency", "failover", "quiet", "attack", "partition", "links", "join", "messages"} {
 		out, _, err := runBench(t, strings.Fields(name+" --help")...)
@@ -141,7 +141,7 @@ func TestBenchHelp(t *testing.T) {
 	}
 }
 
-func TestBenchSaysWhatIsWrong(t *testing.T) {
+func TestBenchRejectsInvalidFlags(t *testing.T) {
 	for name, tc := range map[string]struct {
 		args []string
 		want string
@@ -169,7 +169,7 @@ func TestBenchSaysWhatIsWrong(t *testing.T) {
 }
 
 // What was measured before a failure is shown, and the failure is not hidden.
-func TestResultsOfAFailedRun(t *testing.T) {
+func TestFailedBenchPrintsPartialResults(t *testing.T) {
 	run := func(w io.Writer, o benchOutput, end error) error {
 		cmd := newRootCmd()
 		cmd.SetOut(w)
@@ -200,8 +200,8 @@ type brokenWriter struct{}
 
 func (brokenWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
-// documented lists what benches print as JSON and docs/performance.md does not have.
-func documented(text string) (faults []string) {
+// undocumentedFields lists what benches print as JSON and docs/performance.md does not have.
+func undocumentedFields(text string) (faults []string) {
 	_, section, _ := strings.Cut(text, "\n## JSON\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	var names []string
@@ -222,16 +222,16 @@ func documented(text string) (faults []string) {
 	return faults
 }
 
-func TestNumbersAreDocumented(t *testing.T) {
+func TestBenchJSONFieldsAreDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../../docs/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if faults := documented(string(text)); faults != nil {
+	if faults := undocumentedFields(string(text)); faults != nil {
 		t.Errorf("docs/performance.md says nothing about %v", faults)
 	}
 	less := strings.NewReplacer("`fabrics` |", "`paths` |", "`deaf_polls`", "`polls`").Replace(string(text))
-	if got := documented(less); !slices.Equal(got, []string{"fabrics", "deaf_polls"}) {
+	if got := undocumentedFields(less); !slices.Equal(got, []string{"fabrics", "deaf_polls"}) {
 		t.Errorf("the control: %v", got)
 	}
 }

@@ -109,7 +109,7 @@ and stop.`,
 	f.DurationVar(&cfg.Deadline, "deadline", cfg.Deadline, "deadline of the sequential clients' requests")
 	f.DurationVar(&cfg.RTT, "rtt", cfg.RTT, "how far apart members are: a round trip; for kill and stop, needs root (default: loopback)")
 	f.BoolVar(&cfg.Together, "together", false, "both clusters run at the same time and are struck one right after the other, to see a few percent; for kill and stop")
-	return clusterBench(cmd, &cfg.Programs, orBeside(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
+	return clusterBench(cmd, &cfg.Programs, withSidecarFlag(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
 		return failover.Run(ctx, cfg, report)
 	}))
 }
@@ -131,18 +131,18 @@ processors, beside a busy neighbour for each, and counts changes of leader. With
 	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "time for each system")
 	f.BoolVar(&cfg.Alone, "alone", false, "leave stock etcd out: half the time, and nothing to compare with")
 	f.IntVar(&cfg.Throttle, "throttle", cfg.Throttle, "percent of a processor for each member (default: no limit)")
-	return clusterBench(cmd, &cfg.Programs, orBeside(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
+	return clusterBench(cmd, &cfg.Programs, withSidecarFlag(cmd, &cfg.Programs, func(ctx context.Context, report func(measure.Result)) error {
 		return failover.RunQuiet(ctx, cfg, report)
 	}))
 }
 
-// orBeside adds --beside, which measures observers in the place of etcd-dv.
-func orBeside(cmd *cobra.Command, p *failover.Programs, run measurement) measurement {
-	beside := cmd.Flags().Bool("beside", false, "in the place of etcd-dv: stock etcd with raftdv sidecar at each member")
+// withSidecarFlag adds --sidecar, which measures observers in the place of etcd-dv.
+func withSidecarFlag(cmd *cobra.Command, p *failover.Programs, run measurement) measurement {
+	sidecar := cmd.Flags().Bool("sidecar", false, "in the place of etcd-dv: stock etcd with raftdv sidecar at each member")
 	return func(ctx context.Context, report func(measure.Result)) (err error) {
-		if *beside {
+		if *sidecar {
 			p.DV, p.DVArgs = p.Stock, p.StockArgs
-			if p.Beside, err = besideUs("raftdv"); err != nil {
+			if p.Beside, err = siblingBinary("raftdv"); err != nil {
 				return err
 			}
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // What is wrong is said before anything is built.
-func TestBenchFailoverSaysWhatIsWrong(t *testing.T) {
+func TestBenchFailoverRejectsInvalidFlags(t *testing.T) {
 	for name, tc := range map[string]struct {
 		args []string
 		want string
@@ -37,7 +37,7 @@ func TestBenchFailoverSaysWhatIsWrong(t *testing.T) {
 }
 
 // One trial with real processes, and everything that can be written about it.
-func TestBenchFailover(t *testing.T) {
+func TestBenchFailoverWritesJSONCSVAndSVG(t *testing.T) {
 	testenv.SkipIfShort(t, "starts clusters of processes")
 	var paths []string
 	for _, p := range []cluster.Program{cluster.Etcd, cluster.EtcdDV} {

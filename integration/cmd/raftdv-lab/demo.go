@@ -31,12 +31,12 @@ three, both ways, then all links but those of a chain of four; stock etcd beside
 it. It fails if a cluster of etcd-dv cannot be written to meanwhile, changes its
 leader more than once, or loses a write.
 
-With --beside the members are stock etcd, each with raftdv sidecar. The leader is killed,
+With --sidecar the members are stock etcd, each with raftdv sidecar. The leader is killed,
 stopped, and its disk frozen, which needs root; the same without observers beside it.`
 
 func newDemoCmd() *cobra.Command {
 	var cfg demo.Config
-	var links, beside bool
+	var links, sidecar bool
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Start a cluster on loopback, kill its leader, check that nothing acknowledged is lost",
@@ -45,15 +45,15 @@ func newDemoCmd() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Binary == "" {
 				var err error
-				if cfg.Binary, err = besideUs("etcd-dv"); err != nil {
+				if cfg.Binary, err = siblingBinary("etcd-dv"); err != nil {
 					return err
 				}
 			}
 			if !cmd.Flags().Changed("stock") {
-				cfg.Stock, _ = besideUs("etcd")
+				cfg.Stock, _ = siblingBinary("etcd")
 			}
-			if beside {
-				tool, err := besideUs("raftdv")
+			if sidecar {
+				tool, err := siblingBinary("raftdv")
 				if err != nil {
 					return err
 				}
@@ -67,9 +67,9 @@ func newDemoCmd() *cobra.Command {
 				cfg.Etcdctl = filepath.Join(filepath.Dir(os.Args[0]), "etcdctl")
 			}
 			if !cmd.Flags().Changed("stay") {
-				cfg.Stay = terminal(os.Stdin) && terminal(os.Stdout)
+				cfg.Stay = isTerminal(os.Stdin) && isTerminal(os.Stdout)
 			}
-			if atKeyboard() {
+			if interactive() {
 				cfg.Keys = os.Stdin
 			}
 			return demo.Run(cmd.Context(), cfg, cmd.OutOrStdout())
@@ -84,15 +84,15 @@ func newDemoCmd() *cobra.Command {
 	f.DurationVar(&cfg.Load, "load", 0, "how long to write before the leader is killed (default 3s)")
 	f.StringArrayVar(&cfg.Args, "arg", nil, "further argument for every member, like --arg=--dv-mode=off; may be repeated")
 	f.BoolVar(&links, "links", false, "cut links between members instead (root only; 10s for each cut, or --load)")
-	f.BoolVar(&beside, "beside", false, "show stock etcd with observers instead")
-	cmd.MarkFlagsMutuallyExclusive("links", "beside")
+	f.BoolVar(&sidecar, "sidecar", false, "show stock etcd with observers instead")
+	cmd.MarkFlagsMutuallyExclusive("links", "sidecar")
 	f.StringVar(&cfg.Listen, "listen", "", "host:port of the dashboard (default: a free port of 127.0.0.1)")
 	f.BoolVar(&cfg.Stay, "stay", false, "keep the cluster until Ctrl-C (default: at a terminal only)")
 	return cmd
 }
 
-// besideUs finds a program that was installed together with this one.
-func besideUs(name string) (string, error) {
+// siblingBinary finds a program that was installed together with this one.
+func siblingBinary(name string) (string, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return "", err
@@ -104,13 +104,13 @@ func besideUs(name string) (string, error) {
 	return path, nil
 }
 
-// atKeyboard: somebody reads along and can type. A job in the background would be stopped if it read its terminal.
-func atKeyboard() bool {
+// interactive: somebody reads along and can type. A job in the background would be stopped if it read its terminal.
+func interactive() bool {
 	group, err := unix.IoctlGetUint32(int(os.Stdin.Fd()), unix.TIOCGPGRP)
-	return err == nil && int(group) == unix.Getpgrp() && terminal(os.Stdout)
+	return err == nil && int(group) == unix.Getpgrp() && isTerminal(os.Stdout)
 }
 
-func terminal(f *os.File) bool {
+func isTerminal(f *os.File) bool {
 	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
 	return err == nil
 }

@@ -67,7 +67,7 @@ func runDemo(t *testing.T, seen func(cmd *exec.Cmd, line string), args ...string
 }
 
 // No terminal here, so it ends by itself.
-func TestDemo(t *testing.T) {
+func TestDemoExitsWithoutTerminal(t *testing.T) {
 	out, code := runDemo(t, nil)
 	if code != 0 || !strings.Contains(out, "none lost") || !strings.Contains(out, "/raftdv-lab demo --stay") {
 		t.Errorf("status %d:\n%s", code, out)
@@ -113,7 +113,7 @@ func deleteOne(t *testing.T, endpoints []string) {
 	}
 }
 
-func TestDemoTidiesUpOnSignals(t *testing.T) {
+func TestDemoCleansUpOnSignals(t *testing.T) {
 	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
 		t.Run(sig.String(), func(t *testing.T) {
 			out, code := runDemo(t, func(cmd *exec.Cmd, line string) {
@@ -128,7 +128,7 @@ func TestDemoTidiesUpOnSignals(t *testing.T) {
 	}
 }
 
-func TestDemoStaysOnRequest(t *testing.T) {
+func TestDemoStayExitsCleanlyOnInterrupt(t *testing.T) {
 	out, code := runDemo(t, func(cmd *exec.Cmd, line string) {
 		if strings.Contains(line, "stays up until") {
 			cmd.Process.Signal(os.Interrupt)
@@ -139,7 +139,7 @@ func TestDemoStaysOnRequest(t *testing.T) {
 	}
 }
 
-func TestDemoSaysWhatIsMissing(t *testing.T) {
+func TestDemoRejectsMissingBinaryAndSmallCluster(t *testing.T) {
 	out, code := runDemo(t, nil, "--binary=/no/such/etcd-dv")
 	if code != 1 || !strings.Contains(out, "make build") {
 		t.Errorf("status %d:\n%s", code, out)

@@ -36,10 +36,10 @@ const (
 )
 
 const (
-	// jepsenSeeds: a seed that nobody has named is below this, and so easy to type.
-	jepsenSeeds = 1_000_000
-	// jepsenInterval is that of Jepsen's test of etcd.
-	jepsenInterval = 5 * time.Second
+	// maxRandomSeed: a seed that nobody has named is below this, and so easy to type.
+	maxRandomSeed = 1_000_000
+	// defaultNemesisInterval is that of Jepsen's test of etcd.
+	defaultNemesisInterval = 5 * time.Second
 )
 
 // jepsenOptions are the flags of raftdv-lab jepsen and its commands.
@@ -184,7 +184,7 @@ func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 		base.Nemeses = nil
 	}
 	if base.TimeLimit, base.Interval = fromSeconds(o.timeLimit), fromSeconds(o.interval); o.interval == 0 {
-		base.Interval = min(jepsenInterval, base.TimeLimit/time.Duration(max(jepsen.IntervalsPerRound(base.Nemeses), 2))).Truncate(100 * time.Millisecond)
+		base.Interval = min(defaultNemesisInterval, base.TimeLimit/time.Duration(max(jepsen.IntervalsPerRound(base.Nemeses), 2))).Truncate(100 * time.Millisecond)
 	}
 	number, each := strings.CutSuffix(o.concurrency, "n")
 	clients, err := strconv.ParseInt(number, 10, 32)
@@ -224,7 +224,7 @@ func (o *jepsenOptions) run(cmd *cobra.Command, _ []string) error {
 		if o.resume {
 			return badArguments(errors.New("--resume: name the --seed to go on with"))
 		}
-		o.test.Seed = rand.Uint64N(jepsenSeeds)
+		o.test.Seed = rand.Uint64N(maxRandomSeed)
 	}
 	if o.assert {
 		if cmd.Flags().Changed("transport") && len(o.transports) != 2 {
@@ -241,22 +241,22 @@ func (o *jepsenOptions) run(cmd *cobra.Command, _ []string) error {
 	return o.runAll(cmd.Context(), cmd.OutOrStdout(), groups)
 }
 
-// findPrograms tells the tests what they run.
-func (o *jepsenOptions) findPrograms(out io.Writer, tests []*jepsen.Test) (err error) {
-	programs := map[string]jepsen.Binary{}
+// findBinaries tells the tests what they run.
+func (o *jepsenOptions) findBinaries(out io.Writer, tests []*jepsen.Test) (err error) {
+	binaries := map[string]jepsen.Binary{}
 	for _, t := range tests {
 		before := t.Binaries // of a test that is replayed
-		t.Binaries = programs
+		t.Binaries = binaries
 		for _, transport := range t.Transports() {
 			path, name, target := o.dv, "etcd-dv", "build"
 			if transport == jepsen.Stock {
 				path, name, target = o.stock, "etcd", "stock"
 			}
-			if programs[transport].Path != "" {
+			if binaries[transport].Path != "" {
 				continue
 			}
 			if path = cmp.Or(path, before[transport].Path); path == "" {
-				if path, err = besideUs(name); err != nil {
+				if path, err = siblingBinary(name); err != nil {
 					return fmt.Errorf("there is no %s beside this program: build it with make %s, or name it with --%s", name, target, transport)
 				}
 			}
@@ -264,12 +264,12 @@ func (o *jepsenOptions) findPrograms(out io.Writer, tests []*jepsen.Test) (err e
 				_, err = exec.LookPath(path)
 			}
 			if err == nil {
-				programs[transport], err = jepsen.NewBinary(path)
+				binaries[transport], err = jepsen.NewBinary(path)
 			}
 			if err != nil {
 				return fmt.Errorf("--%s: %w", transport, err)
 			}
-			if was := before[transport].SHA256; was != "" && was != programs[transport].SHA256 {
+			if was := before[transport].SHA256; was != "" && was != binaries[transport].SHA256 {
 				fmt.Fprintf(out, "%s is not the program with which the test ran before\n", path)
 			}
 		}
@@ -282,7 +282,7 @@ func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*j
 	if err != nil {
 		return err
 	}
-	if err := o.findPrograms(out, slices.Concat(groups...)); err != nil {
+	if err := o.findBinaries(out, slices.Concat(groups...)); err != nil {
 		return badArguments(err)
 	}
 	var entries []jepsen.Entry

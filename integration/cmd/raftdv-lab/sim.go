@@ -28,24 +28,24 @@ const simFailovers = 2
 
 // simOptions are the flags of raftdv-lab sim.
 type simOptions struct {
-	seed     uint64
-	seeds    int
-	members  []int
-	duration time.Duration
-	only     string
-	results  string
-	mode     string
-	failover int
-	disks    int
-	hash     bool
-	trace    bool
-	shrink   bool
-	summary  bool
-	views    bool
-	early    bool
-	leases   bool
-	retries  bool
-	claims   bool
+	seed      uint64
+	seeds     int
+	members   []int
+	duration  time.Duration
+	only      string
+	results   string
+	mode      string
+	failover  int
+	rollbacks int
+	hash      bool
+	trace     bool
+	shrink    bool
+	summary   bool
+	views     bool
+	early     bool
+	leases    bool
+	retries   bool
+	audit     bool
 }
 
 func newSimCmd() *cobra.Command {
@@ -75,12 +75,12 @@ which it still does. docs/simulator.md says what is simulated and what is checke
 	f.StringVar(&o.only, "only", "", "faults of the schedule to keep, by number, or none (default all)")
 	f.StringVar(&o.mode, "elections", "on", "arbiters of elections: off (stock raft), observe or on")
 	f.IntVar(&o.failover, "failovers", -1, "elections beyond the schedule in which nominees crash (default 2, with --elections=off 0)")
-	f.IntVar(&o.disks, "disks", 0, "times that a member comes back with less on its disk than it had; members remember each other's then")
+	f.IntVar(&o.rollbacks, "rollbacks", 0, "times that a member comes back with less on its disk than it had; members remember each other's then")
 	f.BoolVar(&o.views, "views", true, "views, total order and relays")
 	f.BoolVar(&o.retries, "retries", false, "members bind puts to a term and retry those that are lost")
 	f.BoolVar(&o.leases, "leases", false, "leaders ask a majority to confirm them, as they do for etcd's leases")
-	f.BoolVar(&o.early, "one-round-trip", false, "members learn of commits early, and ask majorities for reads")
-	f.BoolVar(&o.claims, "claims", false, "members sign what they do, and check each other: nobody may be exposed")
+	f.BoolVar(&o.early, "early-commit", false, "members learn of commits early, and ask majorities for reads")
+	f.BoolVar(&o.audit, "audit", false, "members sign what they do, and check each other: nobody may be exposed")
 	f.StringVar(&o.results, "results", "", "file that keeps the results of each seed, and is continued")
 	f.BoolVar(&o.hash, "hash", false, "print the hash of the run as the last line")
 	f.BoolVar(&o.trace, "trace", false, "print what goes wrong when, and who leads")
@@ -112,7 +112,7 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 	}
 	suite := simulate.Suite{
 		First: o.seed, Seeds: o.seeds, Members: o.members, Results: o.results, Version: version.Version(),
-		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Views: o.views, Disks: o.disks, OneRoundTrip: o.early, Leases: o.leases, Retries: o.retries, Claims: o.claims},
+		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Views: o.views, Disks: o.rollbacks, OneRoundTrip: o.early, Leases: o.leases, Retries: o.retries, Claims: o.audit},
 	}
 	if o.trace {
 		suite.Config.Trace = simulate.TraceTo(out)
@@ -192,8 +192,8 @@ func parseOnly(s string) ([]int, error) {
 	return numbers, nil
 }
 
-// simProgressEvery is how often a long run says how far it is.
-const simProgressEvery = 100
+// simProgressInterval is how often a long run says how far it is.
+const simProgressInterval = 100
 
 type simProgress struct {
 	out          io.Writer
@@ -206,7 +206,7 @@ func (p *simProgress) done(r *simulate.Report) {
 	if r.Failed() {
 		p.fail++
 	}
-	if !p.quiet && p.n%simProgressEvery == 0 {
+	if !p.quiet && p.n%simProgressInterval == 0 {
 		fmt.Fprintf(p.out, "%d of %d runs, %d failed\n", p.n, p.all, p.fail)
 	}
 }

@@ -117,7 +117,7 @@ func (o *stormOptions) run(cmd *cobra.Command, args []string) error {
 	}
 	workers := stormWorkers(s, storm.SpecPath(o.dir))
 	if o.real {
-		if workers, err = o.processes(cmd, s); err != nil {
+		if workers, err = o.realWorkers(cmd, s); err != nil {
 			return cli.Exit(exitIncomplete, err)
 		}
 	}
@@ -161,10 +161,10 @@ func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec) error {
 	return nil
 }
 
-// processes runs trials with real programs.
-func (o *stormOptions) processes(cmd *cobra.Command, s *storm.Spec) (func() (storm.Trier, error), error) {
+// realWorkers runs trials with real programs.
+func (o *stormOptions) realWorkers(cmd *cobra.Command, s *storm.Spec) (func() (storm.Trier, error), error) {
 	p := failover.Programs{Stock: o.stock, DV: o.dv, Progress: measure.Progress(cmd.ErrOrStderr())}
-	if err := findPrograms(cmd.Context(), &p); err != nil {
+	if err := findBinaries(cmd.Context(), &p); err != nil {
 		return nil, err
 	}
 	p.Progress = nil // the bar says how far it is
@@ -244,11 +244,11 @@ func scheduledShard(env func(string) string) (int, error) {
 // stormWorkers makes processes of this program.
 func stormWorkers(s *storm.Spec, spec string) func() (storm.Trier, error) {
 	return func() (storm.Trier, error) {
-		me, err := os.Executable()
+		self, err := os.Executable()
 		if err != nil {
 			return nil, err
 		}
-		cmd := exec.Command(me, "storm", "worker", spec)
+		cmd := exec.Command(self, "storm", "worker", spec)
 		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 		return s.NewWorker(cmd)
 	}
@@ -268,8 +268,8 @@ func newStormWorkerCmd() *cobra.Command {
 	}
 }
 
-// sampleFor is how long --dry-run tries trials.
-const sampleFor = 5 * time.Second
+// dryRunDuration is how long --dry-run tries trials.
+const dryRunDuration = 5 * time.Second
 
 func (o *stormOptions) dryRun(cmd *cobra.Command, s *storm.Spec, path string) error {
 	if o.real {
@@ -282,7 +282,7 @@ func (o *stormOptions) dryRun(cmd *cobra.Command, s *storm.Spec, path string) er
 	if err != nil {
 		return err
 	}
-	each, tried, err := s.Sample(t, sampleFor)
+	each, tried, err := s.Sample(t, dryRunDuration)
 	if err = errors.Join(err, t.Close()); err != nil {
 		return err
 	}
@@ -301,20 +301,20 @@ type stormProgress struct {
 }
 
 const (
-	barEvery  = 200 * time.Millisecond
-	lineEvery = 10 * time.Second
-	barWidth  = 30
+	barInterval  = 200 * time.Millisecond
+	lineInterval = 10 * time.Second
+	barWidth     = 30
 )
 
 func newStormProgress(w io.Writer) *stormProgress {
 	f, ok := w.(*os.File)
-	return &stormProgress{w: w, bar: ok && terminal(f), last: time.Now()}
+	return &stormProgress{w: w, bar: ok && isTerminal(f), last: time.Now()}
 }
 
 func (p *stormProgress) show(s storm.Progress) {
-	every := lineEvery
+	every := lineInterval
 	if p.bar {
-		every = barEvery
+		every = barInterval
 	}
 	if now := time.Now(); now.Sub(p.last) >= every || s.Done == s.Total && p.bar {
 		p.last = now

@@ -44,18 +44,18 @@ func stormResults(t *testing.T, dir string) string {
 	return string(b)
 }
 
-// holds expects what small trials show, within half a second.
-const holds = "rounds.max <= 3 where transport = dv"
+// satisfiedExpectation expects what small trials show, within half a second.
+const satisfiedExpectation = "rounds.max <= 3 where transport = dv"
 
-// TestStormExitCodes: each of them, by real processes.
-func TestStormExitCodes(t *testing.T) {
+// TestStormExitCodeReflectsOutcome: each of them, by real processes.
+func TestStormExitCodeReflectsOutcome(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []struct {
 		name, expect string
 		code         int
 		says         string
 	}{
-		{"holds", holds, 0, "holds     rounds.max <= 3"},
+		{"holds", satisfiedExpectation, 0, "holds     rounds.max <= 3"},
 		{"violated", "rounds.max <= 0 where transport = dv", 1, "VIOLATED  rounds.max <= 0"},
 		{"bad", "rouns.max <= 3", 2, `small.yaml:9:`},
 	} {
@@ -76,7 +76,7 @@ func TestStormExitCodes(t *testing.T) {
 		t.Errorf("incomplete: %+v", e)
 	}
 	// Somebody ends it: 3, too.
-	spec := stormSpec(t, dir, 5000, holds)
+	spec := stormSpec(t, dir, 5000, satisfiedExpectation)
 	cmd := clitest.Command(t, dir, "storm", spec, "--dir="+filepath.Join(dir, "ended"))
 	wait := clitest.Start(t, cmd)
 	awaitLines(t, filepath.Join(dir, "ended"), 3)
@@ -102,11 +102,11 @@ func awaitLines(t *testing.T, dir string, n int) {
 	}
 }
 
-// TestStormIdentical: a run that is killed and taken up, and one in four shards, have
+// TestStormResumedAndShardedRunsGiveIdenticalResults: a run that is killed and taken up, and one in four shards, have
 // the results of one that nobody disturbs, byte by byte.
-func TestStormIdentical(t *testing.T) {
+func TestStormResumedAndShardedRunsGiveIdenticalResults(t *testing.T) {
 	dir := t.TempDir()
-	spec := stormSpec(t, dir, 25, holds)
+	spec := stormSpec(t, dir, 25, satisfiedExpectation)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	if e := clitest.RunMain(t, dir, "storm", spec, "--dir="+at("whole")); e.Code != 0 {
 		t.Fatalf("%+v", e)
@@ -148,21 +148,21 @@ func TestStormIdentical(t *testing.T) {
 	}
 }
 
-// TestStormBatch runs the parts that the examples for schedulers start, as those would,
+// TestStormSchedulerExamplesProduceCompleteRun runs the parts that the examples for schedulers start, as those would,
 // and merges them.
-func TestStormBatch(t *testing.T) {
+func TestStormSchedulerExamplesProduceCompleteRun(t *testing.T) {
 	dir := t.TempDir()
-	spec := stormSpec(t, dir, 5, holds)
+	spec := stormSpec(t, dir, 5, satisfiedExpectation)
 	if e := clitest.RunMain(t, dir, "storm", spec, "--dir="+filepath.Join(dir, "whole")); e.Code != 0 {
 		t.Fatalf("%+v", e)
 	}
 	want := stormResults(t, filepath.Join(dir, "whole"))
 	bin := t.TempDir()
-	me, err := os.Executable()
+	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Symlink(me, filepath.Join(bin, "raftdv-lab")); err != nil {
+	if err := os.Symlink(self, filepath.Join(bin, "raftdv-lab")); err != nil {
 		t.Fatal(err)
 	}
 	array, err := filepath.Abs("../../../docs/examples/storm/array.sbatch")
@@ -219,7 +219,7 @@ func TestStormBatch(t *testing.T) {
 	})
 }
 
-func TestScheduledShard(t *testing.T) {
+func TestShardIsDerivedFromSchedulerEnvironment(t *testing.T) {
 	for text, c := range map[string]struct {
 		want int
 		err  string
@@ -253,10 +253,10 @@ func TestScheduledShard(t *testing.T) {
 	}
 }
 
-// TestStormTools: what is done with a run that is there, and before there is one.
-func TestStormTools(t *testing.T) {
+// TestStormSubcommandsInspectExistingRun: what is done with a run that is there, and before there is one.
+func TestStormSubcommandsInspectExistingRun(t *testing.T) {
 	dir := t.TempDir()
-	spec, run := stormSpec(t, dir, 3, holds), filepath.Join(dir, "run")
+	spec, run := stormSpec(t, dir, 3, satisfiedExpectation), filepath.Join(dir, "run")
 	if e := clitest.RunMain(t, dir, "storm", spec, "--dir="+run); e.Code != 0 {
 		t.Fatalf("%+v", e)
 	}
@@ -266,7 +266,7 @@ func TestStormTools(t *testing.T) {
 		want []string
 	}{
 		{[]string{"storm", "--schema"}, 0, []string{`"$schema"`, "crash-leader"}},
-		{[]string{"storm", spec, "--explain"}, 0, []string{"cells", "12", "crash-leader: the leader's machine crashes", holds}},
+		{[]string{"storm", spec, "--explain"}, 0, []string{"cells", "12", "crash-leader: the leader's machine crashes", satisfiedExpectation}},
 		{[]string{"storm", spec, "--dry-run"}, 0, []string{"4 cells, 12 trials"}},
 		{[]string{"storm", "replay", run, "7"}, 0, []string{"as in the folder", "messages_per_op"}},
 		{[]string{"storm", "replay", run, "7", "--trace"}, 0, []string{"as in the folder", "s  none\n", " leads term "}},
