@@ -45,8 +45,8 @@ type Config struct {
 	// doubled with each attempt that fails, or whose connection ends within a second,
 	// up to MaxRedialAfter. Defaults 10ms, 1s.
 	RedialAfter, MaxRedialAfter time.Duration
-	// MaxHellos bounds the connections that have not said hello. Default 64.
-	MaxHellos int
+	// MaxHandshakes bounds the connections that have not said hello. Default 64.
+	MaxHandshakes int
 	// Logger gets a line when a connection is refused. Default: none.
 	Logger *slog.Logger
 }
@@ -58,7 +58,7 @@ func (c Config) withDefaults() Config {
 	c.DialTimeout = cmp.Or(c.DialTimeout, time.Second)
 	c.RedialAfter = cmp.Or(c.RedialAfter, 10*time.Millisecond)
 	c.MaxRedialAfter = cmp.Or(c.MaxRedialAfter, max(time.Second, c.RedialAfter))
-	c.MaxHellos = cmp.Or(c.MaxHellos, 64)
+	c.MaxHandshakes = cmp.Or(c.MaxHandshakes, 64)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -83,7 +83,7 @@ func (c Config) Validate() error {
 	}
 	bad(c.TLS != nil && c.TLS.ClientAuth != tls.RequireAndVerifyClientCert, "TLS.ClientAuth is %v: it has to be RequireAndVerifyClientCert", tlsAuth(c.TLS))
 	bad(c.DialTimeout < 0 || c.RedialAfter < 0 || c.MaxRedialAfter < c.RedialAfter, "DialTimeout %v, RedialAfter %v, MaxRedialAfter %v: want positive times, the last not below the one before", c.DialTimeout, c.RedialAfter, c.MaxRedialAfter)
-	bad(c.MaxHellos < 1, "MaxHellos is %d: want a positive number", c.MaxHellos)
+	bad(c.MaxHandshakes < 1, "MaxHandshakes is %d: want a positive number", c.MaxHandshakes)
 	return errors.Join(errs...)
 }
 

@@ -18,14 +18,14 @@ const (
 
 // Errors of a handshake.
 var (
-	// ErrHello: whoever answers speaks another protocol, or another version.
-	ErrHello = errors.New("mesh: not a hello")
-	// ErrCluster: a member of another cluster.
-	ErrCluster = errors.New("mesh: member of another cluster")
-	// ErrWrongMember: the address is that of another member.
-	ErrWrongMember = errors.New("mesh: another member answers at this address")
-	// ErrRefused: the other end says no, and why.
-	ErrRefused = errors.New("mesh: refused")
+	// errBadHello: whoever answers speaks another protocol, or another version.
+	errBadHello = errors.New("mesh: not a hello")
+	// errWrongCluster: a member of another cluster.
+	errWrongCluster = errors.New("mesh: member of another cluster")
+	// errWrongMember: the address is that of another member.
+	errWrongMember = errors.New("mesh: another member answers at this address")
+	// errRefused: the other end says no, and why.
+	errRefused = errors.New("mesh: refused")
 )
 
 // hello is what one end says of itself.
@@ -59,14 +59,14 @@ func readHello(r io.Reader) (h hello, err error) {
 		return h, err
 	}
 	if string(b[:4]) != helloMagic {
-		return h, fmt.Errorf("%w: it begins with %x", ErrHello, b[:4])
+		return h, fmt.Errorf("%w: it begins with %x", errBadHello, b[:4])
 	}
 	if n := le.Uint32(b[4:]); n != 0 {
 		why := make([]byte, min(n, maxReason))
 		if _, err := io.ReadFull(r, why); err != nil {
 			return h, err
 		}
-		return h, fmt.Errorf("%w: %q", ErrRefused, why)
+		return h, fmt.Errorf("%w: %q", errRefused, why)
 	}
 	if _, err := io.ReadFull(r, b[8:]); err != nil {
 		return h, err
@@ -78,11 +78,11 @@ func readHello(r io.Reader) (h hello, err error) {
 func (h *hello) check(cluster uint64, self, from fabric.MemberID) error {
 	switch {
 	case h.cluster != cluster:
-		return fmt.Errorf("%w: %x, this one is of %x", ErrCluster, h.cluster, cluster)
+		return fmt.Errorf("%w: %x, this one is of %x", errWrongCluster, h.cluster, cluster)
 	case h.to != self:
-		return fmt.Errorf("%w: %v, not %v", ErrWrongMember, self, h.to)
+		return fmt.Errorf("%w: %v, not %v", errWrongMember, self, h.to)
 	case from != 0 && h.from != from, h.from == 0, h.from == self:
-		return fmt.Errorf("%w: %v", ErrWrongMember, h.from)
+		return fmt.Errorf("%w: %v", errWrongMember, h.from)
 	}
 	return nil
 }

@@ -211,9 +211,9 @@ func (c *cluster) connected() {
 	}
 }
 
-// TestRefusals: whoever is not the member that is expected is told so, and why.
-func TestRefusals(t *testing.T) {
-	p, err := New(Config{Self: 1, Incarnation: 1, Cluster: 7, Listen: "127.0.0.1:0", Peers: map[fabric.MemberID]string{2: "127.0.0.1:1"}}, nobody{})
+// TestWrongHelloIsRefusedWithReason: whoever is not the member that is expected is told so, and why.
+func TestWrongHelloIsRefusedWithReason(t *testing.T) {
+	p, err := New(Config{Self: 1, Incarnation: 1, Cluster: 7, Listen: "127.0.0.1:0", Peers: map[fabric.MemberID]string{2: "127.0.0.1:1"}}, nopHandler{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -222,7 +222,7 @@ func TestRefusals(t *testing.T) {
 		h    hello
 		want error
 	}{
-		{hello{8, 2, 1, 1}, ErrCluster}, {hello{7, 2, 3, 1}, ErrWrongMember}, {hello{7, 3, 1, 1}, fabric.ErrUnknownPeer}, {hello{7, 1, 1, 1}, ErrWrongMember}, {hello{7, 0, 1, 1}, ErrWrongMember},
+		{hello{8, 2, 1, 1}, errWrongCluster}, {hello{7, 2, 3, 1}, errWrongMember}, {hello{7, 3, 1, 1}, fabric.ErrUnknownPeer}, {hello{7, 1, 1, 1}, errWrongMember}, {hello{7, 0, 1, 1}, errWrongMember},
 	} {
 		conn, err := net.Dial("tcp", p.Addr().String())
 		if err != nil {
@@ -232,7 +232,7 @@ func TestRefusals(t *testing.T) {
 		if _, err := conn.Write(c.h.append(nil)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := readHello(conn); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), c.want.Error()) {
+		if _, err := readHello(conn); !errors.Is(err, errRefused) || !strings.Contains(err.Error(), c.want.Error()) {
 			t.Errorf("%+v: %v, want it refused for %q", c.h, err, c.want)
 		}
 		conn.Close()
@@ -251,11 +251,11 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestImpostor: a certificate of another member does not help.
-func TestImpostor(t *testing.T) {
+// TestCertificateOfAnotherMemberIsRefused: a certificate of another member does not help.
+func TestCertificateOfAnotherMemberIsRefused(t *testing.T) {
 	cfg := Config{Self: 1, Incarnation: 1, Cluster: 7, Listen: "127.0.0.1:0", Peers: map[fabric.MemberID]string{2: "127.0.0.1:1"}}
 	secure(t, &cfg)
-	p, err := New(cfg, nobody{})
+	p, err := New(cfg, nopHandler{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -274,27 +274,27 @@ func TestImpostor(t *testing.T) {
 		switch _, err := readHello(conn); {
 		case want == "" && err != nil:
 			t.Errorf("member 2: %v", err)
-		case want != "" && (!errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), want)):
+		case want != "" && (!errors.Is(err, errRefused) || !strings.Contains(err.Error(), want)):
 			t.Errorf("member 3 as 2: %v, want %q", err, want)
 		}
 		conn.Close()
 	}
 }
 
-func TestConfigFaults(t *testing.T) {
-	err := Config{TLS: &tls.Config{}, DialTimeout: -1, MaxHellos: -1}.Validate()
-	for _, want := range []string{"Listen", "Verify", "certificate", "ClientAuth", "DialTimeout", "MaxHellos", "Self"} {
+func TestValidateReportsAllErrors(t *testing.T) {
+	err := Config{TLS: &tls.Config{}, DialTimeout: -1, MaxHandshakes: -1}.Validate()
+	for _, want := range []string{"Listen", "Verify", "certificate", "ClientAuth", "DialTimeout", "MaxHandshakes", "Self"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not in: %v", want, err)
 		}
 	}
-	if _, err := New(Config{Self: 1, Incarnation: 1, Listen: "256.0.0.1:1"}, nobody{}); err == nil {
+	if _, err := New(Config{Self: 1, Incarnation: 1, Listen: "256.0.0.1:1"}, nopHandler{}); err == nil {
 		t.Error("a bad address is taken")
 	}
 }
 
-// TestCertificates: a member shows one when it dials, and when it is dialled.
-func TestCertificates(t *testing.T) {
+// TestTLSNeedsServerAndClientCertificate: a member shows one when it dials, and when it is dialled.
+func TestTLSNeedsServerAndClientCertificate(t *testing.T) {
 	listens := func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, nil }
 	dials := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return nil, nil }
 	for _, c := range []struct {
@@ -316,30 +316,30 @@ func TestCertificates(t *testing.T) {
 	}
 }
 
-// TestRedialPause: a peer that ends each connection at once is dialled ever more
+// TestRedialBacksOffAfterShortConnections: a peer that ends each connection at once is dialled ever more
 // seldom, as one that cannot be reached is.
-func TestRedialPause(t *testing.T) {
+func TestRedialBacksOffAfterShortConnections(t *testing.T) {
 	cfg := Config{}.withDefaults()
 	var pause time.Duration
 	for i, c := range []struct{ lasted, want time.Duration }{
-		{0, 10 * time.Millisecond}, {0, 20 * time.Millisecond}, {lasting - 1, 40 * time.Millisecond}, {lasting, 10 * time.Millisecond}, {0, 20 * time.Millisecond},
+		{0, 10 * time.Millisecond}, {0, 20 * time.Millisecond}, {minStableDuration - 1, 40 * time.Millisecond}, {minStableDuration, 10 * time.Millisecond}, {0, 20 * time.Millisecond},
 	} {
-		if pause = cfg.redial(pause, c.lasted); pause != c.want {
+		if pause = cfg.redialDelay(pause, c.lasted); pause != c.want {
 			t.Errorf("%d: after a connection of %v the pause is %v, want %v", i, c.lasted, pause, c.want)
 		}
 	}
 	for range 10 {
-		pause = cfg.redial(pause, 0)
+		pause = cfg.redialDelay(pause, 0)
 	}
 	if pause != cfg.MaxRedialAfter {
 		t.Errorf("in the end it is %v", pause)
 	}
 }
 
-type nobody struct{}
+type nopHandler struct{}
 
-func (nobody) Deliver(fabric.MemberID, []fabric.Frame) {}
-func (nobody) Gap(fabric.MemberID, fabric.Gap)         {}
-func (nobody) Row(fabric.MemberID, fabric.Row)         {}
-func (nobody) Resolve([]fabric.Resolution)             {}
-func (nobody) Link(fabric.MemberID, fabric.LinkState)  {}
+func (nopHandler) Deliver(fabric.MemberID, []fabric.Frame) {}
+func (nopHandler) Gap(fabric.MemberID, fabric.Gap)         {}
+func (nopHandler) Row(fabric.MemberID, fabric.Row)         {}
+func (nopHandler) Resolve([]fabric.Resolution)             {}
+func (nopHandler) Link(fabric.MemberID, fabric.LinkState)  {}

@@ -18,19 +18,19 @@ import (
 // concurrently; Close not from a handler.
 type Port struct {
 	*stream.Port
-	cfg      Config
-	listener net.Listener
-	ctx      context.Context
-	cancel   context.CancelFunc
-	wg       sync.WaitGroup
-	hellos   chan struct{} // holds one for each connection that has not said hello
+	cfg        Config
+	listener   net.Listener
+	ctx        context.Context
+	cancel     context.CancelFunc
+	wg         sync.WaitGroup
+	handshakes chan struct{} // holds one for each connection that has not said hello
 
 	mu    sync.Mutex // guards peers
-	peers map[fabric.MemberID]*dialled
+	peers map[fabric.MemberID]*dialer
 }
 
-// dialled is a peer that one goroutine dials.
-type dialled struct {
+// dialer is a peer that one goroutine dials.
+type dialer struct {
 	addr   string
 	cancel context.CancelFunc
 }
@@ -54,7 +54,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 		l.Close()
 		return nil, err
 	}
-	p := &Port{Port: s, cfg: cfg, listener: l, hellos: make(chan struct{}, cfg.MaxHellos), peers: map[fabric.MemberID]*dialled{}}
+	p := &Port{Port: s, cfg: cfg, listener: l, handshakes: make(chan struct{}, cfg.MaxHandshakes), peers: map[fabric.MemberID]*dialer{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.SetPeers(cfg.Peers)
 	p.wg.Go(p.accept)
@@ -86,7 +86,7 @@ func (p *Port) SetPeers(peers map[fabric.MemberID]string) {
 			continue
 		}
 		ctx, cancel := context.WithCancel(p.ctx)
-		p.peers[id] = &dialled{addr, cancel}
+		p.peers[id] = &dialer{addr, cancel}
 		p.AddPeer(id)
 		p.wg.Go(func() { p.dialLoop(ctx, id, addr) })
 	}
@@ -114,20 +114,20 @@ func (p *Port) accept() {
 			continue
 		}
 		select {
-		case p.hellos <- struct{}{}:
+		case p.handshakes <- struct{}{}:
 		case <-p.ctx.Done():
 			conn.Close()
 			return
 		}
 		p.wg.Go(func() {
-			defer func() { <-p.hellos }()
+			defer func() { <-p.handshakes }()
 			p.serve(conn)
 		})
 	}
 }
 
-// guard closes a connection when the port is, or when saying hello takes too long.
-func (p *Port) guard(ctx context.Context, conn net.Conn) (release func()) {
+// boundHandshake closes a connection when the port is, or when saying hello takes too long.
+func (p *Port) boundHandshake(ctx context.Context, conn net.Conn) (release func()) {
 	conn.SetDeadline(time.Now().Add(p.cfg.DialTimeout))
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	return func() {
@@ -139,7 +139,7 @@ func (p *Port) guard(ctx context.Context, conn net.Conn) (release func()) {
 // serve says hello to somebody that dialled, who will be sent what this member
 // sends.
 func (p *Port) serve(raw net.Conn) {
-	release := p.guard(p.ctx, raw)
+	release := p.boundHandshake(p.ctx, raw)
 	conn := raw
 	if p.cfg.TLS != nil {
 		conn = tls.Server(raw, p.cfg.TLS)
@@ -192,14 +192,14 @@ func (p *Port) verify(id fabric.MemberID, conn net.Conn) error {
 	return p.cfg.Verify(id, c.ConnectionState())
 }
 
-// lasting is how long a connection has to last to count as a success. One that the
+// minStableDuration is how long a connection has to last to count as a success. One that the
 // peer refuses after the hello, as that of an older incarnation, ends at once.
-const lasting = time.Second
+const minStableDuration = time.Second
 
-// redial is the pause before a peer is dialled again, after the one before (0: there
+// redialDelay is the pause before a peer is dialled again, after the one before (0: there
 // was none) and a connection that lasted so long.
-func (c *Config) redial(pause, lasted time.Duration) time.Duration {
-	if pause == 0 || lasted >= lasting {
+func (c *Config) redialDelay(pause, lasted time.Duration) time.Duration {
+	if pause == 0 || lasted >= minStableDuration {
 		return c.RedialAfter
 	}
 	return min(2*pause, c.MaxRedialAfter)
@@ -207,7 +207,7 @@ func (c *Config) redial(pause, lasted time.Duration) time.Duration {
 
 // dialLoop keeps a connection to a peer, on which that sends.
 func (p *Port) dialLoop(ctx context.Context, id fabric.MemberID, addr string) {
-	pause, said := time.Duration(0), ""
+	pause, lastLogged := time.Duration(0), ""
 	for {
 		var lasted time.Duration
 		done, err := p.dial(ctx, id, addr)
@@ -218,14 +218,14 @@ func (p *Port) dialLoop(ctx context.Context, id fabric.MemberID, addr string) {
 			case <-ctx.Done():
 				return
 			}
-			if lasted = time.Since(began); lasted >= lasting {
-				said = ""
+			if lasted = time.Since(began); lasted >= minStableDuration {
+				lastLogged = ""
 			}
-		} else if text := err.Error(); text != said && ctx.Err() == nil {
-			said = text
+		} else if text := err.Error(); text != lastLogged && ctx.Err() == nil {
+			lastLogged = text
 			p.cfg.Logger.Warn("a peer cannot be reached; it is tried again and again", "member", id, "address", addr, "error", err)
 		}
-		pause = p.cfg.redial(pause, lasted)
+		pause = p.cfg.redialDelay(pause, lasted)
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
@@ -240,7 +240,7 @@ func (p *Port) dial(ctx context.Context, id fabric.MemberID, addr string) (<-cha
 	if err != nil {
 		return nil, err
 	}
-	release := p.guard(ctx, raw)
+	release := p.boundHandshake(ctx, raw)
 	conn := raw
 	if p.cfg.TLS != nil {
 		conf := p.cfg.TLS.Clone()

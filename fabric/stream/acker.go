@@ -11,20 +11,20 @@ import (
 
 // acker writes the acks of one connection.
 type acker struct {
-	c     *recvConn
-	timer *time.Timer
-	busy  atomic.Int64 // when the write that runs began; 0: none runs
+	c          *recvConn
+	timer      *time.Timer
+	writeStart atomic.Int64 // when the write that runs began; 0: none runs
 
-	mu      sync.Mutex // guards the fields below
-	ready   ack        // what may be acked
-	sent    ack        // what was acked
-	every   [fabric.Lanes]laneOpening
-	armed   bool   // the timer fires within AckDelay
-	last    int64  // when the last write began
-	due     bool   // an ack is to be written
-	number  uint64 // of the keep-alive to be sent back; 0: none
-	writing bool   // somebody writes, and goes on until nothing is due
-	failed  bool
+	mu         sync.Mutex // guards the fields below
+	ready      ack        // what may be acked
+	sent       ack        // what was acked
+	threshold  [fabric.Lanes]lanePreface
+	armed      bool   // the timer fires within AckDelay
+	last       int64  // when the last write began
+	due        bool   // an ack is to be written
+	echoNumber uint64 // of the keep-alive to be sent back; 0: none
+	writing    bool   // somebody writes, and goes on until nothing is due
+	failed     bool
 
 	frame fabric.Header // the writer's, like what follows
 	body  []byte
@@ -34,15 +34,15 @@ type acker struct {
 func (a *acker) init(c *recvConn) {
 	a.c = c
 	a.timer = time.NewTimer(c.p.cfg.KeepAlive)
-	a.frame.Has = c.session.protection()
+	a.frame.Has = c.session.requiredSections()
 }
 
 // open learns the sender's bounds: it must not wait for acks in vain.
-func (a *acker) open(o *opening) {
+func (a *acker) open(o *preface) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for l := range o.lane {
-		a.every[l] = laneOpening{window: min(ackEvery, max(1, o.lane[l].window/4)), frames: max(1, o.lane[l].frames/8)}
+		a.threshold[l] = lanePreface{window: min(ackEvery, max(1, o.lane[l].window/4)), frames: max(1, o.lane[l].frames/8)}
 		a.sent.lane[l].next = o.lane[l].next
 	}
 }
@@ -57,8 +57,8 @@ func (a *acker) update(ready *ack) {
 	}
 	a.ready = *ready
 	urgent := ready.rows-a.sent.rows >= rowAckEvery
-	for l := range a.every {
-		now, sent, every := &ready.lane[l], &a.sent.lane[l], &a.every[l]
+	for l := range a.threshold {
+		now, sent, every := &ready.lane[l], &a.sent.lane[l], &a.threshold[l]
 		urgent = urgent || now.bytes-sent.bytes >= every.window || now.next-sent.next >= every.frames
 	}
 	switch {
@@ -74,7 +74,7 @@ func (a *acker) update(ready *ack) {
 func (a *acker) echo(number uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.number = number
+	a.echoNumber = number
 	a.write()
 }
 
@@ -89,9 +89,9 @@ func (a *acker) write() {
 	for a.due && !a.failed {
 		a.encode()
 		a.mu.Unlock()
-		a.busy.Store(a.c.p.now())
+		a.writeStart.Store(a.c.p.now())
 		n, err := a.c.conn.Write(a.out)
-		a.busy.Store(0)
+		a.writeStart.Store(0)
 		a.c.q.stats.BytesSent.Add(uint64(n))
 		if err != nil {
 			a.c.fail(err)
@@ -108,11 +108,11 @@ func (a *acker) encode() {
 	a.frame.Kind = fabric.KindAck
 	a.body = a.ready.append(a.body[:0])
 	a.out = fabric.AppendFrame(a.out[:0], &a.frame, nil, a.body)
-	if a.number != 0 {
+	if a.echoNumber != 0 {
 		a.frame.Kind = fabric.KindKeepalive
-		a.body = binary.LittleEndian.AppendUint64(a.body[:0], a.number)
+		a.body = binary.LittleEndian.AppendUint64(a.body[:0], a.echoNumber)
 		a.out = fabric.AppendFrame(a.out, &a.frame, nil, a.body)
-		a.number = 0
+		a.echoNumber = 0
 	}
 }
 
@@ -135,22 +135,22 @@ func (a *acker) onTimer() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.armed = false
-	if a.sent != a.ready || a.silent(a.c.p.now()) {
+	if a.sent != a.ready || a.keepAliveDue(a.c.p.now()) {
 		a.write()
 	}
 }
 
-// silent reports whether it is time for a sign of life: the sender gives up after
+// keepAliveDue reports whether it is time for a sign of life: the sender gives up after
 // IdleTimeout. While the reader reads, each keep-alive that it sends back is one.
 // mu is held.
-func (a *acker) silent(now int64) bool { return now-a.last > int64(a.c.p.cfg.IdleTimeout)/2 }
+func (a *acker) keepAliveDue(now int64) bool { return now-a.last > int64(a.c.p.cfg.IdleTimeout)/2 }
 
 // tick has a sign of life written if the reader, which sends keep-alives back,
 // is in the handler.
 func (a *acker) tick(now int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.armed && !a.writing && a.silent(now) {
+	if !a.armed && !a.writing && a.keepAliveDue(now) {
 		a.armed = true
 		a.timer.Reset(0)
 	}

@@ -18,23 +18,23 @@ func (s *sink) Write(b []byte) (int, error) { return len(b), nil }
 func (s *sink) Close() error                { close(s.closed); return nil }
 
 func TestReceiveDoesNotAllocate(t *testing.T) {
-	p, err := New(Config{Self: self, Incarnation: 1}, quiet{})
+	p, err := New(Config{Self: self, Incarnation: 1}, nopHandler{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	p.AddPeer(mate)
-	q := p.peer(mate)
+	p.AddPeer(remote)
+	q := p.peer(remote)
 	c := newRecvConn(q, Session{PeerIncarnation: 1}, &sink{closed: make(chan struct{})}, nil)
 	w := &wire{}
 	link := uint64(1)
 	feed := func(b []byte) {
 		c.w += copy(c.buf[c.w:], b)
-		if err := c.takeIn(true); err != nil {
+		if err := c.process(true); err != nil {
 			t.Fatal(err)
 		}
 	}
-	feed(w.encode(fabric.KindCredit, 0, 0, opens(1)))
+	feed(w.encode(fabric.KindCredit, 0, 0, prefaceBody(1)))
 	h := fabric.Header{Kind: fabric.KindData, Lane: fabric.LaneAppend}
 	var b []byte
 	body, patch := make([]byte, benchBody), make([]byte, benchPatch)

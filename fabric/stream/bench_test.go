@@ -30,7 +30,7 @@ var benchNetworks = []network{
 
 // counter counts deliveries.
 type counter struct {
-	quiet
+	nopHandler
 	n    atomic.Int64
 	want atomic.Int64
 	done chan struct{}
@@ -42,14 +42,14 @@ func (c *counter) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
 	}
 }
 
-// quiet is a handler that does nothing.
-type quiet struct{}
+// nopHandler is a handler that does nothing.
+type nopHandler struct{}
 
-func (quiet) Deliver(fabric.MemberID, []fabric.Frame) {}
-func (quiet) Gap(fabric.MemberID, fabric.Gap)         {}
-func (quiet) Row(fabric.MemberID, fabric.Row)         {}
-func (quiet) Resolve([]fabric.Resolution)             {}
-func (quiet) Link(fabric.MemberID, fabric.LinkState)  {}
+func (nopHandler) Deliver(fabric.MemberID, []fabric.Frame) {}
+func (nopHandler) Gap(fabric.MemberID, fabric.Gap)         {}
+func (nopHandler) Row(fabric.MemberID, fabric.Row)         {}
+func (nopHandler) Resolve([]fabric.Resolution)             {}
+func (nopHandler) Link(fabric.MemberID, fabric.LinkState)  {}
 
 func benchIDs(n int) (ids []fabric.MemberID) {
 	for i := range n {
@@ -85,7 +85,7 @@ func BenchmarkThroughput(b *testing.B) {
 // benchThroughput counts one delivery at one receiver as an operation.
 func benchThroughput(b *testing.B, n network, receivers, size int) {
 	ids := benchIDs(receivers + 1)
-	handlers := map[fabric.MemberID]fabric.Handler{ids[0]: quiet{}}
+	handlers := map[fabric.MemberID]fabric.Handler{ids[0]: nopHandler{}}
 	count := &counter{done: make(chan struct{}, 1)}
 	for _, id := range ids[1:] {
 		handlers[id] = count
@@ -134,7 +134,7 @@ func sendAll(b *testing.B, p *Port, batch []fabric.Outgoing) {
 
 // pinger sends a frame back as long as there are any left.
 type pinger struct {
-	quiet
+	nopHandler
 	port  func() *Port
 	batch []fabric.Outgoing
 	left  atomic.Int64

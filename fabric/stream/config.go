@@ -75,14 +75,14 @@ const (
 	defaultRowInterval   = 10 * time.Millisecond
 	defaultAckDelay      = 20 * time.Millisecond
 
-	// frameWeight is what a frame counts against Queue.Bytes besides patch and
+	// frameOverhead is what a frame counts against Queue.Bytes besides patch and
 	// body: its header.
-	frameWeight = 80
-	// pieceLen bounds the body of a frame on the wire, and largePiece what a peer may
+	frameOverhead = 80
+	// fragmentLen bounds the body of a frame on the wire, and largePiece what a peer may
 	// send: what is taken in is acked piece by piece, so that a slow link shows that it
 	// moves. With its header a piece fits into one record of TLS.
-	pieceLen   = 16000
-	largePiece = 64 << 10
+	fragmentLen    = 16000
+	maxFragmentLen = 64 << 10
 	// chunkLen is the unit of queueing and of writing: one piece fits.
 	chunkLen = 72 << 10
 	// mergeLen bounds what is copied together into one write.
@@ -91,24 +91,24 @@ const (
 	readLen = 128 << 10
 	// deliverBatch bounds the frames of one Deliver.
 	deliverBatch = 256
-	// settleBatch bounds the resolutions of one Resolve.
-	settleBatch = 512
+	// resolveBatch bounds the resolutions of one Resolve.
+	resolveBatch = 512
 	// ackEvery bounds the bytes of a lane that are taken in without an ack.
 	ackEvery = 64 << 10
 	// rowWindow bounds the rows on the wire to one destination, rowAckEvery
 	// is how many the receiver acks at once.
 	rowWindow   = 16
 	rowAckEvery = 4
-	// keptPartial bounds the memory that a lane keeps for the next fragmented
+	// maxRetainedReassembly bounds the memory that a lane keeps for the next fragmented
 	// frame.
-	keptPartial = 1 << 20
+	maxRetainedReassembly = 1 << 20
 	// ticksPerTimeout is how often within the shortest timeout the port looks
 	// for what is late.
 	ticksPerTimeout = 8
-	// patience: frames that have not left when nothing has moved for TicketTimeout less
+	// expiryMarginDivisor: frames that have not left when nothing has moved for TicketTimeout less
 	// this part of it are given up, so that what leaves has that time for its way.
-	patience = 4
-	minTick  = time.Millisecond
+	expiryMarginDivisor = 4
+	minTick             = time.Millisecond
 )
 
 func (c Config) withDefaults() Config {

@@ -9,12 +9,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-func TestValidateListsAllFaults(t *testing.T) {
+func TestValidateReportsAllErrors(t *testing.T) {
 	c := Config{
 		MaxFrame: 10, TicketTimeout: -1, KeepAlive: -1, IdleTimeout: -3, RowInterval: -1, AckDelay: -1,
 		Queues: [fabric.Lanes]Queue{{Bytes: -1}, {Frames: -1}, {Window: -1}},
 	}
-	_, err := New(c, quiet{})
+	_, err := New(c, nopHandler{})
 	if err == nil {
 		t.Fatal("New accepts a configuration without anything right")
 	}
@@ -56,7 +56,7 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-func TestSessionSocket(t *testing.T) {
+func TestSessionDetectsUnderlyingSocket(t *testing.T) {
 	near, far := socketPair(t, network{family: "tcp"})
 	defer far.Close()
 	if s := (Session{}).withSocket(near); s.Socket != near || !s.Direct {
@@ -72,7 +72,7 @@ func TestSessionSocket(t *testing.T) {
 }
 
 func TestCapabilities(t *testing.T) {
-	p, err := New(Config{Self: 1, Incarnation: 1, Sealed: true, MaxFrame: 5000}, quiet{})
+	p, err := New(Config{Self: 1, Incarnation: 1, Sealed: true, MaxFrame: 5000}, nopHandler{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -48,4 +48,6 @@ func configFor(opt fabrictest.Options) Config {
 	return cfg
 }
 
-func TestChurn(t *testing.T) { fabrictest.RunChurn(t, factory(network{name: "tcp", family: "tcp"})) }
+func TestChurn(t *testing.T) {
+	fabrictest.RunChurn(t, factory(network{name: "tcp", family: "tcp"}))
+}

@@ -28,18 +28,18 @@ var (
 	ErrProtocol = errors.New("the peer broke the protocol")
 	// errInvalidAck: an ack for what was never sent, or one that falls.
 	errInvalidAck = fmt.Errorf("%w: ack of what was never sent", ErrProtocol)
-	// ErrSequence: a link sequence that falls.
-	ErrSequence = fmt.Errorf("%w: link sequence falls", ErrProtocol)
-	// ErrUnexpected: a kind of frame that has no place here.
-	ErrUnexpected = fmt.Errorf("%w: unexpected kind of frame", ErrProtocol)
-	// ErrBadOpening: a connection that does not start as it has to.
-	ErrBadOpening = fmt.Errorf("%w: bad opening", ErrProtocol)
-	// ErrBadPiece: pieces that do not make up a frame.
-	ErrBadPiece = fmt.Errorf("%w: pieces do not make up a frame", ErrProtocol)
-	// ErrUnprotected: a frame without the checksum that the session asks for.
-	ErrUnprotected = fmt.Errorf("%w: frame without a checksum", ErrProtocol)
-	// ErrForeignRow: a row that is not the peer's own.
-	ErrForeignRow = fmt.Errorf("%w: row of another member", ErrProtocol)
+	// errSequence: a link sequence that falls.
+	errSequence = fmt.Errorf("%w: link sequence falls", ErrProtocol)
+	// errUnexpectedFrame: a kind of frame that has no place here.
+	errUnexpectedFrame = fmt.Errorf("%w: unexpected kind of frame", ErrProtocol)
+	// errBadPreface: a connection that does not start as it has to.
+	errBadPreface = fmt.Errorf("%w: bad opening", ErrProtocol)
+	// errBadFragment: pieces that do not make up a frame.
+	errBadFragment = fmt.Errorf("%w: pieces do not make up a frame", ErrProtocol)
+	// errNoChecksum: a frame without the checksum that the session asks for.
+	errNoChecksum = fmt.Errorf("%w: frame without a checksum", ErrProtocol)
+	// errForeignRow: a row that is not the peer's own.
+	errForeignRow = fmt.Errorf("%w: row of another member", ErrProtocol)
 )
 
 // ConnError says why a connection came to its end.

@@ -9,19 +9,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// lateSocket closes a little later, as it is on a machine whose processors are busy:
+// slowCloseConn closes a little later, as it is on a machine whose processors are busy:
 // retire has another goroutine close the connection.
-type lateSocket struct{ net.Conn }
+type slowCloseConn struct{ net.Conn }
 
-func (s lateSocket) Close() error {
+func (s slowCloseConn) Close() error {
 	time.Sleep(20 * time.Millisecond)
 	return s.Conn.Close()
 }
 
-// TestRetiredWhileMuchComes: a connection under TLS is retired while its peer sends as
+// TestReaderExitsWhenClosedUnderLoad: a connection under TLS is retired while its peer sends as
 // fast as it can. Its reader ends. (tls.Conn.Read into no room returns 0 and no error,
 // closed or not.)
-func TestRetiredWhileMuchComes(t *testing.T) {
+func TestReaderExitsWhenClosedUnderLoad(t *testing.T) {
 	n := network{tls: true}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -33,7 +33,7 @@ func TestRetiredWhileMuchComes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.AddPeer(mate)
+	p.AddPeer(remote)
 	raw, err := net.Dial("tcp", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func TestRetiredWhileMuchComes(t *testing.T) {
 	go func() {
 		defer far.Close()
 		w := &wire{}
-		b := w.encode(fabric.KindCredit, 0, 0, opens(1))
+		b := w.encode(fabric.KindCredit, 0, 0, prefaceBody(1))
 		for link := uint64(1); ; link++ {
 			if _, err := far.Write(b); err != nil {
 				return
@@ -59,12 +59,12 @@ func TestRetiredWhileMuchComes(t *testing.T) {
 	if err := near.(*tls.Conn).Handshake(); err != nil {
 		t.Fatal(err)
 	}
-	done, err := p.AttachReceive(mate, Session{PeerIncarnation: 1, Socket: lateSocket{raw}}, near, nil)
+	done, err := p.AttachReceive(remote, Session{PeerIncarnation: 1, Socket: slowCloseConn{raw}}, near, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	time.Sleep(20 * time.Millisecond)
-	p.RemovePeer(mate)
+	p.RemovePeer(remote)
 	select {
 	case <-done:
 	case <-time.After(3 * time.Second):

@@ -9,14 +9,14 @@ import (
 // Whatever a peer writes, the port does not panic, does not grow beyond its
 // bounds, and hands over sequences without a hole.
 
-// contiguous is a handler that checks what it gets.
-type contiguous struct {
-	quiet
+// sequenceChecker is a handler that checks what it gets.
+type sequenceChecker struct {
+	nopHandler
 	t    *testing.T
 	next [fabric.Lanes]uint64
 }
 
-func (h *contiguous) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
+func (h *sequenceChecker) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
 	for i := range frames {
 		f := &frames[i]
 		if f.Link != h.next[f.Lane] {
@@ -26,7 +26,7 @@ func (h *contiguous) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
 	}
 }
 
-func (h *contiguous) Gap(_ fabric.MemberID, g fabric.Gap) {
+func (h *sequenceChecker) Gap(_ fabric.MemberID, g fabric.Gap) {
 	if g.First != h.next[g.Lane] || g.Count == 0 {
 		h.t.Errorf("gap %+v, want one from %d", g, h.next[g.Lane])
 	}
@@ -35,30 +35,30 @@ func (h *contiguous) Gap(_ fabric.MemberID, g fabric.Gap) {
 
 func FuzzReceive(f *testing.F) {
 	w := &wire{has: fabric.HasCRC}
-	opened := w.encode(fabric.KindCredit, 0, 0, opens(1))
+	opened := w.encode(fabric.KindCredit, 0, 0, prefaceBody(1))
 	for _, b := range [][]byte{
 		w.encode(fabric.KindData, 1, 1, []byte("body")), w.encode(fabric.KindVoid, 1, 1, u64(7)),
-		w.encode(fabric.KindKeepalive, 0, 0, u64(9)), piece(2, 1, 0, 2, pieceLen+1, pieceLen),
-		w.encode(fabric.KindRow, 0, 0, fabric.AppendRow(nil, &fabric.Row{Owner: mate, Version: 1})),
+		w.encode(fabric.KindKeepalive, 0, 0, u64(9)), fragment(2, 1, 0, 2, fragmentLen+1, fragmentLen),
+		w.encode(fabric.KindRow, 0, 0, fabric.AppendRow(nil, &fabric.Row{Owner: remote, Version: 1})),
 	} {
 		f.Add(append(append([]byte(nil), opened...), b...), false)
 		f.Add(append(append([]byte(nil), opened...), b...), true)
 	}
 	const maxFrame = 1 << 20
 	f.Fuzz(func(t *testing.T, b []byte, checksum bool) {
-		h := &contiguous{t: t, next: [fabric.Lanes]uint64{1, 1, 1}}
+		h := &sequenceChecker{t: t, next: [fabric.Lanes]uint64{1, 1, 1}}
 		p, err := New(Config{Self: self, Incarnation: 1, MaxFrame: maxFrame}, h)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer p.Close()
-		p.AddPeer(mate)
+		p.AddPeer(remote)
 		near, far := bufferedPipe()
-		done, err := p.AttachReceive(mate, Session{PeerIncarnation: 1, Checksum: checksum}, near, nil)
+		done, err := p.AttachReceive(remote, Session{PeerIncarnation: 1, Checksum: checksum}, near, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		q := p.peer(mate)
+		q := p.peer(remote)
 		q.mu.Lock()
 		c := q.recv
 		q.mu.Unlock()
@@ -91,20 +91,20 @@ func FuzzAcks(f *testing.F) {
 			t.Fatal(err)
 		}
 		defer p.Close()
-		p.AddPeer(mate)
+		p.AddPeer(remote)
 		near, far := bufferedPipe()
-		done, err := p.AttachSend(mate, Session{PeerIncarnation: 1}, near, nil)
+		done, err := p.AttachSend(remote, Session{PeerIncarnation: 1}, near, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i := range uint64(5) {
-			mustSend(t, p, frameTo(mate, fabric.LaneAppend, i+1, nil))
+			mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, nil))
 		}
 		far.Write(b)
 		far.Close()
 		<-done
 		seen := map[uint64]bool{}
-		for _, s := range r.told().settled {
+		for _, s := range r.snapshot().resolutions {
 			if seen[s.Ticket] {
 				t.Errorf("ticket %d resolved twice", s.Ticket)
 			}

@@ -7,25 +7,25 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// opening is the body of the KindCredit frame that opens a connection.
+// preface is the body of the KindCredit frame that opens a connection.
 //
 // On the wire: epoch 8, then for each lane next 8, window 8, frames 8.
-type opening struct {
+type preface struct {
 	// epoch numbers the links of one incarnation of the sender: sequences start
 	// at 1 when it rises.
 	epoch uint64
-	lane  [fabric.Lanes]laneOpening
+	lane  [fabric.Lanes]lanePreface
 }
 
-type laneOpening struct {
+type lanePreface struct {
 	next   uint64 // link sequence of the next frame
 	window uint64 // bytes that the sender leaves without an ack
 	frames uint64 // frames that it leaves without an ack
 }
 
-const openingLen = 8 + fabric.Lanes*24
+const prefaceLen = 8 + fabric.Lanes*24
 
-func (o *opening) append(dst []byte) []byte {
+func (o *preface) append(dst []byte) []byte {
 	le := binary.LittleEndian
 	dst = le.AppendUint64(dst, o.epoch)
 	for i := range o.lane {
@@ -37,15 +37,15 @@ func (o *opening) append(dst []byte) []byte {
 	return dst
 }
 
-func parseOpening(b []byte) (o opening, ok bool) {
-	if len(b) != openingLen {
+func parsePreface(b []byte) (o preface, ok bool) {
+	if len(b) != prefaceLen {
 		return o, false
 	}
 	le := binary.LittleEndian
 	o.epoch = le.Uint64(b)
 	for i := range o.lane {
 		at := b[8+24*i:]
-		l := laneOpening{le.Uint64(at), le.Uint64(at[8:]), le.Uint64(at[16:])}
+		l := lanePreface{le.Uint64(at), le.Uint64(at[8:]), le.Uint64(at[16:])}
 		if l.next == 0 || l.next == math.MaxUint64 || l.window == 0 || l.frames == 0 {
 			return o, false
 		}
@@ -94,11 +94,11 @@ func parseAck(b []byte) (a ack, ok bool) {
 // of maxHopBody, which none of its frames exceeds.
 const (
 	ackBufferLen = 16 << 10
-	maxHopBody   = 256
+	maxAckBody   = 256
 )
 
-// protection is what every frame of a session has.
-func (s *Session) protection() fabric.Sections {
+// requiredSections is what every frame of a session has.
+func (s *Session) requiredSections() fabric.Sections {
 	if s.Checksum {
 		return fabric.HasCRC
 	}
@@ -114,7 +114,7 @@ func (s *Session) parse(b []byte, maxBody int, f *fabric.Frame) (rest []byte, er
 	case err != nil:
 		return rest, malformed(err)
 	case s.Checksum && f.Has&fabric.HasCRC == 0:
-		return rest, ErrUnprotected
+		return rest, errNoChecksum
 	}
 	return rest, nil
 }

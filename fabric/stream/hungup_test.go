@@ -9,7 +9,7 @@ import (
 
 // A process that dies while it writes a record of TLS has hung up, as one that
 // dies between two records.
-func TestDeathWithinRecord(t *testing.T) {
+func TestTruncatedTLSRecordCountsAsPeerClosed(t *testing.T) {
 	for name, last := range map[string][]byte{"between": nil, "within": {0x17, 3, 3, 0, 64, 1, 2, 3}} {
 		t.Run(name, func(t *testing.T) {
 			r := &recorder{}
@@ -25,7 +25,7 @@ func TestDeathWithinRecord(t *testing.T) {
 			if err := <-shaken; err != nil {
 				t.Fatal(err)
 			}
-			done, err := p.AttachReceive(mate, n.session(1, client), client, nil)
+			done, err := p.AttachReceive(remote, n.session(1, client), client, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -36,7 +36,7 @@ func TestDeathWithinRecord(t *testing.T) {
 			}
 			far.Close() // what the kernel does
 			<-done
-			if why := r.told().ended; len(why) != 1 || !errors.Is(why[0], ErrPeerClosed) {
+			if why := r.snapshot().ended; len(why) != 1 || !errors.Is(why[0], ErrPeerClosed) {
 				t.Errorf("ended by %v", why)
 			}
 		})

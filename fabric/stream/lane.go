@@ -10,12 +10,12 @@ import (
 
 // chunk is a run of whole wire frames of one lane.
 type chunk struct {
-	b      []byte // capacity chunkLen
-	off    int    // what was written or given up
-	next   *chunk
-	begun  uint64 // sequence after the last frame whose first byte is in here; 0: none
-	ended  uint64 // sequence after the last frame whose last byte is in here; 0: none
-	summed bool   // its frames have their checksums
+	b           []byte // capacity chunkLen
+	off         int    // what was written or given up
+	next        *chunk
+	begun       uint64 // sequence after the last frame whose first byte is in here; 0: none
+	ended       uint64 // sequence after the last frame whose last byte is in here; 0: none
+	checksummed bool   // its frames have their checksums
 }
 
 func (k *chunk) len() int { return len(k.b) - k.off }
@@ -66,13 +66,13 @@ func (l *sendLane) start(next uint64, bound Queue) {
 	l.first, l.next, l.begun, l.taken, l.acked = next, next, next, next, next
 }
 
-// admits reports whether there is credit (F3).
-func (l *sendLane) admits(weight int) bool {
+// hasCredit reports whether there is credit (F3).
+func (l *sendLane) hasCredit(weight int) bool {
 	return l.entries.Len() < l.bound.Frames && (l.weight == 0 || l.weight+weight <= l.bound.Bytes)
 }
 
-// room returns a chunk that n bytes can be appended to.
-func (l *sendLane) room(n int) *chunk {
+// chunkFor returns a chunk that n bytes can be appended to.
+func (l *sendLane) chunkFor(n int) *chunk {
 	k := l.tail
 	if k == nil || len(k.b)+n > chunkLen {
 		k = newChunk()
@@ -90,26 +90,26 @@ func (l *sendLane) room(n int) *chunk {
 func (l *sendLane) append(h *fabric.Header, patch, body []byte, e entry) {
 	h.Link = l.next
 	l.next++
-	if len(body) <= pieceLen {
-		k := l.room(fabric.FrameSize(h, patch, body))
+	if len(body) <= fragmentLen {
+		k := l.chunkFor(fabric.FrameSize(h, patch, body))
 		before := len(k.b)
 		k.b = fabric.AppendFrameNoChecksum(k.b, h, patch, body)
 		k.begun, k.ended = l.next, l.next
 		e.wire = len(k.b) - before
 	} else {
-		e.wire = l.appendPieces(h, patch, body)
+		e.wire = l.appendFragments(h, patch, body)
 	}
 	l.weight += e.weight
 	l.entries.Push(e)
 }
 
-func (l *sendLane) appendPieces(h *fabric.Header, patch, body []byte) (wire int) {
+func (l *sendLane) appendFragments(h *fabric.Header, patch, body []byte) (wire int) {
 	has := h.Has
 	h.Has |= fabric.HasFragment
-	h.Fragment = fabric.Fragment{Count: pieces(len(body), pieceLen), Total: uint64(len(body))}
+	h.Fragment = fabric.Fragment{Count: fragmentCount(len(body), fragmentLen), Total: uint64(len(body))}
 	for len(body) > 0 {
-		n := min(pieceLen, len(body))
-		k := l.room(fabric.FrameSize(h, patch, body[:n]))
+		n := min(fragmentLen, len(body))
+		k := l.chunkFor(fabric.FrameSize(h, patch, body[:n]))
 		before := len(k.b)
 		k.b = fabric.AppendFrameNoChecksum(k.b, h, patch, body[:n])
 		wire += len(k.b) - before
@@ -126,7 +126,7 @@ func (l *sendLane) appendPieces(h *fabric.Header, patch, body []byte) (wire int)
 	return wire
 }
 
-func pieces(body, size int) uint32 { return uint32((body + size - 1) / size) }
+func fragmentCount(body, size int) uint32 { return uint32((body + size - 1) / size) }
 
 // ready returns the chunk to be written next, if the window lets it go.
 func (l *sendLane) ready() *chunk {
@@ -165,8 +165,8 @@ func (l *sendLane) takeVoid(dst []byte, h *fabric.Header) []byte {
 	return dst
 }
 
-// late reports whether a frame that is on the wire was accepted before the given time.
-func (l *sendLane) late(before int64) bool {
+// overdue reports whether a frame that is on the wire was accepted before the given time.
+func (l *sendLane) overdue(before int64) bool {
 	for i := range int(l.begun - l.acked) {
 		if e := l.entries.At(i); e.weight > 0 {
 			return e.at < before
@@ -187,7 +187,7 @@ func (l *sendLane) expire(before int64) (e entry, ok bool) {
 		return entry{}, false
 	}
 	e = *p
-	l.cut(e.wire)
+	l.discard(e.wire)
 	l.weight -= e.weight
 	p.weight = 0
 	if l.voidCount == 0 {
@@ -197,8 +197,8 @@ func (l *sendLane) expire(before int64) (e entry, ok bool) {
 	return e, true
 }
 
-// cut drops the first n bytes of the chunks.
-func (l *sendLane) cut(n int) {
+// discard drops the first n bytes of the chunks.
+func (l *sendLane) discard(n int) {
 	for n > 0 {
 		k := l.head
 		m := min(n, k.len())

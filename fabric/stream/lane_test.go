@@ -35,8 +35,8 @@ func laneBody(seq uint64, n int) []byte {
 }
 
 func (m *laneModel) add(n int) bool {
-	weight := frameWeight + n
-	if !m.lane.admits(weight) {
+	weight := frameOverhead + n
+	if !m.lane.hasCredit(weight) {
 		return false
 	}
 	seq := m.lane.next
@@ -98,13 +98,13 @@ func (m *laneModel) check() error {
 	weight := 0
 	for seq := l.acked; seq < l.next; seq++ {
 		if m.resolved[seq] == "" {
-			weight += frameWeight + m.bytes[seq]
+			weight += frameOverhead + m.bytes[seq]
 		}
 	}
 	if weight != l.weight {
 		return fmt.Errorf("weight %d, want %d", l.weight, weight)
 	}
-	if over := l.weight > l.bound.Bytes && l.entries.Len() > 1; over && l.weight-frameWeight-m.bytes[l.next-1] > 0 {
+	if over := l.weight > l.bound.Bytes && l.entries.Len() > 1; over && l.weight-frameOverhead-m.bytes[l.next-1] > 0 {
 		return fmt.Errorf("F3: weight %d of at most %d", l.weight, l.bound.Bytes)
 	}
 	return nil
@@ -118,7 +118,7 @@ func checkWire(wire []byte, first uint64, size func(uint64) int, lost func(uint6
 	var pieces int
 	for len(wire) > 0 {
 		var f fabric.Frame
-		if wire, err = fabric.ParseFrame(wire, pieceLen, &f); err != nil {
+		if wire, err = fabric.ParseFrame(wire, fragmentLen, &f); err != nil {
 			return next, err
 		}
 		if f.Link != next {
@@ -149,7 +149,7 @@ func checkWire(wire []byte, first uint64, size func(uint64) int, lost func(uint6
 	return next, nil
 }
 
-func TestLaneModel(t *testing.T) {
+func TestSendLaneMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bound := Queue{
 			Bytes:  rapid.IntRange(1, 400<<10).Draw(t, "bytes"),
@@ -158,7 +158,7 @@ func TestLaneModel(t *testing.T) {
 		}
 		first := rapid.Uint64Range(1, 1<<60).Draw(t, "first")
 		m := newLaneModel(first, bound)
-		size := rapid.OneOf(rapid.IntRange(0, 300), rapid.IntRange(0, 3*pieceLen))
+		size := rapid.OneOf(rapid.IntRange(0, 300), rapid.IntRange(0, 3*fragmentLen))
 		must := func(err error) {
 			if err != nil {
 				t.Fatal(err)
@@ -196,7 +196,7 @@ func TestLaneModel(t *testing.T) {
 }
 
 // The checker of the model test finds what it is there for.
-func TestLaneModelNegativeControl(t *testing.T) {
+func TestLaneModelDetectsInjectedBugs(t *testing.T) {
 	fill := func() *laneModel {
 		m := newLaneModel(1, Queue{Bytes: 1 << 20, Frames: 100, Window: 1 << 20})
 		for i := range 5 {

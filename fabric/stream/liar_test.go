@@ -24,7 +24,7 @@ func changed(b []byte, at int, to ...byte) []byte {
 	return b
 }
 
-func piece(lane fabric.Lane, link uint64, index, count uint32, total uint64, body int) []byte {
+func fragment(lane fabric.Lane, link uint64, index, count uint32, total uint64, body int) []byte {
 	h := fabric.Header{
 		Kind: fabric.KindData, Lane: lane, Link: link, Has: fabric.HasCRC | fabric.HasFragment,
 		Fragment: fabric.Fragment{Index: index, Count: count, Total: total},
@@ -32,12 +32,12 @@ func piece(lane fabric.Lane, link uint64, index, count uint32, total uint64, bod
 	return fabric.AppendFrame(nil, &h, nil, make([]byte, body))
 }
 
-func TestLyingSender(t *testing.T) {
+func TestInvalidFramesCloseConnection(t *testing.T) {
 	w := &wire{has: fabric.HasCRC}
 	frame := func(link uint64) []byte { return w.encode(fabric.KindData, fabric.LaneAppend, link, []byte("body")) }
 	void := func(link, count uint64) []byte { return w.encode(fabric.KindVoid, fabric.LaneAppend, link, u64(count)) }
 	row := func(r fabric.Row) []byte { return w.encode(fabric.KindRow, 0, 0, fabric.AppendRow(nil, &r)) }
-	const bulk, total = fabric.LaneBulk, 2*pieceLen + 10
+	const bulk, total = fabric.LaneBulk, 2*fragmentLen + 10
 	cases := []struct {
 		name string
 		lies [][]byte // after an opening and frames 1 to 3
@@ -49,37 +49,37 @@ func TestLyingSender(t *testing.T) {
 		{"huge header", [][]byte{changed(frame(4), 4, 0xf8, 0xff)}, fabric.ErrMalformed},
 		{"header below its prelude", [][]byte{changed(frame(4), 4, 8, 0)}, fabric.ErrMalformed},
 		{"corrupted", [][]byte{changed(frame(4), 42, 'X')}, fabric.ErrChecksum},
-		{"no checksum", [][]byte{(&wire{}).encode(fabric.KindData, 0, 1, nil)}, ErrUnprotected},
+		{"no checksum", [][]byte{(&wire{}).encode(fabric.KindData, 0, 1, nil)}, errNoChecksum},
 		{"no kind", [][]byte{changed(frame(4), 6, 0)}, fabric.ErrMalformed},
 		{"no such lane", [][]byte{changed(frame(4), 7, 7)}, fabric.ErrMalformed},
-		{"sequence falls", [][]byte{frame(3)}, ErrSequence},
-		{"sequence 0", [][]byte{frame(0)}, ErrSequence},
-		{"last sequence", [][]byte{frame(math.MaxUint64)}, ErrSequence},
-		{"second opening", [][]byte{w.encode(fabric.KindCredit, 0, 0, opens(1, 1, 4))}, ErrBadOpening},
-		{"ack", [][]byte{w.encode(fabric.KindAck, 0, 0, (&ack{}).append(nil))}, ErrUnexpected},
-		{"keep-alive without a number", [][]byte{w.encode(fabric.KindKeepalive, 0, 0, nil)}, ErrUnexpected},
-		{"void of nothing", [][]byte{void(4, 0)}, ErrSequence},
-		{"void of the past", [][]byte{void(3, 1)}, ErrSequence},
-		{"void beyond all numbers", [][]byte{void(4, math.MaxUint64-3)}, ErrSequence},
-		{"void without a count", [][]byte{w.encode(fabric.KindVoid, 1, 4, nil)}, ErrUnexpected},
+		{"sequence falls", [][]byte{frame(3)}, errSequence},
+		{"sequence 0", [][]byte{frame(0)}, errSequence},
+		{"last sequence", [][]byte{frame(math.MaxUint64)}, errSequence},
+		{"second opening", [][]byte{w.encode(fabric.KindCredit, 0, 0, prefaceBody(1, 1, 4))}, errBadPreface},
+		{"ack", [][]byte{w.encode(fabric.KindAck, 0, 0, (&ack{}).append(nil))}, errUnexpectedFrame},
+		{"keep-alive without a number", [][]byte{w.encode(fabric.KindKeepalive, 0, 0, nil)}, errUnexpectedFrame},
+		{"void of nothing", [][]byte{void(4, 0)}, errSequence},
+		{"void of the past", [][]byte{void(3, 1)}, errSequence},
+		{"void beyond all numbers", [][]byte{void(4, math.MaxUint64-3)}, errSequence},
+		{"void without a count", [][]byte{w.encode(fabric.KindVoid, 1, 4, nil)}, errUnexpectedFrame},
 		{"row that is none", [][]byte{w.encode(fabric.KindRow, 0, 0, []byte("row"))}, fabric.ErrMalformed},
-		{"row of another", [][]byte{row(fabric.Row{Owner: 3, Incarnation: 1, Version: 1})}, ErrForeignRow},
-		{"row of a life that is not there", [][]byte{row(fabric.Row{Owner: mate, Incarnation: math.MaxUint64, Version: 1})}, ErrForeignRow},
-		{"row of ours", [][]byte{row(fabric.Row{Owner: self, Incarnation: 1, Version: 1})}, ErrForeignRow},
-		{"piece of nothing", [][]byte{piece(bulk, 1, 1, 3, total, pieceLen)}, ErrBadPiece},
-		{"more than MaxFrame", [][]byte{piece(bulk, 1, 0, 17, 1<<20+1, pieceLen)}, fabric.ErrTooLarge},
-		{"more than memory", [][]byte{piece(bulk, 1, 0, math.MaxUint32, math.MaxUint64, pieceLen)}, fabric.ErrTooLarge},
-		{"one piece", [][]byte{piece(bulk, 1, 0, 1, 10, 10)}, ErrBadPiece},
-		{"too many pieces", [][]byte{piece(bulk, 1, 0, 4, total, pieceLen)}, ErrBadPiece},
-		{"short piece", [][]byte{piece(bulk, 1, 0, 3, total, 10)}, ErrBadPiece},
-		{"pieces of 0 bytes", [][]byte{piece(bulk, 1, 0, 0, 0, 0)}, ErrBadPiece},
-		{"piece twice", [][]byte{piece(bulk, 1, 0, 3, total, pieceLen), piece(bulk, 1, 0, 3, total, pieceLen)}, ErrBadPiece},
-		{"piece skipped", [][]byte{piece(bulk, 1, 0, 3, total, pieceLen), piece(bulk, 1, 2, 3, total, 10)}, ErrBadPiece},
-		{"piece of another frame", [][]byte{piece(bulk, 1, 0, 3, total, pieceLen), piece(bulk, 2, 1, 3, total, pieceLen)}, ErrBadPiece},
-		{"total changes", [][]byte{piece(bulk, 1, 0, 3, total, pieceLen), piece(bulk, 1, 1, 3, total+1, pieceLen)}, ErrBadPiece},
-		{"frame between pieces", [][]byte{piece(bulk, 1, 0, 3, total, pieceLen), w.encode(fabric.KindData, bulk, 1, nil)}, ErrBadPiece},
-		{"void between pieces", [][]byte{piece(bulk, 1, 0, 3, total, pieceLen), w.encode(fabric.KindVoid, bulk, 1, u64(1))}, ErrBadPiece},
-		{"last pieced sequence", [][]byte{piece(bulk, math.MaxUint64, 0, 3, total, pieceLen)}, ErrBadPiece},
+		{"row of another", [][]byte{row(fabric.Row{Owner: 3, Incarnation: 1, Version: 1})}, errForeignRow},
+		{"row of a life that is not there", [][]byte{row(fabric.Row{Owner: remote, Incarnation: math.MaxUint64, Version: 1})}, errForeignRow},
+		{"row of ours", [][]byte{row(fabric.Row{Owner: self, Incarnation: 1, Version: 1})}, errForeignRow},
+		{"piece of nothing", [][]byte{fragment(bulk, 1, 1, 3, total, fragmentLen)}, errBadFragment},
+		{"more than MaxFrame", [][]byte{fragment(bulk, 1, 0, 17, 1<<20+1, fragmentLen)}, fabric.ErrTooLarge},
+		{"more than memory", [][]byte{fragment(bulk, 1, 0, math.MaxUint32, math.MaxUint64, fragmentLen)}, fabric.ErrTooLarge},
+		{"one piece", [][]byte{fragment(bulk, 1, 0, 1, 10, 10)}, errBadFragment},
+		{"too many pieces", [][]byte{fragment(bulk, 1, 0, 4, total, fragmentLen)}, errBadFragment},
+		{"short piece", [][]byte{fragment(bulk, 1, 0, 3, total, 10)}, errBadFragment},
+		{"pieces of 0 bytes", [][]byte{fragment(bulk, 1, 0, 0, 0, 0)}, errBadFragment},
+		{"piece twice", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 1, 0, 3, total, fragmentLen)}, errBadFragment},
+		{"piece skipped", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 1, 2, 3, total, 10)}, errBadFragment},
+		{"piece of another frame", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 2, 1, 3, total, fragmentLen)}, errBadFragment},
+		{"total changes", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), fragment(bulk, 1, 1, 3, total+1, fragmentLen)}, errBadFragment},
+		{"frame between pieces", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), w.encode(fabric.KindData, bulk, 1, nil)}, errBadFragment},
+		{"void between pieces", [][]byte{fragment(bulk, 1, 0, 3, total, fragmentLen), w.encode(fabric.KindVoid, bulk, 1, u64(1))}, errBadFragment},
+		{"last pieced sequence", [][]byte{fragment(bulk, math.MaxUint64, 0, 3, total, fragmentLen)}, errBadFragment},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -87,16 +87,16 @@ func TestLyingSender(t *testing.T) {
 			p := newTestPort(t, Config{MaxFrame: 1 << 20}, r)
 			far, done := attachReceive(t, p, Session{PeerIncarnation: 1, Checksum: true}, nil)
 			go drain(far)
-			truth := w.encode(fabric.KindCredit, 0, 0, opens(1))
+			valid := w.encode(fabric.KindCredit, 0, 0, prefaceBody(1))
 			for link := range uint64(3) {
-				truth = append(truth, frame(link+1)...)
+				valid = append(valid, frame(link+1)...)
 			}
-			for _, b := range append([][]byte{truth}, c.lies...) {
+			for _, b := range append([][]byte{valid}, c.lies...) {
 				far.Write(b) // fails when the port has seen enough
 			}
 			<-done
 			checkEnd(t, r, Receiving, c.want)
-			if got := r.told().events; len(got) != 3 {
+			if got := r.snapshot().events; len(got) != 3 {
 				t.Errorf("handler got %+v, want the 3 frames before the lie", got)
 			}
 			if s := p.Stats(nil)[0]; s.Refused != 1 {
@@ -122,36 +122,36 @@ func checkEnd(t *testing.T, r *recorder, d Direction, want error) {
 func (p *Port) mustReceive(t *testing.T, r *recorder) {
 	t.Helper()
 	w := &wire{tb: t, has: fabric.HasCRC}
-	opened := append(w.encode(fabric.KindCredit, 0, 0, opens(1, 1, 4)), w.encode(fabric.KindData, fabric.LaneAppend, 4, nil)...)
+	opened := append(w.encode(fabric.KindCredit, 0, 0, prefaceBody(1, 1, 4)), w.encode(fabric.KindData, fabric.LaneAppend, 4, nil)...)
 	far, _ := attachReceive(t, p, Session{PeerIncarnation: 1, Checksum: true}, opened) // as if read with the handshake
 	go drain(far)
 	r.until(t, "frame 4 arrives", func() bool { return len(r.events) == 4 && r.events[3].first == 4 && r.events[3].gap == 0 })
 }
 
-func TestBadOpening(t *testing.T) {
+func TestInvalidPrefaceClosesConnection(t *testing.T) {
 	w := &wire{has: fabric.HasCRC}
-	zeroWindow := changed(opens(2), 16, 0, 0, 0, 0, 0, 0, 0, 0)
+	zeroWindow := changed(prefaceBody(2), 16, 0, 0, 0, 0, 0, 0, 0, 0)
 	cases := []struct {
 		name  string
 		first []byte // of the second connection; the first one had epoch 2 and brought frame 1
 		want  error
 	}{
-		{"none", w.encode(fabric.KindData, fabric.LaneAppend, 2, nil), ErrBadOpening},
-		{"short", w.encode(fabric.KindCredit, 0, 0, opens(2, 1, 2)[:40]), ErrBadOpening},
-		{"empty", w.encode(fabric.KindCredit, 0, 0, nil), ErrBadOpening},
-		{"epoch 0", w.encode(fabric.KindCredit, 0, 0, opens(0)), ErrBadOpening},
-		{"older epoch", w.encode(fabric.KindCredit, 0, 0, opens(1, 1, 2)), ErrBadOpening},
-		{"sequence 0", w.encode(fabric.KindCredit, 0, 0, opens(3, 0)), ErrBadOpening},
-		{"last sequence", w.encode(fabric.KindCredit, 0, 0, opens(3, math.MaxUint64)), ErrBadOpening},
-		{"no window", w.encode(fabric.KindCredit, 0, 0, zeroWindow), ErrBadOpening},
-		{"sequence falls", w.encode(fabric.KindCredit, 0, 0, opens(2, 1, 1)), ErrSequence},
+		{"none", w.encode(fabric.KindData, fabric.LaneAppend, 2, nil), errBadPreface},
+		{"short", w.encode(fabric.KindCredit, 0, 0, prefaceBody(2, 1, 2)[:40]), errBadPreface},
+		{"empty", w.encode(fabric.KindCredit, 0, 0, nil), errBadPreface},
+		{"epoch 0", w.encode(fabric.KindCredit, 0, 0, prefaceBody(0)), errBadPreface},
+		{"older epoch", w.encode(fabric.KindCredit, 0, 0, prefaceBody(1, 1, 2)), errBadPreface},
+		{"sequence 0", w.encode(fabric.KindCredit, 0, 0, prefaceBody(3, 0)), errBadPreface},
+		{"last sequence", w.encode(fabric.KindCredit, 0, 0, prefaceBody(3, math.MaxUint64)), errBadPreface},
+		{"no window", w.encode(fabric.KindCredit, 0, 0, zeroWindow), errBadPreface},
+		{"sequence falls", w.encode(fabric.KindCredit, 0, 0, prefaceBody(2, 1, 1)), errSequence},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			r := &recorder{}
 			p := newTestPort(t, Config{}, r)
 			s := Session{PeerIncarnation: 1, Checksum: true}
-			good := append(w.encode(fabric.KindCredit, 0, 0, opens(2)), w.encode(fabric.KindData, fabric.LaneAppend, 1, nil)...)
+			good := append(w.encode(fabric.KindCredit, 0, 0, prefaceBody(2)), w.encode(fabric.KindData, fabric.LaneAppend, 1, nil)...)
 			far, done := attachReceive(t, p, s, good)
 			go drain(far)
 			r.until(t, "frame 1 arrives", func() bool { return len(r.events) == 1 })
@@ -162,48 +162,48 @@ func TestBadOpening(t *testing.T) {
 			go drain(far)
 			<-done
 			checkEnd(t, r, Receiving, c.want)
-			if got := r.told().events; len(got) != 1 {
+			if got := r.snapshot().events; len(got) != 1 {
 				t.Errorf("handler got %+v, want frame 1 alone", got)
 			}
 		})
 	}
 }
 
-func TestLyingReceiver(t *testing.T) {
+func TestInvalidAcksCloseConnection(t *testing.T) {
 	w := &wire{has: fabric.HasCRC}
 	// The connection has three frames on the wire in the append lane, and two
 	// are acked.
-	said := func(change func(*ack)) []byte {
+	encodeAck := func(change func(*ack)) []byte {
 		a := ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 3, bytes: 100}, {next: 1}}}
 		change(&a)
 		return w.encode(fabric.KindAck, 0, 0, a.append(nil))
 	}
-	same := said(func(*ack) {})
+	same := encodeAck(func(*ack) {})
 	cases := []struct {
 		name string
 		lie  []byte
 		want error
 	}{
-		{"never sent", said(func(a *ack) { a.lane[1].next = 5 }), errInvalidAck},
-		{"never sent in another lane", said(func(a *ack) { a.lane[0].next = 2 }), errInvalidAck},
-		{"all there is", said(func(a *ack) { a.lane[1].next = math.MaxUint64 }), errInvalidAck},
-		{"falls", said(func(a *ack) { a.lane[1].next = 2 }), errInvalidAck},
-		{"bytes never sent", said(func(a *ack) { a.lane[1].bytes = 1 << 20 }), errInvalidAck},
-		{"bytes fall", said(func(a *ack) { a.lane[1].bytes = 99 }), errInvalidAck},
-		{"row never sent", said(func(a *ack) { a.rows = 1 }), errInvalidAck},
-		{"falls in one batch", append(said(func(a *ack) { a.lane[1].next = 4 }), same...), errInvalidAck},
+		{"never sent", encodeAck(func(a *ack) { a.lane[1].next = 5 }), errInvalidAck},
+		{"never sent in another lane", encodeAck(func(a *ack) { a.lane[0].next = 2 }), errInvalidAck},
+		{"all there is", encodeAck(func(a *ack) { a.lane[1].next = math.MaxUint64 }), errInvalidAck},
+		{"falls", encodeAck(func(a *ack) { a.lane[1].next = 2 }), errInvalidAck},
+		{"bytes never sent", encodeAck(func(a *ack) { a.lane[1].bytes = 1 << 20 }), errInvalidAck},
+		{"bytes fall", encodeAck(func(a *ack) { a.lane[1].bytes = 99 }), errInvalidAck},
+		{"row never sent", encodeAck(func(a *ack) { a.rows = 1 }), errInvalidAck},
+		{"falls in one batch", append(encodeAck(func(a *ack) { a.lane[1].next = 4 }), same...), errInvalidAck},
 		{"short", w.encode(fabric.KindAck, 0, 0, u64(1)), errInvalidAck},
-		{"frame", w.encode(fabric.KindData, fabric.LaneAppend, 1, nil), ErrUnexpected},
-		{"row", w.encode(fabric.KindRow, 0, 0, nil), ErrUnexpected},
-		{"opening", w.encode(fabric.KindCredit, 0, 0, nil), ErrUnexpected},
+		{"frame", w.encode(fabric.KindData, fabric.LaneAppend, 1, nil), errUnexpectedFrame},
+		{"row", w.encode(fabric.KindRow, 0, 0, nil), errUnexpectedFrame},
+		{"opening", w.encode(fabric.KindCredit, 0, 0, nil), errUnexpectedFrame},
 		{"keep-alive never sent", w.encode(fabric.KindKeepalive, 0, 0, u64(math.MaxInt64)), errInvalidAck},
 		{"keep-alive of no time", w.encode(fabric.KindKeepalive, 0, 0, u64(math.MaxUint64)), errInvalidAck},
 		{"keep-alive without a number", w.encode(fabric.KindKeepalive, 0, 0, nil), errInvalidAck},
 		{"magic", changed(same, 0, 'G'), fabric.ErrMalformed},
-		{"corrupted", changed(said(func(*ack) {}), 50, 0xff), fabric.ErrChecksum},
-		{"no checksum", (&wire{}).encode(fabric.KindAck, 0, 0, (&ack{}).append(nil)), ErrUnprotected},
-		{"huge body", changed(said(func(*ack) {}), 12, 0xff, 0xff, 0xff, 0x7f), fabric.ErrTooLarge},
-		{"larger than any", w.encode(fabric.KindAck, 0, 0, make([]byte, maxHopBody+1)), fabric.ErrTooLarge},
+		{"corrupted", changed(encodeAck(func(*ack) {}), 50, 0xff), fabric.ErrChecksum},
+		{"no checksum", (&wire{}).encode(fabric.KindAck, 0, 0, (&ack{}).append(nil)), errNoChecksum},
+		{"huge body", changed(encodeAck(func(*ack) {}), 12, 0xff, 0xff, 0xff, 0x7f), fabric.ErrTooLarge},
+		{"larger than any", w.encode(fabric.KindAck, 0, 0, make([]byte, maxAckBody+1)), fabric.ErrTooLarge},
 		{"largest header", changed(make([]byte, fabric.MaxHeader), 0, 'd', 'V', fabric.Major, 0, 0, 0x20, 4), fabric.ErrMalformed},
 	}
 	for _, c := range cases {
@@ -213,19 +213,19 @@ func TestLyingReceiver(t *testing.T) {
 			far, done := attachSend(t, p, Session{PeerIncarnation: 1, Checksum: true})
 			in := &wire{tb: t, c: far}
 			for i := range uint64(3) {
-				mustSend(t, p, frameTo(mate, fabric.LaneAppend, i+1, []byte("body")))
+				mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, []byte("body")))
 			}
 			for range 3 {
 				in.next(fabric.KindData)
 			}
 			go drain(far)
-			far.Write(said(func(*ack) {}))
-			r.until(t, "two frames are acked", func() bool { return len(r.settled) == 2 })
+			far.Write(encodeAck(func(*ack) {}))
+			r.until(t, "two frames are acked", func() bool { return len(r.resolutions) == 2 })
 			far.Write(c.lie)
 			<-done
 			checkEnd(t, r, Sending, c.want)
 			r.until(t, "the link is down", func() bool { return len(r.links) == 2 })
-			if last := r.told().links[1]; last.Up || !errors.Is(last.Err, c.want) {
+			if last := r.snapshot().links[1]; last.Up || !errors.Is(last.Err, c.want) {
 				t.Errorf("link is %+v, want down with %v", last, c.want)
 			}
 			checkThirdLost(t, r, c.want)
@@ -236,7 +236,7 @@ func TestLyingReceiver(t *testing.T) {
 // checkThirdLost: what was acked stays so, the rest is lost once (F2).
 func checkThirdLost(t *testing.T, r *recorder, want error) {
 	t.Helper()
-	settled := r.told().settled
+	settled := r.snapshot().resolutions
 	for i, s := range settled[:min(3, len(settled))] {
 		if s.Ticket != uint64(i+1) || s.Acked() != (i < 2) {
 			t.Errorf("resolution %d is %+v", i, s)
@@ -248,27 +248,27 @@ func checkThirdLost(t *testing.T, r *recorder, want error) {
 }
 
 // An honest receiver, for comparison: nothing of the above ends its connection.
-func TestHonestReceiver(t *testing.T) {
+func TestValidAcksKeepConnectionOpen(t *testing.T) {
 	r := &recorder{}
 	p := newTestPort(t, Config{}, r)
 	far, _ := attachSend(t, p, Session{PeerIncarnation: 1, Checksum: true})
 	w := &wire{tb: t, c: far, has: fabric.HasCRC}
-	o, ok := parseOpening(w.next(fabric.KindCredit).Body)
-	if !ok || o.lane[fabric.LaneAppend] != (laneOpening{1, defaultAppendWindow, defaultFrames}) {
+	o, ok := parsePreface(w.next(fabric.KindCredit).Body)
+	if !ok || o.lane[fabric.LaneAppend] != (lanePreface{1, defaultAppendWindow, defaultFrames}) {
 		t.Fatalf("opening %+v", o)
 	}
 	echo := w.next(fabric.KindKeepalive)
 	a := ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 1}, {next: 1}}}
 	for i := range uint64(50) {
-		mustSend(t, p, frameTo(mate, fabric.LaneAppend, i+1, []byte("body")))
+		mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, []byte("body")))
 		f := w.next(fabric.KindData)
 		a.lane[fabric.LaneAppend].next = f.Link + 1
 		a.lane[fabric.LaneAppend].bytes += uint64(fabric.FrameSize(&f.Header, f.Patch, f.Body))
 		w.write(fabric.KindAck, 0, 0, a.append(nil))
 	}
 	w.write(fabric.KindKeepalive, 0, 0, echo.Body)
-	r.until(t, "all are acked", func() bool { return len(r.settled) == 50 && r.lost() == 0 })
-	if got := r.told().ended; len(got) != 0 {
+	r.until(t, "all are acked", func() bool { return len(r.resolutions) == 50 && r.lost() == 0 })
+	if got := r.snapshot().ended; len(got) != 0 {
 		t.Errorf("ended: %v", got)
 	}
 	await(t, "round trips are measured", func() bool {

@@ -9,14 +9,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestNoRaceSendAllocations: the race detector makes pools forget.
-func TestNoRaceSendAllocations(t *testing.T) {
+// TestNoRaceSendDoesNotAllocate: the race detector makes pools forget.
+func TestNoRaceSendDoesNotAllocate(t *testing.T) {
 	p := newTestPort(t, Config{TicketTimeout: time.Hour, IdleTimeout: time.Hour}, &recorder{})
-	if _, err := p.AttachSend(mate, Session{PeerIncarnation: 1}, &sink{closed: make(chan struct{})}, nil); err != nil {
+	if _, err := p.AttachSend(remote, Session{PeerIncarnation: 1}, &sink{closed: make(chan struct{})}, nil); err != nil {
 		t.Fatal(err)
 	}
-	batch := benchBatch([]fabric.MemberID{mate}, 4)
-	c := p.peer(mate).send.Load()
+	batch := benchBatch([]fabric.MemberID{remote}, 4)
+	c := p.peer(remote).send.Load()
 	n := testing.AllocsPerRun(200, func() {
 		mustSend(t, p, batch...)
 		c.mu.Lock()

@@ -12,11 +12,11 @@ import (
 
 // peer is what a port keeps of one peer across connections.
 type peer struct {
-	p     *Port
-	id    fabric.MemberID
-	send  atomic.Pointer[sendConn] // written under mu
-	heard atomic.Int64             // when its transport loop was last heard; 0: never
-	stats port.Counters
+	p        *Port
+	id       fabric.MemberID
+	send     atomic.Pointer[sendConn] // written under mu
+	lastRead atomic.Int64             // when its transport loop was last heard; 0: never
+	stats    port.Counters
 	// withheld: the peer is not sent the row.
 	withheld atomic.Bool
 
@@ -24,10 +24,10 @@ type peer struct {
 	// about this peer.
 	callLock chan struct{}
 	rx       rxState // of whoever holds callLock
-	// readded was added under the same id after this one was removed. Nobody gets its
+	// successor was added under the same id after this one was removed. Nobody gets its
 	// callLock before the last call about this one: that is not meant for it. Guarded by
 	// Port.mu.
-	readded *peer
+	successor *peer
 
 	mu          sync.Mutex // guards the fields below
 	removed     bool
@@ -37,7 +37,7 @@ type peer struct {
 	next        [fabric.Lanes]uint64 // sequences, while no send connection is attached
 	sent        [fabric.Lanes]uint64 // frames accepted on earlier connections
 	events      []fabric.LinkState   // not told to the handler yet; at most two
-	telling     bool                 // a goroutine tells them
+	notifying   bool                 // a goroutine tells them
 }
 
 // rxState is what the receiver of a link knows of it.
@@ -81,7 +81,7 @@ func (q *peer) admit(s *Session) error {
 	if q.incarnation != 0 {
 		q.dropSend(ErrRestarted)
 		if q.recv != nil {
-			q.recv.retire(ErrRestarted)
+			q.recv.shutdown(ErrRestarted)
 			q.recv = nil
 		}
 		q.restartLink()
@@ -96,16 +96,16 @@ func (q *peer) dropSend(why error) {
 	if c == nil {
 		return
 	}
-	c.retire(why)
-	q.keepSequences(c)
+	c.shutdown(why)
+	q.saveSequences(c)
 	q.send.Store(nil)
 	if !q.p.closed.Load() {
-		q.tell(fabric.LinkState{Incarnation: q.incarnation, Err: &ConnError{q.id, Sending, why}})
+		q.notify(fabric.LinkState{Incarnation: q.incarnation, Err: &ConnError{q.id, Sending, why}})
 	}
 }
 
-// keepSequences takes over where a retired connection has left off. mu is held.
-func (q *peer) keepSequences(c *sendConn) {
+// saveSequences takes over where a retired connection has left off. mu is held.
+func (q *peer) saveSequences(c *sendConn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for l := range c.lanes {
@@ -121,10 +121,10 @@ func (q *peer) detachSend(c *sendConn) {
 	if q.send.Load() != c {
 		return
 	}
-	q.keepSequences(c)
+	q.saveSequences(c)
 	q.send.Store(nil)
 	if !q.p.closed.Load() {
-		q.tell(fabric.LinkState{Incarnation: q.incarnation, Err: c.failed})
+		q.notify(fabric.LinkState{Incarnation: q.incarnation, Err: c.failed})
 	}
 }
 
@@ -135,15 +135,15 @@ func (q *peer) attachSend(s Session, conn net.Conn, buffered []byte) (*sendConn,
 		return nil, err
 	}
 	if old := q.send.Load(); old != nil {
-		old.retire(ErrReplaced)
-		q.keepSequences(old)
+		old.shutdown(ErrReplaced)
+		q.saveSequences(old)
 	}
 	c := newSendConn(q, s, conn, q.next)
 	q.send.Store(c)
 	q.p.wg.Go(c.writeLoop)
 	q.p.wg.Go(func() { c.readAcks(buffered) })
 	c.wake <- struct{}{}
-	q.tell(fabric.LinkState{Up: true, Incarnation: q.incarnation})
+	q.notify(fabric.LinkState{Up: true, Incarnation: q.incarnation})
 	return c, nil
 }
 
@@ -154,7 +154,7 @@ func (q *peer) attachReceive(s Session, conn net.Conn, buffered []byte) (*recvCo
 		return nil, err
 	}
 	if q.recv != nil {
-		q.recv.retire(ErrReplaced)
+		q.recv.shutdown(ErrReplaced)
 	}
 	c := newRecvConn(q, s, conn, buffered)
 	q.recv = c
@@ -171,28 +171,28 @@ func (q *peer) detachReceive(c *recvConn) {
 	}
 }
 
-// end drops everything; for RemovePeer and Close.
-func (q *peer) end(why error) {
+// close drops everything; for RemovePeer and Close.
+func (q *peer) close(why error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.removed = true
 	q.dropSend(why)
 	if q.recv != nil {
-		q.recv.retire(why)
+		q.recv.shutdown(why)
 		q.recv = nil
 	}
 	if !q.p.closed.Load() {
-		q.startTelling() // also if there is nothing to tell: it finds out when q has left
+		q.startNotifier() // also if there is nothing to tell: it finds out when q has left
 	}
 }
 
 // maxEvents is that the link went down, and that it is up again.
 const maxEvents = 2
 
-// tell queues a change of the link for the handler. What the handler has not
+// notify queues a change of the link for the handler. What the handler has not
 // heard of is merged, so that the queue is bounded: it keeps that the link was
 // down in between. mu is held.
-func (q *peer) tell(s fabric.LinkState) {
+func (q *peer) notify(s fabric.LinkState) {
 	switch n := len(q.events); {
 	case n > 0 && q.events[n-1].Up == s.Up:
 		q.events[n-1] = s
@@ -202,20 +202,20 @@ func (q *peer) tell(s fabric.LinkState) {
 	default:
 		q.events = append(q.events, s)
 	}
-	q.startTelling()
+	q.startNotifier()
 }
 
-// startTelling is called with mu held.
-func (q *peer) startTelling() {
-	if !q.telling {
-		q.telling = true
-		q.p.wg.Go(q.tellAll)
+// startNotifier is called with mu held.
+func (q *peer) startNotifier() {
+	if !q.notifying {
+		q.notifying = true
+		q.p.wg.Go(q.notifyLoop)
 	}
 }
 
-// tellAll calls Link for all that is queued. After that a peer that was removed has
+// notifyLoop calls Link for all that is queued. After that a peer that was removed has
 // left: its connections have ended, and those do not call the handler any more.
-func (q *peer) tellAll() {
+func (q *peer) notifyLoop() {
 	for {
 		select {
 		case q.callLock <- struct{}{}:
@@ -224,12 +224,12 @@ func (q *peer) tellAll() {
 		}
 		q.mu.Lock()
 		if len(q.events) == 0 || q.p.closed.Load() {
-			q.telling = false
+			q.notifying = false
 			removed := q.removed
 			q.mu.Unlock()
 			<-q.callLock
 			if removed {
-				q.p.left(q)
+				q.p.finishRemoval(q)
 			}
 			return
 		}

@@ -8,12 +8,12 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// takePiece takes a piece; the last one completes the frame, which is delivered
+// onFragment takes a piece; the last one completes the frame, which is delivered
 // at once because its memory belongs to the lane.
-func (c *recvConn) takePiece(f *fabric.Frame) error {
+func (c *recvConn) onFragment(f *fabric.Frame) error {
 	m := &c.partial[f.Lane]
 	if !m.Active() && f.Fragment.Index == 0 {
-		if err := c.checkFirst(f); err != nil {
+		if err := c.checkFirstFragment(f); err != nil {
 			return err
 		}
 		if err := c.skipTo(f.Lane, f.Link); err != nil {
@@ -23,7 +23,7 @@ func (c *recvConn) takePiece(f *fabric.Frame) error {
 	}
 	whole, err := m.Add(f, c.p.cfg.MaxFrame)
 	if err != nil {
-		return fmt.Errorf("%w in %v: %w", ErrBadPiece, f.Lane, err)
+		return fmt.Errorf("%w in %v: %w", errBadFragment, f.Lane, err)
 	}
 	if whole {
 		lane, link := f.Lane, f.Link
@@ -31,21 +31,21 @@ func (c *recvConn) takePiece(f *fabric.Frame) error {
 		c.q.rx.expected[lane] = link + 1
 		c.frames[0], c.n = m.Take(), 1
 		c.deliver()
-		if m.Memory() > keptPartial {
+		if m.Memory() > maxRetainedReassembly {
 			*m = port.Reassembler{}
 		}
 	}
 	return nil
 }
 
-// checkFirst bounds what a first piece promises.
-func (c *recvConn) checkFirst(f *fabric.Frame) error {
+// checkFirstFragment bounds what a first piece promises.
+func (c *recvConn) checkFirstFragment(f *fabric.Frame) error {
 	g := &f.Fragment
 	if g.Total > uint64(c.p.cfg.MaxFrame) || len(f.Patch)+int(g.Total) > c.p.cfg.MaxFrame {
 		return tooLarge(g.Total)
 	}
-	if n := len(f.Body); n == 0 || g.Count < 2 || g.Count != pieces(int(g.Total), n) || f.Link == math.MaxUint64 {
-		return fmt.Errorf("%w: %d pieces for %d bytes, frame %d", ErrBadPiece, g.Count, g.Total, f.Link)
+	if n := len(f.Body); n == 0 || g.Count < 2 || g.Count != fragmentCount(int(g.Total), n) || f.Link == math.MaxUint64 {
+		return fmt.Errorf("%w: %d pieces for %d bytes, frame %d", errBadFragment, g.Count, g.Total, f.Link)
 	}
 	return nil
 }

@@ -13,15 +13,15 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// Name of the fabric.
-const Name = "stream"
+// fabricName of the fabric.
+const fabricName = "stream"
 
 // Port is a fabric.Port. All methods may be called concurrently.
 type Port struct {
 	cfg    Config
 	h      fabric.Handler
 	caps   fabric.Capabilities
-	begin  time.Time
+	start  time.Time
 	clock  *fabric.LocalClock
 	epochs atomic.Uint64
 	rows   rowStore
@@ -51,10 +51,10 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	}
 	cfg = cfg.withDefaults()
 	p := &Port{
-		cfg: cfg, h: h, begin: time.Now(), clock: fabric.NewLocalClock(), stop: make(chan struct{}), attached: make(chan struct{}, 1),
+		cfg: cfg, h: h, start: time.Now(), clock: fabric.NewLocalClock(), stop: make(chan struct{}), attached: make(chan struct{}, 1),
 		leaving: map[fabric.MemberID]*peer{},
 		caps: fabric.Capabilities{
-			Name: Name, MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections,
+			Name: fabricName, MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections,
 			Encrypted: cfg.Sealed, TicketTimeout: cfg.TicketTimeout,
 		},
 	}
@@ -65,7 +65,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 }
 
 // now is the port's time in ns, never 0.
-func (p *Port) now() int64 { return int64(time.Since(p.begin)) + 1 }
+func (p *Port) now() int64 { return int64(time.Since(p.start)) + 1 }
 
 // Now implements fabric.Port: the local clock, which is nobody else's.
 func (p *Port) Now() fabric.Time { return p.clock.Now() }
@@ -87,10 +87,10 @@ func (p *Port) AddPeer(id fabric.MemberID) {
 	q := newPeer(p, id)
 	if old := p.leaving[id]; old != nil {
 		q.callLock <- struct{}{} // until old has left
-		old.readded = q
+		old.successor = q
 		delete(p.leaving, id)
 	}
-	p.change(func(peers map[fabric.MemberID]*peer) { peers[id] = q })
+	p.updatePeers(func(peers map[fabric.MemberID]*peer) { peers[id] = q })
 }
 
 // RemovePeer closes the peer's connections and forgets it. Tickets in flight
@@ -103,25 +103,25 @@ func (p *Port) RemovePeer(id fabric.MemberID) {
 	if q == nil || p.closed.Load() {
 		return
 	}
-	p.change(func(peers map[fabric.MemberID]*peer) { delete(peers, id) })
+	p.updatePeers(func(peers map[fabric.MemberID]*peer) { delete(peers, id) })
 	p.leaving[id] = q
-	q.end(ErrRemoved)
+	q.close(ErrRemoved)
 }
 
-// left is told that the handler will not be called any more about a peer that was
+// finishRemoval is told that the handler will not be called any more about a peer that was
 // removed.
-func (p *Port) left(q *peer) {
+func (p *Port) finishRemoval(q *peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if q.readded != nil {
-		<-q.readded.callLock
+	if q.successor != nil {
+		<-q.successor.callLock
 		return
 	}
 	delete(p.leaving, q.id)
 }
 
-// change replaces the map of peers; mu is held.
-func (p *Port) change(f func(map[fabric.MemberID]*peer)) {
+// updatePeers replaces the map of peers; mu is held.
+func (p *Port) updatePeers(f func(map[fabric.MemberID]*peer)) {
 	peers := maps.Clone(*p.peers.Load())
 	f(peers)
 	p.peers.Store(&peers)
@@ -142,7 +142,7 @@ func (p *Port) AttachSend(id fabric.MemberID, s Session, conn net.Conn, buffered
 	if err != nil {
 		return nil, err
 	}
-	p.look()
+	p.wakeWatcher()
 	return c.done, nil
 }
 
@@ -158,7 +158,7 @@ func (p *Port) AttachReceive(id fabric.MemberID, s Session, conn net.Conn, buffe
 	if err != nil {
 		return nil, err
 	}
-	p.look()
+	p.wakeWatcher()
 	return c.done, nil
 }
 
@@ -178,11 +178,11 @@ func (p *Port) LastKeepAlive(id fabric.MemberID) time.Time {
 	if q == nil {
 		return time.Time{}
 	}
-	heard := q.heard.Load()
+	heard := q.lastRead.Load()
 	if heard == 0 {
 		return time.Time{}
 	}
-	return p.begin.Add(time.Duration(heard - 1))
+	return p.start.Add(time.Duration(heard - 1))
 }
 
 // RTT is the smoothed time that a keep-alive to the peer takes to come back; 0 if unknown.
@@ -200,7 +200,7 @@ func (p *Port) LastHeard(id fabric.MemberID) time.Time { return p.LastKeepAlive(
 func (p *Port) LastAck(id fabric.MemberID) time.Time {
 	if q := p.peer(id); q != nil {
 		if c := q.send.Load(); c != nil {
-			return p.begin.Add(time.Duration(c.heard.Load() - 1))
+			return p.start.Add(time.Duration(c.lastRead.Load() - 1))
 		}
 	}
 	return time.Time{}
@@ -215,8 +215,8 @@ var _ fabric.ContactReporter = (*Port)(nil)
 // ones are flushed frame by frame.
 const maxTouched = 16
 
-// sending is one call of Send.
-type sending struct {
+// sendCall is one call of Send.
+type sendCall struct {
 	now     int64
 	peers   map[fabric.MemberID]*peer
 	touched [maxTouched]*sendConn
@@ -227,7 +227,7 @@ type sending struct {
 func (p *Port) Send(batch []fabric.Outgoing) error {
 	var r fabric.Refusals
 	r.Check(batch, &p.caps, p.closed.Load())
-	s := sending{now: p.now(), peers: *p.peers.Load()}
+	s := sendCall{now: p.now(), peers: *p.peers.Load()}
 	for i := range batch {
 		if r.Skip(i) {
 			continue
@@ -245,7 +245,7 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 	return r.Err()
 }
 
-func (s *sending) send(to fabric.MemberID, o *fabric.Outgoing, patch []byte) error {
+func (s *sendCall) send(to fabric.MemberID, o *fabric.Outgoing, patch []byte) error {
 	q := s.peers[to]
 	if q == nil {
 		return fabric.ErrUnknownPeer
@@ -304,8 +304,8 @@ func (p *Port) watch() {
 	}
 }
 
-// look has watch look after a connection that is new.
-func (p *Port) look() {
+// wakeWatcher has watch look after a connection that is new.
+func (p *Port) wakeWatcher() {
 	select {
 	case p.attached <- struct{}{}:
 	default:
@@ -336,7 +336,7 @@ func (p *Port) Close() error {
 		p.rows.close()
 		close(p.stop)
 		for _, q := range *p.peers.Load() {
-			q.end(fabric.ErrClosed)
+			q.close(fabric.ErrClosed)
 		}
 	}
 	p.wg.Wait()

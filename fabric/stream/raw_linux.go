@@ -54,9 +54,9 @@ func (w *rawWriter) write(b []byte) (int, error) {
 	return max(w.n, 0), w.err
 }
 
-// tune bounds what the kernel queues. It is an optimisation: where it fails,
+// limitSendQueue bounds what the kernel queues. It is an optimisation: where it fails,
 // the lanes' windows are the bound.
-func tune(c net.Conn) {
+func limitSendQueue(c net.Conn) {
 	t, ok := c.(*net.TCPConn)
 	if !ok {
 		return

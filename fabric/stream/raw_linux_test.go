@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-func TestRawWriter(t *testing.T) {
+func TestRawWriterNeverBlocks(t *testing.T) {
 	for _, n := range []network{{family: "tcp"}, {family: "unix"}} {
 		t.Run(n.family, func(t *testing.T) {
 			near, far := socketPair(t, n)
@@ -53,20 +53,20 @@ func TestRawWriter(t *testing.T) {
 }
 
 // What an inline write leaves over is the writer goroutine's, in order.
-func TestInlineWriteToFullSocket(t *testing.T) {
+func TestInlineWriteToFullSocketKeepsOrder(t *testing.T) {
 	near, far := socketPair(t, network{family: "unix"})
 	r := &recorder{}
 	p := newTestPort(t, Config{}, r)
-	if _, err := p.AttachSend(mate, checked, near, nil); err != nil {
+	if _, err := p.AttachSend(remote, checksumSession, near, nil); err != nil {
 		t.Fatal(err)
 	}
-	wideOpen(p)
+	maximizeWindows(p)
 	w := &wire{tb: t, c: far}
 	w.next(fabric.KindKeepalive)
 	const frames = 3000
 	for i := range uint64(frames) {
-		p.peer(mate).heard.Store(p.now()) // so that each is tried inline
-		mustSend(t, p, frameTo(mate, fabric.LaneAppend, i+1, make([]byte, 400)))
+		p.peer(remote).lastRead.Store(p.now()) // so that each is tried inline
+		mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, make([]byte, 400)))
 	}
 	for i := range uint64(frames) {
 		if f := w.next(fabric.KindData); f.Link != i+1 || len(f.Body) != 400 {

@@ -14,4 +14,4 @@ func newRawWriter(net.Conn) *rawWriter { return nil }
 
 func (*rawWriter) write([]byte) (int, error) { return 0, errors.ErrUnsupported }
 
-func tune(net.Conn) {}
+func limitSendQueue(net.Conn) {}

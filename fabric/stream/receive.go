@@ -21,9 +21,9 @@ type recvConn struct {
 	done    chan struct{}
 	ackDone chan struct{}
 
-	failed  atomic.Pointer[ConnError]
-	heard   atomic.Int64 // when anything last came
-	calling atomic.Bool  // the reader waits for the handler
+	failed    atomic.Pointer[ConnError]
+	lastRead  atomic.Int64 // when anything last came
+	inHandler atomic.Bool  // the reader waits for the handler
 
 	// The reader's.
 	buf      []byte
@@ -46,13 +46,13 @@ func newRecvConn(q *peer, s Session, conn net.Conn, buffered []byte) *recvConn {
 		buf: make([]byte, max(readLen, len(buffered))), frames: make([]fabric.Frame, deliverBatch),
 	}
 	c.w = copy(c.buf, buffered)
-	c.heard.Store(c.p.now())
+	c.lastRead.Store(c.p.now())
 	c.acks.init(c)
 	return c
 }
 
-// retire ends the connection, for the first reason given.
-func (c *recvConn) retire(why error) bool {
+// shutdown ends the connection, for the first reason given.
+func (c *recvConn) shutdown(why error) bool {
 	if !c.failed.CompareAndSwap(nil, &ConnError{c.q.id, Receiving, why}) {
 		return false
 	}
@@ -63,21 +63,21 @@ func (c *recvConn) retire(why error) bool {
 
 // fail ends the connection for a reason that it found itself.
 func (c *recvConn) fail(why error) {
-	if c.retire(why) {
+	if c.shutdown(why) {
 		c.q.detachReceive(c)
 	}
 }
 
 // readLoop is the reader goroutine.
 func (c *recvConn) readLoop() {
-	err := c.takeIn(c.w > 0)
+	err := c.process(c.w > 0)
 	for err == nil {
 		var n int
 		n, err = c.conn.Read(c.buf[c.w:])
 		if n > 0 {
 			c.w += n
 			c.q.stats.BytesReceived.Add(uint64(n))
-			if e := c.takeIn(true); e != nil {
+			if e := c.process(true); e != nil {
 				err = e
 			}
 		}
@@ -94,19 +94,19 @@ func (c *recvConn) readLoop() {
 	close(c.done)
 }
 
-// takeIn handles what is in the buffer, when it may call the handler about the
+// process handles what is in the buffer, when it may call the handler about the
 // peer. An older connection may hold callLock, stuck in a call.
-func (c *recvConn) takeIn(news bool) error {
-	if !news {
+func (c *recvConn) process(hasData bool) error {
+	if !hasData {
 		return nil
 	}
 	now := c.p.now()
-	c.heard.Store(now)
-	c.q.heard.Store(now)
-	c.calling.Store(true)
+	c.lastRead.Store(now)
+	c.q.lastRead.Store(now)
+	c.inHandler.Store(true)
 	defer func() {
-		c.heard.Store(c.p.now()) // time in the handler is not the peer's silence
-		c.calling.Store(false)
+		c.lastRead.Store(c.p.now()) // time in the handler is not the peer's silence
+		c.inHandler.Store(false)
 	}()
 	select {
 	case c.q.callLock <- struct{}{}:
@@ -140,7 +140,7 @@ func (c *recvConn) takeIn(news bool) error {
 func (c *recvConn) parse() error {
 	for c.r < c.w {
 		f := &c.frames[c.n]
-		rest, err := c.session.parse(c.buf[c.r:c.w], largePiece, f)
+		rest, err := c.session.parse(c.buf[c.r:c.w], maxFragmentLen, f)
 		if err == fabric.ErrShort { //nolint:errorlint // parse says so
 			return nil
 		}
@@ -162,45 +162,45 @@ func (c *recvConn) parse() error {
 // accept takes one frame. If it is to be delivered, c.n rises.
 func (c *recvConn) accept(f *fabric.Frame, size int) error {
 	if c.opened == (f.Kind == fabric.KindCredit) {
-		return fmt.Errorf("%w: kind %d, opened %v", ErrBadOpening, f.Kind, c.opened)
+		return fmt.Errorf("%w: kind %d, opened %v", errBadPreface, f.Kind, c.opened)
 	}
 	switch f.Kind {
 	case fabric.KindCredit:
 		return c.open(f.Body)
 	case fabric.KindKeepalive:
 		if len(f.Body) != 8 {
-			return fmt.Errorf("%w: keep-alive of %d bytes", ErrUnexpected, len(f.Body))
+			return fmt.Errorf("%w: keep-alive of %d bytes", errUnexpectedFrame, len(f.Body))
 		}
 		c.echo = binary.LittleEndian.Uint64(f.Body)
 		return nil
 	case fabric.KindRow:
-		return c.takeRow(f.Body)
+		return c.onRow(f.Body)
 	case fabric.KindAck:
-		return fmt.Errorf("%w: ack among frames", ErrUnexpected)
+		return fmt.Errorf("%w: ack among frames", errUnexpectedFrame)
 	}
 	c.received.lane[f.Lane].bytes += uint64(size)
 	switch {
 	case f.Kind == fabric.KindVoid:
-		return c.takeVoid(f)
+		return c.onVoid(f)
 	case f.Has&fabric.HasFragment != 0:
-		return c.takePiece(f)
+		return c.onFragment(f)
 	case len(f.Patch)+len(f.Body) > c.p.cfg.MaxFrame:
 		return tooLarge(len(f.Patch) + len(f.Body))
 	}
-	if err := c.inOrder(f.Lane, f.Link); err != nil {
+	if err := c.advance(f.Lane, f.Link); err != nil {
 		return err
 	}
 	c.n++
 	return nil
 }
 
-// inOrder takes a frame's sequence; what it skips is a gap.
-func (c *recvConn) inOrder(lane fabric.Lane, link uint64) error {
+// advance takes a frame's sequence; what it skips is a gap.
+func (c *recvConn) advance(lane fabric.Lane, link uint64) error {
 	if c.partial[lane].Active() {
-		return fmt.Errorf("%w: frame %d in %v between the pieces of another", ErrBadPiece, link, lane)
+		return fmt.Errorf("%w: frame %d in %v between the pieces of another", errBadFragment, link, lane)
 	}
 	if link == math.MaxUint64 {
-		return fmt.Errorf("%w: %d", ErrSequence, link)
+		return fmt.Errorf("%w: %d", errSequence, link)
 	}
 	if err := c.skipTo(lane, link); err != nil {
 		return err
@@ -217,30 +217,30 @@ func (c *recvConn) skipTo(lane fabric.Lane, link uint64) error {
 		return nil
 	}
 	if link < *expected {
-		return fmt.Errorf("%w: %d in %v, expected %d", ErrSequence, link, lane, *expected)
+		return fmt.Errorf("%w: %d in %v, expected %d", errSequence, link, lane, *expected)
 	}
 	at := c.n
 	c.deliver()
 	c.frames[0], c.frames[at] = c.frames[at], c.frames[0]
 	g := fabric.Gap{Lane: lane, First: *expected, Count: link - *expected}
 	*expected = link
-	c.publish()
+	c.updateAcks()
 	c.q.stats.Lane[lane].Gaps.Add(g.Count)
 	c.p.h.Gap(c.q.id, g)
 	return nil
 }
 
-// takeVoid takes a frame that stands for lost ones.
-func (c *recvConn) takeVoid(f *fabric.Frame) error {
+// onVoid takes a frame that stands for lost ones.
+func (c *recvConn) onVoid(f *fabric.Frame) error {
 	if len(f.Body) != 8 {
-		return fmt.Errorf("%w: void with %d bytes", ErrUnexpected, len(f.Body))
+		return fmt.Errorf("%w: void with %d bytes", errUnexpectedFrame, len(f.Body))
 	}
 	if c.partial[f.Lane].Active() {
-		return fmt.Errorf("%w: void in %v between them", ErrBadPiece, f.Lane)
+		return fmt.Errorf("%w: void in %v between them", errBadFragment, f.Lane)
 	}
 	count := binary.LittleEndian.Uint64(f.Body)
 	if count == 0 || count >= math.MaxUint64-f.Link || f.Link < c.q.rx.expected[f.Lane] {
-		return fmt.Errorf("%w: void of %d frames at %d in %v, expected %d", ErrSequence, count, f.Link, f.Lane, c.q.rx.expected[f.Lane])
+		return fmt.Errorf("%w: void of %d frames at %d in %v, expected %d", errSequence, count, f.Link, f.Lane, c.q.rx.expected[f.Lane])
 	}
 	return c.skipTo(f.Lane, f.Link+count)
 }
@@ -248,16 +248,16 @@ func (c *recvConn) takeVoid(f *fabric.Frame) error {
 // open takes the first frame of a connection. Links of an older incarnation or
 // epoch are over: the sender numbers from 1 again.
 func (c *recvConn) open(body []byte) error {
-	o, ok := parseOpening(body)
+	o, ok := parsePreface(body)
 	rx := &c.q.rx
 	restarted := c.session.PeerIncarnation > rx.incarnation
 	switch {
 	case !ok:
-		return fmt.Errorf("%w: %x", ErrBadOpening, body)
+		return fmt.Errorf("%w: %x", errBadPreface, body)
 	case c.session.PeerIncarnation < rx.incarnation:
 		return ErrStaleIncarnation
 	case !restarted && o.epoch < rx.epoch:
-		return fmt.Errorf("%w: epoch %d after %d", ErrBadOpening, o.epoch, rx.epoch)
+		return fmt.Errorf("%w: epoch %d after %d", errBadPreface, o.epoch, rx.epoch)
 	}
 	if restarted || o.epoch > rx.epoch {
 		rx.incarnation, rx.epoch = c.session.PeerIncarnation, o.epoch
@@ -275,15 +275,15 @@ func (c *recvConn) open(body []byte) error {
 	return nil
 }
 
-// takeRow keeps a row if it is the newest; the handler gets it when the buffer
+// onRow keeps a row if it is the newest; the handler gets it when the buffer
 // was gone through.
-func (c *recvConn) takeRow(body []byte) error {
+func (c *recvConn) onRow(body []byte) error {
 	row, err := fabric.ParseRow(body)
 	switch {
 	case err != nil:
 		return malformed(err)
 	case row.Owner != c.q.id || row.Incarnation != c.session.PeerIncarnation:
-		return fmt.Errorf("%w: row of %s, incarnation %d", ErrForeignRow, row.Owner, row.Incarnation)
+		return fmt.Errorf("%w: row of %s, incarnation %d", errForeignRow, row.Owner, row.Incarnation)
 	}
 	c.received.rows++
 	c.q.stats.RowsReceived.Add(1)
@@ -302,7 +302,7 @@ func (c *recvConn) takeRow(body []byte) error {
 func (c *recvConn) deliver() {
 	n := c.n
 	c.n = 0
-	c.publish()
+	c.updateAcks()
 	if n == 0 {
 		return
 	}
@@ -318,8 +318,8 @@ func (c *recvConn) deliver() {
 	c.p.h.Deliver(c.q.id, c.frames[:n])
 }
 
-// publish lets the acks say that all that was taken in is in memory (F2).
-func (c *recvConn) publish() {
+// updateAcks lets the acks say that all that was taken in is in memory (F2).
+func (c *recvConn) updateAcks() {
 	for l := range c.received.lane {
 		c.received.lane[l].next = c.q.rx.expected[l]
 	}
@@ -330,10 +330,10 @@ func (c *recvConn) publish() {
 func (c *recvConn) tick(now, since int64) {
 	c.acks.tick(now)
 	// In this order: heard is set before the handler is left.
-	if !c.calling.Load() && now-max(since, c.heard.Load()) > int64(c.p.cfg.IdleTimeout) {
+	if !c.inHandler.Load() && now-max(since, c.lastRead.Load()) > int64(c.p.cfg.IdleTimeout) {
 		c.fail(ErrIdleTimeout)
 	}
-	if began := c.acks.busy.Load(); began != 0 && now-max(since, began) > int64(c.p.cfg.TicketTimeout) {
+	if began := c.acks.writeStart.Load(); began != 0 && now-max(since, began) > int64(c.p.cfg.TicketTimeout) {
 		c.fail(fmt.Errorf("%w: an ack cannot be written", fabric.ErrTimeout))
 	}
 }

@@ -13,17 +13,17 @@ import (
 
 // recorder is a handler that keeps all it is told.
 type recorder struct {
-	mu       sync.Mutex
-	frames   []fabric.Frame
-	events   []event // Deliver and Gap in their order
-	rows     []fabric.Row
-	settled  []fabric.Resolution
-	links    []fabric.LinkState
-	ended    []*ConnError
-	entered  int           // calls of Deliver
-	gate     chan struct{} // if not nil, Deliver waits for it
-	deliver  func(from fabric.MemberID, frames []fabric.Frame)
-	resolved func([]fabric.Resolution)
+	mu          sync.Mutex
+	frames      []fabric.Frame
+	events      []event // Deliver and Gap in their order
+	rows        []fabric.Row
+	resolutions []fabric.Resolution
+	links       []fabric.LinkState
+	ended       []*ConnError
+	entered     int           // calls of Deliver
+	gate        chan struct{} // if not nil, Deliver waits for it
+	deliver     func(from fabric.MemberID, frames []fabric.Frame)
+	resolved    func([]fabric.Resolution)
 }
 
 // event is a frame that arrived, or a gap.
@@ -66,7 +66,7 @@ func (r *recorder) Row(_ fabric.MemberID, row fabric.Row) {
 
 func (r *recorder) Resolve(settled []fabric.Resolution) {
 	r.mu.Lock()
-	r.settled = append(r.settled, settled...)
+	r.resolutions = append(r.resolutions, settled...)
 	resolved := r.resolved
 	r.mu.Unlock()
 	if resolved != nil {
@@ -106,27 +106,27 @@ func (r *recorder) until(tb testing.TB, what string, cond func() bool) {
 	})
 }
 
-// told is what a recorder has been told so far.
-type told struct {
-	frames  []fabric.Frame
-	events  []event
-	rows    []fabric.Row
-	settled []fabric.Resolution
-	links   []fabric.LinkState
-	ended   []*ConnError
+// recorded is what a recorder has been told so far.
+type recorded struct {
+	frames      []fabric.Frame
+	events      []event
+	rows        []fabric.Row
+	resolutions []fabric.Resolution
+	links       []fabric.LinkState
+	ended       []*ConnError
 }
 
-func (r *recorder) told() told {
+func (r *recorder) snapshot() recorded {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return told{slices.Clone(r.frames), slices.Clone(r.events), slices.Clone(r.rows), slices.Clone(r.settled), slices.Clone(r.links), slices.Clone(r.ended)}
+	return recorded{slices.Clone(r.frames), slices.Clone(r.events), slices.Clone(r.rows), slices.Clone(r.resolutions), slices.Clone(r.links), slices.Clone(r.ended)}
 }
 
-func (s told) lost() int { return (&recorder{settled: s.settled}).lost() }
+func (s recorded) lost() int { return (&recorder{resolutions: s.resolutions}).lost() }
 
 // lost counts; mu is held.
 func (r *recorder) lost() (n int) {
-	for _, s := range r.settled {
+	for _, s := range r.resolutions {
 		if !s.Acked() {
 			n++
 		}
@@ -135,8 +135,8 @@ func (r *recorder) lost() (n int) {
 }
 
 const (
-	self = fabric.MemberID(1)
-	mate = fabric.MemberID(2)
+	self   = fabric.MemberID(1)
+	remote = fabric.MemberID(2)
 )
 
 // newTestPort returns the port of self, which knows mate.
@@ -149,7 +149,7 @@ func newTestPort(tb testing.TB, cfg Config, r *recorder) *Port {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() { p.Close() })
-	p.AddPeer(mate)
+	p.AddPeer(remote)
 	return p
 }
 
@@ -158,7 +158,7 @@ func attachSend(tb testing.TB, p *Port, s Session) (far net.Conn, done <-chan st
 	tb.Helper()
 	near, far := net.Pipe()
 	tb.Cleanup(func() { far.Close() })
-	done, err := p.AttachSend(mate, s, near, nil)
+	done, err := p.AttachSend(remote, s, near, nil)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func attachReceive(tb testing.TB, p *Port, s Session, buffered []byte) (far net.
 	tb.Helper()
 	near, far := net.Pipe()
 	tb.Cleanup(func() { far.Close() })
-	done, err := p.AttachReceive(mate, s, near, buffered)
+	done, err := p.AttachReceive(remote, s, near, buffered)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -194,7 +194,7 @@ func connect(tb testing.TB, from, to *Port) (done <-chan struct{}) {
 // framesOf are frames to mate for one call of Send.
 func framesOf(lane fabric.Lane, count uint64, size int) (batch []fabric.Outgoing) {
 	for i := range count {
-		batch = append(batch, frameTo(mate, lane, i+1, make([]byte, size)))
+		batch = append(batch, frameTo(remote, lane, i+1, make([]byte, size)))
 	}
 	return batch
 }
@@ -232,7 +232,7 @@ func (w *wire) write(kind fabric.Kind, lane fabric.Lane, link uint64, body []byt
 // read returns the next frame, whose bytes are its own.
 func (w *wire) read() (f fabric.Frame, err error) {
 	for {
-		rest, err := fabric.ParseFrame(w.buf, pieceLen, &f)
+		rest, err := fabric.ParseFrame(w.buf, fragmentLen, &f)
 		if err == nil {
 			f.Body, f.Patch = bytes.Clone(f.Body), bytes.Clone(f.Patch)
 			w.buf = append(w.buf[:0], rest...)
@@ -274,11 +274,11 @@ func drain(c net.Conn) {
 	}
 }
 
-// opens is an opening that starts all lanes at the sequences given.
-func opens(epoch uint64, next ...uint64) []byte {
-	o := opening{epoch: epoch}
+// prefaceBody is an opening that starts all lanes at the sequences given.
+func prefaceBody(epoch uint64, next ...uint64) []byte {
+	o := preface{epoch: epoch}
 	for l := range o.lane {
-		o.lane[l] = laneOpening{next: 1, window: 1 << 20, frames: 4096}
+		o.lane[l] = lanePreface{next: 1, window: 1 << 20, frames: 4096}
 		if l < len(next) {
 			o.lane[l].next = next[l]
 		}

@@ -62,7 +62,7 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 	switch {
 	case c == nil:
 	case on:
-		c.forgetRow()
+		c.cancelRow()
 	case p.rows.published():
 		c.rowChanged(p.now(), true)
 	}
@@ -124,7 +124,7 @@ func (c *sendConn) rowChanged(now int64, prompt bool) {
 	c.mu.Lock()
 	if prompt {
 		c.row = rowDue
-	} else if c.row == rowKnown {
+	} else if c.row == rowSent {
 		c.row = rowLazy
 	}
 	c.mu.Unlock()
@@ -133,11 +133,11 @@ func (c *sendConn) rowChanged(now int64, prompt bool) {
 	}
 }
 
-// forgetRow has a row that waits not sent.
-func (c *sendConn) forgetRow() {
+// cancelRow has a row that waits not sent.
+func (c *sendConn) cancelRow() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.row = rowKnown
+	c.row = rowSent
 }
 
 func (c *sendConn) rowIsDue(now int64) {
@@ -151,8 +151,8 @@ func (c *sendConn) rowIsDue(now int64) {
 
 // takeRow appends the newest row to what is written next. mu is held.
 func (c *sendConn) takeRow(k *chunk) {
-	k.b = c.p.rows.append(k.b, c.session.protection())
-	c.row = rowKnown
+	k.b = c.p.rows.append(k.b, c.session.requiredSections())
+	c.row = rowSent
 	c.rowsSent++
 	c.q.stats.RowsSent.Add(1)
 }

@@ -16,17 +16,17 @@ import (
 // in a pattern of requests and responses this saves a wake-up (a third of the
 // CPU time). In a stream of sends the writer goroutine makes larger writes.
 const (
-	inlineQuiet = 50 * time.Microsecond
-	inlineMax   = 16 << 10
+	inlineIdleTime = 50 * time.Microsecond
+	inlineMax      = 16 << 10
 )
 
 // rowState says whether the newest row has to go to a destination.
 type rowState uint8
 
 const (
-	rowKnown rowState = iota
-	rowLazy           // with the next write, or when the row interval is over
-	rowDue            // now
+	rowSent rowState = iota
+	rowLazy          // with the next write, or when the row interval is over
+	rowDue           // now
 )
 
 // sendConn is a connection on which our frames go out.
@@ -40,9 +40,9 @@ type sendConn struct {
 	done    chan struct{}
 	ackDone chan struct{}
 
-	heard    atomic.Int64 // when the ack direction last had anything
-	busy     atomic.Int64 // when the write that runs began; 0: none runs
-	settling atomic.Bool  // the ack reader is in the handler
+	lastRead   atomic.Int64 // when the ack direction last had anything
+	writeStart atomic.Int64 // when the write that runs began; 0: none runs
+	inResolve  atomic.Bool  // the ack reader is in the handler
 
 	mu        sync.Mutex // guards the fields below
 	failed    error      // why it came to its end
@@ -51,18 +51,18 @@ type sendConn struct {
 	lanes     [fabric.Lanes]sendLane
 	header    fabric.Header // for encoding
 	rest      *chunk        // half written
-	turn      bool          // bulk goes before append
+	bulkFirst bool          // bulk goes before append
 	lastWrite int64
-	// movedAt is when the peer last took in something of a lane. All lanes share it: a frame
+	// progressAt is when the peer last took in something of a lane. All lanes share it: a frame
 	// waits for what is in front of it on the wire, whatever the lane.
-	movedAt   int64
-	row       rowState
-	rowsSent  uint64
-	rowsAcked uint64
-	probe     bool  // a keep-alive is due
-	lastProbe int64 // number of the last one: when it was sent
-	lastEcho  int64 // number of the last one that came back
-	link      windows
+	progressAt int64
+	row        rowState
+	rowsSent   uint64
+	rowsAcked  uint64
+	probe      bool  // a keep-alive is due
+	lastProbe  int64 // number of the last one: when it was sent
+	lastEcho   int64 // number of the last one that came back
+	windows    windowState
 
 	settled []fabric.Resolution // the ack reader's
 }
@@ -73,7 +73,7 @@ func newSendConn(q *peer, s Session, conn net.Conn, next [fabric.Lanes]uint64) *
 		wake: make(chan struct{}, 1), done: make(chan struct{}), ackDone: make(chan struct{}),
 		writing: true, probe: true,
 	}
-	c.header.Has = s.protection()
+	c.header.Has = s.requiredSections()
 	for l := range c.lanes {
 		c.lanes[l].start(next[l], c.p.cfg.Queues[l])
 	}
@@ -82,25 +82,25 @@ func newSendConn(q *peer, s Session, conn net.Conn, next [fabric.Lanes]uint64) *
 		c.raw = newRawWriter(c.session.Socket)
 	}
 	if c.session.Socket != nil {
-		tune(c.session.Socket)
+		limitSendQueue(c.session.Socket)
 	}
 	if c.p.rows.published() && !c.q.withheld.Load() {
 		c.row = rowDue
 	}
-	c.heard.Store(c.p.now())
+	c.lastRead.Store(c.p.now())
 	return c
 }
 
 // enqueue accepts a frame or says why not.
 func (c *sendConn) enqueue(o *fabric.Outgoing, patch []byte, now int64) error {
-	weight := frameWeight + len(patch) + len(o.Body)
+	weight := frameOverhead + len(patch) + len(o.Body)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.failed != nil {
 		return fabric.ErrLinkDown
 	}
 	l := &c.lanes[o.Lane]
-	if !l.admits(weight) {
+	if !l.hasCredit(weight) {
 		c.q.stats.Lane[o.Lane].NoCredit.Add(1)
 		return fabric.ErrNoCredit
 	}
@@ -117,7 +117,7 @@ func (c *sendConn) flush(now int64) {
 		return
 	}
 	c.writing = true
-	if c.raw == nil || now-c.lastWrite < int64(inlineQuiet) && c.q.heard.Load() < c.lastWrite {
+	if c.raw == nil || now-c.lastWrite < int64(inlineIdleTime) && c.q.lastRead.Load() < c.lastWrite {
 		c.mu.Unlock()
 		c.wake <- struct{}{}
 		return
@@ -133,7 +133,7 @@ func (c *sendConn) writeInline(k *chunk) {
 	var n int
 	var err error
 	if k.len() <= inlineMax {
-		n, err = c.raw.write(c.summed(k))
+		n, err = c.raw.write(c.withChecksums(k))
 		c.q.stats.BytesSent.Add(uint64(n))
 	}
 	c.mu.Lock()
@@ -154,12 +154,12 @@ func (c *sendConn) writeInline(k *chunk) {
 	c.wake <- struct{}{}
 }
 
-// summed returns what is to be written of a chunk. Who writes makes the checksums: outside of the lock, and under load not in
+// withChecksums returns what is to be written of a chunk. Who writes makes the checksums: outside of the lock, and under load not in
 // the caller of Send.
-func (c *sendConn) summed(k *chunk) []byte {
-	if c.session.Checksum && !k.summed {
+func (c *sendConn) withChecksums(k *chunk) []byte {
+	if c.session.Checksum && !k.checksummed {
 		fabric.SetChecksums(k.b[k.off:])
-		k.summed = true
+		k.checksummed = true
 	}
 	return k.b[k.off:]
 }
@@ -180,8 +180,8 @@ func (c *sendConn) writeLoop() {
 }
 
 func (c *sendConn) write(k *chunk) error {
-	n, err := c.conn.Write(c.summed(k))
-	c.busy.Store(0)
+	n, err := c.conn.Write(c.withChecksums(k))
+	c.writeStart.Store(0)
 	c.q.stats.BytesSent.Add(uint64(n))
 	k.free()
 	return err
@@ -201,7 +201,7 @@ func (c *sendConn) take() *chunk {
 		c.writing = false
 		return nil
 	}
-	c.busy.Store(now)
+	c.writeStart.Store(now)
 	return k
 }
 
@@ -235,7 +235,7 @@ func (c *sendConn) takeLocked(now int64) *chunk {
 		c.rest = nil
 		return k
 	}
-	out := c.takeHop()
+	out := c.takeProtocolFrames()
 	for _, lane := range c.order() {
 		l := &c.lanes[lane]
 		k := l.ready()
@@ -260,16 +260,16 @@ func (c *sendConn) takeLocked(now int64) *chunk {
 // backlog, so that neither waits for ever.
 func (c *sendConn) order() [fabric.Lanes]fabric.Lane {
 	if c.lanes[fabric.LaneAppend].head != nil && c.lanes[fabric.LaneBulk].head != nil {
-		c.turn = !c.turn
-		if c.turn {
+		c.bulkFirst = !c.bulkFirst
+		if c.bulkFirst {
 			return [...]fabric.Lane{fabric.LaneControl, fabric.LaneBulk, fabric.LaneAppend}
 		}
 	}
 	return [...]fabric.Lane{fabric.LaneControl, fabric.LaneAppend, fabric.LaneBulk}
 }
 
-// takeHop returns the frames that are the port's own, nil if none is due.
-func (c *sendConn) takeHop() (out *chunk) {
+// takeProtocolFrames returns the frames that are the port's own, nil if none is due.
+func (c *sendConn) takeProtocolFrames() (out *chunk) {
 	need := func() *chunk {
 		if out == nil {
 			out = newChunk()
@@ -278,20 +278,20 @@ func (c *sendConn) takeHop() (out *chunk) {
 	}
 	if !c.opened {
 		c.opened = true
-		c.appendHop(need(), fabric.KindCredit, c.opening().append(nil))
+		c.appendProtocolFrame(need(), fabric.KindCredit, c.preface().append(nil))
 	}
 	if c.probe || c.wantsProbe() {
 		// Not now, which the caller read before it had the lock: numbers rise.
 		c.probe, c.lastProbe = false, max(c.p.now(), c.lastProbe+1)
-		c.probing()
-		c.appendHop(need(), fabric.KindKeepalive, binary.LittleEndian.AppendUint64(nil, uint64(c.lastProbe)))
+		c.onProbeSent()
+		c.appendProtocolFrame(need(), fabric.KindKeepalive, binary.LittleEndian.AppendUint64(nil, uint64(c.lastProbe)))
 	}
 	if c.row == rowDue && c.rowFits() {
 		c.takeRow(need())
 	}
 	for i := range c.lanes {
 		if l := &c.lanes[i]; l.voidCount > 0 {
-			h := fabric.Header{Kind: fabric.KindVoid, Lane: fabric.Lane(i), Has: c.session.protection()}
+			h := fabric.Header{Kind: fabric.KindVoid, Lane: fabric.Lane(i), Has: c.session.requiredSections()}
 			k := need()
 			k.b = l.takeVoid(k.b, &h)
 		}
@@ -299,23 +299,23 @@ func (c *sendConn) takeHop() (out *chunk) {
 	return out
 }
 
-func (c *sendConn) appendHop(k *chunk, kind fabric.Kind, body []byte) {
-	k.b = fabric.AppendFrame(k.b, &fabric.Header{Kind: kind, Has: c.session.protection()}, nil, body)
+func (c *sendConn) appendProtocolFrame(k *chunk, kind fabric.Kind, body []byte) {
+	k.b = fabric.AppendFrame(k.b, &fabric.Header{Kind: kind, Has: c.session.requiredSections()}, nil, body)
 }
 
-func (c *sendConn) opening() *opening {
-	o := &opening{epoch: c.q.epoch}
+func (c *sendConn) preface() *preface {
+	o := &preface{epoch: c.q.epoch}
 	for i := range c.lanes {
 		l := &c.lanes[i]
-		o.lane[i] = laneOpening{l.first, uint64(l.bound.Window), uint64(l.bound.Frames)}
+		o.lane[i] = lanePreface{l.first, uint64(l.bound.Window), uint64(l.bound.Frames)}
 	}
 	return o
 }
 
-// retire ends the connection, for the first reason given, and reports whether
+// shutdown ends the connection, for the first reason given, and reports whether
 // this was it. Frames are refused from now on; the writer goroutine does the
 // rest.
-func (c *sendConn) retire(why error) bool {
+func (c *sendConn) shutdown(why error) bool {
 	c.mu.Lock()
 	first := c.failed == nil
 	if first {
@@ -335,7 +335,7 @@ func (c *sendConn) retire(why error) bool {
 
 // fail ends the connection for a reason that it found itself.
 func (c *sendConn) fail(why error) {
-	if c.retire(why) {
+	if c.shutdown(why) {
 		c.q.detachSend(c)
 	}
 }
@@ -378,7 +378,7 @@ func (c *sendConn) loseAll(why error) {
 			lost = lost[:0]
 			c.mu.Lock()
 			l := &c.lanes[i]
-			l.release(l.next, settleBatch, func(e *entry) {
+			l.release(l.next, resolveBatch, func(e *entry) {
 				lost = append(lost, fabric.Resolution{To: c.q.id, Ticket: e.ticket, Lane: lane, Err: why})
 			})
 			more = l.acked < l.next

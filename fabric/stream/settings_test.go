@@ -69,9 +69,9 @@ func setupFactory(w setup, wrap func(fabric.Handler) fabric.Handler, look func(*
 	}
 }
 
-// TestSettingsChangeNothing: whoever writes to the socket, with checksums or without,
+// TestSettingsDoNotAffectDelivery: whoever writes to the socket, with checksums or without,
 // what is delivered is what was sent.
-func TestSettingsChangeNothing(t *testing.T) {
+func TestSettingsDoNotAffectDelivery(t *testing.T) {
 	for _, w := range setups() {
 		t.Run(w.name, func(t *testing.T) {
 			for _, v := range fabrictest.MixedLoadViolations(t, setupFactory(w, nil, func(world *world) { checkSetup(t, w, world) })) {
@@ -102,9 +102,9 @@ func checkSetup(t *testing.T, w setup, world *world) {
 	}
 }
 
-// TestPlantedFaultsShow is the negative control of TestSettingsChangeNothing: what
+// TestSettingsCheckDetectsInjectedBugs is the negative control of TestSettingsChangeNothing: what
 // breaks one side is found.
-func TestPlantedFaultsShow(t *testing.T) {
+func TestSettingsCheckDetectsInjectedBugs(t *testing.T) {
 	plain := setup{name: "tcp", net: network{family: "tcp"}}
 	for what, bug := range map[string]func(frames []fabric.Frame) ([]fabric.Frame, bool){
 		"two frames change places": func(f []fabric.Frame) ([]fabric.Frame, bool) {
@@ -116,8 +116,8 @@ func TestPlantedFaultsShow(t *testing.T) {
 		},
 		"a fragment's last byte is wrong": func(f []fabric.Frame) ([]fabric.Frame, bool) {
 			for i := range f {
-				if len(f[i].Body) > pieceLen {
-					f[i].Body[pieceLen-1] ^= 0x80
+				if len(f[i].Body) > fragmentLen {
+					f[i].Body[fragmentLen-1] ^= 0x80
 					return f, true
 				}
 			}
@@ -126,7 +126,7 @@ func TestPlantedFaultsShow(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			var struck atomic.Bool
-			wrap := func(h fabric.Handler) fabric.Handler { return &planter{Handler: h, struck: &struck, bug: bug} }
+			wrap := func(h fabric.Handler) fabric.Handler { return &bugInjector{Handler: h, struck: &struck, bug: bug} }
 			found := fabrictest.MixedLoadViolations(t, setupFactory(plain, wrap, nil))
 			if !struck.Load() {
 				t.Fatal("the fault never struck: it proves nothing")
@@ -138,14 +138,14 @@ func TestPlantedFaultsShow(t *testing.T) {
 	}
 }
 
-// planter breaks what a member is handed, once.
-type planter struct {
+// bugInjector breaks what a member is handed, once.
+type bugInjector struct {
 	fabric.Handler
 	struck *atomic.Bool
 	bug    func(frames []fabric.Frame) ([]fabric.Frame, bool)
 }
 
-func (p *planter) Deliver(from fabric.MemberID, frames []fabric.Frame) {
+func (p *bugInjector) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	if !p.struck.Load() {
 		broken, done := p.bug(frames)
 		if frames = broken; done {

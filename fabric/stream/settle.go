@@ -15,14 +15,14 @@ func (c *sendConn) readAcks(buffered []byte) {
 	defer close(c.ackDone)
 	buf := append(make([]byte, 0, ackBufferLen+len(buffered)), buffered...)
 	for {
-		rest, err := c.takeAcks(buf)
+		rest, err := c.processAcks(buf)
 		if err != nil {
 			c.fail(err)
 			return
 		}
 		buf = buf[:copy(buf[:cap(buf)], rest)]
 		n, err := c.conn.Read(buf[len(buf):cap(buf)])
-		c.heard.Store(c.p.now())
+		c.lastRead.Store(c.p.now())
 		c.q.stats.BytesReceived.Add(uint64(n))
 		buf = buf[:len(buf)+n]
 		if n == 0 && err != nil {
@@ -39,13 +39,13 @@ func readError(err error) error {
 	return err
 }
 
-// takeAcks handles the frames in b and returns what is left.
-func (c *sendConn) takeAcks(b []byte) (rest []byte, err error) {
+// processAcks handles the frames in b and returns what is left.
+func (c *sendConn) processAcks(b []byte) (rest []byte, err error) {
 	var f fabric.Frame
 	var last ack
 	acked := false
 	for {
-		b, err = c.session.parse(b, maxHopBody, &f)
+		b, err = c.session.parse(b, maxAckBody, &f)
 		if err != nil {
 			break
 		}
@@ -57,9 +57,9 @@ func (c *sendConn) takeAcks(b []byte) (rest []byte, err error) {
 			}
 			last, acked = a, true
 		case fabric.KindKeepalive:
-			err = c.echoed(f.Body)
+			err = c.onEcho(f.Body)
 		default:
-			err = fmt.Errorf("%w %d among acks", ErrUnexpected, f.Kind)
+			err = fmt.Errorf("%w %d among acks", errUnexpectedFrame, f.Kind)
 		}
 		if err != nil {
 			return b, err
@@ -69,7 +69,7 @@ func (c *sendConn) takeAcks(b []byte) (rest []byte, err error) {
 		return b, err
 	}
 	if acked {
-		return b, c.settle(&last)
+		return b, c.onAck(&last)
 	}
 	return b, nil
 }
@@ -84,8 +84,8 @@ func (a *ack) follows(b *ack) bool {
 	return a.rows >= b.rows
 }
 
-// echoed takes back a keep-alive.
-func (c *sendConn) echoed(body []byte) error {
+// onEcho takes back a keep-alive.
+func (c *sendConn) onEcho(body []byte) error {
 	if len(body) != 8 {
 		return fmt.Errorf("%w: keep-alive of %d bytes", errInvalidAck, len(body))
 	}
@@ -98,12 +98,12 @@ func (c *sendConn) echoed(body []byte) error {
 	c.lastEcho = sent
 	rtt := time.Duration(max(c.p.now()-sent, 0))
 	c.q.stats.RTT.Add(rtt)
-	c.probed(rtt)
+	c.onProbeEchoed(rtt)
 	return nil
 }
 
-// settle takes an ack: it frees credit and window and resolves tickets.
-func (c *sendConn) settle(a *ack) error {
+// onAck takes an ack: it frees credit and window and resolves tickets.
+func (c *sendConn) onAck(a *ack) error {
 	for more := true; more; {
 		c.mu.Lock()
 		if c.failed != nil {
@@ -149,12 +149,12 @@ func (c *sendConn) release(a *ack) (more bool) {
 	for i := range c.lanes {
 		l, upTo := &c.lanes[i], a.lane[i].next
 		if a.lane[i].bytes > l.wireAcked {
-			c.movedAt = now
+			c.progressAt = now
 		}
 		l.ackSeen, l.wireAcked = upTo, a.lane[i].bytes
 		before, at := l.acked, int64(0)
 		acks := uint64(0)
-		l.release(upTo, settleBatch, func(e *entry) {
+		l.release(upTo, resolveBatch, func(e *entry) {
 			at = e.at
 			acks++
 			if e.ticket != 0 {
@@ -174,10 +174,10 @@ func (c *sendConn) release(a *ack) (more bool) {
 
 func (c *sendConn) resolve() {
 	if len(c.settled) > 0 {
-		c.settling.Store(true)
+		c.inResolve.Store(true)
 		c.p.h.Resolve(c.settled)
-		c.heard.Store(c.p.now()) // time in the handler is not the peer's silence
-		c.settling.Store(false)
+		c.lastRead.Store(c.p.now()) // time in the handler is not the peer's silence
+		c.inResolve.Store(false)
 		c.settled = c.settled[:0]
 	}
 }
@@ -199,7 +199,7 @@ func (c *sendConn) tick(now, since int64) {
 		c.expire(now)
 	}
 	// In this order: heard is set before the handler is left.
-	if !c.settling.Load() && now-max(since, c.heard.Load()) > int64(c.p.cfg.IdleTimeout) {
+	if !c.inResolve.Load() && now-max(since, c.lastRead.Load()) > int64(c.p.cfg.IdleTimeout) {
 		c.fail(ErrIdleTimeout)
 	}
 }
@@ -207,16 +207,16 @@ func (c *sendConn) tick(now, since int64) {
 // overdue says whether nothing moves any more: then nothing of the connection can be
 // relied upon. A write may take long on a slow link, and so may a frame.
 func (c *sendConn) overdue(now int64) error {
-	timeout, busy := c.p.cfg.TicketTimeout, c.busy.Load()
+	timeout, busy := c.p.cfg.TicketTimeout, c.writeStart.Load()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	before := fabric.ExpiryCutoff(now, c.movedAt, timeout)
+	before := fabric.ExpiryCutoff(now, c.progressAt, timeout)
 	for i := range c.lanes {
-		if c.lanes[i].late(before) {
+		if c.lanes[i].overdue(before) {
 			return fmt.Errorf("%w (%v lane)", fabric.ErrTimeout, fabric.Lane(i))
 		}
 	}
-	if busy != 0 && now-max(busy, c.movedAt) > int64(timeout) {
+	if busy != 0 && now-max(busy, c.progressAt) > int64(timeout) {
 		return fmt.Errorf("%w: a write is stuck", fabric.ErrTimeout)
 	}
 	return nil
@@ -232,7 +232,7 @@ func (c *sendConn) expire(now int64) {
 		for {
 			lost := c.expireSome(lane, now)
 			c.resolveLost(lane, lost)
-			if len(lost) < settleBatch {
+			if len(lost) < resolveBatch {
 				break
 			}
 		}
@@ -246,8 +246,8 @@ func (c *sendConn) expireSome(lane fabric.Lane, now int64) (lost []fabric.Resolu
 		return nil
 	}
 	timeout := c.p.cfg.TicketTimeout
-	before := fabric.ExpiryCutoff(now, c.movedAt, timeout-timeout/patience)
-	for len(lost) < settleBatch {
+	before := fabric.ExpiryCutoff(now, c.progressAt, timeout-timeout/expiryMarginDivisor)
+	for len(lost) < resolveBatch {
 		e, ok := c.lanes[lane].expire(before)
 		if !ok {
 			break

@@ -11,12 +11,12 @@ import (
 // slowLink is a link far slower than what is sent, with queues in front of it
 // that nobody can see into.
 type slowLink struct {
-	rate  int // bytes/s
-	delay time.Duration
-	last  time.Duration // of the experiment
-	meant func(*Port)   // what else happens to the sender every 10 ms
+	rate     int // bytes/s
+	delay    time.Duration
+	duration time.Duration // of the experiment
+	hook     func(*Port)   // what else happens to the sender every 10 ms
 
-	enough int // bytes
+	targetBytes int // bytes
 	// results
 	filled  time.Duration // when enough had arrived
 	busy    float64       // share of the rate that was used
@@ -29,7 +29,7 @@ type slowLink struct {
 func (l *slowLink) run(t *testing.T) {
 	a, b, ra, rb := twoPortsWith(t, Config{TicketTimeout: 2 * time.Second})
 	near, far := slowPipe(l.rate, l.delay)
-	if _, err := a.AttachSend(mate, Session{PeerIncarnation: 1}, near, nil); err != nil {
+	if _, err := a.AttachSend(remote, Session{PeerIncarnation: 1}, near, nil); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := b.AttachReceive(self, Session{PeerIncarnation: 1}, far, nil); err != nil {
@@ -41,10 +41,10 @@ func (l *slowLink) run(t *testing.T) {
 			rb.with(func() {
 				rb.frames, rb.events = rb.frames[:0], rb.events[:0] // no need to keep gigabytes
 				for _, f := range frames {
-					if arrived += len(f.Body); arrived >= l.enough && l.filled == 0 {
+					if arrived += len(f.Body); arrived >= l.targetBytes && l.filled == 0 {
 						l.filled = time.Since(start)
 					}
-					if f.Lane == fabric.LaneControl && time.Since(start) > l.last/4 {
+					if f.Lane == fabric.LaneControl && time.Since(start) > l.duration/4 {
 						l.control = max(l.control, time.Since(sentAt[f.Stream]))
 					}
 				}
@@ -52,20 +52,20 @@ func (l *slowLink) run(t *testing.T) {
 		}
 	})
 	body := make([]byte, 16<<10)
-	for n := uint64(1); time.Since(start) < l.last; n++ {
+	for n := uint64(1); time.Since(start) < l.duration; n++ {
 		rb.with(func() { sentAt[n] = time.Now() })
-		a.Send([]fabric.Outgoing{frameTo(mate, fabric.LaneControl, n, nil)})
+		a.Send([]fabric.Outgoing{frameTo(remote, fabric.LaneControl, n, nil)})
 		for _, lane := range []fabric.Lane{fabric.LaneAppend, fabric.LaneBulk} {
-			for a.Send([]fabric.Outgoing{frameTo(mate, lane, 0, body)}) == nil {
+			for a.Send([]fabric.Outgoing{frameTo(remote, lane, 0, body)}) == nil {
 			}
 		}
-		if l.meant != nil {
-			l.meant(a)
+		if l.hook != nil {
+			l.hook(a)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
 	rb.with(func() { l.busy = float64(arrived) / (float64(l.rate) * time.Since(start).Seconds()) })
-	l.ended = len(ra.told().ended) + len(rb.told().ended)
+	l.ended = len(ra.snapshot().ended) + len(rb.snapshot().ended)
 	a.Close()
 	b.Close()
 	time.Sleep(time.Second) // what is on the way
@@ -74,16 +74,16 @@ func (l *slowLink) run(t *testing.T) {
 
 // The connection stays up, the link stays busy as far as the windows reach, and
 // control frames do not wait behind the backlog.
-func TestSlowLink(t *testing.T) {
+func TestControlLatencyIsBoundedOnSlowLink(t *testing.T) {
 	for name, l := range map[string]*slowLink{
-		"10 Mbit/s, 5 ms":    {rate: 10e6 / 8, delay: 5 * time.Millisecond, last: 5 * time.Second},
-		"100 Mbit/s, 40 ms":  {rate: 100e6 / 8, delay: 40 * time.Millisecond, last: 4 * time.Second},
-		"1 Gbit/s, 100 ms":   {rate: 1e9 / 8, delay: 100 * time.Millisecond, last: 4 * time.Second},
-		"10 Gbit/s, 0.05 ms": {rate: 10e9 / 8, delay: 50 * time.Microsecond, last: time.Second / 10},
+		"10 Mbit/s, 5 ms":    {rate: 10e6 / 8, delay: 5 * time.Millisecond, duration: 5 * time.Second},
+		"100 Mbit/s, 40 ms":  {rate: 100e6 / 8, delay: 40 * time.Millisecond, duration: 4 * time.Second},
+		"1 Gbit/s, 100 ms":   {rate: 1e9 / 8, delay: 100 * time.Millisecond, duration: 4 * time.Second},
+		"10 Gbit/s, 0.05 ms": {rate: 10e9 / 8, delay: 50 * time.Microsecond, duration: time.Second / 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, l.run)
-			if bound := l.delay + 4*queueTarget; l.control > bound || l.ended > 0 {
+			if bound := l.delay + 4*targetQueueDelay; l.control > bound || l.ended > 0 {
 				t.Errorf("a control frame took %v, want at most %v; %d connections ended", l.control, bound, l.ended)
 			}
 			reach := float64(defaultAppendWindow) / 2 / (2 * l.delay.Seconds()) / float64(l.rate)
@@ -96,9 +96,9 @@ func TestSlowLink(t *testing.T) {
 
 // What is on the wire may take longer than the ticket timeout. A frame behind it is not late
 // while any of that is taken in, whatever the lane.
-func TestVerySlowLink(t *testing.T) {
+func TestVerySlowLinkDoesNotTimeOut(t *testing.T) {
 	for mbit, control := range map[float64]time.Duration{0.5: 4 * time.Second, 1: 2 * time.Second} {
-		l := slowLink{rate: int(mbit * 1e6 / 8), delay: 5 * time.Millisecond, last: 40 * time.Second}
+		l := slowLink{rate: int(mbit * 1e6 / 8), delay: 5 * time.Millisecond, duration: 40 * time.Second}
 		synctest.Test(t, l.run)
 		if l.ended > 0 || l.busy < 0.7 || l.control > control {
 			t.Errorf("%v Mbit/s: %d connections ended, the link was %.0f%% busy, a control frame took %v", mbit, l.ended, l.busy*100, l.control)
@@ -107,25 +107,25 @@ func TestVerySlowLink(t *testing.T) {
 }
 
 // With windows that do not follow the link TestSlowLink fails.
-func TestSlowLinkNegativeControl(t *testing.T) {
-	l := slowLink{rate: 10e6 / 8, delay: 5 * time.Millisecond, last: 20 * time.Second}
-	l.meant = func(p *Port) {
-		if p.peer(mate).send.Load() != nil {
-			wideOpen(p)
+func TestFixedWindowsDelayControlFrames(t *testing.T) {
+	l := slowLink{rate: 10e6 / 8, delay: 5 * time.Millisecond, duration: 20 * time.Second}
+	l.hook = func(p *Port) {
+		if p.peer(remote).send.Load() != nil {
+			maximizeWindows(p)
 		}
 	}
 	synctest.Test(t, l.run)
-	if l.control < l.delay+4*queueTarget && l.ended == 0 {
+	if l.control < l.delay+4*targetQueueDelay && l.ended == 0 {
 		t.Errorf("a control frame took %v at most, and no connection ended", l.control)
 	}
 }
 
 // A fast link is used in full after a few round trips, and not before windows grow.
-func TestWindowsGrow(t *testing.T) {
+func TestWindowsGrowOnFastLink(t *testing.T) {
 	const size, rate, delay = 16 << 20, 10e9 / 8, time.Millisecond
 	bound := 4*startShift*delay + 2*size*time.Second/rate
 	run := func(meant func(*Port)) time.Duration {
-		l := slowLink{rate: rate, delay: delay, last: 4 * bound, enough: size, meant: meant}
+		l := slowLink{rate: rate, delay: delay, duration: 4 * bound, targetBytes: size, hook: meant}
 		synctest.Test(t, l.run)
 		return l.filled
 	}
@@ -133,10 +133,10 @@ func TestWindowsGrow(t *testing.T) {
 		t.Errorf("%d bytes took %v, want at most %v", size, took, bound)
 	}
 	took := run(func(p *Port) {
-		c := p.peer(mate).send.Load()
+		c := p.peer(remote).send.Load()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.link.base = -3 * queueTarget / 4 // each round trip seems too long to grow, and not to shrink
+		c.windows.base = -3 * targetQueueDelay / 4 // each round trip seems too long to grow, and not to shrink
 	})
 	if took != 0 && took < 2*bound {
 		t.Errorf("with the windows of the beginning %d bytes took %v", size, took)

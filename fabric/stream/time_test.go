@@ -23,19 +23,19 @@ func pairInBubble(t *testing.T, cfg Config) (a, b *Port, ra, rb *recorder) {
 	return a, b, ra, rb
 }
 
-func TestIdleConnectionsStay(t *testing.T) {
+func TestIdleConnectionsStayOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
 		for range 15 {
 			time.Sleep(time.Minute)
-			for _, heard := range []time.Time{a.LastKeepAlive(mate), b.LastKeepAlive(self)} {
+			for _, heard := range []time.Time{a.LastKeepAlive(remote), b.LastKeepAlive(self)} {
 				if silence := time.Since(heard); silence > 2*defaultKeepAlive {
 					t.Fatalf("silence of %v on an idle connection, want at most %v", silence, 2*defaultKeepAlive)
 				}
 			}
 		}
-		if n := len(ra.told().ended) + len(rb.told().ended); n > 0 {
-			t.Errorf("%d connections ended: %v %v", n, ra.told().ended, rb.told().ended)
+		if n := len(ra.snapshot().ended) + len(rb.snapshot().ended); n > 0 {
+			t.Errorf("%d connections ended: %v %v", n, ra.snapshot().ended, rb.snapshot().ended)
 		}
 		const perDirection = 900 * 5 * 350 // 5 keep-alives a second, each with an echo and an ack
 		if s := a.Stats(nil)[0]; s.BytesSent > 2*perDirection {
@@ -48,12 +48,12 @@ func TestIdleConnectionsStay(t *testing.T) {
 
 // Send reads the clock before it takes the connection's lock: by then a later
 // keep-alive may have left, and come back.
-func TestKeepAliveOfLateCaller(t *testing.T) {
+func TestKeepAliveNumbersIncreaseDespiteStaleClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		c := a.peer(mate).send.Load()
+		c := a.peer(remote).send.Load()
 		for _, late := range []time.Duration{time.Millisecond, 0, time.Second} {
 			c.mu.Lock()
 			c.probe = true
@@ -68,7 +68,7 @@ func TestKeepAliveOfLateCaller(t *testing.T) {
 			c.mu.Unlock()
 		}
 		for _, r := range []*recorder{ra, rb} {
-			if why := r.told().ended; len(why) > 0 {
+			if why := r.snapshot().ended; len(why) > 0 {
 				t.Errorf("ended by %v", why)
 			}
 		}
@@ -77,18 +77,18 @@ func TestKeepAliveOfLateCaller(t *testing.T) {
 	})
 }
 
-func TestLastKeepAlive(t *testing.T) {
+func TestLastKeepAliveTracksIncomingFrames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
-		out, _ := attachSend(t, p, checked)
+		out, _ := attachSend(t, p, checksumSession)
 		go drain(out)
 		time.Sleep(time.Second)
-		if got := p.LastKeepAlive(mate); !got.IsZero() {
+		if got := p.LastKeepAlive(remote); !got.IsZero() {
 			t.Errorf("heard at %v; acks do not count, and nothing else came", got)
 		}
 		w := &wire{tb: t, has: fabric.HasCRC}
-		in, _ := attachReceive(t, p, checked, w.encode(fabric.KindCredit, 0, 0, opens(1)))
+		in, _ := attachReceive(t, p, checksumSession, w.encode(fabric.KindCredit, 0, 0, prefaceBody(1)))
 		w.c = in
 		go drain(in)
 		synctest.Wait()
@@ -96,7 +96,7 @@ func TestLastKeepAlive(t *testing.T) {
 			time.Sleep(time.Second)
 			w.write(kind, fabric.LaneAppend, 1, make([]byte, 8))
 			synctest.Wait()
-			if got := p.LastKeepAlive(mate); !got.Equal(time.Now()) {
+			if got := p.LastKeepAlive(remote); !got.Equal(time.Now()) {
 				t.Errorf("after kind %d heard at %v, want %v", kind, got, time.Now())
 			}
 		}
@@ -105,7 +105,7 @@ func TestLastKeepAlive(t *testing.T) {
 }
 
 // A connection on which nothing comes ends at IdleTimeout, in either direction.
-func TestSilentPeer(t *testing.T) {
+func TestSilentConnectionClosesAfterIdleTimeout(t *testing.T) {
 	for _, d := range []Direction{Sending, Receiving} {
 		t.Run(d.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -115,9 +115,9 @@ func TestSilentPeer(t *testing.T) {
 				var far net.Conn
 				var done <-chan struct{}
 				if d == Sending {
-					far, done = attachSend(t, p, checked)
+					far, done = attachSend(t, p, checksumSession)
 				} else {
-					far, done = attachReceive(t, p, checked, nil)
+					far, done = attachReceive(t, p, checksumSession, nil)
 				}
 				go drain(far)
 				<-done
@@ -125,7 +125,7 @@ func TestSilentPeer(t *testing.T) {
 				if took < defaultIdleTimeout || took > defaultIdleTimeout+2*p.cfg.tick() {
 					t.Errorf("closed after %v of silence, want %v", took, defaultIdleTimeout)
 				}
-				if e := r.told().ended; len(e) != 1 || !errors.Is(e[0], ErrIdleTimeout) || e[0].Direction != d {
+				if e := r.snapshot().ended; len(e) != 1 || !errors.Is(e[0], ErrIdleTimeout) || e[0].Direction != d {
 					t.Errorf("ended: %v, want ErrSilent", e)
 				}
 				p.Close()
@@ -136,18 +136,18 @@ func TestSilentPeer(t *testing.T) {
 
 // A peer that reads nothing breaks the connection in bounded time; its tickets
 // are lost (F2).
-func TestStuckPeer(t *testing.T) {
+func TestBlockedWriteTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{TicketTimeout: time.Second}, r)
-		_, done := attachSend(t, p, checked)
+		_, done := attachSend(t, p, checksumSession)
 		start := time.Now()
-		mustSend(t, p, frameTo(mate, fabric.LaneAppend, 1, nil))
+		mustSend(t, p, frameTo(remote, fabric.LaneAppend, 1, nil))
 		<-done
 		if took := time.Since(start); took > time.Second+2*p.cfg.tick() {
 			t.Errorf("the stuck connection ended after %v, want TicketTimeout", took)
 		}
-		checkTimedOut(t, r.told().settled, 1)
+		checkTimedOut(t, r.snapshot().resolutions, 1)
 		p.Close()
 	})
 }
@@ -165,11 +165,11 @@ func checkTimedOut(t *testing.T, settled []fabric.Resolution, n int) {
 }
 
 // A peer that takes all in and acks nothing.
-func TestNoAcks(t *testing.T) {
+func TestUnackedFramesTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{TicketTimeout: time.Second}, r)
-		far, done := attachSend(t, p, checked)
+		far, done := attachSend(t, p, checksumSession)
 		w := &wire{tb: t, c: far, has: fabric.HasCRC}
 		go func() { // a live peer: it sends keep-alives back
 			for {
@@ -184,23 +184,23 @@ func TestNoAcks(t *testing.T) {
 		}()
 		time.Sleep(10 * time.Second) // idle it stays
 		start := time.Now()
-		mustSend(t, p, frameTo(mate, fabric.LaneControl, 1, nil), frameTo(mate, fabric.LaneBulk, 2, nil))
+		mustSend(t, p, frameTo(remote, fabric.LaneControl, 1, nil), frameTo(remote, fabric.LaneBulk, 2, nil))
 		<-done
 		if took := time.Since(start); took < time.Second || took > time.Second+2*p.cfg.tick() {
 			t.Errorf("tickets resolved after %v, want TicketTimeout", took)
 		}
-		checkTimedOut(t, r.told().settled, 2)
+		checkTimedOut(t, r.snapshot().resolutions, 2)
 		p.Close()
 	})
 }
 
 // Nor can a sender that does not take acks.
-func TestStuckAckReader(t *testing.T) {
+func TestBlockedAckWriteTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{TicketTimeout: time.Second}, r)
 		w := &wire{tb: t, has: fabric.HasCRC}
-		far, done := attachReceive(t, p, checked, w.encode(fabric.KindCredit, 0, 0, opens(1)))
+		far, done := attachReceive(t, p, checksumSession, w.encode(fabric.KindCredit, 0, 0, prefaceBody(1)))
 		w.c = far
 		for range 30 { // the peer is alive, but takes no acks
 			if _, err := far.Write(w.encode(fabric.KindKeepalive, 0, 0, u64(1))); err != nil {
@@ -209,7 +209,7 @@ func TestStuckAckReader(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		<-done
-		if e := r.told().ended; len(e) != 1 || !errors.Is(e[0], fabric.ErrTimeout) {
+		if e := r.snapshot().ended; len(e) != 1 || !errors.Is(e[0], fabric.ErrTimeout) {
 			t.Errorf("ended: %v, want ErrTimeout", e)
 		}
 		p.Close()
@@ -218,21 +218,21 @@ func TestStuckAckReader(t *testing.T) {
 
 // A handler may take its time (duty 3): the peer is told that this member
 // lives, what was handed over is acked, and nothing ends.
-func TestSlowHandler(t *testing.T) {
+func TestSlowDeliverKeepsConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
 		gate := make(chan struct{})
 		rb.with(func() { rb.gate = gate })
-		mustSend(t, a, frameTo(mate, fabric.LaneAppend, 1, nil))
+		mustSend(t, a, frameTo(remote, fabric.LaneAppend, 1, nil))
 		time.Sleep(2 * defaultAckDelay)
-		if got := ra.told().settled; len(got) != 1 || !got[0].Acked() {
+		if got := ra.snapshot().resolutions; len(got) != 1 || !got[0].Acked() {
 			t.Errorf("resolved %+v while the handler has the frame, want acked", got)
 		}
 		time.Sleep(time.Minute)
 		close(gate)
 		time.Sleep(time.Second)
-		if n := len(ra.told().ended) + len(rb.told().ended); n > 0 {
-			t.Errorf("connections ended while a handler took a minute: %v %v", ra.told().ended, rb.told().ended)
+		if n := len(ra.snapshot().ended) + len(rb.snapshot().ended); n > 0 {
+			t.Errorf("connections ended while a handler took a minute: %v %v", ra.snapshot().ended, rb.snapshot().ended)
 		}
 		a.Close()
 		b.Close()
@@ -240,17 +240,17 @@ func TestSlowHandler(t *testing.T) {
 }
 
 // The same for Resolve.
-func TestSlowResolve(t *testing.T) {
+func TestSlowResolveKeepsConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
 		gate := make(chan struct{})
 		ra.with(func() { ra.resolved = func([]fabric.Resolution) { <-gate } })
-		mustSend(t, a, frameTo(mate, fabric.LaneAppend, 1, nil))
+		mustSend(t, a, frameTo(remote, fabric.LaneAppend, 1, nil))
 		time.Sleep(time.Minute)
 		close(gate)
 		time.Sleep(time.Second)
-		if n := len(ra.told().ended) + len(rb.told().ended); n > 0 {
-			t.Errorf("connections ended while Resolve took a minute: %v %v", ra.told().ended, rb.told().ended)
+		if n := len(ra.snapshot().ended) + len(rb.snapshot().ended); n > 0 {
+			t.Errorf("connections ended while Resolve took a minute: %v %v", ra.snapshot().ended, rb.snapshot().ended)
 		}
 		a.Close()
 		b.Close()
@@ -268,13 +268,13 @@ func newSlowPeer(t *testing.T, timeout time.Duration) (*Port, *recorder, *slowPe
 	cfg.Queues[fabric.LaneAppend] = Queue{Bytes: 1 << 20, Window: 20 << 10}
 	r := &recorder{}
 	p := newTestPort(t, cfg, r)
-	far, _ := attachSend(t, p, checked)
+	far, _ := attachSend(t, p, checksumSession)
 	synctest.Wait() // the writer is busy with the opening
 	return p, r, &slowPeer{&wire{tb: t, c: far, has: fabric.HasCRC}, ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 1}, {next: 1}}}}
 }
 
-// takes reads the next frame, or what stands for some, and returns it.
-func (s *slowPeer) takes(kind fabric.Kind, link uint64) fabric.Frame {
+// expect reads the next frame, or what stands for some, and returns it.
+func (s *slowPeer) expect(kind fabric.Kind, link uint64) fabric.Frame {
 	s.tb.Helper()
 	f := s.next(fabric.KindData, fabric.KindVoid)
 	if f.Kind != kind || f.Link != link {
@@ -288,28 +288,28 @@ func (s *slowPeer) takes(kind fabric.Kind, link uint64) fabric.Frame {
 	return f
 }
 
-func (s *slowPeer) acks() { s.write(fabric.KindAck, 0, 0, s.ack.append(nil)) }
+func (s *slowPeer) sendAck() { s.write(fabric.KindAck, 0, 0, s.ack.append(nil)) }
 
 // Frames wait for as long as the receiver takes in what is before them, and no longer than
-// MaxTimeoutFactor timeouts (F2).
-func TestPatience(t *testing.T) {
+// PatienceFactor timeouts (F2).
+func TestFramesWaitWhileReceiverMakesProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const frames = fabric.MaxTimeoutFactor * 5 / 3
 		p, r, far := newSlowPeer(t, time.Second)
 		for i := range uint64(frames) {
-			mustSend(t, p, frameTo(mate, fabric.LaneAppend, i+1, make([]byte, 15<<10)))
+			mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, make([]byte, 15<<10)))
 		}
 		taken := 0
-		for ; len(r.told().settled) == taken; taken++ {
-			far.takes(fabric.KindData, uint64(taken+1))
+		for ; len(r.snapshot().resolutions) == taken; taken++ {
+			far.expect(fabric.KindData, uint64(taken+1))
 			time.Sleep(700 * time.Millisecond)
-			far.acks()
+			far.sendAck()
 			synctest.Wait()
 		}
-		if least := fabric.MaxTimeoutFactor * (patience - 1) / patience; taken < least || taken >= frames {
+		if least := fabric.MaxTimeoutFactor * (expiryMarginDivisor - 1) / expiryMarginDivisor; taken < least || taken >= frames {
 			t.Errorf("%d frames arrived before others were given up, want %d at least and not all %d", taken, least, frames)
 		}
-		if e := r.told().ended; len(e) > 0 {
+		if e := r.snapshot().ended; len(e) > 0 {
 			t.Errorf("ended: %v", e)
 		}
 		p.Close()
@@ -318,37 +318,37 @@ func TestPatience(t *testing.T) {
 
 // Frames that wait while nothing moves are given up and named to the receiver; the
 // connection goes on if it moves again before the timeout (F1, F2).
-func TestExpiry(t *testing.T) {
+func TestExpiredFramesAreReplacedByVoid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, r, far := newSlowPeer(t, time.Second)
 		mustSend(t, p, framesOf(fabric.LaneAppend, 10, 15<<10)...)
-		far.takes(fabric.KindData, 1)
+		far.expect(fabric.KindData, 1)
 		time.Sleep(700 * time.Millisecond)
-		far.acks()
+		far.sendAck()
 		for i := range uint64(3) { // what leaves in one write
-			far.takes(fabric.KindData, i+2)
+			far.expect(fabric.KindData, i+2)
 		}
 		time.Sleep(500 * time.Millisecond)
-		mustSend(t, p, frameTo(mate, fabric.LaneAppend, 11, make([]byte, 15<<10)))
+		mustSend(t, p, frameTo(remote, fabric.LaneAppend, 11, make([]byte, 15<<10)))
 		time.Sleep(400 * time.Millisecond)
-		far.acks()
-		if void := far.takes(fabric.KindVoid, 5); binary.LittleEndian.Uint64(void.Body) != 6 {
+		far.sendAck()
+		if void := far.expect(fabric.KindVoid, 5); binary.LittleEndian.Uint64(void.Body) != 6 {
 			t.Fatalf("void of %x, want 6 frames", void.Body)
 		}
 		synctest.Wait()
-		checkTimedOut(t, r.told().settled[1:7], 6)
-		far.acks()
-		far.takes(fabric.KindData, 11)
-		far.acks()
+		checkTimedOut(t, r.snapshot().resolutions[1:7], 6)
+		far.sendAck()
+		far.expect(fabric.KindData, 11)
+		far.sendAck()
 		synctest.Wait()
-		got := r.told()
-		for _, s := range got.settled {
+		got := r.snapshot()
+		for _, s := range got.resolutions {
 			if lost := s.Ticket >= 5 && s.Ticket <= 10; lost == s.Acked() {
 				t.Errorf("resolution %+v", s)
 			}
 		}
-		if len(got.settled) != 11 || len(got.ended) != 0 {
-			t.Errorf("%d tickets resolved, want 11; ended: %v", len(got.settled), got.ended)
+		if len(got.resolutions) != 11 || len(got.ended) != 0 {
+			t.Errorf("%d tickets resolved, want 11; ended: %v", len(got.resolutions), got.ended)
 		}
 		if s := p.Stats(nil)[0].Lane[fabric.LaneAppend]; s.Queued != 0 || s.QueuedBytes != 0 || s.Lost != 6 || s.Acked != 5 {
 			t.Errorf("append lane %+v", s)
@@ -358,36 +358,36 @@ func TestExpiry(t *testing.T) {
 }
 
 // A process that was stopped does not take the time for its peers' silence.
-func TestStoppedProcess(t *testing.T) {
+func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{TicketTimeout: time.Second, IdleTimeout: time.Hour}, r)
-		out, _ := attachSend(t, p, checked)
+		out, _ := attachSend(t, p, checksumSession)
 		go drain(out)
-		in, _ := attachReceive(t, p, checked, nil)
+		in, _ := attachReceive(t, p, checksumSession, nil)
 		go drain(in)
-		mustSend(t, p, frameTo(mate, 0, 1, nil))
+		mustSend(t, p, frameTo(remote, 0, 1, nil))
 		late := p.now() + int64(2*time.Hour)
-		p.peer(mate).tick(late, late-1) // the watch has seen that it did not run
+		p.peer(remote).tick(late, late-1) // the watch has seen that it did not run
 		synctest.Wait()
-		if got := r.told(); len(got.ended) != 0 || len(got.settled) != 0 {
-			t.Errorf("ended: %v, resolved %+v; nobody but this process was late", got.ended, got.settled)
+		if got := r.snapshot(); len(got.ended) != 0 || len(got.resolutions) != 0 {
+			t.Errorf("ended: %v, resolved %+v; nobody but this process was late", got.ended, got.resolutions)
 		}
-		p.peer(mate).tick(late, 0) // and here that it did
+		p.peer(remote).tick(late, 0) // and here that it did
 		synctest.Wait()
-		if got := r.told(); len(got.ended) != 2 || len(got.settled) != 1 {
-			t.Errorf("ended: %v, resolved %+v; want both connections and the ticket", got.ended, got.settled)
+		if got := r.snapshot(); len(got.ended) != 2 || len(got.resolutions) != 1 {
+			t.Errorf("ended: %v, resolved %+v; want both connections and the ticket", got.ended, got.resolutions)
 		}
 		p.Close()
 	})
 }
 
-func TestAckDelay(t *testing.T) {
+func TestAcksAreDelayedUnlessUrgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		w := &wire{tb: t, has: fabric.HasCRC}
-		w.c, _ = attachReceive(t, p, checked, w.encode(fabric.KindCredit, 0, 0, opens(1)))
+		w.c, _ = attachReceive(t, p, checksumSession, w.encode(fabric.KindCredit, 0, 0, prefaceBody(1)))
 		w.next(fabric.KindAck) // of the opening
 		start := time.Now()
 		for i := range uint64(3) {
@@ -421,7 +421,7 @@ func publish(t *testing.T, p *Port, version uint64, prompt ...fabric.MemberID) {
 	}
 }
 
-func TestRows(t *testing.T) {
+func TestNewestRowIsDeliveredOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, _, rb := pairInBubble(t, Config{})
 		arrives := func(version uint64, within time.Duration) {
@@ -429,7 +429,7 @@ func TestRows(t *testing.T) {
 			start := time.Now()
 			for {
 				synctest.Wait()
-				rows := rb.told().rows
+				rows := rb.snapshot().rows
 				if n := len(rows); n > 0 && rows[n-1].Version == version {
 					break
 				}
@@ -442,27 +442,27 @@ func TestRows(t *testing.T) {
 				t.Errorf("row %d arrived after %v, want %v", version, took, within)
 			}
 		}
-		publish(t, a, 1, mate)
+		publish(t, a, 1, remote)
 		arrives(1, 0)
 		time.Sleep(1050 * time.Millisecond) // between two keep-alives
 		publish(t, a, 2)
 		arrives(2, defaultRowInterval)
 		publish(t, a, 3)
-		mustSend(t, a, frameTo(mate, 0, 1, nil)) // takes it along
+		mustSend(t, a, frameTo(remote, 0, 1, nil)) // takes it along
 		arrives(3, 0)
 		time.Sleep(1050 * time.Millisecond) // between two keep-alives
 		for v := uint64(4); v < 100; v++ {
 			publish(t, a, v)
 		}
 		arrives(99, defaultRowInterval)
-		if n := len(rb.told().rows); n != 4 {
+		if n := len(rb.snapshot().rows); n != 4 {
 			t.Errorf("%d rows arrived, want 4: the newest wins", n)
 		}
 		connect(t, a, b) // the row goes to a new connection again, and is not news there
 		synctest.Wait()
-		publish(t, a, 100, mate)
+		publish(t, a, 100, remote)
 		arrives(100, 0)
-		if n := len(rb.told().rows); n != 5 {
+		if n := len(rb.snapshot().rows); n != 5 {
 			t.Errorf("%d rows arrived, want 5: none twice", n)
 		}
 		a.Close()
@@ -472,11 +472,11 @@ func TestRows(t *testing.T) {
 
 // At most rowWindow rows are on the wire to a receiver that does not take them
 // in (P5).
-func TestRowWindow(t *testing.T) {
+func TestRowWindowLimitsUnackedRows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
-		far, _ := attachSend(t, p, checked)
+		far, _ := attachSend(t, p, checksumSession)
 		w := &wire{tb: t, c: far, has: fabric.HasCRC}
 		rows := make(chan fabric.Row, 1000)
 		go func() {
@@ -492,7 +492,7 @@ func TestRowWindow(t *testing.T) {
 			}
 		}()
 		for v := range uint64(500) {
-			publish(t, p, v+1, mate)
+			publish(t, p, v+1, remote)
 			synctest.Wait()
 		}
 		if n := len(rows); n != rowWindow {
@@ -520,21 +520,21 @@ func TestLinkEventsAreMerged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
-		q := p.peer(mate)
+		q := p.peer(remote)
 		q.callLock <- struct{}{} // a handler call runs
 		for range 10 {
-			out, done := attachSend(t, p, checked)
+			out, done := attachSend(t, p, checksumSession)
 			out.Close()
 			<-done
 		}
-		out, _ := attachSend(t, p, checked)
+		out, _ := attachSend(t, p, checksumSession)
 		go drain(out)
 		if n := len(q.events); n > maxEvents {
 			t.Errorf("%d events are queued, at most %d", n, maxEvents)
 		}
 		<-q.callLock
 		synctest.Wait()
-		links := r.told().links
+		links := r.snapshot().links
 		if n := len(links); n != 2 || links[0].Up || links[0].Err == nil || !links[1].Up {
 			t.Errorf("links %+v, want down with a reason, then up", links)
 		}
@@ -543,8 +543,8 @@ func TestLinkEventsAreMerged(t *testing.T) {
 }
 
 // Messages that time out somewhere are not the same as those that are refused.
-func TestEndErrorText(t *testing.T) {
-	err := error(&ConnError{mate, Sending, ErrIdleTimeout})
+func TestConnErrorFormatAndWrapping(t *testing.T) {
+	err := error(&ConnError{remote, Sending, ErrIdleTimeout})
 	if want := "stream: sending connection of peer 2: silent for longer than the idle timeout"; err.Error() != want {
 		t.Errorf("%q, want %q", err, want)
 	}

@@ -14,7 +14,7 @@ import (
 // queueTarget. A window that is used up sends a keep-alive if none is on its way,
 // so that a fast link is used in full after a few round trips.
 const (
-	queueTarget = 50 * time.Millisecond
+	targetQueueDelay = 50 * time.Millisecond
 	// startShift and maxShift are halvings of Queue.Window.
 	startShift = 6
 	maxShift   = 8
@@ -24,8 +24,8 @@ const (
 // takes 0.2 s on a link of 10 Mbit/s.
 var windowFloor = [fabric.Lanes]int{fabric.LaneAppend: 2 * chunkLen, fabric.LaneBulk: chunkLen}
 
-// windows is what a sendConn knows of its link. sendConn.mu guards it.
-type windows struct {
+// windowState is what a sendConn knows of its link. sendConn.mu guards it.
+type windowState struct {
 	shift int
 	base  time.Duration // round trip when nothing else is on the wire
 	idle  bool          // the last keep-alive found nothing else on the wire
@@ -34,18 +34,18 @@ type windows struct {
 
 // setWindows applies the shift.
 func (c *sendConn) setWindows(shift int) {
-	c.link.shift = min(max(shift, 0), maxShift)
+	c.windows.shift = min(max(shift, 0), maxShift)
 	for lane, floor := range windowFloor {
 		l := &c.lanes[lane]
 		if floor > 0 { // control is what all this is for
-			l.window = max(min(l.bound.Window, floor), l.bound.Window>>c.link.shift)
+			l.window = max(min(l.bound.Window, floor), l.bound.Window>>c.windows.shift)
 		}
 	}
 }
 
 // wantsProbe reports whether a keep-alive might let the windows grow.
 func (c *sendConn) wantsProbe() bool {
-	return c.link.shift > 0 && c.lastEcho == c.lastProbe && c.limited()
+	return c.windows.shift > 0 && c.lastEcho == c.lastProbe && c.limited()
 }
 
 // limited reports whether a window holds something back.
@@ -58,19 +58,19 @@ func (c *sendConn) limited() bool {
 	return false
 }
 
-// probing notes whether a keep-alive will measure the link alone, or behind all
+// onProbeSent notes whether a keep-alive will measure the link alone, or behind all
 // that may be on it.
-func (c *sendConn) probing() {
-	c.link.full = c.limited()
-	c.link.idle = true
+func (c *sendConn) onProbeSent() {
+	c.windows.full = c.limited()
+	c.windows.idle = true
 	for i := range c.lanes {
-		c.link.idle = c.link.idle && c.lanes[i].wire == c.lanes[i].wireAcked
+		c.windows.idle = c.windows.idle && c.lanes[i].wire == c.lanes[i].wireAcked
 	}
 }
 
-// probed takes the round trip of the last keep-alive.
-func (c *sendConn) probed(rtt time.Duration) {
-	w := &c.link
+// onProbeEchoed takes the round trip of the last keep-alive.
+func (c *sendConn) onProbeEchoed(rtt time.Duration) {
+	w := &c.windows
 	switch {
 	case w.base == 0 || rtt < w.base:
 		w.base = rtt
@@ -78,9 +78,9 @@ func (c *sendConn) probed(rtt time.Duration) {
 		w.base += (rtt - w.base) / 8
 	}
 	switch queued := rtt - w.base; {
-	case queued > queueTarget:
+	case queued > targetQueueDelay:
 		c.setWindows(w.shift + 1)
-	case queued < queueTarget/2 && w.full:
+	case queued < targetQueueDelay/2 && w.full:
 		c.setWindows(w.shift - 1)
 	}
 }

@@ -9,22 +9,22 @@ import (
 )
 
 // conduit is a port's socket. Tests put channels that lose and forge in its place.
-type conduit interface {
+type socket interface {
 	// newSender and newReceiver make the state of one goroutine's calls.
 	newSender() sender
 	newReceiver() receiver
-	// about says what the socket can do.
-	about() conduitInfo
-	// topDatagram is the largest datagram that the route's interface takes.
-	topDatagram(to netip.AddrPort) int
+	// features says what the socket can do.
+	features() socketInfo
+	// maxDatagramSize is the largest datagram that the route's interface takes.
+	maxDatagramSize(to netip.AddrPort) int
 	localAddr() netip.AddrPort
 	close() error
 }
 
-type conduitInfo struct {
-	segments      bool // many datagrams in one call
+type socketInfo struct {
+	gso           bool // many datagrams in one call
 	receiveBuffer int  // bytes, as the kernel accounts for them
-	inline        bool // send without wait never blocks
+	nonBlocking   bool // send without wait never blocks
 }
 
 // sender transmits datagrams to one peer.
@@ -50,11 +50,11 @@ var (
 )
 
 const (
-	// sendPatience bounds the wait for room in the socket buffer; what does not
+	// sendTimeout bounds the wait for room in the socket buffer; what does not
 	// leave by then counts as lost.
-	sendPatience = 5 * time.Millisecond
-	// usualMTU is assumed where the interface's is not known.
-	usualMTU = 1500
+	sendTimeout = 5 * time.Millisecond
+	// defaultMTU is assumed where the interface's is not known.
+	defaultMTU = 1500
 	// maxBatch bounds a batch of datagrams in bytes, maxSegments in number:
 	// UDP_MAX_SEGMENTS of Linux.
 	maxBatch    = 65507
@@ -77,7 +77,7 @@ func bind(cfg *Config) (*net.UDPConn, error) {
 	return conn, nil
 }
 
-func datagramFor(mtu int, to netip.Addr) int {
+func payloadForMTU(mtu int, to netip.Addr) int {
 	n := mtu - ipv6Overhead
 	if to.Unmap().Is4() {
 		n = mtu - ipv4Overhead

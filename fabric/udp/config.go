@@ -12,22 +12,22 @@ import (
 
 // Defaults of Config.
 const (
-	DefaultMaxFrame      = 4 << 20
-	DefaultControlWindow = 1 << 20
-	DefaultAppendWindow  = 8 << 20
-	DefaultBulkWindow    = 4 << 20
-	DefaultQueueFrames   = 1 << 16
-	DefaultTicketTimeout = 2 * time.Second
-	DefaultIdleTimeout   = 2 * time.Second
-	DefaultRowInterval   = 10 * time.Millisecond
-	DefaultStuckAfter    = 5 * time.Millisecond
-	DefaultRekeyAfter    = 1 << 20
-	DefaultSocketBuffer  = 2 << 20
+	defaultMaxFrame      = 4 << 20
+	defaultControlWindow = 1 << 20
+	defaultAppendWindow  = 8 << 20
+	defaultBulkWindow    = 4 << 20
+	defaultQueueFrames   = 1 << 16
+	defaultTicketTimeout = 2 * time.Second
+	defaultIdleTimeout   = 2 * time.Second
+	defaultRowInterval   = 10 * time.Millisecond
+	defaultStuckAfter    = 5 * time.Millisecond
+	defaultRekeyAfter    = 1 << 20
+	defaultSocketBuffer  = 2 << 20
 
 	// maxWindow keeps offsets and buffer sizes far from overflow.
 	maxWindow = 1 << 30
-	// minKey is the least length of a session's secret in bytes.
-	minKey = 16
+	// minKeyLen is the least length of a session's secret in bytes.
+	minKeyLen = 16
 	// keepAlivesPerIdle: a link without traffic is tried so often within the
 	// idle timeout.
 	keepAlivesPerIdle = 4
@@ -92,17 +92,17 @@ type Config struct {
 
 // withDefaults returns c with every field set.
 func (c Config) withDefaults() Config {
-	c.MaxFrame = cmp.Or(c.MaxFrame, DefaultMaxFrame)
-	for i, d := range [...]int{DefaultControlWindow, DefaultAppendWindow, DefaultBulkWindow} {
-		c.Window[i] = max(cmp.Or(c.Window[i], d), leastWindow(c.MaxFrame))
+	c.MaxFrame = cmp.Or(c.MaxFrame, defaultMaxFrame)
+	for i, d := range [...]int{defaultControlWindow, defaultAppendWindow, defaultBulkWindow} {
+		c.Window[i] = max(cmp.Or(c.Window[i], d), minFlowWindow(c.MaxFrame))
 	}
-	c.QueueFrames = cmp.Or(c.QueueFrames, DefaultQueueFrames)
-	c.TicketTimeout = cmp.Or(c.TicketTimeout, DefaultTicketTimeout)
-	c.IdleTimeout = cmp.Or(c.IdleTimeout, DefaultIdleTimeout)
-	c.RowInterval = cmp.Or(c.RowInterval, DefaultRowInterval)
-	c.StuckAfter = cmp.Or(c.StuckAfter, DefaultStuckAfter)
-	c.RekeyAfter = cmp.Or(c.RekeyAfter, DefaultRekeyAfter)
-	c.SocketBuffer = cmp.Or(c.SocketBuffer, DefaultSocketBuffer)
+	c.QueueFrames = cmp.Or(c.QueueFrames, defaultQueueFrames)
+	c.TicketTimeout = cmp.Or(c.TicketTimeout, defaultTicketTimeout)
+	c.IdleTimeout = cmp.Or(c.IdleTimeout, defaultIdleTimeout)
+	c.RowInterval = cmp.Or(c.RowInterval, defaultRowInterval)
+	c.StuckAfter = cmp.Or(c.StuckAfter, defaultStuckAfter)
+	c.RekeyAfter = cmp.Or(c.RekeyAfter, defaultRekeyAfter)
+	c.SocketBuffer = cmp.Or(c.SocketBuffer, defaultSocketBuffer)
 	c.MaxDatagram = cmp.Or(c.MaxDatagram, maxDatagram)
 	return c
 }
@@ -111,11 +111,11 @@ func (c Config) withDefaults() Config {
 // patch. The patch's bytes count as part of the frame.
 const maxFrameHeader = 64
 
-// leastWindow takes the largest frame although credit below one part in
+// minFlowWindow takes the largest frame although credit below one part in
 // creditGrain is not stated.
-func leastWindow(maxFrame int) int {
+func minFlowWindow(maxFrame int) int {
 	n := maxFrame + maxFrameHeader
-	return n + n/(creditGrain-1) + 1
+	return n + n/(creditGranularity-1) + 1
 }
 
 // Validate lists all faults.
@@ -140,7 +140,7 @@ func (c *Config) Validate() error {
 	}
 	fault(c.MaxDatagram != 0 && (c.MaxDatagram < minDatagram || c.MaxDatagram > maxDatagram),
 		"MaxDatagram is %d: between %d and %d", c.MaxDatagram, minDatagram, maxDatagram)
-	fault(c.RekeyAfter > hardRekey, "RekeyAfter is %d: at most %d", c.RekeyAfter, hardRekey)
+	fault(c.RekeyAfter > maxPacketsPerKey, "RekeyAfter is %d: at most %d", c.RekeyAfter, maxPacketsPerKey)
 	fault(c.SocketBuffer < 0, "SocketBuffer is %d: negative", c.SocketBuffer)
 	fault(c.Priority < 0 || c.Priority > MaxPriority, "Priority is %d: between 0 and %d", c.Priority, MaxPriority)
 	if len(errs) == 0 {
@@ -171,8 +171,8 @@ func (s *Session) Validate() error {
 		errs = append(errs, fmt.Errorf("address %v cannot be sent to: give the peer's host and port", s.Addr))
 	}
 	for name, k := range map[string][]byte{"SendKey": s.SendKey, "RecvKey": s.RecvKey} {
-		if len(k) < minKey {
-			errs = append(errs, fmt.Errorf("%s has %d bytes: at least %d", name, len(k), minKey))
+		if len(k) < minKeyLen {
+			errs = append(errs, fmt.Errorf("%s has %d bytes: at least %d", name, len(k), minKeyLen))
 		}
 	}
 	if s.SendIndex == 0 || s.RecvIndex == 0 {

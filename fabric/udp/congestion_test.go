@@ -37,62 +37,62 @@ func TestRTTEstimate(t *testing.T) {
 func reno() *newReno {
 	c := &newReno{}
 	c.init()
-	c.limited = true
+	c.windowLimited = true
 	return c
 }
 
-func TestSlowStartDoubles(t *testing.T) {
+func TestSlowStartDoublesWindow(t *testing.T) {
 	c := reno()
 	w := c.window
 	for range w / minDatagram {
-		c.sent(minDatagram)
+		c.onSent(minDatagram)
 	}
 	for range w / minDatagram {
-		c.acked(minDatagram, 1, 1<<40)
+		c.onAcked(minDatagram, 1, 1<<40)
 	}
 	if c.window != 2*w || c.inFlight != 0 {
 		t.Errorf("window %d after one round trip of slow start from %d, %d in flight", c.window, w, c.inFlight)
 	}
 }
 
-// TestOneHalvingPerRoundTrip: "no reduction [...] for losses of packets sent
+// TestWindowHalvesOncePerRoundTrip: "no reduction [...] for losses of packets sent
 // before recovery began" (RFC 9002 §7.3.2).
-func TestOneHalvingPerRoundTrip(t *testing.T) {
+func TestWindowHalvesOncePerRoundTrip(t *testing.T) {
 	c := reno()
 	c.window = 100_000
-	c.congested(10, 20)
-	if c.window != 50_000 || c.slow != 50_000 {
-		t.Fatalf("window %d, threshold %d", c.window, c.slow)
+	c.onLoss(10, 20)
+	if c.window != 50_000 || c.ssthresh != 50_000 {
+		t.Fatalf("window %d, threshold %d", c.window, c.ssthresh)
 	}
-	c.congested(15, 21)
-	c.congested(20, 22)
+	c.onLoss(15, 21)
+	c.onLoss(20, 22)
 	if c.window != 50_000 {
 		t.Errorf("window %d: halved twice in one round trip", c.window)
 	}
-	c.acked(minDatagram, 18, 1<<40)
+	c.onAcked(minDatagram, 18, 1<<40)
 	if c.window != 50_000 {
 		t.Errorf("window %d: grew in recovery", c.window)
 	}
-	c.congested(25, 30)
+	c.onLoss(25, 30)
 	if c.window != 25_000 {
 		t.Errorf("window %d: a new loss was not answered", c.window)
 	}
 	for range 20 {
-		c.congested(c.recovery+1, c.recovery+2)
+		c.onLoss(c.recoveryStart+1, c.recoveryStart+2)
 	}
 	if c.window != c.minWindow() {
 		t.Errorf("window %d, at least %d", c.window, c.minWindow())
 	}
 }
 
-// TestCongestionAvoidance: "increase to the congestion window to at most one
+// TestCongestionAvoidanceAddsOneDatagramPerWindow: "increase to the congestion window to at most one
 // maximum datagram size for each congestion window that is acknowledged"
 // (RFC 9002 §7.3.3).
-func TestCongestionAvoidance(t *testing.T) {
+func TestCongestionAvoidanceAddsOneDatagramPerWindow(t *testing.T) {
 	c := reno()
-	c.window, c.slow = 60_000, 60_000
+	c.window, c.ssthresh = 60_000, 60_000
 	for range 60_000 / minDatagram {
-		c.acked(minDatagram, 1, 1<<40)
+		c.onAcked(minDatagram, 1, 1<<40)
 	}
 	if c.window != 61_200 {
 		t.Errorf("window %d after one window of acks", c.window)
@@ -102,40 +102,40 @@ func TestCongestionAvoidance(t *testing.T) {
 // TestUnusedWindowDoesNotGrow: RFC 9002 §7.8.
 func TestUnusedWindowDoesNotGrow(t *testing.T) {
 	c := reno()
-	c.limited = false
+	c.windowLimited = false
 	w := c.window
 	for range 1000 {
-		c.acked(minDatagram, 1, 1<<40)
+		c.onAcked(minDatagram, 1, 1<<40)
 	}
 	if c.window != w {
 		t.Errorf("window %d without being used", c.window)
 	}
-	c.limited = true
+	c.windowLimited = true
 	for range 1000 {
-		c.acked(minDatagram, 1, 30_000)
+		c.onAcked(minDatagram, 1, 30_000)
 	}
 	if c.window > 30_000+minDatagram {
 		t.Errorf("window %d beyond what the receiver takes", c.window)
 	}
 }
 
-// TestPacing: a window leaves spread over its round trip, or half of it in slow start.
-func TestPacing(t *testing.T) {
+// TestPacingSpreadsWindowOverRoundTrip: a window leaves spread over its round trip, or half of it in slow start.
+func TestPacingSpreadsWindowOverRoundTrip(t *testing.T) {
 	const window, rtt = 1 << 20, 100 * ms
 	for slow, most := range map[uint64]uint64{window: window * 3 / 2, 2 * window: window * 9 / 4} {
 		c := reno()
-		c.window, c.slow = window, slow
+		c.window, c.ssthresh = window, slow
 		sent, now := uint64(0), int64(1)
 		for now < rtt {
 			c.refill(now, rtt, c.window, minDatagram)
-			if wait := c.paceDelay(minDatagram, rtt, c.window); wait > 0 {
+			if wait := c.pacingDelay(minDatagram, rtt, c.window); wait > 0 {
 				now += wait
 				continue
 			}
 			if now < rtt/10 && sent > most/5 {
 				t.Fatalf("%d bytes of a window of %d in a tenth of a round trip", sent, window)
 			}
-			c.sent(minDatagram)
+			c.onSent(minDatagram)
 			sent += minDatagram
 		}
 		if sent < most*2/3 || sent > most {
@@ -144,9 +144,9 @@ func TestPacing(t *testing.T) {
 	}
 }
 
-// TestPacingIsNeverStuck: whatever the window and round trip, a datagram may
+// TestPacingNeverBlocksForever: whatever the window and round trip, a datagram may
 // leave some time.
-func TestPacingIsNeverStuck(t *testing.T) {
+func TestPacingNeverBlocksForever(t *testing.T) {
 	for _, rtt := range []int64{0, 1, ms, 100 * ms, 5000 * ms} {
 		for _, window := range []uint64{minDatagram, 12_000, 1 << 24} {
 			for _, datagram := range []int{minDatagram, 9000, maxDatagram} {
@@ -154,10 +154,10 @@ func TestPacingIsNeverStuck(t *testing.T) {
 				c.window = window
 				now := int64(1)
 				c.refill(now, rtt, window, datagram)
-				c.sent(1 << 30)
+				c.onSent(1 << 30)
 				c.budget = 0
 				for tries := 0; ; tries++ {
-					wait := c.paceDelay(uint64(datagram), rtt, window)
+					wait := c.pacingDelay(uint64(datagram), rtt, window)
 					if wait == 0 {
 						break
 					}
@@ -178,7 +178,7 @@ func flood(n *simNode, until int64) {
 	more = func() {
 		for n.send(fabric.LaneAppend, 1000, 20) {
 		}
-		n.settleDown()
+		n.step()
 		if n.s.now < until {
 			n.s.after(2*time.Millisecond, more)
 		}
@@ -186,18 +186,18 @@ func flood(n *simNode, until int64) {
 	n.s.at(n.s.now+1, more)
 }
 
-// TestPeerListensLate: what a peer has missed because it did not listen yet is no
+// TestLossBeforeLinkIsUpIsNotCongestion: what a peer has missed because it did not listen yet is no
 // congestion. A window that was halved for it grows by one datagram per round trip, and a
 // large value takes seconds on a far link.
-func TestPeerListensLate(t *testing.T) {
+func TestLossBeforeLinkIsUpIsNotCongestion(t *testing.T) {
 	const size, count = 30_000, 16
 	took := func(plant func(*newReno)) time.Duration {
 		s := newSim(7, t.Errorf)
-		a, b := simPair(s, simFaults{delay: 50 * time.Millisecond}, func(c *linkConfig) { c.windows, c.top = [3]int{1 << 20, 1 << 20, 1 << 20}, 1472 })
-		b.mute = true
+		a, b := simPair(s, simFaults{delay: 50 * time.Millisecond}, func(c *linkConfig) { c.windows, c.maxDatagram = [3]int{1 << 20, 1 << 20, 1 << 20}, 1472 })
+		b.crashed = true
 		s.at(500*ms, func() {
-			b.mute = false
-			b.settleDown()
+			b.crashed = false
+			b.step()
 		})
 		s.run(2000 * ms)
 		plant(&a.l.cc)
@@ -205,7 +205,7 @@ func TestPeerListensLate(t *testing.T) {
 			for range count {
 				a.send(fabric.LaneAppend, size, 0)
 			}
-			a.settleDown()
+			a.step()
 		})
 		begin := s.now
 		for b.got < size*count && s.now < begin+10_000*ms {
@@ -217,19 +217,19 @@ func TestPeerListensLate(t *testing.T) {
 	if d := took(func(*newReno) {}); d > bound {
 		t.Errorf("%d bytes took %v, want at most %v", size*count, d, bound)
 	}
-	if d := took(func(c *newReno) { c.congested(c.recovery+1, c.recovery+2) }); d < 2*bound {
+	if d := took(func(c *newReno) { c.onLoss(c.recoveryStart+1, c.recoveryStart+2) }); d < 2*bound {
 		t.Errorf("%d bytes took %v although losses counted while the peer did not listen", size*count, d)
 	}
 }
 
-// TestSlowStartLeavesQueueShort: slow start finds a narrow link and does not fill the queue
+// TestSlowStartDoesNotFillBottleneckQueue: slow start finds a narrow link and does not fill the queue
 // in front of it, where urgent frames wait.
-func TestSlowStartLeavesQueueShort(t *testing.T) {
+func TestSlowStartDoesNotFillBottleneckQueue(t *testing.T) {
 	const rate, delay = 10e6 / 8, 50 * time.Millisecond
 	resent := func(plant func(*simNode)) uint64 {
 		s := newSim(8, t.Errorf)
 		a, _ := simPair(s, simFaults{delay: delay, rate: rate, queue: rate / 5, mtu: 1472}, func(c *linkConfig) {
-			c.windows, c.top = [3]int{1 << 20, 8 << 20, 1 << 20}, 1472
+			c.windows, c.maxDatagram = [3]int{1 << 20, 8 << 20, 1 << 20}, 1472
 		})
 		a.plant = plant
 		s.run(1000 * ms)
@@ -243,14 +243,14 @@ func TestSlowStartLeavesQueueShort(t *testing.T) {
 	if n := resent(nil); n > 20 {
 		t.Errorf("%d datagrams were lost in a queue of 0.2 s", n)
 	}
-	if n := resent(func(n *simNode) { n.l.cc.queued = false }); n < 50 {
+	if n := resent(func(n *simNode) { n.l.cc.queueDetected = false }); n < 50 {
 		t.Errorf("%d datagrams were lost although slow start did not heed the queue", n)
 	}
 }
 
-// TestPersistentCongestion: RFC 9002 §7.6: when everything over three probe
+// TestPersistentCongestionCollapsesWindow: RFC 9002 §7.6: when everything over three probe
 // timeouts is lost, the window collapses.
-func TestPersistentCongestion(t *testing.T) {
+func TestPersistentCongestionCollapsesWindow(t *testing.T) {
 	s := newSim(5, t.Errorf)
 	a, _ := simPair(s, simFaults{delay: 20 * time.Millisecond, rate: 5e6, queue: 100_000}, nil)
 	s.run(200e6)
@@ -265,7 +265,7 @@ func TestPersistentCongestion(t *testing.T) {
 		s.run(s.now + ms)
 		lowest = min(lowest, a.l.cc.window)
 	}
-	if lowest > 2*a.l.cc.segment || lowest >= before {
+	if lowest > 2*a.l.cc.maxDatagramSize || lowest >= before {
 		t.Errorf("window %d before, never below %d after 900 ms of silence", before, lowest)
 	}
 	s.run(6000e6)
@@ -274,9 +274,9 @@ func TestPersistentCongestion(t *testing.T) {
 	}
 }
 
-// TestLossyPath: random loss that has nothing to do with congestion slows
+// TestThroughputUnderRandomLossMatchesModel: random loss that has nothing to do with congestion slows
 // NewReno down as Mathis et al. say (MSS/RTT · 1.22/√p), and no more than that.
-func TestLossyPath(t *testing.T) {
+func TestThroughputUnderRandomLossMatchesModel(t *testing.T) {
 	s := newSim(6, t.Errorf)
 	a, b := simPair(s, simFaults{delay: 5 * time.Millisecond, loss: 0.01, mtu: 1472}, nil)
 	s.run(300e6)

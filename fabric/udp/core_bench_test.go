@@ -18,7 +18,7 @@ func BenchmarkCore(b *testing.B) {
 }
 
 func benchCore(b *testing.B, frames int) {
-	key := func(k byte) *sealKey {
+	key := func(k byte) *packetKey {
 		x, err := firstKey(bytes.Repeat([]byte{k}, 32), uint64(k))
 		if err != nil {
 			b.Fatal(err)
@@ -29,7 +29,7 @@ func benchCore(b *testing.B, frames int) {
 	make1 := func(peer fabric.MemberID, send, recv byte) *link {
 		l, err := newLink(&linkConfig{
 			peer: peer, incarnation: 1, windows: cfg.Window, maxFrame: cfg.MaxFrame, queueFrames: cfg.QueueFrames,
-			ticketTimeout: 2e9, idleTimeout: 2e9, keepAlive: 5e8, rowInterval: 1e7, rekeyAfter: 1 << 20, top: 65507, burst: 1 << 20,
+			ticketTimeout: 2e9, idleTimeout: 2e9, keepAlive: 5e8, rowInterval: 1e7, rekeyAfter: 1 << 20, maxDatagram: 65507, burst: 1 << 20,
 			sendIndex: uint64(send), recvIndex: uint64(recv), sendKey: key(send), recvKey: key(recv),
 		}, 0)
 		if err != nil {
@@ -50,13 +50,13 @@ func benchCore(b *testing.B, frames int) {
 			if t.count == 0 {
 				return
 			}
-			t.seal()
-			for d := t.rest(); len(d) > 0; d = d[min(t.seg, len(d)):] {
+			t.encrypt()
+			for d := t.unsent(); len(d) > 0; d = d[min(t.seg, len(d)):] {
 				d := d[:min(t.seg, len(d))]
 				var h header
 				parseHeader(d, &h)
 				k := to.recvKeys.forGen(h.gen)
-				p, ok := k.open(d, h.number, &nonce)
+				p, ok := k.decrypt(d, h.number, &nonce)
 				if !ok || to.receive(now, &h, k, p, true, &ev) != accepted {
 					b.Fatal("refused")
 				}

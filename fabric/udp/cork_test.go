@@ -9,23 +9,23 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// steady sends a burst and then four small frames every 50 µs over a path with
+// framesPerDatagram sends a burst and then four small frames every 50 µs over a path with
 // round trips of 1 ms, and returns how many share a datagram.
-func steady(t *testing.T, tamper func(*cork)) float64 {
+func framesPerDatagram(t *testing.T, tamper func(*cork)) float64 {
 	s, a, _ := upPair(t, simFaults{delay: 500 * time.Microsecond}, nil)
 	const every, rounds = int64(50 * time.Microsecond), 4000
 	for range 3 {
 		for range 10 {
 			a.send(fabric.LaneAppend, 100, 0)
 		}
-		a.settleDown()
+		a.step()
 	}
 	before := a.l.stats.DatagramsSent
 	for range rounds {
 		for range 4 {
 			a.send(fabric.LaneAppend, 100, 0)
 		}
-		a.settleDown()
+		a.step()
 		tamper(&a.l.cork)
 		s.run(s.now + every)
 	}
@@ -34,19 +34,19 @@ func steady(t *testing.T, tamper func(*cork)) float64 {
 
 // Frames that keep coming go on sharing datagrams where the round trip, for which
 // they wait, is longer than what tells a pause.
-func TestCompanyOnLongPaths(t *testing.T) {
-	if n := steady(t, func(*cork) {}); n < 16 {
+func TestCorkCoalescesFramesOnHighLatencyPath(t *testing.T) {
+	if n := framesPerDatagram(t, func(*cork) {}); n < 16 {
 		t.Errorf("%.1f frames share a datagram", n)
 	}
 	// The control: a link that takes its own wait for a pause of the sender.
-	if n := steady(t, func(c *cork) { c.waited = false }); n > 8 {
+	if n := framesPerDatagram(t, func(c *cork) { c.waited = false }); n > 8 {
 		t.Errorf("%.1f frames share a datagram although the link forgets that they waited", n)
 	}
 }
 
 // "The control lane and rows never wait": a row leaves while content does, and takes
 // it along.
-func TestRowsDoNotWaitForCompany(t *testing.T) {
+func TestCorkDoesNotDelayRows(t *testing.T) {
 	ra, rb := newRecorder(), newRecorder()
 	a, b := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, ra, nil), mustPort(t, Config{Self: 2, Listen: "127.0.0.1:0"}, rb, nil)
 	defer a.Close()

@@ -16,8 +16,8 @@ const deliverBatch = 64
 type deliverer struct {
 	ev     events
 	frames []fabric.Frame
-	// since is when the running handler call began, 0: none runs.
-	since atomic.Int64
+	// callStart is when the running handler call began, 0: none runs.
+	callStart atomic.Int64
 }
 
 func newDeliverer() *deliverer { return &deliverer{frames: make([]fabric.Frame, deliverBatch)} }
@@ -25,7 +25,7 @@ func newDeliverer() *deliverer { return &deliverer{frames: make([]fabric.Frame, 
 // run hands over all that waits. The caller has set busy.
 func (d *deliverer) run(pe *peer) {
 	if d.collect(pe, nil) {
-		d.hand(pe) // until nothing waits: from then on somebody else may have the right
+		d.deliverAll(pe) // until nothing waits: from then on somebody else may have the right
 	}
 }
 
@@ -37,27 +37,27 @@ func (d *deliverer) collect(pe *peer, failed error) bool {
 	defer pe.mu.Unlock()
 	now := pe.port.now()
 	if failed != nil {
-		for _, l := range pe.former {
-			l.violated(now, failed, &d.ev)
+		for _, l := range pe.retired {
+			l.abort(now, failed, &d.ev)
 		}
 		if pe.link != nil {
-			pe.link.violated(now, failed, &d.ev)
+			pe.link.abort(now, failed, &d.ev)
 		}
 	}
-	more := pe.next(now, &d.ev)
+	more := pe.nextEvents(now, &d.ev)
 	pe.transmit(inlineRounds, false)
-	if !more && len(d.ev.settled) > 0 {
-		pe.news(&d.ev)
+	if !more && len(d.ev.resolved) > 0 {
+		pe.notifyAsync(&d.ev)
 	}
 	return more
 }
 
-// hand calls the handler with what was collected, and then with what came
+// deliverAll calls the handler with what was collected, and then with what came
 // meanwhile.
-func (d *deliverer) hand(pe *peer) {
+func (d *deliverer) deliverAll(pe *peer) {
 	for {
 		// Tickets first: a slow Deliver must not hold them up (F2).
-		pe.settle(d.ev.settled)
+		pe.resolve(d.ev.resolved)
 		failed := d.dispatch(pe)
 		if !d.collect(pe, failed) {
 			return
@@ -85,7 +85,7 @@ func (d *deliverer) dispatch(pe *peer) error {
 				flush()
 				return err
 			}
-			n = d.voids(pe, n, n+k)
+			n = d.replaceVoids(pe, n, n+k)
 			if n == len(d.frames) {
 				flush()
 			}
@@ -119,9 +119,9 @@ func (d *deliverer) checkKind(f *fabric.Frame) error {
 	return nil
 }
 
-// voids replaces frames of KindVoid among from..to by gaps; frames before from
+// replaceVoids replaces frames of KindVoid among from..to by gaps; frames before from
 // wait to be delivered. It returns how many wait then.
-func (d *deliverer) voids(pe *peer, from, to int) int {
+func (d *deliverer) replaceVoids(pe *peer, from, to int) int {
 	for i := from; i < to; i++ {
 		f := &d.frames[i]
 		if f.Kind != fabric.KindVoid {

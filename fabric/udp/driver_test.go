@@ -16,10 +16,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// moodyConduit has a socket that is full now and then, and an interface with an
+// faultySocket has a socket that is full now and then, and an interface with an
 // MTU of its own.
-type moodyConduit struct {
-	conduit
+type faultySocket struct {
+	socket
 	full   atomic.Bool
 	fulls  atomic.Int64
 	waits  atomic.Int64
@@ -27,16 +27,16 @@ type moodyConduit struct {
 	broken atomic.Int64 // so many reads fail
 }
 
-func (c *moodyConduit) newSender() sender { return &moodySender{c.conduit.newSender(), c} }
+func (c *faultySocket) newSender() sender { return &faultySender{c.socket.newSender(), c} }
 
-func (c *moodyConduit) newReceiver() receiver { return &moodyReceiver{c.conduit.newReceiver(), c} }
+func (c *faultySocket) newReceiver() receiver { return &faultyReceiver{c.socket.newReceiver(), c} }
 
-type moodySender struct {
+type faultySender struct {
 	sender
-	c *moodyConduit
+	c *faultySocket
 }
 
-func (s *moodySender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int, error) {
+func (s *faultySender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int, error) {
 	if m := s.c.mtu.Load(); m > 0 && int64(seg) > m {
 		return 0, errTooBig
 	}
@@ -54,20 +54,20 @@ func (s *moodySender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int
 	return s.sender.send(b, seg, to, wait)
 }
 
-type moodyReceiver struct {
+type faultyReceiver struct {
 	receiver
-	c *moodyConduit
+	c *faultySocket
 }
 
-func (r *moodyReceiver) recv(b []byte, wait bool) (int, int, netip.AddrPort, error) {
+func (r *faultyReceiver) recv(b []byte, wait bool) (int, int, netip.AddrPort, error) {
 	if r.c.broken.Add(-1) >= 0 {
 		return 0, 0, netip.AddrPort{}, errors.New("the kernel is in a mood")
 	}
 	return r.receiver.recv(b, wait)
 }
 
-// moodyPair is a pair whose member a has a moody conduit.
-func moodyPair(t *testing.T, edit func(*Config)) (*pair, *moodyConduit) {
+// faultyPair is a pair whose member a has a moody conduit.
+func faultyPair(t *testing.T, edit func(*Config)) (*pair, *faultySocket) {
 	t.Helper()
 	p := &pair{ha: newRecorder(), hb: newRecorder(), net: newTestNet(1)}
 	cfg := Config{Self: idA, Listen: "127.0.0.1:0"}
@@ -79,7 +79,7 @@ func moodyPair(t *testing.T, edit func(*Config)) (*pair, *moodyConduit) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &moodyConduit{conduit: c}
+	m := &faultySocket{socket: c}
 	p.a = newPort(&full, p.ha, m)
 	t.Cleanup(func() { p.a.Close() })
 	cfg.Self = idB
@@ -90,10 +90,10 @@ func moodyPair(t *testing.T, edit func(*Config)) (*pair, *moodyConduit) {
 	return p, m
 }
 
-// TestFullSocket: Send does not wait for room in the socket buffer, the pump
+// TestFullSocketBufferLosesNoFrames: Send does not wait for room in the socket buffer, the pump
 // does; nothing is lost or doubled.
-func TestFullSocket(t *testing.T) {
-	p, m := moodyPair(t, func(c *Config) { c.MaxDatagram = minDatagram })
+func TestFullSocketBufferLosesNoFrames(t *testing.T) {
+	p, m := faultyPair(t, func(c *Config) { c.MaxDatagram = minDatagram })
 	const n = 300
 	for i := range n {
 		m.full.Store(i%10 < 5)
@@ -119,9 +119,9 @@ func TestFullSocket(t *testing.T) {
 	}
 }
 
-// TestInterfaceShrinks: the kernel refuses the size that was in use.
-func TestInterfaceShrinks(t *testing.T) {
-	p, m := moodyPair(t, nil)
+// TestDatagramSizeFollowsInterfaceMTU: the kernel refuses the size that was in use.
+func TestDatagramSizeFollowsInterfaceMTU(t *testing.T) {
+	p, m := faultyPair(t, nil)
 	pe := p.a.peers.Load().byID[idB]
 	size := func() int {
 		pe.mu.Lock()
@@ -141,16 +141,16 @@ func TestInterfaceShrinks(t *testing.T) {
 	}
 }
 
-// TestReadErrors: a socket that fails now and then is read again.
-func TestReadErrors(t *testing.T) {
-	p, m := moodyPair(t, nil)
+// TestReaderSurvivesReadErrors: a socket that fails now and then is read again.
+func TestReaderSurvivesReadErrors(t *testing.T) {
+	p, m := faultyPair(t, nil)
 	m.broken.Store(5)
 	p.exchange(t, "through")
 	p.ha.await(t, "errors happened", func() bool { return m.broken.Load() < 0 })
 }
 
-// TestWildcardSocket: one socket for both families.
-func TestWildcardSocket(t *testing.T) {
+// TestWildcardSocketServesIPv4AndIPv6: one socket for both families.
+func TestWildcardSocketServesIPv4AndIPv6(t *testing.T) {
 	h := newRecorder()
 	center := mustPort(t, Config{Self: 1, Listen: ":0"}, h, nil)
 	defer center.Close()
@@ -180,12 +180,12 @@ func TestWildcardSocket(t *testing.T) {
 	}
 }
 
-// TestOffloadFallback: without UDP_SEGMENT a batch leaves one by one.
-func TestOffloadFallback(t *testing.T) {
+// TestDeliveryWithAndWithoutOffload: without UDP_SEGMENT a batch leaves one by one.
+func TestDeliveryWithAndWithoutOffload(t *testing.T) {
 	for _, off := range []bool{false, true} {
 		t.Run(fmt.Sprintf("disabled=%v", off), func(t *testing.T) {
 			p := newPair(t, func(c *Config) { c.DisableOffload, c.MaxDatagram = off, 1400 })
-			if got := p.a.info.segments; got && off || !got && !off && offload() {
+			if got := p.a.info.gso; got && off || !got && !off && gsoSupported() {
 				t.Errorf("segments %v", got)
 			}
 			for i := range 20 {
@@ -198,8 +198,8 @@ func TestOffloadFallback(t *testing.T) {
 	}
 }
 
-// TestSpin: a polling reader delivers and ends like any other.
-func TestSpin(t *testing.T) {
+// TestSpinningReaderDeliversAndExits: a polling reader delivers and ends like any other.
+func TestSpinningReaderDeliversAndExits(t *testing.T) {
 	p := newPair(t, func(c *Config) { c.Spin = 30 * time.Microsecond })
 	for i := range 50 {
 		p.exchange(t, fmt.Sprint("round ", i))
@@ -210,9 +210,9 @@ func TestSpin(t *testing.T) {
 	p.hb.await(t, "b hears of it", func() bool { return !p.hb.isUp() })
 }
 
-// TestEverythingAtOnce: everything at once, from many goroutines: the race detector
+// TestConcurrentUseKeepsFrameOrder: everything at once, from many goroutines: the race detector
 // and F1 watch.
-func TestEverythingAtOnce(t *testing.T) {
+func TestConcurrentUseKeepsFrameOrder(t *testing.T) {
 	p := newPairOf(t, func(c *Config) {
 		c.IdleTimeout, c.TicketTimeout, c.StuckAfter = 500*time.Millisecond, 500*time.Millisecond, time.Millisecond
 		c.MaxFrame = 32 << 10
@@ -307,7 +307,7 @@ func (o *orderCheck) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 }
 
 func (o *orderCheck) due(lane fabric.Lane, link, count uint64) {
-	if want := max(o.next[lane], firstLink); link != want {
+	if want := max(o.next[lane], firstLinkSeq); link != want {
 		o.t.Errorf("F1: frame %d of the %v lane where %d is due", link, lane, want)
 	}
 	o.next[lane] = link + count

@@ -14,24 +14,24 @@ var (
 	// ErrStaleSession: the session is of an older incarnation of the peer, or
 	// its keys were used before.
 	ErrStaleSession = errors.New("stale session")
-	// ErrNoAnswer: nothing was heard from the peer for the idle timeout.
-	ErrNoAnswer = errors.New("no answer")
-	// ErrNarrow: the path carries small datagrams only.
-	ErrNarrow = errors.New("no datagrams of the base size get through")
-	// ErrOneWay: the peer is heard, and does not hear this member.
-	ErrOneWay = errors.New("peer does not hear this member")
-	// ErrGateShut: the upper layer forbids traffic with the peer.
-	ErrGateShut = errors.New("held back until the peer's own URL answers")
-	// ErrPeerClosed: the peer ended the session.
-	ErrPeerClosed = errors.New("closed by the peer")
-	// ErrProtocol: the peer broke the protocol; only a new session helps.
-	ErrProtocol = errors.New("peer broke the protocol")
-	// ErrReplaced: the session was replaced by a newer one.
-	ErrReplaced = errors.New("session replaced")
-	// ErrDisconnected: Disconnect was called.
-	ErrDisconnected = errors.New("disconnected")
-	// ErrNotYetUp: the session is new and the path not yet probed.
-	ErrNotYetUp = errors.New("path not yet probed")
+	// errNoResponse: nothing was heard from the peer for the idle timeout.
+	errNoResponse = errors.New("no answer")
+	// errPathMTU: the path carries small datagrams only.
+	errPathMTU = errors.New("no datagrams of the base size get through")
+	// errOneWay: the peer is heard, and does not hear this member.
+	errOneWay = errors.New("peer does not hear this member")
+	// errGateClosed: the upper layer forbids traffic with the peer.
+	errGateClosed = errors.New("held back until the peer's own URL answers")
+	// errPeerClosed: the peer ended the session.
+	errPeerClosed = errors.New("closed by the peer")
+	// errProtocol: the peer broke the protocol; only a new session helps.
+	errProtocol = errors.New("peer broke the protocol")
+	// errReplaced: the session was replaced by a newer one.
+	errReplaced = errors.New("session replaced")
+	// errDisconnected: Disconnect was called.
+	errDisconnected = errors.New("disconnected")
+	// errNotYetUp: the session is new and the path not yet probed.
+	errNotYetUp = errors.New("path not yet probed")
 )
 
 // ErrPriority is why New fails where datagrams cannot have Config.Priority.

@@ -29,15 +29,15 @@ type event struct {
 // events is what one step of a link produced: in order what concerns the peer,
 // and the tickets that were settled. Its owner reuses it.
 type events struct {
-	list    []event
-	settled []fabric.Resolution
-	rows    []byte // copies of rows
+	list     []event
+	resolved []fabric.Resolution
+	rows     []byte // copies of rows
 }
 
 func (e *events) reset() {
 	clear(e.list) // do not keep what the bytes belong to
-	clear(e.settled)
-	e.list, e.settled, e.rows = e.list[:0], e.settled[:0], e.rows[:0]
+	clear(e.resolved)
+	e.list, e.resolved, e.rows = e.list[:0], e.resolved[:0], e.rows[:0]
 }
 
 func (e *events) frames(lane fabric.Lane, data []byte, link uint64, count int) {
@@ -48,7 +48,7 @@ func (e *events) gap(g fabric.Gap) { e.list = append(e.list, event{kind: eventGa
 
 // rowOnly: all that there is for the handler is a row.
 func (e *events) rowOnly() bool {
-	return len(e.list) == 1 && e.list[0].kind == eventRow && len(e.settled) == 0
+	return len(e.list) == 1 && e.list[0].kind == eventRow && len(e.resolved) == 0
 }
 
 func (e *events) row(b []byte) { e.list = append(e.list, event{kind: eventRow, data: b}) }

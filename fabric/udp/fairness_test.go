@@ -119,8 +119,8 @@ func fair(ours, tcp, lost float64) error {
 	return nil
 }
 
-// TestNoRaceSharesWithTCP: next to TCP neither starves, and the bottleneck is used.
-func TestNoRaceSharesWithTCP(t *testing.T) {
+// TestNoRaceSharesBottleneckWithTCP: next to TCP neither starves, and the bottleneck is used.
+func TestNoRaceSharesBottleneckWithTCP(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		queue int
@@ -145,9 +145,9 @@ func TestNoRaceSharesWithTCP(t *testing.T) {
 	}
 }
 
-// TestNoRaceSharingCheckerSeesCollapse plants a sender without congestion control.
-func TestNoRaceSharingCheckerSeesCollapse(t *testing.T) {
-	if err := fair(share(t, 1, 50_000, 10*time.Millisecond, func(n *simNode) { n.reckless = true })); err == nil {
+// TestNoRaceFairnessCheckDetectsUncontrolledSender plants a sender without congestion control.
+func TestNoRaceFairnessCheckDetectsUncontrolledSender(t *testing.T) {
+	if err := fair(share(t, 1, 50_000, 10*time.Millisecond, func(n *simNode) { n.noCongestionControl = true })); err == nil {
 		t.Error("a sender without congestion control passes for fair")
 	}
 }

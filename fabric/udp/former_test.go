@@ -8,13 +8,13 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// numbered remembers in which order frames and gaps of the append lane came.
-type numbered struct {
+// sequenceRecorder remembers in which order frames and gaps of the append lane came.
+type sequenceRecorder struct {
 	*recorder
 	log []string
 }
 
-func (n *numbered) Deliver(from fabric.MemberID, frames []fabric.Frame) {
+func (n *sequenceRecorder) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	n.note(func() {
 		for i := range frames {
 			n.log = append(n.log, fmt.Sprintf("frame %d", frames[i].Link))
@@ -23,7 +23,7 @@ func (n *numbered) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	n.recorder.Deliver(from, frames)
 }
 
-func (n *numbered) Gap(from fabric.MemberID, g fabric.Gap) {
+func (n *sequenceRecorder) Gap(from fabric.MemberID, g fabric.Gap) {
 	n.note(func() { n.log = append(n.log, fmt.Sprintf("gap %d+%d", g.First, g.Count)) })
 	n.recorder.Gap(from, g)
 }
@@ -64,7 +64,7 @@ func (p *pair) tryToSend(t *testing.T, last *uint64) {
 		pe.mu.Lock()
 		defer pe.mu.Unlock()
 		up = pe.link.phase == phaseUp
-		return up || pe.link.answered
+		return up || pe.link.probeAcked
 	})
 	if up {
 		*last++
@@ -73,7 +73,7 @@ func (p *pair) tryToSend(t *testing.T, last *uint64) {
 }
 
 // checkLog: each event starts where the one before it ended (fabric.Gap).
-func (n *numbered) checkLog(t *testing.T, last uint64) {
+func (n *sequenceRecorder) checkLog(t *testing.T, last uint64) {
 	next := uint64(1)
 	for _, s := range n.log {
 		first, count := uint64(0), uint64(1)
@@ -91,15 +91,15 @@ func (n *numbered) checkLog(t *testing.T, last uint64) {
 	}
 }
 
-// stuck is a pair whose b is in the handler with frame 1.
-func stuck(t *testing.T) (p *pair, n *numbered, release func()) {
+// blockedPair is a pair whose b is in the handler with frame 1.
+func blockedPair(t *testing.T) (p *pair, n *sequenceRecorder, release func()) {
 	wait := make(chan struct{})
 	p = newPairOf(t, nil, func(r *recorder, peer fabric.MemberID) fabric.Handler {
 		if peer != idA {
 			return r
 		}
 		r.block[idA] = wait
-		n = &numbered{recorder: r}
+		n = &sequenceRecorder{recorder: r}
 		return n
 	})
 	p.sendAcked(t, 1)
@@ -109,11 +109,11 @@ func stuck(t *testing.T) (p *pair, n *numbered, release func()) {
 	}
 }
 
-// TestSessionsWhileTheHandlerIsBusy: the handler is in a call while the sessions with
+// TestSessionsReplacedDuringHandlerCallKeepOrder: the handler is in a call while the sessions with
 // its peer are replaced. What it hears afterwards goes on where it was (fabric.Gap).
-func TestSessionsWhileTheHandlerIsBusy(t *testing.T) {
+func TestSessionsReplacedDuringHandlerCallKeepOrder(t *testing.T) {
 	t.Run("the peer restarts", func(t *testing.T) {
-		p, n, release := stuck(t)
+		p, n, release := blockedPair(t)
 		p.connect(t, 1, 1, 1)
 		p.bothUp(t)
 		p.sendAcked(t, 2)
@@ -132,9 +132,9 @@ func TestSessionsWhileTheHandlerIsBusy(t *testing.T) {
 		})
 	})
 	t.Run("many sessions", func(t *testing.T) {
-		p, n, release := stuck(t)
+		p, n, release := blockedPair(t)
 		last := uint64(1)
-		for i := range uint64(maxFormer + 3) {
+		for i := range uint64(maxRetiredLinks + 3) {
 			p.connect(t, 1, 1, 1+i)
 			p.tryToSend(t, &last)
 		}
@@ -156,7 +156,7 @@ func TestSessionsWhileTheHandlerIsBusy(t *testing.T) {
 		p.hb.note(func() { n.checkLog(t, last) })
 	})
 	t.Run("the newest row", func(t *testing.T) {
-		p, _, release := stuck(t)
+		p, _, release := blockedPair(t)
 		p.connect(t, 1, 1, 1)
 		p.bothUp(t)
 		if err := p.a.Publish(fabric.Row{Owner: idA, Incarnation: 1, Version: 7}, []fabric.MemberID{idB}); err != nil {
@@ -164,7 +164,7 @@ func TestSessionsWhileTheHandlerIsBusy(t *testing.T) {
 		}
 		p.hb.await(t, "the row is there", func() bool { return p.b.Stats(nil)[0].RowsReceived == 1 })
 		last := uint64(1)
-		for i := range uint64(maxFormer + 3) {
+		for i := range uint64(maxRetiredLinks + 3) {
 			p.connect(t, 1, 1, 2+i)
 			p.tryToSend(t, &last)
 		}

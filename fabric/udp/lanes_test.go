@@ -22,15 +22,15 @@ type laneModel struct {
 
 	bodies  map[uint64][]byte // by link sequence, what was accepted
 	tickets map[uint64]string // by link sequence: pending, acked, lost
-	path    []carried
-	arrived []carried // and not acknowledged
-	next    uint64    // link sequence due
+	path    []inTransit
+	arrived []inTransit // and not acknowledged
+	next    uint64      // link sequence due
 	busy    bool
 }
 
-// carried is a piece or a skip on its way.
-type carried struct {
-	p    piece
+// inTransit is a piece or a skip on its way.
+type inTransit struct {
+	p    streamRange
 	data []byte
 	skip bool
 	off  uint64
@@ -38,7 +38,7 @@ type carried struct {
 }
 
 func newLaneModel(t *rapid.T) *laneModel {
-	m := &laneModel{t: t, bodies: make(map[uint64][]byte), tickets: make(map[uint64]string), next: firstLink}
+	m := &laneModel{t: t, bodies: make(map[uint64][]byte), tickets: make(map[uint64]string), next: firstLinkSeq}
 	window := rapid.IntRange(300, 3000).Draw(t, "window")
 	m.out.init(fabric.LaneAppend, window, 20)
 	m.in.init(fabric.LaneAppend, window, 200)
@@ -46,7 +46,7 @@ func newLaneModel(t *rapid.T) *laneModel {
 	if rapid.Bool().Draw(t, "resumed") {
 		start := rapid.Uint64Range(2, 50).Draw(t, "from")
 		m.out.resume(start)
-		m.next = rapid.Uint64Range(firstLink, start).Draw(t, "receiver from")
+		m.next = rapid.Uint64Range(firstLinkSeq, start).Draw(t, "receiver from")
 		m.in.link = m.next
 		for n := m.next; n < start; n++ {
 			m.tickets[n] = "lost"
@@ -55,7 +55,7 @@ func newLaneModel(t *rapid.T) *laneModel {
 	return m
 }
 
-func (m *laneModel) pick(list *[]carried, name string, keep bool) (c carried, ok bool) {
+func (m *laneModel) pick(list *[]inTransit, name string, keep bool) (c inTransit, ok bool) {
 	if len(*list) == 0 {
 		return c, false
 	}
@@ -81,12 +81,12 @@ func (m *laneModel) transmit() {
 		return
 	}
 	b, p := m.out.take(nil, rapid.IntRange(1, 400).Draw(m.t, "piece"))
-	m.path = append(m.path, carried{p: p, data: b[chunkHead:]})
+	m.path = append(m.path, inTransit{p: p, data: b[streamHeaderLen:]})
 }
 
 func (m *laneModel) sendSkip() {
 	if o := &m.out; !o.skipAcked {
-		m.path = append(m.path, carried{skip: true, off: o.skip, link: o.skipLink})
+		m.path = append(m.path, inTransit{skip: true, off: o.skip, link: o.skipLink})
 	}
 }
 
@@ -107,16 +107,16 @@ func (m *laneModel) arrive() {
 		if v := m.in.fits(c.p.offset, len(c.data)); v != accepted {
 			m.t.Fatalf("an honest piece is refused: %v", v)
 		}
-		m.end(m.in.add(c.p.offset, bytes.Clone(c.data), !m.busy, &m.ev))
+		m.must(m.in.add(c.p.offset, bytes.Clone(c.data), !m.busy, &m.ev))
 	}
 	m.arrived = append(m.arrived, c)
 	if !m.busy {
-		m.end(m.in.take(&m.ev, noLimit))
-		m.hear()
+		m.must(m.in.take(&m.ev, noLimit))
+		m.checkEvents()
 	}
 }
 
-func (m *laneModel) end(err error) {
+func (m *laneModel) must(err error) {
 	if err != nil {
 		m.t.Fatalf("F1: an honest stream cannot be read: %v", err)
 	}
@@ -162,8 +162,8 @@ func (m *laneModel) settle(list []fabric.Resolution) {
 	}
 }
 
-// hear checks what was handed over.
-func (m *laneModel) hear() {
+// checkEvents checks what was handed over.
+func (m *laneModel) checkEvents() {
 	frames := make([]fabric.Frame, 3)
 	for i := range m.ev.list {
 		e := &m.ev.list[i]
@@ -207,13 +207,13 @@ func (m *laneModel) check() {
 	}
 }
 
-// rest lets everything come to its end.
-func (m *laneModel) rest() {
+// drain lets everything come to its end.
+func (m *laneModel) drain() {
 	m.busy = false
 	for range 10_000 {
 		m.in.release()
-		m.end(m.in.take(&m.ev, noLimit))
-		m.hear()
+		m.must(m.in.take(&m.ev, noLimit))
+		m.checkEvents()
 		m.in.release()
 		m.out.limit = max(m.out.limit, m.in.grant())
 		if len(m.path) == 0 && len(m.arrived) == 0 && !m.out.pending() && m.out.skipAcked {
@@ -226,17 +226,17 @@ func (m *laneModel) rest() {
 		}
 		for m.out.pending() {
 			b, p := m.out.take(nil, 300)
-			m.path = append(m.path, carried{p: p, data: b[chunkHead:]})
+			m.path = append(m.path, inTransit{p: p, data: b[streamHeaderLen:]})
 		}
 		m.sendSkip()
 		for _, c := range m.path {
 			if c.skip {
 				m.in.skipTo(c.off, c.link)
 			} else {
-				m.end(m.in.add(c.p.offset, c.data, true, &m.ev))
+				m.must(m.in.add(c.p.offset, c.data, true, &m.ev))
 			}
-			m.end(m.in.take(&m.ev, noLimit))
-			m.hear()
+			m.must(m.in.take(&m.ev, noLimit))
+			m.checkEvents()
 		}
 		for _, c := range append(m.path, m.arrived...) {
 			if c.skip {
@@ -257,8 +257,8 @@ func (m *laneModel) rest() {
 	}
 }
 
-// TestLanes drives a lane's two halves through every order of events.
-func TestLanes(t *testing.T) {
+// TestLaneDeliversInOrderUnderRandomEvents drives a lane's two halves through every order of events.
+func TestLaneDeliversInOrderUnderRandomEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newLaneModel(t)
 		t.Repeat(map[string]func(*rapid.T){
@@ -278,8 +278,8 @@ func TestLanes(t *testing.T) {
 			"return": func(*rapid.T) {
 				m.busy = false
 				m.in.release()
-				m.end(m.in.take(&m.ev, rapid.IntRange(1, 5).Draw(t, "limit")))
-				m.hear()
+				m.must(m.in.take(&m.ev, rapid.IntRange(1, 5).Draw(t, "limit")))
+				m.checkEvents()
 				m.in.release()
 			},
 			"": func(*rapid.T) {
@@ -287,13 +287,13 @@ func TestLanes(t *testing.T) {
 				m.check()
 			},
 		})
-		m.rest()
+		m.drain()
 	})
 }
 
-// TestSendRing: a frame that wraps around the ring's end comes out whole, and
+// TestSendRingWrapsAndGrows: a frame that wraps around the ring's end comes out whole, and
 // growing keeps what is in it.
-func TestSendRing(t *testing.T) {
+func TestSendRingWrapsAndGrows(t *testing.T) {
 	var l sendLane
 	l.init(fabric.LaneBulk, 1<<16, 1000)
 	l.limit = 1 << 40
@@ -307,22 +307,22 @@ func TestSendRing(t *testing.T) {
 		want = fabric.AppendFrame(want, &h, nil, body)
 		for l.pending() && i%5 > 0 {
 			b, p := l.take(nil, 1000)
-			got = append(got, b[chunkHead:]...)
+			got = append(got, b[streamHeaderLen:]...)
 			l.onAcked(p, 0, 1, nil)
 		}
 	}
 	for l.pending() {
 		b, _ := l.take(nil, 1000)
-		got = append(got, b[chunkHead:]...)
+		got = append(got, b[streamHeaderLen:]...)
 	}
 	if !bytes.Equal(got, want) {
 		t.Errorf("%d bytes came out, %d went in", len(got), len(want))
 	}
 }
 
-// TestQueueBounds: bytes, frames and the receiver's credit each bound a lane
+// TestSendLaneEnforcesQueueLimits: bytes, frames and the receiver's credit each bound a lane
 // (F3).
-func TestQueueBounds(t *testing.T) {
+func TestSendLaneEnforcesQueueLimits(t *testing.T) {
 	fill := func(bound, frames int, limit uint64, size int) int {
 		var l sendLane
 		l.init(fabric.LaneAppend, bound, frames)
@@ -331,7 +331,7 @@ func TestQueueBounds(t *testing.T) {
 		for n := 0; ; n++ {
 			h := fabric.Header{Kind: fabric.KindData, Lane: fabric.LaneAppend}
 			if !l.accept(&h, nil, make([]byte, size), 0, 0, &scratch) {
-				if l.stats.NoCredit != 1 || l.link != uint64(n)+firstLink {
+				if l.stats.NoCredit != 1 || l.link != uint64(n)+firstLinkSeq {
 					t.Errorf("after %d frames: %d refusals counted, next frame is %d", n, l.stats.NoCredit, l.link)
 				}
 				return n
@@ -354,8 +354,8 @@ func TestQueueBounds(t *testing.T) {
 	}
 }
 
-// TestEventParse: frames of a run are checked against what is due.
-func TestEventParse(t *testing.T) {
+// TestEventParseValidatesFrames: frames of a run are checked against what is due.
+func TestEventParseValidatesFrames(t *testing.T) {
 	var data []byte
 	for link := uint64(5); link < 10; link++ {
 		data = fabric.AppendFrame(data, &fabric.Header{Kind: fabric.KindData, Lane: fabric.LaneBulk, Link: link}, []byte("p"), fmt.Append(nil, link))

@@ -26,27 +26,27 @@ func (l *link) digest() uint64 {
 	return h.Sum64()
 }
 
-// liar is a peer that holds the right keys and sends what it likes.
-type liar struct {
+// maliciousPeer is a peer that holds the right keys and sends what it likes.
+type maliciousPeer struct {
 	t      *testing.T
 	s      *sim
 	victim *simNode
 	number uint64
 }
 
-func newLiar(t *testing.T) *liar {
+func newMaliciousPeer(t *testing.T) *maliciousPeer {
 	s := newSim(1, t.Errorf)
 	a, b := simPair(s, simFaults{delay: time.Millisecond}, nil)
 	s.run(100e6)
 	if b.l.phase != phaseUp {
 		t.Fatal("link is not up")
 	}
-	a.mute = true
-	return &liar{t: t, s: s, victim: b, number: b.l.rcvd.next}
+	a.crashed = true
+	return &maliciousPeer{t: t, s: s, victim: b, number: b.l.rcvd.next}
 }
 
-// say sends one payload.
-func (x *liar) say(payload []byte) verdict {
+// send sends one payload.
+func (x *maliciousPeer) send(payload []byte) verdict {
 	l := x.victim.l
 	h := header{number: x.number, index: l.cfg.recvIndex}
 	x.number++
@@ -67,8 +67,8 @@ func ackOf(n uint64) []byte {
 	return append(b, 0, 0)
 }
 
-// TestLies: what no honest peer says is refused whole, and changes nothing.
-func TestLies(t *testing.T) {
+// TestInvalidPacketsChangeNoState: what no honest peer says is refused whole, and changes nothing.
+func TestInvalidPacketsChangeNoState(t *testing.T) {
 	window := uint64(64 << 10)
 	good := appendSkip(nil, fabric.LaneControl, 0, 1)
 	row := fabric.AppendRow(nil, &fabric.Row{Owner: 1, Incarnation: 1, Version: 1})
@@ -95,15 +95,15 @@ func TestLies(t *testing.T) {
 		"good, then bad":                append(bytes.Clone(good), 99),
 	} {
 		t.Run(name, func(t *testing.T) {
-			x := newLiar(t)
+			x := newMaliciousPeer(t)
 			before := x.victim.l.digest()
-			if v := x.say(lie); v != badContent {
-				t.Errorf("%v, want %v", v, badContent)
+			if v := x.send(lie); v != protocolViolation {
+				t.Errorf("%v, want %v", v, protocolViolation)
 			}
 			if x.victim.l.digest() != before {
 				t.Error("the state has changed")
 			}
-			if v := x.say(good); v != accepted {
+			if v := x.send(good); v != accepted {
 				t.Errorf("afterwards the truth is refused: %v", v)
 			}
 			if x.victim.l.digest() == before {
@@ -113,8 +113,8 @@ func TestLies(t *testing.T) {
 	}
 }
 
-// TestUnreadableStreamEndsTheSession: bytes within the credit that are no frame.
-func TestUnreadableStreamEndsTheSession(t *testing.T) {
+// TestCorruptStreamClosesSession: bytes within the credit that are no frame.
+func TestCorruptStreamClosesSession(t *testing.T) {
 	frame := func(link uint64, lane fabric.Lane, n int) []byte {
 		return fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: link, Lane: lane}, nil, make([]byte, n))
 	}
@@ -125,34 +125,34 @@ func TestUnreadableStreamEndsTheSession(t *testing.T) {
 		"numbered backwards": append(frame(1, fabric.LaneBulk, 5), frame(1, fabric.LaneBulk, 5)...),
 	} {
 		t.Run(name, func(t *testing.T) {
-			x := newLiar(t)
+			x := newMaliciousPeer(t)
 			x.victim.send(fabric.LaneAppend, 10, 0)
-			if v := x.say(stream(fabric.LaneBulk, 0, data)); v != accepted {
+			if v := x.send(stream(fabric.LaneBulk, 0, data)); v != accepted {
 				t.Fatal(v)
 			}
-			if l := x.victim.l; l.phase != phaseDead || !strings.Contains(fmt.Sprint(l.why), ErrProtocol.Error()) {
-				t.Fatalf("phase %d, %v", l.phase, l.why)
+			if l := x.victim.l; l.phase != phaseDead || !strings.Contains(fmt.Sprint(l.downReason), errProtocol.Error()) {
+				t.Fatalf("phase %d, %v", l.phase, l.downReason)
 			}
 			if x.victim.tickets[1].state != "lost" {
 				t.Error("F2: the ticket in flight was not resolved")
 			}
-			if v := x.say([]byte{chunkPing}); v != gateShut {
+			if v := x.send([]byte{chunkPing}); v != gateClosed {
 				t.Errorf("the session goes on: %v", v)
 			}
 		})
 	}
 }
 
-// TestMemoryUnderALiar: holes, skips and packet numbers that cost the liar
+// TestMaliciousPeerCannotExhaustMemory: holes, skips and packet numbers that cost the liar
 // little cost the victim no more than its bounds (F3). check runs after each.
-func TestMemoryUnderALiar(t *testing.T) {
+func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 	t.Run("holes", func(t *testing.T) {
-		x := newLiar(t)
+		x := newMaliciousPeer(t)
 		refused := 0
 		for offset := uint64(2); offset < 60<<10; offset += 2 {
-			switch v := x.say(stream(fabric.LaneControl, offset, []byte{1})); v {
+			switch v := x.send(stream(fabric.LaneControl, offset, []byte{1})); v {
 			case accepted:
-			case noRoom:
+			case bufferFull:
 				refused++
 			default:
 				t.Fatal(v)
@@ -163,12 +163,12 @@ func TestMemoryUnderALiar(t *testing.T) {
 		}
 	})
 	t.Run("skips while the handler is stuck", func(t *testing.T) {
-		x := newLiar(t)
+		x := newMaliciousPeer(t)
 		x.victim.busy = true
 		refused := 0
 		for i := range uint64(100) {
-			x.say(stream(fabric.LaneControl, 10*i+2, []byte{1}))
-			if x.say(appendSkip(nil, fabric.LaneControl, 10*i+2, i+2)) == noRoom {
+			x.send(stream(fabric.LaneControl, 10*i+2, []byte{1}))
+			if x.send(appendSkip(nil, fabric.LaneControl, 10*i+2, i+2)) == bufferFull {
 				refused++
 			}
 		}
@@ -177,39 +177,39 @@ func TestMemoryUnderALiar(t *testing.T) {
 		}
 	})
 	t.Run("a full window while the handler is stuck", func(t *testing.T) {
-		x := newLiar(t)
+		x := newMaliciousPeer(t)
 		x.victim.busy = true
 		for lane, w := range x.victim.l.cfg.windows {
 			for at := 0; at < w; at += 1024 {
-				if v := x.say(stream(fabric.Lane(lane), uint64(at), make([]byte, min(1024, w-at)))); v != accepted {
+				if v := x.send(stream(fabric.Lane(lane), uint64(at), make([]byte, min(1024, w-at)))); v != accepted {
 					t.Fatalf("%d of %d: %v", at, w, v)
 				}
 			}
-			if v := x.say(stream(fabric.Lane(lane), uint64(w), []byte{1})); v != badContent {
+			if v := x.send(stream(fabric.Lane(lane), uint64(w), []byte{1})); v != protocolViolation {
 				t.Errorf("beyond the window: %v", v)
 			}
 		}
 	})
 	t.Run("packet numbers", func(t *testing.T) {
-		x := newLiar(t)
+		x := newMaliciousPeer(t)
 		for range 1000 {
 			x.number += 1 << 40
-			if v := x.say([]byte{chunkPing}); v != accepted {
+			if v := x.send([]byte{chunkPing}); v != accepted {
 				t.Fatal(v)
 			}
 			x.victim.buf.fill(x.victim.l, x.s.now, true)
 		}
 	})
 	t.Run("never an ack", func(t *testing.T) {
-		x := newLiar(t)
-		say := func() { x.say([]byte{chunkPing}) } // it lives, and hears nothing
+		x := newMaliciousPeer(t)
+		say := func() { x.send([]byte{chunkPing}) } // it lives, and hears nothing
 		for range 4000 {
 			x.s.now += 1e6
 			say()
 			x.victim.send(fabric.LaneAppend, 1000, 0)
-			x.victim.settleDown()
+			x.victim.step()
 		}
-		if n := x.victim.l.sent.ring.Len(); n > 2*maxSpan {
+		if n := x.victim.l.sent.ring.Len(); n > 2*maxOutstanding {
 			t.Errorf("%d packets are remembered", n)
 		}
 		if x.victim.l.phase == phaseUp {
@@ -218,12 +218,12 @@ func TestMemoryUnderALiar(t *testing.T) {
 	})
 }
 
-// TestWindowLies: credit that is taken back or exaggerated.
-func TestWindowLies(t *testing.T) {
-	x := newLiar(t)
+// TestBogusFlowControlLimitsAreHarmless: credit that is taken back or exaggerated.
+func TestBogusFlowControlLimitsAreHarmless(t *testing.T) {
+	x := newMaliciousPeer(t)
 	l := x.victim.l
 	before := l.out[0].limit
-	if v := x.say(appendWindow(nil, &[fabric.Lanes]uint64{}, 0)); v != accepted {
+	if v := x.send(appendWindow(nil, &[fabric.Lanes]uint64{}, 0)); v != accepted {
 		t.Fatal(v)
 	}
 	if l.out[0].limit != before {
@@ -232,7 +232,7 @@ func TestWindowLies(t *testing.T) {
 	if w := l.window(); w < minDatagram {
 		t.Errorf("window %d: a burst of 0 stops the link", w)
 	}
-	x.say(appendWindow(nil, &[fabric.Lanes]uint64{1 << 62, 1 << 62, 1 << 62}, 1<<32-1))
+	x.send(appendWindow(nil, &[fabric.Lanes]uint64{1 << 62, 1 << 62, 1 << 62}, 1<<32-1))
 	accepted := 0
 	for x.victim.send(fabric.LaneControl, 1000, 0) {
 		accepted += 1000

@@ -18,21 +18,21 @@ const (
 	maxAckDelay = 25 * time.Millisecond
 	// ackEvery packets are acknowledged at once, asked or not.
 	ackEvery = 16
-	// probeFirst and probeLast are the intervals at which a link that is not
+	// minProbeInterval and probeLast are the intervals at which a link that is not
 	// up probes its path.
-	probeFirst = 20 * time.Millisecond
-	probeLast  = time.Second
-	// bulkTurn: one in so many packets offers itself to the bulk lane first,
+	minProbeInterval = 20 * time.Millisecond
+	maxProbeInterval = time.Second
+	// bulkFirstEvery: one in so many packets offers itself to the bulk lane first,
 	// so that it is never starved.
-	bulkTurn = 8
+	bulkFirstEvery = 8
 	// farFuture is the deadline of what is not due.
 	farFuture = math.MaxInt64
 )
 
-type report uint8
+type reportedState uint8
 
 const (
-	reportedNothing report = iota
+	reportedNothing reportedState = iota
 	reportedUp
 	reportedDown
 )
@@ -57,16 +57,16 @@ type linkConfig struct {
 
 	ticketTimeout, idleTimeout, keepAlive, rowInterval int64
 
-	rekeyAfter uint64
-	top        int    // largest datagram that the local interface takes
-	burst      uint32 // what this member's socket buffer takes from the peer
-	sendIndex  uint64
-	recvIndex  uint64
-	print      [16]byte // of the session
-	sendKey    *sealKey
-	recvKey    *sealKey
-	addr       netip.AddrPort // Session.Addr
-	random     func() uint64  // nobody can tell what it returns
+	rekeyAfter  uint64
+	maxDatagram int    // largest datagram that the local interface takes
+	burst       uint32 // what this member's socket buffer takes from the peer
+	sendIndex   uint64
+	recvIndex   uint64
+	fingerprint [16]byte // of the session
+	sendKey     *packetKey
+	recvKey     *packetKey
+	addr        netip.AddrPort // Session.Addr
+	random      func() uint64  // nobody can tell what it returns
 }
 
 // link is one session with one peer: the protocol as a state machine. Inputs
@@ -74,14 +74,14 @@ type linkConfig struct {
 // monotonic nanoseconds. Outputs are what build writes, what events collect, and
 // deadline.
 type link struct {
-	cfg   linkConfig
-	phase linkPhase
-	why   error // of not being up
-	down  error // the same for Send, wraps fabric.ErrLinkDown
+	cfg        linkConfig
+	phase      linkPhase
+	downReason error // of not being up
+	downErr    error // the same for Send, wraps fabric.ErrLinkDown
 
 	sendKeys sendKeys
 	recvKeys recvKeys
-	rcvd     received
+	rcvd     receivedPackets
 	sent     sentPackets
 	rtt      rttEstimate
 	cc       newReno
@@ -90,68 +90,68 @@ type link struct {
 	in       [fabric.Lanes]recvLane
 	scratch  []byte // for frames that wrap around a ring
 
-	largestAcked uint64
-	anyAcked     bool
-	peerBurst    uint64
-	peerCredit   bool // the peer has stated its windows
+	largestAcked    uint64
+	anyAcked        bool
+	peerBurst       uint64
+	peerWindowKnown bool // the peer has stated its windows
 
 	row      []byte // this member's own, encoded
 	rowSeq   uint64 // rises with each row; 0: none
 	rowAcked uint64
 	rowSent  uint64
 	rowAt    int64 // when rowSeq is to be sent
-	rowAsk   rowAsk
+	rowAcks  rowAckPolicy
 	rowsOut  sentRows
 	withheld bool // the row is not sent
 
-	inRow     []byte // the peer's, if the handler was busy
-	seenRow   []byte // the one that the handler looks at
-	hasInRow  bool
-	rowsIn    receivedRows
-	unpacked  []byte     // the row of the datagram that is looked at
-	broken    bool       // the streams cannot be read any more
-	narrowAt  int64      // when the path was found not to carry the base size; 0: it does
-	exhausted error      // no packet may be sent any more
-	lastRow   fabric.Row // newest received, without sections
+	pendingRow    []byte // the peer's, if the handler was busy
+	deliveredRow  []byte // the one that the handler looks at
+	hasPendingRow bool
+	rowsIn        receivedRows
+	unpacked      []byte     // the row of the datagram that is looked at
+	corrupt       bool       // the streams cannot be read any more
+	mtuFailedAt   int64      // when the path was found not to carry the base size; 0: it does
+	keyErr        error      // no packet may be sent any more
+	lastRow       fabric.Row // newest received, without sections
 
-	heardAt   int64  // when the peer was last heard
-	cameAt    int64  // when its last datagram came; 0: none did
-	ackedAt   int64  // when it last acknowledged something; 0: never
-	waitSince int64  // since when an answer is owed; 0: none
-	probeFrom uint64 // an ack from here on proves both directions
-	answered  bool
-	probeAt   int64
-	probeGap  int64
-	elicitAt  int64  // when the last packet that wants an ack was sent
-	tickedAt  int64  // when tick last ran
-	lossAt    int64  // time threshold; 0: none
-	lostLast  uint64 // the packet that was taken for lost last, plus 1; 0: none
-	overtaken uint64 // by so many others a packet is taken for lost
-	paceAt    int64  // when pacing allows more; 0: not paced
-	held      bool   // the windows have no room for content
-	ptoCount  uint
-	force     int    // packets to be sent whatever the congestion window says
-	ping      bool   // a ping is due
-	bye       bool   // a close is due
-	windowSeq uint64 // of the newest statement of credit
-	windowAck uint64
-	windowAt  int64 // when credit is to be stated; farFuture: not
-	mute      bool  // no credit is stated: too much waits for the handler
-	asked     uint64
-	turn      int
-	cork      cork
-	waits     bool // the content of this batch waits for company
+	idleSince        int64  // when the peer was last heard
+	lastReceivedAt   int64  // when its last datagram came; 0: none did
+	lastAckAt        int64  // when it last acknowledged something; 0: never
+	unackedSince     int64  // since when an answer is owed; 0: none
+	firstProbe       uint64 // an ack from here on proves both directions
+	probeAcked       bool
+	probeAt          int64
+	probeInterval    int64
+	lastElicitingAt  int64  // when the last packet that wants an ack was sent
+	tickedAt         int64  // when tick last ran
+	lossTime         int64  // time threshold; 0: none
+	lastLost         uint64 // the packet that was taken for lost last, plus 1; 0: none
+	reorderThreshold uint64 // by so many others a packet is taken for lost
+	paceAt           int64  // when pacing allows more; 0: not paced
+	blocked          bool   // the windows have no room for content
+	ptoCount         uint
+	ptoProbes        int    // packets to be sent whatever the congestion window says
+	sendPing         bool   // a ping is due
+	sendClose        bool   // a close is due
+	windowSeq        uint64 // of the newest statement of credit
+	windowAck        uint64
+	windowAt         int64 // when credit is to be stated; farFuture: not
+	creditWithheld   bool  // no credit is stated: too much waits for the handler
+	bytesSinceAckNow uint64
+	laneTurn         int
+	cork             cork
+	batchCorked      bool // the content of this batch waits for company
 
-	path     path
-	started  int64
-	reported report // what the handler believes
-	flapped  error  // the link was down since
+	path           path
+	started        int64
+	reported       reportedState // what the handler believes
+	unreportedDown error         // the link was down since
 
 	stats fabric.LinkStats
 }
 
 func newLink(cfg *linkConfig, now int64) (*link, error) {
-	l := &link{cfg: *cfg, windowAt: now, probeGap: int64(probeFirst), probeAt: now, heardAt: now, started: now, rowAt: farFuture}
+	l := &link{cfg: *cfg, windowAt: now, probeInterval: int64(minProbeInterval), probeAt: now, idleSince: now, started: now, rowAt: farFuture}
 	recv, err := newRecvKeys(cfg.recvKey)
 	if err != nil {
 		return nil, err
@@ -161,26 +161,26 @@ func newLink(cfg *linkConfig, now int64) (*link, error) {
 		l.out[i].init(fabric.Lane(i), cfg.windows[i], cfg.queueFrames)
 		l.in[i].init(fabric.Lane(i), cfg.windows[i], cfg.maxFrame)
 	}
-	l.rowAsk.insist()
-	l.overtaken = packetThreshold
+	l.rowAcks.requestNext()
+	l.reorderThreshold = packetThreshold
 	l.cc.init()
-	l.mtu.init(cfg.top, now)
-	l.path.settle(cfg.addr)
-	l.setWhy(ErrNotYetUp)
+	l.mtu.init(cfg.maxDatagram, now)
+	l.path.reset(cfg.addr)
+	l.setDownReason(errNotYetUp)
 	return l, nil
 }
 
-func (l *link) setWhy(why error) { l.why, l.down = why, linkDown(why) }
+func (l *link) setDownReason(why error) { l.downReason, l.downErr = why, linkDown(why) }
 
 // accept queues one frame. The error is the reason of a refusal.
 func (l *link) accept(now int64, h *fabric.Header, patch, body []byte, ticket uint64) error {
 	if l.phase != phaseUp {
-		return l.down
+		return l.downErr
 	}
 	if !l.out[h.Lane].accept(h, patch, body, ticket, now, &l.scratch) {
 		return fabric.ErrNoCredit
 	}
-	l.cork.fresh++
+	l.cork.newFrames++
 	return nil
 }
 
@@ -197,14 +197,14 @@ func (l *link) setRow(now int64, row []byte, prompt bool) {
 // rowPending reports whether the newest row should be sent (again).
 func (l *link) rowPending() bool { return l.rowSeq > l.rowSent && !l.withheld }
 
-// goUp notes that the path works in both directions.
-func (l *link) goUp(now int64) {
-	l.phase, l.waitSince, l.ptoCount = phaseUp, 0, 0
-	l.heardAt = now
-	l.setWhy(nil)
+// markUp notes that the path works in both directions.
+func (l *link) markUp(now int64) {
+	l.phase, l.unackedSince, l.ptoCount = phaseUp, 0, 0
+	l.idleSince = now
+	l.setDownReason(nil)
 	// The peer may not have listened before: what it has missed says nothing about congestion.
 	l.cc.init()
-	l.cc.recovery = now
+	l.cc.recoveryStart = now
 	if l.rowSeq > l.rowAcked {
 		l.rowSent, l.rowAt = l.rowAcked, now
 	}
@@ -217,33 +217,33 @@ func (l *link) fail(now int64, to linkPhase, why error, ev *events) {
 		return
 	}
 	if l.reported == reportedUp || to == phaseDead && l.reported == reportedNothing {
-		l.flapped = why
+		l.unreportedDown = why
 	}
-	l.setWhy(why)
-	l.phase, l.answered, l.probeFrom = to, false, l.sent.next()
-	lost := fabric.Lost(l.down)
+	l.setDownReason(why)
+	l.phase, l.probeAcked, l.firstProbe = to, false, l.sent.next()
+	lost := fabric.Lost(l.downErr)
 	for i := range l.out {
-		ev.settled = l.out[i].expire(math.MaxInt64, now, lost, l.cfg.peer, ev.settled)
+		ev.resolved = l.out[i].expire(math.MaxInt64, now, lost, l.cfg.peer, ev.resolved)
 	}
-	l.forget(math.MaxInt64)
-	l.rowAsk.insist()
-	l.rowSent, l.windowAt, l.force, l.ping = l.rowAcked, now, 0, false
-	l.waitSince, l.lossAt, l.ptoCount, l.paceAt = 0, 0, 0, 0
-	l.cork, l.waits = cork{}, false
-	l.probeGap, l.probeAt = int64(probeFirst), now
+	l.discardSentBefore(math.MaxInt64)
+	l.rowAcks.requestNext()
+	l.rowSent, l.windowAt, l.ptoProbes, l.sendPing = l.rowAcked, now, 0, false
+	l.unackedSince, l.lossTime, l.ptoCount, l.paceAt = 0, 0, 0, 0
+	l.cork, l.batchCorked = cork{}, false
+	l.probeInterval, l.probeAt = int64(minProbeInterval), now
 	l.cc.init()
-	l.mtu.init(l.cfg.top, now)
-	l.path.settle(l.path.home)
+	l.mtu.init(l.cfg.maxDatagram, now)
+	l.path.reset(l.path.home)
 }
 
-// forget settles the outstanding packets that were sent before a time, with no
+// discardSentBefore settles the outstanding packets that were sent before a time, with no
 // conclusion.
-func (l *link) forget(before int64) {
+func (l *link) discardSentBefore(before int64) {
 	for n := l.sent.first; n < l.sent.next(); n++ {
 		if p := l.sent.get(n); p != nil && p.at < before {
-			l.cc.forget(uint64(p.size))
-			l.unsend(p)
-			l.sent.settle(p)
+			l.cc.discard(uint64(p.size))
+			l.retransmit(p)
+			l.sent.remove(p)
 		}
 	}
 	l.sent.trim()
@@ -253,70 +253,70 @@ func (l *link) forget(before int64) {
 func (l *link) setGate(now int64, open bool, ev *events) {
 	switch {
 	case !open && l.phase != phaseGated:
-		l.fail(now, phaseGated, ErrGateShut, ev)
+		l.fail(now, phaseGated, errGateClosed, ev)
 	case open && l.phase == phaseGated:
-		l.phase, l.probeAt, l.heardAt = phaseProbing, now, now
-		l.setWhy(ErrNotYetUp)
+		l.phase, l.probeAt, l.idleSince = phaseProbing, now, now
+		l.setDownReason(errNotYetUp)
 	}
 }
 
-// end takes the link down for good. With goodbye the peer is told.
-func (l *link) end(now int64, why error, goodbye bool, ev *events) {
-	l.bye = goodbye && l.phase == phaseUp
+// close takes the link down for good. With goodbye the peer is told.
+func (l *link) close(now int64, why error, notifyPeer bool, ev *events) {
+	l.sendClose = notifyPeer && l.phase == phaseUp
 	l.fail(now, phaseDead, why, ev)
 }
 
-// moved notes that the peer is now at another address: what is known of the
+// resetPathState notes that the peer is now at another address: what is known of the
 // path is void (RFC 9000 §9.4).
-func (l *link) moved(now int64) {
+func (l *link) resetPathState(now int64) {
 	l.rtt = rttEstimate{}
 	flying := l.cc.inFlight
 	l.cc.init()
 	l.cc.inFlight = flying
-	l.mtu.init(l.cfg.top, now)
+	l.mtu.init(l.cfg.maxDatagram, now)
 }
 
-// takeState collects what the handler has to know before it sees frames.
-func (l *link) takeState(ev *events) {
-	if l.phase != phaseUp || l.flapped == nil && l.reported == reportedUp {
+// collectUp collects what the handler has to know before it sees frames.
+func (l *link) collectUp(ev *events) {
+	if l.phase != phaseUp || l.unreportedDown == nil && l.reported == reportedUp {
 		return
 	}
-	l.takeDown(ev)
+	l.collectDown(ev)
 	ev.state(fabric.LinkState{Up: true, Incarnation: l.cfg.incarnation})
 	l.reported = reportedUp
 }
 
-func (l *link) takeDown(ev *events) {
-	if l.flapped != nil {
-		ev.state(fabric.LinkState{Incarnation: l.cfg.incarnation, Err: l.flapped})
-		l.flapped, l.reported = nil, reportedDown
+func (l *link) collectDown(ev *events) {
+	if l.unreportedDown != nil {
+		ev.state(fabric.LinkState{Incarnation: l.cfg.incarnation, Err: l.unreportedDown})
+		l.unreportedDown, l.reported = nil, reportedDown
 	}
 }
 
-// hasNews reports whether the handler has to be told of the link's state.
-func (l *link) hasNews() bool {
-	return l.flapped != nil || l.phase == phaseUp && l.reported != reportedUp
+// hasStateChange reports whether the handler has to be told of the link's state.
+func (l *link) hasStateChange() bool {
+	return l.unreportedDown != nil || l.phase == phaseUp && l.reported != reportedUp
 }
 
-// take collects what waits for the handler, of each lane at most deliverBatch
+// collect collects what waits for the handler, of each lane at most deliverBatch
 // frames: so a backlog does not hold up what comes on a lane before it. Bytes in
 // the events stay valid until release.
-func (l *link) take(now int64, ev *events) {
-	l.takeState(ev)
+func (l *link) collect(now int64, ev *events) {
+	l.collectUp(ev)
 	for i := range l.in {
-		if l.broken {
+		if l.corrupt {
 			break
 		}
 		if err := l.in[i].take(ev, deliverBatch); err != nil {
-			l.violated(now, err, ev)
+			l.abort(now, err, ev)
 		}
 	}
-	if l.hasInRow {
-		l.hasInRow = false
-		ev.row(l.inRow)
-		l.inRow, l.seenRow = l.seenRow, l.inRow
+	if l.hasPendingRow {
+		l.hasPendingRow = false
+		ev.row(l.pendingRow)
+		l.pendingRow, l.deliveredRow = l.deliveredRow, l.pendingRow
 	}
-	l.takeDown(ev)
+	l.collectDown(ev)
 }
 
 // release notes that the handler is through with what take gave it.
@@ -324,26 +324,26 @@ func (l *link) release(now int64) {
 	for i := range l.in {
 		in := &l.in[i]
 		in.release()
-		switch owed := in.owed(); {
+		switch owed := in.ungranted(); {
 		case owed >= in.window/4:
 			l.windowAt = min(l.windowAt, now)
-		case owed >= in.window/creditGrain:
+		case owed >= in.window/creditGranularity:
 			l.windowAt = min(l.windowAt, now+int64(ackDelay))
 		}
 	}
 }
 
-// creditGrain: credit below this part of a window is not worth a statement.
+// creditGranularity: credit below this part of a window is not worth a statement.
 // Windows exceed the largest frame by more than that.
-const creditGrain = 64
+const creditGranularity = 64
 
-// violated ends the session because the peer's stream cannot be read.
-func (l *link) violated(now int64, err error, ev *events) {
+// abort ends the session because the peer's stream cannot be read.
+func (l *link) abort(now int64, err error, ev *events) {
 	if l.phase == phaseDead {
 		return
 	}
-	l.broken = true
-	l.end(now, fmt.Errorf("%w: %w", ErrProtocol, err), true, ev)
+	l.corrupt = true
+	l.close(now, fmt.Errorf("%w: %w", errProtocol, err), true, ev)
 }
 
 // setBurst changes what this member's socket buffer takes from the peer.
@@ -354,8 +354,8 @@ func (l *link) setBurst(now int64, burst uint32) {
 	}
 }
 
-// countOn has the counters go on from those of former sessions.
-func (l *link) countOn(past *fabric.LinkStats) {
+// continueStats has the counters go on from those of former sessions.
+func (l *link) continueStats(past *fabric.LinkStats) {
 	l.stats = *past
 	for i, lane := range past.Lane {
 		lane.RTT = 0
@@ -377,21 +377,21 @@ func (l *link) snapshot(s *fabric.LinkStats) {
 // window is the number of bytes that may be in flight.
 func (l *link) window() uint64 {
 	w := l.cc.window
-	if c := l.ceiling(); c < w {
+	if c := l.peerBufferLimit(); c < w {
 		w = c
 	}
 	return max(w, minDatagram)
 }
 
-// ceiling is what the peer's socket buffer takes; see burstRTT.
-func (l *link) ceiling() uint64 {
+// peerBufferLimit is what the peer's socket buffer takes; see burstRTT.
+func (l *link) peerBufferLimit() uint64 {
 	return l.peerBurst * uint64(max(int64(burstRTT), l.rtt.min)) / uint64(burstRTT)
 }
 
-// datagram is the largest size to send: at least four to a window, so that
+// datagramSize is the largest size to send: at least four to a window, so that
 // acknowledgements keep coming. After the second probe timeout in a row the
 // size itself is under suspicion.
-func (l *link) datagram() int {
+func (l *link) datagramSize() int {
 	if l.ptoCount > 1 {
 		return minDatagram
 	}
@@ -404,36 +404,36 @@ func (l *link) deadline() int64 {
 	if l.phase == phaseGated || l.phase == phaseDead {
 		return d
 	}
-	if l.narrowAt != 0 {
-		return l.narrowAt
+	if l.mtuFailedAt != 0 {
+		return l.mtuFailedAt
 	}
-	if l.rcvd.pending > 0 && !l.sent.stuffed() {
+	if l.rcvd.pending > 0 && !l.sent.exhausted() {
 		d = min(d, l.rcvd.ackAt)
 	}
 	if l.phase == phaseProbing {
 		return min(d, l.probeAt)
 	}
 	for i := range l.out {
-		d = min(d, l.out[i].patience(time.Duration(l.cfg.ticketTimeout)))
+		d = min(d, l.out[i].expiry(time.Duration(l.cfg.ticketTimeout)))
 	}
-	if l.rowPending() && !l.held {
+	if l.rowPending() && !l.blocked {
 		d = min(d, l.rowAt)
 	}
-	d = min(d, l.rowAsk.at)
+	d = min(d, l.rowAcks.deadline)
 	if l.paceAt != 0 {
 		d = min(d, l.paceAt)
 	}
 	if l.cork.number != 0 && l.queuedBytes() > 0 {
 		d = min(d, l.cork.until)
 	}
-	if !l.sent.stuffed() && !l.mute {
+	if !l.sent.exhausted() && !l.creditWithheld {
 		d = min(d, l.windowAt)
 	}
-	d = min(d, l.recoveryDeadline(), l.heardAt+l.cfg.idleTimeout, l.elicitAt+l.cfg.keepAlive)
-	if l.waitSince != 0 {
-		d = min(d, l.waitSince+l.cfg.idleTimeout)
+	d = min(d, l.recoveryDeadline(), l.idleSince+l.cfg.idleTimeout, l.lastElicitingAt+l.cfg.keepAlive)
+	if l.unackedSince != 0 {
+		d = min(d, l.unackedSince+l.cfg.idleTimeout)
 	}
-	if l.mtu.size < l.mtu.top && l.mtu.try == 0 {
+	if l.mtu.size < l.mtu.ceiling && l.mtu.probing == 0 {
 		d = min(d, l.mtu.raiseAt)
 	}
 	return d
@@ -442,14 +442,14 @@ func (l *link) deadline() int64 {
 // recoveryDeadline is the loss timer or else the probe timeout (RFC 9002
 // §6.2.1).
 func (l *link) recoveryDeadline() int64 {
-	if l.lossAt != 0 {
-		return l.lossAt
+	if l.lossTime != 0 {
+		return l.lossTime
 	}
-	if l.sent.flying == 0 {
+	if l.sent.inFlight == 0 {
 		return farFuture
 	}
 	// The link goes down after the idle timeout; until then a few probes are
 	// wanted whatever the back-off.
 	backOff := min(l.rtt.pto()<<min(l.ptoCount, 16), max(l.cfg.idleTimeout/8, l.rtt.pto()))
-	return l.elicitAt + backOff
+	return l.lastElicitingAt + backOff
 }

@@ -76,7 +76,7 @@ func (w *simWorld) load(n *simNode, until int64) {
 		if rng.IntN(4) == 0 {
 			n.publish()
 		}
-		n.settleDown()
+		n.step()
 		if w.now < until {
 			w.after(time.Duration(rng.Int64N(int64(5*time.Millisecond))), burst)
 		}
@@ -90,7 +90,7 @@ func (w *simWorld) publish(n *simNode, until int64) {
 	var next func()
 	next = func() {
 		n.publish()
-		n.settleDown()
+		n.step()
 		if w.now < until {
 			w.after(time.Duration(w.rng.Int64N(2*every)), next)
 		}
@@ -111,11 +111,11 @@ func (w *simWorld) disturb(until int64) {
 			w.after(d, func() { n.out.dead = false })
 		case 2:
 			n.l.setGate(w.now, false, &n.ev)
-			n.news()
-			n.settleDown()
+			n.collectStateChange()
+			n.step()
 			w.after(d, func() {
 				n.l.setGate(w.now, true, &n.ev)
-				n.settleDown()
+				n.step()
 			})
 		case 3:
 			n.out.f.mtu = 1200 + rng.IntN(3000)
@@ -136,14 +136,14 @@ func (w *simWorld) finish() {
 	w.run(w.now + int64(8*time.Second))
 	for i, n := range []*simNode{w.a, w.b} {
 		if n.l.phase != phaseUp {
-			w.fail("%s: the path works and the link is not up: %v", n.name, n.l.why)
+			w.fail("%s: the path works and the link is not up: %v", n.name, n.l.downReason)
 			continue
 		}
 		for lane := range n.sent {
 			n.send(fabric.Lane(lane), 10, 1) // shows losses at the end of the stream
 		}
 		n.publish()
-		n.settleDown()
+		n.step()
 		_ = i
 	}
 	w.run(w.now + int64(5*time.Second))
@@ -229,9 +229,9 @@ func TestNoRaceSimulationIsDeterministic(t *testing.T) {
 	}
 }
 
-// TestNoRaceCheckersSeePlantedBugs: each checker of the simulation catches a link that
+// TestNoRaceSimulationDetectsInjectedBugs: each checker of the simulation catches a link that
 // breaks what it checks.
-func TestNoRaceCheckersSeePlantedBugs(t *testing.T) {
+func TestNoRaceSimulationDetectsInjectedBugs(t *testing.T) {
 	every := func(n *simNode) bool { n.planted++; return n.planted%50 == 0 }
 	firstFrames := func(n *simNode) int {
 		return slices.IndexFunc(n.ev.list, func(e event) bool { return e.kind == eventFrames })
@@ -259,18 +259,18 @@ func TestNoRaceCheckersSeePlantedBugs(t *testing.T) {
 			n.ev.list = slices.DeleteFunc(n.ev.list, func(e event) bool { return e.kind == eventGap })
 		}},
 		{"losses are called acks", "F1, F2", func(n *simNode) {
-			for i := range n.ev.settled {
-				n.ev.settled[i].Err = nil
+			for i := range n.ev.resolved {
+				n.ev.resolved[i].Err = nil
 			}
 		}},
 		{"tickets are forgotten", "F2", func(n *simNode) {
-			if len(n.ev.settled) > 0 && every(n) {
-				n.ev.settled = n.ev.settled[1:]
+			if len(n.ev.resolved) > 0 && every(n) {
+				n.ev.resolved = n.ev.resolved[1:]
 			}
 		}},
 		{"tickets are resolved twice", "F2", func(n *simNode) {
-			if len(n.ev.settled) > 0 && every(n) {
-				n.ev.settled = append(n.ev.settled, n.ev.settled[0])
+			if len(n.ev.resolved) > 0 && every(n) {
+				n.ev.resolved = append(n.ev.resolved, n.ev.resolved[0])
 			}
 		}},
 		{"credit is invented", "F3", func(n *simNode) {

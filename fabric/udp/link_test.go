@@ -31,7 +31,7 @@ func describe(n *simNode, d []byte) string {
 	var h header
 	parseHeader(d, &h)
 	b := append([]byte(nil), d...)
-	payload, ok := n.peer.l.recvKeys.forGen(h.gen).open(b, h.number, new(aead.Nonce))
+	payload, ok := n.peer.l.recvKeys.forGen(h.gen).decrypt(b, h.number, new(aead.Nonce))
 	if !ok {
 		return "does not open"
 	}
@@ -91,16 +91,16 @@ func (tr *transcript) watch(n *simNode) {
 	}
 }
 
-func (tr *transcript) say(format string, args ...any) { fmt.Fprintf(tr, format+"\n", args...) }
+func (tr *transcript) note(format string, args ...any) { fmt.Fprintf(tr, format+"\n", args...) }
 
 func (tr *transcript) compare(t *testing.T, name string) {
 	t.Helper()
 	golden.Compare(t, filepath.Join("testdata", name+".txt"), tr.String())
 }
 
-// TestTranscripts pins what passes between two links, as a story to read.
-func TestTranscripts(t *testing.T) {
-	small := func(c *linkConfig) { c.top = minDatagram }
+// TestPacketTranscriptsMatchGolden pins what passes between two links, as a story to read.
+func TestPacketTranscriptsMatchGolden(t *testing.T) {
+	small := func(c *linkConfig) { c.maxDatagram = minDatagram }
 	start := func() (*transcript, *simNode, *simNode) {
 		tr := &transcript{}
 		tr.s = newSim(1, t.Errorf)
@@ -109,21 +109,21 @@ func TestTranscripts(t *testing.T) {
 	}
 	t.Run("up", func(t *testing.T) {
 		tr, a, b := start()
-		tr.say("Two members that were given a session. The first datagram of b gets lost.\n")
+		tr.note("Two members that were given a session. The first datagram of b gets lost.\n")
 		b.out.dead = true
 		tr.watch(a)
 		tr.watch(b)
 		tr.s.run(ms / 2)
 		b.out.dead = false
 		tr.s.run(100 * ms)
-		tr.say("\na sends a frame; b has nothing to say for 20 ms.\n")
+		tr.note("\na sends a frame; b has nothing to say for 20 ms.\n")
 		a.send(fabric.LaneAppend, 256, 72)
-		a.settleDown()
+		a.step()
 		tr.s.run(200 * ms)
-		tr.say("\nOtherwise the answer carries the ack.\n")
+		tr.note("\nOtherwise the answer carries the ack.\n")
 		a.send(fabric.LaneControl, 256, 0)
-		a.settleDown()
-		tr.s.at(tr.s.now+ms+1, func() { b.send(fabric.LaneControl, 256, 0); b.settleDown() })
+		a.step()
+		tr.s.at(tr.s.now+ms+1, func() { b.send(fabric.LaneControl, 256, 0); b.step() })
 		tr.s.run(300 * ms)
 		tr.compare(t, "up")
 	})
@@ -132,7 +132,7 @@ func TestTranscripts(t *testing.T) {
 		tr.s.run(300 * ms)
 		tr.watch(a)
 		tr.watch(b)
-		tr.say("The second of five datagrams is lost: its bytes go again in a new one, when three later ones are acknowledged.\n")
+		tr.note("The second of five datagrams is lost: its bytes go again in a new one, when three later ones are acknowledged.\n")
 		lost := false
 		tr.drop = func(from *simNode, line string) bool {
 			drop := !lost && from == a && strings.Contains(line, "append 1132+")
@@ -141,7 +141,7 @@ func TestTranscripts(t *testing.T) {
 		}
 		for range 5 {
 			a.send(fabric.LaneAppend, 1100, 0)
-			a.settleDown()
+			a.step()
 		}
 		tr.s.run(400 * ms)
 		tr.compare(t, "loss")
@@ -151,27 +151,27 @@ func TestTranscripts(t *testing.T) {
 		tr.s.run(300 * ms)
 		tr.watch(a)
 		tr.watch(b)
-		tr.say("Nothing of a arrives until its frames have timed out. Then b learns what it will never see.\n")
+		tr.note("Nothing of a arrives until its frames have timed out. Then b learns what it will never see.\n")
 		a.l.cfg.ticketTimeout = 60 * ms
 		a.out.dead = true
 		for range 2 {
 			a.send(fabric.LaneAppend, 100, 0)
-			a.settleDown()
+			a.step()
 		}
 		tr.s.run(365 * ms)
 		a.out.dead = false
 		a.send(fabric.LaneAppend, 100, 0)
-		a.settleDown()
+		a.step()
 		tr.s.run(450 * ms)
 		for _, r := range a.sent[fabric.LaneAppend] {
-			tr.say("frame %d: %s, missing %v, delivered %v", r.link, r.state, r.gap, r.got)
+			tr.note("frame %d: %s, missing %v, delivered %v", r.link, r.state, r.gap, r.got)
 		}
 		tr.compare(t, "skip")
 	})
 }
 
-// TestCorkTranscript: content waits for company while a batch is under way.
-func TestCorkTranscript(t *testing.T) {
+// TestCorkTranscriptMatchesGolden: content waits for company while a batch is under way.
+func TestCorkTranscriptMatchesGolden(t *testing.T) {
 	tr := &transcript{}
 	tr.s = newSim(1, t.Errorf)
 	a, b := simPair(tr.s, simFaults{delay: time.Millisecond}, nil)
@@ -182,43 +182,43 @@ func TestCorkTranscript(t *testing.T) {
 		for range 10 {
 			a.send(fabric.LaneAppend, 300, 0)
 		}
-		a.settleDown()
+		a.step()
 	}
 	one := func(lane fabric.Lane) {
 		a.send(lane, 100, 0)
-		a.settleDown()
+		a.step()
 	}
-	tr.say("Frames that come one by one leave one by one.\n")
+	tr.note("Frames that come one by one leave one by one.\n")
 	one(fabric.LaneAppend)
 	one(fabric.LaneAppend)
 	tr.s.run(350 * ms)
-	tr.say("\nTen at once, and then nothing for a while, are what raft sends for the proposals of some clients: what follows does not wait either.\n")
+	tr.note("\nTen at once, and then nothing for a while, are what raft sends for the proposals of some clients: what follows does not wait either.\n")
 	batch()
 	tr.s.run(tr.s.now + ms)
 	one(fabric.LaneAppend)
 	tr.s.run(400 * ms)
-	tr.say("\nTen and ten more show that a hands over faster than datagrams leave: what follows leaves together when they are acknowledged.\n")
+	tr.note("\nTen and ten more show that a hands over faster than datagrams leave: what follows leaves together when they are acknowledged.\n")
 	batch()
 	batch()
 	one(fabric.LaneAppend)
 	tr.s.run(tr.s.now + ms)
 	one(fabric.LaneAppend)
 	tr.s.run(450 * ms)
-	tr.say("\nThe control lane does not wait, and takes along what does.\n")
+	tr.note("\nThe control lane does not wait, and takes along what does.\n")
 	batch()
 	batch()
 	one(fabric.LaneAppend)
 	one(fabric.LaneControl)
 	tr.s.run(500 * ms)
-	tr.say("\nEnough company is enough.\n")
+	tr.note("\nEnough company is enough.\n")
 	batch()
 	batch()
-	for range 2 * corkFull / 1000 {
+	for range 2 * corkMaxBytes / 1000 {
 		a.send(fabric.LaneAppend, 1000, 0)
-		a.settleDown()
+		a.step()
 	}
 	tr.s.run(550 * ms)
-	tr.say("\nThe acknowledgement is lost: the wait ends by itself.\n")
+	tr.note("\nThe acknowledgement is lost: the wait ends by itself.\n")
 	tr.drop = func(from *simNode, _ string) bool { return from == b }
 	batch()
 	batch()
@@ -229,9 +229,9 @@ func TestCorkTranscript(t *testing.T) {
 	tr.compare(t, "cork")
 }
 
-// TestAcksAreThinned: a stream in one direction needs few acknowledgements.
-func TestAcksAreThinned(t *testing.T) {
-	s, a, b := upPair(t, simFaults{delay: time.Millisecond, rate: 100e6, queue: 1 << 20}, func(c *linkConfig) { c.top = 1472 })
+// TestOneWayTrafficNeedsFewAcks: a stream in one direction needs few acknowledgements.
+func TestOneWayTrafficNeedsFewAcks(t *testing.T) {
+	s, a, b := upPair(t, simFaults{delay: time.Millisecond, rate: 100e6, queue: 1 << 20}, func(c *linkConfig) { c.maxDatagram = 1472 })
 	flood(a, 1<<60)
 	s.run(1000 * ms)
 	sent, acks := a.l.stats.DatagramsSent, b.l.stats.DatagramsSent
@@ -242,8 +242,8 @@ func TestAcksAreThinned(t *testing.T) {
 	}
 }
 
-// TestKeepAlive: an idle link stays up at the price of a few datagrams.
-func TestKeepAlive(t *testing.T) {
+// TestKeepAlivesKeepIdleLinkUp: an idle link stays up at the price of a few datagrams.
+func TestKeepAlivesKeepIdleLinkUp(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	before := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent
 	s.run(s.now + 20_000*ms)
@@ -255,10 +255,10 @@ func TestKeepAlive(t *testing.T) {
 	}
 }
 
-// TestDeadPeer: silence takes a link down in the idle timeout.
-func TestDeadPeer(t *testing.T) {
+// TestLinkGoesDownAfterIdleTimeout: silence takes a link down in the idle timeout.
+func TestLinkGoesDownAfterIdleTimeout(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
-	b.mute, b.out.dead = true, true
+	b.crashed, b.out.dead = true, true
 	dead := s.now
 	for a.up && s.now < dead+10_000*ms {
 		s.run(s.now + ms)
@@ -266,25 +266,25 @@ func TestDeadPeer(t *testing.T) {
 	if took := s.now - dead; took < a.l.cfg.idleTimeout-a.l.cfg.keepAlive-10*ms || took > a.l.cfg.idleTimeout+10*ms {
 		t.Errorf("down after %v", time.Duration(took))
 	}
-	if err := a.links[len(a.links)-1].Err; !errors.Is(err, ErrNoAnswer) {
+	if err := a.links[len(a.links)-1].Err; !errors.Is(err, errNoResponse) {
 		t.Errorf("reason: %v", err)
 	}
 }
 
-// TestRevival: a peer that did not listen for a while gets what it missed as soon
+// TestReturningPeerResetsProbeBackoff: a peer that did not listen for a while gets what it missed as soon
 // as it is heard, not when the back-off says so.
-func TestRevival(t *testing.T) {
+func TestReturningPeerResetsProbeBackoff(t *testing.T) {
 	for away := int64(100 * ms); away < 1500*ms; away += 37 * ms {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 		b.l.setGate(s.now, false, &b.ev)
-		b.news()
+		b.collectStateChange()
 		for end := s.now + away; s.now < end; {
 			a.publish()
-			a.settleDown()
+			a.step()
 			s.run(s.now + 10*ms)
 		}
 		b.l.setGate(s.now, true, &b.ev)
-		b.settleDown()
+		b.step()
 		back := s.now
 		for b.rowSeen != a.rows && s.now < back+1000*ms {
 			s.run(s.now + ms)
@@ -295,8 +295,8 @@ func TestRevival(t *testing.T) {
 	}
 }
 
-// TestOneWayPath: who is heard and does not hear is not up, for either.
-func TestOneWayPath(t *testing.T) {
+// TestOneWayPathIsDownAtBothEnds: who is heard and does not hear is not up, for either.
+func TestOneWayPathIsDownAtBothEnds(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	a.out.dead = true
 	cut := s.now
@@ -304,26 +304,26 @@ func TestOneWayPath(t *testing.T) {
 	for _, x := range []struct {
 		n    *simNode
 		want error
-	}{{a, ErrOneWay}, {b, ErrNoAnswer}} {
+	}{{a, errOneWay}, {b, errNoResponse}} {
 		if err := x.n.links[len(x.n.links)-1].Err; x.n.up || !errors.Is(err, x.want) {
 			t.Errorf("%s: up %v, reason %v, want %v", x.n.name, x.n.up, err, x.want)
 		}
 	}
 	a.out.dead = false
-	s.run(s.now + 2*int64(probeLast))
+	s.run(s.now + 2*int64(maxProbeInterval))
 	if !a.up || !b.up {
 		t.Error("the path works again, the link is not up")
 	}
 }
 
-// TestOwnStallIsNoSilence: a member that was stopped does not blame its peer.
-func TestOwnStallIsNoSilence(t *testing.T) {
+// TestLocalStallDoesNotTimeOutPeer: a member that was stopped does not blame its peer.
+func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
 	s, a, _ := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	var ev events
 	s.now += 10_000 * ms
 	a.l.tick(s.now, &ev)
 	if a.l.phase != phaseUp {
-		t.Fatalf("down after a stall of this host: %v", a.l.why)
+		t.Fatalf("down after a stall of this host: %v", a.l.downReason)
 	}
 	for until := s.now + 3*a.l.cfg.idleTimeout; s.now < until; s.now += ms {
 		a.l.tick(s.now, &ev)
@@ -333,19 +333,19 @@ func TestOwnStallIsNoSilence(t *testing.T) {
 	}
 }
 
-// TestLargestFramesFlow: credit is stated often enough for frames that fill the
+// TestWindowSizedFramesGetCredit: credit is stated often enough for frames that fill the
 // window.
-func TestLargestFramesFlow(t *testing.T) {
+func TestWindowSizedFramesGetCredit(t *testing.T) {
 	const frame = 40 << 10
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, func(c *linkConfig) {
-		c.windows = [fabric.Lanes]int{leastWindow(frame), leastWindow(frame), leastWindow(frame)}
+		c.windows = [fabric.Lanes]int{minFlowWindow(frame), minFlowWindow(frame), minFlowWindow(frame)}
 	})
 	sent := 0
 	var next func()
 	next = func() {
 		for a.send(fabric.LaneBulk, frame, 0) {
 			sent++
-			a.settleDown()
+			a.step()
 		}
 		s.after(500*time.Microsecond, next)
 	}
@@ -356,16 +356,16 @@ func TestLargestFramesFlow(t *testing.T) {
 	}
 }
 
-// TestLanesShare: control first, bulk not starved.
-func TestLanesShare(t *testing.T) {
-	s, a, b := upPair(t, simFaults{delay: time.Millisecond, rate: 5e6, queue: 60_000}, func(c *linkConfig) { c.top = 1472 })
+// TestControlLaneHasPriorityAndBulkIsNotStarved: control first, bulk not starved.
+func TestControlLaneHasPriorityAndBulkIsNotStarved(t *testing.T) {
+	s, a, b := upPair(t, simFaults{delay: time.Millisecond, rate: 5e6, queue: 60_000}, func(c *linkConfig) { c.maxDatagram = 1472 })
 	flood(a, 1<<60)
 	s.run(s.now + 1000*ms)
 	for range 60 {
 		a.send(fabric.LaneBulk, 1000, 0)
 	}
 	a.send(fabric.LaneControl, 100, 0)
-	a.settleDown()
+	a.step()
 	sentAt := s.now
 	control, bulk := a.sent[fabric.LaneControl][0], a.sent[fabric.LaneBulk]
 	for !control.got && s.now < sentAt+1000*ms {
@@ -383,14 +383,14 @@ func TestLanesShare(t *testing.T) {
 	}
 }
 
-// TestRows: latest wins, at once or within the interval, resent until acked.
-func TestRows(t *testing.T) {
+// TestNewestRowIsRetransmittedUntilAcked: latest wins, at once or within the interval, resent until acked.
+func TestNewestRowIsRetransmittedUntilAcked(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publish := func(prompt bool) {
 		a.rows++
 		row := fabric.Row{Owner: 1, Incarnation: 1, Version: a.rows}
 		a.l.setRow(s.now, fabric.AppendRow(nil, &row), prompt)
-		a.settleDown()
+		a.step()
 	}
 	publish(true)
 	s.run(s.now + 2*ms)
@@ -423,14 +423,14 @@ func TestRows(t *testing.T) {
 	}
 }
 
-// TestEndedSessionIsSilent: after a close neither end sends or accepts.
-func TestEndedSessionIsSilent(t *testing.T) {
+// TestClosedSessionSendsAndAcceptsNothing: after a close neither end sends or accepts.
+func TestClosedSessionSendsAndAcceptsNothing(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	b.send(fabric.LaneAppend, 10, 0)
-	a.l.end(s.now, fabric.ErrClosed, true, &a.ev)
-	a.settleDown()
+	a.l.close(s.now, fabric.ErrClosed, true, &a.ev)
+	a.step()
 	s.run(s.now + 2*ms)
-	if st := b.links[len(b.links)-1]; st.Up || !errors.Is(st.Err, ErrPeerClosed) {
+	if st := b.links[len(b.links)-1]; st.Up || !errors.Is(st.Err, errPeerClosed) {
 		t.Errorf("b: %+v", st)
 	}
 	if r := b.sent[fabric.LaneAppend][0]; r.state != "lost" {
@@ -446,15 +446,15 @@ func TestEndedSessionIsSilent(t *testing.T) {
 	}
 }
 
-// TestMovedPath: another path starts from what is safe everywhere.
-func TestMovedPath(t *testing.T) {
+// TestMigrationResetsPathState: another path starts from what is safe everywhere.
+func TestMigrationResetsPathState(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	flood(a, s.now+500*ms)
 	s.run(s.now + 200*ms)
 	if a.l.mtu.size == minDatagram || a.l.cc.window <= initialWindow {
 		t.Fatalf("datagrams of %d, window %d: nothing to lose", a.l.mtu.size, a.l.cc.window)
 	}
-	a.l.moved(s.now)
+	a.l.resetPathState(s.now)
 	if a.l.mtu.size != minDatagram || a.l.cc.window != initialWindow || a.l.rtt.smoothed != 0 {
 		t.Errorf("datagrams of %d, window %d, round trip %d on an unknown path", a.l.mtu.size, a.l.cc.window, a.l.rtt.smoothed)
 	}

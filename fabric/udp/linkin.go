@@ -10,50 +10,50 @@ import (
 // receive takes a datagram that has opened under key. With direct the events
 // may hold bytes of payload, otherwise all that the handler has to see is kept.
 // A datagram that is not accepted has changed nothing.
-func (l *link) receive(now int64, h *header, key *sealKey, payload []byte, direct bool, ev *events) verdict {
+func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, direct bool, ev *events) verdict {
 	if l.phase == phaseGated || l.phase == phaseDead {
-		return gateShut
+		return gateClosed
 	}
-	if !l.rcvd.fresh(h.number) {
+	if !l.rcvd.isNew(h.number) {
 		return replayed
 	}
 	elicits, v := l.validate(payload, h.number)
 	if v != accepted {
 		return v
 	}
-	if err := l.recvKeys.opened(key); err != nil {
-		l.violated(now, err, ev)
+	if err := l.recvKeys.onDecrypted(key); err != nil {
+		l.abort(now, err, ev)
 		return accepted
 	}
 	l.rcvd.add(h.number, now)
-	if l.ptoCount > 0 && now-l.heardAt > int64(revival) {
+	if l.ptoCount > 0 && now-l.idleSince > int64(backoffResetSilence) {
 		// The peer was away and is back: what it has not acknowledged is asked
 		// for at once, whatever the back-off.
 		l.ptoCount = 0
 	}
-	l.heardAt, l.cameAt = now, now
+	l.idleSince, l.lastReceivedAt = now, now
 	if elicits {
-		l.rcvd.wantAck(h.number, now, h.flags&flagAckNow != 0, ackDelay)
+		l.rcvd.scheduleAck(h.number, now, h.flags&flagAckNow != 0, ackDelay)
 	}
 	if err := l.apply(now, payload, h.number, direct, ev); err != nil {
-		l.violated(now, err, ev)
+		l.abort(now, err, ev)
 		if direct {
-			l.takeDown(ev)
+			l.collectDown(ev)
 		}
 		return accepted
 	}
-	if l.phase == phaseProbing && l.answered && l.peerCredit {
-		l.goUp(now)
+	if l.phase == phaseProbing && l.probeAcked && l.peerWindowKnown {
+		l.markUp(now)
 	}
 	if direct {
-		l.take(now, ev)
+		l.collect(now, ev)
 	}
 	return accepted
 }
 
-// revival is the silence after which a peer that is heard counts as one that has
+// backoffResetSilence is the silence after which a peer that is heard counts as one that has
 // come back.
-const revival = 50 * time.Millisecond
+const backoffResetSilence = 50 * time.Millisecond
 
 // validate checks every chunk against the link's state, and changes nothing.
 func (l *link) validate(b []byte, packet uint64) (elicits bool, v verdict) {
@@ -62,7 +62,7 @@ func (l *link) validate(b []byte, packet uint64) (elicits bool, v verdict) {
 	var err error
 	for chunks := 1; len(b) > 0; chunks++ {
 		if b, err = nextChunk(b, &c); err != nil || chunks > maxChunks {
-			return false, badContent
+			return false, protocolViolation
 		}
 		switch c.typ {
 		case chunkStream:
@@ -71,28 +71,28 @@ func (l *link) validate(b []byte, packet uint64) (elicits bool, v verdict) {
 			}
 		case chunkSkip:
 			if in := &l.in[c.lane]; c.offset > in.limit {
-				return false, badContent
+				return false, protocolViolation
 			} else if in.skips.Len() >= maxSkips {
-				return false, noRoom
+				return false, bufferFull
 			}
 		case chunkRow:
 			row, err := unpackRow(l.unpacked, c.data, packet, &l.rowsIn)
-			if rows++; rows == 1 && err == errOvertaken {
+			if rows++; rows == 1 && err == errBaseEvicted {
 				l.unpacked = l.unpacked[:0]
 				continue
 			}
 			if err != nil || rows > 1 {
-				return false, badContent
+				return false, protocolViolation
 			}
 			l.unpacked = row
 			if r, err := fabric.ParseRow(row); err != nil || r.Owner != l.cfg.peer || r.Incarnation != l.cfg.incarnation {
-				return false, badContent
+				return false, protocolViolation
 			}
 			continue
 		case chunkAck:
 			var a ackReader
 			if a.open(c.data); a.largest >= l.sent.next() {
-				return false, badContent // acks what was never sent
+				return false, protocolViolation // acks what was never sent
 			}
 			continue
 		case chunkPadding, chunkClose, chunkChallenge, chunkResponse:
@@ -110,7 +110,7 @@ func (l *link) apply(now int64, b []byte, packet uint64, direct bool, ev *events
 		switch c.typ {
 		case chunkStream:
 			if direct {
-				l.takeState(ev)
+				l.collectUp(ev)
 			}
 			if err := l.in[c.lane].add(c.offset, c.data, direct, ev); err != nil {
 				return err
@@ -132,7 +132,7 @@ func (l *link) apply(now int64, b []byte, packet uint64, direct bool, ev *events
 				l.onRow(l.unpacked, direct, ev)
 			}
 		case chunkClose:
-			l.end(now, ErrPeerClosed, false, ev)
+			l.close(now, errPeerClosed, false, ev)
 			return nil
 		}
 	}
@@ -145,7 +145,7 @@ func (l *link) onWindow(b []byte) {
 	for i, limit := range limits {
 		l.out[i].limit = max(l.out[i].limit, limit)
 	}
-	l.peerBurst, l.peerCredit = uint64(burst), true
+	l.peerBurst, l.peerWindowKnown = uint64(burst), true
 }
 
 func (l *link) onRow(b []byte, direct bool, ev *events) {
@@ -157,66 +157,66 @@ func (l *link) onRow(b []byte, direct bool, ev *events) {
 	l.lastRow.Sections = nil
 	l.stats.RowsReceived++
 	if direct {
-		l.hasInRow = false
+		l.hasPendingRow = false
 		ev.copyRow(b)
 		return
 	}
-	l.inRow = append(l.inRow[:0], b...)
-	l.hasInRow = true
+	l.pendingRow = append(l.pendingRow[:0], b...)
+	l.hasPendingRow = true
 }
 
 // onAck settles packets (RFC 9002 §5 to §7).
 func (l *link) onAck(now int64, b []byte, ev *events) {
 	var a ackReader
 	a.open(b)
-	newest := l.sent.fresh(a.largest)
-	any := false
+	newest := l.sent.unacked(a.largest)
+	newlyAcked := false
 	for a.left > 0 {
 		lo, hi, _ := a.next()
-		l.rowAcked = max(l.rowAcked, l.rowAsk.covered(lo, hi))
+		l.rowAcked = max(l.rowAcked, l.rowAcks.covered(lo, hi))
 		l.rowsOut.acked(lo, hi)
-		if l.lostLast > lo && l.lostLast <= hi+1 {
-			l.wasOvertaken()
+		if l.lastLost > lo && l.lastLost <= hi+1 {
+			l.onSpuriousLoss()
 		}
 		for n := max(lo, l.sent.first); n <= hi; n++ {
 			if p := l.sent.get(n); p != nil {
-				l.packetAcked(now, n, p, ev)
-				any = true
+				l.onPacketAcked(now, n, p, ev)
+				newlyAcked = true
 			}
 		}
 	}
 	l.largestAcked, l.anyAcked = max(l.largestAcked, a.largest), true
 	l.uncork(a.largest)
-	if any && newest != nil {
+	if newlyAcked && newest != nil {
 		newest.acked = true
 		l.rtt.sample(now-newest.at, int64(min(a.delay, uint64(maxAckDelay/time.Microsecond)))*1000)
-		l.cc.queued = l.rtt.smoothed-l.rtt.min > int64(startQueue)
+		l.cc.queueDetected = l.rtt.smoothed-l.rtt.min > int64(slowStartMaxDelay)
 	}
-	if any {
-		l.ackedAt = now
+	if newlyAcked {
+		l.lastAckAt = now
 		l.sent.trim()
-		l.ptoCount, l.waitSince, l.asked = 0, 0, 0
-		if l.sent.flying > 0 {
-			l.waitSince = now
+		l.ptoCount, l.unackedSince, l.bytesSinceAckNow = 0, 0, 0
+		if l.sent.inFlight > 0 {
+			l.unackedSince = now
 		}
 	}
 	l.detectLost(now)
 }
 
-// wasOvertaken: a packet that was taken for lost has only been overtaken by others. From now on
+// onSpuriousLoss: a packet that was taken for lost has only been overtaken by others. From now on
 // it takes more of them (RFC 9002 §6.1.1 leaves that to the sender).
-func (l *link) wasOvertaken() {
-	l.lostLast, l.overtaken = 0, min(2*l.overtaken, maxOvertaken)
-	l.cc.mistaken()
+func (l *link) onSpuriousLoss() {
+	l.lastLost, l.reorderThreshold = 0, min(2*l.reorderThreshold, maxPacketThreshold)
+	l.cc.undoLoss()
 }
 
-func (l *link) packetAcked(now int64, number uint64, p *sentPacket, ev *events) {
-	l.cc.acked(uint64(p.size), p.at, 2*l.ceiling())
-	l.sent.settle(p)
+func (l *link) onPacketAcked(now int64, number uint64, p *sentPacket, ev *events) {
+	l.cc.onAcked(uint64(p.size), p.at, 2*l.peerBufferLimit())
+	l.sent.remove(p)
 	p.acked = true
-	l.answered = l.answered || number >= l.probeFrom && p.size >= minDatagram
-	for _, x := range p.pieces[:p.count] {
-		ev.settled = l.out[x.lane].onAcked(x, now, l.cfg.peer, ev.settled)
+	l.probeAcked = l.probeAcked || number >= l.firstProbe && p.size >= minDatagram
+	for _, x := range p.ranges[:p.count] {
+		ev.resolved = l.out[x.lane].onAcked(x, now, l.cfg.peer, ev.resolved)
 	}
 	if p.hasRow {
 		l.rowAcked = max(l.rowAcked, p.row)
@@ -224,14 +224,14 @@ func (l *link) packetAcked(now int64, number uint64, p *sentPacket, ev *events) 
 	l.windowAck = max(l.windowAck, p.window)
 	for i, has := range p.hasSkip {
 		if has {
-			ev.settled = l.out[i].onSkipAcked(p.skipped[i], now, l.cfg.peer, ev.settled)
+			ev.resolved = l.out[i].onSkipAcked(p.skipped[i], now, l.cfg.peer, ev.resolved)
 		}
 	}
-	if p.probe {
-		l.mtu.probeAcked(int(p.size))
-		l.cc.segment = uint64(min(l.mtu.size, maxSegment))
+	if p.mtuProbe {
+		l.mtu.onProbeAcked(int(p.size))
+		l.cc.maxDatagramSize = uint64(min(l.mtu.size, maxSegment))
 	} else {
-		l.mtu.acked(int(p.size))
+		l.mtu.onAcked(int(p.size))
 	}
 }
 
@@ -241,7 +241,7 @@ const maxSegment = 16 << 10
 // detectLost declares packets lost by packet and time threshold (RFC 9002
 // §6.1), and sets the loss timer for those that may be.
 func (l *link) detectLost(now int64) {
-	l.lossAt = 0
+	l.lossTime = 0
 	if !l.anyAcked {
 		return
 	}
@@ -250,55 +250,55 @@ func (l *link) detectLost(now int64) {
 	persistent := false
 	for n := l.sent.first; n <= l.largestAcked && n < l.sent.next(); n++ {
 		p := l.sent.ring.At(int(n - l.sent.first))
-		if !p.flying {
+		if !p.inFlight {
 			if p.acked {
 				runFrom = -1
 			}
 			continue
 		}
-		if n+l.overtaken > l.largestAcked && p.at+delay > now {
-			l.lossAt = p.at + delay
+		if n+l.reorderThreshold > l.largestAcked && p.at+delay > now {
+			l.lossTime = p.at + delay
 			break
 		}
 		if runFrom < 0 {
 			runFrom = p.at
 		}
-		persistent = persistent || p.at-runFrom > l.rtt.persistent()
-		if l.packetLost(now, p) {
-			newest, l.lostLast = p.at, n+1
+		persistent = persistent || p.at-runFrom > l.rtt.persistentDuration()
+		if l.onPacketLost(now, p) {
+			newest, l.lastLost = p.at, n+1
 		}
 	}
 	l.sent.trim()
 	if newest >= 0 {
-		l.cc.congested(newest, now)
+		l.cc.onLoss(newest, now)
 		if persistent {
-			l.cc.collapse()
+			l.cc.onPersistentCongestion()
 		}
 	}
 }
 
-// packetLost has the content of p sent again, and reports whether the loss
+// onPacketLost has the content of p sent again, and reports whether the loss
 // speaks of congestion.
-func (l *link) packetLost(now int64, p *sentPacket) bool {
-	l.cc.forget(uint64(p.size))
-	l.sent.settle(p)
-	if p.probe {
-		if l.mtu.probeLost(int(p.size), now) {
-			l.narrowAt = now
+func (l *link) onPacketLost(now int64, p *sentPacket) bool {
+	l.cc.discard(uint64(p.size))
+	l.sent.remove(p)
+	if p.mtuProbe {
+		if l.mtu.onProbeLost(int(p.size), now) {
+			l.mtuFailedAt = now
 		}
 		return false // it says nothing about congestion (RFC 9000 §14.4)
 	}
-	l.unsend(p)
+	l.retransmit(p)
 	l.stats.Retransmissions++
 	if l.phase == phaseUp {
-		l.mtu.dataLost(int(p.size), now)
+		l.mtu.onDataLost(int(p.size), now)
 	}
 	return true
 }
 
-// unsend queues what p carried and is still wanted.
-func (l *link) unsend(p *sentPacket) {
-	for _, x := range p.pieces[:p.count] {
+// retransmit queues what p carried and is still wanted.
+func (l *link) retransmit(p *sentPacket) {
+	for _, x := range p.ranges[:p.count] {
 		l.out[x.lane].onLost(x)
 	}
 	if p.hasRow && p.row == l.rowSeq && p.row > l.rowAcked {
@@ -316,107 +316,107 @@ func (l *link) unsend(p *sentPacket) {
 
 // tick runs the timers.
 func (l *link) tick(now int64, ev *events) {
-	l.excuse(now)
+	l.compensateStall(now)
 	if l.phase == phaseUp {
 		l.tickUp(now, ev)
 	}
-	if l.narrowAt != 0 {
-		l.leaveNarrow(now, ev)
+	if l.mtuFailedAt != 0 {
+		l.failOnMTU(now, ev)
 	}
 	if l.phase == phaseProbing && now >= l.probeAt {
-		l.reportSilence(now)
-		l.forget(now - l.cfg.idleTimeout)
-		l.ping = true
-		l.probeAt = now + l.probeGap
-		l.probeGap = min(l.probeGap*3/2, int64(probeLast))
+		l.reportUnreachable(now)
+		l.discardSentBefore(now - l.cfg.idleTimeout)
+		l.sendPing = true
+		l.probeAt = now + l.probeInterval
+		l.probeInterval = min(l.probeInterval*3/2, int64(maxProbeInterval))
 	}
 }
 
 func (l *link) tickUp(now int64, ev *events) {
 	l.expireTickets(now, ev)
-	l.askForRow(now)
+	l.retransmitRow(now)
 	switch {
-	case l.exhausted != nil:
-		l.end(now, l.exhausted, false, ev)
+	case l.keyErr != nil:
+		l.close(now, l.keyErr, false, ev)
 		return
-	case now-l.heardAt >= l.cfg.idleTimeout:
-		l.fail(now, phaseProbing, l.noAnswer(), ev)
+	case now-l.idleSince >= l.cfg.idleTimeout:
+		l.fail(now, phaseProbing, l.noResponseError(), ev)
 		return
-	case l.waitSince != 0 && now-l.waitSince >= l.cfg.idleTimeout:
-		l.fail(now, phaseProbing, fmt.Errorf("%w: %s acknowledged nothing for %v: firewall?", ErrOneWay, l.path.dest, time.Duration(l.cfg.idleTimeout)), ev)
+	case l.unackedSince != 0 && now-l.unackedSince >= l.cfg.idleTimeout:
+		l.fail(now, phaseProbing, fmt.Errorf("%w: %s acknowledged nothing for %v: firewall?", errOneWay, l.path.dest, time.Duration(l.cfg.idleTimeout)), ev)
 		return
-	case now-l.elicitAt >= l.cfg.keepAlive:
-		l.ping = true
+	case now-l.lastElicitingAt >= l.cfg.keepAlive:
+		l.sendPing = true
 	}
 	if now < l.recoveryDeadline() {
 		return
 	}
-	if l.lossAt != 0 {
+	if l.lossTime != 0 {
 		l.detectLost(now)
 		return
 	}
-	l.probeTimeout(now)
+	l.onProbeTimeout(now)
 }
 
-// excuse moves the peer's time limits if this host has been late itself: what
+// compensateStall moves the peer's time limits if this host has been late itself: what
 // the peer said meanwhile was not read yet.
-func (l *link) excuse(now int64) {
+func (l *link) compensateStall(now int64) {
 	late := now - max(l.deadline(), l.tickedAt)
 	l.tickedAt = now
 	if late < l.cfg.idleTimeout/keepAlivesPerIdle {
 		return
 	}
-	l.heardAt = min(l.heardAt+late, now)
-	if l.waitSince != 0 {
-		l.waitSince = min(l.waitSince+late, now)
+	l.idleSince = min(l.idleSince+late, now)
+	if l.unackedSince != 0 {
+		l.unackedSince = min(l.unackedSince+late, now)
 	}
 }
 
-// leaveNarrow gives up a path that carries no datagrams of the base size, until a probe
+// failOnMTU gives up a path that carries no datagrams of the base size, until a probe
 // of that size is acknowledged: small ones pass, and the link would look well.
-func (l *link) leaveNarrow(now int64, ev *events) {
-	l.narrowAt = 0
-	why := fmt.Errorf("%w to %s: give the interfaces and tunnels on the way an MTU of %d, or leave udp out", ErrNarrow, l.path.dest, minDatagram+ipv6Overhead)
+func (l *link) failOnMTU(now int64, ev *events) {
+	l.mtuFailedAt = 0
+	why := fmt.Errorf("%w to %s: give the interfaces and tunnels on the way an MTU of %d, or leave udp out", errPathMTU, l.path.dest, minDatagram+ipv6Overhead)
 	switch {
 	case l.phase == phaseUp:
 		l.fail(now, phaseProbing, why, ev)
 	case l.phase == phaseProbing && l.reported == reportedNothing:
-		l.setWhy(why)
-		l.flapped = why
+		l.setDownReason(why)
+		l.unreportedDown = why
 	}
 }
 
-func (l *link) noAnswer() error {
-	return fmt.Errorf("%w from %s for %v: firewall, an MTU below %d, or another address to advertise?", ErrNoAnswer, l.path.dest, time.Duration(l.cfg.idleTimeout), minDatagram+ipv6Overhead)
+func (l *link) noResponseError() error {
+	return fmt.Errorf("%w from %s for %v: firewall, an MTU below %d, or another address to advertise?", errNoResponse, l.path.dest, time.Duration(l.cfg.idleTimeout), minDatagram+ipv6Overhead)
 }
 
-// reportSilence has the handler told of a path that never worked.
-func (l *link) reportSilence(now int64) {
+// reportUnreachable has the handler told of a path that never worked.
+func (l *link) reportUnreachable(now int64) {
 	if l.reported == reportedNothing && now-l.started >= l.cfg.idleTimeout {
-		l.setWhy(l.noAnswer())
-		l.flapped = l.why
+		l.setDownReason(l.noResponseError())
+		l.unreportedDown = l.downReason
 	}
 }
 
 func (l *link) expireTickets(now int64, ev *events) {
 	timeout := time.Duration(l.cfg.ticketTimeout)
 	for i := range l.out {
-		if o := &l.out[i]; o.patience(timeout) <= now {
-			ev.settled = o.expire(fabric.ExpiryCutoff(now, o.movedAt, timeout), now, errTicketTimeout, l.cfg.peer, ev.settled)
+		if o := &l.out[i]; o.expiry(timeout) <= now {
+			ev.resolved = o.expire(fabric.ExpiryCutoff(now, o.progressAt, timeout), now, errTicketTimeout, l.cfg.peer, ev.resolved)
 		}
 	}
 }
 
 var errTicketTimeout = fabric.Lost(fabric.ErrTimeout)
 
-// probeTimeout sends the oldest unacknowledged content again, whatever the
+// onProbeTimeout sends the oldest unacknowledged content again, whatever the
 // congestion window says (RFC 9002 §6.2.4). It does not mean loss.
-func (l *link) probeTimeout(now int64) {
+func (l *link) onProbeTimeout(now int64) {
 	l.ptoCount++
-	l.force, l.ping = 1, true
+	l.ptoProbes, l.sendPing = 1, true
 	for n := l.sent.first; n < l.sent.next(); n++ {
-		if p := l.sent.get(n); p != nil && !p.probe {
-			l.unsend(p)
+		if p := l.sent.get(n); p != nil && !p.mtuProbe {
+			l.retransmit(p)
 			l.stats.Retransmissions++
 			return
 		}

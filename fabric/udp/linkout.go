@@ -2,108 +2,108 @@ package udp
 
 import "github.com/raftdv/dv/fabric"
 
-// minPiece: a smaller rest of a datagram is not worth a stream chunk.
-const minPiece = 64
+// minStreamChunk: a smaller rest of a datagram is not worth a stream chunk.
+const minStreamChunk = 64
 
 // packet is a datagram that build wrote and that is still to be sealed.
 type packet struct {
 	number uint64
 	size   int // of the datagram, with the tag
-	key    *sealKey
+	key    *packetKey
 }
 
 // build writes the next datagram into b, which holds at least maxDatagram
 // bytes, if there is something to send now. limit bounds its size; a datagram
 // that must be larger waits.
 func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
-	if l.phase == phaseGated || l.phase == phaseDead && !l.bye {
+	if l.phase == phaseGated || l.phase == phaseDead && !l.sendClose {
 		return pk, false
 	}
-	if n := l.probeSize(now); n > 0 {
+	if n := l.mtuProbeSize(now); n > 0 {
 		if n > limit {
 			return pk, false
 		}
-		return l.buildProbe(now, b, n)
+		return l.buildMTUProbe(now, b, n)
 	}
-	if !l.wants(now, true) {
-		l.held, l.paceAt, l.cc.limited = l.sent.stuffed(), 0, false
+	if !l.shouldSend(now, true) {
+		l.blocked, l.paceAt, l.cc.windowLimited = l.sent.exhausted(), 0, false
 		return pk, false
 	}
-	room := l.room(now)
-	if !l.wants(now, room > 0) {
+	budget := l.sendBudget(now)
+	if !l.shouldSend(now, budget > 0) {
 		return pk, false
 	}
-	size := min(l.datagram(), limit)
+	size := min(l.datagramSize(), limit)
 	if l.phase == phaseProbing && size < minDatagram {
 		return pk, false // it may have to be padded
 	}
 	rec := sentPacket{at: now}
 	w := l.appendControl(now, b[:headerLen], &rec)
-	if end := minDatagram - tagLen; l.phase == phaseProbing && rec.flying && len(w) < end {
+	if end := minDatagram - tagLen; l.phase == phaseProbing && rec.inFlight && len(w) < end {
 		clear(b[len(w):end]) // a path that does not carry this size is not used
 		w = b[:end]
 	}
-	if room > 0 {
-		w = l.appendContent(now, w, size-tagLen, min(size, room)-tagLen, &rec)
+	if budget > 0 {
+		w = l.appendContent(now, w, size-tagLen, min(size, budget)-tagLen, &rec)
 		if rec.hasRow {
-			w = l.rowLeaves(now, w, &rec)
+			w = l.onRowSent(now, w, &rec)
 		}
 	}
 	if len(w) == headerLen {
 		return pk, false
 	}
-	return l.finish(now, w, &rec)
+	return l.finishPacket(now, w, &rec)
 }
 
-// wants reports whether a datagram is due. room: content may be sent.
-func (l *link) wants(now int64, room bool) bool {
-	if l.sent.stuffed() {
+// shouldSend reports whether a datagram is due. room: content may be sent.
+func (l *link) shouldSend(now int64, canSendData bool) bool {
+	if l.sent.exhausted() {
 		return false
 	}
-	if l.ping || l.bye || l.rcvd.due(now) {
+	if l.sendPing || l.sendClose || l.rcvd.ackDue(now) {
 		return true
 	}
 	if l.phase != phaseUp {
 		return false
 	}
-	if now >= l.windowAt && !l.mute || room && l.rowPending() && now >= l.rowAt {
+	if now >= l.windowAt && !l.creditWithheld || canSendData && l.rowPending() && now >= l.rowAt {
 		return true
 	}
 	for i := range l.out {
-		if o := &l.out[i]; room && !l.waits && o.pending() || !o.skipSent && !o.skipAcked {
+		if o := &l.out[i]; canSendData && !l.batchCorked && o.pending() || !o.skipSent && !o.skipAcked {
 			return true
 		}
 	}
 	return false
 }
 
-// room is the number of bytes that a datagram of content may have now; 0: none.
-func (l *link) room(now int64) int {
-	n := l.computeRoom(now)
-	l.held = n == 0
+// sendBudget is the number of bytes that a datagram of content may have now; 0: none.
+func (l *link) sendBudget(now int64) int {
+	n := l.computeSendBudget(now)
+	l.blocked = n == 0
 	return n
 }
 
-func (l *link) computeRoom(now int64) int {
+func (l *link) computeSendBudget(now int64) int {
 	l.paceAt = 0
 	if l.phase != phaseUp || l.sent.full() {
 		return 0
 	}
-	size, queued := l.datagram(), l.queuedBytes()
-	if l.force > 0 {
+	size, queued := l.datagramSize(), l.queuedBytes()
+	if l.ptoProbes > 0 {
 		return size
 	}
 	// Small rests of the window are left alone until they are worth a
 	// datagram; a row does not wait for that.
-	want := int(min(uint64(size), queued+overhead+chunkHead*fabric.Lanes))
+	want := int(min(uint64(size), queued+overhead+streamHeaderLen*fabric.Lanes))
 	if l.rowPending() && now >= l.rowAt {
 		want = min(want, minDatagram)
 	}
 	window := l.window()
-	l.cc.limited = l.cc.limited && queued > 0
+	l.cc.windowLimited = l.cc.windowLimited && queued > 0
 	if free := int(window - min(window, l.cc.inFlight)); free < size {
 		if free < want {
-			l.cc.limited = queued > 0
+			l.cc.windowLimited = queued > 0
 			if l.cc.inFlight > 0 {
 				return 0
 			}
@@ -112,9 +112,9 @@ func (l *link) computeRoom(now int64) int {
 	}
 	// A stall of this host leaves round trips behind that are far too long.
 	// Pacing only spreads what the window allows: it may err on the fast side.
-	rtt := min(l.rtt.smoothed, l.rtt.latest, paceMost*l.rtt.min)
+	rtt := min(l.rtt.smoothed, l.rtt.latest, maxPacingRTTFactor*l.rtt.min)
 	l.cc.refill(now, rtt, window, size)
-	if wait := l.cc.paceDelay(uint64(min(want, size)), rtt, window); wait > 0 {
+	if wait := l.cc.pacingDelay(uint64(min(want, size)), rtt, window); wait > 0 {
 		if queued > 0 || l.rowPending() {
 			l.paceAt = now + wait
 		}
@@ -138,39 +138,39 @@ func (l *link) appendControl(now int64, w []byte, rec *sentPacket) []byte {
 	if acks {
 		w = l.rcvd.appendAck(w, now)
 	}
-	if l.bye {
-		l.bye = false
+	if l.sendClose {
+		l.sendClose = false
 		return append(w, chunkClose)
 	}
-	if l.ping {
-		l.ping, rec.flying = false, true
+	if l.sendPing {
+		l.sendPing, rec.inFlight = false, true
 		w = append(w, chunkPing)
 	}
-	if (rec.flying || acks) && l.windowSeq > l.windowAck && l.phase != phaseUp {
+	if (rec.inFlight || acks) && l.windowSeq > l.windowAck && l.phase != phaseUp {
 		l.windowAt = now // until it is known to have arrived
 	}
-	if !l.mute && (now >= l.windowAt || acks && l.owed()) {
+	if !l.creditWithheld && (now >= l.windowAt || acks && l.shouldGrantCredit()) {
 		var limits [fabric.Lanes]uint64
 		for i := range l.in {
 			limits[i] = l.in[i].grant()
 		}
 		w = appendWindow(w, &limits, l.cfg.burst)
 		l.windowSeq++
-		l.windowAt, rec.window, rec.flying = farFuture, l.windowSeq, true
+		l.windowAt, rec.window, rec.inFlight = farFuture, l.windowSeq, true
 	}
 	for i := range l.out {
 		if o := &l.out[i]; !o.skipSent && !o.skipAcked {
 			w = appendSkip(w, o.lane, o.skip, o.skipLink)
-			o.skipSent, rec.flying = true, true
+			o.skipSent, rec.inFlight = true, true
 			rec.skipped[i], rec.hasSkip[i] = o.skip, true
 		}
 	}
 	return w
 }
 
-func (l *link) owed() bool {
+func (l *link) shouldGrantCredit() bool {
 	for i := range l.in {
-		if in := &l.in[i]; in.owed() >= in.window/creditGrain {
+		if in := &l.in[i]; in.ungranted() >= in.window/creditGranularity {
 			return true
 		}
 	}
@@ -180,9 +180,9 @@ func (l *link) owed() bool {
 // appendContent appends row and stream bytes: the row may use the datagram up
 // to size, the streams up to streamSize.
 func (l *link) appendContent(now int64, w []byte, size, streamSize int, rec *sentPacket) []byte {
-	if l.rowPending() && cap(w)-len(w) >= rowHead+rowSlack {
+	if l.rowPending() && cap(w)-len(w) >= rowChunkHeaderLen+packRowSpace {
 		packet := l.sent.next()
-		if with := appendRow(w, l.row, packet, l.rowsOut.known()); len(with)+pingLen <= size {
+		if with := appendRow(w, l.row, packet, l.rowsOut.ackedBase()); len(with)+pingLen <= size {
 			w = with
 			l.rowsOut.add(packet, l.row)
 			l.rowSent, l.rowAt = l.rowSeq, farFuture
@@ -191,62 +191,62 @@ func (l *link) appendContent(now int64, w []byte, size, streamSize int, rec *sen
 		}
 	}
 	first := fabric.LaneControl
-	if l.turn++; l.turn%bulkTurn == 0 {
+	if l.laneTurn++; l.laneTurn%bulkFirstEvery == 0 {
 		first = fabric.LaneBulk
 	}
 	for i := range fabric.Lane(fabric.Lanes) {
 		o := &l.out[(first+i)%fabric.Lanes]
-		for o.pending() && rec.count < maxPieces {
-			n := streamSize - len(w) - chunkHead
-			if n < minPiece {
+		for o.pending() && rec.count < maxRangesPerPacket {
+			n := streamSize - len(w) - streamHeaderLen
+			if n < minStreamChunk {
 				return w
 			}
-			w, rec.pieces[rec.count] = o.take(w, n)
+			w, rec.ranges[rec.count] = o.take(w, n)
 			rec.count++
-			rec.flying = true
+			rec.inFlight = true
 		}
 	}
 	return w
 }
 
-// probeSize is the size of the path MTU probe that is due, or 0.
-func (l *link) probeSize(now int64) int {
-	if l.phase != phaseUp || l.sent.full() || l.force > 0 {
+// mtuProbeSize is the size of the path MTU probe that is due, or 0.
+func (l *link) mtuProbeSize(now int64) int {
+	if l.phase != phaseUp || l.sent.full() || l.ptoProbes > 0 {
 		return 0
 	}
 	return l.mtu.probe(now)
 }
 
-func (l *link) buildProbe(now int64, b []byte, size int) (packet, bool) {
+func (l *link) buildMTUProbe(now int64, b []byte, size int) (packet, bool) {
 	w := append(b[:headerLen], chunkPing)
 	clear(b[len(w) : size-tagLen])
-	l.mtu.probeSent()
-	return l.finish(now, b[:size-tagLen], &sentPacket{at: now, flying: true, probe: true})
+	l.mtu.onProbeSent()
+	return l.finishPacket(now, b[:size-tagLen], &sentPacket{at: now, inFlight: true, mtuProbe: true})
 }
 
-// finish writes the header around the payload that ends at the end of w, and
+// finishPacket writes the header around the payload that ends at the end of w, and
 // accounts for the packet.
-func (l *link) finish(now int64, w []byte, rec *sentPacket) (packet, bool) {
+func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool) {
 	number := l.sent.next()
 	key, err := l.sendKeys.use(number, l.largestAcked, l.anyAcked)
 	if err != nil {
-		l.exhausted = err
+		l.keyErr = err
 		return packet{}, false
 	}
 	h := header{index: l.cfg.sendIndex, number: number, gen: byte(key.Generation)}
 	size := len(w) + tagLen
-	if rec.flying && l.askAck(size) {
+	if rec.inFlight && l.shouldRequestAck(size) {
 		h.flags |= flagAckNow
 	}
 	putHeader(w, &h)
 	rec.size = uint32(size)
 	l.sent.add(rec)
-	if rec.flying {
-		l.cc.sent(uint64(size))
-		l.elicitAt = now
-		l.force -= min(l.force, 1)
-		if l.waitSince == 0 {
-			l.waitSince = now
+	if rec.inFlight {
+		l.cc.onSent(uint64(size))
+		l.lastElicitingAt = now
+		l.ptoProbes -= min(l.ptoProbes, 1)
+		if l.unackedSince == 0 {
+			l.unackedSince = now
 		}
 	}
 	l.stats.DatagramsSent++
@@ -254,14 +254,14 @@ func (l *link) finish(now int64, w []byte, rec *sentPacket) (packet, bool) {
 	return packet{number: number, size: size, key: key}, true
 }
 
-// askAck decides whether the receiver should acknowledge at once: about three
+// shouldRequestAck decides whether the receiver should acknowledge at once: about three
 // times per window once half of it is in flight, and whenever the sender waits for
 // it. Otherwise acknowledgements travel with the answers or after ackDelay.
-func (l *link) askAck(size int) bool {
-	l.asked += uint64(size)
-	if w := l.window(); l.phase == phaseUp && l.force == 0 && (l.asked < w/3 || l.cc.inFlight+uint64(size) < w/2) {
+func (l *link) shouldRequestAck(size int) bool {
+	l.bytesSinceAckNow += uint64(size)
+	if w := l.window(); l.phase == phaseUp && l.ptoProbes == 0 && (l.bytesSinceAckNow < w/3 || l.cc.inFlight+uint64(size) < w/2) {
 		return false
 	}
-	l.asked = 0
+	l.bytesSinceAckNow = 0
 	return true
 }

@@ -16,16 +16,16 @@ func (m *mtuSearch) probePath(n int, now int64) (probes int) {
 			return probes
 		}
 		probes++
-		m.probeSent()
+		m.onProbeSent()
 		if size <= n {
-			m.probeAcked(size)
+			m.onProbeAcked(size)
 		} else {
-			m.probeLost(size, now)
+			m.onProbeLost(size, now)
 		}
 	}
 }
 
-func TestSearchFindsThePath(t *testing.T) {
+func TestMTUSearchFindsPathMTU(t *testing.T) {
 	for _, top := range []int{1200, 1452, 1472, 8952, 65507} {
 		for path := minDatagram; path <= top; path += 37 {
 			var m mtuSearch
@@ -41,39 +41,39 @@ func TestSearchFindsThePath(t *testing.T) {
 	}
 }
 
-func TestSearchTriesTheInterfaceFirst(t *testing.T) {
+func TestMTUSearchTriesInterfaceMTUFirst(t *testing.T) {
 	var m mtuSearch
 	m.init(8952, 0)
 	if n := m.probePath(8952, 1); n != 1 || m.size != 8952 {
 		t.Errorf("%d probes, found %d", n, m.size)
 	}
-	if m.probe(int64(raiseAfter)+1) != 0 {
+	if m.probe(int64(raiseInterval)+1) != 0 {
 		t.Error("what cannot be raised is probed again")
 	}
 }
 
-// TestSearchIsRepeated: PMTU_RAISE_TIMER of RFC 8899 §5.1.1.
-func TestSearchIsRepeated(t *testing.T) {
+// TestMTUSearchRestartsAfterRaiseTimer: PMTU_RAISE_TIMER of RFC 8899 §5.1.1.
+func TestMTUSearchRestartsAfterRaiseTimer(t *testing.T) {
 	var m mtuSearch
 	m.init(8952, 0)
 	m.probePath(1500, 1)
 	if m.size > 1500 {
 		t.Fatalf("found %d", m.size)
 	}
-	if n := m.probePath(9000, int64(raiseAfter)-1); n != 0 {
+	if n := m.probePath(9000, int64(raiseInterval)-1); n != 0 {
 		t.Errorf("%d probes before the timer", n)
 	}
-	m.probePath(9000, int64(raiseAfter)+1)
+	m.probePath(9000, int64(raiseInterval)+1)
 	if m.size != 8952 {
 		t.Errorf("the path has become larger, found %d", m.size)
 	}
 }
 
-func TestKernelRefusesSize(t *testing.T) {
+func TestMTUSearchFallsBackOnEMSGSIZE(t *testing.T) {
 	var m mtuSearch
 	m.init(8952, 0)
 	m.probePath(8952, 1)
-	m.tooBig(8952, 2)
+	m.onTooBig(8952, 2)
 	if m.size != minDatagram {
 		t.Errorf("size %d after a refusal", m.size)
 	}
@@ -83,10 +83,10 @@ func TestKernelRefusesSize(t *testing.T) {
 	}
 }
 
-// TestBlackHole: a path that shrinks without a word: RFC 8899 §4.3.
-func TestBlackHole(t *testing.T) {
+// TestMTUBlackHoleIsDetected: a path that shrinks without a word: RFC 8899 §4.3.
+func TestMTUBlackHoleIsDetected(t *testing.T) {
 	s := newSim(3, t.Errorf)
-	a, b := simPair(s, simFaults{delay: time.Millisecond, mtu: 8952}, func(c *linkConfig) { c.top = 8952 })
+	a, b := simPair(s, simFaults{delay: time.Millisecond, mtu: 8952}, func(c *linkConfig) { c.maxDatagram = 8952 })
 	s.run(300e6)
 	if a.l.mtu.size != 8952 {
 		t.Fatalf("found %d on a path of 8952", a.l.mtu.size)
@@ -114,14 +114,14 @@ func TestBlackHole(t *testing.T) {
 	}
 }
 
-// TestBurstLossIsNoBlackHole: a queue that overflows for a moment costs the size until
+// TestMTURecoversAfterBurstLoss: a queue that overflows for a moment costs the size until
 // two probes have arrived.
-func TestBurstLossIsNoBlackHole(t *testing.T) {
+func TestMTURecoversAfterBurstLoss(t *testing.T) {
 	var m mtuSearch
 	m.init(65488, 0)
 	m.probePath(65488, 1)
 	for range 20 {
-		m.dataLost(65488, 2)
+		m.onDataLost(65488, 2)
 	}
 	if m.size != minDatagram {
 		t.Fatalf("after a burst of losses %+v", m)
@@ -130,8 +130,8 @@ func TestBurstLossIsNoBlackHole(t *testing.T) {
 		t.Errorf("%d probes, found %d", n, m.size)
 	}
 	for range 20 { // single losses say nothing
-		m.dataLost(65488, 4)
-		m.acked(65488)
+		m.onDataLost(65488, 4)
+		m.onAcked(65488)
 	}
 	if m.size != 65488 {
 		t.Errorf("single losses are taken for a black hole: %+v", m)

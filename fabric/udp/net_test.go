@@ -30,7 +30,7 @@ func newTestNet(seed uint64) *testNet {
 	return &testNet{rng: rand.New(rand.NewPCG(seed, 1)), cut: make(map[[2]netip.AddrPort]bool), late: make(map[netip.AddrPort][]byte)}
 }
 
-func (n *testNet) wrap(c conduit) conduit { return &testConduit{c, n} }
+func (n *testNet) wrap(c socket) socket { return &testSocket{c, n} }
 
 func (n *testNet) setCut(from, to netip.AddrPort, cut bool) {
 	n.mu.Lock()
@@ -67,18 +67,18 @@ func (n *testNet) pass(from, to netip.AddrPort, b []byte) (out [][]byte) {
 	return out
 }
 
-type testConduit struct {
-	conduit
+type testSocket struct {
+	socket
 	net *testNet
 }
 
-func (c *testConduit) newSender() sender { return &testSender{c.conduit.newSender(), c} }
+func (c *testSocket) newSender() sender { return &testSender{c.socket.newSender(), c} }
 
-func (c *testConduit) newReceiver() receiver { return &testReceiver{c.conduit.newReceiver(), c} }
+func (c *testSocket) newReceiver() receiver { return &testReceiver{c.socket.newReceiver(), c} }
 
 type testSender struct {
 	sender
-	c *testConduit
+	c *testSocket
 }
 
 func (s *testSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int, error) {
@@ -97,7 +97,7 @@ func (s *testSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int,
 
 type testReceiver struct {
 	receiver
-	c *testConduit
+	c *testSocket
 }
 
 func (r *testReceiver) recv(b []byte, wait bool) (n, seg int, from netip.AddrPort, err error) {
@@ -166,7 +166,7 @@ func (p *Port) crash() {
 	}
 	p.mu.Unlock()
 	close(p.done)
-	p.conduit.close()
+	p.socket.close()
 	p.group.Wait()
-	close(p.gone)
+	close(p.closeDone)
 }

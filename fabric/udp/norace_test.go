@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestNoRaceAllocations: none for each frame, once buffers have grown.
-func TestNoRaceAllocations(t *testing.T) {
+// TestNoRaceSendDoesNotAllocatePerFrame: none for each frame, once buffers have grown.
+func TestNoRaceSendDoesNotAllocatePerFrame(t *testing.T) {
 	h, receivers, ids := benchStar(t, 2, nil)
 	frames := make([]fabric.Outgoing, 16)
 	patches := [][]byte{make([]byte, 72), make([]byte, 72)}

@@ -47,13 +47,13 @@ type spy struct {
 	split                func(b []byte, n, seg int) (int, int) // what the port is told of n bytes that were received
 }
 
-type spyConduit struct {
-	conduit
+type spySocket struct {
+	socket
 	spy *spy
 }
 
-func (c spyConduit) newSender() sender     { return spySender{c.conduit.newSender(), c.spy} }
-func (c spyConduit) newReceiver() receiver { return spyReceiver{c.conduit.newReceiver(), c.spy} }
+func (c spySocket) newSender() sender     { return spySender{c.socket.newSender(), c.spy} }
+func (c spySocket) newReceiver() receiver { return spyReceiver{c.socket.newReceiver(), c.spy} }
 
 type spySender struct {
 	sender
@@ -133,19 +133,19 @@ func mustSpiedPort(tb testing.TB, cfg Config, h fabric.Handler, s *spy) *Port {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return newPort(&cfg, h, spyConduit{c, s})
+	return newPort(&cfg, h, spySocket{c, s})
 }
 
 var (
-	allOffload = [3]bool{true, true, true}
-	noOffload  = [3]bool{}
-	someOf     = [3]bool{true, false, true}
+	allOffload  = [3]bool{true, true, true}
+	noOffload   = [3]bool{}
+	someOffload = [3]bool{true, false, true}
 )
 
 // setups are all combinations of the settings that must not matter.
 func setups() []setup {
 	var all []setup
-	for _, offload := range [][3]bool{noOffload, allOffload, someOf} {
+	for _, offload := range [][3]bool{noOffload, allOffload, someOffload} {
 		for _, size := range []int{0, 1472, minDatagram} {
 			all = append(all, setup{host: "127.0.0.1", offload: offload, maxDatagram: size})
 		}
@@ -168,9 +168,9 @@ func (w setup) require(t *testing.T) {
 	}
 }
 
-// TestOffloadsChangeNothing: whatever the kernel is asked to do, and however
+// TestOffloadsDoNotAffectDelivery: whatever the kernel is asked to do, and however
 // frames are cut into datagrams, what is delivered is what was sent.
-func TestOffloadsChangeNothing(t *testing.T) {
+func TestOffloadsDoNotAffectDelivery(t *testing.T) {
 	for _, w := range setups() {
 		t.Run(w.String(), func(t *testing.T) {
 			w.require(t)
@@ -207,19 +207,19 @@ func hasOffload() bool {
 		return false
 	}
 	defer c.close()
-	return runtime.GOOS == "linux" && c.about().segments
+	return runtime.GOOS == "linux" && c.features().gso
 }
 
-// planter is a handler in front of a member's that breaks what it passes on,
+// bugInjector is a handler in front of a member's that breaks what it passes on,
 // once, as a port would whose batches of datagrams are cut apart wrongly.
-type planter struct {
+type bugInjector struct {
 	fabric.Handler
 	mu   sync.Mutex
 	done bool
 	bug  func(frames []fabric.Frame) ([]fabric.Frame, bool)
 }
 
-func (p *planter) Deliver(from fabric.MemberID, frames []fabric.Frame) {
+func (p *bugInjector) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	p.mu.Lock()
 	if !p.done {
 		frames, p.done = p.bug(frames)
@@ -228,9 +228,9 @@ func (p *planter) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	p.Handler.Deliver(from, frames)
 }
 
-// TestComparisonFindsPlantedFaults is the negative control of
+// TestOffloadCheckDetectsInjectedBugs is the negative control of
 // TestOffloadsChangeNothing: one fault on the side with offloads is found.
-func TestComparisonFindsPlantedFaults(t *testing.T) {
+func TestOffloadCheckDetectsInjectedBugs(t *testing.T) {
 	w := setup{host: "127.0.0.1", offload: allOffload, maxDatagram: 1472}
 	batch := func(frames []fabric.Frame) bool { return len(frames) > 2 }
 	for what, bug := range map[string]func(frames []fabric.Frame) ([]fabric.Frame, bool){
@@ -271,9 +271,9 @@ func TestComparisonFindsPlantedFaults(t *testing.T) {
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
-			var planters []*planter
+			var planters []*bugInjector
 			found := fabrictest.MixedLoadViolations(t, offloadFactory(w, &spy{}, func(h fabric.Handler) fabric.Handler {
-				p := &planter{Handler: h, bug: bug}
+				p := &bugInjector{Handler: h, bug: bug}
 				planters = append(planters, p)
 				return p
 			}))
@@ -293,9 +293,9 @@ func TestComparisonFindsPlantedFaults(t *testing.T) {
 	}
 }
 
-// TestWrongSplitShows: a received batch that is cut at the wrong place, which
+// TestOffloadCheckDetectsWrongSegmentSize: a received batch that is cut at the wrong place, which
 // the port survives by sending again, is found by what it refuses.
-func TestWrongSplitShows(t *testing.T) {
+func TestOffloadCheckDetectsWrongSegmentSize(t *testing.T) {
 	w := setup{host: "127.0.0.1", offload: allOffload, maxDatagram: 1472}
 	w.require(t)
 	for what, split := range map[string]func() func(b []byte, n, seg int) (int, int){

@@ -11,22 +11,22 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestOneCallAtATime: "The calls Deliver, Gap, Row and Link about one peer are never
+// TestHandlerCallsForOnePeerAreSerialized: "The calls Deliver, Gap, Row and Link about one peer are never
 // concurrent with each other" (fabric.Handler). A goroutine that was started to tell of a
 // link (peer.news) is through, and sends what is due. Meanwhile a frame comes, and the
 // reader has the right to call the handler: the other one must not take it away.
-func TestOneCallAtATime(t *testing.T) {
+func TestHandlerCallsForOnePeerAreSerialized(t *testing.T) {
 	for range 10 {
-		if meetInHandler(t) {
+		if raceReaderAndNotifier(t) {
 			return
 		}
 	}
 	t.Error("it was the reader that sent, each time: nothing is proven")
 }
 
-// meetInHandler reports whether the two met.
-func meetInHandler(t *testing.T) bool {
-	h := &oneAtATime{recorder: newRecorder(), wasDown: make(chan struct{}), deliver: make(chan struct{}), entered: make(chan struct{}, 9)}
+// raceReaderAndNotifier reports whether the two met.
+func raceReaderAndNotifier(t *testing.T) bool {
+	h := &blockingHandler{recorder: newRecorder(), wasDown: make(chan struct{}), deliver: make(chan struct{}), entered: make(chan struct{}, 9)}
 	ha := newRecorder()
 	a := mustPort(t, Config{Self: idA, Listen: "127.0.0.1:0"}, ha, nil)
 	defer a.Close()
@@ -35,7 +35,7 @@ func meetInHandler(t *testing.T) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.port = newPort(&cfg, h, hookedConduit{c, h})
+	h.port = newPort(&cfg, h, hookedSocket{c, h})
 	p := &pair{a: a, b: h.port, ha: ha, hb: h.recorder}
 	defer p.b.Close()
 	defer close(h.deliver)
@@ -93,7 +93,7 @@ func delivererRuns() bool {
 	return bytes.Contains(b[:runtime.Stack(b, true)], []byte("(*deliverer).run("))
 }
 
-type oneAtATime struct {
+type blockingHandler struct {
 	*recorder
 	port             *Port
 	armed, hook      atomic.Bool
@@ -103,7 +103,7 @@ type oneAtATime struct {
 	inside           int
 }
 
-func (o *oneAtATime) Link(id fabric.MemberID, s fabric.LinkState) {
+func (o *blockingHandler) Link(id fabric.MemberID, s fabric.LinkState) {
 	o.recorder.Link(id, s)
 	switch {
 	case !o.armed.Load():
@@ -112,30 +112,30 @@ func (o *oneAtATime) Link(id fabric.MemberID, s fabric.LinkState) {
 	default: // the last that there is to tell; then a ping is due
 		pe := o.port.peers.Load().byID[id]
 		pe.mu.Lock()
-		pe.link.ping = true
+		pe.link.sendPing = true
 		pe.mu.Unlock()
 		o.hook.Store(true)
 	}
 }
 
-func (o *oneAtATime) Deliver(fabric.MemberID, []fabric.Frame) {
+func (o *blockingHandler) Deliver(fabric.MemberID, []fabric.Frame) {
 	o.note(func() { o.inside++ })
 	o.entered <- struct{}{}
 	<-o.deliver
 	o.note(func() { o.inside-- })
 }
 
-// hookedConduit calls sending once while a datagram leaves.
-type hookedConduit struct {
-	conduit
-	h *oneAtATime
+// hookedSocket calls sending once while a datagram leaves.
+type hookedSocket struct {
+	socket
+	h *blockingHandler
 }
 
-func (c hookedConduit) newSender() sender { return hookedSender{c.conduit.newSender(), c.h} }
+func (c hookedSocket) newSender() sender { return hookedSender{c.socket.newSender(), c.h} }
 
 type hookedSender struct {
 	sender
-	h *oneAtATime
+	h *blockingHandler
 }
 
 func (s hookedSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int, error) {

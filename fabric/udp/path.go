@@ -17,16 +17,16 @@ import (
 // Until it is followed the new one gets nothing else, one small datagram at most for each
 // that came from it: nobody can be flooded by way of a member.
 const (
-	// pathEvery is how often a peer may seem to be elsewhere, and how long it may take to
+	// validationInterval is how often a peer may seem to be elsewhere, and how long it may take to
 	// show that it is.
-	pathEvery = time.Second
-	// pathRetry is how long challenges are under way before they are repeated.
-	pathRetry = 50 * time.Millisecond
-	// pathAnswers is how many challenges in a row the new address answers before the peer is
+	validationInterval = time.Second
+	// challengeRetry is how long challenges are under way before they are repeated.
+	challengeRetry = 50 * time.Millisecond
+	// requiredResponses is how many challenges in a row the new address answers before the peer is
 	// followed there. The old one, which may be further away, has so long to answer one.
-	pathAnswers = 3
-	// homeEvery is how often a peer that was followed is looked for at its own address.
-	homeEvery = 10 * time.Second
+	requiredResponses = 3
+	// homeProbeInterval is how often a peer that was followed is looked for at its own address.
+	homeProbeInterval = 10 * time.Second
 	// maxPathChunks bounds the challenges and responses that wait to be sent.
 	maxPathChunks = 4
 )
@@ -36,14 +36,14 @@ type path struct {
 	home netip.AddrPort // agreed on: Session.Addr
 	dest netip.AddrPort // in use
 
-	seen    netip.AddrPort // where the peer seems to be; invalid: where it was
-	began   int64          // when it seemed to be elsewhere last
-	asked   int64          // when the challenges were sent last
-	answers int            // from seen
-	data    uint64         // of the newest challenge to seen
-	last    netip.AddrPort // where the peer was
-	old     uint64         // of the challenges to last
-	out     port.Queue[pathChunk]
+	candidate         netip.AddrPort // where the peer seems to be; invalid: where it was
+	validationStart   int64          // when it seemed to be elsewhere last
+	challengedAt      int64          // when the challenges were sent last
+	responses         int            // from seen
+	challenge         uint64         // of the newest challenge to seen
+	previous          netip.AddrPort // where the peer was
+	previousChallenge uint64         // of the challenges to last
+	out               port.Queue[pathChunk]
 }
 
 // pathChunk is a challenge or a response, the only chunk of its datagram.
@@ -53,64 +53,64 @@ type pathChunk struct {
 	data uint64
 }
 
-// settle has the peer at its own address.
-func (p *path) settle(home netip.AddrPort) {
-	*p = path{home: home, dest: home, last: home, began: -int64(homeEvery)}
+// reset has the peer at its own address.
+func (p *path) reset(home netip.AddrPort) {
+	*p = path{home: home, dest: home, previous: home, validationStart: -int64(homeProbeInterval)}
 }
 
-// heard notes where the newest datagram of the peer came from.
-func (p *path) heard(now int64, from netip.AddrPort, random func() uint64) {
-	if from == p.dest && p.dest != p.home && now-p.began >= int64(homeEvery) {
+// onPacket notes where the newest datagram of the peer came from.
+func (p *path) onPacket(now int64, from netip.AddrPort, random func() uint64) {
+	if from == p.dest && p.dest != p.home && now-p.validationStart >= int64(homeProbeInterval) {
 		from = p.home
 	}
-	recent := now-p.began < int64(pathEvery)
+	recent := now-p.validationStart < int64(validationInterval)
 	switch {
 	case from == p.dest, !from.IsValid():
-	case recent && from == p.seen:
-		if now-p.asked >= int64(pathRetry) {
-			p.ask(now)
+	case recent && from == p.candidate:
+		if now-p.challengedAt >= int64(challengeRetry) {
+			p.sendChallenges(now)
 		}
 	case !recent:
-		p.seen, p.began, p.answers, p.data = from, now, 0, random()
-		p.last, p.old = p.dest, random()
-		p.ask(now)
+		p.candidate, p.validationStart, p.responses, p.challenge = from, now, 0, random()
+		p.previous, p.previousChallenge = p.dest, random()
+		p.sendChallenges(now)
 	}
 }
 
-// ask sends challenges to where the peer seems to be and, unless that is its own address,
+// sendChallenges sends challenges to where the peer seems to be and, unless that is its own address,
 // to where it was.
-func (p *path) ask(now int64) {
-	p.asked = now
-	p.say(pathChunk{p.seen, chunkChallenge, p.data})
-	if p.seen != p.home {
-		p.say(pathChunk{p.last, chunkChallenge, p.old})
+func (p *path) sendChallenges(now int64) {
+	p.challengedAt = now
+	p.enqueue(pathChunk{p.candidate, chunkChallenge, p.challenge})
+	if p.candidate != p.home {
+		p.enqueue(pathChunk{p.previous, chunkChallenge, p.previousChallenge})
 	}
 }
 
-func (p *path) say(c pathChunk) {
+func (p *path) enqueue(c pathChunk) {
 	if p.out.Len() < maxPathChunks {
 		p.out.Push(c)
 	}
 }
 
-// answered takes a response. What was sent to an address that the peer had reached it there,
+// onResponse takes a response. What was sent to an address that the peer had reached it there,
 // wherever the response comes from: a copy of that may be first, too.
-func (p *path) answered(now int64, from netip.AddrPort, data uint64, random func() uint64) {
+func (p *path) onResponse(now int64, from netip.AddrPort, data uint64, random func() uint64) {
 	switch {
-	case data == p.old:
-		p.dest, p.seen = p.last, netip.AddrPort{}
-	case data != p.data || from != p.seen && p.seen != p.home:
-	case p.seen == p.home || p.answers+1 == pathAnswers:
-		p.dest, p.seen = p.seen, netip.AddrPort{}
+	case data == p.previousChallenge:
+		p.dest, p.candidate = p.previous, netip.AddrPort{}
+	case data != p.challenge || from != p.candidate && p.candidate != p.home:
+	case p.candidate == p.home || p.responses+1 == requiredResponses:
+		p.dest, p.candidate = p.candidate, netip.AddrPort{}
 	default:
-		p.answers++
-		p.data = random()
-		p.ask(now)
+		p.responses++
+		p.challenge = random()
+		p.sendChallenges(now)
 	}
 }
 
 // receiveFrom is receive, and looks at where the datagram came from.
-func (l *link) receiveFrom(now int64, from netip.AddrPort, o *opened, direct bool, ev *events) verdict {
+func (l *link) receiveFrom(now int64, from netip.AddrPort, o *inboundPacket, direct bool, ev *events) verdict {
 	v := l.receive(now, &o.h, o.key, o.payload, direct, ev)
 	if v != accepted || len(o.payload) == 0 {
 		return v
@@ -118,16 +118,16 @@ func (l *link) receiveFrom(now int64, from netip.AddrPort, o *opened, direct boo
 	was := l.path.dest
 	switch b := o.payload; b[0] { // receive has seen that it is whole
 	case chunkChallenge:
-		l.path.say(pathChunk{from, chunkResponse, binary.LittleEndian.Uint64(b[1:])})
+		l.path.enqueue(pathChunk{from, chunkResponse, binary.LittleEndian.Uint64(b[1:])})
 	case chunkResponse:
-		l.path.answered(now, from, binary.LittleEndian.Uint64(b[1:]), l.cfg.random)
+		l.path.onResponse(now, from, binary.LittleEndian.Uint64(b[1:]), l.cfg.random)
 	default:
 		if o.h.number+1 == l.rcvd.next {
-			l.path.heard(now, from, l.cfg.random)
+			l.path.onPacket(now, from, l.cfg.random)
 		}
 	}
 	if l.path.dest.Addr() != was.Addr() {
-		l.moved(now)
+		l.resetPathState(now)
 	}
 	return v
 }
@@ -135,12 +135,12 @@ func (l *link) receiveFrom(now int64, from netip.AddrPort, o *opened, direct boo
 // buildPath writes the next challenge or response into b.
 func (l *link) buildPath(now int64, b []byte) (pk packet, to netip.AddrPort, ok bool) {
 	p := &l.path
-	if p.out.Len() == 0 || l.phase == phaseGated || l.phase == phaseDead || l.sent.stuffed() {
+	if p.out.Len() == 0 || l.phase == phaseGated || l.phase == phaseDead || l.sent.exhausted() {
 		return pk, to, false
 	}
 	c := *p.out.Front()
 	p.out.Pop()
 	w := binary.LittleEndian.AppendUint64(append(b[:headerLen], c.typ), c.data)
-	pk, ok = l.finish(now, w, &sentPacket{at: now, acked: true}) // its round trip is not that of the path in use
+	pk, ok = l.finishPacket(now, w, &sentPacket{at: now, acked: true}) // its round trip is not that of the path in use
 	return pk, c.to, ok
 }

@@ -28,8 +28,8 @@ type addressNet struct {
 	*sim
 	t       *testing.T
 	a, b    *simNode
-	shown   netip.AddrPort                                // where a appears
-	leads   []netip.AddrPort                              // to a
+	source  netip.AddrPort                                // where a appears
+	routes  []netip.AddrPort                              // to a
 	tapped  func(to netip.AddrPort, d []byte) (lost bool) // by somebody who sees what a sends
 	third   func(d []byte)                                // takes what b sends to atThird
 	in, out int                                           // bytes from atThird to b, and back
@@ -50,13 +50,13 @@ func newAddressNet(t *testing.T) *addressNet {
 	r.a.tap = func(d []byte) bool {
 		to, d := r.a.buf.to, bytes.Clone(d)
 		if !r.tapped(to, d) && to == atB {
-			r.carry(hop, r.b, r.shown, d)
+			r.carry(hop, r.b, r.source, d)
 		}
 		return false
 	}
 	r.b.tap = func(d []byte) bool {
 		switch to, d := r.b.buf.to, bytes.Clone(d); {
-		case slices.Contains(r.leads, to):
+		case slices.Contains(r.routes, to):
 			r.carry(hop, r.a, atB, d)
 		case to == atThird:
 			if r.out += len(d); r.out > 3*r.in {
@@ -75,7 +75,7 @@ func newAddressNet(t *testing.T) *addressNet {
 
 // move has a appear at an address, and be reached at some.
 func (r *addressNet) move(shown netip.AddrPort, leads ...netip.AddrPort) {
-	r.shown, r.leads = shown, leads
+	r.source, r.routes = shown, leads
 }
 
 func (r *addressNet) carry(d time.Duration, to *simNode, from netip.AddrPort, b []byte) {
@@ -87,24 +87,24 @@ func (r *addressNet) carry(d time.Duration, to *simNode, from netip.AddrPort, b 
 	})
 }
 
-// speak has both members send a frame.
-func (r *addressNet) speak() {
+// sendFrames has both members send a frame.
+func (r *addressNet) sendFrames() {
 	r.t.Helper()
 	for _, n := range []*simNode{r.a, r.b} {
 		if !n.send(fabric.LaneAppend, 100, 0) {
-			r.t.Fatalf("%s refuses a frame: %v", n.name, n.l.why)
+			r.t.Fatalf("%s refuses a frame: %v", n.name, n.l.downReason)
 		}
-		n.settleDown()
+		n.step()
 	}
 	r.frames++
 }
 
-// talk has both members send for a while, and checks that all arrives and nobody is told
+// runTraffic has both members send for a while, and checks that all arrives and nobody is told
 // that the link is down.
-func (r *addressNet) talk(d time.Duration) {
+func (r *addressNet) runTraffic(d time.Duration) {
 	r.t.Helper()
 	for until := r.now + int64(d); r.now < until; r.run(r.now + int64(2*hop)) {
-		r.speak()
+		r.sendFrames()
 	}
 	r.run(r.now + int64(trips))
 	for _, n := range []*simNode{r.a, r.b} {
@@ -121,40 +121,40 @@ func (r *addressNet) wantDest(want netip.AddrPort) {
 	}
 }
 
-// TestRebinding: a NAT shows a at another address, and the old one leads nowhere.
-func TestRebinding(t *testing.T) {
+// TestPeerIsFollowedAfterNATRebinding: a NAT shows a at another address, and the old one leads nowhere.
+func TestPeerIsFollowedAfterNATRebinding(t *testing.T) {
 	r := newAddressNet(t)
-	r.talk(trips)
+	r.runTraffic(trips)
 	r.move(atNAT, atNAT)
-	r.speak()
-	r.talk(0) // what b said last need not wait for its timers
+	r.sendFrames()
+	r.runTraffic(0) // what b said last need not wait for its timers
 	r.wantDest(atNAT)
 	r.move(atA, atA)
-	r.talk(pathEvery)
+	r.runTraffic(validationInterval)
 	r.wantDest(atA)
 }
 
-// TestHomeAgain: a peer that was followed is reached at its own address as soon as that
+// TestPathReturnsToConfiguredAddress: a peer that was followed is reached at its own address as soon as that
 // works, although it still appears elsewhere.
-func TestHomeAgain(t *testing.T) {
+func TestPathReturnsToConfiguredAddress(t *testing.T) {
 	r := newAddressNet(t)
 	r.move(atNAT, atNAT)
-	r.talk(trips)
+	r.runTraffic(trips)
 	r.wantDest(atNAT)
 	r.move(atNAT, atNAT, atA)
-	r.talk(homeEvery)
+	r.runTraffic(homeProbeInterval)
 	r.wantDest(atA)
 }
 
-// TestCopiedDatagrams: somebody copies what a sends, and is faster.
-func TestCopiedDatagrams(t *testing.T) {
+// TestCopiedDatagramsCannotRedirectPath: somebody copies what a sends, and is faster.
+func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 	t.Run("from a third address", func(t *testing.T) {
 		r := newAddressNet(t)
 		r.tapped = func(to netip.AddrPort, d []byte) bool {
 			r.carry(hop/2, r.b, atThird, d)
 			return false
 		}
-		r.talk(3 * pathEvery)
+		r.runTraffic(3 * validationInterval)
 		r.wantDest(atA)
 		if most := 4 * (overhead + pathLen); r.out == 0 || r.out > most { // one a second
 			t.Errorf("%d bytes went to the third address, want some and at most %d", r.out, most)
@@ -167,7 +167,7 @@ func TestCopiedDatagrams(t *testing.T) {
 			return false
 		}
 		r.third = func(d []byte) { r.carry(hop/2, r.a, atThird, d) }
-		r.talk(3 * pathEvery)
+		r.runTraffic(3 * validationInterval)
 		r.wantDest(atA)
 	})
 	t.Run("once, and a has moved", func(t *testing.T) {
@@ -179,7 +179,7 @@ func TestCopiedDatagrams(t *testing.T) {
 			return false
 		}
 		r.third = func(d []byte) { r.carry(hop/2, r.a, atB, d) } // a answers, and not from there
-		r.talk(pathEvery * 3 / 2)
+		r.runTraffic(validationInterval * 3 / 2)
 		r.wantDest(atNAT)
 	})
 	t.Run("too late", func(t *testing.T) {
@@ -192,7 +192,7 @@ func TestCopiedDatagrams(t *testing.T) {
 			}
 			return lost
 		}
-		r.talk(trips)
+		r.runTraffic(trips)
 		r.carry(0, r.b, atThird, kept)
 		r.run(r.now + int64(trips))
 		if r.in == 0 || r.out > 0 {
@@ -201,11 +201,11 @@ func TestCopiedDatagrams(t *testing.T) {
 	})
 }
 
-// TestResponseToNothing: a member says what it was not asked.
-func TestResponseToNothing(t *testing.T) {
+// TestUnsolicitedPathResponseIsIgnored: a member says what it was not asked.
+func TestUnsolicitedPathResponseIsIgnored(t *testing.T) {
 	r := newAddressNet(t)
 	for _, data := range []byte{0, 1} {
-		o := &opened{h: header{number: r.b.l.rcvd.next}, key: r.b.l.recvKeys.cur, payload: []byte{chunkResponse, data, 0, 0, 0, 0, 0, 0, 0}}
+		o := &inboundPacket{h: header{number: r.b.l.rcvd.next}, key: r.b.l.recvKeys.cur, payload: []byte{chunkResponse, data, 0, 0, 0, 0, 0, 0, 0}}
 		if v := r.b.l.receiveFrom(r.now, atThird, o, true, &r.b.ev); v != accepted {
 			t.Errorf("%d: %v", data, v)
 		}
@@ -213,14 +213,14 @@ func TestResponseToNothing(t *testing.T) {
 	}
 }
 
-// TestFailedLinkGoesHome: what was learned of a peer's address ends with the link.
-func TestFailedLinkGoesHome(t *testing.T) {
+// TestLinkFailureRestoresConfiguredAddress: what was learned of a peer's address ends with the link.
+func TestLinkFailureRestoresConfiguredAddress(t *testing.T) {
 	r := newAddressNet(t)
 	r.move(atNAT, atNAT)
-	r.talk(trips)
+	r.runTraffic(trips)
 	r.wantDest(atNAT)
 	r.move(atA, atA)
-	r.a.mute = true
+	r.a.crashed = true
 	r.run(r.now + int64(3*time.Second))
 	r.wantDest(atA)
 }

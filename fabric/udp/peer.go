@@ -16,9 +16,9 @@ const (
 	// inlineRounds bounds what a caller or reader transmits before it leaves
 	// the rest to the pump, in batches.
 	inlineRounds = 2
-	// maxFormer bounds the replaced sessions of a peer that have something left
+	// maxRetiredLinks bounds the replaced sessions of a peer that have something left
 	// to hand over.
-	maxFormer = 4
+	maxRetiredLinks = 4
 )
 
 // peer drives the link to one member. mu guards everything in it; it is never
@@ -27,44 +27,44 @@ type peer struct {
 	port *Port
 	id   fabric.MemberID
 
-	mu     sync.Mutex
-	link   *link   // nil: no session
-	former []*link // replaced, with frames that the handler has not seen
-	shut   bool    // the gate
-	closed bool
+	mu         sync.Mutex
+	link       *link   // nil: no session
+	retired    []*link // replaced, with frames that the handler has not seen
+	gateClosed bool    // the gate
+	closed     bool
 
-	// busy: a goroutine calls the handler about this peer. It hands over all
+	// delivering: a goroutine calls the handler about this peer. It hands over all
 	// that comes meanwhile.
-	busy bool
+	delivering bool
 
 	// flushing: a goroutine transmits to this peer, and looks again when it is
 	// done.
-	flushing bool
-	held     bool         // the batch waits for the socket
-	queued   bool         // the pump knows
-	deadline atomic.Int64 // of the link, as the pump knows it; changes under mu
-	out      sender
-	batch    batch
-	inline   int
+	flushing     bool
+	batchBlocked bool         // the batch waits for the socket
+	queued       bool         // the pump knows
+	deadline     atomic.Int64 // of the link, as the pump knows it; changes under mu
+	out          sender
+	batch        batch
+	inlineBudget int
 
 	row      []byte // newest that is to be published, encoded; empty: none
 	withheld bool   // the row is not sent
 
-	past    fabric.LinkStats // up to the end of the last session
-	numbers numbering
-	newest  uint64     // incarnation: no older one is connected after it
-	lastRow fabric.Row // newest that came in a former session, without sections
+	past              fabric.LinkStats // up to the end of the last session
+	sequences         sequenceState
+	newestIncarnation uint64     // incarnation: no older one is connected after it
+	lastRow           fabric.Row // newest that came in a former session, without sections
 }
 
-// numbering outlives sessions: frames between two incarnations are numbered
+// sequenceState outlives sessions: frames between two incarnations are numbered
 // through (see fabric.Gap).
-type numbering struct {
+type sequenceState struct {
 	incarnation uint64
 	send, recv  [fabric.Lanes]uint64 // the next frame's
 }
 
 func newPeer(p *Port, id fabric.MemberID) *peer {
-	pe := &peer{port: p, id: id, out: p.conduit.newSender()}
+	pe := &peer{port: p, id: id, out: p.socket.newSender()}
 	pe.deadline.Store(farFuture)
 	return pe
 }
@@ -96,14 +96,14 @@ func (pe *peer) flush(now int64) {
 		return
 	}
 	if l := pe.link; l.corked(now) && !(l.rowPending() && now >= l.rowAt) {
-		pe.port.pump.due(pe, min(pe.deadline.Load(), pe.link.cork.until), now)
+		pe.port.pump.setDeadline(pe, min(pe.deadline.Load(), pe.link.cork.until), now)
 		return
 	}
-	if !pe.busy || pe.inline <= 0 || !pe.port.info.inline {
+	if !pe.delivering || pe.inlineBudget <= 0 || !pe.port.info.nonBlocking {
 		pe.port.pump.queue(pe)
 		return
 	}
-	pe.inline--
+	pe.inlineBudget--
 	pe.transmit(inlineRounds, false)
 }
 
@@ -113,116 +113,116 @@ func (pe *peer) transmit(rounds int, wait bool) {
 	if pe.flushing || pe.link == nil {
 		return
 	}
-	if pe.held && !wait {
+	if pe.batchBlocked && !wait {
 		pe.port.pump.queue(pe)
 		return
 	}
 	pe.flushing = true
 	done := false
 	for ; rounds > 0 && !done; rounds-- {
-		done = pe.round(wait)
+		done = pe.sendBatch(wait)
 	}
 	pe.flushing = false
 	if !done {
 		pe.port.pump.queue(pe)
 	}
 	if pe.link != nil {
-		pe.port.pump.due(pe, pe.link.deadline(), pe.port.now())
+		pe.port.pump.setDeadline(pe, pe.link.deadline(), pe.port.now())
 	}
 }
 
-// round transmits one batch, and reports whether there was nothing more to do
+// sendBatch transmits one batch, and reports whether there was nothing more to do
 // here.
-func (pe *peer) round(wait bool) (done bool) {
+func (pe *peer) sendBatch(wait bool) (done bool) {
 	l := pe.link
 	if l == nil {
 		return true
 	}
-	seal := !pe.held
-	if seal {
-		if pe.batch.fill(l, pe.port.now(), pe.port.info.segments); pe.batch.count == 0 {
+	isNew := !pe.batchBlocked
+	if isNew {
+		if pe.batch.fill(l, pe.port.now(), pe.port.info.gso); pe.batch.count == 0 {
 			return true
 		}
 	}
-	pe.held = false
+	pe.batchBlocked = false
 	pe.mu.Unlock()
-	if seal {
-		pe.batch.seal()
+	if isNew {
+		pe.batch.encrypt()
 	}
-	n, err := pe.out.send(pe.batch.rest(), pe.batch.seg, pe.batch.to, wait)
+	n, err := pe.out.send(pe.batch.unsent(), pe.batch.seg, pe.batch.to, wait)
 	pe.mu.Lock()
 	pe.batch.sent += n
 	switch {
 	case err == errAgain && !wait:
-		pe.held = true
+		pe.batchBlocked = true
 		pe.port.pump.queue(pe)
 		return true
 	case err == errTooBig && l == pe.link:
-		if now := pe.port.now(); l.mtu.tooBig(pe.batch.seg, now) {
-			l.narrowAt = now
+		if now := pe.port.now(); l.mtu.onTooBig(pe.batch.seg, now) {
+			l.mtuFailedAt = now
 		}
 	}
 	// All other errors are the network's: what did not leave counts as lost.
 	return false
 }
 
-// settle calls Resolve; no lock is held.
-func (pe *peer) settle(settled []fabric.Resolution) {
+// resolve calls Resolve; no lock is held.
+func (pe *peer) resolve(settled []fabric.Resolution) {
 	if len(settled) > 0 {
 		pe.port.handler.Resolve(settled)
 	}
 }
 
-// news starts a goroutine that tells the handler what it has to know, and
+// notifyAsync starts a goroutine that tells the handler what it has to know, and
 // settles tickets. It is for callers that must not be held up by a handler;
 // what it does is rare. mu is held.
-func (pe *peer) news(ev *events) {
+func (pe *peer) notifyAsync(ev *events) {
 	if pe.closed {
-		pe.port.leave(ev.settled)
+		pe.port.deferToClose(ev.resolved)
 		return
 	}
-	if len(ev.settled) > 0 {
-		settled := append([]fabric.Resolution(nil), ev.settled...)
+	if len(ev.resolved) > 0 {
+		settled := append([]fabric.Resolution(nil), ev.resolved...)
 		pe.port.group.Go(func() { pe.port.handler.Resolve(settled) })
 	}
-	if !pe.busy && (len(pe.former) > 0 || pe.link != nil && pe.link.hasNews()) {
-		pe.busy = true
+	if !pe.delivering && (len(pe.retired) > 0 || pe.link != nil && pe.link.hasStateChange()) {
+		pe.delivering = true
 		pe.port.group.Go(func() { newDeliverer().run(pe) })
 	}
 }
 
 // replace ends the session and begins another one, if l is not nil. mu is held.
-func (pe *peer) replace(l *link, s *Session, why error, goodbye bool, ev *events) {
+func (pe *peer) replace(l *link, s *Session, why error, notifyPeer bool, ev *events) {
 	now := pe.port.now()
 	if old := pe.link; old != nil {
-		old.end(now, why, goodbye, ev)
-		if goodbye {
+		old.close(now, why, notifyPeer, ev)
+		if notifyPeer {
 			pe.transmit(1, false)
 		}
 		pe.retire(old)
 	}
-	pe.link, pe.held = l, false
+	pe.link, pe.batchBlocked = l, false
 	if l == nil {
 		return
 	}
-	if pe.numbers.incarnation != s.PeerIncarnation {
-		pe.numbers, pe.lastRow = numbering{incarnation: s.PeerIncarnation}, fabric.Row{}
+	if pe.sequences.incarnation != s.PeerIncarnation {
+		pe.sequences, pe.lastRow = sequenceState{incarnation: s.PeerIncarnation}, fabric.Row{}
 	}
-	pe.newest = s.PeerIncarnation
-	for i, n := range pe.numbers.send {
+	pe.newestIncarnation = s.PeerIncarnation
+	for i, n := range pe.sequences.send {
 		l.out[i].resume(n)
 	}
 	l.lastRow = pe.lastRow
-	l.countOn(&pe.past)
-	if len(pe.former) == 0 {
-		pe.activate(l)
+	l.continueStats(&pe.past)
+	if len(pe.retired) == 0 {
+		pe.restoreRecvSequences(l)
 	}
-	l.mute = len(pe.former) == maxFormer
+	l.creditWithheld = len(pe.retired) == maxRetiredLinks
 	if len(pe.row) > 0 {
 		l.setRow(now, pe.row, true)
 	}
 	l.withheld = pe.withheld
-	if pe.shut {
+	if pe.gateClosed {
 		l.setGate(now, false, ev)
 	}
 	if pe.batch.buf == nil {
@@ -233,76 +233,76 @@ func (pe *peer) replace(l *link, s *Session, why error, goodbye bool, ev *events
 // retire puts a link that has ended behind those that are still handed over.
 func (pe *peer) retire(old *link) {
 	for i := range old.out {
-		pe.numbers.send[i] = old.out[i].link
+		pe.sequences.send[i] = old.out[i].link
 	}
 	pe.lastRow = old.lastRow
 	old.snapshot(&pe.past)
 	pe.link = nil
-	if !pe.busy && !old.hasNews() {
-		pe.finish(old)
+	if !pe.delivering && !old.hasStateChange() {
+		pe.saveRecvSequences(old)
 		return
 	}
-	if len(pe.former) < maxFormer {
-		pe.former = append(pe.former, old)
+	if len(pe.retired) < maxRetiredLinks {
+		pe.retired = append(pe.retired, old)
 	} // else the peer had no credit in it: nothing has come
 }
 
-// finish keeps the numbering of a link from which nothing comes any more.
-func (pe *peer) finish(old *link) {
-	if old.cfg.incarnation != pe.numbers.incarnation {
+// saveRecvSequences keeps the numbering of a link from which nothing comes any more.
+func (pe *peer) saveRecvSequences(old *link) {
+	if old.cfg.incarnation != pe.sequences.incarnation {
 		return
 	}
 	for i := range old.in {
-		pe.numbers.recv[i] = old.in[i].link
+		pe.sequences.recv[i] = old.in[i].link
 	}
 }
 
-// handOn has the session after f go on where that has ended, whatever incarnation
+// passSequences has the session after f go on where that has ended, whatever incarnation
 // the newest session is of.
-func (pe *peer) handOn(f *link, now int64) {
-	pe.finish(f)
+func (pe *peer) passSequences(f *link, now int64) {
+	pe.saveRecvSequences(f)
 	to := pe.link
-	if len(pe.former) > 0 {
-		to = pe.former[0]
+	if len(pe.retired) > 0 {
+		to = pe.retired[0]
 	}
 	if to != nil && to.cfg.incarnation == f.cfg.incarnation {
 		for i := range to.in {
 			to.in[i].link = f.in[i].link
 		}
 	}
-	if l := pe.link; l != nil && l.mute {
-		l.mute, l.windowAt = false, now
+	if l := pe.link; l != nil && l.creditWithheld {
+		l.creditWithheld, l.windowAt = false, now
 	}
 }
 
-// activate continues the numbering: nothing is handed over before l any more.
-func (pe *peer) activate(l *link) {
-	if l.cfg.incarnation != pe.numbers.incarnation {
+// restoreRecvSequences continues the numbering: nothing is handed over before l any more.
+func (pe *peer) restoreRecvSequences(l *link) {
+	if l.cfg.incarnation != pe.sequences.incarnation {
 		return
 	}
-	for i, n := range pe.numbers.recv {
-		l.in[i].link = max(n, firstLink)
+	for i, n := range pe.sequences.recv {
+		l.in[i].link = max(n, firstLinkSeq)
 	}
 }
 
-// next ends one call of the handler and collects what to tell it now. Without
+// nextEvents ends one call of the handler and collects what to tell it now. Without
 // any, the peer is no longer busy. mu is held.
-func (pe *peer) next(now int64, ev *events) (more bool) {
-	for len(pe.former) > 0 {
-		f := pe.former[0]
+func (pe *peer) nextEvents(now int64, ev *events) (more bool) {
+	for len(pe.retired) > 0 {
+		f := pe.retired[0]
 		f.release(now)
-		if f.take(now, ev); len(ev.list) > 0 {
+		if f.collect(now, ev); len(ev.list) > 0 {
 			return true
 		}
-		pe.former = pe.former[1:]
-		pe.handOn(f, now)
+		pe.retired = pe.retired[1:]
+		pe.passSequences(f, now)
 	}
 	if pe.link != nil {
 		pe.link.release(now)
-		pe.link.take(now, ev)
+		pe.link.collect(now, ev)
 	}
-	pe.busy = len(ev.list) > 0
-	return pe.busy
+	pe.delivering = len(ev.list) > 0
+	return pe.delivering
 }
 
 // tick runs the link's timers and returns when they have to run again. mu is
@@ -315,7 +315,7 @@ func (pe *peer) tick(now int64, ev *events) (next int64) {
 	if l.deadline() <= now {
 		l.tick(now, ev)
 		pe.transmit(inlineRounds, false)
-		pe.news(ev)
+		pe.notifyAsync(ev)
 	}
 	if pe.link == nil {
 		return farFuture

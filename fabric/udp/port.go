@@ -20,11 +20,11 @@ import (
 )
 
 const (
-	// maxUsed bounds the sessions that a port remembers in order to refuse
+	// maxUsedSessions bounds the sessions that a port remembers in order to refuse
 	// their keys.
-	maxUsed = 4096
-	// maxKnown bounds the members that a port remembers after Disconnect.
-	maxKnown = 1024
+	maxUsedSessions = 4096
+	// maxKnownPeers bounds the members that a port remembers after Disconnect.
+	maxKnownPeers = 1024
 )
 
 // Port is one member's attachment to a UDP network. Its methods may be called
@@ -33,32 +33,32 @@ type Port struct {
 	cfg     Config
 	caps    fabric.Capabilities
 	handler fabric.Handler
-	conduit conduit
-	info    conduitInfo
+	socket  socket
+	info    socketInfo
 	start   time.Time
 	clock   *fabric.LocalClock
 	spin    int64
 
 	// peers is replaced, never changed; mu orders that.
-	peers  atomic.Pointer[peerSet]
-	mu     sync.Mutex
-	known  map[fabric.MemberID]*peer // connected or not
-	used   map[[16]byte]bool
-	usedIn [][16]byte // in order of use
-	row    port.OwnRow
+	peers     atomic.Pointer[peerSet]
+	mu        sync.Mutex
+	known     map[fabric.MemberID]*peer // connected or not
+	used      map[[16]byte]bool
+	usedOrder [][16]byte // in order of use
+	row       port.OwnRow
 
 	pump    pump
 	reader  atomic.Pointer[reader]
 	readers atomic.Int32
 	group   sync.WaitGroup // everything that may call the handler, and the pump
 
-	closed atomic.Bool
-	done   chan struct{} // closed when Close begins
-	gone   chan struct{} // closed when Close has ended
-	lostMu sync.Mutex
-	lost   []fabric.Resolution // by Close
+	closed    atomic.Bool
+	done      chan struct{} // closed when Close begins
+	closeDone chan struct{} // closed when Close has ended
+	lostMu    sync.Mutex
+	lost      []fabric.Resolution // by Close
 
-	refusals [verdicts]atomic.Uint64
+	refusals [numVerdicts]atomic.Uint64
 }
 
 // peerSet is the connected peers.
@@ -86,11 +86,11 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 }
 
 // newPort starts a port on a conduit.
-func newPort(cfg *Config, h fabric.Handler, c conduit) *Port {
+func newPort(cfg *Config, h fabric.Handler, c socket) *Port {
 	p := &Port{
-		cfg: *cfg, handler: h, conduit: c, info: c.about(), start: time.Now(), clock: fabric.NewLocalClock(),
+		cfg: *cfg, handler: h, socket: c, info: c.features(), start: time.Now(), clock: fabric.NewLocalClock(),
 		known: make(map[fabric.MemberID]*peer), used: make(map[[16]byte]bool),
-		done: make(chan struct{}), gone: make(chan struct{}),
+		done: make(chan struct{}), closeDone: make(chan struct{}),
 		caps: fabric.Capabilities{
 			Name: "udp", MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections, Encrypted: true, TicketTimeout: cfg.TicketTimeout,
 		},
@@ -135,7 +135,7 @@ func (p *Port) Now() fabric.Time { return p.clock.Now() }
 func (p *Port) Capabilities() fabric.Capabilities { return p.caps }
 
 // LocalAddr is the address that the port is bound to.
-func (p *Port) LocalAddr() netip.AddrPort { return p.conduit.localAddr() }
+func (p *Port) LocalAddr() netip.AddrPort { return p.socket.localAddr() }
 
 func (p *Port) isClosed() bool { return p.closed.Load() }
 
@@ -156,7 +156,7 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if p.isClosed() {
 		return fabric.ErrClosed
 	}
-	if pe := p.peers.Load().byID[id]; pe != nil && pe.readdress(&s) {
+	if pe := p.peers.Load().byID[id]; pe != nil && pe.updateAddress(&s) {
 		return nil
 	}
 	if err := p.admit(id, &s); err != nil {
@@ -166,28 +166,28 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if err != nil {
 		return fmt.Errorf("udp: connect to %s: %w", id, err)
 	}
-	p.use(&s)
-	p.begin(p.peer(id), l, &s)
+	p.markUsed(&s)
+	p.startSession(p.peer(id), l, &s)
 	return nil
 }
 
-// readdress handles a session that runs already.
-func (pe *peer) readdress(s *Session) bool {
+// updateAddress handles a session that runs already.
+func (pe *peer) updateAddress(s *Session) bool {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
-	if pe.link == nil || pe.link.cfg.print != s.print() || pe.link.phase == phaseDead {
+	if pe.link == nil || pe.link.cfg.fingerprint != s.fingerprint() || pe.link.phase == phaseDead {
 		return false
 	}
 	if pe.link.path.home != s.Addr {
-		pe.link.path.settle(s.Addr)
-		pe.link.moved(pe.port.now())
+		pe.link.path.reset(s.Addr)
+		pe.link.resetPathState(pe.port.now())
 	}
 	return true
 }
 
 // admit refuses sessions that must not run. mu is held.
 func (p *Port) admit(id fabric.MemberID, s *Session) error {
-	if p.used[s.print()] {
+	if p.used[s.fingerprint()] {
 		return fmt.Errorf("%w: its keys were used before; agree on fresh ones", ErrStaleSession)
 	}
 	if other := p.peers.Load().byIndex[s.RecvIndex]; other != nil && other.id != id {
@@ -199,28 +199,28 @@ func (p *Port) admit(id fabric.MemberID, s *Session) error {
 	}
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
-	if s.PeerIncarnation < pe.newest {
-		return fmt.Errorf("%w: of incarnation %d, %d was seen", ErrStaleSession, s.PeerIncarnation, pe.newest)
+	if s.PeerIncarnation < pe.newestIncarnation {
+		return fmt.Errorf("%w: of incarnation %d, %d was seen", ErrStaleSession, s.PeerIncarnation, pe.newestIncarnation)
 	}
 	return nil
 }
 
-// print tells sessions apart without keeping their keys.
-func (s *Session) print() [16]byte {
+// fingerprint tells sessions apart without keeping their keys.
+func (s *Session) fingerprint() [16]byte {
 	h := sha256.New()
 	h.Write(s.SendKey)
 	h.Write(binary.LittleEndian.AppendUint64(nil, s.SendIndex))
 	return [16]byte(h.Sum(nil)[:16])
 }
 
-func (p *Port) use(s *Session) {
-	if len(p.usedIn) == maxUsed {
-		delete(p.used, p.usedIn[0])
-		p.usedIn = slices.Delete(p.usedIn, 0, 1)
+func (p *Port) markUsed(s *Session) {
+	if len(p.usedOrder) == maxUsedSessions {
+		delete(p.used, p.usedOrder[0])
+		p.usedOrder = slices.Delete(p.usedOrder, 0, 1)
 	}
-	k := s.print()
+	k := s.fingerprint()
 	p.used[k] = true
-	p.usedIn = append(p.usedIn, k)
+	p.usedOrder = append(p.usedOrder, k)
 }
 
 func (p *Port) newLink(id fabric.MemberID, s *Session) (*link, error) {
@@ -237,8 +237,8 @@ func (p *Port) newLink(id fabric.MemberID, s *Session) (*link, error) {
 		peer: id, incarnation: s.PeerIncarnation, windows: c.Window, maxFrame: c.MaxFrame, queueFrames: c.QueueFrames,
 		ticketTimeout: int64(c.TicketTimeout), idleTimeout: int64(c.IdleTimeout), rowInterval: int64(c.RowInterval),
 		keepAlive: int64(c.IdleTimeout) / keepAlivesPerIdle, rekeyAfter: c.RekeyAfter,
-		top:       min(p.conduit.topDatagram(s.Addr), c.MaxDatagram),
-		sendIndex: s.SendIndex, recvIndex: s.RecvIndex, sendKey: send, recvKey: recv, print: s.print(),
+		maxDatagram: min(p.socket.maxDatagramSize(s.Addr), c.MaxDatagram),
+		sendIndex:   s.SendIndex, recvIndex: s.RecvIndex, sendKey: send, recvKey: recv, fingerprint: s.fingerprint(),
 		addr: s.Addr, random: random,
 	}, p.now())
 }
@@ -254,15 +254,15 @@ func (p *Port) peer(id fabric.MemberID) *peer {
 	pe := p.known[id]
 	if pe == nil {
 		pe = newPeer(p, id)
-		p.forgetOne()
+		p.evictKnownPeer()
 		p.known[id] = pe
 	}
 	return pe
 }
 
-// forgetOne makes room among the members that are known and not connected.
-func (p *Port) forgetOne() {
-	if len(p.known) < maxKnown {
+// evictKnownPeer makes room among the members that are known and not connected.
+func (p *Port) evictKnownPeer() {
+	if len(p.known) < maxKnownPeers {
 		return
 	}
 	connected := p.peers.Load().byID
@@ -274,13 +274,13 @@ func (p *Port) forgetOne() {
 	}
 }
 
-// begin puts a session in place; mu is held.
-func (p *Port) begin(pe *peer, l *link, s *Session) {
+// startSession puts a session in place; mu is held.
+func (p *Port) startSession(pe *peer, l *link, s *Session) {
 	var ev events
 	pe.mu.Lock()
 	pe.row = append(pe.row[:0], p.row.Encoded...)
-	pe.replace(l, s, ErrReplaced, false, &ev)
-	pe.news(&ev)
+	pe.replace(l, s, errReplaced, false, &ev)
+	pe.notifyAsync(&ev)
 	pe.mu.Unlock()
 	p.publishPeers(func(set *peerSet) { set.byID[pe.id] = pe })
 	p.pump.arm(p.now())
@@ -313,7 +313,7 @@ func (p *Port) publishPeers(edit func(*peerSet)) {
 	for _, pe := range set.list {
 		pe.mu.Lock()
 		if pe.link != nil {
-			p.pump.due(pe, pe.link.deadline(), p.now())
+			p.pump.setDeadline(pe, pe.link.deadline(), p.now())
 		}
 		pe.mu.Unlock()
 	}
@@ -331,9 +331,9 @@ func (p *Port) Disconnect(id fabric.MemberID) {
 	p.publishPeers(func(set *peerSet) { delete(set.byID, id) })
 	var ev events
 	pe.mu.Lock()
-	pe.newest = 0 // whoever disconnects it knows who may come next
-	pe.replace(nil, nil, ErrDisconnected, true, &ev)
-	pe.news(&ev)
+	pe.newestIncarnation = 0 // whoever disconnects it knows who may come next
+	pe.replace(nil, nil, errDisconnected, true, &ev)
+	pe.notifyAsync(&ev)
 	pe.mu.Unlock()
 }
 
@@ -351,13 +351,13 @@ func (p *Port) SetGate(id fabric.MemberID, open bool) {
 	var ev events
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
-	if pe.shut == !open {
+	if pe.gateClosed == !open {
 		return
 	}
-	pe.shut = !open
+	pe.gateClosed = !open
 	if pe.link != nil {
 		pe.link.setGate(p.now(), open, &ev)
-		pe.news(&ev)
+		pe.notifyAsync(&ev)
 		p.pump.arm(p.now())
 	}
 }
@@ -367,7 +367,7 @@ func (p *Port) Close() error {
 	p.mu.Lock()
 	if p.closed.Swap(true) {
 		p.mu.Unlock()
-		<-p.gone
+		<-p.closeDone
 		return nil
 	}
 	for _, pe := range p.known {
@@ -375,12 +375,12 @@ func (p *Port) Close() error {
 	}
 	p.mu.Unlock()
 	close(p.done)
-	err := p.conduit.close()
+	err := p.socket.close()
 	p.group.Wait()
 	if len(p.lost) > 0 {
 		p.handler.Resolve(p.lost)
 	}
-	close(p.gone)
+	close(p.closeDone)
 	return err
 }
 
@@ -390,15 +390,15 @@ func (pe *peer) close() {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	if pe.link != nil {
-		pe.link.end(pe.port.now(), fabric.ErrClosed, true, &ev)
+		pe.link.close(pe.port.now(), fabric.ErrClosed, true, &ev)
 		pe.transmit(1, false)
 	}
 	pe.closed = true
-	pe.port.leave(ev.settled)
+	pe.port.deferToClose(ev.resolved)
 }
 
-// leave keeps resolutions for Close.
-func (p *Port) leave(settled []fabric.Resolution) {
+// deferToClose keeps resolutions for Close.
+func (p *Port) deferToClose(settled []fabric.Resolution) {
 	p.lostMu.Lock()
 	defer p.lostMu.Unlock()
 	p.lost = append(p.lost, settled...)

@@ -197,7 +197,7 @@ func (p *pair) capture() (stop func() [][]byte) {
 // never answered, and change nothing.
 // TestUnorderedLeavesAtOnce: a lone frame that somebody waits for does not wait for the
 // pump, which cannot be woken here.
-func TestUnorderedLeavesAtOnce(t *testing.T) {
+func TestUnorderedFrameIsSentInline(t *testing.T) {
 	p := newPair(t, nil)
 	pe := p.a.peers.Load().byID[idB]
 	leaves := func(class fabric.Class, within time.Duration) bool {
@@ -220,7 +220,7 @@ func TestUnorderedLeavesAtOnce(t *testing.T) {
 	quiet := func() bool {
 		pe.mu.Lock()
 		defer pe.mu.Unlock()
-		return pe.quiet(p.a.now()) && !pe.busy // the handler's answers leave at once, too
+		return pe.idle(p.a.now()) && !pe.delivering // the handler's answers leave at once, too
 	}
 	for !quiet() { // what connecting brought is still on its way
 		runtime.Gosched()
@@ -236,7 +236,7 @@ func TestUnorderedLeavesAtOnce(t *testing.T) {
 	}
 }
 
-func TestStrangersGetNoAnswer(t *testing.T) {
+func TestUnauthenticatedDatagramsGetNoResponse(t *testing.T) {
 	p := newPair(t, nil)
 	stop := p.capture()
 	p.exchange(t, "one")
@@ -253,11 +253,11 @@ func TestStrangersGetNoAnswer(t *testing.T) {
 		b      []byte
 	}{
 		{replayed, d},
-		{badSeal, edit(func(b []byte) []byte { b[len(b)-1] ^= 1; b[12] += 200; return b })},
-		{badSeal, edit(func(b []byte) []byte { b[12] += 200; return b })},
-		{badSeal, edit(func(b []byte) []byte { b[12] += 201; b[3] += 7; return b })},          // another generation
-		{badSeal, edit(func(b []byte) []byte { b[12] += 202; b[2] ^= flagAckNow; return b })}, // the header is authenticated
-		{badSeal, edit(func(b []byte) []byte { b[12] += 203; return b[:len(b)-5] })},
+		{authFailed, edit(func(b []byte) []byte { b[len(b)-1] ^= 1; b[12] += 200; return b })},
+		{authFailed, edit(func(b []byte) []byte { b[12] += 200; return b })},
+		{authFailed, edit(func(b []byte) []byte { b[12] += 201; b[3] += 7; return b })},          // another generation
+		{authFailed, edit(func(b []byte) []byte { b[12] += 202; b[2] ^= flagAckNow; return b })}, // the header is authenticated
+		{authFailed, edit(func(b []byte) []byte { b[12] += 203; return b[:len(b)-5] })},
 		{badFormat, d[:overhead-1]},
 		{badFormat, edit(func(b []byte) []byte { b[0] = 'x'; return b })},
 		{badVersion, edit(func(b []byte) []byte { b[1]++; return b })},
@@ -286,8 +286,8 @@ func TestStrangersGetNoAnswer(t *testing.T) {
 	}
 }
 
-// TestRekey crosses many key generations under load and loss.
-func TestRekey(t *testing.T) {
+// TestKeyUpdatesUnderLoss crosses many key generations under load and loss.
+func TestKeyUpdatesUnderLoss(t *testing.T) {
 	p := newPair(t, func(c *Config) { c.RekeyAfter, c.MaxDatagram = 32, minDatagram })
 	p.net.mu.Lock()
 	p.net.loss, p.net.reorder = 0.02, 0.05
@@ -310,14 +310,14 @@ func TestRekey(t *testing.T) {
 	if gen < 10 {
 		t.Errorf("generation %d after more than %d packets of 32 each", gen, frames)
 	}
-	if n := p.b.Refused()[badSeal.String()]; n > 0 {
+	if n := p.b.Refused()[authFailed.String()]; n > 0 {
 		t.Errorf("%d datagrams did not open", n)
 	}
 }
 
-// TestStuckHandler: while Deliver about one peer does not return, others are
+// TestBlockedHandlerDoesNotStallOtherPeers: while Deliver about one peer does not return, others are
 // served; what comes meanwhile follows.
-func TestStuckHandler(t *testing.T) {
+func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {
 	h := newRecorder()
 	center := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, h, nil)
 	defer center.Close()
@@ -385,9 +385,9 @@ func TestStuckHandler(t *testing.T) {
 	h.await(t, "former readers end", func() bool { return center.readers.Load() == 1 })
 }
 
-// TestMigration: a peer that appears at another address, and is not reached any more where
+// TestPortFollowsPeerBehindNAT: a peer that appears at another address, and is not reached any more where
 // it was, is followed.
-func TestMigration(t *testing.T) {
+func TestPortFollowsPeerBehindNAT(t *testing.T) {
 	p := newPair(t, nil)
 	p.exchange(t, "before")
 	// A NAT in front of a: b sees another address, and only that leads to a.
@@ -435,7 +435,7 @@ func TestMigration(t *testing.T) {
 	}
 }
 
-func TestGate(t *testing.T) {
+func TestClosedGateBlocksTraffic(t *testing.T) {
 	p := newPair(t, func(c *Config) { c.IdleTimeout = 300 * time.Millisecond })
 	p.exchange(t, "one")
 	p.net.setCut(p.b.LocalAddr(), p.a.LocalAddr(), true) // so that a ticket stays in flight
@@ -446,12 +446,12 @@ func TestGate(t *testing.T) {
 	p.net.setCut(p.b.LocalAddr(), p.a.LocalAddr(), false)
 	p.ha.await(t, "the ticket is lost", func() bool {
 		return slices.ContainsFunc(p.ha.settled, func(r fabric.Resolution) bool {
-			return r.Ticket == 7 && errors.Is(r.Err, fabric.ErrLost) && errors.Is(r.Err, ErrGateShut)
+			return r.Ticket == 7 && errors.Is(r.Err, fabric.ErrLost) && errors.Is(r.Err, errGateClosed)
 		})
 	})
-	p.ha.await(t, "link is down", func() bool { return !p.ha.isUp() && errors.Is(p.ha.links[len(p.ha.links)-1].Err, ErrGateShut) })
+	p.ha.await(t, "link is down", func() bool { return !p.ha.isUp() && errors.Is(p.ha.links[len(p.ha.links)-1].Err, errGateClosed) })
 	err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneAppend, "no", 8)})
-	if !errors.Is(err, fabric.ErrLinkDown) || !errors.Is(err, ErrGateShut) {
+	if !errors.Is(err, fabric.ErrLinkDown) || !errors.Is(err, errGateClosed) {
 		t.Errorf("Send through a shut gate: %v", err)
 	}
 	p.hb.await(t, "the other end notices", func() bool { return !p.hb.isUp() })
@@ -464,14 +464,14 @@ func TestGate(t *testing.T) {
 	if err := p.a.Connect(0xc, s); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.a.Send([]fabric.Outgoing{frameTo(0xc, 0, "x", 1)}); !errors.Is(err, ErrGateShut) {
+	if err := p.a.Send([]fabric.Outgoing{frameTo(0xc, 0, "x", 1)}); !errors.Is(err, errGateClosed) {
 		t.Errorf("a gate that was shut before Connect: %v", err)
 	}
 }
 
-// TestNoAnswer: a path that never works is reported, with its address and what
+// TestUnreachablePeerIsReportedWithAddress: a path that never works is reported, with its address and what
 // to do.
-func TestNoAnswer(t *testing.T) {
+func TestUnreachablePeerIsReportedWithAddress(t *testing.T) {
 	h := newRecorder()
 	p := mustPort(t, Config{Self: idA, Listen: "127.0.0.1:0", IdleTimeout: 100 * time.Millisecond}, h, nil)
 	defer p.Close()
@@ -485,7 +485,7 @@ func TestNoAnswer(t *testing.T) {
 	h.mu.Lock()
 	st := h.links[0]
 	h.mu.Unlock()
-	if st.Up || !errors.Is(st.Err, ErrNoAnswer) || !strings.Contains(st.Err.Error(), s.Addr.String()) {
+	if st.Up || !errors.Is(st.Err, errNoResponse) || !strings.Contains(st.Err.Error(), s.Addr.String()) {
 		t.Errorf("%+v", st)
 	}
 	if err := p.Send([]fabric.Outgoing{frameTo(idB, 0, "x", 1)}); !errors.Is(err, fabric.ErrLinkDown) {
@@ -493,8 +493,8 @@ func TestNoAnswer(t *testing.T) {
 	}
 }
 
-// TestNumbersSurviveSessions: "reconnecting does not start over" (fabric.Gap).
-func TestNumbersSurviveSessions(t *testing.T) {
+// TestSequenceNumbersContinueAcrossSessions: "reconnecting does not start over" (fabric.Gap).
+func TestSequenceNumbersContinueAcrossSessions(t *testing.T) {
 	p := newPair(t, nil)
 	delivered := uint64(0)
 	for salt := uint64(1); salt < 6; salt++ {
@@ -546,7 +546,7 @@ func TestNumbersSurviveSessions(t *testing.T) {
 	}
 }
 
-func TestStaleSessions(t *testing.T) {
+func TestConnectRejectsStaleAndInvalidSessions(t *testing.T) {
 	p := newPair(t, nil)
 	p.exchange(t, "one")
 	first := p.atA
@@ -587,12 +587,12 @@ func TestStaleSessions(t *testing.T) {
 	}
 }
 
-// TestDisconnectTellsThePeer: without waiting for silence.
-func TestDisconnectTellsThePeer(t *testing.T) {
+// TestDisconnectNotifiesPeer: without waiting for silence.
+func TestDisconnectNotifiesPeer(t *testing.T) {
 	p := newPair(t, func(c *Config) { c.IdleTimeout = time.Hour })
 	p.a.Disconnect(idB)
 	p.hb.await(t, "b hears of it", func() bool {
-		return !p.hb.isUp() && errors.Is(p.hb.links[len(p.hb.links)-1].Err, ErrPeerClosed)
+		return !p.hb.isUp() && errors.Is(p.hb.links[len(p.hb.links)-1].Err, errPeerClosed)
 	})
 	p.ha.await(t, "a is told as well", func() bool { return !p.ha.isUp() })
 }
@@ -602,7 +602,7 @@ func TestDisconnectTellsThePeer(t *testing.T) {
 func TestLoopbackDatagramsAreLarge(t *testing.T) {
 	p := newPair(t, nil)
 	pe := p.a.peers.Load().byID[idB]
-	want := min(p.a.conduit.topDatagram(p.b.LocalAddr()), maxDatagram)
+	want := min(p.a.socket.maxDatagramSize(p.b.LocalAddr()), maxDatagram)
 	p.ha.await(t, "path MTU", func() bool {
 		pe.mu.Lock()
 		defer pe.mu.Unlock()
@@ -620,9 +620,9 @@ func TestLoopbackDatagramsAreLarge(t *testing.T) {
 	}
 }
 
-// TestMemoryOfAStuckPeer: what a stuck handler and a dead peer cost is bounded by
+// TestBlockedHandlerUsesBoundedMemory: what a stuck handler and a dead peer cost is bounded by
 // the windows (F3).
-func TestMemoryOfAStuckPeer(t *testing.T) {
+func TestBlockedHandlerUsesBoundedMemory(t *testing.T) {
 	const window = 256 << 10
 	p := newPair(t, func(c *Config) {
 		c.MaxFrame = 64 << 10
@@ -691,7 +691,7 @@ func TestConfigValidate(t *testing.T) {
 	}
 	c := good.withDefaults()
 	for i, w := range c.Window {
-		if w < leastWindow(c.MaxFrame) {
+		if w < minFlowWindow(c.MaxFrame) {
 			t.Errorf("the %v lane cannot carry the largest frame: window %d", fabric.Lane(i), w)
 		}
 	}
@@ -701,8 +701,8 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-// TestPublishOwnRowOnly: only its owner writes a row.
-func TestPublishOwnRowOnly(t *testing.T) {
+// TestPublishRejectsForeignAndMalformedRows: only its owner writes a row.
+func TestPublishRejectsForeignAndMalformedRows(t *testing.T) {
 	p := newPair(t, nil)
 	if err := p.a.Publish(fabric.Row{Owner: idB, Incarnation: 1, Version: 1}, nil); !errors.Is(err, fabric.ErrBadFrame) {
 		t.Errorf("another member's row: %v", err)

@@ -12,9 +12,9 @@ import (
 // others.
 const pumpRounds = 8
 
-// pumpGrain is the least time between two runs of the timers: what is due and
+// minTickInterval is the least time between two runs of the timers: what is due and
 // cannot be done, because another goroutine is sending, must not spin.
-const pumpGrain = 20 * time.Microsecond
+const minTickInterval = 20 * time.Microsecond
 
 // pump is the goroutine that runs timers and sends what others left behind. It
 // never calls the handler.
@@ -25,11 +25,11 @@ type pump struct {
 	// at is the time that the timer is set for; armMu orders changes. fixed is that
 	// of what is no peer's deadline; postponed is when the timer was set for later
 	// last.
-	at        atomic.Int64
-	armMu     sync.Mutex
-	fixed     atomic.Int64
-	postponed atomic.Int64
-	between   func() // of tests: in the middle of postpone
+	at               atomic.Int64
+	armMu            sync.Mutex
+	fixed            atomic.Int64
+	postponed        atomic.Int64
+	testHookPostpone func() // of tests: in the middle of postpone
 	// watching says whether the reader is looked after when the timer runs next.
 	watching atomic.Int32
 
@@ -81,21 +81,21 @@ func (p *pump) set(t int64) {
 	}
 }
 
-// postponeEvery bounds how often the timer is set for later. Most deadlines of an
+// minPostponeInterval bounds how often the timer is set for later. Most deadlines of an
 // idle member are of acknowledgements, which come before them: the timer would run for
 // nothing, and what an idle member costs is wake-ups. Under load it would be set anew
 // with each packet.
-const postponeEvery = 5 * time.Millisecond
+const minPostponeInterval = 5 * time.Millisecond
 
-// due takes a peer's deadline; its mu is held.
-func (p *pump) due(pe *peer, t, now int64) {
+// setDeadline takes a peer's deadline; its mu is held.
+func (p *pump) setDeadline(pe *peer, t, now int64) {
 	pe.deadline.Store(t)
 	switch at := p.at.Load(); {
 	case t < at:
 		p.armMu.Lock()
 		p.set(t)
 		p.armMu.Unlock()
-	case at > now && now-p.postponed.Load() >= int64(postponeEvery) && p.earliest() > at:
+	case at > now && now-p.postponed.Load() >= int64(minPostponeInterval) && p.earliest() > at:
 		p.postpone(now)
 	}
 }
@@ -111,8 +111,8 @@ func (p *pump) postpone(now int64) {
 	p.postponed.Store(now)
 	// Who has an earlier deadline from now on sees this, or it is seen below.
 	p.at.Store(t)
-	if p.between != nil {
-		p.between()
+	if p.testHookPostpone != nil {
+		p.testHookPostpone()
 	}
 	t = min(t, p.earliest())
 	p.at.Store(t)
@@ -133,15 +133,15 @@ func (p *pump) earliest() int64 {
 // call that only brings a row. Idle members exchange rows all the time, and
 // under load one call follows the other: each look of its own costs a wake-up.
 const (
-	callPatience = 4
-	rowPatience  = 20
+	callWatchFactor = 4
+	rowWatchFactor  = 20
 )
 
 // watch has the handler call that begins now looked after.
 func (p *pump) watch(now int64, row bool) {
-	how, patience := watchCall, int64(callPatience)
+	how, patience := watchCall, int64(callWatchFactor)
 	if row {
-		how, patience = watchRow, rowPatience
+		how, patience = watchRow, rowWatchFactor
 	}
 	if p.watching.Load() < how {
 		p.watching.Store(how)
@@ -167,7 +167,7 @@ func (p *pump) run() {
 		}
 		for p.send() {
 		}
-		p.glance(p.port.now())
+		p.pollReader(p.port.now())
 		if p.port.now() >= p.at.Load() {
 			p.tick()
 		}
@@ -208,12 +208,12 @@ func (p *pump) tick() {
 	}
 	p.armMu.Lock()
 	defer p.armMu.Unlock()
-	p.set(max(next, p.port.now()+int64(pumpGrain)))
+	p.set(max(next, p.port.now()+int64(minTickInterval)))
 }
 
-// glance looks after the reader in passing: it costs nothing to who is awake.
-func (p *pump) glance(now int64) {
-	if since := p.port.reader.Load().d.since.Load(); since != 0 && now-since >= int64(p.port.cfg.StuckAfter) {
+// pollReader looks after the reader in passing: it costs nothing to who is awake.
+func (p *pump) pollReader(now int64) {
+	if since := p.port.reader.Load().d.callStart.Load(); since != 0 && now-since >= int64(p.port.cfg.StuckAfter) {
 		p.arm(now)
 	}
 }
@@ -226,7 +226,7 @@ func (p *pump) checkReader() int64 {
 	}
 	d, after := p.port.reader.Load().d, int64(p.port.cfg.StuckAfter)
 	p.watching.Store(watchNone) // a call that begins now asks for itself
-	since := d.since.Load()
+	since := d.callStart.Load()
 	if since == 0 {
 		return farFuture
 	}

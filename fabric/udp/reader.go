@@ -14,35 +14,35 @@ import (
 // loop.
 const readErrorPause = time.Millisecond
 
-// maxSitOut bounds for how many receives a reader does not poll after it has
+// maxSpinBackoff bounds for how many receives a reader does not poll after it has
 // polled in vain. The number is random, so that two pollers that answer each
 // other find together.
-const maxSitOut = 4
+const maxSpinBackoff = 4
 
 // reader takes datagrams from the socket and hands over what they bring. One
 // reader of a port is current; a former one is stuck in a handler call.
 type reader struct {
-	port    *Port
-	in      receiver
-	buf     []byte
-	d       *deliverer
-	retired atomic.Bool
-	opened  [maxSegments]opened
-	misses  int // polls in vain, in a row
-	sitOut  int // receives without polling that are left
-	nonce   aead.Nonce
+	port        *Port
+	in          receiver
+	buf         []byte
+	d           *deliverer
+	retired     atomic.Bool
+	packets     [maxSegments]inboundPacket
+	misses      int // polls in vain, in a row
+	spinBackoff int // receives without polling that are left
+	nonce       aead.Nonce
 }
 
-// opened is a datagram on its way through the reader.
-type opened struct {
+// inboundPacket is a datagram on its way through the reader.
+type inboundPacket struct {
 	h       header
 	b       []byte // the datagram
-	key     *sealKey
+	key     *packetKey
 	payload []byte // nil: it did not open
 }
 
 func newReader(p *Port) *reader {
-	return &reader{port: p, in: p.conduit.newReceiver(), buf: make([]byte, 1<<16), d: newDeliverer()}
+	return &reader{port: p, in: p.socket.newReceiver(), buf: make([]byte, 1<<16), d: newDeliverer()}
 }
 
 func (r *reader) run() {
@@ -66,8 +66,8 @@ func (r *reader) run() {
 // receive waits for datagrams: for a while by polling, if configured and as
 // long as it pays. On a full machine the poller only keeps others from sending.
 func (r *reader) receive() (n, seg int, from netip.AddrPort, err error) {
-	if r.port.spin == 0 || r.sitOut > 0 {
-		r.sitOut = max(r.sitOut-1, 0)
+	if r.port.spin == 0 || r.spinBackoff > 0 {
+		r.spinBackoff = max(r.spinBackoff-1, 0)
 		return r.in.recv(r.buf, true)
 	}
 	for until := r.port.now() + r.port.spin; ; {
@@ -78,8 +78,8 @@ func (r *reader) receive() (n, seg int, from netip.AddrPort, err error) {
 			return n, seg, from, err
 		}
 		if r.port.now() > until {
-			r.misses = min(r.misses+1, maxSitOut)
-			r.sitOut = rand.IntN(r.misses + 1)
+			r.misses = min(r.misses+1, maxSpinBackoff)
+			r.spinBackoff = rand.IntN(r.misses + 1)
 			return r.in.recv(r.buf, true)
 		}
 	}
@@ -92,45 +92,45 @@ func (r *reader) input(b []byte, seg int, from netip.AddrPort) {
 	var pe *peer
 	n := 0
 	for len(b) > 0 {
-		o := &r.opened[n]
+		o := &r.packets[n]
 		o.b = b[:min(seg, len(b))]
 		b = b[len(o.b):]
 		if v := parseHeader(o.b, &o.h); v != accepted {
-			r.port.refuse(v, nil)
+			r.port.countDrop(v, nil)
 			continue
 		}
 		to := set.byIndex[o.h.index]
 		if to == nil {
-			r.port.refuse(badIndex, nil)
+			r.port.countDrop(badIndex, nil)
 			continue
 		}
 		if n > 0 && to != pe {
 			first := *o
-			r.handle(pe, r.opened[:n], from)
-			r.opened[0], n = first, 0
+			r.handle(pe, r.packets[:n], from)
+			r.packets[0], n = first, 0
 		}
 		pe = to
-		if n++; n == len(r.opened) {
-			r.handle(pe, r.opened[:n], from)
+		if n++; n == len(r.packets) {
+			r.handle(pe, r.packets[:n], from)
 			n = 0
 		}
 	}
 	if n > 0 {
-		r.handle(pe, r.opened[:n], from)
+		r.handle(pe, r.packets[:n], from)
 	}
 }
 
 // handle takes datagrams that name sessions of one peer.
-func (r *reader) handle(pe *peer, list []opened, from netip.AddrPort) {
-	l := r.choose(pe, list)
+func (r *reader) handle(pe *peer, list []inboundPacket, from netip.AddrPort) {
+	l := r.selectKeys(pe, list)
 	if l == nil {
 		return
 	}
 	for i := range list {
 		if o := &list[i]; o.key != nil {
-			payload, ok := o.key.open(o.b, o.h.number, &r.nonce)
+			payload, ok := o.key.decrypt(o.b, o.h.number, &r.nonce)
 			if !ok {
-				r.port.refuse(badSeal, pe)
+				r.port.countDrop(authFailed, pe)
 				o.key = nil
 			}
 			o.payload = payload
@@ -145,22 +145,22 @@ func (r *reader) handle(pe *peer, list []opened, from netip.AddrPort) {
 	}
 	deliver := len(d.ev.list) > 0
 	pe.mu.Unlock()
-	if !deliver && len(d.ev.settled) == 0 {
+	if !deliver && len(d.ev.resolved) == 0 {
 		return
 	}
-	d.since.Store(now)
+	d.callStart.Store(now)
 	r.port.pump.watch(now, d.ev.rowOnly())
 	if deliver {
-		d.hand(pe)
+		d.deliverAll(pe)
 	} else {
-		pe.settle(d.ev.settled)
+		pe.resolve(d.ev.resolved)
 	}
-	d.since.Store(0)
+	d.callStart.Store(0)
 }
 
-// choose finds the keys of the datagrams that are worth opening, and the link
+// selectKeys finds the keys of the datagrams that are worth opening, and the link
 // that they are for.
-func (r *reader) choose(pe *peer, list []opened) *link {
+func (r *reader) selectKeys(pe *peer, list []inboundPacket) *link {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	l := pe.link
@@ -175,16 +175,16 @@ func (r *reader) choose(pe *peer, list []opened) *link {
 		case o.h.index != l.cfg.recvIndex:
 			v = badIndex
 		case l.phase == phaseGated || l.phase == phaseDead:
-			v = gateShut
+			v = gateClosed
 		case o.key == nil:
-			v = badSeal
-		case !l.rcvd.fresh(o.h.number):
+			v = authFailed
+		case !l.rcvd.isNew(o.h.number):
 			v = replayed
 		}
 		if v != accepted {
 			o.key = nil
 			l.stats.Refused++
-			r.port.refuse(v, nil)
+			r.port.countDrop(v, nil)
 		}
 	}
 	return l
@@ -192,29 +192,29 @@ func (r *reader) choose(pe *peer, list []opened) *link {
 
 // receive feeds the link. It sets busy if the events hold something for the
 // handler. mu is held.
-func (pe *peer) receive(now int64, list []opened, from netip.AddrPort, ev *events) {
+func (pe *peer) receive(now int64, list []inboundPacket, from netip.AddrPort, ev *events) {
 	l := pe.link
 	for i := range list {
 		o := &list[i]
 		if o.key == nil {
 			continue
 		}
-		direct := (!pe.busy || len(ev.list) > 0) && len(pe.former) == 0
+		direct := (!pe.delivering || len(ev.list) > 0) && len(pe.retired) == 0
 		switch v := l.receiveFrom(now, from, o, direct, ev); v {
 		case accepted:
 			l.stats.DatagramsReceived++
 			l.stats.BytesReceived += uint64(len(o.b))
 		default:
 			l.stats.Refused++
-			pe.port.refuse(v, nil)
+			pe.port.countDrop(v, nil)
 		}
 		if len(ev.list) > 0 {
-			pe.busy = true
+			pe.delivering = true
 		}
-		*o = opened{h: o.h}
+		*o = inboundPacket{h: o.h}
 	}
-	if pe.busy {
-		pe.inline = inlineBurst
+	if pe.delivering {
+		pe.inlineBudget = inlineBurst
 	}
 	pe.transmit(inlineRounds, false)
 }

@@ -11,51 +11,51 @@ import (
 // that a sender's outstanding packets are never refused.
 const replayWindow = 1 << 14
 
-// maxNumber is the largest packet number (RFC 9000 §12.3). No session gets there, and what
+// maxPacketNumber is the largest packet number (RFC 9000 §12.3). No session gets there, and what
 // counts up to a number needs a next one.
-const maxNumber = 1<<62 - 1
+const maxPacketNumber = 1<<62 - 1
 
-// received is what one direction's receiver knows of packet numbers: which ones
+// receivedPackets is what one direction's receiver knows of packet numbers: which ones
 // came (replay protection is exact), and what is to be acknowledged.
-type received struct {
-	bits    [replayWindow / 64]uint64
-	next    uint64 // largest + 1; 0: none yet
-	run     uint64 // start of the run of packets that ends with the largest
-	largeAt int64  // when the largest came
+type receivedPackets struct {
+	bits      [replayWindow / 64]uint64
+	next      uint64 // largest + 1; 0: none yet
+	runStart  uint64 // start of the run of packets that ends with the largest
+	largestAt int64  // when the largest came
 
 	pending int   // packets that want an ack and have none
 	ackNow  bool  // do not wait for ackAt
 	ackAt   int64 // when the ack is due, if pending
 }
 
-func (r *received) has(n uint64) bool {
+func (r *receivedPackets) has(n uint64) bool {
 	return r.bits[n/64%uint64(len(r.bits))]&(1<<(n%64)) != 0
 }
 
-// fresh reports whether packet n can be one that was not seen before.
-func (r *received) fresh(n uint64) bool {
-	return n <= maxNumber && (n >= r.next || n+replayWindow >= r.next && !r.has(n))
+// isNew reports whether packet n can be one that was not seen before.
+func (r *receivedPackets) isNew(n uint64) bool {
+	return n <= maxPacketNumber && (n >= r.next || n+replayWindow >= r.next && !r.has(n))
 }
 
 // add notes packet n, which is fresh.
-func (r *received) add(n uint64, now int64) {
+func (r *receivedPackets) add(n uint64, now int64) {
 	if n >= r.next {
 		r.clear(n)
 		if n != r.next {
-			r.run = n
+			r.runStart = n
 		}
-		r.next, r.largeAt = n+1, now
+		r.next, r.largestAt = n+1, now
 		r.bits[n/64%uint64(len(r.bits))] |= 1 << (n % 64)
 		return
 	}
 	r.bits[n/64%uint64(len(r.bits))] |= 1 << (n % 64)
-	if n+1 == r.run {
-		r.run = r.runFrom(n)
+	if n+1 == r.runStart {
+		r.runStart = r.runFrom(n)
 	}
 }
 
 // clear forgets the numbers that n pushes out of the window.
-func (r *received) clear(n uint64) {
+func (r *receivedPackets) clear(n uint64) {
 	if n-r.next >= replayWindow {
 		clear(r.bits[:])
 		return
@@ -71,7 +71,7 @@ func (r *received) clear(n uint64) {
 	}
 }
 
-func (r *received) floor() uint64 {
+func (r *receivedPackets) floor() uint64 {
 	if r.next > replayWindow {
 		return r.next - replayWindow
 	}
@@ -79,7 +79,7 @@ func (r *received) floor() uint64 {
 }
 
 // runFrom returns the start of the run of received packets that ends with n.
-func (r *received) runFrom(n uint64) uint64 {
+func (r *receivedPackets) runFrom(n uint64) uint64 {
 	floor := r.floor()
 	for n > floor {
 		word := ^r.bits[(n-1)/64%uint64(len(r.bits))] << (63 - (n-1)%64)
@@ -98,7 +98,7 @@ func (r *received) runFrom(n uint64) uint64 {
 }
 
 // below returns the largest received packet below n.
-func (r *received) below(n uint64) (uint64, bool) {
+func (r *receivedPackets) below(n uint64) (uint64, bool) {
 	for floor := r.floor(); n > floor; {
 		word := r.bits[(n-1)/64%uint64(len(r.bits))] << (63 - (n-1)%64)
 		k := uint64(bits.LeadingZeros64(word))
@@ -114,39 +114,39 @@ func (r *received) below(n uint64) (uint64, bool) {
 	return 0, false
 }
 
-// wantAck notes that packet n, just added, wants an acknowledgement (RFC 9000
+// scheduleAck notes that packet n, just added, wants an acknowledgement (RFC 9000
 // §13.2.1): at once if it says so, came out of order, or is one of the first
 // after a hole, so that the sender's packet threshold is reached; else within
 // delay.
-func (r *received) wantAck(n uint64, now int64, asked bool, delay time.Duration) {
+func (r *receivedPackets) scheduleAck(n uint64, now int64, asked bool, delay time.Duration) {
 	if r.pending == 0 {
 		r.ackAt = now + int64(delay)
 	}
 	r.pending++
-	outOfOrder := n+1 != r.next || r.run > 0 && n-r.run < packetThreshold
+	outOfOrder := n+1 != r.next || r.runStart > 0 && n-r.runStart < packetThreshold
 	if asked || outOfOrder || r.pending >= ackEvery {
 		r.ackNow = true
 	}
 }
 
-// due reports whether an ack is to be sent now.
-func (r *received) due(now int64) bool {
+// ackDue reports whether an ack is to be sent now.
+func (r *receivedPackets) ackDue(now int64) bool {
 	return r.pending > 0 && (r.ackNow || now >= r.ackAt)
 }
 
 // appendAck appends an ack chunk of at most maxAckLen bytes and resets what is
 // due. Nothing is appended before the first packet.
-func (r *received) appendAck(dst []byte, now int64) []byte {
+func (r *receivedPackets) appendAck(dst []byte, now int64) []byte {
 	if r.next == 0 {
 		return dst
 	}
 	dst = append(dst, chunkAck)
-	dst = binary.AppendUvarint(dst, uint64(max(now-r.largeAt, 0)/1000))
+	dst = binary.AppendUvarint(dst, uint64(max(now-r.largestAt, 0)/1000))
 	dst = binary.AppendUvarint(dst, r.next-1)
 	countAt := len(dst)
 	dst = append(dst, 0)
-	dst = binary.AppendUvarint(dst, r.next-1-r.run)
-	low := r.run
+	dst = binary.AppendUvarint(dst, r.next-1-r.runStart)
+	low := r.runStart
 	for range maxAckRanges - 1 {
 		hi, ok := r.below(low)
 		if !ok {

@@ -28,16 +28,16 @@ func numbers(t *rapid.T) []uint64 {
 	return list
 }
 
-// TestReplayWindow: "Endpoints MUST discard packets that they have already
+// TestReplayWindowAcceptsEachPacketOnce: "Endpoints MUST discard packets that they have already
 // processed" (RFC 9000 §12.3): no number is fresh twice, and every number within
 // the window is fresh once.
-func TestReplayWindow(t *testing.T) {
+func TestReplayWindowAcceptsEachPacketOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var r received
+		var r receivedPackets
 		seen := make(map[uint64]bool)
 		largest := uint64(0)
 		for _, n := range numbers(t) {
-			fresh := r.fresh(n)
+			fresh := r.isNew(n)
 			inWindow := len(seen) == 0 || n+replayWindow > largest
 			if fresh && seen[n] {
 				t.Fatalf("%d is fresh twice", n)
@@ -54,32 +54,32 @@ func TestReplayWindow(t *testing.T) {
 	})
 }
 
-// TestLastNumbers: "A QUIC packet number is an integer in the range 0 to 2^62-1" (RFC 9000
+// TestPacketNumbersAboveMaximumAreRejected: "A QUIC packet number is an integer in the range 0 to 2^62-1" (RFC 9000
 // §12.3). Larger ones are refused: after the largest of all the next one would be 0.
-func TestLastNumbers(t *testing.T) {
-	var r received
-	for _, n := range []uint64{maxNumber - 1, maxNumber} {
-		if !r.fresh(n) {
+func TestPacketNumbersAboveMaximumAreRejected(t *testing.T) {
+	var r receivedPackets
+	for _, n := range []uint64{maxPacketNumber - 1, maxPacketNumber} {
+		if !r.isNew(n) {
 			t.Errorf("%d is refused", n)
 		}
 		r.add(n, 0)
 	}
-	for _, n := range []uint64{maxNumber, maxNumber + 1, math.MaxUint64 - 1, math.MaxUint64} {
-		if r.fresh(n) {
+	for _, n := range []uint64{maxPacketNumber, maxPacketNumber + 1, math.MaxUint64 - 1, math.MaxUint64} {
+		if r.isNew(n) {
 			t.Errorf("%d is taken", n)
 		}
 	}
 }
 
-// TestAckRanges: what an ack chunk says is what was received, from the largest
+// TestAckRangesMatchReceivedPackets: what an ack chunk says is what was received, from the largest
 // downwards.
-func TestAckRanges(t *testing.T) {
+func TestAckRangesMatchReceivedPackets(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var r received
+		var r receivedPackets
 		seen := make(map[uint64]bool)
 		largest := uint64(0)
 		for _, n := range numbers(t) {
-			if !r.fresh(n) {
+			if !r.isNew(n) {
 				continue
 			}
 			r.add(n, 1000)
@@ -132,16 +132,16 @@ func checkAck(t *rapid.T, b []byte, seen map[uint64]bool, largest uint64) {
 	}
 }
 
-// TestWantAck: "an endpoint SHOULD generate and send an ACK frame without delay
+// TestOutOfOrderPacketsAreAckedImmediately: "an endpoint SHOULD generate and send an ACK frame without delay
 // when it receives an ack-eliciting packet [...] when the received packet has a
 // packet number less than another [...] or when there are missing packets"
 // (RFC 9000 §13.2.1).
-func TestWantAck(t *testing.T) {
-	var r received
+func TestOutOfOrderPacketsAreAckedImmediately(t *testing.T) {
+	var r receivedPackets
 	recv := func(n uint64, asked bool) bool {
 		r.add(n, 0)
-		r.wantAck(n, 0, asked, time.Millisecond)
-		due := r.due(0)
+		r.scheduleAck(n, 0, asked, time.Millisecond)
+		due := r.ackDue(0)
 		if due {
 			r.appendAck(nil, 0)
 		}
@@ -167,7 +167,7 @@ func TestWantAck(t *testing.T) {
 			t.Errorf("packet %d (%s): ack at once %v, want %v", step.n, step.why, got, step.want)
 		}
 	}
-	if !r.due(int64(time.Millisecond)) {
+	if !r.ackDue(int64(time.Millisecond)) {
 		t.Error("the delay is over and no ack is due")
 	}
 	for n := uint64(9); n < 9+ackEvery-2; n++ {

@@ -13,9 +13,9 @@ import (
 const (
 	// preludeLen is the part of a frame that says how long it is, linkAt where
 	// it has its link sequence, kindAt its kind. They are fixed by the frame format's version.
-	preludeLen = 32
-	kindAt     = 6
-	linkAt     = 16
+	preludeLen    = 32
+	kindOffset    = 6
+	linkSeqOffset = 16
 
 	// maxHoles bounds the separate pieces that a lane keeps beyond its first
 	// missing byte, maxSkips the skips that wait for a slow handler. A packet
@@ -38,9 +38,9 @@ type skipMark struct{ at, to, link uint64 }
 //	bytes kept: [taken, contig) without skipped ones, and holes beyond
 //	link is the sequence of the frame at taken                            F1
 type recvLane struct {
-	lane   fabric.Lane
-	window uint64
-	body   int // largest patch and body
+	lane     fabric.Lane
+	window   uint64
+	maxFrame int // largest patch and body
 
 	limit  uint64 // the sender may send what is below
 	contig uint64 // all below came, or was given up by the sender
@@ -58,18 +58,18 @@ type recvLane struct {
 }
 
 func (l *recvLane) init(lane fabric.Lane, window, body int) {
-	l.lane, l.window, l.body = lane, uint64(window), body
-	l.limit, l.link = l.window, firstLink
+	l.lane, l.window, l.maxFrame = lane, uint64(window), body
+	l.limit, l.link = l.window, firstLinkSeq
 }
 
 // fits reports whether a piece may be added: within the credit, and not one
 // hole too many.
 func (l *recvLane) fits(offset uint64, n int) verdict {
 	if offset > l.limit || uint64(n) > l.limit-offset {
-		return badContent
+		return protocolViolation
 	}
 	if offset > l.contig && len(l.holes) >= maxHoles {
-		return noRoom
+		return bufferFull
 	}
 	return accepted
 }
@@ -82,7 +82,7 @@ func (l *recvLane) add(offset uint64, data []byte, direct bool, ev *events) erro
 		return nil // had it
 	}
 	if offset > l.contig {
-		l.place(offset, data)
+		l.store(offset, data)
 		l.holes.add(offset, hi)
 		return nil
 	}
@@ -91,7 +91,7 @@ func (l *recvLane) add(offset uint64, data []byte, direct bool, ev *events) erro
 	if direct && l.skips.Len() == 0 {
 		err = l.addDirect(data, ev)
 	} else {
-		l.place(l.contig, data)
+		l.store(l.contig, data)
 		l.contig = hi
 	}
 	l.contig = l.holes.join(l.contig)
@@ -113,7 +113,7 @@ func (l *recvLane) addDirect(data []byte, ev *events) error {
 			return err
 		}
 		n = min(n, len(data))
-		l.place(l.contig, data[:n])
+		l.store(l.contig, data[:n])
 		l.contig += uint64(n)
 		data = data[n:]
 	}
@@ -123,10 +123,10 @@ func (l *recvLane) addDirect(data []byte, ev *events) error {
 	}
 	if count > 0 {
 		l.contig += uint64(n)
-		l.hand(data[:n], count, ev)
+		l.emit(data[:n], count, ev)
 	}
 	if n < len(data) {
-		l.place(l.contig, data[n:])
+		l.store(l.contig, data[n:])
 		l.contig += uint64(len(data) - n)
 	}
 	return nil
@@ -139,7 +139,7 @@ func (l *recvLane) missing() (int, error) {
 	if len(part) < preludeLen {
 		return preludeLen - len(part), nil
 	}
-	n, err := fabric.FrameLen(part, l.body)
+	n, err := fabric.FrameLen(part, l.maxFrame)
 	return n - len(part), err
 }
 
@@ -149,17 +149,17 @@ const noLimit = math.MaxInt
 // scan finds the whole frames at the start of b, at most limit.
 func (l *recvLane) scan(b []byte, limit int) (n, count int, err error) {
 	for count < limit && len(b)-n >= preludeLen {
-		size, err := fabric.FrameLen(b[n:], l.body)
+		size, err := fabric.FrameLen(b[n:], l.maxFrame)
 		if err != nil {
 			return n, count, err
 		}
 		if size > len(b)-n {
 			break
 		}
-		if link := binary.LittleEndian.Uint64(b[n+linkAt:]); link != l.link+uint64(count) {
+		if link := binary.LittleEndian.Uint64(b[n+linkSeqOffset:]); link != l.link+uint64(count) {
 			return n, count, fmt.Errorf("%v lane has frame %d where %d is due", l.lane, link, l.link+uint64(count))
 		}
-		if b[n+kindAt] == byte(fabric.KindVoid) { // is handed over as a gap
+		if b[n+kindOffset] == byte(fabric.KindVoid) { // is handed over as a gap
 			l.delivered--
 			l.gaps++
 		}
@@ -169,7 +169,7 @@ func (l *recvLane) scan(b []byte, limit int) (n, count int, err error) {
 	return n, count, nil
 }
 
-func (l *recvLane) hand(b []byte, count int, ev *events) {
+func (l *recvLane) emit(b []byte, count int, ev *events) {
 	ev.frames(l.lane, b, l.link, count)
 	l.taken += uint64(len(b))
 	l.link += uint64(count)
@@ -207,7 +207,7 @@ func (l *recvLane) take(ev *events, limit int) error {
 			}
 			if count > 0 {
 				l.pinned = true
-				l.hand(b[:n], count, ev)
+				l.emit(b[:n], count, ev)
 			}
 			if limit -= count; limit == 0 {
 				return nil
@@ -234,8 +234,8 @@ func (l *recvLane) take(ev *events, limit int) error {
 // release notes that the handler has returned: what was taken is credit again.
 func (l *recvLane) release() { l.done, l.pinned = l.taken, false }
 
-// owed is the credit that the sender does not know of.
-func (l *recvLane) owed() uint64 { return l.done + l.window - l.limit }
+// ungranted is the credit that the sender does not know of.
+func (l *recvLane) ungranted() uint64 { return l.done + l.window - l.limit }
 
 // grant raises the limit as far as the window allows and returns it.
 func (l *recvLane) grant() uint64 {
@@ -243,14 +243,14 @@ func (l *recvLane) grant() uint64 {
 	return l.limit
 }
 
-// place stores bytes at an offset not below taken.
-func (l *recvLane) place(offset uint64, data []byte) {
+// store stores bytes at an offset not below taken.
+func (l *recvLane) store(offset uint64, data []byte) {
 	if l.taken == l.contig && len(l.holes) == 0 && !l.pinned {
 		l.buf, l.at = l.buf[:0], l.contig // nothing is kept
 	}
 	need := int(offset-l.at) + len(data)
 	if need > cap(l.buf) {
-		l.move(&need)
+		l.compact(&need)
 	}
 	if need > len(l.buf) {
 		l.buf = l.buf[:need]
@@ -258,9 +258,9 @@ func (l *recvLane) place(offset uint64, data []byte) {
 	copy(l.buf[offset-l.at:], data)
 }
 
-// move makes room for need bytes by dropping those that were taken. The buffer
+// compact makes room for need bytes by dropping those that were taken. The buffer
 // is at most twice the window, so that bytes are moved once per window.
-func (l *recvLane) move(need *int) {
+func (l *recvLane) compact(need *int) {
 	live := l.buf[min(l.taken-l.at, uint64(len(l.buf))):]
 	*need -= int(l.taken - l.at)
 	to := l.buf[:0]

@@ -13,11 +13,11 @@ const testBeat = int64(17 * time.Millisecond)
 func promptRow(n *simNode) {
 	n.publish()
 	n.l.rowAt = n.s.now
-	n.settleDown()
+	n.step()
 }
 
-// beats publishes n rows, one each testBeat.
-func beats(s *sim, a *simNode, n int) {
+// publishRows publishes n rows, one each testBeat.
+func publishRows(s *sim, a *simNode, n int) {
 	for range n {
 		promptRow(a)
 		s.run(s.now + testBeat)
@@ -25,16 +25,16 @@ func beats(s *sim, a *simNode, n int) {
 }
 
 // A stream of rows costs hardly any acknowledgement; its end is acknowledged.
-func TestRowsAskSeldom(t *testing.T) {
+func TestRowStreamRequestsFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
-	const n = 20 * rowAskEvery
+	const n = 20 * rowAckEvery
 	rows, answers := a.l.stats.RowsSent, b.l.stats.DatagramsSent
-	beats(s, a, n)
+	publishRows(s, a, n)
 	rows, answers = a.l.stats.RowsSent-rows, b.l.stats.DatagramsSent-answers
-	if rows < n || rows > n+n/rowAskEvery {
+	if rows < n || rows > n+n/rowAckEvery {
 		t.Errorf("%d rows sent for %d published", rows, n)
 	}
-	if answers < n/rowAskEvery || answers > 2*n/rowAskEvery+5 { // pings among them
+	if answers < n/rowAckEvery || answers > 2*n/rowAckEvery+5 { // pings among them
 		t.Errorf("%d datagrams in answer to %d rows", answers, rows)
 	}
 	if b.rowSeen != a.rows {
@@ -66,10 +66,10 @@ func loseRow(s *sim, a, b *simNode) int64 {
 }
 
 // P5: the last row of a stream arrives although it was lost and had not asked.
-func TestLastRowOfAStreamArrives(t *testing.T) {
-	for n := range 2*rowAskEvery + 1 {
+func TestLostLastRowIsRetransmitted(t *testing.T) {
+	for n := range 2*rowAckEvery + 1 {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
-		beats(s, a, n)
+		publishRows(s, a, n)
 		// A probe timeout, the delay of the path, the grain of the wait.
 		if took := loseRow(s, a, b); took > a.l.rtt.pto()+5*ms {
 			t.Errorf("the row after %d others was lost and came after %v, the probe timeout is %v", n, time.Duration(took), time.Duration(a.l.rtt.pto()))
@@ -77,12 +77,12 @@ func TestLastRowOfAStreamArrives(t *testing.T) {
 	}
 }
 
-// slowBeats publishes n rows as idle members do, and counts those that ask.
-func slowBeats(s *sim, a *simNode, n int, tamper func(*rowAsk)) (asked int) {
+// publishSlowRows publishes n rows as idle members do, and counts those that ask.
+func publishSlowRows(s *sim, a *simNode, n int, tamper func(*rowAckPolicy)) (asked int) {
 	for range n {
-		tamper(&a.l.rowAsk)
+		tamper(&a.l.rowAcks)
 		promptRow(a)
-		if a.l.rowAsk.silent == 0 {
+		if a.l.rowAcks.sinceRequest == 0 {
 			asked++
 		}
 		s.run(s.now + int64(167*time.Millisecond))
@@ -91,18 +91,18 @@ func slowBeats(s *sim, a *simNode, n int, tamper func(*rowAsk)) (asked int) {
 }
 
 // A slow stream costs as little, and its last row arrives as well.
-func TestSlowStreamsOfRows(t *testing.T) {
-	honest := func(*rowAsk) {}
-	for lost := range 2 * rowAskEvery {
+func TestSlowRowStreamRequestsFewAcks(t *testing.T) {
+	honest := func(*rowAckPolicy) {}
+	for lost := range 2 * rowAckEvery {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
-		slowBeats(s, a, 2*rowRegular+lost, honest)
+		publishSlowRows(s, a, 2*slowStreamRows+lost, honest)
 		rows := a.l.stats.RowsSent
-		const n = 10 * rowAskEvery
-		asked := slowBeats(s, a, n, honest)
-		if rows = a.l.stats.RowsSent - rows; rows != n || asked != n/rowAskEvery {
+		const n = 10 * rowAckEvery
+		asked := publishSlowRows(s, a, n, honest)
+		if rows = a.l.stats.RowsSent - rows; rows != n || asked != n/rowAckEvery {
 			t.Errorf("%d rows sent for %d published, %d of them asked", rows, n, asked)
 		}
-		if took := loseRow(s, a, b); took > int64(rowPause)+a.l.rtt.pto()+5*ms {
+		if took := loseRow(s, a, b); took > int64(slowRowAckTimeout)+a.l.rtt.pto()+5*ms {
 			t.Errorf("the last row was lost and came after %v", time.Duration(took))
 		}
 	}
@@ -110,45 +110,45 @@ func TestSlowStreamsOfRows(t *testing.T) {
 
 // Idle followers answer heartbeats and beat besides, so that two of their rows may
 // come at once and the next one late: that is a slow stream all the same.
-func TestIdleFollowersAskSeldom(t *testing.T) {
+func TestIrregularRowStreamRequestsFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	idle := func(n int) (asked int) {
 		for i := range n {
 			promptRow(a)
-			if a.l.rowAsk.silent == 0 {
+			if a.l.rowAcks.sinceRequest == 0 {
 				asked++
 			}
 			s.run(s.now + []int64{5 * ms, 95 * ms, 67 * ms, 33 * ms}[i%4])
 		}
 		return asked
 	}
-	idle(2 * rowRegular)
+	idle(2 * slowStreamRows)
 	rows := a.l.stats.RowsSent
-	const n = 10 * rowAskEvery
+	const n = 10 * rowAckEvery
 	asked := idle(n)
-	if rows = a.l.stats.RowsSent - rows; rows != n || asked != n/rowAskEvery {
+	if rows = a.l.stats.RowsSent - rows; rows != n || asked != n/rowAckEvery {
 		t.Errorf("%d rows sent for %d published, %d of them asked", rows, n, asked)
 	}
-	if took := loseRow(s, a, b); took > int64(rowPause)+a.l.rtt.pto()+5*ms {
+	if took := loseRow(s, a, b); took > int64(slowRowAckTimeout)+a.l.rtt.pto()+5*ms {
 		t.Errorf("the last row was lost and came after %v", time.Duration(took))
 	}
 }
 
 // The control: a link that forgets that its rows come regularly asks each time.
-func TestSlowStreamsSeesMistakes(t *testing.T) {
+func TestEverySlowRowRequestsAckWithoutStreamDetection(t *testing.T) {
 	s, a, _ := upPair(t, simFaults{delay: time.Millisecond}, nil)
-	if asked := slowBeats(s, a, 50, func(r *rowAsk) { r.regular = 0 }); asked != 50 {
+	if asked := publishSlowRows(s, a, 50, func(r *rowAckPolicy) { r.regular = 0 }); asked != 50 {
 		t.Errorf("%d of 50 rows asked", asked)
 	}
 }
 
 // Without the wish for an acknowledgement in the end it does not.
-func TestLastRowSeesMistakes(t *testing.T) {
+func TestLastRowIsLostWithoutRetransmitTimer(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
-	beats(s, a, 3)
+	publishRows(s, a, 3)
 	a.out.dead = true
 	promptRow(a)
-	a.l.rowAsk.at = farFuture
+	a.l.rowAcks.deadline = farFuture
 	s.run(s.now + 5*ms)
 	a.out.dead = false
 	s.run(s.now + 500*ms)
@@ -159,14 +159,14 @@ func TestLastRowSeesMistakes(t *testing.T) {
 
 // What is acknowledged with others is not asked for, and rows that do not ask
 // hide no round trip.
-func TestRowsBesideFrames(t *testing.T) {
+func TestRowsAreAckedTogetherWithFrames(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
-	beats(s, a, 3)
+	publishRows(s, a, 3)
 	samples, rows := 0, a.l.stats.RowsSent
 	for range 50 {
 		a.l.rtt.latest = 0
 		a.send(fabric.LaneControl, 100, 0)
-		a.settleDown()
+		a.step()
 		promptRow(a)
 		s.run(s.now + 40*ms)
 		if a.l.rtt.latest != 0 {
@@ -185,9 +185,9 @@ func TestRowsBesideFrames(t *testing.T) {
 }
 
 // A row that is withheld leaves no timer behind that is always due.
-func TestWithheldRowsAreNotAskedFor(t *testing.T) {
+func TestWithheldRowIsNotRetransmitted(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
-	beats(s, a, 3)
+	publishRows(s, a, 3)
 	promptRow(a)
 	a.l.withheld = true
 	seen := b.rowSeen
@@ -198,7 +198,7 @@ func TestWithheldRowsAreNotAskedFor(t *testing.T) {
 	}
 	a.l.withheld = false
 	a.l.rowAt = min(a.l.rowAt, s.now)
-	a.settleDown()
+	a.step()
 	s.run(s.now + 50*ms)
 	if b.rowSeen != a.rows {
 		t.Errorf("row %d of %d", b.rowSeen, a.rows)
@@ -206,11 +206,11 @@ func TestWithheldRowsAreNotAskedFor(t *testing.T) {
 }
 
 // With losses rows stay as fresh as the next beats make them.
-func TestRowsThroughLoss(t *testing.T) {
+func TestRowsStayCurrentUnderLoss(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond, jitter: 2 * time.Millisecond, loss: 0.2}, nil)
 	const n, latest = 1000, 6
 	for range n {
-		beats(s, a, 1)
+		publishRows(s, a, 1)
 		if behind := a.rows - b.rowSeen; behind > latest { // 0.2^7: once in 80,000
 			t.Errorf("%d rows behind", behind)
 		}

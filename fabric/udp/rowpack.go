@@ -30,8 +30,8 @@ const (
 
 	rowHeaderLen = 32
 	maxRow       = rowHeaderLen + fabric.MaxRowSections
-	// rowSlack is the room that packRow takes to write in; the row is mostly shorter.
-	rowSlack = 1 + binary.MaxVarintLen64 + 9*((maxRow+7)/8) + 8
+	// packRowSpace is the room that packRow takes to write in; the row is mostly shorter.
+	packRowSpace = 1 + binary.MaxVarintLen64 + 9*((maxRow+7)/8) + 8
 )
 
 // rowsKept bounds the rows that both ends keep for each session: those on their way
@@ -69,9 +69,9 @@ func (s *sentRows) acked(lo, hi uint64) {
 	}
 }
 
-// known returns the newest row that the peer has for certain: it keeps as many as
+// ackedBase returns the newest row that the peer has for certain: it keeps as many as
 // this end, and the newest.
-func (s *sentRows) known() *keptRow {
+func (s *sentRows) ackedBase() *keptRow {
 	if s.base == 0 || s.base+rowsKept <= s.count {
 		return nil
 	}
@@ -105,13 +105,13 @@ func (r *receivedRows) find(packet uint64) []byte {
 	return nil
 }
 
-// errOvertaken: newer rows have come, and have pushed out the one that this one is the
+// errBaseEvicted: newer rows have come, and have pushed out the one that this one is the
 // difference to. Nobody needs it: an acknowledgement of its packet names newer ones too,
 // so that no row is ever sent as the difference to it.
-var errOvertaken = errors.New("newer rows have overtaken this one")
+var errBaseEvicted = errors.New("newer rows have overtaken this one")
 
-// overtaken reports whether a row newer than that of packet came, and base was pushed out.
-func (r *receivedRows) overtaken(packet, base uint64) bool {
+// baseEvicted reports whether a row newer than that of packet came, and base was pushed out.
+func (r *receivedRows) baseEvicted(packet, base uint64) bool {
 	newer := false
 	for i := range r.kept {
 		k := &r.kept[i]
@@ -127,7 +127,7 @@ func (r *receivedRows) overtaken(packet, base uint64) bool {
 // byte longer than it is, given that base is nil or earlier.
 func packRow(dst, row []byte, packet uint64, base *keptRow) []byte {
 	start := len(dst)
-	dst = slices.Grow(dst, rowSlack)
+	dst = slices.Grow(dst, packRowSpace)
 	var former []byte
 	if base == nil {
 		dst = append(dst, rowGroups)
@@ -193,8 +193,8 @@ func unpackRow(dst, b []byte, packet uint64, rows *receivedRows) ([]byte, error)
 			return bad("as the difference to one before the first packet")
 		}
 		if former = rows.find(packet - (form - 1)); former == nil {
-			if rows.overtaken(packet, packet-(form-1)) {
-				return nil, errOvertaken
+			if rows.baseEvicted(packet, packet-(form-1)) {
+				return nil, errBaseEvicted
 			}
 			return bad("as the difference to one that did not come, %d packets earlier", form-1)
 		}

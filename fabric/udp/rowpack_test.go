@@ -22,9 +22,9 @@ func testRow(r *rand.Rand, sections, density int) []byte {
 	return fabric.AppendRow(nil, &fabric.Row{Owner: fabric.MemberID(r.Uint64()), Incarnation: r.Uint64(), Version: 5, Sections: s})
 }
 
-// TestPackedRows: what is packed comes back, and is never longer than a datagram has
+// TestPackedRowsRoundTrip: what is packed comes back, and is never longer than a datagram has
 // room for.
-func TestPackedRows(t *testing.T) {
+func TestPackedRowsRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	var rows receivedRows
 	var packet uint64
@@ -73,14 +73,14 @@ func TestPackedRowFormat(t *testing.T) {
 	}
 }
 
-// TestKnownRows: a row is the difference to one that the peer has, whatever is lost
+// TestRowDeltaBaseIsAlwaysAvailable: a row is the difference to one that the peer has, whatever is lost
 // or overtaken on the way.
-func TestKnownRows(t *testing.T) {
+func TestRowDeltaBaseIsAlwaysAvailable(t *testing.T) {
 	for name, c := range map[string]struct {
 		base func(*sentRows) *keptRow
 		bug  bool
 	}{
-		"as it is":               {(*sentRows).known, false},
+		"as it is":               {(*sentRows).ackedBase, false},
 		"whether it came or not": {func(s *sentRows) *keptRow { return &s.kept[(s.count+rowsKept-1)%rowsKept] }, true},
 		"kept for ever": {func(s *sentRows) *keptRow {
 			if s.base == 0 {

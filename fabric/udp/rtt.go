@@ -4,9 +4,9 @@ import "time"
 
 // Constants of RFC 9002.
 const (
-	packetThreshold = 3                // §6.1.1, the first
-	maxOvertaken    = 64               // and the most that it becomes
-	timerGrain      = time.Millisecond // §6.1.2
+	packetThreshold    = 3                // §6.1.1, the first
+	maxPacketThreshold = 64               // and the most that it becomes
+	timerGranularity   = time.Millisecond // §6.1.2
 	// initialRTT is assumed until the first sample. RFC 9002 §6.2.2 takes
 	// 333 ms for the Internet; members of a cluster are nearer, and a wrong
 	// guess costs one probe.
@@ -46,14 +46,14 @@ func (r *rttEstimate) pto() int64 {
 	if r.smoothed == 0 {
 		return 2 * int64(initialRTT)
 	}
-	return r.smoothed + max(4*r.variance, int64(timerGrain)) + int64(maxAckDelay)
+	return r.smoothed + max(4*r.variance, int64(timerGranularity)) + int64(maxAckDelay)
 }
 
 // lossDelay is the time threshold (§6.1.2).
 func (r *rttEstimate) lossDelay() int64 {
-	return max(max(r.smoothed, r.latest)*9/8, int64(timerGrain))
+	return max(max(r.smoothed, r.latest)*9/8, int64(timerGranularity))
 }
 
-// persistent is the duration after which loss of everything is persistent
+// persistentDuration is the duration after which loss of everything is persistent
 // congestion (§7.6.1).
-func (r *rttEstimate) persistent() int64 { return r.pto() * persistentFactor }
+func (r *rttEstimate) persistentDuration() int64 { return r.pto() * persistentFactor }

@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-func testKey(tb testing.TB) *sealKey {
+func testKey(tb testing.TB) *packetKey {
 	tb.Helper()
 	k, err := firstKey([]byte("a secret of some length"), 7)
 	if err != nil {
@@ -16,21 +16,21 @@ func testKey(tb testing.TB) *sealKey {
 	return k
 }
 
-// sealedDatagram makes a datagram.
-func sealedDatagram(k *sealKey, number uint64, payload []byte) []byte {
+// encryptedDatagram makes a datagram.
+func encryptedDatagram(k *packetKey, number uint64, payload []byte) []byte {
 	b := make([]byte, headerLen, headerLen+len(payload)+tagLen)
 	h := header{index: 7, number: number, gen: byte(k.Generation)}
 	putHeader(b, &h)
 	b = append(b, payload...)
 	b = append(b, make([]byte, tagLen)...)
-	k.seal(b, number, new(aead.Nonce))
+	k.encrypt(b, number, new(aead.Nonce))
 	return b
 }
 
-func TestSealAndOpen(t *testing.T) {
+func TestPacketProtectionDetectsTampering(t *testing.T) {
 	k := testKey(t)
 	payload := []byte("what the peers say to each other")
-	b := sealedDatagram(k, 42, payload)
+	b := encryptedDatagram(k, 42, payload)
 	if bytes.Contains(b, payload) {
 		t.Error("the payload is not encrypted")
 	}
@@ -38,27 +38,27 @@ func TestSealAndOpen(t *testing.T) {
 		for _, bit := range []byte{1, 0x80} {
 			forged := bytes.Clone(b)
 			forged[at] ^= bit
-			if _, ok := k.open(forged, 42, new(aead.Nonce)); ok {
+			if _, ok := k.decrypt(forged, 42, new(aead.Nonce)); ok {
 				t.Fatalf("byte %d altered and it opens", at)
 			}
 		}
 	}
-	if _, ok := k.open(bytes.Clone(b), 43, new(aead.Nonce)); ok {
+	if _, ok := k.decrypt(bytes.Clone(b), 43, new(aead.Nonce)); ok {
 		t.Error("opens under another packet number")
 	}
-	if _, ok := k.open(bytes.Clone(b[:len(b)-1]), 42, new(aead.Nonce)); ok {
+	if _, ok := k.decrypt(bytes.Clone(b[:len(b)-1]), 42, new(aead.Nonce)); ok {
 		t.Error("truncated and it opens")
 	}
-	got, ok := k.open(b, 42, new(aead.Nonce))
+	got, ok := k.decrypt(b, 42, new(aead.Nonce))
 	if !ok || !bytes.Equal(got, payload) {
 		t.Errorf("opened %v as %q", ok, got)
 	}
 }
 
-// TestKeyGenerations: "An endpoint MUST NOT initiate a subsequent key update
+// TestKeyUpdateWaitsForAck: "An endpoint MUST NOT initiate a subsequent key update
 // unless it has received an acknowledgment for a packet that was sent protected
 // with keys from the current key phase" (RFC 9001 §6.1).
-func TestKeyGenerations(t *testing.T) {
+func TestKeyUpdateWaitsForAck(t *testing.T) {
 	s := sendKeys{cur: testKey(t), after: 10}
 	gen := func(number, acked uint64, any bool) uint64 {
 		k, err := s.use(number, acked, any)
@@ -84,12 +84,12 @@ func TestKeyGenerations(t *testing.T) {
 	if g := gen(31, 13, true); g != 2 {
 		t.Error("no new generation though due and acknowledged")
 	}
-	if _, err := s.use(31+hardRekey, 13, true); err == nil {
+	if _, err := s.use(31+maxPacketsPerKey, 13, true); err == nil {
 		t.Error("a key is used beyond its limit")
 	}
 }
 
-func TestReceiverFollowsGenerations(t *testing.T) {
+func TestReceiverFollowsKeyUpdates(t *testing.T) {
 	first := testKey(t)
 	r, err := newRecvKeys(first)
 	if err != nil {
@@ -111,11 +111,11 @@ func TestReceiverFollowsGenerations(t *testing.T) {
 		if k, err = k.next(); err != nil {
 			t.Fatal(err)
 		}
-		if err := r.opened(r.forGen(byte(gen + 1))); err != nil {
+		if err := r.onDecrypted(r.forGen(byte(gen + 1))); err != nil {
 			t.Fatal(err)
 		}
-		b := sealedDatagram(k, 1, []byte("x"))
-		if _, ok := r.cur.open(b, 1, new(aead.Nonce)); !ok {
+		b := encryptedDatagram(k, 1, []byte("x"))
+		if _, ok := r.cur.decrypt(b, 1, new(aead.Nonce)); !ok {
 			t.Fatalf("generation %d: the ends ratchet differently", gen+1)
 		}
 	}

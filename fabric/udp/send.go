@@ -38,7 +38,7 @@ func (pe *peer) enqueue(now int64, batch []fabric.Outgoing, r *fabric.Refusals) 
 		}
 		if found++; found == 1 {
 			pe.mu.Lock()
-			atOnce = pe.link != nil && pe.quiet(now)
+			atOnce = pe.link != nil && pe.idle(now)
 		}
 		atOnce = atOnce && o.Class == fabric.ClassUnordered
 		if err := pe.accept(now, o, j, &h); err != nil {
@@ -82,7 +82,7 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 			pe.publish(p.row.Encoded, false)
 		}
 	}
-	p.pump.glance(p.now())
+	p.pump.pollReader(p.now())
 	return nil
 }
 
@@ -122,22 +122,22 @@ func (pe *peer) publish(row []byte, prompt bool) {
 	switch {
 	case !prompt && waits: // until then, as before
 	case !prompt:
-		pe.port.pump.due(pe, pe.link.deadline(), now)
-	case pe.quiet(now):
+		pe.port.pump.setDeadline(pe, pe.link.deadline(), now)
+	case pe.idle(now):
 		pe.transmit(inlineRounds, false)
 	default:
 		pe.flush(now)
 	}
 }
 
-// rowQuiet: a row or an unordered frame to a peer that nothing was sent to for so long
+// inlineIdleTime: a row or an unordered frame to a peer that nothing was sent to for so long
 // is transmitted by the caller. Elections and the beats of idle members consist of such rows,
 // and the wake-up of the pump takes as long as all the rest of their way
 // (BenchmarkRowAfterPause).
-const rowQuiet = 100 * time.Microsecond
+const inlineIdleTime = 100 * time.Microsecond
 
-func (pe *peer) quiet(now int64) bool {
+func (pe *peer) idle(now int64) bool {
 	l := pe.link
-	return !pe.flushing && !pe.queued && pe.port.info.inline && l.queuedBytes() == 0 &&
-		now-max(l.elicitAt, l.rowAsk.sentAt) >= int64(rowQuiet)
+	return !pe.flushing && !pe.queued && pe.port.info.nonBlocking && l.queuedBytes() == 0 &&
+		now-max(l.lastElicitingAt, l.rowAcks.sentAt) >= int64(inlineIdleTime)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// firstLink is the link sequence of a lane's first frame.
-const firstLink = 1
+// firstLinkSeq is the link sequence of a lane's first frame.
+const firstLinkSeq = 1
 
 // minRing is the least size of a send ring in bytes; it grows by doubling.
 const minRing = 1 << 14
@@ -39,11 +39,11 @@ type sendLane struct {
 	end   uint64 // first byte that is not accepted
 	limit uint64 // the receiver takes what is below
 
-	acked   spans
-	lost    spans // to be sent again
-	frames  port.Queue[queuedFrame]
-	link    uint64 // of the next frame to accept
-	movedAt int64  // when bytes were acknowledged last
+	acked      spans
+	lost       spans // to be sent again
+	frames     port.Queue[queuedFrame]
+	link       uint64 // of the next frame to accept
+	progressAt int64  // when bytes were acknowledged last
 
 	// Below skip nothing is sent any more; the lane goes on there with frame
 	// skipLink. The receiver is told until it acknowledges.
@@ -56,21 +56,21 @@ type sendLane struct {
 
 func (l *sendLane) init(lane fabric.Lane, bound, frames int) {
 	l.lane, l.bound, l.maxFrames = lane, uint64(bound), frames
-	l.link, l.skipAcked = firstLink, true
+	l.link, l.skipAcked = firstLinkSeq, true
 }
 
 // resume continues the numbering of a former session. Offset 0 is skipped: so
 // the receiver learns of frames that were lost in between.
 func (l *sendLane) resume(link uint64) {
-	if link <= firstLink {
+	if link <= firstLinkSeq {
 		return
 	}
 	l.link, l.base, l.next, l.end = link, 1, 1, 1
 	l.skip, l.skipLink, l.skipAcked = 1, link, false
 }
 
-// room is the number of bytes that may be accepted.
-func (l *sendLane) room() uint64 {
+// credit is the number of bytes that may be accepted.
+func (l *sendLane) credit() uint64 {
 	queued := l.end - l.base
 	if l.frames.Len() >= l.maxFrames || l.limit <= l.end || queued >= l.bound {
 		return 0
@@ -81,7 +81,7 @@ func (l *sendLane) room() uint64 {
 // accept encodes a frame into the stream, or reports that there is no credit.
 func (l *sendLane) accept(h *fabric.Header, patch, body []byte, ticket uint64, now int64, scratch *[]byte) bool {
 	size := uint64(fabric.FrameSize(h, patch, body))
-	if size > l.room() {
+	if size > l.credit() {
 		l.stats.NoCredit++
 		return false
 	}
@@ -136,7 +136,7 @@ func (l *sendLane) pendingBytes() uint64 {
 
 // take chooses what to send next, at most n bytes, lost bytes first, and
 // appends it to dst.
-func (l *sendLane) take(dst []byte, n int) ([]byte, piece) {
+func (l *sendLane) take(dst []byte, n int) ([]byte, streamRange) {
 	offset, size := l.next, min(uint64(n), l.end-l.next)
 	if len(l.lost) > 0 {
 		s := l.lost[0]
@@ -151,30 +151,30 @@ func (l *sendLane) take(dst []byte, n int) ([]byte, piece) {
 		dst = append(dst, v...)
 		at, left = at+uint64(len(v)), left-uint64(len(v))
 	}
-	return dst, piece{offset: offset, n: uint32(size), lane: l.lane}
+	return dst, streamRange{offset: offset, n: uint32(size), lane: l.lane}
 }
 
 // onAcked takes a piece that the receiver has, and settles the frames that are
 // complete. Frames settle in order.
-func (l *sendLane) onAcked(p piece, now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
+func (l *sendLane) onAcked(p streamRange, now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	lo, hi := max(p.offset, l.base), p.offset+uint64(p.n)
 	if lo >= hi {
 		return out
 	}
-	l.movedAt = now
+	l.progressAt = now
 	l.lost.remove(lo, hi)
 	if lo > l.base {
 		l.acked.add(lo, hi)
 		return out
 	}
 	l.base = l.acked.join(hi)
-	return l.settle(now, to, out)
+	return l.resolveAcked(now, to, out)
 }
 
-// settle resolves the frames below base as acked (F2). While the receiver may
+// resolveAcked resolves the frames below base as acked (F2). While the receiver may
 // not know of a skip before them they wait: it cannot hand them over yet, and
 // might be told of a skip behind them first.
-func (l *sendLane) settle(now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
+func (l *sendLane) resolveAcked(now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	for l.skipAcked && l.frames.Len() > 0 && l.frames.Front().end <= l.base {
 		f := l.frames.Front()
 		l.stats.Acked++
@@ -195,19 +195,19 @@ func (l *sendLane) sampleRTT(d time.Duration) {
 }
 
 // onLost takes a piece that was probably lost.
-func (l *sendLane) onLost(p piece) {
+func (l *sendLane) onLost(p streamRange) {
 	lo, hi := max(p.offset, l.base), min(p.offset+uint64(p.n), l.next)
 	if lo < hi {
 		l.lost.addWithout(lo, hi, l.acked)
 	}
 }
 
-// patience is when the first frame may have to be given up.
-func (l *sendLane) patience(timeout time.Duration) int64 {
+// expiry is when the first frame may have to be given up.
+func (l *sendLane) expiry(timeout time.Duration) int64 {
 	if l.frames.Len() == 0 {
 		return farFuture
 	}
-	return fabric.ExpiryTime(l.frames.Front().at, l.movedAt, timeout)
+	return fabric.ExpiryTime(l.frames.Front().at, l.progressAt, timeout)
 }
 
 // expire gives up the frames that were accepted before since and are not
@@ -233,7 +233,7 @@ func (l *sendLane) onSkipAcked(offset uint64, now int64, to fabric.MemberID, out
 		return out
 	}
 	l.skipAcked = true
-	return l.settle(now, to, out)
+	return l.resolveAcked(now, to, out)
 }
 
 // onSkipLost has the skip sent again.
@@ -247,5 +247,5 @@ func (l *sendLane) onSkipLost(offset uint64) {
 func (l *sendLane) snapshot(s *fabric.LaneStats) {
 	*s = l.stats
 	s.Queued, s.QueuedBytes = l.frames.Len(), int(l.end-l.base)
-	s.CreditBytes = int(l.room())
+	s.CreditBytes = int(l.credit())
 }

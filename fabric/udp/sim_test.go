@@ -197,11 +197,11 @@ type simNode struct {
 	up      bool
 	links   []fabric.LinkState
 	got     int64 // bytes of bodies delivered
-	mute    bool  // crashed
-	// reckless is a planted bug: no congestion control. plant is any other: it
+	crashed bool  // crashed
+	// noCongestionControl is a planted bug: no congestion control. plant is any other: it
 	// alters what the link says.
-	reckless bool
-	plant    func(*simNode)
+	noCongestionControl bool
+	plant               func(*simNode)
 	// tap sees every datagram that the node sends, and decides whether it
 	// leaves.
 	tap     func(d []byte) bool
@@ -216,16 +216,16 @@ func newSimNode(s *sim, name string, cfg linkConfig) *simNode {
 	n := &simNode{s: s, name: name, l: l, tickets: make(map[uint64]*sentRecord), frames: make([]fabric.Frame, deliverBatch)}
 	n.buf.buf = make([]byte, maxBatch)
 	for i := range n.next {
-		n.next[i] = firstLink
+		n.next[i] = firstLinkSeq
 	}
-	s.at(s.now, n.settleDown)
+	s.at(s.now, n.step)
 	return n
 }
 
 // simPair connects two nodes.
 func simPair(s *sim, f simFaults, edit func(*linkConfig)) (a, b *simNode) {
 	cfg := func(peer fabric.MemberID, send, recv byte) linkConfig {
-		key := func(k byte, index uint64) *sealKey {
+		key := func(k byte, index uint64) *packetKey {
 			x, err := firstKey(bytes.Repeat([]byte{k}, 32), index)
 			if err != nil {
 				panic(err)
@@ -236,7 +236,7 @@ func simPair(s *sim, f simFaults, edit func(*linkConfig)) (a, b *simNode) {
 			peer: peer, incarnation: 1, windows: [fabric.Lanes]int{64 << 10, 256 << 10, 128 << 10}, maxFrame: 40 << 10,
 			queueFrames: 2000, ticketTimeout: int64(2 * time.Second), idleTimeout: int64(2 * time.Second),
 			keepAlive: int64(500 * time.Millisecond), rowInterval: int64(10 * time.Millisecond), rekeyAfter: 500,
-			top: 65507, burst: 1 << 20, sendIndex: uint64(send), recvIndex: uint64(recv), sendKey: key(send, uint64(send)), recvKey: key(recv, uint64(recv)),
+			maxDatagram: 65507, burst: 1 << 20, sendIndex: uint64(send), recvIndex: uint64(recv), sendKey: key(send, uint64(send)), recvKey: key(recv, uint64(recv)),
 		}
 		if edit != nil {
 			edit(&c)
@@ -253,7 +253,7 @@ func simPair(s *sim, f simFaults, edit func(*linkConfig)) (a, b *simNode) {
 func (n *simNode) input(b []byte) { n.inputFrom(n.l.path.dest, b) }
 
 func (n *simNode) inputFrom(from netip.AddrPort, b []byte) {
-	if n.mute {
+	if n.crashed {
 		return
 	}
 	var h header
@@ -261,44 +261,44 @@ func (n *simNode) inputFrom(from netip.AddrPort, b []byte) {
 		return
 	}
 	key := n.l.recvKeys.forGen(h.gen)
-	if key == nil || !n.l.rcvd.fresh(h.number) {
+	if key == nil || !n.l.rcvd.isNew(h.number) {
 		return
 	}
 	var nonce aead.Nonce
-	payload, ok := key.open(b, h.number, &nonce)
+	payload, ok := key.decrypt(b, h.number, &nonce)
 	if !ok {
 		return
 	}
-	v := n.l.receiveFrom(n.s.now, from, &opened{h: h, b: b, key: key, payload: payload}, !n.busy, &n.ev)
+	v := n.l.receiveFrom(n.s.now, from, &inboundPacket{h: h, b: b, key: key, payload: payload}, !n.busy, &n.ev)
 	n.s.note(n.name, 1, h.number, uint64(v))
-	if v != accepted && (v != gateShut || n.l.phase != phaseGated) {
+	if v != accepted && (v != gateClosed || n.l.phase != phaseGated) {
 		n.s.fail("%s: datagram %d of an honest peer: %v", n.name, h.number, v)
 	}
-	n.settleDown()
+	n.step()
 }
 
-// settleDown does what the driver does after each input: hand over, transmit,
+// step does what the driver does after each input: hand over, transmit,
 // arm.
-func (n *simNode) settleDown() {
+func (n *simNode) step() {
 	if n.l.deadline() <= n.s.now {
 		n.l.tick(n.s.now, &n.ev)
-		n.news()
+		n.collectStateChange()
 	}
-	n.hear()
+	n.processResolutions()
 	for !n.busy && len(n.ev.list) > 0 {
-		n.handOver()
-		n.hear()
+		n.runHandler()
+		n.processResolutions()
 	}
 	for {
-		if n.reckless {
+		if n.noCongestionControl {
 			n.l.cc.window, n.l.cc.budgetAt = 1<<22, 0
 		}
 		n.buf.fill(n.l, n.s.now, true)
 		if n.buf.count == 0 {
 			break
 		}
-		n.buf.seal()
-		for b := n.buf.rest(); len(b) > 0; {
+		n.buf.encrypt()
+		for b := n.buf.unsent(); len(b) > 0; {
 			d := b[:min(n.buf.seg, len(b))]
 			b = b[len(d):]
 			n.s.note(n.name, 2, uint64(len(d)))
@@ -314,34 +314,34 @@ func (n *simNode) settleDown() {
 	if d <= n.s.now {
 		l := n.l
 		n.s.fail("%s: after everything was done at %d, something is due at %d: phase %d, ack %d (%d), window %d, row %v %d held %v, pace %d, recovery %d, heard %d, elicit %d, waiting %d, mtu %+v, probe %d",
-			n.name, n.s.now, d, l.phase, l.rcvd.ackAt, l.rcvd.pending, l.windowAt, l.rowPending(), l.rowAt, l.held, l.paceAt, l.recoveryDeadline(), l.heardAt, l.elicitAt, l.waitSince, l.mtu, l.probeAt)
+			n.name, n.s.now, d, l.phase, l.rcvd.ackAt, l.rcvd.pending, l.windowAt, l.rowPending(), l.rowAt, l.blocked, l.paceAt, l.recoveryDeadline(), l.idleSince, l.lastElicitingAt, l.unackedSince, l.mtu, l.probeAt)
 		return
 	}
 	if d != farFuture {
 		n.s.at(d, func() {
-			if mine == n.timer && !n.mute {
-				n.settleDown()
+			if mine == n.timer && !n.crashed {
+				n.step()
 			}
 		})
 	}
 }
 
-// hear takes what the link has said.
-func (n *simNode) hear() {
+// processResolutions takes what the link has said.
+func (n *simNode) processResolutions() {
 	if n.plant != nil {
 		n.plant(n)
 	}
 	n.resolve()
 }
 
-func (n *simNode) news() {
-	if !n.busy && n.l.hasNews() {
-		n.l.take(n.s.now, &n.ev)
+func (n *simNode) collectStateChange() {
+	if !n.busy && n.l.hasStateChange() {
+		n.l.collect(n.s.now, &n.ev)
 	}
 }
 
 func (n *simNode) resolve() {
-	for _, r := range n.ev.settled {
+	for _, r := range n.ev.resolved {
 		rec := n.tickets[r.Ticket]
 		if rec == nil || rec.state != "" {
 			n.s.fail("F2: %s: ticket %d resolved (%v) that is not pending", n.name, r.Ticket, r.Err)
@@ -358,16 +358,16 @@ func (n *simNode) resolve() {
 			n.s.fail("F2: %s: ticket resolved after %v", n.name, time.Duration(took))
 		}
 	}
-	n.ev.settled = n.ev.settled[:0]
+	n.ev.resolved = n.ev.resolved[:0]
 }
 
-// handOver is one round of handler calls.
-func (n *simNode) handOver() {
+// runHandler is one round of handler calls.
+func (n *simNode) runHandler() {
 	n.held = append(n.held[:0], n.ev.list...)
 	n.ev.list = n.ev.list[:0]
 	n.copies = n.copies[:0]
 	for i := range n.held {
-		n.see(&n.held[i])
+		n.checkEvent(&n.held[i])
 	}
 	n.busy = true
 	done := func() {
@@ -379,19 +379,19 @@ func (n *simNode) handOver() {
 		}
 		n.busy = false
 		n.l.release(n.s.now)
-		n.l.take(n.s.now, &n.ev)
+		n.l.collect(n.s.now, &n.ev)
 	}
 	if n.slowIn > 0 && n.s.rng.IntN(n.slowIn) == 0 {
 		n.s.after(time.Duration(n.s.rng.Int64N(int64(n.slow))), func() {
 			done()
-			n.settleDown()
+			n.step()
 		})
 		return
 	}
 	done()
 }
 
-func (n *simNode) see(e *event) {
+func (n *simNode) checkEvent(e *event) {
 	n.copies = append(n.copies, bytes.Clone(e.data))
 	switch e.kind {
 	case eventFrames:
@@ -428,11 +428,11 @@ func (n *simNode) see(e *event) {
 
 func (n *simNode) record(lane fabric.Lane, link uint64) *sentRecord {
 	recs := n.peer.sent[lane]
-	if link < firstLink || link-firstLink >= uint64(len(recs)) {
+	if link < firstLinkSeq || link-firstLinkSeq >= uint64(len(recs)) {
 		n.s.fail("F1: %s: frame %d of the %v lane was never sent", n.name, link, lane)
 		return nil
 	}
-	return recs[link-firstLink]
+	return recs[link-firstLinkSeq]
 }
 
 func (n *simNode) delivered(f *fabric.Frame) {
@@ -494,7 +494,7 @@ func (n *simNode) send(lane fabric.Lane, size, patch int) bool {
 	rec.link = h.Link
 	n.sent[lane] = append(n.sent[lane], rec)
 	n.tickets[ticket] = rec
-	if rec.link != uint64(len(n.sent[lane]))+firstLink-1 {
+	if rec.link != uint64(len(n.sent[lane]))+firstLinkSeq-1 {
 		n.s.fail("F1: %s: frame numbered %d, want %d", n.name, rec.link, len(n.sent[lane]))
 	}
 	return true
@@ -527,15 +527,15 @@ func (n *simNode) check() {
 func (l *link) check() error {
 	flying, bytes := 0, uint64(0)
 	for i := range l.sent.ring.Len() {
-		if p := l.sent.ring.At(i); p.flying {
+		if p := l.sent.ring.At(i); p.inFlight {
 			flying++
 			bytes += uint64(p.size)
 		}
 	}
 	switch {
-	case flying != l.sent.flying || bytes != l.cc.inFlight:
-		return fmt.Errorf("%d packets, %d bytes in flight; counted %d, %d", flying, bytes, l.sent.flying, l.cc.inFlight)
-	case l.sent.ring.Len() > 2*maxSpan:
+	case flying != l.sent.inFlight || bytes != l.cc.inFlight:
+		return fmt.Errorf("%d packets, %d bytes in flight; counted %d, %d", flying, bytes, l.sent.inFlight, l.cc.inFlight)
+	case l.sent.ring.Len() > 2*maxOutstanding:
 		return fmt.Errorf("%d packets are remembered", l.sent.ring.Len())
 	case l.cc.window < minDatagram || l.window() < minDatagram:
 		return fmt.Errorf("congestion window of %d", l.cc.window)
@@ -585,7 +585,7 @@ func (l *recvLane) check() error {
 		return fmt.Errorf("done %d, taken %d, contig %d, limit %d, window %d", l.done, l.taken, l.contig, l.limit, l.window)
 	case uint64(cap(l.buf)) > 2*max(l.window, minRing):
 		return fmt.Errorf("buffer of %d bytes for a window of %d", cap(l.buf), l.window)
-	case len(l.holes) > maxHoles+maxPieces || l.skips.Len() > maxSkips+maxPieces:
+	case len(l.holes) > maxHoles+maxRangesPerPacket || l.skips.Len() > maxSkips+maxRangesPerPacket:
 		return fmt.Errorf("%d holes, %d skips", len(l.holes), l.skips.Len())
 	}
 	return l.holes.check(l.contig+1, l.limit)

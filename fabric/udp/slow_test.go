@@ -8,17 +8,17 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// chat has both nodes send what a raft group sends: entries of a size to b every 10 ms,
+// raftTraffic has both nodes send what a raft group sends: entries of a size to b every 10 ms,
 // and something small both ways.
-func chat(a, b *simNode, size int) {
+func raftTraffic(a, b *simNode, size int) {
 	s := a.s
 	var next func()
 	next = func() {
 		a.send(fabric.LaneAppend, size, 20)
 		a.send(fabric.LaneControl, 60, 0)
 		b.send(fabric.LaneControl, 60, 0)
-		a.settleDown()
-		b.settleDown()
+		a.step()
+		b.step()
 		s.after(10*time.Millisecond, next)
 	}
 	s.after(0, next)
@@ -50,10 +50,10 @@ func countState(n *simNode, lane fabric.Lane, state string) (c int) {
 }
 
 // A frame that takes longer than the ticket timeout arrives, and control frames pass it.
-func TestSlowPath(t *testing.T) {
+func TestSlowPathDeliversLargeFrames(t *testing.T) {
 	s := newSim(1, t.Errorf)
 	a, b := simPair(s, simFaults{delay: time.Millisecond, rate: 125_000, queue: 50_000}, func(c *linkConfig) { // 1 Mbit/s, a queue of 400 ms
-		c.windows, c.maxFrame, c.top = [fabric.Lanes]int{1 << 20, 8 << 20, 1 << 20}, 1<<20, 1472
+		c.windows, c.maxFrame, c.maxDatagram = [fabric.Lanes]int{1 << 20, 8 << 20, 1 << 20}, 1<<20, 1472
 	})
 	s.run(100 * ms)
 	for range 3 { // 24 s
@@ -63,7 +63,7 @@ func TestSlowPath(t *testing.T) {
 	}
 	for range 350 {
 		a.send(fabric.LaneControl, 60, 0)
-		a.settleDown()
+		a.step()
 		s.run(s.now + 100*ms)
 	}
 	if n := countState(a, fabric.LaneAppend, "acked"); n != 3 {
@@ -77,41 +77,41 @@ func TestSlowPath(t *testing.T) {
 	}
 }
 
-// A lane that trickles holds a ticket for MaxTimeoutFactor timeouts at most.
-func TestTrickle(t *testing.T) {
+// A lane that trickles holds a ticket for PatienceFactor timeouts at most.
+func TestTicketExpiresDespiteSlowProgress(t *testing.T) {
 	s := newSim(1, t.Errorf)
 	a, _ := simPair(s, simFaults{delay: time.Millisecond, rate: 2_000, queue: 5_000}, func(c *linkConfig) {
 		c.idleTimeout = 30_000 * ms
-		c.windows, c.maxFrame, c.top = [fabric.Lanes]int{1 << 20, 8 << 20, 1 << 20}, 1<<20, 1200
+		c.windows, c.maxFrame, c.maxDatagram = [fabric.Lanes]int{1 << 20, 8 << 20, 1 << 20}, 1<<20, 1200
 	})
 	s.run(5000 * ms)
 	if !a.send(fabric.LaneAppend, 1<<19, 0) {
 		t.Fatal("refused")
 	}
-	a.settleDown()
+	a.step()
 	s.run(s.now + 58_000*ms)
 	if countState(a, fabric.LaneAppend, "") != 1 {
 		t.Fatal("given up although bytes arrive")
 	}
 	s.run(s.now + 3_000*ms)
 	if countState(a, fabric.LaneAppend, "lost") != 1 {
-		t.Error("still waited for after MaxTimeoutFactor ticket timeouts")
+		t.Error("still waited for after PatienceFactor ticket timeouts")
 	}
 }
 
 // A path that does not carry datagrams of the base size is not used: small ones pass, and
 // all that is large would wait for ever.
-func TestNarrowPath(t *testing.T) {
+func TestPathBelowBaseMTUIsNotUsed(t *testing.T) {
 	for name, mtu := range map[string]int{"1000": 1000, "548": 548} {
 		t.Run(name, func(t *testing.T) {
 			s := newSim(1, t.Errorf)
 			f := simFaults{delay: time.Millisecond, mtu: mtu}
-			a, b := simPair(s, f, func(c *linkConfig) { c.top = 1472 })
+			a, b := simPair(s, f, func(c *linkConfig) { c.maxDatagram = 1472 })
 			s.run(3000 * ms)
 			if a.l.phase == phaseUp || b.l.phase == phaseUp {
 				t.Fatal("the link is up on a narrow path")
 			}
-			if len(a.links) != 1 || !errors.Is(a.links[0].Err, ErrNoAnswer) {
+			if len(a.links) != 1 || !errors.Is(a.links[0].Err, errNoResponse) {
 				t.Errorf("told %+v", a.links)
 			}
 			a.out.f.mtu, b.out.f.mtu = 1472, 1472
@@ -119,14 +119,14 @@ func TestNarrowPath(t *testing.T) {
 			if a.l.phase != phaseUp || b.l.phase != phaseUp {
 				t.Fatal("the path has become wide, and the link is down")
 			}
-			chat(a, b, 4000)
+			raftTraffic(a, b, 4000)
 			s.run(8000 * ms)
 			a.out.f.mtu = mtu
 			s.run(8700 * ms)
 			if a.l.phase == phaseUp {
 				t.Error("0.7 s after the path became narrow the link is up")
 			}
-			if last := a.links[len(a.links)-1]; last.Up || !errors.Is(last.Err, ErrNarrow) {
+			if last := a.links[len(a.links)-1]; last.Up || !errors.Is(last.Err, errPathMTU) {
 				t.Errorf("told %+v", last)
 			}
 		})
@@ -134,13 +134,13 @@ func TestNarrowPath(t *testing.T) {
 }
 
 // Datagrams above a size vanish from some moment on: frames go on within a few round trips.
-func TestShrinkingPath(t *testing.T) {
+func TestFramesResumeSoonAfterMTUShrinks(t *testing.T) {
 	for _, delay := range []time.Duration{100 * time.Microsecond, 5 * time.Millisecond, 25 * time.Millisecond} {
 		for _, size := range []int{600, 4000, 30_000} {
 			s := newSim(1, t.Errorf)
-			a, b := simPair(s, simFaults{delay: delay, mtu: 1472}, func(c *linkConfig) { c.top = 1472 })
+			a, b := simPair(s, simFaults{delay: delay, mtu: 1472}, func(c *linkConfig) { c.maxDatagram = 1472 })
 			s.run(1000 * ms)
-			chat(a, b, size)
+			raftTraffic(a, b, size)
 			s.run(3000 * ms)
 			a.out.f.mtu, b.out.f.mtu = 1250, 1250
 			s.run(6000 * ms)
@@ -152,9 +152,9 @@ func TestShrinkingPath(t *testing.T) {
 }
 
 // Packets that overtake each other are not taken for lost all the time.
-func TestReordering(t *testing.T) {
+func TestReorderingCausesFewRetransmissions(t *testing.T) {
 	s := newSim(5, t.Errorf)
-	a, b := simPair(s, simFaults{delay: 10 * time.Millisecond, jitter: time.Millisecond}, func(c *linkConfig) { c.top = 1472 })
+	a, b := simPair(s, simFaults{delay: 10 * time.Millisecond, jitter: time.Millisecond}, func(c *linkConfig) { c.maxDatagram = 1472 })
 	s.run(200 * ms)
 	flood(a, 1<<60)
 	s.run(2000 * ms)

@@ -25,23 +25,23 @@ import (
 // send would wake a thread of this process for nothing. Instead it watches an
 // epoll instance that watches the socket for datagrams alone.
 type linuxSocket struct {
-	file     *os.File        // the socket, unknown to the runtime's poller
-	raw      syscall.RawConn // its; Control keeps the descriptor open meanwhile
-	arrivals *os.File        // readable when the socket is
-	wait     syscall.RawConn // arrivals'
-	local    netip.AddrPort
-	inet6    bool
-	info     conduitInfo
-	segments atomic.Bool
+	file      *os.File        // the socket, unknown to the runtime's poller
+	raw       syscall.RawConn // its; Control keeps the descriptor open meanwhile
+	poller    *os.File        // readable when the socket is
+	pollerRaw syscall.RawConn // arrivals'
+	local     netip.AddrPort
+	inet6     bool
+	info      socketInfo
+	gso       atomic.Bool
 }
 
-func openSocket(cfg *Config) (conduit, error) {
+func openSocket(cfg *Config) (socket, error) {
 	conn, err := bind(cfg)
 	if err != nil {
 		return nil, err
 	}
 	s := &linuxSocket{local: unmap(conn.LocalAddr().(*net.UDPAddr).AddrPort())}
-	s.file, err = withdraw(conn)
+	s.file, err = detachFromPoller(conn)
 	if err != nil {
 		return nil, fmt.Errorf("udp: %w", err)
 	}
@@ -49,25 +49,25 @@ func openSocket(cfg *Config) (conduit, error) {
 		cerr := s.raw.Control(func(fd uintptr) {
 			s.configure(int(fd), cfg)
 			if err = setPriority(int(fd), cfg.Priority); err == nil {
-				s.arrivals, err = watchArrivals(int(fd))
+				s.poller, err = newReadPoller(int(fd))
 			}
 		})
 		err = errors.Join(cerr, err)
 	}
 	if err == nil {
-		s.wait, err = s.arrivals.SyscallConn()
+		s.pollerRaw, err = s.poller.SyscallConn()
 	}
 	if err != nil {
 		s.close()
 		return nil, fmt.Errorf("udp: %w", err)
 	}
-	s.info.inline = true
+	s.info.nonBlocking = true
 	return s, nil
 }
 
-// withdraw takes the socket out of conn, and so out of the runtime's sight, and
+// detachFromPoller takes the socket out of conn, and so out of the runtime's sight, and
 // closes conn.
-func withdraw(conn *net.UDPConn) (*os.File, error) {
+func detachFromPoller(conn *net.UDPConn) (*os.File, error) {
 	defer conn.Close()
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -87,8 +87,8 @@ func withdraw(conn *net.UDPConn) (*os.File, error) {
 	return os.NewFile(uintptr(dup), "udp socket"), nil
 }
 
-// watchArrivals returns an epoll instance as a file that the runtime watches.
-func watchArrivals(socket int) (*os.File, error) {
+// newReadPoller returns an epoll instance as a file that the runtime watches.
+func newReadPoller(socket int) (*os.File, error) {
 	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("epoll: %w", err)
@@ -116,11 +116,11 @@ func (s *linuxSocket) configure(fd int, cfg *Config) {
 	setBuffer(fd, unix.SO_RCVBUF, unix.SO_RCVBUFFORCE, cfg.SocketBuffer)
 	setBuffer(fd, unix.SO_SNDBUF, unix.SO_SNDBUFFORCE, cfg.SocketBuffer)
 	s.info.receiveBuffer, _ = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF)
-	if cfg.DisableOffload || !offload() {
+	if cfg.DisableOffload || !gsoSupported() {
 		return
 	}
-	s.info.segments = true
-	s.segments.Store(true)
+	s.info.gso = true
+	s.gso.Store(true)
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1)
 }
 
@@ -143,9 +143,9 @@ func setBuffer(fd, option, force, size int) {
 	}
 }
 
-// offload reports whether the kernel has UDP_SEGMENT. Only a conclusive answer
+// gsoSupported reports whether the kernel has UDP_SEGMENT. Only a conclusive answer
 // is kept.
-func offload() bool {
+func gsoSupported() bool {
 	offloadProbe.Lock()
 	defer offloadProbe.Unlock()
 	if offloadProbe.known {
@@ -171,21 +171,21 @@ var offloadProbe struct {
 	known, has bool
 }
 
-func (s *linuxSocket) about() conduitInfo { return s.info }
+func (s *linuxSocket) features() socketInfo { return s.info }
 
 func (s *linuxSocket) localAddr() netip.AddrPort { return s.local }
 
 func (s *linuxSocket) close() error {
-	if s.arrivals == nil {
+	if s.poller == nil {
 		return s.file.Close()
 	}
-	return errors.Join(s.arrivals.Close(), s.file.Close())
+	return errors.Join(s.poller.Close(), s.file.Close())
 }
 
-// topDatagram asks the kernel for the route's MTU with a connected socket that
+// maxDatagramSize asks the kernel for the route's MTU with a connected socket that
 // never sends.
-func (s *linuxSocket) topDatagram(to netip.AddrPort) int {
-	mtu := usualMTU
+func (s *linuxSocket) maxDatagramSize(to netip.AddrPort) int {
+	mtu := defaultMTU
 	if conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to)); err == nil {
 		defer conn.Close()
 		if raw, err := conn.SyscallConn(); err == nil {
@@ -200,7 +200,7 @@ func (s *linuxSocket) topDatagram(to netip.AddrPort) int {
 			})
 		}
 	}
-	return datagramFor(mtu, to.Addr())
+	return payloadForMTU(mtu, to.Addr())
 }
 
 // sockaddr is a socket address in the kernel's form.
@@ -272,7 +272,7 @@ type message struct {
 	call func(fd uintptr) // for RawConn.Control
 }
 
-func (m *message) point(b []byte) {
+func (m *message) setBuffer(b []byte) {
 	m.iov.Base = &b[0]
 	m.iov.SetLen(len(b))
 	m.hdr.Iov = &m.iov
@@ -305,7 +305,7 @@ func (x *linuxSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int
 		x.dest = to
 		x.m.addr.set(to, x.s.inet6)
 	}
-	if seg < len(b) && x.s.segments.Load() {
+	if seg < len(b) && x.s.gso.Load() {
 		err := x.sendOne(b, seg, wait)
 		if err == nil {
 			return len(b), nil
@@ -314,7 +314,7 @@ func (x *linuxSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int
 			return 0, err
 		}
 		// The device cannot checksum segments: do without from now on.
-		x.s.segments.Store(false)
+		x.s.gso.Store(false)
 	}
 	for sent := 0; ; {
 		n := min(seg, len(b)-sent)
@@ -329,7 +329,7 @@ func (x *linuxSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int
 
 func (x *linuxSender) sendOne(b []byte, seg int, wait bool) error {
 	m := &x.m
-	m.point(b)
+	m.setBuffer(b)
 	m.hdr.Namelen = x.m.addr.len
 	m.hdr.Control = nil
 	m.hdr.SetControllen(0)
@@ -342,7 +342,7 @@ func (x *linuxSender) sendOne(b []byte, seg int, wait bool) error {
 		m.hdr.SetControllen(unix.CmsgSpace(2))
 	}
 	err := x.s.raw.Control(m.call)
-	if err == nil && m.err == unix.EAGAIN && wait && x.s.waitForRoom() {
+	if err == nil && m.err == unix.EAGAIN && wait && x.s.waitWritable() {
 		err = x.s.raw.Control(m.call)
 	}
 	switch {
@@ -358,12 +358,12 @@ func (x *linuxSender) sendOne(b []byte, seg int, wait bool) error {
 	return nil
 }
 
-// waitForRoom waits for room in the socket's buffer, for at most sendPatience,
+// waitWritable waits for room in the socket's buffer, for at most sendPatience,
 // and occupies a thread meanwhile: it is rare.
-func (s *linuxSocket) waitForRoom() (ok bool) {
+func (s *linuxSocket) waitWritable() (ok bool) {
 	_ = s.raw.Control(func(fd uintptr) {
 		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}
-		n, err := unix.Poll(fds, int(sendPatience/time.Millisecond))
+		n, err := unix.Poll(fds, int(sendTimeout/time.Millisecond))
 		ok = n > 0 || err == unix.EINTR
 	})
 	return ok
@@ -398,10 +398,10 @@ func (s *linuxSocket) newReceiver() receiver {
 
 func (x *linuxReceiver) recv(b []byte, wait bool) (n, seg int, from netip.AddrPort, err error) {
 	m := &x.m
-	m.point(b)
+	m.setBuffer(b)
 	m.hdr.Control = &m.oob[0]
 	if wait {
-		err = x.s.wait.Read(x.once)
+		err = x.s.pollerRaw.Read(x.once)
 	} else {
 		x.once(0)
 	}
@@ -417,11 +417,11 @@ func (x *linuxReceiver) recv(b []byte, wait bool) (n, seg int, from netip.AddrPo
 	if m.hdr.Flags&unix.MSG_TRUNC != 0 {
 		return 0, 0, from, nil // not ours: all of ours fit
 	}
-	return m.n, m.segment(), m.addr.get(), nil
+	return m.n, m.segmentSize(), m.addr.get(), nil
 }
 
-// segment is the size of the datagrams that UDP_GRO put together.
-func (m *message) segment() int {
+// segmentSize is the size of the datagrams that UDP_GRO put together.
+func (m *message) segmentSize() int {
 	if int(m.hdr.Controllen) >= unix.CmsgLen(4) {
 		h := (*unix.Cmsghdr)(unsafe.Pointer(&m.oob[0]))
 		if h.Level == unix.IPPROTO_UDP && h.Type == unix.UDP_GRO {

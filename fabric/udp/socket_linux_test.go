@@ -52,7 +52,7 @@ func inode(t *testing.T, fd uintptr) uint64 {
 
 // Linux announces room to write for each datagram that has left: who waits for
 // that is woken by every send of his own.
-func TestNobodyWaitsForRoomToWrite(t *testing.T) {
+func TestSocketIsNotPolledForWritability(t *testing.T) {
 	cfg := Config{Self: 1, Listen: "127.0.0.1:0"}
 	c, err := openSocket(&cfg)
 	if err != nil {
@@ -70,7 +70,7 @@ func TestNobodyWaitsForRoomToWrite(t *testing.T) {
 }
 
 // The test above must see what the Go runtime does with a socket of its own.
-func TestNobodyWaitsForRoomToWriteControl(t *testing.T) {
+func TestRuntimePollsOrdinarySocketForWritability(t *testing.T) {
 	conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func TestNobodyWaitsForRoomToWriteControl(t *testing.T) {
 	}
 }
 
-func TestPriority(t *testing.T) {
+func TestSocketPriorityIsSet(t *testing.T) {
 	for _, want := range []int{0, 6} {
 		c, err := openSocket(&Config{Self: 1, Listen: "127.0.0.1:0", Priority: want})
 		if err != nil {
@@ -105,14 +105,14 @@ func TestPriority(t *testing.T) {
 }
 
 // A port does not send unmarked what it was told to mark.
-func TestPriorityRefused(t *testing.T) {
+func TestSocketPriorityWithoutCapabilityFails(t *testing.T) {
 	result := make(chan error)
 	go func() {
 		runtime.LockOSThread() // capabilities are a thread's, and this one ends with the goroutine
 		var none [2]unix.CapUserData
 		err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &none[0])
 		if err == nil {
-			var c conduit
+			var c socket
 			if c, err = openSocket(&Config{Self: 1, Listen: "127.0.0.1:0", Priority: 7}); err == nil {
 				c.close()
 			}

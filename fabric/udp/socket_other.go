@@ -12,10 +12,10 @@ import (
 // that the pump does them all.
 type plainSocket struct {
 	conn *net.UDPConn
-	info conduitInfo
+	info socketInfo
 }
 
-func openSocket(cfg *Config) (conduit, error) {
+func openSocket(cfg *Config) (socket, error) {
 	if cfg.Priority != 0 {
 		return nil, fmt.Errorf("udp: %w %d: only Linux has priorities, leave it out", ErrPriority, cfg.Priority)
 	}
@@ -25,10 +25,10 @@ func openSocket(cfg *Config) (conduit, error) {
 	}
 	_ = conn.SetReadBuffer(cfg.SocketBuffer)
 	_ = conn.SetWriteBuffer(cfg.SocketBuffer)
-	return &plainSocket{conn, conduitInfo{receiveBuffer: cfg.SocketBuffer}}, nil
+	return &plainSocket{conn, socketInfo{receiveBuffer: cfg.SocketBuffer}}, nil
 }
 
-func (s *plainSocket) about() conduitInfo    { return s.info }
+func (s *plainSocket) features() socketInfo  { return s.info }
 func (s *plainSocket) newSender() sender     { return s }
 func (s *plainSocket) newReceiver() receiver { return s }
 func (s *plainSocket) close() error          { return s.conn.Close() }
@@ -37,7 +37,9 @@ func (s *plainSocket) localAddr() netip.AddrPort {
 	return unmap(s.conn.LocalAddr().(*net.UDPAddr).AddrPort())
 }
 
-func (s *plainSocket) topDatagram(to netip.AddrPort) int { return datagramFor(usualMTU, to.Addr()) }
+func (s *plainSocket) maxDatagramSize(to netip.AddrPort) int {
+	return payloadForMTU(defaultMTU, to.Addr())
+}
 
 func (s *plainSocket) send(b []byte, seg int, to netip.AddrPort, _ bool) (sent int, err error) {
 	for sent < len(b) {

@@ -2,5 +2,5 @@
 
 package udp
 
-// offload reports whether the kernel supports UDP segmentation offload, which only Linux does.
-func offload() bool { return false }
+// gsoSupported reports whether the kernel supports UDP segmentation offload, which only Linux does.
+func gsoSupported() bool { return false }

@@ -6,8 +6,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestSpans compares a set of spans with a set of numbers.
-func TestSpans(t *testing.T) {
+// TestSpansMatchReferenceSet compares a set of spans with a set of numbers.
+func TestSpansMatchReferenceSet(t *testing.T) {
 	const world = 64
 	rapid.Check(t, func(t *rapid.T) {
 		var s, other spans

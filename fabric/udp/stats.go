@@ -24,15 +24,15 @@ func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 // Refused counts the datagrams that were dropped on receipt, by reason, over
 // all peers and strangers. A stranger is never answered.
 func (p *Port) Refused() map[string]uint64 {
-	counts := make(map[string]uint64, verdicts)
-	for v := badVersion; v < verdicts; v++ {
+	counts := make(map[string]uint64, numVerdicts)
+	for v := badVersion; v < numVerdicts; v++ {
 		counts[v.String()] = p.refusals[v].Load()
 	}
 	return counts
 }
 
-// refuse counts a dropped datagram, for the peer too if one is given.
-func (p *Port) refuse(v verdict, pe *peer) {
+// countDrop counts a dropped datagram, for the peer too if one is given.
+func (p *Port) countDrop(v verdict, pe *peer) {
 	p.refusals[v].Add(1)
 	if pe != nil {
 		pe.mu.Lock()
@@ -45,20 +45,20 @@ func (p *Port) refuse(v verdict, pe *peer) {
 
 // LastHeard implements [fabric.ContactReporter].
 func (p *Port) LastHeard(id fabric.MemberID) time.Time {
-	return p.last(id, func(l *link) int64 { return l.cameAt })
+	return p.linkTime(id, func(l *link) int64 { return l.lastReceivedAt })
 }
 
 // LastAck implements [fabric.ContactReporter].
 func (p *Port) LastAck(id fabric.MemberID) time.Time {
-	return p.last(id, func(l *link) int64 { return l.ackedAt })
+	return p.linkTime(id, func(l *link) int64 { return l.lastAckAt })
 }
 
 // AckPendingSince implements [fabric.ContactReporter].
 func (p *Port) AckPendingSince(id fabric.MemberID) time.Time {
-	return p.last(id, func(l *link) int64 { return l.waitSince })
+	return p.linkTime(id, func(l *link) int64 { return l.unackedSince })
 }
 
-func (p *Port) last(id fabric.MemberID, at func(*link) int64) time.Time {
+func (p *Port) linkTime(id fabric.MemberID, at func(*link) int64) time.Time {
 	pe := p.peers.Load().byID[id]
 	if pe == nil {
 		return time.Time{}

@@ -25,14 +25,14 @@ func (h *rowBlocker) Row(from fabric.MemberID, row fabric.Row) {
 }
 
 // While Row about one peer does not return, others are served.
-func TestStuckRowHandler(t *testing.T) {
-	h := stuckInRow(t, time.Millisecond)
+func TestBlockedRowHandlerDoesNotStallOtherPeers(t *testing.T) {
+	h := blockInRow(t, time.Millisecond)
 	h.await(t, "the frame of the other peer", func() bool { return h.byPeer[3] == 1 })
 }
 
 // The control: a port that does not notice serves nobody until Row returns.
-func TestStuckRowHandlerUnnoticed(t *testing.T) {
-	h := stuckInRow(t, time.Hour)
+func TestBlockedRowHandlerStallsPortWithoutWatchdog(t *testing.T) {
+	h := blockInRow(t, time.Hour)
 	time.Sleep(100 * time.Millisecond) // too short a time shows nothing, and breaks nothing
 	h.mu.Lock()
 	served := h.byPeer[3]
@@ -44,9 +44,9 @@ func TestStuckRowHandlerUnnoticed(t *testing.T) {
 	h.await(t, "the frame of the other peer", func() bool { return h.byPeer[3] == 1 })
 }
 
-// stuckInRow starts a port whose handler does not come back from a row of member
+// blockInRow starts a port whose handler does not come back from a row of member
 // 2, until it is released, and has member 3 send a frame.
-func stuckInRow(t *testing.T, after time.Duration) *rowBlocker {
+func blockInRow(t *testing.T, after time.Duration) *rowBlocker {
 	h := &rowBlocker{recorder: newRecorder(), of: 2, gate: make(chan struct{})}
 	h.release = sync.OnceFunc(func() { close(h.gate) })
 	center := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0", StuckAfter: after}, h, nil)

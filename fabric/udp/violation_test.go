@@ -7,9 +7,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestViolationIsTold: a session that ends because the peer's stream cannot be read is
+// TestProtocolViolationIsReportedToHandler: a session that ends because the peer's stream cannot be read is
 // down, and the handler hears so, as of any other end.
-func TestViolationIsTold(t *testing.T) {
+func TestProtocolViolationIsReportedToHandler(t *testing.T) {
 	p := newPair(t, nil)
 	p.exchange(t, "before")
 	p.a.mu.Lock()
@@ -23,6 +23,6 @@ func TestViolationIsTold(t *testing.T) {
 	}
 	p.hb.await(t, "b has ended the session", func() bool { return !p.b.Stats(nil)[0].Up })
 	p.hb.await(t, "b's handler hears of it", func() bool {
-		return !p.hb.isUp() && errors.Is(p.hb.links[len(p.hb.links)-1].Err, ErrProtocol)
+		return !p.hb.isUp() && errors.Is(p.hb.links[len(p.hb.links)-1].Err, errProtocol)
 	})
 }

@@ -67,12 +67,12 @@ const (
 	chunkResponse  = 8
 	chunkStream    = 16
 
-	windowLen = 1 + 8*fabric.Lanes + 4
-	skipLen   = 1 + 1 + 8 + 8
-	rowHead   = 1 + 2
-	pingLen   = 1
-	pathLen   = 1 + 8
-	chunkHead = 1 + 2 + 8
+	windowLen         = 1 + 8*fabric.Lanes + 4
+	skipLen           = 1 + 1 + 8 + 8
+	rowChunkHeaderLen = 1 + 2
+	pingLen           = 1
+	pathLen           = 1 + 8
+	streamHeaderLen   = 1 + 2 + 8
 
 	// maxChunks bounds the chunks of a datagram: no member sends as many. What one costs
 	// its receiver is bounded for each chunk.
@@ -106,8 +106,8 @@ func putHeader(b []byte, h *header) {
 	binary.LittleEndian.PutUint64(b[12:], h.number)
 }
 
-// askAck has the datagram acknowledged at once. It is not sealed yet.
-func askAck(b []byte) { b[2] |= flagAckNow }
+// setAckNow has the datagram acknowledged at once. It is not sealed yet.
+func setAckNow(b []byte) { b[2] |= flagAckNow }
 
 // verdict says what became of a datagram.
 type verdict uint8
@@ -117,15 +117,15 @@ const (
 	badVersion
 	badFormat
 	badIndex
-	badSeal
+	authFailed
 	replayed
-	gateShut
-	badContent // opened, and breaks the protocol
-	noRoom     // opened, and dropped: its sender may resend
-	verdicts
+	gateClosed
+	protocolViolation // opened, and breaks the protocol
+	bufferFull        // opened, and dropped: its sender may resend
+	numVerdicts
 )
 
-var verdictNames = [verdicts]string{
+var verdictNames = [numVerdicts]string{
 	"accepted", "other version", "malformed", "unknown index", "bad seal", "replayed", "gate shut", "protocol violation", "no room",
 }
 
@@ -160,14 +160,14 @@ func nextChunk(b []byte, c *chunk) (rest []byte, err error) {
 	c.typ = b[0]
 	switch {
 	case c.typ >= chunkStream && c.typ < chunkStream+fabric.Lanes:
-		if len(b) < chunkHead {
+		if len(b) < streamHeaderLen {
 			return nil, errMalformed
 		}
-		n := chunkHead + int(le.Uint16(b[1:]))
-		if len(b) < n || n == chunkHead {
+		n := streamHeaderLen + int(le.Uint16(b[1:]))
+		if len(b) < n || n == streamHeaderLen {
 			return nil, errMalformed
 		}
-		c.lane, c.offset, c.data = fabric.Lane(c.typ-chunkStream), le.Uint64(b[3:]), b[chunkHead:n:n]
+		c.lane, c.offset, c.data = fabric.Lane(c.typ-chunkStream), le.Uint64(b[3:]), b[streamHeaderLen:n:n]
 		c.typ = chunkStream
 		return b[n:], nil
 	case c.typ == chunkPadding:
@@ -180,9 +180,9 @@ func nextChunk(b []byte, c *chunk) (rest []byte, err error) {
 	case c.typ == chunkSkip && len(b) >= skipLen && b[1] < fabric.Lanes:
 		c.lane, c.offset, c.link = fabric.Lane(b[1]), le.Uint64(b[2:]), le.Uint64(b[10:])
 		return b[skipLen:], nil
-	case c.typ == chunkRow && len(b) >= rowHead && len(b) >= rowHead+int(le.Uint16(b[1:])):
-		n := rowHead + int(le.Uint16(b[1:]))
-		c.data = b[rowHead:n:n]
+	case c.typ == chunkRow && len(b) >= rowChunkHeaderLen && len(b) >= rowChunkHeaderLen+int(le.Uint16(b[1:])):
+		n := rowChunkHeaderLen + int(le.Uint16(b[1:]))
+		c.data = b[rowChunkHeaderLen:n:n]
 		return b[n:], nil
 	case (c.typ == chunkChallenge || c.typ == chunkResponse) && len(b) >= pathLen:
 		return b[pathLen:], nil
@@ -280,7 +280,7 @@ func appendSkip(dst []byte, lane fabric.Lane, offset, link uint64) []byte {
 
 // appendRow appends a row to the packet of that number; see packRow.
 func appendRow(dst, row []byte, packet uint64, base *keptRow) []byte {
-	at := len(dst) + rowHead
+	at := len(dst) + rowChunkHeaderLen
 	dst = packRow(append(dst, chunkRow, 0, 0), row, packet, base)
 	binary.LittleEndian.PutUint16(dst[at-2:], uint16(len(dst)-at))
 	return dst

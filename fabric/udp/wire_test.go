@@ -13,7 +13,7 @@ import (
 func TestWireFormat(t *testing.T) {
 	b := make([]byte, headerLen)
 	putHeader(b, &header{flags: flagAckNow, gen: 3, index: 0x0102030405060708, number: 0x1112131415161718})
-	var r received
+	var r receivedPackets
 	for _, n := range []uint64{0, 1, 2, 5, 6, 9} {
 		r.add(n, 1_000_000)
 	}
@@ -52,9 +52,9 @@ func TestWireFormat(t *testing.T) {
 	}
 }
 
-// TestChunksCutShort: no prefix of a chunk is taken for a whole one.
-func TestChunksCutShort(t *testing.T) {
-	var r received
+// TestTruncatedChunksAreRejected: no prefix of a chunk is taken for a whole one.
+func TestTruncatedChunksAreRejected(t *testing.T) {
+	var r receivedPackets
 	for _, n := range []uint64{0, 300, 302} {
 		r.add(n, 0)
 	}
@@ -84,7 +84,7 @@ func TestChunksCutShort(t *testing.T) {
 }
 
 func TestParseHeader(t *testing.T) {
-	good := sealedDatagram(testKey(t), 5, []byte("payload"))
+	good := encryptedDatagram(testKey(t), 5, []byte("payload"))
 	var h header
 	if v := parseHeader(good, &h); v != accepted || h.number != 5 || h.index != 7 || h.flags != 0 {
 		t.Fatalf("%v: %+v", v, h)
@@ -111,7 +111,7 @@ func TestParseHeader(t *testing.T) {
 // survives whatever its peer says, keeps its bounds (F3), and changes nothing
 // for what it refuses.
 func FuzzDatagram(f *testing.F) {
-	var r received
+	var r receivedPackets
 	r.add(0, 0)
 	frame := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1, Lane: fabric.LaneAppend}, []byte("patch"), []byte("body"))
 	row := fabric.AppendRow(nil, &fabric.Row{Owner: 2, Incarnation: 1, Version: 1})
@@ -138,7 +138,7 @@ func FuzzDatagram(f *testing.F) {
 		before := l.digest()
 		var ev events
 		h := header{number: l.rcvd.next + number%replayWindow, index: l.cfg.recvIndex}
-		v := l.receiveFrom(s.now, l.path.dest, &opened{h: h, key: l.recvKeys.cur, payload: bytes.Clone(payload)}, number%2 == 0, &ev)
+		v := l.receiveFrom(s.now, l.path.dest, &inboundPacket{h: h, key: l.recvKeys.cur, payload: bytes.Clone(payload)}, number%2 == 0, &ev)
 		if v != accepted && l.digest() != before {
 			t.Fatalf("%v, and the state has changed", v)
 		}

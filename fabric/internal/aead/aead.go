@@ -89,13 +89,13 @@ func (k *Key) nonce(n *Nonce, number uint64) {
 
 // Seal appends plain, sealed, to dst. No number may be used twice with a key. extra is authenticated
 // as well. plain and dst may be the same memory.
-func (k *Key) Seal(dst, plain, extra []byte, number uint64, n *Nonce) []byte {
+func (k *Key) Seal(dst, plaintext, additionalData []byte, number uint64, n *Nonce) []byte {
 	k.nonce(n, number)
-	return k.aead.Seal(dst, n[:], plain, extra)
+	return k.aead.Seal(dst, n[:], plaintext, additionalData)
 }
 
 // Open undoes Seal.
-func (k *Key) Open(dst, sealed, extra []byte, number uint64, n *Nonce) ([]byte, error) {
+func (k *Key) Open(dst, ciphertext, additionalData []byte, number uint64, n *Nonce) ([]byte, error) {
 	k.nonce(n, number)
-	return k.aead.Open(dst, n[:], sealed, extra)
+	return k.aead.Open(dst, n[:], ciphertext, additionalData)
 }

@@ -4,8 +4,8 @@ import (
 	"testing"
 )
 
-// TestKeysDiffer: secret, label, info and generation all go into the key.
-func TestKeysDiffer(t *testing.T) {
+// TestEveryInputChangesKey: secret, label, info and generation all go into the key.
+func TestEveryInputChangesKey(t *testing.T) {
 	var keys []*Key
 	for _, x := range [][3]string{{"a secret of some length", "udp ", "1"}, {"a secret of same length", "udp ", "1"}, {"a secret of some length", "tcp ", "1"}, {"a secret of some length", "udp ", "2"}} {
 		k, err := First([]byte(x[0]), x[1], x[2])
@@ -31,9 +31,9 @@ func TestKeysDiffer(t *testing.T) {
 	}
 }
 
-// TestNonces: "The nonce [...] is formed by combining the packet protection IV
+// TestNoncesAreUnique: "The nonce [...] is formed by combining the packet protection IV
 // with the packet number" (RFC 9001 §5.3): no two numbers of a key share one.
-func TestNonces(t *testing.T) {
+func TestNoncesAreUnique(t *testing.T) {
 	k, err := First([]byte("a secret of some length"), "", "")
 	if err != nil {
 		t.Fatal(err)

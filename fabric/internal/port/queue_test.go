@@ -6,8 +6,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestQueue compares a queue with a slice.
-func TestQueue(t *testing.T) {
+// TestQueueMatchesSlice compares a queue with a slice.
+func TestQueueMatchesSlice(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var q Queue[int]
 		var model []int
