@@ -62,7 +62,7 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	c.Stream.Self, c.Stream.Incarnation, c.Stream.Sealed = c.Self, c.Incarnation, c.TLS != nil
+	c.Stream.Self, c.Stream.Incarnation, c.Stream.Encrypted = c.Self, c.Incarnation, c.TLS != nil
 	return c
 }
 

@@ -50,9 +50,9 @@ type Config struct {
 	RowInterval time.Duration
 	// AckDelay is how long an ack may wait for more to be acked. Default 20ms.
 	AckDelay time.Duration
-	// Sealed is what Capabilities reports: all connections are encrypted and
+	// Encrypted is what Capabilities reports: all connections are encrypted and
 	// authenticated. Default false.
-	Sealed bool
+	Encrypted bool
 	// Detached, if not nil, is told why a connection came to its end. It is
 	// called without locks, before the channel that Attach returned is closed,
 	// and must not call Close.

@@ -72,7 +72,7 @@ func TestSessionDetectsUnderlyingSocket(t *testing.T) {
 }
 
 func TestCapabilities(t *testing.T) {
-	p, err := New(Config{Self: 1, Incarnation: 1, Sealed: true, MaxFrame: 5000}, nopHandler{})
+	p, err := New(Config{Self: 1, Incarnation: 1, Encrypted: true, MaxFrame: 5000}, nopHandler{})
 	if err != nil {
 		t.Fatal(err)
 	}

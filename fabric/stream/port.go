@@ -55,7 +55,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 		leaving: map[fabric.MemberID]*peer{},
 		caps: fabric.Capabilities{
 			Name: fabricName, MaxFrame: cfg.MaxFrame, MaxRow: fabric.MaxRowSections,
-			Encrypted: cfg.Sealed, TicketTimeout: cfg.TicketTimeout,
+			Encrypted: cfg.Encrypted, TicketTimeout: cfg.TicketTimeout,
 		},
 	}
 	p.peers.Store(&map[fabric.MemberID]*peer{})
