@@ -21,10 +21,10 @@ import (
 
 const (
 	root = "../.."
-	// patience bounds how long a command may take.
-	patience = 5 * time.Minute
-	// farewell is how long one may take to clean up that took longer.
-	farewell = 30 * time.Second
+	// commandTimeout bounds how long a command may take.
+	commandTimeout = 5 * time.Minute
+	// cleanupTimeout is how long one may take to clean up that took longer.
+	cleanupTimeout = 30 * time.Second
 )
 
 // long selects the commands that are slow or need root, instead of the others. The build tag long sets it.
@@ -39,14 +39,14 @@ var pages = []string{
 }
 
 // A reader has built the programs and types commands.
-type reader struct {
+type runner struct {
 	// dir is where raftdv runs: it has bin and docs as the repository does.
 	dir string
 	// values are what a size may name.
 	values map[string]string
 }
 
-func newReader(t *testing.T) *reader {
+func newRunner(t *testing.T) *runner {
 	top, err := filepath.Abs(root)
 	if err != nil {
 		t.Fatal(err)
@@ -65,11 +65,11 @@ func newReader(t *testing.T) *reader {
 			t.Fatal(err)
 		}
 	}
-	return &reader{dir, map[string]string{"root": top, "bin": bin, "work": dir, "other": t.TempDir()}}
+	return &runner{dir, map[string]string{"root": top, "bin": bin, "work": dir, "other": t.TempDir()}}
 }
 
-// join gives the reader a cluster to ask.
-func (r *reader) join(t *testing.T) {
+// startCluster gives the reader a cluster to ask.
+func (r *runner) startCluster(t *testing.T) {
 	c, err := cluster.New(t.Context(), cluster.Config{Binary: filepath.Join(r.values["bin"], cluster.EtcdDV.Name), TLS: true})
 	if err != nil {
 		t.Fatal(err)
@@ -95,11 +95,11 @@ func (w *watcher) Write(p []byte) (int, error) {
 }
 
 // run runs a command to its end, and fails if it does.
-func (r *reader) run(c command, until string) error {
+func (r *runner) run(c command, until string) error {
 	for i := range c {
 		c[i] = os.Expand(c[i], func(name string) string { return r.values[name] })
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, filepath.Join(r.dir, "bin", c[0]), c[1:]...)
 	cmd.Dir = r.dir
@@ -113,7 +113,7 @@ func (r *reader) run(c command, until string) error {
 	out := &watcher{until: until, seen: func() { cmd.Process.Signal(os.Interrupt) }}
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = farewell
+	cmd.WaitDelay = cleanupTimeout
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", c, errors.Join(err, ctx.Err()), out)
 	}
@@ -121,7 +121,7 @@ func (r *reader) run(c command, until string) error {
 }
 
 // check runs a command on its smallest size, unless something else runs it.
-func (r *reader) check(c command) error {
+func (r *runner) check(c command) error {
 	switch s := sizeOf(c); {
 	case s == nil:
 		return fmt.Errorf("nothing runs %s: add its smallest size to sizes_test.go", c)
@@ -144,18 +144,18 @@ func targets(t *testing.T) (all []command) {
 	return all
 }
 
-// TestCommands runs each command that the documentation shows, once: those of a page one
+// TestDocumentedCommandsSucceed runs each command that the documentation shows, once: those of a page one
 // after the other, as a reader does, and pages beside each other.
-func TestCommands(t *testing.T) {
-	r := newReader(t)
-	r.join(t)
+func TestDocumentedCommandsSucceed(t *testing.T) {
+	r := newRunner(t)
+	r.startCluster(t)
 	all := map[string][]command{"make help": targets(t)}
 	for _, p := range pages {
 		text, err := os.ReadFile(filepath.Join(root, p))
 		if err != nil {
 			t.Fatal(err)
 		}
-		all[p] = shown(string(text))
+		all[p] = extractCommands(string(text))
 	}
 	done, needed := map[string]bool{}, map[*size]bool{}
 	for _, p := range append(pages, "make help") {
@@ -190,9 +190,9 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// TestPlanted: what a page must not show is found.
-func TestPlanted(t *testing.T) {
-	r := newReader(t)
+// TestUnknownAndFailingCommandsAreDetected: what a page must not show is found.
+func TestUnknownAndFailingCommandsAreDetected(t *testing.T) {
+	r := newRunner(t)
 	for line, want := range map[string]string{
 		"raftdv-lab bench rafft":                "nothing runs raftdv-lab bench rafft: add its smallest size to sizes_test.go",
 		"make stork":                            "nothing runs make stork",

@@ -8,11 +8,11 @@ import (
 )
 
 var (
-	span    = regexp.MustCompile("`([^`]+)`")
-	word    = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|[^\s'"])+`)
-	quoted  = regexp.MustCompile(`'([^']*)'|"([^"]*)"`)
-	setting = regexp.MustCompile(`^(\$|sudo|[A-Z_]+=.*)$`)
-	ours    = regexp.MustCompile(`^(bin/)?(make|raftdv|raftdv-lab|go (test|run)) .`) // a name alone is no command
+	span          = regexp.MustCompile("`([^`]+)`")
+	word          = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|[^\s'"])+`)
+	quoted        = regexp.MustCompile(`'([^']*)'|"([^"]*)"`)
+	commandPrefix = regexp.MustCompile(`^(\$|sudo|[A-Z_]+=.*)$`)
+	ours          = regexp.MustCompile(`^(bin/)?(make|raftdv|raftdv-lab|go (test|run)) .`) // a name alone is no command
 )
 
 // A command is what a reader types: the words of make, raftdv, go test or go run.
@@ -20,8 +20,8 @@ type command []string
 
 func (c command) String() string { return strings.Join(c, " ") }
 
-// shown returns the commands of a page: lines of code, then code in the text.
-func shown(page string) (all []command) {
+// extractCommands returns the commands of a page: lines of code, then code in the text.
+func extractCommands(page string) (all []command) {
 	var code []string
 	var text strings.Builder
 	fenced := false
@@ -54,7 +54,7 @@ func parse(line string) (c command) {
 		}
 		c = append(c, quoted.ReplaceAllString(w, "$1$2"))
 	}
-	for len(c) > 0 && setting.MatchString(c[0]) {
+	for len(c) > 0 && commandPrefix.MatchString(c[0]) {
 		c = c[1:]
 	}
 	if !ours.MatchString(c.String()) {
@@ -64,13 +64,13 @@ func parse(line string) (c command) {
 	return c
 }
 
-func TestShown(t *testing.T) {
+func TestExtractCommandsFindsBlocksAndInlineCode(t *testing.T) {
 	const page = "Use `raftdv`, or `raftdv\nstatus --watch`, not `etcdctl status`; make it so.\n\n" +
 		"    make demo DEMO='--tls --load=1s' # or make nothing\n    $ CGO_ENABLED=0 make build\n\n" +
 		"1. `make`\n\n       sudo make install\n\n```\nbin/raftdv-lab bench raft --pairs 2\ngo vet ./...\n```\n`raftdv doctor`, `go test -bench\n'^X$'`\n"
 	want := []string{"make demo DEMO=--tls --load=1s", "make build", "make install", "raftdv-lab bench raft --pairs 2", "raftdv status --watch", "raftdv doctor", "go test -bench ^X$"}
 	var got []string
-	for _, c := range shown(page) {
+	for _, c := range extractCommands(page) {
 		got = append(got, c.String())
 	}
 	if !slices.Equal(got, want) {

@@ -24,8 +24,8 @@ type size struct {
 	by string
 }
 
-// asked are the flags of commands that ask members.
-const asked = "--endpoints=$endpoints --cacert=$cacert --cert=$cert --key=$key"
+// clientFlags are the flags of commands that ask members.
+const clientFlags = "--endpoints=$endpoints --cacert=$cacert --cert=$cert --key=$key"
 
 var sizes = []size{
 	{of: "make help"},
@@ -69,9 +69,9 @@ var sizes = []size{
 	{of: "raftdv doctor"},
 	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv-verbs --load=1s --stock=", until: "stays up until", long: true}, // also without libibverbs
 	{of: "raftdv-lab demo --stay", add: "--load=1s --stock=", until: "stays up until"},
-	{of: "raftdv status --watch", add: asked, until: "liveness"},
-	{of: "raftdv status", add: asked},
-	{of: "raftdv dashboard", add: asked + " --listen=127.0.0.1:0", until: "until Ctrl-C"},
+	{of: "raftdv status --watch", add: clientFlags, until: "liveness"},
+	{of: "raftdv status", add: clientFlags},
+	{of: "raftdv dashboard", add: clientFlags + " --listen=127.0.0.1:0", until: "until Ctrl-C"},
 	{of: "raftdv-lab attack --members=3", by: "raftdv-lab attack --members=3"},
 	{of: "raftdv-lab attack", add: "--stock="},
 	{of: "raftdv sidecar", add: "--help"}, // internal/sidecar runs observers
@@ -82,8 +82,8 @@ var sizes = []size{
 	{of: "raftdv-lab jepsen --test-count=3", by: "raftdv-lab jepsen --test-count=3"},
 	{of: "raftdv-lab jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
 	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"}, // of raftdv-lab attack
-	{of: "raftdv evidence", add: asked},
-	{of: "raftdv elections", add: asked},
+	{of: "raftdv evidence", add: clientFlags},
+	{of: "raftdv elections", add: clientFlags},
 	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"}, // of make sim
 	{of: "raftdv-lab sim", add: "--seeds=1 --members=3"},
 	{of: "raftdv-lab storm --schema"},
@@ -166,7 +166,7 @@ func (c command) with(add string) command {
 	return c
 }
 
-func TestWith(t *testing.T) {
+func TestWithOverridesArguments(t *testing.T) {
 	for _, c := range []struct{ text, add, want string }{
 		{"raftdv a --n=3,5 --m 7 --x", "--n=1 --m=2 --o=3", "raftdv a --x --n=1 --m=2 --o=3"},
 		{"raftdv a --n=3 --m 7", "--n?=1 --m?=2 --o?=3", "raftdv a --n=3 --m 7 --o=3"},

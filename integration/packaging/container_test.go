@@ -21,7 +21,7 @@ const lifetime = "900"
 
 // A Container is a running container on a host.
 type Container struct {
-	Start
+	ProcessSpec
 	Host *Host
 	// Status are the arguments that raftdv status needs to reach the member.
 	Status []string
@@ -30,7 +30,7 @@ type Container struct {
 }
 
 // Run starts image on a host with what s says. args go to podman.
-func (e *Engine) Run(ctx context.Context, image string, h *Host, s Start, args ...string) (*Container, error) {
+func (e *Engine) Run(ctx context.Context, image string, h *Host, s ProcessSpec, args ...string) (*Container, error) {
 	all := []string{"run", "--detach", "--pull", "never", "--timeout", lifetime, "--network", "ns:" + h.NetPath()}
 	for _, v := range s.Env {
 		all = append(all, "--env", v.Name+"="+v.Value)
@@ -40,7 +40,7 @@ func (e *Engine) Run(ctx context.Context, image string, h *Host, s Start, args .
 	if err != nil {
 		return nil, err
 	}
-	return &Container{Start: s, Host: h, engine: e, id: id}, nil
+	return &Container{ProcessSpec: s, Host: h, engine: e, id: id}, nil
 }
 
 // Exec runs a command in the container and returns what it prints.

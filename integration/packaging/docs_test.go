@@ -15,8 +15,8 @@ const operations = root + "/docs/operations.md"
 
 var nftBlock = regexp.MustCompile("(?s)```nft\n(.*?)```")
 
-// firewallOfDocs is the ruleset that docs/operations.md shows.
-func firewallOfDocs(t *testing.T) string {
+// documentedFirewall is the ruleset that docs/operations.md shows.
+func documentedFirewall(t *testing.T) string {
 	t.Helper()
 	page, err := os.ReadFile(operations)
 	if err != nil {
@@ -33,7 +33,7 @@ func firewallOfDocs(t *testing.T) string {
 // the message has what differs from time to time.
 func explained(page, message string) bool {
 	for _, m := range Messages(page) {
-		parts := strings.Split(m, gap)
+		parts := strings.Split(m, placeholder)
 		for i, p := range parts {
 			parts[i] = regexp.QuoteMeta(p)
 		}
@@ -44,15 +44,15 @@ func explained(page, message string) bool {
 	return false
 }
 
-var messageFolders = []string{"raftdv", "fabric", "cmd", "internal/adminclient", "internal/doctor", "internal/durable"}
+var messageDirs = []string{"raftdv", "fabric", "cmd", "internal/adminclient", "internal/doctor", "internal/durable"}
 
 // Every message that docs/operations.md explains is one that the code says.
-func TestMessages(t *testing.T) {
+func TestDocumentedMessagesExistInCode(t *testing.T) {
 	page, err := os.ReadFile(operations)
 	if err != nil {
 		t.Fatal(err)
 	}
-	texts, err := Texts(root, messageFolders...)
+	texts, err := StringConstants(root, messageDirs...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func TestMessages(t *testing.T) {
 }
 
 // What CheckMessages must find, and what it must let pass.
-func TestMessageControls(t *testing.T) {
+func TestCheckMessagesDetectsUnknownMessages(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
@@ -75,7 +75,7 @@ func TestMessageControls(t *testing.T) {
 	}
 	write("a.go", "package a\n\nvar e = fmt.Errorf(\"%w from %s for %5.2f: firewall?\", x, y, z)\nvar f = \"the first half\" +\n\t\" and the second\"\nvar g = \"answer of \" + name + \": not understood\"\nvar h = \"it broke\"\n")
 	write("a_test.go", "package a\n\nvar t = \"said by a test alone\"\n")
-	texts, err := Texts(dir, ".")
+	texts, err := StringConstants(dir, ".")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,16 +105,16 @@ func TestMessageControls(t *testing.T) {
 	}
 }
 
-// inKubernetes is a variable that the pages show as one that nobody means.
-const inKubernetes = "ETCD_DV_PORT"
+// serviceLinkVar is a variable that the pages show as one that nobody means.
+const serviceLinkVar = "ETCD_DV_PORT"
 
-func TestPages(t *testing.T) {
+func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 	makefile, err := os.ReadFile(root + "/Makefile")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/flags.md", "docs/features.md", "docs/install.md", "docs/operations.md", "docs/rdma.md", "docs/architecture.md", "docs/status.md", "docs/performance.md", "docs/simulator.md", "docs/beside.md", "docs/kubernetes.md", "docs/jepsen.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md"} {
-		faults, err := CheckPage(filepath.Join(root, page), string(makefile), inKubernetes)
+		faults, err := CheckPage(filepath.Join(root, page), string(makefile), serviceLinkVar)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,12 +122,12 @@ func TestPages(t *testing.T) {
 			t.Errorf("%s: %s", page, f)
 		}
 	}
-	if err := newTable().variable(Var{Name: inKubernetes, Value: "tcp://10.0.0.1:2379"}); err == nil {
-		t.Errorf("%s means something now: docs/operations.md says that it does not", inKubernetes)
+	if err := newFlagTable().checkVariable(Var{Name: serviceLinkVar, Value: "tcp://10.0.0.1:2379"}); err == nil {
+		t.Errorf("%s means something now: docs/operations.md says that it does not", serviceLinkVar)
 	}
 }
 
-func TestPageControls(t *testing.T) {
+func TestCheckPageDetectsStaleReferences(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "there.md"), []byte("# A heading: `code`, and more\n"), 0o644); err != nil {
 		t.Fatal(err)
@@ -158,7 +158,7 @@ func TestPageControls(t *testing.T) {
 
 // What docs/install.md shows of raftdv doctor, and docs/rdma.md of machines with
 // RDMA, is what doctor asks: its names, and its questions.
-func TestDoctorOfDocs(t *testing.T) {
+func TestDocumentedDoctorOutputIsCurrent(t *testing.T) {
 	page, err := os.ReadFile(root + "/docs/install.md")
 	more, err2 := os.ReadFile(root + "/docs/rdma.md")
 	if err := errors.Join(err, err2); err != nil {

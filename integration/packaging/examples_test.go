@@ -57,14 +57,14 @@ func checker(t *testing.T) string {
 // composeEnv is what member.yaml asks for.
 var composeEnv = []string{"HOST=10.0.0.11", "NAME=m1", "CLUSTER=m1=https://10.0.0.11:2380,m2=https://10.0.0.12:2380,m3=https://10.0.0.13:2380"}
 
-// starts reads one file of docs/examples, and fails for one that nobody checks.
-func starts(t *testing.T, file string) ([]Start, error) {
+// readExample reads one file of docs/examples, and fails for one that nobody checks.
+func readExample(t *testing.T, file string) ([]ProcessSpec, error) {
 	t.Helper()
 	switch kind := filepath.Base(filepath.Dir(file)); {
 	case kind == "kubernetes":
 		all, err := ReadManifest(t.Context(), checker(t), kind, file)
 		for i := range all {
-			field(all[i].Env)
+			resolveFieldRefs(all[i].Env)
 		}
 		return all, err
 	case kind == "storm" && filepath.Ext(file) == ".yaml": // cmd/raftdv runs what it starts
@@ -79,14 +79,14 @@ func starts(t *testing.T, file string) ([]Start, error) {
 	case kind == "compose":
 		return ReadManifest(t.Context(), checker(t), kind, file, composeEnv...)
 	case strings.Contains(file, "/systemd/"):
-		s, err := UnitStart(file)
-		return []Start{s}, err
+		s, err := ReadUnit(file)
+		return []ProcessSpec{s}, err
 	}
 	return nil, fmt.Errorf("%s: nothing checks files of this folder: teach starts", file)
 }
 
-// field gives variables what Kubernetes would.
-func field(env []Var) {
+// resolveFieldRefs gives variables what Kubernetes would.
+func resolveFieldRefs(env []Var) {
 	for i, v := range env {
 		switch v.Field {
 		case "metadata.name":
@@ -99,11 +99,11 @@ func field(env []Var) {
 
 func checkExample(t *testing.T, file string) error {
 	t.Helper()
-	all, err := starts(t, file)
+	all, err := readExample(t, file)
 	errs := []error{err}
 	for _, s := range all {
 		if len(s.Command) == 0 || filepath.Base(s.Command[0]) != "raftdv" { // cmd/raftdv looks at its own flags
-			errs = append(errs, CheckStart(s))
+			errs = append(errs, CheckProcessSpec(s))
 		}
 	}
 	return errors.Join(errs...)
@@ -111,7 +111,7 @@ func checkExample(t *testing.T, file string) error {
 
 // Every example is understood by those who will read it, down to the values of
 // its settings.
-func TestExamples(t *testing.T) {
+func TestExampleConfigurationsAreValid(t *testing.T) {
 	seen := 0
 	for _, folder := range []string{"compose", "kubernetes", "storm", "systemd"} {
 		err := filepath.WalkDir(filepath.Join(root, "docs/examples", folder), func(path string, d fs.DirEntry, err error) error {
@@ -136,7 +136,7 @@ func TestExamples(t *testing.T) {
 }
 
 // What must be found in an example that has a fault.
-func TestBrokenExamples(t *testing.T) {
+func TestInvalidExamplesAreRejected(t *testing.T) {
 	const (
 		set     = "kubernetes/statefulset.yaml"
 		pod     = "kubernetes/static-pod.yaml"
@@ -194,7 +194,7 @@ func TestBrokenExamples(t *testing.T) {
 		"flag of the drop-in":      {dropIn, "etcd-dv $DAEMON_ARGS", "etcd-dv --dv-mood=auto", "flag provided but not defined: -dv-mood"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := checkExample(t, broken(t, c.file, c.old, c.new))
+			err := checkExample(t, mutatedExample(t, c.file, c.old, c.new))
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
@@ -202,8 +202,8 @@ func TestBrokenExamples(t *testing.T) {
 	}
 }
 
-// broken copies an example and replaces some of its text.
-func broken(t *testing.T, file, old, replacement string) string {
+// mutatedExample copies an example and replaces some of its text.
+func mutatedExample(t *testing.T, file, old, replacement string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, "docs/examples", file))
 	if err != nil {
@@ -223,8 +223,8 @@ func broken(t *testing.T, file, old, replacement string) string {
 }
 
 // The table must have the flags of both, under the variables of both.
-func TestTable(t *testing.T) {
-	table := newTable()
+func TestFlagTableMapsVariablesToFlags(t *testing.T) {
+	table := newFlagTable()
 	for env, name := range map[string]string{"ETCD_DV_MODE": "dv-mode", "ETCD_LISTEN_PEER_URLS": "listen-peer-urls", "ETCD_CONFIG_FILE": "config-file"} {
 		if table.byEnv[env] != name {
 			t.Errorf("%s sets %q, want %q", env, table.byEnv[env], name)
@@ -233,7 +233,7 @@ func TestTable(t *testing.T) {
 }
 
 // The Dockerfile is read as Docker reads it, and ends in what etcd's image is.
-func TestDockerfile(t *testing.T) {
+func TestDockerfileIsValidAndMatchesEtcdImage(t *testing.T) {
 	all, err := ReadManifest(t.Context(), checker(t), "dockerfile", filepath.Join(root, "Dockerfile"))
 	if err != nil {
 		t.Fatal(err)
@@ -250,7 +250,7 @@ func TestDockerfile(t *testing.T) {
 		"casing":               {" AS build", " as build", "FromAsCasing"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := ReadManifest(t.Context(), checker(t), "dockerfile", broken(t, "../../Dockerfile", c.old, c.new))
+			_, err := ReadManifest(t.Context(), checker(t), "dockerfile", mutatedExample(t, "../../Dockerfile", c.old, c.new))
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}

@@ -26,8 +26,8 @@ const (
 	// buildTimeout bounds the build of the image: all of etcd, three times.
 	buildTimeout = 18 * time.Minute
 	// waitTimeout bounds how long a cluster may take to get somewhere.
-	waitTimeout = time.Minute
-	askEvery    = 200 * time.Millisecond
+	waitTimeout  = time.Minute
+	pollInterval = 200 * time.Millisecond
 	// grace is what a member has for its end, in seconds, as in the examples.
 	grace = 30
 )
@@ -66,9 +66,9 @@ func newRig(t *testing.T) *rig {
 	return &rig{e, hosts}
 }
 
-// TestImage builds the image from the Dockerfile and starts what docs/examples
+// TestImageRunsExampleDeployments builds the image from the Dockerfile and starts what docs/examples
 // start.
-func TestImage(t *testing.T) {
+func TestImageRunsExampleDeployments(t *testing.T) {
 	r := newRig(t)
 	ctx, cancel := context.WithTimeout(t.Context(), buildTimeout)
 	defer cancel()
@@ -154,7 +154,7 @@ func testCompose(t *testing.T, r *rig) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rules := firewallOfDocs(t)
+	rules := documentedFirewall(t)
 	for _, h := range r.hosts {
 		if err := h.Firewall(t.Context(), rules); err != nil {
 			t.Fatal(err)
@@ -168,7 +168,7 @@ func testCompose(t *testing.T, r *rig) {
 		})
 	}
 	writeAndRead(t, members, "one")
-	allBy(t, members, "udp")
+	waitForRoute(t, members, "udp")
 
 	// The control: what says udp must be able to say something else.
 	blocked := members[1]
@@ -176,16 +176,16 @@ func testCompose(t *testing.T, r *rig) {
 	if err := blocked.Host.Firewall(t.Context(), strings.Replace(rules, first, "udp dport 2380 drop; "+first, 1)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, members, "goes by stream", func(ctx context.Context) error { return by(ctx, blocked, "stream") })
+	eventually(t, members, "goes by stream", func(ctx context.Context) error { return checkRoute(ctx, blocked, "stream") })
 	writeAndRead(t, members, "two")
-	saysWhy(t, blocked, members)
+	checkDownReason(t, blocked, members)
 	if err := blocked.Host.Firewall(t.Context(), rules); err != nil {
 		t.Fatal(err)
 	}
-	allBy(t, members, "udp")
+	waitForRoute(t, members, "udp")
 
-	members[0].sameAsEtcd(t)
-	members[0].asDocumented(t)
+	members[0].checkEtcdCompatibility(t)
+	members[0].runDocumentedCommands(t)
 	stopAll(t, members)
 	for _, h := range r.hosts {
 		if err := h.Firewall(t.Context(), ""); err != nil {
@@ -194,9 +194,9 @@ func testCompose(t *testing.T, r *rig) {
 	}
 }
 
-// saysWhy: status names the firewall as what may be wrong, with the words that
+// checkDownReason: status names the firewall as what may be wrong, with the words that
 // docs/operations.md explains.
-func saysWhy(t *testing.T, blocked *Container, members []*Container) {
+func checkDownReason(t *testing.T, blocked *Container, members []*Container) {
 	t.Helper()
 	page, err := os.ReadFile(operations)
 	if err != nil {
@@ -218,9 +218,9 @@ func saysWhy(t *testing.T, blocked *Container, members []*Container) {
 	})
 }
 
-// sameAsEtcd: the other names and programs of etcd's image are there, and
+// checkEtcdCompatibility: the other names and programs of etcd's image are there, and
 // etcdctl knows the variables that the examples use.
-func (c *Container) sameAsEtcd(t *testing.T) {
+func (c *Container) checkEtcdCompatibility(t *testing.T) {
 	t.Helper()
 	ours, err := c.Exec(t.Context(), "etcd-dv", "--version")
 	if err != nil || !strings.Contains(ours, "raftdv Hook: etcd server") {
@@ -245,9 +245,9 @@ func (c *Container) sameAsEtcd(t *testing.T) {
 	}
 }
 
-// asDocumented runs the commands with which docs/operations.md looks at a
+// runDocumentedCommands runs the commands with which docs/operations.md looks at a
 // cluster. The member's folder is the only one that can be written to.
-func (c *Container) asDocumented(t *testing.T) {
+func (c *Container) runDocumentedCommands(t *testing.T) {
 	t.Helper()
 	page, err := os.ReadFile(operations)
 	if err != nil {
@@ -275,7 +275,7 @@ func testStatefulSet(t *testing.T, r *rig) {
 	if err != nil || len(all) != 1 {
 		t.Fatal(all, err)
 	}
-	var pods []Start
+	var pods []ProcessSpec
 	var names []string
 	for i := range r.hosts {
 		pod := all[0]
@@ -298,7 +298,7 @@ func testStatefulSet(t *testing.T, r *rig) {
 		}
 	}
 	writeAndRead(t, members, "one")
-	allBy(t, members, "udp")
+	waitForRoute(t, members, "udp")
 	stopAll(t, members)
 }
 
@@ -323,7 +323,7 @@ func (h *Host) get(ctx context.Context, url string) error {
 
 // start runs one member on each host; names are what they call each other, by
 // default their own.
-func (r *rig) start(t *testing.T, on []*Host, starts []Start, names, args []string) (members []*Container) {
+func (r *rig) start(t *testing.T, on []*Host, starts []ProcessSpec, names, args []string) (members []*Container) {
 	t.Helper()
 	var hosts []string
 	for i, s := range starts {
@@ -357,7 +357,7 @@ func eventually(t *testing.T, members []*Container, what string, f func(context.
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	ask := time.NewTicker(askEvery)
+	ask := time.NewTicker(pollInterval)
 	defer ask.Stop()
 	for {
 		err := f(ctx)
@@ -388,15 +388,15 @@ func writeAndRead(t *testing.T, members []*Container, value string) {
 	}
 }
 
-// allBy waits until every member reaches both others by path.
-func allBy(t *testing.T, members []*Container, path string) {
+// waitForRoute waits until every member reaches both others by path.
+func waitForRoute(t *testing.T, members []*Container, path string) {
 	t.Helper()
 	for _, m := range members {
-		eventually(t, members, "reached by "+path, func(ctx context.Context) error { return by(ctx, m, path) })
+		eventually(t, members, "reached by "+path, func(ctx context.Context) error { return checkRoute(ctx, m, path) })
 	}
 }
 
-func by(ctx context.Context, m *Container, path string) error {
+func checkRoute(ctx context.Context, m *Container, path string) error {
 	s, err := m.State(ctx)
 	if err != nil {
 		return err

@@ -51,7 +51,7 @@ func testMember(t *testing.T, r *rig) {
 	for i, h := range r.hosts {
 		list = append(list, fmt.Sprintf("m%d=https://%s:2380", i+1, h.Addr))
 	}
-	var starts []Start
+	var starts []ProcessSpec
 	var behind []*Host
 	for i, h := range r.hosts {
 		s, err := ReadManifest(t.Context(), checker(t), "compose", filepath.Join(root, "docs/examples/compose/member.yaml"),
@@ -59,7 +59,7 @@ func testMember(t *testing.T, r *rig) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		inner, err := h.Behind(t.Context())
+		inner, err := h.NewNATNamespace(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,7 +67,7 @@ func testMember(t *testing.T, r *rig) {
 		starts, behind = append(starts, s...), append(behind, inner)
 	}
 	args := []string{"--volume", r.certificates(t) + ":/etc/etcd-dv:ro"}
-	args = append(args, r.confined(t)...)
+	args = append(args, r.seccompArgs(t)...)
 	members := r.start(t, behind, starts, nil, args)
 	for _, m := range members {
 		m.Status = []string{"--endpoints=https://127.0.0.1:2379", "--cacert=/etc/etcd-dv/ca.crt", "--cert=/etc/etcd-dv/server.crt", "--key=/etc/etcd-dv/server.key"}
@@ -77,7 +77,7 @@ func testMember(t *testing.T, r *rig) {
 		})
 	}
 	writeAndRead(t, members, "one")
-	allBy(t, members, "udp")
+	waitForRoute(t, members, "udp")
 	for _, m := range members {
 		s, err := m.State(t.Context())
 		if err != nil || slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return !p.TLS }) {
@@ -98,8 +98,8 @@ func testMember(t *testing.T, r *rig) {
 	}
 }
 
-// confined are podman's arguments for the unit's SystemCallFilter.
-func (r *rig) confined(t *testing.T) []string {
+// seccompArgs are podman's arguments for the unit's SystemCallFilter.
+func (r *rig) seccompArgs(t *testing.T) []string {
 	t.Helper()
 	needsSystemd(t)
 	text, err := os.ReadFile(filepath.Join(root, "docs/examples/systemd/etcd-dv.service"))
@@ -129,7 +129,7 @@ func testSharedMemory(t *testing.T, r *rig) {
 	for i, s := range services {
 		env := slices.DeleteFunc(slices.Clone(s.Env), func(v Var) bool { return v.Name == "ETCD_DV_FABRICS" })
 		services[i].Env = append(env, Var{Name: "ETCD_DV_SHM_DIR", Value: "/run/shared/dv"})
-		if err := CheckStart(services[i]); err != nil {
+		if err := CheckProcessSpec(services[i]); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -138,8 +138,8 @@ func testSharedMemory(t *testing.T, r *rig) {
 			t.Fatal(err)
 		}
 	}
-	members := r.start(t, r.hosts, services, nil, append(r.confined(t), "--volume", t.TempDir()+":/run/shared"))
-	allBy(t, members, "shm")
+	members := r.start(t, r.hosts, services, nil, append(r.seccompArgs(t), "--volume", t.TempDir()+":/run/shared"))
+	waitForRoute(t, members, "shm")
 	writeAndRead(t, members, "one")
 	stopAll(t, members)
 }
@@ -171,8 +171,8 @@ func testStaticPod(t *testing.T, r *rig) {
 	stopAll(t, members)
 }
 
-// TestImageWithRDMA builds the stage verbs on Debian. Its program finds the library and its drivers, and no network card.
-func TestImageWithRDMA(t *testing.T) {
+// TestRDMAImageLoadsVerbsLibrary builds the stage verbs on Debian. Its program finds the library and its drivers, and no network card.
+func TestRDMAImageLoadsVerbsLibrary(t *testing.T) {
 	testenv.Require(t, append(testenv.Debian(), testenv.Programs("debootstrap")...)...)
 	r := newRig(t)
 	volumes, err := r.GoBase(t.Context(), true)
@@ -182,7 +182,7 @@ func TestImageWithRDMA(t *testing.T) {
 	if err := r.Build(t.Context(), checkout(t), image, volumes, "--target", "verbs", "--build-arg", "DEBIAN_IMAGE="+goBase); err != nil {
 		t.Fatal(err)
 	}
-	m, err := r.Run(t.Context(), image, r.hosts[0], Start{Command: []string{"etcd-dv", "--dv-fabrics=verbs", "--dv-mode=require"}})
+	m, err := r.Run(t.Context(), image, r.hosts[0], ProcessSpec{Command: []string{"etcd-dv", "--dv-fabrics=verbs", "--dv-mode=require"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -65,7 +65,7 @@ func installed(t *testing.T, dir string) map[string]fs.FileMode {
 	return files
 }
 
-func TestInstall(t *testing.T) {
+func TestInstallAndUninstall(t *testing.T) {
 	built := build(t, cluster.EtcdDV, cluster.Tool)
 	for name, c := range map[string]struct {
 		files []string // that were built
@@ -104,7 +104,7 @@ func TestInstall(t *testing.T) {
 					if strings.HasSuffix(unit, "rdma.conf") {
 						program += "-verbs"
 					}
-					startsInstalled(t, filepath.Join(dest, unit), program)
+					checkUnitCommand(t, filepath.Join(dest, unit), program)
 				}
 			}
 			if out := run(t, filepath.Join(dest, c.bin, "etcd-dv"), "--version"); !strings.Contains(out, "raftdv Hook: etcd server") {
@@ -123,17 +123,17 @@ func TestInstall(t *testing.T) {
 	}
 }
 
-// startsInstalled: the unit starts the program where it was installed to.
-func startsInstalled(t *testing.T, unit, program string) {
+// checkUnitCommand: the unit starts the program where it was installed to.
+func checkUnitCommand(t *testing.T, unit, program string) {
 	t.Helper()
-	s, err := UnitStart(unit)
+	s, err := ReadUnit(unit)
 	if err != nil || len(s.Command) == 0 || s.Command[0] != program {
 		t.Errorf("%s starts %v, want %s (%v)", unit, s.Command, program, err)
 	}
 }
 
 // Nothing is installed when there is nothing to install.
-func TestInstallWithoutBuild(t *testing.T) {
+func TestInstallFailsWithoutBuild(t *testing.T) {
 	dest := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "make", "install", "BIN="+t.TempDir(), "DESTDIR="+dest)
 	cmd.Dir = root
@@ -147,7 +147,7 @@ func TestInstallWithoutBuild(t *testing.T) {
 }
 
 // The flags that the table takes from etcd's main program are there.
-func TestMainFlags(t *testing.T) {
+func TestServerHelpListsMainFlags(t *testing.T) {
 	bin := build(t, cluster.EtcdDV)
 	help := run(t, filepath.Join(bin, "etcd-dv"), "--help")
 	for _, name := range mainFlags {
@@ -159,7 +159,7 @@ func TestMainFlags(t *testing.T) {
 
 // Type=notify of the unit: etcd-dv tells its service manager when it is ready,
 // not before.
-func TestNotify(t *testing.T) {
+func TestServerNotifiesSystemdWhenReady(t *testing.T) {
 	bin := build(t, cluster.EtcdDV)
 	dir := t.TempDir()
 	socket := filepath.Join(dir, "notify")

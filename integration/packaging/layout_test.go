@@ -18,7 +18,7 @@ import (
 )
 
 // The checks of the image find an image that is wrong.
-func TestLayoutControls(t *testing.T) {
+func TestImageChecksRejectBadBinaries(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "bin"), 0o755); err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ func BuildManifests(ctx context.Context, root, dir string) (string, error) {
 // ReadManifest runs the checker on one file of a kind (kubernetes, compose or
 // dockerfile), with env in its environment, and returns what the file starts. The error is
 // what the checker says.
-func ReadManifest(ctx context.Context, checker, kind, file string, env ...string) ([]Start, error) {
+func ReadManifest(ctx context.Context, checker, kind, file string, env ...string) ([]ProcessSpec, error) {
 	cmd := exec.CommandContext(ctx, checker, kind, file)
 	cmd.Env = env
 	var stdout, stderr bytes.Buffer
@@ -47,7 +47,7 @@ func ReadManifest(ctx context.Context, checker, kind, file string, env ...string
 	if err := cmd.Run(); err != nil {
 		return nil, fmt.Errorf("%w: %s", err, bytes.TrimSpace(stderr.Bytes()))
 	}
-	var all []Start
+	var all []ProcessSpec
 	if err := json.Unmarshal(stdout.Bytes(), &all); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}

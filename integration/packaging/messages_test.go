@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// gap stands in a quoted message for what differs from time to time.
-const gap = "…"
+// placeholder stands in a quoted message for what differs from time to time.
+const placeholder = "…"
 
 // minMessage is the least of a message that identifies it.
 const minMessage = 12
@@ -40,7 +40,7 @@ func Messages(page string) (all []string) {
 func CheckMessages(messages, texts []string) (faults []string) {
 	for _, m := range messages {
 		switch {
-		case len(strings.ReplaceAll(m, gap, "")) < minMessage:
+		case len(strings.ReplaceAll(m, placeholder, "")) < minMessage:
 			faults = append(faults, fmt.Sprintf("%q says too little to look for", m))
 		case !occurs(m, texts):
 			faults = append(faults, fmt.Sprintf("%q is nothing that the code says", m))
@@ -61,10 +61,10 @@ func occurs(message string, texts []string) bool {
 }
 
 func fills(message, text string, texts []string) bool {
-	if !strings.Contains(text, gap) || len(strings.ReplaceAll(text, gap, "")) < minMessage {
+	if !strings.Contains(text, placeholder) || len(strings.ReplaceAll(text, placeholder, "")) < minMessage {
 		return false
 	}
-	parts := strings.Split(text, gap)
+	parts := strings.Split(text, placeholder)
 	for i, p := range parts {
 		parts[i] = regexp.QuoteMeta(p)
 	}
@@ -72,16 +72,16 @@ func fills(message, text string, texts []string) bool {
 	if m == nil {
 		return false
 	}
-	return !slices.ContainsFunc(m[1:], func(fill string) bool { return fill != gap && !slices.Contains(texts, fill) })
+	return !slices.ContainsFunc(m[1:], func(fill string) bool { return fill != placeholder && !slices.Contains(texts, fill) })
 }
 
 // verb is what fmt replaces.
 var verb = regexp.MustCompile(`%[-+# 0]*[0-9]*(\.[0-9]+)?[a-zA-Z]`)
 
-// Texts returns the string constants of the Go files below the given folders,
+// StringConstants returns the string constants of the Go files below the given folders,
 // tests aside, with gaps in place of verbs. Constants that are joined by + are
 // one text, with gaps for what is no constant.
-func Texts(root string, folders ...string) (all []string, err error) {
+func StringConstants(root string, folders ...string) (all []string, err error) {
 	for _, folder := range folders {
 		err := filepath.WalkDir(filepath.Join(root, folder), func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
@@ -110,7 +110,7 @@ func textsOf(path string) (all []string, err error) {
 		}
 		text, constant := joined(e)
 		if constant {
-			all = append(all, verb.ReplaceAllString(text, gap))
+			all = append(all, verb.ReplaceAllString(text, placeholder))
 		}
 		return !constant
 	})
@@ -133,10 +133,10 @@ func joined(e ast.Expr) (text string, ok bool) {
 		left, a := joined(e.X)
 		right, b := joined(e.Y)
 		if !a {
-			left = gap
+			left = placeholder
 		}
 		if !b {
-			right = gap
+			right = placeholder
 		}
 		return left + right, a || b
 	}

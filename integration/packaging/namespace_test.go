@@ -14,14 +14,14 @@ import (
 // process ends.
 type Namespace struct{ *guard.Guard }
 
-// hold makes what containers need: loopback, and a hierarchy of control groups
+// namespaceScript makes what containers need: loopback, and a hierarchy of control groups
 // that crun understands, which a machine with the old ones has not. Neither
 // changes anything outside. Then it waits until its input ends.
-const hold = `ip link set lo up && mount -t cgroup2 none /sys/fs/cgroup && echo ready && exec cat`
+const namespaceScript = `ip link set lo up && mount -t cgroup2 none /sys/fs/cgroup && echo ready && exec cat`
 
 // NewNamespace needs root. The caller closes it.
 func NewNamespace() (*Namespace, error) {
-	g, err := guard.New("unshare", "--mount", "--net", "--propagation", "private", "sh", "-c", hold)
+	g, err := guard.New("unshare", "--mount", "--net", "--propagation", "private", "sh", "-c", namespaceScript)
 	if err != nil {
 		return nil, fmt.Errorf("make a namespace: %w", err)
 	}
@@ -99,17 +99,17 @@ func join(ctx context.Context, hub *Namespace, i int) (*Host, error) {
 // innerNet is a network between a host and what runs behind it.
 const innerNet = "172.20.0."
 
-// mapping sends what arrives at the peer and client ports of a host to what
+// natRules sends what arrives at the peer and client ports of a host to what
 // runs behind it, and hides that behind the host's address.
-const mapping = `table ip mapping {
+const natRules = `table ip mapping {
   chain in { type nat hook prerouting priority dstnat; iif eth0 meta l4proto { tcp, udp } th dport { 2379, 2380 } dnat to ` + innerNet + `2; }
   chain out { type nat hook postrouting priority srcnat; oif eth0 masquerade; }
 }`
 
-// Behind makes a network namespace that reaches others through h, which
+// NewNATNamespace makes a network namespace that reaches others through h, which
 // publishes its ports under their own numbers, as a container's network with
 // published ports is. The caller closes it before h.
-func (h *Host) Behind(ctx context.Context) (*Host, error) {
+func (h *Host) NewNATNamespace(ctx context.Context) (*Host, error) {
 	ns, err := NewNamespace()
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func (h *Host) Behind(ctx context.Context) (*Host, error) {
 		_, err = ns.Run(ctx, "sh", "-c", "ip addr add "+innerNet+"2/24 dev eth0 && ip link set eth0 up && ip route add default via "+innerNet+"1")
 	}
 	if err == nil {
-		err = h.Firewall(ctx, mapping)
+		err = h.Firewall(ctx, natRules)
 	}
 	if err != nil {
 		ns.Close()

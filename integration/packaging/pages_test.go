@@ -28,7 +28,7 @@ func CheckPage(path, makefile string, except ...string) (faults []string, err er
 	for _, m := range linkTo.FindAllStringSubmatch(text, -1) {
 		faults = append(faults, brokenLink(path, m[1])...)
 	}
-	t := newTable()
+	t := newFlagTable()
 	// --dv-flags belongs to raftdv-lab bench. Its value is a flag of etcd-dv, and is checked.
 	for _, m := range ourFlag.FindAllStringSubmatch(strings.ReplaceAll(text, "--dv-flags=", ""), -1) {
 		if t.flags.Lookup(m[1]) == nil {

@@ -23,7 +23,7 @@ type Var struct {
 }
 
 // A Start is what an example starts a member with.
-type Start struct {
+type ProcessSpec struct {
 	File    string   `json:"file"`
 	Name    string   `json:"name"`
 	Image   string   `json:"image"`
@@ -34,15 +34,15 @@ type Start struct {
 	Dir     string   `json:"dir"`   // of a Dockerfile
 }
 
-// programs are the names that start the server.
-var programs = []string{"etcd", "etcd-dv", "etcd-dv-verbs"}
+// serverCommands are the names that start the server.
+var serverCommands = []string{"etcd", "etcd-dv", "etcd-dv-verbs"}
 
 // etcdctlVars are the variables of etcdctl that examples use. The test of the
 // image asks etcdctl itself for them.
 var etcdctlVars = []string{"ETCDCTL_ENDPOINTS", "ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY"}
 
 // A table is the flags of etcd-dv, and which of them each variable sets.
-type table struct {
+type flagTable struct {
 	flags    *flag.FlagSet
 	settings etcdhook.Settings
 	byEnv    map[string]string
@@ -59,9 +59,9 @@ func clusterState(v string) error {
 	return nil
 }
 
-// newTable registers the flags as etcd and etcd-dv do.
-func newTable() *table {
-	t := &table{flags: flag.NewFlagSet("etcd-dv", flag.ContinueOnError), byEnv: map[string]string{}}
+// newFlagTable registers the flags as etcd and etcd-dv do.
+func newFlagTable() *flagTable {
+	t := &flagTable{flags: flag.NewFlagSet("etcd-dv", flag.ContinueOnError), byEnv: map[string]string{}}
 	t.flags.SetOutput(io.Discard)
 	embed.NewConfig().AddFlags(t.flags)
 	t.flags.String("config-file", "", "")
@@ -71,30 +71,30 @@ func newTable() *table {
 	return t
 }
 
-// CheckStart returns all that the server would refuse or not understand: flags
+// CheckProcessSpec returns all that the server would refuse or not understand: flags
 // and variables that do not exist, values that do not parse, a member that its
 // own list of members does not have.
-func CheckStart(s Start) error {
-	t := newTable()
-	errs := []error{t.command(s.Command)}
+func CheckProcessSpec(s ProcessSpec) error {
+	t := newFlagTable()
+	errs := []error{t.checkCommand(s.Command)}
 	env, err := expand(s.Env)
 	errs = append(errs, err)
 	for _, v := range env {
-		errs = append(errs, t.variable(v))
+		errs = append(errs, t.checkVariable(v))
 	}
-	errs = append(errs, t.settings.Validate(), t.inCluster())
+	errs = append(errs, t.settings.Validate(), t.checkInitialCluster())
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("%s: %s: %w", s.File, s.Name, err)
 	}
 	return nil
 }
 
-func (t *table) command(args []string) error {
+func (t *flagTable) checkCommand(args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	if program := args[0][strings.LastIndex(args[0], "/")+1:]; !slices.Contains(programs, program) {
-		return fmt.Errorf("%q starts none of %s", args[0], strings.Join(programs, ", "))
+	if program := args[0][strings.LastIndex(args[0], "/")+1:]; !slices.Contains(serverCommands, program) {
+		return fmt.Errorf("%q starts none of %s", args[0], strings.Join(serverCommands, ", "))
 	}
 	if err := t.flags.Parse(args[1:]); err != nil {
 		return err
@@ -105,7 +105,7 @@ func (t *table) command(args []string) error {
 	return nil
 }
 
-func (t *table) variable(v Var) error {
+func (t *flagTable) checkVariable(v Var) error {
 	if strings.HasPrefix(v.Name, "ETCDCTL_") {
 		if !slices.Contains(etcdctlVars, v.Name) {
 			return fmt.Errorf("%s is unknown to etcdctl: use any of %s", v.Name, strings.Join(etcdctlVars, ", "))
@@ -125,9 +125,9 @@ func (t *table) variable(v Var) error {
 	return nil
 }
 
-// inCluster: --initial-cluster, if given, has this member under the URLs that
+// checkInitialCluster: --initial-cluster, if given, has this member under the URLs that
 // it advertises.
-func (t *table) inCluster() error {
+func (t *flagTable) checkInitialCluster() error {
 	given := map[string]string{}
 	t.flags.Visit(func(f *flag.Flag) { given[f.Name] = f.Value.String() })
 	list, name, urls := given["initial-cluster"], given["name"], given["initial-advertise-peer-urls"]

@@ -60,7 +60,7 @@ func units(t *testing.T, change func(string) string) string {
 	return dir
 }
 
-func TestUnits(t *testing.T) {
+func TestSystemdUnitsAreValid(t *testing.T) {
 	needsSystemd(t)
 	dir := units(t, func(text string) string { return text })
 	for _, unit := range []string{"etcd-dv.service", "etcd.service", "raftdv-beside.service"} {
@@ -70,7 +70,7 @@ func TestUnits(t *testing.T) {
 	}
 }
 
-func TestBrokenUnits(t *testing.T) {
+func TestInvalidSystemdUnitsAreRejected(t *testing.T) {
 	needsSystemd(t)
 	for name, c := range map[string]struct{ unit, old, new, want string }{
 		"misspelt setting":  {"etcd-dv.service", "RestartSec=", "RestratSec=", "RestratSec"},
@@ -104,14 +104,14 @@ func VerifyUnit(ctx context.Context, dir, unit string) error {
 	return nil
 }
 
-// UnitStart reads what a unit or an EnvironmentFile sets: its variables, and
+// ReadUnit reads what a unit or an EnvironmentFile sets: its variables, and
 // the command of the last ExecStart. Specifiers (%H) stay as they are.
-func UnitStart(file string) (Start, error) {
+func ReadUnit(file string) (ProcessSpec, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return Start{}, err
+		return ProcessSpec{}, err
 	}
-	s := Start{File: filepath.Base(file), Name: "unit"}
+	s := ProcessSpec{File: filepath.Base(file), Name: "unit"}
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSpace(line)
 		key, value, ok := strings.Cut(line, "=")

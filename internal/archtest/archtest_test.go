@@ -15,12 +15,12 @@ type rule struct {
 
 var rules = []rule{
 	{"TopLevel", TopLevel}, {"Sizes", Sizes}, {"Layers", Layers}, {"PackageDocs", PackageDocs},
-	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips}, {"Words", Words},
-	{"Installable", Installable}, {"Picture", Picture}, {"PublicAPI", PublicAPI}, {"Way", Way}, {"Paths", Paths},
+	{"Formatted", Formatted}, {"Clocks", Clocks}, {"Skips", Skips}, {"ForbiddenText", ForbiddenText},
+	{"Installable", Installable}, {"ImportDiagram", ImportDiagram}, {"PublicAPI", PublicAPI}, {"MessagePath", MessagePath}, {"Paths", Paths},
 }
 
 // The repository keeps its own rules.
-func TestRepository(t *testing.T) {
+func TestRepositoryFollowsRules(t *testing.T) {
 	tree, err := Load(filepath.Join("..", ".."))
 	if err != nil {
 		t.Fatal(err)
@@ -45,8 +45,8 @@ const goodPage = "Unpack it in /var/lib, or below the root/ folder.\n\n" +
 	" cmd/etcd-dv --> raftdv/etcdhook\n raftdv/etcdhook --> raftdv\n raftdv --> fabric\n\n" +
 	"1. `Send` in `raftdv/send.go`: begins.\n2. `fabric.Carry` in `fabric/carry.go`: ends.\n"
 
-// good keeps every rule.
-func good() map[string]string {
+// validFiles keeps every rule.
+func validFiles() map[string]string {
 	files := map[string]string{
 		"fabric/doc.go":           "// Package fabric carries bytes.\npackage fabric\n",
 		"fabric/testdata/x.go":    "package broken",
@@ -92,8 +92,8 @@ func load(t *testing.T, files map[string]string) Tree {
 	return tree
 }
 
-func TestGoodTree(t *testing.T) {
-	tree := load(t, good())
+func TestValidTreePassesAllRules(t *testing.T) {
+	tree := load(t, validFiles())
 	for _, r := range rules {
 		if faults, err := r.check(tree); err != nil || len(faults) > 0 {
 			t.Errorf("%s: %v, %q", r.name, err, faults)
@@ -102,7 +102,7 @@ func TestGoodTree(t *testing.T) {
 }
 
 // Every rule must see its breach: the good tree plus one file.
-func TestBreaches(t *testing.T) {
+func TestEachRuleDetectsItsViolation(t *testing.T) {
 	for name, tc := range map[string]struct {
 		rule       func(Tree) ([]string, error)
 		file, text string
@@ -135,24 +135,24 @@ func TestBreaches(t *testing.T) {
 		"from a number":       {Clocks, "fabric/x.go", "package fabric\n\nvar x = time.Unix(0, 1)\n", "line 3 measures"},
 		"a skip":              {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) { t.Skip(\"no time\") }\n", "raftdv/y_test.go: line 3 skips a test on its own"},
 		"a skip below":        {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) {\n\tt.Run(\"x\", func(t *testing.T) { t.SkipNow() })\n}\n", "line 4 skips"},
-		"a machine's path":    {Words, "docs/x.md", "one\nsee /ro" + "ot/x\n", "docs/x.md: line 2 holds a path of one machine"},
-		"a home":              {Words, "raftdv/x.go", `package raftdv // "/ho` + `me/me/x"`, "a path of one machine"},
-		"a temporary path":    {Words, "docs/x.md", "write to /t" + "mp/x", "a temporary path"},
-		"a registry":          {Words, "Makefile", "GOPROXY=https://proxy.gola" + "ng.org", "the name of a registry"},
-		"an author":           {Words, "README.md", "by Cla" + "ude", "who wrote it"},
-		"a leftover":          {Words, "raftdv/x.go", "package raftdv // TO" + "DO: do it", "left for later"},
-		"a conflict":          {Words, "raftdv/x.go", "package raftdv\n<<<<<<" + "< HEAD\n", "a conflict of two changes"},
-		"an arrow too many":   {Picture, architecture, goodPage + "\n fabric --> raftdv/etcdhook\n", "fabric does not import raftdv/etcdhook"},
-		"an arrow too few":    {Picture, architecture, strings.Replace(goodPage, " raftdv/etcdhook --> raftdv\n", "", 1), "lacks that raftdv/etcdhook imports raftdv"},
-		"not in the picture":  {Picture, "raftdv/new/doc.go", "package new\n", "raftdv/new is missing in the picture"},
-		"no such step":        {Way, architecture, strings.Replace(goodPage, "fabric/carry.go", "fabric/doc.go", 1), "fabric/doc.go has no function Carry"},
-		"a step to nowhere":   {Way, architecture, "1. `Carry` in `fabric/carry.go`: begins.\n2. `Send` in `raftdv/send.go`: ends.\n", "no step before calls Send"},
-		"a way back up":       {Way, architecture, goodPage + "3. `Carry` in `fabric/carry.go`: ends again.\n", "comes back to fabric/carry.go"},
-		"a way too long":      {Way, architecture, "1. `Send` in `raftdv/send.go`: all of it.\n", "a message passes 1 files"},
+		"a machine's path":    {ForbiddenText, "docs/x.md", "one\nsee /ro" + "ot/x\n", "docs/x.md: line 2 holds a path of one machine"},
+		"a home":              {ForbiddenText, "raftdv/x.go", `package raftdv // "/ho` + `me/me/x"`, "a path of one machine"},
+		"a temporary path":    {ForbiddenText, "docs/x.md", "write to /t" + "mp/x", "a temporary path"},
+		"a registry":          {ForbiddenText, "Makefile", "GOPROXY=https://proxy.gola" + "ng.org", "the name of a registry"},
+		"an author":           {ForbiddenText, "README.md", "by Cla" + "ude", "who wrote it"},
+		"a leftover":          {ForbiddenText, "raftdv/x.go", "package raftdv // TO" + "DO: do it", "left for later"},
+		"a conflict":          {ForbiddenText, "raftdv/x.go", "package raftdv\n<<<<<<" + "< HEAD\n", "a conflict of two changes"},
+		"an arrow too many":   {ImportDiagram, architecture, goodPage + "\n fabric --> raftdv/etcdhook\n", "fabric does not import raftdv/etcdhook"},
+		"an arrow too few":    {ImportDiagram, architecture, strings.Replace(goodPage, " raftdv/etcdhook --> raftdv\n", "", 1), "lacks that raftdv/etcdhook imports raftdv"},
+		"not in the picture":  {ImportDiagram, "raftdv/new/doc.go", "package new\n", "raftdv/new is missing in the picture"},
+		"no such step":        {MessagePath, architecture, strings.Replace(goodPage, "fabric/carry.go", "fabric/doc.go", 1), "fabric/doc.go has no function Carry"},
+		"a step to nowhere":   {MessagePath, architecture, "1. `Carry` in `fabric/carry.go`: begins.\n2. `Send` in `raftdv/send.go`: ends.\n", "no step before calls Send"},
+		"a way back up":       {MessagePath, architecture, goodPage + "3. `Carry` in `fabric/carry.go`: ends again.\n", "comes back to fabric/carry.go"},
+		"a way too long":      {MessagePath, architecture, "1. `Send` in `raftdv/send.go`: all of it.\n", "a message passes 1 files"},
 		"no such file":        {Paths, architecture, goodPage + "See `raftdv/gone.go`.\n", "there is no raftdv/gone.go"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			files := good()
+			files := validFiles()
 			files[tc.file] = tc.text
 			faults, err := tc.rule(load(t, files))
 			if err != nil {
@@ -165,9 +165,9 @@ func TestBreaches(t *testing.T) {
 	}
 }
 
-func TestMissingAtTheTop(t *testing.T) {
+func TestTopLevelReportsMissingEntries(t *testing.T) {
 	for name, must := range top {
-		files := good()
+		files := validFiles()
 		for f := range files {
 			if f == name || strings.HasPrefix(f, name+"/") {
 				delete(files, f)
@@ -186,7 +186,7 @@ func TestMissingAtTheTop(t *testing.T) {
 
 // What git ignores and what the rules ignore must be the same, or a fault
 // could be committed unseen.
-func TestIgnored(t *testing.T) {
+func TestIgnoredMatchesGitignore(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("..", "..", ".gitignore"))
 	if err != nil {
 		t.Fatal(err)

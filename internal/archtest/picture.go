@@ -15,8 +15,8 @@ import (
 // architecture is the page that tells readers where things are.
 const architecture = "docs/architecture.md"
 
-// maxWay is the most files that a message passes on its way from raft to a port.
-const maxWay = 7
+// maxPathSteps is the most files that a message passes on its way from raft to a port.
+const maxPathSteps = 7
 
 var (
 	arrow = regexp.MustCompile(`(?m)^\s+(\S+) --> (\S+)$`)
@@ -24,9 +24,9 @@ var (
 	named = regexp.MustCompile("`(\\w+/[\\w./-]+)`")
 )
 
-// Picture: the architecture page draws the imports as they are: each arrow is an import, and each import between two
+// ImportDiagram: the architecture page draws the imports as they are: each arrow is an import, and each import between two
 // packages of the picture is an arrow or follows from some. All packages of raftdv are in it.
-func Picture(t Tree) (faults []string, err error) {
+func ImportDiagram(t Tree) (faults []string, err error) {
 	page, _, err := t.text(architecture)
 	if err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func Picture(t Tree) (faults []string, err error) {
 			faults = append(faults, fault(architecture, "%s is missing in the picture", from))
 		}
 		for _, to := range imports[from] {
-			if _, both := drawn[to]; shown && both && !leads(drawn, from, to) {
+			if _, both := drawn[to]; shown && both && !reachable(drawn, from, to) {
 				faults = append(faults, fault(architecture, "the picture lacks that %s imports %s", from, to))
 			}
 		}
@@ -58,9 +58,9 @@ func Picture(t Tree) (faults []string, err error) {
 	return faults, nil
 }
 
-// leads reports whether there is a way from one to another, and the graph has no cycles.
-func leads(graph map[string][]string, from, to string) bool {
-	return slices.ContainsFunc(graph[from], func(next string) bool { return next == to || leads(graph, next, to) })
+// reachable reports whether there is a way from one to another, and the graph has no cycles.
+func reachable(graph map[string][]string, from, to string) bool {
+	return slices.ContainsFunc(graph[from], func(next string) bool { return next == to || reachable(graph, next, to) })
 }
 
 // imports are those within the module, by package, without those of tests.
@@ -89,16 +89,16 @@ func (t Tree) imports() (map[string][]string, error) {
 	return all, nil
 }
 
-// Way: the steps of a message that the architecture page tells are there: each names a function and its file, the
+// MessagePath: the steps of a message that the architecture page tells are there: each names a function and its file, the
 // function is called by a file before it, no file comes twice, and there are at most maxWay.
-func Way(t Tree) (faults []string, err error) {
+func MessagePath(t Tree) (faults []string, err error) {
 	page, _, err := t.text(architecture)
 	if err != nil {
 		return nil, err
 	}
 	steps := step.FindAllStringSubmatch(page, -1)
-	if len(steps) < 2 || len(steps) > maxWay {
-		faults = append(faults, fault(architecture, "a message passes %d files: want 2 to %d", len(steps), maxWay))
+	if len(steps) < 2 || len(steps) > maxPathSteps {
+		faults = append(faults, fault(architecture, "a message passes %d files: want 2 to %d", len(steps), maxPathSteps))
 	}
 	files, called := map[string]bool{}, map[string]bool{}
 	for i, s := range steps {

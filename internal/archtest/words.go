@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// words are what must not be in any text of the repository, and why. They are
+// forbidden are what must not be in any text of the repository, and why. They are
 // written so that this file does not hold them.
-var words = map[string]*regexp.Regexp{
+var forbidden = map[string]*regexp.Regexp{
 	"a path of one machine":     regexp.MustCompile(`(^|[\s"'=(:` + "`" + `])/(work|root|home/[a-z]+)(/|\b)`),
 	"a temporary path":          regexp.MustCompile(`(^|[\s"'=(` + "`" + `])/t` + `mp/[A-Za-z0-9]`),
 	"the name of a registry":    regexp.MustCompile(`\b(proxy|sum)\.gola` + `ng\.org|regis` + `try\.npmjs|pypi\.o` + `rg`),
@@ -19,8 +19,8 @@ var words = map[string]*regexp.Regexp{
 	"a conflict of two changes": regexp.MustCompile(`(?m)^(<{7}|>{7}) `),
 }
 
-// Words: none of words in any text, checksums aside.
-func Words(t Tree) (faults []string, err error) {
+// ForbiddenText: none of words in any text, checksums aside.
+func ForbiddenText(t Tree) (faults []string, err error) {
 	for _, f := range t.Files {
 		if path.Base(f) == "go.sum" {
 			continue
@@ -32,8 +32,8 @@ func Words(t Tree) (faults []string, err error) {
 		if !isText {
 			continue
 		}
-		for _, why := range slices.Sorted(maps.Keys(words)) {
-			if at := words[why].FindStringIndex(text); at != nil {
+		for _, why := range slices.Sorted(maps.Keys(forbidden)) {
+			if at := forbidden[why].FindStringIndex(text); at != nil {
 				line := 1 + strings.Count(text[:at[0]], "\n")
 				faults = append(faults, fault(f, "line %d holds %s: %q", line, why, text[at[0]:at[1]]))
 			}

@@ -29,17 +29,17 @@ func compose(file string) ([]Container, error) {
 		Environment: types.NewMapping(os.Environ()),
 	})
 	if err != nil {
-		return nil, within(file, err)
+		return nil, inFile(file, err)
 	}
 	var all []Container
 	var errs []error
 	for _, name := range project.ServiceNames() {
 		s := project.Services[name]
 		errs = append(errs, checkService(s))
-		all = append(all, composed(file, s))
+		all = append(all, serviceContainer(file, s))
 	}
 	if err := errors.Join(errs...); err != nil {
-		return nil, within(file, err)
+		return nil, inFile(file, err)
 	}
 	return all, nil
 }
@@ -66,7 +66,7 @@ func checkService(s types.ServiceConfig) error {
 	return errors.Join(errs...)
 }
 
-func composed(file string, s types.ServiceConfig) Container {
+func serviceContainer(file string, s types.ServiceConfig) Container {
 	c := Container{File: file, Name: s.Name, Image: s.Image, Command: append(slices.Clone(s.Entrypoint), s.Command...)}
 	for name, value := range s.Environment {
 		v := Var{Name: name}

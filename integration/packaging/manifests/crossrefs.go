@@ -18,11 +18,11 @@ import (
 
 // A template is a pod, or what a StatefulSet, a DaemonSet or a Job makes pods of.
 type template struct {
-	name    string
-	labels  map[string]string
-	spec    corev1.PodSpec
-	volumes map[string]bool
-	ends    bool // nobody asks whether it is healthy, or not here
+	name           string
+	labels         map[string]string
+	spec           corev1.PodSpec
+	volumes        map[string]bool
+	probesOptional bool // nobody asks whether it is healthy, or not here
 }
 
 func (o *objects) templates() (all []template) {
@@ -31,7 +31,7 @@ func (o *objects) templates() (all []template) {
 	}
 	for _, s := range o.sets {
 		t := s.Spec.Template
-		all = append(all, template{"StatefulSet " + s.Name, t.Labels, t.Spec, volumes(t.Spec, s.Spec.VolumeClaimTemplates), patches(s)})
+		all = append(all, template{"StatefulSet " + s.Name, t.Labels, t.Spec, volumes(t.Spec, s.Spec.VolumeClaimTemplates), isPatch(s)})
 	}
 	for _, d := range o.daemons {
 		t := d.Spec.Template
@@ -45,7 +45,7 @@ func (o *objects) templates() (all []template) {
 }
 
 // patches: it is for kubectl patch, and has only what changes.
-func patches(s *appsv1.StatefulSet) bool { return s.Spec.Selector == nil }
+func isPatch(s *appsv1.StatefulSet) bool { return s.Spec.Selector == nil }
 
 func volumes(spec corev1.PodSpec, claims []corev1.PersistentVolumeClaim) map[string]bool {
 	names := map[string]bool{}
@@ -63,31 +63,31 @@ func volumes(spec corev1.PodSpec, claims []corev1.PersistentVolumeClaim) map[str
 func (o *objects) check() error {
 	var errs []error
 	for _, t := range o.templates() {
-		errs = append(errs, t.check(), o.links(t))
+		errs = append(errs, t.check(), o.checkServiceLinks(t))
 	}
 	for _, s := range o.sets {
-		if patches(s) {
+		if isPatch(s) {
 			continue
 		}
-		errs = append(errs, o.governing(s.Spec.ServiceName, s.Name), o.selects("StatefulSet "+s.Name, s.Spec.Selector))
+		errs = append(errs, o.checkGoverningService(s.Spec.ServiceName, s.Name), o.checkSelector("StatefulSet "+s.Name, s.Spec.Selector))
 	}
 	for _, d := range o.daemons {
-		errs = append(errs, o.selects("DaemonSet "+d.Name, d.Spec.Selector))
+		errs = append(errs, o.checkSelector("DaemonSet "+d.Name, d.Spec.Selector))
 	}
 	for _, j := range o.jobs {
-		errs = append(errs, parts(j))
+		errs = append(errs, checkJob(j))
 	}
 	for _, s := range o.services {
-		errs = append(errs, o.service(s))
+		errs = append(errs, o.checkService(s))
 	}
 	for _, b := range o.budgets {
-		errs = append(errs, o.selects("PodDisruptionBudget "+b.Name, b.Spec.Selector))
+		errs = append(errs, o.checkSelector("PodDisruptionBudget "+b.Name, b.Spec.Selector))
 	}
 	for _, p := range o.policies {
-		errs = append(errs, o.selects("NetworkPolicy "+p.Name, &p.Spec.PodSelector))
+		errs = append(errs, o.checkSelector("NetworkPolicy "+p.Name, &p.Spec.PodSelector))
 		for _, rule := range p.Spec.Ingress {
 			for _, port := range rule.Ports {
-				errs = append(errs, o.networkPort("NetworkPolicy "+p.Name, port))
+				errs = append(errs, o.checkPolicyPort("NetworkPolicy "+p.Name, port))
 			}
 		}
 	}
@@ -100,10 +100,10 @@ func (t template) check() error {
 	for _, c := range t.spec.Containers {
 		for name, probe := range map[string]*corev1.Probe{"startup": c.StartupProbe, "liveness": c.LivenessProbe, "readiness": c.ReadinessProbe} {
 			switch {
-			case t.ends:
+			case t.probesOptional:
 			case probe == nil || probe.HTTPGet == nil:
 				errs = append(errs, fmt.Errorf("%s: container %s has no %s probe by HTTP", t.name, c.Name, name))
-			case !offers(c, probe.HTTPGet.Port, corev1.ProtocolTCP):
+			case !hasPort(c, probe.HTTPGet.Port, corev1.ProtocolTCP):
 				errs = append(errs, fmt.Errorf("%s: the %s probe asks port %s, which container %s does not have", t.name, name, probe.HTTPGet.Port.String(), c.Name))
 			}
 		}
@@ -117,7 +117,7 @@ func (t template) check() error {
 }
 
 // parts: a job whose pods take a part each of an experiment has as many as there are.
-func parts(j *batchv1.Job) error {
+func checkJob(j *batchv1.Job) error {
 	if p := j.Spec.Template.Spec.RestartPolicy; p != corev1.RestartPolicyNever && p != corev1.RestartPolicyOnFailure {
 		return fmt.Errorf("job %s: restartPolicy %q: a job has Never or OnFailure", j.Name, p)
 	}
@@ -140,7 +140,7 @@ func parts(j *batchv1.Job) error {
 
 // links: the variables that Kubernetes makes of a Service's name must not look
 // like settings.
-func (o *objects) links(t template) error {
+func (o *objects) checkServiceLinks(t template) error {
 	if off := t.spec.EnableServiceLinks; off != nil && !*off {
 		return nil
 	}
@@ -152,7 +152,7 @@ func (o *objects) links(t template) error {
 	return nil
 }
 
-func (o *objects) governing(service, set string) error {
+func (o *objects) checkGoverningService(service, set string) error {
 	for _, s := range o.services {
 		if s.Name != service {
 			continue
@@ -165,42 +165,42 @@ func (o *objects) governing(service, set string) error {
 	return fmt.Errorf("StatefulSet %s: there is no Service %q", set, service)
 }
 
-func (o *objects) service(s *corev1.Service) error {
-	errs := []error{o.selects("Service "+s.Name, &metav1.LabelSelector{MatchLabels: maps.Clone(s.Spec.Selector)})}
+func (o *objects) checkService(s *corev1.Service) error {
+	errs := []error{o.checkSelector("Service "+s.Name, &metav1.LabelSelector{MatchLabels: maps.Clone(s.Spec.Selector)})}
 	for _, p := range s.Spec.Ports {
-		errs = append(errs, o.port("Service "+s.Name, p.TargetPort, p.Protocol))
+		errs = append(errs, o.checkPort("Service "+s.Name, p.TargetPort, p.Protocol))
 	}
 	return errors.Join(errs...)
 }
 
 // selects: a selector finds a pod of this file.
-func (o *objects) selects(who string, s *metav1.LabelSelector) error {
+func (o *objects) checkSelector(owner string, s *metav1.LabelSelector) error {
 	selector, err := metav1.LabelSelectorAsSelector(s)
 	if err != nil {
-		return fmt.Errorf("%s: %w", who, err)
+		return fmt.Errorf("%s: %w", owner, err)
 	}
 	for _, t := range o.templates() {
 		if selector.Matches(labels.Set(t.labels)) && !selector.Empty() {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s selects %q, which is no pod here", who, selector)
+	return fmt.Errorf("%s selects %q, which is no pod here", owner, selector)
 }
 
 // port: some container has it.
-func (o *objects) port(who string, port intstr.IntOrString, protocol corev1.Protocol) error {
+func (o *objects) checkPort(owner string, port intstr.IntOrString, protocol corev1.Protocol) error {
 	for _, t := range o.templates() {
 		for _, c := range t.spec.Containers {
-			if offers(c, port, protocol) {
+			if hasPort(c, port, protocol) {
 				return nil
 			}
 		}
 	}
-	return fmt.Errorf("%s: no container has port %s/%s", who, port.String(), protocol)
+	return fmt.Errorf("%s: no container has port %s/%s", owner, port.String(), protocol)
 }
 
 // networkPort: a rule without a port is for all of them.
-func (o *objects) networkPort(who string, p networkingv1.NetworkPolicyPort) error {
+func (o *objects) checkPolicyPort(owner string, p networkingv1.NetworkPolicyPort) error {
 	if p.Port == nil {
 		return nil
 	}
@@ -208,10 +208,10 @@ func (o *objects) networkPort(who string, p networkingv1.NetworkPolicyPort) erro
 	if p.Protocol != nil {
 		protocol = *p.Protocol
 	}
-	return o.port(who, *p.Port, protocol)
+	return o.checkPort(owner, *p.Port, protocol)
 }
 
-func offers(c corev1.Container, port intstr.IntOrString, protocol corev1.Protocol) bool {
+func hasPort(c corev1.Container, port intstr.IntOrString, protocol corev1.Protocol) bool {
 	for _, p := range c.Ports {
 		same := p.Name == port.StrVal
 		if port.Type == intstr.Int {

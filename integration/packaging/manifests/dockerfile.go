@@ -21,7 +21,7 @@ func dockerfile(file string) ([]Container, error) {
 	}
 	parsed, err := parser.Parse(bytes.NewReader(text))
 	if err != nil {
-		return nil, within(file, err)
+		return nil, inFile(file, err)
 	}
 	var errs []error
 	lint := linter.New(&linter.Config{Warn: func(rule, _, _, message string, at []parser.Range) {
@@ -29,19 +29,19 @@ func dockerfile(file string) ([]Container, error) {
 	}})
 	stages, _, err := instructions.Parse(parsed.AST, lint)
 	if err != nil {
-		return nil, within(file, err)
+		return nil, inFile(file, err)
 	}
 	for _, w := range parsed.Warnings {
 		errs = append(errs, errors.New(w.Short))
 	}
-	if err := errors.Join(append(errs, froms(stages))...); err != nil {
-		return nil, within(file, err)
+	if err := errors.Join(append(errs, checkCopySources(stages))...); err != nil {
+		return nil, inFile(file, err)
 	}
 	return []Container{lastStage(file, stages[len(stages)-1])}, nil
 }
 
 // froms: files are copied from stages that exist.
-func froms(stages []instructions.Stage) error {
+func checkCopySources(stages []instructions.Stage) error {
 	var names []string
 	var errs []error
 	for _, s := range stages {

@@ -40,7 +40,7 @@ func kubernetes(file string) ([]Container, error) {
 		err = objs.check()
 	}
 	if err != nil {
-		return nil, within(file, err)
+		return nil, inFile(file, err)
 	}
 	var all []Container
 	for _, t := range objs.templates() {
@@ -52,14 +52,14 @@ func kubernetes(file string) ([]Container, error) {
 }
 
 // within names the file in front of every fault.
-func within(file string, err error) error {
+func inFile(file string, err error) error {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
 		return fmt.Errorf("%s: %w", file, err)
 	}
 	var errs []error
 	for _, e := range joined.Unwrap() {
-		errs = append(errs, within(file, e))
+		errs = append(errs, inFile(file, e))
 	}
 	return errors.Join(errs...)
 }
