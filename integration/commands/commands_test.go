@@ -21,28 +21,29 @@ import (
 
 const (
 	root = "../.."
-	// commandTimeout bounds how long a command may take.
+	// commandTimeout bounds the run time of one command.
 	commandTimeout = 5 * time.Minute
-	// cleanupTimeout is how long one may take to clean up that took longer.
+	// cleanupTimeout is the time that a command gets to clean up after it has timed out.
 	cleanupTimeout = 30 * time.Second
 )
 
 // long selects the commands that are slow or need root, instead of the others. The build tag long sets it.
 var long bool
 
-// pages are those whose commands are for the reader to type; docs/decisions tell what was
-// run once. What several show runs with the first: those in which a command needs what
-// another one left come first.
+// pages lists the documents whose commands are tested. The decision records are left out because
+// their commands are historical. A command that appears on several pages runs only with the first,
+// so pages on which one command uses the output of another must come first.
 var pages = []string{
 	"docs/simulator.md", "docs/storm.md", "README.md", "CONTRIBUTING.md", "docs/install.md", "docs/operations.md", "docs/performance.md",
 	"docs/claims.md", "docs/jepsen.md", "docs/beside.md", "docs/kubernetes.md", "docs/rdma.md", "docs/elections.md", "docs/invariants.md", "docs/status.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md",
 }
 
-// A reader has built the programs and types commands.
+// A runner runs documented commands against freshly built binaries.
 type runner struct {
-	// dir is where raftdv runs: it has bin and docs as the repository does.
+	// dir is the working directory for raftdv and raftdv-lab. It contains links to bin and docs,
+	// like the repository root.
 	dir string
-	// values are what a size may name.
+	// values holds the variables that size.add may refer to.
 	values map[string]string
 }
 
@@ -68,7 +69,7 @@ func newRunner(t *testing.T) *runner {
 	return &runner{dir, map[string]string{"root": top, "bin": bin, "work": dir, "other": t.TempDir()}}
 }
 
-// startCluster gives the reader a cluster to ask.
+// startCluster starts a cluster for the commands that query members.
 func (r *runner) startCluster(t *testing.T) {
 	c, err := cluster.New(t.Context(), cluster.Config{Binary: filepath.Join(r.values["bin"], cluster.EtcdDV.Name), TLS: true})
 	if err != nil {
@@ -78,7 +79,7 @@ func (r *runner) startCluster(t *testing.T) {
 	maps.Copy(r.values, c.Flags())
 }
 
-// watcher keeps what a command says, and calls seen once when it has said until.
+// watcher records a command's output, and calls seen once when the output contains until.
 type watcher struct {
 	strings.Builder
 	until string
@@ -94,7 +95,8 @@ func (w *watcher) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// run runs a command to its end, and fails if it does.
+// run runs a command and returns an error if it fails. If until is not empty, run interrupts the
+// command when its output contains that text.
 func (r *runner) run(c command, until string) error {
 	for i := range c {
 		c[i] = os.Expand(c[i], func(name string) string { return r.values[name] })
@@ -106,7 +108,7 @@ func (r *runner) run(c command, until string) error {
 	if !strings.HasPrefix(c[0], "raftdv") {
 		cmd = exec.CommandContext(ctx, c[0], c[1:]...)
 		cmd.Dir = r.values["root"]
-		// Not those of the make that runs this test.
+		// Do not inherit flags from the make that runs this test.
 		cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "MAKE") })
 		cmd.Env = append(cmd.Env, "MAKEFLAGS=BIN="+r.values["bin"])
 	}
@@ -120,11 +122,11 @@ func (r *runner) run(c command, until string) error {
 	return nil
 }
 
-// check runs a command on its smallest size, unless something else runs it.
+// check runs a command at its smallest size, or verifies that CI covers it.
 func (r *runner) check(c command) error {
 	switch s := sizeOf(c); {
 	case s == nil:
-		return fmt.Errorf("nothing runs %s: add its smallest size to sizes_test.go", c)
+		return fmt.Errorf("no test runs %s: add an entry to sizes_test.go", c)
 	case s.by != "":
 		return errors.Join(checkRunByCI(s.by), checkSelectsTests(c))
 	default:
@@ -132,7 +134,7 @@ func (r *runner) check(c command) error {
 	}
 }
 
-// targets are what make help lists.
+// targets returns a command for each target that make help lists.
 func targets(t *testing.T) (all []command) {
 	out, err := exec.CommandContext(t.Context(), "make", "-C", root, "help").Output()
 	if err != nil {
@@ -144,8 +146,8 @@ func targets(t *testing.T) (all []command) {
 	return all
 }
 
-// TestDocumentedCommandsSucceed runs each command that the documentation shows, once: those of a page one
-// after the other, as a reader does, and pages beside each other.
+// This test runs each documented command once. Commands on the same page run in order, and pages
+// run in parallel.
 func TestDocumentedCommandsSucceed(t *testing.T) {
 	r := newRunner(t)
 	r.startCluster(t)
@@ -185,17 +187,16 @@ func TestDocumentedCommandsSucceed(t *testing.T) {
 	}
 	for i := range sizes {
 		if !needed[&sizes[i]] {
-			t.Errorf("nothing shows %s any more: take it out of sizes_test.go", sizes[i].of)
+			t.Errorf("the documentation no longer shows %s: remove its entry from sizes_test.go", sizes[i].of)
 		}
 	}
 }
 
-// TestUnknownAndFailingCommandsAreDetected: what a page must not show is found.
 func TestUnknownAndFailingCommandsAreDetected(t *testing.T) {
 	r := newRunner(t)
 	for line, want := range map[string]string{
-		"raftdv-lab bench rafft":                "nothing runs raftdv-lab bench rafft: add its smallest size to sizes_test.go",
-		"make stork":                            "nothing runs make stork",
+		"raftdv-lab bench rafft":                "no test runs raftdv-lab bench rafft: add an entry to sizes_test.go",
+		"make stork":                            "no test runs make stork",
 		"raftdv-lab bench raft --pears=2":       "unknown flag: --pears",
 		"raftdv-lab storm nobody.yaml --schema": "exit status 1",
 		"make install BIN=$other":               "exit status 2",

@@ -12,15 +12,17 @@ var (
 	word          = regexp.MustCompile(`(?:'[^']*'|"[^"]*"|[^\s'"])+`)
 	quoted        = regexp.MustCompile(`'([^']*)'|"([^"]*)"`)
 	commandPrefix = regexp.MustCompile(`^(\$|sudo|[A-Z_]+=.*)$`)
-	ours          = regexp.MustCompile(`^(bin/)?(make|raftdv|raftdv-lab|go (test|run)) .`) // a name alone is no command
+	// a name without arguments is a mention, not a command
+	ours = regexp.MustCompile(`^(bin/)?(make|raftdv|raftdv-lab|go (test|run)) .`)
 )
 
-// A command is what a reader types: the words of make, raftdv, go test or go run.
+// A command holds the words of a make, raftdv, raftdv-lab, go test or go run command line.
 type command []string
 
 func (c command) String() string { return strings.Join(c, " ") }
 
-// extractCommands returns the commands of a page: lines of code, then code in the text.
+// extractCommands returns the commands in a Markdown page, first from code blocks and then from
+// inline code.
 func extractCommands(page string) (all []command) {
 	var code []string
 	var text strings.Builder
@@ -46,7 +48,7 @@ func extractCommands(page string) (all []command) {
 	return all
 }
 
-// parse returns the command of a line, nil if it has none of ours.
+// parse returns the command on a line, or nil if the line has no command that this package tests.
 func parse(line string) (c command) {
 	for _, w := range word.FindAllString(line, -1) {
 		if strings.HasPrefix(w, "#") {

@@ -7,24 +7,25 @@ import (
 	"testing"
 )
 
-// A size says how a command runs on its smallest size.
+// A size describes how to run a command with the smallest possible workload.
 type size struct {
-	// of are words that the command has, in this order. The first size that fits counts.
+	// of holds the words that a command must contain, in this order. The first matching size
+	// applies.
 	of string
-	// add is put to its words: name=value takes the place of what it has, name?=value
-	// does not, name+=value joins it (make alone). Of $root, $work, $other and the flags
-	// of a cluster that runs the values are put in.
+	// add holds extra arguments. name=value overrides the command's own value, name?=value supplies
+	// a default, and name+=value appends to a make variable. $root, $work, $other and the
+	// connection flags of the test cluster are expanded.
 	add string
-	// until is what a command says that goes on until Ctrl-C.
+	// until is the output after which to interrupt a command that runs until Ctrl-C.
 	until string
-	// long is for what takes longer than a change should wait for, root for what needs
-	// root besides.
+	// long marks a command that is too slow for make test. root marks one that also needs root.
 	long, root bool
-	// by is the target that runs it already, in .ci/run or make test-long.
+	// by is a command in .ci/run or a workflow that covers this one. If it is set, the test does
+	// not run the command.
 	by string
 }
 
-// clientFlags are the flags of commands that ask members.
+// clientFlags connect a command to the test cluster.
 const clientFlags = "--endpoints=$endpoints --cacert=$cacert --cert=$cert --key=$key"
 
 var sizes = []size{
@@ -67,30 +68,31 @@ var sizes = []size{
 
 	{of: "raftdv doctor --require=verbs", add: "--require=stream"},
 	{of: "raftdv doctor"},
-	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv-verbs --load=1s --stock=", until: "stays up until", long: true}, // also without libibverbs
+	{of: "raftdv-lab demo --binary=/usr/local/bin/etcd-dv-verbs", add: "--binary=bin/etcd-dv-verbs --load=1s --stock=", until: "stays up until", long: true}, // works without libibverbs too
 	{of: "raftdv-lab demo --stay", add: "--load=1s --stock=", until: "stays up until"},
 	{of: "raftdv status --watch", add: clientFlags, until: "liveness"},
 	{of: "raftdv status", add: clientFlags},
 	{of: "raftdv dashboard", add: clientFlags + " --listen=127.0.0.1:0", until: "until Ctrl-C"},
 	{of: "raftdv-lab attack --members=3", by: "raftdv-lab attack --members=3"},
 	{of: "raftdv-lab attack", add: "--stock="},
-	{of: "raftdv sidecar", add: "--help"}, // internal/sidecar runs observers
+	{of: "raftdv sidecar", add: "--help"}, // integration/sidecar runs real sidecars
 	{of: "raftdv-lab jepsen serve", add: "--port=0", until: "until Ctrl-C", root: true},
 	{of: "raftdv-lab jepsen check", root: true},
 	{of: "raftdv-lab jepsen replay", root: true},
 	{of: "raftdv-lab jepsen --assert", by: "raftdv-lab jepsen --assert"},
 	{of: "raftdv-lab jepsen --test-count=3", by: "raftdv-lab jepsen --test-count=3"},
 	{of: "raftdv-lab jepsen", add: "--workload=register --nemesis-interval=0.5 --time-limit=2", root: true},
-	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"}, // of raftdv-lab attack
+	{of: "raftdv evidence verify", add: "--cacert?=kept/two-logs/ca.pem --members?=kept/two-logs/members.json kept/two-logs/liar.evidence"}, // written by raftdv-lab attack
 	{of: "raftdv evidence", add: clientFlags},
 	{of: "raftdv elections", add: clientFlags},
-	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"}, // of make sim
+	{of: "raftdv-lab sim --summary", add: "--results=sim.jsonl"}, // written by raftdv-lab sim
 	{of: "raftdv-lab sim", add: "--seeds=1 --members=3"},
 	{of: "raftdv-lab storm --schema"},
 	{of: "raftdv-lab storm --explain"},
 	{of: "raftdv-lab storm --dry-run"},
 	{of: "raftdv-lab storm replay"},
-	{of: "raftdv-lab storm", add: "docs/examples/three-rounds.yaml --shard=712/2000"}, // has the trial that is replayed
+	// this shard contains the trial that the page replays
+	{of: "raftdv-lab storm", add: "docs/examples/three-rounds.yaml --shard=712/2000"},
 
 	{of: "raftdv-lab bench transport", add: "--members=2 --pairs=1 --duration=100ms --scheme?=http"},
 	{of: "raftdv-lab bench raft", add: "--members=3 --pairs=1 --duration=500ms --in-flight=1"},
@@ -101,7 +103,7 @@ var sizes = []size{
 	{of: "raftdv-lab bench failover --sidecar", add: "--fault=kill --trials=1", long: true},
 	{of: "raftdv-lab bench quiet", add: "--duration=2s", root: true},
 	{of: "raftdv-lab bench attack", add: "--duration=2s --trials=1", long: true},
-	{of: "raftdv-lab bench failover --svg=plots", add: "--members=3 --trials=1 --deadline=2s", root: true}, // all faults
+	{of: "raftdv-lab bench failover --svg=plots", add: "--members=3 --trials=1 --deadline=2s", root: true}, // with all faults
 	{of: "raftdv-lab bench failover", add: "--members=3 --trials=1 --deadline=2s --fault?=kill", root: true},
 	{of: "raftdv-lab bench partition", add: "--scenario?=followers --trials=1 --duration=2s", root: true},
 	{of: "raftdv-lab bench links", add: "--links=rate-10 --pairs=1 --duration=5s --assert=false --results=", root: true},
@@ -109,7 +111,7 @@ var sizes = []size{
 	{of: "raftdv-lab bench messages", add: "--members=3 --writers=1 --trials=1 --duration=1s", root: true},
 }
 
-// sizeOf returns the size of a command, nil if nobody said it.
+// sizeOf returns the first size that matches c, or nil if there is none.
 func sizeOf(c command) *size {
 	for i := range sizes {
 		if c.contains(strings.Fields(sizes[i].of)) {
@@ -119,8 +121,8 @@ func sizeOf(c command) *size {
 	return nil
 }
 
-// has reports whether c begins with the program and the first word of want, and has the
-// others in their order.
+// contains reports whether c begins with the first two words of want and contains the remaining
+// words in order.
 func (c command) contains(want []string) bool {
 	if len(c) < 2 || !slices.Equal(c[:2], want[:2]) {
 		return false
@@ -136,7 +138,7 @@ func (c command) contains(want []string) bool {
 
 var added = regexp.MustCompile(`^([^=?+]+)([?+]?)=`)
 
-// with returns the command with what a size adds.
+// with returns a copy of c with the arguments of size.add applied.
 func (c command) with(add string) command {
 	c = slices.Clone(c)
 	for a := range strings.FieldsSeq(add) {

@@ -16,20 +16,21 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// lifetime bounds how long a container runs, in seconds, should nobody stop it.
+// lifetime is the number of seconds after which podman kills a container that the test did not
+// stop.
 const lifetime = "900"
 
 // A Container is a running container on a host.
 type Container struct {
 	ProcessSpec
 	Host *Host
-	// Status are the arguments that raftdv status needs to reach the member.
+	// Status holds the arguments that raftdv status needs to reach the member.
 	Status []string
 	engine *Engine
 	id     string
 }
 
-// Run starts image on a host with what s says. args go to podman.
+// Run starts image on a host as s specifies. It passes args to podman run.
 func (e *Engine) Run(ctx context.Context, image string, h *Host, s ProcessSpec, args ...string) (*Container, error) {
 	all := []string{"run", "--detach", "--pull", "never", "--timeout", lifetime, "--network", "ns:" + h.NetPath()}
 	for _, v := range s.Env {
@@ -43,12 +44,12 @@ func (e *Engine) Run(ctx context.Context, image string, h *Host, s ProcessSpec, 
 	return &Container{ProcessSpec: s, Host: h, engine: e, id: id}, nil
 }
 
-// Exec runs a command in the container and returns what it prints.
+// Exec runs a command in the container and returns its output.
 func (c *Container) Exec(ctx context.Context, args ...string) (string, error) {
 	return c.engine.podman(ctx, append([]string{"exec", c.id}, args...)...)
 }
 
-// Logs is what the container said, as far as an error has room for it.
+// Logs returns the end of the container's log, for use in error messages.
 func (c *Container) Logs(ctx context.Context) string {
 	out, err := c.engine.podmanCommand(ctx, "logs", c.id).CombinedOutput()
 	if err != nil {
@@ -57,7 +58,7 @@ func (c *Container) Logs(ctx context.Context) string {
 	return tail(string(out))
 }
 
-// State is what raftdv status in the container says of the member there.
+// State returns the member's state, as reported by raftdv status inside the container.
 func (c *Container) State(ctx context.Context) (raftdv.State, error) {
 	text, err := c.Exec(ctx, append([]string{"raftdv", "status", "--json"}, c.Status...)...)
 	if err != nil {
@@ -70,13 +71,12 @@ func (c *Container) State(ctx context.Context) (raftdv.State, error) {
 		return raftdv.State{}, err
 	}
 	if len(all) != 1 || len(all[0].Members) != 1 {
-		return raftdv.State{}, fmt.Errorf("%s: status of no member: %s", c.Name, text)
+		return raftdv.State{}, fmt.Errorf("%s: want the status of exactly one member, got %s", c.Name, text)
 	}
 	return all[0].Members[0], nil
 }
 
-// Stop ends the container as an operator would and returns its exit code. It is
-// killed after grace seconds.
+// Stop sends SIGTERM to the container, kills it after grace seconds, and returns its exit code.
 func (c *Container) Stop(ctx context.Context, grace int) (code int, err error) {
 	if _, err := c.engine.podman(ctx, "stop", "--time", strconv.Itoa(grace), c.id); err != nil {
 		return 0, err
@@ -84,7 +84,7 @@ func (c *Container) Stop(ctx context.Context, grace int) (code int, err error) {
 	return c.Wait(ctx)
 }
 
-// Wait returns the exit code of the container when it has ended.
+// Wait waits for the container to exit and returns its exit code.
 func (c *Container) Wait(ctx context.Context) (code int, err error) {
 	text, err := c.engine.podman(ctx, "wait", c.id)
 	if err != nil {
@@ -93,7 +93,7 @@ func (c *Container) Wait(ctx context.Context) (code int, err error) {
 	return strconv.Atoi(text)
 }
 
-// Clear removes all containers, whatever they do, and all images.
+// Clear removes all containers, even running ones, and all images.
 func (e *Engine) Clear(ctx context.Context) error {
 	_, err := e.podman(ctx, "rm", "--all", "--force", "--time", "0")
 	_, err2 := e.podman(ctx, "rmi", "--all", "--force")
@@ -110,7 +110,7 @@ func (h *Host) Dial(ctx context.Context, network, addr string) (conn net.Conn, e
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // and never unlock: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so that the thread exits with the goroutine
 		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err == nil {
 			conn, err = new(net.Dialer).DialContext(ctx, network, addr)
 		}
@@ -119,7 +119,7 @@ func (h *Host) Dial(ctx context.Context, network, addr string) (conn net.Conn, e
 	return conn, err
 }
 
-// Firewall loads a ruleset of nft into the host, in place of what was there.
+// Firewall replaces the host's nftables ruleset.
 func (h *Host) Firewall(ctx context.Context, ruleset string) error {
 	cmd := h.Command(ctx, "nft", "-f", "-")
 	cmd.Stdin = strings.NewReader("flush ruleset\n" + ruleset)

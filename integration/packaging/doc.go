@@ -1,14 +1,12 @@
-// Package packaging checks what people install: the image, make install, the
-// units and manifests of docs/examples, and what docs/install.md and
-// docs/operations.md say.
+// Package packaging tests what users install: the container image, the release archives, make
+// install, the systemd units and manifests in docs/examples, and the documentation's references to
+// flags, targets and error messages.
 //
-// A checker here is a function from files to their faults; the tests run each
-// of them on the repository, and on files that break it. Settings are checked
-// with the flags that etcd-dv registers, so that a renamed one is found in the
-// examples.
+// The tests run each checker on the repository's files and on deliberately broken copies. Example
+// settings are parsed with the flags that etcd-dv registers, so renaming a flag fails the test
+// until the examples follow.
 //
-// make package-test also builds the image from the Dockerfile and runs clusters
-// in it, as docs/examples say, in network namespaces of its own. It needs root,
-// buildah, podman and crun, no registry and no other service. For the image with
-// RDMA it needs debootstrap and a mirror of Debian besides.
+// "make package-test" also builds the image from the Dockerfile and runs the example deployments in
+// private network namespaces. It needs root, buildah, podman and crun, but no image registry. The
+// RDMA image also needs debootstrap and a Debian mirror, and the release archives need goreleaser.
 package packaging

@@ -15,7 +15,7 @@ const operations = root + "/docs/operations.md"
 
 var nftBlock = regexp.MustCompile("(?s)```nft\n(.*?)```")
 
-// documentedFirewall is the ruleset that docs/operations.md shows.
+// documentedFirewall returns the nftables ruleset from the operations guide.
 func documentedFirewall(t *testing.T) string {
 	t.Helper()
 	page, err := os.ReadFile(operations)
@@ -24,13 +24,13 @@ func documentedFirewall(t *testing.T) string {
 	}
 	m := nftBlock.FindStringSubmatch(string(page))
 	if m == nil {
-		t.Fatalf("%s shows no ruleset", operations)
+		t.Fatalf("%s contains no nft code block", operations)
 	}
 	return m[1]
 }
 
-// explained reports whether page has a heading for a message, with gaps where
-// the message has what differs from time to time.
+// explained reports whether page has a heading that matches message. A placeholder in the heading
+// matches any text.
 func explained(page, message string) bool {
 	for _, m := range Messages(page) {
 		parts := strings.Split(m, placeholder)
@@ -46,7 +46,6 @@ func explained(page, message string) bool {
 
 var messageDirs = []string{"raftdv", "fabric", "cmd", "internal/adminclient", "internal/doctor", "internal/durable"}
 
-// Every message that docs/operations.md explains is one that the code says.
 func TestDocumentedMessagesExistInCode(t *testing.T) {
 	page, err := os.ReadFile(operations)
 	if err != nil {
@@ -58,14 +57,13 @@ func TestDocumentedMessagesExistInCode(t *testing.T) {
 	}
 	messages := Messages(string(page))
 	if len(messages) < 20 {
-		t.Errorf("%d messages: some are gone", len(messages))
+		t.Errorf("found only %d documented messages, want at least 20", len(messages))
 	}
 	for _, f := range CheckMessages(messages, texts) {
 		t.Error(f)
 	}
 }
 
-// What CheckMessages must find, and what it must let pass.
 func TestCheckMessagesDetectsUnknownMessages(t *testing.T) {
 	dir := t.TempDir()
 	write := func(name, text string) {
@@ -85,9 +83,9 @@ func TestCheckMessagesDetectsUnknownMessages(t *testing.T) {
 		"answer of …: not understood":      true,
 		"… from … for …: a firewall?":      false,
 		"said by a test alone":             false,
-		"it broke from … for …: firewall?": true, // a text fills the gap
+		"it broke from … for …: firewall?": true, // another string constant fills the placeholder
 		"it from … for …: firewall?":       false,
-		"… … …":                            false, // says nothing
+		"… … …":                            false, // too short to identify a message
 		"the first half and the second.":   false,
 		"a message that was never in code": false,
 	} {
@@ -98,14 +96,15 @@ func TestCheckMessagesDetectsUnknownMessages(t *testing.T) {
 	}
 	page := "# Title\n\n### `… from …: a heading`\n\n`a code line`\n\n## `code` and words\n"
 	if got := Messages(page); len(got) != 1 || got[0] != "… from …: a heading" {
-		t.Errorf("messages of the page: %q", got)
+		t.Errorf("Messages() = %q, want only the heading that consists of code", got)
 	}
 	if !explained(page, "no answer from 10.0.0.1: a heading") || explained(page, "no answer") {
-		t.Error("explained is wrong")
+		t.Error("explained must accept the full message and reject a prefix of it")
 	}
 }
 
-// serviceLinkVar is a variable that the pages show as one that nobody means.
+// serviceLinkVar is the documentation's example of a variable that Kubernetes sets by accident and
+// etcd-dv does not know.
 const serviceLinkVar = "ETCD_DV_PORT"
 
 func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
@@ -123,7 +122,7 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 		}
 	}
 	if err := newFlagTable().checkVariable(Var{Name: serviceLinkVar, Value: "tcp://10.0.0.1:2379"}); err == nil {
-		t.Errorf("%s means something now: docs/operations.md says that it does not", serviceLinkVar)
+		t.Errorf("%s is now a valid variable, but the documentation uses it as an example of an unknown one", serviceLinkVar)
 	}
 }
 
@@ -156,8 +155,8 @@ func TestCheckPageDetectsStaleReferences(t *testing.T) {
 	}
 }
 
-// What docs/install.md shows of raftdv doctor, and docs/rdma.md of machines with
-// RDMA, is what doctor asks: its names, and its questions.
+// The sample output of raftdv doctor in the documentation must list every fabric and every probe,
+// with its current description.
 func TestDocumentedDoctorOutputIsCurrent(t *testing.T) {
 	page, err := os.ReadFile(root + "/docs/install.md")
 	more, err2 := os.ReadFile(root + "/docs/rdma.md")
@@ -168,12 +167,12 @@ func TestDocumentedDoctorOutputIsCurrent(t *testing.T) {
 	r := doctor.Run(t.Context())
 	for _, v := range r.Verdicts {
 		if !regexp.MustCompile(`(?m)^ *` + v.Fabric + ` `).Match(page) {
-			t.Errorf("docs/install.md does not show %s: put doctor's new output there", v.Fabric)
+			t.Errorf("the documented doctor output lacks fabric %s: paste the current output", v.Fabric)
 		}
 	}
 	for _, f := range r.Findings {
 		if !regexp.MustCompile(`(?m)^ +` + f.Name + ` +\w+ +` + regexp.QuoteMeta(f.About)).MatchString(string(page)) {
-			t.Errorf("docs/install.md does not show %s, %q: put doctor's new output there", f.Name, f.About)
+			t.Errorf("the documented doctor output lacks probe %s, %q: paste the current output", f.Name, f.About)
 		}
 	}
 }

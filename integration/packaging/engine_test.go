@@ -15,23 +15,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An Engine builds images and runs containers with a storage of its own, which
-// is a folder. Of the machine's own nothing is used; what stays there are empty
-// folders of podman and crun below /run, and buildah's index of layers in
-// /var/lib/containers/cache.
+// An Engine builds images and runs containers in a private storage directory, without using the
+// machine's images or containers. It leaves behind only empty podman and crun directories under
+// /run, and buildah's layer index in /var/lib/containers/cache.
 type Engine struct {
 	dir    string
 	env    []string
-	inside *Namespace // where podman runs
+	inside *Namespace // the namespace in which podman runs
 }
 
-// NewEngine uses dir, which must exist and have room for a few hundred
-// megabytes. podman is run inside of a namespace, buildah outside.
+// NewEngine returns an engine that stores its data in dir, which must exist and have a few hundred
+// megabytes free. podman runs in the namespace inside, and buildah runs outside it.
 func NewEngine(dir string, inside *Namespace) (*Engine, error) {
 	e := &Engine{dir: dir, inside: inside}
 	files := map[string]string{
 		"storage.conf": fmt.Sprintf("[storage]\ndriver = \"vfs\"\ngraphroot = %q\nrunroot = %q\n", e.path("root"), e.path("run")),
-		// Locks in files: shared memory would outlive the folder.
+		// Use file locks, because shared memory locks would outlive the directory.
 		"containers.conf": fmt.Sprintf(`[engine]
 cgroup_manager = "cgroupfs"
 events_logger = "file"
@@ -62,8 +61,8 @@ default_ulimits = [%s]
 
 func (e *Engine) path(name string) string { return filepath.Join(e.dir, name) }
 
-// maxUlimit is what containers get of the limits that podman would set to more
-// than this process may.
+// maxUlimit caps the containers' resource limits, because podman's defaults may exceed what this
+// process is allowed to set.
 const maxUlimit = 4096
 
 func ulimits() string {
@@ -89,8 +88,8 @@ func (e *Engine) podman(ctx context.Context, args ...string) (string, error) {
 	return e.run(e.podmanCommand(ctx, args...))
 }
 
-// podmanCommand has podman's settings, which buildah does not understand in the
-// same way.
+// podmanCommand returns a podman command that uses containers.conf. buildah does not get that file,
+// because it interprets the settings differently.
 func (e *Engine) podmanCommand(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := e.inside.Command(ctx, append([]string{"podman"}, args...)...)
 	cmd.Env = append(slices.Clone(e.env), "CONTAINERS_CONF="+e.path("containers.conf"))
@@ -106,17 +105,17 @@ func (e *Engine) run(cmd *exec.Cmd) (string, error) {
 	return strings.TrimSpace(stdout.String()), nil
 }
 
-// maxTail is how much of a program's output goes into an error.
+// maxTail is the number of bytes of a command's output that an error includes.
 const maxTail = 4 << 10
 
 func tail(text string) string { return text[max(0, len(text)-maxTail):] }
 
-// goBase is the name of the image that stands in for GO_IMAGE.
+// goBase is the name of the local image that replaces GO_IMAGE.
 const goBase = "localhost/raftdv-test-go"
 
-// GoBase makes an image that has nothing but links and empty folders, and
-// returns the volumes that give it this machine's Go, its tools and its caches.
-// With debian the tools are the image's own, which is made from Debian's packages.
+// GoBase builds an image that contains only symbolic links and empty directories, and returns the
+// volumes that mount this machine's Go installation, tools and caches into it. If debian is true,
+// the image is instead built from Debian packages and contains its own tools.
 func (e *Engine) GoBase(ctx context.Context, debian bool) (volumes []string, err error) {
 	dirs, err := goEnv(ctx, "GOROOT", "GOMODCACHE", "GOCACHE")
 	if err != nil {
@@ -127,7 +126,8 @@ func (e *Engine) GoBase(ctx context.Context, debian bool) (volumes []string, err
 	if debian {
 		_, err = e.run(exec.CommandContext(ctx, "debootstrap", "--variant=minbase", "--include=ca-certificates,gcc,git,libc6-dev,make", "bookworm", rootfs))
 	} else {
-		volumes = append(volumes, "/usr:/usr:ro", "/etc/alternatives:/etc/alternatives:ro") // links of awk and others
+		// awk and other commands are links into /etc/alternatives
+		volumes = append(volumes, "/usr:/usr:ro", "/etc/alternatives:/etc/alternatives:ro")
 		err = layOutBase(rootfs)
 	}
 	if err != nil {
@@ -168,12 +168,13 @@ func goEnv(ctx context.Context, names ...string) ([]string, error) {
 	out, err := exec.CommandContext(ctx, "go", append([]string{"env"}, names...)...).Output()
 	values := strings.Split(strings.TrimSpace(string(out)), "\n")
 	if err == nil && len(values) != len(names) {
-		err = fmt.Errorf("go env %v says %q", names, out)
+		err = fmt.Errorf("go env %v printed %q, want one line per variable", names, out)
 	}
 	return values, err
 }
 
-// Build makes image from the Dockerfile in context, on goBase. args go to buildah.
+// Build builds image from the Dockerfile in the directory context, on top of goBase. It passes args
+// to buildah.
 func (e *Engine) Build(ctx context.Context, context, image string, volumes []string, args ...string) error {
 	proxy, err := goEnv(ctx, "GOPROXY")
 	if err != nil {
@@ -187,7 +188,7 @@ func (e *Engine) Build(ctx context.Context, context, image string, volumes []str
 	return err
 }
 
-// An ImageConfig is what a container of an image is started with.
+// An ImageConfig holds the defaults with which an image's containers start.
 type ImageConfig struct {
 	ExposedPorts map[string]struct{}
 	Env          []string
@@ -212,7 +213,7 @@ func (e *Engine) Inspect(ctx context.Context, image string) (c ImageConfig, err 
 	return all.OCIv1.Config, err
 }
 
-// Mounted calls f with a folder that holds what image holds.
+// Mounted mounts the file system of image and calls f with the mount point.
 func (e *Engine) Mounted(ctx context.Context, image string, f func(dir string) error) error {
 	container, err := e.buildah(ctx, "from", "--pull-never", image)
 	if err != nil {

@@ -31,10 +31,10 @@ func TestMain(m *testing.M) {
 	}))
 }
 
-// scratch is a folder for what all tests of a run share.
+// scratch is a temporary directory that all tests share.
 var scratch string
 
-// built is the checker of manifests, made once per run.
+// built caches the manifest checker, which is built once per run.
 var built struct {
 	once sync.Once
 	path string
@@ -46,7 +46,7 @@ func checker(t *testing.T) string {
 	built.once.Do(func() { built.path, built.err = BuildManifests(t.Context(), root, scratch) })
 	err := built.err
 	if none, ok := errors.AsType[*NoModulesError](err); ok {
-		testenv.SkipOrFail(t, "Kubernetes and compose files are not checked: "+none.Error(), testenv.Modules())
+		testenv.SkipOrFail(t, "cannot check Kubernetes and compose files: "+none.Error(), testenv.Modules())
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -54,10 +54,11 @@ func checker(t *testing.T) string {
 	return built.path
 }
 
-// composeEnv is what member.yaml asks for.
+// composeEnv holds the variables that member.yaml requires.
 var composeEnv = []string{"HOST=10.0.0.11", "NAME=m1", "CLUSTER=m1=https://10.0.0.11:2380,m2=https://10.0.0.12:2380,m3=https://10.0.0.13:2380"}
 
-// readExample reads one file of docs/examples, and fails for one that nobody checks.
+// readExample parses one file in docs/examples. It returns an error for a file that no checker
+// handles.
 func readExample(t *testing.T, file string) ([]ProcessSpec, error) {
 	t.Helper()
 	switch kind := filepath.Base(filepath.Dir(file)); {
@@ -67,7 +68,7 @@ func readExample(t *testing.T, file string) ([]ProcessSpec, error) {
 			resolveFieldRefs(all[i].Env)
 		}
 		return all, err
-	case kind == "storm" && filepath.Ext(file) == ".yaml": // cmd/raftdv runs what it starts
+	case kind == "storm" && filepath.Ext(file) == ".yaml": // the tests of raftdv-lab run these commands
 		_, err := ReadManifest(t.Context(), checker(t), "kubernetes", file)
 		return nil, err
 	case kind == "storm":
@@ -82,10 +83,10 @@ func readExample(t *testing.T, file string) ([]ProcessSpec, error) {
 		s, err := ReadUnit(file)
 		return []ProcessSpec{s}, err
 	}
-	return nil, fmt.Errorf("%s: nothing checks files of this folder: teach starts", file)
+	return nil, fmt.Errorf("%s: no checker for files in this directory: add one to readExample", file)
 }
 
-// resolveFieldRefs gives variables what Kubernetes would.
+// resolveFieldRefs sets the variables that Kubernetes would fill from pod metadata.
 func resolveFieldRefs(env []Var) {
 	for i, v := range env {
 		switch v.Field {
@@ -102,15 +103,14 @@ func checkExample(t *testing.T, file string) error {
 	all, err := readExample(t, file)
 	errs := []error{err}
 	for _, s := range all {
-		if len(s.Command) == 0 || filepath.Base(s.Command[0]) != "raftdv" { // cmd/raftdv looks at its own flags
+		// the tests of cmd/raftdv check its flags
+		if len(s.Command) == 0 || filepath.Base(s.Command[0]) != "raftdv" {
 			errs = append(errs, CheckProcessSpec(s))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// Every example is understood by those who will read it, down to the values of
-// its settings.
 func TestExampleConfigurationsAreValid(t *testing.T) {
 	seen := 0
 	for _, folder := range []string{"compose", "kubernetes", "storm", "systemd"} {
@@ -131,11 +131,10 @@ func TestExampleConfigurationsAreValid(t *testing.T) {
 		}
 	}
 	if seen < 10 {
-		t.Errorf("%d examples: some are gone", seen)
+		t.Errorf("found only %d examples, want at least 10", seen)
 	}
 }
 
-// What must be found in an example that has a fault.
 func TestInvalidExamplesAreRejected(t *testing.T) {
 	const (
 		set     = "kubernetes/statefulset.yaml"
@@ -150,48 +149,48 @@ func TestInvalidExamplesAreRejected(t *testing.T) {
 		array   = "storm/array.sbatch"
 	)
 	for name, c := range map[string]struct{ file, old, new, want string }{
-		"misspelt field":           {set, "podManagementPolicy", "podManagmentPolicy", `unknown field "spec.podManagmentPolicy"`},
-		"misspelt field of a pod":  {pod, "hostNetwork", "hostNetwrok", `unknown field "spec.hostNetwrok"`},
-		"field twice":              {set, "  replicas: 3\n", "  replicas: 3\n  replicas: 5\n", `"replicas" already set`},
-		"unknown kind":             {set, "kind: PodDisruptionBudget", "kind: PodDisruptionBudge", "no kind \"PodDisruptionBudge\""},
-		"other type":               {set, "replicas: 3", `replicas: "three"`, "cannot unmarshal"},
-		"probe of no port":         {set, "port: metrics}\n            periodSeconds: 5", "port: metric}\n            periodSeconds: 5", "the startup probe asks port metric"},
-		"no such volume":           {set, "{name: data, mountPath", "{name: dat, mountPath", "mounts volume dat"},
-		"budget of nobody":         {set, "  maxUnavailable: 1\n  selector:\n    matchLabels: {app: etcd-dv}", "  maxUnavailable: 1\n  selector:\n    matchLabels: {app: etcd}", "PodDisruptionBudget etcd selects"},
-		"no headless service":      {set, "serviceName: etcd-peers", "serviceName: etcd-peer", `there is no Service "etcd-peer"`},
-		"service that waits":       {set, "publishNotReadyAddresses: true", "publishNotReadyAddresses: false", "must be headless and publish"},
-		"port without udp":         {set, "containerPort: 2380, protocol: UDP", "containerPort: 2380, protocol: TCP", "no container has port peer-udp/UDP"},
-		"service links":            {set, "enableServiceLinks: false", "enableServiceLinks: true", "becomes variables ETCD_*"},
-		"renamed variable":         {set, "ETCD_DV_MODE", "ETCD_DV_MOOD", "ETCD_DV_MOOD belongs to no flag"},
-		"renamed variable of etcd": {set, "ETCD_DATA_DIR", "ETCD_DATA_FOLDER", "ETCD_DATA_FOLDER belongs to no flag"},
-		"no such fabric":           {set, "value: udp,stream", "value: udp,strean", `"strean" is unknown`},
-		"no such variable before":  {set, "$(POD_NAMESPACE).svc:2379", "$(POD_SPACE).svc:2379", "no variable POD_SPACE before it"},
-		"not in its own list":      {set, "etcd-0=http://etcd-0.etcd-peers", "etcd-0=http://etcd-0.etcd-peer", "lacks etcd-0=http://etcd-0.etcd-peers.ns.svc:2380"},
-		"renamed flag":             {pod, "--watch-progress-notify-interval", "--watch-progress-interval", "flag provided but not defined: -watch-progress-interval"},
-		"no such gate":             {pod, "InitialCorruptCheck=true", "InitialCorruptChek=true", "InitialCorruptChek"},
-		"other program":            {pod, "- etcd\n", "- etcd-vd\n", `"etcd-vd" starts none of`},
-		"misspelt key":             {compose, "healthcheck:", "healtcheck:", "healtcheck"},
-		"no volume":                {compose, `volumes: ["etcd2:/var/lib/etcd"]`, "", "service etcd2: no volume at /var/lib/etcd"},
-		"volume of nobody":         {compose, "  etcd3: {}\n", "", "undefined volume etcd3"},
-		"shell that is not there":  {compose, `["CMD", "etcdctl", "endpoint", "health"]`, `["CMD-SHELL", "etcdctl endpoint health"]`, "no health check by CMD"},
-		"variable of compose":      {compose, "ETCD_DV_FABRICS", "ETCD_DV_FABRIC", "ETCD_DV_FABRIC belongs to no flag"},
-		"mode of compose":          {compose, "ETCD_DV_MODE: auto", "ETCD_DV_MODE: automatic", `dv-mode="automatic" is unknown`},
-		"no udp":                   {member, `      - "2380:2380/udp"` + "\n", "", "publish 2380 for tcp and udp"},
-		"other udp port":           {member, "2380:2380/udp", "2381:2380/udp", "publish 2380 for tcp and udp"},
-		"variable of etcdctl":      {member, "ETCDCTL_CACERT", "ETCDCTL_CA", "ETCDCTL_CA is unknown to etcdctl"},
-		"variable of the unit":     {unit, "ETCD_DATA_DIR", "ETCD_DATADIR", "ETCD_DATADIR belongs to no flag"},
-		"variable of the file":     {def, "ETCD_PEER_KEY_FILE", "ETCD_PEER_KEYFILE", "ETCD_PEER_KEYFILE belongs to no flag"},
-		"address of the file":      {def, "ETCD_LISTEN_PEER_URLS=https://10.0.0.11:2380", "ETCD_LISTEN_PEER_URLS=10.0.0.11:2380", "ETCD_LISTEN_PEER_URLS"},
-		"variable of the drop-in":  {dropIn, "ETCD_DV_MODE=auto", "ETCD_DV_MODE=atuo", `dv-mode="atuo" is unknown`},
-		"parts that are missing":   {job, "completions: 8", "completions: 7", "some part would be missing"},
-		"parts without numbers":    {job, "completionMode: Indexed", "completionMode: NonIndexed", "needs completionMode: Indexed"},
-		"a job for ever":           {job, "restartPolicy: Never", "restartPolicy: Always", "a job has Never or OnFailure"},
-		"no such volume of a job":  {job, "{name: runs, mountPath", "{name: run, mountPath", "mounts volume run"},
-		"misspelt field of a job":  {job, "backoffLimitPerIndex", "backoffLimitPerIndx", `unknown field "spec.backoffLimitPerIndx"`},
-		"no script":                {array, "dir=${2:?", "dir=$(${2:?", "array.sbatch"},
-		"field of a patch":         {rdma, "dnsPolicy", "dnsPolice", `unknown field "spec.template.spec.dnsPolice"`},
-		"fabric of a patch":        {rdma, "value: verbs", "value: verb", `"verb" is unknown`},
-		"flag of the drop-in":      {dropIn, "etcd-dv $DAEMON_ARGS", "etcd-dv --dv-mood=auto", "flag provided but not defined: -dv-mood"},
+		"misspelt field":                       {set, "podManagementPolicy", "podManagmentPolicy", `unknown field "spec.podManagmentPolicy"`},
+		"misspelt field of a pod":              {pod, "hostNetwork", "hostNetwrok", `unknown field "spec.hostNetwrok"`},
+		"duplicate field":                      {set, "  replicas: 3\n", "  replicas: 3\n  replicas: 5\n", `"replicas" already set`},
+		"unknown kind":                         {set, "kind: PodDisruptionBudget", "kind: PodDisruptionBudge", "no kind \"PodDisruptionBudge\""},
+		"wrong value type":                     {set, "replicas: 3", `replicas: "three"`, "cannot unmarshal"},
+		"probe uses unknown port":              {set, "port: metrics}\n            periodSeconds: 5", "port: metric}\n            periodSeconds: 5", "the startup probe uses port metric"},
+		"no such volume":                       {set, "{name: data, mountPath", "{name: dat, mountPath", "mounts volume dat"},
+		"disruption budget selects no pod":     {set, "  maxUnavailable: 1\n  selector:\n    matchLabels: {app: etcd-dv}", "  maxUnavailable: 1\n  selector:\n    matchLabels: {app: etcd}", "PodDisruptionBudget etcd selects"},
+		"no headless service":                  {set, "serviceName: etcd-peers", "serviceName: etcd-peer", `there is no Service "etcd-peer"`},
+		"service omits unready pods":           {set, "publishNotReadyAddresses: true", "publishNotReadyAddresses: false", "must be headless and publish"},
+		"port without udp":                     {set, "containerPort: 2380, protocol: UDP", "containerPort: 2380, protocol: TCP", "no container has port peer-udp/UDP"},
+		"service links enabled":                {set, "enableServiceLinks: false", "enableServiceLinks: true", "would define ETCD_* variables"},
+		"renamed variable":                     {set, "ETCD_DV_MODE", "ETCD_DV_MOOD", "ETCD_DV_MOOD does not correspond to a flag"},
+		"renamed variable of etcd":             {set, "ETCD_DATA_DIR", "ETCD_DATA_FOLDER", "ETCD_DATA_FOLDER does not correspond to a flag"},
+		"no such fabric":                       {set, "value: udp,stream", "value: udp,strean", `"strean" is unknown`},
+		"reference to undefined variable":      {set, "$(POD_NAMESPACE).svc:2379", "$(POD_SPACE).svc:2379", "variable POD_SPACE is not defined earlier"},
+		"member missing from initial cluster":  {set, "etcd-0=http://etcd-0.etcd-peers", "etcd-0=http://etcd-0.etcd-peer", "lacks etcd-0=http://etcd-0.etcd-peers.ns.svc:2380"},
+		"renamed flag":                         {pod, "--watch-progress-notify-interval", "--watch-progress-interval", "flag provided but not defined: -watch-progress-interval"},
+		"unknown feature gate":                 {pod, "InitialCorruptCheck=true", "InitialCorruptChek=true", "InitialCorruptChek"},
+		"unknown command":                      {pod, "- etcd\n", "- etcd-vd\n", `"etcd-vd" is not a server command`},
+		"misspelt key":                         {compose, "healthcheck:", "healtcheck:", "healtcheck"},
+		"no volume":                            {compose, `volumes: ["etcd2:/var/lib/etcd"]`, "", "service etcd2: no volume at /var/lib/etcd"},
+		"undefined volume":                     {compose, "  etcd3: {}\n", "", "undefined volume etcd3"},
+		"health check needs a shell":           {compose, `["CMD", "etcdctl", "endpoint", "health"]`, `["CMD-SHELL", "etcdctl endpoint health"]`, "no CMD health check"},
+		"unknown variable in compose file":     {compose, "ETCD_DV_FABRICS", "ETCD_DV_FABRIC", "ETCD_DV_FABRIC does not correspond to a flag"},
+		"unknown mode in compose file":         {compose, "ETCD_DV_MODE: auto", "ETCD_DV_MODE: automatic", `dv-mode="automatic" is unknown`},
+		"udp port not published":               {member, `      - "2380:2380/udp"` + "\n", "", "publish 2380 for tcp and udp"},
+		"udp port remapped":                    {member, "2380:2380/udp", "2381:2380/udp", "publish 2380 for tcp and udp"},
+		"unknown etcdctl variable":             {member, "ETCDCTL_CACERT", "ETCDCTL_CA", "ETCDCTL_CA is unknown to etcdctl"},
+		"unknown variable in unit":             {unit, "ETCD_DATA_DIR", "ETCD_DATADIR", "ETCD_DATADIR does not correspond to a flag"},
+		"unknown variable in environment file": {def, "ETCD_PEER_KEY_FILE", "ETCD_PEER_KEYFILE", "ETCD_PEER_KEYFILE does not correspond to a flag"},
+		"invalid URL in environment file":      {def, "ETCD_LISTEN_PEER_URLS=https://10.0.0.11:2380", "ETCD_LISTEN_PEER_URLS=10.0.0.11:2380", "ETCD_LISTEN_PEER_URLS"},
+		"unknown mode in drop-in":              {dropIn, "ETCD_DV_MODE=auto", "ETCD_DV_MODE=atuo", `dv-mode="atuo" is unknown`},
+		"fewer completions than shards":        {job, "completions: 8", "completions: 7", "needs completions: 8"},
+		"shards without indexes":               {job, "completionMode: Indexed", "completionMode: NonIndexed", "needs completionMode: Indexed"},
+		"job always restarts":                  {job, "restartPolicy: Never", "restartPolicy: Always", "want Never or OnFailure"},
+		"no such volume of a job":              {job, "{name: runs, mountPath", "{name: run, mountPath", "mounts volume run"},
+		"misspelt field of a job":              {job, "backoffLimitPerIndex", "backoffLimitPerIndx", `unknown field "spec.backoffLimitPerIndx"`},
+		"script syntax error":                  {array, "dir=${2:?", "dir=$(${2:?", "array.sbatch"},
+		"misspelt field in patch":              {rdma, "dnsPolicy", "dnsPolice", `unknown field "spec.template.spec.dnsPolice"`},
+		"unknown fabric in patch":              {rdma, "value: verbs", "value: verb", `"verb" is unknown`},
+		"unknown flag in drop-in":              {dropIn, "etcd-dv $DAEMON_ARGS", "etcd-dv --dv-mood=auto", "flag provided but not defined: -dv-mood"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := checkExample(t, mutatedExample(t, c.file, c.old, c.new))
@@ -202,7 +201,7 @@ func TestInvalidExamplesAreRejected(t *testing.T) {
 	}
 }
 
-// mutatedExample copies an example and replaces some of its text.
+// mutatedExample writes a copy of an example with old replaced, and returns the path of the copy.
 func mutatedExample(t *testing.T, file, old, replacement string) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, "docs/examples", file))
@@ -210,7 +209,7 @@ func mutatedExample(t *testing.T, file, old, replacement string) string {
 		t.Fatal(err)
 	}
 	if !strings.Contains(string(text), old) {
-		t.Fatalf("%s has no %q to break", file, old)
+		t.Fatalf("%s does not contain %q", file, old)
 	}
 	path := filepath.Join(t.TempDir(), filepath.Join("/", file))
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -222,7 +221,7 @@ func mutatedExample(t *testing.T, file, old, replacement string) string {
 	return path
 }
 
-// The table must have the flags of both, under the variables of both.
+// The table must include the flags and variables of both etcd and the transport.
 func TestFlagTableMapsVariablesToFlags(t *testing.T) {
 	table := newFlagTable()
 	for env, name := range map[string]string{"ETCD_DV_MODE": "dv-mode", "ETCD_LISTEN_PEER_URLS": "listen-peer-urls", "ETCD_CONFIG_FILE": "config-file"} {
@@ -232,7 +231,6 @@ func TestFlagTableMapsVariablesToFlags(t *testing.T) {
 	}
 }
 
-// The Dockerfile is read as Docker reads it, and ends in what etcd's image is.
 func TestDockerfileIsValidAndMatchesEtcdImage(t *testing.T) {
 	all, err := ReadManifest(t.Context(), checker(t), "dockerfile", filepath.Join(root, "Dockerfile"))
 	if err != nil {
@@ -241,11 +239,11 @@ func TestDockerfileIsValidAndMatchesEtcdImage(t *testing.T) {
 	s := all[0]
 	if s.Image != "scratch" || s.Dir != "/var/lib/etcd/" || !slices.Equal(s.Command, []string{"/usr/local/bin/etcd-dv"}) ||
 		!slices.Equal(s.Ports, []string{"2379", "2380", "2380/udp"}) || !slices.Equal(s.Env, []Var{{Name: "PATH", Value: "/usr/local/bin"}}) {
-		t.Errorf("the last stage is %+v", s)
+		t.Errorf("the last stage = %+v, want the layout of etcd's image", s)
 	}
 	for name, c := range map[string]struct{ old, new, want string }{
 		"misspelt instruction": {"EXPOSE", "EXPSE", "unknown instruction: EXPSE"},
-		"no such stage":        {"--from=build", "--from=biuld", `files are copied from "biuld"`},
+		"no such stage":        {"--from=build", "--from=biuld", `COPY --from=biuld`},
 		"no such flag":         {"COPY --from", "COPY --form", "unknown flag: --form"},
 		"casing":               {" AS build", " as build", "FromAsCasing"},
 	} {

@@ -23,16 +23,16 @@ import (
 
 const (
 	image = "localhost/raftdv-test:image"
-	// buildTimeout bounds the build of the image: all of etcd, three times.
+	// buildTimeout bounds the image build, which compiles the etcd server and both of etcd's tools.
 	buildTimeout = 18 * time.Minute
-	// waitTimeout bounds how long a cluster may take to get somewhere.
+	// waitTimeout bounds each wait for a cluster to reach a state.
 	waitTimeout  = time.Minute
 	pollInterval = 200 * time.Millisecond
-	// grace is what a member has for its end, in seconds, as in the examples.
+	// grace is a member's shutdown grace period in seconds, the same as in the examples.
 	grace = 30
 )
 
-// A rig is an engine with a network, and the image.
+// A rig is a container engine together with a network of hosts.
 type rig struct {
 	*Engine
 	hosts []*Host
@@ -43,7 +43,7 @@ func newRig(t *testing.T) *rig {
 	testenv.Require(t, append(testenv.Programs("buildah", "podman", "crun", "conmon", "unshare", "nsenter", "ip", "nft", "git", "make"), testenv.Root())...)
 	hub, hosts, err := NewHub(t.Context(), 3)
 	if err != nil {
-		testenv.SkipOrFail(t, "the image is not tested: "+err.Error(), testenv.Bridges()...)
+		testenv.SkipOrFail(t, "cannot create the test network: "+err.Error(), testenv.Bridges()...)
 	}
 	t.Cleanup(func() {
 		for _, h := range hosts {
@@ -56,7 +56,7 @@ func newRig(t *testing.T) *rig {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		// The test's own context has ended.
+		// The test's own context is already canceled during cleanup.
 		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		if err := e.Clear(ctx); err != nil {
@@ -66,8 +66,7 @@ func newRig(t *testing.T) *rig {
 	return &rig{e, hosts}
 }
 
-// TestImageRunsExampleDeployments builds the image from the Dockerfile and starts what docs/examples
-// start.
+// This test builds the image from the Dockerfile and runs each deployment in docs/examples with it.
 func TestImageRunsExampleDeployments(t *testing.T) {
 	r := newRig(t)
 	ctx, cancel := context.WithTimeout(t.Context(), buildTimeout)
@@ -89,8 +88,8 @@ func TestImageRunsExampleDeployments(t *testing.T) {
 	t.Run("static pod", func(t *testing.T) { testStaticPod(t, r) })
 }
 
-// checkout copies the work tree with its history, without what is built in it:
-// what a fresh clone has.
+// checkout returns a copy of the working tree with its git history and uncommitted changes, but
+// without build output.
 func checkout(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "dv")
@@ -99,7 +98,7 @@ func checkout(t *testing.T) string {
 	for name := range strings.SplitSeq(strings.TrimSuffix(run(t, "git", "ls-files", "-z", "-co", "--exclude-standard"), "\x00"), "\x00") {
 		info, err := os.Stat(filepath.Join(root, name))
 		if os.IsNotExist(err) {
-			continue // deleted, not yet committed
+			continue // deleted but not yet committed
 		}
 		text, err2 := os.ReadFile(filepath.Join(root, name))
 		to := filepath.Join(dir, name)
@@ -143,12 +142,11 @@ func testLayout(t *testing.T, r *rig) {
 		Env:          []string{"PATH=/usr/local/bin"}, Cmd: []string{"/usr/local/bin/etcd-dv"}, WorkingDir: "/var/lib/etcd/",
 	}
 	if !reflect.DeepEqual(got, want) {
-		t.Errorf("the image starts %+v, want %+v", got, want)
+		t.Errorf("image configuration = %+v, want %+v", got, want)
 	}
 }
 
-// testCompose runs the services of compose.yaml, each as on a host of its own,
-// with the firewall that docs/operations.md shows.
+// testCompose runs each service of compose.yaml on its own host, behind the documented firewall.
 func testCompose(t *testing.T, r *rig) {
 	services, err := ReadManifest(t.Context(), checker(t), "compose", filepath.Join(root, "docs/examples/compose/compose.yaml"))
 	if err != nil {
@@ -162,7 +160,7 @@ func testCompose(t *testing.T, r *rig) {
 	}
 	members := r.start(t, r.hosts, services, nil, nil)
 	for _, m := range members {
-		eventually(t, members, "is healthy", func(ctx context.Context) error {
+		eventually(t, members, "member is healthy", func(ctx context.Context) error {
 			_, err := m.Exec(ctx, m.Check...)
 			return err
 		})
@@ -170,13 +168,13 @@ func testCompose(t *testing.T, r *rig) {
 	writeAndRead(t, members, "one")
 	waitForRoute(t, members, "udp")
 
-	// The control: what says udp must be able to say something else.
+	// Negative control: the reported route must change when UDP is blocked.
 	blocked := members[1]
 	const first = "iif lo accept"
 	if err := blocked.Host.Firewall(t.Context(), strings.Replace(rules, first, "udp dport 2380 drop; "+first, 1)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, members, "goes by stream", func(ctx context.Context) error { return checkRoute(ctx, blocked, "stream") })
+	eventually(t, members, "route falls back to stream", func(ctx context.Context) error { return checkRoute(ctx, blocked, "stream") })
 	writeAndRead(t, members, "two")
 	checkDownReason(t, blocked, members)
 	if err := blocked.Host.Firewall(t.Context(), rules); err != nil {
@@ -194,15 +192,15 @@ func testCompose(t *testing.T, r *rig) {
 	}
 }
 
-// checkDownReason: status names the firewall as what may be wrong, with the words that
-// docs/operations.md explains.
+// checkDownReason waits until the blocked member reports that its UDP link is down, with a reason
+// that the operations guide explains.
 func checkDownReason(t *testing.T, blocked *Container, members []*Container) {
 	t.Helper()
 	page, err := os.ReadFile(operations)
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, members, "says why", func(ctx context.Context) error {
+	eventually(t, members, "status explains why udp is down", func(ctx context.Context) error {
 		s, err := blocked.State(ctx)
 		if err != nil {
 			return err
@@ -214,12 +212,12 @@ func checkDownReason(t *testing.T, blocked *Container, members []*Container) {
 				}
 			}
 		}
-		return fmt.Errorf("the page explains nothing that %s says: %+v", blocked.Name, s.Peers)
+		return fmt.Errorf("the operations guide explains none of the reasons that %s reports: %+v", blocked.Name, s.Peers)
 	})
 }
 
-// checkEtcdCompatibility: the other names and programs of etcd's image are there, and
-// etcdctl knows the variables that the examples use.
+// checkEtcdCompatibility verifies that the container has the same commands as etcd's image, and
+// that etcdctl supports the variables that the examples use.
 func (c *Container) checkEtcdCompatibility(t *testing.T) {
 	t.Helper()
 	ours, err := c.Exec(t.Context(), "etcd-dv", "--version")
@@ -245,8 +243,8 @@ func (c *Container) checkEtcdCompatibility(t *testing.T) {
 	}
 }
 
-// runDocumentedCommands runs the commands with which docs/operations.md looks at a
-// cluster. The member's folder is the only one that can be written to.
+// runDocumentedCommands runs the etcdctl commands from the operations guide in the container. Only
+// the member's data directory is writable.
 func (c *Container) runDocumentedCommands(t *testing.T) {
 	t.Helper()
 	page, err := os.ReadFile(operations)
@@ -259,7 +257,7 @@ func (c *Container) runDocumentedCommands(t *testing.T) {
 		"etcdctl snapshot save before.db":                     "Snapshot saved at before.db",
 	} {
 		if !strings.Contains(string(page), command) {
-			t.Errorf("docs/operations.md does not say %s", command)
+			t.Errorf("the operations guide no longer shows %s", command)
 		}
 		out, err := c.engine.podmanCommand(t.Context(), append([]string{"exec", c.id}, strings.Fields(command)...)...).CombinedOutput()
 		if err != nil || !strings.Contains(string(out), want) {
@@ -268,8 +266,8 @@ func (c *Container) runDocumentedCommands(t *testing.T) {
 	}
 }
 
-// testStatefulSet runs the pods of statefulset.yaml, with the rights that it
-// gives them, and asks what its probes ask.
+// testStatefulSet runs the pods of statefulset.yaml with their restricted security context, and
+// requests the URLs of their probes.
 func testStatefulSet(t *testing.T, r *rig) {
 	all, err := ReadManifest(t.Context(), checker(t), "kubernetes", filepath.Join(root, "docs/examples/kubernetes/statefulset.yaml"))
 	if err != nil || len(all) != 1 {
@@ -302,7 +300,7 @@ func testStatefulSet(t *testing.T, r *rig) {
 	stopAll(t, members)
 }
 
-// get fails unless url answers 200 in the host's network.
+// get requests url from the host's network and returns an error unless the status is 200.
 func (h *Host) get(ctx context.Context, url string) error {
 	client := &http.Client{Transport: &http.Transport{DialContext: h.Dial, DisableKeepAlives: true}}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
@@ -316,13 +314,13 @@ func (h *Host) get(ctx context.Context, url string) error {
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, maxTail))
-		return fmt.Errorf("%s answers %s: %s", url, resp.Status, text)
+		return fmt.Errorf("GET %s: %s: %s", url, resp.Status, text)
 	}
 	return nil
 }
 
-// start runs one member on each host; names are what they call each other, by
-// default their own.
+// start runs one member on each host. The members resolve each other by the given host names, or by
+// their own names if names is nil.
 func (r *rig) start(t *testing.T, on []*Host, starts []ProcessSpec, names, args []string) (members []*Container) {
 	t.Helper()
 	var hosts []string
@@ -370,7 +368,7 @@ func eventually(t *testing.T, members []*Container, what string, f func(context.
 				s, _ := m.State(context.Background())
 				t.Logf("%s: %+v", m.Name, s)
 			}
-			t.Fatalf("%s: not within %v: %v", what, waitTimeout, err)
+			t.Fatalf("waiting until %s: timed out after %v: %v", what, waitTimeout, err)
 		case <-ask.C:
 		}
 	}
@@ -388,11 +386,11 @@ func writeAndRead(t *testing.T, members []*Container, value string) {
 	}
 }
 
-// waitForRoute waits until every member reaches both others by path.
+// waitForRoute waits until every member reaches both peers over the given fabric.
 func waitForRoute(t *testing.T, members []*Container, path string) {
 	t.Helper()
 	for _, m := range members {
-		eventually(t, members, "reached by "+path, func(ctx context.Context) error { return checkRoute(ctx, m, path) })
+		eventually(t, members, "peers are reached over "+path, func(ctx context.Context) error { return checkRoute(ctx, m, path) })
 	}
 }
 
@@ -403,7 +401,7 @@ func checkRoute(ctx context.Context, m *Container, path string) error {
 	}
 	for _, p := range s.Peers {
 		if p.Route != path {
-			return fmt.Errorf("%s reaches %s by %s, want %s", m.Name, p.Member, p.Route, path)
+			return fmt.Errorf("%s reaches %s over %s, want %s", m.Name, p.Member, p.Route, path)
 		}
 	}
 	if len(s.Peers) != 2 {
@@ -412,13 +410,13 @@ func checkRoute(ctx context.Context, m *Container, path string) error {
 	return nil
 }
 
-// stopAll: SIGTERM ends every member within its grace, as the first process of
-// its container.
+// stopAll verifies that every member, running as PID 1 of its container, exits cleanly on SIGTERM
+// within the grace period.
 func stopAll(t *testing.T, members []*Container) {
 	t.Helper()
 	for _, m := range members {
 		if code, err := m.Stop(t.Context(), grace); err != nil || code != 0 {
-			t.Errorf("%s ended with %d, %v", m.Name, code, err)
+			t.Errorf("%s exited with code %d, error %v; want 0", m.Name, code, err)
 		}
 	}
 }

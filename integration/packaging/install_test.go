@@ -19,7 +19,7 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 )
 
-// startTimeout bounds how long one member may take to be ready.
+// startTimeout bounds the time that a member may take to become ready.
 const startTimeout = time.Minute
 
 func build(t *testing.T, programs ...cluster.Program) (dir string) {
@@ -45,7 +45,7 @@ func run(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-// installed lists files below dir with their permissions.
+// installed returns the files below dir and their permissions.
 func installed(t *testing.T, dir string) map[string]fs.FileMode {
 	t.Helper()
 	files := map[string]fs.FileMode{}
@@ -68,7 +68,7 @@ func installed(t *testing.T, dir string) map[string]fs.FileMode {
 func TestInstallAndUninstall(t *testing.T) {
 	built := build(t, cluster.EtcdDV, cluster.Tool)
 	for name, c := range map[string]struct {
-		files []string // that were built
+		files []string // files in the build directory
 		vars  []string
 		bin   string
 		want  map[string]fs.FileMode
@@ -85,7 +85,7 @@ func TestInstallAndUninstall(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bin, dest := t.TempDir(), filepath.Join(t.TempDir(), "a folder")
+			bin, dest := t.TempDir(), filepath.Join(t.TempDir(), "path with spaces")
 			for _, name := range c.files {
 				if strings.HasPrefix(name, "THIRD-PARTY/") {
 					run(t, "install", "-D", "-m", "644", "LICENSE", filepath.Join(bin, name))
@@ -108,22 +108,22 @@ func TestInstallAndUninstall(t *testing.T) {
 				}
 			}
 			if out := run(t, filepath.Join(dest, c.bin, "etcd-dv"), "--version"); !strings.Contains(out, "raftdv Hook: etcd server") {
-				t.Errorf("the installed program says %q", out)
+				t.Errorf("installed etcd-dv --version = %q, want the patched server", out)
 			}
 			mine := filepath.Join(dest, c.bin, "mine")
 			if err := os.WriteFile(mine, nil, 0o644); err != nil {
 				t.Fatal(err)
 			}
 			run(t, append([]string{"make", "uninstall"}, vars...)...)
-			run(t, append([]string{"make", "uninstall"}, vars...)...) // twice is no fault
+			run(t, append([]string{"make", "uninstall"}, vars...)...) // a second uninstall must succeed too
 			if got := installed(t, dest); len(got) != 1 || got[c.bin+"/mine"] != 0o644 {
-				t.Errorf("%v after make uninstall", got)
+				t.Errorf("files after make uninstall = %v, want only the unrelated one", got)
 			}
 		})
 	}
 }
 
-// checkUnitCommand: the unit starts the program where it was installed to.
+// checkUnitCommand verifies that the unit runs the binary at its installed path.
 func checkUnitCommand(t *testing.T, unit, program string) {
 	t.Helper()
 	s, err := ReadUnit(unit)
@@ -132,7 +132,6 @@ func checkUnitCommand(t *testing.T, unit, program string) {
 	}
 }
 
-// Nothing is installed when there is nothing to install.
 func TestInstallFailsWithoutBuild(t *testing.T) {
 	dest := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "make", "install", "BIN="+t.TempDir(), "DESTDIR="+dest)
@@ -146,7 +145,6 @@ func TestInstallFailsWithoutBuild(t *testing.T) {
 	}
 }
 
-// The flags that the table takes from etcd's main program are there.
 func TestServerHelpListsMainFlags(t *testing.T) {
 	bin := build(t, cluster.EtcdDV)
 	help := run(t, filepath.Join(bin, "etcd-dv"), "--help")
@@ -157,8 +155,7 @@ func TestServerHelpListsMainFlags(t *testing.T) {
 	}
 }
 
-// Type=notify of the unit: etcd-dv tells its service manager when it is ready,
-// not before.
+// The unit has Type=notify, so etcd-dv must send READY=1 to the notification socket.
 func TestServerNotifiesSystemdWhenReady(t *testing.T) {
 	bin := build(t, cluster.EtcdDV)
 	dir := t.TempDir()
@@ -174,7 +171,7 @@ func TestServerNotifiesSystemdWhenReady(t *testing.T) {
 		"--listen-peer-urls=unix://"+filepath.Join(dir, "peer"), "--listen-client-urls=unix://"+filepath.Join(dir, "client"),
 		"--advertise-client-urls=http://127.0.0.1:1", "--dv-mode=auto")
 	cmd.Dir, cmd.Env = dir, []string{"NOTIFY_SOCKET=" + socket, "ETCD_DATA_DIR=" + filepath.Join(dir, "data")}
-	runtime.LockOSThread() // the kernel reports the death of the thread that started it
+	runtime.LockOSThread() // Pdeathsig fires when the thread that started the child exits
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
@@ -188,6 +185,6 @@ func TestServerNotifiesSystemdWhenReady(t *testing.T) {
 	n, err := conn.Read(text)
 	if err != nil || !strings.Contains(string(text[:n]), "READY=1") {
 		log, _ := os.ReadFile(filepath.Join(dir, "log"))
-		t.Errorf("the service manager hears %q, %v; log:\n%s", text[:n], err, log)
+		t.Errorf("notification socket received %q, %v; want READY=1; log:\n%s", text[:n], err, log)
 	}
 }

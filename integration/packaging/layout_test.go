@@ -17,7 +17,6 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 )
 
-// The checks of the image find an image that is wrong.
 func TestImageChecksRejectBadBinaries(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.MkdirAll(filepath.Join(dir, "bin"), 0o755); err != nil {
@@ -32,21 +31,21 @@ func TestImageChecksRejectBadBinaries(t *testing.T) {
 	}
 	lines, err := Layout(dir)
 	if want := []string{"drwxr-xr-x /bin", "Lrwxrwxrwx /bin/test -> " + self}; err != nil || !slices.Equal(lines, want) {
-		t.Errorf("%q, %v, want %q", lines, err, want)
+		t.Errorf("Layout() = %q, %v, want %q", lines, err, want)
 	}
 	if err := CheckPrograms(filepath.Join(dir, "bin")); err == nil {
-		t.Error("a test program, built with the paths of this machine, passes")
+		t.Error("CheckPrograms accepted a test binary built without -trimpath")
 	}
 	if err := os.WriteFile(filepath.Join(dir, "bin", "text"), bytes.Repeat([]byte("x"), 64), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	if err := CheckPrograms(filepath.Join(dir, "bin")); err == nil || !strings.Contains(err.Error(), "text: ") {
-		t.Errorf("a text passes for a program: %v", err)
+		t.Errorf("CheckPrograms() = %v, want an error for the text file", err)
 	}
 }
 
-// Layout lists what lies below dir, one line each: permissions, name, and where
-// a link leads.
+// Layout returns one line for each entry below dir, with its permissions, its name and the target
+// of a symbolic link.
 func Layout(dir string) (lines []string, err error) {
 	err = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || path == dir {
@@ -70,8 +69,8 @@ func Layout(dir string) (lines []string, err error) {
 	return lines, err
 }
 
-// CheckPrograms: every program below dir is static and was built without cgo
-// and without paths of the machine that built it.
+// CheckPrograms verifies that every file in dir is a static binary, built without cgo and with
+// -trimpath.
 func CheckPrograms(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -93,7 +92,7 @@ func checkProgram(path string) error {
 	}
 	defer f.Close()
 	if slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP }) {
-		return errors.New("is linked dynamically: the image has no loader")
+		return errors.New("binary is linked dynamically, but the image has no dynamic loader")
 	}
 	info, err := buildinfo.ReadFile(path)
 	if err != nil {
@@ -102,7 +101,7 @@ func checkProgram(path string) error {
 	for key, want := range map[string]string{"CGO_ENABLED": "0", "-trimpath": "true"} {
 		i := slices.IndexFunc(info.Settings, func(s debug.BuildSetting) bool { return s.Key == key })
 		if i < 0 || info.Settings[i].Value != want {
-			return fmt.Errorf("was not built with %s=%s", key, want)
+			return fmt.Errorf("binary was not built with %s=%s", key, want)
 		}
 	}
 	return nil

@@ -12,33 +12,34 @@ import (
 	"github.com/raftdv/dv/internal/toolchain"
 )
 
-// A NoModulesError says that what the checker of manifests needs cannot be had
-// here, as without a network.
+// A NoModulesError reports that the dependencies of the manifest checker cannot be downloaded, for
+// example because there is no network.
 type NoModulesError struct{ Reason string }
 
+// Error implements the error interface.
 func (e *NoModulesError) Error() string {
-	return "the modules of integration/packaging/manifests are not to be had: " + e.Reason
+	return "cannot download the dependencies of integration/packaging/manifests: " + e.Reason
 }
 
-// BuildManifests builds the checker of manifests into dir and returns its path.
+// BuildManifests builds the manifest checker in dir and returns the path of the binary.
 func BuildManifests(ctx context.Context, root, dir string) (string, error) {
 	module := filepath.Join(root, "integration", "packaging", "manifests")
 	if _, err := toolchain.Go(ctx, module, "mod", "download"); err != nil {
 		if strings.Contains(err.Error(), "checksum mismatch") {
-			return "", fmt.Errorf("the checker of manifests: %w", err)
+			return "", fmt.Errorf("verify the dependencies of the manifest checker: %w", err)
 		}
 		return "", &NoModulesError{err.Error()}
 	}
 	path := filepath.Join(dir, "manifests")
 	if _, err := toolchain.Go(ctx, module, "build", "-buildvcs=false", "-o", path, "."); err != nil {
-		return "", fmt.Errorf("build the checker of manifests: %w", err)
+		return "", fmt.Errorf("build the manifest checker: %w", err)
 	}
 	return path, nil
 }
 
-// ReadManifest runs the checker on one file of a kind (kubernetes, compose or
-// dockerfile), with env in its environment, and returns what the file starts. The error is
-// what the checker says.
+// ReadManifest runs the checker on a file and returns the containers that the file defines. The
+// kind is kubernetes, compose or dockerfile, and env is the checker's environment. An error
+// includes the checker's output.
 func ReadManifest(ctx context.Context, checker, kind, file string, env ...string) ([]ProcessSpec, error) {
 	cmd := exec.CommandContext(ctx, checker, kind, file)
 	cmd.Env = env
@@ -52,7 +53,7 @@ func ReadManifest(ctx context.Context, checker, kind, file string, env ...string
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("%s starts nothing", file)
+		return nil, fmt.Errorf("%s defines no container", file)
 	}
 	return all, nil
 }

@@ -13,14 +13,14 @@ import (
 	"strings"
 )
 
-// placeholder stands in a quoted message for what differs from time to time.
+// placeholder represents the variable part of a message that the documentation quotes.
 const placeholder = "…"
 
-// minMessage is the least of a message that identifies it.
+// minMessage is the minimum number of fixed bytes needed to identify a message.
 const minMessage = 12
 
-// Messages returns the texts that a page quotes as messages of the programs:
-// its headings that are code and nothing else.
+// Messages returns the error messages that a page documents. These are the headings that consist of
+// a single code span.
 func Messages(page string) (all []string) {
 	for line := range strings.Lines(page) {
 		title := strings.TrimLeft(line, "#")
@@ -35,22 +35,22 @@ func Messages(page string) (all []string) {
 	return all
 }
 
-// CheckMessages returns the messages that no text of the code has, and those
-// that say too little to tell.
+// CheckMessages reports the messages that match no string constant in texts, and those that are too
+// short to identify.
 func CheckMessages(messages, texts []string) (faults []string) {
 	for _, m := range messages {
 		switch {
 		case len(strings.ReplaceAll(m, placeholder, "")) < minMessage:
-			faults = append(faults, fmt.Sprintf("%q says too little to look for", m))
+			faults = append(faults, fmt.Sprintf("message %q is too short to search for", m))
 		case !occurs(m, texts):
-			faults = append(faults, fmt.Sprintf("%q is nothing that the code says", m))
+			faults = append(faults, fmt.Sprintf("message %q does not occur in the code", m))
 		}
 	}
 	return faults
 }
 
-// occurs: the message is part of a text, or a text whose gaps are filled with
-// gaps or with other texts.
+// occurs reports whether message is a substring of one of the texts, or equals a text whose
+// placeholders are filled with placeholders or other texts.
 func occurs(message string, texts []string) bool {
 	for _, t := range texts {
 		if strings.Contains(t, message) || fills(message, t, texts) {
@@ -75,12 +75,12 @@ func fills(message, text string, texts []string) bool {
 	return !slices.ContainsFunc(m[1:], func(fill string) bool { return fill != placeholder && !slices.Contains(texts, fill) })
 }
 
-// verb is what fmt replaces.
+// verb matches a fmt verb.
 var verb = regexp.MustCompile(`%[-+# 0]*[0-9]*(\.[0-9]+)?[a-zA-Z]`)
 
-// StringConstants returns the string constants of the Go files below the given folders,
-// tests aside, with gaps in place of verbs. Constants that are joined by + are
-// one text, with gaps for what is no constant.
+// StringConstants returns the string literals in the non-test Go files below the given directories,
+// with fmt verbs replaced by placeholders. A concatenation counts as one string, with placeholders
+// for the operands that are not literals.
 func StringConstants(root string, folders ...string) (all []string, err error) {
 	for _, folder := range folders {
 		err := filepath.WalkDir(filepath.Join(root, folder), func(path string, d fs.DirEntry, err error) error {
@@ -117,7 +117,7 @@ func textsOf(path string) (all []string, err error) {
 	return all, nil
 }
 
-// joined returns the text of a string constant or of a sum with one in it.
+// joined returns the text of a string literal, or of a concatenation that contains one.
 func joined(e ast.Expr) (text string, ok bool) {
 	switch e := e.(type) {
 	case *ast.BasicLit:

@@ -10,36 +10,36 @@ import (
 	"github.com/raftdv/dv/integration/guard"
 )
 
-// A Namespace is a mount and a network namespace that last until it is closed, or this
-// process ends.
+// A Namespace is a pair of mount and network namespaces that exist until it is closed or this
+// process exits.
 type Namespace struct{ *guard.Guard }
 
-// namespaceScript makes what containers need: loopback, and a hierarchy of control groups
-// that crun understands, which a machine with the old ones has not. Neither
-// changes anything outside. Then it waits until its input ends.
+// namespaceScript prepares a namespace for containers and keeps it alive until standard input is
+// closed. It brings up loopback and mounts cgroup v2, which crun needs and a cgroup v1 machine
+// lacks. Neither step affects the host.
 const namespaceScript = `ip link set lo up && mount -t cgroup2 none /sys/fs/cgroup && echo ready && exec cat`
 
-// NewNamespace needs root. The caller closes it.
+// NewNamespace creates a namespace, which requires root. The caller must close it.
 func NewNamespace() (*Namespace, error) {
 	g, err := guard.New("unshare", "--mount", "--net", "--propagation", "private", "sh", "-c", namespaceScript)
 	if err != nil {
-		return nil, fmt.Errorf("make a namespace: %w", err)
+		return nil, fmt.Errorf("create namespace: %w", err)
 	}
 	return &Namespace{g}, nil
 }
 
-// NetPath is the network namespace as a file.
+// NetPath returns the path of the network namespace in /proc.
 func (n *Namespace) NetPath() string { return "/proc/" + n.pid() + "/ns/net" }
 
 func (n *Namespace) pid() string { return strconv.Itoa(n.Pid()) }
 
-// Command runs args inside.
+// Command returns a command that runs args in the namespace.
 func (n *Namespace) Command(ctx context.Context, args ...string) *exec.Cmd {
 	enter := []string{"--target", n.pid(), "--mount", "--net", "--"}
 	return exec.CommandContext(ctx, "nsenter", append(enter, args...)...)
 }
 
-// Run runs args inside and returns what they print.
+// Run runs args in the namespace and returns the combined output.
 func (n *Namespace) Run(ctx context.Context, args ...string) (string, error) {
 	out, err := n.Command(ctx, args...).CombinedOutput()
 	if err != nil {
@@ -48,18 +48,18 @@ func (n *Namespace) Run(ctx context.Context, args ...string) (string, error) {
 	return string(out), err
 }
 
-// A Host is a network namespace with an address in the network of a hub.
+// A Host is a network namespace with an address on a hub's bridge.
 type Host struct {
 	*Namespace
 	Addr string
 }
 
-// hubNet is a network that exists inside of a hub alone, with the addresses
-// that docs/examples and docs/operations.md use.
+// hubNet is the address prefix of a hub's private network. It matches the addresses in the examples
+// and the documentation.
 const hubNet = "10.0.0."
 
-// NewHub makes a network that connects n hosts, at 10.0.0.11 and so on. The caller closes them, hosts
-// first.
+// NewHub creates a bridge that connects n hosts, with addresses starting at 10.0.0.11. The caller
+// must close the hosts and then the hub.
 func NewHub(ctx context.Context, n int) (hub *Namespace, hosts []*Host, err error) {
 	if hub, err = NewNamespace(); err != nil {
 		return nil, nil, err
@@ -96,19 +96,19 @@ func join(ctx context.Context, hub *Namespace, i int) (*Host, error) {
 	return h, err
 }
 
-// innerNet is a network between a host and what runs behind it.
+// innerNet is the address prefix of the network between a host and a namespace behind its NAT.
 const innerNet = "172.20.0."
 
-// natRules sends what arrives at the peer and client ports of a host to what
-// runs behind it, and hides that behind the host's address.
+// natRules forwards a host's peer and client ports to the namespace behind it, and masquerades that
+// namespace's outgoing traffic.
 const natRules = `table ip mapping {
   chain in { type nat hook prerouting priority dstnat; iif eth0 meta l4proto { tcp, udp } th dport { 2379, 2380 } dnat to ` + innerNet + `2; }
   chain out { type nat hook postrouting priority srcnat; oif eth0 masquerade; }
 }`
 
-// NewNATNamespace makes a network namespace that reaches others through h, which
-// publishes its ports under their own numbers, as a container's network with
-// published ports is. The caller closes it before h.
+// NewNATNamespace creates a network namespace that reaches other hosts through h, like a container
+// with published ports. The port numbers are not changed. The caller must close the namespace
+// before h.
 func (h *Host) NewNATNamespace(ctx context.Context) (*Host, error) {
 	ns, err := NewNamespace()
 	if err != nil {

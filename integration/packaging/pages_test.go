@@ -16,9 +16,9 @@ var (
 	target     = regexp.MustCompile(`(?m)^([a-z-]+):`)
 )
 
-// CheckPage returns what a page says that is not so: links that lead nowhere,
-// flags and variables of the transport that do not exist, targets that the
-// Makefile does not have. Variables in except are meant to be unknown.
+// CheckPage reports the stale references in a documentation page: broken links, and transport
+// flags, variables and make targets that do not exist. The variables in except are allowed to be
+// unknown.
 func CheckPage(path, makefile string, except ...string) (faults []string, err error) {
 	page, err := os.ReadFile(path)
 	if err != nil {
@@ -55,7 +55,7 @@ func CheckPage(path, makefile string, except ...string) (faults []string, err er
 	return faults, nil
 }
 
-// brokenLink looks at links within the repository.
+// brokenLink reports a link whose target file or heading does not exist. It ignores external links.
 func brokenLink(page, link string) []string {
 	if strings.Contains(link, "://") {
 		return nil
@@ -86,7 +86,7 @@ func brokenLink(page, link string) []string {
 
 var noSlug = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 
-// slug is the anchor of a heading on GitHub.
+// slug returns the anchor that GitHub generates for a heading.
 func slug(title string) string {
 	return strings.ReplaceAll(noSlug.ReplaceAllString(strings.ToLower(strings.TrimSpace(title)), ""), " ", "-")
 }

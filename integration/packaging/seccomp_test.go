@@ -9,9 +9,8 @@ import (
 	"strings"
 )
 
-// SyscallFilter writes a profile for a container runtime that allows what a
-// unit with SystemCallFilter=set may call, and ends a process that calls
-// anything else, as systemd does.
+// SyscallFilter writes a seccomp profile that is equivalent to SystemCallFilter=set in a systemd
+// unit. Like systemd, the profile kills a process that makes any other system call.
 func SyscallFilter(ctx context.Context, set, path string) error {
 	calls, err := syscallsOf(ctx, set)
 	if err != nil {
@@ -32,7 +31,7 @@ func SyscallFilter(ctx context.Context, set, path string) error {
 	return os.WriteFile(path, text, 0o644)
 }
 
-// syscallsOf asks systemd which calls a set has; sets may have sets.
+// syscallsOf returns the system calls in a systemd set, expanding nested sets.
 func syscallsOf(ctx context.Context, set string) (calls []string, err error) {
 	out, err := exec.CommandContext(ctx, "systemd-analyze", "syscall-filter", set).Output()
 	if err != nil {

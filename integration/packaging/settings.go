@@ -14,42 +14,42 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// A Var is an environment variable. Field is where its value comes from, if a
-// manifest leaves that to whoever starts the program.
+// A Var is an environment variable. Field is the Kubernetes field reference that supplies the
+// value, if any.
 type Var struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
 	Field string `json:"field,omitempty"`
 }
 
-// A Start is what an example starts a member with.
+// A ProcessSpec describes how an example starts a process.
 type ProcessSpec struct {
 	File    string   `json:"file"`
 	Name    string   `json:"name"`
 	Image   string   `json:"image"`
-	Command []string `json:"command"` // empty: what the image says
+	Command []string `json:"command"` // empty for the image's default command
 	Env     []Var    `json:"env"`
-	Check   []string `json:"check"` // the command of a health check
-	Ports   []string `json:"ports"` // of a Dockerfile
-	Dir     string   `json:"dir"`   // of a Dockerfile
+	Check   []string `json:"check"` // health check command
+	Ports   []string `json:"ports"` // set only for a Dockerfile
+	Dir     string   `json:"dir"`   // set only for a Dockerfile
 }
 
-// serverCommands are the names that start the server.
+// serverCommands are the names under which the server is installed.
 var serverCommands = []string{"etcd", "etcd-dv", "etcd-dv-verbs"}
 
-// etcdctlVars are the variables of etcdctl that examples use. The test of the
-// image asks etcdctl itself for them.
+// etcdctlVars are the etcdctl variables that the examples use. The image test verifies that etcdctl
+// has the corresponding flags.
 var etcdctlVars = []string{"ETCDCTL_ENDPOINTS", "ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY"}
 
-// A table is the flags of etcd-dv, and which of them each variable sets.
+// A flagTable holds the flags of etcd-dv and maps environment variables to them.
 type flagTable struct {
 	flags    *flag.FlagSet
 	settings etcdhook.Settings
 	byEnv    map[string]string
 }
 
-// mainFlags are those that etcd's main program adds to its own, and that
-// examples may use. The tests ask etcd-dv for them.
+// mainFlags are the flags that etcd's main package registers in addition to those of embed.Config,
+// and that examples may use. TestServerHelpListsMainFlags verifies that they exist.
 var mainFlags = []string{"config-file", "initial-cluster-state"}
 
 func clusterState(v string) error {
@@ -59,7 +59,7 @@ func clusterState(v string) error {
 	return nil
 }
 
-// newFlagTable registers the flags as etcd and etcd-dv do.
+// newFlagTable registers the same flags as etcd-dv.
 func newFlagTable() *flagTable {
 	t := &flagTable{flags: flag.NewFlagSet("etcd-dv", flag.ContinueOnError), byEnv: map[string]string{}}
 	t.flags.SetOutput(io.Discard)
@@ -71,9 +71,8 @@ func newFlagTable() *flagTable {
 	return t
 }
 
-// CheckProcessSpec returns all that the server would refuse or not understand: flags
-// and variables that do not exist, values that do not parse, a member that its
-// own list of members does not have.
+// CheckProcessSpec reports every setting that the server would reject or ignore: unknown flags and
+// variables, invalid values, and an initial cluster that does not include the member itself.
 func CheckProcessSpec(s ProcessSpec) error {
 	t := newFlagTable()
 	errs := []error{t.checkCommand(s.Command)}
@@ -94,13 +93,13 @@ func (t *flagTable) checkCommand(args []string) error {
 		return nil
 	}
 	if program := args[0][strings.LastIndex(args[0], "/")+1:]; !slices.Contains(serverCommands, program) {
-		return fmt.Errorf("%q starts none of %s", args[0], strings.Join(serverCommands, ", "))
+		return fmt.Errorf("%q is not a server command: want one of %s", args[0], strings.Join(serverCommands, ", "))
 	}
 	if err := t.flags.Parse(args[1:]); err != nil {
 		return err
 	}
 	if t.flags.NArg() > 0 {
-		return fmt.Errorf("argument %q is no flag", t.flags.Arg(0))
+		return fmt.Errorf("unexpected argument %q", t.flags.Arg(0))
 	}
 	return nil
 }
@@ -117,7 +116,7 @@ func (t *flagTable) checkVariable(v Var) error {
 	}
 	name, ok := t.byEnv[v.Name]
 	if !ok {
-		return fmt.Errorf("%s belongs to no flag of etcd-dv", v.Name)
+		return fmt.Errorf("%s does not correspond to a flag of etcd-dv", v.Name)
 	}
 	if err := t.flags.Set(name, v.Value); err != nil {
 		return fmt.Errorf("%s=%q: %w", v.Name, v.Value, err)
@@ -125,8 +124,8 @@ func (t *flagTable) checkVariable(v Var) error {
 	return nil
 }
 
-// checkInitialCluster: --initial-cluster, if given, has this member under the URLs that
-// it advertises.
+// checkInitialCluster verifies that --initial-cluster, if set, lists this member with the peer URLs
+// that it advertises.
 func (t *flagTable) checkInitialCluster() error {
 	given := map[string]string{}
 	t.flags.Visit(func(f *flag.Flag) { given[f.Name] = f.Value.String() })
@@ -144,7 +143,7 @@ func (t *flagTable) checkInitialCluster() error {
 
 var reference = regexp.MustCompile(`\$\(([A-Za-z_]+)\)`)
 
-// expand replaces $(NAME) by variables that come before, as Kubernetes does.
+// expand replaces $(NAME) with the value of an earlier variable, as Kubernetes does.
 func expand(env []Var) ([]Var, error) {
 	values := map[string]string{}
 	var out []Var
@@ -153,7 +152,7 @@ func expand(env []Var) ([]Var, error) {
 		value := reference.ReplaceAllStringFunc(v.Value, func(ref string) string {
 			name := reference.FindStringSubmatch(ref)[1]
 			if _, ok := values[name]; !ok {
-				errs = append(errs, fmt.Errorf("%s=%q: no variable %s before it", v.Name, v.Value, name))
+				errs = append(errs, fmt.Errorf("%s=%q: variable %s is not defined earlier", v.Name, v.Value, name))
 			}
 			return values[name]
 		})

@@ -13,8 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// distribution is a unit as distributions write it, cut to what the drop-in
-// changes and needs.
+// distribution is a minimal version of the etcd.service unit that Linux distributions ship.
 const distribution = `[Unit]
 Description=etcd
 
@@ -34,8 +33,8 @@ func needsSystemd(t *testing.T) {
 	testenv.Require(t, testenv.Programs("systemd-analyze")...)
 }
 
-// units lays out what docs/examples has, with a program that is there in place
-// of etcd-dv, after change.
+// units copies the example units to a temporary directory and returns it. It replaces their
+// commands with /bin/true, which exists, and then applies change.
 func units(t *testing.T, change func(string) string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -73,14 +72,14 @@ func TestSystemdUnitsAreValid(t *testing.T) {
 func TestInvalidSystemdUnitsAreRejected(t *testing.T) {
 	needsSystemd(t)
 	for name, c := range map[string]struct{ unit, old, new, want string }{
-		"misspelt setting":  {"etcd-dv.service", "RestartSec=", "RestratSec=", "RestratSec"},
-		"misspelt section":  {"etcd-dv.service", "[Service]", "[Servcie]", "Servcie"},
-		"no such value":     {"etcd-dv.service", "Type=notify", "Type=notifies", "notifies"},
-		"no such set":       {"etcd-dv.service", "@system-service", "@system-services", "@system-services"},
-		"no such program":   {"etcd-dv.service", "/bin/true", "/bin/untrue", "/bin/untrue is not executable"},
-		"second command":    {"etcd.service", "ExecStart=\n", "", "more than one ExecStart"},
-		"misspelt drop-in":  {"etcd.service", "Environment=", "Enviroment=", "Enviroment"},
-		"drop-in's program": {"etcd.service", "/bin/true", "/bin/untrue", "/bin/untrue is not executable"},
+		"misspelt setting":          {"etcd-dv.service", "RestartSec=", "RestratSec=", "RestratSec"},
+		"misspelt section":          {"etcd-dv.service", "[Service]", "[Servcie]", "Servcie"},
+		"invalid value":             {"etcd-dv.service", "Type=notify", "Type=notifies", "notifies"},
+		"unknown system call set":   {"etcd-dv.service", "@system-service", "@system-services", "@system-services"},
+		"missing binary":            {"etcd-dv.service", "/bin/true", "/bin/untrue", "/bin/untrue is not executable"},
+		"two ExecStart commands":    {"etcd.service", "ExecStart=\n", "", "more than one ExecStart"},
+		"misspelt drop-in":          {"etcd.service", "Environment=", "Enviroment=", "Enviroment"},
+		"missing binary in drop-in": {"etcd.service", "/bin/true", "/bin/untrue", "/bin/untrue is not executable"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := units(t, func(text string) string { return strings.Replace(text, c.old, c.new, 1) })
@@ -92,8 +91,8 @@ func TestInvalidSystemdUnitsAreRejected(t *testing.T) {
 	}
 }
 
-// VerifyUnit asks systemd-analyze about one unit in dir, with its drop-ins.
-// Everything that it says is a fault: it only warns of misspelt settings.
+// VerifyUnit runs systemd-analyze verify on a unit in dir and its drop-ins. It treats any output as
+// an error, because misspelt settings cause only warnings.
 func VerifyUnit(ctx context.Context, dir, unit string) error {
 	cmd := exec.CommandContext(ctx, "systemd-analyze", "verify", "--man=no", "--recursive-errors=no", filepath.Join(dir, unit))
 	cmd.Env = append(os.Environ(), "SYSTEMD_UNIT_PATH="+dir+":", "SYSTEMD_LOG_LEVEL=notice", "SYSTEMD_COLORS=0")
@@ -104,8 +103,8 @@ func VerifyUnit(ctx context.Context, dir, unit string) error {
 	return nil
 }
 
-// ReadUnit reads what a unit or an EnvironmentFile sets: its variables, and
-// the command of the last ExecStart. Specifiers (%H) stay as they are.
+// ReadUnit returns the environment variables and the last ExecStart command of a unit or
+// environment file. It does not expand specifiers such as %H.
 func ReadUnit(file string) (ProcessSpec, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {

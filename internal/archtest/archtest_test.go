@@ -19,14 +19,13 @@ var rules = []rule{
 	{"Installable", Installable}, {"ImportDiagram", ImportDiagram}, {"PublicAPI", PublicAPI}, {"MessagePath", MessagePath}, {"Paths", Paths},
 }
 
-// The repository keeps its own rules.
 func TestRepositoryFollowsRules(t *testing.T) {
 	tree, err := Load(filepath.Join("..", ".."))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !slices.Contains(tree.Files, "internal/archtest/archtest_test.go") {
-		t.Fatal("this is not the repository")
+		t.Fatal("the loaded tree is not this repository")
 	}
 	for _, r := range rules {
 		t.Run(r.name, func(t *testing.T) {
@@ -41,11 +40,11 @@ func TestRepositoryFollowsRules(t *testing.T) {
 	}
 }
 
-const goodPage = "Unpack it in /var/lib, or below the root/ folder.\n\n" +
+const goodPage = "Unpack it in /var/lib, or below the root/ directory.\n\n" +
 	" cmd/etcd-dv --> raftdv/etcdhook\n raftdv/etcdhook --> raftdv\n raftdv --> fabric\n\n" +
 	"1. `Send` in `raftdv/send.go`: begins.\n2. `fabric.Carry` in `fabric/carry.go`: ends.\n"
 
-// validFiles keeps every rule.
+// validFiles returns a minimal tree that satisfies every rule.
 func validFiles() map[string]string {
 	files := map[string]string{
 		"fabric/doc.go":           "// Package fabric carries bytes.\npackage fabric\n",
@@ -101,55 +100,55 @@ func TestValidTreePassesAllRules(t *testing.T) {
 	}
 }
 
-// Every rule must see its breach: the good tree plus one file.
+// Each case adds or replaces one file in the valid tree, and expects exactly one violation.
 func TestEachRuleDetectsItsViolation(t *testing.T) {
 	for name, tc := range map[string]struct {
 		rule       func(Tree) ([]string, error)
 		file, text string
 		want       string
 	}{
-		"stray at the top":    {TopLevel, "notes.txt", "x", "notes.txt: does not belong"},
-		"stray folder":        {TopLevel, "pkg/x/y", "x", "pkg: does not belong"},
-		"large":               {Sizes, "docs/large", strings.Repeat("x", maxFile+1), "docs/large: 1048577 bytes"},
-		"upwards":             {Layers, "fabric/up.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric lies below raftdv"},
-		"upwards in a test":   {Layers, "fabric/up_test.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric lies below raftdv"},
-		"barrier on ordered":  {Layers, "barrier/up.go", "package barrier\n\nimport _ \"github.com/raftdv/dv/ordered\"\n", "barrier lies below ordered"},
-		"raftdv on cmd":       {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/cmd/etcd-dv\"\n", "raftdv lies below cmd"},
-		"raftdv on its tests": {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
-		"lab in a test":       {Layers, "cmd/etcd-dv/x_test.go", "package main\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
-		"exclude directive":   {Installable, "go.mod", "module x\n\nexclude a v1.0.0\n", "go.mod: has the directive exclude"},
-		"replace directive":   {Installable, "go.mod", "module x\n\nreplace (\n\ta => ./a\n)\n", "go.mod: has the directive replace"},
-		"raftdv on the plug":  {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n", "the plug calls the transport"},
-		"internal is a leaf":  {Layers, "internal/x/up.go", "package x\n\nimport _ \"github.com/raftdv/dv/fabric\"\n", "internal packages are leaves"},
-		"raft in the fabric":  {Layers, "fabric/udp/raft.go", "package udp\n\nimport _ \"go.etcd.io/raft/v3/raftpb\"\n", "knows no raft"},
-		"etcd in the barrier": {Layers, "barrier/etcd.go", "package barrier\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n", "knows no raft"},
-		"a log too late":      {Layers, "fabric/x_test.go", "package fabric\n\nimport _ \"go.uber.org/zap/zaptest\"\n", "a logger that ends with its test"},
-		"no doc.go":           {PackageDocs, "fabric/udp/udp.go", "// Package udp has a comment.\npackage udp\n", "fabric/udp: has no doc.go"},
-		"no comment":          {PackageDocs, "fabric/udp/doc.go", "package udp\n", `fabric/udp/doc.go: its comment does not start with ["Package udp "]`},
-		"detached comment":    {PackageDocs, "fabric/udp/doc.go", "// Package udp is apart.\n\npackage udp\n", "does not start"},
-		"other name":          {PackageDocs, "cmd/tool/doc.go", "// Package main does it.\npackage main\n", `does not start with ["Tool " "Command tool "]`},
-		"spaces":              {Formatted, "fabric/ugly.go", "package fabric\n", "fabric/ugly.go: is not as gofmt"},
-		"not simplified":      {Formatted, "fabric/ugly.go", "package fabric\n\nvar x = [][]int{[]int{1}}\n", "fabric/ugly.go: is not as gofmt"},
-		"wall clock":          {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = time.Now().UnixNano()\n", "raftdv/x.go: line 3 measures with the wall clock"},
-		"wall clock of now":   {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = now.UnixNano()\n", "line 3 measures"},
-		"from a number":       {Clocks, "fabric/x.go", "package fabric\n\nvar x = time.Unix(0, 1)\n", "line 3 measures"},
-		"a skip":              {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) { t.Skip(\"no time\") }\n", "raftdv/y_test.go: line 3 skips a test on its own"},
-		"a skip below":        {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) {\n\tt.Run(\"x\", func(t *testing.T) { t.SkipNow() })\n}\n", "line 4 skips"},
-		"a machine's path":    {ForbiddenText, "docs/x.md", "one\nsee /ro" + "ot/x\n", "docs/x.md: line 2 holds a path of one machine"},
-		"a home":              {ForbiddenText, "raftdv/x.go", `package raftdv // "/ho` + `me/me/x"`, "a path of one machine"},
-		"a temporary path":    {ForbiddenText, "docs/x.md", "write to /t" + "mp/x", "a temporary path"},
-		"a registry":          {ForbiddenText, "Makefile", "GOPROXY=https://proxy.gola" + "ng.org", "the name of a registry"},
-		"an author":           {ForbiddenText, "README.md", "by Cla" + "ude", "who wrote it"},
-		"a leftover":          {ForbiddenText, "raftdv/x.go", "package raftdv // TO" + "DO: do it", "left for later"},
-		"a conflict":          {ForbiddenText, "raftdv/x.go", "package raftdv\n<<<<<<" + "< HEAD\n", "a conflict of two changes"},
-		"an arrow too many":   {ImportDiagram, architecture, goodPage + "\n fabric --> raftdv/etcdhook\n", "fabric does not import raftdv/etcdhook"},
-		"an arrow too few":    {ImportDiagram, architecture, strings.Replace(goodPage, " raftdv/etcdhook --> raftdv\n", "", 1), "lacks that raftdv/etcdhook imports raftdv"},
-		"not in the picture":  {ImportDiagram, "raftdv/new/doc.go", "package new\n", "raftdv/new is missing in the picture"},
-		"no such step":        {MessagePath, architecture, strings.Replace(goodPage, "fabric/carry.go", "fabric/doc.go", 1), "fabric/doc.go has no function Carry"},
-		"a step to nowhere":   {MessagePath, architecture, "1. `Carry` in `fabric/carry.go`: begins.\n2. `Send` in `raftdv/send.go`: ends.\n", "no step before calls Send"},
-		"a way back up":       {MessagePath, architecture, goodPage + "3. `Carry` in `fabric/carry.go`: ends again.\n", "comes back to fabric/carry.go"},
-		"a way too long":      {MessagePath, architecture, "1. `Send` in `raftdv/send.go`: all of it.\n", "a message passes 1 files"},
-		"no such file":        {Paths, architecture, goodPage + "See `raftdv/gone.go`.\n", "there is no raftdv/gone.go"},
+		"unknown top-level file":        {TopLevel, "notes.txt", "x", "notes.txt: does not belong"},
+		"unknown top-level directory":   {TopLevel, "pkg/x/y", "x", "pkg: does not belong"},
+		"large":                         {Sizes, "docs/large", strings.Repeat("x", maxFile+1), "docs/large: 1048577 bytes"},
+		"upwards":                       {Layers, "fabric/up.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric is a lower layer than raftdv"},
+		"upward import in a test":       {Layers, "fabric/up_test.go", "package fabric\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n", "fabric is a lower layer than raftdv"},
+		"barrier imports ordered":       {Layers, "barrier/up.go", "package barrier\n\nimport _ \"github.com/raftdv/dv/ordered\"\n", "barrier is a lower layer than ordered"},
+		"raftdv imports cmd":            {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/cmd/etcd-dv\"\n", "raftdv is a lower layer than cmd"},
+		"raftdv imports integration":    {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
+		"test imports integration":      {Layers, "cmd/etcd-dv/x_test.go", "package main\n\nimport _ \"github.com/raftdv/dv/integration/x\"\n", "must not depend on the integration module"},
+		"exclude directive":             {Installable, "go.mod", "module x\n\nexclude a v1.0.0\n", "go.mod: has the directive exclude"},
+		"replace directive":             {Installable, "go.mod", "module x\n\nreplace (\n\ta => ./a\n)\n", "go.mod: has the directive replace"},
+		"raftdv imports etcdhook":       {Layers, "raftdv/up.go", "package raftdv\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n", "must not import etcdhook"},
+		"helper imports fabric":         {Layers, "internal/x/up.go", "package x\n\nimport _ \"github.com/raftdv/dv/fabric\"\n", "must not import other layers"},
+		"fabric imports raft":           {Layers, "fabric/udp/raft.go", "package udp\n\nimport _ \"go.etcd.io/raft/v3/raftpb\"\n", "must not depend on raft"},
+		"barrier imports etcd":          {Layers, "barrier/etcd.go", "package barrier\n\nimport _ \"go.etcd.io/etcd/server/v3/config\"\n", "must not depend on raft"},
+		"test imports zaptest":          {Layers, "fabric/x_test.go", "package fabric\n\nimport _ \"go.uber.org/zap/zaptest\"\n", "use internal/testlog"},
+		"no doc.go":                     {PackageDocs, "fabric/udp/udp.go", "// Package udp has a comment.\npackage udp\n", "fabric/udp: has no doc.go"},
+		"no comment":                    {PackageDocs, "fabric/udp/doc.go", "package udp\n", `fabric/udp/doc.go: the package comment does not start with ["Package udp "]`},
+		"detached comment":              {PackageDocs, "fabric/udp/doc.go", "// Package udp is apart.\n\npackage udp\n", "does not start"},
+		"wrong command name":            {PackageDocs, "cmd/tool/doc.go", "// Package main does it.\npackage main\n", `does not start with ["Tool " "Command tool "]`},
+		"spaces":                        {Formatted, "fabric/ugly.go", "package fabric\n", "fabric/ugly.go: is not formatted"},
+		"not simplified":                {Formatted, "fabric/ugly.go", "package fabric\n\nvar x = [][]int{[]int{1}}\n", "fabric/ugly.go: is not formatted"},
+		"wall clock":                    {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = time.Now().UnixNano()\n", "raftdv/x.go: line 3 measures time with the wall clock"},
+		"wall clock from a variable":    {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = now.UnixNano()\n", "line 3 measures"},
+		"time from a Unix timestamp":    {Clocks, "fabric/x.go", "package fabric\n\nvar x = time.Unix(0, 1)\n", "line 3 measures"},
+		"direct skip":                   {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) { t.Skip(\"no time\") }\n", "raftdv/y_test.go: line 3 skips a test directly"},
+		"direct skip in a subtest":      {Skips, "raftdv/y_test.go", "package raftdv\n\nfunc TestX(t *testing.T) {\n\tt.Run(\"x\", func(t *testing.T) { t.SkipNow() })\n}\n", "line 4 skips"},
+		"machine-specific path":         {ForbiddenText, "docs/x.md", "one\nsee /ro" + "ot/x\n", "docs/x.md: line 2 contains a machine-specific path"},
+		"home directory":                {ForbiddenText, "raftdv/x.go", `package raftdv // "/ho` + `me/me/x"`, "a machine-specific path"},
+		"a temporary path":              {ForbiddenText, "docs/x.md", "write to /t" + "mp/x", "a temporary path"},
+		"registry host":                 {ForbiddenText, "Makefile", "GOPROXY=https://proxy.gola" + "ng.org", "a package registry host"},
+		"authoring tool":                {ForbiddenText, "README.md", "by Cla" + "ude", "an authoring tool"},
+		"unfinished work":               {ForbiddenText, "raftdv/x.go", "package raftdv // TO" + "DO: do it", "an unfinished-work marker"},
+		"merge conflict":                {ForbiddenText, "raftdv/x.go", "package raftdv\n<<<<<<" + "< HEAD\n", "a merge conflict marker"},
+		"arrow without an import":       {ImportDiagram, architecture, goodPage + "\n fabric --> raftdv/etcdhook\n", "fabric does not import raftdv/etcdhook"},
+		"import without an arrow":       {ImportDiagram, architecture, strings.Replace(goodPage, " raftdv/etcdhook --> raftdv\n", "", 1), "does not show that raftdv/etcdhook imports raftdv"},
+		"package not in the diagram":    {ImportDiagram, "raftdv/new/doc.go", "package new\n", "lacks package raftdv/new"},
+		"step names a missing function": {MessagePath, architecture, strings.Replace(goodPage, "fabric/carry.go", "fabric/doc.go", 1), "fabric/doc.go has no function Carry"},
+		"step is never called":          {MessagePath, architecture, "1. `Carry` in `fabric/carry.go`: begins.\n2. `Send` in `raftdv/send.go`: ends.\n", "no earlier step calls Send"},
+		"file listed twice":             {MessagePath, architecture, goodPage + "3. `Carry` in `fabric/carry.go`: ends again.\n", "lists fabric/carry.go twice"},
+		"too few steps":                 {MessagePath, architecture, "1. `Send` in `raftdv/send.go`: all of it.\n", "the message path has 1 steps"},
+		"no such file":                  {Paths, architecture, goodPage + "See `raftdv/gone.go`.\n", "raftdv/gone.go does not exist"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			files := validFiles()
@@ -184,8 +183,8 @@ func TestTopLevelReportsMissingEntries(t *testing.T) {
 	}
 }
 
-// What git ignores and what the rules ignore must be the same, or a fault
-// could be committed unseen.
+// The rules must ignore exactly the files that git ignores, or a violation could be committed
+// unchecked.
 func TestIgnoredMatchesGitignore(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("..", "..", ".gitignore"))
 	if err != nil {
@@ -198,7 +197,7 @@ func TestIgnoredMatchesGitignore(t *testing.T) {
 		}
 		name, dir := strings.CutSuffix(strings.TrimPrefix(line, "/"), "/")
 		if !ignored(strings.Replace(name, "*", "x", 1), dir) {
-			t.Errorf("git ignores %s, the rules do not", line)
+			t.Errorf("git ignores %s, but the rules do not", line)
 		}
 	}
 }

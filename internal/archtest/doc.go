@@ -1,6 +1,7 @@
-// Package archtest holds the rules of this repository that a program can check:
-// what lies at the top, which layer imports which, package documentation,
-// formatting, sizes, skipped tests and words. Each rule is a function from a tree to its
-// faults. The tests run every rule on the repository, and on trees that break
-// it.
+// Package archtest enforces the repository's conventions: the top-level layout, the import layers,
+// package documentation, formatting, the way tests are skipped, and the accuracy of the
+// architecture document.
+//
+// Each rule is a function that returns the violations in a file tree. The tests run every rule on
+// the repository, and on small trees that violate it.
 package archtest

@@ -35,11 +35,11 @@ func layerOf(path string) string {
 // raftless lists the layers that must not depend on raft.
 var raftless = map[string]bool{"internal": true, "fabric": true, "barrier": true, "ordered": true}
 
-// raftTypes are what they may not import.
+// raftTypes lists the import paths that those layers must not use.
 var raftTypes = []string{"go.etcd.io/raft", "go.etcd.io/etcd/server"}
 
-// Layers: cmd > integration > tools > raftdv > engine > ordered > barrier > fabric; imports
-// point down. Only the integration module imports its own packages.
+// Layers checks that imports point down the order cmd, integration, tools, raftdv, engine, ordered,
+// barrier, fabric, and that the root module does not import the integration module.
 func Layers(t Tree) (faults []string, err error) {
 	for _, f := range t.GoFiles() {
 		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(t.Root, filepath.FromSlash(f)), nil, parser.ImportsOnly)
@@ -59,19 +59,20 @@ func Layers(t Tree) (faults []string, err error) {
 	return faults, nil
 }
 
-// badImport returns why file may not import path, "" if it may.
+// badImport returns the reason why file must not import the package, or "" if the import is
+// allowed.
 func badImport(file, imported string) string {
 	layer := layerOf(file)
 	test := strings.HasSuffix(file, "_test.go")
 	if !test && raftless[layer] {
 		for _, p := range raftTypes {
 			if within(imported, p) {
-				return layer + " carries bytes and knows no raft"
+				return layer + " must not depend on raft"
 			}
 		}
 	}
 	if imported == "go.uber.org/zap/zaptest" && !within(file, "internal/testlog") {
-		return "internal/testlog has a logger that ends with its test"
+		return "use internal/testlog, which stops logging when the test ends"
 	}
 	rest, ours := strings.CutPrefix(imported, module+"/")
 	if !ours {
@@ -84,16 +85,16 @@ func badImport(file, imported string) string {
 	case target == "internal":
 		return ""
 	case layer == "internal" && !test:
-		return "internal packages are leaves"
+		return "helper packages in internal must not import other layers"
 	case rank[target] > rank[layer]:
-		return layer + " lies below " + target
+		return layer + " is a lower layer than " + target
 	case within(rest, "raftdv/etcdhook") && layer == "raftdv" && !strings.HasPrefix(file, "raftdv/etcdhook/"):
-		return "the plug calls the transport, not the other way round"
+		return "the transport must not import etcdhook"
 	}
 	return ""
 }
 
-// within reports whether path is root or below it; a version may follow.
+// within reports whether path equals root or is below it.
 func within(path, root string) bool {
 	return path == root || strings.HasPrefix(path, root+"/")
 }

@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// maxFile is larger than anything that somebody wrote.
+// maxFile is the size in bytes above which a file is assumed to be committed by mistake.
 const maxFile = 1 << 20
 
-// top is the top level; true marks what must be there.
+// top lists the entries that are allowed at the top level. Those marked true are required.
 var top = map[string]bool{
 	"go.mod": true, "go.sum": true,
 	"raftdv": true, "ordered": false, "barrier": false, "fabric": true,
@@ -21,7 +21,7 @@ var top = map[string]bool{
 	"NOTICE": true, ".github": true, ".golangci.yml": true, ".goreleaser.yaml": true,
 }
 
-// TopLevel: nothing but the named folders and files, and all of them.
+// TopLevel checks that the top level has all required entries and no unknown ones.
 func TopLevel(t Tree) (faults []string, err error) {
 	present := map[string]bool{}
 	for _, f := range t.Files {
@@ -40,7 +40,7 @@ func TopLevel(t Tree) (faults []string, err error) {
 	return faults, nil
 }
 
-// Sizes: no file above maxFile.
+// Sizes checks that no file is larger than maxFile.
 func Sizes(t Tree) (faults []string, err error) {
 	for _, f := range t.Files {
 		info, err := os.Stat(filepath.Join(t.Root, filepath.FromSlash(f)))
@@ -48,7 +48,7 @@ func Sizes(t Tree) (faults []string, err error) {
 			return nil, err
 		}
 		if info.Size() > maxFile {
-			faults = append(faults, fault(f, "%d bytes: more than %d", info.Size(), maxFile))
+			faults = append(faults, fault(f, "%d bytes exceeds the limit of %d", info.Size(), maxFile))
 		}
 	}
 	return faults, nil

@@ -8,8 +8,9 @@ import (
 	"slices"
 )
 
-// Skips: a test is skipped by internal/testenv, which looks whether what it needs of the machine is there, and names what
-// is not. Who skips on its own may go on when the feature is back, and what does not apply is no skip: it is not run.
+// Skips checks that tests are skipped only through internal/testenv, which probes for the missing
+// requirement and names it. A direct call of Skip could keep skipping after the requirement is met.
+// A test case that does not apply should not be run at all.
 func Skips(t Tree) (faults []string, err error) {
 	for _, f := range t.GoFiles() {
 		if path.Dir(f) == "internal/testenv" {
@@ -26,7 +27,7 @@ func Skips(t Tree) (faults []string, err error) {
 		}
 		ast.Inspect(file, func(n ast.Node) bool {
 			if call, ok := n.(*ast.CallExpr); ok && skips(call) {
-				faults = append(faults, fault(f, "line %d skips a test on its own: say in internal/testenv what it needs", fset.Position(call.Pos()).Line))
+				faults = append(faults, fault(f, "line %d skips a test directly: declare the requirement with internal/testenv", fset.Position(call.Pos()).Line))
 			}
 			return true
 		})
@@ -34,7 +35,8 @@ func Skips(t Tree) (faults []string, err error) {
 	return faults, nil
 }
 
-// skips reports whether a call is one of testing's, on what tests call their parameter.
+// skips reports whether call is a Skip method on a variable with one of the usual names for a
+// testing.TB.
 func skips(call *ast.CallExpr) bool {
 	fn, ok := call.Fun.(*ast.SelectorExpr)
 	if !ok || !slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, fn.Sel.Name) {

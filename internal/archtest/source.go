@@ -13,9 +13,9 @@ import (
 	"strings"
 )
 
-// PackageDocs: every package has its comment, in doc.go.
+// PackageDocs checks that every package has a package comment in doc.go.
 func PackageDocs(t Tree) (faults []string, err error) {
-	dirs := map[string]bool{} // with a doc.go
+	dirs := map[string]bool{} // true if the directory has a doc.go
 	for _, f := range t.GoFiles() {
 		if !strings.HasSuffix(f, "_test.go") {
 			dirs[path.Dir(f)] = dirs[path.Dir(f)] || path.Base(f) == "doc.go"
@@ -37,13 +37,13 @@ func PackageDocs(t Tree) (faults []string, err error) {
 		}
 		starts := docStarts(file.Name.Name, dir)
 		if !slices.ContainsFunc(starts, func(s string) bool { return strings.HasPrefix(file.Doc.Text(), s) }) {
-			faults = append(faults, fault(name, "its comment does not start with %q", starts))
+			faults = append(faults, fault(name, "the package comment does not start with %q", starts))
 		}
 	}
 	return faults, nil
 }
 
-// docStarts are how Go starts the comment of a package or a command.
+// docStarts returns the conventional first words of the comment on a package or command.
 func docStarts(pkg, dir string) []string {
 	if pkg != "main" {
 		return []string{"Package " + pkg + " "}
@@ -52,7 +52,7 @@ func docStarts(pkg, dir string) []string {
 	return []string{strings.ToUpper(base[:1]) + base[1:] + " ", "Command " + base + " "}
 }
 
-// Formatted: gofmt -s changes nothing.
+// Formatted checks that all Go files are formatted with gofmt -s.
 func Formatted(t Tree) (faults []string, err error) {
 	files := t.GoFiles()
 	if len(files) == 0 {
@@ -71,12 +71,12 @@ func Formatted(t Tree) (faults []string, err error) {
 		return nil, fmt.Errorf("gofmt: %w: %s", err, stderr.Bytes())
 	}
 	for name := range strings.Lines(string(out)) {
-		faults = append(faults, fault(strings.TrimSpace(name), "is not as gofmt -s writes it"))
+		faults = append(faults, fault(strings.TrimSpace(name), "is not formatted with gofmt -s"))
 	}
 	return faults, nil
 }
 
-// findGofmt prefers the one of the go command in use.
+// findGofmt returns the path of gofmt, preferring the one that belongs to the go command in use.
 func findGofmt() (string, error) {
 	if root, err := exec.Command("go", "env", "GOROOT").Output(); err == nil {
 		own := filepath.Join(strings.TrimSpace(string(root)), "bin", "gofmt")
@@ -86,16 +86,17 @@ func findGofmt() (string, error) {
 	}
 	path, err := exec.LookPath("gofmt")
 	if err != nil {
-		return "", fmt.Errorf("gofmt comes with Go and is not there: %w", err)
+		return "", fmt.Errorf("find gofmt: %w", err)
 	}
 	return path, nil
 }
 
-// wallClock turns a time into a number and back, which loses the monotonic clock.
+// wallClock matches conversions between a time and a Unix timestamp, which discard the monotonic
+// clock reading.
 var wallClock = regexp.MustCompile(`\btime\.Unix\(|(?i:now)(\(\))?\.UnixNano\(`)
 
-// Clocks: below the commands nobody measures with the wall clock, which may be
-// set; a port's logical time starts with it.
+// Clocks checks that the transport's packages do not measure time with the wall clock, which can
+// jump.
 func Clocks(t Tree) (faults []string, err error) {
 	for _, f := range t.GoFiles() {
 		if strings.HasSuffix(f, "_test.go") || !strings.HasPrefix(f, "fabric/") && !strings.HasPrefix(f, "raftdv/") {
@@ -107,7 +108,7 @@ func Clocks(t Tree) (faults []string, err error) {
 		}
 		for i, line := range strings.Split(string(text), "\n") {
 			if wallClock.MatchString(line) {
-				faults = append(faults, fault(f, "line %d measures with the wall clock: keep a time.Time, or an instant", i+1))
+				faults = append(faults, fault(f, "line %d measures time with the wall clock: use a time.Time or a timing.Instant", i+1))
 			}
 		}
 	}

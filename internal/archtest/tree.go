@@ -11,14 +11,13 @@ import (
 	"unicode/utf8"
 )
 
-// A Tree is the files of a repository by their slash-separated names, without
-// what is built or generated from other modules.
+// A Tree lists the files of a repository by their slash-separated paths, excluding build output.
 type Tree struct {
 	Root  string
 	Files []string
 }
 
-// ignored mirrors .gitignore.
+// ignored reports whether git ignores the file or directory. It mirrors .gitignore.
 func ignored(name string, dir bool) bool {
 	if dir {
 		return name == ".git" || name == ".build" || name == "bin" || name == "runs" || name == "store"
@@ -63,7 +62,7 @@ func (t Tree) read(name string) ([]byte, error) {
 	return os.ReadFile(filepath.Join(t.Root, filepath.FromSlash(name)))
 }
 
-// text returns false for a file that is no text.
+// text returns a file's content and reports whether the file is text.
 func (t Tree) text(name string) (string, bool, error) {
 	b, err := t.read(name)
 	if err != nil {

@@ -13,11 +13,11 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// dataPath is where every member keeps what must outlive its container.
+// dataPath is the data directory, which must outlive the container.
 const dataPath = "/var/lib/etcd"
 
-// compose loads one file against compose's schema and checks what the schema
-// knows nothing of.
+// compose validates a compose file against the schema and with checkService, and returns its
+// containers.
 func compose(file string) ([]Container, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -44,15 +44,15 @@ func compose(file string) ([]Container, error) {
 	return all, nil
 }
 
-// checkService: data outlives the container, health is asked for, and the peer
-// port is published for both protocols under its own number or not at all.
+// checkService verifies that a service keeps its data in a volume and has a health check. If the
+// service publishes the peer port, it must publish it unchanged for both TCP and UDP.
 func checkService(s types.ServiceConfig) error {
 	var errs []error
 	if !slices.ContainsFunc(s.Volumes, func(v types.ServiceVolumeConfig) bool { return v.Target == dataPath && v.Source != "" }) {
 		errs = append(errs, fmt.Errorf("service %s: no volume at %s", s.Name, dataPath))
 	}
 	if s.HealthCheck == nil || len(s.HealthCheck.Test) < 2 || s.HealthCheck.Test[0] != "CMD" {
-		errs = append(errs, fmt.Errorf("service %s: no health check by CMD (the image has no shell)", s.Name))
+		errs = append(errs, fmt.Errorf("service %s: no CMD health check (the image has no shell)", s.Name))
 	}
 	published := map[string]string{}
 	for _, p := range s.Ports {

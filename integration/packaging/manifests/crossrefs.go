@@ -16,13 +16,13 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
-// A template is a pod, or what a StatefulSet, a DaemonSet or a Job makes pods of.
+// A template is a Pod, or the pod template of a StatefulSet, DaemonSet or Job.
 type template struct {
 	name           string
 	labels         map[string]string
 	spec           corev1.PodSpec
 	volumes        map[string]bool
-	probesOptional bool // nobody asks whether it is healthy, or not here
+	probesOptional bool // true for jobs, sidecars and patches
 }
 
 func (o *objects) templates() (all []template) {
@@ -44,7 +44,7 @@ func (o *objects) templates() (all []template) {
 	return all
 }
 
-// patches: it is for kubectl patch, and has only what changes.
+// isPatch reports whether s is a partial object for kubectl patch.
 func isPatch(s *appsv1.StatefulSet) bool { return s.Spec.Selector == nil }
 
 func volumes(spec corev1.PodSpec, claims []corev1.PersistentVolumeClaim) map[string]bool {
@@ -58,8 +58,8 @@ func volumes(spec corev1.PodSpec, claims []corev1.PersistentVolumeClaim) map[str
 	return names
 }
 
-// check finds references that lead nowhere. The API server accepts most of
-// them, and the result does not work.
+// check reports dangling references between objects. The API server accepts most of these, but the
+// deployment would not work.
 func (o *objects) check() error {
 	var errs []error
 	for _, t := range o.templates() {
@@ -94,7 +94,8 @@ func (o *objects) check() error {
 	return errors.Join(errs...)
 }
 
-// check: ports of probes and mounted volumes exist.
+// check verifies that the template defines the ports that its probes use and the volumes that it
+// mounts.
 func (t template) check() error {
 	var errs []error
 	for _, c := range t.spec.Containers {
@@ -102,9 +103,9 @@ func (t template) check() error {
 			switch {
 			case t.probesOptional:
 			case probe == nil || probe.HTTPGet == nil:
-				errs = append(errs, fmt.Errorf("%s: container %s has no %s probe by HTTP", t.name, c.Name, name))
+				errs = append(errs, fmt.Errorf("%s: container %s has no HTTP %s probe", t.name, c.Name, name))
 			case !hasPort(c, probe.HTTPGet.Port, corev1.ProtocolTCP):
-				errs = append(errs, fmt.Errorf("%s: the %s probe asks port %s, which container %s does not have", t.name, name, probe.HTTPGet.Port.String(), c.Name))
+				errs = append(errs, fmt.Errorf("%s: the %s probe uses port %s, which container %s does not have", t.name, name, probe.HTTPGet.Port.String(), c.Name))
 			}
 		}
 		for _, m := range c.VolumeMounts {
@@ -116,10 +117,11 @@ func (t template) check() error {
 	return errors.Join(errs...)
 }
 
-// parts: a job whose pods take a part each of an experiment has as many as there are.
+// checkJob verifies a job's restart policy, and that a sharded experiment has one indexed
+// completion per shard.
 func checkJob(j *batchv1.Job) error {
 	if p := j.Spec.Template.Spec.RestartPolicy; p != corev1.RestartPolicyNever && p != corev1.RestartPolicyOnFailure {
-		return fmt.Errorf("job %s: restartPolicy %q: a job has Never or OnFailure", j.Name, p)
+		return fmt.Errorf("job %s: invalid restartPolicy %q: want Never or OnFailure", j.Name, p)
 	}
 	for _, c := range j.Spec.Template.Spec.Containers {
 		for _, arg := range append(c.Command, c.Args...) {
@@ -131,22 +133,22 @@ func checkJob(j *batchv1.Job) error {
 				return fmt.Errorf("job %s: %s needs completionMode: Indexed", j.Name, arg)
 			}
 			if j.Spec.Completions == nil || fmt.Sprint(*j.Spec.Completions) != n {
-				return fmt.Errorf("job %s: %s, and completions are not %s: some part would be missing", j.Name, arg, n)
+				return fmt.Errorf("job %s: %s needs completions: %s", j.Name, arg, n)
 			}
 		}
 	}
 	return nil
 }
 
-// links: the variables that Kubernetes makes of a Service's name must not look
-// like settings.
+// checkServiceLinks verifies that the variables Kubernetes derives from Service names cannot be
+// mistaken for etcd settings.
 func (o *objects) checkServiceLinks(t template) error {
 	if off := t.spec.EnableServiceLinks; off != nil && !*off {
 		return nil
 	}
 	for _, s := range o.services {
 		if strings.HasPrefix(s.Name, "etcd") && s.Spec.ClusterIP != corev1.ClusterIPNone {
-			return fmt.Errorf("%s: Service %s becomes variables ETCD_*: set enableServiceLinks: false", t.name, s.Name)
+			return fmt.Errorf("%s: Service %s would define ETCD_* variables: set enableServiceLinks: false", t.name, s.Name)
 		}
 	}
 	return nil
@@ -173,7 +175,7 @@ func (o *objects) checkService(s *corev1.Service) error {
 	return errors.Join(errs...)
 }
 
-// selects: a selector finds a pod of this file.
+// checkSelector verifies that a selector matches a pod in the same file.
 func (o *objects) checkSelector(owner string, s *metav1.LabelSelector) error {
 	selector, err := metav1.LabelSelectorAsSelector(s)
 	if err != nil {
@@ -184,10 +186,10 @@ func (o *objects) checkSelector(owner string, s *metav1.LabelSelector) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s selects %q, which is no pod here", owner, selector)
+	return fmt.Errorf("%s selects %q, which matches no pod in this file", owner, selector)
 }
 
-// port: some container has it.
+// checkPort verifies that some container in the file has the port.
 func (o *objects) checkPort(owner string, port intstr.IntOrString, protocol corev1.Protocol) error {
 	for _, t := range o.templates() {
 		for _, c := range t.spec.Containers {
@@ -199,7 +201,7 @@ func (o *objects) checkPort(owner string, port intstr.IntOrString, protocol core
 	return fmt.Errorf("%s: no container has port %s/%s", owner, port.String(), protocol)
 }
 
-// networkPort: a rule without a port is for all of them.
+// checkPolicyPort is like checkPort, but accepts a rule without a port, which applies to all ports.
 func (o *objects) checkPolicyPort(owner string, p networkingv1.NetworkPolicyPort) error {
 	if p.Port == nil {
 		return nil
@@ -224,5 +226,5 @@ func hasPort(c corev1.Container, port intstr.IntOrString, protocol corev1.Protoc
 	return false
 }
 
-// orTCP is the API server's default.
+// orTCP returns p, or the API server's default of TCP if p is empty.
 func orTCP(p corev1.Protocol) corev1.Protocol { return cmp.Or(p, corev1.ProtocolTCP) }

@@ -1,14 +1,15 @@
-// Manifests reads Kubernetes manifests, compose files and Dockerfiles as their
-// own programs would, but strictly, and says what is wrong with them. Of what is
-// right it prints the containers as JSON: what each of them is started with.
+// Manifests validates Kubernetes manifests, compose files and Dockerfiles, and prints the
+// containers that they define as JSON.
 //
 //	manifests kubernetes FILE...
-//	manifests compose FILE...     the environment is interpolated
+//	manifests compose FILE...     interpolates environment variables
 //	manifests dockerfile FILE...
 //
-// Faults go to standard error, one on a line, and make it exit with 1.
+// Parsing and schema validation are done by the upstream libraries: the Kubernetes API types in
+// strict mode, compose-go and BuildKit. This command adds only checks that no schema covers, such
+// as references between objects. It prints one problem per line to standard error and then exits
+// with status 1.
 //
-// It is a module of its own: the API types of Kubernetes and the loaders of
-// compose and Docker need dependencies, and versions of shared ones, that the
-// product must not ask of programs that import it. The tests of the package above build and run it.
+// The command is a separate module because those libraries need newer versions of dependencies that
+// the project shares with etcd. The tests of the parent package build and run it.
 package main

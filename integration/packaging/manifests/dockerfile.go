@@ -12,8 +12,8 @@ import (
 	"github.com/moby/buildkit/frontend/dockerfile/parser"
 )
 
-// dockerfile reads one file as Docker does. What its linter warns of is a
-// fault. It returns the last stage: what the image starts, and with what.
+// dockerfile parses a Dockerfile with BuildKit and returns its last stage. It treats linter
+// warnings as errors.
 func dockerfile(file string) ([]Container, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -40,14 +40,14 @@ func dockerfile(file string) ([]Container, error) {
 	return []Container{lastStage(file, stages[len(stages)-1])}, nil
 }
 
-// froms: files are copied from stages that exist.
+// checkCopySources verifies that every COPY --from names an earlier stage.
 func checkCopySources(stages []instructions.Stage) error {
 	var names []string
 	var errs []error
 	for _, s := range stages {
 		for _, c := range s.Commands {
 			if c, ok := c.(*instructions.CopyCommand); ok && c.From != "" && !slices.Contains(names, c.From) {
-				errs = append(errs, fmt.Errorf("files are copied from %q, which is no stage before: use any of %q", c.From, names))
+				errs = append(errs, fmt.Errorf("COPY --from=%s does not name an earlier stage: want one of %q", c.From, names))
 			}
 		}
 		names = append(names, s.Name)

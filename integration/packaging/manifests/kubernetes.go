@@ -17,7 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/yaml"
 )
 
-// objects are the manifests of one file, by type.
+// objects holds the objects of one file, grouped by kind.
 type objects struct {
 	sets     []*appsv1.StatefulSet
 	daemons  []*appsv1.DaemonSet
@@ -29,7 +29,7 @@ type objects struct {
 	policies []*networkingv1.NetworkPolicy
 }
 
-// kubernetes decodes one file and checks what its objects say of each other.
+// kubernetes decodes a file, checks the references between its objects, and returns its containers.
 func kubernetes(file string) ([]Container, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -51,7 +51,7 @@ func kubernetes(file string) ([]Container, error) {
 	return all, nil
 }
 
-// within names the file in front of every fault.
+// inFile prefixes err, or each of the errors that it joins, with the file name.
 func inFile(file string, err error) error {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
@@ -64,7 +64,7 @@ func inFile(file string, err error) error {
 	return errors.Join(errs...)
 }
 
-// decode is strict: unknown and repeated fields are faults.
+// decode decodes all documents in text. Unknown and duplicate fields are errors.
 func decode(text []byte) (*objects, error) {
 	scheme := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{appsv1.AddToScheme, batchv1.AddToScheme, corev1.AddToScheme, networkingv1.AddToScheme, policyv1.AddToScheme} {
@@ -115,7 +115,7 @@ func (o *objects) add(decoder runtime.Decoder, document []byte) error {
 	case *networkingv1.NetworkPolicy:
 		o.policies = append(o.policies, obj)
 	default:
-		return fmt.Errorf("%T is nothing that is checked here: teach it to add", obj)
+		return fmt.Errorf("unsupported kind %T: handle it in objects.add", obj)
 	}
 	return nil
 }

@@ -7,21 +7,21 @@ import (
 	"os"
 )
 
-// A Container is what a manifest starts.
+// A Container describes a container that a manifest defines.
 type Container struct {
 	File    string   `json:"file"`
 	Name    string   `json:"name"`
 	Image   string   `json:"image"`
-	Command []string `json:"command"`         // with its arguments; empty: the image's
-	Env     []Var    `json:"env"`             // in the order of the file
-	Ports   []string `json:"ports,omitempty"` // of a Dockerfile
-	Dir     string   `json:"dir,omitempty"`   // of a Dockerfile
-	// Check is the command of a health check.
+	Command []string `json:"command"`         // including arguments; empty for the image's default
+	Env     []Var    `json:"env"`             // in file order
+	Ports   []string `json:"ports,omitempty"` // set only for a Dockerfile
+	Dir     string   `json:"dir,omitempty"`   // set only for a Dockerfile
+	// Check is the health check command.
 	Check []string `json:"check,omitempty"`
 }
 
-// A Var is a variable. Field is where its value comes from, if not from the
-// manifest.
+// A Var is an environment variable. Field is the Kubernetes field reference that supplies the
+// value, if any.
 type Var struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
@@ -30,11 +30,11 @@ type Var struct {
 
 func main() {
 	if len(os.Args) < 3 {
-		fail(errors.New("name a kind and files, as in: manifests kubernetes FILE"))
+		fail(errors.New("usage: manifests kubernetes|compose|dockerfile FILE [FILE ...]"))
 	}
 	read := map[string]func(string) ([]Container, error){"kubernetes": kubernetes, "compose": compose, "dockerfile": dockerfile}[os.Args[1]]
 	if read == nil {
-		fail(fmt.Errorf("%q is no kind of manifest: use kubernetes, compose or dockerfile", os.Args[1]))
+		fail(fmt.Errorf("unknown kind %q: use kubernetes, compose or dockerfile", os.Args[1]))
 	}
 	var all []Container
 	var errs []error

@@ -17,8 +17,8 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// certificates writes those that an example mounts, under its names, and
-// returns their folder.
+// certificates writes certificates under the file names that the examples use, and returns their
+// directory.
 func (r *rig) certificates(t *testing.T) string {
 	t.Helper()
 	var addrs []net.IP
@@ -44,8 +44,8 @@ func (r *rig) certificates(t *testing.T) string {
 	return dir
 }
 
-// testMember runs member.yaml on three hosts that publish its ports, with TLS,
-// and lets it call no more of the kernel than etcd-dv.service does.
+// testMember runs member.yaml with TLS on three hosts that publish its ports, under the system call
+// filter of etcd-dv.service.
 func testMember(t *testing.T, r *rig) {
 	var list []string
 	for i, h := range r.hosts {
@@ -71,7 +71,7 @@ func testMember(t *testing.T, r *rig) {
 	members := r.start(t, behind, starts, nil, args)
 	for _, m := range members {
 		m.Status = []string{"--endpoints=https://127.0.0.1:2379", "--cacert=/etc/etcd-dv/ca.crt", "--cert=/etc/etcd-dv/server.crt", "--key=/etc/etcd-dv/server.key"}
-		eventually(t, members, "is healthy", func(ctx context.Context) error {
+		eventually(t, members, "member is healthy", func(ctx context.Context) error {
 			_, err := m.Exec(ctx, m.Check...)
 			return err
 		})
@@ -86,19 +86,19 @@ func testMember(t *testing.T, r *rig) {
 	}
 	stopAll(t, members)
 
-	// The control: a unit that allowed too little would be found.
+	// Negative control: the member must fail under a filter that allows too few system calls.
 	calls := filepath.Join(t.TempDir(), "little.json")
 	if err := SyscallFilter(t.Context(), "@default", calls); err != nil {
 		t.Fatal(err)
 	}
 	if m, err := r.Run(t.Context(), image, behind[0], starts[0], "--security-opt", "seccomp="+calls); err == nil {
 		if code, err := m.Wait(t.Context()); err != nil || code == 0 {
-			t.Errorf("with @default alone it ends with %d, %v", code, err)
+			t.Errorf("with only @default allowed, the member exited with code %d, error %v; want a failure", code, err)
 		}
 	}
 }
 
-// seccompArgs are podman's arguments for the unit's SystemCallFilter.
+// seccompArgs returns the podman arguments that apply the SystemCallFilter of etcd-dv.service.
 func (r *rig) seccompArgs(t *testing.T) []string {
 	t.Helper()
 	needsSystemd(t)
@@ -118,9 +118,8 @@ func (r *rig) seccompArgs(t *testing.T) []string {
 	return []string{"--security-opt", "seccomp=" + path, "--security-opt", "no-new-privileges"}
 }
 
-// testSharedMemory runs the services of compose.yaml with a folder in a volume
-// that they share, under the unit's filter: they are on one host, whatever their
-// networks are.
+// testSharedMemory runs the services of compose.yaml with a shared volume, under the unit's system
+// call filter. The members must use shared memory although they are in separate network namespaces.
 func testSharedMemory(t *testing.T, r *rig) {
 	services, err := ReadManifest(t.Context(), checker(t), "compose", filepath.Join(root, "docs/examples/compose/compose.yaml"))
 	if err != nil {
@@ -144,7 +143,7 @@ func testSharedMemory(t *testing.T, r *rig) {
 	stopAll(t, members)
 }
 
-// testStaticPod runs the pod of a control-plane node, its only one.
+// testStaticPod runs the static pod as a single-member control plane.
 func testStaticPod(t *testing.T, r *rig) {
 	starts, err := ReadManifest(t.Context(), checker(t), "kubernetes", filepath.Join(root, "docs/examples/kubernetes/static-pod.yaml"))
 	if err != nil {
@@ -166,12 +165,13 @@ func testStaticPod(t *testing.T, r *rig) {
 	pod.Status = []string{"--endpoints=http://127.0.0.1:2381"}
 	if s, err := pod.State(t.Context()); err != nil || len(s.Peers) != 0 ||
 		!slices.ContainsFunc(s.Fabrics, func(f raftdv.FabricState) bool { return f.Name == "udp" && f.Error == "" }) {
-		t.Errorf("state %+v, %v", s, err)
+		t.Errorf("State() = %+v, %v; want no peers and a working udp fabric", s, err)
 	}
 	stopAll(t, members)
 }
 
-// TestRDMAImageLoadsVerbsLibrary builds the stage verbs on Debian. Its program finds the library and its drivers, and no network card.
+// This test builds the Dockerfile's verbs stage on Debian. The server must load libibverbs and its
+// drivers, and then fail because there is no RDMA device.
 func TestRDMAImageLoadsVerbsLibrary(t *testing.T) {
 	testenv.Require(t, append(testenv.Debian(), testenv.Programs("debootstrap")...)...)
 	r := newRig(t)
@@ -187,6 +187,6 @@ func TestRDMAImageLoadsVerbsLibrary(t *testing.T) {
 		t.Fatal(err)
 	}
 	if code, err := m.Wait(t.Context()); err != nil || code == 0 || !strings.Contains(m.Logs(t.Context()), "this machine has no RDMA device") {
-		t.Errorf("it ends with %d, %v: %s", code, err, m.Logs(t.Context()))
+		t.Errorf("server exited with code %d, error %v; want a failure for lack of a device: %s", code, err, m.Logs(t.Context()))
 	}
 }

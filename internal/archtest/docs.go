@@ -12,10 +12,11 @@ import (
 	"strings"
 )
 
-// architecture is the page that tells readers where things are.
+// architecture is the path of the architecture document.
 const architecture = "docs/architecture.md"
 
-// maxPathSteps is the most files that a message passes on its way from raft to a port.
+// maxPathSteps is the maximum number of files in the documented path of a message from raft to a
+// port.
 const maxPathSteps = 7
 
 var (
@@ -24,8 +25,9 @@ var (
 	named = regexp.MustCompile("`(\\w+/[\\w./-]+)`")
 )
 
-// ImportDiagram: the architecture page draws the imports as they are: each arrow is an import, and each import between two
-// packages of the picture is an arrow or follows from some. All packages of raftdv are in it.
+// ImportDiagram checks the import diagram in the architecture document. Every arrow must be a real
+// import, every import between two packages in the diagram must follow from the arrows, and every
+// package below raftdv must appear.
 func ImportDiagram(t Tree) (faults []string, err error) {
 	page, _, err := t.text(architecture)
 	if err != nil {
@@ -46,11 +48,11 @@ func ImportDiagram(t Tree) (faults []string, err error) {
 	for from := range imports {
 		_, shown := drawn[from]
 		if !shown && (from == "raftdv" || strings.HasPrefix(from, "raftdv/")) && !strings.HasSuffix(from, "pb") {
-			faults = append(faults, fault(architecture, "%s is missing in the picture", from))
+			faults = append(faults, fault(architecture, "the diagram lacks package %s", from))
 		}
 		for _, to := range imports[from] {
 			if _, both := drawn[to]; shown && both && !reachable(drawn, from, to) {
-				faults = append(faults, fault(architecture, "the picture lacks that %s imports %s", from, to))
+				faults = append(faults, fault(architecture, "the diagram does not show that %s imports %s", from, to))
 			}
 		}
 	}
@@ -58,12 +60,12 @@ func ImportDiagram(t Tree) (faults []string, err error) {
 	return faults, nil
 }
 
-// reachable reports whether there is a way from one to another, and the graph has no cycles.
+// reachable reports whether there is a path between two nodes. The graph must be acyclic.
 func reachable(graph map[string][]string, from, to string) bool {
 	return slices.ContainsFunc(graph[from], func(next string) bool { return next == to || reachable(graph, next, to) })
 }
 
-// imports are those within the module, by package, without those of tests.
+// imports returns each package's imports from this repository, ignoring test files.
 func (t Tree) imports() (map[string][]string, error) {
 	all := map[string][]string{}
 	for _, f := range t.GoFiles() {
@@ -89,8 +91,9 @@ func (t Tree) imports() (map[string][]string, error) {
 	return all, nil
 }
 
-// MessagePath: the steps of a message that the architecture page tells are there: each names a function and its file, the
-// function is called by a file before it, no file comes twice, and there are at most maxWay.
+// MessagePath checks the numbered steps that trace a message in the architecture document. Each
+// step must name a function and the file that declares it, and a file from an earlier step must
+// call that function. No file may appear twice, and there may be at most maxPathSteps steps.
 func MessagePath(t Tree) (faults []string, err error) {
 	page, _, err := t.text(architecture)
 	if err != nil {
@@ -98,17 +101,17 @@ func MessagePath(t Tree) (faults []string, err error) {
 	}
 	steps := step.FindAllStringSubmatch(page, -1)
 	if len(steps) < 2 || len(steps) > maxPathSteps {
-		faults = append(faults, fault(architecture, "a message passes %d files: want 2 to %d", len(steps), maxPathSteps))
+		faults = append(faults, fault(architecture, "the message path has %d steps, want 2 to %d", len(steps), maxPathSteps))
 	}
 	files, called := map[string]bool{}, map[string]bool{}
 	for i, s := range steps {
 		name, file := s[1], s[2]
 		if files[file] {
-			faults = append(faults, fault(architecture, "a message comes back to %s", file))
+			faults = append(faults, fault(architecture, "the message path lists %s twice", file))
 		}
 		files[file] = true
 		if !slices.Contains(t.Files, file) {
-			faults = append(faults, fault(architecture, "there is no %s", file))
+			faults = append(faults, fault(architecture, "%s does not exist", file))
 			continue
 		}
 		parsed, err := parser.ParseFile(token.NewFileSet(), filepath.Join(t.Root, filepath.FromSlash(file)), nil, 0)
@@ -119,7 +122,7 @@ func MessagePath(t Tree) (faults []string, err error) {
 			faults = append(faults, fault(architecture, "%s has no function %s", file, name))
 		}
 		if i > 0 && !called[name] {
-			faults = append(faults, fault(architecture, "no step before calls %s", name))
+			faults = append(faults, fault(architecture, "no earlier step calls %s", name))
 		}
 		ast.Inspect(parsed, func(n ast.Node) bool {
 			if c, ok := n.(*ast.CallExpr); ok {
@@ -136,7 +139,7 @@ func MessagePath(t Tree) (faults []string, err error) {
 	return faults, nil
 }
 
-// Paths: what pages name in the repository is there.
+// Paths checks that the repository paths mentioned in Markdown files exist.
 func Paths(t Tree) (faults []string, err error) {
 	for _, f := range t.Files {
 		if path.Ext(f) != ".md" {
@@ -149,7 +152,7 @@ func Paths(t Tree) (faults []string, err error) {
 		for _, m := range named.FindAllStringSubmatch(page, -1) {
 			dir, _, _ := strings.Cut(m[1], "/")
 			if _, ours := rank[dir]; ours && !slices.ContainsFunc(t.Files, func(f string) bool { return within(f, strings.TrimSuffix(m[1], "/")) }) {
-				faults = append(faults, fault(f, "there is no %s", m[1]))
+				faults = append(faults, fault(f, "%s does not exist", m[1]))
 			}
 		}
 	}
