@@ -12,7 +12,7 @@ import (
 // The example deployments must use valid flags, and must not trigger elections until the operator
 // removes --dry-run.
 func TestSidecarExamplesParseAndDefaultToDryRun(t *testing.T) {
-	for file, command := range map[string]string{"kubernetes/beside.yaml": `(?m)(^ +- (sidecar|--\S+)\n)+`, "systemd/raftdv-beside.service": `(?m)^ExecStart=\S+ .*`} {
+	for file, command := range map[string]string{"kubernetes/sidecar.yaml": `(?m)(^ +- (sidecar|--\S+)\n)+`, "systemd/raftdv-sidecar.service": `(?m)^ExecStart=\S+ .*`} {
 		text, err := os.ReadFile("../../docs/examples/" + file)
 		if err != nil {
 			t.Fatal(err)

@@ -48,7 +48,7 @@ func units(t *testing.T, change func(string) string) string {
 		}
 	}
 	program := strings.NewReplacer("/usr/local/bin/etcd-dv-verbs", "/bin/true", "/usr/local/bin/etcd-dv", "/bin/true", "/usr/local/bin/raftdv", "/bin/true")
-	for _, name := range []string{"etcd-dv.service", "etcd.service.d/etcd-dv.conf", "etcd-dv.service.d/rdma.conf", "raftdv-beside.service"} {
+	for _, name := range []string{"etcd-dv.service", "etcd.service.d/etcd-dv.conf", "etcd-dv.service.d/rdma.conf", "raftdv-sidecar.service"} {
 		text, err := os.ReadFile(filepath.Join(root, "docs/examples/systemd", name))
 		if err != nil {
 			t.Fatal(err)
@@ -62,7 +62,7 @@ func units(t *testing.T, change func(string) string) string {
 func TestSystemdUnitsAreValid(t *testing.T) {
 	needsSystemd(t)
 	dir := units(t, func(text string) string { return text })
-	for _, unit := range []string{"etcd-dv.service", "etcd.service", "raftdv-beside.service"} {
+	for _, unit := range []string{"etcd-dv.service", "etcd.service", "raftdv-sidecar.service"} {
 		if err := VerifyUnit(t.Context(), dir, unit); err != nil {
 			t.Error(err)
 		}

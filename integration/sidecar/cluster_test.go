@@ -28,7 +28,7 @@ import (
 const waitTimeout = time.Minute
 
 // protocol is the ALPN protocol name that sidecars use.
-const protocol = "raftdv-beside/1"
+const protocol = "raftdv-sidecar/1"
 
 // Values of the result label of the posts_total metric.
 const (

@@ -19,7 +19,7 @@ import (
 
 const (
 	// protocol changes with the format of reports.
-	protocol = "raftdv-beside/1"
+	protocol = "raftdv-sidecar/1"
 	// linkTimeout is the silence after which a connection is given up; redialEvery is the pause before the next one.
 	linkTimeout = time.Second
 	redialEvery = 200 * time.Millisecond
