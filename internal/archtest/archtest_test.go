@@ -129,6 +129,7 @@ func TestEachRuleDetectsItsViolation(t *testing.T) {
 		"wrong command name":            {PackageDocs, "cmd/tool/doc.go", "// Package main does it.\npackage main\n", `does not start with ["Tool " "Command tool "]`},
 		"spaces":                        {Formatted, "fabric/ugly.go", "package fabric\n", "fabric/ugly.go: is not formatted"},
 		"not simplified":                {Formatted, "fabric/ugly.go", "package fabric\n\nvar x = [][]int{[]int{1}}\n", "fabric/ugly.go: is not formatted"},
+		"wall clock in the engine":      {Clocks, "internal/engine/x.go", "package engine\n\nvar x = now.UnixNano()\n", "line 3 measures"},
 		"wall clock":                    {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = time.Now().UnixNano()\n", "raftdv/x.go: line 3 measures time with the wall clock"},
 		"wall clock from a variable":    {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = now.UnixNano()\n", "line 3 measures"},
 		"time from a Unix timestamp":    {Clocks, "fabric/x.go", "package fabric\n\nvar x = time.Unix(0, 1)\n", "line 3 measures"},

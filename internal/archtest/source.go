@@ -99,7 +99,8 @@ var wallClock = regexp.MustCompile(`\btime\.Unix\(|(?i:now)(\(\))?\.UnixNano\(`)
 // jump.
 func Clocks(t Tree) (faults []string, err error) {
 	for _, f := range t.GoFiles() {
-		if strings.HasSuffix(f, "_test.go") || !strings.HasPrefix(f, "fabric/") && !strings.HasPrefix(f, "raftdv/") {
+		checked := slices.Contains([]string{"fabric", "engine", "raftdv"}, layerOf(f)) || within(f, "internal/sidecar")
+		if !checked || strings.HasSuffix(f, "_test.go") {
 			continue
 		}
 		text, err := t.read(f)
