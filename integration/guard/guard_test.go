@@ -12,7 +12,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestGuard(t *testing.T) {
+func TestGuardCleansUpOnlyWhenClosed(t *testing.T) {
 	mark := filepath.Join(t.TempDir(), "mark")
 	g, err := New("sh", "-c", `echo ready; cat >/dev/null; echo done >"$0"`, mark)
 	if err != nil {
@@ -32,7 +32,7 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-func TestNeedRefusesWhatIsNotThere(t *testing.T) {
+func TestRequireRootReportsMissingBinary(t *testing.T) {
 	if err := RequireRoot("it", "no-such-program-anywhere"); !errors.Is(err, ErrUnavailable) {
 		t.Errorf("%v", err)
 	}

@@ -34,7 +34,7 @@ func (l *lab) enableAuth(ctx context.Context) error {
 		return err
 	}
 	defer client.Close()
-	return until(ctx, recoverTimeout, func(ctx context.Context) error {
+	return retry(ctx, recoverTimeout, func(ctx context.Context) error {
 		// A step fails if an earlier attempt has already taken it. The login succeeds only if all have been taken.
 		_, addErr := client.UserAdd(ctx, authUser, authPassword)
 		_, grantErr := client.UserGrantRole(ctx, authUser, "root")

@@ -101,7 +101,7 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 		}
 	}
 	for _, name := range groups {
-		tallies[name].judge(&c, name, t.Members*workload.ClientsPerMember)
+		tallies[name].check(&c, name, t.Members*workload.ClientsPerMember)
 	}
 	sum := tallies[allNemeses]
 	c.Note = fmt.Sprintf("etcd-dv against stock etcd in %d faults: %d lost sessions against %d, %d failed requests against %d, %d counted terms against %d",
@@ -112,7 +112,7 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 	return c
 }
 
-func (t *tally) judge(c *workload.Result, name string, clients int) {
+func (t *tally) check(c *workload.Result, name string, clients int) {
 	if ours, theirs := t.dv.Failed, t.stock.Failed; ours >= 2*theirs && ours-theirs > toleratedWaves*clients {
 		c.AddAnomaly("failed-requests", nil, "%s: %d requests failed with etcd-dv, %d with stock etcd", name, ours, theirs)
 	}

@@ -130,7 +130,7 @@ func TestReplicasMustHaveTheSameRevisionAndHash(t *testing.T) {
 }
 
 // The snapshot of a restored member only fits a cluster that still has its founding members and its whole log.
-func TestTenMinutesHaveEveryNemesisAndBeginWithRestoredSnapshot(t *testing.T) {
+func TestPlanStartsWithSnapshotRestoreAndRepeatsEveryNemesis(t *testing.T) {
 	for seed := range uint64(100) {
 		test := planned(t, 3, seed, Nemeses()...)
 		test.TimeLimit = 10 * time.Minute
@@ -142,7 +142,7 @@ func TestTenMinutesHaveEveryNemesisAndBeginWithRestoredSnapshot(t *testing.T) {
 			if turns[f.Nemesis]++; (f.Name() == "restore snapshot") != (i == 0) {
 				t.Fatalf("seed %d: fault %d is %s", seed, i, f.Name())
 			}
-			if isLong := f.kind().traits&long != 0; isLong && f.For <= test.sessionTTL() || !isLong && f.For > test.sessionTTL()/2 {
+			if isLong := f.kind().traits&longLasting != 0; isLong && f.For <= test.sessionTTL() || !isLong && f.For > test.sessionTTL()/2 {
 				t.Fatalf("seed %d: %s lasts %v with sessions of %v", seed, f.Name(), f.For, test.sessionTTL())
 			}
 		}

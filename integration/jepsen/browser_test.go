@@ -12,8 +12,8 @@ import (
 	"github.com/raftdv/dv/integration/browser"
 )
 
-// TestBrowserReport goes from the list of tests to an anomaly in the timeline, to porcupine's picture, and to the other transport.
-func TestBrowserReport(t *testing.T) {
+// TestBrowserReportLinksLeadToAnomaly goes from the list of tests to an anomaly in the timeline, to porcupine's picture, and to the other transport.
+func TestBrowserReportLinksLeadToAnomaly(t *testing.T) {
 	p, u := browser.Start(t), newUser(t)
 	u.needsNamespaces()
 	u.jepsen(1, "--transport dv,stock --serializable --concurrency 10n --nemesis partition,kill --nemesis-interval 2.5 --time-limit 20 --seed 1")
@@ -34,7 +34,7 @@ func TestBrowserReport(t *testing.T) {
 	look("tests", `document.querySelectorAll("td a").length == 2`)
 	p.Click(`a[href^="stock-3"]`)
 	p.Wait(`document.querySelector("h1")?.textContent.startsWith("stock")`)
-	p.Click("#beside")
+	p.Click("#related")
 	look("report", `document.querySelector("h1").textContent == "dv, 3 members: invalid" && [...document.images].filter(i => i.naturalWidth > 0).length == 2`)
 	p.Click("#checkers a")
 	p.Wait(`document.querySelector("h2:target + div .marked") != null`)

@@ -17,8 +17,8 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/workload"
 )
 
-// memoryEvery is how often the checkers' memory is looked at.
-const memoryEvery = 20 * time.Millisecond
+// memoryPollInterval is how often the checkers' memory is looked at.
+const memoryPollInterval = 20 * time.Millisecond
 
 // Limits bound the checkers of one test together. What they have not decided by then is unknown.
 type Limits struct {
@@ -121,7 +121,7 @@ func (l Limits) apply(ctx context.Context) (context.Context, func()) {
 	}
 	look()
 	go func() {
-		for sleep(ctx.Done(), memoryEvery) {
+		for sleep(ctx.Done(), memoryPollInterval) {
 			look()
 		}
 	}()

@@ -19,23 +19,23 @@ import (
 )
 
 const (
-	// retryEvery paces a question that is asked until the answer is good.
-	retryEvery = 20 * time.Millisecond
+	// retryInterval paces a question that is asked until the answer is good.
+	retryInterval = 20 * time.Millisecond
 	// logFile is a member's, in a folder with its name.
 	logFile = "etcd.log"
 )
 
-// snapshots: a member that was away for a second needs one.
-var snapshots = []string{"--snapshot-count=100", "--snapshot-catchup-entries=100"}
+// frequentSnapshotFlags: a member that was away for a second needs one.
+var frequentSnapshotFlags = []string{"--snapshot-count=100", "--snapshot-catchup-entries=100"}
 
 // lab is a cluster on hosts with a network namespace and a disk each. The nemesis owns it; clients only call client.
 type lab struct {
-	test    *Test
-	dir     string // of the test
-	network *netns.Network
-	cluster *cluster.Cluster
-	struck  int               // faults so far
-	ended   []*cluster.Member // by the present one, on purpose
+	test         *Test
+	dir          string // of the test
+	network      *netns.Network
+	cluster      *cluster.Cluster
+	faultCount   int               // faults so far
+	expectedDown []*cluster.Member // by the present one, on purpose
 
 	mu    sync.Mutex // guards the members and clients of hosts against clients
 	hosts []*host
@@ -68,9 +68,9 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 			return err
 		}
 	}
-	args := slices.Concat(auth, snapshots)
+	args := slices.Concat(auth, frequentSnapshotFlags)
 	cfg := cluster.Config{Binary: l.test.Binaries[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place, Args: args}
-	if l.test.has(opening) {
+	if l.test.has(runsFirst) {
 		cfg.Args = auth // the first processes keep their logs as long as etcd does by default
 	}
 	if l.cluster, err = cluster.New(ctx, cfg); err != nil {
@@ -161,34 +161,34 @@ func (l *lab) replace(ctx context.Context, i int) error {
 }
 
 // leader waits until a member leads in the highest term that any member has, and returns its host and that term.
-func (l *lab) leader(ctx context.Context) (leads int, term uint64, err error) {
-	err = until(ctx, recoverTimeout, func(ctx context.Context) error {
-		leads, term = -1, 0
+func (l *lab) leader(ctx context.Context) (leaderHost int, term uint64, err error) {
+	err = retry(ctx, recoverTimeout, func(ctx context.Context) error {
+		leaderHost, term = -1, 0
 		for i, h := range l.hosts {
 			s, err := h.client.Status(ctx, h.member.ClientURL)
 			if err != nil {
 				return fmt.Errorf("status of %s: %w", h.member.Name, err)
 			}
 			if s.RaftTerm > term {
-				leads, term = -1, s.RaftTerm
+				leaderHost, term = -1, s.RaftTerm
 			}
 			if s.RaftTerm == term && s.Leader == s.Header.MemberId {
-				leads = i
+				leaderHost = i
 			}
 		}
-		if leads < 0 {
+		if leaderHost < 0 {
 			return errors.New("no member leads")
 		}
 		return nil
 	})
-	return leads, term, err
+	return leaderHost, term, err
 }
 
 // order returns the hosts as a fault takes them: that of the leader, then those of the followers.
-func (l *lab) order(leads int, f *Fault) []int {
-	order := []int{leads}
+func (l *lab) order(leaderHost int, f *Fault) []int {
+	order := []int{leaderHost}
 	for _, place := range f.Followers {
-		order = append(order, (leads+1+place)%len(l.hosts))
+		order = append(order, (leaderHost+1+place)%len(l.hosts))
 	}
 	return order
 }
@@ -211,8 +211,8 @@ func (l *lab) close() (err error) {
 	return err
 }
 
-// until calls try until it succeeds, and returns its last error when the time is up. A try gets as long as a client's request.
-func until(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
+// retry calls try until it succeeds, and returns its last error when the time is up. A try gets as long as a client's request.
+func retry(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
 	for begin := time.Now(); ; {
 		once, cancel := context.WithTimeout(ctx, workload.Timeout)
 		err := try(once)
@@ -220,7 +220,7 @@ func until(ctx context.Context, timeout time.Duration, try func(context.Context)
 		if err == nil {
 			return nil
 		}
-		if time.Since(begin) > timeout || !sleep(ctx.Done(), retryEvery) {
+		if time.Since(begin) > timeout || !sleep(ctx.Done(), retryInterval) {
 			return fmt.Errorf("after %v: %w", time.Since(begin).Round(time.Second), err)
 		}
 	}

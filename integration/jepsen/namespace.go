@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	// insideVar tells the process in the namespaces that it is there, and its temporary folder.
-	insideVar = "RAFTDV_JEPSEN_INSIDE"
-	// farewell is how long that process may take to end when it is told to.
-	farewell = 30 * time.Second
+	// namespaceEnv tells the process in the namespaces that it is there, and its temporary folder.
+	namespaceEnv = "RAFTDV_JEPSEN_INSIDE"
+	// shutdownTimeout is how long that process may take to end when it is told to.
+	shutdownTimeout = 30 * time.Second
 )
 
 // Run runs the test in dir, and writes its history and logs there. inside is a command that calls Inside with the folder that
@@ -43,10 +43,10 @@ func Run(ctx context.Context, dir string, inside []string, out io.Writer) error 
 	defer runtime.UnlockOSThread()
 	start := func(user bool) (*exec.Cmd, error) {
 		cmd := exec.CommandContext(ctx, inside[0], slices.Concat(inside[1:], []string{dir})...)
-		cmd.Env, cmd.SysProcAttr = append(os.Environ(), insideVar+"="+tmp), namespaces(user)
+		cmd.Env, cmd.SysProcAttr = append(os.Environ(), namespaceEnv+"="+tmp), namespaces(user)
 		cmd.Stdout = io.MultiWriter(log, out)
 		cmd.Stderr = cmd.Stdout
-		cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, farewell
+		cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, shutdownTimeout
 		return cmd, cmd.Start()
 	}
 	cmd, err := start(false)
@@ -54,7 +54,7 @@ func Run(ctx context.Context, dir string, inside []string, out io.Writer) error 
 		cmd, err = start(true)
 	}
 	if err != nil {
-		return refused(err)
+		return namespaceError(err)
 	}
 	if err := cmd.Wait(); err != nil {
 		return fmt.Errorf("the test did not run to its end: %w: see %s", err, log.Name())
@@ -73,10 +73,10 @@ func namespaces(user bool) *syscall.SysProcAttr {
 	return attr
 }
 
-// refused says which setting of this machine forbids namespaces.
-func refused(err error) error { return refusedBy("/proc/sys", err) }
+// namespaceError says which setting of this machine forbids namespaces.
+func namespaceError(err error) error { return explainNamespaceError("/proc/sys", err) }
 
-func refusedBy(sys string, err error) error {
+func explainNamespaceError(sys string, err error) error {
 	for _, s := range []struct{ group, name, forbids, allows string }{
 		{"kernel", "unprivileged_userns_clone", "0", "1"},
 		{"kernel", "apparmor_restrict_unprivileged_userns", "1", "0"},

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// flapLeast and flapMost bound how long a link that flaps stays as it is: from about one of raft's heartbeats to
+	// minFlapTime and flapMost bound how long a link that flaps stays as it is: from about one of raft's heartbeats to
 	// more than its election timeout.
-	flapLeast, flapMost = 100 * time.Millisecond, 1300 * time.Millisecond
-	// seeTimeout bounds the wait for a fault to show.
-	seeTimeout = 10 * time.Second
+	minFlapTime, maxFlapTime = 100 * time.Millisecond, 1300 * time.Millisecond
+	// observeTimeout bounds the wait for a fault to show.
+	observeTimeout = 10 * time.Second
 	// slowSync is the duration of a sync on a slow disk: several heartbeats, but less than the election timeout.
 	slowSync = 400 * time.Millisecond
 	// While a peer is down, a member is restarted restarts times. It serves for restartPause before each restart,
@@ -30,14 +30,14 @@ const (
 
 // A strike makes a fault, and says how it has seen it. order has all hosts, the leader's first. heal, which may be nil, is called also
 // after an error.
-type strike func(ctx context.Context, l *lab, order []int) (seen string, heal healer, err error)
+type injector func(ctx context.Context, l *lab, order []int) (observed string, heal healer, err error)
 
 // A healer undoes a fault, and says what else was seen of it.
-type healer func(ctx context.Context) (seen string, err error)
+type healer func(ctx context.Context) (observed string, err error)
 
 type faultKind struct {
 	nemesis, target string
-	strike          strike
+	inject          injector
 	traits          traits
 }
 
@@ -47,10 +47,10 @@ type traits uint8
 const (
 	// hitsLeader marks a fault that affects the leader and spares some other member, so that an election can help.
 	hitsLeader traits = 1 << iota
-	// long marks a fault that lasts longIntervals more than others, because it can only show its harm by outlasting a session.
-	long
-	// opening marks a fault that is made once, before all others, because it needs the founding members and their whole log.
-	opening
+	// longLasting marks a fault that lasts longIntervals more than others, because it can only show its harm by outlasting a session.
+	longLasting
+	// runsFirst marks a fault that is made once, before all others, because it needs the founding members and their whole log.
+	runsFirst
 	// needsFive marks a fault that needs five or more members.
 	needsFive
 	// needsSeccomp marks a fault that needs the members' system calls to be intercepted.
@@ -62,7 +62,7 @@ var faultKinds = []faultKind{
 	{"kill", "leader", kill(leader), hitsLeader},
 	{"kill", "follower", kill(follower), 0},
 	{"kill", "majority", kill(majority), hitsLeader},
-	{"kill", "all", kill(everybody), 0},
+	{"kill", "all", kill(allHosts), 0},
 	{"pause", "leader", pause(leader), hitsLeader},
 	{"pause", "follower", pause(follower), 0},
 	{"pause", "majority", pause(majority), hitsLeader},
@@ -73,7 +73,7 @@ var faultKinds = []faultKind{
 	{"one-way", "to-leader", cut(func(o []int) []netns.Link { return netns.OneWay(o[1:], o[:1]) }), hitsLeader},
 	{"one-way", "from-leader", cut(func(o []int) []netns.Link { return netns.OneWay(o[:1], o[1:]) }), hitsLeader},
 	{"one-way", "to-follower", cut(func(o []int) []netns.Link { return netns.OneWay(o[:1], o[1:2]) }), 0},
-	{"bridge", "follower", cut(func(o []int) []netns.Link { return netns.Between(o[:len(o)/2], o[len(o)/2+1:]) }), long},
+	{"bridge", "follower", cut(func(o []int) []netns.Link { return netns.Between(o[:len(o)/2], o[len(o)/2+1:]) }), longLasting},
 	{"bridge", "leader", cut(func(o []int) []netns.Link { return netns.Between(o[1:len(o)/2+1], o[len(o)/2+1:]) }), 0},
 	{"flap", "leader", flap(aroundLeader), hitsLeader},
 	{"flap", "link", flap(func(o []int) []netns.Link { return netns.Between(o[:1], o[1:2]) }), 0},
@@ -85,22 +85,22 @@ var faultKinds = []faultKind{
 	{"member", "follower", replace(follower), 0},
 	{"swap", "leader", swap(leader), hitsLeader},
 	{"swap", "follower", swap(follower), 0},
-	{"slow-disk", "leader", slow(leader), hitsLeader | long | needsSeccomp},
+	{"slow-disk", "leader", slow(leader), hitsLeader | longLasting | needsSeccomp},
 	{"slow-disk", "follower", slow(follower), needsSeccomp},
-	{"slow-disk", "all", slow(everybody), long | needsSeccomp},
-	{"freeze", "all", stall(everybody), needsSeccomp},
-	{"restore", "snapshot", restore(fault.SaveSnapshot), opening},
+	{"slow-disk", "all", slow(allHosts), longLasting | needsSeccomp},
+	{"freeze", "all", stall(allHosts), needsSeccomp},
+	{"restore", "snapshot", restore(fault.SaveSnapshot), runsFirst},
 	{"restore", "directory", restore(copyDataDir), 0},
 	{"restart", "peer-down", restartWithPeerDown, 0},
 }
 
 // A choice picks hosts from the order of a fault.
-type choice func(order []int) []int
+type selector func(order []int) []int
 
-func leader(order []int) []int    { return order[:1] }
-func follower(order []int) []int  { return order[1:2] }
-func majority(order []int) []int  { return order[:len(order)/2+1] }
-func everybody(order []int) []int { return order }
+func leader(order []int) []int   { return order[:1] }
+func follower(order []int) []int { return order[1:2] }
+func majority(order []int) []int { return order[:len(order)/2+1] }
+func allHosts(order []int) []int { return order }
 
 func aroundLeader(order []int) []netns.Link { return netns.Between(order[:1], order[1:]) }
 
@@ -131,10 +131,10 @@ func each(members []*cluster.Member, do func(*cluster.Member) error) (err error)
 	return err
 }
 
-func kill(choose choice) strike {
+func kill(choose selector) injector {
 	return func(_ context.Context, l *lab, order []int) (string, healer, error) {
 		victims := l.members(choose(order))
-		l.ended = victims
+		l.expectedDown = victims
 		err := each(victims, func(m *cluster.Member) error {
 			if m.Kill(); m.Pid() != 0 {
 				return fmt.Errorf("%s still runs", m.Name)
@@ -145,12 +145,12 @@ func kill(choose choice) strike {
 	}
 }
 
-func pause(choose choice) strike {
+func pause(choose selector) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		victims := l.members(choose(order))
 		err := each(victims, (*cluster.Member).Pause)
 		if err == nil {
-			ctx, cancel := context.WithTimeout(ctx, seeTimeout)
+			ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 			defer cancel()
 			err = each(victims, func(m *cluster.Member) error { return m.WaitPaused(ctx) })
 		}
@@ -172,45 +172,45 @@ func (l *lab) describe(links []netns.Link) string {
 	return "probes are lost on " + strings.Join(all, ", ")
 }
 
-func cut(links func(order []int) []netns.Link) strike {
+func cut(links func(order []int) []netns.Link) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		return l.describe(links(order)), func(ctx context.Context) (string, error) { return "", l.network.Cut(ctx, nil) }, l.network.Cut(ctx, links(order))
 	}
 }
 
-func flap(links func(order []int) []netns.Link) strike {
+func flap(links func(order []int) []netns.Link) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
-		seen, mend, err := cut(links)(ctx, l, order)
+		observed, healLinks, err := cut(links)(ctx, l, order)
 		if err != nil {
-			return seen, mend, err
+			return observed, healLinks, err
 		}
 		stop, done, changes := make(chan struct{}), make(chan error, 1), 1
 		go func() {
 			var err error
-			rng := rand.New(rand.NewPCG(l.test.Seed, uint64(l.struck)))
-			for err == nil && sleep(stop, flapLeast+time.Duration(rng.Int64N(int64(flapMost-flapLeast)))) {
+			rng := rand.New(rand.NewPCG(l.test.Seed, uint64(l.faultCount)))
+			for err == nil && sleep(stop, minFlapTime+time.Duration(rng.Int64N(int64(maxFlapTime-minFlapTime)))) {
 				err = l.network.Cut(ctx, [][]netns.Link{links(order), nil}[changes%2])
 				changes++
 			}
 			done <- err
 		}()
-		return seen, func(ctx context.Context) (string, error) {
+		return observed, func(ctx context.Context) (string, error) {
 			close(stop)
 			flapped := <-done
-			_, err := mend(ctx)
+			_, err := healLinks(ctx)
 			return fmt.Sprintf("cut and mended %d×", (changes+1)/2), errors.Join(flapped, err)
 		}, nil
 	}
 }
 
-func stall(choose choice) strike { return impedeSyncs(choose, "hang", (*disk).Stall) }
+func stall(choose selector) injector { return impedeSyncs(choose, "hang", (*disk).Stall) }
 
-func slow(choose choice) strike {
+func slow(choose selector) injector {
 	return impedeSyncs(choose, fmt.Sprintf("take %v for the WAL", slowSync), func(d *disk) { d.SlowDown(slowSync) })
 }
 
 // impedeSyncs applies impede to the disks of the chosen hosts, and waits until it has met a sync on each.
-func impedeSyncs(choose choice, effect string, impede func(*disk)) strike {
+func impedeSyncs(choose selector, effect string, impede func(*disk)) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		victims := choose(order)
 		for _, i := range victims {
@@ -218,7 +218,7 @@ func impedeSyncs(choose choice, effect string, impede func(*disk)) strike {
 		}
 		var err error
 		for _, i := range victims {
-			err = errors.Join(err, until(ctx, seeTimeout, func(context.Context) error { return l.hosts[i].disk.Delayed() }))
+			err = errors.Join(err, retry(ctx, observeTimeout, func(context.Context) error { return l.hosts[i].disk.Delayed() }))
 		}
 		return "syncs of " + names(l.members(victims)) + " " + effect, func(context.Context) (string, error) {
 			for _, i := range victims {
@@ -235,7 +235,7 @@ func restartWithPeerDown(ctx context.Context, l *lab, order []int) (string, heal
 	up := majority(order)
 	down := order[len(up):]
 	dead, m := l.members(down), l.hosts[follower(order)[0]].member
-	l.ended = dead
+	l.expectedDown = dead
 	heal := func(ctx context.Context) (string, error) {
 		return "", errors.Join(l.network.Cut(ctx, nil), each(dead, (*cluster.Member).Start))
 	}
@@ -250,26 +250,26 @@ func restartWithPeerDown(ctx context.Context, l *lab, order []int) (string, heal
 	return fmt.Sprintf("%s was restarted %d times with %s down", m.Name, restarts, names(dead)), heal, err
 }
 
-func fill(choose choice) strike {
+func fill(choose selector) injector {
 	return func(_ context.Context, l *lab, order []int) (string, healer, error) {
 		h := l.hosts[choose(order)[0]]
-		l.ended = []*cluster.Member{h.member}
+		l.expectedDown = []*cluster.Member{h.member}
 		return "the disk of " + h.member.Name + " has no space left", func(context.Context) (string, error) {
-			seen := "it has ended"
+			observed := "it has ended"
 			if h.member.Pid() != 0 {
-				seen = "it still ran, and is started again"
+				observed = "it still ran, and is started again"
 			}
 			h.member.Kill() // it may be about to end
 			if err := h.disk.Free(); err != nil {
-				return seen, err
+				return observed, err
 			}
-			return seen, h.member.Start()
+			return observed, h.member.Start()
 		}, h.disk.Fill()
 	}
 }
 
 // replace removes a member, and adds a new one on its host.
-func replace(choose choice) strike {
+func replace(choose selector) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		i := choose(order)[0]
 		name := l.hosts[i].member.Name
@@ -286,7 +286,7 @@ func replace(choose choice) strike {
 }
 
 // swap stops a member as an operator would, and starts it with the other transport.
-func swap(choose choice) strike {
+func swap(choose selector) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		m := l.hosts[choose(order)[0]].member
 		to := func(ctx context.Context, transport string) (string, error) {
@@ -301,7 +301,7 @@ func swap(choose choice) strike {
 			}
 			return m.Name + " answers as " + transport, err
 		}
-		seen, err := to(ctx, map[string]string{DV: Stock, Stock: DV}[l.test.Transport])
-		return seen, func(ctx context.Context) (string, error) { return to(ctx, l.test.Transport) }, err
+		observed, err := to(ctx, map[string]string{DV: Stock, Stock: DV}[l.test.Transport])
+		return observed, func(ctx context.Context) (string, error) { return to(ctx, l.test.Transport) }, err
 	}
 }

@@ -22,7 +22,7 @@ var errDiverged = errors.New("the members differ")
 // digests returns a hash of each member's keys. While clients are writing, all members hash the same recent revision.
 // If final is true, each member hashes its own last revision, so that the revisions are compared too.
 func (l *lab) digests(ctx context.Context, final bool) (digests []history.Digest, err error) {
-	err = until(ctx, compareTimeout, func(context.Context) error {
+	err = retry(ctx, compareTimeout, func(context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, compareTimeout) // hashing takes longer than a client's request
 		defer cancel()
 		revision := int64(math.MaxInt64)

@@ -35,11 +35,10 @@ var pages = template.Must(template.New("").Funcs(template.FuncMap{
 	"millis":  millis,
 	"seconds": func(d time.Duration) string { return fmt.Sprintf("%.1f", d.Seconds()) },
 	"exact":   func(d time.Duration) string { return fmt.Sprintf("%.4f", d.Seconds()) },
-	"picture": pictureFile,
 	"within":  func(e Entry) string { return filepath.Base(filepath.Dir(e.Dir)) + "/" + e.Time() },
 }).ParseFS(pageFiles, "pages/*"))
 
-func pictureFile(checker string) string { return "linear-" + checker + ".html" }
+func visualizationFile(checker string) string { return "linear-" + checker + ".html" }
 
 func writePage(dir, name string, data any) error {
 	var page bytes.Buffer
@@ -55,7 +54,7 @@ func writeReport(e Entry, ops []*history.Op) error {
 	files := map[string][]byte{"latency.svg": latency, "rate.svg": rate}
 	for _, c := range e.Results.Checkers {
 		if c.Visualization != nil {
-			files[pictureFile(c.Checker)] = c.Visualization
+			files[visualizationFile(c.Checker)] = c.Visualization
 		}
 	}
 	errs := []error{writePage(e.Dir, "timeline.html", struct {
@@ -65,20 +64,20 @@ func writeReport(e Entry, ops []*history.Op) error {
 	for name, content := range files {
 		errs = append(errs, os.WriteFile(filepath.Join(e.Dir, name), content, 0o644))
 	}
-	beside := slices.DeleteFunc(Store(filepath.Join(e.Dir, "..", "..")).Entries(), func(o Entry) bool {
+	related := slices.DeleteFunc(Store(filepath.Join(e.Dir, "..", "..")).Entries(), func(o Entry) bool {
 		return o.Results == nil || o.Time() != e.Time() || o.Test.Seed != e.Test.Seed || o.Test.Column() == e.Test.Column()
 	})
-	beside = append(beside, e)
-	slices.SortFunc(beside, func(a, b Entry) int { return cmp.Compare(a.Test.Column(), b.Test.Column()) })
-	for _, o := range beside {
+	related = append(related, e)
+	slices.SortFunc(related, func(a, b Entry) int { return cmp.Compare(a.Test.Column(), b.Test.Column()) })
+	for _, o := range related {
 		logs, _ := fs.Glob(os.DirFS(o.Dir), "*/"+logFile) // fails for a bad pattern only
-		pictures, _ := fs.Glob(os.DirFS(o.Dir), pictureFile("*"))
+		pictures, _ := fs.Glob(os.DirFS(o.Dir), visualizationFile("*"))
 		errs = append(errs, writePage(o.Dir, ReportFile, struct {
 			Entry
-			Beside         []Entry
-			Table          [][]string
-			Logs, Pictures []string
-		}{o, beside, Compare(beside), logs, pictures}))
+			Related              []Entry
+			Table                [][]string
+			Logs, Visualizations []string
+		}{o, related, Compare(related), logs, pictures}))
 	}
 	return errors.Join(errs...)
 }

@@ -24,11 +24,11 @@ func copyDataDir(ctx context.Context, _ *cluster.Cluster, m *cluster.Member) (*f
 
 // restore restarts a follower from a backup while the other members keep running. The member may refuse to serve, and
 // is then replaced, as an operator would replace it. If it serves, the checker of replicas compares its data.
-func restore(save backupFunc) strike {
+func restore(save backupFunc) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		i := follower(order)[0]
 		m := l.hosts[i].member
-		saving, cancel := context.WithTimeout(ctx, seeTimeout)
+		saving, cancel := context.WithTimeout(ctx, observeTimeout)
 		defer cancel()
 		backup, err := save(saving, l.cluster, m)
 		if err != nil {
@@ -36,7 +36,7 @@ func restore(save backupFunc) strike {
 		}
 		defer backup.Remove()
 		sleep(ctx.Done(), backupAge)
-		l.ended = []*cluster.Member{m}
+		l.expectedDown = []*cluster.Member{m}
 		if err = backup.Restore(m); err == nil {
 			err = m.Start()
 		}
@@ -46,11 +46,11 @@ func restore(save backupFunc) strike {
 			if m.WaitReady(ready) == nil {
 				return "it serves", nil
 			}
-			seen := "it does not serve"
+			observed := "it does not serve"
 			if m.Pid() == 0 {
-				seen = "it has exited"
+				observed = "it has exited"
 			}
-			return seen + ", and was replaced", l.replace(ctx, i)
+			return observed + ", and was replaced", l.replace(ctx, i)
 		}, err
 	}
 }

@@ -22,7 +22,7 @@ const (
 	// recoverTimeout bounds how long a cluster without a fault may take to answer through every member.
 	recoverTimeout = time.Minute
 	// A new cluster rests for an interval, up to maxRest: members that have just started wait longer before they suspect anybody.
-	maxRest = 3 * time.Second
+	maxWarmUp = 3 * time.Second
 )
 
 // What the nemesis writes into a history.
@@ -46,7 +46,7 @@ type run struct {
 // RunInNamespace runs the test in dir and writes its history. It is for the process that Run starts. A cluster that
 // misbehaves is no error: the history has that.
 func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) {
-	if os.Getenv(insideVar) == "" {
+	if os.Getenv(namespaceEnv) == "" {
 		return errors.New("this is for the process that raftdv-lab jepsen starts in namespaces of its own")
 	}
 	r := &run{lab: lab{dir: dir}, log: log}
@@ -54,14 +54,14 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 		return err
 	}
 	if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: "lo"}}); err != nil {
-		return refused(err)
+		return namespaceError(err)
 	}
 	file, err := os.Create(filepath.Join(dir, historyFile))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.close(), file.Close()) }()
-	if err := r.open(ctx, os.Getenv(insideVar)); err != nil {
+	if err := r.open(ctx, os.Getenv(namespaceEnv)); err != nil {
 		return err
 	}
 	watch := "raftdv dashboard --endpoints " + strings.Join(r.cluster.Endpoints(), ",")
@@ -69,33 +69,33 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 		watch += " --user " + authUser + ":" + authPassword
 	}
 	fmt.Fprintln(log, "to watch:", watch)
-	if err := until(ctx, recoverTimeout, r.read); err != nil { // so that all clients are connected
+	if err := retry(ctx, recoverTimeout, r.readFromAll); err != nil { // so that all clients are connected
 		return err
 	}
-	sleep(ctx.Done(), min(r.test.Interval, maxRest))
+	sleep(ctx.Done(), min(r.test.Interval, maxWarmUp))
 	r.history = history.NewWriter(file)
 	stop := make(chan struct{})
 	var clients sync.WaitGroup
 	r.load = workload.New(r.test.Config, r.history, r.client)
 	clients.Go(func() { r.load.Run(ctx, stop) })
-	if r.follow(ctx) {
+	if r.runSchedule(ctx) {
 		sleep(ctx.Done(), r.test.TimeLimit-r.history.Now())
 	}
 	close(stop)
 	clients.Wait()
-	r.noteCrashes()
+	r.recordCrashes()
 	r.compare(ctx, "")
 	return errors.Join(r.history.Err(), ctx.Err())
 }
 
-// follow makes the faults of the schedule. It ends early, with false, when the cluster does not recover.
-func (r *run) follow(ctx context.Context) bool {
+// runSchedule makes the faults of the schedule. It ends early, with false, when the cluster does not recover.
+func (r *run) runSchedule(ctx context.Context) bool {
 	for _, f := range r.test.Schedule {
 		if !sleep(ctx.Done(), f.At-r.history.Now()) {
 			return false
 		}
-		r.struck++
-		r.noteCrashes()
+		r.faultCount++
+		r.recordCrashes()
 		if !r.inject(ctx, &f) || !r.compare(ctx, f.Name()) {
 			return false
 		}
@@ -113,25 +113,25 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 		}
 	}
 	var heal healer
-	r.do(opStart, f.Name(), func(v *history.Value) (err error) {
-		var leads int
-		if leads, v.Term, err = r.leader(ctx); err == nil {
-			v.Observed, heal, err = f.kind().strike(ctx, &r.lab, r.order(leads, f))
+	r.record(opStart, f.Name(), func(v *history.Value) (err error) {
+		var leaderHost int
+		if leaderHost, v.Term, err = r.leader(ctx); err == nil {
+			v.Observed, heal, err = f.kind().inject(ctx, &r.lab, r.order(leaderHost, f))
 		}
 		return err
 	})
 	if heal != nil {
 		sleep(ctx.Done(), f.For)
-		r.noteCrashes()
-		r.do(opHeal, f.Name(), func(v *history.Value) (err error) {
+		r.recordCrashes()
+		r.record(opHeal, f.Name(), func(v *history.Value) (err error) {
 			v.Observed, err = heal(ctx)
 			return err
 		})
 	}
-	r.ended = nil
-	r.noteCrashes()
-	return r.do(opRead, f.Name(), func(v *history.Value) (err error) {
-		if err = until(ctx, recoverTimeout, r.read); err == nil {
+	r.expectedDown = nil
+	r.recordCrashes()
+	return r.record(opRead, f.Name(), func(v *history.Value) (err error) {
+		if err = retry(ctx, recoverTimeout, r.readFromAll); err == nil {
 			v.Observed = "every member answers"
 			_, v.Term, err = r.leader(ctx)
 		}
@@ -141,11 +141,11 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 
 // startCohort starts the ordinary clients for the next fault.
 func (r *run) startCohort(ctx context.Context) (cohort *workload.Cohort, err error) {
-	cfg := workload.CohortConfig{Number: r.struck, User: authUser, Password: authPassword, SessionTTL: r.test.sessionTTL()}
+	cfg := workload.CohortConfig{Number: r.faultCount, User: authUser, Password: authPassword, SessionTTL: r.test.sessionTTL()}
 	for _, m := range r.cluster.Members() {
 		cfg.Endpoints = append(cfg.Endpoints, workload.Endpoint{Member: m.Name, URL: m.ClientURL})
 	}
-	err = until(ctx, recoverTimeout, func(context.Context) (err error) {
+	err = retry(ctx, recoverTimeout, func(context.Context) (err error) {
 		cohort, err = r.load.StartCohort(ctx, cfg) // the cohort outlives the context of one attempt
 		return err
 	})
@@ -157,7 +157,7 @@ func (r *run) startCohort(ctx context.Context) (cohort *workload.Cohort, err err
 // whether the test can continue.
 func (r *run) compare(ctx context.Context, fault string) bool {
 	var digests []history.Digest
-	r.do(opCompare, fault, func(v *history.Value) (err error) {
+	r.record(opCompare, fault, func(v *history.Value) (err error) {
 		digests, err = r.digests(ctx, fault == "")
 		v.Digests = digests
 		return err
@@ -166,14 +166,14 @@ func (r *run) compare(ctx context.Context, fault string) bool {
 	if len(diverged) != 1 || fault == "" {
 		return len(diverged) == 0
 	}
-	return r.do(opHeal, fault, func(v *history.Value) error {
+	return r.record(opHeal, fault, func(v *history.Value) error {
 		v.Observed = digests[diverged[0]].Member + " has diverged, and was replaced"
 		return r.replace(ctx, diverged[0])
 	})
 }
 
-// do writes an operation of the nemesis into history and log, and reports whether it is ok.
-func (r *run) do(name, fault string, do func(*history.Value) error) bool {
+// record writes an operation of the nemesis into history and log, and reports whether it is ok.
+func (r *run) record(name, fault string, do func(*history.Value) error) bool {
 	op := history.Op{Process: history.Nemesis, F: name, Value: history.Value{Fault: fault}}
 	r.history.Do(&op, func() history.Type {
 		v := op.Value
@@ -190,8 +190,8 @@ func (r *run) do(name, fault string, do func(*history.Value) error) bool {
 	return op.Type == history.OK
 }
 
-// read reads through every member, linearizably.
-func (r *run) read(ctx context.Context) error {
+// readFromAll reads through every member, linearizably.
+func (r *run) readFromAll(ctx context.Context) error {
 	for i, h := range r.hosts {
 		if h.member == nil {
 			return fmt.Errorf("host %d has no member", i+1)
@@ -203,10 +203,10 @@ func (r *run) read(ctx context.Context) error {
 	return nil
 }
 
-// noteCrashes starts members again that have ended by themselves.
-func (r *run) noteCrashes() {
+// recordCrashes starts members again that have ended by themselves.
+func (r *run) recordCrashes() {
 	for _, m := range r.cluster.Members() {
-		if m.Pid() != 0 || slices.Contains(r.ended, m) {
+		if m.Pid() != 0 || slices.Contains(r.expectedDown, m) {
 			continue
 		}
 		op := history.Op{Process: history.Nemesis, F: opCrash, Member: m.Name}

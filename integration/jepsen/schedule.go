@@ -25,7 +25,7 @@ type Fault struct {
 // Name is its nemesis and its target.
 func (f *Fault) Name() string { return f.Nemesis + " " + f.Target }
 
-func (f *Fault) fits(t *Test) bool {
+func (f *Fault) validFor(t *Test) bool {
 	places := slices.Sorted(slices.Values(f.Followers))
 	for i, place := range places {
 		if place != i {
@@ -82,7 +82,7 @@ func (t *Test) has(trait traits) bool {
 
 // intervals returns the number of intervals that the schedule reserves for a fault and the rest after it.
 func (k *faultKind) intervals() int {
-	if k.traits&long != 0 {
+	if k.traits&longLasting != 0 {
 		return 2 + longIntervals
 	}
 	return 2
@@ -119,7 +119,7 @@ func (t *Test) Plan() error {
 		targets[name] = new(deck)
 	}
 	for _, k := range t.kinds() {
-		if k.traits&opening == 0 {
+		if k.traits&runsFirst == 0 {
 			targets[k.nemesis].all = append(targets[k.nemesis].all, k.target)
 			continue
 		}

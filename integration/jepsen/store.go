@@ -73,14 +73,14 @@ func (e Entry) Time() string { return filepath.Base(e.Dir) }
 // FindCompleted returns the newest entry of the same test, with the same programs, that ran to its end.
 func (s Store) FindCompleted(t *Test) (Entry, bool) {
 	for _, e := range s.Entries() {
-		if e.Results != nil && e.Results.Complete && e.Test.same(t) {
+		if e.Results != nil && e.Results.Complete && e.Test.sameAs(t) {
 			return e, true
 		}
 	}
 	return Entry{}, false
 }
 
-func (t *Test) same(o *Test) bool {
+func (t *Test) sameAs(o *Test) bool {
 	differs := func(transport string) bool {
 		// A test of stock etcd is a reference for any etcd-dv, although the nemesis swap runs one in it.
 		return t.Binaries[transport].SHA256 != o.Binaries[transport].SHA256 && (transport == Stock || t.Transport == DV)

@@ -99,7 +99,7 @@ func (t *Test) Validate() error {
 	add(t.Interval < minInterval || t.Interval > maxTimeLimit, "--nemesis-interval=%v: use %v to %v seconds", t.Interval.Seconds(), minInterval.Seconds(), maxTimeLimit.Seconds())
 	add(t.Availability && len(t.Nemeses) == 0, "--availability and --assert measure faults: name a --nemesis")
 	for _, f := range t.Schedule {
-		add(!f.fits(t), "the schedule has a fault %q that this test cannot have", f.Name())
+		add(!f.validFor(t), "the schedule has a fault %q that this test cannot have", f.Name())
 	}
 	return errors.Join(errs...)
 }

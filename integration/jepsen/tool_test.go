@@ -82,8 +82,8 @@ func (u user) script(name, body string) {
 
 func (u user) entries() []Entry { return Store(filepath.Join(u.dir, "store")).Entries() }
 
-// TestEveryNemesis: each is seen to act, also without root, and the store has what it should.
-func TestEveryNemesis(t *testing.T) {
+// TestEveryNemesisTakesEffectWithoutRoot: each is seen to act, also without root, and the store has what it should.
+func TestEveryNemesisTakesEffectWithoutRoot(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
 	const args = "--nemesis all --nemesis-interval 0.5 --time-limit 16 --rate 100 --seed 3"
@@ -110,8 +110,8 @@ func TestEveryNemesis(t *testing.T) {
 	}
 }
 
-// TestStaleReads: members that are cut off answer serializable reads with old values. The code is that of dv.
-func TestStaleReads(t *testing.T) {
+// TestSerializableReadsAreReportedAsStale: members that are cut off answer serializable reads with old values. The code is that of dv.
+func TestSerializableReadsAreReportedAsStale(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
 	// The reads of append come before its writes, on which a client that is cut off would wait at once.
@@ -120,13 +120,13 @@ func TestStaleReads(t *testing.T) {
 	if len(both) != 2 || both[0].Time() != both[1].Time() || !reflect.DeepEqual(both[0].Test.Schedule, both[1].Test.Schedule) || !strings.Contains(out, "| stock, 3 members") {
 		t.Fatalf("%+v:\n%s", both, out)
 	}
-	if u.jepsen(1, "replay store/latest"); len(u.entries()) != 3 || !u.entries()[0].Test.same(both[0].Test) {
+	if u.jepsen(1, "replay store/latest"); len(u.entries()) != 3 || !u.entries()[0].Test.sameAs(both[0].Test) {
 		t.Errorf("replayed %+v", u.entries()[0].Test)
 	}
 }
 
-// TestWrongProgram: a swap that swaps nothing is not taken for one, and a member that ends by itself is an anomaly.
-func TestWrongProgram(t *testing.T) {
+// TestWrongOrCrashingBinaryIsNotValid: a swap that swaps nothing is not taken for one, and a member that ends by itself is an anomaly.
+func TestWrongOrCrashingBinaryIsNotValid(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
 	const short = " --workload register --rate 50 --nemesis-interval 0.5 --time-limit 1"
@@ -173,7 +173,7 @@ func TestForkedMemberIsFoundAndReplaced(t *testing.T) {
 	}
 }
 
-func TestBadArguments(t *testing.T) {
+func TestBadArgumentsExitWith254(t *testing.T) {
 	u := newUser(t)
 	for args, want := range map[string]string{
 		"--nemesis clock": "raftdv-lab sim", "--nemesis kil": "kill, pause", "--workload bank": strings.Join(workload.Names(), ", "), "--transport dv,dv": "once",

@@ -31,8 +31,8 @@ func planned(t *testing.T, members int, seed uint64, nemeses ...string) *Test {
 	return test
 }
 
-// TestPlan: the seed decides, faults do not overlap, and each gets its turn.
-func TestPlan(t *testing.T) {
+// TestPlanIsDeterministicAndCoversEveryFault: the seed decides, faults do not overlap, and each gets its turn.
+func TestPlanIsDeterministicAndCoversEveryFault(t *testing.T) {
 	test := planned(t, 5, 1, Nemeses()...)
 	if !reflect.DeepEqual(test, planned(t, 5, 1, Nemeses()...)) || reflect.DeepEqual(test.Schedule, planned(t, 5, 2, Nemeses()...).Schedule) {
 		t.Error("the schedule does not follow from the seed")
@@ -53,14 +53,14 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-// TestRing: everybody reaches a majority, and no two the same.
-func TestRing(t *testing.T) {
+// TestRingGivesEachMemberADifferentMajority: everybody reaches a majority, and no two the same.
+func TestRingGivesEachMemberADifferentMajority(t *testing.T) {
 	for n := 5; n <= maxMembers; n++ {
 		order := make([]int, n)
 		for i := range order {
 			order[i] = i
 		}
-		links, seen := ring(order), map[int]bool{}
+		links, observed := ring(order), map[int]bool{}
 		for i := range n {
 			reached, count := 0, 0
 			for j := range n {
@@ -68,16 +68,16 @@ func TestRing(t *testing.T) {
 					reached, count = reached|1<<j, count+1
 				}
 			}
-			if count <= n/2 || seen[reached] {
+			if count <= n/2 || observed[reached] {
 				t.Errorf("%d members: %d reaches %b", n, i, reached)
 			}
-			seen[reached] = true
+			observed[reached] = true
 		}
 	}
 }
 
-// TestDocumented: the documentation explains each fault.
-func TestDocumented(t *testing.T) {
+// TestDocsExplainEveryFault: the documentation explains each fault.
+func TestDocsExplainEveryFault(t *testing.T) {
 	page, err := os.ReadFile("../../docs/jepsen.md")
 	if err != nil {
 		t.Fatal(err)
@@ -90,8 +90,8 @@ func TestDocumented(t *testing.T) {
 	}
 }
 
-// TestNemesisChecker: a crash is an anomaly, and a fault that was not seen, healed or recovered from leaves the verdict open.
-func TestNemesisChecker(t *testing.T) {
+// TestNemesisCheckerReportsCrashesAndIncompleteFaults: a crash is an anomaly, and a fault that was not seen, healed or recovered from leaves the verdict open.
+func TestNemesisCheckerReportsCrashesAndIncompleteFaults(t *testing.T) {
 	op := func(f string, how history.Type) *history.Op {
 		return &history.Op{Process: history.Nemesis, F: f, Type: how}
 	}
@@ -113,7 +113,7 @@ func TestNemesisChecker(t *testing.T) {
 	}
 }
 
-func TestGaps(t *testing.T) {
+func TestMeasureGapsAttributesGapsToFaults(t *testing.T) {
 	r := Results{Faults: []Outcome{{Begin: 10, Recovered: 20}, {Begin: 50, Recovered: 60}}}
 	var ops []*history.Op
 	for _, end := range []time.Duration{2, 9, 18, 21, 29, 37, 45, 51} {
@@ -126,7 +126,7 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestExceededLimitMakesVerdictUnknown(t *testing.T) {
 	runtime.GC() // which counts what lives
 	for want, limits := range map[string]Limits{"--check-time": {time.Millisecond, 1 << 40}, "--check-memory": {time.Hour, 1}} {
 		ctx, stop := limits.apply(t.Context())
@@ -138,8 +138,8 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-// TestEmptyHistory: a test whose cluster never started can be checked, and is unknown.
-func TestEmptyHistory(t *testing.T) {
+// TestEmptyHistoryIsUnknown: a test whose cluster never started can be checked, and is unknown.
+func TestEmptyHistoryIsUnknown(t *testing.T) {
 	dir, err := Store(t.TempDir()).Create(planned(t, 3, 1, "kill"), time.Now())
 	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, historyFile), nil, 0o600)); err != nil {
 		t.Fatal(err)
@@ -149,21 +149,21 @@ func TestEmptyHistory(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestNamespaceErrorNamesTheRemedy(t *testing.T) {
 	sys := t.TempDir()
-	if err := refusedBy(sys, os.ErrPermission); !strings.Contains(err.Error(), "--privileged") {
+	if err := explainNamespaceError(sys, os.ErrPermission); !strings.Contains(err.Error(), "--privileged") {
 		t.Error(err)
 	}
 	if err := errors.Join(os.Mkdir(filepath.Join(sys, "kernel"), 0o700), os.WriteFile(filepath.Join(sys, "kernel", "unprivileged_userns_clone"), []byte("0\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if err := refusedBy(sys, os.ErrPermission); !strings.Contains(err.Error(), "sysctl kernel.unprivileged_userns_clone=1") {
+	if err := explainNamespaceError(sys, os.ErrPermission); !strings.Contains(err.Error(), "sysctl kernel.unprivileged_userns_clone=1") {
 		t.Error(err)
 	}
 }
 
-// TestStore: only the same test with the same programs is resumed, if it came to its end; and only the store is served.
-func TestStore(t *testing.T) {
+// TestStoreResumesOnlyIdenticalTestsAndServesOnlyItsFiles: only the same test with the same programs is resumed, if it came to its end; and only the store is served.
+func TestStoreResumesOnlyIdenticalTestsAndServesOnlyItsFiles(t *testing.T) {
 	s, test := Store(t.TempDir()), planned(t, 3, 1, "kill")
 	test.Binaries = map[string]Binary{DV: {SHA256: "a"}}
 	dir, err := s.Create(test, time.Now())

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestGoesOn: whole lines are kept, a part of one is not, and what is added comes behind them.
-func TestGoesOn(t *testing.T) {
+// TestOpenResumesAndDropsPartialLine: whole lines are kept, a part of one is not, and what is added comes behind them.
+func TestOpenResumesAndDropsPartialLine(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "results")
 	begin := func() (j *Journal, head string, all []string) {
 		t.Helper()
@@ -50,8 +50,8 @@ func TestGoesOn(t *testing.T) {
 	}
 }
 
-// TestRefuses: results of something else stay as they are.
-func TestRefuses(t *testing.T) {
+// TestOpenLeavesRejectedFileUnchanged: results of something else stay as they are.
+func TestOpenLeavesRejectedFileUnchanged(t *testing.T) {
 	path, text := filepath.Join(t.TempDir(), "results"), "\"other\"\n1\n"
 	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
@@ -98,8 +98,8 @@ func TestTwoWritersShareOneFile(t *testing.T) {
 	}
 }
 
-// TestNone: who keeps no results asks for nothing else.
-func TestNone(t *testing.T) {
+// TestNilJournalDiscardsResults: who keeps no results asks for nothing else.
+func TestNilJournalDiscardsResults(t *testing.T) {
 	var j *Journal
 	if err := errors.Join(j.Add(1), j.Close()); err != nil {
 		t.Error(err)

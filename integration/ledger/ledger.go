@@ -18,8 +18,8 @@ const (
 	pageSize = 1000
 	// listedKeys of those that are lost are named in an error.
 	listedKeys = 5
-	// filling ends values that have to be large.
-	filling = "."
+	// padding ends values that have to be large.
+	padding = "."
 )
 
 var (
@@ -53,7 +53,7 @@ func (l *Ledger) Prefix() string { return l.prefix }
 // Put writes number to key, and enters it if that is acknowledged. The response
 // is nil if it is not, as the error says.
 func (l *Ledger) Put(ctx context.Context, kv clientv3.KV, key string, number uint64) (*clientv3.PutResponse, error) {
-	resp, err := kv.Put(ctx, key, l.fill(value(key, number)))
+	resp, err := kv.Put(ctx, key, l.pad(value(key, number)))
 	if err != nil {
 		return nil, err
 	}
@@ -68,8 +68,8 @@ func (l *Ledger) Put(ctx context.Context, kv clientv3.KV, key string, number uin
 // the right one.
 func value(key string, number uint64) string { return strconv.FormatUint(number, 10) + " " + key }
 
-func (l *Ledger) fill(v string) string {
-	return v + strings.Repeat(filling, max(0, l.ValueSize-len(v)))
+func (l *Ledger) pad(v string) string {
+	return v + strings.Repeat(padding, max(0, l.ValueSize-len(v)))
 }
 
 // Writes is how many were acknowledged.
@@ -128,7 +128,7 @@ func (l *Ledger) readAll(ctx context.Context, kv clientv3.KV) (map[string]string
 			return nil, err
 		}
 		for _, e := range resp.Kvs {
-			got[string(e.Key)] = string(bytes.TrimRight(e.Value, filling))
+			got[string(e.Key)] = string(bytes.TrimRight(e.Value, padding))
 		}
 		if !resp.More {
 			return got, nil

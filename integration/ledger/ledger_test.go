@@ -89,7 +89,7 @@ func wantLost(t *testing.T, err error, want string) {
 
 // No answer is no loss, and no success; and what is not acknowledged must not
 // enter the ledger, since it may be missing.
-func TestWithoutAnAnswer(t *testing.T) {
+func TestFailedRequestsAreNeitherLossNorAcknowledgement(t *testing.T) {
 	cli, l := oneMember(t), New("test/")
 	if _, err := l.Put(t.Context(), cli, "test/k", 1); err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func TestWithoutAnAnswer(t *testing.T) {
 }
 
 // Answers may be entered in another order than they came.
-func TestNumbersOnlyRise(t *testing.T) {
+func TestLedgerKeepsHighestNumber(t *testing.T) {
 	cli, l := oneMember(t), New("test/")
 	for _, n := range []uint64{2, 1} {
 		if _, err := l.Put(t.Context(), cli, "test/k", n); err != nil {

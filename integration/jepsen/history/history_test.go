@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestFile: what was written is read again, and an operation without an end is info.
-func TestFile(t *testing.T) {
+// TestReadReturnsWhatWasWritten: what was written is read again, and an operation without an end is info.
+func TestReadReturnsWhatWasWritten(t *testing.T) {
 	var file bytes.Buffer
 	w := NewWriter(&file)
 	read, fault, open := Op{Process: 3, Workload: "set", F: "read", Member: "m1"}, Op{Process: Nemesis, F: "start"}, Op{F: "add", Value: Value{Value: 7}}
@@ -37,7 +37,7 @@ func TestFile(t *testing.T) {
 	}
 }
 
-func TestOutOfTurn(t *testing.T) {
+func TestReadRejectsEventsOutOfOrder(t *testing.T) {
 	const invoke, ok = `{"process":1,"type":"invoke"}` + "\n", `{"process":1,"type":"ok"}` + "\n"
 	for file, want := range map[string]string{
 		ok: "line 1", invoke + invoke: "line 2", invoke + ok + ok: "line 3", invoke + "{\n": "line 2", invoke + `{"process":1,"type":"fine"}` + "\n": "line 2",

@@ -189,13 +189,13 @@ func (s Step) String() string {
 	return fmt.Sprintf("%s=%d", key, s.Value)
 }
 
-// shortList is how many elements of a list people are shown.
-const shortList = 3
+// maxListElements is how many elements of a list people are shown.
+const maxListElements = 3
 
 // FormatList writes the end of a list.
 func FormatList(list []int) string {
-	if len(list) <= shortList {
+	if len(list) <= maxListElements {
 		return fmt.Sprint(list)
 	}
-	return "[… " + fmt.Sprint(list[len(list)-shortList:])[1:]
+	return "[… " + fmt.Sprint(list[len(list)-maxListElements:])[1:]
 }

@@ -25,7 +25,7 @@ const (
 )
 
 // A site is a cluster whose data directories a test replaces. Its methods fail the test on an error.
-type site struct {
+type restoreCluster struct {
 	*testing.T
 	ctx context.Context
 	c   *cluster.Cluster
@@ -34,12 +34,12 @@ type site struct {
 	ids          map[*cluster.Member]uint64
 }
 
-func newSite(t *testing.T, mode string, args ...string) *site {
+func newRestoreCluster(t *testing.T, mode string, args ...string) *restoreCluster {
 	t.Helper()
 	dv := build(t, cluster.EtcdDV)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*stepTimeout)
 	t.Cleanup(cancel)
-	s := &site{T: t, ctx: ctx, ids: map[*cluster.Member]uint64{}}
+	s := &restoreCluster{T: t, ctx: ctx, ids: map[*cluster.Member]uint64{}}
 	var err error
 	s.c, err = cluster.New(ctx, cluster.Config{Binary: dv, Env: map[string]string{"ETCD_DV_ROLLBACK": mode}, Args: args})
 	s.must(err)
@@ -59,19 +59,19 @@ func newSite(t *testing.T, mode string, args ...string) *site {
 	return s
 }
 
-func inBothModes(t *testing.T, test func(s *site), args ...string) {
+func inBothModes(t *testing.T, test func(s *restoreCluster), args ...string) {
 	for _, mode := range []string{"detect", "recover"} {
-		t.Run(mode, func(t *testing.T) { test(newSite(t, mode, args...)) })
+		t.Run(mode, func(t *testing.T) { test(newRestoreCluster(t, mode, args...)) })
 	}
 }
 
-func (s *site) must(errs ...error) {
+func (s *restoreCluster) must(errs ...error) {
 	s.Helper()
 	must(s.T, errs...)
 }
 
 // backup saves a snapshot of the leader, and then makes some more writes.
-func (s *site) backup() *fault.Backup {
+func (s *restoreCluster) backup() *fault.Backup {
 	s.Helper()
 	backup, err := fault.SaveSnapshot(s.ctx, s.c, s.leader)
 	s.must(err, write(s.ctx, s.leader, 5))
@@ -79,27 +79,27 @@ func (s *site) backup() *fault.Backup {
 }
 
 // restore kills m and replaces its data directory with the backup.
-func (s *site) restore(m *cluster.Member, backup *fault.Backup) {
+func (s *restoreCluster) restore(m *cluster.Member, backup *fault.Backup) {
 	s.Helper()
 	s.must(backup.Restore(m))
 }
 
 // start starts members, each with an empty log file.
-func (s *site) start(members ...*cluster.Member) {
+func (s *restoreCluster) start(members ...*cluster.Member) {
 	s.Helper()
 	for _, m := range members {
 		s.must(os.Truncate(m.LogPath(), 0), m.Start())
 	}
 }
 
-func (s *site) logged(m *cluster.Member, text string) bool {
+func (s *restoreCluster) logged(m *cluster.Member, text string) bool {
 	s.Helper()
 	log, err := os.ReadFile(m.LogPath())
 	s.must(err)
 	return bytes.Contains(log, []byte(text))
 }
 
-func (s *site) await(m *cluster.Member, what string, ok func() bool) {
+func (s *restoreCluster) await(m *cluster.Member, what string, ok func() bool) {
 	s.Helper()
 	for ; !ok(); time.Sleep(pollInterval) {
 		if s.ctx.Err() != nil {
@@ -108,13 +108,13 @@ func (s *site) await(m *cluster.Member, what string, ok func() bool) {
 	}
 }
 
-func (s *site) awaitLog(m *cluster.Member, text string) {
+func (s *restoreCluster) awaitLog(m *cluster.Member, text string) {
 	s.Helper()
 	s.await(m, text, func() bool { return s.logged(m, text) })
 }
 
-// exits waits until a member has exited with one of the messages and without a panic.
-func (s *site) exits(m *cluster.Member, messages ...string) {
+// requireExit waits until a member has exited with one of the messages and without a panic.
+func (s *restoreCluster) requireExit(m *cluster.Member, messages ...string) {
 	s.Helper()
 	s.await(m, "its exit", func() bool { return m.Pid() == 0 })
 	explained := false
@@ -126,16 +126,16 @@ func (s *site) exits(m *cluster.Member, messages ...string) {
 	}
 }
 
-// refuses is exits for a member that must not have served any client either.
-func (s *site) refuses(m *cluster.Member, messages ...string) {
+// requireExitBeforeServing is exits for a member that must not have served any client either.
+func (s *restoreCluster) requireExitBeforeServing(m *cluster.Member, messages ...string) {
 	s.Helper()
-	if s.exits(m, messages...); s.logged(m, logServing) {
+	if s.requireExit(m, messages...); s.logged(m, logServing) {
 		s.Errorf("%s served clients before it exited", m.Name)
 	}
 }
 
-// agree checks that the members are verified, accept writes and then give the same answer.
-func (s *site) agree(members ...*cluster.Member) {
+// requireAgreement checks that the members are verified, accept writes and then give the same answer.
+func (s *restoreCluster) requireAgreement(members ...*cluster.Member) {
 	s.Helper()
 	for _, m := range members {
 		s.must(m.WaitReady(s.ctx))
@@ -160,32 +160,32 @@ func (s *site) agree(members ...*cluster.Member) {
 }
 
 func TestRestoredFollowerExits(t *testing.T) {
-	inBothModes(t, func(s *site) {
+	inBothModes(t, func(s *restoreCluster) {
 		s.restore(s.a, s.backup())
 		s.start(s.a)
-		s.refuses(s.a, logRolledBack, logDiverged)
+		s.requireExitBeforeServing(s.a, logRolledBack, logDiverged)
 		s.awaitLog(s.leader, fmt.Sprintf("member %x had its log up to", s.ids[s.a]))
-		s.agree(s.leader, s.b)
+		s.requireAgreement(s.leader, s.b)
 	})
 }
 
 // A new leader knows nothing of the member's former log, so raft does not panic: stock etcd forks.
 func TestRestoredFormerLeaderExitsAtEveryStart(t *testing.T) {
-	inBothModes(t, func(s *site) {
+	inBothModes(t, func(s *restoreCluster) {
 		db := s.backup()
 		s.must(s.c.MoveLeader(s.ctx, s.a), write(s.ctx, s.leader, 1))
 		s.restore(s.leader, db)
 		s.must(s.c.MoveLeader(s.ctx, s.b))
 		for range 2 {
 			s.start(s.leader)
-			s.refuses(s.leader, logDiverged)
+			s.requireExitBeforeServing(s.leader, logDiverged)
 		}
-		s.agree(s.a, s.b)
+		s.requireAgreement(s.a, s.b)
 	})
 }
 
 func TestTwoRestoredMembersDoNotOutvoteTheThird(t *testing.T) {
-	inBothModes(t, func(s *site) {
+	inBothModes(t, func(s *restoreCluster) {
 		db := s.backup()
 		s.leader.Stop()
 		s.restore(s.a, db)
@@ -201,44 +201,44 @@ func TestTwoRestoredMembersDoNotOutvoteTheThird(t *testing.T) {
 }
 
 func TestDirectoryLeftOverFromBeforeARestoreExits(t *testing.T) {
-	inBothModes(t, func(s *site) {
+	inBothModes(t, func(s *restoreCluster) {
 		db := s.backup()
 		s.leader.Kill()
 		s.restore(s.a, db)
 		s.restore(s.b, db)
 		s.start(s.a, s.b)
-		s.agree(s.a, s.b)
+		s.requireAgreement(s.a, s.b)
 		s.start(s.leader)
-		s.exits(s.leader, logDiverged)
-		s.agree(s.a, s.b)
+		s.requireExit(s.leader, logDiverged)
+		s.requireAgreement(s.a, s.b)
 	})
 }
 
 func TestMemberRestoredFromAnotherSnapshotExits(t *testing.T) {
-	inBothModes(t, func(s *site) {
+	inBothModes(t, func(s *restoreCluster) {
 		older, newer := s.backup(), s.backup()
 		s.restore(s.leader, older)
 		s.restore(s.a, newer)
 		s.restore(s.b, newer)
 		s.start(s.leader, s.a, s.b)
-		s.exits(s.leader, logDiverged)
-		s.agree(s.a, s.b)
+		s.requireExit(s.leader, logDiverged)
+		s.requireAgreement(s.a, s.b)
 	})
 }
 
 // The leader's snapshot replaces the restored database, so there is no reason to exit.
 func TestRestoredMemberContinuesAfterASnapshot(t *testing.T) {
-	inBothModes(t, func(s *site) {
+	inBothModes(t, func(s *restoreCluster) {
 		s.restore(s.a, s.backup())
 		s.must(write(s.ctx, s.leader, 120), s.c.MoveLeader(s.ctx, s.b))
 		s.start(s.a)
-		s.agree(s.a, s.b, s.leader)
+		s.requireAgreement(s.a, s.b, s.leader)
 	}, "--snapshot-count=10", "--snapshot-catchup-entries=10")
 }
 
 func TestRestoredMemberExitsAmongStockMembers(t *testing.T) {
 	stock := build(t, cluster.Etcd)
-	s := newSite(t, "recover")
+	s := newRestoreCluster(t, "recover")
 	db := s.backup()
 	for _, m := range []*cluster.Member{s.b, s.leader} {
 		m.Stop()
@@ -247,17 +247,17 @@ func TestRestoredMemberExitsAmongStockMembers(t *testing.T) {
 	}
 	s.a.Stop()
 	s.start(s.a)
-	s.agree(s.a) // its own directory passes
+	s.requireAgreement(s.a) // its own directory passes
 	s.must(s.c.MoveLeader(s.ctx, s.b))
 	s.restore(s.a, db)
 	s.must(s.c.MoveLeader(s.ctx, s.leader))
 	s.start(s.a)
-	s.refuses(s.a, logDiverged, "does not reach with the same entries")
+	s.requireExitBeforeServing(s.a, logDiverged, "does not reach with the same entries")
 }
 
 // Two of three virtual machines go back to snapshots of different ages, and the third host is gone.
 func TestRolledBackMajorityServesByDefault(t *testing.T) {
-	s := newSite(t, "detect")
+	s := newRestoreCluster(t, "detect")
 	s.a.Stop()
 	older, err := fault.CopyDataDir(s.ctx, s.a)
 	s.must(err, s.a.Restart(s.ctx), write(s.ctx, s.a, 20), s.c.MoveLeader(s.ctx, s.b), write(s.ctx, s.a, 5))
@@ -266,12 +266,12 @@ func TestRolledBackMajorityServesByDefault(t *testing.T) {
 	s.leader.Kill()
 	s.must(older.Restore(s.a))
 	s.start(s.a, s.b)
-	s.agree(s.a, s.b)
+	s.requireAgreement(s.a, s.b)
 	s.must(checkRollbackReported(s.ctx, s.a, s.a), checkRollbackReported(s.ctx, s.a, s.b))
 }
 
-func TestMemberStartsWhateverItsOwnFilesHold(t *testing.T) {
-	s := newSite(t, "detect")
+func TestMemberStartsWithDamagedTransportFiles(t *testing.T) {
+	s := newRestoreCluster(t, "detect")
 	for name, damage := range map[string]func(file string) error{
 		"empty":      func(file string) error { return os.WriteFile(file, nil, 0o600) },
 		"garbage":    func(file string) error { return os.WriteFile(file, []byte("garbage"), 0o600) },
@@ -285,6 +285,6 @@ func TestMemberStartsWhateverItsOwnFilesHold(t *testing.T) {
 			s.must(os.RemoveAll(file), os.RemoveAll(file+".tmp"), damage(file))
 		}
 		s.start(s.a)
-		s.agree(s.a, s.b, s.leader)
+		s.requireAgreement(s.a, s.b, s.leader)
 	}
 }

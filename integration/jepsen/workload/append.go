@@ -17,7 +17,7 @@ import (
 type lists struct{ keys }
 
 func (w *lists) next(l *Load) history.Op {
-	return history.Op{F: "txn", Value: history.Value{Key: w.keys.next(l), Steps: someSteps(l)}}
+	return history.Op{F: "txn", Value: history.Value{Key: w.keys.next(l), Steps: randomSteps(l)}}
 }
 
 func (w *lists) final(*Load) []history.Op {
@@ -35,7 +35,7 @@ func (w *lists) do(ctx context.Context, c *Client, op *history.Op) error {
 	var gets, puts []clientv3.Op
 	var unchanged []clientv3.Cmp
 	for _, s := range steps {
-		gets = append(gets, c.get(path(op.Workload, op.Value.Key, s.Key)))
+		gets = append(gets, c.get(keyPath(op.Workload, op.Value.Key, s.Key)))
 	}
 	resp, err := c.request(ctx, op, clientv3.OpTxn(nil, gets, nil))
 	if err != nil {
@@ -48,7 +48,7 @@ func (w *lists) do(ctx context.Context, c *Client, op *history.Op) error {
 			text, s.ModRevision = kvs[0].Value, kvs[0].ModRevision
 		}
 		for word := range bytes.FieldsSeq(text) {
-			s.List = append(s.List, number(word))
+			s.List = append(s.List, parseValue(word))
 		}
 		unchanged = append(unchanged, clientv3.Compare(clientv3.ModRevision(key), "=", s.ModRevision))
 		if s.Put != 0 {
@@ -60,7 +60,7 @@ func (w *lists) do(ctx context.Context, c *Client, op *history.Op) error {
 	}
 	op.Value.Revision = 0
 	if _, err = c.request(ctx, op, clientv3.OpTxn(unchanged, puts, nil)); err == nil && !op.Value.Wrote {
-		return errOther
+		return errConditionFailed
 	}
 	return err
 }
@@ -76,14 +76,14 @@ func checkLists(ctx context.Context, ops []*history.Op, r *Result) {
 		if ctx.Err() != nil {
 			return
 		}
-		g := &graph{Result: r, places: map[*history.Op]int64{}, from: map[*history.Op][]edge{}}
+		g := &graph{Result: r, order: map[*history.Op]int64{}, from: map[*history.Op][]edge{}}
 		for key := range groupSize {
 			g.addList(ops, key)
 		}
 		for _, op := range ops {
 			for _, e := range g.from[op] {
-				if edges++; g.places[e.to] <= g.places[op] {
-					g.explain(e)
+				if edges++; g.order[e.to] <= g.order[op] {
+					g.reportCycle(e)
 				}
 			}
 		}
@@ -94,8 +94,8 @@ func checkLists(ctx context.Context, ops []*history.Op, r *Result) {
 // graph has the transactions that are known to have taken effect.
 type graph struct {
 	*Result
-	places map[*history.Op]int64
-	from   map[*history.Op][]edge
+	order map[*history.Op]int64
+	from  map[*history.Op][]edge
 }
 
 type edge struct {
@@ -142,7 +142,7 @@ func (g *graph) addList(ops []*history.Op, key int) {
 			g.AddAnomaly("duplicate", of(longest.op), "%d is twice in k%d", element, key)
 			return
 		}
-		if !g.written(element, writers[element], longest.op) {
+		if !g.checkWritten(element, writers[element], longest.op) {
 			return
 		}
 	}
@@ -151,9 +151,9 @@ func (g *graph) addList(ops []*history.Op, key int) {
 			g.AddAnomaly("incompatible-order", of(v.op, longest.op), "k%d was %s, and also %s: an append is lost", key, history.FormatList(v.list), history.FormatList(longest.list[:len(v.list)]))
 			return
 		}
-		g.places[v.op] = place(v.op)
+		g.order[v.op] = serialOrder(v.op)
 		if n := len(v.list); n > 0 && writers[v.list[n-1]].Type == history.Info {
-			g.places[writers[v.list[n-1]]] = 2 * v.revision
+			g.order[writers[v.list[n-1]]] = 2 * v.revision
 		}
 	}
 	// The last known append before each position, and the first one from it on. One that is info has no place if nobody
@@ -161,13 +161,13 @@ func (g *graph) addList(ops []*history.Op, key int) {
 	n := len(longest.list)
 	before, after := make([]*history.Op, n+1), make([]*history.Op, n+1)
 	for i, element := range longest.list {
-		if before[i+1] = before[i]; g.places[writers[element]] != 0 {
+		if before[i+1] = before[i]; g.order[writers[element]] != 0 {
 			before[i+1] = writers[element]
 			g.add("ww", key, before[i], before[i+1])
 		}
 	}
 	for i, element := range slices.Backward(longest.list) {
-		if after[i] = after[i+1]; g.places[writers[element]] != 0 {
+		if after[i] = after[i+1]; g.order[writers[element]] != 0 {
 			after[i] = writers[element]
 		}
 	}
@@ -185,9 +185,9 @@ func (g *graph) add(kind string, key int, from, to *history.Op) {
 	}
 }
 
-// explain names the shortest cycle through a dependency that points to no later revision. If the dependencies alone
+// reportCycle names the shortest cycle through a dependency that points to no later revision. If the dependencies alone
 // have none, the revisions close it.
-func (g *graph) explain(back edge) {
+func (g *graph) reportCycle(back edge) {
 	cycle, name := append([]edge{back}, g.path(back.to, back.from)...), ""
 	if len(cycle) == 1 {
 		cycle, name = append(cycle, edge{"revision", back.key, back.to, back.from}), "-revision"

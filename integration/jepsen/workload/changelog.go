@@ -59,7 +59,7 @@ func (c *Client) readChangeLog(ctx context.Context, last int64) (events []histor
 		complete := false
 		for _, e := range resp.Events {
 			if e.Kv.ModRevision <= last {
-				events = append(events, history.Event{Revision: e.Kv.ModRevision, Key: string(e.Kv.Key), Value: number(e.Kv.Value)})
+				events = append(events, history.Event{Revision: e.Kv.ModRevision, Key: string(e.Kv.Key), Value: parseValue(e.Kv.Value)})
 			}
 			complete = e.Kv.ModRevision >= last
 		}
@@ -77,13 +77,13 @@ func changesOf(op *history.Op) (changes []history.Event) {
 	case op.Workload == Probe:
 		return []history.Event{{Key: Probe, Value: garbage}} // a probe writes an empty value
 	case op.Workload == "register":
-		return []history.Event{{Key: path(op.Workload, v.Key), Value: v.Value}}
+		return []history.Event{{Key: keyPath(op.Workload, v.Key), Value: v.Value}}
 	case op.Workload == "set":
-		return []history.Event{{Key: path(op.Workload, v.Key, v.Value), Value: v.Value}}
+		return []history.Event{{Key: keyPath(op.Workload, v.Key, v.Value), Value: v.Value}}
 	case op.Workload == "txn":
 		for _, s := range v.Steps {
 			if s.Put != 0 {
-				changes = append(changes, history.Event{Key: path(op.Workload, v.Key, s.Key), Value: s.Put})
+				changes = append(changes, history.Event{Key: keyPath(op.Workload, v.Key, s.Key), Value: s.Put})
 			}
 		}
 	}

@@ -104,19 +104,19 @@ func Check(ctx context.Context, cfg Config, ops []*history.Op) (results []Result
 	for _, k := range kinds {
 		if slices.Contains(cfg.Workloads, k.name) {
 			own := history.Filter(ops, func(op *history.Op) bool { return op.Workload == k.name })
-			checkEnough(cfg.Members, own, run(k.name, k.check, own))
+			checkCoverage(cfg.Members, own, run(k.name, k.check, own))
 		}
 	}
 	if cfg.ChangeLogs {
 		// The final reads of the workloads must not make up for a missing change log.
 		relevant := history.Filter(ops, func(op *history.Op) bool { return !op.Final || op.Workload == ChangeLog })
-		checkEnough(cfg.Members, relevant, run(ChangeLog, checkChangeLogs, relevant))
+		checkCoverage(cfg.Members, relevant, run(ChangeLog, checkChangeLogs, relevant))
 	}
 	return results
 }
 
-// checkEnough doubts a history that could not have shown a fault.
-func checkEnough(members int, ops []*history.Op, r *Result) {
+// checkCoverage doubts a history that could not have shown a fault.
+func checkCoverage(members int, ops []*history.Op, r *Result) {
 	if !slices.ContainsFunc(ops, func(op *history.Op) bool { return op.Type == history.OK && op.Value.Wrote }) {
 		r.MarkUnknown("nothing was written: raise --time-limit or --rate")
 	}
@@ -144,12 +144,12 @@ func checkRevisions(_ context.Context, ops []*history.Op, r *Result) {
 	var latest *history.Op
 	for _, op := range ops {
 		for ; len(ended) > 0 && ended[0].End < op.Begin; ended = ended[1:] {
-			if latest == nil || place(ended[0]) > place(latest) {
+			if latest == nil || serialOrder(ended[0]) > serialOrder(latest) {
 				latest = ended[0]
 			}
 		}
 		revision := op.Value.Revision
-		if latest != nil && place(op) < place(latest) {
+		if latest != nil && serialOrder(op) < serialOrder(latest) {
 			r.AddAnomaly("stale", of(latest, op), "%s answered at revision %d, %v after %s had answered at %d",
 				op.Member, revision, (op.Begin - latest.End).Round(time.Microsecond), latest.Member, latest.Value.Revision)
 		}
@@ -162,8 +162,8 @@ func checkRevisions(_ context.Context, ops []*history.Op, r *Result) {
 	r.Note = fmt.Sprintf("%d answers", len(ops))
 }
 
-// place orders operations that are ok: the write that makes a revision comes before those that read it.
-func place(op *history.Op) int64 {
+// serialOrder orders operations that are ok: the write that makes a revision comes before those that read it.
+func serialOrder(op *history.Op) int64 {
 	if op.Value.Wrote {
 		return 2 * op.Value.Revision
 	}
@@ -186,8 +186,8 @@ func byKey(ops []*history.Op) (parts [][]*history.Op) {
 	return parts
 }
 
-// written reports whether a value that reader saw comes from writer, which may be nil.
-func (r *Result) written(value int, writer, reader *history.Op) bool {
+// checkWritten reports whether a value that reader saw comes from writer, which may be nil.
+func (r *Result) checkWritten(value int, writer, reader *history.Op) bool {
 	switch {
 	case writer == nil:
 		r.AddAnomaly("garbage", of(reader), "%d was read, which nobody has written there", value)

@@ -25,8 +25,8 @@ func at(seconds float64, how history.Type, f string, v value) *history.Op {
 	return &history.Op{Type: how, F: f, Value: v, Begin: begin, End: begin + time.Second/10}
 }
 
-// TestHistories: what a real etcd is not easily made to show, and what comes close to an anomaly and is none.
-func TestHistories(t *testing.T) {
+// TestCheckersOnHandWrittenHistories: what a real etcd is not easily made to show, and what comes close to an anomaly and is none.
+func TestCheckersOnHandWrittenHistories(t *testing.T) {
 	wrote := func(revision int64, s ...history.Step) value { return value{Revision: revision, Wrote: true, Steps: s} }
 	one, two := []int{1}, []int{2}
 	grant := at(0, ok, "grant", value{TTL: 2})
@@ -84,8 +84,8 @@ func TestHistories(t *testing.T) {
 	}
 }
 
-// TestUnknown: a history that could not have shown a fault is not valid, nor is one whose search was ended.
-func TestUnknown(t *testing.T) {
+// TestInsufficientHistoryIsUnknown: a history that could not have shown a fault is not valid, nor is one whose search was ended.
+func TestInsufficientHistoryIsUnknown(t *testing.T) {
 	write, final := at(0, ok, "write", value{Value: 1, Revision: 2, Wrote: true}), at(1, ok, "read", value{Value: 1, Revision: 2})
 	unanswered := at(1, fail, "read", value{})
 	final.Final, unanswered.Final = true, true

@@ -193,9 +193,9 @@ func (c *cohortClient) send(ctx context.Context, op *history.Op) error {
 		// The library logs in again for every new stream.
 		created, open := <-c.Watch(ctx, Availability, clientv3.WithCreatedNotify())
 		if err := created.Err(); err != nil {
-			return certain{err}
+			return definiteError{err}
 		} else if !open {
-			return certain{cmp.Or(ctx.Err(), errors.New("the watch was closed"))}
+			return definiteError{cmp.Or(ctx.Err(), errors.New("the watch was closed"))}
 		}
 		return nil
 	}

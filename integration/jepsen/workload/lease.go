@@ -21,14 +21,14 @@ const (
 	// leaseTTL is the least that etcd grants with its default timers.
 	leaseTTL = 2 * time.Second
 	// A holder renews its lease every renewEvery, for holdFor at most.
-	renewEvery = 100 * time.Millisecond
-	holdFor    = 4 * leaseTTL
+	renewInterval = 100 * time.Millisecond
+	maxHoldTime   = 4 * leaseTTL
 	// leasesPerMember bounds the leases whose keys were not seen to go yet.
 	leasesPerMember = 4
 	// One operation of clients in renewOneIn is a renewal.
 	renewOneIn = 50
-	// lateAfter its time a key counts as late. etcd looks for leases that have run out twice a second.
-	lateAfter = time.Second
+	// lateThreshold its time a key counts as late. etcd looks for leases that have run out twice a second.
+	lateThreshold = time.Second
 )
 
 // leases has a holder at each member, beside the clients. It takes a lease with a key, and renews it through that member until that
@@ -44,13 +44,13 @@ type lease struct {
 	held          bool
 }
 
-func (w *leases) beside(ctx context.Context, p *process, i int, stop <-chan struct{}) {
+func (w *leases) runBackground(ctx context.Context, p *process, i int, stop <-chan struct{}) {
 	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
 	var held *lease
 	var until time.Time
-	for pause(ctx, renewEvery) && !closed(stop) {
+	for pause(ctx, renewInterval) && !closed(stop) {
 		w.mu.Lock()
-		room := len(w.live) < leasesPerMember*p.Members
+		belowLimit := len(w.live) < leasesPerMember*p.Members
 		w.mu.Unlock()
 		switch op := (history.Op{Workload: leaseName, F: "renew"}); {
 		case held != nil:
@@ -60,10 +60,10 @@ func (w *leases) beside(ctx context.Context, p *process, i int, stop <-chan stru
 				held.held, held = false, nil
 				w.mu.Unlock()
 			}
-		case room:
-			op.F, op.Value.Key = "grant", p.value()
+		case belowLimit:
+			op.F, op.Value.Key = "grant", p.nextValue()
 			if p.work(ctx, i, &op); op.Type == history.OK {
-				held, until = &lease{history.Value{Key: op.Value.Key, Lease: op.Value.Lease}, true}, time.Now().Add(time.Duration(rng.Int64N(int64(holdFor))))
+				held, until = &lease{history.Value{Key: op.Value.Key, Lease: op.Value.Lease}, true}, time.Now().Add(time.Duration(rng.Int64N(int64(maxHoldTime))))
 				w.mu.Lock()
 				w.live = append(w.live, held)
 				w.mu.Unlock()
@@ -102,12 +102,12 @@ func (w *leases) final(*Load) []history.Op {
 
 func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
 	v := &op.Value
-	key := path(op.Workload, v.Key)
+	key := keyPath(op.Workload, v.Key)
 	switch op.F {
 	case "grant":
 		granted, err := c.Grant(ctx, int64(leaseTTL.Seconds()))
 		if err != nil {
-			return certain{err} // no key is written
+			return definiteError{err} // no key is written
 		}
 		v.Lease, v.TTL = int64(granted.ID), granted.TTL
 		_, err = c.request(ctx, op, clientv3.OpPut(key, strconv.Itoa(v.Key), clientv3.WithLease(granted.ID)))
@@ -115,7 +115,7 @@ func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
 	case "renew":
 		renewed, err := c.KeepAliveOnce(ctx, clientv3.LeaseID(v.Lease))
 		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-			return certain{err}
+			return definiteError{err}
 		}
 		if err == nil {
 			v.TTL = renewed.TTL
@@ -127,7 +127,7 @@ func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
 		return err
 	}
 	if kvs := resp.Get().Kvs; len(kvs) > 0 {
-		v.Value = number(kvs[0].Value)
+		v.Value = parseValue(kvs[0].Value)
 		return nil
 	}
 	w.mu.Lock()
@@ -148,11 +148,11 @@ func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 		if gone {
 			expired++
 		}
-		if latest = max(latest, overdue); overdue > lateAfter {
+		if latest = max(latest, overdue); overdue > lateThreshold {
 			late++
 		}
 	}
-	r.Note = fmt.Sprintf("%d leases ran out, %d of them more than %v late; the latest by %v", expired, late, lateAfter, latest.Round(time.Millisecond))
+	r.Note = fmt.Sprintf("%d leases ran out, %d of them more than %v late; the latest by %v", expired, late, lateThreshold, latest.Round(time.Millisecond))
 	if expired == 0 {
 		r.MarkUnknown("no lease was seen to run out: raise --time-limit")
 	}

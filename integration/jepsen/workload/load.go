@@ -37,9 +37,9 @@ type workload interface {
 }
 
 // A companion is a workload that has one more process for each member, which --rate does not pace.
-type companion interface {
-	// beside runs until stop is closed, and then does what is left.
-	beside(ctx context.Context, p *process, member int, stop <-chan struct{})
+type backgroundWorkload interface {
+	// runBackground runs until stop is closed, and then does what is left.
+	runBackground(ctx context.Context, p *process, member int, stop <-chan struct{})
 }
 
 // kind is a workload with its checker.
@@ -126,21 +126,21 @@ func (l *Load) Run(ctx context.Context, stop <-chan struct{}) {
 	var wg sync.WaitGroup
 	for i := range l.Concurrency {
 		wg.Go(func() {
-			for p := l.newProcess(); l.await(ctx, stop); {
+			for p := l.newProcess(); l.awaitTurn(ctx, stop); {
 				op := l.next()
 				p.work(ctx, i%l.activeMembers(), &op)
 			}
 		})
 	}
 	wg.Go(func() { l.probe(ctx, stop) })
-	var companions sync.WaitGroup
-	defer companions.Wait()
+	var background sync.WaitGroup
+	defer background.Wait()
 	ended := make(chan struct{})
 	defer close(ended)
 	for _, w := range l.workloads {
-		if c, ok := w.(companion); ok {
+		if c, ok := w.(backgroundWorkload); ok {
 			for i := range l.Members {
-				companions.Go(func() { c.beside(ctx, l.newProcess(), i, ended) })
+				background.Go(func() { c.runBackground(ctx, l.newProcess(), i, ended) })
 			}
 		}
 	}
@@ -177,8 +177,8 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-// await waits for a client's turn; false: there is none. Operations that nobody was free for are not made up for.
-func (l *Load) await(ctx context.Context, stop <-chan struct{}) bool {
+// awaitTurn waits for a client's turn; false: there is none. Operations that nobody was free for are not made up for.
+func (l *Load) awaitTurn(ctx context.Context, stop <-chan struct{}) bool {
 	l.mu.Lock()
 	if now := time.Now(); l.due.Before(now) {
 		l.due = now
@@ -204,8 +204,8 @@ func (l *Load) next() history.Op {
 	return op
 }
 
-// value returns a number that nobody has written.
-func (l *Load) value() int { return int(l.values.Add(1)) }
+// nextValue returns a number that nobody has written.
+func (l *Load) nextValue() int { return int(l.values.Add(1)) }
 
 // keys hands out the keys of a workload, from 1.
 type keys struct{ ops, last int }
@@ -234,10 +234,10 @@ type process struct {
 
 func (l *Load) newProcess() *process { return &process{l, history.Process(l.processes.Add(1) - 1)} }
 
-// certain is an error after which the operation has not taken effect, and never will.
-type certain struct{ error }
+// definiteError is an error after which the operation has not taken effect, and never will.
+type definiteError struct{ error }
 
-var errNotConnected = certain{errors.New("not connected")}
+var errNotConnected = definiteError{errors.New("not connected")}
 
 // work has the workload of op carry it out through the i-th member.
 func (p *process) work(ctx context.Context, i int, op *history.Op) {
@@ -267,7 +267,7 @@ func (p *process) outcome(op *history.Op, err error) history.Type {
 		}
 		return history.OK
 	}
-	if op.Error = err.Error(); errors.As(err, new(certain)) {
+	if op.Error = err.Error(); errors.As(err, new(definiteError)) {
 		return history.Fail
 	}
 	p.number = p.newProcess().number
@@ -324,7 +324,7 @@ func (c *Client) request(ctx context.Context, op *history.Op, req clientv3.Op) (
 	writes := req.IsPut() || slices.ContainsFunc(then, clientv3.Op.IsPut)
 	switch v := &op.Value; {
 	case err != nil && !writes:
-		return resp, certain{err}
+		return resp, definiteError{err}
 	case err != nil:
 	case req.IsGet():
 		v.Revision = resp.Get().Header.Revision
@@ -336,8 +336,8 @@ func (c *Client) request(ctx context.Context, op *history.Op, req clientv3.Op) (
 	return resp, err
 }
 
-// path is the name of a key: numbers below the name of a workload.
-func path(workload string, numbers ...int) string {
+// keyPath is the name of a key: numbers below the name of a workload.
+func keyPath(workload string, numbers ...int) string {
 	for _, n := range numbers {
 		workload += "/" + strconv.Itoa(n)
 	}
@@ -347,7 +347,7 @@ func path(workload string, numbers ...int) string {
 // garbage stands for what was read and is no number. Nobody has written it.
 const garbage = -1
 
-func number(b []byte) int {
+func parseValue(b []byte) int {
 	n, err := strconv.Atoi(string(b))
 	if err != nil || n <= 0 {
 		return garbage

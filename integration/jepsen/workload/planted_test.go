@@ -23,15 +23,15 @@ import (
 
 // A bug stands between the clients and a real etcd. It changes requests, what watches deliver, or renewals.
 type bug struct {
-	what string
+	description string
 	// checker has to find an anomaly whose kind begins with one of finds.
 	checker string
-	finds   []string
+	kinds   []string
 
-	request func(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error)
-	events  func([]*clientv3.Event, *clientv3.WatchResponse) // is given the last two of an answer
-	resumes int64                                            // by how much a watch begins too late
-	forgets bool                                             // renewals
+	request       func(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error)
+	events        func([]*clientv3.Event, *clientv3.WatchResponse) // is given the last two of an answer
+	watchOffset   int64                                            // by how much a watch begins too late
+	dropsRenewals bool                                             // renewals
 }
 
 // bugEvery is how often a bug strikes.
@@ -109,8 +109,8 @@ func denyWrite(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.
 	return resp, err
 }
 
-// loseAnswer is no bug: a request or its answer is lost, and the client does not know which.
-func loseAnswer(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
+// loseResponse is no bug: a request or its answer is lost, and the client does not know which.
+func loseResponse(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
 	if time.Now().UnixMicro()%2 == 0 {
 		real.Do(ctx, op)
 	}
@@ -118,28 +118,28 @@ func loseAnswer(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3
 }
 
 var bugs = []bug{
-	{what: "a member answers at an earlier revision than another one has", checker: "revisions", finds: []string{"stale"}, request: lag},
-	{what: "a write is acknowledged and not made", checker: "register", finds: []string{"not-linearizable"}, request: loseWrite},
-	{what: "a read returns an old value", checker: "register", finds: []string{"not-linearizable"}, request: readOld},
-	{what: "a compare-and-set does not compare", checker: "register", finds: []string{"not-linearizable"}, request: skipConditions},
-	{what: "a transaction is applied twice", checker: "txn", finds: []string{"not-linearizable"}, request: applyTwice},
-	{what: "a condition is ignored", checker: "txn", finds: []string{"not-linearizable"}, request: skipConditions},
-	{what: "a read returns old values", checker: "txn", finds: []string{"not-linearizable"}, request: readOld},
-	{what: "two appends overwrite each other", checker: "append", finds: []string{"incompatible-order"}, request: skipConditions},
-	{what: "only the keys that are written have to be unchanged", checker: "append", finds: []string{"G-single", "G2"}, request: skipReadConditions},
-	{what: "a read returns old lists", checker: "append", finds: []string{"G-single"}, request: readOld},
-	{what: "a transaction that was refused takes effect", checker: "append", finds: []string{"aborted-read"}, request: denyWrite},
-	{what: "an add is acknowledged and not made", checker: "set", finds: []string{"lost"}, request: loseWrite},
-	{what: "an add is applied twice", checker: "set", finds: []string{"applied-twice"}, request: applyTwice},
-	{what: "a read returns an old set", checker: "set", finds: []string{"stale"}, request: readOld},
-	{what: "an event is left out", checker: "watch", finds: []string{"missed"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = e[1:] }},
-	{what: "an event comes twice", checker: "watch", finds: []string{"duplicate"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = append(e, e[1]) }},
-	{what: "two events change places", checker: "watch", finds: []string{"disorder"}, events: func(e []*clientv3.Event, _ *clientv3.WatchResponse) { slices.Reverse(e) }},
-	{what: "an event has another one's value", checker: "watch", finds: []string{"diverged"}, events: func(e []*clientv3.Event, _ *clientv3.WatchResponse) { e[1].Kv.Value = e[0].Kv.Value }},
-	{what: "a watch says that history is compacted which is not", checker: "watch", finds: []string{"false-compaction"},
+	{description: "a member answers at an earlier revision than another one has", checker: "revisions", kinds: []string{"stale"}, request: lag},
+	{description: "a write is acknowledged and not made", checker: "register", kinds: []string{"not-linearizable"}, request: loseWrite},
+	{description: "a read returns an old value", checker: "register", kinds: []string{"not-linearizable"}, request: readOld},
+	{description: "a compare-and-set does not compare", checker: "register", kinds: []string{"not-linearizable"}, request: skipConditions},
+	{description: "a transaction is applied twice", checker: "txn", kinds: []string{"not-linearizable"}, request: applyTwice},
+	{description: "a condition is ignored", checker: "txn", kinds: []string{"not-linearizable"}, request: skipConditions},
+	{description: "a read returns old values", checker: "txn", kinds: []string{"not-linearizable"}, request: readOld},
+	{description: "two appends overwrite each other", checker: "append", kinds: []string{"incompatible-order"}, request: skipConditions},
+	{description: "only the keys that are written have to be unchanged", checker: "append", kinds: []string{"G-single", "G2"}, request: skipReadConditions},
+	{description: "a read returns old lists", checker: "append", kinds: []string{"G-single"}, request: readOld},
+	{description: "a transaction that was refused takes effect", checker: "append", kinds: []string{"aborted-read"}, request: denyWrite},
+	{description: "an add is acknowledged and not made", checker: "set", kinds: []string{"lost"}, request: loseWrite},
+	{description: "an add is applied twice", checker: "set", kinds: []string{"applied-twice"}, request: applyTwice},
+	{description: "a read returns an old set", checker: "set", kinds: []string{"stale"}, request: readOld},
+	{description: "an event is left out", checker: "watch", kinds: []string{"missed"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = e[1:] }},
+	{description: "an event comes twice", checker: "watch", kinds: []string{"duplicate"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = append(e, e[1]) }},
+	{description: "two events change places", checker: "watch", kinds: []string{"disorder"}, events: func(e []*clientv3.Event, _ *clientv3.WatchResponse) { slices.Reverse(e) }},
+	{description: "an event has another one's value", checker: "watch", kinds: []string{"diverged"}, events: func(e []*clientv3.Event, _ *clientv3.WatchResponse) { e[1].Kv.Value = e[0].Kv.Value }},
+	{description: "a watch says that history is compacted which is not", checker: "watch", kinds: []string{"false-compaction"},
 		events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.CompactRevision = e[1].Kv.ModRevision + 1 }},
-	{what: "a watch begins behind the revision that was asked for", checker: "watch", finds: []string{"missed"}, resumes: 20},
-	{what: "a renewal is acknowledged and not made", checker: "lease", finds: []string{"early"}, forgets: true},
+	{description: "a watch begins behind the revision that was asked for", checker: "watch", kinds: []string{"missed"}, watchOffset: 20},
+	{description: "a renewal is acknowledged and not made", checker: "lease", kinds: []string{"early"}, dropsRenewals: true},
 }
 
 // planted is etcd's client with a bug.
@@ -162,7 +162,7 @@ func (p *planted) Do(ctx context.Context, op clientv3.Op) (clientv3.OpResponse, 
 }
 
 func (p *planted) KeepAliveOnce(ctx context.Context, id clientv3.LeaseID) (*clientv3.LeaseKeepAliveResponse, error) {
-	if p.forgets {
+	if p.dropsRenewals {
 		return &clientv3.LeaseKeepAliveResponse{TTL: int64(leaseTTL.Seconds())}, nil
 	}
 	return p.Lease.KeepAliveOnce(ctx, id)
@@ -172,7 +172,7 @@ func (p *planted) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 	if p.ending.Load() {
 		return p.Watcher.Watch(ctx, key, opts...)
 	}
-	real := p.Watcher.Watch(ctx, key, clientv3.WithRev(clientv3.OpGet(key, opts...).Rev()+p.resumes))
+	real := p.Watcher.Watch(ctx, key, clientv3.WithRev(clientv3.OpGet(key, opts...).Rev()+p.watchOffset))
 	if p.events == nil {
 		return real
 	}
@@ -213,8 +213,8 @@ func (f *file) ops(t *testing.T) []*history.Op {
 	return ops
 }
 
-// patience bounds how long workloads run until their history shows what it should.
-const patience = 2 * time.Minute
+// runTimeout bounds how long workloads run until their history shows what it should.
+const runTimeout = 2 * time.Minute
 
 // runUntil runs workloads on a new etcd until enough accepts what the checkers say, and returns what they say in the end.
 func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op, []Result) bool) []Result {
@@ -239,13 +239,13 @@ func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op
 	var f file
 	var wg sync.WaitGroup
 	cfg, stop := Config{Workloads: workloads, Rate: 2000, Concurrency: 6, Members: 1, OpsPerKey: 50}, make(chan struct{})
-	if b.forgets {
+	if b.dropsRenewals {
 		cfg.Rate = 100
 	}
 	wg.Go(func() {
 		New(cfg, history.NewWriter(&f), func(int) Client { return Client{Client: cli, Member: "m1"} }).Run(t.Context(), stop)
 	})
-	for begin := time.Now(); time.Since(begin) < patience && pause(t.Context(), 200*time.Millisecond+time.Since(begin)/4); {
+	for begin := time.Now(); time.Since(begin) < runTimeout && pause(t.Context(), 200*time.Millisecond+time.Since(begin)/4); {
 		if ops := f.ops(t); enough(ops, Check(t.Context(), cfg, ops)) {
 			break
 		}
@@ -259,33 +259,33 @@ func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op
 func (b *bug) found(results []Result) bool {
 	r := results[slices.IndexFunc(results, func(r Result) bool { return r.Checker == b.checker })]
 	return r.Verdict == Invalid && slices.ContainsFunc(r.Anomalies, func(a Anomaly) bool {
-		return slices.ContainsFunc(b.finds, func(kind string) bool { return strings.HasPrefix(a.Kind, kind) })
+		return slices.ContainsFunc(b.kinds, func(kind string) bool { return strings.HasPrefix(a.Kind, kind) })
 	})
 }
 
-// TestPlanted: each checker finds the bugs that it is there for, in what its workload did to a real etcd.
-func TestPlanted(t *testing.T) {
+// TestCheckersFindPlantedBugs: each checker finds the bugs that it is there for, in what its workload did to a real etcd.
+func TestCheckersFindPlantedBugs(t *testing.T) {
 	for _, b := range bugs {
-		t.Run(b.checker+"/"+b.what, func(t *testing.T) {
+		t.Run(b.checker+"/"+b.description, func(t *testing.T) {
 			t.Parallel()
 			name := strings.Replace(b.checker, "revisions", "register", 1)
 			results := runUntil(t, b, []string{name}, func(_ []*history.Op, results []Result) bool {
-				return b.found(results) || b.finds[0] == "lost" && results[1].Verdict == Invalid // it is stale until the final read
+				return b.found(results) || b.kinds[0] == "lost" && results[1].Verdict == Invalid // it is stale until the final read
 			})
 			if !b.found(results) {
-				t.Errorf("%s did not find %v: %+v", b.checker, b.finds, results[len(results)-1].Counts)
+				t.Errorf("%s did not find %v: %+v", b.checker, b.kinds, results[len(results)-1].Counts)
 			}
-			if r := results[1]; b.finds[0] == "not-linearizable" && !bytes.Contains(r.Visualization, []byte("<svg")) {
+			if r := results[1]; b.kinds[0] == "not-linearizable" && !bytes.Contains(r.Visualization, []byte("<svg")) {
 				t.Error("there is no picture")
 			}
 		})
 	}
 }
 
-// TestHonest: all workloads together are valid while requests and answers are lost.
-func TestHonest(t *testing.T) {
+// TestCorrectServerIsValidDespiteLostResponses: all workloads together are valid while requests and answers are lost.
+func TestCorrectServerIsValidDespiteLostResponses(t *testing.T) {
 	t.Parallel()
-	results := runUntil(t, bug{request: loseAnswer}, Names(), func(ops []*history.Op, results []Result) bool {
+	results := runUntil(t, bug{request: loseResponse}, Names(), func(ops []*history.Op, results []Result) bool {
 		return !slices.ContainsFunc(results, func(r Result) bool {
 			info := history.Filter(ops, func(op *history.Op) bool { return op.Workload == r.Checker && op.Type == history.Info })
 			return strings.HasPrefix(r.UnknownReason, "no lease") || len(info) < 20 && r.Checker != "lease" && r.Checker != "revisions"
@@ -298,28 +298,30 @@ func TestHonest(t *testing.T) {
 	}
 }
 
-// TestDeafWatches: a member that delivers no event in the end is not taken for right.
-func TestDeafWatches(t *testing.T) {
+// TestFinalWatchWithoutEventsFails: a member that delivers no event in the end is not taken for right.
+func TestFinalWatchWithoutEventsFails(t *testing.T) {
 	t.Parallel()
 	closedAtOnce := make(chan clientv3.WatchResponse)
 	close(closedAtOnce)
 	op := history.Op{Final: true}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if follow(ended, &Client{Client: &clientv3.Client{Watcher: deaf{c: closedAtOnce}}}, &op) == nil {
+	if watchEvents(ended, &Client{Client: &clientv3.Client{Watcher: silentWatcher{c: closedAtOnce}}}, &op) == nil {
 		t.Error("a final watch without an event is ok")
 	}
 }
 
-type deaf struct {
+type silentWatcher struct {
 	clientv3.Watcher
 	c clientv3.WatchChan
 }
 
-func (d deaf) Watch(context.Context, string, ...clientv3.OpOption) clientv3.WatchChan { return d.c }
+func (d silentWatcher) Watch(context.Context, string, ...clientv3.OpOption) clientv3.WatchChan {
+	return d.c
+}
 
-// TestTable: the documentation lists the bugs that are planted here.
-func TestTable(t *testing.T) {
+// TestDocsListEveryPlantedBug: the documentation lists the bugs that are planted here.
+func TestDocsListEveryPlantedBug(t *testing.T) {
 	const page, head = "../../../docs/jepsen.md", "| checker | planted bug | found as |\n| --- | --- | --- |\n"
 	text, err := os.ReadFile(page)
 	if err != nil {
@@ -329,7 +331,7 @@ func TestTable(t *testing.T) {
 	_, after, _ := strings.Cut("\n"+rest, "\n\n")
 	var table strings.Builder
 	for _, b := range bugs {
-		fmt.Fprintf(&table, "| %s | %s | %s |\n", b.checker, b.what, strings.Join(b.finds, " or "))
+		fmt.Fprintf(&table, "| %s | %s | %s |\n", b.checker, b.description, strings.Join(b.kinds, " or "))
 	}
 	golden.Compare(t, page, before+head+table.String()+"\n"+after)
 }

@@ -14,8 +14,8 @@ const (
 	// Probe is the workload of the writes that tell when the cluster takes writes. Clients cannot: when a leader
 	// is lost with a request of each, they all wait for their Timeout.
 	Probe = "probe"
-	// probeEvery so often one begins, through the next member, whether earlier ones have ended or not.
-	probeEvery = 20 * time.Millisecond
+	// probeInterval so often one begins, through the next member, whether earlier ones have ended or not.
+	probeInterval = 20 * time.Millisecond
 )
 
 func writeProbe(ctx context.Context, c *Client, op *history.Op) error {
@@ -26,7 +26,7 @@ func writeProbe(ctx context.Context, c *Client, op *history.Op) error {
 func (l *Load) probe(ctx context.Context, stop <-chan struct{}) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	tick := time.NewTicker(probeEvery)
+	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
 	for i := 0; ; i++ {
 		select {

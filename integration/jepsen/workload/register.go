@@ -20,7 +20,7 @@ type register struct {
 	known atomic.Int64 // the last value that a client has read or written
 }
 
-var errOther = certain{errors.New("the condition does not hold")}
+var errConditionFailed = definiteError{errors.New("the condition does not hold")}
 
 func (w *register) next(l *Load) history.Op {
 	key, known := w.keys.next(l), int(w.known.Load())
@@ -28,16 +28,16 @@ func (w *register) next(l *Load) history.Op {
 	case n < 2:
 		return read(key)
 	case n == 2 && known > 0:
-		return history.Op{F: "cas", Value: history.Value{Key: key, Old: known, Value: l.value()}}
+		return history.Op{F: "cas", Value: history.Value{Key: key, Old: known, Value: l.nextValue()}}
 	}
-	return history.Op{F: "write", Value: history.Value{Key: key, Value: l.value()}}
+	return history.Op{F: "write", Value: history.Value{Key: key, Value: l.nextValue()}}
 }
 
 func (w *register) final(*Load) []history.Op { return w.each(read) }
 
 func (w *register) do(ctx context.Context, c *Client, op *history.Op) error {
 	v := &op.Value
-	key := path(op.Workload, v.Key)
+	key := keyPath(op.Workload, v.Key)
 	req := clientv3.OpPut(key, strconv.Itoa(v.Value))
 	switch op.F {
 	case "read":
@@ -50,9 +50,9 @@ func (w *register) do(ctx context.Context, c *Client, op *history.Op) error {
 	case err != nil:
 		return err
 	case op.F == "cas" && !v.Wrote:
-		return errOther
+		return errConditionFailed
 	case op.F == "read" && len(resp.Get().Kvs) > 0:
-		v.Value = number(resp.Get().Kvs[0].Value)
+		v.Value = parseValue(resp.Get().Kvs[0].Value)
 	}
 	w.known.Store(int64(v.Value))
 	return nil
@@ -60,7 +60,7 @@ func (w *register) do(ctx context.Context, c *Client, op *history.Op) error {
 
 // checkRegister: each register is linearizable.
 func checkRegister(ctx context.Context, ops []*history.Op, r *Result) {
-	l, registers := linear{Result: r}, byKey(ops)
+	l, registers := linearizabilityChecker{Result: r}, byKey(ops)
 	for _, ops := range registers {
 		seen := map[int]bool{}
 		for _, op := range ops {

@@ -19,7 +19,7 @@ func (w *set) next(l *Load) history.Op {
 	if l.rng.IntN(3) == 0 {
 		return read(key)
 	}
-	return history.Op{F: "add", Value: history.Value{Key: key, Value: l.value()}}
+	return history.Op{F: "add", Value: history.Value{Key: key, Value: l.nextValue()}}
 }
 
 func (w *set) final(*Load) []history.Op { return w.each(read) }
@@ -27,17 +27,17 @@ func (w *set) final(*Load) []history.Op { return w.each(read) }
 func (w *set) do(ctx context.Context, c *Client, op *history.Op) error {
 	v := &op.Value
 	if op.F == "add" {
-		_, err := c.request(ctx, op, clientv3.OpPut(path(op.Workload, v.Key, v.Value), strconv.Itoa(v.Value)))
+		_, err := c.request(ctx, op, clientv3.OpPut(keyPath(op.Workload, v.Key, v.Value), strconv.Itoa(v.Value)))
 		return err
 	}
-	resp, err := c.request(ctx, op, c.get(path(op.Workload, v.Key)+"/", clientv3.WithPrefix()))
+	resp, err := c.request(ctx, op, c.get(keyPath(op.Workload, v.Key)+"/", clientv3.WithPrefix()))
 	if err != nil {
 		return err
 	}
 	for _, kv := range resp.Get().Kvs {
-		v.List = append(v.List, number(kv.Value))
+		v.List = append(v.List, parseValue(kv.Value))
 		if kv.Version > 1 {
-			v.Twice = append(v.Twice, number(kv.Value))
+			v.Twice = append(v.Twice, parseValue(kv.Value))
 		}
 	}
 	slices.Sort(v.List)
@@ -70,7 +70,7 @@ func checkSet(ctx context.Context, ops []*history.Op, r *Result) {
 				known[op.Value.Value] = op
 			}
 			for _, element := range op.Value.List {
-				if known[element] == nil && r.written(element, adds[element], op) {
+				if known[element] == nil && r.checkWritten(element, adds[element], op) {
 					known[element] = op
 				}
 			}

@@ -20,12 +20,12 @@ import (
 // groupSize is how many keys the transactions of append and txn use at a time.
 const groupSize = 3
 
-// someSteps returns steps on different keys of a group, of which every other one writes.
-func someSteps(l *Load) (steps []history.Step) {
+// randomSteps returns steps on different keys of a group, of which every other one writes.
+func randomSteps(l *Load) (steps []history.Step) {
 	for _, key := range l.rng.Perm(groupSize)[:1+l.rng.IntN(groupSize)] {
 		s := history.Step{Key: key}
 		if l.rng.IntN(2) == 0 {
-			s.Put = l.value()
+			s.Put = l.nextValue()
 		}
 		steps = append(steps, s)
 	}
@@ -44,7 +44,7 @@ func (w *txn) next(l *Load) history.Op {
 	if l.rng.IntN(4) == 0 {
 		return read(group)
 	}
-	op := history.Op{F: "txn", Value: history.Value{Key: group, Steps: someSteps(l)}}
+	op := history.Op{F: "txn", Value: history.Value{Key: group, Steps: randomSteps(l)}}
 	if key := l.rng.IntN(2 * groupSize); key < groupSize {
 		op.Value.If = &history.Step{Key: key, ModRevision: w.known[key].Load()}
 	}
@@ -55,9 +55,9 @@ func (w *txn) final(*Load) []history.Op { return w.each(read) }
 
 func (w *txn) do(ctx context.Context, c *Client, op *history.Op) error {
 	v := &op.Value
-	key := func(s *history.Step) string { return path(op.Workload, v.Key, s.Key) }
+	key := func(s *history.Step) string { return keyPath(op.Workload, v.Key, s.Key) }
 	if op.F == "read" {
-		prefix := path(op.Workload, v.Key) + "/"
+		prefix := keyPath(op.Workload, v.Key) + "/"
 		resp, err := c.request(ctx, op, c.get(prefix, clientv3.WithPrefix()))
 		if err != nil {
 			return err
@@ -67,7 +67,7 @@ func (w *txn) do(ctx context.Context, c *Client, op *history.Op) error {
 			if n, err := strconv.Atoi(strings.TrimPrefix(string(kv.Key), prefix)); err == nil {
 				s.Key = n
 			}
-			v.Steps = append(v.Steps, *found(&s, []*mvccpb.KeyValue{kv}))
+			v.Steps = append(v.Steps, *recordRead(&s, []*mvccpb.KeyValue{kv}))
 		}
 		return nil
 	}
@@ -88,10 +88,10 @@ func (w *txn) do(ctx context.Context, c *Client, op *history.Op) error {
 	for i, answer := range resp.Txn().Responses {
 		switch kvs := answer.GetResponseRange().GetKvs(); {
 		case !resp.Txn().Succeeded:
-			v.Else = found(&history.Step{Key: v.If.Key}, kvs)
+			v.Else = recordRead(&history.Step{Key: v.If.Key}, kvs)
 			w.known[v.If.Key].Store(v.Else.ModRevision)
 		case v.Steps[i].Put == 0:
-			found(&v.Steps[i], kvs)
+			recordRead(&v.Steps[i], kvs)
 		default:
 			w.known[v.Steps[i].Key].Store(v.Revision)
 		}
@@ -99,17 +99,17 @@ func (w *txn) do(ctx context.Context, c *Client, op *history.Op) error {
 	return nil
 }
 
-// found notes in s what a read of its key found.
-func found(s *history.Step, kvs []*mvccpb.KeyValue) *history.Step {
+// recordRead notes in s what a read of its key found.
+func recordRead(s *history.Step, kvs []*mvccpb.KeyValue) *history.Step {
 	if len(kvs) > 0 {
-		s.Value, s.ModRevision, s.Version = number(kvs[0].Value), kvs[0].ModRevision, kvs[0].Version
+		s.Value, s.ModRevision, s.Version = parseValue(kvs[0].Value), kvs[0].ModRevision, kvs[0].Version
 	}
 	return s
 }
 
 // checkTxn: each group of keys is linearizable under the model of etcd's robustness tests, with revisions and versions.
 func checkTxn(ctx context.Context, ops []*history.Op, r *Result) {
-	l, groups := linear{Result: r}, byKey(ops)
+	l, groups := linearizabilityChecker{Result: r}, byKey(ops)
 	for _, ops := range groups {
 		g := newGroup(ops)
 		l.check(ctx, history.Filter(ops, func(op *history.Op) bool { return op.Type == history.OK || g.revision(op) != 0 }), g.model())
@@ -159,7 +159,7 @@ func (g *group) model() porcupine.Model {
 	m := model.DeterministicModel(keys)
 	m.Step = func(state, in, _ any) (bool, any) {
 		s, op := state.(model.EtcdState), in.(*history.Op)
-		request, response := translate(op)
+		request, response := toEtcdModel(op)
 		before := op.Value.Revision
 		if op.Type == history.Info {
 			before, response = g.revision(op), model.MaybeEtcdResponse{Persisted: true, PersistedRevision: g.revision(op)}
@@ -181,8 +181,8 @@ func (g *group) model() porcupine.Model {
 	return m
 }
 
-// translate says an operation in the words of etcd's model.
-func translate(op *history.Op) (request model.EtcdRequest, response model.MaybeEtcdResponse) {
+// toEtcdModel says an operation in the words of etcd's model.
+func toEtcdModel(op *history.Op) (request model.EtcdRequest, response model.MaybeEtcdResponse) {
 	v := &op.Value
 	response.Revision = v.Revision
 	if op.F == "read" {

@@ -34,7 +34,7 @@ func (w *watch) next(l *Load) history.Op {
 	if last := w.last.Load(); last > 0 && l.rng.IntN(compactEvery) == 0 {
 		return history.Op{F: "compact", Value: history.Value{From: last}}
 	}
-	return history.Op{F: "write", Value: history.Value{Value: l.value()}}
+	return history.Op{F: "write", Value: history.Value{Value: l.nextValue()}}
 }
 
 // final has each member deliver an event: watchers would get theirs from others.
@@ -46,8 +46,8 @@ func (w *watch) final(*Load) []history.Op {
 	return ops
 }
 
-// beside goes on until it has seen the last write, or gives up.
-func (w *watch) beside(ctx context.Context, p *process, i int, stop <-chan struct{}) {
+// runBackground goes on until it has seen the last write, or gives up.
+func (w *watch) runBackground(ctx context.Context, p *process, i int, stop <-chan struct{}) {
 	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
 	for from, tries := int64(1), 0; tries < finalTries && pause(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
 		if closed(stop) {
@@ -57,12 +57,12 @@ func (w *watch) beside(ctx context.Context, p *process, i int, stop <-chan struc
 		}
 		op := history.Op{Workload: watchName, F: "watch", Value: history.Value{Key: i + 1, From: from}}
 		p.work(ctx, rng.IntN(p.Members), &op)
-		from = resume(&op)
+		from = resumeRevision(&op)
 	}
 }
 
-// resume is where the next watch begins.
-func resume(op *history.Op) int64 {
+// resumeRevision is where the next watch begins.
+func resumeRevision(op *history.Op) int64 {
 	from := max(op.Value.From, op.Value.Compacted)
 	for _, e := range op.Value.Events {
 		from = max(from, e.Revision+1)
@@ -74,45 +74,45 @@ func (w *watch) do(ctx context.Context, c *Client, op *history.Op) error {
 	v := &op.Value
 	switch op.F {
 	case "watch":
-		return follow(ctx, c, op)
+		return watchEvents(ctx, c, op)
 	case "compact":
 		_, err := c.Compact(ctx, v.From)
 		return err
 	case "write":
 		_, err := c.request(ctx, op, clientv3.OpPut(watchName, strconv.Itoa(v.Value)))
 		if err == nil {
-			w.saw(v.Revision)
+			w.observeRevision(v.Revision)
 		}
 		return err
 	}
 	resp, err := c.request(ctx, op, c.get(watchName))
 	if err == nil && len(resp.Get().Kvs) > 0 {
 		kv := resp.Get().Kvs[0]
-		v.Events = []history.Event{{Revision: kv.ModRevision, Value: number(kv.Value)}}
-		w.saw(kv.ModRevision)
+		v.Events = []history.Event{{Revision: kv.ModRevision, Value: parseValue(kv.Value)}}
+		w.observeRevision(kv.ModRevision)
 	}
 	return err
 }
 
-func (w *watch) saw(revision int64) {
+func (w *watch) observeRevision(revision int64) {
 	for last := w.last.Load(); last < revision && !w.last.CompareAndSwap(last, revision); {
 		last = w.last.Load()
 	}
 }
 
-// follow watches until ctx ends, a final watch until its first event. Whatever else ends it, what came before counts.
-func follow(ctx context.Context, c *Client, op *history.Op) error {
+// watchEvents watches until ctx ends, a final watch until its first event. Whatever else ends it, what came before counts.
+func watchEvents(ctx context.Context, c *Client, op *history.Op) error {
 	v := &op.Value
 	for resp := range c.Watch(ctx, watchName, clientv3.WithRev(v.From)) {
 		for _, e := range resp.Events {
-			v.Events = append(v.Events, history.Event{Revision: e.Kv.ModRevision, Value: number(e.Kv.Value)})
+			v.Events = append(v.Events, history.Event{Revision: e.Kv.ModRevision, Value: parseValue(e.Kv.Value)})
 		}
 		if v.Compacted = max(v.Compacted, resp.CompactRevision); op.Final && v.Events != nil {
 			break
 		}
 	}
 	if (op.Final || ctx.Err() == nil) && v.Events == nil && v.Compacted == 0 {
-		return certain{errors.New("the watch has delivered nothing")}
+		return definiteError{errors.New("the watch has delivered nothing")}
 	}
 	return nil
 }
@@ -155,8 +155,8 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 		}
 	}
 	for _, watches := range byKey(watches) {
-		if last := watches[len(watches)-1]; !last.Final && len(revisions) > 0 && resume(last) <= slices.Max(revisions) {
-			r.MarkUnknown("watcher %d came no further than revision %d of %d", last.Value.Key, resume(last)-1, slices.Max(revisions))
+		if last := watches[len(watches)-1]; !last.Final && len(revisions) > 0 && resumeRevision(last) <= slices.Max(revisions) {
+			r.MarkUnknown("watcher %d came no further than revision %d of %d", last.Value.Key, resumeRevision(last)-1, slices.Max(revisions))
 		}
 	}
 	if events == 0 {
@@ -179,7 +179,7 @@ func revisionsOf(ops []*history.Op, r *Result) map[int64]*history.Op {
 		for _, e := range op.Value.Events {
 			w := writers[e.Value]
 			switch {
-			case !r.written(e.Value, w, op):
+			case !r.checkWritten(e.Value, w, op):
 			case writes[e.Revision] == nil && revisions[w] == 0:
 				writes[e.Revision], revisions[w] = w, e.Revision
 			case writes[e.Revision] != w:

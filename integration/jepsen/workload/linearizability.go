@@ -11,17 +11,17 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
-// linear has porcupine look for an order of each key's operations that a model accepts.
-type linear struct {
+// linearizabilityChecker has porcupine look for an order of each key's operations that a model accepts.
+type linearizabilityChecker struct {
 	*Result
 	// The history that is drawn, and how much it has to show.
 	model porcupine.Model
 	info  porcupine.LinearizationInfo
-	worth int
+	score int
 }
 
 // check takes operations that are ok, or info and were seen to take effect. The model is given each as its input.
-func (l *linear) check(ctx context.Context, ops []*history.Op, model porcupine.Model) {
+func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, model porcupine.Model) {
 	step := model.Step
 	model.Step = func(state, in, _ any) (bool, any) {
 		if ctx.Err() != nil { // the search ends, without an order
@@ -31,14 +31,14 @@ func (l *linear) check(ctx context.Context, ops []*history.Op, model porcupine.M
 	}
 	model.DescribeOperation = func(in, _ any) string { return in.(*history.Op).String() }
 	model.DescribeOperationMetadata = func(member any) string { return member.(string) }
-	calls, rows, worth := make([]porcupine.Operation, len(ops)), []time.Duration{}, 1
+	calls, rows, score := make([]porcupine.Operation, len(ops)), []time.Duration{}, 1
 	for i, op := range ops {
 		row := slices.IndexFunc(rows, func(free time.Duration) bool { return free < op.Begin })
 		if row < 0 {
 			row, rows = len(rows), append(rows, 0)
 		}
 		if rows[row] = op.Latest(); op.Type == history.Info {
-			worth++
+			score++
 		}
 		calls[i] = porcupine.Operation{ClientId: row, Input: op, Call: int64(op.Begin), Return: int64(op.Latest()), Metadata: op.Member}
 	}
@@ -46,17 +46,17 @@ func (l *linear) check(ctx context.Context, ops []*history.Op, model porcupine.M
 	if ctx.Err() != nil || l.Verdict == Invalid && result == porcupine.Ok {
 		return
 	}
-	if l.Verdict != Invalid && (result != porcupine.Ok || worth > l.worth) {
-		l.model, l.info, l.worth = model, info, worth
+	if l.Verdict != Invalid && (result != porcupine.Ok || score > l.score) {
+		l.model, l.info, l.score = model, info, score
 	}
 	if result != porcupine.Ok {
-		op := firstLeft(ops, info)
+		op := firstUnordered(ops, info)
 		l.AddAnomaly("not-linearizable", of(op), "no order of the operations on #%d explains %s", op.Value.Key, op)
 	}
 }
 
-// firstLeft is the operation that ends first among those that the longest order leaves out.
-func firstLeft(ops []*history.Op, info porcupine.LinearizationInfo) (first *history.Op) {
+// firstUnordered is the operation that ends first among those that the longest order leaves out.
+func firstUnordered(ops []*history.Op, info porcupine.LinearizationInfo) (first *history.Op) {
 	var longest []int
 	for _, order := range slices.Concat(info.PartialLinearizations()...) {
 		if len(order) > len(longest) {
@@ -71,9 +71,9 @@ func firstLeft(ops []*history.Op, info porcupine.LinearizationInfo) (first *hist
 	return first
 }
 
-func (l *linear) draw() {
+func (l *linearizabilityChecker) draw() {
 	var page bytes.Buffer
-	if l.worth > 0 && porcupine.Visualize(l.model, l.info, &page) == nil { // it fails only if writing does
+	if l.score > 0 && porcupine.Visualize(l.model, l.info, &page) == nil { // it fails only if writing does
 		l.Visualization = page.Bytes()
 	}
 }
