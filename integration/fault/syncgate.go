@@ -12,18 +12,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A SyncGate delays the syncs of the processes that were started after Intercept. The zero value delays
-// nothing. A SyncGate is safe for concurrent use.
+// A SyncGate emulates a slow or stalled disk by delaying the fsync and fdatasync calls of the
+// processes that were started after Intercept. It relies on seccomp_unotify(2), which needs Linux
+// 5.8. The zero value delays nothing. A SyncGate is safe for concurrent use.
 type SyncGate struct {
 	mu      sync.Mutex
 	stalled bool
-	held    []func()      // each lets a sync go on
-	delay   time.Duration // of every sync of the WAL
-	delayed int           // syncs since delay was set
+	held    []func()      // Each function releases one blocked sync.
+	delay   time.Duration // added to every sync of the WAL
+	delayed int           // number of syncs since delay was set
 }
 
-// SlowDown makes every sync of the write-ahead log take delay, until Resume is called. Other syncs stay fast: with the
-// frequent snapshots of a test, slow ones would take stock etcd down too, which would leave nothing to compare with.
+// SlowDown delays every sync of the write-ahead log until Resume is called. Other syncs stay fast,
+// because tests take frequent snapshots, and slow snapshots would make stock etcd unavailable too
+// and leave no baseline.
 func (g *SyncGate) SlowDown(delay time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -37,12 +39,13 @@ func (g *SyncGate) Stall() {
 	g.stalled = true
 }
 
-// Delayed returns nil once a sync has been held or delayed.
+// Delayed returns nil if a sync has been blocked or delayed since the last call of Stall or
+// SlowDown, and an error otherwise.
 func (g *SyncGate) Delayed() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.held)+g.delayed == 0 {
-		return errors.New("the member has not tried to sync: is anything written?")
+		return errors.New("the member has not called fsync: check that clients are writing")
 	}
 	return nil
 }
@@ -57,12 +60,15 @@ func (g *SyncGate) Resume() {
 	g.stalled, g.held, g.delay, g.delayed = false, nil, 0, 0
 }
 
-// Intercept is called on the thread that starts the member. Its syncs come here from now on. It cannot reserve space either, as on
-// some file systems: else it would write into what it has reserved for hours before it met a full disk.
+// Intercept installs a seccomp filter on the calling thread, which must then start the member. All
+// syncs of the member pass through the gate.
+//
+// The filter also makes fallocate fail, as it does on some file systems. Otherwise the member could
+// write into preallocated space for hours before it noticed a full disk.
 func (g *SyncGate) Intercept() error {
 	const is, ret = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, unix.BPF_RET | unix.BPF_K
 	filter := []unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the call
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // load the system call number
 		{Code: is, K: unix.SYS_FSYNC, Jt: 3},
 		{Code: is, K: unix.SYS_FDATASYNC, Jt: 2},
 		{Code: is, K: unix.SYS_FALLOCATE, Jt: 2},
@@ -73,13 +79,13 @@ func (g *SyncGate) Intercept() error {
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
 	fd, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_NEW_LISTENER, uintptr(unsafe.Pointer(&program)))
 	if errno != 0 {
-		return fmt.Errorf("delaying syncs needs seccomp's notifications, which this kernel or container refuses: %w", errno)
+		return fmt.Errorf("install the seccomp filter that delays syncs, which needs a kernel and container that allow seccomp notifications: %w", errno)
 	}
 	go g.serve(os.NewFile(fd, "seccomp"))
 	return nil
 }
 
-// The kernel's struct seccomp_notif and struct seccomp_notif_resp.
+// These types mirror the kernel's struct seccomp_notif and struct seccomp_notif_resp.
 type (
 	notification struct {
 		id   uint64
@@ -96,15 +102,17 @@ type (
 
 // syncsWAL reports whether the intercepted call is on a file of etcd's write-ahead log.
 func (n *notification) syncsWAL() bool {
-	path, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", n.pid, n.args[0])) // fails only if the process has exited
+	// Readlink fails only if the process has exited.
+	path, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", n.pid, n.args[0]))
 	return filepath.Ext(path) == ".wal"
 }
 
-// serve answers for one process until it has ended.
+// serve handles the notifications of one process until that process exits.
 func (g *SyncGate) serve(listener *os.File) {
 	defer listener.Close()
-	conn, _ := listener.SyscallConn() // It fails only for a nil file.
-	// A delayed reply may come after the listener was closed, when its descriptor belongs to another file.
+	conn, _ := listener.SyscallConn() // SyscallConn fails only for a nil file.
+	// A delayed reply may be sent after the listener was closed and its descriptor was reused.
+	// Control prevents that ioctl.
 	ioctl := func(request uintptr, arg unsafe.Pointer) (ok bool) {
 		_ = conn.Control(func(fd uintptr) {
 			_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, request, uintptr(arg))
@@ -121,9 +129,9 @@ func (g *SyncGate) serve(listener *os.File) {
 		}
 		var n notification
 		if !ioctl(unix.SECCOMP_IOCTL_NOTIF_RECV, unsafe.Pointer(&n)) {
-			continue // a signal has ended the call, which is made again
+			continue // A signal interrupted the system call, which will be restarted.
 		}
-		// A reply that fails is to such a call too.
+		// The reply fails only if the system call was interrupted, so the error is ignored.
 		release := func() {
 			ioctl(unix.SECCOMP_IOCTL_NOTIF_SEND, unsafe.Pointer(&reply{id: n.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}))
 		}

@@ -1,6 +1,4 @@
-// Package guard makes what needs root, and what has to be undone whatever ends
-// the program that made it: a Guard is a process that undoes it when its input
-// ends. Need says what is missing, as ErrUnavailable.
-//
-// A Guard may be used by one goroutine at a time.
+// Package guard cleans up privileged resources, such as mounts and network namespaces, even if the
+// process that created them is killed. A [Guard] is a child process that performs the cleanup when
+// its standard input is closed. [RequireRoot] checks whether such resources can be created.
 package guard

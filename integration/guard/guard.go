@@ -12,16 +12,17 @@ import (
 	"time"
 )
 
-// closeTimeout bounds how long a guard may take to do its work.
+// closeTimeout bounds how long a guard may take to clean up before it is killed.
 const closeTimeout = 20 * time.Second
 
-// ErrUnavailable is returned for what this machine or user cannot make.
+// ErrUnavailable is wrapped by errors about resources that this machine or user cannot create.
 var ErrUnavailable = errors.New("unavailable on this machine")
 
-// RequireRoot returns ErrUnavailable without root or one of the programs.
+// RequireRoot returns an error that wraps ErrUnavailable unless the caller is root and all programs
+// are in PATH. The argument what names the resource in the error.
 func RequireRoot(what string, programs ...string) error {
 	if os.Geteuid() != 0 {
-		return fmt.Errorf("%s %w: it needs root", what, ErrUnavailable)
+		return fmt.Errorf("%s %w: root is required", what, ErrUnavailable)
 	}
 	for _, p := range programs {
 		if _, err := exec.LookPath(p); err != nil {
@@ -31,15 +32,17 @@ func RequireRoot(what string, programs ...string) error {
 	return nil
 }
 
-// A Guard is a process that does something when its input ends: when it is
-// closed, or when this process ends, whatever ends it.
+// A Guard is a child process that cleans up when its standard input is closed. That happens when
+// Close is called or when this process exits for any reason. A Guard is not safe for concurrent
+// use.
 type Guard struct {
 	cmd    *exec.Cmd
 	stdin  io.WriteCloser
 	stderr bytes.Buffer
 }
 
-// New runs a command that says "ready" and then waits for its input to end.
+// New starts a guard and waits until it is ready. The command must print the line "ready" and then
+// read its standard input until EOF.
 func New(args ...string) (*Guard, error) {
 	g := &Guard{cmd: exec.Command(args[0], args[1:]...)}
 	var err error
@@ -51,29 +54,28 @@ func New(args ...string) (*Guard, error) {
 		return nil, err
 	}
 	g.cmd.Stderr = &g.stderr
-	// A group of its own keeps a terminal's Ctrl-C away from it.
+	// A separate process group protects the guard from a Ctrl-C in the terminal.
 	g.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := g.cmd.Start(); err != nil {
 		return nil, err
 	}
 	if line, err := bufio.NewReader(stdout).ReadString('\n'); line != "ready\n" {
 		closed := g.Close()
-		return nil, fmt.Errorf("%s is not ready: %v: %v", args[0], err, closed)
+		return nil, fmt.Errorf("%s did not report that it is ready: %v: %v", args[0], err, closed)
 	}
 	return g, nil
 }
 
-// Pid is the process id of the guard.
+// Pid returns the process ID of the guard.
 func (g *Guard) Pid() int { return g.cmd.Process.Pid }
 
-// WriteLinef writes a line to the guard's input, for one that does more than wait for
-// its end.
+// WriteLinef writes a formatted line to the standard input of a guard that accepts commands.
 func (g *Guard) WriteLinef(format string, args ...any) error {
 	_, err := fmt.Fprintf(g.stdin, format+"\n", args...)
 	return err
 }
 
-// Close lets the guard do its work and waits for it.
+// Close closes the guard's standard input and waits until the guard has cleaned up.
 func (g *Guard) Close() error {
 	g.stdin.Close()
 	late := time.AfterFunc(closeTimeout, func() { g.cmd.Process.Kill() })

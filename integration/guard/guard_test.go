@@ -19,21 +19,21 @@ func TestGuardCleansUpOnlyWhenClosed(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(mark); err == nil {
-		t.Error("it did not wait")
+		t.Error("the guard cleaned up before Close")
 	}
 	if err := g.Close(); err != nil {
 		t.Error(err)
 	}
 	if _, err := os.Stat(mark); err != nil {
-		t.Error("it did not do its work")
+		t.Error("the guard did not clean up after Close")
 	}
 	if _, err := New("sh", "-c", "echo broken >&2; exit 3"); err == nil || !strings.Contains(err.Error(), "broken") {
-		t.Errorf("a guard that is not ready: %v", err)
+		t.Errorf("New() with a failing command = %v, want an error with its stderr", err)
 	}
 }
 
 func TestRequireRootReportsMissingBinary(t *testing.T) {
 	if err := RequireRoot("it", "no-such-program-anywhere"); !errors.Is(err, ErrUnavailable) {
-		t.Errorf("%v", err)
+		t.Errorf("RequireRoot() = %v, want ErrUnavailable", err)
 	}
 }

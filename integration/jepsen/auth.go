@@ -9,16 +9,18 @@ import (
 	"path/filepath"
 )
 
-// The account of all clients in a test that measures availability. The cluster is reachable only through sockets in a
-// private directory.
+// The credentials of all clients in a test that measures availability. The password protects
+// nothing, because the cluster is reachable only through sockets in a private directory.
 const authUser, authPassword = "root", "jepsen"
 
-// minBcryptCost keeps the frequent logins from taking the CPU away from the members.
+// minBcryptCost is the lowest cost that bcrypt accepts. It keeps the frequent logins from taking
+// CPU time away from the members.
 const minBcryptCost = 4
 
-// authFlags returns the flags with which members issue JSON Web Tokens. Unlike etcd's simple tokens, these survive a
-// restart. The safety workloads can therefore use one token for the whole test, and never wait for a login, which
-// would hide the stale answers of a member that has just started or is cut off.
+// authFlags returns the flags that make members issue JSON Web Tokens. Unlike etcd's simple tokens,
+// these tokens survive a restart. The safety workloads can therefore use one token for the whole
+// test and never wait for a login. Such a wait would hide the stale responses of a member that has
+// just started or is partitioned.
 func authFlags(tmp string) ([]string, error) {
 	key := filepath.Join(tmp, "jwt.key")
 	return []string{
@@ -27,7 +29,8 @@ func authFlags(tmp string) ([]string, error) {
 	}, os.WriteFile(key, []byte(rand.Text()), 0o600)
 }
 
-// enableAuth turns authentication on, and gives a token to all clients that the cluster makes from now on.
+// enableAuth enables authentication, and sets a token for all clients that the cluster creates
+// afterwards.
 func (l *lab) enableAuth(ctx context.Context) error {
 	client, err := l.cluster.Client()
 	if err != nil {
@@ -35,7 +38,8 @@ func (l *lab) enableAuth(ctx context.Context) error {
 	}
 	defer client.Close()
 	return retry(ctx, recoverTimeout, func(ctx context.Context) error {
-		// A step fails if an earlier attempt has already taken it. The login succeeds only if all have been taken.
+		// A step fails if an earlier attempt has already completed it. The login succeeds only
+		// after all steps are complete.
 		_, addErr := client.UserAdd(ctx, authUser, authPassword)
 		_, grantErr := client.UserGrantRole(ctx, authUser, "root")
 		var enableErr error

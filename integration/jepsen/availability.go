@@ -17,18 +17,19 @@ const (
 	// client fails once. Clients fail together, for example when an outage ends just after their timeout instead of
 	// just before it, so single requests are not independent samples.
 	toleratedWaves = 2
-	// termsSignificance is the probability below which chance is ruled out as the cause of more terms. It takes
-	// 8 terms against none, 11 against 1, or 18 against 5.
+	// termsSignificance is the significance level of the test for excess terms. Reaching it takes 8
+	// terms against none, 11 against 1, or 18 against 5.
 	termsSignificance = 0.005
-	// allNemeses names the sum over a whole test.
+	// allNemeses is the label of the sum over all faults of a test.
 	allNemeses = "all nemeses"
 )
 
-// sessionTTL is twice the longest ordinary fault or more, so that a correct cluster never loses a session by bad luck.
-// Long faults outlast it.
+// sessionTTL returns the TTL of the cohorts' sessions. It is at least twice as long as any ordinary
+// fault, so that a correct cluster never loses a session by chance. Long-lasting faults exceed it.
 func (t *Test) sessionTTL() time.Duration { return max(minSessionTTL, longIntervals*t.Interval) }
 
-// Availability is what the cohort of ordinary clients saw of one fault, or the sum over several faults.
+// Availability counts the requests and sessions of the ordinary clients during one fault, or summed
+// over several faults.
 type Availability struct {
 	Requests int `json:"requests"`
 	Failed   int `json:"failed"`
@@ -63,18 +64,22 @@ func (r *Results) measureAvailability(ops []*history.Op) {
 	}
 }
 
-// A tally sums the faults of one nemesis, or of all, in both clusters. Its terms are only those of faults that
-// need no election, or the same one in both clusters.
+// A tally sums the availability of both clusters over the faults of one nemesis, or of all nemeses.
+// It counts terms only for faults that need no election, or that force the same election in both
+// clusters.
 type tally struct{ dv, stock Availability }
 
-// Assert compares the availability of etcd-dv with that of stock etcd under the same schedule. It finds
+// Assert compares the availability of etcd-dv with that of stock etcd under the same schedule. It
+// reports an anomaly if etcd-dv
 //
-//   - a fault in which etcd-dv lost more sessions than stock etcd,
-//   - twice as many failed requests, and
-//   - more terms than chance explains, in faults that spare the leader or hit all members.
+//   - lost more sessions than stock etcd during any fault,
+//   - failed at least twice as many requests, or
+//   - started more terms than chance explains, during faults that spare the leader or hit all
+//     members.
 //
-// The last two are judged for each nemesis, because a sum hides a regression behind the faults that etcd-dv handles
-// better, and also for the sum, because a small regression in many nemeses shows nowhere else.
+// The last two conditions are evaluated for each nemesis, because a sum can hide a regression
+// behind the faults that etcd-dv handles better. They are also evaluated for the sum, because only
+// the sum reveals a small regression in many nemeses.
 func Assert(t *Test, dv, stock *Results) workload.Result {
 	c := workload.Result{Checker: workload.Availability}
 	tallies := map[string]*tally{}
@@ -104,7 +109,7 @@ func Assert(t *Test, dv, stock *Results) workload.Result {
 		tallies[name].check(&c, name, t.Members*workload.ClientsPerMember)
 	}
 	sum := tallies[allNemeses]
-	c.Note = fmt.Sprintf("etcd-dv against stock etcd in %d faults: %d lost sessions against %d, %d failed requests against %d, %d counted terms against %d",
+	c.Note = fmt.Sprintf("etcd-dv vs. stock etcd in %d faults: %d lost sessions vs. %d, %d failed requests vs. %d, %d counted terms vs. %d",
 		compared, sum.dv.Lost, sum.stock.Lost, sum.dv.Failed, sum.stock.Failed, sum.dv.Terms, sum.stock.Terms)
 	if compared == 0 || compared < len(t.Schedule) {
 		c.MarkUnknown("only %d of %d faults were completed and measured in both clusters", compared, len(t.Schedule))
@@ -117,7 +122,7 @@ func (t *tally) check(c *workload.Result, name string, clients int) {
 		c.AddAnomaly("failed-requests", nil, "%s: %d requests failed with etcd-dv, %d with stock etcd", name, ours, theirs)
 	}
 	if ours, theirs := t.dv.Terms, t.stock.Terms; binomialTail(ours, ours+theirs) < termsSignificance {
-		c.AddAnomaly("needless-terms", nil, "%s: etcd-dv began %d terms, stock etcd %d", name, ours, theirs)
+		c.AddAnomaly("needless-terms", nil, "%s: etcd-dv started %d terms, stock etcd %d", name, ours, theirs)
 	}
 }
 

@@ -15,7 +15,7 @@ func anomalyKinds(r workload.Result) string {
 	return strings.Join(slices.Sorted(maps.Keys(r.Counts)), " ")
 }
 
-// A trial is one fault with what the clients of both clusters saw of it.
+// A trial is one fault and the availability of both clusters during that fault.
 type trial struct {
 	fault     string
 	dv, stock Availability
@@ -125,11 +125,12 @@ func TestReplicasMustHaveTheSameRevisionAndHash(t *testing.T) {
 		}
 	}
 	if got := outliers(compare("", history.Digest{Member: "m3"}).Value.Digests); !slices.Equal(got, []int{2}) {
-		t.Errorf("the outliers are %v, want the third member only", got)
+		t.Errorf("outliers() = %v, want only the third member", got)
 	}
 }
 
-// The snapshot of a restored member only fits a cluster that still has its founding members and its whole log.
+// A snapshot can be restored with the original IDs only while the cluster has its initial members
+// and its complete raft log.
 func TestPlanStartsWithSnapshotRestoreAndRepeatsEveryNemesis(t *testing.T) {
 	for seed := range uint64(100) {
 		test := planned(t, 3, seed, Nemeses()...)
@@ -140,15 +141,15 @@ func TestPlanStartsWithSnapshotRestoreAndRepeatsEveryNemesis(t *testing.T) {
 		turns := map[string]int{}
 		for i, f := range test.Schedule {
 			if turns[f.Nemesis]++; (f.Name() == "restore snapshot") != (i == 0) {
-				t.Fatalf("seed %d: fault %d is %s", seed, i, f.Name())
+				t.Fatalf("seed %d: fault %d is %s, want the snapshot restore first and only there", seed, i, f.Name())
 			}
 			if isLong := f.kind().traits&longLasting != 0; isLong && f.For <= test.sessionTTL() || !isLong && f.For > test.sessionTTL()/2 {
-				t.Fatalf("seed %d: %s lasts %v with sessions of %v", seed, f.Name(), f.For, test.sessionTTL())
+				t.Fatalf("seed %d: %s lasts %v, which does not suit a session TTL of %v", seed, f.Name(), f.For, test.sessionTTL())
 			}
 		}
 		for _, name := range Nemeses() {
 			if turns[name] < 3 {
-				t.Fatalf("seed %d: %s has %d turns, want 3 or more", seed, name, turns[name])
+				t.Fatalf("seed %d: nemesis %s runs %d times, want 3 or more", seed, name, turns[name])
 			}
 		}
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/raftdv/dv/integration/browser"
 )
 
-// TestBrowserReportLinksLeadToAnomaly goes from the list of tests to an anomaly in the timeline, to porcupine's picture, and to the other transport.
+// The test navigates from the list of tests to the report of the other transport, to an anomaly in
+// the timeline, and to porcupine's visualization.
 func TestBrowserReportLinksLeadToAnomaly(t *testing.T) {
 	p, u := browser.Start(t), newUser(t)
 	u.needsNamespaces()
@@ -20,7 +21,7 @@ func TestBrowserReportLinksLeadToAnomaly(t *testing.T) {
 	serve := u.command(filepath.Join(u.dir, "raftdv-lab"), "jepsen", "serve", "--port=0")
 	out, err := serve.StdoutPipe()
 	if err != nil || serve.Start() != nil {
-		t.Fatal("serve does not start: ", err)
+		t.Fatal("start jepsen serve: ", err)
 	}
 	defer serve.Wait()
 	defer serve.Process.Signal(os.Interrupt)

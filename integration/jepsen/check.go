@@ -17,57 +17,63 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/workload"
 )
 
-// memoryPollInterval is how often the checkers' memory is looked at.
+// memoryPollInterval is how often the heap size and the elapsed time are compared with the Limits.
 const memoryPollInterval = 20 * time.Millisecond
 
-// Limits bound the checkers of one test together. What they have not decided by then is unknown.
+// Limits bounds the total resources that the checkers of one test may use. A checker that has not
+// finished when a limit is reached reports an unknown verdict.
 type Limits struct {
 	Time time.Duration
-	// Memory is the heap of the process in bytes, with the history.
+	// Memory bounds the live heap of the process in bytes, including the history.
 	Memory uint64
 }
 
-// Results are what a history shows. Durations in its JSON are nanoseconds.
+// Results holds the verdicts and measurements that are derived from a history. Durations are
+// encoded in JSON as nanoseconds.
 type Results struct {
 	Verdict workload.Verdict `json:"verdict"`
-	// Complete: the test came as far as its final reads.
+	// Complete reports whether the test reached its final reads.
 	Complete bool `json:"complete"`
-	// Ops counts the operations of clients by how they ended.
+	// Ops counts the client operations by completion type.
 	Ops      map[history.Type]int `json:"ops"`
 	Checkers []workload.Result    `json:"checkers"`
 	Faults   []Outcome            `json:"faults"`
-	// BaselineGap is the longest time without a write while there was no fault.
+	// BaselineGap is the longest time without an acknowledged write while no fault was active.
 	BaselineGap time.Duration `json:"baseline_gap"`
 }
 
-// An Outcome is what came of a fault.
+// An Outcome describes the effect of one fault.
 type Outcome struct {
 	Fault string `json:"fault"`
-	// Index is that of its first operation in the history.
+	// Index is the history index of the fault's first operation.
 	Index int `json:"index"`
-	// Begin is when the nemesis began to make it, Healed when it had undone it, and Recovered when every member had answered a read.
+	// Begin is when the nemesis started to inject the fault, Healed is when it had undone the
+	// fault, and Recovered is when every member had served a read again.
 	Begin     time.Duration `json:"begin"`
 	Healed    time.Duration `json:"healed"`
 	Recovered time.Duration `json:"recovered"`
-	// Observed is how the nemesis knows that it has acted.
+	// Observed lists the evidence that the fault took effect.
 	Observed []string `json:"observed"`
-	// Gap is the longest time between two acknowledged writes, of clients or probes, that reaches into the fault.
+	// Gap is the longest interval between two acknowledged writes that overlaps the fault. It
+	// includes the writes of probes.
 	Gap time.Duration `json:"gap"`
-	// Done reports that the fault was seen to act, was healed, and was followed by a read through every member.
+	// Done reports whether the fault took effect, was healed, and was followed by a successful read
+	// through every member.
 	Done bool `json:"done"`
-	// Availability has requests and sessions only if Test.Availability is set.
+	// Availability includes counts of requests and sessions only if Test.Availability is set.
 	Availability Availability `json:"availability"`
 }
 
 func (o *Outcome) measured() bool { return o.Done && o.Availability.Sessions > 0 }
 
-// fromWorkload reports whether a client of one of the test's workloads made op.
+// fromWorkload reports whether op belongs to one of the test's workloads, as opposed to the
+// nemesis, a probe or a cohort.
 func fromWorkload(op *history.Op) bool {
 	return op.Process != history.Nemesis && op.Workload != workload.Probe && op.Workload != workload.Availability
 }
 
-// Check checks the history in the folder of a test, and writes results and report there. A history that breaks off is
-// checked as far as it goes.
+// Check runs the checkers on the history in the test directory dir, and writes the results and the
+// report to that directory. A truncated history is checked up to the point where it ends.
 func Check(ctx context.Context, dir string, limits Limits) (Entry, error) {
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
@@ -94,7 +100,8 @@ func Check(ctx context.Context, dir string, limits Limits) (Entry, error) {
 	return e, errors.Join(writeJSON(filepath.Join(dir, resultsFile), e.Results), writeReport(e, ops))
 }
 
-// limitedReader ends with its context. The checkers then say why.
+// A limitedReader returns io.EOF once its context is done. The checkers then report the cause of
+// the cancellation.
 type limitedReader struct {
 	ctx context.Context
 	io.Reader
@@ -107,16 +114,17 @@ func (r limitedReader) Read(b []byte) (int, error) {
 	return r.Reader.Read(b)
 }
 
-// apply returns a context that ends at a limit.
+// apply returns a context that is canceled when a limit is exceeded, and a function that releases
+// it.
 func (l Limits) apply(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	begin, heap := time.Now(), []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	look := func() {
 		switch metrics.Read(heap); {
 		case time.Since(begin) >= l.Time:
-			cancel(fmt.Errorf("not decided within %v: check again with a larger --check-time", l.Time))
+			cancel(fmt.Errorf("the check did not finish within %v: check again with a larger --check-time", l.Time))
 		case heap[0].Value.Uint64() > l.Memory:
-			cancel(fmt.Errorf("not decided within %s: check again with a larger --check-memory", humanize.IBytes(l.Memory)))
+			cancel(fmt.Errorf("the check needs more than %s of memory: check again with a larger --check-memory", humanize.IBytes(l.Memory)))
 		}
 	}
 	look()
@@ -144,15 +152,16 @@ func analyze(ctx context.Context, t *Test, ops []*history.Op) *Results {
 	return r
 }
 
-// checkNemesis: no member ends by itself. And the test says nothing unless every fault was seen, healed, and followed by a read
+// checkNemesis fills in r.Faults, and reports an anomaly for every member that exited unexpectedly.
+// The verdict is unknown unless every fault took effect, was healed, and was followed by a read
 // through every member.
 func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 	c := workload.Result{Checker: "nemesis"}
-	done, sound := 0, true // sound: every operation of the present fault was ok
-	var firstTerm uint64   // of the present fault
+	done, sound := 0, true // sound is true while all operations of the current fault have succeeded.
+	var firstTerm uint64   // the term in which the current fault began
 	for _, op := range history.Filter(ops, func(op *history.Op) bool { return op.Process == history.Nemesis && op.F != opCompare }) {
 		if op.F == opCrash {
-			c.AddAnomaly("crash", []*history.Op{op}, "%s has ended by itself: see %s/%s", op.Member, op.Member, logFile)
+			c.AddAnomaly("crash", []*history.Op{op}, "%s exited unexpectedly: see %s/%s", op.Member, op.Member, logFile)
 			continue
 		}
 		if op.F == opStart || r.Faults == nil {
@@ -181,9 +190,11 @@ func (r *Results) checkNemesis(t *Test, ops []*history.Op) workload.Result {
 	return c
 }
 
-// MeasureGaps sets Calm and the Gap of each fault. The faults must have Begin and Recovered set.
+// MeasureGaps sets BaselineGap and the Gap of each fault. The faults must have Begin and Recovered
+// set.
 func (r *Results) MeasureGaps(ops []*history.Op) {
-	acks, end := []time.Duration{0}, time.Duration(0) // end: nobody tries to write any more
+	// end is the start of the last probe, after which no more writes are attempted.
+	acks, end := []time.Duration{0}, time.Duration(0)
 	for _, op := range ops {
 		if op.Type == history.OK && op.Value.Wrote {
 			acks = append(acks, op.End)

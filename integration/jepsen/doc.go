@@ -1,12 +1,15 @@
-// Package jepsen tests etcd clusters as Jepsen does (https://jepsen.io), on one machine and without root:
-// clients run workloads while a nemesis breaks members, links and disks, and checkers say whether what the
-// clients were told is possible. docs/jepsen.md is for its users.
+// Package jepsen tests etcd clusters in the style of Jepsen (https://jepsen.io), on one machine and
+// without root. Clients run workloads while a nemesis injects faults into members, links and disks.
+// Checkers then decide whether the responses that the clients received are consistent. See
+// docs/jepsen.md for usage.
 //
-// A [Test] is planned from a seed (schedule.go) and gets a folder in a store (store.go). A process of its own, in
-// new user, network and mount namespaces (namespace.go), runs it and writes the history (run.go, with the
-// cluster in lab.go and the faults in nemesis.go and restore.go). [Check] needs nothing but that folder: it writes
-// the results (check.go, replicas.go) and the pages (report.go). [Assert] compares the results of etcd-dv and
-// stock etcd under the same schedule (availability.go).
+// A [Test] is planned from a seed (schedule.go) and gets a directory in a [Store] (store.go). A
+// child process in new user, network and mount namespaces (namespace.go) runs the test and writes
+// the history (run.go). The cluster is in lab.go, and the faults are in nemesis.go and restore.go.
+// [Check] needs only the test's directory, to which it writes the results (check.go, replicas.go)
+// and the HTML report (report.go). [Assert] compares the results of etcd-dv and stock etcd under
+// the same schedule (availability.go).
 //
-// Workloads and their checkers are in package workload, the format of histories in package history.
+// Package workload contains the workloads and their checkers, package history defines the format of
+// histories, and package scenario contains scripted tests that use both.
 package jepsen

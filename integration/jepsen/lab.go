@@ -19,29 +19,31 @@ import (
 )
 
 const (
-	// retryInterval paces a question that is asked until the answer is good.
+	// retryInterval is the pause between two attempts of retry.
 	retryInterval = 20 * time.Millisecond
-	// logFile is a member's, in a folder with its name.
+	// logFile is the name of a member's log, in a directory that is named after the member.
 	logFile = "etcd.log"
 )
 
-// frequentSnapshotFlags: a member that was away for a second needs one.
+// frequentSnapshotFlags make members compact their logs so often that a member needs a snapshot
+// after about a second of downtime.
 var frequentSnapshotFlags = []string{"--snapshot-count=100", "--snapshot-catchup-entries=100"}
 
-// lab is a cluster on hosts with a network namespace and a disk each. The nemesis owns it; clients only call client.
+// A lab is a cluster whose hosts each have a network namespace and a disk. It is owned by the
+// nemesis. Client goroutines may call only the client method.
 type lab struct {
 	test         *Test
-	dir          string // of the test
+	dir          string // the test's directory in the store
 	network      *netns.Network
 	cluster      *cluster.Cluster
-	faultCount   int               // faults so far
-	expectedDown []*cluster.Member // by the present one, on purpose
+	faultCount   int               // number of faults injected so far
+	expectedDown []*cluster.Member // members that the current fault has stopped on purpose
 
-	mu    sync.Mutex // guards the members and clients of hosts against clients
+	mu    sync.Mutex // guards the member and client fields of the hosts against reads by client goroutines
 	hosts []*host
 }
 
-// host runs one member at a time. Without one its fields are nil.
+// A host runs one member at a time. Its fields are nil while it has no member.
 type host struct {
 	disk   *disk
 	member *cluster.Member
@@ -54,7 +56,7 @@ type disk struct {
 	fault.SyncGate
 }
 
-// open starts the cluster in a temporary folder. The lab is closed also if that fails.
+// open starts the cluster in the directory tmp. The caller must call close even if open fails.
 func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	if l.network, err = netns.New(ctx, l.test.Members); err != nil {
 		return err
@@ -71,7 +73,7 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	args := slices.Concat(auth, frequentSnapshotFlags)
 	cfg := cluster.Config{Binary: l.test.Binaries[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place, Args: args}
 	if l.test.has(runsFirst) {
-		cfg.Args = auth // the first processes keep their logs as long as etcd does by default
+		cfg.Args = auth // The initial processes retain as much of their raft logs as etcd does by default.
 	}
 	if l.cluster, err = cluster.New(ctx, cfg); err != nil {
 		return err
@@ -87,7 +89,7 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	return err
 }
 
-// place puts a new member on the first host that is free. Its log goes to the store.
+// place assigns a new member to the first free host, and redirects the member's log to the store.
 func (l *lab) place(_ int, dir string) (cluster.Place, error) {
 	i := slices.IndexFunc(l.hosts, func(h *host) bool { return h.disk == nil })
 	if i < 0 {
@@ -107,7 +109,7 @@ func (l *lab) place(_ int, dir string) (cluster.Place, error) {
 	return p, errors.Join(err, os.MkdirAll(logs, 0o755), os.Symlink(filepath.Join(logs, logFile), filepath.Join(dir, "log")))
 }
 
-// connect lets the clients of a host ask m, which may be nil.
+// connect points the clients of host i at the member m. If m is nil, it disconnects them.
 func (l *lab) connect(i int, m *cluster.Member) (err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -160,14 +162,15 @@ func (l *lab) replace(ctx context.Context, i int) error {
 	return l.add(ctx, i)
 }
 
-// leader waits until a member leads in the highest term that any member has, and returns its host and that term.
+// leader waits until there is a leader in the highest term of any member. It returns the leader's
+// host and that term.
 func (l *lab) leader(ctx context.Context) (leaderHost int, term uint64, err error) {
 	err = retry(ctx, recoverTimeout, func(ctx context.Context) error {
 		leaderHost, term = -1, 0
 		for i, h := range l.hosts {
 			s, err := h.client.Status(ctx, h.member.ClientURL)
 			if err != nil {
-				return fmt.Errorf("status of %s: %w", h.member.Name, err)
+				return fmt.Errorf("get the status of %s: %w", h.member.Name, err)
 			}
 			if s.RaftTerm > term {
 				leaderHost, term = -1, s.RaftTerm
@@ -177,14 +180,15 @@ func (l *lab) leader(ctx context.Context) (leaderHost int, term uint64, err erro
 			}
 		}
 		if leaderHost < 0 {
-			return errors.New("no member leads")
+			return errors.New("the cluster has no leader")
 		}
 		return nil
 	})
 	return leaderHost, term, err
 }
 
-// order returns the hosts as a fault takes them: that of the leader, then those of the followers.
+// order returns all hosts in the order in which fault f targets them: the leader's host first, and
+// then the hosts of the followers.
 func (l *lab) order(leaderHost int, f *Fault) []int {
 	order := []int{leaderHost}
 	for _, place := range f.Followers {
@@ -211,7 +215,8 @@ func (l *lab) close() (err error) {
 	return err
 }
 
-// retry calls try until it succeeds, and returns its last error when the time is up. A try gets as long as a client's request.
+// retry calls try until it succeeds. If the timeout expires or ctx is done, it returns the last
+// error. Each attempt is limited to workload.Timeout.
 func retry(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
 	for begin := time.Now(); ; {
 		once, cancel := context.WithTimeout(ctx, workload.Timeout)
@@ -221,12 +226,12 @@ func retry(ctx context.Context, timeout time.Duration, try func(context.Context)
 			return nil
 		}
 		if time.Since(begin) > timeout || !sleep(ctx.Done(), retryInterval) {
-			return fmt.Errorf("after %v: %w", time.Since(begin).Round(time.Second), err)
+			return fmt.Errorf("still failing after %v: %w", time.Since(begin).Round(time.Second), err)
 		}
 	}
 }
 
-// sleep reports whether d has passed before stop was closed.
+// sleep waits for d or until stop is closed. It reports whether the full duration elapsed.
 func sleep(stop <-chan struct{}, d time.Duration) bool {
 	select {
 	case <-time.After(d):

@@ -15,15 +15,19 @@ import (
 )
 
 const (
-	// namespaceEnv tells the process in the namespaces that it is there, and its temporary folder.
+	// namespaceEnv is the environment variable that marks the child process. Its value is the
+	// child's temporary directory.
 	namespaceEnv = "RAFTDV_JEPSEN_INSIDE"
-	// shutdownTimeout is how long that process may take to end when it is told to.
+	// shutdownTimeout is how long the child process may take to exit after SIGTERM.
 	shutdownTimeout = 30 * time.Second
 )
 
-// Run runs the test in dir, and writes its history and logs there. inside is a command that calls Inside with the folder that
-// is appended to it. It runs in a network and a mount namespace of its own, and without root in a user namespace too: whatever
-// ends it, the kernel removes its links and disks.
+// Run runs the test in dir, and writes its history and logs there.
+//
+// The command inside is started with dir as an additional argument, and must pass it to
+// [RunInNamespace]. The command runs in new network and mount namespaces, and also in a new user
+// namespace if the caller is not root. The kernel therefore removes the test's links and disks no
+// matter how the command exits.
 func Run(ctx context.Context, dir string, inside []string, out io.Writer) error {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -39,7 +43,7 @@ func Run(ctx context.Context, dir string, inside []string, out io.Writer) error 
 		return err
 	}
 	defer os.RemoveAll(tmp)
-	runtime.LockOSThread() // the kernel tells of the parent's death by thread
+	runtime.LockOSThread() // Pdeathsig fires when the parent thread exits, not the parent process.
 	defer runtime.UnlockOSThread()
 	start := func(user bool) (*exec.Cmd, error) {
 		cmd := exec.CommandContext(ctx, inside[0], slices.Concat(inside[1:], []string{dir})...)
@@ -57,13 +61,14 @@ func Run(ctx context.Context, dir string, inside []string, out io.Writer) error 
 		return namespaceError(err)
 	}
 	if err := cmd.Wait(); err != nil {
-		return fmt.Errorf("the test did not run to its end: %w: see %s", err, log.Name())
+		return fmt.Errorf("the test did not complete: %w: see %s", err, log.Name())
 	}
 	return nil
 }
 
 func namespaces(user bool) *syscall.SysProcAttr {
-	// Go makes the mounts of a namespace private that it has unshared, and not those of one that it has cloned.
+	// The mount namespace is unshared instead of cloned, because only then does Go make its mounts
+	// private.
 	attr := &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL, Setpgid: true}
 	if user {
 		attr.Cloneflags |= syscall.CLONE_NEWUSER
@@ -73,7 +78,8 @@ func namespaces(user bool) *syscall.SysProcAttr {
 	return attr
 }
 
-// namespaceError says which setting of this machine forbids namespaces.
+// namespaceError wraps a failure to create namespaces with the setting that probably caused it and
+// with a remedy.
 func namespaceError(err error) error { return explainNamespaceError("/proc/sys", err) }
 
 func explainNamespaceError(sys string, err error) error {
@@ -85,8 +91,8 @@ func explainNamespaceError(sys string, err error) error {
 		{"user", "max_mnt_namespaces", "0", "10000"},
 	} {
 		if value, _ := os.ReadFile(filepath.Join(sys, s.group, s.name)); string(value) == s.forbids+"\n" {
-			return fmt.Errorf("this machine refuses namespaces to the members: %w: allow them with sudo sysctl %s.%s=%s", err, s.group, s.name, s.allows)
+			return fmt.Errorf("create namespaces for the members: %w: allow them with sudo sysctl %s.%s=%s", err, s.group, s.name, s.allows)
 		}
 	}
-	return fmt.Errorf("this machine refuses namespaces to the members: %w: run as root, or start the container with --privileged", err)
+	return fmt.Errorf("create namespaces for the members: %w: run as root, or start the container with --privileged", err)
 }

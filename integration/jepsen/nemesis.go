@@ -15,24 +15,26 @@ import (
 )
 
 const (
-	// minFlapTime and flapMost bound how long a link that flaps stays as it is: from about one of raft's heartbeats to
-	// more than its election timeout.
+	// minFlapTime and maxFlapTime bound the time between two state changes of a flapping link. The
+	// range extends from about one raft heartbeat to more than the election timeout.
 	minFlapTime, maxFlapTime = 100 * time.Millisecond, 1300 * time.Millisecond
-	// observeTimeout bounds the wait for a fault to show.
+	// observeTimeout bounds the wait for a fault to take effect.
 	observeTimeout = 10 * time.Second
 	// slowSync is the duration of a sync on a slow disk: several heartbeats, but less than the election timeout.
 	slowSync = 400 * time.Millisecond
-	// While a peer is down, a member is restarted restarts times. It serves for restartPause before each restart,
-	// which gives the leader one quorum check with the member present.
+	// restarts is how often restartWithPeerDown restarts a member. The member runs for restartPause
+	// before each restart, so that the leader performs one quorum check while the member is
+	// present.
 	restarts     = 3
 	restartPause = time.Second
 )
 
-// A strike makes a fault, and says how it has seen it. order has all hosts, the leader's first. heal, which may be nil, is called also
+// An injector injects a fault and returns a description of the observed effect. The order argument
+// lists all hosts, starting with the leader's. If heal is not nil, the caller must call it even
 // after an error.
 type injector func(ctx context.Context, l *lab, order []int) (observed string, heal healer, err error)
 
-// A healer undoes a fault, and says what else was seen of it.
+// A healer undoes a fault and returns a description of any further observed effect.
 type healer func(ctx context.Context) (observed string, err error)
 
 type faultKind struct {
@@ -47,9 +49,11 @@ type traits uint8
 const (
 	// hitsLeader marks a fault that affects the leader and spares some other member, so that an election can help.
 	hitsLeader traits = 1 << iota
-	// longLasting marks a fault that lasts longIntervals more than others, because it can only show its harm by outlasting a session.
+	// longLasting marks a fault that lasts longIntervals intervals longer than others, because its
+	// effect is visible only if it outlasts a session.
 	longLasting
-	// runsFirst marks a fault that is made once, before all others, because it needs the founding members and their whole log.
+	// runsFirst marks a fault that is injected once and before all others, because it needs the
+	// initial members and their complete raft log.
 	runsFirst
 	// needsFive marks a fault that needs five or more members.
 	needsFive
@@ -57,7 +61,7 @@ const (
 	needsSeccomp
 )
 
-// faultKinds are all that the nemeses do; docs/jepsen.md explains them.
+// faultKinds lists all faults that the nemeses can inject. They are explained in docs/jepsen.md.
 var faultKinds = []faultKind{
 	{"kill", "leader", kill(leader), hitsLeader},
 	{"kill", "follower", kill(follower), 0},
@@ -94,7 +98,8 @@ var faultKinds = []faultKind{
 	{"restart", "peer-down", restartWithPeerDown, 0},
 }
 
-// A choice picks hosts from the order of a fault.
+// A selector picks the hosts that a fault targets. Its argument lists all hosts, starting with the
+// leader's.
 type selector func(order []int) []int
 
 func leader(order []int) []int   { return order[:1] }
@@ -104,10 +109,11 @@ func allHosts(order []int) []int { return order }
 
 func aroundLeader(order []int) []netns.Link { return netns.Between(order[:1], order[1:]) }
 
-// ring lets each member reach a majority, and no two the same: its neighbours in a ring.
+// ring returns the links to cut so that each member reaches only its neighbors in a ring. Every
+// member still reaches a majority, but no two members reach the same one.
 func ring(order []int) (links []netns.Link) {
 	n := len(order)
-	reach := (n/2 + 1) / 2 // on either side
+	reach := (n/2 + 1) / 2 // number of neighbors on each side
 	for i := range n {
 		for j := i + reach + 1; j < i+n-reach; j++ {
 			links = append(links, netns.Link{From: order[i], To: order[j%n]})
@@ -137,11 +143,11 @@ func kill(choose selector) injector {
 		l.expectedDown = victims
 		err := each(victims, func(m *cluster.Member) error {
 			if m.Kill(); m.Pid() != 0 {
-				return fmt.Errorf("%s still runs", m.Name)
+				return fmt.Errorf("%s is still running after SIGKILL", m.Name)
 			}
 			return nil
 		})
-		return names(victims) + " ended", func(context.Context) (string, error) { return "", each(victims, (*cluster.Member).Start) }, err
+		return names(victims) + " exited", func(context.Context) (string, error) { return "", each(victims, (*cluster.Member).Start) }, err
 	}
 }
 
@@ -154,11 +160,12 @@ func pause(choose selector) injector {
 			defer cancel()
 			err = each(victims, func(m *cluster.Member) error { return m.WaitPaused(ctx) })
 		}
-		return "the kernel shows " + names(victims) + " as stopped", func(context.Context) (string, error) { return "", each(victims, (*cluster.Member).Resume) }, err
+		return "the kernel reports " + names(victims) + " as stopped", func(context.Context) (string, error) { return "", each(victims, (*cluster.Member).Resume) }, err
 	}
 }
 
-// describe names links, those that are cut both ways once.
+// describe returns a description of the cut links. A link that is cut in both directions is listed
+// once.
 func (l *lab) describe(links []netns.Link) string {
 	var all []string
 	for _, k := range links {
@@ -198,7 +205,7 @@ func flap(links func(order []int) []netns.Link) injector {
 			close(stop)
 			flapped := <-done
 			_, err := healLinks(ctx)
-			return fmt.Sprintf("cut and mended %d×", (changes+1)/2), errors.Join(flapped, err)
+			return fmt.Sprintf("cut and restored %d times", (changes+1)/2), errors.Join(flapped, err)
 		}, nil
 	}
 }
@@ -209,7 +216,8 @@ func slow(choose selector) injector {
 	return impedeSyncs(choose, fmt.Sprintf("take %v for the WAL", slowSync), func(d *disk) { d.SlowDown(slowSync) })
 }
 
-// impedeSyncs applies impede to the disks of the chosen hosts, and waits until it has met a sync on each.
+// impedeSyncs applies impede to the disks of the selected hosts, and waits until a sync has been
+// delayed on each disk.
 func impedeSyncs(choose selector, effect string, impede func(*disk)) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		victims := choose(order)
@@ -229,8 +237,9 @@ func impedeSyncs(choose selector, effect string, impede func(*disk)) injector {
 	}
 }
 
-// restartWithPeerDown takes down the hosts of as many followers as the cluster can spare, so that they do not even
-// refuse connections. It then restarts another follower, without which the leader has no quorum.
+// restartWithPeerDown takes down as many followers as the cluster can tolerate, and cuts their
+// links so that their hosts do not even refuse connections. It then repeatedly restarts another
+// follower, without which the leader has no quorum.
 func restartWithPeerDown(ctx context.Context, l *lab, order []int) (string, healer, error) {
 	up := majority(order)
 	down := order[len(up):]
@@ -255,11 +264,11 @@ func fill(choose selector) injector {
 		h := l.hosts[choose(order)[0]]
 		l.expectedDown = []*cluster.Member{h.member}
 		return "the disk of " + h.member.Name + " has no space left", func(context.Context) (string, error) {
-			observed := "it has ended"
+			observed := "the member exited"
 			if h.member.Pid() != 0 {
-				observed = "it still ran, and is started again"
+				observed = "the member was still running and was restarted"
 			}
-			h.member.Kill() // it may be about to end
+			h.member.Kill() // The member may be about to exit.
 			if err := h.disk.Free(); err != nil {
 				return observed, err
 			}
@@ -268,7 +277,8 @@ func fill(choose selector) injector {
 	}
 }
 
-// replace removes a member, and adds a new one on its host.
+// replace returns an injector that removes a member from the cluster. Healing adds a new member on
+// the same host.
 func replace(choose selector) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		i := choose(order)[0]
@@ -285,7 +295,8 @@ func replace(choose selector) injector {
 	}
 }
 
-// swap stops a member as an operator would, and starts it with the other transport.
+// swap returns an injector that stops a member gracefully and restarts it with the other transport.
+// Healing swaps it back.
 func swap(choose selector) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		m := l.hosts[choose(order)[0]].member
@@ -297,9 +308,9 @@ func swap(choose selector) injector {
 			}
 			states, err := m.States(ctx)
 			if err == nil && (len(states) > 0) != (transport == DV) {
-				err = fmt.Errorf("%s does not run as %s: is %s that program?", m.Name, transport, m.Binary())
+				err = fmt.Errorf("%s does not run as %s: check that %s is the right binary", m.Name, transport, m.Binary())
 			}
-			return m.Name + " answers as " + transport, err
+			return m.Name + " now runs as " + transport, err
 		}
 		observed, err := to(ctx, map[string]string{DV: Stock, Stock: DV}[l.test.Transport])
 		return observed, func(ctx context.Context) (string, error) { return to(ctx, l.test.Transport) }, err

@@ -13,26 +13,26 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/workload"
 )
 
-// compareTimeout bounds the wait for a moment in which no compaction, and at the end of a test no lease's expiry,
-// falls between the answers of the members.
+// compareTimeout bounds how long digests retries. The members' digests are comparable only if no
+// compaction happens between their responses, and at the end of a test also no lease expiry.
 const compareTimeout = 15 * time.Second
 
-var errDiverged = errors.New("the members differ")
+var errDiverged = errors.New("the members report different revisions")
 
 // digests returns a hash of each member's keys. While clients are writing, all members hash the same recent revision.
 // If final is true, each member hashes its own last revision, so that the revisions are compared too.
 func (l *lab) digests(ctx context.Context, final bool) (digests []history.Digest, err error) {
 	err = retry(ctx, compareTimeout, func(context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, compareTimeout) // hashing takes longer than a client's request
+		ctx, cancel := context.WithTimeout(ctx, compareTimeout) // Hashing can take longer than workload.Timeout.
 		defer cancel()
 		revision := int64(math.MaxInt64)
 		for _, h := range l.hosts {
 			if h.member == nil {
 				return errors.New("a host has no member")
 			}
-			resp, err := h.client.Get(ctx, "nemesis") // a linearizable read waits until the member has caught up
+			resp, err := h.client.Get(ctx, "nemesis") // A linearizable read waits until the member has caught up.
 			if err != nil {
-				return fmt.Errorf("%s does not answer: %w", h.member.Name, err)
+				return fmt.Errorf("read through %s: %w", h.member.Name, err)
 			}
 			revision = min(revision, resp.Header.Revision)
 		}
@@ -54,7 +54,7 @@ func (l *lab) digests(ctx context.Context, final bool) (digests []history.Digest
 		return nil
 	})
 	if errors.Is(err, errDiverged) {
-		return digests, nil // the difference has outlasted every race, and the checker reports it
+		return digests, nil // The difference is too persistent to be a race, so the checker must report it.
 	}
 	return digests, err
 }

@@ -19,11 +19,14 @@ import (
 )
 
 const (
-	// ReportFile is the first page of a test's report.
+	// ReportFile is the name of the main page of a test's report.
 	ReportFile = "index.html"
-	// rateSteps is how many points a rate has at most; each is of a second or more.
+	// rateSteps is the maximum number of points in the rate plot. Each point covers at least one
+	// second.
 	rateSteps = 300
-	// timelineOps bounds the operations of the timeline, which has so many before and after each moment of interest.
+	// timelineOps bounds the total number of operations on the timeline page. The page shows
+	// timelineBefore operations before each point of interest, and up to timelineAfter operations
+	// after it.
 	timelineOps                   = 10000
 	timelineBefore, timelineAfter = 15, 60
 )
@@ -48,7 +51,8 @@ func writePage(dir, name string, data any) error {
 	return os.WriteFile(filepath.Join(dir, name), page.Bytes(), 0o644)
 }
 
-// writeReport writes the pages of a test. Those that ran beside it, with other transports, show it on their first pages too.
+// writeReport writes the report of a test. It also rewrites the main pages of the tests that ran
+// the same schedule on other transports, so that they link to this one.
 func writeReport(e Entry, ops []*history.Op) error {
 	latency, rate := plots(e.Results, ops)
 	files := map[string][]byte{"latency.svg": latency, "rate.svg": rate}
@@ -70,7 +74,7 @@ func writeReport(e Entry, ops []*history.Op) error {
 	related = append(related, e)
 	slices.SortFunc(related, func(a, b Entry) int { return cmp.Compare(a.Test.Column(), b.Test.Column()) })
 	for _, o := range related {
-		logs, _ := fs.Glob(os.DirFS(o.Dir), "*/"+logFile) // fails for a bad pattern only
+		logs, _ := fs.Glob(os.DirFS(o.Dir), "*/"+logFile) // Glob fails only for a malformed pattern.
 		pictures, _ := fs.Glob(os.DirFS(o.Dir), visualizationFile("*"))
 		errs = append(errs, writePage(o.Dir, ReportFile, struct {
 			Entry
@@ -82,13 +86,15 @@ func writeReport(e Entry, ops []*history.Op) error {
 	return errors.Join(errs...)
 }
 
-// plots draws how long operations took, and how many there were, by how they ended.
+// plots returns SVG plots of the latency and the rate of operations, with one series for each
+// completion type.
 func plots(r *Results, ops []*history.Op) (latency, rate []byte) {
 	var bands []measure.Band
 	for _, f := range r.Faults {
 		bands = append(bands, measure.Band{Name: f.Fault, From: f.Begin.Seconds(), To: f.Healed.Seconds()})
 	}
-	// What --rate paces. Watchers and holders of leases have their own pace.
+	// Plot only the operations that --rate controls. Watchers and lease holders run at their own
+	// pace.
 	ops = history.Filter(ops, func(op *history.Op) bool {
 		return fromWorkload(op) && op.F != "watch" && op.F != "renew" && !op.Final
 	})
@@ -113,10 +119,11 @@ func plots(r *Results, ops []*history.Op) (latency, rate []byte) {
 		latencies, rates = append(latencies, took), append(rates, counted)
 	}
 	return measure.Course("Latency", end.Seconds(), measure.Axis{Label: "milliseconds", Logarithmic: true}, latencies, bands),
-		measure.Course("Rate", end.Seconds(), measure.Axis{Label: "operations a second"}, rates, bands)
+		measure.Course("Rate", end.Seconds(), measure.Axis{Label: "operations per second"}, rates, bands)
 }
 
-// A scene is a part of the timeline. Rows are events in their order, and a column has operations that do not overlap.
+// A scene is a section of the timeline. Its rows are events in chronological order, and each column
+// holds operations that do not overlap.
 type scene struct {
 	ID, Title string
 	Boxes     []box
@@ -128,7 +135,8 @@ type box struct {
 	Marked           bool
 }
 
-// scenes show what happened around each anomaly, and when each fault began.
+// scenes returns a scene for each anomaly, for the start of the test, and for the start of each
+// fault.
 func scenes(r *Results, ops []*history.Op) (all []scene) {
 	left := timelineOps
 	// The sessions of a cohort all begin just before a fault, and would crowd out the operations around it.
@@ -154,7 +162,7 @@ func scenes(r *Results, ops []*history.Op) (all []scene) {
 			add(fmt.Sprintf("%s-%d", c.Checker, i), fmt.Sprintf("%s, %s: %s", c.Checker, a.Kind, a.Description), timelineBefore, timelineBefore, a.Ops...)
 		}
 	}
-	add("start", "The test begins", 0, timelineAfter, 0)
+	add("start", "Start of the test", 0, timelineAfter, 0)
 	for i, f := range r.Faults {
 		add(fmt.Sprintf("fault-%d", i), fmt.Sprintf("%.1f s: %s", f.Begin.Seconds(), f.Fault), timelineBefore, timelineAfter, f.Index)
 	}
@@ -162,7 +170,7 @@ func scenes(r *Results, ops []*history.Op) (all []scene) {
 }
 
 func boxes(ops []*history.Op, marked []int) (all []box) {
-	var times, free []time.Duration // free: from when each column is
+	var times, free []time.Duration // free holds the time from which each column is unused.
 	for _, op := range ops {
 		times = append(times, op.Begin, op.End)
 	}

@@ -22,8 +22,9 @@ func copyDataDir(ctx context.Context, _ *cluster.Cluster, m *cluster.Member) (*f
 	return fault.CopyDataDir(ctx, m)
 }
 
-// restore restarts a follower from a backup while the other members keep running. The member may refuse to serve, and
-// is then replaced, as an operator would replace it. If it serves, the checker of replicas compares its data.
+// restore returns an injector that restarts a follower from a backup while the other members keep
+// running. If the member refuses to serve, healing replaces it, as an operator would. If it serves,
+// checkReplicas compares its data with that of the other members.
 func restore(save backupFunc) injector {
 	return func(ctx context.Context, l *lab, order []int) (string, healer, error) {
 		i := follower(order)[0]
@@ -44,13 +45,13 @@ func restore(save backupFunc) injector {
 			ready, cancel := context.WithTimeout(ctx, refusalTimeout)
 			defer cancel()
 			if m.WaitReady(ready) == nil {
-				return "it serves", nil
+				return "the member serves clients", nil
 			}
-			observed := "it does not serve"
+			observed := "the member did not serve clients"
 			if m.Pid() == 0 {
-				observed = "it has exited"
+				observed = "the member exited"
 			}
-			return observed + ", and was replaced", l.replace(ctx, i)
+			return observed + " and was replaced", l.replace(ctx, i)
 		}, err
 	}
 }

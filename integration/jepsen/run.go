@@ -19,23 +19,25 @@ import (
 )
 
 const (
-	// recoverTimeout bounds how long a cluster without a fault may take to answer through every member.
+	// recoverTimeout bounds how long a healthy cluster may take to serve a read through every
+	// member.
 	recoverTimeout = time.Minute
-	// A new cluster rests for an interval, up to maxRest: members that have just started wait longer before they suspect anybody.
+	// maxWarmUp bounds the idle time of a new cluster, which is otherwise one nemesis interval. The
+	// warm-up is needed because members that have just started are slower to suspect their peers.
 	maxWarmUp = 3 * time.Second
 )
 
-// What the nemesis writes into a history.
+// The operations that the nemesis records in a history.
 const (
-	opStart = "start" // a fault
+	opStart = "start" // injects a fault
 	opHeal  = "heal"
-	opRead  = "read" // through every member
+	opRead  = "read" // reads through every member
 	opCrash = "crash"
 	// opCompare hashes the data of every member.
 	opCompare = "compare"
 )
 
-// run is a test under way.
+// A run holds the state of a running test.
 type run struct {
 	lab
 	history *history.Writer
@@ -43,11 +45,12 @@ type run struct {
 	log     io.Writer
 }
 
-// RunInNamespace runs the test in dir and writes its history. It is for the process that Run starts. A cluster that
-// misbehaves is no error: the history has that.
+// RunInNamespace runs the test in dir and writes its history. It must be called by the child
+// process that [Run] starts. Misbehavior of the cluster is recorded in the history and is not
+// returned as an error.
 func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) {
 	if os.Getenv(namespaceEnv) == "" {
-		return errors.New("this is for the process that raftdv-lab jepsen starts in namespaces of its own")
+		return errors.New("this command is internal: run raftdv-lab jepsen instead")
 	}
 	r := &run{lab: lab{dir: dir}, log: log}
 	if r.test, err = ReadTest(dir); err != nil {
@@ -68,8 +71,8 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	if r.test.Availability {
 		watch += " --user " + authUser + ":" + authPassword
 	}
-	fmt.Fprintln(log, "to watch:", watch)
-	if err := retry(ctx, recoverTimeout, r.readFromAll); err != nil { // so that all clients are connected
+	fmt.Fprintln(log, "to watch the cluster, run:", watch)
+	if err := retry(ctx, recoverTimeout, r.readFromAll); err != nil { // Wait until all clients are connected.
 		return err
 	}
 	sleep(ctx.Done(), min(r.test.Interval, maxWarmUp))
@@ -88,7 +91,8 @@ func RunInNamespace(ctx context.Context, dir string, log io.Writer) (err error) 
 	return errors.Join(r.history.Err(), ctx.Err())
 }
 
-// runSchedule makes the faults of the schedule. It ends early, with false, when the cluster does not recover.
+// runSchedule injects the faults of the schedule in order. It returns false as soon as the cluster
+// fails to recover or ctx is done.
 func (r *run) runSchedule(ctx context.Context) bool {
 	for _, f := range r.test.Schedule {
 		if !sleep(ctx.Done(), f.At-r.history.Now()) {
@@ -103,7 +107,7 @@ func (r *run) runSchedule(ctx context.Context) bool {
 	return true
 }
 
-// inject makes one fault and heals it. It reports whether the cluster has recovered.
+// inject injects one fault and heals it. It reports whether the cluster has recovered.
 func (r *run) inject(ctx context.Context, f *Fault) bool {
 	if r.test.Availability {
 		if cohort, err := r.startCohort(ctx); err != nil {
@@ -132,7 +136,7 @@ func (r *run) inject(ctx context.Context, f *Fault) bool {
 	r.recordCrashes()
 	return r.record(opRead, f.Name(), func(v *history.Value) (err error) {
 		if err = retry(ctx, recoverTimeout, r.readFromAll); err == nil {
-			v.Observed = "every member answers"
+			v.Observed = "every member serves reads"
 			_, v.Term, err = r.leader(ctx)
 		}
 		return err
@@ -146,15 +150,15 @@ func (r *run) startCohort(ctx context.Context) (cohort *workload.Cohort, err err
 		cfg.Endpoints = append(cfg.Endpoints, workload.Endpoint{Member: m.Name, URL: m.ClientURL})
 	}
 	err = retry(ctx, recoverTimeout, func(context.Context) (err error) {
-		cohort, err = r.load.StartCohort(ctx, cfg) // the cohort outlives the context of one attempt
+		cohort, err = r.load.StartCohort(ctx, cfg) // The cohort must outlive the context of a single attempt.
 		return err
 	})
 	return cohort, err
 }
 
-// compare records the digests of all members after a fault, or at the end of the test if fault is empty. After a fault
-// it replaces a member that has diverged from the majority, so that later faults meet a sound cluster. It reports
-// whether the test can continue.
+// compare records the digests of all members after a fault, or at the end of the test if fault is
+// empty. After a fault it replaces a member that has diverged from the majority, so that later
+// faults start from a healthy cluster. It reports whether the test can continue.
 func (r *run) compare(ctx context.Context, fault string) bool {
 	var digests []history.Digest
 	r.record(opCompare, fault, func(v *history.Value) (err error) {
@@ -172,7 +176,8 @@ func (r *run) compare(ctx context.Context, fault string) bool {
 	})
 }
 
-// record writes an operation of the nemesis into history and log, and reports whether it is ok.
+// record calls do and records it in the history as an operation of the nemesis. It reports whether
+// the operation succeeded.
 func (r *run) record(name, fault string, do func(*history.Value) error) bool {
 	op := history.Op{Process: history.Nemesis, F: name, Value: history.Value{Fault: fault}}
 	r.history.Do(&op, func() history.Type {
@@ -190,20 +195,20 @@ func (r *run) record(name, fault string, do func(*history.Value) error) bool {
 	return op.Type == history.OK
 }
 
-// readFromAll reads through every member, linearizably.
+// readFromAll performs a linearizable read through every member.
 func (r *run) readFromAll(ctx context.Context) error {
 	for i, h := range r.hosts {
 		if h.member == nil {
 			return fmt.Errorf("host %d has no member", i+1)
 		}
 		if _, err := h.client.Get(ctx, "nemesis"); err != nil {
-			return fmt.Errorf("%s does not answer: %w", h.member.Name, err)
+			return fmt.Errorf("read through %s: %w", h.member.Name, err)
 		}
 	}
 	return nil
 }
 
-// recordCrashes starts members again that have ended by themselves.
+// recordCrashes records every member that has exited unexpectedly, and restarts it.
 func (r *run) recordCrashes() {
 	for _, m := range r.cluster.Members() {
 		if m.Pid() != 0 || slices.Contains(r.expectedDown, m) {
@@ -216,6 +221,6 @@ func (r *run) recordCrashes() {
 			}
 			return history.OK
 		})
-		fmt.Fprintf(r.log, "%7.1f s  %s has ended by itself, and is started again\n", r.history.Now().Seconds(), m.Name)
+		fmt.Fprintf(r.log, "%7.1f s  %s exited unexpectedly and was restarted\n", r.history.Now().Seconds(), m.Name)
 	}
 }

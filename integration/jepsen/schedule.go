@@ -11,18 +11,20 @@ import (
 // longIntervals is the number of intervals by which a long fault outlasts an ordinary one.
 const longIntervals = 3
 
-// A Fault is one thing that the nemesis does, and undoes.
+// A Fault is an entry of a schedule. The nemesis injects the fault and later heals it.
 type Fault struct {
 	Nemesis string `json:"nemesis"`
 	Target  string `json:"target"`
-	// At is when it begins, unless the cluster has not recovered from the one before. For is how long it lasts.
+	// At is the earliest start of the fault, which also waits until the cluster has recovered from
+	// the previous fault. For is its duration.
 	At  time.Duration `json:"at"`
 	For time.Duration `json:"for"`
-	// Followers is the order in which they are struck, by their places among the followers of that moment.
+	// Followers is the order in which the fault targets the followers. Its elements are indexes
+	// into the followers at the time of the fault.
 	Followers []int `json:"followers"`
 }
 
-// Name is its nemesis and its target.
+// Name returns the nemesis and the target, such as "kill leader".
 func (f *Fault) Name() string { return f.Nemesis + " " + f.Target }
 
 func (f *Fault) validFor(t *Test) bool {
@@ -44,7 +46,7 @@ func (f *Fault) kind() *faultKind {
 	return nil
 }
 
-// Nemeses are the names of all.
+// Nemeses returns the names of all nemeses.
 func Nemeses() (names []string) {
 	for _, k := range faultKinds {
 		names = append(names, k.nemesis)
@@ -52,7 +54,7 @@ func Nemeses() (names []string) {
 	return slices.Compact(names)
 }
 
-// deck deals each card once, and is then shuffled again.
+// A deck returns its elements in random order, and reshuffles them after all have been dealt.
 type deck struct{ all, left []string }
 
 func (d *deck) shuffle(rng *rand.Rand) {
@@ -68,19 +70,20 @@ func (d *deck) deal(rng *rand.Rand) (card string) {
 	return card
 }
 
-// kinds returns the faults that the test's nemeses can make in a cluster of its size.
+// kinds returns the faults that the test's nemeses can inject into a cluster of the test's size.
 func (t *Test) kinds() []faultKind {
 	return slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool {
 		return !slices.Contains(t.Nemeses, k.nemesis) || k.traits&needsFive != 0 && t.Members < 5
 	})
 }
 
-// has reports whether any fault that the test can make has the trait.
+// has reports whether any fault that the test can inject has the given trait.
 func (t *Test) has(trait traits) bool {
 	return slices.ContainsFunc(t.kinds(), func(k faultKind) bool { return k.traits&trait != 0 })
 }
 
-// intervals returns the number of intervals that the schedule reserves for a fault and the rest after it.
+// intervals returns the number of intervals that the schedule reserves for a fault and the pause
+// after it.
 func (k *faultKind) intervals() int {
 	if k.traits&longLasting != 0 {
 		return 2 + longIntervals
@@ -88,7 +91,8 @@ func (k *faultKind) intervals() int {
 	return 2
 }
 
-// IntervalsPerRound returns the number of intervals within which each of the nemeses gets a turn, whatever the seed.
+// IntervalsPerRound returns the number of intervals that each of the given nemeses needs to run
+// once, for any seed.
 func IntervalsPerRound(nemeses []string) (intervals int) {
 	for _, name := range nemeses {
 		longest := 0
@@ -102,8 +106,9 @@ func IntervalsPerRound(nemeses []string) (intervals int) {
 	return intervals
 }
 
-// Plan makes the schedule of a valid test: one fault at a time, every nemesis once before any comes again, and so with the targets
-// of each. It fails if a nemesis might not get its turn.
+// Plan computes the Schedule of a valid test. Faults never overlap. Every nemesis runs once before
+// any nemesis is repeated, and the same holds for the targets of each nemesis. Plan returns an
+// error if the time limit is too short for every nemesis to run.
 func (t *Test) Plan() error {
 	t.Schedule = nil
 	if len(t.Nemeses) == 0 {
@@ -128,7 +133,7 @@ func (t *Test) Plan() error {
 		i := slices.Index(nemeses.left, k.nemesis)
 		nemeses.left[0], nemeses.left[i] = nemeses.left[i], nemeses.left[0]
 	}
-	// Each fault has some intervals to itself, and begins after a part of the first.
+	// Each fault has a slot of several intervals, and starts half an interval into its slot.
 	for at := time.Duration(0); ; {
 		f := Fault{Nemesis: nemeses.deal(rng), At: at + t.Interval/2, For: time.Duration(rng.Int64N(int64(t.Interval))), Followers: rng.Perm(t.Members - 1)}
 		f.Target = targets[f.Nemesis].deal(rng)

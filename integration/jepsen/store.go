@@ -13,45 +13,49 @@ import (
 	"time"
 )
 
-// The files of a test's folder, beside those of the report and a folder for each member.
+// The files in a test's directory. The directory also holds the report and a subdirectory for each
+// member.
 const (
 	testFile    = "test.json"
 	historyFile = "history.jsonl"
 	resultsFile = "results.json"
 	runLogFile  = "jepsen.log"
-	// latest links to the newest test of a store.
+	// latest is the name of the symbolic link to the newest test of a store.
 	latest = "latest"
-	// timeFormat names folders, as Jepsen's.
+	// timeFormat is the format of directory names. It matches the format that Jepsen uses.
 	timeFormat = "20060102T150405.000Z"
 )
 
-// A Store is a folder with a folder for each test: <name>/<time>. Tests with the same schedule that one command has
-// run have the same time.
+// A Store is the path of a directory that holds each test in a subdirectory <name>/<time>. Tests
+// that one command ran with the same schedule have the same time.
 type Store string
 
-// Create makes the folder of a test.
+// Create creates the directory of a test, writes the test's description to it, and returns its
+// path.
 func (s Store) Create(t *Test, at time.Time) (dir string, err error) {
 	within := filepath.Join(t.Name(), at.UTC().Format(timeFormat))
 	dir = filepath.Join(string(s), within)
 	if err := errors.Join(os.MkdirAll(filepath.Dir(dir), 0o755), os.Mkdir(dir, 0o755)); err != nil {
-		return "", fmt.Errorf("store: %w", err)
+		return "", fmt.Errorf("create the test's directory: %w", err)
 	}
 	link := filepath.Join(string(s), latest)
 	os.Remove(link)
-	_ = os.Symlink(within, link) // another command was as fast, or the file system has no links
+	// The link is optional. Another command may have created it, or the file system may not support
+	// links.
+	_ = os.Symlink(within, link)
 	return dir, writeJSON(filepath.Join(dir, testFile), t)
 }
 
-// An Entry is a test in a store. Results is nil if it was not checked.
+// An Entry is a test in a store. Results is nil if the test has not been checked.
 type Entry struct {
 	Dir     string
 	Test    *Test
 	Results *Results
 }
 
-// Entries returns the tests that can be read, the newest first.
+// Entries returns all readable tests of the store, newest first.
 func (s Store) Entries() (entries []Entry) {
-	files, _ := fs.Glob(os.DirFS(string(s)), "*/*/"+testFile) // fails for a bad pattern only
+	files, _ := fs.Glob(os.DirFS(string(s)), "*/*/"+testFile) // Glob fails only for a malformed pattern.
 	for _, file := range files {
 		e := Entry{Dir: filepath.Join(string(s), filepath.Dir(file)), Results: new(Results)}
 		var err error
@@ -67,10 +71,11 @@ func (s Store) Entries() (entries []Entry) {
 	return entries
 }
 
-// Time is the name of the entry's folder.
+// Time returns the start time of the test, which is the name of its directory.
 func (e Entry) Time() string { return filepath.Base(e.Dir) }
 
-// FindCompleted returns the newest entry of the same test, with the same programs, that ran to its end.
+// FindCompleted returns the newest entry that ran the same test with the same binaries to
+// completion.
 func (s Store) FindCompleted(t *Test) (Entry, bool) {
 	for _, e := range s.Entries() {
 		if e.Results != nil && e.Results.Complete && e.Test.sameAs(t) {
@@ -82,17 +87,18 @@ func (s Store) FindCompleted(t *Test) (Entry, bool) {
 
 func (t *Test) sameAs(o *Test) bool {
 	differs := func(transport string) bool {
-		// A test of stock etcd is a reference for any etcd-dv, although the nemesis swap runs one in it.
+		// A test of stock etcd remains a valid baseline when etcd-dv is rebuilt, even though the
+		// swap nemesis runs etcd-dv in it.
 		return t.Binaries[transport].SHA256 != o.Binaries[transport].SHA256 && (transport == Stock || t.Transport == DV)
 	}
 	return t.Command() == o.Command() && reflect.DeepEqual(t.Schedule, o.Schedule) && !slices.ContainsFunc(t.Transports(), differs)
 }
 
-// ReadTest reads the test of a folder.
+// ReadTest reads and validates the description of the test in dir.
 func ReadTest(dir string) (*Test, error) {
 	t := new(Test)
 	if err := readJSON(filepath.Join(dir, testFile), t); err != nil {
-		return nil, fmt.Errorf("%w: name the folder of one test, such as store/%s", err, latest)
+		return nil, fmt.Errorf("%w: specify the directory of one test, such as store/%s", err, latest)
 	}
 	if err := t.Validate(); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, testFile), err)

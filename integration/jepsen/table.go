@@ -13,7 +13,8 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// A table has a column for each transport and size. Its first row has the headings.
+// A table has a column for each combination of transport and cluster size. Its first row holds the
+// headings.
 type table struct {
 	rows    [][]string
 	columns [][]*Results
@@ -44,8 +45,8 @@ func (t *table) row(name string, cell func([]*Results) string) {
 	}
 }
 
-// CompareAvailability puts what ordinary clients saw in checked tests side by side, with a row for each kind of fault.
-// The first row has the headings.
+// CompareAvailability returns a table of the availability in the given checked tests, with a row
+// for each kind of fault. The first row holds the headings.
 func CompareAvailability(entries []Entry) (rows [][]string) {
 	t := newTable("failed requests / lost sessions / new terms", entries)
 	for _, k := range faultKinds {
@@ -70,7 +71,9 @@ func CompareAvailability(entries []Entry) (rows [][]string) {
 	return t.rows
 }
 
-// Compare puts checked tests side by side, a column for each transport and size. The first row has the headings.
+// Compare returns a table of the write gaps, operation counts and verdicts of the given checked
+// tests, with a column for each combination of transport and cluster size. The first row holds the
+// headings.
 func Compare(entries []Entry) (rows [][]string) {
 	t := newTable("longest time without a write, ms", entries)
 	t.row("between faults", func(all []*Results) string {
@@ -95,7 +98,8 @@ func Compare(entries []Entry) (rows [][]string) {
 	return t.rows
 }
 
-// gaps is the longest one of a fault, and if that came more than once the median and how often.
+// gaps formats the longest write gap of a fault. If the fault was injected more than once, it adds
+// the count and the median.
 func gaps(all []*Results, fault string) string {
 	var v measure.Values
 	for _, r := range all {
@@ -125,7 +129,8 @@ func WriteTable(out io.Writer, rows [][]string) {
 	w.Flush()
 }
 
-// WriteResults says what each checker has found: the first anomaly of each kind, and all that concern no single operations.
+// WriteResults prints the result of each checker. It lists the first anomaly of each kind, and
+// every anomaly that is not tied to specific operations.
 func WriteResults(out io.Writer, checkers ...workload.Result) {
 	for _, c := range checkers {
 		fmt.Fprintf(out, "  %-9s  %-7s  %s\n", c.Checker, c.Verdict, c.Note)

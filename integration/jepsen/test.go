@@ -13,13 +13,13 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/workload"
 )
 
-// The transports.
+// The values of Test.Transport.
 const (
 	DV    = "dv"
 	Stock = "stock"
 )
 
-// Bounds of a Test.
+// The limits that Test.Validate enforces.
 const (
 	minMembers, maxMembers = 3, 9
 	maxConcurrency         = 1000
@@ -28,31 +28,32 @@ const (
 	minInterval            = 100 * time.Millisecond
 )
 
-// A Test is one run on one cluster. Durations in its JSON are nanoseconds.
+// A Test describes one run on one cluster. Durations are encoded in JSON as nanoseconds.
 type Test struct {
 	// Transport is DV or Stock.
 	Transport string `json:"transport"`
 	workload.Config
 	Nemeses []string `json:"nemeses"`
-	// TimeLimit is how long clients run, and longer if the faults take longer than planned.
+	// TimeLimit is how long the clients run. They run longer if the faults take longer than
+	// planned.
 	TimeLimit time.Duration `json:"time_limit"`
-	// Interval is the mean time for which a fault lasts, and between two.
+	// Interval is the mean duration of a fault, and also the mean time between two faults.
 	Interval time.Duration `json:"nemesis_interval"`
-	// Availability turns authentication on, and adds a cohort of ordinary clients to each fault.
+	// Availability enables authentication, and runs a cohort of ordinary clients during each fault.
 	Availability bool `json:"availability,omitempty"`
-	// Schedule follows from the rest, but for the transport: see Plan.
+	// Schedule is computed by Plan from the other fields. It does not depend on Transport.
 	Schedule []Fault `json:"schedule"`
-	// Binaries are by transport: that of the test, and for the nemesis swap the other one too.
+	// Binaries maps each transport that Transports returns to its server binary.
 	Binaries map[string]Binary `json:"binaries"`
 }
 
-// A Program is an etcd.
+// A Binary identifies an etcd or etcd-dv executable.
 type Binary struct {
 	Path   string `json:"path"`
 	SHA256 string `json:"sha256"`
 }
 
-// NewBinary reads the program at an absolute path.
+// NewBinary computes the checksum of the executable at an absolute path.
 func NewBinary(path string) (Binary, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -64,7 +65,7 @@ func NewBinary(path string) (Binary, error) {
 	return Binary{path, fmt.Sprintf("%x", sum.Sum(nil))}, err
 }
 
-// Transports returns the transports whose programs the test runs.
+// Transports returns the transports whose binaries the test runs. The swap nemesis needs both.
 func (t *Test) Transports() []string {
 	if slices.Contains(t.Nemeses, "swap") {
 		return []string{DV, Stock}
@@ -72,7 +73,7 @@ func (t *Test) Transports() []string {
 	return []string{t.Transport}
 }
 
-// Validate returns all faults of the settings at once, by the names of their flags.
+// Validate returns an error that lists every invalid setting by the name of its flag.
 func (t *Test) Validate() error {
 	var errs []error
 	add := func(wrong bool, format string, args ...any) {
@@ -82,29 +83,29 @@ func (t *Test) Validate() error {
 	}
 	among := func(flag string, all []string, names ...string) {
 		for i, name := range names {
-			add(name == "clock" && flag == "nemesis", "--nemesis=clock: members on one machine share its clock: raftdv-lab sim has clocks that drift and jump")
-			add(!slices.Contains(all, name) && (name != "clock" || flag != "nemesis"), "--%s=%s: there are %s", flag, name, strings.Join(all, ", "))
-			add(slices.Contains(names[:i], name), "--%s=%s: name it once", flag, name)
+			add(name == "clock" && flag == "nemesis", "--nemesis=clock is not supported, because members on one machine share a clock: use raftdv-lab sim for clocks that drift and jump")
+			add(!slices.Contains(all, name) && (name != "clock" || flag != "nemesis"), "--%s=%s is unknown: valid values are %s", flag, name, strings.Join(all, ", "))
+			add(slices.Contains(names[:i], name), "--%s=%s: specify each value only once", flag, name)
 		}
 	}
 	among("transport", []string{DV, Stock}, t.Transport)
 	among("workload", workload.Names(), t.Workloads...)
 	among("nemesis", Nemeses(), t.Nemeses...)
-	add(len(t.Workloads) == 0, "--workload: name one or more of %s", strings.Join(workload.Names(), ", "))
+	add(len(t.Workloads) == 0, "--workload: specify one or more of %s", strings.Join(workload.Names(), ", "))
 	add(t.Members < minMembers || t.Members > maxMembers, "--members=%d: use %d to %d", t.Members, minMembers, maxMembers)
 	add(t.Concurrency < 1 || t.Concurrency > maxConcurrency, "--concurrency: %d clients: use 1 to %d", t.Concurrency, maxConcurrency)
-	add(!(t.Rate >= minRate), "--rate=%v: use %d or more operations a second", t.Rate, minRate)
+	add(!(t.Rate >= minRate), "--rate=%v: use %d or more operations per second", t.Rate, minRate)
 	add(t.OpsPerKey < 1, "--ops-per-key=%d: use 1 or more", t.OpsPerKey)
 	add(t.TimeLimit <= 0 || t.TimeLimit > maxTimeLimit, "--time-limit=%v: use more than 0 and at most %v seconds", t.TimeLimit.Seconds(), maxTimeLimit.Seconds())
 	add(t.Interval < minInterval || t.Interval > maxTimeLimit, "--nemesis-interval=%v: use %v to %v seconds", t.Interval.Seconds(), minInterval.Seconds(), maxTimeLimit.Seconds())
-	add(t.Availability && len(t.Nemeses) == 0, "--availability and --assert measure faults: name a --nemesis")
+	add(t.Availability && len(t.Nemeses) == 0, "--availability and --assert measure the effect of faults: specify a --nemesis")
 	for _, f := range t.Schedule {
-		add(!f.validFor(t), "the schedule has a fault %q that this test cannot have", f.Name())
+		add(!f.validFor(t), "the schedule contains the fault %q, which is invalid for this test", f.Name())
 	}
 	return errors.Join(errs...)
 }
 
-// Name is that of the test's folder in a store, such as dv-3_all_partition-kill.
+// Name returns the name of the test's directory in a store, such as dv-3_all_partition-kill.
 func (t *Test) Name() string {
 	some := func(names, all []string) string {
 		switch len(names) {
@@ -118,10 +119,10 @@ func (t *Test) Name() string {
 	return fmt.Sprintf("%s_%s_%s", t.Column(), some(t.Workloads, workload.Names()), some(t.Nemeses, Nemeses()))
 }
 
-// Column names transport and size.
+// Column returns the transport and the cluster size, such as dv-3.
 func (t *Test) Column() string { return fmt.Sprintf("%s-%d", t.Transport, t.Members) }
 
-// Command plans the same test again.
+// Command returns a command line that runs the same test again.
 func (t *Test) Command() string {
 	nemeses := strings.Join(t.Nemeses, ",")
 	if nemeses == "" {

@@ -16,10 +16,10 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// nobody is the user that runs the tool if root runs the test.
+// nobody is the ID of the user that runs the tool when the test runs as root.
 const nobody = 65534
 
-// A user has no root, and a folder with the programs.
+// A user runs the tool without root, in a directory that holds copies of the binaries.
 type user struct {
 	*testing.T
 	dir string
@@ -27,7 +27,8 @@ type user struct {
 
 func newUser(t *testing.T) user {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "jepsen-") // t.TempDir is for root alone, and its name too long for sockets
+	// t.TempDir is accessible only to its owner, and its path is too long for Unix sockets.
+	dir, err := os.MkdirTemp("", "jepsen-")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +59,8 @@ func (u user) needsNamespaces() {
 	}})...)
 }
 
-// jepsen runs the tool, which has to end with a code, and to leave nothing behind but its store.
+// jepsen runs the tool and returns its output. It requires that the tool exits with the given code
+// and leaves no temporary files behind.
 func (u user) jepsen(code int, args string) string {
 	u.Helper()
 	cmd := u.command(filepath.Join(u.dir, "raftdv-lab"), append([]string{"jepsen"}, strings.Fields(args)...)...)
@@ -67,12 +69,14 @@ func (u user) jepsen(code int, args string) string {
 		u.Fatalf("raftdv-lab jepsen %s: exit code %d (%v), want %d:\n%s", args, got, err, code, out)
 	}
 	if left, _ := os.ReadDir(filepath.Join(u.dir, "tmp")); len(left) > 0 {
-		u.Errorf("left behind: %v", left)
+		u.Errorf("the tool left temporary files behind: %v", left)
 	}
 	return string(out)
 }
 
-// script writes a shell script. Another process writes it, so that no child of this one inherits it open for writing.
+// script creates an executable shell script. A child process writes the file, because a descriptor
+// that is open for writing in this process could be inherited by a concurrent fork and cause
+// ETXTBSY.
 func (u user) script(name, body string) {
 	u.Helper()
 	if err := exec.Command("sh", "-c", `printf '#!/bin/sh\n%s\n' "$1" >"$2" && chmod 755 "$2"`, "sh", body, filepath.Join(u.dir, name)).Run(); err != nil {
@@ -82,7 +86,7 @@ func (u user) script(name, body string) {
 
 func (u user) entries() []Entry { return Store(filepath.Join(u.dir, "store")).Entries() }
 
-// TestEveryNemesisTakesEffectWithoutRoot: each is seen to act, also without root, and the store has what it should.
+// The test also verifies the files in the store, --resume, and the check subcommand.
 func TestEveryNemesisTakesEffectWithoutRoot(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
@@ -91,41 +95,44 @@ func TestEveryNemesisTakesEffectWithoutRoot(t *testing.T) {
 	e := u.entries()[0]
 	for _, name := range Nemeses() {
 		if !slices.ContainsFunc(e.Results.Faults, func(f Outcome) bool { return strings.HasPrefix(f.Fault, name) && len(f.Observed) > 0 }) {
-			t.Errorf("%s was not seen:\n%s", name, out)
+			t.Errorf("no effect of nemesis %s was observed:\n%s", name, out)
 		}
 	}
 	for _, file := range []string{ReportFile, "timeline.html", "latency.svg", "rate.svg", "linear-register.html", "linear-txn.html", runLogFile, "m1/" + logFile, "m4/" + logFile} {
 		if info, err := os.Stat(filepath.Join(e.Dir, file)); err != nil || info.Size() == 0 {
-			t.Errorf("%s is empty: %v", file, err)
+			t.Errorf("%s is missing or empty: %v", file, err)
 		}
 	}
 	if u.jepsen(0, args+" --resume"); len(u.entries()) != 1 {
-		t.Error("a test that was done ran again")
+		t.Error("--resume ran a completed test again")
 	}
 	if u.jepsen(0, "check store/latest"); !reflect.DeepEqual(u.entries()[0].Results, e.Results) {
-		t.Error("the same history has other results")
+		t.Error("checking the same history again gave different results")
 	}
 	if out := u.jepsen(2, "check store/latest --check-time 1e-9"); !strings.Contains(out, "--check-time") {
 		t.Error(out)
 	}
 }
 
-// TestSerializableReadsAreReportedAsStale: members that are cut off answer serializable reads with old values. The code is that of dv.
+// Partitioned members answer serializable reads with stale values. With both transports, the exit
+// code is the verdict for dv.
 func TestSerializableReadsAreReportedAsStale(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
-	// The reads of append come before its writes, on which a client that is cut off would wait at once.
+	// The append workload reads before it writes. A partitioned client that started with a write
+	// would block immediately.
 	out := u.jepsen(1, "--transport stock,dv --serializable --workload append,register --concurrency 10n --nemesis partition --nemesis-interval 1.5 --time-limit 3 --seed 1")
 	both := u.entries()
 	if len(both) != 2 || both[0].Time() != both[1].Time() || !reflect.DeepEqual(both[0].Test.Schedule, both[1].Test.Schedule) || !strings.Contains(out, "| stock, 3 members") {
 		t.Fatalf("%+v:\n%s", both, out)
 	}
 	if u.jepsen(1, "replay store/latest"); len(u.entries()) != 3 || !u.entries()[0].Test.sameAs(both[0].Test) {
-		t.Errorf("replayed %+v", u.entries()[0].Test)
+		t.Errorf("replay did not add an identical test; the newest test is %+v", u.entries()[0].Test)
 	}
 }
 
-// TestWrongOrCrashingBinaryIsNotValid: a swap that swaps nothing is not taken for one, and a member that ends by itself is an anomaly.
+// A swap to a binary with the same transport makes the verdict unknown, and a member that exits
+// unexpectedly is an anomaly.
 func TestWrongOrCrashingBinaryIsNotValid(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
@@ -133,12 +140,12 @@ func TestWrongOrCrashingBinaryIsNotValid(t *testing.T) {
 	if out := u.jepsen(2, "--nemesis swap --stock etcd-dv"+short); !strings.Contains(out, "does not run as stock") {
 		t.Error(out)
 	}
-	// m1 ends when it has applied something of the workload, once.
+	// The script kills m1 once, as soon as its WAL contains a write of the workload.
 	u.script("crashes", "[ $2 = m1 ] && mkdir "+u.dir+"/once && { (until grep -qs register $4/member/wal/*.wal; do sleep 0.1; done; kill -9 $$) & }\nexec "+u.dir+"/etcd-dv \"$@\"")
-	if out := u.jepsen(1, "--dv crashes --workload register --rate 50 --time-limit 3"); !strings.Contains(out, "m1 has ended by itself") {
+	if out := u.jepsen(1, "--dv crashes --workload register --rate 50 --time-limit 3"); !strings.Contains(out, "m1 exited unexpectedly") {
 		t.Error(out)
 	}
-	if out := u.jepsen(1, "--nemesis swap --stock /bin/false"+short); !strings.Contains(out, "has ended by itself") {
+	if out := u.jepsen(1, "--nemesis swap --stock /bin/false"+short); !strings.Contains(out, "exited unexpectedly") {
 		t.Error(out)
 	}
 	if out := u.jepsen(255, "--dv /bin/false"); !strings.Contains(out, "is not ready") {
@@ -146,8 +153,8 @@ func TestWrongOrCrashingBinaryIsNotValid(t *testing.T) {
 	}
 }
 
-// Without pre-vote and with short timers, a follower that is cut off begins one term after another. Stock etcd is run
-// once, and is reused as the reference for the second binary.
+// Without pre-vote and with short timers, a partitioned follower starts one term after another.
+// Stock etcd runs once, and its result is reused as the baseline for the second binary.
 func TestAssertFailsOnNeedlessTermsAndPassesWithoutThem(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
@@ -161,12 +168,14 @@ func TestAssertFailsOnNeedlessTermsAndPassesWithoutThem(t *testing.T) {
 	}
 }
 
-// The first member that restarts has its database altered in keys that no workload reads.
+// The script corrupts the database of the first member that restarts, in keys that no workload
+// reads.
 func TestForkedMemberIsFoundAndReplaced(t *testing.T) {
 	u := newUser(t)
 	u.needsNamespaces()
 	u.script("forks", "[ -e $4/member/snap/db ] && mkdir "+u.dir+"/once && LC_ALL=C sed -i s/probe/probf/g $4/member/snap/db\n"+
-		"exec "+u.dir+`/etcd "$@" --snapshot-catchup-entries=100000`) // a snapshot from the leader would repair it
+		// A snapshot from the leader would repair the database.
+		"exec "+u.dir+`/etcd "$@" --snapshot-catchup-entries=100000`)
 	out := u.jepsen(1, "--transport stock --stock forks --workload register --rate 5 --nemesis kill --nemesis-interval 2 --time-limit 4 --seed 1")
 	if !strings.Contains(out, "different data after") || !strings.Contains(out, "has diverged, and was replaced") {
 		t.Error(out)
@@ -179,14 +188,14 @@ func TestBadArgumentsExitWith254(t *testing.T) {
 		"--nemesis clock": "raftdv-lab sim", "--nemesis kil": "kill, pause", "--workload bank": strings.Join(workload.Names(), ", "), "--transport dv,dv": "once",
 		"--nemesis all --nemesis-interval 5": "--time-limit=160", "--concurrency 2m": "--concurrency", "--concurrency 0n": "0 clients", "--rate NaN": "--rate", "--members 2": "--members",
 		"--time-limit 1m": "--time-limit", "--nodes 3": "unknown flag", "--resume": "--seed", "--dv nowhere": "--dv", "--check-memory much": "2GiB", "test": "unknown command",
-		"--assert": "name a --nemesis", "--assert --transport dv": "both",
+		"--assert": "specify a --nemesis", "--assert --transport dv": "both",
 		"check": "1 arg", "check nowhere": "store/latest", "replay nowhere": "store/latest", "serve": "--store", "serve --prot 1": "unknown flag",
 	} {
 		if out := u.jepsen(254, args); !strings.Contains(out, want) {
-			t.Errorf("%s: want %q:\n%s", args, want, out)
+			t.Errorf("%s: output does not contain %q:\n%s", args, want, out)
 		}
 	}
 	if len(u.entries()) > 0 {
-		t.Error("a test was begun")
+		t.Error("a test was started despite invalid arguments")
 	}
 }

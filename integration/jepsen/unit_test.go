@@ -31,29 +31,27 @@ func planned(t *testing.T, members int, seed uint64, nemeses ...string) *Test {
 	return test
 }
 
-// TestPlanIsDeterministicAndCoversEveryFault: the seed decides, faults do not overlap, and each gets its turn.
 func TestPlanIsDeterministicAndCoversEveryFault(t *testing.T) {
 	test := planned(t, 5, 1, Nemeses()...)
 	if !reflect.DeepEqual(test, planned(t, 5, 1, Nemeses()...)) || reflect.DeepEqual(test.Schedule, planned(t, 5, 2, Nemeses()...).Schedule) {
-		t.Error("the schedule does not follow from the seed")
+		t.Error("the schedule is not determined by the seed")
 	}
 	var end time.Duration
 	left := slices.Clone(faultKinds)
 	for _, f := range test.Schedule {
 		if f.At <= end || f.At+f.For > test.TimeLimit {
-			t.Errorf("%+v after %v", f, end)
+			t.Errorf("fault %+v exceeds the time limit or overlaps the previous fault, which ends at %v", f, end)
 		}
 		end, left = f.At+f.For, slices.DeleteFunc(left, func(k faultKind) bool { return k.nemesis == f.Nemesis && k.target == f.Target })
 	}
 	if len(left) > 0 {
-		t.Errorf("never planned: %v", left)
+		t.Errorf("faults missing from the schedule: %v", left)
 	}
 	if test.Schedule[0].Followers[0] = 7; test.Validate() == nil {
-		t.Error("a fault strikes a follower that there is not")
+		t.Error("Validate() accepted a fault that targets a nonexistent follower")
 	}
 }
 
-// TestRingGivesEachMemberADifferentMajority: everybody reaches a majority, and no two the same.
 func TestRingGivesEachMemberADifferentMajority(t *testing.T) {
 	for n := 5; n <= maxMembers; n++ {
 		order := make([]int, n)
@@ -69,14 +67,13 @@ func TestRingGivesEachMemberADifferentMajority(t *testing.T) {
 				}
 			}
 			if count <= n/2 || observed[reached] {
-				t.Errorf("%d members: %d reaches %b", n, i, reached)
+				t.Errorf("%d members: member %d reaches the set %b, want a majority that no other member has", n, i, reached)
 			}
 			observed[reached] = true
 		}
 	}
 }
 
-// TestDocsExplainEveryFault: the documentation explains each fault.
 func TestDocsExplainEveryFault(t *testing.T) {
 	page, err := os.ReadFile("../../docs/jepsen.md")
 	if err != nil {
@@ -85,12 +82,13 @@ func TestDocsExplainEveryFault(t *testing.T) {
 	for _, k := range faultKinds {
 		_, row, _ := strings.Cut(string(page), "\n| `"+k.nemesis+"` |")
 		if row, _, _ = strings.Cut(row, "\n"); !strings.Contains(row, "*"+k.target+"*") {
-			t.Errorf("nothing explains %s %s", k.nemesis, k.target)
+			t.Errorf("docs/jepsen.md does not explain the fault %s %s", k.nemesis, k.target)
 		}
 	}
 }
 
-// TestNemesisCheckerReportsCrashesAndIncompleteFaults: a crash is an anomaly, and a fault that was not seen, healed or recovered from leaves the verdict open.
+// A crash is an anomaly. The verdict is unknown if a fault had no observed effect, was not healed,
+// or was not recovered from.
 func TestNemesisCheckerReportsCrashesAndIncompleteFaults(t *testing.T) {
 	op := func(f string, how history.Type) *history.Op {
 		return &history.Op{Process: history.Nemesis, F: f, Type: how}
@@ -100,15 +98,15 @@ func TestNemesisCheckerReportsCrashesAndIncompleteFaults(t *testing.T) {
 		ops  []*history.Op
 		want workload.Verdict
 	}{
-		"all is well":   {[]*history.Op{start, heal, read}, workload.Valid},
-		"a crash":       {[]*history.Op{start, heal, op(opCrash, history.OK), read}, workload.Invalid},
-		"not seen":      {[]*history.Op{op(opStart, history.Info), heal, read}, workload.Unknown},
-		"not healed":    {[]*history.Op{start, op(opHeal, history.Info), read}, workload.Unknown},
-		"not recovered": {[]*history.Op{start, heal, op(opRead, history.Info)}, workload.Unknown},
-		"never made":    {nil, workload.Unknown},
+		"complete fault":     {[]*history.Op{start, heal, read}, workload.Valid},
+		"crash":              {[]*history.Op{start, heal, op(opCrash, history.OK), read}, workload.Invalid},
+		"no observed effect": {[]*history.Op{op(opStart, history.Info), heal, read}, workload.Unknown},
+		"not healed":         {[]*history.Op{start, op(opHeal, history.Info), read}, workload.Unknown},
+		"not recovered":      {[]*history.Op{start, heal, op(opRead, history.Info)}, workload.Unknown},
+		"never injected":     {nil, workload.Unknown},
 	} {
 		if got := new(Results).checkNemesis(&Test{Schedule: make([]Fault, 1)}, c.ops); got.Verdict != c.want {
-			t.Errorf("%s: %+v, want %v", name, got, c.want)
+			t.Errorf("%s: got %+v, want %v", name, got, c.want)
 		}
 	}
 }
@@ -122,30 +120,30 @@ func TestMeasureGapsAttributesGapsToFaults(t *testing.T) {
 	r.MeasureGaps(append(ops, &history.Op{Type: history.OK, End: 55}, &history.Op{Type: history.Info, End: 56}, &history.Op{Workload: workload.Probe, Begin: 70},
 		&history.Op{Type: history.OK, End: 99, Value: history.Value{Wrote: true}}))
 	if r.Faults[0].Gap != 9 || r.Faults[1].Gap != 19 || r.BaselineGap != 8 {
-		t.Errorf("%+v", r)
+		t.Errorf("MeasureGaps() produced %+v, want gaps 9 and 19 and a baseline gap of 8", r)
 	}
 }
 
 func TestExceededLimitMakesVerdictUnknown(t *testing.T) {
-	runtime.GC() // which counts what lives
+	runtime.GC() // The live heap is measured only by a garbage collection.
 	for want, limits := range map[string]Limits{"--check-time": {time.Millisecond, 1 << 40}, "--check-memory": {time.Hour, 1}} {
 		ctx, stop := limits.apply(t.Context())
 		<-ctx.Done()
 		if r := analyze(ctx, planned(t, 3, 1), nil); r.Verdict != workload.Unknown || !strings.Contains(r.Checkers[0].UnknownReason, want) {
-			t.Errorf("%+v: %v: %+v", limits, context.Cause(ctx), r)
+			t.Errorf("limits %+v canceled the check with %v, and the results are %+v, want an unknown verdict", limits, context.Cause(ctx), r)
 		}
 		stop()
 	}
 }
 
-// TestEmptyHistoryIsUnknown: a test whose cluster never started can be checked, and is unknown.
+// A test whose cluster never started has an empty history.
 func TestEmptyHistoryIsUnknown(t *testing.T) {
 	dir, err := Store(t.TempDir()).Create(planned(t, 3, 1, "kill"), time.Now())
 	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, historyFile), nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if e, err := Check(t.Context(), dir, Limits{time.Hour, 1 << 40}); err != nil || e.Results.Verdict != workload.Unknown || e.Results.Complete {
-		t.Errorf("%+v, %v", e.Results, err)
+		t.Errorf("Check() = %+v, %v; want incomplete results with an unknown verdict", e.Results, err)
 	}
 }
 
@@ -162,7 +160,6 @@ func TestNamespaceErrorNamesTheRemedy(t *testing.T) {
 	}
 }
 
-// TestStoreResumesOnlyIdenticalTestsAndServesOnlyItsFiles: only the same test with the same programs is resumed, if it came to its end; and only the store is served.
 func TestStoreResumesOnlyIdenticalTestsAndServesOnlyItsFiles(t *testing.T) {
 	s, test := Store(t.TempDir()), planned(t, 3, 1, "kill")
 	test.Binaries = map[string]Binary{DV: {SHA256: "a"}}
@@ -175,14 +172,14 @@ func TestStoreResumesOnlyIdenticalTestsAndServesOnlyItsFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, done := s.FindCompleted(test); done != complete {
-			t.Errorf("complete: %v, done: %v", complete, done)
+			t.Errorf("with Complete = %v, FindCompleted() = %v", complete, done)
 		}
 	}
 	rebuilt, other := *test, planned(t, 3, 2, "kill")
 	rebuilt.Binaries, other.Binaries = map[string]Binary{DV: {SHA256: "b"}}, test.Binaries
 	for _, test := range []*Test{&rebuilt, other} {
 		if _, done := s.FindCompleted(test); done {
-			t.Errorf("%+v is done", test)
+			t.Errorf("FindCompleted() matched the different test %+v", test)
 		}
 	}
 	root, err := os.OpenRoot(string(s))
@@ -194,7 +191,7 @@ func TestStoreResumesOnlyIdenticalTestsAndServesOnlyItsFiles(t *testing.T) {
 		w := httptest.NewRecorder()
 		s.Handler(root).ServeHTTP(w, httptest.NewRequest("GET", path, nil))
 		if page, _ := io.ReadAll(w.Body); !strings.Contains(string(page), want) {
-			t.Errorf("%s: want %q:\n%s", path, want, page)
+			t.Errorf("GET %s: page does not contain %q:\n%s", path, want, page)
 		}
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"testing"
 )
 
-// TestOpenResumesAndDropsPartialLine: whole lines are kept, a part of one is not, and what is added comes behind them.
 func TestOpenResumesAndDropsPartialLine(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "results")
 	begin := func() (j *Journal, head string, all []string) {
@@ -27,7 +26,7 @@ func TestOpenResumesAndDropsPartialLine(t *testing.T) {
 	}
 	j, head, all := begin()
 	if head != "" || all != nil {
-		t.Errorf("a new file has %q, %q", head, all)
+		t.Errorf("a new journal has header %q and results %q, want none", head, all)
 	}
 	for _, n := range []int{1, 2} {
 		if err := j.Add(n); err != nil {
@@ -42,7 +41,7 @@ func TestOpenResumesAndDropsPartialLine(t *testing.T) {
 	}
 	for _, want := range []string{"1\n2\n", "1\n2\n4\n"} {
 		if j, head, all = begin(); head != "\"head\"\n" || strings.Join(all, "") != want {
-			t.Errorf("read %q, %q, want %q", head, all, want)
+			t.Errorf("header = %q, results = %q, want results %q", head, all, want)
 		}
 		if err := errors.Join(j.Add(4), j.Close()); err != nil {
 			t.Fatal(err)
@@ -50,7 +49,6 @@ func TestOpenResumesAndDropsPartialLine(t *testing.T) {
 	}
 }
 
-// TestOpenLeavesRejectedFileUnchanged: results of something else stay as they are.
 func TestOpenLeavesRejectedFileUnchanged(t *testing.T) {
 	path, text := filepath.Join(t.TempDir(), "results"), "\"other\"\n1\n"
 	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
@@ -58,10 +56,10 @@ func TestOpenLeavesRejectedFileUnchanged(t *testing.T) {
 	}
 	other := errors.New("another run")
 	if _, err := Open(path, "head", func([]byte) error { return other }, nil); !errors.Is(err, other) || !strings.Contains(err.Error(), path) {
-		t.Errorf("%v", err)
+		t.Errorf("Open() = %v, want the error of checkHeader and the path", err)
 	}
 	if got, err := os.ReadFile(path); err != nil || string(got) != text {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("file contains %q, %v; want it unchanged", got, err)
 	}
 }
 
@@ -98,7 +96,6 @@ func TestTwoWritersShareOneFile(t *testing.T) {
 	}
 }
 
-// TestNilJournalDiscardsResults: who keeps no results asks for nothing else.
 func TestNilJournalDiscardsResults(t *testing.T) {
 	var j *Journal
 	if err := errors.Join(j.Add(1), j.Close()); err != nil {

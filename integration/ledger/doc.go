@@ -1,3 +1,3 @@
-// Package ledger checks that acknowledged writes are not lost: a load enters
-// what a cluster acknowledged, and Verify reads all of it back.
+// Package ledger detects lost writes in benchmarks and demos. A [Ledger] records the writes that a
+// cluster has acknowledged, and [Ledger.Verify] reads them back.
 package ledger

@@ -14,28 +14,29 @@ import (
 )
 
 const (
-	// pageSize keys are read at a time.
+	// pageSize is the number of keys that Verify reads per request.
 	pageSize = 1000
-	// listedKeys of those that are lost are named in an error.
+	// listedKeys is the maximum number of lost keys that an error lists.
 	listedKeys = 5
-	// padding ends values that have to be large.
+	// padding is appended to values until they reach ValueSize.
 	padding = "."
 )
 
 var (
 	// ErrLost is returned when an acknowledged write cannot be read back.
-	ErrLost = errors.New("acknowledged writes are lost")
-	// ErrEmpty is returned when nothing was acknowledged: a check of nothing
-	// is no success.
-	ErrEmpty = errors.New("nothing was acknowledged: there is nothing to check")
+	ErrLost = errors.New("acknowledged writes were lost")
+	// ErrEmpty is returned by Verify if no write was acknowledged, because the check would be
+	// meaningless.
+	ErrEmpty = errors.New("nothing to verify: no write was acknowledged")
 )
 
-// A Ledger holds the newest acknowledged number of each key. A key has one
-// writer, whose numbers rise, and which never writes it again after a write
-// whose fate it does not know: so a key holds at least the number of the ledger.
-// A Ledger may be used by several goroutines.
+// A Ledger records the highest acknowledged number of each key. It is safe for concurrent use.
+//
+// Each key must have a single writer, which writes increasing numbers and abandons the key after a
+// write with an unknown outcome. The cluster must then hold at least the recorded number for each
+// key.
 type Ledger struct {
-	// ValueSize is how many bytes values have at least. It may change between writes.
+	// ValueSize is the minimum size of a value in bytes. It may be changed between writes.
 	ValueSize int
 	prefix    string
 	mu        sync.Mutex
@@ -43,15 +44,14 @@ type Ledger struct {
 	writes    uint64
 }
 
-// New returns a ledger of keys that begin with prefix, and that nobody else
-// writes.
+// New returns a Ledger for the keys that start with prefix. No other client may write those keys.
 func New(prefix string) *Ledger { return &Ledger{prefix: prefix, acked: map[string]uint64{}} }
 
-// Prefix begins every key.
+// Prefix returns the prefix of the ledger's keys.
 func (l *Ledger) Prefix() string { return l.prefix }
 
-// Put writes number to key, and enters it if that is acknowledged. The response
-// is nil if it is not, as the error says.
+// Put writes number to key, and records the write if it is acknowledged. On an error, the response
+// is nil and nothing is recorded.
 func (l *Ledger) Put(ctx context.Context, kv clientv3.KV, key string, number uint64) (*clientv3.PutResponse, error) {
 	resp, err := kv.Put(ctx, key, l.pad(value(key, number)))
 	if err != nil {
@@ -64,23 +64,23 @@ func (l *Ledger) Put(ctx context.Context, kv clientv3.KV, key string, number uin
 	return resp, nil
 }
 
-// value names its key, so that one that ended up at another key is not taken for
-// the right one.
+// value returns the value to store for number. It includes the key, so that a value stored under
+// the wrong key is detected.
 func value(key string, number uint64) string { return strconv.FormatUint(number, 10) + " " + key }
 
 func (l *Ledger) pad(v string) string {
 	return v + strings.Repeat(padding, max(0, l.ValueSize-len(v)))
 }
 
-// Writes is how many were acknowledged.
+// Writes returns the number of acknowledged writes.
 func (l *Ledger) Writes() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.writes
 }
 
-// Verify compares what kv has with what was acknowledged. Keys that were not
-// acknowledged may be there or not.
+// Verify reads all keys from kv, and returns an error that wraps ErrLost if an acknowledged write
+// is missing. Unacknowledged writes may be present or absent.
 func (l *Ledger) Verify(ctx context.Context, kv clientv3.KV) error {
 	l.mu.Lock()
 	n := len(l.acked)
@@ -90,7 +90,7 @@ func (l *Ledger) Verify(ctx context.Context, kv clientv3.KV) error {
 	}
 	got, err := l.readAll(ctx, kv)
 	if err != nil {
-		return fmt.Errorf("read back: %w", err)
+		return fmt.Errorf("read back the acknowledged writes: %w", err)
 	}
 	return l.compare(got)
 }
@@ -114,11 +114,11 @@ func (l *Ledger) compare(got map[string]string) error {
 		return nil
 	}
 	slices.Sort(lost)
-	return fmt.Errorf("%w: %d of %d keys, like %s", ErrLost, len(lost), len(l.acked), strings.Join(lost[:min(len(lost), listedKeys)], ", "))
+	return fmt.Errorf("%w: %d of %d keys, such as %s", ErrLost, len(lost), len(l.acked), strings.Join(lost[:min(len(lost), listedKeys)], ", "))
 }
 
-// readAll reads the keys page by page, all at the first page's revision. The
-// first read is linearizable: it holds all that was acknowledged before.
+// readAll reads all keys page by page, at the revision of the first page. The first read is
+// linearizable, so that revision includes every write that was acknowledged earlier.
 func (l *Ledger) readAll(ctx context.Context, kv clientv3.KV) (map[string]string, error) {
 	got := map[string]string{}
 	opts := []clientv3.OpOption{clientv3.WithRange(clientv3.GetPrefixRangeEnd(l.prefix)), clientv3.WithLimit(pageSize)}

@@ -35,11 +35,11 @@ func oneMember(t *testing.T) *clientv3.Client {
 	return cli
 }
 
-// Every way to lose a write, with a real member that lost it.
+// The test deletes and overwrites keys on a real member, including the keys at page boundaries.
 func TestVerifyCatchesLosses(t *testing.T) {
 	ctx, cli, l := t.Context(), oneMember(t), New("test/")
 	if err := l.Verify(ctx, cli); !errors.Is(err, ErrEmpty) {
-		t.Errorf("an empty ledger: %v", err)
+		t.Errorf("Verify() on an empty ledger = %v, want ErrEmpty", err)
 	}
 	const keys = 2*pageSize + 10 // more than two pages
 	key := func(i int) string { return fmt.Sprintf("test/%06d", i) }
@@ -52,25 +52,26 @@ func TestVerifyCatchesLosses(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := l.Verify(ctx, cli); err != nil {
-		t.Fatalf("nothing is lost: %v", err)
+		t.Fatalf("Verify() without losses = %v, want nil", err)
 	}
 	for name, i := range map[string]int{"first": 0, "last of a page": pageSize - 1, "first of a page": pageSize, "last": keys - 1} {
 		t.Run(name, func(t *testing.T) {
 			if _, err := cli.Delete(ctx, key(i)); err != nil {
 				t.Fatal(err)
 			}
-			wantLost(t, l.Verify(ctx, cli), "1 of 2010 keys, like "+key(i)+" (missing)")
-			for _, planted := range []string{"of another", value(key(i), 6), value(key((i+1)%keys), 7)} {
+			wantLost(t, l.Verify(ctx, cli), "1 of 2010 keys, such as "+key(i)+" (missing)")
+			for _, planted := range []string{"not a number", value(key(i), 6), value(key((i+1)%keys), 7)} {
 				if _, err := cli.Put(ctx, key(i), planted); err != nil {
 					t.Fatal(err)
 				}
 				wantLost(t, l.Verify(ctx, cli), fmt.Sprintf("%s (%q instead of %q)", key(i), planted, value(key(i), 7)))
 			}
-			if _, err := cli.Put(ctx, key(i), value(key(i), 8)); err != nil { // a write without an answer
+			// simulates a write that was applied but not acknowledged
+			if _, err := cli.Put(ctx, key(i), value(key(i), 8)); err != nil {
 				t.Fatal(err)
 			}
 			if err := l.Verify(ctx, cli); err != nil {
-				t.Errorf("a newer number: %v", err)
+				t.Errorf("Verify() with a higher number = %v, want nil", err)
 			}
 		})
 	}
@@ -83,12 +84,12 @@ func TestVerifyCatchesLosses(t *testing.T) {
 func wantLost(t *testing.T, err error, want string) {
 	t.Helper()
 	if !errors.Is(err, ErrLost) || !strings.Contains(err.Error(), want) {
-		t.Errorf("got %v, want a loss with %q", err, want)
+		t.Errorf("Verify() = %v, want ErrLost with %q", err, want)
 	}
 }
 
-// No answer is no loss, and no success; and what is not acknowledged must not
-// enter the ledger, since it may be missing.
+// A failed read is neither a loss nor a success. A failed write must not be recorded, because it
+// may not have been applied.
 func TestFailedRequestsAreNeitherLossNorAcknowledgement(t *testing.T) {
 	cli, l := oneMember(t), New("test/")
 	if _, err := l.Put(t.Context(), cli, "test/k", 1); err != nil {
@@ -97,14 +98,14 @@ func TestFailedRequestsAreNeitherLossNorAcknowledgement(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := l.Verify(ctx, cli); err == nil || errors.Is(err, ErrLost) {
-		t.Errorf("got %v", err)
+		t.Errorf("Verify() with a canceled context = %v, want an error other than ErrLost", err)
 	}
 	if resp, err := l.Put(ctx, cli, "test/k", 2); err == nil || resp != nil || l.Writes() != 1 || l.acked["test/k"] != 1 {
-		t.Errorf("a put that failed: %v, %v, %d writes, %v", resp, err, l.Writes(), l.acked)
+		t.Errorf("failed Put() = %v, %v and left %d writes and the records %v, want an error and no change", resp, err, l.Writes(), l.acked)
 	}
 }
 
-// Answers may be entered in another order than they came.
+// Acknowledgements may be recorded in a different order than they arrived.
 func TestLedgerKeepsHighestNumber(t *testing.T) {
 	cli, l := oneMember(t), New("test/")
 	for _, n := range []uint64{2, 1} {
@@ -113,6 +114,6 @@ func TestLedgerKeepsHighestNumber(t *testing.T) {
 		}
 	}
 	if l.acked["test/k"] != 2 || l.Writes() != 2 {
-		t.Errorf("%v, %d writes", l.acked, l.Writes())
+		t.Errorf("the ledger holds %v after %d writes, want number 2 after 2 writes", l.acked, l.Writes())
 	}
 }

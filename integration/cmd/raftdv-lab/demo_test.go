@@ -89,7 +89,7 @@ func TestDemoFailsWhenAWriteIsLost(t *testing.T) {
 			demo.Process.Signal(syscall.SIGCONT)
 		}
 	})
-	if code != 1 || !strings.Contains(out, "acknowledged writes are lost: 1 of ") {
+	if code != 1 || !strings.Contains(out, "acknowledged writes were lost: 1 of ") {
 		t.Errorf("status %d:\n%s", code, out)
 	}
 }

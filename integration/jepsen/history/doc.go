@@ -1,6 +1,7 @@
-// Package history is what the clients and the nemesis of a Jepsen test did, as Jepsen writes it down: an
-// event when an operation is invoked, and one when it completes.
+// Package history records the operations of the clients and the nemesis of a Jepsen test. As in
+// Jepsen, each operation consists of two events: its invocation and its completion.
 //
-// An operation completes as ok (it took effect), as fail (it did not, for certain) or as info (nobody knows:
-// it may take effect at any later time, or never). A file has one JSON object for each event.
+// An operation completes as ok if it took effect, as fail if it definitely did not, and as info if
+// its outcome is unknown. An info operation may take effect at any later time, or never. A history
+// file contains one JSON object per event.
 package history

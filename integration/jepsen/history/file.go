@@ -11,13 +11,14 @@ import (
 	"github.com/raftdv/dv/integration/journal"
 )
 
-// event is a line of a file. Its time is in nanoseconds.
+// An event is one line of a history file. Its time is in nanoseconds since the start of the
+// history.
 type event struct {
 	Time time.Duration `json:"time"`
 	Op
 }
 
-// A Writer writes events as they happen. Several goroutines may use it.
+// A Writer writes events as they happen. It is safe for concurrent use.
 type Writer struct {
 	begin time.Time
 
@@ -27,13 +28,14 @@ type Writer struct {
 	err    error
 }
 
-// NewWriter begins a history now.
+// NewWriter returns a Writer for a history that starts at the current time.
 func NewWriter(out io.Writer) *Writer { return &Writer{begin: time.Now(), out: json.NewEncoder(out)} }
 
-// Now is the time in the history.
+// Now returns the time that has elapsed since the start of the history.
 func (w *Writer) Now() time.Duration { return time.Since(w.begin) }
 
-// Do writes the invocation of op, calls do, and writes the completion with what do has made of op.
+// Do writes the invocation of op, calls do, and then writes the completion with the type that do
+// returns. The function do may modify op to record the result.
 func (w *Writer) Do(op *Op, do func() Type) {
 	op.Type = Invoke
 	w.write(op)
@@ -50,15 +52,16 @@ func (w *Writer) write(op *Op) {
 	w.err = cmp.Or(w.err, w.out.Encode(&e))
 }
 
-// Err is the first error in writing.
+// Err returns the first write error, if any.
 func (w *Writer) Err() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.err
 }
 
-// Read returns the operations of a file, in the order of their invocations. One that did not complete
-// is info. Half a line at the end is left out: its writer was killed.
+// Read parses a history and returns its operations in order of invocation. An operation without a
+// completion gets the type Info. A partial last line, which a killed writer leaves behind, is
+// ignored.
 func Read(in io.Reader) ([]*Op, error) {
 	var ops []*Op
 	open, lines := map[Process]*Op{}, 0
@@ -79,7 +82,7 @@ func Read(in io.Reader) ([]*Op, error) {
 			*op = e.Op
 			delete(open, e.Process)
 		default:
-			return fmt.Errorf("%q of process %d is out of turn: a process invokes an operation, and completes it as ok, fail or info", e.Type, e.Process)
+			return fmt.Errorf("unexpected %q event of process %d: each invoke must be followed by one ok, fail or info", e.Type, e.Process)
 		}
 		return nil
 	}
@@ -87,12 +90,12 @@ func Read(in io.Reader) ([]*Op, error) {
 		return nil, fmt.Errorf("line %d: %w", lines, err)
 	}
 	for _, op := range open {
-		op.Type, op.End, op.Error = Info, last, "the history ends before the answer"
+		op.Type, op.End, op.Error = Info, last, "the history ends before the response"
 	}
 	return ops, nil
 }
 
-// Filter returns the operations that keep accepts.
+// Filter returns the operations for which keep returns true.
 func Filter(ops []*Op, keep func(*Op) bool) (kept []*Op) {
 	for _, op := range ops {
 		if keep(op) {

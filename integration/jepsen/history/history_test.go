@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestReadReturnsWhatWasWritten: what was written is read again, and an operation without an end is info.
+// The history ends with a partial line, so its last operation has no completion and must be read as
+// Info.
 func TestReadReturnsWhatWasWritten(t *testing.T) {
 	var file bytes.Buffer
 	w := NewWriter(&file)
@@ -24,16 +25,16 @@ func TestReadReturnsWhatWasWritten(t *testing.T) {
 	}
 	ops, err := Read(strings.NewReader(broken))
 	if err != nil || len(ops) != 3 {
-		t.Fatalf("%d operations: %v", len(ops), err)
+		t.Fatalf("Read() returned %d operations and error %v, want 3 operations", len(ops), err)
 	}
 	if a, b := ops[0], ops[1]; a.Begin > b.Begin || b.Begin > b.End || b.End > a.End || b.Index != 1 || b.Process != Nemesis || b.Type != Fail {
-		t.Errorf("%+v is not within %+v", b, a)
+		t.Errorf("operation %+v is not a failed nemesis operation nested within %+v", b, a)
 	}
 	if read.Begin, read.End = ops[0].Begin, ops[0].End; !reflect.DeepEqual(*ops[0], read) {
-		t.Errorf("read %+v, wrote %+v", *ops[0], read)
+		t.Errorf("Read() = %+v, want %+v", *ops[0], read)
 	}
 	if last := ops[2]; last.Type != Info || last.Index != 4 || last.Value.Value != 7 || last.Latest() <= last.End {
-		t.Errorf("an operation without an end is %+v", last)
+		t.Errorf("operation without a completion = %+v, want an Info operation", last)
 	}
 }
 

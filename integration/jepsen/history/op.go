@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// Type says whether an event begins an operation, or how it ends one.
+// Type distinguishes the invocation of an operation from the three ways in which it can complete.
 type Type string
 
-// The types of events.
+// The event types. See the package documentation for their meaning.
 const (
 	Invoke Type = "invoke"
 	OK     Type = "ok"
@@ -21,15 +21,16 @@ const (
 	Info   Type = "info"
 )
 
-// A Process does one operation at a time. After one that ends as info it does no more.
+// A Process identifies a logical client that performs one operation at a time. A client continues
+// as a new process after an operation completes as Info.
 type Process int
 
-// Nemesis is the process that breaks things.
+// Nemesis is the process that injects faults.
 const Nemesis Process = -1
 
 const nemesisName = `"nemesis"`
 
-// MarshalJSON writes a number, or "nemesis".
+// MarshalJSON encodes the process as a number, or as the string "nemesis".
 func (p Process) MarshalJSON() ([]byte, error) {
 	if p == Nemesis {
 		return []byte(nemesisName), nil
@@ -37,7 +38,7 @@ func (p Process) MarshalJSON() ([]byte, error) {
 	return json.Marshal(int(p))
 }
 
-// UnmarshalJSON reads what MarshalJSON writes.
+// UnmarshalJSON decodes a process that MarshalJSON has encoded.
 func (p *Process) UnmarshalJSON(b []byte) error {
 	if *p = Nemesis; string(b) == nemesisName {
 		return nil
@@ -45,55 +46,61 @@ func (p *Process) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, (*int)(p))
 }
 
-// An Op is an operation. In a file it is two events.
+// An Op is an operation. A history file stores it as two events.
 type Op struct {
-	// Index counts events from 0; an operation has that of its invocation.
+	// Index is the zero-based position of an event in the file. For an operation, it is the
+	// position of the invocation.
 	Index   int     `json:"index"`
 	Process Process `json:"process"`
 	Type    Type    `json:"type"`
 	// Workload is empty for the nemesis.
 	Workload string `json:"workload,omitempty"`
 	F        string `json:"f"`
-	// Member is whom the client asked.
+	// Member is the name of the member to which the client sent the request.
 	Member string `json:"member,omitempty"`
 	Value  Value  `json:"value"`
 	Error  string `json:"error,omitempty"`
-	// Final operations come when all faults are healed.
+	// Final marks the operations that run after all faults have been healed.
 	Final bool `json:"final,omitempty"`
 
-	// Begin and End are since the start of the test. The End of an info is when the client gave up.
+	// Begin and End are relative to the start of the history. For an Info operation, End is when
+	// the client stopped waiting.
 	Begin, End time.Duration `json:"-"`
 }
 
-// Value is what an operation asked for and, once it is ok, what it got. Each workload uses some of
-// the fields. All that is written is a number above 0 that is written once; 0 stands for nothing.
+// Value holds the arguments of an operation and, once it has completed as OK, its results. Each
+// workload uses a subset of the fields. Clients write only unique positive numbers, so zero means
+// that there is no value.
 type Value struct {
-	// Key numbers the registers, sets, groups of keys, watchers or leases of a workload.
+	// Key identifies a register, set, key group, watcher or lease within a workload.
 	Key int `json:"key,omitempty"`
-	// Value is written, or was read. Old is what a compare-and-set expects.
+	// Value is the number that was written or read. Old is the number that a compare-and-set
+	// expects.
 	Value int `json:"value,omitempty"`
 	Old   int `json:"old,omitempty"`
-	// List is what a set held.
+	// List holds the elements that a read of a set returned.
 	List []int `json:"list,omitempty"`
 	// Twice lists the elements of List whose keys had been written more than once.
 	Twice []int `json:"twice,omitempty"`
 
-	// Steps are those of a transaction. If it has a condition, If, that does not hold, Else is what it read instead.
+	// If is the optional condition of a transaction, and Steps are its reads and writes. If the
+	// condition failed, Else holds the read that was performed instead.
 	If    *Step  `json:"if,omitempty"`
 	Steps []Step `json:"steps,omitempty"`
 	Else  *Step  `json:"else,omitempty"`
 
-	// From is the revision at which a watch begins, or before which history is compacted.
+	// From is the revision at which a watch starts, or up to which a compaction discards history.
 	From   int64   `json:"from,omitempty"`
 	Events []Event `json:"events,omitempty"`
-	// Compacted is the first revision that was left, if that ended a watch.
+	// Compacted is the compaction revision that canceled a watch, or zero.
 	Compacted int64 `json:"compacted,omitempty"`
 
-	// Lease is etcd's number of one, TTL what it promised in seconds.
+	// Lease is the ID of an etcd lease, and TTL is its granted time to live in seconds.
 	Lease int64 `json:"lease,omitempty"`
 	TTL   int64 `json:"ttl,omitempty"`
 
-	// Revision is the store's when the operation took effect. Wrote: the operation made that revision.
+	// Revision is the revision of the store when the operation took effect. Wrote reports whether
+	// the operation created that revision.
 	Revision int64 `json:"revision,omitempty"`
 	Wrote    bool  `json:"wrote,omitempty"`
 
@@ -102,13 +109,15 @@ type Value struct {
 	// Digests describe the data of each member.
 	Digests []Digest `json:"digests,omitempty"`
 
-	// Fault names what the nemesis does, Seen is how it knows that it has.
+	// Fault is the name of the fault that the nemesis injects, and Observed describes its observed
+	// effect.
 	Fault    string `json:"fault,omitempty"`
 	Observed string `json:"observed,omitempty"`
 }
 
-// A Step of a transaction reads a key, and so learns the other fields; one with Put writes the key instead,
-// or appends to it.
+// A Step is a read or a write within a transaction. If Put is not zero, the step writes Put to the
+// key or appends it to the key's list. Otherwise the step reads the key, and the remaining fields
+// hold the result.
 type Step struct {
 	Key         int   `json:"key"`
 	Put         int   `json:"put,omitempty"`
@@ -118,7 +127,7 @@ type Step struct {
 	Version     int64 `json:"version,omitempty"`
 }
 
-// An Event is a write as a watch reports it.
+// An Event is a write that a watch has reported.
 type Event struct {
 	Revision int64 `json:"revision"`
 	// Key is set only in a change log.
@@ -134,11 +143,12 @@ type Digest struct {
 	Hash      uint32 `json:"hash"`
 }
 
+// String formats the digest for reports.
 func (d Digest) String() string {
 	return fmt.Sprintf("(%s: hash %08x of revisions %d to %d)", d.Member, d.Hash, max(d.Compacted, 1), d.Revision)
 }
 
-// Latest is the last moment at which the operation may have taken effect.
+// Latest returns the latest time at which the operation may have taken effect.
 func (o *Op) Latest() time.Duration {
 	if o.Type == Info {
 		return math.MaxInt64
@@ -146,7 +156,7 @@ func (o *Op) Latest() time.Duration {
 	return o.End
 }
 
-// String is for people: long lists are cut short.
+// String returns a short description of the operation, in which long lists are truncated.
 func (o *Op) String() string {
 	v := &o.Value
 	words := slices.Compact([]string{o.Workload, o.F})
@@ -160,10 +170,10 @@ func (o *Op) String() string {
 	add(v.Value != 0, "%d", v.Value)
 	add(v.List != nil, "%s", FormatList(v.List))
 	if v.If != nil {
-		add(true, "if k%d is of revision %d:", v.If.Key, v.If.ModRevision)
+		add(true, "if k%d has revision %d:", v.If.Key, v.If.ModRevision)
 	}
 	add(v.Steps != nil, "%v", v.Steps)
-	add(v.Else != nil, "no: %v", v.Else)
+	add(v.Else != nil, "else: %v", v.Else)
 	add(v.From != 0, "from %d", v.From)
 	add(v.Events != nil, "(%d events)", len(v.Events))
 	add(v.Compacted != 0, "compacted at %d", v.Compacted)
@@ -176,6 +186,7 @@ func (o *Op) String() string {
 	return strings.TrimSpace(strings.Join(words, " "))
 }
 
+// String formats the step for reports.
 func (s Step) String() string {
 	key := "k" + strconv.Itoa(s.Key)
 	switch {
@@ -189,10 +200,10 @@ func (s Step) String() string {
 	return fmt.Sprintf("%s=%d", key, s.Value)
 }
 
-// maxListElements is how many elements of a list people are shown.
+// maxListElements is the number of elements that FormatList shows.
 const maxListElements = 3
 
-// FormatList writes the end of a list.
+// FormatList formats the last few elements of a list.
 func FormatList(list []int) string {
 	if len(list) <= maxListElements {
 		return fmt.Sprint(list)

@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/integration/fault"
 )
 
-// What members log when they exit or go on.
+// Messages that members log when they exit or continue after a restore.
 const (
 	logRolledBack = "this member was rolled back"
 	logDiverged   = "this member's database does not belong to the cluster's log"
@@ -24,12 +24,13 @@ const (
 	logServing    = "ready to serve client requests"
 )
 
-// A site is a cluster whose data directories a test replaces. Its methods fail the test on an error.
+// A restoreCluster is a cluster whose data directories a test replaces. Its methods fail the test
+// on an error.
 type restoreCluster struct {
 	*testing.T
 	ctx context.Context
 	c   *cluster.Cluster
-	// leader led when the cluster had started; a and b followed.
+	// leader was the leader after startup, and a and b were its followers.
 	leader, a, b *cluster.Member
 	ids          map[*cluster.Member]uint64
 }
@@ -84,7 +85,7 @@ func (s *restoreCluster) restore(m *cluster.Member, backup *fault.Backup) {
 	s.must(backup.Restore(m))
 }
 
-// start starts members, each with an empty log file.
+// start truncates the log files of the members and starts them.
 func (s *restoreCluster) start(members ...*cluster.Member) {
 	s.Helper()
 	for _, m := range members {
@@ -103,7 +104,7 @@ func (s *restoreCluster) await(m *cluster.Member, what string, ok func() bool) {
 	s.Helper()
 	for ; !ok(); time.Sleep(pollInterval) {
 		if s.ctx.Err() != nil {
-			s.Fatalf("%s: waited in vain for %s\n%s", m.Name, what, m.LogTail())
+			s.Fatalf("%s: timed out waiting for %s\n%s", m.Name, what, m.LogTail())
 		}
 	}
 }
@@ -113,20 +114,21 @@ func (s *restoreCluster) awaitLog(m *cluster.Member, text string) {
 	s.await(m, text, func() bool { return s.logged(m, text) })
 }
 
-// requireExit waits until a member has exited with one of the messages and without a panic.
+// requireExit waits until m has exited. It requires exit status 1, one of the messages in the log,
+// and no panic.
 func (s *restoreCluster) requireExit(m *cluster.Member, messages ...string) {
 	s.Helper()
-	s.await(m, "its exit", func() bool { return m.Pid() == 0 })
+	s.await(m, "the member to exit", func() bool { return m.Pid() == 0 })
 	explained := false
 	for _, text := range messages {
 		explained = explained || s.logged(m, text)
 	}
 	if err := m.WaitReady(s.ctx); !explained || s.logged(m, "panic") || !strings.Contains(fmt.Sprint(err), "exit status 1") {
-		s.Fatalf("%s should have exited with status 1 and one of %q: %v", m.Name, messages, err)
+		s.Fatalf("%s did not exit with status 1 and one of the messages %q: %v", m.Name, messages, err)
 	}
 }
 
-// requireExitBeforeServing is exits for a member that must not have served any client either.
+// requireExitBeforeServing is like requireExit, and also requires that m never served clients.
 func (s *restoreCluster) requireExitBeforeServing(m *cluster.Member, messages ...string) {
 	s.Helper()
 	if s.requireExit(m, messages...); s.logged(m, logServing) {
@@ -134,14 +136,15 @@ func (s *restoreCluster) requireExitBeforeServing(m *cluster.Member, messages ..
 	}
 }
 
-// requireAgreement checks that the members are verified, accept writes and then give the same answer.
+// requireAgreement requires that the members have verified their databases, accept a write, and
+// then return the same data.
 func (s *restoreCluster) requireAgreement(members ...*cluster.Member) {
 	s.Helper()
 	for _, m := range members {
 		s.must(m.WaitReady(s.ctx))
 		s.awaitLog(m, logVerified)
 	}
-	s.await(members[0], "a write", func() bool { // a proposal is lost if the leader has just exited
+	s.await(members[0], "a write to succeed", func() bool { // A proposal is lost if the leader has just exited.
 		ctx, cancel := context.WithTimeout(s.ctx, 2*time.Second)
 		defer cancel()
 		return write(ctx, members[0], 1) == nil
@@ -169,7 +172,8 @@ func TestRestoredFollowerExits(t *testing.T) {
 	})
 }
 
-// A new leader knows nothing of the member's former log, so raft does not panic: stock etcd forks.
+// A new leader does not know how long the member's log used to be, so raft does not panic. Stock
+// etcd would silently diverge.
 func TestRestoredFormerLeaderExitsAtEveryStart(t *testing.T) {
 	inBothModes(t, func(s *restoreCluster) {
 		db := s.backup()
@@ -191,11 +195,11 @@ func TestTwoRestoredMembersDoNotOutvoteTheThird(t *testing.T) {
 		s.restore(s.a, db)
 		s.restore(s.b, db)
 		s.start(s.leader, s.a)
-		s.await(s.a, "a leader or the wait for one", func() bool { return s.a.Pid() == 0 || s.logged(s.a, "had its log up to") })
+		s.await(s.a, "the member to exit or to be reported as rolled back", func() bool { return s.a.Pid() == 0 || s.logged(s.a, "had its log up to") })
 		s.start(s.b)
-		s.await(s.a, "one of the two to exit", func() bool { return s.a.Pid() == 0 || s.b.Pid() == 0 })
+		s.await(s.a, "one of the restored members to exit", func() bool { return s.a.Pid() == 0 || s.b.Pid() == 0 })
 		if s.leader.Pid() == 0 || s.logged(s.a, logVerified) || s.logged(s.b, logVerified) {
-			s.Errorf("the restored members have prevailed:\n%s", s.leader.LogTail())
+			s.Errorf("the intact member exited, or a restored member passed verification:\n%s", s.leader.LogTail())
 		}
 	})
 }
@@ -247,7 +251,7 @@ func TestRestoredMemberExitsAmongStockMembers(t *testing.T) {
 	}
 	s.a.Stop()
 	s.start(s.a)
-	s.requireAgreement(s.a) // its own directory passes
+	s.requireAgreement(s.a) // The member's own data directory passes verification.
 	s.must(s.c.MoveLeader(s.ctx, s.b))
 	s.restore(s.a, db)
 	s.must(s.c.MoveLeader(s.ctx, s.leader))
@@ -255,13 +259,14 @@ func TestRestoredMemberExitsAmongStockMembers(t *testing.T) {
 	s.requireExitBeforeServing(s.a, logDiverged, "does not reach with the same entries")
 }
 
-// Two of three virtual machines go back to snapshots of different ages, and the third host is gone.
+// Two of three virtual machines are rolled back to snapshots of different ages, and the third host
+// is lost.
 func TestRolledBackMajorityServesByDefault(t *testing.T) {
 	s := newRestoreCluster(t, "detect")
 	s.a.Stop()
 	older, err := fault.CopyDataDir(s.ctx, s.a)
 	s.must(err, s.a.Restart(s.ctx), write(s.ctx, s.a, 20), s.c.MoveLeader(s.ctx, s.b), write(s.ctx, s.a, 5))
-	s.b.Stop() // it saves how far a was
+	s.b.Stop() // On shutdown, b persists the log position that a had reached.
 	s.a.Kill()
 	s.leader.Kill()
 	s.must(older.Restore(s.a))

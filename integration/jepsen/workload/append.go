@@ -12,8 +12,9 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
-// lists runs transactions that read some lists and append to others. etcd cannot append: a transaction reads its
-// keys, and then writes them on the condition that none has changed.
+// lists is the append workload, whose transactions read some lists and append to others. Because
+// etcd has no append operation, a transaction first reads its keys, and then writes them on the
+// condition that none has changed.
 type lists struct{ keys }
 
 func (w *lists) next(l *Load) history.Op {
@@ -65,11 +66,13 @@ func (w *lists) do(ctx context.Context, c *Client, op *history.Op) error {
 	return err
 }
 
-// checkLists: the transactions on each group are serializable, in the order of their revisions.
+// checkLists verifies that the transactions on each key group are serializable in the order of
+// their revisions.
 //
-// A list shows in which order its elements were appended, and so who depends on whom: the next append on
-// this one (ww), a reader on the append that it saw last (wr), and the first append that it did not see on the reader (rw).
-// Each dependency has to point to a later revision. Then there is no cycle.
+// A list reveals the order in which its elements were appended, and thus the dependencies between
+// transactions. An append depends on the previous append (ww). A read depends on the last append
+// that it saw (wr). The first append that a read did not see depends on that read (rw). If every
+// dependency points to a later revision, the graph has no cycle.
 func checkLists(ctx context.Context, ops []*history.Op, r *Result) {
 	edges := 0
 	for _, ops := range byKey(ops) {
@@ -91,7 +94,7 @@ func checkLists(ctx context.Context, ops []*history.Op, r *Result) {
 	r.Note = fmt.Sprintf("%d dependencies", edges)
 }
 
-// graph has the transactions that are known to have taken effect.
+// A graph holds the dependencies between the transactions that are known to have taken effect.
 type graph struct {
 	*Result
 	order map[*history.Op]int64
@@ -104,7 +107,7 @@ type edge struct {
 	from, to *history.Op
 }
 
-// version is a list as a transaction found it, or left it.
+// A version is the state of a list that a transaction read or wrote.
 type version struct {
 	op       *history.Op
 	list     []int
@@ -112,7 +115,8 @@ type version struct {
 	read     bool
 }
 
-// versions returns what is known of one list, and who has tried to append what.
+// versions returns all known versions of one list, and the transaction that attempted to append
+// each element.
 func versions(ops []*history.Op, key int) (all []version, writers map[int]*history.Op) {
 	writers = map[int]*history.Op{}
 	for _, op := range ops {
@@ -139,7 +143,7 @@ func (g *graph) addList(ops []*history.Op, key int) {
 	longest := slices.MaxFunc(all, func(a, b version) int { return len(a.list) - len(b.list) })
 	for i, element := range longest.list {
 		if slices.Contains(longest.list[:i], element) {
-			g.AddAnomaly("duplicate", of(longest.op), "%d is twice in k%d", element, key)
+			g.AddAnomaly("duplicate", of(longest.op), "element %d appears twice in k%d", element, key)
 			return
 		}
 		if !g.checkWritten(element, writers[element], longest.op) {
@@ -148,7 +152,7 @@ func (g *graph) addList(ops []*history.Op, key int) {
 	}
 	for _, v := range all {
 		if !slices.Equal(v.list, longest.list[:len(v.list)]) {
-			g.AddAnomaly("incompatible-order", of(v.op, longest.op), "k%d was %s, and also %s: an append is lost", key, history.FormatList(v.list), history.FormatList(longest.list[:len(v.list)]))
+			g.AddAnomaly("incompatible-order", of(v.op, longest.op), "k%d was read as both %s and %s, so an append was lost", key, history.FormatList(v.list), history.FormatList(longest.list[:len(v.list)]))
 			return
 		}
 		g.order[v.op] = serialOrder(v.op)
@@ -156,8 +160,9 @@ func (g *graph) addList(ops []*history.Op, key int) {
 			g.order[writers[v.list[n-1]]] = 2 * v.revision
 		}
 	}
-	// The last known append before each position, and the first one from it on. One that is info has no place if nobody
-	// found the list as it had left it.
+	// For each position in the list, find the last known append before it and the first known
+	// append at or after it. An Info append has no known order unless some transaction read exactly
+	// the list that it wrote.
 	n := len(longest.list)
 	before, after := make([]*history.Op, n+1), make([]*history.Op, n+1)
 	for i, element := range longest.list {
@@ -185,8 +190,8 @@ func (g *graph) add(kind string, key int, from, to *history.Op) {
 	}
 }
 
-// reportCycle names the shortest cycle through a dependency that points to no later revision. If the dependencies alone
-// have none, the revisions close it.
+// reportCycle reports the shortest cycle through a dependency that does not point to a later
+// revision. If the dependencies alone form no cycle, the order of revisions closes it.
 func (g *graph) reportCycle(back edge) {
 	cycle, name := append([]edge{back}, g.path(back.to, back.from)...), ""
 	if len(cycle) == 1 {
@@ -209,10 +214,10 @@ func (g *graph) reportCycle(back edge) {
 	default:
 		name = "G0" + name
 	}
-	g.AddAnomaly(name, ops, "each of these transactions has to come before the next: %s%d", &text, back.from.Index)
+	g.AddAnomaly(name, ops, "dependency cycle, in which each transaction must precede the next: %s%d", &text, back.from.Index)
 }
 
-// path is a shortest one, nil if there is none.
+// path returns a shortest path between two transactions, or nil if there is none.
 func (g *graph) path(from, to *history.Op) (path []edge) {
 	reached := map[*history.Op]edge{from: {}}
 	for queue := of(from); len(queue) > 0; queue = queue[1:] {

@@ -11,10 +11,11 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
-// A Verdict says whether a history is right. Of two the greater one counts.
+// A Verdict is a checker's decision on a history. Verdicts are ordered by severity, so the combined
+// verdict is their maximum.
 type Verdict int
 
-// The verdicts.
+// The verdicts, from best to worst.
 const (
 	Valid Verdict = iota
 	Unknown
@@ -23,47 +24,50 @@ const (
 
 var verdicts = []string{"valid", "unknown", "invalid"}
 
+// String returns the name of the verdict.
 func (v Verdict) String() string { return verdicts[v] }
 
-// MarshalText writes its name.
+// MarshalText encodes the verdict as its name.
 func (v Verdict) MarshalText() ([]byte, error) { return []byte(v.String()), nil }
 
-// UnmarshalText reads its name.
+// UnmarshalText decodes the name of a verdict.
 func (v *Verdict) UnmarshalText(b []byte) error {
 	i := slices.Index(verdicts, string(b))
 	if i < 0 {
-		return fmt.Errorf("%q is no verdict: there are %v", b, verdicts)
+		return fmt.Errorf("invalid verdict %q: want one of %v", b, verdicts)
 	}
 	*v = Verdict(i)
 	return nil
 }
 
-// maxAnomalies of each kind are kept with their operations; all are counted.
+// maxAnomalies is the number of anomalies of each kind that a Result stores. Further anomalies are
+// only counted.
 const maxAnomalies = 5
 
-// A Result is what one checker says.
+// A Result is the output of one checker.
 type Result struct {
 	Checker string  `json:"checker"`
 	Verdict Verdict `json:"verdict"`
-	// Note says what was checked, Doubt why the verdict is unknown.
+	// Note summarizes what was checked. UnknownReason explains an Unknown verdict.
 	Note          string `json:"note,omitempty"`
 	UnknownReason string `json:"unknown_reason,omitempty"`
-	// Counts are the anomalies of each kind.
+	// Counts holds the number of anomalies of each kind.
 	Counts    map[string]int `json:"counts,omitempty"`
 	Anomalies []Anomaly      `json:"anomalies,omitempty"`
-	// Visualization is porcupine's page of the first history that is not linearizable, or else of the one with the most info.
+	// Visualization is porcupine's HTML page for the first key whose operations are not
+	// linearizable. If all are linearizable, it shows the key with the most Info operations.
 	Visualization []byte `json:"-"`
 }
 
-// An Anomaly is something that must not happen.
+// An Anomaly is a violation of a guarantee.
 type Anomaly struct {
 	Kind        string `json:"kind"`
 	Description string `json:"description"`
-	// Ops are the indexes of the operations that show it.
+	// Ops holds the history indexes of the operations that demonstrate the anomaly.
 	Ops []int `json:"ops"`
 }
 
-// AddAnomaly adds an anomaly.
+// AddAnomaly records an anomaly and makes the verdict Invalid.
 func (r *Result) AddAnomaly(kind string, ops []*history.Op, format string, args ...any) {
 	if r.Counts == nil {
 		r.Counts = map[string]int{}
@@ -79,15 +83,17 @@ func (r *Result) AddAnomaly(kind string, ops []*history.Op, format string, args 
 	r.Anomalies = append(r.Anomalies, a)
 }
 
-// MarkUnknown makes the verdict unknown, unless it is invalid.
+// MarkUnknown makes the verdict Unknown, unless it is already Invalid. Only the first reason is
+// kept.
 func (r *Result) MarkUnknown(format string, args ...any) {
 	r.Verdict, r.UnknownReason = max(r.Verdict, Unknown), cmp.Or(r.UnknownReason, fmt.Sprintf(format, args...))
 }
 
 func of(ops ...*history.Op) []*history.Op { return ops }
 
-// Check runs the checkers of the workloads on a history, and that of revisions on all of it. What is not
-// decided when ctx ends is unknown.
+// Check runs the revisions checker on the whole history, and the checker of each configured
+// workload on that workload's operations. A checker that has not finished when ctx is done reports
+// an Unknown verdict.
 func Check(ctx context.Context, cfg Config, ops []*history.Op) (results []Result) {
 	run := func(name string, check func(context.Context, []*history.Op, *Result), ops []*history.Op) *Result {
 		results = append(results, Result{Checker: name})
@@ -115,10 +121,11 @@ func Check(ctx context.Context, cfg Config, ops []*history.Op) (results []Result
 	return results
 }
 
-// checkCoverage doubts a history that could not have shown a fault.
+// checkCoverage makes the verdict Unknown if the history could not have revealed a bug, because
+// nothing was written or because a member did not serve the final reads.
 func checkCoverage(members int, ops []*history.Op, r *Result) {
 	if !slices.ContainsFunc(ops, func(op *history.Op) bool { return op.Type == history.OK && op.Value.Wrote }) {
-		r.MarkUnknown("nothing was written: raise --time-limit or --rate")
+		r.MarkUnknown("nothing was written: increase --time-limit or --rate")
 	}
 	finals := map[string][]*history.Op{}
 	for _, op := range ops {
@@ -127,7 +134,7 @@ func checkCoverage(members int, ops []*history.Op, r *Result) {
 		}
 	}
 	if len(finals) < members {
-		r.MarkUnknown("the final reads went through %d of %d members", len(finals), members)
+		r.MarkUnknown("the final reads reached only %d of %d members", len(finals), members)
 	}
 	for _, member := range slices.Sorted(maps.Keys(finals)) {
 		if last := finals[member][len(finals[member])-1]; last.Type != history.OK {
@@ -136,8 +143,9 @@ func checkCoverage(members int, ops []*history.Op, r *Result) {
 	}
 }
 
-// checkRevisions holds all keys and workloads together, which makes them strictly serializable: no two writes have
-// one revision, and what begins after an operation has ended does not take effect before it.
+// checkRevisions verifies the order of revisions across all keys and workloads, which extends the
+// per-key guarantees to strict serializability. No two writes may have the same revision, and an
+// operation that starts after another one has completed must not take effect before it.
 func checkRevisions(_ context.Context, ops []*history.Op, r *Result) {
 	ops = history.Filter(ops, func(op *history.Op) bool { return op.Type == history.OK && op.Value.Revision != 0 })
 	ended, writers := byEnd(ops), map[int64]*history.Op{}
@@ -150,19 +158,20 @@ func checkRevisions(_ context.Context, ops []*history.Op, r *Result) {
 		}
 		revision := op.Value.Revision
 		if latest != nil && serialOrder(op) < serialOrder(latest) {
-			r.AddAnomaly("stale", of(latest, op), "%s answered at revision %d, %v after %s had answered at %d",
+			r.AddAnomaly("stale", of(latest, op), "%s responded with revision %d, %v after %s had responded with revision %d",
 				op.Member, revision, (op.Begin - latest.End).Round(time.Microsecond), latest.Member, latest.Value.Revision)
 		}
 		if other := writers[revision]; op.Value.Wrote && other != nil {
-			r.AddAnomaly("shared-revision", of(other, op), "two writes made revision %d", revision)
+			r.AddAnomaly("shared-revision", of(other, op), "two writes were acknowledged with revision %d", revision)
 		} else if op.Value.Wrote {
 			writers[revision] = op
 		}
 	}
-	r.Note = fmt.Sprintf("%d answers", len(ops))
+	r.Note = fmt.Sprintf("%d responses", len(ops))
 }
 
-// serialOrder orders operations that are ok: the write that makes a revision comes before those that read it.
+// serialOrder returns the position of an OK operation in the serial order. The write that creates a
+// revision precedes the reads of that revision.
 func serialOrder(op *history.Op) int64 {
 	if op.Value.Wrote {
 		return 2 * op.Value.Revision
@@ -174,7 +183,7 @@ func byEnd(ops []*history.Op) []*history.Op {
 	return slices.SortedStableFunc(slices.Values(ops), func(a, b *history.Op) int { return cmp.Compare(a.End, b.End) })
 }
 
-// byKey splits operations by their Key, in the order of the keys.
+// byKey groups operations by their Key, and returns the groups in ascending order of keys.
 func byKey(ops []*history.Op) (parts [][]*history.Op) {
 	keys := map[int][]*history.Op{}
 	for _, op := range ops {
@@ -186,15 +195,16 @@ func byKey(ops []*history.Op) (parts [][]*history.Op) {
 	return parts
 }
 
-// checkWritten reports whether a value that reader saw comes from writer, which may be nil.
+// checkWritten reports whether writer, which may be nil, can be the source of a value that reader
+// saw. If not, it records an anomaly.
 func (r *Result) checkWritten(value int, writer, reader *history.Op) bool {
 	switch {
 	case writer == nil:
-		r.AddAnomaly("garbage", of(reader), "%d was read, which nobody has written there", value)
+		r.AddAnomaly("garbage", of(reader), "value %d was read but never written to that key", value)
 	case writer.Type == history.Fail:
-		r.AddAnomaly("aborted-read", of(writer, reader), "%d was read, whose write had failed", value)
+		r.AddAnomaly("aborted-read", of(writer, reader), "value %d was read although its write had failed", value)
 	case writer.Begin > reader.End:
-		r.AddAnomaly("future-read", of(reader, writer), "%d was read before it was written", value)
+		r.AddAnomaly("future-read", of(reader, writer), "value %d was read before it was written", value)
 	default:
 		return true
 	}

@@ -19,13 +19,14 @@ type (
 
 const ok, fail, info = history.OK, history.Fail, history.Info
 
-// at is an operation that begins at a time in seconds, and takes a tenth of one.
+// at returns an operation that starts at the given time in seconds and takes 0.1 seconds.
 func at(seconds float64, how history.Type, f string, v value) *history.Op {
 	begin := time.Duration(seconds * float64(time.Second))
 	return &history.Op{Type: how, F: f, Value: v, Begin: begin, End: begin + time.Second/10}
 }
 
-// TestCheckersOnHandWrittenHistories: what a real etcd is not easily made to show, and what comes close to an anomaly and is none.
+// The cases cover anomalies that are hard to provoke in a real etcd, and valid histories that
+// resemble an anomaly.
 func TestCheckersOnHandWrittenHistories(t *testing.T) {
 	wrote := func(revision int64, s ...history.Step) value { return value{Revision: revision, Wrote: true, Steps: s} }
 	one, two := []int{1}, []int{2}
@@ -36,20 +37,20 @@ func TestCheckersOnHandWrittenHistories(t *testing.T) {
 		ops   []*history.Op
 		want  string
 	}{
-		{"two writes with one revision", checkRevisions, of(at(0, ok, "", wrote(5)), at(0, ok, "", wrote(5))), "shared-revision"},
+		{"two writes with the same revision", checkRevisions, of(at(0, ok, "", wrote(5)), at(0, ok, "", wrote(5))), "shared-revision"},
 		{"a write at a revision that was read before", checkRevisions, of(at(0, ok, "", value{Revision: 5}), at(1, ok, "", wrote(5))), "stale"},
-		{"answers at once have any order", checkRevisions, of(at(0, ok, "", wrote(6)), at(0.05, ok, "", value{Revision: 5})), ""},
+		{"concurrent responses in any order", checkRevisions, of(at(0, ok, "", wrote(6)), at(0.05, ok, "", value{Revision: 5})), ""},
 
-		{"an info takes effect late", checkRegister, of(at(0, info, "write", value{Value: 1}), at(1, ok, "write", value{Value: 2}), at(2, ok, "read", value{Value: 1})), ""},
-		{"an info takes effect twice", checkRegister,
+		{"an info write takes effect late", checkRegister, of(at(0, info, "write", value{Value: 1}), at(1, ok, "write", value{Value: 2}), at(2, ok, "read", value{Value: 1})), ""},
+		{"an info write takes effect twice", checkRegister,
 			of(at(0, info, "write", value{Value: 1}), at(1, ok, "read", value{Value: 1}), at(2, ok, "write", value{Value: 2}), at(3, ok, "read", value{Value: 1})), "not-linearizable"},
-		{"a fail takes effect", checkRegister, of(at(0, fail, "write", value{Value: 1}), at(1, ok, "read", value{Value: 1})), "not-linearizable"},
+		{"a failed write takes effect", checkRegister, of(at(0, fail, "write", value{Value: 1}), at(1, ok, "read", value{Value: 1})), "not-linearizable"},
 
-		{"an info that nobody saw counts in a version", checkTxn, of(at(0, info, "txn", value{Steps: steps{{Put: 1}}}), at(1, ok, "txn", wrote(9, history.Step{Put: 2})),
+		{"an unread info write increments the version", checkTxn, of(at(0, info, "txn", value{Steps: steps{{Put: 1}}}), at(1, ok, "txn", wrote(9, history.Step{Put: 2})),
 			at(2, ok, "read", value{Revision: 12, Steps: steps{{Value: 2, ModRevision: 9, Version: 2}}})), ""},
-		{"nothing else does", checkTxn, of(at(1, ok, "txn", wrote(9, history.Step{Put: 2})),
+		{"the version increases without a write", checkTxn, of(at(1, ok, "txn", wrote(9, history.Step{Put: 2})),
 			at(2, ok, "read", value{Revision: 12, Steps: steps{{Value: 2, ModRevision: 9, Version: 2}}})), "not-linearizable"},
-		{"half of an info", checkTxn, of(at(0, info, "txn", value{Steps: steps{{Put: 1}, {Key: 1, Put: 2}}}),
+		{"an info transaction is applied partially", checkTxn, of(at(0, info, "txn", value{Steps: steps{{Put: 1}, {Key: 1, Put: 2}}}),
 			at(2, ok, "read", value{Revision: 12, Steps: steps{{Value: 1, ModRevision: 9, Version: 1}}})), "not-linearizable"},
 
 		{"appends in two orders", checkLists, of(at(0, ok, "", wrote(5, history.Step{Put: 1}, history.Step{Key: 1, Put: 3, List: []int{4}})),
@@ -57,39 +58,40 @@ func TestCheckersOnHandWrittenHistories(t *testing.T) {
 		{"each reads the other's append", checkLists, of(at(0, ok, "", wrote(5, history.Step{Put: 1}, history.Step{Key: 1, List: two})),
 			at(0, ok, "", wrote(6, history.Step{List: one}, history.Step{Key: 1, Put: 2}))), "G1c"},
 		{"write skew", checkLists, of(at(0, ok, "", wrote(5, history.Step{Put: 1}, history.Step{Key: 1})), at(0, ok, "", wrote(6, history.Step{}, history.Step{Key: 1, Put: 2}))), "G2"},
-		{"half of an info append", checkLists, of(at(0, info, "", value{Steps: steps{{Put: 1}, {Key: 1, Put: 2}}}),
+		{"an info append is applied partially", checkLists, of(at(0, info, "", value{Steps: steps{{Put: 1}, {Key: 1, Put: 2}}}),
 			at(1, ok, "", value{Revision: 6, Steps: steps{{List: one, ModRevision: 5}, {Key: 1}}}),
 			at(2, ok, "", value{Revision: 6, Steps: steps{{Key: 1, List: two, ModRevision: 5}}})), "G-single"},
-		{"an element twice", checkLists, of(at(0, ok, "", wrote(5, history.Step{Put: 1})), at(1, ok, "", value{Revision: 6, Steps: steps{{List: []int{1, 1}}}})), "duplicate"},
+		{"an element appears twice", checkLists, of(at(0, ok, "", wrote(5, history.Step{Put: 1})), at(1, ok, "", value{Revision: 6, Steps: steps{{List: []int{1, 1}}}})), "duplicate"},
 
-		{"an element of nobody", checkSet, of(at(0, ok, "read", value{List: one})), "garbage"},
-		{"an element from the future", checkSet, of(at(0, ok, "read", value{List: one}), at(1, ok, "add", value{Value: 1})), "future-read"},
-		{"an info add never comes", checkSet, of(at(0, info, "add", value{Value: 1}), at(1, ok, "read", value{})), ""},
-		{"an info add comes and goes", checkSet, of(at(0, info, "add", value{Value: 1}), at(1, ok, "read", value{List: one}), at(2, ok, "read", value{})), "stale"},
+		{"an element that was never added", checkSet, of(at(0, ok, "read", value{List: one})), "garbage"},
+		{"an element is read before it is added", checkSet, of(at(0, ok, "read", value{List: one}), at(1, ok, "add", value{Value: 1})), "future-read"},
+		{"an info add never takes effect", checkSet, of(at(0, info, "add", value{Value: 1}), at(1, ok, "read", value{})), ""},
+		{"an info add appears and disappears", checkSet, of(at(0, info, "add", value{Value: 1}), at(1, ok, "read", value{List: one}), at(2, ok, "read", value{})), "stale"},
 
-		{"a key goes in time", checkLeases, of(grant, at(1, ok, "renew", value{TTL: 2}), at(2.95, ok, "read", value{})), ""},
-		{"a key goes early", checkLeases, of(grant, at(1, ok, "renew", value{TTL: 2}), at(2.85, ok, "read", value{})), "early"},
-		{"a renewal that is info promises nothing", checkLeases, of(grant, at(1, info, "renew", value{}), at(2, ok, "read", value{})), ""},
-		{"a key goes late", checkLeases, of(grant, at(9, ok, "read", value{Value: 1}), at(10, ok, "read", value{})), ""},
-		{"a key comes back", checkLeases, of(grant, at(3, ok, "read", value{}), at(4, ok, "read", value{Value: 1})), "revived"},
+		{"a key expires on time", checkLeases, of(grant, at(1, ok, "renew", value{TTL: 2}), at(2.95, ok, "read", value{})), ""},
+		{"a key expires early", checkLeases, of(grant, at(1, ok, "renew", value{TTL: 2}), at(2.85, ok, "read", value{})), "early"},
+		{"an info renewal need not extend the lease", checkLeases, of(grant, at(1, info, "renew", value{}), at(2, ok, "read", value{})), ""},
+		{"a key expires late", checkLeases, of(grant, at(9, ok, "read", value{Value: 1}), at(10, ok, "read", value{})), ""},
+		{"a key reappears", checkLeases, of(grant, at(3, ok, "read", value{}), at(4, ok, "read", value{Value: 1})), "revived"},
 	} {
 		var r Result
 		c.check(t.Context(), c.ops, &r)
 		if got := strings.Join(slices.Sorted(maps.Keys(r.Counts)), " "); got != c.want || (r.Verdict == Valid) != (c.want == "") {
-			t.Errorf("%s: %v with %q, want %q: %+v", c.name, r.Verdict, got, c.want, r)
+			t.Errorf("%s: verdict %v with anomalies %q, want %q: %+v", c.name, r.Verdict, got, c.want, r)
 		}
-		if c.name == "a key goes late" && !strings.Contains(r.Note, "1 of them more than 1s late; the latest by 6.9s") {
+		if c.name == "a key expires late" && !strings.Contains(r.Note, "1 of them more than 1s late; the latest by 6.9s") {
 			t.Errorf("%s: %s", c.name, r.Note)
 		}
 	}
 }
 
-// TestInsufficientHistoryIsUnknown: a history that could not have shown a fault is not valid, nor is one whose search was ended.
+// The verdict is Unknown for a history that could not have revealed a bug, and for one whose check
+// was canceled.
 func TestInsufficientHistoryIsUnknown(t *testing.T) {
 	write, final := at(0, ok, "write", value{Value: 1, Revision: 2, Wrote: true}), at(1, ok, "read", value{Value: 1, Revision: 2})
 	unanswered := at(1, fail, "read", value{})
 	final.Final, unanswered.Final = true, true
-	// Any order of these has to be tried, as the read fits none.
+	// The search must try every order of these writes, because the read matches none of them.
 	var hard []*history.Op
 	for i := range 40 {
 		hard = append(hard, at(0, ok, "write", value{Value: i + 1, Wrote: true}))
@@ -108,7 +110,7 @@ func TestInsufficientHistoryIsUnknown(t *testing.T) {
 		ctx, cancel := context.WithTimeoutCause(t.Context(), limit, errors.New("the limit"))
 		r := Check(ctx, Config{Workloads: []string{"register"}, Members: 1}, ops)[1]
 		if cancel(); r.Verdict == Invalid || (r.Verdict == Valid) != (want == "") || !strings.Contains(r.UnknownReason, want) {
-			t.Errorf("%v, %q: want %q", r.Verdict, r.UnknownReason, want)
+			t.Errorf("verdict %v with reason %q, want a reason that contains %q", r.Verdict, r.UnknownReason, want)
 		}
 	}
 }

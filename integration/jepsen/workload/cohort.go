@@ -20,10 +20,12 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
-// Availability is the workload of a Cohort's operations in a history. Their Key is the number of the cohort.
+// Availability is the workload name of a Cohort's operations. The Key of each operation is the
+// number of its cohort.
 const Availability = "availability"
 
-// The operations of a Cohort. A session is one operation, which is ok if the session was kept.
+// The operations of a Cohort. A session is recorded as a single operation, which is OK if the
+// session did not expire.
 const (
 	OpWrite   = "write"
 	OpRead    = "read"
@@ -32,7 +34,8 @@ const (
 )
 
 const (
-	// ClientsPerMember is the number of a cohort's clients whose keep-alive streams begin at each member.
+	// ClientsPerMember is the number of a cohort's clients that open their keep-alive stream to
+	// each member.
 	ClientsPerMember = len(cohortRequests)
 	// sharedSessions is the number of sessions of each member's first client; the other clients have one. etcd serves
 	// the renewals of a stream one at a time, so a slow renewal only harms a stream that carries many.
@@ -45,7 +48,7 @@ const (
 	setupTimeout = 15 * time.Second
 )
 
-// cohortRequests has the request that each of a member's clients repeats.
+// cohortRequests lists the request that each of a member's clients repeats.
 var cohortRequests = [...]string{OpWrite, OpRead, OpWatch}
 
 // An Endpoint is the address at which a member serves clients.
@@ -60,12 +63,13 @@ type CohortConfig struct {
 	SessionTTL     time.Duration
 }
 
-// A Cohort is a set of ordinary clientv3 programs that lives through one fault. Each has all endpoints, logs in with a
-// password, holds sessions, and leaves balancing, retries and reconnection to the library.
+// A Cohort is a set of ordinary clientv3 clients that runs for the duration of one fault. Each
+// client knows all endpoints, logs in with a password, holds sessions, and leaves load balancing,
+// retries and reconnection to the library.
 //
-// Every fault gets a new cohort, whose keep-alive streams are spread evenly over the members and have just renewed
-// their leases. Two clusters therefore meet a fault in the same state, whichever member leads and whatever earlier
-// faults did to earlier clients.
+// Every fault gets a new cohort, whose keep-alive streams are spread evenly over the members and
+// have just renewed their leases. Two clusters therefore enter a fault in the same state,
+// regardless of which member leads and of how earlier faults affected earlier clients.
 type Cohort struct {
 	CohortConfig
 	load    *Load
@@ -110,7 +114,8 @@ func (l *Load) StartCohort(ctx context.Context, cfg CohortConfig) (*Cohort, erro
 	return c, nil
 }
 
-// connect opens the client's keep-alive stream at first, and then gives the client all endpoints.
+// connect opens the client's keep-alive stream to the endpoint first, creates its sessions, and
+// then configures the client with all endpoints.
 func (c *Cohort) connect(ctx context.Context, client *cohortClient, first Endpoint, sessions int) (err error) {
 	client.Client, err = clientv3.New(clientv3.Config{
 		Context: ctx, Endpoints: []string{first.URL}, Username: c.User, Password: c.Password, DialTimeout: setupTimeout, Logger: zap.NewNop(),
@@ -136,7 +141,8 @@ func (c *Cohort) connect(ctx context.Context, client *cohortClient, first Endpoi
 		return fmt.Errorf("grant a lease through %s: %w", first.Member, err)
 	}
 	for _, id := range leases {
-		// A session hides its renewals. A second channel for the same lease shows them, and causes no traffic.
+		// A concurrency.Session does not expose its renewals. A second keep-alive channel for the
+		// same lease receives them without additional traffic.
 		var s session
 		if s.renewals, err = client.KeepAlive(ctx, id); err != nil {
 			return err
@@ -207,8 +213,8 @@ func (c *cohortClient) send(ctx context.Context, op *history.Op) error {
 	return err
 }
 
-// hold records a session. The session was kept if it is renewed once more after the cohort was stopped, which
-// proves that both the client and the cluster still have the lease.
+// hold records the fate of a session. The session has survived if it is renewed once more after the
+// cohort was stopped, which proves that both the client and the cluster still have the lease.
 func (c *Cohort) hold(s session) {
 	op := history.Op{Process: c.load.newProcess().number, Workload: Availability, F: OpSession, Value: history.Value{Key: c.Number, Lease: int64(s.Lease())}}
 	c.load.history.Do(&op, func() history.Type {
@@ -223,8 +229,8 @@ func (c *Cohort) hold(s session) {
 	})
 }
 
-// Finish waits until every request has ended and every session is known to be kept or lost, and then closes the
-// clients. The library's deadlines bound the wait.
+// Finish waits until every request has completed and every session is known to have survived or
+// expired, and then closes the clients. The library's deadlines bound the wait.
 func (c *Cohort) Finish(ctx context.Context) {
 	close(c.stop)
 	c.running.Wait()
@@ -238,7 +244,8 @@ func (c *Cohort) close(ctx context.Context) {
 	var wg sync.WaitGroup
 	for _, client := range c.clients {
 		for _, s := range client.sessions {
-			wg.Go(func() { _, _ = client.Revoke(ctx, s.Lease()) }) // a lease that is not revoked expires
+			// If the revocation fails, the lease expires on its own.
+			wg.Go(func() { _, _ = client.Revoke(ctx, s.Lease()) })
 		}
 	}
 	wg.Wait()

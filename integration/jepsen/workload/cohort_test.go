@@ -52,7 +52,7 @@ func TestCohortRecordsExactlyTheSessionThatWasRevoked(t *testing.T) {
 			sessions++
 		}
 		if (op.Type == history.OK) == (op.Value.Lease == int64(revoked)) || op.Value.Key != 7 || op.F == OpWrite && op.Member != "m1" {
-			t.Errorf("lease %d was revoked, and the history has %+v", revoked, *op)
+			t.Errorf("only lease %d was revoked, but the history contains the unexpected operation %+v", revoked, *op)
 		}
 	}
 	if want := sharedSessions + ClientsPerMember - 1; sessions != want {

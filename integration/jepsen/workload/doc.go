@@ -1,14 +1,17 @@
-// Package workload has what the clients of a Jepsen test do to etcd, and the checkers that say whether the
-// answers were possible. Each workload is a file with both. Workloads have keys of their own, so that any of
-// them can run on one cluster at once.
+// Package workload contains the client workloads of a Jepsen test, and the checkers that decide
+// whether etcd's responses are consistent. Each workload is defined in one file together with its
+// checker. Workloads use disjoint keys, so any combination of them can run on one cluster.
 //
-// [Load] runs them and writes a history. [Check] reads one, and needs no cluster.
+// A [Load] runs workloads and writes a history. [Check] analyzes a history and does not need a
+// cluster.
 //
-// A [Cohort] is a different kind of client: it uses clientv3 as ordinary programs do, and measures availability.
+// A [Cohort] is a different kind of client, which uses clientv3 as ordinary applications do and
+// measures availability.
 //
-// No value is written twice. So a read names the write that it saw, and a write that ended as info is known
-// to have taken effect once somebody has seen it. One that nobody saw is held against nobody.
+// No value is written twice, so every read identifies the write that it observed. A write with an
+// unknown outcome (Info) is known to have taken effect once a read has observed it. If no read
+// observes it, the checkers allow for both outcomes.
 //
-// The workloads follow those of jepsen-io/etcd; the names of the anomalies of transactions are Adya's (Weak
+// The workloads follow those of jepsen-io/etcd. Transaction anomalies are named after Adya (Weak
 // Consistency, 1999), as in Elle (Kingsbury and Alvaro, VLDB 2020).
 package workload

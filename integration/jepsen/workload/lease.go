@@ -18,29 +18,33 @@ import (
 
 const (
 	leaseName = "lease"
-	// leaseTTL is the least that etcd grants with its default timers.
+	// leaseTTL is the minimum TTL that etcd grants with its default election timeout.
 	leaseTTL = 2 * time.Second
-	// A holder renews its lease every renewEvery, for holdFor at most.
+	// A lease holder renews its lease every renewInterval, for at most maxHoldTime.
 	renewInterval = 100 * time.Millisecond
 	maxHoldTime   = 4 * leaseTTL
-	// leasesPerMember bounds the leases whose keys were not seen to go yet.
+	// leasesPerMember bounds the number of leases per member that have not yet been observed to
+	// expire.
 	leasesPerMember = 4
-	// One operation of clients in renewOneIn is a renewal.
+	// renewOneIn is the average number of client operations per renewal.
 	renewOneIn = 50
-	// lateThreshold its time a key counts as late. etcd looks for leases that have run out twice a second.
+	// lateThreshold is how long a key may outlive its lease before the expiry counts as late. etcd
+	// checks for expired leases twice per second.
 	lateThreshold = time.Second
 )
 
-// leases has a holder at each member, beside the clients. It takes a lease with a key, and renews it through that member until that
-// fails or its time is up; then it takes the next one. So a leader that is cut off is asked for as long as it answers. Clients look when
-// the keys go.
+// leases is the lease workload. In addition to the regular clients, it runs one lease holder for
+// each member. A holder grants a lease, attaches a key, and renews the lease through its member
+// until a renewal fails or a random hold time has elapsed. It then starts over with a new lease. A
+// partitioned leader therefore receives renewals for as long as it answers them. The regular
+// clients read the keys to observe when they expire.
 type leases struct {
 	mu   sync.Mutex
 	live []*lease
 }
 
 type lease struct {
-	history.Value // Key and Lease
+	history.Value // Only Key and Lease are set.
 	held          bool
 }
 
@@ -72,7 +76,7 @@ func (w *leases) runBackground(ctx context.Context, p *process, i int, stop <-ch
 	}
 }
 
-// next mostly reads a key that is about to go.
+// next usually returns a read of a key whose lease is no longer renewed.
 func (w *leases) next(l *Load) history.Op {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -107,7 +111,7 @@ func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
 	case "grant":
 		granted, err := c.Grant(ctx, int64(leaseTTL.Seconds()))
 		if err != nil {
-			return definiteError{err} // no key is written
+			return definiteError{err} // The key has not been written.
 		}
 		v.Lease, v.TTL = int64(granted.ID), granted.TTL
 		_, err = c.request(ctx, op, clientv3.OpPut(key, strconv.Itoa(v.Key), clientv3.WithLease(granted.ID)))
@@ -136,8 +140,9 @@ func (w *leases) do(ctx context.Context, c *Client, op *history.Op) error {
 	return nil
 }
 
-// checkLeases: a key never goes before its time, counted from when the last renewal that was acknowledged was sent, and
-// never comes back. One that stays longer is reported and no anomaly: each change of leader renews all leases.
+// checkLeases verifies that a key never expires early and never reappears. The TTL is counted from
+// the time at which the last acknowledged renewal was sent. A late expiry is reported but is not an
+// anomaly, because every leader change renews all leases.
 func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 	expired, late, latest := 0, 0, time.Duration(0)
 	for _, ops := range byKey(ops) {
@@ -152,16 +157,19 @@ func checkLeases(_ context.Context, ops []*history.Op, r *Result) {
 			late++
 		}
 	}
-	r.Note = fmt.Sprintf("%d leases ran out, %d of them more than %v late; the latest by %v", expired, late, lateThreshold, latest.Round(time.Millisecond))
+	r.Note = fmt.Sprintf("%d leases expired, %d of them more than %v late; the latest by %v", expired, late, lateThreshold, latest.Round(time.Millisecond))
 	if expired == 0 {
-		r.MarkUnknown("no lease was seen to run out: raise --time-limit")
+		r.MarkUnknown("no lease expiry was observed: increase --time-limit")
 	}
 }
 
-// checkLease returns whether the key was seen to go, and how long after its time it was still there.
+// checkLease checks the operations on one lease. It returns whether the key was observed to expire,
+// and for how long the key outlived its TTL.
 func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, overdue time.Duration) {
 	promised := func(op *history.Op) time.Duration { return op.Begin + time.Duration(op.Value.TTL)*time.Second }
-	var gone, there *history.Op // the first read to end without the key, the last one to begin with it
+	// gone is the first completed read that missed the key, and there is the last started read that
+	// found it.
+	var gone, there *history.Op
 	renewed, tried := grant, grant.End
 	for _, op := range ops {
 		switch ok := op.Type == history.OK; {
@@ -177,10 +185,10 @@ func checkLease(grant *history.Op, ops []*history.Op, r *Result) (expired bool, 
 		}
 	}
 	if gone != nil && gone.End < promised(renewed) {
-		r.AddAnomaly("early", of(renewed, gone), "the key of lease #%d was gone %v before its time", grant.Value.Key, (promised(renewed) - gone.End).Round(time.Millisecond))
+		r.AddAnomaly("early", of(renewed, gone), "the key of lease #%d expired %v early", grant.Value.Key, (promised(renewed) - gone.End).Round(time.Millisecond))
 	}
 	if gone != nil && there != nil && there.Begin > gone.End {
-		r.AddAnomaly("revived", of(gone, there), "the key of lease #%d was gone, and then there again", grant.Value.Key)
+		r.AddAnomaly("revived", of(gone, there), "the key of lease #%d reappeared after it had expired", grant.Value.Key)
 	}
 	if there != nil {
 		overdue = there.Begin - tried - time.Duration(grant.Value.TTL)*time.Second

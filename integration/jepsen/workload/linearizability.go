@@ -11,20 +11,24 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
-// linearizabilityChecker has porcupine look for an order of each key's operations that a model accepts.
+// A linearizabilityChecker uses porcupine to search for an order of each key's operations that a
+// model accepts.
 type linearizabilityChecker struct {
 	*Result
-	// The history that is drawn, and how much it has to show.
+	// These fields describe the key that will be visualized. A key with a higher score has more
+	// Info operations.
 	model porcupine.Model
 	info  porcupine.LinearizationInfo
 	score int
 }
 
-// check takes operations that are ok, or info and were seen to take effect. The model is given each as its input.
+// check verifies that the operations on one key are linearizable. Each operation must be OK, or an
+// Info operation that is known to have taken effect. The model receives the *history.Op as its
+// input.
 func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, model porcupine.Model) {
 	step := model.Step
 	model.Step = func(state, in, _ any) (bool, any) {
-		if ctx.Err() != nil { // the search ends, without an order
+		if ctx.Err() != nil { // Rejecting every step aborts the search.
 			return false, state
 		}
 		return step(state, in, nil)
@@ -51,11 +55,12 @@ func (l *linearizabilityChecker) check(ctx context.Context, ops []*history.Op, m
 	}
 	if result != porcupine.Ok {
 		op := firstUnordered(ops, info)
-		l.AddAnomaly("not-linearizable", of(op), "no order of the operations on #%d explains %s", op.Value.Key, op)
+		l.AddAnomaly("not-linearizable", of(op), "no linearization of the operations on #%d explains %s", op.Value.Key, op)
 	}
 }
 
-// firstUnordered is the operation that ends first among those that the longest order leaves out.
+// firstUnordered returns the earliest-completing operation that the longest partial linearization
+// omits.
 func firstUnordered(ops []*history.Op, info porcupine.LinearizationInfo) (first *history.Op) {
 	var longest []int
 	for _, order := range slices.Concat(info.PartialLinearizations()...) {
@@ -73,7 +78,8 @@ func firstUnordered(ops []*history.Op, info porcupine.LinearizationInfo) (first 
 
 func (l *linearizabilityChecker) draw() {
 	var page bytes.Buffer
-	if l.score > 0 && porcupine.Visualize(l.model, l.info, &page) == nil { // it fails only if writing does
+	// Visualize fails only on a write error.
+	if l.score > 0 && porcupine.Visualize(l.model, l.info, &page) == nil {
 		l.Visualization = page.Bytes()
 	}
 }

@@ -19,30 +19,33 @@ import (
 )
 
 const (
-	// Timeout is how long a client waits for an answer.
+	// Timeout is how long a client waits for a response.
 	Timeout = time.Second
-	// finalTries bounds how often a final operation is tried, finalPause is the time between two tries.
+	// finalTries bounds the attempts of a final operation, and finalPause is the time between two
+	// attempts.
 	finalTries = 30
 	finalPause = 200 * time.Millisecond
 )
 
-// A workload makes operations and carries them out.
+// A workload generates operations and executes them.
 type workload interface {
-	// next returns an operation with its F and Value. Calls take turns.
+	// next returns a new operation with F and Value set. Calls are serialized by Load.mu.
 	next(l *Load) history.Op
-	// do carries op out, and fills in what it learns. Calls run at once.
+	// do executes op and stores the result in it. It may be called concurrently.
 	do(ctx context.Context, c *Client, op *history.Op) error
-	// final returns operations that read everything that is left.
+	// final returns operations that read all data of the workload at the end of a test.
 	final(l *Load) []history.Op
 }
 
-// A companion is a workload that has one more process for each member, which --rate does not pace.
+// A backgroundWorkload is a workload that runs an additional process for each member. Config.Rate
+// does not limit these processes.
 type backgroundWorkload interface {
-	// runBackground runs until stop is closed, and then does what is left.
+	// runBackground runs one such process until stop is closed, and then finishes any remaining
+	// work.
 	runBackground(ctx context.Context, p *process, member int, stop <-chan struct{})
 }
 
-// kind is a workload with its checker.
+// A kind pairs a workload with its checker.
 type kind struct {
 	name  string
 	make  func() workload
@@ -58,7 +61,7 @@ var kinds = []kind{
 	{"txn", func() workload { return new(txn) }, checkTxn},
 }
 
-// Names are those of all workloads.
+// Names returns the names of all workloads.
 func Names() (names []string) {
 	for _, k := range kinds {
 		names = append(names, k.name)
@@ -66,12 +69,15 @@ func Names() (names []string) {
 	return names
 }
 
-// Config says what clients do. Every field has to be set, but for ActiveMembers, Serializable, ChangeLogs and Seed.
+// Config configures the clients of a test. All fields are required except ActiveMembers,
+// ChangeLogs, Serializable and Seed.
 type Config struct {
 	Workloads []string `json:"workloads"`
-	// Rate is operations a second, of all clients together, as far as answers come in time.
+	// Rate is the target number of operations per second for all clients together. Slow responses
+	// reduce the actual rate.
 	Rate float64 `json:"rate"`
-	// Concurrency is the number of clients. Client i asks member i modulo Members.
+	// Concurrency is the number of clients. Clients are assigned to the members in round-robin
+	// order.
 	Concurrency int `json:"concurrency"`
 	Members     int `json:"members"`
 	// ActiveMembers restricts clients and probes to that many members, starting with the first. Zero means all members.
@@ -80,9 +86,11 @@ type Config struct {
 	// ChangeLogs makes the load read every member's change log at the end, and enables their checker. Workloads must
 	// then be a subset of ChangeLogWorkloads.
 	ChangeLogs bool `json:"change_logs,omitempty"`
-	// OpsPerKey operations go to a register, a set, or a group of keys; then the next one is begun.
+	// OpsPerKey is the number of operations on a register, set or key group before the workload
+	// moves on to the next one.
 	OpsPerKey int `json:"ops_per_key"`
-	// Serializable reads are answered by a member alone. They may be stale, and checkers say so.
+	// Serializable makes each member answer reads from its local state. Such reads may be stale,
+	// which the checkers report.
 	Serializable bool   `json:"serializable,omitempty"`
 	Seed         uint64 `json:"seed"`
 }
@@ -94,23 +102,24 @@ type Client struct {
 	serializable bool
 }
 
-// Load is the clients of one test.
+// A Load runs the clients of one test.
 type Load struct {
 	Config
 	history   *history.Writer
 	client    func(i int) Client
 	workloads map[string]workload
-	// How many were handed out.
+	// The last process number and the last value that were allocated.
 	processes, values atomic.Int64
 	writes            atomic.Int64 // acknowledged writes
 
-	mu  sync.Mutex // guards the fields below, and the calls of next
+	mu  sync.Mutex // guards the fields below, and serializes the calls of workload.next
 	rng *rand.Rand
-	due time.Time // the next operation
+	due time.Time // when the most recently scheduled operation is due
 }
 
-// New returns the clients of a test. client returns the connection to the i-th member as it is now; its
-// Client is nil while there is no such member.
+// New returns a Load that writes to the history h. The function client must return the current
+// connection to the i-th member, or a Client with a nil clientv3.Client if that member does not
+// exist at the moment.
 func New(cfg Config, h *history.Writer, client func(i int) Client) *Load {
 	l := &Load{Config: cfg, history: h, client: client, workloads: map[string]workload{}, rng: rand.New(rand.NewPCG(cfg.Seed, 0))}
 	for _, k := range kinds {
@@ -121,7 +130,7 @@ func New(cfg Config, h *history.Writer, client func(i int) Client) *Load {
 	return l
 }
 
-// Run runs clients until stop is closed, and then the final operations through each member.
+// Run runs the clients until stop is closed, and then performs the final reads through each member.
 func (l *Load) Run(ctx context.Context, stop <-chan struct{}) {
 	var wg sync.WaitGroup
 	for i := range l.Concurrency {
@@ -177,7 +186,8 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-// awaitTurn waits for a client's turn; false: there is none. Operations that nobody was free for are not made up for.
+// awaitTurn waits until the calling client may start its next operation. It returns false if the
+// load is stopped first. Operations that were missed because all clients were busy are skipped.
 func (l *Load) awaitTurn(ctx context.Context, stop <-chan struct{}) bool {
 	l.mu.Lock()
 	if now := time.Now(); l.due.Before(now) {
@@ -204,10 +214,10 @@ func (l *Load) next() history.Op {
 	return op
 }
 
-// nextValue returns a number that nobody has written.
+// nextValue returns a positive number that has not been written yet.
 func (l *Load) nextValue() int { return int(l.values.Add(1)) }
 
-// keys hands out the keys of a workload, from 1.
+// keys allocates the keys of a workload, starting at 1.
 type keys struct{ ops, last int }
 
 func (k *keys) next(l *Load) int {
@@ -226,7 +236,7 @@ func (k *keys) each(op func(key int) history.Op) (ops []history.Op) {
 
 func read(key int) history.Op { return history.Op{F: "read", Value: history.Value{Key: key}} }
 
-// process is one client, under the number that it has now.
+// A process is a client together with its current process number.
 type process struct {
 	*Load
 	number history.Process
@@ -234,17 +244,17 @@ type process struct {
 
 func (l *Load) newProcess() *process { return &process{l, history.Process(l.processes.Add(1) - 1)} }
 
-// definiteError is an error after which the operation has not taken effect, and never will.
+// A definiteError wraps an error after which the operation is known never to take effect.
 type definiteError struct{ error }
 
 var errNotConnected = definiteError{errors.New("not connected")}
 
-// work has the workload of op carry it out through the i-th member.
+// work executes op through the i-th member, using the workload that op belongs to.
 func (p *process) work(ctx context.Context, i int, op *history.Op) {
 	p.do(ctx, i, op, p.workloads[op.Workload].do)
 }
 
-// do writes into the history what send makes of op.
+// do executes op by calling send with the client of the i-th member, and records op in the history.
 func (p *process) do(ctx context.Context, i int, op *history.Op, send func(context.Context, *Client, *history.Op) error) {
 	c := p.client(i)
 	c.serializable, op.Process, op.Member = p.Serializable, p.number, c.Member
@@ -259,7 +269,8 @@ func (p *process) do(ctx context.Context, i int, op *history.Op, send func(conte
 	})
 }
 
-// outcome records err in op and returns how op ended. After an info the process continues under a new number.
+// outcome records err in op and returns the completion type. After an Info completion, the client
+// continues with a new process number.
 func (p *process) outcome(op *history.Op, err error) history.Type {
 	if err == nil {
 		if op.Value.Wrote {
@@ -274,7 +285,8 @@ func (p *process) outcome(op *history.Op, err error) history.Type {
 	return history.Info
 }
 
-// doAll does each operation until it is ok, and gives up with the first one that never is.
+// doAll executes the operations in order, retrying each until it succeeds. It returns early if an
+// operation still fails after finalTries attempts.
 func (p *process) doAll(ctx context.Context, i int, ops []history.Op) {
 	for _, want := range ops {
 		for try := 1; ; try++ {
@@ -290,7 +302,7 @@ func (p *process) doAll(ctx context.Context, i int, ops []history.Op) {
 	}
 }
 
-// pause reports whether d has passed before ctx has ended.
+// pause waits for d or until ctx is done. It reports whether the full duration elapsed.
 func pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -300,7 +312,9 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// connected is asked first: etcd's client would wait for a connection, and then nobody knew whether the request went out.
+// connected reports whether the connection is ready. Callers check it before each request, because
+// clientv3 would otherwise wait for a connection, and after a timeout it would be unknown whether
+// the request had been sent.
 func (c *Client) connected() bool {
 	if c.Client == nil {
 		return false
@@ -317,10 +331,11 @@ func (c *Client) get(key string, opts ...clientv3.OpOption) clientv3.Op {
 	return clientv3.OpGet(key, opts...)
 }
 
-// request sends a get, a put or a transaction, and notes in op at which revision it took effect.
+// request sends a get, a put or a transaction, and records in op the revision at which it took
+// effect.
 func (c *Client) request(ctx context.Context, op *history.Op, req clientv3.Op) (clientv3.OpResponse, error) {
 	resp, err := c.Do(ctx, req)
-	_, then, _ := req.Txn() // no workload writes if a condition does not hold
+	_, then, _ := req.Txn() // No workload writes in the else branch of a transaction.
 	writes := req.IsPut() || slices.ContainsFunc(then, clientv3.Op.IsPut)
 	switch v := &op.Value; {
 	case err != nil && !writes:
@@ -336,7 +351,8 @@ func (c *Client) request(ctx context.Context, op *history.Op, req clientv3.Op) (
 	return resp, err
 }
 
-// keyPath is the name of a key: numbers below the name of a workload.
+// keyPath returns the etcd key that consists of the workload name and the numbers, separated by
+// slashes.
 func keyPath(workload string, numbers ...int) string {
 	for _, n := range numbers {
 		workload += "/" + strconv.Itoa(n)
@@ -344,7 +360,8 @@ func keyPath(workload string, numbers ...int) string {
 	return workload
 }
 
-// garbage stands for what was read and is no number. Nobody has written it.
+// garbage represents a value that was read but is not a positive number. No workload writes such a
+// value.
 const garbage = -1
 
 func parseValue(b []byte) int {

@@ -21,20 +21,21 @@ import (
 	"github.com/raftdv/dv/internal/golden"
 )
 
-// A bug stands between the clients and a real etcd. It changes requests, what watches deliver, or renewals.
+// A bug is injected between the clients and a real etcd. It alters requests, watch events or lease
+// renewals.
 type bug struct {
 	description string
-	// checker has to find an anomaly whose kind begins with one of finds.
+	// checker must report an anomaly whose kind starts with one of kinds.
 	checker string
 	kinds   []string
 
 	request       func(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error)
-	events        func([]*clientv3.Event, *clientv3.WatchResponse) // is given the last two of an answer
-	watchOffset   int64                                            // by how much a watch begins too late
-	dropsRenewals bool                                             // renewals
+	events        func([]*clientv3.Event, *clientv3.WatchResponse) // receives the last two events of a response
+	watchOffset   int64                                            // number of revisions by which a watch starts late
+	dropsRenewals bool                                             // acknowledge renewals without sending them
 }
 
-// bugEvery is how often a bug strikes.
+// bugEvery is the number of requests per altered request.
 const bugEvery = 7
 
 func isWrite(op clientv3.Op) bool {
@@ -49,7 +50,7 @@ func loseWrite(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.
 	return real.Do(ctx, op)
 }
 
-// readOld answers from an earlier revision, and says that it is the latest.
+// readOld returns data from an earlier revision, with the header of the current revision.
 func readOld(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
 	resp, err := real.Do(ctx, op)
 	if err != nil || isWrite(op) {
@@ -84,7 +85,8 @@ func skipConditions(ctx context.Context, real clientv3.KV, op clientv3.Op) (clie
 	return real.Do(ctx, op)
 }
 
-// skipReadConditions is snapshot isolation.
+// skipReadConditions drops the conditions on keys that are only read, which weakens serializability
+// to snapshot isolation.
 func skipReadConditions(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
 	if conditions, then, otherwise := op.Txn(); op.IsTxn() {
 		op = clientv3.OpTxn(slices.DeleteFunc(slices.Clone(conditions), func(c clientv3.Cmp) bool {
@@ -109,47 +111,48 @@ func denyWrite(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.
 	return resp, err
 }
 
-// loseResponse is no bug: a request or its answer is lost, and the client does not know which.
+// loseResponse simulates the loss of a request or of its response, so that the client cannot know
+// the outcome. This is not a bug.
 func loseResponse(ctx context.Context, real clientv3.KV, op clientv3.Op) (clientv3.OpResponse, error) {
 	if time.Now().UnixMicro()%2 == 0 {
 		real.Do(ctx, op)
 	}
-	return clientv3.OpResponse{}, errors.New("no answer")
+	return clientv3.OpResponse{}, errors.New("no response")
 }
 
 var bugs = []bug{
-	{description: "a member answers at an earlier revision than another one has", checker: "revisions", kinds: []string{"stale"}, request: lag},
-	{description: "a write is acknowledged and not made", checker: "register", kinds: []string{"not-linearizable"}, request: loseWrite},
+	{description: "a member responds with an older revision than an earlier response", checker: "revisions", kinds: []string{"stale"}, request: lag},
+	{description: "a write is acknowledged but not applied", checker: "register", kinds: []string{"not-linearizable"}, request: loseWrite},
 	{description: "a read returns an old value", checker: "register", kinds: []string{"not-linearizable"}, request: readOld},
-	{description: "a compare-and-set does not compare", checker: "register", kinds: []string{"not-linearizable"}, request: skipConditions},
+	{description: "a compare-and-set ignores its condition", checker: "register", kinds: []string{"not-linearizable"}, request: skipConditions},
 	{description: "a transaction is applied twice", checker: "txn", kinds: []string{"not-linearizable"}, request: applyTwice},
 	{description: "a condition is ignored", checker: "txn", kinds: []string{"not-linearizable"}, request: skipConditions},
 	{description: "a read returns old values", checker: "txn", kinds: []string{"not-linearizable"}, request: readOld},
 	{description: "two appends overwrite each other", checker: "append", kinds: []string{"incompatible-order"}, request: skipConditions},
-	{description: "only the keys that are written have to be unchanged", checker: "append", kinds: []string{"G-single", "G2"}, request: skipReadConditions},
+	{description: "conditions on keys that are only read are ignored", checker: "append", kinds: []string{"G-single", "G2"}, request: skipReadConditions},
 	{description: "a read returns old lists", checker: "append", kinds: []string{"G-single"}, request: readOld},
-	{description: "a transaction that was refused takes effect", checker: "append", kinds: []string{"aborted-read"}, request: denyWrite},
-	{description: "an add is acknowledged and not made", checker: "set", kinds: []string{"lost"}, request: loseWrite},
+	{description: "a rejected transaction takes effect", checker: "append", kinds: []string{"aborted-read"}, request: denyWrite},
+	{description: "an add is acknowledged but not applied", checker: "set", kinds: []string{"lost"}, request: loseWrite},
 	{description: "an add is applied twice", checker: "set", kinds: []string{"applied-twice"}, request: applyTwice},
 	{description: "a read returns an old set", checker: "set", kinds: []string{"stale"}, request: readOld},
-	{description: "an event is left out", checker: "watch", kinds: []string{"missed"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = e[1:] }},
-	{description: "an event comes twice", checker: "watch", kinds: []string{"duplicate"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = append(e, e[1]) }},
-	{description: "two events change places", checker: "watch", kinds: []string{"disorder"}, events: func(e []*clientv3.Event, _ *clientv3.WatchResponse) { slices.Reverse(e) }},
-	{description: "an event has another one's value", checker: "watch", kinds: []string{"diverged"}, events: func(e []*clientv3.Event, _ *clientv3.WatchResponse) { e[1].Kv.Value = e[0].Kv.Value }},
-	{description: "a watch says that history is compacted which is not", checker: "watch", kinds: []string{"false-compaction"},
+	{description: "an event is omitted", checker: "watch", kinds: []string{"missed"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = e[1:] }},
+	{description: "an event is delivered twice", checker: "watch", kinds: []string{"duplicate"}, events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.Events = append(e, e[1]) }},
+	{description: "two events are swapped", checker: "watch", kinds: []string{"disorder"}, events: func(e []*clientv3.Event, _ *clientv3.WatchResponse) { slices.Reverse(e) }},
+	{description: "an event has the value of another event", checker: "watch", kinds: []string{"diverged"}, events: func(e []*clientv3.Event, _ *clientv3.WatchResponse) { e[1].Kv.Value = e[0].Kv.Value }},
+	{description: "a watch reports a compaction that did not happen", checker: "watch", kinds: []string{"false-compaction"},
 		events: func(e []*clientv3.Event, r *clientv3.WatchResponse) { r.CompactRevision = e[1].Kv.ModRevision + 1 }},
-	{description: "a watch begins behind the revision that was asked for", checker: "watch", kinds: []string{"missed"}, watchOffset: 20},
-	{description: "a renewal is acknowledged and not made", checker: "lease", kinds: []string{"early"}, dropsRenewals: true},
+	{description: "a watch starts after the requested revision", checker: "watch", kinds: []string{"missed"}, watchOffset: 20},
+	{description: "a renewal is acknowledged but not applied", checker: "lease", kinds: []string{"early"}, dropsRenewals: true},
 }
 
-// planted is etcd's client with a bug.
+// planted wraps an etcd client and injects a bug.
 type planted struct {
 	clientv3.KV
 	clientv3.Watcher
 	clientv3.Lease
 	bug
 	requests atomic.Int64
-	ending   atomic.Bool // watchers have to catch up now
+	ending   atomic.Bool // set at the end of the run, so that watchers can catch up
 }
 
 func (p *planted) Close() error { return nil }
@@ -191,7 +194,7 @@ func (p *planted) Watch(ctx context.Context, key string, opts ...clientv3.OpOpti
 	return changed
 }
 
-// file is a history that is read while it is written.
+// A file is an in-memory history that can be read while it is being written.
 type file struct {
 	sync.Mutex
 	bytes.Buffer
@@ -213,10 +216,11 @@ func (f *file) ops(t *testing.T) []*history.Op {
 	return ops
 }
 
-// runTimeout bounds how long workloads run until their history shows what it should.
+// runTimeout bounds how long runUntil waits for the expected result.
 const runTimeout = 2 * time.Minute
 
-// runUntil runs workloads on a new etcd until enough accepts what the checkers say, and returns what they say in the end.
+// runUntil runs workloads against a new etcd until enough returns true for the intermediate
+// results. It returns the results for the complete history.
 func runUntil(t *testing.T, b bug, workloads []string, enough func([]*history.Op, []Result) bool) []Result {
 	binary, err := cluster.Build(t.Context(), cluster.Etcd)
 	if err != nil {
@@ -263,26 +267,26 @@ func (b *bug) found(results []Result) bool {
 	})
 }
 
-// TestCheckersFindPlantedBugs: each checker finds the bugs that it is there for, in what its workload did to a real etcd.
+// Each checker must find its bugs in a history that its workload produced against a real etcd.
 func TestCheckersFindPlantedBugs(t *testing.T) {
 	for _, b := range bugs {
 		t.Run(b.checker+"/"+b.description, func(t *testing.T) {
 			t.Parallel()
 			name := strings.Replace(b.checker, "revisions", "register", 1)
 			results := runUntil(t, b, []string{name}, func(_ []*history.Op, results []Result) bool {
-				return b.found(results) || b.kinds[0] == "lost" && results[1].Verdict == Invalid // it is stale until the final read
+				// A lost element is reported as stale until the final read.
+				return b.found(results) || b.kinds[0] == "lost" && results[1].Verdict == Invalid
 			})
 			if !b.found(results) {
-				t.Errorf("%s did not find %v: %+v", b.checker, b.kinds, results[len(results)-1].Counts)
+				t.Errorf("checker %s reported none of %v; its anomalies are %+v", b.checker, b.kinds, results[len(results)-1].Counts)
 			}
 			if r := results[1]; b.kinds[0] == "not-linearizable" && !bytes.Contains(r.Visualization, []byte("<svg")) {
-				t.Error("there is no picture")
+				t.Error("the result has no visualization")
 			}
 		})
 	}
 }
 
-// TestCorrectServerIsValidDespiteLostResponses: all workloads together are valid while requests and answers are lost.
 func TestCorrectServerIsValidDespiteLostResponses(t *testing.T) {
 	t.Parallel()
 	results := runUntil(t, bug{request: loseResponse}, Names(), func(ops []*history.Op, results []Result) bool {
@@ -293,12 +297,11 @@ func TestCorrectServerIsValidDespiteLostResponses(t *testing.T) {
 	})
 	for _, r := range results {
 		if t.Log(r.Checker, r.Note); r.Verdict != Valid {
-			t.Errorf("%s is %v: %s %+v", r.Checker, r.Verdict, r.UnknownReason, r.Anomalies)
+			t.Errorf("checker %s: verdict %v, want valid: %s %+v", r.Checker, r.Verdict, r.UnknownReason, r.Anomalies)
 		}
 	}
 }
 
-// TestFinalWatchWithoutEventsFails: a member that delivers no event in the end is not taken for right.
 func TestFinalWatchWithoutEventsFails(t *testing.T) {
 	t.Parallel()
 	closedAtOnce := make(chan clientv3.WatchResponse)
@@ -307,7 +310,7 @@ func TestFinalWatchWithoutEventsFails(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if watchEvents(ended, &Client{Client: &clientv3.Client{Watcher: silentWatcher{c: closedAtOnce}}}, &op) == nil {
-		t.Error("a final watch without an event is ok")
+		t.Error("watchEvents() = nil for a final watch without events, want an error")
 	}
 }
 
@@ -320,7 +323,6 @@ func (d silentWatcher) Watch(context.Context, string, ...clientv3.OpOption) clie
 	return d.c
 }
 
-// TestDocsListEveryPlantedBug: the documentation lists the bugs that are planted here.
 func TestDocsListEveryPlantedBug(t *testing.T) {
 	const page, head = "../../../docs/jepsen.md", "| checker | planted bug | found as |\n| --- | --- | --- |\n"
 	text, err := os.ReadFile(page)

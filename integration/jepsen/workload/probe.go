@@ -11,10 +11,12 @@ import (
 )
 
 const (
-	// Probe is the workload of the writes that tell when the cluster takes writes. Clients cannot: when a leader
-	// is lost with a request of each, they all wait for their Timeout.
+	// Probe is the workload name of the writes that measure when the cluster is available. The
+	// regular clients cannot measure that, because all of them block for Timeout when a leader
+	// fails with their requests in flight.
 	Probe = "probe"
-	// probeInterval so often one begins, through the next member, whether earlier ones have ended or not.
+	// probeInterval is the time between the starts of two probes. Probes go to the members in turn
+	// and do not wait for earlier probes.
 	probeInterval = 20 * time.Millisecond
 )
 

@@ -14,13 +14,13 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
-// register reads, writes and compares-and-sets one key.
+// register is the workload that reads, writes and compare-and-sets single keys.
 type register struct {
 	keys
 	known atomic.Int64 // the last value that a client has read or written
 }
 
-var errConditionFailed = definiteError{errors.New("the condition does not hold")}
+var errConditionFailed = definiteError{errors.New("the transaction's condition failed")}
 
 func (w *register) next(l *Load) history.Op {
 	key, known := w.keys.next(l), int(w.known.Load())
@@ -58,7 +58,7 @@ func (w *register) do(ctx context.Context, c *Client, op *history.Op) error {
 	return nil
 }
 
-// checkRegister: each register is linearizable.
+// checkRegister verifies that each register is linearizable.
 func checkRegister(ctx context.Context, ops []*history.Op, r *Result) {
 	l, registers := linearizabilityChecker{Result: r}, byKey(ops)
 	for _, ops := range registers {
@@ -67,7 +67,7 @@ func checkRegister(ctx context.Context, ops []*history.Op, r *Result) {
 			if op.Type == history.OK && op.F == "read" {
 				seen[op.Value.Value] = true
 			}
-			seen[op.Value.Old] = true // a client had it from an answer
+			seen[op.Value.Old] = true // The expected value of a compare-and-set comes from an earlier response.
 		}
 		l.check(ctx, history.Filter(ops, func(op *history.Op) bool {
 			return op.Type == history.OK || op.Type == history.Info && op.F != "read" && seen[op.Value.Value]

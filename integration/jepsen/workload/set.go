@@ -11,7 +11,8 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
-// set adds elements, each a key of its own, and reads them all as a range.
+// set is the workload that adds elements to sets and reads whole sets. Each element is a separate
+// key, and a read is a range request.
 type set struct{ keys }
 
 func (w *set) next(l *Load) history.Op {
@@ -44,15 +45,17 @@ func (w *set) do(ctx context.Context, c *Client, op *history.Op) error {
 	return nil
 }
 
-// checkSet: once an element's add is acknowledged, or a read has shown it, every later read has it. It is lost if a final read
-// lacks it, and else that read was stale. No add is applied twice.
+// checkSet verifies that once an element has been acknowledged or read, every later read contains
+// it. An element that is missing from a final read is reported as lost. If it is missing from any
+// other read, that read is reported as stale. checkSet also verifies that no add is applied twice.
 func checkSet(ctx context.Context, ops []*history.Op, r *Result) {
 	added, recovered := 0, 0
 	for _, ops := range byKey(ops) {
 		if ctx.Err() != nil {
 			return
 		}
-		adds, known := map[int]*history.Op{}, map[int]*history.Op{} // known: the first to end that shows it
+		// known maps each element to the first completed operation that proves its presence.
+		adds, known := map[int]*history.Op{}, map[int]*history.Op{}
 		for _, op := range ops {
 			if op.F == "add" {
 				adds[op.Value.Value] = op
@@ -63,7 +66,7 @@ func checkSet(ctx context.Context, ops []*history.Op, r *Result) {
 			for _, element := range op.Value.Twice {
 				if !twice[element] {
 					twice[element] = true
-					r.AddAnomaly("applied-twice", of(op), "%d was added once, and %s shows that its key was written again", element, op.Member)
+					r.AddAnomaly("applied-twice", of(op), "element %d was added once, but %s reports that its key was written more than once", element, op.Member)
 				}
 			}
 			if op.Type == history.OK && op.F == "add" && known[op.Value.Value] == nil {
@@ -84,7 +87,7 @@ func checkSet(ctx context.Context, ops []*history.Op, r *Result) {
 			}
 		}
 	}
-	r.Note = fmt.Sprintf("%d elements, %d of them from an add that is info", added, recovered)
+	r.Note = fmt.Sprintf("%d elements, %d of them from an add with an unknown outcome", added, recovered)
 }
 
 func checkElement(element int, first *history.Op, ops []*history.Op, r *Result) {
@@ -96,9 +99,9 @@ func checkElement(element int, first *history.Op, ops []*history.Op, r *Result) 
 			continue
 		}
 		if op.Final {
-			r.AddAnomaly("lost", of(first, op), "%d was in the set, and %s does not have it in the end", element, op.Member)
+			r.AddAnomaly("lost", of(first, op), "element %d was in the set, but is missing from the final read through %s", element, op.Member)
 		} else {
-			r.AddAnomaly("stale", of(first, op), "%d was in the set, and a later read through %s lacks it", element, op.Member)
+			r.AddAnomaly("stale", of(first, op), "element %d was in the set, but is missing from a later read through %s", element, op.Member)
 		}
 		return
 	}

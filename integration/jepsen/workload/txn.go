@@ -17,10 +17,12 @@ import (
 	"github.com/raftdv/dv/integration/jepsen/history"
 )
 
-// groupSize is how many keys the transactions of append and txn use at a time.
+// groupSize is the number of keys in a key group. Each transaction of the append and txn workloads
+// accesses one group.
 const groupSize = 3
 
-// randomSteps returns steps on different keys of a group, of which every other one writes.
+// randomSteps returns steps on distinct keys of a group. Each step is a write with probability one
+// half.
 func randomSteps(l *Load) (steps []history.Step) {
 	for _, key := range l.rng.Perm(groupSize)[:1+l.rng.IntN(groupSize)] {
 		s := history.Step{Key: key}
@@ -32,11 +34,12 @@ func randomSteps(l *Load) (steps []history.Step) {
 	return steps
 }
 
-// txn runs etcd's transactions on a group of keys, half of them with a condition as Kubernetes has it, and reads the
-// group as a range.
+// txn is the workload that runs etcd transactions on a key group and reads the group with range
+// requests. Half of the transactions have a condition on a key's modification revision, like those
+// of Kubernetes.
 type txn struct {
 	keys
-	known [groupSize]atomic.Int64 // the revision at which each key has changed last
+	known [groupSize]atomic.Int64 // the last known modification revision of each key
 }
 
 func (w *txn) next(l *Load) history.Op {
@@ -99,7 +102,7 @@ func (w *txn) do(ctx context.Context, c *Client, op *history.Op) error {
 	return nil
 }
 
-// recordRead notes in s what a read of its key found.
+// recordRead stores the result of reading the key of s in s, and returns s.
 func recordRead(s *history.Step, kvs []*mvccpb.KeyValue) *history.Step {
 	if len(kvs) > 0 {
 		s.Value, s.ModRevision, s.Version = parseValue(kvs[0].Value), kvs[0].ModRevision, kvs[0].Version
@@ -107,7 +110,8 @@ func recordRead(s *history.Step, kvs []*mvccpb.KeyValue) *history.Step {
 	return s
 }
 
-// checkTxn: each group of keys is linearizable under the model of etcd's robustness tests, with revisions and versions.
+// checkTxn verifies that the operations on each key group are linearizable under the model of
+// etcd's robustness tests, including revisions and versions.
 func checkTxn(ctx context.Context, ops []*history.Op, r *Result) {
 	l, groups := linearizabilityChecker{Result: r}, byKey(ops)
 	for _, ops := range groups {
@@ -118,10 +122,11 @@ func checkTxn(ctx context.Context, ops []*history.Op, r *Result) {
 	r.Note = fmt.Sprintf("%d groups of %d keys", len(groups), groupSize)
 }
 
-// group is what reads have shown about the transactions on a group of keys.
+// A group holds the facts that reads have revealed about the transactions on one key group.
 type group struct {
 	seen map[int]int64 // the revision of each value that was read
-	// unseen: a write is info and nobody has read it. It may count in a version, so that versions are not compared.
+	// unseen is true if some Info write was never read. Such a write may have incremented a key's
+	// version, so versions cannot be compared.
 	unseen bool
 }
 
@@ -140,7 +145,8 @@ func newGroup(ops []*history.Op) *group {
 	return g
 }
 
-// revision is the one that a transaction which is info has made; 0: it is not info, or nobody knows.
+// revision returns the revision that the Info transaction op created. It returns zero if op is not
+// an Info operation or if no read has revealed the revision.
 func (g *group) revision(op *history.Op) int64 {
 	for _, s := range op.Value.Steps {
 		if revision := g.seen[s.Put]; op.Type == history.Info && revision != 0 {
@@ -150,7 +156,8 @@ func (g *group) revision(op *history.Op) int64 {
 	return 0
 }
 
-// model is etcd's own, which takes itself for the only writer. Here others make revisions in between.
+// model returns etcd's model, adapted to allow gaps between revisions. The original assumes that it
+// sees every write, but here other groups and workloads create revisions too.
 func (g *group) model() porcupine.Model {
 	var keys []string
 	for key := range groupSize {
@@ -181,7 +188,7 @@ func (g *group) model() porcupine.Model {
 	return m
 }
 
-// toEtcdModel says an operation in the words of etcd's model.
+// toEtcdModel converts an operation to the request and response types of etcd's model.
 func toEtcdModel(op *history.Op) (request model.EtcdRequest, response model.MaybeEtcdResponse) {
 	v := &op.Value
 	response.Revision = v.Revision

@@ -18,16 +18,17 @@ import (
 
 const (
 	watchName = "watch"
-	// compactEvery is about how many operations there are to one compaction.
+	// compactEvery is the average number of operations per compaction.
 	compactEvery = 200
-	// watchPause is the longest time between two watches of a watcher.
+	// watchPause is the maximum time between two watches of a watcher.
 	watchPause = 100 * time.Millisecond
 )
 
-// watch writes one key and compacts its history. Beside the clients there is a watcher for each member. It
-// watches for as long as a client would wait, and then goes on, through any member, behind the last event that it got.
+// watch is the workload that writes a single key and compacts its history. In addition to the
+// regular clients, it runs one watcher for each member. A watcher watches for the duration of
+// Timeout, and then resumes through a random member after the last event that it received.
 type watch struct {
-	last atomic.Int64 // the revision of the latest write that is known
+	last atomic.Int64 // the revision of the latest known write
 }
 
 func (w *watch) next(l *Load) history.Op {
@@ -37,7 +38,8 @@ func (w *watch) next(l *Load) history.Op {
 	return history.Op{F: "write", Value: history.Value{Value: l.nextValue()}}
 }
 
-// final has each member deliver an event: watchers would get theirs from others.
+// final requires every member to deliver an event. Watchers alone would not reveal a member that
+// delivers none, because they resume through other members.
 func (w *watch) final(*Load) []history.Op {
 	ops := []history.Op{read(0)}
 	if last := w.last.Load(); last > 0 {
@@ -46,7 +48,8 @@ func (w *watch) final(*Load) []history.Op {
 	return ops
 }
 
-// runBackground goes on until it has seen the last write, or gives up.
+// runBackground runs a watcher. After stop is closed, the watcher continues until it has seen the
+// last write or has made finalTries attempts.
 func (w *watch) runBackground(ctx context.Context, p *process, i int, stop <-chan struct{}) {
 	rng := rand.New(rand.NewPCG(p.Seed, uint64(i+1)))
 	for from, tries := int64(1), 0; tries < finalTries && pause(ctx, time.Duration(rng.Int64N(int64(watchPause)))); {
@@ -61,7 +64,7 @@ func (w *watch) runBackground(ctx context.Context, p *process, i int, stop <-cha
 	}
 }
 
-// resumeRevision is where the next watch begins.
+// resumeRevision returns the revision at which the watch that follows op must start.
 func resumeRevision(op *history.Op) int64 {
 	from := max(op.Value.From, op.Value.Compacted)
 	for _, e := range op.Value.Events {
@@ -100,7 +103,8 @@ func (w *watch) observeRevision(revision int64) {
 	}
 }
 
-// watchEvents watches until ctx ends, a final watch until its first event. Whatever else ends it, what came before counts.
+// watchEvents records events in op until ctx is done, or until the first event if op is final. If
+// the watch is canceled for another reason, the events received so far remain valid.
 func watchEvents(ctx context.Context, c *Client, op *history.Op) error {
 	v := &op.Value
 	for resp := range c.Watch(ctx, watchName, clientv3.WithRev(v.From)) {
@@ -112,13 +116,13 @@ func watchEvents(ctx context.Context, c *Client, op *history.Op) error {
 		}
 	}
 	if (op.Final || ctx.Err() == nil) && v.Events == nil && v.Compacted == 0 {
-		return definiteError{errors.New("the watch has delivered nothing")}
+		return definiteError{errors.New("the watch delivered no events")}
 	}
 	return nil
 }
 
-// checkWatch holds the guarantees of etcd's documentation: events are ordered and unique, none is left out
-// unless it was compacted, and a watch can be resumed.
+// checkWatch verifies the guarantees in etcd's documentation: events are ordered and unique, no
+// event is omitted unless it was compacted, and a watch can be resumed.
 func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 	writes := revisionsOf(ops, r)
 	revisions := slices.Sorted(maps.Keys(writes))
@@ -134,12 +138,12 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 			due, _ := slices.BinarySearch(revisions, next)
 			switch {
 			case e.Revision < v.From || slices.Contains(v.Events[:i], e):
-				r.AddAnomaly("duplicate", of(op), "revision %d came twice, or is before %d where the watch began", e.Revision, v.From)
+				r.AddAnomaly("duplicate", of(op), "revision %d was delivered twice, or precedes the watch's start revision %d", e.Revision, v.From)
 			case e.Revision < next:
-				r.AddAnomaly("disorder", of(op), "revision %d came after %d", e.Revision, next-1)
+				r.AddAnomaly("disorder", of(op), "revision %d was delivered after revision %d", e.Revision, next-1)
 			case due == len(revisions) || revisions[due] >= e.Revision:
 			case !slices.ContainsFunc(v.Events, func(e history.Event) bool { return e.Revision == revisions[due] }):
-				r.AddAnomaly("missed", of(writes[revisions[due]], op), "a watch from %d through %s left out revision %d", v.From, op.Member, revisions[due])
+				r.AddAnomaly("missed", of(writes[revisions[due]], op), "a watch from revision %d through %s omitted revision %d", v.From, op.Member, revisions[due])
 			}
 			next = max(next, e.Revision+1)
 		}
@@ -151,21 +155,22 @@ func checkWatch(ctx context.Context, ops []*history.Op, r *Result) {
 			return c.F == "compact" && c.Type != history.Fail && c.Value.From == v.Compacted && c.Begin < op.End
 		}
 		if v.Compacted <= v.From || !slices.ContainsFunc(ops, asked) {
-			r.AddAnomaly("false-compaction", of(op), "a watch from %d ended as compacted at %d, which nobody has asked for or which does not concern it", v.From, v.Compacted)
+			r.AddAnomaly("false-compaction", of(op), "a watch from revision %d was canceled by a compaction at revision %d, which was never requested or does not affect the watch", v.From, v.Compacted)
 		}
 	}
 	for _, watches := range byKey(watches) {
 		if last := watches[len(watches)-1]; !last.Final && len(revisions) > 0 && resumeRevision(last) <= slices.Max(revisions) {
-			r.MarkUnknown("watcher %d came no further than revision %d of %d", last.Value.Key, resumeRevision(last)-1, slices.Max(revisions))
+			r.MarkUnknown("watcher %d reached only revision %d of %d", last.Value.Key, resumeRevision(last)-1, slices.Max(revisions))
 		}
 	}
 	if events == 0 {
-		r.MarkUnknown("no watch has delivered anything")
+		r.MarkUnknown("no watch delivered any event")
 	}
-	r.Note = fmt.Sprintf("%d events in %d watches, %d of which met a compaction", events, len(watches), compacted)
+	r.Note = fmt.Sprintf("%d events in %d watches, %d of which were canceled by a compaction", events, len(watches), compacted)
 }
 
-// revisionsOf returns the write that made each revision, as far as its answer or an event says so. They all have to agree.
+// revisionsOf maps each revision to the write that created it, according to write responses and
+// watch events. It records an anomaly if these sources disagree.
 func revisionsOf(ops []*history.Op, r *Result) map[int64]*history.Op {
 	writers, writes, revisions := map[int]*history.Op{}, map[int64]*history.Op{}, map[*history.Op]int64{}
 	for _, op := range ops {
@@ -183,7 +188,7 @@ func revisionsOf(ops []*history.Op, r *Result) map[int64]*history.Op {
 			case writes[e.Revision] == nil && revisions[w] == 0:
 				writes[e.Revision], revisions[w] = w, e.Revision
 			case writes[e.Revision] != w:
-				r.AddAnomaly("diverged", of(w, op), "%s has %d at revision %d, which other answers contradict", op.Member, e.Value, e.Revision)
+				r.AddAnomaly("diverged", of(w, op), "%s reports value %d at revision %d, which contradicts other responses", op.Member, e.Value, e.Revision)
 			}
 		}
 	}
