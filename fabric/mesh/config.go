@@ -13,46 +13,52 @@ import (
 	"github.com/raftdv/dv/fabric/stream"
 )
 
-// Config says who a member is and where the others are. Zero stands for the
-// default.
+// Config configures a [Port]. A field that is zero takes the default stated in its comment.
 type Config struct {
-	// Self is this member, Incarnation rises with each start. Required.
+	// Self is the ID of the local member. Incarnation must increase each time the member restarts.
+	// Both are required.
 	Self        fabric.MemberID
 	Incarnation uint64
-	// Cluster is the same at all members; a member of another one is refused.
+	// Cluster identifies the cluster. Connections from members with a different value are refused.
 	Cluster uint64
-	// Listen is the address to bind, host:port. Required if Listener is nil.
+	// Listen is the TCP address to listen on, as host:port. It is required if Listener is nil.
 	Listen string
-	// Listener is used instead of Listen. The port owns it.
+	// Listener, if not nil, is used instead of Listen. The port closes it.
 	Listener net.Listener
-	// Peers are the addresses of the other members; see also Port.SetPeers.
+	// Peers maps the IDs of the other members to their addresses. Use [Port.SetPeers] to change
+	// them later.
 	Peers map[fabric.MemberID]string
 
-	// TLS is used for dialling and for listening: it has to hold Certificates, or
-	// both GetCertificate and GetClientCertificate; RootCAs, ClientCAs and ClientAuth.
-	// Default: none, everything is in clear.
+	// TLS, if not nil, secures both dialed and accepted connections. It must set Certificates, or
+	// both GetCertificate and GetClientCertificate. It should set RootCAs and ClientCAs, and
+	// ClientAuth must be [tls.RequireAndVerifyClientCert]. If TLS is nil, traffic is neither
+	// encrypted nor authenticated.
 	TLS *tls.Config
-	// Verify says whether the other end of a connection is that member. Required
-	// with TLS.
+	// Verify returns an error unless the certificate of the remote end belongs to the given member.
+	// It is required if TLS is set.
 	Verify func(member fabric.MemberID, end tls.ConnectionState) error
 
-	// Stream holds the settings of the port; its Self, Incarnation and Sealed are
-	// set by New.
+	// Stream configures the underlying stream port. New overwrites its Self, Incarnation and
+	// Encrypted fields.
 	Stream stream.Config
-	// DialTimeout bounds dialling and saying hello, each. Default 1s.
+	// DialTimeout is the time limit for dialing, and separately for the handshake. The default is
+	// 1s.
 	DialTimeout time.Duration
-	// RedialAfter is the pause after a connection has come to its end; it is
-	// doubled with each attempt that fails, or whose connection ends within a second,
-	// up to MaxRedialAfter. Defaults 10ms, 1s.
+	// RedialAfter is the delay before redialing a peer. The delay doubles, up to MaxRedialAfter,
+	// after each attempt that fails or whose connection lasts less than a second. The defaults are
+	// 10ms and 1s.
 	RedialAfter, MaxRedialAfter time.Duration
-	// MaxHandshakes bounds the connections that have not said hello. Default 64.
+	// MaxHandshakes is the maximum number of accepted connections that may be in the handshake at
+	// once. The default is 64.
 	MaxHandshakes int
-	// Logger gets a line when a connection is refused. Default: none.
+	// Logger receives a warning when a connection fails or is refused. By default nothing is
+	// logged.
 	Logger *slog.Logger
 }
 
-// ErrConfig: settings that no port can have.
-var ErrConfig = errors.New("mesh: bad settings")
+// ErrConfig is wrapped by the errors from [Config.Validate], except those about Self, Incarnation
+// and Stream.
+var ErrConfig = errors.New("mesh: invalid configuration")
 
 func (c Config) withDefaults() Config {
 	c.DialTimeout = cmp.Or(c.DialTimeout, time.Second)
@@ -66,7 +72,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate lists all faults of the settings, defaults filled in.
+// Validate returns an error that lists every invalid field of c, or nil if c is valid.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	errs := []error{c.Stream.Validate()}
@@ -75,14 +81,14 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf("%w: "+format, append([]any{ErrConfig}, args...)...))
 		}
 	}
-	bad(c.Listen == "" && c.Listener == nil, "neither Listen nor Listener: peers have to reach this member")
-	bad(c.TLS != nil && c.Verify == nil, "TLS without Verify: any holder of a certificate could speak for any member")
+	bad(c.Listen == "" && c.Listener == nil, "either Listen or Listener must be set")
+	bad(c.TLS != nil && c.Verify == nil, "Verify must be set with TLS, or any certificate holder could impersonate any member")
 	if c.TLS != nil && len(c.TLS.Certificates) == 0 {
-		bad(c.TLS.GetCertificate == nil, "TLS without a certificate to show to who dials: set TLS.Certificates, or TLS.GetCertificate")
-		bad(c.TLS.GetClientCertificate == nil, "TLS without a certificate to show when dialling: set TLS.Certificates, or TLS.GetClientCertificate")
+		bad(c.TLS.GetCertificate == nil, "TLS has no server certificate: set TLS.Certificates or TLS.GetCertificate")
+		bad(c.TLS.GetClientCertificate == nil, "TLS has no client certificate: set TLS.Certificates or TLS.GetClientCertificate")
 	}
-	bad(c.TLS != nil && c.TLS.ClientAuth != tls.RequireAndVerifyClientCert, "TLS.ClientAuth is %v: it has to be RequireAndVerifyClientCert", tlsAuth(c.TLS))
-	bad(c.DialTimeout < 0 || c.RedialAfter < 0 || c.MaxRedialAfter < c.RedialAfter, "DialTimeout %v, RedialAfter %v, MaxRedialAfter %v: want positive times, the last not below the one before", c.DialTimeout, c.RedialAfter, c.MaxRedialAfter)
+	bad(c.TLS != nil && c.TLS.ClientAuth != tls.RequireAndVerifyClientCert, "TLS.ClientAuth is %v: must be RequireAndVerifyClientCert", tlsAuth(c.TLS))
+	bad(c.DialTimeout < 0 || c.RedialAfter < 0 || c.MaxRedialAfter < c.RedialAfter, "DialTimeout (%v) and RedialAfter (%v) must not be negative, and MaxRedialAfter (%v) must be at least RedialAfter", c.DialTimeout, c.RedialAfter, c.MaxRedialAfter)
 	bad(c.MaxHandshakes < 1, "MaxHandshakes is %d: want a positive number", c.MaxHandshakes)
 	return errors.Join(errs...)
 }

@@ -12,23 +12,23 @@ import (
 const (
 	helloMagic = "dVm\x01"
 	helloLen   = 40
-	// maxReason bounds the text of a refusal.
+	// maxReason is the maximum length of the reason in a refusal.
 	maxReason = 256
 )
 
-// Errors of a handshake.
+// Handshake errors.
 var (
-	// errBadHello: whoever answers speaks another protocol, or another version.
-	errBadHello = errors.New("mesh: not a hello")
-	// errWrongCluster: a member of another cluster.
-	errWrongCluster = errors.New("mesh: member of another cluster")
-	// errWrongMember: the address is that of another member.
-	errWrongMember = errors.New("mesh: another member answers at this address")
-	// errRefused: the other end says no, and why.
-	errRefused = errors.New("mesh: refused")
+	// errBadHello means that the remote end uses another protocol or version.
+	errBadHello = errors.New("mesh: invalid hello")
+	// errWrongCluster means that the remote end belongs to another cluster.
+	errWrongCluster = errors.New("mesh: cluster ID mismatch")
+	// errWrongMember means that one end is not the member that the other end expects.
+	errWrongMember = errors.New("mesh: member ID mismatch")
+	// errRefused means that the remote end answered with a refusal.
+	errRefused = errors.New("mesh: peer refused the handshake")
 )
 
-// hello is what one end says of itself.
+// A hello is the handshake message in which each end identifies itself.
 type hello struct {
 	cluster     uint64
 	from, to    fabric.MemberID
@@ -44,7 +44,7 @@ func (h *hello) append(dst []byte) []byte {
 	return le.AppendUint64(dst, h.incarnation)
 }
 
-// appendRefusal appends what is said instead of a hello.
+// appendRefusal appends a refusal, which is sent in place of a hello.
 func appendRefusal(dst []byte, why error) []byte {
 	text := why.Error()
 	text = text[:min(len(text), maxReason)]
@@ -59,7 +59,7 @@ func readHello(r io.Reader) (h hello, err error) {
 		return h, err
 	}
 	if string(b[:4]) != helloMagic {
-		return h, fmt.Errorf("%w: it begins with %x", errBadHello, b[:4])
+		return h, fmt.Errorf("%w: unknown magic %x", errBadHello, b[:4])
 	}
 	if n := le.Uint32(b[4:]); n != 0 {
 		why := make([]byte, min(n, maxReason))
@@ -74,13 +74,14 @@ func readHello(r io.Reader) (h hello, err error) {
 	return hello{le.Uint64(b[8:]), fabric.MemberID(le.Uint64(b[16:])), fabric.MemberID(le.Uint64(b[24:])), le.Uint64(b[32:])}, nil
 }
 
-// check is nil if h may come from that member, 0: whoever.
+// check returns an error unless h belongs to the cluster, is addressed to self, and was sent by the
+// member from. If from is 0, any other member is accepted.
 func (h *hello) check(cluster uint64, self, from fabric.MemberID) error {
 	switch {
 	case h.cluster != cluster:
-		return fmt.Errorf("%w: %x, this one is of %x", errWrongCluster, h.cluster, cluster)
+		return fmt.Errorf("%w: remote has %x, local has %x", errWrongCluster, h.cluster, cluster)
 	case h.to != self:
-		return fmt.Errorf("%w: %v, not %v", errWrongMember, self, h.to)
+		return fmt.Errorf("%w: this is member %v, but the dialer expected %v", errWrongMember, self, h.to)
 	case from != 0 && h.from != from, h.from == 0, h.from == self:
 		return fmt.Errorf("%w: %v", errWrongMember, h.from)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/raftdv/dv/fabric/stream"
 )
 
-// Port is a stream port that dials and is dialled. All methods may be called
-// concurrently; Close not from a handler.
+// Port is a [stream.Port] that manages its own connections. Its methods are safe for concurrent
+// use, but Close must not be called from the handler.
 type Port struct {
 	*stream.Port
 	cfg        Config
@@ -23,20 +23,21 @@ type Port struct {
 	ctx        context.Context
 	cancel     context.CancelFunc
 	wg         sync.WaitGroup
-	handshakes chan struct{} // holds one for each connection that has not said hello
+	handshakes chan struct{} // semaphore that limits concurrent incoming handshakes
 
 	mu    sync.Mutex // guards peers
 	peers map[fabric.MemberID]*dialer
 }
 
-// dialer is a peer that one goroutine dials.
+// A dialer identifies the goroutine that dials one peer.
 type dialer struct {
 	addr   string
 	cancel context.CancelFunc
 }
 
-// New opens a port. The error lists all faults of the configuration, or says why
-// the address cannot be bound.
+// New starts listening and dialing, and returns a port that reports to h. It does not wait for
+// connections; [fabric.Handler.Link] reports them. New fails if cfg is invalid or the address
+// cannot be bound.
 func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -46,7 +47,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if l == nil {
 		var err error
 		if l, err = net.Listen("tcp", cfg.Listen); err != nil {
-			return nil, fmt.Errorf("mesh: %w: choose another address, or end whoever has it", err)
+			return nil, fmt.Errorf("mesh: %w: choose another address or stop the process that uses it", err)
 		}
 	}
 	s, err := stream.New(cfg.Stream, h)
@@ -61,11 +62,11 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	return p, nil
 }
 
-// Addr is the address that the port listens at.
+// Addr returns the address that the port listens on.
 func (p *Port) Addr() net.Addr { return p.listener.Addr() }
 
-// SetPeers replaces the addresses of the other members. Connections to those that
-// stay where they are stay.
+// SetPeers replaces the set of peers and their addresses. Connections to peers whose address is
+// unchanged stay open.
 func (p *Port) SetPeers(peers map[fabric.MemberID]string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -105,8 +106,8 @@ func (p *Port) accept() {
 			if p.ctx.Err() != nil {
 				return
 			}
-			p.cfg.Logger.Warn("a connection could not be accepted", "error", err)
-			select { // no descriptors, mostly
+			p.cfg.Logger.Warn("failed to accept a connection", "error", err)
+			select { // The usual cause is a lack of file descriptors, so wait before retrying.
 			case <-time.After(p.cfg.RedialAfter):
 			case <-p.ctx.Done():
 				return
@@ -126,7 +127,8 @@ func (p *Port) accept() {
 	}
 }
 
-// boundHandshake closes a connection when the port is, or when saying hello takes too long.
+// boundHandshake limits the handshake on conn to DialTimeout and closes conn if ctx is canceled.
+// Calling release removes both limits.
 func (p *Port) boundHandshake(ctx context.Context, conn net.Conn) (release func()) {
 	conn.SetDeadline(time.Now().Add(p.cfg.DialTimeout))
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
@@ -136,8 +138,8 @@ func (p *Port) boundHandshake(ctx context.Context, conn net.Conn) (release func(
 	}
 }
 
-// serve says hello to somebody that dialled, who will be sent what this member
-// sends.
+// serve performs the handshake on an accepted connection and attaches it as the sending connection
+// for the peer that dialed.
 func (p *Port) serve(raw net.Conn) {
 	release := p.boundHandshake(p.ctx, raw)
 	conn := raw
@@ -147,7 +149,7 @@ func (p *Port) serve(raw net.Conn) {
 	h, err := readHello(conn)
 	if err == nil {
 		if err = h.check(p.cfg.Cluster, p.cfg.Self, 0); err == nil && !p.known(h.from) {
-			err = fmt.Errorf("%w: %v is no peer of %v: add it to the Peers", fabric.ErrUnknownPeer, h.from, p.cfg.Self)
+			err = fmt.Errorf("%w: %v is not a peer of %v: add it to Config.Peers", fabric.ErrUnknownPeer, h.from, p.cfg.Self)
 		}
 		if err == nil {
 			err = p.verify(h.from, conn)
@@ -168,7 +170,7 @@ func (p *Port) serve(raw net.Conn) {
 	if err != nil {
 		conn.Close()
 		if p.ctx.Err() == nil {
-			p.cfg.Logger.Warn("a connection was refused", "from", raw.RemoteAddr(), "member", h.from, "error", err)
+			p.cfg.Logger.Warn("refused a connection", "from", raw.RemoteAddr(), "member", h.from, "error", err)
 		}
 	}
 }
@@ -192,12 +194,12 @@ func (p *Port) verify(id fabric.MemberID, conn net.Conn) error {
 	return p.cfg.Verify(id, c.ConnectionState())
 }
 
-// minStableDuration is how long a connection has to last to count as a success. One that the
-// peer refuses after the hello, as that of an older incarnation, ends at once.
+// minStableDuration is how long a connection must last to reset the redial backoff. A peer can
+// close a connection right after a successful handshake, for example if the incarnation is stale.
 const minStableDuration = time.Second
 
-// redialDelay is the pause before a peer is dialled again, after the one before (0: there
-// was none) and a connection that lasted so long.
+// redialDelay returns the delay before the next dial, given the previous delay (0 if there was
+// none) and how long the last connection lasted.
 func (c *Config) redialDelay(pause, lasted time.Duration) time.Duration {
 	if pause == 0 || lasted >= minStableDuration {
 		return c.RedialAfter
@@ -205,7 +207,7 @@ func (c *Config) redialDelay(pause, lasted time.Duration) time.Duration {
 	return min(2*pause, c.MaxRedialAfter)
 }
 
-// dialLoop keeps a connection to a peer, on which that sends.
+// dialLoop maintains the receiving connection from a peer until ctx is canceled.
 func (p *Port) dialLoop(ctx context.Context, id fabric.MemberID, addr string) {
 	pause, lastLogged := time.Duration(0), ""
 	for {
@@ -223,7 +225,7 @@ func (p *Port) dialLoop(ctx context.Context, id fabric.MemberID, addr string) {
 			}
 		} else if text := err.Error(); text != lastLogged && ctx.Err() == nil {
 			lastLogged = text
-			p.cfg.Logger.Warn("a peer cannot be reached; it is tried again and again", "member", id, "address", addr, "error", err)
+			p.cfg.Logger.Warn("failed to connect to peer; retrying", "member", id, "address", addr, "error", err)
 		}
 		pause = p.cfg.redialDelay(pause, lasted)
 		select {
@@ -275,7 +277,7 @@ func (p *Port) dial(ctx context.Context, id fabric.MemberID, addr string) (<-cha
 	return done, nil
 }
 
-// Close implements fabric.Port. Peers are told.
+// Close implements [fabric.Port]. It also closes the listener and stops dialing.
 func (p *Port) Close() error {
 	p.mu.Lock()
 	p.cancel()
@@ -283,7 +285,7 @@ func (p *Port) Close() error {
 	err := errors.Join(p.listener.Close(), p.Port.Close())
 	p.wg.Wait()
 	if errors.Is(err, net.ErrClosed) {
-		err = nil // closed before
+		err = nil // Close was called before.
 	}
 	return err
 }

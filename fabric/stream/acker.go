@@ -9,24 +9,24 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// acker writes the acks of one connection.
+// An acker writes the acks and keep-alive echoes of one receiving connection.
 type acker struct {
 	c          *recvConn
 	timer      *time.Timer
-	writeStart atomic.Int64 // when the write that runs began; 0: none runs
+	writeStart atomic.Int64 // when the write in progress began, or 0
 
 	mu         sync.Mutex // guards the fields below
-	ready      ack        // what may be acked
-	sent       ack        // what was acked
+	ready      ack        // newest state that may be acknowledged
+	sent       ack        // state in the last ack
 	threshold  [fabric.Lanes]lanePreface
-	armed      bool   // the timer fires within AckDelay
+	armed      bool   // the timer will fire within AckDelay
 	last       int64  // when the last write began
-	due        bool   // an ack is to be written
-	echoNumber uint64 // of the keep-alive to be sent back; 0: none
-	writing    bool   // somebody writes, and goes on until nothing is due
+	due        bool   // an ack needs to be written
+	echoNumber uint64 // number of the keep-alive to echo, or 0
+	writing    bool   // a goroutine is writing and continues while due is set
 	failed     bool
 
-	frame fabric.Header // the writer's, like what follows
+	frame fabric.Header // frame, body and out belong to the goroutine that set writing.
 	body  []byte
 	out   []byte
 }
@@ -37,7 +37,8 @@ func (a *acker) init(c *recvConn) {
 	a.frame.Has = c.session.requiredSections()
 }
 
-// open learns the sender's bounds: it must not wait for acks in vain.
+// open derives the thresholds for immediate acks from the sender's limits, so that the sender never
+// has to wait for a delayed ack.
 func (a *acker) open(o *preface) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -47,8 +48,8 @@ func (a *acker) open(o *preface) {
 	}
 }
 
-// update takes what may be acked from now on. It is acked at once if the sender
-// may be about to run out of window, else after AckDelay.
+// update records the state to acknowledge. It writes an ack immediately if the sender may be close
+// to its limits, and otherwise after AckDelay.
 func (a *acker) update(ready *ack) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -70,7 +71,7 @@ func (a *acker) update(ready *ack) {
 	}
 }
 
-// echo sends a keep-alive back.
+// echo sends a keep-alive back to the sender.
 func (a *acker) echo(number uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -78,8 +79,8 @@ func (a *acker) echo(number uint64) {
 	a.write()
 }
 
-// write sends acks until none is due; if somebody else does, it leaves it to
-// them. mu is held, but not while it writes.
+// write writes acks until none is due, or leaves that to a goroutine that is already writing. a.mu
+// must be held, and is released during each write.
 func (a *acker) write() {
 	a.due = true
 	if a.writing {
@@ -102,7 +103,7 @@ func (a *acker) write() {
 	a.writing = false
 }
 
-// encode puts together what is due. mu is held.
+// encode encodes the pending ack and keep-alive echo into a.out. a.mu must be held.
 func (a *acker) encode() {
 	a.due, a.sent, a.last = false, a.ready, a.c.p.now()
 	a.frame.Kind = fabric.KindAck
@@ -116,8 +117,8 @@ func (a *acker) encode() {
 	}
 }
 
-// ackLoop writes the acks that have waited long enough, and something now and
-// then while the reader is in the handler.
+// ackLoop writes delayed acks. It also writes periodic acks while the reader is blocked in the
+// handler.
 func (c *recvConn) ackLoop() {
 	defer close(c.ackDone)
 	defer c.acks.timer.Stop()
@@ -140,13 +141,12 @@ func (a *acker) onTimer() {
 	}
 }
 
-// keepAliveDue reports whether it is time for a sign of life: the sender gives up after
-// IdleTimeout. While the reader reads, each keep-alive that it sends back is one.
-// mu is held.
+// keepAliveDue reports whether an ack must be written to keep the sender from reaching IdleTimeout.
+// That happens only when the reader is not echoing keep-alives. a.mu must be held.
 func (a *acker) keepAliveDue(now int64) bool { return now-a.last > int64(a.c.p.cfg.IdleTimeout)/2 }
 
-// tick has a sign of life written if the reader, which sends keep-alives back,
-// is in the handler.
+// tick triggers an ack if the connection has been silent for too long, which happens when the
+// reader is blocked in the handler.
 func (a *acker) tick(now int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -10,56 +10,60 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Queue bounds one lane of one destination.
+// Queue holds the send limits of one lane for one peer.
 type Queue struct {
-	// Bytes bounds the frames that were accepted and are not resolved: patch,
-	// body and 80 bytes for each. A frame that is larger than this is accepted
-	// while the lane is empty. Default 1 MiB control, 64 MiB append, 8 MiB bulk.
+	// Bytes limits the total size of the frames that are accepted but not yet resolved. Each frame
+	// counts as its patch and body plus 80 bytes. An empty lane accepts a frame even if it exceeds
+	// the limit. The defaults are 1 MiB for the control lane, 64 MiB for the append lane and 8 MiB
+	// for the bulk lane.
 	Bytes int
-	// Frames bounds their number. Default 4096.
+	// Frames limits the number of frames that are accepted but not yet resolved. The default is
+	// 4096.
 	Frames int
-	// Window bounds the bytes that are on the wire and not acked; what is
-	// beyond waits where more urgent lanes can overtake it. The append and bulk
-	// lanes of a slow link use less: see package documentation. Default 512 KiB
-	// control, 4 MiB append, 1 MiB bulk; never more than half of Bytes.
+	// Window limits the bytes that are written to the connection but not yet acknowledged. Further
+	// frames stay in the queue, where more urgent lanes can overtake them. On a slow link, the
+	// append and bulk lanes use a smaller window, as the package documentation explains. The
+	// defaults are 512 KiB for the control lane and 4 MiB for the other lanes. Window is capped at
+	// half of Bytes.
 	Window int
 }
 
-// Config of a port. The zero value of each field but Self and Incarnation
-// stands for its default.
+// Config configures a [Port]. Self and Incarnation are required. Any other field that is zero takes
+// the default stated in its comment.
 type Config struct {
-	// Self is the member whose port this is.
+	// Self is the ID of the local member.
 	Self fabric.MemberID
-	// Incarnation of Self; rises with each start.
+	// Incarnation must be at least 1 and must increase each time the member restarts.
 	Incarnation uint64
-	// Queues by lane.
+	// Queues holds the send limits, indexed by lane.
 	Queues [fabric.Lanes]Queue
-	// MaxFrame bounds patch plus body, in bytes; the same at all members.
-	// Default 32 MiB.
+	// MaxFrame is the maximum size of a frame's patch plus body in bytes. It must be the same on
+	// all members. The default is 32 MiB.
 	MaxFrame int
-	// TicketTimeout bounds how long a ticket waits while the receiver takes in nothing
-	// of its lane. Default 5s.
+	// TicketTimeout is how long a connection may go without acknowledged progress before its frames
+	// are reported as lost. The default is 5s.
 	TicketTimeout time.Duration
-	// KeepAlive is the longest silence of a connection that has nothing to
-	// say. Default 200ms.
+	// KeepAlive is the interval between keep-alives. The default is 200ms.
 	KeepAlive time.Duration
-	// IdleTimeout is the silence after which a connection is closed. Default 5s.
+	// IdleTimeout is how long a connection may be silent before the port closes it. The default is
+	// 5s.
 	IdleTimeout time.Duration
-	// RowInterval is how long a row may wait for destinations that are not
-	// prompt. Default 10ms.
+	// RowInterval is how long Publish may delay a row for peers that are not in its prompt list.
+	// The default is 10ms.
 	RowInterval time.Duration
-	// AckDelay is how long an ack may wait for more to be acked. Default 20ms.
+	// AckDelay is how long the receiver may delay an ack so that it covers more frames. The default
+	// is 20ms.
 	AckDelay time.Duration
-	// Encrypted is what Capabilities reports: all connections are encrypted and
-	// authenticated. Default false.
+	// Encrypted declares that the caller attaches only encrypted and authenticated connections. The
+	// port reports the value in its capabilities and does not encrypt anything itself.
 	Encrypted bool
-	// Detached, if not nil, is told why a connection came to its end. It is
-	// called without locks, before the channel that Attach returned is closed,
-	// and must not call Close.
+	// Detached, if not nil, is called with a [*ConnError] when a connection has closed. It is
+	// called without locks held, before the done channel from AttachSend or AttachReceive is
+	// closed. It must not call Close.
 	Detached func(peer fabric.MemberID, d Direction, why error)
 }
 
-// The defaults, and what cannot be configured.
+// Default values for Config, and fixed limits.
 const (
 	defaultControlBytes  = 1 << 20
 	defaultAppendBytes   = 64 << 20
@@ -75,38 +79,37 @@ const (
 	defaultRowInterval   = 10 * time.Millisecond
 	defaultAckDelay      = 20 * time.Millisecond
 
-	// frameOverhead is what a frame counts against Queue.Bytes besides patch and
-	// body: its header.
+	// frameOverhead is the allowance for a frame's header that counts against Queue.Bytes.
 	frameOverhead = 80
-	// fragmentLen bounds the body of a frame on the wire, and largePiece what a peer may
-	// send: what is taken in is acked piece by piece, so that a slow link shows that it
-	// moves. With its header a piece fits into one record of TLS.
+	// fragmentLen is the largest body that this port sends in one wire frame, and maxFragmentLen is
+	// the largest that it accepts. Larger bodies are fragmented and acknowledged fragment by
+	// fragment, so that the sender sees progress on a slow link. A fragment and its header fit in
+	// one TLS record.
 	fragmentLen    = 16000
 	maxFragmentLen = 64 << 10
-	// chunkLen is the unit of queueing and of writing: one piece fits.
+	// chunkLen is the size of the buffers in which frames are queued and written. It exceeds the
+	// largest fragment.
 	chunkLen = 72 << 10
-	// mergeLen bounds what is copied together into one write.
+	// mergeLen is the largest write that is assembled by copying several chunks.
 	mergeLen = 64 << 10
-	// readLen is a reader's buffer: any frame on the wire fits.
+	// readLen is the size of the read buffer, which holds any valid wire frame.
 	readLen = 128 << 10
-	// deliverBatch bounds the frames of one Deliver.
+	// deliverBatch is the maximum number of frames in one call to Handler.Deliver.
 	deliverBatch = 256
-	// resolveBatch bounds the resolutions of one Resolve.
+	// resolveBatch is the maximum number of tickets per lane in one call to Handler.Resolve.
 	resolveBatch = 512
-	// ackEvery bounds the bytes of a lane that are taken in without an ack.
+	// ackEvery is the number of unacknowledged bytes in a lane that triggers an immediate ack.
 	ackEvery = 64 << 10
-	// rowWindow bounds the rows on the wire to one destination, rowAckEvery
-	// is how many the receiver acks at once.
+	// rowWindow is the maximum number of unacknowledged rows on a connection. rowAckEvery is the
+	// number of rows that triggers an immediate ack.
 	rowWindow   = 16
 	rowAckEvery = 4
-	// maxRetainedReassembly bounds the memory that a lane keeps for the next fragmented
-	// frame.
+	// maxRetainedReassembly is the largest reassembly buffer that a lane keeps for reuse.
 	maxRetainedReassembly = 1 << 20
-	// ticksPerTimeout is how often within the shortest timeout the port looks
-	// for what is late.
+	// ticksPerTimeout is the minimum number of timeout checks within the shortest timeout.
 	ticksPerTimeout = 8
-	// expiryMarginDivisor: frames that have not left when nothing has moved for TicketTimeout less
-	// this part of it are given up, so that what leaves has that time for its way.
+	// Unsent frames expire TicketTimeout/expiryMarginDivisor earlier than frames that were written.
+	// That leaves a frame written at the last moment some time to be acknowledged.
 	expiryMarginDivisor = 4
 	minTick             = time.Millisecond
 )
@@ -132,7 +135,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Validate lists all faults of c.
+// Validate returns an error that lists every invalid field of c, or nil if c is valid.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
@@ -141,13 +144,13 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf("stream: "+format, args...))
 		}
 	}
-	fault(c.Self == 0, "Self is 0: name this member")
-	fault(c.Incarnation == 0, "Incarnation is 0: count the starts of this member from 1")
+	fault(c.Self == 0, "Self must not be 0")
+	fault(c.Incarnation == 0, "Incarnation must be at least 1")
 	for l, q := range c.Queues {
-		fault(q.Bytes < 0 || q.Frames < 0 || q.Window < 0, "Queues[%v] is %+v: use positive bounds, or 0 for the default", fabric.Lane(l), q)
+		fault(q.Bytes < 0 || q.Frames < 0 || q.Window < 0, "Queues[%v] is %+v: limits must not be negative", fabric.Lane(l), q)
 	}
 	fault(c.MaxFrame <= fabric.MaxPatch || c.MaxFrame > fabric.MaxBody,
-		"MaxFrame is %d: use more than %d and at most %d bytes", c.MaxFrame, fabric.MaxPatch, fabric.MaxBody)
+		"MaxFrame is %d: must be more than %d and at most %d bytes", c.MaxFrame, fabric.MaxPatch, fabric.MaxBody)
 	for _, d := range []struct {
 		name string
 		got  time.Duration
@@ -158,32 +161,33 @@ func (c Config) Validate() error {
 		{"RowInterval", c.RowInterval},
 		{"AckDelay", c.AckDelay},
 	} {
-		fault(d.got < 0, "%s is %v: use a positive duration, or 0 for the default", d.name, d.got)
+		fault(d.got < 0, "%s is %v: must not be negative", d.name, d.got)
 	}
-	fault(c.IdleTimeout < 2*c.KeepAlive, "IdleTimeout is %v and KeepAlive %v: leave time for two keep-alives", c.IdleTimeout, c.KeepAlive)
-	fault(c.TicketTimeout < 2*c.AckDelay, "TicketTimeout is %v and AckDelay %v: leave time for acks", c.TicketTimeout, c.AckDelay)
+	fault(c.IdleTimeout < 2*c.KeepAlive, "IdleTimeout (%v) must be at least twice KeepAlive (%v)", c.IdleTimeout, c.KeepAlive)
+	fault(c.TicketTimeout < 2*c.AckDelay, "TicketTimeout (%v) must be at least twice AckDelay (%v)", c.TicketTimeout, c.AckDelay)
 	return errors.Join(errs...)
 }
 
-// tick is how often a port looks for what is late.
+// tick returns the interval between timeout checks.
 func (c *Config) tick() time.Duration {
 	return max(minTick, min(c.KeepAlive, c.TicketTimeout/ticksPerTimeout, c.IdleTimeout/ticksPerTimeout))
 }
 
-// Session is what the handshake of a connection has found out.
+// A Session describes a connection, as established by the caller's handshake.
 type Session struct {
-	// PeerIncarnation is that of the peer, as the handshake proved it.
+	// PeerIncarnation is the peer's incarnation, as authenticated by the handshake.
 	PeerIncarnation uint64
-	// Checksum: the connection has no integrity of its own; every frame carries
-	// a CRC-32C, one without is refused. The same at both ends.
+	// Checksum adds a CRC-32C to every outgoing frame and requires one on every incoming frame. Set
+	// it if the connection has no integrity protection such as TLS. Both ends must use the same
+	// value.
 	Checksum bool
-	// Socket is the socket under the connection. It is used to close it at
-	// once, and to keep the kernel from queueing much. Default: the connection
-	// itself if it is a *net.TCPConn or *net.UnixConn, else nothing.
+	// Socket is the socket underneath the connection, for example under TLS. The port uses it to
+	// close the connection without blocking and to limit the kernel's send queue. If Socket is nil
+	// and the connection is a [*net.TCPConn] or [*net.UnixConn], the connection itself is used.
 	Socket net.Conn
-	// Direct: what is written to the connection goes unchanged to Socket, so
-	// that small writes may go to the socket itself. Default: true if Socket
-	// was left out and found.
+	// Direct declares that the connection passes written bytes to Socket unchanged, which lets the
+	// port write small frames to Socket directly. If Socket is nil, the port sets Direct according
+	// to the type of the connection.
 	Direct bool
 }
 
@@ -199,17 +203,17 @@ func (s Session) withSocket(conn net.Conn) Session {
 	return s
 }
 
-// Direction names one of the two connections of a pair of members.
+// Direction distinguishes the two connections between a pair of members.
 type Direction uint8
 
 const (
-	// Sending: the peer dialled, our frames go out.
+	// Sending is the connection that the peer dialed. It carries frames to the peer.
 	Sending Direction = iota
-	// Receiving: we dialled, the peer's frames come in.
+	// Receiving is the connection that the local member dialed. It carries frames from the peer.
 	Receiving
 )
 
-// String is the direction's name in metrics and messages.
+// String returns "sending" or "receiving".
 func (d Direction) String() string {
 	if d == Sending {
 		return "sending"

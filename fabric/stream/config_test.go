@@ -27,9 +27,9 @@ func TestValidateReportsAllErrors(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]Config{
-		"leave time for two keep-alives": {Self: 1, Incarnation: 1, KeepAlive: time.Second, IdleTimeout: time.Second},
-		"leave time for acks":            {Self: 1, Incarnation: 1, AckDelay: time.Second, TicketTimeout: time.Second},
-		"at most":                        {Self: 1, Incarnation: 1, MaxFrame: fabric.MaxBody + 1},
+		"at least twice KeepAlive": {Self: 1, Incarnation: 1, KeepAlive: time.Second, IdleTimeout: time.Second},
+		"at least twice AckDelay":  {Self: 1, Incarnation: 1, AckDelay: time.Second, TicketTimeout: time.Second},
+		"at most":                  {Self: 1, Incarnation: 1, MaxFrame: fabric.MaxBody + 1},
 	} {
 		if err := c.Validate(); err == nil || !strings.Contains(err.Error(), name) || strings.Count(err.Error(), "stream:") != 1 {
 			t.Errorf("%v, want the one fault %q", err, name)

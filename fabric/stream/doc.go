@@ -1,58 +1,55 @@
-// Package stream is a fabric port over byte streams that somebody else dialled
-// and authenticated: TCP, TLS, unix sockets, anything that is a net.Conn. It
-// passes wherever the cluster's peer URLs pass, and is the port that always
-// works.
+// Package stream implements a [fabric.Port] over connections that the caller has dialed and
+// authenticated, such as TCP, TLS or Unix sockets. It works on any network that carries the
+// cluster's peer URLs, so it serves as the fallback for all other fabrics. Package mesh provides
+// dialing and listening for programs that have no connections of their own.
 //
 // # Connections
 //
-// The receiver dials, data flows to the dialler: between two members there are
-// two connections, one for each direction of data. On each of them frames,
-// rows and keep-alives flow from the member that was dialled, and acks flow
-// back. [Port.AttachSend] takes a connection that the peer dialled,
-// [Port.AttachReceive] one that was dialled to the peer. A newer connection
-// replaces the older one of the same direction.
+// Two members share two connections, one for each direction of data, and the receiver is the side
+// that dials. Frames, rows and keep-alives flow from the member that accepted the connection to the
+// member that dialed it, and acks flow back. Pass an accepted connection to [Port.AttachSend] and a
+// dialed connection to [Port.AttachReceive]. A new connection replaces the existing connection for
+// the same peer and direction.
 //
-// # What is on the wire
+// # Wire format
 //
-// Everything is a frame of package fabric. Towards the receiver:
+// Both directions carry frames in the format of package fabric. The details are specified in
+// docs/protocol.md. The sender writes:
 //
-//   - KindCredit opens a connection: the link's epoch, and for each lane the
-//     next link sequence, the window in bytes and the bound in frames. The
-//     receiver reports what lies between the last frame that it has and that
-//     sequence as a gap (F1).
-//   - frames of the caller; those with a body above 64 KiB in pieces, each with
-//     a fragment section, so that no lane holds up a more urgent one for long.
-//   - KindVoid in place of frames whose time was up before they left (F2).
-//   - KindRow, the newest row; at most rowWindow of them are on the wire.
-//   - KindKeepalive with a number that the receiver sends back.
+//   - A preface (KindCredit) as the first frame. It holds the link's epoch and each lane's next
+//     sequence number and limits. The receiver reports any frames missing before that sequence
+//     number as a gap (F1).
+//   - The caller's frames. Bodies larger than 16,000 bytes are fragmented, so that a large frame
+//     cannot delay a more urgent lane for long.
+//   - KindVoid in place of frames that expired before they were written (F2).
+//   - KindRow with the newest row. At most 16 rows may be unacknowledged.
+//   - KindKeepalive with a number that the receiver echoes.
 //
-// Towards the sender: KindAck (for each lane the next link sequence expected
-// and the bytes taken in, then the number of rows), KindKeepalive. Acks are
-// cumulative. One is sent when 64 KiB or a quarter of a lane's window was taken
-// in, and AckDelay after the first frame that was not acked yet.
+// The receiver writes keep-alive echoes and cumulative acks (KindAck). It acks immediately after 64
+// KiB or a quarter of a lane's window, and otherwise [Config.AckDelay] after the first
+// unacknowledged frame. A frame is acknowledged just before it is passed to the handler. From then
+// on, only Close or a crash can prevent its delivery.
 //
 // # Priorities
 //
-// Control goes first, then rows, then append and bulk in turns, and no write is
-// much longer than 64 KiB. What has left cannot be overtaken any more, so the
-// windows of append and bulk follow the link: they grow while keep-alives come
-// back as fast as on an idle link and shrink when these are late by 50 ms. Where
-// the socket is known the kernel is told not to queue much either.
+// Rows and the control lane are written first, and the append and bulk lanes take turns after them.
+// No write is much larger than 64 KiB. Because written data can no longer be overtaken, the windows
+// of the append and bulk lanes adapt to the link. They grow while keep-alives return about as fast
+// as on an idle link, and shrink when keep-alives are delayed by more than 50ms. If the underlying
+// socket is known, the port also limits the kernel's send queue.
 //
-// # Acks
+// # Concurrency
 //
-// A frame is acked when it is about to be handed to the handler: from there on
-// nothing but Close or the end of the process can keep it from the handler.
+// Each sending connection has a writer goroutine and an ack reader goroutine. The goroutine that
+// sets sendConn.writing owns the write side. That is normally the writer goroutine, but a caller of
+// Send may make one non-blocking write to an idle socket. The send queues belong to the connection.
+// When it closes, their frames are resolved as lost, and the next connection continues the sequence
+// numbers.
 //
-// # Who owns what
+// Each receiving connection has a reader goroutine, which owns the read buffer, and a goroutine for
+// delayed acks. Only the holder of peer.callLock may access peer.rx or call the handler for that
+// peer. One goroutine per port checks timeouts.
 //
-// A sendConn's writer goroutine owns the connection's write side while
-// sendConn.writing is set; a caller of Send may borrow that right for one
-// non-blocking write to an idle socket. Queues belong to the sendConn and die
-// with it: tickets in flight are then lost, sequences go on with the next one.
-// A recvConn's reader goroutine owns its buffer; what it knows of the peer's
-// link (peer.rx) belongs to whoever holds peer.callLock, and so may call the handler
-// about that peer. One goroutine for each port watches for what is late. Locks are
-// taken in the order Port.mu, peer.mu, sendConn.mu, Port.rowMu; none is held
-// during a call of the handler.
+// The lock order is Port.mu, peer.mu, sendConn.mu, rowStore.mu. None of these locks is held during
+// a handler call.
 package stream

@@ -7,42 +7,44 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Why a connection came to its end, besides what the connection itself says,
-// fabric.ErrTimeout (tickets), fabric.ErrClosed and what fabric's decoder finds.
-// Test with errors.Is.
+// Reasons why a connection is closed or refused. Use [errors.Is] to test for them. A [ConnError]
+// can also wrap an I/O error, [fabric.ErrTimeout], [fabric.ErrClosed] or a decoding error from
+// package fabric.
 var (
-	// ErrReplaced: a newer connection of the same direction was attached.
+	// ErrReplaced means that a newer connection for the same peer and direction was attached.
 	ErrReplaced = errors.New("replaced by a newer connection")
-	// ErrRestarted: a newer incarnation of the peer has connected.
+	// ErrRestarted means that a newer incarnation of the peer has connected.
 	ErrRestarted = errors.New("the peer has restarted")
-	// ErrStaleIncarnation: the connection is that of an older incarnation.
-	ErrStaleIncarnation = errors.New("connection of an older incarnation of the peer")
-	// ErrRemoved: RemovePeer was called.
+	// ErrStaleIncarnation means that the connection belongs to an older incarnation of the peer.
+	ErrStaleIncarnation = errors.New("connection belongs to an older incarnation of the peer")
+	// ErrRemoved means that [Port.RemovePeer] was called.
 	ErrRemoved = errors.New("the peer was removed")
-	// ErrIdleTimeout: nothing came within IdleTimeout.
-	ErrIdleTimeout = errors.New("silent for longer than the idle timeout")
-	// ErrPeerClosed: the peer closed the connection.
+	// ErrIdleTimeout means that nothing was received for [Config.IdleTimeout].
+	ErrIdleTimeout = errors.New("no data received within the idle timeout")
+	// ErrPeerClosed means that the peer closed the connection.
 	ErrPeerClosed = errors.New("the peer closed the connection")
 
-	// ErrProtocol is wrapped by what only a faulty or lying peer does.
-	ErrProtocol = errors.New("the peer broke the protocol")
-	// errInvalidAck: an ack for what was never sent, or one that falls.
-	errInvalidAck = fmt.Errorf("%w: ack of what was never sent", ErrProtocol)
-	// errSequence: a link sequence that falls.
-	errSequence = fmt.Errorf("%w: link sequence falls", ErrProtocol)
-	// errUnexpectedFrame: a kind of frame that has no place here.
-	errUnexpectedFrame = fmt.Errorf("%w: unexpected kind of frame", ErrProtocol)
-	// errBadPreface: a connection that does not start as it has to.
-	errBadPreface = fmt.Errorf("%w: bad opening", ErrProtocol)
-	// errBadFragment: pieces that do not make up a frame.
-	errBadFragment = fmt.Errorf("%w: pieces do not make up a frame", ErrProtocol)
-	// errNoChecksum: a frame without the checksum that the session asks for.
+	// ErrProtocol is wrapped by all errors that only a faulty or malicious peer can cause.
+	ErrProtocol = errors.New("peer violated the protocol")
+	// errInvalidAck means that an ack is malformed, covers unsent data, or contradicts an earlier
+	// ack.
+	errInvalidAck = fmt.Errorf("%w: invalid ack", ErrProtocol)
+	// errSequence means that a link sequence number decreased or overflowed.
+	errSequence = fmt.Errorf("%w: invalid link sequence number", ErrProtocol)
+	// errUnexpectedFrame means that a frame is not valid in this direction or has a body of the
+	// wrong size.
+	errUnexpectedFrame = fmt.Errorf("%w: unexpected frame", ErrProtocol)
+	// errBadPreface means that the connection preface is missing, repeated or invalid.
+	errBadPreface = fmt.Errorf("%w: invalid connection preface", ErrProtocol)
+	// errBadFragment means that fragments cannot be reassembled into a frame.
+	errBadFragment = fmt.Errorf("%w: invalid fragment", ErrProtocol)
+	// errNoChecksum means that a frame lacks the checksum that the session requires.
 	errNoChecksum = fmt.Errorf("%w: frame without a checksum", ErrProtocol)
-	// errForeignRow: a row that is not the peer's own.
-	errForeignRow = fmt.Errorf("%w: row of another member", ErrProtocol)
+	// errForeignRow means that a row belongs to another member or incarnation.
+	errForeignRow = fmt.Errorf("%w: row belongs to another member or incarnation", ErrProtocol)
 )
 
-// ConnError says why a connection came to its end.
+// A ConnError describes why a connection was closed.
 type ConnError struct {
 	Peer      fabric.MemberID
 	Direction Direction
@@ -50,13 +52,13 @@ type ConnError struct {
 }
 
 func (e *ConnError) Error() string {
-	return fmt.Sprintf("stream: %v connection of peer %s: %v", e.Direction, e.Peer, e.Err)
+	return fmt.Sprintf("stream: %v connection with peer %s: %v", e.Direction, e.Peer, e.Err)
 }
 
-// Unwrap gives the reason.
+// Unwrap returns the reason.
 func (e *ConnError) Unwrap() error { return e.Err }
 
-// malformed marks what fabric's decoder found as the peer's fault.
+// malformed wraps a decoding error in ErrProtocol.
 func malformed(err error) error { return fmt.Errorf("%w: %w", ErrProtocol, err) }
 
 func tooLarge[T int | uint64](n T) error {

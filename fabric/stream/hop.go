@@ -7,20 +7,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// preface is the body of the KindCredit frame that opens a connection.
-//
-// On the wire: epoch 8, then for each lane next 8, window 8, frames 8.
+// A preface is the body of the KindCredit frame that starts a connection. It is encoded as the
+// epoch followed by next, window and frames for each lane, each as a little-endian uint64.
 type preface struct {
-	// epoch numbers the links of one incarnation of the sender: sequences start
-	// at 1 when it rises.
+	// epoch numbers the links of one incarnation of the sender. When it increases, sequence numbers
+	// restart at 1.
 	epoch uint64
 	lane  [fabric.Lanes]lanePreface
 }
 
 type lanePreface struct {
-	next   uint64 // link sequence of the next frame
-	window uint64 // bytes that the sender leaves without an ack
-	frames uint64 // frames that it leaves without an ack
+	next   uint64 // sequence number of the next frame
+	window uint64 // maximum number of unacknowledged bytes
+	frames uint64 // maximum number of unacknowledged frames
 }
 
 const prefaceLen = 8 + fabric.Lanes*24
@@ -54,17 +53,16 @@ func parsePreface(b []byte) (o preface, ok bool) {
 	return o, o.epoch != 0
 }
 
-// ack is the body of a KindAck frame. All of it is cumulative.
-//
-// On the wire: for each lane next 8, bytes 8; rows 8.
+// An ack is the body of a KindAck frame. All values are cumulative. It is encoded as next and bytes
+// for each lane followed by rows, each as a little-endian uint64.
 type ack struct {
 	lane [fabric.Lanes]laneAck
-	rows uint64 // of this connection
+	rows uint64 // rows received on this connection
 }
 
 type laneAck struct {
-	next  uint64 // link sequence expected; 0 before the opening was read
-	bytes uint64 // of this connection, taken in
+	next  uint64 // next expected sequence number, or 0 before the preface
+	bytes uint64 // bytes received on this connection
 }
 
 const ackLen = fabric.Lanes*16 + 8
@@ -90,14 +88,14 @@ func parseAck(b []byte) (a ack, ok bool) {
 	return a, true
 }
 
-// ackBufferLen is the buffer for the ack direction: any header fits, and a body
-// of maxHopBody, which none of its frames exceeds.
+// maxAckBody is the largest frame body that a receiver may send back. ackBufferLen is the size of
+// the buffer for reading those frames, which holds the largest header plus maxAckBody.
 const (
 	ackBufferLen = 16 << 10
 	maxAckBody   = 256
 )
 
-// requiredSections is what every frame of a session has.
+// requiredSections returns the header sections that every frame of the session must have.
 func (s *Session) requiredSections() fabric.Sections {
 	if s.Checksum {
 		return fabric.HasCRC
@@ -105,7 +103,7 @@ func (s *Session) requiredSections() fabric.Sections {
 	return 0
 }
 
-// parse decodes one frame of a session.
+// parse decodes the first frame in b and checks that it has the required sections.
 func (s *Session) parse(b []byte, maxBody int, f *fabric.Frame) (rest []byte, err error) {
 	rest, err = fabric.ParseFrame(b, maxBody, f)
 	switch {

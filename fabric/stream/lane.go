@@ -8,14 +8,14 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// chunk is a run of whole wire frames of one lane.
+// A chunk is a buffer of complete wire frames that are written together.
 type chunk struct {
-	b           []byte // capacity chunkLen
-	off         int    // what was written or given up
+	b           []byte // has capacity chunkLen
+	off         int    // bytes at the start of b that were written or expired
 	next        *chunk
-	begun       uint64 // sequence after the last frame whose first byte is in here; 0: none
-	ended       uint64 // sequence after the last frame whose last byte is in here; 0: none
-	checksummed bool   // its frames have their checksums
+	begun       uint64 // 1 + sequence number of the last frame that starts in this chunk, or 0
+	ended       uint64 // 1 + sequence number of the last frame that ends in this chunk, or 0
+	checksummed bool   // the checksums of the frames have been computed
 }
 
 func (k *chunk) len() int { return len(k.b) - k.off }
@@ -29,36 +29,37 @@ func (k *chunk) free() {
 	chunkPool.Put(k)
 }
 
-// entry is a frame that was accepted and not acked.
+// An entry describes a frame that was accepted but not yet acknowledged.
 type entry struct {
 	ticket uint64
-	at     int64 // when it was accepted
-	weight int   // against Queue.Bytes; 0: it was given up and resolved
-	wire   int   // bytes on the wire
+	at     int64 // when the frame was accepted
+	weight int   // size counted against Queue.Bytes, or 0 if the frame expired
+	wire   int   // encoded size in bytes
 }
 
-// sendLane is one lane of one connection. sendConn.mu guards it.
+// A sendLane is the send queue of one lane on one connection. It is guarded by sendConn.mu.
 //
-// Invariant: acked ≤ taken ≤ begun ≤ next; entries holds acked to next-1;
-// the chunks hold the frames from begun on, and the rest of the one before it.
+// Its sequence numbers satisfy acked ≤ taken ≤ begun ≤ next, and entries describes the frames from
+// acked to next-1. The chunks hold the frames from begun onwards, preceded by any unwritten
+// fragments of the previous frame.
 type sendLane struct {
 	bound      Queue
-	window     int // bytes that may be on the wire now, at most bound.Window
+	window     int // current limit on unacknowledged bytes, at most bound.Window
 	head, tail *chunk
 	entries    port.Queue[entry]
-	weight     int // of entries
+	weight     int // sum of the weights in entries
 
-	first uint64 // sequence that this connection started with
-	next  uint64 // of the frame accepted next
-	begun uint64 // frames before it have their first byte on the wire
-	taken uint64 // frames before it are on the wire
-	acked uint64 // frames before it are acked
+	first uint64 // first sequence number on this connection
+	next  uint64 // sequence number for the next accepted frame
+	begun uint64 // all earlier frames are at least partly written
+	taken uint64 // all earlier frames are completely written
+	acked uint64 // all earlier frames are acknowledged
 
-	wire      uint64 // bytes on the wire so far
-	wireAcked uint64 // of these, taken in by the receiver
-	ackSeen   uint64 // sequence of the last ack
+	wire      uint64 // total bytes written
+	wireAcked uint64 // total bytes acknowledged
+	ackSeen   uint64 // sequence number in the last ack
 
-	voidFirst, voidCount uint64 // frames given up that the receiver does not know of
+	voidFirst, voidCount uint64 // range of expired frames not yet reported to the receiver
 }
 
 func (l *sendLane) start(next uint64, bound Queue) {
@@ -66,12 +67,12 @@ func (l *sendLane) start(next uint64, bound Queue) {
 	l.first, l.next, l.begun, l.taken, l.acked = next, next, next, next, next
 }
 
-// hasCredit reports whether there is credit (F3).
+// hasCredit reports whether the lane can accept a frame of the given weight (F3).
 func (l *sendLane) hasCredit(weight int) bool {
 	return l.entries.Len() < l.bound.Frames && (l.weight == 0 || l.weight+weight <= l.bound.Bytes)
 }
 
-// chunkFor returns a chunk that n bytes can be appended to.
+// chunkFor returns the last chunk, after adding a new chunk if n more bytes would not fit.
 func (l *sendLane) chunkFor(n int) *chunk {
 	k := l.tail
 	if k == nil || len(k.b)+n > chunkLen {
@@ -86,7 +87,8 @@ func (l *sendLane) chunkFor(n int) *chunk {
 	return k
 }
 
-// append encodes a frame; h has everything but the link sequence.
+// append sets the link sequence number in h and queues the encoded frame, fragmenting it if
+// necessary.
 func (l *sendLane) append(h *fabric.Header, patch, body []byte, e entry) {
 	h.Link = l.next
 	l.next++
@@ -128,7 +130,7 @@ func (l *sendLane) appendFragments(h *fabric.Header, patch, body []byte) (wire i
 
 func fragmentCount(body, size int) uint32 { return uint32((body + size - 1) / size) }
 
-// ready returns the chunk to be written next, if the window lets it go.
+// ready returns the next chunk to write, or nil if there is none or the window is full.
 func (l *sendLane) ready() *chunk {
 	if l.limited() {
 		return nil
@@ -136,12 +138,12 @@ func (l *sendLane) ready() *chunk {
 	return l.head
 }
 
-// limited reports whether something has to wait for the window.
+// limited reports whether the window prevents the next chunk from being written.
 func (l *sendLane) limited() bool {
 	return l.head != nil && l.wire > l.wireAcked && l.wire-l.wireAcked+uint64(l.head.len()) > uint64(l.window)
 }
 
-// take removes the chunk that ready returned.
+// take removes the chunk that ready returned and counts it as written.
 func (l *sendLane) take() *chunk {
 	k := l.head
 	if l.head = k.next; l.head == nil {
@@ -153,7 +155,7 @@ func (l *sendLane) take() *chunk {
 	return k
 }
 
-// takeVoid appends the frame that stands for those given up.
+// takeVoid appends a KindVoid frame that reports the expired frames to the receiver.
 func (l *sendLane) takeVoid(dst []byte, h *fabric.Header) []byte {
 	h.Link = l.voidFirst
 	before := len(dst)
@@ -165,7 +167,7 @@ func (l *sendLane) takeVoid(dst []byte, h *fabric.Header) []byte {
 	return dst
 }
 
-// overdue reports whether a frame that is on the wire was accepted before the given time.
+// overdue reports whether a written but unacknowledged frame was accepted before the given time.
 func (l *sendLane) overdue(before int64) bool {
 	for i := range int(l.begun - l.acked) {
 		if e := l.entries.At(i); e.weight > 0 {
@@ -175,11 +177,11 @@ func (l *sendLane) overdue(before int64) bool {
 	return false
 }
 
-// expire gives up the first frame that is not on the wire, if it was accepted
-// before the given time, and returns its entry.
+// expire drops the oldest unwritten frame if it was accepted before the given time, and returns its
+// entry.
 func (l *sendLane) expire(before int64) (e entry, ok bool) {
 	seq := max(l.begun, l.voidFirst+l.voidCount)
-	if seq >= l.next || l.begun != l.taken { // half a frame must be followed by its rest
+	if seq >= l.next || l.begun != l.taken { // A partly written frame must be completed first.
 		return entry{}, false
 	}
 	p := l.entries.At(int(seq - l.acked))
@@ -197,7 +199,7 @@ func (l *sendLane) expire(before int64) (e entry, ok bool) {
 	return e, true
 }
 
-// discard drops the first n bytes of the chunks.
+// discard drops the first n queued bytes.
 func (l *sendLane) discard(n int) {
 	for n > 0 {
 		k := l.head
@@ -214,8 +216,8 @@ func (l *sendLane) discard(n int) {
 	}
 }
 
-// release pops entries up to the sequence of an ack, at most limit of them, and
-// calls visit for each that was not given up.
+// release removes at most limit entries with sequence numbers below upTo, and calls visit for each
+// entry that has not expired.
 func (l *sendLane) release(upTo uint64, limit int, visit func(*entry)) {
 	for ; l.acked < upTo && limit > 0; limit-- {
 		if e := l.entries.At(0); e.weight > 0 {

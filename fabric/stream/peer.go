@@ -10,42 +10,42 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// peer is what a port keeps of one peer across connections.
+// A peer holds the state for one remote member that outlives individual connections.
 type peer struct {
 	p        *Port
 	id       fabric.MemberID
-	send     atomic.Pointer[sendConn] // written under mu
-	lastRead atomic.Int64             // when its transport loop was last heard; 0: never
+	send     atomic.Pointer[sendConn] // writers must hold mu
+	lastRead atomic.Int64             // when data last arrived on a receiving connection, or 0
 	stats    port.Counters
-	// withheld: the peer is not sent the row.
+	// withheld is set while WithholdRow suspends sending rows to the peer.
 	withheld atomic.Bool
 
-	// callLock is held (something is in it) by whoever calls Deliver, Gap, Row or Link
-	// about this peer.
+	// callLock is a semaphore that serializes the calls to Deliver, Gap, Row and Link for this
+	// peer. It is acquired by sending to the channel.
 	callLock chan struct{}
-	rx       rxState // of whoever holds callLock
-	// successor was added under the same id after this one was removed. Nobody gets its
-	// callLock before the last call about this one: that is not meant for it. Guarded by
-	// Port.mu.
+	rx       rxState // guarded by callLock
+	// successor is the peer that was added with the same ID after this peer was removed. The
+	// successor's callLock stays held until the last handler call for this peer has returned. The
+	// field is guarded by Port.mu.
 	successor *peer
 
 	mu          sync.Mutex // guards the fields below
 	removed     bool
-	incarnation uint64 // newest that was seen
+	incarnation uint64 // newest incarnation seen
 	recv        *recvConn
-	epoch       uint64               // of our link to this incarnation
-	next        [fabric.Lanes]uint64 // sequences, while no send connection is attached
+	epoch       uint64               // epoch of the outgoing link to that incarnation
+	next        [fabric.Lanes]uint64 // next sequence numbers while no sending connection is attached
 	sent        [fabric.Lanes]uint64 // frames accepted on earlier connections
-	events      []fabric.LinkState   // not told to the handler yet; at most two
-	notifying   bool                 // a goroutine tells them
+	events      []fabric.LinkState   // link events not yet reported, at most maxEvents
+	notifying   bool                 // notifyLoop is running
 }
 
-// rxState is what the receiver of a link knows of it.
+// rxState is the receiver's state of the link from a peer.
 type rxState struct {
 	incarnation uint64
 	epoch       uint64
 	expected    [fabric.Lanes]uint64
-	row         fabric.Row // without sections
+	row         fabric.Row // newest row delivered, without its sections
 }
 
 func newPeer(p *Port, id fabric.MemberID) *peer {
@@ -54,8 +54,7 @@ func newPeer(p *Port, id fabric.MemberID) *peer {
 	return q
 }
 
-// restartLink starts sequences anew: for another incarnation of the peer, or
-// another link to it.
+// restartLink starts a new epoch for the outgoing link, in which sequence numbers begin at 1.
 func (q *peer) restartLink() {
 	q.epoch = q.p.epochs.Add(1)
 	for l := range q.next {
@@ -63,8 +62,8 @@ func (q *peer) restartLink() {
 	}
 }
 
-// admit checks who has connected; a new incarnation ends all that the older one
-// had. mu is held.
+// admit checks the incarnation of a new connection. A newer incarnation closes the connections of
+// the previous incarnation. q.mu must be held.
 func (q *peer) admit(s *Session) error {
 	switch {
 	case q.p.closed.Load():
@@ -72,9 +71,9 @@ func (q *peer) admit(s *Session) error {
 	case q.removed:
 		return fabric.ErrUnknownPeer
 	case s.PeerIncarnation == 0:
-		return fmt.Errorf("%w: incarnation 0 of peer %s", ErrStaleIncarnation, q.id)
+		return fmt.Errorf("%w: peer %s has invalid incarnation 0", ErrStaleIncarnation, q.id)
 	case s.PeerIncarnation < q.incarnation:
-		return fmt.Errorf("%w: peer %s has incarnation %d, this is %d", ErrStaleIncarnation, q.id, q.incarnation, s.PeerIncarnation)
+		return fmt.Errorf("%w: peer %s is at incarnation %d, but the connection has %d", ErrStaleIncarnation, q.id, q.incarnation, s.PeerIncarnation)
 	case s.PeerIncarnation == q.incarnation:
 		return nil
 	}
@@ -90,7 +89,7 @@ func (q *peer) admit(s *Session) error {
 	return nil
 }
 
-// dropSend ends the send connection, if there is one. mu is held.
+// dropSend closes the sending connection, if there is one. q.mu must be held.
 func (q *peer) dropSend(why error) {
 	c := q.send.Load()
 	if c == nil {
@@ -104,7 +103,8 @@ func (q *peer) dropSend(why error) {
 	}
 }
 
-// saveSequences takes over where a retired connection has left off. mu is held.
+// saveSequences saves the sequence numbers of a closed connection for the next connection. q.mu
+// must be held.
 func (q *peer) saveSequences(c *sendConn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -114,7 +114,8 @@ func (q *peer) saveSequences(c *sendConn) {
 	}
 }
 
-// detachSend is called by a connection that has failed.
+// detachSend removes the failed connection c and reports the link as down, unless c has already
+// been replaced.
 func (q *peer) detachSend(c *sendConn) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -171,7 +172,7 @@ func (q *peer) detachReceive(c *recvConn) {
 	}
 }
 
-// close drops everything; for RemovePeer and Close.
+// close closes both connections permanently. It is called by RemovePeer and Close.
 func (q *peer) close(why error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -182,16 +183,15 @@ func (q *peer) close(why error) {
 		q.recv = nil
 	}
 	if !q.p.closed.Load() {
-		q.startNotifier() // also if there is nothing to tell: it finds out when q has left
+		q.startNotifier() // Start the notifier even without events, because it completes the removal.
 	}
 }
 
-// maxEvents is that the link went down, and that it is up again.
+// maxEvents is the maximum number of queued link events, which is one down event and one up event.
 const maxEvents = 2
 
-// notify queues a change of the link for the handler. What the handler has not
-// heard of is merged, so that the queue is bounded: it keeps that the link was
-// down in between. mu is held.
+// notify queues a link event for the handler. To bound the queue, it merges unreported events, but
+// the handler still learns that the link was down in between. q.mu must be held.
 func (q *peer) notify(s fabric.LinkState) {
 	switch n := len(q.events); {
 	case n > 0 && q.events[n-1].Up == s.Up:
@@ -205,7 +205,7 @@ func (q *peer) notify(s fabric.LinkState) {
 	q.startNotifier()
 }
 
-// startNotifier is called with mu held.
+// startNotifier starts notifyLoop unless it is running. q.mu must be held.
 func (q *peer) startNotifier() {
 	if !q.notifying {
 		q.notifying = true
@@ -213,8 +213,9 @@ func (q *peer) startNotifier() {
 	}
 }
 
-// notifyLoop calls Link for all that is queued. After that a peer that was removed has
-// left: its connections have ended, and those do not call the handler any more.
+// notifyLoop calls Handler.Link for each queued event. If the peer was removed, notifyLoop then
+// completes the removal, because the peer's closed connections make no further calls that need
+// callLock.
 func (q *peer) notifyLoop() {
 	for {
 		select {

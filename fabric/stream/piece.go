@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// onFragment takes a piece; the last one completes the frame, which is delivered
-// at once because its memory belongs to the lane.
+// onFragment adds a fragment to its lane's reassembly buffer. A completed frame is delivered
+// immediately, because the next fragment would overwrite the buffer.
 func (c *recvConn) onFragment(f *fabric.Frame) error {
 	m := &c.partial[f.Lane]
 	if !m.Active() && f.Fragment.Index == 0 {
@@ -19,11 +19,11 @@ func (c *recvConn) onFragment(f *fabric.Frame) error {
 		if err := c.skipTo(f.Lane, f.Link); err != nil {
 			return err
 		}
-		f = &c.frames[c.n] // skipTo may have moved it
+		f = &c.frames[c.n] // skipTo may have moved the frame
 	}
 	whole, err := m.Add(f, c.p.cfg.MaxFrame)
 	if err != nil {
-		return fmt.Errorf("%w in %v: %w", errBadFragment, f.Lane, err)
+		return fmt.Errorf("%w in the %v lane: %w", errBadFragment, f.Lane, err)
 	}
 	if whole {
 		lane, link := f.Lane, f.Link
@@ -38,14 +38,14 @@ func (c *recvConn) onFragment(f *fabric.Frame) error {
 	return nil
 }
 
-// checkFirstFragment bounds what a first piece promises.
+// checkFirstFragment validates the total size and fragment count that a first fragment declares.
 func (c *recvConn) checkFirstFragment(f *fabric.Frame) error {
 	g := &f.Fragment
 	if g.Total > uint64(c.p.cfg.MaxFrame) || len(f.Patch)+int(g.Total) > c.p.cfg.MaxFrame {
 		return tooLarge(g.Total)
 	}
 	if n := len(f.Body); n == 0 || g.Count < 2 || g.Count != fragmentCount(int(g.Total), n) || f.Link == math.MaxUint64 {
-		return fmt.Errorf("%w: %d pieces for %d bytes, frame %d", errBadFragment, g.Count, g.Total, f.Link)
+		return fmt.Errorf("%w: %d fragments declared for %d bytes of frame %d", errBadFragment, g.Count, g.Total, f.Link)
 	}
 	return nil
 }

@@ -13,10 +13,11 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// fabricName of the fabric.
+// fabricName is the name that Capabilities reports.
 const fabricName = "stream"
 
-// Port is a fabric.Port. All methods may be called concurrently.
+// Port is a [fabric.Port] that sends frames over connections attached by the caller. Its methods
+// are safe for concurrent use, but Close must not be called from the handler.
 type Port struct {
 	cfg    Config
 	h      fabric.Handler
@@ -28,13 +29,13 @@ type Port struct {
 	wg     sync.WaitGroup
 	stop   chan struct{} // closed by Close
 	closed atomic.Bool
-	// attached holds one: there is a new connection.
+	// attached wakes the watch goroutine when a connection is attached.
 	attached chan struct{}
 
-	peers atomic.Pointer[map[fabric.MemberID]*peer] // replaced under mu
+	peers atomic.Pointer[map[fabric.MemberID]*peer] // copy-on-write; writers must hold mu
 	mu    sync.Mutex
-	// leaving are peers that were removed, and not added again, while the handler may
-	// still be called about them; guarded by mu.
+	// leaving holds the removed peers for which handler calls may still occur and that have not
+	// been added again. It is guarded by mu.
 	leaving map[fabric.MemberID]*peer
 }
 
@@ -43,8 +44,7 @@ var (
 	_ fabric.StatsReporter = (*Port)(nil)
 )
 
-// New returns a port without peers. It fails on a configuration that is not
-// valid, with all its faults.
+// New returns a port that reports to h and has no peers yet. It fails only if cfg is invalid.
 func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -64,20 +64,22 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	return p, nil
 }
 
-// now is the port's time in ns, never 0.
+// now returns the monotonic time since the port was created, in nanoseconds. The result is never 0.
 func (p *Port) now() int64 { return int64(time.Since(p.start)) + 1 }
 
-// Now implements fabric.Port: the local clock, which is nobody else's.
+// Now implements [fabric.Port]. The time is logical because the host's clock is not assumed to be
+// synchronized.
 func (p *Port) Now() fabric.Time { return p.clock.Now() }
 
-// Capabilities implements fabric.Port. Frames are lost with their connection,
-// and when a queue does not drain within TicketTimeout.
+// Capabilities implements [fabric.Port]. The port is not lossless, because queued frames can expire
+// while their connection stays open.
 func (p *Port) Capabilities() fabric.Capabilities { return p.caps }
 
 func (p *Port) peer(id fabric.MemberID) *peer { return (*p.peers.Load())[id] }
 
-// AddPeer makes a peer known. Frames to it are refused with ErrLinkDown until
-// AttachSend. It does nothing for one that is known, and after Close.
+// AddPeer registers a peer. Send refuses frames for the peer with [fabric.ErrLinkDown] until
+// [Port.AttachSend] is called. AddPeer does nothing if the peer is already registered, if id is 0
+// or the local member, or if the port is closed.
 func (p *Port) AddPeer(id fabric.MemberID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -86,16 +88,16 @@ func (p *Port) AddPeer(id fabric.MemberID) {
 	}
 	q := newPeer(p, id)
 	if old := p.leaving[id]; old != nil {
-		q.callLock <- struct{}{} // until old has left
+		q.callLock <- struct{}{} // released by finishRemoval(old)
 		old.successor = q
 		delete(p.leaving, id)
 	}
 	p.updatePeers(func(peers map[fabric.MemberID]*peer) { peers[id] = q })
 }
 
-// RemovePeer closes the peer's connections and forgets it. Tickets in flight
-// are lost. It does not wait for handler calls that run; those about a peer that is
-// added again under this id do.
+// RemovePeer closes a peer's connections and unregisters it. Its unacknowledged frames are resolved
+// as lost. RemovePeer does not wait for running handler calls, but if the same ID is added again,
+// handler calls for the new peer begin only after those calls have returned.
 func (p *Port) RemovePeer(id fabric.MemberID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -108,8 +110,8 @@ func (p *Port) RemovePeer(id fabric.MemberID) {
 	q.close(ErrRemoved)
 }
 
-// finishRemoval is told that the handler will not be called any more about a peer that was
-// removed.
+// finishRemoval is called after the last handler call for a removed peer. It unblocks the peer's
+// successor, if there is one.
 func (p *Port) finishRemoval(q *peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -120,19 +122,20 @@ func (p *Port) finishRemoval(q *peer) {
 	delete(p.leaving, q.id)
 }
 
-// updatePeers replaces the map of peers; mu is held.
+// updatePeers applies f to a copy of the peer map and publishes the copy. p.mu must be held.
 func (p *Port) updatePeers(f func(map[fabric.MemberID]*peer)) {
 	peers := maps.Clone(*p.peers.Load())
 	f(peers)
 	p.peers.Store(&peers)
 }
 
-// AttachSend takes a connection that the peer has dialled, after the handshake:
-// frames go out on it, acks come back. buffered is what was read of the acks.
-// With an error the connection stays the caller's, otherwise the port closes
-// it; done is closed when it has come to its end, and its tickets are resolved.
+// AttachSend starts sending frames to a peer on conn, which the peer dialed and on which the caller
+// has completed its handshake. buffered holds any bytes that the caller has already read beyond the
+// handshake.
 //
-// Errors: fabric.ErrUnknownPeer, fabric.ErrClosed, ErrStaleIncarnation.
+// On success, the port owns conn, and closes done after the connection has closed and its tickets
+// are resolved. On failure, the caller must close conn. The error wraps [fabric.ErrUnknownPeer],
+// [fabric.ErrClosed] or [ErrStaleIncarnation].
 func (p *Port) AttachSend(id fabric.MemberID, s Session, conn net.Conn, buffered []byte) (done <-chan struct{}, err error) {
 	q := p.peer(id)
 	if q == nil {
@@ -146,9 +149,9 @@ func (p *Port) AttachSend(id fabric.MemberID, s Session, conn net.Conn, buffered
 	return c.done, nil
 }
 
-// AttachReceive takes a connection that was dialled to the peer, after the
-// handshake: the peer's frames come in on it, acks go out. buffered is what was
-// read of the frames; the rest as for AttachSend.
+// AttachReceive starts receiving frames from a peer on conn, which the local member dialed and on
+// which the caller has completed its handshake. The arguments, results and ownership of conn are as
+// for [Port.AttachSend].
 func (p *Port) AttachReceive(id fabric.MemberID, s Session, conn net.Conn, buffered []byte) (done <-chan struct{}, err error) {
 	q := p.peer(id)
 	if q == nil {
@@ -166,13 +169,13 @@ func (p *Port) unknown(id fabric.MemberID) error {
 	if p.closed.Load() {
 		return fabric.ErrClosed
 	}
-	return fmt.Errorf("%w %s: AddPeer comes first", fabric.ErrUnknownPeer, id)
+	return fmt.Errorf("%w %s: call AddPeer first", fabric.ErrUnknownPeer, id)
 }
 
-// LastKeepAlive is when anything last came from the peer's transport loop on
-// the connection that was dialled to it, over all its connections; zero if
-// never. An ack does not count. While a handler call about the peer runs,
-// nothing is read and the time stands still.
+// LastKeepAlive returns when a keep-alive or any other data last arrived from the peer on a
+// receiving connection, or the zero time if none has. Acks do not count, because they arrive on the
+// sending connection. The time does not advance while a handler call for the peer blocks the
+// reader.
 func (p *Port) LastKeepAlive(id fabric.MemberID) time.Time {
 	q := p.peer(id)
 	if q == nil {
@@ -185,7 +188,7 @@ func (p *Port) LastKeepAlive(id fabric.MemberID) time.Time {
 	return p.start.Add(time.Duration(heard - 1))
 }
 
-// RTT is the smoothed time that a keep-alive to the peer takes to come back; 0 if unknown.
+// RTT returns the smoothed round-trip time of keep-alives to the peer, or 0 if it is unknown.
 func (p *Port) RTT(id fabric.MemberID) time.Duration {
 	if q := p.peer(id); q != nil {
 		return q.stats.RTT.Load()
@@ -196,7 +199,7 @@ func (p *Port) RTT(id fabric.MemberID) time.Duration {
 // LastHeard implements [fabric.ContactReporter].
 func (p *Port) LastHeard(id fabric.MemberID) time.Time { return p.LastKeepAlive(id) }
 
-// LastAck implements [fabric.ContactReporter]: keep-alives that come back count, too.
+// LastAck implements [fabric.ContactReporter]. Keep-alive echoes count as acks.
 func (p *Port) LastAck(id fabric.MemberID) time.Time {
 	if q := p.peer(id); q != nil {
 		if c := q.send.Load(); c != nil {
@@ -206,16 +209,17 @@ func (p *Port) LastAck(id fabric.MemberID) time.Time {
 	return time.Time{}
 }
 
-// AckPendingSince implements [fabric.ContactReporter]: what a connection owes is the kernel's to know.
+// AckPendingSince implements [fabric.ContactReporter]. It always returns the zero time, because
+// only the kernel knows whether a transport-level acknowledgement is outstanding.
 func (p *Port) AckPendingSince(fabric.MemberID) time.Time { return time.Time{} }
 
 var _ fabric.ContactReporter = (*Port)(nil)
 
-// maxTouched is how many connections a Send flushes together at its end; further
-// ones are flushed frame by frame.
+// maxTouched is the number of connections that Send flushes once, at the end of the batch. Further
+// connections are flushed after each frame.
 const maxTouched = 16
 
-// sendCall is one call of Send.
+// sendCall holds the state of one call to Send.
 type sendCall struct {
 	now     int64
 	peers   map[fabric.MemberID]*peer
@@ -223,7 +227,7 @@ type sendCall struct {
 	n       int
 }
 
-// Send implements fabric.Port.
+// Send implements [fabric.Port].
 func (p *Port) Send(batch []fabric.Outgoing) error {
 	var r fabric.Refusals
 	r.Check(batch, &p.caps, p.closed.Load())
@@ -269,8 +273,8 @@ func (s *sendCall) send(to fabric.MemberID, o *fabric.Outgoing, patch []byte) er
 	return nil
 }
 
-// watch looks at all connections for what is late. When it ran late itself, the
-// process was stopped: that is nobody's fault, and timeouts start over.
+// watch periodically checks all connections for timeouts. If a check runs much too late, the local
+// process was stalled, so watch restarts the timeouts instead of blaming the peers.
 func (p *Port) watch() {
 	every := p.cfg.tick()
 	tick := time.NewTicker(every)
@@ -294,7 +298,7 @@ func (p *Port) watch() {
 		if connected {
 			continue
 		}
-		select { // nothing is late where nothing is
+		select { // Without connections there are no timeouts, so sleep until a connection is attached.
 		case <-p.attached:
 		case <-p.stop:
 			return
@@ -304,7 +308,7 @@ func (p *Port) watch() {
 	}
 }
 
-// wakeWatcher has watch look after a connection that is new.
+// wakeWatcher notifies the watch goroutine of a new connection.
 func (p *Port) wakeWatcher() {
 	select {
 	case p.attached <- struct{}{}:
@@ -312,7 +316,7 @@ func (p *Port) wakeWatcher() {
 	}
 }
 
-// tick reports whether the peer is connected.
+// tick checks the peer's connections for timeouts and reports whether the peer has any connection.
 func (q *peer) tick(now, since int64) (connected bool) {
 	if c := q.send.Load(); c != nil {
 		c.tick(now, since)
@@ -327,7 +331,7 @@ func (q *peer) tick(now, since int64) (connected bool) {
 	return connected || r != nil
 }
 
-// Close implements fabric.Port.
+// Close implements [fabric.Port].
 func (p *Port) Close() error {
 	p.mu.Lock()
 	first := !p.closed.Swap(true)

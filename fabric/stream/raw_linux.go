@@ -7,17 +7,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unsentBytes is what the kernel may queue before it has sent it: what waits
-// there cannot be overtaken by a more urgent lane.
+// unsentBytes limits the unsent data in the kernel's send queue, where a more urgent lane cannot
+// overtake it.
 const unsentBytes = 128 << 10
 
-// rawWriter writes to a socket without ever waiting.
+// A rawWriter makes non-blocking writes to a socket.
 type rawWriter struct {
 	rc   syscall.RawConn
 	b    []byte
 	n    int
 	err  error
-	call func(fd uintptr) // made once, so that writes allocate nothing
+	call func(fd uintptr) // preallocated so that write does not allocate
 }
 
 func newRawWriter(c net.Conn) *rawWriter {
@@ -31,16 +31,15 @@ func newRawWriter(c net.Conn) *rawWriter {
 	}
 	w := &rawWriter{rc: rc}
 	w.call = func(fd uintptr) {
-		// MSG_DONTWAIT: whatever the mode of the descriptor is, this does not
-		// block.
+		// MSG_DONTWAIT prevents blocking even if the descriptor is in blocking mode.
 		w.n, w.err = unix.SendmsgN(int(fd), w.b, nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
 	}
 	return w
 }
 
-// write returns how much the kernel took; nothing is no error. It goes through
-// Control, because deadlines that a wrapper has set for its own writes are none
-// for this one. Nobody else may write at the same time.
+// write returns the number of bytes that the kernel accepted, which is 0 without an error if the
+// socket buffer is full. It uses RawConn.Control so that write deadlines left by a wrapping
+// connection do not apply. The caller must prevent concurrent writes.
 func (w *rawWriter) write(b []byte) (int, error) {
 	w.b, w.n, w.err = b, 0, nil
 	err := w.rc.Control(w.call)
@@ -54,8 +53,8 @@ func (w *rawWriter) write(b []byte) (int, error) {
 	return max(w.n, 0), w.err
 }
 
-// limitSendQueue bounds what the kernel queues. It is an optimisation: where it fails,
-// the lanes' windows are the bound.
+// limitSendQueue sets TCP_NOTSENT_LOWAT to unsentBytes. It ignores errors, because the lane windows
+// also bound the queue.
 func limitSendQueue(c net.Conn) {
 	t, ok := c.(*net.TCPConn)
 	if !ok {

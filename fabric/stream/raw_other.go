@@ -7,7 +7,7 @@ import (
 	"net"
 )
 
-// rawWriter does not exist here: all writes are the writer goroutine's.
+// rawWriter is not supported on this platform, so the writer goroutine makes all writes.
 type rawWriter struct{}
 
 func newRawWriter(net.Conn) *rawWriter { return nil }

@@ -11,30 +11,30 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// recvConn is a connection on which a peer's frames come in.
+// A recvConn is a connection that carries frames from a peer.
 type recvConn struct {
 	p       *Port
 	q       *peer
 	conn    net.Conn
 	session Session
-	stop    chan struct{} // closed when the connection has come to its end
+	stop    chan struct{} // closed by shutdown
 	done    chan struct{}
 	ackDone chan struct{}
 
 	failed    atomic.Pointer[ConnError]
-	lastRead  atomic.Int64 // when anything last came
-	inHandler atomic.Bool  // the reader waits for the handler
+	lastRead  atomic.Int64 // start of the idle timeout
+	inHandler atomic.Bool  // the reader is processing frames or waiting for the handler
 
-	// The reader's.
+	// The following fields belong to the reader goroutine.
 	buf      []byte
 	r, w     int
-	frames   []fabric.Frame // deliverBatch
-	n        int            // frames to be delivered
+	frames   []fabric.Frame // deliverBatch elements
+	n        int            // number of frames that wait for delivery
 	opened   bool
-	row      fabric.Row // newest, to be handed over; Owner 0: none
-	echo     uint64     // number of a keep-alive to be sent back; 0: none
+	row      fabric.Row // newest undelivered row; Owner is 0 if there is none
+	echo     uint64     // number of the keep-alive to echo, or 0
 	partial  [fabric.Lanes]port.Reassembler
-	received ack // taken in, not all of it in acks.ready yet
+	received ack // received state, which may be ahead of acks.ready
 
 	acks acker
 }
@@ -51,7 +51,8 @@ func newRecvConn(q *peer, s Session, conn net.Conn, buffered []byte) *recvConn {
 	return c
 }
 
-// shutdown ends the connection, for the first reason given.
+// shutdown closes the connection and reports whether this was the first call. Only the first reason
+// is recorded.
 func (c *recvConn) shutdown(why error) bool {
 	if !c.failed.CompareAndSwap(nil, &ConnError{c.q.id, Receiving, why}) {
 		return false
@@ -61,14 +62,14 @@ func (c *recvConn) shutdown(why error) bool {
 	return true
 }
 
-// fail ends the connection for a reason that it found itself.
+// fail shuts the connection down and detaches it from the peer.
 func (c *recvConn) fail(why error) {
 	if c.shutdown(why) {
 		c.q.detachReceive(c)
 	}
 }
 
-// readLoop is the reader goroutine.
+// readLoop is the reader goroutine. It runs until the connection fails or is shut down.
 func (c *recvConn) readLoop() {
 	err := c.process(c.w > 0)
 	for err == nil {
@@ -94,8 +95,8 @@ func (c *recvConn) readLoop() {
 	close(c.done)
 }
 
-// process handles what is in the buffer, when it may call the handler about the
-// peer. An older connection may hold callLock, stuck in a call.
+// process parses the buffered frames and passes them to the handler. It first waits for callLock,
+// which a replaced connection may still hold in a blocked handler call.
 func (c *recvConn) process(hasData bool) error {
 	if !hasData {
 		return nil
@@ -105,7 +106,7 @@ func (c *recvConn) process(hasData bool) error {
 	c.q.lastRead.Store(now)
 	c.inHandler.Store(true)
 	defer func() {
-		c.lastRead.Store(c.p.now()) // time in the handler is not the peer's silence
+		c.lastRead.Store(c.p.now()) // Time spent in the handler does not count towards the idle timeout.
 		c.inHandler.Store(false)
 	}()
 	select {
@@ -115,7 +116,7 @@ func (c *recvConn) process(hasData bool) error {
 	}
 	defer func() { <-c.q.callLock }()
 	if why := c.failed.Load(); why != nil {
-		return why // the connection that replaced this one may have gone on
+		return why // A newer connection may already have advanced the receive state.
 	}
 	err := c.parse()
 	if err != nil {
@@ -130,13 +131,13 @@ func (c *recvConn) process(hasData bool) error {
 		c.p.h.Row(c.q.id, c.row)
 	}
 	c.row = fabric.Row{}
-	c.deliver() // what came before a fault was sent all the same
+	c.deliver() // Frames that preceded a protocol error are still valid.
 	c.w, c.r = copy(c.buf, c.buf[c.r:c.w]), 0
 	return err
 }
 
-// parse takes in all whole frames of the buffer. It leaves the last ones for
-// deliver.
+// parse processes all complete frames in the buffer. The caller must call deliver for the frames
+// that remain in c.frames.
 func (c *recvConn) parse() error {
 	for c.r < c.w {
 		f := &c.frames[c.n]
@@ -159,24 +160,25 @@ func (c *recvConn) parse() error {
 	return nil
 }
 
-// accept takes one frame. If it is to be delivered, c.n rises.
+// accept processes one wire frame of the given encoded size. It increments c.n if the frame is to
+// be delivered.
 func (c *recvConn) accept(f *fabric.Frame, size int) error {
 	if c.opened == (f.Kind == fabric.KindCredit) {
-		return fmt.Errorf("%w: kind %d, opened %v", errBadPreface, f.Kind, c.opened)
+		return fmt.Errorf("%w: got frame kind %d, preface already received: %v", errBadPreface, f.Kind, c.opened)
 	}
 	switch f.Kind {
 	case fabric.KindCredit:
 		return c.open(f.Body)
 	case fabric.KindKeepalive:
 		if len(f.Body) != 8 {
-			return fmt.Errorf("%w: keep-alive of %d bytes", errUnexpectedFrame, len(f.Body))
+			return fmt.Errorf("%w: keep-alive body has %d bytes, want 8", errUnexpectedFrame, len(f.Body))
 		}
 		c.echo = binary.LittleEndian.Uint64(f.Body)
 		return nil
 	case fabric.KindRow:
 		return c.onRow(f.Body)
 	case fabric.KindAck:
-		return fmt.Errorf("%w: ack among frames", errUnexpectedFrame)
+		return fmt.Errorf("%w: ack on the data direction of the connection", errUnexpectedFrame)
 	}
 	c.received.lane[f.Lane].bytes += uint64(size)
 	switch {
@@ -194,10 +196,11 @@ func (c *recvConn) accept(f *fabric.Frame, size int) error {
 	return nil
 }
 
-// advance takes a frame's sequence; what it skips is a gap.
+// advance checks the sequence number of an unfragmented frame, reports any skipped numbers as a
+// gap, and advances the expected number.
 func (c *recvConn) advance(lane fabric.Lane, link uint64) error {
 	if c.partial[lane].Active() {
-		return fmt.Errorf("%w: frame %d in %v between the pieces of another", errBadFragment, link, lane)
+		return fmt.Errorf("%w: frame %d in the %v lane interrupts a fragmented frame", errBadFragment, link, lane)
 	}
 	if link == math.MaxUint64 {
 		return fmt.Errorf("%w: %d", errSequence, link)
@@ -209,15 +212,15 @@ func (c *recvConn) advance(lane fabric.Lane, link uint64) error {
 	return nil
 }
 
-// skipTo reports the frames before link as missing. What is in front of the gap
-// is delivered first; the frame that the caller works on stays where it is.
+// skipTo reports the frames from the expected sequence number up to link, exclusive, as a gap. It
+// first delivers the frames that precede the gap. The frame being parsed remains at c.frames[c.n].
 func (c *recvConn) skipTo(lane fabric.Lane, link uint64) error {
 	expected := &c.q.rx.expected[lane]
 	if link == *expected {
 		return nil
 	}
 	if link < *expected {
-		return fmt.Errorf("%w: %d in %v, expected %d", errSequence, link, lane, *expected)
+		return fmt.Errorf("%w: got %d in the %v lane, want at least %d", errSequence, link, lane, *expected)
 	}
 	at := c.n
 	c.deliver()
@@ -230,23 +233,23 @@ func (c *recvConn) skipTo(lane fabric.Lane, link uint64) error {
 	return nil
 }
 
-// onVoid takes a frame that stands for lost ones.
+// onVoid processes a KindVoid frame, which replaces frames that the sender dropped.
 func (c *recvConn) onVoid(f *fabric.Frame) error {
 	if len(f.Body) != 8 {
-		return fmt.Errorf("%w: void with %d bytes", errUnexpectedFrame, len(f.Body))
+		return fmt.Errorf("%w: void frame body has %d bytes, want 8", errUnexpectedFrame, len(f.Body))
 	}
 	if c.partial[f.Lane].Active() {
-		return fmt.Errorf("%w: void in %v between them", errBadFragment, f.Lane)
+		return fmt.Errorf("%w: void frame in the %v lane interrupts a fragmented frame", errBadFragment, f.Lane)
 	}
 	count := binary.LittleEndian.Uint64(f.Body)
 	if count == 0 || count >= math.MaxUint64-f.Link || f.Link < c.q.rx.expected[f.Lane] {
-		return fmt.Errorf("%w: void of %d frames at %d in %v, expected %d", errSequence, count, f.Link, f.Lane, c.q.rx.expected[f.Lane])
+		return fmt.Errorf("%w: void frame covers %d frames from %d in the %v lane, next expected frame is %d", errSequence, count, f.Link, f.Lane, c.q.rx.expected[f.Lane])
 	}
 	return c.skipTo(f.Lane, f.Link+count)
 }
 
-// open takes the first frame of a connection. Links of an older incarnation or
-// epoch are over: the sender numbers from 1 again.
+// open processes the connection preface. A newer incarnation or epoch restarts the sequence numbers
+// at 1.
 func (c *recvConn) open(body []byte) error {
 	o, ok := parsePreface(body)
 	rx := &c.q.rx
@@ -257,7 +260,7 @@ func (c *recvConn) open(body []byte) error {
 	case c.session.PeerIncarnation < rx.incarnation:
 		return ErrStaleIncarnation
 	case !restarted && o.epoch < rx.epoch:
-		return fmt.Errorf("%w: epoch %d after %d", errBadPreface, o.epoch, rx.epoch)
+		return fmt.Errorf("%w: epoch %d is older than %d", errBadPreface, o.epoch, rx.epoch)
 	}
 	if restarted || o.epoch > rx.epoch {
 		rx.incarnation, rx.epoch = c.session.PeerIncarnation, o.epoch
@@ -275,15 +278,15 @@ func (c *recvConn) open(body []byte) error {
 	return nil
 }
 
-// onRow keeps a row if it is the newest; the handler gets it when the buffer
-// was gone through.
+// onRow validates a row and keeps it if it is the newest. process passes it to the handler after
+// parsing the whole buffer.
 func (c *recvConn) onRow(body []byte) error {
 	row, err := fabric.ParseRow(body)
 	switch {
 	case err != nil:
 		return malformed(err)
 	case row.Owner != c.q.id || row.Incarnation != c.session.PeerIncarnation:
-		return fmt.Errorf("%w: row of %s, incarnation %d", errForeignRow, row.Owner, row.Incarnation)
+		return fmt.Errorf("%w: owner %s, incarnation %d", errForeignRow, row.Owner, row.Incarnation)
 	}
 	c.received.rows++
 	c.q.stats.RowsReceived.Add(1)
@@ -297,8 +300,8 @@ func (c *recvConn) onRow(body []byte) error {
 	return nil
 }
 
-// deliver hands over the frames that were taken in, also when the connection
-// has come to its end: rx.expected has them.
+// deliver acknowledges the parsed frames and passes them to the handler. It must do so even if the
+// connection has closed, because rx.expected already counts them.
 func (c *recvConn) deliver() {
 	n := c.n
 	c.n = 0
@@ -318,7 +321,7 @@ func (c *recvConn) deliver() {
 	c.p.h.Deliver(c.q.id, c.frames[:n])
 }
 
-// updateAcks lets the acks say that all that was taken in is in memory (F2).
+// updateAcks allows the acker to acknowledge everything received so far (F2).
 func (c *recvConn) updateAcks() {
 	for l := range c.received.lane {
 		c.received.lane[l].next = c.q.rx.expected[l]
@@ -326,14 +329,15 @@ func (c *recvConn) updateAcks() {
 	c.acks.update(&c.received)
 }
 
-// tick looks for what is late.
+// tick closes the connection if it has been idle or an ack write has blocked for too long. Time
+// before since does not count.
 func (c *recvConn) tick(now, since int64) {
 	c.acks.tick(now)
-	// In this order: heard is set before the handler is left.
+	// Load inHandler first, because process updates lastRead before it clears inHandler.
 	if !c.inHandler.Load() && now-max(since, c.lastRead.Load()) > int64(c.p.cfg.IdleTimeout) {
 		c.fail(ErrIdleTimeout)
 	}
 	if began := c.acks.writeStart.Load(); began != 0 && now-max(since, began) > int64(c.p.cfg.TicketTimeout) {
-		c.fail(fmt.Errorf("%w: an ack cannot be written", fabric.ErrTimeout))
+		c.fail(fmt.Errorf("%w: writing an ack is blocked", fabric.ErrTimeout))
 	}
 }

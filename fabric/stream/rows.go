@@ -9,13 +9,13 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// rowStore holds the newest row of the port's member. Connections encode it
-// when they write, so that at most one version waits for a destination.
+// A rowStore holds the local member's newest row. Connections read the row only when they write it,
+// so at most one version is ever pending for a peer.
 type rowStore struct {
 	p     *Port
-	timer *time.Timer // the row interval is over
+	timer *time.Timer // fires at the end of the row interval
 
-	mu    sync.Mutex // guards the fields below; the last one in the order of locks
+	mu    sync.Mutex // guards the fields below; last in the lock order
 	row   port.OwnRow
 	armed bool
 }
@@ -32,7 +32,7 @@ func (s *rowStore) published() bool {
 	return s.row.Encoded != nil
 }
 
-// Publish implements fabric.Port.
+// Publish implements [fabric.Port].
 func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	if p.closed.Load() {
 		return fabric.ErrClosed
@@ -41,7 +41,7 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 		return err
 	}
 	now, peers := p.now(), *p.peers.Load()
-	for _, id := range prompt { // who waits most comes first
+	for _, id := range prompt { // The most urgent peer comes first.
 		peers[id].rowChanged(now, true)
 	}
 	for id, q := range peers {
@@ -52,7 +52,7 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	return nil
 }
 
-// WithholdRow implements fabric.RowWithholder.
+// WithholdRow implements [fabric.RowWithholder].
 func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 	q := (*p.peers.Load())[id]
 	if q == nil || !q.withheld.CompareAndSwap(!on, on) {
@@ -70,7 +70,7 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 
 var _ fabric.RowWithholder = (*Port)(nil)
 
-// put checks and keeps a row, and sees to it that the interval ends.
+// put validates and stores a row, and starts the row interval timer unless it is running.
 func (s *rowStore) put(row *fabric.Row) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,14 +84,14 @@ func (s *rowStore) put(row *fabric.Row) error {
 	return nil
 }
 
-// append encodes the newest row as a frame.
+// append appends the newest row to dst as a KindRow frame.
 func (s *rowStore) append(dst []byte, has fabric.Sections) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return fabric.AppendFrame(dst, &fabric.Header{Kind: fabric.KindRow, Has: has}, nil, s.row.Encoded)
 }
 
-// due is called when a row has waited for the row interval.
+// due sends the pending rows at the end of the row interval.
 func (s *rowStore) due() {
 	s.mu.Lock()
 	s.armed = false
@@ -109,7 +109,7 @@ func (s *rowStore) due() {
 
 func (s *rowStore) close() { s.timer.Stop() }
 
-// rowChanged notes that the peer, if there is one, has to get a newer row.
+// rowChanged schedules the new row for the peer, unless q is nil or rows are withheld from it.
 func (q *peer) rowChanged(now int64, prompt bool) {
 	if q == nil || q.withheld.Load() {
 		return
@@ -119,7 +119,7 @@ func (q *peer) rowChanged(now int64, prompt bool) {
 	}
 }
 
-// rowChanged notes that the destination has to get a newer row.
+// rowChanged schedules the new row on this connection, and flushes it if prompt is true.
 func (c *sendConn) rowChanged(now int64, prompt bool) {
 	c.mu.Lock()
 	if prompt {
@@ -133,7 +133,7 @@ func (c *sendConn) rowChanged(now int64, prompt bool) {
 	}
 }
 
-// cancelRow has a row that waits not sent.
+// cancelRow cancels sending the pending row.
 func (c *sendConn) cancelRow() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -149,7 +149,7 @@ func (c *sendConn) rowIsDue(now int64) {
 	c.flush(now)
 }
 
-// takeRow appends the newest row to what is written next. mu is held.
+// takeRow appends the newest row to k. c.mu must be held.
 func (c *sendConn) takeRow(k *chunk) {
 	k.b = c.p.rows.append(k.b, c.session.requiredSections())
 	c.row = rowSent

@@ -11,60 +11,60 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// A caller of Send writes to the socket itself when there is little to write,
-// and the peer has said something since the last write or that was a while ago:
-// in a pattern of requests and responses this saves a wake-up (a third of the
-// CPU time). In a stream of sends the writer goroutine makes larger writes.
+// Send writes to the socket inline if the write is at most inlineMax bytes and either the peer has
+// sent something since the last write or that write is at least inlineIdleTime old. In a
+// request-response exchange this saves a goroutine wake-up, which is a third of the CPU time. A
+// continuous stream of sends is left to the writer goroutine, which makes larger writes.
 const (
 	inlineIdleTime = 50 * time.Microsecond
 	inlineMax      = 16 << 10
 )
 
-// rowState says whether the newest row has to go to a destination.
+// rowState states whether and when the newest row must be sent on a connection.
 type rowState uint8
 
 const (
 	rowSent rowState = iota
-	rowLazy          // with the next write, or when the row interval is over
-	rowDue           // now
+	rowLazy          // send with the next write, or at the end of the row interval
+	rowDue           // send now
 )
 
-// sendConn is a connection on which our frames go out.
+// A sendConn is a connection that carries frames to a peer.
 type sendConn struct {
 	p       *Port
 	q       *peer
 	conn    net.Conn
 	session Session
-	raw     *rawWriter    // nil: no inline writes
-	wake    chan struct{} // hands the right to write to the writer goroutine
+	raw     *rawWriter    // nil if inline writes are not possible
+	wake    chan struct{} // transfers ownership of the write side to the writer goroutine
 	done    chan struct{}
 	ackDone chan struct{}
 
-	lastRead   atomic.Int64 // when the ack direction last had anything
-	writeStart atomic.Int64 // when the write that runs began; 0: none runs
-	inResolve  atomic.Bool  // the ack reader is in the handler
+	lastRead   atomic.Int64 // when the ack reader last received data
+	writeStart atomic.Int64 // when the write in progress began, or 0
+	inResolve  atomic.Bool  // the ack reader is calling Handler.Resolve
 
 	mu        sync.Mutex // guards the fields below
-	failed    error      // why it came to its end
-	writing   bool       // somebody has the right to write
-	opened    bool       // the opening is on the wire
+	failed    error      // why the connection was closed, or nil
+	writing   bool       // a goroutine owns the write side
+	opened    bool       // the preface has been sent
 	lanes     [fabric.Lanes]sendLane
-	header    fabric.Header // for encoding
-	rest      *chunk        // half written
-	bulkFirst bool          // bulk goes before append
+	header    fabric.Header // reused for encoding
+	rest      *chunk        // remainder of a partial inline write
+	bulkFirst bool          // the bulk lane precedes the append lane in this write
 	lastWrite int64
-	// progressAt is when the peer last took in something of a lane. All lanes share it: a frame
-	// waits for what is in front of it on the wire, whatever the lane.
+	// progressAt is when the peer last acknowledged bytes in any lane. The lanes share this time
+	// because a frame waits behind all earlier data on the connection.
 	progressAt int64
 	row        rowState
 	rowsSent   uint64
 	rowsAcked  uint64
 	probe      bool  // a keep-alive is due
-	lastProbe  int64 // number of the last one: when it was sent
-	lastEcho   int64 // number of the last one that came back
+	lastProbe  int64 // number of the last keep-alive, which is its send time
+	lastEcho   int64 // number of the last keep-alive that was echoed
 	windows    windowState
 
-	settled []fabric.Resolution // the ack reader's
+	settled []fabric.Resolution // used only by the ack reader
 }
 
 func newSendConn(q *peer, s Session, conn net.Conn, next [fabric.Lanes]uint64) *sendConn {
@@ -91,7 +91,7 @@ func newSendConn(q *peer, s Session, conn net.Conn, next [fabric.Lanes]uint64) *
 	return c
 }
 
-// enqueue accepts a frame or says why not.
+// enqueue queues a frame, or returns the reason why the frame is refused.
 func (c *sendConn) enqueue(o *fabric.Outgoing, patch []byte, now int64) error {
 	weight := frameOverhead + len(patch) + len(o.Body)
 	c.mu.Lock()
@@ -109,7 +109,7 @@ func (c *sendConn) enqueue(o *fabric.Outgoing, patch []byte, now int64) error {
 	return nil
 }
 
-// flush sees to it that what is queued gets written.
+// flush writes the queued data inline or wakes the writer goroutine.
 func (c *sendConn) flush(now int64) {
 	c.mu.Lock()
 	if c.writing || !c.pending() {
@@ -127,8 +127,7 @@ func (c *sendConn) flush(now int64) {
 	c.writeInline(k)
 }
 
-// writeInline writes to the socket without waiting, and leaves the rest to the
-// writer goroutine.
+// writeInline makes one non-blocking write and leaves any remainder to the writer goroutine.
 func (c *sendConn) writeInline(k *chunk) {
 	var n int
 	var err error
@@ -154,7 +153,8 @@ func (c *sendConn) writeInline(k *chunk) {
 	c.wake <- struct{}{}
 }
 
-// withChecksums returns what is to be written of a chunk. Who writes makes the checksums: outside of the lock, and under load not in
+// withChecksums returns the unwritten bytes of k, after filling in the checksums if the session
+// needs them. Computing them at write time keeps the work outside the lock and, under load, out of
 // the caller of Send.
 func (c *sendConn) withChecksums(k *chunk) []byte {
 	if c.session.Checksum && !k.checksummed {
@@ -164,7 +164,7 @@ func (c *sendConn) withChecksums(k *chunk) []byte {
 	return k.b[k.off:]
 }
 
-// writeLoop is the writer goroutine.
+// writeLoop is the writer goroutine. It runs until the connection is shut down.
 func (c *sendConn) writeLoop() {
 	for range c.wake {
 		for k := c.take(); k != nil; k = c.take() {
@@ -187,8 +187,8 @@ func (c *sendConn) write(k *chunk) error {
 	return err
 }
 
-// take returns what the writer goroutine has to write, or nil after giving the
-// right to write back. A connection that has failed keeps it.
+// take returns the next chunk for the writer goroutine. If there is none, it releases ownership of
+// the write side and returns nil. After a failure it returns nil and keeps ownership.
 func (c *sendConn) take() *chunk {
 	now := c.p.now()
 	c.mu.Lock()
@@ -211,7 +211,7 @@ func (c *sendConn) isFailed() bool {
 	return c.failed != nil
 }
 
-// pending reports whether there is something that may be written now.
+// pending reports whether anything can be written now.
 func (c *sendConn) pending() bool {
 	if c.rest != nil || !c.opened || c.probe || c.wantsProbe() || c.row == rowDue && c.rowFits() {
 		return true
@@ -226,9 +226,9 @@ func (c *sendConn) pending() bool {
 
 func (c *sendConn) rowFits() bool { return c.rowsSent-c.rowsAcked < rowWindow }
 
-// takeLocked puts one write together: what is the port's own, then the lanes by
-// priority as far as they can be merged. No write is much longer than one
-// chunk, so that control never waits for more of the others than that.
+// takeLocked assembles one write from the protocol frames and then the lanes in priority order,
+// merging chunks up to mergeLen. No write is much larger than one chunk, which bounds how long a
+// control frame waits.
 func (c *sendConn) takeLocked(now int64) *chunk {
 	c.lastWrite = now
 	if k := c.rest; k != nil {
@@ -256,8 +256,8 @@ func (c *sendConn) takeLocked(now int64) *chunk {
 	return out
 }
 
-// order is that of priority, but append and bulk take turns when both have a
-// backlog, so that neither waits for ever.
+// order returns the lanes in priority order. If the append and bulk lanes both have a backlog, they
+// alternate so that neither starves.
 func (c *sendConn) order() [fabric.Lanes]fabric.Lane {
 	if c.lanes[fabric.LaneAppend].head != nil && c.lanes[fabric.LaneBulk].head != nil {
 		c.bulkFirst = !c.bulkFirst
@@ -268,7 +268,8 @@ func (c *sendConn) order() [fabric.Lanes]fabric.Lane {
 	return [...]fabric.Lane{fabric.LaneControl, fabric.LaneAppend, fabric.LaneBulk}
 }
 
-// takeProtocolFrames returns the frames that are the port's own, nil if none is due.
+// takeProtocolFrames returns a chunk with the pending preface, keep-alive, row and void frames, or
+// nil if none is pending.
 func (c *sendConn) takeProtocolFrames() (out *chunk) {
 	need := func() *chunk {
 		if out == nil {
@@ -281,7 +282,8 @@ func (c *sendConn) takeProtocolFrames() (out *chunk) {
 		c.appendProtocolFrame(need(), fabric.KindCredit, c.preface().append(nil))
 	}
 	if c.probe || c.wantsProbe() {
-		// Not now, which the caller read before it had the lock: numbers rise.
+		// Read the clock again. The caller read it before locking, and keep-alive numbers must
+		// increase.
 		c.probe, c.lastProbe = false, max(c.p.now(), c.lastProbe+1)
 		c.onProbeSent()
 		c.appendProtocolFrame(need(), fabric.KindKeepalive, binary.LittleEndian.AppendUint64(nil, uint64(c.lastProbe)))
@@ -312,9 +314,8 @@ func (c *sendConn) preface() *preface {
 	return o
 }
 
-// shutdown ends the connection, for the first reason given, and reports whether
-// this was it. Frames are refused from now on; the writer goroutine does the
-// rest.
+// shutdown closes the connection and reports whether this was the first call. Only the first reason
+// is recorded. Later frames are refused, and the writer goroutine resolves the queued frames.
 func (c *sendConn) shutdown(why error) bool {
 	c.mu.Lock()
 	first := c.failed == nil
@@ -333,15 +334,15 @@ func (c *sendConn) shutdown(why error) bool {
 	return first
 }
 
-// fail ends the connection for a reason that it found itself.
+// fail shuts the connection down and detaches it from the peer.
 func (c *sendConn) fail(why error) {
 	if c.shutdown(why) {
 		c.q.detachSend(c)
 	}
 }
 
-// closeConn closes the socket first: TLS would wait for the peer to take a
-// farewell.
+// closeConn closes the underlying socket before conn, because closing a TLS connection can block
+// while it writes the close_notify alert.
 func closeConn(conn, socket net.Conn) {
 	if socket != nil && socket != conn {
 		_ = socket.Close()
@@ -349,7 +350,8 @@ func closeConn(conn, socket net.Conn) {
 	_ = conn.Close()
 }
 
-// tearDown is the end of the writer goroutine: whatever is in flight is lost.
+// tearDown runs when the writer goroutine exits. It frees the queues, resolves all unacknowledged
+// frames as lost, and reports the closure.
 func (c *sendConn) tearDown() {
 	c.mu.Lock()
 	why := c.failed
@@ -369,7 +371,7 @@ func (c *sendConn) tearDown() {
 	close(c.done)
 }
 
-// loseAll resolves every ticket in flight as lost (F2).
+// loseAll resolves all unacknowledged frames as lost (F2).
 func (c *sendConn) loseAll(why error) {
 	var lost []fabric.Resolution
 	for i := range c.lanes {

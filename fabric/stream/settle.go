@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// readAcks is the ack reader goroutine.
+// readAcks is the ack reader goroutine. It runs until the connection fails or is shut down.
 func (c *sendConn) readAcks(buffered []byte) {
 	defer close(c.ackDone)
 	buf := append(make([]byte, 0, ackBufferLen+len(buffered)), buffered...)
@@ -33,13 +33,14 @@ func (c *sendConn) readAcks(buffered []byte) {
 }
 
 func readError(err error) error {
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) { // the latter: within a record of TLS
+	// ErrUnexpectedEOF means that the peer closed the connection in the middle of a TLS record.
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return ErrPeerClosed
 	}
 	return err
 }
 
-// processAcks handles the frames in b and returns what is left.
+// processAcks processes the complete frames in b and returns the remaining bytes.
 func (c *sendConn) processAcks(b []byte) (rest []byte, err error) {
 	var f fabric.Frame
 	var last ack
@@ -59,7 +60,7 @@ func (c *sendConn) processAcks(b []byte) (rest []byte, err error) {
 		case fabric.KindKeepalive:
 			err = c.onEcho(f.Body)
 		default:
-			err = fmt.Errorf("%w %d among acks", errUnexpectedFrame, f.Kind)
+			err = fmt.Errorf("%w: kind %d on the ack direction of the connection", errUnexpectedFrame, f.Kind)
 		}
 		if err != nil {
 			return b, err
@@ -74,7 +75,7 @@ func (c *sendConn) processAcks(b []byte) (rest []byte, err error) {
 	return b, nil
 }
 
-// follows reports whether a may come after b.
+// follows reports whether a is a valid successor of b, which requires that no counter decreases.
 func (a *ack) follows(b *ack) bool {
 	for i := range a.lane {
 		if a.lane[i].next < b.lane[i].next || a.lane[i].bytes < b.lane[i].bytes {
@@ -84,16 +85,16 @@ func (a *ack) follows(b *ack) bool {
 	return a.rows >= b.rows
 }
 
-// onEcho takes back a keep-alive.
+// onEcho processes the echo of a keep-alive and takes an RTT sample.
 func (c *sendConn) onEcho(body []byte) error {
 	if len(body) != 8 {
-		return fmt.Errorf("%w: keep-alive of %d bytes", errInvalidAck, len(body))
+		return fmt.Errorf("%w: keep-alive body has %d bytes, want 8", errInvalidAck, len(body))
 	}
 	sent := int64(binary.LittleEndian.Uint64(body))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if sent <= c.lastEcho || sent > c.lastProbe {
-		return fmt.Errorf("%w: keep-alive that was not sent, or that came back before", errInvalidAck)
+		return fmt.Errorf("%w: echoed keep-alive was never sent or was already echoed", errInvalidAck)
 	}
 	c.lastEcho = sent
 	rtt := time.Duration(max(c.p.now()-sent, 0))
@@ -102,13 +103,13 @@ func (c *sendConn) onEcho(body []byte) error {
 	return nil
 }
 
-// onAck takes an ack: it frees credit and window and resolves tickets.
+// onAck processes an ack. It frees queue and window space and resolves tickets.
 func (c *sendConn) onAck(a *ack) error {
 	for more := true; more; {
 		c.mu.Lock()
 		if c.failed != nil {
 			c.mu.Unlock()
-			return nil // the tickets are lost already
+			return nil // tearDown resolves the tickets as lost.
 		}
 		if err := c.checkAck(a); err != nil {
 			c.mu.Unlock()
@@ -126,23 +127,23 @@ func (c *sendConn) onAck(a *ack) error {
 	return nil
 }
 
-// checkAck refuses what cannot have been received (F2).
+// checkAck rejects an ack that covers unsent data or retracts an earlier ack (F2).
 func (c *sendConn) checkAck(a *ack) error {
 	for i := range c.lanes {
 		l, got := &c.lanes[i], &a.lane[i]
 		if got.next < l.ackSeen || got.next > l.taken || got.bytes < l.wireAcked || got.bytes > l.wire {
-			return fmt.Errorf("%w: %v lane up to %d (%d bytes), sent up to %d (%d bytes), acked before up to %d (%d bytes)",
+			return fmt.Errorf("%w: %v lane acknowledged up to frame %d (%d bytes), but sent up to %d (%d bytes) and previously acknowledged up to %d (%d bytes)",
 				errInvalidAck, fabric.Lane(i), got.next, got.bytes, l.taken, l.wire, l.ackSeen, l.wireAcked)
 		}
 	}
 	if a.rows > c.rowsSent || a.rows < c.rowsAcked {
-		return fmt.Errorf("%w: %d rows of %d, %d before", errInvalidAck, a.rows, c.rowsSent, c.rowsAcked)
+		return fmt.Errorf("%w: %d rows acknowledged, but %d sent and %d previously acknowledged", errInvalidAck, a.rows, c.rowsSent, c.rowsAcked)
 	}
 	return nil
 }
 
-// release moves what was acked to c.settled, and reports whether there is more
-// than fits one call of Resolve.
+// release appends resolutions for the acknowledged frames to c.settled, at most resolveBatch per
+// lane, and reports whether more remain.
 func (c *sendConn) release(a *ack) (more bool) {
 	c.rowsAcked = a.rows
 	now := c.p.now()
@@ -176,14 +177,14 @@ func (c *sendConn) resolve() {
 	if len(c.settled) > 0 {
 		c.inResolve.Store(true)
 		c.p.h.Resolve(c.settled)
-		c.lastRead.Store(c.p.now()) // time in the handler is not the peer's silence
+		c.lastRead.Store(c.p.now()) // Time spent in the handler does not count towards the idle timeout.
 		c.inResolve.Store(false)
 		c.settled = c.settled[:0]
 	}
 }
 
-// tick looks for what is late. The time before since does not count: this
-// process did not run.
+// tick sends keep-alives and checks the connection for timeouts. Time before since does not count,
+// because the process was stalled.
 func (c *sendConn) tick(now, since int64) {
 	c.mu.Lock()
 	if !c.probe && now-c.lastProbe >= int64(c.p.cfg.KeepAlive) {
@@ -198,14 +199,15 @@ func (c *sendConn) tick(now, since int64) {
 		}
 		c.expire(now)
 	}
-	// In this order: heard is set before the handler is left.
+	// Load inResolve first, because resolve updates lastRead before it clears inResolve.
 	if !c.inResolve.Load() && now-max(since, c.lastRead.Load()) > int64(c.p.cfg.IdleTimeout) {
 		c.fail(ErrIdleTimeout)
 	}
 }
 
-// overdue says whether nothing moves any more: then nothing of the connection can be
-// relied upon. A write may take long on a slow link, and so may a frame.
+// overdue returns an error if written frames have timed out or a write is blocked, in which case
+// the connection must be closed. The timeouts are measured from the last progress, because a single
+// write or frame can take long on a slow link.
 func (c *sendConn) overdue(now int64) error {
 	timeout, busy := c.p.cfg.TicketTimeout, c.writeStart.Load()
 	c.mu.Lock()
@@ -217,15 +219,15 @@ func (c *sendConn) overdue(now int64) error {
 		}
 	}
 	if busy != 0 && now-max(busy, c.progressAt) > int64(timeout) {
-		return fmt.Errorf("%w: a write is stuck", fabric.ErrTimeout)
+		return fmt.Errorf("%w: writing is blocked", fabric.ErrTimeout)
 	}
 	return nil
 }
 
-var errExpired = fabric.Lost(fmt.Errorf("%w: it waited for earlier frames", fabric.ErrTimeout))
+var errExpired = fabric.Lost(fmt.Errorf("%w: the frame expired in the queue behind earlier frames", fabric.ErrTimeout))
 
-// expire gives up frames that did not leave in time (F2); the connection goes
-// on with the later ones.
+// expire resolves the frames that could not be written in time as lost (F2). The connection stays
+// open for later frames.
 func (c *sendConn) expire(now int64) {
 	for i := range c.lanes {
 		lane := fabric.Lane(i)

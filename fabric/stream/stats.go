@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Stats implements fabric.StatsReporter; peers are in the order of their ids.
+// Stats implements [fabric.StatsReporter]. The appended entries are sorted by peer ID.
 func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 	first := len(dst)
 	for _, q := range *p.peers.Load() {
@@ -32,7 +32,7 @@ func (q *peer) linkStats() fabric.LinkStats {
 	return r
 }
 
-// addTo adds what only the connection knows.
+// addTo adds the connection's sent counts and queue statistics to r.
 func (c *sendConn) addTo(r *fabric.LinkStats) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -545,7 +545,7 @@ func TestLinkEventsAreMerged(t *testing.T) {
 // Messages that time out somewhere are not the same as those that are refused.
 func TestConnErrorFormatAndWrapping(t *testing.T) {
 	err := error(&ConnError{remote, Sending, ErrIdleTimeout})
-	if want := "stream: sending connection of peer 2: silent for longer than the idle timeout"; err.Error() != want {
+	if want := "stream: sending connection with peer 2: no data received within the idle timeout"; err.Error() != want {
 		t.Errorf("%q, want %q", err, want)
 	}
 	if errors.Is(err, ErrProtocol) || !errors.Is(errInvalidAck, ErrProtocol) || !errors.Is(malformed(fabric.ErrVersion), ErrProtocol) {

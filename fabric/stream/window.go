@@ -6,49 +6,50 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// What a connection has on the wire sits in front of whatever is sent next, be
-// it as urgent as can be: in the kernel's buffers, in proxies, on the way. So
-// the windows of the append and bulk lanes follow the link: they start small,
-// double when one is used up and a keep-alive behind all that comes back as fast
-// as on the idle link, and are halved when keep-alives take longer than that by
-// queueTarget. A window that is used up sends a keep-alive if none is on its way,
-// so that a fast link is used in full after a few round trips.
+// Unacknowledged data sits in kernel buffers, proxies and network queues, where it delays every
+// later frame, however urgent. The windows of the append and bulk lanes therefore adapt to the
+// link, using keep-alives to measure the queueing delay. The windows start small. They double when
+// a keep-alive sent behind a full window is delayed by less than half of targetQueueDelay, and
+// halve when a keep-alive is delayed by more than targetQueueDelay. A full window triggers a
+// keep-alive unless one is outstanding, so a fast link reaches its full rate within a few round
+// trips.
 const (
 	targetQueueDelay = 50 * time.Millisecond
-	// startShift and maxShift are halvings of Queue.Window.
+	// A window is Queue.Window >> shift. startShift and maxShift are the initial and the maximum
+	// shift.
 	startShift = 6
 	maxShift   = 8
 )
 
-// windowFloor is what a window is not halved below, by lane: what waits there
-// takes 0.2 s on a link of 10 Mbit/s.
+// windowFloor is the minimum adaptive window of each lane. Together they take 0.2s to drain at 10
+// Mbit/s.
 var windowFloor = [fabric.Lanes]int{fabric.LaneAppend: 2 * chunkLen, fabric.LaneBulk: chunkLen}
 
-// windowState is what a sendConn knows of its link. sendConn.mu guards it.
+// windowState is the state of the window adaptation. It is guarded by sendConn.mu.
 type windowState struct {
 	shift int
-	base  time.Duration // round trip when nothing else is on the wire
-	idle  bool          // the last keep-alive found nothing else on the wire
-	full  bool          // it found a window used up
+	base  time.Duration // RTT without queueing
+	idle  bool          // no data was unacknowledged when the last keep-alive was sent
+	full  bool          // a window was full when the last keep-alive was sent
 }
 
-// setWindows applies the shift.
+// setWindows sets the shift and recomputes the lane windows.
 func (c *sendConn) setWindows(shift int) {
 	c.windows.shift = min(max(shift, 0), maxShift)
 	for lane, floor := range windowFloor {
 		l := &c.lanes[lane]
-		if floor > 0 { // control is what all this is for
+		if floor > 0 { // The window of the control lane is fixed.
 			l.window = max(min(l.bound.Window, floor), l.bound.Window>>c.windows.shift)
 		}
 	}
 }
 
-// wantsProbe reports whether a keep-alive might let the windows grow.
+// wantsProbe reports whether a keep-alive should be sent to test whether the windows can grow.
 func (c *sendConn) wantsProbe() bool {
 	return c.windows.shift > 0 && c.lastEcho == c.lastProbe && c.limited()
 }
 
-// limited reports whether a window holds something back.
+// limited reports whether the window of any lane prevents a write.
 func (c *sendConn) limited() bool {
 	for i := range c.lanes {
 		if c.lanes[i].limited() {
@@ -58,8 +59,7 @@ func (c *sendConn) limited() bool {
 	return false
 }
 
-// onProbeSent notes whether a keep-alive will measure the link alone, or behind all
-// that may be on it.
+// onProbeSent records whether the link is idle or a window is full when a keep-alive is sent.
 func (c *sendConn) onProbeSent() {
 	c.windows.full = c.limited()
 	c.windows.idle = true
@@ -68,13 +68,13 @@ func (c *sendConn) onProbeSent() {
 	}
 }
 
-// onProbeEchoed takes the round trip of the last keep-alive.
+// onProbeEchoed adapts the windows to the RTT of the last keep-alive.
 func (c *sendConn) onProbeEchoed(rtt time.Duration) {
 	w := &c.windows
 	switch {
 	case w.base == 0 || rtt < w.base:
 		w.base = rtt
-	case w.idle: // the way has become longer
+	case w.idle: // Nothing was queued, so the path itself has become slower.
 		w.base += (rtt - w.base) / 8
 	}
 	switch queued := rtt - w.base; {

@@ -6,21 +6,21 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// batch is a set of datagrams of one size, the last one perhaps shorter, that
-// one call hands to the kernel.
+// A batch is a run of datagrams that one system call passes to the kernel. All datagrams have the
+// size seg, except that the last may be shorter.
 type batch struct {
-	buf     []byte // maxBatch bytes
+	buf     []byte // maxBatch bytes long
 	to      netip.AddrPort
 	n       int
 	seg     int
 	packets [maxSegments]packet
 	count   int
 	nonce   aead.Nonce
-	sent    int // bytes that the kernel has taken
+	sent    int // bytes of buf that the kernel has accepted
 }
 
-// fill builds what the link wants to send now. With segments it goes on while
-// datagrams are full and alike.
+// fill replaces the contents of the batch with the datagrams that the link can send now. If gso is
+// false, it builds at most one datagram.
 func (t *batch) fill(l *link, now int64, gso bool) {
 	t.n, t.count, t.sent = 0, 0, 0
 	if pk, to, ok := l.buildPath(now, t.buf); ok {
@@ -48,14 +48,15 @@ func (t *batch) build(l *link, now int64, gso bool) {
 		t.packets[t.count] = pk
 		t.count++
 		t.n += pk.size
-		// Control data needs minDatagram; a shorter datagram ends the batch.
+		// The control chunks of the next datagram may need minDatagram bytes, and only the last
+		// datagram of a batch may be shorter than the first.
 		if !gso || pk.size < max(t.seg, minDatagram) || t.count == maxSegments || t.n+t.seg > maxBatch {
 			return
 		}
 	}
 }
 
-// encrypt seals the datagrams. It needs no lock: keys do not change.
+// encrypt encrypts the datagrams in place. It needs no lock because keys are immutable.
 func (t *batch) encrypt() {
 	at := 0
 	for i := range t.packets[:t.count] {

@@ -8,55 +8,54 @@ import (
 	"time"
 )
 
-// conduit is a port's socket. Tests put channels that lose and forge in its place.
+// A socket is the UDP socket of a port. Tests wrap it to drop, reorder and corrupt datagrams.
 type socket interface {
-	// newSender and newReceiver make the state of one goroutine's calls.
+	// newSender and newReceiver each return an object for use by a single goroutine.
 	newSender() sender
 	newReceiver() receiver
-	// features says what the socket can do.
+	// features reports what the socket supports.
 	features() socketInfo
-	// maxDatagramSize is the largest datagram that the route's interface takes.
+	// maxDatagramSize returns the largest UDP payload that fits the MTU of the route to an address.
 	maxDatagramSize(to netip.AddrPort) int
 	localAddr() netip.AddrPort
 	close() error
 }
 
 type socketInfo struct {
-	gso           bool // many datagrams in one call
-	receiveBuffer int  // bytes, as the kernel accounts for them
-	nonBlocking   bool // send without wait never blocks
+	gso           bool // one call can send several datagrams (UDP_SEGMENT)
+	receiveBuffer int  // SO_RCVBUF in bytes, including kernel overhead
+	nonBlocking   bool // send never blocks if wait is false
 }
 
-// sender transmits datagrams to one peer.
+// A sender transmits datagrams to one peer.
 type sender interface {
-	// send transmits b as datagrams of seg bytes each, the last one perhaps
-	// shorter, and says how many bytes have left. Without wait it returns
-	// errAgain rather than block, with it after at most sendPatience. errTooBig:
-	// the interface refuses the size.
+	// send transmits b as datagrams of seg bytes each (the last may be shorter) and returns the
+	// number of bytes sent. If the socket buffer is full, send returns errAgain: immediately if
+	// wait is false, and otherwise after at most sendTimeout. It returns errTooBig if seg exceeds
+	// the MTU of the interface.
 	send(b []byte, seg int, to netip.AddrPort, wait bool) (sent int, err error)
 }
 
-// receiver takes datagrams.
+// A receiver reads datagrams from the socket.
 type receiver interface {
-	// recv fills b with datagrams of seg bytes each, all from one source, the
-	// last one perhaps shorter. Without wait it returns errAgain rather than
-	// block.
+	// recv fills b with datagrams from one source address. Each has seg bytes, except that the last
+	// may be shorter. If wait is false and no datagram is available, recv returns errAgain.
 	recv(b []byte, wait bool) (n, seg int, from netip.AddrPort, err error)
 }
 
 var (
-	errAgain  = errors.New("socket buffer is full or empty")
+	errAgain  = errors.New("socket operation would block")
 	errTooBig = errors.New("datagram exceeds the interface's MTU")
 )
 
 const (
-	// sendTimeout bounds the wait for room in the socket buffer; what does not
-	// leave by then counts as lost.
+	// sendTimeout bounds the wait for space in the socket buffer. Datagrams that are still unsent
+	// afterwards are treated as lost.
 	sendTimeout = 5 * time.Millisecond
-	// defaultMTU is assumed where the interface's is not known.
+	// defaultMTU is assumed when the MTU of the interface is unknown.
 	defaultMTU = 1500
-	// maxBatch bounds a batch of datagrams in bytes, maxSegments in number:
-	// UDP_MAX_SEGMENTS of Linux.
+	// maxBatch is the maximum size of a batch in bytes. maxSegments is the maximum number of
+	// datagrams in a batch (UDP_MAX_SEGMENTS in Linux).
 	maxBatch    = 65507
 	maxSegments = 64
 
@@ -64,11 +63,11 @@ const (
 	ipv6Overhead = 40 + 8
 )
 
-// bind opens the configured socket.
+// bind opens a UDP socket on cfg.Listen.
 func bind(cfg *Config) (*net.UDPConn, error) {
 	addr, err := net.ResolveUDPAddr("udp", cfg.Listen)
 	if err != nil {
-		return nil, fmt.Errorf("udp: address to listen on: %w", err)
+		return nil, fmt.Errorf("udp: resolve listen address: %w", err)
 	}
 	conn, err := net.ListenUDP("udp", addr)
 	if err != nil {
@@ -85,7 +84,8 @@ func payloadForMTU(mtu int, to netip.Addr) int {
 	return min(max(n, minDatagram), maxDatagram)
 }
 
-// unmap makes addresses comparable, whatever the socket's family.
+// unmap converts an IPv4-mapped IPv6 address to IPv4, so that addresses compare equal regardless of
+// the socket's address family.
 func unmap(a netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Defaults of Config.
+// Default values and limits for Config.
 const (
 	defaultMaxFrame      = 4 << 20
 	defaultControlWindow = 1 << 20
@@ -24,73 +24,78 @@ const (
 	defaultRekeyAfter    = 1 << 20
 	defaultSocketBuffer  = 2 << 20
 
-	// maxWindow keeps offsets and buffer sizes far from overflow.
+	// maxWindow is the largest allowed Config.Window. It keeps offsets and buffer sizes from
+	// overflowing.
 	maxWindow = 1 << 30
-	// minKeyLen is the least length of a session's secret in bytes.
+	// minKeyLen is the minimum length of a session key in bytes.
 	minKeyLen = 16
-	// keepAlivesPerIdle: a link without traffic is tried so often within the
-	// idle timeout.
+	// keepAlivesPerIdle is the number of keep-alives that an idle link sends per idle timeout.
 	keepAlivesPerIdle = 4
 )
 
-// MaxPriority bounds Config.Priority: queueing disciplines tell 16 priorities apart.
+// MaxPriority is the largest valid [Config.Priority]. Linux queueing disciplines distinguish 16
+// priorities.
 const MaxPriority = 15
 
-// Config says how a port works. The zero value of a field means the default
-// that is stated with it.
+// Config configures a [Port]. A field that is zero takes the default stated in its comment.
 type Config struct {
-	// Self is this member. Required.
+	// Self is the ID of the local member. It is required.
 	Self fabric.MemberID
 
-	// Listen is the address to bind, host:port; an empty host is all addresses
-	// of both families. Required.
+	// Listen is the address to bind, as host:port. An empty host binds all IPv4 and IPv6 addresses.
+	// It is required.
 	Listen string
 
-	// Window bounds, for each lane and peer, the bytes of encoded frames that
-	// are accepted and not acknowledged, and at the receiver those that are not
-	// handed over. Never less than the largest frame needs. Defaults: control
-	// 1 MiB, append 8 MiB, bulk 4 MiB. Buffers grow to what is used, in powers
-	// of two: at most twice the window for each lane, peer and direction.
+	// Window is the flow control window of each lane, in bytes of encoded frames per peer. It
+	// limits both the unacknowledged data at the sender and the undelivered data at the receiver. A
+	// window that is too small for MaxFrame is enlarged to fit. The defaults are 1 MiB for the
+	// control lane, 8 MiB for the append lane and 4 MiB for the bulk lane.
+	//
+	// Buffers grow on demand in powers of two, up to twice the window for each lane, peer and
+	// direction.
 	Window [fabric.Lanes]int
-	// QueueFrames bounds the frames accepted and not acknowledged for each lane
-	// and peer. Default 65,536.
+	// QueueFrames is the maximum number of unacknowledged frames per lane and peer. The default is
+	// 65,536.
 	QueueFrames int
-	// MaxFrame bounds patch plus body of one frame in bytes. Default 4 MiB.
+	// MaxFrame is the maximum size of a frame's patch plus body in bytes. The default is 4 MiB.
 	MaxFrame int
 
-	// TicketTimeout bounds how long a ticket waits while nothing of its lane is
-	// acknowledged. Default 2 s.
+	// TicketTimeout is how long a lane may go without any acknowledgement before its queued frames
+	// are reported as lost. The default is 2s.
 	TicketTimeout time.Duration
-	// IdleTimeout is the silence after which a link is down. Default 2 s.
+	// IdleTimeout is how long a peer may be silent before its link is reported as down. The default
+	// is 2s.
 	IdleTimeout time.Duration
-	// RowInterval is how long a row waits for members that are not prompt.
-	// Default 10 ms.
+	// RowInterval is how long Publish may delay a row for peers that are not in its prompt list.
+	// The default is 10ms.
 	RowInterval time.Duration
-	// StuckAfter is how long a handler call may last before another goroutine
-	// takes over the socket. It is looked at whenever this member sends, and else
-	// after four times as long (20 times where the call only brings a row). Default 5 ms.
+	// StuckAfter is how long a handler call may block before another goroutine takes over reading
+	// the socket. The default is 5ms. The port checks for a blocked call whenever it sends, and
+	// otherwise after 4 times StuckAfter, or 20 times if the call only delivers a row.
 	StuckAfter time.Duration
-	// Spin is how long the reader polls the socket before it blocks. It costs a
-	// processor and spares a wake-up. Default 0: never. It has no effect with
-	// GOMAXPROCS=1.
+	// Spin is how long the reader busy-polls the socket before it blocks. Polling avoids a wake-up
+	// but can occupy a CPU. It has no effect if GOMAXPROCS is 1. The default is 0, which disables
+	// polling.
 	Spin time.Duration
 
-	// MaxDatagram bounds datagrams in bytes. Default: what the path takes.
+	// MaxDatagram is the maximum UDP payload in bytes. By default only path MTU discovery limits
+	// the size.
 	MaxDatagram int
-	// DisableOffload does without UDP_SEGMENT and UDP_GRO.
+	// DisableOffload turns off the use of UDP_SEGMENT and UDP_GRO.
 	DisableOffload bool
-	// SocketBuffer is what is asked of the kernel in bytes for each direction;
-	// it may grant less. Default 2 MiB.
+	// SocketBuffer is the size in bytes to request for the socket's send and receive buffers. The
+	// kernel may grant less. The default is 2 MiB.
 	SocketBuffer int
-	// Priority marks all datagrams for this host's queueing discipline
-	// (SO_PRIORITY), up to MaxPriority. Linux only; above 6 it takes
-	// CAP_NET_ADMIN. Default 0: no mark.
+	// Priority is the SO_PRIORITY of all datagrams, from 0 to [MaxPriority], for use by the host's
+	// queueing discipline. It is supported only on Linux, where values above 6 require
+	// CAP_NET_ADMIN. The default is 0, which leaves the priority unset.
 	Priority int
-	// RekeyAfter is the number of datagrams under one key. Default 2^20.
+	// RekeyAfter is the number of datagrams to send before updating the encryption key. The default
+	// is 2^20.
 	RekeyAfter uint64
 }
 
-// withDefaults returns c with every field set.
+// withDefaults returns a copy of c with zero fields set to their defaults.
 func (c Config) withDefaults() Config {
 	c.MaxFrame = cmp.Or(c.MaxFrame, defaultMaxFrame)
 	for i, d := range [...]int{defaultControlWindow, defaultAppendWindow, defaultBulkWindow} {
@@ -107,18 +112,19 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// maxFrameHeader is the largest header that this port sends: prelude, stamp and
-// patch. The patch's bytes count as part of the frame.
+// maxFrameHeader is the size of the largest frame header that this port sends, excluding the bytes
+// of the patch, which count towards MaxFrame.
 const maxFrameHeader = 64
 
-// minFlowWindow takes the largest frame although credit below one part in
-// creditGrain is not stated.
+// minFlowWindow returns the smallest window that always has space for a frame of maxFrame bytes. It
+// includes the 1/creditGranularity of the window that the receiver may have freed without
+// advertising it.
 func minFlowWindow(maxFrame int) int {
 	n := maxFrame + maxFrameHeader
 	return n + n/(creditGranularity-1) + 1
 }
 
-// Validate lists all faults.
+// Validate returns an error that lists every invalid field of c, or nil if c is valid.
 func (c *Config) Validate() error {
 	var errs []error
 	fault := func(bad bool, format string, args ...any) {
@@ -126,57 +132,60 @@ func (c *Config) Validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	fault(c.Self == 0, "Self is 0: every member has an id")
-	fault(c.Listen == "", "Listen is empty: give the address to bind")
-	fault(c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody, "MaxFrame is %d: between 1 and %d", c.MaxFrame, fabric.MaxBody)
+	fault(c.Self == 0, "Self must not be 0")
+	fault(c.Listen == "", "Listen must not be empty")
+	fault(c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody, "MaxFrame is %d: must be between 1 and %d", c.MaxFrame, fabric.MaxBody)
 	for i, w := range c.Window {
-		fault(w < 0 || w > maxWindow, "Window of the %v lane is %d: between 1 and %d", fabric.Lane(i), w, maxWindow)
+		fault(w < 0 || w > maxWindow, "Window of the %v lane is %d: must be between 1 and %d", fabric.Lane(i), w, maxWindow)
 	}
-	fault(c.QueueFrames < 0, "QueueFrames is %d: negative", c.QueueFrames)
+	fault(c.QueueFrames < 0, "QueueFrames is %d: must not be negative", c.QueueFrames)
 	for name, d := range map[string]time.Duration{
 		"TicketTimeout": c.TicketTimeout, "IdleTimeout": c.IdleTimeout, "RowInterval": c.RowInterval, "StuckAfter": c.StuckAfter, "Spin": c.Spin,
 	} {
-		fault(d < 0, "%s is %v: negative", name, d)
+		fault(d < 0, "%s is %v: must not be negative", name, d)
 	}
 	fault(c.MaxDatagram != 0 && (c.MaxDatagram < minDatagram || c.MaxDatagram > maxDatagram),
-		"MaxDatagram is %d: between %d and %d", c.MaxDatagram, minDatagram, maxDatagram)
-	fault(c.RekeyAfter > maxPacketsPerKey, "RekeyAfter is %d: at most %d", c.RekeyAfter, maxPacketsPerKey)
-	fault(c.SocketBuffer < 0, "SocketBuffer is %d: negative", c.SocketBuffer)
-	fault(c.Priority < 0 || c.Priority > MaxPriority, "Priority is %d: between 0 and %d", c.Priority, MaxPriority)
+		"MaxDatagram is %d: must be between %d and %d", c.MaxDatagram, minDatagram, maxDatagram)
+	fault(c.RekeyAfter > maxPacketsPerKey, "RekeyAfter is %d: must be at most %d", c.RekeyAfter, maxPacketsPerKey)
+	fault(c.SocketBuffer < 0, "SocketBuffer is %d: must not be negative", c.SocketBuffer)
+	fault(c.Priority < 0 || c.Priority > MaxPriority, "Priority is %d: must be between 0 and %d", c.Priority, MaxPriority)
 	if len(errs) == 0 {
 		return nil
 	}
-	return fmt.Errorf("udp: bad configuration: %w", errors.Join(errs...))
+	return fmt.Errorf("udp: invalid configuration: %w", errors.Join(errs...))
 }
 
-// Session is what two members agreed on elsewhere, for one pair of their
-// incarnations. Its keys and indices are used for this pair alone.
+// A Session holds the address, keys and indices that two members negotiated outside this package
+// for one pair of their incarnations. Keys and indices must never be reused for another session.
 type Session struct {
-	// Addr is where the peer receives. If it does no longer, and appears at another
-	// address (NAT), it is followed there.
+	// Addr is the peer's UDP address. If the peer later sends from another address, for example
+	// after NAT rebinding, and no longer responds at Addr, the port validates the new address and
+	// migrates to it.
 	Addr netip.AddrPort
-	// PeerIncarnation rises with each start of the peer.
+	// PeerIncarnation is the peer's incarnation, which increases each time the peer restarts.
 	PeerIncarnation uint64
-	// SendKey and RecvKey are secrets of at least 16 bytes, one a direction.
+	// SendKey and RecvKey are the secrets for the two directions. Each must be at least 16 bytes
+	// long.
 	SendKey, RecvKey []byte
-	// SendIndex is the number that the peer chose for datagrams to it,
-	// RecvIndex the one that this member chose: random, unique in its port.
+	// SendIndex and RecvIndex identify the session in the header of outgoing and incoming
+	// datagrams, like QUIC connection IDs. Both must be random and nonzero. SendIndex must equal
+	// the peer's RecvIndex, and RecvIndex must be unique within the port.
 	SendIndex, RecvIndex uint64
 }
 
-// Validate lists all faults.
+// Validate returns an error that lists every invalid field of s, or nil if s is valid.
 func (s *Session) Validate() error {
 	var errs []error
 	if !s.Addr.IsValid() || s.Addr.Port() == 0 || s.Addr.Addr().IsUnspecified() {
-		errs = append(errs, fmt.Errorf("address %v cannot be sent to: give the peer's host and port", s.Addr))
+		errs = append(errs, fmt.Errorf("invalid peer address %v: must have a specific host and a port", s.Addr))
 	}
 	for name, k := range map[string][]byte{"SendKey": s.SendKey, "RecvKey": s.RecvKey} {
 		if len(k) < minKeyLen {
-			errs = append(errs, fmt.Errorf("%s has %d bytes: at least %d", name, len(k), minKeyLen))
+			errs = append(errs, fmt.Errorf("%s has %d bytes: must have at least %d", name, len(k), minKeyLen))
 		}
 	}
 	if s.SendIndex == 0 || s.RecvIndex == 0 {
-		errs = append(errs, errors.New("SendIndex and RecvIndex are random numbers, not 0"))
+		errs = append(errs, errors.New("SendIndex and RecvIndex must be nonzero random numbers"))
 	}
 	return errors.Join(errs...)
 }

@@ -2,45 +2,47 @@ package udp
 
 import "time"
 
-// Congestion control is NewReno as RFC 9002 §7 has it: slow start, one halving
-// per round trip with losses, congestion avoidance, persistent congestion. It
-// takes its share of a bottleneck next to TCP and never collapses it.
-// CUBIC (RFC 9438) would fill long fat paths faster; members of one raft group
-// are seldom that far apart, and NewReno is far easier to test exhaustively.
+// Congestion control is NewReno as specified in RFC 9002 §7, with slow start, congestion avoidance,
+// at most one window reduction per round trip, and persistent congestion. It shares a bottleneck
+// fairly with TCP. CUBIC (RFC 9438) would fill paths with a large bandwidth-delay product faster,
+// but the members of a Raft group are rarely that far apart, and NewReno is much easier to test
+// exhaustively.
 
 const (
-	// initialWindow of RFC 9002 §7.2, for a datagram of minDatagram.
+	// initialWindow is the initial congestion window for datagrams of minDatagram bytes (RFC 9002
+	// §7.2).
 	initialWindow = 10 * minDatagram
-	// burstRTT: the receiver's socket buffer must hold what comes while its
-	// reader is not scheduled. That is taken to be at most a millisecond, so
-	// its statement bounds the bytes in flight per millisecond of path.
+	// burstRTT is the longest time that the peer's reader is assumed to wait for a CPU. The peer's
+	// socket buffer must hold everything that arrives meanwhile, so the burst size that the peer
+	// advertises limits the bytes in flight per burstRTT of round-trip time.
 	burstRTT = time.Millisecond
-	// slowStartMaxDelay: from this much above the least round trip on the path has a queue,
-	// and slow start would only make it longer.
+	// slowStartMaxDelay is the queueing delay (smoothed RTT minus minimum RTT) above which slow
+	// start pauses, because a larger window would only lengthen the queue.
 	slowStartMaxDelay = 25 * time.Millisecond
-	// pacingGranularity is the finest interval at which a paced sender is woken.
+	// pacingGranularity is the shortest interval at which a paced sender is woken.
 	pacingGranularity = 2 * time.Millisecond
-	// minPacedRTT: shorter round trips are clocked by acknowledgements alone.
+	// minPacedRTT is the RTT below which pacing is disabled and acknowledgements alone clock the
+	// sender.
 	minPacedRTT = 500 * time.Microsecond
-	// maxPacingRTTFactor bounds the round trip that pacing assumes by the least one.
+	// maxPacingRTTFactor caps the RTT used for pacing at this multiple of the minimum RTT.
 	maxPacingRTTFactor = 8
 )
 
-// newReno counts bytes of datagrams in flight.
+// newReno is the congestion controller and pacer of one link. All sizes are in bytes.
 type newReno struct {
 	window   uint64
 	ssthresh uint64 // slow start threshold
 	inFlight uint64
-	// recoveryStart: losses of packets sent before it belong to an event that was
-	// answered already.
+	// recoveryStart is when the current recovery period began, or -1. The loss of a packet sent
+	// before that time does not reduce the window again.
 	recoveryStart   int64
-	maxDatagramSize uint64                        // the path's datagram size
-	bytesAcked      uint64                        // bytes acknowledged towards the next segment of growth
-	queueDetected   bool                          // by startQueue
-	windowLimited   bool                          // the window was full when last sending: only then it grows (§7.8)
-	beforeLoss      struct{ window, slow uint64 } // the last loss
+	maxDatagramSize uint64                        // datagram size of the path
+	bytesAcked      uint64                        // acknowledged since the last increase in congestion avoidance
+	queueDetected   bool                          // queueing delay exceeds slowStartMaxDelay
+	windowLimited   bool                          // the window may grow only if it limited the last send (§7.8)
+	beforeLoss      struct{ window, slow uint64 } // saved for undoLoss
 
-	budget   uint64 // pacing: bytes that may be sent now
+	budget   uint64 // bytes that the pacer allows now
 	budgetAt int64
 }
 
@@ -49,8 +51,9 @@ func (c *newReno) init() {
 	c.recoveryStart, c.bytesAcked, c.queueDetected, c.windowLimited, c.budgetAt = -1, 0, false, false, 0
 }
 
-// inSlowStart: slow start. It pauses while there is a queue, much as in RFC 9406: doubling
-// would fill it, and urgent frames wait there.
+// inSlowStart reports whether the window is in slow start. Much as in HyStart++ (RFC 9406), slow
+// start pauses while the path has a queue, because doubling the window would fill the queue and
+// delay urgent frames.
 func (c *newReno) inSlowStart() bool { return c.window < c.ssthresh && !c.queueDetected }
 
 func (c *newReno) minWindow() uint64 { return 2 * c.maxDatagramSize }
@@ -60,7 +63,8 @@ func (c *newReno) onSent(size uint64) {
 	c.budget -= min(c.budget, size)
 }
 
-// onAcked takes an acknowledged packet that was sent at sentAt.
+// onAcked records the acknowledgement of a packet that was sent at sentAt. The window stops growing
+// once it reaches ceiling.
 func (c *newReno) onAcked(size uint64, sentAt int64, ceiling uint64) {
 	c.inFlight -= min(c.inFlight, size)
 	if sentAt <= c.recoveryStart || !c.windowLimited || c.window >= ceiling {
@@ -76,10 +80,11 @@ func (c *newReno) onAcked(size uint64, sentAt int64, ceiling uint64) {
 	}
 }
 
-// discard takes a packet out of the account without a conclusion.
+// discard removes a packet from the bytes in flight without changing the window.
 func (c *newReno) discard(size uint64) { c.inFlight -= min(c.inFlight, size) }
 
-// onLoss answers a loss; the newest packet lost was sent at sentAt.
+// onLoss halves the window, unless it was already reduced in this round trip. sentAt is the send
+// time of the newest lost packet.
 func (c *newReno) onLoss(sentAt, now int64) {
 	if sentAt <= c.recoveryStart {
 		return
@@ -90,20 +95,20 @@ func (c *newReno) onLoss(sentAt, now int64) {
 	c.window = c.ssthresh
 }
 
-// undoLoss: what was taken for lost has come after all.
+// undoLoss reverts the last window reduction after the loss turned out to be spurious.
 func (c *newReno) undoLoss() {
 	c.window, c.ssthresh = max(c.window, c.beforeLoss.window), max(c.ssthresh, c.beforeLoss.slow)
 	c.recoveryStart = -1
 }
 
-// onPersistentCongestion answers persistent congestion (§7.6.2).
+// onPersistentCongestion reduces the window to its minimum (RFC 9002 §7.6.2).
 func (c *newReno) onPersistentCongestion() {
 	c.window, c.recoveryStart, c.bytesAcked = c.minWindow(), -1, 0
 }
 
-// pacingRate is how many bytes a paced sender sends in a nanosecond: 5/4 of the window per
-// round trip (§7.7), and twice the window in slow start, as Linux does for TCP: what the
-// window lets go at once should not take most of a round trip to leave.
+// pacingRate returns the sending rate in bytes per nanosecond, which is 5/4 of the window per round
+// trip (RFC 9002 §7.7). In slow start the rate is twice the window per round trip, as in Linux TCP,
+// so that pacing does not delay a full window by most of a round trip.
 func (c *newReno) pacingRate(rtt int64, window uint64) float64 {
 	if c.inSlowStart() {
 		return float64(window) * 2 / float64(rtt)
@@ -111,8 +116,8 @@ func (c *newReno) pacingRate(rtt int64, window uint64) float64 {
 	return float64(window) * 1.25 / float64(rtt)
 }
 
-// refill computes the pacing budget, in bursts of at most what passes in paceGrain
-// and at least the initial window or one datagram.
+// refill updates the pacing budget. The budget is capped at the bytes that the pacing rate allows
+// in pacingGranularity, but the cap is never less than the initial window or one datagram.
 func (c *newReno) refill(now, rtt int64, window uint64, datagram int) {
 	if rtt < int64(minPacedRTT) {
 		c.budget = window
@@ -128,7 +133,8 @@ func (c *newReno) refill(now, rtt int64, window uint64, datagram int) {
 	c.budgetAt = now
 }
 
-// pacingDelay is the time until want bytes, at most a datagram, may be sent.
+// pacingDelay returns how long the sender must wait before it may send want bytes. want must not
+// exceed one datagram.
 func (c *newReno) pacingDelay(want uint64, rtt int64, window uint64) int64 {
 	if c.budget >= want || rtt < int64(minPacedRTT) {
 		return 0

@@ -6,42 +6,44 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A sender that hands over frames faster than datagrams leave one by one should
-// fill them: a datagram costs as much as fifty frames. So content waits for
-// company while a batch of some size is under way, as Nagle's algorithm has it
-// (RFC 896), but for an acknowledgement that was asked for at once: a round
-// trip, not an ackDelay. What comes alone finds nothing under way and leaves at
-// once, and the control lane and rows never wait.
+// Corking coalesces small frames, because sending a datagram costs as much CPU time as fifty
+// frames. As in Nagle's algorithm (RFC 896), a link that is given frames at a high rate holds new
+// stream data back until its previous batch is acknowledged. That batch requests an immediate
+// acknowledgement, so the delay is one round trip and does not include ackDelay. Isolated frames,
+// the control lane and rows are never delayed.
 const (
-	// corkMinFrames frames accepted between two batches that leave within corkPace of
-	// each other, or of which the second had to wait, show that they come faster than
-	// that. Bytes would not: frames that are large gain nothing. Nor would frames alone: raft sends a message for each
-	// proposal, so that a leader with a few dozen clients hands over a dozen at once
-	// and then nothing for a millisecond. What it sends next must not wait for a peer
-	// whose processors are full.
+	// A link corks itself after a batch of at least corkMinFrames frames that either was delayed by
+	// the cork or followed the previous batch within corkBatchGap.
+	//
+	// The threshold counts frames because large frames gain nothing from coalescing. The count
+	// alone is not enough, though. Raft sends one message per proposal, so a leader with a few
+	// dozen clients sends a dozen frames at once and then nothing for a millisecond. Its next
+	// frames must not wait for an acknowledgement from a peer whose CPUs are busy.
 	corkMinFrames = 6
 	corkBatchGap  = 250 * time.Microsecond
-	// corkMaxBytes bytes that wait are company enough.
+	// corkMaxBytes is the amount of queued data that is sent despite the cork.
 	corkMaxBytes = 24 << 10
-	// corkTimeout bounds the wait when the acknowledgement does not come.
+	// corkTimeout bounds the delay if the acknowledgement does not arrive.
 	corkTimeout = 4 * time.Millisecond
 )
 
-// cork says for what content waits.
+// cork is the corking state of a link.
 type cork struct {
-	number    uint64 // packet; 0: nothing (the first packets of a session carry no content)
+	// number is the packet whose acknowledgement removes the cork, or 0 if the link is not corked.
+	// Packet 0 of a session never carries stream data.
+	number    uint64
 	until     int64
-	waited    bool  // content has waited since the last batch
-	newFrames int   // frames accepted since the last batch
-	lastAt    int64 // when the last batch of content was built
+	waited    bool  // the cork has delayed data since the last batch
+	newFrames int   // frames queued since the last batch
+	lastAt    int64 // when the last batch with new frames was built
 }
 
-// corked reports whether content should wait for company.
+// corked reports whether stream data should be held back for coalescing.
 func (l *link) corked(now int64) bool {
 	return l.cork.number != 0 && now < l.cork.until && l.queuedBytes() < corkMaxBytes && !l.out[fabric.LaneControl].pending()
 }
 
-// beginBatch decides whether the content of a batch may leave.
+// beginBatch decides whether the next batch may carry stream data.
 func (l *link) beginBatch(now int64) {
 	if now >= l.cork.until {
 		l.cork.number = 0
@@ -50,8 +52,8 @@ func (l *link) beginBatch(now int64) {
 	l.cork.waited = l.cork.waited || l.batchCorked && l.queuedBytes() > 0
 }
 
-// endBatch notes that a batch was built, and reports whether its last datagram
-// should be acknowledged at once.
+// endBatch records that a batch was built and corks the link if frames arrive fast enough. It
+// reports whether the last datagram of the batch should request an immediate acknowledgement.
 func (l *link) endBatch(now int64) (askAck bool) {
 	if l.batchCorked || l.phase != phaseUp {
 		return false
@@ -68,7 +70,8 @@ func (l *link) endBatch(now int64) (askAck bool) {
 	return askAck
 }
 
-// uncork takes the largest packet number that was acknowledged.
+// uncork removes the cork if largest, the largest acknowledged packet number, has reached the
+// packet that the cork waits for.
 func (l *link) uncork(largest uint64) {
 	if largest >= l.cork.number {
 		l.cork.number = 0

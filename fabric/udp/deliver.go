@@ -8,29 +8,29 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// deliverBatch bounds the frames of one Deliver.
+// deliverBatch is the maximum number of frames in one call to Handler.Deliver.
 const deliverBatch = 64
 
-// deliverer is what a goroutine needs to call the handler about one peer at a
-// time. Whoever sets peer.busy owns the right to.
+// A deliverer holds the buffers that one goroutine needs to call the handler. Only the goroutine
+// that set peer.delivering may deliver events for that peer.
 type deliverer struct {
 	ev     events
 	frames []fabric.Frame
-	// callStart is when the running handler call began, 0: none runs.
+	// callStart is when the running handler call began, or 0 if no call is running.
 	callStart atomic.Int64
 }
 
 func newDeliverer() *deliverer { return &deliverer{frames: make([]fabric.Frame, deliverBatch)} }
 
-// run hands over all that waits. The caller has set busy.
+// run delivers all pending events of pe. The caller must have set pe.delivering.
 func (d *deliverer) run(pe *peer) {
 	if d.collect(pe, nil) {
-		d.deliverAll(pe) // until nothing waits: from then on somebody else may have the right
+		d.deliverAll(pe) // Once this call returns, another goroutine may be delivering for pe.
 	}
 }
 
-// collect fetches what is to be handed over next; failed is why the last frames
-// could not be.
+// collect fetches the next events of pe and reports whether there are any. A non-nil failed is the
+// error from parsing the previous events, and aborts the session.
 func (d *deliverer) collect(pe *peer, failed error) bool {
 	d.ev.reset()
 	pe.mu.Lock()
@@ -52,11 +52,11 @@ func (d *deliverer) collect(pe *peer, failed error) bool {
 	return more
 }
 
-// deliverAll calls the handler with what was collected, and then with what came
-// meanwhile.
+// deliverAll passes the collected events to the handler, and keeps collecting and delivering until
+// no events are left.
 func (d *deliverer) deliverAll(pe *peer) {
 	for {
-		// Tickets first: a slow Deliver must not hold them up (F2).
+		// Resolve tickets first, so that a slow Deliver does not delay them (F2).
 		pe.resolve(d.ev.resolved)
 		failed := d.dispatch(pe)
 		if !d.collect(pe, failed) {
@@ -65,7 +65,7 @@ func (d *deliverer) deliverAll(pe *peer) {
 	}
 }
 
-// dispatch calls the handler for every event, in order.
+// dispatch calls the handler for each collected event, in order.
 func (d *deliverer) dispatch(pe *peer) error {
 	h, body, n := pe.port.handler, pe.port.cfg.MaxFrame, 0
 	flush := func() {
@@ -114,13 +114,14 @@ func (d *deliverer) dispatch(pe *peer) error {
 
 func (d *deliverer) checkKind(f *fabric.Frame) error {
 	if !f.Kind.Sendable() || f.Kind == fabric.KindVoid && (len(f.Body) != 8 || binary.LittleEndian.Uint64(f.Body) != 1) {
-		return fmt.Errorf("frame %d of the %v lane is of kind %d with %d bytes", f.Link, f.Lane, f.Kind, len(f.Body))
+		return fmt.Errorf("frame %d of the %v lane has invalid kind %d or body length %d", f.Link, f.Lane, f.Kind, len(f.Body))
 	}
 	return nil
 }
 
-// replaceVoids replaces frames of KindVoid among from..to by gaps; frames before from
-// wait to be delivered. It returns how many wait then.
+// replaceVoids reports each KindVoid frame in d.frames[from:to] to the handler as a gap, after
+// delivering the frames that precede it. It returns the number of frames that remain to be
+// delivered at the start of d.frames.
 func (d *deliverer) replaceVoids(pe *peer, from, to int) int {
 	for i := from; i < to; i++ {
 		f := &d.frames[i]

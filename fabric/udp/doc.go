@@ -1,59 +1,54 @@
-// Package udp is a fabric port over UDP, IPv4 or IPv6.
+// Package udp implements a [fabric.Port] over UDP, for IPv4 and IPv6.
 //
-// In structure it is a QUIC without the handshake and without the web: packet
-// numbers are never reused, acknowledgements name ranges of packet numbers,
-// and lost bytes travel again in new packets (RFC 9000, RFC 9002). Keys come
-// from outside, one per direction and pair of incarnations; see [Session].
+// The protocol follows QUIC (RFC 9000, RFC 9002) but has no handshake. Packet numbers are never
+// reused, acknowledgements list ranges of packet numbers, and lost data is retransmitted in new
+// packets. The caller negotiates keys by other means and passes them to [Port.Connect] in a
+// [Session]. The wire format is specified in docs/protocol.md.
 //
-// # On the wire
+// The keys and indices of a session must be random and must never be reused, because reuse would
+// repeat AES-GCM nonces. Connect rejects the keys of recent sessions.
 //
-// A datagram is a plaintext header, a payload that is always encrypted, and an
-// AES-GCM tag. The payload is a list of chunks: acknowledgements, credit, rows, and for each
-// lane pieces of one ordered byte stream of encoded frames. Small frames share
-// a datagram, big ones span several. See wire.go.
+// # Packets and streams
 //
-// A frame that is given up (its ticket timed out, the link went down) is skipped
-// in the stream: the receiver learns the offset and the link sequence at which
-// the stream goes on, and knows from what it has delivered exactly which frames
-// are missing. A stream therefore survives any outage of its session.
+// Each datagram holds one packet, which consists of a plaintext header, an encrypted payload and an
+// AES-GCM tag. The payload is a sequence of chunks (QUIC calls them frames), which carry
+// acknowledgements, flow control limits, rows and stream data. Each lane is one ordered byte stream
+// of encoded frames, so small frames share a datagram and large frames span several.
 //
-// # Control of loss, congestion and path
+// When a frame is abandoned because its ticket timed out or the link went down, the sender tells
+// the receiver to skip it by sending the offset and sequence number at which the stream resumes.
+// The receiver then reports exactly the missing frames as a [fabric.Gap]. A session therefore
+// survives an outage of any length.
 //
-//   - Loss: packet threshold, time threshold and probe timeout of RFC 9002 §6.
-//   - Congestion: NewReno of RFC 9002 §7 with pacing, so that the port shares a
-//     bottleneck with TCP; slow start pauses while there is a queue. In addition the receiver states how much its socket
-//     buffer takes in a burst, which on loopback and in a rack is the only
-//     bottleneck.
-//   - Path MTU: DPLPMTUD (RFC 8899) from 1,200 bytes up to what the route's
-//     interface takes, don't-fragment set, with black-hole detection.
-//   - Address: a peer that appears elsewhere (NAT) is followed once it answers
-//     challenges there, and none where it was (RFC 9000 §9). Who copies datagrams
-//     leads nothing away; see path.go.
-//   - Company: while batches of several frames follow each other closely, what
-//     comes next waits until the last one is acknowledged, and leaves together
-//     (RFC 896); see cork.go. The control lane and rows never wait, nor does what
-//     comes alone.
-//   - Rows: latest wins. A row is queued once per peer, and resent until the
-//     newest version is acknowledged. In a stream of rows only one in sixteen
-//     and the last ask for an acknowledgement; see rowask.go.
+// # Protocol mechanisms
 //
-// # Who owns what
+//   - Loss detection and retransmission (retransmission.go) use the packet threshold, time
+//     threshold and probe timeout of RFC 9002 §6.
+//   - Congestion control (congestion.go) is NewReno with pacing (RFC 9002 §7). The receiver also
+//     advertises the largest burst that its socket buffer can hold, which is the only bottleneck on
+//     loopback or within a rack.
+//   - Flow control (flow_control.go) limits the undelivered bytes of each lane.
+//   - Path MTU discovery (path_mtu.go) follows RFC 8899. It searches from 1,200 bytes up to the MTU
+//     of the interface and detects black holes.
+//   - Path validation (path_validation.go) migrates a link to a peer's new address only if the peer
+//     answers challenges there and no longer at the old address (RFC 9000 §9). An attacker who
+//     copies packets cannot redirect the link.
+//   - Corking (cork.go) coalesces frames that arrive at a high rate, like Nagle's algorithm. It
+//     never delays isolated frames, the control lane or rows.
+//   - Rows are delta-encoded (row_delta.go), and only the newest version is retransmitted. In a
+//     steady stream of rows, only every sixteenth row and the last row request an acknowledgement
+//     (row_ack.go).
 //
-// link.go and the files that it uses are a deterministic state machine for one
-// peer: no goroutine, clock or I/O. The mutex of a peer (peer.go) guards its
-// link. Three kinds of goroutine drive it:
+// # Concurrency
 //
-//   - A caller of Send encodes into the link and, if nobody else is sending to
-//     that peer and it is quiet, transmits on the spot; otherwise whoever sends
-//     takes the bytes along.
-//   - The reader takes datagrams from the socket and calls the Handler itself.
-//     When a call lasts longer than Config.StuckAfter another reader takes over
-//     the socket; the stuck one stays the only goroutine that delivers for its
-//     peer, and ends when it is through.
-//   - The pump runs timers and sends what callers left behind.
+// The protocol for one peer is the type link, a deterministic state machine without goroutines,
+// clocks or I/O. The mutex of the peer guards its link. Three kinds of goroutine drive links:
 //
-// # The caller's duties, beyond those of package fabric
-//
-// A session's keys and indices must be random, and must never be given to two
-// sessions, because the nonces would repeat. Connect refuses those that it recognises.
+//   - A caller of Send queues frames in the link. It also transmits them if they are urgent and no
+//     other goroutine is sending to that peer.
+//   - The reader receives datagrams and calls the [fabric.Handler] directly. If a call blocks for
+//     longer than [Config.StuckAfter], a new reader takes over the socket. The blocked reader
+//     remains the only goroutine that delivers events for its peer, and exits when it has delivered
+//     them all.
+//   - The pump runs the timers and transmits the data that other goroutines queued.
 package udp

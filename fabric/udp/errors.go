@@ -8,39 +8,40 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// Reasons for which a session is refused or a link is down. Test with
-// errors.Is; what a Handler sees in LinkState.Err wraps them.
+// The first of these errors is returned by Connect. The others explain why a link is down, and are
+// wrapped by [fabric.LinkState.Err].
 var (
-	// ErrStaleSession: the session is of an older incarnation of the peer, or
-	// its keys were used before.
+	// ErrStaleSession is returned by [Port.Connect] if the session belongs to an older incarnation
+	// of the peer or reuses the keys of an earlier session.
 	ErrStaleSession = errors.New("stale session")
-	// errNoResponse: nothing was heard from the peer for the idle timeout.
-	errNoResponse = errors.New("no answer")
-	// errPathMTU: the path carries small datagrams only.
-	errPathMTU = errors.New("no datagrams of the base size get through")
-	// errOneWay: the peer is heard, and does not hear this member.
-	errOneWay = errors.New("peer does not hear this member")
-	// errGateClosed: the upper layer forbids traffic with the peer.
-	errGateClosed = errors.New("held back until the peer's own URL answers")
-	// errPeerClosed: the peer ended the session.
-	errPeerClosed = errors.New("closed by the peer")
-	// errProtocol: the peer broke the protocol; only a new session helps.
-	errProtocol = errors.New("peer broke the protocol")
-	// errReplaced: the session was replaced by a newer one.
-	errReplaced = errors.New("session replaced")
-	// errDisconnected: Disconnect was called.
+	// errNoResponse means that nothing was received from the peer for the idle timeout.
+	errNoResponse = errors.New("no response")
+	// errPathMTU means that the path drops datagrams of minDatagram bytes.
+	errPathMTU = errors.New("path MTU is too small")
+	// errOneWay means that the peer's packets arrive but acknowledge nothing.
+	errOneWay = errors.New("peer does not receive this member's datagrams")
+	// errGateClosed means that SetGate has blocked traffic with the peer.
+	errGateClosed = errors.New("suspended until the peer responds at its peer URL")
+	// errPeerClosed means that the peer closed the session.
+	errPeerClosed = errors.New("session closed by the peer")
+	// errProtocol means that the peer violated the protocol. The link stays down until a new
+	// session starts.
+	errProtocol = errors.New("peer violated the protocol")
+	// errReplaced means that Connect replaced the session.
+	errReplaced = errors.New("session replaced by a newer session")
+	// errDisconnected means that Disconnect was called.
 	errDisconnected = errors.New("disconnected")
-	// errNotYetUp: the session is new and the path not yet probed.
-	errNotYetUp = errors.New("path not yet probed")
+	// errNotYetUp means that the peer has not yet acknowledged a probe.
+	errNotYetUp = errors.New("waiting for the peer to acknowledge a probe")
 )
 
-// ErrPriority is why New fails where datagrams cannot have Config.Priority.
-var ErrPriority = errors.New("the kernel refuses the priority")
+// ErrPriority is wrapped by the error from [New] if [Config.Priority] cannot be set on the socket.
+var ErrPriority = errors.New("cannot set socket priority")
 
-// ErrFIPS is why New fails in FIPS 140-only mode.
+// ErrFIPS is returned by [New] if Go runs in FIPS 140-only mode.
 var ErrFIPS = aead.ErrFIPS
 
-// linkDown is what Send reports and lost tickets wrap while a link is down.
+// linkDown wraps reason in fabric.ErrLinkDown, for errors from Send and for lost tickets.
 func linkDown(reason error) error {
 	return fmt.Errorf("%w: %w", fabric.ErrLinkDown, reason)
 }

@@ -15,27 +15,27 @@ const (
 	eventLink
 )
 
-// event is one thing that a link has to tell the handler.
+// An event is a notification from a link to the handler.
 type event struct {
 	kind  eventKind
 	lane  fabric.Lane
-	data  []byte // whole frames, or a row
-	link  uint64 // of the first frame
-	count int    // of frames
+	data  []byte // complete encoded frames, or an encoded row
+	link  uint64 // sequence number of the first frame
+	count int    // number of frames in data
 	gap   fabric.Gap
 	state fabric.LinkState
 }
 
-// events is what one step of a link produced: in order what concerns the peer,
-// and the tickets that were settled. Its owner reuses it.
+// events collects the output of a link, which consists of ordered handler events and resolved
+// tickets. Its owner resets and reuses it.
 type events struct {
 	list     []event
 	resolved []fabric.Resolution
-	rows     []byte // copies of rows
+	rows     []byte // backing store for copyRow
 }
 
 func (e *events) reset() {
-	clear(e.list) // do not keep what the bytes belong to
+	clear(e.list) // Drop references to the buffers so that they can be freed.
 	clear(e.resolved)
 	e.list, e.resolved, e.rows = e.list[:0], e.resolved[:0], e.rows[:0]
 }
@@ -46,17 +46,17 @@ func (e *events) frames(lane fabric.Lane, data []byte, link uint64, count int) {
 
 func (e *events) gap(g fabric.Gap) { e.list = append(e.list, event{kind: eventGap, gap: g}) }
 
-// rowOnly: all that there is for the handler is a row.
+// rowOnly reports whether the only output is a single row.
 func (e *events) rowOnly() bool {
 	return len(e.list) == 1 && e.list[0].kind == eventRow && len(e.resolved) == 0
 }
 
 func (e *events) row(b []byte) { e.list = append(e.list, event{kind: eventRow, data: b}) }
 
-// copyRow is row for bytes that are soon used again.
+// copyRow adds a row event with a copy of b, so that the caller can reuse b.
 func (e *events) copyRow(b []byte) {
 	start := len(e.rows)
-	e.rows = append(e.rows, b...) // what was copied before may stay in the old array
+	e.rows = append(e.rows, b...) // If append reallocates, earlier events keep referring to the old array.
 	e.row(e.rows[start:len(e.rows):len(e.rows)])
 }
 
@@ -64,8 +64,7 @@ func (e *events) state(s fabric.LinkState) {
 	e.list = append(e.list, event{kind: eventLink, state: s})
 }
 
-// parse decodes frames from the event's data, as many as fit out. The event
-// then holds the rest.
+// parse decodes up to len(out) frames from the event into out, and removes them from the event.
 func (e *event) parse(out []fabric.Frame, maxBody int) (n int, err error) {
 	for n < len(out) && e.count > 0 {
 		f := &out[n]
@@ -73,7 +72,7 @@ func (e *event) parse(out []fabric.Frame, maxBody int) (n int, err error) {
 			return n, err
 		}
 		if f.Link != e.link || f.Lane != e.lane || len(f.Patch)+len(f.Body) > maxBody {
-			return n, fmt.Errorf("frame %d of the %v lane where frame %d of the %v lane is due", f.Link, f.Lane, e.link, e.lane)
+			return n, fmt.Errorf("got frame %d of the %v lane, want frame %d of the %v lane within the size limit", f.Link, f.Lane, e.link, e.lane)
 		}
 		e.link++
 		e.count--

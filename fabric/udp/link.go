@@ -10,22 +10,23 @@ import (
 )
 
 const (
-	// ackDelay is how long an acknowledgement waits for company, and
-	// maxAckDelay what senders assume (the default of RFC 9000 §18.2): timers
-	// fire late on busy machines. While messages go to and fro the timer fires
-	// for nothing, and each time costs a few switches between threads.
+	// ackDelay is how long a receiver delays an acknowledgement in the hope of sending it with
+	// data. The delay is long because, in a request-response exchange, each expiry of the timer is
+	// useless and costs a few context switches. maxAckDelay is the delay that senders assume (the
+	// default of RFC 9000 §18.2). It is larger because timers fire late on busy machines.
 	ackDelay    = 20 * time.Millisecond
 	maxAckDelay = 25 * time.Millisecond
-	// ackEvery packets are acknowledged at once, asked or not.
+	// ackEvery is the number of unacknowledged ack-eliciting packets that triggers an immediate
+	// acknowledgement.
 	ackEvery = 16
-	// minProbeInterval and probeLast are the intervals at which a link that is not
-	// up probes its path.
+	// minProbeInterval and maxProbeInterval bound the backoff between the probes of a link that is
+	// not up.
 	minProbeInterval = 20 * time.Millisecond
 	maxProbeInterval = time.Second
-	// bulkFirstEvery: one in so many packets offers itself to the bulk lane first,
-	// so that it is never starved.
+	// One packet in bulkFirstEvery gives the bulk lane the highest priority, so that the lane is
+	// never starved.
 	bulkFirstEvery = 8
-	// farFuture is the deadline of what is not due.
+	// farFuture is the deadline of a timer that is not set.
 	farFuture = math.MaxInt64
 )
 
@@ -40,17 +41,16 @@ const (
 type linkPhase uint8
 
 const (
-	phaseProbing linkPhase = iota // no answer yet, or no longer
+	phaseProbing linkPhase = iota // waiting for the peer to acknowledge a probe
 	phaseUp
-	phaseGated // the gate is shut: silence in both directions
-	phaseDead  // the session is over
+	phaseGated // the gate is closed, so nothing is sent or received
+	phaseDead  // the session is closed permanently
 )
 
-// linkConfig is the part of Config and Session that a link needs. Durations are
-// nanoseconds.
+// linkConfig holds the parts of Config and Session that a link needs. Durations are in nanoseconds.
 type linkConfig struct {
 	peer        fabric.MemberID
-	incarnation uint64 // of the peer
+	incarnation uint64 // the peer's incarnation
 	windows     [fabric.Lanes]int
 	maxFrame    int
 	queueFrames int
@@ -58,26 +58,26 @@ type linkConfig struct {
 	ticketTimeout, idleTimeout, keepAlive, rowInterval int64
 
 	rekeyAfter  uint64
-	maxDatagram int    // largest datagram that the local interface takes
-	burst       uint32 // what this member's socket buffer takes from the peer
+	maxDatagram int    // largest datagram that the local interface can send
+	burst       uint32 // the peer's share of the local socket buffer, in bytes
 	sendIndex   uint64
 	recvIndex   uint64
-	fingerprint [16]byte // of the session
+	fingerprint [16]byte // see Session.fingerprint
 	sendKey     *packetKey
 	recvKey     *packetKey
 	addr        netip.AddrPort // Session.Addr
-	random      func() uint64  // nobody can tell what it returns
+	random      func() uint64  // source of unpredictable path challenges
 }
 
-// link is one session with one peer: the protocol as a state machine. Inputs
-// are receive, accept, setRow, tick, release and setGate; each takes the time,
-// monotonic nanoseconds. Outputs are what build writes, what events collect, and
+// A link is the protocol state machine for one session with one peer. Its inputs are the methods
+// receive, accept, setRow, tick, release and setGate, which take the current time in monotonic
+// nanoseconds. Its outputs are the datagrams from build, the events for the handler, and the timer
 // deadline.
 type link struct {
 	cfg        linkConfig
 	phase      linkPhase
-	downReason error // of not being up
-	downErr    error // the same for Send, wraps fabric.ErrLinkDown
+	downReason error // why the link is not up
+	downErr    error // downReason wrapped in fabric.ErrLinkDown, for Send
 
 	sendKeys sendKeys
 	recvKeys recvKeys
@@ -88,64 +88,65 @@ type link struct {
 	mtu      mtuSearch
 	out      [fabric.Lanes]sendLane
 	in       [fabric.Lanes]recvLane
-	scratch  []byte // for frames that wrap around a ring
+	scratch  []byte // encoding buffer for frames that wrap around a send ring
 
 	largestAcked    uint64
 	anyAcked        bool
 	peerBurst       uint64
-	peerWindowKnown bool // the peer has stated its windows
+	peerWindowKnown bool // the peer has advertised its flow control limits
 
-	row      []byte // this member's own, encoded
-	rowSeq   uint64 // rises with each row; 0: none
+	row      []byte // the local member's encoded row
+	rowSeq   uint64 // incremented for each new row; 0 if there is no row
 	rowAcked uint64
 	rowSent  uint64
-	rowAt    int64 // when rowSeq is to be sent
+	rowAt    int64 // when to send the row rowSeq
 	rowAcks  rowAckPolicy
 	rowsOut  sentRows
-	withheld bool // the row is not sent
+	withheld bool // WithholdRow has suspended sending rows
 
-	pendingRow    []byte // the peer's, if the handler was busy
-	deliveredRow  []byte // the one that the handler looks at
+	pendingRow    []byte // the peer's row that arrived while the handler was busy
+	deliveredRow  []byte // buffer of the row that the handler is reading
 	hasPendingRow bool
 	rowsIn        receivedRows
-	unpacked      []byte     // the row of the datagram that is looked at
-	corrupt       bool       // the streams cannot be read any more
-	mtuFailedAt   int64      // when the path was found not to carry the base size; 0: it does
-	keyErr        error      // no packet may be sent any more
-	lastRow       fabric.Row // newest received, without sections
+	unpacked      []byte     // decoded row of the packet being processed
+	corrupt       bool       // the incoming streams can no longer be parsed
+	mtuFailedAt   int64      // when the path was found to drop minDatagram bytes, or 0
+	keyErr        error      // set when no more packets can be encrypted
+	lastRow       fabric.Row // newest row received, without its sections
 
-	idleSince        int64  // when the peer was last heard
-	lastReceivedAt   int64  // when its last datagram came; 0: none did
-	lastAckAt        int64  // when it last acknowledged something; 0: never
-	unackedSince     int64  // since when an answer is owed; 0: none
-	firstProbe       uint64 // an ack from here on proves both directions
+	idleSince        int64  // start of the idle timeout
+	lastReceivedAt   int64  // arrival of the last packet, or 0
+	lastAckAt        int64  // arrival of the last new acknowledgement, or 0
+	unackedSince     int64  // start of the wait for an acknowledgement, or 0
+	firstProbe       uint64 // first packet whose acknowledgement brings the link up
 	probeAcked       bool
 	probeAt          int64
 	probeInterval    int64
-	lastElicitingAt  int64  // when the last packet that wants an ack was sent
+	lastElicitingAt  int64  // when the last ack-eliciting packet was sent
 	tickedAt         int64  // when tick last ran
-	lossTime         int64  // time threshold; 0: none
-	lastLost         uint64 // the packet that was taken for lost last, plus 1; 0: none
-	reorderThreshold uint64 // by so many others a packet is taken for lost
-	paceAt           int64  // when pacing allows more; 0: not paced
-	blocked          bool   // the windows have no room for content
+	lossTime         int64  // deadline of the loss detection timer, or 0
+	lastLost         uint64 // number of the last packet declared lost plus 1, or 0
+	reorderThreshold uint64 // current packet threshold for loss detection
+	paceAt           int64  // when the pacer allows the next packet, or 0
+	blocked          bool   // congestion control or pacing prevents sending data
 	ptoCount         uint
-	ptoProbes        int    // packets to be sent whatever the congestion window says
-	sendPing         bool   // a ping is due
-	sendClose        bool   // a close is due
-	windowSeq        uint64 // of the newest statement of credit
+	ptoProbes        int    // packets to send regardless of the congestion window
+	sendPing         bool   // the next packet must carry a ping chunk
+	sendClose        bool   // the next packet must carry a close chunk
+	windowSeq        uint64 // counts the window chunks sent
 	windowAck        uint64
-	windowAt         int64 // when credit is to be stated; farFuture: not
-	creditWithheld   bool  // no credit is stated: too much waits for the handler
+	windowAt         int64 // when to send a window chunk, or farFuture
+	// creditWithheld suppresses window chunks while too many retired links wait for the handler.
+	creditWithheld   bool
 	bytesSinceAckNow uint64
 	laneTurn         int
 	cork             cork
-	batchCorked      bool // the content of this batch waits for company
+	batchCorked      bool // the cork keeps stream data out of the current batch
 
 	path           path
 	started        int64
-	reported       reportedState // what the handler believes
-	unreportedDown error         // the link was down since
+	reported       reportedState // link state last reported to the handler
+	unreportedDown error         // reason of a failure not yet reported to the handler
 
 	stats fabric.LinkStats
 }
@@ -172,7 +173,7 @@ func newLink(cfg *linkConfig, now int64) (*link, error) {
 
 func (l *link) setDownReason(why error) { l.downReason, l.downErr = why, linkDown(why) }
 
-// accept queues one frame. The error is the reason of a refusal.
+// accept queues one frame, or returns the reason why the frame is refused.
 func (l *link) accept(now int64, h *fabric.Header, patch, body []byte, ticket uint64) error {
 	if l.phase != phaseUp {
 		return l.downErr
@@ -184,7 +185,7 @@ func (l *link) accept(now int64, h *fabric.Header, patch, body []byte, ticket ui
 	return nil
 }
 
-// setRow replaces the row to publish; row is retained until the next call.
+// setRow replaces the row to send. The link retains row until the next call.
 func (l *link) setRow(now int64, row []byte, prompt bool) {
 	l.row, l.rowSeq = row, l.rowSeq+1
 	at := now
@@ -194,15 +195,16 @@ func (l *link) setRow(now int64, row []byte, prompt bool) {
 	l.rowAt = min(l.rowAt, at)
 }
 
-// rowPending reports whether the newest row should be sent (again).
+// rowPending reports whether the newest row needs to be sent or retransmitted.
 func (l *link) rowPending() bool { return l.rowSeq > l.rowSent && !l.withheld }
 
-// markUp notes that the path works in both directions.
+// markUp brings the link up after the path was shown to work in both directions.
 func (l *link) markUp(now int64) {
 	l.phase, l.unackedSince, l.ptoCount = phaseUp, 0, 0
 	l.idleSince = now
 	l.setDownReason(nil)
-	// The peer may not have listened before: what it has missed says nothing about congestion.
+	// Earlier probes may have been lost because the peer was not listening yet, so their loss is no
+	// sign of congestion.
 	l.cc.init()
 	l.cc.recoveryStart = now
 	if l.rowSeq > l.rowAcked {
@@ -210,8 +212,8 @@ func (l *link) markUp(now int64) {
 	}
 }
 
-// fail takes the link down: everything queued is lost (F2), and the receiver
-// will hear so when it can be reached again.
+// fail takes the link down and moves it to the given phase. All queued frames are resolved as lost
+// (F2). The receiver learns of the gap when the link comes back up.
 func (l *link) fail(now int64, to linkPhase, why error, ev *events) {
 	if l.phase == phaseDead {
 		return
@@ -236,8 +238,8 @@ func (l *link) fail(now int64, to linkPhase, why error, ev *events) {
 	l.path.reset(l.path.home)
 }
 
-// discardSentBefore settles the outstanding packets that were sent before a time, with no
-// conclusion.
+// discardSentBefore stops tracking the in-flight packets that were sent before the given time, and
+// requeues their contents without treating them as a sign of congestion.
 func (l *link) discardSentBefore(before int64) {
 	for n := l.sent.first; n < l.sent.next(); n++ {
 		if p := l.sent.get(n); p != nil && p.at < before {
@@ -249,7 +251,7 @@ func (l *link) discardSentBefore(before int64) {
 	l.sent.trim()
 }
 
-// setGate shuts or opens the link.
+// setGate blocks or unblocks all traffic on the link.
 func (l *link) setGate(now int64, open bool, ev *events) {
 	switch {
 	case !open && l.phase != phaseGated:
@@ -260,14 +262,15 @@ func (l *link) setGate(now int64, open bool, ev *events) {
 	}
 }
 
-// close takes the link down for good. With goodbye the peer is told.
+// close takes the link down permanently. If notifyPeer is true and the link was up, the next packet
+// carries a close chunk.
 func (l *link) close(now int64, why error, notifyPeer bool, ev *events) {
 	l.sendClose = notifyPeer && l.phase == phaseUp
 	l.fail(now, phaseDead, why, ev)
 }
 
-// resetPathState notes that the peer is now at another address: what is known of the
-// path is void (RFC 9000 §9.4).
+// resetPathState resets the RTT estimate, congestion controller and path MTU after the peer's
+// address has changed (RFC 9000 §9.4).
 func (l *link) resetPathState(now int64) {
 	l.rtt = rttEstimate{}
 	flying := l.cc.inFlight
@@ -276,7 +279,8 @@ func (l *link) resetPathState(now int64) {
 	l.mtu.init(l.cfg.maxDatagram, now)
 }
 
-// collectUp collects what the handler has to know before it sees frames.
+// collectUp appends a link-up event to ev if the handler does not know that the link is up,
+// preceded by any unreported link-down event. It must be called before frames are collected.
 func (l *link) collectUp(ev *events) {
 	if l.phase != phaseUp || l.unreportedDown == nil && l.reported == reportedUp {
 		return
@@ -293,14 +297,14 @@ func (l *link) collectDown(ev *events) {
 	}
 }
 
-// hasStateChange reports whether the handler has to be told of the link's state.
+// hasStateChange reports whether the link has gone up or down without the handler being notified.
 func (l *link) hasStateChange() bool {
 	return l.unreportedDown != nil || l.phase == phaseUp && l.reported != reportedUp
 }
 
-// collect collects what waits for the handler, of each lane at most deliverBatch
-// frames: so a backlog does not hold up what comes on a lane before it. Bytes in
-// the events stay valid until release.
+// collect appends the events that wait for the handler to ev. It takes at most deliverBatch frames
+// from each lane, so that a backlog in one lane does not delay a lane of higher priority. The bytes
+// in the events stay valid until release is called.
 func (l *link) collect(now int64, ev *events) {
 	l.collectUp(ev)
 	for i := range l.in {
@@ -319,7 +323,8 @@ func (l *link) collect(now int64, ev *events) {
 	l.collectDown(ev)
 }
 
-// release notes that the handler is through with what take gave it.
+// release records that the handler has finished with the collected events, and schedules a window
+// update if enough buffer space became free.
 func (l *link) release(now int64) {
 	for i := range l.in {
 		in := &l.in[i]
@@ -333,11 +338,11 @@ func (l *link) release(now int64) {
 	}
 }
 
-// creditGranularity: credit below this part of a window is not worth a statement.
-// Windows exceed the largest frame by more than that.
+// A receiver does not advertise new credit of less than 1/creditGranularity of the window.
+// minFlowWindow ensures that the largest frame still fits.
 const creditGranularity = 64
 
-// abort ends the session because the peer's stream cannot be read.
+// abort closes the session because the peer violated the protocol.
 func (l *link) abort(now int64, err error, ev *events) {
 	if l.phase == phaseDead {
 		return
@@ -346,7 +351,8 @@ func (l *link) abort(now int64, err error, ev *events) {
 	l.close(now, fmt.Errorf("%w: %w", errProtocol, err), true, ev)
 }
 
-// setBurst changes what this member's socket buffer takes from the peer.
+// setBurst sets the peer's share of the local socket buffer, and schedules a window update if the
+// share has changed.
 func (l *link) setBurst(now int64, burst uint32) {
 	if l.cfg.burst != burst {
 		l.cfg.burst = burst
@@ -354,7 +360,7 @@ func (l *link) setBurst(now int64, burst uint32) {
 	}
 }
 
-// continueStats has the counters go on from those of former sessions.
+// continueStats initializes the counters with the totals of earlier sessions.
 func (l *link) continueStats(past *fabric.LinkStats) {
 	l.stats = *past
 	for i, lane := range past.Lane {
@@ -363,7 +369,7 @@ func (l *link) continueStats(past *fabric.LinkStats) {
 	}
 }
 
-// snapshot completes the counters.
+// snapshot stores the link's current statistics in s.
 func (l *link) snapshot(s *fabric.LinkStats) {
 	*s = l.stats
 	s.Peer, s.Incarnation, s.Up = l.cfg.peer, l.cfg.incarnation, l.phase == phaseUp
@@ -374,7 +380,7 @@ func (l *link) snapshot(s *fabric.LinkStats) {
 	}
 }
 
-// window is the number of bytes that may be in flight.
+// window returns the maximum number of bytes that may be in flight.
 func (l *link) window() uint64 {
 	w := l.cc.window
 	if c := l.peerBufferLimit(); c < w {
@@ -383,14 +389,15 @@ func (l *link) window() uint64 {
 	return max(w, minDatagram)
 }
 
-// peerBufferLimit is what the peer's socket buffer takes; see burstRTT.
+// peerBufferLimit returns the number of bytes in flight that the peer's socket buffer can absorb.
+// See burstRTT.
 func (l *link) peerBufferLimit() uint64 {
 	return l.peerBurst * uint64(max(int64(burstRTT), l.rtt.min)) / uint64(burstRTT)
 }
 
-// datagramSize is the largest size to send: at least four to a window, so that
-// acknowledgements keep coming. After the second probe timeout in a row the
-// size itself is under suspicion.
+// datagramSize returns the maximum size of the next datagram. At least four datagrams must fit in
+// the window, so that acknowledgements keep arriving. After two consecutive probe timeouts it
+// returns minDatagram, because the path MTU may have shrunk.
 func (l *link) datagramSize() int {
 	if l.ptoCount > 1 {
 		return minDatagram
@@ -398,7 +405,7 @@ func (l *link) datagramSize() int {
 	return min(l.mtu.size, max(minDatagram, int(l.window()/4)))
 }
 
-// deadline is when tick or build have something to do, at the latest.
+// deadline returns the time by which the caller must next call tick and build.
 func (l *link) deadline() int64 {
 	d := int64(farFuture)
 	if l.phase == phaseGated || l.phase == phaseDead {
@@ -439,8 +446,8 @@ func (l *link) deadline() int64 {
 	return d
 }
 
-// recoveryDeadline is the loss timer or else the probe timeout (RFC 9002
-// §6.2.1).
+// recoveryDeadline returns the deadline of the loss detection timer if it is set, and otherwise the
+// probe timeout (RFC 9002 §6.2.1).
 func (l *link) recoveryDeadline() int64 {
 	if l.lossTime != 0 {
 		return l.lossTime
@@ -448,8 +455,7 @@ func (l *link) recoveryDeadline() int64 {
 	if l.sent.inFlight == 0 {
 		return farFuture
 	}
-	// The link goes down after the idle timeout; until then a few probes are
-	// wanted whatever the back-off.
+	// Cap the backoff so that several probes are sent before the idle timeout takes the link down.
 	backOff := min(l.rtt.pto()<<min(l.ptoCount, 16), max(l.cfg.idleTimeout/8, l.rtt.pto()))
 	return l.lastElicitingAt + backOff
 }

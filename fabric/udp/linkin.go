@@ -7,9 +7,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// receive takes a datagram that has opened under key. With direct the events
-// may hold bytes of payload, otherwise all that the handler has to see is kept.
-// A datagram that is not accepted has changed nothing.
+// receive processes a packet that was decrypted with key. If direct is true, events are appended to
+// ev immediately and may refer to payload. Otherwise the link buffers the data until collect is
+// called. A packet that is not accepted leaves the link unchanged.
 func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, direct bool, ev *events) verdict {
 	if l.phase == phaseGated || l.phase == phaseDead {
 		return gateClosed
@@ -27,8 +27,7 @@ func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, dir
 	}
 	l.rcvd.add(h.number, now)
 	if l.ptoCount > 0 && now-l.idleSince > int64(backoffResetSilence) {
-		// The peer was away and is back: what it has not acknowledged is asked
-		// for at once, whatever the back-off.
+		// The peer is reachable again, so reset the backoff and retransmit promptly.
 		l.ptoCount = 0
 	}
 	l.idleSince, l.lastReceivedAt = now, now
@@ -51,11 +50,12 @@ func (l *link) receive(now int64, h *header, key *packetKey, payload []byte, dir
 	return accepted
 }
 
-// backoffResetSilence is the silence after which a peer that is heard counts as one that has
-// come back.
+// backoffResetSilence is how long a peer must have been silent for its next packet to reset the
+// probe timeout backoff.
 const backoffResetSilence = 50 * time.Millisecond
 
-// validate checks every chunk against the link's state, and changes nothing.
+// validate checks every chunk of a payload against the link's state without modifying the link. It
+// also reports whether the packet is ack-eliciting.
 func (l *link) validate(b []byte, packet uint64) (elicits bool, v verdict) {
 	rows := 0
 	var c chunk
@@ -92,7 +92,7 @@ func (l *link) validate(b []byte, packet uint64) (elicits bool, v verdict) {
 		case chunkAck:
 			var a ackReader
 			if a.open(c.data); a.largest >= l.sent.next() {
-				return false, protocolViolation // acks what was never sent
+				return false, protocolViolation // acknowledges an unsent packet
 			}
 			continue
 		case chunkPadding, chunkClose, chunkChallenge, chunkResponse:
@@ -106,7 +106,7 @@ func (l *link) validate(b []byte, packet uint64) (elicits bool, v verdict) {
 func (l *link) apply(now int64, b []byte, packet uint64, direct bool, ev *events) error {
 	var c chunk
 	for len(b) > 0 {
-		b, _ = nextChunk(b, &c) // validate has seen it
+		b, _ = nextChunk(b, &c) // validate has checked for errors
 		switch c.typ {
 		case chunkStream:
 			if direct {
@@ -139,7 +139,7 @@ func (l *link) apply(now int64, b []byte, packet uint64, direct bool, ev *events
 	return nil
 }
 
-// onWindow takes the peer's credit, which only rises.
+// onWindow processes a window chunk. Flow control limits never decrease.
 func (l *link) onWindow(b []byte) {
 	limits, burst := parseWindow(b)
 	for i, limit := range limits {
@@ -165,7 +165,8 @@ func (l *link) onRow(b []byte, direct bool, ev *events) {
 	l.hasPendingRow = true
 }
 
-// onAck settles packets (RFC 9002 §5 to §7).
+// onAck processes an ack chunk. It updates the RTT estimate and the congestion window, and runs
+// loss detection (RFC 9002 §5 to §7).
 func (l *link) onAck(now int64, b []byte, ev *events) {
 	var a ackReader
 	a.open(b)
@@ -203,8 +204,9 @@ func (l *link) onAck(now int64, b []byte, ev *events) {
 	l.detectLost(now)
 }
 
-// onSpuriousLoss: a packet that was taken for lost has only been overtaken by others. From now on
-// it takes more of them (RFC 9002 §6.1.1 leaves that to the sender).
+// onSpuriousLoss handles the acknowledgement of a packet that was declared lost but had only been
+// reordered. It doubles the packet threshold, as RFC 9002 §6.1.1 permits, and undoes the window
+// reduction.
 func (l *link) onSpuriousLoss() {
 	l.lastLost, l.reorderThreshold = 0, min(2*l.reorderThreshold, maxPacketThreshold)
 	l.cc.undoLoss()
@@ -235,11 +237,11 @@ func (l *link) onPacketAcked(now int64, number uint64, p *sentPacket, ev *events
 	}
 }
 
-// maxSegment bounds the datagram size that congestion control counts in.
+// maxSegment caps the datagram size that congestion control uses as its unit.
 const maxSegment = 16 << 10
 
-// detectLost declares packets lost by packet and time threshold (RFC 9002
-// §6.1), and sets the loss timer for those that may be.
+// detectLost declares packets lost by the packet and time thresholds (RFC 9002 §6.1), and sets the
+// loss detection timer for the next candidate.
 func (l *link) detectLost(now int64) {
 	l.lossTime = 0
 	if !l.anyAcked {
@@ -277,8 +279,8 @@ func (l *link) detectLost(now int64) {
 	}
 }
 
-// onPacketLost has the content of p sent again, and reports whether the loss
-// speaks of congestion.
+// onPacketLost queues the contents of p for retransmission and reports whether the loss indicates
+// congestion.
 func (l *link) onPacketLost(now int64, p *sentPacket) bool {
 	l.cc.discard(uint64(p.size))
 	l.sent.remove(p)
@@ -286,7 +288,7 @@ func (l *link) onPacketLost(now int64, p *sentPacket) bool {
 		if l.mtu.onProbeLost(int(p.size), now) {
 			l.mtuFailedAt = now
 		}
-		return false // it says nothing about congestion (RFC 9000 §14.4)
+		return false // A lost MTU probe does not indicate congestion (RFC 9000 §14.4).
 	}
 	l.retransmit(p)
 	l.stats.Retransmissions++
@@ -296,7 +298,8 @@ func (l *link) onPacketLost(now int64, p *sentPacket) bool {
 	return true
 }
 
-// retransmit queues what p carried and is still wanted.
+// retransmit requeues the contents of p that are neither acknowledged nor superseded. They are sent
+// in a new packet.
 func (l *link) retransmit(p *sentPacket) {
 	for _, x := range p.ranges[:p.count] {
 		l.out[x.lane].onLost(x)
@@ -314,7 +317,7 @@ func (l *link) retransmit(p *sentPacket) {
 	}
 }
 
-// tick runs the timers.
+// tick runs the timers that have expired.
 func (l *link) tick(now int64, ev *events) {
 	l.compensateStall(now)
 	if l.phase == phaseUp {
@@ -343,7 +346,7 @@ func (l *link) tickUp(now int64, ev *events) {
 		l.fail(now, phaseProbing, l.noResponseError(), ev)
 		return
 	case l.unackedSince != 0 && now-l.unackedSince >= l.cfg.idleTimeout:
-		l.fail(now, phaseProbing, fmt.Errorf("%w: %s acknowledged nothing for %v: firewall?", errOneWay, l.path.dest, time.Duration(l.cfg.idleTimeout)), ev)
+		l.fail(now, phaseProbing, fmt.Errorf("%w: %s acknowledged nothing for %v: check the firewall", errOneWay, l.path.dest, time.Duration(l.cfg.idleTimeout)), ev)
 		return
 	case now-l.lastElicitingAt >= l.cfg.keepAlive:
 		l.sendPing = true
@@ -358,8 +361,8 @@ func (l *link) tickUp(now int64, ev *events) {
 	l.onProbeTimeout(now)
 }
 
-// compensateStall moves the peer's time limits if this host has been late itself: what
-// the peer said meanwhile was not read yet.
+// compensateStall extends the idle timeouts if tick is called much too late. In that case the local
+// process was stalled, and the peer's packets may still be waiting in the socket buffer.
 func (l *link) compensateStall(now int64) {
 	late := now - max(l.deadline(), l.tickedAt)
 	l.tickedAt = now
@@ -372,11 +375,12 @@ func (l *link) compensateStall(now int64) {
 	}
 }
 
-// failOnMTU gives up a path that carries no datagrams of the base size, until a probe
-// of that size is acknowledged: small ones pass, and the link would look well.
+// failOnMTU takes the link down because the path drops datagrams of minDatagram bytes. Small
+// packets may still get through, so the link would otherwise look healthy. It comes back up when a
+// probe of minDatagram bytes is acknowledged.
 func (l *link) failOnMTU(now int64, ev *events) {
 	l.mtuFailedAt = 0
-	why := fmt.Errorf("%w to %s: give the interfaces and tunnels on the way an MTU of %d, or leave udp out", errPathMTU, l.path.dest, minDatagram+ipv6Overhead)
+	why := fmt.Errorf("%w for udp to %s: raise the MTU of all interfaces and tunnels on the path to %d, or disable the udp fabric", errPathMTU, l.path.dest, minDatagram+ipv6Overhead)
 	switch {
 	case l.phase == phaseUp:
 		l.fail(now, phaseProbing, why, ev)
@@ -387,10 +391,11 @@ func (l *link) failOnMTU(now int64, ev *events) {
 }
 
 func (l *link) noResponseError() error {
-	return fmt.Errorf("%w from %s for %v: firewall, an MTU below %d, or another address to advertise?", errNoResponse, l.path.dest, time.Duration(l.cfg.idleTimeout), minDatagram+ipv6Overhead)
+	return fmt.Errorf("%w from %s for %v: check the firewall, the advertised address, and that the MTU is at least %d", errNoResponse, l.path.dest, time.Duration(l.cfg.idleTimeout), minDatagram+ipv6Overhead)
 }
 
-// reportUnreachable has the handler told of a path that never worked.
+// reportUnreachable schedules a link-down event for a link that has not come up within the idle
+// timeout.
 func (l *link) reportUnreachable(now int64) {
 	if l.reported == reportedNothing && now-l.started >= l.cfg.idleTimeout {
 		l.setDownReason(l.noResponseError())
@@ -409,8 +414,8 @@ func (l *link) expireTickets(now int64, ev *events) {
 
 var errTicketTimeout = fabric.Lost(fabric.ErrTimeout)
 
-// onProbeTimeout sends the oldest unacknowledged content again, whatever the
-// congestion window says (RFC 9002 §6.2.4). It does not mean loss.
+// onProbeTimeout retransmits the contents of the oldest unacknowledged packet regardless of the
+// congestion window (RFC 9002 §6.2.4). It does not declare the packet lost.
 func (l *link) onProbeTimeout(now int64) {
 	l.ptoCount++
 	l.ptoProbes, l.sendPing = 1, true

@@ -2,19 +2,19 @@ package udp
 
 import "github.com/raftdv/dv/fabric"
 
-// minStreamChunk: a smaller rest of a datagram is not worth a stream chunk.
+// minStreamChunk is the least free space in a datagram that is worth using for a stream chunk.
 const minStreamChunk = 64
 
-// packet is a datagram that build wrote and that is still to be sealed.
+// A packet describes a datagram that has been built but not yet encrypted.
 type packet struct {
 	number uint64
-	size   int // of the datagram, with the tag
+	size   int // datagram size, including the tag
 	key    *packetKey
 }
 
-// build writes the next datagram into b, which holds at least maxDatagram
-// bytes, if there is something to send now. limit bounds its size; a datagram
-// that must be larger waits.
+// build writes the next datagram into b and reports whether there was anything to send. b must have
+// space for a datagram of limit bytes. If the next datagram must be larger than limit, build leaves
+// it for a later call.
 func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
 	if l.phase == phaseGated || l.phase == phaseDead && !l.sendClose {
 		return pk, false
@@ -35,12 +35,13 @@ func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
 	}
 	size := min(l.datagramSize(), limit)
 	if l.phase == phaseProbing && size < minDatagram {
-		return pk, false // it may have to be padded
+		return pk, false // A probe must be padded to minDatagram.
 	}
 	rec := sentPacket{at: now}
 	w := l.appendControl(now, b[:headerLen], &rec)
 	if end := minDatagram - tagLen; l.phase == phaseProbing && rec.inFlight && len(w) < end {
-		clear(b[len(w):end]) // a path that does not carry this size is not used
+		// Pad the probe so that the link comes up only if the path carries minDatagram bytes.
+		clear(b[len(w):end])
 		w = b[:end]
 	}
 	if budget > 0 {
@@ -55,7 +56,8 @@ func (l *link) build(now int64, b []byte, limit int) (pk packet, ok bool) {
 	return l.finishPacket(now, w, &rec)
 }
 
-// shouldSend reports whether a datagram is due. room: content may be sent.
+// shouldSend reports whether a packet should be sent now. Rows and stream data count only if
+// canSendData is true.
 func (l *link) shouldSend(now int64, canSendData bool) bool {
 	if l.sent.exhausted() {
 		return false
@@ -77,7 +79,8 @@ func (l *link) shouldSend(now int64, canSendData bool) bool {
 	return false
 }
 
-// sendBudget is the number of bytes that a datagram of content may have now; 0: none.
+// sendBudget returns the size of the largest datagram with data that congestion control and pacing
+// allow now, or 0 if they allow none.
 func (l *link) sendBudget(now int64) int {
 	n := l.computeSendBudget(now)
 	l.blocked = n == 0
@@ -93,8 +96,8 @@ func (l *link) computeSendBudget(now int64) int {
 	if l.ptoProbes > 0 {
 		return size
 	}
-	// Small rests of the window are left alone until they are worth a
-	// datagram; a row does not wait for that.
+	// Wait until the window has space for a full datagram, or for all queued data. A row needs only
+	// minDatagram bytes.
 	want := int(min(uint64(size), queued+overhead+streamHeaderLen*fabric.Lanes))
 	if l.rowPending() && now >= l.rowAt {
 		want = min(want, minDatagram)
@@ -110,8 +113,8 @@ func (l *link) computeSendBudget(now int64) int {
 		}
 		size = max(free, minDatagram)
 	}
-	// A stall of this host leaves round trips behind that are far too long.
-	// Pacing only spreads what the window allows: it may err on the fast side.
+	// A local stall inflates the RTT samples, so use the lowest plausible RTT. Pacing too fast is
+	// harmless because the congestion window still applies.
 	rtt := min(l.rtt.smoothed, l.rtt.latest, maxPacingRTTFactor*l.rtt.min)
 	l.cc.refill(now, rtt, window, size)
 	if wait := l.cc.pacingDelay(uint64(min(want, size)), rtt, window); wait > 0 {
@@ -123,7 +126,7 @@ func (l *link) computeSendBudget(now int64) int {
 	return size
 }
 
-// queuedBytes counts stream bytes that wait to be sent.
+// queuedBytes returns the number of stream bytes that wait to be sent or retransmitted.
 func (l *link) queuedBytes() uint64 {
 	n := uint64(0)
 	for i := range l.out {
@@ -132,7 +135,7 @@ func (l *link) queuedBytes() uint64 {
 	return n
 }
 
-// appendControl appends what congestion control does not hold back.
+// appendControl appends the chunks that are exempt from congestion control.
 func (l *link) appendControl(now int64, w []byte, rec *sentPacket) []byte {
 	acks := l.rcvd.pending > 0
 	if acks {
@@ -147,7 +150,7 @@ func (l *link) appendControl(now int64, w []byte, rec *sentPacket) []byte {
 		w = append(w, chunkPing)
 	}
 	if (rec.inFlight || acks) && l.windowSeq > l.windowAck && l.phase != phaseUp {
-		l.windowAt = now // until it is known to have arrived
+		l.windowAt = now // Repeat the window chunk until it is acknowledged.
 	}
 	if !l.creditWithheld && (now >= l.windowAt || acks && l.shouldGrantCredit()) {
 		var limits [fabric.Lanes]uint64
@@ -177,8 +180,8 @@ func (l *link) shouldGrantCredit() bool {
 	return false
 }
 
-// appendContent appends row and stream bytes: the row may use the datagram up
-// to size, the streams up to streamSize.
+// appendContent appends the pending row and stream data to w. The row may extend w up to size
+// bytes, and stream data up to streamSize bytes.
 func (l *link) appendContent(now int64, w []byte, size, streamSize int, rec *sentPacket) []byte {
 	if l.rowPending() && cap(w)-len(w) >= rowChunkHeaderLen+packRowSpace {
 		packet := l.sent.next()
@@ -209,7 +212,7 @@ func (l *link) appendContent(now int64, w []byte, size, streamSize int, rec *sen
 	return w
 }
 
-// mtuProbeSize is the size of the path MTU probe that is due, or 0.
+// mtuProbeSize returns the size of the path MTU probe to send now, or 0 if no probe is due.
 func (l *link) mtuProbeSize(now int64) int {
 	if l.phase != phaseUp || l.sent.full() || l.ptoProbes > 0 {
 		return 0
@@ -224,8 +227,8 @@ func (l *link) buildMTUProbe(now int64, b []byte, size int) (packet, bool) {
 	return l.finishPacket(now, b[:size-tagLen], &sentPacket{at: now, inFlight: true, mtuProbe: true})
 }
 
-// finishPacket writes the header around the payload that ends at the end of w, and
-// accounts for the packet.
+// finishPacket writes the header at the start of w and records the packet as sent. w must consist
+// of space for the header followed by the payload.
 func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool) {
 	number := l.sent.next()
 	key, err := l.sendKeys.use(number, l.largestAcked, l.anyAcked)
@@ -254,9 +257,10 @@ func (l *link) finishPacket(now int64, w []byte, rec *sentPacket) (packet, bool)
 	return packet{number: number, size: size, key: key}, true
 }
 
-// shouldRequestAck decides whether the receiver should acknowledge at once: about three
-// times per window once half of it is in flight, and whenever the sender waits for
-// it. Otherwise acknowledgements travel with the answers or after ackDelay.
+// shouldRequestAck reports whether a packet of the given size should request an immediate
+// acknowledgement. Probes always do. Other packets do so about three times per window, once half of
+// the window is in flight. Without a request, the peer sends the acknowledgement with its next
+// packet or after ackDelay.
 func (l *link) shouldRequestAck(size int) bool {
 	l.bytesSinceAckNow += uint64(size)
 	if w := l.window(); l.phase == phaseUp && l.ptoProbes == 0 && (l.bytesSinceAckNow < w/3 || l.cc.inFlight+uint64(size) < w/2) {

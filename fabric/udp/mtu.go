@@ -2,42 +2,43 @@ package udp
 
 import "time"
 
-// Path MTU discovery by probing, RFC 8899: a datagram of the wanted size,
-// padded, is acknowledged or not; the network's word is not needed. The words
-// are the RFC's.
+// Path MTU discovery follows RFC 8899 (DPLPMTUD). The link sends a probe padded to the size under
+// test and waits for its acknowledgement, so it does not depend on ICMP. The base size is
+// minDatagram.
 
 const (
-	// maxProbes is MAX_PROBES of §5.1.2.
+	// maxProbes is the number of lost probes after which a size is considered too large
+	// (MAX_PROBES, §5.1.2).
 	maxProbes = 3
-	// raiseInterval is PMTU_RAISE_TIMER of §5.1.1: a search that ended is begun
-	// anew.
+	// raiseInterval is the time after which a finished search restarts (PMTU_RAISE_TIMER, §5.1.1).
 	raiseInterval = 10 * time.Minute
-	// blackHoleThreshold large datagrams lost in a row, none of them acknowledged, are a
-	// black hole (§4.3), or a queue that has overflowed: smaller ones come through, or
-	// nothing would be known to be lost. The search begins anew, with the base size.
+	// blackHoleThreshold is the number of consecutive losses of large datagrams after which the
+	// link falls back to the base size and restarts the search. Detecting those losses requires
+	// that smaller datagrams get through, so the cause is either a black hole (§4.3) or an
+	// overflowing queue.
 	blackHoleThreshold = 3
-	// baseMTUTimeout is how long nothing of the base size arrives before the path is
-	// called narrow.
+	// baseMTUTimeout is how long probes of the base size must keep failing before the path is
+	// declared unusable.
 	baseMTUTimeout = 250 * time.Millisecond
-	// searchStep ends the search: less is not worth a probe.
+	// searchStep is the precision in bytes at which the search stops.
 	searchStep = 64
 )
 
-// commonSizes are UDP payloads of usual links over IPv6 (the same are safe over
-// IPv4): loopback, FDDI-era and jumbo Ethernet, Ethernet, tunnels.
+// commonSizes lists the UDP payload sizes of common link types: loopback, FDDI-era networks, jumbo
+// Ethernet, Ethernet and tunnels. The sizes assume IPv6 and are therefore also safe for IPv4.
 var commonSizes = [...]int{65488, 32720, 16336, 8952, 4304, 1452, 1372}
 
-// mtuSearch finds the largest datagram that the path carries.
+// mtuSearch finds the largest datagram size that a path carries.
 type mtuSearch struct {
-	size         int // PLPMTU: confirmed
-	ceiling      int // what the local interface takes: never probed above
-	failedSize   int // smallest size that is known to fail, or top+1
-	probing      int // being probed; 0: none
-	probesLost   int // probes of try that were lost
+	size         int // largest confirmed size (PLPMTU)
+	ceiling      int // upper limit, set by the local interface
+	failedSize   int // smallest size known to fail, or ceiling+1
+	probing      int // size being probed, or 0
+	probesLost   int // lost probes of that size
 	inFlight     bool
-	raiseAt      int64 // when a finished search starts again
-	lost         int   // large datagrams lost since one was acknowledged
-	smallestLost int   // size of the smallest of them
+	raiseAt      int64 // when a finished search restarts
+	lost         int   // consecutive losses of large datagrams
+	smallestLost int   // size of the smallest datagram counted in lost
 	since        int64 // when the search began
 }
 
@@ -52,8 +53,8 @@ func (m *mtuSearch) restart(now int64) {
 	m.pick()
 }
 
-// pick chooses the next size: the interface's own first, it is right on most
-// paths; then usual sizes; then the middle.
+// pick chooses the next size to probe. It tries the limit of the interface first, which is correct
+// for most paths, then commonSizes, and finally a binary search.
 func (m *mtuSearch) pick() {
 	m.probing, m.probesLost = 0, 0
 	if m.failedSize-1-m.size < searchStep {
@@ -72,7 +73,7 @@ func (m *mtuSearch) pick() {
 	m.probing = (m.size + m.failedSize) / 2
 }
 
-// probe returns the size of the probe to send now, or 0.
+// probe returns the size of the probe to send now, or 0 if no probe is due.
 func (m *mtuSearch) probe(now int64) int {
 	if m.probing == 0 && m.size < m.ceiling && now >= m.raiseAt {
 		m.restart(now)
@@ -93,7 +94,8 @@ func (m *mtuSearch) onProbeAcked(size int) {
 	}
 }
 
-// onProbeLost reports whether the path carries not even the base size.
+// onProbeLost records a lost probe and reports whether the path drops even datagrams of the base
+// size.
 func (m *mtuSearch) onProbeLost(size int, now int64) (narrow bool) {
 	m.inFlight = false
 	if size != m.probing {
@@ -110,7 +112,7 @@ func (m *mtuSearch) onProbeLost(size int, now int64) (narrow bool) {
 	return false
 }
 
-// onAcked and dataLost watch for black holes.
+// onAcked records the acknowledgement of a datagram that was not a probe, for black hole detection.
 func (m *mtuSearch) onAcked(size int) {
 	if size >= m.smallestLost {
 		m.lost = 0
@@ -120,8 +122,8 @@ func (m *mtuSearch) onAcked(size int) {
 	}
 }
 
-// onDataLost begins the search anew if it has to: the base size is used at once, and is the
-// first to be probed.
+// onDataLost records the loss of a datagram that was not a probe. If the losses suggest a black
+// hole, it falls back to the base size and restarts the search with a probe of that size.
 func (m *mtuSearch) onDataLost(size int, now int64) {
 	if m.probing == minDatagram || size <= smallDatagram || size <= minDatagram && m.size > minDatagram {
 		return
@@ -136,8 +138,8 @@ func (m *mtuSearch) onDataLost(size int, now int64) {
 	}
 }
 
-// onTooBig takes the kernel's refusal of a datagram, and reports whether the interface
-// carries not even the base size.
+// onTooBig records that the kernel rejected a datagram with EMSGSIZE, and reports whether the
+// interface cannot send even the base size.
 func (m *mtuSearch) onTooBig(size int, now int64) (narrow bool) {
 	if size <= minDatagram {
 		return true

@@ -8,57 +8,60 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// Where a peer is reached (RFC 9000 §8.2 and §9). A datagram proves who made it, not who
-// sent it: whoever can copy one can send it first, and from any address. So a peer is
-// followed to another address only if it answers there, and no longer where it was.
+// Path validation follows RFC 9000 §8.2 and §9. Authentication proves who created a packet but not
+// where the peer is, because an attacker can copy a packet and deliver the copy first, from any
+// address. A link therefore migrates only if the peer responds at the new address and no longer
+// responds at the old address.
 //
-// A challenge is random data that is sent to one address; only the peer can read it there,
-// and say it again. When the peer seems to be elsewhere, both addresses are challenged.
-// Until it is followed the new one gets nothing else, one small datagram at most for each
-// that came from it: nobody can be flooded by way of a member.
+// A challenge is random data sent to one address, which the peer proves it received by echoing it.
+// When a packet arrives from a new address, the link challenges both the new and the old address.
+// Until validation succeeds, the new address receives at most one small datagram for each datagram
+// that came from it, so a member cannot be used for an amplification attack.
 const (
-	// validationInterval is how often a peer may seem to be elsewhere, and how long it may take to
-	// show that it is.
+	// validationInterval is both the timeout of a path validation and the minimum time between two
+	// validations.
 	validationInterval = time.Second
-	// challengeRetry is how long challenges are under way before they are repeated.
+	// challengeRetry is the minimum time before unanswered challenges are repeated.
 	challengeRetry = 50 * time.Millisecond
-	// requiredResponses is how many challenges in a row the new address answers before the peer is
-	// followed there. The old one, which may be further away, has so long to answer one.
+	// requiredResponses is the number of consecutive challenges that a new address must answer.
+	// These round trips give the old address, which may be farther away, time to respond.
 	requiredResponses = 3
-	// homeProbeInterval is how often a peer that was followed is looked for at its own address.
+	// homeProbeInterval is how often a link that has migrated checks whether the configured address
+	// works again.
 	homeProbeInterval = 10 * time.Second
-	// maxPathChunks bounds the challenges and responses that wait to be sent.
+	// maxPathChunks is the maximum number of queued challenges and responses.
 	maxPathChunks = 4
 )
 
-// path is what a link knows of its peer's addresses.
+// path is the address and path validation state of a link.
 type path struct {
-	home netip.AddrPort // agreed on: Session.Addr
-	dest netip.AddrPort // in use
+	home netip.AddrPort // configured address, from Session.Addr
+	dest netip.AddrPort // address in use
 
-	candidate         netip.AddrPort // where the peer seems to be; invalid: where it was
-	validationStart   int64          // when it seemed to be elsewhere last
-	challengedAt      int64          // when the challenges were sent last
-	responses         int            // from seen
-	challenge         uint64         // of the newest challenge to seen
-	previous          netip.AddrPort // where the peer was
-	previousChallenge uint64         // of the challenges to last
+	candidate         netip.AddrPort // address being validated, or the zero value
+	validationStart   int64          // when the last validation began
+	challengedAt      int64          // when challenges were last sent
+	responses         int            // valid responses from candidate
+	challenge         uint64         // data of the newest challenge to candidate
+	previous          netip.AddrPort // address in use when the validation began
+	previousChallenge uint64         // data of the challenges to previous
 	out               port.Queue[pathChunk]
 }
 
-// pathChunk is a challenge or a response, the only chunk of its datagram.
+// A pathChunk is a queued challenge or response. It is sent in a datagram of its own.
 type pathChunk struct {
 	to   netip.AddrPort
 	typ  byte
 	data uint64
 }
 
-// reset has the peer at its own address.
+// reset cancels any validation and makes home the address in use.
 func (p *path) reset(home netip.AddrPort) {
 	*p = path{home: home, dest: home, previous: home, validationStart: -int64(homeProbeInterval)}
 }
 
-// onPacket notes where the newest datagram of the peer came from.
+// onPacket records the source address of the peer's newest packet, and starts or continues path
+// validation if that address is not the one in use.
 func (p *path) onPacket(now int64, from netip.AddrPort, random func() uint64) {
 	if from == p.dest && p.dest != p.home && now-p.validationStart >= int64(homeProbeInterval) {
 		from = p.home
@@ -77,8 +80,8 @@ func (p *path) onPacket(now int64, from netip.AddrPort, random func() uint64) {
 	}
 }
 
-// sendChallenges sends challenges to where the peer seems to be and, unless that is its own address,
-// to where it was.
+// sendChallenges challenges the candidate address. It also challenges the previous address, unless
+// the candidate is the configured address, which is always preferred.
 func (p *path) sendChallenges(now int64) {
 	p.challengedAt = now
 	p.enqueue(pathChunk{p.candidate, chunkChallenge, p.challenge})
@@ -93,8 +96,9 @@ func (p *path) enqueue(c pathChunk) {
 	}
 }
 
-// onResponse takes a response. What was sent to an address that the peer had reached it there,
-// wherever the response comes from: a copy of that may be first, too.
+// onResponse processes the response to a challenge. A response for the previous or the configured
+// address counts regardless of its source address, because an attacker may have raced a copy of it.
+// A response for any other candidate must come from that candidate.
 func (p *path) onResponse(now int64, from netip.AddrPort, data uint64, random func() uint64) {
 	switch {
 	case data == p.previousChallenge:
@@ -109,14 +113,14 @@ func (p *path) onResponse(now int64, from netip.AddrPort, data uint64, random fu
 	}
 }
 
-// receiveFrom is receive, and looks at where the datagram came from.
+// receiveFrom calls receive and then runs path validation on the packet and its source address.
 func (l *link) receiveFrom(now int64, from netip.AddrPort, o *inboundPacket, direct bool, ev *events) verdict {
 	v := l.receive(now, &o.h, o.key, o.payload, direct, ev)
 	if v != accepted || len(o.payload) == 0 {
 		return v
 	}
 	was := l.path.dest
-	switch b := o.payload; b[0] { // receive has seen that it is whole
+	switch b := o.payload; b[0] { // receive has checked the length of the chunk.
 	case chunkChallenge:
 		l.path.enqueue(pathChunk{from, chunkResponse, binary.LittleEndian.Uint64(b[1:])})
 	case chunkResponse:
@@ -132,7 +136,8 @@ func (l *link) receiveFrom(now int64, from netip.AddrPort, o *inboundPacket, dir
 	return v
 }
 
-// buildPath writes the next challenge or response into b.
+// buildPath writes a datagram with the next queued challenge or response into b, and returns its
+// destination.
 func (l *link) buildPath(now int64, b []byte) (pk packet, to netip.AddrPort, ok bool) {
 	p := &l.path
 	if p.out.Len() == 0 || l.phase == phaseGated || l.phase == phaseDead || l.sent.exhausted() {
@@ -141,6 +146,8 @@ func (l *link) buildPath(now int64, b []byte) (pk packet, to netip.AddrPort, ok 
 	c := *p.out.Front()
 	p.out.Pop()
 	w := binary.LittleEndian.AppendUint64(append(b[:headerLen], c.typ), c.data)
-	pk, ok = l.finishPacket(now, w, &sentPacket{at: now, acked: true}) // its round trip is not that of the path in use
+	// Mark the packet as acknowledged so that it yields no RTT sample, because it may take a
+	// different path.
+	pk, ok = l.finishPacket(now, w, &sentPacket{at: now, acked: true})
 	return pk, c.to, ok
 }

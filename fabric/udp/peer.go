@@ -9,58 +9,58 @@ import (
 )
 
 const (
-	// inlineBurst is how many batches in a row callers of Send transmit
-	// themselves while the handler is told of what the peer sent. Beyond it
-	// frames come faster than they should leave one by one.
+	// inlineBurst is the number of times that Send transmits inline while the handler processes the
+	// peer's packets. Further frames arrive fast enough to benefit from batching, so they are left
+	// to the pump.
 	inlineBurst = 2
-	// inlineRounds bounds what a caller or reader transmits before it leaves
-	// the rest to the pump, in batches.
+	// inlineRounds is the number of batches that a goroutine transmits inline before it leaves the
+	// rest to the pump.
 	inlineRounds = 2
-	// maxRetiredLinks bounds the replaced sessions of a peer that have something left
-	// to hand over.
+	// maxRetiredLinks is the maximum number of replaced sessions per peer that may hold undelivered
+	// events.
 	maxRetiredLinks = 4
 )
 
-// peer drives the link to one member. mu guards everything in it; it is never
-// held while the kernel or a handler works.
+// A peer connects the link for one remote member to the socket and the handler. mu guards its
+// mutable fields, and is never held during a socket operation or a handler call.
 type peer struct {
 	port *Port
 	id   fabric.MemberID
 
 	mu         sync.Mutex
-	link       *link   // nil: no session
-	retired    []*link // replaced, with frames that the handler has not seen
-	gateClosed bool    // the gate
+	link       *link   // nil if there is no session
+	retired    []*link // replaced links with undelivered events, oldest first
+	gateClosed bool    // see Port.SetGate
 	closed     bool
 
-	// delivering: a goroutine calls the handler about this peer. It hands over all
-	// that comes meanwhile.
+	// delivering is set while a goroutine calls the handler for this peer. That goroutine also
+	// delivers all events that arrive in the meantime.
 	delivering bool
 
-	// flushing: a goroutine transmits to this peer, and looks again when it is
-	// done.
+	// flushing is set while a goroutine transmits to this peer. That goroutine checks for more data
+	// before it stops.
 	flushing     bool
-	batchBlocked bool         // the batch waits for the socket
-	queued       bool         // the pump knows
-	deadline     atomic.Int64 // of the link, as the pump knows it; changes under mu
+	batchBlocked bool         // batch is encrypted and waits for socket buffer space
+	queued       bool         // the peer is in the pump's queue
+	deadline     atomic.Int64 // the link's deadline, for the pump; written under mu
 	out          sender
 	batch        batch
 	inlineBudget int
 
-	row      []byte // newest that is to be published, encoded; empty: none
-	withheld bool   // the row is not sent
+	row      []byte // newest encoded local row, or empty
+	withheld bool   // see Port.WithholdRow
 
-	past              fabric.LinkStats // up to the end of the last session
+	past              fabric.LinkStats // totals of earlier sessions
 	sequences         sequenceState
-	newestIncarnation uint64     // incarnation: no older one is connected after it
-	lastRow           fabric.Row // newest that came in a former session, without sections
+	newestIncarnation uint64     // Connect rejects sessions of older incarnations
+	lastRow           fabric.Row // newest row from an earlier session, without its sections
 }
 
-// sequenceState outlives sessions: frames between two incarnations are numbered
-// through (see fabric.Gap).
+// sequenceState carries frame sequence numbers from one session to the next, because the numbering
+// between two incarnations never restarts. See fabric.Gap.
 type sequenceState struct {
 	incarnation uint64
-	send, recv  [fabric.Lanes]uint64 // the next frame's
+	send, recv  [fabric.Lanes]uint64 // next sequence number of each lane
 }
 
 func newPeer(p *Port, id fabric.MemberID) *peer {
@@ -69,28 +69,25 @@ func newPeer(p *Port, id fabric.MemberID) *peer {
 	return pe
 }
 
-// accept queues one frame for destination j of o. mu is held.
+// accept queues the frame o for its destination with index j. pe.mu must be held.
 func (pe *peer) accept(now int64, o *fabric.Outgoing, j int, h *fabric.Header) error {
 	switch {
 	case pe.closed:
 		return fabric.ErrClosed
-	case pe.link == nil: // disconnected since Send looked
+	case pe.link == nil: // Disconnect was called concurrently with Send.
 		return fabric.ErrUnknownPeer
 	}
 	port.FillHeader(h, o)
 	return pe.link.accept(now, h, port.Patch(o, j), o.Body, o.Ticket)
 }
 
-// flush has what was accepted transmitted. mu is held.
+// flush arranges for the queued frames to be transmitted. pe.mu must be held.
 //
-// While the handler is called about this peer the caller is probably the
-// handler itself, which answers: it transmits, as a round trip is shorter by the
-// wake-up of a goroutine. Any other caller has more to do, such as a raft loop
-// with further peers and a log to write, and what it does next often brings
-// more frames for the same datagram: the pump transmits meanwhile. (With
-// transmission by the caller a raft group of five with one proposal under way
-// took a sixth more CPU for each commit, and a third longer at the 99th
-// percentile.)
+// While the handler is running for this peer, the caller is probably the handler sending a reply,
+// so flush transmits inline and saves a goroutine wake-up. Any other caller, such as a Raft loop,
+// has more work to do and often queues more frames that can share the datagram, so flush leaves
+// transmission to the pump. In a five-member group with one proposal in flight, always transmitting
+// inline cost a sixth more CPU time per commit and raised the 99th percentile latency by a third.
 func (pe *peer) flush(now int64) {
 	if pe.flushing || pe.queued {
 		return
@@ -107,8 +104,9 @@ func (pe *peer) flush(now int64) {
 	pe.transmit(inlineRounds, false)
 }
 
-// transmit sends what is due, in at most rounds batches; the pump gets the
-// rest. mu is held, and released meanwhile. Only the pump waits for the socket.
+// transmit sends at most rounds batches and leaves the rest to the pump. pe.mu must be held, and is
+// released during socket operations. Only the pump sets wait, which allows blocking on a full
+// socket buffer.
 func (pe *peer) transmit(rounds int, wait bool) {
 	if pe.flushing || pe.link == nil {
 		return
@@ -131,8 +129,7 @@ func (pe *peer) transmit(rounds int, wait bool) {
 	}
 }
 
-// sendBatch transmits one batch, and reports whether there was nothing more to do
-// here.
+// sendBatch transmits one batch and reports whether the caller should stop sending.
 func (pe *peer) sendBatch(wait bool) (done bool) {
 	l := pe.link
 	if l == nil {
@@ -162,20 +159,20 @@ func (pe *peer) sendBatch(wait bool) (done bool) {
 			l.mtuFailedAt = now
 		}
 	}
-	// All other errors are the network's: what did not leave counts as lost.
+	// Ignore other errors. Loss detection treats the unsent datagrams as lost in the network.
 	return false
 }
 
-// resolve calls Resolve; no lock is held.
+// resolve passes resolutions to the handler. The caller must hold no lock.
 func (pe *peer) resolve(settled []fabric.Resolution) {
 	if len(settled) > 0 {
 		pe.port.handler.Resolve(settled)
 	}
 }
 
-// notifyAsync starts a goroutine that tells the handler what it has to know, and
-// settles tickets. It is for callers that must not be held up by a handler;
-// what it does is rare. mu is held.
+// notifyAsync starts goroutines that pass the resolutions in ev and any link state changes to the
+// handler. It is used on rare paths whose callers must not block in the handler. pe.mu must be
+// held.
 func (pe *peer) notifyAsync(ev *events) {
 	if pe.closed {
 		pe.port.deferToClose(ev.resolved)
@@ -191,7 +188,8 @@ func (pe *peer) notifyAsync(ev *events) {
 	}
 }
 
-// replace ends the session and begins another one, if l is not nil. mu is held.
+// replace closes the current session, if any, and installs l as the new link unless l is nil. pe.mu
+// must be held.
 func (pe *peer) replace(l *link, s *Session, why error, notifyPeer bool, ev *events) {
 	now := pe.port.now()
 	if old := pe.link; old != nil {
@@ -230,7 +228,8 @@ func (pe *peer) replace(l *link, s *Session, why error, notifyPeer bool, ev *eve
 	}
 }
 
-// retire puts a link that has ended behind those that are still handed over.
+// retire detaches a closed link, and queues it in pe.retired if it may still have events for the
+// handler.
 func (pe *peer) retire(old *link) {
 	for i := range old.out {
 		pe.sequences.send[i] = old.out[i].link
@@ -244,10 +243,11 @@ func (pe *peer) retire(old *link) {
 	}
 	if len(pe.retired) < maxRetiredLinks {
 		pe.retired = append(pe.retired, old)
-	} // else the peer had no credit in it: nothing has come
+	} // If the queue is full, the link never granted credit and so holds no frames.
 }
 
-// saveRecvSequences keeps the numbering of a link from which nothing comes any more.
+// saveRecvSequences saves the receive sequence numbers of a link that has delivered all of its
+// frames.
 func (pe *peer) saveRecvSequences(old *link) {
 	if old.cfg.incarnation != pe.sequences.incarnation {
 		return
@@ -257,8 +257,9 @@ func (pe *peer) saveRecvSequences(old *link) {
 	}
 }
 
-// passSequences has the session after f go on where that has ended, whatever incarnation
-// the newest session is of.
+// passSequences passes the receive sequence numbers of the drained link f to the link that follows
+// it, if both belong to the same incarnation. That incarnation need not be the newest. It also lets
+// the current link grant credit again.
 func (pe *peer) passSequences(f *link, now int64) {
 	pe.saveRecvSequences(f)
 	to := pe.link
@@ -275,7 +276,8 @@ func (pe *peer) passSequences(f *link, now int64) {
 	}
 }
 
-// restoreRecvSequences continues the numbering: nothing is handed over before l any more.
+// restoreRecvSequences initializes the receive sequence numbers of l from the saved state. No
+// retired link may have frames left to deliver.
 func (pe *peer) restoreRecvSequences(l *link) {
 	if l.cfg.incarnation != pe.sequences.incarnation {
 		return
@@ -285,8 +287,9 @@ func (pe *peer) restoreRecvSequences(l *link) {
 	}
 }
 
-// nextEvents ends one call of the handler and collects what to tell it now. Without
-// any, the peer is no longer busy. mu is held.
+// nextEvents releases the events that were just delivered and collects the next events into ev,
+// oldest link first. If there are none, it clears pe.delivering and returns false. pe.mu must be
+// held.
 func (pe *peer) nextEvents(now int64, ev *events) (more bool) {
 	for len(pe.retired) > 0 {
 		f := pe.retired[0]
@@ -305,8 +308,7 @@ func (pe *peer) nextEvents(now int64, ev *events) (more bool) {
 	return pe.delivering
 }
 
-// tick runs the link's timers and returns when they have to run again. mu is
-// held.
+// tick runs the link's timers and returns their next deadline. pe.mu must be held.
 func (pe *peer) tick(now int64, ev *events) (next int64) {
 	l := pe.link
 	if l == nil {

@@ -20,15 +20,15 @@ import (
 )
 
 const (
-	// maxUsedSessions bounds the sessions that a port remembers in order to refuse
-	// their keys.
+	// maxUsedSessions is the number of recent sessions that a port remembers in order to detect key
+	// reuse.
 	maxUsedSessions = 4096
-	// maxKnownPeers bounds the members that a port remembers after Disconnect.
+	// maxKnownPeers is the number of peers above which a port starts to forget disconnected peers.
 	maxKnownPeers = 1024
 )
 
-// Port is one member's attachment to a UDP network. Its methods may be called
-// concurrently; Close not from a handler.
+// Port is a [fabric.Port] that sends encrypted UDP datagrams. Its methods are safe for concurrent
+// use, but Close must not be called from the handler.
 type Port struct {
 	cfg     Config
 	caps    fabric.Capabilities
@@ -39,37 +39,38 @@ type Port struct {
 	clock   *fabric.LocalClock
 	spin    int64
 
-	// peers is replaced, never changed; mu orders that.
+	// peers is copy-on-write. Writers must hold mu.
 	peers     atomic.Pointer[peerSet]
 	mu        sync.Mutex
-	known     map[fabric.MemberID]*peer // connected or not
+	known     map[fabric.MemberID]*peer // includes disconnected peers
 	used      map[[16]byte]bool
-	usedOrder [][16]byte // in order of use
+	usedOrder [][16]byte // keys of used, oldest first
 	row       port.OwnRow
 
 	pump    pump
 	reader  atomic.Pointer[reader]
 	readers atomic.Int32
-	group   sync.WaitGroup // everything that may call the handler, and the pump
+	group   sync.WaitGroup // the pump and all goroutines that call the handler
 
 	closed    atomic.Bool
 	done      chan struct{} // closed when Close begins
-	closeDone chan struct{} // closed when Close has ended
+	closeDone chan struct{} // closed when Close has finished
 	lostMu    sync.Mutex
-	lost      []fabric.Resolution // by Close
+	lost      []fabric.Resolution // resolutions that Close passes to the handler
 
 	refusals [numVerdicts]atomic.Uint64
 }
 
-// peerSet is the connected peers.
+// A peerSet is an immutable snapshot of the connected peers.
 type peerSet struct {
 	list    []*peer
 	byID    map[fabric.MemberID]*peer
 	byIndex map[uint64]*peer
 }
 
-// New opens a port. The error lists all faults of the configuration, or says
-// why the address cannot be bound. In FIPS 140-only mode it is ErrFIPS.
+// New binds a socket and returns a port that reports to h. The port has no peers until
+// [Port.Connect] is called. New fails if cfg is invalid or the address cannot be bound, and returns
+// [ErrFIPS] in FIPS 140-only mode.
 func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -85,7 +86,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	return newPort(&cfg, h, c), nil
 }
 
-// newPort starts a port on a conduit.
+// newPort starts a port on an open socket.
 func newPort(cfg *Config, h fabric.Handler, c socket) *Port {
 	p := &Port{
 		cfg: *cfg, handler: h, socket: c, info: c.features(), start: time.Now(), clock: fabric.NewLocalClock(),
@@ -115,8 +116,8 @@ func (p *Port) startReader() {
 	})
 }
 
-// replaceReader has another goroutine read the socket. More readers than peers
-// are never wanted: each stuck one is stuck with another peer.
+// replaceReader starts a new reader and makes the current reader exit once its handler call
+// returns. It limits the number of readers, because at most one reader per peer can be blocked.
 func (p *Port) replaceReader() {
 	if int(p.readers.Load()) > len(p.peers.Load().list)+1 {
 		return
@@ -125,27 +126,30 @@ func (p *Port) replaceReader() {
 	p.startReader()
 }
 
-// now is the time in monotonic nanoseconds since the port was opened.
+// now returns the monotonic time since the port was opened, in nanoseconds.
 func (p *Port) now() int64 { return int64(time.Since(p.start)) }
 
-// Now implements fabric.Port. The clock is this host's own: logical.
+// Now implements [fabric.Port]. The time is logical because the host's clock is not assumed to be
+// synchronized.
 func (p *Port) Now() fabric.Time { return p.clock.Now() }
 
-// Capabilities implements fabric.Port.
+// Capabilities implements [fabric.Port].
 func (p *Port) Capabilities() fabric.Capabilities { return p.caps }
 
-// LocalAddr is the address that the port is bound to.
+// LocalAddr returns the address that the port is bound to.
 func (p *Port) LocalAddr() netip.AddrPort { return p.socket.localAddr() }
 
 func (p *Port) isClosed() bool { return p.closed.Load() }
 
-// Connect begins a session with a peer. A running session is replaced; its
-// tickets are lost. A call with the running session's keys only changes the
-// address. ErrStaleSession: the session is of an older incarnation, or its keys
-// were used before.
+// Connect starts a session with a peer, which must call Connect with the matching session. It does
+// not wait for the link to come up; [fabric.Handler.Link] reports that.
+//
+// If the keys are those of the peer's current session, Connect only updates the address. Otherwise
+// it replaces the current session, whose unacknowledged frames are resolved as lost. The error
+// wraps [ErrStaleSession] if s belongs to an older incarnation or its keys were used before.
 func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if id == 0 || id == p.cfg.Self {
-		return fmt.Errorf("udp: connect to %s: not a peer of %s", id, p.cfg.Self)
+		return fmt.Errorf("udp: connect to %s: ID must be nonzero and differ from the local ID %s", id, p.cfg.Self)
 	}
 	if err := s.Validate(); err != nil {
 		return fmt.Errorf("udp: connect to %s: %w", id, err)
@@ -171,7 +175,8 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	return nil
 }
 
-// updateAddress handles a session that runs already.
+// updateAddress reports whether s is the peer's current session, and if so updates the session's
+// address.
 func (pe *peer) updateAddress(s *Session) bool {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
@@ -185,13 +190,13 @@ func (pe *peer) updateAddress(s *Session) bool {
 	return true
 }
 
-// admit refuses sessions that must not run. mu is held.
+// admit returns an error if s is stale or its index is in use. p.mu must be held.
 func (p *Port) admit(id fabric.MemberID, s *Session) error {
 	if p.used[s.fingerprint()] {
-		return fmt.Errorf("%w: its keys were used before; agree on fresh ones", ErrStaleSession)
+		return fmt.Errorf("%w: keys were used before and must be renegotiated", ErrStaleSession)
 	}
 	if other := p.peers.Load().byIndex[s.RecvIndex]; other != nil && other.id != id {
-		return fmt.Errorf("index %x is that of the session with %s: choose another", s.RecvIndex, other.id)
+		return fmt.Errorf("RecvIndex %x is already used by the session with %s", s.RecvIndex, other.id)
 	}
 	pe := p.known[id]
 	if pe == nil {
@@ -200,12 +205,12 @@ func (p *Port) admit(id fabric.MemberID, s *Session) error {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	if s.PeerIncarnation < pe.newestIncarnation {
-		return fmt.Errorf("%w: of incarnation %d, %d was seen", ErrStaleSession, s.PeerIncarnation, pe.newestIncarnation)
+		return fmt.Errorf("%w: peer incarnation %d is older than %d", ErrStaleSession, s.PeerIncarnation, pe.newestIncarnation)
 	}
 	return nil
 }
 
-// fingerprint tells sessions apart without keeping their keys.
+// fingerprint returns a hash that identifies the session without revealing its keys.
 func (s *Session) fingerprint() [16]byte {
 	h := sha256.New()
 	h.Write(s.SendKey)
@@ -245,11 +250,11 @@ func (p *Port) newLink(id fabric.MemberID, s *Session) (*link, error) {
 
 func random() uint64 {
 	var b [8]byte
-	_, _ = rand.Read(b[:]) // never fails
+	_, _ = rand.Read(b[:]) // crypto/rand.Read never fails
 	return binary.LittleEndian.Uint64(b[:])
 }
 
-// peer returns what is known of a member; mu is held.
+// peer returns the state for the given member, creating it if necessary. p.mu must be held.
 func (p *Port) peer(id fabric.MemberID) *peer {
 	pe := p.known[id]
 	if pe == nil {
@@ -260,7 +265,7 @@ func (p *Port) peer(id fabric.MemberID) *peer {
 	return pe
 }
 
-// evictKnownPeer makes room among the members that are known and not connected.
+// evictKnownPeer forgets one disconnected peer if maxKnownPeers has been reached.
 func (p *Port) evictKnownPeer() {
 	if len(p.known) < maxKnownPeers {
 		return
@@ -274,7 +279,7 @@ func (p *Port) evictKnownPeer() {
 	}
 }
 
-// startSession puts a session in place; mu is held.
+// startSession installs l as the link of pe and marks the peer as connected. p.mu must be held.
 func (p *Port) startSession(pe *peer, l *link, s *Session) {
 	var ev events
 	pe.mu.Lock()
@@ -286,8 +291,7 @@ func (p *Port) startSession(pe *peer, l *link, s *Session) {
 	p.pump.arm(p.now())
 }
 
-// publishPeers replaces the set of peers by one that edit has changed; mu is
-// held.
+// publishPeers applies edit to a copy of the peer set and publishes the copy. p.mu must be held.
 func (p *Port) publishPeers(edit func(*peerSet)) {
 	old := p.peers.Load()
 	set := &peerSet{byID: make(map[fabric.MemberID]*peer), byIndex: make(map[uint64]*peer)}
@@ -297,7 +301,7 @@ func (p *Port) publishPeers(edit func(*peerSet)) {
 		set.list = append(set.list, pe)
 	}
 	slices.SortFunc(set.list, func(a, b *peer) int { return cmp.Compare(a.id, b.id) })
-	// The socket buffer is shared. Half of it is the kernel's bookkeeping.
+	// Divide the socket buffer among the peers. Half of its reported size is kernel overhead.
 	burst := uint32(max(p.info.receiveBuffer/2/max(len(set.list), 1), 4*minDatagram))
 	for _, pe := range set.list {
 		pe.mu.Lock()
@@ -308,8 +312,8 @@ func (p *Port) publishPeers(edit func(*peerSet)) {
 		pe.mu.Unlock()
 	}
 	p.peers.Store(set)
-	// A peer is to be told its new burst at a time that the timer may not know. From
-	// now on the timer looks at all peers of this set.
+	// setBurst may have moved deadlines forward. Pass them to the pump now that it can see the new
+	// set.
 	for _, pe := range set.list {
 		pe.mu.Lock()
 		if pe.link != nil {
@@ -319,8 +323,8 @@ func (p *Port) publishPeers(edit func(*peerSet)) {
 	}
 }
 
-// Disconnect ends the session with a peer. The peer is told, and is unknown to
-// Send until it is connected again.
+// Disconnect closes the session with a peer and sends the peer a best-effort notification. Send
+// refuses frames for the peer with [fabric.ErrUnknownPeer] until Connect is called again.
 func (p *Port) Disconnect(id fabric.MemberID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -331,16 +335,16 @@ func (p *Port) Disconnect(id fabric.MemberID) {
 	p.publishPeers(func(set *peerSet) { delete(set.byID, id) })
 	var ev events
 	pe.mu.Lock()
-	pe.newestIncarnation = 0 // whoever disconnects it knows who may come next
+	pe.newestIncarnation = 0 // After Disconnect, the caller decides which incarnation is acceptable.
 	pe.replace(nil, nil, errDisconnected, true, &ev)
 	pe.notifyAsync(&ev)
 	pe.mu.Unlock()
 }
 
-// SetGate says whether traffic with a peer is allowed; initially it is. While
-// the gate is shut, datagrams of the peer are dropped unacknowledged, nothing is
-// sent to it, and Send is refused with ErrLinkDown; tickets in flight are lost.
-// The peer need not be connected yet.
+// SetGate allows or blocks traffic with a peer, which need not be connected yet. Gates are
+// initially open. Closing a gate resolves all unacknowledged frames as lost. While the gate is
+// closed, the port sends nothing to the peer, drops the peer's datagrams without acknowledging
+// them, and refuses frames with [fabric.ErrLinkDown].
 func (p *Port) SetGate(id fabric.MemberID, open bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -362,7 +366,7 @@ func (p *Port) SetGate(id fabric.MemberID, open bool) {
 	}
 }
 
-// Close implements fabric.Port. Peers are told, once, and best effort.
+// Close implements [fabric.Port]. It sends each peer a single, best-effort notification.
 func (p *Port) Close() error {
 	p.mu.Lock()
 	if p.closed.Swap(true) {
@@ -384,7 +388,7 @@ func (p *Port) Close() error {
 	return err
 }
 
-// close ends the session for good; after it the peer starts no goroutine.
+// close closes the peer's session permanently. The peer starts no goroutines afterwards.
 func (pe *peer) close() {
 	var ev events
 	pe.mu.Lock()
@@ -397,7 +401,7 @@ func (pe *peer) close() {
 	pe.port.deferToClose(ev.resolved)
 }
 
-// deferToClose keeps resolutions for Close.
+// deferToClose saves resolutions for Close to pass to the handler.
 func (p *Port) deferToClose(settled []fabric.Resolution) {
 	p.lostMu.Lock()
 	defer p.lostMu.Unlock()

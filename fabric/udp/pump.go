@@ -8,35 +8,36 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// pumpRounds bounds what the pump sends to one peer before it looks at the
-// others.
+// pumpRounds is the number of batches that the pump sends to one peer before it serves the next
+// peer.
 const pumpRounds = 8
 
-// minTickInterval is the least time between two runs of the timers: what is due and
-// cannot be done, because another goroutine is sending, must not spin.
+// minTickInterval is the minimum time between two runs of the timers. It prevents a busy loop when
+// a deadline has passed but another goroutine is still sending.
 const minTickInterval = 20 * time.Microsecond
 
-// pump is the goroutine that runs timers and sends what others left behind. It
-// never calls the handler.
+// The pump is the goroutine that runs the timers of all links and transmits the data that other
+// goroutines queued. It never calls the handler.
 type pump struct {
 	port  *Port
 	wake  chan struct{}
 	timer *time.Timer
-	// at is the time that the timer is set for; armMu orders changes. fixed is that
-	// of what is no peer's deadline; postponed is when the timer was set for later
-	// last.
+	// at is the time that the timer is set for, and fixed is the earliest deadline requested with
+	// arm. postponed is when the timer was last moved to a later time. Writers of all three must
+	// hold armMu.
 	at               atomic.Int64
 	armMu            sync.Mutex
 	fixed            atomic.Int64
 	postponed        atomic.Int64
-	testHookPostpone func() // of tests: in the middle of postpone
-	// watching says whether the reader is looked after when the timer runs next.
+	testHookPostpone func() // called in the middle of postpone
+	// watching records whether a check for a blocked reader is scheduled. It holds watchNone,
+	// watchRow or watchCall.
 	watching atomic.Int32
 
 	mu   sync.Mutex
-	list []*peer // that have something to send
+	list []*peer // peers with data to send; guarded by mu
 
-	spare []*peer // pump goroutine only
+	spare []*peer // used only by the pump goroutine
 	ev    events
 }
 
@@ -47,7 +48,7 @@ func (p *pump) init(port *Port) {
 	p.fixed.Store(farFuture)
 }
 
-// queue has the pump send to a peer; its mu is held.
+// queue asks the pump to transmit to pe. pe.mu must be held.
 func (p *pump) queue(pe *peer) {
 	if pe.queued {
 		return
@@ -65,7 +66,7 @@ func (p *pump) queue(pe *peer) {
 	}
 }
 
-// arm has the timers run at t at the latest, whatever the peers' deadlines are then.
+// arm makes the timer fire no later than t, regardless of the peers' deadlines.
 func (p *pump) arm(t int64) {
 	p.armMu.Lock()
 	defer p.armMu.Unlock()
@@ -73,7 +74,7 @@ func (p *pump) arm(t int64) {
 	p.set(t)
 }
 
-// set sets the timer, unless it runs earlier; armMu is held.
+// set moves the timer to t unless it already fires earlier. p.armMu must be held.
 func (p *pump) set(t int64) {
 	if t < p.at.Load() {
 		p.at.Store(t)
@@ -81,13 +82,12 @@ func (p *pump) set(t int64) {
 	}
 }
 
-// minPostponeInterval bounds how often the timer is set for later. Most deadlines of an
-// idle member are of acknowledgements, which come before them: the timer would run for
-// nothing, and what an idle member costs is wake-ups. Under load it would be set anew
-// with each packet.
+// minPostponeInterval limits how often the timer is moved to a later time. Postponing matters on an
+// idle member, where most deadlines are cancelled by an acknowledgement and useless wake-ups are
+// the main CPU cost. Without a limit, a busy member would reset the timer for every packet.
 const minPostponeInterval = 5 * time.Millisecond
 
-// setDeadline takes a peer's deadline; its mu is held.
+// setDeadline records t as the deadline of pe and adjusts the timer. pe.mu must be held.
 func (p *pump) setDeadline(pe *peer, t, now int64) {
 	pe.deadline.Store(t)
 	switch at := p.at.Load(); {
@@ -100,16 +100,17 @@ func (p *pump) setDeadline(pe *peer, t, now int64) {
 	}
 }
 
-// postpone sets the timer for the earliest deadline that there is.
+// postpone moves the timer to the earliest remaining deadline.
 func (p *pump) postpone(now int64) {
 	p.armMu.Lock()
 	defer p.armMu.Unlock()
 	at, t := p.at.Load(), p.earliest()
 	if at <= now || t <= at {
-		return // it runs, or is right
+		return // The timer has fired or is already correct.
 	}
 	p.postponed.Store(now)
-	// Who has an earlier deadline from now on sees this, or it is seen below.
+	// Store the new time before rereading the deadlines. A concurrent setDeadline then either sees
+	// the new time or has its deadline seen below.
 	p.at.Store(t)
 	if p.testHookPostpone != nil {
 		p.testHookPostpone()
@@ -119,7 +120,7 @@ func (p *pump) postpone(now int64) {
 	p.timer.Reset(time.Duration(max(t-now, 0)))
 }
 
-// earliest is the first of all deadlines.
+// earliest returns the earliest of all deadlines.
 func (p *pump) earliest() int64 {
 	t := p.fixed.Load()
 	for _, pe := range p.port.peers.Load().list {
@@ -128,16 +129,18 @@ func (p *pump) earliest() int64 {
 	return t
 }
 
-// A call of the handler is looked after in passing whenever this member sends
-// something (glance), and else after these times StuckAfter; rowPatience is for a
-// call that only brings a row. Idle members exchange rows all the time, and
-// under load one call follows the other: each look of its own costs a wake-up.
+// The port checks for a blocked reader whenever it sends (see pollReader). Otherwise it checks
+// after callWatchFactor times StuckAfter, or after rowWatchFactor times StuckAfter if the call only
+// delivers a row. The factors are large because each dedicated check costs a wake-up, and handler
+// calls are frequent: idle members exchange rows constantly, and under load one call follows
+// another.
 const (
 	callWatchFactor = 4
 	rowWatchFactor  = 20
 )
 
-// watch has the handler call that begins now looked after.
+// watch schedules a check of the handler call that begins now. row reports whether the call only
+// delivers a row.
 func (p *pump) watch(now int64, row bool) {
 	how, patience := watchCall, int64(callWatchFactor)
 	if row {
@@ -149,11 +152,11 @@ func (p *pump) watch(now int64, row bool) {
 	}
 }
 
-// Levels of pump.watching.
+// Values of pump.watching.
 const (
 	watchNone int32 = iota
-	watchRow        // after rowPatience
-	watchCall       // after callPatience
+	watchRow        // check after rowWatchFactor times StuckAfter
+	watchCall       // check after callWatchFactor times StuckAfter
 )
 
 func (p *pump) run() {
@@ -174,7 +177,7 @@ func (p *pump) run() {
 	}
 }
 
-// send serves the queue once and reports whether there was one.
+// send transmits to each queued peer and reports whether any peer was queued.
 func (p *pump) send() bool {
 	p.mu.Lock()
 	p.list, p.spare = p.spare[:0], p.list
@@ -188,7 +191,7 @@ func (p *pump) send() bool {
 	return len(p.spare) > 0
 }
 
-// tick runs what is due for all peers.
+// tick checks the reader, runs the expired timers of all peers, and sets the timer again.
 func (p *pump) tick() {
 	p.armMu.Lock()
 	p.at.Store(farFuture)
@@ -211,21 +214,22 @@ func (p *pump) tick() {
 	p.set(max(next, p.port.now()+int64(minTickInterval)))
 }
 
-// pollReader looks after the reader in passing: it costs nothing to who is awake.
+// pollReader triggers an immediate check if the reader has been in a handler call for too long. It
+// is cheap, so goroutines that are awake anyway call it.
 func (p *pump) pollReader(now int64) {
 	if since := p.port.reader.Load().d.callStart.Load(); since != 0 && now-since >= int64(p.port.cfg.StuckAfter) {
 		p.arm(now)
 	}
 }
 
-// checkReader replaces the reader if it is stuck in a handler call, and returns
-// when to look again.
+// checkReader replaces the reader if it is blocked in a handler call, and returns the time of the
+// next check.
 func (p *pump) checkReader() int64 {
 	if p.watching.Load() == watchNone {
 		return farFuture
 	}
 	d, after := p.port.reader.Load().d, int64(p.port.cfg.StuckAfter)
-	p.watching.Store(watchNone) // a call that begins now asks for itself
+	p.watching.Store(watchNone) // A call that begins after this point schedules its own check.
 	since := d.callStart.Load()
 	if since == 0 {
 		return farFuture

@@ -10,17 +10,17 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// readErrorPause keeps a socket that only fails from being read in a tight
-// loop.
+// readErrorPause is the pause after a read error. It prevents a busy loop on a broken socket.
 const readErrorPause = time.Millisecond
 
-// maxSpinBackoff bounds for how many receives a reader does not poll after it has
-// polled in vain. The number is random, so that two pollers that answer each
-// other find together.
+// maxSpinBackoff is the maximum number of receives for which a reader skips busy-polling after
+// polling found nothing. The actual number is random, so that two readers in a request-response
+// exchange eventually poll at the same time.
 const maxSpinBackoff = 4
 
-// reader takes datagrams from the socket and hands over what they bring. One
-// reader of a port is current; a former one is stuck in a handler call.
+// A reader receives datagrams from the socket and passes their contents to the handler. A port has
+// one current reader. Any other readers are retired and exit once their blocked handler call
+// returns.
 type reader struct {
 	port        *Port
 	in          receiver
@@ -28,17 +28,17 @@ type reader struct {
 	d           *deliverer
 	retired     atomic.Bool
 	packets     [maxSegments]inboundPacket
-	misses      int // polls in vain, in a row
-	spinBackoff int // receives without polling that are left
+	misses      int // consecutive polling attempts that found nothing
+	spinBackoff int // remaining receives without polling
 	nonce       aead.Nonce
 }
 
-// inboundPacket is a datagram on its way through the reader.
+// An inboundPacket is a received datagram that the reader is processing.
 type inboundPacket struct {
 	h       header
-	b       []byte // the datagram
+	b       []byte // the whole datagram
 	key     *packetKey
-	payload []byte // nil: it did not open
+	payload []byte // decrypted payload; valid only if key is not nil
 }
 
 func newReader(p *Port) *reader {
@@ -63,15 +63,15 @@ func (r *reader) run() {
 	}
 }
 
-// receive waits for datagrams: for a while by polling, if configured and as
-// long as it pays. On a full machine the poller only keeps others from sending.
+// receive waits for datagrams. If Config.Spin is set, it first busy-polls, but backs off when
+// polling finds nothing, because on a busy machine polling only keeps the sender from running.
 func (r *reader) receive() (n, seg int, from netip.AddrPort, err error) {
 	if r.port.spin == 0 || r.spinBackoff > 0 {
 		r.spinBackoff = max(r.spinBackoff-1, 0)
 		return r.in.recv(r.buf, true)
 	}
 	for until := r.port.now() + r.port.spin; ; {
-		runtime.Gosched() // to whom the last handler call woke
+		runtime.Gosched() // Let goroutines that the last handler call woke run first.
 		n, seg, from, err = r.in.recv(r.buf, false)
 		if err != errAgain {
 			r.misses = 0
@@ -85,8 +85,7 @@ func (r *reader) receive() (n, seg int, from netip.AddrPort, err error) {
 	}
 }
 
-// input takes the datagrams in b, of seg bytes each, the last one perhaps
-// shorter.
+// input processes the datagrams in b. Each has seg bytes, except that the last may be shorter.
 func (r *reader) input(b []byte, seg int, from netip.AddrPort) {
 	set := r.port.peers.Load()
 	var pe *peer
@@ -120,7 +119,7 @@ func (r *reader) input(b []byte, seg int, from netip.AddrPort) {
 	}
 }
 
-// handle takes datagrams that name sessions of one peer.
+// handle decrypts and processes packets from one peer, and calls the handler with the results.
 func (r *reader) handle(pe *peer, list []inboundPacket, from netip.AddrPort) {
 	l := r.selectKeys(pe, list)
 	if l == nil {
@@ -158,8 +157,8 @@ func (r *reader) handle(pe *peer, list []inboundPacket, from netip.AddrPort) {
 	d.callStart.Store(0)
 }
 
-// selectKeys finds the keys of the datagrams that are worth opening, and the link
-// that they are for.
+// selectKeys sets the decryption key of each packet in list, or sets it to nil if the packet can be
+// dropped without decrypting it. It returns the peer's current link, which may be nil.
 func (r *reader) selectKeys(pe *peer, list []inboundPacket) *link {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
@@ -190,8 +189,8 @@ func (r *reader) selectKeys(pe *peer, list []inboundPacket) *link {
 	return l
 }
 
-// receive feeds the link. It sets busy if the events hold something for the
-// handler. mu is held.
+// receive passes decrypted packets to the link. It sets pe.delivering if ev then holds events for
+// the handler. pe.mu must be held.
 func (pe *peer) receive(now int64, list []inboundPacket, from netip.AddrPort, ev *events) {
 	l := pe.link
 	for i := range list {

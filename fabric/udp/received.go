@@ -6,38 +6,38 @@ import (
 	"time"
 )
 
-// replayWindow is the number of packet numbers below the largest that are
-// remembered one by one; older ones are refused unseen. It exceeds maxSpan, so
-// that a sender's outstanding packets are never refused.
+// replayWindow is the number of most recent packet numbers that the receiver tracks. Older packets
+// are dropped without being decrypted. The window exceeds maxOutstanding, so packets that the
+// sender still tracks are never dropped as too old.
 const replayWindow = 1 << 14
 
-// maxPacketNumber is the largest packet number (RFC 9000 §12.3). No session gets there, and what
-// counts up to a number needs a next one.
+// maxPacketNumber is the largest valid packet number (RFC 9000 §12.3). No real session reaches it.
+// The limit keeps the next expected number from overflowing.
 const maxPacketNumber = 1<<62 - 1
 
-// receivedPackets is what one direction's receiver knows of packet numbers: which ones
-// came (replay protection is exact), and what is to be acknowledged.
+// receivedPackets tracks the received packet numbers, both to reject replays and to generate
+// acknowledgements.
 type receivedPackets struct {
 	bits      [replayWindow / 64]uint64
-	next      uint64 // largest + 1; 0: none yet
-	runStart  uint64 // start of the run of packets that ends with the largest
-	largestAt int64  // when the largest came
+	next      uint64 // largest received number plus 1, or 0
+	runStart  uint64 // first number of the contiguous range that ends with the largest
+	largestAt int64  // arrival time of the largest packet
 
-	pending int   // packets that want an ack and have none
-	ackNow  bool  // do not wait for ackAt
-	ackAt   int64 // when the ack is due, if pending
+	pending int   // ack-eliciting packets not yet acknowledged
+	ackNow  bool  // acknowledge without waiting for ackAt
+	ackAt   int64 // acknowledgement deadline, if pending > 0
 }
 
 func (r *receivedPackets) has(n uint64) bool {
 	return r.bits[n/64%uint64(len(r.bits))]&(1<<(n%64)) != 0
 }
 
-// isNew reports whether packet n can be one that was not seen before.
+// isNew reports whether packet n is valid, not older than the replay window, and not yet received.
 func (r *receivedPackets) isNew(n uint64) bool {
 	return n <= maxPacketNumber && (n >= r.next || n+replayWindow >= r.next && !r.has(n))
 }
 
-// add notes packet n, which is fresh.
+// add records the receipt of packet n, for which isNew must be true.
 func (r *receivedPackets) add(n uint64, now int64) {
 	if n >= r.next {
 		r.clear(n)
@@ -54,7 +54,7 @@ func (r *receivedPackets) add(n uint64, now int64) {
 	}
 }
 
-// clear forgets the numbers that n pushes out of the window.
+// clear resets the bits that are reused when the window advances to n.
 func (r *receivedPackets) clear(n uint64) {
 	if n-r.next >= replayWindow {
 		clear(r.bits[:])
@@ -78,13 +78,13 @@ func (r *receivedPackets) floor() uint64 {
 	return 0
 }
 
-// runFrom returns the start of the run of received packets that ends with n.
+// runFrom returns the first number of the contiguous range of received packets that ends with n.
 func (r *receivedPackets) runFrom(n uint64) uint64 {
 	floor := r.floor()
 	for n > floor {
 		word := ^r.bits[(n-1)/64%uint64(len(r.bits))] << (63 - (n-1)%64)
 		k := uint64(bits.LeadingZeros64(word))
-		if k > (n-1)%64 { // the rest of the word
+		if k > (n-1)%64 { // The range extends to the start of this word.
 			k = (n-1)%64 + 1
 			if n-floor <= k {
 				return floor
@@ -97,7 +97,7 @@ func (r *receivedPackets) runFrom(n uint64) uint64 {
 	return n
 }
 
-// below returns the largest received packet below n.
+// below returns the largest received packet number that is less than n.
 func (r *receivedPackets) below(n uint64) (uint64, bool) {
 	for floor := r.floor(); n > floor; {
 		word := r.bits[(n-1)/64%uint64(len(r.bits))] << (63 - (n-1)%64)
@@ -114,10 +114,10 @@ func (r *receivedPackets) below(n uint64) (uint64, bool) {
 	return 0, false
 }
 
-// scheduleAck notes that packet n, just added, wants an acknowledgement (RFC 9000
-// §13.2.1): at once if it says so, came out of order, or is one of the first
-// after a hole, so that the sender's packet threshold is reached; else within
-// delay.
+// scheduleAck schedules the acknowledgement of the ack-eliciting packet n, which was just added
+// (RFC 9000 §13.2.1). The acknowledgement is immediate if the sender asked for that, if ackEvery
+// packets are pending, or if n is out of order or among the first packetThreshold packets after a
+// gap, so that the sender detects losses quickly. Otherwise it is due within delay.
 func (r *receivedPackets) scheduleAck(n uint64, now int64, asked bool, delay time.Duration) {
 	if r.pending == 0 {
 		r.ackAt = now + int64(delay)
@@ -129,13 +129,13 @@ func (r *receivedPackets) scheduleAck(n uint64, now int64, asked bool, delay tim
 	}
 }
 
-// ackDue reports whether an ack is to be sent now.
+// ackDue reports whether an acknowledgement must be sent now.
 func (r *receivedPackets) ackDue(now int64) bool {
 	return r.pending > 0 && (r.ackNow || now >= r.ackAt)
 }
 
-// appendAck appends an ack chunk of at most maxAckLen bytes and resets what is
-// due. Nothing is appended before the first packet.
+// appendAck appends an ack chunk of at most maxAckLen bytes and cancels the pending
+// acknowledgement. It appends nothing if no packet has been received.
 func (r *receivedPackets) appendAck(dst []byte, now int64) []byte {
 	if r.next == 0 {
 		return dst

@@ -11,46 +11,47 @@ import (
 )
 
 const (
-	// preludeLen is the part of a frame that says how long it is, linkAt where
-	// it has its link sequence, kindAt its kind. They are fixed by the frame format's version.
+	// preludeLen is the size of the fixed part of a frame header, which determines the frame's
+	// length. kindOffset and linkSeqOffset locate the kind and the link sequence number in it. All
+	// three are fixed for a version of the frame format.
 	preludeLen    = 32
 	kindOffset    = 6
 	linkSeqOffset = 16
 
-	// maxHoles bounds the separate pieces that a lane keeps beyond its first
-	// missing byte, maxSkips the skips that wait for a slow handler. A packet
-	// that would exceed them is dropped unacknowledged.
+	// maxHoles limits the out-of-order ranges that a lane buffers, and maxSkips limits the skips
+	// that wait for a slow handler. A packet that would exceed either limit is dropped without
+	// being acknowledged.
 	maxHoles = 1024
 	maxSkips = 16
 )
 
-// skipMark is a place where the stream goes on: bytes at to next and frame
-// link follow those before at.
+// A skipMark records that the sender abandoned the stream bytes in [at, to). The stream resumes at
+// offset to, with the frame whose sequence number is link.
 type skipMark struct{ at, to, link uint64 }
 
-// recvLane is the receiving half of a lane. Frames are handed over straight
-// from the datagram where possible; what is incomplete, out of order, or comes
-// while the handler is busy is kept in buf.
+// recvLane is the receiving half of a lane. It reassembles the byte stream and splits it into
+// frames. Where possible, frames are delivered directly from the datagram. Data that is incomplete,
+// out of order, or received while the handler is busy is copied to buf.
 //
-// Invariants (check tests them):
+// The check method in the tests verifies these invariants:
 //
-//	done ≤ taken ≤ contig ≤ limit = done + window at the last statement   F3
-//	bytes kept: [taken, contig) without skipped ones, and holes beyond
-//	link is the sequence of the frame at taken                            F1
+//   - done ≤ taken ≤ contig ≤ limit ≤ done + window (F3).
+//   - buf holds the bytes in [taken, contig) that were not skipped, and the ranges in holes.
+//   - link is the sequence number of the frame at offset taken (F1).
 type recvLane struct {
 	lane     fabric.Lane
 	window   uint64
-	maxFrame int // largest patch and body
+	maxFrame int // maximum size of patch plus body
 
-	limit  uint64 // the sender may send what is below
-	contig uint64 // all below came, or was given up by the sender
-	taken  uint64 // all below was handed over
-	done   uint64 // all below was handed over, and the handler has returned
+	limit  uint64 // flow control limit advertised to the sender
+	contig uint64 // all earlier bytes were received or skipped
+	taken  uint64 // all earlier bytes were passed to the handler
+	done   uint64 // the handler has finished with all earlier bytes
 	link   uint64
 
-	buf    []byte // bytes from offset at on, with holes
+	buf    []byte // stream bytes starting at offset at; may have gaps
 	at     uint64
-	pinned bool // the handler reads buf
+	pinned bool // the handler is reading buf, so its bytes must not move
 	holes  spans
 	skips  port.Queue[skipMark]
 
@@ -62,8 +63,7 @@ func (l *recvLane) init(lane fabric.Lane, window, body int) {
 	l.limit, l.link = l.window, firstLinkSeq
 }
 
-// fits reports whether a piece may be added: within the credit, and not one
-// hole too many.
+// fits checks that n bytes at offset are within the flow control limit and do not exceed maxHoles.
 func (l *recvLane) fits(offset uint64, n int) verdict {
 	if offset > l.limit || uint64(n) > l.limit-offset {
 		return protocolViolation
@@ -74,12 +74,12 @@ func (l *recvLane) fits(offset uint64, n int) verdict {
 	return accepted
 }
 
-// add takes a piece of the stream that fits. If direct, whole frames are
-// handed over from data.
+// add stores stream data that fits has accepted. If direct is true, it also appends complete frames
+// to ev, which may then refer to data.
 func (l *recvLane) add(offset uint64, data []byte, direct bool, ev *events) error {
 	hi := offset + uint64(len(data))
 	if hi <= l.contig {
-		return nil // had it
+		return nil // duplicate
 	}
 	if offset > l.contig {
 		l.store(offset, data)
@@ -98,8 +98,9 @@ func (l *recvLane) add(offset uint64, data []byte, direct bool, ev *events) erro
 	return err
 }
 
-// addDirect takes the bytes at contig while no skip waits. The start of one
-// frame may be in buf: it is completed there, the rest stays where it is.
+// addDirect processes data that starts at offset contig while no skip is pending. If buf ends with
+// a partial frame, addDirect completes that frame in buf. It emits the complete frames that follow
+// without copying them, and buffers the remainder.
 func (l *recvLane) addDirect(data []byte, ev *events) error {
 	for {
 		if err := l.take(ev, noLimit); err != nil {
@@ -132,8 +133,8 @@ func (l *recvLane) addDirect(data []byte, ev *events) error {
 	return nil
 }
 
-// missing is the number of bytes without which the frame at taken, or its
-// length, is not known.
+// missing returns the number of bytes needed to complete the frame at offset taken, or to complete
+// its prelude if the frame's length is not yet known.
 func (l *recvLane) missing() (int, error) {
 	part := l.buf[l.taken-l.at : l.contig-l.at]
 	if len(part) < preludeLen {
@@ -143,10 +144,11 @@ func (l *recvLane) missing() (int, error) {
 	return n - len(part), err
 }
 
-// noLimit of frames.
+// noLimit is a frame limit that is never reached.
 const noLimit = math.MaxInt
 
-// scan finds the whole frames at the start of b, at most limit.
+// scan returns the total size and the number of the complete frames at the start of b, up to limit
+// frames.
 func (l *recvLane) scan(b []byte, limit int) (n, count int, err error) {
 	for count < limit && len(b)-n >= preludeLen {
 		size, err := fabric.FrameLen(b[n:], l.maxFrame)
@@ -157,9 +159,9 @@ func (l *recvLane) scan(b []byte, limit int) (n, count int, err error) {
 			break
 		}
 		if link := binary.LittleEndian.Uint64(b[n+linkSeqOffset:]); link != l.link+uint64(count) {
-			return n, count, fmt.Errorf("%v lane has frame %d where %d is due", l.lane, link, l.link+uint64(count))
+			return n, count, fmt.Errorf("%v lane: got frame %d, want frame %d", l.lane, link, l.link+uint64(count))
 		}
-		if b[n+kindOffset] == byte(fabric.KindVoid) { // is handed over as a gap
+		if b[n+kindOffset] == byte(fabric.KindVoid) { // The handler will see this frame as a gap.
 			l.delivered--
 			l.gaps++
 		}
@@ -176,11 +178,11 @@ func (l *recvLane) emit(b []byte, count int, ev *events) {
 	l.delivered += uint64(count)
 }
 
-// skipTo takes the sender's word that it gave up what is missing below offset,
-// and that frame link follows there.
+// skipTo processes a skip chunk. The sender has abandoned the missing bytes before offset, and the
+// stream resumes there with the frame whose sequence number is link.
 func (l *recvLane) skipTo(offset, link uint64) {
 	if offset <= l.contig {
-		return // nothing was missing
+		return // No bytes before offset are missing.
 	}
 	if n := l.skips.Len(); n > 0 && l.skips.At(n-1).to == l.contig {
 		s := l.skips.At(n - 1)
@@ -191,8 +193,7 @@ func (l *recvLane) skipTo(offset, link uint64) {
 	l.contig = l.holes.join(offset)
 }
 
-// take hands over what is whole in buf, at most limit frames, and gaps in their
-// places.
+// take appends to ev at most limit complete frames from buf, along with the gaps between them.
 func (l *recvLane) take(ev *events, limit int) error {
 	for limit > 0 {
 		end := l.contig
@@ -219,7 +220,7 @@ func (l *recvLane) take(ev *events, limit int) error {
 		s := *l.skips.Front()
 		l.skips.Pop()
 		if s.link < l.link {
-			return fmt.Errorf("%v lane goes back from frame %d to %d", l.lane, l.link, s.link)
+			return fmt.Errorf("%v lane: skip moves backwards from frame %d to frame %d", l.lane, l.link, s.link)
 		}
 		l.taken = s.to
 		if s.link > l.link {
@@ -231,22 +232,22 @@ func (l *recvLane) take(ev *events, limit int) error {
 	return nil
 }
 
-// release notes that the handler has returned: what was taken is credit again.
+// release records that the handler has returned, which frees the delivered bytes for flow control.
 func (l *recvLane) release() { l.done, l.pinned = l.taken, false }
 
-// ungranted is the credit that the sender does not know of.
+// ungranted returns the flow control credit that has not yet been advertised to the sender.
 func (l *recvLane) ungranted() uint64 { return l.done + l.window - l.limit }
 
-// grant raises the limit as far as the window allows and returns it.
+// grant raises the flow control limit as far as the window allows and returns the new limit.
 func (l *recvLane) grant() uint64 {
 	l.limit = l.done + l.window
 	return l.limit
 }
 
-// store stores bytes at an offset not below taken.
+// store copies data into buf at the given stream offset, which must not be less than taken.
 func (l *recvLane) store(offset uint64, data []byte) {
 	if l.taken == l.contig && len(l.holes) == 0 && !l.pinned {
-		l.buf, l.at = l.buf[:0], l.contig // nothing is kept
+		l.buf, l.at = l.buf[:0], l.contig // The buffer holds no live data, so start over.
 	}
 	need := int(offset-l.at) + len(data)
 	if need > cap(l.buf) {
@@ -258,8 +259,9 @@ func (l *recvLane) store(offset uint64, data []byte) {
 	copy(l.buf[offset-l.at:], data)
 }
 
-// compact makes room for need bytes by dropping those that were taken. The buffer
-// is at most twice the window, so that bytes are moved once per window.
+// compact drops the delivered bytes from buf, reduces *need accordingly, and grows buf to hold
+// *need bytes. The buffer grows to at most twice the window, which is enough to compact only once
+// per window of data.
 func (l *recvLane) compact(need *int) {
 	live := l.buf[min(l.taken-l.at, uint64(len(l.buf))):]
 	*need -= int(l.taken - l.at)

@@ -3,51 +3,51 @@ package udp
 import "time"
 
 const (
-	// rowAckTimeout is how long a row travels without a word on whether it came: a
-	// newer one replaces it, and only the newest is wanted. It is the least probe
-	// timeout, which would otherwise be the first to notice that it was lost.
+	// rowAckTimeout is how long the link waits for a newer row before it retransmits an
+	// unacknowledged row with a request for an acknowledgement. It equals the minimum probe
+	// timeout, so a lost row is recovered as quickly as any other lost packet.
 	rowAckTimeout = maxAckDelay + timerGranularity
-	// slowRowAckTimeout and rowRegular: so many rows without a longer pause between two of
-	// them, and on average more than rowAskAfter apart, are a slow stream, as idle
-	// members have, and the next row is waited for as long. Single pauses say little:
-	// an idle follower's rows are beats and answers to heartbeats, now and then two at
-	// once.
+	// slowRowAckTimeout replaces rowAckTimeout in a slow stream of rows, such as idle members send.
+	// A stream is slow if its last slowStreamRows rows were never more than slowRowAckTimeout
+	// apart, but on average more than rowAckTimeout apart. The average is used because single
+	// intervals vary: an idle follower sends both periodic rows and replies to heartbeats, and
+	// sometimes two rows coincide.
 	slowRowAckTimeout = 200 * time.Millisecond
 	slowStreamRows    = 8
-	// rowAckEvery: one row in so many asks for an acknowledgement in any case, so
-	// that what only sends rows has round trips measured and losses noticed (RFC
-	// 9000 §13.2.4).
+	// At least one row in rowAckEvery requests an acknowledgement, so that a link that sends only
+	// rows still measures the RTT and detects losses (RFC 9000 §13.2.4).
 	rowAckEvery = 16
 )
 
-// rowAckPolicy decides which rows ask for an acknowledgement: those after which no
-// newer one follows for rowAskAfter, or that come after a pause of it; in a slow
-// stream both are rowPause. A stream of rows is its own retransmission;
-// acknowledged one by one it costs the peer a datagram for each and both a few
-// switches between threads.
+// rowAckPolicy decides which rows request an acknowledgement. In a steady stream, each row
+// supersedes the previous row, so retransmission is unnecessary, and acknowledging every row would
+// cost a datagram and several context switches. A row therefore requests an acknowledgement only if
+// it follows a pause or if no newer row follows it in time. The threshold for both is
+// rowAckTimeout, or slowRowAckTimeout in a slow stream.
 type rowAckPolicy struct {
 	sentAt       int64  // when the last row was sent
-	deadline     int64  // when the row that asked for nothing has to be sent again; farFuture: not
-	row          uint64 // that row
-	packet       uint64 // the number of its packet
-	sinceRequest int    // rows since the last that asked
-	regular      int    // rows since the last longer pause
-	avgInterval  int64  // how far apart rows are on average, rowPause at most
+	deadline     int64  // when to retransmit a row that requested no ack, or farFuture
+	row          uint64 // rowSeq of the row that deadline applies to
+	packet       uint64 // number of the packet that carried the row
+	sinceRequest int    // rows sent since the last request
+	regular      int    // rows sent since the last pause longer than slowRowAckTimeout
+	avgInterval  int64  // moving average of the time between rows, capped at slowRowAckTimeout
 }
 
-// slow reports whether rows come regularly and seldom.
+// slow reports whether rows form a slow but regular stream.
 func (r *rowAckPolicy) slow() bool {
 	return r.regular >= slowStreamRows && r.avgInterval > int64(rowAckTimeout)
 }
 
-// shouldRequest decides for a row that leaves in a packet of its own.
+// shouldRequest reports whether a row in an otherwise non-ack-eliciting packet should request an
+// acknowledgement.
 func (r *rowAckPolicy) shouldRequest(now int64) bool {
 	pause := now - r.sentAt
 	return r.sinceRequest >= rowAckEvery-1 || pause > int64(slowRowAckTimeout) || pause > int64(rowAckTimeout) && !r.slow()
 }
 
-// onRowSent decides whether the packet that w becomes, with the row in it, asks
-// for an acknowledgement. There is room for a ping.
+// onRowSent records that the packet being built in w carries a row, and appends a ping chunk if the
+// row should request an acknowledgement. w must have space for the ping.
 func (l *link) onRowSent(now int64, w []byte, rec *sentPacket) []byte {
 	if !rec.inFlight && l.rowAcks.shouldRequest(now) {
 		w, rec.inFlight = append(w, chunkPing), true
@@ -56,7 +56,8 @@ func (l *link) onRowSent(now int64, w []byte, rec *sentPacket) []byte {
 	return w
 }
 
-// sent notes how a row has left.
+// sent records that a row was sent in the given packet. asked reports whether the packet is
+// ack-eliciting.
 func (r *rowAckPolicy) sent(now int64, row, packet uint64, asked bool) {
 	pause := now - r.sentAt
 	r.sentAt = now
@@ -75,13 +76,14 @@ func (r *rowAckPolicy) sent(now int64, row, packet uint64, asked bool) {
 	r.sinceRequest++
 }
 
-// requestNext has the next row ask.
+// requestNext makes the next row request an acknowledgement.
 func (r *rowAckPolicy) requestNext() {
 	r.deadline, r.sinceRequest, r.regular = farFuture, rowAckEvery, 0
 }
 
-// covered returns the row that a range of acknowledged packets confirms although
-// it did not ask; 0: none.
+// covered checks whether the acknowledged packets lo to hi include the last row that did not
+// request an acknowledgement. If so, it cancels the retransmission and returns that row's rowSeq.
+// Otherwise it returns 0.
 func (r *rowAckPolicy) covered(lo, hi uint64) uint64 {
 	if r.deadline == farFuture || r.packet < lo || r.packet > hi {
 		return 0
@@ -90,8 +92,8 @@ func (r *rowAckPolicy) covered(lo, hi uint64) uint64 {
 	return r.row
 }
 
-// retransmitRow has the newest row sent again, with the wish for an acknowledgement,
-// if nothing newer has replaced it in time.
+// retransmitRow queues the newest row again, with a request for an acknowledgement, if it was
+// neither acknowledged nor superseded in time.
 func (l *link) retransmitRow(now int64) {
 	if now < l.rowAcks.deadline {
 		return

@@ -10,18 +10,18 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Rows are sent again and again, and little of them changes: what is sent is the
-// difference to an earlier one that is known to have arrived. On the wire, the first
-// number a uvarint:
+// Successive rows differ in only a few bytes, so a row is sent as a delta against an earlier row
+// that the peer has acknowledged. The encoding starts with a uvarint that selects the form:
 //
-//	0      the row as it is follows
-//	1      its groups follow
-//	1 + d  the groups of its difference (exclusive or) to the row that came d packets earlier follow
+//	0      the unmodified row follows
+//	1      the groups of the row follow
+//	1 + d  the groups of the row XOR the row received d packets earlier follow
 //
-// A group is 8 bytes of the row, the last one filled up with zeros: a byte with the
-// lengths (4 bits each, 0 to 4) of two little-endian numbers without their high
-// zeros, and these. 15 as the low length: the high one, 0 to 15, and 2 are so many
-// groups of zeros. The row says itself how long it is.
+// A group encodes 8 bytes as two 32-bit little-endian numbers, and the last group is padded with
+// zeros. It starts with a byte that holds the lengths of the two numbers (4 bits each, 0 to 4),
+// followed by the numbers without their leading zero bytes. If the low 4 bits are 15, the byte
+// instead stands for n+2 groups of zeros, where n is the high 4 bits. The decoder takes the exact
+// length from the row's header.
 const (
 	rowPlain  = 0
 	rowGroups = 1
@@ -30,25 +30,26 @@ const (
 
 	rowHeaderLen = 32
 	maxRow       = rowHeaderLen + fabric.MaxRowSections
-	// packRowSpace is the room that packRow takes to write in; the row is mostly shorter.
+	// packRowSpace is the buffer space that packRow needs in the worst case.
 	packRowSpace = 1 + binary.MaxVarintLen64 + 9*((maxRow+7)/8) + 8
 )
 
-// rowsKept bounds the rows that both ends keep for each session: those on their way
-// and the one before, as every 16th asks for an acknowledgement at least.
+// rowsKept is the number of recent rows that both ends keep as delta bases. It covers the rows in
+// flight and the last acknowledged row, given that at least one row in rowAckEvery requests an
+// acknowledgement.
 const rowsKept = 32
 
-// keptRow is an encoded row, and the number of the packet that it came in.
+// A keptRow is an encoded row and the number of the packet that carried it.
 type keptRow struct {
 	packet uint64
 	row    []byte
 }
 
-// sentRows are the last rows that were sent.
+// sentRows holds the most recently sent rows.
 type sentRows struct {
 	kept  [rowsKept]keptRow
-	count uint64 // of all
-	base  uint64 // the count at the newest that is known to have arrived; 0: none
+	count uint64 // total number of rows sent
+	base  uint64 // value of count after the newest acknowledged row, or 0
 }
 
 func (s *sentRows) add(packet uint64, row []byte) {
@@ -57,7 +58,7 @@ func (s *sentRows) add(packet uint64, row []byte) {
 	s.count++
 }
 
-// acked takes a range of acknowledged packets.
+// acked records that the packets lo to hi were acknowledged.
 func (s *sentRows) acked(lo, hi uint64) {
 	for n := s.count; n > s.base && n+rowsKept > s.count; n-- {
 		if p := s.kept[(n-1)%rowsKept].packet; p < lo {
@@ -69,8 +70,8 @@ func (s *sentRows) acked(lo, hi uint64) {
 	}
 }
 
-// ackedBase returns the newest row that the peer has for certain: it keeps as many as
-// this end, and the newest.
+// ackedBase returns the newest acknowledged row, or nil if no kept row is acknowledged. The peer is
+// certain to have this row, because it also keeps the newest rowsKept rows.
 func (s *sentRows) ackedBase() *keptRow {
 	if s.base == 0 || s.base+rowsKept <= s.count {
 		return nil
@@ -78,7 +79,7 @@ func (s *sentRows) ackedBase() *keptRow {
 	return &s.kept[(s.base-1)%rowsKept]
 }
 
-// receivedRows are those that came in the latest packets.
+// receivedRows holds the received rows with the highest packet numbers.
 type receivedRows struct{ kept [rowsKept]keptRow }
 
 func (r *receivedRows) add(packet uint64, row []byte) {
@@ -105,12 +106,13 @@ func (r *receivedRows) find(packet uint64) []byte {
 	return nil
 }
 
-// errBaseEvicted: newer rows have come, and have pushed out the one that this one is the
-// difference to. Nobody needs it: an acknowledgement of its packet names newer ones too,
-// so that no row is ever sent as the difference to it.
-var errBaseEvicted = errors.New("newer rows have overtaken this one")
+// errBaseEvicted means that a reordered row cannot be decoded because newer rows have evicted its
+// delta base. The row can be ignored safely. Any acknowledgement of its packet also covers a newer
+// row, so the sender never uses it as a base.
+var errBaseEvicted = errors.New("delta base of the row was evicted by newer rows")
 
-// baseEvicted reports whether a row newer than that of packet came, and base was pushed out.
+// baseEvicted reports whether the row from packet number base has been evicted and a row from a
+// packet later than packet has been received.
 func (r *receivedRows) baseEvicted(packet, base uint64) bool {
 	newer := false
 	for i := range r.kept {
@@ -123,8 +125,8 @@ func (r *receivedRows) baseEvicted(packet, base uint64) bool {
 	return newer
 }
 
-// packRow appends an encoded row as the packet of that number holds it: at most one
-// byte longer than it is, given that base is nil or earlier.
+// packRow appends the wire encoding of row, for the given packet number, to dst. base is the delta
+// base from an earlier packet, or nil. The encoding is at most one byte longer than row.
 func packRow(dst, row []byte, packet uint64, base *keptRow) []byte {
 	start := len(dst)
 	dst = slices.Grow(dst, packRowSpace)
@@ -162,7 +164,8 @@ func packRow(dst, row []byte, packet uint64, base *keptRow) []byte {
 	return dst[:at]
 }
 
-// word is the number at b[i:], which may end earlier.
+// word returns the 8-byte little-endian number at b[i:], treating bytes beyond the end of b as
+// zero.
 func word(b []byte, i int) (v uint64) {
 	if i+8 <= len(b) {
 		return binary.LittleEndian.Uint64(b[i:])
@@ -173,15 +176,15 @@ func word(b []byte, i int) (v uint64) {
 	return v
 }
 
-// unpackRow decodes a row that came in the packet of that number into dst, which
-// may be longer than it. The error is errMalformed or errOvertaken.
+// unpackRow decodes the row b from the given packet, reusing the memory of dst. The error is
+// errBaseEvicted or wraps errMalformed.
 func unpackRow(dst, b []byte, packet uint64, rows *receivedRows) ([]byte, error) {
 	bad := func(format string, args ...any) ([]byte, error) {
-		return nil, fmt.Errorf("%w: a row "+format, append([]any{errMalformed}, args...)...)
+		return nil, fmt.Errorf("%w: row "+format, append([]any{errMalformed}, args...)...)
 	}
 	form, k := binary.Uvarint(b)
 	if k <= 0 {
-		return bad("without a start")
+		return bad("has no valid form prefix")
 	}
 	b = b[k:]
 	var former []byte
@@ -190,13 +193,13 @@ func unpackRow(dst, b []byte, packet uint64, rows *receivedRows) ([]byte, error)
 		return append(dst[:0], b...), nil
 	case form > rowGroups:
 		if form-1 > packet {
-			return bad("as the difference to one before the first packet")
+			return bad("has a delta base before the first packet")
 		}
 		if former = rows.find(packet - (form - 1)); former == nil {
 			if rows.baseEvicted(packet, packet-(form-1)) {
 				return nil, errBaseEvicted
 			}
-			return bad("as the difference to one that did not come, %d packets earlier", form-1)
+			return bad("has a delta base %d packets earlier that was not received", form-1)
 		}
 	}
 	dst = dst[:0]
@@ -209,22 +212,22 @@ func unpackRow(dst, b []byte, packet uint64, rows *receivedRows) ([]byte, error)
 			b = b[1:]
 		} else {
 			if n > 4 || m > 4 || len(b) < 1+n+m {
-				return bad("that is cut short")
+				return bad("has a truncated or invalid group")
 			}
 			v := word(b, 1)
 			low, high := v&(1<<(8*n)-1), v>>(8*n)&(1<<(8*m)-1)
 			dst, b = binary.LittleEndian.AppendUint64(dst, word(former, len(dst))^(low|high<<32)), b[1+n+m:]
 		}
 		if len(dst) >= maxRow+8 {
-			return bad("of more than %d bytes", maxRow)
+			return bad("is longer than %d bytes", maxRow)
 		}
 	}
 	if len(dst) < rowHeaderLen {
-		return bad("of %d bytes", len(dst))
+		return bad("of %d bytes is shorter than its header", len(dst))
 	}
 	whole := binary.LittleEndian.Uint64(dst[rowHeaderLen-8:])
 	if got := uint64(len(dst) - rowHeaderLen); whole > got || whole+8 <= got {
-		return bad("with sections of %d bytes, that says that they have %d", got, whole)
+		return bad("has %d bytes of sections, but its header declares %d", got, whole)
 	}
 	return dst[:rowHeaderLen+int(whole)], nil
 }

@@ -7,18 +7,18 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// A direction's key is replaced every Config.RekeyAfter packets, far below the 2^23 packets that RFC
-// 9001 §6.6 allows at this size of datagram.
+// Each direction updates its key every Config.RekeyAfter packets. The default is far below the
+// limit of 2^23 packets that RFC 9001 §6.6 sets for AES-GCM.
 
-// maxPacketsPerKey is the number of packets of one generation after which a
-// sender that saw none of them acknowledged gives up the session.
+// maxPacketsPerKey is the number of packets after which a sender closes the session if it cannot
+// update its key because no packet under that key was acknowledged.
 const maxPacketsPerKey = 1 << 22
 
-// packetKey is the key of one generation of one direction. Datagrams are sealed and opened without any lock.
+// A packetKey is one generation of the key for one direction. It is safe for concurrent use.
 type packetKey struct{ *aead.Key }
 
-// firstKey derives generation 0. The index is the one that the direction's
-// receiver chose: fresh indices give fresh keys.
+// firstKey derives the key of generation 0. The receiver's session index is part of the derivation,
+// so different indices give different keys.
 func firstKey(secret []byte, index uint64) (*packetKey, error) {
 	k, err := aead.First(secret, "raftdv udp v2 ", string(binary.LittleEndian.AppendUint64(nil, index)))
 	return &packetKey{k}, err
@@ -29,8 +29,8 @@ func (k *packetKey) next() (*packetKey, error) {
 	return &packetKey{next}, err
 }
 
-// encrypt encrypts the datagram b in place. The last tagLen bytes of b must be free.
-// scratch spares an allocation.
+// encrypt encrypts the datagram b in place and writes the tag into its last tagLen bytes. The
+// caller provides scratch to avoid an allocation.
 func (k *packetKey) encrypt(b []byte, number uint64, scratch *aead.Nonce) {
 	k.Seal(b[headerLen:headerLen], b[headerLen:len(b)-tagLen], b[:headerLen], number, scratch)
 }
@@ -42,15 +42,15 @@ func (k *packetKey) decrypt(b []byte, number uint64, scratch *aead.Nonce) (paylo
 	return b[headerLen:end:end], err == nil
 }
 
-// sendKeys is the sending side's key and when it is replaced.
+// sendKeys holds the sender's current key and schedules key updates.
 type sendKeys struct {
 	cur   *packetKey
-	first uint64 // packet number of the generation
-	after uint64 // packets per generation
+	first uint64 // first packet number under cur
+	after uint64 // packets per key
 }
 
-// use returns the key for packet number. RFC 9001 §6.1: a generation is begun
-// only when a packet of the current one was acknowledged.
+// use returns the key for the given packet number. As RFC 9001 §6.1 requires, it updates the key
+// only after a packet under the current key has been acknowledged.
 func (s *sendKeys) use(number, largestAcked uint64, anyAcked bool) (*packetKey, error) {
 	if used := number - s.first; used >= s.after {
 		if anyAcked && largestAcked >= s.first {
@@ -60,14 +60,14 @@ func (s *sendKeys) use(number, largestAcked uint64, anyAcked bool) (*packetKey, 
 			}
 			s.cur, s.first = next, number
 		} else if used >= maxPacketsPerKey {
-			return nil, fmt.Errorf("%d packets of one key and none acknowledged", used)
+			return nil, fmt.Errorf("cannot update the encryption key: none of the last %d packets was acknowledged", used)
 		}
 	}
 	return s.cur, nil
 }
 
-// recvKeys holds the generations that a receiver opens: packets of the previous
-// one may come late, a packet of the next one begins it.
+// recvKeys holds the keys that a receiver accepts. The previous key is needed for reordered
+// packets, and a packet under the next key triggers a key update.
 type recvKeys struct{ prev, cur, next *packetKey }
 
 func newRecvKeys(first *packetKey) (recvKeys, error) {
@@ -75,7 +75,7 @@ func newRecvKeys(first *packetKey) (recvKeys, error) {
 	return recvKeys{cur: first, next: next}, err
 }
 
-// forGen finds the key of a generation by its low byte, or nil.
+// forGen returns the key whose generation has the low byte gen, or nil.
 func (r *recvKeys) forGen(gen byte) *packetKey {
 	for _, k := range [...]*packetKey{r.cur, r.next, r.prev} {
 		if k != nil && byte(k.Generation) == gen {
@@ -85,7 +85,8 @@ func (r *recvKeys) forGen(gen byte) *packetKey {
 	return nil
 }
 
-// onDecrypted notes that a datagram opened under k.
+// onDecrypted records that a packet was decrypted with k, and updates the keys if k is the next
+// key.
 func (r *recvKeys) onDecrypted(k *packetKey) error {
 	if k != r.next {
 		return nil

@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Send implements fabric.Port.
+// Send implements [fabric.Port].
 func (p *Port) Send(batch []fabric.Outgoing) error {
 	var r fabric.Refusals
 	wanted := r.Check(batch, &p.caps, p.isClosed())
@@ -24,9 +24,9 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 	return r.Err()
 }
 
-// enqueue accepts the frames of a batch that are for this peer, and has them
-// sent. It returns how many those were. Unordered frames alone, which nothing follows
-// and somebody waits for, are transmitted by the caller, like rows, if the peer is quiet.
+// enqueue queues the frames in batch that are addressed to this peer and returns their number,
+// including refused frames. If all of them are unordered and the peer is idle, enqueue transmits
+// them inline, because such frames are latency-sensitive and rarely followed by more.
 func (pe *peer) enqueue(now int64, batch []fabric.Outgoing, r *fabric.Refusals) (found int) {
 	var h fabric.Header
 	accepted, atOnce := false, false
@@ -61,7 +61,7 @@ func (pe *peer) enqueue(now int64, batch []fabric.Outgoing, r *fabric.Refusals) 
 	return found
 }
 
-// Publish implements fabric.Port. The row's owner is this member.
+// Publish implements [fabric.Port]. The row's owner must be the local member.
 func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -72,7 +72,7 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 		return err
 	}
 	set := p.peers.Load()
-	for _, id := range prompt { // who waits most comes first
+	for _, id := range prompt { // The most urgent peer comes first.
 		if pe := set.byID[id]; pe != nil {
 			pe.publish(p.row.Encoded, true)
 		}
@@ -109,7 +109,7 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 
 var _ fabric.RowWithholder = (*Port)(nil)
 
-// publish takes a copy of the encoded row.
+// publish copies the encoded row and schedules its transmission to the peer.
 func (pe *peer) publish(row []byte, prompt bool) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
@@ -120,7 +120,7 @@ func (pe *peer) publish(row []byte, prompt bool) {
 	now, waits := pe.port.now(), pe.link.rowPending()
 	pe.link.setRow(now, pe.row, prompt)
 	switch {
-	case !prompt && waits: // until then, as before
+	case !prompt && waits: // The deadline of the pending row still applies.
 	case !prompt:
 		pe.port.pump.setDeadline(pe, pe.link.deadline(), now)
 	case pe.idle(now):
@@ -130,10 +130,9 @@ func (pe *peer) publish(row []byte, prompt bool) {
 	}
 }
 
-// inlineIdleTime: a row or an unordered frame to a peer that nothing was sent to for so long
-// is transmitted by the caller. Elections and the beats of idle members consist of such rows,
-// and the wake-up of the pump takes as long as all the rest of their way
-// (BenchmarkRowAfterPause).
+// inlineIdleTime is how long nothing must have been sent to a peer for the caller to transmit a row
+// or an unordered frame inline. Elections and the heartbeats of idle members consist of such rows,
+// and waking the pump would double their latency. See BenchmarkRowAfterPause.
 const inlineIdleTime = 100 * time.Microsecond
 
 func (pe *peer) idle(now int64) bool {

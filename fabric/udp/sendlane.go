@@ -8,45 +8,48 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// firstLinkSeq is the link sequence of a lane's first frame.
+// firstLinkSeq is the link sequence number of the first frame in a lane.
 const firstLinkSeq = 1
 
-// minRing is the least size of a send ring in bytes; it grows by doubling.
+// minRing is the minimum size of a send ring in bytes. The ring grows in powers of two.
 const minRing = 1 << 14
 
-// queuedFrame is a frame that was accepted and is not settled.
+// A queuedFrame is an accepted frame whose ticket is not yet resolved.
 type queuedFrame struct {
-	end    uint64 // offset behind its last byte
+	end    uint64 // stream offset after the frame's last byte
 	ticket uint64
-	at     int64 // when it was accepted
+	at     int64 // when the frame was accepted
 }
 
-// sendLane is the sending half of a lane: an ordered byte stream of frames.
+// sendLane is the sending half of a lane. It buffers an ordered byte stream of encoded frames until
+// they are acknowledged or abandoned.
 //
-// Invariants (check tests them):
+// The check method in the tests verifies these invariants:
 //
-//	base ≤ next ≤ end ≤ base + bound     F3
-//	acked and lost lie within (base, next) and are disjoint
-//	frames are in order; once the skip is acked, each end is above base
+//   - base ≤ next ≤ end ≤ base + bound (F3).
+//   - The ranges in acked and lost are disjoint and lie between base and next.
+//   - frames is in stream order. If skipAcked is true, every frame in it ends after base.
 type sendLane struct {
 	lane      fabric.Lane
-	bound     uint64 // bytes that may be queued
+	bound     uint64 // maximum number of buffered bytes
 	maxFrames int
 
-	ring  []byte // holds [base, end) at offset modulo length, a power of two
-	base  uint64 // everything below is acknowledged or given up
-	next  uint64 // first byte that was never sent
-	end   uint64 // first byte that is not accepted
-	limit uint64 // the receiver takes what is below
+	// ring holds the bytes in [base, end), each at its offset modulo len(ring). Its length is a
+	// power of two.
+	ring  []byte
+	base  uint64 // all earlier bytes are acknowledged or abandoned
+	next  uint64 // offset of the first byte that was never sent
+	end   uint64 // offset after the last queued byte
+	limit uint64 // the receiver's flow control limit
 
 	acked      spans
-	lost       spans // to be sent again
+	lost       spans // ranges to retransmit
 	frames     port.Queue[queuedFrame]
-	link       uint64 // of the next frame to accept
-	progressAt int64  // when bytes were acknowledged last
+	link       uint64 // sequence number of the next frame
+	progressAt int64  // when new bytes were last acknowledged
 
-	// Below skip nothing is sent any more; the lane goes on there with frame
-	// skipLink. The receiver is told until it acknowledges.
+	// The bytes before offset skip are abandoned, and the stream resumes there with the frame whose
+	// sequence number is skipLink. The skip chunk is retransmitted until it is acknowledged.
 	skip, skipLink uint64
 	skipSent       bool
 	skipAcked      bool
@@ -59,8 +62,8 @@ func (l *sendLane) init(lane fabric.Lane, bound, frames int) {
 	l.link, l.skipAcked = firstLinkSeq, true
 }
 
-// resume continues the numbering of a former session. Offset 0 is skipped: so
-// the receiver learns of frames that were lost in between.
+// resume continues the sequence numbers of an earlier session at link. It skips stream offset 0, so
+// that the resulting skip chunk informs the receiver of frames lost between the sessions.
 func (l *sendLane) resume(link uint64) {
 	if link <= firstLinkSeq {
 		return
@@ -69,7 +72,7 @@ func (l *sendLane) resume(link uint64) {
 	l.skip, l.skipLink, l.skipAcked = 1, link, false
 }
 
-// credit is the number of bytes that may be accepted.
+// credit returns the number of bytes that the lane can accept.
 func (l *sendLane) credit() uint64 {
 	queued := l.end - l.base
 	if l.frames.Len() >= l.maxFrames || l.limit <= l.end || queued >= l.bound {
@@ -78,7 +81,7 @@ func (l *sendLane) credit() uint64 {
 	return min(l.limit-l.end, l.bound-queued)
 }
 
-// accept encodes a frame into the stream, or reports that there is no credit.
+// accept encodes a frame into the stream. It returns false if the lane has too little credit.
 func (l *sendLane) accept(h *fabric.Header, patch, body []byte, ticket uint64, now int64, scratch *[]byte) bool {
 	size := uint64(fabric.FrameSize(h, patch, body))
 	if size > l.credit() {
@@ -106,7 +109,7 @@ func (l *sendLane) accept(h *fabric.Header, patch, body []byte, ticket uint64, n
 func (l *sendLane) grow(need uint64) {
 	ring := make([]byte, max(minRing, 1<<bits.Len64(need-1)))
 	if l.end > l.base {
-		// The bytes keep their offsets; their places change.
+		// Copy each byte to the position that its offset has in the larger ring.
 		for at := l.base; at < l.end; {
 			src := l.view(at, l.end-at)
 			to := ring[at&uint64(len(ring)-1):]
@@ -116,16 +119,17 @@ func (l *sendLane) grow(need uint64) {
 	l.ring = ring
 }
 
-// view returns the longest piece of [offset, offset+n) that is in one place.
+// view returns the longest prefix of the stream range [offset, offset+n) that is contiguous in the
+// ring.
 func (l *sendLane) view(offset, n uint64) []byte {
 	at := offset & uint64(len(l.ring)-1)
 	return l.ring[at:min(at+n, uint64(len(l.ring)))]
 }
 
-// pending reports whether bytes wait to be sent, for the first or another time.
+// pending reports whether any bytes wait to be sent or retransmitted.
 func (l *sendLane) pending() bool { return l.next < l.end || len(l.lost) > 0 }
 
-// pendingBytes counts them.
+// pendingBytes returns the number of bytes that wait to be sent or retransmitted.
 func (l *sendLane) pendingBytes() uint64 {
 	n := l.end - l.next
 	for _, s := range l.lost {
@@ -134,8 +138,8 @@ func (l *sendLane) pendingBytes() uint64 {
 	return n
 }
 
-// take chooses what to send next, at most n bytes, lost bytes first, and
-// appends it to dst.
+// take appends a stream chunk with at most n bytes of data to dst and returns the range that it
+// covers. Retransmissions take precedence over new data.
 func (l *sendLane) take(dst []byte, n int) ([]byte, streamRange) {
 	offset, size := l.next, min(uint64(n), l.end-l.next)
 	if len(l.lost) > 0 {
@@ -154,8 +158,8 @@ func (l *sendLane) take(dst []byte, n int) ([]byte, streamRange) {
 	return dst, streamRange{offset: offset, n: uint32(size), lane: l.lane}
 }
 
-// onAcked takes a piece that the receiver has, and settles the frames that are
-// complete. Frames settle in order.
+// onAcked records the acknowledgement of a range and appends to out the resolutions of the frames
+// that are now fully acknowledged. Frames resolve in order.
 func (l *sendLane) onAcked(p streamRange, now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	lo, hi := max(p.offset, l.base), p.offset+uint64(p.n)
 	if lo >= hi {
@@ -171,9 +175,9 @@ func (l *sendLane) onAcked(p streamRange, now int64, to fabric.MemberID, out []f
 	return l.resolveAcked(now, to, out)
 }
 
-// resolveAcked resolves the frames below base as acked (F2). While the receiver may
-// not know of a skip before them they wait: it cannot hand them over yet, and
-// might be told of a skip behind them first.
+// resolveAcked resolves the frames before base as acknowledged (F2). It does nothing while a skip
+// is unacknowledged, because the receiver cannot deliver those frames yet and a later skip could
+// still discard them.
 func (l *sendLane) resolveAcked(now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	for l.skipAcked && l.frames.Len() > 0 && l.frames.Front().end <= l.base {
 		f := l.frames.Front()
@@ -194,7 +198,7 @@ func (l *sendLane) sampleRTT(d time.Duration) {
 	l.stats.RTT += (d - l.stats.RTT) / 8
 }
 
-// onLost takes a piece that was probably lost.
+// onLost queues the unacknowledged parts of a range for retransmission.
 func (l *sendLane) onLost(p streamRange) {
 	lo, hi := max(p.offset, l.base), min(p.offset+uint64(p.n), l.next)
 	if lo < hi {
@@ -202,7 +206,7 @@ func (l *sendLane) onLost(p streamRange) {
 	}
 }
 
-// expiry is when the first frame may have to be given up.
+// expiry returns when the oldest frame times out unless the lane makes progress.
 func (l *sendLane) expiry(timeout time.Duration) int64 {
 	if l.frames.Len() == 0 {
 		return farFuture
@@ -210,8 +214,8 @@ func (l *sendLane) expiry(timeout time.Duration) int64 {
 	return fabric.ExpiryTime(l.frames.Front().at, l.progressAt, timeout)
 }
 
-// expire gives up the frames that were accepted before since and are not
-// acknowledged: they are lost (F2), and the receiver will see a gap (F1).
+// expire abandons the unresolved frames that were accepted at or before since. Their tickets are
+// resolved as lost (F2), and the receiver reports a gap (F1).
 func (l *sendLane) expire(since, now int64, why error, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	for l.frames.Len() > 0 && l.frames.Front().at <= since {
 		f := *l.frames.Front()
@@ -227,7 +231,8 @@ func (l *sendLane) expire(since, now int64, why error, to fabric.MemberID, out [
 	return out
 }
 
-// onSkipAcked notes that the receiver knows that the lane goes on at offset.
+// onSkipAcked records the acknowledgement of a skip to offset and resolves the frames that waited
+// for it.
 func (l *sendLane) onSkipAcked(offset uint64, now int64, to fabric.MemberID, out []fabric.Resolution) []fabric.Resolution {
 	if offset != l.skip {
 		return out
@@ -236,14 +241,14 @@ func (l *sendLane) onSkipAcked(offset uint64, now int64, to fabric.MemberID, out
 	return l.resolveAcked(now, to, out)
 }
 
-// onSkipLost has the skip sent again.
+// onSkipLost queues the skip to offset for retransmission if it is still current.
 func (l *sendLane) onSkipLost(offset uint64) {
 	if offset == l.skip && !l.skipAcked {
 		l.skipSent = false
 	}
 }
 
-// snapshot completes the counters.
+// snapshot stores the lane's current statistics in s.
 func (l *sendLane) snapshot(s *fabric.LaneStats) {
 	*s = l.stats
 	s.Queued, s.QueuedBytes = l.frames.Len(), int(l.end-l.base)

@@ -6,49 +6,49 @@ import (
 )
 
 const (
-	// maxOutstanding bounds the packet numbers between the oldest outstanding packet
-	// and the newest: the memory of sentPackets, and less than replayWindow.
+	// maxOutstanding limits the distance between the oldest packet in flight and the newest packet.
+	// It bounds the memory of sentPackets and must be less than replayWindow.
 	maxOutstanding = 1 << 13
-	// maxRangesPerPacket bounds the stream chunks of one packet.
+	// maxRangesPerPacket is the maximum number of stream chunks in a packet.
 	maxRangesPerPacket = 4
 )
 
-// streamRange is a range of a lane's stream.
+// A streamRange is a range of bytes in a lane's stream.
 type streamRange struct {
 	offset uint64
 	n      uint32
 	lane   fabric.Lane
 }
 
-// sentPacket remembers what a packet carried, until it is settled.
+// A sentPacket records the contents of a packet until the packet is acknowledged or declared lost.
 type sentPacket struct {
 	at       int64
 	size     uint32
 	ranges   [maxRangesPerPacket]streamRange
 	count    uint8
-	inFlight bool // wants an ack and is neither acked nor lost
+	inFlight bool // ack-eliciting, and neither acknowledged nor lost
 	acked    bool
-	mtuProbe bool   // path MTU
-	row      uint64 // version carried, if hasRow
+	mtuProbe bool   // the packet is a path MTU probe
+	row      uint64 // rowSeq of the row in the packet, if hasRow
 	hasRow   bool
-	window   uint64 // sequence of the credit carried; 0: none
+	window   uint64 // windowSeq of the window chunk in the packet, or 0
 	skipped  [fabric.Lanes]uint64
 	hasSkip  [fabric.Lanes]bool
 }
 
-// sentPackets is the window of packets that are not settled. Packet numbers
-// are consecutive, so it is a ring.
+// sentPackets tracks all packets from the oldest packet in flight onwards. Packet numbers are
+// consecutive, so they index a queue.
 type sentPackets struct {
 	ring  port.Queue[sentPacket]
-	first uint64 // packet number of the front
-	// inFlight counts packets that want an ack and have none.
+	first uint64 // packet number of the front of ring
+	// inFlight is the number of ack-eliciting packets that are neither acknowledged nor lost.
 	inFlight int
 }
 
 func (s *sentPackets) next() uint64 { return s.first + uint64(s.ring.Len()) }
 
-// add records the packet with number next. Packets that nobody acknowledges
-// for their own sake only hold the place.
+// add records the next packet. A packet that is not ack-eliciting only serves as a placeholder in
+// the queue.
 func (s *sentPackets) add(p *sentPacket) {
 	if p.inFlight {
 		s.inFlight++
@@ -57,7 +57,7 @@ func (s *sentPackets) add(p *sentPacket) {
 	s.trim()
 }
 
-// get returns an outstanding packet, or nil.
+// get returns the packet with the given number if it is in flight, and nil otherwise.
 func (s *sentPackets) get(number uint64) *sentPacket {
 	if number < s.first || number >= s.next() {
 		return nil
@@ -68,8 +68,8 @@ func (s *sentPackets) get(number uint64) *sentPacket {
 	return nil
 }
 
-// unacked returns a packet of which no acknowledgement is known, whether it wants
-// one or not, unless it was dropped; it stays valid until trim.
+// unacked returns the packet with the given number if it is still tracked and not acknowledged,
+// even if it is not ack-eliciting. The pointer is valid until the next call to trim.
 func (s *sentPackets) unacked(number uint64) *sentPacket {
 	if number < s.first || number >= s.next() {
 		return nil
@@ -80,13 +80,13 @@ func (s *sentPackets) unacked(number uint64) *sentPacket {
 	return nil
 }
 
-// remove takes p out of the account.
+// remove marks p as no longer in flight.
 func (s *sentPackets) remove(p *sentPacket) {
 	p.inFlight = false
 	s.inFlight--
 }
 
-// trim drops settled packets from the front.
+// trim drops the packets before the oldest packet in flight.
 func (s *sentPackets) trim() {
 	for s.ring.Len() > 0 && !s.ring.Front().inFlight {
 		s.ring.Pop()
@@ -94,8 +94,9 @@ func (s *sentPackets) trim() {
 	}
 }
 
-// full: nothing that wants an ack may be sent but probes.
+// full reports whether too many packets are outstanding to send more data. Control chunks may still
+// be sent.
 func (s *sentPackets) full() bool { return s.ring.Len() >= maxOutstanding }
 
-// exhausted: nothing at all may be sent.
+// exhausted reports whether too many packets are outstanding to send any packet.
 func (s *sentPackets) exhausted() bool { return s.ring.Len() >= 2*maxOutstanding-1 }

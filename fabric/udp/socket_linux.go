@@ -17,18 +17,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// linuxSocket uses sendmsg and recvmsg with UDP_SEGMENT and UDP_GRO where the
-// kernel has them: one call then moves up to 64 datagrams.
+// linuxSocket calls sendmsg and recvmsg directly. If the kernel supports UDP_SEGMENT and UDP_GRO,
+// one call transfers up to 64 datagrams.
 //
-// The Go runtime must not watch the socket itself. It watches for room to write
-// too, and Linux announces that for each datagram that has left, so that every
-// send would wake a thread of this process for nothing. Instead it watches an
-// epoll instance that watches the socket for datagrams alone.
+// The socket is not registered with the Go runtime's poller. The runtime also polls for
+// writability, which Linux signals after each transmitted datagram, so every send would wake a
+// thread needlessly. Instead, the runtime polls a separate epoll instance that watches the socket
+// only for readability.
 type linuxSocket struct {
-	file      *os.File        // the socket, unknown to the runtime's poller
-	raw       syscall.RawConn // its; Control keeps the descriptor open meanwhile
-	poller    *os.File        // readable when the socket is
-	pollerRaw syscall.RawConn // arrivals'
+	file      *os.File        // the socket, not registered with the runtime's poller
+	raw       syscall.RawConn // for file; Control keeps the descriptor open during a call
+	poller    *os.File        // epoll instance that is readable when the socket is readable
+	pollerRaw syscall.RawConn // for poller
 	local     netip.AddrPort
 	inet6     bool
 	info      socketInfo
@@ -65,8 +65,8 @@ func openSocket(cfg *Config) (socket, error) {
 	return s, nil
 }
 
-// detachFromPoller takes the socket out of conn, and so out of the runtime's sight, and
-// closes conn.
+// detachFromPoller returns a duplicate of conn's socket that is not registered with the runtime's
+// poller, and closes conn.
 func detachFromPoller(conn *net.UDPConn) (*os.File, error) {
 	defer conn.Close()
 	raw, err := conn.SyscallConn()
@@ -78,8 +78,8 @@ func detachFromPoller(conn *net.UDPConn) (*os.File, error) {
 	if err = errors.Join(cerr, err); err != nil {
 		return nil, fmt.Errorf("duplicate the socket: %w", err)
 	}
-	// os.NewFile has the runtime watch what does not block. All calls of this
-	// file say MSG_DONTWAIT themselves.
+	// os.NewFile registers non-blocking descriptors with the poller, so switch to blocking mode.
+	// Every send and receive passes MSG_DONTWAIT instead.
 	if err := unix.SetNonblock(dup, false); err != nil {
 		unix.Close(dup)
 		return nil, err
@@ -87,7 +87,8 @@ func detachFromPoller(conn *net.UDPConn) (*os.File, error) {
 	return os.NewFile(uintptr(dup), "udp socket"), nil
 }
 
-// newReadPoller returns an epoll instance as a file that the runtime watches.
+// newReadPoller returns an epoll instance that becomes readable when the socket does. The returned
+// file is registered with the runtime's poller.
 func newReadPoller(socket int) (*os.File, error) {
 	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
@@ -101,14 +102,15 @@ func newReadPoller(socket int) (*os.File, error) {
 		unix.Close(fd)
 		return nil, fmt.Errorf("epoll: %w", err)
 	}
-	return os.NewFile(uintptr(fd), "udp arrivals"), nil
+	return os.NewFile(uintptr(fd), "udp poller"), nil
 }
 
-// configure sets options; each is an improvement that the port can do without.
+// configure sets the socket options. It ignores errors because the port works without any of the
+// options.
 func (s *linuxSocket) configure(fd int, cfg *Config) {
 	family, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 	s.inet6 = family == unix.AF_INET6
-	// Don't fragment, and leave the path's MTU to us (RFC 8899 §3).
+	// Set the don't-fragment bit and ignore the kernel's path MTU estimate (RFC 8899 §3).
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE)
 	if s.inet6 {
 		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE)
@@ -124,18 +126,20 @@ func (s *linuxSocket) configure(fd int, cfg *Config) {
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1)
 }
 
-// setPriority comes after all other options: IP_TOS would overwrite it.
+// setPriority sets SO_PRIORITY. It must be called last, because setting IP_TOS would overwrite the
+// priority.
 func setPriority(fd, priority int) error {
 	if priority == 0 {
 		return nil
 	}
 	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, priority); err != nil {
-		return fmt.Errorf("%w %d (%w): use 1 to 6, or give the process CAP_NET_ADMIN", ErrPriority, priority, err)
+		return fmt.Errorf("%w %d (%w): use 1 to 6, or grant the process CAP_NET_ADMIN", ErrPriority, priority, err)
 	}
 	return nil
 }
 
-// setBuffer asks for a socket buffer; who may exceed the system's limit does.
+// setBuffer sets the size of a socket buffer. If the system limit caps the size, it tries the force
+// option, which succeeds in a privileged process.
 func setBuffer(fd, option, force, size int) {
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, option, size)
 	if got, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, option); err == nil && got < 2*size {
@@ -143,8 +147,8 @@ func setBuffer(fd, option, force, size int) {
 	}
 }
 
-// gsoSupported reports whether the kernel has UDP_SEGMENT. Only a conclusive answer
-// is kept.
+// gsoSupported reports whether the kernel supports UDP_SEGMENT. It caches the result only if the
+// probe was conclusive.
 func gsoSupported() bool {
 	offloadProbe.Lock()
 	defer offloadProbe.Unlock()
@@ -182,8 +186,8 @@ func (s *linuxSocket) close() error {
 	return errors.Join(s.poller.Close(), s.file.Close())
 }
 
-// maxDatagramSize asks the kernel for the route's MTU with a connected socket that
-// never sends.
+// maxDatagramSize reads the MTU of the route from a temporary connected socket, which sends
+// nothing.
 func (s *linuxSocket) maxDatagramSize(to netip.AddrPort) int {
 	mtu := defaultMTU
 	if conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to)); err == nil {
@@ -203,7 +207,7 @@ func (s *linuxSocket) maxDatagramSize(to netip.AddrPort) int {
 	return payloadForMTU(mtu, to.Addr())
 }
 
-// sockaddr is a socket address in the kernel's form.
+// sockaddr is a socket address in the kernel's representation.
 type sockaddr struct {
 	raw unix.RawSockaddrAny
 	len uint32
@@ -246,7 +250,7 @@ func putPort(p *uint16, port uint16) {
 
 func getPort(p *uint16) uint16 { return binary.BigEndian.Uint16((*[2]byte)(unsafe.Pointer(p))[:]) }
 
-// scope is the interface's number in the kernel.
+// scope returns the interface index of an IPv6 zone, or 0 if it is unknown.
 func scope(zone string) uint32 {
 	if zone == "" {
 		return 0
@@ -260,8 +264,8 @@ func scope(zone string) uint32 {
 	return 0
 }
 
-// message is the argument of sendmsg and recvmsg. It holds everything that the
-// kernel reads and writes, so that a call allocates nothing.
+// message holds the arguments and results of sendmsg and recvmsg, so that those calls do not
+// allocate.
 type message struct {
 	hdr  unix.Msghdr
 	iov  unix.Iovec
@@ -269,7 +273,7 @@ type message struct {
 	oob  [64]byte
 	n    int
 	err  syscall.Errno
-	call func(fd uintptr) // for RawConn.Control
+	call func(fd uintptr) // preallocated argument for RawConn.Control
 }
 
 func (m *message) setBuffer(b []byte) {
@@ -280,7 +284,7 @@ func (m *message) setBuffer(b []byte) {
 	m.hdr.Name = (*byte)(unsafe.Pointer(&m.addr.raw))
 }
 
-// linuxSender is one goroutine's sendmsg.
+// linuxSender implements sender with sendmsg.
 type linuxSender struct {
 	s    *linuxSocket
 	m    message
@@ -313,7 +317,7 @@ func (x *linuxSender) send(b []byte, seg int, to netip.AddrPort, wait bool) (int
 		if err != unix.EIO && err != unix.EINVAL {
 			return 0, err
 		}
-		// The device cannot checksum segments: do without from now on.
+		// The device cannot checksum segmented datagrams, so disable UDP_SEGMENT.
 		x.s.gso.Store(false)
 	}
 	for sent := 0; ; {
@@ -358,8 +362,8 @@ func (x *linuxSender) sendOne(b []byte, seg int, wait bool) error {
 	return nil
 }
 
-// waitWritable waits for room in the socket's buffer, for at most sendPatience,
-// and occupies a thread meanwhile: it is rare.
+// waitWritable waits up to sendTimeout for space in the socket buffer. It blocks an OS thread,
+// which is acceptable because the buffer is rarely full.
 func (s *linuxSocket) waitWritable() (ok bool) {
 	_ = s.raw.Control(func(fd uintptr) {
 		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}
@@ -369,11 +373,11 @@ func (s *linuxSocket) waitWritable() (ok bool) {
 	return ok
 }
 
-// linuxReceiver is one goroutine's recvmsg.
+// linuxReceiver implements receiver with recvmsg.
 type linuxReceiver struct {
 	s *linuxSocket
 	m message
-	// once receives what is there, for RawConn.Read.
+	// once makes one non-blocking receive attempt. It is the argument for RawConn.Read.
 	once func(uintptr) (done bool)
 	err  error
 }
@@ -415,12 +419,13 @@ func (x *linuxReceiver) recv(b []byte, wait bool) (n, seg int, from netip.AddrPo
 		return 0, 0, from, m.err
 	}
 	if m.hdr.Flags&unix.MSG_TRUNC != 0 {
-		return 0, 0, from, nil // not ours: all of ours fit
+		return 0, 0, from, nil // Ignore a truncated datagram, because every valid datagram fits in b.
 	}
 	return m.n, m.segmentSize(), m.addr.get(), nil
 }
 
-// segmentSize is the size of the datagrams that UDP_GRO put together.
+// segmentSize returns the size of the datagrams that UDP_GRO coalesced, or the message size if it
+// holds a single datagram.
 func (m *message) segmentSize() int {
 	if int(m.hdr.Controllen) >= unix.CmsgLen(4) {
 		h := (*unix.Cmsghdr)(unsafe.Pointer(&m.oob[0]))

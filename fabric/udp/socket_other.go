@@ -8,8 +8,8 @@ import (
 	"net/netip"
 )
 
-// plainSocket works everywhere, one datagram a call. Its sends may block, so
-// that the pump does them all.
+// plainSocket is the portable socket implementation, which transfers one datagram per call. Its
+// sends can block, so callers of Send leave transmission to the pump.
 type plainSocket struct {
 	conn *net.UDPConn
 	info socketInfo
@@ -17,7 +17,7 @@ type plainSocket struct {
 
 func openSocket(cfg *Config) (socket, error) {
 	if cfg.Priority != 0 {
-		return nil, fmt.Errorf("udp: %w %d: only Linux has priorities, leave it out", ErrPriority, cfg.Priority)
+		return nil, fmt.Errorf("udp: %w %d: priorities are supported only on Linux", ErrPriority, cfg.Priority)
 	}
 	conn, err := bind(cfg)
 	if err != nil {

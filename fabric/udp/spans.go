@@ -2,15 +2,15 @@ package udp
 
 import "slices"
 
-// span is the half-open range [lo, hi) of stream offsets.
+// A span is the half-open range [lo, hi) of stream offsets.
 type span struct{ lo, hi uint64 }
 
-// spans is a set of offsets: sorted, disjoint, not touching.
+// spans is a set of offsets, stored as sorted spans that neither overlap nor touch.
 type spans []span
 
 // after returns the index of the first span that ends at or after x.
 func (s spans) after(x uint64) int {
-	if n := len(s); n == 0 || s[n-1].hi < x { // appending is the usual case
+	if n := len(s); n == 0 || s[n-1].hi < x { // Fast path for appending.
 		return n
 	}
 	i, _ := slices.BinarySearchFunc(s, x, func(e span, x uint64) int {
@@ -22,7 +22,7 @@ func (s spans) after(x uint64) int {
 	return i
 }
 
-// add inserts [lo, hi) and merges.
+// add inserts [lo, hi) into the set.
 func (s *spans) add(lo, hi uint64) {
 	if lo >= hi {
 		return
@@ -36,7 +36,7 @@ func (s *spans) add(lo, hi uint64) {
 	*s = slices.Replace(*s, i, j, span{lo, hi})
 }
 
-// remove cuts [lo, hi) out.
+// remove deletes [lo, hi) from the set.
 func (s *spans) remove(lo, hi uint64) {
 	if lo >= hi || len(*s) == 0 {
 		return
@@ -64,8 +64,8 @@ func (s *spans) remove(lo, hi uint64) {
 	*s = slices.Delete(*s, i, j)
 }
 
-// join drops everything below x, and returns x raised to the end of a span that
-// begins at or below it.
+// join removes the spans that start at or before x. It returns the end of the last removed span, or
+// x if that is greater.
 func (s *spans) join(x uint64) uint64 {
 	n := 0
 	for n < len(*s) && (*s)[n].lo <= x {
@@ -78,7 +78,7 @@ func (s *spans) join(x uint64) uint64 {
 	return x
 }
 
-// addWithout inserts what of [lo, hi) is not in other.
+// addWithout inserts the parts of [lo, hi) that are not in other.
 func (s *spans) addWithout(lo, hi uint64, other spans) {
 	for _, o := range other {
 		if o.hi <= lo {

@@ -6,8 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Stats implements fabric.StatsReporter: one entry for each connected peer.
-// Counters include former sessions.
+// Stats implements [fabric.StatsReporter]. It appends one entry for each connected peer. The
+// counters include earlier sessions with the peer.
 func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 	for _, pe := range p.peers.Load().list {
 		pe.mu.Lock()
@@ -21,8 +21,8 @@ func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 	return dst
 }
 
-// Refused counts the datagrams that were dropped on receipt, by reason, over
-// all peers and strangers. A stranger is never answered.
+// Refused returns the number of received datagrams that the port dropped, by reason. It includes
+// datagrams from unknown senders, to which the port never responds.
 func (p *Port) Refused() map[string]uint64 {
 	counts := make(map[string]uint64, numVerdicts)
 	for v := badVersion; v < numVerdicts; v++ {
@@ -31,7 +31,7 @@ func (p *Port) Refused() map[string]uint64 {
 	return counts
 }
 
-// countDrop counts a dropped datagram, for the peer too if one is given.
+// countDrop counts a dropped datagram for the port, and also for pe if pe is not nil.
 func (p *Port) countDrop(v verdict, pe *peer) {
 	p.refusals[v].Add(1)
 	if pe != nil {

@@ -8,45 +8,47 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A datagram, little-endian:
+// A datagram has this layout, with integers in little-endian order:
 //
 //	offset  size  field
 //	     0     1  magic 'd'
 //	     1     1  version
-//	     2     1  flags: 1 acknowledge at once
+//	     2     1  flags: bit 0 requests an immediate acknowledgement
 //	     3     1  key generation, modulo 256
-//	     4     8  index: chosen by the receiver, names the session
-//	    12     8  packet number: per session and direction, from 0, never reused
-//	    20     -  payload: chunks, encrypted
-//	  last    16  AES-GCM tag; the header is associated data
+//	     4     8  session index of the receiver
+//	    12     8  packet number: starts at 0 in each session and direction
+//	    20     -  encrypted payload
+//	  last    16  AES-GCM tag, with the header as associated data
 //
-// The nonce is made of the packet number. A receiver answers nothing that does
-// not open.
+// The nonce is derived from the packet number, which is never reused. A receiver never responds to
+// a datagram that fails authentication.
 //
-// The payload is a list of at most maxChunks chunks; each starts with its type:
+// The payload is a sequence of at most maxChunks chunks. Each chunk starts with a type byte.
+// Numbers in parentheses are sizes in bytes.
 //
-//	padding  0       the rest of the payload is ignored
-//	ping     1       asks for an acknowledgement
-//	ack      2       delay, largest, length of the first range, number of further
-//	                 ranges, then for each gap and length; all uvarint. Ranges
-//	                 count downwards as in RFC 9000 §19.3; the delay is in µs
-//	window   3       for each lane the stream offset that the receiver takes (8);
-//	                 the burst that its socket buffer takes (4)
-//	skip     4       lane (1), stream offset (8) and link sequence (8) at which
-//	                 the lane goes on
-//	row      5       length (2), row as in rowpack.go, once at most; asks for no acknowledgement
-//	close    6       the session is over
-//	challenge 7      random data (8); alone in its datagram, see path.go
-//	response 8       the data of a challenge (8); alone in its datagram
-//	stream   16+lane length (2), offset (8), bytes of the lane's stream
+//	padding    0       the rest of the payload is ignored
+//	ping       1       elicits an acknowledgement
+//	ack        2       uvarints: delay in µs, largest packet number, number of
+//	                   additional ranges, length of the first range, then gap and
+//	                   length of each additional range, as in RFC 9000 §19.3
+//	window     3       flow control limit of each lane (8 each), then the burst
+//	                   size that the socket buffer can hold (4)
+//	skip       4       lane (1), then the stream offset (8) and link sequence
+//	                   number (8) at which the lane resumes
+//	row        5       length (2), row as encoded by packRow; at most one per
+//	                   packet, and not ack-eliciting
+//	close      6       closes the session
+//	challenge  7       random data (8); the only chunk of its packet
+//	response   8       data of a challenge (8); the only chunk of its packet
+//	stream     16+lane length (2), stream offset (8), stream data
 //
-// A type that is not listed makes the datagram malformed: what may come later
-// comes with a version.
+// Any other type makes the datagram malformed, so a new chunk type requires a new version.
 const (
 	wireMagic = 'd'
 
-	// WireVersion is the version of the datagrams; no other one is understood. 1 had
-	// rows as they are, 2 no challenges, 3 an optional plaintext payload.
+	// WireVersion is the version of the datagram format. Datagrams of any other version are
+	// dropped. Version 2 added delta encoding of rows, version 3 added path validation, and version
+	// 4 removed the option of a plaintext payload.
 	WireVersion = 4
 
 	flagAckNow = 1
@@ -74,17 +76,16 @@ const (
 	pathLen           = 1 + 8
 	streamHeaderLen   = 1 + 2 + 8
 
-	// maxChunks bounds the chunks of a datagram: no member sends as many. What one costs
-	// its receiver is bounded for each chunk.
+	// maxChunks is the maximum number of chunks in a datagram. It exceeds what a correct sender
+	// uses, and bounds the work that one datagram can cause.
 	maxChunks = 16
-	// maxAckRanges bounds the ranges of one ack chunk.
+	// maxAckRanges is the maximum number of ranges in an ack chunk.
 	maxAckRanges = 32
-	// maxAckLen bounds an ack chunk in bytes.
+	// maxAckLen is the maximum size of an ack chunk in bytes.
 	maxAckLen = 1 + 4*binary.MaxVarintLen64 + 2*maxAckRanges*binary.MaxVarintLen32
 
-	// minDatagram is the base size (RFC 9000 §14): a path that does not carry it is
-	// not used. smallDatagram fits every path of IPv4, maxDatagram is what one of its
-	// datagrams carries.
+	// minDatagram is the base size (RFC 9000 §14). A path that cannot carry it is not used.
+	// smallDatagram fits every IPv4 path, and maxDatagram is the largest UDP payload over IPv4.
 	minDatagram   = 1200
 	smallDatagram = 576 - ipv4Overhead
 	maxDatagram   = 65507
@@ -92,7 +93,7 @@ const (
 
 var errMalformed = errors.New("malformed datagram")
 
-// header is a datagram's header.
+// header is the decoded header of a datagram.
 type header struct {
 	flags  byte
 	gen    byte
@@ -106,10 +107,11 @@ func putHeader(b []byte, h *header) {
 	binary.LittleEndian.PutUint64(b[12:], h.number)
 }
 
-// setAckNow has the datagram acknowledged at once. It is not sealed yet.
+// setAckNow sets the flag that requests an immediate acknowledgement in the datagram b, which must
+// not be encrypted yet.
 func setAckNow(b []byte) { b[2] |= flagAckNow }
 
-// verdict says what became of a datagram.
+// A verdict states whether a received datagram was accepted, or why it was dropped.
 type verdict uint8
 
 const (
@@ -120,18 +122,18 @@ const (
 	authFailed
 	replayed
 	gateClosed
-	protocolViolation // opened, and breaks the protocol
-	bufferFull        // opened, and dropped: its sender may resend
+	protocolViolation // authenticated, but invalid
+	bufferFull        // valid, but dropped for lack of space; the sender will retransmit
 	numVerdicts
 )
 
 var verdictNames = [numVerdicts]string{
-	"accepted", "other version", "malformed", "unknown index", "bad seal", "replayed", "gate shut", "protocol violation", "no room",
+	"accepted", "unsupported version", "malformed", "unknown session", "authentication failed", "replayed", "gate closed", "protocol violation", "buffer full",
 }
 
 func (v verdict) String() string { return verdictNames[v] }
 
-// parseHeader reads the header of a datagram.
+// parseHeader decodes the header of the datagram b into h.
 func parseHeader(b []byte, h *header) verdict {
 	if len(b) < overhead || b[0] != wireMagic {
 		return badFormat
@@ -145,16 +147,17 @@ func parseHeader(b []byte, h *header) verdict {
 	return accepted
 }
 
-// chunk is one decoded chunk; which fields count depends on typ.
+// A chunk is one decoded element of a payload. Which fields are set depends on typ.
 type chunk struct {
 	typ    byte
 	lane   fabric.Lane
 	offset uint64
 	link   uint64
-	data   []byte // stream bytes, row, or the undecoded body of ack and window
+	data   []byte // stream data, packed row, or raw body of an ack or window chunk
 }
 
-// nextChunk decodes the chunk at the start of b, which is not empty.
+// nextChunk decodes the chunk at the start of b into c and returns the remaining bytes. b must not
+// be empty.
 func nextChunk(b []byte, c *chunk) (rest []byte, err error) {
 	le := binary.LittleEndian
 	c.typ = b[0]
@@ -199,17 +202,17 @@ func nextChunk(b []byte, c *chunk) (rest []byte, err error) {
 		c.data = b[1 : len(b)-len(a.b)]
 		return a.b, nil
 	}
-	return nil, fmt.Errorf("%w: chunk %d in %d bytes", errMalformed, c.typ, len(b))
+	return nil, fmt.Errorf("%w: unknown or truncated chunk of type %d with %d bytes left", errMalformed, c.typ, len(b))
 }
 
-// ackReader walks the ranges of an ack chunk, from the largest downwards.
+// An ackReader iterates over the ranges of an ack chunk in descending order.
 type ackReader struct {
 	b       []byte
-	delay   uint64 // µs
+	delay   uint64 // in microseconds
 	largest uint64
-	left    uint64 // ranges, with the one that next gives
+	left    uint64 // number of ranges not yet returned by next
 	first   bool
-	low     uint64 // of the last range
+	low     uint64 // lower bound of the previous range
 }
 
 func (a *ackReader) uvarint() (uint64, bool) {
@@ -221,7 +224,7 @@ func (a *ackReader) uvarint() (uint64, bool) {
 	return v, true
 }
 
-// open reads up to the number of ranges.
+// open decodes the fields that precede the ranges and reports whether they are valid.
 func (a *ackReader) open(b []byte) (ok bool) {
 	a.b, a.first = b, true
 	if a.delay, ok = a.uvarint(); !ok {
@@ -237,12 +240,12 @@ func (a *ackReader) open(b []byte) (ok bool) {
 	return true
 }
 
-// next gives the packet numbers lo to hi, both included.
+// next returns the next range of acknowledged packet numbers, from lo to hi inclusive.
 func (a *ackReader) next() (lo, hi uint64, ok bool) {
 	hi = a.largest
 	if !a.first {
 		gap, ok := a.uvarint()
-		// At least one packet lies between two ranges.
+		// Ranges are separated by at least one unacknowledged packet.
 		if !ok || a.low < 2 || gap > a.low-2 {
 			return 0, 0, false
 		}
@@ -278,7 +281,7 @@ func appendSkip(dst []byte, lane fabric.Lane, offset, link uint64) []byte {
 	return binary.LittleEndian.AppendUint64(dst, link)
 }
 
-// appendRow appends a row to the packet of that number; see packRow.
+// appendRow appends a row chunk for the given packet number. See packRow.
 func appendRow(dst, row []byte, packet uint64, base *keptRow) []byte {
 	at := len(dst) + rowChunkHeaderLen
 	dst = packRow(append(dst, chunkRow, 0, 0), row, packet, base)
@@ -286,7 +289,7 @@ func appendRow(dst, row []byte, packet uint64, base *keptRow) []byte {
 	return dst
 }
 
-// appendStreamHead appends a stream chunk's head; n bytes have to follow.
+// appendStreamHead appends the header of a stream chunk. The caller must append n bytes of data.
 func appendStreamHead(dst []byte, lane fabric.Lane, offset uint64, n int) []byte {
 	dst = append(dst, chunkStream+byte(lane))
 	dst = binary.LittleEndian.AppendUint16(dst, uint16(n))

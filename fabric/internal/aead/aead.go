@@ -14,14 +14,15 @@ import (
 const (
 	keyLen   = 16
 	nonceLen = 12
-	// Overhead is what sealing adds in bytes.
+	// Overhead is the size of the authentication tag in bytes.
 	Overhead = 16
 )
 
-// ErrFIPS reports that Go runs in FIPS 140-only mode, where it allows AES-GCM only with nonces that it chooses itself.
-var ErrFIPS = errors.New("GODEBUG=fips140=only forbids AES-GCM with counter nonces, which this fabric encrypts with: use the stream fabric")
+// ErrFIPS means that Go runs in FIPS 140-only mode, which does not allow the caller to choose
+// AES-GCM nonces.
+var ErrFIPS = errors.New("GODEBUG=fips140=only forbids AES-GCM with counter nonces, which this fabric requires: use the stream fabric")
 
-// Available returns nil if keys can be made in this process, and otherwise ErrFIPS.
+// Available returns [ErrFIPS] if this process cannot use the package, and nil otherwise.
 func Available() error {
 	if fips140.Enforced() {
 		return ErrFIPS
@@ -29,7 +30,8 @@ func Available() error {
 	return nil
 }
 
-// Key is that of one generation of one direction. It is immutable, and may be used concurrently.
+// A Key is one generation of the key for one direction. It is immutable and safe for concurrent
+// use.
 type Key struct {
 	Generation uint64
 	label      string
@@ -38,11 +40,12 @@ type Key struct {
 	iv         [nonceLen]byte
 }
 
-// Nonce is memory for Seal and Open, which spares an allocation.
+// A Nonce is scratch space that callers pass to Seal and Open to avoid an allocation.
 type Nonce [nonceLen]byte
 
-// First derives generation 0. label names the fabric, info the direction and whatever else makes the key one of its own: no two
-// may have both in common with the secret.
+// First derives the key of generation 0 from secret. label identifies the fabric, and info
+// identifies the direction and any other context. Each combination of secret, label and info must
+// be used for only one key.
 func First(secret []byte, label, info string) (*Key, error) {
 	s, err := hkdf.Key(sha256.New, secret, nil, label+info, sha256.Size)
 	if err != nil {
@@ -51,7 +54,7 @@ func First(secret []byte, label, info string) (*Key, error) {
 	return newKey(0, label, s)
 }
 
-// Next ratchets: the old secret cannot be computed from the new one.
+// Next derives the key of the next generation. The old key cannot be computed from the new key.
 func (k *Key) Next() (*Key, error) {
 	s, err := hkdf.Expand(sha256.New, k.secret[:], k.label+"next", sha256.Size)
 	if err != nil {
@@ -80,21 +83,22 @@ func newKey(generation uint64, label string, secret []byte) (*Key, error) {
 	return k, err
 }
 
-// nonce is the number xored into the IV, as in RFC 9001 §5.3.
+// nonce sets n to the IV XOR number, as in RFC 9001 §5.3.
 func (k *Key) nonce(n *Nonce, number uint64) {
 	*n = k.iv
 	le := binary.LittleEndian
 	le.PutUint64(n[4:], le.Uint64(n[4:])^number)
 }
 
-// Seal appends plain, sealed, to dst. No number may be used twice with a key. extra is authenticated
-// as well. plain and dst may be the same memory.
+// Seal encrypts plaintext, authenticates it together with additionalData, and appends the result to
+// dst. A number must never be used twice with the same key. To encrypt in place, pass plaintext[:0]
+// as dst.
 func (k *Key) Seal(dst, plaintext, additionalData []byte, number uint64, n *Nonce) []byte {
 	k.nonce(n, number)
 	return k.aead.Seal(dst, n[:], plaintext, additionalData)
 }
 
-// Open undoes Seal.
+// Open authenticates and decrypts the output of Seal and appends the plaintext to dst.
 func (k *Key) Open(dst, ciphertext, additionalData []byte, number uint64, n *Nonce) ([]byte, error) {
 	k.nonce(n, number)
 	return k.aead.Open(dst, n[:], ciphertext, additionalData)

@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-// TestEveryInputChangesKey: secret, label, info and generation all go into the key.
+// TestEveryInputChangesKey checks that the secret, label, info and generation all affect the key.
 func TestEveryInputChangesKey(t *testing.T) {
 	var keys []*Key
 	for _, x := range [][3]string{{"a secret of some length", "udp ", "1"}, {"a secret of same length", "udp ", "1"}, {"a secret of some length", "tcp ", "1"}, {"a secret of some length", "udp ", "2"}} {
@@ -22,17 +22,17 @@ func TestEveryInputChangesKey(t *testing.T) {
 		b := a.Seal(nil, []byte("x"), []byte("extra"), 1, new(Nonce))
 		for j, k := range keys {
 			if _, err := k.Open(nil, b, []byte("extra"), 1, new(Nonce)); (err == nil) != (i == j) {
-				t.Errorf("what key %d sealed opens under key %d: %v", i, j, err)
+				t.Errorf("ciphertext from key %d, opened with key %d: err = %v, want success only with the same key", i, j, err)
 			}
 		}
 		if _, err := a.Open(nil, b, []byte("other"), 1, new(Nonce)); err == nil {
-			t.Error("it opens with another extra")
+			t.Error("Open succeeded with different additional data")
 		}
 	}
 }
 
-// TestNoncesAreUnique: "The nonce [...] is formed by combining the packet protection IV
-// with the packet number" (RFC 9001 §5.3): no two numbers of a key share one.
+// TestNoncesAreUnique checks that different packet numbers give different nonces. "The nonce [...]
+// is formed by combining the packet protection IV with the packet number" (RFC 9001 §5.3).
 func TestNoncesAreUnique(t *testing.T) {
 	k, err := First([]byte("a secret of some length"), "", "")
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Counters are what a port counts about one peer, over all its sessions; see
-// fabric.LinkStats. They may be used concurrently.
+// Counters holds a port's statistics for one peer across all sessions. The fields correspond to
+// those of [fabric.LinkStats] and are safe for concurrent use.
 type Counters struct {
 	RTT                              Average
 	BytesSent, BytesReceived         atomic.Uint64
@@ -18,18 +18,19 @@ type Counters struct {
 	Lane                             [fabric.Lanes]LaneCounters
 }
 
-// LaneCounters are those of one lane.
+// LaneCounters holds the statistics of one lane.
 type LaneCounters struct {
 	Sent, Delivered, Acked, Lost, NoCredit, Gaps atomic.Uint64
 
 	RTT Average
 }
 
-// Average is a moving average. Each has one writer at a time.
+// Average is an exponentially weighted moving average of durations. Load may be called
+// concurrently, but calls to Add must be serialized.
 type Average struct{ ns atomic.Int64 }
 
-// Add moves the average by an eighth towards a sample. One below 0, of a clock that was
-// read before the frame was sent, says nothing.
+// Add moves the average one eighth of the way towards sample. It ignores negative samples, which
+// occur if the clock was read before the frame was sent.
 func (a *Average) Add(sample time.Duration) {
 	if sample < 0 {
 		return
@@ -41,10 +42,11 @@ func (a *Average) Add(sample time.Duration) {
 	a.ns.Store(old + (int64(sample)-old)/8)
 }
 
-// Load is the average; 0 if there was no sample.
+// Load returns the average, or 0 if there have been no samples.
 func (a *Average) Load() time.Duration { return time.Duration(a.ns.Load()) }
 
-// Stats returns what was counted. What is queued, and the link's state, is not in it.
+// Stats returns the current counter values. The caller must fill in the link state and the queue
+// lengths.
 func (c *Counters) Stats(peer fabric.MemberID) fabric.LinkStats {
 	s := fabric.LinkStats{
 		Peer: peer, RTT: c.RTT.Load(), BytesSent: c.BytesSent.Load(), BytesReceived: c.BytesReceived.Load(),

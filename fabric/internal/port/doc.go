@@ -1,3 +1,3 @@
-// Package port holds what several ports do in the same way: queues, counters, frames
-// that come in pieces, the row that a member has published.
+// Package port contains helpers that several port implementations share: a queue, statistics
+// counters, fragment reassembly, and validation of published rows.
 package port

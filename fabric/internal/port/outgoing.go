@@ -6,7 +6,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Patch returns the bytes that are those of destination i alone; nil: none.
+// Patch returns the patch of o for the destination with index i, or nil if o has no patches.
 func Patch(o *fabric.Outgoing, i int) []byte {
 	if o.Patch == nil {
 		return nil
@@ -14,7 +14,8 @@ func Patch(o *fabric.Outgoing, i int) []byte {
 	return o.Patch[i]
 }
 
-// FillHeader copies what a caller says of a frame. Link sequence and other sections stay.
+// FillHeader copies the header fields that the caller of Send controls from o to h. It leaves the
+// link sequence number and all sections except the timestamp unchanged.
 func FillHeader(h *fabric.Header, o *fabric.Outgoing) {
 	h.Kind, h.Class, h.Lane, h.Stream, h.Timestamp = cmp.Or(o.Kind, fabric.KindData), o.Class, o.Lane, o.Stream, o.Timestamp
 	h.Has &^= fabric.HasTimestamp

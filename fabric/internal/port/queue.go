@@ -1,23 +1,24 @@
 package port
 
-// Queue is a first-in, first-out queue in a ring that grows. Its users bound what they put
-// in. The zero value is empty. Not for concurrent use.
+// Queue is a FIFO queue backed by a growing ring buffer. It has no size limit, so callers must
+// enforce their own. The zero value is an empty queue. A Queue is not safe for concurrent use.
 type Queue[T any] struct {
-	ring []T // length a power of two
+	ring []T // length is a power of two
 	head uint64
 	tail uint64
 }
 
-// Len is the number of elements.
+// Len returns the number of elements.
 func (q *Queue[T]) Len() int { return int(q.tail - q.head) }
 
-// Front returns the first element; there has to be one.
+// Front returns a pointer to the first element. The queue must not be empty.
 func (q *Queue[T]) Front() *T { return q.At(0) }
 
-// At returns an element, counted from the front. It stays where it is until Push.
+// At returns a pointer to the i'th element from the front. The pointer is valid until the next call
+// to Push.
 func (q *Queue[T]) At(i int) *T { return &q.ring[(q.head+uint64(i))&uint64(len(q.ring)-1)] }
 
-// Push appends an element.
+// Push appends v to the queue.
 func (q *Queue[T]) Push(v T) {
 	if q.Len() == len(q.ring) {
 		q.grow()
@@ -26,7 +27,7 @@ func (q *Queue[T]) Push(v T) {
 	*q.At(q.Len() - 1) = v
 }
 
-// Pop drops the first element.
+// Pop removes the first element. The queue must not be empty.
 func (q *Queue[T]) Pop() { q.head++ }
 
 func (q *Queue[T]) grow() {

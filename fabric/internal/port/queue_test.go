@@ -6,7 +6,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestQueueMatchesSlice compares a queue with a slice.
+// TestQueueMatchesSlice applies random operations to a Queue and a slice and compares their
+// contents.
 func TestQueueMatchesSlice(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var q Queue[int]
@@ -21,11 +22,11 @@ func TestQueueMatchesSlice(t *testing.T) {
 				model = model[1:]
 			}
 			if q.Len() != len(model) {
-				t.Fatalf("len %d, want %d", q.Len(), len(model))
+				t.Fatalf("Len() = %d, want %d", q.Len(), len(model))
 			}
 			for k, want := range model {
 				if *q.At(k) != want {
-					t.Fatalf("at %d: %d, want %d", k, *q.At(k), want)
+					t.Fatalf("At(%d) = %d, want %d", k, *q.At(k), want)
 				}
 			}
 		}

@@ -6,13 +6,15 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// OwnRow is the newest row that a port's member has published. Not for concurrent use.
+// OwnRow holds the newest row that the local member has published. It is not safe for concurrent
+// use.
 type OwnRow struct {
-	Encoded []byte     // nil: none was published
-	last    fabric.Row // without sections
+	Encoded []byte     // nil until a row is published
+	last    fabric.Row // without its sections
 }
 
-// Replace checks and keeps a row; see [fabric.Port.Publish].
+// Replace validates row and stores its encoding. It returns the errors that [fabric.Port.Publish]
+// documents.
 func (r *OwnRow) Replace(self fabric.MemberID, row *fabric.Row) error {
 	var last *fabric.Row
 	if r.Encoded != nil {
@@ -27,15 +29,16 @@ func (r *OwnRow) Replace(self fabric.MemberID, row *fabric.Row) error {
 	return nil
 }
 
-// CheckRow says why a member may not publish a row after its last one; nil: there is none.
+// CheckRow returns an error if the member self may not publish row after last. last is nil if the
+// member has not published a row yet.
 func CheckRow(self fabric.MemberID, row, last *fabric.Row) error {
 	switch {
 	case row.Owner != self:
-		return fmt.Errorf("%w: row of %s published by %s", fabric.ErrBadFrame, row.Owner, self)
+		return fmt.Errorf("%w: row of member %s cannot be published by member %s", fabric.ErrBadFrame, row.Owner, self)
 	case len(row.Sections) > fabric.MaxRowSections:
-		return fmt.Errorf("%w: row of %d bytes, at most %d", fabric.ErrTooLarge, len(row.Sections), fabric.MaxRowSections)
+		return fmt.Errorf("%w: row has %d bytes, limit is %d", fabric.ErrTooLarge, len(row.Sections), fabric.MaxRowSections)
 	case last != nil && !row.Newer(last):
-		return fmt.Errorf("%w: %d.%d after %d.%d", fabric.ErrStaleRow, row.Incarnation, row.Version, last.Incarnation, last.Version)
+		return fmt.Errorf("%w: version %d.%d is not newer than %d.%d", fabric.ErrStaleRow, row.Incarnation, row.Version, last.Incarnation, last.Version)
 	}
 	if err := fabric.RangeSections(row.Sections, func(fabric.Section) bool { return true }); err != nil {
 		return fmt.Errorf("%w: %w", fabric.ErrBadFrame, err)
