@@ -13,17 +13,17 @@ import (
 // A plantedBug changes a member after every input, or what drives it. The check for it has to catch
 // it.
 type plantedBug struct {
-	name    string
-	how     error
-	members int
-	plant   func(*world, *node)
-	disks   bool // are lost
-	crashes int
+	name       string
+	want       error
+	members    int
+	plant      func(*world, *node)
+	losesDisks bool // are lost
+	crashes    int
 }
 
 var plantedBugs = []plantedBug{
-	{name: "restarts with an empty disk and votes", how: errV1, members: 3, disks: true, crashes: 4},
-	{name: "shares its ballots with another", how: errV1, members: 3, plant: func(_ *world, n *node) {
+	{name: "restarts with an empty disk and votes", want: errV1, members: 3, losesDisks: true, crashes: 4},
+	{name: "shares its ballots with another", want: errV1, members: 3, plant: func(_ *world, n *node) {
 		if c := n.core; c.leading {
 			c.votes.promised.owner = 1
 			if c.savedVotes.promised.round == c.votes.promised.round {
@@ -31,7 +31,7 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "installs what all that stay agree on, without a vote", how: errV1, members: 5, plant: func(_ *world, n *node) {
+	{name: "installs what all that stay agree on, without a vote", want: errV1, members: 5, plant: func(_ *world, n *node) {
 		c := n.core
 		if cut, whole := c.computeCut(); c.leading && c.rank >= 0 && cut != nil && whole {
 			if v := c.nextView(cut); v != nil {
@@ -39,7 +39,7 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "proposes its own value though another one was accepted", how: errV1, members: 3, plant: func(_ *world, n *node) {
+	{name: "proposes its own value though another one was accepted", want: errV1, members: 3, plant: func(_ *world, n *node) {
 		c := n.core
 		if c.leading && c.votes.accepted != c.votes.promised {
 			c.votes.accepted, c.votes.value = ballot{}, nil
@@ -52,7 +52,7 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "accepts below what it promised", how: errV1, members: 3, plant: func(_ *world, n *node) {
+	{name: "accepts below what it promised", want: errV1, members: 3, plant: func(_ *world, n *node) {
 		c := n.core
 		for _, p := range c.peers {
 			if r := c.rowOf(p.id); !c.leading && r != nil && p.value != nil && c.votes.promised.above(r.accepted) && r.accepted.above(c.votes.accepted) {
@@ -61,9 +61,9 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "takes frames of one that is left out", how: errO1, members: 3, plant: func(_ *world, n *node) { n.core.everExcluded = 0 }},
-	{name: "stamps on while the view changes", how: errO1, members: 3, plant: func(_ *world, n *node) { n.core.wedged = false }},
-	{name: "takes a promise for more than was sent before it", how: errB2, members: 3, plant: func(_ *world, n *node) {
+	{name: "takes frames of one that is left out", want: errO1, members: 3, plant: func(_ *world, n *node) { n.core.everExcluded = 0 }},
+	{name: "stamps on while the view changes", want: errO1, members: 3, plant: func(_ *world, n *node) { n.core.wedged = false }},
+	{name: "takes a promise for more than was sent before it", want: errB2, members: 3, plant: func(_ *world, n *node) {
 		for _, p := range n.core.peers {
 			if p.row != nil && p.row.sent > 0 {
 				r := *p.row
@@ -72,31 +72,31 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "begins views at no floor", how: errB1, members: 3, plant: func(_ *world, n *node) {
+	{name: "begins views at no floor", want: errB1, members: 3, plant: func(_ *world, n *node) {
 		if v := n.core.votes.value; v != nil {
 			v.Floor = fabric.Timestamp{}
 			n.core.votes.value = v
 		}
 	}},
-	{name: "makes floors of clocks, below what was promised ahead", how: errB1, members: 3, plant: func(w *world, n *node) {
+	{name: "makes floors of clocks, below what was promised ahead", want: errB1, members: 3, plant: func(w *world, n *node) {
 		if c := n.core; c.leading && c.votes.value != nil && c.savedVotes.value != c.votes.value {
 			latest := slices.MaxFunc(w.nodes, func(a, b *node) int { return cmp.Compare(a.time, b.time) })
-			floor := maxStamp(c.view.Floor, fabric.Timestamp{Time: latest.time})
+			floor := maxTimestamp(c.view.Floor, fabric.Timestamp{Time: latest.time})
 			for _, l := range w.check.sent {
-				floor = maxStamp(floor, l.stamp)
+				floor = maxTimestamp(floor, l.stamp)
 			}
 			if floor.Before(c.votes.value.Floor) && !slices.ContainsFunc(w.nodes, func(o *node) bool { return o.core.now > latest.time }) {
 				c.votes.value.Floor = floor
 			}
 		}
 	}},
-	{name: "takes silence for a promise", how: errB2, members: 3, plant: func(_ *world, n *node) {
+	{name: "takes silence for a promise", want: errB2, members: 3, plant: func(_ *world, n *node) {
 		for i := range n.core.streams {
 			s := &n.core.streams[i]
-			s.barrier = maxStamp(s.barrier, fabric.Timestamp{Time: n.time})
+			s.barrier = maxTimestamp(s.barrier, fabric.Timestamp{Time: n.time})
 		}
 	}},
-	{name: "delivers own frames that nobody has taken", how: errO4, members: 3, crashes: 2, plant: func(_ *world, n *node) {
+	{name: "delivers own frames that nobody has taken", want: errO4, members: 3, crashes: 2, plant: func(_ *world, n *node) {
 		c := n.core
 		for _, p := range c.peers {
 			if r := c.currentRow(p); r != nil && c.rank >= 0 && !c.wedged && r.is(flagMember) && !r.is(flagWedged) {
@@ -107,37 +107,37 @@ var plantedBugs = []plantedBug{
 			}
 		}
 	}},
-	{name: "forgets what it promised when it restarts", how: errB1, members: 3, crashes: 6, plant: func(_ *world, n *node) { n.core.priorLease = 0 }},
-	{name: "takes what it has for what all have", how: errO3, members: 3, plant: func(_ *world, n *node) {
+	{name: "forgets what it promised when it restarts", want: errB1, members: 3, crashes: 6, plant: func(_ *world, n *node) { n.core.priorReservation = 0 }},
+	{name: "takes what it has for what all have", want: errO3, members: 3, plant: func(_ *world, n *node) {
 		for _, p := range n.core.peers {
 			if p.row != nil {
 				r := *p.row
-				r.barrier = maxStamp(r.barrier, n.core.barrier)
+				r.barrier = maxTimestamp(r.barrier, n.core.barrier)
 				p.row = &r
 			}
 		}
 	}},
-	{name: "takes frames twice", how: errO2, members: 3, plant: func(_ *world, n *node) {
-		if len(n.told) > 0 && len(n.held) == 0 {
-			n.held = append(n.held, n.told[len(n.told)-1])
+	{name: "takes frames twice", want: errO2, members: 3, plant: func(_ *world, n *node) {
+		if len(n.delivered) > 0 && len(n.held) == 0 {
+			n.held = append(n.held, n.delivered[len(n.delivered)-1])
 		}
 	}},
-	{name: "waits for those whom it leaves out", how: errV2, members: 3, crashes: 4, plant: func(_ *world, n *node) { n.core.excluded = 0 }},
+	{name: "waits for those whom it leaves out", want: errV2, members: 3, crashes: 4, plant: func(_ *world, n *node) { n.core.excluded = 0 }},
 }
 
-// TestPlantedBugs: every check can fail.
-func TestPlantedBugs(t *testing.T) {
+// TestCheckersDetectPlantedBugs: every check can fail.
+func TestCheckersDetectPlantedBugs(t *testing.T) {
 	const most = 4000
 	for _, b := range plantedBugs {
 		t.Run(b.name, func(t *testing.T) {
 			for seed := range uint64(most) {
 				w := newWorld(b.members, budget{})
 				w.settle()
-				w.tamper, w.losesDisks = b.plant, b.disks
-				w.budget = budget{letters: 30, ballots: 12, crashes: b.crashes}
+				w.tamper, w.losesDisks = b.plant, b.losesDisks
+				w.budget = budget{frames: 30, ballots: 12, crashes: b.crashes}
 				w.walk(rand.New(rand.NewPCG(seed, uint64(b.members))), seed)
 				w.settle()
-				if errors.Is(w.err, b.how) {
+				if errors.Is(w.err, b.want) {
 					t.Logf("seed %d: %v", seed, w.err)
 					return
 				}
@@ -145,7 +145,7 @@ func TestPlantedBugs(t *testing.T) {
 					t.Logf("seed %d: another fault: %v", seed, w.err)
 				}
 			}
-			t.Errorf("not caught as %v in %d worlds", b.how, most)
+			t.Errorf("not caught as %v in %d worlds", b.want, most)
 		})
 	}
 }

@@ -73,17 +73,17 @@ type Core struct {
 	rank           int // this instance's index in view.Members, -1 if it is no member
 
 	// Streams of agreed frames. streams and memberPeers are indexed by rank in the view.
-	clock       fabric.Timestamp // hybrid logical clock: the latest stamp that was given, seen or promised
-	sent        uint64
-	promise     fabric.Timestamp
-	wedged      bool
-	streams     []stream
-	memberPeers []*peer // nil for this member
-	barrier     fabric.Timestamp
-	now         int64 // latest reading of the fabric's clock
-	lease       int64 // as saved, see lease.go
-	priorLease  int64 // earlier processes of this member promised nothing later
-	farAhead    int64 // see leaseUntil
+	clock            fabric.Timestamp // hybrid logical clock: the latest stamp that was given, seen or promised
+	sent             uint64
+	promise          fabric.Timestamp
+	wedged           bool
+	streams          []stream
+	memberPeers      []*peer // nil for this member
+	barrier          fabric.Timestamp
+	now              int64 // latest reading of the fabric's clock
+	reservedUntil    int64 // as saved, see lease.go
+	priorReservation int64 // earlier processes of this member promised nothing later
+	farAhead         int64 // see leaseUntil
 
 	// View change.
 	votes         votes
@@ -97,7 +97,7 @@ type Core struct {
 	nextConfig    Config   // of the ballot that is led here
 	suspects      []fabric.MemberID
 	hears         []fabric.MemberID
-	beat          uint32
+	heartbeat     uint32
 	progress      uint64    // see Progress
 	revision      uint64    // see Revision
 	peersRevision uint64    // see PeersRevision
@@ -114,9 +114,9 @@ type Core struct {
 
 // stream is what is known of one member's agreed frames in this view.
 type stream struct {
-	received  uint64           // number of frames that are here, without a gap
-	lastStamp fabric.Timestamp // of the last of them
-	barrier   fabric.Timestamp // everything of this member stamped at or before it is here
+	received      uint64           // number of frames that are here, without a gap
+	lastTimestamp fabric.Timestamp // of the last of them
+	barrier       fabric.Timestamp // everything of this member stamped at or before it is here
 }
 
 // votes is a Paxos acceptor's state: its votes on the successor of the view named here.
@@ -159,8 +159,8 @@ func New(s Settings, saved []byte) (*Core, error) {
 			return nil, err
 		}
 	}
-	c.lease, c.votesLost, c.abandoned, c.initialVotes = old.lease, old.votesLost, old.abandoned, old.initialVotes
-	c.now, c.priorLease = s.Now, c.lease
+	c.reservedUntil, c.votesLost, c.abandoned, c.initialVotes = old.reservedUntil, old.votesLost, old.abandoned, old.initialVotes
+	c.now, c.priorReservation = s.Now, c.reservedUntil
 	c.enterView(old.view, false)
 	if c.returned = old.returned; saved != nil {
 		old.votes.view = c.viewID
@@ -192,7 +192,7 @@ func (c *Core) Take() Output {
 	section := &c.scratch
 	c.fillSection(section)
 	// Own frames already tell others their stamps; only a promise beyond them is news.
-	promises := c.rank >= 0 && section.promise != c.lastTaken.promise && c.streams[c.rank].lastStamp.Before(section.promise)
+	promises := c.rank >= 0 && section.promise != c.lastTaken.promise && c.streams[c.rank].lastTimestamp.Before(section.promise)
 	out.Publish = out.Publish || promises || section.hasNews(&c.lastTaken)
 	c.lastTaken, c.scratch = c.scratch, c.lastTaken
 	return out
@@ -222,7 +222,7 @@ func (c *Core) SetSuspects(ids []fabric.MemberID) {
 // SetHeartbeat says how often this member publishes its row at least. Rows tell it with microsecond
 // precision.
 func (c *Core) SetHeartbeat(every time.Duration) {
-	c.beat = uint32(min(every/time.Microsecond, math.MaxUint32))
+	c.heartbeat = uint32(min(every/time.Microsecond, math.MaxUint32))
 }
 
 // SetHears says whom this member hears directly. Relays are chosen by that.
@@ -264,23 +264,23 @@ func (c *Core) enterView(v *View, stays bool) {
 		c.votes = c.initialVotes
 	}
 	c.updatePeers()
-	c.clock = maxStamp(c.clock, v.Floor)
+	c.clock = maxTimestamp(c.clock, v.Floor)
 	if !stays {
 		c.sent = 0
 	}
 	c.streams = make([]stream, len(v.Members))
 	for i, m := range v.Members {
-		c.streams[i] = stream{lastStamp: v.Floor, barrier: v.Floor}
+		c.streams[i] = stream{lastTimestamp: v.Floor, barrier: v.Floor}
 		if previous != nil && previous.contains(m) {
 			k, _ := previous.rankOf(m.Member)
 			c.streams[i].received = v.Cuts[k]
 		}
 	}
-	c.promise, c.wedged = maxStamp(c.promise, v.Floor), false
+	c.promise, c.wedged = maxTimestamp(c.promise, v.Floor), false
 	if c.rank >= 0 {
 		c.barrier = v.Floor
 	} else { // a floor of another origin may be lower; see nextView
-		c.barrier = maxStamp(c.barrier, v.Floor)
+		c.barrier = maxTimestamp(c.barrier, v.Floor)
 	}
 	c.raisePromise()
 	c.excluded, c.everExcluded, c.cut, c.leading = 0, 0, nil, false
@@ -346,7 +346,7 @@ func (c *Core) AppendSection(dst []byte) []byte {
 func (c *Core) fillSection(s *section) {
 	*s = section{
 		view: c.viewID, generation: c.self.Generation, sent: c.sent, promise: c.promise,
-		barrier: c.barrier, highest: c.highestStamp(), beat: c.beat, hears: c.mask(c.hears), suspects: c.mask(c.suspects),
+		barrier: c.barrier, highest: c.highestTimestamp(), heartbeat: c.heartbeat, hears: c.mask(c.hears), suspects: c.mask(c.suspects),
 		received: s.received[:0], value: s.value[:0],
 	}
 	if c.rank >= 0 {
@@ -359,7 +359,7 @@ func (c *Core) fillSection(s *section) {
 		s.flags |= flagWedged
 	}
 	if c.returned || c.viewID.Number == 0 && c.abandoned != (ViewID{}) {
-		s.flags |= flagLeft
+		s.flags |= flagAbandoned
 	}
 	if d := &c.savedVotes; d.view == c.viewID {
 		s.promised, s.accepted = d.promised, d.accepted

@@ -86,7 +86,7 @@ type Detector struct {
 // monitor is what is known of one member and of the direct link with it.
 type monitor struct {
 	suspect.Monitor
-	beat          time.Duration // intended pause between signs of life, 0: unknown
+	heartbeat     time.Duration // intended pause between signs of life, 0: unknown
 	lastDirect    time.Duration // last sign of life that came by no relay
 	heardDirectly bool          // lastDirect is valid
 }
@@ -158,7 +158,7 @@ func (d *Detector) Heard(now time.Duration, id fabric.MemberID, direct bool) {
 	if m.Down || m.Silent || direct && !m.heardDirectly {
 		d.changes++
 	}
-	if m.Alive(now, m.beat, d.cfg.limits()) {
+	if m.Alive(now, m.heartbeat, d.cfg.limits()) {
 		d.falseSuspicions++
 	}
 	if direct {
@@ -180,9 +180,9 @@ func (d *Detector) Pending(now time.Duration, id fabric.MemberID) {
 
 // SetHeartbeat says how often a member intends to give a sign of life; 0: it does not say.
 func (d *Detector) SetHeartbeat(id fabric.MemberID, every time.Duration) {
-	if m := d.monitor(id); m != nil && m.beat != every {
-		m.beat = every
-		m.SetBeat(m.beat, d.cfg.limits())
+	if m := d.monitor(id); m != nil && m.heartbeat != every {
+		m.heartbeat = every
+		m.SetBeat(m.heartbeat, d.cfg.limits())
 		d.deadline = min(d.deadline, d.nextDeadline())
 	}
 }
@@ -280,7 +280,7 @@ func (d *Detector) Hears() (ids []fabric.MemberID) {
 }
 
 func (d *Detector) hears(m *monitor) bool {
-	return m.heardDirectly && !m.Down && d.now-m.lastDirect < max(min(m.SuspectAfter/3, d.cfg.SuspectAfter), m.beat+m.beat/2)
+	return m.heardDirectly && !m.Down && d.now-m.lastDirect < max(min(m.SuspectAfter/3, d.cfg.SuspectAfter), m.heartbeat+m.heartbeat/2)
 }
 
 // SuspectAfter is the limit in force for a member, 0 if it is not watched.

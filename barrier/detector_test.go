@@ -32,8 +32,8 @@ func newWatcher(t *testing.T, n int, cfg DetectorConfig) *watcher {
 	return &watcher{d, t, 0, func(_, _ fabric.MemberID) bool { return false }}
 }
 
-// beats lets time pass, in steps of one beat, in which those members are heard.
-func (w *watcher) beats(length, beat time.Duration, ids ...fabric.MemberID) {
+// heartbeats lets time pass, in steps of one beat, in which those members are heard.
+func (w *watcher) heartbeats(length, beat time.Duration, ids ...fabric.MemberID) {
 	for end := w.now + length; w.now < end; {
 		w.now += beat
 		for _, id := range ids {
@@ -44,26 +44,26 @@ func (w *watcher) beats(length, beat time.Duration, ids ...fabric.MemberID) {
 	}
 }
 
-func (w *watcher) suspects(want ...fabric.MemberID) {
+func (w *watcher) wantSuspects(want ...fabric.MemberID) {
 	w.t.Helper()
 	if got := w.Suspects(w.hears); !slices.Equal(got, want) {
 		w.t.Errorf("at %v: suspects %v, want %v", w.now, got, want)
 	}
 }
 
-// TestSilence: a member that is silent for longer than suspect-after is suspected, and not before.
+// TestDetectorSuspectsSilentMember: a member that is silent for longer than suspect-after is suspected, and not before.
 // A sign of life ends that.
-func TestSilence(t *testing.T) {
+func TestDetectorSuspectsSilentMember(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.suspects() // nobody has been heard yet
-	w.beats(100*ms, 10*ms, 2, 3)
-	w.suspects()
-	w.beats(50*ms, 10*ms, 2)
-	w.suspects()
-	w.beats(20*ms, 10*ms, 2)
-	w.suspects(3)
-	w.beats(10*ms, 10*ms, 2, 3)
-	w.suspects()
+	w.wantSuspects() // nobody has been heard yet
+	w.heartbeats(100*ms, 10*ms, 2, 3)
+	w.wantSuspects()
+	w.heartbeats(50*ms, 10*ms, 2)
+	w.wantSuspects()
+	w.heartbeats(20*ms, 10*ms, 2)
+	w.wantSuspects(3)
+	w.heartbeats(10*ms, 10*ms, 2, 3)
+	w.wantSuspects()
 	if falsely, _ := w.Counts(); falsely != 1 {
 		t.Errorf("%d false suspicions, want 1", falsely)
 	}
@@ -75,33 +75,33 @@ func TestSilence(t *testing.T) {
 	}
 }
 
-// TestNeverHeard: a member that was never heard is suspected after MaxSuspectAfter.
-func TestNeverHeard(t *testing.T) {
+// TestDetectorSuspectsMemberThatNeverResponded: a member that was never heard is suspected after MaxSuspectAfter.
+func TestDetectorSuspectsMemberThatNeverResponded(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.beats(990*ms, 10*ms, 2)
-	w.suspects()
-	w.beats(20*ms, 10*ms, 2)
-	w.suspects(3)
+	w.heartbeats(990*ms, 10*ms, 2)
+	w.wantSuspects()
+	w.heartbeats(20*ms, 10*ms, 2)
+	w.wantSuspects(3)
 }
 
-// TestSlowBeats: a member that announces rare beats is suspected after three of them.
-func TestSlowBeats(t *testing.T) {
+// TestDetectorWaitsForThreeMissedHeartbeats: a member that announces rare beats is suspected after three of them.
+func TestDetectorWaitsForThreeMissedHeartbeats(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.beats(time.Second, 100*ms, 2, 3)
+	w.heartbeats(time.Second, 100*ms, 2, 3)
 	for range 28 {
-		w.beats(10*ms, 10*ms, 2)
+		w.heartbeats(10*ms, 10*ms, 2)
 	}
-	w.suspects()
-	w.beats(30*ms, 10*ms, 2)
-	w.suspects(3)
+	w.wantSuspects()
+	w.heartbeats(30*ms, 10*ms, 2)
+	w.wantSuspects(3)
 }
 
-// TestDelaysAreLearned: suspect-after grows if signs of life come late now and then.
-func TestDelaysAreLearned(t *testing.T) {
+// TestDetectorAdaptsTimeoutToObservedDelays: suspect-after grows if signs of life come late now and then.
+func TestDetectorAdaptsTimeoutToObservedDelays(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
 	for range 200 {
-		w.beats(190*ms, 10*ms, 2, 3)
-		w.beats(30*ms, 10*ms, 2) // 3 stutters
+		w.heartbeats(190*ms, 10*ms, 2, 3)
+		w.heartbeats(30*ms, 10*ms, 2) // 3 stutters
 	}
 	if got := w.SuspectAfter(3); got < 150*ms || got > time.Second {
 		t.Errorf("suspect-after is %v where 20 to 30 ms are usual", got)
@@ -111,140 +111,140 @@ func TestDelaysAreLearned(t *testing.T) {
 	}
 }
 
-// TestLateLoop: if the loop ran late by more than half of suspect-after, timers start again and
+// TestDetectorSuspectsNobodyAfterLocalStall: if the loop ran late by more than half of suspect-after, timers start again and
 // nobody is suspected.
-func TestLateLoop(t *testing.T) {
+func TestDetectorSuspectsNobodyAfterLocalStall(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.beats(100*ms, 10*ms, 2, 3)
+	w.heartbeats(100*ms, 10*ms, 2, 3)
 	w.now += 500 * ms
 	w.Advance(w.now)
-	w.suspects()
+	w.wantSuspects()
 	if _, late := w.Counts(); late != 1 {
 		t.Errorf("the loop was late %d times, want 1", late)
 	}
-	w.beats(70*ms, 10*ms, 2)
-	w.suspects(3)
+	w.heartbeats(70*ms, 10*ms, 2)
+	w.wantSuspects(3)
 }
 
-// TestAlone: a member that hears no majority suspects itself, not the others.
-func TestAlone(t *testing.T) {
+// TestDetectorSuspectsItselfWithoutMajority: a member that hears no majority suspects itself, not the others.
+func TestDetectorSuspectsItselfWithoutMajority(t *testing.T) {
 	w := newWatcher(t, 5, DetectorConfig{})
-	w.beats(100*ms, 10*ms, 2, 3, 4, 5)
-	w.beats(100*ms, 10*ms, 2, 3)
-	w.suspects(4, 5)
-	w.beats(100*ms, 10*ms, 2)
-	w.suspects(1)
-	w.beats(10*ms, 10*ms, 2, 5)
-	w.suspects(3, 4)
+	w.heartbeats(100*ms, 10*ms, 2, 3, 4, 5)
+	w.heartbeats(100*ms, 10*ms, 2, 3)
+	w.wantSuspects(4, 5)
+	w.heartbeats(100*ms, 10*ms, 2)
+	w.wantSuspects(1)
+	w.heartbeats(10*ms, 10*ms, 2, 5)
+	w.wantSuspects(3, 4)
 }
 
-// TestDown: when a port calls a member down it is suspected at once, whatever was under way. If
+// TestDetectorSuspectsMemberWhoseLinkIsDown: when a port calls a member down it is suspected at once, whatever was under way. If
 // others still hear it, it gets the time that relaying needs.
-func TestDown(t *testing.T) {
+func TestDetectorSuspectsMemberWhoseLinkIsDown(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.beats(100*ms, 10*ms, 2, 3)
+	w.heartbeats(100*ms, 10*ms, 2, 3)
 	w.Down(w.now, 3)
-	w.suspects(3)
-	w.beats(10*ms, 10*ms, 2, 3)
-	w.suspects(3)
-	w.beats(20*ms, 10*ms, 2, 3)
-	w.suspects()
+	w.wantSuspects(3)
+	w.heartbeats(10*ms, 10*ms, 2, 3)
+	w.wantSuspects(3)
+	w.heartbeats(20*ms, 10*ms, 2, 3)
+	w.wantSuspects()
 
 	w.hears = func(_, id fabric.MemberID) bool { return id == 3 }
 	w.Down(w.now, 3)
-	w.suspects()
+	w.wantSuspects()
 	if hears := w.Hears(); slices.Contains(hears, 3) {
 		t.Errorf("hears %v directly", hears)
 	}
-	w.beats(30*ms, 10*ms, 2)
-	w.suspects()
-	w.beats(20*ms, 10*ms, 2)
-	w.suspects(3)
+	w.heartbeats(30*ms, 10*ms, 2)
+	w.wantSuspects()
+	w.heartbeats(20*ms, 10*ms, 2)
+	w.wantSuspects(3)
 	w.Up(w.now, 3)
-	w.suspects()
+	w.wantSuspects()
 }
 
-// TestDownInChain: who is down is heard by somebody that is down, too, and is heard itself. The answer does not
+// TestDetectorFollowsChainsOfIndirectLinks: who is down is heard by somebody that is down, too, and is heard itself. The answer does not
 // depend on whom one begins with, nor on the last answer.
-func TestDownInChain(t *testing.T) {
+func TestDetectorFollowsChainsOfIndirectLinks(t *testing.T) {
 	w := newWatcher(t, 5, DetectorConfig{})
-	w.beats(100*ms, 10*ms, 2, 3, 4, 5)
+	w.heartbeats(100*ms, 10*ms, 2, 3, 4, 5)
 	chain := map[[2]fabric.MemberID]bool{{2, 5}: true, {5, 3}: true, {3, 4}: true}
 	w.hears = func(member, id fabric.MemberID) bool { return chain[[2]fabric.MemberID{member, id}] }
 	for _, id := range []fabric.MemberID{3, 4, 5} {
 		w.Down(w.now, id)
 	}
-	w.suspects()
+	w.wantSuspects()
 	delete(chain, [2]fabric.MemberID{5, 3}) // 3 and 4 may hear each other: that tells nothing
 	chain[[2]fabric.MemberID{4, 3}] = true
-	w.suspects(3, 4)
+	w.wantSuspects(3, 4)
 }
 
-// TestRelayedSigns: a member that is heard only through a relay is not suspected, but not heard
+// TestDetectorAcceptsRelayedHeartbeats: a member that is heard only through a relay is not suspected, but not heard
 // directly either.
-func TestRelayedSigns(t *testing.T) {
+func TestDetectorAcceptsRelayedHeartbeats(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.beats(100*ms, 10*ms, 2, 3)
+	w.heartbeats(100*ms, 10*ms, 2, 3)
 	for range 20 {
-		w.beats(10*ms, 10*ms, 2)
+		w.heartbeats(10*ms, 10*ms, 2)
 		w.Heard(w.now, 3, false)
 	}
-	w.suspects()
+	w.wantSuspects()
 	if hears := w.Hears(); !slices.Equal(hears, []fabric.MemberID{2}) {
 		t.Errorf("hears %v", hears)
 	}
 }
 
-// TestWaits: a member whose frame waits here to be processed is not silent.
-func TestWaits(t *testing.T) {
+// TestDetectorDoesNotSuspectMemberWithPendingInput: a member whose frame waits here to be processed is not silent.
+func TestDetectorDoesNotSuspectMemberWithPendingInput(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.beats(100*ms, 10*ms, 2, 3)
+	w.heartbeats(100*ms, 10*ms, 2, 3)
 	for range 20 {
-		w.beats(10*ms, 10*ms, 2)
+		w.heartbeats(10*ms, 10*ms, 2)
 		w.Pending(w.now, 3)
 	}
-	w.suspects()
+	w.wantSuspects()
 	if hears := w.Hears(); !slices.Equal(hears, []fabric.MemberID{2, 3}) {
 		t.Errorf("hears %v", hears)
 	}
-	w.beats(70*ms, 10*ms, 2)
-	w.suspects(3)
+	w.heartbeats(70*ms, 10*ms, 2)
+	w.wantSuspects(3)
 }
 
-// TestWaitsByRelay: a frame that came through a relay and waits here says nothing of the direct
+// TestPendingRelayedInputDoesNotImplyDirectLink: a frame that came through a relay and waits here says nothing of the direct
 // link.
-func TestWaitsByRelay(t *testing.T) {
+func TestPendingRelayedInputDoesNotImplyDirectLink(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.beats(100*ms, 10*ms, 2, 3)
+	w.heartbeats(100*ms, 10*ms, 2, 3)
 	for range 20 {
-		w.beats(10*ms, 10*ms, 2)
+		w.heartbeats(10*ms, 10*ms, 2)
 		w.Heard(w.now, 3, false)
 	}
 	for range 20 {
-		w.beats(10*ms, 10*ms, 2)
+		w.heartbeats(10*ms, 10*ms, 2)
 		w.Pending(w.now, 3)
-		w.suspects()
+		w.wantSuspects()
 		if hears := w.Hears(); !slices.Equal(hears, []fabric.MemberID{2}) {
 			t.Fatalf("hears %v", hears)
 		}
 	}
 }
 
-// TestWatchesOthers: members of another configuration are watched from then on.
-func TestWatchesOthers(t *testing.T) {
+// TestDetectorFollowsConfigurationChange: members of another configuration are watched from then on.
+func TestDetectorFollowsConfigurationChange(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.beats(100*ms, 10*ms, 2, 3)
+	w.heartbeats(100*ms, 10*ms, 2, 3)
 	w.SetMembers(w.now, Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 7}})
-	w.beats(100*ms, 10*ms, 2)
-	w.suspects() // 3 is not watched, 7 has time to start
-	w.beats(time.Second, 10*ms, 2)
-	w.suspects(7)
+	w.heartbeats(100*ms, 10*ms, 2)
+	w.wantSuspects() // 3 is not watched, 7 has time to start
+	w.heartbeats(time.Second, 10*ms, 2)
+	w.wantSuspects(7)
 	if w.SuspectAfter(3) != 0 || w.SuspectAfter(2) != 60*ms {
 		t.Errorf("suspect-after of a stranger is %v, of a member %v", w.SuspectAfter(3), w.SuspectAfter(2))
 	}
 }
 
-func TestDetectorConfigFaults(t *testing.T) {
+func TestDetectorConfigReportsAllErrors(t *testing.T) {
 	err := DetectorConfig{SuspectAfter: -1, MaxSuspectAfter: -2, RelayWait: -1, Grace: -1}.Validate()
 	for _, want := range []string{"SuspectAfter is", "MaxSuspectAfter is", "RelayWait", "Grace", "below"} {
 		if !errors.Is(err, ErrDetector) || !strings.Contains(err.Error(), want) {
@@ -256,11 +256,11 @@ func TestDetectorConfigFaults(t *testing.T) {
 	}
 }
 
-// TestLateLoopMendsNoLink: after a loop stood still nobody is suspected, but members that were not
+// TestLocalStallDoesNotRestoreBrokenLink: after a loop stood still nobody is suspected, but members that were not
 // heard directly before still are not.
-func TestLateLoopMendsNoLink(t *testing.T) {
+func TestLocalStallDoesNotRestoreBrokenLink(t *testing.T) {
 	w := newWatcher(t, 3, DetectorConfig{})
-	w.beats(100*ms, 10*ms, 2, 3)
+	w.heartbeats(100*ms, 10*ms, 2, 3)
 	for range 20 { // the link with 2 is cut, others pass on what it says
 		w.now += 10 * ms
 		w.Heard(w.now, 2, false)

@@ -22,7 +22,7 @@ func appendView(dst []byte, v *View) []byte {
 	le := binary.LittleEndian
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, v.Origin), v.Number)
 	dst = le.AppendUint64(dst, v.PreviousHash)
-	dst = appendStamp(dst, v.Floor)
+	dst = appendTimestamp(dst, v.Floor)
 	dst = binary.AppendUvarint(dst, v.Config.Epoch)
 	for _, ids := range [...][]fabric.MemberID{v.Config.Voters, v.Config.Outgoing, v.Config.Learners} {
 		dst = binary.AppendUvarint(dst, uint64(len(ids)))
@@ -48,7 +48,7 @@ func appendCounts(dst []byte, counts []uint64) []byte {
 	return dst
 }
 
-func appendStamp(dst []byte, s fabric.Timestamp) []byte {
+func appendTimestamp(dst []byte, s fabric.Timestamp) []byte {
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(s.Time))
 	return binary.AppendUvarint(dst, uint64(s.Logical))
 }
@@ -104,7 +104,7 @@ func (v *View) validate() error {
 			return bad("%v cannot be a member since view %d", m, v.Since[i])
 		case i > 0 && v.Members[i-1].Member >= m.Member:
 			return bad("members are not sorted: %v after %v", m, v.Members[i-1])
-		case !v.Config.votes(m.Member):
+		case !v.Config.isVoter(m.Member):
 			return bad("%v is no voter", m)
 		case m.Generation == 0:
 			return bad("%v has no generation", m)
@@ -160,7 +160,7 @@ func (r *reader) count() int {
 	return int(n)
 }
 
-func (r *reader) stamp() fabric.Timestamp {
+func (r *reader) timestamp() fabric.Timestamp {
 	return fabric.Timestamp{Time: int64(r.u64()), Logical: r.u32()}
 }
 
@@ -180,7 +180,7 @@ func (r *reader) counts(dst []uint64) []uint64 {
 }
 
 func (r *reader) view() *View {
-	v := &View{Origin: r.uvarint(), Number: r.uvarint(), PreviousHash: r.u64(), Floor: r.stamp()}
+	v := &View{Origin: r.uvarint(), Number: r.uvarint(), PreviousHash: r.u64(), Floor: r.timestamp()}
 	v.Config = Config{r.uvarint(), r.ids(), r.ids(), r.ids()}
 	for range r.count() {
 		v.Members = append(v.Members, Instance{fabric.MemberID(r.u64()), r.u64(), r.u32()})

@@ -11,13 +11,13 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-func lives(ls ...Instance) []Instance { return ls }
+func instances(ls ...Instance) []Instance { return ls }
 
-// someViews are a view and several that may follow it.
-func someViews() (former *View, next map[string]*View) {
+// sampleViews are a view and several that may follow it.
+func sampleViews() (former *View, next map[string]*View) {
 	cfg := Config{Epoch: 3, Voters: []fabric.MemberID{1, 2, 5}, Learners: []fabric.MemberID{9}}
 	a, b, e := Instance{1, 0xa, 1}, Instance{2, 0xb, 7}, Instance{5, math.MaxUint64, 1}
-	former = &View{Origin: 2, Number: 6, PreviousHash: 0x1234, Config: cfg, Members: lives(a, b, e), Since: []uint64{3, 6, 1}, Cuts: []uint64{1, 2}, Floor: fabric.Timestamp{Time: 5, Logical: 2}}
+	former = &View{Origin: 2, Number: 6, PreviousHash: 0x1234, Config: cfg, Members: instances(a, b, e), Since: []uint64{3, 6, 1}, Cuts: []uint64{1, 2}, Floor: fabric.Timestamp{Time: 5, Logical: 2}}
 	like := func(members []Instance, cfg Config) *View {
 		v := &View{Origin: 2, Number: 7, PreviousHash: former.hash(), Config: cfg, Members: members, Cuts: []uint64{7, 1 << 40, 0}, Floor: fabric.Timestamp{Time: -4, Logical: math.MaxUint32}}
 		for _, l := range members {
@@ -31,15 +31,15 @@ func someViews() (former *View, next map[string]*View) {
 	}
 	joint := Config{Epoch: 4, Voters: []fabric.MemberID{2, 7}, Outgoing: []fabric.MemberID{1, 2, 5}}
 	return former, map[string]*View{
-		"one leaves":            like(lives(a, e), cfg),
-		"one comes back":        like(lives(a, Instance{2, 0xc, 1}, e), cfg),
-		"nobody stays":          like(lives(Instance{1, 0xe, 1}, Instance{5, 0xf, 2}), cfg),
-		"another configuration": like(lives(a, b, e, Instance{7, 1, 1}), joint),
+		"one leaves":            like(instances(a, e), cfg),
+		"one comes back":        like(instances(a, Instance{2, 0xc, 1}, e), cfg),
+		"nobody stays":          like(instances(Instance{1, 0xe, 1}, Instance{5, 0xf, 2}), cfg),
+		"another configuration": like(instances(a, b, e, Instance{7, 1, 1}), joint),
 	}
 }
 
 func TestViewRoundTrip(t *testing.T) {
-	former, next := someViews()
+	former, next := sampleViews()
 	next["first"] = &View{Origin: 3, Config: former.Config}
 	for name, v := range next {
 		b := AppendView(nil, v)
@@ -73,9 +73,9 @@ func TestViewRoundTrip(t *testing.T) {
 	}
 }
 
-// TestHashes: views that differ in anything have different hashes.
-func TestHashes(t *testing.T) {
-	former, next := someViews()
+// TestViewHashCoversEveryField: views that differ in anything have different hashes.
+func TestViewHashCoversEveryField(t *testing.T) {
+	former, next := sampleViews()
 	seen := map[uint64]string{former.hash(): "former"}
 	change := func(name string, f func(*View)) {
 		c := *next["one leaves"]
@@ -92,38 +92,38 @@ func TestHashes(t *testing.T) {
 	change("epoch", func(v *View) { v.Config.Epoch++ })
 	change("voters", func(v *View) { v.Config.Voters = []fabric.MemberID{1, 5} })
 	change("outgoing", func(v *View) { v.Config.Outgoing = []fabric.MemberID{1} })
-	change("generation", func(v *View) { v.Members = lives(v.Members[0], Instance{5, math.MaxUint64, 2}) })
+	change("generation", func(v *View) { v.Members = instances(v.Members[0], Instance{5, math.MaxUint64, 2}) })
 	change("since", func(v *View) { v.Since = []uint64{3, 2} })
 	change("cuts", func(v *View) { v.Cuts = []uint64{7, 1 << 40, 1} })
 	change("floor", func(v *View) { v.Floor.Logical-- })
 }
 
-// of gives a view other members.
-func of(v *View, members ...Instance) {
+// setMembers gives a view other members.
+func setMembers(v *View, members ...Instance) {
 	v.Members, v.Since = members, nil
 	for range members {
 		v.Since = append(v.Since, 1)
 	}
 }
 
-// TestBadViews: views that no honest member proposes are refused with a reason.
-func TestBadViews(t *testing.T) {
+// TestInvalidViewsAreRejected: views that no honest member proposes are refused with a reason.
+func TestInvalidViewsAreRejected(t *testing.T) {
 	for want, f := range map[string]func(*View){
 		"no voters":                     func(v *View) { v.Config.Voters = nil },
 		"ids of its configuration":      func(v *View) { v.Config.Voters = []fabric.MemberID{2, 1, 5} },
 		"member id 0":                   func(v *View) { v.Config.Voters = []fabric.MemberID{0, 1, 5} },
-		"not sorted":                    func(v *View) { of(v, v.Members[1], v.Members[0]) },
-		"is no voter":                   func(v *View) { of(v, append(lives(v.Members...), Instance{9, 1, 1})...) },
-		"no generation":                 func(v *View) { of(v, v.Members[0], Instance{5, 1, 0}) },
-		"no majority":                   func(v *View) { of(v, v.Members[0]) },
+		"not sorted":                    func(v *View) { setMembers(v, v.Members[1], v.Members[0]) },
+		"is no voter":                   func(v *View) { setMembers(v, append(instances(v.Members...), Instance{9, 1, 1})...) },
+		"no generation":                 func(v *View) { setMembers(v, v.Members[0], Instance{5, 1, 0}) },
+		"no majority":                   func(v *View) { setMembers(v, v.Members[0]) },
 		"view 0 may only":               func(v *View) { v.Number = 0 },
 		"its origin is epoch":           func(v *View) { v.Origin = 4 },
 		"members, at most":              func(v *View) { v.Config.Voters = manyIDs(MaxMembers + 1) },
-		"members are no majority of it": func(v *View) { of(v) },
+		"members are no majority of it": func(v *View) { setMembers(v) },
 		"since view 0":                  func(v *View) { v.Since[1] = 0 },
 		"since view 8":                  func(v *View) { v.Since[0] = 8 },
 	} {
-		_, next := someViews()
+		_, next := sampleViews()
 		v := next["one leaves"]
 		f(v)
 		if err := v.validate(); !errors.Is(err, ErrView) || !strings.Contains(err.Error(), want) {
@@ -142,9 +142,9 @@ func manyIDs(n int) (ids []fabric.MemberID) {
 	return ids
 }
 
-// TestLargestRow: in the largest group the section fits a row beside those of raft and the arbiter,
+// TestLargestSectionFitsInRow: in the largest group the section fits a row beside those of raft and the arbiter,
 // also if all members join at once.
-func TestLargestRow(t *testing.T) {
+func TestLargestSectionFitsInRow(t *testing.T) {
 	cfg := Config{Epoch: 1, Voters: manyIDs(MaxMembers)}
 	former := &View{Config: cfg}
 	next := &View{Number: 1, PreviousHash: former.hash(), Config: cfg, Floor: fabric.Timestamp{Time: math.MaxInt64, Logical: math.MaxUint32}}
@@ -214,8 +214,8 @@ func TestSectionRoundTrip(t *testing.T) {
 	}
 }
 
-// TestFollows: rows that no honest instance can publish after another one.
-func TestFollows(t *testing.T) {
+// TestRowsThatRegressAreRejected: rows that no honest instance can publish after another one.
+func TestRowsThatRegressAreRejected(t *testing.T) {
 	old := section{view: ViewID{2, 3, 9}, generation: 1, flags: flagMember | flagWedged, sent: 3, promise: fabric.Timestamp{Time: 5}, barrier: fabric.Timestamp{Time: 4},
 		promised: ballot{2, 2}, accepted: ballot{2, 1}, received: []uint64{3, 3}}
 	if err := old.checkAfter(&old); err != nil {
@@ -243,9 +243,9 @@ func TestFollows(t *testing.T) {
 	}
 }
 
-// TestState: a saved state is read back; a damaged one is refused.
-func TestState(t *testing.T) {
-	w := begin(t, 3)
+// TestSavedStateIsRestoredAndCorruptionDetected: a saved state is read back; a damaged one is refused.
+func TestSavedStateIsRestoredAndCorruptionDetected(t *testing.T) {
+	w := settledWorld(t, 3)
 	olderValue(t, w)
 	disk := w.nodes[memberC].disk
 	c, err := New(Settings{Self: 3, Incarnation: 77, Config: w.configs[0]}, disk)
@@ -268,10 +268,10 @@ func TestState(t *testing.T) {
 	}
 }
 
-// TestLostVotes: a member that ran before and has lost its disk does not vote until a view contains
+// TestMemberWithLostDiskDoesNotVoteUntilItRejoins: a member that ran before and has lost its disk does not vote until a view contains
 // it.
-func TestLostVotes(t *testing.T) {
-	w := begin(t, 3)
+func TestMemberWithLostDiskDoesNotVoteUntilItRejoins(t *testing.T) {
+	w := settledWorld(t, 3)
 	w.nodes[memberC].disk = nil
 	w.crash(memberC, true)
 	c := w.nodes[memberC].core
@@ -314,13 +314,13 @@ func FuzzSection(f *testing.F) {
 	})
 }
 
-// TestRowsThatCannotBe: rows that parse, and would do harm, are refused.
-func TestRowsThatCannotBe(t *testing.T) {
+// TestImpossibleRowsAreRejected: rows that parse, and would do harm, are refused.
+func TestImpossibleRowsAreRejected(t *testing.T) {
 	for name, change := range map[string]func(*section){
 		"a cut of nobody":             func(s *section) { s.flags, s.promised = s.flags|flagLeads|flagCut, ballot{1, 3} },
 		"a round after which is none": func(s *section) { s.flags, s.promised = s.flags|flagLeads, ballot{math.MaxUint32, 3} },
 	} {
-		w := begin(t, 3)
+		w := settledWorld(t, 3)
 		raw, _ := fabric.FindSection([]byte(w.nodes[memberC].row), fabric.SectionBarrier)
 		s, err := parseSection(&raw)
 		if err != nil {
@@ -344,8 +344,8 @@ func parseSection(raw *fabric.Section) (*section, error) {
 	return s, err
 }
 
-// TestParseAgain: a section that is parsed into used memory keeps nothing of what was there.
-func TestParseAgain(t *testing.T) {
+// TestParseClearsReusedSection: a section that is parsed into used memory keeps nothing of what was there.
+func TestParseClearsReusedSection(t *testing.T) {
 	first := &section{generation: 1, flags: flagMember | flagLeads | flagCut | flagValue, promised: ballot{1, 1}, accepted: ballot{1, 1}, received: []uint64{1, 2, 3}, cut: []uint64{4, 5, 6}, value: []byte("value"), excluded: 1}
 	second := &section{generation: 2, flags: flagMember, received: []uint64{7}}
 	var s section

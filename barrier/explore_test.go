@@ -95,8 +95,8 @@ func actions(n int) (all []action) {
 	id := func(i int) string { return string(rune('A' + i)) }
 	for i := range n {
 		add("saved "+id(i), func(w *world) bool { return w.nodes[i].pending != nil }, func(w *world) bool { return w.saved(i) })
-		add("stamp "+id(i), func(w *world) bool { c := w.nodes[i].core; return w.budget.letters > 0 && c.rank >= 0 && !c.wedged },
-			func(w *world) bool { return w.stamp(i) })
+		add("stamp "+id(i), func(w *world) bool { c := w.nodes[i].core; return w.budget.frames > 0 && c.rank >= 0 && !c.wedged },
+			func(w *world) bool { return w.send(i) })
 		for out := range set(1 << n) {
 			if out.has(i) {
 				continue
@@ -168,14 +168,14 @@ func (s *section) clone() *section {
 // key identifies everything that a world's future depends on.
 func (w *world) key() (k key) {
 	var e enc
-	e.num(w.births, uint64(w.budget.letters), uint64(w.budget.ballots), uint64(w.budget.crashes))
+	e.num(w.incarnations, uint64(w.budget.frames), uint64(w.budget.ballots), uint64(w.budget.crashes))
 	for i, n := range w.nodes {
 		if n.key == (key{}) {
 			n.key = n.hash()
 		}
 		e.b = append(e.b, n.key[:]...)
 		for j := range w.nodes {
-			e.letters(w.frames[w.pair(i, j)])
+			e.frames(w.frames[w.pair(i, j)])
 		}
 	}
 	// What was seen in another order is the same.
@@ -185,11 +185,11 @@ func (w *world) key() (k key) {
 	}
 	for k, l := range w.check.sent {
 		one := enc{}
-		one.letters([]testFrame{l})
+		one.frames([]testFrame{l})
 		for _, h := range w.check.taken {
 			if h.has>>k&1 != 0 {
 				inner := enc{b: one.b}
-				inner.num(uint64(h.life.Member), h.life.Incarnation, uint64(h.life.Generation))
+				inner.num(uint64(h.instance.Member), h.instance.Incarnation, uint64(h.instance.Generation))
 				sum += inner.sum()
 			}
 		}
@@ -199,7 +199,7 @@ func (w *world) key() (k key) {
 	for _, n := range w.check.ends {
 		one := enc{}
 		one.num(n.view.Hash, n.next.Hash)
-		one.letters(n.told)
+		one.frames(n.delivered)
 		sum += one.sum()
 	}
 	for _, f := range w.check.floors {
@@ -234,7 +234,7 @@ func (e *enc) flag(vs ...bool) {
 
 func (e *enc) stamp(s fabric.Timestamp) { e.num(uint64(s.Time), uint64(s.Logical)) }
 
-func (e *enc) letters(ls []testFrame) {
+func (e *enc) frames(ls []testFrame) {
 	e.num(uint64(len(ls)))
 	for _, l := range ls {
 		e.num(uint64(l.from.Member), l.from.Incarnation, uint64(l.from.Generation), l.view.Number, l.view.Hash, l.seq)
@@ -263,7 +263,7 @@ func (n *node) hash() (k key) {
 	e.stamp(c.barrier)
 	for _, l := range c.streams {
 		e.num(l.received)
-		e.stamp(l.lastStamp)
+		e.stamp(l.lastTimestamp)
 		e.stamp(l.barrier)
 	}
 	e.num(c.cut...)
@@ -275,9 +275,9 @@ func (n *node) hash() (k key) {
 		e.votes(nil)
 	} else {
 		e.votes(&s.votes)
-		e.num(uint64(s.lease), uint64(s.since))
+		e.num(uint64(s.reservedUntil), uint64(s.since))
 	}
-	e.num(uint64(n.time), uint64(c.now), uint64(c.lease), uint64(c.priorLease), uint64(c.farAhead))
+	e.num(uint64(n.time), uint64(c.now), uint64(c.reservedUntil), uint64(c.priorReservation), uint64(c.farAhead))
 	for _, p := range c.peers {
 		e.num(p.instance.Incarnation, uint64(p.instance.Generation))
 		if p.row != nil {
@@ -286,8 +286,8 @@ func (n *node) hash() (k key) {
 	}
 	e.num(uint64(len(n.disk)), uint64(len(n.pending)))
 	e.b = append(append(e.b, n.disk...), n.pending...)
-	for _, ls := range [...][]testFrame{n.held, n.late, n.told, n.kept} {
-		e.letters(ls)
+	for _, ls := range [...][]testFrame{n.held, n.parked, n.delivered, n.kept} {
+		e.frames(ls)
 	}
 	e.stamp(n.since)
 	h := sha256.Sum256(e.b)
@@ -306,15 +306,15 @@ var budgets = []struct {
 	members int
 	budget
 }{
-	{2, budget{letters: 1, ballots: 1}},
+	{2, budget{frames: 1, ballots: 1}},
 	{2, budget{ballots: 2}},
-	{2, budget{letters: 1, ballots: 1, crashes: 1}},
-	{2, budget{letters: 2, ballots: 1}},
+	{2, budget{frames: 1, ballots: 1, crashes: 1}},
+	{2, budget{frames: 2, ballots: 1}},
 	{3, budget{ballots: 1}},
-	{3, budget{letters: 1, ballots: 1}},
+	{3, budget{frames: 1, ballots: 1}},
 	{3, budget{ballots: 1, crashes: 1}},
 	{3, budget{ballots: 2}},
-	{3, budget{letters: 2, ballots: 1}},
+	{3, budget{frames: 2, ballots: 1}},
 }
 
 func ready(members int, b budget) *world {
@@ -339,29 +339,29 @@ func TestExplore(t *testing.T) {
 			how = "the first"
 		}
 		t.Logf("%d members, %d frames, %d ballots, %d crashes: %s %d states, %d actions, at most %d deep, up to view %d",
-			b.members, b.letters, b.ballots, b.crashes, how, e.states, e.actions, e.deepest, e.views)
+			b.members, b.frames, b.ballots, b.crashes, how, e.states, e.actions, e.deepest, e.views)
 	}
 }
 
-// TestExploreFinds: exploration finds the faults that it is there for.
-func TestExploreFinds(t *testing.T) {
+// TestExplorationDetectsPlantedBugs: exploration finds the faults that it is there for.
+func TestExplorationDetectsPlantedBugs(t *testing.T) {
 	for _, c := range []struct {
 		bug     string
 		members int
 		budget
 	}{
-		{"takes a promise for more than was sent before it", 2, budget{letters: 1, ballots: 1}},
-		{"begins views at no floor", 2, budget{letters: 1, ballots: 1}},
-		{"takes frames twice", 2, budget{letters: 1, ballots: 1}},
-		{"takes what it has for what all have", 2, budget{letters: 2, ballots: 1}},
+		{"takes a promise for more than was sent before it", 2, budget{frames: 1, ballots: 1}},
+		{"begins views at no floor", 2, budget{frames: 1, ballots: 1}},
+		{"takes frames twice", 2, budget{frames: 1, ballots: 1}},
+		{"takes what it has for what all have", 2, budget{frames: 2, ballots: 1}},
 		{"shares its ballots with another", 3, budget{ballots: 2}},
 	} {
 		b := plantedBugs[slices.IndexFunc(plantedBugs, func(b plantedBug) bool { return b.name == c.bug })]
 		w := ready(c.members, c.budget)
 		w.tamper = b.plant
 		_, path, err := explore(w, 300_000)
-		if !errors.Is(err, b.how) {
-			t.Errorf("%s: %v, want %v", c.bug, err, b.how)
+		if !errors.Is(err, b.want) {
+			t.Errorf("%s: %v, want %v", c.bug, err, b.want)
 		}
 		t.Logf("%s: %v after %q", c.bug, err, path)
 	}

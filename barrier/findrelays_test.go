@@ -9,12 +9,12 @@ import (
 
 // hearing sets whom each member of a group hears, and gives all members all rows.
 func hearing(t *testing.T, heard ...[]fabric.MemberID) *world {
-	w := begin(t, len(heard))
+	w := settledWorld(t, len(heard))
 	for i, ids := range heard {
 		w.nodes[i].core.SetHears(ids)
-		w.after(i)
+		w.drive(i)
 	}
-	for k := 0; k < 20 && w.everything(); k++ {
+	for k := 0; k < 20 && w.stepAll(); k++ {
 	}
 	return w
 }
@@ -58,9 +58,9 @@ func TestLinked(t *testing.T) {
 	}
 }
 
-// TestStampUnordered: frames without an order get stamps between those of agreed frames.
-func TestStampUnordered(t *testing.T) {
-	w := begin(t, 3)
+// TestUnorderedTimestampsShareTheLogicalClock: frames without an order get stamps between those of agreed frames.
+func TestUnorderedTimestampsShareTheLogicalClock(t *testing.T) {
+	w := settledWorld(t, 3)
 	a := w.nodes[memberA].core
 	before := a.clock
 	first := a.UnorderedTimestamps(1, 3)

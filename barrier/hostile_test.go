@@ -77,8 +77,8 @@ func corruptRow(r *rand.Rand, s *section, pool []*section) {
 	}
 }
 
-// ask calls everything that a driver may ask a core.
-func ask(c *Core) {
+// queryAll calls everything that a driver may ask a core.
+func queryAll(c *Core) {
 	c.WantsChange()
 	c.Ballot()
 	c.AnyBlocks()
@@ -104,8 +104,8 @@ func ask(c *Core) {
 	c.AppendSection(nil)
 }
 
-// lies gives j a row that i did not publish, and now and then a view that nobody decided.
-func (w *changing) lies(r *rand.Rand, i, j int, pool []*section) *section {
+// sendCorruptRows gives j a row that i did not publish, and now and then a view that nobody decided.
+func (w *replacingWorld) sendCorruptRows(r *rand.Rand, i, j int, pool []*section) *section {
 	from, to := w.nodes[i].core, w.nodes[j].core
 	raw, _ := fabric.FindSection([]byte(w.nodes[i].row), fabric.SectionBarrier)
 	s, honest := &section{}, &section{}
@@ -117,7 +117,7 @@ func (w *changing) lies(r *rand.Rand, i, j int, pool []*section) *section {
 		corruptRow(r, s, pool)
 		lied, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
 		_ = to.Row(from.self.Member, from.self.Incarnation, &lied)
-		ask(to)
+		queryAll(to)
 	}
 	if r.IntN(10) > 0 {
 		return honest
@@ -131,18 +131,18 @@ func (w *changing) lies(r *rand.Rand, i, j int, pool []*section) *section {
 		v.Cuts = make([]uint64, len(to.view.Members))
 	}
 	_ = to.Learn(&v)
-	ask(to)
+	queryAll(to)
 	return honest
 }
 
-// TestCorruptRows: whatever a peer says, nobody panics.
-func TestCorruptRows(t *testing.T) {
+// TestCorruptRowsDoNotCausePanics: whatever a peer says, nobody panics.
+func TestCorruptRowsDoNotCausePanics(t *testing.T) {
 	seed := uint64(0)
 	defer func() { t.Logf("the last seed is %d", seed) }()
 	for ; seed < 4*uint64(*worlds); seed++ {
 		r := rand.New(rand.NewPCG(seed, 77))
-		w := newChanging(3 + int(seed%3))
-		w.budget = budget{ballots: 1000, crashes: 2, letters: 20}
+		w := newReplacingWorld(3 + int(seed%3))
+		w.budget = budget{ballots: 1000, crashes: 2, frames: 20}
 		w.tamper = func(*world, *node) { w.err = nil } // what false rows break is not checked
 		var pool []*section
 		for w.live < len(w.nodes) {
@@ -151,7 +151,7 @@ func TestCorruptRows(t *testing.T) {
 			for range r.IntN(300) {
 				w.step(r, 0)
 				if i, j := r.IntN(w.live), r.IntN(w.live); i != j {
-					pool = append(pool, w.lies(r, i, j, pool))
+					pool = append(pool, w.sendCorruptRows(r, i, j, pool))
 					pool = pool[max(0, len(pool)-20):]
 				}
 			}

@@ -12,20 +12,20 @@ func (w *world) restartAt(i int, now time.Duration) {
 	for j := range w.nodes {
 		w.rows[w.pair(j, i)], w.seen[w.pair(j, i)], w.seen[w.pair(i, j)], w.rows[w.pair(i, j)] = nil, "", "", nil
 	}
-	w.births++
+	w.incarnations++
 	n := w.nodes[i]
-	core, err := New(Settings{Self: fabric.MemberID(i + 1), Incarnation: w.births, Config: w.configs[n.applied], Now: int64(now)}, n.disk)
+	core, err := New(Settings{Self: fabric.MemberID(i + 1), Incarnation: w.incarnations, Config: w.configs[n.applied], Now: int64(now)}, n.disk)
 	if err != nil {
 		panic(err)
 	}
 	w.nodes[i] = &node{core: core, disk: n.disk, applied: n.applied, time: int64(now)}
-	w.after(i)
+	w.drive(i)
 }
 
-// TestPromiseOutlives: a process that has just started answers for what earlier ones promised ahead, whatever its clock says.
+// TestPromiseSurvivesRestart: a process that has just started answers for what earlier ones promised ahead, whatever its clock says.
 // Otherwise a view could be made of their votes whose floor is below a barrier that was passed (B1).
-func TestPromiseOutlives(t *testing.T) {
-	w := begin(t, 3)
+func TestPromiseSurvivesRestart(t *testing.T) {
+	w := settledWorld(t, 3)
 	both := func(a, b int) {
 		_ = w.publish(a, b) && w.read(a, b)
 		_ = w.publish(b, a) && w.read(b, a)
@@ -37,7 +37,7 @@ func TestPromiseOutlives(t *testing.T) {
 		w.saved(memberB)
 		both(memberA, memberB)
 	}
-	w.shows(memberC, memberA, memberB)
+	w.readRows(memberC, memberA, memberB)
 	w.learn(memberA, memberC)
 	w.saved(memberC)
 	if v, _ := w.nodes[memberC].core.View(); v.Number != 2 || len(v.Members) != 2 {

@@ -23,7 +23,7 @@ import (
 // better. A process that has just started may have an older configuration than the process before
 // it. It does not go back to that one's view 0, so as not to forget votes in a newer one.
 func (c *Core) restartViews() bool {
-	if !c.externalConfig || c.config.Epoch <= c.view.Config.Epoch || c.config.Epoch < c.initialVotes.view.Origin || c.viewID.Number > 0 && !c.quorumGone() {
+	if !c.externalConfig || c.config.Epoch <= c.view.Config.Epoch || c.config.Epoch < c.initialVotes.view.Origin || c.viewID.Number > 0 && !c.quorumLost() {
 		return false
 	}
 	if c.viewID.Number > 0 {
@@ -32,7 +32,7 @@ func (c *Core) restartViews() bool {
 	c.self.Generation++
 	c.unsaved, c.savedVotes = true, votes{}
 	if s := c.saving; s != nil { // if it comes back before that write ends, it would show these votes and then take them back
-		c.saving = &saving{lease: s.lease, since: s.since}
+		c.saving = &saving{reservedUntil: s.reservedUntil, since: s.since}
 	}
 	c.install(initialView(c.config), false)
 	return true
@@ -53,20 +53,20 @@ func (c *Core) isFork(v ViewID) bool {
 	return v.Origin == c.viewID.Origin && v.Number == c.viewID.Number && v != c.viewID
 }
 
-// quorumGone reports whether the next view can never be decided, because too many voters are gone:
+// quorumLost reports whether the next view can never be decided, because too many voters are gone:
 // of the view's configuration, of an accepted value's, or of the newest one. Gone are those that
 // have abandoned this view; of the first two also those that are silent and no voters any more.
-func (c *Core) quorumGone() bool {
+func (c *Core) quorumLost() bool {
 	stays := func(id fabric.MemberID) bool {
 		p := c.peer(id)
 		if p == nil || p.row == nil {
 			return id != c.self.Member || !c.returned
 		}
-		abandoned := p.row.is(flagLeft) && (p.row.view == c.viewID || p.row.view.Origin > c.view.Config.Epoch)
+		abandoned := p.row.is(flagAbandoned) && (p.row.view == c.viewID || p.row.view.Origin > c.view.Config.Epoch)
 		return !abandoned && !c.isFork(p.row.view) && !c.deniesView(id)
 	}
 	counts := func(id fabric.MemberID) bool {
-		return stays(id) && (c.config.votes(id) || !slices.Contains(c.suspects, id))
+		return stays(id) && (c.config.isVoter(id) || !slices.Contains(c.suspects, id))
 	}
 	return !c.view.Config.majority(counts) || c.votes.value != nil && !c.votes.value.Config.majority(counts) || !c.config.majority(stays)
 }

@@ -9,27 +9,27 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// changing is a group whose members are replaced one after the other: members without views (ids
+// replacingWorld is a group whose members are replaced one after the other: members without views (ids
 // from 100 on, which are no nodes), or nodes.
-type changing struct {
+type replacingWorld struct {
 	*world
 	live  int   // nodes that have started
 	first []int // index in configs with which each has started
 }
 
-func newChanging(n int) *changing {
+func newReplacingWorld(n int) *replacingWorld {
 	w := &world{nodes: make([]*node, n), rows: make([]*wireRow, n*n), seen: make([]string, n*n), frames: make([][]testFrame, n*n)}
 	for i := range w.nodes {
 		w.nodes[i] = &node{}
 	}
-	w.follows = true
+	w.externalConfig = true
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{101, 102, 103}}}
-	return &changing{world: w, first: make([]int, n)}
+	return &replacingWorld{world: w, first: make([]int, n)}
 }
 
 // replace has the group replace a voter by the next node, or now and then by one that it removed
 // before, in one step or in two.
-func (w *changing) replace(r *rand.Rand, old fabric.MemberID) {
+func (w *replacingWorld) replace(r *rand.Rand, old fabric.MemberID) {
 	c := w.configs[len(w.configs)-1]
 	voters := slices.DeleteFunc(slices.Clone(c.Voters), func(id fabric.MemberID) bool { return id == old })
 	epoch := c.Epoch + 1
@@ -55,10 +55,10 @@ func (w *changing) replace(r *rand.Rand, old fabric.MemberID) {
 	w.start(w.live - 1)
 }
 
-// mistrust has a member notice which members are gone, or wrongly take some of the others for gone.
-func (w *changing) mistrust(r *rand.Rand, i int) {
+// suspectRandomly has a member notice which members are gone, or wrongly take some of the others for gone.
+func (w *replacingWorld) suspectRandomly(r *rand.Rand, i int) {
 	if r.IntN(2) == 0 {
-		w.notice(i)
+		w.suspectGone(i)
 		return
 	}
 	ids := slices.Clone(w.configs[0].Voters)
@@ -68,11 +68,11 @@ func (w *changing) mistrust(r *rand.Rand, i int) {
 		}
 	}
 	w.nodes[i].core.SetSuspects(ids)
-	w.after(i)
+	w.drive(i)
 }
 
 // step does something to two of those that run.
-func (w *changing) step(r *rand.Rand, slow set) {
+func (w *replacingWorld) step(r *rand.Rand, slow set) {
 	i, j := r.IntN(w.live), r.IntN(w.live)
 	if w.gone.has(i) || w.gone.has(j) || (slow.has(i) || slow.has(j)) && r.IntN(50) > 0 {
 		return
@@ -85,13 +85,13 @@ func (w *changing) step(r *rand.Rand, slow set) {
 	case x < 78:
 		w.apply(i)
 	case x < 87:
-		w.want(i)
+		w.proposeIfWanted(i)
 	case x < 90:
-		w.stamp(i)
+		w.send(i)
 	case x < 94:
 		w.arrive(i, j)
 	case x < 95:
-		w.mistrust(r, i)
+		w.suspectRandomly(r, i)
 	case x < 97:
 		w.pause(r, i)
 	case x < 98:
@@ -100,7 +100,7 @@ func (w *changing) step(r *rand.Rand, slow set) {
 		}
 		w.crash(i, r.IntN(2) == 0)
 	case x < 99:
-		if !w.configs[len(w.configs)-1].votes(fabric.MemberID(i + 1)) {
+		if !w.configs[len(w.configs)-1].isVoter(fabric.MemberID(i + 1)) {
 			w.gone |= 1 << i
 		}
 	default:
@@ -109,8 +109,8 @@ func (w *changing) step(r *rand.Rand, slow set) {
 }
 
 // run replaces voters until all are nodes, and goes on while views are made.
-func (w *changing) run(r *rand.Rand) {
-	w.budget = budget{ballots: 1000, crashes: r.IntN(4), letters: 20}
+func (w *replacingWorld) run(r *rand.Rand) {
+	w.budget = budget{ballots: 1000, crashes: r.IntN(4), frames: 20}
 	slow := set(0)
 	if r.IntN(2) == 0 {
 		slow = 1 << r.IntN(len(w.nodes))
@@ -136,7 +136,7 @@ func TestFirstView(t *testing.T) {
 	origins, ends := 0, 0
 	for _, n := range []int{3, 5} {
 		for seed := *firstWorld; seed < *firstWorld+10*uint64(*worlds); seed++ {
-			w := newChanging(n)
+			w := newReplacingWorld(n)
 			if w.run(rand.New(rand.NewPCG(seed, uint64(n)))); w.err == nil {
 				w.settle()
 			}
@@ -158,18 +158,18 @@ func TestFirstView(t *testing.T) {
 	t.Logf("%d groups: %d first views; %d members have left one that was at its end", 20**worlds, origins, ends)
 }
 
-// TestBackWhileSaving: in this group a member abandons a view and comes back to it while its vote there is being written. Its row
+// TestReturnToAbandonedViewHidesUnsavedVote: in this group a member abandons a view and comes back to it while its vote there is being written. Its row
 // must not show that vote, which it has no more. The world panics at a row that contradicts the one before.
-func TestBackWhileSaving(t *testing.T) {
-	w := newChanging(5)
+func TestReturnToAbandonedViewHidesUnsavedVote(t *testing.T) {
+	w := newReplacingWorld(5)
 	w.run(rand.New(rand.NewPCG(3074, 5)))
 	if w.settle(); w.err != nil {
 		t.Fatal(w.err)
 	}
 }
 
-// TestFirstViewBugs: each rule that keeps such groups right is needed.
-func TestFirstViewBugs(t *testing.T) {
+// TestMemberReplacementDetectsPlantedBugs: each rule that keeps such groups right is needed.
+func TestMemberReplacementDetectsPlantedBugs(t *testing.T) {
 	for _, b := range []struct {
 		name  string
 		how   error
@@ -186,7 +186,7 @@ func TestFirstViewBugs(t *testing.T) {
 	} {
 		t.Run(b.name, func(t *testing.T) {
 			for seed := range uint64(20000) {
-				w := newChanging(3 + 2*int(seed%2))
+				w := newReplacingWorld(3 + 2*int(seed%2))
 				w.tamper = func(_ *world, n *node) { b.plant(n.core) }
 				if w.run(rand.New(rand.NewPCG(seed, 9))); w.err == nil {
 					w.settle()
@@ -201,20 +201,20 @@ func TestFirstViewBugs(t *testing.T) {
 	}
 }
 
-// heard tells a member that a view was decided, without anybody there to confirm it.
-func (c *Core) heard(v *View) {
+// forceView tells a member that a view was decided, without anybody there to confirm it.
+func (c *Core) forceView(v *View) {
 	c.adopt(v)
 	c.step()
 }
 
-// accepts has A propose a view that B and C accept. Nobody knows yet: A has not read it.
-func accepts(t *testing.T, w *world, out set) {
+// acceptUnnoticed has A propose a view that B and C accept. Nobody knows yet: A has not read it.
+func acceptUnnoticed(t *testing.T, w *world, out set) {
 	t.Helper()
 	w.propose(memberA, out)
-	w.tells(t, memberA, memberB, memberC)
-	w.tells(t, memberB, memberA)
-	w.tells(t, memberC, memberA)
-	w.tells(t, memberA, memberB, memberC)
+	w.saveAndPublish(t, memberA, memberB, memberC)
+	w.saveAndPublish(t, memberB, memberA)
+	w.saveAndPublish(t, memberC, memberA)
+	w.saveAndPublish(t, memberA, memberB, memberC)
 	for _, i := range []int{memberB, memberC} {
 		w.saved(i)
 		w.publish(i, memberA)
@@ -224,8 +224,8 @@ func accepts(t *testing.T, w *world, out set) {
 	}
 }
 
-// decides has D propose another view to C and E. Then A reads what B and C accepted.
-func decides(t *testing.T, w *world, out set) error {
+// decideRival has D propose another view to C and E. Then A reads what B and C accepted.
+func decideRival(t *testing.T, w *world, out set) error {
 	t.Helper()
 	const memberD, memberE = 3, 4
 	w.propose(memberD, out)
@@ -245,10 +245,10 @@ func decides(t *testing.T, w *world, out set) error {
 	return w.err
 }
 
-// comesBack is a schedule in which C votes on the first view of a configuration, learns of an older
+// returnToViewZero is a schedule in which C votes on the first view of a configuration, learns of an older
 // group, finds that this one's view can have no successor, and is asked again.
-func comesBack(t *testing.T, forgets bool) error {
-	w := newChanging(5).world
+func returnToViewZero(t *testing.T, forgets bool) error {
+	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
 	w.budget = budget{ballots: 10}
 	for i, n := range w.nodes {
@@ -256,27 +256,27 @@ func comesBack(t *testing.T, forgets bool) error {
 		n.disk, _ = InitialState(Settings{Config: w.configs[1]})
 		w.start(i)
 	}
-	accepts(t, w, 0)
+	acceptUnnoticed(t, w, 0)
 	c := w.nodes[memberC].core
-	older := &View{Origin: 1, Number: 1, PreviousHash: initialView(w.configs[0]).hash(), Config: w.configs[0], Members: lives(Instance{104, 9, 1}), Since: []uint64{1}}
-	if c.heard(older); c.viewID != older.ID() {
+	older := &View{Origin: 1, Number: 1, PreviousHash: initialView(w.configs[0]).hash(), Config: w.configs[0], Members: instances(Instance{104, 9, 1}), Since: []uint64{1}}
+	if c.forceView(older); c.viewID != older.ID() {
 		t.Fatalf("C is in %v", c.viewID)
 	}
-	w.after(memberC)
+	w.drive(memberC)
 	w.saved(memberC)
-	if w.notice(memberC); c.viewID.Number != 0 {
+	if w.suspectGone(memberC); c.viewID.Number != 0 {
 		t.Fatalf("C is in %v", c.viewID)
 	}
 	if forgets {
 		c.votes, c.initialVotes, c.saving = votes{view: c.viewID}, votes{}, nil
 	}
-	return decides(t, w, 0)
+	return decideRival(t, w, 0)
 }
 
-// restartsOlder is comesBack with a restart in between, after which C applies the newest
+// returnAfterRestart is comesBack with a restart in between, after which C applies the newest
 // configurations again, one by one. It must not vote in an older view 0 meanwhile.
-func restartsOlder(t *testing.T, forgets bool) error {
-	w := newChanging(5).world
+func returnAfterRestart(t *testing.T, forgets bool) error {
+	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 3}}, {Epoch: 3, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
 	w.budget = budget{ballots: 10, crashes: 1}
 	for i, n := range w.nodes {
@@ -284,30 +284,30 @@ func restartsOlder(t *testing.T, forgets bool) error {
 		n.disk, _ = InitialState(Settings{Config: w.configs[2]})
 		w.start(i)
 	}
-	accepts(t, w, 0)
-	older := &View{Origin: 1, Number: 1, PreviousHash: initialView(w.configs[0]).hash(), Config: w.configs[0], Members: lives(Instance{104, 9, 1}), Since: []uint64{1}}
-	w.nodes[memberC].core.heard(older)
-	w.after(memberC)
+	acceptUnnoticed(t, w, 0)
+	older := &View{Origin: 1, Number: 1, PreviousHash: initialView(w.configs[0]).hash(), Config: w.configs[0], Members: instances(Instance{104, 9, 1}), Since: []uint64{1}}
+	w.nodes[memberC].core.forceView(older)
+	w.drive(memberC)
 	w.saved(memberC)
 	w.nodes[memberC].applied = 1
 	w.crash(memberC, false)
 	if forgets {
 		w.nodes[memberC].core.initialVotes = votes{}
 	}
-	w.notice(memberC)
+	w.suspectGone(memberC)
 	w.saved(memberC)
 	w.apply(memberC)
 	w.saved(memberC)
 	if c := w.nodes[memberC].core; c.viewID != initialView(w.configs[2]).ID() {
 		t.Fatalf("C is in %v", c.viewID)
 	}
-	return decides(t, w, 0)
+	return decideRival(t, w, 0)
 }
 
-// losesDisk is a schedule in which C loses its disk, becomes a member of an older group, and finds
+// returnAfterDiskLoss is a schedule in which C loses its disk, becomes a member of an older group, and finds
 // that this one's view can have no successor. It knows nothing of the view 0 in which it voted.
-func losesDisk(t *testing.T, forgets bool) error {
-	w := newChanging(5).world
+func returnAfterDiskLoss(t *testing.T, forgets bool) error {
+	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{103, 104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
 	w.budget = budget{ballots: 10, crashes: 1}
 	for i, n := range w.nodes {
@@ -315,82 +315,82 @@ func losesDisk(t *testing.T, forgets bool) error {
 		n.disk, _ = InitialState(Settings{Config: w.configs[1]})
 		w.start(i)
 	}
-	accepts(t, w, 0)
+	acceptUnnoticed(t, w, 0)
 	w.nodes[memberC].disk = nil
 	w.crash(memberC, false)
 	c := w.nodes[memberC].core
 	cfg := Config{Epoch: 1, Voters: []fabric.MemberID{3, 103, 104}}
-	older := &View{Origin: 1, Number: 2, Config: cfg, Members: lives(Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{1, 1}}
-	joined := &View{Origin: 1, Number: 3, PreviousHash: older.hash(), Config: cfg, Members: lives(c.self, Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{3, 1, 1}, Cuts: []uint64{0, 0}}
+	older := &View{Origin: 1, Number: 2, Config: cfg, Members: instances(Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{1, 1}}
+	joined := &View{Origin: 1, Number: 3, PreviousHash: older.hash(), Config: cfg, Members: instances(c.self, Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{3, 1, 1}, Cuts: []uint64{0, 0}}
 	for _, v := range []*View{older, joined} {
-		if c.heard(v); c.viewID != v.ID() {
+		if c.forceView(v); c.viewID != v.ID() {
 			t.Fatalf("C is in %v", c.viewID)
 		}
 	}
-	if w.after(memberC); c.rank < 0 || c.votesLost {
+	if w.drive(memberC); c.rank < 0 || c.votesLost {
 		t.Fatalf("C is no member of %v, or does not vote there", c.viewID)
 	}
 	if forgets {
 		c.initialVotes = votes{}
 	}
-	w.notice(memberC)
+	w.suspectGone(memberC)
 	w.saved(memberC)
 	if (c.viewID.Number == 0) != forgets {
 		t.Fatalf("C is in %v", c.viewID)
 	}
-	return decides(t, w, 0)
+	return decideRival(t, w, 0)
 }
 
-// givesUp has C abandon a view whose successor is decided: C's newest configuration has none of its
+// abandonView has C abandon a view whose successor is decided: C's newest configuration has none of its
 // other members, and C takes them for dead.
-func givesUp(t *testing.T) (*world, *Core) {
+func abandonView(t *testing.T) (*world, *Core) {
 	t.Helper()
-	w := begin(t, 5)
-	accepts(t, w, 1<<3|1<<4)
+	w := settledWorld(t, 5)
+	acceptUnnoticed(t, w, 1<<3|1<<4)
 	c := w.nodes[memberC].core
 	c.externalConfig = true
 	w.configs = grow(w.configs, Config{Epoch: 2, Voters: []fabric.MemberID{3, 104, 105}})
 	w.apply(memberC)
 	c.SetSuspects([]fabric.MemberID{1, 2, 4, 5})
-	if w.after(memberC); c.viewID.Number != 0 {
+	if w.drive(memberC); c.viewID.Number != 0 {
 		t.Fatalf("C is in %v", c.viewID)
 	}
 	w.saved(memberC)
 	return w, c
 }
 
-// givenUp is a schedule in which C hears again of a view that it abandoned.
-func givenUp(t *testing.T, forgets bool) error {
-	w, c := givesUp(t)
+// relearnAbandonedView is a schedule in which C hears again of a view that it abandoned.
+func relearnAbandonedView(t *testing.T, forgets bool) error {
+	w, c := abandonView(t)
 	c.SetSuspects([]fabric.MemberID{1, 2, 4, 5, 104, 105})
 	if c.externalConfig = false; forgets {
 		c.abandoned = ViewID{}
 	}
 	w.learn(3, memberC)
-	return decides(t, w, 1<<memberA|1<<memberB|1<<memberC)
+	return decideRival(t, w, 1<<memberA|1<<memberB|1<<memberC)
 }
 
-// returns is a schedule in which C hears of that view from most of its voters, and goes back to it.
-func returns(t *testing.T, forgets bool) error {
-	w, c := givesUp(t)
+// rejoinAbandonedView is a schedule in which C hears of that view from most of its voters, and goes back to it.
+func rejoinAbandonedView(t *testing.T, forgets bool) error {
+	w, c := abandonView(t)
 	w.configs = grow(w.configs, Config{Epoch: 3, Voters: []fabric.MemberID{2, 3, 4, 5}})
 	w.apply(memberC)
 	c.SetSuspects(nil)
-	w.shows(memberC, memberB, 3, 4)
+	w.readRows(memberC, memberB, 3, 4)
 	w.learn(3, memberC)
 	if c.viewID != w.nodes[3].core.viewID || !c.returned {
 		t.Fatalf("C is in %v, and votes", c.viewID)
 	}
 	c.returned = !forgets
 	w.saved(memberC)
-	return decides(t, w, 1<<memberA|1<<memberB|1<<memberC)
+	return decideRival(t, w, 1<<memberA|1<<memberB|1<<memberC)
 }
 
-// TestComesBack: V1 where members change between views of different origins.
-func TestComesBack(t *testing.T) {
+// TestReturningMemberDoesNotVoteTwice: V1 where members change between views of different origins.
+func TestReturningMemberDoesNotVoteTwice(t *testing.T) {
 	for name, play := range map[string]func(*testing.T, bool) error{
-		"to a view 0": comesBack, "to a view 0, with an older configuration on the way": restartsOlder, "to a view 0, without its disk": losesDisk,
-		"to a view that it gave up": givenUp, "to the others in a view that it gave up": returns,
+		"to a view 0": returnToViewZero, "to a view 0, with an older configuration on the way": returnAfterRestart, "to a view 0, without its disk": returnAfterDiskLoss,
+		"to a view that it gave up": relearnAbandonedView, "to the others in a view that it gave up": rejoinAbandonedView,
 	} {
 		if err := play(t, false); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -401,10 +401,10 @@ func TestComesBack(t *testing.T) {
 	}
 }
 
-// TestOthersStay: one of two voters takes removed members for gone, and abandons the view, while
+// TestVoterFollowsPeerThatAbandonedView: one of two voters takes removed members for gone, and abandons the view, while
 // they run on. The other voter cannot go on there alone, and follows.
-func TestOthersStay(t *testing.T) {
-	w := begin(t, 5)
+func TestVoterFollowsPeerThatAbandonedView(t *testing.T) {
+	w := settledWorld(t, 5)
 	for _, n := range w.nodes {
 		n.core.externalConfig = true
 	}
@@ -412,7 +412,7 @@ func TestOthersStay(t *testing.T) {
 	w.apply(memberA)
 	c := w.nodes[memberA].core
 	c.SetSuspects([]fabric.MemberID{3, 4, 5})
-	if w.after(memberA); c.viewID.Number != 0 {
+	if w.drive(memberA); c.viewID.Number != 0 {
 		t.Fatalf("A is in %v", c.viewID)
 	}
 	if w.settle(); w.err != nil {
@@ -420,10 +420,10 @@ func TestOthersStay(t *testing.T) {
 	}
 }
 
-// TestTooLate: a member that hears of a view that already has no possible successor moves on at
+// TestViewWithoutQuorumIsAbandonedImmediately: a member that hears of a view that already has no possible successor moves on at
 // once. Nobody is left whose row would make it look again.
-func TestTooLate(t *testing.T) {
-	w := begin(t, 3)
+func TestViewWithoutQuorumIsAbandonedImmediately(t *testing.T) {
+	w := settledWorld(t, 3)
 	c := w.nodes[memberA].core
 	c.externalConfig = true
 	older := *c.view
@@ -432,29 +432,29 @@ func TestTooLate(t *testing.T) {
 		t.Fatalf("A is in %v: %v", c.viewID, err)
 	}
 	next := &View{Origin: 1, Number: 2, PreviousHash: older.hash(), Config: older.Config, Members: older.Members[1:], Since: []uint64{1, 1}, Cuts: []uint64{0, 0, 0}}
-	if c.heard(next); c.abandoned != next.ID() || c.viewID != initialView(c.config).ID() {
+	if c.forceView(next); c.abandoned != next.ID() || c.viewID != initialView(c.config).ID() {
 		t.Errorf("A is in %v, and has left %v", c.viewID, c.abandoned)
 	}
 }
 
-// TestPreviousOfAnotherOrigin: a view of another origin that names this one as its predecessor does
+// TestUnrelatedViewIsNotTreatedAsSuccessor: a view of another origin that names this one as its predecessor does
 // not decide what belongs to this one.
-func TestPreviousOfAnotherOrigin(t *testing.T) {
-	w := begin(t, 3)
+func TestUnrelatedViewIsNotTreatedAsSuccessor(t *testing.T) {
+	w := settledWorld(t, 3)
 	c := w.nodes[memberA].core
 	for _, id := range []ViewID{{Origin: 1, Number: 5}, {Origin: 2, Number: 2}} {
 		v := &View{Origin: id.Origin, Number: id.Number, PreviousHash: c.viewID.Hash, Config: Config{Epoch: 2, Voters: c.config.Voters}, Members: c.view.Members, Since: []uint64{1, 1, 1}}
-		if c.heard(v); c.viewID != v.ID() || c.rank >= 0 {
+		if c.forceView(v); c.viewID != v.ID() || c.rank >= 0 {
 			t.Errorf("A is in %v at %d", c.viewID, c.rank)
 		}
 	}
 }
 
-// TestVotesElsewhere: C accepts the second view of a group, loses its disk, and becomes a member of
+// TestMemberWithLostDiskDoesNotVoteInOtherOrigin: C accepts the second view of a group, loses its disk, and becomes a member of
 // an older group, where it votes from then on. It still must not vote in the newer one, whose views
 // its earlier instance can have known.
-func TestVotesElsewhere(t *testing.T) {
-	w := newChanging(5).world
+func TestMemberWithLostDiskDoesNotVoteInOtherOrigin(t *testing.T) {
+	w := newReplacingWorld(5).world
 	w.configs = []Config{{Epoch: 1, Voters: []fabric.MemberID{103, 104}}, {Epoch: 2, Voters: []fabric.MemberID{1, 2, 3, 4, 5}}}
 	for i, n := range w.nodes {
 		n.applied = 1
@@ -465,7 +465,7 @@ func TestVotesElsewhere(t *testing.T) {
 		t.Fatal(w.err)
 	}
 	w.budget = budget{ballots: 10, crashes: 1}
-	accepts(t, w, 1<<3|1<<4) // B and C accept A's view 2.2, which is decided by that
+	acceptUnnoticed(t, w, 1<<3|1<<4) // B and C accept A's view 2.2, which is decided by that
 	w.nodes[memberC].disk = nil
 	w.crash(memberC, false)
 	c := w.nodes[memberC].core
@@ -474,17 +474,17 @@ func TestVotesElsewhere(t *testing.T) {
 	}
 	// The older group has not heard of the newer one, and takes C in.
 	cfg := Config{Epoch: 1, Voters: []fabric.MemberID{3, 103, 104}}
-	older := &View{Origin: 1, Number: 2, Config: cfg, Members: lives(Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{1, 1}}
-	joined := &View{Origin: 1, Number: 3, PreviousHash: older.hash(), Config: cfg, Members: lives(c.self, Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{3, 1, 1}, Cuts: []uint64{0, 0}}
+	older := &View{Origin: 1, Number: 2, Config: cfg, Members: instances(Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{1, 1}}
+	joined := &View{Origin: 1, Number: 3, PreviousHash: older.hash(), Config: cfg, Members: instances(c.self, Instance{103, 9, 1}, Instance{104, 9, 1}), Since: []uint64{3, 1, 1}, Cuts: []uint64{0, 0}}
 	for _, v := range []*View{older, joined} {
-		if c.heard(v); c.viewID != v.ID() {
+		if c.forceView(v); c.viewID != v.ID() {
 			t.Fatalf("C is in %v", c.viewID)
 		}
 	}
-	w.after(memberC)
+	w.drive(memberC)
 	w.saved(memberC)
 	// D tells it of the newer group's view, of which it is no member any more.
-	w.shows(memberC, memberA, memberB, 3, 4)
+	w.readRows(memberC, memberA, memberB, 3, 4)
 	w.learn(3, memberC)
 	w.saved(memberC)
 	if c.viewID != w.nodes[3].core.viewID || c.rank >= 0 {
@@ -493,7 +493,7 @@ func TestVotesElsewhere(t *testing.T) {
 	if c.mayVote() {
 		t.Errorf("C votes in %v", c.viewID)
 	}
-	if err := decides(t, w, 1<<memberA|1<<memberB|1<<memberC); err != nil {
+	if err := decideRival(t, w, 1<<memberA|1<<memberB|1<<memberC); err != nil {
 		t.Fatal(err)
 	}
 }

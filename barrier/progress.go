@@ -30,7 +30,7 @@ func (c *Core) PeerProgress(id fabric.MemberID) uint64 {
 // PeerHeartbeat is how often a member publishes its row at least, as it says itself; 0: unknown.
 func (c *Core) PeerHeartbeat(id fabric.MemberID) time.Duration {
 	if p := c.peer(id); p != nil && p.row != nil {
-		return time.Duration(p.row.beat) * time.Microsecond
+		return time.Duration(p.row.heartbeat) * time.Microsecond
 	}
 	return 0
 }
@@ -74,7 +74,7 @@ func (c *Core) highestBallot() ballot {
 func (c *Core) Voters() (ids []fabric.MemberID) {
 	cfg := c.newestConfig()
 	for _, id := range cfg.ids() {
-		if cfg.votes(id) {
+		if cfg.isVoter(id) {
 			ids = append(ids, id)
 		}
 	}
@@ -118,7 +118,7 @@ func (c *Core) AnyBlocks() bool {
 func (c *Core) blocks(id fabric.MemberID, r *section, best ballot) bool {
 	i, member := c.view.rankOf(id)
 	if best != (ballot{}) {
-		if !(member && !c.excluded.has(c.configIndex(id)) || c.view.Config.votes(id)) {
+		if !(member && !c.excluded.has(c.configIndex(id)) || c.view.Config.isVoter(id)) {
 			return false
 		}
 		return r == nil || r.promised != best || r.accepted != best && c.isProposed(best) || c.cut != nil && r.promised == c.votes.promised && member && c.lacksCut(r)
@@ -129,7 +129,7 @@ func (c *Core) blocks(id fabric.MemberID, r *section, best ballot) bool {
 	for k := range c.streams {
 		switch {
 		case c.streams[k].received == 0:
-		case c.streams[i].barrier.Before(c.streams[k].lastStamp), r == nil, len(r.received) > 0 && r.received[k] < c.streams[k].received:
+		case c.streams[i].barrier.Before(c.streams[k].lastTimestamp), r == nil, len(r.received) > 0 && r.received[k] < c.streams[k].received:
 			return true
 		}
 	}

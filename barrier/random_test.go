@@ -15,13 +15,13 @@ import (
 // any, so most of them have no effect, and frames and rows stay under way for long.
 func (w *world) walk(r *rand.Rand, seed uint64) {
 	if seed%4 > 0 {
-		w.stroll(r, 300*len(w.nodes))
+		w.walkUniform(r, 300*len(w.nodes))
 	} else {
-		w.hurry(r, 100*len(w.nodes))
+		w.walkWeighted(r, 100*len(w.nodes))
 	}
 }
 
-func (w *world) stroll(r *rand.Rand, steps int) {
+func (w *world) walkUniform(r *rand.Rand, steps int) {
 	n := len(w.nodes)
 	rare := 100 + r.IntN(1000*n)
 	for s := 0; s < steps && w.err == nil; s++ {
@@ -43,7 +43,7 @@ func (w *world) stroll(r *rand.Rand, steps int) {
 		case x < 95:
 			w.saved(i)
 		case x < 98:
-			w.stamp(i)
+			w.send(i)
 		case x < 99:
 			w.apply(i)
 			w.pause(r, i)
@@ -53,16 +53,16 @@ func (w *world) stroll(r *rand.Rand, steps int) {
 	}
 }
 
-// hurry draws how often each kind of action happens, and which pairs of members are slow. Worlds
+// walkWeighted draws how often each kind of action happens, and which pairs of members are slow. Worlds
 // that are all alike find the same faults.
-func (w *world) hurry(r *rand.Rand, steps int) {
+func (w *world) walkWeighted(r *rand.Rand, steps int) {
 	n := len(w.nodes)
 	kinds := []func(i, j int) bool{
 		w.publish, w.read,
 		func(i, j int) bool { return w.publish(i, j) && w.read(i, j) },
 		w.arrive, w.forward, w.learn,
 		func(i, _ int) bool { return w.saved(i) },
-		func(i, _ int) bool { return w.stamp(i) },
+		func(i, _ int) bool { return w.send(i) },
 		func(i, _ int) bool { return w.apply(i) },
 		func(i, _ int) bool { return w.pause(r, i) },
 	}
@@ -97,7 +97,7 @@ func (w *world) hurry(r *rand.Rand, steps int) {
 
 // pause lets time pass: mostly little, now and then more than a lease. Clocks are also set back. Most promises reach ahead.
 func (w *world) pause(r *rand.Rand, i int) bool {
-	d := time.Duration(r.Int64N(leaseNanos >> (4 * r.IntN(6)) * 2))
+	d := time.Duration(r.Int64N(reservationNanos >> (4 * r.IntN(6)) * 2))
 	if r.IntN(16) == 0 {
 		d = -d
 	}
@@ -110,7 +110,7 @@ func (w *world) disturb(r *rand.Rand, i int) {
 	case x == 10:
 		w.configure(r.IntN(3), fabric.MemberID(1+i))
 	case x < 4:
-		w.want(i)
+		w.proposeIfWanted(i)
 	case x < 8:
 		w.propose(i, set(r.Uint64()&r.Uint64())&(1<<len(w.nodes)-1)&^(1<<i))
 	default:
@@ -120,27 +120,27 @@ func (w *world) disturb(r *rand.Rand, i int) {
 
 // settle lets everything arrive, and members propose in turns, until nothing changes any more (V2).
 func (w *world) settle() {
-	w.budget.ballots, w.budget.letters, w.budget.crashes = 1000, 0, 0
+	w.budget.ballots, w.budget.frames, w.budget.crashes = 1000, 0, 0
 	for turn := range 20 * len(w.nodes) {
-		for k := 0; k < 200 && w.err == nil && w.everything(); k++ {
+		for k := 0; k < 200 && w.err == nil && w.stepAll(); k++ {
 		}
 		if w.settled() || w.err != nil {
 			return
 		}
 		if who := turn % len(w.nodes); !w.gone.has(who) {
-			w.want(who)
+			w.proposeIfWanted(who)
 		}
 	}
 	w.fail(errV2, "%v", w.describe())
 }
 
-// everything does each possible action once.
-func (w *world) everything() (any bool) {
+// stepAll does each possible action once.
+func (w *world) stepAll() (any bool) {
 	for i := range w.nodes {
 		if w.gone.has(i) {
 			continue
 		}
-		any = w.saved(i) || w.apply(i) || w.notice(i) || any
+		any = w.saved(i) || w.apply(i) || w.suspectGone(i) || any
 		for j := range w.nodes {
 			if w.gone.has(j) {
 				continue
@@ -164,7 +164,7 @@ func (w *world) settled() bool {
 			continue
 		}
 		c := n.core
-		if !cfg.votes(fabric.MemberID(i + 1)) {
+		if !cfg.isVoter(fabric.MemberID(i + 1)) {
 			if c.rank >= 0 {
 				return false
 			}
@@ -174,7 +174,7 @@ func (w *world) settled() bool {
 			first = n
 		}
 		if c.rank < 0 || c.viewID != first.core.viewID || len(c.view.Members) != len(cfg.ids())-len(cfg.Learners) || !sameConfig(&c.view.Config, &cfg) || c.wedged ||
-			slices.ContainsFunc(n.late, func(l testFrame) bool { return !w.gone.has(int(l.from.Member) - 1) }) || len(n.held) > 0 || !slices.Equal(n.told, first.told) {
+			slices.ContainsFunc(n.parked, func(l testFrame) bool { return !w.gone.has(int(l.from.Member) - 1) }) || len(n.held) > 0 || !slices.Equal(n.delivered, first.delivered) {
 			return false
 		}
 	}
@@ -184,7 +184,7 @@ func (w *world) settled() bool {
 func (w *world) describe() (s []string) {
 	for _, n := range w.nodes {
 		c := n.core
-		s = append(s, fmt.Sprintf("%v in %v at %d, wedged %v, promised %v, accepted %v, out %b, %d late, %d held, %d told", c.self, c.viewID, c.rank, c.wedged, c.votes.promised, c.votes.accepted, c.excluded, len(n.late), len(n.held), len(n.told)))
+		s = append(s, fmt.Sprintf("%v in %v at %d, wedged %v, promised %v, accepted %v, out %b, %d late, %d held, %d told", c.self, c.viewID, c.rank, c.wedged, c.votes.promised, c.votes.accepted, c.excluded, len(n.parked), len(n.held), len(n.delivered)))
 	}
 	return s
 }
@@ -202,7 +202,7 @@ func TestRandomWorlds(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, uint64(n)))
 			w := newWorld(n, budget{})
 			w.settle()
-			w.budget = budget{letters: 30, ballots: 12, crashes: 4, configs: r.IntN(5)}
+			w.budget = budget{frames: 30, ballots: 12, crashes: 4, configs: r.IntN(5)}
 			w.walk(r, seed)
 			w.settle()
 			if w.err != nil {
@@ -213,7 +213,7 @@ func TestRandomWorlds(t *testing.T) {
 				views = max(views, v.Number)
 			}
 			for _, e := range w.check.ends {
-				letters += len(e.told)
+				letters += len(e.delivered)
 			}
 		}
 		t.Logf("%d members, %d worlds: %d views, up to %d in one; %d frames of views that ended", n, *worlds, all, views, letters)

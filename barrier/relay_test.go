@@ -139,13 +139,13 @@ func TestRelaysEverywhere(t *testing.T) {
 
 // TestCoreRelays: a member forwards what the rows that it has make its part.
 func TestCoreRelays(t *testing.T) {
-	w := begin(t, 4)
+	w := settledWorld(t, 4)
 	heard := [][]fabric.MemberID{{2}, {1, 3}, {2, 4, 3, 99}, {3}} // a chain
 	for i, ids := range heard {
 		w.nodes[i].core.SetHears(ids)
-		w.after(i)
+		w.drive(i)
 	}
-	for k := 0; k < 20 && w.everything(); k++ {
+	for k := 0; k < 20 && w.stepAll(); k++ {
 	}
 	for i, want := range [][]treeEdge{nil, {{0, 2}, {2, 0}, {3, 0}}, {{0, 3}, {1, 3}, {3, 1}}, nil} {
 		if got := w.nodes[i].core.ownEdges(); !slices.Equal(got, want) {

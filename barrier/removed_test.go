@@ -10,9 +10,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// invents has a member tell another one of a view that nobody decided, with content that may stop
+// inventView has a member tell another one of a view that nobody decided, with content that may stop
 // it for good: the last number, a configuration of its own, instances that do not exist.
-func (w *changing) invents(r *rand.Rand, liar, to int) {
+func (w *replacingWorld) inventView(r *rand.Rand, liar, to int) {
 	c := w.nodes[to].core
 	pick := func(n uint64) uint64 { return [...]uint64{n, n, n + 1, n + maxMissedViews, math.MaxUint64}[r.IntN(5)] }
 	v := &View{Origin: c.viewID.Origin, Number: pick(c.viewID.Number + 1), PreviousHash: c.viewID.Hash, Config: c.config, Cuts: make([]uint64, len(c.view.Members)), Floor: c.view.Floor}
@@ -27,7 +27,7 @@ func (w *changing) invents(r *rand.Rand, liar, to int) {
 		v.PreviousHash++
 	}
 	for _, id := range v.Config.ids() {
-		if !v.Config.votes(id) {
+		if !v.Config.isVoter(id) {
 			continue
 		}
 		l := Instance{id, pick(1), 1 + uint32(r.IntN(2))}
@@ -40,12 +40,12 @@ func (w *changing) invents(r *rand.Rand, liar, to int) {
 		v.Cuts[i] = uint64(r.IntN(3))
 	}
 	_ = c.Learn(v)
-	w.after(to)
+	w.drive(to)
 }
 
 // votesFalsely has a member show another one a row that may be wrong in everything that it says of
 // views.
-func (w *changing) votesFalsely(r *rand.Rand, liar, to int) {
+func (w *replacingWorld) votesFalsely(r *rand.Rand, liar, to int) {
 	from := w.nodes[liar].core
 	raw, _ := fabric.FindSection([]byte(w.nodes[liar].row), fabric.SectionBarrier)
 	s, honest := &section{}, &section{}
@@ -56,25 +56,25 @@ func (w *changing) votesFalsely(r *rand.Rand, liar, to int) {
 	s.sent, s.promise, s.barrier, s.highest, s.received = honest.sent, honest.promise, honest.barrier, honest.highest, honest.received
 	lied, _ := fabric.FindSection(s.append(nil), fabric.SectionBarrier)
 	_ = w.nodes[to].core.Row(from.self.Member, from.self.Incarnation, &lied)
-	w.after(to)
+	w.drive(to)
 }
 
-// TestLiarIsRemoved: whatever a member says, and whomever the others hear meanwhile, they get a
+// TestViewsRecoverAfterByzantineMemberIsRemoved: whatever a member says, and whomever the others hear meanwhile, they get a
 // view again once it has been removed.
-func TestLiarIsRemoved(t *testing.T) {
+func TestViewsRecoverAfterByzantineMemberIsRemoved(t *testing.T) {
 	misled := 0
 	for seed := range uint64(*worlds) / 2 {
 		r := rand.New(rand.NewPCG(seed, 5))
 		n := 3 + int(seed%3)
-		w := &changing{world: newWorld(n, budget{}), live: n, first: make([]int, n)}
+		w := &replacingWorld{world: newWorld(n, budget{}), live: n, first: make([]int, n)}
 		for _, n := range w.nodes {
 			n.core.externalConfig = true
 		}
-		w.follows = true
+		w.externalConfig = true
 		if w.settle(); w.err != nil {
 			t.Fatal(w.err)
 		}
-		w.budget = budget{ballots: 1000, crashes: 2, letters: 10}
+		w.budget = budget{ballots: 1000, crashes: 2, frames: 10}
 		w.tamper = func(_ *world, n *node) {
 			w.err = nil // what it breaks before that is not checked
 			if c := n.core; !c.config.majority(func(id fabric.MemberID) bool { return !slices.Contains(c.suspects, id) }) {
@@ -88,7 +88,7 @@ func TestLiarIsRemoved(t *testing.T) {
 			switch to := r.IntN(n); {
 			case to == liar:
 			case r.IntN(4) == 0:
-				w.invents(r, liar, to)
+				w.inventView(r, liar, to)
 			default:
 				w.votesFalsely(r, liar, to)
 			}

@@ -16,20 +16,20 @@ const (
 	memberC
 )
 
-// begin is a world whose members are all in view 1, with nothing under way.
-func begin(t *testing.T, n int) *world {
+// settledWorld is a world whose members are all in view 1, with nothing under way.
+func settledWorld(t *testing.T, n int) *world {
 	t.Helper()
 	w := newWorld(n, budget{})
 	w.settle()
 	if w.err != nil {
 		t.Fatal(w.err)
 	}
-	w.budget = budget{letters: 100, ballots: 100, crashes: 100, configs: 100}
+	w.budget = budget{frames: 100, ballots: 100, crashes: 100, configs: 100}
 	return w
 }
 
-// tells has others read a member's newest row.
-func (w *world) tells(t *testing.T, from int, to ...int) {
+// saveAndPublish has others read a member's newest row.
+func (w *world) saveAndPublish(t *testing.T, from int, to ...int) {
 	t.Helper()
 	for w.saved(from) {
 	}
@@ -48,45 +48,45 @@ func (w *world) tells(t *testing.T, from int, to ...int) {
 //	A  proposes again: C promises; A's first value is the one to propose, C accepts it
 //	B  learns of it, and stays: without f
 func olderValue(t *testing.T, w *world) {
-	w.stamp(memberC) // f
-	w.stamp(memberA)
+	w.send(memberC) // f
+	w.send(memberA)
 	for _, to := range []int{memberB, memberC} {
 		w.arrive(memberA, to)
-		w.tells(t, memberA, to)
+		w.saveAndPublish(t, memberA, to)
 	}
-	w.tells(t, memberB, memberA)
-	w.tells(t, memberC, memberA)
+	w.saveAndPublish(t, memberB, memberA)
+	w.saveAndPublish(t, memberC, memberA)
 
 	w.propose(memberA, 1<<memberC)
-	w.tells(t, memberA, memberB)
-	w.tells(t, memberB, memberA)
+	w.saveAndPublish(t, memberA, memberB)
+	w.saveAndPublish(t, memberB, memberA)
 	if w.nodes[memberA].core.votes.value == nil {
 		t.Fatal("A has not proposed a view")
 	}
 	w.propose(memberB, 1<<memberA)
-	w.tells(t, memberB, memberC)
+	w.saveAndPublish(t, memberB, memberC)
 	w.arrive(memberC, memberB)
-	w.tells(t, memberC, memberB, memberA)
-	w.shows(memberC, memberB)
+	w.saveAndPublish(t, memberC, memberB, memberA)
+	w.readRows(memberC, memberB)
 	w.propose(memberA, 0)
-	w.tells(t, memberA, memberC)
-	w.tells(t, memberC, memberA)
-	w.tells(t, memberA, memberC)
-	w.tells(t, memberC, memberA)
-	w.shows(memberB, memberA, memberC)
+	w.saveAndPublish(t, memberA, memberC)
+	w.saveAndPublish(t, memberC, memberA)
+	w.saveAndPublish(t, memberA, memberC)
+	w.saveAndPublish(t, memberC, memberA)
+	w.readRows(memberB, memberA, memberC)
 	w.learn(memberA, memberB)
 }
 
-// shows has a member read the rows of others.
-func (w *world) shows(to int, from ...int) {
+// readRows has a member read the rows of others.
+func (w *world) readRows(to int, from ...int) {
 	for _, i := range from {
 		_ = w.publish(i, to) && w.read(i, to)
 	}
 }
 
-// TestOlderValue: O1 when Paxos proposes an older value again.
-func TestOlderValue(t *testing.T) {
-	w := begin(t, 3)
+// TestReproposedValueKeepsDeliveryConsistent: O1 when Paxos proposes an older value again.
+func TestReproposedValueKeepsDeliveryConsistent(t *testing.T) {
+	w := settledWorld(t, 3)
 	olderValue(t, w)
 	if w.err != nil {
 		t.Fatal(w.err)
@@ -105,30 +105,30 @@ func TestOlderValue(t *testing.T) {
 	}
 }
 
-// TestOlderValueBugs: the bugs that olderValue catches.
-func TestOlderValueBugs(t *testing.T) {
+// TestReproposedValueDetectsPlantedBugs: the bugs that olderValue catches.
+func TestReproposedValueDetectsPlantedBugs(t *testing.T) {
 	for name, plant := range map[string]func(*world, *node){
 		"takes frames again of one that an earlier ballot left out": func(_ *world, n *node) { n.core.everExcluded = n.core.excluded },
 		"delivers what it took for the sake of a cut": func(_ *world, n *node) {
 			for i := range n.core.streams {
 				l := &n.core.streams[i]
-				l.barrier = maxStamp(l.barrier, l.lastStamp)
+				l.barrier = maxTimestamp(l.barrier, l.lastTimestamp)
 			}
 			n.core.raiseBarrier()
 		},
 		"delivers all that it has when a view ends": nil,
 	} {
-		w := begin(t, 3)
-		w.tamper, w.flushes = plant, plant == nil
+		w := settledWorld(t, 3)
+		w.tamper, w.deliversBeyondCut = plant, plant == nil
 		if olderValue(t, w); !errors.Is(w.err, errO1) {
 			t.Errorf("%s: %v, want a breach of O1", name, w.err)
 		}
 	}
 }
 
-// TestWedgedRows: in olderValue, C must not deliver f because B shows it. B has taken it for the ballot that fails.
-func TestWedgedRows(t *testing.T) {
-	w := begin(t, 3)
+// TestRowsOfWedgedMembersDoNotCountTowardMajority: in olderValue, C must not deliver f because B shows it. B has taken it for the ballot that fails.
+func TestRowsOfWedgedMembersDoNotCountTowardMajority(t *testing.T) {
+	w := settledWorld(t, 3)
 	w.tamper = func(_ *world, n *node) {
 		for _, p := range n.core.peers {
 			if p.row != nil {
@@ -151,16 +151,16 @@ func lostVote(t *testing.T, w *world, save func(int) bool) {
 		_ = w.publish(from, to) && w.read(from, to)
 	}
 	w.propose(memberA, 1<<memberC)
-	w.tells(t, memberA, memberB)
+	w.saveAndPublish(t, memberA, memberB)
 	show(memberB, memberA)
-	w.tells(t, memberA, memberB)
+	w.saveAndPublish(t, memberA, memberB)
 	show(memberB, memberA)
 	if v, _ := w.nodes[memberA].core.View(); v.Number != 2 {
 		t.Fatalf("A is in view %d", v.Number)
 	}
 	w.crash(memberB, true)
-	w.tells(t, memberB, memberC)
-	w.tells(t, memberC, memberB)
+	w.saveAndPublish(t, memberB, memberC)
+	w.saveAndPublish(t, memberC, memberB)
 	w.propose(memberC, 1<<memberA|1<<memberB)
 	for range 4 {
 		show(memberC, memberB)
@@ -173,30 +173,30 @@ func lostVote(t *testing.T, w *world, save func(int) bool) {
 	}
 }
 
-// TestLostVote: a vote is shown only when it is saved (V1).
-func TestLostVote(t *testing.T) {
-	w := begin(t, 3)
+// TestVoteIsPublishedOnlyAfterItIsSaved: a vote is shown only when it is saved (V1).
+func TestVoteIsPublishedOnlyAfterItIsSaved(t *testing.T) {
+	w := settledWorld(t, 3)
 	lostVote(t, w, w.saved)
 	if w.err != nil || w.nodes[memberA].core.viewID != w.nodes[memberC].core.viewID {
 		t.Errorf("%v; A is in %v, C in %v", w.err, w.nodes[memberA].core.viewID, w.nodes[memberC].core.viewID)
 	}
-	w = begin(t, 3)
+	w = settledWorld(t, 3)
 	w.tamper = func(_ *world, n *node) { n.core.savedVotes = n.core.votes }
 	if lostVote(t, w, func(int) bool { return false }); !errors.Is(w.err, errV1) {
 		t.Errorf("it is shown before: %v, want a breach of V1", w.err)
 	}
 }
 
-// forgotten is a schedule in which A, cut off, has passed what B and C promised. They restart, and
+// restartWithoutA is a schedule in which A, cut off, has passed what B and C promised. They restart, and
 // make a view without it. saves: leases are on disk in time.
-func forgotten(t *testing.T, w *world, saves bool) {
+func restartWithoutA(t *testing.T, w *world, saves bool) {
 	both := func(a, b int) {
 		_ = w.publish(a, b) && w.read(a, b)
 		_ = w.publish(b, a) && w.read(b, a)
 	}
 	for range 6 {
 		for i := range w.nodes {
-			w.wait(i, time.Duration(leaseNanos)/3)
+			w.wait(i, time.Duration(reservationNanos)/3)
 			for saves && w.saved(i) {
 			}
 		}
@@ -221,43 +221,43 @@ func forgotten(t *testing.T, w *world, saves bool) {
 	}
 }
 
-// TestForgotten: a view's floor is above every barrier that was passed, although nobody who makes
+// TestFloorCoversPromisesMadeBeforeRestart: a view's floor is above every barrier that was passed, although nobody who makes
 // the view knows of it (B1).
-func TestForgotten(t *testing.T) {
+func TestFloorCoversPromisesMadeBeforeRestart(t *testing.T) {
 	bugs := map[bool]func(*world, *node){
-		true: func(_ *world, n *node) { n.core.priorLease = 0 },
+		true: func(_ *world, n *node) { n.core.priorReservation = 0 },
 		false: func(_ *world, n *node) { // it promises what is not saved yet
 			if c := n.core; c.saving != nil && c.rank >= 0 {
-				c.lease = max(c.lease, c.now+1)
+				c.reservedUntil = max(c.reservedUntil, c.now+1)
 				c.raisePromise()
 			}
 		},
 	}
 	for saves, bug := range bugs {
-		w := begin(t, 3)
-		forgotten(t, w, saves)
+		w := settledWorld(t, 3)
+		restartWithoutA(t, w, saves)
 		if w.settle(); w.err != nil {
 			t.Errorf("disks in time: %v: %v", saves, w.err)
 		}
-		w = begin(t, 3)
+		w = settledWorld(t, 3)
 		w.tamper = bug
-		if forgotten(t, w, saves); !errors.Is(w.err, errB1) {
+		if restartWithoutA(t, w, saves); !errors.Is(w.err, errB1) {
 			t.Errorf("disks in time: %v: with the bug: %v, want a breach of B1", saves, w.err)
 		}
 	}
 }
 
-// TestStampsDoNotRunAway: however often all but one restart, stamps are at most one lease ahead of
+// TestRestartsDoNotAccumulateTimestampDrift: however often all but one restart, stamps are at most one lease ahead of
 // all clocks.
-func TestStampsDoNotRunAway(t *testing.T) {
-	w := begin(t, 3)
+func TestRestartsDoNotAccumulateTimestampDrift(t *testing.T) {
+	w := settledWorld(t, 3)
 	for i := range w.nodes {
 		w.wait(i, time.Hour)
 		w.saved(i)
 	}
 	w.settle()
 	for round := range 12 {
-		w.budget = budget{letters: 100, ballots: 100, crashes: 100}
+		w.budget = budget{frames: 100, ballots: 100, crashes: 100}
 		off := round % 3 // is cut off meanwhile
 		a, b := (off+1)%3, (off+2)%3
 		w.crash(a, true)
@@ -275,9 +275,9 @@ func TestStampsDoNotRunAway(t *testing.T) {
 		for range 8 {
 			both()
 		}
-		w.own(off).core.ObserveTimestamp(w.own(a).core.UnorderedTimestamps(w.nodes[a].time, 1)) // a frame without order comes before the view
-		w.after(off)
-		w.after(a)
+		w.mutable(off).core.ObserveTimestamp(w.mutable(a).core.UnorderedTimestamps(w.nodes[a].time, 1)) // a frame without order comes before the view
+		w.drive(off)
+		w.drive(a)
 		w.wait(off, 0)
 		w.saved(off)
 		if w.settle(); w.err != nil {
@@ -289,11 +289,11 @@ func TestStampsDoNotRunAway(t *testing.T) {
 	}
 }
 
-// TestNewMajority: a value with another configuration is decided by a majority of both.
-func TestNewMajority(t *testing.T) {
-	w := begin(t, 3)
+// TestConfigChangeNeedsOldAndNewMajority: a value with another configuration is decided by a majority of both.
+func TestConfigChangeNeedsOldAndNewMajority(t *testing.T) {
+	w := settledWorld(t, 3)
 	c := w.nodes[memberA].core
-	v := &View{Origin: 1, Number: 2, PreviousHash: c.viewID.Hash, Config: Config{Epoch: 2, Voters: []fabric.MemberID{1, 4, 5}}, Members: lives(c.self, Instance{4, 9, 1}), Since: []uint64{1, 2}}
+	v := &View{Origin: 1, Number: 2, PreviousHash: c.viewID.Hash, Config: Config{Epoch: 2, Voters: []fabric.MemberID{1, 4, 5}}, Members: instances(c.self, Instance{4, 9, 1}), Since: []uint64{1, 2}}
 	c.config = v.Config
 	c.updatePeers()
 	b := ballot{1, 1}
@@ -320,9 +320,9 @@ func TestNewMajority(t *testing.T) {
 	}
 }
 
-// TestTakenBack: a configuration whose new voter does not vote does not stop the group for good.
+// TestNonVotingNewMemberDoesNotBlockViewsForever: a configuration whose new voter does not vote does not stop the group for good.
 // The group grows when that voter has saved something, or goes on when the change is taken back.
-func TestTakenBack(t *testing.T) {
+func TestNonVotingNewMemberDoesNotBlockViewsForever(t *testing.T) {
 	decide := func(w *world, voters ...fabric.MemberID) {
 		w.configs = grow(w.configs, Config{Epoch: uint64(len(w.configs) + 1), Voters: voters})
 		clear(w.seen)
@@ -332,10 +332,10 @@ func TestTakenBack(t *testing.T) {
 	for _, lost := range []bool{false, true} { // whether the new voter has lost its disk
 		w := newWorld(2, budget{})
 		w.configs[0].Voters = []fabric.MemberID{1}
-		w.nodes, w.births = []*node{{}, {}}, 0
+		w.nodes, w.incarnations = []*node{{}, {}}, 0
 		w.start(memberA)
 		if lost {
-			w.births = 10
+			w.incarnations = 10
 		}
 		w.start(memberB)
 		if w.settle(); w.err != nil {
@@ -345,7 +345,7 @@ func TestTakenBack(t *testing.T) {
 			t.Errorf("lost disk %v: %v", lost, w.err)
 		}
 	}
-	w := begin(t, 3)
+	w := settledWorld(t, 3)
 	w.nodes[memberA].disk = nil
 	w.crash(memberA, true)
 	decide(w, 1, 2)
@@ -354,18 +354,18 @@ func TestTakenBack(t *testing.T) {
 	}
 }
 
-// TestLearnsWhatItLacks: a member that hears of a view whose frames it lacks goes on as another
+// TestMemberThatMissedFramesRejoinsAsNewInstance: a member that hears of a view whose frames it lacks goes on as another
 // instance.
-func TestLearnsWhatItLacks(t *testing.T) {
+func TestMemberThatMissedFramesRejoinsAsNewInstance(t *testing.T) {
 	for what, cuts := range map[string][]uint64{"lacks a frame": {0, 1, 0}, "has all": {0, 0, 0}} {
-		w := begin(t, 3)
+		w := settledWorld(t, 3)
 		c := w.nodes[memberA].core
 		was := c.self
 		v := &View{Origin: 1, Number: 2, PreviousHash: c.viewID.Hash, Config: c.view.Config, Members: slices.Clone(c.view.Members), Since: c.view.Since, Cuts: cuts, Floor: fabric.Timestamp{Time: 1}}
 		for name, change := range map[string]func(*View){
 			"cuts of another view": func(v *View) { v.Cuts = []uint64{0} },
 			"another former view":  func(v *View) { v.PreviousHash++ },
-			"no majority":          func(v *View) { of(v) },
+			"no majority":          func(v *View) { setMembers(v) },
 			"older than itself":    func(v *View) { v.Since = []uint64{1, 3, 1} },
 			"since when is it":     func(v *View) { v.Since = []uint64{1, 1} },
 			"another view 1":       func(v *View) { v.Number = 1 },

@@ -58,7 +58,7 @@ const (
 	flagCut
 	flagValue
 	flagLeads
-	flagLeft
+	flagAbandoned
 	knownFlags = 1<<iota - 1
 )
 
@@ -88,7 +88,7 @@ type section struct {
 	accepted   ballot
 	barrier    fabric.Timestamp
 	highest    fabric.Timestamp
-	beat       uint32
+	heartbeat  uint32
 	hears      set
 	suspects   set
 	excluded   set
@@ -118,7 +118,7 @@ func (s *section) append(dst []byte) []byte {
 	v = le.AppendUint64(v, uint64(s.barrier.Time))
 	v = le.AppendUint64(v, uint64(s.highest.Time))
 	v = le.AppendUint32(v, s.highest.Logical)
-	v = le.AppendUint32(v, s.beat)
+	v = le.AppendUint32(v, s.heartbeat)
 	for _, m := range [...]set{s.hears, s.suspects, s.excluded} {
 		v = le.AppendUint64(v, uint64(m))
 	}
@@ -147,9 +147,9 @@ func (s *section) parse(raw *fabric.Section) error {
 		view:       viewOf(b),
 		generation: le.Uint32(b[16:]), flags: le.Uint32(b[20:]), sent: le.Uint64(b[24:]),
 		promise: stamp(32, 40), barrier: stamp(72, 60), highest: stamp(80, 88),
-		promised: ballot{le.Uint32(b[44:]), fabric.MemberID(le.Uint64(b[48:]))},
-		accepted: ballot{le.Uint32(b[56:]), fabric.MemberID(le.Uint64(b[64:]))},
-		beat:     le.Uint32(b[92:]), hears: set(le.Uint64(b[96:])), suspects: set(le.Uint64(b[104:])), excluded: set(le.Uint64(b[112:])),
+		promised:  ballot{le.Uint32(b[44:]), fabric.MemberID(le.Uint64(b[48:]))},
+		accepted:  ballot{le.Uint32(b[56:]), fabric.MemberID(le.Uint64(b[64:]))},
+		heartbeat: le.Uint32(b[92:]), hears: set(le.Uint64(b[96:])), suspects: set(le.Uint64(b[104:])), excluded: set(le.Uint64(b[112:])),
 	}
 	r := reader{b: b[sectionFixedLen:]}
 	s.received = r.counts(s.received[:0])
@@ -185,7 +185,7 @@ func LatestTimestamp(raw *fabric.Section) (fabric.Timestamp, error) {
 			r.counts(nil)
 		}
 		r.uvarint()
-		high = max(high, r.stamp().Time)
+		high = max(high, r.timestamp().Time)
 	}
 	return fabric.Timestamp{Time: high}, nil
 }
@@ -223,7 +223,7 @@ func (s *section) validate() error {
 func (s *section) hasNews(old *section) bool {
 	return s.view != old.view || s.generation != old.generation || s.flags != old.flags ||
 		s.promised != old.promised || s.accepted != old.accepted || s.hears != old.hears || s.suspects != old.suspects ||
-		s.is(flagWedged) && !slices.Equal(s.received, old.received) || !slices.Equal(s.cut, old.cut) || s.beat != old.beat
+		s.is(flagWedged) && !slices.Equal(s.received, old.received) || !slices.Equal(s.cut, old.cut) || s.heartbeat != old.heartbeat
 }
 
 // EqualExceptClock reports whether two sections, headers included, are equal but for the field
@@ -289,7 +289,7 @@ func appendValue(dst []byte, v, previous *View) []byte {
 	if sameConfig(&v.Config, &previous.Config) {
 		flags = valueSameConfig
 	}
-	dst = appendStamp(append(dst, flags), v.Floor)
+	dst = appendTimestamp(append(dst, flags), v.Floor)
 	if flags == 0 {
 		oldIDs := previous.Config.ids()
 		added := slices.DeleteFunc(v.Config.ids(), func(id fabric.MemberID) bool { return slices.Contains(oldIDs, id) })
@@ -336,7 +336,7 @@ func parseValue(b []byte, previous *View) (*View, error) {
 	r := reader{b: b}
 	v := &View{Origin: previous.Origin, Number: previous.Number + 1, PreviousHash: previous.hash(), Config: previous.Config}
 	flags := r.uvarint()
-	v.Floor = r.stamp()
+	v.Floor = r.timestamp()
 	if flags&valueSameConfig == 0 {
 		v.Config = Config{Epoch: r.uvarint()}
 		all := slices.Concat(previous.Config.ids(), r.ids())

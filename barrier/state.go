@@ -26,13 +26,13 @@ const stateMagic = "dVb\x02"
 
 // state is what is saved; see the fields of Core.
 type state struct {
-	view         *View
-	votes        votes
-	initialVotes votes
-	abandoned    ViewID
-	lease        int64
-	votesLost    bool
-	returned     bool
+	view          *View
+	votes         votes
+	initialVotes  votes
+	abandoned     ViewID
+	reservedUntil int64
+	votesLost     bool
+	returned      bool
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -48,21 +48,21 @@ func InitialState(s Settings) ([]byte, error) {
 
 // saving is the state that is being written.
 type saving struct {
-	votes votes
-	lease int64
-	since int64 // when the write began, by the fabric's clock
+	votes         votes
+	reservedUntil int64
+	since         int64 // when the write began, by the fabric's clock
 }
 
 // save asks the caller to write the state, one write at a time.
 func (c *Core) save() {
-	if !c.unsaved && !c.leaseDue() || c.saving != nil {
+	if !c.unsaved && !c.reservationDue() || c.saving != nil {
 		return
 	}
-	c.saving, c.unsaved = &saving{c.votes, c.nextLease(), c.now}, false
-	if c.rank >= 0 && c.farAhead <= c.view.Floor.Time && c.clock.Time > c.now+leaseNanos/2 {
+	c.saving, c.unsaved = &saving{c.votes, c.nextReservation(), c.now}, false
+	if c.rank >= 0 && c.farAhead <= c.view.Floor.Time && c.clock.Time > c.now+reservationNanos/2 {
 		c.farAhead = c.clock.Time
 	}
-	c.output.Save = appendState(&state{view: c.view, votes: c.saving.votes, initialVotes: c.initialVotes, abandoned: c.abandoned, lease: c.saving.lease, votesLost: c.votesLost, returned: c.returned})
+	c.output.Save = appendState(&state{view: c.view, votes: c.saving.votes, initialVotes: c.initialVotes, abandoned: c.abandoned, reservedUntil: c.saving.reservedUntil, votesLost: c.votesLost, returned: c.returned})
 }
 
 func appendState(s *state) []byte {
@@ -75,7 +75,7 @@ func appendState(s *state) []byte {
 	}
 	b = appendVotes(appendView(b, s.view), &s.votes)
 	b = appendVotes(appendID(b, s.initialVotes.view), &s.initialVotes)
-	b = binary.LittleEndian.AppendUint64(appendID(b, s.abandoned), uint64(s.lease))
+	b = binary.LittleEndian.AppendUint64(appendID(b, s.abandoned), uint64(s.reservedUntil))
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
@@ -100,7 +100,7 @@ func (c *Core) Saved() {
 	if c.saving == nil {
 		return
 	}
-	c.savedVotes, c.lease, c.saving = c.saving.votes, c.saving.lease, nil
+	c.savedVotes, c.reservedUntil, c.saving = c.saving.votes, c.saving.reservedUntil, nil
 	c.raisePromise()
 	c.progress++
 	c.revision++
@@ -120,7 +120,7 @@ func parseState(b []byte) (*state, error) {
 	of := r.id()
 	s.initialVotes = r.votes()
 	s.initialVotes.view = of
-	s.abandoned, s.lease = r.id(), int64(r.u64())
+	s.abandoned, s.reservedUntil = r.id(), int64(r.u64())
 	if r.bad || len(r.b) > 0 {
 		return nil, bad
 	}

@@ -35,7 +35,7 @@ func (c *Core) AssignTimestamp(now int64) (seq uint64, s fabric.Timestamp, err e
 	c.clock = tick(c.clock, now)
 	c.sent++
 	own := &c.streams[c.rank]
-	own.received, own.lastStamp = c.sent, c.clock
+	own.received, own.lastTimestamp = c.sent, c.clock
 	c.raisePromise()
 	c.step()
 	return c.sent, c.clock, nil
@@ -66,16 +66,16 @@ func (c *Core) Frame(from Instance, view ViewID, seq uint64, s fabric.Timestamp)
 	switch {
 	case seq <= sender.received:
 		return Dropped, nil
-	case seq != sender.received+1 || !c.mayTake(i, seq):
+	case seq != sender.received+1 || !c.mayAdmit(i, seq):
 		return Parked, nil
-	case !sender.barrier.Before(s) || !sender.lastStamp.Before(s):
-		return Dropped, fmt.Errorf("%w: frame %d of %v is stamped %v, but later than %v was promised", ErrTimestamp, seq, from, s, maxStamp(sender.barrier, sender.lastStamp))
+	case !sender.barrier.Before(s) || !sender.lastTimestamp.Before(s):
+		return Dropped, fmt.Errorf("%w: frame %d of %v is stamped %v, but later than %v was promised", ErrTimestamp, seq, from, s, maxTimestamp(sender.barrier, sender.lastTimestamp))
 	}
-	sender.received, sender.lastStamp = seq, s
+	sender.received, sender.lastTimestamp = seq, s
 	if !c.isFrozen(i) {
 		sender.barrier = s
 	}
-	c.clock = maxStamp(c.clock, s)
+	c.clock = maxTimestamp(c.clock, s)
 	c.raisePromise()
 	c.step()
 	return Admitted, nil
@@ -88,9 +88,9 @@ func (c *Core) isFrozen(i int) bool {
 	return c.everExcluded != 0 && c.everExcluded.has(c.configIndex(c.view.Members[i].Member))
 }
 
-// mayTake reports whether a frame of the i-th member may still be taken in this view. Of a member
+// mayAdmit reports whether a frame of the i-th member may still be taken in this view. Of a member
 // that a ballot left out only frames up to the cut are taken.
-func (c *Core) mayTake(i int, seq uint64) bool {
+func (c *Core) mayAdmit(i int, seq uint64) bool {
 	return !c.isFrozen(i) || c.cut != nil && seq <= c.cut[i]
 }
 
@@ -112,7 +112,7 @@ func NextTimestamp(s fabric.Timestamp) fabric.Timestamp { return tick(s, s.Time)
 // ObserveTimestamp takes the stamp of a received frame outside of the agreed order. Everything stamped
 // from now on is later.
 func (c *Core) ObserveTimestamp(s fabric.Timestamp) {
-	if c.clock = maxStamp(c.clock, s); c.rank >= 0 && c.clock.Time > c.lease {
+	if c.clock = maxTimestamp(c.clock, s); c.rank >= 0 && c.clock.Time > c.reservedUntil {
 		c.save()
 	}
 }
@@ -122,10 +122,10 @@ func (c *Core) ObserveTimestamp(s fabric.Timestamp) {
 func (c *Core) raisePromise() {
 	if c.rank >= 0 && !c.wedged {
 		p := c.clock
-		if p.Time > c.lease {
-			p = fabric.Timestamp{Time: c.lease, Logical: math.MaxUint32}
+		if p.Time > c.reservedUntil {
+			p = fabric.Timestamp{Time: c.reservedUntil, Logical: math.MaxUint32}
 		}
-		c.promise = maxStamp(c.promise, p)
+		c.promise = maxTimestamp(c.promise, p)
 		c.streams[c.rank].barrier = c.promise
 	}
 }
@@ -138,7 +138,7 @@ const MaxLookahead = ReservationLength / 4
 //
 // The logical clock moves there. So whatever covers stamps, as floors and leases do, covers this promise too.
 func (c *Core) Promise(now int64, ahead time.Duration) {
-	until := min(c.readClock(now)+int64(min(ahead, MaxLookahead)), c.lease)
+	until := min(c.readClock(now)+int64(min(ahead, MaxLookahead)), c.reservedUntil)
 	if c.rank >= 0 && !c.wedged && until > c.clock.Time {
 		c.clock = fabric.Timestamp{Time: until}
 		c.raisePromise()
@@ -152,8 +152,8 @@ func (c *Core) SentLast() bool {
 	if c.rank < 0 {
 		return false
 	}
-	own := c.streams[c.rank].lastStamp
-	return own != c.view.Floor && !slices.ContainsFunc(c.streams, func(s stream) bool { return own.Before(s.lastStamp) })
+	own := c.streams[c.rank].lastTimestamp
+	return own != c.view.Floor && !slices.ContainsFunc(c.streams, func(s stream) bool { return own.Before(s.lastTimestamp) })
 }
 
 // SlowestMember is the member whose promise is furthest from a stamp, 0 if the barrier has passed that.
@@ -245,13 +245,13 @@ func (c *Core) raiseBarrier() {
 	for i := range c.view.Members {
 		m := &c.streams[i]
 		if r := c.memberRow(i); r != nil && !c.isFrozen(i) && m.received >= r.sent {
-			m.barrier = maxStamp(m.barrier, r.promise)
+			m.barrier = maxTimestamp(m.barrier, r.promise)
 		}
 		if m.barrier.Before(least) {
 			least = m.barrier
 		}
 	}
-	c.barrier = maxStamp(c.barrier, least)
+	c.barrier = maxTimestamp(c.barrier, least)
 }
 
 // Repair says that member To lacks frames that this one has to send: numbers First to Last of the

@@ -50,7 +50,7 @@ func (c *Config) ids() []fabric.MemberID {
 	return slices.Compact(ids)
 }
 
-func (c *Config) votes(id fabric.MemberID) bool {
+func (c *Config) isVoter(id fabric.MemberID) bool {
 	return slices.Contains(c.Voters, id) || slices.Contains(c.Outgoing, id)
 }
 
@@ -158,7 +158,7 @@ func (v *View) contains(m Instance) bool {
 	return ok && v.Members[k] == m
 }
 
-func maxStamp(a, b fabric.Timestamp) fabric.Timestamp {
+func maxTimestamp(a, b fabric.Timestamp) fabric.Timestamp {
 	if a.Before(b) {
 		return b
 	}

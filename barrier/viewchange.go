@@ -19,14 +19,14 @@ func (c *Core) step() {
 // may not while its earlier votes could be lost (V1). For a voter of only the next configuration
 // lost votes do not matter, as V1 rests on the voters of the view's.
 func (c *Core) mayVote() bool {
-	votesHere := c.view.Config.votes(c.self.Member)
-	return !((c.votesLost || c.returned) && votesHere) && (votesHere || c.config.votes(c.self.Member) || c.votesOnProposal())
+	votesHere := c.view.Config.isVoter(c.self.Member)
+	return !((c.votesLost || c.returned) && votesHere) && (votesHere || c.config.isVoter(c.self.Member) || c.votesOnProposal())
 }
 
 // votesOnProposal reports whether somebody has accepted a view in whose configuration this member
 // votes, although it is no longer a voter of its own configuration.
 func (c *Core) votesOnProposal() bool {
-	return slices.ContainsFunc(c.peers, func(p *peer) bool { return p.value != nil && p.value.Config.votes(c.self.Member) })
+	return slices.ContainsFunc(c.peers, func(p *peer) bool { return p.value != nil && p.value.Config.isVoter(c.self.Member) })
 }
 
 // learnFromRows adopts the next view if a row shows it to be decided and its value is known.
@@ -101,12 +101,12 @@ func (c *Core) WantsChange() (exclude []fabric.MemberID, change bool) {
 	for _, m := range c.view.Members {
 		p := c.peer(m.Member)
 		ended := m.Member == c.self.Member && m != c.self || p != nil && p.row != nil && (p.instance.newer(m) || p.instance != m && p.row.view == c.viewID)
-		if ended || !cfg.votes(m.Member) || c.suspected(m.Member) {
+		if ended || !cfg.isVoter(m.Member) || c.suspected(m.Member) {
 			exclude, change = append(exclude, m.Member), true
 		}
 	}
 	for _, id := range cfg.ids() {
-		if _, joins := c.joiner(id); joins && cfg.votes(id) {
+		if _, joins := c.joiner(id); joins && cfg.isVoter(id) {
 			change = true
 		}
 	}
@@ -167,7 +167,7 @@ func (c *Core) Propose() bool {
 }
 
 func (c *Core) propose(exclude set) bool {
-	if !c.mayVote() || !c.view.Config.votes(c.self.Member) {
+	if !c.mayVote() || !c.view.Config.isVoter(c.self.Member) {
 		return false
 	}
 	round := c.highestRound(nil)
@@ -249,7 +249,7 @@ func (c *Core) lead() bool {
 func (c *Core) highestAccepted() *View {
 	best, v := c.votes.accepted, c.votes.value
 	for _, p := range c.peers {
-		if !c.view.Config.votes(p.id) || !c.promisedBy(p.id) {
+		if !c.view.Config.isVoter(p.id) || !c.promisedBy(p.id) {
 			continue
 		}
 		if r := c.currentRow(p); r.accepted.above(best) {
@@ -298,14 +298,14 @@ func (c *Core) computeCut() (cut []uint64, complete bool) {
 func (c *Core) nextView(cut []uint64) *View {
 	v := &View{Origin: c.viewID.Origin, Number: c.viewID.Number + 1, PreviousHash: c.viewID.Hash, Config: c.nextConfig, Cuts: cut, Floor: c.nextFloor()}
 	for _, id := range c.nextConfig.ids() {
-		if !c.nextConfig.votes(id) {
+		if !c.nextConfig.isVoter(id) {
 			continue
 		}
 		if k, ok := c.view.rankOf(id); ok && !c.excluded.has(c.configIndex(id)) {
 			v.Members, v.Since = append(v.Members, c.view.Members[k]), append(v.Since, c.view.Since[k])
 		} else if m, ok := c.joiner(id); ok {
 			v.Members, v.Since = append(v.Members, m), append(v.Since, v.Number)
-			v.Floor = maxStamp(v.Floor, c.barrierOf(id))
+			v.Floor = maxTimestamp(v.Floor, c.barrierOf(id))
 		}
 	}
 	if v.validate() != nil {

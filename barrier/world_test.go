@@ -45,75 +45,75 @@ type wireRow struct {
 
 // node is a member with its driver: the frames that it keeps, and its disk.
 type node struct {
-	core    *Core
-	disk    []byte
-	applied int    // of world.configs
-	view    *View  // that it has installed
-	pending []byte // is being written
-	held    []testFrame
-	late    []testFrame // of a view that is not known yet, or not to be taken now
-	since   fabric.Timestamp
-	time    int64       // of the fabric, as this member's clock has it
-	told    []testFrame // delivered since it installed its view
-	kept    []testFrame // all frames of the view that it took or sent
-	row     string      // as it would be published
-	key     key         // stands for all of it; made when it is asked for
+	core      *Core
+	disk      []byte
+	applied   int    // of world.configs
+	view      *View  // that it has installed
+	pending   []byte // is being written
+	held      []testFrame
+	parked    []testFrame // of a view that is not known yet, or not to be taken now
+	since     fabric.Timestamp
+	time      int64       // of the fabric, as this member's clock has it
+	delivered []testFrame // delivered since it installed its view
+	kept      []testFrame // all frames of the view that it took or sent
+	row       string      // as it would be published
+	key       key         // stands for all of it; made when it is asked for
 }
 
 // world is a set of members and everything between them: rows, of which the newest counts, and
 // frames in order. Everything that happens is an action.
 type world struct {
-	nodes  []*node
-	rows   []*wireRow // of each pair, see pair; nil: none on its way
-	seen   []string   // what was sent last
-	frames [][]testFrame
-	shared bool // nodes are another world's too
-	births uint64
+	nodes        []*node
+	rows         []*wireRow // of each pair, see pair; nil: none on its way
+	seen         []string   // what was sent last
+	frames       [][]testFrame
+	shared       bool // nodes are another world's too
+	incarnations uint64
 	// configs are the group's configurations, one after the other. Members apply them at their own
 	// pace.
 	configs []Config
 	// What is left of each.
-	budget     budget
-	check      checker
-	tamper     func(*world, *node)
-	losesDisks bool
-	flushes    bool // what is behind the cut, too
-	follows    bool // Settings.ExternalConfig
-	gone       set  // nodes that were removed and have ended; the others learn it by their silence
-	err        error
+	budget            budget
+	check             checker
+	tamper            func(*world, *node)
+	losesDisks        bool
+	deliversBeyondCut bool // what is behind the cut, too
+	externalConfig    bool // Settings.ExternalConfig
+	gone              set  // nodes that were removed and have ended; the others learn it by their silence
+	err               error
 }
 
-type budget struct{ letters, ballots, crashes, configs int }
+type budget struct{ frames, ballots, crashes, configs int }
 
 // checker is what the whole world has seen so far. It only grows. Its slices are copied when they
 // change, as worlds share them.
 type checker struct {
 	views []ViewID // that were installed
-	ends  []end
+	ends  []viewEnd
 	sent  []testFrame
 	taken []holding
 	own   []testFrame // that their senders have delivered
 	// floors has all views that were installed, by number.
-	floors []floored
+	floors []viewFloor
 }
 
-// floored is a view's floor, and the greatest barrier that any member has passed in it.
-type floored struct {
+// viewFloor is a view's floor, and the greatest barrier that any member has passed in it.
+type viewFloor struct {
 	view          ViewID
 	floor, passed fabric.Timestamp
 }
 
-// end is everything that a view delivered, at members that went on to the next.
-type end struct {
+// viewEnd is everything that a view delivered, at members that went on to the next.
+type viewEnd struct {
 	view, next ViewID
-	told       []testFrame
+	delivered  []testFrame
 	majority   bool // of the voters stayed
 }
 
 // holding is what an instance has of what was sent: bit i is the i-th frame.
 type holding struct {
-	life Instance
-	has  uint64
+	instance Instance
+	has      uint64
 }
 
 // without is s without its k-th element.
@@ -123,7 +123,7 @@ func grow[T any](s []T, v T) []T { return append(s[:len(s):len(s)], v) }
 
 func (c *checker) holds(l Instance, i int) bool {
 	for _, h := range c.taken {
-		if h.life == l {
+		if h.instance == l {
 			return h.has>>i&1 != 0
 		}
 	}
@@ -133,7 +133,7 @@ func (c *checker) holds(l Instance, i int) bool {
 func (c *checker) take(l Instance, what testFrame) {
 	bit := uint64(1) << slices.Index(c.sent, what)
 	for k, h := range c.taken {
-		if h.life == l {
+		if h.instance == l {
 			c.taken = slices.Clone(c.taken)
 			c.taken[k].has |= bit
 			return
@@ -160,18 +160,18 @@ func newWorld(n int, b budget) *world {
 func (w *world) pair(from, to int) int { return from*len(w.nodes) + to }
 
 func (w *world) start(i int) {
-	w.births++
+	w.incarnations++
 	n := w.nodes[i] // the process that was there is not changed
-	core, err := New(Settings{Self: fabric.MemberID(i + 1), Incarnation: w.births, Config: w.configs[n.applied], ExternalConfig: w.follows, NewMember: n.disk == nil && (w.losesDisks || w.births <= uint64(len(w.nodes)))}, n.disk)
+	core, err := New(Settings{Self: fabric.MemberID(i + 1), Incarnation: w.incarnations, Config: w.configs[n.applied], ExternalConfig: w.externalConfig, NewMember: n.disk == nil && (w.losesDisks || w.incarnations <= uint64(len(w.nodes)))}, n.disk)
 	if err != nil {
 		panic(err)
 	}
 	w.nodes[i] = &node{core: core, disk: n.disk, applied: n.applied, time: n.time}
-	w.after(i)
+	w.drive(i)
 }
 
-// after does what a driver has to do after each input to a member.
-func (w *world) after(i int) {
+// drive does what a driver has to do after each input to a member.
+func (w *world) drive(i int) {
 	n := w.nodes[i]
 	if w.tamper != nil {
 		w.tamper(w, n)
@@ -192,8 +192,8 @@ func (w *world) after(i int) {
 	n.row, n.key = string(n.core.AppendSection(nil)), key{}
 }
 
-// own returns a copy of a node that may be modified.
-func (w *world) own(i int) *node {
+// mutable returns a copy of a node that may be modified.
+func (w *world) mutable(i int) *node {
 	if w.shared {
 		n := *w.nodes[i]
 		n.core = n.core.clone()
@@ -224,39 +224,39 @@ func (w *world) installed(n *node, in Installed) {
 			return 1
 		})
 		for _, l := range n.held {
-			if k, _ := n.view.rankOf(l.from.Member); w.flushes || l.seq <= in.View.Cuts[k] {
-				w.tell(n, l)
+			if k, _ := n.view.rankOf(l.from.Member); w.deliversBeyondCut || l.seq <= in.View.Cuts[k] {
+				w.recordDelivery(n, l)
 			}
 		}
 		former := ViewID{id.Origin, id.Number - 1, in.View.PreviousHash}
-		k := slices.IndexFunc(w.check.ends, func(e end) bool { return e.view == former && e.next == id })
+		k := slices.IndexFunc(w.check.ends, func(e viewEnd) bool { return e.view == former && e.next == id })
 		if k < 0 {
-			w.check.ends = grow(w.check.ends, end{former, id, n.told, n.view.Config.majority(func(m fabric.MemberID) bool {
+			w.check.ends = grow(w.check.ends, viewEnd{former, id, n.delivered, n.view.Config.majority(func(m fabric.MemberID) bool {
 				k, ok := in.View.rankOf(m)
 				return ok && in.View.Since[k] < id.Number
 			})})
 			w.checkOwn()
-		} else if was := w.check.ends[k].told; !slices.Equal(was, n.told) {
-			w.fail(errO1, "in %v: %v\nand %v", former, was, n.told)
+		} else if was := w.check.ends[k].delivered; !slices.Equal(was, n.delivered) {
+			w.fail(errO1, "in %v: %v\nand %v", former, was, n.delivered)
 		}
 	}
 	if in.Member && in.View.Floor.Before(n.since) {
 		w.fail(errB1, "%v: floor %v of %v is below %v", n.core.Self(), in.View.Floor, id, n.since)
 	}
-	w.passes(id, in.View.Floor, in.View.Floor)
-	n.since, n.view = maxStamp(n.since, in.View.Floor), in.View
-	n.held, n.told, n.kept = nil, nil, nil
+	w.checkFloors(id, in.View.Floor, in.View.Floor)
+	n.since, n.view = maxTimestamp(n.since, in.View.Floor), in.View
+	n.held, n.delivered, n.kept = nil, nil, nil
 }
 
-// passes checks B1 for all members at once: nobody passes a barrier in a view that is above the
+// checkFloors checks B1 for all members at once: nobody passes a barrier in a view that is above the
 // floor of a later one of the same origin. floor is zero if the view is installed already.
-func (w *world) passes(id ViewID, floor, barrier fabric.Timestamp) {
-	k := slices.IndexFunc(w.check.floors, func(f floored) bool { return !id.Replaces(f.view) })
+func (w *world) checkFloors(id ViewID, floor, barrier fabric.Timestamp) {
+	k := slices.IndexFunc(w.check.floors, func(f viewFloor) bool { return !id.Replaces(f.view) })
 	if k < 0 {
 		k = len(w.check.floors)
 	}
 	if k == len(w.check.floors) || w.check.floors[k].view != id {
-		w.check.floors = slices.Concat(w.check.floors[:k], []floored{{id, floor, barrier}}, w.check.floors[k:])
+		w.check.floors = slices.Concat(w.check.floors[:k], []viewFloor{{id, floor, barrier}}, w.check.floors[k:])
 	} else if w.check.floors[k].passed.Before(barrier) {
 		w.check.floors = slices.Clone(w.check.floors)
 		w.check.floors[k].passed = barrier
@@ -274,7 +274,7 @@ func (w *world) passes(id ViewID, floor, barrier fabric.Timestamp) {
 func (w *world) offer(n *node) {
 	for again := true; again; {
 		again = false
-		for k, l := range n.late {
+		for k, l := range n.parked {
 			v, err := n.core.Frame(l.from, l.view, l.seq, l.stamp)
 			if err != nil {
 				w.fail(errB2, "%v: %v", n.core.Self(), err)
@@ -282,7 +282,7 @@ func (w *world) offer(n *node) {
 			if v == Parked {
 				continue
 			}
-			n.late = without(n.late, k)
+			n.parked = without(n.parked, k)
 			if again = true; v == Admitted {
 				w.take(n, l)
 			}
@@ -308,9 +308,9 @@ func (w *world) deliver(n *node, upTo fabric.Timestamp) {
 	if upTo.Before(n.since) {
 		w.fail(errB1, "%v: from %v to %v", n.core.Self(), n.since, upTo)
 	}
-	n.since = maxStamp(n.since, upTo)
+	n.since = maxTimestamp(n.since, upTo)
 	if v, member := n.core.View(); member {
-		w.passes(n.core.ViewID(), v.Floor, upTo)
+		w.checkFloors(n.core.ViewID(), v.Floor, upTo)
 	}
 	for {
 		best := -1
@@ -328,7 +328,7 @@ func (w *world) deliver(n *node, upTo fabric.Timestamp) {
 			return
 		}
 		n.held = without(n.held, best)
-		if w.tell(n, l); own {
+		if w.recordDelivery(n, l); own {
 			w.check.own = grow(w.check.own, l)
 			w.checkOwn()
 		}
@@ -339,21 +339,21 @@ func (w *world) deliver(n *node, upTo fabric.Timestamp) {
 func (w *world) checkOwn() {
 	for _, e := range w.check.ends {
 		for _, l := range w.check.own {
-			if e.majority && l.view == e.view && !slices.Contains(e.told, l) {
+			if e.majority && l.view == e.view && !slices.Contains(e.delivered, l) {
 				w.fail(errO4, "%v, and %v follows", l, e.next)
 			}
 		}
 	}
 }
 
-func (w *world) tell(n *node, l testFrame) {
-	if !slices.Contains(w.check.sent, l) || slices.Contains(n.told, l) {
+func (w *world) recordDelivery(n *node, l testFrame) {
+	if !slices.Contains(w.check.sent, l) || slices.Contains(n.delivered, l) {
 		w.fail(errO2, "%v: %v", n.core.Self(), l)
 	}
-	if len(n.told) > 0 && l.less(n.told[len(n.told)-1]) {
-		w.fail(errB2, "%v: %v after %v", n.core.Self(), l, n.told[len(n.told)-1])
+	if len(n.delivered) > 0 && l.less(n.delivered[len(n.delivered)-1]) {
+		w.fail(errB2, "%v: %v after %v", n.core.Self(), l, n.delivered[len(n.delivered)-1])
 	}
-	n.told = grow(n.told, l)
+	n.delivered = grow(n.delivered, l)
 }
 
 func (w *world) checkSafe(n *node) {
@@ -394,24 +394,24 @@ func (w *world) read(from, to int) bool {
 	}
 	w.rows[w.pair(from, to)] = nil
 	s, _ := fabric.FindSection(r.section, fabric.SectionBarrier)
-	if err := w.own(to).core.Row(fabric.MemberID(from+1), r.incarnation, &s); err != nil && !errors.Is(err, ErrUnknownMember) && w.tamper == nil {
+	if err := w.mutable(to).core.Row(fabric.MemberID(from+1), r.incarnation, &s); err != nil && !errors.Is(err, ErrUnknownMember) && w.tamper == nil {
 		panic(err)
 	}
-	w.after(to)
+	w.drive(to)
 	return true
 }
 
-func (w *world) stamp(i int) bool {
-	if w.budget.letters == 0 {
+func (w *world) send(i int) bool {
+	if w.budget.frames == 0 {
 		return false
 	}
-	n := w.own(i)
+	n := w.mutable(i)
 	v, _ := n.core.View()
 	seq, s, err := n.core.AssignTimestamp(n.time)
 	if err != nil {
 		return false
 	}
-	w.budget.letters--
+	w.budget.frames--
 	l := testFrame{n.core.Self(), v.ID(), seq, s}
 	w.check.sent = grow(w.check.sent, l)
 	w.take(n, l)
@@ -420,7 +420,7 @@ func (w *world) stamp(i int) bool {
 			w.frames[w.pair(i, to)] = grow(w.frames[w.pair(i, to)], l)
 		}
 	}
-	w.after(i)
+	w.drive(i)
 	return true
 }
 
@@ -429,10 +429,10 @@ func (w *world) wait(i int, d time.Duration) bool { return w.promise(i, d, 0) }
 
 // promise is wait, with a promise that reaches ahead.
 func (w *world) promise(i int, d, ahead time.Duration) bool {
-	n := w.own(i)
+	n := w.mutable(i)
 	n.time = max(0, n.time+int64(d))
 	n.core.Promise(n.time, ahead)
-	w.after(i)
+	w.drive(i)
 	return true
 }
 
@@ -442,9 +442,9 @@ func (w *world) arrive(from, to int) bool {
 		return false
 	}
 	w.frames[w.pair(from, to)] = q[1:]
-	n := w.own(to)
-	n.late = grow(n.late, q[0])
-	w.after(to)
+	n := w.mutable(to)
+	n.parked = grow(n.parked, q[0])
+	w.drive(to)
 	return true
 }
 
@@ -454,9 +454,9 @@ func (w *world) forward(from, to int) bool {
 	if !ok {
 		return false
 	}
-	b := w.own(to)
-	b.late = grow(b.late, l)
-	w.after(to)
+	b := w.mutable(to)
+	b.parked = grow(b.parked, l)
+	w.drive(to)
 	return true
 }
 
@@ -468,7 +468,7 @@ func (w *world) lacks(from, to int) (l testFrame, ok bool) {
 	}
 	for _, l := range a.kept {
 		k, _ := b.core.view.rankOf(l.from.Member)
-		if !slices.Contains(b.late, l) && l.seq == b.core.streams[k].received+1 && b.core.mayTake(k, l.seq) {
+		if !slices.Contains(b.parked, l) && l.seq == b.core.streams[k].received+1 && b.core.mayAdmit(k, l.seq) {
 			return l, true
 		}
 	}
@@ -479,29 +479,29 @@ func (w *world) saved(i int) bool {
 	if w.nodes[i].pending == nil {
 		return false
 	}
-	n := w.own(i)
+	n := w.mutable(i)
 	n.disk, n.pending = n.pending, nil
 	n.core.Saved()
-	w.after(i)
+	w.drive(i)
 	return true
 }
 
 func (w *world) propose(i int, out set) bool {
-	if w.budget.ballots == 0 || !w.own(i).core.propose(out) {
+	if w.budget.ballots == 0 || !w.mutable(i).core.propose(out) {
 		return false
 	}
 	w.budget.ballots--
-	w.after(i)
+	w.drive(i)
 	return true
 }
 
-// want proposes as a driver would.
-func (w *world) want(i int) bool {
-	if w.budget.ballots == 0 || !w.own(i).core.Propose() {
+// proposeIfWanted proposes as a driver would.
+func (w *world) proposeIfWanted(i int) bool {
+	if w.budget.ballots == 0 || !w.mutable(i).core.Propose() {
 		return false
 	}
 	w.budget.ballots--
-	w.after(i)
+	w.drive(i)
 	return true
 }
 
@@ -510,10 +510,10 @@ func (w *world) learn(from, to int) bool {
 	if !w.nodes[from].core.viewID.Replaces(w.nodes[to].core.viewID) {
 		return false
 	}
-	if err := w.own(to).core.Learn(v); err != nil {
+	if err := w.mutable(to).core.Learn(v); err != nil {
 		w.fail(errV1, "%v", err)
 	}
-	w.after(to)
+	w.drive(to)
 	return true
 }
 
@@ -546,7 +546,7 @@ func (w *world) apply(i int) bool {
 	if w.nodes[i].applied == len(w.configs)-1 {
 		return false
 	}
-	n := w.own(i)
+	n := w.mutable(i)
 	n.applied++
 	if err := n.core.SetConfig(w.configs[n.applied]); err != nil {
 		panic(err)
@@ -554,12 +554,12 @@ func (w *world) apply(i int) bool {
 	for j := range w.nodes { // rows of who was unknown before come again with the next beat
 		w.seen[w.pair(j, i)] = ""
 	}
-	w.after(i)
+	w.drive(i)
 	return true
 }
 
-// notice has a member suspect those that are gone, or that never take part in views.
-func (w *world) notice(i int) bool {
+// suspectGone has a member suspect those that are gone, or that never take part in views.
+func (w *world) suspectGone(i int) bool {
 	var ids []fabric.MemberID
 	for j := range w.nodes {
 		if w.gone.has(j) {
@@ -574,8 +574,8 @@ func (w *world) notice(i int) bool {
 	if slices.Equal(w.nodes[i].core.suspects, ids) {
 		return false
 	}
-	w.own(i).core.SetSuspects(ids)
-	w.after(i)
+	w.mutable(i).core.SetSuspects(ids)
+	w.drive(i)
 	return true
 }
 
@@ -595,7 +595,7 @@ func (w *world) crash(i int, lose bool) bool {
 		}
 	}
 	if w.losesDisks {
-		w.own(i).disk = nil
+		w.mutable(i).disk = nil
 	}
 	w.start(i)
 	return true

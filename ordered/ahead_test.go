@@ -36,11 +36,11 @@ func newTimed(t *testing.T, n int, seed uint64, apart time.Duration, cfg Endpoin
 	for k, i := range c.r.Perm(n) {
 		c.net.SetClock(fabric.MemberID(i+1), startTime+apart*time.Duration(k)/time.Duration(n-1), 0)
 	}
-	if !c.until(2*time.Second, c.whole) {
+	if !c.until(2*time.Second, c.allInView) {
 		t.Fatalf("there is no view: %v", c.err)
 	}
 	c.begin()
-	c.at = func(m *member, e Event) {
+	c.onEvent = func(m *member, e Event) {
 		at, counts := c.sentAt[string(e.Body)]
 		switch took := c.net.Now() - at; {
 		case !counts:
@@ -75,10 +75,10 @@ func (c *timed) sendFor(length, pause time.Duration, senders int) {
 	c.net.Advance(10 * oneWay)
 }
 
-// TestOneDelay: after a second with one sender the others deliver after one network delay, however often it sends. With several
+// TestLookaheadDeliversAfterOneNetworkDelay: after a second with one sender the others deliver after one network delay, however often it sends. With several
 // senders, or without promises ahead, it takes two at most. So it does at the sender. Who sends while a message is on its way may have to
 // deliver its own one first, and waits for a majority to take that: less than one delay more.
-func TestOneDelay(t *testing.T) {
+func TestLookaheadDeliversAfterOneNetworkDelay(t *testing.T) {
 	for _, n := range []int{3, 5, 9} {
 		for _, v := range []struct {
 			name    string
@@ -116,8 +116,8 @@ func TestOneDelay(t *testing.T) {
 	}
 }
 
-// TestClockIsBehind: a clock that is further behind than promises reach costs a round trip, and its member is named.
-func TestClockIsBehind(t *testing.T) {
+// TestSlowClockCostsRoundTripAndIsReported: a clock that is further behind than promises reach costs a round trip, and its member is named.
+func TestSlowClockCostsRoundTripAndIsReported(t *testing.T) {
 	c := newTimed(t, 3, 1, 0, EndpointConfig{})
 	c.net.SetClock(3, startTime-time.Minute, 0)
 	c.sendFor(time.Second, 20*time.Millisecond, 1)
@@ -128,24 +128,24 @@ func TestClockIsBehind(t *testing.T) {
 	}
 }
 
-// TestTimeDoesNotRunAway: promises reach beyond clocks, and not beyond each other, whoever sends and however often views change.
-func TestTimeDoesNotRunAway(t *testing.T) {
+// TestLookaheadDoesNotAccumulate: promises reach beyond clocks, and not beyond each other, whoever sends and however often views change.
+func TestLookaheadDoesNotAccumulate(t *testing.T) {
 	c := newTimed(t, 3, 1, 0, EndpointConfig{})
 	for range 10 {
 		c.sendFor(200*time.Millisecond, 20*time.Millisecond, 3)
 		c.restart(startTime, 3)
-		if !c.until(2*time.Second, c.whole) {
+		if !c.until(2*time.Second, c.allInView) {
 			t.Fatalf("there is no view: %v", c.err)
 		}
 	}
-	most := idleBeatsAhead * EndpointConfig{}.withDefaults().IdleHeartbeat
+	most := lookaheadHeartbeats * EndpointConfig{}.withDefaults().IdleHeartbeat
 	if by := time.Duration(c.members[0].core.barrier.Barrier().Time) - startTime - c.net.Now(); by > most {
 		t.Errorf("the barrier is %v ahead of the clocks, want at most %v", by, most)
 	}
 }
 
-// TestQuietMemberDies: its promise outlasts the time until it is suspected. So messages wait for the change of view only.
-func TestQuietMemberDies(t *testing.T) {
+// TestLookaheadShortensPauseWhenIdleMemberFails: its promise outlasts the time until it is suspected. So messages wait for the change of view only.
+func TestLookaheadShortensPauseWhenIdleMemberFails(t *testing.T) {
 	longest := func(off bool) time.Duration {
 		c := newTimed(t, 3, 1, 0, EndpointConfig{DisableLookahead: off})
 		c.sendFor(time.Second, 4*time.Millisecond, 1)
@@ -165,8 +165,8 @@ func TestQuietMemberDies(t *testing.T) {
 	}
 }
 
-// TestPassed: the barrier waits for the order, for Receive, and for the view that says that something was missed.
-func TestPassed(t *testing.T) {
+// TestWaitDeliveredWaitsForBarrierAndReceive: the barrier waits for the order, for Receive, and for the view that says that something was missed.
+func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 	var q eventQueue
 	q.init(10)
 	at := func(time int64) fabric.Timestamp { return fabric.Timestamp{Time: time} }
@@ -214,20 +214,20 @@ func TestPassed(t *testing.T) {
 	if err := q.waitPassed(ctx, at(60)); !errors.Is(err, context.Canceled) {
 		t.Errorf("the context has ended: %v", err)
 	}
-	q.end()
+	q.close()
 	want("closed", 60, ErrClosed)
 }
 
-// TestGroupPassed: on each fabric the barrier passes a message's stamp once that is received, and an instant without any message.
+// TestGroupWaitDeliveredReturnsAfterReceive: on each fabric the barrier passes a message's stamp once that is received, and an instant without any message.
 // Where nobody promises ahead, the state counts the wait.
-func TestGroupPassed(t *testing.T) {
+func TestGroupWaitDeliveredReturnsAfterReceive(t *testing.T) {
 	for _, name := range fabrics() {
 		t.Run(name, func(t *testing.T) {
-			p := newParty(t, name, 2) // neither can be left out
+			p := newTestGroups(t, name, 2) // neither can be left out
 			p.tune = func(c *GroupConfig) { c.Endpoint.DisableLookahead = true }
-			gs, ctx := p.openAll(), within(t)
-			members(t, gs[1], 2)
-			for members(t, gs[0], 2); ; members(t, gs[0], 2) {
+			gs, ctx := p.openAll(), deadlineContext(t)
+			waitForView(t, gs[1], 2)
+			for waitForView(t, gs[0], 2); ; waitForView(t, gs[0], 2) {
 				if _, err := gs[0].Send(fabric.ClassAgreed, nil); err == nil {
 					break
 				}

@@ -41,7 +41,7 @@ func (e *echo) Link(_ fabric.MemberID, s fabric.LinkState) {
 
 // pinger returns a function that measures one round trip of the fabric's ports.
 func pinger(b *testing.B, name string) func() time.Duration {
-	p := newParty(b, name, 2)
+	p := newTestGroups(b, name, 2)
 	var es []*echo
 	for _, id := range p.voters {
 		e := &echo{came: make(chan struct{}, 1), ready: make(chan struct{})}
@@ -73,14 +73,14 @@ func BenchmarkLatency(b *testing.B) {
 		for _, n := range []int{3, 5} {
 			b.Run(fmt.Sprintf("%s/%d", name, n), func(b *testing.B) {
 				ping := pinger(b, name)
-				p := newParty(b, name, n)
+				p := newTestGroups(b, name, n)
 				gs := p.openAll()
 				ctx, cancel := context.WithCancel(context.Background())
 				var wg sync.WaitGroup
 				defer wg.Wait()
 				defer cancel()
 				for _, g := range gs {
-					members(b, g, n)
+					waitForView(b, g, n)
 					wg.Go(func() {
 						for ctx.Err() == nil {
 							_, _ = g.Receive(ctx)
@@ -124,10 +124,10 @@ func BenchmarkThroughput(b *testing.B) {
 	for _, name := range fabrics() {
 		b.Run(name+"/3", func(b *testing.B) {
 			const n = 3
-			p := newParty(b, name, n)
+			p := newTestGroups(b, name, n)
 			gs := p.openAll()
 			for _, g := range gs {
-				members(b, g, n)
+				waitForView(b, g, n)
 			}
 			body := make([]byte, 256)
 			ctx := context.Background()
@@ -183,7 +183,7 @@ func BenchmarkGrowth(b *testing.B) {
 				var p50, p99 [2]time.Duration
 				for b.Loop() {
 					c := newCluster(b, n, cfg, EndpointConfig{})
-					if !c.until(5*time.Second, c.whole) || c.err != nil {
+					if !c.until(5*time.Second, c.allInView) || c.err != nil {
 						b.Fatalf("no view: %v", c.err)
 					}
 					for i, class := range []fabric.Class{fabric.ClassAgreed, fabric.ClassSafe} {
@@ -207,7 +207,7 @@ func BenchmarkGrowth(b *testing.B) {
 // latencies are those of messages that the members send in turns, sorted.
 func (c *cluster) latencies(b *testing.B, class fabric.Class, n int) (times []time.Duration) {
 	got, last := 0, time.Duration(0)
-	c.at = func(_ *member, e Event) {
+	c.onEvent = func(_ *member, e Event) {
 		if e.View == nil {
 			got, last = got+1, c.net.Now()
 		}
@@ -262,9 +262,9 @@ func BenchmarkIdle(b *testing.B) {
 	for _, name := range fabrics() {
 		for _, n := range []int{3, 7} {
 			b.Run(fmt.Sprintf("%s/%d", name, n), func(b *testing.B) {
-				p := newParty(b, name, n)
+				p := newTestGroups(b, name, n)
 				for _, g := range p.openAll() {
-					members(b, g, n)
+					waitForView(b, g, n)
 				}
 				time.Sleep(2 * time.Second) // until they beat seldom
 				b.ResetTimer()

@@ -34,8 +34,8 @@ func (c *clock) read(now *Instant) { c.offset = max(c.offset, now.Clock.Nanos-in
 // ErrClockSkew: a stamp is further ahead than this member's clock allows.
 var ErrClockSkew = errors.New("ordered: stamp is ahead of this member's clock")
 
-// checkAhead refuses stamps that are more than MaxAhead beyond this member's time.
-func (e *Endpoint) checkAhead(what string, s fabric.Timestamp) error {
+// checkSkew refuses stamps that are more than MaxAhead beyond this member's time.
+func (e *Endpoint) checkSkew(what string, s fabric.Timestamp) error {
 	limit, now := e.cfg.MaxClockSkew, max(int64(e.now.Mono)+e.clock.offset, e.core.barrier.PriorReservation())
 	isAhead := func() bool { return s.Time > now && (s.Time-now > int64(limit) || s.Time-now < 0) }
 	if isAhead() && e.now.Mono >= e.clock.followAt {

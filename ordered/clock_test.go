@@ -11,9 +11,9 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// TestNewAfterClocks: all members' clocks were ahead, and have been set, as in TestAllSetBack. A
+// TestNewMemberJoinsAfterClocksWereSetBack: all members' clocks were ahead, and have been set, as in TestAllSetBack. A
 // member that comes without a disk afterwards can still join.
-func TestNewAfterClocks(t *testing.T) {
+func TestNewMemberJoinsAfterClocksWereSetBack(t *testing.T) {
 	for _, ahead := range []time.Duration{0, 30 * time.Minute, 48 * time.Hour} {
 		c := lan(t)
 		for id := range fabric.MemberID(3) {
@@ -21,37 +21,37 @@ func TestNewAfterClocks(t *testing.T) {
 		}
 		c.pass(time.Second)
 		c.restart(0, 1, 2, 3)
-		if !c.heals(time.Minute) {
+		if !c.recovers(time.Minute) {
 			t.Fatalf("%v: there is no view", ahead)
 		}
 		c.wipe = func(id fabric.MemberID) bool { return id == 3 }
 		c.restart(0, 3)
-		if !c.heals(20 * time.Second) {
+		if !c.recovers(20 * time.Second) {
 			t.Errorf("clocks were %v ahead: a member without a disk is not taken: %v\n%s", ahead, c.err, c.dump())
 		}
 	}
 }
 
-// TestNewAmongClocks: a member with a right clock joins a group whose clocks are all ahead, and
+// TestNewMemberJoinsGroupWhoseClocksAreAhead: a member with a right clock joins a group whose clocks are all ahead, and
 // stays in it.
-func TestNewAmongClocks(t *testing.T) {
+func TestNewMemberJoinsGroupWhoseClocksAreAhead(t *testing.T) {
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 	c := newCluster(t, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{MaxClockSkew: 2 * barrier.ReservationLength})
 	c.pass(time.Second)
 	c.restart(2*time.Hour, 1, 2)
 	c.wipe = func(id fabric.MemberID) bool { return id == 3 }
 	c.restart(0, 3)
-	if !c.heals(20 * time.Second) {
+	if !c.recovers(20 * time.Second) {
 		t.Fatalf("it is not taken: %v\n%s", c.err, c.dump())
 	}
 	id := c.members[0].core.viewID
-	if c.pass(5 * time.Minute); !c.whole() || c.members[0].core.viewID != id {
+	if c.pass(5 * time.Minute); !c.allInView() || c.members[0].core.viewID != id {
 		t.Errorf("it did not stay: %s", c.dump())
 	}
 }
 
-// TestNewAndOneClock: a member that joins believes no single member about the time.
-func TestNewAndOneClock(t *testing.T) {
+// TestNewMemberDoesNotTrustSingleFastClock: a member that joins believes no single member about the time.
+func TestNewMemberDoesNotTrustSingleFastClock(t *testing.T) {
 	c := lan(t)
 	c.pass(time.Second)
 	c.wipe = func(id fabric.MemberID) bool { return id == 3 }
@@ -67,15 +67,15 @@ func TestNewAndOneClock(t *testing.T) {
 			t.Errorf("member %v is %v ahead", m.id, by)
 		}
 	}
-	if c.restart(0, 1); !c.heals(time.Minute) {
+	if c.restart(0, 1); !c.recovers(time.Minute) {
 		t.Error("its clock is set, and it is refused still")
 	}
 }
 
-// TestClocksOfTheView: the clocks of half of the voters are ahead when a fifth one joins. The view
+// TestClockMajorityCoversOldConfiguration: the clocks of half of the voters are ahead when a fifth one joins. The view
 // has four members and no majority without one of them, so they are believed, although they are few
 // among five.
-func TestClocksOfTheView(t *testing.T) {
+func TestClockMajorityCoversOldConfiguration(t *testing.T) {
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 	c := newCluster(t, 5, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
 	c.epoch = 1
@@ -92,14 +92,14 @@ func TestClocksOfTheView(t *testing.T) {
 	c.configure([]int{0, 1, 2, 3, 4})
 	c.pass(time.Second)
 	c.restart(0, 1, 3)
-	if !c.heals(time.Minute) {
+	if !c.recovers(time.Minute) {
 		t.Errorf("their clocks are set, and there is no view: %s", c.dump())
 	}
 }
 
-// TestToldFloor: one bad stamp must not set all clocks off, nor must the floor of a view that a
+// TestReceivedViewWithFutureFloorIsRejected: one bad stamp must not set all clocks off, nor must the floor of a view that a
 // member sends, whatever the frame's own stamp is.
-func TestToldFloor(t *testing.T) {
+func TestReceivedViewWithFutureFloorIsRejected(t *testing.T) {
 	const far = 1000 * time.Hour
 	for name, stamped := range map[string]time.Duration{"as its floor": far, "as it should be": 0} {
 		c := lan(t)
@@ -110,23 +110,23 @@ func TestToldFloor(t *testing.T) {
 		v.Floor = fabric.Timestamp{Time: now.Clock.Nanos + int64(far)}
 		f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasTimestamp, Timestamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(stamped)}},
 			Body: barrier.AppendView([]byte{flagView}, &v)}
-		if err := m.station.endpoint.Frame(now, 3, &f, true); !errors.Is(err, ErrClockSkew) && !errors.Is(err, ErrMalformed) {
+		if err := m.driver.endpoint.Frame(now, 3, &f, true); !errors.Is(err, ErrClockSkew) && !errors.Is(err, ErrMalformed) {
 			t.Errorf("a view that is stamped %s: %v", name, err)
 		}
 		m.act()
-		if !c.heals(time.Minute) || m.core.view.Floor.Time > int64(time.Hour) {
+		if !c.recovers(time.Minute) || m.core.view.Floor.Time > int64(time.Hour) {
 			t.Errorf("a view that is stamped %s: %s", name, c.dump())
 		}
 	}
 }
 
-// raises is the port of a member that proposes views with a floor that is far ahead.
-type raises struct {
+// floorRaisingPort is the port of a member that proposes views with a floor that is far ahead.
+type floorRaisingPort struct {
 	fabric.Port
 	proposed *int
 }
 
-func (r raises) Publish(row fabric.Row, prompt []fabric.MemberID) error {
+func (r floorRaisingPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	const fixed, flags, flagCut, flagValue = 128, 20, 4, 8 // see barrier's section
 	s, _ := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	s.Value = append([]byte{}, s.Value...)
@@ -150,12 +150,12 @@ func (r raises) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	return r.Port.Publish(row, prompt)
 }
 
-// TestProposedFloor: the same for the floor of a view that a member proposes.
-func TestProposedFloor(t *testing.T) {
+// TestProposedViewWithFutureFloorIsRejected: the same for the floor of a view that a member proposes.
+func TestProposedViewWithFutureFloorIsRejected(t *testing.T) {
 	c := lan(t)
 	c.pass(time.Second)
 	proposed := 0
-	c.members[0].station.port = raises{c.members[0].station.port, &proposed}
+	c.members[0].driver.port = floorRaisingPort{c.members[0].driver.port, &proposed}
 	c.restart(0, 2) // there has to be another view
 	c.pass(2 * time.Second)
 	for _, m := range c.members[1:] {
@@ -166,14 +166,14 @@ func TestProposedFloor(t *testing.T) {
 	if proposed == 0 {
 		t.Error("it proposed nothing")
 	}
-	if c.restart(0, 1); !c.heals(time.Minute) {
+	if c.restart(0, 1); !c.recovers(time.Minute) {
 		t.Errorf("it is honest again: %s", c.dump())
 	}
 }
 
-// TestOneClockRunsAway: one member's clock goes ahead in steps, each less than MaxAhead, or runs
+// TestRunawayClockDoesNotDragOthersAlong: one member's clock goes ahead in steps, each less than MaxAhead, or runs
 // too fast. It must not take the others with it.
-func TestOneClockRunsAway(t *testing.T) {
+func TestRunawayClockDoesNotDragOthersAlong(t *testing.T) {
 	for name, set := range map[string]func(c *cluster, step int){
 		"in steps": func(c *cluster, step int) { c.net.SetClock(1, time.Duration(step)*50*time.Minute, 0) },
 		"too fast": func(c *cluster, step int) { c.net.SetClock(1, time.Duration(step)*5*time.Minute, 300) },
@@ -184,7 +184,7 @@ func TestOneClockRunsAway(t *testing.T) {
 		number := uint64(0)
 		for step := range 120 {
 			set(c, step)
-			c.talk(100*time.Millisecond, &number, 0, 1, 2)
+			c.exchange(100*time.Millisecond, &number, 0, 1, 2)
 		}
 		for _, m := range c.members[1:] {
 			if by := time.Duration(m.core.barrier.Barrier().Time) - c.net.Now(); by > 4*time.Hour {
@@ -194,10 +194,10 @@ func TestOneClockRunsAway(t *testing.T) {
 	}
 }
 
-// TestClockJumped: member 3 is cut off, and its clock is hours ahead for a moment. The clock is set
+// TestMemberRejoinsAfterClockJumpAndRestart: member 3 is cut off, and its clock is hours ahead for a moment. The clock is set
 // and the process started again, as the error says. The others, which went on without it, restart
 // one after the other. Then member 3 joins again, and there is a view when another member dies.
-func TestClockJumped(t *testing.T) {
+func TestMemberRejoinsAfterClockJumpAndRestart(t *testing.T) {
 	for name, v := range map[string]struct {
 		restart []fabric.MemberID
 		dead    fabric.MemberID
@@ -208,7 +208,7 @@ func TestClockJumped(t *testing.T) {
 	} {
 		medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 		c := newCluster(expectedFailure{t}, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
-		if !c.heals(2 * time.Second) {
+		if !c.recovers(2 * time.Second) {
 			t.Fatal("no view")
 		}
 		c.pass(time.Second)

@@ -113,17 +113,17 @@ type Send struct {
 
 // core is one member's state machine. It is not safe for concurrent use.
 type core struct {
-	barrier      *barrier.Core
-	settings     Settings
-	view         *barrier.View
-	viewID       barrier.ViewID
-	rank         int               // this instance's index in view.Members, -1 if it is no member
-	otherMembers []fabric.MemberID // of the view, if this instance is one
-	streams      []stream          // by rank
-	parked       []parkedQueue     // frames of the next view, or that cannot be taken now
-	full         bool              // see SetFull
-	safeShown    fabric.Timestamp  // up to here others have been told that all safe frames are here
-	output       coreOutput
+	barrier       *barrier.Core
+	settings      Settings
+	view          *barrier.View
+	viewID        barrier.ViewID
+	rank          int               // this instance's index in view.Members, -1 if it is no member
+	otherMembers  []fabric.MemberID // of the view, if this instance is one
+	streams       []stream          // by rank
+	parked        []parkedQueue     // frames of the next view, or that cannot be taken now
+	full          bool              // see SetFull
+	safePublished fabric.Timestamp  // up to here others have been told that all safe frames are here
+	output        coreOutput
 	// repairedUpTo is the last frame of the i-th member that was sent to the j-th one for a cut, at
 	// index i × members + j.
 	repairedUpTo []uint64
@@ -192,7 +192,7 @@ func (c *core) send(now int64, class fabric.Class, body []byte) (seq uint64, err
 	if err != nil {
 		return 0, err
 	}
-	m := message{from: c.barrier.Self(), view: c.viewID, seq: seq, stamp: stamp, class: class, body: bytes.Clone(body)}
+	m := message{from: c.barrier.Self(), view: c.viewID, seq: seq, timestamp: stamp, class: class, body: bytes.Clone(body)}
 	m.waitsFor = c.barrier.SlowestMember(stamp)
 	c.streams[c.rank].add(m)
 	if len(c.otherMembers) > 0 {
@@ -203,7 +203,7 @@ func (c *core) send(now int64, class fabric.Class, body []byte) (seq uint64, err
 }
 
 func (c *core) emit(to []fabric.MemberID, m *message) {
-	c.output.Sends = append(c.output.Sends, Send{To: to, Class: m.class, Stream: m.seq, Timestamp: m.stamp, Body: appendMessage(nil, m, c.barrier.Self().Member)})
+	c.output.Sends = append(c.output.Sends, Send{To: to, Class: m.class, Stream: m.seq, Timestamp: m.timestamp, Body: appendMessage(nil, m, c.barrier.Self().Member)})
 }
 
 // sendView sends the view to a member that is behind; see barrier.Core.Behind.
@@ -367,7 +367,7 @@ func (c *core) repairVia(via, to fabric.MemberID) {
 		for k := range c.streams[r.Origin].messages {
 			if m := &c.streams[r.Origin].messages[k]; r.To == to && m.seq >= r.First && m.seq <= r.Last {
 				body := binary.LittleEndian.AppendUint64([]byte{flagForwardTo}, uint64(to))
-				c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{via}, Class: m.class, Stream: m.seq, Timestamp: m.stamp, Body: appendMessage(body, m, 0)})
+				c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{via}, Class: m.class, Stream: m.seq, Timestamp: m.timestamp, Body: appendMessage(body, m, 0)})
 			}
 		}
 	}

@@ -31,8 +31,8 @@ func (c *core) advance() {
 
 // less is the order of delivery within a view.
 func less(a, b *message) bool {
-	if a.stamp != b.stamp {
-		return a.stamp.Before(b.stamp)
+	if a.timestamp != b.timestamp {
+		return a.timestamp.Before(b.timestamp)
 	}
 	return a.from.Member < b.from.Member
 }
@@ -65,16 +65,16 @@ func (c *core) deliver() {
 			return
 		}
 		m := &s.messages[s.delivered]
-		if upTo.Before(m.stamp) {
+		if upTo.Before(m.timestamp) {
 			return
 		}
-		if m.class == fabric.ClassSafe && c.safeShown.Before(m.stamp) {
-			c.safeShown, c.output.Publish = upTo, true // others wait to read that it is here
+		if m.class == fabric.ClassSafe && c.safePublished.Before(m.timestamp) {
+			c.safePublished, c.output.Publish = upTo, true // others wait to read that it is here
 		}
-		if m.class == fabric.ClassSafe && safe.Before(m.stamp) || s == &c.streams[c.rank] && !c.barrier.AtMajority(m.seq) {
+		if m.class == fabric.ClassSafe && safe.Before(m.timestamp) || s == &c.streams[c.rank] && !c.barrier.AtMajority(m.seq) {
 			return
 		}
-		c.deliverNext(s, !safe.Before(m.stamp))
+		c.deliverNext(s, !safe.Before(m.timestamp))
 	}
 }
 
@@ -86,15 +86,15 @@ func (c *core) deliveredUpTo() fabric.Timestamp {
 	}
 	upTo := c.barrier.Barrier()
 	if s := c.nextDeliverable(nil); s != nil {
-		if next := s.messages[s.delivered].stamp; !upTo.Before(next) {
-			return stampBefore(next)
+		if next := s.messages[s.delivered].timestamp; !upTo.Before(next) {
+			return timestampBefore(next)
 		}
 	}
 	return upTo
 }
 
-// stampBefore is the latest stamp that is before s.
-func stampBefore(s fabric.Timestamp) fabric.Timestamp {
+// timestampBefore is the latest stamp that is before s.
+func timestampBefore(s fabric.Timestamp) fabric.Timestamp {
 	if s.Logical == 0 {
 		return fabric.Timestamp{Time: s.Time - 1, Logical: math.MaxUint32}
 	}
@@ -104,7 +104,7 @@ func stampBefore(s fabric.Timestamp) fabric.Timestamp {
 func (c *core) deliverNext(s *stream, safe bool) {
 	m := &s.messages[s.delivered]
 	s.delivered++
-	c.output.Events = append(c.output.Events, Event{From: m.from, Class: m.class, Seq: m.seq, Timestamp: m.stamp, Body: m.body, Safe: safe, Relayed: m.relayed, WaitedFor: m.waitsFor})
+	c.output.Events = append(c.output.Events, Event{From: m.from, Class: m.class, Seq: m.seq, Timestamp: m.timestamp, Body: m.body, Safe: safe, Relayed: m.relayed, WaitedFor: m.waitsFor})
 }
 
 // install ends the view and starts the next one. A member that stays first delivers everything that

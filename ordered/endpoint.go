@@ -47,7 +47,7 @@ type Endpoint struct {
 	hears           []fabric.MemberID
 	random          *rand.Rand
 	activeAt        time.Duration // when something last happened that calls for the short beat
-	beat            time.Duration // in force
+	heartbeat       time.Duration // in force
 	publishedAt     time.Duration
 	promisedAt      time.Duration // when the promise was last renewed
 	sendsUntil      time.Duration // a Beat after the last own frame
@@ -59,7 +59,7 @@ type Endpoint struct {
 
 	lastSection []byte // the row's section as last appended
 
-	tellAgainAt   map[fabric.MemberID]time.Duration // when a non-member may be sent the view again
+	notifyAgainAt map[fabric.MemberID]time.Duration // when a non-member may be sent the view again
 	suspectsDueAt time.Duration                     // when suspects are computed at the latest
 }
 
@@ -90,11 +90,11 @@ func NewEndpoint(cfg EndpointConfig, saved []byte, now Instant) (*Endpoint, erro
 	if err != nil {
 		return nil, err
 	}
-	e := &Endpoint{cfg: cfg, core: c, detector: d, now: now, beat: cfg.Heartbeat, activeAt: now.Mono, publishedAt: now.Mono, stallsCheckedAt: now.Mono,
-		up: map[fabric.MemberID]bool{}, relayed: map[fabric.MemberID]bool{}, tellAgainAt: map[fabric.MemberID]time.Duration{},
+	e := &Endpoint{cfg: cfg, core: c, detector: d, now: now, heartbeat: cfg.Heartbeat, activeAt: now.Mono, publishedAt: now.Mono, stallsCheckedAt: now.Mono,
+		up: map[fabric.MemberID]bool{}, relayed: map[fabric.MemberID]bool{}, notifyAgainAt: map[fabric.MemberID]time.Duration{},
 		random: rand.New(rand.NewPCG(uint64(cfg.Self), cfg.Incarnation))}
 	e.updatePeers()
-	c.barrier.SetHeartbeat(e.beat)
+	c.barrier.SetHeartbeat(e.heartbeat)
 	e.proposer.wantedSince, e.proposer.progressAt = now.Mono, now.Mono
 	e.schedule()
 	return e, nil
@@ -154,7 +154,7 @@ func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, dir
 	e.setNow(now)
 	e.detector.Heard(now.Mono, from, direct)
 	e.activeAt = now.Mono
-	err := e.checkAhead("a frame", f.Timestamp)
+	err := e.checkSkew("a frame", f.Timestamp)
 	if err == nil {
 		err = e.core.frame(from, f)
 	}
@@ -171,7 +171,7 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 	e.updatePeers()
 	p := e.peer(row.Owner)
 	if p == nil {
-		e.tellNonMember(row)
+		e.notifyNonMember(row)
 		return false, nil
 	}
 	if row.Incarnation < p.incarnation {
@@ -202,8 +202,8 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 	latest, err := barrier.LatestTimestamp(&raw)
 	if err == nil {
 		p.latestTime = latest.Time
-		if err = e.checkAhead("a row", latest); err != nil {
-			e.tellNonMember(row) // its time may stem from a view that has ended, which it should know
+		if err = e.checkSkew("a row", latest); err != nil {
+			e.notifyNonMember(row) // its time may stem from a view that has ended, which it should know
 		}
 	}
 	if err == nil {
@@ -273,7 +273,7 @@ func (e *Endpoint) UnorderedTimestamps(now Instant, n int) fabric.Timestamp {
 // nothing, if the stamp is too far ahead.
 func (e *Endpoint) ObserveTimestamp(now Instant, s fabric.Timestamp) error {
 	e.setNow(now)
-	err := e.checkAhead("a frame", s)
+	err := e.checkSkew("a frame", s)
 	if err == nil {
 		e.core.barrier.ObserveTimestamp(s)
 	}
@@ -331,13 +331,13 @@ func (e *Endpoint) Take(now Instant) Actions {
 	e.updateSuspects()
 	e.propose()
 	e.resend()
-	e.updateBeat()
+	e.updateHeartbeat()
 	e.sendViews()
 	o := e.core.take()
 	for _, f := range o.Faults {
 		e.blame(f.Member, f.Err)
 	}
-	a := Actions{Save: o.Save, Events: o.Events, Sends: o.Sends, Publish: o.Publish || now.Mono >= e.publishedAt+e.beat, PublishTo: o.PublishTo, Faults: e.faults}
+	a := Actions{Save: o.Save, Events: o.Events, Sends: o.Sends, Publish: o.Publish || now.Mono >= e.publishedAt+e.heartbeat, PublishTo: o.PublishTo, Faults: e.faults}
 	for _, id := range a.PublishTo {
 		a.Publish = a.Publish || !e.core.barrier.Hears(id, e.cfg.Self) // others have to forward it
 	}
@@ -426,14 +426,14 @@ func (e *Endpoint) sendViews() {
 	}
 }
 
-// updateBeat decides how often the row is published, and renews the promise when it is due.
-func (e *Endpoint) updateBeat() {
+// updateHeartbeat decides how often the row is published, and renews the promise when it is due.
+func (e *Endpoint) updateHeartbeat() {
 	beat := e.cfg.IdleHeartbeat
 	if e.now.Mono-e.activeAt < e.cfg.IdleAfter {
 		beat = e.cfg.Heartbeat
 	}
-	if beat != e.beat {
-		e.beat = beat
+	if beat != e.heartbeat {
+		e.heartbeat = beat
 		e.core.barrier.SetHeartbeat(beat)
 		e.publishedAt = e.now.Mono - beat // publish now: others have to know the new beat before they miss one
 	}
@@ -441,28 +441,28 @@ func (e *Endpoint) updateBeat() {
 	if !e.cfg.DisableLookahead { // they run out, however often the row goes out for other reasons
 		since = min(since, e.promisedAt)
 	}
-	if e.now.Mono >= since+e.beat {
+	if e.now.Mono >= since+e.heartbeat {
 		e.promisedAt = e.now.Mono
-		e.core.promise(e.now.Clock.Nanos, e.promiseAhead())
+		e.core.promise(e.now.Clock.Nanos, e.lookahead())
 	}
 }
 
-// idleBeatsAhead is how far promises reach: one IdleBeat until the next is made, the rest for
+// lookaheadHeartbeats is how far promises reach: one IdleBeat until the next is made, the rest for
 // the network and for clocks that differ.
-const idleBeatsAhead = 3
+const lookaheadHeartbeats = 3
 
-// promiseAhead is how far beyond its clock this member promises. Who is likely to send next promises nothing ahead: its
+// lookahead is how far beyond its clock this member promises. Who is likely to send next promises nothing ahead: its
 // frame would be stamped as late as all others have promised, and wait for their answers.
-func (e *Endpoint) promiseAhead() time.Duration {
+func (e *Endpoint) lookahead() time.Duration {
 	if e.cfg.DisableLookahead || e.now.Mono < e.sendsUntil || e.core.barrier.SentLast() {
 		return 0
 	}
-	return idleBeatsAhead * e.cfg.IdleHeartbeat
+	return lookaheadHeartbeats * e.cfg.IdleHeartbeat
 }
 
 // schedule computes Deadline.
 func (e *Endpoint) schedule() {
-	at := min(e.publishedAt+e.beat, e.detector.Deadline())
+	at := min(e.publishedAt+e.heartbeat, e.detector.Deadline())
 	if e.retryAt != 0 {
 		at = min(at, e.retryAt)
 	}

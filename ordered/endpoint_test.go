@@ -15,24 +15,24 @@ import (
 // settled is a cluster in its first view.
 func settled(t *testing.T, n int, cfg EndpointConfig) *cluster {
 	c := newCluster(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, cfg)
-	if !c.until(2*time.Second, c.whole) || c.err != nil {
+	if !c.until(2*time.Second, c.allInView) || c.err != nil {
 		t.Fatalf("no view: %v", c.err)
 	}
 	return c
 }
 
-// TestAheadOfTheClock: a stamp beyond MaxAhead is refused before it has any effect, as one
+// TestTimestampBeyondMaxClockSkewIsRejected: a stamp beyond MaxAhead is refused before it has any effect, as one
 // bad stamp must not set all clocks off. Its sender is suspected. What the port says of its clock makes no difference.
-func TestAheadOfTheClock(t *testing.T) {
+func TestTimestampBeyondMaxClockSkewIsRejected(t *testing.T) {
 	for _, logical := range []bool{true, false} {
 		c := settled(t, 3, EndpointConfig{})
 		m := c.members[0]
-		e := m.station.endpoint
+		e := m.driver.endpoint
 		now := m.now()
 		now.Clock.Logical, now.Clock.Error = logical, 0
 		most := e.cfg.MaxClockSkew
-		l := message{from: e.core.view.Members[1], view: e.core.viewID, seq: 1, class: fabric.ClassAgreed, stamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(most) + 1}}
-		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 2)}
+		l := message{from: e.core.view.Members[1], view: e.core.viewID, seq: 1, class: fabric.ClassAgreed, timestamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(most) + 1}}
+		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.timestamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 2)}
 		if err := e.Frame(now, 2, &f, true); !errors.Is(err, ErrClockSkew) {
 			t.Errorf("logical %v: %v", logical, err)
 		}
@@ -43,8 +43,8 @@ func TestAheadOfTheClock(t *testing.T) {
 		if b := e.core.barrier.Barrier(); b.Time > now.Clock.Nanos+int64(time.Second) {
 			t.Errorf("logical %v: the barrier is %v ahead", logical, time.Duration(b.Time-now.Clock.Nanos))
 		}
-		l.stamp.Time--
-		f.Timestamp, f.Body = l.stamp, appendMessage(nil, &l, 2)
+		l.timestamp.Time--
+		f.Timestamp, f.Body = l.timestamp, appendMessage(nil, &l, 2)
 		if err := e.Frame(now, 2, &f, true); err != nil {
 			t.Errorf("logical %v: just not ahead: %v", logical, err)
 		}
@@ -73,16 +73,16 @@ func TestProposersTakeTurns(t *testing.T) {
 			t.Fatalf("no view without the dead: %s", c.dump())
 		}
 		for i, m := range rest {
-			if tries := m.station.endpoint.proposer.proposals; (tries > 0) != (i == 0) {
+			if tries := m.driver.endpoint.proposer.proposals; (tries > 0) != (i == 0) {
 				t.Errorf("first %d: member %v proposed %d times", first+1, m.id, tries)
 			}
 		}
 	}
 }
 
-// TestTooEarlyToPropose: a voter that hears of its role before the others cannot propose yet. It
+// TestNewVoterWaitsWithoutSpinning: a voter that hears of its role before the others cannot propose yet. It
 // waits until they know, without more work than before.
-func TestTooEarlyToPropose(t *testing.T) {
+func TestNewVoterWaitsWithoutSpinning(t *testing.T) {
 	const joinWait = 100 * time.Millisecond
 	c := settled(t, 4, EndpointConfig{JoinWait: joinWait})
 	c.epoch = 1
@@ -97,7 +97,7 @@ func TestTooEarlyToPropose(t *testing.T) {
 		return c.net.Events() - was
 	}
 	usual := events()
-	if err := early.station.endpoint.SetConfig(early.now(), barrier.Config{Epoch: c.epoch + 1, Voters: []fabric.MemberID{1, 2, 3, 4}}); err != nil {
+	if err := early.driver.endpoint.SetConfig(early.now(), barrier.Config{Epoch: c.epoch + 1, Voters: []fabric.MemberID{1, 2, 3, 4}}); err != nil {
 		t.Fatal(err)
 	}
 	early.act()
@@ -106,18 +106,18 @@ func TestTooEarlyToPropose(t *testing.T) {
 		t.Errorf("%d events in %v, %d before it was told", n, joinWait, usual)
 	}
 	c.configure([]int{0, 1, 2, 3})
-	if !c.until(2*time.Second, c.whole) {
+	if !c.until(2*time.Second, c.allInView) {
 		t.Errorf("it does not join: %s", c.dump())
 	}
 }
 
-// TestIdle: an idle member publishes its row rarely, and often again as soon as something is sent.
-func TestIdle(t *testing.T) {
+// TestIdleMemberPublishesLessOften: an idle member publishes its row rarely, and often again as soon as something is sent.
+func TestIdleMemberPublishesLessOften(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	published := func(length time.Duration) uint64 {
-		was := c.members[2].station.version
+		was := c.members[2].driver.version
 		c.net.Advance(length)
-		return c.members[2].station.version - was
+		return c.members[2].driver.version - was
 	}
 	c.net.Advance(1500 * time.Millisecond)
 	if n := published(time.Second); n < 9 || n > 12 {
@@ -130,7 +130,7 @@ func TestIdle(t *testing.T) {
 		t.Errorf("%d rows in half a second after a message, want 50", n)
 	}
 	c.net.Advance(1500 * time.Millisecond)
-	c.members[2].station.endpoint.SetIdleAfter(c.members[2].now(), 100*time.Millisecond)
+	c.members[2].driver.endpoint.SetIdleAfter(c.members[2].now(), 100*time.Millisecond)
 	if err := c.members[0].send(fabric.ClassAgreed, 2); err != nil {
 		t.Fatal(err)
 	}
@@ -142,10 +142,10 @@ func TestIdle(t *testing.T) {
 	}
 }
 
-// TestNonMembers: rows and links of members of no configuration change nothing.
-func TestNonMembers(t *testing.T) {
+// TestInputFromNonMembersIsIgnored: rows and links of members of no configuration change nothing.
+func TestInputFromNonMembersIsIgnored(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
-	e := c.members[0].station.endpoint
+	e := c.members[0].driver.endpoint
 	now := c.members[0].now()
 	if newer, err := e.Row(now, &fabric.Row{Owner: 9, Incarnation: 1, Version: 1}, true); newer || err != nil {
 		t.Errorf("%v, %v", newer, err)
@@ -164,7 +164,7 @@ func TestNonMembers(t *testing.T) {
 func TestFormerMembersAreForgotten(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	m := c.members[0]
-	e := m.station.endpoint
+	e := m.driver.endpoint
 	for k := range uint64(100) {
 		id, now := fabric.MemberID(10+k), m.now()
 		now.Mono += time.Duration(k) * time.Second
@@ -177,7 +177,7 @@ func TestFormerMembersAreForgotten(t *testing.T) {
 		if _, err := e.Row(now, &row, true); err != nil {
 			t.Fatal(err)
 		}
-		m.station.forwardRow(id, &row, true)
+		m.driver.forwardRow(id, &row, true)
 		e.Link(now, id, false)
 		e.Relay(now, id, false)
 		behind, err := barrier.New(barrier.Settings{Self: 1000 + id, Incarnation: 1, Config: barrier.Config{Epoch: 1, Voters: []fabric.MemberID{1}}}, nil)
@@ -188,22 +188,22 @@ func TestFormerMembersAreForgotten(t *testing.T) {
 		_, _ = e.Row(now, &fabric.Row{Owner: 1000 + id, Incarnation: 1, Version: 1, Sections: behind.AppendSection(nil)}, true)
 		e.Link(now, 1000+id, false)
 	}
-	if n := len(m.station.rowForwards); n == 0 || n > 2*len(e.peers) {
+	if n := len(m.driver.rowForwards); n == 0 || n > 2*len(e.peers) {
 		t.Errorf("rows are kept for %d pairs of members", n)
 	}
-	if n := len(e.up) + len(e.relayed) + len(e.tellAgainAt); n > 2*len(e.peers) {
-		t.Errorf("%d links are up, %d by others, %d strangers were told", len(e.up), len(e.relayed), len(e.tellAgainAt))
+	if n := len(e.up) + len(e.relayed) + len(e.notifyAgainAt); n > 2*len(e.peers) {
+		t.Errorf("%d links are up, %d by others, %d strangers were told", len(e.up), len(e.relayed), len(e.notifyAgainAt))
 	}
 }
 
-// TestIncarnationsOfOthers: a member forwards a row with the highest possible incarnation of
+// TestForgedIncarnationDoesNotSilenceMember: a member forwards a row with the highest possible incarnation of
 // another one. That one is heard all the same, also after it has restarted with a lower one that a
 // port reported.
-func TestIncarnationsOfOthers(t *testing.T) {
+func TestForgedIncarnationDoesNotSilenceMember(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
-	e, now := c.members[0].station.endpoint, c.members[0].now()
+	e, now := c.members[0].driver.endpoint, c.members[0].now()
 	row := func(incarnation, version uint64) *fabric.Row {
-		return &fabric.Row{Owner: 2, Incarnation: incarnation, Version: version, Sections: c.members[1].station.endpoint.AppendSection(nil)}
+		return &fabric.Row{Owner: 2, Incarnation: incarnation, Version: version, Sections: c.members[1].driver.endpoint.AppendSection(nil)}
 	}
 	hears := func(what string, r *fabric.Row, direct, want bool) {
 		t.Helper()
@@ -224,20 +224,20 @@ func TestIncarnationsOfOthers(t *testing.T) {
 	hears("another process", row(real+1, 1), true, true)
 }
 
-// TestNonMembersAreTold: two members were left out while nobody reached them. One of them takes no
+// TestRemovedMembersAreSentTheView: two members were left out while nobody reached them. One of them takes no
 // frames; the other still learns of the view.
-func TestNonMembersAreTold(t *testing.T) {
+func TestRemovedMembersAreSentTheView(t *testing.T) {
 	c := settled(t, 5, EndpointConfig{})
 	c.cutAllBut([][2]int{{1, 2}, {2, 3}, {3, 1}})
 	for _, m := range c.members[:3] {
-		if err := m.station.endpoint.SetConfig(m.now(), barrier.Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 3}}); err != nil {
+		if err := m.driver.endpoint.SetConfig(m.now(), barrier.Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 3}}); err != nil {
 			t.Fatal(err)
 		}
 		m.act()
 	}
 	left := func() bool {
 		for _, m := range c.members[:3] {
-			if len(m.core.view.Members) != 3 || m.station.endpoint.peer(4) != nil {
+			if len(m.core.view.Members) != 3 || m.driver.endpoint.peer(4) != nil {
 				return false
 			}
 		}
@@ -253,12 +253,12 @@ func TestNonMembersAreTold(t *testing.T) {
 	}
 }
 
-// TestLeavingVotersAreNeeded: a member that is no voter in the newest configuration is heard, and
+// TestRemovedVoterRemainsPeerUntilViewChanges: a member that is no voter in the newest configuration is heard, and
 // its rows are valid, until a view with that configuration is in force.
-func TestLeavingVotersAreNeeded(t *testing.T) {
+func TestRemovedVoterRemainsPeerUntilViewChanges(t *testing.T) {
 	c := settled(t, 4, EndpointConfig{})
 	m := c.members[0]
-	e := m.station.endpoint
+	e := m.driver.endpoint
 	c.epoch = 1
 	if err := e.SetConfig(m.now(), barrier.Config{Epoch: 2, Voters: []fabric.MemberID{1, 2, 3}}); err != nil {
 		t.Fatal(err)
@@ -277,26 +277,26 @@ func TestLeavingVotersAreNeeded(t *testing.T) {
 	}
 }
 
-// TestSuspectedStaysOut: a member that a majority suspects does not join, whatever it thinks of
+// TestSuspectedMemberCannotRejoin: a member that a majority suspects does not join, whatever it thinks of
 // itself.
-func TestSuspectedStaysOut(t *testing.T) {
+func TestSuspectedMemberCannotRejoin(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{StallAfter: 4 * time.Second})
 	for _, m := range c.members[:2] {
-		m.station.endpoint.suspectForStall(m.station.endpoint.peer(3))
+		m.driver.endpoint.suspectForStall(m.driver.endpoint.peer(3))
 		m.act()
 	}
 	c.net.Advance(3 * time.Second)
 	if v := c.members[0].core.view; v.Number != 2 || len(v.Members) != 2 {
 		t.Errorf("view %d has %d members, want the second one to have two", v.Number, len(v.Members))
 	}
-	if !c.until(3*time.Second, c.whole) {
+	if !c.until(3*time.Second, c.allInView) {
 		t.Errorf("it does not come back: %s", c.dump())
 	}
 }
 
-// TestViewsRestart: when all others are removed and gone, the member that is left has a view alone,
+// TestViewsRestartAfterQuorumIsRemoved: when all others are removed and gone, the member that is left has a view alone,
 // if the configuration is decided elsewhere. The next members join it.
-func TestViewsRestart(t *testing.T) {
+func TestViewsRestartAfterQuorumIsRemoved(t *testing.T) {
 	for _, follow := range []bool{true, false} {
 		cfg := EndpointConfig{}
 		cfg.Settings.ExternalConfig = follow
@@ -305,7 +305,7 @@ func TestViewsRestart(t *testing.T) {
 		for id := range fabric.MemberID(2) {
 			c.net.Pause(2 + id)
 		}
-		if err := m.station.endpoint.SetConfig(m.now(), barrier.Config{Epoch: 2, Voters: []fabric.MemberID{1}}); err != nil {
+		if err := m.driver.endpoint.SetConfig(m.now(), barrier.Config{Epoch: 2, Voters: []fabric.MemberID{1}}); err != nil {
 			t.Fatal(err)
 		}
 		m.act()
@@ -317,14 +317,14 @@ func TestViewsRestart(t *testing.T) {
 		}
 		c.epoch = 2
 		c.configure([]int{0, 1, 2})
-		if !c.until(5*time.Second, c.whole) {
+		if !c.until(5*time.Second, c.allInView) {
 			t.Errorf("follow %v: they do not join: %s", follow, c.dump())
 		}
 	}
 }
 
-// TestLeaveOutAfter: the view without a dead member comes that much later.
-func TestLeaveOutAfter(t *testing.T) {
+// TestExcludeAfterDelaysViewChange: the view without a dead member comes that much later.
+func TestExcludeAfterDelaysViewChange(t *testing.T) {
 	took := func(after time.Duration) time.Duration {
 		c := settled(t, 3, EndpointConfig{ExcludeAfter: after})
 		c.net.Advance(100 * time.Millisecond)

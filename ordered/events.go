@@ -14,17 +14,17 @@ type eventQueue struct {
 	list    []Event
 	limit   int
 	wasFull bool // add said so; take has to say when there is room again
-	ended   bool
+	closed  bool
 	arrived chan struct{} // signals that the list is not empty, or that the queue ended; holds one
-	room    chan struct{} // signals that the list is below limit; holds one
+	notFull chan struct{} // signals that the list is below limit; holds one
 
 	// Messages stamped after joined, and up to passed, have been added.
 	joined, passed fabric.Timestamp
-	moved          chan struct{} // closed when that or the list changes; nil: nobody waits
+	changed        chan struct{} // closed when that or the list changes; nil: nobody waits
 }
 
 func (q *eventQueue) init(most int) {
-	q.limit, q.arrived, q.room = most, make(chan struct{}, 1), make(chan struct{}, 1)
+	q.limit, q.arrived, q.notFull = most, make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
 func signal(c chan struct{}) {
@@ -58,12 +58,12 @@ func (q *eventQueue) take(ctx context.Context) (e Event, low bool, err error) {
 		q.mu.Lock()
 		if len(q.list) > 0 {
 			e, q.list = q.list[0], q.list[1:]
-			q.move()
+			q.notifyChanged()
 			if low = q.wasFull && len(q.list) <= q.limit/2; low {
 				q.wasFull = false
 			}
 			if len(q.list) < q.limit {
-				signal(q.room)
+				signal(q.notFull)
 			}
 			if len(q.list) > 0 {
 				signal(q.arrived)
@@ -72,7 +72,7 @@ func (q *eventQueue) take(ctx context.Context) (e Event, low bool, err error) {
 			return e, low, nil
 		}
 		q.list = nil
-		ended := q.ended
+		ended := q.closed
 		q.mu.Unlock()
 		if ended {
 			signal(q.arrived) // for the next caller
@@ -92,15 +92,15 @@ func (q *eventQueue) pass(upTo fabric.Timestamp) {
 	defer q.mu.Unlock()
 	if q.passed.Before(upTo) {
 		q.passed = upTo
-		q.move()
+		q.notifyChanged()
 	}
 }
 
-// move wakes those in waitPassed. mu is held.
-func (q *eventQueue) move() {
-	if q.moved != nil {
-		close(q.moved)
-		q.moved = nil
+// notifyChanged wakes those in waitPassed. mu is held.
+func (q *eventQueue) notifyChanged() {
+	if q.changed != nil {
+		close(q.changed)
+		q.changed = nil
 	}
 }
 
@@ -126,18 +126,18 @@ func (q *eventQueue) hasPassed(t fabric.Timestamp) (again <-chan struct{}, err e
 	switch {
 	case !q.joined.IsZero() && !q.joined.Before(t):
 		return nil, fmt.Errorf("%w: it joined at %v, and was asked for %v", ErrMissed, q.joined, t)
-	case !q.passed.Before(t) && !q.holds(t):
+	case !q.passed.Before(t) && !q.hasEventUpTo(t):
 		return nil, nil
-	case q.ended:
+	case q.closed:
 		return nil, ErrClosed
-	case q.moved == nil:
-		q.moved = make(chan struct{})
+	case q.changed == nil:
+		q.changed = make(chan struct{})
 	}
-	return q.moved, nil
+	return q.changed, nil
 }
 
-// holds reports whether the list has a message up to t, or a view that begins before it. mu is held.
-func (q *eventQueue) holds(t fabric.Timestamp) bool {
+// hasEventUpTo reports whether the list has a message up to t, or a view that begins before it. mu is held.
+func (q *eventQueue) hasEventUpTo(t fabric.Timestamp) bool {
 	for i := range q.list {
 		switch e := &q.list[i]; {
 		case e.View != nil && e.View.View.Floor.Before(t):
@@ -153,28 +153,28 @@ func (q *eventQueue) holds(t fabric.Timestamp) bool {
 func (q *eventQueue) isFull(coming int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.list)+coming >= q.limit && !q.ended
+	return len(q.list)+coming >= q.limit && !q.closed
 }
 
 // wait waits until there is room, or the queue has ended.
 func (q *eventQueue) wait() {
 	for {
 		q.mu.Lock()
-		ok := len(q.list) < q.limit || q.ended
+		ok := len(q.list) < q.limit || q.closed
 		q.mu.Unlock()
 		if ok {
-			signal(q.room) // for the next one that waits
+			signal(q.notFull) // for the next one that waits
 			return
 		}
-		<-q.room
+		<-q.notFull
 	}
 }
 
-func (q *eventQueue) end() {
+func (q *eventQueue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.ended = true
-	q.move()
+	q.closed = true
+	q.notifyChanged()
 	signal(q.arrived)
-	signal(q.room)
+	signal(q.notFull)
 }

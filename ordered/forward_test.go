@@ -24,7 +24,7 @@ func TestForwardedGarbageBlamesNoHonestMember(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := settled(t, 4, EndpointConfig{})
-			forwarder, receiver := c.members[1].station.endpoint, c.members[2].station.endpoint
+			forwarder, receiver := c.members[1].driver.endpoint, c.members[2].driver.endpoint
 			now := c.members[1].now()
 			receiver.cfg.MaxClockSkew /= 4 // as if its clock were behind
 			m := message{from: forwarder.core.view.Members[3], view: forwarder.core.viewID}
@@ -57,7 +57,7 @@ func TestForwardedGarbageBlamesNoHonestMember(t *testing.T) {
 
 func TestMemberThatForwardsAMalformedFrameIsBlamed(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
-	e, now := c.members[0].station.endpoint, c.members[0].now()
+	e, now := c.members[0].driver.endpoint, c.members[0].now()
 	f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasTimestamp}, Body: []byte{flagForwarded, 1}}
 	_ = e.Frame(now, 2, &f, true)
 	if faults := e.Take(now).Faults; len(faults) != 1 || faults[0].Member != 2 {

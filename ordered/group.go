@@ -253,7 +253,7 @@ func (g *Group) SendTo(to []fabric.MemberID, class fabric.Class, body []byte) (*
 func (g *Group) Receive(ctx context.Context) (Event, error) {
 	e, low, err := g.events.take(ctx)
 	if low {
-		g.loop.input(input{kind: inputRoom})
+		g.loop.input(input{kind: inputDrained})
 	}
 	return e, err
 }
@@ -313,7 +313,7 @@ func (g *Group) Close() error {
 	}
 	defer close(g.closed)
 	close(g.stop)
-	g.events.end()
+	g.events.close()
 	err := g.port.Close()
 	g.workers.Wait()
 	g.loop.waitIdle()

@@ -25,8 +25,8 @@ import (
 	"github.com/raftdv/dv/fabric/udp"
 )
 
-// patience bounds what a test waits for on the wall clock.
-const patience = 30 * time.Second
+// testTimeout bounds what a test waits for on the wall clock.
+const testTimeout = 30 * time.Second
 
 // testGroups is the groups of processes in one test.
 type testGroups struct {
@@ -42,7 +42,7 @@ type testGroups struct {
 	inc   map[fabric.MemberID]uint64
 }
 
-func newParty(tb testing.TB, fabricName string, n int) *testGroups {
+func newTestGroups(tb testing.TB, fabricName string, n int) *testGroups {
 	dir, err := os.MkdirTemp("", "dv") // short: the path of a socket is
 	if err != nil {
 		tb.Fatal(err)
@@ -86,16 +86,16 @@ func (p *testGroups) attach(id fabric.MemberID) func(fabric.Handler, uint64) (fa
 		p.ports[id] = port
 		for _, other := range p.voters {
 			if other != id && p.ports[other] != nil {
-				p.meet(id, other)
-				p.meet(other, id)
+				p.connect(id, other)
+				p.connect(other, id)
 			}
 		}
 		return port, nil
 	}
 }
 
-// meet connects one port to another.
-func (p *testGroups) meet(a, b fabric.MemberID) {
+// connect connects one port to another.
+func (p *testGroups) connect(a, b fabric.MemberID) {
 	key := func(from, to fabric.MemberID) []byte {
 		s := sha256.Sum256(fmt.Append(nil, from, to, p.inc[from], p.inc[to]))
 		return s[:]
@@ -145,16 +145,16 @@ func fabrics() []string {
 	return []string{"mesh", "udp"}
 }
 
-func within(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func deadlineContext(t testing.TB) context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// members waits until a group's view has that many members.
-func members(t testing.TB, g *Group, n int) {
+// waitForView waits until a group's view has that many members.
+func waitForView(t testing.TB, g *Group, n int) {
 	t.Helper()
-	ctx := within(t)
+	ctx := deadlineContext(t)
 	for {
 		changed := g.loop.changed()
 		if s := g.State(); s.Member && !s.Changing && len(s.View.Members) == n {
@@ -171,7 +171,7 @@ func members(t testing.TB, g *Group, n int) {
 // messages receives until n messages came.
 func messages(t testing.TB, g *Group, n int) (list []string) {
 	t.Helper()
-	for ctx := within(t); len(list) < n; {
+	for ctx := deadlineContext(t); len(list) < n; {
 		e, err := g.Receive(ctx)
 		if err != nil {
 			t.Fatalf("%v: after %d messages: %v; %+v", g.Self(), len(list), err, g.State())
@@ -190,20 +190,20 @@ func (q *eventQueue) waiting() int {
 	return len(q.list)
 }
 
-// TestGroup: on each fabric, all members send at once, and deliver the same.
-func TestGroup(t *testing.T) {
+// TestGroupDeliversInSameOrderEverywhere: on each fabric, all members send at once, and deliver the same.
+func TestGroupDeliversInSameOrderEverywhere(t *testing.T) {
 	for _, name := range fabrics() {
 		t.Run(name, func(t *testing.T) {
-			p := newParty(t, name, 3)
+			p := newTestGroups(t, name, 3)
 			gs := p.openAll()
 			for _, g := range gs {
-				members(t, g, 3)
+				waitForView(t, g, 3)
 			}
 			const each = 300
 			var wg sync.WaitGroup
 			for _, g := range gs {
 				wg.Go(func() {
-					ctx := within(t)
+					ctx := deadlineContext(t)
 					for k := range each {
 						ticket, err := g.Send(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
 						for errors.Is(err, ErrWindowFull) || errors.Is(err, barrier.ErrWedged) { // a member that is run late is taken for dead
@@ -239,17 +239,17 @@ func TestGroup(t *testing.T) {
 	}
 }
 
-// TestGroupMemberDies: the others go on without a dead member. It comes back as another instance,
+// TestGroupSurvivesMemberRestart: the others go on without a dead member. It comes back as another instance,
 // and knows what it kept.
-func TestGroupMemberDies(t *testing.T) {
+func TestGroupSurvivesMemberRestart(t *testing.T) {
 	for _, name := range fabrics() {
 		t.Run(name, func(t *testing.T) {
-			p := newParty(t, name, 3)
+			p := newTestGroups(t, name, 3)
 			gs := p.openAll()
 			for _, g := range gs {
-				members(t, g, 3)
+				waitForView(t, g, 3)
 			}
-			ctx := within(t)
+			ctx := deadlineContext(t)
 			was := gs[2].State().Self
 			if err := gs[2].Close(); err != nil {
 				t.Error(err)
@@ -257,7 +257,7 @@ func TestGroupMemberDies(t *testing.T) {
 			if _, err := gs[2].Send(fabric.ClassAgreed, nil); !errors.Is(err, ErrClosed) {
 				t.Errorf("Send after Close: %v", err)
 			}
-			members(t, gs[0], 2)
+			waitForView(t, gs[0], 2)
 			ticket, err := gs[0].Send(fabric.ClassSafe, []byte("without 3"))
 			if err != nil {
 				t.Fatal(err)
@@ -267,7 +267,7 @@ func TestGroupMemberDies(t *testing.T) {
 			}
 			gs[2] = p.open(3)
 			for _, g := range gs {
-				members(t, g, 3)
+				waitForView(t, g, 3)
 			}
 			if now := gs[2].State().Self; now.Incarnation <= was.Incarnation {
 				t.Errorf("incarnation %d after %d", now.Incarnation, was.Incarnation)
@@ -287,14 +287,14 @@ func TestGroupMemberDies(t *testing.T) {
 	}
 }
 
-// TestGroupDirect: fifo and unordered messages.
-func TestGroupDirect(t *testing.T) {
-	p := newParty(t, "mesh", 3)
+// TestGroupSendToDeliversFIFOAndUnordered: fifo and unordered messages.
+func TestGroupSendToDeliversFIFOAndUnordered(t *testing.T) {
+	p := newTestGroups(t, "mesh", 3)
 	gs := p.openAll()
 	for _, g := range gs {
-		members(t, g, 3)
+		waitForView(t, g, 3)
 	}
-	ctx := within(t)
+	ctx := deadlineContext(t)
 	var last *Ticket
 	for k := range 100 {
 		var err error
@@ -344,20 +344,20 @@ func TestGroupDirect(t *testing.T) {
 func second(_ *Ticket, err error) error { return err }
 
 const (
-	mostEvents  = 32
-	smallWindow = 16
+	smallMaxEvents = 32
+	smallWindow    = 16
 )
 
-// onAndOn is a group of three. The first member sends without end, and the first two receive, until
+// startBusyGroup is a group of three. The first member sends without end, and the first two receive, until
 // the test ends.
-func onAndOn(t *testing.T, stallAfter time.Duration) (gs []*Group, until func(func(context.Context))) {
-	p := newParty(t, "mesh", 3)
+func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until func(func(context.Context))) {
+	p := newTestGroups(t, "mesh", 3)
 	p.tune = func(c *GroupConfig) {
-		c.MaxEvents, c.Endpoint.Window, c.Endpoint.StallAfter = mostEvents, smallWindow, stallAfter
+		c.MaxEvents, c.Endpoint.Window, c.Endpoint.StallAfter = smallMaxEvents, smallWindow, stallAfter
 	}
 	gs = p.openAll()
 	for _, g := range gs {
-		members(t, g, 3)
+		waitForView(t, g, 3)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
@@ -383,40 +383,40 @@ func onAndOn(t *testing.T, stallAfter time.Duration) (gs []*Group, until func(fu
 	return gs, until
 }
 
-// TestGroupSlowReader: a member that does not receive is left out, keeps a bounded number of
+// TestGroupExcludesSlowReaderUntilItCatchesUp: a member that does not receive is left out, keeps a bounded number of
 // messages, and joins again when it receives.
-func TestGroupSlowReader(t *testing.T) {
-	gs, until := onAndOn(t, 200*time.Millisecond)
-	members(t, gs[0], 2)
+func TestGroupExcludesSlowReaderUntilItCatchesUp(t *testing.T) {
+	gs, until := startBusyGroup(t, 200*time.Millisecond)
+	waitForView(t, gs[0], 2)
 	n := gs[2].events.waiting()
-	if n < mostEvents || n > mostEvents+4*smallWindow {
-		t.Errorf("%d events wait at the member that takes none, want about %d", n, mostEvents)
+	if n < smallMaxEvents || n > smallMaxEvents+4*smallWindow {
+		t.Errorf("%d events wait at the member that takes none, want about %d", n, smallMaxEvents)
 	}
 	until(func(ctx context.Context) { _, _ = gs[2].Receive(ctx) })
-	members(t, gs[0], 3)
+	waitForView(t, gs[0], 3)
 	if s := gs[2].State(); s.Exclusions == 0 {
 		t.Errorf("it did not begin anew: %+v", s)
 	}
 }
 
-// TestGroupNoReader: a member that never receives is left out, and stays out.
-func TestGroupNoReader(t *testing.T) {
-	gs, _ := onAndOn(t, 100*time.Millisecond)
-	members(t, gs[0], 2)
+// TestGroupKeepsMemberOutThatNeverReceives: a member that never receives is left out, and stays out.
+func TestGroupKeepsMemberOutThatNeverReceives(t *testing.T) {
+	gs, _ := startBusyGroup(t, 100*time.Millisecond)
+	waitForView(t, gs[0], 2)
 	was := gs[0].State().Views
 	<-time.After(2 * time.Second) // 20 suspicions, were it let in after each
 	if now := gs[0].State().Views; now > was+2 {
 		t.Errorf("%d views while it takes nothing", now-was)
 	}
-	if n := gs[2].events.waiting(); n > mostEvents+6*smallWindow {
+	if n := gs[2].events.waiting(); n > smallMaxEvents+6*smallWindow {
 		t.Errorf("%d events wait at it", n)
 	}
 }
 
-// TestGroupProducer: a member that only sends keeps no more than its bound either.
-func TestGroupProducer(t *testing.T) {
+// TestGroupBoundsQueueOfSendOnlyMember: a member that only sends keeps no more than its bound either.
+func TestGroupBoundsQueueOfSendOnlyMember(t *testing.T) {
 	for _, n := range []int{1, 3} {
-		p := newParty(t, "mesh", n)
+		p := newTestGroups(t, "mesh", n)
 		const most, window = 32, 16
 		p.tune = func(c *GroupConfig) {
 			c.MaxEvents = most
@@ -426,7 +426,7 @@ func TestGroupProducer(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		var wg sync.WaitGroup
 		for i, g := range gs {
-			members(t, g, n)
+			waitForView(t, g, n)
 			if i > 0 {
 				wg.Go(func() {
 					for ctx.Err() == nil {
@@ -439,7 +439,7 @@ func TestGroupProducer(t *testing.T) {
 		for k := 0; k < 10*most && err == nil; k++ {
 			var ticket *Ticket
 			if ticket, err = gs[0].Send(fabric.ClassAgreed, nil); err == nil {
-				err = ticket.Wait(within(t))
+				err = ticket.Wait(deadlineContext(t))
 			}
 		}
 		if !errors.Is(err, ErrWindowFull) {
@@ -453,17 +453,17 @@ func TestGroupProducer(t *testing.T) {
 	}
 }
 
-// TestGroupStopsEarly: members that stopped before they were in any view are not taken for members
+// TestGroupFormsAfterRestartBeforeFirstView: members that stopped before they were in any view are not taken for members
 // that lost their disks.
-func TestGroupStopsEarly(t *testing.T) {
-	p := newParty(t, "mesh", 3)
+func TestGroupFormsAfterRestartBeforeFirstView(t *testing.T) {
+	p := newTestGroups(t, "mesh", 3)
 	for _, id := range p.voters {
 		if err := p.open(id).Close(); err != nil {
 			t.Error(err)
 		}
 	}
 	for _, g := range p.openAll() { // not new any more
-		defer members(t, g, 3)
+		defer waitForView(t, g, 3)
 	}
 }
 
@@ -500,9 +500,9 @@ func (p *scriptedPort) deliver(from fabric.MemberID, n int) (done <-chan struct{
 	return c
 }
 
-// TestGroupCloseWhileDelivering: the group is closed while a peer's frame waits for room, its
+// TestGroupCloseDoesNotDeadlockWithDeliver: the group is closed while a peer's frame waits for room, its
 // caller processes those before it, and more are queued.
-func TestGroupCloseWhileDelivering(t *testing.T) {
+func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
 	p := &scriptedPort{}
 	g, err := Open(GroupConfig{
 		Self: 1, Voters: []fabric.MemberID{1, 2, 3}, Dir: t.TempDir(), NewMember: true, MaxEvents: 2,
@@ -539,13 +539,13 @@ func TestGroupCloseWhileDelivering(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-within(t).Done():
+	case <-deadlineContext(t).Done():
 		t.Fatal("Close does not return")
 	}
 }
 
-// TestGroupCounts: a member that was in no view is not counted as having left one.
-func TestGroupCounts(t *testing.T) {
+// TestGroupStateCountsExclusions: a member that was in no view is not counted as having left one.
+func TestGroupStateCountsExclusions(t *testing.T) {
 	out, joins, stays := Event{View: &barrier.Installed{}}, Event{View: &barrier.Installed{Member: true}}, Event{View: &barrier.Installed{Member: true, Stayed: true}}
 	var s GroupState
 	for i, c := range []struct {
@@ -568,12 +568,12 @@ func TestGroupCounts(t *testing.T) {
 	}
 }
 
-// TestGroupConfigChanges: a voter is removed, and comes back.
-func TestGroupConfigChanges(t *testing.T) {
-	p := newParty(t, "mesh", 4)
+// TestGroupRemovesAndReaddsVoter: a voter is removed, and comes back.
+func TestGroupRemovesAndReaddsVoter(t *testing.T) {
+	p := newTestGroups(t, "mesh", 4)
 	gs := p.openAll()
 	for _, g := range gs {
-		members(t, g, 4)
+		waitForView(t, g, 4)
 	}
 	for epoch, n := range map[uint64]int{2: 3} {
 		for _, g := range gs {
@@ -581,7 +581,7 @@ func TestGroupConfigChanges(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		members(t, gs[0], n)
+		waitForView(t, gs[0], n)
 	}
 	for _, g := range gs[:3] {
 		if err := g.SetConfig(barrier.Config{Epoch: 3, Voters: p.voters}); err != nil {
@@ -589,14 +589,14 @@ func TestGroupConfigChanges(t *testing.T) {
 		}
 	}
 	for _, g := range gs {
-		members(t, g, 4)
+		waitForView(t, g, 4)
 	}
 	if err := gs[0].SetConfig(barrier.Config{Epoch: 9}); !errors.Is(err, barrier.ErrConfig) {
 		t.Errorf("nobody votes: %v", err)
 	}
 }
 
-func TestGroupConfigFaults(t *testing.T) {
+func TestGroupReportsInvalidConfigAndState(t *testing.T) {
 	err := GroupConfig{MaxEvents: -1, Endpoint: EndpointConfig{Heartbeat: time.Second, ProposeStagger: -1}}.Validate()
 	for _, want := range []string{"Self", "Voters", "Dir", "Attach", "MaxEvents", "Heartbeat", "ProposeStagger"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -613,23 +613,23 @@ func TestGroupConfigFaults(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, viewFile), []byte("damaged"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p := newParty(t, "mesh", 1)
+	p := newTestGroups(t, "mesh", 1)
 	cfg.Attach = p.attach(1)
 	if _, err := Open(cfg); !errors.Is(err, barrier.ErrState) {
 		t.Errorf("a damaged file: %v", err)
 	}
 }
 
-// asks is a logger's handler that looks at the group first.
-type asks struct {
+// stateQueryingHandler is a logger's handler that looks at the group first.
+type stateQueryingHandler struct {
 	slog.Handler
 	group  atomic.Pointer[Group]
 	faults atomic.Int64
 }
 
-func (a *asks) Enabled(context.Context, slog.Level) bool { return true }
+func (a *stateQueryingHandler) Enabled(context.Context, slog.Level) bool { return true }
 
-func (a *asks) Handle(_ context.Context, r slog.Record) error {
+func (a *stateQueryingHandler) Handle(_ context.Context, r slog.Record) error {
 	if g := a.group.Load(); g != nil {
 		g.State()
 	}
@@ -639,10 +639,10 @@ func (a *asks) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// TestGroupLogger: a logger may ask the group that logs for its state.
-func TestGroupLogger(t *testing.T) {
-	p := newParty(t, "mesh", 2)
-	logs := &asks{Handler: slog.DiscardHandler}
+// TestGroupLoggerMayCallState: a logger may ask the group that logs for its state.
+func TestGroupLoggerMayCallState(t *testing.T) {
+	p := newTestGroups(t, "mesh", 2)
+	logs := &stateQueryingHandler{Handler: slog.DiscardHandler}
 	p.tune = func(c *GroupConfig) {
 		if c.Self == 1 {
 			c.Logger = slog.New(logs)
@@ -650,7 +650,7 @@ func TestGroupLogger(t *testing.T) {
 	}
 	gs := p.openAll()
 	for _, g := range gs {
-		members(t, g, 2)
+		waitForView(t, g, 2)
 	}
 	logs.group.Store(gs[0])
 	wrong := fabric.Outgoing{To: []fabric.MemberID{1}, Body: []byte{99}, Class: fabric.ClassAgreed, Timestamp: fabric.Timestamp{Time: 1}, Ticket: 1 << 40}
@@ -663,11 +663,11 @@ func TestGroupLogger(t *testing.T) {
 	gs[0].State()
 }
 
-// TestGroupTicketID: a sender recognises its own frames when they are delivered.
-func TestGroupTicketID(t *testing.T) {
-	p := newParty(t, "mesh", 1)
+// TestGroupTicketIDMatchesEvent: a sender recognises its own frames when they are delivered.
+func TestGroupTicketIDMatchesEvent(t *testing.T) {
+	p := newTestGroups(t, "mesh", 1)
 	g := p.openAll()[0]
-	members(t, g, 1)
+	waitForView(t, g, 1)
 	for range 3 {
 		ticket, err := g.Send(fabric.ClassAgreed, nil)
 		if err != nil {
@@ -694,10 +694,10 @@ func (s slowToClose) Close() error {
 	return s.Port.Close()
 }
 
-// TestGroupClosesTwice: while one caller closes the group, a second call of Close returns only when
+// TestGroupSecondCloseWaitsForFirst: while one caller closes the group, a second call of Close returns only when
 // nobody writes to the folder any more.
-func TestGroupClosesTwice(t *testing.T) {
-	p := newParty(t, "udp", 1)
+func TestGroupSecondCloseWaitsForFirst(t *testing.T) {
+	p := newTestGroups(t, "udp", 1)
 	s := slowToClose{closing: make(chan struct{}), let: make(chan struct{})}
 	p.tune = func(c *GroupConfig) {
 		attach := c.Attach
@@ -721,12 +721,12 @@ func TestGroupClosesTwice(t *testing.T) {
 	<-first
 }
 
-// TestGroupReopens: members that are closed and opened again with the same folders, alone and all
+// TestGroupSettlesTicketsAcrossRestarts: members that are closed and opened again with the same folders, alone and all
 // at once, go on. Tickets are always settled.
-func TestGroupReopens(t *testing.T) {
-	p := newParty(t, "udp", 3)
+func TestGroupSettlesTicketsAcrossRestarts(t *testing.T) {
+	p := newTestGroups(t, "udp", 3)
 	gs := p.openAll()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	drain := func(g *Group) {
 		go func() {

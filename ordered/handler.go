@@ -16,7 +16,7 @@ func (h handler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	for i := range frames {
 		f := fabric.Frame{Header: frames[i].Header, Body: bytes.Clone(frames[i].Body)}
 		if f.Class < fabric.ClassAgreed {
-			l.waitForRoom(from)
+			l.waitNotFull(from)
 			l.unordered++
 		}
 		l.add(input{kind: inputFrame, from: from, frame: f})
@@ -25,10 +25,10 @@ func (h handler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	l.mu.Unlock()
 }
 
-// waitForRoom waits until there is room for another fifo or unordered frame. mu is held.
-func (l *loop) waitForRoom(from fabric.MemberID) {
-	for h := &l.g.events; h.isFull(l.unordered) && !l.ended; {
-		if l.workIfFree(); l.ended { // it stopped meanwhile: nobody would wake this caller
+// waitNotFull waits until there is room for another fifo or unordered frame. mu is held.
+func (l *loop) waitNotFull(from fabric.MemberID) {
+	for h := &l.g.events; h.isFull(l.unordered) && !l.stopped; {
+		if l.workIfFree(); l.stopped { // it stopped meanwhile: nobody would wake this caller
 			return
 		}
 		l.blocked[from]++

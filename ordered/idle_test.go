@@ -9,12 +9,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestSectionIsRepeated: while only the clock moves the same section is published again for a
+// TestSectionIsReusedWhileOnlyClockAdvances: while only the clock moves the same section is published again for a
 // while, and receivers that know it have nothing to do.
-func TestSectionIsRepeated(t *testing.T) {
+func TestSectionIsReusedWhileOnlyClockAdvances(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{DisableLookahead: true})
 	c.pass(3 * time.Second)
-	a, b := c.members[0].station.endpoint, c.members[1].station.endpoint
+	a, b := c.members[0].driver.endpoint, c.members[1].driver.endpoint
 	now := a.now
 	was := a.AppendSection(nil)
 	stamp := func(after time.Duration) {
@@ -65,17 +65,17 @@ func TestSectionIsRepeated(t *testing.T) {
 	if _, err := b.Row(b.now, row(version+2, sent), true); err != nil {
 		t.Fatal(err)
 	}
-	if b.Idle() && !b.Barrier().HasRow(1, a.cfg.Incarnation, ptr(sent)) {
+	if b.Idle() && !b.Barrier().HasRow(1, a.cfg.Incarnation, barrierSection(sent)) {
 		t.Error("a section with news was not read")
 	}
 }
 
-// TestIdleMemberIsNotLate: a member that has stamped and promised nothing for long, and then takes
+// TestIdleMemberIsNotMistakenForStalledDisk: a member that has stamped and promised nothing for long, and then takes
 // part in a view change, does not count as having a slow disk.
-func TestIdleMemberIsNotLate(t *testing.T) {
+func TestIdleMemberIsNotMistakenForStalledDisk(t *testing.T) {
 	c := lan(t)
 	c.pass(3 * time.Second)
-	e := c.members[0].station.endpoint
+	e := c.members[0].driver.endpoint
 	now := e.now
 	for range 400 {
 		now.Mono, now.Clock.Nanos = now.Mono+100*time.Millisecond, now.Clock.Nanos+int64(100*time.Millisecond)
@@ -100,7 +100,7 @@ func TestIdleMemberIsNotLate(t *testing.T) {
 	}
 }
 
-func ptr(sections []byte) *fabric.Section {
+func barrierSection(sections []byte) *fabric.Section {
 	s, _ := fabric.FindSection(sections, fabric.SectionBarrier)
 	return &s
 }

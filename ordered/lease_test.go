@@ -16,7 +16,7 @@ func lan(t *testing.T) *cluster {
 	t.Helper()
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 	c := newCluster(t, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
-	if !c.until(2*time.Second, c.whole) {
+	if !c.until(2*time.Second, c.allInView) {
 		t.Fatal(c.err)
 	}
 	return c
@@ -29,9 +29,9 @@ func (c *cluster) pass(d time.Duration) {
 	}
 }
 
-func (c *cluster) heals(most time.Duration) bool {
+func (c *cluster) recovers(most time.Duration) bool {
 	for end := c.net.Now() + most; c.net.Now() < end; c.pass(time.Millisecond) {
-		if c.whole() {
+		if c.allInView() {
 			return true
 		}
 	}
@@ -49,14 +49,14 @@ func (c *cluster) restart(ahead time.Duration, ids ...fabric.MemberID) {
 	}
 }
 
-// TestFrozenDisk: a member that cannot save is left out, and stays out. The others go on.
-func TestFrozenDisk(t *testing.T) {
+// TestMemberWithStalledDiskIsExcluded: a member that cannot save is left out, and stays out. The others go on.
+func TestMemberWithStalledDiskIsExcluded(t *testing.T) {
 	for _, every := range []time.Duration{50 * time.Millisecond, 500 * time.Millisecond} {
 		c := lan(t)
 		c.pass(time.Second)
 		c.members[2].writing = true // and never ends
 		last, stood := c.net.Now(), time.Duration(0)
-		c.at = func(m *member, e Event) {
+		c.onEvent = func(m *member, e Event) {
 			if m.id == 1 && e.View == nil {
 				if d := c.net.Now() - last; d > 2*time.Second {
 					stood += d
@@ -74,15 +74,15 @@ func TestFrozenDisk(t *testing.T) {
 	}
 }
 
-// TestClockWasWrong: a member whose clock was wrong joins again when the clock is set and it has
+// TestMemberRejoinsAfterClockIsCorrected: a member whose clock was wrong joins again when the clock is set and it has
 // restarted, whoever else has.
-func TestClockWasWrong(t *testing.T) {
+func TestMemberRejoinsAfterClockIsCorrected(t *testing.T) {
 	for name, others := range map[string][]fabric.MemberID{"alone": {3}, "all": {1, 2, 3}} {
 		c := lan(t)
 		c.restart(2*time.Hour, 3)
 		c.pass(300 * time.Millisecond)
 		c.restart(0, others...)
-		if !c.heals(time.Minute) {
+		if !c.recovers(time.Minute) {
 			t.Errorf("%s restarted: it is refused still", name)
 		}
 	}
@@ -98,30 +98,30 @@ func TestClockWasWrong(t *testing.T) {
 	c.pass(3 * time.Second)
 	c.net.SetClock(3, 0, 0)
 	c.join(2)
-	if !c.heals(time.Minute) {
+	if !c.recovers(time.Minute) {
 		t.Error("it was alone with its clock: it is refused still")
 	}
 }
 
-// TestAllSetBack: a group whose clocks were all ahead goes on when they are set.
-func TestAllSetBack(t *testing.T) {
+// TestClusterRecoversAfterAllClocksAreSetBack: a group whose clocks were all ahead goes on when they are set.
+func TestClusterRecoversAfterAllClocksAreSetBack(t *testing.T) {
 	c := lan(t)
 	for id := range fabric.MemberID(3) {
 		c.net.SetClock(id+1, 2*time.Hour, 0)
 	}
 	c.pass(time.Second)
 	c.restart(0, 1, 2, 3)
-	if !c.heals(time.Minute) {
+	if !c.recovers(time.Minute) {
 		t.Error("there is no view")
 	}
 }
 
-// TestSynchronisedRestart: stamps run ahead of the clocks after a restart. That keeps nobody out, however
+// TestRestartWithSynchronizedClocksExcludesNobody: stamps run ahead of the clocks after a restart. That keeps nobody out, however
 // small a port says that its clock's error is.
-func TestSynchronisedRestart(t *testing.T) {
+func TestRestartWithSynchronizedClocksExcludesNobody(t *testing.T) {
 	for seed := range uint64(40) {
 		c := newCluster(t, 3, sim.Config{Seed: seed, Faults: sim.Faults{Delay: 10 * time.Microsecond, ClockError: 50 * time.Microsecond}}, EndpointConfig{})
-		if !c.until(2*time.Second, c.whole) {
+		if !c.until(2*time.Second, c.allInView) {
 			t.Fatal(c.err)
 		}
 		for _, who := range [][]fabric.MemberID{{3}, {1, 2, 3}} {
@@ -132,16 +132,16 @@ func TestSynchronisedRestart(t *testing.T) {
 			for _, id := range who {
 				c.join(int(id - 1))
 			}
-			if !c.until(2*time.Second, c.whole) {
+			if !c.until(2*time.Second, c.allInView) {
 				t.Errorf("seed %d, %v restarted: %v", seed, who, c.err)
 			}
 		}
 	}
 }
 
-// TestClockWasBehind: a member whose clock is far behind adopts the others' time. It stays, and its
+// TestMemberWithSlowClockAdoptsGroupTime: a member whose clock is far behind adopts the others' time. It stays, and its
 // disk has no more to do than theirs.
-func TestClockWasBehind(t *testing.T) {
+func TestMemberWithSlowClockAdoptsGroupTime(t *testing.T) {
 	const noon = 12 * time.Hour // at 0 it would be behind what it promised
 	c := lan(t)
 	for _, m := range c.members {
@@ -149,7 +149,7 @@ func TestClockWasBehind(t *testing.T) {
 	}
 	c.pass(time.Second)
 	id, saves := c.members[0].core.viewID, make([]int, 3)
-	c.spoil = func(m *member, a *Actions) {
+	c.tamperActions = func(m *member, a *Actions) {
 		if a.Save != nil {
 			saves[m.id-1]++
 		}
@@ -166,14 +166,14 @@ func TestClockWasBehind(t *testing.T) {
 		}
 		c.net.Advance(100 * time.Millisecond)
 	}
-	if c.err != nil || !c.whole() || c.members[0].core.viewID != id || saves[2] > saves[0]+5 {
+	if c.err != nil || !c.allInView() || c.members[0].core.viewID != id || saves[2] > saves[0]+5 {
 		t.Errorf("%v, %d saves: %s", c.err, saves, c.dump())
 	}
 }
 
-// TestClockIsSet: a member of a view stays in it when its clock is set forward, even by more than
+// TestMemberStaysInViewWhenClockJumpsForward: a member of a view stays in it when its clock is set forward, even by more than
 // its lease.
-func TestClockIsSet(t *testing.T) {
+func TestMemberStaysInViewWhenClockJumpsForward(t *testing.T) {
 	c := lan(t)
 	id, number := c.members[0].core.viewID, uint64(0)
 	for ahead := time.Second; ahead < time.Hour; ahead *= 3 {
@@ -190,13 +190,13 @@ func TestClockIsSet(t *testing.T) {
 	}
 }
 
-// TestSynchronisedRestarts: the same with any members, at any time.
-func TestSynchronisedRestarts(t *testing.T) {
+// TestRandomRestartsWithSynchronizedClocksRecover: the same with any members, at any time.
+func TestRandomRestartsWithSynchronizedClocksRecover(t *testing.T) {
 	for _, n := range []int{3, 4, 5} {
 		for seed := range uint64(25) {
 			r := rand.New(rand.NewPCG(seed, uint64(n)))
 			c := newCluster(t, n, sim.Config{Seed: seed + 1, Faults: sim.Faults{Delay: 200 * time.Microsecond, ClockError: time.Duration(r.IntN(20)) * time.Millisecond}}, EndpointConfig{})
-			if !c.until(5*time.Second, c.whole) {
+			if !c.until(5*time.Second, c.allInView) {
 				t.Fatal("no view", c.err)
 			}
 			number := uint64(0)
@@ -214,7 +214,7 @@ func TestSynchronisedRestarts(t *testing.T) {
 				t.Errorf("n=%d seed %d: %v", n, seed, c.err)
 				continue
 			}
-			if c.calm(20 * time.Second); c.err != nil {
+			if c.checkRecovery(20 * time.Second); c.err != nil {
 				t.Errorf("n=%d seed %d: %v", n, seed, c.err)
 			}
 		}

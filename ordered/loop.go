@@ -22,7 +22,7 @@ const (
 	inputLink
 	inputSettled
 	inputSaved
-	inputRoom
+	inputDrained
 	inputRequest
 )
 
@@ -65,7 +65,7 @@ type loop struct {
 	queue        []input
 	spare        []input
 	running      bool // somebody processes the queue
-	ended        bool
+	stopped      bool
 	progress     *sync.Cond              // running has ended, or the queue is shorter
 	stateChanged chan struct{}           // closed and replaced whenever the group's state changes
 	blocked      map[fabric.MemberID]int // peers whose Deliver waits for room
@@ -103,10 +103,10 @@ func (l *loop) input(in input) {
 
 // add queues an input, and waits for room. mu is held.
 func (l *loop) add(in input) {
-	for len(l.queue) >= maxInputs && l.running && !l.ended {
+	for len(l.queue) >= maxInputs && l.running && !l.stopped {
 		l.progress.Wait()
 	}
-	if !l.ended {
+	if !l.stopped {
 		l.queue = append(l.queue, in)
 	}
 }
@@ -122,7 +122,7 @@ func (l *loop) workIfFree() {
 // work processes the queue, at most so many batches (below 0: no limit). It is called with mu held
 // and running set. It either clears running or hands the work over to background.
 func (l *loop) work(batches int) {
-	for ; len(l.queue) > 0 && !l.ended; batches-- {
+	for ; len(l.queue) > 0 && !l.stopped; batches-- {
 		if batches == 0 {
 			l.handover <- struct{}{} // never blocks: only one goroutine is running
 			return
@@ -167,7 +167,7 @@ func (l *loop) background() {
 func (l *loop) do(r *request) error {
 	r.done = make(chan struct{})
 	l.mu.Lock()
-	if l.ended {
+	if l.stopped {
 		l.mu.Unlock()
 		return ErrClosed
 	}
@@ -205,8 +205,8 @@ func (l *loop) notifyChanged() {
 func (l *loop) stop() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	ended := l.ended
-	l.ended = true
+	ended := l.stopped
+	l.stopped = true
 	l.timer.Stop()
 	l.progress.Broadcast()
 	return !ended
@@ -244,7 +244,7 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 			g.resolved(now, &in.settled)
 		case inputSaved:
 			g.votesWritten(now, in.saveErr)
-		case inputRoom:
+		case inputDrained:
 			g.full = false
 			e.SetFull(now, false)
 		case inputRequest:
@@ -268,7 +268,7 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 func (l *loop) setTimer(at, now time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if at != l.timerAt && !l.ended {
+	if at != l.timerAt && !l.stopped {
 		l.timerAt = at
 		l.timer.Reset(max(at-now, 0))
 	}

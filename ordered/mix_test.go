@@ -26,12 +26,12 @@ const (
 // happens to the same members.
 type mix struct {
 	*cluster
-	r       *rand.Rand
-	drops   int // one frame in so many is dropped; 0: none
-	dropped int
-	plight  []faults // by member
-	sound   int      // the first ones keep their disks, and have clocks that are never wrong by hours
-	cuts    [][2]fabric.MemberID
+	r            *rand.Rand
+	drops        int // one frame in so many is dropped; 0: none
+	dropped      int
+	memberFaults []faults // by member
+	reliable     int      // the first ones keep their disks, and have clocks that are never wrong by hours
+	cuts         [][2]fabric.MemberID
 }
 
 // faults is what is wrong with a member.
@@ -39,10 +39,10 @@ type faults struct{ dead, ahead bool }
 
 // mixEvent is what happens in a mix: a fault of one member, or a repair of all.
 var mixEvent = []func(*mix, *member){
-	(*mix).loosen, (*mix).jump, (*mix).elect,
+	(*mix).setDropRate, (*mix).jump, (*mix).changeVoters,
 	(*mix).fill, (*mix).empty,
 	(*mix).kill, (*mix).revive,
-	(*mix).cut, (*mix).mend, (*mix).mend,
+	(*mix).cut, (*mix).healLinks, (*mix).healLinks,
 }
 
 func newMix(t testing.TB, n int, seed uint64) *mix {
@@ -50,8 +50,8 @@ func newMix(t testing.TB, n int, seed uint64) *mix {
 	f := sim.Faults{Delay: time.Duration(200+r.IntN(2)*10000) * time.Microsecond, Loss: float64(r.IntN(2)) * r.Float64() * 0.1}
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 	c := newCluster(t, n, sim.Config{Seed: seed, Medium: medium, Faults: f}, EndpointConfig{Settings: Settings{Window: 16}})
-	x := &mix{cluster: c, r: r, plight: make([]faults, n)}
-	c.jumps, c.epoch = true, 1
+	x := &mix{cluster: c, r: r, memberFaults: make([]faults, n)}
+	c.clocksJump, c.epoch = true, 1
 	c.drop = func(fabric.MemberID, fabric.MemberID, *fabric.Frame) bool {
 		drops := x.drops > 0 && r.IntN(x.drops) == 0
 		if drops {
@@ -64,14 +64,14 @@ func newMix(t testing.TB, n int, seed uint64) *mix {
 	}
 	switch r.IntN(3) {
 	case 0: // nobody has to start again in the end, for its clock
-		x.sound = n
+		x.reliable = n
 	case 1:
 		// Members that lost their disks do not vote, and the others do not believe one whose clock
 		// was hours ahead. The rest is a majority of each configuration. Of two members both are
 		// needed.
 		if n > 2 {
-			x.sound = n - max(1, (n-2)/2)
-			c.wipe = func(id fabric.MemberID) bool { return int(id) > x.sound && r.IntN(3) == 0 }
+			x.reliable = n - max(1, (n-2)/2)
+			c.wipe = func(id fabric.MemberID) bool { return int(id) > x.reliable && r.IntN(3) == 0 }
 		}
 	}
 	return x
@@ -79,7 +79,7 @@ func newMix(t testing.TB, n int, seed uint64) *mix {
 
 // run has the faults happen, and ends them.
 func (x *mix) run(length time.Duration) {
-	if !x.until(10*time.Second, x.whole) {
+	if !x.until(10*time.Second, x.allInView) {
 		x.fail(errV2, "there is no first view: %s", x.dump())
 	}
 	number := uint64(0)
@@ -106,10 +106,10 @@ func (x *mix) run(length time.Duration) {
 
 func (x *mix) any() *member { return x.members[x.r.IntN(len(x.members))] }
 
-func (x *mix) of(m *member) *faults { return &x.plight[m.id-1] }
+func (x *mix) of(m *member) *faults { return &x.memberFaults[m.id-1] }
 
-// loosen has ports ack frames that nobody takes, or ends that.
-func (x *mix) loosen(*member) { x.drops = x.r.IntN(3) * 30 }
+// setDropRate has ports ack frames that nobody takes, or ends that.
+func (x *mix) setDropRate(*member) { x.drops = x.r.IntN(3) * 30 }
 
 // fill stops a member's program from receiving.
 func (x *mix) fill(m *member) { x.setFull(m, true) }
@@ -122,7 +122,7 @@ func (x *mix) empty(*member) {
 
 func (x *mix) setFull(m *member, full bool) {
 	if !x.of(m).dead {
-		m.station.endpoint.SetFull(m.now(), full)
+		m.driver.endpoint.SetFull(m.now(), full)
 		m.act()
 	}
 }
@@ -134,7 +134,7 @@ func (x *mix) kill(m *member) {
 
 // revive starts a dead member again, with or without setting its clock.
 func (x *mix) revive(*member) {
-	for i, p := range x.plight {
+	for i, p := range x.memberFaults {
 		if !p.dead {
 			continue
 		}
@@ -143,7 +143,7 @@ func (x *mix) revive(*member) {
 			p.ahead = false
 		}
 		p.dead = false
-		x.plight[i] = p
+		x.memberFaults[i] = p
 		x.join(i)
 	}
 }
@@ -162,7 +162,7 @@ func (x *mix) cut(m *member) {
 	}
 }
 
-func (x *mix) mend(*member) {
+func (x *mix) healLinks(*member) {
 	for _, c := range x.cuts {
 		x.net.Restore(c[0], c[1])
 	}
@@ -175,7 +175,7 @@ func (x *mix) jump(m *member) {
 		return
 	}
 	by := time.Duration(x.r.IntN(100)-50) * time.Minute
-	if x.r.IntN(4) == 0 && int(m.id) > x.sound {
+	if x.r.IntN(4) == 0 && int(m.id) > x.reliable {
 		by, x.of(m).ahead = time.Duration(x.r.IntN(20)-10)*time.Hour, true
 	}
 	x.net.SetClock(m.id, startTime+by, 0)
@@ -184,8 +184,8 @@ func (x *mix) jump(m *member) {
 	}
 }
 
-// elect changes the voters.
-func (x *mix) elect(*member) {
+// changeVoters changes the voters.
+func (x *mix) changeVoters(*member) {
 	if n := len(x.members); n > 3 && x.r.IntN(3) == 0 {
 		x.configure(x.r.Perm(n)[:n-x.r.IntN(2)])
 	}
@@ -199,7 +199,7 @@ func TestMixes(t *testing.T) {
 			for seed := *stormSeed; seed < *stormSeed+uint64(*storms); seed++ {
 				x := newMix(t, n, seed)
 				x.run(30 * time.Second)
-				x.calm(recoveryTime)
+				x.checkRecovery(recoveryTime)
 				if x.err != nil {
 					t.Fatalf("seed %d: %v", seed, x.err)
 				}
@@ -214,8 +214,8 @@ func TestMixes(t *testing.T) {
 	}
 }
 
-// TestMixesThatFailed keeps mixes that found a fault.
-func TestMixesThatFailed(t *testing.T) {
+// TestMixedFaultRegressionSeedsPass keeps mixes that found a fault.
+func TestMixedFaultRegressionSeedsPass(t *testing.T) {
 	for _, v := range []struct {
 		what    string
 		members int
@@ -228,18 +228,18 @@ func TestMixesThatFailed(t *testing.T) {
 	} {
 		x := newMix(t, v.members, v.seed)
 		x.run(30 * time.Second)
-		if x.calm(recoveryTime); x.err != nil {
+		if x.checkRecovery(recoveryTime); x.err != nil {
 			t.Errorf("%s: %v", v.what, x.err)
 		}
 	}
 }
 
-// TestPlantedMix: a bug that shows only when frames are dropped after their ack is found.
-func TestPlantedMix(t *testing.T) {
+// TestMixedFaultsDetectMissingRetransmission: a bug that shows only when frames are dropped after their ack is found.
+func TestMixedFaultsDetectMissingRetransmission(t *testing.T) {
 	for seed := uint64(1); seed < 30; seed++ {
 		x := newMix(expectedFailure{t}, 2, seed)
-		x.spoil = func(m *member, _ *Actions) { // nothing is sent again that was acked
-			for _, p := range m.station.endpoint.peers {
+		x.tamperActions = func(m *member, _ *Actions) { // nothing is sent again that was acked
+			for _, p := range m.driver.endpoint.peers {
 				p.stall.repairedAt = x.net.Now() + time.Hour
 				for k := range p.stall.lags {
 					p.stall.lags[k].resentAt = x.net.Now()
@@ -247,7 +247,7 @@ func TestPlantedMix(t *testing.T) {
 			}
 		}
 		x.run(30 * time.Second)
-		x.calm(recoveryTime)
+		x.checkRecovery(recoveryTime)
 		if errors.Is(x.err, errV2) || errors.Is(x.err, errLoss) {
 			return
 		}

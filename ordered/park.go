@@ -85,7 +85,7 @@ func (c *core) offer() (any bool) {
 			if line != nil && line.isFull(MaxWindow, MaxWindowBytes, m.body) {
 				break // until rows show that all members have some of them
 			}
-			v, err := c.barrier.Frame(m.from, m.view, m.seq, m.stamp)
+			v, err := c.barrier.Frame(m.from, m.view, m.seq, m.timestamp)
 			if err != nil && !m.relayed { // anybody could have named this origin
 				c.output.Faults = append(c.output.Faults, Fault{m.from.Member, err})
 			}
@@ -95,7 +95,7 @@ func (c *core) offer() (any bool) {
 			q.bytes -= len(m.body)
 			if v == barrier.Admitted {
 				k, _ := c.memberRank(m.from.Member)
-				m.waitsFor = c.barrier.SlowestMember(m.stamp)
+				m.waitsFor = c.barrier.SlowestMember(m.timestamp)
 				c.streams[k].add(*m)
 				if !slices.Contains(c.output.PublishTo, m.from.Member) {
 					c.output.PublishTo = append(c.output.PublishTo, m.from.Member)

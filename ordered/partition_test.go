@@ -38,7 +38,7 @@ func (p *partition) tolerates(t *testing.T, told bool, plant func(*cluster)) err
 	if plant != nil {
 		plant(c)
 	}
-	if !c.until(2*time.Second, c.whole) {
+	if !c.until(2*time.Second, c.allInView) {
 		t.Fatalf("no view: %v", c.err)
 	}
 	was := c.members[0].core.viewID
@@ -51,16 +51,16 @@ func (p *partition) tolerates(t *testing.T, told bool, plant func(*cluster)) err
 		}
 		c.net.Advance(20 * time.Millisecond)
 	}
-	c.calm(5 * time.Second)
+	c.checkRecovery(5 * time.Second)
 	if now := c.members[0].core.viewID; c.err == nil && now != was {
 		return fmt.Errorf("view %v became %v", was, now)
 	}
 	return c.err
 }
 
-// TestPartialPartitions: links are cut in both directions. While the links that are left connect
+// TestPartialPartitionExcludesNobody: links are cut in both directions. While the links that are left connect
 // all members, nobody is left out, and messages are delivered everywhere, as before.
-func TestPartialPartitions(t *testing.T) {
+func TestPartialPartitionExcludesNobody(t *testing.T) {
 	for _, p := range partitions {
 		t.Run(p.name, func(t *testing.T) {
 			for _, told := range []bool{false, true} {
@@ -72,8 +72,8 @@ func TestPartialPartitions(t *testing.T) {
 	}
 }
 
-// TestPlantedPartitions: the check fails when relaying does not work.
-func TestPlantedPartitions(t *testing.T) {
+// TestPartitionCheckDetectsBrokenRelaying: the check fails when relaying does not work.
+func TestPartitionCheckDetectsBrokenRelaying(t *testing.T) {
 	dropping := func(flag byte) func(*cluster) {
 		return func(c *cluster) {
 			c.drop = func(_, _ fabric.MemberID, f *fabric.Frame) bool { return f.Body[0]&flag != 0 }
@@ -102,41 +102,41 @@ func (c *cluster) cutAllBut(left [][2]int) {
 	}
 }
 
-// same lets time pass and has all members send. It reports what is not delivered by all, or a
+// checkViewUnchanged lets time pass and has all members send. It reports what is not delivered by all, or a
 // change of the view.
-func (c *cluster) same(length time.Duration) error {
+func (c *cluster) checkViewUnchanged(length time.Duration) error {
 	was := c.members[0].core.viewID
 	c.net.Advance(length)
-	c.calm(5 * time.Second)
+	c.checkRecovery(5 * time.Second)
 	if now := c.members[0].core.viewID; c.err == nil && now != was {
 		return fmt.Errorf("view %v became %v", was, now)
 	}
 	return c.err
 }
 
-// TestCutAfterCut: the rows that say that a link is gone reach everybody, although the route that
+// TestForwardingAdaptsToSecondLinkFailure: the rows that say that a link is gone reach everybody, although the route that
 // older rows show is gone with it.
-func TestCutAfterCut(t *testing.T) {
+func TestForwardingAdaptsToSecondLinkFailure(t *testing.T) {
 	for _, timeout := range []time.Duration{5 * time.Millisecond, 500 * time.Millisecond} {
 		c := newCluster(t, 4, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}, LinkTimeout: timeout}, EndpointConfig{})
-		if !c.until(2*time.Second, c.whole) {
+		if !c.until(2*time.Second, c.allInView) {
 			t.Fatalf("no view: %v", c.err)
 		}
 		c.cutAllBut([][2]int{{1, 2}, {2, 3}, {3, 4}, {4, 1}})
-		if err := c.same(time.Second); err != nil {
+		if err := c.checkViewUnchanged(time.Second); err != nil {
 			t.Errorf("links called down after %v: ring: %v", timeout, err)
 		}
 		c.net.Cut(1, 2)
 		c.net.Cut(2, 1)
-		if err := c.same(time.Second); err != nil {
+		if err := c.checkViewUnchanged(time.Second); err != nil {
 			t.Errorf("links called down after %v: one more: %v", timeout, err)
 		}
 	}
 }
 
-// TestNewsGoesEveryWay: where links are missing, a row that changes the forwarding trees goes along
+// TestTopologyChangeIsFloodedOverAllLinks: where links are missing, a row that changes the forwarding trees goes along
 // all links that are left, not only along the tree.
-func TestNewsGoesEveryWay(t *testing.T) {
+func TestTopologyChangeIsFloodedOverAllLinks(t *testing.T) {
 	c := settled(t, 4, EndpointConfig{})
 	c.cutAllBut([][2]int{{1, 2}, {2, 3}, {3, 4}, {4, 1}})
 	c.net.Advance(time.Second)
@@ -152,7 +152,7 @@ func TestNewsGoesEveryWay(t *testing.T) {
 		t.Fatalf("by member: %v rows, want all by 2", by)
 	}
 	first := c.members[0]
-	first.station.endpoint.suspectForStall(first.station.endpoint.peer(3))
+	first.driver.endpoint.suspectForStall(first.driver.endpoint.peer(3))
 	first.act()
 	c.net.Advance(5 * time.Millisecond)
 	if by[4] == 0 {
@@ -160,24 +160,24 @@ func TestNewsGoesEveryWay(t *testing.T) {
 	}
 }
 
-// TestOneWayCut: nobody uses a link that works in one direction only.
-func TestOneWayCut(t *testing.T) {
+// TestOneWayLinkIsBypassed: nobody uses a link that works in one direction only.
+func TestOneWayLinkIsBypassed(t *testing.T) {
 	for _, timeout := range []time.Duration{5 * time.Millisecond, 500 * time.Millisecond} {
 		c := newCluster(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}, LinkTimeout: timeout}, EndpointConfig{})
-		if !c.until(2*time.Second, c.whole) {
+		if !c.until(2*time.Second, c.allInView) {
 			t.Fatalf("no view: %v", c.err)
 		}
 		c.net.Cut(3, 1)
-		if err := c.same(3 * time.Second); err != nil {
+		if err := c.checkViewUnchanged(3 * time.Second); err != nil {
 			t.Errorf("link called down after %v: %v", timeout, err)
 		}
 	}
 }
 
-// TestRandomCuts: one link after the other is cut or comes back, while links connect all members;
+// TestDeliveryRecoversFromRandomLinkFailures: one link after the other is cut or comes back, while links connect all members;
 // now and then a member dies. In the end all that are alive are in one view, and deliver what they
 // send.
-func TestRandomCuts(t *testing.T) {
+func TestDeliveryRecoversFromRandomLinkFailures(t *testing.T) {
 	for seed := range uint64(*cuts) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		if err := randomCuts(t, r, seed); err != nil {
@@ -192,7 +192,7 @@ func randomCuts(t *testing.T, r *rand.Rand, seed uint64) error {
 	n := 4 + r.IntN(4)
 	timeout := []time.Duration{5 * time.Millisecond, 500 * time.Millisecond}[r.IntN(2)]
 	c := newCluster(expectedFailure{t}, n, sim.Config{Seed: seed, Faults: sim.Faults{Delay: 200 * time.Microsecond, Jitter: 50 * time.Microsecond}, LinkTimeout: timeout}, EndpointConfig{})
-	if !c.until(2*time.Second, c.whole) {
+	if !c.until(2*time.Second, c.allInView) {
 		return fmt.Errorf("no view: %w", c.err)
 	}
 	cut, dead := map[[2]int]bool{}, -1
@@ -225,7 +225,7 @@ func randomCuts(t *testing.T, r *rand.Rand, seed uint64) error {
 	if dead >= 0 { // the others
 		c.members = slices.Delete(slices.Clone(c.members), dead, dead+1)
 	}
-	c.calm(10 * time.Second)
+	c.checkRecovery(10 * time.Second)
 	return c.err
 }
 
@@ -253,9 +253,9 @@ func connected(n, dead int, cut map[[2]int]bool) bool {
 	return len(reached) == want
 }
 
-// TestLeftOutUnreachable: a voter that is removed while nobody reaches it learns that when somebody
+// TestUnreachableVoterLearnsOfItsRemoval: a voter that is removed while nobody reaches it learns that when somebody
 // does.
-func TestLeftOutUnreachable(t *testing.T) {
+func TestUnreachableVoterLearnsOfItsRemoval(t *testing.T) {
 	c := settled(t, 4, EndpointConfig{})
 	for id := range fabric.MemberID(3) {
 		c.net.Cut(4, id+1)
@@ -272,10 +272,10 @@ func TestLeftOutUnreachable(t *testing.T) {
 	}
 }
 
-// TestRealPartition: in a complete partition the majority goes on.
-func TestRealPartition(t *testing.T) {
+// TestMajorityContinuesInCompletePartition: in a complete partition the majority goes on.
+func TestMajorityContinuesInCompletePartition(t *testing.T) {
 	c := newCluster(t, 5, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
-	if !c.until(2*time.Second, c.whole) {
+	if !c.until(2*time.Second, c.allInView) {
 		t.Fatalf("no view: %v", c.err)
 	}
 	c.cutAllBut([][2]int{{1, 2}, {2, 3}, {4, 5}})

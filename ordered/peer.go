@@ -21,14 +21,14 @@ type peer struct {
 	unsent        []Send // frames that did not reach it
 }
 
-// tellNonMember sends the view to the owner of a row that is no member any more, if its row shows
+// notifyNonMember sends the view to the owner of a row that is no member any more, if its row shows
 // an older view: it may have been unreachable when it was removed. Each one is told at most once in
 // an IdleBeat.
-func (e *Endpoint) tellNonMember(row *fabric.Row) {
+func (e *Endpoint) notifyNonMember(row *fabric.Row) {
 	raw, ok := fabric.FindSection(row.Sections, fabric.SectionBarrier)
-	if view, known := barrier.SectionView(&raw); ok && known && e.core.viewID.Replaces(view) && e.canReach(row.Owner) && e.now.Mono >= e.tellAgainAt[row.Owner] {
-		maps.DeleteFunc(e.tellAgainAt, func(_ fabric.MemberID, again time.Duration) bool { return e.now.Mono >= again })
-		e.tellAgainAt[row.Owner] = e.now.Mono + e.cfg.IdleHeartbeat
+	if view, known := barrier.SectionView(&raw); ok && known && e.core.viewID.Replaces(view) && e.canReach(row.Owner) && e.now.Mono >= e.notifyAgainAt[row.Owner] {
+		maps.DeleteFunc(e.notifyAgainAt, func(_ fabric.MemberID, again time.Duration) bool { return e.now.Mono >= again })
+		e.notifyAgainAt[row.Owner] = e.now.Mono + e.cfg.IdleHeartbeat
 		e.core.sendView(row.Owner)
 	}
 }

@@ -15,25 +15,25 @@ import (
 
 var changings = flag.Int("changings", 3, "seeds of each size in TestChangingMembers")
 
-// changing is a cluster whose configuration is decided elsewhere. Two members hear each other only
+// reconfiguringCluster is a cluster whose configuration is decided elsewhere. Two members hear each other only
 // if each is in the newest configuration that the other one has applied.
-type changing struct {
+type reconfiguringCluster struct {
 	*cluster
-	r       *rand.Rand
-	configs []barrier.Config
-	applied []int // by member; -1: it never started
-	first   []int // what it started with
-	told    int   // views that were sent
-	bars    map[*member]fabric.Timestamp
-	cuts    map[[2]int]bool
-	left    int // views that were given up
+	r         *rand.Rand
+	configs   []barrier.Config
+	applied   []int // by member; -1: it never started
+	first     []int // what it started with
+	viewsSent int   // views that were sent
+	barriers  map[*member]fabric.Timestamp
+	cuts      map[[2]int]bool
+	abandoned int // views that were given up
 }
 
 func ids(c *barrier.Config) []fabric.MemberID {
 	return slices.Concat(c.Voters, c.Outgoing, c.Learners)
 }
 
-func newChanging(t testing.TB, n int, seed uint64, follow bool) *changing {
+func newReconfiguringCluster(t testing.TB, n int, seed uint64, follow bool) *reconfiguringCluster {
 	r := rand.New(rand.NewPCG(seed, uint64(n)))
 	cfg, first := stormOf(seed, r), 1+r.IntN(n)
 	if f := &cfg.Faults; r.IntN(3) == 0 {
@@ -41,7 +41,7 @@ func newChanging(t testing.TB, n int, seed uint64, follow bool) *changing {
 	}
 	ecfg := EndpointConfig{Settings: Settings{Window: 16}}
 	ecfg.Settings.ExternalConfig = follow
-	c := &changing{cluster: newClusterOf(t, n, cfg, ecfg), r: r, applied: slices.Repeat([]int{-1}, n), first: make([]int, n), bars: map[*member]fabric.Timestamp{}, cuts: map[[2]int]bool{}}
+	c := &reconfiguringCluster{cluster: newClusterOf(t, n, cfg, ecfg), r: r, applied: slices.Repeat([]int{-1}, n), first: make([]int, n), barriers: map[*member]fabric.Timestamp{}, cuts: map[[2]int]bool{}}
 	c.config = func(id fabric.MemberID) barrier.Config {
 		i := id - 1
 		if back := c.applied[i] - c.first[i]; back > 0 && c.r.IntN(3) == 0 { // it applies again what came after its snapshot
@@ -49,21 +49,21 @@ func newChanging(t testing.TB, n int, seed uint64, follow bool) *changing {
 		}
 		return c.configs[c.applied[i]]
 	}
-	c.spoil = func(m *member, a *Actions) {
+	c.tamperActions = func(m *member, a *Actions) {
 		for i := range a.Sends {
 			if a.Sends[i].Body[0] == flagView {
-				c.told++
+				c.viewsSent++
 			}
 		}
 		now := m.core.barrier.Barrier()
-		if now.Before(c.bars[m]) {
-			c.fail(errB2, "%v: the barrier falls from %v to %v", m.core.barrier.Self(), c.bars[m], now)
+		if now.Before(c.barriers[m]) {
+			c.fail(errB2, "%v: the barrier falls from %v to %v", m.core.barrier.Self(), c.barriers[m], now)
 		}
-		c.bars[m] = now
+		c.barriers[m] = now
 	}
-	c.at = func(_ *member, e Event) {
+	c.onEvent = func(_ *member, e Event) {
 		if e.View != nil && e.View.View.Number == 0 {
-			c.left++
+			c.abandoned++
 		}
 	}
 	c.configs = []barrier.Config{{Epoch: 1}}
@@ -79,7 +79,7 @@ func newChanging(t testing.TB, n int, seed uint64, follow bool) *changing {
 }
 
 // connect connects members that are each other's peers.
-func (c *changing) connect() {
+func (c *reconfiguringCluster) connect() {
 	knows := func(i, j int) bool {
 		return c.applied[i] >= 0 && slices.Contains(ids(&c.configs[c.applied[i]]), fabric.MemberID(j+1))
 	}
@@ -100,7 +100,7 @@ func (c *changing) connect() {
 }
 
 // apply has a member apply the next configuration. A removed member may never hear of it.
-func (c *changing) apply(i int) {
+func (c *reconfiguringCluster) apply(i int) {
 	if c.applied[i] < 0 || c.applied[i] == len(c.configs)-1 {
 		return
 	}
@@ -108,8 +108,8 @@ func (c *changing) apply(i int) {
 		return
 	}
 	c.applied[i]++
-	if m := c.members[i]; m.station != nil && c.net.Port(m.id) == m.port {
-		if err := m.station.endpoint.SetConfig(m.now(), c.configs[c.applied[i]]); err != nil {
+	if m := c.members[i]; m.driver != nil && c.net.Port(m.id) == m.port {
+		if err := m.driver.endpoint.SetConfig(m.now(), c.configs[c.applied[i]]); err != nil {
 			panic(err)
 		}
 		m.act()
@@ -118,7 +118,7 @@ func (c *changing) apply(i int) {
 }
 
 // change decides on another configuration, if a majority has applied the last one.
-func (c *changing) change() {
+func (c *reconfiguringCluster) change() {
 	last := c.configs[len(c.configs)-1]
 	n := 0
 	for _, id := range last.Voters {
@@ -157,20 +157,20 @@ func (c *changing) change() {
 	}
 }
 
-// one reports whether all voters are in one view, and the learners know it.
-func (c *changing) one() bool {
+// converged reports whether all voters are in one view, and the learners know it.
+func (c *reconfiguringCluster) converged() bool {
 	last := c.configs[len(c.configs)-1]
 	want := c.members[last.Voters[0]-1].core
 	for _, id := range ids(&last) {
 		m := c.members[id-1]
-		if m.station == nil || m.core.barrier.Wedged() || m.core.viewID != want.viewID || len(m.core.view.Members) != len(last.Voters) || (m.core.rank >= 0) != slices.Contains(last.Voters, id) {
+		if m.driver == nil || m.core.barrier.Wedged() || m.core.viewID != want.viewID || len(m.core.view.Members) != len(last.Voters) || (m.core.rank >= 0) != slices.Contains(last.Voters, id) {
 			return false
 		}
 	}
 	return want.viewID.Number > 0
 }
 
-func (c *changing) run(length time.Duration) {
+func (c *reconfiguringCluster) run(length time.Duration) {
 	number := uint64(0)
 	pace := 1 + c.r.IntN(1000)
 	for end := c.net.Now() + length; c.net.Now() < end && c.err == nil; {
@@ -182,13 +182,13 @@ func (c *changing) run(length time.Duration) {
 		if c.r.IntN(20) == 0 {
 			c.apply(i)
 		}
-		if m := c.members[i]; m.station != nil && c.net.Port(m.id) == m.port {
+		if m := c.members[i]; m.driver != nil && c.net.Port(m.id) == m.port {
 			number++
 			_ = m.send(fabric.ClassAgreed+fabric.Class(c.r.IntN(2)), number)
 		}
 	}
 	for _, id := range c.net.Heal() {
-		m := c.birth(int(id - 1))
+		m := c.newProcess(int(id - 1))
 		p, err := c.net.Join(id, m)
 		if err != nil {
 			panic(err)
@@ -209,59 +209,59 @@ func (c *changing) run(length time.Duration) {
 	}
 }
 
-func (c *changing) calm() {
+func (c *reconfiguringCluster) checkConvergence() {
 	var since time.Duration
 	var id barrier.ViewID
 	last := c.configs[len(c.configs)-1]
 	first := c.members[last.Voters[0]-1]
 	if !c.until(20*time.Second, func() bool {
-		if now := first.core.viewID; !c.one() || now != id {
+		if now := first.core.viewID; !c.converged() || now != id {
 			since, id = c.net.Now(), now
 		}
-		return c.net.Now()-since > settles
+		return c.net.Now()-since > settleTime
 	}) {
 		c.fail(errV2, "views do not settle in %+v; applied %v: %s", last, c.applied, c.state())
 		return
 	}
-	was := c.told
-	if c.net.Advance(time.Second); c.told != was {
-		c.fail(errV2, "%d views are told though all know them, in %+v; applied %v: %s", c.told-was, last, c.applied, c.state())
+	was := c.viewsSent
+	if c.net.Advance(time.Second); c.viewsSent != was {
+		c.fail(errV2, "%d views are told though all know them, in %+v; applied %v: %s", c.viewsSent-was, last, c.applied, c.state())
 	}
 }
 
-func (c *changing) state() (s string) {
+func (c *reconfiguringCluster) state() (s string) {
 	for i, m := range c.members {
-		if c.applied[i] >= 0 && m.station != nil {
-			e := m.station.endpoint
+		if c.applied[i] >= 0 && m.driver != nil {
+			e := m.driver.endpoint
 			s += fmt.Sprintf("\n%v: %v, member %v, wedged %v, config %+v, suspects %v, peers %v, turns %+v", m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(), m.core.barrier.Config(), e.suspects, m.core.barrier.Peers(), e.proposer)
 		}
 	}
 	return s
 }
 
-// TestChangingMembers: members come, learn, vote, leave, and come back. Removed ones run on, and
+// TestViewsConvergeAfterRandomReconfigurations: members come, learn, vote, leave, and come back. Removed ones run on, and
 // are not heard. The remaining ones are soon in one view, and then no view is sent any more.
-func TestChangingMembers(t *testing.T) {
+func TestViewsConvergeAfterRandomReconfigurations(t *testing.T) {
 	left, configs := 0, 0
 	for _, n := range []int{3, 5, 7} {
 		for seed := *stormSeed; seed < *stormSeed+uint64(*changings); seed++ {
-			c := newChanging(t, n, seed, true)
+			c := newReconfiguringCluster(t, n, seed, true)
 			c.run(10 * time.Second)
-			if c.calm(); c.err != nil {
+			if c.checkConvergence(); c.err != nil {
 				t.Fatalf("seed %d, %d members, %d configurations: %v", seed, n, len(c.configs), c.err)
 			}
-			left, configs = left+c.left, configs+len(c.configs)
+			left, configs = left+c.abandoned, configs+len(c.configs)
 		}
 	}
 	t.Logf("%d configurations; views were given up %d times", configs, left)
 }
 
-// TestChangingMembersBugs: if views could not restart, such groups would stay without one.
-func TestChangingMembersBugs(t *testing.T) {
+// TestReconfigurationStallsWithoutExternalConfig: if views could not restart, such groups would stay without one.
+func TestReconfigurationStallsWithoutExternalConfig(t *testing.T) {
 	for seed := range uint64(60) {
-		c := newChanging(expectedFailure{t}, 5, seed, false)
+		c := newReconfiguringCluster(expectedFailure{t}, 5, seed, false)
 		c.run(10 * time.Second)
-		if c.calm(); errors.Is(c.err, errV2) {
+		if c.checkConvergence(); errors.Is(c.err, errV2) {
 			t.Logf("seed %d", seed)
 			return
 		}

@@ -12,20 +12,20 @@ import (
 // waiting is the number of frames that wait to be given to ports again.
 func (c *cluster) waiting() (frames int) {
 	for _, m := range c.members {
-		if m.station == nil {
+		if m.driver == nil {
 			continue
 		}
-		for _, p := range m.station.endpoint.peers {
+		for _, p := range m.driver.endpoint.peers {
 			frames += len(p.unsent)
 		}
 	}
 	return frames
 }
 
-// TestWedgedKeepsMemory: member 3 dies, and only member 1 has its last frames. Member 2, which
+// TestStalledViewChangeUsesBoundedMemory: member 3 dies, and only member 1 has its last frames. Member 2, which
 // needs them for the cut, dies before it gets them. Member 1 waits for a majority, and its memory
 // stays bounded.
-func TestWedgedKeepsMemory(t *testing.T) {
+func TestStalledViewChangeUsesBoundedMemory(t *testing.T) {
 	c := lan(t)
 	c.pass(time.Second)
 	const frames = 20
@@ -57,7 +57,7 @@ func bridged(t *testing.T) *cluster {
 	t.Helper()
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 	c := newCluster(t, 5, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
-	if !c.heals(5 * time.Second) {
+	if !c.recovers(5 * time.Second) {
 		t.Fatal("no view")
 	}
 	c.net.Kill(4)
@@ -68,14 +68,14 @@ func bridged(t *testing.T) *cluster {
 	return c
 }
 
-// TestLostOnTheWay: of five members two are dead, and 1 and 3 reach each other only through 2. One
+// TestDroppedRelayedFrameIsRetransmitted: of five members two are dead, and 1 and 3 reach each other only through 2. One
 // frame of 1 that 2 forwards is acked by 3's port, and dropped. Nobody can be left out: three are
 // needed.
-func TestLostOnTheWay(t *testing.T) {
+func TestDroppedRelayedFrameIsRetransmitted(t *testing.T) {
 	c := bridged(t)
 	number, dropped := uint64(0), 0
-	c.talk(3*time.Second, &number, 0, 1, 2)
-	if n := c.talk(2*time.Second, &number, 0, 1, 2); n[0] == 0 || n[2] == 0 {
+	c.exchange(3*time.Second, &number, 0, 1, 2)
+	if n := c.exchange(2*time.Second, &number, 0, 1, 2); n[0] == 0 || n[2] == 0 {
 		t.Fatalf("nothing is delivered: %v, %s", n, "before")
 	}
 	c.drop = func(from, to fabric.MemberID, f *fabric.Frame) bool {
@@ -85,8 +85,8 @@ func TestLostOnTheWay(t *testing.T) {
 		dropped++
 		return true
 	}
-	c.talk(20*time.Second, &number, 0, 1, 2)
-	n := c.talk(10*time.Second, &number, 0, 1, 2)
+	c.exchange(20*time.Second, &number, 0, 1, 2)
+	n := c.exchange(10*time.Second, &number, 0, 1, 2)
 	if dropped != 1 || n[0] < 750 || n[1] < 750 || n[2] < 750 {
 		t.Errorf("%d dropped; after 20 s members 1, 2 and 3 deliver %d messages in 10 s, of 1500", dropped, n[:3])
 	}
@@ -96,24 +96,24 @@ func TestLostOnTheWay(t *testing.T) {
 func (c *cluster) bulk(i, size int) bool {
 	m := c.members[i]
 	m.ready()
-	_, err := m.station.endpoint.Send(m.now(), fabric.ClassAgreed, make([]byte, size))
+	_, err := m.driver.endpoint.Send(m.now(), fabric.ClassAgreed, make([]byte, size))
 	m.act()
 	return err == nil
 }
 
-// TestResendIsNoFlood: links that are half used lose many packets for three seconds, and then none.
+// TestRetransmissionsStopAfterLossEnds: links that are half used lose many packets for three seconds, and then none.
 // Resent frames must not keep the links full from then on.
-func TestResendIsNoFlood(t *testing.T) {
+func TestRetransmissionsStopAfterLossEnds(t *testing.T) {
 	const rate, size, delay = 1e6, 16 << 10, 100 * time.Millisecond
 	const every = 2 * size * time.Second / (rate / 2) // to two members, over one wire
 	medium := sim.Medium{Name: "slow", Rate: rate, HeaderBytes: 60}
 	for seed := range uint64(3) {
 		good := sim.Faults{Delay: delay, Jitter: delay / 10}
 		c := newCluster(t, 3, sim.Config{Seed: seed + 1, Medium: medium, Faults: good}, EndpointConfig{})
-		if !c.until(5*time.Second, c.whole) {
+		if !c.until(5*time.Second, c.allInView) {
 			t.Fatal("no view")
 		}
-		c.light = true
+		c.unchecked = true
 		sent := 0
 		run := func(d time.Duration) {
 			for end := c.net.Now() + d; c.net.Now() < end; c.net.Advance(every) {
@@ -159,10 +159,10 @@ func TestResendIsNoFlood(t *testing.T) {
 	}
 }
 
-// TestNeverTakesTheCut: one of five dies. Another one votes, but never takes the frames that it
+// TestMemberThatNeverCompletesCutIsExcluded: one of five dies. Another one votes, but never takes the frames that it
 // lacks for the cut, as with a clock that is behind. The other three are a majority, and go on
 // without both.
-func TestNeverTakesTheCut(t *testing.T) {
+func TestMemberThatNeverCompletesCutIsExcluded(t *testing.T) {
 	for _, stall := range []time.Duration{time.Second, 15 * time.Second} {
 		medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 		c := newCluster(t, 5, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{StallAfter: stall})
@@ -174,21 +174,21 @@ func TestNeverTakesTheCut(t *testing.T) {
 		c.net.Kill(5)
 		c.pass(20 * stall)
 		number := uint64(1)
-		if n := c.talk(stall, &number, 0, 2, 3); n[0] == 0 || n[2] == 0 || n[3] == 0 {
+		if n := c.exchange(stall, &number, 0, 2, 3); n[0] == 0 || n[2] == 0 || n[3] == 0 {
 			t.Errorf("StallAfter %v: after twenty of it the members deliver %d messages: %s", stall, n, c.dump())
 		}
 	}
 }
 
-// TestBridgeRestarts: of five members two are dead, and 1 and 3 reach each other only through 2,
+// TestViewChangeCompletesAfterOnlyRelayRestarts: of five members two are dead, and 1 and 3 reach each other only through 2,
 // which restarts. Its next process is no member of the view, and 3 lacks a frame of 1 for the cut.
 // The others cannot leave anybody out: that takes three.
-func TestBridgeRestarts(t *testing.T) {
+func TestViewChangeCompletesAfterOnlyRelayRestarts(t *testing.T) {
 	for _, down := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 100 * time.Millisecond, time.Second} {
 		c := bridged(t)
 		c.pass(time.Second)
 		number := uint64(0)
-		if n := c.talk(time.Second, &number, 0, 1, 2); n[0] == 0 || n[2] == 0 {
+		if n := c.exchange(time.Second, &number, 0, 1, 2); n[0] == 0 || n[2] == 0 {
 			t.Fatalf("before: %v", n)
 		}
 		c.net.Kill(2)
@@ -196,15 +196,15 @@ func TestBridgeRestarts(t *testing.T) {
 		c.pass(down)
 		c.join(1)
 		c.pass(2 * time.Minute)
-		if n := c.talk(10*time.Second, &number, 0, 1, 2); n[0] == 0 || n[1] == 0 || n[2] == 0 {
+		if n := c.exchange(10*time.Second, &number, 0, 1, 2); n[0] == 0 || n[1] == 0 || n[2] == 0 {
 			t.Errorf("down for %v: two minutes after 2 came back the members deliver %v messages in 10 s: %s", down, n, c.dump())
 		}
 	}
 }
 
-// TestForwardToIsOneStep: a request to forward contains a frame, not another request. Otherwise one
+// TestNestedForwardRequestIsRejected: a request to forward contains a frame, not another request. Otherwise one
 // frame could cause many.
-func TestForwardToIsOneStep(t *testing.T) {
+func TestNestedForwardRequestIsRejected(t *testing.T) {
 	wrap := func(body []byte) []byte {
 		return append(binary.LittleEndian.AppendUint64([]byte{flagForwardTo}, 3), body...)
 	}

@@ -14,28 +14,28 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// settles is how long all members have to be in one view to count as settled.
-const settles = 2 * time.Second
+// settleTime is how long all members have to be in one view to count as settled.
+const settleTime = 2 * time.Second
 
 var errV2 = errors.New("V2: with all members well, views do not settle")
 
 // cluster is a set of endpoints on a simulated fabric, in virtual time, each with a disk.
 type cluster struct {
 	*world
-	net     *sim.Network
-	members []*member
-	cfg     EndpointConfig
-	counts  struct{ views, delivered, refused, kills, lost, configs, ahead int }
-	epoch   uint64
-	calms   uint64
-	wipe    func(fabric.MemberID) bool // the disk is lost
-	jumps   bool                       // of clocks: who is refused for them broke no rule
+	net        *sim.Network
+	members    []*member
+	cfg        EndpointConfig
+	counts     struct{ views, delivered, refused, kills, lost, configs, ahead int }
+	epoch      uint64
+	recoveries uint64
+	wipe       func(fabric.MemberID) bool // the disk is lost
+	clocksJump bool                       // of clocks: who is refused for them broke no rule
 	// Bugs to plant.
-	spoil  func(*member, *Actions)
-	forget bool // lost frames
-	drop   func(from, to fabric.MemberID, f *fabric.Frame) bool
-	at     func(*member, Event)
-	config func(fabric.MemberID) barrier.Config // nil: all are voters
+	tamperActions func(*member, *Actions)
+	ignoreLosses  bool // lost frames
+	drop          func(from, to fabric.MemberID, f *fabric.Frame) bool
+	onEvent       func(*member, Event)
+	config        func(fabric.MemberID) barrier.Config // nil: all are voters
 }
 
 // member is a process, and what outlives it.
@@ -44,7 +44,7 @@ type member struct {
 	c       *cluster
 	id      fabric.MemberID
 	port    *sim.Port
-	station *portDriver
+	driver  *portDriver
 	armed   time.Duration
 	wiped   bool // it lost its disk
 	writing bool
@@ -68,7 +68,7 @@ func newClusterOf(t testing.TB, n int, cfg sim.Config, ecfg EndpointConfig) *clu
 	c.window = ecfg.withDefaults().Window
 	cfg.Restart = func(id fabric.MemberID, _ uint64) fabric.Handler {
 		c.counts.kills++
-		m := c.birth(int(id - 1))
+		m := c.newProcess(int(id - 1))
 		c.net.After(0, func() { m.ready() })
 		return m
 	}
@@ -84,7 +84,7 @@ func newClusterOf(t testing.TB, n int, cfg sim.Config, ecfg EndpointConfig) *clu
 }
 
 func (c *cluster) join(i int) {
-	m := c.birth(i)
+	m := c.newProcess(i)
 	p, err := c.net.Join(m.id, m)
 	if err != nil {
 		panic(err)
@@ -92,8 +92,8 @@ func (c *cluster) join(i int) {
 	m.attach(p)
 }
 
-// birth makes the next process of a member. It has no port yet.
-func (c *cluster) birth(i int) *member {
+// newProcess makes the next process of a member. It has no port yet.
+func (c *cluster) newProcess(i int) *member {
 	was := c.members[i]
 	m := &member{c: c, id: was.id}
 	var disk []byte
@@ -124,13 +124,13 @@ func (m *member) attach(p *sim.Port) {
 		panic(err)
 	}
 	m.core = e.core
-	m.station = newPortDriver(e, p)
+	m.driver = newPortDriver(e, p)
 	m.act()
 }
 
 // ready attaches a member that the network itself started again.
 func (m *member) ready() {
-	if m.station == nil {
+	if m.driver == nil {
 		m.attach(m.c.net.Port(m.id))
 	}
 }
@@ -142,20 +142,20 @@ func (m *member) act() {
 	m.acting = true
 	defer func() { m.acting = false }()
 	now := m.now()
-	a := m.station.endpoint.Take(now)
+	a := m.driver.endpoint.Take(now)
 	if a.Save != nil {
 		m.queue = append(m.queue, a.Save)
 		m.write()
 	}
 	for _, f := range a.Faults {
-		m.c.refuses(fmt.Errorf("%v: %w", f.Member, f.Err))
+		m.c.recordRejection(fmt.Errorf("%v: %w", f.Member, f.Err))
 	}
-	if m.c.spoil != nil {
-		m.c.spoil(m, &a)
+	if m.c.tamperActions != nil {
+		m.c.tamperActions(m, &a)
 	}
 	for _, e := range a.Events {
-		if m.c.at != nil {
-			m.c.at(m, e)
+		if m.c.onEvent != nil {
+			m.c.onEvent(m, e)
 		}
 		m.c.event(m.node, e)
 		if e.View != nil {
@@ -165,8 +165,8 @@ func (m *member) act() {
 		}
 	}
 	m.c.watch(m.node)
-	m.station.transmit(now, &a)
-	at := m.station.endpoint.Deadline()
+	m.driver.transmit(now, &a)
+	at := m.driver.endpoint.Deadline()
 	m.armed = at
 	m.port.After(max(at-m.c.net.Now(), 0), func() {
 		if m.armed == at {
@@ -175,11 +175,11 @@ func (m *member) act() {
 	})
 }
 
-// refuses records why a member refused what another one sent.
-func (c *cluster) refuses(err error) {
+// recordRejection records why a member refused what another one sent.
+func (c *cluster) recordRejection(err error) {
 	switch {
 	case err == nil:
-	case c.jumps && errors.Is(err, ErrClockSkew):
+	case c.clocksJump && errors.Is(err, ErrClockSkew):
 		c.counts.ahead++
 	default:
 		c.fail(errB2, "%v", err)
@@ -194,7 +194,7 @@ func (m *member) write() {
 	m.writing = true
 	m.port.After(time.Millisecond, func() {
 		m.disk, m.queue, m.writing = m.queue[0], m.queue[1:], false
-		m.station.endpoint.Saved(m.now())
+		m.driver.endpoint.Saved(m.now())
 		m.act()
 		m.write()
 	})
@@ -208,7 +208,7 @@ func (m *member) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 			continue
 		}
 		frames[i].Body = bytes.Clone(frames[i].Body)
-		m.c.refuses(m.station.frame(m.now(), from, &frames[i]))
+		m.c.recordRejection(m.driver.frame(m.now(), from, &frames[i]))
 	}
 	m.act()
 }
@@ -217,21 +217,21 @@ func (m *member) Gap(fabric.MemberID, fabric.Gap) {}
 
 func (m *member) Row(_ fabric.MemberID, row fabric.Row) {
 	m.ready()
-	m.c.refuses(m.station.row(m.now(), &row))
+	m.c.recordRejection(m.driver.row(m.now(), &row))
 	m.act()
 }
 
 func (m *member) Resolve(settled []fabric.Resolution) {
 	m.ready()
 	for _, r := range settled {
-		m.station.settle(m.now(), r.To, r.Ticket, !r.Acked() && !m.c.forget)
+		m.driver.settle(m.now(), r.To, r.Ticket, !r.Acked() && !m.c.ignoreLosses)
 	}
 	m.act()
 }
 
 func (m *member) Link(peer fabric.MemberID, s fabric.LinkState) {
 	m.ready()
-	m.station.endpoint.Link(m.now(), peer, s.Up)
+	m.driver.endpoint.Link(m.now(), peer, s.Up)
 	m.act()
 }
 
@@ -241,7 +241,7 @@ func (m *member) send(class fabric.Class, number uint64) error {
 	m.ready()
 	body := name(m.core.barrier.Self(), number)
 	m.c.sent[body] = m.core.barrier.Self()
-	_, err := m.station.endpoint.Send(m.now(), class, []byte(body))
+	_, err := m.driver.endpoint.Send(m.now(), class, []byte(body))
 	if err != nil {
 		delete(m.c.sent, body)
 		m.c.counts.refused++
@@ -250,10 +250,10 @@ func (m *member) send(class fabric.Class, number uint64) error {
 	return err
 }
 
-// whole reports whether all members are in one view.
-func (c *cluster) whole() bool {
+// allInView reports whether all members are in one view.
+func (c *cluster) allInView() bool {
 	for _, m := range c.members {
-		if m.station == nil || m.core.barrier.Wedged() || m.core.rank < 0 || len(m.core.view.Members) != len(c.members) || m.core.viewID != c.members[0].core.viewID {
+		if m.driver == nil || m.core.barrier.Wedged() || m.core.rank < 0 || len(m.core.view.Members) != len(c.members) || m.core.viewID != c.members[0].core.viewID {
 			return false
 		}
 	}
@@ -270,13 +270,13 @@ func (c *cluster) until(most time.Duration, f func() bool) bool {
 	return f()
 }
 
-// TestFirstView: members that start together are in one view soon, and the first
+// TestFirstViewContainsAllMembers: members that start together are in one view soon, and the first
 // one has all of them.
-func TestFirstView(t *testing.T) {
+func TestFirstViewContainsAllMembers(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 5, 7} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			c := newCluster(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 100 * time.Microsecond}}, EndpointConfig{})
-			if !c.until(time.Second, c.whole) || c.err != nil {
+			if !c.until(time.Second, c.allInView) || c.err != nil {
 				t.Fatalf("not in one view after a second: %v", c.err)
 			}
 			if v := c.members[0].core.view; v.Number != 1 {
@@ -309,7 +309,7 @@ func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 			senders = r.Perm(len(c.members))[:1+r.IntN(2)*r.IntN(len(c.members))]
 		}
 		c.net.Advance(time.Duration(r.ExpFloat64() * float64(2*time.Millisecond)))
-		if m := c.members[senders[r.IntN(len(senders))]]; m.station != nil {
+		if m := c.members[senders[r.IntN(len(senders))]]; m.driver != nil {
 			number++
 			if c.net.Port(m.id) == m.port {
 				_ = m.send(fabric.ClassAgreed+fabric.Class(r.IntN(2)), number)
@@ -339,8 +339,8 @@ func (c *cluster) configure(who []int) {
 		cfg.Voters = append(cfg.Voters, fabric.MemberID(i+1))
 	}
 	for _, m := range c.members {
-		if m.station != nil && c.net.Port(m.id) == m.port {
-			if err := m.station.endpoint.SetConfig(m.now(), cfg); err != nil {
+		if m.driver != nil && c.net.Port(m.id) == m.port {
+			if err := m.driver.endpoint.SetConfig(m.now(), cfg); err != nil {
 				panic(err)
 			}
 			m.act()
@@ -348,15 +348,15 @@ func (c *cluster) configure(who []int) {
 	}
 }
 
-// calm checks that all members are soon in one view, and that all deliver what they send in one
+// checkRecovery checks that all members are soon in one view, and that all deliver what they send in one
 // order.
-func (c *cluster) calm(most time.Duration) {
+func (c *cluster) checkRecovery(most time.Duration) {
 	since, id := c.net.Now(), barrier.ViewID{}
 	settled := func() bool {
-		if now := c.members[0].core.viewID; !c.whole() || now != id {
+		if now := c.members[0].core.viewID; !c.allInView() || now != id {
 			since, id = c.net.Now(), now
 		}
-		return c.net.Now()-since > settles
+		return c.net.Now()-since > settleTime
 	}
 	if !c.until(most, settled) {
 		c.fail(errV2, "views do not settle within %v: %s", most, c.dump())
@@ -367,12 +367,12 @@ func (c *cluster) calm(most time.Duration) {
 		marks[i] = len(m.inView)
 	}
 	const each = 5
-	c.calms++
+	c.recoveries++
 	for k := range uint64(each) {
 		for _, m := range c.members {
 			var err error
 			if !c.until(time.Second, func() bool {
-				err = m.send(fabric.ClassAgreed+fabric.Class(k%2), c.calms<<40+k)
+				err = m.send(fabric.ClassAgreed+fabric.Class(k%2), c.recoveries<<40+k)
 				return !errors.Is(err, ErrWindowFull)
 			}) || err != nil {
 				c.fail(errV2, "%v cannot send: %v", m.core.barrier.Self(), err)
@@ -396,25 +396,25 @@ func (c *cluster) calm(most time.Duration) {
 func (c *cluster) dump() string {
 	var b strings.Builder
 	for _, m := range c.members {
-		e := m.station.endpoint
+		e := m.driver.endpoint
 		fmt.Fprintf(&b, "\n%v: %v, member %v, wedged %v, suspects %v, turns %+v, %d in the view", m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(), e.suspects, e.proposer, len(m.inView))
 	}
 	return b.String()
 }
 
-// TestLatencyInRoundTrips: while all are alive, and take turns, everybody delivers an agreed message after one round
+// TestDeliveryLatencyIsBoundedInRoundTrips: while all are alive, and take turns, everybody delivers an agreed message after one round
 // trip, and a safe one after one and a half. In virtual time hosts cost nothing, so only the rounds
 // of the protocol remain.
-func TestLatencyInRoundTrips(t *testing.T) {
+func TestDeliveryLatencyIsBoundedInRoundTrips(t *testing.T) {
 	const delay = time.Millisecond
 	for _, n := range []int{2, 3, 5, 9, 16} {
 		c := newCluster(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: delay}}, EndpointConfig{})
-		if !c.until(2*time.Second, c.whole) || c.err != nil {
+		if !c.until(2*time.Second, c.allInView) || c.err != nil {
 			t.Fatalf("n=%d: no view: %v", n, c.err)
 		}
 		var sent, worst time.Duration
 		got := 0
-		c.at = func(_ *member, e Event) {
+		c.onEvent = func(_ *member, e Event) {
 			if e.View == nil {
 				got, worst = got+1, max(worst, c.net.Now()-sent)
 			}

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// talk has members send for a while, and returns how many messages each delivers meanwhile.
-func (c *cluster) talk(d time.Duration, number *uint64, who ...int) (delivered []int) {
+// exchange has members send for a while, and returns how many messages each delivers meanwhile.
+func (c *cluster) exchange(d time.Duration, number *uint64, who ...int) (delivered []int) {
 	for _, m := range c.members {
 		delivered = append(delivered, -len(m.log))
 	}
@@ -26,10 +26,10 @@ func (c *cluster) talk(d time.Duration, number *uint64, who ...int) (delivered [
 	return delivered
 }
 
-// TestLostAfterAck: a member that drops a frame which its port has acked can deliver nothing more
+// TestMemberRecoversFromFrameDroppedAfterAck: a member that drops a frame which its port has acked can deliver nothing more
 // of that sender, although it receives everything that others send. It is left out, and joins
 // again.
-func TestLostAfterAck(t *testing.T) {
+func TestMemberRecoversFromFrameDroppedAfterAck(t *testing.T) {
 	const noon = 12 * time.Hour
 	dropped := 0
 	for name, lose := range map[string]func(*cluster, *uint64){
@@ -44,7 +44,7 @@ func TestLostAfterAck(t *testing.T) {
 		},
 		"its clock is behind for a moment": func(c *cluster, number *uint64) {
 			c.net.SetClock(3, noon-2*time.Hour, 0)
-			c.talk(200*time.Millisecond, number, 0)
+			c.exchange(200*time.Millisecond, number, 0)
 			c.net.SetClock(3, noon, 0)
 		},
 	} {
@@ -55,7 +55,7 @@ func TestLostAfterAck(t *testing.T) {
 		c.pass(time.Second)
 		number := uint64(0)
 		lose(c, &number)
-		if n := c.talk(30*time.Second, &number, 0, 1, 2); n[2] < n[0]/2 {
+		if n := c.exchange(30*time.Second, &number, 0, 1, 2); n[2] < n[0]/2 {
 			t.Errorf("%s: member 3 delivers %d messages, the others %d: %s", name, n[2], n[0], c.dump())
 		}
 	}
@@ -64,10 +64,10 @@ func TestLostAfterAck(t *testing.T) {
 	}
 }
 
-// TestBusyIsNotStuck: members that always lack some frames, because more arrive, are not suspected.
-func TestBusyIsNotStuck(t *testing.T) {
+// TestBusyMemberIsNotSuspected: members that always lack some frames, because more arrive, are not suspected.
+func TestBusyMemberIsNotSuspected(t *testing.T) {
 	c := newCluster(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 20 * time.Millisecond}}, EndpointConfig{})
-	if !c.until(5*time.Second, c.whole) {
+	if !c.until(5*time.Second, c.allInView) {
 		t.Fatal(c.err)
 	}
 	id := c.members[0].core.viewID
@@ -82,10 +82,10 @@ func TestBusyIsNotStuck(t *testing.T) {
 	}
 }
 
-// denies is the port of a member whose row says that it received none of its own frames.
-type denies struct{ fabric.Port }
+// underreportingPort is the port of a member whose row says that it received none of its own frames.
+type underreportingPort struct{ fabric.Port }
 
-func (d denies) Publish(row fabric.Row, prompt []fabric.MemberID) error {
+func (d underreportingPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	const fixed = 128 // see barrier's section
 	s, _ := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	v, rest := append([]byte{}, s.Value[:fixed]...), s.Value[fixed:]
@@ -103,14 +103,14 @@ func (d denies) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	return d.Port.Publish(row, prompt)
 }
 
-// TestDenies: such a member does not make the others keep everything that it ever sends (F3).
-func TestDenies(t *testing.T) {
+// TestMemberThatUnderreportsReceivedFramesIsExcluded: such a member does not make the others keep everything that it ever sends (F3).
+func TestMemberThatUnderreportsReceivedFramesIsExcluded(t *testing.T) {
 	c := newCluster(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
-	if !c.until(2*time.Second, c.whole) {
+	if !c.until(2*time.Second, c.allInView) {
 		t.Fatal(c.err)
 	}
 	id := c.members[0].core.viewID
-	c.members[2].station.port = denies{c.members[2].station.port}
+	c.members[2].driver.port = underreportingPort{c.members[2].driver.port}
 	for k := range uint64(2000) {
 		_ = c.members[2].send(fabric.ClassAgreed, k)
 		_ = c.members[0].send(fabric.ClassAgreed, k)
@@ -121,15 +121,15 @@ func TestDenies(t *testing.T) {
 	}
 }
 
-// TestKept: what is kept of one member is bounded, whatever its rows say.
-func TestKept(t *testing.T) {
+// TestRetainedFramesPerMemberAreBounded: what is kept of one member is bounded, whatever its rows say.
+func TestRetainedFramesPerMemberAreBounded(t *testing.T) {
 	w := newWorld(3)
 	w.settle()
 	c := w.nodes[0].core
 	var err error
 	for seq := uint64(1); seq <= 3*MaxWindow && err == nil; seq++ {
-		l := message{from: c.view.Members[2], view: c.viewID, seq: seq, class: fabric.ClassAgreed, stamp: fabric.Timestamp{Time: c.view.Floor.Time + int64(seq)}}
-		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 3)}
+		l := message{from: c.view.Members[2], view: c.viewID, seq: seq, class: fabric.ClassAgreed, timestamp: fabric.Timestamp{Time: c.view.Floor.Time + int64(seq)}}
+		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.timestamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 3)}
 		err = c.frame(3, &f)
 		c.take()
 	}
@@ -138,14 +138,14 @@ func TestKept(t *testing.T) {
 	}
 }
 
-// TestLostAmongTwo: as TestLostAfterAck, with just a majority left.
-func TestLostAmongTwo(t *testing.T) {
+// TestBareMajorityRecoversFromDroppedFrame: as TestLostAfterAck, with just a majority left.
+func TestBareMajorityRecoversFromDroppedFrame(t *testing.T) {
 	c := lan(t)
 	c.pass(time.Second)
 	c.net.Kill(2)
 	c.pass(2 * time.Second)
 	number, dropped := uint64(0), 0
-	if n := c.talk(time.Second, &number, 0, 2); n[2] == 0 {
+	if n := c.exchange(time.Second, &number, 0, 2); n[2] == 0 {
 		t.Fatal("there is no view of the two")
 	}
 	c.drop = func(from, to fabric.MemberID, f *fabric.Frame) bool {
@@ -155,18 +155,18 @@ func TestLostAmongTwo(t *testing.T) {
 		dropped++
 		return true
 	}
-	c.talk(time.Second, &number, 0, 2)
-	c.talk(time.Minute, &number, 0, 2)
-	if n := c.talk(10*time.Second, &number, 0, 2); n[0] == 0 || n[2] == 0 {
+	c.exchange(time.Second, &number, 0, 2)
+	c.exchange(time.Minute, &number, 0, 2)
+	if n := c.exchange(10*time.Second, &number, 0, 2); n[0] == 0 || n[2] == 0 {
 		t.Errorf("after a minute members 1 and 3 deliver %d and %d messages in 10 s: %s", n[0], n[2], c.dump())
 	}
 }
 
-// TestLostAndFull: as TestLostAfterAck, with two members whose windows are full, so that the one
+// TestDroppedFrameIsRetransmittedWhenWindowsAreFull: as TestLostAfterAck, with two members whose windows are full, so that the one
 // that lacks the frame receives nothing else meanwhile.
-func TestLostAndFull(t *testing.T) {
+func TestDroppedFrameIsRetransmittedWhenWindowsAreFull(t *testing.T) {
 	c := newCluster(t, 2, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{Settings: Settings{Window: 4}})
-	if !c.until(2*time.Second, c.whole) {
+	if !c.until(2*time.Second, c.allInView) {
 		t.Fatal(c.err)
 	}
 	number, dropped := uint64(0), 0
@@ -177,39 +177,39 @@ func TestLostAndFull(t *testing.T) {
 		dropped++
 		return true
 	}
-	c.talk(10*time.Second, &number, 0, 1)
-	if n := c.talk(time.Second, &number, 0, 1); dropped != 1 || n[0] == 0 || n[1] == 0 {
+	c.exchange(10*time.Second, &number, 0, 1)
+	if n := c.exchange(time.Second, &number, 0, 1); dropped != 1 || n[0] == 0 || n[1] == 0 {
 		t.Errorf("%d dropped; after 10 s they deliver %d and %d messages in a second: %s", dropped, n[0], n[1], c.dump())
 	}
 }
 
-// TestLostWhileSuspected: everything that 1 sends to 2 is dropped for a while, so 2 is suspected
+// TestSuspectedMemberStillGetsRetransmissions: everything that 1 sends to 2 is dropped for a while, so 2 is suspected
 // for longer and longer. There is no view without it: it gets what it lacks as soon as it can
 // receive again.
-func TestLostWhileSuspected(t *testing.T) {
+func TestSuspectedMemberStillGetsRetransmissions(t *testing.T) {
 	c := newCluster(t, 2, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{Settings: Settings{Window: 4}})
-	if !c.until(2*time.Second, c.whole) {
+	if !c.until(2*time.Second, c.allInView) {
 		t.Fatal(c.err)
 	}
 	on := true
 	c.drop = func(from, to fabric.MemberID, f *fabric.Frame) bool { return on && from == 1 && f.Body[0] == 0 }
 	number := uint64(0)
-	c.talk(20*time.Second, &number, 0, 1)
+	c.exchange(20*time.Second, &number, 0, 1)
 	on = false
-	c.talk(2*time.Second, &number, 0, 1)
-	if n := c.talk(time.Second, &number, 0, 1); n[0] == 0 || n[1] == 0 {
+	c.exchange(2*time.Second, &number, 0, 1)
+	if n := c.exchange(time.Second, &number, 0, 1); n[0] == 0 || n[1] == 0 {
 		t.Errorf("2 s later they deliver %d and %d messages in a second: %s", n[0], n[1], c.dump())
 	}
 }
 
-// TestLostForTheCut: member 3 dies, and only member 1 has its last frame. What 1 sends to 2 for the
+// TestDroppedCutRepairIsRetransmitted: member 3 dies, and only member 1 has its last frame. What 1 sends to 2 for the
 // cut is acked and dropped. Both are needed for a view. With a long StallAfter further ballots come
 // meanwhile.
-func TestLostForTheCut(t *testing.T) {
+func TestDroppedCutRepairIsRetransmitted(t *testing.T) {
 	for _, stall := range []time.Duration{0, time.Second, 5 * time.Second, 15 * time.Second, 30 * time.Second} { // 0: the default
 		medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 		c := newCluster(t, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{StallAfter: stall})
-		if !c.until(2*time.Second, c.whole) {
+		if !c.until(2*time.Second, c.allInView) {
 			t.Fatal(c.err)
 		}
 		c.pass(time.Second)
@@ -231,25 +231,25 @@ func TestLostForTheCut(t *testing.T) {
 		}
 		c.pass(wait)
 		number := uint64(1)
-		if n := c.talk(10*time.Second, &number, 0, 1); dropped != 1 || n[0] == 0 || n[1] == 0 {
+		if n := c.exchange(10*time.Second, &number, 0, 1); dropped != 1 || n[0] == 0 || n[1] == 0 {
 			t.Errorf("StallAfter %v: %d dropped; after %v members 1 and 2 deliver %d and %d messages in 10 s: %s", stall, dropped, wait, n[0], n[1], c.dump())
 		}
 	}
 }
 
-// TestFarIsNotStuck: members far from each other now and then lose a packet, and the one that
+// TestHighLatencyLossyLinksExcludeNobody: members far from each other now and then lose a packet, and the one that
 // replaces it. What others send arrives meanwhile, so nobody is stuck or left out.
-func TestFarIsNotStuck(t *testing.T) {
+func TestHighLatencyLossyLinksExcludeNobody(t *testing.T) {
 	for _, delay := range []time.Duration{50 * time.Millisecond, 100 * time.Millisecond, 150 * time.Millisecond} {
 		c := newCluster(t, 3, sim.Config{Seed: 7, Faults: sim.Faults{Delay: delay, Jitter: delay / 10, Loss: 0.02}}, EndpointConfig{})
-		if !c.until(10*time.Second, c.whole) {
+		if !c.until(10*time.Second, c.allInView) {
 			t.Fatal(c.err)
 		}
-		c.light = true
+		c.unchecked = true
 		id := c.members[0].core.viewID
 		for end := c.net.Now() + time.Minute; c.net.Now() < end && c.err == nil; c.net.Advance(10 * time.Millisecond) {
 			for _, m := range c.members {
-				_, _ = m.station.endpoint.Send(m.now(), fabric.ClassAgreed, nil)
+				_, _ = m.driver.endpoint.Send(m.now(), fabric.ClassAgreed, nil)
 				m.act()
 			}
 		}

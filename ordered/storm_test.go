@@ -27,7 +27,7 @@ func TestStorms(t *testing.T) {
 				r := rand.New(rand.NewPCG(seed, uint64(n)))
 				c := newCluster(t, n, stormOf(seed, r), EndpointConfig{Settings: Settings{Window: 16}})
 				c.storm(r, 20*time.Second)
-				c.calm(20 * time.Second)
+				c.checkRecovery(20 * time.Second)
 				if c.err != nil {
 					t.Fatalf("seed %d: %v", seed, c.err)
 				}
@@ -56,8 +56,8 @@ func stormOf(seed uint64, r *rand.Rand) sim.Config {
 	return sim.Config{Seed: seed, Faults: f, TicketTimeout: time.Duration(1+r.IntN(2)*50) * 50 * time.Millisecond}
 }
 
-// TestPlantedStorms: each planted bug breaks the expected check in one of a few storms.
-func TestPlantedStorms(t *testing.T) {
+// TestStormsDetectPlantedBugs: each planted bug breaks the expected check in one of a few storms.
+func TestStormsDetectPlantedBugs(t *testing.T) {
 	lossy := func(c *sim.Config) { c.TicketTimeout, c.Faults.Loss = 5*time.Millisecond, 0.5 }
 	for _, b := range []struct {
 		name  string
@@ -69,27 +69,27 @@ func TestPlantedStorms(t *testing.T) {
 		{name: "none, with many losses", net: lossy},
 		{name: "a ballot that stands still is left alone", how: []error{errV2}, cfg: EndpointConfig{BallotTimeout: time.Hour}},
 		{name: "a sender does not wait for a majority", how: []error{errO4}, plant: func(c *cluster) {
-			c.spoil = func(m *member, a *Actions) {
+			c.tamperActions = func(m *member, a *Actions) {
 				k := m.core
-				for s := k.nextDeliverable(nil); k.rank >= 0 && s == &k.streams[k.rank] && !k.barrier.Barrier().Before(s.messages[s.delivered].stamp); s = k.nextDeliverable(nil) {
+				for s := k.nextDeliverable(nil); k.rank >= 0 && s == &k.streams[k.rank] && !k.barrier.Barrier().Before(s.messages[s.delivered].timestamp); s = k.nextDeliverable(nil) {
 					k.deliverNext(s, false)
 				}
 				a.Events, k.output.Events = append(a.Events, k.output.Events...), nil
 			}
 		}},
-		{name: "lost frames stay lost", how: []error{errV2, errLoss}, plant: func(c *cluster) { c.forget = true }, net: lossy},
+		{name: "lost frames stay lost", how: []error{errV2, errLoss}, plant: func(c *cluster) { c.ignoreLosses = true }, net: lossy},
 		{name: "who is behind is not told the view", how: []error{errV2}, plant: func(c *cluster) {
-			c.spoil = func(_ *member, a *Actions) {
+			c.tamperActions = func(_ *member, a *Actions) {
 				a.Sends = slices.DeleteFunc(a.Sends, func(s Send) bool { return s.Body[0] == flagView })
 			}
 		}},
 		{name: "rows are published for news alone", how: []error{errV2}, plant: func(c *cluster) {
-			c.spoil = func(m *member, a *Actions) { a.Publish = a.Publish && m.station.version%2 == 0 }
+			c.tamperActions = func(m *member, a *Actions) { a.Publish = a.Publish && m.driver.version%2 == 0 }
 		}, cfg: EndpointConfig{Heartbeat: 19 * time.Millisecond, IdleHeartbeat: 330 * time.Millisecond}},
 		{name: "nobody who keeps others waiting is left out", how: []error{errV2, errLoss}, plant: func(c *cluster) {
-			c.spoil = func(m *member, a *Actions) {
+			c.tamperActions = func(m *member, a *Actions) {
 				if m.id == 1 && c.net.Now() > 5*time.Second {
-					m.station.endpoint.core.full = true
+					m.driver.endpoint.core.full = true
 				}
 			}
 		}, cfg: EndpointConfig{StallAfter: time.Hour}},
@@ -107,7 +107,7 @@ func TestPlantedStorms(t *testing.T) {
 					b.plant(c)
 				}
 				c.storm(r, 10*time.Second)
-				c.calm(10 * time.Second)
+				c.checkRecovery(10 * time.Second)
 				if slices.ContainsFunc(b.how, func(e error) bool { return errors.Is(c.err, e) }) {
 					return
 				}
@@ -127,13 +127,13 @@ type expectedFailure struct{ *testing.T }
 
 func (expectedFailure) Failed() bool { return false }
 
-// TestSameSeedSameRun: two runs of one seed are the same, event for event.
-func TestSameSeedSameRun(t *testing.T) {
+// TestSimulationIsDeterministic: two runs of one seed are the same, event for event.
+func TestSimulationIsDeterministic(t *testing.T) {
 	run := func() (uint64, uint64) {
 		r := rand.New(rand.NewPCG(5, 5))
 		c := newCluster(t, 4, stormOf(5, r), EndpointConfig{Settings: Settings{Window: 16}})
 		c.storm(r, 3*time.Second)
-		c.calm(10 * time.Second)
+		c.checkRecovery(10 * time.Second)
 		return c.net.Hash(), c.net.Events()
 	}
 	h1, n1 := run()

@@ -36,12 +36,12 @@ var ErrMalformed = errors.New("ordered: malformed frame")
 
 // message is an agreed or safe frame.
 type message struct {
-	from  barrier.Instance
-	view  barrier.ViewID
-	seq   uint64
-	stamp fabric.Timestamp
-	class fabric.Class
-	body  []byte
+	from      barrier.Instance
+	view      barrier.ViewID
+	seq       uint64
+	timestamp fabric.Timestamp
+	class     fabric.Class
+	body      []byte
 	// relayed: another member forwarded it, and could have made it up. Its own sender may be the last step of that; see Core.RepairVia.
 	relayed  bool
 	waitsFor fabric.MemberID // see Event.WaitedFor
@@ -123,7 +123,7 @@ func parseMessage(from fabric.MemberID, f *fabric.Frame) (m message, err error) 
 	}
 	forwarded := b[0]&flagForwarded != 0
 	b = b[1:]
-	m = message{seq: f.Stream, stamp: f.Timestamp, class: f.Class, from: barrier.Instance{Member: from}}
+	m = message{seq: f.Stream, timestamp: f.Timestamp, class: f.Class, from: barrier.Instance{Member: from}}
 	m.view.Origin, m.view.Number, m.view.Hash = uvarint(), uvarint(), u64()
 	if forwarded {
 		m.from.Member = fabric.MemberID(u64())

@@ -43,19 +43,19 @@ type node struct {
 // world is a set of members on a network that keeps the order of frames of a pair. It loses some,
 // and then tells the sender.
 type world struct {
-	nodes  []*node
-	links  [][]Send // by from × n + to
-	rows   []string // what was read last, likewise
-	births uint64
-	sent   map[string]barrier.Instance // by body
-	ends   map[[2]barrier.ViewID][]string
-	own    map[barrier.ViewID][]string // what senders have delivered of their own
-	kept   map[barrier.ViewID][]string // all that a view delivered, if a majority of its voters stayed
-	has    map[barrier.Instance]map[string]bool
-	tamper func(*node, *coreOutput)
-	window int
-	err    error
-	light  bool // nothing is checked, and bodies are not kept
+	nodes        []*node
+	links        [][]Send // by from × n + to
+	rows         []string // what was read last, likewise
+	incarnations uint64
+	sent         map[string]barrier.Instance // by body
+	ends         map[[2]barrier.ViewID][]string
+	own          map[barrier.ViewID][]string // what senders have delivered of their own
+	kept         map[barrier.ViewID][]string // all that a view delivered, if a majority of its voters stayed
+	has          map[barrier.Instance]map[string]bool
+	tamper       func(*node, *coreOutput)
+	window       int
+	err          error
+	unchecked    bool // nothing is checked, and bodies are not kept
 }
 
 func (w *world) fail(kind error, format string, args ...any) {
@@ -84,12 +84,12 @@ func newWorldOf(n int) *world {
 }
 
 func (w *world) start(i int, fresh bool) {
-	w.births++
+	w.incarnations++
 	cfg := barrier.Config{Epoch: 1}
 	for k := range w.nodes {
 		cfg.Voters = append(cfg.Voters, fabric.MemberID(k+1))
 	}
-	s := Settings{Settings: barrier.Settings{Self: fabric.MemberID(i + 1), Incarnation: w.births, Config: cfg, NewMember: fresh}, Window: window}
+	s := Settings{Settings: barrier.Settings{Self: fabric.MemberID(i + 1), Incarnation: w.incarnations, Config: cfg, NewMember: fresh}, Window: window}
 	c, err := newCore(s, w.nodes[i].disk)
 	if err != nil {
 		panic(err)
@@ -128,7 +128,7 @@ func (w *world) act(i int) {
 
 // watch checks that a member keeps to its window, and records what it has.
 func (w *world) watch(n *node) {
-	if w.light {
+	if w.unchecked {
 		return
 	}
 	if passed := n.core.deliveredUpTo(); n.passed.Before(passed) {
@@ -155,7 +155,7 @@ func (w *world) mark(l barrier.Instance, body string) {
 }
 
 func (w *world) event(n *node, e Event) {
-	if w.light {
+	if w.unchecked {
 		n.log = append(n.log, Event{View: e.View})
 		return
 	}
@@ -182,7 +182,7 @@ func (w *world) event(n *node, e Event) {
 		w.fail(errB2, "%q is stamped %v, and %v has passed %v", body, e.Timestamp, n.core.barrier.Self(), n.passed)
 	}
 	if k := len(n.inView); k > 0 {
-		a, b := message{stamp: n.inView[k-1].Timestamp, from: n.inView[k-1].From}, message{stamp: e.Timestamp, from: e.From}
+		a, b := message{timestamp: n.inView[k-1].Timestamp, from: n.inView[k-1].From}, message{timestamp: e.Timestamp, from: e.From}
 		if !less(&a, &b) {
 			w.fail(errB2, "%q after %q at %v", body, n.inView[k-1].Body, n.core.barrier.Self())
 		}
@@ -318,7 +318,7 @@ func (w *world) crash(i int) {
 	w.start(i, false)
 }
 
-func (w *world) everything() (any bool) {
+func (w *world) stepAll() (any bool) {
 	for i := range w.nodes {
 		any = w.saved(i) || any
 		for j := range w.nodes {
@@ -331,7 +331,7 @@ func (w *world) everything() (any bool) {
 // settle lets everything arrive, until all are members of one view.
 func (w *world) settle() {
 	for turn := range 30 * len(w.nodes) {
-		for k := 0; k < 500 && w.err == nil && w.everything(); k++ {
+		for k := 0; k < 500 && w.err == nil && w.stepAll(); k++ {
 		}
 		same := true
 		for _, n := range w.nodes {
@@ -384,8 +384,8 @@ func (w *world) walk(r *rand.Rand, steps int) (refused int) {
 	return refused
 }
 
-// quiet checks that all members deliver everything that is sent now, in one order.
-func (w *world) quiet(t *testing.T) {
+// checkDelivery checks that all members deliver everything that is sent now, in one order.
+func (w *world) checkDelivery(t *testing.T) {
 	for _, n := range w.nodes {
 		n.core.setSuspects(nil)
 	}
@@ -405,7 +405,7 @@ func (w *world) quiet(t *testing.T) {
 				if !errors.Is(err, ErrWindowFull) || turn == 99 {
 					w.fail(errLoss, "%v", err)
 				}
-				w.everything()
+				w.stepAll()
 			}
 		}
 	}
@@ -428,8 +428,8 @@ func (w *world) quiet(t *testing.T) {
 	}
 }
 
-// TestWorlds: the invariants hold whatever happens, and afterwards everything works.
-func TestWorlds(t *testing.T) {
+// TestRandomSchedulesPreserveInvariants: the invariants hold whatever happens, and afterwards everything works.
+func TestRandomSchedulesPreserveInvariants(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 5} {
 		delivered, views, refused := 0, 0, 0
 		for seed := range uint64(*worlds) {
@@ -440,7 +440,7 @@ func TestWorlds(t *testing.T) {
 			if w.err != nil {
 				t.Fatalf("seed %d, %d members: %v", seed, n, w.err)
 			}
-			w.quiet(t)
+			w.checkDelivery(t)
 			views += len(w.ends)
 			for _, e := range w.ends {
 				delivered += len(e)
@@ -453,8 +453,8 @@ func TestWorlds(t *testing.T) {
 	}
 }
 
-// TestPlantedBugs: every check can fail.
-func TestPlantedBugs(t *testing.T) {
+// TestCheckersDetectPlantedBugs: every check can fail.
+func TestCheckersDetectPlantedBugs(t *testing.T) {
 	for _, b := range []struct {
 		name   string
 		how    error
@@ -503,7 +503,7 @@ func TestPlantedBugs(t *testing.T) {
 	}
 }
 
-func TestSendErrors(t *testing.T) {
+func TestSendReturnsDocumentedErrors(t *testing.T) {
 	w := newWorld(3)
 	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrNotMember) {
 		t.Errorf("before the first view: %v", err)
@@ -523,7 +523,7 @@ func TestSendErrors(t *testing.T) {
 		t.Errorf("behind it: %v", err)
 	}
 	for range 20 {
-		for w.everything() {
+		for w.stepAll() {
 		}
 		if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, make([]byte, 6)); err != nil {
 			t.Fatalf("when all have what was sent: %v", err)
@@ -558,8 +558,8 @@ func TestSendErrors(t *testing.T) {
 	}
 }
 
-// tells has others read a member's newest row.
-func (w *world) tells(from int, to ...int) {
+// saveAndPublish has others read a member's newest row.
+func (w *world) saveAndPublish(from int, to ...int) {
 	for w.saved(from) {
 	}
 	for _, i := range to {
@@ -567,10 +567,10 @@ func (w *world) tells(from int, to ...int) {
 	}
 }
 
-// TestBehindTheCut: a member took frames for a ballot that was not the last, and the next view's
+// TestFramesBeyondCutAreNotDelivered: a member took frames for a ballot that was not the last, and the next view's
 // cut leaves them out. They are not delivered. TestOlderValue in package barrier draws the
 // schedule.
-func TestBehindTheCut(t *testing.T) {
+func TestFramesBeyondCutAreNotDelivered(t *testing.T) {
 	const a, b, c = 0, 1, 2
 	w := newWorld(3)
 	w.settle()
@@ -583,9 +583,9 @@ func TestBehindTheCut(t *testing.T) {
 	send(a)
 	w.pass(a, b, false)
 	w.pass(a, c, false)
-	w.tells(a, b, c)
-	w.tells(b, a)
-	w.tells(c, a)
+	w.saveAndPublish(a, b, c)
+	w.saveAndPublish(b, a)
+	w.saveAndPublish(c, a)
 	suspect := func(who int, i ...int) {
 		for _, k := range i {
 			w.nodes[k].core.setSuspects([]fabric.MemberID{fabric.MemberID(who + 1)})
@@ -593,7 +593,7 @@ func TestBehindTheCut(t *testing.T) {
 		}
 	}
 	suspect(c, a, b)
-	w.tells(b, a)
+	w.saveAndPublish(b, a)
 	propose := func(i int) {
 		if !w.nodes[i].core.propose() {
 			t.Fatalf("%d proposes nothing", i)
@@ -601,19 +601,19 @@ func TestBehindTheCut(t *testing.T) {
 		w.act(i)
 	}
 	propose(a) // without C
-	w.tells(a, b)
-	w.tells(b, a)
+	w.saveAndPublish(a, b)
+	w.saveAndPublish(b, a)
 	suspect(a, b, c)
-	w.tells(c, b)
+	w.saveAndPublish(c, b)
 	propose(b) // without A
-	w.tells(b, c)
+	w.saveAndPublish(b, c)
 	w.pass(c, b, false)
-	w.tells(c, b, a)
+	w.saveAndPublish(c, b, a)
 	propose(a)
-	w.tells(a, c)
-	w.tells(c, a)
-	w.tells(a, c)
-	w.tells(c, a)
+	w.saveAndPublish(a, c)
+	w.saveAndPublish(c, a)
+	w.saveAndPublish(a, c)
+	w.saveAndPublish(c, a)
 	w.learn(a, b)
 	for _, i := range []int{a, b} {
 		n := w.nodes[i]
@@ -626,12 +626,12 @@ func TestBehindTheCut(t *testing.T) {
 			}
 		}
 	}
-	w.quiet(t)
+	w.checkDelivery(t)
 }
 
-// TestOneForwards: of several members that have what another one lacks, one sends it: the first
+// TestOnlyOneMemberRetransmitsMissingFrame: of several members that have what another one lacks, one sends it: the first
 // that the other one hears.
-func TestOneForwards(t *testing.T) {
+func TestOnlyOneMemberRetransmitsMissingFrame(t *testing.T) {
 	for want, hears := range [][]fabric.MemberID{{1, 2}, {2}} {
 		w := newWorld(4)
 		w.settle()
@@ -651,7 +651,7 @@ func TestOneForwards(t *testing.T) {
 		sent := [2]int{}
 		for range 20 {
 			for i := range 3 {
-				w.tells(i, 0, 1, 2)
+				w.saveAndPublish(i, 0, 1, 2)
 			}
 			if i := w.nodes[0].core; i.view.Number == 1 && !i.barrier.Wedged() {
 				i.propose()
@@ -668,9 +668,9 @@ func TestOneForwards(t *testing.T) {
 	}
 }
 
-// TestFaultsAreReported: faults are also reported of a frame that had to wait until it could be
+// TestViolationInParkedFrameIsReported: faults are also reported of a frame that had to wait until it could be
 // taken.
-func TestFaultsAreReported(t *testing.T) {
+func TestViolationInParkedFrameIsReported(t *testing.T) {
 	w := newWorld(3)
 	w.settle()
 	c := w.nodes[0].core
@@ -683,19 +683,19 @@ func TestFaultsAreReported(t *testing.T) {
 	}
 }
 
-// TestTwiceBehindAGap: repetitions of frames that have arrived do not count against what may wait.
-func TestTwiceBehindAGap(t *testing.T) {
+// TestDuplicatesDoNotCountTowardParkingLimit: repetitions of frames that have arrived do not count against what may wait.
+func TestDuplicatesDoNotCountTowardParkingLimit(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
 	c := w.nodes[1].core
-	l := message{from: c.view.Members[0], view: c.viewID, seq: 1, class: fabric.ClassAgreed, stamp: fabric.Timestamp{Time: 1}}
+	l := message{from: c.view.Members[0], view: c.viewID, seq: 1, class: fabric.ClassAgreed, timestamp: fabric.Timestamp{Time: 1}}
 	if err := c.park(1, l); err != nil {
 		t.Fatal(err)
 	}
 	c.advance()
 	again := l
 	for l.seq = 3; l.seq < 3+MaxWindow; l.seq++ { // 2 is missing
-		l.stamp.Time++
+		l.timestamp.Time++
 		if err := c.park(1, l); err != nil {
 			t.Fatal(err)
 		}
@@ -708,8 +708,8 @@ func TestTwiceBehindAGap(t *testing.T) {
 	}
 }
 
-// TestWindowsDiffer: a member keeps what others may send, whatever its own window is.
-func TestWindowsDiffer(t *testing.T) {
+// TestMembersMayUseDifferentWindows: a member keeps what others may send, whatever its own window is.
+func TestMembersMayUseDifferentWindows(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
 	w.window = 3 * window
@@ -731,8 +731,8 @@ func TestWindowsDiffer(t *testing.T) {
 	}
 }
 
-// TestWindowBytes: what waits is also bounded by its bytes, as its sender's window is.
-func TestWindowBytes(t *testing.T) {
+// TestParkedBytesAreBounded: what waits is also bounded by its bytes, as its sender's window is.
+func TestParkedBytesAreBounded(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
 	c := w.nodes[1].core
@@ -747,9 +747,9 @@ func TestWindowBytes(t *testing.T) {
 	}
 }
 
-// TestInventedInstances: whatever a member says that others sent, it uses up no room that honest
+// TestForgedInstancesCannotExhaustParkedQueues: whatever a member says that others sent, it uses up no room that honest
 // members need. What it says of itself uses one place.
-func TestInventedInstances(t *testing.T) {
+func TestForgedInstancesCannotExhaustParkedQueues(t *testing.T) {
 	w := newWorld(3)
 	w.settle()
 	c := w.nodes[0].core
@@ -778,9 +778,9 @@ func TestInventedInstances(t *testing.T) {
 	}
 }
 
-// TestBehindAfterRestart: a member that restarts keeps frames of the view after the one that it
+// TestRestartedMemberParksFramesOfNextView: a member that restarts keeps frames of the view after the one that it
 // knows.
-func TestBehindAfterRestart(t *testing.T) {
+func TestRestartedMemberParksFramesOfNextView(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
 	w.crash(1)
@@ -791,13 +791,13 @@ func TestBehindAfterRestart(t *testing.T) {
 	}
 }
 
-// TestWire: what is written is read back; anything else is refused.
-func TestWire(t *testing.T) {
+// TestMessageEncodingRoundTrips: what is written is read back; anything else is refused.
+func TestMessageEncodingRoundTrips(t *testing.T) {
 	for _, from := range []fabric.MemberID{7, 8} { // its own, forwarded
 		l := message{barrier.Instance{Member: from, Incarnation: 9, Generation: 300}, barrier.ViewID{Origin: 300, Number: 500, Hash: 6}, 4, fabric.Timestamp{Time: 3, Logical: 1}, fabric.ClassSafe, []byte("body"), from == 8, 0}
-		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.stamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 7)}
+		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.timestamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 7)}
 		got, err := parseMessage(7, &f)
-		if err != nil || string(got.body) != "body" || got.from != l.from || got.view != l.view || got.seq != l.seq || got.stamp != l.stamp || got.class != l.class || got.relayed != l.relayed {
+		if err != nil || string(got.body) != "body" || got.from != l.from || got.view != l.view || got.seq != l.seq || got.timestamp != l.timestamp || got.class != l.class || got.relayed != l.relayed {
 			t.Errorf("%+v, %v, want %+v", got, err, l)
 		}
 		whole := f.Body

@@ -29,12 +29,12 @@ type message struct {
 type table struct {
 	group *ordered.Group
 
-	mu     sync.Mutex
-	whole  bool // the copy has all that was written
-	cells  map[string]string
-	number uint64    // of the view
-	served uint64    // lives that are members since that view have the table
-	since  []message // what was written in the view, while the copy is not whole
+	mu            sync.Mutex
+	complete      bool // the copy has all that was written
+	cells         map[string]string
+	viewNumber    uint64    // of the view
+	transferredIn uint64    // lives that are members since that view have the table
+	buffered      []message // what was written in the view, while the copy is not whole
 
 	latest    fabric.Timestamp   // of what was applied
 	snapshots []*snapshot        // that wait for their instant
@@ -80,7 +80,7 @@ func (t *table) put(ctx context.Context, key, value string) error {
 func (t *table) get(key string) (value string, ok bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.whole {
+	if !t.complete {
 		return "", false, errNotReady
 	}
 	value, ok = t.cells[key]
@@ -128,7 +128,7 @@ func (t *table) takeSnapshots(due func(*snapshot) bool) {
 		switch {
 		case !due(s):
 			return false
-		case t.whole:
+		case t.complete:
 			s.cells <- maps.Clone(t.cells)
 		default:
 			s.cells <- nil
@@ -157,9 +157,9 @@ func (t *table) run() error {
 			continue
 		case err != nil:
 		case e.View != nil:
-			err = t.view(e.View)
+			err = t.applyView(e.View)
 		default:
-			err = t.message(e.Timestamp, e.Body)
+			err = t.applyMessage(e.Timestamp, e.Body)
 		}
 		if err != nil {
 			return err
@@ -167,26 +167,26 @@ func (t *table) run() error {
 	}
 }
 
-// view begins a view. Whoever stays has the same table as all others that stay; who
+// applyView begins a view. Whoever stays has the same table as all others that stay; who
 // is new gets it from the member that has been there for longest.
-func (t *table) view(in *barrier.Installed) error {
+func (t *table) applyView(in *barrier.Installed) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	v := in.View
 	if !in.Stayed {
-		t.whole, t.served, t.cells = false, 0, map[string]string{}
+		t.complete, t.transferredIn, t.cells = false, 0, map[string]string{}
 	}
-	t.number, t.since = v.Number, nil
+	t.viewNumber, t.buffered = v.Number, nil
 	if !in.Member {
 		return nil
 	}
 	oldest := slices.Min(v.Since)
 	if oldest == v.Number { // all are new: there is no table yet
-		t.whole, t.served = true, v.Number
+		t.complete, t.transferredIn = true, v.Number
 		return nil
 	}
 	donor := v.Members[slices.Index(v.Since, oldest)].Member
-	if donor != t.group.Self() || slices.Max(v.Since) <= t.served {
+	if donor != t.group.Self() || slices.Max(v.Since) <= t.transferredIn {
 		return nil
 	}
 	b, err := json.Marshal(message{View: v.Number, Table: t.cells})
@@ -199,7 +199,7 @@ func (t *table) view(in *barrier.Installed) error {
 	return nil // if the view changes again, the next one's donor does it
 }
 
-func (t *table) message(stamp fabric.Timestamp, body []byte) error {
+func (t *table) applyMessage(stamp fabric.Timestamp, body []byte) error {
 	var m message
 	if err := json.Unmarshal(body, &m); err != nil {
 		return fmt.Errorf("a message that this program did not write: %w", err)
@@ -211,22 +211,22 @@ func (t *table) message(stamp fabric.Timestamp, body []byte) error {
 	t.takeSnapshots(func(s *snapshot) bool { return s.at.Before(stamp) })
 	t.latest = stamp
 	switch {
-	case m.View == 0 && t.whole:
+	case m.View == 0 && t.complete:
 		t.cells[m.Key] = m.Value
 	case m.View == 0:
-		t.since = append(t.since, m)
-	case m.View != t.number: // of an older view's beginning: it is sent again
+		t.buffered = append(t.buffered, m)
+	case m.View != t.viewNumber: // of an older view's beginning: it is sent again
 	default:
-		t.served = m.View
-		if t.whole {
+		t.transferredIn = m.View
+		if t.complete {
 			return nil
 		}
-		t.whole = true
+		t.complete = true
 		maps.Copy(t.cells, m.Table)
-		for _, w := range t.since {
+		for _, w := range t.buffered {
 			t.cells[w.Key] = w.Value
 		}
-		t.since = nil
+		t.buffered = nil
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const patience = 30 * time.Second
+const testTimeout = 30 * time.Second
 
 func addresses(t *testing.T, n int) (list []string) {
 	for range n {
@@ -50,9 +50,9 @@ func startMember(t *testing.T, dir string, id int, at []string, isNew bool) *mem
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("not within %v: %s", testTimeout, what)
 		}
 	}
 }
@@ -60,12 +60,12 @@ func eventually(t *testing.T, what string, ok func() bool) {
 func (m *member) copy() (map[string]string, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return maps.Clone(m.cells), m.whole
+	return maps.Clone(m.cells), m.complete
 }
 
-// TestMembersComeBack: while writes go on, members end and come back; in the end
+// TestRestartedMembersRecoverAllWrites: while writes go on, members end and come back; in the end
 // all have the same table, with every write that was acknowledged.
-func TestMembersComeBack(t *testing.T) {
+func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 	dir, at := t.TempDir(), addresses(t, 3)
 	var members [3]*member
 	for i := range members {
@@ -78,7 +78,7 @@ func TestMembersComeBack(t *testing.T) {
 			}
 		}
 	}()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*testTimeout)
 	defer cancel()
 	written := map[string]string{}
 	var count atomic.Int64
@@ -127,7 +127,7 @@ func TestMembersComeBack(t *testing.T) {
 	}
 }
 
-func TestHTTP(t *testing.T) {
+func TestHTTPPutAndGet(t *testing.T) {
 	at := addresses(t, 1)
 	m := startMember(t, t.TempDir(), 1, at, true)
 	defer m.close()
@@ -169,11 +169,11 @@ func TestHTTP(t *testing.T) {
 	}
 }
 
-// TestSnapshots: while all write, the snapshots of one instant are equal at all members, and those of two instants differ. Without
+// TestSnapshotsOfSameInstantAreEqual: while all write, the snapshots of one instant are equal at all members, and those of two instants differ. Without
 // writes there are snapshots, too.
-func TestSnapshots(t *testing.T) {
+func TestSnapshotsOfSameInstantAreEqual(t *testing.T) {
 	dir, at := t.TempDir(), addresses(t, 3)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	var members [3]*member
 	for i := range members {
@@ -228,13 +228,13 @@ func TestSnapshots(t *testing.T) {
 // the table has applied that write.
 func TestSnapshotIncludesWriteThatIsReceivedButNotYetApplied(t *testing.T) {
 	tab := newTable(nil)
-	tab.whole = true
+	tab.complete = true
 	s := &snapshot{at: fabric.Timestamp{Time: 20}, passed: true, cells: make(chan map[string]string, 1)}
 	tab.snapshots = append(tab.snapshots, s)
-	if err := tab.message(fabric.Timestamp{Time: 10}, []byte(`{"Key":"k","Value":"before"}`)); err != nil {
+	if err := tab.applyMessage(fabric.Timestamp{Time: 10}, []byte(`{"Key":"k","Value":"before"}`)); err != nil {
 		t.Fatal(err)
 	}
-	if err := tab.message(fabric.Timestamp{Time: 30}, []byte(`{"Key":"k","Value":"after"}`)); err != nil {
+	if err := tab.applyMessage(fabric.Timestamp{Time: 30}, []byte(`{"Key":"k","Value":"after"}`)); err != nil {
 		t.Fatal(err)
 	}
 	if got := (<-s.cells)["k"]; got != "before" {
