@@ -15,10 +15,10 @@ func benchmarkFlood(b *testing.B, sys *system, https bool) {
 	g := openBench(b, sys, https)
 	f := newFlood(g, testLoad)
 	defer f.close()
-	made := newMaker(g.leader().id, g.followers(), defaultSize, defaultWindow)
+	factory := newMessageFactory(g.leader().id, g.followers(), defaultSize, defaultWindow)
 	b.ReportAllocs()
 	for b.Loop() {
-		if err := f.step(b.Context(), made); err != nil {
+		if err := f.step(b.Context(), factory); err != nil {
 			b.Fatal(err)
 		}
 	}

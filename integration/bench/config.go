@@ -47,14 +47,14 @@ type Config struct {
 }
 
 func defaults(scheme string, duration time.Duration) Config {
-	ports := portNames(func(p port) bool { return p.usual })
+	ports := portNames(func(p port) bool { return p.isDefault })
 	return Config{
 		Ports: ports, Members: []int{3, 5}, Size: defaultSize, Scheme: scheme, Pairs: 6, Duration: duration, Progress: func(string, ...any) {},
 	}
 }
 
-// faults lists all that is wrong, where these sizes are allowed.
-func (c *Config) faults(least, most int) (errs []error) {
+// validate lists all that is wrong, where these sizes are allowed.
+func (c *Config) validate(least, most int) (errs []error) {
 	bad := func(is bool, format string, args ...any) {
 		if is {
 			errs = append(errs, fmt.Errorf(format, args...))

@@ -9,17 +9,17 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// counted counts what raft gives to a transport, in the same way for all of
+// countingTransport counts what raft gives to a transport, in the same way for all of
 // them: messages, and their size as protobuf. It says nothing of what the
 // transport makes of it.
-type counted struct {
+type countingTransport struct {
 	rafthttp.Transporter
 	messages, bytes atomic.Uint64
 }
 
-func (c *counted) unwrap() rafthttp.Transporter { return c.Transporter }
+func (c *countingTransport) unwrap() rafthttp.Transporter { return c.Transporter }
 
-func (c *counted) Send(msgs []*raftpb.Message) {
+func (c *countingTransport) Send(msgs []*raftpb.Message) {
 	n, size := uint64(0), uint64(0)
 	for _, m := range msgs {
 		if m.GetTo() != 0 {

@@ -39,15 +39,15 @@ func dvSystem(port string, cfg raftdv.Config) *system {
 				Config:      cfg,
 			}, nil
 		},
-		ready:    func(m *member) error { return dvReady(m, port) },
-		troubles: dvTroubles,
+		ready:       func(m *member) error { return dvReady(m, port) },
+		diagnostics: dvDiagnostics,
 	}
 }
 
 // dvReady: messages to all peers go over the port, and the rafthttp behind it
 // has nothing more to dial.
 func dvReady(m *member, port string) error {
-	s := m.own().(*raftdv.Transport).State()
+	s := m.unwrapped().(*raftdv.Transport).State()
 	errs := []error{m.streams.complete(m.peers)}
 	for _, f := range s.Fabrics {
 		if f.Name == port && f.Error != "" {
@@ -65,9 +65,9 @@ func dvReady(m *member, port string) error {
 	return errors.Join(errs...)
 }
 
-// dvTroubles lists what a member's links have lost or refused.
-func dvTroubles(m *member) (text string) {
-	for _, p := range m.own().(*raftdv.Transport).State().Peers {
+// dvDiagnostics lists what a member's links have lost or refused.
+func dvDiagnostics(m *member) (text string) {
+	for _, p := range m.unwrapped().(*raftdv.Transport).State().Peers {
 		for _, l := range p.Links {
 			for _, lane := range l.Lanes {
 				if lane.Lost+lane.NoCredit > 0 {

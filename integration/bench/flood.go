@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// clockEvery is how many steps pass between two looks at the clock.
-const clockEvery = 16
+// stepsPerClockRead is how many steps pass between two looks at the clock.
+const stepsPerClockRead = 16
 
 // floodResult is one measurement of deliveries.
 type floodResult struct {
@@ -26,9 +26,9 @@ type floodResult struct {
 
 // flood is one measurement under way.
 type flood struct {
-	g    *group
-	load load
-	seen []*follower
+	g         *group
+	load      load
+	followers []*follower
 	// first is the last entry of the run before.
 	first uint64
 	// wakeAt is the index that the slowest follower must reach for the leader
@@ -53,10 +53,10 @@ type load struct {
 // follower counts what one member was handed. Only that member's deliveries
 // write to it; a line of its own keeps followers apart.
 type follower struct {
-	last  atomic.Uint64
-	acked atomic.Uint64 // as the leader knows
-	news  chan struct{} // last has risen
-	_     [40]byte
+	last     atomic.Uint64
+	acked    atomic.Uint64 // as the leader knows
+	advanced chan struct{} // last has risen
+	_        [40]byte
 }
 
 // runFlood sends for about d and measures the part after the warm-up.
@@ -68,30 +68,30 @@ func runFlood(ctx context.Context, g *group, l load, d time.Duration) (floodResu
 		err = f.drain(ctx)
 	}
 	if err != nil {
-		return res, fmt.Errorf("%s with %d members: %w (%s)", g.sys.name, len(g.members), err, g.troubles())
+		return res, fmt.Errorf("%s with %d members: %w (%s)", g.sys.name, len(g.members), err, g.diagnostics())
 	}
-	res.sent = (g.index - f.first) * uint64(len(f.seen))
+	res.sent = (g.index - f.first) * uint64(len(f.followers))
 	return res, g.ready()
 }
 
 func newFlood(g *group, l load) *flood {
 	f := &flood{
-		g: g, load: l, wake: make(chan struct{}, 1), failed: make(chan error, 1), timer: time.NewTimer(g.stall),
+		g: g, load: l, wake: make(chan struct{}, 1), failed: make(chan error, 1), timer: time.NewTimer(g.stallTimeout),
 		stop: make(chan struct{}), first: g.index,
 	}
 	f.wakeAt.Store(math.MaxUint64)
 	for _, m := range g.followers() {
-		s := &follower{news: make(chan struct{}, 1)}
+		s := &follower{advanced: make(chan struct{}, 1)}
 		s.last.Store(g.index)
 		s.acked.Store(g.index)
-		f.seen = append(f.seen, s)
+		f.followers = append(f.followers, s)
 		m.node.on(func(msg *raftpb.Message) { f.delivered(s, msg) })
 		if l.acks {
-			f.wg.Go(func() { f.answer(m, s) })
+			f.wg.Go(func() { f.acknowledge(m, s) })
 		}
 	}
 	if l.acks {
-		g.leader().node.on(f.answered)
+		g.leader().node.on(f.handleAck)
 	}
 	return f
 }
@@ -118,33 +118,33 @@ func (f *flood) delivered(s *follower, m *raftpb.Message) {
 	}
 	s.last.Store(index)
 	if f.load.acks {
-		signal(s.news)
+		signal(s.advanced)
 	} else if at := f.wakeAt.Load(); before < at && at <= index {
 		signal(f.wake)
 	}
 }
 
-// answer is a follower's raft: whenever it comes round it answers for all that
+// acknowledge is a follower's raft: whenever it comes round it answers for all that
 // it has.
-func (f *flood) answer(m *member, s *follower) {
+func (f *flood) acknowledge(m *member, s *follower) {
 	for {
 		select {
-		case <-s.news:
+		case <-s.advanced:
 		case <-f.stop:
 			return
 		}
-		m.tr.Send([]*raftpb.Message{accept(m.id, f.g.leader().id, s.last.Load())})
+		m.tr.Send([]*raftpb.Message{newAppResp(m.id, f.g.leader().id, s.last.Load())})
 	}
 }
 
-// answered is the leader's raft.
-func (f *flood) answered(m *raftpb.Message) {
+// handleAck is the leader's raft.
+func (f *flood) handleAck(m *raftpb.Message) {
 	at := int(m.GetFrom()) - 2 // the leader is member 1
-	if m.GetType() != raftpb.MsgAppResp || at < 0 || at >= len(f.seen) || m.GetIndex() > f.seen[at].last.Load() {
+	if m.GetType() != raftpb.MsgAppResp || at < 0 || at >= len(f.followers) || m.GetIndex() > f.followers[at].last.Load() {
 		f.fail(fmt.Errorf("%v is no answer of a follower", m))
 		return
 	}
-	s := f.seen[at]
+	s := f.followers[at]
 	s.acked.Store(max(m.GetIndex(), s.acked.Load()))
 	if m.GetIndex() >= f.wakeAt.Load() {
 		signal(f.wake)
@@ -165,22 +165,22 @@ func signal(c chan struct{}) {
 	}
 }
 
-// lateAtMost bounds for how many times as long as it is to last a measurement goes on
+// maxOverrunFactor bounds for how many times as long as it is to last a measurement goes on
 // until anything is delivered.
-const lateAtMost = 50
+const maxOverrunFactor = 50
 
 // send is the leader. It returns what was used between the end of the warm-up
 // and the end of d, which is late on a busy machine.
 func (f *flood) send(ctx context.Context, d time.Duration) (res floodResult, err error) {
-	made := newMaker(f.g.leader().id, f.g.followers(), f.load.size, int(f.load.window))
+	factory := newMessageFactory(f.g.leader().id, f.g.followers(), f.load.size, int(f.load.window))
 	begin := time.Now()
 	var first usage
 	var before uint64
 	for step := 1; ; step++ {
-		if err := f.step(ctx, made); err != nil {
+		if err := f.step(ctx, factory); err != nil {
 			return res, err
 		}
-		if step%clockEvery != 0 {
+		if step%stepsPerClockRead != 0 {
 			continue
 		}
 		if ctx.Err() != nil {
@@ -196,7 +196,7 @@ func (f *flood) send(ctx context.Context, d time.Duration) (res floodResult, err
 			}
 		case time.Since(first.at) >= time.Duration((1-warmUp)*float64(d)):
 			n := f.deliveries() - before
-			if n == 0 && time.Since(first.at) < lateAtMost*d {
+			if n == 0 && time.Since(first.at) < maxOverrunFactor*d {
 				continue // the machine is busy
 			}
 			last, err := readUsage()
@@ -209,14 +209,14 @@ func (f *flood) send(ctx context.Context, d time.Duration) (res floodResult, err
 }
 
 // step sends one entry to all followers, when the window allows.
-func (f *flood) step(ctx context.Context, made *maker) error {
+func (f *flood) step(ctx context.Context, factory *messageFactory) error {
 	if f.g.index-f.slowest() >= f.load.window {
 		if err := f.wait(ctx, f.g.index-f.load.window/2); err != nil {
 			return err
 		}
 	}
 	f.g.index++
-	f.g.leader().tr.Send(made.step(f.g.index))
+	f.g.leader().tr.Send(factory.step(f.g.index))
 	return nil
 }
 
@@ -234,7 +234,7 @@ func perDelivery(first, last usage, n uint64) floodResult {
 func (f *flood) wait(ctx context.Context, index uint64) error {
 	f.wakeAt.Store(index)
 	defer f.wakeAt.Store(math.MaxUint64)
-	f.timer.Reset(f.g.stall)
+	f.timer.Reset(f.g.stallTimeout)
 	for f.slowest() < index {
 		select {
 		case <-f.wake:
@@ -243,7 +243,7 @@ func (f *flood) wait(ctx context.Context, index uint64) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-f.timer.C:
-			return fmt.Errorf("no progress for %v: entry %d of %d is at all followers: messages were lost", f.g.stall, f.slowest(), f.g.index)
+			return fmt.Errorf("no progress for %v: entry %d of %d is at all followers: messages were lost", f.g.stallTimeout, f.slowest(), f.g.index)
 		}
 	}
 	return nil
@@ -265,7 +265,7 @@ func (f *flood) drain(ctx context.Context) error {
 // slowest is how far the last follower is, as the leader knows.
 func (f *flood) slowest() uint64 {
 	low := uint64(math.MaxUint64)
-	for _, s := range f.seen {
+	for _, s := range f.followers {
 		if f.load.acks {
 			low = min(low, s.acked.Load())
 		} else {
@@ -277,7 +277,7 @@ func (f *flood) slowest() uint64 {
 
 // deliveries is the sum of all followers' entries from the first ever.
 func (f *flood) deliveries() (n uint64) {
-	for _, s := range f.seen {
+	for _, s := range f.followers {
 		n += s.last.Load()
 	}
 	return n

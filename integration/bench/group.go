@@ -30,9 +30,9 @@ const (
 	// before rafthttp uses it.
 	readyPolls = 3
 	// peerReadTimeout is etcd's for its peer servers.
-	peerReadTimeout = 5 * time.Minute
-	shutdownTimeout = 2 * time.Second
-	defaultStall    = 5 * time.Second
+	peerReadTimeout     = 5 * time.Minute
+	shutdownTimeout     = 2 * time.Second
+	defaultStallTimeout = 5 * time.Second
 )
 
 // A system is a way to carry raft messages.
@@ -42,8 +42,8 @@ type system struct {
 	// ready is nil when messages of this member take the route that is to be
 	// measured, otherwise it says what is missing.
 	ready func(*member) error
-	// troubles is what the system knows of losses at a member; may be nil.
-	troubles func(*member) string
+	// diagnostics is what the system knows of losses at a member; may be nil.
+	diagnostics func(*member) string
 	// needsDir: members are given a folder that they share.
 	needsDir bool
 }
@@ -64,9 +64,9 @@ type group struct {
 	members []*member
 	// index is the last entry that was sent: a log goes on across runs.
 	index uint64
-	// stall is how long a measurement may see no progress.
-	stall time.Duration
-	dir   string // removed at the end
+	// stallTimeout is how long a measurement may see no progress.
+	stallTimeout time.Duration
+	dir          string // removed at the end
 }
 
 // A member has a transport and what serves it.
@@ -80,8 +80,8 @@ type member struct {
 	peers   int
 }
 
-// own is the member's transport without what was put around it.
-func (m *member) own() rafthttp.Transporter {
+// unwrapped is the member's transport without what was put around it.
+func (m *member) unwrapped() rafthttp.Transporter {
 	tr := m.tr
 	for {
 		w, wrapped := tr.(interface{ unwrap() rafthttp.Transporter })
@@ -94,7 +94,7 @@ func (m *member) own() rafthttp.Transporter {
 
 // openGroup starts n members and returns when they are connected.
 func openGroup(ctx context.Context, sys *system, n int, tls *transport.TLSInfo) (_ *group, err error) {
-	g := &group{sys: sys, stall: defaultStall}
+	g := &group{sys: sys, stallTimeout: defaultStallTimeout}
 	defer func() {
 		if err != nil {
 			g.close()
@@ -178,15 +178,15 @@ func (g *group) ready() error {
 	return errors.Join(errs...)
 }
 
-// troubles says what the members know of losses.
-func (g *group) troubles() string {
+// diagnostics says what the members know of losses.
+func (g *group) diagnostics() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "reported unreachable: %d", g.unreachable())
 	for _, m := range g.members {
-		if g.sys.troubles == nil {
+		if g.sys.diagnostics == nil {
 			break
 		}
-		if s := g.sys.troubles(m); s != "" {
+		if s := g.sys.diagnostics(m); s != "" {
 			fmt.Fprintf(&text, "; member %s: %s", m.id, s)
 		}
 	}

@@ -11,11 +11,11 @@ import (
 const (
 	// minProposal holds the number of the client and that of its proposal.
 	minProposal = 16
-	// markEvery is the number of entries between two marks of a history: a
+	// checkpointInterval is the number of entries between two marks of a history: a
 	// difference is found to lie between two of them.
-	markEvery = 64
-	// maxMarks bounds the marks that are kept, the newest ones.
-	maxMarks = 1 << 16
+	checkpointInterval = 64
+	// maxCheckpoints bounds the marks that are kept, the newest ones.
+	maxCheckpoints = 1 << 16
 )
 
 // proposal is what a client writes: its number, how many it has made, and the
@@ -46,14 +46,14 @@ type history struct {
 	sum  uint64 // of all entries so far, each with its index and content
 	// seqs has the last proposal of each client.
 	seqs []uint64
-	// marks has the sums at multiples of markEvery; marks[0] is that at
+	// checkpoints has the sums at multiples of markEvery; marks[0] is that at
 	// firstMark*markEvery.
-	marks     []uint64
-	firstMark uint64
+	checkpoints     []uint64
+	firstCheckpoint uint64
 }
 
 func newHistory(clients, size int, last uint64) *history {
-	return &history{size: size, last: last, seqs: make([]uint64, clients), firstMark: last/markEvery + 1}
+	return &history{size: size, last: last, seqs: make([]uint64, clients), firstCheckpoint: last/checkpointInterval + 1}
 }
 
 // apply takes the next entry.
@@ -66,20 +66,20 @@ func (h *history) apply(e *raftpb.Entry) error {
 	binary.LittleEndian.PutUint64(head[:], h.sum)
 	binary.LittleEndian.PutUint64(head[8:], h.last)
 	h.sum = maphash.Bytes(historySeed, head[:]) ^ maphash.Bytes(historySeed, e.GetData())
-	if h.last%markEvery == 0 {
-		if h.marks = append(h.marks, h.sum); len(h.marks) > maxMarks {
-			h.marks = append(h.marks[:0], h.marks[maxMarks/2:]...)
-			h.firstMark += maxMarks / 2
+	if h.last%checkpointInterval == 0 {
+		if h.checkpoints = append(h.checkpoints, h.sum); len(h.checkpoints) > maxCheckpoints {
+			h.checkpoints = append(h.checkpoints[:0], h.checkpoints[maxCheckpoints/2:]...)
+			h.firstCheckpoint += maxCheckpoints / 2
 		}
 	}
 	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) == 0 {
 		return nil // a new leader's
 	}
-	return h.note(e.GetData())
+	return h.recordProposal(e.GetData())
 }
 
-// note takes a proposal.
-func (h *history) note(data []byte) error {
+// recordProposal takes a proposal.
+func (h *history) recordProposal(data []byte) error {
 	if len(data) != h.size {
 		return fmt.Errorf("entry %d has %d bytes, proposals have %d", h.last, len(data), h.size)
 	}
@@ -102,18 +102,18 @@ func (h *history) equal(other *history) error {
 	if h.sum == other.sum {
 		return nil
 	}
-	from := max(h.firstMark, other.firstMark)
-	for i := from; i <= h.last/markEvery; i++ {
-		if h.marks[i-h.firstMark] != other.marks[i-other.firstMark] {
-			return fmt.Errorf("what they applied differs for the first time after entry %d, at entry %d or before", (i-1)*markEvery, i*markEvery)
+	from := max(h.firstCheckpoint, other.firstCheckpoint)
+	for i := from; i <= h.last/checkpointInterval; i++ {
+		if h.checkpoints[i-h.firstCheckpoint] != other.checkpoints[i-other.firstCheckpoint] {
+			return fmt.Errorf("what they applied differs for the first time after entry %d, at entry %d or before", (i-1)*checkpointInterval, i*checkpointInterval)
 		}
 	}
-	return fmt.Errorf("what they applied differs after entry %d", h.last/markEvery*markEvery)
+	return fmt.Errorf("what they applied differs after entry %d", h.last/checkpointInterval*checkpointInterval)
 }
 
-// acknowledged checks that the last proposal of each client is the one that it
+// checkAcknowledged checks that the last proposal of each client is the one that it
 // was told of.
-func (h *history) acknowledged(acked []uint64) error {
+func (h *history) checkAcknowledged(acked []uint64) error {
 	for client, want := range acked {
 		if got := h.seqs[client]; got != want {
 			return fmt.Errorf("client %d was told of %d proposals, %d were applied", client, want, got)

@@ -29,25 +29,25 @@ func historyOf(t *testing.T, entries []*raftpb.Entry) *history {
 	return h
 }
 
-func TestHistory(t *testing.T) {
-	const each = 3 * markEvery
+func TestHistoryAcceptsIdenticalLogs(t *testing.T) {
+	const each = 3 * checkpointInterval
 	a, b := historyOf(t, written(2, each)), historyOf(t, written(2, each))
 	if err := a.equal(b); err != nil {
 		t.Error(err)
 	}
-	if err := a.acknowledged([]uint64{each, each}); err != nil {
+	if err := a.checkAcknowledged([]uint64{each, each}); err != nil {
 		t.Error(err)
 	}
 	for name, told := range map[string][]uint64{"lost": {each + 1, each}, "not told": {each, each - 1}} {
-		if err := a.acknowledged(told); err == nil || !strings.Contains(err.Error(), "was told of") {
+		if err := a.checkAcknowledged(told); err == nil || !strings.Contains(err.Error(), "was told of") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
 // Every difference is found, and where it begins.
-func TestHistoriesDiffer(t *testing.T) {
-	const each = 3 * markEvery // entries 2 … 385
+func TestHistoryLocatesFirstDifference(t *testing.T) {
+	const each = 3 * checkpointInterval // entries 2 … 385
 	good := historyOf(t, written(2, each))
 	for name, tc := range map[string]struct {
 		change func([]*raftpb.Entry) []*raftpb.Entry
@@ -68,7 +68,7 @@ func TestHistoriesDiffer(t *testing.T) {
 	}
 }
 
-func TestHistoryRefuses(t *testing.T) {
+func TestHistoryRejectsInvalidEntries(t *testing.T) {
 	for name, tc := range map[string]struct {
 		next *raftpb.Entry
 		want string
@@ -87,28 +87,28 @@ func TestHistoryRefuses(t *testing.T) {
 }
 
 // Marks are bounded, and a difference among those that are kept is found.
-func TestHistoryForgetsOldMarks(t *testing.T) {
+func TestHistoryBoundsItsCheckpoints(t *testing.T) {
 	a, b := newHistory(1, 32, 1), newHistory(1, 32, 1)
-	const n = (maxMarks + 10) * markEvery
+	const n = (maxCheckpoints + 10) * checkpointInterval
 	e := &raftpb.Entry{Index: new(uint64(0))} // without data: a leader's
 	for i := uint64(2); i <= n; i++ {
 		*e.Index = i
 		a.apply(e)
-		if i == n-markEvery*5 {
+		if i == n-checkpointInterval*5 {
 			b.apply(&raftpb.Entry{Index: new(i), Data: []byte("x"), Type: raftpb.EntryConfChange.Enum()})
 			continue
 		}
 		b.apply(e)
 	}
-	if len(a.marks) > maxMarks || a.firstMark < 2 {
-		t.Errorf("%d marks from %d on", len(a.marks), a.firstMark)
+	if len(a.checkpoints) > maxCheckpoints || a.firstCheckpoint < 2 {
+		t.Errorf("%d marks from %d on", len(a.checkpoints), a.firstCheckpoint)
 	}
 	if err := a.equal(b); err == nil || !strings.Contains(err.Error(), "for the first time") {
 		t.Error(err)
 	}
 }
 
-func TestOutgoing(t *testing.T) {
+func TestOutgoingKeepsLastAppRespAndRejectsSnapshots(t *testing.T) {
 	msg := func(typ raftpb.MessageType, index uint64) *raftpb.Message {
 		return &raftpb.Message{Type: typ.Enum(), To: new(uint64(2)), Index: new(index)}
 	}

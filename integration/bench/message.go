@@ -13,16 +13,16 @@ const (
 	term = 7
 	// minSize leaves room for the index that each entry carries.
 	minSize = 8
-	// idle is how many steps the memory of a message rests at least after all
+	// reuseDelay is how many steps the memory of a message rests at least after all
 	// followers were handed it.
-	idle = 128
+	reuseDelay = 128
 )
 
-// maker makes the messages of a leader. It goes round in memory for window
+// messageFactory makes the messages of a leader. It goes round in memory for window
 // steps, which may be under way, and idle more: a transport is through with
 // what was delivered long ago. So nearly all that is allocated during a
 // measurement is the transport's, and nearly all CPU time.
-type maker struct {
+type messageFactory struct {
 	from    uint64
 	to      []uint64
 	pattern []byte
@@ -47,8 +47,8 @@ type fields struct {
 	term, prev, commit, ix uint64
 }
 
-func newMaker(from types.ID, to []*member, size, window int) *maker {
-	m := &maker{from: uint64(from), pattern: make([]byte, size), msgs: make([]*raftpb.Message, len(to)), steps: make([]stepMemory, window+idle)}
+func newMessageFactory(from types.ID, to []*member, size, window int) *messageFactory {
+	m := &messageFactory{from: uint64(from), pattern: make([]byte, size), msgs: make([]*raftpb.Message, len(to)), steps: make([]stepMemory, window+reuseDelay)}
 	for _, p := range to {
 		m.to = append(m.to, uint64(p.id))
 	}
@@ -64,7 +64,7 @@ func newMaker(from types.ID, to []*member, size, window int) *maker {
 
 // step is what one Ready of a leader with one new entry asks to send: a MsgApp
 // for each follower, all with that entry.
-func (m *maker) step(index uint64) []*raftpb.Message {
+func (m *messageFactory) step(index uint64) []*raftpb.Message {
 	s := &m.steps[m.next]
 	if m.next++; m.next == len(m.steps) {
 		m.next = 0
@@ -86,8 +86,8 @@ func (m *maker) step(index uint64) []*raftpb.Message {
 	return m.msgs
 }
 
-// accept is a follower's answer to the MsgApp that ends at index.
-func accept(from, to types.ID, index uint64) *raftpb.Message {
+// newAppResp is a follower's answer to the MsgApp that ends at index.
+func newAppResp(from, to types.ID, index uint64) *raftpb.Message {
 	return &raftpb.Message{
 		Type: raftpb.MsgAppResp.Enum(), From: new(uint64(from)), To: new(uint64(to)),
 		Term: new(uint64(term)), Index: new(index),

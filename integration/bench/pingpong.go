@@ -35,7 +35,7 @@ type pingpong struct {
 	enough func(roundTrips int) bool
 
 	mu      sync.Mutex // guards the fields below; not held during Send
-	made    *maker
+	factory *messageFactory
 	samples measure.Values
 }
 
@@ -50,7 +50,7 @@ func runPingpong(ctx context.Context, g *group, size int, d time.Duration) (rttR
 	p := newPingpong(g, size)
 	until := time.Now().Add(d)
 	if err := p.run(ctx, func(n int) bool { return n >= maxPings || time.Now().After(until) }); err != nil {
-		return rttResult{}, fmt.Errorf("%s: round trips: %w (%s)", g.sys.name, err, g.troubles())
+		return rttResult{}, fmt.Errorf("%s: round trips: %w (%s)", g.sys.name, err, g.diagnostics())
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,15 +64,15 @@ func runPingpong(ctx context.Context, g *group, size int, d time.Duration) (rttR
 func newPingpong(g *group, size int) *pingpong {
 	return &pingpong{
 		g: g, size: size, done: make(chan error, 1),
-		made: newMaker(g.leader().id, g.followers()[:1], size, 1),
+		factory: newMessageFactory(g.leader().id, g.followers()[:1], size, 1),
 	}
 }
 
 func (p *pingpong) run(ctx context.Context, enough func(int) bool) error {
 	p.enough = enough
 	leader, follower := p.g.leader().node, p.g.followers()[0].node
-	follower.on(p.answer)
-	leader.on(p.answered)
+	follower.on(p.handlePing)
+	leader.on(p.handlePong)
 	defer follower.ignore()
 	defer leader.ignore()
 	p.index.Store(p.g.index)
@@ -85,39 +85,39 @@ func (p *pingpong) run(ctx context.Context, enough func(int) bool) error {
 func (p *pingpong) ping() {
 	p.mu.Lock()
 	// The answer may arrive, and the next ping begin, before Send has returned.
-	msgs := slices.Clone(p.made.step(p.index.Add(1)))
+	msgs := slices.Clone(p.factory.step(p.index.Add(1)))
 	p.mu.Unlock()
 	p.sent.Store(int64(time.Since(epoch)))
 	p.g.leader().tr.Send(msgs)
 }
 
-// answer runs where the follower's raft would.
-func (p *pingpong) answer(m *raftpb.Message) {
+// handlePing runs where the follower's raft would.
+func (p *pingpong) handlePing(m *raftpb.Message) {
 	index, err := entryIndex(m, p.size)
 	if err != nil {
 		p.finish(err)
 		return
 	}
 	from := p.g.followers()[0]
-	from.tr.Send([]*raftpb.Message{accept(from.id, p.g.leader().id, index)})
+	from.tr.Send([]*raftpb.Message{newAppResp(from.id, p.g.leader().id, index)})
 }
 
-// answered runs where the leader's raft would.
-func (p *pingpong) answered(m *raftpb.Message) {
+// handlePong runs where the leader's raft would.
+func (p *pingpong) handlePong(m *raftpb.Message) {
 	now := time.Now()
 	if m.GetType() != raftpb.MsgAppResp || m.GetIndex() != p.index.Load() {
 		p.finish(fmt.Errorf("%v is no answer to entry %d", m, p.index.Load()))
 		return
 	}
-	if p.note(now.Sub(epoch) - time.Duration(p.sent.Load())) {
+	if p.record(now.Sub(epoch) - time.Duration(p.sent.Load())) {
 		p.finish(nil)
 		return
 	}
 	p.ping()
 }
 
-// note keeps the time of a round trip, and says whether that is enough.
-func (p *pingpong) note(d time.Duration) bool {
+// record keeps the time of a round trip, and says whether that is enough.
+func (p *pingpong) record(d time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.samples = append(p.samples, float64(d.Nanoseconds())/1e3)
@@ -132,7 +132,7 @@ func (p *pingpong) finish(err error) {
 }
 
 func (p *pingpong) wait(ctx context.Context) error {
-	tick := time.NewTicker(p.g.stall)
+	tick := time.NewTicker(p.g.stallTimeout)
 	defer tick.Stop()
 	for before := uint64(0); ; {
 		select {
@@ -143,7 +143,7 @@ func (p *pingpong) wait(ctx context.Context) error {
 		case <-tick.C:
 			now := p.index.Load()
 			if now == before {
-				return fmt.Errorf("entry %d was not answered within %v: a message was lost", now, p.g.stall)
+				return fmt.Errorf("entry %d was not answered within %v: a message was lost", now, p.g.stallTimeout)
 			}
 			before = now
 		}

@@ -51,14 +51,14 @@ func sometimes(n uint64, f func([]*raftpb.Message) []*raftpb.Message) func([]*ra
 	}
 }
 
-type cheat struct {
+type plantedBug struct {
 	change func([]*raftpb.Message) []*raftpb.Message
 	want   string
 }
 
-func cheats() map[string]cheat {
+func plantedBugs() map[string]plantedBug {
 	var kept []*raftpb.Message
-	return map[string]cheat{
+	return map[string]plantedBug{
 		"drops one": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return m[1:] }), "lost, doubled or reordered"},
 		"doubles":   {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return append(m, m[0]) }), "lost, doubled or reordered"},
 		"reorders": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
@@ -82,8 +82,8 @@ func cheats() map[string]cheat {
 }
 
 // A transport that cheats must not get a number.
-func TestFloodRefusesCheats(t *testing.T) {
-	for name, tc := range cheats() {
+func TestFloodDetectsFaultyTransport(t *testing.T) {
+	for name, tc := range plantedBugs() {
 		t.Run(name, func(t *testing.T) {
 			g := openTest(t, planted("cheat that "+name, tc.change), 3)
 			_, err := runFlood(t.Context(), g, testLoad, time.Second)
@@ -96,10 +96,10 @@ func TestFloodRefusesCheats(t *testing.T) {
 
 // Without this a transport that loses the last messages, after which nothing
 // comes, would hang the run.
-func TestFloodRefusesSilence(t *testing.T) {
+func TestMeasurementsFailWhenNothingIsDelivered(t *testing.T) {
 	silent := planted("silent", func([]*raftpb.Message) []*raftpb.Message { return nil })
 	g := openTest(t, silent, 2)
-	g.stall = 200 * time.Millisecond
+	g.stallTimeout = 200 * time.Millisecond
 	if _, err := runFlood(t.Context(), g, testLoad, time.Second); err == nil || !strings.Contains(err.Error(), "no progress") {
 		t.Errorf("flood: %v", err)
 	}
@@ -108,7 +108,7 @@ func TestFloodRefusesSilence(t *testing.T) {
 	}
 }
 
-func TestPingpongRefusesWrongAnswers(t *testing.T) {
+func TestPingpongDetectsWrongResponse(t *testing.T) {
 	g := openTest(t, planted("liar", func(m []*raftpb.Message) []*raftpb.Message {
 		if m[0].GetType() == raftpb.MsgAppResp && m[0].GetIndex()%100 == 0 {
 			m[0].Index = new(m[0].GetIndex() - 1)

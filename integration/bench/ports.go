@@ -12,15 +12,15 @@ type port struct {
 	name string
 	// make returns a new system; spin is for those that can poll.
 	make func(spin time.Duration) *system
-	// usual: it is compared when nothing is named.
-	usual bool
+	// isDefault: it is compared when nothing is named.
+	isDefault bool
 }
 
 // ports in the order in which they are listed.
 var ports = []port{
-	{name: raftdv.FabricShm, make: dvPort(raftdv.FabricShm), usual: true},
-	{name: raftdv.FabricUDP, make: dvPort(raftdv.FabricUDP), usual: true},
-	{name: raftdv.FabricStream, make: dvPort(raftdv.FabricStream), usual: true},
+	{name: raftdv.FabricShm, make: dvPort(raftdv.FabricShm), isDefault: true},
+	{name: raftdv.FabricUDP, make: dvPort(raftdv.FabricUDP), isDefault: true},
+	{name: raftdv.FabricStream, make: dvPort(raftdv.FabricStream), isDefault: true},
 	{name: PortRafthttp, make: func(time.Duration) *system { return stockSystem("rafthttp again") }},
 }
 

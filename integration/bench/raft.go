@@ -38,7 +38,7 @@ func DefaultRaft() RaftConfig {
 
 // Validate returns all faults at once.
 func (c RaftConfig) Validate() error {
-	errs := c.faults(minProposal, maxSizePerMsg)
+	errs := c.validate(minProposal, maxSizePerMsg)
 	for _, n := range c.InFlight {
 		if n < 1 || n > maxInFlight {
 			errs = append(errs, fmt.Errorf("%d proposals in flight: use 1 to %d", n, maxInFlight))

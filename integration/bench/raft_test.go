@@ -56,7 +56,7 @@ func runRaftTest(t *testing.T, makeSystem func() *system, inFlight int, d time.D
 }
 
 // Raft commits over every system that says so, over http and https.
-func TestRaftOverEveryPort(t *testing.T) {
+func TestRaftCommitsOverEveryPort(t *testing.T) {
 	cfg := oneRaft(8)
 	cfg.Ports, cfg.Scheme = Ports(), BothSchemes
 	var got []measure.Result
@@ -107,7 +107,7 @@ func plantedEntries(n uint64, change func(p rafthttp.Raft, m *raftpb.Message)) *
 }
 
 // A transport that changes what raft agrees on must not get a number.
-func TestRaftRefusesCheats(t *testing.T) {
+func TestRaftDetectsAlteredEntries(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(rafthttp.Raft, *raftpb.Message)
 		want   []string // any
@@ -143,7 +143,7 @@ func hasData(m *raftpb.Message) bool {
 }
 
 // Two clients' entries in the other order on one member, every one of them once.
-func TestRaftRefusesAnotherOrder(t *testing.T) {
+func TestRaftDetectsReorderedEntries(t *testing.T) {
 	swaps := func() *system { return planted("swaps", swapTwo) }
 	if _, err := runRaftTest(t, swaps, 32, 300*time.Millisecond); err == nil || !strings.Contains(err.Error(), "what they applied differs") {
 		t.Errorf("got %v", err)
@@ -168,7 +168,7 @@ func swapTwo(msgs []*raftpb.Message) []*raftpb.Message {
 }
 
 // What raft itself mends is no fault: messages that are lost, doubled or late.
-func TestRaftMendsMessages(t *testing.T) {
+func TestRaftToleratesLostDuplicatedAndLateMessages(t *testing.T) {
 	var mu sync.Mutex
 	var kept []*raftpb.Message
 	for name, change := range map[string]func([]*raftpb.Message) []*raftpb.Message{
@@ -217,8 +217,8 @@ func campaigns(when func(m *raftpb.Message) bool) *system {
 func TestRaftRepeatsWhenTheLeaderChanges(t *testing.T) {
 	var once atomic.Bool
 	cfg := oneRaft()
-	var said []string
-	cfg.Progress = func(format string, _ ...any) { said = append(said, format) }
+	var progress []string
+	cfg.Progress = func(format string, _ ...any) { progress = append(progress, format) }
 	p := port{name: "campaigner", make: func(time.Duration) *system {
 		return campaigns(func(*raftpb.Message) bool { return once.CompareAndSwap(false, true) })
 	}}
@@ -227,8 +227,8 @@ func TestRaftRepeatsWhenTheLeaderChanges(t *testing.T) {
 	if err != nil || r.Setting["repeats"].(int) < 1 || r.Ours["commits_per_s"] <= 0 {
 		t.Errorf("%+v, %v", r, err)
 	}
-	if len(said) != r.Setting["repeats"] || len(said) == 0 || !strings.Contains(said[0], "measured again") {
-		t.Errorf("progress: %q", said)
+	if len(progress) != r.Setting["repeats"] || len(progress) == 0 || !strings.Contains(progress[0], "measured again") {
+		t.Errorf("progress: %q", progress)
 	}
 }
 
@@ -247,7 +247,7 @@ func TestRaftGivesUpWithoutALeader(t *testing.T) {
 }
 
 // A group that waits for its turn sends nothing, and loses no leader by that.
-func TestRaftPauses(t *testing.T) {
+func TestPausedRaftGroupIsSilentAndKeepsItsLeader(t *testing.T) {
 	var err error
 	for range maxRepeats {
 		if err = pauses(t); !errors.Is(err, errDisturbed) {
@@ -297,7 +297,7 @@ func pauses(t *testing.T) error {
 }
 
 // A group that stops committing does not hang the run.
-func TestRaftRefusesSilence(t *testing.T) {
+func TestRaftFailsWhenCommitsStop(t *testing.T) {
 	var silent atomic.Bool
 	g := openRaftTest(t, planted("silent", func(m []*raftpb.Message) []*raftpb.Message {
 		if silent.Load() {
@@ -305,7 +305,7 @@ func TestRaftRefusesSilence(t *testing.T) {
 		}
 		return m
 	}), 3, 2)
-	g.stall = 200 * time.Millisecond
+	g.stallTimeout = 200 * time.Millisecond
 	silent.Store(true)
 	if _, err := g.run(t.Context(), 2, time.Minute); err == nil || !strings.Contains(err.Error(), "no entry was committed") {
 		t.Error(err)
@@ -324,7 +324,7 @@ func TestRunRaftCanBeInterrupted(t *testing.T) {
 	}
 }
 
-func TestRaftConfigListsAllFaults(t *testing.T) {
+func TestRaftConfigListsAllErrors(t *testing.T) {
 	if err := DefaultRaft().Validate(); err != nil {
 		t.Errorf("the defaults: %v", err)
 	}

@@ -58,7 +58,7 @@ func (c *client) run(ctx context.Context, g *raftGroup, enough func() bool) erro
 			if a.seq != c.seq {
 				return fmt.Errorf("client %d was told of proposal %d while %d was under way", c.id, a.seq, c.seq)
 			}
-			c.note(begin, a.at)
+			c.recordLatency(begin, a.at)
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -66,7 +66,7 @@ func (c *client) run(ctx context.Context, g *raftGroup, enough func() bool) erro
 	return nil
 }
 
-func (c *client) note(begin, end time.Time) {
+func (c *client) recordLatency(begin, end time.Time) {
 	if !begin.Before(c.from) && len(c.latencies) < maxLatencies {
 		c.latencies = append(c.latencies, float64(end.Sub(begin).Nanoseconds())/1e3)
 	}

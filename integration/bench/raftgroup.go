@@ -42,14 +42,14 @@ type raftGroup struct {
 
 // openRaft returns when the group has a leader that all know.
 func openRaft(ctx context.Context, sys *system, n, clients, size int, tls *transport.TLSInfo) (_ *raftGroup, err error) {
-	var sent []*counted
+	var sent []*countingTransport
 	counting := *sys
 	counting.open = func(p memberParams) (rafthttp.Transporter, error) {
 		tr, err := sys.open(p)
 		if err != nil {
 			return nil, err
 		}
-		sent = append(sent, &counted{Transporter: tr})
+		sent = append(sent, &countingTransport{Transporter: tr})
 		return sent[len(sent)-1], nil
 	}
 	base, err := openGroup(ctx, &counting, n, tls)
@@ -94,7 +94,7 @@ func (g *raftGroup) elect(ctx context.Context) error {
 	for !g.settled() {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%s: no leader: %w (%s)", g.sys.name, context.Cause(ctx), g.troubles())
+			return fmt.Errorf("%s: no leader: %w (%s)", g.sys.name, context.Cause(ctx), g.diagnostics())
 		case <-g.failed:
 			return g.err
 		case <-tick.C:
@@ -122,8 +122,8 @@ func (g *raftGroup) settled() bool {
 
 func (g *raftGroup) leading() *raftMember { return g.rafts[g.lead.Load()-1] }
 
-// leaderIs is told by every member whenever it sees a change.
-func (g *raftGroup) leaderIs(id uint64) {
+// observeLeader is told by every member whenever it sees a change.
+func (g *raftGroup) observeLeader(id uint64) {
 	if g.watched.Load() && id != g.lead.Load() {
 		g.fail(errLeaderChanged)
 	}
@@ -159,7 +159,7 @@ func (g *raftGroup) traffic() (t traffic) {
 	for _, r := range g.rafts {
 		t.messages += r.sent.messages.Load()
 		t.bytes += r.sent.bytes.Load()
-		if dv, ok := r.own().(*raftdv.Transport); ok {
+		if dv, ok := r.unwrapped().(*raftdv.Transport); ok {
 			for _, p := range dv.State().Peers {
 				for _, l := range p.Links {
 					t.wire += l.BytesSent
@@ -181,7 +181,7 @@ func (g *raftGroup) check() error {
 	for _, r := range g.rafts {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if err := r.history.acknowledged(acked); err != nil {
+		if err := r.history.checkAcknowledged(acked); err != nil {
 			return fmt.Errorf("member %s: %w", r.id, err)
 		}
 		if r == first {

@@ -39,7 +39,7 @@ type raftMember struct {
 	g    *raftGroup
 	node raft.Node
 	log  *raft.MemoryStorage
-	sent *counted
+	sent *countingTransport
 	stop chan struct{}
 	done chan struct{}
 
@@ -52,7 +52,7 @@ type raftMember struct {
 	history *history
 }
 
-func newRaftMember(g *raftGroup, m *member, sent *counted, clients, size int) (*raftMember, error) {
+func newRaftMember(g *raftGroup, m *member, sent *countingTransport, clients, size int) (*raftMember, error) {
 	r := &raftMember{
 		member: m, g: g, log: raft.NewMemoryStorage(), sent: sent,
 		stop: make(chan struct{}), done: make(chan struct{}),
@@ -123,7 +123,7 @@ func (r *raftMember) loop() {
 func (r *raftMember) handle(rd *raft.Ready) error {
 	if rd.SoftState != nil {
 		r.leads = rd.RaftState == raft.StateLeader
-		r.g.leaderIs(rd.Lead)
+		r.g.observeLeader(rd.Lead)
 	}
 	var errs []error
 	msgs, err := outgoing(rd.Messages)

@@ -11,14 +11,14 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// raftMoment is what had happened at one moment of a measurement.
-type raftMoment struct {
+// raftSample is what had happened at one moment of a measurement.
+type raftSample struct {
 	usage
 	traffic
 	applied uint64
 }
 
-func (g *raftGroup) moment() (m raftMoment, err error) {
+func (g *raftGroup) sample() (m raftSample, err error) {
 	m.traffic = g.traffic()
 	m.applied = g.leading().applied.Load()
 	m.usage, err = readUsage()
@@ -31,7 +31,7 @@ func (g *raftGroup) run(ctx context.Context, inFlight int, d time.Duration) (mea
 	defer g.paused.Store(true)
 	res, err := g.measure(ctx, g.clients[:inFlight], d)
 	if err != nil {
-		return res, fmt.Errorf("%s with %d members, %d in flight: %w (%s)", g.sys.name, len(g.members), inFlight, err, g.troubles())
+		return res, fmt.Errorf("%s with %d members, %d in flight: %w (%s)", g.sys.name, len(g.members), inFlight, err, g.diagnostics())
 	}
 	return res, g.ready()
 }
@@ -65,14 +65,14 @@ func (g *raftGroup) measure(ctx context.Context, clients []*client, d time.Durat
 	if err := g.wait(ctx, warm); err != nil {
 		return finish(err)
 	}
-	first, err := g.moment()
+	first, err := g.sample()
 	if err == nil {
 		err = g.wait(ctx, d-warm)
 	}
 	if err != nil {
 		return finish(err)
 	}
-	last, err := g.moment()
+	last, err := g.sample()
 	enough.Store(true)
 	if err == nil {
 		err = g.drain(ctx, &wg)
@@ -87,7 +87,7 @@ func (g *raftGroup) measure(ctx context.Context, clients []*client, d time.Durat
 func (g *raftGroup) wait(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
-	stalled := time.NewTicker(g.stall)
+	stalled := time.NewTicker(g.stallTimeout)
 	defer stalled.Stop()
 	for before := uint64(0); ; {
 		select {
@@ -100,7 +100,7 @@ func (g *raftGroup) wait(ctx context.Context, d time.Duration) error {
 		case <-stalled.C:
 			now := g.leading().applied.Load()
 			if now == before {
-				return fmt.Errorf("no entry was committed for %v after entry %d", g.stall, now)
+				return fmt.Errorf("no entry was committed for %v after entry %d", g.stallTimeout, now)
 			}
 			before = now
 		}
@@ -117,7 +117,7 @@ func (g *raftGroup) drain(ctx context.Context, wg *sync.WaitGroup) error {
 	}()
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
-	timer := time.NewTimer(g.stall)
+	timer := time.NewTimer(g.stallTimeout)
 	defer timer.Stop()
 	for {
 		select {
@@ -129,7 +129,7 @@ func (g *raftGroup) drain(ctx context.Context, wg *sync.WaitGroup) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-timer.C:
-			return fmt.Errorf("not all members have applied what the leader has: %d of %d entries after %v", g.appliedByAll(), g.leading().applied.Load(), g.stall)
+			return fmt.Errorf("not all members have applied what the leader has: %d of %d entries after %v", g.appliedByAll(), g.leading().applied.Load(), g.stallTimeout)
 		}
 		if idle == nil && g.appliedByAll() == g.leading().applied.Load() {
 			return g.check()
@@ -139,7 +139,7 @@ func (g *raftGroup) drain(ctx context.Context, wg *sync.WaitGroup) error {
 
 var errNoCommits = errors.New("nothing was committed after the warm-up: use a longer duration")
 
-func perCommit(first, last raftMoment, clients []*client) (measure.Numbers, error) {
+func perCommit(first, last raftSample, clients []*client) (measure.Numbers, error) {
 	var latencies measure.Values
 	for _, c := range clients {
 		latencies = append(latencies, c.latencies...)

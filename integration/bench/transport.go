@@ -42,7 +42,7 @@ func DefaultTransport() TransportConfig {
 
 // Validate returns all faults at once.
 func (c TransportConfig) Validate() error {
-	errs := c.faults(minSize, math.MaxInt32)
+	errs := c.validate(minSize, math.MaxInt32)
 	if c.Window < 2 {
 		errs = append(errs, fmt.Errorf("a window of %d cannot be halved: use 2 or more", c.Window))
 	}
@@ -95,7 +95,7 @@ type transportSystem struct {
 func (s *transportSystem) String() string { return s.sys.name }
 
 func runCell(ctx context.Context, cfg TransportConfig, c cell, certs *transport.TLSInfo) (r measure.Result, err error) {
-	null, err := harness(ctx, cfg, c)
+	null, err := measureHarness(ctx, cfg, c)
 	if err != nil {
 		return r, err
 	}
@@ -150,8 +150,8 @@ func runCell(ctx context.Context, cfg TransportConfig, c cell, certs *transport.
 	return r, err
 }
 
-// harness measures what a transport that does nothing costs.
-func harness(ctx context.Context, cfg TransportConfig, c cell) (floodResult, error) {
+// measureHarness measures what a transport that does nothing costs.
+func measureHarness(ctx context.Context, cfg TransportConfig, c cell) (floodResult, error) {
 	g, err := openGroup(ctx, nullSystem(), c.members, nil)
 	if err != nil {
 		return floodResult{}, err

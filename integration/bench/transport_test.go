@@ -32,9 +32,9 @@ func cellOf(t *testing.T, sys *system) measure.Result {
 	return r
 }
 
-// unlikeItself says in what a transport measured against itself differs. The
+// significantDifferences says in what a transport measured against itself differs. The
 // bounds are wide: a test does not get a machine of its own.
-func unlikeItself(r *measure.Result) (all []string) {
+func significantDifferences(r *measure.Result) (all []string) {
 	for name, i := range r.Ratio {
 		if i.Hi < 0.5 || i.Lo > 2 {
 			all = append(all, fmt.Sprintf("%s: interval %v is far from 1", name, i))
@@ -52,10 +52,10 @@ func unlikeItself(r *measure.Result) (all []string) {
 const sameAttempts = 5
 
 // rafthttp against itself.
-func TestSameAgainstSame(t *testing.T) {
+func TestRafthttpMeasuresEqualToItself(t *testing.T) {
 	for i := range sameAttempts {
 		r := cellOf(t, stockSystem("same"))
-		why := unlikeItself(&r)
+		why := significantDifferences(&r)
 		if why == nil {
 			return
 		}
@@ -65,7 +65,7 @@ func TestSameAgainstSame(t *testing.T) {
 }
 
 // The control: a transport that burns is unlike it in every attempt, and slow.
-func TestSlowAgainstStock(t *testing.T) {
+func TestSlowTransportMeasuresSlower(t *testing.T) {
 	const burn = 2 * time.Millisecond
 	slow := 0
 	for i := range sameAttempts {
@@ -74,7 +74,7 @@ func TestSlowAgainstStock(t *testing.T) {
 			}
 			return m
 		}))
-		if unlikeItself(&r) == nil {
+		if significantDifferences(&r) == nil {
 			t.Errorf("attempt %d: as fast as rafthttp: %+v", i+1, r)
 		}
 		if r.Ratio["deliveries_per_s"].Hi <= 0.5 && r.Ratio["cpu_us"].Lo >= 2 && r.Ratio["rtt_block_us"].Lo >= 2 {
@@ -119,11 +119,11 @@ func TestHTTPSUsesTLS(t *testing.T) {
 	}
 }
 
-func TestRunTransport(t *testing.T) {
+func TestRunTransportReportsEveryCombination(t *testing.T) {
 	cfg := short(PortRafthttp)
 	cfg.Members, cfg.Scheme, cfg.Pairs = []int{2, 3}, BothSchemes, 1
-	var said []string
-	cfg.Progress = func(format string, _ ...any) { said = append(said, format) }
+	var progress []string
+	cfg.Progress = func(format string, _ ...any) { progress = append(progress, format) }
 	var got []string
 	err := RunTransport(t.Context(), cfg, func(r measure.Result) {
 		got = append(got, r.Name)
@@ -145,8 +145,8 @@ func TestRunTransport(t *testing.T) {
 			t.Errorf("got %v, want %v", got[i], want[i])
 		}
 	}
-	if len(said) != len(want) {
-		t.Errorf("progress: %q", said)
+	if len(progress) != len(want) {
+		t.Errorf("progress: %q", progress)
 	}
 }
 
@@ -162,7 +162,7 @@ func TestRunTransportCanBeInterrupted(t *testing.T) {
 	}
 }
 
-func TestTransportConfigListsAllFaults(t *testing.T) {
+func TestTransportConfigListsAllErrors(t *testing.T) {
 	if err := DefaultTransport().Validate(); err != nil {
 		t.Errorf("the defaults: %v", err)
 	}
@@ -175,17 +175,17 @@ func TestTransportConfigListsAllFaults(t *testing.T) {
 }
 
 // The default run is bounded.
-func TestEstimate(t *testing.T) {
+func TestDefaultRunTakesOneToThreeMinutes(t *testing.T) {
 	if d := DefaultTransport().Estimate(); d < time.Minute || d > 3*time.Minute {
 		t.Errorf("the default run takes %v", d)
 	}
 }
 
 // What is under way, and what a transport may still look at, stays as it is.
-func TestMessagesRest(t *testing.T) {
+func TestMessageFactoryDoesNotReuseRecentMessages(t *testing.T) {
 	const window = 4
 	to := []*member{{id: 2}, {id: 3}}
-	m := newMaker(1, to, 16, window)
+	m := newMessageFactory(1, to, 16, window)
 	var sent []*raftpb.Message
 	check := func(last uint64, steps int) {
 		t.Helper()
@@ -196,19 +196,19 @@ func TestMessagesRest(t *testing.T) {
 			}
 		}
 	}
-	for index := uint64(1); index <= 3*(window+idle); index++ {
+	for index := uint64(1); index <= 3*(window+reuseDelay); index++ {
 		sent = append(sent, m.step(index)...)
-		check(index, int(min(index, window+idle)))
+		check(index, int(min(index, window+reuseDelay)))
 	}
 	// The control: it goes round.
-	if old := sent[len(sent)-(window+idle)*len(to)+1]; old != m.step(9)[1] {
+	if old := sent[len(sent)-(window+reuseDelay)*len(to)+1]; old != m.step(9)[1] {
 		t.Error("memory is never used again")
 	}
 }
 
 // All that can be named carries messages, over http and https, small and larger
 // than any buffer, and passes the same checks.
-func TestEveryPortCarries(t *testing.T) {
+func TestEveryPortDeliversAllMessageSizes(t *testing.T) {
 	certs, remove, err := certificates(true)
 	if err != nil {
 		t.Fatal(err)
