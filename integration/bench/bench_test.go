@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// These are for profiles (-cpuprofile, -memprofile): a ratio needs the
-// interleaved runs of RunTransport.
+// The benchmarks in this file are meant for profiling with -cpuprofile and -memprofile. Comparing
+// systems requires the interleaved measurements of RunTransport.
 
 func benchmarkFlood(b *testing.B, sys *system, https bool) {
 	g := openBench(b, sys, https)
@@ -42,7 +42,7 @@ func openBench(b *testing.B, sys *system, https bool) *group {
 	return g
 }
 
-// One iteration is one entry to two followers.
+// Each iteration sends one entry to two followers.
 func BenchmarkFlood(b *testing.B) {
 	for _, https := range []bool{false, true} {
 		b.Run(schemeName(https), func(b *testing.B) {
@@ -54,7 +54,7 @@ func BenchmarkFlood(b *testing.B) {
 	b.Run("nothing", func(b *testing.B) { benchmarkFlood(b, nullSystem(), false) })
 }
 
-// One iteration is one round trip.
+// Each iteration is one round trip.
 func BenchmarkRoundTrip(b *testing.B) {
 	for _, p := range ports {
 		b.Run(p.name, func(b *testing.B) { benchmarkRoundTrip(b, p.make(0)) })
@@ -77,7 +77,7 @@ func benchmarkRoundTrip(b *testing.B, sys *system) {
 	}
 }
 
-// One iteration is a second of a raft group with one proposal under way, or with 32.
+// Each iteration runs a raft group for one second, with 1 or 32 concurrent proposals.
 func BenchmarkRaft(b *testing.B) {
 	for _, members := range []int{3, 5} {
 		for _, inFlight := range []int{1, 32} {

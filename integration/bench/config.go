@@ -24,25 +24,27 @@ const (
 const (
 	defaultSize = 256
 	minMembers  = 2
-	// warmUp is the share of a measurement before anything is counted.
+	// warmUp is the initial fraction of a measurement that is not counted.
 	warmUp = 0.2
 )
 
-// Config says what both benches measure. DefaultTransport and DefaultRaft have usual values.
+// Config holds the settings that both benchmarks share. DefaultTransport and DefaultRaft return the
+// defaults.
 type Config struct {
-	// Ports to compare with rafthttp, of those that Ports returns.
+	// Ports lists the ports to compare with rafthttp. The function Ports returns the valid names.
 	Ports []string
-	// Members are the sizes of the groups.
+	// Members lists the group sizes to measure.
 	Members []int
-	// Size of an entry in bytes.
+	// Size is the size of an entry in bytes.
 	Size int
-	// Scheme is that of the peer URLs: HTTP, HTTPS or BothSchemes. udp and verbs are encrypted with either.
+	// Scheme is the scheme of the peer URLs: HTTP, HTTPS or BothSchemes. The udp and verbs fabrics
+	// encrypt with either scheme.
 	Scheme string
-	// Pairs of measurements for each ratio.
+	// Pairs is the number of pairs of measurements from which each ratio is computed.
 	Pairs int
-	// Duration of one measurement, the warm-up included.
+	// Duration is the length of one measurement, including the warm-up.
 	Duration time.Duration
-	// Progress is told what is going on.
+	// Progress receives progress messages.
 	Progress func(format string, args ...any)
 }
 
@@ -53,7 +55,7 @@ func defaults(scheme string, duration time.Duration) Config {
 	}
 }
 
-// validate lists all that is wrong, where these sizes are allowed.
+// validate returns an error for each invalid setting. Size must be between least and most.
 func (c *Config) validate(least, most int) (errs []error) {
 	bad := func(is bool, format string, args ...any) {
 		if is {
@@ -64,24 +66,24 @@ func (c *Config) validate(least, most int) (errs []error) {
 	all := []string{BothSchemes, HTTP, HTTPS}
 	bad(!slices.Contains(all, c.Scheme), "scheme=%q is unknown: use %s", c.Scheme, strings.Join(all, ", "))
 	for i, name := range c.Ports {
-		bad(!slices.Contains(known, name), "port %q is unknown here: use any of %s", name, strings.Join(known, ", "))
-		bad(slices.Contains(c.Ports[:i], name), "port %q is named twice: name it once", name)
+		bad(!slices.Contains(known, name), "port %q is unknown: use any of %s", name, strings.Join(known, ", "))
+		bad(slices.Contains(c.Ports[:i], name), "port %q is listed twice", name)
 	}
 	for _, n := range c.Members {
-		bad(n < minMembers, "%d members have nobody to send to: use %d or more", n, minMembers)
+		bad(n < minMembers, "a group of %d members is too small: use %d or more", n, minMembers)
 	}
-	bad(c.Size < least || c.Size > most, "entries of %d bytes: use %d to %d", c.Size, least, most)
-	bad(c.Pairs < 1, "%d pairs measure nothing: use 1 or more", c.Pairs)
-	bad(c.Duration <= 0, "the duration %v measures nothing: it has to be positive", c.Duration)
+	bad(c.Size < least || c.Size > most, "invalid entry size of %d bytes: use %d to %d", c.Size, least, most)
+	bad(c.Pairs < 1, "cannot measure %d pairs: use 1 or more", c.Pairs)
+	bad(c.Duration <= 0, "the duration %v is invalid: it must be positive", c.Duration)
 	return errs
 }
 
-// cell is one comparison.
+// A cell is one combination of settings for which a port is compared with rafthttp.
 type cell struct {
 	port     port
 	members  int
 	https    bool
-	inFlight int // 0: no raft
+	inFlight int // zero in the transport benchmark
 }
 
 func (c cell) String() string {
@@ -116,7 +118,8 @@ func (c *Config) cells(inFlight ...int) (cells []cell) {
 	return cells
 }
 
-// each compares all cells, those for https with certificates.
+// each calls one for every cell and reports the results. It creates certificates for the cells that
+// use https.
 func (c *Config) each(ctx context.Context, cells []cell, estimate time.Duration, report func(measure.Result), one func(cell, *transport.TLSInfo) (measure.Result, error)) error {
 	run := measure.Run{Progress: c.Progress, Estimate: estimate, Report: report}
 	return measure.Each(ctx, run, cells, func(cell cell) ([]measure.Result, error) {
@@ -135,7 +138,8 @@ func (c *Config) each(ctx context.Context, cells []cell, estimate time.Duration,
 	})
 }
 
-// certificates are nil if none are wanted.
+// certificates creates temporary certificates and returns a function that removes them. It returns
+// nil certificates if wanted is false.
 func certificates(wanted bool) (*transport.TLSInfo, func(), error) {
 	if !wanted {
 		return nil, func() {}, nil
@@ -148,7 +152,7 @@ func certificates(wanted bool) (*transport.TLSInfo, func(), error) {
 	info, err := cluster.Certificates(dir)
 	if err != nil {
 		remove()
-		return nil, nil, fmt.Errorf("make certificates: %w", err)
+		return nil, nil, fmt.Errorf("create certificates: %w", err)
 	}
 	return &info, remove, nil
 }

@@ -9,9 +9,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// countingTransport counts what raft gives to a transport, in the same way for all of
-// them: messages, and their size as protobuf. It says nothing of what the
-// transport makes of it.
+// A countingTransport counts the messages that raft sends and their size as protobuf. The counts do
+// not depend on how the wrapped transport encodes or merges messages.
 type countingTransport struct {
 	rafthttp.Transporter
 	messages, bytes atomic.Uint64
@@ -31,11 +30,11 @@ func (c *countingTransport) Send(msgs []*raftpb.Message) {
 	c.Transporter.Send(msgs)
 }
 
-// traffic is what all members had sent at one moment.
+// traffic holds the cumulative counts of all members.
 type traffic struct {
 	messages, bytes uint64
-	// wire is what the ports say they sent, with all that they add and repeat;
-	// 0 where they do not say.
+	// wire is the number of bytes that the fabrics report as sent, including headers and
+	// retransmissions. It is zero for rafthttp.
 	wire uint64
 }
 

@@ -1,37 +1,34 @@
-// Package bench compares the transport with rafthttp, by itself and
-// under raft groups. Both systems are open in
-// this process and measured in turn, as package measure has it.
+// Package bench compares the raftdv transport with rafthttp, both in isolation and under raft
+// groups. Both systems run in this process and are measured alternately, as described in package
+// measure.
 //
 // # Transport
 //
-// [RunTransport] puts n members into one process: n complete transports with
-// peer listeners made as etcd makes them, over loopback. Two things are
-// measured for each number of members.
+// [RunTransport] starts n complete transports that communicate over loopback, with peer listeners
+// configured as in etcd. It makes two measurements for each group size.
 //
-// Deliveries (flood.go). One leader sends to n-1 followers as raft does: one
-// call of Send with one MsgApp for each follower, all with the same new entry. A
-// delivery is one of them handed to Process.
-// At most Window entries are out at once; when the slowest follower is that far
-// behind, the leader waits until half of them are there. CPU is what getrusage
-// says of the whole process, both ends and the harness included. Allocations are
-// counted by the runtime, less what the harness itself makes, which a transport
-// that does nothing shows in the same run. With Acks each follower answers as
-// raft does, with one MsgAppResp for all that came since its last one, and the
-// answers move the window.
+// The throughput measurement (flood.go) has one leader send to n-1 followers as raft does. Each
+// call of Send has one MsgApp per follower, and all of them carry the same new entry. A delivery is
+// one such message passed to Process. At most Window entries are in flight. When the slowest
+// follower is that far behind, the leader waits until half of them have arrived. With Acks, each
+// follower responds as raft does, with one MsgAppResp for all entries since its previous response,
+// and these responses advance the window.
 //
-// Round trips (pingpong.go). A MsgApp to one follower, whose Process answers
-// with the MsgAppResp of its index, whose Process sends the next. One is in
-// flight at a time.
+// CPU time is taken from getrusage for the whole process, so it includes both ends and the harness.
+// Allocations are counted by the runtime. The harness's own allocations, measured with a no-op
+// transport in the same run, are subtracted.
 //
-// A message that is lost, damaged, doubled or out of order fails the run: a
-// transport is not fast that drops what it is given.
+// The latency measurement (pingpong.go) sends a MsgApp to one follower, which responds with a
+// MsgAppResp. The response triggers the next MsgApp, so one message is in flight at a time.
+//
+// A lost, corrupted, duplicated or reordered message fails the run, so that a transport cannot
+// appear fast by dropping messages.
 //
 // # Raft
 //
-// [RunRaft] has groups of raft nodes with etcd's settings on the same systems
-// (raftmember.go), and clients that propose at the leader in closed loops
-// (raftclient.go). What raft gives to a transport is counted in one place for
-// all (count.go). Each member checks what it applies, and afterwards all are
-// compared (history.go). A measurement in which leadership changed does not
-// count and is made again on a new group.
+// [RunRaft] runs groups of raft nodes with etcd's settings on the same systems (raftmember.go),
+// with closed-loop clients that propose at the leader (raftclient.go). The messages that raft sends
+// are counted in the same way for every system (count.go). Each member validates the entries that
+// it applies, and the members are compared afterwards (history.go). A measurement during which the
+// leader changed is discarded and repeated on a new group.
 package bench

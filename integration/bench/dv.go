@@ -14,7 +14,8 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// dvSystem is the whole transport with one fabric; cfg is for what that needs.
+// dvSystem returns the raftdv transport, configured with cfg and restricted to the fabric named
+// port.
 func dvSystem(port string, cfg raftdv.Config) *system {
 	return &system{
 		name:     port,
@@ -25,7 +26,7 @@ func dvSystem(port string, cfg raftdv.Config) *system {
 			if port == raftdv.FabricShm {
 				cfg.ShmDir = p.dir
 			}
-			if port == raftdv.FabricVerbs { // each member has one of its own, if there are so many
+			if port == raftdv.FabricVerbs { // Each member uses its own device if there are enough.
 				devices, _ := filepath.Glob("/sys/class/infiniband/*")
 				if len(devices) > 0 {
 					cfg.RDMA.Name = filepath.Base(devices[int(p.id)%len(devices)])
@@ -44,8 +45,8 @@ func dvSystem(port string, cfg raftdv.Config) *system {
 	}
 }
 
-// dvReady: messages to all peers go over the port, and the rafthttp behind it
-// has nothing more to dial.
+// dvReady returns nil once the routes to all peers use the port, and the fallback rafthttp has
+// opened all its streams.
 func dvReady(m *member, port string) error {
 	s := m.unwrapped().(*raftdv.Transport).State()
 	errs := []error{m.streams.complete(m.peers)}
@@ -65,7 +66,7 @@ func dvReady(m *member, port string) error {
 	return errors.Join(errs...)
 }
 
-// dvDiagnostics lists what a member's links have lost or refused.
+// dvDiagnostics describes the frames that a member's links have lost, retransmitted or refused.
 func dvDiagnostics(m *member) (text string) {
 	for _, p := range m.unwrapped().(*raftdv.Transport).State().Peers {
 		for _, l := range p.Links {
@@ -75,7 +76,7 @@ func dvDiagnostics(m *member) (text string) {
 				}
 			}
 			if l.DownReason != "" || l.Retransmissions+l.Refused > 0 {
-				text += fmt.Sprintf("[%s to %s: %d sent again, %d refused, %s]", l.Fabric, p.Member, l.Retransmissions, l.Refused, cmp.Or(l.DownReason, "up"))
+				text += fmt.Sprintf("[%s to %s: %d retransmitted, %d refused, %s]", l.Fabric, p.Member, l.Retransmissions, l.Refused, cmp.Or(l.DownReason, "up"))
 			}
 		}
 	}

@@ -13,53 +13,53 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// stepsPerClockRead is how many steps pass between two looks at the clock.
+// stepsPerClockRead is the number of entries that are sent between two reads of the clock.
 const stepsPerClockRead = 16
 
-// floodResult is one measurement of deliveries.
+// A floodResult is the result of one throughput measurement.
 type floodResult struct {
 	perSecond float64
 	cpu       float64 // µs per delivery
-	allocs    float64 // per delivery
+	allocs    float64 // allocations per delivery
 	sent      uint64  // messages, including the warm-up
 }
 
-// flood is one measurement under way.
+// A flood is a running throughput measurement.
 type flood struct {
 	g         *group
 	load      load
 	followers []*follower
-	// first is the last entry of the run before.
+	// first is the index of the last entry that was sent before this measurement.
 	first uint64
-	// wakeAt is the index that the slowest follower must reach for the leader
-	// to go on; wake carries that.
+	// wakeAt is the index that the slowest follower must reach before the leader continues. A
+	// follower that reaches it signals wake.
 	wakeAt atomic.Uint64
 	wake   chan struct{}
 	failed chan error
 	timer  *time.Timer
-	stop   chan struct{} // for the followers' goroutines
+	stop   chan struct{} // closed to stop the followers' goroutines
 	wg     sync.WaitGroup
 }
 
-// load is what a flood sends.
+// A load describes the messages that a flood sends.
 type load struct {
 	size   int
 	window uint64
-	// acks: followers answer, and what they answered moves the window. Without,
-	// the window moves with what they were handed.
+	// If acks is true, the followers' responses advance the window. Otherwise deliveries advance
+	// it.
 	acks bool
 }
 
-// follower counts what one member was handed. Only that member's deliveries
-// write to it; a line of its own keeps followers apart.
+// A follower tracks the progress of one member. It is padded to a cache line to avoid false sharing
+// between followers.
 type follower struct {
 	last     atomic.Uint64
-	acked    atomic.Uint64 // as the leader knows
-	advanced chan struct{} // last has risen
+	acked    atomic.Uint64 // highest index whose acknowledgement has reached the leader
+	advanced chan struct{} // signaled when last has increased
 	_        [40]byte
 }
 
-// runFlood sends for about d and measures the part after the warm-up.
+// runFlood sends entries for about d, and measures the part after the warm-up.
 func runFlood(ctx context.Context, g *group, l load, d time.Duration) (floodResult, error) {
 	f := newFlood(g, l)
 	defer f.close()
@@ -105,12 +105,13 @@ func (f *flood) close() {
 	}
 }
 
-// delivered checks what a follower was handed: the next entry and nothing else.
+// delivered handles a message at a follower. It fails the measurement unless the message carries
+// the next entry.
 func (f *flood) delivered(s *follower, m *raftpb.Message) {
 	index, err := entryIndex(m, f.load.size)
 	before := s.last.Load()
 	if want := before + 1; err == nil && index != want {
-		err = fmt.Errorf("entry %d delivered where %d was due: a message was lost, doubled or reordered", index, want)
+		err = fmt.Errorf("got entry %d, want entry %d: a message was lost, duplicated or reordered", index, want)
 	}
 	if err != nil {
 		f.fail(err)
@@ -124,8 +125,8 @@ func (f *flood) delivered(s *follower, m *raftpb.Message) {
 	}
 }
 
-// acknowledge is a follower's raft: whenever it comes round it answers for all that
-// it has.
+// acknowledge simulates a follower's raft loop. Each iteration acknowledges all entries that have
+// been delivered so far.
 func (f *flood) acknowledge(m *member, s *follower) {
 	for {
 		select {
@@ -137,11 +138,11 @@ func (f *flood) acknowledge(m *member, s *follower) {
 	}
 }
 
-// handleAck is the leader's raft.
+// handleAck handles a follower's response at the leader.
 func (f *flood) handleAck(m *raftpb.Message) {
-	at := int(m.GetFrom()) - 2 // the leader is member 1
+	at := int(m.GetFrom()) - 2 // The leader has ID 1, so follower IDs start at 2.
 	if m.GetType() != raftpb.MsgAppResp || at < 0 || at >= len(f.followers) || m.GetIndex() > f.followers[at].last.Load() {
-		f.fail(fmt.Errorf("%v is no answer of a follower", m))
+		f.fail(fmt.Errorf("unexpected message at the leader: %v", m))
 		return
 	}
 	s := f.followers[at]
@@ -165,12 +166,12 @@ func signal(c chan struct{}) {
 	}
 }
 
-// maxOverrunFactor bounds for how many times as long as it is to last a measurement goes on
-// until anything is delivered.
+// maxOverrunFactor bounds how long a measurement waits for its first delivery, as a multiple of its
+// duration.
 const maxOverrunFactor = 50
 
-// send is the leader. It returns what was used between the end of the warm-up
-// and the end of d, which is late on a busy machine.
+// send runs the leader. It returns the resources used between the end of the warm-up and the end of
+// the measurement, which can be later than d on a busy machine.
 func (f *flood) send(ctx context.Context, d time.Duration) (res floodResult, err error) {
 	factory := newMessageFactory(f.g.leader().id, f.g.followers(), f.load.size, int(f.load.window))
 	begin := time.Now()
@@ -197,7 +198,7 @@ func (f *flood) send(ctx context.Context, d time.Duration) (res floodResult, err
 		case time.Since(first.at) >= time.Duration((1-warmUp)*float64(d)):
 			n := f.deliveries() - before
 			if n == 0 && time.Since(first.at) < maxOverrunFactor*d {
-				continue // the machine is busy
+				continue // The machine may be overloaded, so keep waiting.
 			}
 			last, err := readUsage()
 			if err == nil && n > 0 {
@@ -208,7 +209,7 @@ func (f *flood) send(ctx context.Context, d time.Duration) (res floodResult, err
 	}
 }
 
-// step sends one entry to all followers, when the window allows.
+// step waits for space in the window, and sends one entry to all followers.
 func (f *flood) step(ctx context.Context, factory *messageFactory) error {
 	if f.g.index-f.slowest() >= f.load.window {
 		if err := f.wait(ctx, f.g.index-f.load.window/2); err != nil {
@@ -230,7 +231,7 @@ func perDelivery(first, last usage, n uint64) floodResult {
 	}
 }
 
-// wait returns when the slowest follower has reached index.
+// wait blocks until the slowest follower has reached index.
 func (f *flood) wait(ctx context.Context, index uint64) error {
 	f.wakeAt.Store(index)
 	defer f.wakeAt.Store(math.MaxUint64)
@@ -243,13 +244,13 @@ func (f *flood) wait(ctx context.Context, index uint64) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-f.timer.C:
-			return fmt.Errorf("no progress for %v: entry %d of %d is at all followers: messages were lost", f.g.stallTimeout, f.slowest(), f.g.index)
+			return fmt.Errorf("no progress for %v: the slowest follower has %d of %d entries, so messages were lost", f.g.stallTimeout, f.slowest(), f.g.index)
 		}
 	}
 	return nil
 }
 
-// drain waits for the rest, so that nothing of this run reaches the next.
+// drain waits for the entries in flight, so that they cannot affect the next measurement.
 func (f *flood) drain(ctx context.Context) error {
 	if err := f.wait(ctx, f.g.index); err != nil {
 		return err
@@ -262,7 +263,7 @@ func (f *flood) drain(ctx context.Context) error {
 	}
 }
 
-// slowest is how far the last follower is, as the leader knows.
+// slowest returns the index of the slowest follower, as known to the leader.
 func (f *flood) slowest() uint64 {
 	low := uint64(math.MaxUint64)
 	for _, s := range f.followers {
@@ -275,7 +276,8 @@ func (f *flood) slowest() uint64 {
 	return low
 }
 
-// deliveries is the sum of all followers' entries from the first ever.
+// deliveries returns the total number of entries delivered to all followers since the group was
+// opened.
 func (f *flood) deliveries() (n uint64) {
 	for _, s := range f.followers {
 		n += s.last.Load()

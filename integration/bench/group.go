@@ -23,32 +23,32 @@ import (
 
 const (
 	clusterID = types.ID(0xc1)
-	// readyTimeout bounds how long members may take to find each other.
+	// readyTimeout bounds how long members may take to connect to each other.
 	readyTimeout = 15 * time.Second
 	readyPoll    = 5 * time.Millisecond
-	// readyPolls in a row must find members ready: a stream is counted just
-	// before rafthttp uses it.
+	// readyPolls is the number of consecutive polls that must find the members ready. One poll is
+	// not enough, because a stream is counted shortly before rafthttp starts to use it.
 	readyPolls = 3
-	// peerReadTimeout is etcd's for its peer servers.
+	// peerReadTimeout is the read timeout of etcd's peer servers.
 	peerReadTimeout     = 5 * time.Minute
 	shutdownTimeout     = 2 * time.Second
 	defaultStallTimeout = 5 * time.Second
 )
 
-// A system is a way to carry raft messages.
+// A system is a transport implementation under test.
 type system struct {
 	name string
 	open func(memberParams) (rafthttp.Transporter, error)
-	// ready is nil when messages of this member take the route that is to be
-	// measured, otherwise it says what is missing.
+	// ready returns nil if the member's messages take the route that is being measured, and
+	// otherwise an error that describes what is missing.
 	ready func(*member) error
-	// diagnostics is what the system knows of losses at a member; may be nil.
+	// diagnostics describes the losses that a member's transport has recorded. It may be nil.
 	diagnostics func(*member) string
-	// needsDir: members are given a folder that they share.
+	// needsDir reports whether the members need a shared directory.
 	needsDir bool
 }
 
-// memberParams is what one transport is made of.
+// memberParams holds the parameters for opening one transport.
 type memberParams struct {
 	id   types.ID
 	urls types.URLs
@@ -58,18 +58,18 @@ type memberParams struct {
 	dir string
 }
 
-// A group is all members of one cluster, in this process.
+// A group is a cluster whose members all run in this process.
 type group struct {
 	sys     *system
 	members []*member
-	// index is the last entry that was sent: a log goes on across runs.
+	// index is the index of the last entry that was sent. It keeps increasing across measurements.
 	index uint64
-	// stallTimeout is how long a measurement may see no progress.
+	// stallTimeout is how long a measurement may make no progress before it fails.
 	stallTimeout time.Duration
-	dir          string // removed at the end
+	dir          string // the shared directory, which close removes
 }
 
-// A member has a transport and what serves it.
+// A member is a transport together with its peer server.
 type member struct {
 	id      types.ID
 	urls    types.URLs
@@ -80,7 +80,7 @@ type member struct {
 	peers   int
 }
 
-// unwrapped is the member's transport without what was put around it.
+// unwrapped returns the member's transport without any counting or fault-injecting wrappers.
 func (m *member) unwrapped() rafthttp.Transporter {
 	tr := m.tr
 	for {
@@ -102,7 +102,7 @@ func openGroup(ctx context.Context, sys *system, n int, tls *transport.TLSInfo) 
 	}()
 	if sys.needsDir {
 		if g.dir, err = os.MkdirTemp("", "raftdv-bench-"); err != nil {
-			return nil, fmt.Errorf("%s: folder for the members: %w", sys.name, err)
+			return nil, fmt.Errorf("%s: create the members' shared directory: %w", sys.name, err)
 		}
 	}
 	for i := range n {
@@ -166,8 +166,8 @@ func (g *group) waitReady(ctx context.Context) error {
 	}
 }
 
-// ready is asked again after a measurement: a route that changed meanwhile
-// would measure something else.
+// ready returns nil if all members use the route that is being measured. It is also called after
+// each measurement, because a route change would invalidate the result.
 func (g *group) ready() error {
 	var errs []error
 	for _, m := range g.members {
@@ -178,7 +178,7 @@ func (g *group) ready() error {
 	return errors.Join(errs...)
 }
 
-// diagnostics says what the members know of losses.
+// diagnostics describes the losses that the members have recorded, for use in error messages.
 func (g *group) diagnostics() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "reported unreachable: %d", g.unreachable())
@@ -217,7 +217,7 @@ func (g *group) close() {
 	}
 }
 
-// peerServer serves peers as etcd's embed package does (servePeers).
+// A peerServer serves peer requests in the same way as servePeers in etcd's embed package.
 type peerServer struct {
 	l   net.Listener
 	mux cmux.CMux

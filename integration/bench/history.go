@@ -9,17 +9,18 @@ import (
 )
 
 const (
-	// minProposal holds the number of the client and that of its proposal.
+	// minProposal is the size of a proposal's header, which holds the client ID and a sequence
+	// number.
 	minProposal = 16
-	// checkpointInterval is the number of entries between two marks of a history: a
-	// difference is found to lie between two of them.
+	// checkpointInterval is the number of entries between two checkpoints of a history. It
+	// determines how precisely a difference can be located.
 	checkpointInterval = 64
-	// maxCheckpoints bounds the marks that are kept, the newest ones.
+	// maxCheckpoints bounds the number of checkpoints. The oldest ones are discarded first.
 	maxCheckpoints = 1 << 16
 )
 
-// proposal is what a client writes: its number, how many it has made, and the
-// rest of size bytes that depend on both.
+// proposal returns a payload of size bytes. It starts with the client ID and the sequence number,
+// and is filled with a pattern derived from the sequence number.
 func proposal(client int, seq uint64, size int) []byte {
 	b := make([]byte, size)
 	binary.LittleEndian.PutUint64(b, uint64(client))
@@ -34,20 +35,20 @@ func parseProposal(b []byte) (client, seq uint64) {
 	return binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:])
 }
 
-// historySeed is one for all members.
+// historySeed is shared by all members, so that their hashes are comparable.
 var historySeed = maphash.MakeSeed()
 
-// history is what one member has applied. The checks: entries come in order,
-// each proposal once and in the order in which its client made them, and the
-// whole is the same on all members. It has one user at a time.
+// A history summarizes the entries that one member has applied. It verifies that entries are
+// applied in order, and that each client's proposals are applied exactly once and in sequence. It
+// is not safe for concurrent use.
 type history struct {
 	size int
-	last uint64 // index
-	sum  uint64 // of all entries so far, each with its index and content
-	// seqs has the last proposal of each client.
+	last uint64 // index of the last applied entry
+	sum  uint64 // hash of the indexes and contents of all applied entries
+	// seqs holds the sequence number of each client's last applied proposal.
 	seqs []uint64
-	// checkpoints has the sums at multiples of markEvery; marks[0] is that at
-	// firstMark*markEvery.
+	// checkpoints holds the value of sum at each multiple of checkpointInterval, starting at index
+	// firstCheckpoint*checkpointInterval.
 	checkpoints     []uint64
 	firstCheckpoint uint64
 }
@@ -56,10 +57,10 @@ func newHistory(clients, size int, last uint64) *history {
 	return &history{size: size, last: last, seqs: make([]uint64, clients), firstCheckpoint: last/checkpointInterval + 1}
 }
 
-// apply takes the next entry.
+// apply validates and records the next entry.
 func (h *history) apply(e *raftpb.Entry) error {
 	if e.GetIndex() != h.last+1 {
-		return fmt.Errorf("entry %d was applied where %d was due", e.GetIndex(), h.last+1)
+		return fmt.Errorf("applied entry %d, want entry %d", e.GetIndex(), h.last+1)
 	}
 	h.last = e.GetIndex()
 	var head [16]byte
@@ -73,31 +74,32 @@ func (h *history) apply(e *raftpb.Entry) error {
 		}
 	}
 	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) == 0 {
-		return nil // a new leader's
+		return nil // Only proposals need further checks. A new leader's entry is empty.
 	}
 	return h.recordProposal(e.GetData())
 }
 
-// recordProposal takes a proposal.
+// recordProposal validates the payload of an entry and records its sequence number.
 func (h *history) recordProposal(data []byte) error {
 	if len(data) != h.size {
 		return fmt.Errorf("entry %d has %d bytes, proposals have %d", h.last, len(data), h.size)
 	}
 	client, seq := parseProposal(data)
 	if client >= uint64(len(h.seqs)) {
-		return fmt.Errorf("entry %d is a proposal of client %d: there are %d", h.last, client, len(h.seqs))
+		return fmt.Errorf("entry %d is a proposal of client %d, but there are only %d clients", h.last, client, len(h.seqs))
 	}
 	if want := h.seqs[client] + 1; seq != want {
-		return fmt.Errorf("entry %d is proposal %d of client %d where %d was due: one was lost, applied twice or out of order", h.last, seq, client, want)
+		return fmt.Errorf("entry %d is proposal %d of client %d, want proposal %d: a proposal was lost, applied twice or out of order", h.last, seq, client, want)
 	}
 	h.seqs[client] = seq
 	return nil
 }
 
-// equal says where two histories of the same length differ.
+// equal returns nil if both histories are identical, and otherwise an error that locates the first
+// difference.
 func (h *history) equal(other *history) error {
 	if h.last != other.last {
-		return fmt.Errorf("one has applied %d entries, the other %d", h.last, other.last)
+		return fmt.Errorf("the members have applied different numbers of entries: %d and %d", h.last, other.last)
 	}
 	if h.sum == other.sum {
 		return nil
@@ -105,18 +107,18 @@ func (h *history) equal(other *history) error {
 	from := max(h.firstCheckpoint, other.firstCheckpoint)
 	for i := from; i <= h.last/checkpointInterval; i++ {
 		if h.checkpoints[i-h.firstCheckpoint] != other.checkpoints[i-other.firstCheckpoint] {
-			return fmt.Errorf("what they applied differs for the first time after entry %d, at entry %d or before", (i-1)*checkpointInterval, i*checkpointInterval)
+			return fmt.Errorf("the applied log differs for the first time after entry %d, at entry %d or before", (i-1)*checkpointInterval, i*checkpointInterval)
 		}
 	}
-	return fmt.Errorf("what they applied differs after entry %d", h.last/checkpointInterval*checkpointInterval)
+	return fmt.Errorf("the applied log differs after entry %d", h.last/checkpointInterval*checkpointInterval)
 }
 
-// checkAcknowledged checks that the last proposal of each client is the one that it
-// was told of.
+// checkAcknowledged verifies that each client's last applied proposal is the last one that was
+// acknowledged to it.
 func (h *history) checkAcknowledged(acked []uint64) error {
 	for client, want := range acked {
 		if got := h.seqs[client]; got != want {
-			return fmt.Errorf("client %d was told of %d proposals, %d were applied", client, want, got)
+			return fmt.Errorf("client %d has %d acknowledged proposals, but %d were applied", client, want, got)
 		}
 	}
 	return nil

@@ -8,7 +8,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// written is what clients would write in turn, from entry 2 on.
+// written returns the entries that the clients would propose in round-robin order, starting at
+// index 2.
 func written(clients, each int) (entries []*raftpb.Entry) {
 	for seq := 1; seq <= each; seq++ {
 		for c := range clients {
@@ -38,16 +39,15 @@ func TestHistoryAcceptsIdenticalLogs(t *testing.T) {
 	if err := a.checkAcknowledged([]uint64{each, each}); err != nil {
 		t.Error(err)
 	}
-	for name, told := range map[string][]uint64{"lost": {each + 1, each}, "not told": {each, each - 1}} {
-		if err := a.checkAcknowledged(told); err == nil || !strings.Contains(err.Error(), "was told of") {
+	for name, told := range map[string][]uint64{"lost": {each + 1, each}, "not acknowledged": {each, each - 1}} {
+		if err := a.checkAcknowledged(told); err == nil || !strings.Contains(err.Error(), "acknowledged proposals") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-// Every difference is found, and where it begins.
 func TestHistoryLocatesFirstDifference(t *testing.T) {
-	const each = 3 * checkpointInterval // entries 2 … 385
+	const each = 3 * checkpointInterval // The log has the entries 2 to 385.
 	good := historyOf(t, written(2, each))
 	for name, tc := range map[string]struct {
 		change func([]*raftpb.Entry) []*raftpb.Entry
@@ -58,9 +58,9 @@ func TestHistoryLocatesFirstDifference(t *testing.T) {
 			e[200].Data, e[201].Data = e[201].Data, e[200].Data
 			return e
 		}, "after entry 192, at entry 256 or before"},
-		"the last":   {func(e []*raftpb.Entry) []*raftpb.Entry { e[len(e)-1].Data[31] ^= 1; return e }, "after entry 384"},
-		"one fewer":  {func(e []*raftpb.Entry) []*raftpb.Entry { return e[:len(e)-1] }, "one has applied"},
-		"no payload": {func(e []*raftpb.Entry) []*raftpb.Entry { e[len(e)-1].Data = nil; return e }, "after entry 384"},
+		"last entry":      {func(e []*raftpb.Entry) []*raftpb.Entry { e[len(e)-1].Data[31] ^= 1; return e }, "after entry 384"},
+		"one entry fewer": {func(e []*raftpb.Entry) []*raftpb.Entry { return e[:len(e)-1] }, "different numbers of entries"},
+		"no payload":      {func(e []*raftpb.Entry) []*raftpb.Entry { e[len(e)-1].Data = nil; return e }, "after entry 384"},
 	} {
 		if err := good.equal(historyOf(t, tc.change(written(2, each)))); err == nil || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: got %v, want %q", name, err, tc.want)
@@ -73,11 +73,11 @@ func TestHistoryRejectsInvalidEntries(t *testing.T) {
 		next *raftpb.Entry
 		want string
 	}{
-		"gap":      {&raftpb.Entry{Index: new(uint64(7)), Data: proposal(0, 3, 32)}, "entry 7 was applied where 6 was due"},
-		"again":    {&raftpb.Entry{Index: new(uint64(6)), Data: proposal(0, 2, 32)}, "proposal 2 of client 0 where 3 was due"},
-		"too far":  {&raftpb.Entry{Index: new(uint64(6)), Data: proposal(1, 4, 32)}, "proposal 4 of client 1 where 3 was due"},
-		"size":     {&raftpb.Entry{Index: new(uint64(6)), Data: proposal(1, 3, 40)}, "has 40 bytes"},
-		"stranger": {&raftpb.Entry{Index: new(uint64(6)), Data: proposal(2, 1, 32)}, "client 2: there are 2"},
+		"gap":              {&raftpb.Entry{Index: new(uint64(7)), Data: proposal(0, 3, 32)}, "applied entry 7, want entry 6"},
+		"duplicate":        {&raftpb.Entry{Index: new(uint64(6)), Data: proposal(0, 2, 32)}, "proposal 2 of client 0, want proposal 3"},
+		"skipped proposal": {&raftpb.Entry{Index: new(uint64(6)), Data: proposal(1, 4, 32)}, "proposal 4 of client 1, want proposal 3"},
+		"size":             {&raftpb.Entry{Index: new(uint64(6)), Data: proposal(1, 3, 40)}, "has 40 bytes"},
+		"unknown client":   {&raftpb.Entry{Index: new(uint64(6)), Data: proposal(2, 1, 32)}, "client 2, but there are only 2"},
 	} {
 		h := historyOf(t, written(2, 2))
 		if err := h.apply(tc.next); err == nil || !strings.Contains(err.Error(), tc.want) {
@@ -86,11 +86,11 @@ func TestHistoryRejectsInvalidEntries(t *testing.T) {
 	}
 }
 
-// Marks are bounded, and a difference among those that are kept is found.
+// A difference must still be located among the checkpoints that are retained.
 func TestHistoryBoundsItsCheckpoints(t *testing.T) {
 	a, b := newHistory(1, 32, 1), newHistory(1, 32, 1)
 	const n = (maxCheckpoints + 10) * checkpointInterval
-	e := &raftpb.Entry{Index: new(uint64(0))} // without data: a leader's
+	e := &raftpb.Entry{Index: new(uint64(0))} // an empty entry, like that of a new leader
 	for i := uint64(2); i <= n; i++ {
 		*e.Index = i
 		a.apply(e)
@@ -101,7 +101,7 @@ func TestHistoryBoundsItsCheckpoints(t *testing.T) {
 		b.apply(e)
 	}
 	if len(a.checkpoints) > maxCheckpoints || a.firstCheckpoint < 2 {
-		t.Errorf("%d marks from %d on", len(a.checkpoints), a.firstCheckpoint)
+		t.Errorf("the history has %d checkpoints starting at %d, want the oldest ones discarded", len(a.checkpoints), a.firstCheckpoint)
 	}
 	if err := a.equal(b); err == nil || !strings.Contains(err.Error(), "for the first time") {
 		t.Error(err)
@@ -118,6 +118,6 @@ func TestOutgoingKeepsLastAppRespAndRejectsSnapshots(t *testing.T) {
 		t.Errorf("%v, %v", out, err)
 	}
 	if _, err := outgoing([]*raftpb.Message{vote, msg(raftpb.MsgSnap, 4)}); err == nil {
-		t.Error("a snapshot was sent")
+		t.Error("outgoing() accepted a MsgSnap, want an error")
 	}
 }

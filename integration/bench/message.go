@@ -11,36 +11,36 @@ import (
 
 const (
 	term = 7
-	// minSize leaves room for the index that each entry carries.
+	// minSize is the smallest entry that can hold its own index.
 	minSize = 8
-	// reuseDelay is how many steps the memory of a message rests at least after all
-	// followers were handed it.
+	// reuseDelay is the minimum number of steps between the delivery of a message to all followers
+	// and the reuse of its memory.
 	reuseDelay = 128
 )
 
-// messageFactory makes the messages of a leader. It goes round in memory for window
-// steps, which may be under way, and idle more: a transport is through with
-// what was delivered long ago. So nearly all that is allocated during a
-// measurement is the transport's, and nearly all CPU time.
+// A messageFactory creates the messages of a leader without allocating. It cycles through memory
+// for window+reuseDelay steps, on the assumption that a transport no longer references a message
+// that was delivered long ago. Nearly all allocations and CPU time of a measurement therefore
+// belong to the transport.
 type messageFactory struct {
 	from    uint64
 	to      []uint64
 	pattern []byte
-	msgs    []*raftpb.Message // what step returns; as short-lived as raft's
+	msgs    []*raftpb.Message // the slice that step returns, which the next step overwrites
 	steps   []stepMemory
 	next    int
 }
 
-// stepMemory is all that the messages of one step point to.
+// stepMemory holds everything that the messages of one step point to.
 type stepMemory struct {
 	msgs  []raftpb.Message // one for each follower
-	refs  []*raftpb.Entry  // one for each of msgs, as raft copies them
+	refs  []*raftpb.Entry  // a separate entry slice for each message, as in raft
 	entry raftpb.Entry
 	data  []byte
 	fields
 }
 
-// fields are the numbers of a step's messages point to.
+// fields holds the scalar values that the messages of one step point to.
 type fields struct {
 	typ                    raftpb.MessageType
 	etyp                   raftpb.EntryType
@@ -62,8 +62,8 @@ func newMessageFactory(from types.ID, to []*member, size, window int) *messageFa
 	return m
 }
 
-// step is what one Ready of a leader with one new entry asks to send: a MsgApp
-// for each follower, all with that entry.
+// step returns the messages of a leader's Ready with one new entry, which are one MsgApp for each
+// follower.
 func (m *messageFactory) step(index uint64) []*raftpb.Message {
 	s := &m.steps[m.next]
 	if m.next++; m.next == len(m.steps) {
@@ -86,7 +86,7 @@ func (m *messageFactory) step(index uint64) []*raftpb.Message {
 	return m.msgs
 }
 
-// newAppResp is a follower's answer to the MsgApp that ends at index.
+// newAppResp returns a follower's response to the MsgApp that ends at index.
 func newAppResp(from, to types.ID, index uint64) *raftpb.Message {
 	return &raftpb.Message{
 		Type: raftpb.MsgAppResp.Enum(), From: new(uint64(from)), To: new(uint64(to)),
@@ -94,14 +94,15 @@ func newAppResp(from, to types.ID, index uint64) *raftpb.Message {
 	}
 }
 
-// entryIndex returns the index of the one entry of m, if m is what step made.
+// entryIndex returns the index of the single entry in m. It returns an error if m does not look
+// like a message from step.
 func entryIndex(m *raftpb.Message, size int) (uint64, error) {
 	if m.GetType() != raftpb.MsgApp || m.GetTerm() != term || len(m.Entries) != 1 {
-		return 0, fmt.Errorf("a message that was not sent: %v", m)
+		return 0, fmt.Errorf("received a message that was not sent: %v", m)
 	}
 	e := m.Entries[0]
 	if len(e.Data) != size || e.GetIndex() != m.GetIndex()+1 || binary.LittleEndian.Uint64(e.Data) != e.GetIndex() {
-		return 0, fmt.Errorf("entry %d is damaged: %d bytes, after index %d", e.GetIndex(), len(e.Data), m.GetIndex())
+		return 0, fmt.Errorf("entry %d is corrupted: it has %d bytes and follows index %d", e.GetIndex(), len(e.Data), m.GetIndex())
 	}
 	return e.GetIndex(), nil
 }

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// node stands where raft stands: it is handed messages and reports.
+// A node implements rafthttp.Raft by passing messages and reports to replaceable callbacks.
 type node struct {
 	sink        atomic.Pointer[func(*raftpb.Message)]
 	unreachable atomic.Uint64
@@ -22,10 +22,10 @@ func newNode() *node {
 	return n
 }
 
-// on gives all messages from now on to f.
+// on makes f the handler of all subsequent messages.
 func (n *node) on(f func(*raftpb.Message)) { n.sink.Store(&f) }
 
-// onUnreachable gives all reports from now on to f.
+// onUnreachable makes f the handler of all subsequent reports of unreachable peers.
 func (n *node) onUnreachable(f func(id uint64)) { n.reports.Store(&f) }
 
 func (n *node) ignore() { n.on(func(*raftpb.Message) {}) }

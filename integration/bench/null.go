@@ -12,7 +12,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// nullSystem hands messages over within Send: what remains is the harness.
+// nullSystem returns a system that delivers messages synchronously inside Send. Measuring it gives
+// the cost of the harness.
 func nullSystem() *system {
 	hub := &nullHub{nodes: map[uint64]rafthttp.Raft{}}
 	return &system{
@@ -25,7 +26,8 @@ func nullSystem() *system {
 	}
 }
 
-// nullHub is filled before anything is sent.
+// A nullHub maps member IDs to their nodes. It needs no lock, because it is filled before any
+// message is sent.
 type nullHub struct{ nodes map[uint64]rafthttp.Raft }
 
 type nullTransport struct {
@@ -51,4 +53,4 @@ func (nullTransport) RemoveAllPeers()                    {}
 func (nullTransport) UpdatePeer(types.ID, []string)      {}
 func (nullTransport) ActiveSince(types.ID) (t time.Time) { return t }
 
-var errNotMeasured = errors.New("this transport is for measurements and sends no snapshots")
+var errNotMeasured = errors.New("the no-op transport does not support snapshots")

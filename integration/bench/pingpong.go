@@ -14,24 +14,25 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// rttResult is one measurement of round trips, in µs.
+// An rttResult is the result of one latency measurement. Percentiles are in microseconds.
 type rttResult struct {
 	p50, p99 float64
 	sent     uint64 // round trips, including the warm-up
 }
 
-// maxPings bounds what one measurement keeps.
+// maxPings bounds the number of round trips in one measurement.
 const maxPings = 1 << 18
 
-// pingpong is one measurement under way. One message is in flight at a time,
-// so that nobody ever waits for mu.
+// A pingpong is a running latency measurement. Only one message is in flight at a time, so mu is
+// uncontended.
 type pingpong struct {
 	g     *group
 	size  int
 	done  chan error
-	index atomic.Uint64 // in flight
-	sent  atomic.Int64  // when, since epoch
-	// enough is asked after each round trip, with mu held.
+	index atomic.Uint64 // index of the entry in flight
+	sent  atomic.Int64  // send time of that entry, in nanoseconds since epoch
+	// enough reports whether the measurement is complete. It is called after each round trip, with
+	// mu held.
 	enough func(roundTrips int) bool
 
 	mu      sync.Mutex // guards the fields below; not held during Send
@@ -44,8 +45,8 @@ var (
 	errNoPings = errors.New("no round trip was completed: use a longer duration")
 )
 
-// runPingpong measures round trips between the leader and one follower for
-// about d; the other members are there and idle.
+// runPingpong measures round trips between the leader and one follower for about d. The other
+// members are connected but idle.
 func runPingpong(ctx context.Context, g *group, size int, d time.Duration) (rttResult, error) {
 	p := newPingpong(g, size)
 	until := time.Now().Add(d)
@@ -84,14 +85,15 @@ func (p *pingpong) run(ctx context.Context, enough func(int) bool) error {
 
 func (p *pingpong) ping() {
 	p.mu.Lock()
-	// The answer may arrive, and the next ping begin, before Send has returned.
+	// The slice is copied because the response may arrive, and the next ping start, before Send has
+	// returned.
 	msgs := slices.Clone(p.factory.step(p.index.Add(1)))
 	p.mu.Unlock()
 	p.sent.Store(int64(time.Since(epoch)))
 	p.g.leader().tr.Send(msgs)
 }
 
-// handlePing runs where the follower's raft would.
+// handlePing responds to a MsgApp at the follower.
 func (p *pingpong) handlePing(m *raftpb.Message) {
 	index, err := entryIndex(m, p.size)
 	if err != nil {
@@ -102,11 +104,11 @@ func (p *pingpong) handlePing(m *raftpb.Message) {
 	from.tr.Send([]*raftpb.Message{newAppResp(from.id, p.g.leader().id, index)})
 }
 
-// handlePong runs where the leader's raft would.
+// handlePong handles a response at the leader, and sends the next ping.
 func (p *pingpong) handlePong(m *raftpb.Message) {
 	now := time.Now()
 	if m.GetType() != raftpb.MsgAppResp || m.GetIndex() != p.index.Load() {
-		p.finish(fmt.Errorf("%v is no answer to entry %d", m, p.index.Load()))
+		p.finish(fmt.Errorf("got %v, want the response to entry %d", m, p.index.Load()))
 		return
 	}
 	if p.record(now.Sub(epoch) - time.Duration(p.sent.Load())) {
@@ -116,7 +118,7 @@ func (p *pingpong) handlePong(m *raftpb.Message) {
 	p.ping()
 }
 
-// record keeps the time of a round trip, and says whether that is enough.
+// record stores the duration of a round trip, and reports whether the measurement is complete.
 func (p *pingpong) record(d time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -14,7 +14,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// planted is rafthttp with something wrong in it: each message passes change.
+// planted returns rafthttp with an injected bug. Each batch of outgoing messages passes through
+// change.
 func planted(name string, change func([]*raftpb.Message) []*raftpb.Message) *system {
 	s := stockSystem(name)
 	open := s.open
@@ -40,7 +41,7 @@ func (p *plantedTransport) unwrap() rafthttp.Transporter { return p.Transporter 
 
 func (p *plantedTransport) Handler() http.Handler { return p.Transporter.Handler() }
 
-// sometimes calls f for one batch of MsgApps in every n.
+// sometimes returns a function that applies f to every nth batch of MsgApps.
 func sometimes(n uint64, f func([]*raftpb.Message) []*raftpb.Message) func([]*raftpb.Message) []*raftpb.Message {
 	var count atomic.Uint64
 	return func(msgs []*raftpb.Message) []*raftpb.Message {
@@ -59,33 +60,33 @@ type plantedBug struct {
 func plantedBugs() map[string]plantedBug {
 	var kept []*raftpb.Message
 	return map[string]plantedBug{
-		"drops one": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return m[1:] }), "lost, doubled or reordered"},
-		"doubles":   {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return append(m, m[0]) }), "lost, doubled or reordered"},
+		"drops":      {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return m[1:] }), "lost, duplicated or reordered"},
+		"duplicates": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message { return append(m, m[0]) }), "lost, duplicated or reordered"},
 		"reorders": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
 			m, kept = append(kept, m...), m[:1]
 			return m
-		}), "lost, doubled or reordered"},
-		"damages": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
+		}), "lost, duplicated or reordered"},
+		"corrupts": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
 			m[0] = proto.Clone(m[0]).(*raftpb.Message)
 			m[0].Entries[0].Data[3] ^= 1
 			return m
-		}), "damaged"},
-		"shortens": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
+		}), "corrupted"},
+		"truncates": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
 			m[0] = proto.Clone(m[0]).(*raftpb.Message)
 			m[0].Entries[0].Data = m[0].Entries[0].Data[:9]
 			return m
-		}), "damaged"},
+		}), "corrupted"},
 		"invents": {sometimes(100, func(m []*raftpb.Message) []*raftpb.Message {
 			return append(m, &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: m[0].From, To: m[0].To, Term: m[0].Term})
 		}), "not sent"},
 	}
 }
 
-// A transport that cheats must not get a number.
+// A faulty transport must fail the measurement instead of producing a result.
 func TestFloodDetectsFaultyTransport(t *testing.T) {
 	for name, tc := range plantedBugs() {
 		t.Run(name, func(t *testing.T) {
-			g := openTest(t, planted("cheat that "+name, tc.change), 3)
+			g := openTest(t, planted("transport that "+name, tc.change), 3)
 			_, err := runFlood(t.Context(), g, testLoad, time.Second)
 			if err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("got %v, want an error with %q", err, tc.want)
@@ -94,35 +95,33 @@ func TestFloodDetectsFaultyTransport(t *testing.T) {
 	}
 }
 
-// Without this a transport that loses the last messages, after which nothing
-// comes, would hang the run.
+// Without a timeout, a transport that loses the last messages would block the run forever.
 func TestMeasurementsFailWhenNothingIsDelivered(t *testing.T) {
 	silent := planted("silent", func([]*raftpb.Message) []*raftpb.Message { return nil })
 	g := openTest(t, silent, 2)
 	g.stallTimeout = 200 * time.Millisecond
 	if _, err := runFlood(t.Context(), g, testLoad, time.Second); err == nil || !strings.Contains(err.Error(), "no progress") {
-		t.Errorf("flood: %v", err)
+		t.Errorf("runFlood() = %v, want an error about no progress", err)
 	}
 	if _, err := runPingpong(t.Context(), g, defaultSize, time.Second); err == nil || !strings.Contains(err.Error(), "was not answered") {
-		t.Errorf("round trips: %v", err)
+		t.Errorf("runPingpong() = %v, want an error about a missing response", err)
 	}
 }
 
 func TestPingpongDetectsWrongResponse(t *testing.T) {
-	g := openTest(t, planted("liar", func(m []*raftpb.Message) []*raftpb.Message {
+	g := openTest(t, planted("faulty", func(m []*raftpb.Message) []*raftpb.Message {
 		if m[0].GetType() == raftpb.MsgAppResp && m[0].GetIndex()%100 == 0 {
 			m[0].Index = new(m[0].GetIndex() - 1)
 		}
 		return m
 	}), 2)
 	_, err := runPingpong(t.Context(), g, defaultSize, time.Minute)
-	if err == nil || !strings.Contains(err.Error(), "is no answer to entry") {
+	if err == nil || !strings.Contains(err.Error(), "want the response to entry") {
 		t.Error(err)
 	}
 }
 
-// What a transport allocates is seen, what the harness allocates is not
-// counted: it is next to nothing.
+// The allocations of a transport must be counted, and those of the harness must be negligible.
 func TestAllocationsAreCounted(t *testing.T) {
 	const extra = 40
 	var sink atomic.Pointer[[]byte]
@@ -146,11 +145,11 @@ func TestAllocationsAreCounted(t *testing.T) {
 		return res.allocs
 	}
 	if n := perDelivery(nullSystem()); n > 0.5 {
-		t.Errorf("the harness makes %v allocations per delivery", n)
+		t.Errorf("the harness makes %v allocations per delivery, want at most 0.5", n)
 	}
-	// b and what it points to.
+	// Each iteration allocates both the slice header b and its array.
 	if n := perDelivery(greedy); n < 2*extra || n > 2*extra+1 {
-		t.Errorf("%v allocations per delivery, %d were planted", n, 2*extra)
+		t.Errorf("counted %v allocations per delivery, want about %d", n, 2*extra)
 	}
 }
 

@@ -7,28 +7,28 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// port is something that can be compared with rafthttp.
+// A port is a transport configuration that can be compared with rafthttp.
 type port struct {
 	name string
-	// make returns a new system; spin is for those that can poll.
+	// make returns a new system whose receivers busy-poll for spin, if they support polling.
 	make func(spin time.Duration) *system
-	// isDefault: it is compared when nothing is named.
+	// isDefault reports whether the port is part of the default configuration.
 	isDefault bool
 }
 
-// ports in the order in which they are listed.
+// ports lists all ports in display order.
 var ports = []port{
 	{name: raftdv.FabricShm, make: dvPort(raftdv.FabricShm), isDefault: true},
 	{name: raftdv.FabricUDP, make: dvPort(raftdv.FabricUDP), isDefault: true},
 	{name: raftdv.FabricStream, make: dvPort(raftdv.FabricStream), isDefault: true},
-	{name: PortRafthttp, make: func(time.Duration) *system { return stockSystem("rafthttp again") }},
+	{name: PortRafthttp, make: func(time.Duration) *system { return stockSystem("second rafthttp") }},
 }
 
 func dvPort(name string) func(time.Duration) *system {
 	return func(spin time.Duration) *system { return dvSystem(name, raftdv.Config{Spin: spin}) }
 }
 
-// findPort returns false if there is none of that name.
+// findPort returns the port with the given name, and reports whether it exists.
 func findPort(name string) (port, bool) {
 	i := slices.IndexFunc(ports, func(p port) bool { return p.name == name })
 	if i < 0 {
@@ -37,7 +37,7 @@ func findPort(name string) (port, bool) {
 	return ports[i], true
 }
 
-// portNames are those that pick takes.
+// portNames returns the names of the ports for which pick returns true.
 func portNames(pick func(port) bool) (names []string) {
 	for _, p := range ports {
 		if pick(p) {

@@ -12,49 +12,47 @@ import (
 )
 
 const (
-	// maxRepeats bounds how often one comparison is measured again because
-	// the leader changed.
+	// maxRepeats bounds how many measurements of one cell may be repeated because the leader
+	// changed.
 	maxRepeats = 10
-	// maxInFlight bounds what waits at once: far below where a group on one
-	// machine still gets faster.
+	// maxInFlight bounds the number of concurrent proposals.
 	maxInFlight = 1 << 14
-	// raftOpenTime is what opening and closing the groups of one comparison
-	// takes, for the estimate.
+	// raftOpenTime is the estimated time to open and close the groups of one cell.
 	raftOpenTime = time.Second
 )
 
-// RaftConfig says what RunRaft measures.
+// RaftConfig configures RunRaft.
 type RaftConfig struct {
 	Config
-	// InFlight are the numbers of proposals under way. Each belongs to a client
-	// that makes the next when the leader has applied it.
+	// InFlight lists the numbers of concurrent proposals to measure. Each proposal belongs to a
+	// client that makes its next proposal once the leader has applied the previous one.
 	InFlight []int
 }
 
-// DefaultRaft has usual values.
+// DefaultRaft returns the default configuration of RunRaft.
 func DefaultRaft() RaftConfig {
 	return RaftConfig{Config: defaults(HTTP, 600*time.Millisecond), InFlight: []int{1, 32}}
 }
 
-// Validate returns all faults at once.
+// Validate returns an error that lists every invalid setting.
 func (c RaftConfig) Validate() error {
 	errs := c.validate(minProposal, maxSizePerMsg)
 	for _, n := range c.InFlight {
 		if n < 1 || n > maxInFlight {
-			errs = append(errs, fmt.Errorf("%d proposals in flight: use 1 to %d", n, maxInFlight))
+			errs = append(errs, fmt.Errorf("cannot run with %d proposals in flight: use 1 to %d", n, maxInFlight))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// Estimate is about how long RunRaft takes.
+// Estimate returns the approximate running time of RunRaft.
 func (c RaftConfig) Estimate() time.Duration {
 	return time.Duration(len(c.cells(c.InFlight...))) * (time.Duration(2*c.Pairs)*c.Duration + raftOpenTime)
 }
 
-// RaftMetrics are the numbers of RunRaft. Messages and bytes are what all members' rafts gave
-// to their transports, bytes as protobuf; wire bytes what the ports of all members sent, by
-// their own count, where they have one.
+// RaftMetrics lists the metrics that RunRaft reports. Messages and bytes count what raft passed to
+// the transports on all members, with bytes measured as protobuf. Wire bytes are the bytes that the
+// fabrics report as sent, and are not available for rafthttp.
 var RaftMetrics = []measure.Metric{
 	{Name: "commits_per_s", Title: "Commits per second of a raft group"},
 	{Name: "p50_us", Title: "Median time from propose to applied", Less: true},
@@ -65,9 +63,8 @@ var RaftMetrics = []measure.Metric{
 	{Name: "wire_bytes_per_commit"},
 }
 
-// RunRaft measures raft groups and calls report for each port, number of
-// members, scheme and number of proposals in flight, as soon as it is
-// known.
+// RunRaft measures raft groups. It calls report as soon as a combination of port, group size,
+// scheme and number of concurrent proposals has been measured.
 func RunRaft(ctx context.Context, cfg RaftConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -77,8 +74,7 @@ func RunRaft(ctx context.Context, cfg RaftConfig, report func(measure.Result)) e
 	})
 }
 
-// raftSystem is one of the two that are compared, with a group that is opened
-// again when it has been spoilt.
+// A raftSystem is one side of a comparison. Its group is reopened after a failed measurement.
 type raftSystem struct {
 	measure.System
 	make func() *system
@@ -112,9 +108,9 @@ func runRaftCell(ctx context.Context, cfg RaftConfig, c cell, certs *transport.T
 				return err
 			}
 			if repeats++; repeats > maxRepeats {
-				return fmt.Errorf("measured again %d times, as the leader kept changing: is the machine overloaded? %w", maxRepeats, err)
+				return fmt.Errorf("gave up after %d repeated measurements, possibly because the machine is overloaded: %w", maxRepeats, err)
 			}
-			cfg.Progress("%v: measured again: %v", c, err)
+			cfg.Progress("%v: repeating the measurement: %v", c, err)
 		}
 	})
 	r.Bench, r.Setting = "raft", map[string]any{"in_flight": c.inFlight, "repeats": repeats}

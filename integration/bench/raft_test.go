@@ -19,7 +19,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// oneRaft measures groups of three once, and shortly.
+// oneRaft returns a configuration for one short measurement of three members.
 func oneRaft(inFlight ...int) RaftConfig {
 	cfg := DefaultRaft()
 	cfg.Members, cfg.InFlight, cfg.Pairs, cfg.Duration = []int{3}, inFlight, 1, 150*time.Millisecond
@@ -36,9 +36,8 @@ func openRaftTest(t *testing.T, sys *system, n, clients int) *raftGroup {
 	return g
 }
 
-// runRaftTest measures once on a new group with a client for each of inFlight.
-// A machine that keeps members from running for a second changes the leader: that
-// is tried again.
+// runRaftTest measures a new group with inFlight clients. It retries if the leader changes, which
+// happens when an overloaded machine stalls the members for a second.
 func runRaftTest(t *testing.T, makeSystem func() *system, inFlight int, d time.Duration) (f measure.Numbers, err error) {
 	t.Helper()
 	for range maxRepeats {
@@ -55,7 +54,6 @@ func runRaftTest(t *testing.T, makeSystem func() *system, inFlight int, d time.D
 	return f, err
 }
 
-// Raft commits over every system that says so, over http and https.
 func TestRaftCommitsOverEveryPort(t *testing.T) {
 	cfg := oneRaft(8)
 	cfg.Ports, cfg.Scheme = Ports(), BothSchemes
@@ -64,7 +62,7 @@ func TestRaftCommitsOverEveryPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(got) != 2*len(Ports()) {
-		t.Fatalf("%d results: %+v", len(got), got)
+		t.Fatalf("got %d results, want two per port: %+v", len(got), got)
 	}
 	for i, r := range got {
 		name := Ports()[i/2]
@@ -72,20 +70,19 @@ func TestRaftCommitsOverEveryPort(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 		for _, n := range []measure.Numbers{r.Ours, r.Base} {
-			// A commit of 3 members needs a MsgApp to one of them at least, and
-			// its entry is in it.
+			// Each commit among three members requires at least one MsgApp that carries the entry.
 			if n["commits_per_s"] <= 0 || n["p50_us"] <= 0 || n["p99_us"] < n["p50_us"] || n["cpu_us"] <= 0 || n["messages_per_commit"] <= 0 || n["bytes_per_commit"] < defaultSize {
 				t.Errorf("%s: %+v", name, n)
 			}
 		}
 		if own := slices.Contains([]string{"udp", "stream", "shm"}, name); own != (r.Ours["wire_bytes_per_commit"] >= defaultSize) {
-			t.Errorf("%s: %v bytes on the wire for a commit", name, r.Ours["wire_bytes_per_commit"])
+			t.Errorf("%s: %v wire bytes per commit, want at least one entry for a fabric and none for rafthttp", name, r.Ours["wire_bytes_per_commit"])
 		}
 	}
 }
 
-// The entries' data in every nth MsgApp that has any passes change, which may
-// also send messages of its own.
+// plantedEntries returns rafthttp with an injected bug. Every nth MsgApp that carries a proposal
+// passes through change, which may also inject messages into raft.
 func plantedEntries(n uint64, change func(p rafthttp.Raft, m *raftpb.Message)) *system {
 	s := stockSystem("planted")
 	open := s.open
@@ -106,27 +103,28 @@ func plantedEntries(n uint64, change func(p rafthttp.Raft, m *raftpb.Message)) *
 	return s
 }
 
-// A transport that changes what raft agrees on must not get a number.
+// A transport that alters the replicated log must fail the measurement instead of producing a
+// result.
 func TestRaftDetectsAlteredEntries(t *testing.T) {
 	for name, tc := range map[string]struct {
 		change func(rafthttp.Raft, *raftpb.Message)
-		want   []string // any
+		want   []string // the error must contain one of these
 	}{
-		"drops a payload": {func(_ rafthttp.Raft, m *raftpb.Message) { m.Entries[0].Data = nil }, []string{"one was lost", "differs", "were applied"}},
-		"damages":         {func(_ rafthttp.Raft, m *raftpb.Message) { m.Entries[0].Data[100] ^= 1 }, []string{"differs for the first time after entry", "differs after entry"}},
-		"shortens":        {func(_ rafthttp.Raft, m *raftpb.Message) { m.Entries[0].Data = m.Entries[0].Data[:20] }, []string{"has 20 bytes, proposals have 256"}},
+		"drops a payload": {func(_ rafthttp.Raft, m *raftpb.Message) { m.Entries[0].Data = nil }, []string{"a proposal was lost", "differs", "were applied"}},
+		"corrupts":        {func(_ rafthttp.Raft, m *raftpb.Message) { m.Entries[0].Data[100] ^= 1 }, []string{"differs for the first time after entry", "differs after entry"}},
+		"truncates":       {func(_ rafthttp.Raft, m *raftpb.Message) { m.Entries[0].Data = m.Entries[0].Data[:20] }, []string{"has 20 bytes, proposals have 256"}},
 		"repeats an old entry": {func(_ rafthttp.Raft, m *raftpb.Message) {
 			client, seq := parseProposal(m.Entries[0].Data)
 			m.Entries[0].Data = proposal(int(client), seq-1, defaultSize)
 		}, []string{"applied twice or out of order"}},
-		"doubles a proposal": {func(r rafthttp.Raft, m *raftpb.Message) {
+		"duplicates a proposal": {func(r rafthttp.Raft, m *raftpb.Message) {
 			again := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: m.From, Entries: []*raftpb.Entry{{Data: m.Entries[0].Data}}}
-			go r.Process(context.Background(), again) // raft refuses it when it has stopped
-		}, []string{"applied twice", "when nobody waited for it", "was told of proposal"}},
+			go r.Process(context.Background(), again) // Process returns an error if raft has stopped.
+		}, []string{"applied twice", "was not waiting for it", "got an acknowledgement of proposal"}},
 		"invents a client": {func(r rafthttp.Raft, m *raftpb.Message) {
 			again := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: m.From, Entries: []*raftpb.Entry{{Data: proposal(1000, 1, defaultSize)}}}
 			go r.Process(context.Background(), again)
-		}, []string{"is a proposal of client 1000: there are 32"}},
+		}, []string{"is a proposal of client 1000, but there are only 32"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := runRaftTest(t, func() *system { return plantedEntries(50, tc.change) }, 32, 300*time.Millisecond)
@@ -137,16 +135,17 @@ func TestRaftDetectsAlteredEntries(t *testing.T) {
 	}
 }
 
-// hasData: m carries a proposal.
+// hasData reports whether m carries a proposal.
 func hasData(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgApp && len(m.Entries) > 0 && len(m.Entries[0].Data) > 0
 }
 
-// Two clients' entries in the other order on one member, every one of them once.
+// One member receives the entries of two clients in swapped order, but still applies each entry
+// exactly once.
 func TestRaftDetectsReorderedEntries(t *testing.T) {
 	swaps := func() *system { return planted("swaps", swapTwo) }
-	if _, err := runRaftTest(t, swaps, 32, 300*time.Millisecond); err == nil || !strings.Contains(err.Error(), "what they applied differs") {
-		t.Errorf("got %v", err)
+	if _, err := runRaftTest(t, swaps, 32, 300*time.Millisecond); err == nil || !strings.Contains(err.Error(), "the applied log differs") {
+		t.Errorf("got %v, want an error about differing logs", err)
 	}
 }
 
@@ -167,13 +166,13 @@ func swapTwo(msgs []*raftpb.Message) []*raftpb.Message {
 	return msgs
 }
 
-// What raft itself mends is no fault: messages that are lost, doubled or late.
+// Raft recovers from these faults itself, so they must not fail the measurement.
 func TestRaftToleratesLostDuplicatedAndLateMessages(t *testing.T) {
 	var mu sync.Mutex
 	var kept []*raftpb.Message
 	for name, change := range map[string]func([]*raftpb.Message) []*raftpb.Message{
-		"drops":   func(m []*raftpb.Message) []*raftpb.Message { return m[1:] },
-		"doubles": func(m []*raftpb.Message) []*raftpb.Message { return append(m, m[0]) },
+		"drops":      func(m []*raftpb.Message) []*raftpb.Message { return m[1:] },
+		"duplicates": func(m []*raftpb.Message) []*raftpb.Message { return append(m, m[0]) },
 		"reorders": func(m []*raftpb.Message) []*raftpb.Message {
 			mu.Lock()
 			defer mu.Unlock()
@@ -197,8 +196,8 @@ func TestRaftToleratesLostDuplicatedAndLateMessages(t *testing.T) {
 	}
 }
 
-// campaigns makes a follower campaign whenever it is told to, as a transfer of
-// leadership does.
+// campaigns returns rafthttp with an injected MsgTimeoutNow, which makes a follower campaign. The
+// message is added to each batch with a proposal for which when returns true.
 func campaigns(when func(m *raftpb.Message) bool) *system {
 	return planted("campaigner", func(msgs []*raftpb.Message) []*raftpb.Message {
 		for _, m := range msgs {
@@ -212,8 +211,8 @@ func campaigns(when func(m *raftpb.Message) bool) *system {
 	})
 }
 
-// A measurement in which leadership changed is thrown away and made again, and
-// that is counted.
+// A measurement during which the leader changed is discarded and repeated, and the repetition is
+// counted.
 func TestRaftRepeatsWhenTheLeaderChanges(t *testing.T) {
 	var once atomic.Bool
 	cfg := oneRaft()
@@ -223,12 +222,12 @@ func TestRaftRepeatsWhenTheLeaderChanges(t *testing.T) {
 		return campaigns(func(*raftpb.Message) bool { return once.CompareAndSwap(false, true) })
 	}}
 	r, err := runRaftCell(t.Context(), cfg, cell{p, 3, false, 4}, nil)
-	// More than one is the machine's doing.
+	// An overloaded machine may cause more than one repetition.
 	if err != nil || r.Setting["repeats"].(int) < 1 || r.Ours["commits_per_s"] <= 0 {
 		t.Errorf("%+v, %v", r, err)
 	}
-	if len(progress) != r.Setting["repeats"] || len(progress) == 0 || !strings.Contains(progress[0], "measured again") {
-		t.Errorf("progress: %q", progress)
+	if len(progress) != r.Setting["repeats"] || len(progress) == 0 || !strings.Contains(progress[0], "repeating the measurement") {
+		t.Errorf("progress messages = %q, want one for each repetition", progress)
 	}
 }
 
@@ -242,11 +241,10 @@ func TestRaftGivesUpWithoutALeader(t *testing.T) {
 	}}
 	_, err := runRaftCell(t.Context(), cfg, cell{p, 3, false, 1}, nil)
 	if !errors.Is(err, errLeaderChanged) || opened < 2 || opened > maxRepeats+1 {
-		t.Errorf("%d groups, %v", opened, err)
+		t.Errorf("opened %d groups and got %v, want errLeaderChanged after a bounded number of attempts", opened, err)
 	}
 }
 
-// A group that waits for its turn sends nothing, and loses no leader by that.
 func TestPausedRaftGroupIsSilentAndKeepsItsLeader(t *testing.T) {
 	var err error
 	for range maxRepeats {
@@ -269,8 +267,8 @@ func pauses(t *testing.T) error {
 	if _, err := g.run(t.Context(), 1, 50*time.Millisecond); err != nil {
 		return err
 	}
-	// What had begun comes to its end: then nothing moves for two times three
-	// ticks.
+	// Wait for the messages in flight to drain, and then for two periods of three ticks without
+	// traffic.
 	before, tick := g.traffic(), time.NewTicker(3*raftTick)
 	defer tick.Stop()
 	for rounds, quiet := 0, 0; quiet < 2; rounds++ {
@@ -281,22 +279,21 @@ func pauses(t *testing.T) error {
 			quiet++
 		}
 		if rounds > 50 {
-			return errors.New("a group that waits keeps sending")
+			return errors.New("the paused group keeps sending")
 		}
 	}
 	if _, err := g.run(t.Context(), 1, 50*time.Millisecond); err != nil {
 		return err
 	}
 	if g.traffic() == before {
-		return errors.New("the control: nothing is sent in a measurement either")
+		return errors.New("negative control: the group sends nothing during a measurement either")
 	}
 	if now := g.leading().node.Status(); g.lead.Load() != lead || now.GetTerm() != term {
-		return fmt.Errorf("leader %d of term %d became %d of %d", lead, term, g.lead.Load(), now.GetTerm())
+		return fmt.Errorf("leadership changed from member %d in term %d to member %d in term %d", lead, term, g.lead.Load(), now.GetTerm())
 	}
 	return nil
 }
 
-// A group that stops committing does not hang the run.
 func TestRaftFailsWhenCommitsStop(t *testing.T) {
 	var silent atomic.Bool
 	g := openRaftTest(t, planted("silent", func(m []*raftpb.Message) []*raftpb.Message {
@@ -318,7 +315,7 @@ func TestRunRaftCanBeInterrupted(t *testing.T) {
 	cfg := oneRaft(1)
 	cfg.Ports, cfg.Duration = []string{"stream"}, time.Hour
 	cfg.Progress = func(string, ...any) { time.AfterFunc(300*time.Millisecond, func() { cancel(stop) }) }
-	err := RunRaft(ctx, cfg, func(measure.Result) { t.Error("a result of nothing") })
+	err := RunRaft(ctx, cfg, func(measure.Result) { t.Error("an interrupted run reported a result") })
 	if !errors.Is(err, stop) {
 		t.Error(err)
 	}
@@ -326,20 +323,20 @@ func TestRunRaftCanBeInterrupted(t *testing.T) {
 
 func TestRaftConfigListsAllErrors(t *testing.T) {
 	if err := DefaultRaft().Validate(); err != nil {
-		t.Errorf("the defaults: %v", err)
+		t.Errorf("Validate() of the defaults = %v, want nil", err)
 	}
 	if d := DefaultRaft().Estimate(); d < time.Minute || d > 3*time.Minute {
-		t.Errorf("the default run takes %v", d)
+		t.Errorf("Estimate() of the defaults = %v, want one to three minutes", d)
 	}
 	err := RaftConfig{
 		Config{Ports: []string{"pigeon", "udp", "udp"}, Members: []int{1}, Size: 3, Scheme: "wax", Pairs: -1, Duration: -1}, []int{0, maxInFlight + 1},
 	}.Validate()
 	for _, want := range []string{
-		`"pigeon" is unknown here: use any of shm, udp, stream, rafthttp`, `"udp" is named twice`,
+		`"pigeon" is unknown: use any of shm, udp, stream, rafthttp`, `"udp" is listed twice`,
 		"1 members", "0 proposals", "16385 proposals", "3 bytes", `"wax" is unknown: use both, http, https`, "-1 pairs", "the duration -1ns",
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("nothing about %s in: %v", want, err)
+			t.Errorf("the error does not mention %s: %v", want, err)
 		}
 	}
 }

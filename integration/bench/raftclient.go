@@ -6,21 +6,20 @@ import (
 	"time"
 )
 
-// maxLatencies bounds what one client keeps of a measurement.
+// maxLatencies bounds the number of latencies that one client stores per measurement.
 const maxLatencies = 1 << 18
 
-// client proposes one entry after the other: the next one when the leader has
-// applied the last.
+// A client proposes entries in a closed loop, waiting until the leader has applied each one.
 type client struct {
 	id, size int
-	seq      uint64 // of the proposal under way, or the last
+	seq      uint64 // sequence number of the current or most recent proposal
 	done     chan applied
-	// latencies in µs of what began after from.
+	// latencies holds the latencies in microseconds of the proposals that started after from.
 	latencies []float64
 	from      time.Time
 }
 
-// applied tells a client that the leader has applied its proposal.
+// applied notifies a client that the leader has applied its proposal.
 type applied struct {
 	seq uint64
 	at  time.Time
@@ -30,21 +29,21 @@ func newClient(id, size int) *client {
 	return &client{id: id, size: size, done: make(chan applied, 1)}
 }
 
-// acknowledge is called by the leader's loop. A client that waits has room for
-// the news; there is more of it only if a proposal is applied twice.
+// acknowledge notifies the client that made a proposal. The leader's loop calls it. The client's
+// channel can be full only if a proposal was applied twice.
 func (g *raftGroup) acknowledge(data []byte) {
 	id, seq := parseProposal(data)
 	if id >= uint64(len(g.clients)) {
-		return // the history has complained
+		return // history.apply has already reported the invalid client.
 	}
 	select {
 	case g.clients[id].done <- applied{seq, time.Now()}:
 	default:
-		g.fail(fmt.Errorf("proposal %d of client %d was applied when nobody waited for it", seq, id))
+		g.fail(fmt.Errorf("proposal %d of client %d was applied while the client was not waiting for it", seq, id))
 	}
 }
 
-// run proposes until the context of a measurement says enough.
+// run makes proposals until enough returns true.
 func (c *client) run(ctx context.Context, g *raftGroup, enough func() bool) error {
 	for !enough() {
 		c.seq++
@@ -56,7 +55,7 @@ func (c *client) run(ctx context.Context, g *raftGroup, enough func() bool) erro
 		select {
 		case a := <-c.done:
 			if a.seq != c.seq {
-				return fmt.Errorf("client %d was told of proposal %d while %d was under way", c.id, a.seq, c.seq)
+				return fmt.Errorf("client %d got an acknowledgement of proposal %d while waiting for proposal %d", c.id, a.seq, c.seq)
 			}
 			c.recordLatency(begin, a.at)
 		case <-ctx.Done():

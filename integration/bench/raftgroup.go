@@ -17,21 +17,22 @@ import (
 // electTimeout bounds the election of the first leader.
 const electTimeout = 15 * time.Second
 
-// errDisturbed: what was measured is not what was to be measured.
+// errDisturbed is wrapped by errors that invalidate one measurement without indicating a faulty
+// transport.
 var (
-	errDisturbed     = errors.New("disturbed")
-	errLeaderChanged = fmt.Errorf("%w: another leader, or none for a moment", errDisturbed)
+	errDisturbed     = errors.New("the measurement was disturbed")
+	errLeaderChanged = fmt.Errorf("%w: the leader changed or was temporarily unknown", errDisturbed)
 )
 
-// raftGroup is a raft group in this process, on one system.
+// A raftGroup is a raft group that runs in this process on one system.
 type raftGroup struct {
 	*group
 	rafts   []*raftMember
 	clients []*client
-	// paused stops raft's clock, so that a group that waits for its turn sends
-	// nothing and elects nobody.
+	// paused stops raft's ticks, so that an idle group sends no heartbeats and holds no elections
+	// while the other system is measured.
 	paused atomic.Bool
-	// lead is the leader's id; watched: a change is a failure.
+	// lead is the ID of the leader. While watched is true, a leader change fails the measurement.
 	lead    atomic.Uint64
 	watched atomic.Bool
 
@@ -40,7 +41,7 @@ type raftGroup struct {
 	err      error
 }
 
-// openRaft returns when the group has a leader that all know.
+// openRaft starts a raft group, and returns once all members agree on a leader.
 func openRaft(ctx context.Context, sys *system, n, clients, size int, tls *transport.TLSInfo) (_ *raftGroup, err error) {
 	var sent []*countingTransport
 	counting := *sys
@@ -68,7 +69,7 @@ func openRaft(ctx context.Context, sys *system, n, clients, size int, tls *trans
 	for i, m := range base.members {
 		r, err := newRaftMember(g, m, sent[i], clients, size)
 		if err != nil {
-			return nil, fmt.Errorf("raft of member %s: %w", m.id, err)
+			return nil, fmt.Errorf("start raft on member %s: %w", m.id, err)
 		}
 		g.rafts = append(g.rafts, r)
 	}
@@ -82,7 +83,7 @@ func openRaft(ctx context.Context, sys *system, n, clients, size int, tls *trans
 	return g, nil
 }
 
-// elect makes the first member the leader, if nobody is faster.
+// elect has the first member campaign, and waits until some member is the established leader.
 func (g *raftGroup) elect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, electTimeout)
 	defer cancel()
@@ -94,7 +95,7 @@ func (g *raftGroup) elect(ctx context.Context) error {
 	for !g.settled() {
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%s: no leader: %w (%s)", g.sys.name, context.Cause(ctx), g.diagnostics())
+			return fmt.Errorf("%s: wait for a leader: %w (%s)", g.sys.name, context.Cause(ctx), g.diagnostics())
 		case <-g.failed:
 			return g.err
 		case <-tick.C:
@@ -103,8 +104,8 @@ func (g *raftGroup) elect(ctx context.Context) error {
 	return nil
 }
 
-// settled: all members know the same leader and have applied its first entry.
-// It sets lead.
+// settled reports whether all members agree on the leader and have applied its first entry. If so,
+// it sets lead.
 func (g *raftGroup) settled() bool {
 	var lead, term uint64
 	for i, r := range g.rafts {
@@ -122,14 +123,15 @@ func (g *raftGroup) settled() bool {
 
 func (g *raftGroup) leading() *raftMember { return g.rafts[g.lead.Load()-1] }
 
-// observeLeader is told by every member whenever it sees a change.
+// observeLeader is called by each member whenever its raft state changes, with the leader that the
+// member knows.
 func (g *raftGroup) observeLeader(id uint64) {
 	if g.watched.Load() && id != g.lead.Load() {
 		g.fail(errLeaderChanged)
 	}
 }
 
-// fail ends what is under way. The first reason counts.
+// fail aborts the current measurement. Only the first error is kept.
 func (g *raftGroup) fail(err error) {
 	g.failOnce.Do(func() {
 		g.err = err
@@ -137,8 +139,8 @@ func (g *raftGroup) fail(err error) {
 	})
 }
 
-// close ends raft before the transports: what a transport hands over then is
-// refused at once.
+// close stops raft before the transports, so that a late delivery is rejected immediately instead
+// of blocking.
 func (g *raftGroup) close() {
 	for _, r := range g.rafts {
 		r.close()
@@ -154,7 +156,7 @@ func (g *raftGroup) appliedByAll() uint64 {
 	return low
 }
 
-// traffic is what all members have sent so far.
+// traffic returns the total that all members have sent so far.
 func (g *raftGroup) traffic() (t traffic) {
 	for _, r := range g.rafts {
 		t.messages += r.sent.messages.Load()
@@ -170,8 +172,8 @@ func (g *raftGroup) traffic() (t traffic) {
 	return t
 }
 
-// check compares what all members have applied, with each other and with what
-// the clients were told. Nothing is under way.
+// check verifies that all members have applied the same entries, and that these match the
+// acknowledged proposals. No proposal may be in flight.
 func (g *raftGroup) check() error {
 	acked := make([]uint64, len(g.clients))
 	for i, c := range g.clients {
@@ -185,7 +187,7 @@ func (g *raftGroup) check() error {
 			return fmt.Errorf("member %s: %w", r.id, err)
 		}
 		if r == first {
-			continue // locked
+			continue // The first member stays locked for the comparisons below.
 		}
 		if err := first.history.equal(r.history); err != nil {
 			return fmt.Errorf("members %s and %s: %w", first.id, r.id, err)

@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// etcd's settings of raft: etcdserver's raft.go and bootstrap.go of 3.7, and the
-// defaults of its flags --heartbeat-interval and --election-timeout.
+// These raft settings match raft.go and bootstrap.go in etcdserver 3.7, and the defaults of the
+// flags --heartbeat-interval and --election-timeout.
 const (
 	raftTick        = 100 * time.Millisecond
 	electionTicks   = 10
@@ -25,15 +25,16 @@ const (
 )
 
 const (
-	// compactEvery is how many entries the log keeps at least that all members
-	// have applied.
+	// compactEvery is the minimum number of entries that the log retains after all members have
+	// applied them.
 	compactEvery = 4096
-	// maxLag bounds how far a member may be behind: all of that is in memory.
+	// maxLag bounds how many entries a member may fall behind, because the other members keep those
+	// entries in memory.
 	maxLag = 1 << 20
 )
 
-// raftMember is a member with raft in it. Its loop does what etcd's does, with a
-// log in memory and a state machine that checks what it is given.
+// A raftMember is a member that runs a raft node. Its loop mirrors etcd's, but uses an in-memory
+// log and a state machine that only validates entries.
 type raftMember struct {
 	*member
 	g    *raftGroup
@@ -43,7 +44,7 @@ type raftMember struct {
 	stop chan struct{}
 	done chan struct{}
 
-	// Of the loop.
+	// These fields are owned by the loop goroutine.
 	leads     bool
 	compacted uint64
 
@@ -57,7 +58,7 @@ func newRaftMember(g *raftGroup, m *member, sent *countingTransport, clients, si
 		member: m, g: g, log: raft.NewMemoryStorage(), sent: sent,
 		stop: make(chan struct{}), done: make(chan struct{}),
 	}
-	// All start as if they had agreed on an empty log.
+	// All members start from the same empty snapshot.
 	conf := &raftpb.ConfState{}
 	for _, p := range g.members {
 		conf.Voters = append(conf.Voters, uint64(p.id))
@@ -78,17 +79,17 @@ func newRaftMember(g *raftGroup, m *member, sent *countingTransport, clients, si
 	return r, nil
 }
 
-// start lets messages in and runs the loop.
+// start connects the transport to raft and starts the loop.
 func (r *raftMember) start() {
 	r.member.node.on(func(m *raftpb.Message) {
-		// It fails when raft has stopped, and raft takes back what it refuses.
+		// Step fails only after raft has stopped, and raft tolerates lost messages.
 		_ = r.node.Step(context.Background(), m)
 	})
 	r.member.node.onUnreachable(r.node.ReportUnreachable)
 	go r.loop()
 }
 
-// close ends the loop and raft, and lets nothing in any more.
+// close stops the loop and raft, and discards all further messages.
 func (r *raftMember) close() {
 	close(r.stop)
 	<-r.done
@@ -118,8 +119,7 @@ func (r *raftMember) loop() {
 	}
 }
 
-// handle does what raft asks for. A leader sends before it writes its log, as
-// etcd's does.
+// handle processes a Ready. As in etcd, a leader sends its messages before it writes its log.
 func (r *raftMember) handle(rd *raft.Ready) error {
 	if rd.SoftState != nil {
 		r.leads = rd.RaftState == raft.StateLeader
@@ -142,14 +142,14 @@ func (r *raftMember) handle(rd *raft.Ready) error {
 	return errors.Join(errs...)
 }
 
-// outgoing are the messages that etcd would send: of several MsgAppResps the
-// last one says it all.
+// outgoing returns the messages that etcd would send. Of several MsgAppResps, etcd sends only the
+// last one.
 func outgoing(msgs []*raftpb.Message) (out []*raftpb.Message, err error) {
 	answered := false
 	for i := len(msgs) - 1; i >= 0; i-- {
 		switch m := msgs[i]; {
 		case m.GetType() == raftpb.MsgSnap:
-			err = fmt.Errorf("member %x is sent a snapshot: it misses entries that all members have applied", m.GetTo())
+			err = fmt.Errorf("raft tried to send a snapshot to member %x, although all members have applied the compacted entries", m.GetTo())
 		case m.GetType() == raftpb.MsgAppResp && answered:
 		default:
 			answered = answered || m.GetType() == raftpb.MsgAppResp
@@ -162,8 +162,7 @@ func outgoing(msgs []*raftpb.Message) (out []*raftpb.Message, err error) {
 	return out, err
 }
 
-// apply gives entries to the state machine, and at the leader the news to the
-// clients.
+// apply passes entries to the state machine. On the leader, it also notifies the clients.
 func (r *raftMember) apply(entries []*raftpb.Entry) error {
 	if len(entries) == 0 {
 		return nil
@@ -181,7 +180,7 @@ func (r *raftMember) apply(entries []*raftpb.Entry) error {
 	return errors.Join(errs...)
 }
 
-// compact drops what all members have applied: nobody ever needs a snapshot.
+// compact discards only entries that all members have applied, so no member ever needs a snapshot.
 func (r *raftMember) compact() error {
 	low := r.g.appliedByAll()
 	if ahead := r.applied.Load() - low; ahead > maxLag {

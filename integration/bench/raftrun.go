@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// raftSample is what had happened at one moment of a measurement.
+// A raftSample holds the cumulative counters at one point of a measurement.
 type raftSample struct {
 	usage
 	traffic
@@ -25,7 +25,7 @@ func (g *raftGroup) sample() (m raftSample, err error) {
 	return m, err
 }
 
-// run measures with that many clients for about d, and checks.
+// run measures with inFlight clients for about d, and then verifies the applied entries.
 func (g *raftGroup) run(ctx context.Context, inFlight int, d time.Duration) (measure.Numbers, error) {
 	g.paused.Store(false)
 	defer g.paused.Store(true)
@@ -42,7 +42,7 @@ func (g *raftGroup) measure(ctx context.Context, clients []*client, d time.Durat
 	}
 	g.watched.Store(true)
 	defer g.watched.Store(false)
-	// Whatever fails ends the clients.
+	// Any failure cancels the clients.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var enough atomic.Bool
@@ -83,7 +83,7 @@ func (g *raftGroup) measure(ctx context.Context, clients []*client, d time.Durat
 	return perCommit(first, last, clients)
 }
 
-// wait lets time pass while entries are committed.
+// wait waits for d. It returns an error if the group fails or stops committing entries.
 func (g *raftGroup) wait(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -107,8 +107,8 @@ func (g *raftGroup) wait(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// drain waits for the clients' last proposals and until all members have applied
-// them, then compares.
+// drain waits until all members have applied the clients' last proposals, and then compares the
+// members.
 func (g *raftGroup) drain(ctx context.Context, wg *sync.WaitGroup) error {
 	idle := make(chan struct{})
 	go func() {
@@ -129,7 +129,7 @@ func (g *raftGroup) drain(ctx context.Context, wg *sync.WaitGroup) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-timer.C:
-			return fmt.Errorf("not all members have applied what the leader has: %d of %d entries after %v", g.appliedByAll(), g.leading().applied.Load(), g.stallTimeout)
+			return fmt.Errorf("the slowest member has applied %d of the leader's %d entries after %v", g.appliedByAll(), g.leading().applied.Load(), g.stallTimeout)
 		}
 		if idle == nil && g.appliedByAll() == g.leading().applied.Load() {
 			return g.check()

@@ -13,11 +13,11 @@ import (
 	"go.uber.org/zap"
 )
 
-// PortRafthttp in the place of a port compares rafthttp with itself: the ratios
-// show what this machine makes of no difference at all.
+// PortRafthttp is a port name that compares rafthttp with itself. The resulting ratios show the
+// measurement noise of the machine.
 const PortRafthttp = "rafthttp"
 
-// dialTimeout is the one that etcd computes from its default election timeout.
+// dialTimeout is the peer dial timeout that etcd derives from its default election timeout.
 const dialTimeout = time.Second + time.Second
 
 func stockSystem(name string) *system {
@@ -31,8 +31,8 @@ func stockSystem(name string) *system {
 	}}
 }
 
-// stockReady: every peer has dialled both of its streams to this member, so
-// that nothing goes over the slow pipeline.
+// stockReady returns nil once every peer has opened both of its streams to this member, so that no
+// message uses the slower pipeline.
 func stockReady(m *member) error {
 	if n := m.tr.ActivePeers(); n != m.peers {
 		return fmt.Errorf("%d of %d peers are active", n, m.peers)
@@ -40,11 +40,11 @@ func stockReady(m *member) error {
 	return m.streams.complete(m.peers)
 }
 
-// The streams of rafthttp that a member serves; its peers dial them.
+// streamPaths lists the rafthttp streams that a member serves to its peers.
 var streamPaths = []string{rafthttp.RaftStreamPrefix + "/msgapp", rafthttp.RaftStreamPrefix + "/message"}
 
-// streamCount knows which streams are open, and whether anything ever came in
-// by other ways.
+// A streamCount counts the open rafthttp streams, and the messages that arrived over the pipeline
+// instead.
 type streamCount struct {
 	mu    sync.Mutex
 	open  map[string]int
@@ -72,7 +72,8 @@ func (c *streamCount) count(r *http.Request) (done func()) {
 	return func() {}
 }
 
-// opened is called with mu held.
+// opened counts a new stream, and returns a function to call when the stream is closed. The caller
+// must hold mu.
 func (c *streamCount) opened(path string) (done func()) {
 	if c.open == nil {
 		c.open = map[string]int{}

@@ -15,44 +15,42 @@ import (
 const (
 	defaultWindow = 256
 	defaultSpin   = 200 * time.Microsecond
-	// rttShare is the part of Duration that round trips are measured for.
+	// rttShare is the length of a latency measurement as a fraction of Config.Duration.
 	rttShare = 0.5
-	// openTime is what opening and closing one cell's groups takes, for the
-	// estimate.
+	// openTime is the estimated time to open and close the groups of one cell.
 	openTime = 800 * time.Millisecond
 )
 
-// TransportConfig says what RunTransport measures.
+// TransportConfig configures RunTransport.
 type TransportConfig struct {
 	Config
 	// Window bounds the entries in flight.
 	Window int
-	// Acks: followers answer with MsgAppResps, and these move the window. Else it moves
-	// with what was handed to Process.
+	// If Acks is true, followers respond with MsgAppResps, which advance the window. Otherwise the
+	// window advances when a message is passed to Process.
 	Acks bool
-	// Spin is how long the transport's receivers poll in the spinning
-	// measurement.
+	// Spin is how long the transport's receivers busy-poll in the measurement with polling.
 	Spin time.Duration
 }
 
-// DefaultTransport has usual values.
+// DefaultTransport returns the default configuration of RunTransport.
 func DefaultTransport() TransportConfig {
 	return TransportConfig{Config: defaults(BothSchemes, 400*time.Millisecond), Window: defaultWindow, Spin: defaultSpin}
 }
 
-// Validate returns all faults at once.
+// Validate returns an error that lists every invalid setting.
 func (c TransportConfig) Validate() error {
 	errs := c.validate(minSize, math.MaxInt32)
 	if c.Window < 2 {
-		errs = append(errs, fmt.Errorf("a window of %d cannot be halved: use 2 or more", c.Window))
+		errs = append(errs, fmt.Errorf("a window of %d is too small: use 2 or more", c.Window))
 	}
 	if c.Spin <= 0 {
-		errs = append(errs, fmt.Errorf("spinning for %v is none: use a positive time", c.Spin))
+		errs = append(errs, fmt.Errorf("invalid spin time %v: it must be positive", c.Spin))
 	}
 	return errors.Join(errs...)
 }
 
-// Estimate is about how long RunTransport takes.
+// Estimate returns the approximate running time of RunTransport.
 func (c TransportConfig) Estimate() time.Duration {
 	const roundTripRuns = 3 // rafthttp, the port, and the port with polling receivers
 	pair := 2*c.Duration + time.Duration(roundTripRuns*rttShare*float64(c.Duration))
@@ -61,20 +59,20 @@ func (c TransportConfig) Estimate() time.Duration {
 
 func (c TransportConfig) load() load { return load{c.Size, uint64(c.Window), c.Acks} }
 
-// TransportMetrics are the numbers of RunTransport.
+// TransportMetrics lists the metrics that RunTransport reports.
 var TransportMetrics = []measure.Metric{
 	{Name: "deliveries_per_s", Title: "Deliveries per second"},
 	{Name: "cpu_us", Title: "CPU time of a delivery", Less: true},
 	{Name: "allocs_per_delivery"},
 	{Name: "rtt_block_us", Title: "Round trip", Less: true},
 	{Name: "rtt_block_p99_us"},
-	{Name: "rtt_spin_us", Title: "Round trip with receivers that poll", Less: true},
+	{Name: "rtt_spin_us", Title: "Round trip with polling receivers", Less: true},
 	{Name: "rtt_spin_p99_us"},
 	{Name: "sent", Stat: "sum"},
 }
 
-// RunTransport measures and calls report for each port, number of members and
-// scheme, as soon as it is known.
+// RunTransport measures the transports without raft. It calls report as soon as a combination of
+// port, group size and scheme has been measured.
 func RunTransport(ctx context.Context, cfg TransportConfig, report func(measure.Result)) error {
 	if err := cfg.Validate(); err != nil {
 		return err
@@ -84,12 +82,12 @@ func RunTransport(ctx context.Context, cfg TransportConfig, report func(measure.
 	})
 }
 
-// transportSystem is a group that is measured. Groups that are open and idle cost a
-// little, the same on both systems.
+// A transportSystem is a group under measurement. The other groups stay open meanwhile, and their
+// small idle cost affects both sides equally.
 type transportSystem struct {
 	*group
 	into *measure.System
-	rtt  string // how its round trips are called
+	rtt  string // prefix of the names of its latency metrics
 }
 
 func (s *transportSystem) String() string { return s.sys.name }
@@ -137,7 +135,7 @@ func runCell(ctx context.Context, cfg TransportConfig, c cell, certs *transport.
 		n := s.into.Pairs[pair]
 		n[s.rtt+"_us"], n[s.rtt+"_p99_us"] = t.p50, t.p99
 		n["sent"] += float64(t.sent)
-		if s.into == base { // it has nothing that spins: it is compared as it is
+		if s.into == base { // rafthttp cannot poll, so its normal latency is the baseline for polling too.
 			n["rtt_spin_us"] = t.p50
 		}
 		return err
@@ -150,7 +148,7 @@ func runCell(ctx context.Context, cfg TransportConfig, c cell, certs *transport.
 	return r, err
 }
 
-// measureHarness measures what a transport that does nothing costs.
+// measureHarness measures the cost of the harness, using a no-op transport.
 func measureHarness(ctx context.Context, cfg TransportConfig, c cell) (floodResult, error) {
 	g, err := openGroup(ctx, nullSystem(), c.members, nil)
 	if err != nil {

@@ -15,7 +15,8 @@ import (
 
 var testLoad = DefaultTransport().load()
 
-// short is long enough to see whether it works, not to compare.
+// short returns a configuration that is long enough to test the benchmark, but too short for a
+// meaningful comparison.
 func short(ports ...string) TransportConfig {
 	cfg := DefaultTransport()
 	cfg.Ports, cfg.Members, cfg.Scheme, cfg.Pairs, cfg.Duration = ports, []int{3}, HTTP, 3, 60*time.Millisecond
@@ -32,8 +33,8 @@ func cellOf(t *testing.T, sys *system) measure.Result {
 	return r
 }
 
-// significantDifferences says in what a transport measured against itself differs. The
-// bounds are wide: a test does not get a machine of its own.
+// significantDifferences lists the metrics in which the two sides of a result clearly differ. The
+// bounds are wide, because tests share the machine.
 func significantDifferences(r *measure.Result) (all []string) {
 	for name, i := range r.Ratio {
 		if i.Hi < 0.5 || i.Lo > 2 {
@@ -46,12 +47,10 @@ func significantDifferences(r *measure.Result) (all []string) {
 	return all
 }
 
-// sameAttempts: a neighbour that takes the machine away for as long as one system
-// is measured makes any two unlike, but not every time; a bench that favours a
-// system does.
+// sameAttempts is how often a comparison is tried. A noisy neighbor can skew a single attempt,
+// whereas a biased benchmark would skew all of them.
 const sameAttempts = 5
 
-// rafthttp against itself.
 func TestRafthttpMeasuresEqualToItself(t *testing.T) {
 	for i := range sameAttempts {
 		r := cellOf(t, stockSystem("same"))
@@ -61,10 +60,11 @@ func TestRafthttpMeasuresEqualToItself(t *testing.T) {
 		}
 		t.Logf("attempt %d: %q", i+1, why)
 	}
-	t.Errorf("rafthttp was unlike itself in each of %d attempts", sameAttempts)
+	t.Errorf("rafthttp differed from itself in all %d attempts", sameAttempts)
 }
 
-// The control: a transport that burns is unlike it in every attempt, and slow.
+// This is the negative control. A transport that wastes CPU time must differ from rafthttp in every
+// attempt.
 func TestSlowTransportMeasuresSlower(t *testing.T) {
 	const burn = 2 * time.Millisecond
 	slow := 0
@@ -75,14 +75,14 @@ func TestSlowTransportMeasuresSlower(t *testing.T) {
 			return m
 		}))
 		if significantDifferences(&r) == nil {
-			t.Errorf("attempt %d: as fast as rafthttp: %+v", i+1, r)
+			t.Errorf("attempt %d: the slow transport measured as fast as rafthttp: %+v", i+1, r)
 		}
 		if r.Ratio["deliveries_per_s"].Hi <= 0.5 && r.Ratio["cpu_us"].Lo >= 2 && r.Ratio["rtt_block_us"].Lo >= 2 {
 			slow++
 		}
 	}
 	if slow == 0 {
-		t.Errorf("slow in deliveries, CPU and round trips in none of %d attempts", sameAttempts)
+		t.Errorf("none of %d attempts showed worse throughput, CPU time and latency together", sameAttempts)
 	}
 }
 
@@ -100,7 +100,7 @@ func TestHTTPSUsesTLS(t *testing.T) {
 	if _, err := runPingpong(t.Context(), g, defaultSize, 20*time.Millisecond); err != nil {
 		t.Fatal(err)
 	}
-	// The control: somebody without TLS cannot reach the listener.
+	// As a negative control, a peer without TLS must be unable to connect.
 	m := g.leader()
 	m.urls[0].Scheme = "http"
 	alone := &group{sys: stockSystem("stranger")}
@@ -146,7 +146,7 @@ func TestRunTransportReportsEveryCombination(t *testing.T) {
 		}
 	}
 	if len(progress) != len(want) {
-		t.Errorf("progress: %q", progress)
+		t.Errorf("progress messages = %q, want one for each combination", progress)
 	}
 }
 
@@ -156,7 +156,7 @@ func TestRunTransportCanBeInterrupted(t *testing.T) {
 	cfg := short(PortRafthttp)
 	cfg.Duration = time.Hour
 	cfg.Progress = func(string, ...any) { time.AfterFunc(300*time.Millisecond, func() { cancel(stop) }) }
-	err := RunTransport(ctx, cfg, func(measure.Result) { t.Error("a result of nothing") })
+	err := RunTransport(ctx, cfg, func(measure.Result) { t.Error("an interrupted run reported a result") })
 	if !errors.Is(err, stop) {
 		t.Error(err)
 	}
@@ -164,24 +164,23 @@ func TestRunTransportCanBeInterrupted(t *testing.T) {
 
 func TestTransportConfigListsAllErrors(t *testing.T) {
 	if err := DefaultTransport().Validate(); err != nil {
-		t.Errorf("the defaults: %v", err)
+		t.Errorf("Validate() of the defaults = %v, want nil", err)
 	}
 	err := TransportConfig{Config: Config{Ports: []string{"pigeon"}, Members: []int{1}, Size: 3, Scheme: "wax", Pairs: -1, Duration: -1}, Window: 1}.Validate()
-	for _, want := range []string{`"pigeon" is unknown`, "1 members", "3 bytes", `"wax"`, "window of 1", "-1 pairs", "the duration -1ns", "spinning for 0s"} {
+	for _, want := range []string{`"pigeon" is unknown`, "1 members", "3 bytes", `"wax"`, "window of 1", "-1 pairs", "the duration -1ns", "spin time 0s"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("nothing about %s in: %v", want, err)
+			t.Errorf("the error does not mention %s: %v", want, err)
 		}
 	}
 }
 
-// The default run is bounded.
 func TestDefaultRunTakesOneToThreeMinutes(t *testing.T) {
 	if d := DefaultTransport().Estimate(); d < time.Minute || d > 3*time.Minute {
-		t.Errorf("the default run takes %v", d)
+		t.Errorf("Estimate() of the defaults = %v, want one to three minutes", d)
 	}
 }
 
-// What is under way, and what a transport may still look at, stays as it is.
+// Messages must not change while they are in flight or a transport may still reference them.
 func TestMessageFactoryDoesNotReuseRecentMessages(t *testing.T) {
 	const window = 4
 	to := []*member{{id: 2}, {id: 3}}
@@ -192,7 +191,7 @@ func TestMessageFactoryDoesNotReuseRecentMessages(t *testing.T) {
 		for i, msg := range sent[len(sent)-steps*len(to):] {
 			want := last - uint64(steps) + 1 + uint64(i/len(to))
 			if got, err := entryIndex(msg, 16); err != nil || got != want || msg.GetTo() != uint64(to[i%2].id) || msg.GetFrom() != 1 {
-				t.Fatalf("%d steps back of %d: %v, %v", steps, last, msg, err)
+				t.Fatalf("one of the last %d steps up to index %d was overwritten: %v, %v", steps, last, msg, err)
 			}
 		}
 	}
@@ -200,14 +199,14 @@ func TestMessageFactoryDoesNotReuseRecentMessages(t *testing.T) {
 		sent = append(sent, m.step(index)...)
 		check(index, int(min(index, window+reuseDelay)))
 	}
-	// The control: it goes round.
+	// As a negative control, older memory must be reused.
 	if old := sent[len(sent)-(window+reuseDelay)*len(to)+1]; old != m.step(9)[1] {
-		t.Error("memory is never used again")
+		t.Error("the factory never reuses memory")
 	}
 }
 
-// All that can be named carries messages, over http and https, small and larger
-// than any buffer, and passes the same checks.
+// Every port must deliver messages over http and https, from the minimum size to sizes that exceed
+// its buffers.
 func TestEveryPortDeliversAllMessageSizes(t *testing.T) {
 	certs, remove, err := certificates(true)
 	if err != nil {
@@ -226,7 +225,7 @@ func TestEveryPortDeliversAllMessageSizes(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer g.close()
-				// Few at once: this is not about what a queue holds.
+				// The windows are small, because this test is not about queue capacity.
 				for _, l := range []load{{minSize, 8, false}, {defaultSize, 8, true}, {3000, 8, false}, {50_000, 4, false}} {
 					if res, err := runFlood(t.Context(), g, l, 20*time.Millisecond); err != nil || res.perSecond <= 0 || res.sent == 0 {
 						t.Fatalf("%+v: %+v, %v", l, res, err)

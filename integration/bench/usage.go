@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// usage is what this process had used at one moment.
+// usage holds the cumulative resource usage of this process at one point in time.
 type usage struct {
 	at      time.Time
 	cpu     time.Duration

@@ -146,15 +146,15 @@ func TestBenchRejectsInvalidFlags(t *testing.T) {
 		args []string
 		want string
 	}{
-		"port":      {[]string{"transport", "--ports=pigeon"}, `"pigeon" is unknown here: use any of shm, udp, stream, rafthttp`},
-		"raft port": {[]string{"raft", "--ports=pigeon"}, `"pigeon" is unknown here: use any of shm, udp, stream, rafthttp`},
-		"twice":     {[]string{"transport", "--ports=udp,udp"}, "named twice"},
+		"port":      {[]string{"transport", "--ports=pigeon"}, `"pigeon" is unknown: use any of shm, udp, stream, rafthttp`},
+		"raft port": {[]string{"raft", "--ports=pigeon"}, `"pigeon" is unknown: use any of shm, udp, stream, rafthttp`},
+		"twice":     {[]string{"transport", "--ports=udp,udp"}, "listed twice"},
 		"scheme":    {[]string{"raft", "--scheme=wax"}, "use both, http, https"},
 		"in flight": {[]string{"raft", "--in-flight=0"}, "use 1 to 16384"},
 		"folder":    {append(quick, "--svg=/dev/null/plots"), "name a folder"},
 		"command":   {[]string{"rafft"}, "unknown command"},
 		"number":    {[]string{"raft", "--pairs=x"}, "invalid argument"},
-		"members":   {[]string{"transport", "--members=1"}, "nobody to send to"},
+		"members":   {[]string{"transport", "--members=1"}, "is too small"},
 		"stock":     {[]string{"etcd", "--stock=/no/such/etcd", "--dv=/no/such/dv"}, "stock etcd: "},
 		"no dv":     {[]string{"etcd"}, "make build"},
 		"argument":  {[]string{"transport", "x"}, "unknown command"},
