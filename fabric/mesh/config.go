@@ -89,7 +89,7 @@ func (c Config) Validate() error {
 	}
 	bad(c.TLS != nil && c.TLS.ClientAuth != tls.RequireAndVerifyClientCert, "TLS.ClientAuth is %v: must be RequireAndVerifyClientCert", tlsAuth(c.TLS))
 	bad(c.DialTimeout < 0 || c.RedialAfter < 0 || c.MaxRedialAfter < c.RedialAfter, "DialTimeout (%v) and RedialAfter (%v) must not be negative, and MaxRedialAfter (%v) must be at least RedialAfter", c.DialTimeout, c.RedialAfter, c.MaxRedialAfter)
-	bad(c.MaxHandshakes < 1, "MaxHandshakes is %d: want a positive number", c.MaxHandshakes)
+	bad(c.MaxHandshakes < 1, "MaxHandshakes is %d: must be positive", c.MaxHandshakes)
 	return errors.Join(errs...)
 }
 

@@ -1,6 +1,10 @@
 package udp
 
-import "time"
+import (
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
 
 // Congestion control is NewReno as specified in RFC 9002 §7, with slow start, congestion avoidance,
 // at most one window reduction per round trip, and persistent congestion. It shares a bottleneck
@@ -140,4 +144,76 @@ func (c *newReno) pacingDelay(want uint64, rtt int64, window uint64) int64 {
 		return 0
 	}
 	return int64(float64(want-c.budget)/c.pacingRate(rtt, window)) + 1
+}
+
+// window returns the maximum number of bytes that may be in flight.
+func (l *link) window() uint64 {
+	w := l.cc.window
+	if c := l.peerBufferLimit(); c < w {
+		w = c
+	}
+	return max(w, minDatagram)
+}
+
+// peerBufferLimit returns the number of bytes in flight that the peer's socket buffer can absorb.
+// See burstRTT.
+func (l *link) peerBufferLimit() uint64 {
+	return l.peerBurst * uint64(max(int64(burstRTT), l.rtt.min)) / uint64(burstRTT)
+}
+
+// datagramSize returns the maximum size of the next datagram. At least four datagrams must fit in
+// the window, so that acknowledgements keep arriving. After two consecutive probe timeouts it
+// returns minDatagram, because the path MTU may have shrunk.
+func (l *link) datagramSize() int {
+	if l.ptoCount > 1 {
+		return minDatagram
+	}
+	return min(l.mtu.size, max(minDatagram, int(l.window()/4)))
+}
+
+// sendBudget returns the size of the largest datagram with data that congestion control and pacing
+// allow now, or 0 if they allow none.
+func (l *link) sendBudget(now int64) int {
+	n := l.computeSendBudget(now)
+	l.blocked = n == 0
+	return n
+}
+
+func (l *link) computeSendBudget(now int64) int {
+	l.paceAt = 0
+	if l.phase != phaseUp || l.sent.full() {
+		return 0
+	}
+	size, queued := l.datagramSize(), l.queuedBytes()
+	if l.ptoProbes > 0 {
+		return size
+	}
+	// Wait until the window has space for a full datagram, or for all queued data. A row needs only
+	// minDatagram bytes.
+	want := int(min(uint64(size), queued+overhead+streamHeaderLen*fabric.Lanes))
+	if l.rowPending() && now >= l.rowAt {
+		want = min(want, minDatagram)
+	}
+	window := l.window()
+	l.cc.windowLimited = l.cc.windowLimited && queued > 0
+	if free := int(window - min(window, l.cc.inFlight)); free < size {
+		if free < want {
+			l.cc.windowLimited = queued > 0
+			if l.cc.inFlight > 0 {
+				return 0
+			}
+		}
+		size = max(free, minDatagram)
+	}
+	// A local stall inflates the RTT samples, so use the lowest plausible RTT. Pacing too fast is
+	// harmless because the congestion window still applies.
+	rtt := min(l.rtt.smoothed, l.rtt.latest, maxPacingRTTFactor*l.rtt.min)
+	l.cc.refill(now, rtt, window, size)
+	if wait := l.cc.pacingDelay(uint64(min(want, size)), rtt, window); wait > 0 {
+		if queued > 0 || l.rowPending() {
+			l.paceAt = now + wait
+		}
+		return 0
+	}
+	return size
 }

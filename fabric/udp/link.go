@@ -238,19 +238,6 @@ func (l *link) fail(now int64, to linkPhase, why error, ev *events) {
 	l.path.reset(l.path.home)
 }
 
-// discardSentBefore stops tracking the in-flight packets that were sent before the given time, and
-// requeues their contents without treating them as a sign of congestion.
-func (l *link) discardSentBefore(before int64) {
-	for n := l.sent.first; n < l.sent.next(); n++ {
-		if p := l.sent.get(n); p != nil && p.at < before {
-			l.cc.discard(uint64(p.size))
-			l.retransmit(p)
-			l.sent.remove(p)
-		}
-	}
-	l.sent.trim()
-}
-
 // setGate blocks or unblocks all traffic on the link.
 func (l *link) setGate(now int64, open bool, ev *events) {
 	switch {
@@ -323,25 +310,6 @@ func (l *link) collect(now int64, ev *events) {
 	l.collectDown(ev)
 }
 
-// release records that the handler has finished with the collected events, and schedules a window
-// update if enough buffer space became free.
-func (l *link) release(now int64) {
-	for i := range l.in {
-		in := &l.in[i]
-		in.release()
-		switch owed := in.ungranted(); {
-		case owed >= in.window/4:
-			l.windowAt = min(l.windowAt, now)
-		case owed >= in.window/creditGranularity:
-			l.windowAt = min(l.windowAt, now+int64(ackDelay))
-		}
-	}
-}
-
-// A receiver does not advertise new credit of less than 1/creditGranularity of the window.
-// minFlowWindow ensures that the largest frame still fits.
-const creditGranularity = 64
-
 // abort closes the session because the peer violated the protocol.
 func (l *link) abort(now int64, err error, ev *events) {
 	if l.phase == phaseDead {
@@ -349,15 +317,6 @@ func (l *link) abort(now int64, err error, ev *events) {
 	}
 	l.corrupt = true
 	l.close(now, fmt.Errorf("%w: %w", errProtocol, err), true, ev)
-}
-
-// setBurst sets the peer's share of the local socket buffer, and schedules a window update if the
-// share has changed.
-func (l *link) setBurst(now int64, burst uint32) {
-	if l.cfg.burst != burst {
-		l.cfg.burst = burst
-		l.windowAt = min(l.windowAt, now+int64(ackDelay))
-	}
 }
 
 // continueStats initializes the counters with the totals of earlier sessions.
@@ -378,84 +337,4 @@ func (l *link) snapshot(s *fabric.LinkStats) {
 		l.out[i].snapshot(&s.Lane[i])
 		s.Lane[i].Delivered, s.Lane[i].Gaps = l.in[i].delivered, l.in[i].gaps
 	}
-}
-
-// window returns the maximum number of bytes that may be in flight.
-func (l *link) window() uint64 {
-	w := l.cc.window
-	if c := l.peerBufferLimit(); c < w {
-		w = c
-	}
-	return max(w, minDatagram)
-}
-
-// peerBufferLimit returns the number of bytes in flight that the peer's socket buffer can absorb.
-// See burstRTT.
-func (l *link) peerBufferLimit() uint64 {
-	return l.peerBurst * uint64(max(int64(burstRTT), l.rtt.min)) / uint64(burstRTT)
-}
-
-// datagramSize returns the maximum size of the next datagram. At least four datagrams must fit in
-// the window, so that acknowledgements keep arriving. After two consecutive probe timeouts it
-// returns minDatagram, because the path MTU may have shrunk.
-func (l *link) datagramSize() int {
-	if l.ptoCount > 1 {
-		return minDatagram
-	}
-	return min(l.mtu.size, max(minDatagram, int(l.window()/4)))
-}
-
-// deadline returns the time by which the caller must next call tick and build.
-func (l *link) deadline() int64 {
-	d := int64(farFuture)
-	if l.phase == phaseGated || l.phase == phaseDead {
-		return d
-	}
-	if l.mtuFailedAt != 0 {
-		return l.mtuFailedAt
-	}
-	if l.rcvd.pending > 0 && !l.sent.exhausted() {
-		d = min(d, l.rcvd.ackAt)
-	}
-	if l.phase == phaseProbing {
-		return min(d, l.probeAt)
-	}
-	for i := range l.out {
-		d = min(d, l.out[i].expiry(time.Duration(l.cfg.ticketTimeout)))
-	}
-	if l.rowPending() && !l.blocked {
-		d = min(d, l.rowAt)
-	}
-	d = min(d, l.rowAcks.deadline)
-	if l.paceAt != 0 {
-		d = min(d, l.paceAt)
-	}
-	if l.cork.number != 0 && l.queuedBytes() > 0 {
-		d = min(d, l.cork.until)
-	}
-	if !l.sent.exhausted() && !l.creditWithheld {
-		d = min(d, l.windowAt)
-	}
-	d = min(d, l.recoveryDeadline(), l.idleSince+l.cfg.idleTimeout, l.lastElicitingAt+l.cfg.keepAlive)
-	if l.unackedSince != 0 {
-		d = min(d, l.unackedSince+l.cfg.idleTimeout)
-	}
-	if l.mtu.size < l.mtu.ceiling && l.mtu.probing == 0 {
-		d = min(d, l.mtu.raiseAt)
-	}
-	return d
-}
-
-// recoveryDeadline returns the deadline of the loss detection timer if it is set, and otherwise the
-// probe timeout (RFC 9002 §6.2.1).
-func (l *link) recoveryDeadline() int64 {
-	if l.lossTime != 0 {
-		return l.lossTime
-	}
-	if l.sent.inFlight == 0 {
-		return farFuture
-	}
-	// Cap the backoff so that several probes are sent before the idle timeout takes the link down.
-	backOff := min(l.rtt.pto()<<min(l.ptoCount, 16), max(l.cfg.idleTimeout/8, l.rtt.pto()))
-	return l.lastElicitingAt + backOff
 }

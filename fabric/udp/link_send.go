@@ -1,6 +1,8 @@
 package udp
 
-import "github.com/raftdv/dv/fabric"
+import (
+	"github.com/raftdv/dv/fabric"
+)
 
 // minStreamChunk is the least free space in a datagram that is worth using for a stream chunk.
 const minStreamChunk = 64
@@ -79,53 +81,6 @@ func (l *link) shouldSend(now int64, canSendData bool) bool {
 	return false
 }
 
-// sendBudget returns the size of the largest datagram with data that congestion control and pacing
-// allow now, or 0 if they allow none.
-func (l *link) sendBudget(now int64) int {
-	n := l.computeSendBudget(now)
-	l.blocked = n == 0
-	return n
-}
-
-func (l *link) computeSendBudget(now int64) int {
-	l.paceAt = 0
-	if l.phase != phaseUp || l.sent.full() {
-		return 0
-	}
-	size, queued := l.datagramSize(), l.queuedBytes()
-	if l.ptoProbes > 0 {
-		return size
-	}
-	// Wait until the window has space for a full datagram, or for all queued data. A row needs only
-	// minDatagram bytes.
-	want := int(min(uint64(size), queued+overhead+streamHeaderLen*fabric.Lanes))
-	if l.rowPending() && now >= l.rowAt {
-		want = min(want, minDatagram)
-	}
-	window := l.window()
-	l.cc.windowLimited = l.cc.windowLimited && queued > 0
-	if free := int(window - min(window, l.cc.inFlight)); free < size {
-		if free < want {
-			l.cc.windowLimited = queued > 0
-			if l.cc.inFlight > 0 {
-				return 0
-			}
-		}
-		size = max(free, minDatagram)
-	}
-	// A local stall inflates the RTT samples, so use the lowest plausible RTT. Pacing too fast is
-	// harmless because the congestion window still applies.
-	rtt := min(l.rtt.smoothed, l.rtt.latest, maxPacingRTTFactor*l.rtt.min)
-	l.cc.refill(now, rtt, window, size)
-	if wait := l.cc.pacingDelay(uint64(min(want, size)), rtt, window); wait > 0 {
-		if queued > 0 || l.rowPending() {
-			l.paceAt = now + wait
-		}
-		return 0
-	}
-	return size
-}
-
 // queuedBytes returns the number of stream bytes that wait to be sent or retransmitted.
 func (l *link) queuedBytes() uint64 {
 	n := uint64(0)
@@ -169,15 +124,6 @@ func (l *link) appendControl(now int64, w []byte, rec *sentPacket) []byte {
 		}
 	}
 	return w
-}
-
-func (l *link) shouldGrantCredit() bool {
-	for i := range l.in {
-		if in := &l.in[i]; in.ungranted() >= in.window/creditGranularity {
-			return true
-		}
-	}
-	return false
 }
 
 // appendContent appends the pending row and stream data to w. The row may extend w up to size

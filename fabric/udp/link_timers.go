@@ -1,0 +1,146 @@
+package udp
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/raftdv/dv/fabric"
+)
+
+// deadline returns the time by which the caller must next call tick and build.
+func (l *link) deadline() int64 {
+	d := int64(farFuture)
+	if l.phase == phaseGated || l.phase == phaseDead {
+		return d
+	}
+	if l.mtuFailedAt != 0 {
+		return l.mtuFailedAt
+	}
+	if l.rcvd.pending > 0 && !l.sent.exhausted() {
+		d = min(d, l.rcvd.ackAt)
+	}
+	if l.phase == phaseProbing {
+		return min(d, l.probeAt)
+	}
+	for i := range l.out {
+		d = min(d, l.out[i].expiry(time.Duration(l.cfg.ticketTimeout)))
+	}
+	if l.rowPending() && !l.blocked {
+		d = min(d, l.rowAt)
+	}
+	d = min(d, l.rowAcks.deadline)
+	if l.paceAt != 0 {
+		d = min(d, l.paceAt)
+	}
+	if l.cork.number != 0 && l.queuedBytes() > 0 {
+		d = min(d, l.cork.until)
+	}
+	if !l.sent.exhausted() && !l.creditWithheld {
+		d = min(d, l.windowAt)
+	}
+	d = min(d, l.recoveryDeadline(), l.idleSince+l.cfg.idleTimeout, l.lastElicitingAt+l.cfg.keepAlive)
+	if l.unackedSince != 0 {
+		d = min(d, l.unackedSince+l.cfg.idleTimeout)
+	}
+	if l.mtu.size < l.mtu.ceiling && l.mtu.probing == 0 {
+		d = min(d, l.mtu.raiseAt)
+	}
+	return d
+}
+
+// tick runs the timers that have expired.
+func (l *link) tick(now int64, ev *events) {
+	l.compensateStall(now)
+	if l.phase == phaseUp {
+		l.tickUp(now, ev)
+	}
+	if l.mtuFailedAt != 0 {
+		l.failOnMTU(now, ev)
+	}
+	if l.phase == phaseProbing && now >= l.probeAt {
+		l.reportUnreachable(now)
+		l.discardSentBefore(now - l.cfg.idleTimeout)
+		l.sendPing = true
+		l.probeAt = now + l.probeInterval
+		l.probeInterval = min(l.probeInterval*3/2, int64(maxProbeInterval))
+	}
+}
+
+func (l *link) tickUp(now int64, ev *events) {
+	l.expireTickets(now, ev)
+	l.retransmitRow(now)
+	switch {
+	case l.keyErr != nil:
+		l.close(now, l.keyErr, false, ev)
+		return
+	case now-l.idleSince >= l.cfg.idleTimeout:
+		l.fail(now, phaseProbing, l.noResponseError(), ev)
+		return
+	case l.unackedSince != 0 && now-l.unackedSince >= l.cfg.idleTimeout:
+		l.fail(now, phaseProbing, fmt.Errorf("%w: %s acknowledged nothing for %v: check the firewall", errOneWay, l.path.dest, time.Duration(l.cfg.idleTimeout)), ev)
+		return
+	case now-l.lastElicitingAt >= l.cfg.keepAlive:
+		l.sendPing = true
+	}
+	if now < l.recoveryDeadline() {
+		return
+	}
+	if l.lossTime != 0 {
+		l.detectLost(now)
+		return
+	}
+	l.onProbeTimeout(now)
+}
+
+// compensateStall extends the idle timeouts if tick is called much too late. In that case the local
+// process was stalled, and the peer's packets may still be waiting in the socket buffer.
+func (l *link) compensateStall(now int64) {
+	late := now - max(l.deadline(), l.tickedAt)
+	l.tickedAt = now
+	if late < l.cfg.idleTimeout/keepAlivesPerIdle {
+		return
+	}
+	l.idleSince = min(l.idleSince+late, now)
+	if l.unackedSince != 0 {
+		l.unackedSince = min(l.unackedSince+late, now)
+	}
+}
+
+// failOnMTU takes the link down because the path drops datagrams of minDatagram bytes. Small
+// packets may still get through, so the link would otherwise look healthy. It comes back up when a
+// probe of minDatagram bytes is acknowledged.
+func (l *link) failOnMTU(now int64, ev *events) {
+	l.mtuFailedAt = 0
+	why := fmt.Errorf("%w for udp to %s: raise the MTU of all interfaces and tunnels on the path to %d, or disable the udp fabric", errPathMTU, l.path.dest, minDatagram+ipv6Overhead)
+	switch {
+	case l.phase == phaseUp:
+		l.fail(now, phaseProbing, why, ev)
+	case l.phase == phaseProbing && l.reported == reportedNothing:
+		l.setDownReason(why)
+		l.unreportedDown = why
+	}
+}
+
+func (l *link) noResponseError() error {
+	return fmt.Errorf("%w from %s for %v: check the firewall, the advertised address, and that the MTU is at least %d", errNoResponse, l.path.dest, time.Duration(l.cfg.idleTimeout), minDatagram+ipv6Overhead)
+}
+
+// reportUnreachable schedules a link-down event for a link that has not come up within the idle
+// timeout.
+func (l *link) reportUnreachable(now int64) {
+	if l.reported == reportedNothing && now-l.started >= l.cfg.idleTimeout {
+		l.setDownReason(l.noResponseError())
+		l.unreportedDown = l.downReason
+	}
+}
+
+func (l *link) expireTickets(now int64, ev *events) {
+	timeout := time.Duration(l.cfg.ticketTimeout)
+	for i := range l.out {
+		if o := &l.out[i]; o.expiry(timeout) <= now {
+			ev.resolved = o.expire(fabric.ExpiryCutoff(now, o.progressAt, timeout), now, errTicketTimeout, l.cfg.peer, ev.resolved)
+		}
+	}
+}
+
+var errTicketTimeout = fabric.Lost(fabric.ErrTimeout)
