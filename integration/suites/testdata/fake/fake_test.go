@@ -48,7 +48,7 @@ func TestSkip(t *testing.T) { lacks(t, "what this machine has not") }
 
 // lacks skips a test for a planted want.
 func lacks(t *testing.T, what string) {
-	needs.All(t, needs.Need{Name: what, Probe: func() error { return errors.New("planted") }})
+	testenv.Require(t, testenv.Requirement{Name: what, Probe: func() error { return errors.New("planted") }})
 }
 
 func TestDVFails(t *testing.T) {
