@@ -1,73 +1,72 @@
-// Package barrier decides who belongs to a group, and up to which stamp the order of the
+// Package barrier decides the membership of a group, and the timestamp up to which the order of the
 // group's frames is final.
 //
-// It is virtual synchrony with a shared table, as in Derecho: every member publishes a row of
-// its own, every member holds the newest row of each other one, and all decisions follow from
+// The protocol is virtual synchrony over a shared state table, as in Derecho. Every member
+// publishes its own row, holds the latest row of every other member, and derives all decisions from
 // those rows.
 //
-// A Core is a deterministic state machine: no goroutine, no clock, no I/O. It never sees the
-// payload of a frame. The caller feeds inputs in and gets what is to be done from Take.
+// A Core is a deterministic state machine without goroutines, clocks or I/O, and it never sees a
+// frame's payload. The caller passes inputs to it and collects the resulting work with Take. Most
+// applications should use package ordered instead.
 //
 // # Terms
 //
-//   - Instance: one continuous membership of a process. A process that restarts, or that a view
-//     left out, comes back as another instance.
-//   - View: a numbered set of instances, with the configuration (the voters) that it belongs to.
-//   - Stamp: the time of an agreed frame, from a hybrid logical clock. Frames are delivered in
-//     the order of their stamps.
-//   - Promise: a member's row says how many frames it has sent, and that all further ones get a
-//     later stamp than the promise. It may reach ahead of the member's clock.
-//   - Barrier: the least promise of all members of the view, counted only as far as their frames
-//     have arrived. Frames stamped at or before the barrier can be delivered.
-//   - Cut: how many frames of each member belong to a view that ends.
-//   - Wedged: a member that takes part in a view change sends nothing until the next view.
+//   - An instance is one uninterrupted membership of a process. A process that restarts or is
+//     excluded from a view rejoins as a new instance.
+//   - A view is a numbered set of instances together with its configuration of voters.
+//   - A timestamp comes from a hybrid logical clock. Frames are delivered in timestamp order.
+//   - A promise is a member's guarantee that all its future frames will have later timestamps. It
+//     may be ahead of the member's clock.
+//   - The barrier is the minimum of the members' promises, where a promise counts only once all
+//     frames sent before it have arrived. Frames at or before the barrier can be delivered.
+//   - The cut is the number of frames of each member that belong to a view that is ending.
+//   - A member is wedged while it takes part in a view change. It sends no frames until the next
+//     view.
 //
 // # View change
 //
-// The next view is decided by Paxos. The acceptors are the voters of the configuration, and
-// their messages are the rows.
+// The next view is decided by Paxos. The voters of the configuration are the acceptors, and rows
+// carry their messages.
 //
-//  1. A proposer starts a ballot, which names the members that the next view leaves out.
-//  2. The others promise the ballot. They are wedged from then on, take no further frames of
-//     those left out, and show which frames they have.
-//  3. When all that stay have the same frames, the proposer proposes the next view with that cut.
+//  1. A proposer starts a ballot that names the members to exclude.
+//  2. The other members promise the ballot. They become wedged, stop admitting frames of excluded
+//     members, and publish which frames they have.
+//  3. When all remaining members have the same frames, the proposer proposes the next view with
+//     that cut.
 //  4. The view is decided when a majority of the voters has accepted it.
 //
-// A Detector, which is separate from the Core and does know the time, says whom this member
-// suspects.
+// Failure detection depends on time, so it is done separately by a Detector.
 //
-// # What the caller has to do
+// # Responsibilities of the caller
 //
-//  1. Serialise all calls.
-//  2. After each input, call Take and act on the output: write Save to stable storage and call
-//     Saved, then publish the row if Publish is set. The row may also be published earlier; it
-//     shows no vote that is not saved.
-//  3. Pass the agreed frames of each instance to Frame, in their order. Offer parked frames
-//     again after each input. Keep taken frames until Stable says that all members have them,
-//     and send them to members whose rows show that they lack them.
-//  4. Deliver all frames up to View.Cuts, in the order of their stamps, before treating a view
-//     in which this instance stayed as installed. Before that, deliver an own frame only when it is
-//     AtMajority.
-//  5. Pass every row of a peer to Row, the members that this one suspects to SetSuspects, and
-//     every applied configuration to SetConfig.
-//  6. Call Propose when WantsChange says so. Several members may propose at once; that is safe
-//     but slow, so callers take turns.
-//  7. Call AppendSection when the row is encoded. The versions of the rows must rise in the
-//     order of these calls.
+//  1. Serialize all calls.
+//  2. After each input, call Take. Write Output.Save to stable storage and call Saved, then publish
+//     the row if Output.Publish is set. Publishing earlier is safe, because the row never contains
+//     an unsaved vote.
+//  3. Pass each instance's agreed frames to Frame in order, and retry parked frames after each
+//     input. Keep admitted frames until Stable reports that all members have them, and retransmit
+//     them to members that lack them.
+//  4. Before installing a view in which this instance stayed, deliver all frames up to View.Cuts in
+//     timestamp order. Until then, deliver a locally sent frame only when AtMajority reports true.
+//  5. Pass every peer's row to Row, the locally suspected members to SetSuspects, and every applied
+//     configuration to SetConfig.
+//  6. Call Propose when WantsChange reports true. Concurrent proposals are safe but slow, so
+//     members should take turns.
+//  7. Call AppendSection to encode the row. Row versions must increase in the order of these calls.
 //
 // # Invariants
 //
-//   - B1: barrier and promises never fall, also across views.
-//   - B2: no agreed frame stamped at or before a barrier that a member has passed is delivered
-//     there later.
-//   - O1: two members that both stay from one view to the next deliver the same frames in it, in
-//     the same order.
-//   - O2: nothing is delivered that was not sent, and nothing twice.
-//   - O3: what is safe at one member was received by all members of the view.
-//   - O4: what a member has delivered of its own frames, all that stay for the next view deliver,
-//     if they are a majority of the voters. See AtMajority.
-//   - V1: a view number has one value. The number is that of ViewID, in two parts.
-//   - V2: with a majority of the voters connected, views settle.
+//   - B1: Barriers and promises never decrease, even across views.
+//   - B2: Once a member has delivered up to a barrier, it delivers no further frame at or before
+//     that barrier.
+//   - O1: Two members that both continue into the next view deliver the same frames in the same
+//     order in this view.
+//   - O2: Every delivered frame was sent, and no frame is delivered twice.
+//   - O3: A frame that is safe at one member was received by all members of the view.
+//   - O4: If a sender has delivered its own frame and a majority of the voters continues into the
+//     next view, all of those deliver it. See AtMajority.
+//   - V1: At most one view is decided for each origin and number of a ViewID.
+//   - V2: If a majority of the voters is connected, view changes eventually stop.
 //
-// docs/decisions/0004-views.md has the proof, and what was not chosen.
+// See docs/decisions/0004-views.md for the proof and the rejected alternatives.
 package barrier

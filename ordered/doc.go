@@ -1,45 +1,32 @@
-// Package ordered delivers messages to all members of a group in one order. It builds on package
-// barrier, which decides who the members are and how far the order is final. The delivery classes
-// are those of Totem:
+// Package ordered delivers messages to all members of a group in the same order. It builds on
+// package barrier, which decides the membership and how far the order is final. The delivery
+// classes are those of Totem:
 //
-//   - agreed: all members deliver in the same order, that of the stamps, as soon as the barrier has
-//     passed the frame.
-//   - safe: likewise, but not before every member of the view is known to have the frame.
+//   - An agreed message is delivered in timestamp order as soon as the barrier has passed it.
+//   - A safe message is delivered in the same order, but only after every member of the view is
+//     known to have received it.
 //
-// There are three layers, each on top of the one before:
+// Applications use a Group, which runs the protocol on a network port and keeps its state on disk.
+// A Group also sends FIFO and unordered messages to individual members.
 //
-//   - A Core is a deterministic state machine without time, like barrier.Core, which it drives. It
-//     numbers, stamps, keeps and delivers frames, and sends them again to members that lack them.
-//   - An Endpoint adds everything that depends on time: whom to suspect, when to propose a view,
-//     how often to publish the row. It is deterministic as well: every input comes with its time.
-//   - A Group is an endpoint on a real port, with its files on disk. This is what programs use. It
-//     also carries messages of the classes fifo and unordered to single members.
+// An Endpoint is the protocol without I/O, for callers that supply their own event loop. It is a
+// deterministic state machine that receives the current time with every input.
 //
-// docs/decisions/0005-groups.md says how many round trips a message takes and what a program sees.
-// docs/time-triggered.md is about promises ahead, with which it takes half of one. docs/examples/table is an example.
-//
-// # What the caller of a Core has to do
-//
-//  1. What the caller of a barrier.Core has to do about Save and Saved, rows, suspicion and
-//     Propose. The rest of that list is done here: parked frames, cuts, and frames that others
-//     lack.
-//  2. After each input, call Take and act on the output, in the order of its fields. Give Sends to
-//     the port in their order; the port has to deliver them in that order.
-//  3. Call Lost for each send that a port refuses, or whose ticket is lost. Sends to a member that
-//     has died may be dropped.
+// See docs/examples/table for a complete application, docs/decisions/0005-groups.md for the design,
+// and docs/time-triggered.md for lookahead, which reduces latency to half a round trip.
 //
 // # Forwarded frames are not authenticated
 //
-// A port authenticates only the last hop. The origin that a forwarded frame or row names is a claim,
-// and any member can forge it; Event.Relayed marks such deliveries. A forwarder checks that a frame is
-// well-formed, and is blamed only if it is not. A forwarded frame that breaks another rule is dropped,
-// and neither its forwarder nor its alleged origin is suspected for it.
+// A port authenticates only the last hop, so any member can forge the origin of a forwarded frame
+// or row. Event.Relayed marks such deliveries. A forwarder must check that a frame is well-formed,
+// and is suspected if it forwards a malformed one. A forwarded frame that violates any other rule
+// is dropped without suspecting either its forwarder or its alleged origin.
 //
 // # Invariants
 //
-//   - O1 to O4, B2: see package barrier.
-//   - F3: memory is bounded. At most Settings.Window frames and WindowBytes bytes of a member are
-//     in its view and not known to be at all members; beyond that Send fails. So a group of n
-//     members needs n windows, and up to n more for frames of the next view. A member that breaks
-//     the rules can make others keep MaxWindow frames and MaxWindowBytes bytes for each of these.
+//   - O1 to O4 and B2 are described in package barrier.
+//   - F3: Memory is bounded. Send fails when Settings.Window frames or Settings.WindowBytes bytes
+//     are not yet known to have reached all members. A member of a group of n therefore holds up to
+//     n windows, and up to n more for the next view. A faulty member can force each of these to
+//     MaxWindow frames and MaxWindowBytes bytes.
 package ordered

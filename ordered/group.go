@@ -18,55 +18,56 @@ import (
 	"github.com/raftdv/dv/internal/durable"
 )
 
-// GroupConfig are the settings of a group's member. Zero stands for the default.
+// GroupConfig configures one member of a group. Zero values select the defaults.
 type GroupConfig struct {
-	// Self is this member. Required.
+	// Self is the ID of the local member. It is required.
 	Self fabric.MemberID
-	// Voters are the members of the group when it begins, at most barrier.MaxMembers; the same at
-	// all of them. Once this member knows a view, that decides. Required.
+	// Voters lists the initial members, at most barrier.MaxMembers. It is required and must be the
+	// same on all members. Once the member knows a view, the view's configuration takes precedence.
 	Voters []fabric.MemberID
-	// Dir is a directory of this member alone. It keeps what has to outlive the process: the
-	// incarnation, and votes on views. It is created if it does not exist. Required.
+	// Dir is the directory in which the member stores its incarnation number and its votes on
+	// views. It is required, must not be shared, and is created if necessary.
 	Dir string
-	// NewMember: if Dir holds no votes, this member never ran before. Without it such a member is
-	// taken for one that lost its disk, and does not vote on views until one contains it. With it,
-	// losing Dir can break the order (V1), as the member may vote twice.
+	// NewMember declares that the member has never run before if Dir contains no votes. Otherwise
+	// such a member is assumed to have lost its disk, and does not vote until a view contains it.
+	// Setting NewMember after losing Dir lets the member vote twice, which can violate V1.
 	NewMember bool
-	// Attach opens the port, which calls h from then on. The group closes the port. Peers may be
-	// connected before or after Attach returns. Required.
+	// Attach opens the port, which must pass its input to h. It is required. The group closes the
+	// port. Peers may be connected before or after Attach returns.
 	Attach func(h fabric.Handler, incarnation uint64) (fabric.Port, error)
 
-	// Endpoint holds the endpoint's settings. Open sets Self, Incarnation, Config and NewMember.
+	// Endpoint holds the protocol settings. Open overwrites Self, Incarnation, Config and
+	// NewMember.
 	Endpoint EndpointConfig
-	// MaxEvents bounds the deliveries that wait for Receive. When it is reached, this member takes
-	// nothing more from the others and Send fails with ErrWindow; the others wait, and leave it out
-	// after StallAfter. Frames that are on their way at that moment, and that a view change has to
-	// deliver, may exceed it by the windows of all members. Default 4096.
+	// MaxEvents limits the number of events queued for Receive. The default is 4096. At the limit
+	// the member stops admitting frames and Send fails with ErrWindowFull. The other members then
+	// wait, and exclude it after StallAfter. Frames in flight and frames delivered by a view change
+	// can exceed the limit by the sum of all members' windows.
 	MaxEvents int
-	// Logger defaults to none.
+	// Logger receives view changes and errors. If it is nil, nothing is logged.
 	Logger *slog.Logger
 }
 
-// saveRetry is the pause after votes could not be written.
+// saveRetry is the delay before a failed write of the view state is retried.
 const saveRetry = time.Second
 
-// ErrClosed: Close was called.
+// ErrClosed is returned after the group has been closed.
 var ErrClosed = errors.New("ordered: the group is closed")
 
-// ErrMissed: this member joined the group, or joined it again, after the instant that was asked for. What
-// was sent before it has to get from another member.
-var ErrMissed = errors.New("ordered: this member may have missed messages up to that stamp: ask for a later one, or another member")
+// ErrMissed is returned by WaitDelivered if the member joined or rejoined the group after the
+// requested timestamp. The application must obtain earlier messages from another member.
+var ErrMissed = errors.New("ordered: member joined after the requested timestamp and may have missed messages; use a later timestamp or another member")
 
-// ErrTooLarge: the port does not carry bodies of that size.
-var ErrTooLarge = errors.New("ordered: too large for the port")
+// ErrTooLarge is returned if a message exceeds the port's maximum frame size.
+var ErrTooLarge = errors.New("ordered: message too large")
 
-// ErrDestination: the list of destinations is invalid.
-var ErrDestination = errors.New("ordered: bad destinations")
+// ErrDestination is returned if the list of destinations is invalid.
+var ErrDestination = errors.New("ordered: invalid destinations")
 
-// overhead is the most that the group adds to a body.
+// overhead is the maximum size of the header that the group adds to a message.
 const overhead = 64
 
-// Validate returns all faults of the settings, after defaults are filled in.
+// Validate applies the defaults and returns an error that lists every invalid setting.
 func (c GroupConfig) Validate() error {
 	errs := []error{c.Endpoint.Validate()}
 	bad := func(wrong bool, format string, args ...any) {
@@ -74,21 +75,21 @@ func (c GroupConfig) Validate() error {
 			errs = append(errs, fmt.Errorf("%w: "+format, append([]any{ErrSettings}, args...)...))
 		}
 	}
-	bad(c.Self == 0, "Self is 0: set it to this member's id")
+	bad(c.Self == 0, "Self must be set to the local member's ID")
 	bad(len(c.Voters) == 0 || len(c.Voters) > barrier.MaxMembers, "%d Voters: want 1 to %d", len(c.Voters), barrier.MaxMembers)
-	bad(slices.Contains(c.Voters, 0), "Voters contains 0, which is no member id")
-	bad(c.Dir == "", "Dir is empty: a member that keeps nothing could vote twice")
-	bad(c.Attach == nil, "Attach is nil: a member needs a port")
+	bad(slices.Contains(c.Voters, 0), "Voters contains the invalid member ID 0")
+	bad(c.Dir == "", "Dir must be set, because a member without saved state could vote twice")
+	bad(c.Attach == nil, "Attach must be set")
 	bad(c.MaxEvents < 0, "MaxEvents is %d: want a positive number", c.MaxEvents)
 	return errors.Join(errs...)
 }
 
-// Group is a member of a group of processes that all deliver the same messages in the same order.
-// Its methods may be called concurrently.
+// A Group is the local member of a set of processes that deliver the same messages in the same
+// order. It is safe for concurrent use.
 //
-// Whoever calls into it, a user or the port, also does the work that results, unless another
-// goroutine is already working; then that one does it. The one that works owns endpoint and driver
-// (loop.running). No lock is held while the port is called.
+// The goroutine that submits an input also processes it, unless another goroutine is already
+// processing inputs. The processing goroutine owns the endpoint and the driver. No lock is held
+// during calls to the port.
 type Group struct {
 	cfg     GroupConfig
 	started time.Time
@@ -96,16 +97,16 @@ type Group struct {
 	port    fabric.Port
 	loop    loop
 
-	// Owned by whoever runs the loop.
+	// These fields are owned by the goroutine that is processing inputs.
 	endpoint      *Endpoint
 	driver        *portDriver
-	tickets       map[ownFrame]*Ticket // of agreed and safe frames
-	directTickets map[uint64]*Ticket   // of fifo and unordered frames, by their number at the port
+	tickets       map[ownFrame]*Ticket // pending agreed and safe frames
+	directTickets map[uint64]*Ticket   // pending FIFO and unordered frames, by port ticket
 	streams       [2]uint64            // last sequence numbers of unordered and fifo frames
-	full          bool                 // events are full, and the endpoint knows
+	full          bool                 // the endpoint was notified that the event queue is full
 
 	events  eventQueue
-	saves   chan []byte // votes to write; holds one
+	saves   chan []byte // view state waiting to be written; capacity 1
 	stop    chan struct{}
 	closed  chan struct{} // closed when Close is done
 	workers sync.WaitGroup
@@ -120,31 +121,33 @@ type ownFrame struct {
 	seq        uint64
 }
 
-// GroupState is what a group knows of itself.
+// GroupState is a snapshot of the local member's status.
 type GroupState struct {
 	Self barrier.Instance
-	// View is the newest known view. Member says whether this instance belongs to it; if not, it
-	// waits to join the next one.
+	// View is the latest known view. Member reports whether the local instance belongs to it. A
+	// voter that does not belong to it waits to join the next view.
 	View   barrier.View
 	Member bool
-	// Changing: nothing can be sent now, because the view is changing, or because this member's
-	// disk is far behind.
+	// Changing reports that sending is blocked, because the view is changing or the local disk is
+	// stalled.
 	Changing bool
-	// Suspects lists whom this member suspects.
+	// Suspects lists the members that the local member suspects of having failed.
 	Suspects []fabric.MemberID
-	// Delivered counts agreed and safe frames; Views the installed views; Left how often a view
-	// left this member out; Faults how often peers broke the rules.
+	// Delivered counts agreed and safe messages, Views counts installed views, Exclusions counts
+	// how often the local member was excluded from a view, and Faults counts protocol violations by
+	// peers.
 	Delivered, Views, Exclusions, Faults uint64
-	// Waited counts the delivered messages that had to wait for a promise, by the voter whose promise was furthest behind. One that
-	// stands out has a clock that is behind, a bad link, or sends much itself.
+	// Waited counts the delivered messages that had to wait for a promise, by the voter whose
+	// promise was furthest behind. A voter with a high count has a slow clock or a poor link, or
+	// sends many messages itself.
 	Waited map[fabric.MemberID]uint64
-	// LastFault is the newest fault. SaveError is why the last write of votes failed, nil if it did
-	// not.
+	// LastFault is the latest protocol violation. SaveError is the error of the latest write of the
+	// view state, or nil if the write succeeded.
 	LastFault, SaveError error
 }
 
-// Open starts a member. It joins the first view as soon as a majority of the voters is there, or
-// the next view.
+// Open starts a member and returns without waiting for a view. The first view forms once a majority
+// of the voters is running, and a member that starts later joins the next view.
 func Open(cfg GroupConfig) (*Group, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -153,11 +156,11 @@ func Open(cfg GroupConfig) (*Group, error) {
 		cfg.MaxEvents = 4096
 	}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("ordered: the member's directory: %w", err)
+		return nil, fmt.Errorf("ordered: create state directory: %w", err)
 	}
 	saved, err := os.ReadFile(filepath.Join(cfg.Dir, viewFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("ordered: read the member's votes: %w: make the file readable; do not delete it and start the member as a new one", err)
+		return nil, fmt.Errorf("ordered: read view state: %w; make the file readable, and do not delete it to restart as a new member", err)
 	}
 	isNew := err != nil && cfg.NewMember
 	started := time.Now()
@@ -182,7 +185,7 @@ func Open(cfg GroupConfig) (*Group, error) {
 			return nil, fmt.Errorf("ordered: %w", err)
 		}
 		if err := durable.Write(filepath.Join(cfg.Dir, viewFile), saved); err != nil {
-			return nil, fmt.Errorf("ordered: save that this member is new: %w", err)
+			return nil, fmt.Errorf("ordered: persist initial view state: %w", err)
 		}
 	}
 	g.loop.init(g)
@@ -209,15 +212,15 @@ const (
 
 func (g *Group) now() Instant { return Instant{time.Since(g.started), g.port.Now()} }
 
-// Self is this member.
+// Self returns the ID of the local member.
 func (g *Group) Self() fabric.MemberID { return g.cfg.Self }
 
-// Send sends a message to all members of the view, this one included, in the agreed order. class is
-// fabric.ClassAgreed or fabric.ClassSafe. The body is copied.
+// Send sends a message in total order to all members of the view, including the local one. The
+// class must be fabric.ClassAgreed or fabric.ClassSafe. Send copies body.
 //
-// Errors: after ErrWindow (too much is on its way), barrier.ErrNoMember and barrier.ErrWedged (no
-// view, or it is changing) try again later; WaitReady says when. ErrTooLarge, ErrClass and
-// ErrClosed are final.
+// ErrWindowFull, barrier.ErrNotMember and barrier.ErrWedged are temporary. Retry the first after
+// messages have been delivered, and the other two after WaitReady returns. ErrTooLarge, ErrClass
+// and ErrClosed are permanent.
 func (g *Group) Send(class fabric.Class, body []byte) (*Ticket, error) {
 	if most := g.port.Capabilities().MaxFrame - overhead; len(body) > most {
 		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(body), most)
@@ -226,12 +229,12 @@ func (g *Group) Send(class fabric.Class, body []byte) (*Ticket, error) {
 	return t, g.loop.do(&request{class: class, body: body, ticket: t})
 }
 
-// SendTo sends a message to some members. class is fabric.ClassFIFO (in the order of this member's
-// messages to them) or fabric.ClassUnordered. It does not depend on views. A lost message is not
-// sent again; the ticket says so. The body is copied.
+// SendTo sends a message to the given members, independently of views. The class must be
+// fabric.ClassFIFO or fabric.ClassUnordered. A lost message is reported by the ticket and is not
+// retransmitted. SendTo copies body.
 func (g *Group) SendTo(to []fabric.MemberID, class fabric.Class, body []byte) (*Ticket, error) {
 	if class != fabric.ClassFIFO && class != fabric.ClassUnordered {
-		return nil, fmt.Errorf("%w: %v goes to all members: use Send", ErrClass, class)
+		return nil, fmt.Errorf("%w: class %v is delivered to all members and requires Send", ErrClass, class)
 	}
 	if most := g.port.Capabilities().MaxFrame; len(body) > most {
 		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrTooLarge, len(body), most)
@@ -248,8 +251,9 @@ func (g *Group) SendTo(to []fabric.MemberID, class fabric.Class, body []byte) (*
 	return t, g.loop.do(&request{to: slices.Clone(to), class: class, body: body, ticket: t})
 }
 
-// Receive returns the next event, a message or a view. It waits until there is one or the context
-// ends. Each event goes to one caller. After Close it returns what is left, then ErrClosed.
+// Receive returns the next message or view change, blocking until one is available or ctx is done.
+// Each event is returned to exactly one caller. After Close, Receive returns the remaining events
+// and then ErrClosed.
 func (g *Group) Receive(ctx context.Context) (Event, error) {
 	e, low, err := g.events.take(ctx)
 	if low {
@@ -258,25 +262,28 @@ func (g *Group) Receive(ctx context.Context) (Event, error) {
 	return e, err
 }
 
-// WaitDelivered is a barrier: it returns when Receive has returned all agreed and safe messages that are stamped up to t, since this
-// member joined. So it needs another goroutine that receives. Members that stay in the same views have received the same ones.
+// WaitDelivered blocks until Receive has returned every agreed and safe message since the member
+// joined whose timestamp is at or before t. Another goroutine must be calling Receive. Members that
+// stay in the same views have then received the same messages.
 //
-// t.Time is the port's clock; on all real ports that is the wall clock, in Unix nanoseconds. It passes when the slowest clock of the
-// view has, and up to an IdleBeat later. It may pass early, as stamps may be ahead of all clocks: Event.Stamp is not when a message was sent.
+// t.Time refers to the port's clock, which is the wall clock in Unix nanoseconds on all real ports.
+// WaitDelivered returns up to one IdleHeartbeat after the slowest clock in the view has reached t.
+// It may return earlier, because timestamps can be ahead of all clocks.
 //
-// It waits while this member is in no view. Errors: ErrMissed, ErrClosed, and the context's.
+// WaitDelivered keeps waiting while the member is in no view. It fails with ErrMissed, ErrClosed or
+// the context's error.
 func (g *Group) WaitDelivered(ctx context.Context, t fabric.Timestamp) error {
 	return g.events.waitPassed(ctx, t)
 }
 
-// SetConfig sets the voters, from the next view on. The epoch has to be above that of the view's
-// configuration. Do the same at all members, for example when each of them delivers an agreed
-// message that says so.
+// SetConfig changes the voters, starting with the next view. The epoch must exceed that of the
+// current view's configuration. Every member should make the same call, for example on delivery of
+// an agreed message that announces the change.
 func (g *Group) SetConfig(cfg barrier.Config) error {
 	return g.loop.do(&request{config: &cfg})
 }
 
-// State returns what the group knows of itself.
+// State returns a snapshot of the local member's status.
 func (g *Group) State() GroupState {
 	g.stateMu.Lock()
 	defer g.stateMu.Unlock()
@@ -285,8 +292,8 @@ func (g *Group) State() GroupState {
 	return s
 }
 
-// WaitReady waits until a message can be sent: this instance is a member of the view, which is not
-// changing.
+// WaitReady blocks until the local instance belongs to the view and no view change is in progress,
+// so that it can send.
 func (g *Group) WaitReady(ctx context.Context) error {
 	for {
 		changed := g.loop.changed()
@@ -303,9 +310,9 @@ func (g *Group) WaitReady(ctx context.Context) error {
 	}
 }
 
-// Close ends the member as a crash would, except that the port tells the peers. Open tickets fail
-// with ErrClosed. When it returns, Dir may be opened again. Do not call it from the group's own
-// logger.
+// Close stops the member as a crash would, except that the port notifies the peers. Pending tickets
+// fail with ErrClosed. Dir may be reopened once Close returns. Close must not be called from the
+// group's logger.
 func (g *Group) Close() error {
 	if !g.loop.stop() {
 		<-g.closed

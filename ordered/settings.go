@@ -8,46 +8,47 @@ import (
 	"github.com/raftdv/dv/barrier"
 )
 
-// EndpointConfig are an endpoint's settings. Zero stands for the default, except in
+// EndpointConfig configures an Endpoint. Zero values select the defaults, except in the embedded
 // barrier.Settings.
 type EndpointConfig struct {
 	Settings
-	// Detector says when a silent member is suspected.
+	// Detector configures the failure detector.
 	Detector barrier.DetectorConfig
-	// Heartbeat is how often the row is published at least while the group is active. Each row is a sign
-	// of life and a promise. Default 10ms, at most a third of Detector.SuspectAfter.
+	// Heartbeat is the maximum interval between row publications while the group is active. Each
+	// row shows that the member is alive and carries its promise. The default is 10ms, and the
+	// maximum is a third of Detector.SuspectAfter.
 	Heartbeat time.Duration
-	// IdleHeartbeat replaces Beat when nothing was sent for IdleAfter. Default 10 × Beat. A silent
-	// member is suspected no earlier than after three of its beats.
+	// IdleHeartbeat replaces Heartbeat after IdleAfter without traffic. The default is 10 ×
+	// Heartbeat. A silent member is not suspected before it has missed three heartbeats.
 	IdleHeartbeat time.Duration
-	// IdleAfter defaults to 1s.
+	// IdleAfter is the time without traffic after which the group is idle. The default is 1s.
 	IdleAfter time.Duration
-	// StallAfter is how long a member that is heard may keep the others waiting. Then it is
-	// suspected for as long again. Both are doubled if it happens again soon. Members whose frames
-	// or rows break the rules are suspected in the same way. Default 1s.
+	// StallAfter is how long a responsive member may block the others before it is suspected. The
+	// suspicion lasts equally long, and doubles if the member stalls again soon. Members that
+	// violate the protocol are suspected in the same way. The default is 1s.
 	StallAfter time.Duration
-	// ProposeStagger is how much later than the voter before it a voter proposes a new view. It has
-	// to cover a round trip and a write to disk. Default 20ms.
+	// ProposeStagger is the delay between the turns of successive voters to propose a view. It must
+	// cover a round trip and a disk write. The default is 20ms.
 	ProposeStagger time.Duration
-	// ExcludeAfter is how long a view that leaves somebody out waits before it is proposed, for programs that have
-	// something more urgent to do when a member fails. Default 0.
+	// ExcludeAfter delays the proposal of a view that excludes a member, for applications that have
+	// more urgent work after a failure. The default is 0.
 	ExcludeAfter time.Duration
-	// BallotTimeout is how long a ballot may make no progress before another one begins. It is
-	// doubled after each ballot, up to 32 times the configured value. Default 5 × ProposeStagger.
+	// BallotTimeout is how long a ballot may make no progress before another one starts. It doubles
+	// after each ballot, up to 32 times the configured value. The default is 5 × ProposeStagger.
 	BallotTimeout time.Duration
-	// JoinWait is how long a new view waits for voters that are neither suspected nor ready.
-	// Default Detector.MaxSuspectAfter.
+	// JoinWait is how long a proposer waits for voters that are neither suspected nor ready to
+	// join. The default is Detector.MaxSuspectAfter.
 	JoinWait time.Duration
-	// RetryAfter is the pause before a frame that a port refused is sent again. Default 2ms.
+	// RetryAfter is the delay before a rejected or lost frame is retransmitted. The default is 2ms.
 	RetryAfter time.Duration
-	// DisableLookahead has this member promise nothing beyond its clock, so that each message waits for its
-	// answer. By default it promises three IdleBeats ahead while others do the sending; see
-	// docs/time-triggered.md. Members may differ in this.
+	// DisableLookahead prevents the member from promising beyond its clock, so that every message
+	// waits for the member's response. By default a member that is not sending promises three
+	// IdleHeartbeats ahead. The setting may differ between members. See docs/time-triggered.md.
 	DisableLookahead bool
-	// MaxClockSkew is how far a stamp may be ahead of this member's clock. Stamps beyond are refused, so
-	// that one bad clock does not set all others off, unless most other voters are ahead; see
-	// clock.go. Default 1h, at least 2 × barrier.Lease, which covers promises ahead, and how far
-	// ahead a group may be after all its members restarted.
+	// MaxClockSkew is how far a received timestamp may be ahead of the local clock. Later
+	// timestamps are rejected, unless most other voters are that far ahead too, so that one faulty
+	// clock cannot advance all logical clocks. The default is 1h. The minimum is 2 ×
+	// barrier.ReservationLength, which covers lookahead and the jump after all members restart.
 	MaxClockSkew time.Duration
 }
 
@@ -72,7 +73,7 @@ func (c EndpointConfig) withDefaults() EndpointConfig {
 	return c
 }
 
-// Validate returns all faults of the settings, after defaults are filled in.
+// Validate applies the defaults and returns an error that lists every invalid setting.
 func (c EndpointConfig) Validate() error {
 	c = c.withDefaults()
 	errs := []error{c.Detector.Validate(), c.Settings.validate()}
@@ -93,10 +94,10 @@ func (c EndpointConfig) Validate() error {
 		}
 	}
 	bad(3*c.Heartbeat > c.Detector.SuspectAfter, "Heartbeat %v is more than a third of SuspectAfter %v: healthy members would be suspected", c.Heartbeat, c.Detector.SuspectAfter)
-	bad(3*c.IdleHeartbeat > c.Detector.MaxSuspectAfter, "IdleBeat %v is more than a third of MaxSuspectAfter %v: idle members would be suspected", c.IdleHeartbeat, c.Detector.MaxSuspectAfter)
-	bad(c.ExcludeAfter < 0, "LeaveOutAfter is %v: want 0 or more", c.ExcludeAfter)
-	bad(c.IdleHeartbeat < c.Heartbeat, "IdleBeat %v is less than Beat %v", c.IdleHeartbeat, c.Heartbeat)
-	bad(c.MaxClockSkew < 2*barrier.ReservationLength, "MaxAhead %v is less than %v: members that have restarted would be refused", c.MaxClockSkew, 2*barrier.ReservationLength)
+	bad(3*c.IdleHeartbeat > c.Detector.MaxSuspectAfter, "IdleHeartbeat %v is more than a third of MaxSuspectAfter %v: idle members would be suspected", c.IdleHeartbeat, c.Detector.MaxSuspectAfter)
+	bad(c.ExcludeAfter < 0, "ExcludeAfter is %v: want 0 or more", c.ExcludeAfter)
+	bad(c.IdleHeartbeat < c.Heartbeat, "IdleHeartbeat %v is less than Heartbeat %v", c.IdleHeartbeat, c.Heartbeat)
+	bad(c.MaxClockSkew < 2*barrier.ReservationLength, "MaxClockSkew %v is less than %v: restarted members would be rejected", c.MaxClockSkew, 2*barrier.ReservationLength)
 	bad(c.StallAfter < c.Detector.SuspectAfter, "StallAfter %v is less than SuspectAfter %v", c.StallAfter, c.Detector.SuspectAfter)
 	return errors.Join(errs...)
 }

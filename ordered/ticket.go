@@ -10,41 +10,40 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// ErrUncertain: a view left this member out while an agreed or safe frame was on its way. Others
-// may have delivered the frame or not; this member will never know.
-var ErrUncertain = errors.New("ordered: this member was left out of a view; others may have delivered the frame or not")
+// ErrUncertain is the result of an agreed or safe message that was in flight when its sender was
+// excluded from the view. The sender cannot find out whether other members delivered the message.
+var ErrUncertain = errors.New("ordered: member was excluded from the view; the message may or may not have been delivered")
 
-// Ticket is the sender's handle on a frame. It is settled exactly once:
+// A Ticket reports the outcome of a send. It is safe for concurrent use and completes exactly once:
 //
-//   - agreed: when this member has delivered the frame. Its place in the order is final, and a
-//     majority of the voters has it: every member that stays in the view delivers it there. That holds also
-//     if this member dies, as long as a majority stays (O4).
-//   - safe: likewise; Safe says whether all members of the view have it.
-//   - fifo, unordered: when each destination has it in memory, or it was lost on the way there.
-//     Neither says that the peer's process is alive.
-//
-// Its methods may be called concurrently.
+//   - For an agreed message, it completes when the sender has delivered the message. The message's
+//     position is then final and a majority of the voters has it. Every member that stays in the
+//     view delivers it, even if the sender fails, provided that a majority stays (O4).
+//   - For a safe message the same applies, and Safe reports whether all members of the view have
+//     the message.
+//   - For a FIFO or unordered message, it completes when the message has reached the memory of each
+//     destination or has been lost. Arrival does not imply that the destination's process is alive.
 type Ticket struct {
 	from        barrier.Instance
 	seq         uint64
 	done        chan struct{}
 	err         error // written before done is closed
 	safe        bool
-	outstanding int // destinations of a fifo or unordered frame that are not settled
+	outstanding int // destinations of a FIFO or unordered frame without a result yet
 	once        atomic.Bool
 }
 
 func newTicket(left int) *Ticket { return &Ticket{done: make(chan struct{}), outstanding: left} }
 
-// ID identifies an agreed or safe frame: Event.From and Event.Seq are the same wherever it is
-// delivered. Other frames have no ID.
+// ID identifies an agreed or safe message. The results equal Event.From and Event.Seq on every
+// member that delivers it. Other messages have no ID.
 func (t *Ticket) ID() (from barrier.Instance, seq uint64) { return t.from, t.seq }
 
-// Done is closed when the ticket is settled.
+// Done returns a channel that is closed when the ticket completes.
 func (t *Ticket) Done() <-chan struct{} { return t.done }
 
-// Err is nil while the ticket is not settled, and if the frame has arrived. Otherwise it wraps
-// ErrUncertain, ErrClosed, or one *LostError for each destination that a fifo or unordered frame
+// Err returns nil if the ticket is pending or the send succeeded. Otherwise the error wraps
+// ErrUncertain, ErrClosed, or one *LostError for each destination that a FIFO or unordered message
 // did not reach.
 func (t *Ticket) Err() error {
 	select {
@@ -55,9 +54,8 @@ func (t *Ticket) Err() error {
 	}
 }
 
-// Safe reports whether all members of the view are known to have the frame. It is false for a safe
-// frame that was delivered because its view ended: members that the next view leaves out may lack
-// it.
+// Safe reports whether all members of the view are known to have the message. It is false for a
+// safe message that was delivered during a view change, because excluded members may lack it.
 func (t *Ticket) Safe() bool {
 	select {
 	case <-t.done:
@@ -67,8 +65,8 @@ func (t *Ticket) Safe() bool {
 	}
 }
 
-// Wait waits until the ticket is settled and returns Err. If the context ends first it returns the
-// context's error, which says nothing of the frame.
+// Wait blocks until the ticket completes and returns Err. If ctx is done first, Wait returns the
+// context's error, and the message may still be delivered.
 func (t *Ticket) Wait(ctx context.Context) error {
 	select {
 	case <-t.done:
@@ -85,13 +83,13 @@ func (t *Ticket) settle(err error, safe bool) {
 	}
 }
 
-// LostError says that a fifo or unordered frame did not reach a member.
+// LostError reports that a FIFO or unordered message did not reach a member.
 type LostError struct {
 	To  fabric.MemberID
 	Err error
 }
 
-func (e *LostError) Error() string { return fmt.Sprintf("ordered: to %v: %v", e.To, e.Err) }
+func (e *LostError) Error() string { return fmt.Sprintf("ordered: send to %v: %v", e.To, e.Err) }
 
-// Unwrap returns the port's reason.
+// Unwrap returns the port's error.
 func (e *LostError) Unwrap() error { return e.Err }
