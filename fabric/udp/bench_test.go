@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// benchHandler counts, and answers pings.
+// benchHandler counts events and optionally echoes frames.
 type benchHandler struct {
 	port     *Port
 	got      atomic.Int64
@@ -103,21 +103,21 @@ func benchStar(tb testing.TB, n int, edit func(*Config)) (h *benchHandler, recei
 	}
 	for deadline := time.Now().Add(5 * time.Second); h.up.Load() < int64(n); {
 		if time.Now().After(deadline) {
-			tb.Fatal("links do not come up")
+			tb.Fatal("timed out waiting for the links to come up")
 		}
 		time.Sleep(time.Millisecond)
 	}
-	time.Sleep(20 * time.Millisecond) // the path MTU is found
+	time.Sleep(20 * time.Millisecond) // Let path MTU discovery finish.
 	return h, receivers, ids
 }
 
-// benchBuffer stands for a host that does not let the port have its buffers.
+// benchBuffer simulates a host that limits socket buffer sizes.
 var benchBuffer = flag.Int("bench.buffer", 0, "socket buffer in bytes")
 
 func benchConfig(c *Config) { c.SocketBuffer = *benchBuffer }
 
-// BenchmarkThroughput measures one op as one frame at one receiver: a body of
-// 256 bytes and a patch of 72, as a MsgApp with one entry has.
+// BenchmarkThroughput counts one frame at one receiver as an operation. Each frame has a 256-byte
+// body and a 72-byte patch, like a MsgApp with one entry.
 func BenchmarkThroughput(b *testing.B) {
 	for _, n := range []int{1, 2, 4, 6} {
 		for _, batch := range []int{1, 16} {
@@ -139,7 +139,7 @@ func benchThroughput(b *testing.B, n, batch int) {
 	for i := range frames {
 		frames[i] = fabric.Outgoing{To: ids, Patch: patches, Body: body, Lane: fabric.LaneAppend, Ticket: 1}
 	}
-	// At most so many frames are on their way, as raft's inflight limit has it.
+	// Limit the frames in flight, as Raft does.
 	const most = 4096
 	var ms0, ms1 runtime.MemStats
 	b.ReportAllocs()
@@ -202,8 +202,7 @@ func BenchmarkRTT(b *testing.B) {
 	}
 }
 
-// BenchmarkRTTReference is a round trip of 256 bytes over bare sockets: what
-// this machine allows at this moment.
+// BenchmarkRTTReference measures a 256-byte round trip over plain sockets, as a baseline.
 func BenchmarkRTTReference(b *testing.B) {
 	b.Run("udp", func(b *testing.B) {
 		a, c := listenLoopback(b), listenLoopback(b)

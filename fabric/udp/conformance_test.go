@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// testCluster is a set of ports that know each other.
+// testCluster is a set of fully connected ports.
 type testCluster struct {
 	tb      testing.TB
 	net     *testNet
@@ -38,7 +38,7 @@ func (c *testCluster) connect(a, b fabric.MemberID) {
 	c.begin(b, a, 0)
 }
 
-// begin has at begin its half of a session with to.
+// begin calls Connect on member at for a session with member to.
 func (c *testCluster) begin(at, to fabric.MemberID, salt uint64) {
 	a, b := min(at, to), max(at, to)
 	s, atB := testKeys(a, b, c.inc[a], c.inc[b], salt)
@@ -74,7 +74,7 @@ func (c *testCluster) close() {
 	}
 }
 
-// variant is one way to run the suite.
+// variant is a configuration of the conformance suite.
 type variant struct {
 	host    string
 	offload bool

@@ -18,7 +18,7 @@ func TestRTTEstimate(t *testing.T) {
 	if r.smoothed != 100*ms || r.variance != 50*ms || r.min != 100*ms {
 		t.Errorf("first sample: %+v", r)
 	}
-	r.sample(120*ms, 10*ms) // 110 after the peer's delay
+	r.sample(120*ms, 10*ms) // 110ms after subtracting the ack delay
 	if r.smoothed != 101250*1000 || r.variance != 40*ms || r.min != 100*ms {
 		t.Errorf("second sample: %+v", r)
 	}
@@ -55,8 +55,7 @@ func TestSlowStartDoublesWindow(t *testing.T) {
 	}
 }
 
-// TestWindowHalvesOncePerRoundTrip: "no reduction [...] for losses of packets sent
-// before recovery began" (RFC 9002 §7.3.2).
+// Losses of packets sent before recovery began must not reduce the window again (RFC 9002 §7.3.2).
 func TestWindowHalvesOncePerRoundTrip(t *testing.T) {
 	c := reno()
 	c.window = 100_000
@@ -75,7 +74,7 @@ func TestWindowHalvesOncePerRoundTrip(t *testing.T) {
 	}
 	c.onLoss(25, 30)
 	if c.window != 25_000 {
-		t.Errorf("window %d: a new loss was not answered", c.window)
+		t.Errorf("window = %d, want another halving after a new loss", c.window)
 	}
 	for range 20 {
 		c.onLoss(c.recoveryStart+1, c.recoveryStart+2)
@@ -99,7 +98,7 @@ func TestCongestionAvoidanceAddsOneDatagramPerWindow(t *testing.T) {
 	}
 }
 
-// TestUnusedWindowDoesNotGrow: RFC 9002 §7.8.
+// An application-limited sender must not grow its window (RFC 9002 §7.8).
 func TestUnusedWindowDoesNotGrow(t *testing.T) {
 	c := reno()
 	c.windowLimited = false
@@ -108,18 +107,18 @@ func TestUnusedWindowDoesNotGrow(t *testing.T) {
 		c.onAcked(minDatagram, 1, 1<<40)
 	}
 	if c.window != w {
-		t.Errorf("window %d without being used", c.window)
+		t.Errorf("window grew to %d although it was not used", c.window)
 	}
 	c.windowLimited = true
 	for range 1000 {
 		c.onAcked(minDatagram, 1, 30_000)
 	}
 	if c.window > 30_000+minDatagram {
-		t.Errorf("window %d beyond what the receiver takes", c.window)
+		t.Errorf("window = %d exceeds the receiver's limit", c.window)
 	}
 }
 
-// TestPacingSpreadsWindowOverRoundTrip: a window leaves spread over its round trip, or half of it in slow start.
+// Pacing spreads a window over one round trip, or over half a round trip in slow start.
 func TestPacingSpreadsWindowOverRoundTrip(t *testing.T) {
 	const window, rtt = 1 << 20, 100 * ms
 	for slow, most := range map[uint64]uint64{window: window * 3 / 2, 2 * window: window * 9 / 4} {
@@ -144,8 +143,7 @@ func TestPacingSpreadsWindowOverRoundTrip(t *testing.T) {
 	}
 }
 
-// TestPacingNeverBlocksForever: whatever the window and round trip, a datagram may
-// leave some time.
+// The pacer must eventually allow a datagram for any window and RTT.
 func TestPacingNeverBlocksForever(t *testing.T) {
 	for _, rtt := range []int64{0, 1, ms, 100 * ms, 5000 * ms} {
 		for _, window := range []uint64{minDatagram, 12_000, 1 << 24} {
@@ -162,7 +160,7 @@ func TestPacingNeverBlocksForever(t *testing.T) {
 						break
 					}
 					if tries > 3 {
-						t.Fatalf("rtt %d, window %d, datagram %d: never", rtt, window, datagram)
+						t.Fatalf("rtt %d, window %d, datagram %d: the pacer never allows sending", rtt, window, datagram)
 					}
 					now += wait
 					c.refill(now, rtt, window, datagram)
@@ -172,7 +170,7 @@ func TestPacingNeverBlocksForever(t *testing.T) {
 	}
 }
 
-// flood keeps a node's lanes full for a while.
+// flood keeps a node's append lane full until the given time.
 func flood(n *simNode, until int64) {
 	var more func()
 	more = func() {
@@ -186,9 +184,8 @@ func flood(n *simNode, until int64) {
 	n.s.at(n.s.now+1, more)
 }
 
-// TestLossBeforeLinkIsUpIsNotCongestion: what a peer has missed because it did not listen yet is no
-// congestion. A window that was halved for it grows by one datagram per round trip, and a
-// large value takes seconds on a far link.
+// Probes that are lost because the peer is not listening yet must not count as congestion.
+// Otherwise slow start ends early, and a large transfer takes seconds on a high-latency link.
 func TestLossBeforeLinkIsUpIsNotCongestion(t *testing.T) {
 	const size, count = 30_000, 16
 	took := func(plant func(*newReno)) time.Duration {
@@ -213,17 +210,17 @@ func TestLossBeforeLinkIsUpIsNotCongestion(t *testing.T) {
 		}
 		return time.Duration(s.now - begin)
 	}
-	const bound = 700 * time.Millisecond // slow start takes six flights
+	const bound = 700 * time.Millisecond // slow start needs six round trips
 	if d := took(func(*newReno) {}); d > bound {
 		t.Errorf("%d bytes took %v, want at most %v", size*count, d, bound)
 	}
 	if d := took(func(c *newReno) { c.onLoss(c.recoveryStart+1, c.recoveryStart+2) }); d < 2*bound {
-		t.Errorf("%d bytes took %v although losses counted while the peer did not listen", size*count, d)
+		t.Errorf("negative control: %d bytes took only %v after an injected loss", size*count, d)
 	}
 }
 
-// TestSlowStartDoesNotFillBottleneckQueue: slow start finds a narrow link and does not fill the queue
-// in front of it, where urgent frames wait.
+// Slow start must saturate a slow link without filling the bottleneck queue, which would delay
+// urgent frames.
 func TestSlowStartDoesNotFillBottleneckQueue(t *testing.T) {
 	const rate, delay = 10e6 / 8, 50 * time.Millisecond
 	resent := func(plant func(*simNode)) uint64 {
@@ -244,12 +241,11 @@ func TestSlowStartDoesNotFillBottleneckQueue(t *testing.T) {
 		t.Errorf("%d datagrams were lost in a queue of 0.2 s", n)
 	}
 	if n := resent(func(n *simNode) { n.l.cc.queueDetected = false }); n < 50 {
-		t.Errorf("%d datagrams were lost although slow start did not heed the queue", n)
+		t.Errorf("negative control: only %d datagrams were lost with queue detection disabled", n)
 	}
 }
 
-// TestPersistentCongestionCollapsesWindow: RFC 9002 §7.6: when everything over three probe
-// timeouts is lost, the window collapses.
+// The window must collapse when all packets are lost for three probe timeouts (RFC 9002 §7.6).
 func TestPersistentCongestionCollapsesWindow(t *testing.T) {
 	s := newSim(5, t.Errorf)
 	a, _ := simPair(s, simFaults{delay: 20 * time.Millisecond, rate: 5e6, queue: 100_000}, nil)
@@ -274,8 +270,7 @@ func TestPersistentCongestionCollapsesWindow(t *testing.T) {
 	}
 }
 
-// TestThroughputUnderRandomLossMatchesModel: random loss that has nothing to do with congestion slows
-// NewReno down as Mathis et al. say (MSS/RTT · 1.22/√p), and no more than that.
+// Throughput under random loss must be close to the model of Mathis et al. (MSS/RTT · 1.22/√p).
 func TestThroughputUnderRandomLossMatchesModel(t *testing.T) {
 	s := newSim(6, t.Errorf)
 	a, b := simPair(s, simFaults{delay: 5 * time.Millisecond, loss: 0.01, mtu: 1472}, nil)

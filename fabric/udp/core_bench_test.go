@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// BenchmarkCore is the protocol without sockets: one op is a ping-pong of one
-// frame of 256 bytes, two datagrams.
+// BenchmarkCore measures the protocol without sockets. One operation sends a batch of 256-byte
+// frames in each direction.
 func BenchmarkCore(b *testing.B) {
 	for _, frames := range []int{1, 16, 160} {
 		b.Run(fmt.Sprintf("frames=%d", frames), func(b *testing.B) { benchCore(b, frames) })

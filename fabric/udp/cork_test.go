@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// framesPerDatagram sends a burst and then four small frames every 50 µs over a path with
-// round trips of 1 ms, and returns how many share a datagram.
+// framesPerDatagram sends a burst and then four small frames every 50µs over a path with an RTT of
+// 1ms, and returns the average number of frames per datagram.
 func framesPerDatagram(t *testing.T, tamper func(*cork)) float64 {
 	s, a, _ := upPair(t, simFaults{delay: 500 * time.Microsecond}, nil)
 	const every, rounds = int64(50 * time.Microsecond), 4000
@@ -32,20 +32,18 @@ func framesPerDatagram(t *testing.T, tamper func(*cork)) float64 {
 	return 4 * rounds / float64(a.l.stats.DatagramsSent-before)
 }
 
-// Frames that keep coming go on sharing datagrams where the round trip, for which
-// they wait, is longer than what tells a pause.
+// Corking must continue even if the RTT is longer than corkBatchGap.
 func TestCorkCoalescesFramesOnHighLatencyPath(t *testing.T) {
 	if n := framesPerDatagram(t, func(*cork) {}); n < 16 {
 		t.Errorf("%.1f frames share a datagram", n)
 	}
-	// The control: a link that takes its own wait for a pause of the sender.
+	// Negative control: the link mistakes its own corking delay for a pause of the sender.
 	if n := framesPerDatagram(t, func(c *cork) { c.waited = false }); n > 8 {
-		t.Errorf("%.1f frames share a datagram although the link forgets that they waited", n)
+		t.Errorf("negative control: %.1f frames per datagram, want at most 8", n)
 	}
 }
 
-// "The control lane and rows never wait": a row leaves while content does, and takes
-// it along.
+// A row must be sent immediately even while the link is corked.
 func TestCorkDoesNotDelayRows(t *testing.T) {
 	ra, rb := newRecorder(), newRecorder()
 	a, b := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, ra, nil), mustPort(t, Config{Self: 2, Listen: "127.0.0.1:0"}, rb, nil)
@@ -59,7 +57,7 @@ func TestCorkDoesNotDelayRows(t *testing.T) {
 	ra.await(t, "up", ra.isUp)
 	rb.await(t, "up", rb.isUp)
 	pe := a.peers.Load().byID[2]
-	pe.mu.Lock() // an acknowledgement that does not come
+	pe.mu.Lock() // Cork the link on a packet that is never acknowledged.
 	pe.link.cork.number, pe.link.cork.until = math.MaxUint64, farFuture
 	pe.mu.Unlock()
 	if err := a.Send([]fabric.Outgoing{frameTo(2, fabric.LaneAppend, "waits", 1)}); err != nil {
@@ -72,7 +70,7 @@ func TestCorkDoesNotDelayRows(t *testing.T) {
 	forgotten := pe.link.rowPending() && !pe.queued && !pe.flushing
 	pe.mu.Unlock()
 	if forgotten {
-		t.Error("the row waits for a timer")
+		t.Error("the row was not scheduled for immediate transmission")
 	}
 	rb.await(t, "the row", func() bool { return len(rb.rows) == 1 })
 }

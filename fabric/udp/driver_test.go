@@ -16,15 +16,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// faultySocket has a socket that is full now and then, and an interface with an
-// MTU of its own.
+// faultySocket simulates a full socket buffer, a smaller interface MTU and read errors.
 type faultySocket struct {
 	socket
 	full   atomic.Bool
 	fulls  atomic.Int64
 	waits  atomic.Int64
-	mtu    atomic.Int64 // 0: none
-	broken atomic.Int64 // so many reads fail
+	mtu    atomic.Int64 // 0 means unlimited
+	broken atomic.Int64 // number of reads that will fail
 }
 
 func (c *faultySocket) newSender() sender { return &faultySender{c.socket.newSender(), c} }
@@ -46,7 +45,7 @@ func (s *faultySender) send(b []byte, seg int, to netip.AddrPort, wait bool) (in
 			return 0, errAgain
 		}
 		s.c.waits.Add(1)
-		if len(b) > seg { // room for some comes
+		if len(b) > seg { // Simulate a partial write.
 			n, _ := s.sender.send(b[:seg], seg, to, true)
 			return n, errAgain
 		}
@@ -61,12 +60,12 @@ type faultyReceiver struct {
 
 func (r *faultyReceiver) recv(b []byte, wait bool) (int, int, netip.AddrPort, error) {
 	if r.c.broken.Add(-1) >= 0 {
-		return 0, 0, netip.AddrPort{}, errors.New("the kernel is in a mood")
+		return 0, 0, netip.AddrPort{}, errors.New("injected read error")
 	}
 	return r.receiver.recv(b, wait)
 }
 
-// faultyPair is a pair whose member a has a moody conduit.
+// faultyPair returns a connected pair in which member a has a faultySocket.
 func faultyPair(t *testing.T, edit func(*Config)) (*pair, *faultySocket) {
 	t.Helper()
 	p := &pair{ha: newRecorder(), hb: newRecorder(), net: newTestNet(1)}
@@ -90,8 +89,7 @@ func faultyPair(t *testing.T, edit func(*Config)) (*pair, *faultySocket) {
 	return p, m
 }
 
-// TestFullSocketBufferLosesNoFrames: Send does not wait for room in the socket buffer, the pump
-// does; nothing is lost or doubled.
+// When the socket buffer is full, the pump waits for space, and no frame is lost or duplicated.
 func TestFullSocketBufferLosesNoFrames(t *testing.T) {
 	p, m := faultyPair(t, func(c *Config) { c.MaxDatagram = minDatagram })
 	const n = 300
@@ -102,7 +100,7 @@ func TestFullSocketBufferLosesNoFrames(t *testing.T) {
 			t.Fatal(err)
 		}
 		if i%7 == 0 {
-			time.Sleep(100 * time.Microsecond) // callers transmit themselves again
+			time.Sleep(100 * time.Microsecond) // Pause so that the link becomes idle.
 		}
 	}
 	m.full.Store(false)
@@ -115,11 +113,11 @@ func TestFullSocketBufferLosesNoFrames(t *testing.T) {
 		}
 	}
 	if m.fulls.Load() == 0 || m.waits.Load() == 0 {
-		t.Errorf("the socket was full %d times, %d of them somebody waited: nothing was tested", m.fulls.Load(), m.waits.Load())
+		t.Errorf("test is ineffective: the socket was full %d times, with %d blocking sends", m.fulls.Load(), m.waits.Load())
 	}
 }
 
-// TestDatagramSizeFollowsInterfaceMTU: the kernel refuses the size that was in use.
+// The link must shrink its datagrams when the kernel rejects the current size.
 func TestDatagramSizeFollowsInterfaceMTU(t *testing.T) {
 	p, m := faultyPair(t, nil)
 	pe := p.a.peers.Load().byID[idB]
@@ -141,7 +139,6 @@ func TestDatagramSizeFollowsInterfaceMTU(t *testing.T) {
 	}
 }
 
-// TestReaderSurvivesReadErrors: a socket that fails now and then is read again.
 func TestReaderSurvivesReadErrors(t *testing.T) {
 	p, m := faultyPair(t, nil)
 	m.broken.Store(5)
@@ -149,7 +146,6 @@ func TestReaderSurvivesReadErrors(t *testing.T) {
 	p.ha.await(t, "errors happened", func() bool { return m.broken.Load() < 0 })
 }
 
-// TestWildcardSocketServesIPv4AndIPv6: one socket for both families.
 func TestWildcardSocketServesIPv4AndIPv6(t *testing.T) {
 	h := newRecorder()
 	center := mustPort(t, Config{Self: 1, Listen: ":0"}, h, nil)
@@ -180,7 +176,7 @@ func TestWildcardSocketServesIPv4AndIPv6(t *testing.T) {
 	}
 }
 
-// TestDeliveryWithAndWithoutOffload: without UDP_SEGMENT a batch leaves one by one.
+// Batches must be delivered both with and without UDP_SEGMENT.
 func TestDeliveryWithAndWithoutOffload(t *testing.T) {
 	for _, off := range []bool{false, true} {
 		t.Run(fmt.Sprintf("disabled=%v", off), func(t *testing.T) {
@@ -198,7 +194,6 @@ func TestDeliveryWithAndWithoutOffload(t *testing.T) {
 	}
 }
 
-// TestSpinningReaderDeliversAndExits: a polling reader delivers and ends like any other.
 func TestSpinningReaderDeliversAndExits(t *testing.T) {
 	p := newPair(t, func(c *Config) { c.Spin = 30 * time.Microsecond })
 	for i := range 50 {
@@ -207,11 +202,10 @@ func TestSpinningReaderDeliversAndExits(t *testing.T) {
 	if err := p.a.Close(); err != nil {
 		t.Error(err)
 	}
-	p.hb.await(t, "b hears of it", func() bool { return !p.hb.isUp() })
+	p.hb.await(t, "b sees the link go down", func() bool { return !p.hb.isUp() })
 }
 
-// TestConcurrentUseKeepsFrameOrder: everything at once, from many goroutines: the race detector
-// and F1 watch.
+// This test calls all methods from many goroutines, for the race detector and the F1 check.
 func TestConcurrentUseKeepsFrameOrder(t *testing.T) {
 	p := newPairOf(t, func(c *Config) {
 		c.IdleTimeout, c.TicketTimeout, c.StuckAfter = 500*time.Millisecond, 500*time.Millisecond, time.Millisecond
@@ -278,7 +272,7 @@ func TestConcurrentUseKeepsFrameOrder(t *testing.T) {
 	}
 }
 
-// orderCheck holds a port to F1 and to one call about a peer at a time.
+// orderCheck is a handler that verifies F1 and that calls for one peer are never concurrent.
 type orderCheck struct {
 	*recorder
 	t      *testing.T

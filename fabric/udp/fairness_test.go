@@ -9,9 +9,7 @@ import (
 	"time"
 )
 
-// tcpFlow is TCP as textbooks have it, sending without end: slow start, fast
-// retransmit with one halving per round trip, additive increase, and a
-// retransmission timeout (RFC 5681, with selective acks).
+// tcpFlow simulates a TCP Reno sender with unlimited data (RFC 5681, with selective acks).
 type tcpFlow struct {
 	s        *sim
 	path     *simPath
@@ -53,7 +51,7 @@ func (f *tcpFlow) arm() {
 		}
 		f.slow, f.window = max(f.window/2, 2), 1
 		f.recovery = f.next
-		clear(f.flying) // go back: what is lost is sent again as new segments
+		clear(f.flying) // Model retransmissions as new segments.
 		f.send()
 	})
 }
@@ -71,7 +69,7 @@ func (f *tcpFlow) ack(n int) {
 	} else {
 		f.window += 1 / f.window
 	}
-	for m := range f.flying { // three later ones came
+	for m := range f.flying { // A segment is lost once the third later segment is acknowledged.
 		if m+3 <= n {
 			delete(f.flying, m)
 			if m >= f.recovery {
@@ -84,8 +82,8 @@ func (f *tcpFlow) ack(n int) {
 	f.send()
 }
 
-// share runs our flow and TCP through one bottleneck of 20 Mbit/s and returns
-// their rates as shares of it.
+// share runs a link and a TCP flow through one 20 Mbit/s bottleneck and returns the fraction of it
+// that each uses.
 func share(t *testing.T, seed uint64, queue int, delay time.Duration, mutate func(*simNode)) (ours, tcp float64, retransmitted float64) {
 	const rate, seconds = 2.5e6, 20
 	s := newSim(seed, t.Errorf)
@@ -103,7 +101,7 @@ func share(t *testing.T, seed uint64, queue int, delay time.Duration, mutate fun
 	s.run(300e6)
 	flood(a, 1<<60)
 	s.at(s.now, f.send)
-	s.run(5300e6) // both have found the bottleneck
+	s.run(5300e6) // Let both flows reach a steady state.
 	got, acked, sent, lost := b.got, f.acked, a.l.stats.DatagramsSent, a.l.stats.Retransmissions
 	s.run(s.now + seconds*1e9)
 	ours = float64(b.got-got) / seconds / rate
@@ -119,7 +117,7 @@ func fair(ours, tcp, lost float64) error {
 	return nil
 }
 
-// TestNoRaceSharesBottleneckWithTCP: next to TCP neither starves, and the bottleneck is used.
+// Neither the link nor a competing TCP flow may starve, and together they must use the bottleneck.
 func TestNoRaceSharesBottleneckWithTCP(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -145,9 +143,9 @@ func TestNoRaceSharesBottleneckWithTCP(t *testing.T) {
 	}
 }
 
-// TestNoRaceFairnessCheckDetectsUncontrolledSender plants a sender without congestion control.
+// This negative control injects a sender without congestion control.
 func TestNoRaceFairnessCheckDetectsUncontrolledSender(t *testing.T) {
 	if err := fair(share(t, 1, 50_000, 10*time.Millisecond, func(n *simNode) { n.noCongestionControl = true })); err == nil {
-		t.Error("a sender without congestion control passes for fair")
+		t.Error("the fairness check accepted a sender without congestion control")
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// sequenceRecorder remembers in which order frames and gaps of the append lane came.
+// sequenceRecorder logs the order of frames and gaps.
 type sequenceRecorder struct {
 	*recorder
 	log []string
@@ -55,8 +55,8 @@ func (p *pair) bothUp(t *testing.T) {
 	})
 }
 
-// tryToSend sends a frame in a new session and waits for its ack, unless b answers
-// without giving credit: then the session does not get up.
+// tryToSend sends a frame in a new session and waits for its ack. It sends nothing if b withholds
+// credit, which keeps the link down.
 func (p *pair) tryToSend(t *testing.T, last *uint64) {
 	t.Helper()
 	up, pe := false, p.a.peers.Load().byID[idB]
@@ -72,7 +72,7 @@ func (p *pair) tryToSend(t *testing.T, last *uint64) {
 	}
 }
 
-// checkLog: each event starts where the one before it ended (fabric.Gap).
+// checkLog verifies that each event starts where the previous event ended. See fabric.Gap.
 func (n *sequenceRecorder) checkLog(t *testing.T, last uint64) {
 	next := uint64(1)
 	for _, s := range n.log {
@@ -87,11 +87,11 @@ func (n *sequenceRecorder) checkLog(t *testing.T, last uint64) {
 		next += count
 	}
 	if next != last+1 {
-		t.Errorf("it ends before %d, want %d: %q", next, last+1, n.log)
+		t.Errorf("next sequence number = %d, want %d: %q", next, last+1, n.log)
 	}
 }
 
-// blockedPair is a pair whose b is in the handler with frame 1.
+// blockedPair returns a pair in which b's handler is blocked while delivering frame 1.
 func blockedPair(t *testing.T) (p *pair, n *sequenceRecorder, release func()) {
 	wait := make(chan struct{})
 	p = newPairOf(t, nil, func(r *recorder, peer fabric.MemberID) fabric.Handler {
@@ -109,8 +109,7 @@ func blockedPair(t *testing.T) (p *pair, n *sequenceRecorder, release func()) {
 	}
 }
 
-// TestSessionsReplacedDuringHandlerCallKeepOrder: the handler is in a call while the sessions with
-// its peer are replaced. What it hears afterwards goes on where it was (fabric.Gap).
+// Sequence numbers must stay contiguous when sessions are replaced while the handler is blocked.
 func TestSessionsReplacedDuringHandlerCallKeepOrder(t *testing.T) {
 	t.Run("the peer restarts", func(t *testing.T) {
 		p, n, release := blockedPair(t)
@@ -169,6 +168,6 @@ func TestSessionsReplacedDuringHandlerCallKeepOrder(t *testing.T) {
 			p.tryToSend(t, &last)
 		}
 		release()
-		p.hb.await(t, "the row is told", func() bool { return len(p.hb.rows) == 1 })
+		p.hb.await(t, "the row is delivered", func() bool { return len(p.hb.rows) == 1 })
 	})
 }

@@ -11,8 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// laneModel is a sending and a receiving lane with a path between them that
-// does as it is told.
+// laneModel connects a sendLane and a recvLane through a path that the test controls.
 type laneModel struct {
 	t   *rapid.T
 	out sendLane
@@ -20,15 +19,15 @@ type laneModel struct {
 	ev  events
 	now int64
 
-	bodies  map[uint64][]byte // by link sequence, what was accepted
+	bodies  map[uint64][]byte // accepted bodies by sequence number
 	tickets map[uint64]string // by link sequence: pending, acked, lost
 	path    []inTransit
-	arrived []inTransit // and not acknowledged
-	next    uint64      // link sequence due
+	arrived []inTransit // received but not yet acknowledged
+	next    uint64      // next expected sequence number
 	busy    bool
 }
 
-// inTransit is a piece or a skip on its way.
+// inTransit is a stream range or a skip on the path.
 type inTransit struct {
 	p    streamRange
 	data []byte
@@ -105,7 +104,7 @@ func (m *laneModel) arrive() {
 		m.in.skipTo(c.off, c.link)
 	} else {
 		if v := m.in.fits(c.p.offset, len(c.data)); v != accepted {
-			m.t.Fatalf("an honest piece is refused: %v", v)
+			m.t.Fatalf("valid stream data was refused: %v", v)
 		}
 		m.must(m.in.add(c.p.offset, bytes.Clone(c.data), !m.busy, &m.ev))
 	}
@@ -118,7 +117,7 @@ func (m *laneModel) arrive() {
 
 func (m *laneModel) must(err error) {
 	if err != nil {
-		m.t.Fatalf("F1: an honest stream cannot be read: %v", err)
+		m.t.Fatalf("F1: failed to parse a valid stream: %v", err)
 	}
 }
 
@@ -162,7 +161,7 @@ func (m *laneModel) settle(list []fabric.Resolution) {
 	}
 }
 
-// checkEvents checks what was handed over.
+// checkEvents verifies the delivered frames and gaps.
 func (m *laneModel) checkEvents() {
 	frames := make([]fabric.Frame, 3)
 	for i := range m.ev.list {
@@ -207,7 +206,7 @@ func (m *laneModel) check() {
 	}
 }
 
-// drain lets everything come to its end.
+// drain delivers all outstanding data and checks that every ticket is resolved.
 func (m *laneModel) drain() {
 	m.busy = false
 	for range 10_000 {
@@ -257,7 +256,6 @@ func (m *laneModel) drain() {
 	}
 }
 
-// TestLaneDeliversInOrderUnderRandomEvents drives a lane's two halves through every order of events.
 func TestLaneDeliversInOrderUnderRandomEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := newLaneModel(t)
@@ -291,8 +289,7 @@ func TestLaneDeliversInOrderUnderRandomEvents(t *testing.T) {
 	})
 }
 
-// TestSendRingWrapsAndGrows: a frame that wraps around the ring's end comes out whole, and
-// growing keeps what is in it.
+// Frames must stay intact when they wrap around the ring and when the ring grows.
 func TestSendRingWrapsAndGrows(t *testing.T) {
 	var l sendLane
 	l.init(fabric.LaneBulk, 1<<16, 1000)
@@ -320,8 +317,7 @@ func TestSendRingWrapsAndGrows(t *testing.T) {
 	}
 }
 
-// TestSendLaneEnforcesQueueLimits: bytes, frames and the receiver's credit each bound a lane
-// (F3).
+// The byte limit, the frame limit and the receiver's credit each bound a lane (F3).
 func TestSendLaneEnforcesQueueLimits(t *testing.T) {
 	fill := func(bound, frames int, limit uint64, size int) int {
 		var l sendLane
@@ -354,7 +350,7 @@ func TestSendLaneEnforcesQueueLimits(t *testing.T) {
 	}
 }
 
-// TestEventParseValidatesFrames: frames of a run are checked against what is due.
+// Parsing must reject frames with an unexpected lane, sequence number or size.
 func TestEventParseValidatesFrames(t *testing.T) {
 	var data []byte
 	for link := uint64(5); link < 10; link++ {

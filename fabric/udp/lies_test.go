@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// digest is a hash of everything that a datagram may change.
+// digest returns a hash of all link state that a datagram can change.
 func (l *link) digest() uint64 {
 	h := fnv.New64a()
 	c := *l
@@ -26,7 +26,7 @@ func (l *link) digest() uint64 {
 	return h.Sum64()
 }
 
-// maliciousPeer is a peer that holds the right keys and sends what it likes.
+// maliciousPeer has valid keys and sends arbitrary payloads.
 type maliciousPeer struct {
 	t      *testing.T
 	s      *sim
@@ -45,7 +45,7 @@ func newMaliciousPeer(t *testing.T) *maliciousPeer {
 	return &maliciousPeer{t: t, s: s, victim: b, number: b.l.rcvd.next}
 }
 
-// send sends one payload.
+// send delivers one payload to the victim.
 func (x *maliciousPeer) send(payload []byte) verdict {
 	l := x.victim.l
 	h := header{number: x.number, index: l.cfg.recvIndex}
@@ -67,7 +67,7 @@ func ackOf(n uint64) []byte {
 	return append(b, 0, 0)
 }
 
-// TestInvalidPacketsChangeNoState: what no honest peer says is refused whole, and changes nothing.
+// An invalid packet must be dropped as a whole, without changing the link.
 func TestInvalidPacketsChangeNoState(t *testing.T) {
 	window := uint64(64 << 10)
 	good := appendSkip(nil, fabric.LaneControl, 0, 1)
@@ -81,16 +81,16 @@ func TestInvalidPacketsChangeNoState(t *testing.T) {
 		"ack below zero":                {chunkAck, 0, 3, 1, 1, 5, 0},
 		"ack range beyond its start":    {chunkAck, 0, 3, 0, 9},
 		"bytes beyond the credit":       stream(fabric.LaneControl, window-5, make([]byte, 10)),
-		"bytes at the end of the world": stream(fabric.LaneControl, 1<<64-3, make([]byte, 10)),
+		"offset overflow":               stream(fabric.LaneControl, 1<<64-3, make([]byte, 10)),
 		"skip beyond the credit":        appendSkip(nil, fabric.LaneControl, window+1, 2),
-		"a row that is none":            appendRow(nil, []byte("no row"), 0, nil),
+		"malformed row":                 appendRow(nil, []byte("no row"), 0, nil),
 		"another member's row":          appendRow(nil, fabric.AppendRow(nil, &fabric.Row{Owner: 77, Incarnation: 1, Version: 1}), 0, nil),
 		"a row of another incarnation":  appendRow(nil, fabric.AppendRow(nil, &fabric.Row{Owner: 1, Incarnation: 1<<64 - 1, Version: 1}), 0, nil),
 		"two rows":                      appendRow(appendRow(nil, row, 0, nil), row, 0, nil),
-		"the difference to no row":      {chunkRow, 3, 0, 2, zeroGroups | 2<<4, 0},
+		"row with a missing delta base": {chunkRow, 3, 0, 2, zeroGroups | 2<<4, 0},
 		"a row before the first packet": {chunkRow, 4, 0, 0xff, 0x7f, zeroGroups | 2<<4, 0},
 		"unknown chunk":                 {99},
-		"more chunks than members send": bytes.Repeat([]byte{chunkPing}, maxChunks+1),
+		"too many chunks":               bytes.Repeat([]byte{chunkPing}, maxChunks+1),
 		"thousands of holes at once":    holes,
 		"good, then bad":                append(bytes.Clone(good), 99),
 	} {
@@ -101,19 +101,19 @@ func TestInvalidPacketsChangeNoState(t *testing.T) {
 				t.Errorf("%v, want %v", v, protocolViolation)
 			}
 			if x.victim.l.digest() != before {
-				t.Error("the state has changed")
+				t.Error("the rejected packet changed the link state")
 			}
 			if v := x.send(good); v != accepted {
-				t.Errorf("afterwards the truth is refused: %v", v)
+				t.Errorf("a later valid packet was refused: %v", v)
 			}
 			if x.victim.l.digest() == before {
-				t.Error("the digest sees no change where there is one")
+				t.Error("negative control: a valid packet did not change the digest")
 			}
 		})
 	}
 }
 
-// TestCorruptStreamClosesSession: bytes within the credit that are no frame.
+// Stream data that does not parse as frames must close the session.
 func TestCorruptStreamClosesSession(t *testing.T) {
 	frame := func(link uint64, lane fabric.Lane, n int) []byte {
 		return fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: link, Lane: lane}, nil, make([]byte, n))
@@ -137,14 +137,13 @@ func TestCorruptStreamClosesSession(t *testing.T) {
 				t.Error("F2: the ticket in flight was not resolved")
 			}
 			if v := x.send([]byte{chunkPing}); v != gateClosed {
-				t.Errorf("the session goes on: %v", v)
+				t.Errorf("the session is still open: verdict %v", v)
 			}
 		})
 	}
 }
 
-// TestMaliciousPeerCannotExhaustMemory: holes, skips and packet numbers that cost the liar
-// little cost the victim no more than its bounds (F3). check runs after each.
+// Gaps, skips and jumps in packet numbers must not make the victim exceed its memory bounds (F3).
 func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 	t.Run("holes", func(t *testing.T) {
 		x := newMaliciousPeer(t)
@@ -202,7 +201,7 @@ func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 	})
 	t.Run("never an ack", func(t *testing.T) {
 		x := newMaliciousPeer(t)
-		say := func() { x.send([]byte{chunkPing}) } // it lives, and hears nothing
+		say := func() { x.send([]byte{chunkPing}) } // The peer keeps sending but never acknowledges.
 		for range 4000 {
 			x.s.now += 1e6
 			say()
@@ -218,7 +217,7 @@ func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 	})
 }
 
-// TestBogusFlowControlLimitsAreHarmless: credit that is taken back or exaggerated.
+// A peer that lowers or exaggerates its flow control limits must not break the sender.
 func TestBogusFlowControlLimitsAreHarmless(t *testing.T) {
 	x := newMaliciousPeer(t)
 	l := x.victim.l
@@ -227,7 +226,7 @@ func TestBogusFlowControlLimitsAreHarmless(t *testing.T) {
 		t.Fatal(v)
 	}
 	if l.out[0].limit != before {
-		t.Error("credit fell: a frame that was accepted could never be sent")
+		t.Error("the flow control limit decreased")
 	}
 	if w := l.window(); w < minDatagram {
 		t.Errorf("window %d: a burst of 0 stops the link", w)

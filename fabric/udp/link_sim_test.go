@@ -19,7 +19,7 @@ var (
 	simSeeds = flag.Int("sim.seeds", 30, "seeds to simulate")
 )
 
-// simWorld is one run: its path and load follow from the seed.
+// simWorld is one simulation run. The seed determines its faults and load.
 type simWorld struct {
 	*sim
 	a, b     *simNode
@@ -61,7 +61,7 @@ func newSimWorld(seed uint64) *simWorld {
 	return w
 }
 
-// load has a node send for a while, in bursts.
+// load makes a node send bursts of frames until the given time.
 func (w *simWorld) load(n *simNode, until int64) {
 	rng := w.rng
 	var burst func()
@@ -84,7 +84,7 @@ func (w *simWorld) load(n *simNode, until int64) {
 	w.after(time.Millisecond, burst)
 }
 
-// publish has a node change its row all the time, so that many are on their way.
+// publish makes a node publish rows so fast that many are in flight.
 func (w *simWorld) publish(n *simNode, until int64) {
 	every := int64(20*time.Microsecond) << w.rng.IntN(6)
 	var next func()
@@ -98,7 +98,7 @@ func (w *simWorld) publish(n *simNode, until int64) {
 	w.after(time.Millisecond, next)
 }
 
-// disturb cuts directions, shuts gates and changes the path now and then.
+// disturb randomly cuts one direction, closes a gate or changes the path MTU.
 func (w *simWorld) disturb(until int64) {
 	rng := w.rng
 	var next func()
@@ -127,7 +127,7 @@ func (w *simWorld) disturb(until int64) {
 	w.after(time.Second, next)
 }
 
-// finish heals the path and checks that everything comes to its end.
+// finish removes all faults and checks that every frame is accounted for.
 func (w *simWorld) finish() {
 	for _, n := range []*simNode{w.a, w.b} {
 		n.out.dead, n.slowIn = false, 0
@@ -140,7 +140,7 @@ func (w *simWorld) finish() {
 			continue
 		}
 		for lane := range n.sent {
-			n.send(fabric.Lane(lane), 10, 1) // shows losses at the end of the stream
+			n.send(fabric.Lane(lane), 10, 1) // A final frame reveals losses at the end of the stream.
 		}
 		n.publish()
 		n.step()
@@ -161,7 +161,7 @@ func (w *simWorld) account(n *simNode) {
 			case r.got && r.gap:
 				w.fail("F1: %s: frame %d was delivered and reported missing", n.name, r.link)
 			case !r.got && !r.gap:
-				w.fail("F1: %s: frame %d (%s) vanished without a word", n.name, r.link, r.state)
+				w.fail("F1: %s: frame %d (%s) was neither delivered nor reported as a gap", n.name, r.link, r.state)
 			case r.state == "acked" && !r.got:
 				w.fail("F2: %s: frame %d was acked and not delivered", n.name, r.link)
 			}
@@ -193,8 +193,7 @@ func runWorld(seed uint64, plant ...func(*simNode)) *simWorld {
 	return w
 }
 
-// TestNoRaceSimulation runs two links over paths that do their worst, and checks F1,
-// F2, F3 and the row promise after each step.
+// TestNoRaceSimulation runs two links over faulty paths and checks F1, F2, F3 and row delivery.
 func TestNoRaceSimulation(t *testing.T) {
 	seeds := *simSeeds
 	if testing.Short() {
@@ -229,8 +228,7 @@ func TestNoRaceSimulationIsDeterministic(t *testing.T) {
 	}
 }
 
-// TestNoRaceSimulationDetectsInjectedBugs: each checker of the simulation catches a link that
-// breaks what it checks.
+// Each checker of the simulation must detect an injected violation of its invariant.
 func TestNoRaceSimulationDetectsInjectedBugs(t *testing.T) {
 	every := func(n *simNode) bool { n.planted++; return n.planted%50 == 0 }
 	firstFrames := func(n *simNode) int {

@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// upPair is two nodes whose link is up, on a clean path.
+// upPair returns two simulated nodes whose link is up.
 func upPair(t *testing.T, f simFaults, edit func(*linkConfig)) (s *sim, a, b *simNode) {
 	t.Helper()
 	s = newSim(1, t.Errorf)
@@ -26,7 +26,7 @@ func upPair(t *testing.T, f simFaults, edit func(*linkConfig)) (s *sim, a, b *si
 	return s, a, b
 }
 
-// describe writes a datagram's content as a line of a transcript.
+// describe formats a datagram as a line of a transcript.
 func describe(n *simNode, d []byte) string {
 	var h header
 	parseHeader(d, &h)
@@ -72,7 +72,7 @@ func describe(n *simNode, d []byte) string {
 	return strings.Join(words, "; ")
 }
 
-// transcript records what passes between two nodes.
+// transcript records the packets between two nodes.
 type transcript struct {
 	strings.Builder
 	s    *sim
@@ -98,7 +98,6 @@ func (tr *transcript) compare(t *testing.T, name string) {
 	golden.Compare(t, filepath.Join("testdata", name+".txt"), tr.String())
 }
 
-// TestPacketTranscriptsMatchGolden pins what passes between two links, as a story to read.
 func TestPacketTranscriptsMatchGolden(t *testing.T) {
 	small := func(c *linkConfig) { c.maxDatagram = minDatagram }
 	start := func() (*transcript, *simNode, *simNode) {
@@ -170,7 +169,6 @@ func TestPacketTranscriptsMatchGolden(t *testing.T) {
 	})
 }
 
-// TestCorkTranscriptMatchesGolden: content waits for company while a batch is under way.
 func TestCorkTranscriptMatchesGolden(t *testing.T) {
 	tr := &transcript{}
 	tr.s = newSim(1, t.Errorf)
@@ -229,7 +227,6 @@ func TestCorkTranscriptMatchesGolden(t *testing.T) {
 	tr.compare(t, "cork")
 }
 
-// TestOneWayTrafficNeedsFewAcks: a stream in one direction needs few acknowledgements.
 func TestOneWayTrafficNeedsFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond, rate: 100e6, queue: 1 << 20}, func(c *linkConfig) { c.maxDatagram = 1472 })
 	flood(a, 1<<60)
@@ -242,7 +239,6 @@ func TestOneWayTrafficNeedsFewAcks(t *testing.T) {
 	}
 }
 
-// TestKeepAlivesKeepIdleLinkUp: an idle link stays up at the price of a few datagrams.
 func TestKeepAlivesKeepIdleLinkUp(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	before := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent
@@ -255,7 +251,6 @@ func TestKeepAlivesKeepIdleLinkUp(t *testing.T) {
 	}
 }
 
-// TestLinkGoesDownAfterIdleTimeout: silence takes a link down in the idle timeout.
 func TestLinkGoesDownAfterIdleTimeout(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	b.crashed, b.out.dead = true, true
@@ -271,8 +266,8 @@ func TestLinkGoesDownAfterIdleTimeout(t *testing.T) {
 	}
 }
 
-// TestReturningPeerResetsProbeBackoff: a peer that did not listen for a while gets what it missed as soon
-// as it is heard, not when the back-off says so.
+// A peer that was unreachable must get its retransmissions as soon as it sends again, regardless of
+// the backoff.
 func TestReturningPeerResetsProbeBackoff(t *testing.T) {
 	for away := int64(100 * ms); away < 1500*ms; away += 37 * ms {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
@@ -295,7 +290,6 @@ func TestReturningPeerResetsProbeBackoff(t *testing.T) {
 	}
 }
 
-// TestOneWayPathIsDownAtBothEnds: who is heard and does not hear is not up, for either.
 func TestOneWayPathIsDownAtBothEnds(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	a.out.dead = true
@@ -316,25 +310,23 @@ func TestOneWayPathIsDownAtBothEnds(t *testing.T) {
 	}
 }
 
-// TestLocalStallDoesNotTimeOutPeer: a member that was stopped does not blame its peer.
 func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
 	s, a, _ := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	var ev events
 	s.now += 10_000 * ms
 	a.l.tick(s.now, &ev)
 	if a.l.phase != phaseUp {
-		t.Fatalf("down after a stall of this host: %v", a.l.downReason)
+		t.Fatalf("the link went down after a local stall: %v", a.l.downReason)
 	}
 	for until := s.now + 3*a.l.cfg.idleTimeout; s.now < until; s.now += ms {
 		a.l.tick(s.now, &ev)
 	}
 	if a.l.phase == phaseUp {
-		t.Error("up though nothing came while this host was awake")
+		t.Error("the link is still up after a real idle timeout")
 	}
 }
 
-// TestWindowSizedFramesGetCredit: credit is stated often enough for frames that fill the
-// window.
+// The receiver must grant credit often enough for frames that fill the whole window.
 func TestWindowSizedFramesGetCredit(t *testing.T) {
 	const frame = 40 << 10
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, func(c *linkConfig) {
@@ -356,7 +348,6 @@ func TestWindowSizedFramesGetCredit(t *testing.T) {
 	}
 }
 
-// TestControlLaneHasPriorityAndBulkIsNotStarved: control first, bulk not starved.
 func TestControlLaneHasPriorityAndBulkIsNotStarved(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond, rate: 5e6, queue: 60_000}, func(c *linkConfig) { c.maxDatagram = 1472 })
 	flood(a, 1<<60)
@@ -383,7 +374,7 @@ func TestControlLaneHasPriorityAndBulkIsNotStarved(t *testing.T) {
 	}
 }
 
-// TestNewestRowIsRetransmittedUntilAcked: latest wins, at once or within the interval, resent until acked.
+// Only the newest row is sent, immediately or within the row interval, until it is acknowledged.
 func TestNewestRowIsRetransmittedUntilAcked(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publish := func(prompt bool) {
@@ -423,7 +414,6 @@ func TestNewestRowIsRetransmittedUntilAcked(t *testing.T) {
 	}
 }
 
-// TestClosedSessionSendsAndAcceptsNothing: after a close neither end sends or accepts.
 func TestClosedSessionSendsAndAcceptsNothing(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	b.send(fabric.LaneAppend, 10, 0)
@@ -439,20 +429,19 @@ func TestClosedSessionSendsAndAcceptsNothing(t *testing.T) {
 	sent := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent
 	s.run(s.now + 20_000*ms)
 	if n := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent; n != sent {
-		t.Errorf("%d datagrams of a session that is over", n-sent)
+		t.Errorf("%d datagrams were sent after the session closed", n-sent)
 	}
 	if b.send(fabric.LaneAppend, 10, 0) {
 		t.Error("a frame was accepted")
 	}
 }
 
-// TestMigrationResetsPathState: another path starts from what is safe everywhere.
 func TestMigrationResetsPathState(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	flood(a, s.now+500*ms)
 	s.run(s.now + 200*ms)
 	if a.l.mtu.size == minDatagram || a.l.cc.window <= initialWindow {
-		t.Fatalf("datagrams of %d, window %d: nothing to lose", a.l.mtu.size, a.l.cc.window)
+		t.Fatalf("test is ineffective: datagram size %d and window %d have not grown", a.l.mtu.size, a.l.cc.window)
 	}
 	a.l.resetPathState(s.now)
 	if a.l.mtu.size != minDatagram || a.l.cc.window != initialWindow || a.l.rtt.smoothed != 0 {

@@ -48,11 +48,11 @@ func TestMTUSearchTriesInterfaceMTUFirst(t *testing.T) {
 		t.Errorf("%d probes, found %d", n, m.size)
 	}
 	if m.probe(int64(raiseInterval)+1) != 0 {
-		t.Error("what cannot be raised is probed again")
+		t.Error("a probe was sent although the size is already at the maximum")
 	}
 }
 
-// TestMTUSearchRestartsAfterRaiseTimer: PMTU_RAISE_TIMER of RFC 8899 §5.1.1.
+// See PMTU_RAISE_TIMER in RFC 8899 §5.1.1.
 func TestMTUSearchRestartsAfterRaiseTimer(t *testing.T) {
 	var m mtuSearch
 	m.init(8952, 0)
@@ -83,7 +83,7 @@ func TestMTUSearchFallsBackOnEMSGSIZE(t *testing.T) {
 	}
 }
 
-// TestMTUBlackHoleIsDetected: a path that shrinks without a word: RFC 8899 §4.3.
+// The link must recover when the path silently starts to drop large datagrams (RFC 8899 §4.3).
 func TestMTUBlackHoleIsDetected(t *testing.T) {
 	s := newSim(3, t.Errorf)
 	a, b := simPair(s, simFaults{delay: time.Millisecond, mtu: 8952}, func(c *linkConfig) { c.maxDatagram = 8952 })
@@ -114,8 +114,7 @@ func TestMTUBlackHoleIsDetected(t *testing.T) {
 	}
 }
 
-// TestMTURecoversAfterBurstLoss: a queue that overflows for a moment costs the size until
-// two probes have arrived.
+// After a brief queue overflow, two successful probes must restore the datagram size.
 func TestMTURecoversAfterBurstLoss(t *testing.T) {
 	var m mtuSearch
 	m.init(65488, 0)
@@ -129,7 +128,7 @@ func TestMTURecoversAfterBurstLoss(t *testing.T) {
 	if n := m.probePath(65488, 3); n != 2 || m.size != 65488 {
 		t.Errorf("%d probes, found %d", n, m.size)
 	}
-	for range 20 { // single losses say nothing
+	for range 20 { // Isolated losses must not reduce the size.
 		m.onDataLost(65488, 4)
 		m.onAcked(65488)
 	}

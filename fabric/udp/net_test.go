@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// testNet lies between ports and their sockets: it cuts, loses, doubles,
-// reorders and alters datagrams.
+// testNet sits between ports and their sockets, and drops, duplicates, reorders and corrupts
+// datagrams.
 type testNet struct {
 	mu      sync.Mutex
 	rng     *rand.Rand
@@ -21,9 +21,9 @@ type testNet struct {
 	double  float64
 	reorder float64
 	alter   float64
-	late    map[netip.AddrPort][]byte // held back, one for each sender
+	late    map[netip.AddrPort][]byte // one delayed datagram per sender
 	seen    func(from, to netip.AddrPort, datagram []byte)
-	rename  func(from netip.AddrPort) netip.AddrPort // NAT: what receivers see
+	rename  func(from netip.AddrPort) netip.AddrPort // rewrites source addresses, like a NAT
 }
 
 func newTestNet(seed uint64) *testNet {
@@ -38,7 +38,7 @@ func (n *testNet) setCut(from, to netip.AddrPort, cut bool) {
 	n.cut[[2]netip.AddrPort{from, to}] = cut
 }
 
-// pass decides about one datagram and returns what goes on.
+// pass applies the faults to one datagram and returns the datagrams to forward.
 func (n *testNet) pass(from, to netip.AddrPort, b []byte) (out [][]byte) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -154,7 +154,7 @@ func openPort(cfg Config, h fabric.Handler, n *testNet) (*Port, error) {
 	return newPort(&cfg, h, n.wrap(c)), nil
 }
 
-// crash ends a port as a kill of its process would: nothing is said to anybody.
+// crash stops a port without notifying its peers, as if its process were killed.
 func (p *Port) crash() {
 	p.mu.Lock()
 	p.closed.Store(true)

@@ -9,7 +9,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestNoRaceSendDoesNotAllocatePerFrame: none for each frame, once buffers have grown.
 func TestNoRaceSendDoesNotAllocatePerFrame(t *testing.T) {
 	h, receivers, ids := benchStar(t, 2, nil)
 	frames := make([]fabric.Outgoing, 16)
@@ -29,7 +28,7 @@ func TestNoRaceSendDoesNotAllocatePerFrame(t *testing.T) {
 	for range 200 {
 		round()
 	}
-	if n := testing.AllocsPerRun(300, round); n > 3 { // of 32 frames
+	if n := testing.AllocsPerRun(300, round); n > 3 { // A round delivers 32 frames.
 		t.Errorf("%.1f allocations for 32 frames", n)
 	}
 }

@@ -15,13 +15,13 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// setup is one way to carry the same frames: what a member's port may use.
+// setup is a combination of port settings that must not affect delivery.
 type setup struct {
 	host        string
-	offload     [3]bool // by member, in turn
-	maxDatagram int     // 0: what the path takes
+	offload     [3]bool // indexed by member
+	maxDatagram int     // 0 means the path MTU
 	spin        bool
-	single      bool // the kernel is handed one datagram at a time, whatever the port builds
+	single      bool // split each batch into single datagrams
 }
 
 func (w setup) String() string {
@@ -39,12 +39,11 @@ func (w setup) String() string {
 	return s
 }
 
-// spy stands between ports and their sockets: it counts what offloads do, and
-// can break them.
+// spy wraps sockets to count the use of offloads and to inject faults.
 type spy struct {
 	segmented, coalesced atomic.Uint64 // calls that moved several datagrams
 	single               bool
-	split                func(b []byte, n, seg int) (int, int) // what the port is told of n bytes that were received
+	split                func(b []byte, n, seg int) (int, int) // alters the length and segment size of a received batch
 }
 
 type spySocket struct {
@@ -109,7 +108,7 @@ func offloadFactory(w setup, s *spy, wrap func(fabric.Handler) fabric.Handler) f
 				}
 				cfg := suiteConfig(variant{host: w.host, offload: w.offload[i%len(w.offload)]}, opt)
 				cfg.Self, cfg.MaxDatagram = id, w.maxDatagram
-				cfg.IdleTimeout = opt.TicketTimeout // a machine that stands still is no fault of the port
+				cfg.IdleTimeout = opt.TicketTimeout // Tolerate stalls of the test machine.
 				if w.spin {
 					cfg.Spin = 50_000
 				}
@@ -142,7 +141,7 @@ var (
 	someOffload = [3]bool{true, false, true}
 )
 
-// setups are all combinations of the settings that must not matter.
+// setups returns the combinations of settings to test.
 func setups() []setup {
 	var all []setup
 	for _, offload := range [][3]bool{noOffload, allOffload, someOffload} {
@@ -158,7 +157,7 @@ func setups() []setup {
 	)
 }
 
-// require skips what this host cannot do.
+// require skips the test if the host does not support the setup.
 func (w setup) require(t *testing.T) {
 	if w.host == "::1" {
 		requireIPv6(t)
@@ -168,8 +167,7 @@ func (w setup) require(t *testing.T) {
 	}
 }
 
-// TestOffloadsDoNotAffectDelivery: whatever the kernel is asked to do, and however
-// frames are cut into datagrams, what is delivered is what was sent.
+// Delivery must be correct with any offload setting and datagram size.
 func TestOffloadsDoNotAffectDelivery(t *testing.T) {
 	for _, w := range setups() {
 		t.Run(w.String(), func(t *testing.T) {
@@ -183,8 +181,7 @@ func TestOffloadsDoNotAffectDelivery(t *testing.T) {
 	}
 }
 
-// checkOffload holds what was done against what was allowed: a comparison of a
-// setup with itself would prove nothing.
+// checkOffload verifies that offloads were used exactly when the setup enables them.
 func checkOffload(t *testing.T, w setup, s *spy) {
 	if w.offload == noOffload && (s.segmented.Load() > 0 || s.coalesced.Load() > 0) {
 		t.Errorf("without offloads %d calls sent and %d received several datagrams", s.segmented.Load(), s.coalesced.Load())
@@ -192,7 +189,7 @@ func checkOffload(t *testing.T, w setup, s *spy) {
 	if w.single && s.segmented.Load() > 0 {
 		t.Errorf("one by one: %d calls sent several datagrams", s.segmented.Load())
 	}
-	// Datagrams of 64 KiB leave nothing to put together.
+	// Datagrams of 64 KiB are too large to be coalesced.
 	if small := w.maxDatagram > 0; w.offload != noOffload && small && !w.single && (s.segmented.Load() == 0 || s.coalesced.Load() == 0) {
 		t.Errorf("with offloads %d calls sent and %d received several datagrams", s.segmented.Load(), s.coalesced.Load())
 	}
@@ -210,8 +207,7 @@ func hasOffload() bool {
 	return runtime.GOOS == "linux" && c.features().gso
 }
 
-// bugInjector is a handler in front of a member's that breaks what it passes on,
-// once, as a port would whose batches of datagrams are cut apart wrongly.
+// bugInjector wraps a handler and corrupts one batch of frames.
 type bugInjector struct {
 	fabric.Handler
 	mu   sync.Mutex
@@ -228,8 +224,7 @@ func (p *bugInjector) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	p.Handler.Deliver(from, frames)
 }
 
-// TestOffloadCheckDetectsInjectedBugs is the negative control of
-// TestOffloadsChangeNothing: one fault on the side with offloads is found.
+// This is the negative control of TestOffloadsDoNotAffectDelivery.
 func TestOffloadCheckDetectsInjectedBugs(t *testing.T) {
 	w := setup{host: "127.0.0.1", offload: allOffload, maxDatagram: 1472}
 	batch := func(frames []fabric.Frame) bool { return len(frames) > 2 }
@@ -284,17 +279,17 @@ func TestOffloadCheckDetectsInjectedBugs(t *testing.T) {
 				}
 			}
 			if struck == 0 {
-				t.Fatal("the fault never struck: it proves nothing")
+				t.Fatal("test is ineffective: the bug was never injected")
 			}
 			if len(found) == 0 {
-				t.Error("it was not found")
+				t.Error("the injected bug was not detected")
 			}
 		})
 	}
 }
 
-// TestOffloadCheckDetectsWrongSegmentSize: a received batch that is cut at the wrong place, which
-// the port survives by sending again, is found by what it refuses.
+// The port recovers from a wrongly split batch by retransmitting, so the check must detect it from
+// the count of dropped datagrams.
 func TestOffloadCheckDetectsWrongSegmentSize(t *testing.T) {
 	w := setup{host: "127.0.0.1", offload: allOffload, maxDatagram: 1472}
 	w.require(t)
@@ -322,10 +317,10 @@ func TestOffloadCheckDetectsWrongSegmentSize(t *testing.T) {
 			s := &spy{split: split()}
 			found := fmt.Sprint(fabrictest.MixedLoadViolations(t, offloadFactory(w, s, nil)))
 			if s.coalesced.Load() == 0 {
-				t.Fatal("nothing was put together: it proves nothing")
+				t.Fatal("test is ineffective: no datagrams were coalesced")
 			}
 			if !strings.Contains(found, "has refused") {
-				t.Errorf("it was not found: %s", found)
+				t.Errorf("the wrong segment size was not detected: %s", found)
 			}
 		})
 	}

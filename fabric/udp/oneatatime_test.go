@@ -11,20 +11,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestHandlerCallsForOnePeerAreSerialized: "The calls Deliver, Gap, Row and Link about one peer are never
-// concurrent with each other" (fabric.Handler). A goroutine that was started to tell of a
-// link (peer.news) is through, and sends what is due. Meanwhile a frame comes, and the
-// reader has the right to call the handler: the other one must not take it away.
+// Handler calls for one peer must never be concurrent. In this test, a goroutine started by
+// notifyAsync has finished delivering and is transmitting when a frame arrives, so the reader
+// starts to deliver. The first goroutine must not clear peer.delivering afterwards.
 func TestHandlerCallsForOnePeerAreSerialized(t *testing.T) {
 	for range 10 {
 		if raceReaderAndNotifier(t) {
 			return
 		}
 	}
-	t.Error("it was the reader that sent, each time: nothing is proven")
+	t.Error("test is ineffective: the race never occurred in 10 attempts")
 }
 
-// raceReaderAndNotifier reports whether the two met.
+// raceReaderAndNotifier runs the scenario once and reports whether the race occurred.
 func raceReaderAndNotifier(t *testing.T) bool {
 	h := &blockingHandler{recorder: newRecorder(), wasDown: make(chan struct{}), deliver: make(chan struct{}), entered: make(chan struct{}, 9)}
 	ha := newRecorder()
@@ -44,11 +43,11 @@ func raceReaderAndNotifier(t *testing.T) bool {
 	h.await(t, "b is up", h.isUp)
 
 	h.armed.Store(true)
-	p.b.SetGate(idA, false) // a goroutine tells that the link is down, and waits in the handler
+	p.b.SetGate(idA, false) // The notifier goroutine blocks in Handler.Link.
 	p.b.SetGate(idA, true)
 	p.connect(t, 1, 1, 1)
 	p.bothUp(t)
-	// So that it is that goroutine which sends next.
+	// Wait until the link is idle, so that the notifier goroutine sends the next packet.
 	h.await(t, "nothing is due", func() bool { return a.isQuiet(idB) && p.b.isQuiet(idA) })
 	var missed atomic.Bool
 	h.sending = func() {
@@ -58,7 +57,7 @@ func raceReaderAndNotifier(t *testing.T) bool {
 		select {
 		case <-h.entered:
 		case <-time.After(time.Second):
-			missed.Store(true) // it was the reader that sent
+			missed.Store(true) // The reader sent the packet, so the race did not occur.
 		}
 	}
 	close(h.wasDown)
@@ -67,8 +66,8 @@ func raceReaderAndNotifier(t *testing.T) bool {
 		return false
 	}
 	h.await(t, "the other goroutine has ended, or is in Deliver as well", func() bool { return h.inside > 1 || !delivererRuns() })
-	// The reader is stuck, and another one reads. It takes the second of these frames
-	// after it has handed over the first, if it does that.
+	// A second reader has replaced the blocked reader. Once the second frame is acknowledged, any
+	// wrong delivery of the first frame has begun.
 	p.sendAcked(t, 1)
 	p.sendAcked(t, 2)
 	h.note(func() {
@@ -87,7 +86,7 @@ func (p *Port) isQuiet(id fabric.MemberID) bool {
 	return !pe.flushing && !pe.queued && pe.link.deadline()-p.now() > int64(100*time.Millisecond)
 }
 
-// delivererRuns reports whether a goroutine that peer.news has started still runs.
+// delivererRuns reports whether a goroutine started by notifyAsync is still running.
 func delivererRuns() bool {
 	b := make([]byte, 1<<20)
 	return bytes.Contains(b[:runtime.Stack(b, true)], []byte("(*deliverer).run("))
@@ -109,7 +108,7 @@ func (o *blockingHandler) Link(id fabric.MemberID, s fabric.LinkState) {
 	case !o.armed.Load():
 	case !s.Up:
 		<-o.wasDown
-	default: // the last that there is to tell; then a ping is due
+	default: // This is the last event, so schedule a ping for the notifier to send.
 		pe := o.port.peers.Load().byID[id]
 		pe.mu.Lock()
 		pe.link.sendPing = true
@@ -125,7 +124,7 @@ func (o *blockingHandler) Deliver(fabric.MemberID, []fabric.Frame) {
 	o.note(func() { o.inside-- })
 }
 
-// hookedSocket calls sending once while a datagram leaves.
+// hookedSocket calls the sending hook once, during a send.
 type hookedSocket struct {
 	socket
 	h *blockingHandler

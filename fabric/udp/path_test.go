@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Addresses of the tests: members a and b, where a NAT shows a, and somebody else.
+// The addresses of members a and b, of a behind a NAT, and of an attacker.
 var (
 	atA     = netip.MustParseAddrPort("10.0.0.1:1")
 	atB     = netip.MustParseAddrPort("10.0.0.2:2")
@@ -23,17 +23,17 @@ const (
 	trips = 20 * hop // ten round trips
 )
 
-// addressNet is a network with addresses between a and b.
+// addressNet simulates a network with addresses between a and b.
 type addressNet struct {
 	*sim
 	t       *testing.T
 	a, b    *simNode
-	source  netip.AddrPort                                // where a appears
-	routes  []netip.AddrPort                              // to a
-	tapped  func(to netip.AddrPort, d []byte) (lost bool) // by somebody who sees what a sends
-	third   func(d []byte)                                // takes what b sends to atThird
+	source  netip.AddrPort                                // source address of a's datagrams
+	routes  []netip.AddrPort                              // addresses that reach a
+	tapped  func(to netip.AddrPort, d []byte) (lost bool) // lets an attacker observe a's datagrams
+	third   func(d []byte)                                // receives what b sends to atThird
 	in, out int                                           // bytes from atThird to b, and back
-	frames  int                                           // that each has sent
+	frames  int                                           // frames sent by each member
 }
 
 func newAddressNet(t *testing.T) *addressNet {
@@ -73,7 +73,7 @@ func newAddressNet(t *testing.T) *addressNet {
 	return r
 }
 
-// move has a appear at an address, and be reached at some.
+// move sets a's source address and the addresses that reach a.
 func (r *addressNet) move(shown netip.AddrPort, leads ...netip.AddrPort) {
 	r.source, r.routes = shown, leads
 }
@@ -87,7 +87,7 @@ func (r *addressNet) carry(d time.Duration, to *simNode, from netip.AddrPort, b 
 	})
 }
 
-// sendFrames has both members send a frame.
+// sendFrames makes both members send a frame.
 func (r *addressNet) sendFrames() {
 	r.t.Helper()
 	for _, n := range []*simNode{r.a, r.b} {
@@ -99,8 +99,8 @@ func (r *addressNet) sendFrames() {
 	r.frames++
 }
 
-// runTraffic has both members send for a while, and checks that all arrives and nobody is told
-// that the link is down.
+// runTraffic makes both members send for d, and checks that all frames arrive and the link stays
+// up.
 func (r *addressNet) runTraffic(d time.Duration) {
 	r.t.Helper()
 	for until := r.now + int64(d); r.now < until; r.run(r.now + int64(2*hop)) {
@@ -121,21 +121,19 @@ func (r *addressNet) wantDest(want netip.AddrPort) {
 	}
 }
 
-// TestPeerIsFollowedAfterNATRebinding: a NAT shows a at another address, and the old one leads nowhere.
 func TestPeerIsFollowedAfterNATRebinding(t *testing.T) {
 	r := newAddressNet(t)
 	r.runTraffic(trips)
 	r.move(atNAT, atNAT)
 	r.sendFrames()
-	r.runTraffic(0) // what b said last need not wait for its timers
+	r.runTraffic(0) // Recovery must not wait for b's timers.
 	r.wantDest(atNAT)
 	r.move(atA, atA)
 	r.runTraffic(validationInterval)
 	r.wantDest(atA)
 }
 
-// TestPathReturnsToConfiguredAddress: a peer that was followed is reached at its own address as soon as that
-// works, although it still appears elsewhere.
+// A link that migrated must return to the configured address once that address works again.
 func TestPathReturnsToConfiguredAddress(t *testing.T) {
 	r := newAddressNet(t)
 	r.move(atNAT, atNAT)
@@ -146,7 +144,7 @@ func TestPathReturnsToConfiguredAddress(t *testing.T) {
 	r.wantDest(atA)
 }
 
-// TestCopiedDatagramsCannotRedirectPath: somebody copies what a sends, and is faster.
+// An attacker copies a's datagrams and delivers the copies first.
 func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 	t.Run("from a third address", func(t *testing.T) {
 		r := newAddressNet(t)
@@ -156,7 +154,7 @@ func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 		}
 		r.runTraffic(3 * validationInterval)
 		r.wantDest(atA)
-		if most := 4 * (overhead + pathLen); r.out == 0 || r.out > most { // one a second
+		if most := 4 * (overhead + pathLen); r.out == 0 || r.out > most { // one challenge per second
 			t.Errorf("%d bytes went to the third address, want some and at most %d", r.out, most)
 		}
 	})
@@ -178,7 +176,7 @@ func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 			r.tapped = func(netip.AddrPort, []byte) bool { return false }
 			return false
 		}
-		r.third = func(d []byte) { r.carry(hop/2, r.a, atB, d) } // a answers, and not from there
+		r.third = func(d []byte) { r.carry(hop/2, r.a, atB, d) } // a responds, but from another address.
 		r.runTraffic(validationInterval * 3 / 2)
 		r.wantDest(atNAT)
 	})
@@ -201,7 +199,6 @@ func TestCopiedDatagramsCannotRedirectPath(t *testing.T) {
 	})
 }
 
-// TestUnsolicitedPathResponseIsIgnored: a member says what it was not asked.
 func TestUnsolicitedPathResponseIsIgnored(t *testing.T) {
 	r := newAddressNet(t)
 	for _, data := range []byte{0, 1} {
@@ -213,7 +210,6 @@ func TestUnsolicitedPathResponseIsIgnored(t *testing.T) {
 	}
 }
 
-// TestLinkFailureRestoresConfiguredAddress: what was learned of a peer's address ends with the link.
 func TestLinkFailureRestoresConfiguredAddress(t *testing.T) {
 	r := newAddressNet(t)
 	r.move(atNAT, atNAT)

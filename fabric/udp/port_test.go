@@ -18,7 +18,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// recorder is a handler that remembers.
+// recorder is a handler that records all events.
 type recorder struct {
 	mu      sync.Mutex
 	changed chan struct{}
@@ -28,7 +28,7 @@ type recorder struct {
 	links   []fabric.LinkState
 	settled []fabric.Resolution
 	byPeer  map[fabric.MemberID]int
-	block   map[fabric.MemberID]chan struct{} // Deliver waits for it
+	block   map[fabric.MemberID]chan struct{} // Deliver blocks until the channel is closed
 }
 
 func newRecorder() *recorder {
@@ -75,7 +75,7 @@ func (r *recorder) Link(_ fabric.MemberID, s fabric.LinkState) {
 	r.note(func() { r.links = append(r.links, s) })
 }
 
-// await waits until cond, which may look at everything, holds.
+// await waits until cond returns true. cond runs with r.mu held.
 func (r *recorder) await(tb testing.TB, what string, cond func() bool) {
 	tb.Helper()
 	deadline := time.NewTimer(20 * time.Second)
@@ -116,7 +116,8 @@ func newPair(t *testing.T, edit func(*Config)) *pair {
 	return newPairOf(t, edit, func(r *recorder, _ fabric.MemberID) fabric.Handler { return r })
 }
 
-// newPairOf lets the caller wrap the recorders; peer is whom they hear.
+// newPairOf is like newPair but lets the caller wrap each recorder. peer is the ID of the other
+// member.
 func newPairOf(t *testing.T, edit func(*Config), wrap func(r *recorder, peer fabric.MemberID) fabric.Handler) *pair {
 	t.Helper()
 	p := &pair{ha: newRecorder(), hb: newRecorder(), net: newTestNet(1)}
@@ -144,8 +145,8 @@ func (p *pair) connect(t *testing.T, incA, incB, salt uint64) {
 	}
 }
 
-// awaitUp asks the ports as well: what the handlers know may be of the session
-// before.
+// awaitUp waits until both ends are up. It also checks the ports, because the handlers' state may
+// belong to the previous session.
 func (p *pair) awaitUp(t *testing.T) {
 	t.Helper()
 	up := func(port *Port) bool {
@@ -193,10 +194,7 @@ func (p *pair) capture() (stop func() [][]byte) {
 	}
 }
 
-// TestStrangersGetNoAnswer: unknown senders, forgeries and replays are counted,
-// never answered, and change nothing.
-// TestUnorderedLeavesAtOnce: a lone frame that somebody waits for does not wait for the
-// pump, which cannot be woken here.
+// An isolated unordered frame must be sent without the pump, which this test blocks.
 func TestUnorderedFrameIsSentInline(t *testing.T) {
 	p := newPair(t, nil)
 	pe := p.a.peers.Load().byID[idB]
@@ -220,19 +218,19 @@ func TestUnorderedFrameIsSentInline(t *testing.T) {
 	quiet := func() bool {
 		pe.mu.Lock()
 		defer pe.mu.Unlock()
-		return pe.idle(p.a.now()) && !pe.delivering // the handler's answers leave at once, too
+		return pe.idle(p.a.now()) && !pe.delivering // Sends during a handler call are also inline.
 	}
-	for !quiet() { // what connecting brought is still on its way
+	for !quiet() { // Wait for the initial probes to finish.
 		runtime.Gosched()
 	}
 	if !leaves(fabric.ClassUnordered, 10*time.Second) {
 		t.Error("an unordered frame waits for the pump")
 	}
-	for !quiet() { // nor is the answer to that frame
+	for !quiet() { // Wait for the previous frame to be sent.
 		runtime.Gosched()
 	}
 	if leaves(fabric.ClassFIFO, 100*time.Millisecond) {
-		t.Error("a frame that others may follow left at once: this test proves nothing")
+		t.Error("negative control: a FIFO frame was also sent inline")
 	}
 }
 
@@ -286,7 +284,6 @@ func TestUnauthenticatedDatagramsGetNoResponse(t *testing.T) {
 	}
 }
 
-// TestKeyUpdatesUnderLoss crosses many key generations under load and loss.
 func TestKeyUpdatesUnderLoss(t *testing.T) {
 	p := newPair(t, func(c *Config) { c.RekeyAfter, c.MaxDatagram = 32, minDatagram })
 	p.net.mu.Lock()
@@ -311,12 +308,12 @@ func TestKeyUpdatesUnderLoss(t *testing.T) {
 		t.Errorf("generation %d after more than %d packets of 32 each", gen, frames)
 	}
 	if n := p.b.Refused()[authFailed.String()]; n > 0 {
-		t.Errorf("%d datagrams did not open", n)
+		t.Errorf("%d datagrams failed authentication", n)
 	}
 }
 
-// TestBlockedHandlerDoesNotStallOtherPeers: while Deliver about one peer does not return, others are
-// served; what comes meanwhile follows.
+// While Deliver blocks for one peer, other peers must be served, and the blocked peer's frames must
+// be delivered afterwards.
 func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {
 	h := newRecorder()
 	center := mustPort(t, Config{Self: 1, Listen: "127.0.0.1:0"}, h, nil)
@@ -337,7 +334,7 @@ func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {
 	}
 	gates := make(map[fabric.MemberID]chan struct{})
 	h.mu.Lock()
-	for _, id := range ids[:3] { // several get stuck, one after the other
+	for _, id := range ids[:3] { // Block the handler for three peers.
 		gates[id] = make(chan struct{})
 		h.block[id] = gates[id]
 	}
@@ -385,12 +382,10 @@ func TestBlockedHandlerDoesNotStallOtherPeers(t *testing.T) {
 	h.await(t, "former readers end", func() bool { return center.readers.Load() == 1 })
 }
 
-// TestPortFollowsPeerBehindNAT: a peer that appears at another address, and is not reached any more where
-// it was, is followed.
 func TestPortFollowsPeerBehindNAT(t *testing.T) {
 	p := newPair(t, nil)
 	p.exchange(t, "before")
-	// A NAT in front of a: b sees another address, and only that leads to a.
+	// Simulate a NAT in front of a. Only the outside address reaches a.
 	relay := listenLoopback(t)
 	outside := unmap(relay.LocalAddr().(*net.UDPAddr).AddrPort())
 	var wg sync.WaitGroup
@@ -469,8 +464,6 @@ func TestClosedGateBlocksTraffic(t *testing.T) {
 	}
 }
 
-// TestUnreachablePeerIsReportedWithAddress: a path that never works is reported, with its address and what
-// to do.
 func TestUnreachablePeerIsReportedWithAddress(t *testing.T) {
 	h := newRecorder()
 	p := mustPort(t, Config{Self: idA, Listen: "127.0.0.1:0", IdleTimeout: 100 * time.Millisecond}, h, nil)
@@ -493,7 +486,7 @@ func TestUnreachablePeerIsReportedWithAddress(t *testing.T) {
 	}
 }
 
-// TestSequenceNumbersContinueAcrossSessions: "reconnecting does not start over" (fabric.Gap).
+// See fabric.Gap.
 func TestSequenceNumbersContinueAcrossSessions(t *testing.T) {
 	p := newPair(t, nil)
 	delivered := uint64(0)
@@ -512,7 +505,7 @@ func TestSequenceNumbersContinueAcrossSessions(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if salt == 3 { // the members forget each other for a while
+		if salt == 3 { // Also test an explicit Disconnect.
 			p.a.Disconnect(idB)
 			p.b.Disconnect(idA)
 			if err := p.a.Send([]fabric.Outgoing{frameTo(idB, 0, "x", 1)}); !errors.Is(err, fabric.ErrUnknownPeer) {
@@ -587,18 +580,17 @@ func TestConnectRejectsStaleAndInvalidSessions(t *testing.T) {
 	}
 }
 
-// TestDisconnectNotifiesPeer: without waiting for silence.
+// The peer must learn of the disconnect without waiting for the idle timeout.
 func TestDisconnectNotifiesPeer(t *testing.T) {
 	p := newPair(t, func(c *Config) { c.IdleTimeout = time.Hour })
 	p.a.Disconnect(idB)
-	p.hb.await(t, "b hears of it", func() bool {
+	p.hb.await(t, "b sees the peer close the session", func() bool {
 		return !p.hb.isUp() && errors.Is(p.hb.links[len(p.hb.links)-1].Err, errPeerClosed)
 	})
-	p.ha.await(t, "a is told as well", func() bool { return !p.ha.isUp() })
+	p.ha.await(t, "a sees the link go down", func() bool { return !p.ha.isUp() })
 }
 
-// TestLoopbackDatagramsAreLarge: the path MTU is found, and frames share
-// datagrams.
+// Path MTU discovery must find the large MTU of the loopback interface.
 func TestLoopbackDatagramsAreLarge(t *testing.T) {
 	p := newPair(t, nil)
 	pe := p.a.peers.Load().byID[idB]
@@ -620,8 +612,7 @@ func TestLoopbackDatagramsAreLarge(t *testing.T) {
 	}
 }
 
-// TestBlockedHandlerUsesBoundedMemory: what a stuck handler and a dead peer cost is bounded by
-// the windows (F3).
+// The windows must bound the memory used while a handler is blocked (F3).
 func TestBlockedHandlerUsesBoundedMemory(t *testing.T) {
 	const window = 256 << 10
 	p := newPair(t, func(c *Config) {
@@ -683,7 +674,7 @@ func TestConfigValidate(t *testing.T) {
 		}
 	}
 	if _, err := New(Config{Self: 1}, newRecorder()); err == nil {
-		t.Error("a port without an address")
+		t.Error("New succeeded without a Listen address")
 	}
 	good := Config{Self: 1, Listen: "127.0.0.1:0"}
 	if err := good.Validate(); err != nil {
@@ -701,13 +692,12 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-// TestPublishRejectsForeignAndMalformedRows: only its owner writes a row.
 func TestPublishRejectsForeignAndMalformedRows(t *testing.T) {
 	p := newPair(t, nil)
 	if err := p.a.Publish(fabric.Row{Owner: idB, Incarnation: 1, Version: 1}, nil); !errors.Is(err, fabric.ErrBadFrame) {
 		t.Errorf("another member's row: %v", err)
 	}
 	if err := p.a.Publish(fabric.Row{Owner: idA, Incarnation: 1, Version: 1, Sections: []byte("nonsense")}, nil); !errors.Is(err, fabric.ErrBadFrame) {
-		t.Errorf("sections that are none: %v", err)
+		t.Errorf("Publish with malformed sections = %v, want ErrBadFrame", err)
 	}
 }

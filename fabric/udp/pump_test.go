@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// stoppedPump is the pump of a port with so many peers, whose timer nobody serves.
+// stoppedPump returns a port with n peers whose pump goroutine is not running.
 func stoppedPump(t *testing.T, n int) (*Port, []*peer) {
 	t.Helper()
 	port := &Port{start: time.Now()}
@@ -25,8 +25,6 @@ func stoppedPump(t *testing.T, n int) (*Port, []*peer) {
 	return port, set.list
 }
 
-// TestTimerIsPostponedToEarliestDeadline: the timer is set for later when the deadline that it was set for
-// moves, and never beyond another one.
 func TestTimerIsPostponedToEarliestDeadline(t *testing.T) {
 	const ms = int64(time.Millisecond)
 	port, peers := stoppedPump(t, 2)
@@ -46,7 +44,7 @@ func TestTimerIsPostponedToEarliestDeadline(t *testing.T) {
 	p.setDeadline(a, now+500*ms, now+3*ms)
 	check("it moves again soon after", now+30*ms)
 	p.setDeadline(b, now+60*ms, now+10*ms)
-	check("another one's", now+60*ms) // which is a reason to look
+	check("another one's", now+60*ms) // This call also postpones the timer.
 	p.setDeadline(b, now+80*ms, now+20*ms)
 	check("both move", now+80*ms)
 	p.arm(now + 40*ms)
@@ -56,23 +54,20 @@ func TestTimerIsPostponedToEarliestDeadline(t *testing.T) {
 	check("it is late", now+40*ms)
 }
 
-// TestDeadlineSetDuringPostponeIsKept: a deadline that comes while the timer is set for later is
-// not forgotten, wherever it comes.
 func TestDeadlineSetDuringPostponeIsKept(t *testing.T) {
 	const ms = int64(time.Millisecond)
 	port, peers := stoppedPump(t, 2)
 	p, a, b := &port.pump, peers[0], peers[1]
 	now := port.now() + 3600*1000*ms
 	p.setDeadline(a, now+20*ms, now)
-	p.testHookPostpone = func() { b.deadline.Store(now + 50*ms) } // as due does first
+	// Simulate the first step of a concurrent setDeadline.
+	p.testHookPostpone = func() { b.deadline.Store(now + 50*ms) }
 	p.setDeadline(a, now+500*ms, now+ms)
 	if got := p.at.Load(); got != now+50*ms {
 		t.Errorf("the timer is set for %d ms, want 50 ms", (got-now)/ms)
 	}
 }
 
-// TestConcurrentDeadlinesAreNeverMissed: whoever has a deadline finds the timer set for it, or for
-// earlier, whatever others do at the same time.
 func TestConcurrentDeadlinesAreNeverMissed(t *testing.T) {
 	port, peers := stoppedPump(t, 4)
 	p := &port.pump
@@ -97,8 +92,8 @@ func TestConcurrentDeadlinesAreNeverMissed(t *testing.T) {
 	}
 }
 
-// TestPeerChangeSchedulesWindowUpdate: a peer that comes or goes changes what the others may send at
-// once, and the timer is set for telling them.
+// Removing a peer changes the other peers' shares of the socket buffer, so the timer must be set to
+// advertise them.
 func TestPeerChangeSchedulesWindowUpdate(t *testing.T) {
 	port, peers := stoppedPump(t, 2)
 	port.info.receiveBuffer = 1 << 20

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// numbers draws packet numbers as they come over a bad path.
+// numbers generates packet numbers with loss, reordering and duplicates.
 func numbers(t *rapid.T) []uint64 {
 	var list []uint64
 	at := rapid.Uint64Range(0, 3*replayWindow).Draw(t, "start")
@@ -71,8 +71,6 @@ func TestPacketNumbersAboveMaximumAreRejected(t *testing.T) {
 	}
 }
 
-// TestAckRangesMatchReceivedPackets: what an ack chunk says is what was received, from the largest
-// downwards.
 func TestAckRangesMatchReceivedPackets(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var r receivedPackets

@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// rowTimer notes when rows come.
+// rowTimer records the arrival times of rows.
 type rowTimer struct {
 	*benchHandler
 	at chan time.Time
@@ -18,8 +18,7 @@ type rowTimer struct {
 
 func (h *rowTimer) Row(fabric.MemberID, fabric.Row) { h.at <- time.Now() }
 
-// BenchmarkRowAfterPause measures what an election consists of: one op is a row
-// to n peers that nothing was sent to for a while, until the last of them has it.
+// BenchmarkRowAfterPause measures the latency of a row sent to n idle peers, as in an election.
 func BenchmarkRowAfterPause(b *testing.B) {
 	const pause = 3 * time.Millisecond
 	for _, n := range []int{1, 2, 4} {

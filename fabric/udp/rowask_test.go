@@ -9,7 +9,7 @@ import (
 
 const testBeat = int64(17 * time.Millisecond)
 
-// promptRow publishes a row that leaves now.
+// promptRow publishes a row and sends it immediately.
 func promptRow(n *simNode) {
 	n.publish()
 	n.l.rowAt = n.s.now
@@ -24,7 +24,7 @@ func publishRows(s *sim, a *simNode, n int) {
 	}
 }
 
-// A stream of rows costs hardly any acknowledgement; its end is acknowledged.
+// A stream of rows must cause few acknowledgements, but its last row must be acknowledged.
 func TestRowStreamRequestsFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	const n = 20 * rowAckEvery
@@ -34,7 +34,7 @@ func TestRowStreamRequestsFewAcks(t *testing.T) {
 	if rows < n || rows > n+n/rowAckEvery {
 		t.Errorf("%d rows sent for %d published", rows, n)
 	}
-	if answers < n/rowAckEvery || answers > 2*n/rowAckEvery+5 { // pings among them
+	if answers < n/rowAckEvery || answers > 2*n/rowAckEvery+5 { // Keep-alives also count.
 		t.Errorf("%d datagrams in answer to %d rows", answers, rows)
 	}
 	if b.rowSeen != a.rows {
@@ -51,8 +51,7 @@ func TestRowStreamRequestsFewAcks(t *testing.T) {
 	}
 }
 
-// loseRow publishes a row that is lost, and returns how long the path then took
-// to bring it.
+// loseRow publishes a row, drops its first transmission, and returns the time until it arrives.
 func loseRow(s *sim, a, b *simNode) int64 {
 	a.out.dead = true
 	promptRow(a)
@@ -65,19 +64,20 @@ func loseRow(s *sim, a, b *simNode) int64 {
 	return s.now - lost
 }
 
-// P5: the last row of a stream arrives although it was lost and had not asked.
+// The last row must arrive even if it was lost and had not requested an acknowledgement (P5).
 func TestLostLastRowIsRetransmitted(t *testing.T) {
 	for n := range 2*rowAckEvery + 1 {
 		s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 		publishRows(s, a, n)
-		// A probe timeout, the delay of the path, the grain of the wait.
+		// Allow one probe timeout, the path delay and the polling interval.
 		if took := loseRow(s, a, b); took > a.l.rtt.pto()+5*ms {
 			t.Errorf("the row after %d others was lost and came after %v, the probe timeout is %v", n, time.Duration(took), time.Duration(a.l.rtt.pto()))
 		}
 	}
 }
 
-// publishSlowRows publishes n rows as idle members do, and counts those that ask.
+// publishSlowRows publishes n rows at the rate of an idle member and returns how many requested an
+// acknowledgement.
 func publishSlowRows(s *sim, a *simNode, n int, tamper func(*rowAckPolicy)) (asked int) {
 	for range n {
 		tamper(&a.l.rowAcks)
@@ -90,7 +90,7 @@ func publishSlowRows(s *sim, a *simNode, n int, tamper func(*rowAckPolicy)) (ask
 	return asked
 }
 
-// A slow stream costs as little, and its last row arrives as well.
+// A slow stream must also cause few acknowledgements, and its last row must arrive.
 func TestSlowRowStreamRequestsFewAcks(t *testing.T) {
 	honest := func(*rowAckPolicy) {}
 	for lost := range 2 * rowAckEvery {
@@ -108,8 +108,7 @@ func TestSlowRowStreamRequestsFewAcks(t *testing.T) {
 	}
 }
 
-// Idle followers answer heartbeats and beat besides, so that two of their rows may
-// come at once and the next one late: that is a slow stream all the same.
+// An idle follower sends rows at irregular intervals, which must still count as a slow stream.
 func TestIrregularRowStreamRequestsFewAcks(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	idle := func(n int) (asked int) {
@@ -134,7 +133,7 @@ func TestIrregularRowStreamRequestsFewAcks(t *testing.T) {
 	}
 }
 
-// The control: a link that forgets that its rows come regularly asks each time.
+// This negative control disables the detection of slow streams.
 func TestEverySlowRowRequestsAckWithoutStreamDetection(t *testing.T) {
 	s, a, _ := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	if asked := publishSlowRows(s, a, 50, func(r *rowAckPolicy) { r.regular = 0 }); asked != 50 {
@@ -142,7 +141,7 @@ func TestEverySlowRowRequestsAckWithoutStreamDetection(t *testing.T) {
 	}
 }
 
-// Without the wish for an acknowledgement in the end it does not.
+// This negative control disables the retransmission timer for rows.
 func TestLastRowIsLostWithoutRetransmitTimer(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
@@ -153,12 +152,12 @@ func TestLastRowIsLostWithoutRetransmitTimer(t *testing.T) {
 	a.out.dead = false
 	s.run(s.now + 500*ms)
 	if b.rowSeen == a.rows {
-		t.Error("a row that nobody sends again arrived")
+		t.Error("negative control: the row arrived without a retransmission")
 	}
 }
 
-// What is acknowledged with others is not asked for, and rows that do not ask
-// hide no round trip.
+// A row that is acknowledged along with frames must not be retransmitted, and rows must not prevent
+// RTT samples.
 func TestRowsAreAckedTogetherWithFrames(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
@@ -184,7 +183,7 @@ func TestRowsAreAckedTogetherWithFrames(t *testing.T) {
 	}
 }
 
-// A row that is withheld leaves no timer behind that is always due.
+// A withheld row must not leave behind an expired timer.
 func TestWithheldRowIsNotRetransmitted(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	publishRows(s, a, 3)
@@ -192,7 +191,7 @@ func TestWithheldRowIsNotRetransmitted(t *testing.T) {
 	a.l.withheld = true
 	seen := b.rowSeen
 	promptRow(a)
-	s.run(s.now + 500*ms) // fails if a deadline is not met
+	s.run(s.now + 500*ms) // The simulation fails if a deadline stays expired.
 	if b.rowSeen > seen+1 {
 		t.Errorf("row %d came while rows were withheld after %d", b.rowSeen, seen)
 	}
@@ -205,7 +204,6 @@ func TestWithheldRowIsNotRetransmitted(t *testing.T) {
 	}
 }
 
-// With losses rows stay as fresh as the next beats make them.
 func TestRowsStayCurrentUnderLoss(t *testing.T) {
 	s, a, b := upPair(t, simFaults{delay: time.Millisecond, jitter: 2 * time.Millisecond, loss: 0.2}, nil)
 	const n, latest = 1000, 6

@@ -10,8 +10,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// testRow is a row with sections of that length, of which so many bytes in a hundred
-// are not zero.
+// testRow returns an encoded row with the given length of sections, of which density percent are
+// random and the rest zero.
 func testRow(r *rand.Rand, sections, density int) []byte {
 	s := make([]byte, sections)
 	for i := range s {
@@ -22,8 +22,6 @@ func testRow(r *rand.Rand, sections, density int) []byte {
 	return fabric.AppendRow(nil, &fabric.Row{Owner: fabric.MemberID(r.Uint64()), Incarnation: r.Uint64(), Version: 5, Sections: s})
 }
 
-// TestPackedRowsRoundTrip: what is packed comes back, and is never longer than a datagram has
-// room for.
 func TestPackedRowsRoundTrip(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	var rows receivedRows
@@ -36,9 +34,9 @@ func TestPackedRowsRoundTrip(t *testing.T) {
 		}
 		if base != nil && base.row == nil {
 			base = nil
-		} else if base != nil && r.IntN(2) == 0 { // as in life
+		} else if base != nil && r.IntN(2) == 0 { // Make a small change, as is typical.
 			row = bytes.Clone(base.row)
-			row[r.IntN(rowHeaderLen-8)]++ // not what says how long it is
+			row[r.IntN(rowHeaderLen-8)]++ // Leave the length field unchanged.
 		}
 		packet += 1 + r.Uint64N(300)
 		b := packRow([]byte("before"), row, packet, base)[6:]
@@ -58,7 +56,7 @@ func TestPackedRowsRoundTrip(t *testing.T) {
 	}
 }
 
-// TestPackedRowFormat pins the bytes: a change of them is a change of version.
+// Any change to these bytes requires a new WireVersion.
 func TestPackedRowFormat(t *testing.T) {
 	row := fabric.AppendRow(nil, &fabric.Row{Owner: 0x0200000000000001, Incarnation: 0x1234, Sections: fabric.AppendSection(nil, fabric.Section{ID: 1, Version: 1, Value: []byte{0, 7}})})
 	next := bytes.Clone(row)
@@ -73,8 +71,7 @@ func TestPackedRowFormat(t *testing.T) {
 	}
 }
 
-// TestRowDeltaBaseIsAlwaysAvailable: a row is the difference to one that the peer has, whatever is lost
-// or overtaken on the way.
+// The sender must choose only delta bases that the peer has, despite loss and reordering.
 func TestRowDeltaBaseIsAlwaysAvailable(t *testing.T) {
 	for name, c := range map[string]struct {
 		base func(*sentRows) *keptRow
@@ -100,8 +97,8 @@ func TestRowDeltaBaseIsAlwaysAvailable(t *testing.T) {
 	}
 }
 
-// knownRows sends 2000 rows, and counts those that refer to others, and those that
-// refer to one that the peer does not have.
+// knownRows simulates 2000 rows and returns the number of deltas and how many of them have a base
+// that the peer lacks.
 func knownRows(seed uint64, known func(*sentRows) *keptRow) (diffs, wrong int) {
 	r := rand.New(rand.NewPCG(seed, 1))
 	var out sentRows
@@ -138,7 +135,7 @@ func knownRows(seed uint64, known func(*sentRows) *keptRow) (diffs, wrong int) {
 	return diffs, wrong
 }
 
-// FuzzPackedRow: no bytes do harm.
+// FuzzPackedRow checks that unpackRow never panics or returns a row of invalid size.
 func FuzzPackedRow(f *testing.F) {
 	r := rand.New(rand.NewPCG(1, 1))
 	base := keptRow{3, testRow(r, 300, 30)}

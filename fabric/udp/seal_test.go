@@ -16,7 +16,7 @@ func testKey(tb testing.TB) *packetKey {
 	return k
 }
 
-// encryptedDatagram makes a datagram.
+// encryptedDatagram returns an encrypted datagram with the given payload.
 func encryptedDatagram(k *packetKey, number uint64, payload []byte) []byte {
 	b := make([]byte, headerLen, headerLen+len(payload)+tagLen)
 	h := header{index: 7, number: number, gen: byte(k.Generation)}
@@ -39,15 +39,15 @@ func TestPacketProtectionDetectsTampering(t *testing.T) {
 			forged := bytes.Clone(b)
 			forged[at] ^= bit
 			if _, ok := k.decrypt(forged, 42, new(aead.Nonce)); ok {
-				t.Fatalf("byte %d altered and it opens", at)
+				t.Fatalf("decrypt succeeded after byte %d was modified", at)
 			}
 		}
 	}
 	if _, ok := k.decrypt(bytes.Clone(b), 43, new(aead.Nonce)); ok {
-		t.Error("opens under another packet number")
+		t.Error("decrypt succeeded with the wrong packet number")
 	}
 	if _, ok := k.decrypt(bytes.Clone(b[:len(b)-1]), 42, new(aead.Nonce)); ok {
-		t.Error("truncated and it opens")
+		t.Error("decrypt succeeded on a truncated datagram")
 	}
 	got, ok := k.decrypt(b, 42, new(aead.Nonce))
 	if !ok || !bytes.Equal(got, payload) {

@@ -14,20 +14,20 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// simFaults is everything that a simulated path does to datagrams.
+// simFaults describes the faults of a simulated path.
 type simFaults struct {
 	delay, jitter time.Duration // jitter reorders
 	loss          float64
 	double        float64
 	alter         float64
-	mtu           int // larger datagrams vanish; 0: none do
-	// The bottleneck: bytes per second, and bytes that its queue takes. Rate 0:
-	// none.
+	mtu           int // larger datagrams are dropped; 0 means unlimited
+	// rate is the bottleneck's speed in bytes per second, or 0 for no bottleneck. queue is its
+	// buffer size in bytes.
 	rate  float64
 	queue int
 }
 
-// simEvent is something that happens at a time; seq makes the order total.
+// simEvent is a scheduled action. seq breaks ties between equal times.
 type simEvent struct {
 	at  int64
 	seq uint64
@@ -49,7 +49,7 @@ func (h *simHeap) Pop() any {
 	return e
 }
 
-// sim is a single-threaded world of links in virtual time.
+// sim is a single-threaded discrete-event simulator.
 type sim struct {
 	now    int64
 	seq    uint64
@@ -71,7 +71,7 @@ func (s *sim) at(t int64, do func()) {
 
 func (s *sim) after(d time.Duration, do func()) { s.at(s.now+int64(d), do) }
 
-// run lets events happen until a time.
+// run executes events up to the given time.
 func (s *sim) run(until int64) {
 	for len(s.events) > 0 && s.events[0].at <= until {
 		e := heap.Pop(&s.events).(simEvent)
@@ -102,7 +102,7 @@ type simPath struct {
 	queued int
 	dead   bool
 	to     func(b []byte)
-	// shared: another path whose bottleneck this one uses.
+	// shared, if not nil, is the path whose bottleneck this path uses.
 	shared *simPath
 	bytes  int64
 	drops  int
@@ -127,7 +127,7 @@ func (p *simPath) send(b []byte) {
 	}
 }
 
-// transmit has arrive called when b comes out at the other end.
+// transmit schedules arrive for the time when b reaches the other end.
 func (p *simPath) transmit(b []byte, arrive func()) {
 	s, q := p.s, p
 	if p.shared != nil {
@@ -180,12 +180,12 @@ type simNode struct {
 	buf    batch
 	ev     events
 	busy   bool
-	held   []event // what the handler is looking at
+	held   []event // events that the handler is processing
 	frames []fabric.Frame
 	copies [][]byte
 	timer  uint64 // generation of the newest timer
 
-	// slow makes handler calls last up to so long, every slowIn-th.
+	// On average, one handler call in slowIn blocks for up to slow.
 	slow   time.Duration
 	slowIn int
 
@@ -198,8 +198,7 @@ type simNode struct {
 	links   []fabric.LinkState
 	got     int64 // bytes of bodies delivered
 	crashed bool  // crashed
-	// noCongestionControl is a planted bug: no congestion control. plant is any other: it
-	// alters what the link says.
+	// noCongestionControl and plant inject bugs. plant may modify the link and its events.
 	noCongestionControl bool
 	plant               func(*simNode)
 	// tap sees every datagram that the node sends, and decides whether it
@@ -249,7 +248,7 @@ func simPair(s *sim, f simFaults, edit func(*linkConfig)) (a, b *simNode) {
 	return a, b
 }
 
-// input is a datagram from the path.
+// input processes a datagram from the path.
 func (n *simNode) input(b []byte) { n.inputFrom(n.l.path.dest, b) }
 
 func (n *simNode) inputFrom(from netip.AddrPort, b []byte) {
@@ -277,8 +276,8 @@ func (n *simNode) inputFrom(from netip.AddrPort, b []byte) {
 	n.step()
 }
 
-// step does what the driver does after each input: hand over, transmit,
-// arm.
+// step runs timers, delivers events, transmits, and schedules the next timer, as the port does
+// after each input.
 func (n *simNode) step() {
 	if n.l.deadline() <= n.s.now {
 		n.l.tick(n.s.now, &n.ev)
@@ -326,7 +325,7 @@ func (n *simNode) step() {
 	}
 }
 
-// processResolutions takes what the link has said.
+// processResolutions applies any injected bug and checks the resolved tickets.
 func (n *simNode) processResolutions() {
 	if n.plant != nil {
 		n.plant(n)
@@ -361,7 +360,7 @@ func (n *simNode) resolve() {
 	n.ev.resolved = n.ev.resolved[:0]
 }
 
-// runHandler is one round of handler calls.
+// runHandler simulates one round of handler calls.
 func (n *simNode) runHandler() {
 	n.held = append(n.held[:0], n.ev.list...)
 	n.ev.list = n.ev.list[:0]
@@ -375,7 +374,7 @@ func (n *simNode) runHandler() {
 			if !bytes.Equal(n.copies[i], n.held[i].data) {
 				n.s.fail("D2: %s: bytes changed while the handler had them", n.name)
 			}
-			clear(n.held[i].data) // whoever still needs them is wrong
+			clear(n.held[i].data) // Zero the bytes to expose any later use.
 		}
 		n.busy = false
 		n.l.release(n.s.now)
@@ -418,7 +417,7 @@ func (n *simNode) checkEvent(e *event) {
 		}
 	case eventLink:
 		if e.state.Up == n.up && len(n.links) > 0 {
-			n.s.fail("P4: %s: told twice that up=%v", n.name, n.up)
+			n.s.fail("P4: %s: up=%v was reported twice", n.name, n.up)
 		}
 		n.up = e.state.Up
 		n.links = append(n.links, e.state)
@@ -500,8 +499,8 @@ func (n *simNode) send(lane fabric.Lane, size, patch int) bool {
 	return true
 }
 
-// simRow is the content of a row: now and then another one, otherwise with some
-// changes.
+// simRow returns the sections of a row. They change slightly with each version and completely every
+// 50 versions.
 func simRow(version uint64) []byte {
 	b := simBytes(version/50, int(version/50*97%700))
 	for i := range min(3, len(b)/8) {
@@ -516,14 +515,14 @@ func (n *simNode) publish() {
 	n.l.setRow(n.s.now, fabric.AppendRow(nil, &row), n.s.rng.IntN(2) == 0)
 }
 
-// check holds the link to its invariants and bounds (F3).
+// check verifies the link's invariants and memory bounds (F3).
 func (n *simNode) check() {
 	if err := n.l.check(); err != nil {
 		n.s.fail("F3: %s: %v", n.name, err)
 	}
 }
 
-// check tests the invariants that the types state.
+// check verifies the invariants documented on the link's types.
 func (l *link) check() error {
 	flying, bytes := 0, uint64(0)
 	for i := range l.sent.ring.Len() {

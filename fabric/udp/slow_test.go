@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// raftTraffic has both nodes send what a raft group sends: entries of a size to b every 10 ms,
-// and something small both ways.
+// raftTraffic sends an append frame of the given size from a to b, and a control frame in each
+// direction, every 10ms.
 func raftTraffic(a, b *simNode, size int) {
 	s := a.s
 	var next func()
@@ -24,8 +24,8 @@ func raftTraffic(a, b *simNode, size int) {
 	s.after(0, next)
 }
 
-// slowest is how long the longest frame has been under way that was accepted from a
-// time on, those that have not arrived included.
+// slowest returns the longest time to resolution among the frames accepted since from, including
+// unresolved frames.
 func slowest(n *simNode, lane fabric.Lane, from int64) (d time.Duration) {
 	for _, r := range n.sent[lane] {
 		if r.at < from {
@@ -77,7 +77,7 @@ func TestSlowPathDeliversLargeFrames(t *testing.T) {
 	}
 }
 
-// A lane that trickles holds a ticket for PatienceFactor timeouts at most.
+// Even if its lane makes progress, a ticket must expire after MaxTimeoutFactor timeouts.
 func TestTicketExpiresDespiteSlowProgress(t *testing.T) {
 	s := newSim(1, t.Errorf)
 	a, _ := simPair(s, simFaults{delay: time.Millisecond, rate: 2_000, queue: 5_000}, func(c *linkConfig) {
@@ -91,16 +91,16 @@ func TestTicketExpiresDespiteSlowProgress(t *testing.T) {
 	a.step()
 	s.run(s.now + 58_000*ms)
 	if countState(a, fabric.LaneAppend, "") != 1 {
-		t.Fatal("given up although bytes arrive")
+		t.Fatal("the frame expired although the lane made progress")
 	}
 	s.run(s.now + 3_000*ms)
 	if countState(a, fabric.LaneAppend, "lost") != 1 {
-		t.Error("still waited for after PatienceFactor ticket timeouts")
+		t.Error("the frame did not expire after MaxTimeoutFactor ticket timeouts")
 	}
 }
 
-// A path that does not carry datagrams of the base size is not used: small ones pass, and
-// all that is large would wait for ever.
+// A path that drops datagrams of the base size must be reported as down, even though small
+// datagrams get through.
 func TestPathBelowBaseMTUIsNotUsed(t *testing.T) {
 	for name, mtu := range map[string]int{"1000": 1000, "548": 548} {
 		t.Run(name, func(t *testing.T) {
@@ -112,7 +112,7 @@ func TestPathBelowBaseMTUIsNotUsed(t *testing.T) {
 				t.Fatal("the link is up on a narrow path")
 			}
 			if len(a.links) != 1 || !errors.Is(a.links[0].Err, errNoResponse) {
-				t.Errorf("told %+v", a.links)
+				t.Errorf("unexpected link events: %+v", a.links)
 			}
 			a.out.f.mtu, b.out.f.mtu = 1472, 1472
 			s.run(5000 * ms)
@@ -127,13 +127,12 @@ func TestPathBelowBaseMTUIsNotUsed(t *testing.T) {
 				t.Error("0.7 s after the path became narrow the link is up")
 			}
 			if last := a.links[len(a.links)-1]; last.Up || !errors.Is(last.Err, errPathMTU) {
-				t.Errorf("told %+v", last)
+				t.Errorf("unexpected last link event: %+v", last)
 			}
 		})
 	}
 }
 
-// Datagrams above a size vanish from some moment on: frames go on within a few round trips.
 func TestFramesResumeSoonAfterMTUShrinks(t *testing.T) {
 	for _, delay := range []time.Duration{100 * time.Microsecond, 5 * time.Millisecond, 25 * time.Millisecond} {
 		for _, size := range []int{600, 4000, 30_000} {
@@ -151,7 +150,6 @@ func TestFramesResumeSoonAfterMTUShrinks(t *testing.T) {
 	}
 }
 
-// Packets that overtake each other are not taken for lost all the time.
 func TestReorderingCausesFewRetransmissions(t *testing.T) {
 	s := newSim(5, t.Errorf)
 	a, b := simPair(s, simFaults{delay: 10 * time.Millisecond, jitter: time.Millisecond}, func(c *linkConfig) { c.maxDatagram = 1472 })

@@ -50,8 +50,8 @@ func inode(t *testing.T, fd uintptr) uint64 {
 	return st.Ino
 }
 
-// Linux announces room to write for each datagram that has left: who waits for
-// that is woken by every send of his own.
+// Linux signals writability after each transmitted datagram, so polling for it would cause a
+// wake-up per send.
 func TestSocketIsNotPolledForWritability(t *testing.T) {
 	cfg := Config{Self: 1, Listen: "127.0.0.1:0"}
 	c, err := openSocket(&cfg)
@@ -69,7 +69,7 @@ func TestSocketIsNotPolledForWritability(t *testing.T) {
 	}
 }
 
-// The test above must see what the Go runtime does with a socket of its own.
+// This is the negative control of TestSocketIsNotPolledForWritability.
 func TestRuntimePollsOrdinarySocketForWritability(t *testing.T) {
 	conn, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
@@ -104,11 +104,10 @@ func TestSocketPriorityIsSet(t *testing.T) {
 	}
 }
 
-// A port does not send unmarked what it was told to mark.
 func TestSocketPriorityWithoutCapabilityFails(t *testing.T) {
 	result := make(chan error)
 	go func() {
-		runtime.LockOSThread() // capabilities are a thread's, and this one ends with the goroutine
+		runtime.LockOSThread() // Capabilities are per thread, and this thread exits with the goroutine.
 		var none [2]unix.CapUserData
 		err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &none[0])
 		if err == nil {

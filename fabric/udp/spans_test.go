@@ -6,7 +6,6 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestSpansMatchReferenceSet compares a set of spans with a set of numbers.
 func TestSpansMatchReferenceSet(t *testing.T) {
 	const world = 64
 	rapid.Check(t, func(t *rapid.T) {

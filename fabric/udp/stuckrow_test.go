@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// rowBlocker is a handler that does not come back from the rows of one member.
+// rowBlocker is a handler that blocks in Row for one member.
 type rowBlocker struct {
 	*recorder
 	of      fabric.MemberID
@@ -24,28 +24,27 @@ func (h *rowBlocker) Row(from fabric.MemberID, row fabric.Row) {
 	}
 }
 
-// While Row about one peer does not return, others are served.
 func TestBlockedRowHandlerDoesNotStallOtherPeers(t *testing.T) {
 	h := blockInRow(t, time.Millisecond)
 	h.await(t, "the frame of the other peer", func() bool { return h.byPeer[3] == 1 })
 }
 
-// The control: a port that does not notice serves nobody until Row returns.
+// This is the negative control of TestBlockedRowHandlerDoesNotStallOtherPeers.
 func TestBlockedRowHandlerStallsPortWithoutWatchdog(t *testing.T) {
 	h := blockInRow(t, time.Hour)
-	time.Sleep(100 * time.Millisecond) // too short a time shows nothing, and breaks nothing
+	time.Sleep(100 * time.Millisecond) // A sleep that is too short weakens the test but cannot make it fail.
 	h.mu.Lock()
 	served := h.byPeer[3]
 	h.mu.Unlock()
 	if served > 0 {
-		t.Error("a frame of another peer was delivered: TestStuckRowHandler shows nothing")
+		t.Error("negative control: a frame was delivered although the reader was not replaced")
 	}
 	h.release()
 	h.await(t, "the frame of the other peer", func() bool { return h.byPeer[3] == 1 })
 }
 
-// blockInRow starts a port whose handler does not come back from a row of member
-// 2, until it is released, and has member 3 send a frame.
+// blockInRow starts a port whose handler blocks on a row from member 2, and then makes member 3
+// send a frame.
 func blockInRow(t *testing.T, after time.Duration) *rowBlocker {
 	h := &rowBlocker{recorder: newRecorder(), of: 2, gate: make(chan struct{})}
 	h.release = sync.OnceFunc(func() { close(h.gate) })

@@ -7,8 +7,6 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestProtocolViolationIsReportedToHandler: a session that ends because the peer's stream cannot be read is
-// down, and the handler hears so, as of any other end.
 func TestProtocolViolationIsReportedToHandler(t *testing.T) {
 	p := newPair(t, nil)
 	p.exchange(t, "before")
@@ -16,13 +14,13 @@ func TestProtocolViolationIsReportedToHandler(t *testing.T) {
 	pe := p.a.known[idB]
 	p.a.mu.Unlock()
 	pe.mu.Lock()
-	pe.link.out[fabric.LaneControl].link += 5 // a miscounts
+	pe.link.out[fabric.LaneControl].link += 5 // Make a skip sequence numbers.
 	pe.mu.Unlock()
 	if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneControl, "x", 0)}); err != nil {
 		t.Fatal(err)
 	}
 	p.hb.await(t, "b has ended the session", func() bool { return !p.b.Stats(nil)[0].Up })
-	p.hb.await(t, "b's handler hears of it", func() bool {
+	p.hb.await(t, "b's handler sees the protocol error", func() bool {
 		return !p.hb.isUp() && errors.Is(p.hb.links[len(p.hb.links)-1].Err, errProtocol)
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestWireFormat pins the bytes: a change of them is a change of version.
+// Any change to these bytes requires a new WireVersion.
 func TestWireFormat(t *testing.T) {
 	b := make([]byte, headerLen)
 	putHeader(b, &header{flags: flagAckNow, gen: 3, index: 0x0102030405060708, number: 0x1112131415161718})
@@ -52,7 +52,6 @@ func TestWireFormat(t *testing.T) {
 	}
 }
 
-// TestTruncatedChunksAreRejected: no prefix of a chunk is taken for a whole one.
 func TestTruncatedChunksAreRejected(t *testing.T) {
 	var r receivedPackets
 	for _, n := range []uint64{0, 300, 302} {
@@ -107,9 +106,8 @@ func TestParseHeader(t *testing.T) {
 	}
 }
 
-// FuzzDatagram feeds payloads that carry a good seal: an honest member's link
-// survives whatever its peer says, keeps its bounds (F3), and changes nothing
-// for what it refuses.
+// FuzzDatagram feeds arbitrary authenticated payloads to a link. The link must keep its invariants
+// (F3), and a rejected packet must not change its state.
 func FuzzDatagram(f *testing.F) {
 	var r receivedPackets
 	r.add(0, 0)
