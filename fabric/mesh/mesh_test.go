@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// certificate is one of the test's own authority that names a member.
+// certificate returns a certificate for a member, signed by the test CA, and a pool with that CA.
 func certificate(tb testing.TB, id fabric.MemberID) (tls.Certificate, *x509.CertPool) {
 	authority := root()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -78,7 +78,7 @@ func secure(tb testing.TB, cfg *Config) {
 	}
 }
 
-// cluster is ports at addresses that they keep.
+// cluster is a set of ports whose addresses persist across restarts.
 type cluster struct {
 	tb     testing.TB
 	ids    []fabric.MemberID
@@ -136,12 +136,13 @@ func newCluster(tb testing.TB, ids []fabric.MemberID, secure bool, cfg Config) *
 		}
 		return a
 	})
-	for _, id := range ids { // addresses that are free, and most likely stay so
+	for _, id := range ids { // Reserve free addresses.
 		l := listen()
 		defer l.Close()
 		c.addr[id] = l.Addr().String()
 	}
-	for _, id := range ids { // only now: a member of an earlier cluster may dial a relay at once
+	// Create the proxies last, because a member of an earlier cluster may dial them immediately.
+	for _, id := range ids {
 		for _, from := range ids {
 			if from != id {
 				c.relays.Add(from, id, listen())
@@ -211,7 +212,6 @@ func (c *cluster) connected() {
 	}
 }
 
-// TestWrongHelloIsRefusedWithReason: whoever is not the member that is expected is told so, and why.
 func TestWrongHelloIsRefusedWithReason(t *testing.T) {
 	p, err := New(Config{Self: 1, Incarnation: 1, Cluster: 7, Listen: "127.0.0.1:0", Peers: map[fabric.MemberID]string{2: "127.0.0.1:1"}}, nopHandler{})
 	if err != nil {
@@ -247,11 +247,10 @@ func TestWrongHelloIsRefusedWithReason(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, err := conn.Read(make([]byte, 1)); err == nil {
-		t.Errorf("a stranger is answered with %d bytes", n)
+		t.Errorf("a non-mesh client received %d bytes, want none", n)
 	}
 }
 
-// TestCertificateOfAnotherMemberIsRefused: a certificate of another member does not help.
 func TestCertificateOfAnotherMemberIsRefused(t *testing.T) {
 	cfg := Config{Self: 1, Incarnation: 1, Cluster: 7, Listen: "127.0.0.1:0", Peers: map[fabric.MemberID]string{2: "127.0.0.1:1"}}
 	secure(t, &cfg)
@@ -289,11 +288,10 @@ func TestValidateReportsAllErrors(t *testing.T) {
 		}
 	}
 	if _, err := New(Config{Self: 1, Incarnation: 1, Listen: "256.0.0.1:1"}, nopHandler{}); err == nil {
-		t.Error("a bad address is taken")
+		t.Error("New accepted an invalid address")
 	}
 }
 
-// TestTLSNeedsServerAndClientCertificate: a member shows one when it dials, and when it is dialled.
 func TestTLSNeedsServerAndClientCertificate(t *testing.T) {
 	listens := func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, nil }
 	dials := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return nil, nil }
@@ -316,8 +314,6 @@ func TestTLSNeedsServerAndClientCertificate(t *testing.T) {
 	}
 }
 
-// TestRedialBacksOffAfterShortConnections: a peer that ends each connection at once is dialled ever more
-// seldom, as one that cannot be reached is.
 func TestRedialBacksOffAfterShortConnections(t *testing.T) {
 	cfg := Config{}.withDefaults()
 	var pause time.Duration
@@ -332,7 +328,7 @@ func TestRedialBacksOffAfterShortConnections(t *testing.T) {
 		pause = cfg.redialDelay(pause, 0)
 	}
 	if pause != cfg.MaxRedialAfter {
-		t.Errorf("in the end it is %v", pause)
+		t.Errorf("final delay = %v, want MaxRedialAfter", pause)
 	}
 }
 

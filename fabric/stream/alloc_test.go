@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// sink takes all that is written and never has anything to read.
+// sink is a connection that discards writes and blocks reads until it is closed.
 type sink struct {
 	net.Conn
 	closed chan struct{}
@@ -51,6 +51,6 @@ func TestReceiveDoesNotAllocate(t *testing.T) {
 		t.Fatalf("%d frames delivered of %d", got, link-1)
 	}
 	if n > 1 {
-		t.Errorf("100 frames taken in allocate %v times", n)
+		t.Errorf("receiving 100 frames made %v allocations, want at most 1", n)
 	}
 }

@@ -14,8 +14,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// The frames of a benchmark: an append of one entry of 256 bytes, with a patch
-// of 72 bytes for each destination.
+// A benchmark frame resembles a MsgApp with one 256-byte entry and a 72-byte patch per destination.
 const (
 	benchBody  = 256
 	benchPatch = 72
@@ -108,7 +107,7 @@ func benchThroughput(b *testing.B, n network, receivers, size int) {
 	w.close()
 }
 
-// sendAll sends a batch, what is refused for want of credit again.
+// sendAll sends a batch and retries the frames that are refused for lack of credit.
 func sendAll(b *testing.B, p *Port, batch []fabric.Outgoing) {
 	err := p.Send(batch)
 	for err != nil {
@@ -132,7 +131,7 @@ func sendAll(b *testing.B, p *Port, batch []fabric.Outgoing) {
 	}
 }
 
-// pinger sends a frame back as long as there are any left.
+// pinger answers each frame with another frame until left reaches zero.
 type pinger struct {
 	nopHandler
 	port  func() *Port
@@ -151,7 +150,7 @@ func (h *pinger) Deliver(fabric.MemberID, []fabric.Frame) {
 	}
 }
 
-// BenchmarkRTT is a frame there and one back; an operation is one round trip.
+// BenchmarkRTT measures the round trip of one frame.
 func BenchmarkRTT(b *testing.B) {
 	for _, n := range benchNetworks {
 		b.Run(n.name, func(b *testing.B) {
@@ -178,7 +177,7 @@ func BenchmarkRTT(b *testing.B) {
 	}
 }
 
-// BenchmarkRawRTT is what the sockets alone take.
+// BenchmarkRawRTT measures a round trip over plain sockets, as a baseline.
 func BenchmarkRawRTT(b *testing.B) {
 	for _, n := range benchNetworks {
 		b.Run(n.name, func(b *testing.B) {

@@ -16,7 +16,7 @@ func TestValidateReportsAllErrors(t *testing.T) {
 	}
 	_, err := New(c, nopHandler{})
 	if err == nil {
-		t.Fatal("New accepts a configuration without anything right")
+		t.Fatal("New accepted an invalid configuration")
 	}
 	for _, what := range []string{
 		"Self", "Incarnation", "MaxFrame", "TicketTimeout", "KeepAlive", "IdleTimeout", "RowInterval", "AckDelay",
@@ -67,7 +67,7 @@ func TestSessionDetectsUnderlyingSocket(t *testing.T) {
 		t.Errorf("a pipe has no socket: %+v", s)
 	}
 	if s := (Session{Socket: near}).withSocket(pipe); s.Socket != near || s.Direct {
-		t.Errorf("what is given stays: %+v", s)
+		t.Errorf("an explicit Socket was not preserved: %+v", s)
 	}
 }
 

@@ -29,7 +29,7 @@ func factory(n network) fabrictest.Factory {
 				Restart: w.restart,
 				Cut:     w.relays.Cut,
 				Restore: w.relays.Restore,
-				// It replaces the connection of dialLoop, which then dials again.
+				// This connection replaces the one from dialLoop, which then redials.
 				Sessions: fabrictest.Sessions{Connect: func(at, to fabric.MemberID, _ uint64) { w.node(at).dial(to) }},
 				Close:    w.close,
 			}

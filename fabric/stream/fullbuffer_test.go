@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// slowCloseConn closes a little later, as it is on a machine whose processors are busy:
-// retire has another goroutine close the connection.
+// slowCloseConn delays Close, as happens on a busy machine because shutdown closes the connection
+// in another goroutine.
 type slowCloseConn struct{ net.Conn }
 
 func (s slowCloseConn) Close() error {
@@ -18,9 +18,9 @@ func (s slowCloseConn) Close() error {
 	return s.Conn.Close()
 }
 
-// TestReaderExitsWhenClosedUnderLoad: a connection under TLS is retired while its peer sends as
-// fast as it can. Its reader ends. (tls.Conn.Read into no room returns 0 and no error,
-// closed or not.)
+// The reader must exit when its TLS connection is shut down while the peer is sending at full
+// speed. It must not spin on a full buffer, for which tls.Conn.Read returns 0 and no error even
+// after Close.
 func TestReaderExitsWhenClosedUnderLoad(t *testing.T) {
 	n := network{tls: true}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -68,7 +68,7 @@ func TestReaderExitsWhenClosedUnderLoad(t *testing.T) {
 	select {
 	case <-done:
 	case <-time.After(3 * time.Second):
-		t.Fatal("the reader of a connection that was closed 3 s ago still runs, and keeps a processor busy; Close would wait for it for ever")
+		t.Fatal("the reader is still running 3s after its connection was closed")
 	}
 	p.Close()
 }

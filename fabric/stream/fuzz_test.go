@@ -6,10 +6,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Whatever a peer writes, the port does not panic, does not grow beyond its
-// bounds, and hands over sequences without a hole.
+// These fuzz tests check that no input makes the port panic, exceed its memory bounds or skip
+// sequence numbers.
 
-// sequenceChecker is a handler that checks what it gets.
+// sequenceChecker is a handler that verifies that frames and gaps are contiguous.
 type sequenceChecker struct {
 	nopHandler
 	t    *testing.T
@@ -63,7 +63,7 @@ func FuzzReceive(f *testing.F) {
 		c := q.recv
 		q.mu.Unlock()
 		go drain(far)
-		for len(b) > 0 { // in parts, as a network does
+		for len(b) > 0 { // Write in small segments, as a network does.
 			n := min(len(b), 1000)
 			if _, err := far.Write(b[:n]); err != nil {
 				break

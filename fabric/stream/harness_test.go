@@ -26,17 +26,17 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// network says what the connections between members are made of.
+// network describes the kind of connections between members.
 type network struct {
 	name    string
 	family  string // tcp or unix
 	tls     bool
-	relayed bool // through a relay that can be cut
+	relayed bool // connect through a proxy that can be cut
 	writer  bool // no inline writes
-	flip    bool // a checksum where none is needed, and none where one is
+	flip    bool // invert the usual choice of Session.Checksum
 }
 
-// wrap puts TLS on a connection.
+// client wraps c in a TLS client if the network uses TLS.
 func (n network) client(c net.Conn) net.Conn {
 	if !n.tls {
 		return c
@@ -103,7 +103,7 @@ type node struct {
 
 func newWorld(tb testing.TB, n network, cfg Config, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler) *world {
 	tb.Helper()
-	dir, err := os.MkdirTemp("", "dv") // short: the path of a socket is
+	dir, err := os.MkdirTemp("", "dv") // Socket paths have a small length limit.
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -138,7 +138,7 @@ func (w *world) connected() bool {
 	return true
 }
 
-// await waits for a condition that nothing announces.
+// await polls until cond returns true.
 func await(tb testing.TB, what string, cond func() bool) {
 	tb.Helper()
 	for deadline := time.Now().Add(20 * time.Second); !cond(); time.Sleep(time.Millisecond) {
@@ -160,8 +160,8 @@ func (w *world) listenOn(name string) net.Listener {
 	return l
 }
 
-// listen opens the listener of a member's next incarnation, and once the relays
-// to it.
+// listen opens the listener for a member's next incarnation. On the first start it also creates the
+// proxies to the member.
 func (w *world) listen(id fabric.MemberID) {
 	w.starts[id]++
 	n := &node{w: w, id: id, incarnation: w.starts[id]}
@@ -205,7 +205,7 @@ func (w *world) node(id fabric.MemberID) *node {
 
 func (w *world) port(id fabric.MemberID) *Port { return w.node(id).port }
 
-// address is where from reaches to.
+// address returns the address at which member from reaches member to.
 func (w *world) address(from, to fabric.MemberID) string {
 	if a := w.relays.Addr(from, to); a != nil {
 		return a.String()
@@ -232,7 +232,7 @@ func (n *node) accept() {
 
 const handshakeTimeout = time.Second
 
-// The handshake: both tell who they are.
+// hello returns the test handshake, which holds the member's ID and incarnation.
 func (n *node) hello() []byte {
 	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, uint64(n.id)), n.incarnation)
 }
@@ -290,7 +290,7 @@ func (n *node) dial(peer fabric.MemberID) (<-chan struct{}, error) {
 	}
 	id, incarnation, err := readHello(conn)
 	if err == nil && id != peer {
-		err = errors.New("somebody else answers")
+		err = errors.New("unexpected member at this address")
 	}
 	var done <-chan struct{}
 	if err == nil {
@@ -310,14 +310,14 @@ func (n *node) close() {
 	n.wg.Wait()
 }
 
-// kill ends a member as the end of its host does: its peers are told nothing.
+// kill stops a member without notifying its peers, as if its host had crashed.
 func (w *world) kill(id fabric.MemberID) {
 	w.relays.Blackhole(id)
 	w.node(id).close()
 }
 
 func (w *world) restart(id fabric.MemberID, h fabric.Handler) {
-	w.node(id).close() // the suite may have closed the port alone
+	w.node(id).close() // The suite may have closed only the port.
 	w.listen(id)
 	w.start(id, h)
 }

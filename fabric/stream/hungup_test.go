@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// A process that dies while it writes a record of TLS has hung up, as one that
-// dies between two records.
+// A peer that crashes in the middle of a TLS record must be reported like a peer that crashes
+// between records.
 func TestTruncatedTLSRecordCountsAsPeerClosed(t *testing.T) {
 	for name, last := range map[string][]byte{"between": nil, "within": {0x17, 3, 3, 0, 64, 1, 2, 3}} {
 		t.Run(name, func(t *testing.T) {
@@ -34,10 +34,10 @@ func TestTruncatedTLSRecordCountsAsPeerClosed(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			far.Close() // what the kernel does
+			far.Close() // The kernel closes a crashed process's sockets.
 			<-done
 			if why := r.snapshot().ended; len(why) != 1 || !errors.Is(why[0], ErrPeerClosed) {
-				t.Errorf("ended by %v", why)
+				t.Errorf("close reasons = %v, want ErrPeerClosed", why)
 			}
 		})
 	}

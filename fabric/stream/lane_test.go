@@ -11,12 +11,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// laneModel drives a sendLane and keeps the books beside it.
+// laneModel drives a sendLane and tracks its expected state.
 type laneModel struct {
 	lane     sendLane
 	header   fabric.Header
 	now      int64
-	wire     []byte // what was taken
+	wire     []byte // bytes taken from the lane
 	tickets  map[uint64]int64
 	resolved map[uint64]string
 	bytes    map[uint64]int // body length by sequence
@@ -29,7 +29,7 @@ func newLaneModel(first uint64, bound Queue) *laneModel {
 	return m
 }
 
-// body is recognisable by its sequence.
+// laneBody returns a body whose contents identify its sequence number.
 func laneBody(seq uint64, n int) []byte {
 	return bytes.Repeat([]byte{byte(seq*7 + 1)}, n)
 }
@@ -89,7 +89,7 @@ func (m *laneModel) ack(upTo, bytes uint64) (err error) {
 	return err
 }
 
-// check holds the lane's books against the model's.
+// check compares the lane's state with the model.
 func (m *laneModel) check() error {
 	l := &m.lane
 	if l.acked > l.taken || l.taken > l.begun || l.begun > l.next || l.entries.Len() != int(l.next-l.acked) {
@@ -110,9 +110,8 @@ func (m *laneModel) check() error {
 	return nil
 }
 
-// checkWire reads what a lane has written: every sequence from first on is
-// there, once and in order, as a whole frame or in a void; what is in a void
-// was lost (F1).
+// checkWire verifies that every sequence number from first onwards appears once and in order,
+// either as a complete frame or, if it was lost, in a void frame (F1).
 func checkWire(wire []byte, first uint64, size func(uint64) int, lost func(uint64) bool) (next uint64, err error) {
 	next = first
 	var pieces int
@@ -175,7 +174,7 @@ func TestSendLaneMatchesModel(t *testing.T) {
 			},
 			"": func(*rapid.T) { must(m.check()) },
 		})
-		for m.lane.head != nil || m.lane.voidCount > 0 { // all of it leaves
+		for m.lane.head != nil || m.lane.voidCount > 0 { // Write all remaining data.
 			m.lane.wireAcked = m.lane.wire
 			m.take()
 		}
@@ -195,7 +194,7 @@ func TestSendLaneMatchesModel(t *testing.T) {
 	})
 }
 
-// The checker of the model test finds what it is there for.
+// This is the negative control of TestSendLaneMatchesModel.
 func TestLaneModelDetectsInjectedBugs(t *testing.T) {
 	fill := func() *laneModel {
 		m := newLaneModel(1, Queue{Bytes: 1 << 20, Frames: 100, Window: 1 << 20})
@@ -211,9 +210,9 @@ func TestLaneModelDetectsInjectedBugs(t *testing.T) {
 	}
 	m := fill()
 	if err := verdict(m, m.wire); err != nil {
-		t.Fatalf("nothing is wrong: %v", err)
+		t.Fatalf("valid output was rejected: %v", err)
 	}
-	second := 32 + 32 // behind the first frame, which is empty
+	second := 32 + 32 // first body byte of the second frame
 	for name, wire := range map[string][]byte{
 		"lost":    append(bytes.Clone(m.wire[:32]), m.wire[32+132:]...),
 		"twice":   append(bytes.Clone(m.wire[:32]), m.wire...),
@@ -222,15 +221,15 @@ func TestLaneModelDetectsInjectedBugs(t *testing.T) {
 		"void":    fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindVoid, Link: 1}, nil, u64(1)),
 	} {
 		if verdict(m, wire) == nil {
-			t.Errorf("%s: not found", name)
+			t.Errorf("%s: the injected bug was not detected", name)
 		}
 	}
 	m.lane.weight++
 	if m.check() == nil {
-		t.Error("wrong weight: not found")
+		t.Error("a wrong weight was not detected")
 	}
 	m = fill()
 	if m.settle(1, "lost") != nil || m.ack(2, 0) == nil {
-		t.Error("a ticket resolved twice: not found")
+		t.Error("a ticket resolved twice was not detected")
 	}
 }

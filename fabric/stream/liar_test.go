@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A peer that breaks the protocol loses its connection, with a reason that says
-// how, and harms nobody else.
+// These tests check that a peer that violates the protocol loses its connection with a specific
+// error.
 
 func u64(v ...uint64) (b []byte) {
 	for _, x := range v {
@@ -40,7 +40,7 @@ func TestInvalidFramesCloseConnection(t *testing.T) {
 	const bulk, total = fabric.LaneBulk, 2*fragmentLen + 10
 	cases := []struct {
 		name string
-		lies [][]byte // after an opening and frames 1 to 3
+		lies [][]byte // sent after a preface and frames 1 to 3
 		want error
 	}{
 		{"magic", [][]byte{changed(frame(4), 0, 'G')}, fabric.ErrMalformed},
@@ -52,21 +52,21 @@ func TestInvalidFramesCloseConnection(t *testing.T) {
 		{"no checksum", [][]byte{(&wire{}).encode(fabric.KindData, 0, 1, nil)}, errNoChecksum},
 		{"no kind", [][]byte{changed(frame(4), 6, 0)}, fabric.ErrMalformed},
 		{"no such lane", [][]byte{changed(frame(4), 7, 7)}, fabric.ErrMalformed},
-		{"sequence falls", [][]byte{frame(3)}, errSequence},
+		{"sequence decreases", [][]byte{frame(3)}, errSequence},
 		{"sequence 0", [][]byte{frame(0)}, errSequence},
 		{"last sequence", [][]byte{frame(math.MaxUint64)}, errSequence},
-		{"second opening", [][]byte{w.encode(fabric.KindCredit, 0, 0, prefaceBody(1, 1, 4))}, errBadPreface},
+		{"second preface", [][]byte{w.encode(fabric.KindCredit, 0, 0, prefaceBody(1, 1, 4))}, errBadPreface},
 		{"ack", [][]byte{w.encode(fabric.KindAck, 0, 0, (&ack{}).append(nil))}, errUnexpectedFrame},
 		{"keep-alive without a number", [][]byte{w.encode(fabric.KindKeepalive, 0, 0, nil)}, errUnexpectedFrame},
-		{"void of nothing", [][]byte{void(4, 0)}, errSequence},
-		{"void of the past", [][]byte{void(3, 1)}, errSequence},
+		{"void with count 0", [][]byte{void(4, 0)}, errSequence},
+		{"void of delivered frames", [][]byte{void(3, 1)}, errSequence},
 		{"void beyond all numbers", [][]byte{void(4, math.MaxUint64-3)}, errSequence},
 		{"void without a count", [][]byte{w.encode(fabric.KindVoid, 1, 4, nil)}, errUnexpectedFrame},
-		{"row that is none", [][]byte{w.encode(fabric.KindRow, 0, 0, []byte("row"))}, fabric.ErrMalformed},
-		{"row of another", [][]byte{row(fabric.Row{Owner: 3, Incarnation: 1, Version: 1})}, errForeignRow},
-		{"row of a life that is not there", [][]byte{row(fabric.Row{Owner: remote, Incarnation: math.MaxUint64, Version: 1})}, errForeignRow},
+		{"malformed row", [][]byte{w.encode(fabric.KindRow, 0, 0, []byte("row"))}, fabric.ErrMalformed},
+		{"row of another member", [][]byte{row(fabric.Row{Owner: 3, Incarnation: 1, Version: 1})}, errForeignRow},
+		{"row of another incarnation", [][]byte{row(fabric.Row{Owner: remote, Incarnation: math.MaxUint64, Version: 1})}, errForeignRow},
 		{"row of ours", [][]byte{row(fabric.Row{Owner: self, Incarnation: 1, Version: 1})}, errForeignRow},
-		{"piece of nothing", [][]byte{fragment(bulk, 1, 1, 3, total, fragmentLen)}, errBadFragment},
+		{"first fragment missing", [][]byte{fragment(bulk, 1, 1, 3, total, fragmentLen)}, errBadFragment},
 		{"more than MaxFrame", [][]byte{fragment(bulk, 1, 0, 17, 1<<20+1, fragmentLen)}, fabric.ErrTooLarge},
 		{"more than memory", [][]byte{fragment(bulk, 1, 0, math.MaxUint32, math.MaxUint64, fragmentLen)}, fabric.ErrTooLarge},
 		{"one piece", [][]byte{fragment(bulk, 1, 0, 1, 10, 10)}, errBadFragment},
@@ -92,22 +92,23 @@ func TestInvalidFramesCloseConnection(t *testing.T) {
 				valid = append(valid, frame(link+1)...)
 			}
 			for _, b := range append([][]byte{valid}, c.lies...) {
-				far.Write(b) // fails when the port has seen enough
+				far.Write(b) // may fail once the port has closed
 			}
 			<-done
 			checkEnd(t, r, Receiving, c.want)
 			if got := r.snapshot().events; len(got) != 3 {
-				t.Errorf("handler got %+v, want the 3 frames before the lie", got)
+				t.Errorf("handler got %+v, want the 3 frames before the invalid frame", got)
 			}
 			if s := p.Stats(nil)[0]; s.Refused != 1 {
 				t.Errorf("Refused is %d, want 1", s.Refused)
 			}
-			p.mustReceive(t, r) // and the next connection works
+			p.mustReceive(t, r) // A new connection must work.
 		})
 	}
 }
 
-// checkEnd checks why the one connection ended.
+// checkEnd checks that exactly one connection was closed, with the given direction and protocol
+// error.
 func checkEnd(t *testing.T, r *recorder, d Direction, want error) {
 	t.Helper()
 	r.mu.Lock()
@@ -117,13 +118,13 @@ func checkEnd(t *testing.T, r *recorder, d Direction, want error) {
 	}
 }
 
-// mustReceive sees that a new connection of the peer goes on behind the
-// frames 1 to 3.
+// mustReceive checks that a new connection continues with frame 4.
 func (p *Port) mustReceive(t *testing.T, r *recorder) {
 	t.Helper()
 	w := &wire{tb: t, has: fabric.HasCRC}
 	opened := append(w.encode(fabric.KindCredit, 0, 0, prefaceBody(1, 1, 4)), w.encode(fabric.KindData, fabric.LaneAppend, 4, nil)...)
-	far, _ := attachReceive(t, p, Session{PeerIncarnation: 1, Checksum: true}, opened) // as if read with the handshake
+	// Pass the frames as already buffered bytes.
+	far, _ := attachReceive(t, p, Session{PeerIncarnation: 1, Checksum: true}, opened)
 	go drain(far)
 	r.until(t, "frame 4 arrives", func() bool { return len(r.events) == 4 && r.events[3].first == 4 && r.events[3].gap == 0 })
 }
@@ -132,8 +133,10 @@ func TestInvalidPrefaceClosesConnection(t *testing.T) {
 	w := &wire{has: fabric.HasCRC}
 	zeroWindow := changed(prefaceBody(2), 16, 0, 0, 0, 0, 0, 0, 0, 0)
 	cases := []struct {
-		name  string
-		first []byte // of the second connection; the first one had epoch 2 and brought frame 1
+		name string
+		// first frame of the second connection; the first connection had epoch 2 and delivered
+		// frame 1
+		first []byte
 		want  error
 	}{
 		{"none", w.encode(fabric.KindData, fabric.LaneAppend, 2, nil), errBadPreface},
@@ -144,7 +147,7 @@ func TestInvalidPrefaceClosesConnection(t *testing.T) {
 		{"sequence 0", w.encode(fabric.KindCredit, 0, 0, prefaceBody(3, 0)), errBadPreface},
 		{"last sequence", w.encode(fabric.KindCredit, 0, 0, prefaceBody(3, math.MaxUint64)), errBadPreface},
 		{"no window", w.encode(fabric.KindCredit, 0, 0, zeroWindow), errBadPreface},
-		{"sequence falls", w.encode(fabric.KindCredit, 0, 0, prefaceBody(2, 1, 1)), errSequence},
+		{"sequence decreases", w.encode(fabric.KindCredit, 0, 0, prefaceBody(2, 1, 1)), errSequence},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -171,8 +174,7 @@ func TestInvalidPrefaceClosesConnection(t *testing.T) {
 
 func TestInvalidAcksCloseConnection(t *testing.T) {
 	w := &wire{has: fabric.HasCRC}
-	// The connection has three frames on the wire in the append lane, and two
-	// are acked.
+	// Three frames have been written in the append lane, and two of them are acknowledged.
 	encodeAck := func(change func(*ack)) []byte {
 		a := ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 3, bytes: 100}, {next: 1}}}
 		change(&a)
@@ -186,7 +188,7 @@ func TestInvalidAcksCloseConnection(t *testing.T) {
 	}{
 		{"never sent", encodeAck(func(a *ack) { a.lane[1].next = 5 }), errInvalidAck},
 		{"never sent in another lane", encodeAck(func(a *ack) { a.lane[0].next = 2 }), errInvalidAck},
-		{"all there is", encodeAck(func(a *ack) { a.lane[1].next = math.MaxUint64 }), errInvalidAck},
+		{"maximum sequence", encodeAck(func(a *ack) { a.lane[1].next = math.MaxUint64 }), errInvalidAck},
 		{"falls", encodeAck(func(a *ack) { a.lane[1].next = 2 }), errInvalidAck},
 		{"bytes never sent", encodeAck(func(a *ack) { a.lane[1].bytes = 1 << 20 }), errInvalidAck},
 		{"bytes fall", encodeAck(func(a *ack) { a.lane[1].bytes = 99 }), errInvalidAck},
@@ -233,7 +235,8 @@ func TestInvalidAcksCloseConnection(t *testing.T) {
 	}
 }
 
-// checkThirdLost: what was acked stays so, the rest is lost once (F2).
+// checkThirdLost checks that the first two frames stay acknowledged and the third is lost exactly
+// once (F2).
 func checkThirdLost(t *testing.T, r *recorder, want error) {
 	t.Helper()
 	settled := r.snapshot().resolutions
@@ -247,7 +250,7 @@ func checkThirdLost(t *testing.T, r *recorder, want error) {
 	}
 }
 
-// An honest receiver, for comparison: nothing of the above ends its connection.
+// This is the counterpart of TestInvalidAcksCloseConnection.
 func TestValidAcksKeepConnectionOpen(t *testing.T) {
 	r := &recorder{}
 	p := newTestPort(t, Config{}, r)

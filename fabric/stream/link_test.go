@@ -15,7 +15,7 @@ import (
 
 var checksumSession = Session{PeerIncarnation: 1, Checksum: true}
 
-// twoPorts are self and mate, which know each other and are not connected.
+// twoPorts returns two ports that are registered as peers but not connected.
 func twoPorts(t *testing.T) (a, b *Port, ra, rb *recorder) {
 	t.Helper()
 	return twoPortsWith(t, Config{})
@@ -35,12 +35,12 @@ func twoPortsWith(t *testing.T, cfg Config) (a, b *Port, ra, rb *recorder) {
 	return a, b, ra, rb
 }
 
-// A newer connection replaces the older one: what was in flight is lost at
-// once, sequences go on, and the receiver is told the exact numbers (F1, F2).
+// When a connection is replaced, its unacknowledged frames are lost, sequence numbers continue, and
+// the receiver sees the exact gap (F1, F2).
 func TestReplacedConnectionReportsLossAndGap(t *testing.T) {
 	a, b, ra, rb := twoPorts(t)
 	first, done := attachSend(t, a, checksumSession)
-	go drain(first) // takes everything in and acks nothing
+	go drain(first) // Read everything but never acknowledge.
 	for i := range uint64(5) {
 		mustSend(t, a, frameTo(remote, fabric.LaneAppend, 10+i, []byte("lost")))
 	}
@@ -69,7 +69,6 @@ func TestReplacedConnectionReportsLossAndGap(t *testing.T) {
 	}
 }
 
-// Loss in the middle of a frame of many pieces.
 func TestPartialFrameBecomesGapAfterReconnect(t *testing.T) {
 	a, b, ra, rb := twoPorts(t)
 	near, far := net.Pipe()
@@ -80,7 +79,7 @@ func TestPartialFrameBecomesGapAfterReconnect(t *testing.T) {
 	mustSend(t, a, frameTo(remote, fabric.LaneBulk, 1, make([]byte, 10*fragmentLen)))
 	w := &wire{tb: t, c: far}
 	var begun []byte
-	for len(begun) < 3*fragmentLen { // opening and some of the pieces
+	for len(begun) < 3*fragmentLen { // Read the preface and some fragments.
 		f := w.next(fabric.KindCredit, fabric.KindData)
 		begun = fabric.AppendFrame(begun, &f.Header, f.Patch, f.Body)
 	}
@@ -88,7 +87,7 @@ func TestPartialFrameBecomesGapAfterReconnect(t *testing.T) {
 	if _, err := b.AttachReceive(self, checksumSession, in, begun); err != nil {
 		t.Fatal(err)
 	}
-	(&wire{tb: t, c: back}).next(fabric.KindAck) // the pieces are taken in
+	(&wire{tb: t, c: back}).next(fabric.KindAck) // The receiver has processed the fragments.
 	go drain(back)
 	connect(t, a, b)
 	far.Close()
@@ -101,8 +100,8 @@ func TestPartialFrameBecomesGapAfterReconnect(t *testing.T) {
 	}
 }
 
-// waitAllAcked waits until the receiver has taken in and acked every byte: what
-// the two ends count is the same, or the window would shrink with time.
+// waitAllAcked waits until every byte is acknowledged. Both ends must count bytes identically, or
+// the usable window would shrink over time.
 func waitAllAcked(t *testing.T, p *Port) {
 	t.Helper()
 	c := p.peer(remote).send.Load()
@@ -143,8 +142,8 @@ func TestNewIncarnationReplacesOldConnections(t *testing.T) {
 		}
 	}
 
-	// The next incarnation ends both connections of the older one, whichever
-	// comes first, and its links start at 1, with any epoch.
+	// A connection from a new incarnation closes both old connections, and restarts sequence
+	// numbers at 1 regardless of its epoch.
 	opened := (&wire{has: fabric.HasCRC}).encode(fabric.KindCredit, 0, 0, prefaceBody(1))
 	in, _ = attachReceive(t, p, Session{PeerIncarnation: 6, Checksum: true},
 		append(opened, (&wire{has: fabric.HasCRC}).encode(fabric.KindData, fabric.LaneAppend, 1, nil)...))
@@ -163,8 +162,7 @@ func TestNewIncarnationReplacesOldConnections(t *testing.T) {
 	r.until(t, "the link is up", func() bool { return len(r.links) == 3 && r.links[2].Up && r.links[2].Incarnation == 6 })
 }
 
-// A peer that was removed and added again has a new link, which the other side
-// tells from an old one by its epoch.
+// A peer that is removed and added again gets a link with a new epoch.
 func TestReaddedPeerRestartsSequences(t *testing.T) {
 	a, b, ra, rb := twoPorts(t)
 	for round := range 3 {
@@ -200,9 +198,8 @@ func TestReaddedPeerRestartsSequences(t *testing.T) {
 	}
 }
 
-// "The calls Deliver, Gap, Row and Link about one peer are never concurrent with each
-// other": nor are they when it was removed during a call and added again. What is said
-// of it before and after stays in order.
+// Handler calls for one peer must stay serialized and ordered, even if the peer is removed and
+// added again during a call.
 func TestReaddedPeerWaitsForRunningHandlerCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{gate: make(chan struct{})}
@@ -211,7 +208,7 @@ func TestReaddedPeerWaitsForRunningHandlerCall(t *testing.T) {
 		connected := func() {
 			out, _ := attachSend(t, p, checksumSession)
 			go drain(out)
-			synctest.Wait() // the link is up before a frame comes
+			synctest.Wait() // Let the link-up event precede the frame.
 			in, _ := attachReceive(t, p, checksumSession, append(w.encode(fabric.KindCredit, 0, 0, prefaceBody(1)), w.encode(fabric.KindData, fabric.LaneAppend, 1, nil)...))
 			go drain(in)
 			synctest.Wait()
@@ -237,7 +234,7 @@ func TestReaddedPeerWaitsForRunningHandlerCall(t *testing.T) {
 		p.RemovePeer(remote)
 		synctest.Wait()
 		if len(p.leaving) != 0 {
-			t.Errorf("%d peers are remembered that have left", len(p.leaving))
+			t.Errorf("%d removed peers were not cleaned up", len(p.leaving))
 		}
 	})
 }
@@ -272,7 +269,6 @@ func TestInvalidCallsReturnErrors(t *testing.T) {
 	}
 }
 
-// Frames of many sizes arrive whole while smaller ones overtake them.
 func TestLargeFramesAreReassembled(t *testing.T) {
 	a, b, ra, rb := twoPorts(t)
 	a.cfg.MaxFrame, b.cfg.MaxFrame = 8<<20, 8<<20
@@ -308,7 +304,8 @@ func TestLargeFramesAreReassembled(t *testing.T) {
 	}
 }
 
-// Only pieces that have come take memory, and it is given back (F3).
+// Reassembly must use memory only for fragments that have arrived, and must release large buffers
+// (F3).
 func TestReassemblyMemoryIsBounded(t *testing.T) {
 	r := &recorder{}
 	const total = 500 * fragmentLen
@@ -322,7 +319,7 @@ func TestReassemblyMemoryIsBounded(t *testing.T) {
 	q.mu.Unlock()
 	seen := make(chan int, 8) // one for each call of Deliver
 	r.with(func() {
-		r.deliver = func(fabric.MemberID, []fabric.Frame) { // the reader's goroutine
+		r.deliver = func(fabric.MemberID, []fabric.Frame) { // This runs on the reader goroutine.
 			seen <- c.partial[fabric.LaneBulk].Memory()
 		}
 	})
@@ -347,7 +344,7 @@ func TestReassemblyMemoryIsBounded(t *testing.T) {
 	}
 }
 
-// maximizeWindows gives a connection the windows that a fast link comes to have.
+// maximizeWindows sets a connection's windows to their maximum, as on a fast link.
 func maximizeWindows(p *Port) {
 	c := p.peer(remote).send.Load()
 	c.mu.Lock()
@@ -355,7 +352,6 @@ func maximizeWindows(p *Port) {
 	c.setWindows(0)
 }
 
-// Control does not wait for a backlog of the other lanes.
 func TestControlLaneOvertakesBacklog(t *testing.T) {
 	r := &recorder{}
 	p := newTestPort(t, Config{}, r)
@@ -368,7 +364,7 @@ func TestControlLaneOvertakesBacklog(t *testing.T) {
 	}
 	lanes := map[fabric.Lane]int{}
 	for range 20 {
-		lanes[w.next(fabric.KindData).Lane]++ // the writer is at work
+		lanes[w.next(fabric.KindData).Lane]++ // Let the writer get going.
 	}
 	mustSend(t, p, frameTo(remote, fabric.LaneControl, 99, []byte("vote")))
 	before := 0
@@ -387,8 +383,7 @@ func TestControlLaneOvertakesBacklog(t *testing.T) {
 	}
 }
 
-// The window keeps what a slow receiver has not taken in from piling up where
-// nothing can overtake it, acks move it (F3).
+// The window must limit unacknowledged bytes, and acks must reopen it (F3).
 func TestWindowLimitsUnackedBytes(t *testing.T) { synctest.Test(t, testWindow) }
 
 func testWindow(t *testing.T) {
@@ -398,7 +393,7 @@ func testWindow(t *testing.T) {
 	p := newTestPort(t, cfg, r)
 	far, _ := attachSend(t, p, checksumSession)
 	maximizeWindows(p)
-	synctest.Wait() // the writer is busy with the opening
+	synctest.Wait() // Let the writer block on the preface.
 	w := &wire{tb: t, c: far, has: fabric.HasCRC}
 	mustSend(t, p, framesOf(fabric.LaneBulk, 40, 15<<10)...)
 	err := p.Send([]fabric.Outgoing{frameTo(remote, fabric.LaneBulk, 41, nil)})
@@ -419,7 +414,8 @@ func testWindow(t *testing.T) {
 			bulk.next = f.Link + 1
 			bulk.bytes += uint64(fabric.FrameSize(&f.Header, nil, f.Body))
 		}
-		mustSend(t, p, frameTo(remote, fabric.LaneControl, 0, nil)) // comes next: no more bulk is on the wire
+		// This frame arrives next if no more bulk data was written.
+		mustSend(t, p, frameTo(remote, fabric.LaneControl, 0, nil))
 		if f := w.next(fabric.KindData); f.Lane != fabric.LaneControl || len(w.buf) > 0 {
 			t.Fatalf("frame %d of %v came beyond the window", f.Link, f.Lane)
 		}
@@ -432,7 +428,6 @@ func testWindow(t *testing.T) {
 	}
 }
 
-// A frame that is larger than the lane's bound goes alone.
 func TestOversizedFrameIsAcceptedIntoEmptyLane(t *testing.T) {
 	r := &recorder{}
 	cfg := Config{}
@@ -446,7 +441,7 @@ func TestOversizedFrameIsAcceptedIntoEmptyLane(t *testing.T) {
 	}
 }
 
-// More destinations than a Send flushes at its end.
+// This test uses more than maxTouched destinations.
 func TestSendFlushesManyDestinations(t *testing.T) {
 	r := &recorder{}
 	p := newTestPort(t, Config{}, r)

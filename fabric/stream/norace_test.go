@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestNoRaceSendDoesNotAllocate: the race detector makes pools forget.
+// This test excludes the race detector, which makes sync.Pool drop items.
 func TestNoRaceSendDoesNotAllocate(t *testing.T) {
 	p := newTestPort(t, Config{TicketTimeout: time.Hour, IdleTimeout: time.Hour}, &recorder{})
 	if _, err := p.AttachSend(remote, Session{PeerIncarnation: 1}, &sink{closed: make(chan struct{})}, nil); err != nil {
@@ -20,10 +20,10 @@ func TestNoRaceSendDoesNotAllocate(t *testing.T) {
 	n := testing.AllocsPerRun(200, func() {
 		mustSend(t, p, batch...)
 		c.mu.Lock()
-		c.lanes[fabric.LaneAppend].release(c.lanes[fabric.LaneAppend].taken, 1000, func(*entry) {}) // as acks do
+		c.lanes[fabric.LaneAppend].release(c.lanes[fabric.LaneAppend].taken, 1000, func(*entry) {}) // Simulate an ack.
 		c.mu.Unlock()
 	})
-	if n > 0.5 { // pools are emptied now and then
+	if n > 0.5 { // The garbage collector occasionally empties the pool.
 		t.Errorf("Send of %d frames allocates %v times", len(batch), n)
 	}
 }

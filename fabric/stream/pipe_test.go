@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// bufferedPipe is a net.Pipe that takes some bytes before it blocks, as sockets
-// do. Deadlines do nothing.
+// bufferedPipe is like net.Pipe but buffers writes, as a socket does. It does not support
+// deadlines.
 func bufferedPipe() (near, far net.Conn) {
 	a, b := newPipeEnd(), newPipeEnd()
 	return &pipeConn{in: a, out: b}, &pipeConn{in: b, out: a}
 }
 
-// slowPipe is a link with a rate in bytes/s, a delay one way, and a long queue
-// in front of it, as proxies and large socket buffers make it.
+// slowPipe simulates a link with the given rate in bytes per second, a one-way delay, and a long
+// queue before the bottleneck.
 func slowPipe(rate int, delay time.Duration) (near, far net.Conn) {
 	var ends [2][2]*pipeEnd // by direction: in front of and behind the bottleneck
 	for i := range ends {
@@ -33,10 +33,10 @@ func (e *pipeEnd) trickle(to *pipeEnd, rate int, delay time.Duration) {
 		select {
 		case b := <-e.writes:
 			time.Sleep(time.Duration(len(b)) * time.Second / time.Duration(rate))
-			time.AfterFunc(delay, func() { // in order: virtual time has no ties that matter
+			time.AfterFunc(delay, func() { // Virtual time keeps these writes in order.
 				select {
 				case to.writes <- b:
-				default: // nobody reads any more
+				default: // The reader has stopped.
 				}
 			})
 		case <-e.ended:
@@ -49,9 +49,10 @@ func (e *pipeEnd) trickle(to *pipeEnd, rate int, delay time.Duration) {
 	}
 }
 
-const pipeChunks = 4096 // writes that fit
+const pipeChunks = 4096 // number of buffered writes
 
-// pipeEnd is one direction. Channels alone, so that a bubble knows who waits.
+// pipeEnd is one direction of a pipe. It blocks only on channels, so that synctest can detect idle
+// goroutines.
 type pipeEnd struct {
 	writes chan []byte
 	ended  chan struct{}
@@ -65,7 +66,7 @@ func newPipeEnd() *pipeEnd {
 func (e *pipeEnd) end() { e.once.Do(func() { close(e.ended) }) }
 
 type pipeConn struct {
-	net.Conn // nil: what is not overridden is not used
+	net.Conn // nil; only the overridden methods are used
 	in, out  *pipeEnd
 	rest     []byte
 }

@@ -13,7 +13,7 @@ func TestRawWriterNeverBlocks(t *testing.T) {
 		t.Run(n.family, func(t *testing.T) {
 			near, far := socketPair(t, n)
 			w := newRawWriter(near)
-			near.SetWriteDeadline(time.Now().Add(-time.Second)) // as a wrapper leaves it behind
+			near.SetWriteDeadline(time.Now().Add(-time.Second)) // Simulate an expired deadline left by a wrapper.
 			if got, err := w.write([]byte("hello")); got != 5 || err != nil {
 				t.Fatalf("write: %d, %v", got, err)
 			}
@@ -21,7 +21,7 @@ func TestRawWriterNeverBlocks(t *testing.T) {
 			if _, err := io.ReadFull(far, b); err != nil || string(b) != "hello" {
 				t.Fatalf("read %q, %v", b, err)
 			}
-			// Nobody reads: it takes what fits, then nothing, and never waits.
+			// Without a reader, write must fill the buffer and then return 0 without blocking.
 			block := make([]byte, 1<<20)
 			total := 0
 			for {
@@ -43,16 +43,16 @@ func TestRawWriterNeverBlocks(t *testing.T) {
 			await(t, "a broken connection is an error", func() bool { _, err := w.write(block[:1]); return err != nil })
 			near.Close()
 			if _, err := w.write(block[:1]); err == nil {
-				t.Error("a closed connection is none")
+				t.Error("write to a closed connection succeeded")
 			}
 		})
 	}
 	if pipe, _ := bufferedPipe(); newRawWriter(pipe) != nil {
-		t.Error("a pipe has a socket")
+		t.Error("newRawWriter(pipe) != nil, want nil")
 	}
 }
 
-// What an inline write leaves over is the writer goroutine's, in order.
+// The writer goroutine must complete partial inline writes in order.
 func TestInlineWriteToFullSocketKeepsOrder(t *testing.T) {
 	near, far := socketPair(t, network{family: "unix"})
 	r := &recorder{}
@@ -65,7 +65,7 @@ func TestInlineWriteToFullSocketKeepsOrder(t *testing.T) {
 	w.next(fabric.KindKeepalive)
 	const frames = 3000
 	for i := range uint64(frames) {
-		p.peer(remote).lastRead.Store(p.now()) // so that each is tried inline
+		p.peer(remote).lastRead.Store(p.now()) // Force an inline write.
 		mustSend(t, p, frameTo(remote, fabric.LaneAppend, i+1, make([]byte, 400)))
 	}
 	for i := range uint64(frames) {

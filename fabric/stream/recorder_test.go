@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// recorder is a handler that keeps all it is told.
+// recorder is a handler that records all events.
 type recorder struct {
 	mu          sync.Mutex
 	frames      []fabric.Frame
@@ -85,7 +85,7 @@ func (r *recorder) detached(peer fabric.MemberID, d Direction, why error) {
 	defer r.mu.Unlock()
 	var e *ConnError
 	if !errors.As(why, &e) || e.Peer != peer || e.Direction != d {
-		e = &ConnError{Err: errors.New("not an EndError of this connection: " + why.Error())}
+		e = &ConnError{Err: errors.New("not a ConnError for this connection: " + why.Error())}
 	}
 	r.ended = append(r.ended, e)
 }
@@ -106,7 +106,7 @@ func (r *recorder) until(tb testing.TB, what string, cond func() bool) {
 	})
 }
 
-// recorded is what a recorder has been told so far.
+// recorded is a snapshot of a recorder.
 type recorded struct {
 	frames      []fabric.Frame
 	events      []event
@@ -124,7 +124,7 @@ func (r *recorder) snapshot() recorded {
 
 func (s recorded) lost() int { return (&recorder{resolutions: s.resolutions}).lost() }
 
-// lost counts; mu is held.
+// lost returns the number of lost tickets. r.mu must be held.
 func (r *recorder) lost() (n int) {
 	for _, s := range r.resolutions {
 		if !s.Acked() {
@@ -139,7 +139,7 @@ const (
 	remote = fabric.MemberID(2)
 )
 
-// newTestPort returns the port of self, which knows mate.
+// newTestPort returns a port for member self, with remote as its peer.
 func newTestPort(tb testing.TB, cfg Config, r *recorder) *Port {
 	tb.Helper()
 	cfg.Self, cfg.Incarnation = self, 1
@@ -153,7 +153,7 @@ func newTestPort(tb testing.TB, cfg Config, r *recorder) *Port {
 	return p
 }
 
-// attachSend gives p a connection to mate and returns its other end.
+// attachSend attaches a sending connection for remote and returns its other end.
 func attachSend(tb testing.TB, p *Port, s Session) (far net.Conn, done <-chan struct{}) {
 	tb.Helper()
 	near, far := net.Pipe()
@@ -165,7 +165,7 @@ func attachSend(tb testing.TB, p *Port, s Session) (far net.Conn, done <-chan st
 	return far, done
 }
 
-// attachReceive gives p a connection from mate and returns its other end.
+// attachReceive attaches a receiving connection for remote and returns its other end.
 func attachReceive(tb testing.TB, p *Port, s Session, buffered []byte) (far net.Conn, done <-chan struct{}) {
 	tb.Helper()
 	near, far := net.Pipe()
@@ -177,7 +177,7 @@ func attachReceive(tb testing.TB, p *Port, s Session, buffered []byte) (far net.
 	return far, done
 }
 
-// connect joins two ports, the frames of from going to to.
+// connect connects two ports in one direction.
 func connect(tb testing.TB, from, to *Port) (done <-chan struct{}) {
 	tb.Helper()
 	near, far := bufferedPipe()
@@ -191,7 +191,7 @@ func connect(tb testing.TB, from, to *Port) (done <-chan struct{}) {
 	return done
 }
 
-// framesOf are frames to mate for one call of Send.
+// framesOf returns a batch of frames for remote.
 func framesOf(lane fabric.Lane, count uint64, size int) (batch []fabric.Outgoing) {
 	for i := range count {
 		batch = append(batch, frameTo(remote, lane, i+1, make([]byte, size)))
@@ -210,7 +210,7 @@ func mustSend(tb testing.TB, p *Port, batch ...fabric.Outgoing) {
 	}
 }
 
-// wire reads and writes frames by hand, as a peer of another make does.
+// wire reads and writes raw frames, so that a test can act as the peer.
 type wire struct {
 	tb  testing.TB
 	c   net.Conn
@@ -229,7 +229,7 @@ func (w *wire) write(kind fabric.Kind, lane fabric.Lane, link uint64, body []byt
 	}
 }
 
-// read returns the next frame, whose bytes are its own.
+// read returns a copy of the next frame.
 func (w *wire) read() (f fabric.Frame, err error) {
 	for {
 		rest, err := fabric.ParseFrame(w.buf, fragmentLen, &f)
@@ -264,7 +264,7 @@ func (w *wire) next(kinds ...fabric.Kind) fabric.Frame {
 	}
 }
 
-// drain reads what comes until the connection ends.
+// drain discards all data until the connection closes.
 func drain(c net.Conn) {
 	b := make([]byte, 64<<10)
 	for {
@@ -274,7 +274,7 @@ func drain(c net.Conn) {
 	}
 }
 
-// prefaceBody is an opening that starts all lanes at the sequences given.
+// prefaceBody returns an encoded preface with the given epoch and starting sequence numbers.
 func prefaceBody(epoch uint64, next ...uint64) []byte {
 	o := preface{epoch: epoch}
 	for l := range o.lane {

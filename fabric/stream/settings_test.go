@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric/fabrictest"
 )
 
-// setup is one way to carry the same frames.
+// setup is a combination of settings that must not affect delivery.
 type setup struct {
 	name   string
 	net    network
@@ -39,14 +39,14 @@ func setups() []setup {
 	return append(all, narrow)
 }
 
-// setupFactory makes clusters with one setup; look sees the world before it is
+// setupFactory creates clusters with the given setup. look inspects each cluster before it is
 // closed.
 func setupFactory(w setup, wrap func(fabric.Handler) fabric.Handler, look func(*world)) fabrictest.Factory {
 	return fabrictest.Factory{
 		Name: w.name,
 		New: func(tb testing.TB, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt fabrictest.Options) *fabrictest.Cluster {
 			cfg := configFor(opt)
-			cfg.KeepAlive, cfg.IdleTimeout = 0, opt.TicketTimeout // a machine that stands still is no fault of the port
+			cfg.KeepAlive, cfg.IdleTimeout = 0, opt.TicketTimeout // Tolerate stalls of the test machine.
 			for l := range cfg.Queues {
 				cfg.Queues[l].Window = w.window
 			}
@@ -69,8 +69,7 @@ func setupFactory(w setup, wrap func(fabric.Handler) fabric.Handler, look func(*
 	}
 }
 
-// TestSettingsDoNotAffectDelivery: whoever writes to the socket, with checksums or without,
-// what is delivered is what was sent.
+// Delivery must be correct with and without inline writes and checksums.
 func TestSettingsDoNotAffectDelivery(t *testing.T) {
 	for _, w := range setups() {
 		t.Run(w.name, func(t *testing.T) {
@@ -81,8 +80,7 @@ func TestSettingsDoNotAffectDelivery(t *testing.T) {
 	}
 }
 
-// checkSetup holds what was done against what was asked for: a comparison of a setup
-// with itself would prove nothing.
+// checkSetup verifies that the connections really use the requested settings.
 func checkSetup(t *testing.T, w setup, world *world) {
 	inline := !w.net.writer && !w.net.tls
 	for _, id := range world.ids {
@@ -102,8 +100,7 @@ func checkSetup(t *testing.T, w setup, world *world) {
 	}
 }
 
-// TestSettingsCheckDetectsInjectedBugs is the negative control of TestSettingsChangeNothing: what
-// breaks one side is found.
+// This is the negative control of TestSettingsDoNotAffectDelivery.
 func TestSettingsCheckDetectsInjectedBugs(t *testing.T) {
 	plain := setup{name: "tcp", net: network{family: "tcp"}}
 	for what, bug := range map[string]func(frames []fabric.Frame) ([]fabric.Frame, bool){
@@ -129,16 +126,16 @@ func TestSettingsCheckDetectsInjectedBugs(t *testing.T) {
 			wrap := func(h fabric.Handler) fabric.Handler { return &bugInjector{Handler: h, struck: &struck, bug: bug} }
 			found := fabrictest.MixedLoadViolations(t, setupFactory(plain, wrap, nil))
 			if !struck.Load() {
-				t.Fatal("the fault never struck: it proves nothing")
+				t.Fatal("test is ineffective: the bug was never injected")
 			}
 			if len(found) == 0 {
-				t.Error("it was not found")
+				t.Error("the injected bug was not detected")
 			}
 		})
 	}
 }
 
-// bugInjector breaks what a member is handed, once.
+// bugInjector wraps a handler and corrupts one batch of frames.
 type bugInjector struct {
 	fabric.Handler
 	struck *atomic.Bool

@@ -8,20 +8,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// slowLink is a link far slower than what is sent, with queues in front of it
-// that nobody can see into.
+// slowLink is an experiment that overloads a link with a long queue before its bottleneck.
 type slowLink struct {
 	rate     int // bytes/s
 	delay    time.Duration
-	duration time.Duration // of the experiment
-	hook     func(*Port)   // what else happens to the sender every 10 ms
+	duration time.Duration // length of the experiment
+	hook     func(*Port)   // optional; called on the sender every 10ms
 
-	targetBytes int // bytes
+	targetBytes int // see filled
 	// results
-	filled  time.Duration // when enough had arrived
+	filled  time.Duration // time until targetBytes had arrived
 	busy    float64       // share of the rate that was used
-	control time.Duration // longest way of a control frame after the first quarter
-	ended   int           // connections
+	control time.Duration // worst latency of a control frame after the first quarter
+	ended   int           // number of closed connections
 }
 
 // run sends as much as there is credit for in the append and bulk lanes, and a
@@ -39,7 +38,7 @@ func (l *slowLink) run(t *testing.T) {
 	rb.with(func() {
 		rb.deliver = func(_ fabric.MemberID, frames []fabric.Frame) {
 			rb.with(func() {
-				rb.frames, rb.events = rb.frames[:0], rb.events[:0] // no need to keep gigabytes
+				rb.frames, rb.events = rb.frames[:0], rb.events[:0] // Discard recorded frames to save memory.
 				for _, f := range frames {
 					if arrived += len(f.Body); arrived >= l.targetBytes && l.filled == 0 {
 						l.filled = time.Since(start)
@@ -68,12 +67,12 @@ func (l *slowLink) run(t *testing.T) {
 	l.ended = len(ra.snapshot().ended) + len(rb.snapshot().ended)
 	a.Close()
 	b.Close()
-	time.Sleep(time.Second) // what is on the way
+	time.Sleep(time.Second) // Let the pipe's timers finish.
 	t.Logf("link %.0f%% busy, longest way of a control frame %v, %d connections ended", l.busy*100, l.control, l.ended)
 }
 
-// The connection stays up, the link stays busy as far as the windows reach, and
-// control frames do not wait behind the backlog.
+// On an overloaded link, the connection must stay open, use the available bandwidth, and deliver
+// control frames promptly.
 func TestControlLatencyIsBoundedOnSlowLink(t *testing.T) {
 	for name, l := range map[string]*slowLink{
 		"10 Mbit/s, 5 ms":    {rate: 10e6 / 8, delay: 5 * time.Millisecond, duration: 5 * time.Second},
@@ -94,8 +93,8 @@ func TestControlLatencyIsBoundedOnSlowLink(t *testing.T) {
 	}
 }
 
-// What is on the wire may take longer than the ticket timeout. A frame behind it is not late
-// while any of that is taken in, whatever the lane.
+// Written data may take longer than the ticket timeout to arrive. Frames behind it must not time
+// out while any lane makes progress.
 func TestVerySlowLinkDoesNotTimeOut(t *testing.T) {
 	for mbit, control := range map[float64]time.Duration{0.5: 4 * time.Second, 1: 2 * time.Second} {
 		l := slowLink{rate: int(mbit * 1e6 / 8), delay: 5 * time.Millisecond, duration: 40 * time.Second}
@@ -106,7 +105,7 @@ func TestVerySlowLinkDoesNotTimeOut(t *testing.T) {
 	}
 }
 
-// With windows that do not follow the link TestSlowLink fails.
+// This is the negative control of TestControlLatencyIsBoundedOnSlowLink.
 func TestFixedWindowsDelayControlFrames(t *testing.T) {
 	l := slowLink{rate: 10e6 / 8, delay: 5 * time.Millisecond, duration: 20 * time.Second}
 	l.hook = func(p *Port) {
@@ -120,7 +119,7 @@ func TestFixedWindowsDelayControlFrames(t *testing.T) {
 	}
 }
 
-// A fast link is used in full after a few round trips, and not before windows grow.
+// The windows must grow to saturate a fast link within a few round trips.
 func TestWindowsGrowOnFastLink(t *testing.T) {
 	const size, rate, delay = 16 << 20, 10e9 / 8, time.Millisecond
 	bound := 4*startShift*delay + 2*size*time.Second/rate
@@ -136,7 +135,8 @@ func TestWindowsGrowOnFastLink(t *testing.T) {
 		c := p.peer(remote).send.Load()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.windows.base = -3 * targetQueueDelay / 4 // each round trip seems too long to grow, and not to shrink
+		// Negative control: make the apparent queueing delay freeze the windows.
+		c.windows.base = -3 * targetQueueDelay / 4
 	})
 	if took != 0 && took < 2*bound {
 		t.Errorf("with the windows of the beginning %d bytes took %v", size, took)

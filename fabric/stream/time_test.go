@@ -11,9 +11,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Everything that has to do with time, in a bubble where time is virtual.
+// These tests cover timing behavior, in the virtual time of testing/synctest.
 
-// pairInBubble are two ports connected both ways, with the recorders of both.
+// pairInBubble returns two ports connected in both directions, and their recorders.
 func pairInBubble(t *testing.T, cfg Config) (a, b *Port, ra, rb *recorder) {
 	t.Helper()
 	a, b, ra, rb = twoPortsWith(t, cfg)
@@ -46,8 +46,8 @@ func TestIdleConnectionsStayOpen(t *testing.T) {
 	})
 }
 
-// Send reads the clock before it takes the connection's lock: by then a later
-// keep-alive may have left, and come back.
+// Send reads the clock before it locks the connection, so a later keep-alive may already have been
+// sent and echoed.
 func TestKeepAliveNumbersIncreaseDespiteStaleClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
@@ -104,7 +104,6 @@ func TestLastKeepAliveTracksIncomingFrames(t *testing.T) {
 	})
 }
 
-// A connection on which nothing comes ends at IdleTimeout, in either direction.
 func TestSilentConnectionClosesAfterIdleTimeout(t *testing.T) {
 	for _, d := range []Direction{Sending, Receiving} {
 		t.Run(d.String(), func(t *testing.T) {
@@ -134,8 +133,8 @@ func TestSilentConnectionClosesAfterIdleTimeout(t *testing.T) {
 	}
 }
 
-// A peer that reads nothing breaks the connection in bounded time; its tickets
-// are lost (F2).
+// If the peer reads nothing, the connection must close in bounded time and its tickets must be lost
+// (F2).
 func TestBlockedWriteTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
@@ -164,14 +163,14 @@ func checkTimedOut(t *testing.T, settled []fabric.Resolution, n int) {
 	}
 }
 
-// A peer that takes all in and acks nothing.
+// The peer reads everything but never acknowledges.
 func TestUnackedFramesTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{TicketTimeout: time.Second}, r)
 		far, done := attachSend(t, p, checksumSession)
 		w := &wire{tb: t, c: far, has: fabric.HasCRC}
-		go func() { // a live peer: it sends keep-alives back
+		go func() { // Echo keep-alives so that the connection is not idle.
 			for {
 				f, err := w.read()
 				if err != nil {
@@ -182,7 +181,7 @@ func TestUnackedFramesTimeOut(t *testing.T) {
 				}
 			}
 		}()
-		time.Sleep(10 * time.Second) // idle it stays
+		time.Sleep(10 * time.Second) // The connection must stay open while it has no frames.
 		start := time.Now()
 		mustSend(t, p, frameTo(remote, fabric.LaneControl, 1, nil), frameTo(remote, fabric.LaneBulk, 2, nil))
 		<-done
@@ -194,7 +193,7 @@ func TestUnackedFramesTimeOut(t *testing.T) {
 	})
 }
 
-// Nor can a sender that does not take acks.
+// The connection must close if the sender does not read acks.
 func TestBlockedAckWriteTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
@@ -202,7 +201,7 @@ func TestBlockedAckWriteTimesOut(t *testing.T) {
 		w := &wire{tb: t, has: fabric.HasCRC}
 		far, done := attachReceive(t, p, checksumSession, w.encode(fabric.KindCredit, 0, 0, prefaceBody(1)))
 		w.c = far
-		for range 30 { // the peer is alive, but takes no acks
+		for range 30 { // Send keep-alives but never read.
 			if _, err := far.Write(w.encode(fabric.KindKeepalive, 0, 0, u64(1))); err != nil {
 				break
 			}
@@ -216,8 +215,7 @@ func TestBlockedAckWriteTimesOut(t *testing.T) {
 	})
 }
 
-// A handler may take its time (duty 3): the peer is told that this member
-// lives, what was handed over is acked, and nothing ends.
+// While Deliver blocks, the port must keep sending acks so that neither connection times out.
 func TestSlowDeliverKeepsConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
@@ -239,7 +237,6 @@ func TestSlowDeliverKeepsConnectionOpen(t *testing.T) {
 	})
 }
 
-// The same for Resolve.
 func TestSlowResolveKeepsConnectionOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, ra, rb := pairInBubble(t, Config{})
@@ -257,7 +254,7 @@ func TestSlowResolveKeepsConnectionOpen(t *testing.T) {
 	})
 }
 
-// slowPeer is a receiver that acks each frame as late as it likes.
+// slowPeer is a receiver whose acks the test controls.
 type slowPeer struct {
 	*wire
 	ack ack
@@ -269,11 +266,11 @@ func newSlowPeer(t *testing.T, timeout time.Duration) (*Port, *recorder, *slowPe
 	r := &recorder{}
 	p := newTestPort(t, cfg, r)
 	far, _ := attachSend(t, p, checksumSession)
-	synctest.Wait() // the writer is busy with the opening
+	synctest.Wait() // Let the writer block on the preface.
 	return p, r, &slowPeer{&wire{tb: t, c: far, has: fabric.HasCRC}, ack{lane: [fabric.Lanes]laneAck{{next: 1}, {next: 1}, {next: 1}}}}
 }
 
-// expect reads the next frame, or what stands for some, and returns it.
+// expect reads the next data or void frame and checks its kind and sequence number.
 func (s *slowPeer) expect(kind fabric.Kind, link uint64) fabric.Frame {
 	s.tb.Helper()
 	f := s.next(fabric.KindData, fabric.KindVoid)
@@ -290,8 +287,8 @@ func (s *slowPeer) expect(kind fabric.Kind, link uint64) fabric.Frame {
 
 func (s *slowPeer) sendAck() { s.write(fabric.KindAck, 0, 0, s.ack.append(nil)) }
 
-// Frames wait for as long as the receiver takes in what is before them, and no longer than
-// PatienceFactor timeouts (F2).
+// Queued frames must wait while earlier frames make progress, but for at most MaxTimeoutFactor
+// timeouts (F2).
 func TestFramesWaitWhileReceiverMakesProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const frames = fabric.MaxTimeoutFactor * 5 / 3
@@ -316,8 +313,8 @@ func TestFramesWaitWhileReceiverMakesProgress(t *testing.T) {
 	})
 }
 
-// Frames that wait while nothing moves are given up and named to the receiver; the
-// connection goes on if it moves again before the timeout (F1, F2).
+// Frames that wait too long without progress must expire and be reported to the receiver. The
+// connection stays open if progress resumes in time (F1, F2).
 func TestExpiredFramesAreReplacedByVoid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, r, far := newSlowPeer(t, time.Second)
@@ -325,7 +322,7 @@ func TestExpiredFramesAreReplacedByVoid(t *testing.T) {
 		far.expect(fabric.KindData, 1)
 		time.Sleep(700 * time.Millisecond)
 		far.sendAck()
-		for i := range uint64(3) { // what leaves in one write
+		for i := range uint64(3) { // These three frames share one write.
 			far.expect(fabric.KindData, i+2)
 		}
 		time.Sleep(500 * time.Millisecond)
@@ -357,7 +354,6 @@ func TestExpiredFramesAreReplacedByVoid(t *testing.T) {
 	})
 }
 
-// A process that was stopped does not take the time for its peers' silence.
 func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
@@ -368,12 +364,12 @@ func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
 		go drain(in)
 		mustSend(t, p, frameTo(remote, 0, 1, nil))
 		late := p.now() + int64(2*time.Hour)
-		p.peer(remote).tick(late, late-1) // the watch has seen that it did not run
+		p.peer(remote).tick(late, late-1) // Simulate a detected local stall.
 		synctest.Wait()
 		if got := r.snapshot(); len(got.ended) != 0 || len(got.resolutions) != 0 {
 			t.Errorf("ended: %v, resolved %+v; nobody but this process was late", got.ended, got.resolutions)
 		}
-		p.peer(remote).tick(late, 0) // and here that it did
+		p.peer(remote).tick(late, 0) // Negative control: the same delay without a stall.
 		synctest.Wait()
 		if got := r.snapshot(); len(got.ended) != 2 || len(got.resolutions) != 1 {
 			t.Errorf("ended: %v, resolved %+v; want both connections and the ticket", got.ended, got.resolutions)
@@ -388,7 +384,7 @@ func TestAcksAreDelayedUnlessUrgent(t *testing.T) {
 		p := newTestPort(t, Config{}, r)
 		w := &wire{tb: t, has: fabric.HasCRC}
 		w.c, _ = attachReceive(t, p, checksumSession, w.encode(fabric.KindCredit, 0, 0, prefaceBody(1)))
-		w.next(fabric.KindAck) // of the opening
+		w.next(fabric.KindAck) // ack for the preface
 		start := time.Now()
 		for i := range uint64(3) {
 			w.write(fabric.KindData, fabric.LaneAppend, i+1, nil)
@@ -398,7 +394,7 @@ func TestAcksAreDelayedUnlessUrgent(t *testing.T) {
 		if took := time.Since(start); took != defaultAckDelay || a.lane[fabric.LaneAppend].next != 4 {
 			t.Errorf("ack up to %d after %v, want one for all three after %v", a.lane[fabric.LaneAppend].next, took, defaultAckDelay)
 		}
-		// One that the sender may wait for goes at once.
+		// An ack must be immediate when the sender may be close to its limits.
 		start = time.Now()
 		var b []byte
 		for i := range uint64(defaultFrames / 8) {
@@ -448,7 +444,7 @@ func TestNewestRowIsDeliveredOnTime(t *testing.T) {
 		publish(t, a, 2)
 		arrives(2, defaultRowInterval)
 		publish(t, a, 3)
-		mustSend(t, a, frameTo(remote, 0, 1, nil)) // takes it along
+		mustSend(t, a, frameTo(remote, 0, 1, nil)) // This write also carries the pending row.
 		arrives(3, 0)
 		time.Sleep(1050 * time.Millisecond) // between two keep-alives
 		for v := uint64(4); v < 100; v++ {
@@ -458,7 +454,7 @@ func TestNewestRowIsDeliveredOnTime(t *testing.T) {
 		if n := len(rb.snapshot().rows); n != 4 {
 			t.Errorf("%d rows arrived, want 4: the newest wins", n)
 		}
-		connect(t, a, b) // the row goes to a new connection again, and is not news there
+		connect(t, a, b) // The new connection resends the row, which must not be delivered twice.
 		synctest.Wait()
 		publish(t, a, 100, remote)
 		arrives(100, 0)
@@ -470,8 +466,7 @@ func TestNewestRowIsDeliveredOnTime(t *testing.T) {
 	})
 }
 
-// At most rowWindow rows are on the wire to a receiver that does not take them
-// in (P5).
+// At most rowWindow rows may be unacknowledged (P5).
 func TestRowWindowLimitsUnackedRows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
@@ -514,14 +509,13 @@ func TestRowWindowLimitsUnackedRows(t *testing.T) {
 	})
 }
 
-// What is not the link's business does not reach the handler twice, and the
-// queue of link events is bounded.
+// Link events must be merged while the handler is busy, so that their queue stays bounded.
 func TestLinkEventsAreMerged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &recorder{}
 		p := newTestPort(t, Config{}, r)
 		q := p.peer(remote)
-		q.callLock <- struct{}{} // a handler call runs
+		q.callLock <- struct{}{} // Simulate a running handler call.
 		for range 10 {
 			out, done := attachSend(t, p, checksumSession)
 			out.Close()
@@ -542,14 +536,13 @@ func TestLinkEventsAreMerged(t *testing.T) {
 	})
 }
 
-// Messages that time out somewhere are not the same as those that are refused.
 func TestConnErrorFormatAndWrapping(t *testing.T) {
 	err := error(&ConnError{remote, Sending, ErrIdleTimeout})
 	if want := "stream: sending connection with peer 2: no data received within the idle timeout"; err.Error() != want {
 		t.Errorf("%q, want %q", err, want)
 	}
 	if errors.Is(err, ErrProtocol) || !errors.Is(errInvalidAck, ErrProtocol) || !errors.Is(malformed(fabric.ErrVersion), ErrProtocol) {
-		t.Error("ErrProtocol is for what only a faulty peer does")
+		t.Error("ErrProtocol must be wrapped by protocol violations and only by them")
 	}
 	if Receiving.String() != "receiving" {
 		t.Error(Receiving)
