@@ -139,6 +139,6 @@ func TestWindowsGrowOnFastLink(t *testing.T) {
 		c.windows.base = -3 * targetQueueDelay / 4
 	})
 	if took != 0 && took < 2*bound {
-		t.Errorf("with the windows of the beginning %d bytes took %v", size, took)
+		t.Errorf("negative control: with frozen windows, %d bytes took only %v", size, took)
 	}
 }

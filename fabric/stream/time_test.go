@@ -69,7 +69,7 @@ func TestKeepAliveNumbersIncreaseDespiteStaleClock(t *testing.T) {
 		}
 		for _, r := range []*recorder{ra, rb} {
 			if why := r.snapshot().ended; len(why) > 0 {
-				t.Errorf("ended by %v", why)
+				t.Errorf("connection closed unexpectedly: %v", why)
 			}
 		}
 		a.Close()
@@ -85,7 +85,7 @@ func TestLastKeepAliveTracksIncomingFrames(t *testing.T) {
 		go drain(out)
 		time.Sleep(time.Second)
 		if got := p.LastKeepAlive(remote); !got.IsZero() {
-			t.Errorf("heard at %v; acks do not count, and nothing else came", got)
+			t.Errorf("LastKeepAlive() = %v, want zero before any data arrives", got)
 		}
 		w := &wire{tb: t, has: fabric.HasCRC}
 		in, _ := attachReceive(t, p, checksumSession, w.encode(fabric.KindCredit, 0, 0, prefaceBody(1)))
@@ -125,7 +125,7 @@ func TestSilentConnectionClosesAfterIdleTimeout(t *testing.T) {
 					t.Errorf("closed after %v of silence, want %v", took, defaultIdleTimeout)
 				}
 				if e := r.snapshot().ended; len(e) != 1 || !errors.Is(e[0], ErrIdleTimeout) || e[0].Direction != d {
-					t.Errorf("ended: %v, want ErrSilent", e)
+					t.Errorf("close reasons = %v, want ErrIdleTimeout", e)
 				}
 				p.Close()
 			})
@@ -209,7 +209,7 @@ func TestBlockedAckWriteTimesOut(t *testing.T) {
 		}
 		<-done
 		if e := r.snapshot().ended; len(e) != 1 || !errors.Is(e[0], fabric.ErrTimeout) {
-			t.Errorf("ended: %v, want ErrTimeout", e)
+			t.Errorf("close reasons = %v, want ErrTimeout", e)
 		}
 		p.Close()
 	})
@@ -307,7 +307,7 @@ func TestFramesWaitWhileReceiverMakesProgress(t *testing.T) {
 			t.Errorf("%d frames arrived before others were given up, want %d at least and not all %d", taken, least, frames)
 		}
 		if e := r.snapshot().ended; len(e) > 0 {
-			t.Errorf("ended: %v", e)
+			t.Errorf("connection closed unexpectedly: %v", e)
 		}
 		p.Close()
 	})
@@ -367,7 +367,7 @@ func TestLocalStallDoesNotTimeOutPeer(t *testing.T) {
 		p.peer(remote).tick(late, late-1) // Simulate a detected local stall.
 		synctest.Wait()
 		if got := r.snapshot(); len(got.ended) != 0 || len(got.resolutions) != 0 {
-			t.Errorf("ended: %v, resolved %+v; nobody but this process was late", got.ended, got.resolutions)
+			t.Errorf("closed %v and resolved %+v after a local stall, want neither", got.ended, got.resolutions)
 		}
 		p.peer(remote).tick(late, 0) // Negative control: the same delay without a stall.
 		synctest.Wait()

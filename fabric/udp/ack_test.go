@@ -40,7 +40,7 @@ func TestReplayWindowAcceptsEachPacketOnce(t *testing.T) {
 			fresh := r.isNew(n)
 			inWindow := len(seen) == 0 || n+replayWindow > largest
 			if fresh && seen[n] {
-				t.Fatalf("%d is fresh twice", n)
+				t.Fatalf("packet %d was accepted twice", n)
 			}
 			if !fresh && !seen[n] && inWindow {
 				t.Fatalf("%d is refused, largest is %d", n, largest)
@@ -66,7 +66,7 @@ func TestPacketNumbersAboveMaximumAreRejected(t *testing.T) {
 	}
 	for _, n := range []uint64{maxPacketNumber, maxPacketNumber + 1, math.MaxUint64 - 1, math.MaxUint64} {
 		if r.isNew(n) {
-			t.Errorf("%d is taken", n)
+			t.Errorf("packet number %d was accepted, want it rejected", n)
 		}
 	}
 }
@@ -166,7 +166,7 @@ func TestOutOfOrderPacketsAreAckedImmediately(t *testing.T) {
 		}
 	}
 	if !r.ackDue(int64(time.Millisecond)) {
-		t.Error("the delay is over and no ack is due")
+		t.Error("no ack is due after the ack delay")
 	}
 	for n := uint64(9); n < 9+ackEvery-2; n++ {
 		if recv(n, false) {

@@ -61,7 +61,7 @@ func TestWindowHalvesOncePerRoundTrip(t *testing.T) {
 	c.window = 100_000
 	c.onLoss(10, 20)
 	if c.window != 50_000 || c.ssthresh != 50_000 {
-		t.Fatalf("window %d, threshold %d", c.window, c.ssthresh)
+		t.Fatalf("window = %d, ssthresh = %d, want 50000 for both", c.window, c.ssthresh)
 	}
 	c.onLoss(15, 21)
 	c.onLoss(20, 22)
@@ -80,7 +80,7 @@ func TestWindowHalvesOncePerRoundTrip(t *testing.T) {
 		c.onLoss(c.recoveryStart+1, c.recoveryStart+2)
 	}
 	if c.window != c.minWindow() {
-		t.Errorf("window %d, at least %d", c.window, c.minWindow())
+		t.Errorf("window = %d, want the minimum %d", c.window, c.minWindow())
 	}
 }
 
@@ -233,7 +233,7 @@ func TestSlowStartDoesNotFillBottleneckQueue(t *testing.T) {
 		flood(a, 5000*ms)
 		s.run(5000 * ms)
 		if got := float64(a.peer.got) / 4 / rate; got < 0.7 {
-			t.Errorf("the link is %.0f%% busy", got*100)
+			t.Errorf("link utilization = %.0f%%, want at least 70%%", got*100)
 		}
 		return a.l.stats.Retransmissions
 	}
@@ -262,11 +262,11 @@ func TestPersistentCongestionCollapsesWindow(t *testing.T) {
 		lowest = min(lowest, a.l.cc.window)
 	}
 	if lowest > 2*a.l.cc.maxDatagramSize || lowest >= before {
-		t.Errorf("window %d before, never below %d after 900 ms of silence", before, lowest)
+		t.Errorf("window was %d and fell only to %d after 900ms of total loss, want the minimum", before, lowest)
 	}
 	s.run(6000e6)
 	if a.peer.got < 5_000_000 {
-		t.Errorf("%d bytes delivered: it does not recover", a.peer.got)
+		t.Errorf("only %d bytes were delivered after the outage", a.peer.got)
 	}
 }
 

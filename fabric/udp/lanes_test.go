@@ -152,7 +152,7 @@ func (m *laneModel) lose() {
 func (m *laneModel) settle(list []fabric.Resolution) {
 	for _, r := range list {
 		if got := m.tickets[r.Ticket]; got != "pending" {
-			m.t.Fatalf("F2: frame %d is settled (%v) and was %q", r.Ticket, r.Err, got)
+			m.t.Fatalf("F2: frame %d was resolved (%v) in state %q, want pending", r.Ticket, r.Err, got)
 		}
 		m.tickets[r.Ticket] = "acked"
 		if r.Err != nil {
@@ -176,7 +176,7 @@ func (m *laneModel) checkEvents() {
 			}
 			for _, f := range frames[:n] {
 				if f.Link != m.next || !bytes.Equal(f.Body, m.bodies[f.Link]) {
-					m.t.Fatalf("F1: frame %d of %d bytes where %d is due", f.Link, len(f.Body), m.next)
+					m.t.Fatalf("F1: got frame %d with %d bytes, want frame %d with its original body", f.Link, len(f.Body), m.next)
 				}
 				m.next++
 			}
@@ -187,7 +187,7 @@ func (m *laneModel) checkEvents() {
 
 func (m *laneModel) gap(g fabric.Gap) {
 	if g.First != m.next {
-		m.t.Fatalf("F1: gap %+v where %d is due", g, m.next)
+		m.t.Fatalf("F1: got gap %+v, want it to start at %d", g, m.next)
 	}
 	for range g.Count {
 		if m.tickets[m.next] != "lost" {
@@ -251,7 +251,7 @@ func (m *laneModel) drain() {
 	}
 	for link, state := range m.tickets {
 		if state == "pending" {
-			m.t.Fatalf("F2: frame %d is never settled", link)
+			m.t.Fatalf("F2: frame %d was never resolved", link)
 		}
 	}
 }

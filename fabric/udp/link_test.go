@@ -33,7 +33,7 @@ func describe(n *simNode, d []byte) string {
 	b := append([]byte(nil), d...)
 	payload, ok := n.peer.l.recvKeys.forGen(h.gen).decrypt(b, h.number, new(aead.Nonce))
 	if !ok {
-		return "does not open"
+		return "decryption failed"
 	}
 	words := []string{fmt.Sprintf("#%d", h.number)}
 	for len(payload) > 0 {
@@ -235,7 +235,7 @@ func TestOneWayTrafficNeedsFewAcks(t *testing.T) {
 	s.run(3000 * ms)
 	sent, acks = a.l.stats.DatagramsSent-sent, b.l.stats.DatagramsSent-acks
 	if sent < 10_000 || sent/acks < 4 {
-		t.Errorf("%d datagrams and %d in the other direction", sent, acks)
+		t.Errorf("%d data datagrams caused %d acks, want at least 10000 and at most one ack per 4", sent, acks)
 	}
 }
 
@@ -244,7 +244,7 @@ func TestKeepAlivesKeepIdleLinkUp(t *testing.T) {
 	before := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent
 	s.run(s.now + 20_000*ms)
 	if n := a.l.stats.DatagramsSent + b.l.stats.DatagramsSent - before; n > 170 || n < 40 {
-		t.Errorf("%d datagrams in 20 s of silence", n)
+		t.Errorf("idle link sent %d datagrams in 20s, want 40 to 170", n)
 	}
 	if len(a.links) != 1 || len(b.links) != 1 {
 		t.Errorf("the link changed: %+v, %+v", a.links, b.links)
@@ -259,7 +259,7 @@ func TestLinkGoesDownAfterIdleTimeout(t *testing.T) {
 		s.run(s.now + ms)
 	}
 	if took := s.now - dead; took < a.l.cfg.idleTimeout-a.l.cfg.keepAlive-10*ms || took > a.l.cfg.idleTimeout+10*ms {
-		t.Errorf("down after %v", time.Duration(took))
+		t.Errorf("link went down after %v, want about the idle timeout", time.Duration(took))
 	}
 	if err := a.links[len(a.links)-1].Err; !errors.Is(err, errNoResponse) {
 		t.Errorf("reason: %v", err)
@@ -285,7 +285,7 @@ func TestReturningPeerResetsProbeBackoff(t *testing.T) {
 			s.run(s.now + ms)
 		}
 		if took := s.now - back; took > 50*ms {
-			t.Errorf("away for %v: the row came %v after the return", time.Duration(away), time.Duration(took))
+			t.Errorf("after an outage of %v, the row took %v to arrive, want at most 50ms", time.Duration(away), time.Duration(took))
 		}
 	}
 }
@@ -370,7 +370,7 @@ func TestControlLaneHasPriorityAndBulkIsNotStarved(t *testing.T) {
 		t.Error("60 kB of bulk were starved for a second by the append lane")
 	}
 	if b.next[fabric.LaneAppend] < 1000 {
-		t.Errorf("%d append frames", b.next[fabric.LaneAppend])
+		t.Errorf("only %d append frames were delivered, want at least 1000", b.next[fabric.LaneAppend])
 	}
 }
 
@@ -386,7 +386,7 @@ func TestNewestRowIsRetransmittedUntilAcked(t *testing.T) {
 	publish(true)
 	s.run(s.now + 2*ms)
 	if b.rowSeen != 1 {
-		t.Error("P5: a prompt row is not there after one trip")
+		t.Error("P5: a prompt row did not arrive within the one-way delay")
 	}
 	sent := a.l.stats.RowsSent
 	for range 1000 {
@@ -432,7 +432,7 @@ func TestClosedSessionSendsAndAcceptsNothing(t *testing.T) {
 		t.Errorf("%d datagrams were sent after the session closed", n-sent)
 	}
 	if b.send(fabric.LaneAppend, 10, 0) {
-		t.Error("a frame was accepted")
+		t.Error("a closed session accepted a frame")
 	}
 }
 

@@ -209,7 +209,7 @@ func TestMaliciousPeerCannotExhaustMemory(t *testing.T) {
 			x.victim.step()
 		}
 		if n := x.victim.l.sent.ring.Len(); n > 2*maxOutstanding {
-			t.Errorf("%d packets are remembered", n)
+			t.Errorf("%d sent packets are tracked, want at most 2*maxOutstanding", n)
 		}
 		if x.victim.l.phase == phaseUp {
 			t.Error("a peer that never acknowledges is up")

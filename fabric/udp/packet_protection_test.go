@@ -73,7 +73,7 @@ func TestKeyUpdateWaitsForAck(t *testing.T) {
 		}
 	}
 	if g := gen(12, 0, false); g != 0 {
-		t.Error("a new generation though nothing was acknowledged")
+		t.Error("the key was updated although no packet was acknowledged")
 	}
 	if g := gen(13, 4, true); g != 1 {
 		t.Errorf("generation %d after 13 packets, one of them acknowledged", g)
@@ -82,7 +82,7 @@ func TestKeyUpdateWaitsForAck(t *testing.T) {
 		t.Error("a new generation though only packets of the former one were acknowledged")
 	}
 	if g := gen(31, 13, true); g != 2 {
-		t.Error("no new generation though due and acknowledged")
+		t.Error("the key was not updated although the update was due and a packet was acknowledged")
 	}
 	if _, err := s.use(31+maxPacketsPerKey, 13, true); err == nil {
 		t.Error("a key is used beyond its limit")
@@ -116,7 +116,7 @@ func TestReceiverFollowsKeyUpdates(t *testing.T) {
 		}
 		b := encryptedDatagram(k, 1, []byte("x"))
 		if _, ok := r.cur.decrypt(b, 1, new(aead.Nonce)); !ok {
-			t.Fatalf("generation %d: the ends ratchet differently", gen+1)
+			t.Fatalf("generation %d: sender and receiver derived different keys", gen+1)
 		}
 	}
 }

@@ -58,10 +58,10 @@ func TestMTUSearchRestartsAfterRaiseTimer(t *testing.T) {
 	m.init(8952, 0)
 	m.probePath(1500, 1)
 	if m.size > 1500 {
-		t.Fatalf("found %d", m.size)
+		t.Fatalf("size = %d, want at most 1500", m.size)
 	}
 	if n := m.probePath(9000, int64(raiseInterval)-1); n != 0 {
-		t.Errorf("%d probes before the timer", n)
+		t.Errorf("%d probes were sent before the raise timer expired, want 0", n)
 	}
 	m.probePath(9000, int64(raiseInterval)+1)
 	if m.size != 8952 {
@@ -75,11 +75,11 @@ func TestMTUSearchFallsBackOnEMSGSIZE(t *testing.T) {
 	m.probePath(8952, 1)
 	m.onTooBig(8952, 2)
 	if m.size != minDatagram {
-		t.Errorf("size %d after a refusal", m.size)
+		t.Errorf("size = %d after EMSGSIZE, want minDatagram", m.size)
 	}
 	m.probePath(1452, 3)
 	if m.size != 1452 {
-		t.Errorf("found %d", m.size)
+		t.Errorf("size = %d, want 1452", m.size)
 	}
 }
 
@@ -123,10 +123,10 @@ func TestMTURecoversAfterBurstLoss(t *testing.T) {
 		m.onDataLost(65488, 2)
 	}
 	if m.size != minDatagram {
-		t.Fatalf("after a burst of losses %+v", m)
+		t.Fatalf("size did not fall back to minDatagram after a burst of losses: %+v", m)
 	}
 	if n := m.probePath(65488, 3); n != 2 || m.size != 65488 {
-		t.Errorf("%d probes, found %d", n, m.size)
+		t.Errorf("%d probes found size %d, want 2 probes and 65488", n, m.size)
 	}
 	for range 20 { // Isolated losses must not reduce the size.
 		m.onDataLost(65488, 4)

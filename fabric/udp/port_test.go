@@ -275,7 +275,7 @@ func TestUnauthenticatedDatagramsGetNoResponse(t *testing.T) {
 	p.exchange(t, "two")
 	stranger.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
 	if n, from, err := stranger.ReadFrom(make([]byte, 2048)); err == nil {
-		t.Errorf("%d bytes of answer from %v", n, from)
+		t.Errorf("got a response of %d bytes from %v, want none", n, from)
 	}
 	p.hb.mu.Lock()
 	defer p.hb.mu.Unlock()
@@ -305,7 +305,7 @@ func TestKeyUpdatesUnderLoss(t *testing.T) {
 	gen := pe.link.sendKeys.cur.Generation
 	pe.mu.Unlock()
 	if gen < 10 {
-		t.Errorf("generation %d after more than %d packets of 32 each", gen, frames)
+		t.Errorf("key generation = %d after %d frames, want at least 10", gen, frames)
 	}
 	if n := p.b.Refused()[authFailed.String()]; n > 0 {
 		t.Errorf("%d datagrams failed authentication", n)
@@ -532,10 +532,10 @@ func TestSequenceNumbersContinueAcrossSessions(t *testing.T) {
 	p.hb.mu.Lock()
 	defer p.hb.mu.Unlock()
 	if len(p.hb.gaps) != 5 {
-		t.Errorf("gaps %+v", p.hb.gaps)
+		t.Errorf("gaps = %+v, want 5", p.hb.gaps)
 	}
 	if len(p.hb.rows) != 3 {
-		t.Errorf("3 rows in 6 sessions came as %+v: versions only rise", p.hb.rows)
+		t.Errorf("rows = %+v, want each of the 3 versions exactly once", p.hb.rows)
 	}
 }
 
@@ -544,7 +544,7 @@ func TestConnectRejectsStaleAndInvalidSessions(t *testing.T) {
 	p.exchange(t, "one")
 	first := p.atA
 	if err := p.a.Connect(idB, first); err != nil {
-		t.Errorf("the running session again: %v", err)
+		t.Errorf("Connect with the current session = %v, want nil", err)
 	}
 	p.exchange(t, "two")
 	p.ha.mu.Lock()
@@ -555,12 +555,12 @@ func TestConnectRejectsStaleAndInvalidSessions(t *testing.T) {
 	p.connect(t, 1, 3, 1)
 	p.ha.await(t, "the new incarnation", func() bool { return p.ha.isUp() && p.ha.links[len(p.ha.links)-1].Incarnation == 3 })
 	if err := p.a.Connect(idB, first); !errors.Is(err, ErrStaleSession) {
-		t.Errorf("used keys: %v", err)
+		t.Errorf("Connect with used keys = %v, want ErrStaleSession", err)
 	}
 	old, _ := testKeys(idA, idB, 1, 2, 9)
 	old.Addr = p.b.LocalAddr()
 	if err := p.a.Connect(idB, old); !errors.Is(err, ErrStaleSession) {
-		t.Errorf("older incarnation: %v", err)
+		t.Errorf("Connect with an older incarnation = %v, want ErrStaleSession", err)
 	}
 	p.a.Disconnect(idB)
 	if err := p.a.Connect(idB, first); !errors.Is(err, ErrStaleSession) {
@@ -576,7 +576,7 @@ func TestConnectRejectsStaleAndInvalidSessions(t *testing.T) {
 		}
 	}
 	if p.a.Connect(idA, first) == nil || p.a.Connect(0, first) == nil {
-		t.Error("connected to itself or nobody")
+		t.Error("Connect accepted the local ID or ID 0")
 	}
 }
 
@@ -695,7 +695,7 @@ func TestConfigValidate(t *testing.T) {
 func TestPublishRejectsForeignAndMalformedRows(t *testing.T) {
 	p := newPair(t, nil)
 	if err := p.a.Publish(fabric.Row{Owner: idB, Incarnation: 1, Version: 1}, nil); !errors.Is(err, fabric.ErrBadFrame) {
-		t.Errorf("another member's row: %v", err)
+		t.Errorf("Publish of another member's row = %v, want ErrBadFrame", err)
 	}
 	if err := p.a.Publish(fabric.Row{Owner: idA, Incarnation: 1, Version: 1, Sections: []byte("nonsense")}, nil); !errors.Is(err, fabric.ErrBadFrame) {
 		t.Errorf("Publish with malformed sections = %v, want ErrBadFrame", err)

@@ -115,7 +115,7 @@ func TestPeerChangeSchedulesWindowUpdate(t *testing.T) {
 		port.publishPeers(func(set *peerSet) { delete(set.byID, gone.id) })
 		for _, pe := range port.peers.Load().list {
 			if at := port.pump.at.Load(); pe.link.windowAt == farFuture || at != pe.link.windowAt {
-				t.Errorf("without member %d: member %d is to be told at %d, the timer is set for %d", gone.id, pe.id, pe.link.windowAt, at)
+				t.Errorf("after removing member %d: window update for member %d is due at %d, but the timer is set for %d", gone.id, pe.id, pe.link.windowAt, at)
 			}
 		}
 	}

@@ -38,7 +38,7 @@ func TestRowStreamRequestsFewAcks(t *testing.T) {
 		t.Errorf("%d datagrams in answer to %d rows", answers, rows)
 	}
 	if b.rowSeen != a.rows {
-		t.Errorf("row %d of %d", b.rowSeen, a.rows)
+		t.Errorf("peer has row %d, want %d", b.rowSeen, a.rows)
 	}
 	s.run(s.now + 100*ms)
 	if a.l.rowAcked != a.l.rowSeq {
@@ -100,7 +100,7 @@ func TestSlowRowStreamRequestsFewAcks(t *testing.T) {
 		const n = 10 * rowAckEvery
 		asked := publishSlowRows(s, a, n, honest)
 		if rows = a.l.stats.RowsSent - rows; rows != n || asked != n/rowAckEvery {
-			t.Errorf("%d rows sent for %d published, %d of them asked", rows, n, asked)
+			t.Errorf("%d rows were sent for %d published, and %d requested an ack", rows, n, asked)
 		}
 		if took := loseRow(s, a, b); took > int64(slowRowAckTimeout)+a.l.rtt.pto()+5*ms {
 			t.Errorf("the last row was lost and came after %v", time.Duration(took))
@@ -126,7 +126,7 @@ func TestIrregularRowStreamRequestsFewAcks(t *testing.T) {
 	const n = 10 * rowAckEvery
 	asked := idle(n)
 	if rows = a.l.stats.RowsSent - rows; rows != n || asked != n/rowAckEvery {
-		t.Errorf("%d rows sent for %d published, %d of them asked", rows, n, asked)
+		t.Errorf("%d rows were sent for %d published, and %d requested an ack", rows, n, asked)
 	}
 	if took := loseRow(s, a, b); took > int64(slowRowAckTimeout)+a.l.rtt.pto()+5*ms {
 		t.Errorf("the last row was lost and came after %v", time.Duration(took))
@@ -137,7 +137,7 @@ func TestIrregularRowStreamRequestsFewAcks(t *testing.T) {
 func TestEverySlowRowRequestsAckWithoutStreamDetection(t *testing.T) {
 	s, a, _ := upPair(t, simFaults{delay: time.Millisecond}, nil)
 	if asked := publishSlowRows(s, a, 50, func(r *rowAckPolicy) { r.regular = 0 }); asked != 50 {
-		t.Errorf("%d of 50 rows asked", asked)
+		t.Errorf("%d of 50 rows requested an ack, want all", asked)
 	}
 }
 
@@ -200,7 +200,7 @@ func TestWithheldRowIsNotRetransmitted(t *testing.T) {
 	a.step()
 	s.run(s.now + 50*ms)
 	if b.rowSeen != a.rows {
-		t.Errorf("row %d of %d", b.rowSeen, a.rows)
+		t.Errorf("peer has row %d, want %d", b.rowSeen, a.rows)
 	}
 }
 
@@ -215,6 +215,6 @@ func TestRowsStayCurrentUnderLoss(t *testing.T) {
 	}
 	s.run(s.now + 1000*ms)
 	if b.rowSeen != a.rows {
-		t.Errorf("row %d of %d", b.rowSeen, a.rows)
+		t.Errorf("peer has row %d, want %d", b.rowSeen, a.rows)
 	}
 }

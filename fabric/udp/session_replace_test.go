@@ -81,7 +81,7 @@ func (n *sequenceRecorder) checkLog(t *testing.T, last uint64) {
 			fmt.Sscanf(s, "gap %d+%d", &first, &count)
 		}
 		if first != next {
-			t.Errorf("%s where %d is due: %q", s, next, n.log)
+			t.Errorf("got %s, want sequence number %d: %q", s, next, n.log)
 			return
 		}
 		next += count

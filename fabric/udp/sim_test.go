@@ -436,7 +436,7 @@ func (n *simNode) record(lane fabric.Lane, link uint64) *sentRecord {
 
 func (n *simNode) delivered(f *fabric.Frame) {
 	if f.Link != n.next[f.Lane] {
-		n.s.fail("F1: %s: frame %d of the %v lane where %d is due", n.name, f.Link, f.Lane, n.next[f.Lane])
+		n.s.fail("F1: %s: got frame %d of the %v lane, want %d", n.name, f.Link, f.Lane, n.next[f.Lane])
 	}
 	n.next[f.Lane] = f.Link + 1
 	rec := n.record(f.Lane, f.Link)
@@ -453,7 +453,7 @@ func (n *simNode) delivered(f *fabric.Frame) {
 
 func (n *simNode) gap(g fabric.Gap) {
 	if g.First != n.next[g.Lane] || g.Count == 0 {
-		n.s.fail("F1: %s: gap %+v where %d is due", n.name, g, n.next[g.Lane])
+		n.s.fail("F1: %s: got gap %+v, want it to start at %d", n.name, g, n.next[g.Lane])
 	}
 	for i := range g.Count {
 		rec := n.record(g.Lane, g.First+i)

@@ -109,7 +109,7 @@ func TestFullSocketBufferLosesNoFrames(t *testing.T) {
 	defer p.hb.mu.Unlock()
 	for i, b := range p.hb.bodies[fabric.LaneAppend] {
 		if b[:4] != fmt.Sprintf("%04d", i) {
-			t.Fatalf("F1: frame %s where %d is due", b[:4], i)
+			t.Fatalf("F1: got frame %s, want %d", b[:4], i)
 		}
 	}
 	if m.fulls.Load() == 0 || m.waits.Load() == 0 {
@@ -135,7 +135,7 @@ func TestDatagramSizeFollowsInterfaceMTU(t *testing.T) {
 	}
 	p.hb.await(t, "all arrive", func() bool { return len(p.hb.bodies[fabric.LaneBulk]) == 5 })
 	if n := size(); n > 4000 {
-		t.Errorf("datagrams of %d bytes, the interface takes 4000", n)
+		t.Errorf("datagram size = %d, want at most the interface limit of 4000", n)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestDeliveryWithAndWithoutOffload(t *testing.T) {
 		t.Run(fmt.Sprintf("disabled=%v", off), func(t *testing.T) {
 			p := newPair(t, func(c *Config) { c.DisableOffload, c.MaxDatagram = off, 1400 })
 			if got := p.a.info.gso; got && off || !got && !off && gsoSupported() {
-				t.Errorf("segments %v", got)
+				t.Errorf("gso = %v, which does not match DisableOffload", got)
 			}
 			for i := range 20 {
 				if err := p.a.Send([]fabric.Outgoing{frameTo(idB, fabric.LaneBulk, strings.Repeat("v", 50_000), uint64(i+1))}); err != nil {
@@ -302,7 +302,7 @@ func (o *orderCheck) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 
 func (o *orderCheck) due(lane fabric.Lane, link, count uint64) {
 	if want := max(o.next[lane], firstLinkSeq); link != want {
-		o.t.Errorf("F1: frame %d of the %v lane where %d is due", link, lane, want)
+		o.t.Errorf("F1: got frame %d of the %v lane, want %d", link, lane, want)
 	}
 	o.next[lane] = link + count
 }

@@ -70,14 +70,14 @@ func TestTruncatedChunksAreRejected(t *testing.T) {
 		}
 		for n := 1; n < len(b); n++ {
 			if rest, err := nextChunk(b[:n], &c); err == nil {
-				t.Errorf("%s: %d bytes of %d are taken as chunk %d, rest %x", name, n, len(b), c.typ, rest)
+				t.Errorf("%s: a prefix of %d of %d bytes was accepted as chunk type %d, rest %x", name, n, len(b), c.typ, rest)
 			}
 		}
 	}
 	for _, bad := range [][]byte{{chunkResponse + 1}, {chunkChallenge, 1, 2}, {chunkStream + fabric.Lanes}, {255}, append(appendStreamHead(nil, 0, 0, 0), 0), appendSkip(nil, fabric.Lanes, 0, 0)} {
 		var c chunk
 		if _, err := nextChunk(bad, &c); err == nil {
-			t.Errorf("%x is taken as chunk %d", bad, c.typ)
+			t.Errorf("invalid chunk %x was accepted as type %d", bad, c.typ)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func FuzzDatagram(f *testing.F) {
 		h := header{number: l.rcvd.next + number%replayWindow, index: l.cfg.recvIndex}
 		v := l.receiveFrom(s.now, l.path.dest, &inboundPacket{h: h, key: l.recvKeys.cur, payload: bytes.Clone(payload)}, number%2 == 0, &ev)
 		if v != accepted && l.digest() != before {
-			t.Fatalf("%v, and the state has changed", v)
+			t.Fatalf("verdict %v, but the link state changed", v)
 		}
 		if err := l.check(); err != nil {
 			t.Fatal(err)
