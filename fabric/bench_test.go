@@ -6,7 +6,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// typicalFrame is the frame that is sent most: an append of one small entry.
+// typicalFrame returns the most common kind of frame, an append with one small entry.
 func typicalFrame(has fabric.Sections) fabric.Frame {
 	f := fabric.Frame{
 		Header: fabric.Header{Kind: fabric.KindData, Class: fabric.ClassFIFO, Lane: fabric.LaneAppend, Has: has, Link: 1, Stream: 1},
@@ -16,11 +16,12 @@ func typicalFrame(has fabric.Sections) fabric.Frame {
 	return f
 }
 
-// benchSections are what sealed, clear and stamped links have.
+// benchSections lists the header sections used on encrypted links, on plaintext links, and for
+// frames with a timestamp.
 var benchSections = []struct {
 	name string
 	has  fabric.Sections
-}{{"sealed", 0}, {"checksum", fabric.HasCRC}, {"stamp+checksum", fabric.HasTimestamp | fabric.HasCRC}}
+}{{"encrypted", 0}, {"checksum", fabric.HasCRC}, {"timestamp+checksum", fabric.HasTimestamp | fabric.HasCRC}}
 
 func BenchmarkAppendFrame(b *testing.B) {
 	for _, c := range benchSections {
@@ -52,17 +53,17 @@ func BenchmarkParseFrame(b *testing.B) {
 	}
 }
 
-// Encoding into room that is there and decoding allocate nothing, whatever the
-// frame has.
+// Decoding, and encoding into a buffer with enough capacity, must not allocate for any set of
+// sections.
 func TestCodecDoesNotAllocate(t *testing.T) {
 	none := func(name string, f func()) {
 		t.Helper()
 		if n := testing.AllocsPerRun(100, f); n != 0 {
-			t.Errorf("%s: %v allocations", name, n)
+			t.Errorf("%s: got %v allocations, want 0", name, n)
 		}
 	}
 	for name, f := range map[string]fabric.Frame{
-		"hot": typicalFrame(0), "hot with checksum": typicalFrame(fabric.HasCRC), "every section": sample(allSections), "no section": sample(0),
+		"typical": typicalFrame(0), "typical with checksum": typicalFrame(fabric.HasCRC), "every section": sample(allSections), "no section": sample(0),
 	} {
 		buf := encode(&f)
 		var got fabric.Frame

@@ -5,53 +5,55 @@ import (
 	"time"
 )
 
-// LocalClock is the clock of ports whose members' clocks nobody synchronises: the
-// host's wall clock, but it never falls. Its methods may be called concurrently.
+// LocalClock is the clock for ports whose members have no synchronized time source. It follows the
+// host's wall clock, but never goes backward. It is safe for concurrent use.
 //
-// It follows the wall clock when that is set forward and when the machine was
-// suspended. The monotonic clock knows neither, and a member that stayed behind would
-// refuse what all others stamp.
+// LocalClock jumps forward when the wall clock is set forward or the machine resumes from suspend.
+// The monotonic clock reflects neither event, and a member whose clock lagged behind would reject
+// the timestamps of all its peers.
 //
-// When the wall clock is set back it goes on from where it is, by the monotonic clock,
-// and stays ahead until the port is opened anew. If it stood still instead, a member
-// would not see how long its disk takes, and would fall behind the others where the
-// wall clock was set back in error.
+// When the wall clock is set back, LocalClock keeps advancing at the rate of the monotonic clock
+// and stays ahead of the wall clock until the port is reopened. If it paused instead, a member
+// could not measure its disk latency, and would fall behind its peers if the wall clock had been
+// set back by mistake.
 type LocalClock struct {
 	start     time.Time
-	offset    atomic.Int64 // of the time since begin: the most that the wall clock ever was
-	nextCheck atomic.Int64 // when the wall clock is read again, in time since begin
+	offset    atomic.Int64 // largest observed value of wall time minus time since start
+	nextCheck atomic.Int64 // time since start at which to read the wall clock again
 }
 
-// wallClockInterval is how long a step of the wall clock may go unseen: to read both clocks
-// each time would double the price of Now.
+// wallClockInterval is how long a step of the wall clock may go unnoticed. Reading both clocks on
+// every call would double the cost of Now.
 const wallClockInterval = int64(time.Millisecond)
 
-// NewLocalClock returns a clock that shows the wall clock's time.
+// NewLocalClock returns a clock that starts at the current wall time.
 func NewLocalClock() *LocalClock {
 	c := &LocalClock{start: time.Now()}
 	c.offset.Store(c.start.UnixNano())
 	return c
 }
 
-// Now is what Port.Now returns.
+// Now returns the current time, as [Port.Now] reports it.
 func (c *LocalClock) Now() Time {
 	now, _ := c.Read()
 	return now
 }
 
-// Read also returns how long ago the clock was made: the kernel is asked once for both.
+// Read returns the current time and the time elapsed since the clock was created. Both come from a
+// single reading of the monotonic clock.
 func (c *LocalClock) Read() (now Time, since time.Duration) {
 	since = time.Since(c.start)
 	if int64(since) >= c.nextCheck.Load() {
-		// time.Now reads the wall clock first: a thread that is stopped between the two
-		// finds it too far behind, which changes nothing, and never too far ahead.
+		// time.Now reads the wall clock before the monotonic clock. If the thread is preempted
+		// between the two, the offset comes out too small, which is harmless. It never comes out
+		// too large.
 		t := time.Now()
 		c.observe(t.UnixNano(), int64(t.Sub(c.start)))
 	}
 	return c.at(int64(since)), since
 }
 
-// observe takes a reading of both clocks.
+// observe records a simultaneous reading of the wall clock and the monotonic clock.
 func (c *LocalClock) observe(wall, since int64) {
 	c.nextCheck.Store(since + wallClockInterval)
 	for {
@@ -62,8 +64,8 @@ func (c *LocalClock) observe(wall, since int64) {
 	}
 }
 
-// at is the time at a monotonic reading that was taken before. Neither that nor ahead
-// ever falls, so no later time is below.
+// at converts an earlier monotonic reading to a Time. The result never decreases, because neither
+// the monotonic clock nor the offset does.
 func (c *LocalClock) at(since int64) Time {
 	return Time{Nanos: c.offset.Load() + since, Logical: true}
 }

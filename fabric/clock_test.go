@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// TestLocalClockFollowsOnlyForwardSteps: steps forward are followed, those back change nothing.
+// The clock follows forward steps of the wall clock and ignores backward steps.
 func TestLocalClockFollowsOnlyForwardSteps(t *testing.T) {
 	const hour = int64(time.Hour)
 	c := &LocalClock{}
@@ -16,12 +16,12 @@ func TestLocalClockFollowsOnlyForwardSteps(t *testing.T) {
 		since, wall, want int64
 	}{
 		{"started", 0, 100 * hour, 100 * hour},
-		{"both went on", 1 * hour, 101 * hour, 101 * hour},
+		{"both clocks advance", 1 * hour, 101 * hour, 101 * hour},
 		{"set forward", 1 * hour, 103 * hour, 103 * hour},
 		{"suspended for a day", 1*hour + 1, 127 * hour, 127 * hour},
 		{"set back", 2 * hour, 100 * hour, 128*hour - 1},
-		{"goes on", 3 * hour, 101 * hour, 129*hour - 1},
-		{"set right, which is ahead again", 4 * hour, 131 * hour, 131 * hour},
+		{"advances after being set back", 3 * hour, 101 * hour, 129*hour - 1},
+		{"set forward past the local clock", 4 * hour, 131 * hour, 131 * hour},
 	} {
 		c.observe(s.wall, s.since)
 		if got := c.at(s.since); got != (Time{Nanos: s.want, Logical: true}) {
@@ -30,17 +30,16 @@ func TestLocalClockFollowsOnlyForwardSteps(t *testing.T) {
 	}
 }
 
-// TestLocalClockRereadsWallClock: a clock that began before the host's was set shows its time.
+// A clock that was created before the host's clock was set forward catches up on the next call.
 func TestLocalClockRereadsWallClock(t *testing.T) {
 	c := NewLocalClock()
 	c.offset.Add(-int64(2 * time.Hour))
 	if behind := time.Now().UnixNano() - c.Now().Nanos; behind > int64(time.Hour) {
-		t.Errorf("it is %v behind", time.Duration(behind))
+		t.Errorf("clock is %v behind the wall clock", time.Duration(behind))
 	}
 }
 
-// TestLocalClockIsMonotonic: whoever reads it after another reads no less, while the
-// wall clock is set all the time.
+// Concurrent readers never see the time decrease, even while the wall clock keeps changing.
 func TestLocalClockIsMonotonic(t *testing.T) {
 	c := &LocalClock{}
 	var mono, seen atomic.Int64
@@ -54,7 +53,7 @@ func TestLocalClockIsMonotonic(t *testing.T) {
 				}
 				now := c.at(since).Nanos
 				if now < before {
-					t.Errorf("%d after %d", now, before)
+					t.Errorf("Now() = %d after an earlier call returned %d", now, before)
 					return
 				}
 				for was := before; now > was && !seen.CompareAndSwap(was, now); was = seen.Load() {

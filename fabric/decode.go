@@ -6,35 +6,34 @@ import (
 	"hash/crc32"
 )
 
-// FrameLen returns the length of the frame at the start of b without decoding
-// it, or ErrShort if even the prelude is incomplete. maxBody bounds what the
-// caller is willing to buffer.
+// FrameLen returns the length of the frame at the start of b without decoding the frame. It returns
+// [ErrShort] if b does not hold the 32-byte prelude, and [ErrTooLarge] if the body is longer than
+// maxBody bytes.
 func FrameLen(b []byte, maxBody int) (int, error) {
 	if len(b) < preludeLen {
 		return 0, ErrShort
 	}
 	le := binary.LittleEndian
 	if le.Uint16(b) != magic {
-		return 0, fmt.Errorf("%w: starts with %x, not with the magic of a frame", ErrMalformed, b[:2])
+		return 0, fmt.Errorf("%w: bad magic %x", ErrMalformed, b[:2])
 	}
 	if b[2] != Major {
-		return 0, fmt.Errorf("%w: %d.%d, this member speaks %d.%d", ErrVersion, b[2], b[3], Major, Minor)
+		return 0, fmt.Errorf("%w: got %d.%d, want %d.%d", ErrVersion, b[2], b[3], Major, Minor)
 	}
 	head := int(le.Uint16(b[4:]))
 	if head < preludeLen || head > MaxHeader || head%8 != 0 {
-		return 0, fmt.Errorf("%w: header length %d", ErrMalformed, head)
+		return 0, fmt.Errorf("%w: invalid header length %d", ErrMalformed, head)
 	}
-	// Not yet an int: it may not fit one of 32 bits.
+	// Compare as int64, because the length may overflow a 32-bit int.
 	body, limit := int64(le.Uint32(b[12:])), min(maxBody, MaxBody)
 	if body > int64(limit) {
-		return 0, fmt.Errorf("%w: body of %d bytes, at most %d", ErrTooLarge, body, limit)
+		return 0, fmt.Errorf("%w: body of %d bytes exceeds the limit of %d", ErrTooLarge, body, limit)
 	}
 	return head + int(body), nil
 }
 
-// ParseFrame decodes the frame at the start of b into f, whose slices then
-// point into b, and returns the rest of b. It allocates only for errors; after
-// one f holds nothing of use.
+// ParseFrame decodes the frame at the start of b into f and returns the remaining bytes. The slices
+// in f alias b. ParseFrame allocates only when it fails, and the contents of f are then undefined.
 func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 	n, err := FrameLen(b, maxBody)
 	if err != nil {
@@ -50,7 +49,7 @@ func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 		Has: Sections(le.Uint32(b[8:])), BodyLen: le.Uint32(b[12:]), Link: le.Uint64(b[16:]), Stream: le.Uint64(b[24:]),
 	}}
 	crcAt := 0
-	if f.Has&^knownSections == 0 { // otherwise their lengths are unknown
+	if f.Has&^knownSections == 0 { // unknown sections have unknown lengths
 		if crcAt, err = parseSections(b[:head], f); err != nil {
 			return b, err
 		}
@@ -65,19 +64,19 @@ func ParseFrame(b []byte, maxBody int, f *Frame) (rest []byte, err error) {
 	return b[n:], nil
 }
 
-// parseSections decodes what follows the prelude in a header. crcAt is where
-// the checksum is, 0 if there is none.
+// parseSections decodes the part of a header that follows the prelude. It returns the offset of the
+// checksum, or 0 if the frame has none.
 func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 	le, patch := binary.LittleEndian, 0
 	if f.Has == 0 && len(header) == preludeLen {
 		return 0, nil
 	}
-	at := headerSize(f.Has&(HasTimestamp|HasFragment), 0) // where the patch is
+	at := headerSize(f.Has&(HasTimestamp|HasFragment), 0) // offset of the patch section
 	if f.Has&HasPatch != 0 && at+2 <= len(header) {
 		patch = int(le.Uint16(header[at:]))
 	}
 	if size := headerSize(f.Has, patch); size != len(header) || f.Has&HasPatch != 0 && patch == 0 {
-		return 0, fmt.Errorf("%w: sections %#x with a patch of %d bytes in a header of %d", ErrMalformed, uint32(f.Has), patch, len(header))
+		return 0, fmt.Errorf("%w: sections %#x with a %d-byte patch do not match header length %d", ErrMalformed, uint32(f.Has), patch, len(header))
 	}
 	reserved := uint32(0)
 	b := header[preludeLen:]
@@ -110,8 +109,8 @@ func parseSections(header []byte, f *Frame) (crcAt int, err error) {
 
 var noCRC [4]byte
 
-// checkCRC checks the checksum at offset at of a frame. It covers itself as
-// zeros.
+// checkCRC verifies the checksum at offset at of frame b. The checksum is computed with its own
+// field set to zero.
 func checkCRC(b []byte, at int) bool {
 	crc := crc32.Update(0, castagnoli, b[:at])
 	crc = crc32.Update(crc, castagnoli, noCRC[:])

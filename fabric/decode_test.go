@@ -11,14 +11,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// patched returns a copy of b with to at offset at.
+// patched returns a copy of b in which the bytes at offset at are replaced by to.
 func patched(b []byte, at int, to ...byte) []byte {
 	b = bytes.Clone(b)
 	copy(b[at:], to)
 	return b
 }
 
-// rawFrame builds a frame by hand: sections, then a body of 4 bytes.
+// rawFrame builds a frame with the given sections and a 4-byte body, without using the encoder.
 func rawFrame(has fabric.Sections, sections ...byte) []byte {
 	le := binary.LittleEndian
 	b := append([]byte("dV"), fabric.Major, fabric.Minor)
@@ -30,7 +30,7 @@ func rawFrame(has fabric.Sections, sections ...byte) []byte {
 	return append(append(b, sections...), "body"...)
 }
 
-// patchSection is a section of n bytes x.
+// patchSection returns a padded patch section that holds n copies of x.
 func patchSection(n int, x byte) []byte {
 	b := binary.LittleEndian.AppendUint16(nil, uint16(n))
 	b = append(b, bytes.Repeat([]byte{x}, n)...)
@@ -43,8 +43,8 @@ type invalidFrame struct {
 	want  error
 }
 
-// invalidLengths are seen by FrameLen already: ports rely on it alone when they
-// cut frames out of a stream.
+// invalidLengths returns frames that FrameLen itself must reject, because ports rely on FrameLen
+// alone to split a byte stream into frames.
 func invalidLengths() []invalidFrame {
 	plain := rawFrame(0)
 	return []invalidFrame{
@@ -53,9 +53,9 @@ func invalidLengths() []invalidFrame {
 		{"later major version", patched(plain, 2, fabric.Major+1), fabric.ErrVersion},
 		{"no header", patched(plain, 4, 0, 0), fabric.ErrMalformed},
 		{"header shorter than a prelude", patched(plain, 4, preludeLen-8), fabric.ErrMalformed},
-		{"header not of 8 bytes", patched(rawFrame(0, make([]byte, 8)...), 4, preludeLen+4), fabric.ErrMalformed},
+		{"header length not a multiple of 8", patched(rawFrame(0, make([]byte, 8)...), 4, preludeLen+4), fabric.ErrMalformed},
 		{"largest header", patched(plain, 4, 0xf8, 0xff), fabric.ErrMalformed},
-		{"body above the caller's bound", patched(plain, 12, 1, 0, 1), fabric.ErrTooLarge},
+		{"body above the caller's limit", patched(plain, 12, 1, 0, 1), fabric.ErrTooLarge},
 		{"body of 2 GiB", patched(plain, 12, 0, 0, 0, 0x80), fabric.ErrTooLarge},
 		{"largest body", patched(plain, 12, 0xff, 0xff, 0xff, 0xff), fabric.ErrTooLarge},
 	}
@@ -68,7 +68,7 @@ func invalidPreludes() []invalidFrame {
 		{"lane", patched(plain, 7, fabric.Lanes), fabric.ErrMalformed},
 		{"class", patched(plain, 7, byte(fabric.ClassSafe+1)<<4), fabric.ErrMalformed},
 		{"highest class", patched(plain, 7, 0xf0), fabric.ErrMalformed},
-		{"sections where none are said", rawFrame(0, make([]byte, 8)...), fabric.ErrMalformed},
+		{"section bytes without section bits", rawFrame(0, make([]byte, 8)...), fabric.ErrMalformed},
 		{"first unknown section", rawFrame(1<<11, make([]byte, 8)...), fabric.ErrVersion},
 		{"highest section", rawFrame(1<<31, make([]byte, 8)...), fabric.ErrVersion},
 	}...)
@@ -76,21 +76,21 @@ func invalidPreludes() []invalidFrame {
 
 func invalidSections() []invalidFrame {
 	cases := []invalidFrame{
-		{"stamp's reserved bytes", rawFrame(fabric.HasTimestamp, append(make([]byte, 12), 0, 0, 1, 0)...), fabric.ErrMalformed},
+		{"nonzero reserved bytes in timestamp", rawFrame(fabric.HasTimestamp, append(make([]byte, 12), 0, 0, 1, 0)...), fabric.ErrMalformed},
 		{"wrong checksum", rawFrame(fabric.HasCRC, 1, 2, 3, 4, 0, 0, 0, 0), fabric.ErrChecksum},
-		{"checksum's reserved bytes", rawFrame(fabric.HasCRC, 1, 2, 3, 4, 0, 0, 0, 1), fabric.ErrMalformed},
-		{"patch's padding", rawFrame(fabric.HasPatch, 1, 0, 'x', 0, 0, 0, 0, 1), fabric.ErrMalformed},
+		{"nonzero reserved bytes in checksum", rawFrame(fabric.HasCRC, 1, 2, 3, 4, 0, 0, 0, 1), fabric.ErrMalformed},
+		{"nonzero padding in patch", rawFrame(fabric.HasPatch, 1, 0, 'x', 0, 0, 0, 0, 1), fabric.ErrMalformed},
 		{"patch longer than the header", rawFrame(fabric.HasPatch, 7, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed},
 		{"longest patch", rawFrame(fabric.HasPatch, 0xff, 0xff, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed},
 		{"patch shorter than its section", rawFrame(fabric.HasPatch, append([]byte{1, 0, 'x', 0, 0, 0, 0, 0}, make([]byte, 8)...)...), fabric.ErrMalformed},
 		{"empty patch", rawFrame(fabric.HasPatch, make([]byte, 8)...), fabric.ErrMalformed},
 		{"large patch", rawFrame(fabric.HasPatch, patchSection(fabric.MaxPatch+1, 'x')...), fabric.ErrMalformed},
 	}
-	// Every section in a header that ends before it.
+	// For each section, set its bit in a header that is too short to hold it.
 	for _, bit := range []fabric.Sections{fabric.HasTimestamp, fabric.HasFragment, fabric.HasPatch, fabric.HasCRC} {
-		cases = append(cases, invalidFrame{"section not there", rawFrame(bit), fabric.ErrMalformed})
+		cases = append(cases, invalidFrame{"missing section", rawFrame(bit), fabric.ErrMalformed})
 		if bit != fabric.HasPatch {
-			cases = append(cases, invalidFrame{"section beside a patch not there", rawFrame(bit|fabric.HasPatch, 6, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed})
+			cases = append(cases, invalidFrame{"missing section next to a patch", rawFrame(bit|fabric.HasPatch, 6, 0, 1, 2, 3, 4, 5, 6), fabric.ErrMalformed})
 		}
 	}
 	return cases
@@ -98,13 +98,13 @@ func invalidSections() []invalidFrame {
 
 func TestParseFrameRejectsInvalidFrames(t *testing.T) {
 	if f := mustParse(t, rawFrame(0)); string(f.Body) != "body" {
-		t.Fatalf("a frame made by hand has the body %q", f.Body)
+		t.Fatalf("body of a valid hand-built frame = %q, want \"body\"", f.Body)
 	}
 	for _, c := range append(invalidPreludes(), invalidSections()...) {
 		var f fabric.Frame
 		rest, err := fabric.ParseFrame(c.frame, maxBody, &f)
 		if !errors.Is(err, c.want) || len(rest) != len(c.frame) {
-			t.Errorf("%s: %v, expected %v; %d of %d bytes are left", c.name, err, c.want, len(rest), len(c.frame))
+			t.Errorf("%s: ParseFrame() = %v, want %v; %d of %d bytes remain", c.name, err, c.want, len(rest), len(c.frame))
 		}
 	}
 }
@@ -117,17 +117,17 @@ func TestFrameLenRejectsInvalidLengths(t *testing.T) {
 	}
 }
 
-// The minor version and kinds of later versions are carried.
+// Unknown minor versions and frame kinds survive a round trip.
 func TestParseFrameAcceptsNewerMinorVersion(t *testing.T) {
 	f := sample(allSections)
 	f.Minor, f.Kind = fabric.Minor+41, 200
 	if got := mustParse(t, encode(&f)); !equalFrames(got, f) {
-		t.Errorf("got %+v", got)
+		t.Errorf("decoded frame differs from the original: %+v", got)
 	}
 }
 
-// Lengths are refused before anybody makes room for them, also where an int
-// has 32 bits.
+// An excessive length must be rejected before the caller allocates a buffer for it, including on
+// 32-bit platforms.
 func TestFrameLenEnforcesBodyLimit(t *testing.T) {
 	of := func(n uint32) []byte { return binary.LittleEndian.AppendUint32(rawFrame(0)[:12:12], n) }
 	for _, c := range []struct {
@@ -142,16 +142,16 @@ func TestFrameLenEnforcesBodyLimit(t *testing.T) {
 		b := append(of(c.body), make([]byte, 16)...)
 		n, err := fabric.FrameLen(b, c.maxBody)
 		if c.ok && (err != nil || n != preludeLen+int(c.body)) || !c.ok && !errors.Is(err, fabric.ErrTooLarge) {
-			t.Errorf("body of %d, at most %d: %d, %v", c.body, c.maxBody, n, err)
+			t.Errorf("FrameLen(body %d, limit %d) = %d, %v", c.body, c.maxBody, n, err)
 		}
 		var f fabric.Frame
 		if _, err := fabric.ParseFrame(b, c.maxBody, &f); c.ok && c.body > 0 && !errors.Is(err, fabric.ErrShort) || !c.ok && !errors.Is(err, fabric.ErrTooLarge) {
-			t.Errorf("body of %d, at most %d: %v", c.body, c.maxBody, err)
+			t.Errorf("ParseFrame(body %d, limit %d) = %v", c.body, c.maxBody, err)
 		}
 	}
 }
 
-// A frame that lies about its lengths costs no more than its error.
+// Parsing a frame with bogus lengths allocates nothing except the error.
 func TestInvalidFramesAllocateLittle(t *testing.T) {
 	const runs, bound = 100, 4 << 10
 	for _, c := range append(invalidPreludes(), invalidSections()...) {
@@ -163,7 +163,7 @@ func TestInvalidFramesAllocateLittle(t *testing.T) {
 		}
 		runtime.ReadMemStats(&after)
 		if each := (after.TotalAlloc - before.TotalAlloc) / runs; each > bound {
-			t.Errorf("%s: %d bytes allocated, at most %d", c.name, each, bound)
+			t.Errorf("%s: allocated %d bytes, want at most %d", c.name, each, bound)
 		}
 	}
 }

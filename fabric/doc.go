@@ -1,43 +1,48 @@
-// Package fabric is the bottom layer: ports that carry bytes between the
-// members of a cluster, and the wire format of what they carry.
+// Package fabric defines the interface for sending bytes between the members of a cluster, and the
+// wire format of those bytes. It is the lowest layer of this module and does not depend on raft.
 //
-// A [Port] is one member's attachment to a fabric. It knows members by
-// [MemberID] and moves opaque bytes; it knows nothing of raft. The packages
-// below this one are ports: sim (virtual time), stream (a byte stream that
-// somebody else dialled), udp, shm (memory that processes of one host share), verbs (RDMA).
-// Package fabrictest holds the one conformance suite that every port passes.
+// A fabric is a kind of network, and a [Port] is one member's endpoint on it. A port carries two
+// kinds of data. Frames are messages, which are delivered in order and acknowledged. A [Row] is a
+// small record that a member replicates to its peers, of which only the latest version matters. The
+// port reports incoming data and other events to a [Handler].
 //
-// # What a port promises
+// The subpackages implement Port: udp, stream (any byte stream, such as TCP), shm (shared memory on
+// one host), verbs (RDMA) and sim (a deterministic simulation). Package fabrictest is the
+// conformance suite that all of them pass.
 //
-//  1. Send never blocks. A destination without credit is refused at once, in
-//     the returned [*SendError]; every queue has a configured bound (F3).
-//  2. Per sender, receiver and lane, frames arrive in order, whole and once
-//     (F1). A loss is never silent: the ticket says lost, and the receiver
-//     is handed a [Gap] with the missing link sequence numbers.
-//  3. A ticket resolves exactly once, as acked or lost, in bounded time (F2).
-//     Acked means that the frame is in the receiver's memory. It never means
-//     that the receiving process is alive, or that anything was made durable.
-//     A frame is given up when nothing of its lane was acknowledged for the ticket
-//     timeout (nor of other lanes, where it waits for them), or after
-//     [MaxTimeoutFactor] of them: see [ExpiryCutoff].
-//  4. The sender of a frame is known from the link that it came through, never
-//     from its bytes. So is the incarnation that a row is of.
-//  5. Publish replaces the caller's row. The newest version is resent until it
-//     is acked; at most one version per destination is queued.
-//  6. Multicast is one Send for any set of destinations.
-//  7. Now is the fabric's clock with an error bound; without synchronised
-//     clocks it is logical and says so.
-//  8. Capabilities are what the port can do, and do not change.
+// # What a port guarantees
 //
-// # The caller's duties
+// The identifiers in parentheses are used by the tests and in docs/protocol.md.
 //
-//  1. Bytes given to Send and Publish belong to the caller again when the call
-//     returns: the port has copied what it keeps.
-//  2. Bytes handed to a [Handler] are valid until that call returns. A handler
-//     that keeps them copies them.
-//  3. A handler may call Send and Publish, and may take its time: while Deliver
-//     runs, nothing else of that peer is delivered, and what arrives uses up
-//     that peer's credit. It must not call Close.
-//  4. Row versions of one incarnation rise. Incarnations of a member rise with
-//     each start.
+//  1. Send never blocks. If a destination has no flow-control credit, Send refuses the frame for
+//     that destination in the returned [*SendError]. Every queue has a configured bound (F3).
+//  2. For each sender, receiver and lane, frames arrive in order, intact and at most once (F1).
+//     Losses are always reported: the sender's ticket resolves as lost, and the receiver gets a
+//     [Gap] with the missing sequence numbers.
+//  3. Every ticket resolves exactly once, as acked or lost, within a bounded time (F2). An ack
+//     means that the frame is in the receiver's memory. It does not mean that the receiving process
+//     is alive or that the data is durable. A frame expires when its lane has made no progress for
+//     the ticket timeout, or after [MaxTimeoutFactor] timeouts in total. Progress on other lanes
+//     counts while the frame is queued behind them. See [ExpiryCutoff].
+//  4. The port identifies the sender of a frame, and the incarnation that published a row, by the
+//     link that the data arrived on and never by its contents (P4).
+//  5. Publish replaces the caller's row. The latest version is retransmitted until it is acked, and
+//     at most one version is queued per destination (P5).
+//  6. A single Send can address any set of destinations (P6).
+//  7. Now returns the fabric's time with an error bound. If the members' clocks are not
+//     synchronized, the result has Logical set (P7).
+//  8. The result of Capabilities never changes (P8).
+//  9. The port calls no handler method after Close has returned (P9).
+//
+// # What the caller must observe
+//
+//  1. The caller may reuse the buffers passed to Send and Publish as soon as the call returns,
+//     because the port copies what it needs (D1).
+//  2. Buffers passed to a [Handler] are valid only until the handler method returns. A handler must
+//     copy any bytes that it retains (D2).
+//  3. A handler may call Send and Publish, but must not call Close. It may block. While Deliver
+//     runs, nothing else from that peer is delivered, and arriving frames use up the peer's credit
+//     (D3).
+//  4. A member's incarnation must increase each time the member starts, and its row versions must
+//     increase within an incarnation (D4).
 package fabric

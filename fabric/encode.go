@@ -13,13 +13,13 @@ var padding [7]byte
 
 func pad8(n int) int { return (n + 7) &^ 7 }
 
-// FrameSize is the number of bytes that AppendFrame adds.
+// FrameSize returns the number of bytes that [AppendFrame] would append.
 func FrameSize(h *Header, patch, body []byte) int {
 	return headerSize(sectionsOf(h, patch), len(patch)) + len(body)
 }
 
-// sectionsOf is h.Has, with the patch's bit as patch wants it: h may come from
-// another frame.
+// sectionsOf returns h.Has with HasPatch set only if patch is not empty. The bit in h may be stale,
+// because callers reuse the headers of other frames.
 func sectionsOf(h *Header, patch []byte) Sections {
 	if len(patch) > 0 {
 		return h.Has | HasPatch
@@ -32,7 +32,7 @@ func headerSize(has Sections, patch int) int {
 	if has&HasPatch != 0 {
 		n += pad8(2 + patch)
 	}
-	if has&^HasPatch == 0 { // by far the most frequent
+	if has&^HasPatch == 0 { // common case
 		return n
 	}
 	if has&HasTimestamp != 0 {
@@ -47,24 +47,22 @@ func headerSize(has Sections, patch int) int {
 	return n
 }
 
-// checkHeader finds what no frame holds, given its sections and the lengths of
-// its parts.
+// checkHeader validates a header, given its sections and the lengths of the patch and the body.
 func checkHeader(h *Header, has Sections, patch, body int) error {
 	switch {
 	case h.Kind == 0 || h.Lane >= Lanes || h.Class >= classes:
-		return fmt.Errorf("%w: kind %d, class %d, lane %d", ErrMalformed, h.Kind, h.Class, h.Lane)
+		return fmt.Errorf("%w: invalid kind %d, class %d or lane %d", ErrMalformed, h.Kind, h.Class, h.Lane)
 	case has&^knownSections != 0:
-		return fmt.Errorf("%w: sections %#x", ErrVersion, uint32(has&^knownSections))
+		return fmt.Errorf("%w: unknown sections %#x", ErrVersion, uint32(has&^knownSections))
 	case patch > MaxPatch || body > MaxBody:
-		return fmt.Errorf("%w: patch of %d, body of %d bytes", ErrMalformed, patch, body)
+		return fmt.Errorf("%w: patch (%d bytes) or body (%d bytes) is too long", ErrMalformed, patch, body)
 	}
 	return nil
 }
 
-// AppendFrame appends the encoding of a frame to dst. The patch section is
-// present exactly if patch is not empty, whatever h.Has says of it; BodyLen is
-// that of body. It panics on a header that no frame has: what callers
-// can get wrong is found by CheckOutgoing.
+// AppendFrame appends the encoding of a frame to dst. It ignores h.BodyLen and the HasPatch bit,
+// and derives both from body and patch. It panics if the header is invalid, so validate untrusted
+// arguments with [CheckOutgoing] first.
 func AppendFrame(dst []byte, h *Header, patch, body []byte) []byte {
 	start := len(dst)
 	if dst = AppendFrameNoChecksum(dst, h, patch, body); h.Has&HasCRC != 0 {
@@ -73,7 +71,8 @@ func AppendFrame(dst []byte, h *Header, patch, body []byte) []byte {
 	return dst
 }
 
-// SetChecksums fills in the checksums of whole frames that this process has encoded, all with HasCRC.
+// SetChecksums computes and stores the checksum of each frame in frames. The buffer must hold
+// complete frames that [AppendFrameNoChecksum] encoded with HasCRC set.
 func SetChecksums(frames []byte) {
 	for le := binary.LittleEndian; len(frames) > 0; {
 		head := int(le.Uint16(frames[4:]))
@@ -84,11 +83,12 @@ func SetChecksums(frames []byte) {
 	}
 }
 
-// AppendFrameNoChecksum is AppendFrame, but leaves the checksum to SetChecksums.
+// AppendFrameNoChecksum is like [AppendFrame], but leaves the checksum zero for [SetChecksums] to
+// fill in.
 func AppendFrameNoChecksum(dst []byte, h *Header, patch, body []byte) []byte {
 	has := sectionsOf(h, patch)
 	if err := checkHeader(h, has, len(patch), len(body)); err != nil {
-		panic("fabric: cannot encode: " + err.Error())
+		panic("fabric: cannot encode frame: " + err.Error())
 	}
 	start := len(dst)
 	le := binary.LittleEndian

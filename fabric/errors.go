@@ -8,41 +8,42 @@ import (
 	"strings"
 )
 
-// Reasons for which a frame is refused or lost. Test with errors.Is.
+// These errors explain why a frame or row was refused or lost. Test for them with errors.Is.
 var (
 	// ErrLost is wrapped by the error of every ticket that resolves as lost.
 	ErrLost = errors.New("frame lost")
-	// ErrNoCredit: the destination's window or the sender's queue is full.
-	// Try again when tickets resolve.
-	ErrNoCredit = errors.New("no credit at the destination")
-	// ErrUnknownPeer: the port has no such peer.
+	// ErrNoCredit means that the destination's flow-control window or the sender's queue is full.
+	// Retry after some tickets have resolved.
+	ErrNoCredit = errors.New("no flow-control credit for the destination")
+	// ErrUnknownPeer means that the destination is not a peer of the port.
 	ErrUnknownPeer = errors.New("unknown peer")
-	// ErrLinkDown: the peer is known and cannot be reached now.
+	// ErrLinkDown means that the peer is known but currently unreachable.
 	ErrLinkDown = errors.New("link is down")
-	// ErrTooLarge: the frame or row exceeds the port's capabilities.
+	// ErrTooLarge means that a frame or row exceeds a limit in the port's [Capabilities].
 	ErrTooLarge = errors.New("too large for this port")
-	// ErrClosed: the port was closed.
+	// ErrClosed means that the port has been closed.
 	ErrClosed = errors.New("port is closed")
-	// ErrTimeout: no ack within the ticket timeout.
+	// ErrTimeout means that a frame was not acknowledged within the ticket timeout.
 	ErrTimeout = errors.New("no ack within the ticket timeout")
-	// ErrStaleRow: the row's version does not rise.
-	ErrStaleRow = errors.New("row version does not rise")
-	// ErrBadFrame: the call's arguments cannot be sent by any port.
-	ErrBadFrame = errors.New("bad frame")
+	// ErrStaleRow means that a row's version is not greater than the last one published.
+	ErrStaleRow = errors.New("row version did not increase")
+	// ErrBadFrame means that an [Outgoing] is invalid, regardless of the port.
+	ErrBadFrame = errors.New("invalid frame")
 )
 
-// Refusal says that one frame of a batch was not accepted for one destination.
+// Refusal records that Send did not accept one frame for one destination.
 type Refusal struct {
-	Index  int // into the batch
+	Index  int // position of the frame in the batch
 	To     MemberID
 	Ticket uint64
 	Err    error
 }
 
-// SendError lists the refusals of one Send.
+// SendError is the error that [Port.Send] returns. It lists every frame and destination that was
+// refused.
 type SendError struct{ Refused []Refusal }
 
-// Error names each destination once, with the first reason.
+// Error lists each destination once, with the first reason for which it was refused.
 func (e *SendError) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "frames refused (%d):", len(e.Refused))
@@ -57,7 +58,7 @@ func (e *SendError) Error() string {
 	return strings.TrimSuffix(b.String(), ";")
 }
 
-// Unwrap gives the reasons, so that errors.Is finds them.
+// Unwrap returns the reasons of all refusals, for errors.Is and errors.As.
 func (e *SendError) Unwrap() []error {
 	errs := make([]error, len(e.Refused))
 	for i, r := range e.Refused {
@@ -66,7 +67,8 @@ func (e *SendError) Unwrap() []error {
 	return errs
 }
 
-// Lost wraps the reason of a loss, for Resolution.Err; nil if it is unknown.
+// Lost returns an error for [Resolution].Err that wraps both [ErrLost] and reason. The reason may
+// be nil.
 func Lost(reason error) error {
 	if reason == nil {
 		return ErrLost
@@ -79,8 +81,8 @@ type lostError struct{ reason error }
 func (e *lostError) Error() string   { return "frame lost: " + e.reason.Error() }
 func (e *lostError) Unwrap() []error { return []error{ErrLost, e.reason} }
 
-// CheckOutgoing finds the mistakes in o that no port can mend; caps bounds the
-// size. Ports call it first in Send.
+// CheckOutgoing reports whether o is valid and within the size limits in caps. The error wraps
+// [ErrBadFrame] or [ErrTooLarge]. Port implementations call it at the start of Send.
 func CheckOutgoing(o *Outgoing, caps *Capabilities) error {
 	switch {
 	case len(o.To) == 0:
@@ -88,30 +90,30 @@ func CheckOutgoing(o *Outgoing, caps *Capabilities) error {
 	case o.Patch != nil && len(o.Patch) != len(o.To):
 		return fmt.Errorf("%w: %d patches for %d destinations", ErrBadFrame, len(o.Patch), len(o.To))
 	case o.Lane >= Lanes:
-		return fmt.Errorf("%w: %v does not exist", ErrBadFrame, o.Lane)
+		return fmt.Errorf("%w: unknown %v", ErrBadFrame, o.Lane)
 	case o.Class >= classes:
-		return fmt.Errorf("%w: %v does not exist", ErrBadFrame, o.Class)
+		return fmt.Errorf("%w: unknown %v", ErrBadFrame, o.Class)
 	case o.Kind != 0 && !o.Kind.Sendable():
-		return fmt.Errorf("%w: kind %d is a port's own", ErrBadFrame, o.Kind)
+		return fmt.Errorf("%w: kind %d is reserved for the port", ErrBadFrame, o.Kind)
 	case o.Kind == KindVoid && (o.Patch != nil || !bytes.Equal(o.Body, voidOne[:])):
-		return fmt.Errorf("%w: a frame of KindVoid stands for one frame and has no patch (see VoidBody)", ErrBadFrame)
+		return fmt.Errorf("%w: a KindVoid frame must have the body VoidBody() and no patch", ErrBadFrame)
 	case len(o.Body) > min(caps.MaxFrame, MaxBody):
-		return fmt.Errorf("%w: body of %d bytes, %s carries at most %d", ErrTooLarge, len(o.Body), caps.Name, min(caps.MaxFrame, MaxBody))
+		return fmt.Errorf("%w: body has %d bytes, but the limit of %s is %d", ErrTooLarge, len(o.Body), caps.Name, min(caps.MaxFrame, MaxBody))
 	}
 	for i, to := range o.To {
 		if to == 0 {
-			return fmt.Errorf("%w: destination 0", ErrBadFrame)
+			return fmt.Errorf("%w: destination ID is 0", ErrBadFrame)
 		}
 		if slices.Contains(o.To[:i], to) {
-			return fmt.Errorf("%w: destination %s twice", ErrBadFrame, to)
+			return fmt.Errorf("%w: duplicate destination %s", ErrBadFrame, to)
 		}
 	}
 	for _, p := range o.Patch {
 		if len(p) > MaxPatch {
-			return fmt.Errorf("%w: patch of %d bytes, at most %d", ErrTooLarge, len(p), MaxPatch)
+			return fmt.Errorf("%w: patch has %d bytes, but the limit is %d", ErrTooLarge, len(p), MaxPatch)
 		}
 		if len(p)+len(o.Body) > caps.MaxFrame {
-			return fmt.Errorf("%w: patch and body of %d bytes, %s carries at most %d", ErrTooLarge, len(p)+len(o.Body), caps.Name, caps.MaxFrame)
+			return fmt.Errorf("%w: patch and body have %d bytes, but the limit of %s is %d", ErrTooLarge, len(p)+len(o.Body), caps.Name, caps.MaxFrame)
 		}
 	}
 	return nil

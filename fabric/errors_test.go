@@ -14,15 +14,15 @@ func to(ids ...fabric.MemberID) []fabric.MemberID { return ids }
 
 func TestCheckOutgoingAcceptsValidFrames(t *testing.T) {
 	for name, o := range map[string]fabric.Outgoing{
-		"nothing to say":           {To: to(1)},
-		"largest body":             {To: to(1), Body: make([]byte, caps.MaxFrame)},
-		"largest patch":            {To: to(1, 2), Patch: [][]byte{make([]byte, fabric.MaxPatch), nil}, Body: make([]byte, caps.MaxFrame-fabric.MaxPatch)},
-		"highest lane and class":   {To: to(1), Lane: fabric.Lanes - 1, Class: fabric.ClassSafe},
-		"data":                     {To: to(1), Kind: fabric.KindData},
-		"trailer":                  {To: to(1<<64 - 1), Kind: fabric.KindTrailer},
-		"void":                     {To: to(1), Kind: fabric.KindVoid, Body: fabric.VoidBody()},
-		"empty patches":            {To: to(1, 2), Patch: [][]byte{{}, nil}},
-		"stamp, ticket and stream": {To: to(1), Timestamp: fabric.Timestamp{Time: -1}, Ticket: 1, Stream: 1},
+		"empty body":                   {To: to(1)},
+		"largest body":                 {To: to(1), Body: make([]byte, caps.MaxFrame)},
+		"largest patch":                {To: to(1, 2), Patch: [][]byte{make([]byte, fabric.MaxPatch), nil}, Body: make([]byte, caps.MaxFrame-fabric.MaxPatch)},
+		"highest lane and class":       {To: to(1), Lane: fabric.Lanes - 1, Class: fabric.ClassSafe},
+		"data":                         {To: to(1), Kind: fabric.KindData},
+		"trailer":                      {To: to(1<<64 - 1), Kind: fabric.KindTrailer},
+		"void":                         {To: to(1), Kind: fabric.KindVoid, Body: fabric.VoidBody()},
+		"empty patches":                {To: to(1, 2), Patch: [][]byte{{}, nil}},
+		"timestamp, ticket and stream": {To: to(1), Timestamp: fabric.Timestamp{Time: -1}, Ticket: 1, Stream: 1},
 	} {
 		if err := fabric.CheckOutgoing(&o, &caps); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -42,33 +42,33 @@ func TestCheckOutgoingRejectsInvalidFrames(t *testing.T) {
 		"destination twice":         {fabric.Outgoing{To: to(1, 2, 1)}, &caps, fabric.ErrBadFrame},
 		"fewer patches":             {fabric.Outgoing{To: to(1, 2), Patch: make([][]byte, 1)}, &caps, fabric.ErrBadFrame},
 		"more patches":              {fabric.Outgoing{To: to(1), Patch: make([][]byte, 2)}, &caps, fabric.ErrBadFrame},
-		"no patch for anybody":      {fabric.Outgoing{To: to(1), Patch: [][]byte{}}, &caps, fabric.ErrBadFrame},
+		"empty patch list":          {fabric.Outgoing{To: to(1), Patch: [][]byte{}}, &caps, fabric.ErrBadFrame},
 		"lane":                      {fabric.Outgoing{To: to(1), Lane: fabric.Lanes}, &caps, fabric.ErrBadFrame},
-		"lane of the next nibble":   {fabric.Outgoing{To: to(1), Lane: 16}, &caps, fabric.ErrBadFrame},
+		"lane overflows 4 bits":     {fabric.Outgoing{To: to(1), Lane: 16}, &caps, fabric.ErrBadFrame},
 		"class":                     {fabric.Outgoing{To: to(1), Class: fabric.ClassSafe + 1}, &caps, fabric.ErrBadFrame},
-		"class of the next byte":    {fabric.Outgoing{To: to(1), Class: 16}, &caps, fabric.ErrBadFrame},
+		"class overflows 4 bits":    {fabric.Outgoing{To: to(1), Class: 16}, &caps, fabric.ErrBadFrame},
 		"row":                       {fabric.Outgoing{To: to(1), Kind: fabric.KindRow}, &caps, fabric.ErrBadFrame},
 		"ack":                       {fabric.Outgoing{To: to(1), Kind: fabric.KindAck}, &caps, fabric.ErrBadFrame},
 		"keep-alive":                {fabric.Outgoing{To: to(1), Kind: fabric.KindKeepalive}, &caps, fabric.ErrBadFrame},
 		"credit":                    {fabric.Outgoing{To: to(1), Kind: fabric.KindCredit}, &caps, fabric.ErrBadFrame},
 		"unknown kind":              {fabric.Outgoing{To: to(1), Kind: fabric.KindTrailer + 1}, &caps, fabric.ErrBadFrame},
-		"void without a number":     {fabric.Outgoing{To: to(1), Kind: fabric.KindVoid}, &caps, fabric.ErrBadFrame},
-		"void of two":               {fabric.Outgoing{To: to(1), Kind: fabric.KindVoid, Body: []byte{2, 0, 0, 0, 0, 0, 0, 0}}, &caps, fabric.ErrBadFrame},
+		"void without a count":      {fabric.Outgoing{To: to(1), Kind: fabric.KindVoid}, &caps, fabric.ErrBadFrame},
+		"void with count 2":         {fabric.Outgoing{To: to(1), Kind: fabric.KindVoid, Body: []byte{2, 0, 0, 0, 0, 0, 0, 0}}, &caps, fabric.ErrBadFrame},
 		"void with patches":         {fabric.Outgoing{To: to(1), Kind: fabric.KindVoid, Body: fabric.VoidBody(), Patch: make([][]byte, 1)}, &caps, fabric.ErrBadFrame},
 		"large body":                {fabric.Outgoing{To: to(1), Body: make([]byte, caps.MaxFrame+1)}, &caps, fabric.ErrTooLarge},
 		"large patch":               {fabric.Outgoing{To: to(1, 2), Patch: [][]byte{nil, make([]byte, fabric.MaxPatch+1)}}, &caps, fabric.ErrTooLarge},
 		"patch and body":            {fabric.Outgoing{To: to(1, 2), Patch: [][]byte{nil, {1}}, Body: make([]byte, caps.MaxFrame)}, &caps, fabric.ErrTooLarge},
-		"body of a small port":      {fabric.Outgoing{To: to(1), Body: make([]byte, 11)}, &small, fabric.ErrTooLarge},
-		"patch beyond a small port": {fabric.Outgoing{To: to(1), Patch: [][]byte{make([]byte, 11)}}, &small, fabric.ErrTooLarge},
+		"body above a small limit":  {fabric.Outgoing{To: to(1), Body: make([]byte, 11)}, &small, fabric.ErrTooLarge},
+		"patch above a small limit": {fabric.Outgoing{To: to(1), Patch: [][]byte{make([]byte, 11)}}, &small, fabric.ErrTooLarge},
 	} {
 		err := fabric.CheckOutgoing(&c.o, c.caps)
 		if !errors.Is(err, c.want) {
-			t.Errorf("%s: %v, expected %v", name, err, c.want)
+			t.Errorf("%s: CheckOutgoing() = %v, want %v", name, err, c.want)
 		}
 	}
 }
 
-// What CheckOutgoing lets through can be encoded for each destination.
+// A frame that passes CheckOutgoing can be encoded for each of its destinations.
 func TestValidOutgoingCanBeEncoded(t *testing.T) {
 	o := fabric.Outgoing{To: to(1, 2), Patch: [][]byte{make([]byte, fabric.MaxPatch), nil}, Lane: fabric.Lanes - 1, Class: fabric.ClassSafe, Kind: fabric.KindTrailer}
 	if err := fabric.CheckOutgoing(&o, &caps); err != nil {
@@ -77,16 +77,15 @@ func TestValidOutgoingCanBeEncoded(t *testing.T) {
 	for _, p := range o.Patch {
 		f := fabric.Frame{Header: fabric.Header{Kind: o.Kind, Class: o.Class, Lane: o.Lane}, Patch: p}
 		if got := mustParse(t, encode(&f)); got.Kind != o.Kind || got.Class != o.Class || got.Lane != o.Lane || len(got.Patch) != len(p) {
-			t.Errorf("got %+v", got)
+			t.Errorf("decoded frame differs from the original: %+v", got)
 		}
 	}
 }
 
-// The body of a void belongs to its caller.
 func TestVoidBodyReturnsCopy(t *testing.T) {
 	fabric.VoidBody()[0] = 9
 	if fabric.VoidBody()[0] != 1 {
-		t.Error("a caller changed what a void is")
+		t.Error("modifying the result of VoidBody changed later results")
 	}
 }
 
@@ -98,21 +97,21 @@ func TestSendErrorWrapsAndListsReasons(t *testing.T) {
 	}})
 	for _, want := range []error{fabric.ErrNoCredit, fabric.ErrClosed, fabric.ErrUnknownPeer} {
 		if !errors.Is(err, want) {
-			t.Errorf("%v is not found", want)
+			t.Errorf("errors.Is(err, %v) = false, want true", want)
 		}
 	}
 	for _, other := range []error{fabric.ErrLost, fabric.ErrLinkDown, nil} {
 		if errors.Is(err, other) {
-			t.Errorf("%v is found", other)
+			t.Errorf("errors.Is(err, %v) = true, want false", other)
 		}
 	}
-	want := "frames refused (3): to a: no credit at the destination: 3 frames queued; to b: unknown peer"
+	want := "frames refused (3): to a: no flow-control credit for the destination: 3 frames queued; to b: unknown peer"
 	if err.Error() != want {
-		t.Errorf("%q, expected %q", err, want)
+		t.Errorf("Error() = %q, want %q", err, want)
 	}
 	sent, ok := errors.AsType[*fabric.SendError](fmt.Errorf("wrapped: %w", err))
 	if !ok || len(sent.Refused) != 3 {
-		t.Error("not found behind another error")
+		t.Error("errors.AsType did not find the wrapped SendError")
 	}
 }
 
@@ -121,20 +120,20 @@ func TestLostWrapsReason(t *testing.T) {
 	err := fabric.Lost(reason)
 	for _, want := range []error{fabric.ErrLost, reason, fabric.ErrLinkDown} {
 		if !errors.Is(err, want) {
-			t.Errorf("%v is not found", want)
+			t.Errorf("errors.Is(err, %v) = false, want true", want)
 		}
 	}
 	if errors.Is(err, fabric.ErrTimeout) {
-		t.Error("another reason is found")
+		t.Error("errors.Is(err, ErrTimeout) = true, want false")
 	}
 	if want := "frame lost: connection reset: link is down"; err.Error() != want {
-		t.Errorf("%q, expected %q", err, want)
+		t.Errorf("Error() = %q, want %q", err, want)
 	}
 	if unknown := fabric.Lost(nil); !errors.Is(unknown, fabric.ErrLost) || unknown.Error() == "" {
-		t.Errorf("without a reason: %v", unknown)
+		t.Errorf("Lost(nil) = %v, want ErrLost", unknown)
 	}
 	if (fabric.Resolution{Err: err}).Acked() || !(fabric.Resolution{}).Acked() {
-		t.Error("lost is acked, or acked lost")
+		t.Error("Acked() must be true exactly when Err is nil")
 	}
 }
 
@@ -147,10 +146,10 @@ func TestStringMethodsAndIsZero(t *testing.T) {
 		fabric.ClassSafe.String(): "safe", (fabric.ClassSafe + 1).String(): "class(4)",
 	} {
 		if got != want {
-			t.Errorf("%q, expected %q", got, want)
+			t.Errorf("String() = %q, want %q", got, want)
 		}
 	}
 	if !(fabric.Timestamp{}).IsZero() || (fabric.Timestamp{Time: -1}).IsZero() || (fabric.Timestamp{Logical: 1}).IsZero() {
-		t.Error("which stamp is zero?")
+		t.Error("IsZero() must be true only for the zero Timestamp")
 	}
 }

@@ -2,16 +2,16 @@ package fabric
 
 import "time"
 
-// MaxTimeoutFactor is how many ticket timeouts a ticket may take in all (F2), however
-// steadily its lane moves on.
+// MaxTimeoutFactor limits the lifetime of a ticket to this many ticket timeouts, even if its lane
+// keeps making progress (F2).
 const MaxTimeoutFactor = 30
 
-// ExpiryCutoff returns the time at or before which a frame was accepted that is lost at
-// now. A frame waits as long as its lane moves on: progress is when the receiver last
-// acknowledged anything of what that lane has sent. A lane on which nothing moves for
-// the ticket timeout loses all that has waited for so long.
+// ExpiryCutoff returns the latest accept time for which a frame has expired at time now. The
+// progress argument is when the receiver last acknowledged data on the frame's lane.
 //
-// All times are in nanoseconds of one clock.
+// If the lane has made no progress for timeout, every frame that is at least timeout old has
+// expired. Otherwise frames expire only after [MaxTimeoutFactor] timeouts. All times are
+// nanoseconds on the same clock.
 func ExpiryCutoff[T ~int64](now, progress T, timeout time.Duration) T {
 	if now-progress >= T(timeout) {
 		return now - T(timeout)
@@ -19,8 +19,8 @@ func ExpiryCutoff[T ~int64](now, progress T, timeout time.Duration) T {
 	return now - MaxTimeoutFactor*T(timeout)
 }
 
-// ExpiryTime returns when GivenUp has to be asked about a frame that was accepted at a
-// time, if nothing more moves on its lane.
+// ExpiryTime returns when a frame that was accepted at the given time will expire, assuming that
+// its lane makes no further progress. Ports use it to schedule the next call of [ExpiryCutoff].
 func ExpiryTime[T ~int64](accepted, progress T, timeout time.Duration) T {
 	return min(max(accepted, progress)+T(timeout), accepted+MaxTimeoutFactor*T(timeout))
 }

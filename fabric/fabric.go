@@ -5,17 +5,18 @@ import (
 	"time"
 )
 
-// MemberID names a member of the cluster, for its lifetime. 0 names nobody.
+// MemberID identifies a member of the cluster across restarts. Zero is not a valid ID.
 type MemberID uint64
 
-// String prints the id in hexadecimal, as etcd prints member ids.
+// String returns the ID in hexadecimal, as etcd formats member IDs.
 func (id MemberID) String() string { return fmt.Sprintf("%x", uint64(id)) }
 
-// Lane is a send priority. Order is kept within a lane, never between lanes.
+// Lane is a priority level with its own queue and flow control. Frames are ordered within a lane,
+// but not across lanes.
 type Lane uint8
 
 const (
-	// LaneControl carries votes, heartbeats, rejections: small and urgent.
+	// LaneControl carries small, urgent messages such as votes, heartbeats and rejections.
 	LaneControl Lane = iota
 	// LaneAppend carries log entries.
 	LaneAppend
@@ -27,7 +28,7 @@ const (
 
 var laneNames = [Lanes]string{"control", "append", "bulk"}
 
-// String is the lane's name in metrics and messages.
+// String returns the lane's name as it appears in metrics and error messages.
 func (l Lane) String() string {
 	if l < Lanes {
 		return laneNames[l]
@@ -35,10 +36,11 @@ func (l Lane) String() string {
 	return fmt.Sprintf("lane(%d)", uint8(l))
 }
 
-// Class says how the ordered layer delivers a frame. Ports carry it unread.
+// Class is the delivery guarantee that package ordered applies to a frame. Ports carry it without
+// interpreting it.
 type Class uint8
 
-// The classes, in Totem's terms.
+// The delivery classes, named as in the Totem protocol.
 const (
 	ClassUnordered Class = iota
 	ClassFIFO
@@ -49,7 +51,7 @@ const (
 
 var classNames = [classes]string{"unordered", "fifo", "agreed", "safe"}
 
-// String is the class's name.
+// String returns the name of the class.
 func (c Class) String() string {
 	if c < classes {
 		return classNames[c]
@@ -57,223 +59,219 @@ func (c Class) String() string {
 	return fmt.Sprintf("class(%d)", uint8(c))
 }
 
-// Port is one member's attachment to a fabric. All methods may be called
-// concurrently. How peers are connected is each port's own business.
+// Port is one member's endpoint on a fabric. Its methods are safe for concurrent use. Each
+// implementation has its own API for connecting to peers.
 type Port interface {
-	// Send queues a batch of frames and never blocks. A nil error means that
-	// every frame was accepted for every destination, and each ticket will be
-	// resolved. Otherwise the error is a *SendError that lists what was
-	// refused; refused tickets are not resolved again. After Close the whole
-	// batch is refused with ErrClosed.
+	// Send queues a batch of frames without blocking. It returns nil if every frame was accepted
+	// for every destination. Otherwise it returns a *SendError that lists the refusals. The tickets
+	// of accepted frames are resolved later through [Handler.Resolve], and those of refused frames
+	// are not. After Close, Send refuses the whole batch with ErrClosed.
 	Send(batch []Outgoing) error
 
-	// Publish replaces the caller's row everywhere. Members in prompt get it
-	// at once, the first one first, all others within the port's row interval. A
-	// row whose version
-	// is not above the last one published is refused with ErrStaleRow, one
-	// that is too large with ErrTooLarge.
+	// Publish replaces the caller's row at all peers. The row is sent immediately to the members in
+	// prompt, in that order, and to all others within the port's row interval. Publish returns
+	// ErrStaleRow if the version is not greater than the last one published, and ErrTooLarge if the
+	// row exceeds Capabilities.MaxRow.
 	Publish(row Row, prompt []MemberID) error
 
-	// Capabilities says what the port can do.
+	// Capabilities returns the port's limits and features.
 	Capabilities() Capabilities
 
-	// Now is the fabric's clock. It never falls. Where it is Logical it jumps forward
-	// when the host's clock is set forward: see LocalClock, which is for such ports.
+	// Now returns the fabric's time, which never decreases. If the time is Logical, it jumps
+	// forward when the host's clock is set forward (see [LocalClock]).
 	Now() Time
 
-	// Close stops the port: tickets in flight are resolved as lost (ErrClosed),
-	// then no handler method is called any more. It waits for running handler
-	// calls. Later calls do nothing.
+	// Close resolves all outstanding tickets as lost with ErrClosed, waits for running handler
+	// calls, and stops the port. No handler method is called after Close returns. Later calls of
+	// Close have no effect.
 	Close() error
 }
 
-// Handler receives what a port has to say. The calls Deliver, Gap, Row and
-// Link about one peer are never concurrent with each other; calls about
-// different peers may be, and so may Resolve. No lock of the port is held
-// during a call.
+// Handler receives data and events from a port. Calls of Deliver, Gap, Row and Link for the same
+// peer are serialized. Calls for different peers may run concurrently, and Resolve may run
+// concurrently with any method. The port holds no lock during a call.
 type Handler interface {
-	// Deliver hands over frames of one peer, in the order of their links.
-	// The bytes are valid until it returns.
+	// Deliver receives frames from one peer, ordered by link sequence number within each lane. The
+	// frames are valid only until Deliver returns.
 	Deliver(from MemberID, frames []Frame)
 
-	// Gap says which frames of one lane will never come. It stands in the
-	// order of Deliver.
+	// Gap reports frames of one lane that will never be delivered. The port calls it at the point
+	// where it would have delivered them.
 	Gap(from MemberID, gap Gap)
 
-	// Row hands over a peer's newest row. Versions of one incarnation only
-	// rise. The bytes are valid until it returns.
+	// Row receives the latest row of a peer. Versions increase within an incarnation, but may be
+	// skipped. The row's bytes are valid only until Row returns.
 	Row(from MemberID, row Row)
 
-	// Resolve settles tickets; the slice is valid until it returns.
+	// Resolve reports whether sent frames were acked or lost. The slice is valid only until Resolve
+	// returns.
 	Resolve(settled []Resolution)
 
-	// Link says that a peer can be reached now, or no longer and why.
+	// Link reports that a peer has become reachable or unreachable.
 	Link(peer MemberID, state LinkState)
 }
 
 // Outgoing is a frame to send.
 type Outgoing struct {
-	// To lists the destinations. Empty is an error, so is a double.
+	// To lists the destinations. It must not be empty or contain duplicates.
 	To []MemberID
-	// Patch is nil, or holds for each destination the bytes that are its own
-	// (at most MaxPatch). They reach the receiver as Frame.Patch.
+	// Patch optionally holds a per-destination payload of at most MaxPatch bytes for each element
+	// of To. The destination receives it as Frame.Patch.
 	Patch [][]byte
-	// Body is shared by all destinations.
+	// Body is the payload that all destinations receive.
 	Body []byte
 
 	Lane  Lane
 	Class Class
-	// Kind is KindData if zero.
+	// Kind defaults to KindData.
 	Kind Kind
-	// Stream is the sequence within (origin, class): the same at all
-	// destinations. The sender counts; ports carry it unread.
+	// Stream is a sequence number that the caller assigns per origin and class. All destinations
+	// receive the same value, and ports do not interpret it.
 	Stream uint64
-	// Timestamp is carried if it is not zero.
+	// Timestamp is optional. A zero value is not transmitted.
 	Timestamp Timestamp
-	// Ticket is the caller's name for this frame. With 0, losses are still
-	// resolved, acks are not reported.
+	// Ticket is a caller-chosen ID under which [Handler.Resolve] reports the outcome of the frame.
+	// If Ticket is 0, only a loss is reported.
 	Ticket uint64
 }
 
-// Frame is a received frame. Header holds the fields of the wire format, Patch
-// the bytes meant for this receiver alone, Body those that all receivers share.
+// Frame is a received frame. Patch is the payload addressed to this receiver alone, and Body is the
+// payload that all destinations share.
 type Frame struct {
 	Header
 	Patch []byte
 	Body  []byte
 }
 
-// Gap names frames of one lane that will not be delivered: link sequences
-// First to First+Count-1.
+// Gap describes frames of one lane that will never be delivered, namely those with link sequence
+// numbers First through First+Count-1.
 //
-// The frames that one incarnation of a member accepts for one incarnation of
-// another are numbered 1, 2, 3... in each lane; refused ones take no number, and
-// reconnecting does not start over. So the first event of a lane is either
-// Deliver of sequence 1 or a gap that starts there, and each event starts where
-// the one before it ended. A frame whose ticket was lost may still
-// be delivered instead of being named in a gap. Nothing is delivered to two
-// incarnations of its receiver.
+// Link sequence numbers start at 1 for each lane and each pair of sender and receiver incarnations.
+// A refused frame consumes no number, and reconnecting does not reset the numbers. The deliveries
+// and gaps of a lane therefore cover 1, 2, 3 and so on without holes or overlaps. A frame whose
+// ticket resolved as lost may still be delivered, in which case no gap includes it. A frame is
+// never delivered to two incarnations of its receiver.
 type Gap struct {
 	Lane  Lane
 	First uint64
 	Count uint64
 }
 
-// Resolution settles one ticket at one destination.
+// Resolution is the outcome of one ticket at one destination.
 type Resolution struct {
 	To     MemberID
 	Ticket uint64
 	Lane   Lane
-	// Err is nil for acked, otherwise the reason of the loss (wraps ErrLost).
+	// Err is nil if the frame was acked. Otherwise it wraps ErrLost and the reason for the loss.
 	Err error
 }
 
-// Acked reports whether the frame is in the receiver's memory.
+// Acked reports whether the frame reached the receiver's memory.
 func (r Resolution) Acked() bool { return r.Err == nil }
 
-// LinkState is a link's state as the port sees it.
+// LinkState is the state of the link to one peer.
 type LinkState struct {
-	// Up: frames can be sent.
+	// Up reports whether frames can be sent to the peer.
 	Up bool
-	// Incarnation of the peer, where the port knows it.
+	// Incarnation is the peer's incarnation, or 0 if it is unknown.
 	Incarnation uint64
-	// Err says why a link is down.
+	// Err is the reason why the link is down. It is nil if Up is true.
 	Err error
 }
 
-// Time is an instant of a fabric's clock.
+// Time is a reading of a fabric's clock.
 type Time struct {
-	// Nanos since the fabric's epoch.
+	// Nanos is the number of nanoseconds since the fabric's epoch.
 	Nanos int64
-	// Error bounds how far Nanos may be off; meaningless if Logical.
+	// Error is the maximum error of Nanos. It is meaningless if Logical is true.
 	Error time.Duration
-	// Logical: members' clocks are not synchronised.
+	// Logical is true if the members' clocks are not synchronized.
 	Logical bool
 }
 
-// Capabilities describes a port.
+// Capabilities describes the limits and features of a port.
 type Capabilities struct {
-	// Name of the fabric, as in configuration and metrics: "udp", "stream".
+	// Name is the fabric's name in configuration and metrics, such as "udp" or "stream".
 	Name string
-	// MaxFrame bounds patch plus body of one frame, in bytes.
+	// MaxFrame is the maximum size of a frame's patch plus body, in bytes.
 	MaxFrame int
-	// MaxRow bounds the sections of a row, in bytes.
+	// MaxRow is the maximum size of a row's sections, in bytes.
 	MaxRow int
-	// Multicast: one send reaches many destinations for less than the sum.
+	// Multicast is true if one send to several destinations is cheaper than separate sends.
 	Multicast bool
-	// OneSided: the sender writes into the receiver's memory.
+	// OneSided is true if the sender writes directly into the receiver's memory.
 	OneSided bool
-	// Scheduled: transmission times are fixed in advance.
+	// Scheduled is true if members transmit in time slots that are assigned in advance.
 	Scheduled bool
-	// Lossless: frames are lost only with their link.
+	// Lossless is true if frames are lost only when the link goes down.
 	Lossless bool
-	// SameHost: reaches members of this host only.
+	// SameHost is true if the port reaches only members on the same host.
 	SameHost bool
-	// Encrypted: contents are encrypted and authenticated on the wire.
+	// Encrypted is true if data is encrypted and authenticated on the wire.
 	Encrypted bool
-	// TicketTimeout bounds how long a ticket waits while nothing of its lane is
-	// acknowledged; see [MaxTimeoutFactor] for how long it waits at most.
+	// TicketTimeout is how long a frame waits for its ack while its lane makes no progress.
+	// [MaxTimeoutFactor] limits the total wait.
 	TicketTimeout time.Duration
 }
 
-// RowWithholder is implemented by ports that can keep the caller's row from
-// single members.
+// RowWithholder is implemented by ports that can stop sending the caller's row to individual peers.
 type RowWithholder interface {
-	// WithholdRow says whether a peer is sent the caller's row; initially it is.
-	// When that is over it gets the newest one at once. A peer that is not
-	// connected is ignored.
+	// WithholdRow stops (on is true) or resumes sending the caller's row to a peer. On resuming,
+	// the port sends the latest row immediately. Rows are not withheld by default. The call has no
+	// effect if the peer is not connected.
 	WithholdRow(peer MemberID, on bool)
 }
 
-// ContactReporter is implemented by ports that know when a peer last gave a sign.
-// Times are zero if there was nothing yet.
+// ContactReporter is implemented by ports that track when they last heard from each peer. Each
+// method returns the zero time if the event has not occurred.
 type ContactReporter interface {
-	// LastHeard is when anything last came from the peer, a part of a frame included.
+	// LastHeard returns when any data, even part of a frame, last arrived from the peer.
 	LastHeard(peer MemberID) time.Time
-	// LastAck is when the peer last acknowledged anything, a part of a frame included.
+	// LastAck returns when the peer last acknowledged any data, even part of a frame.
 	LastAck(peer MemberID) time.Time
-	// AckPendingSince is since when the peer has not acknowledged anything although it should; zero if
-	// it need not.
+	// AckPendingSince returns the time since which the port has been waiting for an ack from the
+	// peer without receiving any. It returns the zero time if no ack is outstanding.
 	AckPendingSince(peer MemberID) time.Time
 }
 
-// StatsReporter is implemented by ports that count.
+// StatsReporter is implemented by ports that keep statistics.
 type StatsReporter interface {
-	// Stats appends one entry for each peer to dst.
+	// Stats appends one entry per peer to dst and returns the extended slice.
 	Stats(dst []LinkStats) []LinkStats
 }
 
-// LinkStats counts what happened on the link to one peer. Counters only rise
-// during the life of a port.
+// LinkStats holds the statistics of the link to one peer. Counters never decrease while the port is
+// open.
 type LinkStats struct {
 	Peer        MemberID
 	Up          bool
-	DownReason  error // why it is not up, where the port can tell
+	DownReason  error // why the link is down, if known
 	Incarnation uint64
-	// RTT is the smoothed round-trip time measured in band; 0 if unknown.
+	// RTT is the smoothed round-trip time, measured on regular traffic. It is 0 if unknown.
 	RTT time.Duration
-	// BytesSent and BytesReceived count what went over the wire.
+	// BytesSent and BytesReceived count bytes on the wire.
 	BytesSent, BytesReceived uint64
-	// DatagramsSent and DatagramsReceived count wire units where they exist.
+	// DatagramsSent and DatagramsReceived count the fabric's transmission units, such as datagrams
+	// or ring slots, if it has any.
 	DatagramsSent, DatagramsReceived uint64
-	// Retransmissions counts wire units sent again.
+	// Retransmissions counts transmission units that were sent again.
 	Retransmissions uint64
-	// Refused counts wire units dropped on receipt: bad seal, replay, unknown
-	// format.
+	// Refused counts received transmission units that were dropped because they failed
+	// authentication, were replayed or were malformed.
 	Refused uint64
 	// RowsSent and RowsReceived count row versions.
 	RowsSent, RowsReceived uint64
 	Lane                   [Lanes]LaneStats
 }
 
-// LaneStats counts one lane of a link.
+// LaneStats holds the statistics of one lane of a link.
 type LaneStats struct {
-	Sent, Delivered uint64 // frames
-	Acked, Lost     uint64 // tickets
-	NoCredit        uint64 // frames refused
-	Queued          int    // frames accepted and not yet acked
+	Sent, Delivered uint64 // counted in frames
+	Acked, Lost     uint64 // counted in tickets
+	NoCredit        uint64 // frames refused with ErrNoCredit
+	Queued          int    // frames accepted but not yet acked
 	QueuedBytes     int
-	CreditBytes     int           // what may still be accepted
-	RTT             time.Duration // frame to ack, smoothed; 0 if unknown
-	Gaps            uint64        // frames reported missing to the handler
+	CreditBytes     int           // bytes that Send can still accept
+	RTT             time.Duration // smoothed time from send to ack, or 0 if unknown
+	Gaps            uint64        // frames reported to Handler.Gap
 }

@@ -5,66 +5,67 @@ import (
 	"errors"
 )
 
-// The wire format of a frame: little-endian, a prelude of 32 bytes, then the
-// sections whose bits are set, in the order of their bits, then the body.
+// A frame consists of a 32-byte prelude, the optional sections in the order of their bits, and the
+// body. All integers are little-endian.
 //
 //	offset  size  field
 //	     0     2  magic "dV"
-//	     2     1  major version: refused if not ours
-//	     3     1  minor version: carried
-//	     4     2  header length: prelude and sections, a multiple of 8
+//	     2     1  major version (must match)
+//	     3     1  minor version (any value is accepted)
+//	     4     2  header length: prelude plus sections, a multiple of 8
 //	     6     1  kind
-//	     7     1  class (high 4 bits), lane (low 4 bits)
-//	     8     4  sections present
+//	     7     1  class (high 4 bits) and lane (low 4 bits)
+//	     8     4  bit set of the sections that are present
 //	    12     4  body length
-//	    16     8  link sequence: per hop, destination and lane
-//	    24     8  stream sequence: per origin and class, the same everywhere
+//	    16     8  link sequence number, per hop, destination and lane
+//	    24     8  stream sequence number, per origin and class
 //
-//	bit  section       bytes          content
-//	  1  stamp            16          time, logical counter, 4 reserved (zero)
-//	  5  fragment         16          index, count, total bytes
-//	  6  patch         2+n, padded    length, the bytes of this destination alone
-//	 10  CRC               8          CRC-32C of header (this field zero) and body, 4 reserved (zero)
+//	bit  section    bytes        content
+//	  1  timestamp  16           time (8), logical counter (4), reserved (4)
+//	  5  fragment   16           index (4), count (4), total body length (8)
+//	  6  patch      2+n, padded  length (2), per-destination payload (n)
+//	 10  CRC        8            CRC-32C of the frame with this field zero (4), reserved (4)
 //
-// The patch is padded with zeros to a multiple of 8; an empty one is left out. Frames
-// with other bits are refused: the length of what they stand for is unknown.
+// The patch section is padded to a multiple of 8 bytes and omitted if the patch is empty. A frame
+// with any other section bit is rejected, because the length of that section is unknown.
 //
-// There is exactly one encoding of a frame: padding and reserved bytes are zero, lengths
-// are exact. ParseFrame takes nothing that AppendFrame does not write.
+// The encoding is canonical: padding and reserved bytes are zero, and all lengths are exact.
+// ParseFrame accepts only what AppendFrame can produce.
 const (
 	magic      = uint16('d') | uint16('V')<<8
 	Major      = 1
 	Minor      = 0
 	preludeLen = 32
 
-	// MaxPatch bounds the bytes that are a destination's own.
+	// MaxPatch is the maximum size of a per-destination payload, in bytes.
 	MaxPatch = 1024
-	// MaxHeader bounds prelude and sections.
+	// MaxHeader is the maximum size of the prelude plus sections, in bytes.
 	MaxHeader = 8192
-	// MaxBody bounds the body on every port; ports may carry less.
+	// MaxBody is the maximum size of a body, in bytes. A port may have a lower limit.
 	MaxBody = 512 << 20
 )
 
-// Kind says what a frame is for.
+// Kind is the type of a frame.
 type Kind uint8
 
 const (
-	// KindData carries a caller's bytes.
+	// KindData carries application data.
 	KindData Kind = 1 + iota
-	// KindVoid stands for frames that were lost: Link is the first, the body
-	// holds their number (8 bytes). A port may send it for frames that it gave
-	// up. In an Outgoing it stands for exactly one frame (the body is VoidBody)
-	// and takes a link sequence and credit as any other; its ticket is acked
-	// when the receiver has it. Either way the receiving port calls Gap in its
-	// place, never Deliver.
+	// KindVoid is a placeholder for lost frames. Link is the sequence number of the first lost
+	// frame, and the body is their count as 8 bytes. The receiving port reports it through Gap
+	// instead of Deliver.
+	//
+	// A port may send KindVoid for frames that have expired. A caller may send it in place of
+	// exactly one frame, with the body [VoidBody]. Such a frame consumes a sequence number and
+	// credit, and is acked like any other.
 	KindVoid
 	// KindRow carries a row in its body.
 	KindRow
-	// KindAck, KindKeepalive, KindCredit are a port's own.
+	// KindAck, KindKeepalive and KindCredit are reserved for the ports' own use.
 	KindAck
 	KindKeepalive
 	KindCredit
-	// KindTrailer is a caller's own, carried as KindData is.
+	// KindTrailer is a second kind of application frame. Ports treat it like KindData.
 	KindTrailer
 )
 
@@ -73,13 +74,13 @@ func (k Kind) Sendable() bool { return k == KindData || k == KindVoid || k == Ki
 
 var voidOne = [8]byte{1}
 
-// VoidBody returns the body of an outgoing frame of KindVoid.
+// VoidBody returns the body that an outgoing [KindVoid] frame must have.
 func VoidBody() []byte { return bytes.Clone(voidOne[:]) }
 
-// Sections is the set of sections that a header has.
+// Sections is a bit set of the optional sections in a frame header.
 type Sections uint32
 
-// The sections, in wire order.
+// The optional header sections, in wire order.
 const (
 	HasTimestamp Sections = 1 << 1
 	HasFragment  Sections = 1 << 5
@@ -89,28 +90,30 @@ const (
 	knownSections = HasTimestamp | HasFragment | HasPatch | HasCRC
 )
 
-// Timestamp is a hybrid logical clock reading; with the origin's id and the stream
-// sequence it orders all frames of a cluster.
+// Timestamp is a reading of a hybrid logical clock. Together with the origin's ID and the stream
+// sequence number, it defines a total order on the frames of a cluster.
 type Timestamp struct {
-	Time    int64 // ns of the fabric's clock
+	Time    int64 // nanoseconds on the fabric's clock
 	Logical uint32
 }
 
-// IsZero reports whether the frame is not stamped.
+// IsZero reports whether s is the zero value, which means that a frame has no timestamp.
 func (s Timestamp) IsZero() bool { return s == Timestamp{} }
 
-// Before reports whether s is earlier than o; ids and sequences break ties.
+// Before reports whether s is earlier than o. Callers break ties by member ID and sequence number.
 func (s Timestamp) Before(o Timestamp) bool {
 	return s.Time < o.Time || s.Time == o.Time && s.Logical < o.Logical
 }
 
-// Fragment places a body in a larger one.
+// Fragment describes one part of a frame that was split for transmission. Total is the length of
+// the complete body in bytes.
 type Fragment struct {
 	Index, Count uint32
 	Total        uint64
 }
 
-// Header is a frame's header. A field counts only if its bit is in Has.
+// Header is the decoded header of a frame. Timestamp and Fragment are valid only if their bits are
+// set in Has.
 type Header struct {
 	Kind    Kind
 	Class   Class
@@ -125,10 +128,11 @@ type Header struct {
 	Fragment  Fragment
 }
 
-// Errors of the decoder. ErrShort means that more bytes may make it whole.
+// These errors are returned by the decoder. ErrShort means that the input is incomplete, so the
+// caller may retry with more bytes.
 var (
 	ErrShort     = errors.New("frame is incomplete")
 	ErrMalformed = errors.New("malformed frame")
-	ErrVersion   = errors.New("frame of another version")
-	ErrChecksum  = errors.New("frame checksum does not match")
+	ErrVersion   = errors.New("unsupported frame version")
+	ErrChecksum  = errors.New("frame checksum mismatch")
 )

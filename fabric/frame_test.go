@@ -12,19 +12,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// checkRoundTrip encodes f behind other bytes and decodes it before others.
+// checkRoundTrip appends f to a non-empty buffer, then decodes it with trailing bytes and compares
+// the result with f.
 func checkRoundTrip(f fabric.Frame) error {
 	before, after := []byte("before"), []byte("dV and what follows")
 	b := fabric.AppendFrame(bytes.Clone(before), &f.Header, f.Patch, f.Body)
 	if !bytes.HasPrefix(b, before) {
-		return errors.New("what was in the buffer is gone")
+		return errors.New("AppendFrame overwrote the existing contents of the buffer")
 	}
 	b = b[len(before):]
 	if n := fabric.FrameSize(&f.Header, f.Patch, f.Body); n != len(b) {
-		return fmt.Errorf("FrameSize says %d, the frame has %d bytes", n, len(b))
+		return fmt.Errorf("FrameSize() = %d, want %d", n, len(b))
 	}
 	if n, err := fabric.FrameLen(b, maxBody); n != len(b) || err != nil {
-		return fmt.Errorf("FrameLen says %d (%w), the frame has %d bytes", n, err, len(b))
+		return fmt.Errorf("FrameLen() = %d, %w, want %d", n, err, len(b))
 	}
 	whole := slices.Concat(b, after)
 	var got fabric.Frame
@@ -33,15 +34,15 @@ func checkRoundTrip(f fabric.Frame) error {
 	case err != nil:
 		return err
 	case !bytes.Equal(rest, after):
-		return fmt.Errorf("%q is left, expected %q", rest, after)
+		return fmt.Errorf("remaining bytes = %q, want %q", rest, after)
 	case !equalFrames(got, f):
-		return fmt.Errorf("decoded %+v, encoded %+v", got, f)
+		return fmt.Errorf("decoded %+v, want %+v", got, f)
 	case !bytes.Equal(encode(&got), b):
-		return errors.New("encoded again it differs")
+		return errors.New("re-encoding the decoded frame produced different bytes")
 	}
 	for _, part := range [][]byte{got.Patch, got.Body} {
 		if !within(part, whole[:len(b)]) {
-			return fmt.Errorf("%q does not point into the frame, or reaches beyond itself", part)
+			return fmt.Errorf("slice %q does not alias the frame, or has spare capacity", part)
 		}
 	}
 	return nil
@@ -84,16 +85,17 @@ func TestFrameRoundTripsAtSizeLimits(t *testing.T) {
 	}
 }
 
-// A header that stems from a received frame still says that it has a patch.
+// A header reused from a received frame still has HasPatch set, which the encoder must ignore if
+// there is no patch.
 func TestAppendFrameClearsStalePatchBit(t *testing.T) {
 	f := mustParse(t, encode(new(sample(allSections))))
 	f.Patch = nil
 	b := encode(&f)
 	if n := fabric.FrameSize(&f.Header, nil, f.Body); n != len(b) {
-		t.Errorf("FrameSize says %d, the frame has %d bytes", n, len(b))
+		t.Errorf("FrameSize() = %d, want %d", n, len(b))
 	}
 	if got := mustParse(t, b); got.Has != allSections&^fabric.HasPatch || got.Patch != nil {
-		t.Errorf("sections %#x, patch %q", got.Has, got.Patch)
+		t.Errorf("got sections %#x and patch %q, want no patch", got.Has, got.Patch)
 	}
 }
 
@@ -104,22 +106,22 @@ func TestAppendFramePanicsOnInvalidHeader(t *testing.T) {
 		return f
 	}
 	for name, f := range map[string]fabric.Frame{
-		"no kind":                 with(0, func(f *fabric.Frame) { f.Kind = 0 }),
-		"lane":                    with(0, func(f *fabric.Frame) { f.Lane = fabric.Lanes }),
-		"lane of the next nibble": with(0, func(f *fabric.Frame) { f.Lane = 16 }),
-		"class":                   with(0, func(f *fabric.Frame) { f.Class = fabric.ClassSafe + 1 }),
-		"class of the next byte":  with(0, func(f *fabric.Frame) { f.Class = 16 }),
-		"unknown section":         with(1<<11, func(*fabric.Frame) {}),
-		"highest section":         with(1<<31, func(*fabric.Frame) {}),
-		"large patch":             with(0, func(f *fabric.Frame) { f.Patch = make([]byte, fabric.MaxPatch+1) }),
+		"no kind":                with(0, func(f *fabric.Frame) { f.Kind = 0 }),
+		"lane":                   with(0, func(f *fabric.Frame) { f.Lane = fabric.Lanes }),
+		"lane overflows 4 bits":  with(0, func(f *fabric.Frame) { f.Lane = 16 }),
+		"class":                  with(0, func(f *fabric.Frame) { f.Class = fabric.ClassSafe + 1 }),
+		"class overflows 4 bits": with(0, func(f *fabric.Frame) { f.Class = 16 }),
+		"unknown section":        with(1<<11, func(*fabric.Frame) {}),
+		"highest section":        with(1<<31, func(*fabric.Frame) {}),
+		"large patch":            with(0, func(f *fabric.Frame) { f.Patch = make([]byte, fabric.MaxPatch+1) }),
 	} {
 		if !panics(func() { encode(&f) }) {
-			t.Errorf("%s: encoded", name)
+			t.Errorf("%s: AppendFrame did not panic", name)
 		}
 	}
 }
 
-// Every prefix of a frame is short, whatever it has; nothing is read beyond.
+// Every proper prefix of a frame yields ErrShort, and the decoder does not read past the prefix.
 func TestTruncatedFrameReturnsErrShort(t *testing.T) {
 	f := sample(allSections)
 	b := encode(&f)
@@ -127,16 +129,16 @@ func TestTruncatedFrameReturnsErrShort(t *testing.T) {
 		var got fabric.Frame
 		rest, err := fabric.ParseFrame(b[:n:n], maxBody, &got)
 		if !errors.Is(err, fabric.ErrShort) || len(rest) != n {
-			t.Fatalf("%d of %d bytes: %v, %d are left", n, len(b), err, len(rest))
+			t.Fatalf("ParseFrame(%d of %d bytes) = %v with %d bytes remaining, want ErrShort", n, len(b), err, len(rest))
 		}
 		if size, err := fabric.FrameLen(b[:n:n], maxBody); n < preludeLen && !errors.Is(err, fabric.ErrShort) || n >= preludeLen && size != len(b) {
-			t.Fatalf("length of %d bytes: %d, %v", n, size, err)
+			t.Fatalf("FrameLen(first %d bytes) = %d, %v", n, size, err)
 		}
 	}
 }
 
-// A frame with a checksum in which any one bit is wrong is refused, or wants
-// more bytes; and given any, is refused.
+// Flipping any single bit of a frame with a checksum makes the decoder reject it. The decoder may
+// first return ErrShort, but must reject the frame once it has more bytes.
 func TestChecksumDetectsEveryBitFlip(t *testing.T) {
 	for _, has := range []fabric.Sections{fabric.HasCRC, fabric.HasCRC | fabric.HasPatch | fabric.HasTimestamp, allSections} {
 		f := sample(has)
@@ -152,26 +154,26 @@ func TestChecksumDetectsEveryBitFlip(t *testing.T) {
 				_, err = fabric.ParseFrame(append(wrong, make([]byte, 16<<10)...), 4<<10, &got)
 			}
 			if err == nil && got.Has&fabric.HasCRC == 0 {
-				t.Fatalf("sections %#x, bit %d: taken as a frame without a checksum", has, bit)
+				t.Fatalf("sections %#x, bit %d flipped: accepted as a frame without a checksum", has, bit)
 			}
 			if !isDecodeError(err) || errors.Is(err, fabric.ErrShort) {
-				t.Fatalf("sections %#x, bit %d: %v", has, bit, err)
+				t.Fatalf("sections %#x, bit %d flipped: ParseFrame() = %v, want a rejection", has, bit, err)
 			}
 		}
 	}
 }
 
-// Without a checksum the test above must fail.
+// This is the negative control for TestChecksumDetectsEveryBitFlip.
 func TestBitFlipIsUndetectedWithoutChecksum(t *testing.T) {
 	f := sample(allSections &^ fabric.HasCRC)
 	b := encode(&f)
 	b[len(b)-1] ^= 1
 	if got := mustParse(t, b); equalFrames(got, f) {
-		t.Error("the bit was not changed")
+		t.Error("the flipped bit did not change the decoded frame")
 	}
 }
 
-// isDecodeError reports whether err is one of the decoder's.
+// isDecodeError reports whether err wraps one of the decoder's sentinel errors.
 func isDecodeError(err error) bool {
 	for _, e := range []error{fabric.ErrShort, fabric.ErrMalformed, fabric.ErrVersion, fabric.ErrChecksum, fabric.ErrTooLarge} {
 		if errors.Is(err, e) {

@@ -9,11 +9,11 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// seeds are the golden captures with this prefix, and their parts.
+// seeds adds the golden files with the given prefix to the corpus, each also truncated and doubled.
 func seeds(f *testing.F, prefix string) {
 	names, err := filepath.Glob(filepath.Join("testdata", prefix+"*.hex"))
 	if err != nil || len(names) == 0 {
-		f.Fatalf("no capture %s*: %v", prefix, err)
+		f.Fatalf("no golden file matches %s*: %v", prefix, err)
 	}
 	for _, name := range names {
 		text, err := os.ReadFile(name)
@@ -30,10 +30,11 @@ func seeds(f *testing.F, prefix string) {
 	}
 }
 
-// exactCopy returns b in memory of its own, without room behind it.
+// exactCopy returns a copy of b that has no spare capacity.
 func exactCopy(b []byte) []byte { return bytes.Clone(b)[:len(b):len(b)] }
 
-// What is taken is what the encoder writes: there is one encoding.
+// FuzzParseFrame checks that the encoding is canonical: re-encoding any accepted frame yields the
+// input.
 func FuzzParseFrame(f *testing.F) {
 	seeds(f, "frame")
 	for _, c := range append(invalidPreludes(), invalidSections()...) {
@@ -44,25 +45,25 @@ func FuzzParseFrame(f *testing.F) {
 		var fr fabric.Frame
 		rest, err := fabric.ParseFrame(b, maxBody, &fr)
 		if !bytes.Equal(b, in) {
-			t.Fatal("the decoder wrote to its input")
+			t.Fatal("ParseFrame modified its input")
 		}
 		n, lenErr := fabric.FrameLen(b, maxBody)
 		if err != nil {
 			if !isDecodeError(err) || len(rest) != len(b) {
-				t.Fatalf("%v, %d of %d bytes are left", err, len(rest), len(b))
+				t.Fatalf("ParseFrame() = %v with %d of %d bytes remaining, want a decoder error and no bytes consumed", err, len(rest), len(b))
 			}
 			return
 		}
 		used := b[:len(b)-len(rest)]
 		if lenErr != nil || n != len(used) || n != fabric.FrameSize(&fr.Header, fr.Patch, fr.Body) || int(fr.BodyLen) != len(fr.Body) {
-			t.Fatalf("%d bytes used, FrameLen %d (%v), FrameSize %d", len(used), n, lenErr, fabric.FrameSize(&fr.Header, fr.Patch, fr.Body))
+			t.Fatalf("ParseFrame consumed %d bytes, but FrameLen() = %d, %v and FrameSize() = %d", len(used), n, lenErr, fabric.FrameSize(&fr.Header, fr.Patch, fr.Body))
 		}
 		if again := encode(&fr); !bytes.Equal(again, used) {
 			t.Fatalf("decoded\n%x\nencoded\n%x", used, again)
 		}
 		for _, part := range [][]byte{fr.Patch, fr.Body} {
 			if !within(part, used) {
-				t.Fatalf("%x is not in the frame, or reaches beyond itself", part)
+				t.Fatalf("slice %x does not alias the frame, or has spare capacity", part)
 			}
 		}
 	})
@@ -87,15 +88,15 @@ func FuzzParseRow(f *testing.F) {
 		if err := fabric.RangeSections(r.Sections, func(s fabric.Section) bool {
 			found, ok := fabric.FindSection(r.Sections, s.ID)
 			if !ok || !bytes.Equal(found.Value, s.Value) || int(s.ID) <= last || !within(s.Value, b) {
-				t.Fatalf("section %d after %d: found %v, %x, has %x", s.ID, last, ok, found.Value, s.Value)
+				t.Fatalf("section %d (after %d): FindSection() = %v, %x, want %x", s.ID, last, ok, found.Value, s.Value)
 			}
 			last = int(s.ID)
 			rebuilt = fabric.AppendSection(rebuilt, s)
 			return true
 		}); err != nil || !bytes.Equal(rebuilt, r.Sections) {
-			t.Fatalf("%v; sections %x became %x", err, r.Sections, rebuilt)
+			t.Fatalf("RangeSections() = %v; sections %x were re-encoded as %x", err, r.Sections, rebuilt)
 		}
-		for id := range uint16(8) { // on anything
+		for id := range uint16(8) { // must not panic on arbitrary input
 			fabric.FindSection(in, id)
 		}
 	})

@@ -15,8 +15,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// capture is one thing on the wire. check decodes bytes and compares them with
-// what they were made from.
+// capture is an encoded frame or row that is stored in a golden file. Its check function decodes
+// bytes and compares the result with the original value.
 type capture struct {
 	name, what string
 	bytes      []byte
@@ -24,7 +24,7 @@ type capture struct {
 	check      func([]byte) error
 }
 
-// field is a piece of a capture with its name.
+// field is a named byte range of a capture.
 type field struct {
 	name string
 	size int
@@ -59,7 +59,7 @@ func frameCapture(name, what string, f fabric.Frame) capture {
 		var got fabric.Frame
 		rest, err := fabric.ParseFrame(b, maxBody, &got)
 		if err != nil || len(rest) > 0 || !equalFrames(got, f) {
-			return fmt.Errorf("%d bytes are left, error %w, got %+v, expected %+v", len(rest), err, got, f)
+			return fmt.Errorf("%d bytes remaining, error %w, got %+v, want %+v", len(rest), err, got, f)
 		}
 		return nil
 	}}
@@ -75,8 +75,8 @@ func rowCapture(r fabric.Row) capture {
 	}}
 }
 
-// The layouts walk over captures as the documentation describes the format,
-// without the decoder.
+// frameLayout and rowLayout split a capture into fields as the documentation describes them,
+// independently of the decoder.
 
 func frameLayout(b []byte) []field {
 	le := binary.LittleEndian
@@ -91,9 +91,9 @@ func frameLayout(b []byte) []field {
 	}
 	has := fabric.Sections(le.Uint32(b[8:]))
 	if has&fabric.HasTimestamp != 0 {
-		add("stamp: time", 8)
-		add("stamp: logical", 4)
-		add("stamp: reserved", 4)
+		add("timestamp: time", 8)
+		add("timestamp: logical", 4)
+		add("timestamp: reserved", 4)
 	}
 	if has&fabric.HasFragment != 0 {
 		add("fragment: index", 4)
@@ -124,7 +124,7 @@ func rowLayout(b []byte) []field {
 	return fields
 }
 
-// dump writes a capture with one field a line.
+// dump formats a capture as hex with one field per line.
 func dump(c capture) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "# %s\n# %d bytes\n", c.what, len(c.bytes))
@@ -148,7 +148,7 @@ func dump(c capture) string {
 	return out.String()
 }
 
-// undump reads what dump wrote.
+// undump parses the output of dump.
 func undump(text string) ([]byte, error) {
 	var digits strings.Builder
 	for line := range strings.Lines(text) {
@@ -158,7 +158,7 @@ func undump(text string) ([]byte, error) {
 	return hex.DecodeString(digits.String())
 }
 
-// The bytes on the wire are those that were once recorded, and mean the same.
+// The encoder must produce the recorded bytes, and those bytes must decode to the original values.
 func TestEncodingMatchesGoldenFiles(t *testing.T) {
 	files := map[string]bool{}
 	for _, c := range captures() {
@@ -174,10 +174,10 @@ func TestEncodingMatchesGoldenFiles(t *testing.T) {
 			t.Fatalf("%s: %v", name, err)
 		}
 		if !bytes.Equal(recorded, c.bytes) {
-			t.Errorf("%s: the format changed: encoded\n%s\nrecorded\n%s", name, dump(c), text)
+			t.Errorf("%s: the wire format changed; got\n%s\nwant\n%s", name, dump(c), text)
 		}
 		if string(text) != dump(c) {
-			t.Errorf("%s: its comments are not up to date: run go test -update", name)
+			t.Errorf("%s: the field comments are out of date: run go test -update", name)
 		}
 		if err := c.check(recorded); err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -189,23 +189,23 @@ func TestEncodingMatchesGoldenFiles(t *testing.T) {
 	}
 	for _, name := range present {
 		if !files[name] {
-			t.Errorf("%s: nothing makes it any more", name)
+			t.Errorf("%s: no test generates this golden file", name)
 		}
 	}
 }
 
-// Negative control: the checks of the captures see every byte.
+// This is the negative control for the check functions of the captures.
 func TestGoldenChecksDetectEveryChangedByte(t *testing.T) {
 	for _, c := range captures() {
 		for i := range c.bytes {
 			if c.check(patched(c.bytes, i, c.bytes[i]^0x40)) == nil {
-				t.Errorf("%s: byte %d is another, and nothing is seen", c.name, i)
+				t.Errorf("%s: changing byte %d was not detected", c.name, i)
 			}
 		}
 	}
 }
 
-// The checksum, computed bit by bit as RFC 3720 defines it.
+// The checksum must match a bitwise implementation of CRC-32C as defined in RFC 3720.
 func TestChecksumIsCRC32C(t *testing.T) {
 	f := sample(fabric.HasCRC)
 	b := encode(&f)
@@ -220,6 +220,6 @@ func TestChecksumIsCRC32C(t *testing.T) {
 		}
 	}
 	if ^crc != got {
-		t.Errorf("the frame has the checksum %#x, expected %#x", got, ^crc)
+		t.Errorf("checksum = %#x, want %#x", got, ^crc)
 	}
 }

@@ -11,15 +11,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The sections as the wire has them, written down a second time.
+// These constants restate the wire format independently of the package.
 const (
 	allSections = fabric.HasTimestamp | fabric.HasFragment | fabric.HasPatch | fabric.HasCRC
 	preludeLen  = 32
 	maxBody     = 64 << 10
 )
 
-// sample is a frame with fields that are told apart in every byte; has picks
-// the sections.
+// sample returns a frame with the given sections whose fields have distinctive byte values.
 func sample(has fabric.Sections) fabric.Frame {
 	f := fabric.Frame{Header: fabric.Header{
 		Kind: fabric.KindData, Class: fabric.ClassAgreed, Lane: fabric.LaneAppend, Has: has,
@@ -39,12 +38,12 @@ func sample(has fabric.Sections) fabric.Frame {
 
 func encode(f *fabric.Frame) []byte { return fabric.AppendFrame(nil, &f.Header, f.Patch, f.Body) }
 
-// bytesOf draws byte strings.
+// bytesOf generates random byte slices.
 func bytesOf(minLen, maxLen int) *rapid.Generator[[]byte] {
 	return rapid.SliceOfN(rapid.Byte(), minLen, maxLen)
 }
 
-// frames draws any frame that may be sent.
+// frames generates random valid frames.
 func frames() *rapid.Generator[fabric.Frame] {
 	return rapid.Custom(func(t *rapid.T) fabric.Frame {
 		u64, u32, b := rapid.Uint64(), rapid.Uint32(), rapid.Byte()
@@ -70,7 +69,7 @@ func frames() *rapid.Generator[fabric.Frame] {
 	})
 }
 
-// sections draws the sections of a row.
+// sections generates random valid row sections.
 func sections() *rapid.Generator[[]byte] {
 	return rapid.Custom(func(t *rapid.T) (b []byte) {
 		for next := 0; len(b) < 900 && next <= math.MaxUint16 && rapid.Bool().Draw(t, "more"); next++ {
@@ -83,7 +82,7 @@ func sections() *rapid.Generator[[]byte] {
 	})
 }
 
-// equalFrames compares frames by content: an empty slice is a nil one.
+// equalFrames compares two frames, treating nil and empty slices as equal.
 func equalFrames(a, b fabric.Frame) bool {
 	for _, f := range []*fabric.Frame{&a, &b} {
 		for _, s := range []*[]byte{&f.Patch, &f.Body} {
@@ -95,18 +94,18 @@ func equalFrames(a, b fabric.Frame) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// mustParse decodes a frame that fills b.
+// mustParse decodes b, which must hold exactly one frame.
 func mustParse(t testing.TB, b []byte) (f fabric.Frame) {
 	t.Helper()
 	rest, err := fabric.ParseFrame(b, maxBody, &f)
 	if err != nil || len(rest) != 0 {
-		t.Fatalf("%d bytes are left, error %v of %x", len(rest), err, b)
+		t.Fatalf("ParseFrame left %d bytes and returned %v for %x", len(rest), err, b)
 	}
 	return f
 }
 
-// within reports whether part lies in whole, capacity included: appending to it
-// overwrites nothing.
+// within reports whether part aliases whole and has no spare capacity, so that appending to part
+// cannot overwrite whole.
 func within(part, whole []byte) bool {
 	if len(part) == 0 {
 		return true
@@ -115,7 +114,7 @@ func within(part, whole []byte) bool {
 	return cap(part) == len(part) && at < uintptr(len(whole)) && int(at)+len(part) <= len(whole)
 }
 
-// panics reports whether f does.
+// panics reports whether f panics.
 func panics(f func()) (did bool) {
 	defer func() { did = recover() != nil }()
 	f()

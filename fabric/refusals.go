@@ -2,16 +2,15 @@ package fabric
 
 import "fmt"
 
-// Refusals collects, for a port, what one Send does not accept. The zero value
-// is empty. Not for concurrent use.
+// Refusals helps a Port implementation build the result of one Send call. The zero value is ready
+// to use. It is not safe for concurrent use.
 type Refusals struct {
 	err  *SendError
-	skip []bool // frames refused for all destinations
+	skip []bool // true for frames that were refused for all destinations
 }
 
-// Check refuses the frames of a batch that no peer is asked about: all if the
-// port is closed (ErrClosed), else those that CheckOutgoing refuses. It returns
-// the number of destinations that the others have.
+// Check refuses every frame that fails [CheckOutgoing], or the whole batch with ErrClosed if closed
+// is true. It returns the total number of destinations of the remaining frames.
 func (r *Refusals) Check(batch []Outgoing, caps *Capabilities, closed bool) (destinations int) {
 	for i := range batch {
 		err := ErrClosed
@@ -27,7 +26,7 @@ func (r *Refusals) Check(batch []Outgoing, caps *Capabilities, closed bool) (des
 	return destinations
 }
 
-// Add refuses frame i, which is o, for one destination.
+// Add records that frame o, at index i of the batch, was refused for one destination.
 func (r *Refusals) Add(i int, o *Outgoing, to MemberID, why error) {
 	if r.err == nil {
 		r.err = &SendError{}
@@ -49,10 +48,11 @@ func (r *Refusals) refuseFrame(batch []Outgoing, i int, why error) {
 	}
 }
 
-// Skip reports whether Check has refused frame i.
+// Skip reports whether Check refused frame i.
 func (r *Refusals) Skip(i int) bool { return r.skip != nil && r.skip[i] }
 
-// AddUnknown refuses what is for members that are not known, with ErrUnknownPeer.
+// AddUnknown refuses, with ErrUnknownPeer, every destination for which known returns false. It
+// ignores the frames that Check refused.
 func (r *Refusals) AddUnknown(batch []Outgoing, known func(MemberID) bool) {
 	for i := range batch {
 		if r.Skip(i) {
@@ -66,10 +66,10 @@ func (r *Refusals) AddUnknown(batch []Outgoing, known func(MemberID) bool) {
 	}
 }
 
-// Err is what Send returns: a *SendError, or nil if nothing was refused.
+// Err returns the result for Send, which is a *SendError, or nil if nothing was refused.
 func (r *Refusals) Err() error {
 	if r.err == nil {
-		return nil // not a nil *SendError
+		return nil // avoid returning a typed nil
 	}
 	return r.err
 }

@@ -14,26 +14,26 @@ func TestRefusalsCollectsEachRefusalOnce(t *testing.T) {
 	}
 	var none Refusals
 	if n := none.Check(batch[:1], &caps, false); n != 2 || none.Skip(0) {
-		t.Errorf("%d destinations of a frame for two, skipped: %v", n, none.Skip(0))
+		t.Errorf("Check() = %d and Skip(0) = %v, want 2 and false", n, none.Skip(0))
 	}
-	if err := none.Err(); err != nil { // a nil *SendError would be one
-		t.Errorf("nothing was refused: %v", err)
+	if err := none.Err(); err != nil { // also fails for a typed nil
+		t.Errorf("Err() = %v, want nil", err)
 	}
 
 	var r Refusals
 	if n := r.Check(batch, &caps, false); n != 2 {
-		t.Errorf("%d destinations are left, of 2", n)
+		t.Errorf("Check() = %d, want 2", n)
 	}
 	if r.Skip(0) || !r.Skip(1) || !r.Skip(2) {
-		t.Errorf("skips %v %v %v", r.Skip(0), r.Skip(1), r.Skip(2))
+		t.Errorf("Skip() = %v %v %v, want false true true", r.Skip(0), r.Skip(1), r.Skip(2))
 	}
-	// Member 3 is not known either, but its frame was refused before.
+	// Member 3 is unknown too, but Check has already refused its frame.
 	r.AddUnknown(batch, func(id MemberID) bool { return id == 1 })
 	wantRefused(t, r.Err(), []Refusal{{Index: 1, To: 1, Ticket: 8, Err: ErrTooLarge}, {Index: 1, To: 3, Ticket: 8, Err: ErrTooLarge}, {Index: 2, Err: ErrBadFrame}, {Index: 0, To: 2, Ticket: 7, Err: ErrUnknownPeer}})
 
 	var closed Refusals
 	if n := closed.Check(batch[:2], &caps, true); n != 0 {
-		t.Errorf("%d destinations are left of a closed port", n)
+		t.Errorf("Check() on a closed port = %d, want 0", n)
 	}
 	wantRefused(t, closed.Err(), []Refusal{{Index: 0, To: 1, Ticket: 7, Err: ErrClosed}, {Index: 0, To: 2, Ticket: 7, Err: ErrClosed}, {Index: 1, To: 1, Ticket: 8, Err: ErrClosed}, {Index: 1, To: 3, Ticket: 8, Err: ErrClosed}})
 }

@@ -5,13 +5,13 @@ import (
 	"fmt"
 )
 
-// Row is a member's line of the shared table (Derecho's SST): only its owner
-// writes it, the newest version wins, every member holds a copy.
+// Row is a member's entry in a table that is replicated to all members, like the shared state table
+// (SST) of Derecho. Only the owner writes its row, and a newer version replaces an older one.
 //
-// On the wire, little-endian: owner 8, incarnation 8, version 8, length of the
-// sections 4, reserved 4 (zero), then the sections, ids rising: id 2, version 2,
-// length 4, value. Incarnation and version only rise. Sections that a reader
-// does not know are kept as they are, so that relays preserve them.
+// The encoding is little-endian: owner (8 bytes), incarnation (8), version (8), length of the
+// sections (4) and reserved zeros (4), followed by the sections in increasing order of ID. Each
+// section consists of an ID (2), a version (2), a length (4) and the value. Readers leave unknown
+// sections unchanged, so that relays preserve them.
 type Row struct {
 	Owner       MemberID
 	Incarnation uint64
@@ -21,33 +21,35 @@ type Row struct {
 
 const (
 	rowHeaderLen = 32
-	// SectionHeaderLen is what stands before a section's value: id, version, length.
+	// SectionHeaderLen is the size of a section's ID, version and length, in bytes.
 	SectionHeaderLen = 8
-	// MaxRowSections bounds the sections of a row in bytes: with header and
-	// seal it fits a datagram of any path.
+	// MaxRowSections is the maximum total size of a row's sections, in bytes. It lets a row, with
+	// headers and encryption overhead, fit in one datagram on any path.
 	MaxRowSections = 1024
 )
 
-// The section ids of version 1. Each section's own documentation states the
-// direction in which its fields move.
+// The row section IDs of protocol version 1. The package that encodes a section documents its
+// fields and how they may change.
 const (
-	// SectionRaft holds acks of a raft member.
+	// SectionRaft holds a raft member's acknowledgments.
 	SectionRaft = 1
-	// SectionElection holds what a raft member says of elections.
+	// SectionElection holds a raft member's election state.
 	SectionElection = 3
-	// SectionBarrier holds views and promises.
+	// SectionBarrier holds a member's view and barrier promise.
 	SectionBarrier = 2
-	// SectionEarlyCommit holds what a raft member has on disk, for those who wait for it.
+	// SectionEarlyCommit holds the position of a raft member's durable log, for early commit.
 	SectionEarlyCommit = 4
-	// SectionRollback holds how far a raft member has come, and what it knows of others' earlier processes.
+	// SectionRollback holds a raft member's progress and what it remembers of its peers' earlier
+	// incarnations. It is used to detect disk rollbacks.
 	SectionRollback = 5
-	// SectionAudit holds a summary of the signed claims that a raft member has.
+	// SectionAudit holds a summary of the signed statements that a raft member has stored.
 	SectionAudit = 6
-	// SectionConfirmation holds a leader's request to be confirmed, or a voter's promise to it.
+	// SectionConfirmation holds a leader's request to confirm its leadership, or a voter's
+	// response.
 	SectionConfirmation = 16
 )
 
-// Newer reports whether r replaces old.
+// Newer reports whether r supersedes old, comparing incarnations first and then versions.
 func (r *Row) Newer(old *Row) bool {
 	if r.Incarnation != old.Incarnation {
 		return r.Incarnation > old.Incarnation
@@ -55,11 +57,11 @@ func (r *Row) Newer(old *Row) bool {
 	return r.Version > old.Version
 }
 
-// AppendRow appends the encoding of r to dst. It panics on sections beyond
-// MaxRowSections: ports refuse to publish them.
+// AppendRow appends the encoding of r to dst. It panics if the sections exceed MaxRowSections,
+// which Publish does not allow.
 func AppendRow(dst []byte, r *Row) []byte {
 	if len(r.Sections) > MaxRowSections {
-		panic(fmt.Sprintf("fabric: row with sections of %d bytes", len(r.Sections)))
+		panic(fmt.Sprintf("fabric: row sections are too large: %d bytes", len(r.Sections)))
 	}
 	le := binary.LittleEndian
 	for _, v := range [...]uint64{uint64(r.Owner), r.Incarnation, r.Version, uint64(len(r.Sections))} {
@@ -68,10 +70,10 @@ func AppendRow(dst []byte, r *Row) []byte {
 	return append(dst, r.Sections...)
 }
 
-// ParseRow decodes a row that fills b; Sections then points into b.
+// ParseRow decodes b, which must hold exactly one row. The Sections of the result alias b.
 func ParseRow(b []byte) (Row, error) {
 	if len(b) < rowHeaderLen {
-		return Row{}, fmt.Errorf("%w: row of %d bytes", ErrMalformed, len(b))
+		return Row{}, fmt.Errorf("%w: row is only %d bytes long", ErrMalformed, len(b))
 	}
 	le := binary.LittleEndian
 	r := Row{
@@ -79,7 +81,7 @@ func ParseRow(b []byte) (Row, error) {
 		Sections: b[rowHeaderLen:len(b):len(b)],
 	}
 	if n := le.Uint64(b[24:]); n != uint64(len(r.Sections)) || n > MaxRowSections {
-		return Row{}, fmt.Errorf("%w: row says %d bytes of sections, has %d, at most %d", ErrMalformed, n, len(r.Sections), MaxRowSections)
+		return Row{}, fmt.Errorf("%w: row declares %d bytes of sections but has %d (limit %d)", ErrMalformed, n, len(r.Sections), MaxRowSections)
 	}
 	if err := RangeSections(r.Sections, func(Section) bool { return true }); err != nil {
 		return Row{}, err
@@ -87,14 +89,15 @@ func ParseRow(b []byte) (Row, error) {
 	return r, nil
 }
 
-// Section is one part of a row.
+// Section is an independently versioned part of a row.
 type Section struct {
 	ID      uint16
 	Version uint16
 	Value   []byte
 }
 
-// AppendSection appends a section to a row's sections. Ids must rise.
+// AppendSection appends the encoding of s to dst. Sections must be appended in increasing order of
+// ID.
 func AppendSection(dst []byte, s Section) []byte {
 	le := binary.LittleEndian
 	dst = le.AppendUint16(dst, s.ID)
@@ -103,18 +106,18 @@ func AppendSection(dst []byte, s Section) []byte {
 	return append(dst, s.Value...)
 }
 
-// RangeSections calls visit for each section until it returns false. Ids that
-// do not rise are an error: readers of a section that comes twice would differ
-// on which one counts.
+// RangeSections calls visit for each section in b until visit returns false. It returns an error if
+// a section is truncated or the IDs are not strictly increasing. Duplicates are rejected because
+// readers could disagree about which one is valid.
 func RangeSections(b []byte, visit func(Section) bool) error {
 	last := -1
 	for len(b) > 0 {
 		s, rest, ok := cutSection(b)
 		switch {
 		case !ok:
-			return fmt.Errorf("%w: row section after %d exceeds the %d bytes that are left", ErrMalformed, last, len(b))
+			return fmt.Errorf("%w: row section after ID %d is longer than the remaining %d bytes", ErrMalformed, last, len(b))
 		case int(s.ID) <= last:
-			return fmt.Errorf("%w: row section %d follows %d", ErrMalformed, s.ID, last)
+			return fmt.Errorf("%w: row section %d is out of order after section %d", ErrMalformed, s.ID, last)
 		case !visit(s):
 			return nil
 		}
@@ -135,7 +138,7 @@ func FindSection(b []byte, id uint16) (s Section, ok bool) {
 	}
 }
 
-// cutSection takes the first section off b, if it is whole.
+// cutSection splits the first section off b. It reports false if the section is truncated.
 func cutSection(b []byte) (s Section, rest []byte, ok bool) {
 	if len(b) < SectionHeaderLen {
 		return Section{}, nil, false

@@ -21,27 +21,27 @@ func TestRowRoundTrip(t *testing.T) {
 		b := fabric.AppendRow([]byte("before"), &r)[6:]
 		got, err := fabric.ParseRow(b)
 		if err != nil || got.Owner != r.Owner || got.Incarnation != r.Incarnation || got.Version != r.Version || !bytes.Equal(got.Sections, r.Sections) {
-			t.Fatalf("%v; %+v became %+v", err, r, got)
+			t.Fatalf("ParseRow() = %v; encoded %+v, decoded %+v", err, r, got)
 		}
 		if !within(got.Sections, b) {
-			t.Fatal("sections are not in the row, or reach beyond it")
+			t.Fatal("Sections does not alias the input, or has spare capacity")
 		}
 		var again []byte
 		if err := fabric.RangeSections(got.Sections, func(s fabric.Section) bool {
 			found, ok := fabric.FindSection(got.Sections, s.ID)
 			if !ok || found.Version != s.Version || !bytes.Equal(found.Value, s.Value) || !within(s.Value, b) {
-				t.Fatalf("found %+v, ranged over %+v", found, s)
+				t.Fatalf("FindSection() = %+v, want %+v", found, s)
 			}
 			again = fabric.AppendSection(again, s)
 			return true
 		}); err != nil || !bytes.Equal(again, r.Sections) {
-			t.Fatalf("%v; sections %x became %x", err, r.Sections, again)
+			t.Fatalf("RangeSections() = %v; sections %x were re-encoded as %x", err, r.Sections, again)
 		}
 	})
 }
 
 func TestRowNewerComparesIncarnationThenVersion(t *testing.T) {
-	// From old to new.
+	// The rows are ordered from oldest to newest.
 	rows := []fabric.Row{
 		{}, {Version: 1}, {Version: 1<<64 - 1}, {Incarnation: 1}, {Incarnation: 1, Version: 7},
 		{Incarnation: 2, Version: 3}, {Incarnation: 1<<64 - 1}, {Incarnation: 1<<64 - 1, Version: 1<<64 - 1},
@@ -49,7 +49,7 @@ func TestRowNewerComparesIncarnationThenVersion(t *testing.T) {
 	for i := range rows {
 		for j := range rows {
 			if got := rows[i].Newer(&rows[j]); got != (i > j) {
-				t.Errorf("%+v replaces %+v: %v", rows[i], rows[j], got)
+				t.Errorf("%+v.Newer(%+v) = %v", rows[i], rows[j], got)
 			}
 		}
 	}
@@ -59,17 +59,17 @@ func section(id uint16, value string) []byte {
 	return fabric.AppendSection(nil, fabric.Section{ID: id, Value: []byte(value)})
 }
 
-// malformedSections end in something that is no section; the first of them is
-// whole if it has id 1.
+// malformedSections returns section lists that end in invalid bytes. If a list starts with ID 1,
+// its first section is valid.
 func malformedSections() map[string][]byte {
 	return map[string][]byte{
-		"1 byte":             {1},
-		"7 bytes":            make([]byte, 7),
-		"value cut":          section(2, "value")[:12],
-		"value far too long": {2, 0, 0, 0, 0xff, 0xff, 0xff, 0xff},
-		"value of 2 GiB":     {2, 0, 0, 0, 0, 0, 0, 0x80},
-		"rest":               append(section(1, "a"), 0),
-		"second cut":         append(section(1, "a"), section(2, "b")[:8]...),
+		"1 byte":                   {1},
+		"7 bytes":                  make([]byte, 7),
+		"truncated value":          section(2, "value")[:12],
+		"value far too long":       {2, 0, 0, 0, 0xff, 0xff, 0xff, 0xff},
+		"value of 2 GiB":           {2, 0, 0, 0, 0, 0, 0, 0x80},
+		"rest":                     append(section(1, "a"), 0),
+		"truncated second section": append(section(1, "a"), section(2, "b")[:8]...),
 	}
 }
 
@@ -80,11 +80,11 @@ func TestMalformedSectionsAreRejected(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if s, ok := fabric.FindSection(b, 2); ok {
-			t.Errorf("%s: found %+v", name, s)
+			t.Errorf("%s: FindSection() returned the malformed section %+v", name, s)
 		}
 		_, first := fabric.FindSection(b, 1)
 		if want := len(b) > 8 && b[0] == 1; first != want {
-			t.Errorf("%s: first section found: %v", name, first)
+			t.Errorf("%s: FindSection(1) = %v, want the opposite", name, first)
 		}
 		r := fabric.Row{Owner: 1, Sections: b}
 		if got, err := fabric.ParseRow(fabric.AppendRow(nil, &r)); !errors.Is(err, fabric.ErrMalformed) || got.Owner != 0 {
@@ -103,10 +103,10 @@ func TestMalformedSectionsAreRejected(t *testing.T) {
 func TestRangeSectionsStopsWhenVisitReturnsFalse(t *testing.T) {
 	b, n := append(section(1, "a"), section(2, "b")...), 0
 	if err := fabric.RangeSections(b, func(fabric.Section) bool { n++; return false }); err != nil || n != 1 {
-		t.Errorf("%v after %d sections", err, n)
+		t.Errorf("RangeSections() = %v after %d sections, want nil after 1", err, n)
 	}
 	if _, ok := fabric.FindSection(nil, 0); ok {
-		t.Error("found a section in nothing")
+		t.Error("FindSection found a section in empty input")
 	}
 }
 
@@ -120,7 +120,7 @@ func TestParseRowRejectsInvalidRows(t *testing.T) {
 	larger = append(larger, 0, 0, 0, 0)
 	larger = append(larger, section(1, string(make([]byte, fabric.MaxRowSections)))...)
 	for name, b := range map[string][]byte{
-		"empty": nil, "header cut": b[:31], "sections cut": b[:len(b)-1], "rest": append(bytes.Clone(b), 0),
+		"empty": nil, "truncated header": b[:31], "truncated sections": b[:len(b)-1], "rest": append(bytes.Clone(b), 0),
 		"reserved bytes": patched(b, 28, 1), "last reserved byte": patched(b, 31, 0x80), "length 0": patched(b, 24, 0, 0), "large": larger,
 	} {
 		if got, err := fabric.ParseRow(b); !errors.Is(err, fabric.ErrMalformed) {
@@ -129,6 +129,6 @@ func TestParseRowRejectsInvalidRows(t *testing.T) {
 	}
 	largest.Sections = make([]byte, fabric.MaxRowSections+1)
 	if !panics(func() { fabric.AppendRow(nil, &largest) }) {
-		t.Error("a large row was encoded")
+		t.Error("AppendRow did not panic on an oversized row")
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// buggyHandler stands between the port and the suite's handler, and does what the port
-// would do if it had the bug.
+// buggyHandler wraps the suite's handler and distorts the calls to it, as a port with the named bug
+// would.
 type buggyHandler struct {
 	fabric.Handler
 	name     string
@@ -19,7 +19,8 @@ type buggyHandler struct {
 	firstRow fabric.Row
 }
 
-// triggers reports whether the bug shows in this call: in one of seven.
+// triggers reports whether the named bug is active and strikes in this call, which is one call in
+// seven.
 func (b *buggyHandler) triggers(name string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -34,19 +35,19 @@ func (b *buggyHandler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	switch {
 	case b.triggers("acked and dropped"):
 		return
-	case b.triggers("a slot is taken twice"):
+	case b.triggers("frame is delivered twice"):
 		b.Handler.Deliver(from, frames[:1])
-	case b.triggers("slots change places") && len(frames) > 1:
+	case b.triggers("frames are reordered") && len(frames) > 1:
 		frames[0], frames[1] = frames[1], frames[0]
-	case b.triggers("stale bytes"):
+	case b.triggers("body is corrupted"):
 		for i := range frames {
 			if n := len(frames[i].Body); n > 0 {
 				frames[i].Body[n-1] ^= 1
 			}
 		}
-	case b.triggers("the patch of another"):
+	case b.triggers("patch is missing"):
 		frames[0].Patch = nil
-	case b.triggers("Row runs beside Deliver"):
+	case b.triggers("Link runs concurrently with Deliver"):
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -66,7 +67,7 @@ func (b *buggyHandler) Gap(from fabric.MemberID, g fabric.Gap) {
 }
 
 func (b *buggyHandler) Row(from fabric.MemberID, row fabric.Row) {
-	if b.triggers("an old row is read again") && b.firstRow.Version > 0 {
+	if b.triggers("old row is delivered again") && b.firstRow.Version > 0 {
 		row = b.firstRow
 	}
 	if b.firstRow.Version == 0 {
@@ -77,7 +78,7 @@ func (b *buggyHandler) Row(from fabric.MemberID, row fabric.Row) {
 }
 
 func (b *buggyHandler) Resolve(settled []fabric.Resolution) {
-	switch b.name { // in each call: all tickets may be settled in one or two
+	switch b.name { // These bugs strike in every call, because one or two calls may resolve all tickets.
 	case "a ticket is forgotten":
 		return
 	case "a ticket resolves twice":
@@ -90,43 +91,44 @@ func (b *buggyHandler) Resolve(settled []fabric.Resolution) {
 }
 
 func (b *buggyHandler) Link(peer fabric.MemberID, s fabric.LinkState) {
-	if b.name == "a closed socket is not noticed" && !s.Up {
+	if b.name == "link failure is not reported" && !s.Up {
 		return
 	}
 	b.Handler.Link(peer, s)
 }
 
-// RunInjectedBugs gives the ports of f a bug at a time, and fails if the suite as it runs there does not see it.
+// RunInjectedBugs is a negative control for [Run]. It injects one bug at a time between the ports
+// of f and their handlers, and fails the test if the suite does not detect the bug.
 func RunInjectedBugs(t *testing.T, f Factory) {
-	f.Slack, f.Timeout = time.Second, 5*time.Second // waited for in vain
+	f.Slack, f.Timeout = time.Second, 5*time.Second // short, because these waits are expected to time out
 	for _, p := range []struct{ bug, name, want string }{
 		{"acked and dropped", "order/mixed", "F1"},
-		{"a slot is taken twice", "order/mixed", "twice"},
-		{"slots change places", "order/mixed", "F1"},
-		{"stale bytes", "order/sizes", "not what was sent"},
-		{"the patch of another", "order/mixed", "P6"},
-		{"Row runs beside Deliver", "handler/serial", "same time"},
+		{"frame is delivered twice", "order/mixed", "twice"},
+		{"frames are reordered", "order/mixed", "F1"},
+		{"body is corrupted", "order/sizes", "not what was sent"},
+		{"patch is missing", "order/mixed", "P6"},
+		{"Link runs concurrently with Deliver", "handler/serial", "same time"},
 		{"gaps are not reported", "order/void", "F1"},
-		{"an old row is read again", "order/mixed", "only rise"},
+		{"old row is delivered again", "order/mixed", "must increase"},
 		{"a ticket is forgotten", "tickets/zero", "not resolved"},
-		{"a ticket resolves twice", "order/mixed", "after it was settled"},
+		{"a ticket resolves twice", "order/mixed", "after it was already resolved"},
 		{"tickets do not time out", "tickets/stuck receiver", "not resolved"},
-		{"a closed socket is not noticed", "member/kill", "told that the link is down"},
+		{"link failure is not reported", "member/kill", "report the link as down"},
 	} {
 		t.Run(p.bug, func(t *testing.T) {
 			t.Parallel()
 			for _, v := range Violations(t, f.withBug(p.bug), p.name) {
 				if strings.Contains(v.Message, p.want) {
-					t.Logf("found: %s", v.Message)
+					t.Logf("detected: %s", v.Message)
 					return
 				}
 			}
-			t.Errorf("%s does not find it", p.name)
+			t.Errorf("case %s did not detect the injected bug", p.name)
 		})
 	}
 }
 
-// withBug gives all ports of f a bug.
+// withBug returns a factory whose ports appear to have the named bug.
 func (f Factory) withBug(name string) Factory {
 	good := f.New
 	f.New = func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster {

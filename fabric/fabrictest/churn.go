@@ -11,35 +11,40 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-var churnWorlds = flag.Int("churn", 3, "how many random worlds fabrictest.Churn runs")
+var churnWorlds = flag.Int("churn", 3, "number of random scenarios that fabrictest.RunChurn runs")
 
-// churnTime is how long a world changes, before it has to settle.
+// churnTime is how long a scenario injects disturbances before it checks the final state.
 const churnTime = 2500 * time.Millisecond
 
-// Sessions is what the users of a port do to its links. [Churn] needs it.
+// Sessions holds the operations with which [RunChurn] reconfigures the links of a cluster.
 type Sessions struct {
-	// Connect has at begin its half of a new session with to. Both members are
-	// told the same number, which rises; the first session of a Cluster has 0.
+	// Connect starts a new session with member to at member at. The suite calls it for both members
+	// with the same session number, which increases with each session. A cluster's initial sessions
+	// have number 0.
 	Connect func(at, to fabric.MemberID, session uint64)
-	// Disconnect ends at's session with to. Nil: the port has no such call.
+	// Disconnect ends the session with member to at member at. It is nil if the port does not
+	// support that.
 	Disconnect func(at, to fabric.MemberID)
-	// SetGate allows at's traffic with to, or not. Nil: the port has no gates.
+	// SetGate allows or blocks traffic with member to at member at. It is nil if the port does not
+	// support that.
 	SetGate func(at, to fabric.MemberID, open bool)
 }
 
 var churnCase = testCase{
 	name:     "churn",
-	contract: "the calls about one peer are never concurrent; reconnecting does not start the numbers over; each ticket is resolved",
+	contract: "handler calls for one peer are never concurrent; reconnecting does not reset sequence numbers; every ticket resolves",
 	members:  2,
-	// Tickets time out while a handler is slow, and the largest frames fill most of a queue.
+	// With these limits, tickets time out while a handler is slow, and the largest frames fill most
+	// of a queue.
 	opt: Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 80 << 10, MaxFrame: 50 << 10},
 }
 
-// RunChurn runs random worlds: two members exchange frames and rows while their
-// sessions are replaced, gates are shut and handlers are slow. The cases of [Run]
-// have these one at a time; here races between them are found. Clusters of f have
-// Sessions. The seed decides what is done, not how goroutines are scheduled: a
-// failure may need several runs to come back (-run TestChurn/seed_2 -count 20).
+// RunChurn runs randomized scenarios in which two members exchange frames and rows while sessions
+// are replaced, gates are closed and handlers are slow. [Run] tests these conditions one at a time,
+// whereas RunChurn looks for races between them. The clusters of f must set Sessions.
+//
+// The seed determines the operations but not the goroutine schedule, so reproducing a failure may
+// take several runs (-run TestChurn/seed_2 -count 20).
 func RunChurn(t *testing.T, f Factory) {
 	for seed := range uint64(*churnWorlds) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -53,17 +58,17 @@ func RunChurn(t *testing.T, f Factory) {
 	}
 }
 
-// churn is one random world. Its fields belong to the goroutine of the test.
+// churn is one randomized scenario. Only the test goroutine uses its fields, except for slow.
 type churn struct {
 	*env
 	rng     *rand.Rand
-	slow    atomic.Bool // handlers are
+	slow    atomic.Bool // whether handler calls are delayed
 	session uint64
-	version map[fabric.MemberID]uint64 // of the last row
+	version map[fabric.MemberID]uint64 // last row version that each member published
 }
 
 func newChurn(e *env, seed uint64) *churn {
-	e.faultsInjected = true // tickets are lost with their sessions
+	e.faultsInjected = true // replacing a session loses its tickets
 	c := &churn{env: e, rng: rand.New(rand.NewPCG(seed, 0)), version: make(map[fabric.MemberID]uint64)}
 	c.slow.Store(true)
 	for _, id := range e.ids {
@@ -72,7 +77,7 @@ func newChurn(e *env, seed uint64) *churn {
 	return c
 }
 
-// slowDown has one in ten calls about a peer take up to 40 ms.
+// slowDown delays one in ten of m's per-peer handler calls by up to 40 ms.
 func (c *churn) slowDown(m *member) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -92,7 +97,7 @@ func (c *churn) run() {
 	c.settle()
 }
 
-// step does one thing at one member: mostly it sends.
+// step performs one random operation at member at, usually a send.
 func (c *churn) step(at, to fabric.MemberID) {
 	s := &c.c.Sessions
 	switch x := c.rng.IntN(1000); {
@@ -111,7 +116,7 @@ func (c *churn) step(at, to fabric.MemberID) {
 		c.mustPublish(at, c.version[at], one(to)[:c.rng.IntN(2)])
 	case x < 200:
 		c.pause(time.Millisecond)
-	case x < 201: // long enough for tickets, and links, to time out
+	case x < 201: // long enough for tickets and links to time out
 		c.pause(400 * time.Millisecond)
 	default:
 		for range 1 + c.rng.IntN(8) {
@@ -120,7 +125,7 @@ func (c *churn) step(at, to fabric.MemberID) {
 	}
 }
 
-// connect replaces the session of two members, one of which may be late.
+// connect replaces the session between two members. Sometimes the second member connects late.
 func (c *churn) connect(a, b fabric.MemberID) {
 	c.session++
 	c.c.Sessions.Connect(a, b, c.session)
@@ -130,7 +135,7 @@ func (c *churn) connect(a, b fabric.MemberID) {
 	c.c.Sessions.Connect(b, a, c.session)
 }
 
-// frame is small, or one time in 20 of any size.
+// frame returns a random frame, which is small 19 times out of 20.
 func (c *churn) frame(to fabric.MemberID) msg {
 	size := c.rng.IntN(200)
 	if c.rng.IntN(20) == 0 {
@@ -141,8 +146,8 @@ func (c *churn) frame(to fabric.MemberID) msg {
 
 func (c *churn) pause(most time.Duration) { time.Sleep(time.Duration(c.rng.Int64N(int64(most)))) }
 
-// settle checks that the world comes to rest: links are up, the newest rows are
-// everywhere, and each frame was delivered or reported missing.
+// settle checks the final state: all links are up, the latest rows have arrived, and every frame
+// was either delivered or reported in a gap.
 func (c *churn) settle() {
 	c.awaitLinks()
 	for _, id := range c.ids {

@@ -11,28 +11,28 @@ import (
 var creditCases = []testCase{
 	{
 		name:     "credit/refused",
-		contract: "F3: Send never blocks; a destination without credit is refused at once, and only that one",
+		contract: "F3: Send never blocks; it refuses a destination without credit immediately, and no other destination",
 		fn:       creditRefused,
 	},
 	{
 		name:     "credit/empty frames",
-		contract: "F3: every queue has a configured bound, for empty frames too",
+		contract: "F3: every queue is bounded, even if the frames are empty",
 		fn:       creditEmpty,
 	},
 	{
 		name:     "credit/large frames",
-		contract: "F3: every queue has a configured bound, in bytes",
+		contract: "F3: every queue is bounded in bytes",
 		fn:       func(e *env) { e.fillAndRecover(fabric.LaneAppend, e.maxFrame()) },
 	},
 	{
 		name:     "credit/dead receiver",
-		contract: "F3: what waits for a dead receiver is bounded",
+		contract: "F3: the queue for a dead receiver is bounded",
 		opt:      shortTicket,
 		fn:       creditDead,
 	},
 	{
 		name:     "credit/one batch",
-		contract: "F3: one Send cannot exceed the bound either",
+		contract: "F3: a single Send cannot exceed the queue limit",
 		fn:       creditBatch,
 	},
 }
@@ -51,7 +51,7 @@ func creditRefused(e *env) {
 		e.violate("F3: a destination with credit was refused: %v", e.reasonOf(frames[0], c))
 	}
 	e.checkBounds()
-	for i := range 50 { // the others go on
+	for i := range 50 { // other destinations are unaffected
 		e.push(a, msg{to: one(c), lane: fabric.Lane(i % fabric.Lanes), size: 1024, patch: -1})
 	}
 	e.unstall(b)
@@ -59,10 +59,9 @@ func creditRefused(e *env) {
 	e.push(a, msg{to: []fabric.MemberID{b, c}, lane: fabric.LaneAppend, size: 1024, patch: -1})
 }
 
-// sendWithoutCredit fills a lane to a stalled receiver and sends one frame more.
-// Credit may come back meanwhile, when frames move on to the receiver's side or
-// are called lost. That ends, since what a port keeps is bounded; so it tries
-// several times.
+// sendWithoutCredit fills a lane to a stalled receiver and then sends m. It retries several times,
+// because credit may return in between when frames move to the receiver's buffer or expire. That
+// cannot go on forever, since a port's buffers are bounded.
 func (e *env) sendWithoutCredit(from, full fabric.MemberID, m msg) (frames []*sentFrame, err error) {
 	e.tb.Helper()
 	const rounds = 10
@@ -81,7 +80,7 @@ func (e *env) fillAndRecover(lane fabric.Lane, size int) {
 	a, b := e.ids[0], e.ids[1]
 	e.stall(b, a)
 	if e.fill(a, b, lane, size) == 0 {
-		e.violate("F3: a link with nothing on it has no credit")
+		e.violate("F3: an idle link has no credit")
 	}
 	e.checkBounds()
 	e.unstall(b)
@@ -92,13 +91,13 @@ func (e *env) fillAndRecover(lane fabric.Lane, size int) {
 	}
 }
 
-// checkBounds holds what the ports report against what was asked for.
+// checkBounds checks that the queue sizes in the ports' statistics are within the configured limit.
 func (e *env) checkBounds() {
 	for _, id := range e.ids {
 		for _, s := range e.stats(id) {
 			for l, lane := range s.Lane {
 				if lane.QueuedBytes > e.opt.QueueBytes || lane.CreditBytes < 0 {
-					e.violate("F3: %s queues %d bytes to %s in %v (credit %d), asked for at most %d", id, lane.QueuedBytes, s.Peer, fabric.Lane(l), lane.CreditBytes, e.opt.QueueBytes)
+					e.violate("F3: %s has queued %d bytes for %s in lane %v (credit %d), want at most %d", id, lane.QueuedBytes, s.Peer, fabric.Lane(l), lane.CreditBytes, e.opt.QueueBytes)
 				}
 			}
 		}
@@ -109,11 +108,12 @@ func creditDead(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	e.kill(b)
 	if err := e.sendOversizedBatch(a, b); err == nil {
-		e.violate("F3: a batch of four times the bound was accepted for a dead receiver")
+		e.violate("F3: a batch of four times the queue limit was accepted for a dead receiver")
 	}
 }
 
-// sendOversizedBatch offers more than a port may keep in one Send: no time passes in which tickets end.
+// sendOversizedBatch sends four times the queue limit in a single Send, so that no ticket can
+// resolve in between.
 func (e *env) sendOversizedBatch(from, to fabric.MemberID) (err error) {
 	const size = 1024
 	batch := slices.Repeat([]msg{{to: one(to), lane: fabric.LaneAppend, size: size, patch: -1}}, 4*e.opt.QueueBytes/size)
@@ -125,7 +125,7 @@ func creditBatch(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	e.stall(b, a)
 	if err := e.sendOversizedBatch(a, b); !errors.Is(err, fabric.ErrNoCredit) {
-		e.violate("F3: a batch of four times the bound: %v, want ErrNoCredit", err)
+		e.violate("F3: Send of four times the queue limit = %v, want ErrNoCredit", err)
 	}
 	e.checkBounds()
 	e.unstall(b)
@@ -139,7 +139,7 @@ var refusalCases = []testCase{
 	},
 	{
 		name:     "refused/bad frame",
-		contract: "ErrBadFrame: the call's arguments cannot be sent by any port",
+		contract: "ErrBadFrame: the frame is invalid for any port",
 		fn:       refusedBad,
 	},
 	{
@@ -167,8 +167,8 @@ func refusedBad(e *env) {
 		"patches":           {To: []fabric.MemberID{b, c}, Patch: [][]byte{{1}}, Ticket: 4},
 		"lane":              {To: one(b), Lane: fabric.Lanes, Ticket: 5},
 		"class":             {To: one(b), Class: fabric.ClassSafe + 1, Ticket: 6},
-		"a port's own kind": {To: one(b), Kind: fabric.KindAck, Ticket: 7},
-		"void of two":       {To: one(b), Kind: fabric.KindVoid, Body: []byte{2, 0, 0, 0, 0, 0, 0, 0}, Ticket: 8},
+		"reserved kind":     {To: one(b), Kind: fabric.KindAck, Ticket: 7},
+		"void with count 2": {To: one(b), Kind: fabric.KindVoid, Body: []byte{2, 0, 0, 0, 0, 0, 0, 0}, Ticket: 8},
 	})
 }
 
@@ -179,11 +179,12 @@ func refusedUnknown(e *env) {
 	})
 	frames, err := e.send(a, msg{to: []fabric.MemberID{0xdead, b}, lane: fabric.LaneAppend, size: 10, patch: 3})
 	if !errors.Is(err, fabric.ErrUnknownPeer) || e.stateOf(frames[0], b) == refused {
-		e.violate("F3: one unknown destination of two: %v, want it alone refused", err)
+		e.violate("F3: Send to one unknown and one known destination = %v, want only the unknown one refused", err)
 	}
 }
 
-// checkRefused sends each bad frame between two good ones: it alone is refused.
+// checkRefused sends each bad frame between two valid ones and checks that only the bad frame is
+// refused, with the error want.
 func (e *env) checkRefused(want error, bad map[string]fabric.Outgoing) {
 	a, b := e.ids[0], e.ids[1]
 	for what, o := range bad {
@@ -196,11 +197,11 @@ func (e *env) checkRefused(want error, bad map[string]fabric.Outgoing) {
 		}
 		for _, r := range se.Refused {
 			if r.Index != 1 || r.Ticket != o.Ticket || !errors.Is(r.Err, want) {
-				e.violate("%s: refusal of frame %d, ticket %d: %v; want frame 1, ticket %d, %v", what, r.Index, r.Ticket, r.Err, o.Ticket, want)
+				e.violate("%s: got refusal of frame %d, ticket %d: %v; want frame 1, ticket %d: %v", what, r.Index, r.Ticket, r.Err, o.Ticket, want)
 			}
 		}
 		if text := fmt.Sprint(err); len(text) > 4096 {
-			e.violate("%s: the error is %d bytes long", what, len(text))
+			e.violate("%s: the error message is too long: %d bytes", what, len(text))
 		}
 	}
 	e.resolveAll()

@@ -1,25 +1,25 @@
-// Package fabrictest is the conformance suite of fabric ports. A port is done
-// when [Run] passes for it under the race detector.
+// Package fabrictest is a conformance suite for implementations of [fabric.Port]. An implementation
+// must pass [Run] with the race detector enabled.
 //
-// The same cases drive ports on the wall clock and ports in virtual time: a
-// [Cluster] with Advance is driven by it and by one goroutine alone, any other
-// by waiting for conditions with deadlines. Each case quotes the line of the
-// contract that it holds a port to (package fabric, [fabric.Port],
-// [fabric.Handler]) and names its invariant:
+// The suite supports ports that run in real time and ports that run in virtual time. If a [Cluster]
+// sets Advance, the suite drives it from a single goroutine by calling Advance. Otherwise the suite
+// waits for conditions with deadlines.
 //
-//   - F1: per sender, receiver and lane, delivered is a prefix of sent, in
-//     order, once; what is missing was reported as a gap with its numbers.
-//   - F2: every ticket resolves to acked or lost, once, in bounded time; acked
-//     implies in the receiver's memory.
-//   - F3: queues and memory are bounded by configuration; Send never blocks.
-//   - P4 to P8: the numbered promises of package fabric, D1 to D4 the duties
-//     that a port may rely on and has to allow for.
+// Each case quotes the part of the contract that it checks. Failure messages start with one of
+// these identifiers from the documentation of package fabric:
 //
-// The members' handlers check all of this all the time, so that a case finds
-// also what it was not written for. [Violations] runs the suite and returns
-// what it found instead of failing: with it the suite proves that it catches
-// ports with a planted bug.
+//   - F1: For each sender, receiver and lane, frames are delivered in order and at most once, and
+//     every missing frame is reported in a gap.
+//   - F2: Every ticket resolves exactly once, as acked or lost, within a bounded time. An acked
+//     frame is in the receiver's memory.
+//   - F3: Queues and memory are bounded by the configuration, and Send never blocks.
+//   - P4 to P9: the remaining guarantees of a port.
+//   - D1 to D4: the rules for callers, which a port may rely on and must allow for.
 //
-// [Churn] runs random worlds in which sessions are replaced while handlers are slow.
-// [Mixed] is for ports that can do the same in several ways.
+// The suite's handlers check every rule on every call, so a case can detect violations that it was
+// not written for. [Violations] returns the failures instead of failing the test, which lets tests
+// verify that the suite detects planted bugs.
+//
+// [RunChurn] runs randomized scenarios that replace sessions while handlers are slow.
+// [MixedLoadViolations] checks that a port's settings do not affect what it delivers.
 package fabrictest

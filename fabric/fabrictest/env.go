@@ -10,14 +10,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// env is one case's cluster with everything that was sent in it.
+// env holds the cluster of one test case and a record of every frame sent in it.
 type env struct {
 	tb             testing.TB
 	f              *Factory
 	opt            Options
 	ids            []fabric.MemberID
 	c              *Cluster
-	faultsInjected bool // faults were injected: tickets may be lost
+	faultsInjected bool // if true, tickets may legitimately be lost
 
 	closeOnce sync.Once
 	wake      chan struct{}
@@ -25,13 +25,13 @@ type env struct {
 	mu           sync.Mutex
 	done         bool
 	failures     int
-	members      map[fabric.MemberID]*member // the newest incarnation of each
+	members      map[fabric.MemberID]*member // latest incarnation of each member
 	incarnations []*member
-	sent         []*sentFrame // their ids, 1 2 3..., are stream sequences
+	sent         []*sentFrame // in order of ID (1, 2, 3, ...), which is sent as the stream sequence number
 	cuts         [][2]fabric.MemberID
 }
 
-// maxFailures keeps a broken port from flooding the output.
+// maxFailures limits the number of failures reported per case.
 const maxFailures = 20
 
 func newEnv(tb testing.TB, f *Factory, c *testCase) *env {
@@ -53,7 +53,7 @@ func newEnv(tb testing.TB, f *Factory, c *testCase) *env {
 	return e
 }
 
-// join makes the handler of a member's next incarnation.
+// join creates the handler for the next incarnation of a member.
 func (e *env) join(id fabric.MemberID) *member {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -78,9 +78,9 @@ func (e *env) others(id fabric.MemberID) []fabric.MemberID {
 	return slices.DeleteFunc(slices.Clone(e.ids), func(x fabric.MemberID) bool { return x == id })
 }
 
-// awaitLinks waits until every live member was told that every other is up.
+// awaitLinks waits until the links between all running members have been reported as up.
 func (e *env) awaitLinks() {
-	e.mustEventually("P4: Link says that a peer can be reached", e.f.Timeout, func() bool {
+	e.mustEventually("P4: all links are reported as up", e.f.Timeout, func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		for _, m := range e.members {
@@ -94,7 +94,7 @@ func (e *env) awaitLinks() {
 	})
 }
 
-// violate reports a breach of the contract. Any goroutine may call it.
+// violate reports a violation of the contract. It may be called from any goroutine.
 func (e *env) violate(format string, args ...any) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -115,10 +115,11 @@ func (e *env) changed() {
 	}
 }
 
-// virtualStep is how far Advance goes between two looks at a condition.
+// virtualStep is how far virtual time advances between two checks of a condition.
 const virtualStep = 250 * time.Microsecond
 
-// eventually drives the cluster until cond holds, or for at most within.
+// eventually runs the cluster until cond returns true or the timeout within expires. It reports
+// whether cond became true.
 func (e *env) eventually(within time.Duration, cond func() bool) bool {
 	if e.c != nil && e.c.Advance != nil {
 		for spent := time.Duration(0); !cond(); spent += virtualStep {
@@ -131,14 +132,14 @@ func (e *env) eventually(within time.Duration, cond func() bool) bool {
 	}
 	deadline := time.NewTimer(within)
 	defer deadline.Stop()
-	look := time.NewTicker(2 * time.Millisecond) // for conditions that nothing announces
+	look := time.NewTicker(2 * time.Millisecond) // polls conditions that do not signal e.wake
 	defer look.Stop()
 	for {
 		start := time.Now()
 		if cond() {
 			return true
 		}
-		rest := 4 * time.Since(start) // the ports under test need the machine, too
+		rest := 4 * time.Since(start) // leave CPU time for the ports under test
 		select {
 		case <-e.wake:
 			time.Sleep(rest)
@@ -149,21 +150,20 @@ func (e *env) eventually(within time.Duration, cond func() bool) bool {
 	}
 }
 
-// mustEventually fails the case at once when cond does not come to hold.
+// mustEventually is like eventually, but stops the case with a failure on timeout.
 func (e *env) mustEventually(what string, within time.Duration, cond func() bool) {
 	e.tb.Helper()
 	if !e.eventually(within, cond) {
-		e.tb.Fatalf("%s: %s: not within %v", e.f.Name, what, within)
+		e.tb.Fatalf("%s: %s: condition not met within %v", e.f.Name, what, within)
 	}
 }
 
-// elapse lets time go by where a case needs to see that nothing happens.
+// elapse runs the cluster for d. Cases use it to check that something does not happen.
 func (e *env) elapse(d time.Duration) {
 	e.eventually(d, func() bool { return false })
 }
 
-// mustNotBlock calls f, which the contract says does not block, and fails the case
-// if it does.
+// mustNotBlock calls f and fails the case if f does not return within Factory.Timeout.
 func (e *env) mustNotBlock(what string, f func()) {
 	e.tb.Helper()
 	done := make(chan struct{})
@@ -178,8 +178,8 @@ func (e *env) mustNotBlock(what string, f func()) {
 	}
 }
 
-// each calls f for 0 to n-1: at the same time on the wall clock, in turn in
-// virtual time.
+// each calls f for 0 through n-1. The calls are concurrent in real time and sequential in virtual
+// time.
 func (e *env) each(n int, f func(i int)) {
 	if e.c.Advance != nil {
 		for i := range n {
@@ -194,7 +194,7 @@ func (e *env) each(n int, f func(i int)) {
 	wg.Wait()
 }
 
-// ticketTime is how long the contract gives a ticket.
+// ticketTime returns how long the suite waits for a ticket to resolve.
 func (e *env) ticketTime() time.Duration {
 	t := e.opt.TicketTimeout
 	for _, id := range e.ids {
@@ -206,15 +206,15 @@ func (e *env) ticketTime() time.Duration {
 	if e.c.Advance == nil {
 		t += e.f.Slack
 	} else {
-		t += t / 4 // an ack that was on its way
+		t += t / 4 // allow for an ack in flight
 	}
 	return t
 }
 
 func (e *env) maxFrame() int { return e.port(e.ids[0]).Capabilities().MaxFrame }
 
-// stall keeps a member from returning from Deliver until unstall, having seen
-// that it is stuck with a frame of each of the peers.
+// stall blocks a member's handler in Deliver until unstall is called. In real time, it returns once
+// Deliver is blocked for each of the given peers.
 func (e *env) stall(id fabric.MemberID, peers ...fabric.MemberID) {
 	e.tb.Helper()
 	m := e.member(id)
@@ -227,7 +227,7 @@ func (e *env) stall(id fabric.MemberID, peers ...fabric.MemberID) {
 	for _, p := range peers {
 		e.push(p, msg{to: one(id), lane: fabric.LaneControl, size: 1})
 	}
-	e.mustEventually("D3: the receiver is in Deliver", e.f.Timeout, func() bool { return m.blockedCalls() == len(peers) })
+	e.mustEventually("D3: the receiver is blocked in Deliver", e.f.Timeout, func() bool { return m.blockedCalls() == len(peers) })
 }
 
 func (e *env) unstall(id fabric.MemberID) {
@@ -258,7 +258,7 @@ func (e *env) restoreLinks() {
 func (e *env) kill(id fabric.MemberID) {
 	e.faultsInjected = true
 	m := e.member(id)
-	m.unblockDeliver() // a crash also ends the handler's call
+	m.unblockDeliver() // a crash also ends any running handler call
 	e.mu.Lock()
 	m.crashed = true
 	e.mu.Unlock()
@@ -271,7 +271,7 @@ func (e *env) closePort(id fabric.MemberID) {
 	e.faultsInjected = true
 	m, p := e.member(id), e.port(id)
 	m.unblockDeliver()
-	e.mustNotBlock("Close ends", func() {
+	e.mustNotBlock("Close returns", func() {
 		if err := p.Close(); err != nil {
 			e.violate("Close of %s: %v", id, err)
 		}
@@ -283,8 +283,9 @@ func (e *env) restart(id fabric.MemberID) {
 	e.c.Restart(id, e.join(id))
 }
 
-// finish waits for all that is under way, checks the books, and closes. The
-// first breach ends it: what follows from it would only be noise.
+// finish removes all faults, waits for outstanding frames, runs the final checks and closes the
+// cluster. It skips the remaining checks after the first failure, because they would only report
+// its consequences.
 func (e *env) finish() {
 	e.restoreLinks()
 	for _, id := range e.ids {
@@ -305,7 +306,7 @@ func (e *env) failed() bool {
 	return e.failures > 0
 }
 
-// close ends the cluster; what happens after it is nobody's concern.
+// close shuts down the cluster. Violations that are reported afterward are ignored.
 func (e *env) close() {
 	e.closeOnce.Do(func() {
 		e.mu.Lock()

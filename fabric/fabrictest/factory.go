@@ -7,70 +7,69 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Factory makes clusters of connected ports of one kind.
+// Factory creates clusters of connected ports of the implementation under test.
 type Factory struct {
-	// Name is that of the port under test.
+	// Name identifies the implementation in failure messages.
 	Name string
-	// New makes one port for each member and connects them all. Handlers may
-	// be called before New returns. Members start with incarnation 1. What it
-	// makes is closed by Cluster.Close, or by tb.Cleanup.
+	// New creates a port with incarnation 1 for each member and connects every pair. Handlers may
+	// be called before New returns. Cluster.Close or tb.Cleanup must release everything that New
+	// creates.
 	New func(tb testing.TB, members []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster
-	// Slack is added to TicketTimeout where the suite waits for tickets on the
-	// wall clock. Default 5 s.
+	// Slack is added to TicketTimeout when the suite waits for tickets in real time. The default is
+	// 5s.
 	Slack time.Duration
-	// Timeout bounds the wait for what the contract promises without a time:
-	// that links come up, that rows arrive. Default 15 s.
+	// Timeout limits the wait for events that have no deadline in the contract, such as a link
+	// coming up or a row arriving. The default is 15s.
 	Timeout time.Duration
 
-	faultless bool // see Mixed
+	faultless bool // set by MixedLoadViolations
 }
 
-// Options are the bounds that a case asks for. A port may use smaller ones,
-// never larger.
+// Options holds the limits that a test case requires. A port may use lower limits, but not higher
+// ones.
 type Options struct {
-	// TicketTimeout is what Capabilities then reports.
+	// TicketTimeout is the ticket timeout that Capabilities should report.
 	TicketTimeout time.Duration
-	// QueueBytes bounds for each destination and lane the frames that were
-	// accepted and have not been resolved, and for each peer and lane the
-	// frames that were received and have not been delivered. Empty frames count
-	// too: a frame weighs at least 16 bytes.
+	// QueueBytes limits, per peer and lane, both the frames that were accepted but not resolved and
+	// the frames that were received but not delivered. Every frame counts as at least 16 bytes,
+	// even if it is empty.
 	QueueBytes int
-	// MaxFrame bounds patch plus body.
+	// MaxFrame is the maximum size of a frame's patch plus body, in bytes.
 	MaxFrame int
-	// RowInterval is the longest time that a row waits for members that are
-	// not prompt.
+	// RowInterval is the maximum delay of a row for members that are not listed in the prompt
+	// argument of Publish.
 	RowInterval time.Duration
 }
 
-// Cluster is a set of connected ports and what can be done to them.
+// Cluster gives the suite access to a set of connected ports and lets it inject faults.
 type Cluster struct {
-	// Port returns the running port of a member, a fabric.StatsReporter.
+	// Port returns the current port of a member. The port must also implement
+	// [fabric.StatsReporter].
 	Port func(fabric.MemberID) fabric.Port
 
-	// Kill ends a member's port as a crash would: its peers are told nothing,
-	// its handler is not called once Kill has returned.
+	// Kill stops a member's port as if its process had crashed. The peers are not notified, and the
+	// member's handler is not called after Kill returns.
 	Kill func(fabric.MemberID)
 
-	// Restart starts a member that was killed or closed again, at the same
-	// address, with the next incarnation (2 at first) and the handler given.
-	// Port returns the new port from then on.
+	// Restart starts a killed or closed member at the same address, with the next incarnation and
+	// the given handler. Afterward, Port returns the new port.
 	Restart func(fabric.MemberID, fabric.Handler)
 
-	// Cut stops all that from sends to to, acks included, without a sign to
-	// either; Mend ends it.
+	// Cut silently blocks all traffic from one member to another, including acks. Restore reverses
+	// a Cut.
 	Cut, Restore func(from, to fabric.MemberID)
 
-	// Stall keeps the port from calling Deliver, Gap and Row of a member, as a
-	// handler does that does not return from Deliver; Unstall ends it. Leave
-	// them nil on the wall clock: the suite then blocks in Deliver.
+	// Stall stops a member's port from calling Deliver, Gap and Row, as if the handler were blocked
+	// in Deliver. Unstall reverses a Stall. Leave both nil for ports that run in real time, and the
+	// suite blocks in Deliver instead.
 	Stall, Unstall func(fabric.MemberID)
 
-	// Sessions is what Churn needs; Run does without.
+	// Sessions is required by RunChurn, but not by Run.
 	Sessions Sessions
 
-	// Advance moves virtual time on. Nil: wall clock.
+	// Advance moves virtual time forward. It is nil for ports that run in real time.
 	Advance func(time.Duration)
 
-	// Close closes all ports that still run and releases what New made.
+	// Close closes all running ports and releases the resources that New created.
 	Close func()
 }

@@ -17,7 +17,7 @@ var handlerCases = []testCase{
 	},
 	{
 		name:     "handler/serial",
-		contract: "the calls Deliver, Gap, Row and Link about one peer are never concurrent with each other",
+		contract: "calls of Deliver, Gap, Row and Link for one peer are never concurrent",
 		fn:       handlerSerial,
 	},
 }
@@ -47,13 +47,13 @@ func handlerReenters(e *env) {
 	for _, id := range e.ids {
 		e.push(id, msg{to: e.others(id), lane: fabric.LaneControl, size: 64, patch: -1, strand: 1000})
 	}
-	e.mustEventually("D3: frames sent by handlers arrive", e.f.Timeout, func() bool {
+	e.mustEventually("D3: frames sent from Deliver arrive", e.f.Timeout, func() bool {
 		return e.count(func(_ *sentFrame, d *destination) bool { return d.delivered }) >= rounds
 	})
 	e.sendFromResolve()
 }
 
-// sendFromResolve sends the next frame from Resolve, as a window does.
+// sendFromResolve sends each frame from within Resolve, as a sliding-window sender would.
 func (e *env) sendFromResolve() {
 	a, b := e.ids[0], e.ids[1]
 	m, left := e.member(a), 60
@@ -69,7 +69,7 @@ func (e *env) sendFromResolve() {
 	}
 	e.mu.Unlock()
 	e.push(a, msg{to: one(b), lane: fabric.LaneBulk, size: 64, patch: -1, strand: unordered})
-	e.mustEventually("D3: frames sent in Resolve are resolved", e.f.Timeout, func() bool {
+	e.mustEventually("D3: frames sent from Resolve are resolved", e.f.Timeout, func() bool {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		return left <= 0
@@ -95,39 +95,39 @@ func handlerSerial(e *env) {
 	e.each(len(e.ids)*2, func(i int) {
 		from := e.ids[i/2]
 		for n := range uint64(60) {
-			e.publish(from, 2*n+uint64(i%2)+1, e.others(from)) // some are stale
+			e.publish(from, 2*n+uint64(i%2)+1, e.others(from)) // some versions are stale, so errors are ignored
 			if e.offer(from, msg{to: e.others(from), lane: fabric.Lane(n % fabric.Lanes), size: 700, patch: -1, strand: i}) == nil {
 				return
 			}
 		}
 	})
 	e.resolveAll()
-	e.kill(e.ids[2]) // Link calls, too
-	e.mustEventually("P4: peers are told that the link is down", e.f.Timeout, func() bool { return !e.linkOf(e.ids[0], e.ids[2]).Up })
+	e.kill(e.ids[2]) // also exercise Link calls
+	e.mustEventually("P4: peers report the link as down", e.f.Timeout, func() bool { return !e.linkOf(e.ids[0], e.ids[2]).Up })
 }
 
 var memberCases = []testCase{
 	{
 		name:     "member/kill",
-		contract: "Link says that a peer can be reached now, or no longer and why",
+		contract: "Link reports when a peer becomes reachable, and when and why it becomes unreachable",
 		opt:      shortTicket,
 		fn:       memberKilled,
 	},
 	{
 		name:     "member/sender restarts",
-		contract: "D4: incarnations rise with each start; frames of an earlier one are refused",
+		contract: "D4: incarnations increase with each start, and frames of an earlier incarnation are dropped",
 		opt:      shortTicket,
 		fn:       memberSenderRestarts,
 	},
 	{
 		name:     "member/receiver restarts",
-		contract: "F1: once, also when the receiver starts anew: its link sequences start at 1 again",
+		contract: "F1: frames are delivered at most once across a receiver restart, which resets link sequence numbers to 1",
 		opt:      shortTicket,
 		fn:       memberReceiverRestarts,
 	},
 	{
 		name:     "member/closed and restarted",
-		contract: "D4: incarnations of a member rise with each start",
+		contract: "D4: a member's incarnation increases with each start",
 		opt:      shortTicket,
 		fn:       memberClosedRestarts,
 	},
@@ -137,9 +137,9 @@ func memberKilled(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	e.kill(c)
 	for _, id := range []fabric.MemberID{a, b} {
-		e.mustEventually("P4: peers are told that the link is down", e.f.Timeout, func() bool { return !e.linkOf(id, c).Up })
+		e.mustEventually("P4: peers report the link as down", e.f.Timeout, func() bool { return !e.linkOf(id, c).Up })
 		if !e.linkOf(id, e.others(c)[1-e.rank(id)]).Up {
-			e.violate("P4: the death of %s took the link of two others down", c)
+			e.violate("P4: killing %s took down the link between two other members", c)
 		}
 	}
 	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, patch: -1})
@@ -148,7 +148,7 @@ func memberKilled(e *env) {
 func memberSenderRestarts(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	if e.c.Advance == nil {
-		e.slowHandler(b, 300*time.Microsecond) // so that there is a backlog
+		e.slowHandler(b, 300*time.Microsecond) // build up a backlog
 	}
 	for range 3 {
 		for n := range 40 {
@@ -164,11 +164,11 @@ func memberSenderRestarts(e *env) {
 	}
 }
 
-// awaitRestart waits until the others see the new incarnation.
+// awaitRestart waits until all other members report a link to the new incarnation of id.
 func (e *env) awaitRestart(id fabric.MemberID) {
 	e.tb.Helper()
 	e.awaitLinks()
-	e.mustEventually("D4: the others see the new incarnation", e.f.Timeout, func() bool {
+	e.mustEventually("D4: peers report the new incarnation", e.f.Timeout, func() bool {
 		for _, p := range e.others(id) {
 			l := e.linkOf(p, id)
 			if !l.Up || l.Incarnation != 0 && l.Incarnation != uint64(e.member(id).gen)+1 {
@@ -182,7 +182,7 @@ func (e *env) awaitRestart(id fabric.MemberID) {
 func memberReceiverRestarts(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	for range 3 {
-		e.cut(b, a) // some frames arrive and the sender does not learn it
+		e.cut(b, a) // frames still arrive, but their acks do not
 		for n := range 40 {
 			e.send(a, msg{to: one(b), lane: fabric.Lane(n % fabric.Lanes), size: 1000, patch: -1})
 		}
@@ -210,17 +210,18 @@ func memberClosedRestarts(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 10, patch: -1})
 	e.closePort(a)
-	e.mustEventually("P4: peers are told that the link is down", e.f.Timeout, func() bool { return !e.linkOf(b, a).Up })
+	e.mustEventually("P4: peers report the link as down", e.f.Timeout, func() bool { return !e.linkOf(b, a).Up })
 	e.restart(a)
 	e.awaitRestart(a)
 	e.checkAccounted(a, b, fabric.LaneAppend)
 	e.checkAccounted(b, a, fabric.LaneAppend)
 }
 
-// closeLeaks starts after env has made a cluster: it makes another one.
+// closeLeaks checks that closed ports leave no goroutines running. It creates a second cluster,
+// because the one in e was running before the goroutine snapshot.
 func closeLeaks(e *env) {
 	if e.c.Advance != nil {
-		return // there are no goroutines
+		return // ports in virtual time start no goroutines
 	}
 	before := goleak.IgnoreCurrent()
 	inner := newEnv(e.tb, e.f, &testCase{opt: e.opt, members: len(e.ids)})
@@ -230,6 +231,6 @@ func closeLeaks(e *env) {
 	inner.closePort(inner.ids[1])
 	inner.finish()
 	if err := goleak.Find(before); err != nil {
-		e.violate("Close leaves goroutines behind: %v", err)
+		e.violate("Close leaked goroutines: %v", err)
 	}
 }

@@ -13,26 +13,26 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// msg is a frame that a case wants to be sent.
+// msg describes a frame for a test case to send.
 type msg struct {
 	to    []fabric.MemberID
 	lane  fabric.Lane
 	class fabric.Class
 	kind  fabric.Kind
 	stamp fabric.Timestamp
-	size  int // of the body
-	// patch is the size of the first destination's patch; the others' are
-	// smaller and never all alike. Negative: no patches.
+	size  int // body length in bytes
+	// patch is the length of the first destination's patch. Later destinations get shorter patches
+	// with different contents. A negative value means no patches.
 	patch    int
-	strand   int // one for each goroutine that sends; frames of a strand keep their order
+	strand   int // identifies the sending goroutine, whose frames must stay in order
 	noTicket bool
 }
 
-// unordered is the strand of frames that several goroutines send.
+// unordered is the strand for frames that several goroutines send in no particular order.
 const unordered = -1
 
-// sentFrame is what the suite knows about a frame. Its id is its stream
-// sequence, which ports carry unread.
+// sentFrame is the suite's record of a frame. Its id travels as the stream sequence number, which
+// ports do not interpret.
 type sentFrame struct {
 	msg
 	id   uint64
@@ -43,8 +43,8 @@ type sentFrame struct {
 
 type destination struct {
 	to        fabric.MemberID
-	gen       int  // incarnation of the receiver when the frame was offered
-	dead      bool // the receiver was dead when the frame was offered
+	gen       int  // incarnation of the receiver when the frame was sent
+	dead      bool // the receiver was dead when the frame was sent
 	state     state
 	delivered bool
 	err       error
@@ -59,7 +59,7 @@ const (
 	lost
 )
 
-// pattern is what bodies and patches are cut from.
+// pattern is the random data from which bodies and patches are sliced.
 var pattern = func() []byte {
 	rng, b := rand.NewPCG(1, 2), make([]byte, 0, 1<<20)
 	for len(b) < cap(b) {
@@ -77,7 +77,8 @@ func (s *sentFrame) body() []byte {
 	return cutPattern(s.id, s.size)
 }
 
-// patchFor gives each destination bytes and a length of its own.
+// patchFor returns the patch for destination i, which differs from the other patches in length and
+// content.
 func (s *sentFrame) patchFor(i int) []byte {
 	return cutPattern(s.id+1+uint64(i)*7, max(0, s.patch-i*13))
 }
@@ -97,10 +98,10 @@ func (s *sentFrame) ticket() uint64 {
 	return s.id ^ ticketBits
 }
 
-// ticketBits keeps tickets apart from stream sequences.
+// ticketBits is XORed into tickets so that they differ from stream sequence numbers.
 const ticketBits = 0x5a5a_0000_0000
 
-// frame returns a frame by its id, or nil; env.mu is held.
+// frame returns the frame with the given id, or nil. The caller must hold env.mu.
 func (e *env) frame(id uint64) *sentFrame {
 	if id == 0 || id > uint64(len(e.sent)) {
 		return nil
@@ -117,7 +118,8 @@ func (s *sentFrame) to(id fabric.MemberID) *destination {
 	return nil
 }
 
-// recordFrames records msgs as offered, before the port may deliver them.
+// recordFrames records msgs as offered. It must be called before Send, which may deliver them
+// immediately.
 func (e *env) recordFrames(from fabric.MemberID, msgs []msg) []*sentFrame {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -150,8 +152,8 @@ func (s *sentFrame) outgoing() fabric.Outgoing {
 	return o
 }
 
-// send offers one batch and books what the port says. The caller's bytes are
-// overwritten at once (duty 1).
+// send sends one batch and records any refusals. It then overwrites the buffers that it passed, to
+// catch ports that retain them (D1).
 func (e *env) send(from fabric.MemberID, msgs ...msg) ([]*sentFrame, error) {
 	frames := e.recordFrames(from, msgs)
 	batch := make([]fabric.Outgoing, len(frames))
@@ -172,14 +174,14 @@ func (e *env) send(from fabric.MemberID, msgs ...msg) ([]*sentFrame, error) {
 	return frames, err
 }
 
-// scribble overwrites bytes that their user may not look at any more.
+// scribble overwrites a buffer that the port must no longer use.
 func scribble(b []byte) {
 	for i := range b {
 		b[i] = 0xdb
 	}
 }
 
-// recordRefusals notes the refusals of one Send.
+// recordRefusals records and validates the refusals that one Send returned.
 func (e *env) recordRefusals(frames []*sentFrame, err error) {
 	if err == nil {
 		return
@@ -188,12 +190,12 @@ func (e *env) recordRefusals(frames []*sentFrame, err error) {
 	defer e.mu.Unlock()
 	var se *fabric.SendError
 	if !errors.As(err, &se) || len(se.Refused) == 0 {
-		e.violateLocked("F3: Send returned %T (%v), want a *fabric.SendError that lists what was refused", err, err)
+		e.violateLocked("F3: Send returned %T (%v), want a *fabric.SendError that lists the refusals", err, err)
 		return
 	}
 	for _, r := range se.Refused {
 		if r.Index < 0 || r.Index >= len(frames) {
-			e.violateLocked("F3: refusal of frame %d of a batch of %d", r.Index, len(frames))
+			e.violateLocked("F3: refusal has index %d, but the batch has %d frames", r.Index, len(frames))
 			continue
 		}
 		e.recordRefusal(frames[r.Index], r)
@@ -206,26 +208,27 @@ var reasons = []error{
 
 func (e *env) recordRefusal(s *sentFrame, r fabric.Refusal) {
 	if !slices.ContainsFunc(reasons, func(want error) bool { return errors.Is(r.Err, want) }) {
-		e.violateLocked("F3: refusal for %s with an untyped reason: %v", r.To, r.Err)
+		e.violateLocked("F3: refusal for %s does not wrap an error of package fabric: %v", r.To, r.Err)
 	}
 	d := s.to(r.To)
 	switch {
 	case d == nil:
-		e.violateLocked("F3: frame %d refused for %s, which it was not sent to", s.id, r.To)
+		e.violateLocked("F3: frame %d was refused for %s, which is not one of its destinations", s.id, r.To)
 	case r.Ticket != s.ticket():
-		e.violateLocked("F3: refusal names ticket %d, the frame's is %d", r.Ticket, s.ticket())
+		e.violateLocked("F3: refusal has ticket %d, want %d", r.Ticket, s.ticket())
 	case d.state == refused:
 		e.violateLocked("F3: frame %d refused twice for %s", s.id, r.To)
 	case d.state != offered:
-		e.violateLocked("F2: frame %d to %s was resolved and refused", s.id, r.To)
+		e.violateLocked("F2: frame %d to %s was both resolved and refused", s.id, r.To)
 	case d.delivered:
-		e.violateLocked("F1: frame %d to %s was delivered and refused", s.id, r.To)
+		e.violateLocked("F1: frame %d to %s was both delivered and refused", s.id, r.To)
 	default:
 		d.state, d.err = refused, r.Err
 	}
 }
 
-// push sends one frame and waits for credit or the link as long as it takes.
+// push sends one frame, retrying while there is no credit or the link is down. It stops the case if
+// the frame is never accepted.
 func (e *env) push(from fabric.MemberID, m msg) *sentFrame {
 	e.tb.Helper()
 	s := e.offer(from, m)
@@ -235,7 +238,7 @@ func (e *env) push(from fabric.MemberID, m msg) *sentFrame {
 	return s
 }
 
-// offer is push for goroutines that are not the test's; nil is failure.
+// offer is like push, but returns nil on failure, so that any goroutine may call it.
 func (e *env) offer(from fabric.MemberID, m msg) *sentFrame {
 	var s *sentFrame
 	ok := e.eventually(e.ticketTime()+e.f.Timeout, func() bool {
@@ -245,13 +248,14 @@ func (e *env) offer(from fabric.MemberID, m msg) *sentFrame {
 		return m.to == nil
 	})
 	if !ok {
-		e.violate("F3: credit comes back: %s is still refused at %v: %v", from, m.to, e.reasonOf(s, m.to[0]))
+		e.violate("F3: credit did not return: frames from %s to %v are still refused: %v", from, m.to, e.reasonOf(s, m.to[0]))
 		return nil
 	}
 	return s
 }
 
-// toRetry lists the destinations that refused a frame for now.
+// toRetry returns the destinations for which s was refused. It reports a violation if a refusal is
+// not temporary.
 func (e *env) toRetry(s *sentFrame) (again []fabric.MemberID) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -273,7 +277,7 @@ func (e *env) reasonOf(s *sentFrame, to fabric.MemberID) error {
 	return s.to(to).err
 }
 
-// resolved settles one ticket.
+// resolved records and validates the resolution of one ticket.
 func (e *env) resolved(m *member, r fabric.Resolution) {
 	if r.Ticket == 0 {
 		if r.Acked() {
@@ -288,15 +292,15 @@ func (e *env) resolved(m *member, r fabric.Resolution) {
 	}
 	switch {
 	case d == nil || s.from != m.id || s.gen != m.gen:
-		e.violateLocked("F2: member %s was told of ticket %d to %s, which it never sent", m.id, r.Ticket, r.To)
+		e.violateLocked("F2: member %s got a resolution for ticket %d to %s, which it never sent", m.id, r.Ticket, r.To)
 	case d.state != offered:
-		e.violateLocked("F2: ticket of frame %d to %s resolved (%v) after it was settled (%v)", s.id, r.To, r.Err, d.err)
+		e.violateLocked("F2: ticket of frame %d to %s resolved (%v) after it was already resolved or refused (%v)", s.id, r.To, r.Err, d.err)
 	case r.Lane != s.lane:
-		e.violateLocked("F2: ticket of frame %d in %v resolved in %v", s.id, s.lane, r.Lane)
+		e.violateLocked("F2: frame %d was sent in lane %v but resolved in lane %v", s.id, s.lane, r.Lane)
 	case r.Err != nil && !errors.Is(r.Err, fabric.ErrLost):
-		e.violateLocked("F2: loss of frame %d with a reason that does not wrap ErrLost: %v", s.id, r.Err)
+		e.violateLocked("F2: the error for lost frame %d does not wrap ErrLost: %v", s.id, r.Err)
 	case r.Acked() && d.dead && d.gen == e.members[r.To].gen:
-		e.violateLocked("F2: acked implies received: frame %d to %s, which was dead when it was sent", s.id, r.To)
+		e.violateLocked("F2: frame %d was acked by %s, which was dead when it was sent", s.id, r.To)
 	case r.Acked():
 		d.state = acked
 	default:
@@ -304,7 +308,7 @@ func (e *env) resolved(m *member, r fabric.Resolution) {
 	}
 }
 
-// count returns at how many destinations frames satisfy want.
+// count returns the number of frame and destination pairs for which want returns true.
 func (e *env) count(want func(*sentFrame, *destination) bool) int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -319,13 +323,13 @@ func (e *env) count(want func(*sentFrame, *destination) bool) int {
 	return n
 }
 
-// pending: accepted, with a ticket, not resolved, and the sender lives.
+// pending reports whether a running sender is still waiting for the ticket of s at d.
 func (e *env) pending(s *sentFrame, d *destination) bool {
 	m := e.members[s.from]
 	return d.state == offered && !s.noTicket && s.gen == m.gen && !m.stopped
 }
 
-// resolveAll waits until every ticket is settled (F2).
+// resolveAll waits until every ticket has resolved (F2).
 func (e *env) resolveAll() {
 	e.tb.Helper()
 	if !e.eventually(e.ticketTime(), func() bool { return e.count(e.pending) == 0 }) {
@@ -333,8 +337,8 @@ func (e *env) resolveAll() {
 	}
 }
 
-// awaitAckedDelivered waits until every frame that was acked has been delivered, if its
-// receiver still lives and its sender has not crashed (F2).
+// awaitAckedDelivered waits until every acked frame has been delivered, unless its receiver has
+// stopped or its sender has crashed (F2).
 func (e *env) awaitAckedDelivered() {
 	e.tb.Helper()
 	missing := func(s *sentFrame, d *destination) bool {
@@ -343,12 +347,11 @@ func (e *env) awaitAckedDelivered() {
 			(to.gen == d.gen || d.dead) && !to.stopped && from.gen == s.gen && !from.crashed
 	}
 	if !e.eventually(e.f.Timeout, func() bool { return e.count(missing) == 0 }) {
-		e.tb.Fatalf("%s: F2: acked implies received: %d acked frames were never delivered", e.f.Name, e.count(missing))
+		e.tb.Fatalf("%s: F2: %d acked frames were never delivered", e.f.Name, e.count(missing))
 	}
 }
 
-// lossReasons is what the port says about the tickets that were lost, and about the
-// links that went down.
+// lossReasons summarizes the errors that the ports reported for lost tickets and failed links.
 func (e *env) lossReasons() string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -364,7 +367,7 @@ func (e *env) lossReasons() string {
 		for id, p := range m.peers {
 			for _, l := range p.links {
 				if !l.Up {
-					why[fmt.Sprintf("%s was told that the link to %s is down: %v", m.id, id, l.Err)] = true
+					why[fmt.Sprintf("%s reported the link to %s as down: %v", m.id, id, l.Err)] = true
 				}
 			}
 		}
@@ -372,7 +375,8 @@ func (e *env) lossReasons() string {
 	return strings.Join(slices.Sorted(maps.Keys(why)), "; ")
 }
 
-// checkLosses: without a fault nothing is lost, with one every loss is known.
+// checkLosses checks that no ticket was lost and no unexpected gap was reported, unless the case
+// injected faults.
 func (e *env) checkLosses() {
 	if !e.faultsInjected {
 		n := e.count(func(_ *sentFrame, d *destination) bool { return d.state == lost })
@@ -394,7 +398,7 @@ func (e *env) checkLosses() {
 	}
 }
 
-// voids counts the frames that the suite itself sent as missing; env.mu is held.
+// voids counts the KindVoid frames that the suite itself sent. The caller must hold env.mu.
 func (e *env) voids(from, to fabric.MemberID, lane fabric.Lane) (n uint64) {
 	for _, s := range e.sent {
 		if d := s.to(to); d != nil && s.kind == fabric.KindVoid && s.from == from && s.lane == lane && d.state != refused {
@@ -404,8 +408,8 @@ func (e *env) voids(from, to fabric.MemberID, lane fabric.Lane) (n uint64) {
 	return n
 }
 
-// accepted counts the frames that were accepted from a member's newest
-// incarnation for another's.
+// accepted counts the frames in a lane that Send accepted between the current incarnations of two
+// members.
 func (e *env) accepted(from, to fabric.MemberID, lane fabric.Lane) int {
 	return e.count(func(s *sentFrame, d *destination) bool {
 		return s.from == from && d.to == to && s.lane == lane && d.state != refused &&
@@ -413,12 +417,12 @@ func (e *env) accepted(from, to fabric.MemberID, lane fabric.Lane) int {
 	})
 }
 
-// checkAccounted checks that delivered and missing frames add up to those accepted,
-// for two members that were not restarted, once a last frame was acked: an
-// omission is never silent (F1).
+// checkAccounted sends frames until one is acked, and then checks that every accepted frame was
+// either delivered or reported in a gap (F1). It considers only the current incarnations of the two
+// members.
 func (e *env) checkAccounted(from, to fabric.MemberID, lane fabric.Lane) {
 	e.tb.Helper()
-	e.mustEventually("F1: after the fault frames are delivered again", e.ticketTime()+e.f.Timeout, func() bool {
+	e.mustEventually("F1: delivery resumes after the fault", e.ticketTime()+e.f.Timeout, func() bool {
 		s := e.push(from, msg{to: one(to), lane: lane, size: 8, patch: -1})
 		if !e.eventually(e.ticketTime(), func() bool { return e.stateOf(s, to) != offered }) {
 			e.tb.Fatalf("%s: F2: ticket not resolved within %v", e.f.Name, e.ticketTime())
@@ -431,7 +435,7 @@ func (e *env) checkAccounted(from, to fabric.MemberID, lane fabric.Lane) {
 	defer e.mu.Unlock()
 	v := &e.members[to].peer(from).lanes[lane]
 	if got := int(v.delivered + v.gapped); got != want {
-		e.violateLocked("F1: a loss is never silent: %d frames accepted from %s to %s in %v, %d delivered and %d reported missing",
+		e.violateLocked("F1: frames were lost silently: %d accepted from %s to %s in lane %v, but %d delivered and %d reported missing",
 			want, from, to, lane, v.delivered, v.gapped)
 	}
 }

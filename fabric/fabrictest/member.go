@@ -6,46 +6,46 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// member is the handler of one incarnation of a member. It holds its port to
-// the contract in every call. env.mu guards everything in it.
+// member is the handler for one incarnation of a member. Every call checks the port's behavior
+// against the contract. All fields are guarded by env.mu.
 type member struct {
 	e       *env
 	id      fabric.MemberID
 	gen     int
-	stopped bool // closed or killed: no call may come any more
-	crashed bool // killed
+	stopped bool // the port was closed or killed and must make no more calls
+	crashed bool // the port was killed
 	peers   map[fabric.MemberID]*peerView
 
-	stalled bool // by Cluster.Stall
+	stalled bool // stalled through Cluster.Stall
 	gate    chan struct{}
 	inGate  int
 
-	// What a case wants to do in a handler call; called without locks. linger is called
-	// in each that is about a peer.
+	// These hooks let a case act inside handler calls. They run without locks held. delay runs at
+	// the start of every Deliver, Gap, Row and Link call.
 	delay     func()
 	onDeliver func(from fabric.MemberID, frames []fabric.Frame)
 	onResolve func([]fabric.Resolution)
 }
 
-// peerView is what a member has seen of one peer.
+// peerView records what a member has received from one peer.
 type peerView struct {
-	inside string // the call about this peer that is running
-	gen    int    // newest incarnation of the peer a frame of which was delivered
+	inside string // name of the handler method that is running for this peer, if any
+	gen    int    // latest incarnation of the peer that has been seen
 	lanes  [fabric.Lanes]laneView
-	order  []uint64     // frames of all lanes as they came
-	rows   []fabric.Row // as they came
+	order  []uint64     // IDs of the frames of all lanes, in delivery order
+	rows   []fabric.Row // in delivery order
 	links  []fabric.LinkState
 	link   fabric.LinkState
 }
 
 type laneView struct {
-	next      uint64 // link sequence expected
+	next      uint64 // next expected link sequence number
 	delivered uint64
 	gapped    uint64
 	strands   map[int]uint64
 }
 
-// peer returns the view of one peer; env.mu is held.
+// peer returns the record for one peer, creating it if necessary. The caller must hold env.mu.
 func (m *member) peer(id fabric.MemberID) *peerView {
 	p := m.peers[id]
 	if p == nil {
@@ -74,7 +74,7 @@ func (m *member) markStopped() {
 	m.stopped = true
 }
 
-// blockDeliver makes Deliver block until open.
+// blockDeliver makes Deliver block until unblockDeliver is called.
 func (m *member) blockDeliver() {
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
@@ -96,25 +96,25 @@ func (m *member) unblockDeliverLocked() {
 	}
 }
 
-// blockedCalls returns how many calls of Deliver are at the gate.
+// blockedCalls returns the number of Deliver calls that are currently blocked.
 func (m *member) blockedCalls() int {
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
 	return m.inGate
 }
 
-// begin notes that a call about a peer runs. It checks that no other does, and
-// that the port was not closed.
+// begin records the start of a handler call for a peer, and returns a function that records its
+// end. It reports a violation if another call for that peer is running or the port has stopped.
 func (m *member) begin(call string, peer fabric.MemberID) (end func()) {
 	e := m.e
 	e.mu.Lock()
 	p, linger := m.peer(peer), m.delay
 	if m.stopped {
-		e.violateLocked("P9: %s of %s about %s was called after Close or Kill had returned", call, m.id, peer)
+		e.violateLocked("P9: %s was called at %s for peer %s after Close or Kill had returned", call, m.id, peer)
 	}
 	nested := p.inside != ""
 	if nested {
-		e.violateLocked("D3: %s and %s of %s about %s run at the same time", p.inside, call, m.id, peer)
+		e.violateLocked("D3: %s and %s ran at the same time at %s for peer %s", p.inside, call, m.id, peer)
 	}
 	p.inside = call
 	e.mu.Unlock()
@@ -154,14 +154,14 @@ func (m *member) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	m.e.mu.Lock()
 	defer m.e.mu.Unlock()
 	m.inGate--
-	for i := range frames { // D2: valid until the call returns
+	for i := range frames { // D2: the bytes must stay valid until Deliver returns
 		if s := m.e.frame(frames[i].Stream); s != nil {
 			m.checkBytes(s, &frames[i])
 		}
 	}
 }
 
-// delivered checks one frame; env.mu is held.
+// delivered validates and records one delivered frame. The caller must hold env.mu.
 func (m *member) delivered(from fabric.MemberID, f *fabric.Frame) {
 	e := m.e
 	s := e.frame(f.Stream)
@@ -171,16 +171,16 @@ func (m *member) delivered(from fabric.MemberID, f *fabric.Frame) {
 	}
 	switch {
 	case d == nil:
-		e.violateLocked("F1: %s was handed a frame (stream %d, %d bytes) that nobody sent to it", m.id, f.Stream, len(f.Body))
+		e.violateLocked("F1: %s received a frame (stream %d, %d bytes) that was never sent to it", m.id, f.Stream, len(f.Body))
 		return
 	case s.from != from:
-		e.violateLocked("P4: %s was told that %s sent a frame of %s", m.id, from, s.from)
+		e.violateLocked("P4: %s received a frame as coming from %s, but the sender was %s", m.id, from, s.from)
 		return
 	case d.delivered:
 		e.violateLocked("F1: frame %d was delivered to %s twice", s.id, m.id)
 		return
 	case d.state == refused:
-		e.violateLocked("F1: frame %d was refused and delivered to %s", s.id, m.id)
+		e.violateLocked("F1: frame %d was refused but still delivered to %s", s.id, m.id)
 	}
 	d.delivered = true
 	m.checkHeader(s, f)
@@ -194,14 +194,14 @@ func (m *member) checkHeader(s *sentFrame, f *fabric.Frame) {
 		kind = fabric.KindData
 	}
 	if f.Lane != s.lane || f.Class != s.class || f.Kind != kind || f.Timestamp != s.stamp {
-		m.e.violateLocked("F1: frame %d arrives as lane %v, class %v, kind %d, stamp %v; sent as %v, %v, %d, %v",
+		m.e.violateLocked("F1: frame %d arrived with lane %v, class %v, kind %d, timestamp %v; want %v, %v, %d, %v",
 			s.id, f.Lane, f.Class, f.Kind, f.Timestamp, s.lane, s.class, kind, s.stamp)
 	}
 }
 
 func (m *member) checkBytes(s *sentFrame, f *fabric.Frame) {
 	if !bytes.Equal(f.Body, s.body()) {
-		m.e.violateLocked("F1, D1, D2: body of frame %d is not what was sent (%d bytes of %d)", s.id, len(f.Body), s.size)
+		m.e.violateLocked("F1, D1, D2: body of frame %d is not what was sent (%d bytes, want %d)", s.id, len(f.Body), s.size)
 	}
 	var want []byte
 	if s.patch >= 0 {
@@ -212,14 +212,14 @@ func (m *member) checkBytes(s *sentFrame, f *fabric.Frame) {
 		}
 	}
 	if !bytes.Equal(f.Patch, want) {
-		m.e.violateLocked("F1, P6: patch of frame %d at %s is not its own (%d bytes, want %d)", s.id, m.id, len(f.Patch), len(want))
+		m.e.violateLocked("F1, P6: frame %d arrived at %s with the wrong patch (%d bytes, want %d)", s.id, m.id, len(f.Patch), len(want))
 	}
 }
 
 func (m *member) checkOrder(s *sentFrame, f *fabric.Frame) {
 	e, p := m.e, m.peer(s.from)
 	if s.gen < p.gen {
-		e.violateLocked("D4: %s was handed a frame of an earlier incarnation of %s", m.id, s.from)
+		e.violateLocked("D4: %s received a frame from an earlier incarnation of %s", m.id, s.from)
 		return
 	}
 	if s.gen > p.gen {
@@ -228,10 +228,10 @@ func (m *member) checkOrder(s *sentFrame, f *fabric.Frame) {
 	}
 	v := &p.lanes[s.lane]
 	if f.Link != v.next {
-		e.violateLocked("F1: %s expects link sequence %d of %s in %v and gets %d (frame %d)", m.id, v.next, s.from, s.lane, f.Link, s.id)
+		e.violateLocked("F1: %s expected link sequence %d from %s in lane %v, got %d (frame %d)", m.id, v.next, s.from, s.lane, f.Link, s.id)
 	}
 	if last := v.strands[s.strand]; last > s.id && s.strand != unordered {
-		e.violateLocked("F1: %s gets frame %d of %s in %v after frame %d", m.id, s.id, s.from, s.lane, last)
+		e.violateLocked("F1: %s received frame %d from %s in lane %v after the later frame %d", m.id, s.id, s.from, s.lane, last)
 	}
 	v.strands[s.strand] = s.id
 	v.next = f.Link + 1
@@ -246,12 +246,12 @@ func (m *member) Gap(from fabric.MemberID, gap fabric.Gap) {
 	defer m.e.mu.Unlock()
 	e, p := m.e, m.peer(from)
 	if gap.Lane >= fabric.Lanes || gap.Count == 0 {
-		e.violateLocked("F1: gap %+v names no frames", gap)
+		e.violateLocked("F1: gap %+v is empty or has an invalid lane", gap)
 		return
 	}
 	v := &p.lanes[gap.Lane]
 	if gap.First != v.next {
-		e.violateLocked("F1: %s expects link sequence %d of %s in %v and gets a gap of %d from %d", m.id, v.next, from, gap.Lane, gap.Count, gap.First)
+		e.violateLocked("F1: %s expected link sequence %d from %s in lane %v, got a gap of %d frames starting at %d", m.id, v.next, from, gap.Lane, gap.Count, gap.First)
 	}
 	v.next = gap.First + gap.Count
 	v.gapped += gap.Count
@@ -264,14 +264,14 @@ func (m *member) Row(from fabric.MemberID, row fabric.Row) {
 	defer m.e.mu.Unlock()
 	e, p := m.e, m.peer(from)
 	if row.Owner != from {
-		e.violateLocked("P4: %s was told that %s published the row of %s", m.id, from, row.Owner)
+		e.violateLocked("P4: %s received a row from %s that is owned by %s", m.id, from, row.Owner)
 	}
 	if !bytes.Equal(row.Sections, rowSections(row.Incarnation, row.Version)) {
 		e.violateLocked("P5, D1, D2: row %d.%d of %s is not what was published", row.Incarnation, row.Version, from)
 	}
 	row.Sections = nil
 	if n := len(p.rows); n > 0 && !row.Newer(&p.rows[n-1]) {
-		e.violateLocked("P5: %s gets row %d.%d of %s after %d.%d: versions only rise", m.id, row.Incarnation, row.Version, from,
+		e.violateLocked("P5: %s received row %d.%d of %s after %d.%d, but versions must increase", m.id, row.Incarnation, row.Version, from,
 			p.rows[n-1].Incarnation, p.rows[n-1].Version)
 	}
 	p.rows = append(p.rows, row)
@@ -281,7 +281,7 @@ func (m *member) Row(from fabric.MemberID, row fabric.Row) {
 func (m *member) Resolve(settled []fabric.Resolution) {
 	m.e.mu.Lock()
 	if m.stopped {
-		m.e.violateLocked("P9: Resolve of %s was called after Close or Kill had returned", m.id)
+		m.e.violateLocked("P9: Resolve was called at %s after Close or Kill had returned", m.id)
 	}
 	for _, r := range settled {
 		m.e.resolved(m, r)
@@ -301,13 +301,13 @@ func (m *member) Link(peer fabric.MemberID, state fabric.LinkState) {
 	defer m.e.mu.Unlock()
 	p := m.peer(peer)
 	if !state.Up && state.Err == nil {
-		m.e.violateLocked("P4: the link of %s to %s is down without a reason", m.id, peer)
+		m.e.violateLocked("P4: the link from %s to %s was reported down without a reason", m.id, peer)
 	}
 	if state.Up && state.Err != nil {
-		m.e.violateLocked("P4: the link of %s to %s is up with an error: %v", m.id, peer, state.Err)
+		m.e.violateLocked("P4: the link from %s to %s was reported up with an error: %v", m.id, peer, state.Err)
 	}
 	if state.Up && state.Incarnation != 0 && state.Incarnation < p.link.Incarnation {
-		m.e.violateLocked("D4: %s is told of incarnation %d of %s after %d", m.id, state.Incarnation, peer, p.link.Incarnation)
+		m.e.violateLocked("D4: %s saw incarnation %d of %s after incarnation %d", m.id, state.Incarnation, peer, p.link.Incarnation)
 	}
 	if now := m.e.members[peer].gen; state.Up && state.Incarnation > p.link.Incarnation && p.gen < now {
 		p.gen = now

@@ -6,7 +6,7 @@ import "testing"
 
 const raceEnabled = false
 
-// TestNoRaceSuiteFindsRacyPlantedBugs: bugs that are data races are found by what they do, too.
+// Without the race detector, the suite must detect the planted data races by their effects.
 func TestNoRaceSuiteFindsRacyPlantedBugs(t *testing.T) {
 	found := map[string]bool{}
 	for i := range planted {
@@ -17,7 +17,7 @@ func TestNoRaceSuiteFindsRacyPlantedBugs(t *testing.T) {
 	}
 	for bug := range races {
 		if !found[bug] {
-			t.Errorf("no case is to find that %q", bug)
+			t.Errorf("no case is listed for the planted bug %q", bug)
 		}
 	}
 }

@@ -13,7 +13,7 @@ var allLanes = []fabric.Lane{fabric.LaneControl, fabric.LaneAppend, fabric.LaneB
 var orderCases = []testCase{
 	{
 		name:     "order/sizes",
-		contract: "F1: frames arrive whole, from the empty one to the largest",
+		contract: "F1: frames of every size arrive intact",
 		fn:       orderSizes,
 	},
 	mixedCase,
@@ -24,26 +24,26 @@ var orderCases = []testCase{
 	},
 	{
 		name:     "order/fields",
-		contract: "kind, class, stream sequence and stamp are carried unread",
+		contract: "kind, class, stream sequence number and timestamp arrive unchanged",
 		fn:       orderFields,
 	},
 	{
 		name:     "order/lanes",
-		contract: "lane is a send priority: control overtakes a backlog of bulk, and has credit of its own",
+		contract: "lanes are priorities: a control frame overtakes a bulk backlog and has its own credit",
 		fn:       orderLanes,
 	},
 	{
 		name:     "order/void",
-		contract: "a frame of KindVoid arrives as the gap of one frame, in its place",
+		contract: "a KindVoid frame is reported, in order, as a gap of one frame",
 		fn:       orderVoid,
 	},
 }
 
 var mixedCase = testCase{
 	name:     "order/mixed",
-	contract: "F1: per sender, receiver and lane, frames arrive in order, whole and once; P4, P6",
+	contract: "F1: for each sender, receiver and lane, frames arrive in order, intact and once; P4, P6",
 	members:  4,
-	opt:      Options{TicketTimeout: time.Minute, QueueBytes: 1 << 20, MaxFrame: 100_000}, // no ticket times out on a slow machine
+	opt:      Options{TicketTimeout: time.Minute, QueueBytes: 1 << 20, MaxFrame: 100_000}, // long enough for a slow machine
 	fn:       orderMixed,
 }
 
@@ -64,19 +64,19 @@ func orderSizes(e *env) {
 		e.push(a, msg{to: one(b), lane: lane, size: largest - fabric.MaxPatch, patch: fabric.MaxPatch})
 	}
 	e.resolveAll()
-	e.awaitAckedDelivered() // acked frames that are not handed over yet still use credit
-	// An idle link has credit for the largest frame.
+	e.awaitAckedDelivered() // acked frames use credit until they are delivered
+	// An idle link must have enough credit for the largest frame.
 	if _, err := e.send(a, msg{to: one(b), lane: fabric.LaneBulk, size: largest, patch: -1}); err != nil {
-		e.violate("F3: an idle link refuses a frame of Capabilities.MaxFrame: %v", err)
+		e.violate("F3: an idle link refused a frame of Capabilities.MaxFrame bytes: %v", err)
 	}
 }
 
-// edgeSizes are the empty frame, those around the limits of datagrams and buffers, and
-// large ones.
+// edgeSizes lists body sizes from zero to 64 KiB, concentrated around the limits of datagrams and
+// buffers.
 var edgeSizes = []int{0, 1, 7, 8, 9, 31, 255, 256, 1023, 1199, 1200, 1201, 1399, 1447, 1472, 4096, 8191, 16384, 65535}
 
-// orderMixed has all members send batches and publish rows, while one of them does not
-// return from Deliver now and then.
+// orderMixed makes all members send random batches and publish rows, while one member at a time is
+// occasionally blocked in Deliver.
 func orderMixed(e *env) {
 	rng := rand.New(rand.NewPCG(7, 7))
 	version, stalled := make(map[fabric.MemberID]uint64), fabric.MemberID(0)
@@ -105,7 +105,7 @@ func orderMixed(e *env) {
 			for i := range batch {
 				batch[i] = randomMsg(rng, others, e.maxFrame())
 			}
-			e.send(id, batch...) // what is refused must leave no trace
+			e.send(id, batch...) // the handlers check that refused frames are not delivered
 		}
 		if stalled == 0 {
 			e.drain(64)
@@ -172,9 +172,9 @@ func orderFields(e *env) {
 	}
 }
 
-// readTime is how long two members are given to write and to read what was sent, and
-// readLooks how often it has to look as if they had: a busy machine takes a while, between
-// two datagrams as well, and what is not read yet can overtake nothing.
+// Before orderLanes unblocks the receiver, it waits up to readTime for the receiving port to have
+// read everything sent, and requires readPolls positive checks. A frame that is still in a socket
+// buffer cannot overtake others, and a busy machine may pause between any two datagrams.
 const (
 	readTime  = 300 * time.Millisecond
 	readPolls = 20
@@ -184,14 +184,14 @@ func orderLanes(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	e.stall(b, a)
 	backlog := e.fill(a, b, fabric.LaneBulk, 1024)
-	e.fill(a, b, fabric.LaneBulk, 1) // to the last byte
+	e.fill(a, b, fabric.LaneBulk, 1) // use up the remaining credit
 	control, err := e.send(a, msg{to: one(b), lane: fabric.LaneControl, size: 32, patch: -1})
 	if err != nil {
-		e.violate("F3: lanes have credit of their own: control is refused behind a backlog of bulk: %v", err)
+		e.violate("F3: each lane must have its own credit, but a control frame was refused behind a bulk backlog: %v", err)
 	}
 	appended, err := e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 32, patch: -1})
 	if err != nil {
-		e.violate("F3: lanes have credit of their own: append is refused behind a backlog of bulk: %v", err)
+		e.violate("F3: each lane must have its own credit, but an append frame was refused behind a bulk backlog: %v", err)
 	}
 	e.elapse(5 * time.Millisecond)
 	looks := 0
@@ -206,30 +206,30 @@ func orderLanes(e *env) {
 	e.awaitAckedDelivered()
 	for _, s := range []*sentFrame{control[0], appended[0]} {
 		if e.stateOf(s, b) != acked {
-			continue // lost; without a fault that was noticed
+			continue // the frame was lost, which checkLosses reports
 		}
 		if late := e.deliveredAfter(s, b, fabric.LaneBulk); late < backlog/4 {
-			e.violate("lanes: a frame of %v overtook only %d of %d bulk frames that were queued before it", s.lane, late, backlog)
+			e.violate("lanes: a frame in lane %v overtook only %d of the %d bulk frames queued before it", s.lane, late, backlog)
 		}
 	}
 }
 
-// hasRead reports whether a member has read all that a peer has sent to it, as far as
-// their ports tell.
+// hasRead reports whether, according to the ports' statistics, member id has read everything that
+// member from has sent to it.
 func (e *env) hasRead(id, from fabric.MemberID) bool {
 	return e.stats(id)[from].BytesReceived >= e.stats(from)[id].BytesSent
 }
 
-// fillSends is how many calls of Send fill a queue. With a frame in each, a slow machine would never
-// get there: tickets time out meanwhile.
+// fillSends is the number of Send calls in which fill fills a queue. With one frame per call,
+// tickets would time out on a slow machine before the queue was full.
 const fillSends = 16
 
-// fill sends frames of a size until there is no credit, and returns how many
-// were accepted. The receiver is stalled.
+// fill sends frames of the given size to a stalled receiver until Send refuses one. It returns the
+// number of frames accepted.
 func (e *env) fill(from, to fabric.MemberID, lane fabric.Lane, size int) (accepted int) {
 	e.tb.Helper()
 	weight := max(size, 16)
-	bound := 2*e.opt.QueueBytes + weight // kept at the sender and at the receiver
+	bound := 2*e.opt.QueueBytes + weight // the sender and the receiver may each buffer QueueBytes
 	batch := slices.Repeat([]msg{{to: one(to), lane: lane, size: size, patch: -1}}, max(1, e.opt.QueueBytes/weight/fillSends))
 	for {
 		var frames []*sentFrame
@@ -244,20 +244,20 @@ func (e *env) fill(from, to fabric.MemberID, lane fabric.Lane, size int) (accept
 			return accepted
 		}
 		if accepted*weight > bound && e.buffered(from, to, lane)*weight > bound {
-			e.tb.Fatalf("%s: F3: %d frames of %d bytes accepted for a receiver that takes none; asked for at most %d bytes on either side",
+			e.tb.Fatalf("%s: F3: %d frames of %d bytes were accepted for a stalled receiver, want at most %d bytes buffered on each side",
 				e.f.Name, accepted, size, e.opt.QueueBytes)
 		}
 	}
 }
 
-// buffered counts the frames that were accepted and neither delivered nor lost.
+// buffered counts the frames that were accepted but have been neither delivered nor lost.
 func (e *env) buffered(from, to fabric.MemberID, lane fabric.Lane) int {
 	return e.count(func(s *sentFrame, d *destination) bool {
 		return s.from == from && d.to == to && s.lane == lane && !d.delivered && (d.state == offered || d.state == acked)
 	})
 }
 
-// deliveredAfter counts frames of a lane that came after s.
+// deliveredAfter counts the frames of a lane that were delivered after s.
 func (e *env) deliveredAfter(s *sentFrame, at fabric.MemberID, lane fabric.Lane) (n int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -288,6 +288,6 @@ func orderVoid(e *env) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if n := e.members[b].peer(a).lanes[fabric.LaneAppend].gapped; n != 10 {
-		e.violateLocked("F1: 10 frames of KindVoid arrived as gaps of %d frames", n)
+		e.violateLocked("F1: 10 KindVoid frames were reported as gaps of %d frames in total, want 10", n)
 	}
 }

@@ -18,19 +18,25 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Opener opens a member's port. place is what all members of a test are told. connect begins a session with a peer: [Writer] or [Reader].
+// Opener opens a port for the tests that use two processes. Both members receive the same place
+// argument, such as a directory or an address. The returned connect function starts a session with
+// the peer, which is [Writer] or [Reader].
 type Opener func(place string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (p fabric.Port, connect func(peer fabric.MemberID, incarnation uint64) error, err error)
 
-// The members of tests with two processes.
+// Writer and Reader are the member IDs in tests that use two processes. The writer runs in the
+// child process.
 const (
 	Writer = fabric.MemberID(1)
 	Reader = fabric.MemberID(2)
 )
 
-// The test binary, started with writerEnv (place and incarnation), is a writer that waits to be killed.
+// writerEnv makes the test binary run as the writer process. Its value holds the incarnation and
+// the place.
 const writerEnv = "FABRICTEST_WRITER"
 
-// RunWriterProcess is called first in TestMain. It does not return in a process that [Killed] or [Stopped] has started.
+// RunWriterProcess must be called at the start of TestMain. In a child process started by
+// [RunKilledWriter] or [RunStoppedWriter], it sends frames until the process is killed. In any
+// other process it returns immediately.
 func RunWriterProcess(open Opener) {
 	if text := os.Getenv(writerEnv); text != "" {
 		incarnation, place, _ := strings.Cut(text, "|")
@@ -39,7 +45,7 @@ func RunWriterProcess(open Opener) {
 	}
 }
 
-// writer is its process.
+// writer is the child process that sends frames.
 type writer struct {
 	*exec.Cmd
 	stderr bytes.Buffer
@@ -55,17 +61,17 @@ func startWriter(t *testing.T, place string, incarnation uint64) *writer {
 	return w
 }
 
-// kill checks that this ended the writer.
+// kill kills the writer, and fails the test if the writer had already exited.
 func (w *writer) kill(t *testing.T) {
 	t.Helper()
 	_ = w.Process.Kill()
 	var exit *exec.ExitError
 	if err := w.Wait(); !errors.As(err, &exit) || exit.ExitCode() != -1 {
-		t.Errorf("the writer ended before it was killed: %v: %s", err, &w.stderr)
+		t.Errorf("the writer exited before it was killed: %v: %s", err, &w.stderr)
 	}
 }
 
-// writerBody is the content that a writer gives a frame or a row: it fits no other number.
+// writerBody appends the content of frame or row n to dst. The content is different for every n.
 func writerBody(dst []byte, n uint64, size int) []byte {
 	for start := len(dst); len(dst) < start+8+size; {
 		dst = binary.LittleEndian.AppendUint64(dst, n)
@@ -73,7 +79,7 @@ func writerBody(dst []byte, n uint64, size int) []byte {
 	return dst
 }
 
-// writerSize of the n-th frame of a lane: from none to several slots.
+// writerSize returns the body size of frame n, which ranges from zero to several ring slots.
 func writerSize(n uint64) int {
 	switch n % 4 {
 	case 0:
@@ -84,7 +90,7 @@ func writerSize(n uint64) int {
 	return int(n * 31 % 2000)
 }
 
-// flood is a member that sends frames and rows as fast as it can.
+// flood opens the writer's port and sends frames and rows as fast as possible.
 func flood(open Opener, place, incarnation string) error {
 	inc, err := strconv.ParseUint(incarnation, 10, 16)
 	if err != nil {
@@ -128,7 +134,7 @@ func writerRow(owner fabric.MemberID, incarnation, version uint64) fabric.Row {
 		Sections: fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRaft, Version: 1, Value: value})}
 }
 
-// waker is a handler that wants to know only when to send.
+// waker is a handler that only signals when it is worth retrying Send.
 type waker struct{ woken chan struct{} }
 
 func (h *waker) Deliver(fabric.MemberID, []fabric.Frame) {}
@@ -143,18 +149,19 @@ func (h *waker) wake() {
 	}
 }
 
-// reader is the handler of the other member. It checks all that it is told.
+// reader is the handler in the test process. It validates everything that it receives from the
+// writer.
 type reader struct {
 	waker
 	mu          sync.Mutex // guards the fields below
 	up          bool
-	links       int  // that have begun
-	reconnected bool // the present one is not the first of its incarnation: a network may fail
+	links       int  // number of times the link has come up
+	reconnected bool // the link came up again for the same incarnation, after a network failure
 	downReason  error
-	failed      []error // why those ended that began again
+	failed      []error // errors that caused those reconnections
 	inc         uint64
 	next        [fabric.Lanes]uint64
-	count       uint64 // frames of this incarnation
+	count       uint64 // frames received from the current incarnation
 	version     uint64
 	acked       int
 	want        []byte
@@ -173,15 +180,15 @@ func (c *reader) Deliver(_ fabric.MemberID, frames []fabric.Frame) {
 	for i := range frames {
 		f := &frames[i]
 		if !c.up {
-			c.fail("frame %d while the link is down", f.Link)
+			c.fail("frame %d was delivered while the link was down", f.Link)
 		}
 		if f.Link != c.next[f.Lane] || f.Stream != f.Link<<16|c.inc {
-			c.fail("incarnation %d, %v lane: frame %d, stream %#x; expected %d", c.inc, f.Lane, f.Link, f.Stream, c.next[f.Lane])
+			c.fail("incarnation %d, %v lane: got frame %d with stream %#x, want frame %d", c.inc, f.Lane, f.Link, f.Stream, c.next[f.Lane])
 		}
 		c.next[f.Lane] = f.Link + 1
 		c.want = writerBody(c.want[:0], f.Stream, writerSize(f.Link))
 		if !bytes.Equal(f.Body, c.want) {
-			c.fail("incarnation %d, %v lane: frame %d is corrupt (%d bytes of %d)", c.inc, f.Lane, f.Link, len(f.Body), len(c.want))
+			c.fail("incarnation %d, %v lane: frame %d is corrupt (%d bytes, want %d)", c.inc, f.Lane, f.Link, len(f.Body), len(c.want))
 		}
 		c.count++
 	}
@@ -192,7 +199,7 @@ func (c *reader) Gap(_ fabric.MemberID, g fabric.Gap) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.reconnected || g.First != c.next[g.Lane] {
-		c.fail("gap %+v, expected frame %d; the link has begun again: %v", g, c.next[g.Lane], c.reconnected)
+		c.fail("unexpected gap %+v: next frame is %d, reconnected is %v", g, c.next[g.Lane], c.reconnected)
 	}
 	c.next[g.Lane] += g.Count
 }
@@ -201,7 +208,7 @@ func (c *reader) Row(_ fabric.MemberID, row fabric.Row) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if row.Incarnation != c.inc || row.Version <= c.version {
-		c.fail("row %d.%d after %d.%d", row.Incarnation, row.Version, c.inc, c.version)
+		c.fail("got row %d.%d after row %d.%d", row.Incarnation, row.Version, c.inc, c.version)
 	}
 	c.version = row.Version
 	if !bytes.Equal(row.Sections, writerRow(Writer, row.Incarnation, row.Version).Sections) {
@@ -236,7 +243,7 @@ func (c *reader) Link(_ fabric.MemberID, s fabric.LinkState) {
 	c.wake()
 }
 
-// await waits until cond holds, or fails the test.
+// await waits until cond returns true. It fails the test on a timeout or a recorded failure.
 func (c *reader) await(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	deadline := time.NewTimer(30 * time.Second)
@@ -254,12 +261,13 @@ func (c *reader) await(t *testing.T, what string, cond func() bool) {
 		select {
 		case <-c.woken:
 		case <-deadline.C:
-			t.Fatalf("the reader is stuck: %s", what)
+			t.Fatalf("reader timed out: %s", what)
 		}
 	}
 }
 
-// openReader also returns a function that starts a writer, and waits for so many of its frames.
+// openReader opens the reader's port. The returned function starts a writer process and waits until
+// the given number of its frames have arrived.
 func openReader(t *testing.T, open Opener, place string) (*reader, fabric.Port, func(incarnation, frames uint64) *writer) {
 	c := &reader{waker: waker{make(chan struct{}, 1)}}
 	p, connect, err := open(place, Reader, 1, c)
@@ -273,12 +281,14 @@ func openReader(t *testing.T, open Opener, place string) (*reader, fabric.Port, 
 		}
 		w := startWriter(t, place, incarnation)
 		t.Cleanup(func() { _ = w.Process.Kill() })
-		c.await(t, "no frames arrive", func() bool { return c.inc == incarnation && c.count >= frames })
+		c.await(t, "no frames arrived", func() bool { return c.inc == incarnation && c.count >= frames })
 		return w
 	}
 }
 
-// RunKilledWriter kills processes that write to a port, at random moments, and checks all that the port hears of them.
+// RunKilledWriter repeatedly starts a process that sends to a port, kills it at a random moment,
+// and checks that the port delivers no corrupt data and reports the link as down. It stops after
+// the given number of kills or after the duration most. TestMain must call [RunWriterProcess].
 func RunKilledWriter(t *testing.T, open Opener, place string, kills int, most time.Duration, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	c, p, start := openReader(t, open, place)
@@ -287,18 +297,20 @@ func RunKilledWriter(t *testing.T, open Opener, place string, kills int, most ti
 		w := start(uint64(n+1), 1+rng.Uint64N(800))
 		w.kill(t)
 		killed := time.Now()
-		c.await(t, "the link of a dead writer stays up", func() bool { return !c.up })
+		c.await(t, "the link to the killed writer stayed up", func() bool { return !c.up })
 		slowest = max(slowest, time.Since(killed))
 		frames += c.count
 	}
-	t.Logf("%d writers killed, %d frames checked; a link was down after %v at most; links that failed before: %v", n, frames, slowest, c.failed)
+	t.Logf("killed %d writers and checked %d frames; detecting a kill took at most %v; other link failures: %v", n, frames, slowest, c.failed)
 	if s := p.(fabric.StatsReporter).Stats(nil); !slices.ContainsFunc(s, func(l fabric.LinkStats) bool { return l.Peer == Writer && l.Refused == 0 }) {
-		t.Errorf("a killed writer broke the protocol: %+v", s)
+		t.Errorf("killing a writer was counted as a protocol violation: %+v", s)
 	}
 	p.Close()
 }
 
-// RunStoppedWriter has a member stand still for longer than its peer's tickets wait. When it goes on, so does the link.
+// RunStoppedWriter suspends a peer process for longer than the ticket timeout, and checks that the
+// link stays up and carries traffic again after the process resumes. TestMain must call
+// [RunWriterProcess].
 func RunStoppedWriter(t *testing.T, open Opener, place string) {
 	c, p, start := openReader(t, open, place)
 	w := start(1, 100)
@@ -319,7 +331,7 @@ func RunStoppedWriter(t *testing.T, open Opener, place string) {
 		send()
 	}
 	if refused == 0 {
-		t.Error("there is always credit")
+		t.Error("Send never ran out of credit while the peer was suspended")
 	}
 	c.mu.Lock()
 	acked, count := c.acked, c.count
@@ -327,14 +339,14 @@ func RunStoppedWriter(t *testing.T, open Opener, place string) {
 	if err := resumeProcess(w.Process); err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("%d rows and frames, %d frames refused, %d acked", version, refused, acked)
-	c.await(t, "nothing arrives when the writer goes on", func() bool { return c.count > count+1000 })
-	c.await(t, "nothing is acked when the writer goes on", func() bool {
+	t.Logf("sent %d rows and frames; %d frames refused, %d acked", version, refused, acked)
+	c.await(t, "no frames arrived after the writer resumed", func() bool { return c.count > count+1000 })
+	c.await(t, "no frames were acked after the writer resumed", func() bool {
 		send()
 		return c.acked > acked
 	})
 	if c.mu.Lock(); c.links > 1 {
-		t.Error("the link went down")
+		t.Error("the link went down while the peer was suspended")
 	}
 	c.mu.Unlock()
 	w.kill(t)

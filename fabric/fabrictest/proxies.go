@@ -8,22 +8,21 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Proxies stand between the members of a cluster that reach each other over byte
-// streams: one for each member that dials and each that is dialled. They can be cut
-// in one direction, and cut off a host that is gone, without a sign to anybody: so a
-// Factory offers Cut, Mend and Kill. Its methods may be called concurrently.
+// Proxies forwards the connections between members that communicate over byte streams, with one
+// proxy per dialer and target. It can silently block one direction or simulate a dead host, which
+// lets a [Factory] implement Cut, Restore and Kill. It is safe for concurrent use.
 type Proxies struct {
-	// target is where a member listens now.
+	// target returns the address at which a member currently listens.
 	target func(fabric.MemberID) net.Addr
 
 	mu      sync.Mutex
-	proxies map[[2]fabric.MemberID]*proxy // by who dials whom
+	proxies map[[2]fabric.MemberID]*proxy // keyed by dialer and target
 	cut     map[[2]fabric.MemberID]bool
 	delay   map[[2]fabric.MemberID]time.Duration
-	changed chan struct{} // closed when a cut begins or ends
+	changed chan struct{} // closed and replaced whenever cut changes
 }
 
-// proxy stands between a dialler and a member.
+// proxy forwards the connections that one member opens to another.
 type proxy struct {
 	all      *Proxies
 	from, to fabric.MemberID
@@ -34,22 +33,23 @@ type proxy struct {
 	closed   bool
 }
 
-// proxiedConn is a connection through a relay.
+// proxiedConn is a connection through a proxy.
 type proxiedConn struct {
 	near, far net.Conn
-	gone      chan struct{} // closed when one end's host is gone
+	gone      chan struct{} // closed when the connection is blackholed
 	once      sync.Once
 }
 
 func (l *proxiedConn) end() { l.once.Do(func() { close(l.gone) }) }
 
-// NewProxies returns none yet. target says where a member listens, whenever
-// somebody dials it.
+// NewProxies returns an empty set of proxies. For every new connection, target is called to look up
+// the address of the member being dialed.
 func NewProxies(target func(fabric.MemberID) net.Addr) *Proxies {
 	return &Proxies{target: target, proxies: map[[2]fabric.MemberID]*proxy{}, cut: map[[2]fabric.MemberID]bool{}, delay: map[[2]fabric.MemberID]time.Duration{}, changed: make(chan struct{})}
 }
 
-// Add has a relay listen at l, where from is to dial to. Close closes l.
+// Add starts a proxy that accepts connections from member from on l and forwards them to member to.
+// Close closes l.
 func (s *Proxies) Add(from, to fabric.MemberID, l net.Listener) {
 	r := &proxy{all: s, from: from, to: to, conns: map[*proxiedConn]bool{}, listener: l}
 	s.mu.Lock()
@@ -66,7 +66,8 @@ func (s *Proxies) Add(from, to fabric.MemberID, l net.Listener) {
 	})
 }
 
-// Addr is where from dials to, nil if there is no relay between them.
+// Addr returns the address that member from must dial to reach member to, or nil if there is no
+// such proxy.
 func (s *Proxies) Addr(from, to fabric.MemberID) net.Addr {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,13 +77,14 @@ func (s *Proxies) Addr(from, to fabric.MemberID) net.Addr {
 	return nil
 }
 
-// Cut stops what from sends to to, on connections of either; Mend ends it.
+// Cut blocks the data that member from sends to member to until Restore is called, regardless of
+// which member opened the connection.
 func (s *Proxies) Cut(from, to fabric.MemberID) { s.set(from, to, true) }
 
-// Restore ends a cut.
+// Restore reverses a Cut.
 func (s *Proxies) Restore(from, to fabric.MemberID) { s.set(from, to, false) }
 
-// Delay has what from sends to to take its time.
+// Delay delays each chunk of data that member from sends to member to by d.
 func (s *Proxies) Delay(from, to fabric.MemberID, d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -97,8 +99,8 @@ func (s *Proxies) set(from, to fabric.MemberID, cut bool) {
 	s.changed = make(chan struct{})
 }
 
-// Blackhole lets the connections that a member has now lead nowhere, as when its
-// host is gone.
+// Blackhole silently discards all further data on a member's existing connections, as if its host
+// had died.
 func (s *Proxies) Blackhole(id fabric.MemberID) {
 	for _, r := range s.list() {
 		if r.from == id || r.to == id {
@@ -107,7 +109,7 @@ func (s *Proxies) Blackhole(id fabric.MemberID) {
 	}
 }
 
-// Close ends all connections and relays.
+// Close closes all listeners and connections.
 func (s *Proxies) Close() {
 	for _, r := range s.list() {
 		r.close()
@@ -123,7 +125,8 @@ func (s *Proxies) list() (list []*proxy) {
 	return list
 }
 
-// await waits until what from sends gets through to to.
+// await blocks while the direction is cut, and then sleeps for its configured delay. It returns
+// early if gone is closed.
 func (s *Proxies) await(from, to fabric.MemberID, gone <-chan struct{}) {
 	for {
 		s.mu.Lock()
@@ -154,7 +157,7 @@ func (r *proxy) connect(near net.Conn) {
 	closed := r.closed
 	r.conns[l] = true
 	r.mu.Unlock()
-	if closed { // while it was dialled: nobody would end it
+	if closed { // close ran while dialing and has not seen this connection
 		return
 	}
 	var wg sync.WaitGroup
@@ -166,14 +169,14 @@ func (r *proxy) connect(near net.Conn) {
 	r.mu.Unlock()
 }
 
-// pump copies what from sends to to.
+// pump copies data from src to dst, subject to the faults configured for that direction.
 func (r *proxy) pump(l *proxiedConn, dst, src net.Conn, from, to fabric.MemberID) {
 	buf := make([]byte, 32<<10)
 	for {
 		n, err := src.Read(buf)
 		r.all.await(from, to, l.gone)
 		select {
-		case <-l.gone: // the host is gone: nothing of it gets through any more
+		case <-l.gone: // blackholed, so discard the data
 			if err != nil {
 				return
 			}
@@ -193,7 +196,7 @@ func (r *proxy) pump(l *proxiedConn, dst, src net.Conn, from, to fabric.MemberID
 	}
 }
 
-// blackhole lets the connections of now lead nowhere.
+// blackhole discards all further data on the existing connections.
 func (r *proxy) blackhole() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

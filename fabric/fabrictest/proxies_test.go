@@ -7,8 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestProxiesCloseConnectionBeingDialed: a connection that is dialled while the relays close
-// ends with them, though its direction is cut.
+// Close must also close a connection that is still being dialed, even if its direction is cut.
 func TestProxiesCloseConnectionBeingDialed(t *testing.T) {
 	listen := func() net.Listener {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -40,7 +39,7 @@ func TestProxiesCloseConnectionBeingDialed(t *testing.T) {
 	r := s.list()[0]
 	done := make(chan struct{})
 	go func() { s.Close(); close(done) }()
-	for { // until Close has been at the connections that there were
+	for { // wait until Close has closed the existing connections
 		r.mu.Lock()
 		closed := r.closed
 		r.mu.Unlock()
@@ -49,5 +48,5 @@ func TestProxiesCloseConnectionBeingDialed(t *testing.T) {
 		}
 	}
 	close(closing)
-	<-done // hangs if the connection outlives them
+	<-done // hangs if Close misses the new connection
 }

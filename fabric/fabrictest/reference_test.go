@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// refNet is an in-memory fabric on the wall clock, as plain as the contract
-// lets it be. bug plants one fault in it; see TestSuiteFindsPlantedBugs.
+// refNet is a minimal in-memory fabric that runs in real time. If bug is not empty, its ports have
+// the named bug (see TestSuiteFindsPlantedBugs).
 type refNet struct {
 	bug string
 	opt Options
@@ -23,17 +23,17 @@ type refNet struct {
 	ports map[fabric.MemberID]*refPort
 	ids   []fabric.MemberID
 	cuts  map[[2]fabric.MemberID]bool
-	end   chan struct{} // of the case
-	ticks int           // counts occasions for bugs that do not strike each time
+	end   chan struct{} // closed when the case ends
+	ticks int           // counts the opportunities for an intermittent bug
 }
 
-// refPort is one incarnation of a member. refNet.mu guards everything in it.
+// refPort is the port of one incarnation of a member. All fields are guarded by refNet.mu.
 type refPort struct {
 	n       *refNet
 	id      fabric.MemberID
 	inc     uint64
 	h       fabric.Handler
-	up      map[fabric.MemberID]uint64 // incarnation of each peer that is up
+	up      map[fabric.MemberID]uint64 // incarnation of each reachable peer
 	out     map[fabric.MemberID]*outLink
 	in      map[fabric.MemberID]*inbox
 	settled []fabric.Resolution
@@ -52,11 +52,11 @@ type outLink struct {
 		link  uint64
 		queue []*refFrame
 		bytes int
-		moved int64 // when something was acked
+		moved int64 // time of the last ack
 	}
 	rowDue   time.Time
-	rowAcked uint64 // version
-	withheld bool   // the row is not sent
+	rowAcked uint64 // last row version that the peer received
+	withheld bool   // set by WithholdRow
 }
 
 type refFrame struct {
@@ -64,12 +64,12 @@ type refFrame struct {
 	ticket uint64
 	weight int
 	at     int64
-	moved  bool // in the receiver's memory, the ack is on its way
+	moved  bool // copied to the receiver but not yet acked
 }
 
 type inbox struct {
 	links []fabric.LinkState
-	rows  []fabric.Row // at most one, without a bug
+	rows  []fabric.Row // holds at most one row, unless a bug is planted
 	lanes [fabric.Lanes]struct {
 		next  uint64
 		queue []fabric.Frame
@@ -80,7 +80,8 @@ type inbox struct {
 
 func (n *refNet) is(bug string) bool { return n.bug == bug }
 
-// everyNth is true each time that a bug which strikes now and then does.
+// everyNth reports whether the named bug is planted and strikes now, which it does once in the
+// given number of calls.
 func (n *refNet) everyNth(bug string, every int) bool {
 	if n.bug != bug {
 		return false
@@ -93,12 +94,13 @@ func newRefNet(bug string, ids []fabric.MemberID, opt Options) *refNet {
 	return &refNet{bug: bug, opt: opt, ids: ids, end: make(chan struct{}), ports: make(map[fabric.MemberID]*refPort), cuts: make(map[[2]fabric.MemberID]bool)}
 }
 
-// refFactory makes clusters of reference ports with one bug, or none.
+// refFactory returns a factory for reference ports with the named bug, or with none if bug is
+// empty.
 func refFactory(bug string) Factory {
 	return Factory{
 		Name: "reference", Slack: 400 * time.Millisecond, Timeout: time.Second,
 		New: func(tb testing.TB, ids []fabric.MemberID, handlers map[fabric.MemberID]fabric.Handler, opt Options) *Cluster {
-			if bug != "" { // what is found by waiting is found sooner
+			if bug != "" { // speed up the detection of bugs that show as timeouts
 				opt.TicketTimeout = min(opt.TicketTimeout, 1500*time.Millisecond)
 			}
 			n := newRefNet(bug, ids, opt)
@@ -132,7 +134,7 @@ func (n *refNet) cut(from, to fabric.MemberID, on bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cuts[[2]fabric.MemberID{from, to}] = on
-	if p := n.ports[to]; p != nil && !on && n.is("what was not acked is delivered again") {
+	if p := n.ports[to]; p != nil && !on && n.is("unacked frames are delivered again") {
 		for l := range p.out[from].lanes {
 			for _, f := range p.out[from].lanes[l].queue {
 				f.moved = false
@@ -188,7 +190,7 @@ func (n *refNet) restart(id fabric.MemberID, h fabric.Handler) {
 
 func (p *refPort) stopped() bool { return p.closed || p.killed }
 
-// renew forgets what was exchanged with an earlier incarnation of a peer.
+// renew resets the state of the link to a peer for a new incarnation of that peer.
 func (p *refPort) renew(peer fabric.MemberID) {
 	var links []fabric.LinkState
 	var last fabric.Row
@@ -229,7 +231,7 @@ func (p *refPort) linkUp(q *refPort) {
 }
 
 func (p *refPort) linkDown(peer fabric.MemberID, why error) {
-	if p.n.is("a peer's death is not told") || p.n.is("what waits for the dead has no bound") || p.n.is("the dead ack") {
+	if p.n.is("a peer crash is not reported") || p.n.is("the queue for a dead peer is unbounded") || p.n.is("frames to a dead peer are acked") {
 		return
 	}
 	delete(p.up, peer)
@@ -254,7 +256,7 @@ func (p *refPort) loseAll(peer fabric.MemberID, why error) {
 	}
 }
 
-// settle takes a frame's weight off its queue and resolves its ticket.
+// settle returns a frame's credit to its lane and resolves its ticket.
 func (p *refPort) settle(peer fabric.MemberID, lane fabric.Lane, f *refFrame, err error) {
 	q := &p.out[peer].lanes[lane]
 	if !p.n.is("credit leaks") {
@@ -275,9 +277,9 @@ func (p *refPort) settle(peer fabric.MemberID, lane fabric.Lane, f *refFrame, er
 		r.Lane = fabric.LaneControl
 	}
 	if err != nil && p.n.is("a loss does not wrap ErrLost") {
-		r.Err = errors.New("sorry")
+		r.Err = errors.New("untyped loss")
 	}
-	if err != nil && p.n.is("a loss is called an ack") {
+	if err != nil && p.n.is("a loss is reported as an ack") {
 		r.Err = nil
 	}
 	p.settled = append(p.settled, r)
@@ -305,10 +307,10 @@ func (p *refPort) Now() fabric.Time {
 	now := fabric.Time{Nanos: time.Now().UnixNano(), Error: time.Microsecond}
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
-	if p.n.everyNth("the clock goes back", 20) {
+	if p.n.everyNth("the clock goes backward", 20) {
 		now.Nanos -= int64(time.Hour)
 	}
-	if p.n.is("the clock is further off than it says") && p.id == p.n.ids[1] {
+	if p.n.is("the clock exceeds its error bound") && p.id == p.n.ids[1] {
 		now.Nanos += int64(time.Hour)
 	}
 	return now
@@ -326,7 +328,7 @@ func (p *refPort) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 		if p.n.is("the queue is misreported") {
 			c.Lane[0].Queued++
 		}
-		if p.n.is("a counter falls") {
+		if p.n.is("a counter decreases") {
 			c.BytesSent = 1 << 20 / (1 + c.BytesSent)
 		}
 		dst = append(dst, c)
@@ -341,8 +343,8 @@ func (p *refPort) Send(batch []fabric.Outgoing) error {
 	se := &fabric.SendError{}
 	for i := range batch {
 		o := &batch[i]
-		if err := fabric.CheckOutgoing(o, &caps); err != nil && !p.n.is("nothing is too large") {
-			if p.n.is("a bad frame spoils the batch") {
+		if err := fabric.CheckOutgoing(o, &caps); err != nil && !p.n.is("size limits are not checked") {
+			if p.n.is("the wrong frame of a batch is refused") {
 				i, o = 0, &batch[0]
 			}
 			se.Refused = append(se.Refused, fabric.Refusal{Index: i, Ticket: o.Ticket, Err: err})
@@ -350,10 +352,10 @@ func (p *refPort) Send(batch []fabric.Outgoing) error {
 		}
 		p.sendOne(i, o, se)
 	}
-	if p.n.is("a port that was closed says nothing") && p.closed || len(se.Refused) == 0 {
+	if p.n.is("Send succeeds after Close") && p.closed || len(se.Refused) == 0 {
 		return nil
 	}
-	if p.n.is("an untyped refusal") {
+	if p.n.is("Send returns an untyped error") {
 		return errors.New("no")
 	}
 	return se
@@ -370,7 +372,7 @@ func (p *refPort) sendOne(index int, o *fabric.Outgoing, se *fabric.SendError) {
 			patch = o.Patch[0]
 		}
 		err := p.admit(to, o, len(patch)+len(o.Body))
-		if bad && p.n.is("a destination without credit spoils the others") {
+		if bad && p.n.is("one destination without credit blocks the others") {
 			err = fabric.ErrNoCredit
 		}
 		if err != nil {
@@ -379,7 +381,7 @@ func (p *refPort) sendOne(index int, o *fabric.Outgoing, se *fabric.SendError) {
 			if errors.Is(err, fabric.ErrNoCredit) && !p.n.is("refusals are not counted") {
 				p.stats[to].Lane[o.Lane].NoCredit++
 			}
-			if !p.n.is("refused and sent") || !errors.Is(err, fabric.ErrNoCredit) {
+			if !p.n.is("a refused frame is sent anyway") || !errors.Is(err, fabric.ErrNoCredit) {
 				continue
 			}
 		}
@@ -389,7 +391,7 @@ func (p *refPort) sendOne(index int, o *fabric.Outgoing, se *fabric.SendError) {
 }
 
 func (p *refPort) weigh(bytes int) int {
-	if p.n.is("empty frames weigh nothing") {
+	if p.n.is("empty frames use no credit") {
 		return bytes
 	}
 	return bytes + 32
@@ -400,13 +402,13 @@ func (p *refPort) admit(to fabric.MemberID, o *fabric.Outgoing, size int) error 
 	switch {
 	case p.stopped():
 		return fabric.ErrClosed
-	case out == nil && p.n.is("an unknown peer is called down"):
+	case out == nil && p.n.is("an unknown peer yields ErrLinkDown"):
 		return fabric.ErrLinkDown
 	case out == nil:
 		return fabric.ErrUnknownPeer
 	case p.up[to] == 0:
 		return fabric.ErrLinkDown
-	case p.n.is("an unbounded queue") || p.n.is("what waits for the dead has no bound") && p.n.ports[to].stopped():
+	case p.n.is("an unbounded queue") || p.n.is("the queue for a dead peer is unbounded") && p.n.ports[to].stopped():
 		return nil
 	}
 	lane := o.Lane
@@ -437,13 +439,13 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, patch []byte) 
 		f.Kind = fabric.KindData
 	}
 	f.Body, f.Patch = o.Body, patch
-	if !p.n.is("keeps the caller's bytes") {
+	if !p.n.is("Send retains the caller's buffer") {
 		f.Body, f.Patch = bytes.Clone(o.Body), bytes.Clone(patch)
 	}
-	if p.n.is("large frames are cut short") && len(f.Body) > 60_000 {
+	if p.n.is("large frames are truncated") && len(f.Body) > 60_000 {
 		f.Body = f.Body[:60_000]
 	}
-	if p.n.is("the stamp is dropped") {
+	if p.n.is("the timestamp is dropped") {
 		f.Timestamp = fabric.Timestamp{}
 	}
 	if p.n.is("link sequences start at 0") {
@@ -460,14 +462,14 @@ func (p *refPort) enqueue(to fabric.MemberID, o *fabric.Outgoing, patch []byte) 
 	s.Lane[lane].Sent++
 	s.Lane[lane].Queued++
 	s.BytesSent += uint64(r.weight)
-	if p.n.is("acks what it has not sent yet") || p.n.is("the dead ack") && p.n.ports[to].stopped() {
+	if p.n.is("frames are acked before they are sent") || p.n.is("frames to a dead peer are acked") && p.n.ports[to].stopped() {
 		p.settle(to, lane, r, nil)
 		r.ticket, r.weight = 0, 0
 		s.Lane[lane].Queued++
 	}
 }
 
-// pump moves what can be moved into the receivers' memory, and acks.
+// pump copies queued frames and rows to every receiver that has space, and acks them.
 func (p *refPort) pump() {
 	if p.stopped() {
 		return
@@ -507,7 +509,7 @@ func (p *refPort) move(q *refPort, lane fabric.Lane) {
 		if p.n.everyNth("a frame arrives twice", 40) {
 			in.queue = append(in.queue, f.f)
 		}
-		if n := len(in.queue); n > 1 && p.n.everyNth("frames change places", 40) {
+		if n := len(in.queue); n > 1 && p.n.everyNth("frames are reordered", 40) {
 			in.queue[n-1], in.queue[n-2] = in.queue[n-2], in.queue[n-1]
 		}
 	}
@@ -556,12 +558,12 @@ func (p *refPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	case p.rowSet && row.Version <= p.row.Version && !p.n.is("stale rows are accepted"):
 		return fabric.ErrStaleRow
 	}
-	if p.n.is("rows race") {
+	if p.n.is("concurrent Publish calls race") {
 		p.n.mu.Unlock()
 		time.Sleep(50 * time.Microsecond)
 		p.n.mu.Lock()
 	}
-	if !p.n.is("keeps the caller's row") {
+	if !p.n.is("Publish retains the caller's buffer") {
 		row.Sections = bytes.Clone(row.Sections)
 	}
 	p.row, p.rowSet = row, true
@@ -575,7 +577,7 @@ func (p *refPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 		} else if !o.rowDue.After(time.Now()) {
 			o.rowDue = time.Now().Add(p.n.opt.RowInterval)
 		}
-		if p.n.is("a row is sent once") && p.n.cuts[[2]fabric.MemberID{p.id, to}] {
+		if p.n.is("a row is not retransmitted") && p.n.cuts[[2]fabric.MemberID{p.id, to}] {
 			o.rowAcked = row.Version
 		}
 	}
@@ -588,7 +590,7 @@ func (p *refPort) WithholdRow(id fabric.MemberID, on bool) {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
 	o := p.out[id]
-	if on && p.n.is("rows are not withheld") || !on && p.n.is("rows are withheld for good") {
+	if on && p.n.is("rows are not withheld") || !on && p.n.is("withheld rows are never resumed") {
 		return
 	}
 	o.withheld = on
@@ -598,14 +600,14 @@ func (p *refPort) WithholdRow(id fabric.MemberID, on bool) {
 	p.pump()
 }
 
-// timer loses what has waited too long and sends rows that are due.
+// timer expires old frames and sends rows that are due.
 func (p *refPort) timer() {
 	t := time.NewTicker(time.Millisecond)
 	defer t.Stop()
 	for {
 		select {
 		case <-p.stop:
-			if !p.n.is("Close leaves a goroutine") {
+			if !p.n.is("Close leaks a goroutine") {
 				return
 			}
 			<-p.n.end
@@ -626,7 +628,7 @@ func (p *refPort) expire(now time.Time) {
 	for to, o := range p.out {
 		for l := range o.lanes {
 			q := &o.lanes[l]
-			if p.n.is("frames are given up by the clock alone") {
+			if p.n.is("frames expire despite lane progress") {
 				q.moved = 0
 			}
 			before := fabric.ExpiryCutoff(now.UnixNano(), q.moved, p.n.opt.TicketTimeout)
@@ -646,7 +648,7 @@ func (p *refPort) expire(now time.Time) {
 	}
 }
 
-// resolver calls Resolve until the port is closed and all is settled.
+// resolver calls Resolve until the port has stopped and no resolutions remain.
 func (p *refPort) resolver() {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
@@ -668,7 +670,7 @@ func (p *refPort) resolver() {
 func (p *refPort) kill() {
 	p.n.mu.Lock()
 	p.killed = true
-	p.leave(errors.New("no sign of life"))
+	p.leave(errors.New("peer stopped responding"))
 	p.n.mu.Unlock()
 	p.wg.Wait()
 }
@@ -688,13 +690,13 @@ func (p *refPort) Close() error {
 	again := p.stopped()
 	if again && p.n.is("a second Close fails") {
 		p.n.mu.Unlock()
-		return errors.New("closed already")
+		return errors.New("already closed")
 	}
 	if !again {
 		if !p.n.is("Close does not resolve") {
 			for peer := range p.out {
 				why := fabric.ErrClosed
-				if p.n.is("Close blames the link") {
+				if p.n.is("Close resolves tickets with ErrLinkDown") {
 					why = fabric.ErrLinkDown
 				}
 				p.loseAll(peer, why)
@@ -704,7 +706,7 @@ func (p *refPort) Close() error {
 		p.leave(errors.New("closed by the peer"))
 	}
 	p.n.mu.Unlock()
-	if !p.n.is("delivers after Close") && !p.n.is("Close does not wait") && !p.n.is("Close leaves a goroutine") {
+	if !p.n.is("delivers after Close") && !p.n.is("Close does not wait") && !p.n.is("Close leaks a goroutine") {
 		p.wg.Wait()
 	}
 	return nil

@@ -7,8 +7,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// serve hands over what comes from one peer, one call at a time: links first,
-// then the row, then the lanes by priority.
+// serve makes the handler calls for one peer, one at a time. Link changes come first, then the row,
+// and then frames in order of lane priority.
 func (p *refPort) serve(peer fabric.MemberID) {
 	p.n.mu.Lock()
 	defer p.n.mu.Unlock()
@@ -25,15 +25,16 @@ func (p *refPort) serve(peer fabric.MemberID) {
 		call()
 		p.n.mu.Lock()
 		if q := p.n.ports[peer]; q != nil {
-			q.pump() // there is room again
+			q.pump() // the inbox has space again
 		}
 	}
 }
 
-// next takes the next call about a peer out of its inbox.
+// next removes the next event from a peer's inbox and returns the handler call for it, or nil if
+// the inbox is empty.
 func (p *refPort) next(peer fabric.MemberID) func() {
 	in, from := p.in[peer], peer
-	if p.n.is("the sender is taken from elsewhere") {
+	if p.n.is("the wrong sender is reported") {
 		from = p.n.ids[0]
 		if p.id == from {
 			from = peer
@@ -50,7 +51,7 @@ func (p *refPort) next(peer fabric.MemberID) func() {
 		return p.nextRow(from, in, row)
 	}
 	lanes := []fabric.Lane{fabric.LaneControl, fabric.LaneAppend, fabric.LaneBulk}
-	if p.n.is("bulk goes first") {
+	if p.n.is("the bulk lane has the highest priority") {
 		slices.Reverse(lanes)
 	}
 	for _, l := range lanes {
@@ -65,10 +66,10 @@ func (p *refPort) nextRow(from fabric.MemberID, in *inbox, row fabric.Row) func(
 	old := in.last
 	in.last = row
 	p.stats[from].RowsReceived++
-	if old.Version > 0 && p.n.everyNth("an old row comes back", 5) || p.n.is("the row of an old incarnation comes back") && old.Incarnation < row.Incarnation {
+	if old.Version > 0 && p.n.everyNth("an old row is delivered again", 5) || p.n.is("the row of an old incarnation is delivered again") && old.Incarnation < row.Incarnation {
 		row = old
 	}
-	if p.n.is("rows do not wait for other calls") {
+	if p.n.is("Row runs concurrently with other calls") {
 		go p.h.Row(from, row)
 		return func() {}
 	}

@@ -11,17 +11,17 @@ import (
 var reportCases = []testCase{
 	{
 		name:     "report/capabilities",
-		contract: "P8: Capabilities are what the port can do, and do not change",
+		contract: "P8: Capabilities describes the port and never changes",
 		fn:       reportCapabilities,
 	},
 	{
 		name:     "report/clock",
-		contract: "P7: Now is the fabric's clock with an error bound; without synchronised clocks it is logical and says so",
+		contract: "P7: Now returns the fabric's time with an error bound, or a logical time if clocks are not synchronized",
 		fn:       reportClock,
 	},
 	{
 		name:     "report/stats",
-		contract: "LinkStats: counters only rise, and add up",
+		contract: "LinkStats: counters never decrease and match the traffic",
 		fn:       reportStats,
 	},
 }
@@ -30,13 +30,13 @@ func reportCapabilities(e *env) {
 	first := e.port(e.ids[0]).Capabilities()
 	if first.Name == "" || first.MaxFrame <= fabric.MaxPatch || first.MaxFrame > e.opt.MaxFrame ||
 		first.MaxRow < 256 || first.MaxRow > fabric.MaxRowSections || first.TicketTimeout <= 0 || first.TicketTimeout > e.opt.TicketTimeout {
-		e.violate("P8: asked for %+v, got %+v", e.opt, first)
+		e.violate("P8: options %+v resulted in capabilities %+v", e.opt, first)
 	}
 	e.push(e.ids[0], msg{to: e.others(e.ids[0]), lane: fabric.LaneAppend, size: 10, patch: -1})
 	e.resolveAll()
 	for _, id := range e.ids {
 		if got := e.port(id).Capabilities(); got != first {
-			e.violate("P8: capabilities of %s are %+v, those of the first member were %+v", id, got, first)
+			e.violate("P8: capabilities of %s are %+v, want %+v as for the first member", id, got, first)
 		}
 	}
 }
@@ -48,7 +48,7 @@ func reportClock(e *env) {
 		for _, id := range e.ids {
 			now := e.port(id).Now()
 			if before, ok := last[id]; ok && now.Nanos < before.Nanos {
-				e.violate("P7: the clock of %s went back from %d to %d", id, last[id].Nanos, now.Nanos)
+				e.violate("P7: the clock of %s went backward from %d to %d", id, last[id].Nanos, now.Nanos)
 			}
 			last[id] = now
 			after := e.port(e.ids[0]).Now()
@@ -57,7 +57,7 @@ func reportClock(e *env) {
 			}
 			off := time.Duration(max(before.Nanos-now.Nanos, now.Nanos-after.Nanos))
 			if now.Error < 0 || off > now.Error+after.Error {
-				e.violate("P7: the clock of %s is off by %v, its bound is %v and the other's %v", id, off, now.Error, after.Error)
+				e.violate("P7: the clock of %s is off by %v, which exceeds the error bounds %v and %v of the two clocks", id, off, now.Error, after.Error)
 			}
 		}
 		e.eventually(virtualStep, func() bool { return e.c.Advance == nil })
@@ -80,10 +80,10 @@ func reportStats(e *env) {
 	}
 	for peer, s := range after {
 		if countersDecreased(before[peer], s) {
-			e.violate("Stats: counters of %s fell: %+v, then %+v", peer, before[peer], s)
+			e.violate("Stats: counters for %s decreased from %+v to %+v", peer, before[peer], s)
 		}
 		if !s.Up || s.BytesSent == 0 || s.RowsSent == 0 {
-			e.violate("Stats: link to %s after 60 frames and rows: %+v", peer, s)
+			e.violate("Stats: the link to %s is down or shows no traffic after 60 frames and rows: %+v", peer, s)
 		}
 	}
 }
@@ -107,8 +107,8 @@ func (e *env) stats(id fabric.MemberID) map[fabric.MemberID]fabric.LinkStats {
 	return stats
 }
 
-// checkStats holds the ports' own books against the suite's, for clusters
-// without faults.
+// checkStats compares the ports' counters with the suite's own records, unless the case injected
+// faults.
 func (e *env) checkStats() {
 	if e.faultsInjected {
 		return
@@ -117,7 +117,7 @@ func (e *env) checkStats() {
 		for _, peer := range e.others(id) {
 			for _, lane := range allLanes {
 				if !e.eventually(e.f.Timeout, func() bool { return e.statsMismatch(id, peer, lane) == "" }) {
-					e.violate("Stats of %s about %s in %v: %s", id, peer, lane, e.statsMismatch(id, peer, lane))
+					e.violate("Stats of %s for peer %s, lane %v: %s", id, peer, lane, e.statsMismatch(id, peer, lane))
 					return
 				}
 			}
@@ -125,7 +125,8 @@ func (e *env) checkStats() {
 	}
 }
 
-// checkFaultless holds ports against a network without faults; see Mixed.
+// checkFaultless checks that no port dropped a datagram or reported a link as down. It applies only
+// to MixedLoadViolations.
 func (e *env) checkFaultless() {
 	if !e.f.faultless {
 		return
@@ -133,7 +134,7 @@ func (e *env) checkFaultless() {
 	for _, id := range e.ids {
 		for peer, s := range e.stats(id) {
 			if s.Refused > 0 {
-				e.violate("%s has refused %d datagrams of %s", id, s.Refused, peer)
+				e.violate("%s has refused %d datagrams from %s", id, s.Refused, peer)
 			}
 		}
 	}
@@ -143,14 +144,15 @@ func (e *env) checkFaultless() {
 		for id, p := range m.peers {
 			for _, l := range p.links {
 				if !l.Up {
-					e.violateLocked("%s was told that the link to %s is down: %v", m.id, id, l.Err)
+					e.violateLocked("%s reported the link to %s as down: %v", m.id, id, l.Err)
 				}
 			}
 		}
 	}
 }
 
-// statsMismatch compares one lane's counters with what the suite counted.
+// statsMismatch describes the first counter of a lane that disagrees with the suite's records. It
+// returns "" if all agree.
 func (e *env) statsMismatch(id, peer fabric.MemberID, lane fabric.Lane) string {
 	got := e.stats(id)[peer].Lane[lane]
 	at := func(want func(*sentFrame, *destination) bool) int {

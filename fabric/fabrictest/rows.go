@@ -11,19 +11,19 @@ import (
 var rowCases = []testCase{
 	{
 		name:     "rows/prompt",
-		contract: "members in prompt get it at once",
+		contract: "the members listed in prompt receive the row immediately",
 		opt:      Options{RowInterval: 10 * time.Minute},
 		fn:       rowsPrompt,
 	},
 	{
 		name:     "rows/withheld",
-		contract: "RowWithholder: whether a peer is sent the caller's row; when that is over it gets the newest one at once",
+		contract: "RowWithholder: a withheld row is not sent, and the latest version is sent as soon as withholding ends",
 		opt:      Options{RowInterval: 10 * time.Millisecond},
 		fn:       rowsWithheld,
 	},
 	{
 		name:     "rows/refused",
-		contract: "a row whose version is not above the last one published is refused with ErrStaleRow, one that is too large with ErrTooLarge",
+		contract: "Publish returns ErrStaleRow if the version does not increase, and ErrTooLarge if the row is too large",
 		fn:       rowsRefused,
 	},
 	{
@@ -33,22 +33,23 @@ var rowCases = []testCase{
 	},
 	{
 		name:     "rows/concurrent",
-		contract: "all methods may be called concurrently; versions of one incarnation only rise",
+		contract: "all methods may be called concurrently; row versions increase within an incarnation",
 		fn:       rowsConcurrent,
 	},
 	{
 		name:     "rows/cut",
-		contract: "P5: the newest version is resent until it is acked",
+		contract: "P5: the latest version is retransmitted until it is acked",
 		fn:       rowsCut,
 	},
 	{
 		name:     "rows/restart",
-		contract: "P5: every member holds a copy, also one that has just started; incarnations only rise",
+		contract: "P5: every member receives the latest row, even after a restart; incarnations increase",
 		fn:       rowsRestart,
 	},
 }
 
-// hugeRow marks the versions whose rows are as large as the port allows.
+// hugeRow is the base for row versions that encode a size. Version hugeRow+n has n bytes of
+// sections.
 const hugeRow = 1 << 40
 
 func rowSections(incarnation, version uint64) []byte {
@@ -74,7 +75,8 @@ func (e *env) mustPublish(id fabric.MemberID, version uint64, prompt []fabric.Me
 	}
 }
 
-// newest returns the incarnation and version of the row of of that id has.
+// newest returns the incarnation and version of the latest row that member id has received from
+// member of.
 func (e *env) newest(id, of fabric.MemberID) (incarnation, version uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -88,7 +90,7 @@ func (e *env) awaitRow(of fabric.MemberID, version uint64, at ...fabric.MemberID
 	e.tb.Helper()
 	inc := uint64(e.member(of).gen) + 1
 	for _, id := range at {
-		e.mustEventually("P5: the newest row arrives", e.f.Timeout, func() bool {
+		e.mustEventually("P5: the latest row arrives", e.f.Timeout, func() bool {
 			i, v := e.newest(id, of)
 			return i == inc && v == version
 		})
@@ -105,8 +107,8 @@ func rowsPrompt(e *env) {
 	e.awaitRow(a, 51, b, c)
 }
 
-// rowsWithheld also shows that the others are sent theirs, and that frames
-// come all the same. Ports that withhold nothing pass.
+// rowsWithheld checks that withholding a row from one peer affects neither other peers nor frames.
+// It does nothing for ports that do not implement fabric.RowWithholder.
 func rowsWithheld(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	w, ok := e.port(a).(fabric.RowWithholder)
@@ -124,7 +126,7 @@ func rowsWithheld(e *env) {
 	e.resolveAll()
 	e.awaitAckedDelivered()
 	if _, v := e.newest(b, a); v != 1 {
-		e.tb.Errorf("%s: RowWithholder: %s was sent version %d of a row that was withheld from it", e.f.Name, b, v)
+		e.tb.Errorf("%s: RowWithholder: %s received version %d of a row that was withheld from it", e.f.Name, b, v)
 	}
 	w.WithholdRow(b, false)
 	e.awaitRow(a, 20, b)
@@ -137,21 +139,21 @@ func rowsRefused(e *env) {
 	e.mustPublish(a, 5, nil)
 	for _, version := range []uint64{5, 4, 0} {
 		if err := e.publish(a, version, nil); !errors.Is(err, fabric.ErrStaleRow) {
-			e.violate("P5: version %d after 5: %v, want ErrStaleRow", version, err)
+			e.violate("P5: Publish of version %d after version 5 = %v, want ErrStaleRow", version, err)
 		}
 	}
 	if err := e.publish(a, hugeRow+uint64(largest)+1, nil); !errors.Is(err, fabric.ErrTooLarge) {
-		e.violate("P5: row of %d bytes: %v, want ErrTooLarge", largest+1, err)
+		e.violate("P5: Publish of a %d-byte row = %v, want ErrTooLarge", largest+1, err)
 	}
-	e.mustPublish(a, 6, nil) // the version of a refused row is not used up
+	e.mustPublish(a, 6, nil) // a refused row does not consume its version
 	e.awaitRow(a, 6, e.others(a)...)
 	version := hugeRow + uint64(largest)
 	e.mustPublish(a, version, nil)
 	e.awaitRow(a, version, e.others(a)...)
 }
 
-// maxStaleRows is how many versions may arrive late at a receiver that was
-// stuck: those on the wire, and the one queued.
+// maxStaleRows is the number of row versions that a receiver may get after being blocked. It allows
+// for those in flight and the one that is queued.
 const maxStaleRows = 32
 
 func rowsLatestWins(e *env) {
@@ -163,7 +165,7 @@ func rowsLatestWins(e *env) {
 	for version := uint64(2); version <= versions; version++ {
 		e.mustPublish(a, version, one(b))
 		if version%50 == 0 {
-			e.elapse(time.Millisecond) // so that they can leave
+			e.elapse(time.Millisecond) // give the port time to transmit
 		}
 	}
 	e.unstall(b)
@@ -171,7 +173,7 @@ func rowsLatestWins(e *env) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if n := len(e.members[b].peer(a).rows); n > maxStaleRows {
-		e.violateLocked("P5: %d of %d versions were kept for a stuck receiver, want the newest and a few on the wire", n, versions)
+		e.violateLocked("P5: %d of %d versions were queued for a blocked receiver, want only the latest and those in flight", n, versions)
 	}
 }
 

@@ -12,12 +12,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// testCase is one line of the contract.
+// testCase checks one statement of the port contract.
 type testCase struct {
 	name     string
-	contract string // the contract's words
+	contract string // the statement, which is logged with the case
 	members  int
-	opt      Options // what differs from defaultOptions
+	opt      Options // overrides of defaultOptions
 	fn       func(*env)
 }
 
@@ -28,7 +28,7 @@ var defaultOptions = Options{
 	RowInterval:   20 * time.Millisecond,
 }
 
-// shortTicket is used where a case waits until tickets time out.
+// shortTicket is for cases that wait for tickets to time out.
 var shortTicket = Options{TicketTimeout: 500 * time.Millisecond}
 
 func (c *testCase) options() Options {
@@ -52,7 +52,7 @@ func allCases() []testCase {
 	return slices.Concat(orderCases, ticketCases, creditCases, refusalCases, rowCases, handlerCases, memberCases, closeCases, reportCases)
 }
 
-// caseNames lists the names of all cases.
+// caseNames returns the names of all cases.
 func caseNames() []string {
 	var names []string
 	for _, c := range allCases() {
@@ -61,7 +61,8 @@ func caseNames() []string {
 	return names
 }
 
-// Run runs the named cases against the ports that f makes, or every case if none are named.
+// Run runs the named cases as subtests of t against the ports that f creates. If no names are
+// given, it runs all cases.
 func Run(t *testing.T, f Factory, names ...string) {
 	for _, c := range named(t, names) {
 		t.Run(c.name, func(t *testing.T) { c.run(t, f) })
@@ -75,7 +76,7 @@ func named(tb testing.TB, names []string) []testCase {
 	}
 	all = slices.DeleteFunc(all, func(c testCase) bool { return !slices.Contains(names, c.name) })
 	if len(all) != len(names) {
-		tb.Fatalf("fabrictest has not all of the cases %q", names)
+		tb.Fatalf("fabrictest: unknown case name in %q", names)
 	}
 	return all
 }
@@ -93,11 +94,10 @@ func (c *testCase) run(tb testing.TB, f Factory) {
 	e.finish()
 }
 
-// Violation is what a case found.
+// Violation is a failure that a test case reported.
 type Violation struct{ Case, Message string }
 
-// Violations runs the named cases (all if none are named) and returns what they
-// find, instead of failing tb.
+// Violations is like [Run], but returns the failures instead of reporting them to tb.
 func Violations(tb testing.TB, f Factory, names ...string) []Violation {
 	var found []Violation
 	for _, c := range named(tb, names) {
@@ -110,17 +110,17 @@ func Violations(tb testing.TB, f Factory, names ...string) []Violation {
 	return found
 }
 
-// MixedLoadViolations puts a mixed load on a cluster of f and returns what breaks the contract: with it
-// tests show that a port's settings change nothing of what it delivers. The network has to
-// lose, alter and forge nothing, so that a datagram that is refused, and a link that goes
-// down, are breaches too. The cluster needs none of
-// Kill, Restart and Cut.
+// MixedLoadViolations runs a mixed load of frames and rows on a cluster of f and returns any
+// contract violations. Use it to check that a port's settings do not affect what it delivers.
+//
+// The underlying network must not lose, corrupt or forge data, so a dropped datagram or a failed
+// link also counts as a violation. The cluster does not need Kill, Restart or Cut.
 func MixedLoadViolations(tb testing.TB, f Factory) []Violation {
 	f.faultless = true
 	return Violations(tb, f, mixedCase.name)
 }
 
-// recorder is a testing.TB that keeps failures to itself.
+// recorder is a testing.TB that records failures instead of reporting them.
 type recorder struct {
 	testing.TB
 	name string
@@ -132,7 +132,8 @@ type recorder struct {
 	cleanups []func()
 }
 
-// do runs f, which may end by FailNow or SkipNow, and then the cleanups.
+// do runs f and then the cleanup functions, each in a new goroutine because FailNow and SkipNow
+// exit the calling goroutine.
 func (r *recorder) do(f func()) {
 	for _, f := range append([]func(){f}, func() { r.cleanUp() }) {
 		done := make(chan struct{})
@@ -203,7 +204,7 @@ func (r *recorder) Cleanup(f func()) {
 	r.cleanups = append(r.cleanups, f)
 }
 
-// memberIDs are neither dense nor small: a port must not take them for ranks.
+// memberIDs returns n large, sparse IDs, to catch ports that use member IDs as indexes.
 func memberIDs(n int) []fabric.MemberID {
 	ids := make([]fabric.MemberID, n)
 	for i := range ids {

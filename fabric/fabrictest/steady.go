@@ -8,19 +8,21 @@ import (
 )
 
 const (
-	// steadyFrame is small enough for a receiver to take in many before it gives an ack.
+	// steadyFrame is the body size in bytes. It is small enough that a receiver may consume many
+	// frames before it sends an ack.
 	steadyFrame = 4000
-	// steadyTries: on a busy machine it may be the machine where nothing moves for a short
-	// timeout. Then a longer one decides.
+	// On a busy machine, a lane may make no progress for a whole ticket timeout through no fault of
+	// the port. The case therefore runs up to steadyTries times, multiplying the timeout by
+	// steadyTimeoutFactor each time.
 	steadyTries, steadyTimeoutFactor = 3, 4
-	// steadyFillDivisor is the part of the timeout in which a receiver's port takes in all that it
-	// has room for.
+	// The receiving port is expected to fill its buffer within 1/steadyFillDivisor of the ticket
+	// timeout.
 	steadyFillDivisor = 8
 )
 
 var steadyCase = testCase{
 	name:     "tickets/steady receiver",
-	contract: "F2: a frame is given up when nothing of its lane was acknowledged for the ticket timeout, however long it has waited",
+	contract: "F2: a frame expires only when its lane has made no progress for the ticket timeout, even if it has waited longer",
 	opt:      Options{TicketTimeout: 300 * time.Millisecond, QueueBytes: 1 << 20},
 	fn:       ticketsSteady,
 }
@@ -28,7 +30,7 @@ var steadyCase = testCase{
 func ticketsSteady(e *env) {
 	for try := 1; e.steady() > 0; try++ {
 		if try == steadyTries {
-			e.violate("F2: tickets were lost while their receiver took in frames all the time (%s)", e.lossReasons())
+			e.violate("F2: tickets timed out although the receiver kept consuming frames (%s)", e.lossReasons())
 			return
 		}
 		longer := e.opt
@@ -37,16 +39,17 @@ func ticketsSteady(e *env) {
 	}
 }
 
-// steady has a receiver take frames in one by one, so slowly that the last of a full queue
-// waits for longer than the ticket timeout, and returns how many were given up. (A port that
-// accepts no more than its receiver has room for keeps none waiting.)
+// steady makes a receiver consume frames so slowly that the last frame of a full queue waits longer
+// than the ticket timeout. It returns the number of frames that timed out. No frame has to wait in
+// a port that accepts only as much as its receiver can buffer.
 func (e *env) steady() (losses int) {
 	a, b, timeout := e.ids[0], e.ids[1], e.port(e.ids[0]).Capabilities().TicketTimeout
 	resolved := func() bool { return e.count(e.pending) == 0 }
 	e.faultsInjected = true
 	e.stall(b, a)
 	e.fill(a, b, fabric.LaneAppend, steadyFrame)
-	if e.eventually(timeout/steadyFillDivisor, resolved) { // the receiver's side had room for them
+	// the receiver buffered all frames, so refill the sender's queue
+	if e.eventually(timeout/steadyFillDivisor, resolved) {
 		e.fill(a, b, fabric.LaneAppend, steadyFrame)
 	}
 	each := 2 * timeout / time.Duration(e.opt.QueueBytes/steadyFrame)
@@ -75,7 +78,7 @@ func (e *env) steady() (losses int) {
 	return e.count(func(_ *sentFrame, d *destination) bool { return errors.Is(d.err, fabric.ErrTimeout) })
 }
 
-// onDeliver sets what a member does with the frames that it is handed.
+// onDeliver sets the function that a member calls with each batch of delivered frames.
 func (e *env) onDeliver(id fabric.MemberID, f func(fabric.MemberID, []fabric.Frame)) {
 	m := e.member(id)
 	e.mu.Lock()

@@ -12,42 +12,42 @@ import (
 var ticketCases = []testCase{
 	{
 		name:     "tickets/zero",
-		contract: "with ticket 0 losses are still resolved, acks are not reported",
+		contract: "for ticket 0, losses are reported but acks are not",
 		fn:       ticketsZero,
 	},
 	{
 		name:     "tickets/slow receiver",
-		contract: "a handler may take its time; F2",
+		contract: "F2: a slow handler does not cause losses",
 		fn:       ticketsSlow,
 	},
 	{
 		name:     "tickets/dead receiver",
-		contract: "F2: a ticket resolves in bounded time, also when the receiver is dead",
+		contract: "F2: a ticket resolves in bounded time even if the receiver is dead",
 		opt:      shortTicket,
 		fn:       ticketsDead,
 	},
 	{
 		name:     "tickets/stuck receiver",
-		contract: "F2: a ticket resolves in bounded time, also when the receiver does not return from Deliver",
+		contract: "F2: a ticket resolves in bounded time even if the receiver is blocked in Deliver",
 		opt:      shortTicket,
 		fn:       ticketsStuck,
 	},
 	steadyCase,
 	{
 		name:     "tickets/loss",
-		contract: "F1: a loss is never silent: the ticket says lost, and the receiver is handed a gap with the missing sequence numbers",
+		contract: "F1: every loss is reported, to the sender as a lost ticket and to the receiver as a gap",
 		opt:      shortTicket,
 		fn:       ticketsLoss,
 	},
 	{
 		name:     "tickets/acks lost",
-		contract: "F1: once, also when acks are lost",
+		contract: "F1: frames are delivered at most once even if acks are lost",
 		opt:      shortTicket,
 		fn:       ticketsAckLoss,
 	},
 	{
 		name:     "tickets/short cuts",
-		contract: "F1, F2 hold over short interruptions",
+		contract: "F1 and F2 hold across short interruptions",
 		opt:      Options{TicketTimeout: 2 * time.Second},
 		fn:       ticketsShortCuts,
 	},
@@ -67,7 +67,7 @@ func ticketsZero(e *env) {
 
 func ticketsSlow(e *env) {
 	a, b := e.ids[0], e.ids[1]
-	// The first frames wait, however slowly this goroutine runs beside others.
+	// Stall the receiver so that a backlog forms however slowly this goroutine runs.
 	e.stall(b, a)
 	for range 16 {
 		e.push(a, msg{to: one(b), lane: fabric.LaneAppend, size: 4096, patch: -1})
@@ -82,7 +82,8 @@ func ticketsSlow(e *env) {
 	e.resolveAll()
 }
 
-// slowHandler has each handler call of a member take a time, so that concurrent ones are seen.
+// slowHandler makes each per-peer handler call of a member take at least d, which exposes
+// concurrent calls.
 func (e *env) slowHandler(id fabric.MemberID, d time.Duration) {
 	m := e.member(id)
 	e.mu.Lock()
@@ -106,7 +107,7 @@ func ticketsDead(e *env) {
 	}
 	e.resolveAll()
 	if n := e.count(func(_ *sentFrame, d *destination) bool { return d.to == c && d.state == lost }); n > 0 {
-		e.violate("F3: the death of one destination lost %d frames to another", n)
+		e.violate("F3: killing one destination caused the loss of %d frames to another", n)
 	}
 }
 
@@ -114,10 +115,11 @@ func ticketsStuck(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	e.stall(b, a)
 	for range 20 {
-		e.push(b, msg{to: one(c), lane: fabric.LaneAppend, size: 100, patch: -1}) // what the stuck member sends, too
+		// the blocked member's own tickets must resolve too
+		e.push(b, msg{to: one(c), lane: fabric.LaneAppend, size: 100, patch: -1})
 	}
 	e.faultsInjected = true
-	e.fill(a, b, fabric.LaneAppend, 1024) // more than the receiver keeps
+	e.fill(a, b, fabric.LaneAppend, 1024) // more than the receiver can buffer
 	e.resolveAll()
 	e.unstall(b)
 	e.checkAccounted(a, b, fabric.LaneAppend)
@@ -148,7 +150,7 @@ func ticketsLoss(e *env) {
 		}
 	}
 	if losses == 0 {
-		e.violate("F2: no frame was accepted and lost on a link that had just been cut; the case needs some")
+		e.violate("F2: the case requires lost frames, but none was accepted and then lost on the cut link")
 	}
 	e.restoreLinks()
 	for _, lane := range allLanes {
@@ -160,15 +162,15 @@ func ticketsLoss(e *env) {
 	for l := range allLanes {
 		gaps += e.members[b].peer(a).lanes[l].gapped
 	}
-	// Not only those of the cut: the first frame after it may be lost as well,
-	// while the link still recovers.
+	// Count all losses, because the first frame after the cut may also be lost while the link
+	// recovers.
 	if all, late := e.lossesLocked(a, b); int(gaps) != all-late {
-		e.violateLocked("F1: %d tickets lost, %d of these frames arrived later, %d reported as missing", all, late, gaps)
+		e.violateLocked("F1: %d tickets were lost and %d of those frames arrived late, but %d were reported missing", all, late, gaps)
 	}
 }
 
-// lossesLocked counts the frames whose ticket was lost, and those among them that
-// arrived all the same.
+// lossesLocked returns the number of frames whose tickets were lost, and how many of those were
+// delivered anyway.
 func (e *env) lossesLocked(from, to fabric.MemberID) (losses, late int) {
 	for _, s := range e.sent {
 		d := s.to(to)
@@ -222,17 +224,17 @@ func ticketsShortCuts(e *env) {
 var closeCases = []testCase{
 	{
 		name:     "close/under load",
-		contract: "Close: tickets in flight are resolved as lost (ErrClosed), then no handler method is called any more",
+		contract: "Close resolves outstanding tickets as lost with ErrClosed, and then makes no more handler calls",
 		fn:       closeUnderLoad,
 	},
 	{
 		name:     "close/afterwards",
-		contract: "after Close the whole batch is refused with ErrClosed; later calls do nothing",
+		contract: "after Close, Send refuses the whole batch with ErrClosed, and calling Close again has no effect",
 		fn:       closeAfterwards,
 	},
 	{
 		name:     "close/receiver",
-		contract: "no handler method is called any more, whatever the peers send",
+		contract: "after Close, no handler method is called even if peers keep sending",
 		fn:       closeReceiver,
 	},
 	{
@@ -242,7 +244,7 @@ var closeCases = []testCase{
 	},
 	{
 		name:     "close/leaks",
-		contract: "a closed port leaves nothing behind",
+		contract: "a closed port leaks no goroutines",
 		fn:       closeLeaks,
 	},
 }
@@ -250,7 +252,7 @@ var closeCases = []testCase{
 func closeUnderLoad(e *env) {
 	a, b, c := e.ids[0], e.ids[1], e.ids[2]
 	e.faultsInjected = true
-	e.stall(c, a) // so that some tickets are in flight
+	e.stall(c, a) // keep some tickets outstanding
 	e.fill(a, c, fabric.LaneAppend, 1024)
 	var stop atomic.Bool
 	load := func(i int) {
@@ -271,16 +273,17 @@ func closeUnderLoad(e *env) {
 	e.checkResolvedAtClose(a)
 }
 
-// checkResolvedAtClose checks the books of a port that was closed.
+// checkResolvedAtClose checks that a closed port has resolved all its tickets, and that every loss
+// wraps ErrClosed.
 func (e *env) checkResolvedAtClose(id fabric.MemberID) {
 	mine := func(s *sentFrame) bool { return s.from == id && !s.noTicket }
 	if n := e.count(func(s *sentFrame, d *destination) bool { return mine(s) && d.state == offered }); n > 0 {
-		e.violate("F2: %d tickets not resolved when Close had returned", n)
+		e.violate("F2: %d tickets were not resolved when Close returned", n)
 	}
 	if n := e.count(func(s *sentFrame, d *destination) bool {
 		return mine(s) && d.state == lost && !errors.Is(d.err, fabric.ErrClosed)
 	}); n > 0 {
-		e.violate("F2: %d tickets in flight at Close were lost for another reason than ErrClosed", n)
+		e.violate("F2: %d tickets outstanding at Close were lost with an error other than ErrClosed", n)
 	}
 }
 
@@ -308,17 +311,17 @@ func closeAfterwards(e *env) {
 	if err := e.publish(a, 1, nil); !errors.Is(err, fabric.ErrClosed) {
 		e.violate("Publish after Close: %v, want ErrClosed", err)
 	}
-	e.mustNotBlock("Close again", func() {
+	e.mustNotBlock("repeated Close", func() {
 		e.each(4, func(int) {
 			if err := p.Close(); err != nil {
-				e.violate("a later Close returns %v", err)
+				e.violate("repeated Close returned %v, want nil", err)
 			}
 		})
 	})
 	p.Capabilities()
 	p.Now()
 	for _, id := range []fabric.MemberID{b, c} {
-		e.mustEventually("P4: peers are told that the link is down", e.f.Timeout, func() bool { return !e.linkOf(id, a).Up })
+		e.mustEventually("P4: peers report the link as down", e.f.Timeout, func() bool { return !e.linkOf(id, a).Up })
 	}
 }
 
@@ -331,7 +334,7 @@ func (e *env) linkOf(id, peer fabric.MemberID) fabric.LinkState {
 func closeReceiver(e *env) {
 	a, b := e.ids[0], e.ids[1]
 	if e.c.Advance == nil {
-		e.slowHandler(b, 3*time.Millisecond) // so that there is a backlog
+		e.slowHandler(b, 3*time.Millisecond) // build up a backlog
 	}
 	for n := range 100 {
 		e.send(a, msg{to: one(b), lane: fabric.LaneAppend, size: 2000, patch: -1})
@@ -350,7 +353,7 @@ func closeReceiver(e *env) {
 
 func closeWaits(e *env) {
 	if e.c.Advance != nil {
-		return // one goroutine: no call runs while another one does
+		return // in virtual time, Close cannot overlap with a handler call
 	}
 	a, b := e.ids[0], e.ids[1]
 	e.faultsInjected = true
@@ -372,6 +375,6 @@ func closeWaits(e *env) {
 		e.violate("Close returned while a handler call was running")
 	}
 	e.unstall(b)
-	e.mustNotBlock("Close ends when the handler returns", func() { <-done })
+	e.mustNotBlock("Close returns after the handler does", func() { <-done })
 	e.member(b).markStopped()
 }

@@ -4,11 +4,10 @@ package shm
 
 import "testing"
 
-// All that happens between Send and the acknowledgement of its ticket, at both
-// ends: at most two allocations for a frame; in fact none, but for what is
-// grown once.
+// Sending, delivering and acking a frame must not allocate on either side, apart from buffers that
+// grow once.
 func TestNoRaceDeliveryAllocations(t *testing.T) {
-	for name, size := range map[string]int{"one slot": 256, "pieces": 20000} {
+	for name, size := range map[string]int{"one slot": 256, "fragmented": 20000} {
 		t.Run(name, func(t *testing.T) {
 			h := newBenchHandler(false)
 			star := benchPair(t, h, newBenchHandler(false), nil)
@@ -20,9 +19,9 @@ func TestNoRaceDeliveryAllocations(t *testing.T) {
 				h.await(len(batch))
 			})
 			if per := n / float64(len(batch)); per > 0.25 {
-				t.Errorf("%v allocations for each frame", per)
+				t.Errorf("got %v allocations per frame, want at most 0.25", per)
 			} else {
-				t.Logf("%v allocations for each frame", per)
+				t.Logf("%v allocations per frame", per)
 			}
 		})
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// benchHandler counts, and answers.
+// benchHandler counts frames and resolutions, and optionally echoes frames.
 type benchHandler struct {
 	port    *Port
 	echo    bool
@@ -57,14 +57,14 @@ func (h *benchHandler) Resolve(s []fabric.Resolution) {
 	wake(h.credit)
 }
 
-// await waits until so many more tickets are settled.
+// await waits until n more tickets have resolved.
 func (h *benchHandler) await(n int) {
 	for h.waited += int64(n); h.settled.Load() < h.waited; {
 		<-h.credit
 	}
 }
 
-// benchPair connects two ports and returns the first one.
+// benchPair connects two ports and returns the first.
 func benchPair(tb testing.TB, a, b *benchHandler, edit func(*Config)) *Port {
 	cfg := config(testDir(tb), 0)
 	cfg.MaxFrame = 0
@@ -83,12 +83,11 @@ func benchPair(tb testing.TB, a, b *benchHandler, edit func(*Config)) *Port {
 	return a.port
 }
 
-// spins are the two ways to wait: for as long as it takes, and not at all.
+// spins holds the Spin settings for readers that always poll and for readers that never do.
 var spins = map[string]time.Duration{"spinning": time.Second, "blocking": -1}
 
-// BenchmarkRTT measures one op as one round trip of a frame of 256 bytes.
-// "spinning" means the readers: the caller waits at a channel, which their
-// goroutine closes the circle to.
+// BenchmarkRTT measures the round trip of a 256-byte frame. In the "spinning" variant only the
+// reader goroutines poll, and the benchmark goroutine still waits on a channel.
 func BenchmarkRTT(b *testing.B) {
 	for _, name := range []string{"spinning", "blocking"} {
 		b.Run(name, func(b *testing.B) {
@@ -109,8 +108,8 @@ func BenchmarkRTT(b *testing.B) {
 	}
 }
 
-// BenchmarkOneWay measures one op as one frame at the receiver: a body of 256
-// bytes and a patch of 72, as a MsgApp with one entry has; or a large one.
+// BenchmarkOneWay measures one-way throughput per frame. The small frames have a 256-byte body and
+// a 72-byte patch, like a MsgApp with one entry.
 func BenchmarkOneWay(b *testing.B) {
 	for _, c := range []struct{ batch, body int }{{1, 256}, {16, 256}, {1, 1 << 20}} {
 		b.Run(fmt.Sprintf("batch=%d/body=%d", c.batch, c.body), func(b *testing.B) {
@@ -124,7 +123,7 @@ func BenchmarkOneWay(b *testing.B) {
 			b.ResetTimer()
 			for sent < b.N {
 				if err := p.Send(batch); err != nil {
-					// Some may have been accepted: what was not is sent again.
+					// Count the frames that were accepted, and wait for credit before sending more.
 					sent += c.batch - len(err.(*fabric.SendError).Refused)
 					<-h.credit
 					continue

@@ -8,33 +8,33 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// maxPath is what the address of a unix socket holds.
+// maxPath is the maximum length of a Unix socket path, in bytes.
 const maxPath = 107
 
-// Config says how a port works.
+// Config configures a [Port].
 type Config struct {
 	Options
-	// Dir is the directory where members of this host meet. It is made if it is
-	// not there, belongs to this user and has mode 0700. Required.
+	// Dir is the directory for the Unix sockets of the members on this host. It is required, and is
+	// created if it does not exist. It must be owned by the current user and have mode 0700.
 	Dir string
 }
 
-// Validate lists all faults.
+// Validate returns an error that lists every invalid field, or nil.
 func (c *Config) Validate() error {
 	errs := []error{c.Options.Validate()}
 	if c.Dir == "" {
-		errs = append(errs, errors.New("Dir is empty: give the directory where members of this host meet"))
+		errs = append(errs, errors.New("Dir is empty: set it to the socket directory that the members on this host share"))
 	}
 	if path := socketPath(c.Dir, c.Self); len(path) > maxPath {
-		errs = append(errs, fmt.Errorf("Dir is too long: %q has %d bytes, a unix socket's path at most %d", path, len(path), maxPath))
+		errs = append(errs, fmt.Errorf("Dir is too long: socket path %q has %d bytes, but the limit is %d", path, len(path), maxPath))
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("shm: bad configuration: %w", err)
+		return fmt.Errorf("shm: invalid configuration: %w", err)
 	}
 	return nil
 }
 
-// socketPath is where a member is met.
+// socketPath returns the path of a member's socket in dir.
 func socketPath(dir string, id fabric.MemberID) string {
 	return filepath.Join(dir, id.String()+".sock")
 }

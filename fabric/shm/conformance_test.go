@@ -20,8 +20,8 @@ import (
 	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// testDir is a directory whose path is short enough for a socket, which
-// t.TempDir's is not always.
+// testDir returns a temporary directory. It avoids t.TempDir, whose path can be too long for a Unix
+// socket.
 func testDir(tb testing.TB) string {
 	dir, err := os.MkdirTemp("", "shm")
 	if err != nil {
@@ -31,7 +31,7 @@ func testDir(tb testing.TB) string {
 	return dir
 }
 
-// testPort is a port whose memory the tests reach.
+// testPort is a port that gives tests access to its memory.
 type testPort struct {
 	*onesided.Port
 	m   *testMedium
@@ -47,7 +47,7 @@ func newTestPort(tb testing.TB, cfg Config, h fabric.Handler) *testPort {
 	return &testPort{onesided.New(cfg.Options, t, fabric.Capabilities{Name: "shm", SameHost: true}, h), t, cfg}
 }
 
-// testMedium knows the newest link with each peer.
+// testMedium records the latest link to each peer.
 type testMedium struct {
 	*medium
 	crashed bool
@@ -69,7 +69,7 @@ func (m *testMedium) wrap(c onesided.Conn, err error) (onesided.Conn, error) {
 	return &testConn{Conn: c, m: m, link: new(testLink)}, nil
 }
 
-// Release leaves behind what a killed process does.
+// Release leaves the socket file behind if crashed is set, as a killed process would.
 func (m *testMedium) Release() {
 	if m.crashed {
 		m.bell.release()
@@ -85,7 +85,7 @@ type testConn struct {
 	link *testLink
 }
 
-// SendHello says whose link it is.
+// SendHello records the link under the receiver ID in the hello.
 func (c *testConn) SendHello(b []byte) error {
 	c.m.mu.Lock()
 	c.m.links[fabric.MemberID(binary.LittleEndian.Uint64(b[24:]))] = c.link
@@ -111,15 +111,16 @@ func (c *testConn) Join(details []byte, size int) (*onesided.Link, error) {
 	return l, nil
 }
 
-// testLink is the segment that a peer writes to.
+// testLink controls the local segment of one session.
 type testLink struct {
 	mu   sync.Mutex
-	own  []byte  // nil: released
-	real uintptr // a second mapping of it, while own shows how it was when it was frozen
+	own  []byte  // nil after release
+	real uintptr // address of a second mapping of the shared memory while own is frozen
 	size uintptr
 }
 
-// freeze has the port see no more of what the peer writes, until thaw.
+// freeze replaces the mapping with a snapshot, which hides the peer's further writes until thaw is
+// called.
 func (l *testLink) freeze(slot int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -151,7 +152,8 @@ func (l *testLink) thaw() {
 	l.real = 0
 }
 
-// mremap moves a mapping to an address; 0: anywhere. If size is 0 the mapping stays, and has a second place.
+// mremap moves a mapping to address to, or to any address if to is 0. If size is 0, it duplicates
+// the mapping instead.
 func mremap(at, size, newSize, to uintptr) uintptr {
 	flags := uintptr(unix.MREMAP_MAYMOVE)
 	if to != 0 {
@@ -164,8 +166,9 @@ func mremap(at, size, newSize, to uintptr) uintptr {
 	return got
 }
 
-// copySegment copies a segment that is written to meanwhile, so that the copy holds nothing that the original never
-// held: the last word of a slot is read before the rest of it. Half a row is none.
+// copySegment takes a snapshot of a segment that is being written concurrently. It reads each
+// slot's valid word before its content, so that no partially written slot appears valid. A torn row
+// fails its checksum.
 func copySegment(to, from []byte, slot int) {
 	const front = 4096
 	word := func(b []byte, at int) *atomic.Uint64 { return (*atomic.Uint64)(unsafe.Pointer(&b[at])) }
@@ -177,7 +180,7 @@ func copySegment(to, from []byte, slot int) {
 	}
 }
 
-// testCluster is a set of ports that know each other.
+// testCluster is a set of interconnected ports.
 type testCluster struct {
 	tb      testing.TB
 	members []fabric.MemberID
@@ -194,7 +197,7 @@ func (c *testCluster) start(id fabric.MemberID, h fabric.Handler) {
 	c.ports[id] = newTestPort(c.tb, cfg, h)
 }
 
-// begin has at begin its half of a session with to.
+// begin calls Connect for member to at member at, with a key derived from the session number.
 func (c *testCluster) begin(at, to fabric.MemberID, session uint64) {
 	s := Session{PeerIncarnation: c.inc[to], Address: socketPath(c.cfg.Dir, to), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].Connect(to, s); err != nil && !errors.Is(err, fabric.ErrClosed) {

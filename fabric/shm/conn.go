@@ -8,14 +8,14 @@ import (
 	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// conn is a connection between two processes of this host. With a hello go the descriptors of what the other one writes
-// to: the doorbell's memory, its event, the segment.
+// conn is a Unix socket connection between two processes. Each hello carries three file
+// descriptors: the doorbell's memory, the doorbell's eventfd and the segment.
 type conn struct {
 	*net.UnixConn
 	bell *bell
-	own  *memory // nil: none, or a link has it
-	file int     // of own, until it was sent; -1: none
-	fds  []int   // that came with the last message
+	own  *memory // local segment; nil before Prepare and once a link owns it
+	file int     // descriptor of own until it has been sent, otherwise -1
+	fds  []int   // descriptors received with the last message
 }
 
 const wantedFiles = 3
@@ -46,10 +46,10 @@ func (c *conn) Receive() (b []byte, err error) {
 // Join implements onesided.Conn.
 func (c *conn) Join(_ []byte, size int) (*onesided.Link, error) {
 	if len(c.fds) != wantedFiles {
-		return nil, fmt.Errorf("%w: %d descriptors, want %d", onesided.ErrBadHello, len(c.fds), wantedFiles)
+		return nil, fmt.Errorf("%w: got %d descriptors, want %d", onesided.ErrBadHello, len(c.fds), wantedFiles)
 	}
 	fds := c.fds
-	c.fds = nil // each is closed or kept by who opens it
+	c.fds = nil // the open functions below take ownership
 	bellMem, first := openMemory(fds[0], bellLen)
 	e, second := openEvent(fds[1])
 	far, third := openMemory(fds[2], size)
@@ -81,7 +81,7 @@ func (c *conn) Wait() error {
 	var b [1]byte
 	n, err := c.Read(b[:])
 	if n > 0 {
-		return fmt.Errorf("%w: another message after the hello", onesided.ErrBadHello)
+		return fmt.Errorf("%w: unexpected data after the handshake", onesided.ErrBadHello)
 	}
 	return err
 }

@@ -1,42 +1,43 @@
-// Package shm is a fabric port over shared memory between processes of one
-// host: package onesided, whose members write into each other's memory, with the memory that they share.
+// Package shm implements [fabric.Port] over shared memory, for processes on the same Linux host. A
+// sender writes frames directly into ring buffers in the receiver's memory. On other systems, [New]
+// returns [ErrUnsupported].
 //
-// # How members meet
+// # Usage
 //
-// Every member listens on a unix socket in a directory (mode 0700, of this
-// user). Both ends are asked for their user (SO_PEERCRED), and hand over the memory that they own as descriptors
-// (SCM_RIGHTS): a memfd whose size is sealed, and the event of their doorbell. No file holds the
-// memory, so that it vanishes with the last process that maps it. The kernel closes the connection when either
-// process ends, however it ends. A socket that a killed process left behind is replaced by
-// its successor: a lock tells whether it has one.
+// Each member calls [New] with the same directory and then calls [Port.Connect] for every peer. In
+// addition to the rules of package fabric, the caller must observe the following:
 //
-// # The doorbell
+//  1. Both members call Connect, each with the other's incarnation and the same key. The key must
+//     be new for each pair of incarnations.
+//  2. Both members run on the same host (compare [HostID]) and as the same user.
+//  3. The directory is on a local file system, and no component of its path is writable by other
+//     users.
+//  4. A link stays up as long as the peer's process exists, even if that process hangs. Only
+//     tickets and the peer's own messages show whether it is making progress.
 //
-// Each member has one, which all its peers map:
+// # Handshake
 //
-//	offset          size       content                                     written by
-//	     0          4          number of rings                              everybody
-//	    64          4          number of the sleep, 0 while awake           the owner
+// Each member listens on a Unix socket in the directory. Both sides check the other's user ID
+// (SO_PEERCRED) and pass file descriptors (SCM_RIGHTS) for their memory and their doorbell. The
+// memory is a memfd, so it is freed when the last process unmaps it. Its size is sealed, so a peer
+// cannot truncate memory that is in use.
 //
-// The reader looks at it for Config.Spin where a processor is free
-// and as long as that pays, then it sleeps until its event is set: an eventfd,
-// handed over with the doorbell, in Go's poller. A ring is an atomic addition,
-// and a system call only if the owner sleeps and this ringer has not woken it
-// from that sleep yet. (Not: "if nobody has". Whoever took that upon itself may
-// have been killed before it did.)
+// The kernel closes the connection when either process exits, which takes the link down. A
+// restarted member replaces the socket of its killed predecessor, and a lock file prevents it from
+// replacing the socket of a running one.
 //
-// The size of a segment is sealed, so that no peer can take memory away that is in use. A peer that
-// scribbles over another's doorbell delays it by at most a quarter of a second
-// at a time.
+// # Doorbell
 //
-// # The caller's duties, beyond those of package fabric
+// Each member has a doorbell, which is a page that all its peers map:
 //
-//  1. Both members call Connect, each with the other's incarnation and the same
-//     key. A key is fresh for each pair of incarnations.
-//  2. Only members of one host meet: whoever calls Connect has made sure of that
-//     (see [HostID]), and that both are of one user.
-//  3. The directory is on a local file system, and no part of its path is
-//     writable for other users.
-//  4. A link is up as long as the peer's process lives. Whether it still does
-//     anything only tickets and the peer's own messages tell.
+//	offset  size  content                                         written by
+//	     0     4  number of rings                                 every member
+//	    64     4  number of the current sleep, or 0 while awake   the owner
+//
+// The receiver polls the doorbell for up to Options.Spin, and then waits on an eventfd in the Go
+// network poller. Ringing is an atomic increment. It needs a system call only if the owner is
+// asleep and the same ringer has not yet signaled that sleep. Each ringer tracks this separately,
+// because another ringer may have been killed before it could signal.
+//
+// A peer that corrupts the doorbell can delay each wakeup by at most 250ms.
 package shm

@@ -9,18 +9,19 @@ import (
 
 const (
 	bellLen         = 4096
-	bellSleepOffset = 64 // on a line of the processor's cache of its own
+	bellSleepOffset = 64 // on its own cache line
 )
 
-// maxSleep bounds a sleep. A correct peer always wakes its receiver; one
-// that scribbles over the doorbell delays others by no more than this.
+// maxSleep limits the duration of a sleep. A correct peer always wakes the receiver, so this only
+// bounds the delay that a peer can cause by corrupting the doorbell.
 const maxSleep = 250 * time.Millisecond
 
-// ringer is how a peer, or a goroutine of the owner, rings a doorbell.
+// ringer rings a doorbell. Each peer has one, and so does the doorbell's owner.
 type ringer struct {
 	rings, asleep *atomic.Uint32
-	// woken is the last sleep that this ringer has ended. Others may have done
-	// it too: whoever says so may have died before it did.
+	// woken is the number of the last sleep for which this ringer signaled the event. It is not
+	// shared between ringers, because a process could crash between setting a shared flag and
+	// signaling.
 	woken atomic.Uint32
 	event event
 }
@@ -29,8 +30,8 @@ func (r *ringer) attach(m *memory, e event) {
 	r.rings, r.asleep, r.event = word32(m.b, 0), word32(m.b, bellSleepOffset), e
 }
 
-// Wake tells the owner to look. The number changes first: an owner that is
-// about to sleep sees it.
+// Wake wakes the doorbell's owner. It increments the counter first, so that an owner that is about
+// to sleep notices the change.
 func (r *ringer) Wake() {
 	r.rings.Add(1)
 	if sleep := r.asleep.Load(); sleep != 0 && r.woken.Swap(sleep) != sleep {
@@ -38,18 +39,18 @@ func (r *ringer) Wake() {
 	}
 }
 
-// bell is the owner's end. A reader that was taken for stuck may sleep beside
-// its successor for a moment: the event wakes one of them, who wakes the next.
+// bell is the owner's side of a doorbell. A retired reader may briefly sleep on it together with
+// its replacement. The event wakes only one sleeper, which then wakes the next.
 type bell struct {
 	ringer
 	mem     *memory
-	file    *os.File // of the event
-	scratch [8]byte  // what is read from file, one at a time
+	file    *os.File // wraps the eventfd
+	scratch [8]byte  // read buffer for file; reads are serialized
 
 	mu       sync.Mutex // guards the fields below
-	sleeps   uint32     // so far
-	sleepers int        // now
-	deadline time.Time  // of file
+	sleeps   uint32     // total number of sleeps
+	sleepers int        // goroutines currently in Sleep
+	deadline time.Time  // current read deadline of file
 }
 
 func newBell() (*bell, error) {
@@ -67,33 +68,32 @@ func newBell() (*bell, error) {
 	return b, nil
 }
 
-// release gives up what the bell is made of; nobody rings it here any more.
+// release frees the doorbell's memory and eventfd. This process must not ring it afterward.
 func (b *bell) release() {
 	b.mem.release()
 	b.file.Close()
 }
 
-// Wakeups is the number of rings. Whoever reads it, then looks for work and finds
-// none may sleep until it changes.
+// Wakeups implements onesided.Medium. It returns the number of times the doorbell was rung.
 func (b *bell) Wakeups() uint32 { return b.rings.Load() }
 
-// Sleep blocks until the number of rings is not seen any more, or may. It may
-// return without a reason.
+// Sleep implements onesided.Medium. It blocks until Wakeups differs from seen, but may return
+// early.
 func (b *bell) Sleep(seen uint32) {
 	b.mu.Lock()
-	if b.sleeps++; b.sleeps == 0 { // the number after the largest: 0 is for awake
+	if b.sleeps++; b.sleeps == 0 { // skip 0 on wraparound, because 0 means awake
 		b.sleeps++
 	}
 	b.sleepers++
 	b.asleep.Store(b.sleeps)
-	// The deadline is moved once in a while, not each time.
+	// Extend the deadline only occasionally, to keep Sleep cheap.
 	if now := time.Now(); b.deadline.Sub(now) < maxSleep/2 {
 		b.deadline = now.Add(maxSleep)
-		_ = b.file.SetReadDeadline(b.deadline) // an eventfd has deadlines
+		_ = b.file.SetReadDeadline(b.deadline) // cannot fail for an open eventfd
 	}
 	b.mu.Unlock()
 	if b.rings.Load() == seen {
-		_, _ = b.file.Read(b.scratch[:]) // whatever comes out: look
+		_, _ = b.file.Read(b.scratch[:]) // the caller checks for work regardless of the result
 	}
 	b.mu.Lock()
 	b.sleepers--

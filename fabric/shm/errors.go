@@ -7,17 +7,18 @@ import (
 	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// Reasons for which a port cannot be opened or a peer is not met, beside those of package onesided.
+// These errors explain why a port could not be opened or a handshake failed. Test for them with
+// errors.Is.
 var (
-	// ErrUnsupported: this system has no sealed shared memory or no eventfd.
-	ErrUnsupported = fmt.Errorf("shared memory between processes needs Linux; use the stream or udp fabric: %w", errors.ErrUnsupported)
-	// ErrDirectory: the directory where members meet cannot be trusted or used.
-	ErrDirectory = errors.New("directory where members meet cannot be used")
-	// ErrInUse: another process is this member already.
-	ErrInUse = errors.New("another process is this member in this directory; stop it first")
-	// ErrForeignUser: the process at the other end runs as another user.
-	ErrForeignUser = errors.New("process of another user")
-	// ErrBadMemory: a file descriptor that is not sealed memory of the size stated,
-	// or no event.
-	ErrBadMemory = fmt.Errorf("%w: memory is not what was stated", onesided.ErrProtocol)
+	// ErrUnsupported means that the operating system lacks sealed shared memory or eventfd.
+	ErrUnsupported = fmt.Errorf("the shm fabric requires Linux; use the stream or udp fabric: %w", errors.ErrUnsupported)
+	// ErrDirectory means that Config.Dir is inaccessible or insecure.
+	ErrDirectory = errors.New("cannot use the shared-memory socket directory")
+	// ErrInUse means that another process has opened a port with the same member ID and directory.
+	ErrInUse = errors.New("another process is using this member ID in this directory; stop it first")
+	// ErrForeignUser means that the peer process runs as a different user.
+	ErrForeignUser = errors.New("peer process belongs to another user")
+	// ErrBadMemory means that a peer sent a file descriptor that is not an eventfd or a sealed
+	// memfd of the declared size.
+	ErrBadMemory = fmt.Errorf("%w: invalid shared-memory descriptor", onesided.ErrProtocol)
 )

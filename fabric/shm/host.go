@@ -5,10 +5,12 @@ import (
 	"strings"
 )
 
-// HostID names this boot of this host: only members whose ids are equal can
-// meet. It is empty where there is no shared memory. Containers of one host have
-// it in common, whether or not they share a directory: if they do not, they
-// just never meet.
+// HostID returns an identifier for the current boot of this host. Two members can use shared memory
+// only if their host IDs are equal. The result is empty on systems that this package does not
+// support.
+//
+// All containers on a host have the same ID. If they do not also share Config.Dir, their links
+// never come up.
 func HostID() string {
 	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {

@@ -11,15 +11,14 @@ import (
 	"github.com/raftdv/dv/fabric/fabrictest"
 )
 
-// How often writers are killed, and for how long at most: the full number is
-// 10,000, by -kills 10000 -killtime 1h -timeout 2h.
+// These flags limit the kill test. For a full run, use -kills 10000 -killtime 1h -timeout 2h.
 var (
-	kills    = flag.Int("kills", 150, "how many writers the kill test kills")
-	killTime = flag.Duration("killtime", 9*time.Second, "for how long at most it goes on")
-	killSeed = flag.Uint64("killseed", 1, "seed of the kill test")
+	kills    = flag.Int("kills", 150, "number of writer processes that the kill test kills")
+	killTime = flag.Duration("killtime", 9*time.Second, "time limit for the kill test")
+	killSeed = flag.Uint64("killseed", 1, "random seed for the kill test")
 )
 
-// openMember opens the port of a member of a test with two processes.
+// openMember is the fabrictest.Opener for the tests that use two processes.
 func openMember(dir string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, func(fabric.MemberID, uint64) error, error) {
 	p, err := New(Config{Dir: dir, Options: Options{Self: self, Incarnation: incarnation}}, h)
 	return p, func(peer fabric.MemberID, incarnation uint64) error {
@@ -38,7 +37,7 @@ func TestKilledPeerCorruptsAndLeaksNothing(t *testing.T) {
 		t.Errorf("%d segments are still mapped", left)
 	}
 	if now := openFiles(t); now > files {
-		t.Errorf("%d files are open, %d before", now, files)
+		t.Errorf("%d files are open, want at most %d", now, files)
 	}
 }
 

@@ -7,15 +7,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// seals keep everybody from changing the size. Without them a peer could cut
-// the memory off, and the next access would end this process (SIGBUS).
+// seals prevents any process from resizing the memory. Otherwise a peer could truncate it, and the
+// next access would kill this process with SIGBUS.
 const seals = unix.F_SEAL_SHRINK | unix.F_SEAL_GROW | unix.F_SEAL_SEAL
 
-// newMemory makes memory of a size, all zero. No file system holds it: it lives
-// as long as somebody maps it or holds a descriptor.
+// newMemory creates and maps a zeroed memfd of the given size. The memory exists as long as any
+// process maps it or holds a descriptor for it.
 func newMemory(name string, size int) (*memory, error) {
 	fd, err := unix.MemfdCreate(name, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING|unix.MFD_NOEXEC_SEAL)
-	if errors.Is(err, unix.EINVAL) { // a kernel before 6.3
+	if errors.Is(err, unix.EINVAL) { // kernels before 6.3 lack MFD_NOEXEC_SEAL
 		fd, err = unix.MemfdCreate(name, unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	}
 	if err != nil {
@@ -30,12 +30,13 @@ func newMemory(name string, size int) (*memory, error) {
 	}
 	if err != nil {
 		m.release()
-		return nil, fmt.Errorf("%d bytes of shared memory: %w", size, err)
+		return nil, fmt.Errorf("allocate %d bytes of shared memory: %w", size, err)
 	}
 	return m, nil
 }
 
-// openMemory maps what a peer has made, of exactly a size, and closes fd.
+// openMemory maps a peer's memfd, which must be sealed and have exactly the given size. It always
+// closes fd.
 func openMemory(fd, size int) (*memory, error) {
 	m := &memory{fd: fd}
 	defer m.closeFile()
@@ -44,22 +45,22 @@ func openMemory(fd, size int) (*memory, error) {
 		return nil, fmt.Errorf("%w: not a memfd: %w", ErrBadMemory, err)
 	}
 	if got&seals != seals {
-		return nil, fmt.Errorf("%w: its size is not sealed (seals %#x)", ErrBadMemory, got)
+		return nil, fmt.Errorf("%w: size is not sealed (seals %#x)", ErrBadMemory, got)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBadMemory, err)
 	}
 	if st.Size != int64(size) {
-		return nil, fmt.Errorf("%w: %d bytes, want %d", ErrBadMemory, st.Size, size)
+		return nil, fmt.Errorf("%w: size is %d bytes, want %d", ErrBadMemory, st.Size, size)
 	}
 	if m.b, err = unix.Mmap(fd, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
-		return nil, fmt.Errorf("%w: cannot be mapped: %w", ErrBadMemory, err)
+		return nil, fmt.Errorf("%w: mmap: %w", ErrBadMemory, err)
 	}
 	return m, nil
 }
 
-// closeFile gives up the descriptor; the mapping stays.
+// closeFile closes the descriptor but keeps the mapping.
 func (m *memory) closeFile() {
 	if m.fd >= 0 {
 		unix.Close(m.fd)
@@ -67,11 +68,11 @@ func (m *memory) closeFile() {
 	}
 }
 
-// release gives up mapping and descriptor.
+// release closes the descriptor and unmaps the memory.
 func (m *memory) release() {
 	m.closeFile()
 	if m.b != nil {
-		// Fails only for what was never mapped.
+		// Munmap fails only if the memory was never mapped.
 		_ = unix.Munmap(m.b)
 		m.b = nil
 	}

@@ -9,7 +9,7 @@ import (
 
 type event int
 
-// There is no port here: takePlace says so, and nothing else is ever called.
+// openEndpoint always fails on this system, so the other stubs are never called.
 
 func openEndpoint(*Config) (*endpoint, error) { return nil, ErrUnsupported }
 

@@ -10,16 +10,19 @@ import (
 	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// Port is one member's attachment to the shared memory of its host. Its methods
-// may be called concurrently; Close not from a handler.
+// Port is a member's endpoint on the shared-memory fabric. It implements [fabric.Port],
+// [fabric.StatsReporter] and [fabric.RowWithholder]. In addition, Disconnect(id) ends the session
+// with a peer, and SetGate(id, open) allows or blocks traffic with a peer.
+//
+// The methods are safe for concurrent use, but Close must not be called from a handler.
 type Port struct {
 	*onesided.Port
 	dir      string
 	endpoint *endpoint
 }
 
-// New opens a port. The error lists all faults of the configuration, or says
-// what keeps this member from being met.
+// New opens a port that reports events to h. It fails if the configuration is invalid, or with
+// [ErrDirectory], [ErrInUse] or [ErrUnsupported] if it cannot listen for peers.
 func New(cfg Config, h fabric.Handler) (*Port, error) {
 	m, err := newMedium(&cfg)
 	if err != nil {
@@ -28,23 +31,27 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	return &Port{onesided.New(cfg.Options, m, fabric.Capabilities{Name: "shm", SameHost: true}, h), cfg.Dir, m.endpoint}, nil
 }
 
-// Socket is the path at which peers meet this member.
+// Socket returns the path of the Unix socket on which the port listens.
 func (p *Port) Socket() string { return p.endpoint.path }
 
-// Connect has the port meet a peer; see [onesided.Port.Connect]. The address is the peer's socket; the default is in this
-// member's own directory. Without a key, being a process of the same user that has reached the directory is all the
-// proof there is.
+// Connect starts establishing a session with a peer in the background, and reestablishes it
+// whenever the link fails. The handler's Link method reports when the link is up. If s.Address is
+// empty, Connect uses the peer's socket in Config.Dir.
+//
+// If s differs from the current session, it replaces that session, whose outstanding tickets are
+// lost. Connect returns [ErrStaleSession] if s refers to an older incarnation of the peer than an
+// earlier call did.
 func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if s.Address == "" {
 		s.Address = socketPath(p.dir, id)
 	}
 	if len(s.Address) > maxPath {
-		return fmt.Errorf("shm: connect to %s: socket path %q has %d bytes: at most %d", id, s.Address, len(s.Address), maxPath)
+		return fmt.Errorf("shm: connect to %s: socket path %q has %d bytes, but the limit is %d", id, s.Address, len(s.Address), maxPath)
 	}
 	return p.Port.Connect(id, s)
 }
 
-// medium is the memory of this host.
+// medium implements onesided.Medium with shared memory and Unix sockets.
 type medium struct {
 	*endpoint
 	*bell
@@ -54,8 +61,8 @@ func newMedium(cfg *Config) (*medium, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	// The directory that is checked has to be the one that is used: the system follows a link before a
-	// slash, and path/filepath does not.
+	// Clean the path so that the directory that is checked is the one that is used. The kernel
+	// follows a symbolic link that precedes a slash, but path/filepath resolves paths lexically.
 	cfg.Dir = filepath.Clean(cfg.Dir)
 	at, err := openEndpoint(cfg)
 	if err != nil {
@@ -70,7 +77,7 @@ func newMedium(cfg *Config) (*medium, error) {
 	return &medium{at, b}, nil
 }
 
-// Accept implements onesided.Medium. Processes of other users get no answer.
+// Accept implements onesided.Medium. It silently closes connections from processes of other users.
 func (m *medium) Accept() (onesided.Conn, error) {
 	for {
 		c, err := m.l.AcceptUnix()
@@ -103,8 +110,8 @@ func (m *medium) Release() {
 	m.remove()
 }
 
-// endpoint is where a member is met: its socket, and the lock that keeps others
-// from taking it over.
+// endpoint is a member's listening socket, together with the lock file that stops other processes
+// from replacing it.
 type endpoint struct {
 	path string
 	lock *os.File
@@ -114,8 +121,8 @@ type endpoint struct {
 // Close stops listening.
 func (at *endpoint) Close() { at.l.Close() }
 
-// remove gives up the place.
+// remove deletes the socket file and releases the lock.
 func (at *endpoint) remove() {
-	os.Remove(at.path) // the lock is held: nobody else has put it there
+	os.Remove(at.path) // safe, because no other process can create the socket while the lock is held
 	at.lock.Close()
 }

@@ -19,12 +19,12 @@ import (
 
 const (
 	self   = fabric.MemberID(0x20)
-	dialer = fabric.MemberID(0x10) // lower: it dials
+	dialer = fabric.MemberID(0x10) // lower than self, so this member dials
 )
 
 var testKey = []byte("a key of some length")
 
-// listener is a handler that keeps whether links are up, and the bodies of frames.
+// listener is a handler that records the link state and the frame bodies.
 type listener struct {
 	mu      sync.Mutex
 	changed sync.Cond
@@ -55,7 +55,7 @@ func (l *listener) Row(fabric.MemberID, fabric.Row)            {}
 func (l *listener) Resolve([]fabric.Resolution)                {}
 func (l *listener) Link(_ fabric.MemberID, s fabric.LinkState) { l.note(func() { l.link = s }) }
 
-// await waits until cond, which is called under the mutex, holds. The test's time limit bounds it.
+// await waits until cond returns true. It calls cond with mu held, and relies on the test timeout.
 func (l *listener) await(cond func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,23 +84,23 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		"too long": config("/"+strings.Repeat("x", maxPath), 1),
 	} {
 		if _, err := New(c, newListener()); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v, want %q", err, want)
+			t.Errorf("New() = %v, want an error containing %q", err, want)
 		}
 	}
 	p := mustPort(t, config(testDir(t), self), newListener())
 	if err := p.Connect(dialer, Session{Address: strings.Repeat("x", maxPath+1), Key: testKey}); err == nil {
-		t.Error("a socket's path that is too long is taken")
+		t.Error("Connect accepted a socket path that is too long")
 	}
 }
 
 func TestHostIDIsStable(t *testing.T) {
 	if id := HostID(); id == "" || id != HostID() {
-		t.Errorf("host id %q", id)
+		t.Errorf("HostID() = %q, want a stable, non-empty ID", id)
 	}
 }
 
-// No ring is missed: the owner sleeps only if nothing rang since it looked. A
-// lost wake-up would cost bellPatience each time.
+// The owner must sleep only if the doorbell has not rung since it last checked. Each lost wakeup
+// would cost up to maxSleep.
 func TestDoorbellDoesNotLoseWakeups(t *testing.T) {
 	b, err := newBell()
 	if err != nil {
@@ -128,20 +128,20 @@ func TestDoorbellDoesNotLoseWakeups(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d of %d sleeps lasted as long as they may", lost, rounds)
+	t.Logf("%d of %d sleeps ran until the timeout", lost, rounds)
 	if lost == rounds {
-		t.Error("nobody is ever woken")
+		t.Error("ringing the doorbell never woke the sleeper")
 	}
 }
 
-// Two readers may sleep at the same time, one of them retired: a ring wakes
-// both, although an event wakes one.
+// A retired reader and its replacement may sleep at the same time. One ring must wake both,
+// although the eventfd wakes only one.
 func TestDoorbellWakesAllSleepers(t *testing.T) {
 	b, err := newBell()
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.deadline = time.Now().Add(time.Hour) // no help from there
+	b.deadline = time.Now().Add(time.Hour) // keep the deadline from waking the sleepers
 	if err := b.file.SetReadDeadline(b.deadline); err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func TestDoorbellWakesAllSleepers(t *testing.T) {
 	b.release()
 }
 
-// A peer that scribbles over the doorbell cannot keep others from being heard.
+// Frames are still delivered while a peer keeps overwriting the doorbell.
 func TestCorruptedDoorbellDoesNotStopDelivery(t *testing.T) {
 	dir := testDir(t)
 	a := mustPort(t, config(dir, dialer), newListener())
@@ -199,7 +199,7 @@ func TestCorruptedDoorbellDoesNotStopDelivery(t *testing.T) {
 		}
 	}()
 	for n := range 10 {
-		for err := errors.ErrUnsupported; err != nil; runtime.Gosched() { // a may not know the link yet
+		for err := errors.ErrUnsupported; err != nil; runtime.Gosched() { // the link may not be up at a yet
 			err = a.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}, Lane: fabric.LaneAppend}})
 		}
 		at.await(func() bool { return len(at.bodies) == n+1 })
@@ -236,7 +236,7 @@ func TestOpenMemoryRejectsInvalidMemfd(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, m, err)
 		}
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); err == nil {
-			t.Errorf("%s: the descriptor stays open", name)
+			t.Errorf("%s: openMemory did not close the descriptor", name)
 		}
 	}
 	if m, err := openMemory(memfd(seals, size), size); err != nil {
@@ -246,7 +246,7 @@ func TestOpenMemoryRejectsInvalidMemfd(t *testing.T) {
 	}
 }
 
-// openFiles counts what is open, but for what the runtime and the test keep.
+// openFiles counts the process's open sockets, memfds and lock files.
 func openFiles(t *testing.T) (n int) {
 	t.Helper()
 	list, err := os.ReadDir("/proc/self/fd")

@@ -12,11 +12,12 @@ import (
 	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// maxFiles bounds the descriptors of one message: more than are wanted.
+// maxFiles is the number of descriptors that receive can accept. It exceeds wantedFiles so that
+// Join can report surplus descriptors.
 const maxFiles = wantedFiles + 2
 
-// openEndpoint prepares the directory and listens at this member's place in it. What
-// a killed process has left there is replaced: the lock went with it.
+// openEndpoint checks the directory, takes this member's lock file and listens on its socket. It
+// replaces a socket left behind by a killed process, whose lock the kernel has released.
 func openEndpoint(cfg *Config) (*endpoint, error) {
 	if err := checkDir(cfg.Dir); err != nil {
 		return nil, err
@@ -50,8 +51,7 @@ func openEndpoint(cfg *Config) (*endpoint, error) {
 	return at, nil
 }
 
-// checkDir makes the directory if need be, and refuses one that others can
-// reach.
+// checkDir creates the directory if necessary, and returns an error if other users can access it.
 func checkDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("%w: %w", ErrDirectory, err)
@@ -62,16 +62,16 @@ func checkDir(dir string) error {
 	}
 	switch {
 	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
-		return fmt.Errorf("%w: %s is not a directory itself (a link?)", ErrDirectory, dir)
+		return fmt.Errorf("%w: %s is not a directory (symbolic links are not allowed)", ErrDirectory, dir)
 	case int(st.Uid) != os.Geteuid():
-		return fmt.Errorf("%w: %s belongs to user %d, this process runs as %d; give each user a directory of its own", ErrDirectory, dir, st.Uid, os.Geteuid())
+		return fmt.Errorf("%w: %s is owned by user %d, but this process runs as user %d; use a separate directory for each user", ErrDirectory, dir, st.Uid, os.Geteuid())
 	case st.Mode&0o077 != 0:
 		return fmt.Errorf("%w: %s has mode %#o; chmod it to 0700", ErrDirectory, dir, st.Mode&0o777)
 	}
 	return nil
 }
 
-// checkUser refuses a connection to a process of another user.
+// checkUser returns an error unless the process at the other end of conn runs as the current user.
 func checkUser(conn *net.UnixConn) error {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -85,22 +85,22 @@ func checkUser(conn *net.UnixConn) error {
 		return err
 	}
 	if failed != nil {
-		return fmt.Errorf("%w: who is it: %w", ErrForeignUser, failed)
+		return fmt.Errorf("%w: get peer credentials: %w", ErrForeignUser, failed)
 	}
 	if int(cred.Uid) != os.Geteuid() {
-		return fmt.Errorf("%w: process %d of user %d, this one runs as %d", ErrForeignUser, cred.Pid, cred.Uid, os.Geteuid())
+		return fmt.Errorf("%w: process %d runs as user %d, but this process runs as user %d", ErrForeignUser, cred.Pid, cred.Uid, os.Geteuid())
 	}
 	return nil
 }
 
-// send sends a message and descriptors.
+// send sends a message with optional file descriptors.
 func send(conn *net.UnixConn, b []byte, fds ...int) error {
 	_, _, err := conn.WriteMsgUnix(b, unix.UnixRights(fds...), nil)
 	return err
 }
 
-// receive takes one message and its descriptors, which the caller closes, also
-// after an error.
+// receive reads one message and its file descriptors. The caller must close the descriptors, even
+// if there is an error.
 func receive(conn *net.UnixConn) (b []byte, fds []int, err error) {
 	b = make([]byte, onesided.MaxHello)
 	oob := make([]byte, unix.CmsgSpace(4*maxFiles))
@@ -120,7 +120,7 @@ func receive(conn *net.UnixConn) (b []byte, fds []int, err error) {
 		fds = append(fds, got...)
 	}
 	if flags&(unix.MSG_TRUNC|unix.MSG_CTRUNC) != 0 {
-		return nil, fds, fmt.Errorf("%w: longer than any member writes", onesided.ErrBadHello)
+		return nil, fds, fmt.Errorf("%w: message is too long or has too many descriptors", onesided.ErrBadHello)
 	}
 	return b[:n], fds, nil
 }

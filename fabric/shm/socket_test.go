@@ -18,7 +18,7 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// What a hello has to bring is checked before anything is done with it, and nothing of it stays open.
+// A hello with invalid file descriptors is refused, and the descriptors are closed.
 func TestInvalidDescriptorsAreRefusedAndClosed(t *testing.T) {
 	dir := testDir(t)
 	p := mustPort(t, config(dir, self), newListener())
@@ -30,14 +30,14 @@ func TestInvalidDescriptorsAreRefusedAndClosed(t *testing.T) {
 		files func(bell, event, segment int) []int
 		want  string
 	}{
-		"none":                {func(_, _, _ int) []int { return nil }, "0 descriptors"},
-		"one":                 {func(b, _, _ int) []int { return []int{b} }, "1 descriptors"},
-		"two":                 {func(b, _, s int) []int { return []int{b, s} }, "2 descriptors"},
-		"four":                {func(b, e, s int) []int { return []int{b, e, s, b} }, "4 descriptors"},
-		"more":                {func(b, _, _ int) []int { return []int{b, b, b, b, b, b, b, b} }, "longer"},
-		"the wrong way round": {func(b, e, s int) []int { return []int{s, e, b} }, "memory is not"},
-		"no memory":           {func(b, e, _ int) []int { return []int{b, e, 0} }, "memory is not"},
-		"no event":            {func(b, _, s int) []int { return []int{b, s, s} }, "not an event"},
+		"none":                    {func(_, _, _ int) []int { return nil }, "0 descriptors"},
+		"one":                     {func(b, _, _ int) []int { return []int{b} }, "1 descriptors"},
+		"two":                     {func(b, _, s int) []int { return []int{b, s} }, "2 descriptors"},
+		"four":                    {func(b, e, s int) []int { return []int{b, e, s, b} }, "4 descriptors"},
+		"more":                    {func(b, _, _ int) []int { return []int{b, b, b, b, b, b, b, b} }, "too many descriptors"},
+		"wrong order":             {func(b, e, s int) []int { return []int{s, e, b} }, "invalid shared-memory descriptor"},
+		"segment is not a memfd":  {func(b, e, _ int) []int { return []int{b, e, 0} }, "invalid shared-memory descriptor"},
+		"event is not an eventfd": {func(b, _, s int) []int { return []int{b, s, s} }, "not an eventfd"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := config(dir, dialer)
@@ -54,7 +54,7 @@ func TestInvalidDescriptorsAreRefusedAndClosed(t *testing.T) {
 				err := q.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}}})
 				if errors.Is(err, onesided.ErrRefused) {
 					if !strings.Contains(err.Error(), tc.want) {
-						t.Errorf("%v, want %q", err, tc.want)
+						t.Errorf("Send() = %v, want an error containing %q", err, tc.want)
 					}
 					return
 				}
@@ -63,13 +63,13 @@ func TestInvalidDescriptorsAreRefusedAndClosed(t *testing.T) {
 		})
 	}
 	p.Close()
-	// The port's own listener, doorbell and lock have gone, too.
+	// Close has also released the port's own listener, doorbell and lock.
 	if now := openFiles(t); now > before {
-		t.Errorf("%d files are open, %d before: descriptors of strangers were kept", now, before)
+		t.Errorf("%d files are open, want at most %d: received descriptors were leaked", now, before)
 	}
 }
 
-// wrongFiles sends other descriptors with a hello than it should.
+// wrongFiles is a medium that sends the wrong file descriptors with its hello.
 type wrongFiles struct {
 	*medium
 	files func(bell, event, segment int) []int
@@ -106,7 +106,7 @@ func TestUnsafeDirectoryIsRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	if st, err := os.Stat(fresh); err != nil || st.Mode().Perm() != 0o700 {
-		t.Errorf("directory made: %v, %v", st.Mode(), err)
+		t.Errorf("created directory has mode %v (error %v), want 0700", st.Mode(), err)
 	}
 	link := filepath.Join(base, "link")
 	if err := os.Symlink(fresh, link); err != nil {
@@ -114,28 +114,28 @@ func TestUnsafeDirectoryIsRejected(t *testing.T) {
 	}
 	for _, end := range []string{"", "/", "/.", "//"} {
 		if err := open(link+end, 1); !errors.Is(err, ErrDirectory) {
-			t.Errorf("a link with %q behind it: %v", end, err)
+			t.Errorf("symbolic link with suffix %q: New() = %v, want ErrDirectory", end, err)
 		}
 	}
-	// The system takes this for a directory that nobody else reaches, path/filepath for base.
+	// The kernel resolves this path to a private directory, but path/filepath resolves it to base.
 	if err := errors.Join(os.Chmod(base, 0o755), open(link+"/..", 1), os.Chmod(base, 0o700)); !errors.Is(err, ErrDirectory) {
-		t.Errorf("a directory was checked, and another one used: %v", err)
+		t.Errorf("path with .. after a symbolic link: New() = %v, want ErrDirectory", err)
 	}
 	if err := open(fresh+"/", 1); err != nil {
-		t.Errorf("a directory with a slash behind it: %v", err)
+		t.Errorf("directory with a trailing slash: New() = %v, want nil", err)
 	}
 	if err := os.WriteFile(filepath.Join(base, "file"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := open(filepath.Join(base, "file"), 1); !errors.Is(err, ErrDirectory) {
-		t.Errorf("a file: %v", err)
+		t.Errorf("regular file: New() = %v, want ErrDirectory", err)
 	}
 	for _, mode := range []os.FileMode{0o755, 0o710, 0o702} {
 		if err := os.Chmod(fresh, mode); err != nil {
 			t.Fatal(err)
 		}
 		if err := open(fresh, 1); !errors.Is(err, ErrDirectory) || !strings.Contains(err.Error(), "chmod") {
-			t.Errorf("mode %v: %v", mode, err)
+			t.Errorf("mode %v: New() = %v, want ErrDirectory with a chmod hint", mode, err)
 		}
 	}
 }
@@ -151,18 +151,18 @@ func TestSocketIsExclusiveAndReplacedAfterCrash(t *testing.T) {
 		}
 	}
 	if _, err := New(cfg, newListener()); !errors.Is(err, ErrInUse) {
-		t.Errorf("a second port of one member: %v", err)
+		t.Errorf("second New() for the same member = %v, want ErrInUse", err)
 	}
-	mustPort(t, config(dir, dialer), newListener()) // another member may
+	mustPort(t, config(dir, dialer), newListener()) // a different member can share the directory
 	first.m.crashed = true
 	first.Close()
 	if _, err := os.Stat(socket); err != nil {
-		t.Fatalf("the test needs a socket that was left behind: %v", err)
+		t.Fatalf("the simulated crash did not leave a socket behind: %v", err)
 	}
 	second := mustPort(t, cfg, newListener())
 	second.Close()
 	if _, err := os.Stat(second.Socket()); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("a closed port leaves its socket behind: %v", err)
+		t.Errorf("Stat(socket) after Close = %v, want ErrNotExist", err)
 	}
 }
 
@@ -180,15 +180,15 @@ func TestOtherUserIsRejected(t *testing.T) {
 	}
 	defer c.Close()
 	if err := checkUser(c.(*net.UnixConn)); err != nil {
-		t.Errorf("this process itself: %v", err)
+		t.Errorf("checkUser() for this process = %v, want nil", err)
 	}
-	testenv.Require(t, testenv.Root()) // who can be another user
-	// The other end keeps the user that made the pair.
+	testenv.Require(t, testenv.Root()) // changing the user ID requires root
+	// The peer credentials remain those of the user that created the socket pair.
 	done := make(chan error)
-	go func() { // on a thread that ends with the goroutine
+	go func() { // asUser needs a goroutine whose thread can be discarded
 		done <- asUser(12345, func() error { return checkUser(c.(*net.UnixConn)) })
 	}()
 	if err := <-done; !errors.Is(err, ErrForeignUser) {
-		t.Errorf("another user: %v", err)
+		t.Errorf("checkUser() as another user = %v, want ErrForeignUser", err)
 	}
 }

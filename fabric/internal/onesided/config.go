@@ -9,10 +9,11 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Defaults of Config.
+// Default values of the Config fields.
 const (
-	DefaultMaxFrame     = 2 << 20
-	DefaultSlotSize     = 65 * cacheLine // a page of body; no power of two, which would put all slots on few cache sets
+	DefaultMaxFrame = 2 << 20
+	// fits a 4 KiB body; not a power of two, which would map all slots to a few cache sets
+	DefaultSlotSize     = 65 * cacheLine
 	DefaultControlSlots = 256
 	DefaultAppendSlots  = 2048
 	DefaultBulkSlots    = 1024
@@ -23,51 +24,50 @@ const (
 	DefaultSpin           = 20 * time.Microsecond
 	DefaultRedialInterval = 100 * time.Millisecond
 
-	// minKey is the least length of a session's key in bytes.
+	// minKey is the minimum length of a session key, in bytes.
 	minKey = 16
 )
 
-// Config says how a port works. The zero value of a field means the default
-// that is stated with it.
+// Config configures a port. The zero value of a field selects its default. Packages shm and verbs
+// export this type as Options and repeat the field documentation, so keep the three in sync.
 type Config struct {
-	// Self is this member. Required.
+	// Self is the ID of this member. It is required.
 	Self fabric.MemberID
-	// Incarnation of this member; it rises with each start.
+	// Incarnation must increase each time this member starts.
 	Incarnation uint64
 
-	// MaxFrame bounds patch plus body of one frame in bytes. Default 2 MiB. A
-	// peer that takes less is sent less. A lane that has brought a frame of
-	// several slots keeps memory for its size.
+	// MaxFrame limits the patch plus body of a frame, in bytes. The default is 2 MiB. If a peer has
+	// a lower limit, that limit applies to frames sent to it. A lane that has received a fragmented
+	// frame retains a reassembly buffer of that size.
 	MaxFrame int
-	// SlotSize is the size in bytes of the slots that peers write to, a multiple
-	// of 64. A frame takes a slot, a larger one as many as its pieces need.
-	// Default 4,160.
+	// SlotSize is the size in bytes of the ring slots that peers write to. It must be a multiple of
+	// 64. A frame that does not fit in one slot is fragmented. The default is 4,160.
 	SlotSize int
-	// Slots bounds, for each lane and peer, the slots that the peer may fill
-	// before this member takes them in: all the credit there is. Never less than
-	// the largest frame needs. Defaults: control 256, append 2,048, bulk 1,024.
-	// Memory is used as slots are, and stays with the session.
+	// Slots is the number of ring slots per peer in each lane, which is also the peer's
+	// flow-control window. A value that is too small for a frame of MaxFrame bytes is raised. The
+	// defaults are 256 (control), 2,048 (append) and 1,024 (bulk). Memory is committed as slots are
+	// first used, and is held until the session ends.
 	Slots [fabric.Lanes]int
 
-	// TicketTimeout bounds how long a ticket waits while the peer takes in nothing of its
-	// lane. Default 2 s.
+	// TicketTimeout limits how long a frame waits for its ack while the peer consumes nothing from
+	// its lane. The default is 2s.
 	TicketTimeout time.Duration
-	// RowInterval is how long a row waits for members that are not prompt.
-	// Default 10 ms.
+	// RowInterval is how long a row may be delayed for peers that are not listed in the prompt
+	// argument of Publish. The default is 10ms.
 	RowInterval time.Duration
-	// StuckAfter is how long a handler call may last before another goroutine
-	// serves the other peers. It may take as long again to notice. Default 5 ms.
+	// StuckAfter is how long a handler call may run before another goroutine takes over delivery
+	// for the other peers. Detection can take up to twice as long. The default is 5ms.
 	StuckAfter time.Duration
-	// Spin is how long the reader looks at its doorbell before it sleeps, as
-	// long as that pays and a processor is free. Default 20 µs; negative: never.
-	// It has no effect with GOMAXPROCS=1.
+	// Spin is how long the reader busy-polls for work before it sleeps. Polling backs off when it
+	// finds nothing or the CPU is contended. The default is 20µs. A negative value, or
+	// GOMAXPROCS=1, disables polling.
 	Spin time.Duration
-	// RedialInterval is the longest time between two attempts to meet a peer, but
-	// where one of the two is not ready (ErrNotReady): that is 1 s. Default 100 ms.
+	// RedialInterval is the longest pause between two connection attempts. The default is 100ms.
+	// After ErrNotReady, the pause grows to at least 1s.
 	RedialInterval time.Duration
 }
 
-// WithDefaults returns c with every field set.
+// WithDefaults returns a copy of c in which zero fields are set to their defaults.
 func (c Config) WithDefaults() Config {
 	c.MaxFrame = cmp.Or(c.MaxFrame, DefaultMaxFrame)
 	c.SlotSize = cmp.Or(c.SlotSize, DefaultSlotSize)
@@ -86,7 +86,7 @@ func (c *Config) geometry() geometry {
 	return geometry{slot: c.SlotSize, slots: c.Slots, maxFrame: c.MaxFrame}
 }
 
-// Validate lists all faults.
+// Validate returns an error that lists every invalid field, or nil.
 func (c *Config) Validate() error {
 	var errs []error
 	fault := func(bad bool, format string, args ...any) {
@@ -94,45 +94,44 @@ func (c *Config) Validate() error {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
-	fault(c.Self == 0, "Self is 0: every member has an id")
-	fault(c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody, "MaxFrame is %d: between 1 and %d", c.MaxFrame, fabric.MaxBody)
+	fault(c.Self == 0, "Self is 0: set it to the ID of this member")
+	fault(c.MaxFrame < 0 || c.MaxFrame > fabric.MaxBody, "MaxFrame is %d: must be between 1 and %d", c.MaxFrame, fabric.MaxBody)
 	fault(c.SlotSize != 0 && (c.SlotSize < minSlot || c.SlotSize > maxSlot || c.SlotSize%cacheLine != 0),
-		"SlotSize is %d: between %d and %d, a multiple of %d", c.SlotSize, minSlot, maxSlot, cacheLine)
+		"SlotSize is %d: must be between %d and %d, and a multiple of %d", c.SlotSize, minSlot, maxSlot, cacheLine)
 	for i, n := range c.Slots {
-		fault(n < 0 || n > maxSlots, "Slots of the %v lane is %d: between 1 and %d", fabric.Lane(i), n, maxSlots)
+		fault(n < 0 || n > maxSlots, "Slots for the %v lane is %d: must be between 1 and %d", fabric.Lane(i), n, maxSlots)
 	}
 	for name, d := range map[string]time.Duration{
 		"TicketTimeout": c.TicketTimeout, "RowInterval": c.RowInterval, "StuckAfter": c.StuckAfter, "RedialInterval": c.RedialInterval,
 	} {
-		fault(d < 0, "%s is %v: negative", name, d)
+		fault(d < 0, "%s is %v: must not be negative", name, d)
 	}
 	if len(errs) == 0 {
 		full := c.WithDefaults()
 		shape := full.geometry()
 		if err := shape.validate(); err != nil {
-			errs = append(errs, fmt.Errorf("MaxFrame, SlotSize and Slots do not fit together: %w", err))
+			errs = append(errs, fmt.Errorf("MaxFrame, SlotSize and Slots are incompatible: %w", err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// Session is what two members agreed on elsewhere, for one pair of their
-// incarnations.
+// Session holds the connection parameters that two members have exchanged out of band. It is valid
+// for one pair of their incarnations.
 type Session struct {
-	// PeerIncarnation rises with each start of the peer.
+	// PeerIncarnation is the incarnation of the peer.
 	PeerIncarnation uint64
-	// Address is where the peer is met.
+	// Address is the address at which the peer listens.
 	Address string
-	// Key is a secret of at least 16 bytes that only the two have: whoever is
-	// met proves to have it. Same at both ends. The keys that encrypt frames and
-	// rows on a [Network] are derived from it.
+	// Key is a secret of at least 16 bytes that only the two members share. It authenticates the
+	// handshake. On a [Network], the encryption keys are derived from it.
 	Key []byte
 }
 
-// Validate says what is wrong.
+// Validate returns an error if the key is too short.
 func (s *Session) Validate() error {
 	if len(s.Key) < minKey {
-		return fmt.Errorf("the key has %d bytes: at least %d", len(s.Key), minKey)
+		return fmt.Errorf("session key has %d bytes: must have at least %d", len(s.Key), minKey)
 	}
 	return nil
 }

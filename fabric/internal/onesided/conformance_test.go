@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric/fabrictest"
 )
 
-// testCluster is a set of ports that know each other.
+// testCluster is a set of interconnected ports.
 type testCluster struct {
 	tb      testing.TB
 	members []fabric.MemberID
@@ -40,7 +40,7 @@ func (c *testCluster) connect(a, b fabric.MemberID) {
 	c.begin(b, a, 0)
 }
 
-// begin has at begin its half of a session with to.
+// begin calls Connect for member to at member at, with a key derived from the session number.
 func (c *testCluster) begin(at, to fabric.MemberID, session uint64) {
 	s := Session{PeerIncarnation: c.inc[to], Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].connectLocal(to, s); err != nil && !c.ports[at].isClosed() {
@@ -71,15 +71,15 @@ func (c *testCluster) close() {
 	}
 }
 
-// crash ends a port as a kill of its process would: nothing is said to anybody.
+// crash stops a port without resolving its tickets, as if its process had been killed.
 func (p *Port) crash() {
 	if p.stop() {
 		close(p.gone)
 	}
 }
 
-// cut has to see no more of what from writes: it is given a copy of its segment
-// as it is now. mend undoes that.
+// cut hides further writes of member from by giving member to a snapshot of its segment. restore
+// reverses the cut.
 func (c *testCluster) cut(from, to fabric.MemberID) {
 	p := c.ports[to]
 	pe := p.peers.Load().find(from)
@@ -119,8 +119,7 @@ func (c *testCluster) restore(from, to fabric.MemberID) {
 	}
 }
 
-// idle calls f under the peer's mutex while nobody has the right to call the
-// handler.
+// idle calls f with pe.mu held, at a moment when no reader is serving the peer.
 func idle(pe *peer, f func()) {
 	for {
 		pe.mu.Lock()
@@ -134,8 +133,8 @@ func idle(pe *peer, f func()) {
 	}
 }
 
-// freeze copies a segment. The valid word of a slot is read before its content,
-// so that the copy holds no slot that the original never held.
+// freeze returns a snapshot of the local segment. It reads each slot's valid word before its
+// content, so that no partially written slot appears valid in the snapshot.
 func freeze(s *session, shape *geometry) []byte {
 	b := make([]byte, len(s.Local))
 	for i := range fabric.Lanes {
@@ -151,7 +150,7 @@ func freeze(s *session, shape *geometry) []byte {
 	return b
 }
 
-// variant is one way to run the suite.
+// variant is a combination of settings with which to run the suite.
 type variant struct {
 	spin time.Duration
 	slot int

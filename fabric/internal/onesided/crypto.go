@@ -9,24 +9,27 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// What is sealed in a session has a key each, in each direction. The number that goes into the nonce is the 64-bit count of
-// what was written since the session began: nobody needs to say it, and it never wraps.
+// A session has a separate key for each lane, for rows and for credit, in each direction. The nonce
+// is derived from the 64-bit count of messages written under that key since the session began. The
+// count never wraps, and slots do not need to carry it.
 const (
-	rowKey = fabric.Lanes + iota // after the lanes
+	rowKey = fabric.Lanes + iota // the lanes use the indexes below this one
 	creditKey
 	numKeys
 
-	// messagesPerKey is how many numbers a key is used for.
+	// messagesPerKey is the number of messages after which a key is rotated.
 	messagesPerKey = 1 << 22
 )
 
-// cipherState is one direction of one kind. Not for concurrent use; shared memory has nil ones.
+// cipherState encrypts or decrypts one stream of messages in one direction. It is not safe for
+// concurrent use. Shared-memory sessions use nil.
 type cipherState struct {
 	key   *aead.Key
 	nonce aead.Nonce
 }
 
-// newCipherStates makes those of what one member writes. session is what both have said and nobody ever says again.
+// newCipherStates derives the keys for everything that member from writes. The session argument
+// must be unique to this session.
 func newCipherStates(secret, session []byte, from fabric.MemberID) (all [numKeys]*cipherState, err error) {
 	for kind := range all {
 		info := append(binary.LittleEndian.AppendUint64([]byte{byte(kind)}, uint64(from)), session...)
@@ -39,7 +42,8 @@ func newCipherStates(secret, session []byte, from fabric.MemberID) (all [numKeys
 	return all, nil
 }
 
-// enableEncryption has a session encrypt what it writes, under keys that nobody else ever uses: both have said something random.
+// enableEncryption derives the session's keys from secret and the random values in both hellos, so
+// that no two sessions share a key.
 func (s *session) enableEncryption(secret []byte, mine, theirs *hello) error {
 	first, second := mine, theirs
 	if theirs.from < mine.from {
@@ -59,7 +63,7 @@ func (s *session) enableEncryption(secret []byte, mine, theirs *hello) error {
 	return err
 }
 
-// overhead is what sealing adds.
+// overhead returns the number of bytes that encryption adds, which is 0 if s is nil.
 func (s *cipherState) overhead() int {
 	if s == nil {
 		return 0
@@ -67,21 +71,23 @@ func (s *cipherState) overhead() int {
 	return aead.Overhead
 }
 
-// encrypt appends plain, sealed, to dst, which may be the same memory. Numbers rise one by one.
+// encrypt appends the ciphertext of plain to dst, which may alias plain. The message number must
+// increase by one with each call.
 func (s *cipherState) encrypt(dst, plain, extra []byte, number uint64) []byte {
 	if number/messagesPerKey > s.key.Generation {
 		next, err := s.key.Next()
 		if err != nil {
-			panic("onesided: a key has no successor, though it was one itself: " + err.Error())
+			panic("onesided: derive the next key: " + err.Error())
 		}
 		s.key = next
 	}
 	return s.key.Seal(dst, plain, extra, number, &s.nonce)
 }
 
-var errAuth = errors.New("not sealed by the peer")
+var errAuth = errors.New("message authentication failed")
 
-// decrypt returns what was sealed, in place. A number may be a lie: it moves the key on by one, and only if it opens.
+// decrypt decrypts b in place. The message number is untrusted, so it can advance the key by at
+// most one generation, and only if the message is authentic.
 func (s *cipherState) decrypt(b, extra []byte, number uint64) ([]byte, error) {
 	key := s.key
 	if number/messagesPerKey == key.Generation+1 {
@@ -99,18 +105,19 @@ func (s *cipherState) decrypt(b, extra []byte, number uint64) ([]byte, error) {
 	return plain, nil
 }
 
-// By a network, credit is a line of its own: bytes of it may land in any order, and some may be of the line before.
+// On a Network, credit is sent as one authenticated record. The tag also detects a torn record,
+// whose bytes may land in any order and mix with those of the previous record.
 //
 //	offset  size   content
-//	     0  8 × 3  slots of each lane that its writer has taken in
-//	    24     8   number of the line
-//	    32    16   AES-GCM tag, which authenticates all before it
+//	     0  8 × 3  number of slots that the writer has consumed in each lane
+//	    24  8      record number
+//	    32  16     AES-GCM tag over the preceding bytes
 const (
 	creditTagOffset = 8*fabric.Lanes + 8
 	creditLen       = creditTagOffset + aead.Overhead
 )
 
-// creditWriter is the end of who takes in.
+// creditWriter builds the credit records that a receiver sends.
 type creditWriter struct {
 	b      [creditLen]byte
 	number uint64
@@ -121,7 +128,7 @@ func (w *creditWriter) set(lane int, taken uint64) {
 	binary.LittleEndian.PutUint64(w.b[8*lane:], taken)
 }
 
-// next returns the next line.
+// next returns a new record with the current counts.
 func (w *creditWriter) next() []byte {
 	w.number++
 	binary.LittleEndian.PutUint64(w.b[8*fabric.Lanes:], w.number)
@@ -129,13 +136,13 @@ func (w *creditWriter) next() []byte {
 	return w.b[:]
 }
 
-// creditReader is the other end.
+// creditReader reads the credit records that a peer writes.
 type creditReader struct {
-	last, b [creditLen]byte // the newest whole line, the one that is being read
+	last, b [creditLen]byte // the latest authentic record, and scratch space for the next one
 	cipher  *cipherState
 }
 
-// consumed returns what the newest whole line of a segment says of a lane.
+// consumed returns a lane's count from the latest authentic record in segment.
 func (r *creditReader) consumed(segment []byte, lane int) uint64 {
 	le, number := binary.LittleEndian, 8*fabric.Lanes
 	if last := le.Uint64(r.last[number:]); word64(segment, number).Load() > last {
@@ -150,7 +157,7 @@ func (r *creditReader) consumed(segment []byte, lane int) uint64 {
 }
 
 func (r *creditReader) authentic() bool {
-	// Nothing is written: there is no plaintext.
+	// The plaintext is empty, so decrypt does not modify r.b.
 	_, err := r.cipher.decrypt(r.b[creditTagOffset:], r.b[:creditTagOffset], binary.LittleEndian.Uint64(r.b[8*fabric.Lanes:]))
 	return err == nil
 }

@@ -13,38 +13,40 @@ import (
 )
 
 const (
-	// deliverBatch bounds the frames of one Deliver.
+	// deliverBatch is the maximum number of frames in one Deliver call.
 	deliverBatch = 64
-	// deliverBytes is what one Deliver holds in bytes, more or less; the frame
-	// that is larger comes alone.
+	// deliverBytes is a soft limit on the bytes in one Deliver call. A fragmented frame may be
+	// larger and is delivered on its own.
 	deliverBytes = 128 << 10
 )
 
-// deliverer is what a goroutine needs to call the handler about one peer at a
-// time. It copies slots into buf and parses the copies.
+// deliverer holds the buffers with which one goroutine calls the handler, for one peer at a time.
+// It copies slots into buf and parses the copies.
 type deliverer struct {
 	settled []fabric.Resolution
 	buf     []byte
 	frames  [deliverBatch]fabric.Frame
-	n       int  // of frames
-	drain   bool // the session has ended
-	// since is when the pump first saw the running handler call, 0: none runs. So no frame waits for the clock.
+	n       int  // number of entries of frames in use
+	drain   bool // delivering what remains of an ended session
+	// since is when the timer loop first observed the running handler call, or 0 if no call is
+	// running. Having the timer loop set it keeps clock reads off the delivery path.
 	since atomic.Int64
 	calls atomic.Uint64
 }
 
-// unseen is deliverer.since until the pump has seen the call.
+// unseen is the value of deliverer.since for a call that the timer loop has not observed yet.
 const unseen = -1
 
-// markSeen notes that a call runs at now, if one does that was not seen before.
+// markSeen records now as the start of the running handler call, unless a start was already
+// recorded.
 func (d *deliverer) markSeen(now time.Duration) { d.since.CompareAndSwap(unseen, int64(max(now, 1))) }
 
 func newDeliverer(slot int) *deliverer {
 	return &deliverer{buf: make([]byte, 0, deliverBytes+slot)}
 }
 
-// serve does what there is to do for one peer: at most one batch of each lane.
-// It reports whether there was something.
+// serve reports one peer's resolved tickets and delivers its next batch of events. It reports
+// whether there was any work.
 func (d *deliverer) serve(pe *peer) bool {
 	pe.mu.Lock()
 	clear(d.settled)
@@ -57,7 +59,7 @@ func (d *deliverer) serve(pe *peer) bool {
 	d.calls.Add(1)
 	d.since.Store(unseen)
 	pe.port.timers.watch(d)
-	// Tickets first: a slow Deliver must not hold them up (F2).
+	// Resolve tickets first, so that a slow Deliver does not delay them (F2).
 	if len(d.settled) > 0 {
 		pe.port.handler.Resolve(d.settled)
 	}
@@ -71,9 +73,9 @@ func (d *deliverer) serve(pe *peer) bool {
 	return true
 }
 
-// turn tells the handler what comes next about a peer: frames and rows of the
-// session that it knows of, then that this one has ended, then that another one
-// has begun. The right is held.
+// turn reports the next events for a peer to the handler. The remaining frames and rows of the
+// announced session come first, then the end of that session, and then the start of its successor.
+// The caller must have set pe.busy.
 func (d *deliverer) turn(pe *peer) {
 	pe.mu.Lock()
 	now := pe.sess
@@ -82,7 +84,8 @@ func (d *deliverer) turn(pe *peer) {
 	}
 	pe.mu.Unlock()
 	if s := pe.announced; s != nil {
-		// An ended session changes no more: end came before now was read.
+		// If s is no longer current, its drain and downReason fields are final, because end ran
+		// before pe.sess was read above.
 		if s == now || s.drain && s.left > 0 {
 			d.drain = s != now
 			worked, err := d.deliverNext(pe, s)
@@ -92,7 +95,7 @@ func (d *deliverer) turn(pe *peer) {
 			}
 			if worked || s == now {
 				if now != nil && now != s {
-					now.release() // for the next turn
+					now.release() // the next turn retains it again
 				}
 				return
 			}
@@ -107,7 +110,8 @@ func (d *deliverer) turn(pe *peer) {
 	}
 }
 
-// open tells the handler of a new session, and what was lost before it.
+// open announces a new session to the handler, followed by gaps for any frames that were lost since
+// the previous session.
 func (d *deliverer) open(pe *peer, s *session) {
 	if s.incarnation != pe.recvInc || pe.recv[0] == 0 {
 		pe.recvInc, pe.hasRow = s.incarnation, false
@@ -128,7 +132,7 @@ func (d *deliverer) open(pe *peer, s *session) {
 	}
 }
 
-// gap reports the next frames of a lane as lost.
+// gap reports the next count frames of a lane as lost.
 func (d *deliverer) gap(pe *peer, lane fabric.Lane, count uint64) {
 	first := pe.recv[lane]
 	pe.recv[lane] += count
@@ -136,10 +140,12 @@ func (d *deliverer) gap(pe *peer, lane fabric.Lane, count uint64) {
 	pe.port.handler.Gap(pe.id, fabric.Gap{Lane: lane, First: first, Count: count})
 }
 
-// deliverNext calls the handler once or twice: for control and the row, or else for
-// a batch of another lane, which take turns. Control may have come during the
-// call: nothing of a lower lane follows before it was looked for. What is
-// returned as an error ends the session; what came before it was handed over.
+// deliverNext delivers a batch of control frames and the row, or, if there are none, one batch from
+// the append or bulk lane, which alternate. It returns after one such batch so that control frames
+// that arrived in the meantime go first.
+//
+// An error means that the peer violated the protocol and the session must end. The frames before
+// the invalid one have been delivered.
 func (d *deliverer) deliverNext(pe *peer, s *session) (worked bool, err error) {
 	if worked, err = d.lane(pe, s, fabric.LaneControl); err != nil {
 		return worked, err
@@ -160,10 +166,10 @@ func (d *deliverer) deliverNext(pe *peer, s *session) (worked bool, err error) {
 	return worked, nil
 }
 
-// lowerLanes are those that take turns: append and bulk.
+// lowerLanes is the number of lanes that alternate, namely append and bulk.
 const lowerLanes = 2
 
-// lane hands over a batch of one lane.
+// lane delivers one batch of frames from a lane.
 func (d *deliverer) lane(pe *peer, s *session, lane fabric.Lane) (worked bool, err error) {
 	in, content := &s.in[lane], []byte(nil)
 	for n := 0; n < deliverBatch && len(d.buf) < deliverBytes && s.left > 0; n++ {
@@ -185,27 +191,27 @@ func (d *deliverer) lane(pe *peer, s *session, lane fabric.Lane) (worked bool, e
 	return worked, fmt.Errorf("%v lane: %w", lane, err)
 }
 
-// frame takes one frame, or a piece of one, out of a slot's content.
+// frame parses and validates the frame or fragment in a slot, and adds it to the current batch.
 func (d *deliverer) frame(pe *peer, s *session, lane fabric.Lane, content []byte) error {
 	f := &d.frames[d.n]
 	rest, err := fabric.ParseFrame(content, pe.port.cfg.MaxFrame, f)
 	switch {
 	case errors.Is(err, fabric.ErrShort):
-		return fmt.Errorf("%w: cut short", ErrBadSlot)
+		return fmt.Errorf("%w: truncated frame", ErrBadSlot)
 	case err != nil:
 		return fmt.Errorf("%w: %w", ErrBadSlot, err)
 	case len(rest) > 0:
-		return fmt.Errorf("%w: %d bytes behind frame %d", ErrBadSlot, len(rest), f.Link)
+		return fmt.Errorf("%w: %d trailing bytes after frame %d", ErrBadSlot, len(rest), f.Link)
 	case f.Lane != lane || f.Link != pe.recv[lane] || f.Link == math.MaxUint64:
-		return fmt.Errorf("%w: frame %d of the %v lane where %d is due", ErrSequence, f.Link, f.Lane, pe.recv[lane])
+		return fmt.Errorf("%w: got frame %d of the %v lane, expected frame %d", ErrSequence, f.Link, f.Lane, pe.recv[lane])
 	case !f.Kind.Sendable():
-		return fmt.Errorf("%w: frame %d of kind %d", ErrUnexpected, f.Link, f.Kind)
+		return fmt.Errorf("%w: frame %d has kind %d", ErrUnexpected, f.Link, f.Kind)
 	case f.Has&^(fabric.HasTimestamp|fabric.HasPatch|fabric.HasFragment) != 0:
-		return fmt.Errorf("%w: frame %d has sections %#x", ErrUnexpected, f.Link, uint32(f.Has))
+		return fmt.Errorf("%w: frame %d has unsupported sections %#x", ErrUnexpected, f.Link, uint32(f.Has))
 	case f.Has&fabric.HasFragment == 0 && s.in[lane].part.Active():
-		return fmt.Errorf("%w: frame %d within the pieces of another", ErrBadFragment, f.Link)
+		return fmt.Errorf("%w: frame %d interrupts a fragmented frame", ErrBadFragment, f.Link)
 	case f.Has&fabric.HasFragment == 0 && len(f.Patch)+len(f.Body) > pe.port.cfg.MaxFrame:
-		return fmt.Errorf("%w: frame %d of %d bytes, at most %d", ErrUnexpected, f.Link, len(f.Patch)+len(f.Body), pe.port.cfg.MaxFrame)
+		return fmt.Errorf("%w: frame %d has %d bytes, but the limit is %d", ErrUnexpected, f.Link, len(f.Patch)+len(f.Body), pe.port.cfg.MaxFrame)
 	}
 	pe.stats.DatagramsReceived.Add(1)
 	pe.stats.BytesReceived.Add(uint64(len(content)))
@@ -220,8 +226,8 @@ func (d *deliverer) frame(pe *peer, s *session, lane fabric.Lane, content []byte
 	return nil
 }
 
-// fragment takes a piece. The last one completes the frame, which is handed over
-// at once: its memory belongs to the lane.
+// fragment adds a fragment to the lane's reassembly buffer. It delivers a completed frame
+// immediately, because the lane reuses the buffer.
 func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 	part := &s.in[f.Lane].part
 	switch whole, err := part.Add(f, pe.port.cfg.MaxFrame); {
@@ -230,7 +236,7 @@ func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 	case !whole:
 		return nil
 	case f.Kind == fabric.KindVoid:
-		return fmt.Errorf("%w: frame %d of kind void in pieces", ErrUnexpected, f.Link)
+		return fmt.Errorf("%w: void frame %d is fragmented", ErrUnexpected, f.Link)
 	}
 	lane := f.Lane
 	d.flush(pe, s)
@@ -240,10 +246,10 @@ func (d *deliverer) fragment(pe *peer, s *session, f *fabric.Frame) error {
 	return nil
 }
 
-// void reports the frame that stands for a lost one.
+// void reports a KindVoid frame as a gap of one frame.
 func (d *deliverer) void(pe *peer, s *session, f *fabric.Frame) error {
 	if len(f.Body) != 8 || binary.LittleEndian.Uint64(f.Body) != 1 || len(f.Patch) > 0 {
-		return fmt.Errorf("%w: frame %d of kind void with %d bytes", ErrUnexpected, f.Link, len(f.Body))
+		return fmt.Errorf("%w: void frame %d has an invalid payload (body of %d bytes)", ErrUnexpected, f.Link, len(f.Body))
 	}
 	lane := f.Lane
 	d.flush(pe, s)
@@ -251,9 +257,9 @@ func (d *deliverer) void(pe *peer, s *session, f *fabric.Frame) error {
 	return nil
 }
 
-// flush gives credit for what was taken in and hands it over. From the credit
-// on the sender may say acked: nothing but Close or the end of the process
-// keeps the frames from the handler now.
+// flush returns credit for the consumed slots and delivers the current batch. The credit lets the
+// sender report the frames as acked, which is safe because only Close or a process exit can now
+// keep them from the handler.
 func (d *deliverer) flush(pe *peer, s *session) {
 	ring := s.publishCredit()
 	if d.n > 0 {
@@ -266,13 +272,13 @@ func (d *deliverer) flush(pe *peer, s *session) {
 	}
 	d.buf = d.buf[:0]
 	if ring {
-		// Not before the call: an answer of the handler rings anyway. For a
-		// handler that is stuck, the pump rings.
+		// Wake the peer only after Deliver, because a reply from the handler wakes it anyway. If
+		// the handler blocks, the timer loop wakes the peer instead.
 		s.WakePeer()
 	}
 }
 
-// row hands over the peer's row, if it is newer than the one before.
+// row delivers the peer's row if it is newer than the last one delivered.
 func (d *deliverer) row(pe *peer, s *session) error {
 	b := s.rows.take()
 	if b == nil {
@@ -283,10 +289,10 @@ func (d *deliverer) row(pe *peer, s *session) error {
 		return fmt.Errorf("%w: %w", ErrBadRow, err)
 	}
 	if row.Owner != pe.id || row.Incarnation != s.incarnation {
-		return fmt.Errorf("%w: it is that of %s, incarnation %d", ErrBadRow, row.Owner, row.Incarnation)
+		return fmt.Errorf("%w: row belongs to member %s, incarnation %d", ErrBadRow, row.Owner, row.Incarnation)
 	}
 	if pe.hasRow && !row.Newer(&pe.lastRow) {
-		return nil // of a former session
+		return nil // already delivered in an earlier session
 	}
 	pe.hasRow, pe.lastRow = true, row
 	pe.lastRow.Sections = nil
@@ -295,8 +301,8 @@ func (d *deliverer) row(pe *peer, s *session) error {
 	return nil
 }
 
-// reader hands over what comes. One reader of a port is current; a former one
-// is stuck in a handler call.
+// reader is a goroutine that delivers incoming data. A port has one active reader. Any other reader
+// has been retired because it is blocked in a handler call.
 type reader struct {
 	port    *Port
 	d       *deliverer
@@ -309,12 +315,13 @@ func (r *reader) run() {
 	for busy := false; ; {
 		seen := p.medium.Wakeups()
 		worked := r.sweep()
-		if r.retired.Load() || p.isClosed() { // not before value: Close rings once
+		if r.retired.Load() || p.isClosed() { // check after reading Wakeups, because Close wakes only once
 			break
 		}
 		if worked {
-			// Frames come as fast as they are taken. Whom they were handed to may run now, and the next ones gather: to follow
-			// the sender slot by slot costs both sides a cache miss for each.
+			// The reader is keeping up with a stream of frames. Yield, so that the goroutines woken
+			// by the handler can run and the next batch can accumulate. Following the sender slot
+			// by slot would cost both sides a cache miss per slot.
 			if busy {
 				runtime.Gosched()
 			}
@@ -326,8 +333,8 @@ func (r *reader) run() {
 		if r.spin.spin(p.now, changed) {
 			continue
 		}
-		// To whom the last handler call woke: while this goroutine sleeps in the
-		// kernel, the scheduler takes its time to notice that others could run.
+		// Yield to any goroutine that the last handler call woke. The scheduler is slow to run it
+		// once this thread sleeps in the kernel.
 		runtime.Gosched()
 		if !changed() {
 			since := p.now()
@@ -335,12 +342,11 @@ func (r *reader) run() {
 			r.spin.slept(p.now() - since)
 		}
 	}
-	// Whoever took over may have passed by the peer that this one was stuck
-	// with.
+	// Wake the replacement reader, which skipped the peer that this reader was blocked on.
 	p.medium.Wake()
 }
 
-// sweep looks at every peer once, and reports whether one had work.
+// sweep serves every peer once and reports whether any had work.
 func (r *reader) sweep() (worked bool) {
 	for _, pe := range r.port.peers.Load().known {
 		if r.d.serve(pe) {

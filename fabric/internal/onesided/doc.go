@@ -1,69 +1,68 @@
-// Package onesided is a fabric port whose members write into each other's memory. It is all that
-// fabrics of that kind have in common; what they are made of (shared memory of one host, or RDMA) is a [Medium].
+// Package onesided implements a fabric port whose members write directly into each other's memory.
+// It holds the logic that packages shm and verbs share. Each of them supplies a [Medium].
 //
-// # What is in the memory
+// # Memory layout
 //
-// A segment is what one member lets one peer write to, for one session. Offsets
-// in bytes; s are the slots of a lane, z the size of a slot ([Shape]):
+// For each session, a member allocates a segment that the peer writes and the member only reads. In
+// this table, offsets and sizes are in bytes, sN is the number of slots in lane N, and z is the
+// slot size.
 //
-//	offset          size       content                                     written by
-//	     0          64 × 3     credit: slots taken in, a word of each lane  the peer
-//	   192          64         row: version word                            the peer
-//	   256          1,088      row: length and checksum, bytes              the peer
-//	 4,096          s0 × z     ring of the control lane                     the peer
-//	 …              s1 × z     ring of the append lane                      the peer
-//	 …              s2 × z     ring of the bulk lane                        the peer
+//	offset  size    content
+//	     0  64 × 3  credit: the number of slots consumed, one word per lane
+//	   192  64      row: version word
+//	   256  1,088   row: length and checksum, then the encoded row
+//	 4,096  s0 × z  ring of the control lane
+//	     …  s1 × z  ring of the append lane
+//	     …  s2 × z  ring of the bulk lane
 //
-// Its owner writes nothing there. A slot (slot.go) has its length first, a valid word with a generation
-// last and at a fixed place, stored atomically when all else is written. A
-// frame that does not fit one slot takes several, each with a fragment section;
-// all of them or none are written. A writer that dies at any point has either
-// stored the valid word or not: there is no lock in the memory that it could
-// leave taken, and nothing half written is ever looked at.
+// A slot (see slot.go) ends with a valid word that contains a generation number. The writer stores
+// that word atomically, after the rest of the slot. A frame that does not fit in one slot is split
+// into fragments, and Send accepts either all of them or none. The memory contains no locks, so a
+// writer that crashes at any point cannot block the reader or expose a partially written slot.
 //
-// # Credit and tickets
+// # Flow control and tickets
 //
-// The slots of a ring are all the credit there is: Send writes into the
-// receiver's memory itself, or refuses with fabric.ErrNoCredit; there is no
-// queue in between. A receiver copies slots, publishes how many it has taken in
-// by one store to the sender's segment, and calls the handler. That count makes
-// tickets acked and slots free. The sender looks at it when it runs out of
-// credit. Where it waits for a ticket, or now and then for a round-trip time, the slot says so, and the receiver
-// rings. When nothing of a lane is taken in for Config.TicketTimeout, the tickets that
-// have waited for so long are lost, but their slots stay in use until they are taken
-// in, and the frames may still arrive.
+// The free slots of a ring are the sender's only credit. Send either writes into the receiver's
+// memory or returns fabric.ErrNoCredit, and there is no intermediate queue. The receiver copies
+// slots out, publishes the number of slots it has consumed with a single store to the sender's
+// segment, and then calls the handler. That count acks tickets and frees slots.
 //
-// # How members meet
+// The sender reads the count when it runs out of credit. If the sender is waiting for a ticket or
+// sampling the round-trip time, it sets a flag in the slot that asks the receiver to wake it.
+// Tickets expire when the receiver consumes nothing from their lane for Config.TicketTimeout. Their
+// slots stay occupied until they are consumed, so the frames may still be delivered.
 //
-// Of two members the one with the lower id dials. Both say hello with a proof that they know the session's key, and
-// what the other needs to write here. After that the connection carries nothing: it ends when either process
-// does, and that is how the other one learns it. Then tickets in flight are lost, what the dead wrote whole is still
-// delivered, the link goes down, and the memory is given up. The next meeting gets fresh memory.
+// # Handshake
+//
+// The member with the lower ID dials. Each side sends a hello, which is authenticated with the
+// session key and describes its segment. After that the connection carries no data, and serves only
+// to detect that the peer's process has exited. When it closes, outstanding tickets are lost,
+// completely written frames are still delivered, the link is reported as down, and the memory is
+// released. The next session gets new memory.
 //
 // # Encryption
 //
-// If the medium is a [Network], frames and rows are encrypted and credit is authenticated, with keys that are derived from
-// [Session].Key and a random value from each hello (seal.go). Shared memory does not leave the host and is not encrypted.
+// If the medium is a [Network], frames and rows are encrypted and credit is authenticated. The keys
+// are derived from [Session].Key and a random value from each hello (see crypto.go). Shared memory
+// does not leave the host and is not encrypted.
 //
-// # What a peer can break
+// # Untrusted input
 //
-// What peers write is not trusted: words are loaded once, bytes are copied before they are parsed, lengths,
-// indices, generations, sequences and credit are checked. What no member writes
-// ends the link with an error that wraps [ErrProtocol].
+// The port does not trust what a peer writes. It loads each word once, copies bytes before parsing
+// them, and validates lengths, indexes, generations, sequence numbers and credit. Invalid data
+// closes the link with an error that wraps [ErrProtocol].
 //
-// # Who owns what
+// # Concurrency
 //
-//   - A caller of Send or Publish writes to the peer's memory under the mutex of
-//     that peer (peer.mu), which guards the sending half of a session.
-//   - The reader calls the handler. Whoever sets peer.busy owns the receiving
-//     half of that peer's session until it clears it. When a call has lasted
-//     one to two times Config.StuckAfter another reader takes over the other peers;
-//     the stuck one ends when it is through.
-//   - The pump runs timers: tickets that time out, rows that wait, readers that
-//     are stuck. It never calls the handler.
-//   - One goroutine for each connection waits for its end.
+//   - Callers of Send and Publish write to the peer's memory while holding peer.mu, which guards
+//     the sending half of a session.
+//   - The reader goroutine calls the handler. A reader owns the receiving half of a peer's session
+//     while it has peer.busy set. If a handler call runs for one to two times Config.StuckAfter, a
+//     new reader takes over the other peers, and the old reader exits when the call returns.
+//   - The timer loop expires tickets, sends delayed rows and detects blocked readers. It never
+//     calls the handler.
+//   - One goroutine per connection waits for the connection to close.
 //
-// A link is released when both halves have let go of the session
-// (session.refs). Locks are taken in the order Port.mu, Port.rowMu, peer.mu; none
-// is held during a call of the handler.
+// A link is released when both halves have dropped their reference to the session (session.refs).
+// The lock order is Port.mu, Port.rowMu, peer.mu. No lock is held during a handler call.
 package onesided

@@ -7,47 +7,50 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Reasons for which a session is refused or a link is down. Test with errors.Is; what a Handler
-// sees in LinkState.Err wraps them.
+// These errors explain why a session was rejected or a link is down. LinkState.Err wraps them, so
+// test for them with errors.Is.
 var (
-	// ErrStaleSession: the session is of an older incarnation of the peer.
+	// ErrStaleSession means that a session refers to an older incarnation.
 	ErrStaleSession = errors.New("stale session")
-	// ErrNotEstablished: the peer was not met yet.
-	ErrNotEstablished = errors.New("peer not met yet")
-	// ErrNotReady: one of the two could not make what the other is to write to. Somebody has to mend that.
-	ErrNotReady = errors.New("not ready for it")
-	// ErrRefused: the peer was met and refused; the text says why.
+	// ErrNotEstablished means that the handshake with the peer has not succeeded yet.
+	ErrNotEstablished = errors.New("session not established yet")
+	// ErrNotReady means that one of the two members could not allocate the resources for a session.
+	// This usually needs the attention of an operator.
+	ErrNotReady = errors.New("cannot allocate session resources")
+	// ErrRefused means that the peer rejected the handshake. The wrapping error includes the peer's
+	// reason.
 	ErrRefused = errors.New("refused by the peer")
-	// ErrWrongPeer: whoever was met is not the peer that the session is with.
-	ErrWrongPeer = errors.New("not the peer of the session")
-	// ErrPeerClosed: the peer's process ended, or its port was closed.
-	ErrPeerClosed = errors.New("the peer's process or port has ended")
-	// ErrGateClosed: the upper layer forbids traffic with the peer.
-	ErrGateClosed = errors.New("held back until the peer's own URL answers")
-	// ErrReplaced: the session was replaced by a newer one.
+	// ErrWrongPeer means that the remote side is not the member that the session was set up for.
+	ErrWrongPeer = errors.New("peer authentication failed")
+	// ErrPeerClosed means that the peer's process exited or closed the connection.
+	ErrPeerClosed = errors.New("connection closed by the peer")
+	// ErrGateClosed means that the caller has blocked traffic with the peer through SetGate.
+	ErrGateClosed = errors.New("traffic is blocked until the peer is reachable at its peer URL")
+	// ErrReplaced means that a newer session replaced this one.
 	ErrReplaced = errors.New("session replaced")
-	// ErrDisconnected: Disconnect was called.
+	// ErrDisconnected means that Disconnect was called.
 	ErrDisconnected = errors.New("disconnected")
 
-	// ErrProtocol is wrapped by what only a faulty or lying peer does.
-	ErrProtocol = errors.New("peer broke the protocol")
-	// ErrBadHello: a message that no member writes when it meets another one.
-	ErrBadHello = fmt.Errorf("%w: bad hello", ErrProtocol)
-	// ErrBadSlot: a slot that no sender writes.
-	ErrBadSlot = fmt.Errorf("%w: bad slot", ErrProtocol)
-	// ErrForgedCredit: credit for what was never sent, or credit that falls.
-	ErrForgedCredit = fmt.Errorf("%w: credit for what was never sent", ErrProtocol)
-	// ErrSequence: a link sequence that is not the next one.
+	// ErrProtocol is wrapped by every error that only a faulty or malicious peer can cause.
+	ErrProtocol = errors.New("protocol violation by the peer")
+	// ErrBadHello means that a handshake message is malformed or unexpected.
+	ErrBadHello = fmt.Errorf("%w: invalid hello", ErrProtocol)
+	// ErrBadSlot means that a ring slot is malformed.
+	ErrBadSlot = fmt.Errorf("%w: invalid slot", ErrProtocol)
+	// ErrForgedCredit means that the peer's credit decreased or covers slots that were never
+	// written.
+	ErrForgedCredit = fmt.Errorf("%w: invalid credit", ErrProtocol)
+	// ErrSequence means that a frame does not have the expected link sequence number.
 	ErrSequence = fmt.Errorf("%w: link sequence out of order", ErrProtocol)
-	// ErrBadFragment: pieces that do not make up a frame.
-	ErrBadFragment = fmt.Errorf("%w: pieces do not make up a frame", ErrProtocol)
-	// ErrUnexpected: a kind of frame that has no place here.
-	ErrUnexpected = fmt.Errorf("%w: unexpected kind of frame", ErrProtocol)
-	// ErrBadRow: a row that its owner would not publish.
-	ErrBadRow = fmt.Errorf("%w: bad row", ErrProtocol)
+	// ErrBadFragment means that a sequence of fragments does not form a valid frame.
+	ErrBadFragment = fmt.Errorf("%w: invalid fragment", ErrProtocol)
+	// ErrUnexpected means that a frame has a kind, section or size that this port does not allow.
+	ErrUnexpected = fmt.Errorf("%w: unexpected frame", ErrProtocol)
+	// ErrBadRow means that a row is malformed, or has the wrong owner or incarnation.
+	ErrBadRow = fmt.Errorf("%w: invalid row", ErrProtocol)
 )
 
-// linkDown is what Send reports and lost tickets wrap while a link is down.
+// linkDown wraps reason in fabric.ErrLinkDown, for refusals and lost tickets.
 func linkDown(reason error) error {
 	return fmt.Errorf("%w: %w", fabric.ErrLinkDown, reason)
 }

@@ -8,24 +8,24 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A ticket waits as long as its lane is taken in, for MaxTimeoutFactor timeouts at most, and
-// the pump looks in time for either (F2).
+// A ticket does not expire while its lane makes progress, up to MaxTimeoutFactor timeouts. The
+// timer must fire exactly when either limit is reached (F2).
 func TestTicketExpiryFollowsLaneProgress(t *testing.T) {
 	const timeout = time.Second
 	for _, c := range []struct {
-		name         string
-		stands, lost time.Duration // from when on nothing is taken in, when the ticket is lost
+		name          string
+		stopsAt, lost time.Duration // when progress stops, and when the ticket must be lost
 	}{
-		{"nothing is taken in", 0, timeout},
-		{"for a while", 5 * timeout, 6 * timeout},
-		{"always", never, fabric.MaxTimeoutFactor * timeout},
+		{"no progress", 0, timeout},
+		{"progress stops", 5 * timeout, 6 * timeout},
+		{"constant progress", never, fabric.MaxTimeoutFactor * timeout},
 	} {
 		pe, s := &peer{id: dialer}, &session{}
 		l := &s.lane[fabric.LaneAppend]
 		l.entries.Push(entry{ticket: 1})
 		now := time.Duration(0)
 		for len(pe.unreported) == 0 && now < never {
-			if now <= c.stands {
+			if now <= c.stopsAt {
 				l.progressAt = now
 			}
 			if next := s.expire(now, timeout, pe); len(pe.unreported) == 0 {
@@ -33,7 +33,7 @@ func TestTicketExpiryFollowsLaneProgress(t *testing.T) {
 			}
 		}
 		if len(pe.unreported) != 1 || !errors.Is(pe.unreported[0].Err, fabric.ErrTimeout) || now != c.lost {
-			t.Errorf("%s: told %+v after %v, want a loss after %v", c.name, pe.unreported, now, c.lost)
+			t.Errorf("%s: got resolutions %+v after %v, want a loss after %v", c.name, pe.unreported, now, c.lost)
 		}
 	}
 }

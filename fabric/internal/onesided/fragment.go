@@ -6,22 +6,24 @@ import (
 )
 
 const (
-	framePreludeLen = 32 // of an encoded frame
-	// fragmentHeaderLen is the header of all pieces but the first.
+	framePreludeLen = 32 // bytes
+	// fragmentHeaderLen is the header size of every fragment except the first.
 	fragmentHeaderLen = framePreludeLen + 16
 )
 
-// slotCapacity is what a slot holds besides its own bookkeeping.
+// slotCapacity returns the number of content bytes that fit in a slot of the given size.
 func slotCapacity(slot int) int { return slot - slotOverhead }
 
-// slotsForFrame hold the largest frame, whatever the header of its first piece, sealed or not.
+// slotsForFrame returns a number of slots that is sufficient for any frame of maxFrame bytes, with
+// any header and with encryption.
 func slotsForFrame(maxFrame, slot int) int {
-	later := max(slotCapacity(slot)-aead.Overhead-fragmentHeaderLen, 1) // the slot's size may not be checked yet
+	// the slot size may not have been validated yet
+	later := max(slotCapacity(slot)-aead.Overhead-fragmentHeaderLen, 1)
 	return 1 + (max(maxFrame, 1)+later-1)/later
 }
 
-// fragmentsFor is how many slots with that room a frame takes; first is the body in the first
-// one. h is the header without the fragment section.
+// fragmentsFor returns the number of slots with capacity room that a frame needs, and the number of
+// body bytes in the first slot. h must not have a fragment section.
 func fragmentsFor(room int, h *fabric.Header, patch, body []byte) (n, first int) {
 	if fabric.FrameSize(h, patch, body) <= room {
 		return 1, len(body)

@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// fuzzHandler checks what no content of the memory may lead to.
+// fuzzHandler checks the parts of the port contract that must hold for any memory contents.
 type fuzzHandler struct {
 	p    *Port
 	next [fabric.Lanes]uint64
@@ -23,29 +23,29 @@ func (h *fuzzHandler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	for i := range frames {
 		f := &frames[i]
 		if from != dialer || f.Lane >= fabric.Lanes || f.Link != h.next[f.Lane] {
-			h.fail("frame %d of lane %d, from %s", f.Link, f.Lane, from)
+			h.fail("unexpected frame %d in lane %d from %s", f.Link, f.Lane, from)
 			return
 		}
 		h.next[f.Lane]++
 		if n := len(f.Patch) + len(f.Body); n > h.p.cfg.MaxFrame || len(f.Body) != int(f.BodyLen) || f.Has&fabric.HasFragment != 0 {
-			h.fail("frame %d of %d bytes, header %+v", f.Link, n, f.Header)
+			h.fail("frame %d has an invalid size (%d bytes) or header: %+v", f.Link, n, f.Header)
 		}
 		if !f.Kind.Sendable() || f.Kind == fabric.KindVoid {
-			h.fail("frame of kind %d", f.Kind)
+			h.fail("delivered a frame of kind %d", f.Kind)
 		}
 	}
 }
 
 func (h *fuzzHandler) Gap(_ fabric.MemberID, g fabric.Gap) {
 	if g.Count != 1 || g.First != h.next[g.Lane] {
-		h.fail("gap %+v, expected %d", g, h.next[g.Lane])
+		h.fail("got gap %+v, want one frame starting at %d", g, h.next[g.Lane])
 	}
 	h.next[g.Lane]++
 }
 
 func (h *fuzzHandler) Row(_ fabric.MemberID, r fabric.Row) {
 	if r.Owner != dialer || len(r.Sections) > fabric.MaxRowSections {
-		h.fail("row of %s with %d bytes", r.Owner, len(r.Sections))
+		h.fail("invalid row from %s with %d bytes", r.Owner, len(r.Sections))
 	}
 	h.rows++
 }
@@ -53,8 +53,8 @@ func (h *fuzzHandler) Row(_ fabric.MemberID, r fabric.Row) {
 func (h *fuzzHandler) Resolve([]fabric.Resolution)            {}
 func (h *fuzzHandler) Link(fabric.MemberID, fabric.LinkState) {}
 
-// fuzzWorld is the receiving half of a session, without processes and sockets.
-// What a peer writes, the test writes.
+// fuzzWorld is the receiving half of a session, without goroutines or sockets. The test writes to
+// its segment in place of a peer.
 type fuzzWorld struct {
 	p  *Port
 	pe *peer
@@ -75,17 +75,16 @@ func newFuzzWorld() *fuzzWorld {
 	return &fuzzWorld{p, pe, s, h, newDeliverer(cfg.SlotSize)}
 }
 
-// writer is the peer's end of a lane.
+// writer returns a ringWriter that is positioned at the next slot that the lane will read.
 func (w *fuzzWorld) writer(lane int) ringWriter {
 	r := newRingWriter(w.p.layout.ring(w.s.Local, lane), w.p.layout.slot)
 	r.head = w.s.in[lane].ring.tail
 	return r
 }
 
-// FuzzSegment plays a peer that writes anything at all to the segment: raw
-// bytes, well-formed slots with any content, well-formed frames with any
-// header, rows, credit. The port must neither crash nor read beyond, nor deliver
-// what breaks its contract; what it finds wrong is the peer's fault, by type.
+// FuzzSegment simulates a peer that writes arbitrary data to the segment: raw bytes, valid slots
+// with arbitrary content, valid frames with arbitrary headers, rows and credit. The port must not
+// panic, read out of bounds or violate its contract, and every error must wrap ErrProtocol.
 func FuzzSegment(f *testing.F) {
 	frame := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1}, []byte("patch"), []byte("body"))
 	piece := fabric.AppendFrame(nil, &fabric.Header{Kind: fabric.KindData, Link: 1, Has: fabric.HasFragment, Fragment: fabric.Fragment{Count: 2, Total: 8}}, nil, []byte("body"))
@@ -111,7 +110,7 @@ func FuzzSegment(f *testing.F) {
 	})
 }
 
-// write is one thing that a peer does.
+// write performs the peer operation that op selects.
 func (w *fuzzWorld) write(op byte, lane int, arg []byte) {
 	own := w.s.Local
 	switch op % 6 {
@@ -120,10 +119,10 @@ func (w *fuzzWorld) write(op byte, lane int, arg []byte) {
 			ring := w.p.layout.ring(own, lane)
 			copy(ring[int(binary.LittleEndian.Uint16(arg))%len(ring):], arg[2:])
 		}
-	case 1: // any content
+	case 1: // a valid slot with arbitrary content
 		r := w.writer(lane)
 		r.put(arg[:min(len(arg), slotCapacity(minSlot))])
-	case 2: // any frame
+	case 2: // a valid frame with an arbitrary header
 		w.writeFrame(lane, arg)
 	case 3: // credit
 		if len(arg) >= 8 {
@@ -132,7 +131,7 @@ func (w *fuzzWorld) write(op byte, lane int, arg []byte) {
 	case 4: // a row
 		r := rowWriter{segment: own, version: word64(own, rowVersionOffset).Load()}
 		r.put(arg[:min(len(arg), maxRowLen)])
-	case 5: // raw bytes at the front
+	case 5: // raw bytes in the credit and row area
 		copy(own[int(op/6)*8:], arg)
 	}
 }
@@ -159,12 +158,12 @@ func (w *fuzzWorld) writeFrame(lane int, arg []byte) {
 	}
 }
 
-// poll takes in what there is, and reports whether the session goes on.
+// poll processes everything in the segment and reports whether the session is still valid.
 func (w *fuzzWorld) poll(t *testing.T) bool {
 	_, err := w.s.collect(0, w.pe, nil)
 	for n := 0; err == nil && w.s.hasWork(); n++ {
 		if n > 1000 {
-			t.Fatal("there is no end to what the memory holds")
+			t.Fatal("the session still has work after 1000 rounds")
 		}
 		_, err = w.d.deliverNext(w.pe, w.s)
 	}
@@ -172,7 +171,7 @@ func (w *fuzzWorld) poll(t *testing.T) bool {
 		t.Fatal(w.h.bad)
 	}
 	if err != nil && !errors.Is(err, ErrProtocol) {
-		t.Fatalf("an error that does not say whose fault it is: %v", err)
+		t.Fatalf("error does not wrap ErrProtocol: %v", err)
 	}
 	return err == nil
 }
@@ -186,16 +185,16 @@ func FuzzHello(f *testing.F) {
 		h, err := parseHello(b)
 		if err != nil {
 			if !errors.Is(err, ErrProtocol) && !errors.Is(err, ErrRefused) {
-				t.Errorf("an untyped error: %v", err)
+				t.Errorf("parseHello() = %v, want ErrProtocol or ErrRefused", err)
 			}
 			return
 		}
 		if n := h.layout.size(); n <= 0 || n > maxSegment+pageSize {
-			t.Errorf("a segment of %d bytes", n)
+			t.Errorf("accepted a hello with an invalid segment size of %d bytes", n)
 		}
 		again := h.encode(testKey)
 		if string(again[:len(again)-32]) != string(b[:len(b)-32]) {
-			t.Error("a hello has two encodings")
+			t.Error("re-encoding the hello produced different bytes")
 		}
 		verifyHelloMAC(b, testKey)
 	})

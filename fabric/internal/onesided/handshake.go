@@ -8,25 +8,26 @@ import (
 	"time"
 )
 
-// Of two members the one with the lower id dials, the other accepts. Each makes
-// the segment that the other will write to. From then on the connection carries
-// nothing: it ends when either process does, and with it the session.
+// The member with the lower ID dials, and the other accepts. Each allocates the segment that the
+// other will write to. After the handshake the connection carries no data. It closes when either
+// process exits, which ends the session.
 const (
-	// handshakeTimeout bounds the exchange of hellos. Meanwhile both make their memory, which can take seconds on a busy machine.
+	// handshakeTimeout limits the exchange of hellos. It includes allocating the segments, which
+	// can take seconds on a busy machine.
 	handshakeTimeout = 10 * time.Second
-	// maxHandshakes bounds the exchanges that are under way with members that dial.
+	// maxHandshakes is the maximum number of concurrent incoming handshakes.
 	maxHandshakes = 64
-	// firstRedial is the pause after the first attempt in vain; it doubles up to
+	// firstRedial is the pause after the first failed attempt. It doubles up to
 	// Config.RedialInterval.
 	firstRedial = time.Millisecond
-	// notReadyRedial is in the place of that where a member is not ready: the other one makes memory each time.
+	// notReadyRedial is the longest pause after ErrNotReady. It is longer because every attempt
+	// makes the other member allocate a segment.
 	notReadyRedial = time.Second
-	// acceptPause keeps a listener that only fails from being tried in a tight
-	// loop.
+	// acceptPause prevents a busy loop when Accept keeps failing.
 	acceptPause = 10 * time.Millisecond
 )
 
-// acceptLoop meets whoever dials.
+// acceptLoop accepts connections and runs their handshakes until the port closes.
 func (p *Port) acceptLoop() {
 	free := make(chan struct{}, maxHandshakes)
 	for {
@@ -67,7 +68,8 @@ func (p *Port) wait(d time.Duration) {
 	}
 }
 
-// accept answers a member that dials. Whoever is refused is told why.
+// accept runs the handshake on an incoming connection. If the handshake fails, accept sends the
+// reason to the dialer and returns nil.
 func (p *Port) accept(conn Conn) (*peer, *session) {
 	if p.track(conn) != nil || conn.SetDeadline(time.Now().Add(handshakeTimeout)) != nil {
 		return nil, nil
@@ -76,7 +78,7 @@ func (p *Port) accept(conn Conn) (*peer, *session) {
 	if err == nil {
 		return pe, s
 	}
-	_ = conn.Send(encodeRefusal(err)) // the peer tries again: it need not have heard
+	_ = conn.Send(encodeRefusal(err)) // best effort, since the peer retries anyway
 	return nil, nil
 }
 
@@ -91,7 +93,7 @@ func (p *Port) serverHandshake(conn Conn) (*peer, *session, error) {
 	}
 	pe := p.peers.Load().byID[h.from]
 	if pe == nil || h.from >= p.cfg.Self {
-		return nil, nil, fmt.Errorf("%w: %s is not connected to %s", ErrNotEstablished, p.cfg.Self, h.from)
+		return nil, nil, fmt.Errorf("%w: member %s does not expect a connection from %s", ErrNotEstablished, p.cfg.Self, h.from)
 	}
 	pe.mu.Lock()
 	w := pe.want
@@ -110,10 +112,11 @@ func (p *Port) serverHandshake(conn Conn) (*peer, *session, error) {
 	return pe, s, err
 }
 
-// acceptSession begins a session with a peer that has said hello.
+// acceptSession completes the handshake after a valid hello and starts the session.
 func (p *Port) acceptSession(conn Conn, pe *peer, w *sessionRequest, h *hello) (*session, error) {
 	pe.mu.Lock()
-	// The peer would not dial if it still had the session, whose memory the next one may need.
+	// A peer dials only after losing its session. End that session first, because the new one may
+	// need its memory.
 	pe.end(pe.sess, ErrPeerClosed, true)
 	pe.mu.Unlock()
 	details, err := p.prepare(conn)
@@ -131,7 +134,7 @@ func (p *Port) acceptSession(conn Conn, pe *peer, w *sessionRequest, h *hello) (
 	err = errors.Join(conn.SendHello(mine.encode(w.Key)), conn.SetDeadline(time.Time{}))
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
-	if err == nil && mine.next != pe.send { // it has met this member again meanwhile
+	if err == nil && mine.next != pe.send { // another session has sent frames in the meantime
 		err = ErrReplaced
 	}
 	if err == nil {
@@ -144,7 +147,7 @@ func (p *Port) acceptSession(conn Conn, pe *peer, w *sessionRequest, h *hello) (
 	return s, nil
 }
 
-// prepare makes the memory that a peer is to write to.
+// prepare allocates the segment that the peer will write to.
 func (p *Port) prepare(conn Conn) ([]byte, error) {
 	details, err := conn.Prepare(p.layout.size())
 	if err != nil {
@@ -153,7 +156,7 @@ func (p *Port) prepare(conn Conn) ([]byte, error) {
 	return details, nil
 }
 
-// handshakeFailed notes why a meeting has failed.
+// handshakeFailed records why as the reason that the link is down.
 func (pe *peer) handshakeFailed(w *sessionRequest, why error) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
@@ -162,7 +165,8 @@ func (pe *peer) handshakeFailed(w *sessionRequest, why error) {
 	}
 }
 
-// dialLoop dials a peer whenever there is no session, as long as it is wanted.
+// dialLoop keeps a session with the peer established, redialing with backoff, until w is canceled
+// or the port closes.
 func (p *Port) dialLoop(pe *peer, w *sessionRequest) {
 	pause := firstRedial
 	for {
@@ -190,8 +194,8 @@ func (p *Port) dialLoop(pe *peer, w *sessionRequest) {
 	}
 }
 
-// dial meets a peer once and stays until the session ends. met: there was one,
-// and the peer is worth another try at once.
+// dial establishes a session and blocks until it ends. met is true if a session was established and
+// did not end in a protocol violation, in which case the caller resets its backoff.
 func (p *Port) dial(pe *peer, w *sessionRequest) (met bool, err error) {
 	pe.mu.Lock()
 	err = pe.admit(w)
@@ -259,29 +263,30 @@ func (p *Port) clientHandshake(conn Conn, pe *peer, w *sessionRequest) (*session
 	return s, nil
 }
 
-// hello is what this member says to a peer, but for the numbers of its next frames. While there
-// is no session, none is numbered.
+// hello returns this member's hello for a peer. The caller fills in the next sequence numbers,
+// which cannot change while there is no session.
 func (p *Port) hello(pe *peer, w *sessionRequest, details []byte) hello {
 	h := hello{from: p.cfg.Self, fromInc: p.cfg.Incarnation, to: pe.id, toInc: w.PeerIncarnation, layout: p.layout, details: details}
-	rand.Read(h.random[:]) // never fails (crypto/rand)
+	rand.Read(h.random[:]) // crypto/rand.Read never fails
 	return h
 }
 
-// checkHello says whether a hello is that of the peer of a session.
+// checkHello verifies the MAC of a hello, and that its member IDs and incarnations match the
+// requested session.
 func (p *Port) checkHello(h *hello, b []byte, pe *peer, w *sessionRequest) error {
 	switch {
 	case !verifyHelloMAC(b, w.Key):
-		return fmt.Errorf("%w: the proof of %s is not made with the session's key", ErrWrongPeer, h.from)
+		return fmt.Errorf("%w: the hello from %s was not signed with the session key", ErrWrongPeer, h.from)
 	case h.from != pe.id || h.to != p.cfg.Self:
-		return fmt.Errorf("%w: %s speaks to %s", ErrWrongPeer, h.from, h.to)
+		return fmt.Errorf("%w: the hello is from member %s to member %s", ErrWrongPeer, h.from, h.to)
 	case h.fromInc != w.PeerIncarnation || h.toInc != p.cfg.Incarnation:
-		return fmt.Errorf("%w: incarnation %d of %s speaks to incarnation %d of %s, expected %d and %d", ErrStaleSession,
+		return fmt.Errorf("%w: the hello is from incarnation %d of %s to incarnation %d of %s, expected incarnations %d and %d", ErrStaleSession,
 			h.fromInc, h.from, h.toInc, h.to, w.PeerIncarnation, p.cfg.Incarnation)
 	}
 	return nil
 }
 
-// join begins a session of what both have said. Whatever leaves this host is encrypted.
+// join creates a session from the two hellos. It enables encryption if the link uses a Network.
 func (p *Port) join(conn Conn, w *sessionRequest, mine, theirs *hello) (*session, error) {
 	link, err := conn.Join(theirs.details, theirs.layout.size())
 	if err != nil {
@@ -297,7 +302,7 @@ func (p *Port) join(conn Conn, w *sessionRequest, mine, theirs *hello) (*session
 	return s, nil
 }
 
-// watch waits for the end of the connection.
+// watch waits for the connection to close and then ends the session.
 func (pe *peer) watch(s *session) {
 	switch err := s.conn.Wait(); {
 	case errors.Is(err, ErrProtocol):
@@ -309,7 +314,8 @@ func (pe *peer) watch(s *session) {
 	}
 }
 
-// finish ends a session whose peer has gone.
+// finish ends a session whose peer has disconnected. Frames that are already in the rings are still
+// delivered.
 func (pe *peer) finish(s *session, why error) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()

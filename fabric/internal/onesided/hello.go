@@ -12,25 +12,25 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// What members say when they meet, little-endian. The member with the lower id dials
-// and says hello; the other answers with its own hello, or says why not.
+// The member with the lower ID dials and sends a hello. The other member answers with its own hello
+// or with a refusal. All integers are little-endian.
 //
-//	offset  size  field
-//	     0     4  magic "dVos"
-//	     4     2  version: refused if not ours
-//	     6     2  1 hello; 2 refusal: the rest is text; 3 the same, by who is not ready
-//	     8     8  sender
-//	    16     8  sender's incarnation
-//	    24     8  receiver
-//	    32     8  receiver's incarnation, as the sender knows it
-//	    40     4  size of a slot of the sender's segment
-//	    44  4 × 3  slots of each lane
-//	    56     4  largest frame that the sender takes
-//	    60     4  reserved: 0
-//	    64  8 × 3  link sequence of the sender's next frame in each lane
-//	    88    16  random
-//	   104     d  details of the medium: what Conn.Prepare returned
-//	 104+d    32  HMAC-SHA256 of all before it under the session's key
+//	offset  size   field
+//	     0  4      magic "dVos"
+//	     4  2      version (must match)
+//	     6  2      kind: 1 hello, 2 refusal, 3 refusal with ErrNotReady
+//	     8  8      sender ID (in a refusal, the text of the reason starts here)
+//	    16  8      sender's incarnation
+//	    24  8      receiver ID
+//	    32  8      receiver's incarnation, as known to the sender
+//	    40  4      slot size of the sender's segment
+//	    44  4 × 3  number of slots in each lane
+//	    56  4      largest frame that the sender accepts
+//	    60  4      reserved (zero)
+//	    64  8 × 3  link sequence number of the sender's next frame in each lane
+//	    88  16     random value
+//	   104  d      medium-specific details from Conn.Prepare
+//	 104+d  32     HMAC-SHA256 of the preceding bytes under the session key
 const (
 	helloMagic    = uint32('d') | uint32('V')<<8 | uint32('o')<<16 | uint32('s')<<24
 	helloVersion  = 2
@@ -39,9 +39,9 @@ const (
 	kindNotReady  = 3
 	preludeLen    = 8
 	detailsOffset = 104
-	// maxRefusal bounds the text of a refusal in bytes.
+	// maxRefusal is the maximum length of a refusal's text, in bytes.
 	maxRefusal = 240
-	// MaxHello bounds a message of a meeting in bytes.
+	// MaxHello is the maximum length of a handshake message, in bytes.
 	MaxHello = 512
 )
 
@@ -86,20 +86,21 @@ func helloMAC(b, key []byte) []byte {
 	return m.Sum(nil)
 }
 
-// verifyHelloMAC reports whether the sender of an encoded hello has the key.
+// verifyHelloMAC reports whether the encoded hello b was authenticated with key.
 func verifyHelloMAC(b, key []byte) bool {
 	end := len(b) - sha256.Size
 	return hmac.Equal(b[end:], helloMAC(b[:end], key))
 }
 
-// parseHello decodes a message. A refusal is an error.
+// parseHello decodes a handshake message without verifying its MAC. It returns a refusal as an
+// error that wraps ErrRefused.
 func parseHello(b []byte) (h hello, err error) {
 	le := binary.LittleEndian
 	if len(b) < preludeLen || le.Uint32(b) != helloMagic {
-		return h, fmt.Errorf("%w: %d bytes without its magic", ErrBadHello, len(b))
+		return h, fmt.Errorf("%w: %d-byte message does not start with the magic number", ErrBadHello, len(b))
 	}
 	if v := le.Uint16(b[4:]); v != helloVersion {
-		return h, fmt.Errorf("%w: version %d, this member speaks %d", ErrBadHello, v, helloVersion)
+		return h, fmt.Errorf("%w: got version %d, want %d", ErrBadHello, v, helloVersion)
 	}
 	switch kind := le.Uint16(b[6:]); {
 	case kind == kindRefusal || kind == kindNotReady:
@@ -109,7 +110,7 @@ func parseHello(b []byte) (h hello, err error) {
 		}
 		return h, fmt.Errorf("%w: %q", why, text[:min(len(text), maxRefusal)])
 	case kind != kindHello || len(b) < detailsOffset+sha256.Size || len(b) > MaxHello || le.Uint32(b[60:]) != 0:
-		return h, fmt.Errorf("%w: kind %d of %d bytes", ErrBadHello, kind, len(b))
+		return h, fmt.Errorf("%w: malformed message of kind %d with %d bytes", ErrBadHello, kind, len(b))
 	}
 	h = hello{
 		from: fabric.MemberID(le.Uint64(b[8:])), fromInc: le.Uint64(b[16:]),
@@ -132,7 +133,7 @@ func parseHello(b []byte) (h hello, err error) {
 	return h, nil
 }
 
-// encodeRefusal says why there is no session.
+// encodeRefusal returns a refusal message that carries the text of why.
 func encodeRefusal(why error) []byte {
 	text, kind := why.Error(), uint16(kindRefusal)
 	if errors.Is(why, ErrNotReady) {
@@ -141,7 +142,8 @@ func encodeRefusal(why error) []byte {
 	return append(appendPrelude(nil, kind), text[:min(len(text), maxRefusal)]...)
 }
 
-// ParseRefusal is the error that stands in a message which is no hello.
+// ParseRefusal returns the error carried by a refusal message. For any other message it returns an
+// error that wraps ErrBadHello.
 func ParseRefusal(b []byte) error {
 	_, err := parseHello(b)
 	return cmp.Or(err, ErrBadHello)

@@ -10,7 +10,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// host is the memory of this process: what ports in it meet in. So the race detector sees all that they do.
+// host connects ports within the test process through heap memory, so that the race detector sees
+// all their accesses.
 type host struct {
 	mu      sync.Mutex
 	media   map[string]*medium
@@ -18,7 +19,7 @@ type host struct {
 	last    uint64
 }
 
-// offer is what a member has prepared for a peer.
+// offer is a segment that a member has prepared for a peer.
 type offer struct {
 	segment []byte
 	of      *medium
@@ -26,7 +27,7 @@ type offer struct {
 
 func newHost() *host { return &host{media: map[string]*medium{}, offered: map[uint64]offer{}} }
 
-// medium is one member's place in the host.
+// medium implements Medium for one member of a host.
 type medium struct {
 	h       *host
 	address string
@@ -82,7 +83,7 @@ func (m *medium) Dial(address string) (Conn, error) {
 	to := m.h.media[address]
 	m.h.mu.Unlock()
 	if to == nil {
-		return nil, fmt.Errorf("nobody at %s", address)
+		return nil, fmt.Errorf("no listener at %s", address)
 	}
 	here, there := net.Pipe()
 	select {
@@ -96,7 +97,7 @@ func (m *medium) Dial(address string) (Conn, error) {
 func (m *medium) Close()   { close(m.closed) }
 func (m *medium) Release() {}
 
-// conn tells by a number which memory a member has prepared.
+// conn implements Conn. Its hello details are the number of an offer.
 type conn struct {
 	net.Conn
 	m   *medium
@@ -128,7 +129,7 @@ func (c *conn) Receive() ([]byte, error) {
 
 func (c *conn) Join(details []byte, size int) (*Link, error) {
 	if len(details) != 8 {
-		return nil, fmt.Errorf("%w: details of %d bytes", ErrBadHello, len(details))
+		return nil, fmt.Errorf("%w: details have %d bytes, want 8", ErrBadHello, len(details))
 	}
 	h, number := c.m.h, binary.LittleEndian.Uint64(details)
 	h.mu.Lock()
@@ -136,7 +137,7 @@ func (c *conn) Join(details []byte, size int) (*Link, error) {
 	o := h.offered[number]
 	delete(h.offered, number)
 	if len(o.segment) != size {
-		return nil, fmt.Errorf("%w: memory of %d bytes, want %d", ErrBadHello, len(o.segment), size)
+		return nil, fmt.Errorf("%w: memory has %d bytes, want %d", ErrBadHello, len(o.segment), size)
 	}
 	return &Link{Local: c.own, Remote: o.segment, WakePeer: o.of.Wake, Release: func() {}}, nil
 }
@@ -145,19 +146,19 @@ func (c *conn) Wait() error {
 	if n, err := c.Read(make([]byte, 1)); n == 0 {
 		return err
 	}
-	return fmt.Errorf("%w: another message after the hello", ErrBadHello)
+	return fmt.Errorf("%w: unexpected data after the handshake", ErrBadHello)
 }
 
 func (c *conn) Cleanup() {}
 
 const (
 	self   = fabric.MemberID(0x20)
-	dialer = fabric.MemberID(0x10) // lower: it dials
+	dialer = fabric.MemberID(0x10) // lower than self, so this member dials
 )
 
 var testKey = []byte("a key of some length")
 
-// openPort opens the port of a member in h.
+// openPort opens a port on h and closes it when the test ends.
 func openPort(tb testing.TB, h *host, cfg Config, handler fabric.Handler) *Port {
 	tb.Helper()
 	if err := cfg.Validate(); err != nil {
@@ -168,7 +169,7 @@ func openPort(tb testing.TB, h *host, cfg Config, handler fabric.Handler) *Port 
 	return p
 }
 
-// connectLocal asks for a session with a member of the same host.
+// connectLocal calls Connect with the address of a member of the same host.
 func (p *Port) connectLocal(id fabric.MemberID, s Session) error {
 	s.Address = id.String()
 	return p.Connect(id, s)

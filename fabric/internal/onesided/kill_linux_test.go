@@ -19,15 +19,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// How often writers are killed, and for how long at most: the full number is
-// 10,000, by -kills 10000 -killtime 1h -timeout 2h.
+// These flags limit the kill tests. For a full run, use -kills 10000 -killtime 1h -timeout 2h.
 var (
-	kills    = flag.Int("kills", 150, "how many writers each kill test kills")
-	killTime = flag.Duration("killtime", 9*time.Second, "for how long at most it goes on")
-	killSeed = flag.Uint64("killseed", 1, "seed of the kill tests")
+	kills    = flag.Int("kills", 150, "number of writer processes that each kill test kills")
+	killTime = flag.Duration("killtime", 9*time.Second, "time limit for each kill test")
+	killSeed = flag.Uint64("killseed", 1, "random seed for the kill tests")
 )
 
-// The test binary, started with writerEnv, is a writer that waits to be killed.
+// writerEnv makes the test binary run as a writer process until it is killed.
 const writerEnv = "ONESIDED_TEST_WRITER"
 
 const (
@@ -59,13 +58,13 @@ func startWriter(t *testing.T, files []*os.File, args ...string) (*exec.Cmd, *by
 	return cmd, &out
 }
 
-// reap kills a writer, waits for it, and checks that this ended it.
+// reap kills a writer and waits for it. It fails the test if the writer had already exited.
 func reap(t *testing.T, cmd *exec.Cmd, out *bytes.Buffer) {
 	t.Helper()
 	_ = cmd.Process.Kill()
 	var exit *exec.ExitError
 	if err := cmd.Wait(); !errors.As(err, &exit) || exit.ExitCode() != -1 {
-		t.Errorf("the writer ended before it was killed: %v: %s", err, out)
+		t.Errorf("the writer exited before it was killed: %v: %s", err, out)
 	}
 }
 
@@ -77,8 +76,8 @@ var killPattern = func() []byte {
 	return b
 }()
 
-// killBody is the content that a writer gives its n-th frame: the number, and
-// bytes that fit no other number.
+// killBody appends the content of the writer's nth slot, which is n followed by bytes that depend
+// on n.
 func killBody(dst []byte, n uint64, size int) []byte {
 	return append(binary.LittleEndian.AppendUint64(dst, n), killBytes(n, size)...)
 }
@@ -88,7 +87,8 @@ func killBytes(n uint64, size int) []byte {
 	return killPattern[at : at+size]
 }
 
-// killSize is mostly a whole slot, so that most of the time is spent copying.
+// killSize returns the payload size of the nth slot. Most payloads fill the slot, so that a kill is
+// likely to interrupt a copy.
 func killSize(n uint64) int {
 	if n%3 == 0 {
 		return int(n * 131 % 4000)
@@ -101,8 +101,8 @@ const (
 	killRings = killSlots * maxSlot
 )
 
-// writeRing writes a bare ring, as fast as it can. The first word of the memory
-// is the credit.
+// writeRing writes to a ring as fast as possible, without a port. The first word of the shared
+// memory holds the credit.
 func writeRing(validFirst bool) error {
 	mem, err := unix.Mmap(3, 0, pageSize+killRings, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	if err != nil {
@@ -125,7 +125,7 @@ func writeRing(validFirst bool) error {
 	}
 }
 
-// putValidFirst is the planted bug.
+// putValidFirst is a planted bug that stores the valid word before the content.
 func putValidFirst(w *ringWriter, content []byte) {
 	image := appendSlot(nil, refAt(w.head, w.slots), content)
 	end := (int(w.head%uint64(w.slots)) + 1) * w.slot
@@ -134,7 +134,7 @@ func putValidFirst(w *ringWriter, content []byte) {
 	w.head++
 }
 
-// takeAny is the other planted bug: it looks at no generation.
+// takeAny is a planted bug that ignores the generation.
 func takeAny(r *ringReader, buf []byte) (_, content []byte, err error) {
 	word := r.validWord(r.tail)
 	if word == 0 {
@@ -150,7 +150,7 @@ func takeAny(r *ringReader, buf []byte) (_, content []byte, err error) {
 
 type takeFunc func(*ringReader, []byte) (_, content []byte, err error)
 
-// sharedMemory is what the writer is handed.
+// sharedMemory creates the memory that the test shares with the writer process.
 func sharedMemory(t *testing.T) (*os.File, []byte) {
 	fd, err := unix.MemfdCreate("ring", unix.MFD_CLOEXEC)
 	if err == nil {
@@ -166,8 +166,8 @@ func sharedMemory(t *testing.T) (*os.File, []byte) {
 	return os.NewFile(uintptr(fd), "ring"), mem
 }
 
-// killRing starts a writer of a bare ring, kills it at a random moment, and
-// checks everything that it wrote. midWrite: it had begun a slot.
+// killRing starts a writer process, kills it at a random moment, and verifies every slot that it
+// wrote. midWrite reports whether the kill interrupted a write.
 func killRing(t *testing.T, mode string, take takeFunc, rng *rand.Rand) (midWrite bool, err error) {
 	t.Helper()
 	file, mem := sharedMemory(t)
@@ -186,14 +186,14 @@ func killRing(t *testing.T, mode string, take takeFunc, rng *rand.Rand) (midWrit
 			err = nil
 			select {
 			case <-gone:
-				dead = true // and look once more
+				dead = true // drain the ring once more
 			default:
 				runtime.Gosched()
 			}
 		case errors.Is(err, fabric.ErrShort):
 			return begun(&r, n), nil
 		case err == nil:
-			// Compared in place: the reader has to be faster than the writer.
+			// Compare without copying, because the reader must keep up with the writer.
 			if len(content) != 8+killSize(n) || binary.LittleEndian.Uint64(content) != n || !bytes.Equal(content[8:], killBytes(n, killSize(n))) {
 				err = fmt.Errorf("content %d is not what was written (%d bytes, want %d)", n, len(content), 8+killSize(n))
 				break
@@ -215,13 +215,13 @@ func killRing(t *testing.T, mode string, take takeFunc, rng *rand.Rand) (midWrit
 	}
 }
 
-// begun reports whether the slot that is due, for content n, was begun: some of
-// it is there already.
+// begun reports whether part of the nth write is present in the next slot.
 func begun(r *ringReader, n uint64) bool {
 	image := appendSlot(nil, refAt(r.tail, r.slots), killBody(nil, n, killSize(n)))
 	end := (int(r.tail%uint64(r.slots)) + 1) * r.slot
 	there := r.mem[end-len(image) : end]
-	for at := 0; at+cacheLine < len(image); at += cacheLine { // without the last line, that of the valid word
+	// skip the last cache line, which holds the valid word
+	for at := 0; at+cacheLine < len(image); at += cacheLine {
 		if bytes.Equal(there[at:at+cacheLine], image[at:at+cacheLine]) {
 			return true
 		}
@@ -243,13 +243,13 @@ func TestKilledWriterDoesNotCorruptRing(t *testing.T) {
 			mid++
 		}
 	}
-	t.Logf("%d writers killed, %d of them within a slot; nothing corrupt was taken", n, mid)
+	t.Logf("killed %d writers, %d of them during a write; no corrupt slot was read", n, mid)
 	if n >= 100 && mid == 0 {
-		t.Error("no writer was killed within a slot: the test shows nothing here")
+		t.Error("no writer was killed during a write, so the test is inconclusive")
 	}
 }
 
-// TestKillTestFindsPlantedBugs is the negative control.
+// TestKillTestFindsPlantedBugs is the negative control for the kill test.
 func TestKillTestFindsPlantedBugs(t *testing.T) {
 	for _, tc := range []struct {
 		bug, mode string
@@ -262,11 +262,11 @@ func TestKillTestFindsPlantedBugs(t *testing.T) {
 			rng := rand.New(rand.NewPCG(*killSeed, 2))
 			for n := range *kills {
 				if _, err := killRing(t, tc.mode, tc.take, rng); err != nil {
-					t.Logf("found after %d kills: %v", n, err)
+					t.Logf("detected after %d kills: %v", n, err)
 					return
 				}
 			}
-			t.Errorf("%d kills do not find it", *kills)
+			t.Errorf("the planted bug was not detected in %d kills", *kills)
 		})
 	}
 }

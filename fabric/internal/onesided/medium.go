@@ -7,79 +7,94 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Medium is how the members of a port meet, wake each other, and write to each other's memory.
-// All methods may be called concurrently.
+// Medium is the mechanism by which members connect, wake each other and access each other's memory.
+// Its methods must be safe for concurrent use.
 type Medium interface {
-	// Wakeups changes whenever somebody has rung this member. Whoever reads it, then looks for work and finds
-	// none may sleep until it changes.
+	// Wakeups returns a counter that changes whenever this member is woken. To avoid missing a
+	// wakeup, read the counter, check for work, and then pass the value to Sleep.
 	Wakeups() uint32
-	// Wake is for this port's own goroutines.
+	// Wake wakes this port's own reader.
 	Wake()
-	// Sleep blocks until Rings is not seen any more, or may: it returns within a second whatever peers do.
+	// Sleep blocks until Wakeups differs from seen. It may return early, and must return within a
+	// second regardless of what peers do.
 	Sleep(seen uint32)
 
-	// Accept waits for a member that dials. After Close it fails at once.
+	// Accept waits for the next incoming connection. It fails immediately after Close.
 	Accept() (Conn, error)
-	// Dial dials a member.
+	// Dial connects to the member at address.
 	Dial(address string) (Conn, error)
-	// Close ends Accept.
+	// Close stops accepting connections and unblocks Accept.
 	Close()
-	// Release gives up the rest, in the end, when no goroutine of the port is left.
+	// Release frees the remaining resources. It is called after all goroutines of the port have
+	// exited.
 	Release()
 }
 
-// Conn is a meeting of two members, and lives as long as their session. Its methods but Close and SetDeadline
-// are called one after the other: by who has dialled Prepare, Hello, Receive and Join, by the other one Receive, Prepare, Join and Hello.
+// Conn is the connection on which two members perform the handshake. It stays open for the duration
+// of their session.
+//
+// Only Close and SetDeadline may be called concurrently with other methods. The dialer calls
+// Prepare, SendHello, Receive and Join in that order. The acceptor calls Receive, Prepare, Join and
+// SendHello.
 type Conn interface {
 	SetDeadline(time.Time) error
-	// Prepare makes a segment for the peer to write to. details is what the peer's Join has to know of it.
+	// Prepare allocates a segment for the peer to write to. It returns the details that the peer
+	// must pass to Join.
 	Prepare(size int) (details []byte, err error)
-	// SendHello sends a message, and whatever else belongs to what Prepare has made.
+	// SendHello sends a hello, along with any handles to the resources that Prepare allocated.
 	SendHello(b []byte) error
-	// Send sends a message alone.
+	// Send sends a message without any handles.
 	Send(b []byte) error
 	Receive() ([]byte, error)
-	// Join makes a link of what both have prepared. size is that of the peer's segment.
+	// Join combines the local and remote segments into a link. The size argument is the size of the
+	// remote segment.
 	Join(details []byte, size int) (*Link, error)
-	// Wait returns when the peer's process or port has ended, or has said what it should not.
+	// Wait blocks until the connection closes or the peer sends unexpected data.
 	Wait() error
-	// Close ends the connection; it may be called at any time, and more than once.
+	// Close closes the connection. It may be called at any time and more than once.
 	Close() error
-	// Cleanup gives up what was prepared or received and did not become a link. It is called once, in the end.
+	// Cleanup frees any prepared or received resources that did not become part of a link. It is
+	// called once, after Close.
 	Cleanup()
 }
 
-// Link is the memory of one session.
+// Link holds the memory of one session.
 type Link struct {
-	// Local is the segment that the peer writes to, Far the peer's.
+	// Local is the segment that the peer writes to, and Remote is the segment that this member
+	// writes to.
 	Local, Remote []byte
-	// WakePeer has the peer look at its segment.
+	// WakePeer makes the peer check its segment.
 	WakePeer func()
-	// Release is called once, when nobody here uses the memory any more.
+	// Release frees the memory. It is called once, when this member no longer uses the link.
 	Release func()
-	// Network is nil where Far is the peer's memory itself. Frames and rows that are given to a Network are always encrypted.
+	// Network is nil if Remote is the peer's actual memory. Otherwise, all frames and rows are
+	// encrypted before they are passed to it.
 	Network Network
 }
 
-// Network brings to the peer what was written to Far, which is a copy then, in the order of the calls. What of it has arrived is not
-// seen by looking at the memory: bytes may land in any order. All methods may be called concurrently.
+// Network transfers data to the peer when Link.Remote is only a local copy of the peer's segment.
+// Transfers complete in the order of the calls, but their bytes may land in any order, so the
+// receiver must consult Arrived instead of polling the memory. The methods must be safe for
+// concurrent use.
 type Network interface {
-	// HasRoom reports whether so many slots can be sent now.
+	// HasRoom reports whether the given number of slots can be sent now.
 	HasRoom(slots int) bool
-	// WriteSlot takes a slot, a part of Far, which stays as it is until the peer has taken it in.
+	// WriteSlot queues the transfer of a slot. b is part of Link.Remote and stays unchanged until
+	// the peer has consumed it.
 	WriteSlot(lane fabric.Lane, b []byte)
-	// WriteCredit takes the beginning of the segment, which replaces the last one.
+	// WriteCredit queues a credit record for the start of the segment, replacing any record that
+	// has not been sent yet.
 	WriteCredit(b []byte)
-	// Flush sends both. So does Link.Ring, and has the peer look.
+	// Flush sends the queued slots and credit. Link.WakePeer does the same and also wakes the peer.
 	Flush()
-	// WriteRow sends a row, which belongs to an offset of the segment, and has the peer look.
+	// WriteRow sends a row to offset at of the segment and wakes the peer.
 	WriteRow(at int, b []byte)
 	Arrived() *Arrived
-	// Stop is called when the session ends: from then on the peer writes nothing here.
+	// Stop is called when the session ends. After it returns, the peer cannot write to Link.Local.
 	Stop()
 }
 
-// Arrived counts what is wholly there of what a peer has sent.
+// Arrived counts the slots and rows that have been completely received from a peer.
 type Arrived struct {
 	Slots [fabric.Lanes]atomic.Uint64
 	Rows  atomic.Uint64

@@ -10,50 +10,51 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// never is later than any time.
+// never is a deadline that is never reached.
 const never = time.Duration(math.MaxInt64)
 
-// peer is what a port knows of one member. mu guards everything in it but what
-// belongs to the holder of the right; it is never held while a handler works.
+// peer holds a port's state for one other member. mu guards all fields except the receive state,
+// which belongs to the reader that has set busy. mu is never held during a handler call.
 type peer struct {
 	port *Port
 	id   fabric.MemberID
 
 	mu         sync.Mutex
-	want       *sessionRequest // nil: not connected
-	sess       *session        // nil: the peer is not met
-	downReason error           // why it is not
-	gateClosed bool            // the gate
-	withheld   bool            // the row is not written
+	want       *sessionRequest // nil before Connect and after Disconnect
+	sess       *session        // nil while no session is established
+	downReason error           // why sess is nil
+	gateClosed bool            // set by SetGate
+	withheld   bool            // set by WithholdRow
 	closed     bool
 
-	// busy: a goroutine has the right to call the handler about this peer.
+	// busy is true while a reader has the exclusive right to call the handler for this peer.
 	busy bool
-	row  []byte // newest that is to be published, encoded; empty: none
-	// unreported are tickets that nobody was told of yet.
+	row  []byte // latest encoded row to publish, or empty
+	// unreported holds resolutions that have not been passed to the handler yet.
 	unreported []fabric.Resolution
 
-	// Frames between two incarnations are numbered through (see fabric.Gap).
+	// Sequence numbers continue across sessions as long as the peer's incarnation is sendInc (see
+	// fabric.Gap).
 	sendInc uint64
-	newest  uint64               // no older incarnation is met after it
-	send    [fabric.Lanes]uint64 // the next frame's
+	newest  uint64               // Connect rejects incarnations older than this
+	send    [fabric.Lanes]uint64 // sequence number of the next frame to send
 
-	// What follows belongs to the holder of the right.
+	// The receive state below belongs to the reader that has set busy.
 
-	announced *session // that the handler was told of
+	announced *session // session that was last reported to the handler as up
 	recvInc   uint64
-	recv      [fabric.Lanes]uint64 // the next frame's
-	lastRow   fabric.Row           // newest that came, without sections
+	recv      [fabric.Lanes]uint64 // sequence number of the next frame to receive
+	lastRow   fabric.Row           // last row delivered, without its sections
 	hasRow    bool
 
 	stats port.Counters
 }
 
-// sessionRequest is a session that was asked for.
+// sessionRequest is a session that the caller requested with Connect.
 type sessionRequest struct {
 	Session
-	stop  chan struct{} // closed when it is not wanted any more
-	retry chan struct{} // have another try now
+	stop  chan struct{} // closed when the request is canceled or replaced
+	retry chan struct{} // triggers an immediate redial
 }
 
 func newSessionRequest(s *Session) *sessionRequest {
@@ -62,7 +63,8 @@ func newSessionRequest(s *Session) *sessionRequest {
 	return w
 }
 
-// setWanted replaces the session that is wanted; nil: none. mu is held.
+// setWanted ends the current session with the error why and requests session s instead, or none if
+// s is nil. The caller must hold pe.mu.
 func (pe *peer) setWanted(s *Session, why error) {
 	pe.end(pe.sess, why, false)
 	if pe.want != nil {
@@ -80,7 +82,8 @@ func (pe *peer) setWanted(s *Session, why error) {
 	}
 }
 
-// begin makes s the session of a peer that is still wanted. mu is held.
+// begin makes s the current session, provided that request w is still valid. The caller must hold
+// pe.mu.
 func (pe *peer) begin(s *session, w *sessionRequest) error {
 	if err := pe.admit(w); err != nil {
 		return err
@@ -96,13 +99,13 @@ func (pe *peer) begin(s *session, w *sessionRequest) error {
 	return nil
 }
 
-// admit says why no session can begin now. mu is held.
+// admit returns an error if a session for request w must not start now. The caller must hold pe.mu.
 func (pe *peer) admit(w *sessionRequest) error {
 	switch {
 	case pe.closed:
 		return fabric.ErrClosed
 	case pe.want == nil:
-		return fmt.Errorf("%w: %s is not connected to %s", ErrNotEstablished, pe.port.cfg.Self, pe.id)
+		return fmt.Errorf("%w: member %s does not expect a connection from %s", ErrNotEstablished, pe.port.cfg.Self, pe.id)
 	case pe.want != w:
 		return ErrReplaced
 	case pe.gateClosed:
@@ -111,14 +114,16 @@ func (pe *peer) admit(w *sessionRequest) error {
 	return nil
 }
 
-// end ends a session, if it is the current one: its tickets are lost. With
-// drain, what lies in the rings is still handed over. mu is held.
+// end ends s, if it is the current session, and resolves its outstanding tickets as lost. If drain
+// is true, frames that are already in the receive rings are still delivered. The caller must hold
+// pe.mu.
 func (pe *peer) end(s *session, why error, drain bool) {
 	if s == nil || pe.sess != s {
 		return
 	}
 	pe.sess, pe.downReason = nil, why
-	// What it has taken in is not lost; what it lies about is.
+	// Ack the frames that the peer has consumed. If its credit is invalid, the remaining frames
+	// count as lost.
 	pe.unreported, _ = s.collect(pe.port.now(), pe, pe.unreported)
 	s.ended, s.downReason, s.drain = true, linkDown(why), drain
 	for i := range s.lane {
@@ -138,7 +143,7 @@ func (pe *peer) end(s *session, why error, drain bool) {
 	pe.port.medium.Wake()
 }
 
-// fail ends a session whose peer broke the protocol.
+// fail ends a session because the peer violated the protocol.
 func (pe *peer) fail(s *session, why error) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
@@ -146,13 +151,14 @@ func (pe *peer) fail(s *session, why error) {
 	pe.end(s, fmt.Errorf("peer %s: %w", pe.id, why), false)
 }
 
-// lost notes a ticket for the next reader that comes by. mu is held.
+// lost queues the resolution of a lost frame for a reader to report. The caller must hold pe.mu.
 func (pe *peer) lost(lane int, e entry, why error) {
 	pe.stats.Lane[lane].Lost.Add(1)
 	pe.unreported = append(pe.unreported, fabric.Resolution{To: pe.id, Ticket: e.ticket, Lane: fabric.Lane(lane), Err: fabric.Lost(why)})
 }
 
-// acked appends the resolution of a ticket that somebody waits for.
+// acked updates the statistics for an acked frame, and appends its resolution to settled if it has
+// a ticket.
 func (pe *peer) acked(now time.Duration, lane int, e entry, settled []fabric.Resolution) []fabric.Resolution {
 	st := &pe.stats.Lane[lane]
 	st.Acked.Add(1)
@@ -165,11 +171,12 @@ func (pe *peer) acked(now time.Duration, lane int, e entry, settled []fabric.Res
 	return append(settled, fabric.Resolution{To: pe.id, Ticket: e.ticket, Lane: fabric.Lane(lane)})
 }
 
-// maxUnreported bounds the tickets of a peer that are settled while no reader comes by
-// to tell it; beyond that Send has no credit.
+// maxUnreported limits the resolutions per peer that are waiting for a reader. At the limit, Send
+// returns ErrNoCredit.
 const maxUnreported = 1 << 14
 
-// collect settles what the peer has taken in. mu is held.
+// collect reads the peer's credit and queues resolutions for the frames that it has consumed.
+// Invalid credit ends the session. The caller must hold pe.mu.
 func (pe *peer) collect(now time.Duration, s *session) {
 	var err error
 	if pe.unreported, err = s.collect(now, pe, pe.unreported); err != nil {
@@ -178,7 +185,8 @@ func (pe *peer) collect(now time.Duration, s *session) {
 	}
 }
 
-// settle appends what has been settled. mu is held.
+// settle moves all pending resolutions to settled and returns the extended slice. The caller must
+// hold pe.mu.
 func (pe *peer) settle(settled []fabric.Resolution) []fabric.Resolution {
 	if s := pe.sess; s != nil && s.awaitsCredit() {
 		pe.collect(pe.port.now(), s)
@@ -191,8 +199,8 @@ func (pe *peer) settle(settled []fabric.Resolution) []fabric.Resolution {
 	return settled
 }
 
-// claim takes the right to call the handler, if there is something to tell. mu
-// is held.
+// claim sets pe.busy and returns true if there are events to deliver and no other reader is serving
+// the peer. The caller must hold pe.mu.
 func (pe *peer) claim() bool {
 	if pe.busy || pe.closed || pe.announced == pe.sess && (pe.announced == nil || !pe.announced.hasWork()) {
 		return false
@@ -201,7 +209,8 @@ func (pe *peer) claim() bool {
 	return true
 }
 
-// wakeForCredit rings for credit that a stuck handler call would hold back.
+// wakeForCredit wakes the peer to read credit that was published before a handler call that is now
+// blocked.
 func (pe *peer) wakeForCredit() {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
@@ -210,7 +219,7 @@ func (pe *peer) wakeForCredit() {
 	}
 }
 
-// tick runs the timers of a peer and returns when they have to run again.
+// tick runs the peer's timers and returns when they are next due.
 func (pe *peer) tick(now time.Duration) (next time.Duration) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()

@@ -13,11 +13,11 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// maxKnown bounds the members that a port remembers after Disconnect.
+// maxKnown limits the number of peers whose state a port retains, including disconnected ones.
 const maxKnown = 1024
 
-// Port is one member's attachment to a medium. Its methods
-// may be called concurrently; Close not from a handler.
+// Port implements [fabric.Port] on a [Medium]. Its methods are safe for concurrent use, but Close
+// must not be called from a handler.
 type Port struct {
 	cfg     Config
 	caps    fabric.Capabilities
@@ -27,12 +27,12 @@ type Port struct {
 	clock   *fabric.LocalClock
 	medium  Medium
 
-	// peers is replaced, never changed; mu orders that.
+	// peers is copied on write. Writers hold mu.
 	peers atomic.Pointer[peerSet]
 	mu    sync.Mutex
-	conns map[Conn]bool // open
+	conns map[Conn]bool // open connections
 
-	// rowMu is taken before the mu of a peer and after that of the port.
+	// rowMu guards row. It is acquired after Port.mu and before peer.mu.
 	rowMu sync.Mutex
 	row   port.OwnRow
 
@@ -42,12 +42,12 @@ type Port struct {
 	group   sync.WaitGroup // all goroutines of the port
 
 	closed atomic.Bool
-	done   chan struct{} // closed when Close begins
-	gone   chan struct{} // closed when Close has ended
+	done   chan struct{} // closed when Close starts
+	gone   chan struct{} // closed when Close has finished
 }
 
-// peerSet is the members that a port knows. list and byID are those that are
-// connected.
+// peerSet is an immutable set of peers. known holds all of them, whereas list and byID hold only
+// those between Connect and Disconnect.
 type peerSet struct {
 	known, list []*peer
 	byID        map[fabric.MemberID]*peer
@@ -62,8 +62,8 @@ func (s *peerSet) find(id fabric.MemberID) *peer {
 	return nil
 }
 
-// New opens a port on a medium, which it closes and releases. cfg was validated. caps says how the
-// fabric is called, and what the medium adds.
+// New starts a port on m and takes ownership of m. cfg must be valid. caps supplies the fabric's
+// name and the medium-specific capabilities, and New fills in the rest.
 func New(cfg Config, m Medium, caps fabric.Capabilities, h fabric.Handler) *Port {
 	cfg = cfg.WithDefaults()
 	caps.MaxFrame = cfg.MaxFrame
@@ -96,8 +96,8 @@ func (p *Port) startReader() {
 	})
 }
 
-// replaceReader has another goroutine serve the peers. More readers than peers
-// are never wanted: each stuck one is stuck with another peer.
+// replaceReader retires the active reader and starts a new one. The number of readers is limited by
+// the number of peers, because each blocked reader is serving a different peer.
 func (p *Port) replaceReader() {
 	if int(p.readers.Load()) > len(p.peers.Load().known)+1 {
 		return
@@ -109,24 +109,24 @@ func (p *Port) replaceReader() {
 	}
 }
 
-// now is the time since the port was opened.
+// now returns the time since the port was opened.
 func (p *Port) now() time.Duration { return time.Since(p.opened) }
 
-// Now implements fabric.Port. The clock is this process's own: logical.
+// Now implements [fabric.Port]. The time is logical, because it comes from the local clock.
 func (p *Port) Now() fabric.Time { return p.clock.Now() }
 
-// Capabilities implements fabric.Port.
+// Capabilities implements [fabric.Port].
 func (p *Port) Capabilities() fabric.Capabilities { return p.caps }
 
 func (p *Port) isClosed() bool { return p.closed.Load() }
 
-// Connect has the port meet a peer, and meet it again whenever the link was
-// lost. A running session is replaced; its tickets are lost. A call with what is
-// wanted already changes nothing. ErrStaleSession: the session is of an older
-// incarnation.
+// Connect starts establishing a session with a peer in the background, and reestablishes it
+// whenever the link fails. If s differs from the current session, it replaces that session, whose
+// outstanding tickets are lost. Connect returns ErrStaleSession if s refers to an older incarnation
+// of the peer than an earlier call did.
 func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if id == 0 || id == p.cfg.Self {
-		return fmt.Errorf("%s: connect to %s: not a peer of %s", p.caps.Name, id, p.cfg.Self)
+		return fmt.Errorf("%s: connect to %s: invalid peer ID for member %s", p.caps.Name, id, p.cfg.Self)
 	}
 	if err := s.Validate(); err != nil {
 		return fmt.Errorf("%s: connect to %s: %w", p.caps.Name, id, err)
@@ -151,7 +151,8 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	return nil
 }
 
-// connect asks for a session; nil: it is wanted already.
+// connect records a request for session s. It returns nil if the same session has already been
+// requested.
 func (pe *peer) connect(s *Session) (*sessionRequest, error) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
@@ -160,16 +161,16 @@ func (pe *peer) connect(s *Session) (*sessionRequest, error) {
 		return nil, nil
 	}
 	if s.PeerIncarnation < pe.newest {
-		return nil, fmt.Errorf("%s: connect to %s: %w: of incarnation %d, %d was seen", pe.port.caps.Name, pe.id, ErrStaleSession, s.PeerIncarnation, pe.newest)
+		return nil, fmt.Errorf("%s: connect to %s: %w: incarnation %d is older than %d", pe.port.caps.Name, pe.id, ErrStaleSession, s.PeerIncarnation, pe.newest)
 	}
 	pe.setWanted(s, ErrReplaced)
 	return pe.want, nil
 }
 
-// updatePeers replaces the set of peers by one that change has changed and that knows
-// pe; mu is held.
+// updatePeers replaces the peer set with a copy that has been modified by change and that includes
+// pe in known. The caller must hold p.mu.
 func (p *Port) updatePeers(change func(*peerSet), pe *peer) {
-	p.rowMu.Lock() // a row that is published now reaches the new set, or p.row
+	p.rowMu.Lock() // a concurrent Publish must either see the new set or have updated p.row
 	defer p.rowMu.Unlock()
 	old := p.peers.Load()
 	set := &peerSet{known: slices.Clone(old.known), byID: maps.Clone(old.byID)}
@@ -194,8 +195,8 @@ func (p *Port) updatePeers(change func(*peerSet), pe *peer) {
 	p.peers.Store(set)
 }
 
-// forgetOne makes room among the members that are known, not connected, and of
-// which the handler has heard the last.
+// forgetOne removes one disconnected peer that has no pending events and no closed gate, if there
+// is such a peer.
 func forgetOne(set *peerSet) {
 	for i, pe := range set.known {
 		if set.byID[pe.id] != nil {
@@ -211,8 +212,8 @@ func forgetOne(set *peerSet) {
 	}
 }
 
-// Disconnect ends the session with a peer, which is unknown to Send until it is
-// connected again.
+// Disconnect ends the session with a peer. Send returns fabric.ErrUnknownPeer for that peer until
+// Connect is called again.
 func (p *Port) Disconnect(id fabric.MemberID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -224,12 +225,12 @@ func (p *Port) Disconnect(id fabric.MemberID) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()
 	pe.setWanted(nil, ErrDisconnected)
-	pe.newest = 0 // whoever disconnects it knows who may come next
+	pe.newest = 0 // accept any incarnation in the next Connect
 }
 
-// SetGate says whether traffic with a peer is allowed; initially it is. Shutting
-// it ends the session: the link is down, tickets in flight are lost, and the
-// peer is not met until the gate is open. The peer need not be connected yet.
+// SetGate allows (open is true) or blocks traffic with a peer. Gates are open by default. Closing a
+// gate ends the session, so the link goes down and outstanding tickets are lost, and no new session
+// starts until the gate is reopened. SetGate may be called before Connect.
 func (p *Port) SetGate(id fabric.MemberID, open bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -261,7 +262,7 @@ func (p *Port) SetGate(id fabric.MemberID, open bool) {
 	}
 }
 
-// retryNow has another try at meeting the peer at once.
+// retryNow makes the dial loop retry without waiting for its backoff.
 func (w *sessionRequest) retryNow() {
 	select {
 	case w.retry <- struct{}{}:
@@ -269,7 +270,7 @@ func (w *sessionRequest) retryNow() {
 	}
 }
 
-// Close implements fabric.Port. Its connections end, which tells the peers.
+// Close implements [fabric.Port]. Peers notice it because their connections close.
 func (p *Port) Close() error {
 	if !p.stop() {
 		<-p.gone
@@ -287,8 +288,8 @@ func (p *Port) Close() error {
 	return nil
 }
 
-// stop ends all goroutines and gives up all memory. What is lost by it is owed.
-// It reports whether this call did it.
+// stop ends all sessions and waits for the port's goroutines to exit. The lost tickets are left in
+// peer.unreported. It returns false if the port was already stopped.
 func (p *Port) stop() bool {
 	p.mu.Lock()
 	if p.closed.Swap(true) {
@@ -321,7 +322,8 @@ func (pe *peer) close() {
 	pe.setWanted(nil, fabric.ErrClosed)
 }
 
-// track notes a connection, so that Close ends it.
+// track registers a connection to be closed by Close. If the port is already closed, track closes
+// the connection and returns an error.
 func (p *Port) track(c Conn) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,19 +16,19 @@ func TestValidateReportsEveryInvalidField(t *testing.T) {
 	}
 	err := c.Validate()
 	if err == nil {
-		t.Fatal("no fault found")
+		t.Fatal("Validate() = nil, want an error")
 	}
 	for _, want := range []string{"Self", "MaxFrame", "SlotSize", "control lane", "append lane", "TicketTimeout", "RowInterval", "StuckAfter", "RedialInterval"} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not named in: %v", want, err)
+			t.Errorf("error does not mention %q: %v", want, err)
 		}
 	}
 	if strings.Contains(err.Error(), "bulk") {
-		t.Errorf("what is right is named: %v", err)
+		t.Errorf("error mentions the valid bulk lane: %v", err)
 	}
 	huge := Config{Self: 1, MaxFrame: fabric.MaxBody, SlotSize: minSlot}
-	if err := huge.Validate(); err == nil || !strings.Contains(err.Error(), "fit together") {
-		t.Errorf("frames larger than a ring can be: %v", err)
+	if err := huge.Validate(); err == nil || !strings.Contains(err.Error(), "are incompatible") {
+		t.Errorf("Validate() with frames larger than any ring = %v, want an error", err)
 	}
 	good := Config{Self: 1}
 	if err := good.Validate(); err != nil {
@@ -36,7 +36,7 @@ func TestValidateReportsEveryInvalidField(t *testing.T) {
 	}
 	full := good.WithDefaults()
 	if full.MaxFrame < 1<<20 || full.Slots[0] < slotsForFrame(full.MaxFrame, full.SlotSize) {
-		t.Errorf("defaults: %+v", full)
+		t.Errorf("WithDefaults() = %+v, want rings that fit a frame of at least 1 MiB", full)
 	}
 }
 
@@ -44,32 +44,32 @@ func TestConnectRejectsInvalidSessions(t *testing.T) {
 	p := openPort(t, newHost(), Config{Self: self}, newRecorder())
 	for name, err := range map[string]error{
 		"itself":    p.Connect(self, Session{}),
-		"nobody":    p.Connect(0, Session{}),
+		"zero ID":   p.Connect(0, Session{}),
 		"no key":    p.Connect(dialer, Session{PeerIncarnation: 1}),
 		"short key": p.Connect(dialer, Session{Key: []byte("short")}),
 	} {
 		if err == nil {
-			t.Errorf("%s: accepted", name)
+			t.Errorf("%s: Connect() = nil, want an error", name)
 		}
 	}
 	if err := p.Connect(dialer, Session{PeerIncarnation: 5, Key: testKey}); err != nil {
 		t.Fatal(err)
 	}
 	if err := p.Connect(dialer, Session{PeerIncarnation: 4, Key: testKey}); !errors.Is(err, ErrStaleSession) {
-		t.Errorf("an older incarnation: %v", err)
+		t.Errorf("Connect() with an older incarnation = %v, want ErrStaleSession", err)
 	}
 	err := p.Send([]fabric.Outgoing{{To: []fabric.MemberID{dialer}, Ticket: 1}})
 	if !errors.Is(err, fabric.ErrLinkDown) || !errors.Is(err, ErrNotEstablished) {
-		t.Errorf("a peer that was not met: %v", err)
+		t.Errorf("Send() before the handshake = %v, want ErrLinkDown and ErrNotEstablished", err)
 	}
 	p.Close()
 	if err := p.Connect(dialer, Session{PeerIncarnation: 6, Key: testKey}); !errors.Is(err, fabric.ErrClosed) {
-		t.Errorf("closed: %v", err)
+		t.Errorf("Connect() after Close = %v, want ErrClosed", err)
 	}
 }
 
-// The numbers of frames go on in the next session of the same incarnations, and
-// what was lost between the two is named.
+// Sequence numbers continue in the next session between the same incarnations, and frames lost in
+// between are reported as a gap.
 func TestReconnectReportsLostFramesAsGap(t *testing.T) {
 	a, b, atA, atB := testPair(t, nil)
 	block, entered := make(chan struct{}), make(chan struct{}, 8)
@@ -92,13 +92,13 @@ func TestReconnectReportsLostFramesAsGap(t *testing.T) {
 	atB.mu.Lock()
 	defer atB.mu.Unlock()
 	if len(atB.frames) != 2 || len(atB.gaps) != 1 || atB.gaps[0] != (fabric.Gap{Lane: fabric.LaneAppend, First: 2, Count: 9}) {
-		t.Errorf("told: %q", atB.log)
+		t.Errorf("handler events = %q, want two frames and a gap of 9 starting at 2", atB.log)
 	}
 	atA.mu.Lock()
 	defer atA.mu.Unlock()
 	for _, r := range atA.resolved[1:10] {
 		if !errors.Is(r.Err, fabric.ErrLost) || !errors.Is(r.Err, fabric.ErrLinkDown) || !errors.Is(r.Err, ErrPeerClosed) {
-			t.Errorf("ticket %d: %v", r.Ticket, r.Err)
+			t.Errorf("ticket %d resolved with %v, want a loss with ErrPeerClosed", r.Ticket, r.Err)
 		}
 	}
 }
@@ -107,34 +107,34 @@ func TestClosedGateTakesLinkDown(t *testing.T) {
 	a, b, atA, atB := testPair(t, nil)
 	b.SetGate(dialer, false)
 	b.SetGate(dialer, false)
-	atB.await(t, "down here", func() bool { return errors.Is(atB.link().Err, ErrGateClosed) })
-	atA.await(t, "down there", func() bool { return errors.Is(atA.link().Err, ErrPeerClosed) })
+	atB.await(t, "local link down", func() bool { return errors.Is(atB.link().Err, ErrGateClosed) })
+	atA.await(t, "remote link down", func() bool { return errors.Is(atA.link().Err, ErrPeerClosed) })
 	err := b.Send([]fabric.Outgoing{{To: []fabric.MemberID{dialer}, Ticket: 1}})
 	if !errors.Is(err, fabric.ErrLinkDown) || !errors.Is(err, ErrGateClosed) {
-		t.Errorf("Send while the gate is shut: %v", err)
+		t.Errorf("Send() with the gate closed = %v, want ErrLinkDown and ErrGateClosed", err)
 	}
 	b.SetGate(dialer, true)
 	atB.await(t, "up again", func() bool { return atB.link().Up })
-	atA.await(t, "up there, too", func() bool { return atA.link().Up })
-	a.SetGate(self, false) // the one that dials
-	atA.await(t, "down here", func() bool { return errors.Is(atA.link().Err, ErrGateClosed) })
+	atA.await(t, "remote link up again", func() bool { return atA.link().Up })
+	a.SetGate(self, false) // repeat on the dialing side
+	atA.await(t, "local link down", func() bool { return errors.Is(atA.link().Err, ErrGateClosed) })
 	a.SetGate(self, true)
 	atA.await(t, "up again", func() bool { return atA.link().Up })
-	a.SetGate(77, false) // before it is connected
+	a.SetGate(77, false) // before Connect
 	a.SetGate(78, true)
 	if err := a.Connect(77, Session{Key: testKey}); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.Send([]fabric.Outgoing{{To: []fabric.MemberID{77}, Ticket: 1}}); !errors.Is(err, fabric.ErrLinkDown) {
-		t.Errorf("a gate that was shut beforehand: %v", err)
+		t.Errorf("Send() with a gate closed before Connect = %v, want ErrLinkDown", err)
 	}
 }
 
-// A handler that does not return for one peer keeps nobody else waiting, and
-// the tickets of frames to that peer are settled.
+// While the handler is blocked on one peer, frames from other peers are still delivered, and
+// tickets for frames to the blocked peer still resolve.
 func TestBlockedHandlerDoesNotDelayOtherPeers(t *testing.T) {
-	t.Run("the call wakes the pump", func(t *testing.T) { testStuckHandler(t, false) })
-	t.Run("the pump watches already", func(t *testing.T) { testStuckHandler(t, true) })
+	t.Run("timer loop idle", func(t *testing.T) { testStuckHandler(t, false) })
+	t.Run("timer loop already watching", func(t *testing.T) { testStuckHandler(t, true) })
 }
 
 func testStuckHandler(t *testing.T, watching bool) {
@@ -160,7 +160,7 @@ func testStuckHandler(t *testing.T, watching bool) {
 	}
 	block, entered := make(chan struct{}), make(chan struct{})
 	release := sync.OnceFunc(func() { close(block) })
-	defer release() // closing a port waits for its handler
+	defer release() // Close waits for the handler
 	handlers[self].hook(func(from fabric.MemberID) {
 		if from == dialer {
 			entered <- struct{}{}
@@ -168,21 +168,21 @@ func testStuckHandler(t *testing.T, watching bool) {
 		}
 	})
 	sendOne(t, ports[third], self, 0, 100, nil)
-	handlers[self].await(t, "a call that returns", func() bool { return len(handlers[self].frames) == 1 })
-	handlers[self].await(t, "the pump at rest", func() bool { return watching || !ports[self].timers.watching.Load() })
+	handlers[self].await(t, "first frame", func() bool { return len(handlers[self].frames) == 1 })
+	handlers[self].await(t, "timer loop idle", func() bool { return watching || !ports[self].timers.watching.Load() })
 	sendOne(t, ports[dialer], self, 0, 1, nil)
 	<-entered
 	for n := range 20 {
 		sendOne(t, ports[third], self, 0, uint64(n), nil)
-		handlers[self].await(t, "frames of another peer", func() bool { return len(handlers[self].frames) == n+3 })
+		handlers[self].await(t, "frames from another peer", func() bool { return len(handlers[self].frames) == n+3 })
 		sendOne(t, ports[self], dialer, 0, uint64(n+1), nil)
-		handlers[self].await(t, "tickets of the peer that is stuck", func() bool { return len(handlers[self].resolved) == n+1 })
+		handlers[self].await(t, "tickets for the blocked peer", func() bool { return len(handlers[self].resolved) == n+1 })
 	}
 	release()
 	handlers[dialer].await(t, "ack", func() bool { return len(handlers[dialer].resolved) == 1 })
 }
 
-// Whoever dials and says nothing keeps nobody waiting.
+// Connections that never send a hello must not block the handshake of a real peer.
 func TestIdleConnectionsDoNotBlockHandshake(t *testing.T) {
 	a, b, atA, _ := testPair(t, nil)
 	for range maxHandshakes - 2 {
@@ -198,14 +198,15 @@ func TestIdleConnectionsDoNotBlockHandshake(t *testing.T) {
 		t.Fatal(err)
 	}
 	atA.await(t, "up again", func() bool { return atA.link().Up })
-	b.Close() // does not wait for strangers: the leak check would see them
+	b.Close() // must not wait for the idle connections; the leak check catches any goroutine left behind
 }
 
 func TestConnectReplacesSession(t *testing.T) {
 	a, b, atA, atB := testPair(t, nil)
 	key := []byte("another key for the two")
 	for p, id := range map[*Port]fabric.MemberID{a: self, b: dialer} {
-		if err := p.connectLocal(id, Session{PeerIncarnation: 1, Key: testKey}); err != nil { // nothing new
+		// the same session again, which has no effect
+		if err := p.connectLocal(id, Session{PeerIncarnation: 1, Key: testKey}); err != nil {
 			t.Fatal(err)
 		}
 		if err := p.connectLocal(id, Session{PeerIncarnation: 1, Key: key}); err != nil {
@@ -228,11 +229,11 @@ func TestDisconnectedPeersAreBounded(t *testing.T) {
 		p.Disconnect(id + 2)
 	}
 	if n := len(p.peers.Load().known); n > maxKnown {
-		t.Errorf("%d members are remembered, at most %d", n, maxKnown)
+		t.Errorf("port retains %d peers, want at most %d", n, maxKnown)
 	}
 }
 
-// fakeClock tells the spinner what time it is: a step for each look.
+// fakeClock advances by step on every reading.
 type fakeClock struct{ now, step time.Duration }
 
 func (c *fakeClock) read() time.Duration { c.now += c.step; return c.now }
@@ -248,39 +249,39 @@ func TestSpinnerBacksOffWhenPollingFails(t *testing.T) {
 			if c.now-before > 2*c.step {
 				spun++
 			}
-			c.now += 30 * time.Microsecond // asleep
+			c.now += 30 * time.Microsecond // simulate a sleep
 		}
 		return spun
 	}
 	if n := tries(1000); n > 100 {
-		t.Errorf("%d of 1000 waits were spun in vain", n)
+		t.Errorf("spun unsuccessfully in %d of 1000 waits, want at most 100", n)
 	}
 	if s.backoff != maxIdleBackoff {
-		t.Errorf("it rests for %v", s.backoff)
+		t.Errorf("backoff = %v, want maxIdleBackoff", s.backoff)
 	}
 	c.now += maxIdleBackoff
 	looks := 0
 	if !s.spin(c.read, func() bool { looks++; return looks == 3 }) || s.backoff != 0 {
-		t.Error("success does not count")
+		t.Error("a successful spin did not reset the backoff")
 	}
-	c.step = 2 * spinGap // somebody else had the processor
+	c.step = 2 * spinGap // simulate preemption
 	for range 50 {
 		c.now += maxBusyBackoff
 		if s.spin(c.read, never) {
-			t.Fatal("spun")
+			t.Fatal("spin() = true, want false")
 		}
 	}
 	if s.backoff != maxBusyBackoff {
-		t.Errorf("on a processor that is not free it rests for %v", s.backoff)
+		t.Errorf("backoff on a contended CPU = %v, want maxBusyBackoff", s.backoff)
 	}
 	off := spinner{}
-	if off.spin(func() time.Duration { t.Error("it looks at the clock"); return 0 }, never) {
-		t.Error("spun")
+	if off.spin(func() time.Duration { t.Error("a disabled spinner read the clock"); return 0 }, never) {
+		t.Error("spin() = true, want false")
 	}
 }
 
-// Send does not wait for the reader to see credit; how far it may be ahead of
-// it is bounded.
+// Send collects credit itself while the reader is blocked, until maxUnreported resolutions have
+// accumulated.
 func TestSendCollectsCreditWhileReaderIsBlocked(t *testing.T) {
 	a, b, atA, atB := testPair(t, func(c *Config) {
 		c.StuckAfter, c.MaxFrame, c.Slots = time.Hour, 1024, [fabric.Lanes]int{8, 8, 8}
@@ -290,16 +291,16 @@ func TestSendCollectsCreditWhileReaderIsBlocked(t *testing.T) {
 	t.Cleanup(release)
 	atA.hook(func(fabric.MemberID) { entered <- struct{}{}; <-block })
 	sendOne(t, b, dialer, fabric.LaneControl, 1, nil)
-	<-entered // the reader of a settles nothing from now on
+	<-entered // a's reader is now blocked and reports no resolutions
 	slots := a.layout.slots[fabric.LaneAppend]
 	for n := range maxUnreported {
-		atB.await(t, "room for the next", func() bool { return len(atB.frames) > n-slots })
+		atB.await(t, "a free slot", func() bool { return len(atB.frames) > n-slots })
 		sendOne(t, a, self, fabric.LaneAppend, uint64(n+1), nil)
 	}
 	atB.await(t, "all frames", func() bool { return len(atB.frames) == maxUnreported })
-	a.Stats(nil) // looks at the credit, too
+	a.Stats(nil) // Stats also collects credit
 	if err := a.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}, Lane: fabric.LaneAppend, Ticket: 1 << 40}}); !errors.Is(err, fabric.ErrNoCredit) {
-		t.Errorf("one more than the bound: %v", err)
+		t.Errorf("Send() beyond maxUnreported = %v, want ErrNoCredit", err)
 	}
 	atA.hook(nil)
 	release()

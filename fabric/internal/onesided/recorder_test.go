@@ -10,7 +10,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// recorder is a handler that keeps what it is told.
+// recorder is a handler that records all events.
 type recorder struct {
 	mu       sync.Mutex
 	changed  chan struct{}
@@ -20,7 +20,7 @@ type recorder struct {
 	links    []fabric.LinkState
 	resolved []fabric.Resolution
 	log      []string
-	// onDeliver is called without locks.
+	// onDeliver is called without mu held.
 	onDeliver func(from fabric.MemberID)
 }
 
@@ -70,12 +70,12 @@ func (r *recorder) Link(_ fabric.MemberID, s fabric.LinkState) {
 	r.note(func() { r.links = append(r.links, s) }, "link up %v of %d: %v", s.Up, s.Incarnation, s.Err)
 }
 
-// await waits until cond, which is called under the mutex, holds.
+// await waits until cond returns true. It calls cond with mu held.
 func (r *recorder) await(tb testing.TB, what string, cond func() bool) {
 	tb.Helper()
 	deadline := time.NewTimer(20 * time.Second)
 	defer deadline.Stop()
-	look := time.NewTicker(5 * time.Millisecond) // for what nothing announces
+	look := time.NewTicker(5 * time.Millisecond) // polls conditions that do not signal r.changed
 	defer look.Stop()
 	for {
 		r.mu.Lock()
@@ -90,7 +90,7 @@ func (r *recorder) await(tb testing.TB, what string, cond func() bool) {
 		case <-deadline.C:
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			tb.Fatalf("%s: not in 20 s; told: %q", what, r.log)
+			tb.Fatalf("timed out after 20s waiting for %s; events: %q", what, r.log)
 		}
 	}
 }
@@ -101,7 +101,7 @@ func (r *recorder) hook(f func(from fabric.MemberID)) {
 	r.onDeliver = f
 }
 
-// link is the last state told.
+// link returns the most recently reported link state.
 func (r *recorder) link() fabric.LinkState {
 	if len(r.links) == 0 {
 		return fabric.LinkState{}
@@ -109,7 +109,7 @@ func (r *recorder) link() fabric.LinkState {
 	return r.links[len(r.links)-1]
 }
 
-// testPair is two ports that are connected.
+// testPair returns two connected ports and their handlers.
 func testPair(tb testing.TB, edit func(*Config)) (a, b *Port, atA, atB *recorder) {
 	tb.Helper()
 	h, cfg := newHost(), Config{Incarnation: 1}

@@ -8,56 +8,56 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A ring is a row of slots that one sender writes in turn, and one receiver
-// takes in turn. Slot i of the k-th round has generation k: a receiver that
-// looks at the place of the valid word sees whether the content is the one it
-// waits for.
+// A ring is a circular array of slots with one writer and one reader. Each pass over the ring uses
+// a new generation number, so the reader can tell from a slot's valid word whether the slot holds
+// new content.
 
-// refAt names the n-th content of a ring, counted from 0.
+// refAt returns the slot index and generation of the nth write to a ring, counting from 0.
 func refAt(n uint64, slots int) slotRef {
 	const generations = 1<<16 - 1
 	return newSlotRef(uint16(n%uint64(slots)), uint16(n/uint64(slots)%generations)+1)
 }
 
-// ringWriter is the sender's end.
+// ringWriter is the sender's side of a ring.
 type ringWriter struct {
 	mem      []byte
 	slot     int
 	slots    int
-	head     uint64 // slots written
-	consumed uint64 // of these the receiver has taken in
+	head     uint64 // number of slots written
+	consumed uint64 // number of slots that the receiver has consumed
 	lane     fabric.Lane
-	net      Network      // nil: mem is the receiver's
-	cipher   *cipherState // nil in shared memory
+	net      Network      // nil if mem is the receiver's actual memory
+	cipher   *cipherState // nil for shared memory
 }
 
 func newRingWriter(mem []byte, slot int) ringWriter {
 	return ringWriter{mem: mem, slot: slot, slots: len(mem) / slot}
 }
 
-// capacity is what a slot holds.
+// capacity returns the number of plaintext bytes that fit in a slot.
 func (w *ringWriter) capacity() int { return slotCapacity(w.slot) - w.cipher.overhead() }
 
 func (w *ringWriter) free() int { return w.slots - int(w.head-w.consumed) }
 
-// credit notes how many slots the receiver says it has taken in.
+// credit validates and records the number of slots that the receiver reports as consumed.
 func (w *ringWriter) credit(taken uint64) error {
 	if taken < w.consumed || taken > w.head {
-		return fmt.Errorf("%w: %d slots taken in, after %d and of %d", ErrForgedCredit, taken, w.consumed, w.head)
+		return fmt.Errorf("%w: peer reports %d slots consumed, want between %d and %d", ErrForgedCredit, taken, w.consumed, w.head)
 	}
 	w.consumed = taken
 	return nil
 }
 
-// begin returns the memory for content of n bytes in the next slot, which is
-// free: from the length to the valid word.
+// begin returns the part of the next slot that n bytes of content occupy, from the header through
+// the valid word. The slot must be free.
 func (w *ringWriter) begin(n int) []byte {
 	end := (int(w.head%uint64(w.slots)) + 1) * w.slot
 	return w.mem[end-slotLen(n) : end]
 }
 
-// commit completes a slot. The content becomes visible with the store of the
-// valid word, whole: whoever dies before it has written nothing. wait: its sender wants to hear that it was taken in.
+// commit publishes the slot that begin returned. The content becomes visible atomically when the
+// valid word is stored, so a crash before that store exposes nothing. If wait is true, the receiver
+// wakes the sender after consuming the slot.
 func (w *ringWriter) commit(b []byte, n int, wait bool) {
 	length, ref := uint64(n), uint64(refAt(w.head, w.slots))
 	if wait {
@@ -73,35 +73,38 @@ func (w *ringWriter) commit(b []byte, n int, wait bool) {
 	}
 }
 
-// ringReader is the receiver's end.
+// ringReader is the receiver's side of a ring.
 type ringReader struct {
 	mem   []byte
 	slot  int
 	slots int
-	tail  uint64 // slots taken in
-	wait  bool   // the sender of one of them waits to hear of it
-	// arrived counts the slots that may be looked at; nil: the valid word tells.
+	tail  uint64 // number of slots consumed
+	wait  bool   // a consumed slot asked for the sender to be woken
+	// arrived counts the slots that have completely arrived over a Network. If it is nil, the valid
+	// word shows whether a slot is ready.
 	arrived *atomic.Uint64
-	cipher  *cipherState // nil in shared memory
+	cipher  *cipherState // nil for shared memory
 }
 
 func newRingReader(mem []byte, slot int) ringReader {
 	return ringReader{mem: mem, slot: slot, slots: len(mem) / slot}
 }
 
-// validWord is that of the n-th content.
+// validWord loads the valid word of the slot for the nth write.
 func (r *ringReader) validWord(n uint64) uint64 {
 	return word64(r.mem, (int(n%uint64(r.slots))+1)*r.slot-validLen).Load()
 }
 
-// pending reports whether a valid word holds the content before want, or none.
+// pending reports whether a valid word shows that write want has not happened yet, because the slot
+// is unused or holds the previous generation.
 func pending(word uint64, want slotRef) bool {
 	ref := slotRef(word)
 	return word == 0 || ref.generation() != 0 && ref.next() == want
 }
 
-// ready reports whether take has something to say. If not, there is time to have the processor fetch the valid word after the
-// next one: it lies on a page that was last used a round ago, and is looked at before the next frame is delivered.
+// ready reports whether take would return content or a protocol error. If not, ready uses the idle
+// time to prefetch the valid word of the following slot. That word is on a page that was last
+// touched one pass ago, and is read before the next frame is delivered.
 func (r *ringReader) ready() bool {
 	_, ok := r.next(refAt(r.tail, r.slots))
 	if !ok && r.arrived == nil {
@@ -110,8 +113,8 @@ func (r *ringReader) ready() bool {
 	return ok
 }
 
-// next returns the valid word of the next slot, if that is there. Where slots are counted it is read after the count,
-// which may rise meanwhile.
+// next returns the valid word of the next slot and whether that slot has been written. On a
+// Network, the word must be loaded after the arrival count, which may increase concurrently.
 func (r *ringReader) next(want slotRef) (word uint64, ok bool) {
 	if r.arrived != nil && r.tail >= r.arrived.Load() {
 		return 0, false
@@ -120,9 +123,9 @@ func (r *ringReader) next(want slotRef) (word uint64, ok bool) {
 	return word, r.arrived != nil || !pending(word, want)
 }
 
-// take appends the next slot to buf, which has room for one, and returns its
-// content in it: a copy, so that its sender cannot change what was checked.
-// ErrShort: there is none yet.
+// take consumes the next slot. It appends a copy of the slot to buf and returns the content within
+// that copy, so that the sender cannot modify the content after validation. It returns
+// fabric.ErrShort if the slot has not been written yet.
 func (r *ringReader) take(buf []byte) (_, content []byte, err error) {
 	want := refAt(r.tail, r.slots)
 	word, ok := r.next(want)
@@ -132,7 +135,7 @@ func (r *ringReader) take(buf []byte) (_, content []byte, err error) {
 	length := uint32(word >> 32)
 	n := int(length &^ ackRequested)
 	if ref := slotRef(word); ref != want || n > r.slot-slotOverhead {
-		return buf, nil, fmt.Errorf("%w: %v of %d bytes where %v is due, in a slot of %d", ErrBadSlot, ref, n, want, r.slot)
+		return buf, nil, fmt.Errorf("%w: got %v with %d bytes, expected %v in a slot of %d bytes", ErrBadSlot, ref, n, want, r.slot)
 	}
 	end, size, start := (int(r.tail%uint64(r.slots))+1)*r.slot, slotLen(n), len(buf)
 	buf = append(buf, r.mem[end-size:end-validLen]...)

@@ -38,19 +38,19 @@ func TestRingKeepsContentAndOrder(t *testing.T) {
 		}
 		for range rng.IntN(6) {
 			if r.ready() != (len(sent) > 0) {
-				t.Fatalf("ready is %v with %d slots written", r.ready(), len(sent))
+				t.Fatalf("ready() = %v with %d unread slots", r.ready(), len(sent))
 			}
 			var got []byte
 			var err error
 			buf, got, err = r.take(buf[:0])
 			if len(sent) == 0 {
 				if !errors.Is(err, fabric.ErrShort) {
-					t.Fatalf("an empty ring: %v", err)
+					t.Fatalf("take() on an empty ring = %v, want ErrShort", err)
 				}
 				break
 			}
 			if err != nil || !bytes.Equal(got, sent[0]) {
-				t.Fatalf("content of %d bytes, %v; want %d", len(got), err, len(sent[0]))
+				t.Fatalf("take() = %d bytes, %v, want the %d bytes written", len(got), err, len(sent[0]))
 			}
 			sent = sent[1:]
 		}
@@ -60,14 +60,14 @@ func TestRingKeepsContentAndOrder(t *testing.T) {
 	}
 }
 
-// put writes one slot.
+// put writes content into the next slot.
 func (w *ringWriter) put(content []byte) {
 	b := w.begin(len(content))
 	copy(b[validLen:], content)
 	w.commit(b, len(content), false)
 }
 
-// TestRingReadsWhileArrivalCountIncreases: who counts slots may do so while the reader looks.
+// The arrival count may increase while the reader is inspecting a slot.
 func TestRingReadsWhileArrivalCountIncreases(t *testing.T) {
 	w, r := testRing(1)
 	r.arrived = new(atomic.Uint64)
@@ -92,19 +92,19 @@ func TestRingReadsWhileArrivalCountIncreases(t *testing.T) {
 	}
 }
 
-// The generation of a slot has 16 bits; a ring goes on beyond them.
+// A ring keeps working after the 16-bit generation wraps around.
 func TestRingSurvivesGenerationWraparound(t *testing.T) {
 	w, r := testRing(1)
 	var buf []byte
 	for n := range uint64(1<<16 + 100) {
 		if r.ready() {
-			t.Fatalf("content %d is there before it was written", n)
+			t.Fatalf("write %d is ready before it was written", n)
 		}
 		w.put(binary.LittleEndian.AppendUint64(nil, n))
 		var got []byte
 		var err error
 		if buf, got, err = r.take(buf[:0]); err != nil || binary.LittleEndian.Uint64(got) != n {
-			t.Fatalf("content %d: %x, %v", n, got, err)
+			t.Fatalf("write %d: take() = %x, %v", n, got, err)
 		}
 		w.consumed++
 	}
@@ -118,13 +118,13 @@ func TestRingWriterMatchesSlotLayout(t *testing.T) {
 		want := appendSlot(nil, refAt(n, 3), content)
 		end := (int(n%3) + 1) * minSlot
 		if got := w.mem[end-len(want) : end]; !bytes.Equal(got, want) {
-			t.Errorf("slot %d is not what appendSlot writes", n)
+			t.Errorf("write %d differs from the output of appendSlot", n)
 		}
 		w.consumed++
 	}
 }
 
-// P: bytes that no sender writes are refused, and never crash.
+// Malformed slots are rejected without a panic.
 func TestRingRejectsMalformedSlots(t *testing.T) {
 	word := func(r *ringReader, ref slotRef, n uint32) {
 		binary.LittleEndian.PutUint64(r.mem[minSlot-8:], uint64(n)<<32|uint64(ref))
@@ -134,15 +134,15 @@ func TestRingRejectsMalformedSlots(t *testing.T) {
 		spoil func(*ringWriter, *ringReader)
 		want  error
 	}{
-		"nothing":               {func(*ringWriter, *ringReader) {}, fabric.ErrShort},
-		"no valid word yet":     {func(w *ringWriter, _ *ringReader) { w.put([]byte{1}); clear(w.mem[minSlot-8 : minSlot]) }, fabric.ErrShort},
-		"a generation too soon": {func(_ *ringWriter, r *ringReader) { word(r, first.next().next(), 8) }, ErrBadSlot},
-		"generation 0":          {func(_ *ringWriter, r *ringReader) { word(r, newSlotRef(3, 0), 8) }, ErrBadSlot},
-		"another slot's":        {func(_ *ringWriter, r *ringReader) { word(r, refAt(1, 4), 8) }, ErrBadSlot},
-		"longer than its slot":  {func(_ *ringWriter, r *ringReader) { word(r, first, minSlot-slotOverhead+1) }, ErrBadSlot},
-		"longest length":        {func(_ *ringWriter, r *ringReader) { word(r, first, 1<<32-1) }, ErrBadSlot},
-		"no header":             {func(_ *ringWriter, r *ringReader) { word(r, first, 8) }, ErrBadSlot},
-		"another length first": {func(w *ringWriter, r *ringReader) {
+		"nothing":              {func(*ringWriter, *ringReader) {}, fabric.ErrShort},
+		"no valid word yet":    {func(w *ringWriter, _ *ringReader) { w.put([]byte{1}); clear(w.mem[minSlot-8 : minSlot]) }, fabric.ErrShort},
+		"future generation":    {func(_ *ringWriter, r *ringReader) { word(r, first.next().next(), 8) }, ErrBadSlot},
+		"generation 0":         {func(_ *ringWriter, r *ringReader) { word(r, newSlotRef(3, 0), 8) }, ErrBadSlot},
+		"wrong slot index":     {func(_ *ringWriter, r *ringReader) { word(r, refAt(1, 4), 8) }, ErrBadSlot},
+		"longer than its slot": {func(_ *ringWriter, r *ringReader) { word(r, first, minSlot-slotOverhead+1) }, ErrBadSlot},
+		"longest length":       {func(_ *ringWriter, r *ringReader) { word(r, first, 1<<32-1) }, ErrBadSlot},
+		"missing header":       {func(_ *ringWriter, r *ringReader) { word(r, first, 8) }, ErrBadSlot},
+		"header length mismatch": {func(w *ringWriter, r *ringReader) {
 			w.put(make([]byte, 100))
 			r.mem[minSlot-slotLen(100)]++
 		}, ErrBadSlot},
@@ -152,13 +152,13 @@ func TestRingRejectsMalformedSlots(t *testing.T) {
 			w, r := testRing(4)
 			tc.spoil(&w, &r)
 			if _, _, err := r.take(nil); !errors.Is(err, tc.want) {
-				t.Errorf("%v, want %v", err, tc.want)
+				t.Errorf("take() = %v, want %v", err, tc.want)
 			}
 			if r.tail != 0 {
-				t.Error("it was taken in")
+				t.Error("the invalid slot was consumed")
 			}
 			if bad := errors.Is(tc.want, ErrProtocol); bad != r.ready() {
-				t.Errorf("ready is %v", r.ready())
+				t.Errorf("ready() = %v, want the opposite", r.ready())
 			}
 		})
 	}
@@ -176,7 +176,7 @@ func TestForgedCreditIsRefused(t *testing.T) {
 	}
 	for _, bad := range []uint64{2, 4, 1 << 63} {
 		if err := w.credit(bad); !errors.Is(err, ErrForgedCredit) || !errors.Is(err, ErrProtocol) {
-			t.Errorf("credit %d: %v", bad, err)
+			t.Errorf("credit(%d) = %v, want ErrForgedCredit", bad, err)
 		}
 	}
 }
@@ -192,7 +192,7 @@ func TestFragmentsFitPredictedSlots(t *testing.T) {
 		patch, body := make([]byte, rng.IntN(fabric.MaxPatch+1)), make([]byte, rng.IntN(5*slot))
 		n, first := fragmentsFor(slotCapacity(slot), &h, patch, body)
 		if least := slotsForFrame(max(len(patch)+len(body), 1), slot); n > least {
-			t.Fatalf("%d bytes take %d slots of %d; leastSlots says %d", len(patch)+len(body), n, slot, least)
+			t.Fatalf("%d bytes need %d slots of %d bytes, but slotsForFrame() = %d", len(patch)+len(body), n, slot, least)
 		}
 		mem := make([]byte, n*slot)
 		w, r := newRingWriter(mem, slot), newRingReader(mem, slot)
@@ -202,7 +202,7 @@ func TestFragmentsFitPredictedSlots(t *testing.T) {
 			w.putFragments(&h, patch, body, n, first, false)
 		}
 		if w.head != uint64(n) {
-			t.Fatalf("%d slots written, announced %d", w.head, n)
+			t.Fatalf("wrote %d slots, but fragmentsFor() = %d", w.head, n)
 		}
 		var m port.Reassembler
 		for i := range n {
@@ -218,12 +218,12 @@ func TestFragmentsFitPredictedSlots(t *testing.T) {
 				break
 			}
 			if whole, err := m.Add(&f, len(patch)+len(body)); err != nil || whole != (i == n-1) {
-				t.Fatalf("piece %d of %d: %v, %v", i, n, whole, err)
+				t.Fatalf("fragment %d of %d: Add() = %v, %v", i, n, whole, err)
 			}
 		}
 		if n > 1 {
 			if f := m.Take(); !bytes.Equal(f.Body, body) || !bytes.Equal(f.Patch, patch) && len(patch) > 0 || f.Has&fabric.HasFragment != 0 {
-				t.Fatal("the frame is not what was written")
+				t.Fatal("the reassembled frame differs from the original")
 			}
 		}
 	}
@@ -233,20 +233,20 @@ func TestRowSlotReturnsLatestRowOnce(t *testing.T) {
 	segment := make([]byte, pageSize)
 	w, r := rowWriter{segment: segment}, rowReader{segment: segment}
 	if b := r.take(); b != nil || r.hasNew() {
-		t.Fatalf("an empty slot: %x", b)
+		t.Fatalf("read %x from an empty row slot", b)
 	}
 	for n := 0; n <= maxRowLen; n++ {
 		row := bytes.Repeat([]byte{byte(n) | 1}, n)
 		w.put(bytes.Repeat([]byte{0xee}, maxRowLen))
 		w.put(row)
 		if !r.hasNew() {
-			t.Fatal("no news")
+			t.Fatal("hasNew() = false after put")
 		}
 		if b := r.take(); !bytes.Equal(b, row) {
-			t.Fatalf("row of %d bytes: %d", n, len(b))
+			t.Fatalf("wrote a row of %d bytes, but read a different one of %d bytes", n, len(b))
 		}
 		if b := r.take(); b != nil || r.hasNew() {
-			t.Fatalf("the same row again: %x", b)
+			t.Fatalf("read the same row twice: %x", b)
 		}
 	}
 }
@@ -255,13 +255,13 @@ func TestPartiallyWrittenRowIsIgnored(t *testing.T) {
 	segment := make([]byte, pageSize)
 	w, r := rowWriter{segment: segment}, rowReader{segment: segment}
 	w.put([]byte("whole"))
-	copy(segment[rowDataOffset+8:], "half") // and no further
+	copy(segment[rowDataOffset+8:], "half") // simulate a crash during the next write
 	if b := r.take(); b != nil || r.hasNew() {
-		t.Errorf("half a row was read: %q", b)
+		t.Errorf("read a partially written row: %q", b)
 	}
 	w.put([]byte("next"))
 	if b := r.take(); string(b) != "next" {
-		t.Errorf("%q", b)
+		t.Errorf("take() = %q, want the next row", b)
 	}
 }
 
@@ -272,12 +272,12 @@ func TestRowWithInvalidLengthIsIgnored(t *testing.T) {
 		word64(segment, rowDataOffset).Store(n)
 		word64(segment, rowVersionOffset).Store(uint64(i + 1))
 		if b := r.take(); b != nil {
-			t.Errorf("length %d: a row of %d bytes", n, len(b))
+			t.Errorf("length %d: take() returned %d bytes, want nil", n, len(b))
 		}
 	}
 }
 
-// A reader that runs beside the writer sees whole rows only.
+// A reader that runs concurrently with the writer sees only complete rows.
 func TestRowIsNeverTorn(t *testing.T) {
 	segment := make([]byte, pageSize)
 	w, r := rowWriter{segment: segment}, rowReader{segment: segment}
@@ -312,7 +312,7 @@ func TestRowIsNeverTorn(t *testing.T) {
 		last, seen = n, seen+1
 	}
 	if last != rows-1 {
-		t.Errorf("the last row seen is %d of %d", last, rows)
+		t.Errorf("last row read is %d, want the last of %d", last, rows)
 	}
-	t.Logf("%d of %d rows seen", seen, rows)
+	t.Logf("read %d of %d rows", seen, rows)
 }

@@ -8,31 +8,36 @@ import (
 	"github.com/raftdv/dv/fabric/internal/aead"
 )
 
-// The row of a peer lies in the segment, and only the peer writes it: a word with the length (low half) and the CRC32C (high
-// half) of version and bytes, the bytes, then the version word. There is no lock: a reader that comes while the next row is written
-// finds a wrong sum, and hears of that row when it is whole. If its writer dies before, there is none.
+// A peer's row is stored in the segment, and only that peer writes it. The writer first stores a
+// header word, whose low half is the length and whose high half is the CRC-32C of the version and
+// the bytes. It then stores the bytes, and finally the version word.
+//
+// There is no lock. A reader that overlaps with a write sees a checksum mismatch, and reads the row
+// again when the version changes. If the writer crashes midway, no row is delivered.
 const (
 	maxRowLen = 32 + fabric.MaxRowSections + aead.Overhead
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// rowSum begins with the version, so that no row passes for another one.
+// rowSum returns the checksum of a row. It is seeded with the version, so that the bytes of one
+// version do not validate as another.
 func rowSum(version uint64, row []byte) uint64 {
 	return uint64(crc32.Update(uint32(version), castagnoli, row))
 }
 
-// rowWriter is the end of the row's owner.
+// rowWriter writes this member's row into a peer's segment.
 type rowWriter struct {
 	segment    []byte
 	version    uint64
-	size       int // of the row that is there
+	size       int // length of the current row in bytes
 	cipher     *cipherState
 	ciphertext []byte
 }
 
-// put replaces the row. Only the version is stored atomically: each such store waits for the reader's processor. The rest
-// races with take on purpose, and the sum tells. (The race detector would see a call of copy all the same.)
+// put replaces the row. Only the version word is stored atomically, because each atomic store waits
+// for the reader's CPU. The other stores deliberately race with take, which detects a torn row by
+// its checksum. put avoids copy, which the race detector would instrument despite the directive.
 //
 //go:norace
 func (w *rowWriter) put(row []byte) {
@@ -55,21 +60,21 @@ func (w *rowWriter) put(row []byte) {
 	word64(w.segment, rowVersionOffset).Store(w.version)
 }
 
-// written is the memory that the row takes, from rowWordAt on.
+// written returns the part of the segment that the row occupies, starting at rowVersionOffset.
 func (w *rowWriter) written() []byte {
 	return w.segment[rowVersionOffset : rowDataOffset+8+(w.size+7)&^7]
 }
 
-// rowReader is the end of the segment's owner.
+// rowReader reads a peer's row from the local segment.
 type rowReader struct {
 	segment []byte
-	arrived *Arrived // nil: the version word tells of a new row
+	arrived *Arrived // nil for shared memory, where the version word signals a new row
 	seen    uint64
 	cipher  *cipherState
 	buf     [maxRowLen + 8]byte
 }
 
-// latest changes with each row.
+// latest returns a value that changes with each new row.
 func (r *rowReader) latest() uint64 {
 	if r.arrived != nil {
 		return r.arrived.Rows.Load()
@@ -77,11 +82,11 @@ func (r *rowReader) latest() uint64 {
 	return word64(r.segment, rowVersionOffset).Load()
 }
 
-// hasNew reports whether there is a row that take has not looked at.
+// hasNew reports whether a row has been written since the last call of take.
 func (r *rowReader) hasNew() bool { return r.latest() != r.seen }
 
-// take returns a copy of the row, valid until the next call; nil if there is no
-// news, or the next one is being written.
+// take returns a copy of the new row, which is valid until the next call. It returns nil if there
+// is no new row, or if the row is being overwritten.
 func (r *rowReader) take() []byte {
 	latest := r.latest()
 	if latest == r.seen {

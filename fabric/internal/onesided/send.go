@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// Send implements fabric.Port: the caller itself writes the frames into the
-// memory of their receivers.
+// Send implements [fabric.Port]. The calling goroutine writes the frames directly into the
+// receivers' rings.
 func (p *Port) Send(batch []fabric.Outgoing) error {
 	var r fabric.Refusals
 	wanted := r.Check(batch, &p.caps, p.isClosed())
@@ -27,8 +27,8 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 	return r.Err()
 }
 
-// write writes the frames of a batch that are for this peer, and rings once. It
-// returns how many those were.
+// write writes the frames of batch that are addressed to this peer, and wakes the peer once. It
+// returns the number of such frames, including refused ones.
 func (pe *peer) write(now time.Duration, batch []fabric.Outgoing, r *fabric.Refusals) (found int) {
 	written := false
 	for i := range batch {
@@ -57,31 +57,32 @@ func (pe *peer) write(now time.Duration, batch []fabric.Outgoing, r *fabric.Refu
 	return found
 }
 
-// accept writes one frame for destination j of o, or nothing. mu is held.
+// accept writes frame o for its destination j, or returns the reason for refusing it. The caller
+// must hold pe.mu.
 func (pe *peer) accept(now time.Duration, o *fabric.Outgoing, j int) error {
 	s := pe.sess
 	switch {
 	case pe.closed:
 		return fabric.ErrClosed
-	case pe.want == nil: // disconnected since Send looked
+	case pe.want == nil: // disconnected after Send loaded the peer set
 		return fmt.Errorf("%w: %s", fabric.ErrUnknownPeer, pe.id)
 	case s == nil:
 		return linkDown(pe.downReason)
 	}
 	patch := port.Patch(o, j)
 	if n := len(patch) + len(o.Body); n > s.layout.maxFrame {
-		return fmt.Errorf("%w: patch and body of %d bytes, %s takes at most %d", fabric.ErrTooLarge, n, pe.id, s.layout.maxFrame)
+		return fmt.Errorf("%w: patch and body have %d bytes, but the limit of member %s is %d", fabric.ErrTooLarge, n, pe.id, s.layout.maxFrame)
 	}
 	return s.put(now, pe, o, patch)
 }
 
-// put writes a frame into the ring, as one slot or in pieces.
+// put writes a frame into its lane's ring, fragmenting it if necessary.
 func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, patch []byte) error {
 	l := &s.lane[o.Lane]
 	h := fabric.Header{Link: pe.send[o.Lane]}
 	port.FillHeader(&h, o)
 	n, first := fragmentsFor(l.ring.capacity(), &h, patch, o.Body)
-	if !s.hasRoom(o.Lane, n) { // nobody may have looked
+	if !s.hasRoom(o.Lane, n) { // the cached credit may be stale
 		pe.collect(now, s)
 	}
 	if pe.sess != s {
@@ -108,11 +109,11 @@ func (s *session) put(now time.Duration, pe *peer, o *fabric.Outgoing, patch []b
 	return nil
 }
 
-// sampleEvery is how often, at most, the peer is to ring for a frame without a ticket: so the
-// round trip is known.
+// sampleEvery is the minimum interval at which a frame without a ticket requests a wakeup, in order
+// to measure the round-trip time.
 const sampleEvery = 10 * time.Millisecond
 
-// putFrame writes one slot: the frame is encoded where it will be read. For wait see commit.
+// putFrame encodes a frame directly into the next slot. It passes wait to commit.
 func (w *ringWriter) putFrame(h *fabric.Header, patch, body []byte, wait bool) {
 	n := fabric.FrameSize(h, patch, body)
 	b := w.begin(n + w.cipher.overhead())
@@ -123,8 +124,8 @@ func (w *ringWriter) putFrame(h *fabric.Header, patch, body []byte, wait bool) {
 	w.commit(b, n, wait)
 }
 
-// putFragments writes a frame of n pieces; the first one has the patch, the stamp
-// and as much of the body as fits.
+// putFragments writes a frame as n fragments. The first fragment carries the patch, the timestamp
+// and first bytes of the body.
 func (w *ringWriter) putFragments(h *fabric.Header, patch, body []byte, n, first int, wait bool) {
 	g := fabric.Fragment{Count: uint32(n), Total: uint64(len(body))}
 	h.Has |= fabric.HasFragment
@@ -139,7 +140,7 @@ func (w *ringWriter) putFragments(h *fabric.Header, patch, body []byte, n, first
 	}
 }
 
-// Publish implements fabric.Port. The row's owner is this member.
+// Publish implements [fabric.Port]. The row's owner must be this member.
 func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	p.rowMu.Lock()
 	defer p.rowMu.Unlock()
@@ -150,7 +151,7 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 		return err
 	}
 	set := p.peers.Load()
-	for _, id := range prompt { // who waits most comes first
+	for _, id := range prompt { // in the caller's order of priority
 		if pe := set.byID[id]; pe != nil {
 			pe.publish(p.row.Encoded, true)
 		}
@@ -169,7 +170,7 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 	if pe == nil {
 		return
 	}
-	p.rowMu.Lock() // no row is published meanwhile
+	p.rowMu.Lock() // excludes a concurrent Publish
 	defer p.rowMu.Unlock()
 	pe.mu.Lock()
 	was := pe.withheld
@@ -182,8 +183,8 @@ func (p *Port) WithholdRow(id fabric.MemberID, on bool) {
 
 var _ fabric.RowWithholder = (*Port)(nil)
 
-// publish writes the row to the peer's memory: only when it is told of it can
-// wait.
+// publish writes the row to the peer's segment. It notifies the peer immediately if prompt is true,
+// and within RowInterval otherwise.
 func (pe *peer) publish(row []byte, prompt bool) {
 	pe.mu.Lock()
 	defer pe.mu.Unlock()

@@ -9,55 +9,55 @@ import (
 	"github.com/raftdv/dv/fabric/internal/port"
 )
 
-// session is one meeting of two members: a link and the connection that
-// tells when the other process has gone. What is under "out" is guarded by the
-// peer's mu, what is under "in" belongs to whoever holds the right to call the
-// handler about the peer.
+// session is an established session between two members. It consists of a link and the connection
+// that detects when the peer exits. The send state is guarded by peer.mu, and the receive state
+// belongs to the reader that has set peer.busy.
 type session struct {
 	*Link
 	conn        Conn
 	incarnation uint64
-	// refs counts who still uses the link: the peer while this is its
-	// session, and the goroutine that hands over what came.
+	// refs counts the users of the link. The peer holds one reference while the session is current,
+	// and the receiving side holds one while it delivers from the session.
 	refs atomic.Int32
 
-	// out
-	layout   geometry // of Far
+	// Send state.
+	layout   geometry // layout of Remote
 	lane     [fabric.Lanes]outLane
 	row      rowWriter
-	creditIn creditReader // by a network
-	// rowAt is when the bell has to be rung for a row, 0: not at all.
+	creditIn creditReader // used only on a Network
+	// rowAt is when to notify the peer of a delayed row, or 0 if none is pending.
 	rowAt      time.Duration
 	ended      bool
 	downReason error
-	drain      bool // what is in the rings is still handed over
+	drain      bool // frames left in the rings are still delivered after the session ends
 
-	// in
-	start     [fabric.Lanes]uint64 // link sequences of the peer's first frames
+	// Receive state.
+	start     [fabric.Lanes]uint64 // sequence number of the peer's first frame in each lane
 	in        [fabric.Lanes]inLane
 	rows      rowReader
-	creditOut creditWriter // by a network
-	turns     int          // of the lanes below control
-	left      int          // slots that may still be taken in when the session has ended
+	creditOut creditWriter // used only on a Network
+	turns     int          // alternates between the append and bulk lanes
+	left      int          // limits the slots that are drained after the session ends
 }
 
-// outLane is what is on its way to the peer.
+// outLane is the send state of one lane.
 type outLane struct {
 	ring       ringWriter
-	entries    port.Queue[entry] // at most as many as the ring has slots
-	sampled    time.Duration     // when the peer was last asked to say that it has taken in a frame without a ticket
-	progressAt time.Duration     // when it was last seen to have taken something in
-	awaited    uint64            // slots written up to the last frame that it is to ring for
+	entries    port.Queue[entry] // unresolved frames, at most one per slot
+	sampled    time.Duration     // when a frame last requested a wakeup
+	progressAt time.Duration     // when the peer's credit last increased
+	awaited    uint64            // value of ring.head after the last frame that requested a wakeup
 }
 
-// inLane is what comes from the peer.
+// inLane is the receive state of one lane.
 type inLane struct {
 	ring      ringReader
-	published uint64 // slots that the peer was told of
+	published uint64 // number of consumed slots reported to the peer
 	part      port.Reassembler
 }
 
-// newSession lays the rings over the memory of both. mine is the shape of Own.
+// newSession sets up the rings in both segments of link. mine is the layout of the local segment,
+// and h is the peer's hello.
 func newSession(conn Conn, link *Link, mine geometry, h *hello) *session {
 	s := &session{
 		Link: link, conn: conn, incarnation: h.fromInc, layout: h.layout, start: h.next,
@@ -88,7 +88,7 @@ func (s *session) release() {
 	}
 }
 
-// hasWork reports whether something waits to be handed over.
+// hasWork reports whether a frame or row is ready for delivery.
 func (s *session) hasWork() bool {
 	for i := range s.in {
 		if s.in[i].ring.ready() {
@@ -98,8 +98,8 @@ func (s *session) hasWork() bool {
 	return s.rows.hasNew()
 }
 
-// publishCredit gives credit for what was taken in, and reports whether the peer waits
-// to hear of it.
+// publishCredit reports the consumed slots to the peer. It returns true if one of those slots asked
+// for the peer to be woken.
 func (s *session) publishCredit() (ring bool) {
 	news := false
 	for i := range s.in {
@@ -124,7 +124,7 @@ func (s *session) publishCredit() (ring bool) {
 	return ring
 }
 
-// consumed is how many slots of a lane the peer has taken in.
+// consumed returns the number of slots that the peer reports as consumed in a lane.
 func (s *session) consumed(lane int) uint64 {
 	if s.Network != nil {
 		return s.creditIn.consumed(s.Local, lane)
@@ -132,8 +132,9 @@ func (s *session) consumed(lane int) uint64 {
 	return word64(s.Local, lane*cacheLine).Load()
 }
 
-// awaitsCredit reports whether somebody waits for credit. Other credit is left to the pump, and to a sender without room: each look
-// takes the word out of the cache of the peer's processor, which then waits for it with its next frame.
+// awaitsCredit reports whether a frame that requested a wakeup is still unacknowledged. In all
+// other cases, only the timer loop and a sender that is out of slots read the credit. Each read
+// takes the cache line away from the peer's CPU, which delays the peer's next frame.
 func (s *session) awaitsCredit() bool {
 	for i := range s.lane {
 		if l := &s.lane[i]; l.ring.consumed < l.awaited {
@@ -143,12 +144,12 @@ func (s *session) awaitsCredit() bool {
 	return false
 }
 
-// hasRoom reports whether n slots can be written.
+// hasRoom reports whether n slots can be written to a lane.
 func (s *session) hasRoom(lane fabric.Lane, n int) bool {
 	return s.lane[lane].ring.free() >= n && (s.Network == nil || s.Network.HasRoom(n))
 }
 
-// notifyRow has the peer look at the row.
+// notifyRow makes the peer read the current row.
 func (s *session) notifyRow() {
 	s.rowAt = 0
 	if s.Network != nil {
@@ -158,9 +159,8 @@ func (s *session) notifyRow() {
 	}
 }
 
-// collect takes the credit that the peer has given and settles the tickets of
-// the frames that it is for; what somebody has to be told is appended to
-// settled. The peer's mu is held.
+// collect reads the peer's credit and appends resolutions for the acked frames to settled. The
+// caller must hold pe.mu.
 func (s *session) collect(now time.Duration, pe *peer, settled []fabric.Resolution) (_ []fabric.Resolution, err error) {
 	for i := range s.lane {
 		if settled, err = s.collectLane(i, now, pe, settled); err != nil {
@@ -185,12 +185,12 @@ func (s *session) collectLane(i int, now time.Duration, pe *peer, settled []fabr
 	return settled, nil
 }
 
-// creditPollsPerTimeout is how often within the ticket timeout the pump looks whether a peer takes
-// frames in: nobody rings for those without a ticket.
+// creditPollsPerTimeout is how many times per ticket timeout the timer loop reads the peer's
+// credit. Polling is necessary because frames without a ticket do not request a wakeup.
 const creditPollsPerTimeout = 8
 
-// expire loses the tickets whose time is up, and returns when to look again. What the
-// peer has taken in was collected before.
+// expire resolves expired tickets as lost and returns the time of the next check. The caller must
+// call collect first.
 func (s *session) expire(now, timeout time.Duration, pe *peer) (next time.Duration) {
 	next = never
 	for i := range s.lane {
@@ -205,23 +205,23 @@ func (s *session) expire(now, timeout time.Duration, pe *peer) (next time.Durati
 	return next
 }
 
-// entry is a frame that was written and not taken in.
+// entry is a frame that has been written but not resolved.
 type entry struct {
 	ticket uint64
-	end    uint64 // slots written in the lane after it
+	end    uint64 // value of ring.head after the frame's last slot
 	at     time.Duration
 	slots  int
-	wait   bool // the peer rings when it has taken it in
+	wait   bool // the peer wakes this member after consuming the frame
 }
 
-// pop takes the first entry out.
+// pop removes and returns the oldest entry.
 func (l *outLane) pop() entry {
 	e := *l.entries.Front()
 	l.entries.Pop()
 	return e
 }
 
-// slots is how many slots the entries take.
+// slots returns the number of slots that the entries occupy.
 func (l *outLane) slots() int {
 	if l.entries.Len() == 0 {
 		return 0

@@ -5,36 +5,36 @@ import (
 	"fmt"
 )
 
-// A slot is a place in a receiver's memory that one sender writes to while
-// nobody runs there to take it in. Its size is a multiple of 64, and so
-// is its address. What is written ends where the slot ends, and is as short as
-// its content allows; little-endian:
+// A slot is a region of the receiver's memory that one sender writes without involving the
+// receiver's CPU. Its size and address are multiples of 64. The written data is aligned to the end
+// of the slot and is as short as its content allows. All integers are little-endian.
 //
 //	offset  size  field
-//	     0     4  n, the length of the content; bit 31: the sender waits to hear that it was taken in
-//	     4     4  reference: index (low 16 bits), generation (high 16 bits)
-//	     8     n  content: a frame
-//	   8+n     p  padding (zero), so that the whole is a multiple of 64
-//	 8+n+p     4  reference  }  the valid word: aligned to 8,
-//	12+n+p     4  n          }  the last 8 bytes of the slot
+//	     0     4  content length n; bit 31 requests a wakeup once the slot is consumed
+//	     4     4  reference: index (low 16 bits) and generation (high 16 bits)
+//	     8     n  content: one frame
+//	   8+n     p  zero padding, to make the total a multiple of 64
+//	 8+n+p     4  reference again
+//	12+n+p     4  length again
 //
-// The valid word becomes visible last, whole, and after everything else. A slot's
-// first content has generation 1, each further one the next (after the last comes 1
-// again). So a slot that was never written (all zero), or is being written, is told
-// from one that holds what is waited for, whatever bytes the former contents had: only
-// valid words are ever written to the place of the valid word. (A valid word right
-// behind its content, found by the length, has no such place: stale content can look
-// like one.)
+// The last 8 bytes are the valid word, which becomes visible atomically and after everything else.
+// The first write to a slot has generation 1, and each later write has the next generation,
+// wrapping from 65,535 to 1.
+//
+// Only valid words are ever stored in the last 8 bytes. The reader can therefore distinguish new
+// content from an unused or partially written slot, regardless of the previous content. A valid
+// word placed directly after the content would not allow this, because stale content could imitate
+// it.
 const (
-	// slotOverhead is what a slot holds besides content and padding.
+	// slotOverhead is the size of the slot header plus the valid word.
 	slotOverhead = 2 * validLen
-	// validLen is the size of the valid word, and of what stands before the content.
+	// validLen is the size of the valid word, and also of the slot header.
 	validLen = 8
-	// ackRequested is the bit beside the length.
+	// ackRequested is the bit in the length field that requests a wakeup.
 	ackRequested = 1 << 31
 )
 
-// slotRef names one content of one slot: its index in the ring, and its generation.
+// slotRef identifies one write to a slot by the slot's index and the generation.
 type slotRef uint32
 
 func newSlotRef(index, generation uint16) slotRef { return slotRef(generation)<<16 | slotRef(index) }
@@ -42,20 +42,20 @@ func newSlotRef(index, generation uint16) slotRef { return slotRef(generation)<<
 func (r slotRef) index() uint16      { return uint16(r) }
 func (r slotRef) generation() uint16 { return uint16(r >> 16) }
 
-// next names the next content of the same slot.
+// next returns the reference of the following write to the same slot.
 func (r slotRef) next() slotRef { return newSlotRef(r.index(), max(1, r.generation()+1)) }
 
 func (r slotRef) String() string { return fmt.Sprintf("slot %d.%d", r.index(), r.generation()) }
 
-// slotLen is the number of bytes that are written for content of n bytes, and the size
-// of the smallest slot that holds it.
+// slotLen returns the number of bytes written for n bytes of content, which is also the size of the
+// smallest slot that can hold them.
 func slotLen(n int) int { return (n + slotOverhead + cacheLine - 1) &^ (cacheLine - 1) }
 
-// slotContent returns the content in b: a copy of what was written before the
-// valid word, which has been checked. length is as in that word.
+// slotContent validates the header and padding in b and returns the content. b is a copy of the
+// written data without the valid word, and ref and length come from that word.
 func slotContent(b []byte, ref slotRef, length uint32) ([]byte, error) {
 	if first := binary.LittleEndian.Uint64(b); first != uint64(length)|uint64(ref)<<32 {
-		return nil, fmt.Errorf("%w: %v starts with %#x, not with its length %#x and itself", ErrBadSlot, ref, first, length)
+		return nil, fmt.Errorf("%w: %v has header %#x, which does not match its valid word (length %#x)", ErrBadSlot, ref, first, length)
 	}
 	end := validLen + int(length&^ackRequested)
 	for _, x := range b[end:] {

@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// appendSlot appends what is written for content, down to the valid word.
+// appendSlot appends the encoding of a slot with the given content, including the valid word.
 func appendSlot(dst []byte, ref slotRef, content []byte) []byte {
 	le, n := binary.LittleEndian, len(content)
 	dst = le.AppendUint32(dst, uint32(n))
@@ -25,45 +25,44 @@ func appendSlot(dst []byte, ref slotRef, content []byte) []byte {
 	return le.AppendUint32(dst, uint32(n))
 }
 
-// parseSlot has a ring of one slot take the content of a generation.
+// parseSlot treats memory as a ring of one slot and reads the generation in want.
 func parseSlot(memory []byte, want slotRef) ([]byte, error) {
 	r := ringReader{mem: memory, slot: len(memory), slots: 1, tail: uint64(want.generation()) - 1}
 	_, content, err := r.take(nil)
 	return content, err
 }
 
-// TestSlotEncodingIsStable: a slot is what was once recorded.
 func TestSlotEncodingIsStable(t *testing.T) {
 	got := fmt.Sprintf("%x", appendSlot(nil, newSlotRef(0x0102, 0x0304), []byte("content")))
 	if want := "0700000002010403" + "636f6e74656e74" + strings.Repeat("00", 64-16-7) + "0201040307000000"; got != want {
-		t.Errorf("%s, want %s", got, want)
+		t.Errorf("encoded slot = %s, want %s", got, want)
 	}
 }
 
 func TestSlotGenerationSkipsZero(t *testing.T) {
 	r := newSlotRef(0xfffe, 0xfffe)
 	if uint32(r) != 0xfffefffe || r.index() != 0xfffe || r.generation() != 0xfffe {
-		t.Errorf("%#x", uint32(r))
+		t.Errorf("newSlotRef(0xfffe, 0xfffe) = %#x", uint32(r))
 	}
 	for _, want := range []uint16{0xffff, 1, 2} {
 		if r = r.next(); r.generation() != want || r.index() != 0xfffe {
-			t.Errorf("%v, expected generation %d", r, want)
+			t.Errorf("next() = %v, want generation %d", r, want)
 		}
 	}
 	if first := newSlotRef(3, 0).next(); first != newSlotRef(3, 1) {
-		t.Errorf("a new slot's first content is %v", first)
+		t.Errorf("first reference of an unused slot = %v, want generation 1", first)
 	}
 }
 
 func TestSlotLenRoundsUpToCacheLine(t *testing.T) {
 	for n, want := range map[int]int{0: 64, 1: 64, 48: 64, 49: 128, 112: 128, 113: 192} {
 		if got := slotLen(n); got != want {
-			t.Errorf("%d bytes take %d, expected %d", n, got, want)
+			t.Errorf("slotLen(%d) = %d, want %d", n, got, want)
 		}
 	}
 }
 
-// placed is the memory of a slot after a write ended with it.
+// placed returns a copy of memory with write stored at its end.
 func placed(memory, write []byte) []byte {
 	memory = bytes.Clone(memory)
 	copy(memory[len(memory)-len(write):], write)
@@ -77,23 +76,23 @@ func TestSlotRoundTrip(t *testing.T) {
 		for range rapid.IntRange(1, 5).Draw(t, "contents") {
 			content := rapid.SliceOfN(rapid.Byte(), 0, len(memory)-slotOverhead).Draw(t, "content")
 			if _, err := parseSlot(memory, ref); !errors.Is(err, fabric.ErrShort) {
-				t.Fatalf("%v is there before it was written: %v", ref, err)
+				t.Fatalf("%v before it was written: parseSlot() = %v, want ErrShort", ref, err)
 			}
 			write := appendSlot([]byte("before"), ref, content)[6:]
 			if len(write) != slotLen(len(content)) {
-				t.Fatalf("SlotLen says %d, written are %d bytes", slotLen(len(content)), len(write))
+				t.Fatalf("slotLen() = %d, but %d bytes were written", slotLen(len(content)), len(write))
 			}
 			memory = placed(memory, write)
 			got, err := parseSlot(memory, ref)
 			if err != nil || !bytes.Equal(got, content) {
-				t.Fatalf("%v; wrote %x, read %x", err, content, got)
+				t.Fatalf("parseSlot() = %v; wrote %x, read %x", err, content, got)
 			}
 			ref = ref.next()
 		}
 	})
 }
 
-// patched returns a copy of b with to at offset at.
+// patched returns a copy of b in which the bytes at offset at are replaced by to.
 func patched(b []byte, at int, to ...byte) []byte {
 	b = bytes.Clone(b)
 	copy(b[at:], to)
@@ -114,32 +113,32 @@ func TestParseSlotRejectsInvalidSlots(t *testing.T) {
 		want slotRef
 		err  error
 	}{
-		"never written":                {make([]byte, 64), ref, fabric.ErrShort},
-		"content before it":            {whole, ref.next(), fabric.ErrShort},
-		"one further":                  {whole, ref.next().next(), ErrBadSlot},
-		"overrun":                      {placed(whole, appendSlot(nil, ref.next(), nil)), ref, ErrBadSlot},
-		"another slot's":               {placed(whole, appendSlot(nil, newSlotRef(8, 9), nil)), ref, ErrBadSlot},
-		"another slot's, one before":   {placed(whole, appendSlot(nil, newSlotRef(8, 8), nil)), ref, ErrBadSlot},
-		"written generation 0":         {patched(whole, end-6, 0, 0), ref, ErrBadSlot},
-		"written generation 0, due 1":  {patched(whole, end-6, 0, 0), newSlotRef(0, 1), ErrBadSlot},
-		"length beyond the slot":       {patched(whole, end-4, lines*64-15), ref, ErrBadSlot},
-		"largest length":               {patched(whole, end-4, 0xff, 0xff, 0xff, 0xff), ref, ErrBadSlot},
-		"lengths differ":               {patched(whole, end-4, 65), ref, ErrBadSlot},
-		"first length":                 {patched(whole, start, 65), ref, ErrBadSlot},
-		"first reference":              {patched(whole, start+4, 8), ref, ErrBadSlot},
-		"first generation":             {patched(whole, start+6, 8), ref, ErrBadSlot},
-		"padding":                      {patched(whole, start+8+64, 1), ref, ErrBadSlot},
-		"last byte of the padding":     {patched(whole, end-9, 1), ref, ErrBadSlot},
-		"smaller than its content was": {whole[64:][64:], ref, ErrBadSlot},
+		"never written":                         {make([]byte, 64), ref, fabric.ErrShort},
+		"previous generation":                   {whole, ref.next(), fabric.ErrShort},
+		"two generations behind":                {whole, ref.next().next(), ErrBadSlot},
+		"overrun":                               {placed(whole, appendSlot(nil, ref.next(), nil)), ref, ErrBadSlot},
+		"wrong slot index":                      {placed(whole, appendSlot(nil, newSlotRef(8, 9), nil)), ref, ErrBadSlot},
+		"wrong slot index, previous generation": {placed(whole, appendSlot(nil, newSlotRef(8, 8), nil)), ref, ErrBadSlot},
+		"generation 0":                          {patched(whole, end-6, 0, 0), ref, ErrBadSlot},
+		"generation 0, expecting 1":             {patched(whole, end-6, 0, 0), newSlotRef(0, 1), ErrBadSlot},
+		"length beyond the slot":                {patched(whole, end-4, lines*64-15), ref, ErrBadSlot},
+		"largest length":                        {patched(whole, end-4, 0xff, 0xff, 0xff, 0xff), ref, ErrBadSlot},
+		"lengths differ":                        {patched(whole, end-4, 65), ref, ErrBadSlot},
+		"wrong length in header":                {patched(whole, start, 65), ref, ErrBadSlot},
+		"wrong index in header":                 {patched(whole, start+4, 8), ref, ErrBadSlot},
+		"wrong generation in header":            {patched(whole, start+6, 8), ref, ErrBadSlot},
+		"padding":                               {patched(whole, start+8+64, 1), ref, ErrBadSlot},
+		"last byte of the padding":              {patched(whole, end-9, 1), ref, ErrBadSlot},
+		"slot smaller than the content":         {whole[64:][64:], ref, ErrBadSlot},
 	} {
 		if got, err := parseSlot(c.slot, c.want); !errors.Is(err, c.err) {
-			t.Errorf("%s: %x, %v, expected %v", name, got, err, c.err)
+			t.Errorf("%s: parseSlot() = %x, %v, want %v", name, got, err, c.err)
 		}
 	}
 }
 
-// form is a way to lay content into a slot: write returns where the words go,
-// in memory order; the last is the valid word.
+// form is a slot layout. write returns the bytes to store and their offset. The last word of those
+// bytes is the valid word.
 type form struct {
 	write func(memory []byte, ref slotRef, content []byte) (at int, words []byte)
 	parse func(memory []byte, ref slotRef) ([]byte, error)
@@ -153,8 +152,8 @@ var oneSided = form{
 	parse: parseSlot,
 }
 
-// trailingWordForm is the form that was not chosen: it starts where the slot starts, and
-// its valid word stands right behind the content.
+// trailingWordForm is the rejected layout, in which the data starts at the beginning of the slot
+// and the valid word directly follows the content.
 var trailingWordForm = form{
 	write: func(_ []byte, ref slotRef, content []byte) (int, []byte) {
 		return 0, appendSlot(nil, ref, content)
@@ -168,7 +167,7 @@ var trailingWordForm = form{
 	},
 }
 
-// A torn write is given by the order in which its words become visible.
+// wordOrder returns the order in which the words of a write become visible.
 type wordOrder func(rng *rand.Rand, words int) []int
 
 func validLast(rng *rand.Rand, words int) []int { return append(rng.Perm(words-1), words-1) }
@@ -177,27 +176,27 @@ func validFirst(rng *rand.Rand, words int) []int {
 	return append([]int{words - 1}, rng.Perm(words-1)...)
 }
 
-// checkTorn writes content over memory, word by word, and asks after each
-// whether the slot holds it. It must not before the last word, and must then.
+// checkTorn writes content one word at a time, and checks that the slot becomes readable after the
+// last word and no earlier.
 func checkTorn(f form, order []int, memory []byte, ref slotRef, content []byte) error {
 	memory = bytes.Clone(memory)
 	at, words := f.write(memory, ref, content)
 	for i, w := range order {
 		if got, err := f.parse(memory, ref); err == nil {
-			return fmt.Errorf("after %d of %d words %v was taken: %q", i, len(order), ref, got)
+			return fmt.Errorf("after %d of %d words, %v was accepted: %q", i, len(order), ref, got)
 		} else if !errors.Is(err, fabric.ErrShort) {
 			return fmt.Errorf("after %d of %d words: %w", i, len(order), err)
 		}
 		copy(memory[at+8*w:], words[8*w:8*w+8])
 	}
 	if got, err := f.parse(memory, ref); err != nil || !bytes.Equal(got, content) {
-		return fmt.Errorf("after all words: %q, %w", got, err)
+		return fmt.Errorf("after all words: got %q, %w", got, err)
 	}
 	return nil
 }
 
-// adversarialContent is content made of what would make the next content valid: valid
-// words and first words of any length.
+// adversarialContent returns n bytes that consist of plausible headers and valid words for the
+// write next.
 func adversarialContent(rng *rand.Rand, next slotRef, n int) []byte {
 	var b []byte
 	for len(b) < n {
@@ -211,15 +210,14 @@ func adversarialContent(rng *rand.Rand, next slotRef, n int) []byte {
 	return b[:n]
 }
 
-// tear runs checkTorn over many slots, with honest and malicious contents
-// before.
+// tear runs checkTorn on many random slots that are unused or hold adversarial content.
 func tear(f form, order wordOrder, seed uint64, rounds int) error {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	for range rounds {
 		memory := make([]byte, cacheLine*(1+rng.IntN(6)))
 		largest := len(memory) - slotOverhead
 		ref := newSlotRef(0, uint16(0xfff0+rng.IntN(15)))
-		for range rng.IntN(3) { // contents before, the last of them whole
+		for range rng.IntN(3) { // earlier writes to the same slot
 			ref = ref.next()
 			at, words := f.write(memory, ref, adversarialContent(rng, ref.next(), rng.IntN(largest+1)))
 			copy(memory[at:], words)
@@ -239,8 +237,8 @@ func TestPartiallyWrittenSlotIsNotRead(t *testing.T) {
 	}
 }
 
-// Every set of words that may be visible before the valid word, in slots of two
-// lines.
+// For a slot of two cache lines, no subset of the words before the valid word makes the slot
+// readable.
 func TestNoPartialWriteLooksValid(t *testing.T) {
 	const size = 2 * cacheLine
 	rng := rand.New(rand.NewPCG(2, 0))
@@ -260,25 +258,25 @@ func TestNoPartialWriteLooksValid(t *testing.T) {
 					}
 				}
 				if got, err := parseSlot(memory, next); !errors.Is(err, fabric.ErrShort) {
-					t.Fatalf("%d bytes after %d, words %b: %q, %v", is, was, set, got, err)
+					t.Fatalf("writing %d bytes over %d, visible words %b: parseSlot() = %q, %v, want ErrShort", is, was, set, got, err)
 				}
 			}
 		}
 	}
 }
 
-// Negative controls: the check sees a sender that lets the valid word go
-// first, and a form in which content can pose as a valid word.
+// These are the negative controls for checkTorn. It must detect a writer that stores the valid word
+// first, and a layout in which content can imitate a valid word.
 func TestTornWriteCheckFindsPlantedBugs(t *testing.T) {
 	if err := tear(oneSided, validFirst, 1, 3000); err == nil {
-		t.Error("the valid word may come first")
+		t.Error("storing the valid word first was not detected")
 	}
 	if err := tear(trailingWordForm, validLast, 1, 3000); err == nil {
-		t.Error("the valid word may stand behind the content")
+		t.Error("placing the valid word directly after the content was not detected")
 	}
 }
 
-// With the valid word first, torn content is not only refused but taken.
+// If the valid word is stored first, the reader accepts incomplete content.
 func TestEarlyValidWordExposesTornContent(t *testing.T) {
 	memory := make([]byte, cacheLine)
 	ref := newSlotRef(0, 1)
@@ -286,6 +284,6 @@ func TestEarlyValidWordExposesTornContent(t *testing.T) {
 	copy(memory[56:], write[56:])
 	copy(memory, write[:8])
 	if got, err := parseSlot(memory, ref); err != nil || string(got) == "content of this slot" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("parseSlot() = %q, %v, want incomplete content and no error", got, err)
 	}
 }

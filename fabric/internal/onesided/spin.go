@@ -6,38 +6,38 @@ import (
 )
 
 const (
-	// spinGap is the time between two looks that says that the processor was
-	// wanted elsewhere.
+	// spinGap is the delay between two clock readings above which the spinner assumes that it was
+	// preempted.
 	spinGap = 10 * time.Microsecond
-	// pollsPerClockRead is how often it looks before it reads the clock: that takes
-	// as long as some ten looks.
+	// pollsPerClockRead is the number of polls between two clock readings. Reading the clock costs
+	// about as much as ten polls.
 	pollsPerClockRead = 16
-	// yieldAfter is when others may have the processor.
+	// yieldAfter is how long the spinner polls before it yields the CPU once.
 	yieldAfter = 12 * time.Microsecond
-	// After spinning in vain, and after spinning on a processor that was not
-	// free, it is given up for a time that doubles up to these.
+	// After a failed spin, spinning is suspended for a time that doubles from minBackoff. The limit
+	// is maxIdleBackoff if no work arrived, and maxBusyBackoff if the spinner was preempted.
 	maxIdleBackoff = 2 * time.Millisecond
 	maxBusyBackoff = 100 * time.Millisecond
 	minBackoff     = 50 * time.Microsecond
 )
 
-// spinner decides whether to look at the doorbell for a while before sleeping.
-// It spares the wake-up, most of a round trip, where a processor has nothing
-// else to do; elsewhere it would keep the peer from running.
+// spinner busy-polls for work before the reader sleeps. On an idle CPU this avoids a wakeup, which
+// accounts for most of a round trip. On a contended CPU it could keep the peer from running, so the
+// spinner backs off.
 type spinner struct {
-	limit   time.Duration // 0: never
+	limit   time.Duration // maximum duration of one spin; 0 disables spinning
 	backoff time.Duration
-	until   time.Duration // no spinning before
-	busy    bool          // the last one ended as the processor was not free
+	until   time.Duration // spinning is suspended until this time
+	busy    bool          // the last spin ended because of preemption
 }
 
-// spin looks until changed, and reports whether it has.
+// spin polls changed until it returns true or the limit expires, and reports whether it returned
+// true.
 //
-// Whom the last handler call woke may wait for this processor, so that it is
-// offered once, but not before the answer of a peer that spins as well would be
-// there. Doing it at each look was costly: while a processor is idle, the Go
-// scheduler wakes a thread for each runtime.Gosched, which takes the goroutine
-// away; what came of it looked like a processor that is wanted elsewhere.
+// A goroutine that the last handler call woke may be waiting for this CPU, so spin yields once,
+// late enough for the reply of a spinning peer to arrive first. Yielding on every poll is too
+// expensive. While a CPU is idle, each runtime.Gosched makes the scheduler wake a thread that
+// steals the goroutine, and the resulting delay looks like preemption.
 func (s *spinner) spin(now func() time.Duration, changed func() bool) bool {
 	if s.limit == 0 {
 		return false
@@ -67,7 +67,7 @@ func (s *spinner) spin(now func() time.Duration, changed func() bool) bool {
 			runtime.Gosched()
 			before := t
 			t = now()
-			start += t - before // not spent spinning
+			start += t - before // time spent yielding does not count toward the limit
 		}
 		last = t
 	}
@@ -78,8 +78,9 @@ func (s *spinner) pause(now, most time.Duration, busy bool) {
 	s.until, s.busy = now+s.backoff, busy
 }
 
-// slept is told how long a sleep took. A short one ends the rest after a vain spin: of two members
-// that answer each other, each would else spin while the other one rests and has to be woken.
+// slept records the duration of a sleep. A short sleep cancels the backoff after an unsuccessful
+// spin. Otherwise, two members in a request-reply exchange could alternate, each spinning only
+// while the other is asleep.
 func (s *spinner) slept(d time.Duration) {
 	if !s.busy && d < 2*s.limit {
 		s.until = 0

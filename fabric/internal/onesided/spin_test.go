@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// TestShortSleepCancelsSpinBackoff: a reader that has looked in vain rests, but not between answers that
-// come at once, unless the processor is wanted elsewhere.
+// After an unsuccessful spin, the spinner backs off. A short sleep cancels the backoff, unless the
+// spinner was preempted.
 func TestShortSleepCancelsSpinBackoff(t *testing.T) {
 	const us = time.Microsecond
 	for _, c := range []struct {
 		name  string
-		step  time.Duration // of the clock, between two readings of it
+		step  time.Duration // clock advance per reading
 		slept time.Duration
 		again bool
 	}{
-		{"an answer comes at once", us, 25 * us, true},
-		{"nobody answers", us, 10 * time.Millisecond, false},
-		{"the processor is not free", 2 * spinGap, 25 * us, false},
+		{"immediate reply", us, 25 * us, true},
+		{"no reply", us, 10 * time.Millisecond, false},
+		{"contended CPU", 2 * spinGap, 25 * us, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var at time.Duration
@@ -26,15 +26,15 @@ func TestShortSleepCancelsSpinBackoff(t *testing.T) {
 			never := func() bool { looks++; return false }
 			s := spinner{limit: 20 * us}
 			if s.spin(now, never) || looks == 0 {
-				t.Fatalf("it has looked %d times", looks)
+				t.Fatalf("first spin polled %d times, want an unsuccessful spin with at least one poll", looks)
 			}
 			looks = 0
 			if s.spin(now, never); looks != 0 {
-				t.Error("it does not rest")
+				t.Error("the spinner did not back off")
 			}
 			s.slept(c.slept)
 			if s.spin(now, never); looks != 0 != c.again {
-				t.Errorf("it looks %d times after a sleep of %v", looks, c.slept)
+				t.Errorf("unexpected result: polled %d times after a sleep of %v", looks, c.slept)
 			}
 		})
 	}

@@ -4,9 +4,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Stats implements fabric.StatsReporter: one entry for each connected peer.
-// Counters include former sessions. Datagrams are slots; Refused counts what
-// broke the protocol, each of which has ended a session.
+// Stats implements [fabric.StatsReporter]. It returns one entry per connected peer, and the
+// counters include earlier sessions. The datagram counters count slots. Refused counts protocol
+// violations, each of which ended a session.
 func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats {
 	for _, pe := range p.peers.Load().list {
 		dst = append(dst, pe.linkStats())

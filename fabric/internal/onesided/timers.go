@@ -6,20 +6,20 @@ import (
 	"time"
 )
 
-// timerGranularity is the least time between two runs of the timers.
+// timerGranularity is the minimum time between two runs of the timers.
 const timerGranularity = 20 * time.Microsecond
 
-// timerLoop is the goroutine that runs timers. It never calls the handler: what has
-// to be told, a reader tells.
+// timerLoop is the goroutine that runs a port's timers. It never calls the handler, but wakes a
+// reader to do so.
 type timerLoop struct {
 	port  *Port
 	timer *time.Timer
-	// at is the time that the timer is set for; armMu orders changes.
+	// at is the deadline for which the timer is set. Writers hold armMu.
 	at    atomic.Int64
 	armMu sync.Mutex
-	// watching: handler calls are looked after every StuckAfter.
+	// watching is true while the loop checks for a blocked handler call every StuckAfter.
 	watching atomic.Bool
-	lastSeen uint64 // pump goroutine only
+	lastSeen uint64 // used only by the loop's goroutine
 }
 
 func (p *timerLoop) init(port *Port) {
@@ -28,7 +28,7 @@ func (p *timerLoop) init(port *Port) {
 	p.at.Store(int64(never))
 }
 
-// arm has the timers run at t at the latest.
+// arm ensures that the timers run no later than t.
 func (p *timerLoop) arm(t time.Duration) {
 	if int64(t) >= p.at.Load() {
 		return
@@ -41,7 +41,7 @@ func (p *timerLoop) arm(t time.Duration) {
 	}
 }
 
-// watch has handler calls looked after, beginning with that of d.
+// watch starts checking for blocked handler calls, beginning with the call that d is about to make.
 func (p *timerLoop) watch(d *deliverer) {
 	if !p.watching.Load() {
 		now := p.port.now()
@@ -65,7 +65,7 @@ func (p *timerLoop) run() {
 	}
 }
 
-// tick runs what is due for all peers.
+// tick runs the timers of all peers.
 func (p *timerLoop) tick() {
 	p.armMu.Lock()
 	p.at.Store(int64(never))
@@ -77,8 +77,8 @@ func (p *timerLoop) tick() {
 	p.arm(max(next, p.port.now()+timerGranularity))
 }
 
-// checkReader replaces the reader if it is stuck in a handler call, and returns
-// when to look again.
+// checkReader replaces the reader if it is blocked in a handler call. It returns the time of the
+// next check.
 func (p *timerLoop) checkReader() time.Duration {
 	if !p.watching.Load() {
 		return never

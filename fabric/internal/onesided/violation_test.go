@@ -9,11 +9,11 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// faultyPeer is a peer that meets a port as any member does, and then does with its
-// memory what it likes.
+// faultyPeer completes a normal handshake and then lets the test write arbitrary data to the port's
+// segment.
 type faultyPeer struct{ *session }
 
-// newFaultyPeer meets a port that waits for mate.
+// newFaultyPeer connects to p, which must be expecting the member dialer.
 func newFaultyPeer(tb testing.TB, h *host, p *Port) *faultyPeer {
 	tb.Helper()
 	m := h.open(dialer.String())
@@ -45,7 +45,7 @@ func newFaultyPeer(tb testing.TB, h *host, p *Port) *faultyPeer {
 	return &faultyPeer{newSession(c, link, p.layout, &theirs)}
 }
 
-// frame writes one slot with a frame.
+// frame writes a frame into the next slot of a lane.
 func (l *faultyPeer) frame(lane fabric.Lane, h fabric.Header, patch, body []byte) {
 	if h.Kind == 0 {
 		h.Kind = fabric.KindData
@@ -55,71 +55,71 @@ func (l *faultyPeer) frame(lane fabric.Lane, h fabric.Header, patch, body []byte
 
 func (l *faultyPeer) ringMemory() []byte { return l.layout.ring(l.Remote, 0) }
 
-// violations are what a peer may write, and what its link then ends with.
+// violations lists protocol violations and the error with which each must close the link.
 var violations = []struct {
 	name   string
 	inject func(l *faultyPeer)
 	want   error
 }{
-	{"a valid word of another round", func(l *faultyPeer) {
+	{"valid word with the wrong generation", func(l *faultyPeer) {
 		word64(l.ringMemory(), 2*l.layout.slot-8).Store(uint64(refAt(1, 1)))
 	}, ErrBadSlot},
-	{"a length beyond the slot", func(l *faultyPeer) {
+	{"length exceeds the slot", func(l *faultyPeer) {
 		word64(l.ringMemory(), 2*l.layout.slot-8).Store(uint64(l.layout.slot)<<32 | uint64(refAt(1, l.layout.slots[0])))
 	}, ErrBadSlot},
-	{"the longest length", func(l *faultyPeer) {
+	{"maximum length", func(l *faultyPeer) {
 		word64(l.ringMemory(), 2*l.layout.slot-8).Store(math.MaxUint32<<32 | uint64(refAt(1, l.layout.slots[0])))
 	}, ErrBadSlot},
-	{"no frame", func(l *faultyPeer) { l.lane[0].ring.put([]byte("what is this, if not a frame of 32 bytes?")) }, ErrBadSlot},
+	{"content is not a frame", func(l *faultyPeer) { l.lane[0].ring.put([]byte("what is this, if not a frame of 32 bytes?")) }, ErrBadSlot},
 	{"nothing", func(l *faultyPeer) { l.lane[0].ring.put(nil) }, ErrBadSlot},
-	{"a frame cut short", func(l *faultyPeer) {
+	{"truncated frame", func(l *faultyPeer) {
 		h := fabric.Header{Kind: fabric.KindData, Link: 2}
 		b := fabric.AppendFrame(nil, &h, nil, make([]byte, 100))
 		l.lane[0].ring.put(b[:len(b)-1])
 	}, ErrBadSlot},
-	{"bytes behind a frame", func(l *faultyPeer) {
+	{"trailing bytes after a frame", func(l *faultyPeer) {
 		h := fabric.Header{Kind: fabric.KindData, Link: 2}
 		l.lane[0].ring.put(append(fabric.AppendFrame(nil, &h, nil, nil), 0))
 	}, ErrBadSlot},
-	{"the frame of another lane", func(l *faultyPeer) { l.frame(0, fabric.Header{Lane: 1, Link: 2}, nil, nil) }, ErrSequence},
-	{"a frame again", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 1}, nil, nil) }, ErrSequence},
-	{"a frame too soon", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 3}, nil, nil) }, ErrSequence},
-	{"a port's own kind", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindAck}, nil, nil) }, ErrUnexpected},
-	{"a section that is not carried", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Has: fabric.HasCRC}, nil, nil) }, ErrUnexpected},
-	{"a void of two", func(l *faultyPeer) {
+	{"frame in the wrong lane", func(l *faultyPeer) { l.frame(0, fabric.Header{Lane: 1, Link: 2}, nil, nil) }, ErrSequence},
+	{"repeated sequence number", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 1}, nil, nil) }, ErrSequence},
+	{"skipped sequence number", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 3}, nil, nil) }, ErrSequence},
+	{"reserved kind", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindAck}, nil, nil) }, ErrUnexpected},
+	{"unsupported section", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Has: fabric.HasCRC}, nil, nil) }, ErrUnexpected},
+	{"void with count 2", func(l *faultyPeer) {
 		l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindVoid}, nil, []byte{2, 0, 0, 0, 0, 0, 0, 0})
 	}, ErrUnexpected},
-	{"a void of nothing", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindVoid}, nil, nil) }, ErrUnexpected},
-	{"a second piece first", func(l *faultyPeer) {
+	{"void without a count", func(l *faultyPeer) { l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindVoid}, nil, nil) }, ErrUnexpected},
+	{"second fragment first", func(l *faultyPeer) {
 		l.frame(0, fabric.Header{Link: 2, Has: fabric.HasFragment, Fragment: fabric.Fragment{Index: 1, Count: 2, Total: 2}}, nil, []byte{1})
 	}, ErrBadFragment},
-	{"one piece", func(l *faultyPeer) {
+	{"fragment count of 1", func(l *faultyPeer) {
 		l.frame(0, fabric.Header{Link: 2, Has: fabric.HasFragment, Fragment: fabric.Fragment{Count: 1, Total: 1}}, nil, []byte{1})
 	}, ErrBadFragment},
-	{"pieces of a frame that is too large", func(l *faultyPeer) {
+	{"fragments of an oversized frame", func(l *faultyPeer) {
 		l.frame(0, fabric.Header{Link: 2, Has: fabric.HasFragment, Fragment: fabric.Fragment{Count: 2, Total: 1 << 40}}, nil, []byte{1})
 	}, ErrBadFragment},
-	{"pieces of the largest size", func(l *faultyPeer) {
+	{"fragments with maximum total size", func(l *faultyPeer) {
 		l.frame(0, fabric.Header{Link: 2, Has: fabric.HasFragment, Fragment: fabric.Fragment{Count: 2, Total: math.MaxUint64}}, []byte{1}, []byte{1})
 	}, ErrBadFragment},
-	{"a piece longer than the rest", func(l *faultyPeer) {
+	{"fragments longer than the total", func(l *faultyPeer) {
 		l.fragments(3, []byte{1, 2}, []byte{3, 4})
 	}, ErrBadFragment},
-	{"pieces shorter than the whole", func(l *faultyPeer) {
+	{"fragments shorter than the total", func(l *faultyPeer) {
 		l.fragments(5, []byte{1, 2}, []byte{3, 4})
 	}, ErrBadFragment},
-	{"a frame between pieces", func(l *faultyPeer) {
+	{"frame between fragments", func(l *faultyPeer) {
 		l.fragments(5, []byte{1, 2})
 		l.frame(0, fabric.Header{Link: 2}, nil, nil)
 	}, ErrBadFragment},
-	{"a void in pieces", func(l *faultyPeer) {
+	{"fragmented void", func(l *faultyPeer) {
 		for i := range uint32(2) {
 			l.frame(0, fabric.Header{Link: 2, Kind: fabric.KindVoid, Has: fabric.HasFragment, Fragment: fabric.Fragment{Index: i, Count: 2, Total: 8}}, nil, make([]byte, 4))
 		}
 	}, ErrUnexpected},
-	{"credit for what was never sent", func(l *faultyPeer) { word64(l.Remote, 0).Store(1) }, ErrForgedCredit},
-	{"the largest credit", func(l *faultyPeer) { word64(l.Remote, 2*cacheLine).Store(math.MaxUint64) }, ErrForgedCredit},
-	{"a row that is none", func(l *faultyPeer) { l.row.put([]byte("not a row")) }, ErrBadRow},
+	{"credit for unsent slots", func(l *faultyPeer) { word64(l.Remote, 0).Store(1) }, ErrForgedCredit},
+	{"maximum credit", func(l *faultyPeer) { word64(l.Remote, 2*cacheLine).Store(math.MaxUint64) }, ErrForgedCredit},
+	{"malformed row", func(l *faultyPeer) { l.row.put([]byte("not a row")) }, ErrBadRow},
 	{"another member's row", func(l *faultyPeer) {
 		l.row.put(fabric.AppendRow(nil, &fabric.Row{Owner: 77, Incarnation: 1, Version: 1}))
 	}, ErrBadRow},
@@ -133,16 +133,16 @@ var violations = []struct {
 	}, ErrBadHello},
 }
 
-// fragments writes a frame of a total size, one slot for each part; more parts are
-// announced than these if the total is larger.
+// fragments writes one fragment per part, for a frame that declares the given total size and at
+// least two fragments.
 func (l *faultyPeer) fragments(total uint64, parts ...[]byte) {
 	for i, b := range parts {
 		l.frame(0, fabric.Header{Link: 2, Has: fabric.HasFragment, Fragment: fabric.Fragment{Index: uint32(i), Count: max(2, uint32(len(parts))), Total: total}}, nil, b)
 	}
 }
 
-// A peer that lies loses its link, with an error that says so. What it wrote
-// before is delivered, and others do not notice.
+// A protocol violation closes the link with an error that identifies the violation and the peer.
+// Earlier valid frames are still delivered.
 func TestProtocolViolationClosesLink(t *testing.T) {
 	for _, tc := range violations {
 		t.Run(tc.name, func(t *testing.T) {
@@ -153,9 +153,9 @@ func TestProtocolViolationClosesLink(t *testing.T) {
 				t.Fatal(err)
 			}
 			l := newFaultyPeer(t, h, p)
-			l.frame(0, fabric.Header{Link: 1}, nil, []byte("an honest frame"))
+			l.frame(0, fabric.Header{Link: 1}, nil, []byte("a valid frame"))
 			l.WakePeer()
-			r.await(t, "the honest frame", func() bool { return len(r.frames) == 1 })
+			r.await(t, "the valid frame", func() bool { return len(r.frames) == 1 })
 			tc.inject(l)
 			l.WakePeer()
 			r.await(t, "the link goes down", func() bool { return len(r.links) == 2 })
@@ -164,22 +164,22 @@ func TestProtocolViolationClosesLink(t *testing.T) {
 			defer r.mu.Unlock()
 			down := r.link()
 			if down.Up || !errors.Is(down.Err, tc.want) || !errors.Is(down.Err, ErrProtocol) || !errors.Is(down.Err, fabric.ErrLinkDown) {
-				t.Errorf("link: %+v, want %v", down, tc.want)
+				t.Errorf("link state = %+v, want down with %v", down, tc.want)
 			}
 			if !strings.Contains(down.Err.Error(), dialer.String()) {
-				t.Errorf("the error does not say who it was: %v", down.Err)
+				t.Errorf("the error does not name the peer: %v", down.Err)
 			}
 			if len(r.frames) != 1 || len(r.gaps) != 0 || len(r.rows) != 0 {
-				t.Errorf("told: %q", r.log)
+				t.Errorf("handler events = %q, want one frame and no gaps or rows", r.log)
 			}
 			if len(s) != 1 || s[0].Refused != 1 || s[0].Up {
-				t.Errorf("stats: %+v", s)
+				t.Errorf("Stats() = %+v, want one link that is down with Refused = 1", s)
 			}
 		})
 	}
 }
 
-// The peer's limits count, not only this member's.
+// Send enforces the receiver's MaxFrame when it is lower than the sender's.
 func TestSendRespectsPeerMaxFrame(t *testing.T) {
 	h := newHost()
 	ra, rb := newRecorder(), newRecorder()
@@ -194,7 +194,7 @@ func TestSendRespectsPeerMaxFrame(t *testing.T) {
 	sendOne(t, a, self, 0, 1, make([]byte, 8000))
 	err := a.Send([]fabric.Outgoing{{To: []fabric.MemberID{self}, Ticket: 2, Body: make([]byte, 8001)}})
 	if !errors.Is(err, fabric.ErrTooLarge) {
-		t.Errorf("8,001 bytes: %v", err)
+		t.Errorf("Send(8001 bytes) = %v, want ErrTooLarge", err)
 	}
 	rb.await(t, "the frame", func() bool { return len(rb.frames) == 1 && len(rb.frames[0].Body) == 8000 })
 }
