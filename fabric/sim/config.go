@@ -9,85 +9,82 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Config describes a network. The zero value is a fast one without faults.
+// Config configures a [Network]. The zero value is a network without latency or faults.
 type Config struct {
-	// Seed of all randomness.
+	// Seed seeds all randomness.
 	Seed uint64
-	// Faults of all links and members, until SetLink says otherwise.
+	// Faults applies to all members, and to all links that SetLink has not overridden.
 	Faults Faults
-	// Medium is what the fabric does when nothing goes wrong. See also [Model].
+	// Medium describes the fabric's bandwidth and costs. See also [Model].
 	Medium Medium
 
-	// MaxFrame bounds patch plus body. Default 1 MiB.
+	// MaxFrame limits the patch plus body of a frame. The default is 1 MiB.
 	MaxFrame int
-	// QueueBytes bounds, per destination and lane, the frames accepted and not
-	// resolved, and per peer and lane those received and not delivered (and one
-	// frame more, which fills a hole). A frame weighs its bytes and 32. Default
-	// 4 MiB.
+	// QueueBytes limits, per peer and lane, both the unresolved frames at the sender and the
+	// undelivered frames at the receiver. The receiver accepts one extra frame to fill a hole. Each
+	// frame counts as its payload plus 32 bytes. The default is 4 MiB.
 	QueueBytes int
-	// TicketTimeout bounds how long a ticket waits while nothing of its lane is
-	// acknowledged. Default 5 s.
+	// TicketTimeout limits how long a frame waits for its ack while its lane makes no progress. The
+	// default is 5s.
 	TicketTimeout time.Duration
-	// RetransmitAfter is the time without an ack after which a packet is sent
-	// again; it doubles each time, up to 16 times. Default: 3 × (Faults.Delay +
-	// Faults.Jitter + Medium.Cycle) + 1 ms.
+	// RetransmitAfter is the initial retransmission timeout. It doubles with each attempt, up to a
+	// factor of 16. The default is 3 × (Faults.Delay + Faults.Jitter + Medium.Cycle) + 1ms.
 	RetransmitAfter time.Duration
-	// RowInterval is the longest time that a row waits for members that are not
-	// prompt. Default 10 ms.
+	// RowInterval is the maximum delay of a row for members that are not listed in prompt. The
+	// default is 10ms.
 	RowInterval time.Duration
-	// LinkTimeout is how long a member does not hear a peer before it calls the
-	// link down. Default 500 ms.
+	// LinkTimeout is how long a peer must be unreachable before its link is reported as down. The
+	// default is 500ms.
 	LinkTimeout time.Duration
-	// PauseBuffer bounds the packets that wait for a paused member; further
-	// ones are lost. Default 4096.
+	// PauseBuffer limits the packets queued for a paused member. Further packets are dropped. The
+	// default is 4096.
 	PauseBuffer int
-	// Wire encodes and decodes every frame and row in the wire format. Corrupt
-	// then flips a bit that the decoder has to notice.
+	// Wire passes every frame and row through the encoder and decoder. Faults.Corrupt then flips a
+	// real bit, which the decoder must detect.
 	Wire bool
 
-	// Restart gives the handler of a member that Faults.KillEvery killed.
-	// Without it nobody is killed.
+	// Restart returns the handler for a member that restarts after Faults.KillEvery killed it. If
+	// Restart is nil, KillEvery has no effect.
 	Restart func(id fabric.MemberID, incarnation uint64) fabric.Handler
-	// Trace is called after every event. It must not call the network.
+	// Trace, if not nil, is called for every event. It must not call methods of the network.
 	Trace func(Event)
 }
 
-// Faults is all that goes wrong by itself. The zero value: nothing, and frames
-// take no time. Probabilities are per packet, from 0 to 1; with a Medium that
-// cuts frames into packets, what happens to one packet happens to the frame.
+// Faults configures latency and random faults. The zero value has neither. Probabilities range from
+// 0 to 1 and apply per packet. If a Medium splits a frame into packets, a fault in one packet
+// affects the whole frame.
 type Faults struct {
-	// Delay is the least time that a packet takes, Jitter the mean of the
-	// exponentially distributed time that is added to it.
+	// Delay is the minimum latency of a packet. Jitter is the mean of an exponentially distributed
+	// extra latency.
 	Delay, Jitter time.Duration
-	// Loss is the probability that a packet vanishes. It is retransmitted.
+	// Loss is the probability that a packet is dropped and must be retransmitted.
 	Loss float64
 	// Duplicate is the probability that a packet arrives twice.
 	Duplicate float64
 	// Corrupt is the probability that a packet arrives with a wrong bit. It is
 	// noticed, counted as refused, and retransmitted.
 	Corrupt float64
-	// Reorder is the probability that a packet takes ReorderBy longer (default
-	// 10 ms), so that packets of other lanes and later ones overtake it.
+	// Reorder is the probability that a packet is delayed by an extra ReorderBy (default 10ms), so
+	// that later packets overtake it.
 	Reorder   float64
 	ReorderBy time.Duration
-	// Handling is the time that a receiver takes for each frame: a slow
-	// receiver.
+	// Handling is the time that a receiver spends on each frame.
 	Handling time.Duration
 
-	// ClockError bounds by how far each member's clock is off: each draws an
-	// offset of up to that much, and says so in its Now.
+	// ClockError is the maximum random offset of each member's clock. Port.Now reports it as the
+	// error bound.
 	ClockError time.Duration
 
-	// CutEvery is the mean time between one-way cuts of random links, CutFor
-	// their mean length. 0: none. Likewise for random members that are paused,
-	// stalled, or killed (and restarted after KillFor).
+	// CutEvery is the mean time between one-way cuts of random links, or 0 for none, and CutFor is
+	// their mean duration. The other pairs likewise pause, stall or kill random members. A killed
+	// member restarts after KillFor.
 	CutEvery, CutFor     time.Duration
 	PauseEvery, PauseFor time.Duration
 	StallEvery, StallFor time.Duration
 	KillEvery, KillFor   time.Duration
 }
 
-// Validate lists everything that is wrong with c.
+// Validate returns an error that lists every invalid field, or nil.
 func (c *Config) Validate() error {
 	var errs []error
 	check := func(ok bool, format string, args ...any) {
@@ -113,7 +110,7 @@ func (c *Config) Validate() error {
 	return errors.Join(append(errs, c.Faults.Validate(), c.Medium.Validate())...)
 }
 
-// Validate lists everything that is wrong with f.
+// Validate returns an error that lists every invalid field, or nil.
 func (f *Faults) Validate() error {
 	var errs []error
 	for _, p := range []struct {
@@ -151,5 +148,5 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// frameOverhead is what a frame weighs beyond its bytes.
+// frameOverhead is the number of bytes charged per frame in addition to its payload.
 const frameOverhead = 32

@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// SetLink replaces the faults of the packets that one member sends another, and
-// Handling of what is received that way. The other fields are of no use here.
+// SetLink overrides the faults of the link from one member to another. Only the per-packet fields
+// of f and Handling apply.
 func (n *Network) SetLink(from, to fabric.MemberID, f Faults) error {
 	if err := f.Validate(); err != nil {
 		return err
@@ -25,15 +25,15 @@ func (n *Network) SetLink(from, to fabric.MemberID, f Faults) error {
 	return nil
 }
 
-// Cut ends all transmission from one member to another, what is on its way
-// included. Cuts add up: each needs a Mend.
+// Cut drops all packets from one member to another, including those in flight. Each Cut must be
+// undone by its own Restore.
 func (n *Network) Cut(from, to fabric.MemberID) {
 	a, b := n.port(from), n.port(to)
 	n.cut[[2]int{a.rank, b.rank}]++
 	n.pathBroken(a, b)
 }
 
-// Restore takes one Cut back; without one it does nothing.
+// Restore undoes one Cut. It has no effect if the link is not cut.
 func (n *Network) Restore(from, to fabric.MemberID) {
 	a, b := n.port(from), n.port(to)
 	pair := [2]int{a.rank, b.rank}
@@ -41,7 +41,7 @@ func (n *Network) Restore(from, to fabric.MemberID) {
 		return
 	}
 	if n.cut[pair]--; n.cut[pair] == 0 {
-		delete(n.cut, pair) // isCut is asked for each packet
+		delete(n.cut, pair) // keep the map empty for the fast path of isCut
 	}
 	n.pathRestored(a, b)
 }
@@ -50,7 +50,7 @@ func (n *Network) isCut(from, to *Port) bool {
 	return len(n.cut) > 0 && n.cut[[2]int{from.rank, to.rank}] > 0
 }
 
-// Pause stops a member: it does nothing until Resume.
+// Pause suspends a member until Resume is called.
 func (n *Network) Pause(id fabric.MemberID) {
 	p := n.port(id)
 	if p.dead || p.paused {
@@ -64,8 +64,7 @@ func (n *Network) Pause(id fabric.MemberID) {
 	}
 }
 
-// Resume ends a pause. Timers that should have fired do so now, packets that
-// waited arrive.
+// Resume ends a pause. Overdue timers fire and buffered packets arrive.
 func (n *Network) Resume(id fabric.MemberID) {
 	p := n.port(id)
 	if p.dead || !p.paused {
@@ -81,10 +80,10 @@ func (n *Network) Resume(id fabric.MemberID) {
 			n.pathRestored(p, m.port)
 		}
 	}
-	n.drainAll(p) // a stall may have ended meanwhile
+	n.drainAll(p) // a stall may have ended during the pause
 }
 
-// hold keeps an event for a paused member.
+// hold buffers an event for a paused member.
 func (p *Port) hold(ev event) {
 	switch ev.kind {
 	case evFrames, evRow, evAck, evRowAck, evBye:
@@ -96,11 +95,11 @@ func (p *Port) hold(ev event) {
 	p.held = append(p.held, ev)
 }
 
-// Stall keeps a member's port from calling Deliver, Gap and Row, as a handler
-// does that does not return. Stalls add up.
+// Stall stops a member's port from calling Deliver, Gap and Row, as if its handler were blocked.
+// Each Stall must be undone by its own Unstall.
 func (n *Network) Stall(id fabric.MemberID) { n.port(id).stalls++ }
 
-// Unstall takes one Stall back.
+// Unstall undoes one Stall.
 func (n *Network) Unstall(id fabric.MemberID) {
 	p := n.port(id)
 	if p.stalls == 0 {
@@ -110,7 +109,7 @@ func (n *Network) Unstall(id fabric.MemberID) {
 	n.drainAll(p)
 }
 
-// drainAll delivers what is in a member's memory, if it takes anything.
+// drainAll delivers a member's buffered data, unless the member is stalled, paused or dead.
 func (n *Network) drainAll(p *Port) {
 	if p.stalls > 0 || p.dead || p.paused {
 		return
@@ -122,8 +121,7 @@ func (n *Network) drainAll(p *Port) {
 	}
 }
 
-// Kill ends a member as a crash does: nobody is told, no handler method of it is
-// called any more.
+// Kill crashes a member. Its peers are not notified, and its handler is not called again.
 func (n *Network) Kill(id fabric.MemberID) {
 	p := n.port(id)
 	if p.dead {
@@ -137,15 +135,15 @@ func (n *Network) Kill(id fabric.MemberID) {
 	}
 }
 
-// SetClock sets a member's clock off: by an offset, and by drift (1e-6 is one
-// microsecond a second; more than -1). Now still claims Faults.ClockError. On a
-// scheduled Medium the member's slots move with its clock.
+// SetClock gives a member's clock an offset and a drift. A drift of 1e-6 is one microsecond per
+// second, and it must be greater than -1. Now still reports Faults.ClockError as its error bound.
+// On a scheduled Medium, the member's time slots follow its clock.
 func (n *Network) SetClock(id fabric.MemberID, offset time.Duration, drift float64) {
 	m := n.port(id).m
 	m.offset, m.drift = offset, drift
 }
 
-// pathBroken looks, LinkTimeout from now, whether two members still reach each
+// pathBroken schedules a check, after LinkTimeout, of whether two members can still reach each
 // other.
 func (n *Network) pathBroken(a, b *Port) {
 	for _, l := range []*link{a.out[b.rank], b.out[a.rank]} {
@@ -157,7 +155,7 @@ func (n *Network) pathBroken(a, b *Port) {
 	}
 }
 
-// pathRestored lets two members find each other again, if nothing else is in the way.
+// pathRestored brings the links between two members up again, unless another fault prevents it.
 func (n *Network) pathRestored(a, b *Port) {
 	if a.dead || b.dead {
 		return
@@ -174,9 +172,9 @@ func (n *Network) reachable(l *link) bool {
 	return !l.from.dead && !l.to.dead && !l.to.paused && !n.isCut(l.from, l.to) && !n.isCut(l.to, l.from)
 }
 
-var errLinkTimeout = errors.New("no sign of life within the link timeout")
+var errLinkTimeout = errors.New("no response within the link timeout")
 
-// check calls a link down that has been broken since check was scheduled.
+// check marks a link as down if it has been unreachable since the check was scheduled.
 func (n *Network) check(l *link, gen uint32) {
 	if l.gen == gen && !n.reachable(l) {
 		n.markDown(l, errLinkTimeout)
@@ -239,7 +237,7 @@ func (n *Network) revive(m *member) {
 	}
 }
 
-// nemesis calls strike at random times, on average every mean.
+// nemesis calls strike at random intervals with the given mean.
 func (n *Network) nemesis(mean time.Duration, strike func()) {
 	if mean == 0 {
 		return
@@ -264,8 +262,8 @@ func (n *Network) exponential(mean time.Duration) time.Duration {
 	return time.Duration(n.rng.ExpFloat64() * float64(mean))
 }
 
-// Heal ends all cuts, pauses and stalls, and what Faults does at random times,
-// for good. It returns the members that are dead.
+// Heal ends all cuts, pauses and stalls, and permanently stops injecting new ones and kills. It
+// returns the members that are dead.
 func (n *Network) Heal() (dead []fabric.MemberID) {
 	n.healed = true
 	for i, a := range n.members {

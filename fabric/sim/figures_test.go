@@ -10,11 +10,11 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// dataSheet is a fabric's data sheet, written down a second time and by hand: what
-// the models imply is computed from here, never from the models.
+// dataSheet restates a fabric's parameters by hand, so that expected timings are computed
+// independently of the models.
 type dataSheet struct {
 	rate                   float64 // bytes per second
-	payload, header, least int     // bytes of a packet
+	payload, header, least int     // packet sizes in bytes
 	send, delay, receive   time.Duration
 	multicast              bool
 	cycle, slot, guard     time.Duration
@@ -33,7 +33,7 @@ var sheets = map[string]dataSheet{
 	"wan": {rate: 1e9 / 8, payload: 1500 - 20 - 8, header: 8 + 18 + 12 + 20 + 8, least: 64 + 8 + 12, send: 3_000, delay: 35 * time.Millisecond, receive: 9_000},
 }
 
-// wire is how long the packets of a message take, one after the other.
+// wire returns the transmission time of each packet of a message.
 func (s *dataSheet) wire(size int) (packets []time.Duration) {
 	for first := true; first || size > 0; first = false {
 		n := min(size, s.payload)
@@ -44,10 +44,8 @@ func (s *dataSheet) wire(size int) (packets []time.Duration) {
 	return packets
 }
 
-// leaves lists when frames of a size, all handed over at an instant by the
-// member with a rank, are on the wire as a whole: a host that prepares one frame
-// after the other, and a wire that takes packets one after the other, in slots
-// if there are any.
+// leaves returns when each frame finishes transmission, if the member with the given rank sends
+// them all at time at.
 func (s *dataSheet) leaves(at time.Duration, rank, size, frames int) (ends []time.Duration) {
 	ready, wire := at, at
 	for range frames {
@@ -65,7 +63,7 @@ func (s *dataSheet) leaves(at time.Duration, rank, size, frames int) (ends []tim
 	return ends
 }
 
-// together is how long the packets of a message take without a pause.
+// together returns the transmission time of a message whose packets are sent back to back.
 func (s *dataSheet) together(size int) time.Duration {
 	bytes := 0
 	for first := true; first || size > 0; first = false {
@@ -75,7 +73,8 @@ func (s *dataSheet) together(size int) time.Duration {
 	return time.Duration(math.Ceil(float64(bytes)/s.rate*1e9 - 1e-6))
 }
 
-// open is when a packet may start.
+// open returns the earliest time at or after t when a packet of duration p fits in the member's
+// slot.
 func (s *dataSheet) open(t time.Duration, rank int, p time.Duration) time.Duration {
 	for k := t/s.cycle - 1; ; k++ {
 		start := k*s.cycle + time.Duration(rank)*s.slot + s.guard
@@ -85,7 +84,7 @@ func (s *dataSheet) open(t time.Duration, rank int, p time.Duration) time.Durati
 	}
 }
 
-// probe is a handler that notes when.
+// probe is a handler that records the times of deliveries and resolutions.
 type probe struct {
 	n        *Network
 	answer   func(fabric.Frame)
@@ -114,7 +113,7 @@ func (p *probe) Resolve(settled []fabric.Resolution) {
 	}
 }
 
-// lab is a network of five members without chance, at the start of a cycle.
+// lab is a network of five members without randomness, positioned at the start of a cycle.
 type lab struct {
 	n      *Network
 	probes []*probe
@@ -145,7 +144,7 @@ func newLab(m Model) (*lab, error) {
 	return l, nil
 }
 
-// send has member 1 send frames of a size to members 2 to 1+to, and waits.
+// send sends frames from member 1 to members 2 through 1+to, and waits for their tickets.
 func (l *lab) send(size, frames, to int) error {
 	batch := make([]fabric.Outgoing, frames)
 	for i := range batch {
@@ -168,7 +167,7 @@ func (l *lab) send(size, frames, to int) error {
 	return nil
 }
 
-// rounding is what rounding to nanoseconds may add up to for each frame.
+// rounding is the tolerated rounding error per frame, in nanoseconds.
 const rounding = 1.0
 
 // check measures a model and compares it with a data sheet.
@@ -185,8 +184,7 @@ func differ(what string, got, want time.Duration, frames int) error {
 
 const small, frameBytes = 256, 32
 
-// checkLatency: how long a small frame takes to the other's handler, and until
-// its ack is back.
+// checkLatency checks the delivery and ack latency of a small frame.
 func (s *dataSheet) checkLatency(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
@@ -206,7 +204,7 @@ func (s *dataSheet) checkLatency(m Model) error {
 		differ("ticket", l.probes[0].settled[0]-l.at, back+ack+s.delay-l.at, 2))
 }
 
-// checkRoundTrip: the other answers at once with as much.
+// checkRoundTrip checks the latency of an immediate reply of the same size.
 func (s *dataSheet) checkRoundTrip(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
@@ -223,12 +221,12 @@ func (s *dataSheet) checkRoundTrip(m Model) error {
 	there := s.leaves(l.at, 0, small+frameBytes, 1)[0] + s.delay + s.receive
 	back := s.leaves(there, 1, small+frameBytes, 1)[0] + s.delay + s.receive
 	if s.cycle > 0 {
-		back += s.wire(0)[0] // the ack has waited for the slot, too, and goes first
+		back += s.wire(0)[0] // the ack waits for the same slot and is sent first
 	}
 	return differ("round trip", l.probes[0].arrived[0]-l.at, back-l.at, 2)
 }
 
-// checkRate: many frames in a row leave as fast as host and wire can.
+// checkRate checks the throughput of a stream of frames.
 func (s *dataSheet) checkRate(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
@@ -246,7 +244,7 @@ func (s *dataSheet) checkRate(m Model) error {
 	return differ("200 frames of 4 KiB", l.probes[1].arrived[frames-1]-l.at, handled-l.at, frames)
 }
 
-// checkSmall: many small frames in a row, until their acks are back.
+// checkSmall checks the time until a stream of empty frames is acked.
 func (s *dataSheet) checkSmall(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
@@ -260,7 +258,7 @@ func (s *dataSheet) checkSmall(m Model) error {
 	return differ("200 empty frames", l.probes[0].settled[frames-1]-l.at, left+2*s.delay+s.wire(0)[0]-l.at, frames)
 }
 
-// checkLarge: one frame of many packets.
+// checkLarge checks the latency of a frame that spans many packets.
 func (s *dataSheet) checkLarge(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
@@ -273,7 +271,7 @@ func (s *dataSheet) checkLarge(m Model) error {
 	return differ("48 KiB", l.probes[1].arrived[0]-l.at, s.leaves(l.at, 0, size, 1)[0]+s.delay+s.receive-l.at, 1)
 }
 
-// checkFanOut: the last of four receivers of one frame.
+// checkFanOut checks the latency to the last of four destinations.
 func (s *dataSheet) checkFanOut(m Model) error {
 	l, err := newLab(m)
 	if err != nil {
@@ -291,7 +289,7 @@ func (s *dataSheet) checkFanOut(m Model) error {
 	return differ("8 KiB to four", l.probes[to].arrived[0]-l.at, want-l.at, to)
 }
 
-// TestModelsMatchDataSheets: what is measured in virtual time is what the figures imply.
+// Timings measured in virtual time must match those computed from the data sheets.
 func TestModelsMatchDataSheets(t *testing.T) {
 	for _, m := range Models() {
 		s, ok := sheets[m.Name]
@@ -305,8 +303,8 @@ func TestModelsMatchDataSheets(t *testing.T) {
 	}
 }
 
-// TestDataSheetCheckDetectsWrongParameter is the negative control of TestFigures: a figure that is
-// off by a tenth, or a yes that should be a no, is found in every model.
+// This is the negative control for TestModelsMatchDataSheets. A 10% error or a flipped flag must be
+// detected in every model.
 func TestDataSheetCheckDetectsWrongParameter(t *testing.T) {
 	tenth := func(v int) int { return v + v/10 + 1 }
 	later := func(d time.Duration) time.Duration { return d + d/10 }
@@ -338,12 +336,11 @@ func TestDataSheetCheckDetectsWrongParameter(t *testing.T) {
 	}
 }
 
-// TestModelsMatchPublishedLatencies holds the models against what was published of whole
-// operations.
+// The models must match published end-to-end latencies.
 func TestModelsMatchPublishedLatencies(t *testing.T) {
 	within := func(what string, got time.Duration, low, high float64) {
 		if us := float64(got) / 1e3; us < low || us > high {
-			t.Errorf("%s takes %v, published are %v to %v µs", what, got, low, high)
+			t.Errorf("%s takes %v, want the published %v to %v µs", what, got, low, high)
 		}
 	}
 	oneWay := func(name string, size, to int) time.Duration {

@@ -5,9 +5,8 @@ import (
 	"time"
 )
 
-// TestRunHashesAreStable: runs of networks without a Medium are what they were before
-// there was one. A change of these hashes changes what every recorded seed
-// replays; make it on purpose or not at all.
+// The hashes of runs without a Medium must not change by accident, because a change means that
+// recorded seeds replay different runs.
 func TestRunHashesAreStable(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -28,7 +27,7 @@ func TestRunHashesAreStable(t *testing.T) {
 			t.Errorf("%s: hash %#x after %d events, want %#x after %d", c.name, w.n.Hash(), w.n.Events(), c.hash, c.events)
 		}
 		if w.delivered == 0 || w.acked == 0 || w.rows == 0 {
-			t.Errorf("%s: %d frames, %d acks, %d rows: the run says nothing", c.name, w.delivered, w.acked, w.rows)
+			t.Errorf("%s: got %d frames, %d acks and %d rows, want some of each", c.name, w.delivered, w.acked, w.rows)
 		}
 	}
 }

@@ -1,16 +1,15 @@
 package sim
 
-// hostWork is what a receiving host has taken on and not yet handed over: frames of
-// a lane, or a row. The zero value is nothing.
+// hostWork is a batch of frames, or a row, that a receiving host is processing before delivery. The
+// zero value means none.
 type hostWork struct {
 	frames int
 	lane   int
 	row    bool
-	done   bool // the time has passed
+	done   bool // the processing time has elapsed
 }
 
-// charge lets a host work on what it is about to hand over, before it does. It
-// reports whether that takes time.
+// charge applies Medium.ReceiveCost to c. It reports whether the delivery must wait.
 func (n *Network) charge(l *link, c hostWork) bool {
 	cost := int64(n.cfg.Medium.ReceiveCost)
 	if cost == 0 || l.work.done {
@@ -23,7 +22,7 @@ func (n *Network) charge(l *link, c hostWork) bool {
 	return true
 }
 
-// deliverProcessed hands over what the host has worked on.
+// deliverProcessed delivers the work whose processing time has elapsed.
 func (n *Network) deliverProcessed(l *link) bool {
 	c := l.work
 	l.work.done = true

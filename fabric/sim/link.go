@@ -7,71 +7,69 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// link is one direction between one incarnation of a member and one of another:
-// what from knows for sending, and what to knows for receiving. The two halves
-// share the memory of the frames, nothing else: what one half learns of the
-// other travels in an event.
+// link is one direction between two incarnations, and holds the state of both the sender and the
+// receiver. The two sides share the frame memory, but otherwise communicate only through events.
 type link struct {
 	from, to *Port
 	back     *link // the other direction
 	faults   *Faults
 	lanes    [fabric.Lanes]lane
 
-	// Of the sender.
-	up        bool // Link(up) was called at from
+	// Sender state.
+	up        bool // the sender's handler was told that the link is up
 	wasUp     bool
-	gen       uint32 // counts what breaks the link
-	rowSent   uint64 // which of Port.published
+	gen       uint32 // incremented to invalidate pending evCheck events
+	rowSent   uint64 // value of Port.published when the row was last sent
 	rowAcked  uint64
 	rowTiming bool  // an evRowTimer is scheduled
-	rowAt     int64 // when
-	rowNext   int64 // when the row interval is over
+	rowAt     int64 // when that timer fires
+	rowNext   int64 // when the row interval ends
 	rowTries  uint8
-	rowOut    []uint64                // which of Port.published are on the wire and not acked
-	rowQueued bool                    // waits in the nic of from
-	last      [fabric.Lanes + 1]int64 // Medium.InOrder: when the newest packet arrives; the last for acks and rows
-	settled   []fabric.Resolution     // in this event
-	spare     []fabric.Resolution
+	rowOut    []uint64 // Port.published values of the unacked rows in flight
+	rowQueued bool     // a row is queued in the sender's nic
+	// for Medium.InOrder, the latest arrival time per lane, and then for acks and rows
+	last    [fabric.Lanes + 1]int64
+	settled []fabric.Resolution // resolutions of the current event
+	spare   []fabric.Resolution
 
-	// Of the receiver.
-	rowAckQueued bool        // waits in the nic of to
-	work         hostWork    // Medium.ReceiveCost: what the host works on until busyUntil
-	rowIn        *fabric.Row // received and not delivered: the newest
-	rowCount     uint64      // of the newest received: which of Port.published it is
+	// Receiver state.
+	rowAckQueued bool        // a row ack is queued in the receiver's nic
+	work         hostWork    // what the host is processing until busyUntil
+	rowIn        *fabric.Row // latest row that was received but not delivered
+	rowCount     uint64      // Port.published value of the latest row received
 	busyUntil    int64
 	draining     bool // an evDrain is scheduled
-	inside       bool // drain runs
+	inside       bool // drain is running
 	frames       []fabric.Frame
 }
 
-// lane is one lane of a link. Link sequences start at 1.
+// lane is one lane of a link. Sequence numbers start at 1.
 //
-// Invariants: base ≤ floor ≤ next; base ≤ expected ≤ missing ≤ next. The ring
-// holds base to next-1; a frame leaves it when both halves have no more use for
-// it: below floor the sender, below expected the receiver.
+// The invariants are base ≤ floor ≤ next and base ≤ expected ≤ missing ≤ next. The ring holds
+// frames base through next-1. A frame is removed once it is below both floor and expected.
 type lane struct {
-	ring []record // a power of two; at seq & (len-1)
+	ring []record // indexed by seq & (len-1); the length is a power of two
 	base uint64
 	next uint64
-	held int // weight of base to next-1
+	held int // bytes in the ring
 
-	// Of the sender.
-	floor      uint64 // the lowest that is not resolved
-	bytes      int    // weight of what is not resolved
+	// Sender state.
+	floor      uint64 // lowest unresolved sequence number
+	bytes      int    // unresolved bytes
 	queued     int
-	peerNext   uint64 // the receiver is known to be at least here
-	progressAt int64  // when it last acknowledged something
+	peerNext   uint64 // highest cumulative ack received
+	progressAt int64  // time of the last ack
 	timing     bool   // an evTimer is scheduled
 	backoff    uint8
 	rtt        int64
 
-	// Of the receiver.
+	// Receiver state.
 	expected  uint64     // next to deliver
-	missing   uint64     // the first that did not arrive and was not given up
-	floorIn   uint64     // all below it have arrived or never will
-	in        int        // weight of what arrived and was not delivered
-	refused   bool       // something did not fit
-	ackQueued *packetRun // the newest that waits in the nic
+	missing   uint64     // first frame that has neither arrived nor expired
+	floorIn   uint64     // every lower frame has arrived or never will
+	in        int        // bytes received but not delivered
+	refused   bool       // a frame was dropped because the buffer was full
+	ackQueued *packetRun // latest ack that is queued in the nic
 }
 
 // record is a frame in the ring.
@@ -80,20 +78,20 @@ type record struct {
 	stream        uint64
 	ticket        uint64
 	timestamp     fabric.Timestamp
-	at            int64 // when it was accepted
-	sentAt        int64 // of the last transmission
+	at            int64 // when Send accepted the frame
+	sentAt        int64 // time of the last transmission
 	weight        int32
 	kind          fabric.Kind
 	class         fabric.Class
-	resolved      bool // at the sender
-	retransmitted bool // was retransmitted
-	received      bool // known to have arrived
-	arrived       bool // at the receiver
+	resolved      bool // the sender has resolved the ticket
+	retransmitted bool
+	received      bool // the sender knows that the frame arrived
+	arrived       bool // the frame is in the receiver's buffer
 }
 
 func (l *lane) at(seq uint64) *record { return &l.ring[seq&uint64(len(l.ring)-1)] }
 
-// push makes room for the record of l.next.
+// push adds a record for sequence number l.next and returns it.
 func (l *lane) push() *record {
 	if int(l.next-l.base) == len(l.ring) {
 		bigger := make([]record, max(16, 2*len(l.ring)))
@@ -106,7 +104,7 @@ func (l *lane) push() *record {
 	return l.at(l.next - 1)
 }
 
-// trim drops the frames that nobody needs any more.
+// trim drops the frames that neither side needs.
 func (l *lane) trim() {
 	for end := min(l.floor, l.expected); l.base < end; l.base++ {
 		r := l.at(l.base)
@@ -115,7 +113,7 @@ func (l *lane) trim() {
 	}
 }
 
-// connect makes the two directions between two incarnations.
+// connect creates the links in both directions between two ports.
 func (n *Network) connect(a, b *Port) {
 	ab, ba := n.newLink(a, b), n.newLink(b, a)
 	ab.back, ba.back = ba, ab
@@ -138,7 +136,7 @@ func (n *Network) newLink(from, to *Port) *link {
 	return l
 }
 
-// scheduleUp lets a link come up after a round trip, if it then works.
+// scheduleUp tries to bring a link up after one round trip.
 func (n *Network) scheduleUp(l *link) {
 	if l != nil && !l.up {
 		d := 2*l.faults.Delay + time.Duration(n.rng.ExpFloat64()*float64(2*l.faults.Jitter))
@@ -155,8 +153,7 @@ func (n *Network) tryUp(l *link) {
 
 var errRestarted = errors.New("the peer has restarted")
 
-// adopt makes l the link to its peer, in place of that to an earlier
-// incarnation.
+// adopt makes l the active link to its peer, replacing any link to an earlier incarnation.
 func (n *Network) adopt(l *link) {
 	old := l.from.out[l.to.rank]
 	if old == l {
@@ -182,7 +179,7 @@ func (n *Network) markUp(l *link) {
 	l.from.h.Link(l.to.m.id, fabric.LinkState{Up: true, Incarnation: l.to.inc})
 }
 
-// markDown calls a link down and gives up what waits on it.
+// markDown reports a link as down and resolves its outstanding tickets as lost.
 func (n *Network) markDown(l *link, why error) {
 	if !l.up {
 		return
@@ -192,7 +189,7 @@ func (n *Network) markDown(l *link, why error) {
 	l.from.h.Link(l.to.m.id, fabric.LinkState{Incarnation: l.to.inc, Err: why})
 }
 
-// loseAll resolves everything that is accepted on a link.
+// loseAll resolves all outstanding tickets of a link as lost.
 func (n *Network) loseAll(l *link, why error) {
 	lost := fabric.Lost(why)
 	for i := range l.lanes {
@@ -215,7 +212,7 @@ func (n *Network) bye(l *link) {
 	}
 }
 
-// resolve settles a ticket; flush tells the handler.
+// resolve queues the resolution of a ticket for flush.
 func (l *link) resolve(lane int, r *record, err error) {
 	ln := &l.lanes[lane]
 	r.resolved = true
@@ -233,7 +230,7 @@ func (l *link) resolve(lane int, r *record, err error) {
 	l.settled = append(l.settled, fabric.Resolution{To: l.to.m.id, Ticket: r.ticket, Lane: fabric.Lane(lane), Err: err})
 }
 
-// flush hands over what was resolved in this event.
+// flush passes the queued resolutions to the handler.
 func (l *link) flush() {
 	for len(l.settled) > 0 {
 		settled := l.settled

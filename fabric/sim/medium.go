@@ -6,77 +6,65 @@ import (
 	"time"
 )
 
-// Medium is what a fabric does to every frame when nothing goes wrong: how fast
-// it is, what its packets carry and cost, who may send when, and what it
-// promises. Latency and loss are those of [Faults]. The zero value is none of
-// this: frames take no time on the wire, and what is documented there holds.
+// Medium describes a fabric's bandwidth, packet format, CPU costs and guarantees. Latency and loss
+// are configured in [Faults]. With the zero value, transmission takes no time.
 //
-// A member's port puts one packet after the other on the wire, whoever they are
-// for: acks and rows first, then the lanes in their order. A frame weighs its
-// bytes and 32; it is cut into packets, and arrives as a whole when its last
-// packet does. Between packets nothing overtakes, but a frame of more than
-// 64 KiB makes way for a more urgent one after each 64 KiB. Acks are packets
-// without a payload. The costs of the hosts overlap with the wire, as in LogGP
-// (Alexandrov, Ionescu, Schauser, Scheiman: LogGP, SPAA 1995): a small frame
-// takes SendCost + wire + Delay + ReceiveCost, many in a row take the largest of
-// SendCost, wire and ReceiveCost each.
+// A port transmits one packet at a time across all its links, with acks and rows first and then the
+// lanes in order of priority. A frame counts as its payload plus 32 bytes, is split into packets,
+// and arrives with its last packet. A large frame yields to more urgent traffic after every 64 KiB.
+// Acks are packets without a payload.
 //
-// Stats count the bytes of frames, not the headers of packets.
+// CPU costs overlap with transmission, as in the LogGP model (Alexandrov, Ionescu, Schauser and
+// Scheiman, SPAA 1995). One small frame takes SendCost + transmission + Delay + ReceiveCost. In a
+// stream, each frame takes the largest of SendCost, transmission and ReceiveCost.
+//
+// Stats counts the bytes of frames, without packet headers.
 type Medium struct {
-	// Name of the fabric; Capabilities report "sim/" and it.
+	// Name is the fabric's name. Capabilities reports it with the prefix "sim/".
 	Name string
-	// Rate is what a member's port puts on the wire in bytes per second, line
-	// coding already taken off. Its links share it. 0: no Medium; everything
-	// else in it has to be zero too.
+	// Rate is a port's bandwidth in bytes per second after line coding, shared by all its links. If
+	// Rate is 0, all other fields must be zero too.
 	Rate int
-	// PayloadBytes bounds what one packet carries. 0: a frame of any size is one
-	// packet.
+	// PayloadBytes is the maximum payload of a packet, or 0 for no limit.
 	PayloadBytes int
-	// HeaderBytes is what each packet has beside its payload on the wire:
-	// headers, checksums, preamble, gap.
+	// HeaderBytes is the overhead per packet, including checksums, preamble and interpacket gap.
 	HeaderBytes int
-	// MinPacket is the least that a packet takes on the wire in bytes, header
-	// included.
+	// MinPacket is the minimum packet size in bytes, including the header.
 	MinPacket int
-	// SendCost is the time that a sending host spends on each frame and row,
-	// ReceiveCost the receiving host's until its handler is called. A host does
-	// one after the other.
+	// SendCost and ReceiveCost are the CPU time that the sender and the receiver spend on each
+	// frame or row. A host processes one at a time.
 	SendCost, ReceiveCost time.Duration
 
-	// Multicast: a frame to several members goes on the wire once, with the
-	// patches of all of them. Frames that are sent again go to one member each.
+	// Multicast transmits a frame for several members once, with all their patches. Retransmissions
+	// are unicast.
 	Multicast bool
-	// InOrder: packets of one link and lane arrive in the order in which they
-	// were sent: a late one holds up those behind it.
+	// InOrder makes the packets of each link and lane arrive in order, so a late packet delays
+	// those behind it.
 	InOrder bool
-	// Lossless: links lose nothing while they are up. No packet may have a
-	// probability of being lost, doubled or corrupted in Config.Faults, and a
-	// link is down before tickets time out. What SetLink injects is a fabric
-	// that breaks its promise.
+	// Lossless declares that links lose nothing while they are up. Config.Faults must then have no
+	// loss, duplication or corruption, and LinkTimeout must not exceed TicketTimeout. SetLink can
+	// still inject such faults.
 	Lossless bool
-	// OneSided: frames reach the receiver's memory, and are acked, without its
-	// processor.
+	// OneSided declares that frames are stored and acked without involving the receiver's CPU.
 	OneSided bool
-	// Unsynchronised: the fabric gives its members no common clock. Now is then
-	// logical.
+	// Unsynchronised declares that members have no common clock, so Now returns a logical time.
 	Unsynchronised bool
 
-	// Cycle makes the fabric a scheduled one: time is divided into cycles, a
-	// cycle into slots of length Slot, and a member sends in its own slot alone,
-	// which its own clock shows it: the first that joins has the first slot, and
-	// so on. Nothing is sent within Guard of a slot's ends. 0: not scheduled.
+	// A nonzero Cycle makes the fabric time-triggered. Each cycle is divided into slots of length
+	// Slot, which are assigned in the order of Join. A member transmits only in its own slot,
+	// according to its own clock, and not within Guard of either end.
 	Cycle, Slot, Guard time.Duration
 }
 
 func (m *Medium) scheduled() bool { return m.Cycle > 0 }
 
-// slots is the number of members that the schedule has room for.
+// slots returns the number of time slots per cycle.
 func (m *Medium) slots() int { return int(m.Cycle / m.Slot) }
 
-// burstBytes is what of a frame goes on the wire before a more urgent one may.
+// burstBytes is how much of a frame is transmitted before more urgent traffic may preempt it.
 const burstBytes = 64 << 10
 
-// burst is that in packets.
+// burst returns burstBytes in packets.
 func (m *Medium) burst() int {
 	if m.PayloadBytes == 0 {
 		return 1
@@ -84,7 +72,7 @@ func (m *Medium) burst() int {
 	return max(1, burstBytes/m.PayloadBytes)
 }
 
-// packets is how many packets size bytes take.
+// packets returns the number of packets needed for size bytes.
 func (m *Medium) packets(size int) int {
 	if m.PayloadBytes == 0 || size <= m.PayloadBytes {
 		return 1
@@ -92,8 +80,8 @@ func (m *Medium) packets(size int) int {
 	return (size + m.PayloadBytes - 1) / m.PayloadBytes
 }
 
-// wireBytes is what packets first to first+count-1 of size bytes take on the
-// wire.
+// wireBytes returns the size on the wire of packets first through first+count-1 of a message of
+// size bytes.
 func (m *Medium) wireBytes(size, first, count int) int {
 	last := m.packets(size) - 1
 	bytes := 0
@@ -104,7 +92,7 @@ func (m *Medium) wireBytes(size, first, count int) int {
 	return bytes + count*max(m.MinPacket, m.HeaderBytes+m.PayloadBytes)
 }
 
-// wireTime is how long bytes take on the wire, in nanoseconds, rounded up.
+// wireTime returns the transmission time of bytes in nanoseconds, rounded up.
 func (m *Medium) wireTime(bytes int) int64 {
 	return (int64(bytes)*int64(time.Second) + int64(m.Rate) - 1) / int64(m.Rate)
 }
@@ -113,7 +101,7 @@ func (m *Medium) wireTime(bytes int) int64 {
 // arithmetic of times does not overflow.
 const maxWireBytes = 1 << 24
 
-// Validate lists everything that is wrong with m.
+// Validate returns an error that lists every invalid field, or nil.
 func (m *Medium) Validate() error {
 	if *m == (Medium{}) {
 		return nil
@@ -125,7 +113,7 @@ func (m *Medium) Validate() error {
 		}
 	}
 	check(m.Name != "", "Name is empty: name the fabric")
-	check(m.Rate > 0, "Rate is %d bytes/s, want more than 0: without it nothing else of a Medium has a meaning", m.Rate)
+	check(m.Rate > 0, "Rate is %d bytes/s, want more than 0 if any other field is set", m.Rate)
 	for _, b := range []struct {
 		name  string
 		value int
@@ -144,8 +132,7 @@ func (m *Medium) Validate() error {
 	return errors.Join(errs...)
 }
 
-// checkSchedule lists what is wrong with the schedule of an m that is sound
-// otherwise.
+// checkSchedule validates the schedule of an otherwise valid m.
 func (m *Medium) checkSchedule() (errs []error) {
 	if !m.scheduled() {
 		if m.Slot != 0 || m.Guard != 0 {
@@ -166,7 +153,7 @@ func (m *Medium) checkSchedule() (errs []error) {
 	return errs
 }
 
-// checkMedium lists what of c contradicts its Medium.
+// checkMedium returns the conflicts between c.Medium and the rest of c.
 func (c *Config) checkMedium() (errs []error) {
 	m, f := &c.Medium, &c.Faults
 	fault := func(bad bool, format string, args ...any) {

@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// plain is a Medium whose arithmetic is easy: a byte takes a nanosecond.
+// plain is a Medium on which one byte takes one nanosecond.
 var plain = Medium{Name: "plain", Rate: 1e9, PayloadBytes: 1000, HeaderBytes: 100}
 
 func TestMediumValidateReportsInvalidFields(t *testing.T) {
@@ -64,9 +64,7 @@ func TestWireBytesIncludesHeadersAndPadding(t *testing.T) {
 	}
 }
 
-// slotWatch looks at what a scheduled network does from outside: Delay before a
-// frame arrives its last byte was on the wire, and that has to be in the slot of
-// its sender.
+// slotWatch counts the packets, and those whose transmission ended outside the sender's time slot.
 func slotWatch(cfg *Config, outside *int, seen *int) {
 	m, delay := cfg.Medium, cfg.Faults.Delay
 	cfg.Trace = func(e Event) {
@@ -86,8 +84,8 @@ func slotWatch(cfg *Config, outside *int, seen *int) {
 	}
 }
 
-// TestMembersSendOnlyInOwnTimeSlot: with clocks within their error, nobody sends in a slot of others;
-// with one that is off by more, it shows.
+// Members stay in their own slots if their clocks are within the error bound. A larger clock error
+// must be detected.
 func TestMembersSendOnlyInOwnTimeSlot(t *testing.T) {
 	run := func(off time.Duration) (seen, outside int) {
 		cfg := modelConfig(t, "tte")
@@ -134,11 +132,11 @@ func TestMembersSendOnlyInOwnTimeSlot(t *testing.T) {
 		t.Errorf("%d of %d packets outside of their slots", outside, seen)
 	}
 	if _, outside := run(60 * time.Microsecond); outside == 0 {
-		t.Error("a clock that is 60 µs ahead is not seen")
+		t.Error("a clock that is 60 µs ahead caused no slot violation")
 	}
 }
 
-// TestTimeSlotsFollowLocalClock: a member whose clock drifts sends by it.
+// A member's time slots follow its own clock when that clock drifts.
 func TestTimeSlotsFollowLocalClock(t *testing.T) {
 	cfg := modelConfig(t, "tte")
 	n, _ := pair(t, cfg)
@@ -165,16 +163,15 @@ func TestJoinFailsWhenScheduleIsFull(t *testing.T) {
 		}
 	}
 	if _, err := n.Join(11, &probe{n: n}); err == nil || !strings.Contains(err.Error(), "10 slots of 100µs in a cycle of 1ms") {
-		t.Errorf("the eleventh member of ten slots: %v", err)
+		t.Errorf("Join() of an eleventh member = %v, want an error about the 10 slots", err)
 	}
 	n.Kill(3)
 	if _, err := n.Join(3, &probe{n: n}); err != nil {
-		t.Errorf("a member that restarts keeps its slot: %v", err)
+		t.Errorf("Join() of a restarted member = %v, want nil", err)
 	}
 }
 
-// TestInOrderMediumPreservesPacketOrder: on a fabric that keeps the order nothing overtakes within a lane;
-// on one that does not, packets do, and only frames are handed over in order.
+// Packets within a lane overtake each other only if the Medium is not InOrder.
 func TestInOrderMediumPreservesPacketOrder(t *testing.T) {
 	overtaken := func(inOrder bool) (n int) {
 		cfg := Config{Seed: Seed(t, 5), Medium: plain, Faults: Faults{Delay: 10_000, Jitter: 20_000, Reorder: 0.05, ReorderBy: time.Millisecond}}
@@ -207,8 +204,8 @@ func TestInOrderMediumPreservesPacketOrder(t *testing.T) {
 	}
 }
 
-// TestControlFramePreemptsBulkFrame: an urgent frame waits for 64 KiB of a large one, not for
-// all of it; a frame as urgent waits for all.
+// A control frame waits for only 64 KiB of a large bulk frame, whereas another bulk frame waits for
+// all of it.
 func TestControlFramePreemptsBulkFrame(t *testing.T) {
 	arrival := func(lane fabric.Lane) time.Duration {
 		n, rs := pair(t, Config{Medium: plain})
@@ -234,7 +231,7 @@ func TestControlFramePreemptsBulkFrame(t *testing.T) {
 	}
 }
 
-// TestMulticastCarriesAllPatches: one transmission holds the patches of all.
+// One multicast transmission carries the patches of all destinations.
 func TestMulticastCarriesAllPatches(t *testing.T) {
 	last := func(multicast bool) time.Duration {
 		m := plain
@@ -261,7 +258,7 @@ func TestMulticastCarriesAllPatches(t *testing.T) {
 	}
 }
 
-// TestLatencyDistributionMatchesModel: chance adds to the figures what the model says.
+// The minimum and mean latency must match the model's parameters.
 func TestLatencyDistributionMatchesModel(t *testing.T) {
 	for _, m := range Models() {
 		cfg := Config{Seed: Seed(t, 3)}

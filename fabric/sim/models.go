@@ -6,19 +6,18 @@ import (
 	"time"
 )
 
-// Model is what one kind of fabric is taken to be. Run with one, the simulator
-// says how a protocol fares on a fabric of that kind, not how a product performs.
-// docs/link-models.md says which fabrics these are, where each figure comes from, in
-// which range it is plausible, and what is not simulated.
+// Model holds the parameters of one kind of network. It shows how a protocol behaves on such a
+// network, and does not predict the performance of a specific product. The documentation in
+// docs/link-models.md gives the source and plausible range of each value.
 type Model struct {
 	Name   string
-	Medium Medium // without Name
-	// Faults are those of packets and clocks: Delay is the least latency, Jitter its
-	// variation, Reorder and ReorderBy its tail.
+	Medium Medium // Apply fills in Medium.Name
+	// Faults holds the packet and clock faults. Delay is the minimum latency, Jitter is its
+	// variation, and Reorder and ReorderBy describe its tail.
 	Faults Faults
 }
 
-// Models returns all models in the order of their names.
+// Models returns all models, sorted by name.
 func Models() []Model {
 	return []Model{
 		{
@@ -80,8 +79,7 @@ func Models() []Model {
 	}
 }
 
-// ModelByName returns a model. The error of an unknown name lists the known
-// ones.
+// ModelByName returns the named model, or an error that lists the valid names.
 func ModelByName(name string) (Model, error) {
 	var names []string
 	for _, m := range Models() {
@@ -90,12 +88,11 @@ func ModelByName(name string) (Model, error) {
 		}
 		names = append(names, m.Name)
 	}
-	return Model{}, fmt.Errorf("sim: no link model is called %q: want one of %s", name, strings.Join(names, ", "))
+	return Model{}, fmt.Errorf("sim: unknown link model %q: want one of %s", name, strings.Join(names, ", "))
 }
 
-// Apply makes c a network of this model. It sets Medium and the latency, loss
-// and clock error of Faults, and leaves everything else: what happens to
-// members, sizes, timeouts.
+// Apply sets c.Medium and the packet and clock faults of c.Faults from the model. It leaves member
+// faults, sizes and timeouts unchanged.
 func (m *Model) Apply(c *Config) {
 	f, own := &c.Faults, &m.Faults
 	c.Medium = m.Medium

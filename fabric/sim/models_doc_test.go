@@ -14,8 +14,7 @@ import (
 
 const modelsDoc = "../../docs/link-models.md"
 
-// TestDocumentationMatchesModels: the page says of each model what the code says, with a source and a
-// plausible range for each figure.
+// The documentation must match each model, and give a source and a plausible range for each value.
 func TestDocumentationMatchesModels(t *testing.T) {
 	b, err := os.ReadFile(modelsDoc)
 	if err != nil {
@@ -42,12 +41,12 @@ func TestDocumentationMatchesModels(t *testing.T) {
 		m := Models()[1]
 		page := change(string(b), &m)
 		if found := strings.Join(compareModel(page, &m), "\n"); !strings.Contains(found, what) {
-			t.Errorf("a difference that should be told with %q: %q", what, found)
+			t.Errorf("want a mismatch containing %q, got %q", what, found)
 		}
 	}
 }
 
-// compareModel returns where the page differs from a model.
+// compareModel returns the differences between the page and a model.
 func compareModel(page string, m *Model) (faults []string) {
 	fault := func(format string, args ...any) { faults = append(faults, m.Name+": "+fmt.Sprintf(format, args...)) }
 	if line := overview(m); !strings.Contains(page, line) {
@@ -86,7 +85,7 @@ func compareModel(page string, m *Model) (faults []string) {
 	return faults
 }
 
-// overview is a model's line in the first table of the page.
+// overview returns a model's line in the first table of the page.
 func overview(m *Model) string {
 	md, f := &m.Medium, &m.Faults
 	oneWay := md.SendCost + time.Duration(md.wireTime(md.wireBytes(256+frameOverhead, 0, md.packets(256+frameOverhead)))) + f.Delay + md.ReceiveCost
@@ -102,7 +101,7 @@ func overview(m *Model) string {
 		yes(md.Multicast), yes(md.InOrder), yes(md.Lossless), clock)
 }
 
-// modelFields returns the fields of Medium and Faults by their names; Name apart.
+// modelFields returns the fields of Medium and Faults by name, except for Name.
 func modelFields(m *Model) map[string]reflect.Value {
 	all := map[string]reflect.Value{}
 	for _, s := range []reflect.Value{reflect.ValueOf(m.Medium), reflect.ValueOf(m.Faults)} {
@@ -128,7 +127,7 @@ func rateText(v float64) string {
 	return fmt.Sprintf("%.3g MB/s", v/1e6)
 }
 
-// shown is a figure as the page has it.
+// shown formats a value as it appears on the page.
 func shown(field string, v reflect.Value) string {
 	switch x := v.Interface().(type) {
 	case bool:
@@ -142,7 +141,7 @@ func shown(field string, v reflect.Value) string {
 	return fmt.Sprint(v)
 }
 
-// amount is the number that a text shows.
+// amount parses a value with its unit.
 func amount(text string) float64 {
 	if d, err := time.ParseDuration(text); err == nil {
 		return float64(d)

@@ -42,7 +42,7 @@ func TestModelByName(t *testing.T) {
 	}
 	_, err := ModelByName("token-ring")
 	if err == nil {
-		t.Fatal("token-ring is a model")
+		t.Fatal("ModelByName accepted an unknown name")
 	}
 	for _, m := range append(Models(), Model{Name: "token-ring"}) {
 		if !strings.Contains(err.Error(), m.Name) {
@@ -51,7 +51,6 @@ func TestModelByName(t *testing.T) {
 	}
 }
 
-// TestModelsPassConformanceSuite: every model is a fabric that keeps the contract.
 func TestModelsPassConformanceSuite(t *testing.T) {
 	for i, m := range Models() {
 		t.Run(m.Name, func(t *testing.T) {
@@ -64,8 +63,8 @@ func TestModelsPassConformanceSuite(t *testing.T) {
 	}
 }
 
-// TestModelsKeepContractUnderAllFaults: F1, F2 and P5 hold for every model whatever happens
-// to members and links, and the same seed gives the same run.
+// F1, F2 and P5 hold for every model under all member and link faults, and the runs are
+// deterministic.
 func TestModelsKeepContractUnderAllFaults(t *testing.T) {
 	for i, m := range Models() {
 		t.Run(m.Name, func(t *testing.T) {
@@ -83,7 +82,7 @@ func TestModelsKeepContractUnderAllFaults(t *testing.T) {
 			}
 			w := run()
 			if w.delivered == 0 || w.gapped == 0 || w.acked == 0 || w.lost == 0 || w.refused == 0 || w.rows == 0 {
-				t.Errorf("something never happened: %d delivered, %d missing, %d acked, %d lost, %d refused, %d rows", w.delivered, w.gapped, w.acked, w.lost, w.refused, w.rows)
+				t.Errorf("want all counters nonzero, got %d delivered, %d missing, %d acked, %d lost, %d refused, %d rows", w.delivered, w.gapped, w.acked, w.lost, w.refused, w.rows)
 			}
 			if again := run(); again.n.Hash() != w.n.Hash() {
 				t.Errorf("the same seed gave hashes %#x and %#x", w.n.Hash(), again.n.Hash())
@@ -92,7 +91,6 @@ func TestModelsKeepContractUnderAllFaults(t *testing.T) {
 	}
 }
 
-// TestCapabilitiesReflectModel: ports say what the model is.
 func TestCapabilitiesReflectModel(t *testing.T) {
 	const multicast, oneSided, scheduled, lossless, logical = 1, 2, 4, 8, 16
 	want := map[string]int{
@@ -116,7 +114,6 @@ func TestCapabilitiesReflectModel(t *testing.T) {
 	}
 }
 
-// TestApplyPreservesUnrelatedFields: a model changes nothing that is not its own.
 func TestApplyPreservesUnrelatedFields(t *testing.T) {
 	c := Config{Seed: 5, MaxFrame: 100, Faults: Faults{CutEvery: time.Second, Handling: time.Millisecond, Loss: 0.5}}
 	m, err := ModelByName("wan")

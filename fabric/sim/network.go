@@ -19,26 +19,26 @@ type Network struct {
 	now      int64
 	hash     uint64
 	events   uint64
-	members  []*member // by rank: the order of their first Join
+	members  []*member // indexed by rank, which is the order of first Join
 	rank     map[fabric.MemberID]int
-	cut      map[[2]int]int // how many cuts are on, by ranks
+	cut      map[[2]int]int // number of active cuts per pair of ranks
 	faults   map[[2]int]*Faults
 	arena    []byte
-	freeRuns []*packetRun // that have left, for reuse
-	wire     []byte       // scratch of the encoder
+	freeRuns []*packetRun // recycled runs
+	wire     []byte       // scratch buffer for the encoder
 	healed   bool         // Heal was called
 }
 
 type member struct {
 	id   fabric.MemberID
 	inc  uint64
-	port *Port // of the newest incarnation
-	// The clock: offset and drift, see SetClock.
+	port *Port // port of the latest incarnation
+	// Clock offset and drift, as set by SetClock.
 	offset time.Duration
 	drift  float64
 }
 
-// New makes a network without members.
+// New returns a network without members, or an error if cfg is invalid.
 func New(cfg Config) (*Network, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -52,19 +52,19 @@ func New(cfg Config) (*Network, error) {
 	return n, nil
 }
 
-// Seed is the seed of the run.
+// Seed returns the seed of the run.
 func (n *Network) Seed() uint64 { return n.cfg.Seed }
 
-// Now is the virtual time since the network was made.
+// Now returns the virtual time since the network was created.
 func (n *Network) Now() time.Duration { return time.Duration(n.now) }
 
-// Events is the number of events so far.
+// Events returns the number of events processed so far.
 func (n *Network) Events() uint64 { return n.events }
 
-// At calls f at an instant, or now if that has passed.
+// At schedules f for virtual time t, or for now if t has passed.
 func (n *Network) At(t time.Duration, f func()) { n.schedule(int64(t), evCall).call = f }
 
-// After calls f when d has passed.
+// After schedules f to run after d of virtual time.
 func (n *Network) After(d time.Duration, f func()) { n.At(n.Now()+d, f) }
 
 func (n *Network) schedule(at int64, k kind) *event {
@@ -84,7 +84,7 @@ func (n *Network) Step() bool {
 	return true
 }
 
-// Run handles all events up to an instant and then stands there.
+// Run processes all events up to virtual time until, and advances the clock to that time.
 func (n *Network) Run(until time.Duration) {
 	for len(n.q.keys) > 0 && n.q.keys[0].at <= int64(until) {
 		n.Step()
@@ -92,7 +92,7 @@ func (n *Network) Run(until time.Duration) {
 	n.now = max(n.now, int64(until))
 }
 
-// Advance runs for a time.
+// Advance runs the network for d of virtual time.
 func (n *Network) Advance(d time.Duration) { n.Run(n.Now() + d) }
 
 func (n *Network) handle(ev *event) {
@@ -143,7 +143,7 @@ func (n *Network) handle(ev *event) {
 	}
 }
 
-// cutOff reports whether a cut stops what arrives now.
+// cutOff reports whether an arriving packet is dropped by a cut.
 func (n *Network) cutOff(ev *event) bool {
 	switch ev.kind {
 	case evFrames, evRow, evBye:
@@ -154,7 +154,7 @@ func (n *Network) cutOff(ev *event) bool {
 	return false
 }
 
-// owner is the port at which an event happens, if it happens at one.
+// owner returns the port at which an event occurs, or nil.
 func (ev *event) owner() *Port {
 	switch ev.kind {
 	case evFrames, evRow, evDrain, evBye:
@@ -165,8 +165,8 @@ func (ev *event) owner() *Port {
 	return ev.port
 }
 
-// Join adds a member, or starts one anew that was killed or closed; its
-// incarnations are 1, 2, 3...
+// Join adds a member, or restarts one that was killed or closed, and connects it to all others. A
+// member's incarnations are numbered from 1.
 func (n *Network) Join(id fabric.MemberID, h fabric.Handler) (*Port, error) {
 	if id == 0 || h == nil {
 		return nil, fmt.Errorf("sim: member %s with handler %v cannot join: want an id that is not 0 and a handler", id, h)
@@ -203,7 +203,7 @@ func (n *Network) drawOffset() time.Duration {
 	return time.Duration((2*n.rng.Float64() - 1) * float64(n.cfg.Faults.ClockError))
 }
 
-// Port returns a member's newest port, or nil.
+// Port returns a member's latest port, or nil if the member never joined.
 func (n *Network) Port(id fabric.MemberID) *Port {
 	if r, ok := n.rank[id]; ok {
 		return n.members[r].port
@@ -211,7 +211,7 @@ func (n *Network) Port(id fabric.MemberID) *Port {
 	return nil
 }
 
-// port is Port for the methods that take the id of a member that must exist.
+// port is like Port, but panics if the member never joined.
 func (n *Network) port(id fabric.MemberID) *Port {
 	p := n.Port(id)
 	if p == nil {

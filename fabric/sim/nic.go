@@ -6,36 +6,34 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// nic is what stands between a member and a wire that takes time: the queue of
-// what the member wants to send, to whomever.
+// nic is a member's transmit queue, which all its links share. It is used only with a Medium.
 //
-// Invariants: a frame to one destination waits in it at most once, a row at most
-// once for each link, an ack at most once for each link, lane and run of frames;
-// so that it is bounded as the lanes are.
+// The queue is bounded because it holds each frame at most once per destination, one row per link,
+// and one ack per link, lane and range of frames.
 type nic struct {
 	urgent runs // acks and rows
 	lanes  [fabric.Lanes]runs
-	free   int64 // when the wire is free
-	host   int64 // when the host was done with the newest that has left
+	free   int64 // when the current transmission ends
+	host   int64 // when the CPU finished preparing the last transmitted run
 	waking bool  // an evNIC is scheduled at wakeAt
 	wakeAt int64
 }
 
-// packetRun is a frame, a row or an ack on its way to the wire.
+// packetRun is a frame, row or ack that is queued for transmission.
 type packetRun struct {
 	kind    kind
 	lane    uint8
-	targets []target // of a frame; one, unless the fabric multicasts
-	link    *link    // of everything else: a row, an ack, a floor
-	size    int      // bytes to be cut into packets
-	sent    int      // packets that are on the wire
+	targets []target // destinations of a frame; more than one only with multicast
+	link    *link    // set for rows, acks and floor updates
+	size    int      // total bytes
+	sent    int      // packets transmitted so far
 	since   int64    // when it was queued
-	lo, hi  uint64   // of an ack; of a row lo is which of Port.published
-	room    bool     // of an ack
+	lo, hi  uint64   // range of an ack; for a row, lo is the Port.published value
+	room    bool     // the ack reopens the receive window
 	row     *fabric.Row
 }
 
-// runs is a queue of runs, from head on.
+// runs is a FIFO queue that starts at index head.
 type runs struct {
 	list []*packetRun
 	head int
@@ -46,7 +44,7 @@ func (q *runs) first() *packetRun { return q.list[q.head] }
 
 func (q *runs) push(r *packetRun) { q.list = append(q.list, r) }
 
-// pop drops the first.
+// pop removes the first run.
 func (q *runs) pop() {
 	q.list[q.head] = nil
 	if q.head++; 2*q.head >= len(q.list) {
@@ -54,7 +52,7 @@ func (q *runs) pop() {
 	}
 }
 
-// newRun returns one to be filled in: of those that have left, if there is one.
+// newRun returns an empty run, recycled if possible.
 func (n *Network) newRun(kind kind, lane uint8, l *link) *packetRun {
 	if last := len(n.freeRuns) - 1; last >= 0 {
 		r := n.freeRuns[last]
@@ -65,10 +63,10 @@ func (n *Network) newRun(kind kind, lane uint8, l *link) *packetRun {
 	return &packetRun{kind: kind, lane: lane, link: l}
 }
 
-// maxFreeRuns bounds the runs that are kept for later.
+// maxFreeRuns limits the number of runs kept for reuse.
 const maxFreeRuns = 1024
 
-// recycle takes a run that nothing refers to any more.
+// recycle keeps an unreferenced run for reuse.
 func (n *Network) recycle(r *packetRun) {
 	if len(n.freeRuns) < maxFreeRuns {
 		n.freeRuns = append(n.freeRuns, r)
@@ -81,7 +79,7 @@ type target struct {
 	seq uint64
 }
 
-// never is when a frame was sent that still waits for the wire.
+// never is the sentAt value of a frame that is still queued.
 const never = math.MaxInt64
 
 func (n *Network) hasMedium() bool { return n.cfg.Medium.Rate > 0 }
@@ -97,8 +95,8 @@ func (p *Port) put(r *packetRun) {
 	p.n.serve(p)
 }
 
-// queues returns the queues that hold something, the most urgent first. Frames
-// that nobody waits for any more are left out.
+// queues returns the non-empty queues in order of priority, after dropping leading frames that are
+// already resolved.
 func (n *Network) queues(c *nic) (list [1 + fabric.Lanes]*runs, count int) {
 	if !c.urgent.empty() {
 		list[0], count = &c.urgent, 1
@@ -118,7 +116,8 @@ func (n *Network) queues(c *nic) (list [1 + fabric.Lanes]*runs, count int) {
 	return list, count
 }
 
-// wanted drops the destinations at which a frame was settled while it waited.
+// wanted removes the destinations at which the frame has been resolved, and reports whether any
+// remain.
 func (r *packetRun) wanted() bool {
 	kept := r.targets[:0]
 	for _, t := range r.targets {
@@ -130,7 +129,7 @@ func (r *packetRun) wanted() bool {
 	return len(kept) > 0
 }
 
-// serve puts on the wire what may go now, and comes back when more may.
+// serve transmits everything that may be sent now, and schedules a wakeup for the rest.
 func (n *Network) serve(p *Port) {
 	for {
 		queue, at, until := p.choose()
@@ -149,9 +148,8 @@ func (n *Network) serve(p *Port) {
 	}
 }
 
-// choose returns the queue whose first run goes next: the most urgent that is
-// ready, or the one that is ready first. Its packets may be on the wire from at
-// until until.
+// choose returns the most urgent queue that is ready, or else the queue that will be ready first,
+// and the interval in which it may transmit.
 func (p *Port) choose() (queue *runs, at, until int64) {
 	m := &p.n.cfg.Medium
 	list, count := p.n.queues(&p.nic)
@@ -172,8 +170,8 @@ func (p *Port) choose() (queue *runs, at, until int64) {
 	return queue, at, until
 }
 
-// ready is when the host is done with a run. It takes one after the other, as
-// soon as it can: what waits for the wire or for its slot lies ready.
+// ready returns when the CPU finishes preparing r. The CPU works ahead while earlier runs wait for
+// the wire.
 func (p *Port) ready(r *packetRun) int64 {
 	if !r.costs() {
 		return r.since
@@ -181,13 +179,12 @@ func (p *Port) ready(r *packetRun) int64 {
 	return max(r.since, p.nic.host) + int64(p.n.cfg.Medium.SendCost)
 }
 
-// costs reports whether the host has still to work on a run: acks and floors are
-// the port's own business.
+// costs reports whether SendCost still applies to r. Acks and floor updates cost nothing.
 func (r *packetRun) costs() bool {
 	return r.sent == 0 && (r.kind == evRow || len(r.targets) > 0)
 }
 
-// wake has serve called at an instant, or before.
+// wake ensures that serve is called no later than at.
 func (p *Port) wake(at int64) {
 	if c := &p.nic; !c.waking || at < c.wakeAt {
 		c.waking, c.wakeAt = true, at
@@ -195,7 +192,7 @@ func (p *Port) wake(at int64) {
 	}
 }
 
-// woken is called when wake's time has come.
+// woken handles an evNIC event.
 func (p *Port) woken() {
 	if p.n.now >= p.nic.wakeAt {
 		p.nic.waking = false
@@ -203,8 +200,8 @@ func (p *Port) woken() {
 	p.n.serve(p)
 }
 
-// transmitSome puts packets of a run on the wire, as many as one burst and the
-// window have room for. It reports whether that was the last.
+// transmitSome transmits as many packets of r as fit in one burst and the time window. It reports
+// whether r is complete.
 func (n *Network) transmitSome(p *Port, r *packetRun, until int64) (done bool) {
 	m := &n.cfg.Medium
 	if r.costs() {
@@ -220,7 +217,7 @@ func (n *Network) transmitSome(p *Port, r *packetRun, until int64) (done bool) {
 	return r.sent == total
 }
 
-// depart lets a run go that is on the wire as a whole when nic.free is reached.
+// depart schedules the arrival of a run whose transmission ends at nic.free.
 func (n *Network) depart(p *Port, r *packetRun) {
 	l := r.link
 	switch r.kind {
@@ -244,7 +241,7 @@ func (n *Network) depart(p *Port, r *packetRun) {
 		p.stats(l.to.rank).RowsSent++
 		n.launch(l, event{kind: evRow, link: l, row: r.row, lo: r.lo}, p.nic.free, r.sent)
 		if r.lo < l.rowSent {
-			n.queueRow(l) // a newer one was asked for meanwhile
+			n.queueRow(l) // a newer row became due during the transmission
 		}
 	case evRowAck:
 		l.rowAckQueued = false
@@ -262,8 +259,8 @@ func (n *Network) departFrame(p *Port, t target, r *packetRun) {
 	n.launch(t.l, ev, p.nic.free, r.sent)
 }
 
-// queueRetransmit queues frames first to end-1 of a lane that are sent again. If
-// there are none, the receiver is told what the sender has given up.
+// queueRetransmit queues frames first through end-1 again. If the range is empty, it queues a floor
+// update that tells the receiver which frames have expired.
 func (n *Network) queueRetransmit(l *link, lane int, first, end uint64) {
 	if first == end {
 		l.from.put(n.newRun(evFrames, uint8(lane), l))
@@ -277,7 +274,7 @@ func (n *Network) queueRetransmit(l *link, lane int, first, end uint64) {
 	}
 }
 
-// queueSend queues what a Send has accepted, in its order.
+// queueSend queues the frames that the current Send accepted, in order.
 func (n *Network) queueSend(p *Port) {
 	accepted := p.accepted
 	p.accepted = nil
@@ -291,8 +288,8 @@ func (n *Network) queueSend(p *Port) {
 	p.accepted = accepted[:0]
 }
 
-// accept notes the newest frame of a lane as a part of the Send that runs; again
-// says that it is the same frame as the one noted before, for somebody else.
+// accept adds a lane's latest frame to the current Send. again is true for an additional
+// destination of the previous frame.
 func (p *Port) accept(l *link, lane uint8, body, patch int, again bool) {
 	t := target{l, l.lanes[lane].next - 1}
 	if last := len(p.accepted) - 1; again && p.n.cfg.Medium.Multicast && last >= 0 {
@@ -306,7 +303,7 @@ func (p *Port) accept(l *link, lane uint8, body, patch int, again bool) {
 	p.accepted = append(p.accepted, r)
 }
 
-// queueAck queues an ack of what a link has received, or adds to one that waits.
+// queueAck queues an ack, or merges it into an adjacent one that is already queued.
 func (n *Network) queueAck(l *link, lane uint8, lo, hi uint64, room bool) {
 	ln := &l.lanes[lane]
 	if r := ln.ackQueued; r != nil && lo <= r.hi && hi >= r.lo {
@@ -319,11 +316,11 @@ func (n *Network) queueAck(l *link, lane uint8, lo, hi uint64, room bool) {
 	l.to.put(r)
 }
 
-// rowWindow bounds the versions of a row that are on the wire to one member and
-// not acked: a long path is a queue, too (P5).
+// rowWindow limits the unacked row versions in flight to one member, because a long path also acts
+// as a queue (P5).
 const rowWindow = 16
 
-// queueRow queues the newest row, if there is room for it on the way.
+// queueRow queues the latest row if the row window allows it.
 func (n *Network) queueRow(l *link) {
 	if l.rowQueued || len(l.rowOut) == rowWindow {
 		return
@@ -332,7 +329,7 @@ func (n *Network) queueRow(l *link) {
 	l.from.put(n.newRun(evRow, 0, l))
 }
 
-// rowArrived settles the versions up to one, and makes room for a newer.
+// rowArrived acks the rows up to version, and queues a newer one if it is due.
 func (n *Network) rowArrived(l *link, version uint64) {
 	done := 0
 	for done < len(l.rowOut) && l.rowOut[done] <= version {
@@ -352,7 +349,7 @@ func (n *Network) queueRowAck(l *link) {
 	l.to.put(n.newRun(evRowAck, 0, l))
 }
 
-// anyOf is the probability that something happens to one of count packets.
+// anyOf returns the probability that at least one of count packets is affected.
 func anyOf(each float64, count int) float64 {
 	if count == 1 {
 		return each

@@ -6,8 +6,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Port is one incarnation of a member. It implements [fabric.Port], for the one
-// goroutine that drives the network.
+// Port is one incarnation of a member. It implements [fabric.Port], but only the goroutine that
+// drives the network may use it.
 type Port struct {
 	n    *Network
 	m    *member
@@ -15,23 +15,23 @@ type Port struct {
 	h    fabric.Handler
 	inc  uint64
 
-	known []*link // by rank: the newest to each peer
-	out   []*link // by rank: those in use
+	known []*link // latest link to each peer, by rank
+	out   []*link // active link to each peer, by rank
 	peers []fabric.LinkStats
-	row   *fabric.Row // the newest, or nil
-	// published counts the rows.
+	row   *fabric.Row // latest row, or nil
+	// published counts the successful Publish calls.
 	published uint64
 
 	dead        bool
 	paused      bool
 	stalls      int
-	held        []event      // while paused
-	heldPackets int          // of held, those that came from outside
-	touched     []touch      // by the Send that runs
-	accepted    []*packetRun // by the Send that runs, with a Medium
+	held        []event      // events buffered during a pause
+	heldPackets int          // number of packets in held
+	touched     []touch      // lanes used by the current Send
+	accepted    []*packetRun // frames of the current Send, if there is a Medium
 	nic         nic
 	wire        uint64 // see WireBytes
-	hostFree    int64  // Medium.ReceiveCost: until when the host handles frames
+	hostFree    int64  // when the CPU finishes processing received frames
 }
 
 // touch is a run of frames that one Send adds to one lane of one link.
@@ -54,10 +54,10 @@ func (p *Port) grow(members int) {
 	}
 }
 
-// ID is the member's.
+// ID returns the member's ID.
 func (p *Port) ID() fabric.MemberID { return p.m.id }
 
-// Incarnation counts the member's starts, from 1.
+// Incarnation returns the port's incarnation, which starts at 1.
 func (p *Port) Incarnation() uint64 { return p.inc }
 
 // Capabilities implements [fabric.Port].
@@ -73,20 +73,21 @@ func (p *Port) Capabilities() fabric.Capabilities {
 	return caps
 }
 
-// Now implements [fabric.Port]: virtual time, off by the member's clock error.
+// Now implements [fabric.Port]. It returns the virtual time with the member's clock offset and
+// drift applied.
 func (p *Port) Now() fabric.Time {
 	now := float64(p.n.now) * p.m.drift
 	return fabric.Time{Nanos: p.n.now + int64(p.m.offset) + int64(now), Error: p.n.cfg.Faults.ClockError, Logical: p.n.cfg.Medium.Unsynchronised}
 }
 
-// After calls f when d has passed on the network's clock, unless the member is
-// dead by then; if it is paused, when it resumes.
+// After schedules f to run after d of virtual time. The call is dropped if the member dies, and
+// delayed while it is paused.
 func (p *Port) After(d time.Duration, f func()) {
 	ev := p.n.schedule(p.n.now+int64(d), evCall)
 	ev.call, ev.port = f, p
 }
 
-// Close implements [fabric.Port]. Peers are told.
+// Close implements [fabric.Port]. It sends a close notification to each peer.
 func (p *Port) Close() error {
 	if p.dead {
 		return nil
@@ -101,7 +102,7 @@ func (p *Port) Close() error {
 	p.die()
 	for _, m := range p.n.members {
 		if m.port != p {
-			p.n.pathBroken(p, m.port) // the goodbye may be lost
+			p.n.pathBroken(p, m.port) // the notification may be lost
 		}
 	}
 	return nil
@@ -111,8 +112,8 @@ func (p *Port) die() {
 	p.dead, p.paused, p.held, p.nic = true, false, nil, nic{}
 }
 
-// WireBytes is what this port has put on the wire: frames, rows and acknowledgements,
-// with 32 bytes for what comes before each, those that were sent again or lost included.
+// WireBytes returns the total bytes of frames, rows and acks that the port has transmitted. It
+// includes 32 bytes of overhead for each, and counts retransmitted and lost packets.
 func (p *Port) WireBytes() uint64 { return p.wire }
 
 // Stats implements [fabric.StatsReporter].

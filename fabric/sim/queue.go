@@ -2,16 +2,16 @@ package sim
 
 import "github.com/raftdv/dv/fabric"
 
-// event is something that happens at an instant.
+// event is a scheduled occurrence in the simulation.
 type event struct {
 	kind    kind
 	lane    uint8
 	corrupt bool
-	room    bool // of an ack: there is room again
+	room    bool // the ack reopens the receive window
 	gen     uint32
 	link    *link
-	lo, hi  uint64 // link sequences; of an ack the packet that it answers
-	floor   uint64 // of frames: the lowest that the sender still works on; of an ack: the first that is missing
+	lo, hi  uint64 // range of sequence numbers sent or acked
+	floor   uint64 // the sender's lowest unresolved frame, or, in an ack, the first missing frame
 	row     *fabric.Row
 	call    func()
 	port    *Port
@@ -40,18 +40,18 @@ var kindNames = [...]string{"frames", "ack", "timer", "row", "row ack", "row tim
 // pointer, so that the heap moves 16 bytes and no write barrier runs.
 type key struct {
 	at  int64
-	ord uint64 // count, then slot
+	ord uint64 // insertion count in the high bits, slot in the low bits
 }
 
 const (
 	slotBits = 24
-	// maxPending bounds the events that wait.
+	// maxPending limits the number of scheduled events.
 	maxPending = 1 << slotBits
 )
 
 func (a key) before(b key) bool { return a.at < b.at || a.at == b.at && a.ord < b.ord }
 
-// queue is a heap of four children per node.
+// queue is a 4-ary min-heap of events.
 type queue struct {
 	keys  []key
 	slots []event
@@ -59,7 +59,7 @@ type queue struct {
 	count uint64
 }
 
-// push returns the slot, for the caller to fill in.
+// push schedules an event and returns it for the caller to fill in.
 func (q *queue) push(at int64) *event {
 	var slot uint32
 	if n := len(q.free); n > 0 {
@@ -67,7 +67,7 @@ func (q *queue) push(at int64) *event {
 		q.free = q.free[:n-1]
 	} else {
 		if len(q.slots) == maxPending {
-			panic("sim: more than 16 million events wait: does a handler or timer schedule without end?")
+			panic("sim: more than 16 million pending events; a handler or timer may be scheduling in a loop")
 		}
 		slot = uint32(len(q.slots))
 		q.slots = append(q.slots, event{})
@@ -88,7 +88,7 @@ func (q *queue) push(at int64) *event {
 	return &q.slots[slot]
 }
 
-// pop takes the first event out; the queue is not empty.
+// pop removes the earliest event. The queue must not be empty.
 func (q *queue) pop() (at int64, ev event) {
 	first, n := q.keys[0], len(q.keys)-1
 	k := q.keys[n]
@@ -103,7 +103,7 @@ func (q *queue) pop() (at int64, ev event) {
 	return first.at, ev
 }
 
-// sink finds the place of k, starting from a hole at the root.
+// sink sifts a hole down from the root and returns the position for k.
 func (q *queue) sink(k key) int {
 	i, n := 0, len(q.keys)
 	for {

@@ -4,8 +4,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// accepts finds the session of a packet, and refuses those of earlier
-// incarnations (D4).
+// accepts reports whether a packet on l is from the peer's current incarnation (D4), and activates
+// the link if it is new.
 func (n *Network) accepts(l *link) bool {
 	p, back := l.to, l.back
 	if p.out[l.from.rank] != back {
@@ -41,8 +41,8 @@ func (n *Network) frames(l *link, ev *event) {
 	n.sendAck(l, ev.lane, ev.lo, end, false)
 }
 
-// store puts frames into the receiver's memory until it is full, and returns the
-// first that did not fit.
+// store buffers frames lo through hi-1 at the receiver. It returns the first that did not fit, or
+// hi.
 func (n *Network) store(l *link, ln *lane, lo, hi uint64) uint64 {
 	s := l.to.stats(l.from.rank)
 	for seq := max(lo, ln.missing); seq < hi; seq++ {
@@ -50,8 +50,8 @@ func (n *Network) store(l *link, ln *lane, lo, hi uint64) uint64 {
 		if r.arrived {
 			continue
 		}
-		// A frame that fills the hole which all others wait behind always fits:
-		// memory is bounded by QueueBytes and one frame.
+		// Always accept the frame that blocks delivery of the others. The buffer may therefore
+		// exceed QueueBytes by one frame.
 		hole := seq == ln.missing && ln.expected == ln.missing
 		if ln.in+int(r.weight) > n.cfg.QueueBytes && !hole {
 			ln.refused = true
@@ -64,7 +64,7 @@ func (n *Network) store(l *link, ln *lane, lo, hi uint64) uint64 {
 	return hi
 }
 
-// advance moves missing past what arrived and what was given up.
+// advance moves missing past the frames that have arrived or expired.
 func (l *lane) advance() {
 	for l.missing < l.next && (l.at(l.missing).arrived || l.missing < l.floorIn) {
 		l.missing++
@@ -80,12 +80,11 @@ func (n *Network) sendAck(l *link, lane uint8, lo, hi uint64, room bool) {
 	n.packet(l.back, event{kind: evAck, link: l, lane: lane, lo: lo, hi: hi, floor: l.lanes[lane].missing, room: room})
 }
 
-// maxBatch bounds the frames of one Deliver: those of a more urgent lane wait
-// no longer than for that many.
+// maxBatch limits the frames per Deliver call, and thus the delay for a more urgent lane.
 const maxBatch = 64
 
-// drain delivers what is in memory: the row, then the lanes in their order. The
-// calls about one peer are never nested.
+// drain delivers the buffered row and then the lanes in order of priority. Calls for one peer are
+// never nested.
 func (n *Network) drain(l *link) {
 	p := l.to
 	if l.inside || p.dead || p.paused || p.out[l.from.rank] != l.back {
@@ -101,7 +100,7 @@ func (n *Network) drain(l *link) {
 	}
 }
 
-// deliver makes one call of the handler, if there is a reason.
+// deliver makes at most one handler call and reports whether it did.
 func (n *Network) deliver(l *link) bool {
 	if l.work.frames > 0 {
 		return n.deliverProcessed(l)
@@ -127,7 +126,7 @@ func (n *Network) deliverRow(l *link) bool {
 	return true
 }
 
-// deliverLane hands over a gap, or up to limit frames.
+// deliverLane delivers a gap or up to limit frames.
 func (n *Network) deliverLane(l *link, ln *lane, i, limit int) bool {
 	s := &l.to.stats(l.from.rank).Lane[i]
 	if gap := n.nextGap(l, ln, fabric.Lane(i)); gap.Count > 0 {
@@ -161,7 +160,7 @@ func (n *Network) deliverLane(l *link, ln *lane, i, limit int) bool {
 	return true
 }
 
-// deliverable is how many frames come next, without a gap, up to limit.
+// deliverable returns the number of frames before the next gap, up to limit.
 func (l *lane) deliverable(limit int) (count int) {
 	for seq := l.expected; count < limit && seq < l.missing; seq++ {
 		if r := l.at(seq); !r.arrived || r.kind == fabric.KindVoid {
@@ -172,7 +171,8 @@ func (l *lane) deliverable(limit int) (count int) {
 	return count
 }
 
-// reopenWindow asks for what was refused.
+// reopenWindow asks the sender to retransmit the frames that were dropped while the buffer was
+// full.
 func (n *Network) reopenWindow(l *link, ln *lane, i int) {
 	if ln.refused && ln.in < n.cfg.QueueBytes/2 {
 		ln.refused = false
@@ -180,8 +180,7 @@ func (n *Network) reopenWindow(l *link, ln *lane, i int) {
 	}
 }
 
-// nextGap takes the gap that comes next, of frames that never arrive or of a
-// void; its Count is 0 if a frame comes next.
+// nextGap consumes and returns the gap at the head of a lane. Its Count is 0 if a frame comes next.
 func (n *Network) nextGap(l *link, ln *lane, lane fabric.Lane) fabric.Gap {
 	gap := fabric.Gap{Lane: lane, First: ln.expected}
 	if r := ln.at(ln.expected); r.arrived && r.kind == fabric.KindVoid {
@@ -197,7 +196,7 @@ func (n *Network) nextGap(l *link, ln *lane, lane fabric.Lane) fabric.Gap {
 	return gap
 }
 
-// frame builds what the handler is given; with Config.Wire by way of the wire.
+// frame builds the frame for the handler. With Config.Wire, it passes the frame through the codec.
 func (n *Network) frame(l *link, r *record, lane fabric.Lane, seq uint64) fabric.Frame {
 	f := fabric.Frame{
 		Header: fabric.Header{

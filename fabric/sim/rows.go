@@ -29,7 +29,7 @@ func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
 	return nil
 }
 
-// sendRow sends the newest row, and looks later whether it was acked.
+// sendRow sends the latest row and arms its retransmission timer.
 func (n *Network) sendRow(l *link) {
 	l.rowSent = l.from.published
 	l.rowNext = n.now + int64(n.cfg.RowInterval)
@@ -42,8 +42,7 @@ func (n *Network) sendRow(l *link) {
 	n.armRow(l, n.now+n.rto(l.rowTries))
 }
 
-// armRow has the timer of a link's row fire at an instant, or sooner if it
-// would anyway.
+// armRow ensures that the link's row timer fires no later than at.
 func (n *Network) armRow(l *link, at int64) {
 	at = max(at, n.now)
 	if l.rowTiming && l.rowAt <= at {
@@ -56,7 +55,7 @@ func (n *Network) armRow(l *link, at int64) {
 // rowTimer sends the newest row if it was not sent or not acked (P5).
 func (n *Network) rowTimer(l *link) {
 	if !l.rowTiming || n.now < l.rowAt {
-		return // it was moved forward, and has fired
+		return // superseded by an earlier timer
 	}
 	l.rowTiming = false
 	p := l.from
@@ -65,7 +64,7 @@ func (n *Network) rowTimer(l *link) {
 		return
 	}
 	if l.rowSent == p.published {
-		l.rowOut = l.rowOut[:0] // they are taken for lost
+		l.rowOut = l.rowOut[:0] // assume that the rows in flight were lost
 		if l.rowTries < maxBackoff {
 			l.rowTries++
 		}
@@ -73,8 +72,7 @@ func (n *Network) rowTimer(l *link) {
 	n.sendRow(l)
 }
 
-// rowArrives receives a row. Of those that wait for a stuck handler the newest
-// stays.
+// rowArrives receives a row. While the handler is stalled, only the latest row is kept.
 func (n *Network) rowArrives(l *link, ev *event) {
 	if !n.accepts(l) {
 		return

@@ -2,12 +2,12 @@ package sim
 
 import "math"
 
-// forever is a window that does not end.
+// forever is the end of an unlimited time window.
 const forever = math.MaxInt64
 
-// window returns when a member may next put a packet on the wire that takes d,
-// at or after t, and when it has to be done with it. On a fabric without a
-// schedule that is at once. A slot is where the member's own clock sees it.
+// window returns the first interval at or after t in which the member may transmit a packet of
+// duration d. Without a schedule, the interval starts at t. Time slots are measured on the member's
+// own clock.
 func (p *Port) window(t, d int64) (from, until int64) {
 	m := &p.n.cfg.Medium
 	if !m.scheduled() {
@@ -15,20 +15,20 @@ func (p *Port) window(t, d int64) (from, until int64) {
 	}
 	cycle, guard := int64(m.Cycle), int64(m.Guard)
 	local := p.m.local(t)
-	first := int64(p.rank)*int64(m.Slot) + guard // within a cycle
+	first := int64(p.rank)*int64(m.Slot) + guard // offset within a cycle
 	length := int64(m.Slot) - 2*guard
 	for start := floorDiv(local-first, cycle)*cycle + first; ; start += cycle {
 		if at := max(local, start); at+d <= start+length {
-			// Rounding must not bring the sender before its time.
+			// Rounding must not produce a time before t.
 			return max(t, p.m.global(at)), max(t, p.m.global(start+length))
 		}
 	}
 }
 
-// local is what a member's clock shows at an instant of the network.
+// local converts network time to the member's clock.
 func (m *member) local(t int64) int64 { return t + int64(m.offset) + int64(float64(t)*m.drift) }
 
-// global is the instant at which a member's clock shows something.
+// global converts the member's clock to network time.
 func (m *member) global(local int64) int64 {
 	if m.drift == 0 {
 		return local - int64(m.offset)

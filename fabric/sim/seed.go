@@ -5,10 +5,10 @@ import (
 	"strconv"
 )
 
-// SeedVariable is the environment variable that replays a run.
+// SeedVariable is the environment variable that overrides the seed, to replay a run.
 const SeedVariable = "RAFTDV_SIM_SEED"
 
-// TB is what of testing.TB this package uses.
+// TB is the subset of testing.TB that this package uses.
 type TB interface {
 	Helper()
 	Cleanup(func())
@@ -27,7 +27,7 @@ func (n *Network) LogSeed(tb TB) {
 	})
 }
 
-// Seed returns the seed in the environment, or the default given.
+// Seed returns the seed in [SeedVariable], or def if the variable is not set.
 func Seed(tb TB, def uint64) uint64 {
 	tb.Helper()
 	s := os.Getenv(SeedVariable)

@@ -20,7 +20,7 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 		}
 		o := &batch[i]
 		body := p.n.copyBytes(o.Body)
-		again := false // somebody else has been sent this frame
+		again := false // an earlier destination accepted this frame
 		for k, to := range o.To {
 			patch := port.Patch(o, k)
 			if err := p.sendTo(to, o, patch, body); err != nil {
@@ -44,9 +44,8 @@ func (p *Port) Send(batch []fabric.Outgoing) error {
 	return r.Err()
 }
 
-// heldFactor bounds what a lane keeps, in units of QueueBytes: what is not
-// resolved, what the receiver has not delivered, and frames that were lost and
-// whose gap the receiver does not know yet.
+// heldFactor limits a lane's memory to this multiple of QueueBytes. It covers unresolved frames,
+// undelivered frames, and lost frames whose gap has not been reported yet.
 const heldFactor = 4
 
 func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, patch, body []byte) error {
@@ -77,7 +76,7 @@ func (p *Port) sendTo(to fabric.MemberID, o *fabric.Outgoing, patch, body []byte
 	return nil
 }
 
-// touch notes that a lane has got its first frame of this Send.
+// touch records the first frame that the current Send adds to a lane.
 func (p *Port) touch(l *link, lane int) {
 	for i := range p.touched {
 		if t := &p.touched[i]; t.l == l && t.lane == lane {
@@ -87,11 +86,11 @@ func (p *Port) touch(l *link, lane int) {
 	p.touched = append(p.touched, touch{l, lane, l.lanes[lane].next})
 }
 
-// arenaSize is the unit in which bytes of frames are kept; frames of a quarter
-// and more get memory of their own.
+// arenaSize is the size of the blocks into which payloads are copied. Payloads of at least a
+// quarter block are allocated separately.
 const arenaSize = 64 << 10
 
-// copyBytes copies bytes of the caller (duty 1 of package fabric).
+// copyBytes copies a buffer that belongs to the caller (D1).
 func (n *Network) copyBytes(b []byte) []byte {
 	if len(b) == 0 {
 		return nil
@@ -107,8 +106,7 @@ func (n *Network) copyBytes(b []byte) []byte {
 	return n.arena[at:len(n.arena):len(n.arena)]
 }
 
-// transmit sends frames first to end-1 as one packet; with a Medium, frame by
-// frame.
+// transmit sends frames first through end-1 as one packet, or individually if there is a Medium.
 func (n *Network) transmit(l *link, lane int, first, end uint64) {
 	if n.hasMedium() {
 		n.queueRetransmit(l, lane, first, end)
@@ -128,11 +126,11 @@ func (n *Network) transmit(l *link, lane int, first, end uint64) {
 	s.DatagramsSent++
 }
 
-// packet puts an event that travels over a link on its way, or loses it.
+// packet sends ev over a link now, subject to the link's faults.
 func (n *Network) packet(l *link, ev event) { n.launch(l, ev, n.now, 1) }
 
-// launch does that for what leaves at an instant and is cut into packets: what
-// happens to one of them happens to all.
+// launch sends ev at the given time as a number of packets. A fault in any packet affects the whole
+// event.
 func (n *Network) launch(l *link, ev event, at int64, packets int) {
 	f := l.faults
 	l.from.wire += n.weight(&ev)
@@ -148,8 +146,7 @@ func (n *Network) launch(l *link, ev event, at int64, packets int) {
 	*n.q.push(n.arrival(l, &ev, at)) = ev
 }
 
-// weight is what an event is on the wire, in bytes: frames and rows with what comes
-// before them, and that alone for everything else.
+// weight returns the size of an event on the wire, in bytes.
 func (n *Network) weight(ev *event) (bytes uint64) {
 	switch ev.kind {
 	case evFrames:
@@ -162,7 +159,7 @@ func (n *Network) weight(ev *event) (bytes uint64) {
 	return max(bytes, frameOverhead)
 }
 
-// arrival draws when something arrives that leaves at an instant.
+// arrival returns a random arrival time for an event that leaves at the given time.
 func (n *Network) arrival(l *link, ev *event, at int64) int64 {
 	at += n.drawDelay(l.faults)
 	if !n.cfg.Medium.InOrder {
@@ -187,7 +184,7 @@ func (n *Network) drawDelay(f *Faults) int64 {
 	return d
 }
 
-// arm schedules a lane's timer, if it is not.
+// arm schedules a lane's timer unless it is already scheduled.
 func (n *Network) arm(l *link, lane int, at int64) {
 	ln := &l.lanes[lane]
 	if ln.timing {
@@ -198,7 +195,7 @@ func (n *Network) arm(l *link, lane int, at int64) {
 	ev.link, ev.lane = l, uint8(lane)
 }
 
-// expiryTime is when the first frame may have to be given up.
+// expiryTime returns when the oldest unresolved frame may expire.
 func (l *lane) expiryTime(timeout time.Duration) int64 {
 	if l.floor == l.next {
 		return math.MaxInt64
@@ -206,19 +203,19 @@ func (l *lane) expiryTime(timeout time.Duration) int64 {
 	return fabric.ExpiryTime(l.at(l.floor).at, l.progressAt, timeout)
 }
 
-// maxBackoff is how often the time between retransmissions doubles.
+// maxBackoff is the number of times that the retransmission timeout doubles.
 const maxBackoff = 4
 
 func (n *Network) rto(backoff uint8) int64 {
 	return min(int64(n.cfg.RetransmitAfter)<<min(backoff, maxBackoff), int64(n.cfg.TicketTimeout))
 }
 
-// timer gives up what is too old, and sends again what was not acked.
+// timer expires old frames and retransmits unacked ones.
 func (n *Network) timer(l *link, lane uint8) {
 	ln := &l.lanes[lane]
 	ln.timing = false
 	if !l.up {
-		return // raise arms it again
+		return // markUp rearms the timer
 	}
 	lost, before := false, fabric.ExpiryCutoff(n.now, ln.progressAt, n.cfg.TicketTimeout)
 	for ; ln.floor < ln.next; ln.floor++ {
@@ -241,8 +238,8 @@ func (n *Network) timer(l *link, lane uint8) {
 
 var errTimedOut = fabric.Lost(fabric.ErrTimeout)
 
-// retransmit sends the frames again that were last sent at or before an
-// instant and not acked, and tells the receiver of lost ones at the end.
+// retransmit resends the unacked frames that were last sent at or before the given time. If there
+// are none, it tells the receiver about expired frames.
 func (n *Network) retransmit(l *link, lane int, before int64, lost bool) {
 	ln, s := &l.lanes[lane], l.from.stats(l.to.rank)
 	again := false
@@ -262,14 +259,14 @@ func (n *Network) retransmit(l *link, lane int, before int64, lost bool) {
 	}
 	if !again && (lost || ln.peerNext < ln.floor && ln.floor == ln.next) {
 		again = true
-		n.transmit(l, lane, ln.next, ln.next) // carries the floor
+		n.transmit(l, lane, ln.next, ln.next) // an empty packet that carries the floor
 	}
 	if again && ln.backoff < maxBackoff {
 		ln.backoff++
 	}
 }
 
-// ack settles what a receiver has.
+// ack processes an acknowledgment.
 func (n *Network) ack(l *link, ev *event) {
 	ln := &l.lanes[ev.lane]
 	if ev.corrupt {
@@ -280,8 +277,8 @@ func (n *Network) ack(l *link, ev *event) {
 	for seq := ln.floor; seq < min(ev.floor, ln.next); seq++ {
 		n.acked(l, ln, ev.lane, seq)
 	}
-	// Behind a hole a frame is in memory but cannot be delivered if the sender
-	// dies now: it is not sent again, and its ticket waits.
+	// A frame behind a hole has arrived, but could not be delivered if the sender died now. Stop
+	// retransmitting it, but do not ack its ticket yet.
 	for seq := max(ev.lo, ln.floor); seq < min(ev.hi, ln.next); seq++ {
 		ln.at(seq).received = true
 	}
@@ -302,8 +299,7 @@ func (n *Network) ack(l *link, ev *event) {
 	l.flush()
 }
 
-// needed reports whether a frame has to be sent again that was last sent at or
-// before an instant.
+// needed reports whether the frame is unacknowledged and was last sent at or before the given time.
 func (r *record) needed(before int64) bool { return !r.resolved && !r.received && r.sentAt <= before }
 
 func (n *Network) acked(l *link, ln *lane, lane uint8, seq uint64) {

@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// allFaults is all faults at once.
+// allFaults enables every fault.
 var allFaults = Faults{
 	Delay: 200 * time.Microsecond, Jitter: 300 * time.Microsecond, Loss: 0.05, Duplicate: 0.05, Corrupt: 0.02, Reorder: 0.05,
 	Handling: time.Microsecond, ClockError: time.Millisecond,
@@ -26,7 +26,7 @@ var allFaults = Faults{
 	KillEvery: 500 * time.Millisecond, KillFor: 100 * time.Millisecond,
 }
 
-// TestContractUnderAllFaults: F1, F2 and P5 hold whatever the network does.
+// F1, F2 and P5 hold with every fault enabled.
 func TestContractUnderAllFaults(t *testing.T) {
 	seeds := 6
 	if testing.Short() {
@@ -42,7 +42,7 @@ func TestContractUnderAllFaults(t *testing.T) {
 			w.n.Run(1500 * time.Millisecond)
 			w.settle(t)
 			if w.delivered == 0 || w.gapped == 0 || w.acked == 0 || w.lost == 0 || w.refused == 0 || w.rows == 0 {
-				t.Errorf("something never happened: %d delivered, %d missing, %d acked, %d lost, %d refused, %d rows", w.delivered, w.gapped, w.acked, w.lost, w.refused, w.rows)
+				t.Errorf("want all counters nonzero, got %d delivered, %d missing, %d acked, %d lost, %d refused, %d rows", w.delivered, w.gapped, w.acked, w.lost, w.refused, w.rows)
 			}
 		})
 	}
@@ -54,7 +54,7 @@ func runOnce(tb testing.TB, seed uint64) *Network {
 	return w.n
 }
 
-// TestSameSeedGivesSameRun: the same seed gives the same run, another one another.
+// The same seed produces the same run, and different seeds produce different runs.
 func TestSameSeedGivesSameRun(t *testing.T) {
 	seen := map[uint64]uint64{}
 	for seed := range uint64(4) {
@@ -71,8 +71,7 @@ func TestSameSeedGivesSameRun(t *testing.T) {
 
 const childVariable = "SIM_TEST_PRINT_HASH"
 
-// TestDeterminismAcrossProcesses: nothing comes from addresses, maps or the
-// environment.
+// A run must not depend on addresses, map order or the environment.
 func TestDeterminismAcrossProcesses(t *testing.T) {
 	if os.Getenv(childVariable) != "" {
 		fmt.Printf("hash=%#x\n", runOnce(t, 77).Hash())
@@ -89,8 +88,7 @@ func TestDeterminismAcrossProcesses(t *testing.T) {
 	}
 }
 
-// TestDifferentRunsHaveDifferentHashes is the hash's negative control: runs that differ in
-// one thing have different hashes.
+// This is the negative control for Hash. Runs that differ in one detail must have different hashes.
 func TestDifferentRunsHaveDifferentHashes(t *testing.T) {
 	run := func(change func(p *Port, o *fabric.Outgoing)) uint64 {
 		n, h := pair(t, Config{Seed: 5, Faults: Faults{Delay: time.Millisecond}})
@@ -121,7 +119,7 @@ func TestDifferentRunsHaveDifferentHashes(t *testing.T) {
 	}
 }
 
-// recorder is a handler that notes everything.
+// recorder is a handler that records all events.
 type recorder struct {
 	n       *Network
 	frames  []fabric.Frame
@@ -143,7 +141,7 @@ func (r *recorder) Row(_ fabric.MemberID, row fabric.Row)      { r.rows = append
 func (r *recorder) Resolve(settled []fabric.Resolution)        { r.settled = append(r.settled, settled...) }
 func (r *recorder) Link(_ fabric.MemberID, s fabric.LinkState) { r.links = append(r.links, s) }
 
-// pair makes members 1 and 2, connected.
+// pair returns a network with the connected members 1 and 2.
 func pair(tb testing.TB, cfg Config) (*Network, map[fabric.MemberID]*recorder) {
 	tb.Helper()
 	n, err := New(cfg)
@@ -180,8 +178,7 @@ func sendN(tb testing.TB, n *Network, count int, lane fabric.Lane, size int) {
 
 func stats(n *Network, id fabric.MemberID) fabric.LinkStats { return n.Port(id).Stats(nil)[0] }
 
-// TestEachFaultHasVisibleEffect: each fault of the struct does what it says, and a network
-// without it does not.
+// Each fault has its documented effect, which a fault-free network does not show.
 func TestEachFaultHasVisibleEffect(t *testing.T) {
 	const frames = 400
 	run := func(f Faults) (a, b fabric.LinkStats, r *recorder) {
@@ -216,8 +213,7 @@ func TestEachFaultHasVisibleEffect(t *testing.T) {
 	}
 }
 
-// TestReorderAcrossLanes: with Reorder, frames of different lanes overtake each
-// other; those of one lane never do.
+// Reorder lets frames overtake those of other lanes, but never those of the same lane.
 func TestReorderAcrossLanes(t *testing.T) {
 	overtaken := func(reorder float64) (n int) {
 		net, rs := pair(t, Config{Seed: Seed(t, 4), Faults: Faults{Delay: time.Millisecond, Reorder: reorder}})
@@ -303,7 +299,7 @@ func TestPauseStallKill(t *testing.T) {
 			t.Errorf("after a long pause: links %+v, want it up", s)
 		}
 	})
-	t.Run("what waits for a paused member is bounded", func(t *testing.T) {
+	t.Run("the pause buffer is bounded", func(t *testing.T) {
 		cfg := cfg
 		cfg.PauseBuffer, cfg.LinkTimeout = 3, time.Hour
 		n, rs := pair(t, cfg)
@@ -329,7 +325,7 @@ func TestPauseStallKill(t *testing.T) {
 			t.Errorf("dead: %d delivered, tickets %+v", len(rs[2].frames), rs[1].settled)
 		}
 		if _, err := n.Join(1, &recorder{}); err == nil {
-			t.Error("a live member joined again")
+			t.Error("Join succeeded for a running member")
 		}
 		p, err := n.Join(2, &recorder{n: n})
 		if err != nil || p.Incarnation() != 2 || p.ID() != 2 {
@@ -338,7 +334,7 @@ func TestPauseStallKill(t *testing.T) {
 	})
 }
 
-// TestCutIsOneWay: what flows the other way goes on.
+// A cut does not affect the opposite direction.
 func TestCutIsOneWay(t *testing.T) {
 	n, rs := pair(t, Config{Seed: 1, Faults: Faults{Delay: time.Millisecond}, LinkTimeout: time.Hour, TicketTimeout: 50 * time.Millisecond})
 	n.Cut(2, 1)
@@ -359,7 +355,6 @@ func TestCutIsOneWay(t *testing.T) {
 	}
 }
 
-// TestSetLinkOverridesFaults: one link's faults are its own.
 func TestSetLinkOverridesFaults(t *testing.T) {
 	n, rs := pair(t, Config{Seed: 1})
 	if err := n.SetLink(1, 2, Faults{Loss: 2}); err == nil {
@@ -400,7 +395,7 @@ func TestValidateReportsEveryInvalidField(t *testing.T) {
 	}
 	err := bad.Validate()
 	if err == nil {
-		t.Fatal("a config full of mistakes is valid")
+		t.Fatal("Validate() = nil, want an error")
 	}
 	for field := range strings.FieldsSeq(`MaxFrame QueueBytes TicketTimeout RetransmitAfter RowInterval LinkTimeout PauseBuffer Loss Duplicate
 		Corrupt Reorder Delay Jitter ReorderBy Handling ClockError CutEvery CutFor PauseEvery PauseFor StallEvery StallFor KillEvery KillFor`) {
@@ -409,14 +404,13 @@ func TestValidateReportsEveryInvalidField(t *testing.T) {
 		}
 	}
 	if _, err := New(bad); err == nil {
-		t.Error("New takes a bad config")
+		t.Error("New accepted an invalid config")
 	}
 	if err := (&Config{MaxFrame: 2 << 20, QueueBytes: 1 << 20}).Validate(); err == nil {
-		t.Error("a queue that holds no frame is valid")
+		t.Error("Validate accepted a queue that is smaller than one frame")
 	}
 }
 
-// TestQueueOrdersByTimeThenInsertion: events come out by time, then in the order in which they went in.
 func TestQueueOrdersByTimeThenInsertion(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var q queue
@@ -452,8 +446,7 @@ func (s *sorted) Pop() any {
 	return x
 }
 
-// TestLaneMemoryIsBoundedDuringCut: what lanes hold is bounded however long a receiver is cut off
-// while its link is up (F3).
+// A lane's memory stays bounded during a long cut in which the link stays up (F3).
 func TestLaneMemoryIsBoundedDuringCut(t *testing.T) {
 	n, _ := pair(t, Config{Seed: 1, LinkTimeout: time.Hour, TicketTimeout: 10 * time.Millisecond, QueueBytes: 64 << 10, MaxFrame: 1 << 10})
 	n.Cut(1, 2)
@@ -472,7 +465,6 @@ func TestLaneMemoryIsBoundedDuringCut(t *testing.T) {
 	}
 }
 
-// TestTraceReportsEveryEvent: a line for each event, and none without.
 func TestTraceReportsEveryEvent(t *testing.T) {
 	var lines []string
 	n, _ := pair(t, Config{Seed: 1, Faults: Faults{Delay: time.Millisecond, Corrupt: 0.3}, Trace: func(e Event) { lines = append(lines, e.String()) }})
@@ -489,8 +481,8 @@ func TestTraceReportsEveryEvent(t *testing.T) {
 	}
 }
 
-// BenchmarkEvents: members exchange 256-byte frames in batches of 1 and 16; an
-// operation is one event of the network.
+// BenchmarkEvents measures the cost per event while members exchange 256-byte frames in batches of
+// 1 and 16.
 func BenchmarkEvents(b *testing.B) {
 	for _, bench := range []struct {
 		name    string
@@ -508,7 +500,7 @@ func BenchmarkEvents(b *testing.B) {
 	}
 }
 
-// echo answers each ticket with the next frame, so that a window is always full.
+// echo sends a new batch for each resolved ticket, which keeps its window full.
 type echo struct {
 	p     *Port
 	batch []fabric.Outgoing
@@ -562,7 +554,7 @@ func benchmarkEvents(b *testing.B, members, size int, cfg Config) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if !n.Step() {
-			b.Fatal("the network ran dry")
+			b.Fatal("no events left")
 		}
 	}
 	seen := 0

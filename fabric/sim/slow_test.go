@@ -7,26 +7,26 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Frames that a slow receiver takes in one by one wait as long as it does, but for no
-// longer than MaxTimeoutFactor timeouts (F2).
+// Frames do not expire while a slow receiver keeps consuming them, until MaxTimeoutFactor timeouts
+// have passed (F2).
 func TestSlowReceiverExtendsTicketTimeout(t *testing.T) {
 	const timeout, handling, frames = 50 * time.Millisecond, 600 * time.Microsecond, 4000
 	const bound = fabric.MaxTimeoutFactor * timeout
 	n, rs := pair(t, Config{
 		Seed: 1, LinkTimeout: time.Hour, TicketTimeout: timeout, MaxFrame: 1, QueueBytes: frames * frameOverhead, Faults: Faults{Handling: handling},
 	})
-	sendN(t, n, frames, fabric.LaneAppend, 0) // for the receiver's memory
+	sendN(t, n, frames, fabric.LaneAppend, 0) // fill the receiver's buffer
 	n.Advance(timeout / 2)
 	sendN(t, n, frames, fabric.LaneAppend, 0)
 	start, before := n.Now(), len(rs[1].settled)
 	n.Advance(bound - timeout)
 	for _, r := range rs[1].settled {
 		if !r.Acked() {
-			t.Fatalf("after %v: %v, although frames are taken in", n.Now()-start, r.Err)
+			t.Fatalf("after %v: got %v although the receiver is making progress", n.Now()-start, r.Err)
 		}
 	}
 	if len(rs[1].settled) == before {
-		t.Error("nothing was acked: this test shows nothing")
+		t.Error("no frame was acked, so the test is inconclusive")
 	}
 	n.Advance(2 * timeout)
 	if last := rs[1].settled[len(rs[1].settled)-1]; stats(n, 1).Lane[fabric.LaneAppend].Queued != 0 || last.Acked() {

@@ -8,18 +8,18 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Event is what Config.Trace is told.
+// Event describes a simulation event for Config.Trace.
 type Event struct {
 	At       time.Duration
 	Kind     string
-	From, To fabric.MemberID // where they apply
+	From, To fabric.MemberID // zero if not applicable
 	Lane     fabric.Lane
 	First    uint64
 	Count    uint64
 	Corrupt  bool
 }
 
-// String is one line of a trace.
+// String formats the event as one line of a trace.
 func (e Event) String() string {
 	s := fmt.Sprintf("%12v %-9s %s → %s", e.At, e.Kind, e.From, e.To)
 	if e.Count > 0 {
@@ -31,8 +31,8 @@ func (e Event) String() string {
 	return s
 }
 
-// Hash is a digest of everything that has happened: each event, each frame,
-// row and resolution handed over. Runs with equal hashes were equal.
+// Hash returns a digest of all events, deliveries and resolutions so far. Use it to check that two
+// runs were identical.
 func (n *Network) Hash() uint64 { return n.hash }
 
 func (n *Network) mix(x uint64) {

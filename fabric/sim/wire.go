@@ -6,7 +6,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// overWire encodes and decodes a frame; the bytes stay in n.wire until the next
+// overWire encodes and decodes a frame. The result aliases n.wire and is valid until the next
 // delivery.
 func (n *Network) overWire(f *fabric.Frame) fabric.Frame {
 	at := len(n.wire)
@@ -14,7 +14,7 @@ func (n *Network) overWire(f *fabric.Frame) fabric.Frame {
 	var got fabric.Frame
 	rest, err := fabric.ParseFrame(n.wire[at:], n.cfg.MaxFrame, &got)
 	if err != nil || len(rest) > 0 {
-		panic(fmt.Sprintf("sim: seed %#x: frame %+v does not survive the wire: %v, %d bytes left", n.Seed(), f.Header, err, len(rest)))
+		panic(fmt.Sprintf("sim: seed %#x: cannot decode the encoding of frame %+v: %v, %d bytes left", n.Seed(), f.Header, err, len(rest)))
 	}
 	return got
 }
@@ -24,8 +24,7 @@ func (n *Network) encode(dst []byte, f *fabric.Frame) []byte {
 	return fabric.AppendFrame(dst, &f.Header, f.Patch, f.Body)
 }
 
-// corrupted flips a bit of the packet's first frame. That the decoder does not
-// notice would be a bug of the format.
+// corrupted flips a bit in the packet's first frame, and panics if the decoder does not detect it.
 func (n *Network) corrupted(l *link, ev *event) {
 	ln := &l.lanes[ev.lane]
 	if !n.cfg.Wire || ev.lo == ev.hi || ev.lo < ln.base {
@@ -39,7 +38,7 @@ func (n *Network) corrupted(l *link, ev *event) {
 	b[bit/8] ^= 1 << (bit % 8)
 	var got fabric.Frame
 	if rest, err := fabric.ParseFrame(b, n.cfg.MaxFrame, &got); err == nil && len(rest) == 0 {
-		panic(fmt.Sprintf("sim: seed %#x: frame %+v with bit %d flipped is taken for %+v", n.Seed(), f.Header, bit, got.Header))
+		panic(fmt.Sprintf("sim: seed %#x: frame %+v with bit %d flipped was decoded as %+v", n.Seed(), f.Header, bit, got.Header))
 	}
 }
 
@@ -47,7 +46,7 @@ func (n *Network) corrupted(l *link, ev *event) {
 func (n *Network) rowOverWire(row *fabric.Row) *fabric.Row {
 	got, err := fabric.ParseRow(fabric.AppendRow(nil, row))
 	if err != nil {
-		panic(fmt.Sprintf("sim: seed %#x: row %d.%d of %s does not survive the wire: %v", n.Seed(), row.Incarnation, row.Version, row.Owner, err))
+		panic(fmt.Sprintf("sim: seed %#x: cannot decode the encoding of row %d.%d of %s: %v", n.Seed(), row.Incarnation, row.Version, row.Owner, err))
 	}
 	return &got
 }

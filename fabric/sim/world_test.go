@@ -11,9 +11,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// world is a network whose members send each other random frames and check
-// F1 and F2 themselves, without the conformance suite: it may lose frames, cut
-// links and kill members.
+// world is a network whose members exchange random frames and check F1 and F2 themselves. Unlike
+// the conformance suite, it tolerates random losses, cuts and kills.
 type world struct {
 	n          *Network
 	rng        *rand.Rand
@@ -41,7 +40,7 @@ type actor struct {
 	port    *Port
 	version uint64
 	next    map[fabric.MemberID]*[fabric.Lanes]uint64 // expected link sequences
-	of      map[fabric.MemberID]uint64                // incarnation that next is about
+	of      map[fabric.MemberID]uint64                // incarnation to which next refers
 	rows    map[fabric.MemberID]fabric.Row
 	stop    bool
 }
@@ -84,7 +83,7 @@ func (w *world) fail(format string, args ...any) {
 	}
 }
 
-// tick sends something and comes back later.
+// tick sends a random batch and schedules the next tick.
 func (a *actor) tick() {
 	w := a.w
 	if a.stop {
@@ -204,8 +203,7 @@ func (a *actor) Link(peer fabric.MemberID, s fabric.LinkState) {
 	}
 }
 
-// settle ends all faults, lets everything run out, and checks what must then
-// hold.
+// settle ends all faults, lets outstanding traffic finish, and checks the final state.
 func (w *world) settle(tb testing.TB) {
 	tb.Helper()
 	for _, id := range w.n.Heal() {
@@ -224,7 +222,7 @@ func (w *world) settle(tb testing.TB) {
 	}
 }
 
-// check looks at a world that has come to rest.
+// check verifies the state of a world that has no traffic in flight.
 func (w *world) check() {
 	for id, s := range w.sent {
 		alive := w.peers[s.from.id] == s.from && w.peers[s.to.id] == s.to

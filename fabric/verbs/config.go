@@ -10,56 +10,62 @@ import (
 	"time"
 )
 
-// Defaults of Device.
+// Default values of the Device fields.
 const (
 	defaultTimeout = 67 * time.Millisecond
 	defaultRetries = 3
 	defaultPeers   = 8
 
-	// maxRetries: one more means endless to some drivers.
+	// maxRetries is 6 because some drivers treat 7 as unlimited.
 	maxRetries = 6
-	// maxRetryTime bounds Timeout × (1 + Retries).
+	// maxRetryTime limits Timeout × (1 + Retries).
 	maxRetryTime = 5 * time.Second
 )
 
-// Config says how a port works. The zero value of a field means the default that is stated with it.
+// Config configures a [Port]. The zero value of a field selects its default.
 type Config struct {
-	// Config is the same for all members, but for Self and Incarnation: their segments have one shape.
+	// Options must be the same for all members, except for Self and Incarnation, because all
+	// segments must have the same layout.
 	Options
 	Device
-	// Addresses are those that this member is reached by. Where Device.GID is not given, one of them is taken if it is
-	// a GID, else any.
+	// Addresses lists this member's IP addresses. If Device.GID is empty, a GID that matches one of
+	// them is preferred.
 	Addresses []netip.Addr
 }
 
-// Device says which RDMA device is used, and how.
+// Device selects and configures an RDMA device.
 type Device struct {
-	// Name is the device's, as "mlx5_0", or "mlx5_0:2" for its second port. Default: any with an active port.
+	// Name is the device name, such as "mlx5_0", or "mlx5_0:2" for its second port. By default, any
+	// device with an active port is used.
 	Name string
-	// GID is an address of the port, or its index. Default: see Config.Addresses; RoCE v2 before v1.
+	// GID is one of the port's addresses, or its index. The default prefers a match in
+	// Config.Addresses, and RoCE v2 over v1.
 	GID string
-	// Listen is where members are met, host:port. Default: the IP address that the GID stands for, or all, and any free port.
+	// Listen is the TCP host:port for handshakes. The default is a free port on the GID's IP
+	// address, or on all addresses if the GID has none.
 	Listen string
-	// TrafficClass and ServiceLevel go with all packets.
+	// TrafficClass and ServiceLevel are set on all packets.
 	TrafficClass, ServiceLevel uint8
-	// MTU bounds the bytes of a packet: 256, 512, 1024, 2048 or 4096. Default: what both ports have.
+	// MTU limits the packet size to 256, 512, 1024, 2048 or 4096 bytes. The default is the smaller
+	// MTU of the two ports.
 	MTU int
-	// Timeout is how long the card waits for an answer, Retries how often it tries again. Defaults 67 ms and 3; at
-	// most 6 retries, and 5 s together.
+	// Timeout is how long the NIC waits for an ack (default 67ms), and Retries is how often it
+	// retransmits (default 3, at most 6). All attempts together must not exceed 5s.
 	Timeout time.Duration
 	Retries int
-	// Peers bounds those that memory is locked for at a time, and with that the memory: see the package's comment. One that
-	// has ended its session counts until all that it sent is delivered. Default 8.
+	// Peers limits the number of peers for which memory is locked at one time. A closed session
+	// counts until all its frames have been delivered. The default is 8.
 	Peers int
 }
 
-// ParseDevice reads settings as "device=mlx5_0,gid=3,traffic-class=106".
+// ParseDevice parses and validates comma-separated settings, such as
+// "device=mlx5_0,gid=3,traffic-class=106".
 func ParseDevice(text string) (d Device, err error) {
 	var errs []error
 	number := func(name, value string, bits int) uint64 {
 		n, err := strconv.ParseUint(value, 10, bits)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s=%q is no number below %d", name, value, uint64(1)<<bits))
+			errs = append(errs, fmt.Errorf("%s=%q: must be a number below %d", name, value, uint64(1)<<bits))
 		}
 		return n
 	}
@@ -85,7 +91,7 @@ func ParseDevice(text string) (d Device, err error) {
 			d.Peers = int(number(name, value, 8))
 		case "timeout":
 			if d.Timeout, err = time.ParseDuration(value); err != nil {
-				errs = append(errs, fmt.Errorf("timeout=%q is no duration: write it like 67ms", value))
+				errs = append(errs, fmt.Errorf("timeout=%q: must be a duration such as 67ms", value))
 			}
 		default:
 			errs = append(errs, fmt.Errorf("%q is unknown: use device, gid, listen, traffic-class, service-level, mtu, timeout, retries, peers", name))
@@ -101,26 +107,26 @@ func (d Device) withDefaults() Device {
 	return d
 }
 
-// Validate lists all faults.
+// Validate returns an error that lists every invalid field, or nil.
 func (d Device) Validate() error {
 	var errs []error
 	d = d.withDefaults()
 	if d.Timeout < 0 || d.Retries < 0 || d.Retries > maxRetries || d.Timeout*time.Duration(1+d.Retries) > maxRetryTime {
-		errs = append(errs, fmt.Errorf("a timeout of %v and %d retries: use at most %d retries, and %v together", d.Timeout, d.Retries, maxRetries, maxRetryTime))
+		errs = append(errs, fmt.Errorf("invalid timeout %v or retries %d: use at most %d retries, and at most %v for all attempts", d.Timeout, d.Retries, maxRetries, maxRetryTime))
 	}
 	if d.Peers < 0 {
-		errs = append(errs, fmt.Errorf("memory for %d peers: use at least 1", d.Peers))
+		errs = append(errs, fmt.Errorf("invalid peers %d: use at least 1", d.Peers))
 	}
 	if d.MTU != 0 && (d.MTU < 256 || d.MTU > 4096 || d.MTU&(d.MTU-1) != 0) {
-		errs = append(errs, fmt.Errorf("an MTU of %d: use 256, 512, 1024, 2048 or 4096", d.MTU))
+		errs = append(errs, fmt.Errorf("invalid MTU of %d: use 256, 512, 1024, 2048 or 4096", d.MTU))
 	}
 	return errors.Join(errs...)
 }
 
-// Validate lists all faults.
+// Validate returns an error that lists every invalid field, or nil.
 func (c *Config) Validate() error {
 	if err := errors.Join(c.Options.Validate(), c.Device.Validate()); err != nil {
-		return fmt.Errorf("verbs: bad configuration: %w", err)
+		return fmt.Errorf("verbs: invalid configuration: %w", err)
 	}
 	return nil
 }

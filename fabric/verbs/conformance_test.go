@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// cluster is a set of ports that know each other.
+// cluster is a set of interconnected ports.
 type cluster struct {
 	tb      testing.TB
 	members []fabric.MemberID
@@ -41,7 +41,7 @@ func listen(tb testing.TB) net.Listener {
 	return l
 }
 
-// begin has at begin its half of a session with to.
+// begin calls Connect for member to at member at, with a key derived from the session number.
 func (c *cluster) begin(at, to fabric.MemberID, session uint64) {
 	s := Session{PeerIncarnation: c.inc[to], Address: c.ports[to].Address().String(), Key: fmt.Appendf(nil, "sixteen bytes at least %d", session)}
 	if err := c.ports[at].Connect(to, s); err != nil && !errors.Is(err, fabric.ErrClosed) {
@@ -107,7 +107,7 @@ func (c *cluster) startAll(handlers map[fabric.MemberID]fabric.Handler) *fabrict
 	return c.suiteCluster()
 }
 
-// reorderingNICs are cards whose writes land in any order.
+// reorderingNICs returns a factory for ports on simulated NICs whose writes land in any order.
 func reorderingNICs(early bool) fabrictest.Factory {
 	return fabrictest.Factory{
 		Name: "verbs",
@@ -124,19 +124,20 @@ func reorderingNICs(early bool) fabrictest.Factory {
 	}
 }
 
-// TestConformance runs natively, on cards that promise no more than verbs do.
+// TestConformance runs without hardware, on simulated NICs with the weakest ordering that RDMA
+// allows.
 func TestConformance(t *testing.T) { fabrictest.Run(t, reorderingNICs(false)) }
 
 func TestChurn(t *testing.T) { fabrictest.RunChurn(t, reorderingNICs(false)) }
 
-// TestSuiteFindsPlantedBug: a card that tells of writes before they are there is what a reader would see that goes
-// by the memory instead of completions.
+// The suite must detect a NIC that signals writes before they land. A reader that polled memory
+// instead of completions would have the same effect.
 func TestSuiteFindsPlantedBug(t *testing.T) {
 	f := reorderingNICs(true)
-	f.Timeout = 5 * time.Second // waited for in vain
+	f.Timeout = 5 * time.Second // short, because this wait is expected to time out
 	found := fabrictest.Violations(t, f, "order/mixed")
 	if len(found) == 0 {
-		t.Error("nobody notices")
+		t.Error("the suite did not detect the planted bug")
 	}
 	for _, v := range found {
 		t.Logf("found: %s", v.Message)

@@ -18,12 +18,13 @@ import (
 func TestNoRaceDeliveryAllocations(t *testing.T) {
 	h, batch := settlerOn(t, openMember, meetingPlace), frames(8)
 	if n := testing.AllocsPerRun(300, func() { h.send(t, batch) }); n > 1 {
-		t.Errorf("%v allocations for %d frames", n, len(batch))
+		t.Errorf("got %v allocations for %d frames, want at most 1", n, len(batch))
 	}
 }
 
-// BenchmarkFrame measures both ends of a frame, which is acked, beside shared memory. In a machine that counts instructions as time
-// (run -counted) two nanoseconds are one, and system-ns/frame is mostly soft-RoCE, which sends in the system call of its doorbell.
+// BenchmarkFrame measures the CPU cost of sending, delivering and acking a frame, compared with
+// shm. In a VM that counts instructions as time (run -counted), one instruction is 2ns. Most of
+// system-ns/frame is soft-RoCE, which transmits inside the doorbell system call.
 func BenchmarkFrame(b *testing.B) {
 	for _, n := range []int{1, 8, 32} {
 		b.Run(fmt.Sprintf("shm/batch=%d", n), func(b *testing.B) { frameCost(b, openShm, filepath.Join(b.TempDir(), "d"), n) })
@@ -39,7 +40,7 @@ func frameCost(b *testing.B, open fabrictest.Opener, place string, n int) {
 	b.ResetTimer()
 	for i := 0; i < b.N; i += n {
 		h.send(b, batch)
-		if i%1024 == 0 { // so that the ticks by which Linux tells user from system time hit any part of it
+		if i%1024 == 0 { // randomize the phase of the kernel ticks that sample user and system time
 			time.Sleep(rand.N(10 * time.Millisecond))
 		}
 	}

@@ -2,7 +2,7 @@
 
 package verbs
 
-// Supported says whether this program was built with RDMA.
+// Supported reports whether this binary was built with RDMA support.
 const Supported = false
 
 func openDevice(*Config) (device, string, error) { return nil, "", ErrUnsupported }

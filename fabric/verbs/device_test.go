@@ -15,9 +15,9 @@ import (
 	"github.com/raftdv/dv/fabric/fabrictest"
 )
 
-// These run in a virtual machine, whose kernel emulates RDMA devices.
+// The tests in this file run in a virtual machine whose kernel emulates RDMA devices.
 
-// cards gives each member a device of its own.
+// cards returns a factory that gives each member its own device.
 func cards() fabrictest.Factory {
 	return fabrictest.Factory{
 		Name: "verbs",
@@ -34,7 +34,7 @@ func cards() fabrictest.Factory {
 	}
 }
 
-// hostAddress is what a host of the virtual machine has.
+// hostAddress returns the IP address of emulated host i.
 func hostAddress(i int) string { return fmt.Sprintf("10.8.0.%d", i+1) }
 
 func openCard(tb testing.TB, host int) (func() (device, error), net.Listener) {
@@ -49,7 +49,7 @@ func openCard(tb testing.TB, host int) (func() (device, error), net.Listener) {
 	}, l
 }
 
-// cutCable drops what one host sends to another one.
+// cutCable starts or stops dropping the packets that one host sends to another.
 func cutCable(tb testing.TB, from, to int, on bool) {
 	if !on {
 		run(tb, "tc qdisc del dev host%d root", from+1)
@@ -70,12 +70,13 @@ func run(tb testing.TB, format string, args ...any) {
 
 func TestDeviceConformance(t *testing.T) { fabrictest.Run(t, cards()) }
 
-// TestDeviceShort is a part of the suite for what would take too long with all of it: the race detector.
+// TestDeviceShort runs a subset of the suite, because the full suite is too slow with the race
+// detector.
 func TestDeviceShort(t *testing.T) { fabrictest.Run(t, cards(), short...) }
 
 var short = []string{"order/mixed", "order/concurrent senders", "tickets/slow receiver", "credit/refused", "rows/concurrent", "handler/serial", "member/sender restarts", "close/under load"}
 
-// TestDeviceLoss: all hosts lose a percent of what they send.
+// TestDeviceLoss runs a subset of the suite with 1% packet loss on every host.
 func TestDeviceLoss(t *testing.T) {
 	for i := range 5 {
 		run(t, "tc qdisc add dev host%d root netem loss 1%%", i+1)

@@ -13,10 +13,11 @@ import (
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
-// Supported says whether this program was built with RDMA.
+// Supported reports whether this binary was built with RDMA support.
 const Supported = true
 
-// openDevice opens the device that is wanted. It also returns the IP address that its GID stands for, "" if there is none.
+// openDevice opens the device that cfg selects. It also returns the IP address of the chosen GID,
+// or "" if it has none.
 func openDevice(cfg *Config) (device, string, error) {
 	ports, err := ibv.Devices()
 	if err != nil && len(ports) == 0 {
@@ -37,7 +38,7 @@ func openDevice(cfg *Config) (device, string, error) {
 	return &card{d, cfg.MTU}, address, nil
 }
 
-// choose finds the first port and GID that fit best.
+// choose returns the first of the ports and GIDs that best match cfg.
 func choose(ports []ibv.Port, cfg *Config) (port ibv.Port, gid ibv.GID, err error) {
 	best := -1
 	for _, p := range ports {
@@ -71,16 +72,16 @@ func choose(ports []ibv.Port, cfg *Config) (port ibv.Port, gid ibv.GID, err erro
 	if len(have) == 0 {
 		return port, gid, errors.New("this machine has no RDMA device that this process can use")
 	}
-	return port, gid, fmt.Errorf("no RDMA device %q with gid %q: there are %s", cfg.Name, cfg.GID, strings.Join(have, ", "))
+	return port, gid, fmt.Errorf("no RDMA device %q with gid %q: available are %s", cfg.Name, cfg.GID, strings.Join(have, ", "))
 }
 
-// card is an RDMA device.
+// card implements device with libibverbs.
 type card struct {
 	*ibv.Device
 	mtu int
 }
 
-// NewQueuePair asks for less inline where the card cannot do as much.
+// NewQueuePair retries with smaller inline sizes until the NIC accepts one.
 func (c *card) NewQueuePair(cfg ibv.Config) (queuePair, ibv.End, int, error) {
 	for _, inline := range inlineSizes {
 		cfg.Inline = inline
@@ -95,5 +96,5 @@ func (c *card) NewQueuePair(cfg ibv.Config) (queuePair, ibv.End, int, error) {
 			return nil, ibv.End{}, 0, err
 		}
 	}
-	return nil, ibv.End{}, 0, nil // there are some
+	return nil, ibv.End{}, 0, nil // unreachable, because inlineSizes is not empty
 }

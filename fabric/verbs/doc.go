@@ -1,55 +1,56 @@
-// Package verbs is a fabric port over RDMA (InfiniBand, RoCE): package onesided, whose members write into each other's
-// memory, with a network card that does the writing. It needs the build tag verbs and cgo; without them New returns
-// [ErrUnsupported].
+// Package verbs implements [fabric.Port] over RDMA (InfiniBand or RoCE). A sender's NIC writes
+// encrypted frames directly into ring buffers in the receiver's memory. The package requires cgo
+// and the build tag verbs. Without them, [New] returns [ErrUnsupported].
 //
-// # How members meet
+// Each member calls New, exchanges its [Port.Address] and a key with each peer out of band, and
+// then calls Connect with a [Session].
 //
-// Every member listens for TCP connections, by default at the address of its RDMA port. What is said there is
-// which queue pair and which memory the other one may use, with a proof that its sender has the session's key. For each session
-// and peer there is a queue pair with a protection domain of its own, so that what a peer knows of it opens no other one's memory.
-// The connection ends with the process at either end, which is how the other one learns it: a network card
-// says it only after its retries.
+// # Handshake
 //
-//	dialler    queue pair; hello with its number, address and key of the segment
-//	other one  queue pair, connected; hello likewise
-//	dialler    connected; writes a packet of full length. When that is acked, an empty message
-//	other one  the same. Now both may write
+// Members exchange queue pair numbers and memory keys over TCP, authenticated with the session key.
+// Each session has a queue pair in its own protection domain, so a peer's keys grant no access to
+// other sessions. The TCP connection stays open to detect that a process has exited, which the NIC
+// would report only after exhausting its retries.
 //
-// So a network that carries TCP, but not RDMA, or only short packets of it, makes no link.
+//  1. The dialer creates a queue pair and sends a hello with its number and the segment's address
+//     and key.
+//  2. The acceptor creates and connects a queue pair, and sends its own hello.
+//  3. The dialer connects and writes a full-size packet. Once that is acked, it sends an empty TCP
+//     message.
+//  4. The acceptor does the same, after which both sides may write.
 //
-// # What is written
+// A link therefore does not come up on a network that carries TCP but drops RDMA traffic or large
+// packets.
 //
-// A member has a copy of the peer's segment, and changes it as if it were the segment itself. Each slot is an RDMA WRITE.
-// Send posts them as one chain. Its last write carries an immediate:
+// # Data path
 //
-//	bits  0 –  9  slots of the control lane that have come with this and the writes before it
-//	     10 – 19  of the append lane
-//	     20 – 29  of the bulk lane
-//	          30  a row
-//	          31  slots were taken in that somebody waits for
+// A member writes to a local copy of the peer's segment. Send posts one RDMA WRITE per slot as a
+// single chain, and the last write carries this immediate value:
 //
-// Verbs promise no order in which the bytes of writes land. They promise that all of them are there when the
-// completion of that immediate is. So the receiver looks at nothing that no completion has told of, and slots need no
-// checksum. A row is replaced while it is read: it has one, and what replaces it has a completion of its own.
+//	bits  0 –  9  number of new slots in the control lane
+//	     10 – 19  number of new slots in the append lane
+//	     20 – 29  number of new slots in the bulk lane
+//	     30       a new row was written
+//	     31       wakeup, for example for credit that the peer is waiting for
 //
-// Credit is written by itself or at the end of a chain.
+// RDMA does not define the order in which bytes land, but guarantees that all have landed when the
+// immediate's completion arrives. The receiver reads only slots that a completion has announced, so
+// slots need no checksum. A row has a checksum because it can be overwritten while it is being
+// read. Credit is written on its own or at the end of a chain.
 //
-// # When the device goes
+// The reader polls the completion queues while it spins. Before sleeping, it arms them and polls
+// once more. Only immediates and errors wake it.
 //
-// It is open as long as there are sessions. When it has failed or is being removed they all end, and the next one opens what
-// is there then; members try that once a second.
+// # Device failure
 //
-// # Waiting
+// The device stays open while any session exists. If it fails or is removed, all sessions end.
+// Members then try to reopen it once per second.
 //
-// The reader asks the completion queues as long as it spins. Before it sleeps it arms them and asks once more.
-// Only immediates and errors wake it.
+// # Limits
 //
-// # Bounds
-//
-// Memory is locked for Device.Peers peers at most, 8 by default. Whoever comes when there is none left is refused, and
-// tries again.
-//
-// For each peer: twice the segment of memory ([onesided.Config].Slots, 28.5 MiB by default), and as many requests as the
-// rings have slots, with some to spare. When they are used up Send says fabric.ErrNoCredit, and the newest row waits. A peer
-// that answers nothing is given up after Device.Timeout × (1 + Device.Retries).
+// Memory is locked for at most Device.Peers peers, 8 by default. Additional peers are refused and
+// retry. Each peer needs twice the segment size (28.5 MiB with the default [Options]), and one work
+// request per slot plus a reserve. When the work requests run out, Send returns fabric.ErrNoCredit
+// and the latest row is deferred. A link to an unresponsive peer fails after Device.Timeout × (1 +
+// Device.Retries).
 package verbs

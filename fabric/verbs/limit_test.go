@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// limitedCluster starts members of which the second locks memory for one peer only.
+// limitedCluster starts three members, of which the second has a limit of one peer.
 func limitedCluster(t *testing.T, meets func(net.Listener) net.Listener) *cluster {
 	all, members := newNICs(1), []fabric.MemberID{1, 2, 3}
 	c := newCluster(t, members, nil, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
@@ -40,7 +40,7 @@ func (c *cluster) stats(at, of fabric.MemberID) fabric.LinkStats {
 	return fabric.LinkStats{}
 }
 
-// up waits until both of two members have a link.
+// up waits until both members report their link as up.
 func (c *cluster) up(a, b fabric.MemberID) {
 	c.tb.Helper()
 	eventually(c.tb, func() string {
@@ -48,11 +48,11 @@ func (c *cluster) up(a, b fabric.MemberID) {
 		if x.Up && y.Up {
 			return ""
 		}
-		return fmt.Sprintf("%s and %s do not meet: %v, %v", a, b, x.DownReason, y.DownReason)
+		return fmt.Sprintf("the link between %s and %s is down: %v, %v", a, b, x.DownReason, y.DownReason)
 	})
 }
 
-// down waits until a member says why there is no link.
+// down waits until a member reports a link as down with the given error and text.
 func (c *cluster) down(at, to fabric.MemberID, why error, text string) {
 	c.tb.Helper()
 	eventually(c.tb, func() string {
@@ -64,7 +64,7 @@ func (c *cluster) down(at, to fabric.MemberID, why error, text string) {
 	})
 }
 
-// TestPeerLimitRefusesExtraPeer: whoever no memory is left for is not met until another one has left, and both members say why.
+// A peer beyond the limit is refused until another peer leaves, and both members report the reason.
 func TestPeerLimitRefusesExtraPeer(t *testing.T) {
 	const full = "member 2 locks memory for peers=1 at most"
 	c := limitedCluster(t, func(l net.Listener) net.Listener { return l })
@@ -72,7 +72,7 @@ func TestPeerLimitRefusesExtraPeer(t *testing.T) {
 	c.begin(2, 1, 0)
 	c.up(1, 2)
 
-	c.begin(2, 3, 0) // who is full dials
+	c.begin(2, 3, 0) // the member at its limit dials
 	c.begin(3, 2, 0)
 	c.down(2, 3, onesided.ErrNotReady, full)
 	c.up(1, 2)
@@ -80,7 +80,7 @@ func TestPeerLimitRefusesExtraPeer(t *testing.T) {
 	c.ports[2].Disconnect(1)
 	c.up(2, 3)
 
-	c.begin(2, 1, 1) // who is full is dialled
+	c.begin(2, 1, 1) // the member at its limit accepts
 	c.begin(1, 2, 1)
 	c.down(2, 1, onesided.ErrNotReady, full)
 	c.down(1, 2, onesided.ErrRefused, full)
@@ -90,7 +90,7 @@ func TestPeerLimitRefusesExtraPeer(t *testing.T) {
 	c.up(1, 2)
 }
 
-// halfOpenListener are connections whose end is not heard of: the network has lost it.
+// halfOpenListener accepts connections that never notice that the peer has closed them.
 type halfOpenListener struct{ net.Listener }
 
 func (l halfOpenListener) Accept() (net.Conn, error) {
@@ -122,7 +122,7 @@ func (c *halfOpenConn) Close() error {
 	return c.Conn.Close()
 }
 
-// TestReplacementSessionFitsPeerLimit: a session that replaces another one needs no more memory than that one had.
+// A session that replaces another one does not count twice against the peer limit.
 func TestReplacementSessionFitsPeerLimit(t *testing.T) {
 	c := limitedCluster(t, func(l net.Listener) net.Listener { return halfOpenListener{l} })
 	for n := range uint64(20) {
@@ -131,7 +131,7 @@ func TestReplacementSessionFitsPeerLimit(t *testing.T) {
 		c.up(1, 2)
 	}
 	c.kill(1)
-	c.inc[1]-- // it has lost the session only
+	c.inc[1]-- // reuse the incarnation, as if only the session had been lost
 	c.start(1, nopHandler{})
 	c.begin(1, 2, 19)
 	c.up(1, 2)

@@ -9,23 +9,24 @@ import (
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
-// What an immediate says; see the package's comment.
+// The layout of the immediate value, as described in the package documentation.
 const (
 	countBits = 10
 	maxCount  = 1<<countBits - 1
 	immRow    = 1 << 30
 	immWake   = 1 << 31
 
-	// spareRequests are requests beyond those for slots: credit and rows.
+	// spareRequests is the number of work requests reserved for credit and rows.
 	spareRequests = 512
-	// maxRows bounds the rows that are under way. The next ones wait, and replace each other.
+	// maxRows limits the rows in flight. Beyond that, only the latest row is kept and sent later.
 	maxRows = 16
 )
 
-// inlineSizes are what cards are asked to copy; some can do as little as the last. Credit fits.
+// inlineSizes lists the inline data sizes to request, in bytes. Some NICs support only the last,
+// which still fits a credit record.
 var inlineSizes = [...]int{256, 96, 48}
 
-// queuePair is an *ibv.QueuePair.
+// queuePair abstracts *ibv.QueuePair for tests.
 type queuePair interface {
 	Connect(peer ibv.End, path ibv.Path) error
 	Post(chain []ibv.Write) error
@@ -34,28 +35,28 @@ type queuePair interface {
 	Close()
 }
 
-// link is what members write by to each other's memory. It implements onesided.Network.
+// link implements onesided.Network on one queue pair.
 type link struct {
 	m         *medium
 	pair      queuePair
 	near, far []byte
-	inline    int // bytes that the card copies when a write is posted. A row, which changes, is sent in such pieces
+	inline    int // bytes that Post copies; rows are sent in chunks of this size because they change
 	arrived   onesided.Arrived
-	failed    func() // ends the meeting
+	failed    func() // closes the TCP connection
 
-	mu          sync.Mutex // guards the fields below, and in far the credit and the row
+	mu          sync.Mutex // guards the fields below, and the credit and row in far
 	ended       bool
-	err         error // the queue pair has failed
+	err         error // why the queue pair failed
 	chain       []ibv.Write
-	unannounced [fabric.Lanes]uint32 // slots of the chain, and of those before it, that no immediate has told of
-	row         []byte               // waits for room; empty: none does
+	unannounced [fabric.Lanes]uint32 // slots that no immediate has announced yet
+	row         []byte               // deferred row, or empty
 	rowAt       int
-	rows        int             // posted
-	rowEnds     [maxRows]uint64 // done, when the last rows are
-	flags       uint32          // what else the next immediate says
-	credit      int             // length of the new credit at the front of far; 0: the peer knows it
-	posted      uint64          // writes
-	done        uint64          // of these have completed
+	rows        int             // number of rows posted
+	rowEnds     [maxRows]uint64 // value of done at which each recent row is complete
+	flags       uint32          // flag bits for the next immediate
+	credit      int             // length of the unsent credit record at the start of far, or 0
+	posted      uint64          // number of writes posted
+	done        uint64          // number of writes completed
 	polled      [32]ibv.Completion
 }
 
@@ -69,7 +70,7 @@ func (l *link) HasRoom(slots int) bool {
 	return l.hasRoom(slots + spareRequests)
 }
 
-// hasRoom reports whether n more writes can be under way.
+// hasRoom reports whether n more writes fit in the send queue.
 func (l *link) hasRoom(n int) bool {
 	if l.inFlight()+n > l.m.depth {
 		l.drainCompletions()
@@ -83,19 +84,20 @@ func (l *link) inFlight() int { return int(l.posted-l.done) + len(l.chain) }
 func (l *link) WriteSlot(lane fabric.Lane, b []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.unannounced[lane] == maxCount { // now, not before: the chain's last write may have to tell more
+	// announce lazily, because the last write of a chain may need to carry flags too
+	if l.unannounced[lane] == maxCount {
 		l.notify()
 	}
 	l.unannounced[lane]++
 	l.add(int(uintptr(unsafe.Pointer(unsafe.SliceData(b)))-uintptr(unsafe.Pointer(unsafe.SliceData(l.far)))), len(b))
 }
 
-// add has the chain write a part of far.
+// add appends a write of n bytes at offset at to the chain.
 func (l *link) add(at, n int) {
 	l.chain = append(l.chain, ibv.Write{Offset: uint32(at), Length: uint32(n)})
 }
 
-// notify has the last write of the chain tell the peer what has come.
+// notify attaches an immediate to the last write of the chain, announcing the new slots and flags.
 func (l *link) notify() {
 	w := &l.chain[len(l.chain)-1]
 	w.Notify, w.Immediate = true, l.flags
@@ -127,7 +129,7 @@ func (l *link) Flush() {
 	l.send()
 }
 
-// wakePeer has the peer look.
+// wakePeer sends any queued writes and wakes the peer's reader.
 func (l *link) wakePeer() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -135,7 +137,7 @@ func (l *link) wakePeer() {
 	l.send()
 }
 
-// send posts. If something has to wait, the reader, which may sleep, looks after it from now on.
+// send posts the queued writes. If any are deferred, it wakes the reader, which retries them.
 func (l *link) send() {
 	l.post()
 	if l.hasDeferred() {
@@ -143,7 +145,8 @@ func (l *link) send() {
 	}
 }
 
-// post posts the chain, with the row and the credit if they are new and there is room. What has none waits for the next look.
+// post posts the chain, together with any new row and credit that fit in the send queue. The rest
+// is deferred until the next poll.
 func (l *link) post() {
 	if l.ended || l.err != nil {
 		return
@@ -158,7 +161,7 @@ func (l *link) post() {
 		l.rows++
 	}
 	tell := l.flags != 0 || l.unannounced != [fabric.Lanes]uint32{}
-	if (l.credit > 0 || tell && len(l.chain) == 0) && l.hasRoom(1) { // a write of nothing can tell, too
+	if (l.credit > 0 || tell && len(l.chain) == 0) && l.hasRoom(1) { // an empty write can carry the immediate
 		l.add(0, l.credit)
 		l.credit = 0
 	}
@@ -178,7 +181,7 @@ func (l *link) post() {
 	}
 }
 
-// rowFits reports whether the row can be under way, too.
+// rowFits reports whether the deferred row can be posted now.
 func (l *link) rowFits() bool {
 	oldest := l.rowEnds[l.rows%maxRows]
 	if l.done < oldest {
@@ -194,15 +197,15 @@ func (l *link) fail(why error) {
 	}
 }
 
-// end ends a link whose device has failed.
+// end fails the link because its device has failed.
 func (l *link) end(why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.fail(why)
 }
 
-// poll takes what has completed, and posts what has waited for that. It reports whether something still waits. wait: also when
-// another goroutine is at it.
+// poll processes completions and posts deferred writes. It reports whether any remain deferred. If
+// wait is false, poll returns immediately when another goroutine holds the lock.
 func (l *link) poll(wait bool) (waits bool) {
 	if wait {
 		l.mu.Lock()
@@ -221,7 +224,7 @@ func (l *link) hasDeferred() bool {
 	return !l.ended && l.err == nil && (len(l.row) > 0 || l.credit > 0 || l.flags != 0)
 }
 
-// drainCompletions takes what has completed.
+// drainCompletions processes all available completions.
 func (l *link) drainCompletions() {
 	for n := len(l.polled); n == len(l.polled) && !l.ended; {
 		n = l.pair.Poll(l.polled[:])
@@ -238,7 +241,7 @@ func (l *link) drainCompletions() {
 	}
 }
 
-// receive takes an immediate: what it tells of is there.
+// receive records the slots and row that an immediate announces.
 func (l *link) receive(immediate uint32) {
 	for lane := range l.arrived.Slots {
 		l.arrived.Slots[lane].Add(uint64(immediate >> (lane * countBits) & maxCount))
@@ -249,7 +252,7 @@ func (l *link) receive(immediate uint32) {
 	l.m.wakeups.Add(1)
 }
 
-// Stop implements onesided.Network. What has come can still be read.
+// Stop implements onesided.Network. Data that has already arrived remains readable.
 func (l *link) Stop() {
 	l.m.remove(l)
 	l.mu.Lock()

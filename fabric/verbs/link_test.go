@@ -14,7 +14,7 @@ import (
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
-// chanHandler is a handler that hears of bodies and of links.
+// chanHandler forwards frame bodies and link states to channels.
 type chanHandler struct {
 	bodies chan []byte
 	links  chan fabric.LinkState
@@ -34,7 +34,7 @@ func (h *chanHandler) Row(fabric.MemberID, fabric.Row)            {}
 func (h *chanHandler) Resolve([]fabric.Resolution)                {}
 func (h *chanHandler) Link(_ fabric.MemberID, s fabric.LinkState) { h.links <- s }
 
-// No frame can be read on the wire, and nothing that was changed there is delivered.
+// Frames are not readable on the wire, and a modified frame is not delivered.
 func TestFramesAreEncryptedAndAuthenticated(t *testing.T) {
 	secret := []byte("nobody else reads this")
 	all, a, b := newNICs(1), newChanHandler(), newChanHandler()
@@ -60,17 +60,17 @@ func TestFramesAreEncryptedAndAuthenticated(t *testing.T) {
 	if <-seen {
 		t.Error("the frame is sent in plaintext")
 	}
-	all.tap(func(line []byte) { line[20] ^= 1; seen <- true }) // a part of the frame's header
+	all.tap(func(line []byte) { line[20] ^= 1; seen <- true }) // corrupt the frame header
 	send()
 	<-seen
 	if s := <-b.links; s.Up || !strings.Contains(s.Err.Error(), onesided.ErrProtocol.Error()) {
-		t.Errorf("a changed frame: %+v", s)
+		t.Errorf("link state after a modified frame = %+v, want down with ErrProtocol", s)
 	}
 }
 
 var pair = []fabric.MemberID{1, 2}
 
-// TestChainMayExceedImmediateCount: a chain may hold as many slots as an immediate can count, and more.
+// A chain may hold more slots than one immediate can count.
 func TestChainMayExceedImmediateCount(t *testing.T) {
 	a, b := newChanHandler(), newChanHandler()
 	c := reorderingNICs(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 3 * maxCount * onesided.DefaultSlotSize, MaxFrame: 1 << 12})
@@ -91,7 +91,7 @@ func TestChainMayExceedImmediateCount(t *testing.T) {
 	}
 }
 
-// rowCount counts rows, and hears of the last one.
+// rowCount counts rows and reports the count when the last row arrives.
 type rowCount struct {
 	*chanHandler
 	n    int
@@ -104,7 +104,7 @@ func (h *rowCount) Row(_ fabric.MemberID, r fabric.Row) {
 	}
 }
 
-// TestSlowNetworkSkipsOldRows: a network that is slow carries the newest row, not all that there were.
+// A slow network carries the latest row instead of every version.
 func TestSlowNetworkSkipsOldRows(t *testing.T) {
 	a, b := newChanHandler(), &rowCount{chanHandler: newChanHandler(), last: make(chan int, 1)}
 	c := reorderingNICs(false).New(t, pair, map[fabric.MemberID]fabric.Handler{1: a, 2: b}, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
@@ -119,11 +119,11 @@ func TestSlowNetworkSkipsOldRows(t *testing.T) {
 	}
 	c.Restore(1, 2)
 	if n := <-b.last; n > maxRows+1 {
-		t.Errorf("%d of 500 rows have come", n)
+		t.Errorf("received %d of 500 rows, want at most maxRows+1", n)
 	}
 }
 
-// TestDeferredRowWakesReader: the reader is woken to look after a row that has to wait.
+// Deferring a row wakes the reader, which must retry it.
 func TestDeferredRowWakesReader(t *testing.T) {
 	card := &nic{all: newNICs(1)}
 	card.all.cuts[[2]*nic{card, card}] = true
@@ -146,17 +146,17 @@ func TestDeferredRowWakesReader(t *testing.T) {
 		before := m.wakeups.Load()
 		l.WriteRow(0, []byte("a row"))
 		if woken := m.wakeups.Load() > before; woken != (n == maxRows) {
-			t.Errorf("after row %d: woken: %v", n+1, woken)
+			t.Errorf("after row %d: reader woken = %v, want the opposite", n+1, woken)
 		}
 	}
 }
 
-// removedDevice is a device that was taken out.
+// removedDevice is a device whose Wait always fails.
 type removedDevice struct{ device }
 
 func (removedDevice) Wait() error { return errors.New("not pollable") }
 
-// TestSleepDoesNotSpinOnRemovedDevice: a reader that cannot wait takes its time all the same.
+// Sleep must still pause when it cannot wait on the device.
 func TestSleepDoesNotSpinOnRemovedDevice(t *testing.T) {
 	m := newMedium(nil, nil, &Config{})
 	m.dev.Store(new(device(removedDevice{&openNIC{}})))
@@ -165,6 +165,6 @@ func TestSleepDoesNotSpinOnRemovedDevice(t *testing.T) {
 		m.Sleep(m.Wakeups())
 	}
 	if d := time.Since(begin); d < 10*retrySleep {
-		t.Errorf("ten sleeps took %v", d)
+		t.Errorf("ten sleeps took only %v", d)
 	}
 }

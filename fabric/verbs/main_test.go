@@ -16,7 +16,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// openMember opens the port of a member of a test with two processes. The reader is met at place.
+// openMember is the fabrictest.Opener for the tests that use two processes. The reader listens at
+// place.
 func openMember(place string, self fabric.MemberID, incarnation uint64, h fabric.Handler) (fabric.Port, func(fabric.MemberID, uint64) error, error) {
 	cfg := Config{
 		Options: Options{Self: self, Incarnation: incarnation, MaxFrame: 1 << 15, Slots: [fabric.Lanes]int{64, 64, 64}},
@@ -31,7 +32,7 @@ func openMember(place string, self fabric.MemberID, incarnation uint64, h fabric
 	}, err
 }
 
-// eventually waits until nothing is wrong.
+// eventually polls wrong until it returns "", and fails the test with its result after 20s.
 func eventually(t testing.TB, wrong func() string) {
 	t.Helper()
 	for begin := time.Now(); ; time.Sleep(time.Millisecond) {
@@ -43,7 +44,7 @@ func eventually(t testing.TB, wrong func() string) {
 	}
 }
 
-// nopHandler is a handler that hears nothing.
+// nopHandler ignores all events.
 type nopHandler struct{}
 
 func (nopHandler) Deliver(fabric.MemberID, []fabric.Frame) {}

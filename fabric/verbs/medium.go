@@ -19,47 +19,50 @@ import (
 )
 
 const (
-	// maxSleep bounds a sleep, and shortPatience one while something waits for room in a queue pair.
+	// maxSleep limits the duration of a sleep. retrySleep applies instead while a write is
+	// deferred.
 	maxSleep   = 250 * time.Millisecond
 	retrySleep = time.Millisecond
-	// dialTimeout bounds the connection that members meet by.
+	// dialTimeout limits both the TCP connect and the RDMA probe.
 	dialTimeout = 2 * time.Second
-	// probeSize is the length of the longest packet, and tryPause the time between two looks whether it got through.
+	// probeSize is the largest RDMA packet size, and probePollInterval is how often the probe's
+	// completion is polled.
 	probeSize         = 4096
 	probePollInterval = 100 * time.Microsecond
 )
 
-// device is an *ibv.Device.
+// device abstracts *ibv.Device for tests.
 type device interface {
-	// NewQueuePair also returns how many bytes of a write are copied when it is posted.
+	// NewQueuePair creates a queue pair, and also returns its address and inline data size.
 	NewQueuePair(ibv.Config) (queuePair, ibv.End, int, error)
-	// Wait sleeps until something has completed at a queue pair that was armed, or until the deadline.
+	// Wait blocks until an armed queue pair has a completion or the deadline passes.
 	Wait() error
 	SetDeadline(time.Time) error
-	// Lost waits until the device has to be closed, and says why.
+	// Lost blocks until the device fails or is removed, and returns the reason.
 	Lost() error
-	// Close ends Wait and Lost. All queue pairs are closed then.
+	// Close unblocks Wait and Lost. All queue pairs must already be closed.
 	Close() error
 }
 
-// medium is an RDMA device, open as long as there are sessions: whoever begins the first one takes what is there then.
+// medium implements onesided.Medium on an RDMA device. The first session opens the device, and the
+// last one closes it.
 type medium struct {
 	net.Listener
 	open    func() (device, error)
 	path    ibv.Path
-	depth   int // of queue pairs
+	depth   int // queue depth of each queue pair
 	self    fabric.MemberID
-	peers   int // memory is locked for so many at most
+	peers   int // maximum number of sessions with locked memory
 	wakeups atomic.Uint32
-	bell    chan struct{}   // rung for a reader that has no device to wait at
-	done    context.Context // ends with Close
+	bell    chan struct{}   // wakes the reader while no device is open
+	done    context.Context // canceled by Close
 	close   context.CancelFunc
 
-	dev      atomic.Pointer[device] // nil: closed
+	dev      atomic.Pointer[device] // nil while no device is open
 	links    atomic.Pointer[[]*link]
-	mu       sync.Mutex // guards the fields below, orders changes of dev and links
-	sessions int        // that have memory, also those that are about to begin
-	lost     error      // why no other one can begin on dev
+	mu       sync.Mutex // guards the fields below, and writes to dev and links
+	sessions int        // sessions that hold memory, including those still in the handshake
+	lost     error      // set when dev has failed
 	watchers sync.WaitGroup
 }
 
@@ -102,7 +105,7 @@ func (m *medium) Wake() {
 	default:
 	}
 	if d := m.dev.Load(); d != nil {
-		_ = (*d).SetDeadline(time.Now()) // ends Wait; fails only if the device is closed
+		_ = (*d).SetDeadline(time.Now()) // interrupts Wait, and fails only if the device is closed
 	}
 }
 
@@ -123,12 +126,13 @@ func (m *medium) Sleep(seen uint32) {
 			most = retrySleep
 		}
 	}
-	_ = (*d).SetDeadline(time.Now().Add(most)) // before rings is read: Ring sets it after it has rung
+	// set before reading wakeups, so that it cannot overwrite the deadline of a missed Wake
+	_ = (*d).SetDeadline(time.Now().Add(most))
 	if m.wakeups.Load() != seen {
 		return
 	}
 	if err := (*d).Wait(); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		time.Sleep(retrySleep) // the device is gone, and nothing can be waited for
+		time.Sleep(retrySleep) // the device is gone, so avoid a busy loop
 	}
 }
 
@@ -160,19 +164,19 @@ func (m *medium) Close() {
 // Release implements onesided.Medium.
 func (m *medium) Release() { m.watchers.Wait() }
 
-// conn is a meeting over TCP. Each message has its length in two bytes before it.
+// conn is the TCP connection for a handshake. Each message has a two-byte length prefix.
 type conn struct {
 	net.Conn
 	m       *medium
 	dialled bool
-	memory  []byte // nil: none, or the link has it
+	memory  []byte // nil before Prepare and once a link owns it
 	pair    queuePair
 	inline  int
 	link    *link
 }
 
-// newMemory maps the memory of a session, in huge pages if the system likes. It does not wait for room: others may wait for
-// what the caller has. There is a device until free is called.
+// newMemory maps the memory for a session and keeps the device open until free is called. At the
+// peer limit it fails instead of waiting, which could deadlock.
 func (m *medium) newMemory(size int) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -184,7 +188,7 @@ func (m *medium) newMemory(size int) ([]byte, error) {
 	}
 	b, err := mapMemory(size)
 	if err != nil {
-		return nil, fmt.Errorf("memory of %d bytes: %w", size, err)
+		return nil, fmt.Errorf("map %d bytes of memory: %w", size, err)
 	}
 	if m.sessions == 0 {
 		d, err := m.open()
@@ -212,12 +216,12 @@ func (m *medium) free(memory []byte) {
 	}
 }
 
-// watch ends all links when their device is lost: they need not notice.
+// watch fails all links when the device is lost, because their queue pairs may not report it.
 func (m *medium) watch(d *device) {
 	why := (*d).Lost()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.dev.Load() != d { // it was closed
+	if m.dev.Load() != d { // the device was closed normally
 		return
 	}
 	m.lost = why
@@ -248,7 +252,8 @@ func (c *conn) SendHello(b []byte) error {
 	return err
 }
 
-// activate ends a meeting, at both ends: when packets of any length get through both ways the link begins.
+// activate finishes the handshake on either side. It starts the link once a full-size packet has
+// been acked in each direction.
 func (c *conn) activate() error {
 	steps := []func() error{c.awaitReady, c.probe, c.sendReady}
 	if c.dialled {
@@ -260,16 +265,16 @@ func (c *conn) activate() error {
 		}
 	}
 	c.m.change(func(all []*link) []*link {
-		if c.m.lost != nil { // since the meeting began
+		if c.m.lost != nil { // the device failed during the handshake
 			c.link.end(c.m.lost)
 		}
 		return append(all, c.link)
 	})
-	c.m.Wake() // the reader is to arm it
+	c.m.Wake() // make the reader arm the new queue pair
 	return nil
 }
 
-// sendReady tells the peer that this end is as far, and hear waits for that.
+// sendReady tells the peer that this side's probe succeeded. awaitReady waits for that message.
 func (c *conn) sendReady() error { return c.Send(nil) }
 
 func (c *conn) awaitReady() error {
@@ -280,7 +285,8 @@ func (c *conn) awaitReady() error {
 	return err
 }
 
-// probe has the peer's card take in the longest packet there is, of zeros that replace zeros.
+// probe writes a full-size packet of zeros to the peer's still empty segment, and waits for the
+// ack.
 func (c *conn) probe() error {
 	if err := c.link.pair.Post([]ibv.Write{{Length: probeSize, Signal: true}}); err != nil {
 		return err
@@ -312,7 +318,7 @@ func (c *conn) Receive() ([]byte, error) {
 	}
 	n := int(binary.LittleEndian.Uint16(b))
 	if n > len(b) {
-		return nil, fmt.Errorf("%w: %d bytes", onesided.ErrBadHello, n)
+		return nil, fmt.Errorf("%w: message of %d bytes is too long", onesided.ErrBadHello, n)
 	}
 	_, err := io.ReadFull(c, b[:n])
 	return b[:n], err
@@ -322,11 +328,11 @@ func (c *conn) Receive() ([]byte, error) {
 func (c *conn) Join(details []byte, size int) (*onesided.Link, error) {
 	var peer ibv.End
 	if n, err := binary.Decode(details, binary.LittleEndian, &peer); err != nil || n != len(details) {
-		return nil, fmt.Errorf("%w: details of %d bytes", onesided.ErrBadHello, len(details))
+		return nil, fmt.Errorf("%w: malformed details of %d bytes", onesided.ErrBadHello, len(details))
 	}
 	memory := c.memory
 	if size != len(memory)/2 {
-		return nil, fmt.Errorf("the peer's segment has %d bytes, this member's %d: give both the same MaxFrame, SlotSize and Slots", size, len(memory)/2)
+		return nil, fmt.Errorf("segment sizes differ (%d bytes at the peer, %d here): use the same MaxFrame, SlotSize and Slots on both members", size, len(memory)/2)
 	}
 	if err := c.pair.Connect(peer, c.m.path); err != nil {
 		return nil, err
@@ -350,7 +356,7 @@ func (c *conn) Wait() error {
 	var b [1]byte
 	_, err := io.ReadFull(c, b[:])
 	if err == nil {
-		return fmt.Errorf("%w: another message after the hello", onesided.ErrBadHello)
+		return fmt.Errorf("%w: unexpected data after the handshake", onesided.ErrBadHello)
 	}
 	return errors.Join(c.link.reason(), err)
 }

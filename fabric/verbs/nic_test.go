@@ -15,23 +15,24 @@ import (
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
-// nics are network cards that promise no more than verbs do: the parts of all writes that are under way land in any
-// order, 64 bytes at a time. Only a completion says that a write, and all before it, are there.
+// nics simulates NICs with the weakest ordering that RDMA allows. Writes in flight land in any
+// order, 64 bytes at a time. Only a completion guarantees that a write and its predecessors have
+// landed.
 type nics struct {
 	mu    sync.Mutex
 	rng   *rand.Rand
-	pairs []*nicPair // by number
+	pairs []*nicPair // indexed by queue pair number
 	cuts  map[[2]*nic]bool
-	// tapped is called with the first line of the next slot.
+	// tapped is called once with the data of the next slot.
 	tapped func(line []byte)
-	early  bool // writes are told of before they are there: a bug to be found
+	early  bool // planted bug: signal writes before they land
 }
 
 func newNICs(seed uint64) *nics {
 	return &nics{rng: rand.New(rand.NewPCG(seed, 1)), cuts: map[[2]*nic]bool{}}
 }
 
-// cut has one card's writes wait on their way to another one.
+// cut suspends or resumes the writes from one NIC to another.
 func (all *nics) cut(from, to *nic, on bool) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -44,11 +45,11 @@ func (all *nics) tap(f func(line []byte)) {
 	all.tapped = f
 }
 
-// nic is a card. nics.mu guards it.
+// nic is a simulated NIC. It is guarded by nics.mu.
 type nic struct {
 	all     *nics
 	removed bool
-	user    *openNIC // newest; nil: there was none
+	user    *openNIC // most recently opened handle, or nil
 }
 
 func (d *nic) open() (device, error) {
@@ -62,9 +63,10 @@ func (d *nic) open() (device, error) {
 	return d.user, nil
 }
 
-var errNoCard = errors.New("there is no card")
+var errNoCard = errors.New("no such NIC")
 
-// setRemoved has the card removed, or adds it again. As soft-RoCE, it works on for who has it open and does not hear of that.
+// setRemoved removes or restores the NIC. As with soft-RoCE, open queue pairs keep working after
+// the removal.
 func (d *nic) setRemoved(out bool) {
 	d.all.mu.Lock()
 	defer d.all.mu.Unlock()
@@ -73,7 +75,7 @@ func (d *nic) setRemoved(out bool) {
 	}
 }
 
-// openNIC is a device.
+// openNIC implements device.
 type openNIC struct {
 	*nic
 
@@ -145,13 +147,13 @@ func (d *openNIC) Close() error {
 	return nil
 }
 
-// nicPair is a queue pair. nics.mu guards it.
+// nicPair implements queuePair. It is guarded by nics.mu.
 type nicPair struct {
 	d         *openNIC
 	number    uint32
 	near, far []byte
 	peer      *nicPair
-	writes    []*nicWrite // under way, oldest first
+	writes    []*nicWrite // in flight, oldest first
 	ends      []ibv.Completion
 	armed     bool
 	closed    bool
@@ -162,7 +164,7 @@ type nicPair struct {
 type nicWrite struct {
 	ibv.Write
 	data  []byte
-	lines []int // that have not landed
+	lines []int // offsets of the 64-byte chunks that have not landed
 }
 
 func (d *openNIC) NewQueuePair(c ibv.Config) (queuePair, ibv.End, int, error) {
@@ -211,14 +213,14 @@ func (p *nicPair) Post(chain []ibv.Write) error {
 	return nil
 }
 
-// run brings writes to the peer until there are none.
+// run transfers writes to the peer until none remain.
 func (p *nicPair) run() {
 	all := p.d.all
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	defer func() { p.running = false }()
 	for len(p.writes) > 0 && !p.closed {
-		if p.peer.closed { // its card does not answer
+		if p.peer.closed { // the peer's NIC no longer responds
 			for _, w := range p.writes {
 				p.complete(ibv.Completion{ID: w.ID, Status: ibv.Unanswered})
 			}
@@ -233,13 +235,13 @@ func (p *nicPair) run() {
 		}
 		p.land(all.rng)
 		p.finish()
-		all.mu.Unlock() // others have their turn in the middle of a write
+		all.mu.Unlock() // let other goroutines observe partial writes
 		runtime.Gosched()
 		all.mu.Lock()
 	}
 }
 
-// land places one line of any write, but for one that an earlier write is going to replace.
+// land copies one random chunk of a write, unless that write overlaps an earlier one.
 func (p *nicPair) land(rng *rand.Rand) {
 	i := rng.IntN(min(len(p.writes), 4))
 	w := p.writes[i]
@@ -264,7 +266,7 @@ func (p *nicPair) land(rng *rand.Rand) {
 	}
 }
 
-// finish completes what is there, in order.
+// finish generates completions, in order, for the writes that have fully landed.
 func (p *nicPair) finish() {
 	for len(p.writes) > 0 && len(p.writes[0].lines) == 0 {
 		w := p.writes[0]

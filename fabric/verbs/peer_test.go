@@ -21,7 +21,7 @@ import (
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
-// readerAddress is an address of the second host.
+// readerAddress is an address on the second emulated host.
 const readerAddress = "10.8.0.2:4000"
 
 func TestKilledPeerCorruptsAndLeaksNothing(t *testing.T) {
@@ -34,7 +34,8 @@ func TestLinkSurvivesStoppedPeer(t *testing.T) {
 	fabrictest.RunStoppedWriter(t, openMember, readerAddress)
 }
 
-// resourceUsage is what this machine has of RDMA, and this process of memory that is locked and of descriptors.
+// resourceUsage returns the machine's RDMA resources and this process's pinned memory and
+// descriptor count.
 func resourceUsage(t *testing.T) string {
 	t.Helper()
 	out, err := exec.Command("sh", "-c", "rdma resource show; grep VmPin /proc/$PPID/status; ls /proc/$PPID/fd | wc -l").CombinedOutput()
@@ -44,7 +45,7 @@ func resourceUsage(t *testing.T) string {
 	return string(out)
 }
 
-// awaitNoLeak waits until no more is held than before.
+// awaitNoLeak waits until resourceUsage returns its earlier value.
 func awaitNoLeak(t *testing.T, before string) {
 	t.Helper()
 	eventually(t, func() string {
@@ -56,7 +57,7 @@ func awaitNoLeak(t *testing.T, before string) {
 	})
 }
 
-// TestReconnectsLeakNothing: a thousand sessions leave nothing behind, whatever was under way when they ended.
+// A thousand sessions leak no resources, regardless of the state in which they end.
 func TestReconnectsLeakNothing(t *testing.T) {
 	ids := []fabric.MemberID{fabrictest.Writer, fabrictest.Reader}
 	var ports [2]*Port
@@ -77,14 +78,14 @@ func TestReconnectsLeakNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if n%4 > 0 { // else they are about to meet
+		if n%4 > 0 { // otherwise disconnect during the handshake
 			eventually(t, func() string {
 				if ports[0].Stats(nil)[0].Up && ports[1].Stats(nil)[0].Up {
 					return ""
 				}
-				return fmt.Sprintf("session %d does not begin", n)
+				return fmt.Sprintf("session %d was not established", n)
 			})
-			_ = ports[0].Send(batch) // a meeting of the session before may have come late, and end this one
+			_ = ports[0].Send(batch) // may fail if a late handshake of the previous session ends this one
 		}
 		ports[n%2].Disconnect(ids[1-n%2])
 		ports[1-n%2].Disconnect(ids[n%2])
@@ -92,7 +93,7 @@ func TestReconnectsLeakNothing(t *testing.T) {
 	awaitNoLeak(t, before)
 }
 
-// ackWaiter waits for acks.
+// ackWaiter is a handler that waits for acks.
 type ackWaiter struct {
 	nopHandler
 	port  fabric.Port
@@ -113,7 +114,7 @@ func (h *ackWaiter) Resolve(s []fabric.Resolution) {
 	}
 }
 
-// send sends a batch, and returns when all of it is acked.
+// send sends a batch and waits until all its frames are acked.
 func (h *ackWaiter) send(tb testing.TB, batch []fabric.Outgoing) {
 	if err := h.port.Send(batch); err != nil {
 		tb.Fatal(err)
@@ -123,7 +124,7 @@ func (h *ackWaiter) send(tb testing.TB, batch []fabric.Outgoing) {
 	}
 }
 
-// newAckWaiter connects two ports, and returns what sends on the first one.
+// newAckWaiter connects two ports and returns the handler of the sending one.
 func newAckWaiter(tb testing.TB, open fabrictest.Opener, place string) *ackWaiter {
 	h := &ackWaiter{woken: make(chan struct{}, 1)}
 	up := func(p fabric.Port) bool { return p.(fabric.StatsReporter).Stats(nil)[0].Up }
@@ -144,12 +145,12 @@ func newAckWaiter(tb testing.TB, open fabrictest.Opener, place string) *ackWaite
 		if up(h.port) {
 			return ""
 		}
-		return "the members do not meet"
+		return "the link did not come up"
 	})
 	return h
 }
 
-// frames are like appends with one entry.
+// frames returns n frames the size of an append with one entry.
 func frames(n int) []fabric.Outgoing {
 	all := make([]fabric.Outgoing, n)
 	for i := range all {
@@ -158,7 +159,7 @@ func frames(n int) []fabric.Outgoing {
 	return all
 }
 
-// TestLinkRecoversAfterPortDown: whatever members do while a port goes down, they come back when it does.
+// The link recovers after the network port goes down, even during a handshake.
 func TestLinkRecoversAfterPortDown(t *testing.T) {
 	h := newAckWaiter(t, openMember, readerAddress)
 	link := func(state string) { run(t, "ip link set port1 %s", state) }
@@ -171,7 +172,7 @@ func TestLinkRecoversAfterPortDown(t *testing.T) {
 			}
 			return ""
 		})
-		for range 3 { // while they meet
+		for range 3 { // flap the port during the handshake
 			link("up")
 			time.Sleep(rand.N(50 * time.Millisecond))
 			link("down")
@@ -187,11 +188,11 @@ func TestLinkRecoversAfterPortDown(t *testing.T) {
 	}
 }
 
-// TestLinkRecoversAfterDeviceRemoval: members go on with a device that was removed while they used it, when it is there again.
+// The link recovers when a device that was removed while in use is added again.
 func TestLinkRecoversAfterDeviceRemoval(t *testing.T) {
 	h := newAckWaiter(t, openMember, readerAddress)
 	for _, card := range []int{1, 2, 1} {
-		run(t, "rdma link delete rxe%d", card) // waits until nobody has it open
+		run(t, "rdma link delete rxe%d", card) // blocks until the device is closed
 		eventually(t, func() string {
 			if err := h.port.Send(frames(1)); err == nil || !strings.Contains(err.Error(), onesided.ErrNotReady.Error()) {
 				return fmt.Sprintf("got %v, want %v", err, onesided.ErrNotReady)
@@ -203,13 +204,13 @@ func TestLinkRecoversAfterDeviceRemoval(t *testing.T) {
 			if h.port.(fabric.StatsReporter).Stats(nil)[0].Up {
 				return ""
 			}
-			return "the members do not meet again"
+			return "the link did not recover"
 		})
 		h.send(t, frames(8))
 	}
 }
 
-// linkCount is a handler that counts what it hears of links.
+// linkCount is a handler that counts link state changes.
 type linkCount struct {
 	nopHandler
 	n *atomic.Int32
@@ -217,13 +218,13 @@ type linkCount struct {
 
 func (h linkCount) Link(fabric.MemberID, fabric.LinkState) { h.n.Add(1) }
 
-// noLink waits until a port says why it cannot send.
+// noLink waits until Send fails with the given error.
 func noLink(t *testing.T, p fabric.Port, batch []fabric.Outgoing, why error) {
 	t.Helper()
 	eventually(t, func() string {
 		err := p.Send(batch)
 		if err == nil {
-			t.Fatal("there is a link")
+			t.Fatal("Send() = nil, want the link to be down")
 		}
 		if strings.Contains(err.Error(), why.Error()) {
 			return ""
@@ -232,7 +233,8 @@ func noLink(t *testing.T, p fabric.Port, batch []fabric.Outgoing, why error) {
 	})
 }
 
-// TestLinkStaysDownWithoutRDMAPath: a link is up only if the network carries RDMA, and packets of any length. That members meet says neither.
+// A successful TCP handshake is not enough. The link comes up only if full-size RDMA packets pass
+// in both directions.
 func TestLinkStaysDownWithoutRDMAPath(t *testing.T) {
 	short := func(on bool) { run(t, "ip link set port1 mtu %d", map[bool]int{true: 600, false: 1500}[on]) }
 	for name, spoil := range map[string]func(on bool){
@@ -260,7 +262,7 @@ func TestLinkStaysDownWithoutRDMAPath(t *testing.T) {
 			}
 			noLink(t, p, frames(1), ibv.Unanswered)
 			if a.n.Load()+b.n.Load() > 0 {
-				t.Error("a link that carries nothing was up")
+				t.Error("the link came up on a network that drops RDMA packets")
 			}
 			spoil(false)
 			eventually(t, func() string {
@@ -273,7 +275,8 @@ func TestLinkStaysDownWithoutRDMAPath(t *testing.T) {
 	}
 }
 
-// spied is a device that keeps what it knows of its newest queue pair, and may write to where another one's does.
+// spied is a device that records the details of its latest queue pair. If steal is set, it uses
+// that device's remote address and key.
 type spied struct {
 	device
 	near  []byte
@@ -300,9 +303,10 @@ func (p *spiedPair) Connect(peer ibv.End, path ibv.Path) error {
 	return p.queuePair.Connect(peer, path)
 }
 
-// TestStolenRemoteKeyGrantsNoAccess: a member that knows where another one may write, and by which key, changes nothing there.
+// A member that has learned another session's remote address and key cannot write to that session's
+// memory.
 func TestStolenRemoteKeyGrantsNoAccess(t *testing.T) {
-	const honest, thief, owner = 1, 2, 3 // those that write also dial
+	const honest, thief, owner = 1, 2, 3 // the writers have lower IDs, so they dial
 	h := map[fabric.MemberID]*chanHandler{honest: newChanHandler(), owner: newChanHandler(), thief: newChanHandler()}
 	c := newCluster(t, []fabric.MemberID{honest, thief, owner}, nil, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
 	spies := map[fabric.MemberID]*spied{}
@@ -321,7 +325,7 @@ func TestStolenRemoteKeyGrantsNoAccess(t *testing.T) {
 	<-h[honest].links
 	<-h[owner].links
 	near := spies[owner].near
-	near[3000] = 1 // members begin with a write of zeros
+	near[3000] = 1 // the thief's probe would overwrite this with zero
 	before := bytes.Clone(near)
 
 	c.start(thief, h[thief])
@@ -330,7 +334,7 @@ func TestStolenRemoteKeyGrantsNoAccess(t *testing.T) {
 	frame := []fabric.Outgoing{{To: []fabric.MemberID{owner}, Body: []byte("mine")}}
 	noLink(t, c.ports[thief], frame, ibv.Forbidden)
 	if !bytes.Equal(near, before) {
-		t.Error("something was written")
+		t.Error("the thief modified the owner's memory")
 	}
 	if err := c.ports[honest].Send(frame); err != nil {
 		t.Fatal(err)

@@ -10,16 +10,21 @@ import (
 	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// ErrUnsupported: the program was built without RDMA.
+// ErrUnsupported means that the binary was built without RDMA support.
 var ErrUnsupported = fmt.Errorf("this program was built without RDMA: take etcd-dv-verbs, or build your own with -tags verbs: %w", errors.ErrUnsupported)
 
-// Port is one member's attachment to an RDMA network. Its methods may be called concurrently; Close not from a handler.
+// Port is a member's endpoint on an RDMA network. It implements [fabric.Port]. In addition,
+// Connect(id, session) establishes a [Session] with a peer in the background, Disconnect(id) ends
+// it, and SetGate(id, open) allows or blocks traffic with a peer.
+//
+// The methods are safe for concurrent use, but Close must not be called from a handler.
 type Port struct {
 	*onesided.Port
 	listen net.Addr
 }
 
-// New opens a port. The error lists all faults of the configuration, or says what keeps the device from being used.
+// New opens a port that reports events to h. It fails if the configuration is invalid or no
+// matching RDMA device can be opened.
 func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -32,7 +37,7 @@ func New(cfg Config, h fabric.Handler) (*Port, error) {
 	if err != nil {
 		return nil, fmt.Errorf("verbs: member %s: %w", cfg.Self, err)
 	}
-	dev.Close() // sessions open what is there when they begin
+	dev.Close() // the first session reopens the device
 	if cfg.Listen == "" {
 		cfg.Listen = net.JoinHostPort(address, "0")
 	}
@@ -51,5 +56,5 @@ func newPort(open func() (device, error), l net.Listener, cfg Config, h fabric.H
 	return &Port{onesided.New(cfg.Options, newMedium(open, l, &cfg), fabric.Capabilities{Name: "verbs", Encrypted: true}, h), l.Addr()}
 }
 
-// Address is where peers meet this member.
+// Address returns the TCP address on which the port accepts handshakes.
 func (p *Port) Address() net.Addr { return p.listen }

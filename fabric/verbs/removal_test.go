@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/fabric/verbs/internal/ibv"
 )
 
-// blockingHandler is a handler that takes its time for a frame, and hears what has become of others.
+// blockingHandler blocks in Deliver until ends is closed, and forwards resolutions to a channel.
 type blockingHandler struct {
 	nopHandler
 	begins, ends chan bool
@@ -31,8 +31,8 @@ func (h blockingHandler) Resolve(r []fabric.Resolution) {
 	}
 }
 
-// TestLinksRecoverAfterNICRemoval: a member whose card is removed loses all links, with what was under way. None begins on that card again, and
-// all do when it is there again and nobody uses what the old ones have brought.
+// Removing a NIC fails all its links and outstanding tickets. The links recover once the NIC is
+// back and the old sessions have been released.
 func TestLinksRecoverAfterNICRemoval(t *testing.T) {
 	all, cards := newNICs(1), map[fabric.MemberID]*nic{}
 	c := newCluster(t, []fabric.MemberID{1, 2, 3}, nil, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12})
@@ -60,7 +60,7 @@ func TestLinksRecoverAfterNICRemoval(t *testing.T) {
 
 	cards[2].setRemoved(true)
 	if r := <-h.settled; !errors.Is(r.Err, fabric.ErrLinkDown) {
-		t.Errorf("%+v", r)
+		t.Errorf("unexpected resolution %+v", r)
 	}
 	c.down(2, 1, onesided.ErrNotReady, errNoCard.Error())
 	c.down(2, 3, onesided.ErrNotReady, errNoCard.Error())
@@ -71,19 +71,19 @@ func TestLinksRecoverAfterNICRemoval(t *testing.T) {
 	c.up(2, 3)
 	send(2, 1)
 	if r := <-h.settled; r.Err != nil {
-		t.Errorf("%+v", r)
+		t.Errorf("unexpected resolution %+v", r)
 	}
 }
 
-// slowDevice is a device that takes its time to lock memory.
+// slowDevice is a device that is slow to register memory.
 type slowDevice struct{ device }
 
 func (d slowDevice) NewQueuePair(c ibv.Config) (queuePair, ibv.End, int, error) {
-	time.Sleep(1200 * time.Millisecond) // soft-RoCE of Linux 6.12 in the virtual machine takes longer
+	time.Sleep(1200 * time.Millisecond) // soft-RoCE on Linux 6.12 in the test VM is even slower
 	return d.device.NewQueuePair(c)
 }
 
-// TestHandshakeToleratesSlowRegistration: members that take seconds to make their memory meet all the same.
+// The handshake succeeds even if registering memory takes seconds.
 func TestHandshakeToleratesSlowRegistration(t *testing.T) {
 	c, all := newCluster(t, pair, nil, fabrictest.Options{QueueBytes: 1 << 18, MaxFrame: 1 << 12}), newNICs(1)
 	c.open = func(fabric.MemberID) (func() (device, error), net.Listener) {

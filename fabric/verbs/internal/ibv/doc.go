@@ -1,10 +1,11 @@
-// Package ibv is as much of libibverbs as the fabric needs: queue pairs that
-// write into each other's memory, and tell each other.
+// Package ibv wraps the part of libibverbs that package verbs needs: reliable queue pairs, RDMA
+// writes and completions.
 //
-// Both members make a queue pair, tell the other its End, connect, and say so:
-// what is written before the other has connected waits for a timeout.
+// Both sides create a queue pair, exchange their [End] values, connect, and then confirm that they
+// have connected. A write that is posted before the peer has connected is delayed by a
+// retransmission timeout.
 //
-// The package is empty without the build tag verbs. With it, cgo needs
-// infiniband/verbs.h (Debian: libibverbs-dev). The library is looked for when a
-// program first asks for a device, so that the program starts without it.
+// Without the build tag verbs, the package holds only type definitions. With it, cgo needs
+// infiniband/verbs.h (Debian: libibverbs-dev). The library is loaded on first use, so the binary
+// also starts on machines without it.
 package ibv

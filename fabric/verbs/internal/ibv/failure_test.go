@@ -24,8 +24,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// The test binary, started with this variable, is another process: a peer that
-// waits to be killed, or a user with few rights.
+// roleEnv makes the test binary run as a child process, either a peer that waits to be killed or an
+// unprivileged user.
 const roleEnv = "IBV_TEST_ROLE"
 
 func TestMain(m *testing.M) {
@@ -44,7 +44,7 @@ func childProcess(role string) *exec.Cmd {
 	return cmd
 }
 
-// TestWriteToKilledPeerFails: the end of a process whose peer was killed fails in bounded time.
+// A write to a killed peer fails within a bounded time.
 func TestWriteToKilledPeerFails(t *testing.T) {
 	a, _ := openPorts(t)
 	x := mustEnd(t, a)
@@ -69,7 +69,7 @@ func TestWriteToKilledPeerFails(t *testing.T) {
 	begin := time.Now()
 	x.post(t, Write{ID: 2, Length: 100})
 	x.want(t, Completion{ID: 2, Status: Unanswered})
-	t.Logf("known after %v", time.Since(begin))
+	t.Logf("failure detected after %v", time.Since(begin))
 }
 
 func runPeer() error {
@@ -92,7 +92,8 @@ func runPeer() error {
 	return err
 }
 
-// TestLinkRecoversAfterPortDown: writes fail in bounded time, the device says why, and a new connection works when the port is back.
+// While the port is down, writes fail and the device reports an event. A new connection works once
+// the port is up again.
 func TestLinkRecoversAfterPortDown(t *testing.T) {
 	a, b := openPorts(t)
 	x, _ := newPair(t, a, b)
@@ -143,7 +144,8 @@ func TestLinkRecoversAfterPortDown(t *testing.T) {
 	x.want(t, Completion{})
 }
 
-// softRoCE is the interface below a device, if it is made of software: others are not to be disturbed.
+// softRoCE returns the network interface of a soft-RoCE device. It skips the test for real
+// hardware, which must not be disturbed.
 func softRoCE(t *testing.T, d *Device) string {
 	t.Helper()
 	file := "/sys/class/infiniband/" + d.name + "/parent"
@@ -163,7 +165,7 @@ func readSysfs(t *testing.T, file string) string {
 	return strings.TrimSpace(string(text))
 }
 
-// TestConnectionsLeakNothing: a thousand connections leave nothing behind, whatever state they were in.
+// A thousand connections leak no resources, regardless of the state in which they are closed.
 func TestConnectionsLeakNothing(t *testing.T) {
 	a, b := openPorts(t)
 	count := func() string {
@@ -199,7 +201,7 @@ func TestConnectionsLeakNothing(t *testing.T) {
 	}
 }
 
-// TestPermissionErrorsIncludeHint: who may not lock memory, or not open the device, is told what to do.
+// Errors for a low memory-lock limit or an inaccessible device file explain the remedy.
 func TestPermissionErrorsIncludeHint(t *testing.T) {
 	a, _ := openPorts(t)
 	softRoCE(t, a)
@@ -207,7 +209,8 @@ func TestPermissionErrorsIncludeHint(t *testing.T) {
 	for _, c := range []struct {
 		mode os.FileMode
 		want string
-	}{{0o600, "permission denied (this process must"}, {0o666, "LimitMEMLOCK"}} { // the last is what the kernel gives them
+	}{{0o600, "permission denied (this process must"}, {0o666, "LimitMEMLOCK"}} {
+		// the last mode restores the kernel's default
 		for _, f := range files {
 			if err := os.Chmod(f, c.mode); err != nil {
 				t.Fatal(err)

@@ -27,7 +27,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// load finds the library.
+// load loads libibverbs once.
 var load = sync.OnceValue(func() error {
 	if missing := C.load(); missing != nil {
 		return fmt.Errorf("%s not found: install libibverbs, version 32 or newer, and its drivers (Debian: libibverbs1, ibverbs-providers): %w",
@@ -36,7 +36,7 @@ var load = sync.OnceValue(func() error {
 	return nil
 })
 
-// wrapErrno wraps an errno, and says what to do where that is known.
+// wrapErrno adds context to err, and a remedy if one is known.
 func wrapErrno(what string, err error) error {
 	var hint string
 	switch err {
@@ -51,18 +51,18 @@ func wrapErrno(what string, err error) error {
 	return fmt.Errorf("%s: %w%s", what, err, hint)
 }
 
-// Active is the one state in which a port carries anything.
+// Active is the only port state in which a port carries traffic.
 const Active = "active"
 
-// Port is what is known of a port of a device.
+// Port describes one port of an RDMA device.
 type Port struct {
 	Device   string
 	Number   int
-	State    string // Active, "down", "init" (there is no subnet manager), …
+	State    string // such as Active, "down" or "init" (no subnet manager)
 	LID, MTU uint16
 	GIDs     []GID
-	// MaxRequests bounds the sends of a queue pair, and its receives;
-	// MaxCompletions bounds the sum.
+	// MaxRequests limits the send queue and the receive queue of a queue pair. MaxCompletions
+	// limits their sum.
 	MaxRequests, MaxCompletions int
 }
 
@@ -75,7 +75,7 @@ type GID struct {
 
 var gidTypes = map[C.uint32_t]string{C.IBV_GID_TYPE_IB: "InfiniBand", C.IBV_GID_TYPE_ROCE_V1: "RoCE v1", C.IBV_GID_TYPE_ROCE_V2: "RoCE v2"}
 
-// Devices lists the ports of all devices, also if there is an error with some.
+// Devices lists the ports of all devices. It may return both ports and an error.
 func Devices() (all []Port, err error) {
 	if err := load(); err != nil {
 		return nil, err
@@ -108,11 +108,11 @@ func open(name string) (*C.struct_ibv_context, error) {
 	return context, nil
 }
 
-// query asks for a port, and how many the device has.
+// query returns the attributes of a port and the device's number of ports.
 func query(context *C.struct_ibv_context, name string, number int) (p Port, ports int, err error) {
 	var device C.struct_ibv_device_attr
 	var port C.struct_ibv_port_attr
-	gids := make([]C.struct_ibv_gid_entry, 1024) // 64 KiB are refused
+	gids := make([]C.struct_ibv_gid_entry, 1024) // the kernel rejects a 64 KiB table
 	n := C.query(context, C.uint8_t(number), &device, &port, &gids[0], C.int(len(gids)))
 	if n < 0 {
 		return p, 0, wrapErrno(fmt.Sprintf("port %d of RDMA device %s", number, name), syscall.Errno(-n))
@@ -129,19 +129,19 @@ func query(context *C.struct_ibv_context, name string, number int) (p Port, port
 	return p, int(device.phys_port_cnt), nil
 }
 
-// source is a descriptor that events are taken from. Go's poller watches it.
+// source is an event file descriptor that is registered with the Go network poller.
 type source struct {
 	*os.File
 	conn syscall.RawConn
-	take func(uintptr) bool // sets got; false if there is no event
-	mu   sync.Mutex         // held to wait
-	got  C.int              // an event, or minus an errno
+	take func(uintptr) bool // stores the next event in got, or returns false if there is none
+	mu   sync.Mutex         // serializes wait
+	got  C.int              // an event, or a negated errno
 }
 
 func newSource(fd C.int, take func() C.int) *source {
 	_ = unix.SetNonblock(int(fd), true)
 	s := &source{File: os.NewFile(uintptr(fd), "verbs")}
-	s.conn, _ = s.SyscallConn() // fails for no file
+	s.conn, _ = s.SyscallConn() // fails only for a nil file
 	s.take = func(uintptr) bool {
 		s.got = take()
 		return s.got != -C.EAGAIN
@@ -161,7 +161,7 @@ func (s *source) wait() (C.int, error) {
 	return s.got, nil
 }
 
-// removalPollInterval is how often Lost looks for the device's file.
+// removalPollInterval is how often Lost checks that the device file still exists.
 const removalPollInterval = time.Second
 
 // Device is an open device, of which one port and one GID are used.
@@ -170,7 +170,7 @@ type Device struct {
 	port, gid     int
 	context       *C.struct_ibv_context
 	channel       *C.struct_ibv_comp_channel
-	wakes, events *source // of channel, of context
+	wakes, events *source // events of channel and of context, respectively
 }
 
 // OpenDevice opens a device. The port need not be active yet.
@@ -194,30 +194,30 @@ func OpenDevice(name string, port, gid int) (*Device, error) {
 	}, nil
 }
 
-// Close closes the device, when all its queue pairs are closed.
+// Close closes the device. All its queue pairs must already be closed.
 func (d *Device) Close() error {
-	// These close the descriptors, when nobody uses them any more.
+	// Closing the files closes the descriptors once pending calls have returned.
 	if err := errors.Join(d.wakes.Close(), d.events.Close()); err != nil {
 		return err
 	}
 	d.channel.fd, d.context.async_fd = -1, -1
 	e := C.close_channel(d.channel)
 	C.close_device(d.context)
-	if e != 0 { // a driver may not give up what was on a device that is gone
+	if e != 0 { // a driver may fail to release the resources of a removed device
 		return fmt.Errorf("RDMA device %s still had queue pairs: %w", d.name, syscall.Errno(e))
 	}
 	return nil
 }
 
-// Port tells how the port is now.
+// Port returns the current attributes of the port.
 func (d *Device) Port() (p Port, err error) {
-	// Close waits for this, too.
+	// Control keeps Close from freeing the context during the query.
 	closed := d.events.conn.Control(func(uintptr) { p, _, err = query(d.context, d.name, d.port) })
 	return p, errors.Join(closed, err)
 }
 
-// Event waits until something happens to the device, and names it: Port tells
-// what has become of it. After an error the device has to be closed.
+// Event waits for an asynchronous device event and returns its name. After an error, the caller
+// must close the device.
 func (d *Device) Event() (string, error) {
 	event, err := d.events.wait()
 	if event == C.IBV_EVENT_DEVICE_FATAL {
@@ -229,8 +229,9 @@ func (d *Device) Event() (string, error) {
 	return C.GoString(C.event_name(uint32(event))), nil
 }
 
-// Lost waits until the device has to be closed, and says why. Some drivers wait for those who have it open before they remove
-// it, and tell them nothing; but its file is gone then.
+// Lost blocks until the device fails or is removed, and returns the reason. It also polls the
+// device file, because some drivers wait for users to close the device without sending them an
+// event.
 func (d *Device) Lost() error {
 	for {
 		_ = d.events.SetReadDeadline(time.Now().Add(removalPollInterval)) // fails only if the device is closed
@@ -243,27 +244,27 @@ func (d *Device) Lost() error {
 	}
 }
 
-// Wait sleeps until a queue pair that was armed has something to poll, or until the
-// deadline. It may return early.
+// Wait blocks until an armed queue pair has a completion or the deadline passes. It may return
+// early.
 func (d *Device) Wait() error {
 	_, err := d.wakes.wait()
 	return err
 }
 
-// SetDeadline bounds Wait. A time that has passed ends it at once.
+// SetDeadline sets the deadline for Wait. A time in the past interrupts Wait immediately.
 func (d *Device) SetDeadline(t time.Time) error { return d.wakes.SetReadDeadline(t) }
 
-// QueuePair is one end of a connection. It has a protection domain of its own:
-// what a peer knows of it opens no other one's memory. All methods may be called
-// at any time, also after Close.
+// QueuePair is one end of a reliable connection. It has its own protection domain, so its keys
+// grant no access to the memory of other queue pairs. Its methods may be called concurrently and
+// after Close.
 type QueuePair struct {
 	Local  End
 	device *Device
-	mu     sync.RWMutex   // held to connect or close, shared by the others
+	mu     sync.RWMutex   // held exclusively by Connect and Close
 	pair   *C.struct_pair // nil when closed
 }
 
-// NewQueuePair makes a queue pair. The port has to be active.
+// NewQueuePair creates a queue pair. The port must be active.
 func (d *Device) NewQueuePair(c Config) (*QueuePair, error) {
 	port, err := d.Port()
 	if err != nil {
@@ -272,7 +273,7 @@ func (d *Device) NewQueuePair(c Config) (*QueuePair, error) {
 	what := fmt.Sprintf("port %d of RDMA device %s", d.port, d.name)
 	i := slices.IndexFunc(port.GIDs, func(g GID) bool { return g.Index == d.gid })
 	if port.State != Active || i < 0 {
-		return nil, fmt.Errorf("%s is %s and has the GIDs %v; number %d is wanted: %w", what, port.State, port.GIDs, d.gid, unix.ENETDOWN)
+		return nil, fmt.Errorf("%s is %s with GIDs %v, but must be active with GID index %d: %w", what, port.State, port.GIDs, d.gid, unix.ENETDOWN)
 	}
 	pair, err := C.open_pair(d.channel, C.uint8_t(d.port),
 		unsafe.Pointer(unsafe.SliceData(c.Near)), C.size_t(len(c.Near)), unsafe.Pointer(unsafe.SliceData(c.Far)), C.size_t(len(c.Far)),
@@ -288,8 +289,8 @@ func (d *Device) NewQueuePair(c Config) (*QueuePair, error) {
 	}}, nil
 }
 
-// Connect connects to the peer's end. The peer can be written to as soon as its
-// Connect has returned, too; what comes earlier costs a Timeout.
+// Connect connects to the peer's queue pair. A write that is posted before the peer has also
+// connected is delayed by path.Timeout.
 func (q *QueuePair) Connect(peer End, path Path) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -302,7 +303,7 @@ func (q *QueuePair) Connect(peer End, path Path) error {
 		path_mtu:  uint32(bits.Len16(min(peer.MTU, q.Local.MTU)) - 8), // 1 is 256 bytes, 5 is 4,096
 		timeout:   C.uint8_t(max(1, bits.Len64(uint64(path.Timeout-1))-12)),
 		retry_cnt: C.uint8_t(path.Retries),
-		// A peer that is out of receives is asked again every 0.64 ms, without end.
+		// If the peer has no receive request posted, retry every 0.64 ms indefinitely.
 		rnr_retry: 7, min_rnr_timer: 12,
 		ah_attr: C.struct_ibv_ah_attr{
 			port_num: C.uint8_t(q.device.port), dlid: C.uint16_t(peer.LID), sl: C.uint8_t(path.ServiceLevel), is_global: 1,
@@ -317,8 +318,8 @@ func (q *QueuePair) Connect(peer End, path Path) error {
 	return nil
 }
 
-// Post begins writes, which are done in their order. The caller counts: never more
-// than Config.Sends may be without a completion. After an error the connection has failed.
+// Post submits writes, which complete in order. The caller must keep at most Config.Sends writes
+// outstanding. After an error, the connection is unusable.
 func (q *QueuePair) Post(chain []Write) error {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
@@ -332,7 +333,7 @@ func (q *QueuePair) Post(chain []Write) error {
 	return nil
 }
 
-// Poll takes completions. It returns how many.
+// Poll stores available completions in to and returns their number.
 func (q *QueuePair) Poll(to []Completion) int {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
@@ -342,8 +343,8 @@ func (q *QueuePair) Poll(to []Completion) int {
 	return int(C.poll(q.pair, (*C.struct_completion)(unsafe.Pointer(unsafe.SliceData(to))), C.int(len(to))))
 }
 
-// Arm has the next notification or failure end the device's Wait, once. One that
-// is there already may not: poll again before you wait.
+// Arm makes the next notification or failure wake Device.Wait once. Earlier completions may not
+// wake it, so poll again before waiting.
 func (q *QueuePair) Arm() error {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
@@ -356,8 +357,8 @@ func (q *QueuePair) Arm() error {
 	return nil
 }
 
-// Close ends the connection and gives everything up but the memory itself, which
-// the peer does not write to any more.
+// Close closes the connection and deregisters the memory, after which the peer cannot write to it.
+// The caller still owns the memory.
 func (q *QueuePair) Close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -1,4 +1,4 @@
-// All calls of libibverbs. ibv.go includes this, nothing else does.
+// This file holds all calls to libibverbs. Only ibv.go includes it.
 
 #include <arpa/inet.h>
 #include <dlfcn.h>
@@ -10,7 +10,7 @@
 #include <string.h>
 #include <unistd.h>
 
-// As macros these would have the library linked.
+// The macro versions of these functions would require linking with the library.
 #undef ibv_query_port
 #undef ibv_reg_mr
 
@@ -26,7 +26,7 @@ static struct {
 	VERBS(DECLARE)
 } verbs;
 
-// load fills in verbs. It returns the name of what is missing.
+// load resolves the symbols in verbs. It returns the name of a missing library or symbol, or NULL.
 static const char *load(void) {
 	void *lib = dlopen("libibverbs.so.1", RTLD_NOW);
 	if (!lib)
@@ -62,7 +62,7 @@ static void close_device(struct ibv_context *context) { verbs.ibv_close_device(c
 static struct ibv_comp_channel *open_channel(struct ibv_context *context) { return verbs.ibv_create_comp_channel(context); }
 static int close_channel(struct ibv_comp_channel *channel) { return verbs.ibv_destroy_comp_channel(channel); }
 
-// query returns how many GIDs all ports of the device have, or minus an errno.
+// query returns the number of GIDs on all ports of the device, or a negated errno.
 static int query(struct ibv_context *context, uint8_t number, struct ibv_device_attr *device, struct ibv_port_attr *port,
 		struct ibv_gid_entry *gids, int room) {
 	int e = verbs.ibv_query_device(context, device);
@@ -71,7 +71,7 @@ static int query(struct ibv_context *context, uint8_t number, struct ibv_device_
 	return e ? -e : verbs._ibv_query_gid_table(context, gids, room, 0, sizeof *gids);
 }
 
-// take_wakes takes and acks all events of the channel. It returns 0, or minus an errno: EAGAIN if there was none.
+// take_wakes reads and acks all events of the channel. It returns 0, or a negated errno (EAGAIN if there was no event).
 static int take_wakes(struct ibv_comp_channel *channel) {
 	struct ibv_cq *cq;
 	void *unused;
@@ -81,7 +81,7 @@ static int take_wakes(struct ibv_comp_channel *channel) {
 	return any ? 0 : -errno;
 }
 
-// take_event takes one of the device, and returns its type, or minus an errno.
+// take_event reads one asynchronous device event and returns its type, or a negated errno.
 static int take_event(struct ibv_context *context) {
 	struct ibv_async_event event;
 	if (verbs.ibv_get_async_event(context, &event))
@@ -90,13 +90,13 @@ static int take_event(struct ibv_context *context) {
 	return event.event_type;
 }
 
-struct pair { // a queue pair and all that goes with it
+struct pair { // a queue pair and its resources
 	struct ibv_pd *pd;
 	struct ibv_mr *near, *far;
 	struct ibv_cq *cq;
 	struct ibv_qp *qp;
 	uint32_t inlined; // longest write that is copied into the request
-	uint32_t rkey; // this and address: the peer's memory
+	uint32_t rkey; // rkey and address identify the remote memory
 	uint64_t address;
 };
 
@@ -163,7 +163,7 @@ static void fail(struct pair *p) {
 	verbs.ibv_modify_qp(p->qp, &attr, IBV_QP_STATE);
 }
 
-// Successful writes of this end are no reason to wake it.
+// arm requests an event for notifications and errors, but not for successful local writes.
 static int arm(struct pair *p) { return ibv_req_notify_cq(p->cq, 1); }
 
 struct write { // Write in Go

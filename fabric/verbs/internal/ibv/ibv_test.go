@@ -23,7 +23,7 @@ const (
 	depth   = 128
 	timeout = 17 * time.Millisecond
 	retries = 3
-	// bound is when an end that has lost its peer must know: the machine may be slow.
+	// bound limits the wait for a completion. It is generous because the VM may be slow.
 	bound = 10 * time.Second
 )
 
@@ -91,7 +91,7 @@ func (e end) connect(peer End) error {
 	return e.Connect(peer, Path{Timeout: timeout, Retries: retries})
 }
 
-// mustEnd makes an end that lives as long as the test.
+// mustEnd creates an end that is released when the test finishes.
 func mustEnd(t testing.TB, d *Device) end {
 	t.Helper()
 	e, err := newEnd(d)
@@ -102,7 +102,7 @@ func mustEnd(t testing.TB, d *Device) end {
 	return e
 }
 
-// newPair makes two ends that are connected.
+// newPair creates two connected ends.
 func newPair(t testing.TB, a, b *Device) (x, y end) {
 	t.Helper()
 	x, y = mustEnd(t, a), mustEnd(t, b)
@@ -139,7 +139,7 @@ func (e end) post(t testing.TB, chain ...Write) {
 	}
 }
 
-// TestWriteChainsArriveInOrder: chains, short and long ones, arrive whole and in order, both ways.
+// Short and long writes arrive intact and in order, in both directions.
 func TestWriteChainsArriveInOrder(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
@@ -150,7 +150,7 @@ func TestWriteChainsArriveInOrder(t *testing.T) {
 			_, _ = random.Read(from.far) // never fails
 			chain := make([]Write, 0, depth)
 			for at := uint32(0); at < size; {
-				n := min(uint32(len(chain)*16), size-at) // the first writes nothing, the next ones are inlined
+				n := min(uint32(len(chain)*16), size-at) // the first write is empty, and the next few are inlined
 				chain = append(chain, Write{Offset: at, Length: n})
 				at += n
 			}
@@ -159,14 +159,14 @@ func TestWriteChainsArriveInOrder(t *testing.T) {
 			from.post(t, chain...)
 			to.want(t, Completion{ID: Received, Immediate: last.Immediate})
 			if !bytes.Equal(from.far, to.near) {
-				t.Fatal("other bytes have arrived")
+				t.Fatal("received bytes differ from those sent")
 			}
 			from.want(t, Completion{ID: 7})
 		}
 	}
 }
 
-// TestNotificationsWaitForReceiveRequests: what notifies a peer that has no receive left waits for one.
+// A notification is delayed, not lost, while the peer has no receive request posted.
 func TestNotificationsWaitForReceiveRequests(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
@@ -181,13 +181,13 @@ func TestNotificationsWaitForReceiveRequests(t *testing.T) {
 	}
 }
 
-// TestUnauthorizedWriteIsRejected: who does not have the key, or has that of another one's memory, writes nothing.
+// A write with a wrong key or address, or with another queue pair's key, changes no memory.
 func TestUnauthorizedWriteIsRejected(t *testing.T) {
 	a, b := openPorts(t)
 	for name, forge := range map[string]func(y, other End) End{
-		"wrong key":            func(y, _ End) End { y.RKey ^= 0x5500; return y },
-		"beyond the memory":    func(y, _ End) End { y.Address += size - 4; return y },
-		"another one's memory": func(y, other End) End { y.Address, y.RKey = other.Address, other.RKey; return y },
+		"wrong key":                    func(y, _ End) End { y.RKey ^= 0x5500; return y },
+		"out of bounds":                func(y, _ End) End { y.Address += size - 4; return y },
+		"memory of another queue pair": func(y, other End) End { y.Address, y.RKey = other.Address, other.RKey; return y },
 	} {
 		t.Run(name, func(t *testing.T) {
 			x, y, other := mustEnd(t, a), mustEnd(t, b), mustEnd(t, b)
@@ -199,14 +199,14 @@ func TestUnauthorizedWriteIsRejected(t *testing.T) {
 			x.want(t, Completion{ID: 5, Status: Forbidden})
 			for _, b := range [][]byte{y.near, y.far, other.near, other.far} {
 				if !bytes.Equal(b, make([]byte, size)) {
-					t.Error("something was written")
+					t.Error("the rejected write modified memory")
 				}
 			}
 		})
 	}
 }
 
-// TestPostRejectsOutOfBoundsWrite: no byte beyond Far is sent, inlined or not.
+// Post rejects a write that extends beyond Far, even if it is inlined.
 func TestPostRejectsOutOfBoundsWrite(t *testing.T) {
 	a, b := openPorts(t)
 	x, _ := newPair(t, a, b)
@@ -215,7 +215,7 @@ func TestPostRejectsOutOfBoundsWrite(t *testing.T) {
 	}
 }
 
-// TestCloseStopsIncomingWrites: who writes all the time is cut off, and nothing arrives after Close.
+// Close disconnects a peer that writes continuously, and no data lands afterward.
 func TestCloseStopsIncomingWrites(t *testing.T) {
 	a, b := openPorts(t)
 	for round := range byte(20) {
@@ -227,7 +227,7 @@ func TestCloseStopsIncomingWrites(t *testing.T) {
 				for i := range x.far {
 					x.far[i] = n
 				}
-				_ = x.Post([]Write{{Length: size, Signal: true}}) // it is the completion that counts
+				_ = x.Post([]Write{{Length: size, Signal: true}}) // errors are reported through the completion
 				for begin := time.Now(); x.Poll(c) == 0 && time.Since(begin) < bound; {
 				}
 			}
@@ -242,12 +242,12 @@ func TestCloseStopsIncomingWrites(t *testing.T) {
 			t.Error(s)
 		}
 		if !bytes.Equal(y.near, arrived) {
-			t.Error("something has arrived later")
+			t.Error("memory changed after Close")
 		}
 	}
 }
 
-// TestWaitReturnsOnCompletionDeadlineAndClose: a sleeper wakes when something has come, at the deadline and when the device is closed.
+// Wait returns on a notification, at the deadline, and when the device is closed.
 func TestWaitReturnsOnCompletionDeadlineAndClose(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
@@ -265,7 +265,7 @@ func TestWaitReturnsOnCompletionDeadlineAndClose(t *testing.T) {
 		y.want(t, Completion{ID: Received, Immediate: i})
 		x.want(t, Completion{})
 	}
-	// An end that fails wakes its sleeper, too.
+	// A failed write also wakes Wait.
 	y.Close()
 	x.post(t, Write{})
 	if err := x.Arm(); err != nil {
@@ -301,7 +301,7 @@ func TestWaitReturnsOnCompletionDeadlineAndClose(t *testing.T) {
 	}
 }
 
-// TestConcurrentCloseIsSafe: Close hurts nobody who uses the queue pair.
+// Close is safe while other goroutines use the queue pair.
 func TestConcurrentCloseIsSafe(t *testing.T) {
 	a, b := openPorts(t)
 	for range 50 {

@@ -4,7 +4,7 @@ package ibv
 
 import "testing"
 
-// TestNoRaceDataPathDoesNotAllocate: what happens for each message allocates nothing.
+// Arm, Post, Wait and Poll must not allocate.
 func TestNoRaceDataPathDoesNotAllocate(t *testing.T) {
 	a, b := openPorts(t)
 	x, y := newPair(t, a, b)
@@ -21,7 +21,7 @@ func TestNoRaceDataPathDoesNotAllocate(t *testing.T) {
 		}
 	})
 	if n > 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("got %v allocations, want 0", n)
 	}
 }
 

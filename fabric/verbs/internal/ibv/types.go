@@ -5,70 +5,69 @@ import (
 	"time"
 )
 
-// Config says what a queue pair is made of.
+// Config configures a queue pair.
 type Config struct {
-	// Near is what the peer writes to. Far is what is copied to the peer's Near, to
-	// the same offsets. Both are mapped memory, not Go's, and stay until after Close.
+	// Near is the memory that the peer writes to. Far is the source of writes to the same offsets
+	// of the peer's Near. Both must be outside the Go heap and stay mapped until after Close.
 	Near, Far []byte
-	// Sends is how many writes may be under way. Receives is how many writes with
-	// Notify may come between two calls of Poll; more have to wait.
+	// Sends limits the outstanding writes. Receives limits the incoming writes with Notify between
+	// two calls of Poll, and further ones are delayed.
 	Sends, Receives int
-	// Inline is the length up to which Post copies the bytes. Longer ones are read
-	// at any time until the write has completed. Some cards can do 96, or only 48.
+	// Inline is the largest write that Post copies. The NIC may read a longer write at any time
+	// until it completes. Some NICs support only 96 or 48 bytes.
 	Inline int
 }
 
-// End is what the peer has to know of a queue pair.
+// End holds the addressing information that a peer needs to connect to a queue pair.
 type End struct {
 	GID               [16]byte
-	Address           uint64 // of Near
+	Address           uint64 // address of Config.Near
 	RKey, Number, PSN uint32
 	LID, MTU          uint16
 }
 
-// Path says how a connection uses the network.
+// Path holds the network parameters of a connection.
 type Path struct {
-	// Timeout is for one attempt, rounded up to 4,096 ns × 2^n. When the last of
-	// 1 + Retries was not answered the connection has failed. Soft-RoCE takes 7
-	// retries for endless.
+	// Timeout applies to each attempt, and is rounded up to 4,096 ns × 2^n. The connection fails
+	// after 1 + Retries attempts. Soft-RoCE treats 7 retries as unlimited.
 	Timeout                             time.Duration
 	Retries, TrafficClass, ServiceLevel uint8
 }
 
 // Write copies Far[Offset:Offset+Length] to the peer's Near.
 type Write struct {
-	ID                        uint64 // any but Received
+	ID                        uint64 // any value except Received
 	Offset, Length, Immediate uint32
-	// Notify gives the peer a completion with Immediate, when this write and all
-	// before it are in its memory.
+	// Notify generates a completion with Immediate at the peer once this write and all earlier ones
+	// have landed.
 	Notify bool
-	// Signal gives this end a completion. It stands for all writes before, too.
+	// Signal generates a local completion, which also covers all earlier writes.
 	Signal bool
 }
 
-// Received is the ID of a completion that a peer's write with Notify has made.
+// Received is the ID of a completion caused by a peer's write with Notify.
 const Received = 1<<64 - 1
 
-// Completion is the end of a write: of one with Signal, or of any that failed.
+// Completion reports a signaled write, a failed write, or a notification from the peer.
 type Completion struct {
 	ID        uint64
-	Immediate uint32 // of the write, if it is Received
+	Immediate uint32 // valid if ID is Received
 	Status    Status
 }
 
-// Status is 0, or says why a write has failed: an ibv_wc_status.
+// Status is an ibv_wc_status value. Zero means success.
 type Status uint32
 
 const (
-	// Flushed was under way when something else made the connection fail.
+	// Flushed means that the write was outstanding when the connection failed for another reason.
 	Flushed Status = 5
-	// Forbidden is not in the peer's Near.
+	// Forbidden means that the peer denied access to the target memory.
 	Forbidden Status = 10
-	// Unanswered was not acknowledged in time.
+	// Unanswered means that the write was not acknowledged in time.
 	Unanswered Status = 12
 )
 
-var statuses = map[Status]string{Flushed: "the connection had failed", Forbidden: "the peer does not allow it", Unanswered: "the peer's card did not answer in time"}
+var statuses = map[Status]string{Flushed: "the connection had failed", Forbidden: "remote access denied", Unanswered: "the peer's card did not answer in time"}
 
 func (s Status) Error() string {
 	if text := statuses[s]; text != "" {
