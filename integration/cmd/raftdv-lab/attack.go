@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/internal/audit/byzantine"
 )
 
-// attackOptions are the flags of raftdv-lab attack.
+// attackOptions holds the flags of "raftdv-lab attack".
 type attackOptions struct {
 	attack.Config
 	members           []int
@@ -28,29 +28,29 @@ func newAttackCmd() *cobra.Command {
 	}
 	cmd := &cobra.Command{
 		Use:   "attack [NAME...]",
-		Short: "Have a member lie, and see who names it",
-		Long: `Attack starts clusters on this machine whose leader lies, and prints what the honest
-members make of that: in the simulator, as processes of etcd-dv, and as processes of
-stock etcd. It fails if a liar is not found out as it should be, or if an honest
-member is exposed. It touches no cluster of yours.
+		Short: "Inject Byzantine faults and check that they are detected",
+		Long: `Attack starts local clusters with a Byzantine leader and reports how the honest members
+react. It runs each attack in the simulator, on etcd-dv processes and on stock etcd
+processes. It fails if the attack is not detected as expected or if an honest member is
+exposed. It never connects to an existing cluster.
 
-The liar is a program of its own, which "make lab" builds. Without a name all of
-these attacks are made. The leader…
+The Byzantine member is a separate binary, etcd-dv-byzantine, which "make lab" builds.
+Without arguments, all of the following attacks run. In each, the leader:
 ` + list.String(),
-		Example: `  raftdv-lab attack two-logs --keep=kept       # and keep the evidence
+		Example: `  raftdv-lab attack two-logs --keep=kept       # save the evidence
   raftdv-lab attack two-logs --quarantine --members=5
   raftdv-lab attack --simulated --members=3,5,7`,
 		RunE: o.run,
 	}
 	f := cmd.Flags()
-	f.IntSliceVar(&o.members, "members", []int{3}, "sizes of the clusters, 3 to 7")
-	f.BoolVar(&o.simulated, "simulated", false, "start no processes")
-	f.BoolVar(&o.Hold, "quarantine", false, "the honest processes run with --dv-exposed=hold")
-	f.StringVar(&o.Keep, "keep", "", "folder for evidence, the CA's certificate and the member list")
+	f.IntSliceVar(&o.members, "members", []int{3}, "cluster sizes, from 3 to 7")
+	f.BoolVar(&o.simulated, "simulated", false, "run only the simulator")
+	f.BoolVar(&o.Hold, "quarantine", false, "make the honest etcd-dv members quarantine an exposed member")
+	f.StringVar(&o.Keep, "keep", "", "directory in which to save the evidence, the CA certificate and the member list")
 	f.BoolVar(&o.asJSON, "json", false, "print a JSON object for each attack, with times in nanoseconds")
-	f.StringVar(&o.Liar, "byzantine", "", "etcd-dv with a liar inside (default: the etcd-dv-byzantine beside this program)")
-	f.StringVar(&o.DV, "dv", "", "etcd-dv (default: the one beside this program)")
-	f.StringVar(&o.Stock, "stock", "", "stock etcd, empty for none (default: the etcd beside this program)")
+	f.StringVar(&o.Liar, "byzantine", "", "path of etcd-dv-byzantine (default: next to this binary)")
+	f.StringVar(&o.DV, "dv", "", "path of etcd-dv (default: next to this binary)")
+	f.StringVar(&o.Stock, "stock", "", "path of stock etcd, or empty to skip it (default: next to this binary)")
 	return cmd
 }
 
@@ -99,7 +99,7 @@ func (o *attackOptions) findBinaries(cmd *cobra.Command) error {
 			return
 		}
 		if *path, _ = siblingBinary(name); *path == "" {
-			errs = append(errs, fmt.Errorf("there is no %s beside this program: build it with make %s, or name it with --%s", name, target, flag))
+			errs = append(errs, fmt.Errorf("%s not found next to this binary: build it with make %s, or pass its path with --%s", name, target, flag))
 		}
 	}
 	find(&o.Liar, "byzantine", "etcd-dv-byzantine", "byzantine")

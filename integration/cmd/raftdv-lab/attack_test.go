@@ -15,7 +15,8 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 )
 
-// TestAttackProducesEvidenceThatVerifiesOffline has a real leader make two logs. A stranger then verifies the evidence, when the cluster is gone.
+// A real Byzantine leader sends conflicting logs to its followers. After the cluster has stopped,
+// an unprivileged user verifies the evidence.
 func TestAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 	built := func(p cluster.Program) []byte {
 		path, err := cluster.Build(t.Context(), p)
@@ -29,7 +30,7 @@ func TestAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 		return b
 	}
 	if inside := []byte("internal/audit/byzantine."); bytes.Contains(built(cluster.EtcdDV), inside) || !bytes.Contains(built(cluster.Liar), inside) {
-		t.Error("the liar has to be in etcd-dv-byzantine, and not in etcd-dv")
+		t.Error("package byzantine must be linked into etcd-dv-byzantine and not into etcd-dv")
 	}
 	built(cluster.Etcd)
 	program, kept := built(cluster.Tool), t.TempDir()
@@ -38,7 +39,7 @@ func TestAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), lab, "attack", "two-logs", "--quarantine", "--json", "--keep", kept).CombinedOutput()
 	var r attack.Result
 	if err != nil || json.Unmarshal(out, &r) != nil || !r.DV.Replaced || !strings.HasPrefix(r.Stock.Harm, "two logs") {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("error %v, unexpected output: %s", err, out)
 	}
 
 	dir := filepath.Join(kept, "two-logs")
@@ -50,11 +51,11 @@ func TestAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, "changed"), changed, 0o644), os.WriteFile(filepath.Join(dir, "raftdv"), program, 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	t.Chdir(dir) // a stranger could not get here
+	t.Chdir(dir) // The unprivileged user may not traverse the parent directories.
 	const exitNotProven, exitUndecided = 1, 2
 	const trusted = " --cacert=ca.pem --members=members.json"
 	for _, c := range []struct {
-		args, says string
+		args, want string
 		code       int
 	}{
 		{".", "liar.evidence (unverified): cluster", 0},
@@ -69,8 +70,8 @@ func TestAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 		if cmd.Env = []string{}; os.Geteuid() == 0 {
 			cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 		}
-		if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != c.code || !strings.Contains(string(out), c.says) {
-			t.Errorf("%s: %v: %s", c.args, err, out)
+		if out, err := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != c.code || !strings.Contains(string(out), c.want) {
+			t.Errorf("evidence %s: unexpected result %v: %s", c.args, err, out)
 		}
 	}
 }

@@ -21,17 +21,14 @@ func newBenchCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Compare the transport with rafthttp, and etcd-dv with etcd",
-		Long: `Bench measures, each beside what it would replace, in turn and in one run: messages
-between members without raft behind them (transport), raft groups (raft), and whole
-clusters: their puts (etcd), how long these and gets take through followers (latency), how
-long they refuse writes when their leader fails (failover), whether leaders change
-without a fault (quiet) and under endless campaigns (attack), what they still write
-while links are cut (partition) and on links that are slow, narrow or lossy (links), how
-long a member takes that joins (join), and the packets that members send to each other
-(messages). What is reported is ratios with their 95% bootstrap intervals; an interval
-that holds 1 shows no difference. docs/performance.md says how it is done and what it
-cannot say.`,
-		Args: cobra.NoArgs, // else a name that is no command prints this help and succeeds
+		Long: `Bench compares the raftdv transport with rafthttp, and etcd-dv with stock etcd. Each
+benchmark alternates between the two systems in a single run. The transport and raft
+benchmarks run inside this process; the others start real clusters.
+
+Results are ratios with 95% bootstrap confidence intervals. An interval that contains 1
+means that no difference was detected. See docs/performance.md for the method and its
+limits.`,
+		Args: cobra.NoArgs, // Without this, an unknown subcommand would print the help and succeed.
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(
@@ -41,10 +38,10 @@ cannot say.`,
 	return cmd
 }
 
-// A measurement calls report for each result.
+// A measurement runs a benchmark and calls report for each result.
 type measurement func(ctx context.Context, report func(measure.Result)) error
 
-// benchCommand gives a command what all have that measure in this process.
+// benchCommand adds the common flags and the run function to a benchmark that runs in this process.
 func benchCommand(cmd *cobra.Command, progress *func(string, ...any), run measurement) *cobra.Command {
 	var o benchOutput
 	o.flags(cmd)
@@ -56,12 +53,13 @@ func benchCommand(cmd *cobra.Command, progress *func(string, ...any), run measur
 	return cmd
 }
 
-// clusterBench gives a command what all have that start clusters of both programs.
+// clusterBench adds the common flags and the run function to a benchmark that starts clusters of
+// etcd-dv and stock etcd.
 func clusterBench(cmd *cobra.Command, p *failover.Programs, run measurement) *cobra.Command {
 	var o benchOutput
 	o.flags(cmd)
 	binaries := addBinaryFlags(cmd, p)
-	cmd.Flags().BoolVar(&o.check, "assert", false, "fail where a goal of docs/performance.md is missed, or etcd-dv is worse than stock")
+	cmd.Flags().BoolVar(&o.check, "assert", false, "fail if a goal in docs/performance.md is missed or etcd-dv is worse than stock etcd")
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := binaries(); err != nil {
@@ -72,16 +70,17 @@ func clusterBench(cmd *cobra.Command, p *failover.Programs, run measurement) *co
 	return cmd
 }
 
-// addBinaryFlags adds the flags of what is compared. What it returns finds or builds what was not named.
+// addBinaryFlags adds the flags that select and configure the two servers. The returned function
+// locates or builds the binaries that the flags leave unset.
 func addBinaryFlags(cmd *cobra.Command, p *failover.Programs) func() error {
 	var dvFlags, stockFlags string
 	f := cmd.Flags()
-	f.StringVar(&p.Stock, "stock", "", "stock etcd (default: the etcd beside this program, else built from the module)")
-	f.StringVar(&p.DV, "dv", "", "etcd-dv (default: the one beside this program)")
-	f.StringVar(&dvFlags, "dv-flags", "", "further flags for every member of etcd-dv, separated by spaces")
-	f.StringVar(&stockFlags, "stock-flags", "", "further flags for every member of stock etcd, separated by spaces")
-	f.StringVar(&p.Dir, "dir", "", "folder for the data (default: in memory if possible)")
-	f.StringVar(&p.Logs, "logs", "", "folder to which the members' logs are copied, one for each cluster")
+	f.StringVar(&p.Stock, "stock", "", "path of stock etcd (default: next to this binary, or else built from source)")
+	f.StringVar(&p.DV, "dv", "", "path of etcd-dv (default: next to this binary)")
+	f.StringVar(&dvFlags, "dv-flags", "", "additional space-separated flags for every etcd-dv member")
+	f.StringVar(&stockFlags, "stock-flags", "", "additional space-separated flags for every stock etcd member")
+	f.StringVar(&p.Dir, "dir", "", "parent of the members' data directories (default: a tmpfs if available)")
+	f.StringVar(&p.Logs, "logs", "", "directory in which to save the members' logs, with a subdirectory for each cluster")
 	return func() error {
 		p.Progress = measure.Progress(cmd.ErrOrStderr())
 		p.DVArgs, p.StockArgs = strings.Fields(dvFlags), strings.Fields(stockFlags)
@@ -101,14 +100,14 @@ func findBinaries(ctx context.Context, p *failover.Programs) (err error) {
 	if p.Stock, err = siblingBinary("etcd"); err == nil {
 		return nil
 	}
-	p.Progress("building stock etcd (a first build takes minutes)")
+	p.Progress("building stock etcd (the first build takes several minutes)")
 	if p.Stock, err = cluster.Build(ctx, cluster.Etcd); err != nil {
-		return fmt.Errorf("%w: name a stock etcd of the same version with --stock", err)
+		return fmt.Errorf("%w: pass a stock etcd of the same version with --stock", err)
 	}
 	return nil
 }
 
-// benchOutput says where results go.
+// benchOutput holds the flags that control how results are written.
 type benchOutput struct {
 	asJSON, check bool
 	svg, csv      string
@@ -116,18 +115,18 @@ type benchOutput struct {
 
 func (o *benchOutput) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.BoolVar(&o.asJSON, "json", false, "print one JSON object for each comparison, as it is done (fields: docs/performance.md)")
-	f.StringVar(&o.svg, "svg", "", "folder to draw the ratios and their intervals into, one SVG file for each quantity")
-	f.StringVar(&o.csv, "csv", "", "file for one line for each measurement of a system")
+	f.BoolVar(&o.asJSON, "json", false, "print a JSON object as each comparison finishes (see docs/performance.md for the fields)")
+	f.StringVar(&o.svg, "svg", "", "directory for plots of the ratios and their intervals, one SVG file per metric")
+	f.StringVar(&o.csv, "csv", "", "CSV file to write, with one line per measurement of a system")
 }
 
-// run prints JSON objects as they come, or one table at the end, also of a run that failed,
-// draws plots, and fails for missed goals if it was asked to.
+// run runs a benchmark and writes its results, even if the benchmark fails partway. With --assert,
+// it also returns an error for each missed goal.
 func (o *benchOutput) run(cmd *cobra.Command, run measurement) error {
-	// Now, not after minutes of measuring.
+	// Check the output paths first, so that a typo does not waste a long run.
 	if o.svg != "" {
 		if err := os.MkdirAll(o.svg, 0o755); err != nil {
-			return fmt.Errorf("--svg: %w: name a folder that can be made or written to", err)
+			return fmt.Errorf("--svg: %w: pass a writable directory", err)
 		}
 	}
 	lines := io.Discard
@@ -170,56 +169,58 @@ func newBenchTransportCmd() *cobra.Command {
 	cfg := bench.DefaultTransport()
 	cmd := &cobra.Command{
 		Use:   "transport",
-		Short: "Measure deliveries, CPU, allocations and round trips against rafthttp",
-		Long: `Transport opens groups of members in this process, over loopback, on a port and
-on rafthttp, and measures both in turn: MsgApps with one entry from one leader to
-all others, and round trips of a MsgApp and its answer. Both have the same
-scheme in their peer URLs; udp is encrypted even with http, and rafthttp is not.
+		Short: "Compare throughput, CPU, allocations and round-trip time with rafthttp",
+		Long: `Transport runs groups of members in this process over loopback, without raft, and
+alternates between one of the --ports and rafthttp. It measures single-entry MsgApp
+messages from a leader to all followers, and the round trip of a MsgApp and its response.
+Both systems use the same scheme in their peer URLs. With http, the udp fabric is still
+encrypted, while rafthttp is not.
 
-Ports: shm, udp and stream are the whole transport on one fabric.
-rafthttp is compared with itself
-and so shows what this machine makes of no difference.`,
+The ports shm, udp and stream run the complete transport on that fabric. The port
+rafthttp compares rafthttp with itself, which shows the measurement noise of this machine.`,
 		Example: `  raftdv-lab bench transport                            # less than two minutes
-  raftdv-lab bench transport --ports=rafthttp           # how wide is an honest interval here?
+  raftdv-lab bench transport --ports=rafthttp           # measure the noise
   raftdv-lab bench transport --ports=udp,stream --members=3,5,7 --pairs=12 --svg=plots`,
 	}
 	benchFlags(cmd, &cfg.Config, bench.Ports())
 	f := cmd.Flags()
-	f.IntVar(&cfg.Window, "window", cfg.Window, "entries in flight")
-	f.BoolVar(&cfg.Acks, "acks", cfg.Acks, "let followers answer, and the answers move the window")
-	f.DurationVar(&cfg.Spin, "spin", cfg.Spin, "how long receivers poll in the spinning measurement, of ports that can")
+	f.IntVar(&cfg.Window, "window", cfg.Window, "maximum number of entries in flight")
+	f.BoolVar(&cfg.Acks, "acks", cfg.Acks, "make followers respond, and advance the window with their responses")
+	f.DurationVar(&cfg.Spin, "spin", cfg.Spin, "busy-polling time of receivers in the polling measurement, for ports that support it")
 	return benchCommand(cmd, &cfg.Progress, func(ctx context.Context, report func(measure.Result)) error {
 		return bench.RunTransport(ctx, cfg, report)
 	})
 }
 
-// benchFlags are those of both benches without clusters.
+// benchFlags adds the flags that the transport and raft benchmarks share.
 func benchFlags(cmd *cobra.Command, cfg *bench.Config, ports []string) {
 	f := cmd.Flags()
-	f.StringSliceVar(&cfg.Ports, "ports", cfg.Ports, "what to compare with rafthttp: any of "+strings.Join(ports, ","))
-	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "numbers of members")
-	f.IntVar(&cfg.Size, "size", cfg.Size, "bytes of an entry")
-	f.StringVar(&cfg.Scheme, "scheme", cfg.Scheme, "of the peer URLs: http, https or both")
-	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "measurements of each system")
-	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "length of one measurement")
+	f.StringSliceVar(&cfg.Ports, "ports", cfg.Ports, "ports to compare with rafthttp: any of "+strings.Join(ports, ","))
+	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "group sizes")
+	f.IntVar(&cfg.Size, "size", cfg.Size, "entry size in bytes")
+	f.StringVar(&cfg.Scheme, "scheme", cfg.Scheme, "scheme of the peer URLs: http, https or both")
+	f.IntVar(&cfg.Pairs, "pairs", cfg.Pairs, "number of measurements of each system")
+	f.DurationVar(&cfg.Duration, "duration", cfg.Duration, "duration of one measurement")
 }
 
 func newBenchRaftCmd() *cobra.Command {
 	cfg := bench.DefaultRaft()
 	cmd := &cobra.Command{
 		Use:   "raft",
-		Short: "Measure commits of raft groups against rafthttp",
-		Long: `Raft opens raft groups in this process, over loopback, on a port and on rafthttp,
-and measures both in turn. Each member has a raft node with etcd's settings, a loop
-like etcd's and a log in memory; clients propose at the leader, each the next entry
-when the leader has applied the last. All members must apply the same, every
-acknowledged proposal once. A measurement in which leadership changed is thrown
-away, made again and counted ("repeats" in the JSON).`,
+		Short: "Compare the commit rate and latency of raft groups with rafthttp",
+		Long: `Raft runs raft groups in this process over loopback, and alternates between one of the
+--ports and rafthttp. Each member has a raft node with etcd's settings, a Ready loop like
+etcd's, and an in-memory log. Each client proposes an entry at the leader and waits until
+the leader has applied it before proposing the next.
+
+All members must apply the same entries, and each acknowledged proposal exactly once. A
+measurement during which the leader changes is repeated and counted in "repeats" in the
+JSON output.`,
 		Example: `  raftdv-lab bench raft                                 # about a minute and a half
-  raftdv-lab bench raft --ports=rafthttp                # how wide is an honest interval here?
+  raftdv-lab bench raft --ports=rafthttp                # measure the noise
   raftdv-lab bench raft --ports=udp,stream --in-flight=1,8,64,512 --scheme=both --json`,
 	}
 	benchFlags(cmd, &cfg.Config, bench.Ports())
-	cmd.Flags().IntSliceVar(&cfg.InFlight, "in-flight", cfg.InFlight, "numbers of clients, each with one proposal under way")
+	cmd.Flags().IntSliceVar(&cfg.InFlight, "in-flight", cfg.InFlight, "numbers of clients, each with one proposal in flight")
 	return benchCommand(cmd, &cfg.Progress, func(ctx context.Context, report func(measure.Result)) error { return bench.RunRaft(ctx, cfg, report) })
 }

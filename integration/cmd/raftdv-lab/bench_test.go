@@ -42,16 +42,16 @@ func TestBenchTransportPrintsJSON(t *testing.T) {
 	d := json.NewDecoder(strings.NewReader(out))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&r); err != nil {
-		t.Fatalf("%v in %q", err, out)
+		t.Fatalf("decode output: %v: %q", err, out)
 	}
 	if r.Bench != "transport" || r.Name != "stream, 2 members, http" || r.Setting["size"] != 64.0 || r.Setting["window"] != 32.0 || r.Setting["acks"] != true || r.Ours["deliveries_per_s"] <= 0 || r.Base["rtt_block_us"] <= 0 {
-		t.Errorf("%+v", r)
+		t.Errorf("unexpected result: %+v", r)
 	}
 	if d.Decode(&r) != io.EOF {
-		t.Errorf("more than one object: %q", out)
+		t.Errorf("output has more than one JSON object: %q", out)
 	}
 	if !strings.Contains(progress, "1/1: stream, 2 members, http") || !strings.Contains(progress, "about") {
-		t.Errorf("progress: %q", progress)
+		t.Errorf("unexpected progress output: %q", progress)
 	}
 }
 
@@ -62,7 +62,7 @@ func TestBenchTransportPrintsTable(t *testing.T) {
 	}
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	if len(lines) < 3 || !strings.Contains(lines[0], "deliveries_per_s") || !strings.Contains(lines[1], "stream") || !strings.Contains(lines[2], "rafthttp") {
-		t.Errorf("%s", out)
+		t.Errorf("unexpected table:\n%s", out)
 	}
 }
 
@@ -77,16 +77,16 @@ func TestBenchRaftPrintsJSON(t *testing.T) {
 	d := json.NewDecoder(strings.NewReader(out))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&r); err != nil {
-		t.Fatalf("%v in %q", err, out)
+		t.Fatalf("decode output: %v: %q", err, out)
 	}
 	if r.Name != "stream, 3 members, https, 4 in flight" || r.Setting["size"] != 64.0 || r.Pairs != 1 || r.Ours["commits_per_s"] <= 0 || r.Base["commits_per_s"] <= 0 || r.Machine == "" || r.Version == "" {
-		t.Errorf("%+v", r)
+		t.Errorf("unexpected result: %+v", r)
 	}
 	if d.Decode(&r) != io.EOF {
-		t.Errorf("more than one object: %q", out)
+		t.Errorf("output has more than one JSON object: %q", out)
 	}
 	if !strings.Contains(progress, "1/1: stream, 3 members, https, 4 in flight; about") {
-		t.Errorf("progress: %q", progress)
+		t.Errorf("unexpected progress output: %q", progress)
 	}
 }
 
@@ -96,34 +96,33 @@ func TestBenchRaftPrintsTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	if lines := strings.Split(strings.TrimSpace(out), "\n"); len(lines) != 4 || !strings.Contains(lines[0], "commits_per_s") || !strings.Contains(lines[1], "stream") || !strings.Contains(lines[2], "rafthttp") {
-		t.Errorf("%s", out)
+		t.Errorf("unexpected table:\n%s", out)
 	}
 }
 
-// --svg draws what the run printed, and says where.
+// --svg writes one plot per metric and prints the file names.
 func TestBenchWritesSVGPlots(t *testing.T) {
 	for _, args := range [][]string{quick, quickRaft} {
 		dir := filepath.Join(t.TempDir(), "plots")
 		out, progress, err := runBench(t, append(args, "--svg="+dir)...)
 		if err != nil || out == "" {
-			t.Fatalf("%q, %v", out, err)
+			t.Fatalf("output = %q, error = %v, want a table", out, err)
 		}
 		files, _ := filepath.Glob(filepath.Join(dir, args[0]+"-*.svg"))
 		if len(files) != 4 {
-			t.Errorf("%s: %v", args[0], files)
+			t.Errorf("bench %s wrote %v, want four plots", args[0], files)
 		}
 		for _, f := range files {
 			if svg, err := os.ReadFile(f); err != nil || !strings.Contains(string(svg), "3 members") && !strings.Contains(string(svg), "2 members") {
-				t.Errorf("%s: %v: %s", f, err, svg)
+				t.Errorf("plot %s does not show the group size (error %v): %s", f, err, svg)
 			}
 			if !strings.Contains(progress, "wrote "+f) {
-				t.Errorf("nothing about %s: %q", f, progress)
+				t.Errorf("progress output does not mention %s: %q", f, progress)
 			}
 		}
 	}
 }
 
-// The help names every flag with its default and every port.
 func TestBenchHelpMatchesGoldenFile(t *testing.T) {
 	var all strings.Builder
 	for _, name := range []string{"", "transport", "raft", "etcd", "latency", "failover", "quiet", "attack", "partition", "links", "join", "messages"} {
@@ -136,7 +135,7 @@ func TestBenchHelpMatchesGoldenFile(t *testing.T) {
 	golden.Compare(t, "testdata/bench.help", all.String())
 	for _, port := range bench.Ports() {
 		if !strings.Contains(all.String(), port) {
-			t.Errorf("nothing about %s", port)
+			t.Errorf("help does not mention port %s", port)
 		}
 	}
 }
@@ -151,7 +150,7 @@ func TestBenchRejectsInvalidFlags(t *testing.T) {
 		"twice":     {[]string{"transport", "--ports=udp,udp"}, "listed twice"},
 		"scheme":    {[]string{"raft", "--scheme=wax"}, "use both, http, https"},
 		"in flight": {[]string{"raft", "--in-flight=0"}, "use 1 to 16384"},
-		"folder":    {append(quick, "--svg=/dev/null/plots"), "name a folder"},
+		"svg path":  {append(quick, "--svg=/dev/null/plots"), "pass a writable directory"},
 		"command":   {[]string{"rafft"}, "unknown command"},
 		"number":    {[]string{"raft", "--pairs=x"}, "invalid argument"},
 		"members":   {[]string{"transport", "--members=1"}, "is too small"},
@@ -162,13 +161,13 @@ func TestBenchRejectsInvalidFlags(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			out, _, err := runBench(t, tc.args...)
 			if err == nil || !strings.Contains(err.Error(), tc.want) || out != "" {
-				t.Errorf("got %v and %q, want %q", err, out, tc.want)
+				t.Errorf("error = %v, output = %q, want an error containing %q and no output", err, out, tc.want)
 			}
 		})
 	}
 }
 
-// What was measured before a failure is shown, and the failure is not hidden.
+// A benchmark that fails partway prints the results that it has and still returns its error.
 func TestFailedBenchPrintsPartialResults(t *testing.T) {
 	run := func(w io.Writer, o benchOutput, end error) error {
 		cmd := newRootCmd()
@@ -182,16 +181,16 @@ func TestFailedBenchPrintsPartialResults(t *testing.T) {
 	for _, asJSON := range []bool{false, true} {
 		var out strings.Builder
 		if err := run(&out, benchOutput{asJSON: asJSON}, failure); !errors.Is(err, failure) || !strings.Contains(out.String(), "udp") {
-			t.Errorf("json %v: %v, %q", asJSON, err, out.String())
+			t.Errorf("with json=%v: error = %v, output = %q, want the failure and the partial result", asJSON, err, out.String())
 		}
 		if err := run(brokenWriter{}, benchOutput{asJSON: asJSON}, nil); !errors.Is(err, io.ErrClosedPipe) {
-			t.Errorf("output that cannot be written: %v", err)
+			t.Errorf("error with a closed output = %v, want io.ErrClosedPipe", err)
 		}
 	}
-	// Missed goals fail only a run that was asked to.
+	// A missed goal is an error only with --assert.
 	for _, check := range []bool{false, true} {
 		if err := run(io.Discard, benchOutput{check: check}, nil); errors.Is(err, failover.ErrMissed) != check || !check && err != nil {
-			t.Errorf("assert %v: %v", check, err)
+			t.Errorf("with assert=%v: unexpected error %v", check, err)
 		}
 	}
 }
@@ -200,7 +199,8 @@ type brokenWriter struct{}
 
 func (brokenWriter) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 
-// undocumentedFields lists what benches print as JSON and docs/performance.md does not have.
+// undocumentedFields returns the JSON fields and metrics of the benchmarks that the JSON section of
+// text does not mention.
 func undocumentedFields(text string) (faults []string) {
 	_, section, _ := strings.Cut(text, "\n## JSON\n")
 	section, _, _ = strings.Cut(section, "\n## ")
@@ -228,10 +228,10 @@ func TestBenchJSONFieldsAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	if faults := undocumentedFields(string(text)); faults != nil {
-		t.Errorf("docs/performance.md says nothing about %v", faults)
+		t.Errorf("docs/performance.md does not document %v", faults)
 	}
 	less := strings.NewReplacer("`fabrics` |", "`paths` |", "`deaf_polls`", "`polls`").Replace(string(text))
 	if got := undocumentedFields(less); !slices.Equal(got, []string{"fabrics", "deaf_polls"}) {
-		t.Errorf("the control: %v", got)
+		t.Errorf("after removing two fields from the page, undocumentedFields() = %v, want those two", got)
 	}
 }

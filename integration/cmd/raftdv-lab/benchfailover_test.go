@@ -13,30 +13,30 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// What is wrong is said before anything is built.
+// Invalid flags are reported before any binary is built.
 func TestBenchFailoverRejectsInvalidFlags(t *testing.T) {
 	for name, tc := range map[string]struct {
 		args []string
 		want string
 	}{
-		"apart":      {[]string{"--fault=cut", "--rtt=1ms", "--stock=/bin/sh", "--dv=/bin/sh"}, "kill and stop only"},
-		"too far":    {[]string{"--fault=kill", "--rtt=1h", "--stock=/bin/sh", "--dv=/bin/sh"}, "use up to 1s"},
-		"fault":      {[]string{"--fault=flood", "--stock=/bin/sh", "--dv=/bin/sh"}, `fault "flood" is unknown`},
-		"members":    {[]string{"--members=2", "--stock=/bin/sh", "--dv=/bin/sh"}, "2 members cannot lose one"},
-		"deadline":   {[]string{"--deadline=0", "--stock=/bin/sh", "--dv=/bin/sh"}, "the deadline 0s has to be positive"},
-		"csv folder": {[]string{"--csv=/dev/null/x", "--stock=/bin/sh", "--dv=/bin/sh"}, "--csv"},
-		"no dv":      {nil, "make build"},
+		"apart":         {[]string{"--fault=cut", "--rtt=1ms", "--stock=/bin/sh", "--dv=/bin/sh"}, "kill and stop only"},
+		"rtt too large": {[]string{"--fault=kill", "--rtt=1h", "--stock=/bin/sh", "--dv=/bin/sh"}, "use up to 1s"},
+		"fault":         {[]string{"--fault=flood", "--stock=/bin/sh", "--dv=/bin/sh"}, `fault "flood" is unknown`},
+		"members":       {[]string{"--members=2", "--stock=/bin/sh", "--dv=/bin/sh"}, "2 members cannot lose one"},
+		"deadline":      {[]string{"--deadline=0", "--stock=/bin/sh", "--dv=/bin/sh"}, "the deadline 0s has to be positive"},
+		"csv path":      {[]string{"--csv=/dev/null/x", "--stock=/bin/sh", "--dv=/bin/sh"}, "--csv"},
+		"no dv":         {nil, "make build"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out, _, err := runBench(t, append([]string{"failover"}, tc.args...)...)
 			if err == nil || !strings.Contains(err.Error(), tc.want) || out != "" {
-				t.Errorf("got %v and %q, want %q", err, out, tc.want)
+				t.Errorf("error = %v, output = %q, want an error containing %q and no output", err, out, tc.want)
 			}
 		})
 	}
 }
 
-// One trial with real processes, and everything that can be written about it.
+// The test runs one trial on real processes with every output format enabled.
 func TestBenchFailoverWritesJSONCSVAndSVG(t *testing.T) {
 	testenv.SkipIfShort(t, "starts clusters of processes")
 	var paths []string
@@ -56,7 +56,7 @@ func TestBenchFailoverWritesJSONCSVAndSVG(t *testing.T) {
 	}
 	var r measure.Result
 	if err := json.Unmarshal([]byte(out), &r); err != nil || r.Fabrics != "stream" || r.Pairs != 1 || r.Ours["p50_ms"] <= 0 || r.Base["requests"] == 0 {
-		t.Errorf("%v: %s", err, out)
+		t.Errorf("error %v, unexpected output: %s", err, out)
 	}
 	f, err := os.Open(lines)
 	if err != nil {
@@ -64,9 +64,9 @@ func TestBenchFailoverWritesJSONCSVAndSVG(t *testing.T) {
 	}
 	defer f.Close()
 	if rows, err := csv.NewReader(f).ReadAll(); err != nil || len(rows) != 3 {
-		t.Errorf("%v, %v", rows, err)
+		t.Errorf("CSV rows = %v, %v, want a header and two trials", rows, err)
 	}
 	if !strings.Contains(progress, "kill, 3 members, 1 writers: dv 1: ms") || !strings.Contains(progress, "wrote "+filepath.Join(dir, "failover-p50_ms.svg")) {
-		t.Errorf("%q", progress)
+		t.Errorf("unexpected progress output: %q", progress)
 	}
 }

@@ -13,33 +13,33 @@ import (
 	"github.com/raftdv/dv/integration/failover"
 )
 
-const demoHelp = `Demo starts a cluster of etcd-dv on loopback in a temporary folder, writes to
-it, kills the leader with SIGKILL, measures how long writes are refused, starts
-the member again and reads back every put that was acknowledged. It fails if
-one is missing. At a terminal the cluster then stays up until Ctrl-C. Nothing
-is left behind. If stock etcd is at hand, its leader is killed in the same way,
-to compare. For each, it reports the time to the next write, and the failed and the
-slowest requests of clients that send one request at a time.
+const demoHelp = `Demo starts an etcd-dv cluster on loopback in a temporary directory, writes to it, and
+kills the leader with SIGKILL. It measures how long writes are unavailable, restarts the
+member, and reads back every acknowledged put. It fails if a put is missing. If stock etcd
+is available, the demo repeats the experiment with it for comparison. For each system it
+reports the time to the next write, and the failed and slowest requests of clients that
+send one request at a time. All processes and files are removed on exit.
 
-It prints the address of a dashboard. At a terminal it waits up to 20 s for that
-page to be opened before it kills, and in the end Enter kills the leader again.
-While the page is open the key "pulse" is written 20 times a second.
+The demo prints the address of a dashboard. In a terminal, it waits up to 20 s for the
+dashboard to be opened before it kills the leader. Afterwards the cluster stays up until
+Ctrl-C, and Enter kills the leader again. While the dashboard is open, the demo writes the
+key "pulse" 20 times per second.
 
-With --links it cuts links between members instead: each has a network namespace
-of its own, which needs root. First the link of the leader and a follower of
-three, both ways, then all links but those of a chain of four; stock etcd beside
-it. It fails if a cluster of etcd-dv cannot be written to meanwhile, changes its
-leader more than once, or loses a write.
+With --links, the demo cuts links between members instead, and compares the result with
+stock etcd. This needs root, because each member runs in its own network namespace. It
+first cuts the link between the leader and one follower of three members, and then reduces
+four members to a chain. It fails if etcd-dv stops accepting writes, changes its leader
+more than once, or loses a write.
 
-With --sidecar the members are stock etcd, each with raftdv sidecar. The leader is killed,
-stopped, and its disk frozen, which needs root; the same without observers beside it.`
+With --sidecar, the demo compares stock etcd with and without "raftdv sidecar". It kills
+the leader, stops it, and freezes its disk. Freezing the disk needs root.`
 
 func newDemoCmd() *cobra.Command {
 	var cfg demo.Config
 	var links, sidecar bool
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Start a cluster on loopback, kill its leader, check that nothing acknowledged is lost",
+		Short: "Start a local cluster, kill its leader, and check that no acknowledged write is lost",
 		Long:  demoHelp,
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -76,22 +76,23 @@ func newDemoCmd() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&cfg.Binary, "binary", "", "etcd-dv or etcd to run (default: the etcd-dv beside this program)")
-	f.DurationVar(&cfg.Deadline, "deadline", failover.DefaultDeadline, "deadline of the requests of the sequential clients that run while the leader is killed")
-	f.StringVar(&cfg.Stock, "stock", "", "stock etcd to compare with, empty for none (default: the etcd beside this program, if there is one)")
+	f.StringVar(&cfg.Binary, "binary", "", "path of the etcd-dv or etcd binary to run (default: etcd-dv next to this binary)")
+	f.DurationVar(&cfg.Deadline, "deadline", failover.DefaultDeadline, "request deadline of the sequential clients that run while the leader is killed")
+	f.StringVar(&cfg.Stock, "stock", "", "path of stock etcd to compare with, or empty to skip it (default: next to this binary, if present)")
 	f.IntVar(&cfg.Members, "members", 3, "number of members")
-	f.BoolVar(&cfg.TLS, "tls", false, "mutual TLS between peers and towards clients")
+	f.BoolVar(&cfg.TLS, "tls", false, "use mutual TLS for peers and clients")
 	f.DurationVar(&cfg.Load, "load", 0, "how long to write before the leader is killed (default 3s)")
-	f.StringArrayVar(&cfg.Args, "arg", nil, "further argument for every member, like --arg=--dv-mode=off; may be repeated")
-	f.BoolVar(&links, "links", false, "cut links between members instead (root only; 10s for each cut, or --load)")
-	f.BoolVar(&sidecar, "sidecar", false, "show stock etcd with observers instead")
+	f.StringArrayVar(&cfg.Args, "arg", nil, "additional argument for every member, such as --arg=--dv-mode=off; may be repeated")
+	f.BoolVar(&links, "links", false, "cut links between members, each for --load (default 10s), instead of killing the leader; needs root")
+	f.BoolVar(&sidecar, "sidecar", false, "demonstrate stock etcd with sidecars instead of etcd-dv")
 	cmd.MarkFlagsMutuallyExclusive("links", "sidecar")
-	f.StringVar(&cfg.Listen, "listen", "", "host:port of the dashboard (default: a free port of 127.0.0.1)")
-	f.BoolVar(&cfg.Stay, "stay", false, "keep the cluster until Ctrl-C (default: at a terminal only)")
+	f.StringVar(&cfg.Listen, "listen", "", "host:port of the dashboard (default: a free port on 127.0.0.1)")
+	f.BoolVar(&cfg.Stay, "stay", false, "keep the cluster running until Ctrl-C (default: only in a terminal)")
 	return cmd
 }
 
-// siblingBinary finds a program that was installed together with this one.
+// siblingBinary returns the path of the named binary in the directory that contains the running
+// executable.
 func siblingBinary(name string) (string, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -99,12 +100,13 @@ func siblingBinary(name string) (string, error) {
 	}
 	path := filepath.Join(filepath.Dir(self), name)
 	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf("find %s: %w: build it with make build, or name one with --binary", name, err)
+		return "", fmt.Errorf("find %s: %w: build it with make build, or pass its path with a flag (see --help)", name, err)
 	}
 	return path, nil
 }
 
-// interactive: somebody reads along and can type. A job in the background would be stopped if it read its terminal.
+// interactive reports whether the process is in the foreground of a terminal. A background job
+// would be stopped by SIGTTIN if it read from the terminal.
 func interactive() bool {
 	group, err := unix.IoctlGetUint32(int(os.Stdin.Fd()), unix.TIOCGPGRP)
 	return err == nil && int(group) == unix.Getpgrp() && isTerminal(os.Stdout)

@@ -20,8 +20,8 @@ import (
 	"github.com/raftdv/dv/internal/cli"
 )
 
-// runDemo runs the tool as a user does, hands every line to seen, and checks
-// that nothing is left behind however it ends.
+// runDemo runs the demo as a separate process and passes each output line to seen. It checks that
+// the demo leaves no files or processes behind.
 func runDemo(t *testing.T, seen func(cmd *exec.Cmd, line string), args ...string) (out string, code int) {
 	t.Helper()
 	var paths []string
@@ -56,7 +56,7 @@ func runDemo(t *testing.T, seen func(cmd *exec.Cmd, line string), args ...string
 		t.Fatal(err)
 	}
 	if left, _ := filepath.Glob(filepath.Join(tmp, "*")); left != nil {
-		t.Errorf("left behind: %v", left)
+		t.Errorf("the demo left files behind: %v", left)
 	}
 	for _, m := range regexp.MustCompile(`pid (\d+)`).FindAllStringSubmatch(all.String(), -1) {
 		if exe, err := os.Readlink("/proc/" + m[1] + "/exe"); err == nil && exe == paths[1] {
@@ -66,15 +66,14 @@ func runDemo(t *testing.T, seen func(cmd *exec.Cmd, line string), args ...string
 	return all.String(), cmd.ProcessState.ExitCode()
 }
 
-// No terminal here, so it ends by itself.
 func TestDemoExitsWithoutTerminal(t *testing.T) {
 	out, code := runDemo(t, nil)
 	if code != 0 || !strings.Contains(out, "none lost") || !strings.Contains(out, "/raftdv-lab demo --stay") {
-		t.Errorf("status %d:\n%s", code, out)
+		t.Errorf("exit code %d, unexpected output:\n%s", code, out)
 	}
 }
 
-// The control: somebody deletes an acknowledged key behind the demo's back.
+// This is the negative control: the test deletes an acknowledged key, and the demo must notice.
 func TestDemoFailsWhenAWriteIsLost(t *testing.T) {
 	clients := regexp.MustCompile(`clients (http://\S+),`)
 	var endpoints []string
@@ -83,18 +82,20 @@ func TestDemoFailsWhenAWriteIsLost(t *testing.T) {
 			endpoints = append(endpoints, m[1])
 		}
 		if strings.Contains(line, "read back through 3 members") {
-			// It stands still meanwhile: it would kill the leader, or end before the key is gone.
+			// Pause the demo, which would otherwise kill the leader or exit before the key is
+			// deleted.
 			demo.Process.Signal(syscall.SIGSTOP)
 			deleteOne(t, endpoints)
 			demo.Process.Signal(syscall.SIGCONT)
 		}
 	})
 	if code != 1 || !strings.Contains(out, "acknowledged writes were lost: 1 of ") {
-		t.Errorf("status %d:\n%s", code, out)
+		t.Errorf("exit code %d, want 1 and a report of the lost write:\n%s", code, out)
 	}
 }
 
-// deleteOne deletes the oldest key. A later one may have only a put that was cut off when the load ended, which nobody would miss.
+// deleteOne deletes the oldest key. A newer key might come from a put that was never acknowledged,
+// and the demo would not report its loss.
 func deleteOne(t *testing.T, endpoints []string) {
 	cli, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
 	if err != nil {
@@ -122,7 +123,7 @@ func TestDemoCleansUpOnSignals(t *testing.T) {
 				}
 			})
 			if code != cli.ExitInterrupted || !strings.Contains(out, "interrupted") {
-				t.Errorf("status %d:\n%s", code, out)
+				t.Errorf("exit code %d, want 130 and a message about the interruption:\n%s", code, out)
 			}
 		})
 	}
@@ -135,17 +136,17 @@ func TestDemoStayExitsCleanlyOnInterrupt(t *testing.T) {
 		}
 	}, "--stay")
 	if code != 0 {
-		t.Errorf("status %d: the check was done before Ctrl-C:\n%s", code, out)
+		t.Errorf("exit code %d, want 0 because the check finished before the interrupt:\n%s", code, out)
 	}
 }
 
 func TestDemoRejectsMissingBinaryAndSmallCluster(t *testing.T) {
 	out, code := runDemo(t, nil, "--binary=/no/such/etcd-dv")
 	if code != 1 || !strings.Contains(out, "make build") {
-		t.Errorf("status %d:\n%s", code, out)
+		t.Errorf("exit code %d, want 1 and a hint on how to build the binary:\n%s", code, out)
 	}
 	out, code = runDemo(t, nil, "--members=2")
 	if code != 1 || !strings.Contains(out, "cannot lose one") {
-		t.Errorf("status %d:\n%s", code, out)
+		t.Errorf("exit code %d, want 1 and an error about the cluster size:\n%s", code, out)
 	}
 }

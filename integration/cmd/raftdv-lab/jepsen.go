@@ -27,7 +27,7 @@ import (
 	"github.com/raftdv/dv/internal/cli"
 )
 
-// Jepsen's exit codes, beside 0.
+// These exit codes match those of Jepsen.
 const (
 	exitInvalid      = 1
 	exitUnknown      = 2
@@ -36,13 +36,13 @@ const (
 )
 
 const (
-	// maxRandomSeed: a seed that nobody has named is below this, and so easy to type.
+	// maxRandomSeed bounds a randomly chosen seed, so that the seed is easy to type.
 	maxRandomSeed = 1_000_000
-	// defaultNemesisInterval is that of Jepsen's test of etcd.
+	// defaultNemesisInterval is the interval that Jepsen's own etcd test uses.
 	defaultNemesisInterval = 5 * time.Second
 )
 
-// jepsenOptions are the flags of raftdv-lab jepsen and its commands.
+// jepsenOptions holds the flags of "raftdv-lab jepsen" and its subcommands.
 type jepsenOptions struct {
 	test                jepsen.Test
 	transports          []string
@@ -62,51 +62,52 @@ func newJepsenCmd() *cobra.Command {
 	var o jepsenOptions
 	cmd := &cobra.Command{
 		Use:   "jepsen",
-		Short: "Break a cluster under load as Jepsen does, and check what its clients were told",
-		Long: `Jepsen starts a cluster on this machine, runs workloads on it while a nemesis breaks
-members, links and disks, and checks the history. It needs no root and no SSH, and
-touches no cluster of yours. Each test leaves its history, results, logs and a report
-in store/<name>/<time>/. docs/jepsen.md explains workloads, faults and verdicts.
+		Short: "Run Jepsen-style fault tests and check the clients' histories",
+		Long: `Jepsen starts a local cluster, runs workloads against it while a nemesis injects process,
+network and disk faults, and checks the resulting history. The workloads run concurrently,
+and the faults occur one at a time. The command needs neither root nor SSH, and never
+connects to an existing cluster. Each test stores its history, results, logs and report in
+store/<name>/<time>/. See docs/jepsen.md for the workloads, faults and verdicts.
 
-These flags are Jepsen's, or those of its test of etcd: --workload, --nemesis,
---time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count,
---serializable. The other flags are ours, and so are the workloads lease and txn and the
-nemeses one-way, bridge, flap, disk, swap, slow-disk, freeze, restore and restart.
-Workloads run together, faults in turn.
+These flags have the same meaning as in Jepsen and its etcd test: --workload, --nemesis,
+--time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count and
+--serializable. The other flags are specific to this tool, as are the workloads lease and
+txn and the nemeses one-way, bridge, flap, disk, swap, slow-disk, freeze, restore and
+restart.
 
---assert runs the same schedule on etcd-dv and on stock etcd, with ordinary clientv3
-programs beside the workloads. The test is not valid if etcd-dv loses a session that
-stock etcd keeps, fails twice as many requests, or holds needless elections.
+With --assert, the same fault schedule runs on etcd-dv and on stock etcd, with ordinary
+clientv3 applications in addition to the workloads. The test is invalid if etcd-dv loses a
+session that stock etcd keeps, fails twice as many requests, or holds unnecessary elections.
 
-Exit codes are Jepsen's: 0 valid, 1 not valid, 2 unknown, 254 bad arguments, 255 the
-tool crashed or could not run. With both transports the verdict is that of dv.
-After Ctrl-C the code is 130.`,
+The exit codes match those of Jepsen: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, and
+255 if the tool crashed or could not run. If both transports run, the verdict of dv
+determines the exit code. After Ctrl-C, the exit code is 130.`,
 		Example: `  raftdv-lab jepsen --transport dv,stock --nemesis partition,kill --time-limit 60
   raftdv-lab jepsen --members 5 --nemesis all --time-limit 300
   raftdv-lab jepsen --nemesis all --time-limit 600 --assert
-  raftdv-lab jepsen --workload register --nemesis partition --serializable   # not valid: see the report`,
+  raftdv-lab jepsen --workload register --nemesis partition --serializable   # finds stale reads`,
 		Args: jepsenArgs(cobra.NoArgs),
 		RunE: jepsenRun(o.run),
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return badArguments(err) })
 	f := cmd.Flags()
-	f.StringSliceVarP(&o.test.Workloads, "workload", "w", []string{"all"}, "all, or some of "+strings.Join(workload.Names(), ","))
-	f.StringSliceVar(&o.test.Nemeses, "nemesis", []string{"none"}, "none, all, or some of "+strings.Join(jepsen.Nemeses(), ","))
-	f.Float64Var(&o.timeLimit, "time-limit", 60, "seconds for which clients run")
-	f.Float64Var(&o.interval, "nemesis-interval", 0, "mean seconds for which a fault lasts, and between two (default 5, or less so that each nemesis gets its turn)")
-	f.Float64VarP(&o.test.Rate, "rate", "r", 200, "operations a second, of all clients together")
-	f.StringVar(&o.concurrency, "concurrency", "2n", "clients: a number, or so many for each member as in 2n")
-	f.IntVar(&o.test.OpsPerKey, "ops-per-key", 200, "operations on a register, a set or a group of keys, until the next one is begun")
-	f.BoolVar(&o.test.Serializable, "serializable", false, "members answer reads alone, and so with stale values at times")
-	f.IntVar(&o.count, "test-count", 1, "how many tests to run, each with the next seed")
-	f.Uint64Var(&o.test.Seed, "seed", 0, "what the schedule of faults follows from (default: a new one)")
-	f.StringSliceVar(&o.transports, "transport", []string{jepsen.DV}, "dv, stock, or both, with the same schedule")
-	f.BoolVar(&o.parallel, "parallel", false, "run both transports at the same time, not one after the other; needs a CPU for each")
-	f.BoolVar(&o.test.Availability, "availability", false, "turn authentication on, and count the failed requests and lost sessions of ordinary clients")
+	f.StringSliceVarP(&o.test.Workloads, "workload", "w", []string{"all"}, "workloads to run: all, or any of "+strings.Join(workload.Names(), ","))
+	f.StringSliceVar(&o.test.Nemeses, "nemesis", []string{"none"}, "faults to inject: none, all, or any of "+strings.Join(jepsen.Nemeses(), ","))
+	f.Float64Var(&o.timeLimit, "time-limit", 60, "duration of the workloads in seconds")
+	f.Float64Var(&o.interval, "nemesis-interval", 0, "mean duration of a fault, and of the pause between faults, in seconds (default 5, or less if needed to run every nemesis)")
+	f.Float64VarP(&o.test.Rate, "rate", "r", 200, "total operations per second")
+	f.StringVar(&o.concurrency, "concurrency", "2n", "number of clients; the suffix n multiplies it by the number of members")
+	f.IntVar(&o.test.OpsPerKey, "ops-per-key", 200, "number of operations on a register, set or key group before moving on to the next")
+	f.BoolVar(&o.test.Serializable, "serializable", false, "use serializable reads, which may return stale values")
+	f.IntVar(&o.count, "test-count", 1, "number of tests to run, with consecutive seeds")
+	f.Uint64Var(&o.test.Seed, "seed", 0, "seed of the fault schedule (default: random)")
+	f.StringSliceVar(&o.transports, "transport", []string{jepsen.DV}, "transports to test with the same schedule: dv, stock, or both")
+	f.BoolVar(&o.parallel, "parallel", false, "run both transports at the same time; needs a CPU for each")
+	f.BoolVar(&o.test.Availability, "availability", false, "enable authentication, and count the failed requests and lost sessions of ordinary clients")
 	f.BoolVar(&o.assert, "assert", false, "fail if etcd-dv is less available than stock etcd; implies --availability and --transport dv,stock")
-	f.IntSliceVar(&o.members, "members", []int{3}, "sizes of the cluster, 3 to 9")
-	f.BoolVar(&o.resume, "resume", false, "do not run again what the store has with the same flags, seed and programs")
-	f.StringVar(&o.table, "table", "", "file to write the closing table to")
+	f.IntSliceVar(&o.members, "members", []int{3}, "cluster sizes, from 3 to 9")
+	f.BoolVar(&o.resume, "resume", false, "skip tests that the store already has with the same flags, seed and binaries")
+	f.StringVar(&o.table, "table", "", "file to which to write the summary table")
 	o.addRunFlags(f)
 	cmd.AddCommand(o.newCheckCmd(), o.newReplayCmd(), o.newServeCmd(), &cobra.Command{
 		Use: "inside DIR", Hidden: true, Args: cobra.ExactArgs(1),
@@ -118,19 +119,19 @@ After Ctrl-C the code is 130.`,
 }
 
 func (o *jepsenOptions) addRunFlags(f *pflag.FlagSet) {
-	f.StringVar(&o.dv, "dv", "", "etcd-dv (default: the one beside this program)")
-	f.StringVar(&o.stock, "stock", "", "stock etcd (default: the etcd beside this program)")
+	f.StringVar(&o.dv, "dv", "", "path of etcd-dv (default: next to this binary)")
+	f.StringVar(&o.stock, "stock", "", "path of stock etcd (default: next to this binary)")
 	o.addStoreFlag(f)
 	o.addCheckFlags(f)
 }
 
 func (o *jepsenOptions) addStoreFlag(f *pflag.FlagSet) {
-	f.StringVar(&o.store, "store", "store", "folder of the tests")
+	f.StringVar(&o.store, "store", "store", "directory that holds the test results")
 }
 
 func (o *jepsenOptions) addCheckFlags(f *pflag.FlagSet) {
-	f.Float64Var(&o.checkSeconds, "check-time", 120, "seconds that the checkers of a test may take; what is left is unknown")
-	f.StringVar(&o.checkMemory, "check-memory", "2GiB", "memory that they may take, likewise")
+	f.Float64Var(&o.checkSeconds, "check-time", 120, "time limit in seconds for the checkers of one test; unfinished checkers report unknown")
+	f.StringVar(&o.checkMemory, "check-memory", "2GiB", "memory limit for the checkers of one test; checkers that exceed it report unknown")
 }
 
 func badArguments(err error) error {
@@ -144,7 +145,8 @@ func jepsenArgs(check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error { return badArguments(check(cmd, args)) }
 }
 
-// jepsenRun gives errors and panics their exit code: 1 and 2, which they would have, are verdicts.
+// jepsenRun wraps run so that errors and panics exit with exitCrashed. They would otherwise exit
+// with 1 or 2, which are reserved for verdicts.
 func jepsenRun(run func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) (err error) {
 		defer func() {
@@ -172,7 +174,7 @@ func (o *jepsenOptions) limits() (jepsen.Limits, error) {
 	return jepsen.Limits{Time: fromSeconds(o.checkSeconds), Memory: memory}, nil
 }
 
-// plan returns the tests in groups that have one schedule.
+// plan returns the tests to run, in groups that share a fault schedule.
 func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 	base := o.test
 	if slices.Equal(base.Workloads, []string{"all"}) {
@@ -190,11 +192,11 @@ func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 	clients, err := strconv.ParseInt(number, 10, 32)
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("--concurrency=%s: use a number, or one with n behind it for so many for each member", o.concurrency)
+		return nil, fmt.Errorf("--concurrency=%s: use a number of clients, or a number per member such as 2n", o.concurrency)
 	case o.count < 1 || len(o.members) == 0 || len(o.transports) == 0:
-		return nil, errors.New("there is no test to run: --test-count, --members and --transport need one at least")
+		return nil, errors.New("no tests to run: --test-count must be positive, and --members and --transport must not be empty")
 	case len(o.transports) > 2 || len(o.transports) == 2 && o.transports[0] == o.transports[1]:
-		return nil, errors.New("--transport: name each once")
+		return nil, errors.New("--transport: list each transport only once")
 	}
 	for _, base.Members = range o.members {
 		if base.Concurrency = int(clients); each {
@@ -222,13 +224,13 @@ func (o *jepsenOptions) plan() (groups [][]*jepsen.Test, err error) {
 func (o *jepsenOptions) run(cmd *cobra.Command, _ []string) error {
 	if !cmd.Flags().Changed("seed") {
 		if o.resume {
-			return badArguments(errors.New("--resume: name the --seed to go on with"))
+			return badArguments(errors.New("--resume requires the --seed of the run to resume"))
 		}
 		o.test.Seed = rand.Uint64N(maxRandomSeed)
 	}
 	if o.assert {
 		if cmd.Flags().Changed("transport") && len(o.transports) != 2 {
-			return badArguments(errors.New("--assert compares both transports: leave --transport out, or name both"))
+			return badArguments(errors.New("--assert compares both transports: omit --transport, or list both"))
 		} else if len(o.transports) != 2 {
 			o.transports = []string{jepsen.DV, jepsen.Stock}
 		}
@@ -241,11 +243,11 @@ func (o *jepsenOptions) run(cmd *cobra.Command, _ []string) error {
 	return o.runAll(cmd.Context(), cmd.OutOrStdout(), groups)
 }
 
-// findBinaries tells the tests what they run.
+// findBinaries locates the server binaries and records them in each test.
 func (o *jepsenOptions) findBinaries(out io.Writer, tests []*jepsen.Test) (err error) {
 	binaries := map[string]jepsen.Binary{}
 	for _, t := range tests {
-		before := t.Binaries // of a test that is replayed
+		before := t.Binaries // set only if the test is being replayed
 		t.Binaries = binaries
 		for _, transport := range t.Transports() {
 			path, name, target := o.dv, "etcd-dv", "build"
@@ -257,7 +259,7 @@ func (o *jepsenOptions) findBinaries(out io.Writer, tests []*jepsen.Test) (err e
 			}
 			if path = cmp.Or(path, before[transport].Path); path == "" {
 				if path, err = siblingBinary(name); err != nil {
-					return fmt.Errorf("there is no %s beside this program: build it with make %s, or name it with --%s", name, target, transport)
+					return fmt.Errorf("%s not found next to this binary: build it with make %s, or pass its path with --%s", name, target, transport)
 				}
 			}
 			if path, err = filepath.Abs(path); err == nil {
@@ -270,7 +272,7 @@ func (o *jepsenOptions) findBinaries(out io.Writer, tests []*jepsen.Test) (err e
 				return fmt.Errorf("--%s: %w", transport, err)
 			}
 			if was := before[transport].SHA256; was != "" && was != binaries[transport].SHA256 {
-				fmt.Fprintf(out, "%s is not the program with which the test ran before\n", path)
+				fmt.Fprintf(out, "warning: %s differs from the binary that the original test used\n", path)
 			}
 		}
 	}
@@ -321,8 +323,9 @@ func (o *jepsenOptions) runAll(ctx context.Context, out io.Writer, groups [][]*j
 	return verdictOf(entries, asserted...)
 }
 
-// runBatch runs tests at the same time, and returns their entries in the same order. It checks the histories only when
-// all clusters have stopped, because the checkers would take the CPU away from a cluster.
+// runBatch runs tests concurrently and returns their entries in the same order. It checks the
+// histories only after all clusters have stopped, because the checkers would compete with a cluster
+// for CPU time.
 func (o *jepsenOptions) runBatch(ctx context.Context, out io.Writer, tests []*jepsen.Test, at time.Time, limits jepsen.Limits) ([]jepsen.Entry, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -365,7 +368,8 @@ func (o *jepsenOptions) runBatch(ctx context.Context, out io.Writer, tests []*je
 	return entries, nil
 }
 
-// A lineWriter writes whole lines to an output that it shares with others, each line behind a prefix.
+// A lineWriter adds a prefix to each line and writes only complete lines, so that several
+// lineWriters can share one output.
 type lineWriter struct {
 	mu      *sync.Mutex // guards out
 	out     io.Writer
@@ -393,7 +397,8 @@ func writeEntry(out io.Writer, e jepsen.Entry) {
 	fmt.Fprintf(out, "%s: %s\n\n", e.Results.Verdict, filepath.Join(e.Dir, jepsen.ReportFile))
 }
 
-// verdictOf is the worst of the tests of dv, or of all if there is none, and of the comparisons with stock etcd.
+// verdictOf returns the exit error for the worst verdict, or nil if all are valid. It considers the
+// comparisons with stock etcd and the tests of etcd-dv, or all tests if none ran etcd-dv.
 func verdictOf(entries []jepsen.Entry, asserted ...workload.Result) error {
 	availability := workload.Valid
 	for _, r := range asserted {
@@ -409,9 +414,9 @@ func verdictOf(entries []jepsen.Entry, asserted ...workload.Result) error {
 	case availability == workload.Invalid:
 		return cli.Exit(exitInvalid, errors.New("etcd-dv is less available than stock etcd: see the findings above"))
 	case worst.Results.Verdict == workload.Unknown:
-		return cli.Exit(exitUnknown, fmt.Errorf("whether the history is valid is unknown: see %s", report))
+		return cli.Exit(exitUnknown, fmt.Errorf("the checkers could not decide whether the history is valid: see %s", report))
 	case availability == workload.Unknown:
-		return cli.Exit(exitUnknown, errors.New("whether etcd-dv is as available as stock etcd is unknown: see the findings above"))
+		return cli.Exit(exitUnknown, errors.New("the comparison of availability with stock etcd is inconclusive: see the findings above"))
 	}
 	return nil
 }

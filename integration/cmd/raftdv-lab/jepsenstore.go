@@ -15,13 +15,13 @@ import (
 	"github.com/raftdv/dv/integration/jepsen"
 )
 
-// serveHeaderTimeout bounds how long a browser may take to say what it wants.
+// serveHeaderTimeout bounds how long a client may take to send its request headers.
 const serveHeaderTimeout = 10 * time.Second
 
 func (o *jepsenOptions) newCheckCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "check DIR",
-		Short:   "Check the history of a test again, and write its results and report anew",
+		Short:   "Check a stored history again and regenerate its results and report",
 		Example: `  raftdv-lab jepsen check store/latest --check-time 600`,
 		Args:    jepsenArgs(cobra.ExactArgs(1)),
 		RunE: jepsenRun(func(cmd *cobra.Command, args []string) error {
@@ -47,9 +47,10 @@ func (o *jepsenOptions) newCheckCmd() *cobra.Command {
 func (o *jepsenOptions) newReplayCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "replay DIR",
-		Short: "Run a test again on a new cluster: the same faults at the same times",
-		Long: `Replay runs the test in DIR/test.json again, with the schedule that stands there: take faults
-out of it to find the one that matters. Members are real processes, so the history is another one.`,
+		Short: "Repeat a stored test on a new cluster with the same fault schedule",
+		Long: `Replay runs the test in DIR/test.json again, with the fault schedule recorded in that file.
+Remove faults from the file to find the one that causes a failure. The members are real
+processes, so the history differs from run to run.`,
 		Example: `  raftdv-lab jepsen replay store/latest`,
 		Args:    jepsenArgs(cobra.ExactArgs(1)),
 		RunE: jepsenRun(func(cmd *cobra.Command, args []string) error {
@@ -69,13 +70,13 @@ func (o *jepsenOptions) newServeCmd() *cobra.Command {
 	var port int
 	cmd := &cobra.Command{
 		Use:     "serve",
-		Short:   "Browse the tests of a store, until Ctrl-C",
+		Short:   "Serve the stored test reports over HTTP",
 		Example: `  raftdv-lab jepsen serve --port 8080`,
 		Args:    jepsenArgs(cobra.NoArgs),
 		RunE: jepsenRun(func(cmd *cobra.Command, _ []string) error {
 			root, err := os.OpenRoot(o.store)
 			if err != nil {
-				return badArguments(fmt.Errorf("%w: run raftdv-lab jepsen first, or name the folder with --store", err))
+				return badArguments(fmt.Errorf("%w: run raftdv-lab jepsen first, or pass the directory with --store", err))
 			}
 			defer root.Close()
 			l, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port)))
@@ -84,7 +85,7 @@ func (o *jepsenOptions) newServeCmd() *cobra.Command {
 			}
 			server := &http.Server{Handler: jepsen.Store(o.store).Handler(root), ReadHeaderTimeout: serveHeaderTimeout}
 			defer context.AfterFunc(cmd.Context(), func() { server.Close() })()
-			fmt.Fprintf(cmd.OutOrStdout(), "The tests are at http://%s/ until Ctrl-C.\n", l.Addr())
+			fmt.Fprintf(cmd.OutOrStdout(), "Serving the test reports at http://%s/ until Ctrl-C.\n", l.Addr())
 			if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 				return err
 			}
@@ -93,7 +94,7 @@ func (o *jepsenOptions) newServeCmd() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVarP(&host, "host", "b", "127.0.0.1", "address to listen on")
-	f.IntVarP(&port, "port", "p", 8080, "port to listen on; 0 finds a free one")
+	f.IntVarP(&port, "port", "p", 8080, "port to listen on; 0 picks a free port")
 	o.addStoreFlag(f)
 	return cmd
 }

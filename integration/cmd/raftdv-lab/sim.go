@@ -17,16 +17,16 @@ import (
 	"github.com/raftdv/dv/internal/version"
 )
 
-// simGCPercent, where GOGC does not say otherwise: a run makes garbage all the
-// time and keeps some ten megabytes, one whose values are large some hundred. Of
-// those a higher percentage would make gigabytes, whose pages cost more than the
-// collections that they save.
+// simGCPercent is the GC target unless GOGC is set. A run allocates constantly and keeps tens of
+// megabytes live, or hundreds if its values are large. A higher target would grow that to
+// gigabytes, and the page faults would cost more than the collections that it saves.
 const simGCPercent = 200
 
-// simFailovers is the default of --failovers: one in a calm, one anywhere.
+// simFailovers is the default of --failovers: one failover while no other fault is active, and one
+// at a random time.
 const simFailovers = 2
 
-// simOptions are the flags of raftdv-lab sim.
+// simOptions holds the flags of "raftdv-lab sim".
 type simOptions struct {
 	seed      uint64
 	seeds     int
@@ -52,40 +52,41 @@ func newSimCmd() *cobra.Command {
 	var o simOptions
 	cmd := &cobra.Command{
 		Use:   "sim",
-		Short: "Run clusters of raft cores in virtual time, with faults, and check them",
-		Long: `Sim runs a cluster of raft nodes with etcd's settings on a simulated fabric: the
-transport's codec and row acks, views, disks, clients, and faults of members, links,
-disks and clocks. All of it follows from the seed. What went wrong, if anything, is
-printed with the command that runs it again and the smallest schedule of faults on
-which it still does. docs/simulator.md says what is simulated and what is checked.`,
+		Short: "Simulate clusters with faults in virtual time and check their invariants",
+		Long: `Sim runs a cluster of raft nodes with etcd's settings on a simulated network. It uses the
+transport's real protocol logic, simulates disks and clients, and injects faults into
+members, links, disks and clocks. The seed determines the entire run.
+
+If a check fails, sim prints the failure, a command that reproduces it, and the smallest
+fault schedule that still fails. See docs/simulator.md for what is simulated and checked.`,
 		Example: `  raftdv-lab sim --seed 7 --members 5 --trace
-  raftdv-lab sim --seed 7 --members 5 --hash            # the same hash each time
-  raftdv-lab sim --seed 7 --only 2,5                    # two faults of its schedule
-  raftdv-lab sim --seeds 1000 --members 3,5,7 --results sim.jsonl   # run again to go on
+  raftdv-lab sim --seed 7 --members 5 --hash        # prints the same hash every time
+  raftdv-lab sim --seed 7 --only 2,5                # inject only two of the faults
+  raftdv-lab sim --seeds 1000 --members 3,5,7 --results sim.jsonl   # repeat the command to resume
   raftdv-lab sim --results sim.jsonl --summary
-  raftdv-lab sim --seed 7 --elections=off               # stock raft's elections`,
+  raftdv-lab sim --seed 7 --elections=off           # use raft's own elections`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd) },
 	}
 	f := cmd.Flags()
-	f.Uint64Var(&o.seed, "seed", 1, "the seed, or the first of several")
-	f.IntVar(&o.seeds, "seeds", 1, "how many seeds to run")
-	f.IntSliceVar(&o.members, "members", []int{3}, "members of the cluster; several sizes are run one after the other")
-	f.DurationVar(&o.duration, "duration", 0, "least simulated time (default 1m)")
-	f.StringVar(&o.only, "only", "", "faults of the schedule to keep, by number, or none (default all)")
-	f.StringVar(&o.mode, "elections", "on", "arbiters of elections: off (stock raft), observe or on")
-	f.IntVar(&o.failover, "failovers", -1, "elections beyond the schedule in which nominees crash (default 2, with --elections=off 0)")
-	f.IntVar(&o.rollbacks, "rollbacks", 0, "times that a member comes back with less on its disk than it had; members remember each other's then")
-	f.BoolVar(&o.views, "views", true, "views, total order and relays")
-	f.BoolVar(&o.retries, "retries", false, "members bind puts to a term and retry those that are lost")
-	f.BoolVar(&o.leases, "leases", false, "leaders ask a majority to confirm them, as they do for etcd's leases")
-	f.BoolVar(&o.early, "early-commit", false, "members learn of commits early, and ask majorities for reads")
-	f.BoolVar(&o.audit, "audit", false, "members sign what they do, and check each other: nobody may be exposed")
-	f.StringVar(&o.results, "results", "", "file that keeps the results of each seed, and is continued")
+	f.Uint64Var(&o.seed, "seed", 1, "first seed to run")
+	f.IntVar(&o.seeds, "seeds", 1, "number of consecutive seeds to run")
+	f.IntSliceVar(&o.members, "members", []int{3}, "cluster sizes")
+	f.DurationVar(&o.duration, "duration", 0, "minimum simulated time (default 1m)")
+	f.StringVar(&o.only, "only", "", "indexes of the scheduled faults to inject, or none (default all)")
+	f.StringVar(&o.mode, "elections", "on", "election mode: off (raft's own elections), observe or on")
+	f.IntVar(&o.failover, "failovers", -1, "number of additional elections during which nominees crash (default 2, or 0 with --elections=off)")
+	f.IntVar(&o.rollbacks, "rollbacks", 0, "number of disk rollbacks to inject; a positive number also enables rollback detection")
+	f.BoolVar(&o.views, "views", true, "enable views, total order and relays")
+	f.BoolVar(&o.retries, "retries", false, "bind puts to a term and retry those that are lost")
+	f.BoolVar(&o.leases, "leases", false, "make leaders confirm their leadership with a quorum, as they do for etcd's leases")
+	f.BoolVar(&o.early, "early-commit", false, "enable early commit and quorum reads")
+	f.BoolVar(&o.audit, "audit", false, "enable auditing with signed statements, and check that no honest member is exposed")
+	f.StringVar(&o.results, "results", "", "file that records the result of each seed, so that an interrupted run can be resumed")
 	f.BoolVar(&o.hash, "hash", false, "print the hash of the run as the last line")
-	f.BoolVar(&o.trace, "trace", false, "print what goes wrong when, and who leads")
-	f.BoolVar(&o.summary, "summary", false, "print what --results has so far, as a table for a document, and run nothing")
-	f.BoolVar(&o.shrink, "shrink", true, "look for the smallest schedule on which a seed still fails")
+	f.BoolVar(&o.trace, "trace", false, "print faults and leader changes as they happen")
+	f.BoolVar(&o.summary, "summary", false, "print the contents of --results as a Markdown table, without running anything")
+	f.BoolVar(&o.shrink, "shrink", true, "search for the smallest fault schedule with which a failing seed still fails")
 	return cmd
 }
 
@@ -135,7 +136,7 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 		sum.Write(out)
 	}
 	if err == nil && sum.Failed() > 0 {
-		err = fmt.Errorf("%d of %d runs failed: replay one with the command that it printed", sum.Failed(), progress.all)
+		err = fmt.Errorf("%d of %d runs failed: use the printed command to replay a failure", sum.Failed(), progress.all)
 	}
 	if o.hash {
 		fmt.Fprintf(out, "%016x\n", hash)
@@ -143,10 +144,10 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 	return err
 }
 
-// summarize prints the table of a file of results.
+// summarize prints a table of the results in o.results.
 func (o *simOptions) summarize(out io.Writer) error {
 	if o.results == "" {
-		return errors.New("--summary: no --results, the file to sum up")
+		return errors.New("--summary requires --results")
 	}
 	sum, about, err := simulate.Summarize(o.results)
 	if err != nil {
@@ -157,7 +158,7 @@ func (o *simOptions) summarize(out io.Writer) error {
 	return nil
 }
 
-// shrinkRun prints the smallest schedule that still fails.
+// shrinkRun prints the smallest fault schedule with which the run still fails.
 func (o *simOptions) shrinkRun(cmd *cobra.Command, cfg simulate.Config, failed *simulate.Report) {
 	out := cmd.OutOrStdout()
 	cfg.Seed, cfg.Members, cfg.Trace = failed.Seed, failed.Members, nil
@@ -173,7 +174,7 @@ func (o *simOptions) shrinkRun(cmd *cobra.Command, cfg simulate.Config, failed *
 	fmt.Fprintf(out, "%v: %s\nreplay with: %s\n", small.Failures[0].Check, small.Failures[0].What, small.Replay())
 }
 
-// parseOnly reads the numbers of faults; nil means all.
+// parseOnly parses the --only flag. It returns nil to select all faults.
 func parseOnly(s string) ([]int, error) {
 	switch s {
 	case "":
@@ -185,14 +186,14 @@ func parseOnly(s string) ([]int, error) {
 	for word := range strings.SplitSeq(s, ",") {
 		n, err := strconv.Atoi(strings.TrimSpace(word))
 		if err != nil || n < 0 {
-			return nil, fmt.Errorf("--only=%s: %q is no number of a fault: want numbers of the schedule, like 0,3,7, or none", s, word)
+			return nil, fmt.Errorf("--only=%s: invalid fault index %q: use a list such as 0,3,7, or none", s, word)
 		}
 		numbers = append(numbers, n)
 	}
 	return numbers, nil
 }
 
-// simProgressInterval is how often a long run says how far it is.
+// simProgressInterval is the number of runs between two progress lines.
 const simProgressInterval = 100
 
 type simProgress struct {

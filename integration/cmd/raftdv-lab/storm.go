@@ -20,14 +20,14 @@ import (
 	"github.com/raftdv/dv/internal/cli"
 )
 
-// Exit codes of raftdv-lab storm.
+// Exit codes of "raftdv-lab storm".
 const (
 	exitViolated   = 1
 	exitBadSpec    = 2
 	exitIncomplete = 3
 )
 
-// stormOptions are the flags of raftdv-lab storm.
+// stormOptions holds the flags of "raftdv-lab storm".
 type stormOptions struct {
 	dir     string
 	jobs    int
@@ -45,23 +45,28 @@ func newStormCmd() *cobra.Command {
 	var o stormOptions
 	cmd := &cobra.Command{
 		Use:   "storm SPEC.yaml",
-		Short: "Run an experiment on elections: a claim, a matrix, seeds, and what is expected",
-		Long: `Storm runs the trials of a specification in the simulator: every combination of
-transports, networks, sizes, timers and faults that its matrix holds, with as many
-seeds as it says, and evaluates what it expects. Results are in the run's folder,
-runs/NAME if --dir names no other: results.csv has a line for each trial, in their
-order, whatever --jobs is, and whether the run was interrupted. A folder that holds
-a part of a run is taken up where it ended.
+		Short: "Run an election experiment from a specification file",
+		Long: `Storm runs an experiment in the simulator. The specification defines a matrix of
+transports, networks, cluster sizes, timeouts and faults, the number of seeds, and the
+expected results. Storm runs every combination with every seed and then checks the
+expectations.
 
-Exit codes: 0 all that is expected holds, 1 something does not, 2 the
-specification is wrong, 3 the run is not complete.`,
+Results are written to --dir, by default runs/NAME. The file results.csv has one line per
+trial, in an order that does not depend on --jobs or on interruptions. If the directory
+contains an incomplete run, storm resumes it.
+
+Exit codes:
+  0  all expectations hold
+  1  an expectation is violated
+  2  the specification is invalid
+  3  the run is incomplete`,
 		Example: `  raftdv-lab storm docs/examples/three-rounds.yaml
   raftdv-lab storm docs/examples/three-rounds.yaml --explain
-  raftdv-lab storm docs/examples/three-rounds.yaml --dry-run    # how many trials, how long
-  raftdv-lab storm spec.yaml --shard=2/4 --dir=part2            # one of four machines
+  raftdv-lab storm docs/examples/three-rounds.yaml --dry-run    # estimate the running time
+  raftdv-lab storm spec.yaml --shard=2/4 --dir=part2            # on one of four machines
   raftdv-lab storm merge --dir=whole part1 part2 part3 part4
-  raftdv-lab storm replay runs/three-rounds 4711                # one trial again
-  raftdv-lab storm compare runs/stock runs/dv                   # pair by pair, with intervals
+  raftdv-lab storm replay runs/three-rounds 4711                # repeat one trial
+  raftdv-lab storm compare runs/stock runs/dv                   # compare paired trials
   raftdv-lab storm plot runs/three-rounds --metric=unavailable --by=fault --over=members`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if o.schema {
@@ -72,15 +77,15 @@ specification is wrong, 3 the run is not complete.`,
 		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd, args) },
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.dir, "dir", "", "folder for the results (default runs/NAME)")
-	f.IntVar(&o.jobs, "jobs", runtime.NumCPU(), "trials at a time, each in a process")
-	f.StringVar(&o.shard, "shard", "", "i/n: only the i-th of n parts; auto/n: the part that Kubernetes (an indexed job) or Slurm (an array) says")
-	f.BoolVar(&o.explain, "explain", false, "say what the specification means, and run nothing")
-	f.BoolVar(&o.dry, "dry-run", false, "say how many trials there are and how long they take, from a sample")
-	f.BoolVar(&o.real, "real", false, "run what can be with real etcd-dv and stock etcd; partitions take root, for network namespaces")
-	f.Uint64Var(&o.seeds, "seeds", 0, "with --real: trials of each cell (default: as the specification says)")
-	f.StringVar(&o.stock, "stock", "", "with --real: stock etcd (default: the etcd beside this program, else built from the module)")
-	f.StringVar(&o.dv, "dv", "", "with --real: etcd-dv (default: the one beside this program)")
+	f.StringVar(&o.dir, "dir", "", "directory for the results (default runs/NAME)")
+	f.IntVar(&o.jobs, "jobs", runtime.NumCPU(), "number of worker processes")
+	f.StringVar(&o.shard, "shard", "", "run only shard i of n, written i/n; auto/n takes i from a Kubernetes indexed job or a Slurm array")
+	f.BoolVar(&o.explain, "explain", false, "describe the specification without running it")
+	f.BoolVar(&o.dry, "dry-run", false, "print the number of trials and estimate their running time from a sample")
+	f.BoolVar(&o.real, "real", false, "run the supported trials on real etcd-dv and stock etcd processes; partitions need root")
+	f.Uint64Var(&o.seeds, "seeds", 0, "with --real, the number of trials per combination (default: from the specification)")
+	f.StringVar(&o.stock, "stock", "", "with --real, the path of stock etcd (default: next to this binary, or else built from source)")
+	f.StringVar(&o.dv, "dv", "", "with --real, the path of etcd-dv (default: next to this binary)")
 	f.BoolVar(&o.schema, "schema", false, "print the JSON schema of specifications")
 	cmd.AddCommand(newStormMergeCmd(), newStormReplayCmd(), newStormReportCmd(), newStormCompareCmd(), newStormPlotCmd(), newStormWorkerCmd())
 	return cmd
@@ -125,23 +130,23 @@ func (o *stormOptions) run(cmd *cobra.Command, args []string) error {
 	err = s.Run(cmd.Context(), storm.RunConfig{Dir: o.dir, Shard: shard, Jobs: o.jobs, New: workers, Progress: p.show})
 	p.end()
 	if errors.Is(err, storm.ErrInterrupted) {
-		err = fmt.Errorf("%w: run the same command to go on", err)
+		err = fmt.Errorf("%w: run the same command to resume", err)
 	}
 	if err != nil {
 		return cli.Exit(exitIncomplete, err)
 	}
 	if shard.N > 1 {
-		fmt.Fprintf(out, "shard %s is complete: %s. Merge all of them: raftdv-lab storm merge\n", o.shard, o.dir)
+		fmt.Fprintf(out, "shard %s is complete in %s. Combine all shards with \"raftdv-lab storm merge\".\n", o.shard, o.dir)
 		return nil
 	}
 	return reportStorm(out, s, o.dir)
 }
 
-// prepare makes the specification one for real processes, if it is to be, and names the
-// folder.
+// prepare adapts the specification to real processes if --real is set, and chooses the default
+// results directory.
 func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec) error {
 	if !o.real && (o.seeds != 0 || o.stock != "" || o.dv != "") {
-		return cli.Exit(exitBadSpec, errors.New("--seeds, --stock and --dv are for --real"))
+		return cli.Exit(exitBadSpec, errors.New("--seeds, --stock and --dv require --real"))
 	}
 	name := s.Name
 	if o.real {
@@ -150,10 +155,10 @@ func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec) error {
 			return cli.Exit(exitBadSpec, err)
 		}
 		if len(left) > 0 {
-			fmt.Fprintf(cmd.ErrOrStderr(), "left out, as real processes cannot be given it: %s\n", strings.Join(left, ", "))
+			fmt.Fprintf(cmd.ErrOrStderr(), "skipping what real processes do not support: %s\n", strings.Join(left, ", "))
 		}
 		name += "-real"
-		o.jobs = 1 // clusters would measure each other
+		o.jobs = 1 // Concurrent clusters would disturb each other's timing.
 	}
 	if o.dir == "" {
 		o.dir = filepath.Join("runs", name)
@@ -161,17 +166,17 @@ func (o *stormOptions) prepare(cmd *cobra.Command, s *storm.Spec) error {
 	return nil
 }
 
-// realWorkers runs trials with real programs.
+// realWorkers returns a constructor for workers that run trials on real processes.
 func (o *stormOptions) realWorkers(cmd *cobra.Command, s *storm.Spec) (func() (storm.Trier, error), error) {
 	p := failover.Programs{Stock: o.stock, DV: o.dv, Progress: measure.Progress(cmd.ErrOrStderr())}
 	if err := findBinaries(cmd.Context(), &p); err != nil {
 		return nil, err
 	}
-	p.Progress = nil // the bar says how far it is
+	p.Progress = nil // the progress bar replaces these messages
 	return func() (storm.Trier, error) { return s.RealTrier(cmd.Context(), p) }, nil
 }
 
-// readSpec reads a specification; what is wrong with it has an exit code.
+// readSpec reads and parses a specification. Its errors carry the exit code exitBadSpec.
 func readSpec(path string) (*storm.Spec, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -179,7 +184,7 @@ func readSpec(path string) (*storm.Spec, error) {
 	}
 	s, err := storm.Parse(path, text)
 	if err != nil {
-		return nil, cli.Exit(exitBadSpec, fmt.Errorf("the specification is wrong\n%w", err))
+		return nil, cli.Exit(exitBadSpec, fmt.Errorf("invalid specification\n%w", err))
 	}
 	return s, nil
 }
@@ -190,7 +195,7 @@ func parseShard(text string) (h storm.Shard, err error) {
 	}
 	i, n, _ := strings.Cut(text, "/")
 	if h.N, err = strconv.Atoi(n); err != nil {
-		return h, fmt.Errorf("--shard=%s: write i/n, like 2/4, or auto/n", text)
+		return h, fmt.Errorf("--shard=%s: use i/n, such as 2/4, or auto/n", text)
 	}
 	if i == "auto" {
 		h.I, err = scheduledShard(os.Getenv)
@@ -201,26 +206,26 @@ func parseShard(text string) (h storm.Shard, err error) {
 	case i == "auto" && err != nil:
 		return h, fmt.Errorf("--shard=%s: %w", text, err)
 	case err != nil || h.I < 1 || h.I > h.N:
-		return h, fmt.Errorf("--shard=%s: it is part %d of %d: write i/n, like 2/4, with i from 1 to n", text, h.I, h.N)
+		return h, fmt.Errorf("--shard=%s: invalid shard %d of %d: use i/n, such as 2/4, with i from 1 to n", text, h.I, h.N)
 	}
 	return h, nil
 }
 
-// scheduledShard is which part of an array of jobs this is, from 1, as the scheduler
-// says: an indexed job of Kubernetes counts from 0, an array of Slurm's from what its
-// user wrote.
+// scheduledShard returns the 1-based shard number that the job scheduler assigned to this process.
+// Kubernetes counts indexed jobs from 0, and Slurm counts array tasks from a minimum that the user
+// chooses.
 func scheduledShard(env func(string) string) (int, error) {
 	number := func(name string) (int, error) {
 		i, err := strconv.Atoi(env(name))
 		if err != nil {
-			return 0, fmt.Errorf("%s is %q, which is no number", name, env(name))
+			return 0, fmt.Errorf("%s is %q, which is not a number", name, env(name))
 		}
 		return i, nil
 	}
 	const index, task, first, step = "JOB_COMPLETION_INDEX", "SLURM_ARRAY_TASK_ID", "SLURM_ARRAY_TASK_MIN", "SLURM_ARRAY_TASK_STEP"
 	switch {
 	case env(index) != "" && env(task) != "":
-		return 0, fmt.Errorf("both %s and %s are set: write i/n", index, task)
+		return 0, fmt.Errorf("both %s and %s are set: use i/n", index, task)
 	case env(index) != "":
 		i, err := number(index)
 		return i + 1, err
@@ -233,15 +238,15 @@ func scheduledShard(env func(string) string) (int, error) {
 		by := 1
 		if env(step) != "" {
 			if by, err = number(step); err != nil || by < 1 || (i-least)%by != 0 {
-				return 0, fmt.Errorf("%s is %d, %s %d and %s %q: they do not fit", task, i, first, least, step, env(step))
+				return 0, fmt.Errorf("inconsistent Slurm variables: %s=%d, %s=%d, %s=%q", task, i, first, least, step, env(step))
 			}
 		}
 		return (i-least)/by + 1, nil
 	}
-	return 0, fmt.Errorf("neither %s (Kubernetes, a Job with completionMode: Indexed) nor %s (Slurm, an array) is set: write i/n", index, task)
+	return 0, fmt.Errorf("neither %s (Kubernetes Job with completionMode: Indexed) nor %s (Slurm array) is set: use i/n", index, task)
 }
 
-// stormWorkers makes processes of this program.
+// stormWorkers returns a constructor for workers that run trials in child processes of this binary.
 func stormWorkers(s *storm.Spec, spec string) func() (storm.Trier, error) {
 	return func() (storm.Trier, error) {
 		self, err := os.Executable()
@@ -256,7 +261,7 @@ func stormWorkers(s *storm.Spec, spec string) func() (storm.Trier, error) {
 
 func newStormWorkerCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "worker SPEC.yaml", Short: "Answer the numbers of trials with their results: what the processes of a run do", Hidden: true,
+		Use: "worker SPEC.yaml", Short: "Read trial numbers and write their results (used internally by storm)", Hidden: true,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := readSpec(args[0])
@@ -268,13 +273,13 @@ func newStormWorkerCmd() *cobra.Command {
 	}
 }
 
-// dryRunDuration is how long --dry-run tries trials.
+// dryRunDuration is how long --dry-run samples trials.
 const dryRunDuration = 5 * time.Second
 
 func (o *stormOptions) dryRun(cmd *cobra.Command, s *storm.Spec, path string) error {
 	if o.real {
 		each := s.RealTrial()
-		fmt.Fprintf(cmd.OutOrStdout(), "%d cells, %d trials with real processes; some %v each; about %v, one after the other\n",
+		fmt.Fprintf(cmd.OutOrStdout(), "%d cells, %d trials with real processes; about %v each; about %v in total\n",
 			len(s.Cells), s.Trials(), each.Round(time.Second), (each * time.Duration(s.Trials())).Round(time.Minute))
 		return nil
 	}
@@ -287,12 +292,12 @@ func (o *stormOptions) dryRun(cmd *cobra.Command, s *storm.Spec, path string) er
 		return err
 	}
 	all := time.Duration(float64(each) * float64(s.Trials()) / float64(min(o.jobs, runtime.NumCPU())))
-	fmt.Fprintf(cmd.OutOrStdout(), "%d cells, %d trials; %v each (of %d tried); about %v with %d jobs on %d processors\n",
+	fmt.Fprintf(cmd.OutOrStdout(), "%d cells, %d trials; %v each (sample of %d); about %v with %d jobs on %d CPUs\n",
 		len(s.Cells), s.Trials(), each.Round(10*time.Microsecond), tried, all.Round(time.Second), o.jobs, runtime.NumCPU())
 	return nil
 }
 
-// stormProgress is a bar on a terminal, a line now and then elsewhere.
+// stormProgress reports progress as a bar on a terminal, and as periodic lines otherwise.
 type stormProgress struct {
 	w     io.Writer
 	bar   bool

@@ -15,7 +15,7 @@ import (
 	"github.com/raftdv/dv/internal/cli/clitest"
 )
 
-// stormSpec writes a specification of 4 cells with so many seeds.
+// stormSpec writes a specification with four cells and the given number of seeds.
 func stormSpec(t *testing.T, dir string, seeds int, expect string) string {
 	t.Helper()
 	text := fmt.Sprintf(`name: small
@@ -44,16 +44,15 @@ func stormResults(t *testing.T, dir string) string {
 	return string(b)
 }
 
-// satisfiedExpectation expects what small trials show, within half a second.
+// satisfiedExpectation holds even in trials that last only half a second.
 const satisfiedExpectation = "rounds.max <= 3 where transport = dv"
 
-// TestStormExitCodeReflectsOutcome: each of them, by real processes.
 func TestStormExitCodeReflectsOutcome(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []struct {
 		name, expect string
 		code         int
-		says         string
+		want         string
 	}{
 		{"holds", satisfiedExpectation, 0, "holds     rounds.max <= 3"},
 		{"violated", "rounds.max <= 0 where transport = dv", 1, "VIOLATED  rounds.max <= 0"},
@@ -61,11 +60,11 @@ func TestStormExitCodeReflectsOutcome(t *testing.T) {
 	} {
 		spec := stormSpec(t, dir, 2, c.expect)
 		e := clitest.RunMain(t, dir, "storm", spec, "--dir="+filepath.Join(dir, c.name))
-		if e.Code != c.code || !strings.Contains(e.Stdout+e.Stderr, c.says) {
-			t.Errorf("%s: exit code %d, want %d and %q\n%s%s", c.name, e.Code, c.code, c.says, e.Stdout, e.Stderr)
+		if e.Code != c.code || !strings.Contains(e.Stdout+e.Stderr, c.want) {
+			t.Errorf("%s: exit code %d, want %d and %q\n%s%s", c.name, e.Code, c.code, c.want, e.Stdout, e.Stderr)
 		}
 	}
-	// Results of a part are no answer.
+	// A run with partial results is incomplete.
 	whole := filepath.Join(dir, "holds")
 	text := stormResults(t, whole)
 	lines := strings.SplitAfter(text, "\n")
@@ -73,9 +72,9 @@ func TestStormExitCodeReflectsOutcome(t *testing.T) {
 		t.Fatal(err)
 	}
 	if e := clitest.RunMain(t, dir, "storm", "report", whole); e.Code != 3 || !strings.Contains(e.Stderr, "4 of 8 trials") {
-		t.Errorf("incomplete: %+v", e)
+		t.Errorf("report of a partial run = %+v, want exit code 3", e)
 	}
-	// Somebody ends it: 3, too.
+	// An interrupted run is also incomplete.
 	spec := stormSpec(t, dir, 5000, satisfiedExpectation)
 	cmd := clitest.Command(t, dir, "storm", spec, "--dir="+filepath.Join(dir, "ended"))
 	wait := clitest.Start(t, cmd)
@@ -83,12 +82,12 @@ func TestStormExitCodeReflectsOutcome(t *testing.T) {
 	if err := cmd.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
-	if e := wait(); e.Code != 3 || !strings.Contains(e.Stderr, "run the same command to go on") {
-		t.Errorf("interrupted: %+v", e)
+	if e := wait(); e.Code != 3 || !strings.Contains(e.Stderr, "run the same command to resume") {
+		t.Errorf("interrupted run = %+v, want exit code 3 and a hint to resume", e)
 	}
 }
 
-// awaitLines waits until so many results are there.
+// awaitLines waits until the run in dir has at least n results.
 func awaitLines(t *testing.T, dir string, n int) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
@@ -97,23 +96,23 @@ func awaitLines(t *testing.T, dir string, n int) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%s: %d results do not come", dir, n)
+			t.Fatalf("%s: timed out waiting for %d results", dir, n)
 		}
 	}
 }
 
-// TestStormResumedAndShardedRunsGiveIdenticalResults: a run that is killed and taken up, and one in four shards, have
-// the results of one that nobody disturbs, byte by byte.
+// A run that is killed and resumed, and a run that is split into four shards, produce the same
+// results.csv as an undisturbed run, byte for byte.
 func TestStormResumedAndShardedRunsGiveIdenticalResults(t *testing.T) {
 	dir := t.TempDir()
 	spec := stormSpec(t, dir, 25, satisfiedExpectation)
 	at := func(name string) string { return filepath.Join(dir, name) }
 	if e := clitest.RunMain(t, dir, "storm", spec, "--dir="+at("whole")); e.Code != 0 {
-		t.Fatalf("%+v", e)
+		t.Fatalf("unexpected outcome of storm: %+v", e)
 	}
 	want := stormResults(t, at("whole"))
 	if n := strings.Count(want, "\n"); n != 101 {
-		t.Fatalf("%d lines", n)
+		t.Fatalf("results.csv has %d lines, want 101", n)
 	}
 	for i := range 3 {
 		cmd := clitest.Command(t, dir, "storm", spec, "--dir="+at("killed"), "--jobs=3")
@@ -123,38 +122,38 @@ func TestStormResumedAndShardedRunsGiveIdenticalResults(t *testing.T) {
 			t.Fatal(err)
 		}
 		if e := wait(); e.Code != -1 {
-			t.Fatalf("it was not killed: %+v", e)
+			t.Fatalf("the process exited before it was killed: %+v", e)
 		}
 	}
 	if strings.Count(stormResults(t, at("killed")), "\n") >= 101 {
-		t.Error("it ended before it was killed")
+		t.Error("the run completed before it was killed")
 	}
 	if e := clitest.RunMain(t, dir, "storm", spec, "--dir="+at("killed")); e.Code != 0 || stormResults(t, at("killed")) != want {
-		t.Errorf("killed and taken up: exit code %d, the same results: %v", e.Code, stormResults(t, at("killed")) == want)
+		t.Errorf("resumed run: exit code %d, identical results %v, want 0 and true", e.Code, stormResults(t, at("killed")) == want)
 	}
 	merge := []string{"storm", "merge", "--dir=" + at("merged")}
 	for i := range 4 {
 		part := at(fmt.Sprint("part", i+1))
 		if e := clitest.RunMain(t, dir, "storm", spec, fmt.Sprintf("--shard=%d/4", i+1), "--dir="+part); e.Code != 0 {
-			t.Fatalf("%+v", e)
+			t.Fatalf("unexpected outcome of storm: %+v", e)
 		}
 		merge = append(merge, part)
 	}
 	if e := clitest.RunMain(t, dir, merge[:6]...); e.Code != 3 {
-		t.Errorf("three of four shards: %+v", e)
+		t.Errorf("merge of three of four shards = %+v, want exit code 3", e)
 	}
 	if e := clitest.RunMain(t, dir, merge...); e.Code != 0 || stormResults(t, at("merged")) != want {
-		t.Errorf("merged: exit code %d, the same results: %v\n%s", e.Code, stormResults(t, at("merged")) == want, e.Stderr)
+		t.Errorf("merged run: exit code %d, identical results %v, want 0 and true\n%s", e.Code, stormResults(t, at("merged")) == want, e.Stderr)
 	}
 }
 
-// TestStormSchedulerExamplesProduceCompleteRun runs the parts that the examples for schedulers start, as those would,
-// and merges them.
+// The test runs the shards of the Slurm and Kubernetes examples as those schedulers would, and
+// merges them.
 func TestStormSchedulerExamplesProduceCompleteRun(t *testing.T) {
 	dir := t.TempDir()
 	spec := stormSpec(t, dir, 5, satisfiedExpectation)
 	if e := clitest.RunMain(t, dir, "storm", spec, "--dir="+filepath.Join(dir, "whole")); e.Code != 0 {
-		t.Fatalf("%+v", e)
+		t.Fatalf("unexpected outcome of storm: %+v", e)
 	}
 	want := stormResults(t, filepath.Join(dir, "whole"))
 	bin := t.TempDir()
@@ -177,23 +176,23 @@ func TestStormSchedulerExamplesProduceCompleteRun(t *testing.T) {
 			cmd.Env = append(os.Environ(), clitest.RunMainEnv+"=1", "PATH="+bin+":"+os.Getenv("PATH"),
 				fmt.Sprint("SLURM_ARRAY_TASK_ID=", i), "SLURM_ARRAY_TASK_MIN=1", "SLURM_ARRAY_TASK_MAX=8", "SLURM_ARRAY_TASK_COUNT=8", "SLURM_ARRAY_TASK_STEP=1", "SLURM_CPUS_PER_TASK=2")
 			if e := clitest.Run(t, cmd); e.Code != 0 {
-				t.Fatalf("part %d: %+v", i, e)
+				t.Fatalf("shard %d failed: %+v", i, e)
 			}
 			merge = append(merge, fmt.Sprintf("%s.part-%d", filepath.Join(dir, "slurm"), i))
 		}
 		if e := clitest.RunMain(t, dir, merge...); e.Code != 0 || stormResults(t, filepath.Join(dir, "slurm")) != want {
-			t.Errorf("%+v", e)
+			t.Errorf("unexpected outcome of storm: %+v", e)
 		}
 	})
 	t.Run("kubernetes", func(t *testing.T) {
 		checker, err := packaging.BuildManifests(t.Context(), "../../..", t.TempDir())
 		if err != nil {
-			t.Fatal(err) // what it needs, the build of this program needs too
+			t.Fatal(err)
 		}
 		command := func(file string) []string {
 			all, err := packaging.ReadManifest(t.Context(), checker, "kubernetes", "../../../docs/examples/storm/"+file)
 			if err != nil || len(all) != 1 || all[0].Command[0] != "raftdv-lab" {
-				t.Fatalf("%+v, %v", all, err)
+				t.Fatalf("containers = %+v, %v, want one that runs raftdv-lab", all, err)
 			}
 			return all[0].Command[1:]
 		}
@@ -206,7 +205,7 @@ func TestStormSchedulerExamplesProduceCompleteRun(t *testing.T) {
 			cmd := clitest.Command(t, dir, args...)
 			cmd.Env = append(cmd.Env, fmt.Sprint("JOB_COMPLETION_INDEX=", i))
 			if e := clitest.Run(t, cmd); e.Code != 0 {
-				t.Fatalf("part %d: %+v", i, e)
+				t.Fatalf("shard %d failed: %+v", i, e)
 			}
 		}
 		args := command("merge.yaml")
@@ -214,7 +213,7 @@ func TestStormSchedulerExamplesProduceCompleteRun(t *testing.T) {
 			args[k] = strings.ReplaceAll(args[k], "/runs/", runs+"/")
 		}
 		if e := clitest.RunMain(t, dir, args...); e.Code != 0 || stormResults(t, filepath.Join(runs, "whole")) != want {
-			t.Errorf("%+v", e)
+			t.Errorf("unexpected outcome of storm: %+v", e)
 		}
 	})
 }
@@ -226,11 +225,11 @@ func TestShardIsDerivedFromSchedulerEnvironment(t *testing.T) {
 	}{
 		"JOB_COMPLETION_INDEX=0": {1, ""},
 		"JOB_COMPLETION_INDEX=7": {8, ""},
-		"JOB_COMPLETION_INDEX=x": {0, "no number"},
+		"JOB_COMPLETION_INDEX=x": {0, "not a number"},
 		"":                       {0, "neither"},
 		"SLURM_ARRAY_TASK_ID=5 SLURM_ARRAY_TASK_MIN=5":                         {1, ""},
 		"SLURM_ARRAY_TASK_ID=9 SLURM_ARRAY_TASK_MIN=1 SLURM_ARRAY_TASK_STEP=4": {3, ""},
-		"SLURM_ARRAY_TASK_ID=8 SLURM_ARRAY_TASK_MIN=1 SLURM_ARRAY_TASK_STEP=4": {0, "do not fit"},
+		"SLURM_ARRAY_TASK_ID=8 SLURM_ARRAY_TASK_MIN=1 SLURM_ARRAY_TASK_STEP=4": {0, "inconsistent Slurm variables"},
 		"SLURM_ARRAY_TASK_ID=8":                        {0, "SLURM_ARRAY_TASK_MIN"},
 		"SLURM_ARRAY_TASK_ID=8 JOB_COMPLETION_INDEX=1": {0, "both"},
 	} {
@@ -243,22 +242,21 @@ func TestShardIsDerivedFromSchedulerEnvironment(t *testing.T) {
 			return ""
 		})
 		if got != c.want && c.err == "" || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
-			t.Errorf("%q: %d, %v, want %d, %q", text, got, err, c.want, c.err)
+			t.Errorf("scheduledShard() with %q = %d, %v, want %d, %q", text, got, err, c.want, c.err)
 		}
 	}
-	for text, want := range map[string]string{"1": "write i/n", "0/4": "part 0 of 4", "5/4": "part 5 of 4", "a/4": "write i/n", "auto/4": "neither"} {
+	for text, want := range map[string]string{"1": "use i/n", "0/4": "shard 0 of 4", "5/4": "shard 5 of 4", "a/4": "use i/n", "auto/4": "neither"} {
 		if _, err := parseShard(text); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("--shard=%s: %v", text, err)
+			t.Errorf("parseShard(%q) returned the wrong error: %v", text, err)
 		}
 	}
 }
 
-// TestStormSubcommandsInspectExistingRun: what is done with a run that is there, and before there is one.
 func TestStormSubcommandsInspectExistingRun(t *testing.T) {
 	dir := t.TempDir()
 	spec, run := stormSpec(t, dir, 3, satisfiedExpectation), filepath.Join(dir, "run")
 	if e := clitest.RunMain(t, dir, "storm", spec, "--dir="+run); e.Code != 0 {
-		t.Fatalf("%+v", e)
+		t.Fatalf("unexpected outcome of storm: %+v", e)
 	}
 	for _, c := range []struct {
 		args []string
@@ -270,7 +268,7 @@ func TestStormSubcommandsInspectExistingRun(t *testing.T) {
 		{[]string{"storm", spec, "--dry-run"}, 0, []string{"4 cells, 12 trials"}},
 		{[]string{"storm", "replay", run, "7"}, 0, []string{"as in the folder", "messages_per_op"}},
 		{[]string{"storm", "replay", run, "7", "--trace"}, 0, []string{"as in the folder", "s  none\n", " leads term "}},
-		{[]string{"storm", "replay", run, "12"}, 1, []string{"there are 0 to 11"}},
+		{[]string{"storm", "replay", run, "12"}, 1, []string{"has trials 0 to 11"}},
 		{[]string{"storm", "report", run}, 0, []string{"report.html"}},
 		{[]string{"storm", "plot", run, "--metric=unavailable", "--by=transport", "--over=fault"}, 0, []string{"<svg", "crash-leader"}},
 		{[]string{"storm", "plot", run, "--metric=speed"}, 2, []string{`metric "speed"`}},
@@ -282,7 +280,7 @@ func TestStormSubcommandsInspectExistingRun(t *testing.T) {
 		e := clitest.RunMain(t, dir, c.args...)
 		for _, want := range c.want {
 			if !strings.Contains(e.Stdout+e.Stderr, want) {
-				t.Errorf("%v: no %q in\n%s%s", c.args, want, e.Stdout, e.Stderr)
+				t.Errorf("%v: output does not contain %q:\n%s%s", c.args, want, e.Stdout, e.Stderr)
 			}
 		}
 		if e.Code != c.code {
@@ -290,9 +288,9 @@ func TestStormSubcommandsInspectExistingRun(t *testing.T) {
 		}
 	}
 	if e := clitest.RunMain(t, dir, "storm", "compare", run, run, "--json"); !json.Valid([]byte(e.Stdout)) {
-		t.Errorf("%s", e.Stdout)
+		t.Errorf("compare --json printed invalid JSON: %s", e.Stdout)
 	}
-	// A result that was changed is not what a replay gives.
+	// Replay detects a recorded result that was modified.
 	text := stormResults(t, run)
 	lines := strings.Split(text, "\n")
 	for i, l := range lines {
@@ -306,6 +304,6 @@ func TestStormSubcommandsInspectExistingRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	if e := clitest.RunMain(t, dir, "storm", "replay", run, "7"); e.Code != 1 || !strings.Contains(e.Stderr, "another result") {
-		t.Errorf("%+v", e)
+		t.Errorf("unexpected outcome of storm: %+v", e)
 	}
 }

@@ -15,12 +15,12 @@ import (
 	"github.com/raftdv/dv/internal/cli"
 )
 
-// What is done with runs that are there.
+// This file contains the storm subcommands that operate on existing runs.
 
 func newStormMergeCmd() *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
-		Use: "merge --dir=WHOLE PART...", Short: "Make one run of all its shards", Args: cobra.MinimumNArgs(1),
+		Use: "merge --dir=WHOLE PART...", Short: "Merge the shards of a run", Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := storm.MergeAll(dir, args)
 			if err != nil {
@@ -29,15 +29,15 @@ func newStormMergeCmd() *cobra.Command {
 			return reportStorm(cmd.OutOrStdout(), s, dir)
 		},
 	}
-	cmd.Flags().StringVar(&dir, "dir", "", "folder for the whole run")
-	_ = cmd.MarkFlagRequired("dir") // it is there
+	cmd.Flags().StringVar(&dir, "dir", "", "directory for the merged run")
+	_ = cmd.MarkFlagRequired("dir") // cannot fail: the flag exists
 	return cmd
 }
 
 func newStormReplayCmd() *cobra.Command {
 	var trace bool
 	cmd := &cobra.Command{
-		Use: "replay RUN TRIAL", Short: "Run a trial of a run again, and compare", Args: cobra.ExactArgs(2),
+		Use: "replay RUN TRIAL", Short: "Repeat one trial and compare it with the recorded result", Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, _, err := storm.Load(args[0])
 			if err != nil {
@@ -45,18 +45,18 @@ func newStormReplayCmd() *cobra.Command {
 			}
 			trial, err := strconv.ParseUint(args[1], 10, 64)
 			if err != nil || trial >= s.Trials() {
-				return fmt.Errorf("trial %s: there are 0 to %d", args[1], s.Trials()-1)
+				return fmt.Errorf("invalid trial %s: the run has trials 0 to %d", args[1], s.Trials()-1)
 			}
 			return s.Replay(cmd.OutOrStdout(), args[0], trial, trace)
 		},
 	}
-	cmd.Flags().BoolVar(&trace, "trace", false, "say first what happened when: faults, what arbiters do, who leads")
+	cmd.Flags().BoolVar(&trace, "trace", false, "first print the faults, election events and leader changes")
 	return cmd
 }
 
 func newStormReportCmd() *cobra.Command {
 	return &cobra.Command{
-		Use: "report RUN", Short: "Say what the results of a run come to, and draw it anew", Args: cobra.ExactArgs(1),
+		Use: "report RUN", Short: "Summarize the results of a run and regenerate its report", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, _, err := storm.Load(args[0])
 			if err != nil {
@@ -78,11 +78,11 @@ func reportStorm(out io.Writer, s *storm.Spec, dir string) error {
 	fmt.Fprintf(out, "%s\n", filepath.Join(dir, storm.ReportFile))
 	switch {
 	case partial:
-		return cli.Exit(exitIncomplete, fmt.Errorf("%d of %d trials have results", sum.Trials, s.Trials()))
+		return cli.Exit(exitIncomplete, fmt.Errorf("only %d of %d trials have results", sum.Trials, s.Trials()))
 	case !sum.Measured():
-		return cli.Exit(exitIncomplete, errors.New("nothing of what was expected can be measured with real processes: expect something else of them, or nothing"))
+		return cli.Exit(exitIncomplete, errors.New("none of the expectations can be measured with real processes: change or remove them"))
 	case !sum.Holds():
-		return cli.Exit(exitViolated, errors.New("not all that was expected holds"))
+		return cli.Exit(exitViolated, errors.New("some expectations are violated"))
 	}
 	return nil
 }
@@ -91,10 +91,11 @@ func newStormCompareCmd() *cobra.Command {
 	var where string
 	var asJSON bool
 	cmd := &cobra.Command{
-		Use: "compare A B", Short: "Compare two runs pair by pair: medians, differences and ratios with their 95% intervals", Args: cobra.ExactArgs(2),
-		Long: `Compare pairs the trials of two runs that have the same cell and seed, and says for
-each metric what B does to it. The transport does not count where each run has one of
-its own. An interval of B-A that holds 0, or of B/A that holds 1, shows no effect.`,
+		Use: "compare A B", Short: "Compare two runs: medians, differences and ratios with 95% confidence intervals", Args: cobra.ExactArgs(2),
+		Long: `Compare pairs the trials of two runs that have the same matrix cell and seed, and reports
+how each metric differs between A and B. If each run has a single transport, the transport
+is ignored when pairing. No effect was detected if the interval of B-A contains 0 or the
+interval of B/A contains 1.`,
 		Example: `  raftdv-lab storm compare runs/before runs/after
   raftdv-lab storm compare runs/stock runs/dv --where="members = 5 and fault = crash-leader"`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -112,7 +113,7 @@ its own. An interval of B-A that holds 0, or of B/A that holds 1, shows no effec
 			return c.Write(cmd.OutOrStdout())
 		},
 	}
-	cmd.Flags().StringVar(&where, "where", "", "only cells with these values: DIMENSION = VALUE and ...")
+	cmd.Flags().StringVar(&where, "where", "", "include only matching cells: DIMENSION = VALUE and ...")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
 	return cmd
 }
@@ -132,10 +133,10 @@ func newStormPlotCmd() *cobra.Command {
 	var f storm.Figure
 	var where, out string
 	cmd := &cobra.Command{
-		Use: "plot RUN", Short: "Draw a metric of a run by any dimension, as SVG", Args: cobra.ExactArgs(1),
-		Long: `Plot draws the distribution of a metric for each value of a dimension, or, with a
-second dimension, medians with their 95% intervals for each pair of values. What
-report draws, it draws for all runs alike.`,
+		Use: "plot RUN", Short: "Plot a metric of a run by any dimension as SVG", Args: cobra.ExactArgs(1),
+		Long: `Plot draws the distribution of a metric for each value of a dimension. With a second
+dimension, it draws the median and its 95% confidence interval for each pair of values.
+Use it for plots other than the fixed set that "storm report" draws.`,
 		Example: `  raftdv-lab storm plot runs/three-rounds --metric=time_to_leader --by=members --out=leader.svg
   raftdv-lab storm plot runs/timeouts-sweep --metric=unavailable --by=election --over=fault --where="transport = stock"`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -166,11 +167,11 @@ report draws, it draws for all runs alike.`,
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&f.Metric, "metric", "unavailable", "any of "+strings.Join(storm.Metrics(), ", "))
-	fl.StringVar(&f.By, "by", "transport", "dimension that is compared: any of "+strings.Join(storm.Dimensions(), ", "))
-	fl.StringVar(&f.Over, "over", "", "second dimension (default none: distributions)")
-	fl.StringVar(&where, "where", "", "only cells with these values: DIMENSION = VALUE and ...")
-	fl.BoolVar(&f.Logarithmic, "log", false, "logarithmic axis of the metric")
-	fl.StringVar(&out, "out", "", "file (default: standard output)")
+	fl.StringVar(&f.Metric, "metric", "unavailable", "metric to plot: any of "+strings.Join(storm.Metrics(), ", "))
+	fl.StringVar(&f.By, "by", "transport", "dimension to compare: any of "+strings.Join(storm.Dimensions(), ", "))
+	fl.StringVar(&f.Over, "over", "", "second dimension (default: none, which plots distributions)")
+	fl.StringVar(&where, "where", "", "include only matching cells: DIMENSION = VALUE and ...")
+	fl.BoolVar(&f.Logarithmic, "log", false, "use a logarithmic axis for the metric")
+	fl.StringVar(&out, "out", "", "output file (default: standard output)")
 	return cmd
 }
