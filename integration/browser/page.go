@@ -161,7 +161,7 @@ func (p *Page) Click(selector string) {
 	p.Wait(center)
 	var at struct{ X, Y float64 }
 	p.Eval(center, &at)
-	must(p, "click "+selector, chromedp.MouseClickXY(at.X, at.Y))
+	must(p, "click "+selector, chromedp.Steps(chromedp.MouseEvent(chromedp.MouseMoved, at.X, at.Y), chromedp.MouseClickXY(at.X, at.Y)))
 }
 
 // Screenshot saves the full page as a PNG file, creating the file's directory if necessary.
