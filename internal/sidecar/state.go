@@ -12,7 +12,7 @@ import (
 )
 
 // StatePath is where an observer serves its [State], as JSON.
-const StatePath = "/debug/internal/sidecar"
+const StatePath = "/debug/raftdv/sidecar"
 
 // State is what an observer knows. Ids are hexadecimal, and empty while it does not know them.
 type State struct {
