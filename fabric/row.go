@@ -44,6 +44,8 @@ const (
 	SectionRollback = 5
 	// SectionAudit holds a summary of the signed statements that a raft member has stored.
 	SectionAudit = 6
+	// SectionLinks lists the members that a raft member hears without a relay.
+	SectionLinks = 7
 	// SectionConfirmation holds a leader's request to confirm its leadership, or a voter's
 	// response.
 	SectionConfirmation = 16

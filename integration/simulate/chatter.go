@@ -52,10 +52,13 @@ func (c *chatter) say() {
 	if c.rng.IntN(4) == 0 {
 		class = fabric.ClassSafe
 	}
-	body := binary.LittleEndian.AppendUint64(nil, c.rng.Uint64())
+	body := binary.LittleEndian.AppendUint64([]byte{0}, c.rng.Uint64())
 	if err := c.n.eng.SendAgreed(c.n.instant(), class, append(body, make([]byte, chatterLen-len(body))...)); err == nil {
 		c.n.c.report.Agreed++
 		c.n.eng.Advance(c.n.instant())
 		c.n.settle()
 	}
 }
+
+// isChatter reports whether an ordered frame is synthetic. No encoded raft message begins with 0.
+func isChatter(body []byte) bool { return len(body) > 0 && body[0] == 0 }

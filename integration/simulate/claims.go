@@ -102,7 +102,7 @@ func Attack(attack *byzantine.Attack, members int, seed uint64) (*byzantine.Outc
 func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byzantine.Outcome, error) {
 	defer seedEntropy(stream(cfg.Seed, streamRaft))()
 	a := &attackRun{attack: attack, outcome: byzantine.Outcome{Honest: cfg.Members - 1}}
-	cfg.Elections, cfg.Views, cfg.Claims, cfg.attack = election.On, true, true, a
+	cfg.Elections, cfg.Relays, cfg.Claims, cfg.attack = election.On, true, true, a
 	c, err := newCluster(cfg)
 	if err != nil || cfg.Members < 3 {
 		return nil, cmp.Or(err, errors.New("simulate: an attack needs 3 members or more"))

@@ -74,7 +74,7 @@ func TestAttacksPlanted(t *testing.T) {
 // TestNoSuspicionWithoutFaults: who is on call must not learn to ignore them.
 func TestNoSuspicionWithoutFaults(t *testing.T) {
 	for seed := range uint64(4) {
-		r := run(t, Config{Seed: seed, Members: 3, Elections: election.On, Views: true, Claims: true, OneRoundTrip: true, Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
+		r := run(t, Config{Seed: seed, Members: 3, Elections: election.On, Relays: true, Claims: true, OneRoundTrip: true, Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
 		if r.Failed() || len(r.Suspicions) > 0 {
 			t.Errorf("%s: %v, %v", r.Replay(), r.Failures, r.Suspicions)
 		}

@@ -60,9 +60,12 @@ type Config struct {
 	Only []int
 	// Elections is the mode of the members' arbiters. Default off: stock raft.
 	Elections election.Mode
-	// Views: members run in views, with a total order, and reach each other by way of
-	// others where links are cut. Default false.
-	Views bool
+	// Relays lets members reach each other through other members where links are cut. The default
+	// is false.
+	Relays bool
+	// Ordered makes members run views and send raft's messages with ordered delivery. The default
+	// is false.
+	Ordered bool
 	// OneRoundTrip: members learn of commits early, and ask majorities for reads. In a quarter of the seeds they are
 	// far from each other. Default false.
 	OneRoundTrip bool
@@ -104,9 +107,10 @@ type hooks struct {
 	schedule func([]Fault) []Fault
 	told     func(n *node, e *ordered.Event) bool // what the checks are told of the order; false: nothing
 	barrier  func(n *node, s fabric.Timestamp) fabric.Timestamp
-	struck   func(c *cluster) // a trial's fault is about to strike
-	size     int              // of entries
-	mute     map[string]bool  // checks that would see a bug before the one that is meant
+	direct   func(m *member) bool // a starting member runs without ordered delivery despite Config.Ordered
+	struck   func(c *cluster)     // a trial's fault is about to strike
+	size     int                  // of entries
+	mute     map[string]bool      // checks that would see a bug before the one that is meant
 }
 
 // Validate lists everything that is wrong with c.

@@ -16,11 +16,11 @@ const fastFailover = 250 * time.Millisecond
 
 // newDetectionRun starts a cluster under load whose members have the timers of etcd-dv.
 func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
-	cfg := Config{Seed: 2 * seed, Members: members, Elections: election.On, Views: true}
+	cfg := Config{Seed: 2 * seed, Members: members, Elections: election.On, Relays: true}
 	cfg.hooks.member = func(c *shipped.Config) {
 		c.Youth = 3 * time.Second
 		c.Elections.SuspectAfter, c.Elections.IdleBeat = shipped.SuspectAfter, 10*shipped.SuspectAfter/3
-		c.Order.Heartbeat, c.Order.IdleHeartbeat = 15*time.Millisecond, 200*time.Millisecond
+		c.Links.Heartbeat, c.Links.IdleHeartbeat = 15*time.Millisecond, 200*time.Millisecond
 	}
 	c := clusterOf(t, cfg)
 	c.clients.start()

@@ -24,7 +24,7 @@ type engine interface {
 	Absent(ordered.Instant, fabric.MemberID)
 	Advance(ordered.Instant)
 	AddPeer(ordered.Instant, fabric.MemberID, bool)
-	AgreedFrame(ordered.Instant, fabric.MemberID, *fabric.Frame, bool)
+	AgreedFrame(ordered.Instant, fabric.MemberID, *fabric.Frame)
 	Arbiter() *election.Arbiter
 	Audited(ordered.Instant, *audit.Output)
 	BeginRead(ordered.Instant, bool) shipped.Read
@@ -92,6 +92,7 @@ type driven struct {
 	wakeAt   time.Duration // a timer is set for then, by the member's clock; 0: none is
 	kept     []keptMessage
 	seen     orderRecord
+	ordered  bool // this process uses ordered delivery
 	chatter  *chatter
 	auditor  func(*audit.Input) audit.Output
 	liar     *byzantine.Liar // nil: it is honest
@@ -148,6 +149,9 @@ func (n *node) memberConfig() shipped.Config {
 	if slow {
 		suspect = slowSuspicion
 	}
+	if c.Relays {
+		cfg.Links = &shipped.LinkConfig{SuspectAfter: suspect, Heartbeat: viewBeat, IdleHeartbeat: viewIdleBeat}
+	}
 	cfg.Order = ordered.EndpointConfig{
 		Settings: ordered.Settings{Settings: barrier.Settings{Self: n.m.id, Incarnation: n.inc, ExternalConfig: true, NewMember: n.m.disk.votes == nil}},
 		Detector: barrier.DetectorConfig{SuspectAfter: suspect}, Heartbeat: viewBeat, IdleHeartbeat: viewIdleBeat,
@@ -161,6 +165,8 @@ func (m *member) isEarly() bool {
 }
 
 func (n *node) newEngine() error {
+	direct := n.c.cfg.hooks.direct
+	n.ordered = n.c.cfg.Ordered && (direct == nil || !direct(n.m))
 	cfg := n.memberConfig()
 	if h := n.c.cfg.hooks.member; h != nil {
 		h(&cfg)
@@ -227,7 +233,7 @@ func (n *node) reconfigured() {
 		}
 	}
 	n.tellConfigured()
-	if !n.c.cfg.Views {
+	if !n.ordered {
 		return
 	}
 	cfg := barrier.Config{Epoch: 1 + n.state.confs, Voters: memberIDs(conf.GetVoters()), Outgoing: memberIDs(conf.GetVotersOutgoing()), Learners: memberIDs(conf.GetLearners())}
@@ -367,6 +373,9 @@ func (n *node) take() {
 		}
 		if len(out.Order) > 0 { // a new view may begin with frames that were here before it
 			n.c.checks.orders.acted(n)
+		}
+		for i := range out.Order {
+			n.deliverOrdered(&out.Order[i])
 		}
 	}
 	for _, f := range out.Faults {

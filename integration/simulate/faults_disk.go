@@ -171,7 +171,7 @@ func (c *cluster) disturbed() bool {
 
 // inView reports whether a view of the newest configuration has a member's process. Before that it may have no vote on the next one.
 func (m *member) inView() bool {
-	if !m.c.cfg.Views {
+	if !m.node.ordered {
 		return true
 	}
 	o := m.node.eng.Endpoint()

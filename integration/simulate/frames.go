@@ -198,7 +198,7 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 	for i := range frames {
 		f := &frames[i]
 		if len(f.Patch) > 0 && f.Patch[0] == patchAgreed {
-			n.eng.AgreedFrame(n.instant(), from, agreedFrame(f), direct)
+			n.eng.AgreedFrame(n.instant(), from, agreedFrame(f))
 			continue
 		}
 		if wire.IsClaims(f) {
@@ -210,18 +210,50 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 			n.c.fail("codec", "%s: %v", n.m.id, err) // no member here lies
 			return
 		}
-		switch {
-		case h.Returned:
-			n.eng.Returned(n.instant(), from, m, h.Until)
-		case h.Number != 0 && !n.eng.IsNew(from, &h):
-		case shipped.IsAttempt(m):
-			n.handAttempt(from, m)
-		default:
-			n.hand(from, m)
-		}
+		n.receive(from, m, h)
 	}
 	n.eng.Heard(n.instant(), from, fabric.Timestamp{}, direct)
 	n.settle()
+}
+
+// receive passes on a decoded message. h is the header of a numbered proposal.
+func (n *node) receive(from fabric.MemberID, m *raftpb.Message, h wire.ProposalHeader) {
+	switch {
+	case h.Returned:
+		n.eng.Returned(n.instant(), from, m, h.Until)
+	case h.Number != 0 && !n.eng.IsNew(from, &h):
+	case shipped.IsAttempt(m):
+		n.handAttempt(from, m)
+	default:
+		n.hand(from, m)
+	}
+}
+
+// deliverOrdered passes a raft message that was delivered in order to raft, if the message is
+// addressed to this member and no third member has forwarded it. As in the transport, this happens
+// after the current input.
+func (n *node) deliverOrdered(e *ordered.Event) {
+	if e.View != nil || e.Relayed || isChatter(e.Body) {
+		return
+	}
+	from := e.From.Member
+	a, err := wire.ParseAgreed(from, e.Body)
+	if err == nil && a.Header.To != n.m.id {
+		return
+	}
+	var m *raftpb.Message
+	if err == nil {
+		m, err = a.Message(new(wire.Decoder))
+	}
+	if err != nil {
+		n.c.fail("codec", "%s: %v", n.m.id, err)
+		return
+	}
+	n.c.report.OrderedMessages++
+	n.sim.After(0, func() {
+		n.receive(from, m, a.Proposal)
+		n.settle()
+	})
 }
 
 // hand gives a message to raft, unless the engine keeps it.
@@ -284,7 +316,7 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	n.meet(peer)
 	if state.Up {
 		rows := n.c.cfg.lab == nil || n.c.cfg.lab.RowAcks
-		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Can{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).isEarly(), EarlyCommit: n.c.member(peer).isEarly(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Remembers: n.c.cfg.Disks > 0, Claims: n.c.cfg.Claims})
+		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Can{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).isEarly(), EarlyCommit: n.c.member(peer).isEarly(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Remembers: n.c.cfg.Disks > 0, Claims: n.c.cfg.Claims, Ordered: n.c.member(peer).node.ordered})
 		n.eng.Shown(peer, state.Incarnation)
 	}
 	n.eng.Link(n.instant(), peer, port, state.Up)

@@ -75,7 +75,7 @@ func (l *Lab) Validate() error {
 	return errors.Join(errs...)
 }
 
-// RunLab runs a trial. Of cfg it takes Seed, Members, Elections, Views and Trace;
+// RunLab runs a trial. Of cfg it takes Seed, Members, Elections, Relays, Ordered and Trace;
 // Duration is that from the strike on. Clusters of more voters than arbiters and views
 // have room for run without, as members of the transport do.
 func RunLab(cfg Config, lab Lab) (*LabResult, error) {
@@ -89,7 +89,7 @@ func RunLab(cfg Config, lab Lab) (*LabResult, error) {
 		cfg.Elections = election.Off
 	}
 	if cfg.Members > barrier.MaxMembers {
-		cfg.Views = false
+		cfg.Relays, cfg.Ordered = false, false
 	}
 	c, err := newCluster(cfg)
 	if err != nil {

@@ -21,7 +21,7 @@ func labOf(t testing.TB, fault string) Lab {
 func runLab(t testing.TB, seed uint64, members int, dv bool, lab Lab) *LabResult {
 	cfg := Config{Seed: seed, Members: members, Duration: 3 * time.Second}
 	if dv {
-		cfg.Elections, cfg.Views = election.On, true
+		cfg.Elections, cfg.Relays = election.On, true
 	} else {
 		lab.RowAcks = false
 	}
@@ -70,7 +70,7 @@ func BenchmarkLab(b *testing.B) {
 	l := labOf(b, "crash-leader")
 	l.Rate, l.WarmUp = 40, 300*time.Millisecond
 	for seed := uint64(0); b.Loop(); seed++ {
-		cfg := Config{Seed: seed, Members: 5, Duration: 500 * time.Millisecond, Elections: election.On, Views: true}
+		cfg := Config{Seed: seed, Members: 5, Duration: 500 * time.Millisecond, Elections: election.On, Relays: true}
 		if _, err := RunLab(cfg, l); err != nil {
 			b.Fatal(err)
 		}
@@ -185,7 +185,7 @@ func TestLabSettings(t *testing.T) {
 func TestLabMany(t *testing.T) {
 	l := labOf(t, "crash-leader")
 	l.Rate, l.WarmUp = 5, 300*time.Millisecond
-	r, err := RunLab(Config{Seed: 1, Members: 35, Duration: 3 * time.Second, Elections: election.On, Views: true}, l)
+	r, err := RunLab(Config{Seed: 1, Members: 35, Duration: 3 * time.Second, Elections: election.On, Relays: true}, l)
 	if err != nil || len(r.Failures) > 0 || !r.Led || r.Elections != 1 {
 		t.Errorf("%+v, %v", r, err)
 	}

@@ -195,7 +195,7 @@ func onElections(wrap func(n *node, e engine) engine) func(cfg *Config) {
 // onViews plants in runs with views.
 func onViews(put func(cfg *Config)) func(cfg *Config) {
 	return func(cfg *Config) {
-		cfg.Views, cfg.Elections = true, election.On
+		cfg.Relays, cfg.Ordered, cfg.Elections = true, true, election.On
 		put(cfg)
 	}
 }

@@ -39,7 +39,7 @@ func TestSeedsThatFailed(t *testing.T) {
 		"all who knew were replaced": {Seed: 990283, Disks: 2, OneRoundTrip: true, Claims: true, Only: []int{3, 4, 8, 30, 31}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg.Elections, cfg.Views, cfg.Failovers = election.On, true, 2
+			cfg.Elections, cfg.Relays, cfg.Failovers = election.On, true, 2
 			if r := run(t, cfg); r.Failed() {
 				t.Errorf("%v", r.Failures)
 			}

@@ -91,11 +91,11 @@ func TestReplayCommand(t *testing.T) {
 		only []int
 		want string
 	}{
-		{nil, "raftdv-lab sim --seed 9 --members 5 --hash --elections=observe --failovers=3 --views=true"},
-		{[]int{}, "raftdv-lab sim --seed 9 --members 5 --hash --elections=observe --failovers=3 --views=true --only=none"},
-		{[]int{3, 11}, "raftdv-lab sim --seed 9 --members 5 --hash --elections=observe --failovers=3 --views=true --only=3,11"},
+		{nil, "raftdv-lab sim --seed 9 --members 5 --hash --elections=observe --failovers=3 --relays=true"},
+		{[]int{}, "raftdv-lab sim --seed 9 --members 5 --hash --elections=observe --failovers=3 --relays=true --only=none"},
+		{[]int{3, 11}, "raftdv-lab sim --seed 9 --members 5 --hash --elections=observe --failovers=3 --relays=true --only=3,11"},
 	} {
-		r := Report{Seed: 9, Members: 5, cfg: &Config{Only: c.only, Elections: election.Observe, Failovers: 3, Views: true}}
+		r := Report{Seed: 9, Members: 5, cfg: &Config{Only: c.only, Elections: election.Observe, Failovers: 3, Relays: true}}
 		if got := r.Replay(); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
 		}

@@ -48,7 +48,8 @@ type header struct {
 	Version   string `json:"version"`
 	Elections string `json:"elections"`
 	Failovers int    `json:"failovers"`
-	Views     bool   `json:"views,omitempty"`
+	Relays    bool   `json:"relays,omitempty"`
+	Ordered   bool   `json:"ordered,omitempty"`
 	Disks     int    `json:"disks,omitempty"`
 	// OneRoundTrip, Claims, Leases and Retries are Config's.
 	OneRoundTrip bool `json:"one_round_trip,omitempty"`
@@ -59,7 +60,10 @@ type header struct {
 
 // String says what is particular about the runs.
 func (h header) String() string {
-	s := fmt.Sprintf("elections %s, %d failovers, views %v", h.Elections, h.Failovers, h.Views)
+	s := fmt.Sprintf("elections %s, %d failovers, relays %v", h.Elections, h.Failovers, h.Relays)
+	if h.Ordered {
+		s += ", ordered delivery"
+	}
 	if h.Disks > 0 {
 		s += fmt.Sprintf(", %d disks", h.Disks)
 	}
@@ -79,7 +83,7 @@ func (h header) String() string {
 }
 
 func (s *Suite) header() header {
-	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Views, s.Config.Disks, s.Config.OneRoundTrip, s.Config.Claims, s.Config.Leases, s.Config.Retries}
+	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Relays, s.Config.Ordered, s.Config.Disks, s.Config.OneRoundTrip, s.Config.Claims, s.Config.Leases, s.Config.Retries}
 }
 
 type runKey struct {

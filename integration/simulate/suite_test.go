@@ -107,12 +107,12 @@ func TestResultsAreOfOneMode(t *testing.T) {
 	s.Config.Elections, s.Config.Failovers = election.On, 1
 	s.mustRun(t)
 	other := smallSuite(file)
-	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "elections on, 1 failovers, views false, this has elections off, 0 failovers, views false") {
+	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "elections on, 1 failovers, relays false, this has elections off, 0 failovers, relays false") {
 		t.Errorf("another mode: %v", err)
 	}
 	other = smallSuite(file)
-	other.Config.Elections, other.Config.Failovers, other.Config.Views = election.On, 1, true
-	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "views false, this has elections on, 1 failovers, views true") {
+	other.Config.Elections, other.Config.Failovers, other.Config.Relays = election.On, 1, true
+	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "relays false, this has elections on, 1 failovers, relays true") {
 		t.Errorf("another mode: %v", err)
 	}
 	if err := os.WriteFile(file, []byte(`{"version":"v1"}`+"\n"), 0o644); err != nil {
@@ -140,7 +140,7 @@ func TestSummarize(t *testing.T) {
 		t.Fatal(err)
 	}
 	sum, about, err := Summarize(file)
-	if err != nil || about != "version v1, elections on, 1 failovers, views false" {
+	if err != nil || about != "version v1, elections on, 1 failovers, relays false" {
 		t.Fatalf("%q, %v", about, err)
 	}
 	var want, got strings.Builder

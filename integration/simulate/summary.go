@@ -76,6 +76,7 @@ func (s *Summary) add(r *Report) {
 	z.DropRetries += r.DropRetries
 	z.Views += r.Views
 	z.Agreed += r.Agreed
+	z.OrderedMessages += r.OrderedMessages
 	z.Delivered += r.Delivered
 	z.Relayed += r.Relayed
 	z.Elections += r.Elections

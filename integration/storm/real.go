@@ -25,7 +25,7 @@ var realTransports = map[string]struct {
 	"stock-lan":     {failover.Stock, nil},
 	"dv":            {failover.DV, nil},
 	"dv-no-arbiter": {failover.DV, []string{"--dv-elections=off"}},
-	"dv-no-relays":  {failover.DV, []string{"--dv-views=off"}},
+	"dv-no-relays":  {failover.DV, []string{"--dv-relays=off"}},
 }
 
 // maxRealMembers bounds clusters of processes on one machine, maxReal a trial with them.

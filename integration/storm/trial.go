@@ -29,7 +29,7 @@ func (s *Spec) simulated(trial uint64) (simulate.Config, simulate.Lab, error) {
 	if t.LAN {
 		lab.Heartbeat, lab.Election = lab.Heartbeat/lanFactor, lab.Election/lanFactor
 	}
-	cfg := simulate.Config{Seed: seed, Members: c.int("members"), Duration: s.Duration, Views: t.Relays}
+	cfg := simulate.Config{Seed: seed, Members: c.int("members"), Duration: s.Duration, Relays: t.Relays}
 	if t.Arbiter {
 		cfg.Elections = election.On
 	}

@@ -147,9 +147,7 @@ func (e *Engine) Propose(now ordered.Instant, entry *raftpb.Entry, until time.Du
 	}
 	if p := e.peer(a.leader); p != nil {
 		dst = e.dispatch(p, m, dst)
-		if e.cfg.Agreed {
-			e.act()
-		}
+		e.act()
 	}
 	return nil, dst, true
 }

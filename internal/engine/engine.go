@@ -27,11 +27,11 @@ type Config struct {
 	// Elections are the arbiter's settings; nil: nobody says who the members are, and
 	// elections are raft's own.
 	Elections *election.Config
-	// Order are the settings of views and of the agreed order, but for the configuration.
+	// Links enables the link table, which relays require (links.go).
+	Links *LinkConfig
+	// Order holds the settings of views and ordered delivery, except for the configuration. They are
+	// used only after BeginViews.
 	Order ordered.EndpointConfig
-	// Agreed: raft's messages travel in the agreed order, and not only copies of those that
-	// decide elections.
-	Agreed bool
 	// Youth is the warm-up period after a member's start; it sets election.Config.WarmUp. Members
 	// that start together are busy, and have not yet observed the delays that tell how long a
 	// silence is too long.
@@ -58,8 +58,8 @@ type Config struct {
 	ProposalID func(*raftpb.Entry) uint64
 	// Claims: members sign what they do, and check each other (audit.go). Its caller owes Stored, Configured, Claims and Audited then.
 	Claims bool
-	// IdleAfter is for how long after a change of views or an agreed frame rows go out often,
-	// once the member is not young any more. Default 1s.
+	// IdleAfter is how long the short heartbeat is kept after the last sign of trouble or ordered
+	// message, once the warm-up period is over. The default is 1s.
 	IdleAfter time.Duration
 }
 
@@ -78,6 +78,7 @@ type Engine struct {
 	arbiter   *election.Arbiter // nil: there is none
 	arbiterAt time.Duration     // its deadline after the last input
 	wait      wait
+	links     *linkTable // nil if relays are not used
 	order     order
 	proposals proposals
 	early     *early      // nil: off
@@ -162,11 +163,16 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 	if cfg.Claims {
 		e.audit = &auditState{at: now.Mono + auditEvery}
 	}
+	var err error
+	if cfg.Links != nil {
+		if e.links, err = newLinkTable(*cfg.Links, cfg.Self, now.Mono); err != nil {
+			return nil, err
+		}
+	}
 	if cfg.Elections == nil {
 		e.wait.known = true // nobody says whether there are other voters
 		return e, nil
 	}
-	var err error
 	elections := *cfg.Elections
 	elections.WarmUp = cfg.Youth
 	e.arbiter, err = election.New(elections, now.Mono)
@@ -209,7 +215,7 @@ func (e *Engine) Deadline() time.Duration {
 	if o := e.order.endpoint; o != nil {
 		due = min(due, o.Deadline())
 	}
-	due = min(due, e.proposals.due(), e.audit.due(), e.requestDue())
+	due = min(due, e.proposals.due(), e.audit.due(), e.requestDue(), e.linksDue())
 	if e.early != nil && e.early.questions.nextAt != 0 {
 		due = min(due, e.early.questions.nextAt)
 	}
@@ -242,6 +248,7 @@ func (e *Engine) Advance(now ordered.Instant) {
 		e.arbiter.Advance(e.now.Mono)
 		e.takeArbiter()
 	}
+	e.advanceLinks()
 	e.act()
 	for _, p := range e.peers {
 		e.advancePeer(p)
@@ -285,7 +292,10 @@ func (e *Engine) look(s *Sign) {
 		if e.arbiter != nil && e.now.Mono >= e.arbiter.Deadline() {
 			e.arbiter.Receiving(e.now.Mono, p.id)
 		}
-		if o := e.order.endpoint; o != nil && e.now.Mono >= o.Deadline() {
+		if e.links != nil && e.now.Mono >= e.linksDue() {
+			e.links.detector.Pending(e.now.Mono, p.id)
+		}
+		if o := e.endpointFor(p); o != nil && e.now.Mono >= o.Deadline() {
 			o.Pending(e.now, p.id)
 		}
 	}
@@ -323,7 +333,10 @@ func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 	if e.arbiter != nil {
 		e.arbiter.Pending(e.now.Mono, id)
 	}
-	if o := e.order.endpoint; o != nil {
+	if e.links != nil {
+		e.links.detector.Pending(e.now.Mono, id)
+	}
+	if o := e.endpointFor(e.peer(id)); o != nil {
 		o.Pending(e.now, id)
 	}
 }

@@ -57,7 +57,7 @@ func play(t *testing.T, self fabric.MemberID, change func(*Config), peers ...fab
 // meet adds a peer that udp and the stream reach.
 func (p *played) meet(id fabric.MemberID) {
 	p.AddPeer(p.now(), id, false)
-	p.Met(p.now(), id, 1, Can{Rows: true, Elections: true, Proposals: true})
+	p.Met(p.now(), id, 1, Can{Rows: true, Elections: true, Proposals: true, Ordered: true})
 	p.Shown(id, 1)
 	p.Link(p.now(), id, stream, true)
 	p.Link(p.now(), id, udp, true)

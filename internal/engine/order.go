@@ -1,7 +1,10 @@
 package engine
 
 import (
+	"cmp"
+	"encoding/binary"
 	"errors"
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -13,8 +16,10 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// order is this member's part in views and in the agreed order (protocol §4). Raft never waits for
-// any of it.
+// order is the state of ordered delivery, which begins with BeginViews. Raft messages between the
+// members of a view are then delivered to all of them in one order. A message that cannot be sent
+// in that order, for example during a view change, goes directly to its destination and is counted,
+// so raft stays available without a view. See docs/decisions/0006-order-and-relays.md.
 type order struct {
 	endpoint *ordered.Endpoint // nil: this member takes part in no view
 	grown    bool              // the endpoint knows that this member is not young any more
@@ -26,6 +31,16 @@ type order struct {
 	notSent map[string]uint64
 	waits   *views // until nothing is asked any more
 	ahead   uint64 // stamps of peers that were too far ahead of this member's clock
+	// unconfirmed holds the ordered proposals that may not have been delivered yet, oldest first.
+	unconfirmed []orderedProposal
+}
+
+// An orderedProposal is a forwarded proposal that was sent with ordered delivery.
+type orderedProposal struct {
+	ticket    uint64
+	to        fabric.MemberID
+	seq       uint64
+	timestamp fabric.Timestamp // zero until this member has delivered the proposal to itself
 }
 
 // flight is an agreed frame that not all destinations have settled.
@@ -63,20 +78,13 @@ func (e *Engine) BeginViews(now ordered.Instant, cfg barrier.Config, saved []byt
 	return e.beginViews()
 }
 
-// electionFirst is how long the view waits when a member has failed. If that was the leader, clients wait for the election
-// and for nothing else, and the votes of both would compete for the same disks and processors.
-const electionFirst = 20 * time.Millisecond
-
 // newEndpoint makes the endpoint of the views that wait. Who came back with less may have forgotten votes on views, too.
 func (e *Engine) newEndpoint() (*ordered.Endpoint, error) {
 	ec, saved := e.cfg.Order, e.order.waits.saved
 	if ec.Settings.Config = e.order.waits.cfg; e.disk != nil && e.disk.forgot {
 		ec.Settings.NewMember, saved = false, nil
 	}
-	ec.DisableLookahead = true // raft does not wait for this order, and stamps should tell when something was sent
-	if e.arbiter != nil && !e.cfg.Agreed {
-		ec.ExcludeAfter = electionFirst
-	}
+	ec.DisableLookahead = true // Raft messages are answered at once, so every member is about to send.
 	return ordered.NewEndpoint(ec, saved, e.now)
 }
 
@@ -91,15 +99,33 @@ func (e *Engine) beginViews() error {
 	}
 	e.order.endpoint = o
 	for _, p := range e.peers {
-		if p.reach.Reached(false) {
-			o.Link(e.now, p.id, true)
-		}
-		if p.reach.Reached(true) {
-			o.Relay(e.now, p.id, true)
-		}
+		e.updateOrderLink(p)
 	}
 	e.act()
 	return nil
+}
+
+// endpointFor returns the ordering endpoint if inputs from p may be passed to it, and nil otherwise.
+// A peer that is quarantined or does not use ordered delivery must appear dead to the endpoint,
+// because views would otherwise wait for it.
+//
+// The endpoint is never told that an input came through a relay. A relay is an end-to-end
+// connection, so members do not need to forward ordered frames for each other once it is up.
+func (e *Engine) endpointFor(p *peer) *ordered.Endpoint {
+	if e.order.endpoint == nil || p == nil || !p.can.Ordered || e.isHeld(p.id) {
+		return nil
+	}
+	return e.order.endpoint
+}
+
+// updateOrderLink tells the ordering endpoint when p becomes reachable or unreachable.
+func (e *Engine) updateOrderLink(p *peer) {
+	up := p.can.Ordered && (p.reach.Reached(false) || p.reach.Reached(true))
+	if o := e.order.endpoint; o != nil && up != p.orderUp {
+		p.orderUp = up
+		o.Link(e.now, p.id, up)
+		e.act()
+	}
 }
 
 // SetVoters takes the configuration that raft has applied. mixed: some voter takes no part in the agreed order.
@@ -141,25 +167,39 @@ func (e *Engine) act() {
 				e.rows.promptOn(p.route, id)
 			}
 		}
-		e.links()
+		e.confirmProposals(a.Events)
 	}
 }
 
-// links tells peers' reach what is new about links.
-func (e *Engine) links() {
-	b := e.barrier()
-	for _, p := range e.peers {
-		if p.stirs == b.Revision() && p.stirs != 0 {
+// confirmProposals settles the ordered proposals that all members have delivered, and schedules
+// those that may be lost to be sent again directly. The receiver discards duplicates.
+//
+// A proposal may be lost when the view changes, because its sender or receiver can be excluded. It
+// may also be lost while the two do not hear each other, because raft is not given frames that a
+// third member has forwarded.
+func (e *Engine) confirmProposals(events []ordered.Event) {
+	o := &e.order
+	if len(o.unconfirmed) == 0 {
+		return
+	}
+	b, viewChanged := e.barrier(), false
+	for i := range events {
+		v := &events[i]
+		viewChanged = viewChanged || v.View != nil
+		if v.From != b.Self() {
 			continue
 		}
-		l := link{direct: b.Linked(p.id)}
-		l.detour = !l.direct && len(b.Relays(p.id)) > 0
-		if l != p.link || p.stirs == 0 {
-			p.reach.Heard(e.now.Mono+1, l.direct, l.detour)
-			e.out.Links = append(e.out.Links, p.id)
-			e.advancePeer(p)
+		if k, ok := slices.BinarySearchFunc(o.unconfirmed, v.Seq, func(p orderedProposal, seq uint64) int { return cmp.Compare(p.seq, seq) }); ok {
+			o.unconfirmed[k].timestamp = v.Timestamp
 		}
-		p.stirs, p.link = b.Revision(), l
+	}
+	for safe := b.Safe(); len(o.unconfirmed) > 0; o.unconfirmed = o.unconfirmed[1:] {
+		p := &o.unconfirmed[0]
+		lost := viewChanged || b.Wedged() || !b.Linked(p.to)
+		if !lost && (p.timestamp.IsZero() || safe.Before(p.timestamp)) {
+			return
+		}
+		e.proposals.settled(p.ticket, lost)
 	}
 }
 
@@ -188,11 +228,12 @@ func (e *Engine) splitOrder(s *ordered.Send) (out []Delivery, ticket uint64, los
 	return out, ticket, lost
 }
 
-// AgreedFrame takes a frame of class agreed or safe; its body is kept. direct: it came by no relay.
-func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabric.Frame, direct bool) {
+// AgreedFrame processes a frame of class agreed or safe, and retains its body.
+func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabric.Frame) {
 	e.begin(now)
-	if o := e.order.endpoint; o != nil && !e.isHeld(from) {
-		_ = o.Frame(e.now, from, f, direct) // Output.Faults says it
+	if o := e.endpointFor(e.peer(from)); o != nil {
+		_ = o.Frame(e.now, from, f, true) // Output.Faults reports the error.
+		e.wakeLinks()
 		e.act()
 	}
 }
@@ -200,20 +241,28 @@ func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabri
 // signEvery bounds how often frames of a peer count as signs of life: rows are, too.
 const signEvery = 2 * time.Millisecond
 
-// Heard takes the latest stamp of frames of other classes; direct: they came by no relay, and are a sign of life.
+// Heard records that frames have arrived from a peer, which is a sign of life. latest is the
+// highest timestamp of the unordered frames among them. direct is false if they came through a relay.
 func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.Timestamp, direct bool) {
 	e.begin(now)
-	o, p := e.order.endpoint, e.peer(from)
-	if o == nil || p == nil || e.isHeld(from) {
+	p := e.peer(from)
+	if p == nil || e.isHeld(from) {
 		return
 	}
-	if !latest.IsZero() && o.ObserveTimestamp(e.now, latest) != nil {
+	o := e.endpointFor(p)
+	if o != nil && !latest.IsZero() && o.ObserveTimestamp(e.now, latest) != nil {
 		e.order.ahead++
 	}
-	if direct && (p.signAt == 0 || e.now.Mono-p.signAt >= signEvery) {
-		p.signAt = e.now.Mono
-		o.Heard(e.now, from)
-		if !o.Idle() {
+	if !direct || p.signAt != 0 && e.now.Mono-p.signAt < signEvery {
+		return
+	}
+	p.signAt = e.now.Mono
+	if e.links != nil {
+		e.links.detector.Heard(e.now.Mono, from, true)
+		e.advanceLinks()
+	}
+	if o != nil {
+		if o.Heard(e.now, from); !o.Idle() {
 			e.act()
 		}
 	}
@@ -237,32 +286,43 @@ func (e *Engine) SetFull(now ordered.Instant, full bool) {
 	}
 }
 
-// decides reports whether m decides elections: a copy belongs into the agreed order, so that all members
-// can tell the same story of an election.
-func decides(m *raftpb.Message) bool {
-	switch m.GetType() {
-	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgVote, raftpb.MsgVoteResp, raftpb.MsgTimeoutNow:
-		return true
-	}
-	return false
-}
-
-// agree sends m in the agreed order, if it can be.
-func (e *Engine) agree(m *raftpb.Message, isCopy bool) bool {
+// sendOrdered sends m with ordered delivery if that is possible, and reports whether it did.
+func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
 	o := &e.order
-	refuse := func(why string) bool {
-		o.notSent[why]++
+	if o.endpoint == nil {
 		return false
 	}
-	if o.mixed {
-		return refuse("stock")
+	bypass := func(reason string) bool {
+		o.notSent[reason]++
+		return false
 	}
-	body := wire.AppendAgreed(nil, m, isCopy)
-	if len(body)+agreedOverhead > e.cfg.Ports[e.stream].MaxFrame {
-		return refuse("too-large")
+	v, member := e.barrier().View()
+	size, _ := wire.MaxSize(m)
+	switch {
+	case o.mixed:
+		return bypass("mixed")
+	case !member:
+		return bypass("no-view")
+	case !p.can.Ordered || !slices.ContainsFunc(v.Members, func(i barrier.Instance) bool { return i.Member == p.id }):
+		return bypass("addressee")
+	case !e.barrier().CanSend():
+		return bypass("view-changes")
+	case size+agreedOverhead > e.cfg.Ports[e.stream].MaxFrame:
+		return bypass("too-large")
 	}
-	if err := e.SendAgreed(e.now, fabric.ClassAgreed, body); err != nil {
-		return refuse(notSentReason(err))
+	var ticket uint64
+	var header wire.ProposalHeader
+	if m.GetType() == raftpb.MsgProp {
+		ticket, header = e.proposals.keep(e, p, m)
+	}
+	seq, err := e.sendAgreed(fabric.ClassAgreed, wire.AppendAgreed(nil, m, header))
+	if err != nil {
+		e.proposals.settled(ticket, false) // The caller sends the proposal under a new number.
+		return bypass(notSentReason(err))
+	}
+	if ticket != 0 {
+		e.proposals.handed(ticket)
+		o.unconfirmed = append(o.unconfirmed, orderedProposal{ticket: ticket, to: p.id, seq: seq})
 	}
 	o.sent++
 	return true
@@ -271,21 +331,25 @@ func (e *Engine) agree(m *raftpb.Message, isCopy bool) bool {
 // SendAgreed sends a frame of class agreed or safe with the next Advance, and keeps its body. There has to be an Endpoint.
 func (e *Engine) SendAgreed(now ordered.Instant, class fabric.Class, body []byte) error {
 	e.begin(now)
-	generation := e.barrier().Self().Generation
-	seq, err := e.order.endpoint.Send(e.now, class, body)
-	if err == nil {
-		e.note(audit.Fact{Kind: audit.Frames, Member: e.cfg.Self, Term: uint64(generation), Number: seq, Data: body})
-	}
+	_, err := e.sendAgreed(class, body)
 	return err
 }
 
-// agreedOverhead is what package ordered adds to a body at most.
-const agreedOverhead = 64
+func (e *Engine) sendAgreed(class fabric.Class, body []byte) (seq uint64, err error) {
+	generation := e.barrier().Self().Generation
+	seq, err = e.order.endpoint.Send(e.now, class, body)
+	if err == nil {
+		e.note(audit.Fact{Kind: audit.Frames, Member: e.cfg.Self, Term: uint64(generation), Number: seq, Data: body})
+		e.wakeLinks()
+	}
+	return seq, err
+}
+
+// agreedOverhead bounds the bytes that ordered delivery adds to an encoded message.
+const agreedOverhead = 64 + binary.MaxVarintLen32 + wire.ProposalHeaderLen
 
 func notSentReason(err error) string {
 	switch {
-	case errors.Is(err, barrier.ErrNotMember):
-		return "no-view"
 	case errors.Is(err, barrier.ErrWedged):
 		return "view-changes"
 	case errors.Is(err, ordered.ErrWindowFull):

@@ -59,6 +59,7 @@ func TestRelayBeforeViews(t *testing.T) {
 	for _, reached := range []bool{false, true} {
 		e := play(t, 1, nil)
 		e.AddPeer(e.now(), 2, false)
+		e.Met(e.now(), 2, 1, Can{Ordered: true})
 		e.Link(e.now(), 2, relay, reached)
 		e.inView()
 		if got := e.tells(strangerRow(t), relay); got != reached {
@@ -72,6 +73,7 @@ func TestRelayBeforeViews(t *testing.T) {
 func TestLinksOfTwoPorts(t *testing.T) {
 	e := play(t, 1, nil)
 	e.AddPeer(e.now(), 2, false)
+	e.Met(e.now(), 2, 1, Can{Ordered: true})
 	e.inView()
 	row, up := strangerRow(t), [2]bool{}
 	for i := range 64 {
@@ -88,8 +90,7 @@ func TestLinksOfTwoPorts(t *testing.T) {
 // gone; and it is not forgotten that it was heard before, if it is reached under the same URLs.
 func TestLinkOfPeerAddedAgain(t *testing.T) {
 	for _, same := range []bool{true, false} {
-		e := play(t, 1, nil, 2)
-		e.beginViews(1, 2)
+		e := play(t, 1, withLinks, 2)
 		e.peer(2).reach.Heard(e.at, true, false)
 		e.RemovePeer(e.now(), 2)
 		e.Take()
@@ -106,7 +107,7 @@ func TestLinkOfPeerAddedAgain(t *testing.T) {
 
 // TestRest: a member that nobody wants anything of is woken seldom.
 func TestRest(t *testing.T) {
-	e := play(t, 1, arbitrated, 2, 3)
+	e := play(t, 1, func(c *Config) { arbitrated(c); withLinks(c) }, 2, 3)
 	e.beginViews(1, 2, 3)
 	e.elect(1, 2, 3)
 	e.pass(10 * time.Second)
@@ -126,4 +127,8 @@ func TestRest(t *testing.T) {
 	if inputs > 200 {
 		t.Errorf("%d deadlines in a second", inputs)
 	}
+}
+
+func withLinks(c *Config) {
+	c.Links = &LinkConfig{SuspectAfter: SuspectAfter, Heartbeat: 10 * ms, IdleHeartbeat: 200 * ms}
 }

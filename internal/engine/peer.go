@@ -25,6 +25,8 @@ type Can struct {
 	Remembers bool
 	// Claims: it signs what it does, see audit.go.
 	Claims bool
+	// Ordered means that the peer has ordered delivery enabled (order.go).
+	Ordered bool
 }
 
 // A Port is what has to be known of one of this member's ports, a Sample what one did for a peer.
@@ -49,8 +51,9 @@ type peer struct {
 	movedAt time.Duration // when route changed last; 0: never
 	rowPort int           // the route, if a row has come by it since
 	owes    bool          // by route it has acked nothing for a while
-	stirs   uint64        // the table's revision when link was true
-	link    link
+	links   peerLinks
+	link    link // as last reported to reach
+	orderUp bool // the ordering endpoint was told that the peer is reachable
 
 	reader  *wire.RowReader
 	appends appends
@@ -69,12 +72,6 @@ type peer struct {
 	absent     bool // nobody answers under its URL
 	answer     *answer
 	remembered *remembered
-}
-
-// link is what the table knows of the link with a peer.
-type link struct {
-	direct bool // the two hear each other without a relay
-	detour bool // they do not, and somebody hears both
 }
 
 // reportEvery bounds how often raft is told that a peer is unreachable: once is enough to make it
@@ -108,6 +105,7 @@ func (e *Engine) AddPeer(now ordered.Instant, id fabric.MemberID, same bool) {
 	}
 	i, _ := e.find(id)
 	e.peers = slices.Insert(e.peers, i, p)
+	e.linkPeersChanged()
 }
 
 // RemovePeer forgets a peer.
@@ -125,6 +123,7 @@ func (e *Engine) RemovePeer(now ordered.Instant, id fabric.MemberID) {
 	e.former = append(e.former, formerPeer{id, p.reach.Knew(), max(p.incarnation, p.former), p.shown, p.remembered})
 	e.rows.forget(id)
 	e.proposals.forget(p)
+	e.linkPeersChanged()
 }
 
 func (e *Engine) find(id fabric.MemberID) (int, bool) {
@@ -157,6 +156,7 @@ func (e *Engine) Met(now ordered.Instant, id fabric.MemberID, incarnation uint64
 				p.reach.Met()
 			}
 		}
+		e.updateOrderLink(p)
 		e.judge()
 	}
 }
@@ -182,6 +182,7 @@ func (e *Engine) Restarted(now ordered.Instant, id fabric.MemberID, incarnation 
 	if e.arbiter != nil {
 		e.arbiter.Restarted(id)
 	}
+	e.forgetLinks(p)
 	if o := e.order.endpoint; o != nil {
 		o.Restarted(id)
 	}
@@ -232,7 +233,7 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 		return
 	}
 	relay := e.cfg.Ports[port].Relay
-	before, was := p.reach.Reached(relay), p.reach.IsUp(port)
+	was := p.reach.IsUp(port)
 	e.rethink(p, CauseLink, func(now time.Duration) { p.reach.Link(now, port, up) })
 	if was == up {
 		return
@@ -241,15 +242,15 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 		e.arbiter.Up(e.now.Mono, id)
 		e.takeArbiter()
 	}
-	reached := p.reach.Reached(relay)
-	if o := e.order.endpoint; o != nil && (up || before != reached) { // one that goes while another one stands is no sign of life
-		if relay {
-			o.Relay(e.now, id, reached)
-		} else {
-			o.Link(e.now, id, reached)
+	if t := e.links; t != nil && !relay {
+		if up {
+			t.detector.Up(e.now.Mono, id)
+		} else if !p.reach.Reached(false) {
+			t.detector.Down(e.now.Mono, id)
 		}
-		e.act()
+		e.advanceLinks()
 	}
+	e.updateOrderLink(p)
 }
 
 // Sample takes what a port did for a peer since the last sample.
@@ -335,9 +336,7 @@ func (e *Engine) Reach(id fabric.MemberID) (r Reach, ok bool) {
 	for i := range e.cfg.Ports {
 		r.Up = append(r.Up, p.reach.IsUp(i))
 	}
-	if b := e.barrier(); b != nil {
-		r.Relays = b.Relays(id)
-	}
+	r.Relays = e.relaysTo(id)
 	return r, true
 }
 

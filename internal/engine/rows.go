@@ -103,6 +103,9 @@ func (e *Engine) rowToAll() {
 			r.promptOn(e.stream, p.id)
 		}
 	}
+	if e.links != nil {
+		e.links.publishedAt = e.now.Mono
+	}
 	if o := e.order.endpoint; o != nil {
 		o.Published(e.now)
 	}
@@ -177,6 +180,11 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 			r.sections = append(r.sections[:raft], r.sections[before:]...)
 		}
 	}
+	var links []byte
+	if t := e.links; t != nil && len(r.sections)+e.memoryLen()+len(t.section) <= limit {
+		links = t.section
+		limit -= len(links)
+	}
 	if e.early != nil {
 		r.sections = e.appendEarly(r.sections, limit)
 	}
@@ -186,6 +194,7 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	if a := e.audit; a != nil && len(r.sections)+fabric.SectionHeaderLen+len(a.summary) <= limit {
 		r.sections = fabric.AppendSection(r.sections, fabric.Section{ID: fabric.SectionAudit, Version: 1, Value: a.summary})
 	}
+	r.sections = append(r.sections, links...)
 	if confirmation != nil {
 		r.sections = confirmation.AppendSection(r.sections)
 	}
@@ -217,13 +226,16 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 		p.rowPort = port
 	}
 	held := e.isHeld(p.id)
-	if o := e.order.endpoint; o != nil && !held {
-		_, _ = o.Row(e.now, row, !e.cfg.Ports[port].Relay) // Output.Faults says it
+	var refused error
+	if e.links != nil && !held {
+		refused = e.rowLinks(p, row, !e.cfg.Ports[port].Relay)
+	}
+	if o := e.endpointFor(p); o != nil {
+		_, _ = o.Row(e.now, row, true) // Output.Faults says it
 		if !o.Idle() {
 			e.act()
 		}
 	}
-	var refused error
 	if e.arbiter != nil && !held {
 		if err := e.arbiter.Row(e.now.Mono, row); err != nil {
 			refused = wire.Refused(row.Owner, wire.RefusedRow, "row %d: %w", row.Version, err)

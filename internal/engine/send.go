@@ -5,7 +5,6 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
@@ -99,11 +98,8 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	if e.audit != nil {
 		e.noteSent(msgs)
 	}
-	agreed := e.order.endpoint != nil && e.cfg.Agreed
-	if e.order.endpoint != nil && !agreed {
-		for _, m := range msgs {
-			agreed = decides(m) && e.agree(m, true) || agreed
-		}
+	if slices.ContainsFunc(msgs, isElectionMessage) {
+		e.wakeLinks()
 	}
 	for _, m := range msgs {
 		e.wait.sent(e.now.Mono, m)
@@ -127,9 +123,7 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 		}
 	}
 	e.merge.Release()
-	if agreed {
-		e.act()
-	}
+	e.act()
 	return dst
 }
 
@@ -140,7 +134,7 @@ func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 	case e.isHeld(p.id) && m.GetType() == raftpb.MsgTimeoutNow: // nobody would vote for it
 	case m.GetType() == raftpb.MsgSnap:
 		dst = append(dst, Frame{To: p.id, By: ByTransfer, M: m})
-	case e.cfg.Agreed && e.inOrder(p, m):
+	case e.sendOrdered(p, m):
 		dst = append(dst, Frame{To: p.id, By: ByOrder, M: m})
 	case p.can.Rows && len(m.Entries) == 0 && e.rows.take(e.now.Mono, p, m):
 		dst = append(dst, Frame{To: p.id, By: ByRow, M: m})
@@ -151,19 +145,6 @@ func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 		}
 	}
 	return dst
-}
-
-// inOrder sends a message in the agreed order. Without room or a view it takes the usual route: raft does not wait.
-func (e *Engine) inOrder(p *peer, m *raftpb.Message) bool {
-	if e.order.endpoint == nil {
-		return false
-	}
-	v, _ := e.barrier().View()
-	if !slices.ContainsFunc(v.Members, func(l barrier.Instance) bool { return l.Member == p.id }) {
-		e.order.notSent["addressee"]++
-		return false
-	}
-	return e.agree(m, false)
 }
 
 // carry makes a frame of m. It reports whether the peer needs anything of m.

@@ -8,49 +8,49 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// An agreed frame of raft holds what it is (1: a copy, 2: a message), the length of
-// a patch (uvarint), the patch and the body.
-const (
-	agreedCopy    = 1
-	agreedMessage = 2
-)
-
-// Agreed is a message of raft in the agreed order.
+// Agreed is a raft message that was sent with ordered delivery. Its encoding is the length of the
+// patch as a uvarint, the patch, and the body. The patch of a numbered proposal begins with a
+// ProposalHeader.
 type Agreed struct {
-	// Copy: the message itself went its own way.
-	Copy        bool
-	Header      PatchHeader
+	Header PatchHeader
+	// Proposal is zero unless the message is a proposal that the sender may send again.
+	Proposal    ProposalHeader
 	patch, body []byte
 }
 
-// AppendAgreed appends the body of an agreed frame with m.
-func AppendAgreed(dst []byte, m *raftpb.Message, isCopy bool) []byte {
-	kind := byte(agreedMessage)
-	if isCopy {
-		kind = agreedCopy
+// AppendAgreed appends the encoding of m to dst. It includes h only if h.Number is not zero.
+func AppendAgreed(dst []byte, m *raftpb.Message, h ProposalHeader) []byte {
+	var patch []byte
+	if h.Number != 0 {
+		patch = h.Append(patch)
 	}
-	patch := AppendPatch(nil, m)
-	dst = binary.AppendUvarint(append(dst, kind), uint64(len(patch)))
+	patch = AppendPatch(patch, m)
+	dst = binary.AppendUvarint(dst, uint64(len(patch)))
 	return AppendBody(append(dst, patch...), m)
 }
 
-// ParseAgreed reads the body of an agreed frame that a member has sent. What it returns points into it.
+// ParseAgreed decodes and validates the headers of a message that the member from has sent. The
+// result refers to b. The error is a *RefusedError.
 func ParseAgreed(from fabric.MemberID, b []byte) (a Agreed, err error) {
-	if len(b) == 0 || b[0] != agreedCopy && b[0] != agreedMessage {
-		return a, Refused(from, RefusedOrder, "agreed frame: %d bytes of no known kind", len(b))
+	n, used := binary.Uvarint(b)
+	if used <= 0 || n > uint64(len(b)-used) {
+		return a, Refused(from, RefusedOrder, "ordered message of %d bytes is truncated", len(b))
 	}
-	n, used := binary.Uvarint(b[1:])
-	if used <= 0 || n > uint64(len(b)-1-used) {
-		return a, Refused(from, RefusedOrder, "agreed frame: %d bytes are too few for its patch", len(b))
+	var numbered bool
+	a.body = b[used+int(n):]
+	if a.Proposal, a.patch, numbered, err = ParseProposal(b[used : used+int(n)]); err == nil {
+		err = ParsePatch(a.patch, &a.Header)
 	}
-	a.Copy, a.patch, a.body = b[0] == agreedCopy, b[1+used:1+used+int(n)], b[1+used+int(n):]
-	if err := ParsePatch(a.patch, &a.Header); err != nil {
-		return a, Refused(from, RefusedOrder, "agreed frame: %w", err)
+	if err != nil {
+		return a, Refused(from, RefusedOrder, "ordered message: %w", err)
 	}
-	return a, nil
+	if numbered && (a.Proposal.Returned || a.Header.Type != raftpb.MsgProp) {
+		return a, Refused(from, RefusedOrder, "ordered %v has an unexpected proposal header", a.Header.Type)
+	}
+	return a, CheckHeader(&a.Header, from, a.Header.To)
 }
 
-// Message decodes the message.
+// Message decodes the whole message.
 func (a *Agreed) Message(d *Decoder) (*raftpb.Message, error) {
 	return d.DecodeBody(&a.Header, a.patch, a.body)
 }

@@ -6,20 +6,26 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// TestParseAgreed: bytes that no member sends are refused, whatever they are.
-func TestParseAgreed(t *testing.T) {
-	good := AppendAgreed(nil, &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(3))}, true)
-	if a, err := ParseAgreed(1, good); err != nil || !a.Copy || a.Header.To != 2 {
-		t.Fatalf("%+v, %v", a, err)
+func TestParseAgreedRejectsMalformedMessages(t *testing.T) {
+	heartbeat := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(3))}
+	good := AppendAgreed(nil, heartbeat, ProposalHeader{})
+	if a, err := ParseAgreed(1, good); err != nil || a.Header.To != 2 {
+		t.Fatalf("ParseAgreed() = %+v, %v, want a message to member 2", a, err)
+	}
+	bad := [][]byte{
+		{0},
+		{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01},
+		AppendAgreed(nil, heartbeat, ProposalHeader{Number: 1}),
 	}
 	for i := range good {
-		if _, err := ParseAgreed(1, good[:i]); err == nil || RefuseReasonOf(err) != RefusedOrder {
-			t.Errorf("the first %d bytes: %v", i, err)
+		bad = append(bad, good[:i])
+	}
+	for _, b := range bad {
+		if _, err := ParseAgreed(1, b); err == nil || RefuseReasonOf(err) != RefusedOrder {
+			t.Errorf("ParseAgreed(%x) returned %v, want an error with reason RefusedOrder", b, err)
 		}
 	}
-	for _, bad := range [][]byte{{3, 0}, {agreedCopy, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01}} {
-		if _, err := ParseAgreed(1, bad); err == nil {
-			t.Errorf("%x is taken", bad)
-		}
+	if _, err := ParseAgreed(3, good); err == nil {
+		t.Error("ParseAgreed accepted a message that member 3 sent in the name of member 1")
 	}
 }

@@ -283,7 +283,7 @@ individually.
 
 This benchmark needs root. Without root, it is reported as skipped.`,
 		Example: `  raftdv-lab bench messages # about 15 minutes
-  raftdv-lab bench messages --members=5 --writers=1,32 --dv-flags="--dv-views=off"`,
+  raftdv-lab bench messages --members=5 --writers=1,32 --dv-flags="--dv-relays=off"`,
 	}
 	f := cmd.Flags()
 	f.IntSliceVar(&cfg.Members, "members", cfg.Members, "cluster sizes")

@@ -41,7 +41,8 @@ type simOptions struct {
 	trace     bool
 	shrink    bool
 	summary   bool
-	views     bool
+	relays    bool
+	ordered   bool
 	early     bool
 	leases    bool
 	retries   bool
@@ -77,7 +78,8 @@ fault schedule that still fails. See docs/simulator.md for what is simulated and
 	f.StringVar(&o.mode, "elections", "on", "election mode: off (raft's own elections), observe or on")
 	f.IntVar(&o.failover, "failovers", -1, "number of additional elections during which nominees crash (default 2, or 0 with --elections=off)")
 	f.IntVar(&o.rollbacks, "rollbacks", 0, "number of disk rollbacks to inject; a positive number also enables rollback detection")
-	f.BoolVar(&o.views, "views", true, "enable views, total order and relays")
+	f.BoolVar(&o.relays, "relays", true, "relay between members whose link is cut")
+	f.BoolVar(&o.ordered, "ordered", false, "run views and deliver raft messages in one global order, like --dv-delivery=ordered")
 	f.BoolVar(&o.retries, "retries", false, "bind puts to a term and retry those that are lost")
 	f.BoolVar(&o.leases, "leases", false, "make leaders confirm their leadership with a quorum, as they do for etcd's leases")
 	f.BoolVar(&o.early, "early-commit", false, "enable early commit and quorum reads")
@@ -113,7 +115,7 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 	}
 	suite := simulate.Suite{
 		First: o.seed, Seeds: o.seeds, Members: o.members, Results: o.results, Version: version.Version(),
-		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Views: o.views, Disks: o.rollbacks, OneRoundTrip: o.early, Leases: o.leases, Retries: o.retries, Claims: o.audit},
+		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Relays: o.relays, Ordered: o.ordered, Disks: o.rollbacks, OneRoundTrip: o.early, Leases: o.leases, Retries: o.retries, Claims: o.audit},
 	}
 	if o.trace {
 		suite.Config.Trace = simulate.TraceTo(out)

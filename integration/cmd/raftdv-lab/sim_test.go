@@ -52,7 +52,7 @@ func TestSimFailurePrintsReplayCommand(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "1 of 1 runs failed") {
 		t.Errorf("error = %v, want one failed run; output:\n%s", err, out)
 	}
-	for _, want := range []string{"FAILED      exercised", "faults struck, want 5", "replay with: raftdv-lab sim --seed 5 --members 3 --hash --elections=off --failovers=0 --views=true --duration=11s\n", "the smallest schedule that fails has 0 of 0 faults"} {
+	for _, want := range []string{"FAILED      exercised", "faults struck, want 5", "replay with: raftdv-lab sim --seed 5 --members 3 --hash --elections=off --failovers=0 --relays=true --duration=11s\n", "the smallest schedule that fails has 0 of 0 faults"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("output does not contain %q:\n%s", want, out)
 		}
@@ -107,7 +107,7 @@ func TestSimSummarizesResultsFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, err := runSim(t, "--results", file, "--summary")
-	if err != nil || !strings.Contains(out, "elections on, 2 failovers, views true\n\n| members | 3 |") || !strings.Contains(out, "| seeds | 2 |") {
+	if err != nil || !strings.Contains(out, "elections on, 2 failovers, relays true\n\n| members | 3 |") || !strings.Contains(out, "| seeds | 2 |") {
 		t.Errorf("sim returned %v and unexpected output:\n%s", err, out)
 	}
 	if _, err := runSim(t, "--summary"); err == nil || !strings.Contains(err.Error(), "requires --results") {

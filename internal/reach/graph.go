@@ -1,0 +1,44 @@
+package reach
+
+import "slices"
+
+// A Graph records which members hear which others without a relay. Members are identified by
+// their index, which must be below 64: bit j of element i is set if member i hears member j.
+type Graph []uint64
+
+func (g Graph) hears(i, j int) bool { return g[i]>>j&1 != 0 }
+
+// Linked reports whether members i and j hear each other. A link that works in only one direction
+// is useless, because acks cannot return over it.
+func (g Graph) Linked(i, j int) bool { return g.hears(i, j) && g.hears(j, i) }
+
+// Relays returns the members that are linked with self and from which a path leads to target
+// without passing through self. Members that are closer to target come first.
+//
+// The report of a member that self does not hear may be stale, so it cannot contradict what other
+// members report about their links with it. Otherwise two members that were cut off from each
+// other before they exchanged their first rows would never find a relay.
+func (g Graph) Relays(self, target int) (relays []int) {
+	if self == target {
+		return nil
+	}
+	for frontier, seen := []int{target}, uint64(1)<<self|1<<target; len(frontier) > 0; {
+		var next []int
+		for _, j := range frontier {
+			for i := range g {
+				if seen>>i&1 == 0 && g.hears(i, j) && (g.hears(j, i) || !g.hears(self, j)) {
+					seen |= 1 << i
+					next = append(next, i)
+				}
+			}
+		}
+		slices.Sort(next)
+		for _, i := range next {
+			if g.Linked(self, i) {
+				relays = append(relays, i)
+			}
+		}
+		frontier = next
+	}
+	return relays
+}
