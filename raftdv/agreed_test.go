@@ -16,6 +16,7 @@ import (
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
 )
@@ -24,21 +25,21 @@ import (
 type story struct {
 	mu   sync.Mutex
 	list map[uint64][]string
-	all  []AgreedMessage
+	all  []OrderedMessage
 }
 
-func (l *story) add(m AgreedMessage) {
+func (l *story) add(m OrderedMessage) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.list == nil {
 		l.list = map[uint64][]string{}
 	}
-	l.list[m.View] = append(l.list[m.View], fmt.Sprintf("%v %d %v: %v to %x, term %d, index %d, copy %v",
-		m.From, m.Seq, m.Timestamp, m.Message.GetType(), m.Message.GetTo(), m.Message.GetTerm(), m.Message.GetIndex(), m.Copy))
+	l.list[m.View] = append(l.list[m.View], fmt.Sprintf("%v %d %v: %v to %x, term %d, index %d",
+		m.From, m.Seq, m.Timestamp, m.Message.GetType(), m.Message.GetTo(), m.Message.GetTerm(), m.Message.GetIndex()))
 	l.all = append(l.all, m)
 }
 
-func (l *story) has(match func(*AgreedMessage) bool) bool {
+func (l *story) has(match func(*OrderedMessage) bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range l.all {
@@ -61,7 +62,7 @@ func startTold(t *testing.T, n int, tweak func(i int, c *Config), stock ...int) 
 	lists := make([]*story, n)
 	rafts := startRaftsWith(t, n, ElectionsOn, func(i int, c *Config) {
 		lists[i] = new(story)
-		c.Agreed = lists[i].add
+		c.Delivery, c.OnOrdered = DeliveryOrdered, lists[i].add
 		if tweak != nil {
 			tweak(i, c)
 		}
@@ -120,11 +121,10 @@ func TestElectionIsTold(t *testing.T) {
 			survivors = append(survivors, lists[i])
 		}
 	}
-	later := func(m *AgreedMessage) bool {
-		return m.Copy && m.Message.GetType() == raftpb.MsgVoteResp && m.Message.GetTerm() > term
+	later := func(m *OrderedMessage) bool {
+		return m.Message.GetType() == raftpb.MsgVoteResp && m.Message.GetTerm() > term
 	}
-	// While the view changes, which the same death brings about, copies are not sent:
-	// that is counted.
+	// The leader's death also changes the view, and messages bypass the order during that change.
 	late := func() bool {
 		return slices.ContainsFunc(rest, func(r *raftNode) bool { return r.dv.State().Order.NotSent["view-changes"] > 0 })
 	}
@@ -140,7 +140,7 @@ func TestElectionIsTold(t *testing.T) {
 
 // TestAgreedDelivery: all of raft's traffic in one order, and raft lives on it.
 func TestAgreedDelivery(t *testing.T) {
-	rafts, lists := startTold(t, 3, func(_ int, c *Config) { c.Delivery = DeliveryAgreed })
+	rafts, lists := startTold(t, 3, nil)
 	leader := leaderOf(t, rafts)
 	view := inOneView(t, rafts)
 	const proposals = 50
@@ -155,7 +155,7 @@ func TestAgreedDelivery(t *testing.T) {
 	}
 	for i, r := range rafts {
 		eventually(t, "messages come in the agreed order", func() bool {
-			return lists[i].has(func(m *AgreedMessage) bool { return !m.Copy && m.Message.GetType() == raftpb.MsgApp && m.View == view })
+			return lists[i].has(func(m *OrderedMessage) bool { return m.Message.GetType() == raftpb.MsgApp && m.View == view })
 		})
 		if s := r.dv.State().Order; s.Sent == 0 || s.Delivered == 0 || s.Faults != 0 {
 			t.Errorf("member %s: %+v", r.id, s)
@@ -183,7 +183,7 @@ func TestAgreedDelivery(t *testing.T) {
 
 // TestNoOrderWithStock: while a voter has another transport nothing is ordered.
 func TestNoOrderWithStock(t *testing.T) {
-	rafts, _ := startTold(t, 3, func(_ int, c *Config) { c.Delivery = DeliveryAgreed }, 2)
+	rafts, _ := startTold(t, 3, nil, 2)
 	leaderOf(t, rafts)
 	for _, r := range rafts {
 		if r.dv == nil {
@@ -213,12 +213,10 @@ func TestNoViews(t *testing.T) {
 		config Config
 		want   string
 	}{
-		"no members": {Config{}, "set Config.Members"},
-		"no epoch":   {Config{Members: epoch(0), ViewFile: filepath.Join(dir, "a")}, "have Config.Members tell it"},
-		"no file":    {Config{Members: epoch(1)}, "Config.ViewFile"},
-		"damaged":    {Config{Members: epoch(1), ViewFile: damaged}, barrier.ErrState.Error()},
-		"unreadable": {Config{Members: epoch(1), ViewFile: unreadable}, "make the file readable"},
-		"no folder":  {Config{Members: epoch(1), ViewFile: filepath.Join(dir, "none", "view")}, "keep that this member is new"},
+		"no epoch":   {Config{Members: epoch(0), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "a")}, "have Config.Members tell it"},
+		"damaged":    {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: damaged}, barrier.ErrState.Error()},
+		"unreadable": {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: unreadable}, "make the file readable"},
+		"no folder":  {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "none", "view")}, "keep that this member is new"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: c.config})[0]
@@ -235,7 +233,7 @@ func TestViewFileIsKept(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "view")
 	start := func() *node {
 		n := newNode(t, 1, nodeOptions{})
-		n.start(t, nodeOptions{config: Config{ViewFile: file, Members: func() Members {
+		n.start(t, nodeOptions{config: Config{Delivery: DeliveryOrdered, ViewFile: file, Members: func() Members {
 			return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{2}, Epoch: 1}
 		}}})
 		return n
@@ -257,7 +255,7 @@ func TestViewFileIsKept(t *testing.T) {
 func TestAlone(t *testing.T) {
 	dir := t.TempDir()
 	n := startNodes(t, nodeOptions{config: Config{
-		ViewFile: filepath.Join(dir, "view"), PeerPositionsFile: filepath.Join(dir, "peers"),
+		Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "view"), PeerPositionsFile: filepath.Join(dir, "peers"),
 		Members:     func() Members { return Members{Voters: []fabric.MemberID{1}, Epoch: 1} },
 		LogPosition: func() (term, lastTerm, lastIndex uint64) { return 2, 2, 139 },
 	}})[0]
@@ -274,8 +272,8 @@ func TestViewsBeginWithTheSecondMember(t *testing.T) {
 	members.Store(&Members{Voters: []fabric.MemberID{1}, Epoch: 1})
 	both := Members{Voters: []fabric.MemberID{1, 2}, Epoch: 2}
 	nodes := startNodes(t,
-		nodeOptions{config: Config{ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() Members { return *members.Load() }}},
-		nodeOptions{config: Config{ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() Members { return both }}})
+		nodeOptions{config: Config{Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() Members { return *members.Load() }}},
+		nodeOptions{config: Config{Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() Members { return both }}})
 	eventually(t, "the first one is alone", func() bool { return nodes[0].dv.State().Order.Why == errAlone.Error() })
 	members.Store(&both)
 	for _, n := range nodes {
@@ -315,7 +313,7 @@ func TestLeft(t *testing.T) {
 func TestFullQueue(t *testing.T) {
 	gate := make(chan struct{})
 	n := startNodes(t, nodeOptions{config: Config{
-		ViewFile: filepath.Join(t.TempDir(), "view"), Agreed: func(AgreedMessage) { <-gate },
+		Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"), OnOrdered: func(OrderedMessage) { <-gate },
 		Members: func() Members {
 			return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
 		},
@@ -323,13 +321,15 @@ func TestFullQueue(t *testing.T) {
 	release := sync.OnceFunc(func() { close(gate) })
 	t.Cleanup(release) // before the node is stopped
 	eventually(t, "a view of one", func() bool { return n.dv.State().Order.Member })
-	// A vote, whose copy is sent in the agreed order and comes back to this member.
-	notSent := func() uint64 { return n.dv.State().Order.NotSent["window"] }
-	send := func() {
-		n.tr.Send([]*raftpb.Message{{Type: raftpb.MsgVote.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(5))}})
+	send := func() (err error) {
+		n.dv.driver.input(func(e *engine.Engine, now ordered.Instant) {
+			err = e.SendAgreed(now, fabric.ClassAgreed, wire.AppendAgreed(nil, beatMsg(1, 2, 3), wire.ProposalHeader{}))
+			e.Advance(now)
+		})
+		return err
 	}
-	for sent := 0; notSent() == 0; sent++ {
-		if send(); sent > 4*maxAgreedQueue {
+	for sent := 0; send() == nil; sent++ {
+		if sent > 4*maxAgreedQueue {
 			t.Fatalf("%d are sent, and none is handed over", sent)
 		}
 	}
@@ -338,23 +338,21 @@ func TestFullQueue(t *testing.T) {
 	}
 	release()
 	eventually(t, "there is room again", func() bool {
-		before := notSent()
-		send()
-		return notSent() == before
+		return send() == nil
 	})
 }
 
 // TestViewsOfTwoOrigins: where views have begun anew their numbers come again, and so do those
 // of the messages. It is told all the same which view a message belongs to.
 func TestViewsOfTwoOrigins(t *testing.T) {
-	var got []AgreedMessage
-	tr := &Transport{ID: 1, lg: zap.NewNop(), cfg: Config{Agreed: func(m AgreedMessage) {
+	var got []OrderedMessage
+	tr := &Transport{ID: 1, lg: zap.NewNop(), cfg: Config{OnOrdered: func(m OrderedMessage) {
 		m.Message = nil
 		got = append(got, m)
 	}}}
 	g := driver{t: tr}
 	g.delivered.init()
-	body := wire.AppendAgreed(nil, beatMsg(1, 2, 3), true)
+	body := wire.AppendAgreed(nil, beatMsg(1, 2, 3), wire.ProposalHeader{})
 	for _, origin := range []uint64{1, 7} {
 		g.ordered(&ordered.Event{View: &barrier.Installed{View: &barrier.View{Origin: origin, Number: 1}, Member: true}})
 		g.ordered(&ordered.Event{From: barrier.Instance{Member: 1}, Seq: 1, Body: body})
@@ -369,7 +367,7 @@ func TestViewsOfTwoOrigins(t *testing.T) {
 }
 
 func TestParseDelivery(t *testing.T) {
-	for _, d := range []Delivery{DeliveryAuto, DeliveryAgreed} {
+	for _, d := range []Delivery{DeliveryDirect, DeliveryOrdered} {
 		if got, err := ParseDelivery(d.String()); err != nil || got != d {
 			t.Errorf("%v: %v, %v", d, got, err)
 		}
@@ -385,6 +383,7 @@ func TestViewOfReplacedMembers(t *testing.T) {
 	now := Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 15}
 	first := [][]fabric.MemberID{{1, 12, 13}, {1, 2, 13}, {1, 2, 3}}
 	w := startPatchy(t, 3, func(i int, o *nodeOptions) {
+		o.config.Delivery, o.config.ViewFile = DeliveryOrdered, filepath.Join(t.TempDir(), "view")
 		var asked atomic.Bool
 		o.config.Members = func() Members {
 			if !asked.Swap(true) {
@@ -403,6 +402,7 @@ func TestViewOfReplacedMembers(t *testing.T) {
 func TestViewAfterShrinking(t *testing.T) {
 	var alone atomic.Bool
 	w := startPatchy(t, 3, func(_ int, o *nodeOptions) {
+		o.config.Delivery, o.config.ViewFile = DeliveryOrdered, filepath.Join(t.TempDir(), "view")
 		before := o.config.Members
 		o.config.Members = func() Members {
 			if alone.Load() {
@@ -425,4 +425,29 @@ func TestViewAfterShrinking(t *testing.T) {
 	}
 	alone.Store(true)
 	view(1)
+}
+
+func TestDirectVoterRunsNoViewsAndSuspendsOrdering(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "view")
+	rafts, _ := startTold(t, 3, func(i int, c *Config) {
+		if i == 2 {
+			c.Delivery, c.ViewFile = DeliveryDirect, file
+		}
+	})
+	leaderOf(t, rafts)
+	inOneView(t, rafts[:2])
+	for _, r := range rafts[:2] {
+		eventually(t, "the member names the direct voter", func() bool { return strings.Contains(r.dv.State().Order.Mixed, "voter 3") })
+	}
+	if _, err := os.Stat(file); !os.IsNotExist(err) {
+		t.Errorf("Stat(view file of the direct member) returned %v, want a missing file", err)
+	}
+}
+
+func TestOrderedDeliveryRequiresMembersAndViewFile(t *testing.T) {
+	for _, c := range []Config{{ViewFile: "view"}, {Members: func() (m Members) { return m }}} {
+		if c.Delivery = DeliveryOrdered; c.Validate() == nil {
+			t.Errorf("Validate() accepted %+v", c)
+		}
+	}
 }

@@ -162,9 +162,9 @@ type Config struct {
 	// a stalled leader, it checks its own disk by writing a temporary file there. Default none: a
 	// member notices that its disk is stalled only while raft has entries to write.
 	LogDir string
-	// ViewFile keeps this member's votes on views across restarts. Do not delete it: a member without it
-	// is taken for new. Views begin, and the file is made, once the cluster has a second member. Default none:
-	// the member takes part in no view, and relays nothing.
+	// ViewFile is the file that stores this member's votes on views across restarts. It is used only
+	// with DeliveryOrdered, and is created when the cluster has a second member. Do not delete it,
+	// even while DeliveryDirect is in use: a member without it is treated as new and may vote twice.
 	ViewFile string
 	// PeerPositionsFile keeps what this member knows of how far others' disks were, across restarts. Default none: members that run know.
 	PeerPositionsFile string
@@ -173,14 +173,14 @@ type Config struct {
 	// elections and order while a majority does without it. EvidenceDir keeps evidence across restarts; default none.
 	Audit, Quarantine bool
 	EvidenceDir       string
-	// Delivery says what of raft's traffic travels in the agreed order. Default
-	// DeliveryAuto.
+	// Delivery selects how raft messages are delivered. The default is DeliveryDirect.
+	// DeliveryOrdered requires ViewFile, and Members with an Epoch.
 	Delivery Delivery
-	// Agreed, if not nil, is called with each message in the agreed order, one after
-	// the other. While it does not return, no further ones are delivered.
-	Agreed func(AgreedMessage)
-	// Beat is how often a member publishes its row at least while agreed frames are
-	// under way or a view changes. Default 10ms, 1ms to 16ms.
+	// OnOrdered, if not nil, is called with each message that is delivered with DeliveryOrdered,
+	// whatever its destination. Calls are sequential, and delivery stalls until each one returns.
+	OnOrdered func(OrderedMessage)
+	// Beat is the longest interval between two rows of this member for a second after a suspicion,
+	// an election message or an ordered message. It must be between 1ms and 16ms. The default is 10ms.
 	Beat time.Duration
 	// NoRelays: no connection is made by relays, or for them. Default
 	// false: members that cannot reach each other do so by others that can.
@@ -293,8 +293,11 @@ func (c Config) Validate() error {
 	if c.SuspectAfter != 0 && c.SuspectAfter < MinSuspectAfter {
 		errs = append(errs, fmt.Errorf("SuspectAfter is %v: use at least %v, or 0 for the default", c.SuspectAfter, MinSuspectAfter))
 	}
-	if c.Delivery > DeliveryAgreed {
-		errs = append(errs, fmt.Errorf("Delivery is %v: use auto or agreed", c.Delivery))
+	if c.Delivery > DeliveryOrdered {
+		errs = append(errs, fmt.Errorf("Delivery is %v: use direct or ordered", c.Delivery))
+	}
+	if c.Delivery == DeliveryOrdered && (c.Members == nil || c.ViewFile == "") {
+		errs = append(errs, errors.New("DeliveryOrdered requires views: set Members and ViewFile"))
 	}
 	if c.SnapshotWindow < minSnapshotWindow {
 		errs = append(errs, fmt.Errorf("SnapshotWindow is %d: use at least %d bytes", c.SnapshotWindow, minSnapshotWindow))

@@ -68,9 +68,6 @@ const (
 	// orderIdleBeat is how often the row goes out when nothing is ordered: more seldom
 	// than the arbiter has it go, which is as good.
 	orderIdleBeat = idleBeat * 6 / 5
-	// youngIdleAfter is for how long after a change of views or an agreed frame it goes out
-	// often while this member is young: each row wakes all the others, and members that start together have much to do.
-	youngIdleAfter = 4 * engine.SuspectAfter
 	// idleBeat is how often members are heard that nobody waits for: each row of
 	// theirs wakes all the others. They are suspected after three.
 	idleBeat = 10 * engine.SuspectAfter / 3
@@ -95,12 +92,12 @@ func (g *driver) init(t *Transport) error {
 	g.record.init()
 	g.record.disks = map[fabric.MemberID]RollbackState{}
 	cfg := engine.Config{
-		Self: t.member(), Incarnation: t.incarnation, Rafthttp: !t.cfg.RequireFabric, Agreed: t.cfg.Delivery == DeliveryAgreed, Youth: youth, ElectionTimeout: t.cfg.ElectionTimeout,
+		Self: t.member(), Incarnation: t.incarnation, Rafthttp: !t.cfg.RequireFabric, Youth: youth, ElectionTimeout: t.cfg.ElectionTimeout,
 		Recover: t.cfg.Rollback == RollbackRecover,
 		Order: ordered.EndpointConfig{
 			Settings:  ordered.Settings{Settings: barrier.Settings{Self: t.member(), Incarnation: t.incarnation, ExternalConfig: true, NewMember: true}},
 			Detector:  barrier.DetectorConfig{SuspectAfter: engine.SuspectAfter},
-			Heartbeat: t.cfg.Beat, IdleHeartbeat: max(orderIdleBeat, t.cfg.Beat), IdleAfter: youngIdleAfter, StallAfter: t.cfg.ElectionTimeout,
+			Heartbeat: t.cfg.Beat, IdleHeartbeat: max(orderIdleBeat, t.cfg.Beat), IdleAfter: engine.WarmUpIdleAfter, StallAfter: t.cfg.ElectionTimeout,
 		},
 	}
 	for _, p := range t.ports {
@@ -119,6 +116,7 @@ func (g *driver) init(t *Transport) error {
 		g.audit = g.newAudit()
 	}
 	if t.cfg.Members != nil {
+		cfg.Links = &engine.LinkConfig{SuspectAfter: engine.SuspectAfter, Heartbeat: t.cfg.Beat, IdleHeartbeat: orderIdleBeat}
 		cfg.Elections = &election.Config{
 			Self: t.member(), SuspectAfter: engine.SuspectAfter, Hold: holdLimit, IdleBeat: idleBeat,
 			LeaderTimeout: t.cfg.leaderTimeout(), ProbesDisk: t.cfg.LogDir != "",

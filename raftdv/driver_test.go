@@ -656,7 +656,7 @@ func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 func TestSendDoesNotPublishViewRows(t *testing.T) {
 	port := newStuckPort()
 	tr := bareTransport(t, Config{
-		ViewFile: filepath.Join(t.TempDir(), "view"),
+		Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"),
 		Members: func() Members {
 			return Members{Voters: []fabric.MemberID{1}, Learners: []fabric.MemberID{3}, Epoch: 1}
 		},

@@ -56,7 +56,7 @@ func TestRemovedPeerHistoryIsBounded(t *testing.T) {
 func TestMaximumIncarnationDoesNotBlockSuccessor(t *testing.T) {
 	options := func(name string) nodeOptions {
 		return nodeOptions{config: Config{
-			ViewFile: filepath.Join(t.TempDir(), name), Elections: ElectionsOn, IncarnationFile: filepath.Join(t.TempDir(), "life"),
+			Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), name), Elections: ElectionsOn, IncarnationFile: filepath.Join(t.TempDir(), "life"),
 			Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2}, Epoch: 1} },
 		}}
 	}

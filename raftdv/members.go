@@ -31,10 +31,9 @@ const (
 )
 
 var (
-	errNoMembers  = errors.New("elections need to know the members: set Config.Members")
-	errAlone      = errors.New("this is the only member: views begin when a second one is added")
-	errNoViewFile = errors.New("views are off: --dv-views=on turns them on in etcd-dv, Config.ViewFile in other programs")
-	errNoEpoch    = errors.New("the epoch of the configuration is not known: a member of etcd that starts for the first time knows it when it has caught up, other programs have Config.Members tell it")
+	errNoMembers = errors.New("elections need to know the members: set Config.Members")
+	errAlone     = errors.New("this is the only member: views begin when a second one is added")
+	errNoEpoch   = errors.New("the epoch of the configuration is not known: a member of etcd that starts for the first time knows it when it has caught up, other programs have Config.Members tell it")
 )
 
 // membership is who the members are, and what follows for elections and views. The engine's mutex guards all
@@ -54,9 +53,6 @@ type membership struct {
 
 func (s *membership) init(t *Transport) {
 	s.wake, s.wanted, s.noViews = make(chan struct{}, 1), t.cfg.Elections, "the members are not known yet"
-	if t.cfg.Members == nil {
-		s.noViews = errNoMembers.Error()
-	}
 }
 
 // kick has ask look at the membership now.
@@ -185,6 +181,12 @@ func (p *peer) overRafthttp() bool {
 // views has this member take part in views, if it can, and tells them the configuration that raft has applied; stock
 // says why a voter takes no part in the agreed order, "" if all do. One caller at a time.
 func (g *driver) views(m *election.Members, stock string) {
+	if g.t.cfg.Delivery != DeliveryOrdered {
+		return
+	}
+	if stock == "" {
+		stock = g.directVoter(slices.Concat(m.Voters, m.Outgoing))
+	}
 	cfg := barrier.Config{Epoch: m.Epoch, Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
 	began := false
 	g.input(func(e *engine.Engine, now ordered.Instant) {
@@ -204,7 +206,7 @@ func (g *driver) views(m *election.Members, stock string) {
 		}
 		if why := errorText(err); why != g.membership.noViews {
 			g.membership.noViews = why
-			news = err != nil && !errors.Is(err, errNoEpoch) && !errors.Is(err, errNoViewFile) && !errors.Is(err, errAlone)
+			news = err != nil && !errors.Is(err, errNoEpoch) && !errors.Is(err, errAlone)
 		}
 	})
 	if news {
@@ -215,11 +217,8 @@ func (g *driver) views(m *election.Members, stock string) {
 // votes reads this member's votes on views, or begins them if it is new and has somebody to agree with.
 func (g *driver) votes(cfg barrier.Config) ([]byte, error) {
 	file := g.t.cfg.ViewFile
-	switch {
-	case cfg.Epoch == 0:
+	if cfg.Epoch == 0 {
 		return nil, errNoEpoch
-	case file == "":
-		return nil, errNoViewFile
 	}
 	saved, err := os.ReadFile(file)
 	if err == nil {

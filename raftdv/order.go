@@ -17,23 +17,25 @@ import (
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
+	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 )
 
-// Delivery says which of raft's messages travel in the agreed order.
+// Delivery selects how raft messages reach their destinations.
 type Delivery uint8
 
 const (
-	// DeliveryAuto: none of them waits for it. Of those that decide elections a copy
-	// is sent in that order, so that all members can tell the same story of an
-	// election. The zero value.
-	DeliveryAuto Delivery = iota
-	// DeliveryAgreed: all but snapshots do, while a view stands; all members see all
-	// of them. It is for experiments and costs at least a further round trip.
-	DeliveryAgreed
+	// DeliveryDirect sends each message to its destination at once. Members run no views and write
+	// no view file. It is the zero value.
+	DeliveryDirect Delivery = iota
+	// DeliveryOrdered delivers all raft messages except snapshots to all voters in one global order,
+	// which costs at least one more round trip for each message. It takes effect when all voters have
+	// it enabled. Messages bypass the order while there is no view or the view is changing, and when
+	// they are sent to or by a learner. OrderState.NotSent counts them.
+	DeliveryOrdered
 )
 
-var deliveryNames = [...]string{"auto", "agreed"}
+var deliveryNames = [...]string{"direct", "ordered"}
 
 // String is the delivery's name in settings.
 func (d Delivery) String() string {
@@ -51,9 +53,9 @@ func ParseDelivery(s string) (Delivery, error) {
 	return 0, fmt.Errorf("delivery %q is unknown: use one of %v", s, deliveryNames)
 }
 
-// AgreedMessage is a message of raft in the agreed order. Members that are in two
-// views after each other are told the same ones between them, in the same order.
-type AgreedMessage struct {
+// An OrderedMessage is a raft message that was delivered with DeliveryOrdered. Members that stay
+// from one view to the next deliver the same messages in that view, in the same order.
+type OrderedMessage struct {
 	// View is the number of the view, Origin the epoch of the configuration in which
 	// views began: where they begin anew, numbers come again.
 	View      uint64
@@ -62,8 +64,6 @@ type AgreedMessage struct {
 	Seq       uint64 // among those of From's life
 	Timestamp fabric.Timestamp
 	Message   *raftpb.Message
-	// Copy: the message itself went its own way.
-	Copy bool
 }
 
 // maxAgreedQueue bounds the deliveries that wait for raft. When it is reached,
@@ -154,19 +154,16 @@ func (g *driver) give(d *wire.Decoder, it *delivery) error {
 	}
 	// Nobody speaks to raft for another member: what was passed on has its place in the order, and
 	// raft takes it for lost.
-	mine := !a.Copy && a.Header.To == g.t.member() && !it.event.Relayed
-	if err := wire.CheckHeader(&a.Header, from, a.Header.To); err != nil {
-		return err
-	}
-	if !mine && g.t.cfg.Agreed == nil {
+	mine := a.Header.To == g.t.member() && !it.event.Relayed
+	if !mine && g.t.cfg.OnOrdered == nil {
 		return nil
 	}
 	m, err := a.Message(d)
 	if err != nil {
 		return err
 	}
-	if g.t.cfg.Agreed != nil {
-		g.t.cfg.Agreed(AgreedMessage{View: it.view.Number, Origin: it.view.Origin, From: from, Seq: it.event.Seq, Timestamp: it.event.Timestamp, Message: m, Copy: a.Copy})
+	if g.t.cfg.OnOrdered != nil {
+		g.t.cfg.OnOrdered(OrderedMessage{View: it.view.Number, Origin: it.view.Origin, From: from, Seq: it.event.Seq, Timestamp: it.event.Timestamp, Message: m})
 	}
 	p := g.t.peer(types.ID(from))
 	if !mine || p == nil || p.paused.Load() {
@@ -175,8 +172,30 @@ func (g *driver) give(d *wire.Decoder, it *delivery) error {
 	if err := wire.CheckMessage(m, from); err != nil {
 		return err
 	}
+	h := a.Proposal
+	if h.Number != 0 && !g.isNew(from, &h) {
+		return nil
+	}
 	p.metrics.Received(a.Header.Type, metrics.FormAgreed)
-	return p.handToRaft(m)
+	err = p.handToRaft(m)
+	if h.Number != 0 && errors.Is(err, errProposalsFull) {
+		g.input(func(e *engine.Engine, now ordered.Instant) { e.Return(now, from, m, h) })
+	}
+	return err
+}
+
+// directVoter returns a message that names a voter without ordered delivery, or "" if there is none.
+func (g *driver) directVoter(voters []fabric.MemberID) string {
+	for _, id := range voters {
+		p := g.t.peer(types.ID(id))
+		if p == nil {
+			continue
+		}
+		if f := p.said().Features; f != 0 && f&bootstrap.FeatureOrdered == 0 {
+			return fmt.Sprintf("voter %s does not have ordered delivery enabled", id)
+		}
+	}
+	return ""
 }
 
 // orderRecord counts what happened.
@@ -193,7 +212,7 @@ type orderRecord struct {
 
 // OrderState is what a member knows of views and of the agreed order.
 type OrderState struct {
-	// Delivery is the one that was set.
+	// Delivery is the configured mode. All other fields are zero if it is "direct".
 	Delivery string `json:"delivery"`
 	// Why says why this member takes part in no view, Mixed why nothing is sent in
 	// agreed order although it could be.
@@ -274,6 +293,16 @@ func instanceNames(instances []barrier.Instance) (names []string) {
 func (g *driver) describeOrder(s *State) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	for i := range s.Peers {
+		if id, err := types.IDFromString(s.Peers[i].Member); err == nil {
+			r, _ := g.m.Reach(fabric.MemberID(id))
+			s.Peers[i].Linked = r.Direct
+		}
+	}
+	if g.t.cfg.Delivery == DeliveryDirect {
+		s.Order = &OrderState{Delivery: DeliveryDirect.String(), Members: []string{}}
+		return
+	}
 	r := &g.record.order
 	sent, notSent, ahead := g.m.OrderCounts()
 	s.Order = &OrderState{
@@ -290,11 +319,5 @@ func (g *driver) describeOrder(s *State) {
 	s.Order.Members = append(s.Order.Members, instanceNames(v.Members)...)
 	if !is && slices.Contains(b.Config().Learners, g.t.member()) {
 		s.Order.Why = "a learner belongs to none until it is promoted"
-	}
-	for i := range s.Peers {
-		if id, err := types.IDFromString(s.Peers[i].Member); err == nil {
-			r, _ := g.m.Reach(fabric.MemberID(id))
-			s.Peers[i].Linked = r.Direct
-		}
 	}
 }

@@ -27,7 +27,7 @@ func TestPassedOnIsNotSpoken(t *testing.T) {
 		m := beatMsg(victim.id, leader.id, forged)
 		eventually(t, "the frame has its place in the order", func() bool {
 			err := liar.dv.stream().port.Send([]fabric.Outgoing{passOn(leader, victim.dv.member(), m)})
-			return err == nil && told.has(func(a *AgreedMessage) bool { return a.Message.GetTerm() == forged })
+			return err == nil && told.has(func(a *OrderedMessage) bool { return a.Message.GetTerm() == forged })
 		})
 	}
 	if s := leader.status(); s.GetTerm() != term {
@@ -55,6 +55,6 @@ func passOn(n *raftNode, of fabric.MemberID, m *raftpb.Message) fabric.Outgoing 
 	}
 	stamp := fabric.Timestamp{Time: g.clock.Now().Nanos + int64(20*time.Millisecond)}
 	return fabric.Outgoing{
-		To: []fabric.MemberID{n.dv.member()}, Body: wire.AppendAgreed(body, m, false), Lane: fabric.LaneControl, Class: fabric.ClassAgreed, Stream: seq, Timestamp: stamp,
+		To: []fabric.MemberID{n.dv.member()}, Body: wire.AppendAgreed(body, m, wire.ProposalHeader{}), Lane: fabric.LaneControl, Class: fabric.ClassAgreed, Stream: seq, Timestamp: stamp,
 	}
 }

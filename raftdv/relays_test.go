@@ -3,7 +3,6 @@ package raftdv
 import (
 	"fmt"
 	"net"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -53,7 +52,7 @@ func linkPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy 
 	options := make([]nodeOptions, n)
 	for i := range options {
 		options[i].config = Config{
-			Fabrics: []string{FabricStream}, ViewFile: filepath.Join(t.TempDir(), "view"),
+			Fabrics: []string{FabricStream},
 			Members: func() Members { return Members{Voters: voters, Epoch: 1} },
 		}
 		if tweak != nil {
@@ -372,7 +371,7 @@ func TestNoRelayWithoutCommonFabrics(t *testing.T) {
 			var nodes []*node
 			for i, fabrics := range [][]string{{FabricStream}, {FabricUDP}, {FabricUDP, FabricStream}} {
 				o := nodeOptions{config: Config{
-					Fabrics: fabrics, RequireFabric: require, ViewFile: filepath.Join(t.TempDir(), "view"),
+					Fabrics: fabrics, RequireFabric: require,
 					Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1} },
 				}}
 				n := newNode(t, types.ID(i+1), o)

@@ -188,6 +188,9 @@ func (t *Transport) features() bootstrap.Feature {
 	if !t.cfg.Audit {
 		f &^= bootstrap.FeatureClaims
 	}
+	if t.cfg.Delivery != DeliveryOrdered {
+		f &^= bootstrap.FeatureOrdered
+	}
 	return f
 }
 

@@ -22,7 +22,7 @@ func BenchmarkViews(b *testing.B) {
 			for i := range options {
 				c := Config{Fabrics: []string{FabricUDP}, Members: func() Members { return members }}
 				if views == "on" {
-					c.ViewFile = filepath.Join(b.TempDir(), "view")
+					c.Delivery, c.ViewFile = DeliveryOrdered, filepath.Join(b.TempDir(), "view")
 				}
 				options[i].config = c
 			}

@@ -160,6 +160,7 @@ func orderText(s *raftdv.State) (lines []string) {
 	if o := s.Order; o != nil {
 		first := "delivery " + o.Delivery
 		switch {
+		case o.Delivery == raftdv.DeliveryDirect.String():
 		case o.Why != "":
 			first += "; no view: " + o.Why
 		case o.Changing:
@@ -170,7 +171,7 @@ func orderText(s *raftdv.State) (lines []string) {
 			first += fmt.Sprintf("; view %d with members %s, %d messages delivered in agreed order", o.View, strings.Join(o.Members, ", "), o.InView)
 		}
 		if o.Mixed != "" {
-			first += "; agreed delivery is inactive: " + o.Mixed
+			first += "; ordered delivery is inactive: " + o.Mixed
 		}
 		lines = append(lines, first)
 		if o.Error != "" {

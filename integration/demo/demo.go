@@ -39,6 +39,8 @@ type Config struct {
 	Deadline time.Duration
 	// Args are given to every member.
 	Args []string
+	// Ordered runs the members with ordered delivery and compares their digests of the order.
+	Ordered bool
 	// Stock is the stock etcd whose leader is killed in the same way, to
 	// compare. Default none.
 	Stock string
@@ -122,7 +124,7 @@ func Run(ctx context.Context, cfg Config, w io.Writer) error {
 	defer r.close()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	if err := each(ctx, r.start, r.show, r.write, r.invite, r.killLeader, r.linger, r.restart, r.check, r.compare); err != nil {
+	if err := each(ctx, r.start, r.show, r.write, r.compareOrder, r.invite, r.killLeader, r.linger, r.restart, r.check, r.compareOrder, r.compare); err != nil {
 		return err
 	}
 	r.summary(ctx)
@@ -155,8 +157,12 @@ func (r *run) close() {
 
 func (r *run) start(ctx context.Context) (err error) {
 	r.out.step("starting %d members of %s on loopback", r.cfg.Members, r.cfg.Binary)
+	args := r.cfg.Args
+	if r.cfg.Ordered {
+		args = append([]string{"--dv-delivery=ordered"}, args...)
+	}
 	r.cluster, err = cluster.New(ctx, cluster.Config{
-		Binary: r.cfg.Binary, Size: r.cfg.Members, TLS: r.cfg.TLS, Args: r.cfg.Args,
+		Binary: r.cfg.Binary, Size: r.cfg.Members, TLS: r.cfg.TLS, Args: args,
 	})
 	if err != nil {
 		return err

@@ -37,10 +37,11 @@ func TestRun(t *testing.T) {
 		cfg    Config
 		routes []string
 	}{
-		"clear":  {Config{Stock: stock(t)}, []string{"the same with stock etcd", "times as long", "election            1 round", "m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
-		"tls":    {Config{TLS: true}, []string{"m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
-		"stream": {Config{Args: []string{"--dv-fabrics=stream"}}, []string{"m1 -> m2: stream", "m3 -> m1: stream"}},
-		"off":    {Config{Args: []string{"--dv-mode=off"}}, []string{"m1 -> all peers: stock rafthttp", "m3 -> all peers: stock rafthttp"}},
+		"clear":   {Config{Stock: stock(t)}, []string{"the same with stock etcd", "times as long", "election            1 round", "m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
+		"tls":     {Config{TLS: true}, []string{"m1 -> m2: udp", "m2 -> m3: udp", "m3 -> m1: udp"}},
+		"ordered": {Config{Ordered: true}, []string{"all 3 members delivered the same messages in the same order"}},
+		"stream":  {Config{Args: []string{"--dv-fabrics=stream"}}, []string{"m1 -> m2: stream", "m3 -> m1: stream"}},
+		"off":     {Config{Args: []string{"--dv-mode=off"}}, []string{"m1 -> all peers: stock rafthttp", "m3 -> all peers: stock rafthttp"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out strings.Builder

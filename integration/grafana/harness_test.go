@@ -191,7 +191,7 @@ func (w *watched) restart(m *cluster.Member) {
 
 // killLeader returns when Prometheus has seen the election, and the member is back.
 func (w *watched) killLeader() {
-	w.until(`min(raftdv_election_mode{mode="on"}) == 1 and min(raftdv_order_member) == 1`)
+	w.until(`min(raftdv_election_mode{mode="on"}) == 1 and min(raftdv_relay_linked) == 1`)
 	leader, _ := w.roles()
 	leader.Kill()
 	w.until(`increase(raftdv_election_rounds_count[1m]) > 0`)

@@ -55,9 +55,9 @@ var history = row{"Members", []panel{{
 		"{{instance}} {{server_id}}",
 	}},
 }, {
-	title: "Who is in the view", kind: timeline, width: 24, states: []state{{"outside", "orange"}, {"in the view", "green"}},
-	description: "A view is the set of members that hear each other. Relays need it. Learners are outside, and so is the only member of a cluster; for others raftdv status says why.",
-	queries:     []query{{`raftdv_order_member{CLUSTER}`, "{{instance}} {{local}}"}},
+	title: "Direct links", kind: timeline, width: 24, states: []state{{"peer missing", "orange"}, {"all linked", "green"}},
+	description: "Whether each member and all of its peers hear each other without a relay. raftdv status names the missing peer.",
+	queries:     []query{{`min without (peer) (raftdv_relay_linked{CLUSTER})`, "{{instance}} {{local}}"}},
 }}}
 
 var elections = row{"Elections", []panel{{

@@ -72,6 +72,9 @@ func (l *lab) open(ctx context.Context, tmp string) (err error) {
 	}
 	args := slices.Concat(auth, frequentSnapshotFlags)
 	cfg := cluster.Config{Binary: l.test.Binaries[l.test.Transport].Path, Dir: tmp, Size: l.test.Members, Place: l.place, Args: args}
+	if l.test.Ordered { // Stock etcd ignores the variable, whereas it would reject the flag.
+		cfg.Env = map[string]string{"ETCD_DV_DELIVERY": "ordered"}
+	}
 	if l.test.has(runsFirst) {
 		cfg.Args = auth // The initial processes retain as much of their raft logs as etcd does by default.
 	}

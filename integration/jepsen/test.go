@@ -39,6 +39,8 @@ type Test struct {
 	TimeLimit time.Duration `json:"time_limit"`
 	// Interval is the mean duration of a fault, and also the mean time between two faults.
 	Interval time.Duration `json:"nemesis_interval"`
+	// Ordered runs etcd-dv with ordered delivery. It has no effect on stock etcd.
+	Ordered bool `json:"ordered,omitempty"`
 	// Availability enables authentication, and runs a cohort of ordinary clients during each fault.
 	Availability bool `json:"availability,omitempty"`
 	// Schedule is computed by Plan from the other fields. It does not depend on Transport.
@@ -132,6 +134,9 @@ func (t *Test) Command() string {
 		t.Transport, t.Members, strings.Join(t.Workloads, ","), nemeses, t.TimeLimit.Seconds(), t.Interval.Seconds(), t.Rate, t.Concurrency, t.OpsPerKey, t.Seed)
 	if t.Serializable {
 		command += " --serializable"
+	}
+	if t.Ordered {
+		command += " --ordered"
 	}
 	if t.Availability {
 		command += " --availability"

@@ -92,15 +92,17 @@ func TestHold(t *testing.T) {
 		}
 	}
 	for _, members := range testMembers {
-		cfg := Config{Seed: 2, Members: members}
+		cfg := Config{Seed: 2, Members: members, Ordered: members == 3}
 		cfg.hooks.auditor = func(_ *node, c *audit.Config) { c.Hold = true }
 		o := attack(t, "two-endorsements", cfg, func(c *cluster) {
 			n, leader := c.member(liarID).node, c.leader()
 			if leader == nil || leader == n.m {
 				t.Fatalf("%d members: the liar was not replaced", members)
 			}
-			if v, _ := leader.node.eng.Endpoint().Barrier().View(); len(v.Members) != members-1 {
-				t.Errorf("%d members: the view has %v", members, v.Members)
+			if o := leader.node.eng.Endpoint(); o != nil {
+				if v, _ := o.Barrier().View(); len(v.Members) != members-1 {
+					t.Errorf("%d members: the view has %v", members, v.Members)
+				}
 			}
 			term, applied := leader.node.term, n.applied
 			leader.node.rn.TransferLeader(liarID)

@@ -28,7 +28,6 @@ const (
 	quorumReadsName = "quorum-reads"
 	earlyCommitName = "early-commit"
 	retryName       = "retry"
-	viewsName       = "views"
 	// priorityName is the option that is a number.
 	priorityName = "udp-priority"
 	// fileKey is the top-level key of the configuration file.
@@ -79,14 +78,11 @@ var options = []option{
 		"Silence after which the leader is suspected, at least " + raftdv.MinSuspectAfter.String() + "; a leader whose process has ended is always replaced at once (default: " +
 			raftdv.MinSuspectAfter.String() + ", but raft's own timers decide if election-timeout is above 1000).",
 		func(s *Settings, v string) error { return setDuration(&s.SuspectAfter, v) }},
-	{viewsName, "on|off", string(SwitchOn),
-		"on: members run in views, with one order for what decides elections, and connect others that have lost each other; off: they do not.",
-		func(s *Settings, v string) error { s.Views = Switch(v); return nil }},
-	{"delivery", "auto|agreed", raftdv.DeliveryAuto.String(),
-		"auto: raft's messages never wait for the agreed order, copies of those that decide elections travel in it; agreed: all of them travel in it, for experiments.",
+	{"delivery", "direct|ordered", raftdv.DeliveryDirect.String(),
+		"direct: each raft message is sent straight to its destination; ordered: members run views and deliver raft messages in one global order, which makes writes slower and must be set on all voters.",
 		func(s *Settings, v string) error { s.Delivery = v; return nil }},
 	{relaysName, "on|off", string(SwitchOn),
-		"on: members that cannot reach each other do so by way of members that can, while views are on; off: they do not, and this one passes on nothing.",
+		"on: members that cannot reach each other do so by way of members that can; off: they do not, and this one passes on nothing.",
 		func(s *Settings, v string) error { s.Relays = Switch(v); return nil }},
 	{retryName, "on|off", string(SwitchOn),
 		"on: a request that is lost in a change of leader is retried in the server, and a write is applied exactly once; off: it fails or times out, as in etcd.",
@@ -107,7 +103,7 @@ var options = []option{
 		"report: a member that there is evidence against is named in log, status and metrics; hold: it also neither leads nor votes, while a majority with this setting does without it.",
 		func(s *Settings, v string) error { s.Exposed = Exposed(v); return nil }},
 	{"beat", "duration", defaultBeat.String(),
-		"How often a member gives a sign of life at least while a view changes or agreed messages are under way.",
+		"Interval between heartbeats of the transport for a second after a suspicion, an election message or an ordered message.",
 		func(s *Settings, v string) error { return setDuration(&s.Beat, v) }},
 	{"control-timeout", "duration", defaultControlTimeout.String(),
 		"Silence of the peer URL after which side fabrics are given up.",
@@ -272,7 +268,7 @@ func scalar(name string, v any) (string, error) {
 		switch {
 		case !v:
 			return string(Off), nil
-		case slices.Contains([]string{claimsName, electionsName, relaysName, quorumReadsName, earlyCommitName, retryName, viewsName}, name):
+		case slices.Contains([]string{claimsName, electionsName, relaysName, quorumReadsName, earlyCommitName, retryName}, name):
 			return string(SwitchOn), nil
 		}
 	case []any:

@@ -15,14 +15,14 @@ import (
 var everything = Settings{
 	Mode: Require, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: Fabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
-	Views: SwitchOn, Delivery: "agreed", Relays: SwitchOff, Beat: 5 * time.Millisecond, QuorumReads: SwitchOff, EarlyCommit: SwitchOn, Rollback: RollbackOff,
+	Delivery: "ordered", Relays: SwitchOff, Beat: 5 * time.Millisecond, QuorumReads: SwitchOff, EarlyCommit: SwitchOn, Rollback: RollbackOff,
 	Claims: SwitchOn, Exposed: ExposedHold, Retry: SwitchOff, UDPPriority: 3, SuspectAfter: 200 * time.Millisecond,
 }
 
 var everythingByName = map[string]string{
 	"mode": "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
 	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "liveness": "fabric", "elections": "observe", "control-timeout": "2s",
-	"delivery": "agreed", "relays": "off", "views": "on", "beat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "claims": "on", "exposed": "hold",
+	"delivery": "ordered", "relays": "off", "beat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "claims": "on", "exposed": "hold",
 	"retry": "off", "udp-priority": "3", "suspect-after": "200ms",
 }
 
@@ -119,9 +119,8 @@ dv:
   suspect-after: 200ms
   liveness: fabric
   elections: observe
-  delivery: agreed
+  delivery: ordered
   relays: off
-  views: on
   retry: off
   quorum-reads: off
   early-commit: on
@@ -134,7 +133,6 @@ dv:
 		"json":          {`{"name": "m1", "dv": {"mode": "off"}}`, Settings{Mode: Off}},
 		"bare off":      {"dv:\n  mode: off\n", Settings{Mode: Off}},
 		"bare on":       {"dv:\n  elections: on\n", Settings{Elections: ElectionsOn}},
-		"views on":      {"dv:\n  views: on\n", Settings{Views: SwitchOn}},
 		"relays on":     {"dv:\n  relays: on\n", Settings{Relays: SwitchOn}},
 		"elections off": {"dv:\n  elections: off\n", Settings{Elections: ElectionsOff}},
 		"list as text":  {"dv:\n  fabrics: stream,udp\n", Settings{Fabrics: []string{"stream", "udp"}}},

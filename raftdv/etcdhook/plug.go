@@ -156,10 +156,6 @@ func replace(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *ra
 	if err != nil {
 		panic("raftdv: " + err.Error())
 	}
-	votes := ""
-	if s.Views == SwitchOn {
-		votes = filepath.Join(cfg.MemberDir(), viewFile)
-	}
 	t := &raftdv.Transport{
 		Logger: stock.Logger, DialTimeout: stock.DialTimeout, DialRetryFrequency: stock.DialRetryFrequency, TLSInfo: stock.TLSInfo,
 		ID: stock.ID, URLs: stock.URLs, ClusterID: stock.ClusterID, Raft: stock.Raft, Snapshotter: stock.Snapshotter,
@@ -168,7 +164,7 @@ func replace(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *ra
 			RequireFabric: s.Mode == Require, Fabrics: s.Fabrics, ShmDir: s.ShmDir, RDMA: s.RDMA, ListenUDP: s.ListenUDP, AdvertiseUDP: s.AdvertiseUDP,
 			UDPPriority: s.UDPPriority, PeerListener: s.peerListener, TrustFabric: s.Liveness == Fabric, ControlTimeout: s.ControlTimeout,
 			IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
-			ViewFile:        votes, Delivery: delivery, Beat: s.Beat, NoRelays: s.Relays == SwitchOff || s.Views == SwitchOff,
+			ViewFile:        filepath.Join(cfg.MemberDir(), viewFile), Delivery: delivery, Beat: s.Beat, NoRelays: s.Relays == SwitchOff,
 			SuspectAfter: s.SuspectAfter, LogDir: cfg.WALDir(),
 			Elections: mode, Members: membersOf(stock.Raft, stock.ID), PreVote: cfg.PreVote, CheckQuorum: true,
 			Audit: s.Claims == SwitchOn, Quarantine: s.Exposed == ExposedHold, EvidenceDir: filepath.Join(cfg.MemberDir(), evidenceDir),

@@ -111,11 +111,7 @@ type Settings struct {
 	// SuspectAfter is the least silence after which the leader is suspected. The default depends on
 	// etcd's election timeout; see raftdv.Config.
 	SuspectAfter time.Duration
-	// Views says whether members run in views, without which nothing travels in the
-	// agreed order and nobody relays. Default on.
-	Views Switch
-	// Delivery says what of raft's traffic travels in the agreed order: "auto" or
-	// "agreed". Default auto. See raftdv.Delivery.
+	// Delivery is "direct" or "ordered"; see raftdv.Delivery. The default is "direct".
 	Delivery string
 	// Relays says whether members that cannot reach each other do so by others.
 	// Default on.
@@ -132,8 +128,7 @@ type Settings struct {
 	Claims Switch
 	// Exposed: default ExposedReport.
 	Exposed Exposed
-	// Beat is how often a member publishes its row at least while agreed frames are
-	// under way or a view changes. Default 10ms.
+	// Beat sets raftdv.Config.Beat. The default is 10ms.
 	Beat time.Duration
 	// ControlTimeout is how long a control stream may be silent before side
 	// fabrics are given up for it. Default 1s.
@@ -172,10 +167,7 @@ func (s Settings) WithDefaults() Settings {
 		s.Elections = defaultElections
 	}
 	if s.Delivery == "" {
-		s.Delivery = raftdv.DeliveryAuto.String()
-	}
-	if s.Views == "" {
-		s.Views = SwitchOn
+		s.Delivery = raftdv.DeliveryDirect.String()
 	}
 	if s.Relays == "" {
 		s.Relays = SwitchOn
@@ -222,8 +214,7 @@ func (s Settings) Validate() error {
 		oneOf("dv-liveness", s.Liveness, PeerURL, Fabric),
 		s.livenessBacked(),
 		oneOf("dv-elections", s.Elections, ElectionsOff, ElectionsObserve, ElectionsOn),
-		oneOf("dv-delivery", s.Delivery, raftdv.DeliveryAuto.String(), raftdv.DeliveryAgreed.String()),
-		oneOf("dv-views", s.Views, SwitchOn, SwitchOff),
+		oneOf("dv-delivery", s.Delivery, raftdv.DeliveryDirect.String(), raftdv.DeliveryOrdered.String()),
 		oneOf("dv-relays", s.Relays, SwitchOn, SwitchOff),
 		oneOf("dv-retry", s.Retry, SwitchOn, SwitchOff),
 		oneOf("dv-quorum-reads", s.QuorumReads, SwitchOn, SwitchOff),

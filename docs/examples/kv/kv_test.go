@@ -95,9 +95,9 @@ func TestClusterReplicatesAndRestartedMemberCatchesUp(t *testing.T) {
 		t.Error("the restarted member reuses read request IDs, so it could accept a stale response")
 	}
 	eventually(t, "the restarted member catches up", func() bool { v, _ := members[2].get("colour"); return v == "red" })
-	eventually(t, "all are in one view", func() bool {
+	eventually(t, "all members hear each other", func() bool {
 		for _, m := range members {
-			if o := m.transport.State().Order; o == nil || !o.Member || len(o.Members) != 3 {
+			if p := m.transport.State().Peers; len(p) != 2 || !p[0].Linked || !p[1].Linked {
 				return false
 			}
 		}

@@ -32,7 +32,7 @@ func newTransport(m *member, lg *zap.Logger, cluster []string) (*raftdv.Transpor
 			// Floor
 			EarlyCommit:     true,
 			ProposalID:      proposalID, // requires Stored, and Transport.Propose instead of raft.Node.Propose
-			IncarnationFile: filepath.Join(m.dir, "incarnation"), ViewFile: filepath.Join(m.dir, "view"),
+			IncarnationFile: filepath.Join(m.dir, "incarnation"),
 		},
 	}
 	if err := t.Start(); err != nil {

@@ -85,7 +85,8 @@ func newDemoCmd() *cobra.Command {
 	f.StringArrayVar(&cfg.Args, "arg", nil, "additional argument for every member, such as --arg=--dv-mode=off; may be repeated")
 	f.BoolVar(&links, "links", false, "cut links between members, each for --load (default 10s), instead of killing the leader; needs root")
 	f.BoolVar(&sidecar, "sidecar", false, "demonstrate stock etcd with sidecars instead of etcd-dv")
-	cmd.MarkFlagsMutuallyExclusive("links", "sidecar")
+	f.BoolVar(&cfg.Ordered, "ordered", false, "use ordered delivery, and check that all members compute the same digest of the order")
+	cmd.MarkFlagsMutuallyExclusive("links", "sidecar", "ordered")
 	f.StringVar(&cfg.Listen, "listen", "", "host:port of the dashboard (default: a free port on 127.0.0.1)")
 	f.BoolVar(&cfg.Stay, "stay", false, "keep the cluster running until Ctrl-C (default: only in a terminal)")
 	return cmd

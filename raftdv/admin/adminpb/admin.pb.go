@@ -683,7 +683,7 @@ func (x *FollowerStatus) GetLeaderReads() uint64 {
 // What a member knows of views and of the agreed order.
 type OrderStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "auto" or "agreed".
+	// "direct" or "ordered".
 	Delivery string `protobuf:"bytes,1,opt,name=delivery,proto3" json:"delivery,omitempty"`
 	// Why the member takes part in no view; empty if it could.
 	Why string `protobuf:"bytes,2,opt,name=why,proto3" json:"why,omitempty"`

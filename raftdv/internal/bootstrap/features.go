@@ -36,12 +36,14 @@ const (
 	FeatureRequests
 	// FeatureAttempts means that the member accepts proposals that are bound to a term, and returns those that raft drops.
 	FeatureAttempts
+	// FeatureOrdered means that the member has ordered delivery enabled.
+	FeatureOrdered
 
 	// AllFeatures are those that this version has.
 	AllFeatures Feature = (1<<iota - 1) &^ formerProposals
 )
 
-var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests", "attempts"}
+var featureNames = []string{"row-acks", "snapshots", "elections", "relays", "former-proposals", "vouches", "proposals", "quorum-reads", "memory", "claims", "early-commit", "confirmations", "requests", "attempts", "ordered"}
 
 // Names spells a feature set out; bits that are not known as numbers.
 func (f Feature) Names() []string {

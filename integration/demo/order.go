@@ -1,0 +1,71 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/raftdv/dv/raftdv"
+)
+
+// orderPollInterval is the pause between two samples of the members' digests.
+const orderPollInterval = 10 * time.Millisecond
+
+var errDigestMismatch = errors.New("members delivered different messages, or in a different order")
+
+// compareOrder checks that all members have the same digest of the order. Raft's heartbeats keep
+// extending the order, so it samples the members until all have delivered equally many messages.
+func (r *run) compareOrder(ctx context.Context) error {
+	if !r.cfg.Ordered {
+		return nil
+	}
+	r.out.step("comparing the members' digests of the global order")
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
+	defer cancel()
+	members := r.cluster.Members()
+	for tick := time.Tick(orderPollInterval); ; {
+		var orders []raftdv.OrderState
+		for _, m := range members {
+			states, err := m.States(ctx)
+			if err != nil {
+				return fmt.Errorf("read the digest of %s: %w", m.Name, err)
+			}
+			if len(states) == 0 || states[0].Order == nil {
+				return fmt.Errorf("%s does not run etcd-dv's transport, so it has no order", m.Name)
+			}
+			orders = append(orders, *states[0].Order)
+		}
+		if same, err := sameOrder(orders); same || err != nil {
+			for i, o := range orders {
+				r.out.detail("%s: view %d, %d messages, digest %s", members[i].Name, o.View, o.InView, o.Digest)
+			}
+			if same {
+				r.out.detail("all %d members delivered the same messages in the same order", len(members))
+			}
+			return err
+		}
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return fmt.Errorf("wait for all members to reach the same position in one view: %w", ctx.Err())
+		}
+	}
+}
+
+// sameOrder reports whether all members have delivered the same non-empty sequence in one view. It
+// returns errDigestMismatch if they are at the same position but have different digests.
+func sameOrder(orders []raftdv.OrderState) (bool, error) {
+	first := orders[0]
+	for _, o := range orders {
+		if !o.Member || o.InView == 0 || o.Origin != first.Origin || o.View != first.View || o.InView != first.InView {
+			return false, nil
+		}
+	}
+	for _, o := range orders {
+		if o.Digest != first.Digest {
+			return false, errDigestMismatch
+		}
+	}
+	return true, nil
+}

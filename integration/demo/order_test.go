@@ -1,0 +1,29 @@
+package demo
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/raftdv/dv/raftdv"
+)
+
+func TestSameOrderDetectsDifferentDigests(t *testing.T) {
+	at := func(view, count uint64, digest string) raftdv.OrderState {
+		return raftdv.OrderState{Member: true, View: view, InView: count, Digest: digest}
+	}
+	for _, tt := range []struct {
+		a, b raftdv.OrderState
+		same bool
+		err  error
+	}{
+		{at(1, 5, "a"), at(1, 5, "a"), true, nil},
+		{at(1, 5, "a"), at(1, 5, "b"), false, errDigestMismatch},
+		{at(1, 5, "a"), at(1, 6, "b"), false, nil},
+		{at(1, 5, "a"), at(2, 5, "b"), false, nil},
+		{at(1, 0, "0"), at(1, 0, "0"), false, nil},
+	} {
+		if same, err := sameOrder([]raftdv.OrderState{tt.a, tt.b}); same != tt.same || !errors.Is(err, tt.err) {
+			t.Errorf("sameOrder(%+v, %+v) = %v, %v, want %v, %v", tt.a, tt.b, same, err, tt.same, tt.err)
+		}
+	}
+}
