@@ -10,13 +10,10 @@ import (
 	"github.com/raftdv/dv/fabric/internal/onesided"
 )
 
-// Port is a member's endpoint on the shared-memory fabric. It implements [fabric.Port],
-// [fabric.StatsReporter] and [fabric.RowWithholder]. In addition, Disconnect(id) ends the session
-// with a peer, and SetGate(id, open) allows or blocks traffic with a peer.
-//
-// The methods are safe for concurrent use, but Close must not be called from a handler.
+// Port is a member's endpoint on the shared-memory fabric. Its methods are safe
+// for concurrent use, but Close must not be called from a handler.
 type Port struct {
-	*onesided.Port
+	port     *onesided.Port
 	dir      string
 	endpoint *endpoint
 }
@@ -48,8 +45,39 @@ func (p *Port) Connect(id fabric.MemberID, s Session) error {
 	if len(s.Address) > maxPath {
 		return fmt.Errorf("shm: connect to %s: socket path %q has %d bytes, but the limit is %d", id, s.Address, len(s.Address), maxPath)
 	}
-	return p.Port.Connect(id, s)
+	return p.port.Connect(id, s)
 }
+
+// Disconnect ends the session with a peer. Send returns [fabric.ErrUnknownPeer]
+// for that peer until Connect is called again.
+func (p *Port) Disconnect(id fabric.MemberID) { p.port.Disconnect(id) }
+
+// SetGate allows (open is true) or blocks traffic with a peer. Gates are open by
+// default. Closing a gate takes the link down until the gate is reopened.
+func (p *Port) SetGate(id fabric.MemberID, open bool) { p.port.SetGate(id, open) }
+
+// Send implements [fabric.Port].
+func (p *Port) Send(batch []fabric.Outgoing) error { return p.port.Send(batch) }
+
+// Publish implements [fabric.Port].
+func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
+	return p.port.Publish(row, prompt)
+}
+
+// WithholdRow implements [fabric.RowWithholder].
+func (p *Port) WithholdRow(id fabric.MemberID, on bool) { p.port.WithholdRow(id, on) }
+
+// Capabilities implements [fabric.Port].
+func (p *Port) Capabilities() fabric.Capabilities { return p.port.Capabilities() }
+
+// Now implements [fabric.Port]. The time is logical.
+func (p *Port) Now() fabric.Time { return p.port.Now() }
+
+// Stats implements [fabric.StatsReporter]. The datagram counters count ring slots.
+func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats { return p.port.Stats(dst) }
+
+// Close implements [fabric.Port].
+func (p *Port) Close() error { return p.port.Close() }
 
 // medium implements onesided.Medium with shared memory and Unix sockets.
 type medium struct {

@@ -13,13 +13,10 @@ import (
 // ErrUnsupported means that the binary was built without RDMA support.
 var ErrUnsupported = fmt.Errorf("this program was built without RDMA: take etcd-dv-verbs, or build your own with -tags verbs: %w", errors.ErrUnsupported)
 
-// Port is a member's endpoint on an RDMA network. It implements [fabric.Port]. In addition,
-// Connect(id, session) establishes a [Session] with a peer in the background, Disconnect(id) ends
-// it, and SetGate(id, open) allows or blocks traffic with a peer.
-//
-// The methods are safe for concurrent use, but Close must not be called from a handler.
+// Port is a member's endpoint on an RDMA network. Its methods are safe
+// for concurrent use, but Close must not be called from a handler.
 type Port struct {
-	*onesided.Port
+	port   *onesided.Port
 	listen net.Addr
 }
 
@@ -58,3 +55,40 @@ func newPort(open func() (device, error), l net.Listener, cfg Config, h fabric.H
 
 // Address returns the TCP address on which the port accepts handshakes.
 func (p *Port) Address() net.Addr { return p.listen }
+
+// Connect starts establishing a session with a peer in the background, and
+// reestablishes it whenever the link fails. If s differs from the current
+// session, it replaces that session, whose outstanding tickets are lost. Connect
+// returns [ErrStaleSession] if s refers to an older incarnation than before.
+func (p *Port) Connect(id fabric.MemberID, s Session) error { return p.port.Connect(id, s) }
+
+// Disconnect ends the session with a peer. Send returns [fabric.ErrUnknownPeer]
+// for that peer until Connect is called again.
+func (p *Port) Disconnect(id fabric.MemberID) { p.port.Disconnect(id) }
+
+// SetGate allows (open is true) or blocks traffic with a peer. Gates are open by
+// default. Closing a gate takes the link down until the gate is reopened.
+func (p *Port) SetGate(id fabric.MemberID, open bool) { p.port.SetGate(id, open) }
+
+// Send implements [fabric.Port].
+func (p *Port) Send(batch []fabric.Outgoing) error { return p.port.Send(batch) }
+
+// Publish implements [fabric.Port].
+func (p *Port) Publish(row fabric.Row, prompt []fabric.MemberID) error {
+	return p.port.Publish(row, prompt)
+}
+
+// WithholdRow implements [fabric.RowWithholder].
+func (p *Port) WithholdRow(id fabric.MemberID, on bool) { p.port.WithholdRow(id, on) }
+
+// Capabilities implements [fabric.Port].
+func (p *Port) Capabilities() fabric.Capabilities { return p.port.Capabilities() }
+
+// Now implements [fabric.Port]. The time is logical.
+func (p *Port) Now() fabric.Time { return p.port.Now() }
+
+// Stats implements [fabric.StatsReporter]. The datagram counters count ring slots.
+func (p *Port) Stats(dst []fabric.LinkStats) []fabric.LinkStats { return p.port.Stats(dst) }
+
+// Close implements [fabric.Port].
+func (p *Port) Close() error { return p.port.Close() }
