@@ -14,6 +14,14 @@ linters:
       checks: [all, -QF*, -SA9003, -ST1000, -ST1003, -ST1005, -ST1016, -ST1020, -ST1021, -ST1022, -ST1023]
   exclusions:
     presets: [std-error-handling]
+    rules:
+      # Tests and the conformance suite check outcomes rather than every call.
+      - linters: [errcheck]
+        path: _test\.go$|^fabric/fabrictest/
+      # Grafana's replacement for this API needs a newer Grafana than the dashboards require.
+      - linters: [staticcheck]
+        path: ^integration/grafana/
+        text: "SA1019: .*NewDashboardBuilder"
 
 issues:
   max-issues-per-linter: 0

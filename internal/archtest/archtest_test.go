@@ -48,7 +48,7 @@ const goodPage = "Unpack it in /var/lib, or below the root/ directory.\n\n" +
 func validFiles() map[string]string {
 	files := map[string]string{
 		"fabric/doc.go":           "// Package fabric carries bytes.\npackage fabric\n",
-		"fabric/testdata/x.go":    "package broken",
+		"fabric/testdata/x.go":    "package    broken",
 		"raftdv/doc.go":           "// Package raftdv carries messages.\npackage raftdv\n\nimport (\n\t_ \"go.etcd.io/raft/v3\"\n\n\t_ \"github.com/raftdv/dv/fabric\"\n)\n",
 		"raftdv/etcdhook/doc.go":  "// Package plug is called by etcd.\npackage plug\n\nimport _ \"github.com/raftdv/dv/raftdv\"\n",
 		"integration/x/x_test.go": "package x\n\nimport _ \"github.com/raftdv/dv/integration/cluster\"\n",
@@ -59,7 +59,7 @@ func validFiles() map[string]string {
 		"raftdv/send.go":          "package raftdv\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
 		"fabric/carry.go":         "package fabric\n\nfunc Carry() {}\n",
 		"bin/etcd-dv":             "not looked at\n",
-		".build/server/x.go":      "package broken",
+		".build/server/x.go":      "package    broken",
 		"raftdv/testdata/binary":  "\x00/root/\xff",
 	}
 	for name, must := range top {
@@ -127,7 +127,7 @@ func TestEachRuleDetectsItsViolation(t *testing.T) {
 		"no comment":                    {PackageDocs, "fabric/udp/doc.go", "package udp\n", `fabric/udp/doc.go: the package comment does not start with ["Package udp "]`},
 		"detached comment":              {PackageDocs, "fabric/udp/doc.go", "// Package udp is apart.\n\npackage udp\n", "does not start"},
 		"wrong command name":            {PackageDocs, "cmd/tool/doc.go", "// Package main does it.\npackage main\n", `does not start with ["Tool " "Command tool "]`},
-		"spaces":                        {Formatted, "fabric/ugly.go", "package fabric\n", "fabric/ugly.go: is not formatted"},
+		"spaces":                        {Formatted, "fabric/ugly.go", "package   fabric\n", "fabric/ugly.go: is not formatted"},
 		"not simplified":                {Formatted, "fabric/ugly.go", "package fabric\n\nvar x = [][]int{[]int{1}}\n", "fabric/ugly.go: is not formatted"},
 		"wall clock in the engine":      {Clocks, "internal/engine/x.go", "package engine\n\nvar x = now.UnixNano()\n", "line 3 measures"},
 		"wall clock":                    {Clocks, "raftdv/x.go", "package raftdv\n\nvar x = time.Now().UnixNano()\n", "raftdv/x.go: line 3 measures time with the wall clock"},
