@@ -18,10 +18,6 @@ linters:
       # Tests and the conformance suite check outcomes rather than every call.
       - linters: [errcheck]
         path: _test\.go$|^fabric/fabrictest/
-      # Grafana's replacement for this API needs a newer Grafana than the dashboards require.
-      - linters: [staticcheck]
-        path: ^integration/grafana/
-        text: "SA1019: .*NewDashboardBuilder"
 
 issues:
   max-issues-per-linter: 0

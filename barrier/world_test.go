@@ -119,7 +119,7 @@ type holding struct {
 // without is s without its k-th element.
 func without[T any](s []T, k int) []T { return slices.Concat(s[:k], s[k+1:]) }
 
-func grow[T any](s []T, v T) []T { return append(s[:len(s):len(s)], v) }
+func grow[T any](s []T, v T) []T { return append(slices.Clip(s), v) }
 
 func (c *checker) holds(l Instance, i int) bool {
 	for _, h := range c.taken {

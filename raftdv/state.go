@@ -357,7 +357,7 @@ func DebugHandler() http.Handler {
 		w.Header().Set("Content-Type", "application/json")
 		enc := json.NewEncoder(w)
 		enc.SetIndent("", "  ")
-		enc.Encode(States())
+		_ = enc.Encode(States())
 	})
 }
 

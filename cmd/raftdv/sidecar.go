@@ -134,7 +134,7 @@ func (o *sidecarOptions) run(cmd *cobra.Command, flags []string) (err error) {
 		mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 		server := &http.Server{Handler: mux, ReadHeaderTimeout: metricsHeaderTimeout}
 		defer server.Close()
-		go server.Serve(l)
+		go func() { _ = server.Serve(l) }()
 		o.Metrics, o.Pages = registry, mux
 	}
 	return sidecar.Run(cmd.Context(), o.Config)

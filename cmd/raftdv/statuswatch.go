@@ -115,7 +115,7 @@ func (w *watcher) print(l watchLine) {
 	defer w.mu.Unlock()
 	switch {
 	case w.json:
-		json.NewEncoder(w.w).Encode(l)
+		_ = json.NewEncoder(w.w).Encode(l)
 	case l.Event != nil:
 		fmt.Fprintf(w.w, "%s member %s: %s\n", l.Event.Time.Local().Format("15:04:05.000"), l.Event.Member, l.Event)
 	case l.Missed > 0:
@@ -123,6 +123,6 @@ func (w *watcher) print(l watchLine) {
 	case l.Error != "":
 		fmt.Fprintf(w.w, "%s: watch failed, retrying: %s\n", l.Endpoint, l.Error)
 	default:
-		writeStatus(w.w, []endpointStatus{{Endpoint: l.Endpoint, Members: l.Members}}, time.Now())
+		_ = writeStatus(w.w, []endpointStatus{{Endpoint: l.Endpoint, Members: l.Members}}, time.Now())
 	}
 }

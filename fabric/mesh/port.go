@@ -130,11 +130,11 @@ func (p *Port) accept() {
 // boundHandshake limits the handshake on conn to DialTimeout and closes conn if ctx is canceled.
 // Calling release removes both limits.
 func (p *Port) boundHandshake(ctx context.Context, conn net.Conn) (release func()) {
-	conn.SetDeadline(time.Now().Add(p.cfg.DialTimeout))
+	_ = conn.SetDeadline(time.Now().Add(p.cfg.DialTimeout))
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	return func() {
 		stop()
-		conn.SetDeadline(time.Time{})
+		_ = conn.SetDeadline(time.Time{})
 	}
 }
 

@@ -122,8 +122,7 @@ func (a *actor) frame() fabric.Outgoing {
 }
 
 func (a *actor) send(batch []fabric.Outgoing) {
-	var se *fabric.SendError
-	if errors.As(a.port.Send(batch), &se) {
+	if se, ok := errors.AsType[*fabric.SendError](a.port.Send(batch)); ok {
 		for _, r := range se.Refused {
 			a.w.refused++
 			delete(a.w.sent, r.Ticket)

@@ -243,14 +243,14 @@ func (s *peerServer) serve(h http.Handler) {
 	s.mux = cmux.New(s.l)
 	s.srv = &http.Server{Handler: h, ReadTimeout: peerReadTimeout, ErrorLog: log.New(io.Discard, "", 0)}
 	any := s.mux.Match(cmux.Any())
-	s.wg.Go(func() { s.srv.Serve(any) })
-	s.wg.Go(func() { s.mux.Serve() })
+	s.wg.Go(func() { _ = s.srv.Serve(any) })
+	s.wg.Go(func() { _ = s.mux.Serve() })
 }
 
 func (s *peerServer) close() {
 	if s.srv != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
-		s.srv.Shutdown(ctx)
+		_ = s.srv.Shutdown(ctx)
 		cancel()
 		s.srv.Close()
 		s.mux.Close()

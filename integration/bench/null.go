@@ -36,7 +36,7 @@ type nullTransport struct {
 
 func (t nullTransport) Send(msgs []*raftpb.Message) {
 	for _, m := range msgs {
-		t.hub.nodes[m.GetTo()].Process(context.Background(), m)
+		_ = t.hub.nodes[m.GetTo()].Process(context.Background(), m)
 	}
 }
 

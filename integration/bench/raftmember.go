@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -146,8 +147,8 @@ func (r *raftMember) handle(rd *raft.Ready) error {
 // last one.
 func outgoing(msgs []*raftpb.Message) (out []*raftpb.Message, err error) {
 	answered := false
-	for i := len(msgs) - 1; i >= 0; i-- {
-		switch m := msgs[i]; {
+	for _, m := range slices.Backward(msgs) {
+		switch {
 		case m.GetType() == raftpb.MsgSnap:
 			err = fmt.Errorf("raft tried to send a snapshot to member %x, although all members have applied the compacted entries", m.GetTo())
 		case m.GetType() == raftpb.MsgAppResp && answered:

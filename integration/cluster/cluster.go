@@ -414,7 +414,7 @@ func leads(ctx context.Context, m *Member) bool {
 // again.
 func (c *Cluster) Close() {
 	c.close.Do(func() {
-		c.each(func(m *Member) error { m.KillObserver(); m.Kill(); return nil })
+		_ = c.each(func(m *Member) error { m.KillObserver(); m.Kill(); return nil })
 		for _, p := range c.ports {
 			releasePort(p)
 		}

@@ -67,14 +67,14 @@ func (p *Process) End(sig syscall.Signal, grace time.Duration) {
 	}
 	if sig != syscall.SIGKILL {
 		// A paused process acts on a signal only when it runs.
-		p.Signal(syscall.SIGCONT)
+		_ = p.Signal(syscall.SIGCONT)
 		t := time.NewTimer(grace)
 		defer t.Stop()
 		select {
 		case <-p.done:
 			return
 		case <-t.C:
-			p.Signal(syscall.SIGKILL)
+			_ = p.Signal(syscall.SIGKILL)
 		}
 	}
 	<-p.done

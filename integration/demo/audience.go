@@ -41,7 +41,7 @@ func (r *run) show(ctx context.Context) (err error) {
 		for ; ctx.Err() == nil; <-t.C {
 			if r.page.Watched() {
 				put, cancel := context.WithTimeout(ctx, pulseTimeout)
-				cli.Put(put, pulseKey, "") // the page shows those that fail
+				_, _ = cli.Put(put, pulseKey, "") // the page shows those that fail
 				cancel()
 			}
 		}

@@ -264,7 +264,7 @@ func (c *campaigner) post(ctx context.Context, peerURL string, m *raftpb.Message
 		return err
 	}
 	defer resp.Body.Close()
-	io.Copy(io.Discard, resp.Body)
+	_, _ = io.Copy(io.Discard, resp.Body)
 	if resp.StatusCode != http.StatusNoContent {
 		return fmt.Errorf("%s: %s", peerURL, resp.Status)
 	}

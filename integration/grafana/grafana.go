@@ -64,7 +64,7 @@ var datasource = common.DataSourceRef{Type: new("prometheus"), Uid: new("${datas
 // dashboard returns the JSON that Grafana imports.
 func (s site) dashboard(b board) ([]byte, error) {
 	// The variables have the names of those of etcd's mixin, so that the links pass their values on.
-	//lint:ignore SA1019 Older Grafanas cannot import the schema that the SDK prefers.
+	//nolint:staticcheck // Older Grafana versions cannot import the schema that the SDK prefers.
 	d := dashboard.NewDashboardBuilder(b.title).Uid(b.uid).Description(b.description).Tags([]string{tag}).
 		Readonly().Tooltip(dashboard.DashboardCursorSyncCrosshair).Time("now-1h", "now").Refresh("30s").
 		Link(links(tag)).Link(links("etcd-mixin")).

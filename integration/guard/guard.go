@@ -78,7 +78,7 @@ func (g *Guard) WriteLinef(format string, args ...any) error {
 // Close closes the guard's standard input and waits until the guard has cleaned up.
 func (g *Guard) Close() error {
 	g.stdin.Close()
-	late := time.AfterFunc(closeTimeout, func() { g.cmd.Process.Kill() })
+	late := time.AfterFunc(closeTimeout, func() { _ = g.cmd.Process.Kill() })
 	defer late.Stop()
 	if err := g.cmd.Wait(); err != nil {
 		return fmt.Errorf("guard %s: %w: %s", g.cmd.Args[len(g.cmd.Args)-1], err, bytes.TrimSpace(g.stderr.Bytes()))

@@ -35,7 +35,7 @@ func restore(save backupFunc) injector {
 		if err != nil {
 			return "", nil, err
 		}
-		defer backup.Remove()
+		defer func() { _ = backup.Remove() }()
 		sleep(ctx.Done(), backupAge)
 		l.expectedDown = []*cluster.Member{m}
 		if err = backup.Restore(m); err == nil {

@@ -159,7 +159,7 @@ func (r *Result) WriteCSV(w io.Writer, first bool) error {
 		}
 	}
 	if first {
-		out.Write(append([]string{"name", "system", "number"}, columns...))
+		_ = out.Write(append([]string{"name", "system", "number"}, columns...))
 	}
 	for _, s := range r.all {
 		if s == nil {
@@ -174,7 +174,7 @@ func (r *Result) WriteCSV(w io.Writer, first bool) error {
 				}
 				row = append(row, text)
 			}
-			out.Write(row)
+			_ = out.Write(row)
 		}
 	}
 	out.Flush()

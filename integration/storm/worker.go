@@ -80,7 +80,7 @@ func (s *Spec) NewWorker(cmd *exec.Cmd) (Trier, error) {
 }
 
 func (w *worker) Try(trial uint64) (r Result, err error) {
-	late := time.AfterFunc(trialLimit, func() { w.cmd.Process.Kill() })
+	late := time.AfterFunc(trialLimit, func() { _ = w.cmd.Process.Kill() })
 	defer late.Stop()
 	if _, err := fmt.Fprintln(w.in, trial); err != nil {
 		return r, w.broken(err)

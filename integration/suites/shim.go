@@ -48,7 +48,7 @@ func shim(argv []string) int {
 	if err := runShim(argv, &e); err != nil {
 		e.Exit, e.Fault = exitShim, err.Error()
 	}
-	json.NewEncoder(os.NewFile(reportFD, "report")).Encode(e)
+	_ = json.NewEncoder(os.NewFile(reportFD, "report")).Encode(e)
 	return e.Exit
 }
 
@@ -84,8 +84,8 @@ func runShim(argv []string, e *ending) error {
 	var late atomic.Bool
 	go func() {
 		late.Store(waitForEnd(limit))
-		unix.Kill(-p.Pid, unix.SIGKILL)
-		unix.Kill(p.Pid, unix.SIGKILL)
+		_ = unix.Kill(-p.Pid, unix.SIGKILL)
+		_ = unix.Kill(p.Pid, unix.SIGKILL)
 	}()
 	reap(p.Pid, e)
 	e.TimedOut = late.Load()
@@ -99,7 +99,7 @@ func waitForEnd(limit time.Duration) (timedOut bool) {
 	signal.Notify(told, unix.SIGTERM, unix.SIGINT, unix.SIGHUP)
 	gone := make(chan struct{})
 	go func() {
-		io.Copy(io.Discard, os.NewFile(lifelineFD, "lifeline"))
+		_, _ = io.Copy(io.Discard, os.NewFile(lifelineFD, "lifeline"))
 		close(gone)
 	}()
 	t := time.NewTimer(limit)
@@ -134,7 +134,7 @@ func reap(main int, e *ending) {
 		}
 		if ended {
 			for _, c := range children() {
-				unix.Kill(c, unix.SIGKILL)
+				_ = unix.Kill(c, unix.SIGKILL)
 			}
 		}
 	}

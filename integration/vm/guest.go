@@ -27,7 +27,7 @@ func Guest() {
 	if err := work(); err != nil {
 		fmt.Fprintln(os.Stderr, err) // to the console
 	}
-	unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF)
+	_ = unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF)
 }
 
 // work runs the job and answers. Whoever reads the answer finds the program's output complete.

@@ -36,12 +36,12 @@ func (m *image) add(name string, mode, size int64, r io.Reader) error {
 		return err
 	}
 	// Inode, mode, user, group, links, time, size, devices, length of the name, checksum.
-	m.w.WriteString("070701")
+	_, _ = m.w.WriteString("070701")
 	for _, field := range []int64{0, mode, 0, 0, 1, 0, size, 0, 0, 0, 0, int64(len(name)) + 1, 0} {
 		fmt.Fprintf(m.w, "%08x", field)
 	}
-	m.w.WriteString(name + "\x00")
-	m.pad(110 + int64(len(name)) + 1)
+	_, _ = m.w.WriteString(name + "\x00")
+	_ = m.pad(110 + int64(len(name)) + 1)
 	if r != nil {
 		if n, err := io.Copy(m.w, r); err != nil || n != size {
 			return fmt.Errorf("%s: %d bytes of %d: %w", name, n, size, err)

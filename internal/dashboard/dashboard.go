@@ -84,7 +84,7 @@ func Start(cfg Config) (*Dashboard, error) {
 		stop: stop, needLogin: make(chan struct{}, 1), model: newModel(client.Endpoints, time.Now()),
 	}
 	d.server = &http.Server{Handler: d.handler(), ReadTimeout: httpTimeout, WriteTimeout: httpTimeout, MaxHeaderBytes: maxHeader}
-	d.running.Go(func() { d.server.Serve(netutil.LimitListener(l, maxConnections)) })
+	d.running.Go(func() { _ = d.server.Serve(netutil.LimitListener(l, maxConnections)) })
 	d.running.Go(func() { d.run(ctx) })
 	d.running.Go(func() { d.keepLoggedIn(ctx) })
 	return d, nil

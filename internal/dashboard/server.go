@@ -58,5 +58,5 @@ func (d *Dashboard) serveView(w http.ResponseWriter, r *http.Request) {
 	v := d.model.view(d.lastViewed, window)
 	d.mu.Unlock()
 	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(v)
+	_ = json.NewEncoder(w).Encode(v)
 }

@@ -38,7 +38,7 @@ func run(ctx context.Context, args []string) error {
 	fs.Var((*list)(&o.Replace), "replace", "further old=new for the module file; may be repeated")
 	quiet := fs.Bool("q", false, "print nothing unless a copy is made")
 	diff := fs.Bool("diff", false, "print the hooks and the diff between the server and its patched copy")
-	fs.Parse(args)
+	_ = fs.Parse(args)
 	if fs.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}

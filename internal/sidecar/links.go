@@ -104,8 +104,8 @@ func (l *links) serve(ctx context.Context) error {
 }
 
 func (l *links) feed(ctx context.Context, conn *quic.Conn) {
-	defer conn.CloseWithError(0, "")
-	defer context.AfterFunc(ctx, func() { conn.CloseWithError(0, "") })()
+	defer func() { _ = conn.CloseWithError(0, "") }()
+	defer context.AfterFunc(ctx, func() { _ = conn.CloseWithError(0, "") })()
 	newest := make(chan []byte, 1)
 	l.mu.Lock()
 	room := len(l.listeners) < maxListeners
@@ -166,7 +166,7 @@ func (l *links) hear(ctx context.Context, address string, take func([]byte) erro
 	if err != nil {
 		return err
 	}
-	defer conn.CloseWithError(0, "")
+	defer func() { _ = conn.CloseWithError(0, "") }()
 	for {
 		b, err := conn.ReceiveDatagram(ctx)
 		if err == nil {

@@ -101,5 +101,5 @@ func (o *observer) whyNotReady(now time.Duration) string {
 
 func (r *runner) serveState(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
-	json.NewEncoder(w).Encode(r.state())
+	_ = json.NewEncoder(w).Encode(r.state())
 }

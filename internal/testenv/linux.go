@@ -121,7 +121,7 @@ func probeCgroup(root string) error {
 	if list, err := os.ReadFile(filepath.Join(root, "cgroup.controllers")); err == nil && slices.Contains(strings.Fields(string(list)), "cpu") {
 		parent, file = root, "cpu.max"
 		// If this write fails, the new cgroup has no cpu.max and the Stat below reports it.
-		os.WriteFile(filepath.Join(root, "cgroup.subtree_control"), []byte("+cpu"), 0o644)
+		_ = os.WriteFile(filepath.Join(root, "cgroup.subtree_control"), []byte("+cpu"), 0o644)
 	}
 	dir := filepath.Join(parent, fmt.Sprintf("raftdv-needs-%d", os.Getpid()))
 	if err := os.Mkdir(dir, 0o755); err != nil {

@@ -134,7 +134,7 @@ func ParsePatch(b []byte, h *PatchHeader) error {
 		return badMessage("patch says %d bytes of context, has %d", le.Uint16(b[4:]), len(rest))
 	}
 	if h.flags&patchContext != 0 {
-		h.Context = rest[:len(rest):len(rest)]
+		h.Context = slices.Clip(rest)
 	}
 	return nil
 }

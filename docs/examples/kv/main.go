@@ -88,7 +88,7 @@ func (m *member) handler() http.Handler {
 			http.NotFound(w, r)
 			return
 		}
-		io.WriteString(w, v)
+		_, _ = io.WriteString(w, v)
 	})
 	mux.HandleFunc("PUT /{key}", func(w http.ResponseWriter, r *http.Request) {
 		v, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxValue))

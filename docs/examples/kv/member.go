@@ -97,7 +97,7 @@ func startMember(id uint64, cluster []string, dir string, peerListener net.Liste
 		return nil, fmt.Errorf("member %d: %w", id, err)
 	}
 	m.peerSrv = &http.Server{Handler: m.transport.Handler()}
-	m.done.Go(func() { m.peerSrv.Serve(peerListener) })
+	m.done.Go(func() { _ = m.peerSrv.Serve(peerListener) })
 	m.done.Go(m.loop)
 	return m, nil
 }

@@ -382,8 +382,7 @@ func (p *Peer) calls() bool {
 // a peer that stays away is logged once.
 func (p *Peer) noteDialError(err error) (changed bool) {
 	reason := err.Error()
-	var op *net.OpError
-	if errors.As(err, &op) {
+	if op, ok := errors.AsType[*net.OpError](err); ok {
 		reason = op.Err.Error() // without the local port, which changes
 	}
 	p.mu.Lock()

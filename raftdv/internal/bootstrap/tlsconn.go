@@ -68,7 +68,7 @@ func unwrap(c net.Conn) (net.Conn, bool) {
 	if !f.IsValid() || !f.CanInterface() {
 		return nil, false
 	}
-	inner, ok := f.Interface().(net.Conn)
+	inner, ok := reflect.TypeAssert[net.Conn](f)
 	return inner, ok && inner != nil
 }
 
