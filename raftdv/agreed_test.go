@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"go.uber.org/zap"
-
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/barrier"
@@ -297,12 +295,12 @@ func TestLeft(t *testing.T) {
 		{"left out, and told when it is back", []barrier.Installed{{Member: true}, {Member: true}}, 1},
 		{"left out twice", []barrier.Installed{{Member: true}, {}, {Member: true}, {}}, 2},
 	} {
-		var g driver
+		od := &orderer{notifier: &notifier{wake: newSignal()}}
 		for i := range c.views {
 			c.views[i].View = &barrier.View{Number: uint64(i + 1)}
-			g.ordered(&ordered.Event{View: &c.views[i]})
+			od.handle(&ordered.Event{View: &c.views[i]})
 		}
-		if left := g.record.order.left; left != c.want {
+		if left := od.record.left; left != c.want {
 			t.Errorf("%s: left out %d times, want %d", c.name, left, c.want)
 		}
 	}
@@ -333,7 +331,7 @@ func TestFullQueue(t *testing.T) {
 			t.Fatalf("%d are sent, and none is handed over", sent)
 		}
 	}
-	if !n.dv.driver.delivered.isFull() {
+	if !n.dv.orderer.queue.isFull() {
 		t.Error("no more are sent, and the queue is not full")
 	}
 	release()
@@ -346,18 +344,18 @@ func TestFullQueue(t *testing.T) {
 // of the messages. It is told all the same which view a message belongs to.
 func TestViewsOfTwoOrigins(t *testing.T) {
 	var got []OrderedMessage
-	tr := &Transport{ID: 1, lg: zap.NewNop(), cfg: Config{OnOrdered: func(m OrderedMessage) {
+	tr := &Transport{ID: 1, Config: Config{OnOrdered: func(m OrderedMessage) {
 		m.Message = nil
 		got = append(got, m)
 	}}}
-	g := driver{t: tr}
-	g.delivered.init()
+	tr.assemble()
+	od := &tr.orderer
 	body := wire.AppendAgreed(nil, beatMsg(1, 2, 3), wire.ProposalHeader{})
 	for _, origin := range []uint64{1, 7} {
-		g.ordered(&ordered.Event{View: &barrier.Installed{View: &barrier.View{Origin: origin, Number: 1}, Member: true}})
-		g.ordered(&ordered.Event{From: barrier.Instance{Member: 1}, Seq: 1, Body: body})
-		it, _, _ := g.delivered.next()
-		if err := g.give(new(wire.Decoder), &it); err != nil {
+		od.handle(&ordered.Event{View: &barrier.Installed{View: &barrier.View{Origin: origin, Number: 1}, Member: true}})
+		od.handle(&ordered.Event{From: barrier.Instance{Member: 1}, Seq: 1, Body: body})
+		it, _, _ := od.queue.next()
+		if err := od.deliver(new(wire.Decoder), &it); err != nil {
 			t.Fatal(err)
 		}
 	}

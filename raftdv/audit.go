@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"github.com/raftdv/dv/internal/audit"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/auditor"
 )
 
@@ -72,4 +74,21 @@ func auditState(s *auditor.Service) *AuditState {
 		state.Reports = append(state.Reports, AuditReport(r))
 	}
 	return state
+}
+
+func (t *Transport) newAudit() *auditor.Service {
+	return auditor.New(auditor.Config{
+		Owner:  audit.Owner{Cluster: uint64(t.ClusterID), Member: t.self(), Incarnation: t.incarnation},
+		URLs:   t.URLs.StringSlice(),
+		TLS:    t.TLSInfo,
+		Dir:    t.cfg.EvidenceDir,
+		Hold:   t.cfg.Quarantine,
+		Logger: t.lg.With(t.idField()),
+		Audited: func(out *audit.Output) {
+			t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Audited(now, out) })
+		},
+		Found: func(r audit.Report) {
+			happened.add(Event{Time: r.Time, Member: t.ID.String(), Peer: r.Member, Audit: new(AuditReport(r))})
+		},
+	})
 }

@@ -156,7 +156,7 @@ func TestUDPBindsPeerListenerAddress(t *testing.T) {
 	}
 	n.start(t, nodeOptions{config: Config{PeerListener: ":" + port}})
 	t.Cleanup(n.stop)
-	got := n.dv.ports[0].port.(interface{ LocalAddr() netip.AddrPort }).LocalAddr()
+	got := n.dv.ports.list[0].port.(interface{ LocalAddr() netip.AddrPort }).LocalAddr()
 	if !got.Addr().IsUnspecified() || strconv.Itoa(int(got.Port())) != port {
 		t.Errorf("bound %s, want port %s of all addresses", got, port)
 	}
@@ -174,7 +174,7 @@ func TestMemberBehindProxyOffersUDPOnlyIfConfigured(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, nodeOptions{config: c.config}, nodeOptions{})
 			onRoute(t, c.want, nodes...)
-			if err := nodes[0].dv.ports[0].err; errors.Is(err, session.ErrForwarded) != (c.want == FabricStream) {
+			if err := nodes[0].dv.ports.list[0].err; errors.Is(err, session.ErrForwarded) != (c.want == FabricStream) {
 				t.Errorf("udp open error = %v, want ErrForwarded only if udp is unused", err)
 			}
 		})
@@ -228,8 +228,7 @@ func obeysPeerURL(t *testing.T, config Config, name string, trusted bool) {
 // Time during which this process was stalled does not count as a peer's silence, but later silence
 // does.
 func TestLocalStallDoesNotCountAsPeerSilence(t *testing.T) {
-	tr := &Transport{cfg: Config{ControlTimeout: time.Hour}}
-	p := &peer{t: tr}
+	p := &peer{env: &env{cfg: Config{ControlTimeout: time.Hour}}}
 	now := time.Now()
 	for _, c := range []struct {
 		name        string
@@ -247,9 +246,9 @@ func TestLocalStallDoesNotCountAsPeerSilence(t *testing.T) {
 		if c.heard != 0 {
 			heard = now.Add(-c.heard)
 		}
-		tr.late.Clear()
+		p.env.lastStall.Clear()
 		if c.late != 0 {
-			tr.late.Set(now.Add(-c.late))
+			p.env.lastStall.Set(now.Add(-c.late))
 		}
 		if got := p.fresh(heard, time.Hour); got != c.want {
 			t.Errorf("%s: fresh() = %v, want the opposite", c.name, got)

@@ -14,6 +14,14 @@ import (
 // Config.ConfirmLeader enabled, or if a majority is reached only through rafthttp.
 var ErrCannotConfirm = errors.New("raftdv: cannot confirm the leader, because some voter does not take part: use a read index instead")
 
+// A confirmer holds the callers that are waiting in ConfirmLeader. driver.mu guards its state.
+type confirmer struct {
+	*env
+	driver  *driver
+	changed chan struct{} // closed when a confirmation may have arrived; nil if no caller is waiting
+	counts  metrics.Confirmations
+}
+
 // ConfirmLeader waits until a majority has confirmed that this member leads. It needs neither the
 // disk nor the raft loop of any member.
 //
@@ -28,25 +36,29 @@ var ErrCannotConfirm = errors.New("raftdv: cannot confirm the leader, because so
 // ConfirmLeader returns ErrCannotConfirm if CanConfirmLeader is or becomes false. At a member that
 // does not lead or cannot reach a majority, it waits until ctx is done and returns ctx.Err().
 func (t *Transport) ConfirmLeader(ctx context.Context, fresh bool) error {
-	g := &t.driver
+	return t.confirmer.confirm(ctx, fresh)
+}
+
+// confirm implements Transport.ConfirmLeader.
+func (c *confirmer) confirm(ctx context.Context, fresh bool) error {
 	var since time.Duration
 	for first := true; ; first = false {
 		var result engine.ConfirmResult
 		var changed <-chan struct{}
-		g.input(func(m *engine.Engine, now ordered.Instant) {
+		c.driver.input(func(m *engine.Engine, now ordered.Instant) {
 			if first {
 				since = now.Mono
 			}
 			switch result = m.Confirm(now, since, fresh); {
 			case result == engine.ConfirmPending:
-				if g.confirmed == nil {
-					g.confirmed = make(chan struct{})
+				if c.changed == nil {
+					c.changed = make(chan struct{})
 				}
-				changed = g.confirmed
+				changed = c.changed
 			case result == engine.Confirmed && first:
-				g.confirmations.Immediate++
+				c.counts.Immediate++
 			case result == engine.Confirmed:
-				g.confirmations.Waited++
+				c.counts.Waited++
 			}
 		})
 		switch result {
@@ -58,21 +70,35 @@ func (t *Transport) ConfirmLeader(ctx context.Context, fresh bool) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			g.mu.Lock()
-			defer g.mu.Unlock()
-			g.confirmations.Failed++
+			c.driver.mu.Lock()
+			defer c.driver.mu.Unlock()
+			c.counts.Failed++
 			return ctx.Err()
-		case <-t.ctx.Done():
-			return t.ctx.Err()
+		case <-c.ctx.Done():
+			return c.ctx.Err()
 		}
 	}
+}
+
+// wakeWaiters makes the waiting callers check again. The caller must hold driver.mu.
+func (c *confirmer) wakeWaiters() {
+	if c.changed != nil {
+		close(c.changed)
+		c.changed = nil
+	}
+}
+
+func (c *confirmer) stats() metrics.Confirmations {
+	c.driver.mu.Lock()
+	defer c.driver.mu.Unlock()
+	return c.counts
 }
 
 // CanConfirmLeader reports whether ConfirmLeader is available; see ErrCannotConfirm.
 func (t *Transport) CanConfirmLeader() bool {
 	t.driver.mu.Lock()
 	defer t.driver.mu.Unlock()
-	return t.driver.m.CanConfirm()
+	return t.driver.engine.CanConfirm()
 }
 
 // Fence waits until this member's promises to the leaders of earlier terms have ended.
@@ -94,10 +120,4 @@ func (t *Transport) Fence(term uint64) {
 	case <-time.After(wait):
 	case <-t.ctx.Done():
 	}
-}
-
-func (g *driver) confirmationCounts() metrics.Confirmations {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.confirmations
 }

@@ -92,7 +92,7 @@ func (g *driver) receive(m *raftpb.Message) (pass bool) {
 }
 
 func (g *driver) row(row *fabric.Row) (err error) {
-	g.input(func(e *engine.Engine, now ordered.Instant) { _, err = e.Row(now, row, g.t.stream().index, nil) })
+	g.input(func(e *engine.Engine, now ordered.Instant) { _, err = e.Row(now, row, g.ports.stream().index, nil) })
 	return err
 }
 
@@ -100,22 +100,22 @@ func (g *driver) row(row *fabric.Row) (err error) {
 func (g *driver) deadline() (at, in time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	at = g.m.Arbiter().Deadline()
-	return at, at - time.Since(g.t.started)
+	at = g.engine.Arbiter().Deadline()
+	return at, at - time.Since(g.started)
 }
 
 // section returns the election section of the member's row.
 func (g *driver) section() []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.m.Arbiter().AppendSection(nil)
+	return g.engine.Arbiter().AppendSection(nil)
 }
 
 // isUp reports whether the link to the peer is up on the given port.
-func (p *peer) isUp(port int) bool { return p.t.driver.reach(p).Up[port] }
+func (t *Transport) isUp(id types.ID, port int) bool { return t.driver.reach(t.peer(id)).Up[port] }
 
 // linkedWith reports whether this member and the peer are connected without a relay.
-func (g *driver) linkedWith(id types.ID) bool { return g.reach(g.t.peer(id)).Direct }
+func (g *driver) linkedWith(id types.ID) bool { return g.reach(g.peers.get(id)).Direct }
 
 // asleep waits until the driver's next deadline is far in the future.
 func asleep(t *testing.T, g *driver) {
@@ -148,7 +148,7 @@ func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
 		}
 	}
 	g.mu.Lock()
-	late := g.record.counts[eventCount{election.EventLate, ""}]
+	late := n.dv.elections.record.counts[eventCount{election.EventLate, ""}]
 	g.mu.Unlock()
 	t.Logf("the timer loop was late %d times", late)
 }
@@ -228,10 +228,11 @@ func TestHeldMessageIsReleasedWithinLimit(t *testing.T) {
 // The arbiter must keep sending heartbeats while Config.Members blocks. No peer sends anything, so
 // only the timer can advance it.
 func TestHeartbeatsContinueWhileMembersBlocks(t *testing.T) {
-	g := &lonely(t, ElectionsOn).dv.driver
-	g.membership.asking.Lock() // as when etcd is applying a membership change
-	defer g.membership.asking.Unlock()
-	g.kick()
+	tr := lonely(t, ElectionsOn).dv
+	g := &tr.driver
+	tr.membership.refreshMu.Lock() // as when etcd is applying a membership change
+	defer tr.membership.refreshMu.Unlock()
+	tr.membership.refreshSoon()
 	for beat := range 10 {
 		was, _ := g.deadline()
 		eventually(t, fmt.Sprintf("heartbeat %d is sent while Config.Members is blocked", beat), func() bool {
@@ -304,7 +305,7 @@ func TestHeldMessagesAreNotOvertaken(t *testing.T) {
 	g := &n.dv.driver
 	_, third := lead(t, g)
 	eventually(t, "the leader's messages are held", func() bool {
-		n.dv.peer(2).Died() // A message that was not held has cleared the suspicion.
+		n.dv.control(2).Died() // A message that was not held has cleared the suspicion.
 		now := 3*time.Second + time.Since(n.dv.started)
 		third.version++
 		third.Row(now, &fabric.Row{Owner: 1, Incarnation: 1, Version: third.version, Sections: g.section()})
@@ -334,7 +335,7 @@ func TestHeldMessagesAreNotOvertaken(t *testing.T) {
 	passed := make(chan struct{})
 	go func() {
 		defer close(passed)
-		n.dv.toRaft(t.Context(), appendMsg(2, 1, 12, "second"))
+		n.dv.stepper.step(t.Context(), appendMsg(2, 1, 12, "second"))
 	}()
 	overtakes := within(noticed/4, func() bool {
 		n.raft.mu.Lock()
@@ -351,7 +352,6 @@ func TestHeldMessagesAreNotOvertaken(t *testing.T) {
 // A queued MsgTimeoutNow must be discarded if elections are switched off before raft receives it.
 func TestNoCampaignAfterElectionsAreDisabled(t *testing.T) {
 	n := lonely(t, ElectionsOn)
-	g := &n.dv.driver
 	entered, gate := make(chan struct{}), make(chan struct{})
 	n.raft.mu.Lock()
 	n.raft.process = func(_ context.Context, m *raftpb.Message) error {
@@ -363,10 +363,10 @@ func TestNoCampaignAfterElectionsAreDisabled(t *testing.T) {
 	}
 	n.raft.mu.Unlock()
 	now := time.Since(n.dv.started)
-	g.hands.add([]engine.ToRaft{{Message: beatMsg(2, 1, 5)}}, now) // a released message that blocks raft
+	n.dv.stepper.released.add([]engine.ToRaft{{Message: beatMsg(2, 1, 5)}}, now) // a released message that blocks raft
 	<-entered
 	campaign := &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: new(uint64(1)), To: new(uint64(1)), Term: new(uint64(5))}
-	g.hands.add([]engine.ToRaft{{Message: campaign, Campaign: true}}, now)
+	n.dv.stepper.released.add([]engine.ToRaft{{Message: campaign, Campaign: true}}, now)
 	if err := n.dv.SetElections(ElectionsOff); err != nil {
 		t.Fatal(err)
 	}
@@ -416,7 +416,7 @@ func TestSlowLoggerDoesNotBlockSend(t *testing.T) {
 	}
 	defer tr.Stop()
 	members.Store(&Members{})
-	tr.driver.kick()
+	tr.membership.refreshSoon()
 	<-core.entered
 	sent := make(chan struct{})
 	go func() {
@@ -448,13 +448,13 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		g.refresh()
+		nodes[0].dv.membership.refresh()
 	}()
 	<-entered
 	again := make(chan struct{})
 	go func() {
 		defer close(again)
-		g.refresh()
+		nodes[0].dv.membership.refresh()
 	}()
 	within(noticed/4, func() bool { return !open(again) }) // The second refresh may also wait for the first.
 	close(gate)
@@ -462,7 +462,7 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 	<-again
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.membership.members.Learners) != 1 {
+	if len(nodes[0].dv.membership.members.Learners) != 1 {
 		t.Error("a stale membership replaced the newer one")
 	}
 }
@@ -486,9 +486,9 @@ func TestRemovedMemberCannotRaiseArbiterTerm(t *testing.T) {
 		Type: raftpb.MsgVote.Enum(), From: new(uint64(9)), To: new(uint64(1)), Term: new(uint64(70)),
 		LogTerm: new(uint64(5)), Index: new(uint64(10)), Context: []byte("CampaignTransfer"),
 	}
-	n.dv.peer(2).Died() // Otherwise the request would be held to protect the leader.
+	n.dv.control(2).Died() // Otherwise the request would be held to protect the leader.
 	eventually(t, "one election timeout has passed since the start", func() bool { return time.Since(n.dv.started) > defaultElectionTimeout })
-	if err := (innerRaft{n.dv}).Process(t.Context(), vote); err == nil {
+	if err := n.dv.fallback.Process(t.Context(), vote); err == nil {
 		t.Fatal("Process() = nil, want the vote request to reach raft and be rejected")
 	}
 	if after := n.dv.State().Elections; after.Term != before.Term {
@@ -505,7 +505,7 @@ func TestModeChangeResetsElectionRounds(t *testing.T) {
 	note := func(v election.Event) {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.happened(&v)
+		n.dv.elections.handle(&v)
 	}
 	note(election.Event{Kind: election.EventStarted, Member: 2, Term: 5})
 	note(election.Event{Kind: election.EventRound, Member: 3, Term: 6})
@@ -578,14 +578,15 @@ func (p *stuckPort) Publish(row fabric.Row, _ []fabric.MemberID) error {
 // bareTransport returns a transport whose only fabric is port, connected to the given peers. It
 // starts no goroutines.
 func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID) *Transport {
-	tr := &Transport{ID: 1, incarnation: 1, started: time.Now(), lg: zap.NewNop(), cfg: cfg.withDefaults()}
+	tr := &Transport{ID: 1, Config: cfg}
+	tr.assemble()
+	tr.incarnation = 1
 	tr.cfg.grown = true
-	tr.ctx, tr.cancel = context.WithCancel(context.Background())
-	tr.ports = []*fabricPort{{name: FabricStream, port: port, caps: fabric.Capabilities{MaxFrame: 1 << 20}}}
+	tr.ports.list = []*fabricPort{{name: FabricStream, port: port, caps: fabric.Capabilities{MaxFrame: 1 << 20}}}
 	if err := tr.local.Start(bootstrap.Config{ID: tr.ID, Logger: tr.lg}); err != nil {
 		t.Fatal(err)
 	}
-	if err := tr.driver.init(tr); err != nil {
+	if err := tr.initEngine(); err != nil {
 		t.Fatal(err)
 	}
 	tr.metrics = tr.newMetrics()
@@ -605,10 +606,10 @@ func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID
 
 // reach adds a peer and marks its link on the only fabric as up.
 func (t *Transport) reach(id types.ID) {
-	p := newPeer(t, id, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
+	p := t.newPeer(id, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, true) })
 	t.peers.add(p)
-	p.speak(bootstrap.Process{Incarnation: 1, Newest: 1, Features: bootstrap.AllFeatures})
+	t.newControlHandler(p).setProcess(bootstrap.Process{Incarnation: 1, Newest: 1, Features: bootstrap.AllFeatures})
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, 0, true) })
 }
 
@@ -631,7 +632,7 @@ func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 	tr := bareTransport(t, Config{}, port, 2)
 	release := sync.OnceFunc(func() { close(port.free) })
 	defer release()
-	tr.driver.start()
+	tr.startWorkers()
 	say := func(index uint64) { tr.Send([]*raftpb.Message{acceptMsg(1, 2, 5, index)}) }
 	go say(1)
 	<-port.entered
@@ -643,7 +644,7 @@ func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 	eventually(t, "all rows are published", func() bool {
 		tr.driver.mu.Lock()
 		defer tr.driver.mu.Unlock()
-		return !tr.driver.publishing && tr.driver.m.Rows() == 0
+		return !tr.driver.rows.active && tr.driver.engine.Rows() == 0
 	})
 	say(4)
 	if row := <-port.rows; row.Version != 3 {
@@ -663,20 +664,20 @@ func TestSendDoesNotPublishViewRows(t *testing.T) {
 	}, port)
 	defer close(port.free)
 	g := &tr.driver
-	tr.wg.Go(g.save)
-	tr.wg.Go(g.publishRest)
-	g.refresh()
+	tr.wg.Go(tr.files.run)
+	tr.wg.Go(g.runPublisher)
+	tr.membership.refresh()
 	eventually(t, "a view with one member is installed", func() bool {
 		g.input(func(m *engine.Engine, now ordered.Instant) { m.Advance(now) })
 		s := State{}
-		g.describeOrder(&s)
+		tr.orderer.describe(&s)
 		return s.Order.Member
 	})
 	tr.reach(2)
 	eventually(t, "the next row is due", func() bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		return g.m.Endpoint().Deadline() <= time.Since(tr.started)
+		return g.engine.Endpoint().Deadline() <= time.Since(tr.started)
 	})
 	returns(t, "Send blocked on the port", func() {
 		tr.Send([]*raftpb.Message{{Type: raftpb.MsgVote.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(5))}})
@@ -692,8 +693,8 @@ func TestConcurrentLinkChangesLeaveCorrectRoute(t *testing.T) {
 	p := n.dv.peer(2)
 	for i := range 10000 {
 		var wg sync.WaitGroup
-		for k, r := range n.dv.ports[:2] {
-			wg.Go(func() { p.linkChanged(r, fabric.LinkState{Up: (i+k)%2 == 0}) })
+		for k, r := range n.dv.ports.list[:2] {
+			wg.Go(func() { n.dv.router.linkChanged(p, r, fabric.LinkState{Up: (i+k)%2 == 0}) })
 		}
 		wg.Wait()
 		if _, off := p.rafthttp.since.Get(); off || p.route.Load() != int32(i%2) {
@@ -710,15 +711,15 @@ func TestAdvanceIsOnTimeAfterDeadlineMoves(t *testing.T) {
 		tr := bareTransport(t, Config{ElectionTimeout: time.Second, Elections: ElectionsOn, Members: func() Members { return members }, PreVote: true, CheckQuorum: true,
 			LogPosition: func() (term, lastTerm, lastIndex uint64) { return 5, 5, 10 }}, newIdlePort(), 2, 3)
 		g := &tr.driver
-		g.refresh()
+		tr.membership.refresh()
 		tr.wg.Go(g.run)
-		tr.wg.Go(g.publishRest)
+		tr.wg.Go(g.runPublisher)
 		for range 200 { // Wait out the first five attempt timeouts.
 			g.receive(beatMsg(2, 1, 5))
 			time.Sleep(time.Millisecond)
 		}
 		late := time.Duration(0)
-		tr.peer(2).Died()
+		tr.control(2).Died()
 		for range 200 {
 			time.Sleep(time.Millisecond)
 			synctest.Wait()

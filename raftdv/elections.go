@@ -7,38 +7,59 @@ import (
 	"slices"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
-	"github.com/raftdv/dv/internal/engine"
-	"github.com/raftdv/dv/internal/wire"
-	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 )
 
-// campaign is a round: a candidate of a term.
-type campaign struct {
-	term   uint64
-	member fabric.MemberID
+// An ElectionMode selects whether the transport arbitrates elections. It is a small integer whose
+// String method returns "off", "observe" or "on". The zero value is ElectionsOff.
+type ElectionMode = election.Mode
+
+// The election modes.
+const (
+	// ElectionsOff leaves elections to raft's own timers.
+	ElectionsOff ElectionMode = election.Off
+	// ElectionsObserve runs the arbiter and reports its decisions, but does not act on them.
+	ElectionsObserve ElectionMode = election.Observe
+	// ElectionsOn lets the arbiter detect a failed leader and choose the next candidate.
+	ElectionsOn ElectionMode = election.On
+)
+
+// ParseElectionMode returns the mode named "off", "observe" or "on".
+func ParseElectionMode(s string) (ElectionMode, error) { return election.ParseMode(s) }
+
+// ElectionState is what a member knows of elections.
+type ElectionState struct {
+	// Mode is the one in force, Wanted the one that was set, and Why says what
+	// stands between the two.
+	Mode           string `json:"mode"`
+	ConfiguredMode string `json:"configured_mode"`
+	ModeReason     string `json:"mode_reason,omitempty"`
+	// Term is the highest that is known, Claimant who leads in it, if Leads, or
+	// campaigns; "" if nobody.
+	Term              uint64 `json:"term"`
+	LeaderOrCandidate string `json:"leader_or_candidate,omitempty"`
+	HasLeader         bool   `json:"has_leader"`
+	// Suspected: this member suspects the claimant. Electing: an election is on.
+	Suspected  bool `json:"suspected"`
+	InProgress bool `json:"in_progress"`
+	// AbstainReason is why this member would endorse nobody now, "" if it would.
+	AbstainReason string `json:"abstain_reason,omitempty"`
+	// LeaderSuspectAfter is the silence, in milliseconds, after which this member would suspect
+	// its leader, if that leader has work to do. It is 0 unless another member leads.
+	LeaderSuspectAfter float64 `json:"leader_suspect_after_ms,omitempty"`
+	// HeldMessages counts the messages that are kept from raft now.
+	HeldMessages int `json:"held_messages"`
+	// Elections counts those that this member saw from their start to a leader,
+	// FalseSuspicions the members that it suspected and that lived.
+	Elections       uint64        `json:"elections"`
+	FalseSuspicions uint64        `json:"false_suspicions"`
+	Last            *LastElection `json:"last,omitempty"`
 }
-
-// maxRoundsCounted bounds the rounds that are told apart in one election.
-const maxRoundsCounted = 64
-
-// record is what is remembered of what happened; the engine's mutex guards it.
-type record struct {
-	electionRecord
-	order orderRecord
-	disks map[fabric.MemberID]RollbackState
-}
-
-// maxToldQueue bounds the events that wait to be logged and shown to watchers;
-// the oldest go.
-const maxToldQueue = 256
 
 // LastElection is the last election that this member saw from its start to a
 // leader.
@@ -62,6 +83,54 @@ type LastElection struct {
 	Duration  float64 `json:"duration_ms"`
 }
 
+// An electionTracker counts, logs and publishes the arbiter's events.
+type electionTracker struct {
+	*env
+	notifier *notifier
+	record   electionRecord // guarded by driver.mu
+}
+
+// handle counts an event, and has it told. mu is held.
+func (et *electionTracker) handle(v *election.Event) {
+	if last := et.record.note(v, time.Now()); last != nil {
+		et.metrics.Election(last.Rounds, v.Took, v.Detection)
+	}
+	et.notifier.post(func(at time.Time) { et.report(at, v) })
+}
+
+func (et *electionTracker) report(at time.Time, v *election.Event) {
+	what := &ElectionEvent{
+		Kind:      v.Kind.String(),
+		Term:      v.Term,
+		Attempt:   int(v.Attempt),
+		Reason:    v.Reason,
+		Duration:  milliseconds(v.Took),
+		Detection: milliseconds(v.Detection),
+	}
+	if v.Kind != election.EventHeldBack && v.Kind != election.EventDiscarded { // an attacker could make any number of them
+		happened.add(Event{Time: at, Member: et.localID.String(), Peer: idText(v.Member), Election: what})
+	}
+	level := zapcore.InfoLevel
+	switch v.Kind {
+	case election.EventRefusedTerm, election.EventOverflow, election.EventGaveUp, election.EventDisruptive:
+		level = zapcore.WarnLevel
+	case election.EventHeldBack, election.EventDiscarded, election.EventLate, election.EventRound, election.EventRefused, election.EventAttemptTimeout:
+		level = zapcore.DebugLevel // any number of them
+	}
+	if c := et.lg.Check(level, "election: "+what.text(idText(v.Member))); c != nil {
+		c.Write(et.idField(), zap.Uint64("term", v.Term))
+	}
+}
+
+// campaign is a round: a candidate of a term.
+type campaign struct {
+	term   uint64
+	member fabric.MemberID
+}
+
+// maxRoundsCounted bounds the rounds that are told apart in one election.
+const maxRoundsCounted = 64
+
 // eventCount is the key under which an arbiter's events are counted.
 type eventCount struct {
 	kind   election.EventKind
@@ -82,7 +151,9 @@ type electionRecord struct {
 }
 
 func (r *electionRecord) init() {
-	r.counts, r.nominees, r.rounds = map[eventCount]uint64{}, map[fabric.MemberID]uint64{}, map[campaign]struct{}{}
+	r.counts = map[eventCount]uint64{}
+	r.nominees = map[fabric.MemberID]uint64{}
+	r.rounds = map[campaign]struct{}{}
 }
 
 // forget drops what is kept of members that are no more.
@@ -99,7 +170,8 @@ func (r *electionRecord) note(v *election.Event, now time.Time) (ended *LastElec
 	case election.EventSuspected:
 		r.reason = v.Reason
 	case election.EventStarted:
-		r.lost, r.nominee = v.Member, 0
+		r.lost = v.Member
+		r.nominee = 0
 	case election.EventEndorsed:
 		r.nominee = v.Member
 		r.nominees[v.Member]++
@@ -111,8 +183,15 @@ func (r *electionRecord) note(v *election.Event, now time.Time) (ended *LastElec
 	case election.EventElected:
 		if v.Took > 0 || v.Detection > 0 {
 			ended = &LastElection{
-				Ended: now, Term: v.Term, Leader: v.Member.String(), Nominee: idText(r.nominee), Previous: idText(r.lost), Reason: r.reason,
-				Rounds: len(r.rounds), Detection: milliseconds(v.Detection), Duration: milliseconds(v.Took),
+				Ended:     now,
+				Term:      v.Term,
+				Leader:    v.Member.String(),
+				Nominee:   idText(r.nominee),
+				Previous:  idText(r.lost),
+				Reason:    r.reason,
+				Rounds:    len(r.rounds),
+				Detection: milliseconds(v.Detection),
+				Duration:  milliseconds(v.Took),
 			}
 			r.ended++
 			r.last = ended
@@ -127,17 +206,9 @@ func (r *electionRecord) note(v *election.Event, now time.Time) (ended *LastElec
 // its end.
 func (r *electionRecord) begin() {
 	clear(r.rounds)
-	r.lost, r.reason, r.nominee = 0, "", 0
-}
-
-func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
-
-// idText is "" for nobody.
-func idText(id fabric.MemberID) string {
-	if id == 0 {
-		return ""
-	}
-	return id.String()
+	r.lost = 0
+	r.reason = ""
+	r.nominee = 0
 }
 
 // countedEvents are the events in the order in which they are shown, the usual
@@ -169,97 +240,6 @@ var usualReasons = map[election.EventKind][]string{
 	election.EventFailed:    {"closed", "timeout", "restarted", "campaign"},
 	election.EventHeldBack:  {"election", "leader", "disruptive"},
 	election.EventAbstained: {"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted", "backing off", "slow disk", "term too far", "disk went back", "asks"},
-}
-
-// happened counts an event, and has it told. mu is held.
-func (g *driver) happened(v *election.Event) {
-	if last := g.record.note(v, time.Now()); last != nil {
-		g.t.metrics.Election(last.Rounds, v.Took, v.Detection)
-	}
-	g.toTell(told{election: v})
-}
-
-// told is something to be logged and shown to watchers: one of its fields is set.
-type told struct {
-	at       time.Time
-	election *election.Event
-	view     *barrier.Installed
-	fault    *ordered.Fault
-	disk     *engine.DiskEvent
-	route    *RouteEvent // of peer, for that reason
-	peer     *peer
-	why      error
-}
-
-// toTell has something told; mu is held.
-func (g *driver) toTell(o told) {
-	o.at = time.Now()
-	g.told = append(g.told, o)
-	if n := len(g.told) - maxToldQueue; n > 0 {
-		g.told = slices.Delete(g.told, 0, n)
-	}
-	signal(g.tellable)
-}
-
-// tell logs events and shows them to watchers. It has a goroutine of its own: a
-// log may take its time.
-func (g *driver) tell() {
-	for {
-		select {
-		case <-g.tellable:
-		case <-g.t.ctx.Done():
-			return
-		}
-		g.mu.Lock()
-		all := g.told
-		g.told = nil
-		g.mu.Unlock()
-		for i := range all {
-			switch o := &all[i]; {
-			case o.election != nil:
-				g.tellElection(o)
-			case o.view != nil:
-				g.tellView(o)
-			case o.fault != nil:
-				if p := g.t.peer(types.ID(o.fault.Member)); p != nil {
-					p.refuse(wire.Refused(o.fault.Member, wire.RefusedOrder, "%w", o.fault.Err))
-				}
-			case o.disk != nil:
-				g.tellDisk(o)
-			case o.route != nil:
-				o.peer.tellRoute(o)
-			}
-		}
-	}
-}
-
-func (g *driver) tellView(o *told) {
-	v := o.view.View
-	names := instanceNames(v.Members)
-	g.t.lg.Info("view", zap.String("local-member-id", g.t.ID.String()), zap.Uint64("origin", v.Origin), zap.Uint64("number", v.Number),
-		zap.Strings("members", names), zap.Bool("member", o.view.Member), zap.Bool("stayed", o.view.Stayed))
-	happened.add(Event{Time: o.at, Member: g.t.ID.String(), View: &ViewEvent{v.Number, names, o.view.Member, o.view.Stayed, v.Origin}})
-}
-
-func (g *driver) tellElection(o *told) {
-	v := o.election
-	what := &ElectionEvent{
-		Kind: v.Kind.String(), Term: v.Term, Attempt: int(v.Attempt), Reason: v.Reason,
-		Duration: milliseconds(v.Took), Detection: milliseconds(v.Detection),
-	}
-	if v.Kind != election.EventHeldBack && v.Kind != election.EventDiscarded { // an attacker could make any number of them
-		happened.add(Event{Time: o.at, Member: g.t.ID.String(), Peer: idText(v.Member), Election: what})
-	}
-	level := zapcore.InfoLevel
-	switch v.Kind {
-	case election.EventRefusedTerm, election.EventOverflow, election.EventGaveUp, election.EventDisruptive:
-		level = zapcore.WarnLevel
-	case election.EventHeldBack, election.EventDiscarded, election.EventLate, election.EventRound, election.EventRefused, election.EventAttemptTimeout:
-		level = zapcore.DebugLevel // any number of them
-	}
-	if c := g.t.lg.Check(level, "election: "+what.text(idText(v.Member))); c != nil {
-		c.Write(zap.String("local-member-id", g.t.ID.String()), zap.Uint64("term", v.Term))
-	}
 }
 
 // ElectionEvent: something happened in an election, or to the suspicion that may
@@ -320,31 +300,4 @@ func (e *ElectionEvent) text(who string) string {
 		return fmt.Sprintf("a message of %s passed that should have been held: too many are", who)
 	}
 	return fmt.Sprintf("%s about %s", e.Kind, who)
-}
-
-// describeElections adds what is known of elections.
-func (g *driver) describeElections(s *State) {
-	if g.t.cfg.Members == nil {
-		return
-	}
-	g.mu.Lock()
-	a, r := g.m.Arbiter().State(), &g.record
-	s.Elections = &ElectionState{
-		Mode: a.Mode.String(), ConfiguredMode: g.membership.wanted.String(), ModeReason: g.membership.why, Term: a.Term, LeaderOrCandidate: idText(a.Claimant), HasLeader: a.Leads,
-		Suspected: a.Suspects, InProgress: a.Electing, AbstainReason: a.Abstains, HeldMessages: a.Held,
-		LeaderSuspectAfter: milliseconds(a.LeaderSuspectAfter), Elections: r.ended, FalseSuspicions: r.counts[eventCount{election.EventFalseSuspicion, ""}], Last: r.last,
-	}
-	g.mu.Unlock()
-	byID := map[string]election.PeerState{}
-	for _, p := range a.Peers {
-		byID[p.ID.String()] = p
-	}
-	for i := range s.Peers {
-		if p, ok := byID[s.Peers[i].Member]; ok {
-			if a.Mode != election.Off { // who speaks rafthttp alone may have nothing to say to this member
-				s.Peers[i].Suspected, s.Peers[i].SuspectAfter = p.Suspected, milliseconds(p.SuspectAfter)
-			}
-			s.Peers[i].ElectionMode = p.Mode.String()
-		}
-	}
 }

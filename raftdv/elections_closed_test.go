@@ -24,7 +24,7 @@ func TestClosedConnectionsDoNotDeposeLeader(t *testing.T) {
 // Negative control: if every closed connection were treated as a crash, the leader would be
 // deposed.
 func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
-	if deposed := closeConnections(t, func(r, leader *raftNode) { r.dv.peer(leader.id).Died() }); len(deposed) == 0 {
+	if deposed := closeConnections(t, func(r, leader *raftNode) { r.dv.control(leader.id).Died() }); len(deposed) == 0 {
 		t.Error("the leader was not deposed although all followers considered it dead")
 	}
 }
@@ -34,7 +34,7 @@ func TestLeaderDeclaredDeadIsDeposed(t *testing.T) {
 func awaitStream(t *testing.T, n, by *node) {
 	t.Helper()
 	eventually(t, "the control stream is up", func() bool {
-		return by.dv.peer(n.id).control.Dialled() && n.dv.peer(by.id).isUp(n.dv.stream().index)
+		return by.dv.peer(n.id).control.Dialled() && n.dv.isUp(by.id, n.dv.ports.stream().index)
 	})
 }
 

@@ -538,11 +538,11 @@ func TestRafthttpOnlyVoterDisablesArbitration(t *testing.T) {
 		t.Error("a peer that only rafthttp has reached for two hours does not count as rafthttp-only")
 	}
 	m := election.Members{Voters: []fabric.MemberID{1, 2}}
-	if why := nodes[0].dv.driver.stock(&m); !strings.Contains(why, "voter 2 is reached over rafthttp only") {
+	if why := nodes[0].dv.membership.unsupportedVoter(&m); !strings.Contains(why, "voter 2 is reached over rafthttp only") {
 		t.Errorf("reason = %q, want rafthttp-only voter 2", why)
 	}
 	m.Voters = []fabric.MemberID{1, 9}
-	if why := nodes[0].dv.driver.stock(&m); !strings.Contains(why, "voter 9 is no peer") {
+	if why := nodes[0].dv.membership.unsupportedVoter(&m); !strings.Contains(why, "voter 9 is no peer") {
 		t.Errorf("reason = %q, want unknown voter 9", why)
 	}
 }
@@ -563,7 +563,7 @@ func TestPartitionedVoterIsNotTreatedAsStock(t *testing.T) {
 		p.rafthttp.since.Set(time.Now().Add(-2 * time.Hour))
 		return !p.connected() && !tr.inner.ActiveSince(2).IsZero() && !p.overRafthttp()
 	})
-	if err := (innerRaft{tr}).Process(t.Context(), beatMsg(2, 1, 1)); err != nil {
+	if err := tr.fallback.Process(t.Context(), beatMsg(2, 1, 1)); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the peer counts as rafthttp-only after a message over rafthttp", func() bool {
@@ -591,7 +591,7 @@ func TestModeReasonSurvivesRefresh(t *testing.T) {
 			}
 			now.Store(&Members{Voters: voters})
 			for range 3 {
-				nodes[0].dv.driver.refresh()
+				nodes[0].dv.membership.refresh()
 				if got := nodes[0].dv.State().Elections; got.Mode != "off" || !strings.Contains(got.ModeReason, want) {
 					t.Errorf("state = %+v, want mode off with the reason", got)
 				}

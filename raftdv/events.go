@@ -158,9 +158,3 @@ func LastEvent() uint64 {
 func EventsAfter(number uint64) (events []Event, missed uint64, changed <-chan struct{}) {
 	return happened.after(number)
 }
-
-// happened adds an event about the peer.
-func (p *peer) happened(e Event) {
-	e.Time, e.Member, e.Peer = time.Now(), p.t.ID.String(), p.id.String()
-	happened.add(e)
-}

@@ -26,7 +26,9 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/testlog"
+	"github.com/raftdv/dv/internal/wire"
 )
 
 // patience bounds how long a test waits for a condition.
@@ -338,11 +340,23 @@ func scrape(t *testing.T) string {
 // the labels that follow local and peer.
 func (p *peer) counted(t *testing.T, name, labels string) (n int) {
 	t.Helper()
-	series := fmt.Sprintf(`%s{local="%s",peer="%s"%s} `, name, p.t.ID, p.id, labels)
+	series := fmt.Sprintf(`%s{local="%s",peer="%s"%s} `, name, p.env.localID, p.id, labels)
 	if _, rest, ok := strings.Cut(scrape(t), series); ok {
 		if _, err := fmt.Sscan(rest, &n); err != nil {
 			t.Fatal(err)
 		}
 	}
 	return n
+}
+
+// peer returns the peer with the given ID, or nil.
+func (t *Transport) peer(id types.ID) *peer { return t.peers.get(id) }
+
+// control returns a handler with which a test can simulate events on a peer's control streams.
+func (t *Transport) control(id types.ID) *controlHandler { return t.newControlHandler(t.peer(id)) }
+
+// decoderFor returns a function that processes a frame as if the given peer had sent it.
+func (t *Transport) decoderFor(id types.ID) func(*fabric.Frame) (*raftpb.Message, error) {
+	r, p := t.newReceiver(t.ports.stream()).(*receiver), t.peer(id)
+	return func(f *fabric.Frame) (*raftpb.Message, error) { return r.decode(p, new(wire.Decoder), f) }
 }

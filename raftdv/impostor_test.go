@@ -120,7 +120,7 @@ func TestCutPeerSurvivesImpostorCleanup(t *testing.T) {
 	a, b := w.nodes[0], w.nodes[1]
 	a.dv.CutPeer(b.id)
 	received := func() (n uint64) {
-		for _, r := range b.dv.ports {
+		for _, r := range b.dv.ports.list {
 			for _, l := range r.port.(fabric.StatsReporter).Stats(nil) {
 				if l.Peer == fabric.MemberID(a.id) {
 					n += l.RowsReceived
@@ -135,8 +135,8 @@ func TestCutPeerSurvivesImpostorCleanup(t *testing.T) {
 	}
 	eventually(t, "b stops receiving a's rows", func() bool { return !rows() }) // Some rows were in flight.
 	p := a.dv.peer(b.id)
-	p.disown(p.incarnation())
-	eventually(t, "b has dialed again", func() bool { return p.isUp(a.dv.stream().index) })
+	a.dv.control(b.id).forgetImpostor(p.incarnation())
+	eventually(t, "b has dialed again", func() bool { return a.dv.isUp(p.id, a.dv.ports.stream().index) })
 	if rows() {
 		t.Error("b received a row from a despite CutPeer")
 	}

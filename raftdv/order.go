@@ -8,12 +8,16 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
+
+	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/barrier"
 	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
@@ -66,6 +70,316 @@ type OrderedMessage struct {
 	Message   *raftpb.Message
 }
 
+// OrderState is what a member knows of views and of the agreed order.
+type OrderState struct {
+	// Delivery is the configured mode. All other fields are zero if it is "direct".
+	Delivery string `json:"delivery"`
+	// Why says why this member takes part in no view, Mixed why nothing is sent in
+	// agreed order although it could be.
+	Why   string `json:"why,omitempty"`
+	Mixed string `json:"mixed,omitempty"`
+	// View is the number of the newest view that is known, Members those that belong
+	// to it; Member: this member does; Changing: the next one is being
+	// made, or this member's disk is far behind: nothing is sent in order. Origin is the
+	// epoch of the configuration in which views began: where they begin anew it rises, and
+	// their numbers start at 1 again.
+	View     uint64   `json:"view"`
+	Origin   uint64   `json:"origin"`
+	Members  []string `json:"members"`
+	Member   bool     `json:"member"`
+	Changing bool     `json:"changing"`
+	// Views counts those that were installed here, Left the times that this member had
+	// to begin anew.
+	Views uint64 `json:"views"`
+	Left  uint64 `json:"left"`
+	// Sent and Delivered count agreed frames, NotSent those that could not be, by
+	// reason.
+	Sent      uint64            `json:"sent"`
+	Delivered uint64            `json:"delivered"`
+	NotSent   map[string]uint64 `json:"not_sent,omitempty"`
+	// InView counts the frames that were delivered in this view; Digest, of what they
+	// were and their order, is the same at all members that have the same InView.
+	InView uint64 `json:"in_view"`
+	Digest string `json:"digest"`
+	// Faults counts what peers did against the rules, Ahead the stamps of theirs that
+	// were too far ahead of this member's clock.
+	Faults uint64 `json:"faults"`
+	Ahead  uint64 `json:"ahead"`
+	// Error is why votes cannot be written, or a configuration was refused.
+	Error string `json:"error,omitempty"`
+}
+
+// An orderer starts views, records what the engine delivers in order, and passes it to raft on the
+// goroutine run.
+type orderer struct {
+	*env
+	peers    *peerSet
+	driver   *driver
+	notifier *notifier
+	files    *stateFiles
+	stepper  *stepper
+	queue    deliveries
+
+	// driver.mu guards the fields below.
+	record  orderRecord
+	stock   string // why some voter takes no part in the order; empty if all do
+	noViews string // why this member takes part in no view
+}
+
+func (od *orderer) init() {
+	od.queue.init()
+	od.noViews = "the members are not known yet"
+}
+
+// configure has this member take part in views, if it can, and tells them the configuration that raft has applied; stock
+// says why a voter takes no part in the agreed order, "" if all do. One caller at a time.
+func (od *orderer) configure(m *election.Members, stock string) {
+	if od.cfg.Delivery != DeliveryOrdered {
+		return
+	}
+	if stock == "" {
+		stock = od.directVoter(slices.Concat(m.Voters, m.Outgoing))
+	}
+	cfg := barrier.Config{Epoch: m.Epoch, Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
+	began := false
+	od.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		od.stock = stock
+		began, od.record.configErr = e.Endpoint() != nil, e.SetVoters(now, cfg, stock != "")
+	})
+	if began {
+		return
+	}
+	saved, err := od.files.readViewState(cfg)
+	news := false
+	od.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		if err == nil {
+			if err = e.BeginViews(now, cfg, saved); err != nil {
+				err = fmt.Errorf("%s: %w", od.cfg.ViewFile, err)
+			}
+		}
+		if why := errorText(err); why != od.noViews {
+			od.noViews = why
+			news = err != nil && !errors.Is(err, errNoEpoch) && !errors.Is(err, errAlone)
+		}
+	})
+	if news {
+		od.lg.Warn("this member takes part in no view", od.idField(), zap.Error(err))
+	}
+}
+
+// directVoter returns a message that names a voter without ordered delivery, or "" if there is none.
+func (od *orderer) directVoter(voters []fabric.MemberID) string {
+	for _, id := range voters {
+		p := od.peers.get(types.ID(id))
+		if p == nil {
+			continue
+		}
+		if f := p.said().Features; f != 0 && f&bootstrap.FeatureOrdered == 0 {
+			return fmt.Sprintf("voter %s does not have ordered delivery enabled", id)
+		}
+	}
+	return ""
+}
+
+// handle keeps what happened in the order, and has it handed over or told. It reports whether there is no room for
+// more any longer. mu is held.
+func (od *orderer) handle(e *ordered.Event) (full bool) {
+	r := &od.record
+	if e.View == nil {
+		r.delivered++
+		r.inView++
+		r.digest = digestOf(r.digest, e)
+		return od.queue.add(delivery{*e, r.last})
+	}
+	r.views++
+	if r.member && !e.View.Stayed {
+		r.left++
+	}
+	r.member = e.View.Member
+	r.last = e.View.View
+	r.inView = 0
+	r.digest = 0
+	view := e.View
+	od.notifier.post(func(at time.Time) { od.reportView(at, view) })
+	return false
+}
+
+func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
+	v := installed.View
+	names := instanceNames(v.Members)
+	od.lg.Info("view", od.idField(), zap.Uint64("origin", v.Origin), zap.Uint64("number", v.Number),
+		zap.Strings("members", names), zap.Bool("member", installed.Member), zap.Bool("stayed", installed.Stayed))
+	happened.add(Event{
+		Time:   at,
+		Member: od.localID.String(),
+		View:   &ViewEvent{v.Number, names, installed.Member, installed.Stayed, v.Origin},
+	})
+}
+
+// handleFault counts a peer's protocol violation and reports it. The caller must hold driver.mu.
+func (od *orderer) handleFault(f ordered.Fault) {
+	od.record.faults++
+	od.notifier.post(func(time.Time) {
+		if p := od.peers.get(types.ID(f.Member)); p != nil {
+			p.refuse(wire.Refused(f.Member, wire.RefusedOrder, "%w", f.Err))
+		}
+	})
+}
+
+// run gives raft, and whoever listens, what was delivered. It has a goroutine
+// of its own: they may take their time.
+func (od *orderer) run() {
+	var d wire.Decoder
+	for {
+		select {
+		case <-od.queue.queued:
+		case <-od.ctx.Done():
+			return
+		}
+		for {
+			it, room, ok := od.queue.next()
+			if !ok {
+				break
+			}
+			if room {
+				od.driver.input(func(m *engine.Engine, now ordered.Instant) { m.SetFull(now, od.queue.isFull()) })
+			}
+			if err := od.deliver(&d, &it); err != nil {
+				if p := od.peers.get(types.ID(it.event.From.Member)); p != nil {
+					p.refuse(err)
+				}
+			}
+			if od.ctx.Err() != nil {
+				return
+			}
+		}
+	}
+}
+
+func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
+	from := it.event.From.Member
+	a, err := wire.ParseAgreed(from, it.event.Body)
+	if err != nil {
+		return err
+	}
+	// Nobody speaks to raft for another member: what was passed on has its place in the order, and
+	// raft takes it for lost.
+	mine := a.Header.To == od.self() && !it.event.Relayed
+	if !mine && od.cfg.OnOrdered == nil {
+		return nil
+	}
+	m, err := a.Message(d)
+	if err != nil {
+		return err
+	}
+	if od.cfg.OnOrdered != nil {
+		od.cfg.OnOrdered(OrderedMessage{
+			View:      it.view.Number,
+			Origin:    it.view.Origin,
+			From:      from,
+			Seq:       it.event.Seq,
+			Timestamp: it.event.Timestamp,
+			Message:   m,
+		})
+	}
+	p := od.peers.get(types.ID(from))
+	if !mine || p == nil || p.paused.Load() {
+		return nil
+	}
+	if err := wire.CheckMessage(m, from); err != nil {
+		return err
+	}
+	h := a.Proposal
+	if h.Number != 0 && !od.stepper.isNewProposal(from, &h) {
+		return nil
+	}
+	p.metrics.Received(a.Header.Type, metrics.FormAgreed)
+	err = od.stepper.enqueue(p, m)
+	if h.Number != 0 && errors.Is(err, errProposalsFull) {
+		od.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Return(now, from, m, h) })
+	}
+	return err
+}
+
+// describe adds what is known of views and of the order.
+func (od *orderer) describe(s *State) {
+	od.driver.mu.Lock()
+	defer od.driver.mu.Unlock()
+	for i := range s.Peers {
+		if id, err := types.IDFromString(s.Peers[i].Member); err == nil {
+			r, _ := od.driver.engine.Reach(fabric.MemberID(id))
+			s.Peers[i].Linked = r.Direct
+		}
+	}
+	if od.cfg.Delivery == DeliveryDirect {
+		s.Order = &OrderState{Delivery: DeliveryDirect.String(), Members: []string{}}
+		return
+	}
+	r := &od.record
+	sent, notSent, ahead := od.driver.engine.OrderCounts()
+	s.Order = &OrderState{
+		Delivery:  od.cfg.Delivery.String(),
+		Why:       od.noViews,
+		Mixed:     od.stock,
+		Members:   []string{},
+		Views:     r.views,
+		Left:      r.left,
+		Sent:      sent,
+		Delivered: r.delivered,
+		NotSent:   maps.Clone(notSent),
+		InView:    r.inView,
+		Digest:    fmt.Sprintf("%016x", r.digest),
+		Faults:    r.faults,
+		Ahead:     ahead,
+	}
+	s.Order.Error = errorText(errors.Join(od.files.viewErr, r.configErr))
+	if od.driver.engine.Endpoint() == nil {
+		return
+	}
+	b := od.driver.engine.Endpoint().Barrier()
+	v, is := b.View()
+	s.Order.View = v.Number
+	s.Order.Origin = v.Origin
+	s.Order.Member = is
+	s.Order.Changing = is && !b.CanSend()
+	s.Order.Members = append(s.Order.Members, instanceNames(v.Members)...)
+	if !is && slices.Contains(b.Config().Learners, od.self()) {
+		s.Order.Why = "a learner belongs to none until it is promoted"
+	}
+}
+
+// orderRecord counts what happened.
+type orderRecord struct {
+	views, left, delivered, faults uint64
+	configErr                      error
+	// Of the view, as delivered: whether this member belongs to it, and the
+	// digest of what was delivered in it, in its order.
+	last   *barrier.View
+	member bool
+	inView uint64
+	digest uint64
+}
+
+// digestOf goes on from a digest with another delivery.
+func digestOf(d uint64, e *ordered.Event) uint64 {
+	h := fnv.New64a()
+	var b [48]byte
+	le := binary.LittleEndian
+	for i, v := range [...]uint64{d, uint64(e.From.Member), e.From.Incarnation, e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical)} {
+		le.PutUint64(b[8*i:], v)
+	}
+	h.Write(b[:])
+	h.Write(e.Body)
+	return h.Sum64()
+}
+
+func instanceNames(instances []barrier.Instance) (names []string) {
+	for _, l := range instances {
+		names = append(names, types.ID(l.Member).String())
+	}
+	return names
+}
+
 // maxAgreedQueue bounds the deliveries that wait for raft. When it is reached,
 // nothing more is taken from the others.
 const maxAgreedQueue = 4096
@@ -114,210 +428,4 @@ func (q *deliveries) isFull() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.full
-}
-
-// deliver gives raft, and whoever listens, what was delivered. It has a goroutine
-// of its own: they may take their time.
-func (g *driver) deliver() {
-	var d wire.Decoder
-	for {
-		select {
-		case <-g.delivered.queued:
-		case <-g.t.ctx.Done():
-			return
-		}
-		for {
-			it, room, ok := g.delivered.next()
-			if !ok {
-				break
-			}
-			if room {
-				g.input(func(m *engine.Engine, now ordered.Instant) { m.SetFull(now, g.delivered.isFull()) })
-			}
-			if err := g.give(&d, &it); err != nil {
-				if p := g.t.peer(types.ID(it.event.From.Member)); p != nil {
-					p.refuse(err)
-				}
-			}
-			if g.t.ctx.Err() != nil {
-				return
-			}
-		}
-	}
-}
-
-func (g *driver) give(d *wire.Decoder, it *delivery) error {
-	from := it.event.From.Member
-	a, err := wire.ParseAgreed(from, it.event.Body)
-	if err != nil {
-		return err
-	}
-	// Nobody speaks to raft for another member: what was passed on has its place in the order, and
-	// raft takes it for lost.
-	mine := a.Header.To == g.t.member() && !it.event.Relayed
-	if !mine && g.t.cfg.OnOrdered == nil {
-		return nil
-	}
-	m, err := a.Message(d)
-	if err != nil {
-		return err
-	}
-	if g.t.cfg.OnOrdered != nil {
-		g.t.cfg.OnOrdered(OrderedMessage{View: it.view.Number, Origin: it.view.Origin, From: from, Seq: it.event.Seq, Timestamp: it.event.Timestamp, Message: m})
-	}
-	p := g.t.peer(types.ID(from))
-	if !mine || p == nil || p.paused.Load() {
-		return nil
-	}
-	if err := wire.CheckMessage(m, from); err != nil {
-		return err
-	}
-	h := a.Proposal
-	if h.Number != 0 && !g.isNew(from, &h) {
-		return nil
-	}
-	p.metrics.Received(a.Header.Type, metrics.FormAgreed)
-	err = p.handToRaft(m)
-	if h.Number != 0 && errors.Is(err, errProposalsFull) {
-		g.input(func(e *engine.Engine, now ordered.Instant) { e.Return(now, from, m, h) })
-	}
-	return err
-}
-
-// directVoter returns a message that names a voter without ordered delivery, or "" if there is none.
-func (g *driver) directVoter(voters []fabric.MemberID) string {
-	for _, id := range voters {
-		p := g.t.peer(types.ID(id))
-		if p == nil {
-			continue
-		}
-		if f := p.said().Features; f != 0 && f&bootstrap.FeatureOrdered == 0 {
-			return fmt.Sprintf("voter %s does not have ordered delivery enabled", id)
-		}
-	}
-	return ""
-}
-
-// orderRecord counts what happened.
-type orderRecord struct {
-	views, left, delivered, faults uint64
-	saveErr, configErr             error
-	// Of the view, as delivered: whether this member belongs to it, and the
-	// digest of what was delivered in it, in its order.
-	last   *barrier.View
-	member bool
-	inView uint64
-	digest uint64
-}
-
-// OrderState is what a member knows of views and of the agreed order.
-type OrderState struct {
-	// Delivery is the configured mode. All other fields are zero if it is "direct".
-	Delivery string `json:"delivery"`
-	// Why says why this member takes part in no view, Mixed why nothing is sent in
-	// agreed order although it could be.
-	Why   string `json:"why,omitempty"`
-	Mixed string `json:"mixed,omitempty"`
-	// View is the number of the newest view that is known, Members those that belong
-	// to it; Member: this member does; Changing: the next one is being
-	// made, or this member's disk is far behind: nothing is sent in order. Origin is the
-	// epoch of the configuration in which views began: where they begin anew it rises, and
-	// their numbers start at 1 again.
-	View     uint64   `json:"view"`
-	Origin   uint64   `json:"origin"`
-	Members  []string `json:"members"`
-	Member   bool     `json:"member"`
-	Changing bool     `json:"changing"`
-	// Views counts those that were installed here, Left the times that this member had
-	// to begin anew.
-	Views uint64 `json:"views"`
-	Left  uint64 `json:"left"`
-	// Sent and Delivered count agreed frames, NotSent those that could not be, by
-	// reason.
-	Sent      uint64            `json:"sent"`
-	Delivered uint64            `json:"delivered"`
-	NotSent   map[string]uint64 `json:"not_sent,omitempty"`
-	// InView counts the frames that were delivered in this view; Digest, of what they
-	// were and their order, is the same at all members that have the same InView.
-	InView uint64 `json:"in_view"`
-	Digest string `json:"digest"`
-	// Faults counts what peers did against the rules, Ahead the stamps of theirs that
-	// were too far ahead of this member's clock.
-	Faults uint64 `json:"faults"`
-	Ahead  uint64 `json:"ahead"`
-	// Error is why votes cannot be written, or a configuration was refused.
-	Error string `json:"error,omitempty"`
-}
-
-// ordered keeps what happened in the order, and has it handed over or told. It reports whether there is no room for
-// more any longer. mu is held.
-func (g *driver) ordered(e *ordered.Event) (full bool) {
-	r := &g.record.order
-	if e.View == nil {
-		r.delivered++
-		r.inView++
-		r.digest = digestOf(r.digest, e)
-		return g.delivered.add(delivery{*e, r.last})
-	}
-	r.views++
-	if r.member && !e.View.Stayed {
-		r.left++
-	}
-	r.member, r.last = e.View.Member, e.View.View
-	r.inView, r.digest = 0, 0
-	g.toTell(told{view: e.View})
-	return false
-}
-
-// digestOf goes on from a digest with another delivery.
-func digestOf(d uint64, e *ordered.Event) uint64 {
-	h := fnv.New64a()
-	var b [48]byte
-	le := binary.LittleEndian
-	for i, v := range [...]uint64{d, uint64(e.From.Member), e.From.Incarnation, e.Seq, uint64(e.Timestamp.Time), uint64(e.Timestamp.Logical)} {
-		le.PutUint64(b[8*i:], v)
-	}
-	h.Write(b[:])
-	h.Write(e.Body)
-	return h.Sum64()
-}
-
-func instanceNames(instances []barrier.Instance) (names []string) {
-	for _, l := range instances {
-		names = append(names, types.ID(l.Member).String())
-	}
-	return names
-}
-
-// describeOrder adds what is known of views and of the order.
-func (g *driver) describeOrder(s *State) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for i := range s.Peers {
-		if id, err := types.IDFromString(s.Peers[i].Member); err == nil {
-			r, _ := g.m.Reach(fabric.MemberID(id))
-			s.Peers[i].Linked = r.Direct
-		}
-	}
-	if g.t.cfg.Delivery == DeliveryDirect {
-		s.Order = &OrderState{Delivery: DeliveryDirect.String(), Members: []string{}}
-		return
-	}
-	r := &g.record.order
-	sent, notSent, ahead := g.m.OrderCounts()
-	s.Order = &OrderState{
-		Delivery: g.t.cfg.Delivery.String(), Why: g.membership.noViews, Mixed: g.membership.stock, Members: []string{}, Views: r.views, Left: r.left, Sent: sent,
-		Delivered: r.delivered, NotSent: maps.Clone(notSent), InView: r.inView, Digest: fmt.Sprintf("%016x", r.digest), Faults: r.faults, Ahead: ahead,
-	}
-	s.Order.Error = errorText(errors.Join(r.saveErr, r.configErr))
-	if g.m.Endpoint() == nil {
-		return
-	}
-	b := g.m.Endpoint().Barrier()
-	v, is := b.View()
-	s.Order.View, s.Order.Origin, s.Order.Member, s.Order.Changing = v.Number, v.Origin, is, is && !b.CanSend()
-	s.Order.Members = append(s.Order.Members, instanceNames(v.Members)...)
-	if !is && slices.Contains(b.Config().Learners, g.t.member()) {
-		s.Order.Why = "a learner belongs to none until it is promoted"
-	}
 }

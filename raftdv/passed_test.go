@@ -26,7 +26,7 @@ func TestPassedOnIsNotSpoken(t *testing.T) {
 	for _, forged := range []uint64{term + 10, term + 11} { // when the second is told, raft would have the first
 		m := beatMsg(victim.id, leader.id, forged)
 		eventually(t, "the frame has its place in the order", func() bool {
-			err := liar.dv.stream().port.Send([]fabric.Outgoing{passOn(leader, victim.dv.member(), m)})
+			err := liar.dv.ports.stream().port.Send([]fabric.Outgoing{passOn(leader, victim.dv.self(), m)})
 			return err == nil && told.has(func(a *OrderedMessage) bool { return a.Message.GetTerm() == forged })
 		})
 	}
@@ -40,7 +40,7 @@ func passOn(n *raftNode, of fabric.MemberID, m *raftpb.Message) fabric.Outgoing 
 	g := &n.dv.driver
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	b := g.m.Endpoint().Barrier()
+	b := g.engine.Endpoint().Barrier()
 	v, _ := b.View()
 	id, le := v.ID(), binary.LittleEndian
 	body := binary.AppendUvarint(binary.AppendUvarint([]byte{1}, id.Origin), id.Number) // see ordered/wire.go
@@ -55,6 +55,6 @@ func passOn(n *raftNode, of fabric.MemberID, m *raftpb.Message) fabric.Outgoing 
 	}
 	stamp := fabric.Timestamp{Time: g.clock.Now().Nanos + int64(20*time.Millisecond)}
 	return fabric.Outgoing{
-		To: []fabric.MemberID{n.dv.member()}, Body: wire.AppendAgreed(body, m, wire.ProposalHeader{}), Lane: fabric.LaneControl, Class: fabric.ClassAgreed, Stream: seq, Timestamp: stamp,
+		To: []fabric.MemberID{n.dv.self()}, Body: wire.AppendAgreed(body, m, wire.ProposalHeader{}), Lane: fabric.LaneControl, Class: fabric.ClassAgreed, Stream: seq, Timestamp: stamp,
 	}
 }

@@ -5,15 +5,18 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
+	"github.com/raftdv/dv/raftdv/internal/peerhttp"
 )
 
 // peerSet has the peers. Who reads it needs no lock: the list is replaced as a whole.
@@ -27,6 +30,16 @@ type peerSet struct {
 func (s *peerSet) all() []*peer {
 	if list := s.list.Load(); list != nil {
 		return *list
+	}
+	return nil
+}
+
+// get finds a peer; nil if there is none.
+func (s *peerSet) get(id types.ID) *peer {
+	for _, p := range s.all() { // a few
+		if p.id == id {
+			return p
+		}
 	}
 	return nil
 }
@@ -55,7 +68,7 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	if t.peers.stopped {
 		panic("transport stopped")
 	}
-	if t.peer(id) != nil {
+	if t.peers.get(id) != nil {
 		return
 	}
 	urls, err := types.NewURLs(us)
@@ -65,17 +78,55 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	if !t.cfg.RequireFabric {
 		t.inner.AddPeer(id, us)
 	}
-	p := newPeer(t, id, urls)
-	t.driver.audit.SetPeer(p.member, us)
+	p := t.newPeer(id, urls)
+	t.audit.SetPeer(p.member, us)
 	same := t.peers.former.restore(p)
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, same) })
 	t.peers.add(p)
-	for _, r := range t.ports {
+	for _, r := range t.ports.list {
 		r.addPeer(p.member)
 	}
-	p.start()
-	t.driver.kick()
+	t.startPeer(p)
+	t.membership.refreshSoon()
 }
+
+// newPeer returns a peer that has not started to dial.
+func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
+	p := &peer{
+		env:     &t.env,
+		ports:   &t.ports,
+		inner:   t.inner,
+		id:      id,
+		member:  fabric.MemberID(id),
+		props:   make(chan *raftpb.Message, t.cfg.ProposalQueue),
+		inboxes: make([]inbox, len(t.ports.list)),
+		downWhy: make([]error, len(t.ports.list)),
+	}
+	p.control = t.local.NewPeer(id, urls, t.newControlHandler(p))
+	p.ctx = p.control.Context()
+	p.metrics = t.metrics.AddPeer(p.member, func() int { return p.control.State().Wire }, t.cfg.RequireFabric)
+	p.requests = peerhttp.NewLink(p.ctx, peerhttp.Config{
+		Peer:    p.member,
+		Logger:  t.lg,
+		Handler: &t.requests,
+		Sent:    p.metrics.RequestSent,
+	})
+	p.route.Store(t.ports.lastResort())
+	p.rafthttp.since.Set(time.Now())
+	return p
+}
+
+func (t *Transport) startPeer(p *peer) {
+	p.metrics.Route(p.routeName())
+	p.control.Start()
+	// These call raft, which may wait for a lock that the caller of RemovePeer has: only
+	// the transport's Stop waits for them.
+	t.wg.Go(func() { t.stepper.runProposals(p) })
+}
+
+// AddRemote adds a member that helps this one to catch up; it is reached over
+// rafthttp only.
+func (t *Transport) AddRemote(id types.ID, us []string) { t.inner.AddRemote(id, us) }
 
 // RemovePeer removes a peer. Messages to it in flight are dropped.
 func (t *Transport) RemovePeer(id types.ID) {
@@ -85,17 +136,17 @@ func (t *Transport) RemovePeer(id types.ID) {
 }
 
 func (t *Transport) removePeer(id types.ID) {
-	p := t.peer(id)
+	p := t.peers.get(id)
 	if p != nil {
 		t.peers.remove(p)
 		p.stop() // what it has begun may still open sessions
-		for _, r := range t.ports {
+		for _, r := range t.ports.list {
 			r.removePeer(p.member)
 		}
 		t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.RemovePeer(now, p.member) })
 		t.peers.former.keep(p)
-		t.driver.audit.SetPeer(p.member, nil)
-		t.driver.kick()
+		t.audit.SetPeer(p.member, nil)
+		t.membership.refreshSoon()
 	}
 	t.inner.RemovePeer(id)
 }
@@ -113,7 +164,7 @@ func (t *Transport) RemoveAllPeers() {
 func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	t.peers.mu.Lock()
 	defer t.peers.mu.Unlock()
-	p := t.peer(id)
+	p := t.peers.get(id)
 	if p == nil {
 		return
 	}
@@ -121,54 +172,9 @@ func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	if err != nil {
 		t.lg.Panic("failed NewURLs", zap.Strings("urls", us), zap.Error(err))
 	}
-	t.driver.audit.SetPeer(p.member, us)
+	t.audit.SetPeer(p.member, us)
 	t.inner.UpdatePeer(id, us)
 	p.updateURLs(urls)
-}
-
-// Pause drops everything to and from all peers, without a word, until Resume.
-func (t *Transport) Pause() {
-	for _, p := range t.peers.all() {
-		p.pause(true)
-	}
-	t.inner.Pause()
-}
-
-// Resume ends Pause.
-func (t *Transport) Resume() {
-	t.inner.Resume()
-	for _, p := range t.peers.all() {
-		p.pause(false)
-	}
-}
-
-// CutPeer drops everything to and from one peer until MendPeer.
-func (t *Transport) CutPeer(id types.ID) {
-	if p := t.peer(id); p != nil {
-		p.pause(true)
-	}
-	t.inner.CutPeer(id)
-}
-
-// MendPeer ends CutPeer.
-func (t *Transport) MendPeer(id types.ID) {
-	t.inner.MendPeer(id)
-	if p := t.peer(id); p != nil {
-		p.pause(false)
-	}
-}
-
-// pause drops everything to and from the peer, rows as well: they would show a
-// member that is cut off to be alive.
-func (p *peer) pause(on bool) {
-	p.paused.Store(on)
-	p.t.driver.input(func(m *engine.Engine, _ ordered.Instant) { m.Pause(p.member, on) })
-	p.control.Pause(on)
-	for _, r := range p.t.ports {
-		if w, ok := r.port.(fabric.RowWithholder); ok {
-			w.WithholdRow(p.member, on)
-		}
-	}
 }
 
 // maxFormer bounds the removed peers that are remembered.

@@ -62,7 +62,7 @@ func TestRemovePeerDoesNotWaitForReportUnreachable(t *testing.T) {
 	n.start(t, nodeOptions{config: Config{RequireFabric: true}})
 	t.Cleanup(n.stop)
 	r := &lockedRaft{recorder: n.raft, entered: make(chan struct{}, 1)}
-	n.dv.Raft = r // The transport has not used the field yet.
+	n.dv.raft = r // The transport has not used the field yet.
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
 	r.lock.Lock()
 	n.tr.Send([]*raftpb.Message{beatMsg(1, 2, 1)})

@@ -1,11 +1,8 @@
 package raftdv
 
 import (
-	"errors"
 	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,7 +11,6 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/stream"
-	"github.com/raftdv/dv/internal/timing"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 	"github.com/raftdv/dv/raftdv/internal/session"
@@ -33,12 +29,16 @@ const streamQueueBytes = 8 << 20
 // acks concern their leader alone, who gets them at once.
 const rowInterval = time.Second
 
+// FabricRelay is the fabric to a peer by relays: its control streams run
+// through tunnels that those keep open. It is no setting of Config.Fabrics: it is
+// there unless Config.NoRelays is set, and used when nothing else reaches the peer.
+const FabricRelay = "relay"
+
 // relayAddress is what people are told of where relays are.
 const relayAddress = "by members that reach both"
 
 // fabricPort is this member's attachment to one fabric, by which it reaches all peers that have it too.
 type fabricPort struct {
-	recv    *receiver
 	name    string
 	index   int
 	port    fabric.Port
@@ -64,134 +64,108 @@ func (r *fabricPort) removePeer(id fabric.MemberID) {
 	}
 }
 
-// openPorts opens the configured fabrics. The stream is opened even if it is
+// A portHandler receives the callbacks of a port.
+type portHandler interface {
+	fabric.Handler
+	// detached is called when a connection of a stream port has closed.
+	detached(fabric.MemberID, stream.Direction, error)
+}
+
+// A portSet holds this member's ports. It does not change after open has returned.
+type portSet struct {
+	*env
+	urls types.URLs    // this member's peer URLs
+	list []*fabricPort // in order of preference
+}
+
+// open opens the configured fabrics. The stream is opened even if it is
 // not listed, and must be there: its connections are the control streams of all
 // others.
-func (t *Transport) openPorts() error {
-	names := slices.Clone(t.cfg.Fabrics)
+func (ps *portSet) open(newHandler func(*fabricPort) portHandler) error {
+	names := slices.Clone(ps.cfg.Fabrics)
 	if !slices.Contains(names, FabricStream) {
 		names = append(names, FabricStream)
 	}
-	if !t.cfg.NoRelays {
+	if !ps.cfg.NoRelays {
 		names = append(names, FabricRelay)
 	}
 	usable := 0
 	for i, name := range names {
 		r := &fabricPort{name: name, index: i}
-		r.err = t.openPort(r)
-		t.ports = append(t.ports, r)
+		r.err = ps.openPort(r, newHandler(r))
+		ps.list = append(ps.list, r)
 		if r.err != nil && (name == FabricStream || name == FabricRelay) {
 			return r.err
 		}
 		if r.err != nil {
-			t.lg.Warn("fabric cannot be used", zap.String("local-member-id", t.ID.String()), zap.String("fabric", name), zap.Error(r.err))
+			ps.lg.Warn("fabric cannot be used", ps.idField(), zap.String("fabric", name), zap.Error(r.err))
 			continue
 		}
 		r.caps = r.port.Capabilities()
-		if slices.Contains(t.cfg.Fabrics, name) {
+		if slices.Contains(ps.cfg.Fabrics, name) {
 			usable++
 		}
-		t.lg.Info("opened fabric", zap.String("local-member-id", t.ID.String()), zap.String("fabric", name), zap.String("address", r.addr))
+		ps.lg.Info("opened fabric", ps.idField(), zap.String("fabric", name), zap.String("address", r.addr))
 	}
-	if usable == 0 && t.cfg.RequireFabric {
-		return fmt.Errorf("no fabric of %v can be used and rafthttp is not allowed: mend one, or allow the fall-back", t.cfg.Fabrics)
+	if usable == 0 && ps.cfg.RequireFabric {
+		return fmt.Errorf("no fabric of %v can be used and rafthttp is not allowed: mend one, or allow the fall-back", ps.cfg.Fabrics)
 	}
 	return nil
 }
 
-func (t *Transport) openPort(r *fabricPort) error {
-	r.recv = &receiver{t: t, port: r}
+func (ps *portSet) openPort(r *fabricPort, h portHandler) error {
 	if r.name == FabricStream || r.name == FabricRelay {
-		detached := t.streamEnded
-		if r.name == FabricRelay {
-			detached = t.relayEnded
-		}
-		str, err := t.openStream(r.recv, detached)
+		str, err := ps.openStream(h)
 		if err == nil {
-			r.str, r.port = str, str
+			r.str = str
+			r.port = str
 			if r.name == FabricRelay {
 				r.addr = relayAddress
 			}
 		}
 		return err
 	}
-	s, err := t.openSessionPort(r.name, r.recv)
+	s, err := ps.openSessionPort(r.name, h)
 	if err == nil {
-		r.session, r.port, r.addr = s, s, s.Address()
+		r.session = s
+		r.port = s
+		r.addr = s.Address()
 	}
 	return err
 }
 
-func (t *Transport) openStream(h fabric.Handler, detached func(fabric.MemberID, stream.Direction, error)) (*stream.Port, error) {
+func (ps *portSet) openStream(h portHandler) (*stream.Port, error) {
 	var queues [fabric.Lanes]stream.Queue
 	for l := range queues {
 		queues[l].Frames = streamQueueFrames
 	}
 	queues[fabric.LaneAppend].Bytes = streamQueueBytes
 	return stream.New(stream.Config{
-		Queues: queues, RowInterval: rowInterval,
-		Self: t.member(), Incarnation: t.incarnation, TicketTimeout: t.cfg.AckTimeout,
-		KeepAlive: bootstrap.KeepAlive(t.cfg.ControlTimeout), Detached: detached,
+		Queues:        queues,
+		RowInterval:   rowInterval,
+		Self:          ps.self(),
+		Incarnation:   ps.incarnation,
+		TicketTimeout: ps.cfg.AckTimeout,
+		KeepAlive:     bootstrap.KeepAlive(ps.cfg.ControlTimeout),
+		Detached:      h.detached,
 	}, h)
 }
 
-// streamEnded says why a control stream ended that this member dialled; the end
-// of the others shows as a change of route.
-func (t *Transport) streamEnded(id fabric.MemberID, d stream.Direction, why error) {
-	if d == stream.Receiving && t.ctx.Err() == nil {
-		if p := t.peer(types.ID(id)); p != nil {
-			p.control.Ended(why)
-		}
-		t.lg.Info("lost control stream with peer", zap.String("local-member-id", t.ID.String()),
-			zap.String("remote-peer-id", types.ID(id).String()), zap.Error(why))
-	}
-}
-
-// relayEnded: a control stream by relays came to its end.
-func (t *Transport) relayEnded(id fabric.MemberID, _ stream.Direction, why error) {
-	if p := t.peer(types.ID(id)); p != nil && t.ctx.Err() == nil {
-		p.control.LinkChanged()
-		t.lg.Info("control stream by a relay ended", zap.String("local-member-id", t.ID.String()),
-			zap.String("remote-peer-id", p.id.String()), zap.Error(why))
-	}
-}
-
-func (t *Transport) closePorts() {
-	for _, r := range t.ports {
-		if r.port != nil {
-			r.port.Close()
-		}
-	}
-}
-
-// stream is the port of the control streams. There always is one.
-func (t *Transport) stream() *fabricPort {
-	return t.ports[slices.IndexFunc(t.ports, func(r *fabricPort) bool { return r.name == FabricStream })]
-}
-
-// relayPort is nil without relays.
-func (t *Transport) relayPort() *fabricPort {
-	if r := t.ports[len(t.ports)-1]; r.name == FabricRelay && r.str != nil {
-		return r
-	}
-	return nil
-}
-
-// setGates lets udp, shm and verbs be used only while the peer URLs answer, unless
-// their addresses were given explicitly and are trusted.
-func (t *Transport) setGates(id fabric.MemberID, answers bool) {
-	for _, r := range t.ports {
-		if r.session != nil {
-			r.session.SetGate(id, answers || t.cfg.TrustFabric && r.session.Given())
-		}
-	}
-}
-
-func (t *Transport) openSessionPort(name string, h fabric.Handler) (session.Port, error) {
+func (ps *portSet) openSessionPort(name string, h fabric.Handler) (session.Port, error) {
 	cfg := session.Config{
-		Self: t.member(), Incarnation: t.incarnation, TicketTimeout: t.cfg.AckTimeout, Spin: t.cfg.Spin, RowInterval: rowInterval, ShmDir: t.cfg.ShmDir,
-		RDMA: t.cfg.RDMA, ListenUDP: t.cfg.ListenUDP, AdvertiseUDP: t.cfg.AdvertiseUDP, PeerListener: t.cfg.PeerListener, URLs: t.URLs, Lookup: t.cfg.lookup,
-		UDPPriority: t.cfg.UDPPriority,
+		Self:          ps.self(),
+		Incarnation:   ps.incarnation,
+		TicketTimeout: ps.cfg.AckTimeout,
+		Spin:          ps.cfg.Spin,
+		RowInterval:   rowInterval,
+		ShmDir:        ps.cfg.ShmDir,
+		RDMA:          ps.cfg.RDMA,
+		ListenUDP:     ps.cfg.ListenUDP,
+		AdvertiseUDP:  ps.cfg.AdvertiseUDP,
+		PeerListener:  ps.cfg.PeerListener,
+		URLs:          ps.urls,
+		Lookup:        ps.cfg.lookup,
+		UDPPriority:   ps.cfg.UDPPriority,
 	}
 	switch name {
 	case FabricUDP:
@@ -204,10 +178,41 @@ func (t *Transport) openSessionPort(name string, h fabric.Handler) (session.Port
 	return nil, fmt.Errorf("fabric %q is unknown: use any of %v", name, knownFabrics)
 }
 
+func (ps *portSet) close() {
+	for _, r := range ps.list {
+		if r.port != nil {
+			r.port.Close()
+		}
+	}
+}
+
+// stream is the port of the control streams. There always is one.
+func (ps *portSet) stream() *fabricPort {
+	return ps.list[slices.IndexFunc(ps.list, func(r *fabricPort) bool { return r.name == FabricStream })]
+}
+
+// relay is nil without relays.
+func (ps *portSet) relay() *fabricPort {
+	if r := ps.list[len(ps.list)-1]; r.name == FabricRelay && r.str != nil {
+		return r
+	}
+	return nil
+}
+
+// setGates lets udp, shm and verbs be used only while the peer URLs answer, unless
+// their addresses were given explicitly and are trusted.
+func (ps *portSet) setGates(id fabric.MemberID, answers bool) {
+	for _, r := range ps.list {
+		if r.session != nil {
+			r.session.SetGate(id, answers || ps.cfg.TrustFabric && r.session.Given())
+		}
+	}
+}
+
 // offers are udp, shm and verbs that peers may use to reach this member.
-func (t *Transport) offers() map[string]bootstrap.Offer {
+func (ps *portSet) offers() map[string]bootstrap.Offer {
 	offers := map[string]bootstrap.Offer{}
-	for _, r := range t.ports {
+	for _, r := range ps.list {
 		if r.session != nil {
 			offers[r.name] = r.session.Offer()
 		}
@@ -215,99 +220,35 @@ func (t *Transport) offers() map[string]bootstrap.Offer {
 	return offers
 }
 
-// sessions is what the sessions of udp, shm and verbs with a peer are made of.
-type sessions struct {
-	mu   sync.Mutex // guards the fields below; a newer session must not be followed by an older one
-	of   bootstrap.Agreed
-	why  map[string]error // by fabric: why there is no session
-	todo []*fabricPort    // those of why that are tried again
-
-	again  timing.Instant
-	wanted atomic.Bool  // connectSessions is going to look
-	said   atomic.Value // string: see say
-}
-
-// wantSessions has connectSessions look. It does not wait: that may ask the name service, and who calls this has
-// control streams to see to.
-func (p *peer) wantSessions() {
-	if p.sessions.wanted.CompareAndSwap(false, true) {
-		p.control.Go(p.connectSessions)
-	}
-}
-
-// connectSessions gives udp, shm and verbs their keys, when both control streams are there.
-func (p *peer) connectSessions() {
-	s := &p.sessions
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.wanted.Store(false)
-	agreed := p.control.Agreed()
-	if agreed == (bootstrap.Agreed{}) {
-		return
-	}
-	if agreed != s.of {
-		s.of, s.todo, s.why = agreed, nil, map[string]error{}
-		for _, r := range p.t.ports {
-			if r.session != nil {
-				s.todo = append(s.todo, r)
-			}
+// visitStats shows what ports count: peers are added after Start, when the ports do
+// not change any more.
+func (ps *portSet) visitStats(visit func(name string, stats fabric.StatsReporter)) {
+	for _, r := range ps.list {
+		if stats, ok := r.port.(fabric.StatsReporter); ok {
+			visit(r.name, stats)
 		}
 	}
-	s.todo = slices.DeleteFunc(s.todo, func(r *fabricPort) bool {
-		err := p.connectSession(r, agreed)
-		if err != nil && errorText(s.why[r.name]) != err.Error() {
-			p.noSession(r, err)
-		}
-		s.why[r.name] = err
-		_, passing := errors.AsType[session.PassingError](err)
-		return !passing
-	})
-	if len(s.todo) > 0 {
-		s.again.Set(time.Now().Add(p.t.cfg.RetryInterval))
-	}
-	s.say(p.t.ports)
 }
 
-// say keeps for people why there is no session. It is called with mu held, which reason does not wait for: looking up
-// a name takes its time.
-func (s *sessions) say(ports []*fabricPort) {
-	var faults []error
-	for _, r := range ports {
-		if err := s.why[r.name]; err != nil {
-			faults = append(faults, fmt.Errorf("%s: %w", r.name, err))
-		}
+// The values of peer.route that are no index of Transport.fabrics.
+const (
+	routeRafthttp = -1
+	routeNone     = -2
+)
+
+func (ps *portSet) lastResort() int32 {
+	if ps.cfg.RequireFabric {
+		return routeNone
 	}
-	s.said.Store(errorText(errors.Join(faults...)))
+	return routeRafthttp
 }
 
-func (s *sessions) reason() string {
-	text, _ := s.said.Load().(string)
-	return text
-}
-
-// retrySessions tries again what may have passed.
-func (p *peer) retrySessions() {
-	if p.sessions.again.Due(time.Now()) {
-		p.wantSessions()
+func (ps *portSet) routeName(route int32) string {
+	switch route {
+	case routeRafthttp:
+		return metrics.Rafthttp
+	case routeNone:
+		return "none"
 	}
-}
-
-func (p *peer) connectSession(r *fabricPort, agreed bootstrap.Agreed) error {
-	s, err := agreed.Session(r.name)
-	if err != nil {
-		return err
-	}
-	return r.session.Connect(p.ctx, p.member, s)
-}
-
-// noSession tells why udp, shm or verbs is not used with a peer.
-func (p *peer) noSession(r *fabricPort, why error) {
-	say := p.t.lg.Warn
-	if errors.Is(why, session.ErrElsewhere) {
-		say = p.t.lg.Debug
-	} else {
-		p.metrics.Fallback(metrics.FallbackNoSession)
-	}
-	say("fabric cannot be used with this peer", zap.String("remote-peer-id", p.id.String()),
-		zap.String("fabric", r.name), zap.Error(why))
+	return ps.list[route].name
 }

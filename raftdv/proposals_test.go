@@ -72,7 +72,7 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 			send := func(d time.Duration) {
 				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
 					if !known {
-						a.dv.peer(b.id).speak(bootstrap.Process{Incarnation: b.dv.incarnation, Newest: b.dv.incarnation, Features: bootstrap.AllFeatures &^ bootstrap.FeatureProposals})
+						a.dv.control(b.id).setProcess(bootstrap.Process{Incarnation: b.dv.incarnation, Newest: b.dv.incarnation, Features: bootstrap.AllFeatures &^ bootstrap.FeatureProposals})
 					}
 					a.tr.Send([]*raftpb.Message{proposalMsg(a, b, fmt.Sprint(sent))})
 					sent++
@@ -141,7 +141,7 @@ func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
 	blocked, free := a.stickAtAppend()
 	b.tr.Send([]*raftpb.Message{appendMsg(b.id, a.id, 7, "x")})
 	<-blocked // The port is now blocked and cannot report that the link is down.
-	a.dv.stream().str.RemovePeer(fabric.MemberID(b.id))
+	a.dv.ports.stream().str.RemovePeer(fabric.MemberID(b.id))
 	if route := a.dv.peer(b.id).routeName(); route != FabricStream {
 		t.Fatalf("route = %s, want stream", route)
 	}
@@ -160,7 +160,7 @@ func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
 // other than MsgProp that carries a proposal header is rejected.
 func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
-	from := b.dv.peer(a.id)
+	receive := b.dv.decoderFor(a.id)
 	for i, c := range []struct {
 		to, from uint64
 		m        *raftpb.Message
@@ -171,7 +171,7 @@ func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
 		{b.dv.incarnation, a.dv.incarnation, proposalMsg(a, b, "last")},
 	} {
 		f := fabric.Frame{Patch: wire.AppendPatch(wire.ProposalHeader{Receiver: c.to, Sender: c.from, Number: uint64(1000 + i)}.Append(nil), c.m), Body: wire.AppendBody(nil, c.m)}
-		if _, err := from.receive(new(wire.Decoder), &f); (err == nil) != (c.m.GetType() == raftpb.MsgProp) {
+		if _, err := receive(&f); (err == nil) != (c.m.GetType() == raftpb.MsgProp) {
 			t.Errorf("receiving %v with a proposal header returned %v", c.m.GetType(), err)
 		}
 	}
@@ -185,7 +185,7 @@ func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
 		t.Error("an append with a proposal header reached raft")
 	}
 	short := fabric.Frame{Patch: wire.ProposalHeader{Receiver: 1, Sender: 1, Number: 1}.Append(nil)[:5]}
-	if _, err := from.receive(new(wire.Decoder), &short); err == nil {
+	if _, err := receive(&short); err == nil {
 		t.Error("a truncated header was accepted")
 	}
 }
@@ -194,16 +194,16 @@ func TestRetransmissionToOldIncarnationIsIgnored(t *testing.T) {
 // incarnation. It must still be recognized as a duplicate.
 func TestDuplicateProposalIsDroppedAfterNewDial(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
-	from := b.dv.peer(a.id)
+	receive := b.dv.decoderFor(a.id)
 	m := proposalMsg(a, b, "once")
 	give := func(to, number uint64, m *raftpb.Message) {
 		f := fabric.Frame{Patch: wire.AppendPatch(wire.ProposalHeader{Receiver: to, Sender: a.dv.incarnation, Number: number}.Append(nil), m), Body: wire.AppendBody(nil, m)}
-		if _, err := from.receive(new(wire.Decoder), &f); err != nil {
+		if _, err := receive(&f); err != nil {
 			t.Error(err)
 		}
 	}
 	give(b.dv.incarnation, 1000, m)
-	from.Met(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
+	b.dv.control(a.id).Met(bootstrap.Process{Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
 	give(0, 1000, m)
 	give(0, 1001, proposalMsg(a, b, "last"))
 	eventually(t, "the last proposal has arrived", func() bool { return b.proposed()["last"] == 1 })
@@ -252,7 +252,7 @@ func TestFullProposalQueueLosesNothing(t *testing.T) {
 // sent to.
 func TestForgedReturnedProposalsAreRejected(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
-	from := a.dv.peer(b.id)
+	receive := a.dv.decoderFor(b.id)
 	for name, c := range map[string]struct {
 		life uint64
 		m    *raftpb.Message
@@ -263,7 +263,7 @@ func TestForgedReturnedProposalsAreRejected(t *testing.T) {
 		"no entries":                  {a.dv.incarnation, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2))}},
 	} {
 		patch := wire.ProposalHeader{Sender: c.life, Number: 1, Returned: true}.Append(nil)
-		if _, err := from.receive(new(wire.Decoder), &fabric.Frame{Patch: wire.AppendPatch(patch, c.m), Body: wire.AppendBody(nil, c.m)}); err == nil {
+		if _, err := receive(&fabric.Frame{Patch: wire.AppendPatch(patch, c.m), Body: wire.AppendBody(nil, c.m)}); err == nil {
 			t.Errorf("%s: the returned message was accepted", name)
 		}
 	}
@@ -279,8 +279,8 @@ func TestDuplicateProposalIsDroppedAcrossFabrics(t *testing.T) {
 	a.tr.Send([]*raftpb.Message{proposalMsg(a, b, "once")})
 	time.Sleep(20 * time.Millisecond)
 	a.dv.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, fabric.MemberID(b.id), 0, false) })
-	time.Sleep(300 * time.Millisecond)                                                                                                       // Let the retransmission arrive.
-	b.dv.peer(a.id).Met(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
+	time.Sleep(300 * time.Millisecond)                                                                                                          // Let the retransmission arrive.
+	b.dv.control(a.id).Met(bootstrap.Process{Incarnation: a.dv.incarnation + 5, Newest: a.dv.incarnation + 5, Features: bootstrap.AllFeatures}) // as after an incoming dial
 	close(free)
 	time.Sleep(300 * time.Millisecond)
 	if n := b.proposed()["once"]; n != 1 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/internal/engine"
@@ -41,7 +40,7 @@ type Proposal struct {
 // Do not use Propose for entries that are only valid while this member leads: they would be retried
 // at its successor.
 func (t *Transport) Propose(ctx context.Context, p Proposal) error {
-	return t.attempt(ctx, &proposing{ctx, p})
+	return t.proposer.attempt(ctx, &proposing{ctx, p})
 }
 
 // RetriesEnabled reports whether Config.ProposalID is set, without which Propose never retries.
@@ -53,8 +52,21 @@ type proposing struct {
 	Proposal
 }
 
+// A proposer submits proposals, and submits them again when the engine reports them lost.
+type proposer struct {
+	*env
+	driver  *driver
+	stepper *stepper
+	sender  *sender
+	wake    chan struct{} // signaled when lost is not empty
+
+	// driver.mu guards the fields below.
+	lost   []engine.LostAttempt // waiting to be retried
+	counts metrics.Retries
+}
+
 // attempt makes one attempt. ctx is the context of p, or one derived from it.
-func (t *Transport) attempt(ctx context.Context, p *proposing) error {
+func (pr *proposer) attempt(ctx context.Context, p *proposing) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -65,113 +77,74 @@ func (t *Transport) attempt(ctx context.Context, p *proposing) error {
 	var own *raftpb.Message
 	var bound bool
 	s := scratches.Get().(*scratch)
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) {
+	pr.driver.input(func(m *engine.Engine, now ordered.Instant) {
 		own, s.frames, bound = m.Propose(now, p.Entry, now.Mono+window, p, s.frames)
 	})
-	t.transmit(s)
+	pr.sender.transmit(s)
 	switch {
 	case !bound:
 		return p.Unbound(ctx)
 	case own != nil:
-		defer t.driver.stepped(own)
-		return t.Raft.Process(ctx, own)
+		defer pr.stepper.stepped(own)
+		return pr.raft.Process(ctx, own)
 	}
 	return nil
 }
 
-// stepped tells the engine that raft has been given an attempt.
-func (g *driver) stepped(m *raftpb.Message) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.m.Stepped(m)
+// addLost schedules retries. The caller must hold driver.mu.
+func (pr *proposer) addLost(lost []engine.LostAttempt) {
+	pr.lost = append(pr.lost, lost...)
+	signal(pr.wake)
 }
 
-// retryLost starts a goroutine for each lost attempt, because raft may block a retry. The engine
+// run starts a goroutine for each lost attempt, because raft may block a retry. The engine
 // bounds the number of attempts.
-func (g *driver) retryLost() {
+func (pr *proposer) run() {
 	for {
 		select {
-		case <-g.retryable:
-		case <-g.t.ctx.Done():
+		case <-pr.wake:
+		case <-pr.ctx.Done():
 			return
 		}
-		g.mu.Lock()
-		lost := g.lost
-		g.lost = nil
-		g.mu.Unlock()
+		pr.driver.mu.Lock()
+		lost := pr.lost
+		pr.lost = nil
+		pr.driver.mu.Unlock()
 		for _, l := range lost {
-			g.t.wg.Go(func() { g.retry(l) })
+			pr.wg.Go(func() { pr.retry(l) })
 		}
 	}
 }
 
-func (g *driver) retry(lost engine.LostAttempt) {
+func (pr *proposer) retry(lost engine.LostAttempt) {
 	p := lost.Tag.(*proposing)
 	if lost.Reason == engine.RetryDropped {
 		select {
 		case <-time.After(engine.RetryPause):
-		case <-g.t.ctx.Done():
+		case <-pr.ctx.Done():
 			return
 		}
 	}
 	// Stop waits for this goroutine, so it must not stay blocked in raft.
 	ctx, cancel := context.WithCancel(p.ctx)
 	defer cancel()
-	defer context.AfterFunc(g.t.ctx, cancel)()
+	defer context.AfterFunc(pr.ctx, cancel)()
 	if ctx.Err() != nil || p.MayRetry != nil && !p.MayRetry(ctx) {
 		return
 	}
-	g.mu.Lock()
+	pr.driver.mu.Lock()
 	switch lost.Reason {
 	case engine.RetryTermEnded:
-		g.retries.TermEnded++
+		pr.counts.TermEnded++
 	case engine.RetryDropped:
-		g.retries.Dropped++
+		pr.counts.Dropped++
 	}
-	g.mu.Unlock()
-	_ = g.t.attempt(ctx, p) // The caller of Propose has no way to learn of an error; its context ends.
+	pr.driver.mu.Unlock()
+	_ = pr.attempt(ctx, p) // The caller of Propose has no way to learn of an error; its context ends.
 }
 
-func (g *driver) retryCounts() metrics.Retries {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.retries
-}
-
-// silenceEvery is how often Silent looks at the peers.
-const silenceEvery = 20 * time.Millisecond
-
-// SilentPeers returns the peers that are inactive, or that are not heard within Config.ControlTimeout from
-// now. It returns as soon as it has heard all others, or when ctx is done. A stock peer is judged by
-// ActiveSince alone.
-//
-// A hung leader is replaced long before its connections time out and ActiveSince changes. A program
-// that retries a configuration change should therefore use Silent to check that it keeps a quorum.
-func (t *Transport) SilentPeers(ctx context.Context) (silent []types.ID) {
-	ctx, cancel := context.WithTimeout(ctx, t.cfg.ControlTimeout)
-	defer cancel()
-	began := time.Since(t.started)
-	tick := time.NewTicker(silenceEvery)
-	defer tick.Stop()
-	for {
-		silent = silent[:0]
-		certain := true
-		for _, s := range t.signs() {
-			switch p := t.peer(types.ID(s.Peer)); {
-			case p == nil:
-			case p.activeSince().IsZero():
-				silent = append(silent, p.id)
-			case s.Heard < began && !p.isStock():
-				silent, certain = append(silent, p.id), false
-			}
-		}
-		if certain {
-			return silent
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return silent
-		}
-	}
+func (pr *proposer) stats() metrics.Retries {
+	pr.driver.mu.Lock()
+	defer pr.driver.mu.Unlock()
+	return pr.counts
 }

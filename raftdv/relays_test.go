@@ -339,7 +339,7 @@ func TestRelayIsKeptForWhoNeedsIt(t *testing.T) {
 	incarnation, sure := b.dv.incarnation, func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).Apart }
 	testenv.RetryTiming(t, inTime, func() (wrong []string) {
 		incarnation++
-		a.dv.peer(b.id).speak(bootstrap.Process{Incarnation: incarnation, Newest: incarnation, Features: bootstrap.AllFeatures})
+		a.dv.control(b.id).setProcess(bootstrap.Process{Incarnation: incarnation, Newest: incarnation, Features: bootstrap.AllFeatures})
 		w.cut(a, b, true)
 		w.await(t, b, a, FabricRelay)
 		for asked := time.Now(); ; time.Sleep(10 * time.Millisecond) {

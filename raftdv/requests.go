@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"sync/atomic"
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/engine"
@@ -21,21 +22,21 @@ import (
 // change from one fabric to another. If the peer restarts, or the route changes between a fabric and
 // none, a GET is repeated and any other request fails at once; the peer may have served it.
 func (t *Transport) RoundTripper(direct http.RoundTripper) http.RoundTripper {
-	return roundTripper{t, direct}
+	return roundTripper{&t.peers, direct}
 }
 
 // HandleRequests sets the handler for requests that peers send with [Transport.RoundTripper].
 // It is normally the handler of the peer listener. Until it is set, requests fail with status 503.
-func (t *Transport) HandleRequests(h http.Handler) { t.requestHandler.Store(&h) }
+func (t *Transport) HandleRequests(h http.Handler) { t.requests.handler.Store(&h) }
 
 type roundTripper struct {
-	t      *Transport
+	peers  *peerSet
 	direct http.RoundTripper
 }
 
 func (r roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
 	target := req.URL.String()
-	for _, p := range r.t.peers.all() {
+	for _, p := range r.peers.all() {
 		for _, u := range p.control.URLs() {
 			if strings.HasPrefix(target, u+"/") {
 				return p.requests.RoundTrip(req, r.direct)
@@ -45,13 +46,53 @@ func (r roundTripper) RoundTrip(req *http.Request) (*http.Response, error) {
 	return r.direct.RoundTrip(req)
 }
 
-func (t *Transport) serveRequest(w http.ResponseWriter, r *http.Request) {
-	h := t.requestHandler.Load()
+// A requestRouter serves the HTTP requests that peers send as frames, and keeps each peer's
+// peerhttp.Link on the peer's current route. Only the monitor's goroutine updates the routes.
+type requestRouter struct {
+	*env
+	peers    *peerSet
+	driver   *driver
+	handler  atomic.Pointer[http.Handler] // set by HandleRequests
+	rerouted chan struct{}                // asks the monitor to call updateRoutes
+}
+
+// init leaves handler unchanged, because HandleRequests may be called before Start.
+func (rr *requestRouter) init(e *env, peers *peerSet, driver *driver) {
+	rr.env = e
+	rr.peers = peers
+	rr.driver = driver
+	rr.rerouted = newSignal()
+}
+
+func (rr *requestRouter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	h := rr.handler.Load()
 	if h == nil {
-		http.Error(w, "member "+t.ID.String()+" does not serve requests yet", http.StatusServiceUnavailable)
+		http.Error(w, "member "+rr.localID.String()+" does not serve requests yet", http.StatusServiceUnavailable)
 		return
 	}
 	(*h).ServeHTTP(w, r)
+}
+
+// updateRoutes tells each peer's link its current route. Only watch calls it, so that an older
+// route never overwrites a newer one.
+func (rr *requestRouter) updateRoutes() {
+	for _, p := range rr.peers.all() {
+		p.requests.SetRoute(rr.routeTo(p))
+	}
+}
+
+func (rr *requestRouter) routeTo(p *peer) peerhttp.Route {
+	port := rr.driver.port(p, func(e *engine.Engine, id fabric.MemberID) int { return e.AnswerPort(id, 0) })
+	if port == nil || p.paused.Load() {
+		return peerhttp.Route{}
+	}
+	// The stream fabric has one connection for each direction, and the response needs the other one.
+	twoWay := port.name != FabricStream || p.control.Dialled() || p.control.Relayed()
+	return peerhttp.Route{
+		Port:        port.port,
+		Incarnation: p.incarnation(),
+		Serves:      twoWay && p.route.Load() >= 0 && p.said().Features&bootstrap.FeatureRequests != 0,
+	}
 }
 
 func (p *peer) receiveHTTP(f *fabric.Frame) error {
@@ -60,25 +101,4 @@ func (p *peer) receiveHTTP(f *fabric.Frame) error {
 		return &wire.RefusedError{From: p.member, Reason: wire.RefusedBusy, Err: err}
 	}
 	return err
-}
-
-// routeRequests tells each peer's link its current route. Only watch calls it, so that an older
-// route never overwrites a newer one.
-func (t *Transport) routeRequests() {
-	for _, p := range t.peers.all() {
-		p.requests.SetRoute(p.requestRoute())
-	}
-}
-
-func (p *peer) requestRoute() peerhttp.Route {
-	port := p.t.driver.port(p, func(e *engine.Engine, id fabric.MemberID) int { return e.AnswerPort(id, 0) })
-	if port == nil || p.paused.Load() {
-		return peerhttp.Route{}
-	}
-	// The stream fabric has one connection for each direction, and the response needs the other one.
-	twoWay := port.name != FabricStream || p.control.Dialled() || p.control.Relayed()
-	return peerhttp.Route{
-		Port: port.port, Incarnation: p.incarnation(),
-		Serves: twoWay && p.route.Load() >= 0 && p.said().Features&bootstrap.FeatureRequests != 0,
-	}
 }

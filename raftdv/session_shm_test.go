@@ -57,10 +57,10 @@ func TestSessionFailureIsCountedUnlessPeerIsRemote(t *testing.T) {
 	n.tr.AddPeer(2, []string{"http://127.0.0.1:1"})
 	p := n.dv.peer(2)
 	count := func() int { return p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`) }
-	if p.noSession(n.dv.ports[0], session.ErrElsewhere); count() != 0 {
+	if p.noSession(n.dv.ports.list[0], session.ErrElsewhere); count() != 0 {
 		t.Errorf("counted %d fallbacks for a peer on another host, want 0", count())
 	}
-	if p.noSession(n.dv.ports[0], errors.New("the peer does not offer it")); count() != 1 {
+	if p.noSession(n.dv.ports.list[0], errors.New("the peer does not offer it")); count() != 1 {
 		t.Errorf("counted %d fallbacks for a peer that does not offer the fabric, want 1", count())
 	}
 }
@@ -82,7 +82,7 @@ func TestLinkSetupFailureIsReportedOnce(t *testing.T) {
 		{fmt.Errorf("%w: no memory", shm.ErrNotReady), 1},
 		{fmt.Errorf("%w: no port", shm.ErrNotReady), 2},
 	} {
-		p.notMet(n.dv.ports[0], c.why)
+		p.linkSetupFailed(n.dv.ports.list[0], c.why)
 		if got := p.counted(t, "raftdv_fallbacks_total", `,reason="no-session"`); got != c.told {
 			t.Errorf("%v: reported %d times, want %d", c.why, got, c.told)
 		}
@@ -100,7 +100,7 @@ func TestShmDetectsPeerExitImmediately(t *testing.T) {
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricShm, nodes...)
 	a, b := nodes[0], nodes[1]
-	b.dv.ports[0].port.Close()
+	b.dv.ports.list[0].port.Close()
 	eventually(t, "a uses another route", func() bool { return a.dv.peer(b.id).routeName() != FabricShm })
 	for _, l := range a.dv.State().Peers[0].Links {
 		if l.Fabric == FabricShm && !strings.Contains(l.DownReason, shm.ErrPeerClosed.Error()) && !strings.Contains(l.DownReason, shm.ErrNotEstablished.Error()) {
@@ -118,7 +118,7 @@ func TestLargeMessagesArriveWithShm(t *testing.T) {
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricShm, nodes...)
 	a, b := nodes[0], nodes[1]
-	for i, size := range []int{1 << 20, a.dv.ports[0].caps.MaxFrame - 1000, a.dv.ports[0].caps.MaxFrame} {
+	for i, size := range []int{1 << 20, a.dv.ports.list[0].caps.MaxFrame - 1000, a.dv.ports.list[0].caps.MaxFrame} {
 		want := appendMsg(a.id, b.id, uint64(i+1), strings.Repeat("y", size))
 		a.tr.Send([]*raftpb.Message{want})
 		arrives(t, a, b, want)
@@ -147,7 +147,7 @@ func TestShmConfigIsValidated(t *testing.T) {
 	if got := (Config{ShmDir: "/x"}).withDefaults().Fabrics; got[0] != FabricShm {
 		t.Errorf("default fabrics with ShmDir = %v, want shm first", got)
 	}
-	if _, err := (&Transport{}).openSessionPort("carrier pigeon", nil); err == nil || errors.Is(err, shm.ErrUnsupported) {
+	if _, err := (&portSet{env: new(env)}).openSessionPort("carrier pigeon", nil); err == nil || errors.Is(err, shm.ErrUnsupported) {
 		t.Errorf("opening an unknown fabric returned %v", err)
 	}
 }

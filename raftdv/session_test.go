@@ -30,7 +30,7 @@ func TestRemovedPeerHasNoSession(t *testing.T) {
 	introduce(nodes)
 	<-asked // a is opening a session with b.
 	a.tr.RemovePeer(b.id)
-	for _, r := range a.dv.ports {
+	for _, r := range a.dv.ports.list {
 		if r.session == nil {
 			continue
 		}

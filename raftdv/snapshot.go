@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/rafthttp"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -23,39 +24,44 @@ import (
 
 var errMemberNotFound = errors.New("member not found")
 
-func (t *Transport) newSnapshots() *snapshot.Transfers {
-	return snapshot.New(snapshot.Config{
-		Self: t.member(), Logger: t.lg, Snapshotter: t.Snapshotter, Process: t.toRaft,
-		Window: t.cfg.SnapshotWindow, Stall: t.cfg.SnapshotStallTimeout,
+// A snapshotter chooses between frames and rafthttp for each snapshot, and reports the result to raft.
+// The transfers run on goroutines of package snapshot.
+type snapshotter struct {
+	*env
+	inner     *rafthttp.Transport
+	peers     *peerSet
+	driver    *driver
+	stepper   *stepper
+	transfers *snapshot.Transfers
+}
+
+// start prepares for transfers. Received databases are saved with store.
+func (ss *snapshotter) start(store *snap.Snapshotter) {
+	ss.transfers = snapshot.New(snapshot.Config{
+		Self:        ss.self(),
+		Logger:      ss.lg,
+		Snapshotter: store,
+		Process:     ss.stepper.step,
+		Window:      ss.cfg.SnapshotWindow,
+		Stall:       ss.cfg.SnapshotStallTimeout,
 	})
 }
 
 // SendSnapshot sends a snapshot and reports how it ended to raft and to m.
 func (t *Transport) SendSnapshot(m *snap.Message) {
-	p := t.peer(types.ID(m.GetTo()))
+	p := t.peers.get(types.ID(m.GetTo()))
 	switch {
 	case p == nil:
 		m.CloseWithError(errMemberNotFound)
 	case !p.paused.Load() && p.takesSnapshots():
-		p.sendSnapshot(m, m.CloseWithError)
+		t.snapshots.sendFrames(p, m, m.CloseWithError)
 	case p.overInner():
 		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
 		m.Message = p.vouch(m.Message)
 		t.inner.SendSnapshot(m)
 	default:
-		p.snapshotFailed(m, m.CloseWithError, fmt.Errorf("no fabric reaches member %s", p.id))
+		t.snapshots.failed(p, m, m.CloseWithError, fmt.Errorf("no fabric reaches member %s", p.id))
 	}
-}
-
-// sendSnapMessage sends a snapshot that is whole in its message, as programs
-// with small states do.
-func (p *peer) sendSnapMessage(m *raftpb.Message) {
-	if !p.takesSnapshots() && p.overInner() { // else the transfer waits for a fabric, and reports that there is none
-		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
-		p.t.inner.Send([]*raftpb.Message{p.vouch(m)})
-		return
-	}
-	p.sendSnapshot(&snap.Message{Message: m, TotalSize: int64(proto.Size(m))}, func(error) {})
 }
 
 // takesSnapshots reports whether a snapshot can go by frames: they reach the peer,
@@ -65,42 +71,67 @@ func (p *peer) takesSnapshots() bool {
 	if p.route.Load() < 0 || p.said().Features&bootstrap.FeatureSnapshots == 0 {
 		return false
 	}
-	return p.t.cfg.RequireFabric || (p.control.Dialled() || p.control.Relayed()) && !p.mute.Swap(false)
+	return p.env.cfg.RequireFabric || (p.control.Dialled() || p.control.Relayed()) && !p.mute.Swap(false)
 }
 
-// sendSnapshot sends by frames, and reports the end as rafthttp does.
-func (p *peer) sendSnapshot(m *snap.Message, closed func(error)) {
+// sendEmbedded sends a snapshot that is whole in its message, as programs
+// with small states do.
+func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
+	if !p.takesSnapshots() && p.overInner() { // else the transfer waits for a fabric, and reports that there is none
+		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
+		ss.inner.Send([]*raftpb.Message{p.vouch(m)})
+		return
+	}
+	ss.sendFrames(p, &snap.Message{Message: m, TotalSize: int64(proto.Size(m))}, func(error) {})
+}
+
+// sendFrames sends by frames, and reports the end as rafthttp does.
+func (ss *snapshotter) sendFrames(p *peer, m *snap.Message, closed func(error)) {
 	start := time.Now()
 	p.metrics.Sent(raftpb.MsgSnap, metrics.FormFrame)
 	done := p.metrics.SnapshotSending()
-	p.t.snapshots.Send(snapshotPeer{p}, m, func(heard bool, err error) {
+	ss.transfers.Send(snapshotPeer{p, ss.driver}, m, func(heard bool, err error) {
 		defer done()
 		if err != nil {
 			p.mute.Store(!heard)
-			p.snapshotFailed(m, closed, err)
+			ss.failed(p, m, closed, err)
 			return
 		}
 		closed(nil)
-		p.t.Raft.ReportSnapshot(m.GetTo(), raft.SnapshotFinish)
+		ss.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFinish)
 		p.metrics.SnapshotSent(uint64(m.TotalSize), time.Since(start))
 	})
 }
 
-// snapshotFailed tells raft, which waits a while and sends another snapshot.
-func (p *peer) snapshotFailed(m *snap.Message, closed func(error), err error) {
+// failed tells raft, which waits a while and sends another snapshot.
+func (ss *snapshotter) failed(p *peer, m *snap.Message, closed func(error), err error) {
 	closed(err)
-	p.t.Raft.ReportUnreachable(m.GetTo())
-	p.t.Raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
+	ss.raft.ReportUnreachable(m.GetTo())
+	ss.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
 	p.metrics.SnapshotSendFailed()
 }
 
-// snapshotPeer is a peer as transfers see it.
-type snapshotPeer struct{ *peer }
+// settled is told of a frame of a snapshot that arrived, or was lost.
+func (ss *snapshotter) settled(port *fabricPort, s *fabric.Resolution) {
+	if p := ss.peers.get(types.ID(s.To)); p != nil && !s.Acked() && port.name == FabricStream {
+		ss.driver.input(func(m *engine.Engine, now ordered.Instant) { m.BulkLost(now, p.member) })
+	}
+	ss.transfers.Settled(s.Ticket, !s.Acked())
+}
 
-func (p snapshotPeer) ID() fabric.MemberID      { return p.member }
-func (p snapshotPeer) Incarnation() uint64      { return p.incarnation() }
+// snapshotPeer is a peer as transfers see it.
+type snapshotPeer struct {
+	*peer
+	driver *driver
+}
+
+func (p snapshotPeer) ID() fabric.MemberID { return p.member }
+
+func (p snapshotPeer) Incarnation() uint64 { return p.incarnation() }
+
 func (p snapshotPeer) Context() context.Context { return p.ctx }
-func (p snapshotPeer) Answerable() bool         { return p.port(fabric.LaneControl, 0) != nil }
+
+func (p snapshotPeer) Answerable() bool { return p.port(fabric.LaneControl, 0) != nil }
 
 // Send sends answers by the fabric in use, or any that is up; what a sender says by the
 // fabric of snapshots, with a stamp.
@@ -113,16 +144,16 @@ func (p snapshotPeer) Send(f fabric.Outgoing) error {
 		return fabric.ErrLinkDown
 	}
 	if f.Lane == fabric.LaneBulk {
-		p.t.driver.input(func(m *engine.Engine, now ordered.Instant) { _, f.Timestamp = m.Number(now, f.Class) })
+		p.driver.input(func(m *engine.Engine, now ordered.Instant) { _, f.Timestamp = m.Number(now, f.Class) })
 	}
 	f.To = []fabric.MemberID{p.member}
 	return port.port.Send([]fabric.Outgoing{f})
 }
 
 func (p snapshotPeer) port(lane fabric.Lane, size int) *fabricPort {
-	return p.t.driver.port(p.peer, func(m *engine.Engine, id fabric.MemberID) int {
+	return p.driver.port(p.peer, func(m *engine.Engine, id fabric.MemberID) int {
 		if lane == fabric.LaneBulk {
-			return m.BulkPort(p.t.driver.now(), id, size)
+			return m.BulkPort(p.driver.now(), id, size)
 		}
 		return m.AnswerPort(id, size)
 	})
@@ -138,12 +169,4 @@ func (p snapshotPeer) Receiving() (ended func(error)) {
 		}
 		p.metrics.SnapshotReceived(time.Since(start))
 	}
-}
-
-// snapshotSettled is told of a frame of a snapshot that arrived, or was lost.
-func (r *receiver) snapshotSettled(s *fabric.Resolution) {
-	if p := r.t.peer(types.ID(s.To)); p != nil && !s.Acked() && r.port.name == FabricStream {
-		r.t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.BulkLost(now, p.member) })
-	}
-	r.t.snapshots.Settled(s.Ticket, !s.Acked())
 }

@@ -196,16 +196,16 @@ func TestSnapshotResumesAfterInterruption(t *testing.T) {
 		nodes := startNodes(t, o, o)
 		onRoute(t, FabricUDP, nodes...)
 		a, b := nodes[0], nodes[1]
-		loseSnapshot(a, a.dv.stream()) // This makes the transfer start on udp.
+		loseSnapshot(a, a.dv.ports.stream()) // This makes the transfer start on udp.
 		db := randomDB(4 << 20)
 		var udp uint64
 		end := sendSnap(a, 2, 1, &slowReader{Reader: bytes.NewReader(db), at: 1 << 20, action: func() {
-			udp = bulkFrames(a.dv.ports[0])
-			a.dv.ports[0].session.Disconnect(2)
+			udp = bulkFrames(a.dv.ports.list[0])
+			a.dv.ports.list[0].session.Disconnect(2)
 		}}, len(db))
 		wantEnd(t, end, true)
 		wantSaved(t, b, 1, db)
-		if stream := bulkFrames(a.dv.stream()); udp == 0 || stream == 0 {
+		if stream := bulkFrames(a.dv.ports.stream()); udp == 0 || stream == 0 {
 			t.Errorf("%d frames were sent over udp and %d over the stream, want some over each", udp, stream)
 		}
 	})
@@ -213,7 +213,7 @@ func TestSnapshotResumesAfterInterruption(t *testing.T) {
 
 // loseSnapshot simulates the loss of a snapshot frame to member 2 on the given fabric.
 func loseSnapshot(n *node, by *fabricPort) {
-	(&receiver{t: n.dv, port: by}).snapshotSettled(&fabric.Resolution{To: 2, Ticket: 1, Err: fabric.ErrLost})
+	n.dv.snapshots.settled(by, &fabric.Resolution{To: 2, Ticket: 1, Err: fabric.ErrLost})
 }
 
 // bulkFrames returns the number of frames that a fabric has sent on the bulk lane.
@@ -248,7 +248,7 @@ func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
 	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(db), len(db)), true)
 	wantSaved(t, b, 1, db)
 
-	if (snapshotPeer{b.dv.peer(1)}).Answerable() {
+	if (snapshotPeer{b.dv.peer(1), &b.dv.driver}).Answerable() {
 		t.Error("Answerable() = true for a receiver that cannot respond")
 	}
 }
@@ -315,17 +315,17 @@ func TestSnapshotsPreferStreamOverUDP(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a := nodes[0]
-	p, stream := a.dv.peer(2), a.dv.stream()
-	eventually(t, "the stream is up", func() bool { return p.isUp(stream.index) })
+	p, stream := a.dv.peer(2), a.dv.ports.stream()
+	eventually(t, "the stream is up", func() bool { return a.dv.isUp(p.id, stream.index) })
 	db := randomDB(3*snapshot.Chunk + 1)
 	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(db), len(db)), true)
 	wantSaved(t, nodes[1], 1, db)
-	if udp := a.dv.ports[p.route.Load()]; udp.name != FabricUDP || bulkFrames(udp) != 0 || bulkFrames(stream) < 5 {
+	if udp := a.dv.ports.list[p.route.Load()]; udp.name != FabricUDP || bulkFrames(udp) != 0 || bulkFrames(stream) < 5 {
 		t.Errorf("%d snapshot frames were sent over %s and %d over the stream, want 0 and at least 5", bulkFrames(udp), udp.name, bulkFrames(stream))
 	}
 	want := func(what, name string) {
 		t.Helper()
-		if r := (snapshotPeer{p}).port(fabric.LaneBulk, 1000); r == nil || r.name != name {
+		if r := (snapshotPeer{p, &a.dv.driver}).port(fabric.LaneBulk, 1000); r == nil || r.name != name {
 			t.Errorf("%s: snapshot port = %v, want %s", what, r, name)
 		}
 	}
@@ -336,18 +336,18 @@ func TestSnapshotsPreferStreamOverUDP(t *testing.T) {
 	link(false)
 	want("stream down", FabricUDP)
 	link(true)
-	loseSnapshot(a, a.dv.ports[0])
+	loseSnapshot(a, a.dv.ports.list[0])
 	want("udp has lost frames", FabricStream)
 	loseSnapshot(a, stream)
 	want("the stream has lost frames", FabricUDP)
 
 	for _, lane := range []fabric.Lane{fabric.LaneControl, fabric.LaneBulk} {
 		f := fabric.Outgoing{Patch: [][]byte{{0}}, Lane: lane}
-		if err := (snapshotPeer{p}).Send(f); err != nil {
+		if err := (snapshotPeer{p, &a.dv.driver}).Send(f); err != nil {
 			t.Errorf("lane %v: %v", lane, err)
 		}
 		a.dv.CutPeer(2)
-		if err := (snapshotPeer{p}).Send(f); !errors.Is(err, fabric.ErrLinkDown) {
+		if err := (snapshotPeer{p, &a.dv.driver}).Send(f); !errors.Is(err, fabric.ErrLinkDown) {
 			t.Errorf("lane %v: Send() after CutPeer = %v, want ErrLinkDown", lane, err)
 		}
 		a.dv.MendPeer(2)
@@ -356,7 +356,8 @@ func TestSnapshotsPreferStreamOverUDP(t *testing.T) {
 	o := nodeOptions{config: Config{Fabrics: []string{FabricUDP}}}
 	nodes = startNodes(t, o, o)
 	onRoute(t, FabricUDP, nodes...)
-	p = nodes[0].dv.peer(2)
-	eventually(t, "the stream is up", func() bool { return p.isUp(nodes[0].dv.stream().index) })
+	a = nodes[0]
+	p = a.dv.peer(2)
+	eventually(t, "the stream is up", func() bool { return nodes[0].dv.isUp(p.id, nodes[0].dv.ports.stream().index) })
 	want("streams are not listed", FabricUDP)
 }

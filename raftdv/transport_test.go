@@ -336,7 +336,7 @@ func TestOversizedMessageUsesNextFabric(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
-	for i, size := range []int{1 << 20, a.dv.ports[0].caps.MaxFrame, a.dv.stream().caps.MaxFrame + 1} {
+	for i, size := range []int{1 << 20, a.dv.ports.list[0].caps.MaxFrame, a.dv.ports.stream().caps.MaxFrame + 1} {
 		want := appendMsg(a.id, b.id, uint64(i+1), strings.Repeat("y", size))
 		a.tr.Send([]*raftpb.Message{want})
 		arrives(t, a, b, want)

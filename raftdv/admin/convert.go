@@ -12,11 +12,23 @@ import (
 // StateToProto converts a transport's state to its protobuf form.
 func StateToProto(s *raftdv.State) *adminpb.MemberStatus {
 	m := &adminpb.MemberStatus{
-		Member: s.Member, Cluster: s.Cluster, Incarnation: s.Incarnation, Started: timestamppb.New(s.Started),
-		WireMin: int32(s.WireMin), WireMax: int32(s.WireMax), RequireFabric: s.RequireFabric, Liveness: s.Liveness, ClusterFeatures: s.ClusterFeatures,
+		Member:          s.Member,
+		Cluster:         s.Cluster,
+		Incarnation:     s.Incarnation,
+		Started:         timestamppb.New(s.Started),
+		WireMin:         int32(s.WireMin),
+		WireMax:         int32(s.WireMax),
+		RequireFabric:   s.RequireFabric,
+		Liveness:        s.Liveness,
+		ClusterFeatures: s.ClusterFeatures,
 	}
 	for _, f := range s.Fabrics {
-		m.Fabrics = append(m.Fabrics, &adminpb.FabricStatus{Name: f.Name, Address: f.Address, MaxFrame: int64(f.MaxFrame), Error: f.Error})
+		m.Fabrics = append(m.Fabrics, &adminpb.FabricStatus{
+			Name:     f.Name,
+			Address:  f.Address,
+			MaxFrame: int64(f.MaxFrame),
+			Error:    f.Error,
+		})
 	}
 	for i := range s.Peers {
 		m.Peers = append(m.Peers, fromPeer(&s.Peers[i]))
@@ -27,7 +39,12 @@ func StateToProto(s *raftdv.State) *adminpb.MemberStatus {
 		m.Relays = &adminpb.RelayStatus{Open: int64(r.Open), Made: r.Made, Bytes: r.Bytes}
 	}
 	if r := s.Follower; r != nil {
-		m.Follower = &adminpb.FollowerStatus{EarlyCommits: r.EarlyCommits, LeaderCommits: r.LeaderCommits, QuorumReads: r.QuorumReads, LeaderReads: r.LeaderReads}
+		m.Follower = &adminpb.FollowerStatus{
+			EarlyCommits:  r.EarlyCommits,
+			LeaderCommits: r.LeaderCommits,
+			QuorumReads:   r.QuorumReads,
+			LeaderReads:   r.LeaderReads,
+		}
 	}
 	if c := s.Audit; c != nil {
 		m.Audit = &adminpb.AuditStatus{Certified: c.Certified, Quarantine: c.Quarantine}
@@ -37,18 +54,38 @@ func StateToProto(s *raftdv.State) *adminpb.MemberStatus {
 	}
 	for _, r := range s.Rollbacks {
 		m.Rollbacks = append(m.Rollbacks, &adminpb.RollbackStatus{
-			Member: r.Member, Time: timestamppb.New(r.Time), Previous: fromPosition(r.Previous), Current: fromPosition(r.Current), Recovered: r.Recovered, BlockedReason: r.BlockedReason, Count: r.Count,
+			Member:        r.Member,
+			Time:          timestamppb.New(r.Time),
+			Previous:      fromPosition(r.Previous),
+			Current:       fromPosition(r.Current),
+			Recovered:     r.Recovered,
+			BlockedReason: r.BlockedReason,
+			Count:         r.Count,
 		})
 	}
 	return m
 }
 
 func fromReport(r *raftdv.AuditReport) *adminpb.AuditReport {
-	return &adminpb.AuditReport{Member: r.Member, Verdict: string(r.Verdict), Text: r.Text, Time: timestamppb.New(r.Time), Count: r.Count, File: r.File}
+	return &adminpb.AuditReport{
+		Member:  r.Member,
+		Verdict: string(r.Verdict),
+		Text:    r.Text,
+		Time:    timestamppb.New(r.Time),
+		Count:   r.Count,
+		File:    r.File,
+	}
 }
 
 func toReport(m *adminpb.AuditReport) *raftdv.AuditReport {
-	return &raftdv.AuditReport{Member: m.GetMember(), Verdict: raftdv.AuditVerdict(m.GetVerdict()), Text: m.GetText(), Time: m.GetTime().AsTime(), Count: m.GetCount(), File: m.GetFile()}
+	return &raftdv.AuditReport{
+		Member:  m.GetMember(),
+		Verdict: raftdv.AuditVerdict(m.GetVerdict()),
+		Text:    m.GetText(),
+		Time:    m.GetTime().AsTime(),
+		Count:   m.GetCount(),
+		File:    m.GetFile(),
+	}
 }
 
 func fromPosition(s raftdv.LogPosition) *adminpb.LogPosition {
@@ -64,9 +101,24 @@ func fromOrder(o *raftdv.OrderState) *adminpb.OrderStatus {
 		return nil
 	}
 	return &adminpb.OrderStatus{
-		Delivery: o.Delivery, Why: o.Why, Mixed: o.Mixed, View: o.View, Members: o.Members, Member: o.Member, Changing: o.Changing,
-		Views: o.Views, Left: o.Left, Sent: o.Sent, Delivered: o.Delivered, NotSent: o.NotSent, InView: o.InView, Digest: o.Digest,
-		Faults: o.Faults, Ahead: o.Ahead, Error: o.Error, Origin: o.Origin,
+		Delivery:  o.Delivery,
+		Why:       o.Why,
+		Mixed:     o.Mixed,
+		View:      o.View,
+		Members:   o.Members,
+		Member:    o.Member,
+		Changing:  o.Changing,
+		Views:     o.Views,
+		Left:      o.Left,
+		Sent:      o.Sent,
+		Delivered: o.Delivered,
+		NotSent:   o.NotSent,
+		InView:    o.InView,
+		Digest:    o.Digest,
+		Faults:    o.Faults,
+		Ahead:     o.Ahead,
+		Error:     o.Error,
+		Origin:    o.Origin,
 	}
 }
 
@@ -75,10 +127,24 @@ func toOrder(m *adminpb.OrderStatus) *raftdv.OrderState {
 		return nil
 	}
 	return &raftdv.OrderState{
-		Delivery: m.GetDelivery(), Why: m.GetWhy(), Mixed: m.GetMixed(), View: m.GetView(), Members: nonNil(m.GetMembers()), Member: m.GetMember(),
-		Changing: m.GetChanging(), Views: m.GetViews(), Left: m.GetLeft(), Sent: m.GetSent(), Delivered: m.GetDelivered(), NotSent: m.GetNotSent(),
-		InView: m.GetInView(), Digest: m.GetDigest(), Faults: m.GetFaults(), Ahead: m.GetAhead(), Error: m.GetError(),
-		Origin: m.GetOrigin(),
+		Delivery:  m.GetDelivery(),
+		Why:       m.GetWhy(),
+		Mixed:     m.GetMixed(),
+		View:      m.GetView(),
+		Members:   nonNil(m.GetMembers()),
+		Member:    m.GetMember(),
+		Changing:  m.GetChanging(),
+		Views:     m.GetViews(),
+		Left:      m.GetLeft(),
+		Sent:      m.GetSent(),
+		Delivered: m.GetDelivered(),
+		NotSent:   m.GetNotSent(),
+		InView:    m.GetInView(),
+		Digest:    m.GetDigest(),
+		Faults:    m.GetFaults(),
+		Ahead:     m.GetAhead(),
+		Error:     m.GetError(),
+		Origin:    m.GetOrigin(),
 	}
 }
 
@@ -87,13 +153,31 @@ func fromElections(e *raftdv.ElectionState) *adminpb.ElectionStatus {
 		return nil
 	}
 	m := &adminpb.ElectionStatus{
-		Mode: e.Mode, ConfiguredMode: e.ConfiguredMode, ModeReason: e.ModeReason, Term: e.Term, LeaderOrCandidate: e.LeaderOrCandidate, HasLeader: e.HasLeader, Suspected: e.Suspected, InProgress: e.InProgress,
-		AbstainReason: e.AbstainReason, HeldMessages: int64(e.HeldMessages), Elections: e.Elections, FalseSuspicions: e.FalseSuspicions, LeaderSuspectAfterMs: e.LeaderSuspectAfter,
+		Mode:                 e.Mode,
+		ConfiguredMode:       e.ConfiguredMode,
+		ModeReason:           e.ModeReason,
+		Term:                 e.Term,
+		LeaderOrCandidate:    e.LeaderOrCandidate,
+		HasLeader:            e.HasLeader,
+		Suspected:            e.Suspected,
+		InProgress:           e.InProgress,
+		AbstainReason:        e.AbstainReason,
+		HeldMessages:         int64(e.HeldMessages),
+		Elections:            e.Elections,
+		FalseSuspicions:      e.FalseSuspicions,
+		LeaderSuspectAfterMs: e.LeaderSuspectAfter,
 	}
 	if l := e.Last; l != nil {
 		m.Last = &adminpb.LastElection{
-			Ended: timestamppb.New(l.Ended), Term: l.Term, Leader: l.Leader, Nominee: l.Nominee, Previous: l.Previous, Reason: l.Reason,
-			Rounds: int64(l.Rounds), DetectionMs: l.Detection, DurationMs: l.Duration,
+			Ended:       timestamppb.New(l.Ended),
+			Term:        l.Term,
+			Leader:      l.Leader,
+			Nominee:     l.Nominee,
+			Previous:    l.Previous,
+			Reason:      l.Reason,
+			Rounds:      int64(l.Rounds),
+			DetectionMs: l.Detection,
+			DurationMs:  l.Duration,
 		}
 	}
 	return m
@@ -104,15 +188,31 @@ func toElections(m *adminpb.ElectionStatus) *raftdv.ElectionState {
 		return nil
 	}
 	e := &raftdv.ElectionState{
-		Mode: m.GetMode(), ConfiguredMode: m.GetConfiguredMode(), ModeReason: m.GetModeReason(), Term: m.GetTerm(), LeaderOrCandidate: m.GetLeaderOrCandidate(), HasLeader: m.GetHasLeader(),
-		Suspected: m.GetSuspected(), InProgress: m.GetInProgress(), AbstainReason: m.GetAbstainReason(), HeldMessages: int(m.GetHeldMessages()),
-		Elections: m.GetElections(), FalseSuspicions: m.GetFalseSuspicions(),
+		Mode:               m.GetMode(),
+		ConfiguredMode:     m.GetConfiguredMode(),
+		ModeReason:         m.GetModeReason(),
+		Term:               m.GetTerm(),
+		LeaderOrCandidate:  m.GetLeaderOrCandidate(),
+		HasLeader:          m.GetHasLeader(),
+		Suspected:          m.GetSuspected(),
+		InProgress:         m.GetInProgress(),
+		AbstainReason:      m.GetAbstainReason(),
+		HeldMessages:       int(m.GetHeldMessages()),
+		Elections:          m.GetElections(),
+		FalseSuspicions:    m.GetFalseSuspicions(),
 		LeaderSuspectAfter: m.GetLeaderSuspectAfterMs(),
 	}
 	if l := m.GetLast(); l != nil {
 		e.Last = &raftdv.LastElection{
-			Ended: l.GetEnded().AsTime(), Term: l.GetTerm(), Leader: l.GetLeader(), Nominee: l.GetNominee(), Previous: l.GetPrevious(), Reason: l.GetReason(),
-			Rounds: int(l.GetRounds()), Detection: l.GetDetectionMs(), Duration: l.GetDurationMs(),
+			Ended:     l.GetEnded().AsTime(),
+			Term:      l.GetTerm(),
+			Leader:    l.GetLeader(),
+			Nominee:   l.GetNominee(),
+			Previous:  l.GetPrevious(),
+			Reason:    l.GetReason(),
+			Rounds:    int(l.GetRounds()),
+			Detection: l.GetDetectionMs(),
+			Duration:  l.GetDurationMs(),
 		}
 	}
 	return e
@@ -120,23 +220,48 @@ func toElections(m *adminpb.ElectionStatus) *raftdv.ElectionState {
 
 func fromPeer(p *raftdv.PeerState) *adminpb.PeerStatus {
 	m := &adminpb.PeerStatus{
-		Member: p.Member, Urls: p.URLs, Route: p.Route, Paused: p.Paused, Incarnation: p.Incarnation, WireVersion: int32(p.WireVersion),
-		Features: p.Features, Authenticated: p.Authenticated, Tls: p.TLS, DialError: p.DialError, SessionError: p.SessionError,
-		Suspected: p.Suspected, SuspectAfterMs: p.SuspectAfter, ElectionMode: p.ElectionMode,
-		Linked: p.Linked, Relay: p.Relay, RelayError: p.RelayError,
+		Member:         p.Member,
+		Urls:           p.URLs,
+		Route:          p.Route,
+		Paused:         p.Paused,
+		Incarnation:    p.Incarnation,
+		WireVersion:    int32(p.WireVersion),
+		Features:       p.Features,
+		Authenticated:  p.Authenticated,
+		Tls:            p.TLS,
+		DialError:      p.DialError,
+		SessionError:   p.SessionError,
+		Suspected:      p.Suspected,
+		SuspectAfterMs: p.SuspectAfter,
+		ElectionMode:   p.ElectionMode,
+		Linked:         p.Linked,
+		Relay:          p.Relay,
+		RelayError:     p.RelayError,
 	}
 	if p.ActiveSince != nil {
 		m.ActiveSince = timestamppb.New(*p.ActiveSince)
 	}
 	for _, l := range p.Links {
 		link := &adminpb.LinkStatus{
-			Fabric: l.Fabric, Up: l.Up, DownReason: l.DownReason, RttUs: l.RTT, BytesSent: l.BytesSent, BytesReceived: l.BytesReceived,
-			Retransmissions: l.Retransmissions, Refused: l.Refused,
+			Fabric:          l.Fabric,
+			Up:              l.Up,
+			DownReason:      l.DownReason,
+			RttUs:           l.RTT,
+			BytesSent:       l.BytesSent,
+			BytesReceived:   l.BytesReceived,
+			Retransmissions: l.Retransmissions,
+			Refused:         l.Refused,
 		}
 		for _, lane := range l.Lanes {
 			link.Lanes = append(link.Lanes, &adminpb.LaneStatus{
-				Lane: lane.Lane, Sent: lane.Sent, Delivered: lane.Delivered, Lost: lane.Lost, NoCredit: lane.NoCredit,
-				Queued: int64(lane.Queued), QueuedBytes: int64(lane.QueuedBytes), CreditBytes: int64(lane.CreditBytes),
+				Lane:        lane.Lane,
+				Sent:        lane.Sent,
+				Delivered:   lane.Delivered,
+				Lost:        lane.Lost,
+				NoCredit:    lane.NoCredit,
+				Queued:      int64(lane.Queued),
+				QueuedBytes: int64(lane.QueuedBytes),
+				CreditBytes: int64(lane.CreditBytes),
 			})
 		}
 		m.Links = append(m.Links, link)
@@ -148,12 +273,25 @@ func fromPeer(p *raftdv.PeerState) *adminpb.PeerStatus {
 // state are returned as empty slices, not as nil.
 func StateFromProto(m *adminpb.MemberStatus) raftdv.State {
 	s := raftdv.State{
-		Member: m.GetMember(), Cluster: m.GetCluster(), Incarnation: m.GetIncarnation(), Started: m.GetStarted().AsTime(),
-		WireMin: int(m.GetWireMin()), WireMax: int(m.GetWireMax()), RequireFabric: m.GetRequireFabric(), Liveness: m.GetLiveness(),
-		ClusterFeatures: nonNil(m.GetClusterFeatures()), Fabrics: []raftdv.FabricState{}, Peers: []raftdv.PeerState{},
+		Member:          m.GetMember(),
+		Cluster:         m.GetCluster(),
+		Incarnation:     m.GetIncarnation(),
+		Started:         m.GetStarted().AsTime(),
+		WireMin:         int(m.GetWireMin()),
+		WireMax:         int(m.GetWireMax()),
+		RequireFabric:   m.GetRequireFabric(),
+		Liveness:        m.GetLiveness(),
+		ClusterFeatures: nonNil(m.GetClusterFeatures()),
+		Fabrics:         []raftdv.FabricState{},
+		Peers:           []raftdv.PeerState{},
 	}
 	for _, f := range m.GetFabrics() {
-		s.Fabrics = append(s.Fabrics, raftdv.FabricState{Name: f.GetName(), Address: f.GetAddress(), MaxFrame: int(f.GetMaxFrame()), Error: f.GetError()})
+		s.Fabrics = append(s.Fabrics, raftdv.FabricState{
+			Name:     f.GetName(),
+			Address:  f.GetAddress(),
+			MaxFrame: int(f.GetMaxFrame()),
+			Error:    f.GetError(),
+		})
 	}
 	for _, p := range m.GetPeers() {
 		s.Peers = append(s.Peers, toPeer(p))
@@ -164,7 +302,12 @@ func StateFromProto(m *adminpb.MemberStatus) raftdv.State {
 		s.Relays = &raftdv.RelayState{Open: int(r.GetOpen()), Made: r.GetMade(), Bytes: r.GetBytes()}
 	}
 	if r := m.GetFollower(); r != nil {
-		s.Follower = &raftdv.FollowerState{EarlyCommits: r.GetEarlyCommits(), LeaderCommits: r.GetLeaderCommits(), QuorumReads: r.GetQuorumReads(), LeaderReads: r.GetLeaderReads()}
+		s.Follower = &raftdv.FollowerState{
+			EarlyCommits:  r.GetEarlyCommits(),
+			LeaderCommits: r.GetLeaderCommits(),
+			QuorumReads:   r.GetQuorumReads(),
+			LeaderReads:   r.GetLeaderReads(),
+		}
 	}
 	if c := m.GetAudit(); c != nil {
 		s.Audit = &raftdv.AuditState{Certified: c.GetCertified(), Quarantine: c.GetQuarantine()}
@@ -174,7 +317,13 @@ func StateFromProto(m *adminpb.MemberStatus) raftdv.State {
 	}
 	for _, r := range m.GetRollbacks() {
 		s.Rollbacks = append(s.Rollbacks, raftdv.RollbackState{
-			Member: r.GetMember(), Time: r.GetTime().AsTime(), Previous: toPosition(r.GetPrevious()), Current: toPosition(r.GetCurrent()), Recovered: r.GetRecovered(), BlockedReason: r.GetBlockedReason(), Count: r.GetCount(),
+			Member:        r.GetMember(),
+			Time:          r.GetTime().AsTime(),
+			Previous:      toPosition(r.GetPrevious()),
+			Current:       toPosition(r.GetCurrent()),
+			Recovered:     r.GetRecovered(),
+			BlockedReason: r.GetBlockedReason(),
+			Count:         r.GetCount(),
 		})
 	}
 	return s
@@ -182,21 +331,47 @@ func StateFromProto(m *adminpb.MemberStatus) raftdv.State {
 
 func toPeer(m *adminpb.PeerStatus) raftdv.PeerState {
 	p := raftdv.PeerState{
-		Member: m.GetMember(), URLs: nonNil(m.GetUrls()), Route: m.GetRoute(), ActiveSince: toTime(m.GetActiveSince()), Paused: m.GetPaused(),
-		Incarnation: m.GetIncarnation(), WireVersion: int(m.GetWireVersion()), Features: m.GetFeatures(), Authenticated: m.GetAuthenticated(), TLS: m.GetTls(),
-		DialError: m.GetDialError(), SessionError: m.GetSessionError(), Links: []raftdv.LinkState{},
-		Suspected: m.GetSuspected(), SuspectAfter: m.GetSuspectAfterMs(), ElectionMode: m.GetElectionMode(),
-		Linked: m.GetLinked(), Relay: m.GetRelay(), RelayError: m.GetRelayError(),
+		Member:        m.GetMember(),
+		URLs:          nonNil(m.GetUrls()),
+		Route:         m.GetRoute(),
+		ActiveSince:   toTime(m.GetActiveSince()),
+		Paused:        m.GetPaused(),
+		Incarnation:   m.GetIncarnation(),
+		WireVersion:   int(m.GetWireVersion()),
+		Features:      m.GetFeatures(),
+		Authenticated: m.GetAuthenticated(),
+		TLS:           m.GetTls(),
+		DialError:     m.GetDialError(),
+		SessionError:  m.GetSessionError(),
+		Links:         []raftdv.LinkState{},
+		Suspected:     m.GetSuspected(),
+		SuspectAfter:  m.GetSuspectAfterMs(),
+		ElectionMode:  m.GetElectionMode(),
+		Linked:        m.GetLinked(),
+		Relay:         m.GetRelay(),
+		RelayError:    m.GetRelayError(),
 	}
 	for _, l := range m.GetLinks() {
 		link := raftdv.LinkState{
-			Fabric: l.GetFabric(), Up: l.GetUp(), DownReason: l.GetDownReason(), RTT: l.GetRttUs(), BytesSent: l.GetBytesSent(), BytesReceived: l.GetBytesReceived(),
-			Retransmissions: l.GetRetransmissions(), Refused: l.GetRefused(),
+			Fabric:          l.GetFabric(),
+			Up:              l.GetUp(),
+			DownReason:      l.GetDownReason(),
+			RTT:             l.GetRttUs(),
+			BytesSent:       l.GetBytesSent(),
+			BytesReceived:   l.GetBytesReceived(),
+			Retransmissions: l.GetRetransmissions(),
+			Refused:         l.GetRefused(),
 		}
 		for _, lane := range l.GetLanes() {
 			link.Lanes = append(link.Lanes, raftdv.LaneState{
-				Lane: lane.GetLane(), Sent: lane.GetSent(), Delivered: lane.GetDelivered(), Lost: lane.GetLost(), NoCredit: lane.GetNoCredit(),
-				Queued: int(lane.GetQueued()), QueuedBytes: int(lane.GetQueuedBytes()), CreditBytes: int(lane.GetCreditBytes()),
+				Lane:        lane.GetLane(),
+				Sent:        lane.GetSent(),
+				Delivered:   lane.GetDelivered(),
+				Lost:        lane.GetLost(),
+				NoCredit:    lane.GetNoCredit(),
+				Queued:      int(lane.GetQueued()),
+				QueuedBytes: int(lane.GetQueuedBytes()),
+				CreditBytes: int(lane.GetCreditBytes()),
 			})
 		}
 		p.Links = append(p.Links, link)
@@ -230,8 +405,12 @@ func EventToProto(e *raftdv.Event) *adminpb.Event {
 		m.What = &adminpb.Event_Activity{Activity: &adminpb.ActivityEvent{Active: e.Activity.Active, Reason: e.Activity.Reason}}
 	case e.Election != nil:
 		m.What = &adminpb.Event_Election{Election: &adminpb.ElectionEvent{
-			Kind: e.Election.Kind, Term: e.Election.Term, Attempt: int64(e.Election.Attempt), Reason: e.Election.Reason,
-			DurationMs: e.Election.Duration, DetectionMs: e.Election.Detection,
+			Kind:        e.Election.Kind,
+			Term:        e.Election.Term,
+			Attempt:     int64(e.Election.Attempt),
+			Reason:      e.Election.Reason,
+			DurationMs:  e.Election.Duration,
+			DetectionMs: e.Election.Detection,
 		}}
 	case e.View != nil:
 		m.What = &adminpb.Event_View{View: &adminpb.ViewEvent{Number: e.View.Number, Members: e.View.Members, Member: e.View.Member, Stayed: e.View.Stayed, Origin: e.View.Origin}}
@@ -256,11 +435,21 @@ func EventFromProto(m *adminpb.Event) raftdv.Event {
 		e.Activity = &raftdv.ActivityEvent{Active: what.Activity.GetActive(), Reason: what.Activity.GetReason()}
 	case *adminpb.Event_Election:
 		e.Election = &raftdv.ElectionEvent{
-			Kind: what.Election.GetKind(), Term: what.Election.GetTerm(), Attempt: int(what.Election.GetAttempt()), Reason: what.Election.GetReason(),
-			Duration: what.Election.GetDurationMs(), Detection: what.Election.GetDetectionMs(),
+			Kind:      what.Election.GetKind(),
+			Term:      what.Election.GetTerm(),
+			Attempt:   int(what.Election.GetAttempt()),
+			Reason:    what.Election.GetReason(),
+			Duration:  what.Election.GetDurationMs(),
+			Detection: what.Election.GetDetectionMs(),
 		}
 	case *adminpb.Event_View:
-		e.View = &raftdv.ViewEvent{Number: what.View.GetNumber(), Members: what.View.GetMembers(), Member: what.View.GetMember(), Stayed: what.View.GetStayed(), Origin: what.View.GetOrigin()}
+		e.View = &raftdv.ViewEvent{
+			Number:  what.View.GetNumber(),
+			Members: what.View.GetMembers(),
+			Member:  what.View.GetMember(),
+			Stayed:  what.View.GetStayed(),
+			Origin:  what.View.GetOrigin(),
+		}
 	case *adminpb.Event_Audit:
 		e.Audit = toReport(what.Audit)
 	case *adminpb.Event_Rollback:

@@ -154,7 +154,7 @@ func TestReadReturnsOnCancelAndStop(t *testing.T) {
 		t.Error("Read() = nil although no member responded")
 	}
 	tr.driver.mu.Lock()
-	waiting := len(tr.driver.readers)
+	waiting := len(tr.reads.waiting)
 	tr.driver.mu.Unlock()
 	if waiting != 0 {
 		t.Errorf("%d reads are still registered", waiting)

@@ -136,10 +136,10 @@ func TestSnapshotFailsWhenReceiverIsGone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{SnapshotStallTimeout: time.Hour}})[0]
 			// The peer is not started, so it does not dial.
-			p := newPeer(n.dv, 2, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
+			p := n.dv.newPeer(2, types.MustNewURLs([]string{"http://127.0.0.1:1"}))
 			defer p.control.Stop()
 			end := sendTo(n, p, 1)
-			p.Failed(c.err, c.nobody)
+			n.dv.newControlHandler(p).Failed(c.err, c.nobody)
 			if ended := !endsOnlyNow(n, end); ended != c.ends {
 				t.Errorf("transfer ended = %v, want %v", ended, c.ends)
 			}
@@ -160,7 +160,7 @@ func (p silentProcess) Send(fabric.Outgoing) error { return nil }
 func sendTo(n *node, p *peer, incarnation uint64) <-chan error {
 	end := make(chan error, 1)
 	m := &snap.Message{Message: snapMsg(uint64(n.id), uint64(p.id), 1)}
-	n.dv.snapshots.Send(silentProcess{snapshotPeer{p}, incarnation}, m, func(_ bool, err error) { end <- err })
+	n.dv.snapshots.transfers.Send(silentProcess{snapshotPeer{p, &n.dv.driver}, incarnation}, m, func(_ bool, err error) { end <- err })
 	return end
 }
 
@@ -168,7 +168,7 @@ func sendTo(n *node, p *peer, incarnation uint64) <-chan error {
 // progress.
 func endsOnlyNow(n *node, end <-chan error) bool {
 	now := errors.New("ended by the test")
-	n.dv.snapshots.Forgotten(2, 0, now)
+	n.dv.snapshots.transfers.Forgotten(2, 0, now)
 	return errors.Is(<-end, now)
 }
 

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"go.etcd.io/raft/v3"
-
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 )
@@ -21,27 +19,17 @@ type StateMachine interface {
 	ApplyWait(index uint64) <-chan struct{}
 }
 
+// quorumReads holds the reads that are waiting for a quorum's response.
+type quorumReads struct {
+	*env
+	driver  *driver
+	waiting []*reader // guarded by driver.mu
+}
+
 // A reader is a read that waits.
 type reader struct {
 	engine.Read
 	answer chan uint64 // holds one: the index that a majority has named
-}
-
-// Stored must be called for every Ready when its snapshot, entries and hard state are on stable storage, before raft is advanced,
-// and before a member that does not lead sends the Ready's messages. It does nothing unless Config has QuorumReads, EarlyCommit,
-// ConfirmLeader, Position, Claims or ProposalID.
-func (t *Transport) Stored(rd *raft.Ready) {
-	c := &t.cfg
-	written := (c.QuorumReads || c.EarlyCommit || c.ConfirmLeader || c.LogPosition != nil || c.Audit) && (!raft.IsEmptySnap(rd.Snapshot) || len(rd.Entries) > 0)
-	if !written && c.ProposalID == nil {
-		return
-	}
-	t.driver.input(func(m *engine.Engine, now ordered.Instant) {
-		if written {
-			m.Stored(now, rd.Snapshot, rd.Entries)
-		}
-		m.Ready(now, rd)
-	})
 }
 
 // Floor is the index that has to be applied before this member says anything that is as of now, and that it did not
@@ -52,7 +40,7 @@ func (t *Transport) Floor() uint64 {
 	}
 	t.driver.mu.Lock()
 	defer t.driver.mu.Unlock()
-	return t.driver.m.Floor()
+	return t.driver.engine.Floor()
 }
 
 // Read returns when a linearizable read may look at what p has applied. readIndex is how p finds that out by raft: it asks for a read index
@@ -62,13 +50,18 @@ func (t *Transport) Read(ctx context.Context, p StateMachine, readIndex func(con
 	if !t.cfg.QuorumReads && !t.cfg.EarlyCommit {
 		return readIndex(ctx)
 	}
-	g, applied := &t.driver, uint64(0)
-	r := g.beginRead(p.Lead() == uint64(t.ID))
-	defer g.endRead(r)
+	return t.reads.read(ctx, p, readIndex)
+}
+
+// read implements Transport.Read.
+func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
+	var applied uint64
+	r := q.begin(p.Lead() == uint64(q.localID))
+	defer q.end(r)
 	var byRaft chan error
 	for {
 		applied = max(applied, p.AppliedIndex())
-		s, in := g.readStep(r, applied)
+		s, in := q.step(r, applied)
 		if s.Done {
 			return nil
 		}
@@ -106,46 +99,47 @@ func (t *Transport) Read(ctx context.Context, p StateMachine, readIndex func(con
 		case <-again:
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-t.ctx.Done():
+		case <-q.ctx.Done():
 			return readIndex(ctx) // which knows what to say when all ends
 		}
 	}
 }
 
-func (g *driver) beginRead(leads bool) *reader {
+func (q *quorumReads) begin(leads bool) *reader {
 	r := new(reader)
-	g.input(func(m *engine.Engine, now ordered.Instant) {
+	q.driver.input(func(m *engine.Engine, now ordered.Instant) {
 		if r.Read = m.BeginRead(now, leads); r.Question != 0 {
-			r.answer, g.readers = make(chan uint64, 1), append(g.readers, r)
+			r.answer = make(chan uint64, 1)
+			q.waiting = append(q.waiting, r)
 		}
 	})
 	return r
 }
 
-// readStep is the engine's, and the time until it wants to be asked again.
-func (g *driver) readStep(r *reader, applied uint64) (s engine.ReadStep, in time.Duration) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := g.now()
-	s = g.m.ReadStep(now, &r.Read, applied)
+// step is the engine's, and the time until it wants to be asked again.
+func (q *quorumReads) step(r *reader, applied uint64) (s engine.ReadStep, in time.Duration) {
+	q.driver.mu.Lock()
+	defer q.driver.mu.Unlock()
+	now := q.driver.now()
+	s = q.driver.engine.ReadStep(now, &r.Read, applied)
 	return s, s.Until - now.Mono
 }
 
-func (g *driver) endRead(r *reader) {
+func (q *quorumReads) end(r *reader) {
 	if r.Question == 0 {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.readers = slices.DeleteFunc(g.readers, func(o *reader) bool { return o == r })
+	q.driver.mu.Lock()
+	defer q.driver.mu.Unlock()
+	q.waiting = slices.DeleteFunc(q.waiting, func(o *reader) bool { return o == r })
 }
 
-// answerReaders hands reads what a majority has answered; mu is held.
-func (g *driver) answerReaders(a engine.ReadIndex) {
+// answer hands reads what a majority has answered; mu is held.
+func (q *quorumReads) answer(a engine.ReadIndex) {
 	if a.Question == 0 {
 		return
 	}
-	g.readers = slices.DeleteFunc(g.readers, func(r *reader) bool {
+	q.waiting = slices.DeleteFunc(q.waiting, func(r *reader) bool {
 		if r.Question > a.Question {
 			return false
 		}

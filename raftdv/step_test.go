@@ -105,12 +105,12 @@ func TestCatchUpWaitsAfterProcessStall(t *testing.T) {
 		g := &tr.driver
 		wait := func(ctx context.Context) (lives bool, took time.Duration) {
 			begin := time.Now()
-			return g.catchUp(ctx), time.Since(begin)
+			return g.waitAfterStall(ctx), time.Since(begin)
 		}
 		if lives, took := wait(t.Context()); !lives || took != 0 {
 			t.Errorf("waited %v without a stall, want 0", took)
 		}
-		g.refresh()
+		tr.membership.refresh()
 		time.Sleep(time.Minute) // The timer loop is not running, so the engine sees a stall.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()

@@ -1,10 +1,7 @@
 package raftdv
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"strings"
 	"time"
 
@@ -14,7 +11,6 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
 	"github.com/raftdv/dv/fabric"
-	"github.com/raftdv/dv/internal/durable"
 	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/metrics"
@@ -60,56 +56,7 @@ func (t *Transport) SetUnverified(unverified bool) {
 func (t *Transport) RolledBack() bool {
 	t.driver.mu.Lock()
 	defer t.driver.mu.Unlock()
-	return t.driver.m.RolledBack()
-}
-
-// fatal tells the program that this member must stop.
-func (t *Transport) fatal(err error) {
-	if t.cfg.OnFatal != nil {
-		t.cfg.OnFatal(err)
-		return
-	}
-	t.lg.Error("this member must stop", zap.String("local-member-id", t.ID.String()), zap.Error(err))
-	select {
-	case t.ErrorC <- err:
-	default:
-	}
-}
-
-// recall gives the engine what an earlier process knew of others, and how far the log goes.
-func (g *driver) recall() {
-	if file := g.t.cfg.PeerPositionsFile; file != "" {
-		saved, err := os.ReadFile(file)
-		if err == nil {
-			err = g.m.Recall(saved)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			g.t.lg.Warn("what was known of other members' disks cannot be read: only running members know it now",
-				zap.String("local-member-id", g.t.ID.String()), zap.String("file", file), zap.Error(err))
-		}
-	}
-	if g.t.cfg.LogPosition != nil {
-		g.m.Position(g.t.cfg.LogPosition())
-		g.m.SetUnverified(g.now(), g.t.cfg.StateHandler != nil)
-	}
-}
-
-// remember writes what is known of others for the next process.
-func (g *driver) remember(b []byte) {
-	if g.t.cfg.PeerPositionsFile == "" || b == nil {
-		return
-	}
-	if err := durable.Write(g.t.cfg.PeerPositionsFile, b); err != nil {
-		g.t.lg.Warn("what is known of other members' disks cannot be written", zap.String("local-member-id", g.t.ID.String()), zap.Error(err))
-	}
-}
-
-// rememberLast does so when all else has ended.
-func (g *driver) rememberLast() {
-	g.mu.Lock()
-	b := g.m.Memory()
-	g.mu.Unlock()
-	g.remember(b)
+	return t.driver.engine.RolledBack()
 }
 
 // RollbackState is the last time that a member came back with less on its disk than it had.
@@ -161,35 +108,71 @@ var diskKinds = map[engine.DiskEventKind]struct {
 	name  string
 	level zapcore.Level
 }{
-	engine.DiskWentBack: {"detected", zapcore.WarnLevel}, engine.DiskMended: {"recovered", zapcore.InfoLevel}, engine.DiskHandover: {"leader-transfer", zapcore.InfoLevel},
-	engine.DiskStays: {"transfer-blocked", zapcore.WarnLevel}, engine.DiskWaits: {"waiting", zapcore.WarnLevel}, engine.DiskStock: {"leader-unsupported", zapcore.WarnLevel},
+	engine.DiskWentBack: {"detected", zapcore.WarnLevel},
+	engine.DiskMended:   {"recovered", zapcore.InfoLevel},
+	engine.DiskHandover: {"leader-transfer", zapcore.InfoLevel},
+	engine.DiskStays:    {"transfer-blocked", zapcore.WarnLevel},
+	engine.DiskWaits:    {"waiting", zapcore.WarnLevel},
+	engine.DiskStock:    {"leader-unsupported", zapcore.WarnLevel},
 }
 
-// disk notes what happened to a member's disk, and has it told; mu is held.
-func (g *driver) disk(v *engine.DiskEvent) {
-	r := g.record.disks[v.Member]
+// A rollbackTracker records and reports the rollbacks that the engine detects.
+type rollbackTracker struct {
+	*env
+	peers    *peerSet
+	driver   *driver
+	notifier *notifier
+	errorC   chan<- error
+	byMember map[fabric.MemberID]RollbackState // guarded by driver.mu
+}
+
+// setPosition gives the new engine the position of this member's log, if it is known.
+func (rb *rollbackTracker) setPosition() {
+	if rb.cfg.LogPosition != nil {
+		rb.driver.engine.Position(rb.cfg.LogPosition())
+		rb.driver.engine.SetUnverified(rb.driver.now(), rb.cfg.StateHandler != nil)
+	}
+}
+
+// handle notes what happened to a member's disk, and has it told; mu is held.
+func (rb *rollbackTracker) handle(v *engine.DiskEvent) {
+	r := rb.byMember[v.Member]
 	switch text := diskText(v); v.Kind {
 	case engine.DiskWentBack:
 		r = RollbackState{Time: time.Now(), Previous: LogPosition(v.Had), Current: LogPosition(v.Has), Count: r.Count + 1}
 	case engine.DiskMended:
-		r.Recovered, r.BlockedReason = true, ""
+		r.Recovered = true
+		r.BlockedReason = ""
 	case engine.DiskHandover:
 		r.BlockedReason = ""
 	case engine.DiskStays, engine.DiskWaits, engine.DiskStock:
 		r.BlockedReason = text
 	}
-	g.record.disks[v.Member] = r
-	g.toTell(told{disk: v})
+	rb.byMember[v.Member] = r
+	rb.notifier.post(func(at time.Time) { rb.report(at, v) })
 }
 
-func (g *driver) tellDisk(o *told) {
-	if v := o.disk; v.Kind == engine.DiskFatal {
-		g.t.fatal(&RollbackError{Leader: types.ID(v.Other), Commit: v.Had.LastIndex, LastIndex: v.Has.LastIndex})
+func (rb *rollbackTracker) report(at time.Time, v *engine.DiskEvent) {
+	if v.Kind == engine.DiskFatal {
+		rb.fatal(&RollbackError{Leader: types.ID(v.Other), Commit: v.Had.LastIndex, LastIndex: v.Has.LastIndex})
 		return
 	}
-	kind, text := diskKinds[o.disk.Kind], diskText(o.disk)
-	happened.add(Event{Time: o.at, Member: g.t.ID.String(), Peer: o.disk.Member.String(), Rollback: &RollbackEvent{kind.name, text}})
-	g.t.lg.Log(kind.level, text, zap.String("local-member-id", g.t.ID.String()))
+	kind, text := diskKinds[v.Kind], diskText(v)
+	happened.add(Event{Time: at, Member: rb.localID.String(), Peer: v.Member.String(), Rollback: &RollbackEvent{kind.name, text}})
+	rb.lg.Log(kind.level, text, rb.idField())
+}
+
+// fatal tells the program that this member must stop.
+func (rb *rollbackTracker) fatal(err error) {
+	if rb.cfg.OnFatal != nil {
+		rb.cfg.OnFatal(err)
+		return
+	}
+	rb.lg.Error("this member must stop", rb.idField(), zap.Error(err))
+	select {
+	case rb.errorC <- err:
+	default:
+	}
 }
 
 func diskText(v *engine.DiskEvent) string {
@@ -219,24 +202,24 @@ func diskText(v *engine.DiskEvent) string {
 	return fmt.Sprintf("%s cannot catch up while member %s leads, which is stock etcd or does not recover members: run etcdctl move-leader there", who, v.Other)
 }
 
-// diskReturns are those of this member and of its peers, Returns 0 for who never came back with less.
-func (g *driver) diskReturns() (all []RollbackState) {
-	ids := []fabric.MemberID{g.t.member()}
-	for _, p := range g.t.peers.all() {
+// states are those of this member and of its peers, Returns 0 for who never came back with less.
+func (rb *rollbackTracker) states() (all []RollbackState) {
+	ids := []fabric.MemberID{rb.self()}
+	for _, p := range rb.peers.all() {
 		ids = append(ids, p.member)
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	rb.driver.mu.Lock()
+	defer rb.driver.mu.Unlock()
 	for _, id := range ids {
-		r := g.record.disks[id]
+		r := rb.byMember[id]
 		r.Member = id.String()
 		all = append(all, r)
 	}
 	return all
 }
 
-func (g *driver) diskMetrics() (all []metrics.Disk) {
-	for _, r := range g.diskReturns() {
+func (rb *rollbackTracker) stats() (all []metrics.Disk) {
+	for _, r := range rb.states() {
 		d := metrics.Disk{Member: r.Member, Returns: r.Count, Unmended: r.Count > 0 && !r.Recovered}
 		if r.Previous.LastIndex > r.Current.LastIndex {
 			d.Lost = r.Previous.LastIndex - r.Current.LastIndex

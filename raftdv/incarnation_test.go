@@ -101,11 +101,11 @@ func TestMaximumIncarnationDoesNotBlockSuccessor(t *testing.T) {
 // real incarnation.
 func TestInventedIncarnationsDoNotBlockProposals(t *testing.T) {
 	a, b := pairOn(t, FabricStream)
-	from := b.dv.peer(a.id)
+	receive := b.dv.decoderFor(a.id)
 	for i := range uint64(8) {
 		m := proposalMsg(a, b, "invented")
 		f := fabric.Frame{Patch: wire.AppendPatch(wire.ProposalHeader{Sender: math.MaxUint64 - i, Number: math.MaxUint64}.Append(nil), m), Body: wire.AppendBody(nil, m)}
-		if _, err := from.receive(new(wire.Decoder), &f); err != nil {
+		if _, err := receive(&f); err != nil {
 			t.Error(err)
 		}
 	}

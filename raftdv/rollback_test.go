@@ -41,7 +41,7 @@ func TestRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 		g := &nodes[0].dv.driver
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		d, ok := g.m.Disk(2)
+		d, ok := g.engine.Disk(2)
 		return ok && d.Spot.LastIndex == 139
 	})
 	stop(nodes)
@@ -115,7 +115,7 @@ func TestRollbackEventsUpdateState(t *testing.T) {
 	spot := func(term, lastTerm, lastIndex uint64) wire.Spot {
 		return wire.Spot{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
 	}
-	g := &driver{tellable: make(chan struct{}, 1), record: record{disks: map[fabric.MemberID]RollbackState{}}}
+	rb := &rollbackTracker{notifier: &notifier{wake: newSignal()}, byMember: map[fabric.MemberID]RollbackState{}}
 	for _, c := range []struct {
 		event  engine.DiskEvent
 		text   string
@@ -135,12 +135,12 @@ func TestRollbackEventsUpdateState(t *testing.T) {
 		if got := diskText(&c.event); got != c.text {
 			t.Errorf("got %q, want %q", got, c.text)
 		}
-		g.disk(&c.event)
-		if r := g.record.disks[2]; r.Recovered != c.mended || (r.BlockedReason != "") != c.waits {
+		rb.handle(&c.event)
+		if r := rb.byMember[2]; r.Recovered != c.mended || (r.BlockedReason != "") != c.waits {
 			t.Errorf("unexpected state after %q: %+v", c.text, r)
 		}
 	}
-	if n := g.record.disks[2].Count; n != 2 {
+	if n := rb.byMember[2].Count; n != 2 {
 		t.Errorf("Count = %d, want 2", n)
 	}
 }

@@ -1,0 +1,86 @@
+package raftdv
+
+import (
+	"slices"
+	"time"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/ordered"
+)
+
+const (
+	// orderIdleBeat is how often the row goes out when nothing is ordered: more seldom
+	// than the arbiter has it go, which is as good.
+	orderIdleBeat = idleBeat * 6 / 5
+	// idleBeat is how often members are heard that nobody waits for: each row of
+	// theirs wakes all the others. They are suspected after three.
+	idleBeat = 10 * engine.SuspectAfter / 3
+	// holdLimit is election's default.
+	holdLimit = 100 * time.Millisecond
+	// youth: see member.Config.
+	youth = 3 * time.Second
+)
+
+// initEngine makes the engine; the ports are there.
+func (t *Transport) initEngine() error {
+	cfg := engine.Config{
+		Self:            t.self(),
+		Incarnation:     t.incarnation,
+		Rafthttp:        !t.cfg.RequireFabric,
+		Youth:           youth,
+		ElectionTimeout: t.cfg.ElectionTimeout,
+		Recover:         t.cfg.Rollback == RollbackRecover,
+		Order: ordered.EndpointConfig{
+			Settings:      ordered.Settings{Settings: barrier.Settings{Self: t.self(), Incarnation: t.incarnation, ExternalConfig: true, NewMember: true}},
+			Detector:      barrier.DetectorConfig{SuspectAfter: engine.SuspectAfter},
+			Heartbeat:     t.cfg.Beat,
+			IdleHeartbeat: max(orderIdleBeat, t.cfg.Beat),
+			IdleAfter:     engine.WarmUpIdleAfter,
+			StallAfter:    t.cfg.ElectionTimeout,
+		},
+	}
+	for _, p := range t.ports.list {
+		relay := p.name == FabricRelay
+		cfg.Ports = append(cfg.Ports, engine.Port{
+			Unlisted:  !relay && !slices.Contains(t.cfg.Fabrics, p.name),
+			Relay:     relay,
+			Stream:    p.name == FabricStream,
+			Datagrams: p.name == FabricUDP,
+			MaxFrame:  p.caps.MaxFrame,
+		})
+	}
+	if t.cfg.grown {
+		cfg.Youth = 0
+	}
+	cfg.RaftTimeout = t.cfg.ElectionTimeout
+	cfg.ProposalID = t.cfg.ProposalID
+	cfg.QuorumReads = t.cfg.QuorumReads
+	cfg.EarlyCommit = t.cfg.EarlyCommit
+	cfg.Confirm = t.cfg.ConfirmLeader
+	if cfg.Claims = t.cfg.Audit; cfg.Claims {
+		t.audit = t.newAudit()
+	}
+	if t.cfg.Members != nil {
+		cfg.Links = &engine.LinkConfig{SuspectAfter: engine.SuspectAfter, Heartbeat: t.cfg.Beat, IdleHeartbeat: orderIdleBeat}
+		cfg.Elections = &election.Config{
+			Self:          t.self(),
+			SuspectAfter:  engine.SuspectAfter,
+			Hold:          holdLimit,
+			IdleBeat:      idleBeat,
+			LeaderTimeout: t.cfg.leaderTimeout(),
+			ProbesDisk:    t.cfg.LogDir != "",
+			StallAfter:    t.cfg.ElectionTimeout,
+			Backoff:       t.cfg.ElectionTimeout,
+			PreVote:       t.cfg.PreVote,
+			CheckQuorum:   t.cfg.CheckQuorum,
+		}
+	}
+	if err := t.driver.init(cfg); err != nil {
+		return err
+	}
+	t.files.readPeerPositions()
+	t.rollbacks.setPosition()
+	return nil
+}

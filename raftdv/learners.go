@@ -1,0 +1,49 @@
+package raftdv
+
+import (
+	"fmt"
+	"slices"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/raftdv/internal/bootstrap"
+)
+
+// The transport treats a learner like any other peer for connections, routes, replication and
+// snapshots. It learns who is a learner from Members.Learners. Learners differ from voters as follows:
+//
+//   - Elections: a learner never endorses a nominee and counts toward no majority
+//     (internal/election). A learner that runs stock rafthttp does not disable arbitration, whereas
+//     such a voter does (unsupportedVoter below).
+//   - Quorum reads and early commit: a learner takes no part. It reads through the leader and waits
+//     for the leader's commit index (internal/engine).
+//   - Leader confirmation: the leader asks only voters (internal/engine).
+//   - Ordered delivery: a learner belongs to no view until it is promoted (package barrier), so its
+//     messages bypass the order.
+
+// unsupportedVoter names a voter that does not take part, "" if there is none: one that
+// has another transport or one that knows no elections, or that only rafthttp
+// reaches. Of a voter that was never met it is not known; it is counted in.
+func (s *membership) unsupportedVoter(m *election.Members) string {
+	if len(m.Voters) == 0 {
+		return "nobody is known to vote yet"
+	}
+	for _, id := range slices.Concat(m.Voters, m.Outgoing) {
+		if id == s.self() {
+			continue
+		}
+		p := s.peers.get(types.ID(id))
+		switch {
+		case p == nil:
+			return fmt.Sprintf("voter %s is no peer of this transport", id)
+		case p.isStock():
+			return fmt.Sprintf("voter %s speaks rafthttp only", id)
+		case p.said().Features != 0 && p.said().Features&bootstrap.FeatureElections == 0:
+			return fmt.Sprintf("voter %s has a version without elections", id)
+		case p.overRafthttp():
+			return fmt.Sprintf("voter %s is reached over rafthttp only", id)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,235 @@
+package raftdv
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/ordered"
+)
+
+// Members is a cluster configuration that raft has applied. See Config.Members.
+type Members struct {
+	// Voters holds the voters of the current configuration, or of the incoming half of a joint one.
+	Voters []fabric.MemberID
+	// Outgoing holds the voters of the outgoing half of a joint configuration. A member may be in
+	// both Voters and Outgoing.
+	Outgoing []fabric.MemberID
+	// Learners holds the members that replicate the log but do not vote.
+	Learners []fabric.MemberID
+	// Epoch identifies the configuration. It must increase with every change and be the same at all
+	// members; the index of the entry that made the change is a suitable value. Zero means unknown.
+	// Views require Epoch, but elections do not.
+	Epoch uint64
+	// Applied is a log index up to which the configuration includes all changes. Read the applied
+	// index first and the configuration afterwards. Zero means unknown. Quorum reads, early commit
+	// and leader confirmation require Applied.
+	Applied uint64
+}
+
+// MembersOf converts a configuration as returned by raft.Node.ApplyConfChange or stored in a
+// snapshot. The caller sets Epoch and Applied.
+func MembersOf(c *raftpb.ConfState) Members {
+	m := election.MembersOf(c)
+	return Members{Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners}
+}
+
+// internal converts m to the engine's type.
+func (m Members) internal() election.Members {
+	return election.Members{Voters: m.Voters, Outgoing: m.Outgoing, Learners: m.Learners, Epoch: m.Epoch, Applied: m.Applied}
+}
+
+const (
+	// membersEvery is how often the membership is asked for.
+	membersEvery = maxWatch
+	// electionTimeoutsMin: raft's own elections must not come before one that is
+	// arbitrated may have ended.
+	electionTimeoutsMin = 2 * (engine.SuspectAfter + holdLimit)
+)
+
+var (
+	errNoMembers = errors.New("elections need to know the members: set Config.Members")
+	errAlone     = errors.New("this is the only member: views begin when a second one is added")
+	errNoEpoch   = errors.New("the epoch of the configuration is not known: a member of etcd that starts for the first time knows it when it has caught up, other programs have Config.Members tell it")
+)
+
+// membership polls Config.Members, passes the configuration to the engine, and decides whether
+// elections can be arbitrated.
+type membership struct {
+	*env
+	peers     *peerSet
+	driver    *driver
+	elections *electionTracker
+	orderer   *orderer
+	wake      chan struct{} // asks run to refresh
+
+	// refreshMu serializes refreshes, so that an older configuration cannot replace a newer one.
+	refreshMu sync.Mutex
+
+	// driver.mu guards the fields below.
+	wanted  election.Mode // the configured mode
+	mode    election.Mode // the mode that was passed to the arbiter
+	members election.Members
+	refused error  // why the arbiter rejected members, if it did
+	why     string // why elections are not arbitrated although wanted is not off
+}
+
+// refreshSoon asks run to refresh the configuration without waiting for the next tick.
+func (s *membership) refreshSoon() { signal(s.wake) }
+
+// run looks at the membership. It has a goroutine of its own: whoever knows the
+// members may take their time, and no deadline waits for that.
+func (s *membership) run() {
+	tick := time.NewTicker(membersEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-s.wake:
+		case <-s.ctx.Done():
+			return
+		}
+		s.refresh()
+	}
+}
+
+// refresh asks who the members are, and whether all voters can take part.
+func (s *membership) refresh() {
+	s.refreshMu.Lock()
+	defer s.refreshMu.Unlock()
+	m := s.cfg.Members().internal() // outside of the lock: it is not ours
+	stock := s.unsupportedVoter(&m)
+	m.Stock = stock != ""
+	s.orderer.configure(&m, stock)
+	say := func() {}
+	s.driver.input(func(e *engine.Engine, now ordered.Instant) {
+		e.Configured(now, m)
+		if !sameMembers(&m, &s.members) {
+			if m.Stock != s.members.Stock {
+				s.elections.record.begin()
+			}
+			s.members = m
+			s.elections.record.forget(&m)
+			s.refused = e.SetMembers(now, m)
+		}
+		why := stock
+		if s.refused != nil {
+			why = s.refused.Error()
+		}
+		mode := s.wanted
+		if s.cfg.ElectionTimeout < electionTimeoutsMin && mode != election.Off {
+			mode = election.Off
+			why = fmt.Sprintf("raft's election timeout %v is below %v: its own elections would come first", s.cfg.ElectionTimeout, electionTimeoutsMin)
+		}
+		if s.mode != mode {
+			s.mode = mode
+			s.elections.record.begin() // what was seen before is no part of what comes
+			e.SetMode(now, mode)
+		}
+		say = s.explain(why)
+	})
+	say()
+}
+
+// explain keeps why elections are raft's own although they should not be, and
+// returns what says so, once: without the lock, as a log may take its time. mu is
+// held.
+func (s *membership) explain(why string) (say func()) {
+	if s.wanted == election.Off {
+		why = ""
+	}
+	if why == s.why {
+		return func() {}
+	}
+	s.why = why
+	wanted := s.wanted
+	return func() {
+		if why != "" {
+			s.lg.Info("elections are raft's own", s.idField(), zap.String("reason", why))
+		} else {
+			s.lg.Info("elections are arbitrated", s.idField(), zap.Stringer("mode", wanted))
+		}
+	}
+}
+
+func sameMembers(a, b *election.Members) bool {
+	return a.Stock == b.Stock && a.Epoch == b.Epoch && slices.Equal(a.Voters, b.Voters) && slices.Equal(a.Outgoing, b.Outgoing) && slices.Equal(a.Learners, b.Learners)
+}
+
+// SetElections switches the arbiter of this member, now and until the next
+// start. It fails where nobody tells the transport who the members are.
+func (t *Transport) SetElections(m ElectionMode) error { return t.membership.setMode(m) }
+
+// setMode implements Transport.SetElections.
+func (s *membership) setMode(m ElectionMode) error {
+	if err := s.checkMode(m); err != nil || s.cfg.Members == nil {
+		return err
+	}
+	s.driver.mu.Lock()
+	was := s.wanted
+	s.wanted = m
+	s.driver.mu.Unlock()
+	if was != m {
+		s.lg.Info("elections switched", s.idField(), zap.Stringer("from", was), zap.Stringer("to", m))
+	}
+	s.refresh()
+	return nil
+}
+
+func (s *membership) checkMode(m election.Mode) error {
+	switch {
+	case m > election.On:
+		return fmt.Errorf("elections: %v is unknown: use off, observe or on", m)
+	case m != election.Off && s.cfg.Members == nil:
+		return errNoMembers
+	}
+	return nil
+}
+
+// describeElections adds what is known of elections.
+func (s *membership) describeElections(state *State) {
+	if s.cfg.Members == nil {
+		return
+	}
+	s.driver.mu.Lock()
+	a, r := s.driver.engine.Arbiter().State(), &s.elections.record
+	state.Elections = &ElectionState{
+		Mode:               a.Mode.String(),
+		ConfiguredMode:     s.wanted.String(),
+		ModeReason:         s.why,
+		Term:               a.Term,
+		LeaderOrCandidate:  idText(a.Claimant),
+		HasLeader:          a.Leads,
+		Suspected:          a.Suspects,
+		InProgress:         a.Electing,
+		AbstainReason:      a.Abstains,
+		HeldMessages:       a.Held,
+		LeaderSuspectAfter: milliseconds(a.LeaderSuspectAfter),
+		Elections:          r.ended,
+		FalseSuspicions:    r.counts[eventCount{election.EventFalseSuspicion, ""}],
+		Last:               r.last,
+	}
+	s.driver.mu.Unlock()
+	byID := map[string]election.PeerState{}
+	for _, p := range a.Peers {
+		byID[p.ID.String()] = p
+	}
+	for i := range state.Peers {
+		if p, ok := byID[state.Peers[i].Member]; ok {
+			if a.Mode != election.Off { // who speaks rafthttp alone may have nothing to say to this member
+				state.Peers[i].Suspected = p.Suspected
+				state.Peers[i].SuspectAfter = milliseconds(p.SuspectAfter)
+			}
+			state.Peers[i].ElectionMode = p.Mode.String()
+		}
+	}
+}

@@ -1,0 +1,72 @@
+package raftdv
+
+import (
+	"maps"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"github.com/raftdv/dv/raftdv/internal/metrics"
+)
+
+// newMetrics takes part in the process's metrics, where etcd shows its own.
+func (t *Transport) newMetrics() *metrics.Transport {
+	m, err := metrics.New(metrics.Config{
+		Registry:  prometheus.DefaultRegisterer,
+		Local:     t.self(),
+		Fabrics:   knownFabrics,
+		Links:     t.ports.visitStats,
+		Elections: t.electionMetrics,
+		Order:     t.orderMetrics,
+		Disks:     t.rollbacks.stats,
+		Claims:    t.audit.Status,
+	})
+	if err != nil {
+		t.lg.Warn("some metrics will not be shown", zap.Error(err))
+	}
+	return m
+}
+
+func (t *Transport) electionMetrics() (f metrics.Elections, ok bool) {
+	if t.cfg.Members == nil {
+		return f, false
+	}
+	t.driver.mu.Lock()
+	defer t.driver.mu.Unlock()
+	return metrics.Elections{State: t.driver.engine.Arbiter().State(), Wanted: t.membership.wanted, Events: t.elections.record.countedEvents(), Nominees: maps.Clone(t.elections.record.nominees)}, true
+}
+
+func (t *Transport) orderMetrics() metrics.Order {
+	var s State
+	t.orderer.describe(&s)
+	o := s.Order
+	relays := t.local.Tunnels()
+	f := metrics.Order{
+		View:          o.View,
+		Origin:        o.Origin,
+		Members:       len(o.Members),
+		Member:        o.Member,
+		Changing:      o.Changing,
+		Views:         o.Views,
+		Left:          o.Left,
+		Sent:          o.Sent,
+		Delivered:     o.Delivered,
+		Faults:        o.Faults,
+		Ahead:         o.Ahead,
+		NotSent:       o.NotSent,
+		RoundTrips:    metrics.RoundTrips(t.driver.roundTrips()),
+		RelaysOpen:    relays.Open,
+		RelaysMade:    relays.Made,
+		RelayBytes:    relays.Bytes,
+		Confirmations: t.confirmer.stats(),
+		Retries:       t.proposer.stats(),
+	}
+	for _, p := range t.peers.all() {
+		f.Peers = append(f.Peers, metrics.OrderPeer{
+			Peer:    p.id.String(),
+			Linked:  t.driver.reach(p).Direct,
+			Relayed: p.routeName() == FabricRelay,
+		})
+	}
+	return f
+}

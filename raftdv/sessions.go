@@ -1,0 +1,128 @@
+package raftdv
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/raftdv/dv/fabric/shm"
+	"github.com/raftdv/dv/internal/timing"
+	"github.com/raftdv/dv/raftdv/internal/bootstrap"
+	"github.com/raftdv/dv/raftdv/internal/metrics"
+	"github.com/raftdv/dv/raftdv/internal/session"
+)
+
+// sessions is what the sessions of udp, shm and verbs with a peer are made of.
+type sessions struct {
+	mu   sync.Mutex // guards the fields below; a newer session must not be followed by an older one
+	of   bootstrap.Agreed
+	why  map[string]error // by fabric: why there is no session
+	todo []*fabricPort    // those of why that are tried again
+
+	again  timing.Instant
+	wanted atomic.Bool  // connectSessions is going to look
+	said   atomic.Value // string: see say
+}
+
+// wantSessions has connectSessions look. It does not wait: that may ask the name service, and who calls this has
+// control streams to see to.
+func (p *peer) wantSessions() {
+	if p.sessions.wanted.CompareAndSwap(false, true) {
+		p.control.Go(p.connectSessions)
+	}
+}
+
+// connectSessions gives udp, shm and verbs their keys, when both control streams are there.
+func (p *peer) connectSessions() {
+	s := &p.sessions
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wanted.Store(false)
+	agreed := p.control.Agreed()
+	if agreed == (bootstrap.Agreed{}) {
+		return
+	}
+	if agreed != s.of {
+		s.of = agreed
+		s.todo = nil
+		s.why = map[string]error{}
+		for _, r := range p.ports.list {
+			if r.session != nil {
+				s.todo = append(s.todo, r)
+			}
+		}
+	}
+	s.todo = slices.DeleteFunc(s.todo, func(r *fabricPort) bool {
+		err := p.connectSession(r, agreed)
+		if err != nil && errorText(s.why[r.name]) != err.Error() {
+			p.noSession(r, err)
+		}
+		s.why[r.name] = err
+		_, passing := errors.AsType[session.PassingError](err)
+		return !passing
+	})
+	if len(s.todo) > 0 {
+		s.again.Set(time.Now().Add(p.env.cfg.RetryInterval))
+	}
+	s.say(p.ports.list)
+}
+
+// say keeps for people why there is no session. It is called with mu held, which reason does not wait for: looking up
+// a name takes its time.
+func (s *sessions) say(ports []*fabricPort) {
+	var faults []error
+	for _, r := range ports {
+		if err := s.why[r.name]; err != nil {
+			faults = append(faults, fmt.Errorf("%s: %w", r.name, err))
+		}
+	}
+	s.said.Store(errorText(errors.Join(faults...)))
+}
+
+func (s *sessions) reason() string {
+	text, _ := s.said.Load().(string)
+	return text
+}
+
+// retrySessions tries again what may have passed.
+func (p *peer) retrySessions() {
+	if p.sessions.again.Due(time.Now()) {
+		p.wantSessions()
+	}
+}
+
+func (p *peer) connectSession(r *fabricPort, agreed bootstrap.Agreed) error {
+	s, err := agreed.Session(r.name)
+	if err != nil {
+		return err
+	}
+	return r.session.Connect(p.ctx, p.member, s)
+}
+
+// noSession tells why udp, shm or verbs is not used with a peer.
+func (p *peer) noSession(r *fabricPort, why error) {
+	say := p.env.lg.Warn
+	if errors.Is(why, session.ErrElsewhere) {
+		say = p.env.lg.Debug
+	} else {
+		p.metrics.Fallback(metrics.FallbackNoSession)
+	}
+	say("fabric cannot be used with this peer", zap.String("remote-peer-id", p.id.String()),
+		zap.String("fabric", r.name), zap.Error(why))
+}
+
+// linkSetupFailed notes why a port has no link with the peer. What somebody has to mend is told.
+func (p *peer) linkSetupFailed(r *fabricPort, why error) {
+	p.mu.Lock()
+	news := errorText(p.downWhy[r.index]) != why.Error()
+	p.downWhy[r.index] = why
+	p.mu.Unlock()
+	if news && errors.Is(why, shm.ErrNotReady) {
+		p.noSession(r, why)
+	}
+}

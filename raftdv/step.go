@@ -1,0 +1,239 @@
+package raftdv
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/wire"
+	"github.com/raftdv/dv/ordered"
+)
+
+// A stepper passes received messages to Raft.Process. Most messages are stepped on the goroutine that
+// received them. Forwarded proposals are stepped by one runProposals goroutine for each peer, and
+// messages that the engine has released or generated are stepped by run.
+type stepper struct {
+	*env
+	peers    *peerSet
+	driver   *driver
+	released handQueue
+}
+
+// step gives a message to raft, unless the engine keeps it.
+func (st *stepper) step(ctx context.Context, m *raftpb.Message) error {
+	return st.stepFrom(ctx, fabric.MemberID(m.GetFrom()), m)
+}
+
+// stepFrom is told who sent it here: a proposal may name anybody.
+func (st *stepper) stepFrom(ctx context.Context, from fabric.MemberID, m *raftpb.Message) error {
+	p, pass := st.peers.get(types.ID(from)), true
+	st.driver.input(func(e *engine.Engine, now ordered.Instant) { pass = e.Receive(now, from, m) })
+	if !pass {
+		return nil
+	}
+	if engine.IsAttempt(m) {
+		defer st.stepped(m)
+	}
+	return st.stepAdmitted(ctx, p, []*raftpb.Message{m})
+}
+
+// stepAdmitted gives raft messages that the engine lets pass. They do not overtake what was held before.
+func (st *stepper) stepAdmitted(ctx context.Context, p *peer, msgs []*raftpb.Message) (failed error) {
+	if len(msgs) > 0 && p != nil && msgs[0].GetType() != raftpb.MsgProp { // which comes alone, and may wait for a leader
+		p.inRaft.Add(1)
+		st.driver.inRaft.Add(1)
+		defer p.inRaft.Add(-1)
+		defer st.driver.inRaft.Add(-1)
+	}
+	for _, m := range msgs {
+		if drained := st.released.empty(); drained != nil && p != nil {
+			select {
+			case <-drained:
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-st.ctx.Done():
+				return st.ctx.Err()
+			}
+		}
+		if err := st.raft.Process(ctx, m); err != nil {
+			failed = err
+		}
+	}
+	return failed
+}
+
+// stepBatch gives raft messages that the engine lets pass.
+func (st *stepper) stepBatch(p *peer, msgs []*raftpb.Message) {
+	st.logError(p, st.stepAdmitted(p.ctx, p, msgs))
+}
+
+func (st *stepper) stepOne(p *peer, m *raftpb.Message) {
+	st.logError(p, st.stepFrom(p.ctx, p.member, m))
+}
+
+func (st *stepper) logError(p *peer, err error) {
+	if err != nil && p.ctx.Err() == nil {
+		st.lg.Warn("failed to process Raft message", zap.Error(err))
+	}
+}
+
+func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
+	if m.GetType() != raftpb.MsgProp {
+		st.stepOne(p, m)
+		return nil
+	}
+	select {
+	case p.props <- m:
+		return nil
+	default:
+		return &wire.RefusedError{From: p.member, Reason: wire.RefusedBusy, Err: errProposalsFull}
+	}
+}
+
+// runProposals hands forwarded proposals to raft: without a leader that blocks,
+// and must not hold up anything else.
+func (st *stepper) runProposals(p *peer) {
+	for {
+		select {
+		case m := <-p.props:
+			if !st.driver.waitAfterStall(p.ctx) {
+				return
+			}
+			st.stepOne(p, m)
+		case <-p.ctx.Done():
+			return
+		}
+	}
+}
+
+func (st *stepper) isNewProposal(from fabric.MemberID, h *wire.ProposalHeader) bool {
+	st.driver.mu.Lock()
+	defer st.driver.mu.Unlock()
+	return st.driver.engine.IsNew(from, h)
+}
+
+// stepped tells the engine that raft has been given an attempt.
+func (st *stepper) stepped(m *raftpb.Message) {
+	st.driver.mu.Lock()
+	defer st.driver.mu.Unlock()
+	st.driver.engine.Stepped(m)
+}
+
+// run gives raft what was held and the words to campaign. It has a goroutine of
+// its own: raft may take its time.
+func (st *stepper) run() {
+	for {
+		select {
+		case <-st.released.queued:
+		case <-st.ctx.Done():
+			return
+		}
+		for items, lost := st.released.next(); len(items) > 0; items, lost = st.released.next() {
+			if lost > 0 {
+				st.lg.Warn("messages that were held are lost, as raft takes none: is its loop or its disk stuck?",
+					st.idField(), zap.Int("lost", lost))
+			}
+			for _, it := range items {
+				if !it.Campaign || st.mayCampaign(it.at) {
+					st.stepReleased(it.Message)
+				}
+			}
+		}
+	}
+}
+
+// mayCampaign reports whether a word to campaign still holds: others wait for its
+// campaign for a Patience, and elections may have been switched off.
+func (st *stepper) mayCampaign(since time.Duration) bool {
+	st.driver.mu.Lock()
+	defer st.driver.mu.Unlock()
+	a := st.driver.engine.Arbiter()
+	return a.State().Mode == election.On && time.Since(st.started) <= since+a.AttemptTimeout()
+}
+
+func (st *stepper) stepReleased(m *raftpb.Message) {
+	ctx := st.ctx
+	if p := st.peers.get(types.ID(m.GetFrom())); p != nil {
+		ctx = p.ctx
+	}
+	if err := st.raft.Process(ctx, m); err != nil && ctx.Err() == nil {
+		st.lg.Warn("failed to process Raft message", zap.Error(err))
+	}
+}
+
+// maxHandQueue bounds what waits for raft to take it after it was held; the oldest
+// is lost, as raft allows for.
+const maxHandQueue = 4096
+
+// handQueue holds what goes to raft past the goroutines that receive: what the
+// arbiter has released, and its own words to campaign.
+type handQueue struct {
+	// busy: something is queued, or is being handed over. It changes under mu, and
+	// is read for each message that passes.
+	busy    atomic.Bool
+	mu      sync.Mutex // guards the fields below
+	items   []handItem
+	lost    int           // since next told of it
+	drained chan struct{} // closed when busy ends, nil if nobody waits for that
+	queued  chan struct{} // holds one: items is not empty
+}
+
+type handItem struct {
+	engine.ToRaft
+	at time.Duration
+}
+
+func (q *handQueue) init() { q.queued = make(chan struct{}, 1) }
+
+func (q *handQueue) add(msgs []engine.ToRaft, now time.Duration) {
+	q.mu.Lock()
+	for _, m := range msgs {
+		q.items = append(q.items, handItem{m, now})
+	}
+	if n := len(q.items) - maxHandQueue; n > 0 {
+		q.items = append(q.items[:0], q.items[n:]...)
+		q.lost += n
+	}
+	q.busy.Store(true)
+	q.mu.Unlock()
+	signal(q.queued)
+}
+
+// next returns what is queued, and how many were lost since it was asked last;
+// with nothing it says that all is handed over.
+func (q *handQueue) next() (items []handItem, lost int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	items, lost, q.items, q.lost = q.items, q.lost, nil, 0
+	if len(items) == 0 {
+		q.busy.Store(false)
+		if q.drained != nil {
+			close(q.drained)
+			q.drained = nil
+		}
+	}
+	return items, lost
+}
+
+// empty returns a channel that is closed when all that is queued now is handed
+// over, nil if nothing is queued.
+func (q *handQueue) empty() <-chan struct{} {
+	if !q.busy.Load() {
+		return nil
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.busy.Load() && q.drained == nil {
+		q.drained = make(chan struct{})
+	}
+	return q.drained
+}
