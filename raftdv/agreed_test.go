@@ -103,7 +103,7 @@ func inOneView(t *testing.T, rafts []*raftNode) (number uint64) {
 func TestElectionIsTold(t *testing.T) {
 	rafts, lists := startTold(t, 3, nil)
 	old := leaderOf(t, rafts)
-	arbitrated(t, rafts)
+	waitArbitrated(t, rafts)
 	view := inOneView(t, rafts)
 	term := old.status().GetTerm()
 	old.kill()

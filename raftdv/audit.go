@@ -88,7 +88,7 @@ func (t *Transport) newAudit() *auditor.Service {
 			t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Audited(now, out) })
 		},
 		Found: func(r audit.Report) {
-			happened.add(Event{Time: r.Time, Member: t.ID.String(), Peer: r.Member, Audit: new(AuditReport(r))})
+			processEvents.add(Event{Time: r.Time, Member: t.ID.String(), Peer: r.Member, Audit: new(AuditReport(r))})
 		},
 	})
 }

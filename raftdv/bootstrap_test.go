@@ -60,7 +60,7 @@ func dialRaw(t *testing.T, n *node, from types.ID, header http.Header, change fu
 	if err := req.Write(conn); err != nil {
 		t.Fatal(err)
 	}
-	conn.SetReadDeadline(time.Now().Add(patience))
+	conn.SetReadDeadline(time.Now().Add(waitTimeout))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), req)
 	if err != nil {
 		t.Fatal(err)
@@ -73,8 +73,8 @@ func asNewer(n *node) func(map[string]any) {
 	return func(hello map[string]any) { hello["incarnation"] = n.dv.incarnation + 1 }
 }
 
-// proven reports whether a has verified that b owns its peer URL.
-func proven(a, b *node) bool { return a.dv.peer(b.id).control.State().Proven }
+// authenticated reports whether a has verified that b owns its peer URL.
+func authenticated(a, b *node) bool { return a.dv.peer(b.id).control.State().Proven }
 
 // A dialer that uses a member's ID but does not own its peer URL must not replace that member's
 // control stream.
@@ -82,7 +82,7 @@ func TestImpostorCannotReplaceControlStream(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	onRoute(t, FabricUDP, nodes...)
 	a, b := nodes[0], nodes[1]
-	eventually(t, "b's stream is authenticated", func() bool { return proven(a, b) })
+	eventually(t, "b's stream is authenticated", func() bool { return authenticated(a, b) })
 	if resp, _ := dialRaw(t, a, b.id, nil, asNewer(b)); resp.StatusCode != http.StatusConflict {
 		t.Errorf("the impostor's dial returned %s, want 409", resp.Status)
 	}
@@ -250,7 +250,7 @@ func TestLocalStallDoesNotCountAsPeerSilence(t *testing.T) {
 		if c.late != 0 {
 			p.env.lastStall.Set(now.Add(-c.late))
 		}
-		if got := p.fresh(heard, time.Hour); got != c.want {
+		if got := p.heardWithin(heard, time.Hour); got != c.want {
 			t.Errorf("%s: fresh() = %v, want the opposite", c.name, got)
 		}
 	}

@@ -117,7 +117,7 @@ func (t *Transport) assemble() {
 		wake:      newSignal(),
 		wanted:    e.cfg.Elections,
 	}
-	t.writeGate = writeGate{env: e, driver: driver, membership: &t.membership, slowLog: rate.Sometimes{Interval: refuseLogEvery}}
+	t.writeGate = writeGate{env: e, driver: driver, membership: &t.membership, slowLog: rate.Sometimes{Interval: logInterval}}
 	t.proposer = proposer{env: e, driver: driver, stepper: &t.stepper, sender: &t.sender, wake: newSignal()}
 	t.reads = quorumReads{env: e, driver: driver}
 	t.confirmer = confirmer{env: e, driver: driver}

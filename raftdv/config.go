@@ -190,8 +190,8 @@ type Config struct {
 	ProposalQueue int
 
 	// Tests set these. lookup asks the name service; grown: silence counts from the start, see youth.
-	lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
-	grown  bool
+	lookup     func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	skipWarmUp bool
 }
 
 // MinSuspectAfter is the least value of Config.SuspectAfter: three heartbeats of the transport.
@@ -209,8 +209,8 @@ const (
 	defaultElectionTimeout = time.Second
 	defaultBeat            = 10 * time.Millisecond
 	minBeat, maxBeat       = time.Millisecond, 16 * time.Millisecond
-	// dialEvery is rafthttp's default for DialRetryFrequency.
-	dialEvery = 100 * time.Millisecond
+	// dialInterval is rafthttp's default for DialRetryFrequency.
+	dialInterval = 100 * time.Millisecond
 )
 
 func (c Config) withDefaults() Config {

@@ -74,19 +74,19 @@ func (h *controlHandler) forgetImpostor(answered uint64) {
 		if r.session != nil {
 			r.session.Disconnect(p.member)
 		}
-		if r.str == nil {
+		if r.stream == nil {
 			continue
 		}
-		r.str.RemovePeer(p.member)
-		r.str.AddPeer(p.member)
+		r.stream.RemovePeer(p.member)
+		r.stream.AddPeer(p.member)
 		if p.paused.Load() {
-			r.str.WithholdRow(p.member, true)
+			r.stream.WithholdRow(p.member, true)
 			if !p.paused.Load() { // it was mended meanwhile
-				r.str.WithholdRow(p.member, false)
+				r.stream.WithholdRow(p.member, false)
 			}
 		}
 		if p.ctx.Err() != nil { // it was removed meanwhile
-			r.str.RemovePeer(p.member)
+			r.stream.RemovePeer(p.member)
 		}
 	}
 }
@@ -107,7 +107,7 @@ func (h *controlHandler) Failed(err error, nobody bool) {
 	stranger := errors.Is(err, bootstrap.ErrStranger)
 	if h.cfg.RequireFabric && stranger {
 		h.inner.AddPeer(p.id, p.control.URLs()) // once
-		p.rafthttp.stranger.Store(true)
+		p.rafthttp.unknownToPeer.Store(true)
 	}
 	nobody = nobody && !(h.cfg.TrustFabric && h.reachedDirectly())
 	if bootstrap.Foreign(err) || stranger || nobody {
@@ -146,7 +146,7 @@ func (h *controlHandler) Died() {
 // know this member, nor by a former URL.
 func (h *controlHandler) Answers() {
 	p := h.peer
-	if p.rafthttp.stranger.Swap(false) { // or it ended, and came back as stock etcd or with another release
+	if p.rafthttp.unknownToPeer.Swap(false) { // or it ended, and came back as stock etcd or with another release
 		h.wg.Go(func() { h.fallback.disconnect(p) })
 	}
 	h.fallback.reconnect(p)

@@ -25,18 +25,18 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// noticed is how long a test watches for something that must not happen.
-const noticed = time.Second
+// observeTime is how long a test watches for something that must not happen.
+const observeTime = time.Second
 
 func votersOf(ids ...fabric.MemberID) func() Members {
 	return func() Members { return Members{Voters: ids} }
 }
 
-// lonely starts member 1 alone. The test simulates its peers, 2 and 3.
-func lonely(t *testing.T, mode ElectionMode) *node { return lonelyAt(t, mode, false) }
+// startAlone starts member 1 alone. The test simulates its peers, 2 and 3.
+func startAlone(t *testing.T, mode ElectionMode) *node { return startAloneWith(t, mode, false) }
 
-func lonelyAt(t *testing.T, mode ElectionMode, young bool) *node {
-	nodes := startNodes(t, nodeOptions{young: young, config: Config{Elections: mode, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true,
+func startAloneWith(t *testing.T, mode ElectionMode, young bool) *node {
+	nodes := startNodes(t, nodeOptions{warmUp: young, config: Config{Elections: mode, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true,
 		LogPosition: func() (term, lastTerm, lastIndex uint64) { return 5, 5, 10 },
 	}})
 	for id := types.ID(2); id <= 3; id++ {
@@ -45,14 +45,14 @@ func lonelyAt(t *testing.T, mode ElectionMode, young bool) *node {
 	return nodes[0]
 }
 
-// actor is the arbiter of a simulated peer.
-type actor struct {
+// simulatedPeer is the arbiter of a simulated peer.
+type simulatedPeer struct {
 	*election.Arbiter
 	id      fabric.MemberID
 	version uint64
 }
 
-func newActor(t *testing.T, id fabric.MemberID) *actor {
+func newSimulatedPeer(t *testing.T, id fabric.MemberID) *simulatedPeer {
 	a, err := election.New(election.Config{Self: id, PreVote: true, CheckQuorum: true, IdleAfter: 1}, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -62,22 +62,22 @@ func newActor(t *testing.T, id fabric.MemberID) *actor {
 	}
 	a.SetMode(0, ElectionsOn)
 	a.Position(0, 5, 5, 10)
-	return &actor{a, id, 0}
+	return &simulatedPeer{a, id, 0}
 }
 
-func (a *actor) row() *fabric.Row {
+func (a *simulatedPeer) row() *fabric.Row {
 	a.version++
 	return &fabric.Row{Owner: a.id, Incarnation: 1, Version: a.version, Sections: a.AppendSection(nil)}
 }
 
 // lead makes member 2 the idle leader of term 5, known to members 1 and 3.
-func lead(t *testing.T, g *driver) (second, third *actor) {
-	second, third = newActor(t, 2), newActor(t, 3)
+func lead(t *testing.T, g *driver) (second, third *simulatedPeer) {
+	second, third = newSimulatedPeer(t, 2), newSimulatedPeer(t, 3)
 	second.Sent(1, []*raftpb.Message{beatMsg(2, 1, 5)})
 	second.Advance(2 * time.Second)
 	third.Receive(2*time.Second, beatMsg(2, 3, 5))
 	g.receive(beatMsg(2, 1, 5))
-	for _, a := range []*actor{second, third} {
+	for _, a := range []*simulatedPeer{second, third} {
 		if err := g.row(a.row()); err != nil {
 			t.Fatal(err)
 		}
@@ -117,8 +117,8 @@ func (t *Transport) isUp(id types.ID, port int) bool { return t.driver.reach(t.p
 // linkedWith reports whether this member and the peer are connected without a relay.
 func (g *driver) linkedWith(id types.ID) bool { return g.reach(g.peers.get(id)).Direct }
 
-// asleep waits until the driver's next deadline is far in the future.
-func asleep(t *testing.T, g *driver) {
+// waitIdle waits until the driver's next deadline is far in the future.
+func waitIdle(t *testing.T, g *driver) {
 	t.Helper()
 	eventually(t, "the timer loop is idle", func() bool {
 		_, in := g.deadline()
@@ -128,10 +128,10 @@ func asleep(t *testing.T, g *driver) {
 
 // The timer loop must wake up for a deadline that an input has moved to an earlier time.
 func TestTimerLoopWakesForEarlierDeadline(t *testing.T) {
-	n := lonely(t, ElectionsOff)
+	n := startAlone(t, ElectionsOff)
 	g := &n.dv.driver
 	lead(t, g)
-	asleep(t, g)
+	waitIdle(t, g)
 	before := LastEvent()
 	if err := n.dv.SetElections(ElectionsOn); err != nil {
 		t.Fatal(err)
@@ -158,7 +158,7 @@ func TestEnablingElectionsCausesNoSuspicion(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOff)
 	leaderOf(t, rafts)
 	for range 3 {
-		testenv.RetryTiming(t, inTime, func() []string { return switchOn(t, rafts) })
+		testenv.RetryTiming(t, maxSchedulingDelay, func() []string { return switchOn(t, rafts) })
 	}
 }
 
@@ -176,7 +176,7 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 			t.Fatal(err)
 		}
 	}
-	within(noticed/2, func() bool { return eventKinds(before)["suspected"] })
+	within(observeTime/2, func() bool { return eventKinds(before)["suspected"] })
 	events, _, _ := EventsAfter(before)
 	late := 0
 	for _, e := range events {
@@ -202,11 +202,11 @@ func switchOn(t *testing.T, rafts []*raftNode) (wrong []string) {
 // Invariant E3: no message is delayed for longer than the hold limit, even if the timer loop was
 // waiting for a later deadline.
 func TestHeldMessageIsReleasedWithinLimit(t *testing.T) {
-	n := lonely(t, ElectionsOff)
+	n := startAlone(t, ElectionsOff)
 	g := &n.dv.driver
 	second, third := lead(t, g)
-	asleep(t, g)
-	for _, a := range []*actor{second, third} {
+	waitIdle(t, g)
+	for _, a := range []*simulatedPeer{second, third} {
 		if err := g.row(a.row()); err != nil {
 			t.Fatal(err)
 		}
@@ -228,7 +228,7 @@ func TestHeldMessageIsReleasedWithinLimit(t *testing.T) {
 // The arbiter must keep sending heartbeats while Config.Members blocks. No peer sends anything, so
 // only the timer can advance it.
 func TestHeartbeatsContinueWhileMembersBlocks(t *testing.T) {
-	tr := lonely(t, ElectionsOn).dv
+	tr := startAlone(t, ElectionsOn).dv
 	g := &tr.driver
 	tr.membership.refreshMu.Lock() // as when etcd is applying a membership change
 	defer tr.membership.refreshMu.Unlock()
@@ -255,9 +255,9 @@ func within(d time.Duration, ok func() bool) bool {
 // A peer must not be suspected while its messages are waiting for a blocked local raft.
 func TestBlockedRaftCausesNoSuspicion(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
-	testenv.RetryTiming(t, inTime, func() (wrong []string) {
+	testenv.RetryTiming(t, maxSchedulingDelay, func() (wrong []string) {
 		leader := leaderOf(t, rafts)
-		arbitrated(t, rafts)
+		waitArbitrated(t, rafts)
 		gate := make(chan struct{})
 		defer close(gate)
 		for _, r := range others(rafts, leader) {
@@ -272,7 +272,7 @@ func TestBlockedRaftCausesNoSuspicion(t *testing.T) {
 			r.node.raft.mu.Unlock()
 		}
 		before := LastEvent()
-		if within(noticed/2, func() bool { return eventKinds(before)["suspected"] }) {
+		if within(observeTime/2, func() bool { return eventKinds(before)["suspected"] }) {
 			wrong = append(wrong, "the leader was suspected although its rows and heartbeats were waiting to be read")
 		}
 		return wrong
@@ -301,7 +301,7 @@ func TestMetricsCanBeGatheredDuringStart(t *testing.T) {
 
 // A held message must reach raft before later messages from the same peer.
 func TestHeldMessagesAreNotOvertaken(t *testing.T) {
-	n := lonely(t, ElectionsOn)
+	n := startAlone(t, ElectionsOn)
 	g := &n.dv.driver
 	_, third := lead(t, g)
 	eventually(t, "the leader's messages are held", func() bool {
@@ -337,7 +337,7 @@ func TestHeldMessagesAreNotOvertaken(t *testing.T) {
 		defer close(passed)
 		n.dv.stepper.step(t.Context(), appendMsg(2, 1, 12, "second"))
 	}()
-	overtakes := within(noticed/4, func() bool {
+	overtakes := within(observeTime/4, func() bool {
 		n.raft.mu.Lock()
 		defer n.raft.mu.Unlock()
 		return n.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgApp && m.GetIndex() == 11 })
@@ -351,7 +351,7 @@ func TestHeldMessagesAreNotOvertaken(t *testing.T) {
 
 // A queued MsgTimeoutNow must be discarded if elections are switched off before raft receives it.
 func TestNoCampaignAfterElectionsAreDisabled(t *testing.T) {
-	n := lonely(t, ElectionsOn)
+	n := startAlone(t, ElectionsOn)
 	entered, gate := make(chan struct{}), make(chan struct{})
 	n.raft.mu.Lock()
 	n.raft.process = func(_ context.Context, m *raftpb.Message) error {
@@ -371,7 +371,7 @@ func TestNoCampaignAfterElectionsAreDisabled(t *testing.T) {
 		t.Fatal(err)
 	}
 	close(gate)
-	if within(noticed/4, func() bool {
+	if within(observeTime/4, func() bool {
 		n.raft.mu.Lock()
 		defer n.raft.mu.Unlock()
 		return n.raft.has(func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgTimeoutNow })
@@ -423,7 +423,7 @@ func TestSlowLoggerDoesNotBlockSend(t *testing.T) {
 		defer close(sent)
 		tr.Send([]*raftpb.Message{beatMsg(1, 2, 5)})
 	}()
-	if !within(noticed/4, func() bool { return !open(sent) }) {
+	if !within(observeTime/4, func() bool { return !open(sent) }) {
 		t.Error("Send blocked on the logger")
 	}
 	close(core.gate)
@@ -456,7 +456,7 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 		defer close(again)
 		nodes[0].dv.membership.refresh()
 	}()
-	within(noticed/4, func() bool { return !open(again) }) // The second refresh may also wait for the first.
+	within(observeTime/4, func() bool { return !open(again) }) // The second refresh may also wait for the first.
 	close(gate)
 	<-done
 	<-again
@@ -470,7 +470,7 @@ func TestConcurrentRefreshKeepsNewestMembership(t *testing.T) {
 // A message that raft rejects must not affect the arbiter. Otherwise a removed member could raise
 // the arbiter's term and make it suspect a healthy leader.
 func TestRemovedMemberCannotRaiseArbiterTerm(t *testing.T) {
-	n := lonely(t, ElectionsOn)
+	n := startAlone(t, ElectionsOn)
 	lead(t, &n.dv.driver)
 	n.raft.mu.Lock()
 	n.raft.removed[9] = true
@@ -499,7 +499,7 @@ func TestRemovedMemberCannotRaiseArbiterTerm(t *testing.T) {
 // Rounds of an election that was interrupted by a mode change must not be counted toward the next
 // election.
 func TestModeChangeResetsElectionRounds(t *testing.T) {
-	n := lonely(t, ElectionsOn)
+	n := startAlone(t, ElectionsOn)
 	g := &n.dv.driver
 	lead(t, g)
 	note := func(v election.Event) {
@@ -530,10 +530,10 @@ func TestMembershipIsPolledWhileElectionsAreOff(t *testing.T) {
 		asked.Add(1)
 		return m
 	}}})
-	asleep(t, &nodes[0].dv.driver)
+	waitIdle(t, &nodes[0].dv.driver)
 	before := asked.Load()
-	if !within(2*membersEvery, func() bool { return asked.Load() > before }) {
-		t.Errorf("Config.Members was not called within %v", 2*membersEvery)
+	if !within(2*membersInterval, func() bool { return asked.Load() > before }) {
+		t.Errorf("Config.Members was not called within %v", 2*membersInterval)
 	}
 }
 
@@ -581,7 +581,7 @@ func bareTransport(t *testing.T, cfg Config, port fabric.Port, peers ...types.ID
 	tr := &Transport{ID: 1, Config: cfg}
 	tr.assemble()
 	tr.incarnation = 1
-	tr.cfg.grown = true
+	tr.cfg.skipWarmUp = true
 	tr.ports.list = []*fabricPort{{name: FabricStream, port: port, caps: fabric.Capabilities{MaxFrame: 1 << 20}}}
 	if err := tr.local.Start(bootstrap.Config{ID: tr.ID, Logger: tr.lg}); err != nil {
 		t.Fatal(err)
@@ -613,14 +613,14 @@ func (t *Transport) reach(id types.ID) {
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Link(now, p.member, 0, true) })
 }
 
-// returns fails the test with the message what if f does not return.
-func returns(t *testing.T, what string, f func()) {
+// mustReturn fails the test with the message what if f does not return.
+func mustReturn(t *testing.T, what string, f func()) {
 	t.Helper()
 	done := make(chan struct{})
 	go func() { f(); close(done) }()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal(what)
 	}
 }
@@ -636,7 +636,7 @@ func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 	say := func(index uint64) { tr.Send([]*raftpb.Message{acceptMsg(1, 2, 5, index)}) }
 	go say(1)
 	<-port.entered
-	returns(t, "Send blocked on the port", func() { say(2); say(3) })
+	mustReturn(t, "Send blocked on the port", func() { say(2); say(3) })
 	release()
 	if first, second := <-port.rows, <-port.rows; first.Version != 1 || second.Version != 2 {
 		t.Errorf("row versions = %d and %d, want 1 and 2", first.Version, second.Version)
@@ -679,7 +679,7 @@ func TestSendDoesNotPublishViewRows(t *testing.T) {
 		defer g.mu.Unlock()
 		return g.engine.Endpoint().Deadline() <= time.Since(tr.started)
 	})
-	returns(t, "Send blocked on the port", func() {
+	mustReturn(t, "Send blocked on the port", func() {
 		tr.Send([]*raftpb.Message{{Type: raftpb.MsgVote.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(5))}})
 	})
 	<-port.entered // Another goroutine publishes the row.
@@ -697,7 +697,7 @@ func TestConcurrentLinkChangesLeaveCorrectRoute(t *testing.T) {
 			wg.Go(func() { n.dv.router.linkChanged(p, r, fabric.LinkState{Up: (i+k)%2 == 0}) })
 		}
 		wg.Wait()
-		if _, off := p.rafthttp.since.Get(); off || p.route.Load() != int32(i%2) {
+		if _, off := p.rafthttp.noFabricSince.Get(); off || p.route.Load() != int32(i%2) {
 			t.Fatalf("round %d: route = %s, marked as rafthttp-only = %v", i, p.routeName(), off)
 		}
 	}

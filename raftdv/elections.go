@@ -92,7 +92,7 @@ type electionTracker struct {
 
 // handle counts an event, and has it told. mu is held.
 func (et *electionTracker) handle(v *election.Event) {
-	if last := et.record.note(v, time.Now()); last != nil {
+	if last := et.record.add(v, time.Now()); last != nil {
 		et.metrics.Election(last.Rounds, v.Took, v.Detection)
 	}
 	et.notifier.post(func(at time.Time) { et.report(at, v) })
@@ -108,7 +108,7 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 		Detection: milliseconds(v.Detection),
 	}
 	if v.Kind != election.EventHeldBack && v.Kind != election.EventDiscarded { // an attacker could make any number of them
-		happened.add(Event{Time: at, Member: et.localID.String(), Peer: idText(v.Member), Election: what})
+		processEvents.add(Event{Time: at, Member: et.localID.String(), Peer: idText(v.Member), Election: what})
 	}
 	level := zapcore.InfoLevel
 	switch v.Kind {
@@ -143,7 +143,7 @@ type electionRecord struct {
 	nominees map[fabric.MemberID]uint64 // by member: how often this one endorsed it
 	rounds   map[campaign]struct{}      // of the election that is on
 	led      uint64                     // the newest term that somebody was seen to lead
-	lost     fabric.MemberID
+	previous fabric.MemberID
 	reason   string
 	nominee  fabric.MemberID
 	ended    uint64
@@ -163,14 +163,14 @@ func (r *electionRecord) forget(m *election.Members) {
 	})
 }
 
-// note takes an event, and returns the election that it ends, if it ends one.
-func (r *electionRecord) note(v *election.Event, now time.Time) (ended *LastElection) {
+// add takes an event, and returns the election that it ends, if it ends one.
+func (r *electionRecord) add(v *election.Event, now time.Time) (ended *LastElection) {
 	r.counts[eventCount{v.Kind, v.Reason}]++
 	switch v.Kind {
 	case election.EventSuspected:
 		r.reason = v.Reason
 	case election.EventStarted:
-		r.lost = v.Member
+		r.previous = v.Member
 		r.nominee = 0
 	case election.EventEndorsed:
 		r.nominee = v.Member
@@ -187,7 +187,7 @@ func (r *electionRecord) note(v *election.Event, now time.Time) (ended *LastElec
 				Term:      v.Term,
 				Leader:    v.Member.String(),
 				Nominee:   idText(r.nominee),
-				Previous:  idText(r.lost),
+				Previous:  idText(r.previous),
 				Reason:    r.reason,
 				Rounds:    len(r.rounds),
 				Detection: milliseconds(v.Detection),
@@ -197,16 +197,16 @@ func (r *electionRecord) note(v *election.Event, now time.Time) (ended *LastElec
 			r.last = ended
 		}
 		r.led = max(r.led, v.Term)
-		r.begin()
+		r.reset()
 	}
 	return ended
 }
 
-// begin forgets what was seen of an election that is over, or that nobody sees to
+// reset forgets what was seen of an election that is over, or that nobody sees to
 // its end.
-func (r *electionRecord) begin() {
+func (r *electionRecord) reset() {
 	clear(r.rounds)
-	r.lost = 0
+	r.previous = 0
 	r.reason = ""
 	r.nominee = 0
 }
@@ -216,10 +216,10 @@ func (r *electionRecord) begin() {
 func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 	all := maps.Clone(r.counts)
 	for kind := election.EventSuspected; kind <= election.EventRefused; kind++ {
-		for _, reason := range usualReasons[kind] {
+		for _, reason := range knownReasons[kind] {
 			all[eventCount{kind, reason}] += 0
 		}
-		if usualReasons[kind] == nil {
+		if knownReasons[kind] == nil {
 			all[eventCount{kind, ""}] += 0
 		}
 	}
@@ -232,9 +232,9 @@ func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 	return events
 }
 
-// usualReasons have a series from the start, so that their first event shows in
+// knownReasons have a series from the start, so that their first event shows in
 // a rate.
-var usualReasons = map[election.EventKind][]string{
+var knownReasons = map[election.EventKind][]string{
 	election.EventSuspected: {"silence", "closed", "deaf", "stalled", "nobody", "campaign", "lost", "removed", "denied"},
 	election.EventNominated: {"own term", "raised term"},
 	election.EventFailed:    {"closed", "timeout", "restarted", "campaign"},
@@ -260,7 +260,7 @@ func (e *ElectionEvent) text(who string) string {
 	who = cmp.Or(who, "nobody")
 	switch e.Kind {
 	case election.EventSuspected.String():
-		return fmt.Sprintf("%s is suspected in term %d%s (%.1f ms)", who, e.Term, because(e.Reason), e.Duration)
+		return fmt.Sprintf("%s is suspected in term %d%s (%.1f ms)", who, e.Term, reasonSuffix(e.Reason), e.Duration)
 	case election.EventFalseSuspicion.String():
 		return fmt.Sprintf("%s was suspected and lives: it was silent for %.1f ms", who, e.Duration)
 	case election.EventStarted.String():
@@ -270,7 +270,7 @@ func (e *ElectionEvent) text(who string) string {
 	case election.EventNominated.String():
 		return fmt.Sprintf("this member is nominated and campaigns: %s %d", e.Reason, e.Term)
 	case election.EventFailed.String():
-		return fmt.Sprintf("nominee %s failed%s", who, because(e.Reason))
+		return fmt.Sprintf("nominee %s failed%s", who, reasonSuffix(e.Reason))
 	case election.EventRound.String():
 		return fmt.Sprintf("%s campaigns for term %d", who, e.Term)
 	case election.EventElected.String():
@@ -279,11 +279,11 @@ func (e *ElectionEvent) text(who string) string {
 		}
 		return fmt.Sprintf("%s leads term %d, %.1f ms after the start of the election, which came %.1f ms after the last sign of its predecessor", who, e.Term, e.Duration, e.Detection)
 	case election.EventHeldBack.String():
-		return fmt.Sprintf("campaign of %s for term %d is held back%s", who, e.Term, because(e.Reason))
+		return fmt.Sprintf("campaign of %s for term %d is held back%s", who, e.Term, reasonSuffix(e.Reason))
 	case election.EventDiscarded.String():
 		return fmt.Sprintf("campaign of %s for term %d is discarded", who, e.Term)
 	case election.EventAbstained.String():
-		return fmt.Sprintf("this member abstains%s", because(e.Reason))
+		return fmt.Sprintf("this member abstains%s", reasonSuffix(e.Reason))
 	case election.EventGaveUp.String():
 		return fmt.Sprintf("no campaign came of the suspicion against %s: raft is on its own for a while", who)
 	case election.EventRefusedTerm.String():

@@ -18,7 +18,7 @@ import (
 
 // Closing the connections to a live leader must not cause an election.
 func TestClosedConnectionsDoNotDeposeLeader(t *testing.T) {
-	testenv.RetryTiming(t, inTime, func() []string { return closeConnections(t, func(*raftNode, *raftNode) {}) })
+	testenv.RetryTiming(t, maxSchedulingDelay, func() []string { return closeConnections(t, func(*raftNode, *raftNode) {}) })
 }
 
 // Negative control: if every closed connection were treated as a crash, the leader would be
@@ -61,7 +61,7 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 		}
 	}()
 	leader := leaderOf(t, rafts)
-	arbitrated(t, rafts)
+	waitArbitrated(t, rafts)
 	rest := others(rafts, leader)
 	term := leader.status().GetTerm()
 	for _, r := range rest {
@@ -75,7 +75,7 @@ func closeConnections(t *testing.T, also func(r, leader *raftNode)) (wrong []str
 			return anotherStream(leader.node, r.node, before)
 		})
 	}
-	arbitrated(t, rafts)
+	waitArbitrated(t, rafts)
 	events, _, _ := EventsAfter(before)
 	for _, v := range events {
 		if v.Election != nil && (v.Election.Kind == election.EventSuspected.String() || v.Election.Kind == election.EventRound.String()) {
@@ -195,7 +195,7 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 	for _, again := range []bool{false, true} {
 		t.Run(fmt.Sprintf("again=%v", again), func(t *testing.T) {
 			f := newForwarder(t)
-			first := lonely(t, ElectionsOn)
+			first := startAlone(t, ElectionsOn)
 			start := func() *node {
 				n := newNode(t, 2, nodeOptions{})
 				n.start(t, nodeOptions{config: Config{Elections: ElectionsOn, Members: votersOf(1, 2, 3), PreVote: true, CheckQuorum: true}})

@@ -131,7 +131,7 @@ func (r *raftNode) run(ctx context.Context) {
 			r.disk.Lock()
 			r.storage.Append(rd.Entries)
 			r.disk.Unlock()
-			r.reading(&rd)
+			r.handleReadStates(&rd)
 			r.tr.Send(rd.Messages)
 			for _, e := range rd.CommittedEntries {
 				if e.GetType() == raftpb.EntryConfChange {
@@ -174,8 +174,8 @@ func leaderOf(t *testing.T, alive []*raftNode) *raftNode {
 	return leader
 }
 
-// arbitrated waits until all members are ready to take part in an arbitrated election.
-func arbitrated(t *testing.T, alive []*raftNode) {
+// waitArbitrated waits until all members are ready to take part in an arbitrated election.
+func waitArbitrated(t *testing.T, alive []*raftNode) {
 	t.Helper()
 	for _, r := range alive {
 		if r.dv == nil {
@@ -207,31 +207,31 @@ func others(rafts []*raftNode, not *raftNode) (rest []*raftNode) {
 	return rest
 }
 
-// inTime is the scheduling delay that timing-sensitive election tests tolerate. It is about a third
+// maxSchedulingDelay is the scheduling delay that timing-sensitive election tests tolerate. It is about a third
 // of MinSuspectAfter.
-const inTime = 20 * time.Millisecond
+const maxSchedulingDelay = 20 * time.Millisecond
 
 // When the leader's process exits, the nominee succeeds it in one round, before raft's own timers
 // fire.
 func TestCrashedLeaderIsReplacedInOneRound(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprintf("n=%d", n), func(t *testing.T) {
-			testenv.RetryTiming(t, inTime, func() []string { return leaderEnds(t, n, ElectionsOn) })
+			testenv.RetryTiming(t, maxSchedulingDelay, func() []string { return crashLeader(t, n, ElectionsOn) })
 		})
 	}
 }
 
 // Negative control: without an arbiter, no member is nominated.
 func TestNoNominationWhenElectionsAreOff(t *testing.T) {
-	wrong := leaderEnds(t, 3, ElectionsOff)
+	wrong := crashLeader(t, 3, ElectionsOff)
 	if !slices.ContainsFunc(wrong, func(w string) bool { return strings.Contains(w, "0 nominations of the leader") }) {
 		t.Errorf("problems without an arbiter = %q, want a missing nomination", wrong)
 	}
 }
 
-// leaderEnds kills the leader and returns everything that deviates from a one-round arbitrated
+// crashLeader kills the leader and returns everything that deviates from a one-round arbitrated
 // election.
-func leaderEnds(t *testing.T, n int, mode ElectionMode) (wrong []string) {
+func crashLeader(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 	expect := func(ok bool, format string, args ...any) {
 		if !ok {
 			wrong = append(wrong, fmt.Sprintf(format, args...))
@@ -245,7 +245,7 @@ func leaderEnds(t *testing.T, n int, mode ElectionMode) (wrong []string) {
 	}()
 	old := leaderOf(t, rafts)
 	if mode == ElectionsOn {
-		arbitrated(t, rafts)
+		waitArbitrated(t, rafts)
 	}
 	term := old.status().GetTerm()
 	before := LastEvent()
@@ -304,12 +304,12 @@ func countOf(t *testing.T, r *raftNode, name, event string) (sum float64) {
 	return sum
 }
 
-// course returns two events of the election that won has won: its first suspicion of the old
+// electionEvents returns two events of the election that won has won: its first suspicion of the old
 // leader, and its last nomination. It considers the events after number since.
-func course(t *testing.T, won, old *raftNode, since uint64) (suspicion, nomination ElectionEvent) {
+func electionEvents(t *testing.T, won, old *raftNode, since uint64) (suspicion, nomination ElectionEvent) {
 	t.Helper()
 	eventually(t, "the election of "+won.id.String()+" is reported", func() bool {
-		events, missed, _ := happened.after(since)
+		events, missed, _ := processEvents.after(since)
 		if missed > 0 {
 			t.Fatalf("%d events are missing", missed)
 		}
@@ -341,18 +341,18 @@ func course(t *testing.T, won, old *raftNode, since uint64) (suspicion, nominati
 func TestSilentLeaderIsReplaced(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
-	arbitrated(t, rafts)
+	waitArbitrated(t, rafts)
 	term := old.status().GetTerm()
-	happened.mu.Lock()
-	since := happened.last
-	happened.mu.Unlock()
+	processEvents.mu.Lock()
+	since := processEvents.last
+	processEvents.mu.Unlock()
 	old.dv.Pause()
 	for _, r := range others(rafts, old) {
 		r.dv.CutPeer(old.id)
 	}
 	rest := others(rafts, old)
 	leader := leaderOf(t, rest)
-	suspicion, nomination := course(t, leader, old, since)
+	suspicion, nomination := electionEvents(t, leader, old, since)
 	last, now := leader.dv.State().Elections.Last, leader.status().GetTerm()
 	if suspicion.Reason != "silence" || last == nil || last.Rounds > nomination.Attempt || now != nomination.Term+1 || nomination.Attempt == 1 && now != term+1 {
 		t.Errorf("unexpected election to term %d from term %d: suspicion %+v, nomination %+v, summary %+v", now, term, suspicion, nomination, last)
@@ -365,7 +365,7 @@ func TestSilentLeaderIsReplaced(t *testing.T) {
 	if got := leaderOf(t, rafts); got != leader {
 		t.Errorf("leader after the old leader reconnected = %s, want %s", got.id, leader.id)
 	}
-	arbitrated(t, rafts)
+	waitArbitrated(t, rafts)
 }
 
 // The state shows the threshold that results from ElectionTimeout and SuspectAfter.
@@ -380,7 +380,7 @@ func TestRaisedElectionTimeoutRaisesSuspectAfter(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(tc.election, ",", tc.suspectAfter), func(t *testing.T) {
 			rafts := startRaftsWith(t, 3, ElectionsOn, func(_ int, c *Config) { c.ElectionTimeout, c.SuspectAfter = tc.election, tc.suspectAfter })
-			arbitrated(t, rafts)
+			waitArbitrated(t, rafts)
 			if got := rafts[0].dv.State().Peers[0].SuspectAfter; got < milliseconds(tc.least) || got > milliseconds(tc.most) {
 				t.Errorf("a peer is suspected after %v ms, want %v to %v", got, tc.least, tc.most)
 			}
@@ -393,7 +393,7 @@ func TestRaisedElectionTimeoutRaisesSuspectAfter(t *testing.T) {
 func TestPausedLeaderIsReplaced(t *testing.T) {
 	rafts := startRafts(t, 3, ElectionsOn)
 	old := leaderOf(t, rafts)
-	arbitrated(t, rafts)
+	waitArbitrated(t, rafts)
 	old.dv.Pause()
 	leaderOf(t, others(rafts, old))
 	old.dv.Resume()
@@ -439,7 +439,7 @@ func TestSetElectionsSwitchesMode(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	arbitrated(t, rafts)
+	waitArbitrated(t, rafts)
 	for _, r := range rafts {
 		if err := r.dv.SetElections(ElectionsOff); err != nil {
 			t.Error(err)
@@ -526,15 +526,15 @@ func TestRafthttpOnlyVoterDisablesArbitration(t *testing.T) {
 	onRoute(t, FabricUDP, nodes...)
 	p := nodes[0].dv.peer(2)
 	eventually(t, "rafthttp is connected too", func() bool { return !nodes[0].dv.inner.ActiveSince(2).IsZero() })
-	if p.overRafthttp() {
+	if p.isRafthttpOnly() {
 		t.Error("a peer on a fabric counts as rafthttp-only")
 	}
-	p.rafthttp.since.Set(time.Now())
-	if p.overRafthttp() {
+	p.rafthttp.noFabricSince.Set(time.Now())
+	if p.isRafthttpOnly() {
 		t.Error("a peer that has just lost its fabrics counts as rafthttp-only")
 	}
-	p.rafthttp.since.Set(time.Now().Add(-2 * time.Hour))
-	if !p.overRafthttp() {
+	p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
+	if !p.isRafthttpOnly() {
 		t.Error("a peer that only rafthttp has reached for two hours does not count as rafthttp-only")
 	}
 	m := election.Members{Voters: []fabric.MemberID{1, 2}}
@@ -551,7 +551,7 @@ func TestRafthttpOnlyVoterDisablesArbitration(t *testing.T) {
 // it active. Otherwise the remaining members would lose fast elections.
 func TestPartitionedVoterIsNotTreatedAsStock(t *testing.T) {
 	o := nodeOptions{config: Config{RetryInterval: time.Hour, ControlTimeout: 500 * time.Millisecond}}
-	nodes := startStrangers(t, o, o)
+	nodes := startUnconnected(t, o, o)
 	hole := newBlackhole(t, nodes[1].listener.Addr().String())
 	nodes[0].tr.AddPeer(2, []string{"http://" + hole.Addr().String()})
 	nodes[1].tr.AddPeer(1, []string{nodes[0].url})
@@ -560,15 +560,15 @@ func TestPartitionedVoterIsNotTreatedAsStock(t *testing.T) {
 	eventually(t, "rafthttp is connected too", func() bool { return !tr.inner.ActiveSince(2).IsZero() })
 	close(hole.swallow)
 	eventually(t, "the peer is silent and does not count as rafthttp-only", func() bool {
-		p.rafthttp.since.Set(time.Now().Add(-2 * time.Hour))
-		return !p.connected() && !tr.inner.ActiveSince(2).IsZero() && !p.overRafthttp()
+		p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
+		return !p.connected() && !tr.inner.ActiveSince(2).IsZero() && !p.isRafthttpOnly()
 	})
 	if err := tr.fallback.Process(t.Context(), beatMsg(2, 1, 1)); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the peer counts as rafthttp-only after a message over rafthttp", func() bool {
-		p.rafthttp.since.Set(time.Now().Add(-2 * time.Hour))
-		return p.overRafthttp()
+		p.rafthttp.noFabricSince.Set(time.Now().Add(-2 * time.Hour))
+		return p.isRafthttpOnly()
 	})
 }
 

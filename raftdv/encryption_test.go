@@ -147,7 +147,7 @@ func TestFIPSOnlyModeUsesStream(t *testing.T) {
 // mixedFIPSCluster runs two members in FIPS 140-only mode and a third without enforcement.
 func mixedFIPSCluster(t *testing.T, tls transport.TLSInfo) {
 	o := nodeOptions{tls: tls, config: Config{Audit: true, Members: func() Members { return Members{Voters: []fabric.MemberID{1, 2, 3}} }}}
-	nodes := append(startStrangers(t, o, o), newNode(t, 3, o))
+	nodes := append(startUnconnected(t, o, o), newNode(t, 3, o))
 	fips140.WithoutEnforcement(func() { nodes[2].start(t, o) })
 	t.Cleanup(nodes[2].stop)
 	introduce(nodes)

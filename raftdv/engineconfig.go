@@ -19,8 +19,8 @@ const (
 	idleBeat = 10 * engine.SuspectAfter / 3
 	// holdLimit is election's default.
 	holdLimit = 100 * time.Millisecond
-	// youth: see member.Config.
-	youth = 3 * time.Second
+	// warmUp: see member.Config.
+	warmUp = 3 * time.Second
 )
 
 // initEngine makes the engine; the ports are there.
@@ -29,7 +29,7 @@ func (t *Transport) initEngine() error {
 		Self:            t.self(),
 		Incarnation:     t.incarnation,
 		Rafthttp:        !t.cfg.RequireFabric,
-		Youth:           youth,
+		Youth:           warmUp,
 		ElectionTimeout: t.cfg.ElectionTimeout,
 		Recover:         t.cfg.Rollback == RollbackRecover,
 		Order: ordered.EndpointConfig{
@@ -51,7 +51,7 @@ func (t *Transport) initEngine() error {
 			MaxFrame:  p.caps.MaxFrame,
 		})
 	}
-	if t.cfg.grown {
+	if t.cfg.skipWarmUp {
 		cfg.Youth = 0
 	}
 	cfg.RaftTimeout = t.cfg.ElectionTimeout

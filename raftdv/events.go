@@ -74,15 +74,15 @@ func (e *Event) String() string {
 	case e.View != nil:
 		return e.View.text()
 	case e.Route != nil:
-		return fmt.Sprintf("messages to %s take %s, not %s any more%s", e.Peer, e.Route.To, e.Route.From, because(e.Route.Reason))
+		return fmt.Sprintf("messages to %s take %s, not %s any more%s", e.Peer, e.Route.To, e.Route.From, reasonSuffix(e.Route.Reason))
 	case e.Link != nil && e.Link.Up:
 		return fmt.Sprintf("%s reaches %s", e.Link.Fabric, e.Peer)
 	case e.Link != nil:
-		return fmt.Sprintf("%s does not reach %s%s", e.Link.Fabric, e.Peer, because(e.Link.Reason))
+		return fmt.Sprintf("%s does not reach %s%s", e.Link.Fabric, e.Peer, reasonSuffix(e.Link.Reason))
 	case e.Activity != nil && e.Activity.Active:
 		return e.Peer + " is heard"
 	case e.Activity != nil:
-		return fmt.Sprintf("%s is not heard any more%s", e.Peer, because(e.Activity.Reason))
+		return fmt.Sprintf("%s is not heard any more%s", e.Peer, reasonSuffix(e.Activity.Reason))
 	case e.Election != nil:
 		return e.Election.text(e.Peer)
 	case e.Rollback != nil:
@@ -93,7 +93,7 @@ func (e *Event) String() string {
 	return fmt.Sprintf("event %d about %s", e.Number, e.Peer)
 }
 
-func because(reason string) string {
+func reasonSuffix(reason string) string {
 	if reason == "" {
 		return ""
 	}
@@ -108,8 +108,8 @@ type eventLog struct {
 	changed chan struct{}
 }
 
-// happened are the events of this process.
-var happened eventLog
+// processEvents are the events of this process.
+var processEvents eventLog
 
 func (l *eventLog) add(e Event) {
 	l.mu.Lock()
@@ -147,14 +147,14 @@ func (l *eventLog) after(number uint64) (events []Event, missed uint64, changed 
 // LastEvent is the number of the last event of this process, 0 if there was
 // none.
 func LastEvent() uint64 {
-	happened.mu.Lock()
-	defer happened.mu.Unlock()
-	return happened.last
+	processEvents.mu.Lock()
+	defer processEvents.mu.Unlock()
+	return processEvents.last
 }
 
 // EventsAfter returns the events of all transports of this process with greater
 // numbers, as far as they are kept, how many are not, and a channel that is
 // closed when there is another one.
 func EventsAfter(number uint64) (events []Event, missed uint64, changed <-chan struct{}) {
-	return happened.after(number)
+	return processEvents.after(number)
 }

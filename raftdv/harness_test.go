@@ -31,8 +31,8 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// patience bounds how long a test waits for a condition.
-const patience = 30 * time.Second
+// waitTimeout bounds how long a test waits for a condition.
+const waitTimeout = 30 * time.Second
 
 const testCluster = 0xc1
 
@@ -88,13 +88,13 @@ func (r *recorder) update(change func()) {
 func (r *recorder) wait(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	expired := false
-	timer := time.AfterFunc(patience, func() { r.update(func() { expired = true }) })
+	timer := time.AfterFunc(waitTimeout, func() { r.update(func() { expired = true }) })
 	defer timer.Stop()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for !ok() {
 		if expired {
-			t.Fatalf("timed out after %v waiting until %s", patience, what)
+			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
 		}
 		r.changed.Wait()
 	}
@@ -126,7 +126,7 @@ type nodeOptions struct {
 	unix   string // Unix socket path, or empty for TCP
 	lookup func(context.Context, string, string) ([]netip.Addr, error)
 	wrap   func(http.Handler) http.Handler // wraps the transport's handler
-	young  bool                            // enables the warm-up period, which tests skip by default
+	warmUp bool                            // enables the warm-up period, which tests skip by default
 	logged func(zapcore.Entry) error       // called for log entries at warning level and above
 }
 
@@ -177,7 +177,7 @@ func (n *node) start(t testing.TB, o nodeOptions) {
 		}
 	} else {
 		config := o.config
-		config.lookup, config.grown = o.lookup, !o.young
+		config.lookup, config.skipWarmUp = o.lookup, !o.warmUp
 		n.dv = &Transport{
 			Logger: n.logger, ID: n.id, URLs: urls, ClusterID: testCluster, Raft: n.raft, Snapshotter: snapshotter, TLSInfo: o.tls,
 			ServerStats: stats.NewServerStats(name, name), LeaderStats: stats.NewLeaderStats(n.logger, name), ErrorC: n.errorC,
@@ -204,7 +204,7 @@ func (n *node) stop() {
 // startNodes starts members 1 to len(options) and adds them to each other as peers.
 func startNodes(t testing.TB, options ...nodeOptions) []*node {
 	t.Helper()
-	nodes := startStrangers(t, options...)
+	nodes := startUnconnected(t, options...)
 	for _, n := range nodes {
 		for _, peer := range nodes {
 			if peer != n {
@@ -215,8 +215,8 @@ func startNodes(t testing.TB, options ...nodeOptions) []*node {
 	return nodes
 }
 
-// startStrangers starts members 1 to len(options) without adding any peers.
-func startStrangers(t testing.TB, options ...nodeOptions) (nodes []*node) {
+// startUnconnected starts members 1 to len(options) without adding any peers.
+func startUnconnected(t testing.TB, options ...nodeOptions) (nodes []*node) {
 	t.Helper()
 	for i, o := range options {
 		nodes = append(nodes, newNode(t, types.ID(i+1), o))
@@ -230,9 +230,9 @@ func startStrangers(t testing.TB, options ...nodeOptions) (nodes []*node) {
 
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("timed out after %v waiting until %s", patience, what)
+			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
 		}
 	}
 }

@@ -17,8 +17,8 @@ import (
 // An unauthenticated dialer that uses the ID of a stopped member must not lock that member out when
 // it returns. A clone of its machine that was started by mistake would be such a dialer.
 func TestImpostorDoesNotLockOutMember(t *testing.T) {
-	t.Run("higher", func(t *testing.T) { shutOut(t, 1, 2) })
-	t.Run("lower", func(t *testing.T) { shutOut(t, 2, 1) })
+	t.Run("higher", func(t *testing.T) { testImpostorLockout(t, 1, 2) })
+	t.Run("lower", func(t *testing.T) { testImpostorLockout(t, 2, 1) })
 }
 
 // impostor dials a using b's ID and an incarnation higher than any of b's.
@@ -35,7 +35,7 @@ func impostor(t *testing.T, a, b *node) net.Conn {
 	return conn
 }
 
-func shutOut(t *testing.T, self, member types.ID) {
+func testImpostorLockout(t *testing.T, self, member types.ID) {
 	a, b := newNode(t, self, nodeOptions{}), newNode(t, member, nodeOptions{})
 	a.start(t, nodeOptions{})
 	t.Cleanup(a.stop)
@@ -61,7 +61,7 @@ func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
 			nodes := startNodes(t, o, o)
 			a, b := nodes[0], nodes[1]
 			onRoute(t, FabricUDP, nodes...)
-			eventually(t, "b's stream is authenticated", func() bool { return proven(a, b) })
+			eventually(t, "b's stream is authenticated", func() bool { return authenticated(a, b) })
 			for status := 0; status != http.StatusSwitchingProtocols; {
 				a.conns.cut() // a brief network outage
 				resp, conn := dialRaw(t, a, b.id, nil, asNewer(b))
@@ -69,7 +69,7 @@ func TestStoppedCloneDoesNotLockOutMember(t *testing.T) {
 				conn.Close()
 			}
 			onRoute(t, FabricUDP, nodes...)
-			eventually(t, "b's stream is authenticated again", func() bool { return proven(a, b) })
+			eventually(t, "b's stream is authenticated again", func() bool { return authenticated(a, b) })
 			exchange(t, nodes)
 		})
 	}
@@ -106,7 +106,7 @@ func TestImpostorDoesNotBlockRelays(t *testing.T) {
 		status = resp.StatusCode
 		conn.Close()
 	}
-	eventually(t, "b's stream is authenticated again", func() bool { return proven(a, b) })
+	eventually(t, "b's stream is authenticated again", func() bool { return authenticated(a, b) })
 	w.cut(a, b, true)
 	eventually(t, "a reaches b through a relay", func() bool {
 		return a.dv.peer(b.id).routeName() == FabricRelay && b.dv.peer(a.id).routeName() == FabricRelay

@@ -22,7 +22,7 @@ func TestReaddedPeerKeepsTokensOnlyForSameURLs(t *testing.T) {
 	nodes := startNodes(t, nodeOptions{}, nodeOptions{})
 	a, b := nodes[0], nodes[1]
 	onRoute(t, FabricUDP, nodes...)
-	shown := func() bool { return proven(a, b) && proven(b, a) }
+	shown := func() bool { return authenticated(a, b) && authenticated(b, a) }
 	eventually(t, "both members are authenticated", shown)
 	tokens := b.dv.peer(1).control.Tokens()
 	b.tr.RemovePeer(1)
@@ -41,12 +41,12 @@ func TestReaddedPeerKeepsTokensOnlyForSameURLs(t *testing.T) {
 }
 
 func TestRemovedPeerHistoryIsBounded(t *testing.T) {
-	var f formerPeers
-	for id := range types.ID(3 * maxFormer) {
-		f.keep(&peer{id: id, control: new(bootstrap.Peer)})
-		f.keep(&peer{id: id, control: new(bootstrap.Peer)})
+	var f removedPeers
+	for id := range types.ID(3 * maxRemovedPeers) {
+		f.remember(&peer{id: id, control: new(bootstrap.Peer)})
+		f.remember(&peer{id: id, control: new(bootstrap.Peer)})
 	}
-	if len(f.list) != maxFormer || f.list[0].id != 2*maxFormer {
+	if len(f.list) != maxRemovedPeers || f.list[0].id != 2*maxRemovedPeers {
 		t.Errorf("%d removed peers are remembered, the oldest being %v; want only the newest maxFormer", len(f.list), f.list[0].id)
 	}
 }

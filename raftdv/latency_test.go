@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
 
-// farAway returns the address of a proxy to target that adds rtt/2 of latency in each direction,
+// delayProxy returns the address of a proxy to target that adds rtt/2 of latency in each direction,
 // and one rtt for the TCP handshake.
-func farAway(t *testing.T, target string, rtt time.Duration, dials *atomic.Int64) string {
+func delayProxy(t *testing.T, target string, rtt time.Duration, dials *atomic.Int64) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func TestDistantMembersConnectWithFewDials(t *testing.T) {
 	}
 	var dials atomic.Int64
 	to := func(n *node) []string {
-		return []string{"https://" + farAway(t, strings.TrimPrefix(n.url, "https://"), 300*time.Millisecond, &dials)}
+		return []string{"https://" + delayProxy(t, strings.TrimPrefix(n.url, "https://"), 300*time.Millisecond, &dials)}
 	}
 	toA, toB := to(a), to(b)
 	a.tr.AddPeer(types.ID(2), toB)

@@ -39,9 +39,9 @@ func (s *membership) unsupportedVoter(m *election.Members) string {
 			return fmt.Sprintf("voter %s is no peer of this transport", id)
 		case p.isStock():
 			return fmt.Sprintf("voter %s speaks rafthttp only", id)
-		case p.said().Features != 0 && p.said().Features&bootstrap.FeatureElections == 0:
+		case p.process().Features != 0 && p.process().Features&bootstrap.FeatureElections == 0:
 			return fmt.Sprintf("voter %s has a version without elections", id)
-		case p.overRafthttp():
+		case p.isRafthttpOnly():
 			return fmt.Sprintf("voter %s is reached over rafthttp only", id)
 		}
 	}

@@ -14,16 +14,16 @@ import (
 	"github.com/raftdv/dv/internal/engine"
 )
 
-// watchesPerTimeout is how often within the control timeout the streams are
+// checksPerTimeout is how often within the control timeout the streams are
 // looked at; maxWatch is the longest pause, after which a peer that has come
 // back is used again.
 const (
-	watchesPerTimeout = 4
-	maxWatch          = 250 * time.Millisecond
+	checksPerTimeout = 4
+	maxCheckInterval = 250 * time.Millisecond
 )
 
-// maxLate bounds how old a sign of life may be that a late loop accepts again.
-const maxLate = 10 * time.Second
+// maxSilenceBeforeStall bounds how old a sign of life may be that a late loop accepts again.
+const maxSilenceBeforeStall = 10 * time.Second
 
 // A monitor periodically checks every peer's control stream for silence. Its goroutine, run, also
 // drives the other periodic work: sampling the ports and updating the routes of HTTP requests.
@@ -38,7 +38,7 @@ type monitor struct {
 // run looks at the control streams: silence shuts udp, shm and verbs, longer
 // silence ends the peer's activity. It also keeps the routes of HTTP requests current.
 func (mo *monitor) run() {
-	tick := time.NewTicker(min(mo.cfg.ControlTimeout/watchesPerTimeout, maxWatch))
+	tick := time.NewTicker(min(mo.cfg.ControlTimeout/checksPerTimeout, maxCheckInterval))
 	defer tick.Stop()
 	for last := time.Now(); ; {
 		select {
@@ -64,11 +64,11 @@ func (mo *monitor) run() {
 }
 
 func (mo *monitor) check(p *peer) {
-	heard := mo.ports.stream().str.LastKeepAlive(p.member)
+	heard := mo.ports.stream().stream.LastKeepAlive(p.member)
 	if p.control.Relayed() {
 		p.activate()
 	} else {
-		p.silent(heard)
+		p.deactivateIfSilent(heard)
 		if !heard.IsZero() && time.Since(heard) < p.control.Timeout() && p.control.Dialled() {
 			p.activate()
 		}
@@ -78,14 +78,14 @@ func (mo *monitor) check(p *peer) {
 	p.retrySessions()
 }
 
-// fresh reports whether the control stream was heard within a
+// heardWithin reports whether the control stream was heard within a
 // timeout. If this member itself ran late, it may have had no chance to hear:
 // the timeout then begins anew, and nobody is suspected.
-func (p *peer) fresh(heard time.Time, timeout time.Duration) bool {
+func (p *peer) heardWithin(heard time.Time, timeout time.Duration) bool {
 	if heard.IsZero() {
 		return false
 	}
-	if late, ok := p.env.lastStall.Get(); ok && heard.Before(late) && late.Sub(heard) < maxLate {
+	if late, ok := p.env.lastStall.Get(); ok && heard.Before(late) && late.Sub(heard) < maxSilenceBeforeStall {
 		heard = late
 	}
 	return time.Since(heard) < timeout
@@ -94,12 +94,12 @@ func (p *peer) fresh(heard time.Time, timeout time.Duration) bool {
 // connected reports whether something comes on the control stream that this member dialled to
 // the peer.
 func (p *peer) connected() bool {
-	return p.control.Dialled() && p.fresh(p.ports.stream().str.LastKeepAlive(p.member), p.control.Timeout())
+	return p.control.Dialled() && p.heardWithin(p.ports.stream().stream.LastKeepAlive(p.member), p.control.Timeout())
 }
 
 func (p *peer) activeSince() time.Time {
 	p.mu.Lock()
-	since := p.since
+	since := p.activeFrom
 	p.mu.Unlock()
 	if !since.IsZero() || p.env.cfg.RequireFabric {
 		return since
@@ -115,9 +115,9 @@ func (p *peer) activate() {
 		since = over
 	}
 	p.mu.Lock()
-	news := p.since.IsZero() && p.ctx.Err() == nil
+	news := p.activeFrom.IsZero() && p.ctx.Err() == nil
 	if news {
-		p.since = since
+		p.activeFrom = since
 		p.metrics.Active(true)
 	}
 	p.mu.Unlock()
@@ -128,8 +128,8 @@ func (p *peer) activate() {
 
 func (p *peer) deactivate(why error) {
 	p.mu.Lock()
-	was := p.since
-	p.since = time.Time{}
+	was := p.activeFrom
+	p.activeFrom = time.Time{}
 	p.mu.Unlock()
 	if !was.IsZero() {
 		p.metrics.Active(false)
@@ -139,9 +139,9 @@ func (p *peer) deactivate(why error) {
 	}
 }
 
-// silent ends the peer's activity when its stream has been quiet for longer
+// deactivateIfSilent ends the peer's activity when its stream has been quiet for longer
 // than rafthttp would wait for its own.
-func (p *peer) silent(heard time.Time) {
+func (p *peer) deactivateIfSilent(heard time.Time) {
 	if !heard.IsZero() && time.Since(heard) > rafthttp.ConnReadTimeout {
 		p.deactivate(errors.New("nothing heard for " + rafthttp.ConnReadTimeout.String()))
 	}
@@ -206,8 +206,8 @@ func (t *Transport) ActivePeers() int {
 	return n
 }
 
-// silenceEvery is how often Silent looks at the peers.
-const silenceEvery = 20 * time.Millisecond
+// silencePollInterval is how often Silent looks at the peers.
+const silencePollInterval = 20 * time.Millisecond
 
 // SilentPeers returns the peers that are inactive, or that are not heard within Config.ControlTimeout from
 // now. It returns as soon as it has heard all others, or when ctx is done. A stock peer is judged by
@@ -219,7 +219,7 @@ func (t *Transport) SilentPeers(ctx context.Context) (silent []types.ID) {
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.ControlTimeout)
 	defer cancel()
 	began := time.Since(t.started)
-	tick := time.NewTicker(silenceEvery)
+	tick := time.NewTicker(silencePollInterval)
 	defer tick.Stop()
 	for {
 		silent = silent[:0]

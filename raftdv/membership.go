@@ -49,11 +49,11 @@ func (m Members) internal() election.Members {
 }
 
 const (
-	// membersEvery is how often the membership is asked for.
-	membersEvery = maxWatch
-	// electionTimeoutsMin: raft's own elections must not come before one that is
+	// membersInterval is how often the membership is asked for.
+	membersInterval = maxCheckInterval
+	// minElectionTimeout: raft's own elections must not come before one that is
 	// arbitrated may have ended.
-	electionTimeoutsMin = 2 * (engine.SuspectAfter + holdLimit)
+	minElectionTimeout = 2 * (engine.SuspectAfter + holdLimit)
 )
 
 var (
@@ -80,7 +80,7 @@ type membership struct {
 	mode    election.Mode // the mode that was passed to the arbiter
 	members election.Members
 	refused error  // why the arbiter rejected members, if it did
-	why     string // why elections are not arbitrated although wanted is not off
+	reason  string // why elections are not arbitrated although wanted is not off
 }
 
 // refreshSoon asks run to refresh the configuration without waiting for the next tick.
@@ -89,7 +89,7 @@ func (s *membership) refreshSoon() { signal(s.wake) }
 // run looks at the membership. It has a goroutine of its own: whoever knows the
 // members may take their time, and no deadline waits for that.
 func (s *membership) run() {
-	tick := time.NewTicker(membersEvery)
+	tick := time.NewTicker(membersInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -115,7 +115,7 @@ func (s *membership) refresh() {
 		e.Configured(now, m)
 		if !sameMembers(&m, &s.members) {
 			if m.Stock != s.members.Stock {
-				s.elections.record.begin()
+				s.elections.record.reset()
 			}
 			s.members = m
 			s.elections.record.forget(&m)
@@ -126,13 +126,13 @@ func (s *membership) refresh() {
 			why = s.refused.Error()
 		}
 		mode := s.wanted
-		if s.cfg.ElectionTimeout < electionTimeoutsMin && mode != election.Off {
+		if s.cfg.ElectionTimeout < minElectionTimeout && mode != election.Off {
 			mode = election.Off
-			why = fmt.Sprintf("raft's election timeout %v is below %v: its own elections would come first", s.cfg.ElectionTimeout, electionTimeoutsMin)
+			why = fmt.Sprintf("raft's election timeout %v is below %v: its own elections would come first", s.cfg.ElectionTimeout, minElectionTimeout)
 		}
 		if s.mode != mode {
 			s.mode = mode
-			s.elections.record.begin() // what was seen before is no part of what comes
+			s.elections.record.reset() // what was seen before is no part of what comes
 			e.SetMode(now, mode)
 		}
 		say = s.explain(why)
@@ -147,10 +147,10 @@ func (s *membership) explain(why string) (say func()) {
 	if s.wanted == election.Off {
 		why = ""
 	}
-	if why == s.why {
+	if why == s.reason {
 		return func() {}
 	}
-	s.why = why
+	s.reason = why
 	wanted := s.wanted
 	return func() {
 		if why != "" {
@@ -205,7 +205,7 @@ func (s *membership) describeElections(state *State) {
 	state.Elections = &ElectionState{
 		Mode:               a.Mode.String(),
 		ConfiguredMode:     s.wanted.String(),
-		ModeReason:         s.why,
+		ModeReason:         s.reason,
 		Term:               a.Term,
 		LeaderOrCandidate:  idText(a.Claimant),
 		HasLeader:          a.Leads,

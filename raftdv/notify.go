@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// maxToldQueue bounds the events that wait to be logged and shown to watchers;
+// maxNotifications bounds the events that wait to be logged and shown to watchers;
 // the oldest go.
-const maxToldQueue = 256
+const maxNotifications = 256
 
 // A notifier logs and publishes events on its own goroutine, in the order in which they occurred,
 // because logging may block and events occur while driver.mu is held.
@@ -27,7 +27,7 @@ type notification struct {
 // post schedules a call of report. The caller must hold driver.mu.
 func (n *notifier) post(report func(at time.Time)) {
 	n.queue = append(n.queue, notification{time.Now(), report})
-	if excess := len(n.queue) - maxToldQueue; excess > 0 {
+	if excess := len(n.queue) - maxNotifications; excess > 0 {
 		n.queue = slices.Delete(n.queue, 0, excess)
 	}
 	signal(n.wake)

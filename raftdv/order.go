@@ -174,7 +174,7 @@ func (od *orderer) directVoter(voters []fabric.MemberID) string {
 		if p == nil {
 			continue
 		}
-		if f := p.said().Features; f != 0 && f&bootstrap.FeatureOrdered == 0 {
+		if f := p.process().Features; f != 0 && f&bootstrap.FeatureOrdered == 0 {
 			return fmt.Sprintf("voter %s does not have ordered delivery enabled", id)
 		}
 	}
@@ -209,7 +209,7 @@ func (od *orderer) reportView(at time.Time, installed *barrier.Installed) {
 	names := instanceNames(v.Members)
 	od.lg.Info("view", od.idField(), zap.Uint64("origin", v.Origin), zap.Uint64("number", v.Number),
 		zap.Strings("members", names), zap.Bool("member", installed.Member), zap.Bool("stayed", installed.Stayed))
-	happened.add(Event{
+	processEvents.add(Event{
 		Time:   at,
 		Member: od.localID.String(),
 		View:   &ViewEvent{v.Number, names, installed.Member, installed.Stayed, v.Origin},

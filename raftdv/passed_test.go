@@ -18,7 +18,7 @@ import (
 func TestPassedOnIsNotSpoken(t *testing.T) {
 	rafts, lists := startTold(t, 3, nil)
 	leader := leaderOf(t, rafts)
-	arbitrated(t, rafts)
+	waitArbitrated(t, rafts)
 	inOneView(t, rafts)
 	rest := others(rafts, leader)
 	victim, liar, told := rest[0], rest[1], lists[leader.id-1]

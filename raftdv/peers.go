@@ -23,7 +23,7 @@ import (
 type peerSet struct {
 	list    atomic.Pointer[[]*peer] // sorted by id
 	mu      sync.Mutex              // held by whoever changes peers; guards the fields below
-	former  formerPeers
+	removed removedPeers
 	stopped bool // set once
 }
 
@@ -80,7 +80,7 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	}
 	p := t.newPeer(id, urls)
 	t.audit.SetPeer(p.member, us)
-	same := t.peers.former.restore(p)
+	same := t.peers.removed.restore(p)
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.AddPeer(now, p.member, same) })
 	t.peers.add(p)
 	for _, r := range t.ports.list {
@@ -93,14 +93,14 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 // newPeer returns a peer that has not started to dial.
 func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 	p := &peer{
-		env:     &t.env,
-		ports:   &t.ports,
-		inner:   t.inner,
-		id:      id,
-		member:  fabric.MemberID(id),
-		props:   make(chan *raftpb.Message, t.cfg.ProposalQueue),
-		inboxes: make([]inbox, len(t.ports.list)),
-		downWhy: make([]error, len(t.ports.list)),
+		env:        &t.env,
+		ports:      &t.ports,
+		inner:      t.inner,
+		id:         id,
+		member:     fabric.MemberID(id),
+		proposals:  make(chan *raftpb.Message, t.cfg.ProposalQueue),
+		inboxes:    make([]inbox, len(t.ports.list)),
+		downReason: make([]error, len(t.ports.list)),
 	}
 	p.control = t.local.NewPeer(id, urls, t.newControlHandler(p))
 	p.ctx = p.control.Context()
@@ -112,7 +112,7 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 		Sent:    p.metrics.RequestSent,
 	})
 	p.route.Store(t.ports.lastResort())
-	p.rafthttp.since.Set(time.Now())
+	p.rafthttp.noFabricSince.Set(time.Now())
 	return p
 }
 
@@ -144,7 +144,7 @@ func (t *Transport) removePeer(id types.ID) {
 			r.removePeer(p.member)
 		}
 		t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.RemovePeer(now, p.member) })
-		t.peers.former.keep(p)
+		t.peers.removed.remember(p)
 		t.audit.SetPeer(p.member, nil)
 		t.membership.refreshSoon()
 	}
@@ -177,32 +177,32 @@ func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	p.updateURLs(urls)
 }
 
-// maxFormer bounds the removed peers that are remembered.
-const maxFormer = 64
+// maxRemovedPeers bounds the removed peers that are remembered.
+const maxRemovedPeers = 64
 
-// formerPeers remembers the tokens of peers that were removed. A member that has applied a snapshot removes all its peers and adds
+// removedPeers remembers the tokens of peers that were removed. A member that has applied a snapshot removes all its peers and adds
 // them again; with other tokens it would refuse them until each side had dialled the
 // other anew, and take those that it is cut off from for members that have not started.
-type formerPeers struct {
-	list []formerPeer // oldest first
+type removedPeers struct {
+	list []removedPeer // oldest first
 }
 
-type formerPeer struct {
+type removedPeer struct {
 	id     types.ID
 	tokens bootstrap.Tokens
 }
 
-// keep is told that p was removed.
-func (f *formerPeers) keep(p *peer) {
+// remember is told that p was removed.
+func (f *removedPeers) remember(p *peer) {
 	f.drop(p.id)
-	if len(f.list) == maxFormer {
+	if len(f.list) == maxRemovedPeers {
 		f.list = slices.Delete(f.list, 0, 1)
 	}
-	f.list = append(f.list, formerPeer{p.id, p.control.Tokens()})
+	f.list = append(f.list, removedPeer{p.id, p.control.Tokens()})
 }
 
 // restore gives p what it had, and reports whether it has the URLs that it had.
-func (f *formerPeers) restore(p *peer) (same bool) {
+func (f *removedPeers) restore(p *peer) (same bool) {
 	for _, was := range f.list {
 		if was.id == p.id {
 			same = p.control.Restore(was.tokens)
@@ -212,6 +212,6 @@ func (f *formerPeers) restore(p *peer) (same bool) {
 	return same
 }
 
-func (f *formerPeers) drop(id types.ID) {
-	f.list = slices.DeleteFunc(f.list, func(was formerPeer) bool { return was.id == id })
+func (f *removedPeers) drop(id types.ID) {
+	f.list = slices.DeleteFunc(f.list, func(was removedPeer) bool { return was.id == id })
 }

@@ -98,7 +98,7 @@ func (r *lockedRaft) ReportUnreachable(uint64) {
 func TestLeaderReachesMemberThatDoesNotKnowIt(t *testing.T) {
 	for name, o := range map[string]nodeOptions{"rafthttp": {stock: true}, "auto": {}, "require": {config: Config{RequireFabric: true}}} {
 		t.Run(name, func(t *testing.T) {
-			nodes := startStrangers(t, o, o)
+			nodes := startUnconnected(t, o, o)
 			leader, away := nodes[0], nodes[1]
 			leader.tr.AddPeer(2, []string{away.url})
 			eventually(t, "a message arrives", func() bool {
@@ -118,7 +118,7 @@ func TestRafthttpStopsOncePeerKnowsMember(t *testing.T) {
 	for name, meet := range map[string]func(t *testing.T, a, b *node){
 		"b learns of a": func(t *testing.T, a, b *node) {
 			a.tr.AddPeer(b.id, []string{b.url})
-			eventually(t, "a sees that b does not know it", func() bool { return a.dv.peer(b.id).rafthttp.stranger.Load() })
+			eventually(t, "a sees that b does not know it", func() bool { return a.dv.peer(b.id).rafthttp.unknownToPeer.Load() })
 			b.tr.AddPeer(a.id, []string{a.url}) // as when b applies the configuration change
 		},
 		"b applies a snapshot": func(t *testing.T, a, b *node) {
@@ -140,7 +140,7 @@ func TestRafthttpStopsOncePeerKnowsMember(t *testing.T) {
 					h.ServeHTTP(w, r)
 				})
 			}}
-			nodes := startStrangers(t, o, o)
+			nodes := startUnconnected(t, o, o)
 			meet(t, nodes[0], nodes[1])
 			time.Sleep(settleTime + 500*time.Millisecond)
 			onRoute(t, FabricUDP, nodes...)
@@ -174,12 +174,12 @@ func TestRequireFabricStopsRafthttpToIncompatiblePeer(t *testing.T) {
 					h.ServeHTTP(w, r)
 				})
 			}}
-			nodes := startStrangers(t, o, o)
+			nodes := startUnconnected(t, o, o)
 			a, b := nodes[0], nodes[1]
 			a.tr.AddPeer(b.id, []string{b.url})
-			eventually(t, "a sees that b does not know it", func() bool { return a.dv.peer(b.id).rafthttp.stranger.Load() })
+			eventually(t, "a sees that b does not know it", func() bool { return a.dv.peer(b.id).rafthttp.unknownToPeer.Load() })
 			foreign.Store(true)
-			eventually(t, "a stops using rafthttp", func() bool { return !a.dv.peer(b.id).rafthttp.stranger.Load() })
+			eventually(t, "a stops using rafthttp", func() bool { return !a.dv.peer(b.id).rafthttp.unknownToPeer.Load() })
 		})
 	}
 }

@@ -43,22 +43,22 @@ type fabricPort struct {
 	index   int
 	port    fabric.Port
 	caps    fabric.Capabilities
-	str     *stream.Port
+	stream  *stream.Port
 	session session.Port
 	err     error // why it could not be opened; then port is nil
 	addr    string
 }
 
 func (r *fabricPort) addPeer(id fabric.MemberID) {
-	if r.str != nil {
-		r.str.AddPeer(id)
+	if r.stream != nil {
+		r.stream.AddPeer(id)
 	}
 }
 
 func (r *fabricPort) removePeer(id fabric.MemberID) {
 	switch {
-	case r.str != nil:
-		r.str.RemovePeer(id)
+	case r.stream != nil:
+		r.stream.RemovePeer(id)
 	case r.session != nil:
 		r.session.Disconnect(id)
 	}
@@ -117,7 +117,7 @@ func (ps *portSet) openPort(r *fabricPort, h portHandler) error {
 	if r.name == FabricStream || r.name == FabricRelay {
 		str, err := ps.openStream(h)
 		if err == nil {
-			r.str = str
+			r.stream = str
 			r.port = str
 			if r.name == FabricRelay {
 				r.addr = relayAddress
@@ -193,7 +193,7 @@ func (ps *portSet) stream() *fabricPort {
 
 // relay is nil without relays.
 func (ps *portSet) relay() *fabricPort {
-	if r := ps.list[len(ps.list)-1]; r.name == FabricRelay && r.str != nil {
+	if r := ps.list[len(ps.list)-1]; r.name == FabricRelay && r.stream != nil {
 		return r
 	}
 	return nil

@@ -17,7 +17,7 @@ func TestStalledLeaderIsReplacedOnlyAfterDiskProbes(t *testing.T) {
 		pipes = append(pipes, filepath.Join(c.LogDir, probeFile))
 	})
 	old := leaderOf(t, rafts)
-	arbitrated(t, rafts)
+	waitArbitrated(t, rafts)
 	for _, pipe := range pipes {
 		if err := syscall.Mkfifo(pipe, 0o600); err != nil {
 			t.Fatal(err)

@@ -141,7 +141,7 @@ func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
 	blocked, free := a.stickAtAppend()
 	b.tr.Send([]*raftpb.Message{appendMsg(b.id, a.id, 7, "x")})
 	<-blocked // The port is now blocked and cannot report that the link is down.
-	a.dv.ports.stream().str.RemovePeer(fabric.MemberID(b.id))
+	a.dv.ports.stream().stream.RemovePeer(fabric.MemberID(b.id))
 	if route := a.dv.peer(b.id).routeName(); route != FabricStream {
 		t.Fatalf("route = %s, want stream", route)
 	}

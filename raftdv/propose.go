@@ -40,14 +40,14 @@ type Proposal struct {
 // Do not use Propose for entries that are only valid while this member leads: they would be retried
 // at its successor.
 func (t *Transport) Propose(ctx context.Context, p Proposal) error {
-	return t.proposer.attempt(ctx, &proposing{ctx, p})
+	return t.proposer.attempt(ctx, &proposeCall{ctx, p})
 }
 
 // RetriesEnabled reports whether Config.ProposalID is set, without which Propose never retries.
 func (t *Transport) RetriesEnabled() bool { return t.cfg.ProposalID != nil }
 
-// proposing is a call of Propose. It is the tag of its attempts in the engine.
-type proposing struct {
+// proposeCall is a call of Propose. It is the tag of its attempts in the engine.
+type proposeCall struct {
 	ctx context.Context
 	Proposal
 }
@@ -66,7 +66,7 @@ type proposer struct {
 }
 
 // attempt makes one attempt. ctx is the context of p, or one derived from it.
-func (pr *proposer) attempt(ctx context.Context, p *proposing) error {
+func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (pr *proposer) run() {
 }
 
 func (pr *proposer) retry(lost engine.LostAttempt) {
-	p := lost.Tag.(*proposing)
+	p := lost.Tag.(*proposeCall)
 	if lost.Reason == engine.RetryDropped {
 		select {
 		case <-time.After(engine.RetryPause):

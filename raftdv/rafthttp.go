@@ -65,7 +65,7 @@ func (fb *fallback) Process(ctx context.Context, m *raftpb.Message) error {
 	}
 	if p != nil {
 		p.metrics.Received(m.GetType(), metrics.FormRafthttp)
-		p.rafthttp.heard.Set(time.Now())
+		p.rafthttp.lastMessage.Set(time.Now())
 	}
 	if shown, rest := splitProof(m); shown != nil {
 		m.ProtoReflect().SetUnknown(rest)
@@ -83,28 +83,30 @@ func (fb *fallback) ReportSnapshot(id uint64, status raft.SnapshotStatus) {
 
 // rafthttpPeer is what decides whether rafthttp is used with a peer, and by which URL.
 type rafthttpPeer struct {
-	// stranger: the peer does not know this member yet, so that it does not dial it. It
+	// unknownToPeer: the peer does not know this member yet, so that it does not dial it. It
 	// learns of it from raft's messages, which go by rafthttp until then, whatever Require
 	// says.
-	stranger atomic.Bool
-	// behind: rafthttp's streams that were there then may be those of a former URL.
-	behind timing.Instant
-	// since: no fabric has reached the peer since then; never: one does.
-	since timing.Instant
-	// heard is when a message came by it last.
-	heard timing.Instant
+	unknownToPeer atomic.Bool
+	// urlChanged: rafthttp's streams that were there then may be those of a former URL.
+	urlChanged timing.Instant
+	// noFabricSince: no fabric has reached the peer since then; never: one does.
+	noFabricSince timing.Instant
+	// lastMessage is when a message came by it last.
+	lastMessage timing.Instant
 }
 
-// overInner reports whether rafthttp may be used.
-func (p *peer) overInner() bool { return !p.env.cfg.RequireFabric || p.rafthttp.stranger.Load() }
+// mayUseRafthttp reports whether rafthttp may be used.
+func (p *peer) mayUseRafthttp() bool {
+	return !p.env.cfg.RequireFabric || p.rafthttp.unknownToPeer.Load()
+}
 
-// overRafthttp: no fabric has reached the peer for a while, and rafthttp does.
+// isRafthttpOnly: no fabric has reached the peer for a while, and rafthttp does.
 // Only for a while: when a process ends, rafthttp may be the last to notice. And one that is cut off or
 // hangs stays active there for minutes, so that it has to be heard as well.
-func (p *peer) overRafthttp() bool {
-	_, off := p.rafthttp.since.Get()
-	return off && !p.rafthttp.since.Within(p.env.cfg.RetryInterval) && !p.inner.ActiveSince(p.id).IsZero() &&
-		(p.connected() || p.rafthttp.heard.Within(p.env.cfg.RetryInterval))
+func (p *peer) isRafthttpOnly() bool {
+	_, off := p.rafthttp.noFabricSince.Get()
+	return off && !p.rafthttp.noFabricSince.Within(p.env.cfg.RetryInterval) && !p.inner.ActiveSince(p.id).IsZero() &&
+		(p.connected() || p.rafthttp.lastMessage.Within(p.env.cfg.RetryInterval))
 }
 
 // settleTime is what a peer that has just learned of this member is given to take what went by rafthttp.
@@ -119,7 +121,7 @@ func (fb *fallback) disconnect(p *peer) {
 	case <-p.ctx.Done(): // who ends that sees to it
 		return
 	}
-	if !p.rafthttp.stranger.Load() {
+	if !p.rafthttp.unknownToPeer.Load() {
 		fb.inner.RemovePeer(p.id)
 	}
 }
@@ -127,11 +129,11 @@ func (fb *fallback) disconnect(p *peer) {
 // reconnect has rafthttp leave the streams that it has under a former URL; it would keep them
 // until they end, as they do with the peer's process. The peer has just answered under a new one.
 func (fb *fallback) reconnect(p *peer) {
-	at, behind := p.rafthttp.behind.Get()
-	if !behind || !p.overInner() {
+	at, behind := p.rafthttp.urlChanged.Get()
+	if !behind || !p.mayUseRafthttp() {
 		return
 	}
-	p.rafthttp.behind.Clear()
+	p.rafthttp.urlChanged.Clear()
 	if since := fb.inner.ActiveSince(p.id); since.IsZero() || since.After(at) {
 		return
 	}
@@ -154,7 +156,7 @@ func (fb *fallback) reconnect(p *peer) {
 func (fb *fallback) rejectStreams(inner http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from, err := types.IDFromString(path.Base(r.URL.Path))
-		if p := fb.peers.get(from); err != nil || p == nil || p.overInner() {
+		if p := fb.peers.get(from); err != nil || p == nil || p.mayUseRafthttp() {
 			inner.ServeHTTP(w, r)
 			return
 		}

@@ -37,15 +37,15 @@ const (
 	proofField = 29302
 	// maxPosted bounds a posted message, which may hold a whole snapshot.
 	maxPosted = 1 << 30
-	// leastEntry is what an entry takes at least: a term and an index, with their tags.
-	leastEntry = 6
+	// minEntrySize is what an entry takes at least: a term and an index, with their tags.
+	minEntrySize = 6
 )
 
 const proofPurpose = "post"
 
-// vouch returns m with what shows who posts it, if the peer gave this member a token. m stays as
+// withProof returns m with what shows who posts it, if the peer gave this member a token. m stays as
 // it is: it belongs to raft.
-func (p *peer) vouch(m *raftpb.Message) *raftpb.Message {
+func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
 	shown := p.control.Vouch(proofPurpose)
 	if shown == nil {
 		return m
@@ -143,7 +143,7 @@ func readPost(r *http.Request) (*raftpb.Message, error) {
 	if err != nil || len(b) > maxPosted {
 		return nil, fmt.Errorf("read %d bytes of a posted message, at most %d: %w", len(b), maxPosted, err)
 	}
-	m, err := wire.Unmarshal(b, wire.MaxNested+len(b)/leastEntry)
+	m, err := wire.Unmarshal(b, wire.MaxNested+len(b)/minEntrySize)
 	if err != nil {
 		return nil, fmt.Errorf("decode a posted message: %w", err)
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// reading performs the part of Ready handling that quorum reads and early commit require.
-func (r *raftNode) reading(rd *raft.Ready) {
+// handleReadStates performs the part of Ready handling that quorum reads and early commit require.
+func (r *raftNode) handleReadStates(rd *raft.Ready) {
 	if rd.SoftState != nil {
 		r.lead.Store(rd.SoftState.Lead)
 	}
@@ -55,14 +55,14 @@ func (r *raftNode) readIndex(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func oneRoundTrip(_ int, c *Config) { c.QuorumReads, c.EarlyCommit = true, true }
+func enableFastPaths(_ int, c *Config) { c.QuorumReads, c.EarlyCommit = true, true }
 
 // Followers commit early and serve quorum reads. A read at the leader must include a write that a
 // follower has committed early, even though the leader does not know yet that it is committed.
 func TestEarlyCommitAndQuorumReadsAreLinearizable(t *testing.T) {
-	rafts := startRaftsWith(t, 3, ElectionsOn, oneRoundTrip)
+	rafts := startRaftsWith(t, 3, ElectionsOn, enableFastPaths)
 	leader := leaderOf(t, rafts)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	var deaf atomic.Bool // if set, the leader drops all MsgAppResp messages
 	leader.node.raft.update(func() {
@@ -103,9 +103,9 @@ func TestEarlyCommitAndQuorumReadsAreLinearizable(t *testing.T) {
 	}
 }
 
-// listening starts three connected members that store no entries, so that no quorum read can
+// startWithoutEntries starts three connected members that store no entries, so that no quorum read can
 // complete. It returns the first member's transport.
-func listening(t *testing.T) *Transport {
+func startWithoutEntries(t *testing.T) *Transport {
 	members := func() Members {
 		return Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 1, Applied: 1}
 	}
@@ -124,7 +124,7 @@ func (idle) ApplyWait(uint64) <-chan struct{} { return nil }
 
 // If no quorum responds, Read returns the result of raft's ReadIndex.
 func TestReadFallsBackToReadIndex(t *testing.T) {
-	tr := listening(t)
+	tr := startWithoutEntries(t)
 	for _, want := range []error{nil, errRefusedByTest} {
 		asked := 0
 		err := tr.Read(t.Context(), idle{}, func(context.Context) error { asked++; return want })
@@ -140,7 +140,7 @@ func TestReadFallsBackToReadIndex(t *testing.T) {
 // Read returns when its context is done, and leaves no state behind. When the transport stops, Read
 // returns the error from readIndex.
 func TestReadReturnsOnCancelAndStop(t *testing.T) {
-	tr := listening(t)
+	tr := startWithoutEntries(t)
 	hang := func(ctx context.Context) error {
 		select {
 		case <-ctx.Done():

@@ -337,7 +337,7 @@ func TestRelayIsKeptForWhoNeedsIt(t *testing.T) {
 	a, b := w.nodes[0], w.nodes[1]
 	const relayKept = 2 * time.Second // after it was asked for
 	incarnation, sure := b.dv.incarnation, func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).Apart }
-	testenv.RetryTiming(t, inTime, func() (wrong []string) {
+	testenv.RetryTiming(t, maxSchedulingDelay, func() (wrong []string) {
 		incarnation++
 		a.dv.control(b.id).setProcess(bootstrap.Process{Incarnation: incarnation, Newest: incarnation, Features: bootstrap.AllFeatures})
 		w.cut(a, b, true)

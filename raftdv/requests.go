@@ -91,7 +91,7 @@ func (rr *requestRouter) routeTo(p *peer) peerhttp.Route {
 	return peerhttp.Route{
 		Port:        port.port,
 		Incarnation: p.incarnation(),
-		Serves:      twoWay && p.route.Load() >= 0 && p.said().Features&bootstrap.FeatureRequests != 0,
+		Serves:      twoWay && p.route.Load() >= 0 && p.process().Features&bootstrap.FeatureRequests != 0,
 	}
 }
 

@@ -24,7 +24,7 @@ func (directMarker) RoundTrip(*http.Request) (*http.Response, error) {
 // request sends a GET with an Authorization header from a to b's URL.
 func request(t *testing.T, a, b *node, path string, direct http.RoundTripper) (status int, body []byte) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, a.dv.peer(b.id).control.URLs()[0]+path, strings.NewReader("body"))
 	if err != nil {

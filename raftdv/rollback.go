@@ -103,8 +103,8 @@ type RollbackEvent struct {
 	Text string `json:"text"`
 }
 
-// diskKinds are the names of the engine's events, and how loud the log says them.
-var diskKinds = map[engine.DiskEventKind]struct {
+// rollbackKinds are the names of the engine's events, and how loud the log says them.
+var rollbackKinds = map[engine.DiskEventKind]struct {
 	name  string
 	level zapcore.Level
 }{
@@ -137,7 +137,7 @@ func (rb *rollbackTracker) setPosition() {
 // handle notes what happened to a member's disk, and has it told; mu is held.
 func (rb *rollbackTracker) handle(v *engine.DiskEvent) {
 	r := rb.byMember[v.Member]
-	switch text := diskText(v); v.Kind {
+	switch text := rollbackText(v); v.Kind {
 	case engine.DiskWentBack:
 		r = RollbackState{Time: time.Now(), Previous: LogPosition(v.Had), Current: LogPosition(v.Has), Count: r.Count + 1}
 	case engine.DiskMended:
@@ -157,8 +157,8 @@ func (rb *rollbackTracker) report(at time.Time, v *engine.DiskEvent) {
 		rb.fatal(&RollbackError{Leader: types.ID(v.Other), Commit: v.Had.LastIndex, LastIndex: v.Has.LastIndex})
 		return
 	}
-	kind, text := diskKinds[v.Kind], diskText(v)
-	happened.add(Event{Time: at, Member: rb.localID.String(), Peer: v.Member.String(), Rollback: &RollbackEvent{kind.name, text}})
+	kind, text := rollbackKinds[v.Kind], rollbackText(v)
+	processEvents.add(Event{Time: at, Member: rb.localID.String(), Peer: v.Member.String(), Rollback: &RollbackEvent{kind.name, text}})
 	rb.lg.Log(kind.level, text, rb.idField())
 }
 
@@ -175,7 +175,7 @@ func (rb *rollbackTracker) fatal(err error) {
 	}
 }
 
-func diskText(v *engine.DiskEvent) string {
+func rollbackText(v *engine.DiskEvent) string {
 	who := fmt.Sprintf("member %s", v.Member)
 	switch v.Kind {
 	case engine.DiskWentBack:

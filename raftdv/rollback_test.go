@@ -132,7 +132,7 @@ func TestRollbackEventsUpdateState(t *testing.T) {
 		{engine.DiskEvent{Kind: engine.DiskWentBack, Had: spot(7, 6, 38), Has: spot(6, 6, 38)}, "member 2 was in term 7, and came back in term 6", false, false},
 	} {
 		c.event.Member = 2
-		if got := diskText(&c.event); got != c.text {
+		if got := rollbackText(&c.event); got != c.text {
 			t.Errorf("got %q, want %q", got, c.text)
 		}
 		rb.handle(&c.event)

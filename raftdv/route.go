@@ -27,14 +27,14 @@ type router struct {
 
 // gate lets udp, shm and verbs be used only while the peer's URL answers.
 func (rt *router) gate(p *peer, heard time.Time) {
-	rt.ports.setGates(p.member, rt.driver.reach(p).Up[rt.ports.stream().index] && p.control.Dialled() && p.fresh(heard, p.control.Timeout()))
+	rt.ports.setGates(p.member, rt.driver.reach(p).Up[rt.ports.stream().index] && p.control.Dialled() && p.heardWithin(heard, p.control.Timeout()))
 }
 
 // linkChanged is told by a port; it may change the route.
 func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 	p.mu.Lock()
-	news := !s.Up && s.Err != nil && errorText(p.downWhy[r.index]) != s.Err.Error()
-	p.downWhy[r.index] = s.Err
+	news := !s.Up && s.Err != nil && errorText(p.downReason[r.index]) != s.Err.Error()
+	p.downReason[r.index] = s.Err
 	p.mu.Unlock()
 	was, before := false, p.route.Load()
 	rt.driver.input(func(m *engine.Engine, now ordered.Instant) {
@@ -54,7 +54,7 @@ func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 		p.control.LinkChanged()
 	}
 	if r.name == FabricStream {
-		rt.gate(p, r.str.LastKeepAlive(p.member))
+		rt.gate(p, r.stream.LastKeepAlive(p.member))
 	}
 }
 
@@ -71,16 +71,16 @@ func (rt *router) follow(p *peer, c engine.RouteChange) {
 	why := routeCauses[c.Cause]
 	if c.Cause == engine.CauseLink && c.From != engine.None {
 		p.mu.Lock()
-		why = p.downWhy[c.From]
+		why = p.downReason[c.From]
 		p.mu.Unlock()
 	}
 	event.Reason = errorText(why)
 	if c.To == engine.None {
 		p.route.Store(rt.ports.lastResort())
-		p.rafthttp.since.Set(time.Now())
+		p.rafthttp.noFabricSince.Set(time.Now())
 	} else {
 		p.route.Store(int32(c.To))
-		p.rafthttp.since.Clear()
+		p.rafthttp.noFabricSince.Clear()
 	}
 	signal(rt.requests.rerouted)
 	p.metrics.Route(event.To)
@@ -97,15 +97,15 @@ func (rt *router) report(p *peer, event *RouteEvent, why error) {
 		zap.String("from", event.From), zap.String("to", event.To), zap.NamedError("reason", why))
 }
 
-var errApart = errors.New("this member and the peer do not hear each other directly")
+var errNoDirectLink = errors.New("this member and the peer do not hear each other directly")
 
 var (
 	errLosses = errors.New("comparing fabrics, as many datagrams are lost")
-	errOwes   = errors.New("nothing is acknowledged any more, while the next fabric works")
+	errNoAcks = errors.New("nothing is acknowledged any more, while the next fabric works")
 )
 
 // routeCauses say why a route changed, where no port has said it.
-var routeCauses = map[engine.Cause]error{engine.CauseApart: errApart, engine.CauseLosses: errLosses, engine.CauseSilence: errOwes}
+var routeCauses = map[engine.Cause]error{engine.CauseApart: errNoDirectLink, engine.CauseLosses: errLosses, engine.CauseSilence: errNoAcks}
 
 func fallbackReason(why error) metrics.FallbackReason {
 	switch {
@@ -115,9 +115,9 @@ func fallbackReason(why error) metrics.FallbackReason {
 		return metrics.FallbackClosed
 	case errors.Is(why, fabric.ErrLinkDown):
 		return metrics.FallbackControlStream
-	case errors.Is(why, errApart):
+	case errors.Is(why, errNoDirectLink):
 		return metrics.FallbackApart
-	case errors.Is(why, errLosses), errors.Is(why, errOwes):
+	case errors.Is(why, errLosses), errors.Is(why, errNoAcks):
 		return metrics.FallbackWorksBadly
 	case why == nil:
 		return metrics.FallbackRemoved
@@ -155,8 +155,8 @@ type portStats struct {
 // sample takes what a port has done since it was asked last; what came before a change
 // of route is left out.
 func (rt *router) sample(p *peer, port int, l *fabric.LinkStats) {
-	last, now := p.watched, portStats{*l, port, time.Since(rt.started)}
-	p.watched = now
+	last, now := p.lastStats, portStats{*l, port, time.Since(rt.started)}
+	p.lastStats = now
 	if last.port != port || last.Incarnation != now.Incarnation {
 		return
 	}

@@ -25,7 +25,7 @@ func TestRemovedPeerHasNoSession(t *testing.T) {
 		time.Sleep(20 * time.Millisecond) // Give RemovePeer time to notify the fabrics if it does not wait.
 		return []netip.Addr{netip.MustParseAddr(host)}, nil
 	}
-	nodes := startStrangers(t, nodeOptions{lookup: late}, nodeOptions{})
+	nodes := startUnconnected(t, nodeOptions{lookup: late}, nodeOptions{})
 	a, b := nodes[0], nodes[1]
 	introduce(nodes)
 	<-asked // a is opening a session with b.
@@ -95,7 +95,7 @@ func TestHangingDNSDoesNotDelayRedial(t *testing.T) {
 	}}
 	nodes := startNodes(t, o, o)
 	a, b := nodes[0], nodes[1]
-	eventually(t, "both members are authenticated", func() bool { return proven(a, b) && proven(b, a) })
+	eventually(t, "both members are authenticated", func() bool { return authenticated(a, b) && authenticated(b, a) })
 	for range 3 {
 		b.conns.cut()
 		cut := time.Now()

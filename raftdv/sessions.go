@@ -19,14 +19,14 @@ import (
 
 // sessions is what the sessions of udp, shm and verbs with a peer are made of.
 type sessions struct {
-	mu   sync.Mutex // guards the fields below; a newer session must not be followed by an older one
-	of   bootstrap.Agreed
-	why  map[string]error // by fabric: why there is no session
-	todo []*fabricPort    // those of why that are tried again
+	mu      sync.Mutex // guards the fields below; a newer session must not be followed by an older one
+	agreed  bootstrap.Agreed
+	errs    map[string]error // by fabric: why there is no session
+	pending []*fabricPort    // those of why that are tried again
 
-	again  timing.Instant
-	wanted atomic.Bool  // connectSessions is going to look
-	said   atomic.Value // string: see say
+	retryAt timing.Instant
+	wanted  atomic.Bool  // connectSessions is going to look
+	summary atomic.Value // string: see say
 }
 
 // wantSessions has connectSessions look. It does not wait: that may ask the name service, and who calls this has
@@ -47,51 +47,51 @@ func (p *peer) connectSessions() {
 	if agreed == (bootstrap.Agreed{}) {
 		return
 	}
-	if agreed != s.of {
-		s.of = agreed
-		s.todo = nil
-		s.why = map[string]error{}
+	if agreed != s.agreed {
+		s.agreed = agreed
+		s.pending = nil
+		s.errs = map[string]error{}
 		for _, r := range p.ports.list {
 			if r.session != nil {
-				s.todo = append(s.todo, r)
+				s.pending = append(s.pending, r)
 			}
 		}
 	}
-	s.todo = slices.DeleteFunc(s.todo, func(r *fabricPort) bool {
+	s.pending = slices.DeleteFunc(s.pending, func(r *fabricPort) bool {
 		err := p.connectSession(r, agreed)
-		if err != nil && errorText(s.why[r.name]) != err.Error() {
-			p.noSession(r, err)
+		if err != nil && errorText(s.errs[r.name]) != err.Error() {
+			p.reportNoSession(r, err)
 		}
-		s.why[r.name] = err
+		s.errs[r.name] = err
 		_, passing := errors.AsType[session.PassingError](err)
 		return !passing
 	})
-	if len(s.todo) > 0 {
-		s.again.Set(time.Now().Add(p.env.cfg.RetryInterval))
+	if len(s.pending) > 0 {
+		s.retryAt.Set(time.Now().Add(p.env.cfg.RetryInterval))
 	}
-	s.say(p.ports.list)
+	s.summarize(p.ports.list)
 }
 
-// say keeps for people why there is no session. It is called with mu held, which reason does not wait for: looking up
+// summarize keeps for people why there is no session. It is called with mu held, which reason does not wait for: looking up
 // a name takes its time.
-func (s *sessions) say(ports []*fabricPort) {
+func (s *sessions) summarize(ports []*fabricPort) {
 	var faults []error
 	for _, r := range ports {
-		if err := s.why[r.name]; err != nil {
+		if err := s.errs[r.name]; err != nil {
 			faults = append(faults, fmt.Errorf("%s: %w", r.name, err))
 		}
 	}
-	s.said.Store(errorText(errors.Join(faults...)))
+	s.summary.Store(errorText(errors.Join(faults...)))
 }
 
 func (s *sessions) reason() string {
-	text, _ := s.said.Load().(string)
+	text, _ := s.summary.Load().(string)
 	return text
 }
 
 // retrySessions tries again what may have passed.
 func (p *peer) retrySessions() {
-	if p.sessions.again.Due(time.Now()) {
+	if p.sessions.retryAt.Due(time.Now()) {
 		p.wantSessions()
 	}
 }
@@ -104,8 +104,8 @@ func (p *peer) connectSession(r *fabricPort, agreed bootstrap.Agreed) error {
 	return r.session.Connect(p.ctx, p.member, s)
 }
 
-// noSession tells why udp, shm or verbs is not used with a peer.
-func (p *peer) noSession(r *fabricPort, why error) {
+// reportNoSession tells why udp, shm or verbs is not used with a peer.
+func (p *peer) reportNoSession(r *fabricPort, why error) {
 	say := p.env.lg.Warn
 	if errors.Is(why, session.ErrElsewhere) {
 		say = p.env.lg.Debug
@@ -119,10 +119,10 @@ func (p *peer) noSession(r *fabricPort, why error) {
 // linkSetupFailed notes why a port has no link with the peer. What somebody has to mend is told.
 func (p *peer) linkSetupFailed(r *fabricPort, why error) {
 	p.mu.Lock()
-	news := errorText(p.downWhy[r.index]) != why.Error()
-	p.downWhy[r.index] = why
+	news := errorText(p.downReason[r.index]) != why.Error()
+	p.downReason[r.index] = why
 	p.mu.Unlock()
 	if news && errors.Is(why, shm.ErrNotReady) {
-		p.noSession(r, why)
+		p.reportNoSession(r, why)
 	}
 }

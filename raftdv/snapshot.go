@@ -53,33 +53,33 @@ func (t *Transport) SendSnapshot(m *snap.Message) {
 	switch {
 	case p == nil:
 		m.CloseWithError(errMemberNotFound)
-	case !p.paused.Load() && p.takesSnapshots():
+	case !p.paused.Load() && p.canSendSnapshotFrames():
 		t.snapshots.sendFrames(p, m, m.CloseWithError)
-	case p.overInner():
+	case p.mayUseRafthttp():
 		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
-		m.Message = p.vouch(m.Message)
+		m.Message = p.withProof(m.Message)
 		t.inner.SendSnapshot(m)
 	default:
 		t.snapshots.failed(p, m, m.CloseWithError, fmt.Errorf("no fabric reaches member %s", p.id))
 	}
 }
 
-// takesSnapshots reports whether a snapshot can go by frames: they reach the peer,
+// canSendSnapshotFrames reports whether a snapshot can go by frames: they reach the peer,
 // and its answers reach this member. A peer whose frames do not arrive, or that
 // did not answer the last time, gets it by rafthttp, if that is allowed.
-func (p *peer) takesSnapshots() bool {
-	if p.route.Load() < 0 || p.said().Features&bootstrap.FeatureSnapshots == 0 {
+func (p *peer) canSendSnapshotFrames() bool {
+	if p.route.Load() < 0 || p.process().Features&bootstrap.FeatureSnapshots == 0 {
 		return false
 	}
-	return p.env.cfg.RequireFabric || (p.control.Dialled() || p.control.Relayed()) && !p.mute.Swap(false)
+	return p.env.cfg.RequireFabric || (p.control.Dialled() || p.control.Relayed()) && !p.snapshotUnanswered.Swap(false)
 }
 
 // sendEmbedded sends a snapshot that is whole in its message, as programs
 // with small states do.
 func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
-	if !p.takesSnapshots() && p.overInner() { // else the transfer waits for a fabric, and reports that there is none
+	if !p.canSendSnapshotFrames() && p.mayUseRafthttp() { // else the transfer waits for a fabric, and reports that there is none
 		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
-		ss.inner.Send([]*raftpb.Message{p.vouch(m)})
+		ss.inner.Send([]*raftpb.Message{p.withProof(m)})
 		return
 	}
 	ss.sendFrames(p, &snap.Message{Message: m, TotalSize: int64(proto.Size(m))}, func(error) {})
@@ -93,7 +93,7 @@ func (ss *snapshotter) sendFrames(p *peer, m *snap.Message, closed func(error)) 
 	ss.transfers.Send(snapshotPeer{p, ss.driver}, m, func(heard bool, err error) {
 		defer done()
 		if err != nil {
-			p.mute.Store(!heard)
+			p.snapshotUnanswered.Store(!heard)
 			ss.failed(p, m, closed, err)
 			return
 		}

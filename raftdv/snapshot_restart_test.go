@@ -58,14 +58,14 @@ func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 	sendSnap(a, 2, 1, bytes.NewReader([]byte("old")), 3)
 	select {
 	case <-taken:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("the first snapshot did not arrive")
 	}
 	a2 := restart(t, a, o, b)
 	onRoute(t, FabricStream, a2, b)
 	eventually(t, "snapshots can be sent as frames", func() bool {
 		p := a2.dv.peer(2)
-		return p.control.Dialled() && p.said().Features&bootstrap.FeatureSnapshots != 0
+		return p.control.Dialled() && p.process().Features&bootstrap.FeatureSnapshots != 0
 	})
 	const size = 16 << 20
 	source := &pacedReader{Reader: bytes.NewReader(randomDB(size))}
@@ -89,7 +89,7 @@ func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 			t.Errorf("the transfer ended with success=%v after %d of %d bytes; reached the follower's raft: %v; reported to the leader: %v (1 is SnapshotFinish)",
 				ok, got, size, arrived, a2.raft.snapshots[2])
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Error("the second snapshot did not finish")
 	}
 }
@@ -113,7 +113,7 @@ func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
 	onRoute(t, FabricStream, a2, b)
 	eventually(t, "snapshots can be sent as frames", func() bool {
 		p := a2.dv.peer(2)
-		return p.control.Dialled() && p.said().Features&bootstrap.FeatureSnapshots != 0
+		return p.control.Dialled() && p.process().Features&bootstrap.FeatureSnapshots != 0
 	})
 	wantEnd(t, sendSnap(a2, 2, 2, &pacedReader{Reader: bytes.NewReader(db)}, size), true)
 }
@@ -140,7 +140,7 @@ func TestSnapshotFailsWhenReceiverIsGone(t *testing.T) {
 			defer p.control.Stop()
 			end := sendTo(n, p, 1)
 			n.dv.newControlHandler(p).Failed(c.err, c.nobody)
-			if ended := !endsOnlyNow(n, end); ended != c.ends {
+			if ended := !abortTransfer(n, end); ended != c.ends {
 				t.Errorf("transfer ended = %v, want %v", ended, c.ends)
 			}
 		})
@@ -164,9 +164,9 @@ func sendTo(n *node, p *peer, incarnation uint64) <-chan error {
 	return end
 }
 
-// endsOnlyNow aborts all transfers to member 2, and reports whether the given transfer was still in
+// abortTransfer aborts all transfers to member 2, and reports whether the given transfer was still in
 // progress.
-func endsOnlyNow(n *node, end <-chan error) bool {
+func abortTransfer(n *node, end <-chan error) bool {
 	now := errors.New("ended by the test")
 	n.dv.snapshots.transfers.Forgotten(2, 0, now)
 	return errors.Is(<-end, now)
@@ -184,10 +184,10 @@ func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
 	b.conns.cut() // This makes a redial.
 	select {
 	case <-old:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("the transfer to the previous incarnation is still running")
 	}
-	if !endsOnlyNow(a, same) {
+	if !abortTransfer(a, same) {
 		t.Error("the transfer to the current incarnation was aborted too")
 	}
 }

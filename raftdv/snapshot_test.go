@@ -57,7 +57,7 @@ func wantEnd(t testing.TB, end <-chan bool, want bool) {
 		if got != want {
 			t.Fatalf("the transfer ended with success=%v, want %v", got, want)
 		}
-	case <-time.After(2 * patience):
+	case <-time.After(2 * waitTimeout):
 		t.Fatal("the transfer did not end")
 	}
 }
@@ -224,8 +224,8 @@ func bulkFrames(r *fabricPort) (frames uint64) {
 	return frames
 }
 
-// deafTo rejects incoming control streams, so that the member cannot send frames to its peers.
-func deafTo(h http.Handler) http.Handler {
+// rejectControlStreams rejects incoming control streams, so that the member cannot send frames to its peers.
+func rejectControlStreams(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == bootstrap.Path {
 			http.Error(w, "not now", http.StatusServiceUnavailable)
@@ -238,7 +238,7 @@ func deafTo(h http.Handler) http.Handler {
 // A member that can receive frames but cannot send them gets its snapshot over rafthttp.
 func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
 	config := Config{Fabrics: []string{FabricStream}, SnapshotStallTimeout: time.Hour, NoRelays: true}
-	nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: deafTo})
+	nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: rejectControlStreams})
 	a, b := nodes[0], nodes[1]
 	eventually(t, "frames flow in one direction only", func() bool {
 		return a.dv.peer(2).routeName() == FabricStream && b.dv.peer(1).routeName() == metrics.Rafthttp
@@ -264,7 +264,7 @@ func TestUnansweredSnapshotFallsBackOnce(t *testing.T) {
 	wantEnd(t, sendSnap(a, 2, 1, bytes.NewReader(randomDB(100)), 100), false)
 	b.dv.peer(1).paused.Store(false)
 	for i, want := range []bool{false, true, true} {
-		if got := p.takesSnapshots(); got != want {
+		if got := p.canSendSnapshotFrames(); got != want {
 			t.Errorf("snapshot %d after the failure: uses frames = %v, want %v", i+1, got, want)
 		}
 	}
@@ -298,7 +298,7 @@ func TestSnapshotWithBlockedSourceFails(t *testing.T) {
 			a.tr.SendSnapshot(m)
 			select {
 			case <-source.asked: // The transfer is now blocked.
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 				t.Fatal("the snapshot did not begin")
 			}
 			if name == "stop" {

@@ -129,7 +129,7 @@ type LaneState struct {
 func (t *Transport) clusterFeatures() bootstrap.Feature {
 	all := t.features()
 	for _, p := range t.peers.all() {
-		all &= p.said().Features
+		all &= p.process().Features
 	}
 	return all
 }
@@ -195,7 +195,7 @@ func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats, reach engine.
 		Route:       p.routeName(),
 		Paused:      p.paused.Load(),
 		Incarnation: p.incarnation(),
-		Features:    p.said().Features.Names(),
+		Features:    p.process().Features.Names(),
 		Links:       []LinkState{},
 	}
 	if since := p.activeSince(); !since.IsZero() {
@@ -221,7 +221,7 @@ func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats, reach engine.
 		ls := LinkState{
 			Fabric:          r.name,
 			Up:              reach.Up[r.index],
-			DownReason:      errorText(p.downWhy[r.index]),
+			DownReason:      errorText(p.downReason[r.index]),
 			RTT:             float64(l.RTT) / float64(time.Microsecond),
 			BytesSent:       l.BytesSent,
 			BytesReceived:   l.BytesReceived,

@@ -25,7 +25,7 @@ type stepper struct {
 	*env
 	peers    *peerSet
 	driver   *driver
-	released handQueue
+	released releaseQueue
 }
 
 // step gives a message to raft, unless the engine keeps it.
@@ -55,7 +55,7 @@ func (st *stepper) stepAdmitted(ctx context.Context, p *peer, msgs []*raftpb.Mes
 		defer st.driver.inRaft.Add(-1)
 	}
 	for _, m := range msgs {
-		if drained := st.released.empty(); drained != nil && p != nil {
+		if drained := st.released.whenDrained(); drained != nil && p != nil {
 			select {
 			case <-drained:
 			case <-ctx.Done():
@@ -92,7 +92,7 @@ func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
 		return nil
 	}
 	select {
-	case p.props <- m:
+	case p.proposals <- m:
 		return nil
 	default:
 		return &wire.RefusedError{From: p.member, Reason: wire.RefusedBusy, Err: errProposalsFull}
@@ -104,7 +104,7 @@ func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
 func (st *stepper) runProposals(p *peer) {
 	for {
 		select {
-		case m := <-p.props:
+		case m := <-p.proposals:
 			if !st.driver.waitAfterStall(p.ctx) {
 				return
 			}
@@ -170,36 +170,36 @@ func (st *stepper) stepReleased(m *raftpb.Message) {
 	}
 }
 
-// maxHandQueue bounds what waits for raft to take it after it was held; the oldest
+// maxReleaseQueue bounds what waits for raft to take it after it was held; the oldest
 // is lost, as raft allows for.
-const maxHandQueue = 4096
+const maxReleaseQueue = 4096
 
-// handQueue holds what goes to raft past the goroutines that receive: what the
+// releaseQueue holds what goes to raft past the goroutines that receive: what the
 // arbiter has released, and its own words to campaign.
-type handQueue struct {
+type releaseQueue struct {
 	// busy: something is queued, or is being handed over. It changes under mu, and
 	// is read for each message that passes.
 	busy    atomic.Bool
 	mu      sync.Mutex // guards the fields below
-	items   []handItem
+	items   []releasedMessage
 	lost    int           // since next told of it
 	drained chan struct{} // closed when busy ends, nil if nobody waits for that
 	queued  chan struct{} // holds one: items is not empty
 }
 
-type handItem struct {
+type releasedMessage struct {
 	engine.ToRaft
 	at time.Duration
 }
 
-func (q *handQueue) init() { q.queued = make(chan struct{}, 1) }
+func (q *releaseQueue) init() { q.queued = make(chan struct{}, 1) }
 
-func (q *handQueue) add(msgs []engine.ToRaft, now time.Duration) {
+func (q *releaseQueue) add(msgs []engine.ToRaft, now time.Duration) {
 	q.mu.Lock()
 	for _, m := range msgs {
-		q.items = append(q.items, handItem{m, now})
+		q.items = append(q.items, releasedMessage{m, now})
 	}
-	if n := len(q.items) - maxHandQueue; n > 0 {
+	if n := len(q.items) - maxReleaseQueue; n > 0 {
 		q.items = append(q.items[:0], q.items[n:]...)
 		q.lost += n
 	}
@@ -210,7 +210,7 @@ func (q *handQueue) add(msgs []engine.ToRaft, now time.Duration) {
 
 // next returns what is queued, and how many were lost since it was asked last;
 // with nothing it says that all is handed over.
-func (q *handQueue) next() (items []handItem, lost int) {
+func (q *releaseQueue) next() (items []releasedMessage, lost int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	items, lost, q.items, q.lost = q.items, q.lost, nil, 0
@@ -224,9 +224,9 @@ func (q *handQueue) next() (items []handItem, lost int) {
 	return items, lost
 }
 
-// empty returns a channel that is closed when all that is queued now is handed
+// whenDrained returns a channel that is closed when all that is queued now is handed
 // over, nil if nothing is queued.
-func (q *handQueue) empty() <-chan struct{} {
+func (q *releaseQueue) whenDrained() <-chan struct{} {
 	if !q.busy.Load() {
 		return nil
 	}

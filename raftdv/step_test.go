@@ -14,15 +14,15 @@ import (
 
 // When the queue overflows, it drops the oldest messages.
 func TestReleaseQueueDropsOldestWhenFull(t *testing.T) {
-	var q handQueue
+	var q releaseQueue
 	q.init()
-	for i := range maxHandQueue + 10 {
+	for i := range maxReleaseQueue + 10 {
 		q.add([]engine.ToRaft{{Message: &raftpb.Message{Term: new(uint64(i))}}}, 0)
 	}
-	if n := len(q.items); n != maxHandQueue {
+	if n := len(q.items); n != maxReleaseQueue {
 		t.Fatalf("queue length = %d, want the limit", n)
 	}
-	if first, last := q.items[0].GetTerm(), q.items[maxHandQueue-1].GetTerm(); first != 10 || last != maxHandQueue+9 {
+	if first, last := q.items[0].GetTerm(), q.items[maxReleaseQueue-1].GetTerm(); first != 10 || last != maxReleaseQueue+9 {
 		t.Errorf("the queue holds terms %d to %d, want the newest", first, last)
 	}
 	if _, lost := q.next(); lost != 10 {
@@ -35,13 +35,13 @@ func TestReleaseQueueDropsOldestWhenFull(t *testing.T) {
 
 // The drained channel is closed only after the last dequeued message has been passed to raft.
 func TestReleaseQueueSignalsWhenDrained(t *testing.T) {
-	var q handQueue
+	var q releaseQueue
 	q.init()
-	if q.empty() != nil {
+	if q.whenDrained() != nil {
 		t.Fatal("an empty queue returned a channel to wait on")
 	}
 	q.add([]engine.ToRaft{{}, {Campaign: true}}, 0)
-	drained := q.empty()
+	drained := q.whenDrained()
 	done := func() bool {
 		select {
 		case <-drained:
@@ -57,8 +57,8 @@ func TestReleaseQueueSignalsWhenDrained(t *testing.T) {
 	if items, _ := q.next(); len(items) != 1 || done() {
 		t.Fatalf("%+v, drained: %v", items, done())
 	}
-	if items, _ := q.next(); len(items) != 0 || !done() || q.empty() != nil {
-		t.Errorf("%+v, drained: %v, must wait: %v", items, done(), q.empty() != nil)
+	if items, _ := q.next(); len(items) != 0 || !done() || q.whenDrained() != nil {
+		t.Errorf("%+v, drained: %v, must wait: %v", items, done(), q.whenDrained() != nil)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestCatchUpDoesNotWaitAtSoleVoter(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: Config{Members: c.members}})[0]
-			wait := patience
+			wait := waitTimeout
 			if !c.passes {
 				wait = 100 * time.Millisecond
 			}
@@ -93,7 +93,7 @@ func TestCatchUpDoesNotWaitAtSoleVoter(t *testing.T) {
 	n.stop()
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Error("CatchUp did not return after Stop")
 	}
 }

@@ -248,7 +248,7 @@ func TestRemovedMemberReceivesError(t *testing.T) {
 		if !strings.Contains(err.Error(), "removed") {
 			t.Errorf("ErrorC received %v, want ErrMemberRemoved", err)
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("ErrorC received no error")
 	}
 }

@@ -75,10 +75,10 @@ func udpKeys(n, peer *node) bootstrap.Keys {
 	s := &n.dv.peer(peer.id).sessions
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.of == (bootstrap.Agreed{}) {
+	if s.agreed == (bootstrap.Agreed{}) {
 		return bootstrap.Keys{}
 	}
-	session, _ := s.of.Session(FabricUDP)
+	session, _ := s.agreed.Session(FabricUDP)
 	return session.Keys
 }
 
