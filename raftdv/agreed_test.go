@@ -211,10 +211,10 @@ func TestNoViews(t *testing.T) {
 		config Config
 		want   string
 	}{
-		"no epoch":   {Config{Members: epoch(0), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "a")}, "have Config.Members tell it"},
+		"no epoch":   {Config{Members: epoch(0), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "a")}, "must set Members.Epoch"},
 		"damaged":    {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: damaged}, barrier.ErrState.Error()},
 		"unreadable": {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: unreadable}, "make the file readable"},
-		"no folder":  {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "none", "view")}, "keep that this member is new"},
+		"no folder":  {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "none", "view")}, "persist initial view state"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: c.config})[0]

@@ -26,7 +26,7 @@ import (
 // in a bounded queue for each peer (stepper.enqueue), and are returned to their sender when that
 // queue is full. Ordered delivery has a separate limit, maxAgreedQueue in order.go.
 
-var errProposalsFull = errors.New("queue of forwarded proposals is full: raft takes none, probably for want of a leader; their sender tries again")
+var errProposalsFull = errors.New("forwarded proposal queue is full, probably because there is no leader; the sender will retry")
 
 // An unreachableReporter calls Raft.ReportUnreachable on its own goroutine, because a loss may be
 // detected on raft's goroutine. It coalesces the reports for each peer.

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// longWait is what a client notices.
+// longWait is the delay above which CatchUp logs a message.
 const longWait = 100 * time.Millisecond
 
 // A writeGate delays writes until this member can handle them. See Transport.CatchUp.
@@ -19,15 +19,18 @@ type writeGate struct {
 	slowLog    rate.Sometimes // limits log messages about long waits
 }
 
-// CatchUp is to be called before raft's Propose, as etcd-dv does. It waits, and at most until ctx ends:
+// CatchUp waits until this member is ready to accept a write. Call it before proposing an entry. It
+// returns early if ctx is done. It waits in two situations:
 //
-//   - after this process stood still, until the transport has read what others said meanwhile, 50 ms at most.
-//     This member may have been replaced as leader without knowing it, and what it accepts now would be lost.
-//   - after this process began, until the leader knows its log, a minute at most. A write that reaches this member
-//     within a snapshot, and not as an entry of the log, is never answered. It needs Config.Members.
-//     It then waits for up to half a second until a fabric reaches the leader.
+//   - After this process has stalled, it waits up to 50 ms for the transport to read what peers
+//     sent in the meantime. This member may have been replaced as leader without knowing it, and a
+//     proposal that it accepted now would be lost.
+//   - After startup, it waits up to a minute for the leader to learn this member's log position,
+//     and then up to half a second for a fabric to reach the leader. Otherwise the write could
+//     return to this member inside a snapshot, not as a log entry, and would never be answered.
+//     This wait requires Config.Members.
 //
-// The log says when that took longer than longWait.
+// A wait of 100 ms or more is logged.
 func (t *Transport) CatchUp(ctx context.Context) { t.writeGate.wait(ctx) }
 
 // wait implements Transport.CatchUp.
@@ -36,14 +39,14 @@ func (w *writeGate) wait(ctx context.Context) {
 	defer func() {
 		if took := time.Since(began); took >= longWait {
 			w.slowLog.Do(func() {
-				w.lg.Info("a write has waited until this member had caught up", w.idField(), zap.Duration("took", took))
+				w.lg.Info("write was delayed until this member caught up", w.idField(), zap.Duration("took", took))
 			})
 		}
 	}()
 	select {
 	case <-w.driver.writable:
 	default:
-		w.membership.refreshSoon() // who votes alone waits for nobody
+		w.membership.refreshSoon() // A sole voter becomes writable as soon as the engine knows the membership.
 		select {
 		case <-w.driver.writable:
 		case <-ctx.Done():
@@ -53,8 +56,8 @@ func (w *writeGate) wait(ctx context.Context) {
 	w.driver.waitAfterStall(ctx)
 }
 
-// waitAfterStall waits, once, until this member has heard what happened while it stood still. It
-// reports whether ctx still lives.
+// waitAfterStall waits until this member has had time to process the messages that arrived during a
+// recent stall, if there was one. It returns false if ctx is done.
 func (d *driver) waitAfterStall(ctx context.Context) bool {
 	d.mu.Lock()
 	now := d.now()

@@ -22,7 +22,7 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/snapshot"
 )
 
-// The names of the fabrics that a transport can use, best first.
+// Names for Config.Fabrics, fastest first.
 const (
 	FabricShm    = "shm"
 	FabricVerbs  = "verbs"
@@ -32,71 +32,73 @@ const (
 
 var knownFabrics = []string{FabricShm, FabricVerbs, FabricUDP, FabricStream}
 
-// KnownFabrics returns all names, best first.
+// KnownFabrics returns the names that Config.Fabrics accepts, fastest first.
 func KnownFabrics() []string { return slices.Clone(knownFabrics) }
 
-// Config holds what a Transport has beyond rafthttp's own fields. The zero
-// value stands for the defaults.
+// Config holds the settings of a Transport that rafthttp does not have. The zero value of each
+// field selects its default.
 type Config struct {
-	// RequireFabric: never fall back to rafthttp, but towards a peer that does not know
-	// this member yet. Messages to a peer that no fabric reaches are dropped and reported
-	// unreachable. Default false.
+	// RequireFabric disables the fallback to rafthttp, except toward a peer that does not know this
+	// member yet. Messages to a peer that no fabric reaches are dropped, and the peer is reported
+	// unreachable. The default is false.
 	RequireFabric bool
-	// Fabrics are tried in this order. Default: shm if there is a ShmDir, udp,
-	// stream.
+	// Fabrics lists the fabrics to use, in order of preference. The default is
+	// DefaultFabrics(ShmDir).
 	Fabrics []string
-	// ShmDir is the directory where members of this host meet that use shared
-	// memory with each other, on a local file system and the same for all of
-	// them. They run as one user; it is made with mode 0700. Default none: no
-	// shared memory.
+	// ShmDir is the directory in which members on the same host find each other to share memory. It
+	// must be on a local file system, and all these members must use the same directory and run as
+	// the same user. It is created with mode 0700. By default, shared memory is not used.
 	ShmDir string
-	// RDMA says which device the verbs fabric uses, and how. It needs a program built for that.
+	// RDMA selects and configures the device of the verbs fabric. It requires a binary built with
+	// the verbs tag.
 	RDMA verbs.Device
-	// ListenUDP is the host:port that the udp fabric binds. Default:
-	// PeerListener, and if that cannot be bound its port on all addresses;
-	// none if no peer URL has that port and AdvertiseUDP is not given: then
-	// peers come through a proxy or a port mapping that may not pass udp.
+	// ListenUDP is the host:port that the udp fabric binds. The default is PeerListener or, if that
+	// cannot be bound, its port on all addresses. If no peer URL has that port and AdvertiseUDP is
+	// empty, udp is not used by default, because peers then connect through a proxy or port mapping
+	// that may not forward UDP.
 	ListenUDP string
-	// PeerListener is the host:port on which peers reach Handler, as far as the
-	// transport needs to know. Default: that of the first of Transport.URLs.
+	// PeerListener is the host:port on which Transport.Handler is served. The default is the host
+	// and port of the first of Transport.URLs.
 	PeerListener string
-	// AdvertiseUDP is the host:port that peers send to. Default: the port as
-	// bound at the host of the peer URL.
+	// AdvertiseUDP is the host:port to which peers send datagrams. The default is the host of the
+	// peer URL with the port that the udp fabric has bound.
 	AdvertiseUDP string
-	// UDPPriority marks the udp fabric's datagrams; see udp.Config.Priority. Default 0: no mark.
+	// UDPPriority sets the priority of the udp fabric's datagrams; see udp.Config.Priority. The
+	// default, 0, leaves them unmarked.
 	UDPPriority int
-	// TrustFabric: udp, shm and verbs whose address was given explicitly are their
-	// own proof of life; otherwise they obey the peer URL. Default false.
+	// TrustFabric keeps udp, shm and verbs in use while the peer URL is not responding, provided
+	// that their addresses were configured explicitly. By default, these fabrics are used only
+	// while the peer URL responds, so that blocking the URL isolates a member as it does with
+	// rafthttp.
 	TrustFabric bool
-	// ControlTimeout is the silence of a control stream after which side
-	// fabrics are given up. Default 1s.
+	// ControlTimeout is how long a peer's control stream may be silent before udp, shm and verbs
+	// are no longer used with that peer. The default is 1s.
 	ControlTimeout time.Duration
-	// IncarnationFile keeps the incarnation across restarts. Default: none;
-	// then the clock alone makes incarnations rise.
+	// IncarnationFile is the file that stores the incarnation, a number that increases with every
+	// start of the member. Without a file, the incarnation is derived from the wall clock.
 	IncarnationFile string
-	// RetryInterval is the pause before a peer that spoke rafthttp only is asked
-	// again, and before its name is looked up again. Default 2s.
+	// RetryInterval is the delay before the transport checks again whether a stock peer has been
+	// upgraded, and before it repeats a failed DNS lookup. The default is 2s.
 	RetryInterval time.Duration
-	// AckTimeout bounds how long a frame may stay without an ack before it
-	// is reported lost. Default 2s.
+	// AckTimeout is how long a frame may remain unacknowledged before it is reported lost. The
+	// default is 2s.
 	AckTimeout time.Duration
-	// Spin is how long the receivers of udp, shm and verbs poll before they block.
-	// Default: udp 0, shm 20µs where it pays. Negative: never.
+	// Spin is how long the receivers of udp, shm and verbs busy-poll before they block. A negative
+	// value disables polling. By default udp does not poll, and shm polls for 20µs where that
+	// helps.
 	Spin time.Duration
-	// SnapshotWindow bounds the snapshot bytes in flight to one receiver, which
-	// both ends hold in memory. Default 8 MiB.
+	// SnapshotWindow limits the snapshot bytes in flight to one receiver. Both ends buffer that
+	// much in memory. The default is 8 MiB.
 	SnapshotWindow int
-	// SnapshotStallTimeout is how long a snapshot may make no progress, lost
-	// connections included, before it fails. Default 15s.
+	// SnapshotStallTimeout is how long a snapshot transfer may make no progress, including time
+	// spent reconnecting, before it fails. The default is 15s.
 	SnapshotStallTimeout time.Duration
-	// Elections says whether elections are arbitrated, so that they end in at
-	// most three rounds: ElectionsOff, ElectionsObserve or ElectionsOn. Default ElectionsOff. It needs
-	// Members, and a raft that reads with ReadOnlySafe: a campaign that the
-	// arbiter starts passes by leader leases.
+	// Elections selects whether elections are arbitrated, so that they finish in at most three
+	// rounds. It requires Members. Raft must use ReadOnlySafe, because a campaign started by the
+	// arbiter ignores leader leases. The default is ElectionsOff.
 	Elections ElectionMode
-	// Members returns the configuration that raft has applied; it is asked
-	// several times a second, by a goroutine of the transport. Default none:
-	// elections are raft's own.
+	// Members returns the configuration that raft has applied. A goroutine of the transport calls
+	// it several times per second. If it is nil, the features that require it are unavailable.
 	Members func() Members
 	// QuorumReads lets a follower serve a linearizable read after one round trip to a majority,
 	// wherever the leader is. It takes effect once the member, which must be a voter, has stored an
@@ -104,14 +106,14 @@ type Config struct {
 	// Transport.Stored for every Ready and Transport.Read before every linearizable read.
 	// The default is false.
 	QuorumReads bool
-	// EarlyCommit lets followers find out by themselves what is committed, so that a write through
-	// a follower takes one round trip. It takes effect only while all voters have it enabled.
-	// It requires Members, with Applied. A follower's client may then know of a write that the
-	// leader has not applied, so the program must
+	// EarlyCommit lets followers determine on their own which entries are committed, so that a
+	// write through a follower takes one round trip. It takes effect only while all voters have it
+	// enabled, and it requires Members, with Applied. A follower's client may then know of a write
+	// that the leader has not applied yet, so the program must
 	//
 	//  1. call Transport.Stored for every Ready,
-	//  2. call Transport.Read before every linearizable read, also at the leader, and
-	//  3. delay every other linearizable response until it has applied Transport.Floor.
+	//  2. call Transport.Read before every linearizable read, including at the leader, and
+	//  3. delay every other linearizable response until its applied index reaches Transport.Floor.
 	//
 	// The default is false.
 	EarlyCommit bool
@@ -131,46 +133,57 @@ type Config struct {
 	//     does not put the message into a queue.
 	//  3. raft.Config.AsyncStorageWrites is off.
 	ProposalID func(*raftpb.Entry) uint64
-	// Rollback says what happens when a member starts with less on its disk than it had. Default RollbackDetect. It needs Position.
+	// Rollback selects what happens when a member restarts with a log that lacks entries it had
+	// acknowledged, for example after a restore from backup. It has no effect without LogPosition.
+	// The default is RollbackDetect.
 	Rollback RollbackMode
-	// LogPosition returns the term and the id of the last entry that this member's log has on disk, before raft is started. A program
-	// that sets it must call Transport.Stored for every Ready. Default unknown: rollbacks are not detected, and this member is not
-	// nominated until raft has shown its position.
+	// LogPosition returns this member's current term and the term and index of the last entry on
+	// its disk, as they were before raft started. A program that sets it must call Transport.Stored
+	// for every Ready. If it is nil, rollbacks are not detected, and this member is not nominated
+	// until raft's messages have revealed its log position.
 	LogPosition func() (term, lastTerm, lastIndex uint64)
-	// OnFatal is called when this member must stop because raft would panic on its rolled-back log. The error is a *RollbackError.
-	// Default: the error is sent to Transport.ErrorC.
+	// OnFatal is called with a *RollbackError when this member must stop because raft would panic
+	// on its rolled-back log. If it is nil, the error is sent to Transport.ErrorC.
 	OnFatal func(error)
-	// StateHandler serves StatePath in Transport.Handler, so that a program can compare its state machine with its peers'. A program
-	// that sets it with RollbackRecover starts unverified, and must call Transport.SetUnverified. Default none.
+	// StateHandler, if not nil, is served at StatePath by Transport.Handler, so that a program can
+	// compare its state machine with those of its peers. A member that sets both StateHandler and
+	// RollbackRecover starts out unverified, and must call Transport.SetUnverified once it has
+	// checked its state.
 	StateHandler http.Handler
-	// OnDuplicate is called if another process of this member answers at a URL: both have copies of one data directory, and this
-	// one started later. Default: nobody looks. KnownAs returns the peer URLs by which the others know this member.
-	// Default: Transport.URLs.
+	// OnDuplicate, if not nil, is called when an older process with this member's ID responds at
+	// one of the member's peer URLs, which means that the data directory was copied. KnownURLs
+	// returns the URLs to check, that is, those by which the other members know this member. The
+	// default is Transport.URLs.
 	OnDuplicate func(url string)
 	KnownURLs   func() types.URLs
-	// ElectionTimeout, PreVote and CheckQuorum are those of raft.Config.
-	// Defaults 1s (ElectionTick × tick), false, false. With an ElectionTimeout below
-	// 300ms elections are raft's own.
+	// ElectionTimeout, PreVote and CheckQuorum must match raft.Config. ElectionTimeout is
+	// ElectionTick times the tick interval, and defaults to 1s. Elections are not arbitrated if it
+	// is below 300ms.
 	ElectionTimeout      time.Duration
 	PreVote, CheckQuorum bool
-	// SuspectAfter is the least silence after which this member suspects the leader. It must be at
-	// least MinSuspectAfter. A value of ElectionTimeout or more leaves it to raft's own timers to
-	// notice a silent or stalled leader. A leader whose process has ended is always replaced at
-	// once. Default: MinSuspectAfter, but ElectionTimeout if that is above etcd's default of 1s.
+	// SuspectAfter is the minimum silence after which this member suspects the leader. It must be
+	// at least MinSuspectAfter. With a value of ElectionTimeout or more, a silent or stalled leader
+	// is detected only by raft's own timers. A leader whose process has exited is always replaced
+	// immediately. The default is MinSuspectAfter, or ElectionTimeout if that exceeds etcd's
+	// default of 1s.
 	SuspectAfter time.Duration
 	// LogDir is a directory on the disk that holds raft's log. Before this member helps to replace
-	// a stalled leader, it checks its own disk by writing a temporary file there. Default none: a
-	// member notices that its disk is stalled only while raft has entries to write.
+	// a stalled leader, it checks its own disk by writing a temporary file there. If LogDir is
+	// empty, a member notices that its disk is stalled only while raft has entries to write.
 	LogDir string
 	// ViewFile is the file that stores this member's votes on views across restarts. It is used only
 	// with DeliveryOrdered, and is created when the cluster has a second member. Do not delete it,
 	// even while DeliveryDirect is in use: a member without it is treated as new and may vote twice.
 	ViewFile string
-	// PeerPositionsFile keeps what this member knows of how far others' disks were, across restarts. Default none: members that run know.
+	// PeerPositionsFile is the file that stores the last known log positions of the other members,
+	// so that a rollback is detected even if all members restart. Without it, only members that
+	// kept running can detect a rollback.
 	PeerPositionsFile string
-	// Audit: members sign how they vote and what their logs have, and name one that tells others different things (package
-	// claims). Default false. It needs Members, and Transport.Stored for every Ready. Quarantine keeps such a member out of
-	// elections and order while a majority does without it. EvidenceDir keeps evidence across restarts; default none.
+	// Audit makes members sign their votes and log contents, and expose any member that sends
+	// conflicting statements to different peers. It requires Members, and the program must call
+	// Transport.Stored for every Ready. Quarantine additionally excludes an exposed member from
+	// elections and ordering, as long as a majority remains without it. Both default to false.
+	// EvidenceDir, if set, is the directory that stores evidence across restarts.
 	Audit, Quarantine bool
 	EvidenceDir       string
 	// Delivery selects how raft messages are delivered. The default is DeliveryDirect.
@@ -185,16 +198,18 @@ type Config struct {
 	// NoRelays: no connection is made by relays, or for them. Default
 	// false: members that cannot reach each other do so by others that can.
 	NoRelays bool
-	// ProposalQueue bounds the forwarded proposals of one peer that wait for
-	// raft to take them. Default 4096, as rafthttp.
+	// ProposalQueue limits how many forwarded proposals from one peer may wait for raft. The
+	// default is 4096, as in rafthttp.
 	ProposalQueue int
 
-	// Tests set these. lookup asks the name service; grown: silence counts from the start, see youth.
+	// Tests set these fields. lookup replaces the DNS resolver, and skipWarmUp disables the warm-up
+	// period.
 	lookup     func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	skipWarmUp bool
 }
 
-// MinSuspectAfter is the least value of Config.SuspectAfter: three heartbeats of the transport.
+// MinSuspectAfter is the minimum value of Config.SuspectAfter. It equals three heartbeats of the
+// transport.
 const MinSuspectAfter time.Duration = engine.SuspectAfter
 
 const (
@@ -205,7 +220,7 @@ const (
 	minSnapshotWindow     = 4 * snapshot.Chunk
 	defaultSnapshotStall  = 15 * time.Second
 	defaultProposalQueue  = 4096
-	// defaultElectionTimeout is etcd's.
+	// defaultElectionTimeout is etcd's default.
 	defaultElectionTimeout = time.Second
 	defaultBeat            = 10 * time.Millisecond
 	minBeat, maxBeat       = time.Millisecond, 16 * time.Millisecond
@@ -238,8 +253,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// leaderTimeout returns the arbiter's LeaderTimeout. An election timeout above etcd's default is
-// taken as a request for patience, unless SuspectAfter says otherwise.
+// leaderTimeout returns the arbiter's LeaderTimeout. Unless SuspectAfter is set, an election
+// timeout above etcd's default is taken to mean that the operator wants slower failure detection.
 func (c *Config) leaderTimeout() time.Duration {
 	if c.SuspectAfter == 0 && c.ElectionTimeout > defaultElectionTimeout {
 		return c.ElectionTimeout
@@ -247,7 +262,8 @@ func (c *Config) leaderTimeout() time.Duration {
 	return min(c.SuspectAfter, c.ElectionTimeout)
 }
 
-// DefaultFabrics is the default of Config.Fabrics.
+// DefaultFabrics returns the default for Config.Fabrics: shm if shmDir is not empty, then udp, then
+// stream.
 func DefaultFabrics(shmDir string) []string {
 	if shmDir == "" {
 		return []string{FabricUDP, FabricStream}
@@ -261,16 +277,16 @@ func orDuration(d *time.Duration, def time.Duration) {
 	}
 }
 
-// Validate returns all faults at once, each with its remedy.
+// Validate checks the configuration. The returned error lists every problem and how to fix it.
 func (c Config) Validate() error {
 	c = c.withDefaults()
 	var errs []error
 	for i, name := range c.Fabrics {
 		if !slices.Contains(knownFabrics, name) {
-			errs = append(errs, fmt.Errorf("Fabrics: %q is unknown: list any of %v", name, knownFabrics))
+			errs = append(errs, fmt.Errorf("Fabrics: unknown fabric %q: use any of %v", name, knownFabrics))
 		}
 		if slices.Contains(c.Fabrics[:i], name) {
-			errs = append(errs, fmt.Errorf("Fabrics: %q is listed twice: name it once", name))
+			errs = append(errs, fmt.Errorf("Fabrics: %q is listed twice", name))
 		}
 	}
 	for _, d := range []struct {
@@ -309,7 +325,7 @@ func (c Config) Validate() error {
 		errs = append(errs, fmt.Errorf("UDPPriority is %d: use 0 to %d", c.UDPPriority, session.MaxUDPPriority))
 	}
 	if c.TrustFabric && c.ListenUDP == "" && c.AdvertiseUDP == "" && c.ShmDir == "" {
-		errs = append(errs, errors.New("TrustFabric holds for addresses that were given only: set ListenUDP, AdvertiseUDP or ShmDir"))
+		errs = append(errs, errors.New("TrustFabric applies only to explicitly configured addresses: set ListenUDP, AdvertiseUDP or ShmDir"))
 	}
 	if c.Elections > ElectionsOn {
 		errs = append(errs, fmt.Errorf("Elections is %v: use off, observe or on", c.Elections))
@@ -318,16 +334,16 @@ func (c Config) Validate() error {
 		errs = append(errs, errNoMembers)
 	}
 	if (c.QuorumReads || c.EarlyCommit || c.ConfirmLeader) && c.Members == nil {
-		errs = append(errs, errors.New("QuorumReads, EarlyCommit and ConfirmLeader need to know the members: set Members"))
+		errs = append(errs, errors.New("QuorumReads, EarlyCommit and ConfirmLeader require Members"))
 	}
 	if c.Rollback > RollbackOff {
 		errs = append(errs, fmt.Errorf("Rollback is %d: use RollbackDetect, RollbackRecover or RollbackOff", c.Rollback))
 	}
 	if c.Rollback == RollbackRecover && c.LogPosition == nil {
-		errs = append(errs, errors.New("RollbackRecover needs to know where the log ends: set LogPosition"))
+		errs = append(errs, errors.New("RollbackRecover requires LogPosition"))
 	}
 	if c.Audit && c.Members == nil || c.Quarantine && !c.Audit {
-		errs = append(errs, errors.New("Quarantine needs Audit, and Audit needs Members: set them"))
+		errs = append(errs, errors.New("Quarantine requires Audit, and Audit requires Members"))
 	}
 	errs = append(errs, c.validShm(), c.validRDMA())
 	return errors.Join(errs...)
@@ -337,11 +353,11 @@ func (c *Config) validShm() error {
 	listed := slices.Contains(c.Fabrics, FabricShm)
 	switch {
 	case c.ShmDir == "" && listed:
-		return errors.New("Fabrics: shm needs the directory where members meet: set ShmDir")
+		return errors.New("Fabrics: shm requires a directory: set ShmDir")
 	case c.ShmDir == "":
 		return nil
 	case !listed:
-		return errors.New("ShmDir is set while Fabrics does not list shm: add shm or drop the directory")
+		return errors.New("ShmDir is set but Fabrics does not list shm: add shm or unset ShmDir")
 	}
 	return ValidateShmDir(c.ShmDir)
 }
@@ -351,13 +367,13 @@ func (c *Config) validRDMA() error {
 		return fmt.Errorf("RDMA: %w", err)
 	}
 	if c.RDMA != (verbs.Device{}) && !slices.Contains(c.Fabrics, FabricVerbs) {
-		return errors.New("RDMA is set while Fabrics does not list verbs: add verbs or drop the settings")
+		return errors.New("RDMA is set but Fabrics does not list verbs: add verbs or unset RDMA")
 	}
 	return nil
 }
 
-// ValidateShmDir checks what can be checked of a Config.ShmDir before there is a
-// member.
+// ValidateShmDir checks that dir can be used as Config.ShmDir by a member with any ID. It does not
+// access the file system.
 func ValidateShmDir(dir string) error {
 	if !filepath.IsAbs(dir) {
 		return fmt.Errorf("ShmDir is %q: use an absolute path", dir)

@@ -12,7 +12,7 @@ import (
 
 // ErrCannotConfirm is returned by Transport.ConfirmLeader if some voter does not have
 // Config.ConfirmLeader enabled, or if a majority is reached only through rafthttp.
-var ErrCannotConfirm = errors.New("raftdv: cannot confirm the leader, because some voter does not take part: use a read index instead")
+var ErrCannotConfirm = errors.New("raftdv: cannot confirm leadership because some voter does not support it: use a read index instead")
 
 // A confirmer holds the callers that are waiting in ConfirmLeader. driver.mu guards its state.
 type confirmer struct {
@@ -22,19 +22,20 @@ type confirmer struct {
 	counts  metrics.Confirmations
 }
 
-// ConfirmLeader waits until a majority has confirmed that this member leads. It needs neither the
-// disk nor the raft loop of any member.
+// ConfirmLeader waits until a majority has confirmed that this member is the leader. It depends on
+// neither the disk nor the raft loop of any member.
 //
 // If it returns nil, there was a moment during the call at which no fenced entry of a later term
-// was committed (see Fence) and no later leader was confirmed. While calls are less than ten
+// was committed (see Fence) and no later leader was confirmed. As long as calls are less than ten
 // seconds apart and a majority is reachable, it returns without a round trip. That guarantee
-// depends on the rates of the members' clocks; docs/decisions/0014-leases.md has the assumptions.
+// depends on the rates of the members' clocks; docs/decisions/0014-leases.md states the
+// assumptions.
 //
-// If fresh is set, the call takes one round trip, and proves without any assumption on clocks that
-// no entry of a later term was committed before it began.
+// If fresh is true, the call takes one round trip and proves, without any assumption about clocks,
+// that no entry of a later term was committed before the call began.
 //
 // ConfirmLeader returns ErrCannotConfirm if CanConfirmLeader is or becomes false. At a member that
-// does not lead or cannot reach a majority, it waits until ctx is done and returns ctx.Err().
+// is not the leader or cannot reach a majority, it waits until ctx is done and returns ctx.Err().
 func (t *Transport) ConfirmLeader(ctx context.Context, fresh bool) error {
 	return t.confirmer.confirm(ctx, fresh)
 }

@@ -28,8 +28,8 @@ type controlHandler struct {
 	membership *membership
 }
 
-// Met takes what the peer says of itself. It is known before the first frame of that process
-// arrives.
+// Met records the incarnation and features that a peer announced in a handshake. It is called
+// before the first frame from that incarnation arrives.
 func (h *controlHandler) Met(m bootstrap.Process) {
 	p := h.peer
 	h.setProcess(m)
@@ -42,7 +42,7 @@ func (h *controlHandler) Met(m bootstrap.Process) {
 	}
 }
 
-// setProcess takes what a process of the peer can do.
+// setProcess stores what a peer announced and passes its features to the engine.
 func (h *controlHandler) setProcess(m bootstrap.Process) {
 	p := h.peer
 	was := p.isStock()
@@ -65,8 +65,8 @@ func (h *controlHandler) setProcess(m bootstrap.Process) {
 	}
 }
 
-// forgetImpostor forgets what somebody has said who dialled in the peer's name, as a newer process than the
-// one that has answered.
+// forgetImpostor discards the state left by a dialer that claimed a higher incarnation of the peer
+// than answered, the incarnation that responded at the peer's URL.
 func (h *controlHandler) forgetImpostor(answered uint64) {
 	p := h.peer
 	h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Restarted(now, p.member, answered) })
@@ -81,17 +81,18 @@ func (h *controlHandler) forgetImpostor(answered uint64) {
 		r.stream.AddPeer(p.member)
 		if p.paused.Load() {
 			r.stream.WithholdRow(p.member, true)
-			if !p.paused.Load() { // it was mended meanwhile
+			if !p.paused.Load() { // The peer was resumed concurrently.
 				r.stream.WithholdRow(p.member, false)
 			}
 		}
-		if p.ctx.Err() != nil { // it was removed meanwhile
+		if p.ctx.Err() != nil { // The peer was removed concurrently.
 			r.stream.RemovePeer(p.member)
 		}
 	}
 }
 
-// Connected looks at the sessions of udp, shm and verbs: what they are made of may have changed.
+// Connected is called when a control stream has been established or authenticated. The keys of the
+// udp, shm and verbs sessions may have changed, so it rechecks them.
 func (h *controlHandler) Connected(heard bool) {
 	p := h.peer
 	if heard {
@@ -101,17 +102,18 @@ func (h *controlHandler) Connected(heard bool) {
 	signal(h.requests.rerouted)
 }
 
-// Failed is told of dials while there is no control stream.
+// Failed is called when a dial fails while the peer has no control stream. If nobody is true, no
+// process is running at the peer's URL.
 func (h *controlHandler) Failed(err error, nobody bool) {
 	p := h.peer
 	stranger := errors.Is(err, bootstrap.ErrStranger)
 	if h.cfg.RequireFabric && stranger {
-		h.inner.AddPeer(p.id, p.control.URLs()) // once
+		h.inner.AddPeer(p.id, p.control.URLs()) // Repeated calls have no effect.
 		p.rafthttp.unknownToPeer.Store(true)
 	}
 	nobody = nobody && !(h.cfg.TrustFabric && h.reachedDirectly())
 	if bootstrap.Foreign(err) || stranger || nobody {
-		h.snapshots.transfers.Forgotten(p.member, 0, fmt.Errorf("member %s has ended or was restarted: %w", p.id, err))
+		h.snapshots.transfers.Forgotten(p.member, 0, fmt.Errorf("member %s exited or was restarted: %w", p.id, err))
 	}
 	if nobody {
 		h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Absent(now, p.member) })
@@ -124,7 +126,7 @@ func (h *controlHandler) Failed(err error, nobody bool) {
 	}
 }
 
-// reachedDirectly: a fabric that is no relay reaches the peer.
+// reachedDirectly reports whether a fabric other than the relay fabric reaches the peer.
 func (h *controlHandler) reachedDirectly() bool {
 	p := h.peer
 	r := h.driver.reach(p)
@@ -136,23 +138,25 @@ func (h *controlHandler) reachedDirectly() bool {
 	return false
 }
 
-// Died tells the engine, which would wait for silence.
+// Died reports the peer's exit to the engine, which would otherwise have to wait for a timeout.
 func (h *controlHandler) Died() {
 	p := h.peer
 	h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Gone(now, p.member) })
 }
 
-// Answers sees to rafthttp, which is not to be used any more with a peer that has just got to
-// know this member, nor by a former URL.
+// Answers is called when a server responds at one of the peer's current URLs. It ends any temporary
+// use of rafthttp, and moves rafthttp off a former URL.
 func (h *controlHandler) Answers() {
 	p := h.peer
-	if p.rafthttp.unknownToPeer.Swap(false) { // or it ended, and came back as stock etcd or with another release
+	// The peer now knows this member, or has restarted with another transport.
+	if p.rafthttp.unknownToPeer.Swap(false) {
 		h.wg.Go(func() { h.fallback.disconnect(p) })
 	}
 	h.fallback.reconnect(p)
 }
 
-// Link is asked by the bootstrap, which then makes a relay to the peer, or ends it.
+// Link returns the state of the direct link, from which the bootstrap decides whether to open or
+// close a relay connection.
 func (h *controlHandler) Link() bootstrap.Link {
 	p := h.peer
 	r := h.driver.reach(p)
@@ -164,7 +168,8 @@ func (h *controlHandler) Link() bootstrap.Link {
 	}
 }
 
-// Relays is asked by the bootstrap for this member's relays to the peer, and for those of others.
+// Relays reports whether the peer is reachable directly, and returns the members that can relay to
+// it, best first.
 func (h *controlHandler) Relays() (direct bool, relays []fabric.MemberID) {
 	p := h.peer
 	r := h.driver.reach(p)

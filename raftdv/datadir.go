@@ -48,7 +48,8 @@ type stateFiles struct {
 	viewErr error // result of the last write of the view state; guarded by driver.mu
 }
 
-// replace puts b into a channel that holds one, in place of an older one; nil: there is nothing new.
+// replace puts b into c, which has capacity one, discarding any older value. It does nothing if b
+// is nil.
 func replace(c chan []byte, b []byte) {
 	if b == nil {
 		return
@@ -60,21 +61,22 @@ func replace(c chan []byte, b []byte) {
 	c <- b
 }
 
-// nextIncarnation returns the number of this process. If the file cannot be read or written, the clock alone decides: a number
-// derived from the file would be used again by the next process. Should the clock have been set back, peers accept the lower number
-// as soon as this process answers under its URL.
+// nextIncarnation returns this process's incarnation. If the file cannot be read or written, it
+// uses the clock alone, because the next process would reuse a number derived from the file. If the
+// clock has been set back, peers accept the lower number as soon as this process responds at its
+// peer URL.
 func (sf *stateFiles) nextIncarnation() uint64 {
 	file := sf.cfg.IncarnationFile
 	n, err := durable.NextIncarnation(file, sf.started)
 	if err == nil {
 		return n
 	}
-	sf.lg.Warn("cannot use the incarnation file; taking the incarnation from the clock", sf.idField(), zap.Error(err))
-	_ = durable.Remove(file) // if it was damaged, the next start writes a new one
+	sf.lg.Warn("cannot use the incarnation file; deriving the incarnation from the clock", sf.idField(), zap.Error(err))
+	_ = durable.Remove(file) // If the file was corrupt, the next start writes a new one.
 	return durable.ClockIncarnation(sf.started)
 }
 
-// run writes votes on views and what is known of others' disks, one after the other.
+// run performs the requested writes, one at a time, until the transport stops.
 func (sf *stateFiles) run() {
 	for {
 		select {
@@ -88,7 +90,8 @@ func (sf *stateFiles) run() {
 	}
 }
 
-// readViewState reads this member's votes on views, or begins them if it is new and has somebody to agree with.
+// readViewState returns the contents of Config.ViewFile. If the file does not exist and the cluster
+// has more than one member, it creates the file with the state of a new member.
 func (sf *stateFiles) readViewState(cfg barrier.Config) ([]byte, error) {
 	file := sf.cfg.ViewFile
 	if cfg.Epoch == 0 {
@@ -99,7 +102,7 @@ func (sf *stateFiles) readViewState(cfg barrier.Config) ([]byte, error) {
 		return saved, nil
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read its votes: %w: make the file readable", err)
+		return nil, fmt.Errorf("read view state: %w: make the file readable", err)
 	}
 	if len(cfg.Voters)+len(cfg.Outgoing)+len(cfg.Learners) == 1 {
 		return nil, errAlone
@@ -115,7 +118,7 @@ func (sf *stateFiles) readViewState(cfg barrier.Config) ([]byte, error) {
 		return nil, err
 	}
 	if err := durable.Write(file, saved); err != nil {
-		return nil, fmt.Errorf("keep that this member is new: %w", err)
+		return nil, fmt.Errorf("persist initial view state: %w", err)
 	}
 	return saved, nil
 }
@@ -131,7 +134,7 @@ func (sf *stateFiles) writeViewState(b []byte) {
 		if err == nil {
 			return
 		}
-		sf.lg.Error("votes on views cannot be written: this member takes no part in changes of the view",
+		sf.lg.Error("failed to write the view state; this member cannot take part in view changes",
 			sf.idField(), zap.Error(err), zap.Duration("again-in", viewRetry))
 		select {
 		case <-time.After(viewRetry):
@@ -141,7 +144,8 @@ func (sf *stateFiles) writeViewState(b []byte) {
 	}
 }
 
-// readPeerPositions gives the engine what an earlier process knew of others, and how far the log goes.
+// readPeerPositions loads the peers' log positions that the previous process saved into the new
+// engine.
 func (sf *stateFiles) readPeerPositions() {
 	if file := sf.cfg.PeerPositionsFile; file != "" {
 		saved, err := os.ReadFile(file)
@@ -149,23 +153,23 @@ func (sf *stateFiles) readPeerPositions() {
 			err = sf.driver.engine.Recall(saved)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			sf.lg.Warn("what was known of other members' disks cannot be read: only running members know it now",
+			sf.lg.Warn("failed to read the saved log positions of peers; only running members can detect rollbacks",
 				sf.idField(), zap.String("file", file), zap.Error(err))
 		}
 	}
 }
 
-// writePeerPositions writes what is known of others for the next process.
+// writePeerPositions saves the peers' log positions for the next process.
 func (sf *stateFiles) writePeerPositions(b []byte) {
 	if sf.cfg.PeerPositionsFile == "" || b == nil {
 		return
 	}
 	if err := durable.Write(sf.cfg.PeerPositionsFile, b); err != nil {
-		sf.lg.Warn("what is known of other members' disks cannot be written", sf.idField(), zap.Error(err))
+		sf.lg.Warn("failed to save the log positions of peers", sf.idField(), zap.Error(err))
 	}
 }
 
-// flush does so when all else has ended.
+// flush saves the final log positions of the peers. Stop calls it after all goroutines have exited.
 func (sf *stateFiles) flush() {
 	sf.driver.mu.Lock()
 	b := sf.driver.engine.Memory()

@@ -53,7 +53,8 @@ func (d *driver) init(cfg engine.Config) (err error) {
 	return err
 }
 
-// input gives the engine something and takes what comes of it.
+// input calls f with the engine and the current time under mu, and then handles the engine's
+// output.
 func (d *driver) input(f func(m *engine.Engine, now ordered.Instant)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -62,14 +63,15 @@ func (d *driver) input(f func(m *engine.Engine, now ordered.Instant)) {
 	d.finish(now)
 }
 
-// now is the time of an input, read with mu held. That takes as long as the rest of many an input:
-// it is read once for what belongs together.
+// now returns the current time. The caller must hold mu. Reading the clock costs as much as a
+// typical input, so related calls share one reading.
 func (d *driver) now() ordered.Instant {
 	clock, since := d.clock.Read()
 	return ordered.Instant{Mono: d.began + since, Clock: clock}
 }
 
-// begin is now, and tells the engine of peers whose messages wait for raft.
+// begin returns the time for an input. It first tells the engine which peers have messages waiting
+// for raft, so that those peers are not considered silent.
 func (d *driver) begin() ordered.Instant {
 	now := d.now()
 	if d.inRaft.Load() > 0 {
@@ -82,7 +84,8 @@ func (d *driver) begin() ordered.Instant {
 	return now
 }
 
-// finish takes what came of inputs, with mu held, which it lets go of while ports are called.
+// finish handles the output of an input. The caller must hold mu, which finish releases while it
+// calls ports.
 func (d *driver) finish(now ordered.Instant) {
 	d.take()
 	d.publish(now)
@@ -93,7 +96,8 @@ func (d *driver) rearm(now ordered.Instant) {
 	d.alarm.Set(d.engine.Deadline(), now.Mono)
 }
 
-// take queues what the engine wants done; mu is held.
+// take passes the engine's output on and wakes the goroutines that have work. The caller must hold
+// mu.
 func (d *driver) take() {
 	if !d.engine.Idle() {
 		d.output(d.engine.Take())
@@ -107,7 +111,7 @@ func (d *driver) take() {
 	}
 }
 
-// run lets time pass.
+// run advances the engine at each of its deadlines, until the transport stops.
 func (d *driver) run() {
 	defer d.alarm.Stop()
 	for {
@@ -125,7 +129,7 @@ func (d *driver) run() {
 	}
 }
 
-// reach says how a peer is reached; nothing is known of one that was removed.
+// reach returns the state of the links to a peer. All links are down for a removed peer.
 func (d *driver) reach(p *peer) engine.Reach {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -136,7 +140,7 @@ func (d *driver) reach(p *peer) engine.Reach {
 	return r
 }
 
-// port is a port for a frame to a peer, as choose picks it; nil: nothing takes it.
+// port returns the port that choose selects for a frame to p, or nil if it selects none.
 func (d *driver) port(p *peer, choose func(e *engine.Engine, id fabric.MemberID) int) *fabricPort {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -32,53 +32,53 @@ const (
 // ParseElectionMode returns the mode named "off", "observe" or "on".
 func ParseElectionMode(s string) (ElectionMode, error) { return election.ParseMode(s) }
 
-// ElectionState is what a member knows of elections.
+// ElectionState describes a member's view of elections.
 type ElectionState struct {
-	// Mode is the one in force, Wanted the one that was set, and Why says what
-	// stands between the two.
+	// Mode is the election mode in effect, and ConfiguredMode is the mode that was requested.
+	// ModeReason explains why they differ.
 	Mode           string `json:"mode"`
 	ConfiguredMode string `json:"configured_mode"`
 	ModeReason     string `json:"mode_reason,omitempty"`
-	// Term is the highest that is known, Claimant who leads in it, if Leads, or
-	// campaigns; "" if nobody.
+	// Term is the highest known term. LeaderOrCandidate is its leader if HasLeader is true, and
+	// otherwise its candidate. It is empty if there is neither.
 	Term              uint64 `json:"term"`
 	LeaderOrCandidate string `json:"leader_or_candidate,omitempty"`
 	HasLeader         bool   `json:"has_leader"`
-	// Suspected: this member suspects the claimant. Electing: an election is on.
+	// Suspected reports whether this member suspects LeaderOrCandidate, and InProgress whether an
+	// election is under way.
 	Suspected  bool `json:"suspected"`
 	InProgress bool `json:"in_progress"`
-	// AbstainReason is why this member would endorse nobody now, "" if it would.
+	// AbstainReason explains why this member would not endorse any nominee now. It is empty if the
+	// member would.
 	AbstainReason string `json:"abstain_reason,omitempty"`
-	// LeaderSuspectAfter is the silence, in milliseconds, after which this member would suspect
-	// its leader, if that leader has work to do. It is 0 unless another member leads.
+	// LeaderSuspectAfter is the silence, in milliseconds, after which this member would suspect a
+	// busy leader. It is 0 unless another member is the leader.
 	LeaderSuspectAfter float64 `json:"leader_suspect_after_ms,omitempty"`
-	// HeldMessages counts the messages that are kept from raft now.
+	// HeldMessages is the number of messages that the arbiter is currently withholding from raft.
 	HeldMessages int `json:"held_messages"`
-	// Elections counts those that this member saw from their start to a leader,
-	// FalseSuspicions the members that it suspected and that lived.
+	// Elections counts the elections that this member observed from start to finish.
+	// FalseSuspicions counts the times that a suspected member turned out to be alive.
 	Elections       uint64        `json:"elections"`
 	FalseSuspicions uint64        `json:"false_suspicions"`
 	Last            *LastElection `json:"last,omitempty"`
 }
 
-// LastElection is the last election that this member saw from its start to a
-// leader.
+// LastElection describes the most recent election that a member observed from start to finish.
 type LastElection struct {
 	Ended time.Time `json:"ended"`
 	Term  uint64    `json:"term"`
-	// Leader is who won.
+	// Leader is the winner.
 	Leader string `json:"leader"`
-	// Nominee is whom this member endorsed last in it, "" if nobody.
+	// Nominee is the member that this member endorsed last, or empty if it endorsed none.
 	Nominee string `json:"nominee,omitempty"`
-	// Previous is the leader or candidate before, "" if there was none, and Reason
-	// why this member suspected it, "" if it did not.
+	// Previous is the previous leader or candidate, if any. Reason is why this member suspected it,
+	// or empty if it did not.
 	Previous string `json:"previous,omitempty"`
 	Reason   string `json:"reason,omitempty"`
-	// Rounds are the campaigns, as far as this member was asked for its vote or
-	// campaigned itself.
+	// Rounds is the number of campaigns that this member ran or was asked to vote in.
 	Rounds int `json:"rounds"`
-	// Detection is the time from the last sign of the old leader to the start
-	// of the election, Took that from there to a leader. In milliseconds.
+	// Detection is the time from the last contact with the old leader to the start of the election.
+	// Duration is the time from then until a new leader was known. Both are in milliseconds.
 	Detection float64 `json:"detection_ms"`
 	Duration  float64 `json:"duration_ms"`
 }
@@ -90,7 +90,7 @@ type electionTracker struct {
 	record   electionRecord // guarded by driver.mu
 }
 
-// handle counts an event, and has it told. mu is held.
+// handle counts an event and schedules its report. The caller must hold driver.mu.
 func (et *electionTracker) handle(v *election.Event) {
 	if last := et.record.add(v, time.Now()); last != nil {
 		et.metrics.Election(last.Rounds, v.Took, v.Detection)
@@ -107,7 +107,8 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 		Duration:  milliseconds(v.Took),
 		Detection: milliseconds(v.Detection),
 	}
-	if v.Kind != election.EventHeldBack && v.Kind != election.EventDiscarded { // an attacker could make any number of them
+	// An attacker could cause any number of these events.
+	if v.Kind != election.EventHeldBack && v.Kind != election.EventDiscarded {
 		processEvents.add(Event{Time: at, Member: et.localID.String(), Peer: idText(v.Member), Election: what})
 	}
 	level := zapcore.InfoLevel
@@ -115,20 +116,20 @@ func (et *electionTracker) report(at time.Time, v *election.Event) {
 	case election.EventRefusedTerm, election.EventOverflow, election.EventGaveUp, election.EventDisruptive:
 		level = zapcore.WarnLevel
 	case election.EventHeldBack, election.EventDiscarded, election.EventLate, election.EventRound, election.EventRefused, election.EventAttemptTimeout:
-		level = zapcore.DebugLevel // any number of them
+		level = zapcore.DebugLevel // These events can be very frequent.
 	}
 	if c := et.lg.Check(level, "election: "+what.text(idText(v.Member))); c != nil {
 		c.Write(et.idField(), zap.Uint64("term", v.Term))
 	}
 }
 
-// campaign is a round: a candidate of a term.
+// A campaign identifies one round of an election by its term and candidate.
 type campaign struct {
 	term   uint64
 	member fabric.MemberID
 }
 
-// maxRoundsCounted bounds the rounds that are told apart in one election.
+// maxRoundsCounted limits the number of rounds that are counted for one election.
 const maxRoundsCounted = 64
 
 // eventCount is the key under which an arbiter's events are counted.
@@ -137,12 +138,12 @@ type eventCount struct {
 	reason string
 }
 
-// electionRecord is what is remembered of elections.
+// electionRecord accumulates election statistics and the details of the current election.
 type electionRecord struct {
 	counts   map[eventCount]uint64
-	nominees map[fabric.MemberID]uint64 // by member: how often this one endorsed it
-	rounds   map[campaign]struct{}      // of the election that is on
-	led      uint64                     // the newest term that somebody was seen to lead
+	nominees map[fabric.MemberID]uint64 // how often this member has endorsed each member
+	rounds   map[campaign]struct{}      // campaigns in the current election
+	led      uint64                     // highest term known to have had a leader
 	previous fabric.MemberID
 	reason   string
 	nominee  fabric.MemberID
@@ -156,14 +157,14 @@ func (r *electionRecord) init() {
 	r.rounds = map[campaign]struct{}{}
 }
 
-// forget drops what is kept of members that are no more.
+// forget drops the statistics of members that are no longer voters.
 func (r *electionRecord) forget(m *election.Members) {
 	maps.DeleteFunc(r.nominees, func(id fabric.MemberID, _ uint64) bool {
 		return !slices.Contains(m.Voters, id) && !slices.Contains(m.Outgoing, id)
 	})
 }
 
-// add takes an event, and returns the election that it ends, if it ends one.
+// add records an event. If the event completes an election, add returns its summary.
 func (r *electionRecord) add(v *election.Event, now time.Time) (ended *LastElection) {
 	r.counts[eventCount{v.Kind, v.Reason}]++
 	switch v.Kind {
@@ -176,7 +177,7 @@ func (r *electionRecord) add(v *election.Event, now time.Time) (ended *LastElect
 		r.nominee = v.Member
 		r.nominees[v.Member]++
 	case election.EventRound:
-		// A row tells who leads before the vote requests of its campaign arrive.
+		// A row can announce the new leader before the vote requests of its campaign arrive.
 		if v.Term > r.led && len(r.rounds) < maxRoundsCounted {
 			r.rounds[campaign{v.Term, v.Member}] = struct{}{}
 		}
@@ -202,8 +203,7 @@ func (r *electionRecord) add(v *election.Event, now time.Time) (ended *LastElect
 	return ended
 }
 
-// reset forgets what was seen of an election that is over, or that nobody sees to
-// its end.
+// reset discards the details of an election that has finished or whose end will not be observed.
 func (r *electionRecord) reset() {
 	clear(r.rounds)
 	r.previous = 0
@@ -211,8 +211,8 @@ func (r *electionRecord) reset() {
 	r.nominee = 0
 }
 
-// countedEvents are the events in the order in which they are shown, the usual
-// reasons first, those that never happened included.
+// countedEvents returns the event counts sorted by kind and reason. It includes zero counts for
+// known kinds and reasons that have not occurred.
 func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 	all := maps.Clone(r.counts)
 	for kind := election.EventSuspected; kind <= election.EventRefused; kind++ {
@@ -232,8 +232,8 @@ func (r *electionRecord) countedEvents() (events []metrics.EventCount) {
 	return events
 }
 
-// knownReasons have a series from the start, so that their first event shows in
-// a rate.
+// knownReasons lists the reasons whose metric series exist from the start, so that rate queries
+// show their first event.
 var knownReasons = map[election.EventKind][]string{
 	election.EventSuspected: {"silence", "closed", "deaf", "stalled", "nobody", "campaign", "lost", "removed", "denied"},
 	election.EventNominated: {"own term", "raised term"},
@@ -242,10 +242,11 @@ var knownReasons = map[election.EventKind][]string{
 	election.EventAbstained: {"pledged", "late", "leads", "learner", "majority unknown", "position unknown", "restarted", "backing off", "slow disk", "term too far", "disk went back", "asks"},
 }
 
-// ElectionEvent: something happened in an election, or to the suspicion that may
-// lead to one. The event's Peer is whom it is about, "" if nobody.
+// An ElectionEvent reports a step in an election, or a suspicion that may lead to one. Event.Peer
+// is the member concerned, if any.
 type ElectionEvent struct {
-	// Kind is the name of one of package election's events.
+	// Kind names the step, for example "suspected", "started", "endorsed", "nominated" or
+	// "elected".
 	Kind    string `json:"kind"`
 	Term    uint64 `json:"term,omitempty"`
 	Attempt int    `json:"attempt,omitempty"`
@@ -255,20 +256,20 @@ type ElectionEvent struct {
 	Detection float64 `json:"detection_ms,omitempty"`
 }
 
-// text describes the event; who is whom it is about.
+// text describes the event. who is the ID of the member concerned, or empty.
 func (e *ElectionEvent) text(who string) string {
 	who = cmp.Or(who, "nobody")
 	switch e.Kind {
 	case election.EventSuspected.String():
 		return fmt.Sprintf("%s is suspected in term %d%s (%.1f ms)", who, e.Term, reasonSuffix(e.Reason), e.Duration)
 	case election.EventFalseSuspicion.String():
-		return fmt.Sprintf("%s was suspected and lives: it was silent for %.1f ms", who, e.Duration)
+		return fmt.Sprintf("false suspicion: %s responded after %.1f ms", who, e.Duration)
 	case election.EventStarted.String():
-		return fmt.Sprintf("a majority suspects %s, who had term %d", who, e.Term)
+		return fmt.Sprintf("election started: a majority suspects %s in term %d", who, e.Term)
 	case election.EventEndorsed.String():
 		return fmt.Sprintf("this member endorses %s in attempt %d after term %d", who, e.Attempt, e.Term)
 	case election.EventNominated.String():
-		return fmt.Sprintf("this member is nominated and campaigns: %s %d", e.Reason, e.Term)
+		return fmt.Sprintf("this member was nominated and starts a campaign (%s %d)", e.Reason, e.Term)
 	case election.EventFailed.String():
 		return fmt.Sprintf("nominee %s failed%s", who, reasonSuffix(e.Reason))
 	case election.EventRound.String():
@@ -277,27 +278,27 @@ func (e *ElectionEvent) text(who string) string {
 		if e.Duration == 0 && e.Detection == 0 {
 			return fmt.Sprintf("%s leads term %d", who, e.Term)
 		}
-		return fmt.Sprintf("%s leads term %d, %.1f ms after the start of the election, which came %.1f ms after the last sign of its predecessor", who, e.Term, e.Duration, e.Detection)
+		return fmt.Sprintf("%s leads term %d; the election took %.1f ms, after %.1f ms to detect the failure", who, e.Term, e.Duration, e.Detection)
 	case election.EventHeldBack.String():
-		return fmt.Sprintf("campaign of %s for term %d is held back%s", who, e.Term, reasonSuffix(e.Reason))
+		return fmt.Sprintf("delaying the campaign of %s for term %d%s", who, e.Term, reasonSuffix(e.Reason))
 	case election.EventDiscarded.String():
-		return fmt.Sprintf("campaign of %s for term %d is discarded", who, e.Term)
+		return fmt.Sprintf("discarded the campaign of %s for term %d", who, e.Term)
 	case election.EventAbstained.String():
 		return fmt.Sprintf("this member abstains%s", reasonSuffix(e.Reason))
 	case election.EventGaveUp.String():
-		return fmt.Sprintf("no campaign came of the suspicion against %s: raft is on its own for a while", who)
+		return fmt.Sprintf("no campaign followed the suspicion of %s; leaving the election to raft's timers for a while", who)
 	case election.EventRefusedTerm.String():
-		return fmt.Sprintf("%s says term %d, too far above what is known: its row is not followed", who, e.Term)
+		return fmt.Sprintf("ignoring the row of %s because its term %d is implausibly high", who, e.Term)
 	case election.EventLate.String():
-		return fmt.Sprintf("this member's loop was late by %.1f ms: nobody is suspected for that time", e.Duration)
+		return fmt.Sprintf("the local timer fired %.1f ms late; that time does not count as silence of peers", e.Duration)
 	case election.EventDisruptive.String():
-		return fmt.Sprintf("%s campaigns again and again, for term %d now, and nobody asked it to: it is not heard as a candidate until it has stopped; look at its log, and restart it", who, e.Term)
+		return fmt.Sprintf("%s keeps campaigning without being nominated (now for term %d); ignoring its campaigns until it stops: check its log and restart it", who, e.Term)
 	case election.EventRefused.String():
-		return fmt.Sprintf("an answer of %s for term %d is lost: it would depose a leader that works, or is of who campaigns again and again", who, e.Term)
+		return fmt.Sprintf("dropped a response from %s with term %d, because it would depose a healthy leader or its sender is disruptive", who, e.Term)
 	case election.EventAttemptTimeout.String():
-		return fmt.Sprintf("attempts of an election have %.0f ms now, as round trips go", e.Duration)
+		return fmt.Sprintf("adjusted the election attempt timeout to %.0f ms to match round-trip times", e.Duration)
 	case election.EventOverflow.String():
-		return fmt.Sprintf("a message of %s passed that should have been held: too many are", who)
+		return fmt.Sprintf("passed a message from %s to raft without delay because too many messages are held", who)
 	}
 	return fmt.Sprintf("%s about %s", e.Kind, who)
 }

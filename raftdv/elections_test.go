@@ -542,7 +542,7 @@ func TestRafthttpOnlyVoterDisablesArbitration(t *testing.T) {
 		t.Errorf("reason = %q, want rafthttp-only voter 2", why)
 	}
 	m.Voters = []fabric.MemberID{1, 9}
-	if why := nodes[0].dv.membership.unsupportedVoter(&m); !strings.Contains(why, "voter 9 is no peer") {
+	if why := nodes[0].dv.membership.unsupportedVoter(&m); !strings.Contains(why, "voter 9 is not a peer") {
 		t.Errorf("reason = %q, want unknown voter 9", why)
 	}
 }
@@ -579,7 +579,7 @@ func TestModeReasonSurvivesRefresh(t *testing.T) {
 	for i := range election.MaxMembers + 1 {
 		many = append(many, fabric.MemberID(i+1))
 	}
-	for want, voters := range map[string][]fabric.MemberID{"too many members": many, "nobody is known to vote": nil} {
+	for want, voters := range map[string][]fabric.MemberID{"too many members": many, "voters are not known": nil} {
 		t.Run(want, func(t *testing.T) {
 			var now atomic.Pointer[Members]
 			now.Store(&Members{Voters: []fabric.MemberID{1}})

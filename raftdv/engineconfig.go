@@ -11,19 +11,19 @@ import (
 )
 
 const (
-	// orderIdleBeat is how often the row goes out when nothing is ordered: more seldom
-	// than the arbiter has it go, which is as good.
+	// orderIdleBeat is the heartbeat interval of link tracking and ordering in an idle cluster. It
+	// is longer than idleBeat because the arbiter's heartbeats serve both.
 	orderIdleBeat = idleBeat * 6 / 5
-	// idleBeat is how often members are heard that nobody waits for: each row of
-	// theirs wakes all the others. They are suspected after three.
+	// idleBeat is the heartbeat interval of members that no peer is waiting for. It is long because
+	// every row wakes all peers. Such a member is suspected after three missed heartbeats.
 	idleBeat = 10 * engine.SuspectAfter / 3
-	// holdLimit is election's default.
+	// holdLimit is the longest time for which the arbiter withholds a message from raft.
 	holdLimit = 100 * time.Millisecond
-	// warmUp: see member.Config.
+	// warmUp is the period after startup during which this member is slower to suspect its leader.
 	warmUp = 3 * time.Second
 )
 
-// initEngine makes the engine; the ports are there.
+// initEngine creates the engine and loads its saved state. The ports must be open.
 func (t *Transport) initEngine() error {
 	cfg := engine.Config{
 		Self:            t.self(),

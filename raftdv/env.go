@@ -44,7 +44,8 @@ func (e *env) idField() zap.Field { return zap.String("local-member-id", e.local
 // newSignal returns a channel for use with signal.
 func newSignal() chan struct{} { return make(chan struct{}, 1) }
 
-// signal has whoever waits for c look, once.
+// signal wakes the goroutine that waits on c without blocking. Signals that it has not received yet
+// are coalesced.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -61,7 +62,7 @@ func errorText(err error) string {
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// idText is "" for nobody.
+// idText formats a member ID, or returns "" for the zero ID.
 func idText(id fabric.MemberID) string {
 	if id == 0 {
 		return ""

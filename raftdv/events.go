@@ -7,17 +7,16 @@ import (
 	"time"
 )
 
-// maxEvents bounds the events of a process that are kept for watchers.
+// maxEvents is the number of recent events that a process retains for EventsAfter.
 const maxEvents = 1024
 
-// Event is something that happened to a transport. Of Route, Link, Activity,
-// Election, View, Disk and Claims one is set.
+// An Event reports a change in a transport. Exactly one of its pointer fields is set.
 type Event struct {
-	// Number rises by one with each event of the process.
+	// Number increases by one with each event in the process.
 	Number   uint64         `json:"number"`
 	Time     time.Time      `json:"time"`
-	Member   string         `json:"member"` // whose transport it is
-	Peer     string         `json:"peer"`   // whom it is about, "" if nobody
+	Member   string         `json:"member"` // the member that reports the event
+	Peer     string         `json:"peer"`   // the member concerned, if any
 	Route    *RouteEvent    `json:"route,omitempty"`
 	Link     *LinkEvent     `json:"link,omitempty"`
 	Activity *ActivityEvent `json:"activity,omitempty"`
@@ -27,22 +26,21 @@ type Event struct {
 	Audit    *AuditReport   `json:"audit,omitempty"`
 }
 
-// RouteEvent: messages to the peer take another fabric.
+// A RouteEvent reports that messages to the peer now use a different fabric.
 type RouteEvent struct {
 	From   string `json:"from"`
 	To     string `json:"to"`
 	Reason string `json:"reason,omitempty"`
 }
 
-// LinkEvent: a fabric reaches the peer, or does not any more.
+// A LinkEvent reports that the link to the peer on one fabric has come up or gone down.
 type LinkEvent struct {
 	Fabric string `json:"fabric"`
 	Up     bool   `json:"up"`
 	Reason string `json:"reason,omitempty"`
 }
 
-// ActivityEvent: the peer's transport is heard on its control stream, or not
-// any more.
+// An ActivityEvent reports that the peer has started or stopped responding on its control stream.
 type ActivityEvent struct {
 	Active bool   `json:"active"`
 	Reason string `json:"reason,omitempty"`
@@ -69,20 +67,21 @@ func (e *ViewEvent) text() string {
 	return fmt.Sprintf("view %d has %s", e.Number, strings.Join(e.Members, ", "))
 }
 
+// String describes the event in one line.
 func (e *Event) String() string {
 	switch {
 	case e.View != nil:
 		return e.View.text()
 	case e.Route != nil:
-		return fmt.Sprintf("messages to %s take %s, not %s any more%s", e.Peer, e.Route.To, e.Route.From, reasonSuffix(e.Route.Reason))
+		return fmt.Sprintf("route to %s is now %s, was %s%s", e.Peer, e.Route.To, e.Route.From, reasonSuffix(e.Route.Reason))
 	case e.Link != nil && e.Link.Up:
-		return fmt.Sprintf("%s reaches %s", e.Link.Fabric, e.Peer)
+		return fmt.Sprintf("%s link to %s is up", e.Link.Fabric, e.Peer)
 	case e.Link != nil:
-		return fmt.Sprintf("%s does not reach %s%s", e.Link.Fabric, e.Peer, reasonSuffix(e.Link.Reason))
+		return fmt.Sprintf("%s link to %s is down%s", e.Link.Fabric, e.Peer, reasonSuffix(e.Link.Reason))
 	case e.Activity != nil && e.Activity.Active:
-		return e.Peer + " is heard"
+		return e.Peer + " is active"
 	case e.Activity != nil:
-		return fmt.Sprintf("%s is not heard any more%s", e.Peer, reasonSuffix(e.Activity.Reason))
+		return fmt.Sprintf("%s is inactive%s", e.Peer, reasonSuffix(e.Activity.Reason))
 	case e.Election != nil:
 		return e.Election.text(e.Peer)
 	case e.Rollback != nil:
@@ -100,15 +99,15 @@ func reasonSuffix(reason string) string {
 	return ": " + reason
 }
 
-// eventLog keeps the last events for any number of readers.
+// eventLog is a ring buffer of recent events that any number of readers can follow.
 type eventLog struct {
 	mu      sync.Mutex // guards the fields below
 	last    uint64
-	ring    []Event // event n at (n-1) % maxEvents
+	ring    []Event // event n is at index (n-1) % maxEvents
 	changed chan struct{}
 }
 
-// processEvents are the events of this process.
+// processEvents holds the events of all transports in this process.
 var processEvents eventLog
 
 func (l *eventLog) add(e Event) {
@@ -127,8 +126,7 @@ func (l *eventLog) add(e Event) {
 	}
 }
 
-// after returns the events with greater numbers, how many of them are not kept
-// any more, and what is closed when there is another one.
+// after implements EventsAfter.
 func (l *eventLog) after(number uint64) (events []Event, missed uint64, changed <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -144,7 +142,7 @@ func (l *eventLog) after(number uint64) (events []Event, missed uint64, changed 
 	return events, missed, l.changed
 }
 
-// LastEvent is the number of the last event of this process, 0 if there was
+// LastEvent returns the number of the most recent event in this process, or 0 if there has been
 // none.
 func LastEvent() uint64 {
 	processEvents.mu.Lock()
@@ -152,9 +150,9 @@ func LastEvent() uint64 {
 	return processEvents.last
 }
 
-// EventsAfter returns the events of all transports of this process with greater
-// numbers, as far as they are kept, how many are not, and a channel that is
-// closed when there is another one.
+// EventsAfter returns the events after the given number, from all transports in this process. Only
+// the last 1024 events are retained; missed is the number of requested events that have been
+// discarded. The channel is closed when the next event occurs.
 func EventsAfter(number uint64) (events []Event, missed uint64, changed <-chan struct{}) {
 	return processEvents.after(number)
 }

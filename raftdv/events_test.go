@@ -91,13 +91,13 @@ func note(seen map[string]bool, e *Event) {
 
 func TestEventString(t *testing.T) {
 	for want, e := range map[string]Event{
-		"messages to 2 take stream, not udp any more: timeout": {Peer: "2", Route: &RouteEvent{"udp", "stream", "timeout"}},
-		"messages to 2 take udp, not rafthttp any more":        {Peer: "2", Route: &RouteEvent{From: "rafthttp", To: "udp"}},
-		"udp reaches 2":              {Peer: "2", Link: &LinkEvent{Fabric: "udp", Up: true, Reason: "x"}},
-		"udp does not reach 2: x":    {Peer: "2", Link: &LinkEvent{Fabric: "udp", Reason: "x"}},
-		"2 is heard":                 {Peer: "2", Activity: &ActivityEvent{Active: true}},
-		"2 is not heard any more: x": {Peer: "2", Activity: &ActivityEvent{Reason: "x"}},
-		"event 7 about 2":            {Number: 7, Peer: "2"},
+		"route to 2 is now stream, was udp: timeout": {Peer: "2", Route: &RouteEvent{"udp", "stream", "timeout"}},
+		"route to 2 is now udp, was rafthttp":        {Peer: "2", Route: &RouteEvent{From: "rafthttp", To: "udp"}},
+		"udp link to 2 is up":                        {Peer: "2", Link: &LinkEvent{Fabric: "udp", Up: true, Reason: "x"}},
+		"udp link to 2 is down: x":                   {Peer: "2", Link: &LinkEvent{Fabric: "udp", Reason: "x"}},
+		"2 is active":                                {Peer: "2", Activity: &ActivityEvent{Active: true}},
+		"2 is inactive: x":                           {Peer: "2", Activity: &ActivityEvent{Reason: "x"}},
+		"event 7 about 2":                            {Number: 7, Peer: "2"},
 	} {
 		if got := e.String(); got != want {
 			t.Errorf("got %q, want %q", got, want)

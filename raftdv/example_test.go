@@ -85,7 +85,7 @@ func ExampleConfig_Validate() {
 	}
 	fmt.Println(cfg.Validate())
 	// Output:
-	// elections need to know the members: set Config.Members
+	// elections require the cluster membership: set Config.Members
 	// <nil>
 }
 

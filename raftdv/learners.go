@@ -22,12 +22,12 @@ import (
 //   - Ordered delivery: a learner belongs to no view until it is promoted (package barrier), so its
 //     messages bypass the order.
 
-// unsupportedVoter names a voter that does not take part, "" if there is none: one that
-// has another transport or one that knows no elections, or that only rafthttp
-// reaches. Of a voter that was never met it is not known; it is counted in.
+// unsupportedVoter returns why some voter cannot take part in arbitrated elections, or "" if all
+// can. A voter cannot if it runs stock rafthttp, runs a version without elections, or is reachable
+// only over rafthttp. A voter that has never connected is assumed to take part.
 func (s *membership) unsupportedVoter(m *election.Members) string {
 	if len(m.Voters) == 0 {
-		return "nobody is known to vote yet"
+		return "the voters are not known yet"
 	}
 	for _, id := range slices.Concat(m.Voters, m.Outgoing) {
 		if id == s.self() {
@@ -36,11 +36,11 @@ func (s *membership) unsupportedVoter(m *election.Members) string {
 		p := s.peers.get(types.ID(id))
 		switch {
 		case p == nil:
-			return fmt.Sprintf("voter %s is no peer of this transport", id)
+			return fmt.Sprintf("voter %s is not a peer of this transport", id)
 		case p.isStock():
 			return fmt.Sprintf("voter %s speaks rafthttp only", id)
 		case p.process().Features != 0 && p.process().Features&bootstrap.FeatureElections == 0:
-			return fmt.Sprintf("voter %s has a version without elections", id)
+			return fmt.Sprintf("voter %s runs a version without fast elections", id)
 		case p.isRafthttpOnly():
 			return fmt.Sprintf("voter %s is reached over rafthttp only", id)
 		}

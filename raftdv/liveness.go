@@ -14,15 +14,15 @@ import (
 	"github.com/raftdv/dv/internal/engine"
 )
 
-// checksPerTimeout is how often within the control timeout the streams are
-// looked at; maxWatch is the longest pause, after which a peer that has come
-// back is used again.
+// The monitor checks the control streams checksPerTimeout times per Config.ControlTimeout, and at
+// least every maxCheckInterval. That interval also bounds how long a recovered peer remains unused.
 const (
 	checksPerTimeout = 4
 	maxCheckInterval = 250 * time.Millisecond
 )
 
-// maxSilenceBeforeStall bounds how old a sign of life may be that a late loop accepts again.
+// maxSilenceBeforeStall limits the silence that a local stall excuses. A peer that was last heard
+// earlier than this before the stall was detected gets no fresh timeout.
 const maxSilenceBeforeStall = 10 * time.Second
 
 // A monitor periodically checks every peer's control stream for silence. Its goroutine, run, also
@@ -35,8 +35,8 @@ type monitor struct {
 	router   *router
 }
 
-// run looks at the control streams: silence shuts udp, shm and verbs, longer
-// silence ends the peer's activity. It also keeps the routes of HTTP requests current.
+// run checks the control streams until the transport stops. A short silence disables udp, shm and
+// verbs for the peer, and a longer one marks the peer inactive.
 func (mo *monitor) run() {
 	tick := time.NewTicker(min(mo.cfg.ControlTimeout/checksPerTimeout, maxCheckInterval))
 	defer tick.Stop()
@@ -78,9 +78,9 @@ func (mo *monitor) check(p *peer) {
 	p.retrySessions()
 }
 
-// heardWithin reports whether the control stream was heard within a
-// timeout. If this member itself ran late, it may have had no chance to hear:
-// the timeout then begins anew, and nobody is suspected.
+// heardWithin reports whether heard, the time of the last keep-alive, lies within timeout. If this
+// process has stalled since then, it may have missed keep-alives, so the timeout restarts from the
+// end of the stall.
 func (p *peer) heardWithin(heard time.Time, timeout time.Duration) bool {
 	if heard.IsZero() {
 		return false
@@ -91,8 +91,8 @@ func (p *peer) heardWithin(heard time.Time, timeout time.Duration) bool {
 	return time.Since(heard) < timeout
 }
 
-// connected reports whether something comes on the control stream that this member dialled to
-// the peer.
+// connected reports whether keep-alives are arriving on the control stream that this member dialed
+// to the peer.
 func (p *peer) connected() bool {
 	return p.control.Dialled() && p.heardWithin(p.ports.stream().stream.LastKeepAlive(p.member), p.control.Timeout())
 }
@@ -107,8 +107,8 @@ func (p *peer) activeSince() time.Time {
 	return p.inner.ActiveSince(p.id)
 }
 
-// activate keeps the time since which the peer was heard over rafthttp, if it
-// was: changing the fabric is no interruption.
+// activate marks the peer active. If it was already active over rafthttp, the earlier time is kept,
+// because a change of fabric is not an interruption.
 func (p *peer) activate() {
 	since := time.Now()
 	if over := p.inner.ActiveSince(p.id); !over.IsZero() && over.Before(since) {
@@ -134,16 +134,16 @@ func (p *peer) deactivate(why error) {
 	if !was.IsZero() {
 		p.metrics.Active(false)
 		p.publish(Event{Activity: &ActivityEvent{Reason: errorText(why)}})
-		p.env.lg.Info("peer's transport is not heard any more", zap.String("remote-peer-id", p.id.String()),
+		p.env.lg.Info("peer became inactive", zap.String("remote-peer-id", p.id.String()),
 			zap.Duration("was-heard-for", time.Since(was)), zap.Error(why))
 	}
 }
 
-// deactivateIfSilent ends the peer's activity when its stream has been quiet for longer
-// than rafthttp would wait for its own.
+// deactivateIfSilent marks the peer inactive if its control stream has been silent for longer than
+// rafthttp's read timeout.
 func (p *peer) deactivateIfSilent(heard time.Time) {
 	if !heard.IsZero() && time.Since(heard) > rafthttp.ConnReadTimeout {
-		p.deactivate(errors.New("nothing heard for " + rafthttp.ConnReadTimeout.String()))
+		p.deactivate(errors.New("no data for " + rafthttp.ConnReadTimeout.String()))
 	}
 }
 
@@ -155,7 +155,7 @@ func (s *peerSet) contacts() (all []engine.Sign) {
 	return all
 }
 
-// contact are what ports know of peers.
+// contact returns the times at which the ports last received data and acks from the peer.
 func (p *peer) contact() engine.Sign {
 	since := func(at time.Time) time.Duration {
 		if at.IsZero() {
@@ -184,9 +184,9 @@ func (p *peer) contact() engine.Sign {
 	return s
 }
 
-// ActiveSince is the time since which the peer's transport loop has been
-// heard without a break, zero if it is not heard now. A delivery ack does not
-// count: it comes from the fabric.
+// ActiveSince returns the time since which the peer's transport has been responding without
+// interruption, or the zero time if it is not responding. Delivery acks do not count, because the
+// fabric sends them even if the transport is stuck.
 func (t *Transport) ActiveSince(id types.ID) time.Time {
 	p := t.peers.get(id)
 	if p == nil {
@@ -195,7 +195,7 @@ func (t *Transport) ActiveSince(id types.ID) time.Time {
 	return p.activeSince()
 }
 
-// ActivePeers is the number of peers that are heard now.
+// ActivePeers returns the number of peers that are currently responding.
 func (t *Transport) ActivePeers() int {
 	n := 0
 	for _, p := range t.peers.all() {
@@ -206,15 +206,16 @@ func (t *Transport) ActivePeers() int {
 	return n
 }
 
-// silencePollInterval is how often Silent looks at the peers.
+// silencePollInterval is how often SilentPeers checks the peers.
 const silencePollInterval = 20 * time.Millisecond
 
-// SilentPeers returns the peers that are inactive, or that are not heard within Config.ControlTimeout from
-// now. It returns as soon as it has heard all others, or when ctx is done. A stock peer is judged by
-// ActiveSince alone.
+// SilentPeers returns the peers that are inactive, or that send nothing within
+// Config.ControlTimeout of the call. It returns as soon as all other peers have been heard from, or
+// when ctx is done. A stock peer is judged by ActiveSince alone.
 //
 // A hung leader is replaced long before its connections time out and ActiveSince changes. A program
-// that retries a configuration change should therefore use Silent to check that it keeps a quorum.
+// that retries a configuration change should therefore use SilentPeers to check that the change
+// preserves a quorum.
 func (t *Transport) SilentPeers(ctx context.Context) (silent []types.ID) {
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.ControlTimeout)
 	defer cancel()

@@ -49,17 +49,17 @@ func (m Members) internal() election.Members {
 }
 
 const (
-	// membersInterval is how often the membership is asked for.
+	// membersInterval is how often Config.Members is polled.
 	membersInterval = maxCheckInterval
-	// minElectionTimeout: raft's own elections must not come before one that is
-	// arbitrated may have ended.
+	// minElectionTimeout is the shortest raft election timeout that leaves an arbitrated election
+	// time to finish first.
 	minElectionTimeout = 2 * (engine.SuspectAfter + holdLimit)
 )
 
 var (
-	errNoMembers = errors.New("elections need to know the members: set Config.Members")
+	errNoMembers = errors.New("elections require the cluster membership: set Config.Members")
 	errAlone     = errors.New("this is the only member: views begin when a second one is added")
-	errNoEpoch   = errors.New("the epoch of the configuration is not known: a member of etcd that starts for the first time knows it when it has caught up, other programs have Config.Members tell it")
+	errNoEpoch   = errors.New("the configuration's epoch is unknown: a new etcd member learns it when it catches up, and other programs must set Members.Epoch")
 )
 
 // membership polls Config.Members, passes the configuration to the engine, and decides whether
@@ -86,8 +86,8 @@ type membership struct {
 // refreshSoon asks run to refresh the configuration without waiting for the next tick.
 func (s *membership) refreshSoon() { signal(s.wake) }
 
-// run looks at the membership. It has a goroutine of its own: whoever knows the
-// members may take their time, and no deadline waits for that.
+// run refreshes the configuration until the transport stops. It has its own goroutine because
+// Config.Members may block, and that must not delay the engine's timers.
 func (s *membership) run() {
 	tick := time.NewTicker(membersInterval)
 	defer tick.Stop()
@@ -102,11 +102,12 @@ func (s *membership) run() {
 	}
 }
 
-// refresh asks who the members are, and whether all voters can take part.
+// refresh calls Config.Members, checks whether all voters can take part in elections, and updates
+// the engine.
 func (s *membership) refresh() {
 	s.refreshMu.Lock()
 	defer s.refreshMu.Unlock()
-	m := s.cfg.Members().internal() // outside of the lock: it is not ours
+	m := s.cfg.Members().internal() // Call the program without holding driver.mu.
 	stock := s.unsupportedVoter(&m)
 	m.Stock = stock != ""
 	s.orderer.configure(&m, stock)
@@ -128,11 +129,11 @@ func (s *membership) refresh() {
 		mode := s.wanted
 		if s.cfg.ElectionTimeout < minElectionTimeout && mode != election.Off {
 			mode = election.Off
-			why = fmt.Sprintf("raft's election timeout %v is below %v: its own elections would come first", s.cfg.ElectionTimeout, minElectionTimeout)
+			why = fmt.Sprintf("raft's election timeout %v is below %v, so raft would start its own elections first", s.cfg.ElectionTimeout, minElectionTimeout)
 		}
 		if s.mode != mode {
 			s.mode = mode
-			s.elections.record.reset() // what was seen before is no part of what comes
+			s.elections.record.reset() // Events seen in the old mode do not belong to the next election.
 			e.SetMode(now, mode)
 		}
 		say = s.explain(why)
@@ -140,9 +141,9 @@ func (s *membership) refresh() {
 	say()
 }
 
-// explain keeps why elections are raft's own although they should not be, and
-// returns what says so, once: without the lock, as a log may take its time. mu is
-// held.
+// explain records why elections are not arbitrated. It returns a function that logs the reason if
+// it has changed. The caller must hold driver.mu, and must call the function after releasing it,
+// because logging may block.
 func (s *membership) explain(why string) (say func()) {
 	if s.wanted == election.Off {
 		why = ""
@@ -154,7 +155,7 @@ func (s *membership) explain(why string) (say func()) {
 	wanted := s.wanted
 	return func() {
 		if why != "" {
-			s.lg.Info("elections are raft's own", s.idField(), zap.String("reason", why))
+			s.lg.Info("elections are not arbitrated", s.idField(), zap.String("reason", why))
 		} else {
 			s.lg.Info("elections are arbitrated", s.idField(), zap.Stringer("mode", wanted))
 		}
@@ -165,8 +166,8 @@ func sameMembers(a, b *election.Members) bool {
 	return a.Stock == b.Stock && a.Epoch == b.Epoch && slices.Equal(a.Voters, b.Voters) && slices.Equal(a.Outgoing, b.Outgoing) && slices.Equal(a.Learners, b.Learners)
 }
 
-// SetElections switches the arbiter of this member, now and until the next
-// start. It fails where nobody tells the transport who the members are.
+// SetElections changes this member's election mode until the next start. It returns an error if the
+// mode is unknown, or if the mode is not ElectionsOff and Config.Members is nil.
 func (t *Transport) SetElections(m ElectionMode) error { return t.membership.setMode(m) }
 
 // setMode implements Transport.SetElections.
@@ -179,7 +180,7 @@ func (s *membership) setMode(m ElectionMode) error {
 	s.wanted = m
 	s.driver.mu.Unlock()
 	if was != m {
-		s.lg.Info("elections switched", s.idField(), zap.Stringer("from", was), zap.Stringer("to", m))
+		s.lg.Info("election mode changed", s.idField(), zap.Stringer("from", was), zap.Stringer("to", m))
 	}
 	s.refresh()
 	return nil
@@ -188,14 +189,14 @@ func (s *membership) setMode(m ElectionMode) error {
 func (s *membership) checkMode(m election.Mode) error {
 	switch {
 	case m > election.On:
-		return fmt.Errorf("elections: %v is unknown: use off, observe or on", m)
+		return fmt.Errorf("unknown election %v: use off, observe or on", m)
 	case m != election.Off && s.cfg.Members == nil:
 		return errNoMembers
 	}
 	return nil
 }
 
-// describeElections adds what is known of elections.
+// describeElections fills in the election fields of state and of its peers.
 func (s *membership) describeElections(state *State) {
 	if s.cfg.Members == nil {
 		return
@@ -225,7 +226,8 @@ func (s *membership) describeElections(state *State) {
 	}
 	for i := range state.Peers {
 		if p, ok := byID[state.Peers[i].Member]; ok {
-			if a.Mode != election.Off { // who speaks rafthttp alone may have nothing to say to this member
+			// In mode off, silence means nothing: a stock peer may have no reason to send.
+			if a.Mode != election.Off {
 				state.Peers[i].Suspected = p.Suspected
 				state.Peers[i].SuspectAfter = milliseconds(p.SuspectAfter)
 			}

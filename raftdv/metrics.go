@@ -9,7 +9,8 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 )
 
-// newMetrics takes part in the process's metrics, where etcd shows its own.
+// newMetrics registers the transport's metrics in the default Prometheus registry, which etcd also
+// uses.
 func (t *Transport) newMetrics() *metrics.Transport {
 	m, err := metrics.New(metrics.Config{
 		Registry:  prometheus.DefaultRegisterer,
@@ -22,7 +23,7 @@ func (t *Transport) newMetrics() *metrics.Transport {
 		Claims:    t.audit.Status,
 	})
 	if err != nil {
-		t.lg.Warn("some metrics will not be shown", zap.Error(err))
+		t.lg.Warn("failed to register some metrics", zap.Error(err))
 	}
 	return m
 }

@@ -5,8 +5,7 @@ import (
 	"time"
 )
 
-// maxNotifications bounds the events that wait to be logged and shown to watchers;
-// the oldest go.
+// maxNotifications limits the notifier's queue. When it overflows, the oldest entries are dropped.
 const maxNotifications = 256
 
 // A notifier logs and publishes events on its own goroutine, in the order in which they occurred,

@@ -8,7 +8,8 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// Pause drops everything to and from all peers, without a word, until Resume.
+// Pause silently drops all traffic to and from all peers until Resume is called. It is intended for
+// tests.
 func (t *Transport) Pause() {
 	for _, p := range t.peers.all() {
 		t.pause(p, true)
@@ -16,7 +17,7 @@ func (t *Transport) Pause() {
 	t.inner.Pause()
 }
 
-// Resume ends Pause.
+// Resume undoes Pause.
 func (t *Transport) Resume() {
 	t.inner.Resume()
 	for _, p := range t.peers.all() {
@@ -24,7 +25,8 @@ func (t *Transport) Resume() {
 	}
 }
 
-// CutPeer drops everything to and from one peer until MendPeer.
+// CutPeer silently drops all traffic to and from one peer until MendPeer is called. It is intended
+// for tests.
 func (t *Transport) CutPeer(id types.ID) {
 	if p := t.peers.get(id); p != nil {
 		t.pause(p, true)
@@ -32,7 +34,7 @@ func (t *Transport) CutPeer(id types.ID) {
 	t.inner.CutPeer(id)
 }
 
-// MendPeer ends CutPeer.
+// MendPeer undoes CutPeer.
 func (t *Transport) MendPeer(id types.ID) {
 	t.inner.MendPeer(id)
 	if p := t.peers.get(id); p != nil {
@@ -40,8 +42,8 @@ func (t *Transport) MendPeer(id types.ID) {
 	}
 }
 
-// pause drops everything to and from the peer, rows as well: they would show a
-// member that is cut off to be alive.
+// pause starts or stops dropping the traffic of one peer. Rows are dropped too, because they would
+// show that the member is alive.
 func (t *Transport) pause(p *peer, on bool) {
 	p.paused.Store(on)
 	t.driver.input(func(m *engine.Engine, _ ordered.Instant) { m.Pause(p.member, on) })

@@ -19,12 +19,13 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/peerhttp"
 )
 
-// peerSet has the peers. Who reads it needs no lock: the list is replaced as a whole.
+// A peerSet holds the transport's peers. Readers need no lock, because writers replace the whole
+// list.
 type peerSet struct {
 	list    atomic.Pointer[[]*peer] // sorted by id
-	mu      sync.Mutex              // held by whoever changes peers; guards the fields below
+	mu      sync.Mutex              // serializes changes to list and guards the fields below
 	removed removedPeers
-	stopped bool // set once
+	stopped bool // set by Stop
 }
 
 func (s *peerSet) all() []*peer {
@@ -34,9 +35,9 @@ func (s *peerSet) all() []*peer {
 	return nil
 }
 
-// get finds a peer; nil if there is none.
+// get returns the peer with the given ID, or nil.
 func (s *peerSet) get(id types.ID) *peer {
-	for _, p := range s.all() { // a few
+	for _, p := range s.all() { // Clusters are small, so a linear search is fast.
 		if p.id == id {
 			return p
 		}
@@ -44,7 +45,7 @@ func (s *peerSet) get(id types.ID) *peer {
 	return nil
 }
 
-// replace has change make another list of a copy. It is called with mu held.
+// replace applies change to a copy of the list and publishes the result. The caller must hold mu.
 func (s *peerSet) replace(change func([]*peer) []*peer) {
 	list := change(slices.Clone(s.all()))
 	s.list.Store(&list)
@@ -61,7 +62,8 @@ func (s *peerSet) remove(p *peer) {
 	s.replace(func(list []*peer) []*peer { return slices.DeleteFunc(list, func(o *peer) bool { return o == p }) })
 }
 
-// AddPeer adds a peer. It panics on bad URLs and after Stop, as rafthttp does.
+// AddPeer adds a peer with the given URLs, unless it already exists. Like rafthttp, it panics if a
+// URL is invalid or the transport has been stopped.
 func (t *Transport) AddPeer(id types.ID, us []string) {
 	t.peers.mu.Lock()
 	defer t.peers.mu.Unlock()
@@ -73,7 +75,7 @@ func (t *Transport) AddPeer(id types.ID, us []string) {
 	}
 	urls, err := types.NewURLs(us)
 	if err != nil {
-		t.lg.Panic("failed NewURLs", zap.Strings("urls", us), zap.Error(err))
+		t.lg.Panic("invalid peer URLs", zap.Strings("urls", us), zap.Error(err))
 	}
 	if !t.cfg.RequireFabric {
 		t.inner.AddPeer(id, us)
@@ -119,16 +121,16 @@ func (t *Transport) newPeer(id types.ID, urls types.URLs) *peer {
 func (t *Transport) startPeer(p *peer) {
 	p.metrics.Route(p.routeName())
 	p.control.Start()
-	// These call raft, which may wait for a lock that the caller of RemovePeer has: only
-	// the transport's Stop waits for them.
+	// This goroutine calls raft, which may wait for a lock that the caller of RemovePeer holds.
+	// Therefore only Stop waits for it, and RemovePeer does not.
 	t.wg.Go(func() { t.stepper.runProposals(p) })
 }
 
-// AddRemote adds a member that helps this one to catch up; it is reached over
-// rafthttp only.
+// AddRemote adds a member that is not a peer yet but can help this member to catch up. It is
+// reached over rafthttp only.
 func (t *Transport) AddRemote(id types.ID, us []string) { t.inner.AddRemote(id, us) }
 
-// RemovePeer removes a peer. Messages to it in flight are dropped.
+// RemovePeer removes a peer and drops the messages in flight to it.
 func (t *Transport) RemovePeer(id types.ID) {
 	t.peers.mu.Lock()
 	defer t.peers.mu.Unlock()
@@ -139,7 +141,7 @@ func (t *Transport) removePeer(id types.ID) {
 	p := t.peers.get(id)
 	if p != nil {
 		t.peers.remove(p)
-		p.stop() // what it has begun may still open sessions
+		p.stop() // Stop first, because the peer's goroutines may still open sessions.
 		for _, r := range t.ports.list {
 			r.removePeer(p.member)
 		}
@@ -160,7 +162,7 @@ func (t *Transport) RemoveAllPeers() {
 	}
 }
 
-// UpdatePeer gives a peer other URLs.
+// UpdatePeer changes a peer's URLs. It ignores unknown peers, and panics if a URL is invalid.
 func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	t.peers.mu.Lock()
 	defer t.peers.mu.Unlock()
@@ -170,19 +172,20 @@ func (t *Transport) UpdatePeer(id types.ID, us []string) {
 	}
 	urls, err := types.NewURLs(us)
 	if err != nil {
-		t.lg.Panic("failed NewURLs", zap.Strings("urls", us), zap.Error(err))
+		t.lg.Panic("invalid peer URLs", zap.Strings("urls", us), zap.Error(err))
 	}
 	t.audit.SetPeer(p.member, us)
 	t.inner.UpdatePeer(id, us)
 	p.updateURLs(urls)
 }
 
-// maxRemovedPeers bounds the removed peers that are remembered.
+// maxRemovedPeers limits how many removed peers are remembered.
 const maxRemovedPeers = 64
 
-// removedPeers remembers the tokens of peers that were removed. A member that has applied a snapshot removes all its peers and adds
-// them again; with other tokens it would refuse them until each side had dialled the
-// other anew, and take those that it is cut off from for members that have not started.
+// removedPeers remembers the authentication tokens of recently removed peers. After applying a
+// snapshot, etcd removes all peers and adds them again. With new tokens, the member would reject
+// each peer until both sides had redialed, and would mistake partitioned peers for peers that have
+// not started.
 type removedPeers struct {
 	list []removedPeer // oldest first
 }
@@ -192,7 +195,7 @@ type removedPeer struct {
 	tokens bootstrap.Tokens
 }
 
-// remember is told that p was removed.
+// remember saves the tokens of p, which has just been removed.
 func (f *removedPeers) remember(p *peer) {
 	f.drop(p.id)
 	if len(f.list) == maxRemovedPeers {
@@ -201,7 +204,8 @@ func (f *removedPeers) remember(p *peer) {
 	f.list = append(f.list, removedPeer{p.id, p.control.Tokens()})
 }
 
-// restore gives p what it had, and reports whether it has the URLs that it had.
+// restore gives p its saved tokens, if any. It reports whether p had been removed and has the same
+// URLs as before.
 func (f *removedPeers) restore(p *peer) (same bool) {
 	for _, was := range f.list {
 		if was.id == p.id {

@@ -16,28 +16,28 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/session"
 )
 
-// streamQueueFrames bounds the frames of one lane to one peer that wait for
-// their ack; raft has up to 512 MsgApps under way, with many small ones after
-// each other.
+// streamQueueFrames limits the unacknowledged frames for each lane and peer on the stream fabric.
+// It is large because raft keeps up to 512 MsgApps in flight and may send many small ones in a row.
 const streamQueueFrames = 1 << 16
 
-// streamQueueBytes bounds the log entries among them: more would only be old when it leaves
-// over a slow link.
+// streamQueueBytes limits the size of the unacknowledged appends to one peer. On a slow link, a
+// longer queue would only deliver stale data.
 const streamQueueBytes = 8 << 20
 
-// rowInterval is how long members that a row says nothing to may wait for it:
-// acks concern their leader alone, who gets them at once.
+// rowInterval is the longest delay of a row to peers that are not waiting for it. For example, an
+// ack in a row is sent immediately only to the leader.
 const rowInterval = time.Second
 
-// FabricRelay is the fabric to a peer by relays: its control streams run
-// through tunnels that those keep open. It is no setting of Config.Fabrics: it is
-// there unless Config.NoRelays is set, and used when nothing else reaches the peer.
+// FabricRelay names the route to a peer through other members, which forward its control streams.
+// It cannot be listed in Config.Fabrics. Unless relays are disabled, it is used when no other
+// fabric reaches the peer.
 const FabricRelay = "relay"
 
-// relayAddress is what people are told of where relays are.
-const relayAddress = "by members that reach both"
+// relayAddress is shown as the address of the relay fabric.
+const relayAddress = "through other members"
 
-// fabricPort is this member's attachment to one fabric, by which it reaches all peers that have it too.
+// A fabricPort is this member's endpoint on one fabric. It reaches all peers that use the same
+// fabric.
 type fabricPort struct {
 	name    string
 	index   int
@@ -45,7 +45,7 @@ type fabricPort struct {
 	caps    fabric.Capabilities
 	stream  *stream.Port
 	session session.Port
-	err     error // why it could not be opened; then port is nil
+	err     error // why the fabric could not be opened, in which case port is nil
 	addr    string
 }
 
@@ -78,9 +78,8 @@ type portSet struct {
 	list []*fabricPort // in order of preference
 }
 
-// open opens the configured fabrics. The stream is opened even if it is
-// not listed, and must be there: its connections are the control streams of all
-// others.
+// open opens the configured fabrics. It always opens the stream fabric, even if that is not listed,
+// because the other fabrics depend on its control streams.
 func (ps *portSet) open(newHandler func(*fabricPort) portHandler) error {
 	names := slices.Clone(ps.cfg.Fabrics)
 	if !slices.Contains(names, FabricStream) {
@@ -98,7 +97,7 @@ func (ps *portSet) open(newHandler func(*fabricPort) portHandler) error {
 			return r.err
 		}
 		if r.err != nil {
-			ps.lg.Warn("fabric cannot be used", ps.idField(), zap.String("fabric", name), zap.Error(r.err))
+			ps.lg.Warn("failed to open fabric", ps.idField(), zap.String("fabric", name), zap.Error(r.err))
 			continue
 		}
 		r.caps = r.port.Capabilities()
@@ -108,7 +107,7 @@ func (ps *portSet) open(newHandler func(*fabricPort) portHandler) error {
 		ps.lg.Info("opened fabric", ps.idField(), zap.String("fabric", name), zap.String("address", r.addr))
 	}
 	if usable == 0 && ps.cfg.RequireFabric {
-		return fmt.Errorf("no fabric of %v can be used and rafthttp is not allowed: mend one, or allow the fall-back", ps.cfg.Fabrics)
+		return fmt.Errorf("none of the fabrics %v could be opened and the rafthttp fallback is disabled: fix a fabric or allow the fallback", ps.cfg.Fabrics)
 	}
 	return nil
 }
@@ -175,7 +174,7 @@ func (ps *portSet) openSessionPort(name string, h fabric.Handler) (session.Port,
 	case FabricVerbs:
 		return session.OpenVerbs(cfg, h)
 	}
-	return nil, fmt.Errorf("fabric %q is unknown: use any of %v", name, knownFabrics)
+	return nil, fmt.Errorf("unknown fabric %q: use any of %v", name, knownFabrics)
 }
 
 func (ps *portSet) close() {
@@ -186,12 +185,12 @@ func (ps *portSet) close() {
 	}
 }
 
-// stream is the port of the control streams. There always is one.
+// stream returns the port of the stream fabric, which always exists.
 func (ps *portSet) stream() *fabricPort {
 	return ps.list[slices.IndexFunc(ps.list, func(r *fabricPort) bool { return r.name == FabricStream })]
 }
 
-// relay is nil without relays.
+// relay returns the port of the relay fabric, or nil if relays are disabled.
 func (ps *portSet) relay() *fabricPort {
 	if r := ps.list[len(ps.list)-1]; r.name == FabricRelay && r.stream != nil {
 		return r
@@ -199,8 +198,8 @@ func (ps *portSet) relay() *fabricPort {
 	return nil
 }
 
-// setGates lets udp, shm and verbs be used only while the peer URLs answer, unless
-// their addresses were given explicitly and are trusted.
+// setGates enables udp, shm and verbs for a peer if its URL answers, and disables them otherwise.
+// With Config.TrustFabric, fabrics with explicitly configured addresses stay enabled.
 func (ps *portSet) setGates(id fabric.MemberID, answers bool) {
 	for _, r := range ps.list {
 		if r.session != nil {
@@ -209,7 +208,7 @@ func (ps *portSet) setGates(id fabric.MemberID, answers bool) {
 	}
 }
 
-// offers are udp, shm and verbs that peers may use to reach this member.
+// offers returns the udp, shm and verbs addresses that this member advertises to its peers.
 func (ps *portSet) offers() map[string]bootstrap.Offer {
 	offers := map[string]bootstrap.Offer{}
 	for _, r := range ps.list {
@@ -220,8 +219,8 @@ func (ps *portSet) offers() map[string]bootstrap.Offer {
 	return offers
 }
 
-// visitStats shows what ports count: peers are added after Start, when the ports do
-// not change any more.
+// visitStats calls visit for each port that reports statistics. It needs no lock, because the ports
+// do not change after Start.
 func (ps *portSet) visitStats(visit func(name string, stats fabric.StatsReporter)) {
 	for _, r := range ps.list {
 		if stats, ok := r.port.(fabric.StatsReporter); ok {
@@ -230,7 +229,7 @@ func (ps *portSet) visitStats(visit func(name string, stats fabric.StatsReporter
 	}
 }
 
-// The values of peer.route that are no index of Transport.fabrics.
+// Values of peer.route that do not refer to a port.
 const (
 	routeRafthttp = -1
 	routeNone     = -2

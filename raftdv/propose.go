@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 )
 
-// maxRetryWindow is for how long an attempt can be retried if its context has no deadline.
+// maxRetryWindow is how long an attempt can be retried if its context has no deadline.
 const maxRetryWindow = time.Minute
 
 // A Proposal is an entry for Transport.Propose.
@@ -21,8 +21,8 @@ type Proposal struct {
 	// Unbound proposes the same entry through raft, as raft.Node.Propose or ProposeConfChange does.
 	// It is called, at most once, when the entry cannot be bound to a term. No retry follows it.
 	Unbound func(context.Context) error
-	// MayRetry, if not nil, is called before each retry, and after a wait for a leader. It may
-	// block. If it returns false the proposal is given up, and is certain never to be committed.
+	// MayRetry, if not nil, is called before each retry and after a wait for a leader. It may
+	// block. If it returns false, the proposal is abandoned and is certain never to be committed.
 	MayRetry func(context.Context) bool
 }
 
@@ -46,7 +46,7 @@ func (t *Transport) Propose(ctx context.Context, p Proposal) error {
 // RetriesEnabled reports whether Config.ProposalID is set, without which Propose never retries.
 func (t *Transport) RetriesEnabled() bool { return t.cfg.ProposalID != nil }
 
-// proposeCall is a call of Propose. It is the tag of its attempts in the engine.
+// A proposeCall is one call of Propose. The engine stores it as the tag of the call's attempts.
 type proposeCall struct {
 	ctx context.Context
 	Proposal
@@ -65,7 +65,7 @@ type proposer struct {
 	counts metrics.Retries
 }
 
-// attempt makes one attempt. ctx is the context of p, or one derived from it.
+// attempt submits the proposal once. ctx must be p.ctx or derived from it.
 func (pr *proposer) attempt(ctx context.Context, p *proposeCall) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -140,7 +140,7 @@ func (pr *proposer) retry(lost engine.LostAttempt) {
 		pr.counts.Dropped++
 	}
 	pr.driver.mu.Unlock()
-	_ = pr.attempt(ctx, p) // The caller of Propose has no way to learn of an error; its context ends.
+	_ = pr.attempt(ctx, p) // Propose has already returned, so an error surfaces only as the caller's timeout.
 }
 
 func (pr *proposer) stats() metrics.Retries {

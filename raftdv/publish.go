@@ -16,9 +16,10 @@ type rowPublisher struct {
 	handoff chan struct{} // makes runPublisher the publisher
 }
 
-// publish sends the row to those who wait for it, with mu held, which it lets go of while a port is called. Nobody
-// is to wait for ports: who comes meanwhile leaves the row to whoever is at it. That may be
-// raft's own goroutine, so it does what is there now, and publishRest the rest.
+// publish sends this member's row to the peers that are waiting for it. The caller must hold mu,
+// which publish releases while it calls a port. If another goroutine is already publishing, publish
+// returns immediately and leaves the work to that goroutine. The caller may be raft's goroutine, so
+// publish sends only the rows that are due now and hands any further work to runPublisher.
 func (d *driver) publish(now ordered.Instant) {
 	if d.rows.active || !d.engine.News() && d.engine.Rows() == 0 {
 		return
@@ -26,13 +27,14 @@ func (d *driver) publish(now ordered.Instant) {
 	d.rows.active = true
 	d.publishNow(now)
 	if d.engine.News() || d.engine.Rows() > 0 {
-		d.rows.handoff <- struct{}{} // there is one right, and so there is room
+		d.rows.handoff <- struct{}{} // This cannot block, because there is only one publisher.
 	} else {
 		d.rows.active = false
 	}
 }
 
-// publishInBackground has publishRest publish what is for everybody: raft's own goroutine goes on. mu is held.
+// publishInBackground hands a row that is due for all peers to runPublisher, so that raft's
+// goroutine does not wait for ports. The caller must hold mu.
 func (d *driver) publishInBackground() {
 	if d.engine.News() && !d.rows.active {
 		d.rows.active = true
@@ -40,7 +42,7 @@ func (d *driver) publishInBackground() {
 	}
 }
 
-// publishNow publishes what waits now. It is called with mu held, and with the right to publish.
+// publishNow sends the rows that are currently due. The caller must hold mu and be the publisher.
 func (d *driver) publishNow(now ordered.Instant) {
 	if d.engine.News() {
 		d.mu.Unlock()
@@ -60,13 +62,13 @@ func (d *driver) publishNow(now ordered.Instant) {
 		}
 		d.mu.Unlock()
 		if err := d.ports.list[port].port.Publish(row, to); err != nil && !errors.Is(err, fabric.ErrClosed) {
-			d.lg.Warn("row could not be published", zap.String("fabric", d.ports.list[port].name), zap.Error(err))
+			d.lg.Warn("failed to publish row", zap.String("fabric", d.ports.list[port].name), zap.Error(err))
 		}
 		d.mu.Lock()
 	}
 }
 
-// runPublisher publishes for as long as somebody waits for the row, when it is handed the right to.
+// runPublisher takes over as the publisher on each handoff, and publishes until no row is due.
 func (d *driver) runPublisher() {
 	for {
 		select {

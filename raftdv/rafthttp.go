@@ -32,7 +32,7 @@ type fallback struct {
 
 func (t *Transport) newInner() *rafthttp.Transport {
 	server, leader := t.ServerStats, t.LeaderStats
-	if server == nil { // rafthttp cannot do without
+	if server == nil { // rafthttp requires non-nil statistics.
 		server = stats.NewServerStats(t.ID.String(), t.ID.String())
 	}
 	if leader == nil {
@@ -54,6 +54,7 @@ func (t *Transport) newInner() *rafthttp.Transport {
 	}
 }
 
+// Process validates a message that arrived over rafthttp and passes it on to raft.
 func (fb *fallback) Process(ctx context.Context, m *raftpb.Message) error {
 	from := fabric.MemberID(m.GetFrom())
 	p := fb.peers.get(types.ID(from))
@@ -81,44 +82,47 @@ func (fb *fallback) ReportSnapshot(id uint64, status raft.SnapshotStatus) {
 	fb.raft.ReportSnapshot(id, status)
 }
 
-// rafthttpPeer is what decides whether rafthttp is used with a peer, and by which URL.
+// rafthttpPeer holds the state that decides whether rafthttp is used with a peer, and at which URL.
 type rafthttpPeer struct {
-	// unknownToPeer: the peer does not know this member yet, so that it does not dial it. It
-	// learns of it from raft's messages, which go by rafthttp until then, whatever Require
-	// says.
+	// unknownToPeer is set while the peer does not know this member and therefore does not dial it.
+	// The peer learns of this member from raft's messages, so they use rafthttp until then, even
+	// with Config.RequireFabric.
 	unknownToPeer atomic.Bool
-	// urlChanged: rafthttp's streams that were there then may be those of a former URL.
+	// urlChanged is when one of the peer's URLs was removed. Streams opened before then may still
+	// use that URL.
 	urlChanged timing.Instant
-	// noFabricSince: no fabric has reached the peer since then; never: one does.
+	// noFabricSince is when the last fabric stopped reaching the peer. It is unset while a fabric
+	// reaches it.
 	noFabricSince timing.Instant
-	// lastMessage is when a message came by it last.
+	// lastMessage is when the last message arrived over rafthttp.
 	lastMessage timing.Instant
 }
 
-// mayUseRafthttp reports whether rafthttp may be used.
+// mayUseRafthttp reports whether messages to the peer may be sent over rafthttp.
 func (p *peer) mayUseRafthttp() bool {
 	return !p.env.cfg.RequireFabric || p.rafthttp.unknownToPeer.Load()
 }
 
-// isRafthttpOnly: no fabric has reached the peer for a while, and rafthttp does.
-// Only for a while: when a process ends, rafthttp may be the last to notice. And one that is cut off or
-// hangs stays active there for minutes, so that it has to be heard as well.
+// isRafthttpOnly reports whether rafthttp reaches the peer although no fabric has for
+// Config.RetryInterval. The delay is needed because rafthttp may be the last to notice that a
+// process has exited. The peer must also have been heard recently, because rafthttp considers a
+// partitioned or hung peer active for minutes.
 func (p *peer) isRafthttpOnly() bool {
 	_, off := p.rafthttp.noFabricSince.Get()
 	return off && !p.rafthttp.noFabricSince.Within(p.env.cfg.RetryInterval) && !p.inner.ActiveSince(p.id).IsZero() &&
 		(p.connected() || p.rafthttp.lastMessage.Within(p.env.cfg.RetryInterval))
 }
 
-// settleTime is what a peer that has just learned of this member is given to take what went by rafthttp.
+// settleTime is how long rafthttp stays connected to a peer that has just learned of this member,
+// so that messages in flight can arrive.
 const settleTime = time.Second
 
-// disconnect has rafthttp leave a peer that knows this member by now, when that has had
-// time for what it was given: the peer, which must not use it either, refuses its streams,
-// and would be asked for them for ever.
+// disconnect removes a peer from rafthttp after settleTime, once the peer knows this member. A peer
+// with RequireFabric rejects rafthttp's streams, so rafthttp would otherwise redial them forever.
 func (fb *fallback) disconnect(p *peer) {
 	select {
 	case <-time.After(settleTime):
-	case <-p.ctx.Done(): // who ends that sees to it
+	case <-p.ctx.Done(): // RemovePeer or Stop cleans up rafthttp.
 		return
 	}
 	if !p.rafthttp.unknownToPeer.Load() {
@@ -126,8 +130,8 @@ func (fb *fallback) disconnect(p *peer) {
 	}
 }
 
-// reconnect has rafthttp leave the streams that it has under a former URL; it would keep them
-// until they end, as they do with the peer's process. The peer has just answered under a new one.
+// reconnect makes rafthttp redial a peer that has just responded at a new URL. Otherwise rafthttp
+// would keep its streams to the old URL until the peer's process exits.
 func (fb *fallback) reconnect(p *peer) {
 	at, behind := p.rafthttp.urlChanged.Get()
 	if !behind || !p.mayUseRafthttp() {
@@ -137,7 +141,9 @@ func (fb *fallback) reconnect(p *peer) {
 	if since := fb.inner.ActiveSince(p.id); since.IsZero() || since.After(at) {
 		return
 	}
-	fb.wg.Go(func() { // who removes the peer has the lock, and waits for its goroutines
+	// Use a new goroutine, because RemovePeer holds the lock while it waits for the calling
+	// goroutine.
+	fb.wg.Go(func() {
 		fb.peers.mu.Lock()
 		defer fb.peers.mu.Unlock()
 		if fb.peers.stopped || fb.peers.get(p.id) != p {
@@ -151,8 +157,8 @@ func (fb *fallback) reconnect(p *peer) {
 	})
 }
 
-// rejectStreams refuses rafthttp's streams to peers that it is not spoken with. They go on
-// dialling them, and rafthttp would warn each time of a peer that is not in the cluster.
+// rejectStreams rejects rafthttp streams from peers with which rafthttp is not in use. Those peers
+// keep dialing, and rafthttp would log a warning about an unknown peer each time.
 func (fb *fallback) rejectStreams(inner http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from, err := types.IDFromString(path.Base(r.URL.Path))
@@ -162,6 +168,6 @@ func (fb *fallback) rejectStreams(inner http.Handler) http.Handler {
 		}
 		w.Header().Set("X-Etcd-Cluster-ID", fb.clusterID.String())
 		w.Header().Set("X-Server-Version", version.Version)
-		http.Error(w, "this member does not speak rafthttp", http.StatusNotFound)
+		http.Error(w, "rafthttp is disabled on this member", http.StatusNotFound)
 	})
 }

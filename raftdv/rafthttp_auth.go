@@ -21,30 +21,31 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/snapshot"
 )
 
-// Who may say what by rafthttp, which believes every message's From:
+// rafthttp trusts the From field of every message. The transport restricts that as follows:
 //
-//   - On streams of rafthttp comes what was asked for under a peer's URL. It is believed,
-//     as it is there.
-//   - Anybody can post a message. While a peer is connected, posts in its name have to
-//     show the token that this member gave out under the peer's URL. Peers use them
-//     when no fabric carries a message, also while the control streams live.
-//   - Posts of stock members, of peers that are not connected, and of members that this one
-//     has not read of yet are believed: they may be the only way to it.
-//   - What raft would panic on is refused from everybody.
+//   - Messages on rafthttp streams are trusted, because this member opened those streams to the
+//     peer's URL.
+//   - Anybody can POST a message. While a peer is connected, a post in its name must include a
+//     proof derived from the token that this member sent to the peer's URL. Connected peers post a
+//     message when no fabric can carry it.
+//   - Posts from stock members, disconnected peers and members that are not known yet are trusted,
+//     because posting may be their only way to reach this member.
+//   - Messages that would make raft panic are rejected regardless of their sender.
 //
-// The proof travels in a protobuf field that raft does not know.
+// The proof is carried in the protobuf field proofField, which raft does not define.
 const (
 	proofField = 29302
-	// maxPosted bounds a posted message, which may hold a whole snapshot.
+	// maxPosted limits the size of a posted message, which may contain a whole snapshot.
 	maxPosted = 1 << 30
-	// minEntrySize is what an entry takes at least: a term and an index, with their tags.
+	// minEntrySize is the smallest encoded size of a valid entry: a term and an index with their
+	// tags.
 	minEntrySize = 6
 )
 
 const proofPurpose = "post"
 
-// withProof returns m with what shows who posts it, if the peer gave this member a token. m stays as
-// it is: it belongs to raft.
+// withProof returns a copy of m that includes the proof of its sender, or m itself if the peer has
+// not issued a token. It does not modify m, which belongs to raft.
 func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
 	shown := p.control.Vouch(proofPurpose)
 	if shown == nil {
@@ -62,11 +63,11 @@ func (p *peer) withProof(m *raftpb.Message) *raftpb.Message {
 	return c
 }
 
-// splitProof returns the proof that m holds, and the other fields that are not known.
+// splitProof separates the proof in m from m's other unknown fields.
 func splitProof(m *raftpb.Message) (proof, rest []byte) {
 	for b := []byte(m.ProtoReflect().GetUnknown()); len(b) > 0; {
 		number, typ, n := protowire.ConsumeField(b)
-		if n < 0 { // it was decoded before
+		if n < 0 { // This cannot happen, because the message was decoded successfully.
 			return nil, nil
 		}
 		if _, _, tag := protowire.ConsumeTag(b); number == proofField && typ == protowire.BytesType {
@@ -79,7 +80,8 @@ func splitProof(m *raftpb.Message) (proof, rest []byte) {
 	return proof, rest
 }
 
-// checkPost decides whether m, which somebody posted who says to be from, may be meant for raft.
+// checkPost returns an error if m, posted by a client that claims to be member from, must not reach
+// raft.
 func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 	h := wire.PatchHeader{Type: m.GetType(), From: fabric.MemberID(m.GetFrom()), To: fabric.MemberID(m.GetTo()), Term: m.GetTerm()}
 	if err := wire.CheckHeader(&h, from, fb.self()); err != nil {
@@ -91,16 +93,17 @@ func (fb *fallback) checkPost(m *raftpb.Message, from fabric.MemberID) error {
 	}
 	want := p.control.Vouched(proofPurpose)
 	if shown, _ := splitProof(m); want != nil && !hmac.Equal(shown, want) {
-		return wire.Refused(from, wire.RefusedSender, "posted %v does not show that it is from this member, which is connected", m.GetType())
+		return wire.Refused(from, wire.RefusedSender, "posted %v lacks the proof that is required while its sender is connected", m.GetType())
 	}
 	return nil
 }
 
-// authenticatePosts checks what is posted before rafthttp takes it, or writes a snapshot's database to disk.
+// authenticatePosts checks each posted message before rafthttp processes it or writes its snapshot
+// to disk.
 func (fb *fallback) authenticatePosts(inner http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost || r.Header.Get("X-Etcd-Cluster-ID") != fb.clusterID.String() {
-			inner.ServeHTTP(w, r) // which refuses it
+			inner.ServeHTTP(w, r) // rafthttp rejects a post from another cluster itself.
 			return
 		}
 		m, err := readPost(r)
@@ -126,26 +129,27 @@ func (fb *fallback) refusePost(r *http.Request, from types.ID, err error) {
 		p.refuse(fmt.Errorf("posted from %s: %w", r.RemoteAddr, err))
 		return
 	}
-	fb.lg.Debug("refused a posted message", zap.String("remote-addr", r.RemoteAddr), zap.Error(err))
+	fb.lg.Debug("rejected a posted message", zap.String("remote-addr", r.RemoteAddr), zap.Error(err))
 }
 
-// readPost reads the message of a request and puts it back.
+// readPost decodes the message in a request, and restores the body so that it can be read again.
 func readPost(r *http.Request) (*raftpb.Message, error) {
 	var head bytes.Buffer
 	body := io.TeeReader(r.Body, &head)
 	size := uint64(maxPosted + 1)
-	if r.URL.Path == rafthttp.RaftSnapshotPrefix { // its length comes first, and the database after it
+	// The body holds the message's length, the message, and then the database.
+	if r.URL.Path == rafthttp.RaftSnapshotPrefix {
 		if err := binary.Read(body, binary.BigEndian, &size); err != nil || size > snapshot.MaxMessage {
-			return nil, fmt.Errorf("snapshot message of %d bytes, at most %d: %w", size, snapshot.MaxMessage, err)
+			return nil, fmt.Errorf("read posted snapshot message of %d bytes (limit %d): %w", size, snapshot.MaxMessage, err)
 		}
 	}
 	b, err := io.ReadAll(io.LimitReader(body, int64(size)))
 	if err != nil || len(b) > maxPosted {
-		return nil, fmt.Errorf("read %d bytes of a posted message, at most %d: %w", len(b), maxPosted, err)
+		return nil, fmt.Errorf("read posted message of %d bytes (limit %d): %w", len(b), maxPosted, err)
 	}
 	m, err := wire.Unmarshal(b, wire.MaxNested+len(b)/minEntrySize)
 	if err != nil {
-		return nil, fmt.Errorf("decode a posted message: %w", err)
+		return nil, fmt.Errorf("decode posted message: %w", err)
 	}
 	r.Body = struct {
 		io.Reader
@@ -154,12 +158,12 @@ func readPost(r *http.Request) (*raftpb.Message, error) {
 	return m, nil
 }
 
-// postError is a refusal as rafthttp answers it. Forbidden would tell the sender that it was
-// removed from the cluster.
+// A postError is a rejection that rafthttp can write as an HTTP response. It uses status 409,
+// because 403 would tell the sender that it has been removed from the cluster.
 type postError struct{ error }
 
-// WriteTo answers the request.
+// WriteTo writes the error as the response.
 func (e postError) WriteTo(w http.ResponseWriter) { http.Error(w, e.Error(), http.StatusConflict) }
 
-// Unwrap gives the refusal.
+// Unwrap returns the reason for the rejection.
 func (e postError) Unwrap() error { return e.error }

@@ -9,13 +9,14 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// A Program is what runs on raft, as far as Transport.Read has to know it. All methods may be called concurrently.
+// StateMachine is the part of a program that Transport.Read needs. Its methods must be safe for
+// concurrent use.
 type StateMachine interface {
-	// Lead is the leader that raft has shown last, 0 if there is none.
+	// Lead returns the leader in raft's most recent SoftState, or 0 if there is none.
 	Lead() uint64
-	// AppliedIndex is that of the last entry that was applied.
+	// AppliedIndex returns the index of the last applied entry.
 	AppliedIndex() uint64
-	// ApplyWait returns a channel that is closed when all up to an index is applied.
+	// ApplyWait returns a channel that is closed once all entries up to index have been applied.
 	ApplyWait(index uint64) <-chan struct{}
 }
 
@@ -26,14 +27,16 @@ type quorumReads struct {
 	waiting []*reader // guarded by driver.mu
 }
 
-// A reader is a read that waits.
+// A reader is one call of Transport.Read.
 type reader struct {
 	engine.Read
-	answer chan uint64 // holds one: the index that a majority has named
+	answer chan uint64 // receives the quorum's read index; has capacity one
 }
 
-// Floor is the index that has to be applied before this member says anything that is as of now, and that it did not
-// call Read for: how long a lease lasts is such a thing.
+// Floor returns the index that this member must have applied before it sends a linearizable
+// response for which it did not call Read, such as the remaining time of a lease. Followers may
+// already have committed entries up to this index early. Floor returns 0 unless Config.EarlyCommit
+// is set.
 func (t *Transport) Floor() uint64 {
 	if !t.cfg.EarlyCommit {
 		return 0
@@ -43,9 +46,12 @@ func (t *Transport) Floor() uint64 {
 	return t.driver.engine.Floor()
 }
 
-// Read returns when a linearizable read may look at what p has applied. readIndex is how p finds that out by raft: it asks for a read index
-// and waits until that is applied. It is called where a majority cannot be asked, or does not answer soon; after that it may be
-// called again, and its context ends with Read if it is still running then.
+// Read returns nil once p has applied enough entries for a linearizable read.
+//
+// readIndex must perform raft's standard linearizable read: request a read index and wait until it
+// is applied. Read calls it if quorum reads are disabled or unavailable, or if a quorum does not
+// respond promptly, and returns its error. readIndex may be called more than once. If it is still
+// running when Read returns, its context is canceled.
 func (t *Transport) Read(ctx context.Context, p StateMachine, readIndex func(context.Context) error) error {
 	if !t.cfg.QuorumReads && !t.cfg.EarlyCommit {
 		return readIndex(ctx)
@@ -100,7 +106,7 @@ func (q *quorumReads) read(ctx context.Context, p StateMachine, readIndex func(c
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-q.ctx.Done():
-			return readIndex(ctx) // which knows what to say when all ends
+			return readIndex(ctx) // The program's own error describes the shutdown best.
 		}
 	}
 }
@@ -116,7 +122,8 @@ func (q *quorumReads) begin(leads bool) *reader {
 	return r
 }
 
-// step is the engine's, and the time until it wants to be asked again.
+// step asks the engine for the next step of a read. It also returns the time after which to ask
+// again.
 func (q *quorumReads) step(r *reader, applied uint64) (s engine.ReadStep, in time.Duration) {
 	q.driver.mu.Lock()
 	defer q.driver.mu.Unlock()
@@ -134,7 +141,7 @@ func (q *quorumReads) end(r *reader) {
 	q.waiting = slices.DeleteFunc(q.waiting, func(o *reader) bool { return o == r })
 }
 
-// answer hands reads what a majority has answered; mu is held.
+// answer passes a quorum's read index to the reads that it covers. The caller must hold driver.mu.
 func (q *quorumReads) answer(a engine.ReadIndex) {
 	if a.Question == 0 {
 		return
@@ -143,7 +150,7 @@ func (q *quorumReads) answer(a engine.ReadIndex) {
 		if r.Question > a.Question {
 			return false
 		}
-		r.answer <- a.Index // it is answered once
+		r.answer <- a.Index // This cannot block, because each read is answered once.
 		return true
 	})
 }

@@ -9,10 +9,10 @@ import (
 	"sync"
 )
 
-// DebugPath is where a server shows the state of its transports.
+// DebugPath is the conventional URL path for DebugHandler.
 const DebugPath = "/debug/dv"
 
-// running are the transports of this process, for States.
+// running lists the started transports in this process.
 var running struct {
 	sync.Mutex
 	list []*Transport
@@ -30,7 +30,7 @@ func unregister(t *Transport) {
 	running.list = slices.DeleteFunc(running.list, func(x *Transport) bool { return x == t })
 }
 
-// States describes all transports that run in this process, by member.
+// States returns the states of all running transports in this process, sorted by member ID.
 func States() []State {
 	running.Lock()
 	list := slices.Clone(running.list)
@@ -43,8 +43,8 @@ func States() []State {
 	return states
 }
 
-// SetAllElections switches the arbiters of all transports that run in this
-// process, and returns the ids of their members. Either all are switched or none.
+// SetAllElections sets the election mode of all running transports in this process, and returns
+// their member IDs. If any transport cannot use the mode, none is changed.
 func SetAllElections(m ElectionMode) (members []string, err error) {
 	running.Lock()
 	list := slices.Clone(running.list)
@@ -64,9 +64,8 @@ func SetAllElections(m ElectionMode) (members []string, err error) {
 	return members, nil
 }
 
-// DebugHandler shows the states of all transports that run in this process, as
-// a JSON list. It has no protection of its own: serve it where the metrics are
-// served.
+// DebugHandler returns a handler that serves States as JSON. It performs no access control, so
+// serve it only where metrics are served.
 func DebugHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {

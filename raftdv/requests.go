@@ -73,8 +73,8 @@ func (rr *requestRouter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	(*h).ServeHTTP(w, r)
 }
 
-// updateRoutes tells each peer's link its current route. Only watch calls it, so that an older
-// route never overwrites a newer one.
+// updateRoutes passes each peer's current route to its peerhttp.Link. Only the monitor calls it, so
+// an older route never overwrites a newer one.
 func (rr *requestRouter) updateRoutes() {
 	for _, p := range rr.peers.all() {
 		p.requests.SetRoute(rr.routeTo(p))

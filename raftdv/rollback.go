@@ -16,79 +16,86 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/metrics"
 )
 
-// RollbackMode says what a Transport does about a member that starts with less on its disk than it had.
+// A RollbackMode selects how a Transport handles a rollback: a member restarts with a log or term
+// that is older than what it had acknowledged.
 type RollbackMode uint8
 
 const (
-	// RollbackDetect names the member in the log, the state and the metrics. It delays nothing and never changes the leader. Where
-	// raft would panic, the member's Config.OnFatal is called instead.
+	// RollbackDetect reports the member in the log, the state and the metrics. It delays nothing
+	// and never changes the leader. If raft would panic, the member calls Config.OnFatal instead.
 	RollbackDetect RollbackMode = iota
-	// RollbackRecover also keeps the member from voting until it has caught up, and has the leader hand over so that it can. Every
-	// member that starts waits for its peers, for one election timeout at most. Only the log is recovered: a program whose state
-	// machine can be restored apart from the log must verify it; see Config.StateHandler.
+	// RollbackRecover also prevents the member from voting until it has caught up, and transfers
+	// leadership so that it can catch up. Every starting member waits for its peers for at most one
+	// election timeout. Only the log is recovered. A program whose state machine can be restored
+	// separately from the log must verify it; see Config.StateHandler.
 	RollbackRecover
-	// RollbackOff leaves rollbacks to raft.
+	// RollbackOff disables rollback detection.
 	RollbackOff
 )
 
 // StatePath is the path under a peer URL at which Config.StateHandler is served.
 const StatePath = "/raft/dv-state"
 
-// A RollbackError reports that the leader counts on entries that this member acknowledged and no longer has.
+// A RollbackError reports that the leader relies on entries that this member acknowledged but no
+// longer has.
 type RollbackError struct {
 	Leader types.ID
-	// Commit is the index that the leader told this member to commit, and LastIndex is where the member's log ends.
+	// Commit is the commit index that the leader sent, and LastIndex is the last index in this
+	// member's log.
 	Commit, LastIndex uint64
 }
 
+// Error implements the error interface.
 func (e *RollbackError) Error() string {
 	return fmt.Sprintf("this member was rolled back: it had acknowledged the log up to index %d to leader %s, but its log ends at index %d",
 		e.Commit, e.Leader, e.LastIndex)
 }
 
-// SetUnverified records whether the program doubts that its state machine belongs to the cluster's log. While it does, this member
-// does not campaign. It has no effect without RollbackRecover.
+// SetUnverified records whether the program has yet to verify that its state machine matches the
+// cluster's log. An unverified member does not campaign. SetUnverified has no effect without
+// RollbackRecover.
 func (t *Transport) SetUnverified(unverified bool) {
 	t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.SetUnverified(now, unverified) })
 }
 
-// RolledBack reports whether this member is known to have started with less on its disk than it had.
+// RolledBack reports whether this member is known to have started from a rolled-back log.
 func (t *Transport) RolledBack() bool {
 	t.driver.mu.Lock()
 	defer t.driver.mu.Unlock()
 	return t.driver.engine.RolledBack()
 }
 
-// RollbackState is the last time that a member came back with less on its disk than it had.
+// RollbackState describes a member's most recent rollback, from position Previous to position
+// Current.
 type RollbackState struct {
 	Member   string      `json:"member"`
 	Time     time.Time   `json:"time"`
 	Previous LogPosition `json:"previous"`
 	Current  LogPosition `json:"current"`
-	// Recovered: it has caught up since. With RollbackRecover it does not vote until then. Waits is what it waits for, if
-	// that is known.
+	// Recovered reports whether the member has caught up since. With RollbackRecover, it does not
+	// vote until then. BlockedReason explains what is delaying the recovery, if that is known.
 	Recovered     bool   `json:"recovered"`
 	BlockedReason string `json:"blocked_reason,omitempty"`
-	// Count counts all of them since this process started.
+	// Count is the number of the member's rollbacks since the reporting process started.
 	Count uint64 `json:"count"`
 }
 
-// String says what the disk had, and what it has.
+// String describes the member's position before and after the rollback.
 func (r *RollbackState) String() string {
 	if r.Previous.LastTerm == r.Current.LastTerm && r.Previous.LastIndex == r.Current.LastIndex {
-		return fmt.Sprintf("member %s was in term %d, and came back in term %d", r.Member, r.Previous.Term, r.Current.Term)
+		return fmt.Sprintf("member %s was rolled back from term %d to term %d", r.Member, r.Previous.Term, r.Current.Term)
 	}
-	return fmt.Sprintf("member %s had its log up to %s, and came back with %s", r.Member, r.Previous.last(), r.Current.last())
+	return fmt.Sprintf("member %s was rolled back from index %s to %s", r.Member, r.Previous.last(), r.Current.last())
 }
 
-// LogPosition is how far a member has come: its term, and the last entry on its disk.
+// A LogPosition is a member's current term and the last entry on its disk.
 type LogPosition struct {
 	Term      uint64 `json:"term"`
 	LastTerm  uint64 `json:"last_term"`
 	LastIndex uint64 `json:"last_index"`
 }
 
-// last says where the log ends. Of what only a stock leader knows there is no term.
+// last formats the last entry. Its term is unknown if the position was learned from a stock leader.
 func (s LogPosition) last() string {
 	if s.LastTerm == 0 && s.LastIndex != 0 {
 		return fmt.Sprint(s.LastIndex)
@@ -96,14 +103,16 @@ func (s LogPosition) last() string {
 	return fmt.Sprintf("%d (term %d)", s.LastIndex, s.LastTerm)
 }
 
-// RollbackEvent: a member came back with less on its disk than it had, or something came of that. The event's Peer is that member.
+// A RollbackEvent reports a rollback or a step in its recovery. Event.Peer is the member that was
+// rolled back.
 type RollbackEvent struct {
-	// Kind is detected, recovered, leader-transfer, transfer-blocked, waiting or leader-unsupported.
+	// Kind is "detected", "recovered", "leader-transfer", "transfer-blocked", "waiting" or
+	// "leader-unsupported".
 	Kind string `json:"kind"`
 	Text string `json:"text"`
 }
 
-// rollbackKinds are the names of the engine's events, and how loud the log says them.
+// rollbackKinds maps the engine's events to their public names and log levels.
 var rollbackKinds = map[engine.DiskEventKind]struct {
 	name  string
 	level zapcore.Level
@@ -134,7 +143,7 @@ func (rb *rollbackTracker) setPosition() {
 	}
 }
 
-// handle notes what happened to a member's disk, and has it told; mu is held.
+// handle updates a member's RollbackState and schedules a report. The caller must hold driver.mu.
 func (rb *rollbackTracker) handle(v *engine.DiskEvent) {
 	r := rb.byMember[v.Member]
 	switch text := rollbackText(v); v.Kind {
@@ -162,7 +171,7 @@ func (rb *rollbackTracker) report(at time.Time, v *engine.DiskEvent) {
 	rb.lg.Log(kind.level, text, rb.idField())
 }
 
-// fatal tells the program that this member must stop.
+// fatal notifies the program that this member must stop.
 func (rb *rollbackTracker) fatal(err error) {
 	if rb.cfg.OnFatal != nil {
 		rb.cfg.OnFatal(err)
@@ -182,27 +191,28 @@ func rollbackText(v *engine.DiskEvent) string {
 		return (&RollbackState{Member: v.Member.String(), Previous: LogPosition(v.Had), Current: LogPosition(v.Has)}).String()
 	case engine.DiskMended:
 		if v.Took == 0 {
-			return who + " was mended before this member heard of it"
+			return who + " had already recovered when this member learned of its rollback"
 		}
-		return fmt.Sprintf("%s is mended, %.1f s after it came back", who, v.Took.Seconds())
+		return fmt.Sprintf("%s recovered %.1f s after its rollback", who, v.Took.Seconds())
 	case engine.DiskHandover:
-		return fmt.Sprintf("hands over to member %s, so that %s can catch up", v.Other, who)
+		return fmt.Sprintf("transferring leadership to member %s so that %s can catch up", v.Other, who)
 	case engine.DiskStays:
 		if v.Other == 0 {
-			return fmt.Sprintf("stays leader although %s cannot catch up: no other voter is there", who)
+			return fmt.Sprintf("cannot transfer leadership to let %s catch up: no other voter is available", who)
 		}
-		return fmt.Sprintf("stays leader although %s cannot catch up: member %s lacks %d entries", who, v.Other, v.Lacks)
+		return fmt.Sprintf("cannot transfer leadership to let %s catch up: member %s is %d entries behind", who, v.Other, v.Lacks)
 	case engine.DiskWaits:
 		var missing []string
 		for _, id := range v.Missing {
 			missing = append(missing, "member "+id.String())
 		}
-		return fmt.Sprintf("%s promises nothing until it has heard %s: nobody else may know what it forgot", who, strings.Join(missing, " and "))
+		return fmt.Sprintf("%s will not vote or acknowledge entries until it hears from %s: no other member may know its previous log position", who, strings.Join(missing, " and "))
 	}
-	return fmt.Sprintf("%s cannot catch up while member %s leads, which is stock etcd or does not recover members: run etcdctl move-leader there", who, v.Other)
+	return fmt.Sprintf("%s cannot catch up while member %s leads, because that member runs stock etcd or has recovery disabled: run etcdctl move-leader there", who, v.Other)
 }
 
-// states are those of this member and of its peers, Returns 0 for who never came back with less.
+// states returns an entry for this member and for each peer. Count is 0 for members that were never
+// rolled back.
 func (rb *rollbackTracker) states() (all []RollbackState) {
 	ids := []fabric.MemberID{rb.self()}
 	for _, p := range rb.peers.all() {

@@ -56,7 +56,7 @@ func TestRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 		eventually(t, "the member publishes the event", func() bool {
 			events, _, _ := EventsAfter(0)
 			return slices.ContainsFunc(events, func(e Event) bool {
-				return e.Member == n.id.String() && e.Peer == "2" && e.String() == "member 2 had its log up to 139 (term 2), and came back with 38 (term 2)"
+				return e.Member == n.id.String() && e.Peer == "2" && e.String() == "member 2 was rolled back from index 139 (term 2) to 38 (term 2)"
 			})
 		})
 	}
@@ -67,7 +67,7 @@ func TestRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 	}
 	warned := make(chan struct{}, 100)
 	stop(live(38, func(e zapcore.Entry) error {
-		if e.Message == "what was known of other members' disks cannot be read: only running members know it now" {
+		if e.Message == "failed to read the saved log positions of peers; only running members can detect rollbacks" {
 			warned <- struct{}{}
 		}
 		return nil
@@ -122,14 +122,14 @@ func TestRollbackEventsUpdateState(t *testing.T) {
 		mended bool
 		waits  bool
 	}{
-		{engine.DiskEvent{Kind: engine.DiskWentBack, Had: spot(7, 0, 139), Has: spot(7, 6, 38)}, "member 2 had its log up to 139, and came back with 38 (term 6)", false, false},
-		{engine.DiskEvent{Kind: engine.DiskWaits, Missing: []fabric.MemberID{3, 4}}, "member 2 promises nothing until it has heard member 3 and member 4: nobody else may know what it forgot", false, true},
-		{engine.DiskEvent{Kind: engine.DiskStock, Other: 1}, "member 2 cannot catch up while member 1 leads, which is stock etcd or does not recover members: run etcdctl move-leader there", false, true},
-		{engine.DiskEvent{Kind: engine.DiskStays}, "stays leader although member 2 cannot catch up: no other voter is there", false, true},
-		{engine.DiskEvent{Kind: engine.DiskStays, Other: 3, Lacks: 5000}, "stays leader although member 2 cannot catch up: member 3 lacks 5000 entries", false, true},
-		{engine.DiskEvent{Kind: engine.DiskHandover, Other: 3}, "hands over to member 3, so that member 2 can catch up", false, false},
-		{engine.DiskEvent{Kind: engine.DiskMended, Took: 420 * time.Millisecond}, "member 2 is mended, 0.4 s after it came back", true, false},
-		{engine.DiskEvent{Kind: engine.DiskWentBack, Had: spot(7, 6, 38), Has: spot(6, 6, 38)}, "member 2 was in term 7, and came back in term 6", false, false},
+		{engine.DiskEvent{Kind: engine.DiskWentBack, Had: spot(7, 0, 139), Has: spot(7, 6, 38)}, "member 2 was rolled back from index 139 to 38 (term 6)", false, false},
+		{engine.DiskEvent{Kind: engine.DiskWaits, Missing: []fabric.MemberID{3, 4}}, "member 2 will not vote or acknowledge entries until it hears from member 3 and member 4: no other member may know its previous log position", false, true},
+		{engine.DiskEvent{Kind: engine.DiskStock, Other: 1}, "member 2 cannot catch up while member 1 leads, because that member runs stock etcd or has recovery disabled: run etcdctl move-leader there", false, true},
+		{engine.DiskEvent{Kind: engine.DiskStays}, "cannot transfer leadership to let member 2 catch up: no other voter is available", false, true},
+		{engine.DiskEvent{Kind: engine.DiskStays, Other: 3, Lacks: 5000}, "cannot transfer leadership to let member 2 catch up: member 3 is 5000 entries behind", false, true},
+		{engine.DiskEvent{Kind: engine.DiskHandover, Other: 3}, "transferring leadership to member 3 so that member 2 can catch up", false, false},
+		{engine.DiskEvent{Kind: engine.DiskMended, Took: 420 * time.Millisecond}, "member 2 recovered 0.4 s after its rollback", true, false},
+		{engine.DiskEvent{Kind: engine.DiskWentBack, Had: spot(7, 6, 38), Has: spot(6, 6, 38)}, "member 2 was rolled back from term 7 to term 6", false, false},
 	} {
 		c.event.Member = 2
 		if got := rollbackText(&c.event); got != c.text {

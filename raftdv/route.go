@@ -25,12 +25,13 @@ type router struct {
 	requests *requestRouter
 }
 
-// gate lets udp, shm and verbs be used only while the peer's URL answers.
+// gate enables udp, shm and verbs for the peer only while its control stream is alive. heard is the
+// time of the last keep-alive.
 func (rt *router) gate(p *peer, heard time.Time) {
 	rt.ports.setGates(p.member, rt.driver.reach(p).Up[rt.ports.stream().index] && p.control.Dialled() && p.heardWithin(heard, p.control.Timeout()))
 }
 
-// linkChanged is told by a port; it may change the route.
+// linkChanged passes a port's new link state to the engine, and reports the change.
 func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 	p.mu.Lock()
 	news := !s.Up && s.Err != nil && errorText(p.downReason[r.index]) != s.Err.Error()
@@ -47,7 +48,7 @@ func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 		p.publish(Event{Link: &LinkEvent{r.name, s.Up, errorText(s.Err)}})
 	}
 	if news && p.route.Load() == before {
-		rt.lg.Info("fabric does not reach peer", rt.idField(),
+		rt.lg.Info("link to peer is down", rt.idField(),
 			zap.String("remote-peer-id", p.id.String()), zap.String("fabric", r.name), zap.NamedError("reason", s.Err))
 	}
 	if r.name == FabricRelay {
@@ -58,8 +59,8 @@ func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 	}
 }
 
-// follow notes that messages to the peer go by another port: rafthttp, kept
-// connected all the time, where there is none. The engine's mutex is held: the last word counts.
+// follow applies a route change. If no port reaches the peer, messages use rafthttp, which stays
+// connected at all times. The caller must hold driver.mu, so changes are applied in order.
 func (rt *router) follow(p *peer, c engine.RouteChange) {
 	name := func(port int) string {
 		if port == engine.None {
@@ -84,27 +85,28 @@ func (rt *router) follow(p *peer, c engine.RouteChange) {
 	}
 	signal(rt.requests.rerouted)
 	p.metrics.Route(event.To)
-	if c.From != engine.None && (c.To == engine.None || c.To > c.From) { // ports are in the order of preference
+	// A higher index is a less preferred port.
+	if c.From != engine.None && (c.To == engine.None || c.To > c.From) {
 		p.metrics.Fallback(fallbackReason(why))
 	}
 	rt.notifier.post(func(time.Time) { rt.report(p, event, why) })
 }
 
-// report says that the route has changed, and why.
+// report logs and publishes a route change.
 func (rt *router) report(p *peer, event *RouteEvent, why error) {
 	p.publish(Event{Route: event})
 	rt.lg.Info("peer route changed", rt.idField(), zap.String("remote-peer-id", p.id.String()),
 		zap.String("from", event.From), zap.String("to", event.To), zap.NamedError("reason", why))
 }
 
-var errNoDirectLink = errors.New("this member and the peer do not hear each other directly")
+var errNoDirectLink = errors.New("no direct link between this member and the peer")
 
 var (
-	errLosses = errors.New("comparing fabrics, as many datagrams are lost")
-	errNoAcks = errors.New("nothing is acknowledged any more, while the next fabric works")
+	errLosses = errors.New("high datagram loss; trying another fabric for comparison")
+	errNoAcks = errors.New("frames are no longer acknowledged, but the next fabric works")
 )
 
-// routeCauses say why a route changed, where no port has said it.
+// routeCauses holds the reasons for route changes that are not caused by a port's error.
 var routeCauses = map[engine.Cause]error{engine.CauseApart: errNoDirectLink, engine.CauseLosses: errLosses, engine.CauseSilence: errNoAcks}
 
 func fallbackReason(why error) metrics.FallbackReason {
@@ -125,7 +127,7 @@ func fallbackReason(why error) metrics.FallbackReason {
 	return metrics.FallbackConnectionLost
 }
 
-// samplePorts tells reach what the fabrics in use achieve.
+// samplePorts passes the statistics of each link in use to the engine, which compares the fabrics.
 func (rt *router) samplePorts() {
 	for _, r := range rt.ports.list {
 		reporter, ok := r.port.(fabric.StatsReporter)
@@ -145,15 +147,15 @@ func (rt *router) samplePorts() {
 	}
 }
 
-// portStats are those of a port's link with a peer, at a time since the start.
+// portStats is a sample of a link's counters. at is relative to the transport's start.
 type portStats struct {
 	fabric.LinkStats
 	port int
 	at   time.Duration
 }
 
-// sample takes what a port has done since it was asked last; what came before a change
-// of route is left out.
+// sample passes the change in a link's counters since the previous sample to the engine. It skips
+// the first sample after a change of route or incarnation.
 func (rt *router) sample(p *peer, port int, l *fabric.LinkStats) {
 	last, now := p.lastStats, portStats{*l, port, time.Since(rt.started)}
 	p.lastStats = now

@@ -17,27 +17,28 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/session"
 )
 
-// sessions is what the sessions of udp, shm and verbs with a peer are made of.
+// sessions tracks the udp, shm and verbs sessions with one peer.
 type sessions struct {
-	mu      sync.Mutex // guards the fields below; a newer session must not be followed by an older one
+	mu      sync.Mutex // guards the next three fields, and keeps an older session from replacing a newer one
 	agreed  bootstrap.Agreed
-	errs    map[string]error // by fabric: why there is no session
-	pending []*fabricPort    // those of why that are tried again
+	errs    map[string]error // by fabric, the reason why there is no session
+	pending []*fabricPort    // ports whose error is temporary and will be retried
 
 	retryAt timing.Instant
-	wanted  atomic.Bool  // connectSessions is going to look
-	summary atomic.Value // string: see say
+	wanted  atomic.Bool  // a call of connectSessions is scheduled
+	summary atomic.Value // a string; see summarize
 }
 
-// wantSessions has connectSessions look. It does not wait: that may ask the name service, and who calls this has
-// control streams to see to.
+// wantSessions schedules connectSessions on another goroutine, because it may block on DNS and the
+// caller has control streams to serve.
 func (p *peer) wantSessions() {
 	if p.sessions.wanted.CompareAndSwap(false, true) {
 		p.control.Go(p.connectSessions)
 	}
 }
 
-// connectSessions gives udp, shm and verbs their keys, when both control streams are there.
+// connectSessions gives udp, shm and verbs their session keys once both control streams are
+// established.
 func (p *peer) connectSessions() {
 	s := &p.sessions
 	s.mu.Lock()
@@ -72,8 +73,8 @@ func (p *peer) connectSessions() {
 	s.summarize(p.ports.list)
 }
 
-// summarize keeps for people why there is no session. It is called with mu held, which reason does not wait for: looking up
-// a name takes its time.
+// summarize stores a description of the current errors. The caller must hold mu. The description is
+// stored atomically so that reason does not wait for mu, which is held during DNS lookups.
 func (s *sessions) summarize(ports []*fabricPort) {
 	var faults []error
 	for _, r := range ports {
@@ -89,7 +90,7 @@ func (s *sessions) reason() string {
 	return text
 }
 
-// retrySessions tries again what may have passed.
+// retrySessions retries the sessions that failed with a temporary error, if the retry is due.
 func (p *peer) retrySessions() {
 	if p.sessions.retryAt.Due(time.Now()) {
 		p.wantSessions()
@@ -104,7 +105,7 @@ func (p *peer) connectSession(r *fabricPort, agreed bootstrap.Agreed) error {
 	return r.session.Connect(p.ctx, p.member, s)
 }
 
-// reportNoSession tells why udp, shm or verbs is not used with a peer.
+// reportNoSession logs and counts the reason why udp, shm or verbs is not used with the peer.
 func (p *peer) reportNoSession(r *fabricPort, why error) {
 	say := p.env.lg.Warn
 	if errors.Is(why, session.ErrElsewhere) {
@@ -116,7 +117,8 @@ func (p *peer) reportNoSession(r *fabricPort, why error) {
 		zap.String("fabric", r.name), zap.Error(why))
 }
 
-// linkSetupFailed notes why a port has no link with the peer. What somebody has to mend is told.
+// linkSetupFailed records why a port has no link to the peer. It also reports a new error if that
+// needs an operator's attention.
 func (p *peer) linkSetupFailed(r *fabricPort, why error) {
 	p.mu.Lock()
 	news := errorText(p.downReason[r.index]) != why.Error()

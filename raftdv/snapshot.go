@@ -47,7 +47,7 @@ func (ss *snapshotter) start(store *snap.Snapshotter) {
 	})
 }
 
-// SendSnapshot sends a snapshot and reports how it ended to raft and to m.
+// SendSnapshot sends a snapshot in the background. It reports the result to raft and closes m.
 func (t *Transport) SendSnapshot(m *snap.Message) {
 	p := t.peers.get(types.ID(m.GetTo()))
 	switch {
@@ -64,9 +64,9 @@ func (t *Transport) SendSnapshot(m *snap.Message) {
 	}
 }
 
-// canSendSnapshotFrames reports whether a snapshot can go by frames: they reach the peer,
-// and its answers reach this member. A peer whose frames do not arrive, or that
-// did not answer the last time, gets it by rafthttp, if that is allowed.
+// canSendSnapshotFrames reports whether a snapshot can be sent as frames, which requires a route in
+// both directions. Unless RequireFabric is set, it returns false once after the peer has failed to
+// respond to a snapshot, so that the next one uses rafthttp.
 func (p *peer) canSendSnapshotFrames() bool {
 	if p.route.Load() < 0 || p.process().Features&bootstrap.FeatureSnapshots == 0 {
 		return false
@@ -74,10 +74,11 @@ func (p *peer) canSendSnapshotFrames() bool {
 	return p.env.cfg.RequireFabric || (p.control.Dialled() || p.control.Relayed()) && !p.snapshotUnanswered.Swap(false)
 }
 
-// sendEmbedded sends a snapshot that is whole in its message, as programs
-// with small states do.
+// sendEmbedded sends a snapshot whose data is contained in the message, as is usual for programs
+// with a small state.
 func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
-	if !p.canSendSnapshotFrames() && p.mayUseRafthttp() { // else the transfer waits for a fabric, and reports that there is none
+	// Without rafthttp, the transfer waits for a fabric and reports a failure if none appears.
+	if !p.canSendSnapshotFrames() && p.mayUseRafthttp() {
 		p.metrics.Sent(raftpb.MsgSnap, metrics.FormRafthttp)
 		ss.inner.Send([]*raftpb.Message{p.withProof(m)})
 		return
@@ -85,7 +86,7 @@ func (ss *snapshotter) sendEmbedded(p *peer, m *raftpb.Message) {
 	ss.sendFrames(p, &snap.Message{Message: m, TotalSize: int64(proto.Size(m))}, func(error) {})
 }
 
-// sendFrames sends by frames, and reports the end as rafthttp does.
+// sendFrames sends a snapshot as frames, and reports the result as rafthttp does.
 func (ss *snapshotter) sendFrames(p *peer, m *snap.Message, closed func(error)) {
 	start := time.Now()
 	p.metrics.Sent(raftpb.MsgSnap, metrics.FormFrame)
@@ -103,7 +104,7 @@ func (ss *snapshotter) sendFrames(p *peer, m *snap.Message, closed func(error)) 
 	})
 }
 
-// failed tells raft, which waits a while and sends another snapshot.
+// failed reports a failed snapshot to raft, which will send another one after a delay.
 func (ss *snapshotter) failed(p *peer, m *snap.Message, closed func(error), err error) {
 	closed(err)
 	ss.raft.ReportUnreachable(m.GetTo())
@@ -111,7 +112,7 @@ func (ss *snapshotter) failed(p *peer, m *snap.Message, closed func(error), err 
 	p.metrics.SnapshotSendFailed()
 }
 
-// settled is told of a frame of a snapshot that arrived, or was lost.
+// settled handles the ack or loss of a snapshot frame.
 func (ss *snapshotter) settled(port *fabricPort, s *fabric.Resolution) {
 	if p := ss.peers.get(types.ID(s.To)); p != nil && !s.Acked() && port.name == FabricStream {
 		ss.driver.input(func(m *engine.Engine, now ordered.Instant) { m.BulkLost(now, p.member) })
@@ -119,7 +120,7 @@ func (ss *snapshotter) settled(port *fabricPort, s *fabric.Resolution) {
 	ss.transfers.Settled(s.Ticket, !s.Acked())
 }
 
-// snapshotPeer is a peer as transfers see it.
+// snapshotPeer adapts a peer to the interface that package snapshot uses.
 type snapshotPeer struct {
 	*peer
 	driver *driver
@@ -133,8 +134,8 @@ func (p snapshotPeer) Context() context.Context { return p.ctx }
 
 func (p snapshotPeer) Answerable() bool { return p.port(fabric.LaneControl, 0) != nil }
 
-// Send sends answers by the fabric in use, or any that is up; what a sender says by the
-// fabric of snapshots, with a stamp.
+// Send sends one frame of a transfer. Responses use the current route or any link that is up. Bulk
+// frames use the port that the engine chooses for snapshots, and carry a timestamp.
 func (p snapshotPeer) Send(f fabric.Outgoing) error {
 	if p.paused.Load() {
 		return fabric.ErrLinkDown

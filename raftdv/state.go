@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// State is what a transport knows of itself and its peers: no keys and no
-// contents of messages. Ids are in hexadecimal.
+// State describes a transport and its peers. It contains no keys and no message contents. Member
+// and cluster IDs are in hexadecimal.
 type State struct {
 	Member        string    `json:"member"`
 	Cluster       string    `json:"cluster"`
@@ -19,90 +19,95 @@ type State struct {
 	WireMax       int       `json:"wire_max"`
 	RequireFabric bool      `json:"require_fabric"`
 	Liveness      string    `json:"liveness"`
-	// Features that every member of the cluster has.
+	// ClusterFeatures lists the features that this member and all its peers support.
 	ClusterFeatures []string      `json:"cluster_features"`
 	Fabrics         []FabricState `json:"fabrics"`
-	// Elections is absent where nobody tells the transport who the members are.
+	// Elections is nil if Config.Members is nil.
 	Elections *ElectionState `json:"elections,omitempty"`
 	Order     *OrderState    `json:"order,omitempty"`
-	// Relays is absent where they are switched off.
+	// Relays is nil if relays are disabled.
 	Relays *RelayState `json:"relays,omitempty"`
-	// Follower is absent if both quorum reads and early commit are disabled.
+	// Follower is nil if both quorum reads and early commit are disabled.
 	Follower *FollowerState `json:"follower,omitempty"`
-	// Rollbacks are those of members that came back with less than they had while this process ran.
+	// Rollbacks lists the members whose rollback was detected while this process was running.
 	Rollbacks []RollbackState `json:"rollbacks,omitempty"`
-	// Audit is absent where they are switched off.
+	// Audit is nil unless Config.Audit is set.
 	Audit *AuditState `json:"audit,omitempty"`
 	Peers []PeerState `json:"peers"`
 }
 
-// RelayState is what a member relays for others.
+// RelayState describes the connections that a member relays for other members.
 type RelayState struct {
-	// Open counts the connections that it keeps now, Made those since its start, Bytes
-	// what those that have ended passed on.
+	// Open is the number of open connections, and Made is the total since the start. Bytes counts
+	// the data forwarded by connections that have closed.
 	Open  int    `json:"open"`
 	Made  uint64 `json:"made"`
 	Bytes uint64 `json:"bytes"`
 }
 
-// FollowerState counts how a member served its clients since its start, while it was no leader.
+// FollowerState counts how a member has learned of commits and served reads while it was a
+// follower.
 type FollowerState struct {
-	// EarlyCommits: it found out by itself what is committed. CommitsLate: the leader said so first.
+	// EarlyCommits counts the commits that the member determined on its own, and LeaderCommits
+	// those that it learned from the leader first.
 	EarlyCommits  uint64 `json:"early_commits"`
 	LeaderCommits uint64 `json:"leader_commits"`
-	// QuorumReads were answered by a majority, ReadsLate by the leader.
+	// QuorumReads counts the linearizable reads that a quorum answered, and LeaderReads those that
+	// the leader answered.
 	QuorumReads uint64 `json:"quorum_reads"`
 	LeaderReads uint64 `json:"leader_reads"`
 }
 
-// FabricState is one fabric of a member.
+// FabricState describes one of a member's fabrics.
 type FabricState struct {
 	Name     string `json:"name"`
 	Address  string `json:"address,omitempty"`
 	MaxFrame int    `json:"max_frame,omitempty"`
-	// Error says why it cannot be used.
+	// Error explains why the fabric could not be opened. It is empty if the fabric is usable.
 	Error string `json:"error,omitempty"`
 }
 
-// PeerState is one peer as a member sees it.
+// PeerState describes a peer from one member's point of view.
 type PeerState struct {
 	Member string   `json:"member"`
 	URLs   []string `json:"urls"`
-	// Route is the fabric that messages to this peer take.
+	// Route is the fabric that messages to the peer use, or "rafthttp" or "none".
 	Route       string     `json:"route"`
 	ActiveSince *time.Time `json:"active_since,omitempty"`
 	Paused      bool       `json:"paused,omitempty"`
 	Incarnation uint64     `json:"incarnation,omitempty"`
 	WireVersion int        `json:"wire_version,omitempty"`
 	Features    []string   `json:"features,omitempty"`
-	// Authenticated: the one that receives our frames showed that it owns the peer URL.
+	// Authenticated reports whether the receiver of this member's frames has proved that it owns
+	// the peer URL.
 	Authenticated bool `json:"authenticated"`
 	// TLS reports whether the connections to the peer URLs use TLS. udp and verbs are encrypted either way.
 	TLS bool `json:"tls"`
-	// DialError is why there is no control stream to the peer's URL.
+	// DialError explains why there is no control stream to the peer's URL.
 	DialError string `json:"dial_error,omitempty"`
-	// SessionError is why neither udp nor shm has a session with this peer.
+	// SessionError explains why udp, shm or verbs has no session with the peer.
 	SessionError string `json:"session_error,omitempty"`
-	// Suspected: it was not heard for SuspectAfter (in milliseconds, adapted to
-	// the pauses that were observed), or its connection was closed.
+	// Suspected reports whether the peer has been silent for SuspectAfter or has closed its
+	// connection. SuspectAfter is in milliseconds, and adapts to the delays observed.
 	Suspected    bool    `json:"suspected"`
 	SuspectAfter float64 `json:"suspect_after_ms"`
-	// Linked: this member and the peer hear each other without a relay.
+	// Linked reports whether this member and the peer reach each other without a relay.
 	Linked bool `json:"linked"`
-	// Relay is the member by which the peer is reached, or was asked for, "" if none is.
+	// Relay is the member that relays to the peer, or has been asked to. It is empty if there is
+	// none.
 	Relay string `json:"relay,omitempty"`
-	// RelayError is why the last relay could not be had.
+	// RelayError explains why the last attempt to use a relay failed.
 	RelayError string `json:"relay_error,omitempty"`
-	// ElectionMode is what the peer says of its arbiter.
+	// ElectionMode is the election mode that the peer announces.
 	ElectionMode string      `json:"election_mode,omitempty"`
 	Links        []LinkState `json:"links"`
 }
 
-// LinkState is a peer's link on one fabric.
+// LinkState describes the link to a peer on one fabric. RTT is in microseconds.
 type LinkState struct {
 	Fabric string `json:"fabric"`
 	Up     bool   `json:"up"`
-	// DownReason says why.
+	// DownReason explains why the link is down.
 	DownReason      string      `json:"down_reason,omitempty"`
 	RTT             float64     `json:"rtt_us"`
 	BytesSent       uint64      `json:"bytes_sent"`
@@ -112,7 +117,7 @@ type LinkState struct {
 	Lanes           []LaneState `json:"lanes"`
 }
 
-// LaneState is one lane of a link.
+// LaneState holds the frame counters and the queue of one lane of a link.
 type LaneState struct {
 	Lane        string `json:"lane"`
 	Sent        uint64 `json:"sent"`
@@ -124,8 +129,7 @@ type LaneState struct {
 	CreditBytes int    `json:"credit_bytes"`
 }
 
-// clusterFeatures are the features that this member and all its peers have:
-// what needs all members is used only if its bit is in here.
+// clusterFeatures returns the features that this member and all its peers support.
 func (t *Transport) clusterFeatures() bootstrap.Feature {
 	all := t.features()
 	for _, p := range t.peers.all() {
@@ -134,7 +138,7 @@ func (t *Transport) clusterFeatures() bootstrap.Feature {
 	return all
 }
 
-// State describes the transport now.
+// State returns the current state of the transport.
 func (t *Transport) State() State {
 	s := State{
 		Member:          t.ID.String(),
@@ -228,7 +232,7 @@ func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats, reach engine.
 			Retransmissions: l.Retransmissions,
 			Refused:         l.Refused,
 		}
-		if ls.Up { // why it was down may be noted late
+		if ls.Up { // A stale reason may have been recorded after the link came up.
 			ls.DownReason = ""
 		}
 		for i, lane := range l.Lane {

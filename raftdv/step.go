@@ -28,12 +28,13 @@ type stepper struct {
 	released releaseQueue
 }
 
-// step gives a message to raft, unless the engine keeps it.
+// step passes a message to raft, unless the engine withholds or drops it.
 func (st *stepper) step(ctx context.Context, m *raftpb.Message) error {
 	return st.stepFrom(ctx, fabric.MemberID(m.GetFrom()), m)
 }
 
-// stepFrom is told who sent it here: a proposal may name anybody.
+// stepFrom is like step, but takes the sending peer explicitly, because the From field of a
+// forwarded proposal may name any member.
 func (st *stepper) stepFrom(ctx context.Context, from fabric.MemberID, m *raftpb.Message) error {
 	p, pass := st.peers.get(types.ID(from)), true
 	st.driver.input(func(e *engine.Engine, now ordered.Instant) { pass = e.Receive(now, from, m) })
@@ -46,9 +47,11 @@ func (st *stepper) stepFrom(ctx context.Context, from fabric.MemberID, m *raftpb
 	return st.stepAdmitted(ctx, p, []*raftpb.Message{m})
 }
 
-// stepAdmitted gives raft messages that the engine lets pass. They do not overtake what was held before.
+// stepAdmitted passes messages that the engine has admitted to raft. It first waits for the release
+// queue to drain, so that they do not overtake messages that were held earlier.
 func (st *stepper) stepAdmitted(ctx context.Context, p *peer, msgs []*raftpb.Message) (failed error) {
-	if len(msgs) > 0 && p != nil && msgs[0].GetType() != raftpb.MsgProp { // which comes alone, and may wait for a leader
+	// A proposal always comes alone. It is not counted, because it may wait for a leader.
+	if len(msgs) > 0 && p != nil && msgs[0].GetType() != raftpb.MsgProp {
 		p.inRaft.Add(1)
 		st.driver.inRaft.Add(1)
 		defer p.inRaft.Add(-1)
@@ -71,7 +74,7 @@ func (st *stepper) stepAdmitted(ctx context.Context, p *peer, msgs []*raftpb.Mes
 	return failed
 }
 
-// stepBatch gives raft messages that the engine lets pass.
+// stepBatch calls stepAdmitted for a peer's messages and logs any error.
 func (st *stepper) stepBatch(p *peer, msgs []*raftpb.Message) {
 	st.logError(p, st.stepAdmitted(p.ctx, p, msgs))
 }
@@ -99,8 +102,8 @@ func (st *stepper) enqueue(p *peer, m *raftpb.Message) error {
 	}
 }
 
-// runProposals hands forwarded proposals to raft: without a leader that blocks,
-// and must not hold up anything else.
+// runProposals steps a peer's forwarded proposals. It has its own goroutine because raft blocks
+// proposals while there is no leader, and that must not delay other messages.
 func (st *stepper) runProposals(p *peer) {
 	for {
 		select {
@@ -121,15 +124,14 @@ func (st *stepper) isNewProposal(from fabric.MemberID, h *wire.ProposalHeader) b
 	return st.driver.engine.IsNew(from, h)
 }
 
-// stepped tells the engine that raft has been given an attempt.
+// stepped records that a proposal attempt has been passed to raft.
 func (st *stepper) stepped(m *raftpb.Message) {
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()
 	st.driver.engine.Stepped(m)
 }
 
-// run gives raft what was held and the words to campaign. It has a goroutine of
-// its own: raft may take its time.
+// run steps the messages in the release queue. It has its own goroutine because raft may block.
 func (st *stepper) run() {
 	for {
 		select {
@@ -139,7 +141,7 @@ func (st *stepper) run() {
 		}
 		for items, lost := st.released.next(); len(items) > 0; items, lost = st.released.next() {
 			if lost > 0 {
-				st.lg.Warn("messages that were held are lost, as raft takes none: is its loop or its disk stuck?",
+				st.lg.Warn("dropped held messages because raft is not accepting them; its loop or its disk may be stuck",
 					st.idField(), zap.Int("lost", lost))
 			}
 			for _, it := range items {
@@ -151,8 +153,9 @@ func (st *stepper) run() {
 	}
 }
 
-// mayCampaign reports whether a word to campaign still holds: others wait for its
-// campaign for a Patience, and elections may have been switched off.
+// mayCampaign reports whether a request to campaign that was queued at the given time is still
+// valid. The other members wait only one attempt timeout for the campaign, and elections may have
+// been switched off.
 func (st *stepper) mayCampaign(since time.Duration) bool {
 	st.driver.mu.Lock()
 	defer st.driver.mu.Unlock()
@@ -170,21 +173,21 @@ func (st *stepper) stepReleased(m *raftpb.Message) {
 	}
 }
 
-// maxReleaseQueue bounds what waits for raft to take it after it was held; the oldest
-// is lost, as raft allows for.
+// maxReleaseQueue limits the release queue. When it overflows, the oldest messages are dropped,
+// which raft tolerates.
 const maxReleaseQueue = 4096
 
-// releaseQueue holds what goes to raft past the goroutines that receive: what the
-// arbiter has released, and its own words to campaign.
+// A releaseQueue holds the messages that reach raft without a receiving goroutine: those that the
+// arbiter has released after holding them, and the arbiter's own requests to campaign.
 type releaseQueue struct {
-	// busy: something is queued, or is being handed over. It changes under mu, and
-	// is read for each message that passes.
+	// busy is set while messages are queued or being stepped. It is written under mu, and read
+	// without it for every received message.
 	busy    atomic.Bool
 	mu      sync.Mutex // guards the fields below
 	items   []releasedMessage
-	lost    int           // since next told of it
-	drained chan struct{} // closed when busy ends, nil if nobody waits for that
-	queued  chan struct{} // holds one: items is not empty
+	lost    int           // messages dropped since the last call of next
+	drained chan struct{} // closed when busy is cleared; nil if no goroutine is waiting
+	queued  chan struct{} // signaled when items is not empty
 }
 
 type releasedMessage struct {
@@ -208,8 +211,9 @@ func (q *releaseQueue) add(msgs []engine.ToRaft, now time.Duration) {
 	signal(q.queued)
 }
 
-// next returns what is queued, and how many were lost since it was asked last;
-// with nothing it says that all is handed over.
+// next removes and returns the queued messages, along with the number dropped since the previous
+// call. If the queue is empty, all earlier messages have been stepped, so next marks the queue as
+// drained.
 func (q *releaseQueue) next() (items []releasedMessage, lost int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -224,8 +228,8 @@ func (q *releaseQueue) next() (items []releasedMessage, lost int) {
 	return items, lost
 }
 
-// whenDrained returns a channel that is closed when all that is queued now is handed
-// over, nil if nothing is queued.
+// whenDrained returns a channel that is closed once all queued messages have been stepped, or nil
+// if there are none.
 func (q *releaseQueue) whenDrained() <-chan struct{} {
 	if !q.busy.Load() {
 		return nil

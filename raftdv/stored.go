@@ -7,9 +7,10 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// Stored must be called for every Ready when its snapshot, entries and hard state are on stable storage, before raft is advanced,
-// and before a member that does not lead sends the Ready's messages. It does nothing unless Config has QuorumReads, EarlyCommit,
-// ConfirmLeader, Position, Claims or ProposalID.
+// Stored records that the snapshot, entries and hard state of a Ready are on stable storage. Call
+// it for every Ready, before advancing raft and, at a member that is not the leader, before sending
+// the Ready's messages. It does nothing unless Config sets QuorumReads, EarlyCommit, ConfirmLeader,
+// LogPosition, Audit or ProposalID.
 func (t *Transport) Stored(rd *raft.Ready) {
 	c := &t.cfg
 	written := (c.QuorumReads || c.EarlyCommit || c.ConfirmLeader || c.LogPosition != nil || c.Audit) && (!raft.IsEmptySnap(rd.Snapshot) || len(rd.Entries) > 0)

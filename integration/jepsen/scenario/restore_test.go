@@ -195,7 +195,7 @@ func TestTwoRestoredMembersDoNotOutvoteTheThird(t *testing.T) {
 		s.restore(s.a, db)
 		s.restore(s.b, db)
 		s.start(s.leader, s.a)
-		s.await(s.a, "the member to exit or to be reported as rolled back", func() bool { return s.a.Pid() == 0 || s.logged(s.a, "had its log up to") })
+		s.await(s.a, "the member to exit or to be reported as rolled back", func() bool { return s.a.Pid() == 0 || s.logged(s.a, "was rolled back from index") })
 		s.start(s.b)
 		s.await(s.a, "one of the restored members to exit", func() bool { return s.a.Pid() == 0 || s.b.Pid() == 0 })
 		if s.leader.Pid() == 0 || s.logged(s.a, logVerified) || s.logged(s.b, logVerified) {
