@@ -5,9 +5,9 @@ project_name: raftdv
 dist: .build/dist
 
 # "make dist" always builds a snapshot, because publishing is a separate step.
-# The version is the tag on a tagged commit, and "git describe" output elsewhere.
+# It passes the version itself, because goreleaser finds none in a clone without a remote.
 snapshot:
-  version_template: "{{ .Summary }}"
+  version_template: "{{ .Env.VERSION }}"
 
 builds:
   - id: etcd-dv
@@ -18,7 +18,6 @@ builds:
       env: [CGO_ENABLED=0]
       targets: [linux_amd64_v1, linux_arm64_v8.0]
       ldflags: [-w] # keep the symbol table for profilers
-      mod_timestamp: "{{ .CommitTimestamp }}"
   - id: raftdv
     main: ./cmd/raftdv
     binary: raftdv

@@ -149,4 +149,4 @@ notices: ## Collect the licenses of the linked modules in bin/THIRD-PARTY
 dist: notices ## Build release archives in .build/dist; needs goreleaser
 	@command -v goreleaser >/dev/null || { echo "goreleaser not found: see https://goreleaser.com/install" >&2; exit 1; }
 	$(PATCH)
-	THIRD_PARTY=$(BIN)/THIRD-PARTY goreleaser release --snapshot --clean
+	VERSION=$$(git describe --tags --always --dirty) THIRD_PARTY=$(BIN)/THIRD-PARTY goreleaser release --snapshot --clean
