@@ -212,7 +212,7 @@ func TestElectionIsListedOnceWithTheBestReport(t *testing.T) {
 	play(1, 15, 1, 2, 2)
 	play(2, 14, 2) // the winner missed one round
 	all := s.runFor(tickInterval).currentView().Elections
-	want := []electionStep{{5, false, "a majority suspects m0, who had term 2"}, {7, true, "m1 campaigns for term 3"}, {8, true, "m2 campaigns for term 4"}, {20, false, "m2 becomes leader"}}
+	want := []electionStep{{5, false, "election started: a majority suspects m0 in term 2"}, {7, true, "m1 campaigns for term 3"}, {8, true, "m2 campaigns for term 4"}, {20, false, "m2 becomes leader"}}
 	if len(all) != 1 || all[0].Rounds != 2 || all[0].Duration != 15 || all[0].Reporter != "m1" || !slices.Equal(all[0].Steps, want) {
 		t.Errorf("elections with events = %+v, want only m1's report with two rounds", all)
 	}

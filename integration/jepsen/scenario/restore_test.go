@@ -167,7 +167,7 @@ func TestRestoredFollowerExits(t *testing.T) {
 		s.restore(s.a, s.backup())
 		s.start(s.a)
 		s.requireExitBeforeServing(s.a, logRolledBack, logDiverged)
-		s.awaitLog(s.leader, fmt.Sprintf("member %x had its log up to", s.ids[s.a]))
+		s.awaitLog(s.leader, fmt.Sprintf("member %x was rolled back from index", s.ids[s.a]))
 		s.requireAgreement(s.leader, s.b)
 	})
 }
