@@ -673,7 +673,28 @@ func TestSendDoesNotPublishViewRows(t *testing.T) {
 		tr.orderer.describe(&s)
 		return s.Order.Member
 	})
-	tr.reach(2)
+	port.rows = nil
+	reached := make(chan struct{})
+	go func() {
+		defer close(reached)
+		tr.reach(2)
+	}()
+	eventually(t, "the rows that announce the new link are published", func() bool {
+		select {
+		case port.free <- struct{}{}:
+			return false
+		default:
+		}
+		select {
+		case <-reached:
+		default:
+			return false
+		}
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return !g.publishing
+	})
+	<-port.entered
 	eventually(t, "the next row is due", func() bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()

@@ -1,0 +1,66 @@
+package simulate
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// TestRelaysFormWithoutViews checks each kind of partial partition. The bound is one and a half idle
+// heartbeats, plus the delay before a relay is requested and the time to connect it.
+func TestRelaysFormWithoutViews(t *testing.T) {
+	const bound = 450 * time.Millisecond
+	for name, keep := range map[string]func(a, b int) bool{
+		"one link": func(a, b int) bool { return a != 0 || b != 1 },
+		"hub":      func(a, b int) bool { return a == 1 || b == 1 },
+		"bridge":   func(a, b int) bool { return a == 2 || b == 2 || (a < 2) == (b < 2) },
+		"chain":    func(a, b int) bool { return b-a == 1 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newDetectionRun(t, 1, 5)
+			k, links := &cuts{c: r.cluster}, between(r.ordered, keep)
+			for _, route := range []int{relayRoute, directRoute} {
+				if k.set(links); route == directRoute {
+					k.set(nil)
+				}
+				r.net.Advance(bound)
+				for _, l := range links {
+					if got, _ := l[0].node.eng.Reach(l[1].id); got.Route != route {
+						t.Errorf("route from %s to %s = %d after %v, want %d", l[0].id, l[1].id, got.Route, bound, route)
+					}
+				}
+			}
+			if slices.ContainsFunc(r.members, func(m *member) bool { return m.node.eng.Endpoint() != nil || m.disk.votes != nil }) {
+				t.Error("a member runs views or has stored votes, want neither with direct delivery")
+			}
+		})
+	}
+}
+
+// TestDeliveryModeChangesInRollingRestart switches ordered delivery off and on again. The members
+// keep the votes that they stored in the first ordered period.
+func TestDeliveryModeChangesInRollingRestart(t *testing.T) {
+	direct := false
+	cfg := Config{Seed: 2, Members: 3, Relays: true, Ordered: true}
+	cfg.hooks.direct = func(*member) bool { return direct }
+	c := clusterOf(t, cfg)
+	c.clients.start()
+	c.net.Advance(3 * time.Second)
+	for _, direct = range []bool{true, false} {
+		for _, m := range c.members {
+			m.kill()
+			m.start()
+			acked := c.report.Acked
+			if c.net.Advance(4 * time.Second); c.report.Acked == acked {
+				t.Errorf("no write was acknowledged after %s restarted with direct = %v", m.id, direct)
+			}
+		}
+		before := c.report.OrderedMessages
+		if c.net.Advance(time.Second); (c.report.OrderedMessages == before) != direct {
+			t.Errorf("%d messages were ordered with direct = %v", c.report.OrderedMessages-before, direct)
+		}
+	}
+	if c.checks.orders.settled(); c.report.Failed() {
+		t.Errorf("checks failed: %v", c.report.Failures)
+	}
+}
