@@ -692,7 +692,7 @@ func TestSendDoesNotPublishViewRows(t *testing.T) {
 		}
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		return !g.publishing
+		return !g.rows.active
 	})
 	<-port.entered
 	eventually(t, "the next row is due", func() bool {

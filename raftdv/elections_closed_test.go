@@ -1,6 +1,7 @@
 package raftdv
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -12,8 +13,11 @@ import (
 	"testing"
 
 	"github.com/raftdv/dv/internal/election"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/testenv"
+	"github.com/raftdv/dv/ordered"
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // Closing the connections to a live leader must not cause an election.
@@ -110,7 +114,7 @@ func TestConnectionResetIsNotTreatedAsCrash(t *testing.T) {
 			first, second := nodes[0], nodes[1]
 			first.tr.AddPeer(3, []string{"http://127.0.0.1:1"})
 			onRoute(t, FabricStream, nodes...)
-			lead(t, &first.dv.driver)
+			leadAs(t, &first.dv.driver, second)
 			awaitStream(t, second, first)
 			before := LastEvent()
 			if c.refusing {
@@ -208,7 +212,7 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 			to(second)
 			first.tr.UpdatePeer(2, []string{"http://" + f.Addr().String()})
 			onRoute(t, FabricUDP, first, second)
-			lead(t, &first.dv.driver)
+			leadAs(t, &first.dv.driver, second)
 			before := LastEvent()
 			if again {
 				to(start())
@@ -222,5 +226,23 @@ func TestLeaderExitIsDetectedBehindProxy(t *testing.T) {
 				})
 			})
 		})
+	}
+}
+
+// leadAs is like lead for a member 2 that also runs as the node n. The node's own rows have a higher
+// incarnation than the simulated row, so the engine is made to forget them first.
+func leadAs(t *testing.T, d *driver, n *node) {
+	second, third := newSimulatedPeer(t, 2), newSimulatedPeer(t, 3)
+	second.Sent(1, []*raftpb.Message{beatMsg(2, 1, 5)})
+	second.Advance(2 * time.Second)
+	third.Receive(2*time.Second, beatMsg(2, 3, 5))
+	d.receive(beatMsg(2, 1, 5))
+	var err error
+	d.input(func(e *engine.Engine, now ordered.Instant) {
+		e.Restarted(now, 2, n.dv.incarnation)
+		_, err = e.Row(now, second.row(), d.ports.stream().index, nil)
+	})
+	if err := errors.Join(err, d.row(third.row())); err != nil {
+		t.Fatal(err)
 	}
 }
