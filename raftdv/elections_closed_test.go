@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/raftdv/dv/internal/election"
 	"github.com/raftdv/dv/internal/engine"

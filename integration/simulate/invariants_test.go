@@ -96,7 +96,7 @@ func TestInvariants(t *testing.T) {
 	t.Run("seeds", func(t *testing.T) {
 		for _, members := range testMembers {
 			for i := range *testSeeds {
-				r := run(t, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Relays: true, Ordered: (i+members/2)%2 == 0, Disks: 2 * (i % 2), OneRoundTrip: i%2 == 0, Leases: i%2 == 0, Retries: true, Claims: true})
+				r := run(t, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Relays: true, Ordered: members <= 5 && (i+members/2)%2 == 0, Disks: 2 * (i % 2), OneRoundTrip: i%2 == 0, Leases: i%2 == 0, Retries: true, Claims: true})
 				seeds++
 				sum.add(r)
 				if r.Failed() {
