@@ -195,8 +195,8 @@ type Config struct {
 	// Beat is the longest interval between two rows of this member for a second after a suspicion,
 	// an election message or an ordered message. It must be between 1ms and 16ms. The default is 10ms.
 	Beat time.Duration
-	// NoRelays: no connection is made by relays, or for them. Default
-	// false: members that cannot reach each other do so by others that can.
+	// NoRelays prevents this member from using relays and from acting as one. By default, two
+	// members that cannot reach each other communicate through members that can.
 	NoRelays bool
 	// ProposalQueue limits how many forwarded proposals from one peer may wait for raft. The
 	// default is 4096, as in rafthttp.

@@ -46,9 +46,10 @@ type ActivityEvent struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// ViewEvent: a view was installed. Member: this member belongs to it; Stayed: and
-// to the one before. Number 0: this member has given up its view, since too many of those
-// who decide on the next one were removed and are gone; views begin anew.
+// A ViewEvent reports that a view was installed. Member reports whether this member belongs to it,
+// and Stayed whether it also belonged to the previous view. Number 0 means that this member has
+// abandoned its view, because too many of the voters needed for the next one were removed; views
+// then restart.
 type ViewEvent struct {
 	Number  uint64   `json:"number"`
 	Members []string `json:"members"`
@@ -59,12 +60,12 @@ type ViewEvent struct {
 
 func (e *ViewEvent) text() string {
 	if e.Number == 0 {
-		return "no view any more: too many of those who decide on the next one were removed; views begin anew"
+		return "view abandoned because too many of its voters were removed; views restart"
 	}
 	if !e.Member {
-		return fmt.Sprintf("view %d has %s, not this member", e.Number, strings.Join(e.Members, ", "))
+		return fmt.Sprintf("installed view %d with members %s, excluding this member", e.Number, strings.Join(e.Members, ", "))
 	}
-	return fmt.Sprintf("view %d has %s", e.Number, strings.Join(e.Members, ", "))
+	return fmt.Sprintf("installed view %d with members %s", e.Number, strings.Join(e.Members, ", "))
 }
 
 // String describes the event in one line.

@@ -41,7 +41,7 @@ const (
 
 var deliveryNames = [...]string{"direct", "ordered"}
 
-// String is the delivery's name in settings.
+// String returns the name of the delivery mode, as accepted by ParseDelivery.
 func (d Delivery) String() string {
 	if int(d) < len(deliveryNames) {
 		return deliveryNames[d]
@@ -54,58 +54,58 @@ func ParseDelivery(s string) (Delivery, error) {
 	if i := slices.Index(deliveryNames[:], s); i >= 0 {
 		return Delivery(i), nil
 	}
-	return 0, fmt.Errorf("delivery %q is unknown: use one of %v", s, deliveryNames)
+	return 0, fmt.Errorf("unknown delivery mode %q: use one of %v", s, deliveryNames)
 }
 
 // An OrderedMessage is a raft message that was delivered with DeliveryOrdered. Members that stay
 // from one view to the next deliver the same messages in that view, in the same order.
 type OrderedMessage struct {
-	// View is the number of the view, Origin the epoch of the configuration in which
-	// views began: where they begin anew, numbers come again.
+	// View is the view's number. Origin is the configuration epoch in which views began; view
+	// numbers are reused when views restart with a new origin.
 	View      uint64
 	Origin    uint64
 	From      fabric.MemberID
-	Seq       uint64 // among those of From's life
+	Seq       uint64 // sequence number within the sender's incarnation
 	Timestamp fabric.Timestamp
 	Message   *raftpb.Message
 }
 
-// OrderState is what a member knows of views and of the agreed order.
+// OrderState describes a member's views and ordered delivery.
 type OrderState struct {
 	// Delivery is the configured mode. All other fields are zero if it is "direct".
 	Delivery string `json:"delivery"`
-	// Why says why this member takes part in no view, Mixed why nothing is sent in
-	// agreed order although it could be.
+	// Why explains why this member takes part in no view. Mixed explains which voter prevents
+	// ordered delivery.
 	Why   string `json:"why,omitempty"`
 	Mixed string `json:"mixed,omitempty"`
-	// View is the number of the newest view that is known, Members those that belong
-	// to it; Member: this member does; Changing: the next one is being
-	// made, or this member's disk is far behind: nothing is sent in order. Origin is the
-	// epoch of the configuration in which views began: where they begin anew it rises, and
-	// their numbers start at 1 again.
+	// View is the number of the newest known view, Members lists its members, and Member reports
+	// whether this member is one of them. Changing reports that nothing can be sent in order,
+	// because a view change is in progress or this member's disk is far behind. Origin is the
+	// configuration epoch in which views began. When views restart, Origin increases and view
+	// numbers start at 1 again.
 	View     uint64   `json:"view"`
 	Origin   uint64   `json:"origin"`
 	Members  []string `json:"members"`
 	Member   bool     `json:"member"`
 	Changing bool     `json:"changing"`
-	// Views counts those that were installed here, Left the times that this member had
-	// to begin anew.
+	// Views counts the views that this member has installed, and Left the times that it was
+	// excluded from one.
 	Views uint64 `json:"views"`
 	Left  uint64 `json:"left"`
-	// Sent and Delivered count agreed frames, NotSent those that could not be, by
+	// Sent and Delivered count ordered frames. NotSent counts the frames that could not be sent, by
 	// reason.
 	Sent      uint64            `json:"sent"`
 	Delivered uint64            `json:"delivered"`
 	NotSent   map[string]uint64 `json:"not_sent,omitempty"`
-	// InView counts the frames that were delivered in this view; Digest, of what they
-	// were and their order, is the same at all members that have the same InView.
+	// InView counts the frames delivered in the current view. Digest covers their contents and
+	// order, and is equal at all members with the same InView.
 	InView uint64 `json:"in_view"`
 	Digest string `json:"digest"`
-	// Faults counts what peers did against the rules, Ahead the stamps of theirs that
-	// were too far ahead of this member's clock.
+	// Faults counts protocol violations by peers. Ahead counts peers' timestamps that were too far
+	// ahead of this member's clock.
 	Faults uint64 `json:"faults"`
 	Ahead  uint64 `json:"ahead"`
-	// Error is why votes cannot be written, or a configuration was refused.
+	// Error explains why the view state cannot be written or why a configuration was rejected.
 	Error string `json:"error,omitempty"`
 }
 
@@ -131,8 +131,9 @@ func (od *orderer) init() {
 	od.noViews = "the members are not known yet"
 }
 
-// configure has this member take part in views, if it can, and tells them the configuration that raft has applied; stock
-// says why a voter takes no part in the agreed order, "" if all do. One caller at a time.
+// configure passes raft's applied configuration to the engine, and starts views if it can. stock
+// explains why some voter takes no part in the order, and is empty if all do. Calls must not
+// overlap.
 func (od *orderer) configure(m *election.Members, stock string) {
 	if od.cfg.Delivery != DeliveryOrdered {
 		return
@@ -163,7 +164,7 @@ func (od *orderer) configure(m *election.Members, stock string) {
 		}
 	})
 	if news {
-		od.lg.Warn("this member takes part in no view", od.idField(), zap.Error(err))
+		od.lg.Warn("cannot take part in views", od.idField(), zap.Error(err))
 	}
 }
 
@@ -181,8 +182,8 @@ func (od *orderer) directVoter(voters []fabric.MemberID) string {
 	return ""
 }
 
-// handle keeps what happened in the order, and has it handed over or told. It reports whether there is no room for
-// more any longer. mu is held.
+// handle records a delivery or a new view, and queues it for raft or for a report. It reports
+// whether the delivery queue has just become full. The caller must hold driver.mu.
 func (od *orderer) handle(e *ordered.Event) (full bool) {
 	r := &od.record
 	if e.View == nil {
@@ -226,8 +227,8 @@ func (od *orderer) handleFault(f ordered.Fault) {
 	})
 }
 
-// run gives raft, and whoever listens, what was delivered. It has a goroutine
-// of its own: they may take their time.
+// run passes ordered messages to raft and to Config.OnOrdered. It has its own goroutine because
+// both may block.
 func (od *orderer) run() {
 	var d wire.Decoder
 	for {
@@ -262,8 +263,8 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 	if err != nil {
 		return err
 	}
-	// Nobody speaks to raft for another member: what was passed on has its place in the order, and
-	// raft takes it for lost.
+	// A frame that another member forwarded keeps its place in the order but is not stepped,
+	// because no member may speak to raft on behalf of another. Raft treats it as lost.
 	mine := a.Header.To == od.self() && !it.event.Relayed
 	if !mine && od.cfg.OnOrdered == nil {
 		return nil
@@ -301,7 +302,7 @@ func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 	return err
 }
 
-// describe adds what is known of views and of the order.
+// describe fills in the fields of s that concern views and ordering.
 func (od *orderer) describe(s *State) {
 	od.driver.mu.Lock()
 	defer od.driver.mu.Unlock()
@@ -344,23 +345,23 @@ func (od *orderer) describe(s *State) {
 	s.Order.Changing = is && !b.CanSend()
 	s.Order.Members = append(s.Order.Members, instanceNames(v.Members)...)
 	if !is && slices.Contains(b.Config().Learners, od.self()) {
-		s.Order.Why = "a learner belongs to none until it is promoted"
+		s.Order.Why = "a learner belongs to no view until it is promoted"
 	}
 }
 
-// orderRecord counts what happened.
+// orderRecord holds the statistics of views and ordered delivery.
 type orderRecord struct {
 	views, left, delivered, faults uint64
 	configErr                      error
-	// Of the view, as delivered: whether this member belongs to it, and the
-	// digest of what was delivered in it, in its order.
+	// The remaining fields describe the most recently delivered view: whether this member belongs
+	// to it, and the count and digest of the frames delivered in it.
 	last   *barrier.View
 	member bool
 	inView uint64
 	digest uint64
 }
 
-// digestOf goes on from a digest with another delivery.
+// digestOf extends the digest d with another delivery.
 func digestOf(d uint64, e *ordered.Event) uint64 {
 	h := fnv.New64a()
 	var b [48]byte
@@ -380,16 +381,16 @@ func instanceNames(instances []barrier.Instance) (names []string) {
 	return names
 }
 
-// maxAgreedQueue bounds the deliveries that wait for raft. When it is reached,
-// nothing more is taken from the others.
+// maxOrderedQueue limits the ordered messages that wait for raft. When it is reached, the engine
+// stops accepting ordered frames.
 const maxAgreedQueue = 4096
 
-// deliveries holds what was delivered and waits to be handed over.
+// deliveries is the queue of ordered messages that wait for orderer.run.
 type deliveries struct {
 	mu     sync.Mutex // guards the fields below
 	items  []delivery
-	full   bool          // others were told so
-	queued chan struct{} // holds one: items is not empty
+	full   bool          // the engine has been told that the queue is full
+	queued chan struct{} // signaled when items is not empty
 }
 
 type delivery struct {
@@ -399,7 +400,7 @@ type delivery struct {
 
 func (q *deliveries) init() { q.queued = make(chan struct{}, 1) }
 
-// add reports whether the queue has just become full.
+// add appends a delivery and reports whether the queue has just become full.
 func (q *deliveries) add(it delivery) (full bool) {
 	q.mu.Lock()
 	q.items = append(q.items, it)
@@ -410,7 +411,8 @@ func (q *deliveries) add(it delivery) (full bool) {
 	return full
 }
 
-// next returns the first one. room: there is room again.
+// next removes the oldest delivery. room reports whether a full queue has just drained to half its
+// limit.
 func (q *deliveries) next() (it delivery, room, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

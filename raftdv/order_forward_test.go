@@ -12,9 +12,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestPassedOnIsNotSpoken: members pass on agreed frames of others, and are believed about
-// the order. They do not speak to raft for them: a heartbeat of a later term, made up in
-// another's name, does not depose the leader.
+// A member may forward another member's ordered frames, and they keep their place in the order.
+// They must not reach raft, however, or a forged heartbeat with a higher term could depose the
+// leader.
 func TestPassedOnIsNotSpoken(t *testing.T) {
 	rafts, lists := startTold(t, 3, nil)
 	leader := leaderOf(t, rafts)
@@ -23,19 +23,20 @@ func TestPassedOnIsNotSpoken(t *testing.T) {
 	rest := others(rafts, leader)
 	victim, liar, told := rest[0], rest[1], lists[leader.id-1]
 	term := leader.status().GetTerm()
-	for _, forged := range []uint64{term + 10, term + 11} { // when the second is told, raft would have the first
+	// Once the second frame is delivered, raft would have received the first.
+	for _, forged := range []uint64{term + 10, term + 11} {
 		m := beatMsg(victim.id, leader.id, forged)
-		eventually(t, "the frame has its place in the order", func() bool {
+		eventually(t, "the frame is delivered in order", func() bool {
 			err := liar.dv.ports.stream().port.Send([]fabric.Outgoing{passOn(leader, victim.dv.self(), m)})
 			return err == nil && told.has(func(a *OrderedMessage) bool { return a.Message.GetTerm() == forged })
 		})
 	}
 	if s := leader.status(); s.GetTerm() != term {
-		t.Errorf("term %d after %d: a member has spoken for another one", s.GetTerm(), term)
+		t.Errorf("the term rose to %d from %d: a forged message reached raft", s.GetTerm(), term)
 	}
 }
 
-// passOn makes up m as an agreed message of a member, as another one would pass it on to n.
+// passOn forges a frame that forwards m to n as an ordered message from the given member.
 func passOn(n *raftNode, of fabric.MemberID, m *raftpb.Message) fabric.Outgoing {
 	g := &n.dv.driver
 	g.mu.Lock()

@@ -19,7 +19,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// story is what one member was told in the agreed order, by view.
+// deliveryLog records the ordered messages that one member has delivered, by view.
 type story struct {
 	mu   sync.Mutex
 	list map[uint64][]string
@@ -48,14 +48,14 @@ func (l *story) has(match func(*OrderedMessage) bool) bool {
 	return false
 }
 
-// in is a copy of what was told in a view.
+// in returns a copy of the messages delivered in a view.
 func (l *story) in(view uint64) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.list[view])
 }
 
-// startTold starts members that write down what they are told.
+// startOrdered starts members with ordered delivery, and returns their delivery logs.
 func startTold(t *testing.T, n int, tweak func(i int, c *Config), stock ...int) ([]*raftNode, []*story) {
 	lists := make([]*story, n)
 	rafts := startRaftsWith(t, n, ElectionsOn, func(i int, c *Config) {
@@ -68,7 +68,7 @@ func startTold(t *testing.T, n int, tweak func(i int, c *Config), stock ...int) 
 	return rafts, lists
 }
 
-// inOneView waits until all of them are members of a view of just them.
+// inOneView waits until exactly the given members share a view, and returns its number.
 func inOneView(t *testing.T, rafts []*raftNode) (number uint64) {
 	t.Helper()
 	var want []string
@@ -83,7 +83,7 @@ func inOneView(t *testing.T, rafts []*raftNode) (number uint64) {
 			}
 		}
 	})
-	eventually(t, fmt.Sprintf("a view of %v", want), func() bool {
+	eventually(t, fmt.Sprintf("the view consists of %v", want), func() bool {
 		states = nil
 		for _, r := range rafts {
 			states = append(states, r.dv.State().Order)
@@ -98,8 +98,7 @@ func inOneView(t *testing.T, rafts []*raftNode) (number uint64) {
 	return states[0].View
 }
 
-// TestElectionIsTold: whoever survives a leader is told the same story of the election
-// after it.
+// All members that survive a leader crash deliver the same election messages in the same order.
 func TestElectionIsTold(t *testing.T) {
 	rafts, lists := startTold(t, 3, nil)
 	old := leaderOf(t, rafts)
@@ -111,7 +110,7 @@ func TestElectionIsTold(t *testing.T) {
 	leaderOf(t, rest)
 	last := inOneView(t, rest)
 	if last == view {
-		t.Fatalf("still view %d", view)
+		t.Fatalf("the view is still %d after the leader crashed", view)
 	}
 	var survivors []*story
 	for i, r := range rafts {
@@ -127,16 +126,16 @@ func TestElectionIsTold(t *testing.T) {
 		return slices.ContainsFunc(rest, func(r *raftNode) bool { return r.dv.State().Order.NotSent["view-changes"] > 0 })
 	}
 	for _, l := range survivors {
-		eventually(t, "a vote of the new term is told, or was not sent as the view changed", func() bool { return l.has(later) || late() })
+		eventually(t, "a vote of the new term is delivered in order, or bypassed the order during the view change", func() bool { return l.has(later) || late() })
 	}
-	for v := view; v < last; v++ { // what was told in it is final, once it is handed over
-		eventually(t, fmt.Sprintf("both were told the same in view %d", v), func() bool {
+	for v := view; v < last; v++ { // The contents of a finished view are final once they have been delivered.
+		eventually(t, fmt.Sprintf("both members have delivered the same messages in view %d", v), func() bool {
 			return slices.Equal(survivors[0].in(v), survivors[1].in(v))
 		})
 	}
 }
 
-// TestAgreedDelivery: all of raft's traffic in one order, and raft lives on it.
+// Raft replicates and elects a new leader while all of its messages are delivered in one order.
 func TestAgreedDelivery(t *testing.T) {
 	rafts, lists := startTold(t, 3, nil)
 	leader := leaderOf(t, rafts)
@@ -149,17 +148,17 @@ func TestAgreedDelivery(t *testing.T) {
 		}
 	}
 	for _, r := range rafts {
-		eventually(t, fmt.Sprintf("member %s has applied all", r.id), func() bool { return r.applied.Load() >= before+proposals })
+		eventually(t, fmt.Sprintf("member %s has applied all proposals", r.id), func() bool { return r.applied.Load() >= before+proposals })
 	}
 	for i, r := range rafts {
-		eventually(t, "messages come in the agreed order", func() bool {
+		eventually(t, "appends are delivered in order", func() bool {
 			return lists[i].has(func(m *OrderedMessage) bool { return m.Message.GetType() == raftpb.MsgApp && m.View == view })
 		})
 		if s := r.dv.State().Order; s.Sent == 0 || s.Delivered == 0 || s.Faults != 0 {
 			t.Errorf("member %s: %+v", r.id, s)
 		}
 	}
-	eventually(t, "all were told the same", func() bool {
+	eventually(t, "all members have delivered the same messages", func() bool {
 		shortest := lists[0].in(view)
 		for _, l := range lists[1:] {
 			if other := l.in(view); len(other) < len(shortest) {
@@ -168,7 +167,7 @@ func TestAgreedDelivery(t *testing.T) {
 		}
 		for _, l := range lists {
 			if !slices.Equal(l.in(view)[:len(shortest)], shortest) {
-				t.Fatalf("%q, and %q", l.in(view), shortest)
+				t.Fatalf("delivery orders differ: %q and %q", l.in(view), shortest)
 			}
 		}
 		return len(shortest) > proposals
@@ -179,7 +178,7 @@ func TestAgreedDelivery(t *testing.T) {
 	inOneView(t, rest)
 }
 
-// TestNoOrderWithStock: while a voter has another transport nothing is ordered.
+// No message is ordered while a voter runs stock rafthttp.
 func TestNoOrderWithStock(t *testing.T) {
 	rafts, _ := startTold(t, 3, nil, 2)
 	leaderOf(t, rafts)
@@ -187,14 +186,14 @@ func TestNoOrderWithStock(t *testing.T) {
 		if r.dv == nil {
 			continue
 		}
-		eventually(t, "it says why", func() bool { return r.dv.State().Order.Mixed != "" })
+		eventually(t, "the state explains why ordering is suspended", func() bool { return r.dv.State().Order.Mixed != "" })
 		if s := r.dv.State().Order; s.Sent != 0 {
 			t.Errorf("member %s: %+v", r.id, s)
 		}
 	}
 }
 
-// TestNoViews: what views need, and what is said where it is missing.
+// If a member cannot start views, its state explains why.
 func TestNoViews(t *testing.T) {
 	dir := t.TempDir()
 	damaged, unreadable := filepath.Join(dir, "damaged"), filepath.Join(dir, "folder")
@@ -211,22 +210,22 @@ func TestNoViews(t *testing.T) {
 		config Config
 		want   string
 	}{
-		"no epoch":   {Config{Members: epoch(0), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "a")}, "must set Members.Epoch"},
-		"damaged":    {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: damaged}, barrier.ErrState.Error()},
-		"unreadable": {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: unreadable}, "make the file readable"},
-		"no folder":  {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "none", "view")}, "persist initial view state"},
+		"no epoch":          {Config{Members: epoch(0), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "a")}, "must set Members.Epoch"},
+		"damaged":           {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: damaged}, barrier.ErrState.Error()},
+		"unreadable":        {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: unreadable}, "make the file readable"},
+		"missing directory": {Config{Members: epoch(1), Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "none", "view")}, "persist initial view state"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: c.config})[0]
 			if got := n.dv.State().Order.Why; !strings.Contains(got, c.want) {
-				t.Errorf("says %q, want %q", got, c.want)
+				t.Errorf("reason = %q, want it to contain %q", got, c.want)
 			}
-			n.tr.Send([]*raftpb.Message{beatMsg(1, 2, 3)}) // and goes on
+			n.tr.Send([]*raftpb.Message{beatMsg(1, 2, 3)}) // The transport still works.
 		})
 	}
 }
 
-// TestViewFileIsKept: a member that comes back remembers the view.
+// A restarted member continues from the view in its view file.
 func TestViewFileIsKept(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "view")
 	start := func() *node {
@@ -237,19 +236,19 @@ func TestViewFileIsKept(t *testing.T) {
 		return n
 	}
 	first := start()
-	eventually(t, "a view of one", func() bool { return first.dv.State().Order.Member })
+	eventually(t, "the first view is installed", func() bool { return first.dv.State().Order.Member })
 	view := first.dv.State().Order.View
 	first.stop()
 	second := start()
 	defer second.stop()
-	eventually(t, "a later view of one", func() bool {
+	eventually(t, "a later view is installed", func() bool {
 		s := second.dv.State().Order
 		return s.Member && s.View > view
 	})
 }
 
-// TestAlone: the only member of a cluster makes no file once it runs. Scripts and tests signal such an etcd and remove its folder
-// at once, which fails if a file appears in it.
+// A single-member cluster must create no files after startup. Scripts and tests often signal such
+// an etcd and remove its directory immediately, which fails if a new file appears in it.
 func TestAlone(t *testing.T) {
 	dir := t.TempDir()
 	n := startNodes(t, nodeOptions{config: Config{
@@ -257,14 +256,14 @@ func TestAlone(t *testing.T) {
 		Members:     func() Members { return Members{Voters: []fabric.MemberID{1}, Epoch: 1} },
 		LogPosition: func() (term, lastTerm, lastIndex uint64) { return 2, 2, 139 },
 	}})[0]
-	eventually(t, "it says why it is in no view", func() bool { return n.dv.State().Order.Why == errAlone.Error() })
+	eventually(t, "the state explains why there is no view", func() bool { return n.dv.State().Order.Why == errAlone.Error() })
 	n.stop()
 	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
-		t.Errorf("it left %v, %v", files, err)
+		t.Errorf("the directory contains %v (error: %v), want no files", files, err)
 	}
 }
 
-// TestViewsBeginWithTheSecondMember: a cluster that began with one member has views when it has grown.
+// A cluster that started with one member begins views when a second member is added.
 func TestViewsBeginWithTheSecondMember(t *testing.T) {
 	var members atomic.Pointer[Members]
 	members.Store(&Members{Voters: []fabric.MemberID{1}, Epoch: 1})
@@ -272,28 +271,28 @@ func TestViewsBeginWithTheSecondMember(t *testing.T) {
 	nodes := startNodes(t,
 		nodeOptions{config: Config{Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() Members { return *members.Load() }}},
 		nodeOptions{config: Config{Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() Members { return both }}})
-	eventually(t, "the first one is alone", func() bool { return nodes[0].dv.State().Order.Why == errAlone.Error() })
+	eventually(t, "the first member reports that it is alone", func() bool { return nodes[0].dv.State().Order.Why == errAlone.Error() })
 	members.Store(&both)
 	for _, n := range nodes {
-		eventually(t, "a view of two", func() bool {
+		eventually(t, "a view with two members is installed", func() bool {
 			s := n.dv.State().Order
 			return s.Member && len(s.Members) == 2 && s.Why == ""
 		})
 	}
 }
 
-// TestLeft: only who was in a view can be left out of the next one.
+// An exclusion is counted only for a member that belonged to the previous view.
 func TestLeft(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		views []barrier.Installed
 		want  uint64
 	}{
-		{"a learner", make([]barrier.Installed, 3), 0},
-		{"comes late", []barrier.Installed{{}, {Member: true}, {Member: true, Stayed: true}}, 0},
-		{"left out", []barrier.Installed{{Member: true}, {}, {}, {Member: true}}, 1},
-		{"left out, and told when it is back", []barrier.Installed{{Member: true}, {Member: true}}, 1},
-		{"left out twice", []barrier.Installed{{Member: true}, {}, {Member: true}, {}}, 2},
+		{"learner", make([]barrier.Installed, 3), 0},
+		{"joins late", []barrier.Installed{{}, {Member: true}, {Member: true, Stayed: true}}, 0},
+		{"excluded", []barrier.Installed{{Member: true}, {}, {}, {Member: true}}, 1},
+		{"excluded and informed only on rejoining", []barrier.Installed{{Member: true}, {Member: true}}, 1},
+		{"excluded twice", []barrier.Installed{{Member: true}, {}, {Member: true}, {}}, 2},
 	} {
 		od := &orderer{notifier: &notifier{wake: newSignal()}}
 		for i := range c.views {
@@ -301,13 +300,12 @@ func TestLeft(t *testing.T) {
 			od.handle(&ordered.Event{View: &c.views[i]})
 		}
 		if left := od.record.left; left != c.want {
-			t.Errorf("%s: left out %d times, want %d", c.name, left, c.want)
+			t.Errorf("%s: counted %d exclusions, want %d", c.name, left, c.want)
 		}
 	}
 }
 
-// TestFullQueue: while what was delivered is not handed over, nothing is sent; then it
-// is, also when who found the queue full comes late to say so.
+// Ordered sends fail while the delivery queue is full, and succeed again once it has drained.
 func TestFullQueue(t *testing.T) {
 	gate := make(chan struct{})
 	n := startNodes(t, nodeOptions{config: Config{
@@ -317,8 +315,8 @@ func TestFullQueue(t *testing.T) {
 		},
 	}})[0]
 	release := sync.OnceFunc(func() { close(gate) })
-	t.Cleanup(release) // before the node is stopped
-	eventually(t, "a view of one", func() bool { return n.dv.State().Order.Member })
+	t.Cleanup(release) // runs before the node is stopped
+	eventually(t, "the first view is installed", func() bool { return n.dv.State().Order.Member })
 	send := func() (err error) {
 		n.dv.driver.input(func(e *engine.Engine, now ordered.Instant) {
 			err = e.SendAgreed(now, fabric.ClassAgreed, wire.AppendAgreed(nil, beatMsg(1, 2, 3), wire.ProposalHeader{}))
@@ -328,20 +326,19 @@ func TestFullQueue(t *testing.T) {
 	}
 	for sent := 0; send() == nil; sent++ {
 		if sent > 4*maxAgreedQueue {
-			t.Fatalf("%d are sent, and none is handed over", sent)
+			t.Fatalf("%d sends succeeded although the delivery queue is blocked", sent)
 		}
 	}
 	if !n.dv.orderer.queue.isFull() {
-		t.Error("no more are sent, and the queue is not full")
+		t.Error("a send failed although the queue is not full")
 	}
 	release()
-	eventually(t, "there is room again", func() bool {
+	eventually(t, "a send succeeds again", func() bool {
 		return send() == nil
 	})
 }
 
-// TestViewsOfTwoOrigins: where views have begun anew their numbers come again, and so do those
-// of the messages. It is told all the same which view a message belongs to.
+// View and sequence numbers are reused when views restart, so Origin must distinguish the messages.
 func TestViewsOfTwoOrigins(t *testing.T) {
 	var got []OrderedMessage
 	tr := &Transport{ID: 1, Config: Config{OnOrdered: func(m OrderedMessage) {
@@ -360,7 +357,7 @@ func TestViewsOfTwoOrigins(t *testing.T) {
 		}
 	}
 	if len(got) != 2 || got[0] == got[1] {
-		t.Errorf("told %+v", got)
+		t.Errorf("delivered %+v, want two distinct messages", got)
 	}
 }
 
@@ -371,12 +368,12 @@ func TestParseDelivery(t *testing.T) {
 		}
 	}
 	if _, err := ParseDelivery("fifo"); err == nil {
-		t.Error("fifo is taken")
+		t.Error("ParseDelivery(fifo) returned no error")
 	}
 }
 
-// TestViewOfReplacedMembers: members that came one after the other, in place of others,
-// began with other configurations, and get into one view.
+// Members that replaced other members one at a time start from different configurations, but must
+// still reach a common view.
 func TestViewOfReplacedMembers(t *testing.T) {
 	now := Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 15}
 	first := [][]fabric.MemberID{{1, 12, 13}, {1, 2, 13}, {1, 2, 3}}
@@ -391,12 +388,11 @@ func TestViewOfReplacedMembers(t *testing.T) {
 		}
 	})
 	for _, n := range w.nodes {
-		eventually(t, "a view", func() bool { o := n.dv.State().Order; return o.Member && len(o.Members) == 3 })
+		eventually(t, "a view with all three members is installed", func() bool { o := n.dv.State().Order; return o.Member && len(o.Members) == 3 })
 	}
 }
 
-// TestViewAfterShrinking: a member whose group was removed, and has stopped, has a view
-// alone.
+// A member forms a view on its own after all other members have been stopped and removed.
 func TestViewAfterShrinking(t *testing.T) {
 	var alone atomic.Bool
 	w := startPatchy(t, 3, func(_ int, o *nodeOptions) {
@@ -411,7 +407,7 @@ func TestViewAfterShrinking(t *testing.T) {
 	})
 	view := func(members int) {
 		t.Helper()
-		eventually(t, fmt.Sprintf("a view of %d", members), func() bool {
+		eventually(t, fmt.Sprintf("a view with %d members is installed", members), func() bool {
 			o := w.nodes[0].dv.State().Order
 			return o.Member && len(o.Members) == members
 		})

@@ -19,8 +19,8 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/bootstrap"
 )
 
-// patchy is members whose links can be cut one by one: each dials each other one
-// through a relay of the test's.
+// proxiedCluster is a cluster whose links can be cut individually, because each member dials each
+// peer through a proxy.
 type patchy struct {
 	nodes     []*node
 	links     *fabrictest.Proxies
@@ -40,7 +40,7 @@ func startPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy
 	return w
 }
 
-// linkPatchy does not wait until they have met.
+// linkProxied starts a proxiedCluster without waiting for its members to connect.
 func linkPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy {
 	t.Helper()
 	w := &patchy{}
@@ -82,11 +82,11 @@ func linkPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy 
 	return w
 }
 
-// await waits until a reaches b by a route, and by no other.
+// await waits until a uses the given route to b.
 func (w *patchy) await(t *testing.T, a, b *node, route string) {
 	t.Helper()
 	t.Cleanup(func() { w.explain(t) })
-	eventually(t, fmt.Sprintf("member %s reaches %s by %s", a.id, b.id, route), func() bool {
+	eventually(t, fmt.Sprintf("member %s reaches %s over %s", a.id, b.id, route), func() bool {
 		for _, p := range a.dv.State().Peers {
 			if p.Member == b.id.String() {
 				return p.Route == route && p.Linked == (route != FabricRelay) && (route == FabricRelay || p.Authenticated)
@@ -96,7 +96,7 @@ func (w *patchy) await(t *testing.T, a, b *node, route string) {
 	})
 }
 
-// explain says, once, what the members of a test that failed know.
+// explain logs the members' routes once if the test has failed.
 func (w *patchy) explain(t *testing.T) {
 	if !t.Failed() || w.explained {
 		return
@@ -107,12 +107,12 @@ func (w *patchy) explain(t *testing.T) {
 		t.Logf("member %s: %+v", n.id, *s.Order)
 		for _, p := range s.Peers {
 			id, _ := types.IDFromString(p.Member)
-			t.Logf("member %s: peer %s by %s, linked %v, relay %q, ways %v, %s", n.id, p.Member, p.Route, p.Linked, p.Relay, n.dv.driver.reach(n.dv.peer(id)).Relays, p.RelayError)
+			t.Logf("member %s: peer %s over %s, direct %v, relay %q, candidates %v, %s", n.id, p.Member, p.Route, p.Linked, p.Relay, n.dv.driver.reach(n.dv.peer(id)).Relays, p.RelayError)
 		}
 	}
 }
 
-// cut cuts, or mends, the direct link of two members.
+// cut cuts or restores the direct link between two members.
 func (w *patchy) cut(a, b *node, cut bool) {
 	for _, d := range [][2]fabric.MemberID{{fabric.MemberID(a.id), fabric.MemberID(b.id)}, {fabric.MemberID(b.id), fabric.MemberID(a.id)}} {
 		if cut {
@@ -125,12 +125,12 @@ func (w *patchy) cut(a, b *node, cut bool) {
 
 var lastIndex uint64 = 100
 
-// reaches sends a message, again if it is lost, until it is there.
+// reaches sends a message from a to b repeatedly until it arrives.
 func reaches(t *testing.T, a, b *node) {
 	t.Helper()
 	lastIndex++
 	index := lastIndex
-	eventually(t, fmt.Sprintf("a message of %s reaches %s", a.id, b.id), func() bool {
+	eventually(t, fmt.Sprintf("a message from %s reaches %s", a.id, b.id), func() bool {
 		a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, index, "x")})
 		b.raft.mu.Lock()
 		defer b.raft.mu.Unlock()
@@ -138,7 +138,7 @@ func reaches(t *testing.T, a, b *node) {
 	})
 }
 
-// relayOf is the member by which a hears b, "" if it does so without.
+// relayOf returns the member that relays between a and b, or "" if there is none.
 func relayOf(a, b *node) string {
 	for _, p := range a.dv.State().Peers {
 		if p.Member == b.id.String() {
@@ -148,8 +148,8 @@ func relayOf(a, b *node) string {
 	return ""
 }
 
-// TestRelay: members whose link is cut reach each other by a third one, which takes
-// no part in what they say, and directly again when it is mended.
+// Two members whose link is cut communicate through a third, and directly again once the link is
+// restored.
 func TestRelay(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("tls=%v", secure), func(t *testing.T) {
@@ -165,22 +165,22 @@ func TestRelay(t *testing.T) {
 			reaches(t, a, b)
 			reaches(t, b, a)
 			if one, other := relayOf(a, b), relayOf(b, a); one != c.id.String() || other != one {
-				t.Errorf("they reach each other by way of %q and %q, want %s", one, other, c.id)
+				t.Errorf("the members use the relays %q and %q, want %s", one, other, c.id)
 			}
 			if n := c.dv.local.Tunnels().Open; n < 2 {
-				t.Errorf("member %s relays %d connections, want one for each", c.id, n)
+				t.Errorf("member %s relays %d connections, want one for each direction", c.id, n)
 			}
 			w.cut(a, b, false)
 			w.await(t, a, b, FabricStream)
 			w.await(t, b, a, FabricStream)
 			reaches(t, a, b)
-			eventually(t, "the tunnels are closed", func() bool { return c.dv.local.Tunnels().Open == 0 })
+			eventually(t, "the relayed connections are closed", func() bool { return c.dv.local.Tunnels().Open == 0 })
 		})
 	}
 }
 
-// TestRelayOfPeersAddedAgain: a member that has applied a snapshot removes all its peers
-// and adds them again, while it is apart from one of them.
+// A relay is re-established after a member removes all peers and adds them again, as etcd does when
+// it applies a snapshot.
 func TestRelayOfPeersAddedAgain(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
@@ -195,25 +195,25 @@ func TestRelayOfPeersAddedAgain(t *testing.T) {
 	for id, us := range urls {
 		a.tr.AddPeer(id, us)
 	}
-	eventually(t, "it knows that they are apart", func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).Apart })
+	eventually(t, "a detects that it has no direct link to b", func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).Apart })
 	w.await(t, a, b, FabricRelay)
 	w.await(t, b, a, FabricRelay)
 	reaches(t, a, b)
 	reaches(t, b, a)
 }
 
-// TestHangUp: a control stream on a cut link is given up and dialled again, as TCP
-// itself notices late that a link is mended.
+// A control stream on a cut link is closed and redialed, because TCP's own retransmission would be
+// slow to notice that the link is back.
 func TestHangUp(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	w.cut(a, b, true)
-	eventually(t, "it hangs up", func() bool { return !a.dv.peer(b.id).control.Dialled() && !b.dv.peer(a.id).control.Dialled() })
+	eventually(t, "both members have closed the control stream", func() bool { return !a.dv.peer(b.id).control.Dialled() && !b.dv.peer(a.id).control.Dialled() })
 	w.cut(a, b, false)
 	w.await(t, a, b, FabricStream)
 }
 
-// TestRelayOneWay: a link that works in one direction is none.
+// A link that works in only one direction is treated as down.
 func TestRelayOneWay(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
@@ -224,7 +224,7 @@ func TestRelayOneWay(t *testing.T) {
 	reaches(t, b, a)
 }
 
-// TestRelayChain: the ends of a chain of four reach each other by the two others.
+// The ends of a chain of four members reach each other through the two in the middle.
 func TestRelayChain(t *testing.T) {
 	w := startPatchy(t, 4, nil)
 	for _, cut := range [][2]int{{0, 2}, {0, 3}, {1, 3}} {
@@ -245,8 +245,7 @@ func TestRelayChain(t *testing.T) {
 	}
 }
 
-// TestRelayLosesItsRelay: of two members that can relay, the other one does when the
-// first is gone.
+// When the relaying member becomes unreachable, another member takes over.
 func TestRelayLosesItsRelay(t *testing.T) {
 	w := startPatchy(t, 4, nil)
 	a, b, c, d := w.nodes[0], w.nodes[1], w.nodes[2], w.nodes[3]
@@ -266,20 +265,20 @@ func TestRelayLosesItsRelay(t *testing.T) {
 	if via == c {
 		other = d
 	}
-	eventually(t, "the other one relays", func() bool {
+	eventually(t, "the other member relays", func() bool {
 		return relayOf(a, b) == other.id.String() && a.dv.peer(b.id).routeName() == FabricRelay
 	})
 	reaches(t, a, b)
 	reaches(t, b, a)
 }
 
-// TestNoRelays: who was told so neither relays nor is relayed. The control of the
-// tests above: their links are cut indeed.
+// A member with relays disabled does not relay. This is also the negative control for the other
+// relay tests, because it shows that their links are really cut.
 func TestNoRelays(t *testing.T) {
 	w := startPatchy(t, 3, func(i int, o *nodeOptions) { o.config.NoRelays = i == 2 })
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	w.cut(a, b, true)
-	eventually(t, "it says that nobody relays", func() bool {
+	eventually(t, "the state reports that the relay was refused", func() bool {
 		for _, p := range a.dv.State().Peers {
 			if p.Member == b.id.String() {
 				return !p.Linked && strings.Contains(p.RelayError, "relays nothing")
@@ -288,7 +287,7 @@ func TestNoRelays(t *testing.T) {
 		return false
 	})
 	if n := c.dv.local.Tunnels().Made; n != 0 {
-		t.Errorf("%d tunnels", n)
+		t.Errorf("the member relayed %d connections, want 0", n)
 	}
 	lastIndex++
 	a.tr.Send([]*raftpb.Message{appendMsg(a.id, b.id, lastIndex, "x")})
@@ -296,21 +295,21 @@ func TestNoRelays(t *testing.T) {
 	w.await(t, a, b, FabricStream)
 }
 
-// TestRelayOfWhoIsCutOff: what CutPeer cuts is not passed on.
+// A member does not relay for a peer that it has cut off with CutPeer.
 func TestRelayOfWhoIsCutOff(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	w.cut(a, b, true)
 	w.await(t, a, b, FabricRelay)
 	c.dv.CutPeer(b.id)
-	eventually(t, "its tunnels are closed", func() bool { return c.dv.local.Tunnels().Open == 0 })
+	eventually(t, "the relayed connections are closed", func() bool { return c.dv.local.Tunnels().Open == 0 })
 	c.dv.MendPeer(b.id)
 	w.await(t, a, b, FabricRelay)
 	reaches(t, a, b)
 }
 
-// A link that is mended is used again, also if the way round it is a little faster, as it
-// is now and then among hosts that are far apart. The control has no delay.
+// A restored direct link is used again even if the relayed path is slightly faster, as can happen
+// between distant hosts. The control case has no delay.
 func TestRelayFasterThanLink(t *testing.T) {
 	for _, delay := range []time.Duration{0, 4 * time.Millisecond} {
 		t.Run(fmt.Sprint(delay), func(t *testing.T) {
@@ -318,7 +317,7 @@ func TestRelayFasterThanLink(t *testing.T) {
 			a, b := w.nodes[0], w.nodes[1]
 			w.links.Delay(fabric.MemberID(a.id), fabric.MemberID(b.id), delay)
 			w.links.Delay(fabric.MemberID(b.id), fabric.MemberID(a.id), delay)
-			w.await(t, a, b, FabricStream) // it is good enough as long as nothing happens
+			w.await(t, a, b, FabricStream) // The delay alone must not trigger a relay.
 			w.cut(a, b, true)
 			w.await(t, a, b, FabricRelay)
 			w.await(t, b, a, FabricRelay)
@@ -329,13 +328,13 @@ func TestRelayFasterThanLink(t *testing.T) {
 	}
 }
 
-// TestRelayIsKeptForWhoNeedsIt: a member that was asked for a relay, and has not made up its
-// own mind that the two are apart (the peer's process is new to it, and something of it still comes),
-// does not close it under the other one, who needs it and does not ask again.
+// Member b needs the relay, but a has not yet concluded that the direct link is down, because b's
+// incarnation is new to it and acks still arrive. Member a must keep the relay open, because b will
+// not request it again.
 func TestRelayIsKeptForWhoNeedsIt(t *testing.T) {
 	w := startPatchy(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
-	const relayKept = 2 * time.Second // after it was asked for
+	const relayKept = 2 * time.Second // measured from the relay request
 	incarnation, sure := b.dv.incarnation, func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).Apart }
 	testenv.RetryTiming(t, maxSchedulingDelay, func() (wrong []string) {
 		incarnation++
@@ -347,11 +346,11 @@ func TestRelayIsKeptForWhoNeedsIt(t *testing.T) {
 				m.Look(now, []engine.Sign{{Peer: fabric.MemberID(b.id), Acked: now.Mono}})
 			})
 			if route := b.dv.peer(a.id).routeName(); route != FabricRelay {
-				t.Fatalf("b reaches a by %s, though their link is cut", route)
+				t.Fatalf("route from b to a = %s although their link is cut, want relay", route)
 			}
 			if sure() {
 				if took := time.Since(asked); took < relayKept {
-					wrong = append(wrong, fmt.Sprintf("after %v a is sure itself: that shows nothing", took))
+					wrong = append(wrong, fmt.Sprintf("inconclusive: a detected the cut itself after only %v", took))
 				}
 				break
 			}
@@ -363,8 +362,8 @@ func TestRelayIsKeptForWhoNeedsIt(t *testing.T) {
 	})
 }
 
-// TestNoRelayWithoutCommonFabrics: members that have no fabric in common use rafthttp, and no relay
-// while nothing is cut; with require there is nothing else than a relay.
+// Members that share no fabric use rafthttp, not a relay, as long as their link works. With
+// RequireFabric, a relay is their only option.
 func TestNoRelayWithoutCommonFabrics(t *testing.T) {
 	for _, require := range []bool{false, true} {
 		t.Run(fmt.Sprintf("require=%v", require), func(t *testing.T) {
@@ -381,27 +380,27 @@ func TestNoRelayWithoutCommonFabrics(t *testing.T) {
 			}
 			introduce(nodes)
 			a, b, c := nodes[0], nodes[1], nodes[2]
-			eventually(t, "the third member reaches both", func() bool {
+			eventually(t, "the third member is connected to both others", func() bool {
 				return c.dv.peer(a.id).route.Load() >= 0 && c.dv.peer(b.id).route.Load() >= 0 && a.dv.peer(c.id).route.Load() >= 0 && b.dv.peer(c.id).route.Load() >= 0
 			})
 			if require {
-				eventually(t, "a relay", func() bool {
+				eventually(t, "both members use a relay", func() bool {
 					return a.dv.peer(b.id).routeName() == FabricRelay && b.dv.peer(a.id).routeName() == FabricRelay
 				})
 				return
 			}
-			eventually(t, "they hear each other", func() bool { return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) })
+			eventually(t, "the members have a direct link", func() bool { return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) })
 			for end := time.Now().Add(2 * (reach.First + settleTime)); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 				if route, back := a.dv.peer(b.id).routeName(), b.dv.peer(a.id).routeName(); route == FabricRelay || back == FabricRelay {
-					t.Fatalf("routes %s and %s, though nothing is cut", route, back)
+					t.Fatalf("routes = %s and %s although no link is cut, want no relay", route, back)
 				}
 			}
 		})
 	}
 }
 
-// TestRelayEndsWithoutCommonFabrics: members that have no fabric in common, and came to a relay by a
-// cut, leave it for rafthttp when that is mended.
+// Members that share no fabric use a relay while their link is cut, and return to rafthttp once it
+// is restored.
 func TestRelayEndsWithoutCommonFabrics(t *testing.T) {
 	w := linkPatchy(t, 3, func(i int, o *nodeOptions) {
 		o.config.Fabrics = [][]string{{FabricStream}, {FabricUDP}, {FabricUDP, FabricStream}}[i]
@@ -412,9 +411,9 @@ func TestRelayEndsWithoutCommonFabrics(t *testing.T) {
 			return (a.dv.peer(b.id).routeName() == FabricRelay) == want && (b.dv.peer(a.id).routeName() == FabricRelay) == want
 		}
 	}
-	eventually(t, "they have met", func() bool { return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) })
+	eventually(t, "the members have a direct link", func() bool { return a.dv.driver.linkedWith(2) && b.dv.driver.linkedWith(1) })
 	w.cut(a, b, true)
-	eventually(t, "a relay", relayed(true))
+	eventually(t, "both members use a relay", relayed(true))
 	w.cut(a, b, false)
-	eventually(t, "no relay any more", relayed(false))
+	eventually(t, "neither member uses a relay", relayed(false))
 }

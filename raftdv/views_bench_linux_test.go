@@ -11,9 +11,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// BenchmarkViews is what views cost: a member sends 64 entries of 256 bytes to each of two
-// others, again and again, without views and in one. cpu-ns is what all three use for
-// each delivery.
+// BenchmarkViews measures the cost of views and ordering. One member repeatedly sends 64 entries of
+// 256 bytes to each of two peers, with direct and with ordered delivery. The cpu-ns metric is the
+// CPU time of all three members per delivery.
 func BenchmarkViews(b *testing.B) {
 	for _, views := range []string{"off", "on"} {
 		b.Run(views, func(b *testing.B) {
@@ -29,7 +29,7 @@ func BenchmarkViews(b *testing.B) {
 			nodes := startNodes(b, options...)
 			onRoute(b, FabricUDP, nodes...)
 			for _, n := range nodes {
-				eventually(b, "a view of three", func() bool {
+				eventually(b, "a view with three members is installed", func() bool {
 					s := n.dv.State().Order
 					return views == "off" || s.Member && !s.Changing && len(s.Members) == 3
 				})
@@ -50,17 +50,17 @@ func benchmarkBursts(b *testing.B, nodes []*node) {
 			for _, to := range nodes[1:] {
 				all = append(all, appendMsg(from.id, to.id, index, data))
 			}
-			from.tr.Send(all) // those of one call would go as one message
+			from.tr.Send(all) // Appends to one peer in a single call would be merged.
 		}
 		for _, to := range nodes[1:] {
-			to.raft.wait(b, "a burst", func() bool { return len(to.raft.got) >= burst })
+			to.raft.wait(b, "a burst has arrived", func() bool { return len(to.raft.got) >= burst })
 			to.raft.update(func() { to.raft.got = to.raft.got[:0] })
 		}
 	}
 	b.ReportMetric(float64(cpuTime(b)-begun)/float64(b.N*burst*(len(nodes)-1)), "cpu-ns/delivery")
 }
 
-// cpuTime is what this process has used, in ns.
+// cpuTime returns the CPU time that this process has used, in nanoseconds.
 func cpuTime(b *testing.B) int64 {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
