@@ -192,12 +192,12 @@ type Config struct {
 	// OnOrdered, if not nil, is called with each message that is delivered with DeliveryOrdered,
 	// whatever its destination. Calls are sequential, and delivery stalls until each one returns.
 	OnOrdered func(OrderedMessage)
-	// Beat is the longest interval between two rows of this member for a second after a suspicion,
+	// Heartbeat is the longest interval between two rows of this member for a second after a suspicion,
 	// an election message or an ordered message. It must be between 1ms and 16ms. The default is 10ms.
-	Beat time.Duration
-	// NoRelays prevents this member from using relays and from acting as one. By default, two
+	Heartbeat time.Duration
+	// DisableRelays prevents this member from using relays and from acting as one. By default, two
 	// members that cannot reach each other communicate through members that can.
-	NoRelays bool
+	DisableRelays bool
 	// ProposalQueue limits how many forwarded proposals from one peer may wait for raft. The
 	// default is 4096, as in rafthttp.
 	ProposalQueue int
@@ -214,8 +214,8 @@ const MinSuspectAfter time.Duration = engine.SuspectAfter
 
 const (
 	defaultControlTimeout = time.Second
-	defaultStockRetry     = 2 * time.Second
-	defaultTicketTimeout  = 2 * time.Second
+	defaultRetryInterval  = 2 * time.Second
+	defaultAckTimeout     = 2 * time.Second
 	defaultSnapshotWindow = 8 << 20
 	minSnapshotWindow     = 4 * snapshot.Chunk
 	defaultSnapshotStall  = 15 * time.Second
@@ -239,11 +239,11 @@ func (c Config) withDefaults() Config {
 		c.lookup = net.DefaultResolver.LookupNetIP
 	}
 	orDuration(&c.ControlTimeout, defaultControlTimeout)
-	orDuration(&c.RetryInterval, defaultStockRetry)
-	orDuration(&c.AckTimeout, defaultTicketTimeout)
+	orDuration(&c.RetryInterval, defaultRetryInterval)
+	orDuration(&c.AckTimeout, defaultAckTimeout)
 	orDuration(&c.SnapshotStallTimeout, defaultSnapshotStall)
 	orDuration(&c.ElectionTimeout, defaultElectionTimeout)
-	orDuration(&c.Beat, defaultBeat)
+	orDuration(&c.Heartbeat, defaultBeat)
 	if c.SnapshotWindow == 0 {
 		c.SnapshotWindow = defaultSnapshotWindow
 	}
@@ -303,8 +303,8 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf("%s is %v: use a positive duration, or 0 for the default", d.name, d.got))
 		}
 	}
-	if c.Beat < minBeat || c.Beat > maxBeat {
-		errs = append(errs, fmt.Errorf("Beat is %v: use %v to %v", c.Beat, minBeat, maxBeat))
+	if c.Heartbeat < minBeat || c.Heartbeat > maxBeat {
+		errs = append(errs, fmt.Errorf("Heartbeat is %v: use %v to %v", c.Heartbeat, minBeat, maxBeat))
 	}
 	if c.SuspectAfter != 0 && c.SuspectAfter < MinSuspectAfter {
 		errs = append(errs, fmt.Errorf("SuspectAfter is %v: use at least %v, or 0 for the default", c.SuspectAfter, MinSuspectAfter))

@@ -102,20 +102,20 @@ func (h *controlHandler) Connected(heard bool) {
 	signal(h.requests.rerouted)
 }
 
-// Failed is called when a dial fails while the peer has no control stream. If nobody is true, no
+// Failed is called when a dial fails while the peer has no control stream. If notRunning is true, no
 // process is running at the peer's URL.
-func (h *controlHandler) Failed(err error, nobody bool) {
+func (h *controlHandler) Failed(err error, notRunning bool) {
 	p := h.peer
 	stranger := errors.Is(err, bootstrap.ErrStranger)
 	if h.cfg.RequireFabric && stranger {
 		h.inner.AddPeer(p.id, p.control.URLs()) // Repeated calls have no effect.
 		p.rafthttp.unknownToPeer.Store(true)
 	}
-	nobody = nobody && !(h.cfg.TrustFabric && h.reachedDirectly())
-	if bootstrap.Foreign(err) || stranger || nobody {
+	notRunning = notRunning && !(h.cfg.TrustFabric && h.reachedDirectly())
+	if bootstrap.Foreign(err) || stranger || notRunning {
 		h.snapshots.transfers.Forgotten(p.member, 0, fmt.Errorf("member %s exited or was restarted: %w", p.id, err))
 	}
-	if nobody {
+	if notRunning {
 		h.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Absent(now, p.member) })
 	}
 	if !p.control.Relayed() {

@@ -633,10 +633,10 @@ func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 	release := sync.OnceFunc(func() { close(port.free) })
 	defer release()
 	tr.startWorkers()
-	say := func(index uint64) { tr.Send([]*raftpb.Message{acceptMsg(1, 2, 5, index)}) }
-	go say(1)
+	log := func(index uint64) { tr.Send([]*raftpb.Message{acceptMsg(1, 2, 5, index)}) }
+	go log(1)
 	<-port.entered
-	mustReturn(t, "Send blocked on the port", func() { say(2); say(3) })
+	mustReturn(t, "Send blocked on the port", func() { log(2); log(3) })
 	release()
 	if first, second := <-port.rows, <-port.rows; first.Version != 1 || second.Version != 2 {
 		t.Errorf("row versions = %d and %d, want 1 and 2", first.Version, second.Version)
@@ -646,7 +646,7 @@ func TestBlockedPublishDoesNotBlockSend(t *testing.T) {
 		defer tr.driver.mu.Unlock()
 		return !tr.driver.rows.active && tr.driver.engine.Rows() == 0
 	})
-	say(4)
+	log(4)
 	if row := <-port.rows; row.Version != 3 {
 		t.Errorf("row version = %d, want 3", row.Version)
 	}

@@ -141,7 +141,7 @@ func TestFIPSOnlyModeUsesStream(t *testing.T) {
 		exchange(t, nodes)
 	})
 	t.Run("claims", TestAuditReportsLogMismatch)
-	t.Run("relay", TestRelay)
+	t.Run("relay", TestCutLinkIsBypassedByRelay)
 }
 
 // mixedFIPSCluster runs two members in FIPS 140-only mode and a third without enforcement.

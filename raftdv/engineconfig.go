@@ -35,8 +35,8 @@ func (t *Transport) initEngine() error {
 		Order: ordered.EndpointConfig{
 			Settings:      ordered.Settings{Settings: barrier.Settings{Self: t.self(), Incarnation: t.incarnation, ExternalConfig: true, NewMember: true}},
 			Detector:      barrier.DetectorConfig{SuspectAfter: engine.SuspectAfter},
-			Heartbeat:     t.cfg.Beat,
-			IdleHeartbeat: max(orderIdleBeat, t.cfg.Beat),
+			Heartbeat:     t.cfg.Heartbeat,
+			IdleHeartbeat: max(orderIdleBeat, t.cfg.Heartbeat),
 			IdleAfter:     engine.WarmUpIdleAfter,
 			StallAfter:    t.cfg.ElectionTimeout,
 		},
@@ -63,7 +63,7 @@ func (t *Transport) initEngine() error {
 		t.audit = t.newAudit()
 	}
 	if t.cfg.Members != nil {
-		cfg.Links = &engine.LinkConfig{SuspectAfter: engine.SuspectAfter, Heartbeat: t.cfg.Beat, IdleHeartbeat: orderIdleBeat}
+		cfg.Links = &engine.LinkConfig{SuspectAfter: engine.SuspectAfter, Heartbeat: t.cfg.Heartbeat, IdleHeartbeat: orderIdleBeat}
 		cfg.Elections = &election.Config{
 			Self:          t.self(),
 			SuspectAfter:  engine.SuspectAfter,

@@ -98,7 +98,7 @@ func TestImpostorDoesNotLockOutReaddedPeer(t *testing.T) {
 // An impostor that dials through a relay must not keep the real member from being reached through
 // relays.
 func TestImpostorDoesNotBlockRelays(t *testing.T) {
-	w := startPatchy(t, 3, nil)
+	w := startProxied(t, 3, nil)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	for status := 0; status != http.StatusSwitchingProtocols; {
 		a.conns.cut()
@@ -116,7 +116,7 @@ func TestImpostorDoesNotBlockRelays(t *testing.T) {
 // CutPeer must stay in effect when the transport discards the state that an impostor left for that
 // peer.
 func TestCutPeerSurvivesImpostorCleanup(t *testing.T) {
-	w := startPatchy(t, 3, nil)
+	w := startProxied(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	a.dv.CutPeer(b.id)
 	received := func() (n uint64) {

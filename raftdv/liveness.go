@@ -115,13 +115,13 @@ func (p *peer) activate() {
 		since = over
 	}
 	p.mu.Lock()
-	news := p.activeFrom.IsZero() && p.ctx.Err() == nil
-	if news {
+	changed := p.activeFrom.IsZero() && p.ctx.Err() == nil
+	if changed {
 		p.activeFrom = since
 		p.metrics.Active(true)
 	}
 	p.mu.Unlock()
-	if news {
+	if changed {
 		p.publish(Event{Activity: &ActivityEvent{Active: true}})
 	}
 }
@@ -165,18 +165,18 @@ func (p *peer) contact() engine.Sign {
 	}
 	s := engine.Sign{Peer: p.member, Route: int(p.route.Load())}
 	for i, port := range p.ports.list {
-		life, ok := port.port.(fabric.ContactReporter)
+		reporter, ok := port.port.(fabric.ContactReporter)
 		if !ok {
 			continue
 		}
-		s.Heard = max(s.Heard, since(life.LastHeard(p.member)))
+		s.Heard = max(s.Heard, since(reporter.LastHeard(p.member)))
 		if i == s.Route {
-			s.Owes = since(life.AckPendingSince(p.member))
+			s.Owes = since(reporter.AckPendingSince(p.member))
 		}
 		if port.name == FabricRelay {
 			continue
 		}
-		acked := since(life.LastAck(p.member))
+		acked := since(reporter.LastAck(p.member))
 		if s.Acked = max(s.Acked, acked); i != s.Route {
 			s.AckedElse = max(s.AckedElse, acked)
 		}

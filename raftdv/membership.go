@@ -111,7 +111,7 @@ func (s *membership) refresh() {
 	stock := s.unsupportedVoter(&m)
 	m.Stock = stock != ""
 	s.orderer.configure(&m, stock)
-	say := func() {}
+	log := func() {}
 	s.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		e.Configured(now, m)
 		if !sameMembers(&m, &s.members) {
@@ -136,15 +136,15 @@ func (s *membership) refresh() {
 			s.elections.record.reset() // Events seen in the old mode do not belong to the next election.
 			e.SetMode(now, mode)
 		}
-		say = s.explain(why)
+		log = s.explain(why)
 	})
-	say()
+	log()
 }
 
 // explain records why elections are not arbitrated. It returns a function that logs the reason if
 // it has changed. The caller must hold driver.mu, and must call the function after releasing it,
 // because logging may block.
-func (s *membership) explain(why string) (say func()) {
+func (s *membership) explain(why string) (log func()) {
 	if s.wanted == election.Off {
 		why = ""
 	}

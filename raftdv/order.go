@@ -74,10 +74,10 @@ type OrderedMessage struct {
 type OrderState struct {
 	// Delivery is the configured mode. All other fields are zero if it is "direct".
 	Delivery string `json:"delivery"`
-	// Why explains why this member takes part in no view. Mixed explains which voter prevents
+	// NoViewReason explains why this member takes part in no view. SuspendedReason explains which voter prevents
 	// ordered delivery.
-	Why   string `json:"why,omitempty"`
-	Mixed string `json:"mixed,omitempty"`
+	NoViewReason    string `json:"no_view_reason,omitempty"`
+	SuspendedReason string `json:"suspended_reason,omitempty"`
 	// View is the number of the newest known view, Members lists its members, and Member reports
 	// whether this member is one of them. Changing reports that nothing can be sent in order,
 	// because a view change is in progress or this member's disk is far behind. Origin is the
@@ -88,23 +88,23 @@ type OrderState struct {
 	Members  []string `json:"members"`
 	Member   bool     `json:"member"`
 	Changing bool     `json:"changing"`
-	// Views counts the views that this member has installed, and Left the times that it was
+	// Views counts the views that this member has installed, and Exclusions the times that it was
 	// excluded from one.
-	Views uint64 `json:"views"`
-	Left  uint64 `json:"left"`
+	Views      uint64 `json:"views"`
+	Exclusions uint64 `json:"exclusions"`
 	// Sent and Delivered count ordered frames. NotSent counts the frames that could not be sent, by
 	// reason.
 	Sent      uint64            `json:"sent"`
 	Delivered uint64            `json:"delivered"`
 	NotSent   map[string]uint64 `json:"not_sent,omitempty"`
-	// InView counts the frames delivered in the current view. Digest covers their contents and
-	// order, and is equal at all members with the same InView.
-	InView uint64 `json:"in_view"`
-	Digest string `json:"digest"`
-	// Faults counts protocol violations by peers. Ahead counts peers' timestamps that were too far
+	// DeliveredInView counts the frames delivered in the current view. Digest covers their contents and
+	// order, and is equal at all members with the same DeliveredInView.
+	DeliveredInView uint64 `json:"delivered_in_view"`
+	Digest          string `json:"digest"`
+	// Faults counts protocol violations by peers. SkewedTimestamps counts peers' timestamps that were too far
 	// ahead of this member's clock.
-	Faults uint64 `json:"faults"`
-	Ahead  uint64 `json:"ahead"`
+	Faults           uint64 `json:"faults"`
+	SkewedTimestamps uint64 `json:"skewed_timestamps"`
 	// Error explains why the view state cannot be written or why a configuration was rejected.
 	Error string `json:"error,omitempty"`
 }
@@ -151,7 +151,7 @@ func (od *orderer) configure(m *election.Members, stock string) {
 		return
 	}
 	saved, err := od.files.readViewState(cfg)
-	news := false
+	changed := false
 	od.driver.input(func(e *engine.Engine, now ordered.Instant) {
 		if err == nil {
 			if err = e.BeginViews(now, cfg, saved); err != nil {
@@ -160,10 +160,10 @@ func (od *orderer) configure(m *election.Members, stock string) {
 		}
 		if why := errorText(err); why != od.noViews {
 			od.noViews = why
-			news = err != nil && !errors.Is(err, errNoEpoch) && !errors.Is(err, errAlone)
+			changed = err != nil && !errors.Is(err, errNoEpoch) && !errors.Is(err, errAlone)
 		}
 	})
-	if news {
+	if changed {
 		od.lg.Warn("cannot take part in views", od.idField(), zap.Error(err))
 	}
 }
@@ -309,7 +309,7 @@ func (od *orderer) describe(s *State) {
 	for i := range s.Peers {
 		if id, err := types.IDFromString(s.Peers[i].Member); err == nil {
 			r, _ := od.driver.engine.Reach(fabric.MemberID(id))
-			s.Peers[i].Linked = r.Direct
+			s.Peers[i].Direct = r.Direct
 		}
 	}
 	if od.cfg.Delivery == DeliveryDirect {
@@ -319,19 +319,19 @@ func (od *orderer) describe(s *State) {
 	r := &od.record
 	sent, notSent, ahead := od.driver.engine.OrderCounts()
 	s.Order = &OrderState{
-		Delivery:  od.cfg.Delivery.String(),
-		Why:       od.noViews,
-		Mixed:     od.stock,
-		Members:   []string{},
-		Views:     r.views,
-		Left:      r.left,
-		Sent:      sent,
-		Delivered: r.delivered,
-		NotSent:   maps.Clone(notSent),
-		InView:    r.inView,
-		Digest:    fmt.Sprintf("%016x", r.digest),
-		Faults:    r.faults,
-		Ahead:     ahead,
+		Delivery:         od.cfg.Delivery.String(),
+		NoViewReason:     od.noViews,
+		SuspendedReason:  od.stock,
+		Members:          []string{},
+		Views:            r.views,
+		Exclusions:       r.left,
+		Sent:             sent,
+		Delivered:        r.delivered,
+		NotSent:          maps.Clone(notSent),
+		DeliveredInView:  r.inView,
+		Digest:           fmt.Sprintf("%016x", r.digest),
+		Faults:           r.faults,
+		SkewedTimestamps: ahead,
 	}
 	s.Order.Error = errorText(errors.Join(od.files.viewErr, r.configErr))
 	if od.driver.engine.Endpoint() == nil {
@@ -345,7 +345,7 @@ func (od *orderer) describe(s *State) {
 	s.Order.Changing = is && !b.CanSend()
 	s.Order.Members = append(s.Order.Members, instanceNames(v.Members)...)
 	if !is && slices.Contains(b.Config().Learners, od.self()) {
-		s.Order.Why = "a learner belongs to no view until it is promoted"
+		s.Order.NoViewReason = "a learner belongs to no view until it is promoted"
 	}
 }
 
@@ -383,7 +383,7 @@ func instanceNames(instances []barrier.Instance) (names []string) {
 
 // maxOrderedQueue limits the ordered messages that wait for raft. When it is reached, the engine
 // stops accepting ordered frames.
-const maxAgreedQueue = 4096
+const maxOrderedQueue = 4096
 
 // deliveries is the queue of ordered messages that wait for orderer.run.
 type deliveries struct {
@@ -404,7 +404,7 @@ func (q *deliveries) init() { q.queued = make(chan struct{}, 1) }
 func (q *deliveries) add(it delivery) (full bool) {
 	q.mu.Lock()
 	q.items = append(q.items, it)
-	full = !q.full && len(q.items) >= maxAgreedQueue
+	full = !q.full && len(q.items) >= maxOrderedQueue
 	q.full = q.full || full
 	q.mu.Unlock()
 	signal(q.queued)
@@ -421,7 +421,7 @@ func (q *deliveries) next() (it delivery, room, ok bool) {
 		return it, false, false
 	}
 	it, q.items = q.items[0], q.items[1:]
-	room = q.full && len(q.items) <= maxAgreedQueue/2
+	room = q.full && len(q.items) <= maxOrderedQueue/2
 	q.full = q.full && !room
 	return it, room, true
 }

@@ -15,19 +15,19 @@ import (
 // A member may forward another member's ordered frames, and they keep their place in the order.
 // They must not reach raft, however, or a forged heartbeat with a higher term could depose the
 // leader.
-func TestPassedOnIsNotSpoken(t *testing.T) {
-	rafts, lists := startTold(t, 3, nil)
+func TestForwardedOrderedFrameDoesNotReachRaft(t *testing.T) {
+	rafts, lists := startOrdered(t, 3, nil)
 	leader := leaderOf(t, rafts)
 	waitArbitrated(t, rafts)
 	inOneView(t, rafts)
 	rest := others(rafts, leader)
-	victim, liar, told := rest[0], rest[1], lists[leader.id-1]
+	victim, forger, told := rest[0], rest[1], lists[leader.id-1]
 	term := leader.status().GetTerm()
 	// Once the second frame is delivered, raft would have received the first.
 	for _, forged := range []uint64{term + 10, term + 11} {
 		m := beatMsg(victim.id, leader.id, forged)
 		eventually(t, "the frame is delivered in order", func() bool {
-			err := liar.dv.ports.stream().port.Send([]fabric.Outgoing{passOn(leader, victim.dv.self(), m)})
+			err := forger.dv.ports.stream().port.Send([]fabric.Outgoing{passOn(leader, victim.dv.self(), m)})
 			return err == nil && told.has(func(a *OrderedMessage) bool { return a.Message.GetTerm() == forged })
 		})
 	}

@@ -20,13 +20,13 @@ import (
 )
 
 // deliveryLog records the ordered messages that one member has delivered, by view.
-type story struct {
+type deliveryLog struct {
 	mu   sync.Mutex
 	list map[uint64][]string
 	all  []OrderedMessage
 }
 
-func (l *story) add(m OrderedMessage) {
+func (l *deliveryLog) add(m OrderedMessage) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.list == nil {
@@ -37,7 +37,7 @@ func (l *story) add(m OrderedMessage) {
 	l.all = append(l.all, m)
 }
 
-func (l *story) has(match func(*OrderedMessage) bool) bool {
+func (l *deliveryLog) has(match func(*OrderedMessage) bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range l.all {
@@ -49,17 +49,17 @@ func (l *story) has(match func(*OrderedMessage) bool) bool {
 }
 
 // in returns a copy of the messages delivered in a view.
-func (l *story) in(view uint64) []string {
+func (l *deliveryLog) in(view uint64) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.list[view])
 }
 
 // startOrdered starts members with ordered delivery, and returns their delivery logs.
-func startTold(t *testing.T, n int, tweak func(i int, c *Config), stock ...int) ([]*raftNode, []*story) {
-	lists := make([]*story, n)
+func startOrdered(t *testing.T, n int, tweak func(i int, c *Config), stock ...int) ([]*raftNode, []*deliveryLog) {
+	lists := make([]*deliveryLog, n)
 	rafts := startRaftsWith(t, n, ElectionsOn, func(i int, c *Config) {
-		lists[i] = new(story)
+		lists[i] = new(deliveryLog)
 		c.Delivery, c.OnOrdered = DeliveryOrdered, lists[i].add
 		if tweak != nil {
 			tweak(i, c)
@@ -99,8 +99,8 @@ func inOneView(t *testing.T, rafts []*raftNode) (number uint64) {
 }
 
 // All members that survive a leader crash deliver the same election messages in the same order.
-func TestElectionIsTold(t *testing.T) {
-	rafts, lists := startTold(t, 3, nil)
+func TestSurvivorsDeliverSameElectionMessages(t *testing.T) {
+	rafts, lists := startOrdered(t, 3, nil)
 	old := leaderOf(t, rafts)
 	waitArbitrated(t, rafts)
 	view := inOneView(t, rafts)
@@ -112,7 +112,7 @@ func TestElectionIsTold(t *testing.T) {
 	if last == view {
 		t.Fatalf("the view is still %d after the leader crashed", view)
 	}
-	var survivors []*story
+	var survivors []*deliveryLog
 	for i, r := range rafts {
 		if r != old {
 			survivors = append(survivors, lists[i])
@@ -136,8 +136,8 @@ func TestElectionIsTold(t *testing.T) {
 }
 
 // Raft replicates and elects a new leader while all of its messages are delivered in one order.
-func TestAgreedDelivery(t *testing.T) {
-	rafts, lists := startTold(t, 3, nil)
+func TestRaftRunsOnOrderedDelivery(t *testing.T) {
+	rafts, lists := startOrdered(t, 3, nil)
 	leader := leaderOf(t, rafts)
 	view := inOneView(t, rafts)
 	const proposals = 50
@@ -179,14 +179,14 @@ func TestAgreedDelivery(t *testing.T) {
 }
 
 // No message is ordered while a voter runs stock rafthttp.
-func TestNoOrderWithStock(t *testing.T) {
-	rafts, _ := startTold(t, 3, nil, 2)
+func TestStockVoterSuspendsOrdering(t *testing.T) {
+	rafts, _ := startOrdered(t, 3, nil, 2)
 	leaderOf(t, rafts)
 	for _, r := range rafts {
 		if r.dv == nil {
 			continue
 		}
-		eventually(t, "the state explains why ordering is suspended", func() bool { return r.dv.State().Order.Mixed != "" })
+		eventually(t, "the state explains why ordering is suspended", func() bool { return r.dv.State().Order.SuspendedReason != "" })
 		if s := r.dv.State().Order; s.Sent != 0 {
 			t.Errorf("member %s: %+v", r.id, s)
 		}
@@ -194,7 +194,7 @@ func TestNoOrderWithStock(t *testing.T) {
 }
 
 // If a member cannot start views, its state explains why.
-func TestNoViews(t *testing.T) {
+func TestStateExplainsMissingViews(t *testing.T) {
 	dir := t.TempDir()
 	damaged, unreadable := filepath.Join(dir, "damaged"), filepath.Join(dir, "folder")
 	if err := os.WriteFile(damaged, []byte("no votes"), 0o600); err != nil {
@@ -217,7 +217,7 @@ func TestNoViews(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := startNodes(t, nodeOptions{config: c.config})[0]
-			if got := n.dv.State().Order.Why; !strings.Contains(got, c.want) {
+			if got := n.dv.State().Order.NoViewReason; !strings.Contains(got, c.want) {
 				t.Errorf("reason = %q, want it to contain %q", got, c.want)
 			}
 			n.tr.Send([]*raftpb.Message{beatMsg(1, 2, 3)}) // The transport still works.
@@ -226,7 +226,7 @@ func TestNoViews(t *testing.T) {
 }
 
 // A restarted member continues from the view in its view file.
-func TestViewFileIsKept(t *testing.T) {
+func TestViewSurvivesRestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "view")
 	start := func() *node {
 		n := newNode(t, 1, nodeOptions{})
@@ -249,14 +249,14 @@ func TestViewFileIsKept(t *testing.T) {
 
 // A single-member cluster must create no files after startup. Scripts and tests often signal such
 // an etcd and remove its directory immediately, which fails if a new file appears in it.
-func TestAlone(t *testing.T) {
+func TestSoleMemberCreatesNoFiles(t *testing.T) {
 	dir := t.TempDir()
 	n := startNodes(t, nodeOptions{config: Config{
 		Delivery: DeliveryOrdered, ViewFile: filepath.Join(dir, "view"), PeerPositionsFile: filepath.Join(dir, "peers"),
 		Members:     func() Members { return Members{Voters: []fabric.MemberID{1}, Epoch: 1} },
 		LogPosition: func() (term, lastTerm, lastIndex uint64) { return 2, 2, 139 },
 	}})[0]
-	eventually(t, "the state explains why there is no view", func() bool { return n.dv.State().Order.Why == errAlone.Error() })
+	eventually(t, "the state explains why there is no view", func() bool { return n.dv.State().Order.NoViewReason == errAlone.Error() })
 	n.stop()
 	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
 		t.Errorf("the directory contains %v (error: %v), want no files", files, err)
@@ -271,18 +271,18 @@ func TestViewsBeginWithTheSecondMember(t *testing.T) {
 	nodes := startNodes(t,
 		nodeOptions{config: Config{Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() Members { return *members.Load() }}},
 		nodeOptions{config: Config{Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"), Members: func() Members { return both }}})
-	eventually(t, "the first member reports that it is alone", func() bool { return nodes[0].dv.State().Order.Why == errAlone.Error() })
+	eventually(t, "the first member reports that it is alone", func() bool { return nodes[0].dv.State().Order.NoViewReason == errAlone.Error() })
 	members.Store(&both)
 	for _, n := range nodes {
 		eventually(t, "a view with two members is installed", func() bool {
 			s := n.dv.State().Order
-			return s.Member && len(s.Members) == 2 && s.Why == ""
+			return s.Member && len(s.Members) == 2 && s.NoViewReason == ""
 		})
 	}
 }
 
 // An exclusion is counted only for a member that belonged to the previous view.
-func TestLeft(t *testing.T) {
+func TestExclusionsCountOnlyFormerViewMembers(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		views []barrier.Installed
@@ -306,7 +306,7 @@ func TestLeft(t *testing.T) {
 }
 
 // Ordered sends fail while the delivery queue is full, and succeed again once it has drained.
-func TestFullQueue(t *testing.T) {
+func TestFullDeliveryQueueRejectsOrderedSends(t *testing.T) {
 	gate := make(chan struct{})
 	n := startNodes(t, nodeOptions{config: Config{
 		Delivery: DeliveryOrdered, ViewFile: filepath.Join(t.TempDir(), "view"), OnOrdered: func(OrderedMessage) { <-gate },
@@ -325,7 +325,7 @@ func TestFullQueue(t *testing.T) {
 		return err
 	}
 	for sent := 0; send() == nil; sent++ {
-		if sent > 4*maxAgreedQueue {
+		if sent > 4*maxOrderedQueue {
 			t.Fatalf("%d sends succeeded although the delivery queue is blocked", sent)
 		}
 	}
@@ -339,7 +339,7 @@ func TestFullQueue(t *testing.T) {
 }
 
 // View and sequence numbers are reused when views restart, so Origin must distinguish the messages.
-func TestViewsOfTwoOrigins(t *testing.T) {
+func TestOriginDistinguishesRestartedViews(t *testing.T) {
 	var got []OrderedMessage
 	tr := &Transport{ID: 1, Config: Config{OnOrdered: func(m OrderedMessage) {
 		m.Message = nil
@@ -374,10 +374,10 @@ func TestParseDelivery(t *testing.T) {
 
 // Members that replaced other members one at a time start from different configurations, but must
 // still reach a common view.
-func TestViewOfReplacedMembers(t *testing.T) {
+func TestReplacementMembersReachCommonView(t *testing.T) {
 	now := Members{Voters: []fabric.MemberID{1, 2, 3}, Epoch: 15}
 	first := [][]fabric.MemberID{{1, 12, 13}, {1, 2, 13}, {1, 2, 3}}
-	w := startPatchy(t, 3, func(i int, o *nodeOptions) {
+	w := startProxied(t, 3, func(i int, o *nodeOptions) {
 		o.config.Delivery, o.config.ViewFile = DeliveryOrdered, filepath.Join(t.TempDir(), "view")
 		var asked atomic.Bool
 		o.config.Members = func() Members {
@@ -393,9 +393,9 @@ func TestViewOfReplacedMembers(t *testing.T) {
 }
 
 // A member forms a view on its own after all other members have been stopped and removed.
-func TestViewAfterShrinking(t *testing.T) {
+func TestLastMemberFormsViewAlone(t *testing.T) {
 	var alone atomic.Bool
-	w := startPatchy(t, 3, func(_ int, o *nodeOptions) {
+	w := startProxied(t, 3, func(_ int, o *nodeOptions) {
 		o.config.Delivery, o.config.ViewFile = DeliveryOrdered, filepath.Join(t.TempDir(), "view")
 		before := o.config.Members
 		o.config.Members = func() Members {
@@ -423,7 +423,7 @@ func TestViewAfterShrinking(t *testing.T) {
 
 func TestDirectVoterRunsNoViewsAndSuspendsOrdering(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "view")
-	rafts, _ := startTold(t, 3, func(i int, c *Config) {
+	rafts, _ := startOrdered(t, 3, func(i int, c *Config) {
 		if i == 2 {
 			c.Delivery, c.ViewFile = DeliveryDirect, file
 		}
@@ -431,7 +431,7 @@ func TestDirectVoterRunsNoViewsAndSuspendsOrdering(t *testing.T) {
 	leaderOf(t, rafts)
 	inOneView(t, rafts[:2])
 	for _, r := range rafts[:2] {
-		eventually(t, "the member names the direct voter", func() bool { return strings.Contains(r.dv.State().Order.Mixed, "voter 3") })
+		eventually(t, "the member names the direct voter", func() bool { return strings.Contains(r.dv.State().Order.SuspendedReason, "voter 3") })
 	}
 	if _, err := os.Stat(file); !os.IsNotExist(err) {
 		t.Errorf("Stat(view file of the direct member) returned %v, want a missing file", err)

@@ -85,7 +85,7 @@ func (ps *portSet) open(newHandler func(*fabricPort) portHandler) error {
 	if !slices.Contains(names, FabricStream) {
 		names = append(names, FabricStream)
 	}
-	if !ps.cfg.NoRelays {
+	if !ps.cfg.DisableRelays {
 		names = append(names, FabricRelay)
 	}
 	usable := 0

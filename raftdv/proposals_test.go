@@ -66,7 +66,7 @@ func (n *node) stickAtAppend() (blocked, free chan struct{}) {
 func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 	for _, known := range []bool{false, true} {
 		t.Run(fmt.Sprintf("known=%v", known), func(t *testing.T) {
-			w := startPatchy(t, 3, nil)
+			w := startProxied(t, 3, nil)
 			a, b := w.nodes[0], w.nodes[1]
 			sent := 0
 			send := func(d time.Duration) {
@@ -116,7 +116,7 @@ func TestProposalsArriveOnceOverFlappingLink(t *testing.T) {
 // With RequireFabric, a proposal forwarded while no fabric reaches the peer is sent once a route
 // exists.
 func TestProposalsWaitForRoute(t *testing.T) {
-	w := startPatchy(t, 2, func(_ int, o *nodeOptions) { o.config.RequireFabric = true })
+	w := startProxied(t, 2, func(_ int, o *nodeOptions) { o.config.RequireFabric = true })
 	a, b := w.nodes[0], w.nodes[1]
 	w.cut(a, b, true)
 	eventually(t, "the peer has no route", func() bool { return a.dv.peer(b.id).route.Load() == routeNone })
@@ -134,7 +134,7 @@ func TestProposalsWaitForRoute(t *testing.T) {
 // A port rejects a proposal because its link is down and the route has not changed yet. No copy is
 // in flight, so the proposal can safely be sent over rafthttp.
 func TestRejectedProposalFallsBackToRafthttp(t *testing.T) {
-	options := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true}}
+	options := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true}}
 	nodes := startNodes(t, options, options)
 	onRoute(t, FabricStream, nodes...)
 	a, b := nodes[0], nodes[1]

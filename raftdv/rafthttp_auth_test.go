@@ -111,7 +111,7 @@ func TestConnectedPeersCanPostMessages(t *testing.T) {
 			h.ServeHTTP(w, r)
 		})
 	}}
-	o.config.Fabrics, o.config.NoRelays = []string{FabricUDP}, true
+	o.config.Fabrics, o.config.DisableRelays = []string{FabricUDP}, true
 	other := o
 	other.config.Fabrics = []string{FabricStream}
 	nodes := startNodes(t, o, other)

@@ -21,15 +21,15 @@ import (
 
 // proxiedCluster is a cluster whose links can be cut individually, because each member dials each
 // peer through a proxy.
-type patchy struct {
+type proxiedCluster struct {
 	nodes     []*node
 	links     *fabrictest.Proxies
 	explained bool
 }
 
-func startPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy {
+func startProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxiedCluster {
 	t.Helper()
-	w := linkPatchy(t, n, tweak)
+	w := linkProxied(t, n, tweak)
 	for _, a := range w.nodes {
 		for _, b := range w.nodes {
 			if a != b {
@@ -41,9 +41,9 @@ func startPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy
 }
 
 // linkProxied starts a proxiedCluster without waiting for its members to connect.
-func linkPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy {
+func linkProxied(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *proxiedCluster {
 	t.Helper()
-	w := &patchy{}
+	w := &proxiedCluster{}
 	w.links = fabrictest.NewProxies(func(id fabric.MemberID) net.Addr { return w.nodes[id-1].listener.Addr() })
 	var voters []fabric.MemberID
 	for i := range n {
@@ -83,13 +83,13 @@ func linkPatchy(t *testing.T, n int, tweak func(i int, o *nodeOptions)) *patchy 
 }
 
 // await waits until a uses the given route to b.
-func (w *patchy) await(t *testing.T, a, b *node, route string) {
+func (w *proxiedCluster) await(t *testing.T, a, b *node, route string) {
 	t.Helper()
 	t.Cleanup(func() { w.explain(t) })
 	eventually(t, fmt.Sprintf("member %s reaches %s over %s", a.id, b.id, route), func() bool {
 		for _, p := range a.dv.State().Peers {
 			if p.Member == b.id.String() {
-				return p.Route == route && p.Linked == (route != FabricRelay) && (route == FabricRelay || p.Authenticated)
+				return p.Route == route && p.Direct == (route != FabricRelay) && (route == FabricRelay || p.Authenticated)
 			}
 		}
 		return false
@@ -97,7 +97,7 @@ func (w *patchy) await(t *testing.T, a, b *node, route string) {
 }
 
 // explain logs the members' routes once if the test has failed.
-func (w *patchy) explain(t *testing.T) {
+func (w *proxiedCluster) explain(t *testing.T) {
 	if !t.Failed() || w.explained {
 		return
 	}
@@ -107,13 +107,13 @@ func (w *patchy) explain(t *testing.T) {
 		t.Logf("member %s: %+v", n.id, *s.Order)
 		for _, p := range s.Peers {
 			id, _ := types.IDFromString(p.Member)
-			t.Logf("member %s: peer %s over %s, direct %v, relay %q, candidates %v, %s", n.id, p.Member, p.Route, p.Linked, p.Relay, n.dv.driver.reach(n.dv.peer(id)).Relays, p.RelayError)
+			t.Logf("member %s: peer %s over %s, direct %v, relay %q, candidates %v, %s", n.id, p.Member, p.Route, p.Direct, p.Relay, n.dv.driver.reach(n.dv.peer(id)).Relays, p.RelayError)
 		}
 	}
 }
 
 // cut cuts or restores the direct link between two members.
-func (w *patchy) cut(a, b *node, cut bool) {
+func (w *proxiedCluster) cut(a, b *node, cut bool) {
 	for _, d := range [][2]fabric.MemberID{{fabric.MemberID(a.id), fabric.MemberID(b.id)}, {fabric.MemberID(b.id), fabric.MemberID(a.id)}} {
 		if cut {
 			w.links.Cut(d[0], d[1])
@@ -150,10 +150,10 @@ func relayOf(a, b *node) string {
 
 // Two members whose link is cut communicate through a third, and directly again once the link is
 // restored.
-func TestRelay(t *testing.T) {
+func TestCutLinkIsBypassedByRelay(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		t.Run(fmt.Sprintf("tls=%v", secure), func(t *testing.T) {
-			w := startPatchy(t, 3, func(_ int, o *nodeOptions) {
+			w := startProxied(t, 3, func(_ int, o *nodeOptions) {
 				if secure {
 					o.tls = testTLS(t)
 				}
@@ -181,8 +181,8 @@ func TestRelay(t *testing.T) {
 
 // A relay is re-established after a member removes all peers and adds them again, as etcd does when
 // it applies a snapshot.
-func TestRelayOfPeersAddedAgain(t *testing.T) {
-	w := startPatchy(t, 3, nil)
+func TestRelayResumesAfterPeersAreReadded(t *testing.T) {
+	w := startProxied(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	w.cut(a, b, true)
 	w.await(t, a, b, FabricRelay)
@@ -204,8 +204,8 @@ func TestRelayOfPeersAddedAgain(t *testing.T) {
 
 // A control stream on a cut link is closed and redialed, because TCP's own retransmission would be
 // slow to notice that the link is back.
-func TestHangUp(t *testing.T) {
-	w := startPatchy(t, 3, nil)
+func TestControlStreamOnCutLinkIsRedialed(t *testing.T) {
+	w := startProxied(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	w.cut(a, b, true)
 	eventually(t, "both members have closed the control stream", func() bool { return !a.dv.peer(b.id).control.Dialled() && !b.dv.peer(a.id).control.Dialled() })
@@ -214,8 +214,8 @@ func TestHangUp(t *testing.T) {
 }
 
 // A link that works in only one direction is treated as down.
-func TestRelayOneWay(t *testing.T) {
-	w := startPatchy(t, 3, nil)
+func TestOneWayLinkUsesRelay(t *testing.T) {
+	w := startProxied(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	w.links.Cut(fabric.MemberID(a.id), fabric.MemberID(b.id))
 	w.await(t, a, b, FabricRelay)
@@ -225,8 +225,8 @@ func TestRelayOneWay(t *testing.T) {
 }
 
 // The ends of a chain of four members reach each other through the two in the middle.
-func TestRelayChain(t *testing.T) {
-	w := startPatchy(t, 4, nil)
+func TestRelayCrossesSeveralHops(t *testing.T) {
+	w := startProxied(t, 4, nil)
 	for _, cut := range [][2]int{{0, 2}, {0, 3}, {1, 3}} {
 		w.cut(w.nodes[cut[0]], w.nodes[cut[1]], true)
 	}
@@ -246,8 +246,8 @@ func TestRelayChain(t *testing.T) {
 }
 
 // When the relaying member becomes unreachable, another member takes over.
-func TestRelayLosesItsRelay(t *testing.T) {
-	w := startPatchy(t, 4, nil)
+func TestAnotherMemberTakesOverRelay(t *testing.T) {
+	w := startProxied(t, 4, nil)
 	a, b, c, d := w.nodes[0], w.nodes[1], w.nodes[2], w.nodes[3]
 	w.cut(a, b, true)
 	w.await(t, a, b, FabricRelay)
@@ -274,14 +274,14 @@ func TestRelayLosesItsRelay(t *testing.T) {
 
 // A member with relays disabled does not relay. This is also the negative control for the other
 // relay tests, because it shows that their links are really cut.
-func TestNoRelays(t *testing.T) {
-	w := startPatchy(t, 3, func(i int, o *nodeOptions) { o.config.NoRelays = i == 2 })
+func TestMemberWithRelaysDisabledDoesNotRelay(t *testing.T) {
+	w := startProxied(t, 3, func(i int, o *nodeOptions) { o.config.DisableRelays = i == 2 })
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	w.cut(a, b, true)
 	eventually(t, "the state reports that the relay was refused", func() bool {
 		for _, p := range a.dv.State().Peers {
 			if p.Member == b.id.String() {
-				return !p.Linked && strings.Contains(p.RelayError, "relays nothing")
+				return !p.Direct && strings.Contains(p.RelayError, "relays nothing")
 			}
 		}
 		return false
@@ -296,8 +296,8 @@ func TestNoRelays(t *testing.T) {
 }
 
 // A member does not relay for a peer that it has cut off with CutPeer.
-func TestRelayOfWhoIsCutOff(t *testing.T) {
-	w := startPatchy(t, 3, nil)
+func TestCutPeerClosesRelayedConnections(t *testing.T) {
+	w := startProxied(t, 3, nil)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	w.cut(a, b, true)
 	w.await(t, a, b, FabricRelay)
@@ -310,10 +310,10 @@ func TestRelayOfWhoIsCutOff(t *testing.T) {
 
 // A restored direct link is used again even if the relayed path is slightly faster, as can happen
 // between distant hosts. The control case has no delay.
-func TestRelayFasterThanLink(t *testing.T) {
+func TestDirectLinkIsPreferredToFasterRelay(t *testing.T) {
 	for _, delay := range []time.Duration{0, 4 * time.Millisecond} {
 		t.Run(fmt.Sprint(delay), func(t *testing.T) {
-			w := startPatchy(t, 3, nil)
+			w := startProxied(t, 3, nil)
 			a, b := w.nodes[0], w.nodes[1]
 			w.links.Delay(fabric.MemberID(a.id), fabric.MemberID(b.id), delay)
 			w.links.Delay(fabric.MemberID(b.id), fabric.MemberID(a.id), delay)
@@ -331,8 +331,8 @@ func TestRelayFasterThanLink(t *testing.T) {
 // Member b needs the relay, but a has not yet concluded that the direct link is down, because b's
 // incarnation is new to it and acks still arrive. Member a must keep the relay open, because b will
 // not request it again.
-func TestRelayIsKeptForWhoNeedsIt(t *testing.T) {
-	w := startPatchy(t, 3, nil)
+func TestRelayStaysOpenWhilePeerNeedsIt(t *testing.T) {
+	w := startProxied(t, 3, nil)
 	a, b := w.nodes[0], w.nodes[1]
 	const relayKept = 2 * time.Second // measured from the relay request
 	incarnation, sure := b.dv.incarnation, func() bool { return a.dv.driver.reach(a.dv.peer(b.id)).Apart }
@@ -402,7 +402,7 @@ func TestNoRelayWithoutCommonFabrics(t *testing.T) {
 // Members that share no fabric use a relay while their link is cut, and return to rafthttp once it
 // is restored.
 func TestRelayEndsWithoutCommonFabrics(t *testing.T) {
-	w := linkPatchy(t, 3, func(i int, o *nodeOptions) {
+	w := linkProxied(t, 3, func(i int, o *nodeOptions) {
 		o.config.Fabrics = [][]string{{FabricStream}, {FabricUDP}, {FabricUDP, FabricStream}}[i]
 	})
 	a, b := w.nodes[0], w.nodes[1]

@@ -98,7 +98,7 @@ func TestRequestsToStockPeersAndOtherURLsGoDirectly(t *testing.T) {
 func TestRequestsFollowARelayAndReturn(t *testing.T) {
 	for name, tc := range map[string]struct{ tls, oneWay bool }{"plaintext": {}, "tls": {tls: true}, "one-way cut": {oneWay: true}} {
 		t.Run(name, func(t *testing.T) {
-			w := startPatchy(t, 3, func(_ int, o *nodeOptions) {
+			w := startProxied(t, 3, func(_ int, o *nodeOptions) {
 				if tc.tls {
 					o.tls = testTLS(t)
 				}
@@ -137,7 +137,7 @@ func (hangingLink) RoundTrip(req *http.Request) (*http.Response, error) {
 }
 
 func TestRequestsCrossSeveralRelays(t *testing.T) {
-	w := startPatchy(t, 5, nil)
+	w := startProxied(t, 5, nil)
 	for i, a := range w.nodes {
 		for _, b := range w.nodes[min(i+2, len(w.nodes)):] { // only neighbors stay linked
 			w.cut(a, b, true)
@@ -149,7 +149,7 @@ func TestRequestsCrossSeveralRelays(t *testing.T) {
 }
 
 func TestRequestsUseATrustedFabricWhileThePeerURLIsCut(t *testing.T) {
-	w := linkPatchy(t, 2, func(_ int, o *nodeOptions) {
+	w := linkProxied(t, 2, func(_ int, o *nodeOptions) {
 		o.config = Config{TrustFabric: true, ListenUDP: "127.0.0.1:0"}
 	})
 	a, b := w.nodes[0], w.nodes[1]

@@ -34,7 +34,7 @@ func (rt *router) gate(p *peer, heard time.Time) {
 // linkChanged passes a port's new link state to the engine, and reports the change.
 func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 	p.mu.Lock()
-	news := !s.Up && s.Err != nil && errorText(p.downReason[r.index]) != s.Err.Error()
+	changed := !s.Up && s.Err != nil && errorText(p.downReason[r.index]) != s.Err.Error()
 	p.downReason[r.index] = s.Err
 	p.mu.Unlock()
 	was, before := false, p.route.Load()
@@ -47,7 +47,7 @@ func (rt *router) linkChanged(p *peer, r *fabricPort, s fabric.LinkState) {
 	if was != s.Up {
 		p.publish(Event{Link: &LinkEvent{r.name, s.Up, errorText(s.Err)}})
 	}
-	if news && p.route.Load() == before {
+	if changed && p.route.Load() == before {
 		rt.lg.Info("link to peer is down", rt.idField(),
 			zap.String("remote-peer-id", p.id.String()), zap.String("fabric", r.name), zap.NamedError("reason", s.Err))
 	}

@@ -64,8 +64,8 @@ func (p *peer) connectSessions() {
 			p.reportNoSession(r, err)
 		}
 		s.errs[r.name] = err
-		_, passing := errors.AsType[session.PassingError](err)
-		return !passing
+		_, temporary := errors.AsType[session.PassingError](err)
+		return !temporary
 	})
 	if len(s.pending) > 0 {
 		s.retryAt.Set(time.Now().Add(p.env.cfg.RetryInterval))
@@ -107,13 +107,13 @@ func (p *peer) connectSession(r *fabricPort, agreed bootstrap.Agreed) error {
 
 // reportNoSession logs and counts the reason why udp, shm or verbs is not used with the peer.
 func (p *peer) reportNoSession(r *fabricPort, why error) {
-	say := p.env.lg.Warn
+	log := p.env.lg.Warn
 	if errors.Is(why, session.ErrElsewhere) {
-		say = p.env.lg.Debug
+		log = p.env.lg.Debug
 	} else {
 		p.metrics.Fallback(metrics.FallbackNoSession)
 	}
-	say("fabric cannot be used with this peer", zap.String("remote-peer-id", p.id.String()),
+	log("fabric cannot be used with this peer", zap.String("remote-peer-id", p.id.String()),
 		zap.String("fabric", r.name), zap.Error(why))
 }
 
@@ -121,10 +121,10 @@ func (p *peer) reportNoSession(r *fabricPort, why error) {
 // needs an operator's attention.
 func (p *peer) linkSetupFailed(r *fabricPort, why error) {
 	p.mu.Lock()
-	news := errorText(p.downReason[r.index]) != why.Error()
+	changed := errorText(p.downReason[r.index]) != why.Error()
 	p.downReason[r.index] = why
 	p.mu.Unlock()
-	if news && errors.Is(why, shm.ErrNotReady) {
+	if changed && errors.Is(why, shm.ErrNotReady) {
 		p.reportNoSession(r, why)
 	}
 }

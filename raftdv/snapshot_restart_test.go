@@ -40,7 +40,7 @@ func restart(t *testing.T, n *node, o nodeOptions, peers ...*node) *node {
 // The receiver's response to a snapshot from the sender's previous incarnation must not complete a
 // snapshot from the current incarnation.
 func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, SnapshotWindow: minSnapshotWindow, NoRelays: true}}
+	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, SnapshotWindow: minSnapshotWindow, DisableRelays: true}}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricStream, nodes...)
 	a, b := nodes[0], nodes[1]
@@ -97,7 +97,7 @@ func TestStaleSnapshotResponseIsIgnoredAfterRestart(t *testing.T) {
 // The sender is killed during a transfer. Its next incarnation must be able to send a snapshot
 // while the receiver is still waiting for the rest of the old one.
 func TestSnapshotSucceedsAfterSenderIsKilled(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true}}
+	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true}}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricStream, nodes...)
 	a, b := nodes[0], nodes[1]
@@ -175,7 +175,7 @@ func abortTransfer(n *node, end <-chan error) bool {
 // When a new incarnation responds to a dial, transfers to earlier incarnations fail even if the
 // receiver never rejects them.
 func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true, SnapshotStallTimeout: time.Hour}}
+	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour}}
 	nodes := startNodes(t, o, o)
 	onRoute(t, FabricStream, nodes...)
 	a, b := nodes[0], nodes[1]
@@ -196,7 +196,7 @@ func TestSnapshotFailsWhenReceiverRestarts(t *testing.T) {
 // neither case, so the transfer must fail without waiting for SnapshotStallTimeout, and the next
 // snapshot must use rafthttp.
 func TestSnapshotFallsBackWhenReceiverForgetsSender(t *testing.T) {
-	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, NoRelays: true, SnapshotStallTimeout: time.Hour, RetryInterval: 50 * time.Millisecond}}
+	o := nodeOptions{config: Config{Fabrics: []string{FabricStream}, DisableRelays: true, SnapshotStallTimeout: time.Hour, RetryInterval: 50 * time.Millisecond}}
 	for name, as := range map[string]nodeOptions{"stranger": o, "stock": {stock: true}} {
 		t.Run(name, func(t *testing.T) {
 			nodes := startNodes(t, o, o)

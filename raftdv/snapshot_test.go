@@ -237,7 +237,7 @@ func rejectControlStreams(h http.Handler) http.Handler {
 
 // A member that can receive frames but cannot send them gets its snapshot over rafthttp.
 func TestSnapshotUsesRafthttpOnOneWayLink(t *testing.T) {
-	config := Config{Fabrics: []string{FabricStream}, SnapshotStallTimeout: time.Hour, NoRelays: true}
+	config := Config{Fabrics: []string{FabricStream}, SnapshotStallTimeout: time.Hour, DisableRelays: true}
 	nodes := startNodes(t, nodeOptions{config: config}, nodeOptions{config: config, wrap: rejectControlStreams})
 	a, b := nodes[0], nodes[1]
 	eventually(t, "frames flow in one direction only", func() bool {

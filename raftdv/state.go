@@ -91,8 +91,8 @@ type PeerState struct {
 	// connection. SuspectAfter is in milliseconds, and adapts to the delays observed.
 	Suspected    bool    `json:"suspected"`
 	SuspectAfter float64 `json:"suspect_after_ms"`
-	// Linked reports whether this member and the peer reach each other without a relay.
-	Linked bool `json:"linked"`
+	// Direct reports whether this member and the peer reach each other without a relay.
+	Direct bool `json:"direct"`
 	// Relay is the member that relays to the peer, or has been asked to. It is empty if there is
 	// none.
 	Relay string `json:"relay,omitempty"`
@@ -177,7 +177,7 @@ func (t *Transport) State() State {
 	s.Audit = auditState(t.audit)
 	t.membership.describeElections(&s)
 	t.orderer.describe(&s)
-	if !t.cfg.NoRelays {
+	if !t.cfg.DisableRelays {
 		s.Relays = new(RelayState(t.local.Tunnels()))
 	}
 	if t.cfg.QuorumReads || t.cfg.EarlyCommit {

@@ -84,7 +84,7 @@ func udpKeys(n, peer *node) bootstrap.Keys {
 
 // When a relayed peer's URL changes, the relay connection is re-established to the new URL.
 func TestRelayReconnectsAfterURLChange(t *testing.T) {
-	w := startPatchy(t, 3, nil)
+	w := startProxied(t, 3, nil)
 	a, b, c := w.nodes[0], w.nodes[1], w.nodes[2]
 	w.cut(a, b, true)
 	w.await(t, a, b, FabricRelay)

@@ -161,17 +161,17 @@ func orderText(s *raftdv.State) (lines []string) {
 		first := "delivery " + o.Delivery
 		switch {
 		case o.Delivery == raftdv.DeliveryDirect.String():
-		case o.Why != "":
-			first += "; no view: " + o.Why
+		case o.NoViewReason != "":
+			first += "; no view: " + o.NoViewReason
 		case o.Changing:
 			first += fmt.Sprintf("; view %d is changing", o.View)
 		case !o.Member:
 			first += fmt.Sprintf("; not a member of view %d (%s): waiting to join the next view", o.View, strings.Join(o.Members, ", "))
 		default:
-			first += fmt.Sprintf("; view %d with members %s, %d messages delivered in agreed order", o.View, strings.Join(o.Members, ", "), o.InView)
+			first += fmt.Sprintf("; view %d with members %s, %d messages delivered in agreed order", o.View, strings.Join(o.Members, ", "), o.DeliveredInView)
 		}
-		if o.Mixed != "" {
-			first += "; ordered delivery is inactive: " + o.Mixed
+		if o.SuspendedReason != "" {
+			first += "; ordered delivery is inactive: " + o.SuspendedReason
 		}
 		lines = append(lines, first)
 		if o.Error != "" {
@@ -276,7 +276,7 @@ func peerNotes(s *raftdv.State, p *raftdv.PeerState) (notes []string) {
 	if p.Relay != "" && p.Route == raftdv.FabricRelay {
 		notes = append(notes, "messages are relayed through "+p.Relay)
 	}
-	if p.RelayError != "" && !p.Linked {
+	if p.RelayError != "" && !p.Direct {
 		notes = append(notes, "no relay is available: "+p.RelayError)
 	}
 	if p.DialError != "" {

@@ -101,7 +101,7 @@ func tell(n measure.Numbers) string {
 func detours(ctx context.Context, members []*cluster.Member) (lines []string) {
 	lines, _ = eachPeer(ctx, members, func(from, to string, p *raftdv.PeerState, name func(string) string) string {
 		switch {
-		case p.Linked:
+		case p.Direct:
 			return ""
 		case p.Route == raftdv.FabricRelay:
 			return fmt.Sprintf("%s -> %s: by way of %s", from, to, name(p.Relay))

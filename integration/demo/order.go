@@ -38,7 +38,7 @@ func (r *run) compareOrder(ctx context.Context) error {
 		}
 		if same, err := sameOrder(orders); same || err != nil {
 			for i, o := range orders {
-				r.out.detail("%s: view %d, %d messages, digest %s", members[i].Name, o.View, o.InView, o.Digest)
+				r.out.detail("%s: view %d, %d messages, digest %s", members[i].Name, o.View, o.DeliveredInView, o.Digest)
 			}
 			if same {
 				r.out.detail("all %d members delivered the same messages in the same order", len(members))
@@ -58,7 +58,7 @@ func (r *run) compareOrder(ctx context.Context) error {
 func sameOrder(orders []raftdv.OrderState) (bool, error) {
 	first := orders[0]
 	for _, o := range orders {
-		if !o.Member || o.InView == 0 || o.Origin != first.Origin || o.View != first.View || o.InView != first.InView {
+		if !o.Member || o.DeliveredInView == 0 || o.Origin != first.Origin || o.View != first.View || o.DeliveredInView != first.DeliveredInView {
 			return false, nil
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 func TestSameOrderDetectsDifferentDigests(t *testing.T) {
 	at := func(view, count uint64, digest string) raftdv.OrderState {
-		return raftdv.OrderState{Member: true, View: view, InView: count, Digest: digest}
+		return raftdv.OrderState{Member: true, View: view, DeliveredInView: count, Digest: digest}
 	}
 	for _, tt := range []struct {
 		a, b raftdv.OrderState

@@ -164,7 +164,7 @@ func replace(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *ra
 			RequireFabric: s.Mode == Require, Fabrics: s.Fabrics, ShmDir: s.ShmDir, RDMA: s.RDMA, ListenUDP: s.ListenUDP, AdvertiseUDP: s.AdvertiseUDP,
 			UDPPriority: s.UDPPriority, PeerListener: s.peerListener, TrustFabric: s.Liveness == Fabric, ControlTimeout: s.ControlTimeout,
 			IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
-			ViewFile:        filepath.Join(cfg.MemberDir(), viewFile), Delivery: delivery, Beat: s.Beat, NoRelays: s.Relays == SwitchOff,
+			ViewFile:        filepath.Join(cfg.MemberDir(), viewFile), Delivery: delivery, Heartbeat: s.Beat, DisableRelays: s.Relays == SwitchOff,
 			SuspectAfter: s.SuspectAfter, LogDir: cfg.WALDir(),
 			Elections: mode, Members: membersOf(stock.Raft, stock.ID), PreVote: cfg.PreVote, CheckQuorum: true,
 			Audit: s.Claims == SwitchOn, Quarantine: s.Exposed == ExposedHold, EvidenceDir: filepath.Join(cfg.MemberDir(), evidenceDir),

@@ -133,7 +133,7 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 		RequireFabric: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: everything.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 		UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
 		EarlyCommit: true, ConfirmLeader: true, Audit: true, Quarantine: true, EvidenceDir: "d/member/dv-evidence", Rollback: raftdv.RollbackOff,
-		ViewFile: "d/member/dv-view", Delivery: raftdv.DeliveryOrdered, NoRelays: true, Beat: 5 * time.Millisecond,
+		ViewFile: "d/member/dv-view", Delivery: raftdv.DeliveryOrdered, DisableRelays: true, Heartbeat: 5 * time.Millisecond,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

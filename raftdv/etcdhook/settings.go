@@ -128,7 +128,7 @@ type Settings struct {
 	Claims Switch
 	// Exposed: default ExposedReport.
 	Exposed Exposed
-	// Beat sets raftdv.Config.Beat. The default is 10ms.
+	// Beat sets raftdv.Config.Heartbeat. The default is 10ms.
 	Beat time.Duration
 	// ControlTimeout is how long a control stream may be silent before side
 	// fabrics are given up for it. Default 1s.

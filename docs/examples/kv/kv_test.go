@@ -97,7 +97,7 @@ func TestClusterReplicatesAndRestartedMemberCatchesUp(t *testing.T) {
 	eventually(t, "the restarted member catches up", func() bool { v, _ := members[2].get("colour"); return v == "red" })
 	eventually(t, "all members hear each other", func() bool {
 		for _, m := range members {
-			if p := m.transport.State().Peers; len(p) != 2 || !p[0].Linked || !p[1].Linked {
+			if p := m.transport.State().Peers; len(p) != 2 || !p[0].Direct || !p[1].Direct {
 				return false
 			}
 		}

@@ -26,13 +26,21 @@ func newTransport(m *member, lg *zap.Logger, cluster []string) (*raftdv.Transpor
 		// Config enables features that rafthttp lacks: elections in at most three rounds, relays,
 		// and reads and writes that take one round trip at every member.
 		Config: raftdv.Config{
-			Elections: raftdv.ElectionsOn, Members: m.membership, ElectionTimeout: electionTicks * tick, PreVote: true, CheckQuorum: true,
-			QuorumReads: true, // requires Stored and Read
-			// requires Stored and Read; any other linearizable response would have to wait for
-			// Floor
-			EarlyCommit:     true,
-			ProposalID:      proposalID, // requires Stored, and Transport.Propose instead of raft.Node.Propose
 			IncarnationFile: filepath.Join(m.dir, "incarnation"),
+
+			Elections:       raftdv.ElectionsOn,
+			Members:         m.membership,
+			ElectionTimeout: electionTicks * tick,
+			PreVote:         true,
+			CheckQuorum:     true,
+
+			// Both features require Stored and Read. This store has no other linearizable
+			// responses; if it had, they would have to wait for Floor.
+			QuorumReads: true,
+			EarlyCommit: true,
+
+			// Retries require Stored, and Transport.Propose instead of raft.Node.Propose.
+			ProposalID: proposalID,
 		},
 	}
 	if err := t.Start(); err != nil {
