@@ -13,7 +13,7 @@ builds:
   - id: etcd-dv
     main: ./cmd/etcd-dv
     binary: etcd-dv
-    flags: [-trimpath, -modfile=.build/go.mod]
+    flags: [-trimpath, -buildvcs=true, -modfile=.build/go.mod]
     <<: &static
       env: [CGO_ENABLED=0]
       targets: [linux_amd64_v1, linux_arm64_v8.0]
@@ -21,7 +21,7 @@ builds:
   - id: raftdv
     main: ./cmd/raftdv
     binary: raftdv
-    flags: [-trimpath]
+    flags: [-trimpath, -buildvcs=true]
     <<: *static
 
 archives:
