@@ -168,7 +168,7 @@ func BenchmarkThroughput(b *testing.B) {
 }
 
 // BenchmarkGrowth measures latency by the size of the group, in virtual time, on models of fabrics
-// (docs/link-models.md). One member sends, a message at a time; the last member to deliver counts.
+// (docs/research/link-models.md). One member sends, a message at a time; the last member to deliver counts.
 // The round trip is that of the same model's frames.
 func BenchmarkGrowth(b *testing.B) {
 	for _, name := range []string{"ethernet", "ib-rc", "data-vortex", "wan"} {

@@ -13,7 +13,7 @@
 // deterministic state machine that receives the current time with every input.
 //
 // See docs/examples/table for a complete application, docs/decisions/0005-groups.md for the design,
-// and docs/time-triggered.md for lookahead, which reduces latency to half a round trip.
+// and docs/research/time-triggered.md for lookahead, which reduces latency to half a round trip.
 //
 // # Forwarded frames are not authenticated
 //

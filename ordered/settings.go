@@ -43,7 +43,7 @@ type EndpointConfig struct {
 	RetryAfter time.Duration
 	// DisableLookahead prevents the member from promising beyond its clock, so that every message
 	// waits for the member's response. By default a member that is not sending promises three
-	// IdleHeartbeats ahead. The setting may differ between members. See docs/time-triggered.md.
+	// IdleHeartbeats ahead. The setting may differ between members. See docs/research/time-triggered.md.
 	DisableLookahead bool
 	// MaxClockSkew is how far a received timestamp may be ahead of the local clock. Later
 	// timestamps are rejected, unless most other voters are that far ahead too, so that one faulty

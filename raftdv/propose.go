@@ -27,7 +27,7 @@ type Proposal struct {
 }
 
 // Propose proposes an entry, and proposes it again whenever it is lost for certain, until it is
-// committed or ctx is done. The entry is committed at most once (invariant X1 in docs/invariants.md).
+// committed or ctx is done. The entry is committed at most once (invariant X1 in docs/contributing/invariants.md).
 //
 // As with raft.Node.Propose, the caller waits for the entry to be applied after the call has returned.
 // Retries, and the wait for a leader, happen in the background, so ctx must stay alive until then.

@@ -38,7 +38,7 @@ or those found in the given directories (such as a member's data directory), and
 no running cluster.
 
 This command does not check who signed the evidence; use "raftdv evidence verify" for
-that. See docs/claims.md for how to respond to an exposed member. The exit code reports
+that. See docs/operators/audit.md for how to respond to an exposed member. The exit code reports
 only whether everything could be read, so alert on the raftdv_claims_exposed metric.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, paths []string) error {

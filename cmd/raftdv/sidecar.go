@@ -50,7 +50,7 @@ The sidecar takes addresses, certificates and timeouts from the member's configu
 Identify the member with --from-manifest, with --from-pid, or by passing etcd's flags
 after "--". If the host runs only one member, the sidecar finds it automatically.
 
-Sidecars communicate over UDP on the peer port plus one. See docs/beside.md for details.`,
+Sidecars communicate over UDP on the peer port plus one. See docs/operators/sidecar.md for details.`,
 		Example: `  raftdv sidecar --from-manifest /etc/kubernetes/manifests/etcd.yaml --dry-run
   raftdv sidecar --from-pid 1234 --listen-metrics 127.0.0.1:2384
   raftdv sidecar -- --config-file /var/lib/rancher/k3s/server/db/etcd/config`,

@@ -8,7 +8,7 @@ import (
 
 // Model holds the parameters of one kind of network. It shows how a protocol behaves on such a
 // network, and does not predict the performance of a specific product. The documentation in
-// docs/link-models.md gives the source and plausible range of each value.
+// docs/research/link-models.md gives the source and plausible range of each value.
 type Model struct {
 	Name   string
 	Medium Medium // Apply fills in Medium.Name

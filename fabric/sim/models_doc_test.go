@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-const modelsDoc = "../../docs/link-models.md"
+const modelsDoc = "../../docs/research/link-models.md"
 
 // The documentation must match each model, and give a source and a plausible range for each value.
 func TestDocumentationMatchesModels(t *testing.T) {

@@ -34,8 +34,8 @@ var long bool
 // their commands are historical. A command that appears on several pages runs only with the first,
 // so pages on which one command uses the output of another must come first.
 var pages = []string{
-	"docs/simulator.md", "docs/storm.md", "README.md", "CONTRIBUTING.md", "docs/install.md", "docs/operations.md", "docs/performance.md",
-	"docs/claims.md", "docs/jepsen.md", "docs/beside.md", "docs/kubernetes.md", "docs/rdma.md", "docs/elections.md", "docs/invariants.md", "docs/status.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md",
+	"docs/research/simulator.md", "docs/research/storm.md", "README.md", "CONTRIBUTING.md", "docs/operators/install.md", "docs/operators/operations.md", "docs/operators/performance.md",
+	"docs/operators/audit.md", "docs/research/jepsen.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/operators/rdma.md", "docs/research/elections.md", "docs/contributing/invariants.md", "docs/operators/status.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md",
 }
 
 // A runner runs documented commands against freshly built binaries.

@@ -1,7 +1,7 @@
 // Package jepsen tests etcd clusters in the style of Jepsen (https://jepsen.io), on one machine and
 // without root. Clients run workloads while a nemesis injects faults into members, links and disks.
 // Checkers then decide whether the responses that the clients received are consistent. See
-// docs/jepsen.md for usage.
+// docs/research/jepsen.md for usage.
 //
 // A [Test] is planned from a seed (schedule.go) and gets a directory in a [Store] (store.go). A
 // child process in new user, network and mount namespaces (namespace.go) runs the test and writes

@@ -61,7 +61,7 @@ const (
 	needsSeccomp
 )
 
-// faultKinds lists all faults that the nemeses can inject. They are explained in docs/jepsen.md.
+// faultKinds lists all faults that the nemeses can inject. They are explained in docs/research/jepsen.md.
 var faultKinds = []faultKind{
 	{"kill", "leader", kill(leader), hitsLeader},
 	{"kill", "follower", kill(follower), 0},

@@ -75,14 +75,14 @@ func TestRingGivesEachMemberADifferentMajority(t *testing.T) {
 }
 
 func TestDocsExplainEveryFault(t *testing.T) {
-	page, err := os.ReadFile("../../docs/jepsen.md")
+	page, err := os.ReadFile("../../docs/research/jepsen.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, k := range faultKinds {
 		_, row, _ := strings.Cut(string(page), "\n| `"+k.nemesis+"` |")
 		if row, _, _ = strings.Cut(row, "\n"); !strings.Contains(row, "*"+k.target+"*") {
-			t.Errorf("docs/jepsen.md does not explain the fault %s %s", k.nemesis, k.target)
+			t.Errorf("docs/research/jepsen.md does not explain the fault %s %s", k.nemesis, k.target)
 		}
 	}
 }

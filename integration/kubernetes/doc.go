@@ -7,6 +7,6 @@
 //
 // The tests that start a control plane have the build tag long, and
 // "make test-kubernetes" runs them. They check the figures and follow the
-// instructions in docs/kubernetes.md. This package's own code evaluates and
+// instructions in docs/operators/kubernetes.md. This package's own code evaluates and
 // prints what the clients of the API servers saw.
 package kubernetes

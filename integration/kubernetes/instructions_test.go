@@ -20,12 +20,12 @@ import (
 // previousEtcd is the version of etcd that kubeadm 1.34 installs.
 const previousEtcd = "3.6.5"
 
-// TestSwapAndGoBackAsDocumented follows docs/kubernetes.md from kubeadm's etcd
+// TestSwapAndGoBackAsDocumented follows docs/operators/kubernetes.md from kubeadm's etcd
 // 3.6 to etcd-dv, through "kubeadm upgrade", and back. It also makes the
 // mistakes that the page warns of.
 func TestSwapAndGoBackAsDocumented(t *testing.T) {
 	requirePrograms(t, "etcdctl", "ldd")
-	page, err := os.ReadFile(repository + "/docs/kubernetes.md")
+	page, err := os.ReadFile(repository + "/docs/operators/kubernetes.md")
 	must(t, err)
 	s := newSite(t, members, buildPreviousEtcd(t))
 	api := startStacked(s.members[0])

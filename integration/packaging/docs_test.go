@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/doctor"
 )
 
-const operations = root + "/docs/operations.md"
+const operations = root + "/docs/operators/operations.md"
 
 var nftBlock = regexp.MustCompile("(?s)```nft\n(.*?)```")
 
@@ -112,7 +112,7 @@ func TestDocumentedLinksFlagsAndTargetsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/flags.md", "docs/features.md", "docs/install.md", "docs/operations.md", "docs/rdma.md", "docs/architecture.md", "docs/status.md", "docs/performance.md", "docs/simulator.md", "docs/beside.md", "docs/kubernetes.md", "docs/jepsen.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md"} {
+	for _, page := range []string{"README.md", "CONTRIBUTING.md", "SECURITY.md", "CHANGELOG.md", "docs/operators/flags.md", "docs/operators/features.md", "docs/operators/install.md", "docs/operators/operations.md", "docs/operators/rdma.md", "docs/contributing/architecture.md", "docs/operators/status.md", "docs/operators/performance.md", "docs/research/simulator.md", "docs/operators/sidecar.md", "docs/operators/kubernetes.md", "docs/research/jepsen.md", "docs/dashboards/README.md", "docs/dashboards/runbook.md"} {
 		faults, err := CheckPage(filepath.Join(root, page), string(makefile), serviceLinkVar)
 		if err != nil {
 			t.Fatal(err)
@@ -158,8 +158,8 @@ func TestCheckPageDetectsStaleReferences(t *testing.T) {
 // The sample output of raftdv doctor in the documentation must list every fabric and every probe,
 // with its current description.
 func TestDocumentedDoctorOutputIsCurrent(t *testing.T) {
-	page, err := os.ReadFile(root + "/docs/install.md")
-	more, err2 := os.ReadFile(root + "/docs/rdma.md")
+	page, err := os.ReadFile(root + "/docs/operators/install.md")
+	more, err2 := os.ReadFile(root + "/docs/operators/rdma.md")
 	if err := errors.Join(err, err2); err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// E1: under the assumption of docs/elections.md rounds ≤ 1 + nominees that
+// E1: under the assumption of docs/research/elections.md rounds ≤ 1 + nominees that
 // failed. Whether an election was inside of it follows from what the nemesis
 // did and from how long frames and syncs took.
 

@@ -3,7 +3,7 @@ package simulate
 import "time"
 
 // Faults of the network that cut links, for all or for some of the pairs. The
-// sources of the partial partitions are in docs/simulator.md.
+// sources of the partial partitions are in docs/research/simulator.md.
 
 // cuts are links that are cut now.
 type cuts struct {

@@ -37,7 +37,7 @@ type strike struct {
 	rng *rand.Rand
 }
 
-// kinds are all kinds of faults, with the same odds. docs/simulator.md has
+// kinds are all kinds of faults, with the same odds. docs/research/simulator.md has
 // their sources.
 var kinds = []kind{
 	{"crash", 1, crash},

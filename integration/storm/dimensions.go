@@ -32,7 +32,7 @@ const MaxMembers = 101
 var dimensions = []dimension{
 	{name: "transport", usual: "dv", about: "what carries raft's messages, and what of it is left out", names: TransportNames},
 	{name: "members", usual: "3", about: "voters", whole: &[2]int{1, MaxMembers}},
-	{name: "link", usual: "ethernet", about: "model of the network (docs/link-models.md)", names: linkNames},
+	{name: "link", usual: "ethernet", about: "model of the network (docs/research/link-models.md)", names: linkNames},
 	{name: "fault", usual: "crash-leader", about: "what goes wrong", names: FaultNames},
 	{name: "crashes", usual: "1", about: "members that crash one after the other, the leader first, where the fault crashes several; those that would leave no majority do not", whole: &[2]int{0, MaxMembers / 2}},
 	{name: "loss", usual: "0", about: "share of packets that are lost", share: &[2]float64{0, 0.5}},

@@ -9,9 +9,9 @@ import (
 	"github.com/raftdv/dv/internal/golden"
 )
 
-const docFile = "../../docs/storm.md"
+const docFile = "../../docs/research/storm.md"
 
-// tables are those of docs/storm.md that follow from the code.
+// tables are those of docs/research/storm.md that follow from the code.
 func tables() map[string]string {
 	var dims, transports, faults, measured strings.Builder
 	fmt.Fprint(&dims, "| dimension | values | default | |\n| --- | --- | --- | --- |\n")

@@ -55,7 +55,7 @@ func validFiles() map[string]string {
 		"cmd/etcd-dv/doc.go":      "// Etcd-dv is etcd.\npackage main\n\nimport _ \"github.com/raftdv/dv/raftdv/etcdhook\"\n",
 		"integration/x/doc.go":    "// Package x runs clusters.\npackage x\n",
 		"internal/x/doc.go":       "// Package x helps.\npackage x\n",
-		"docs/architecture.md":    goodPage,
+		"docs/contributing/architecture.md":    goodPage,
 		"raftdv/send.go":          "package raftdv\n\nimport \"github.com/raftdv/dv/fabric\"\n\nfunc Send() { fabric.Carry() }\n",
 		"fabric/carry.go":         "package fabric\n\nfunc Carry() {}\n",
 		"bin/etcd-dv":             "not looked at\n",

@@ -13,7 +13,7 @@ import (
 )
 
 // architecture is the path of the architecture document.
-const architecture = "docs/architecture.md"
+const architecture = "docs/contributing/architecture.md"
 
 // maxPathSteps is the maximum number of files in the documented path of a message from raft to a
 // port.

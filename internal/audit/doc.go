@@ -13,6 +13,6 @@
 //   - A1: when connected honest members hold two statements that contradict each other, all that know the key expose its member.
 //   - A2: no honest member is exposed, whatever others send, and whatever becomes of its disk.
 //
-// A suspicion is no evidence: an honest member can look suspect. docs/claims.md has the limits,
-// docs/decisions/0011-claims.md the reasons.
+// A suspicion is no evidence: an honest member can look suspect. docs/operators/audit.md has the limits,
+// docs/decisions/0011-audit.md the reasons.
 package audit

@@ -1,5 +1,5 @@
 // Package dashboard serves a read-only web page that shows the live state of a cluster. See
-// docs/dashboard.md.
+// docs/operators/dashboard.md.
 //
 // One poller for each endpoint passes reports and events to the model. The model does no I/O and
 // does not read the clock. It keeps the history and produces a [View], which the page fetches as

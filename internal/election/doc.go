@@ -41,7 +41,7 @@
 // # Invariants
 //
 //   - E1: An election takes at most 1 + f rounds if f nominees fail, under the assumptions in
-//     docs/elections.md. A round is one campaign.
+//     docs/research/elections.md. A round is one campaign.
 //   - E2: Raft's safety is unaffected. The arbiter only delays or drops messages and injects
 //     MsgTimeoutNow and pre-vote rejections, all of which raft tolerates. Lease-based reads are
 //     unsafe with forced campaigns, so raft must use ReadOnlySafe.

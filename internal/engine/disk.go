@@ -20,7 +20,7 @@ import (
 // That is Config.Recover. Without it members ask and answer in the same way, but only to report the rollback: raft's messages
 // pass as they would without the question, except for the heartbeat that would make raft panic.
 //
-// docs/decisions/0010-old-disks.md has the rules, and why each is needed.
+// docs/decisions/0010-disk-rollback.md has the rules, and why each is needed.
 type disk struct {
 	spot wire.Spot // how far this member is
 

@@ -18,7 +18,7 @@ import (
 // of a write that the leader does not take for committed yet. Therefore the leader notes what it has told of
 // its disk, and says nothing that is as of now until that is committed: the floor.
 //
-// docs/decisions/0009-one-round-trip.md has the rules, and why each is needed.
+// docs/decisions/0009-early-commit.md has the rules, and why each is needed.
 type early struct {
 	timeout time.Duration // raft's election timeout
 

@@ -1,7 +1,7 @@
 // Package sidecar gives stock etcd fast failover. An observer runs beside each member and watches it. Observers
 // tell each other what they see. When a majority agrees that the leader is lost, the observer of the member with
-// the most of the log posts raft's MsgTimeoutNow to that member, which campaigns at once. docs/beside.md is for
-// operators, docs/decisions/0012-beside.md says why it is so.
+// the most of the log posts raft's MsgTimeoutNow to that member, which campaigns at once. docs/operators/sidecar.md is for
+// operators, docs/decisions/0012-sidecar.md says why it is so.
 //
 // The rules are in observer.go, a state machine without goroutine, clock or I/O around an [election.Arbiter]. [Run] drives it with
 // what the process (process.go), the member (member.go, members.go) and the other observers (links.go) say. settings.go reads etcd's own

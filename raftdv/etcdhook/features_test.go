@@ -8,7 +8,7 @@ import (
 )
 
 func TestFeaturesPageListsEveryFeatureWithItsDefault(t *testing.T) {
-	page, err := os.ReadFile("../../docs/features.md")
+	page, err := os.ReadFile("../../docs/operators/features.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -20,7 +20,7 @@ func TestFeaturesPageListsEveryFeatureWithItsDefault(t *testing.T) {
 			want += " `" + o.def + "` |"
 		}
 		if !slices.Contains(tuning, o.name) && !strings.Contains(string(page), want) {
-			t.Errorf("docs/features.md lacks %q", want)
+			t.Errorf("docs/operators/features.md lacks %q", want)
 		}
 	}
 }

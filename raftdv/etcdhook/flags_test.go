@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// The table of docs/flags.md has every flag and its default.
+// The table of docs/operators/flags.md has every flag and its default.
 func TestFlagsPage(t *testing.T) {
-	text, err := os.ReadFile("../../docs/flags.md")
+	text, err := os.ReadFile("../../docs/operators/flags.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -18,7 +18,7 @@ func TestFlagsPage(t *testing.T) {
 			row += "`" + o.def + "` |"
 		}
 		if !strings.Contains(string(text), row) {
-			t.Errorf("docs/flags.md has no %q", row)
+			t.Errorf("docs/operators/flags.md has no %q", row)
 		}
 	}
 }

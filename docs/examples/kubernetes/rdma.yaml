@@ -1,4 +1,4 @@
-# A patch to statefulset.yaml for nodes with RDMA network cards. See docs/rdma.md.
+# A patch to statefulset.yaml for nodes with RDMA network cards. See docs/operators/rdma.md.
 #
 #   kubectl -n etcd patch statefulset etcd --patch-file docs/examples/kubernetes/rdma.yaml
 #

@@ -1,11 +1,11 @@
 # The etcd static pod that kubeadm generates for a control-plane node, with only
 # the image changed. In that image the command etcd runs etcd-dv. Do not apply
 # this file. Edit your own /etc/kubernetes/manifests/etcd.yaml, one node at a
-# time, as docs/kubernetes.md describes.
+# time, as docs/operators/kubernetes.md describes.
 #
 # If the old manifest runs etcd 3.6, restoring it is NOT enough to roll back,
 # because 3.6 cannot start on the data of 3.7. Follow the rollback procedure in
-# docs/kubernetes.md.
+# docs/operators/kubernetes.md.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -26,7 +26,7 @@ benchmark alternates between the two systems in a single run. The transport and 
 benchmarks run inside this process; the others start real clusters.
 
 Results are ratios with 95% bootstrap confidence intervals. An interval that contains 1
-means that no difference was detected. See docs/performance.md for the method and its
+means that no difference was detected. See docs/operators/performance.md for the method and its
 limits.`,
 		Args: cobra.NoArgs, // Without this, an unknown subcommand would print the help and succeed.
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
@@ -59,7 +59,7 @@ func clusterBench(cmd *cobra.Command, p *failover.Programs, run measurement) *co
 	var o benchOutput
 	o.flags(cmd)
 	binaries := addBinaryFlags(cmd, p)
-	cmd.Flags().BoolVar(&o.check, "assert", false, "fail if a goal in docs/performance.md is missed or etcd-dv is worse than stock etcd")
+	cmd.Flags().BoolVar(&o.check, "assert", false, "fail if a goal in docs/operators/performance.md is missed or etcd-dv is worse than stock etcd")
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := binaries(); err != nil {
@@ -115,7 +115,7 @@ type benchOutput struct {
 
 func (o *benchOutput) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.BoolVar(&o.asJSON, "json", false, "print a JSON object as each comparison finishes (see docs/performance.md for the fields)")
+	f.BoolVar(&o.asJSON, "json", false, "print a JSON object as each comparison finishes (see docs/operators/performance.md for the fields)")
 	f.StringVar(&o.svg, "svg", "", "directory for plots of the ratios and their intervals, one SVG file per metric")
 	f.StringVar(&o.csv, "csv", "", "CSV file to write, with one line per measurement of a system")
 }

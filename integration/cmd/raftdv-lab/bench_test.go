@@ -223,12 +223,12 @@ func undocumentedFields(text string) (faults []string) {
 }
 
 func TestBenchJSONFieldsAreDocumented(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/performance.md")
+	text, err := os.ReadFile("../../../docs/operators/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if faults := undocumentedFields(string(text)); faults != nil {
-		t.Errorf("docs/performance.md does not document %v", faults)
+		t.Errorf("docs/operators/performance.md does not document %v", faults)
 	}
 	less := strings.NewReplacer("`fabrics` |", "`paths` |", "`deaf_polls`", "`polls`").Replace(string(text))
 	if got := undocumentedFields(less); !slices.Equal(got, []string{"fabrics", "deaf_polls"}) {

@@ -67,7 +67,7 @@ func newJepsenCmd() *cobra.Command {
 network and disk faults, and checks the resulting history. The workloads run concurrently,
 and the faults occur one at a time. The command needs neither root nor SSH, and never
 connects to an existing cluster. Each test stores its history, results, logs and report in
-store/<name>/<time>/. See docs/jepsen.md for the workloads, faults and verdicts.
+store/<name>/<time>/. See docs/research/jepsen.md for the workloads, faults and verdicts.
 
 These flags have the same meaning as in Jepsen and its etcd test: --workload, --nemesis,
 --time-limit, --rate, --concurrency, --ops-per-key, --nemesis-interval, --test-count and

@@ -59,7 +59,7 @@ transport's real protocol logic, simulates disks and clients, and injects faults
 members, links, disks and clocks. The seed determines the entire run.
 
 If a check fails, sim prints the failure, a command that reproduces it, and the smallest
-fault schedule that still fails. See docs/simulator.md for what is simulated and checked.`,
+fault schedule that still fails. See docs/research/simulator.md for what is simulated and checked.`,
 		Example: `  raftdv-lab sim --seed 7 --members 5 --trace
   raftdv-lab sim --seed 7 --members 5 --hash        # prints the same hash every time
   raftdv-lab sim --seed 7 --only 2,5                # inject only two of the faults

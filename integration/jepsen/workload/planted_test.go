@@ -324,7 +324,7 @@ func (d silentWatcher) Watch(context.Context, string, ...clientv3.OpOption) clie
 }
 
 func TestDocsListEveryPlantedBug(t *testing.T) {
-	const page, head = "../../../docs/jepsen.md", "| checker | planted bug | found as |\n| --- | --- | --- |\n"
+	const page, head = "../../../docs/research/jepsen.md", "| checker | planted bug | found as |\n| --- | --- | --- |\n"
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)

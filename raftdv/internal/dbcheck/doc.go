@@ -6,5 +6,5 @@
 // is verified or known to have diverged. A verified member only answers.
 //
 // The rules are pure functions in rules.go. Reading the database is in database.go, and the exchange with peers is in checker.go
-// and peer.go. docs/decisions/0010-old-disks.md gives the reasons.
+// and peer.go. docs/decisions/0010-disk-rollback.md gives the reasons.
 package dbcheck
