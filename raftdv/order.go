@@ -259,7 +259,7 @@ func (od *orderer) run() {
 
 func (od *orderer) deliver(d *wire.Decoder, it *delivery) error {
 	from := it.event.From.Member
-	a, err := wire.ParseAgreed(from, it.event.Body)
+	a, err := wire.ParseOrdered(from, it.event.Body)
 	if err != nil {
 		return err
 	}

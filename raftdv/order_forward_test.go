@@ -56,6 +56,6 @@ func passOn(n *raftNode, of fabric.MemberID, m *raftpb.Message) fabric.Outgoing 
 	}
 	stamp := fabric.Timestamp{Time: g.clock.Now().Nanos + int64(20*time.Millisecond)}
 	return fabric.Outgoing{
-		To: []fabric.MemberID{n.dv.self()}, Body: wire.AppendAgreed(body, m, wire.ProposalHeader{}), Lane: fabric.LaneControl, Class: fabric.ClassAgreed, Stream: seq, Timestamp: stamp,
+		To: []fabric.MemberID{n.dv.self()}, Body: wire.AppendOrdered(body, m, wire.ProposalHeader{}), Lane: fabric.LaneControl, Class: fabric.ClassAgreed, Stream: seq, Timestamp: stamp,
 	}
 }

@@ -319,7 +319,7 @@ func TestFullDeliveryQueueRejectsOrderedSends(t *testing.T) {
 	eventually(t, "the first view is installed", func() bool { return n.dv.State().Order.Member })
 	send := func() (err error) {
 		n.dv.driver.input(func(e *engine.Engine, now ordered.Instant) {
-			err = e.SendAgreed(now, fabric.ClassAgreed, wire.AppendAgreed(nil, beatMsg(1, 2, 3), wire.ProposalHeader{}))
+			err = e.SendAgreed(now, fabric.ClassAgreed, wire.AppendOrdered(nil, beatMsg(1, 2, 3), wire.ProposalHeader{}))
 			e.Advance(now)
 		})
 		return err
@@ -347,7 +347,7 @@ func TestOriginDistinguishesRestartedViews(t *testing.T) {
 	}}}
 	tr.assemble()
 	od := &tr.orderer
-	body := wire.AppendAgreed(nil, beatMsg(1, 2, 3), wire.ProposalHeader{})
+	body := wire.AppendOrdered(nil, beatMsg(1, 2, 3), wire.ProposalHeader{})
 	for _, origin := range []uint64{1, 7} {
 		od.handle(&ordered.Event{View: &barrier.Installed{View: &barrier.View{Origin: origin, Number: 1}, Member: true}})
 		od.handle(&ordered.Event{From: barrier.Instance{Member: 1}, Seq: 1, Body: body})

@@ -112,8 +112,8 @@ func TestIncarnationsDifferWhenTheFileCannotBeWritten(t *testing.T) {
 
 // Each rollback event has a log message and updates the member's RollbackState.
 func TestRollbackEventsUpdateState(t *testing.T) {
-	spot := func(term, lastTerm, lastIndex uint64) wire.Spot {
-		return wire.Spot{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
+	spot := func(term, lastTerm, lastIndex uint64) wire.LogPosition {
+		return wire.LogPosition{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
 	}
 	rb := &rollbackTracker{notifier: &notifier{wake: newSignal()}, byMember: map[fabric.MemberID]RollbackState{}}
 	for _, c := range []struct {

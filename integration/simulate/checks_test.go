@@ -258,13 +258,13 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 		{"an answer in a forgotten term that another one has heard of", checkD2 + ": 1 had", func(c *cluster, a, b *node) {
 			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
 			c.checks.disks.stepped(b, message(raftpb.MsgVote, 1, 2, 4))
-			c.forgets(a.m, wire.Spot{Term: 1})
+			c.forgets(a.m, wire.LogPosition{Term: 1})
 			c.checks.disks.sent(a, message(raftpb.MsgAppResp, 1, 2, 4))
 		}},
 		{"an answer in a forgotten term that is on a dead member's disk", checkD2 + ": 1 had", func(c *cluster, a, b *node) {
 			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
 			b.m.dead, b.m.disk.hard = true, &raftpb.HardState{Term: new(uint64(4))}
-			c.forgets(a.m, wire.Spot{Term: 1})
+			c.forgets(a.m, wire.LogPosition{Term: 1})
 			c.checks.disks.sent(a, message(raftpb.MsgAppResp, 1, 3, 4))
 		}},
 		{"a term forgotten", checkVotes + ": 1 starts again in term 1, it has spoken in 9", func(c *cluster, a, _ *node) {

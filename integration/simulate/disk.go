@@ -16,9 +16,9 @@ import (
 //
 // Invariant: entries follow the snapshot or overlap it, without a hole.
 type disk struct {
-	memory []byte                        // what the member knows of others' disks
-	terms  map[fabric.MemberID]uint64    // node.terms when memory was written; never changed
-	heard  map[fabric.MemberID]wire.Spot // how far others were by then, as far as any process has heard; never changed
+	memory []byte                               // what the member knows of others' disks
+	terms  map[fabric.MemberID]uint64           // node.terms when memory was written; never changed
+	heard  map[fabric.MemberID]wire.LogPosition // how far others were by then, as far as any process has heard; never changed
 
 	hard     *raftpb.HardState
 	snapshot *raftpb.Snapshot

@@ -71,7 +71,7 @@ func (m *member) lateCopy(s *strike) disk {
 }
 
 // spot is how far a disk is.
-func (d *disk) spot() (s wire.Spot) {
+func (d *disk) spot() (s wire.LogPosition) {
 	s.Term = d.hard.GetTerm()
 	s.LastTerm, s.LastIndex = d.snapshot.GetMetadata().GetTerm(), d.snapshot.GetMetadata().GetIndex()
 	if n := len(d.entries); n > 0 && d.entries[n-1].GetIndex() > s.LastIndex {
@@ -81,14 +81,14 @@ func (d *disk) spot() (s wire.Spot) {
 }
 
 // lacks reports whether a disk is not that of a member that was there: its term is lower, or it has less of what the leader of its term wrote.
-func lacks(is, was wire.Spot) bool {
+func lacks(is, was wire.LogPosition) bool {
 	return is.Term < was.Term || is.Term == was.Term && was.LastTerm == was.Term && is.Before(was)
 }
 
 // comeback is a member whose disk went back, until it is mended.
 type comeback struct {
-	had    wire.Spot // at the most
-	has    wire.Spot // it came back with
+	had    wire.LogPosition // at the most
+	has    wire.LogPosition // it came back with
 	at     time.Duration
 	handed time.Duration // when a leader last handed over for its sake, 0: none did
 }
@@ -183,14 +183,14 @@ func (m *member) inView() bool {
 }
 
 // knows reports whether somebody knows that a member had more than this.
-func (c *cluster) knows(m *member, is wire.Spot) bool {
+func (c *cluster) knows(m *member, is wire.LogPosition) bool {
 	return slices.ContainsFunc(c.members, func(o *member) bool {
 		return o != m && !o.dead && o.paused == 0 && lacks(is, o.node.heardOf[m.id])
 	})
 }
 
 // forgets tells the checks that a member comes back with less than its disk has now.
-func (c *cluster) forgets(m *member, has wire.Spot) {
+func (c *cluster) forgets(m *member, has wire.LogPosition) {
 	m.back = &comeback{had: m.disk.spot(), has: has, at: c.net.Now()}
 	c.trace("%s had %v and comes back with %v", m.id, m.back.had, has)
 	if known := max(c.knownTerm(m), has.Term); known < m.back.had.Term {
@@ -240,14 +240,14 @@ func (n *node) heard(row *fabric.Row) {
 	if n.c.cfg.Disks == 0 {
 		return
 	}
-	var s wire.Memory
-	if ok, err := s.Parse(row.Sections); ok && err == nil && lacks(n.heardOf[row.Owner], s.Spot) {
-		n.heardOf[row.Owner], n.terms[row.Owner] = s.Spot, max(n.terms[row.Owner], s.Spot.Term)
+	var s wire.RollbackSection
+	if ok, err := s.Parse(row.Sections); ok && err == nil && lacks(n.heardOf[row.Owner], s.Position) {
+		n.heardOf[row.Owner], n.terms[row.Owner] = s.Position, max(n.terms[row.Owner], s.Position.Term)
 	}
 }
 
 // everHeard is how far others were, by this process and by what those before it have written down.
-func (n *node) everHeard() map[fabric.MemberID]wire.Spot {
+func (n *node) everHeard() map[fabric.MemberID]wire.LogPosition {
 	all := maps.Clone(n.heardOf)
 	for id, s := range n.m.disk.heard {
 		if lacks(all[id], s) {

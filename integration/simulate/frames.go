@@ -201,7 +201,7 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 			n.eng.AgreedFrame(n.instant(), from, agreedFrame(f))
 			continue
 		}
-		if wire.IsClaims(f) {
+		if wire.IsAuditFrame(f) {
 			n.eng.Claims(n.instant(), from, f.Body, direct)
 			continue
 		}
@@ -237,7 +237,7 @@ func (n *node) deliverOrdered(e *ordered.Event) {
 		return
 	}
 	from := e.From.Member
-	a, err := wire.ParseAgreed(from, e.Body)
+	a, err := wire.ParseOrdered(from, e.Body)
 	if err == nil && a.Header.To != n.m.id {
 		return
 	}

@@ -15,18 +15,18 @@ import (
 
 // diskPlants are in runs whose members come back with less than they had.
 var diskPlants = []plant{
-	{checkD1, "a row says that its owner had more than it had", 3, remembering(func(s *wire.Memory) { s.Spot.LastIndex += 1000 })},
-	{checkD1, "who came back with less does not say so", 3, remembering(func(s *wire.Memory) { s.Back, s.Had, s.Bar = false, wire.Spot{}, 0 })},
-	{checkD2, "members say that nothing is missing", 3, remembering(func(s *wire.Memory) {
+	{checkD1, "a row says that its owner had more than it had", 3, remembering(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
+	{checkD1, "who came back with less does not say so", 3, remembering(func(s *wire.RollbackSection) { s.RolledBack, s.Previous, s.FenceTerm = false, wire.LogPosition{}, 0 })},
+	{checkD2, "members say that nothing is missing", 3, remembering(func(s *wire.RollbackSection) {
 		for i := range s.Answers {
-			s.Answers[i].Bar = 0
+			s.Answers[i].FenceTerm = 0
 		}
 	}, checkD1)},
-	{checkD2, "leaders are answered that were elected before", 3, remembering(func(s *wire.Memory) {
-		s.Spot.Term = 1
+	{checkD2, "leaders are answered that were elected before", 3, remembering(func(s *wire.RollbackSection) {
+		s.Position.Term = 1
 		for i := range s.Answers {
-			if s.Answers[i].Past.Term = 1; s.Answers[i].Bar != 0 {
-				s.Answers[i].Bar = 1
+			if s.Answers[i].Previous.Term = 1; s.Answers[i].FenceTerm != 0 {
+				s.Answers[i].FenceTerm = 1
 			}
 		}
 	}, checkD1)},
@@ -52,19 +52,19 @@ func onDisks(wrap func(n *node, e engine) engine, mute ...string) func(cfg *Conf
 }
 
 // remembering alters what members say in their rows of disks.
-func remembering(alter func(s *wire.Memory), mute ...string) func(cfg *Config) {
+func remembering(alter func(s *wire.RollbackSection), mute ...string) func(cfg *Config) {
 	return onDisks(func(_ *node, e engine) engine { return misled{e, alter} }, mute...)
 }
 
 // misled says something else of disks.
 type misled struct {
 	engine
-	alter func(s *wire.Memory)
+	alter func(s *wire.RollbackSection)
 }
 
 func (l misled) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = altered(l.engine, now)
-	var s wire.Memory
+	var s wire.RollbackSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
 		others := len(row.Sections) - len(s.AppendSection(nil, 0)) // it is the last one
 		l.alter(&s)

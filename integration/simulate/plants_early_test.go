@@ -17,7 +17,7 @@ import (
 
 // earlyPlants are in runs whose members learn of commits early, and ask majorities for reads.
 var earlyPlants = []plant{
-	{checkC1, "a row says more than is on disk", 3, onEarly(saying(func(_ *node, s *wire.Early) {
+	{checkC1, "a row says more than is on disk", 3, onEarly(saying(func(_ *node, s *wire.EarlyCommitSection) {
 		if s.Disk.Term != 0 {
 			s.Disk.Index++
 		}
@@ -46,9 +46,9 @@ var earlyPlants = []plant{
 	{checkC4, "a leader's answers to others do not wait for that", 3, onEarly(func(cfg *Config) {
 		cfg.hooks.engine = func(_ *node, e engine) engine { return unheld{e} }
 	})},
-	{checkQ1, "answers from before a question count", 3, onEarly(saying(func(_ *node, s *wire.Early) {
-		for i := range s.Asked {
-			s.Asked[i].Number++
+	{checkQ1, "answers from before a question count", 3, onEarly(saying(func(_ *node, s *wire.EarlyCommitSection) {
+		for i := range s.PeerReads {
+			s.PeerReads[i].Seq++
 		}
 	}))},
 	{checkLive, "a majority names an index that never comes, and raft is not asked", 3, onEarly(onEngine(func(_ *node, e engine) engine { return dreamer{e} }))},
@@ -62,19 +62,19 @@ func onEarly(put func(cfg *Config)) func(cfg *Config) {
 }
 
 // saying alters what members say in their rows.
-func saying(alter func(n *node, s *wire.Early)) func(cfg *Config) {
+func saying(alter func(n *node, s *wire.EarlyCommitSection)) func(cfg *Config) {
 	return onEngine(func(n *node, e engine) engine { return boaster{e, n, alter} })
 }
 
 type boaster struct {
 	engine
 	n     *node
-	alter func(n *node, s *wire.Early)
+	alter func(n *node, s *wire.EarlyCommitSection)
 }
 
 func (l boaster) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = l.engine.NextRow(now)
-	var s wire.Early
+	var s wire.EarlyCommitSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
 		others := len(row.Sections) - len(s.AppendSection(nil)) // it is the last one
 		l.alter(l.n, &s)

@@ -10,7 +10,7 @@ import (
 // The checks of disks are given up for a member only when nobody is left who could name it.
 func TestLastWitness(t *testing.T) {
 	const forgot = fabric.MemberID(1)
-	had := map[fabric.MemberID]wire.Spot{forgot: {Term: 2}}
+	had := map[fabric.MemberID]wire.LogPosition{forgot: {Term: 2}}
 	unaware := func() *member { return &member{node: &node{}} }
 	heard := func() *member { return &member{node: &node{heardOf: had}} }
 	wrote := func() *member { return &member{node: &node{}, disk: disk{heard: had}} }
@@ -27,7 +27,7 @@ func TestLastWitness(t *testing.T) {
 		"another one wrote, and is down":         {heard(), down(wrote()), false},
 		"another one crashed before it wrote it": {heard(), down(heard()), true},
 	} {
-		m := &member{id: forgot, back: &comeback{has: wire.Spot{Term: 1}}}
+		m := &member{id: forgot, back: &comeback{has: wire.LogPosition{Term: 1}}}
 		tc.removed.dead, tc.removed.gone = true, true
 		c := &cluster{members: []*member{m, tc.removed, tc.other}}
 		if got := c.wasLastWitness(tc.removed, m); got != tc.want {

@@ -173,7 +173,7 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 	for _, packet := range out.Packets {
 		// As snapshots they leave datagrams, of which a network may allow few, to raft.
 		if port := e.BulkPort(e.now, packet.Peer, len(packet.Body)+fabric.MaxPatch); port != None {
-			o := wire.ClaimsFrame(packet.Peer, packet.Body)
+			o := wire.AuditFrame(packet.Peer, packet.Body)
 			o.Ticket = claimsTicket
 			o.Stream, o.Timestamp = e.number(o.Class)
 			e.actions = append(e.actions, Action{Claims: &o, Port: port})

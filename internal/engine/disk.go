@@ -22,13 +22,13 @@ import (
 //
 // docs/decisions/0010-disk-rollback.md has the rules, and why each is needed.
 type disk struct {
-	spot wire.Spot // how far this member is
+	spot wire.LogPosition // how far this member is
 
 	// The question, and what has come of it.
 	began  time.Duration
 	asking bool // it promises nothing
-	start  wire.Spot
-	had    wire.Spot
+	start  wire.LogPosition
+	had    wire.LogPosition
 	back   bool // it came back with less than it had, and is not mended
 	forgot bool // it came back with less
 	// The others are told until then that it is mended, as they may not have heard yet that anything was wrong.
@@ -55,7 +55,7 @@ type disk struct {
 	led      uint64   // the greatest term that has a leader
 
 	saveAt, savedAt time.Duration // when what is known of others is saved next, 0: it is; and when it was
-	says, heard     wire.Memory
+	says, heard     wire.RollbackSection
 }
 
 const (
@@ -104,22 +104,22 @@ func (p *peer) hasSaid() bool { return p.answer != nil || p.isStock() }
 
 // answer is what a peer said of itself when it was asked: the first time counts.
 type answer struct {
-	spot  wire.Spot
+	spot  wire.LogPosition
 	epoch uint64
 }
 
 // takeAnswer takes what a peer says of this member's earlier processes.
-func (e *Engine) takeAnswer(p *peer, a *wire.Answer, own wire.Spot, epoch uint64) {
+func (e *Engine) takeAnswer(p *peer, a *wire.RollbackAnswer, own wire.LogPosition, epoch uint64) {
 	d := e.disk
 	p.answer = &answer{own, epoch}
-	d.bar = max(d.bar, own.Term, a.Past.Term, a.Bar)
-	if a.Bar != 0 && (d.asking || d.spot.LastTerm <= a.Bar) { // else it is mended already
-		e.wentBack(a.Past)
+	d.bar = max(d.bar, own.Term, a.Previous.Term, a.FenceTerm)
+	if a.FenceTerm != 0 && (d.asking || d.spot.LastTerm <= a.FenceTerm) { // else it is mended already
+		e.wentBack(a.Previous)
 	}
 }
 
 // wentBack: this member had more than it came back with.
-func (e *Engine) wentBack(had wire.Spot) {
+func (e *Engine) wentBack(had wire.LogPosition) {
 	d := e.disk
 	d.had, d.forgot = newer(d.had, had), true
 	if !d.back {
@@ -177,7 +177,7 @@ func (e *Engine) judge() {
 		// A leader that has answered has seen this member's position, and so names it after it has exited.
 		if p := e.peer(d.fatal.leader); !d.asking || p == nil || p.hasSaid() {
 			d.fatalReported = true
-			had := wire.Spot{Term: d.fatal.term, LastIndex: d.fatal.index}
+			had := wire.LogPosition{Term: d.fatal.term, LastIndex: d.fatal.index}
 			e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskFatal, Member: e.cfg.Self, Other: d.fatal.leader, Had: had, Has: d.spot})
 		}
 	}
@@ -266,7 +266,7 @@ func (e *Engine) mayBeSent(msgs []*raftpb.Message) []*raftpb.Message {
 			case !m.GetReject() && (at.term > d.accepted.term || at.term == d.accepted.term && at.index > d.accepted.index):
 				d.accepted = at
 			case m.GetReject() && at.term == d.vouched.term && at.index <= d.vouched.index:
-				e.wentBack(wire.Spot{Term: at.term, LastIndex: d.vouched.index})
+				e.wentBack(wire.LogPosition{Term: at.term, LastIndex: d.vouched.index})
 			}
 		}
 		d.spot.Term = max(d.spot.Term, m.GetTerm())
@@ -380,7 +380,7 @@ func (e *Engine) mayVote(m *raftpb.Message) bool {
 		return false
 	}
 	var missing []fabric.MemberID
-	last := wire.Spot{LastTerm: m.GetLogTerm(), LastIndex: m.GetIndex()}
+	last := wire.LogPosition{LastTerm: m.GetLogTerm(), LastIndex: m.GetIndex()}
 	for _, id := range voters {
 		p := e.peer(id)
 		switch {

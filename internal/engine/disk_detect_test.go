@@ -11,7 +11,7 @@ import (
 )
 
 // detecting is like returning, but without Config.Recover.
-func detecting(t *testing.T, start wire.Spot) *played {
+func detecting(t *testing.T, start wire.LogPosition) *played {
 	t.Helper()
 	p := play(t, 3, func(c *Config) {
 		arbitrated(c)
@@ -87,18 +87,18 @@ func TestDetectingLeaderNamesAPeerAndKeepsLeading(t *testing.T) {
 	p.remembers(1, before, before)
 	p.remembers(2, before, before)
 	p.send(of(raftpb.MsgHeartbeat, 3, 1, 5, nil))
-	row := func(version uint64, s wire.Memory) {
+	row := func(version uint64, s wire.RollbackSection) {
 		t.Helper()
 		sections := s.AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
 		if _, err := p.Row(p.now(), &fabric.Row{Owner: 1, Incarnation: 2, Version: version, Sections: sections}, udp, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
-	row(1, wire.Memory{Asks: true, Spot: after, Start: after})
+	row(1, wire.RollbackSection{Querying: true, Position: after, Start: after})
 	if got := p.diskEvents(); !slices.Equal(got, []DiskEventKind{DiskWentBack}) {
 		t.Errorf("got events %v for the peer's first row, which may be its last", got)
 	}
-	row(2, wire.Memory{Back: true, Spot: after, Start: after, Had: before, Bar: 5})
+	row(2, wire.RollbackSection{RolledBack: true, Position: after, Start: after, Previous: before, FenceTerm: 5})
 	if out := p.Take(); len(out.Disks)+len(out.Raft) > 0 {
 		t.Errorf("the leader reacts: %+v, %+v", out.Disks, out.Raft)
 	}
@@ -129,7 +129,7 @@ func TestUnverifiedMemberAccusesNoPeer(t *testing.T) {
 	p := returning(t, before, 1, 2)
 	p.peer(1).remembered.past = before
 	p.peer(1).remembered.incarnation = 1
-	p.says(1, 1, wire.Memory{Asks: true, Spot: after, Start: after})
+	p.says(1, 1, wire.RollbackSection{Querying: true, Position: after, Start: after})
 	for unverified, want := range map[bool]int{true: 0, false: 1} {
 		p.SetUnverified(p.now(), unverified)
 		if p.sayMemory(); len(p.disk.says.Answers) != want {

@@ -18,15 +18,15 @@ import (
 type remembered struct {
 	// Of the newest process: its incarnation, how far it has come, and its bar while it is not mended.
 	incarnation uint64
-	spot        wire.Spot
+	spot        wire.LogPosition
 	bar         uint64
 	// Of those before it: the greatest spot and bar.
-	past wire.Spot
+	past wire.LogPosition
 	owes uint64
 
-	said     wire.Memory // but for the answers
-	toldOf   uint64      // the incarnation that was said to have less,
-	back     bool        // and not to be mended yet
+	said     wire.RollbackSection // but for the answers
+	toldOf   uint64               // the incarnation that was said to have less,
+	back     bool                 // and not to be mended yet
 	backAt   time.Duration
 	answerAt time.Duration // when it was answered last
 	staysAt  uint64        // the incarnation for which it was said that this member leads on
@@ -35,7 +35,7 @@ type remembered struct {
 }
 
 // newer is the greater spot: the greater term, then the greater last entry.
-func newer(a, b wire.Spot) wire.Spot {
+func newer(a, b wire.LogPosition) wire.LogPosition {
 	if b.Term > a.Term || b.Term == a.Term && a.Before(b) {
 		return b
 	}
@@ -51,13 +51,13 @@ func (r *remembered) begins(incarnation uint64) {
 
 // lost reports whether a member that starts has less than it had. Last entries count only within one term: a new leader may
 // have cut those of earlier ones.
-func lost(past, start wire.Spot) bool {
+func lost(past, start wire.LogPosition) bool {
 	return start.Term < past.Term || start.Term == past.Term && past.LastTerm == past.Term && start.Before(past)
 }
 
 // judge finds out whether a process that asks has less than those before it had, and keeps that in mind: it may end before it
 // knows. Who was not mended is so only when it has an entry of a later leader.
-func (r *remembered) judge(start wire.Spot, known uint64) {
+func (r *remembered) judge(start wire.LogPosition, known uint64) {
 	if lost(r.past, start) || r.owes != 0 && start.LastTerm <= r.owes {
 		r.bar = max(known, r.past.Term, r.owes)
 	}
@@ -94,13 +94,13 @@ func (e *Engine) rowMemory(p *peer, row *fabric.Row) error {
 	r.begins(row.Incarnation)
 	for i := range s.Answers {
 		if a := &s.Answers[i]; a.Member == e.cfg.Self && a.Incarnation == e.cfg.Incarnation && p.answer == nil {
-			e.takeAnswer(p, a, s.Spot, s.Epoch)
+			e.takeAnswer(p, a, s.Position, s.Epoch)
 		}
 	}
 	switch {
-	case !s.Asks || s.Back:
-		r.bar = s.Bar
-	case !r.said.Asks:
+	case !s.Querying || s.RolledBack:
+		r.bar = s.FenceTerm
+	case !r.said.Querying:
 		if r.judge(s.Start, d.spot.Term); r.bar != 0 { // this member may be the only one that knows, and may end
 			d.saveAt = e.now.Mono + 1
 			if !e.cfg.Recover { // the peer may exit before it says so itself
@@ -108,22 +108,22 @@ func (e *Engine) rowMemory(p *peer, row *fabric.Row) error {
 			}
 		}
 	}
-	if s.Asks && (!r.said.Asks || e.now.Mono >= r.answerAt+e.cfg.ElectionTimeout/(2*repeats)) {
+	if s.Querying && (!r.said.Querying || e.now.Mono >= r.answerAt+e.cfg.ElectionTimeout/(2*repeats)) {
 		r.answerAt = e.now.Mono
 		e.rows.promptOn(p.route, p.id)
 	}
-	if s.Back {
-		e.reportRollback(p, s.Had, s.Start)
+	if s.RolledBack {
+		e.reportRollback(p, s.Previous, s.Start)
 	}
 	if r.back && r.bar == 0 {
 		r.back = false
 		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskMended, Member: p.id, Took: e.now.Mono - r.backAt})
 	}
-	s.Spot.Term = max(s.Spot.Term, r.spot.Term)
-	if (r.spot != s.Spot || r.said.Bar != s.Bar) && d.saveAt == 0 {
+	s.Position.Term = max(s.Position.Term, r.spot.Term)
+	if (r.spot != s.Position || r.said.FenceTerm != s.FenceTerm) && d.saveAt == 0 {
 		d.saveAt = max(e.now.Mono+e.cfg.ElectionTimeout, d.savedAt+saveEvery)
 	}
-	r.spot, r.said = s.Spot, *s
+	r.spot, r.said = s.Position, *s
 	r.said.Answers = nil
 	e.judge()
 	e.handOver(p)
@@ -131,7 +131,7 @@ func (e *Engine) rowMemory(p *peer, row *fabric.Row) error {
 }
 
 // reportRollback names a rolled-back peer, once for each of its processes.
-func (e *Engine) reportRollback(p *peer, had, has wire.Spot) {
+func (e *Engine) reportRollback(p *peer, had, has wire.LogPosition) {
 	if r := p.remembered; r.toldOf != r.incarnation {
 		r.toldOf, r.backAt, r.back = r.incarnation, e.now.Mono, true
 		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskWentBack, Member: p.id, Had: had, Has: has})
@@ -141,7 +141,7 @@ func (e *Engine) reportRollback(p *peer, had, has wire.Spot) {
 // memoryLen is what has to be left for this member's section in its row. Only while somebody waits for it do others give
 // way: with 32 members there may be no room for all.
 func (e *Engine) memoryLen() int {
-	if d := e.disk; d != nil && (d.says.Asks || d.says.Back || len(d.says.Answers) > 0) {
+	if d := e.disk; d != nil && (d.says.Querying || d.says.RolledBack || len(d.says.Answers) > 0) {
 		return d.says.Len()
 	}
 	return 0
@@ -153,16 +153,16 @@ func (e *Engine) sayMemory() {
 	if d == nil {
 		return
 	}
-	d.says = wire.Memory{Asks: e.asks(), Start: d.start, Spot: d.spot, Epoch: e.epoch, Answers: d.says.Answers[:0]}
+	d.says = wire.RollbackSection{Querying: e.asks(), Start: d.start, Position: d.spot, Epoch: e.epoch, Answers: d.says.Answers[:0]}
 	switch {
 	case d.back && !d.asking:
-		d.says.Back, d.says.Had, d.says.Bar = true, d.had, d.bar
+		d.says.RolledBack, d.says.Previous, d.says.FenceTerm = true, d.had, d.bar
 	case e.now.Mono < d.mendedUntil:
-		d.says.Back, d.says.Had = true, d.had
+		d.says.RolledBack, d.says.Previous = true, d.had
 	}
 	for _, p := range e.peers {
-		if r := p.remembered; r.said.Asks && (r.bar == 0 || !d.unverified) {
-			d.says.Answers = append(d.says.Answers, wire.Answer{Member: p.id, Incarnation: r.incarnation, Past: r.past, Bar: r.bar})
+		if r := p.remembered; r.said.Querying && (r.bar == 0 || !d.unverified) {
+			d.says.Answers = append(d.says.Answers, wire.RollbackAnswer{Member: p.id, Incarnation: r.incarnation, Previous: r.past, FenceTerm: r.bar})
 		}
 	}
 }
@@ -175,7 +175,7 @@ func (e *Engine) noteLeader(term uint64) {
 		return
 	}
 	for _, p := range e.peers {
-		if r := p.remembered; d.led != 0 && r.said.Bar != 0 {
+		if r := p.remembered; d.led != 0 && r.said.FenceTerm != 0 {
 			r.calmUntil = e.now.Mono + calmTimeouts*e.cfg.ElectionTimeout
 		}
 	}
@@ -198,7 +198,7 @@ func (e *Engine) hearStock(m *raftpb.Message) {
 	if m.GetType() == raftpb.MsgHeartbeat {
 		d.vouched = accepted{p.id, m.GetTerm(), m.GetCommit()}
 		if m.GetCommit() > d.spot.LastIndex {
-			e.wentBack(wire.Spot{Term: m.GetTerm(), LastIndex: m.GetCommit()})
+			e.wentBack(wire.LogPosition{Term: m.GetTerm(), LastIndex: m.GetCommit()})
 		}
 	}
 }
@@ -219,7 +219,7 @@ func (e *Engine) reportNoHandover(m *raftpb.Message) {
 // handOver has this member's raft hand over, if it leads, and a peer has just said that it waits for another leader.
 func (e *Engine) handOver(back *peer) {
 	d, r := e.disk, back.remembered
-	if !e.cfg.Recover || d.leads == 0 || d.leads != d.spot.Term || !e.isWhole() || r.said.Bar < d.leads || e.now.Mono < r.calmUntil || e.isHeld(back.id) {
+	if !e.cfg.Recover || d.leads == 0 || d.leads != d.spot.Term || !e.isWhole() || r.said.FenceTerm < d.leads || e.now.Mono < r.calmUntil || e.isHeld(back.id) {
 		return
 	}
 	next, has := e.successor(d.leads)
@@ -238,7 +238,7 @@ func (e *Engine) handOver(back *peer) {
 func (e *Engine) successor(term uint64) (next fabric.MemberID, has uint64) {
 	for _, id := range e.otherVoters() {
 		p := e.peer(id)
-		if p == nil || p.route == None || p.remembered.bar != 0 || p.remembered.said.Asks || e.arbiter != nil && !e.arbiter.Hears(id) {
+		if p == nil || p.route == None || p.remembered.bar != 0 || p.remembered.said.Querying || e.arbiter != nil && !e.arbiter.Hears(id) {
 			continue
 		}
 		if s := p.remembered.spot; s.LastTerm == term && s.LastIndex > has {
@@ -270,7 +270,7 @@ func (e *Engine) hearStranger(m *raftpb.Message) {
 func (e *Engine) toSuccessor(m *raftpb.Message) *raftpb.Message {
 	term, ids := m.GetTerm(), binary.LittleEndian.AppendUint64(nil, m.GetTerm())
 	for _, p := range e.peers {
-		if bar := p.remembered.said.Bar; bar != 0 {
+		if bar := p.remembered.said.FenceTerm; bar != 0 {
 			term, ids = max(term, bar), binary.LittleEndian.AppendUint64(ids, uint64(p.id))
 		}
 	}
@@ -351,8 +351,8 @@ func (e *Engine) Recall(saved []byte) error {
 		for i := range v {
 			v[i] = le.Uint64(b[8*i:])
 		}
-		r := &remembered{incarnation: v[1], spot: wire.Spot{Term: v[2], LastTerm: v[3], LastIndex: v[4]}, bar: v[5], owes: v[9]}
-		r.past = wire.Spot{Term: v[6], LastTerm: v[7], LastIndex: v[8]}
+		r := &remembered{incarnation: v[1], spot: wire.LogPosition{Term: v[2], LastTerm: v[3], LastIndex: v[4]}, bar: v[5], owes: v[9]}
+		r.past = wire.LogPosition{Term: v[6], LastTerm: v[7], LastIndex: v[8]}
 		e.former = append(e.former, formerPeer{id: fabric.MemberID(v[0]), shown: new(incarnations), remembered: r})
 	}
 	return nil

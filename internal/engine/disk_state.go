@@ -12,7 +12,7 @@ type DiskEvent struct {
 	Kind   DiskEventKind
 	Member fabric.MemberID
 	// Had is what it had, Has what it came back with: DiskWentBack.
-	Had, Has wire.Spot
+	Had, Has wire.LogPosition
 	// Other is whom the leader hands over to: DiskHandover. Who would be next, 0 if nobody: DiskStays. The leader: DiskStock.
 	Other fabric.MemberID
 	// Lacks is how many committed entries Other lacks: DiskStays.
@@ -47,12 +47,12 @@ const (
 // DiskState is what is known of a member's disk.
 type DiskState struct {
 	// Spot is how far it has come.
-	Spot wire.Spot
+	Spot wire.LogPosition
 	// Asks: it has just started, and promises nothing before the others have said what they know of it. Of this member only.
 	Asks bool
 	// Back: it came back with Has, which is less than Had, and is not mended yet.
 	Back     bool
-	Had, Has wire.Spot
+	Had, Has wire.LogPosition
 }
 
 // Disk says what is known of the disk of a member, this one or a peer; false: nothing.
@@ -67,5 +67,5 @@ func (e *Engine) Disk(id fabric.MemberID) (s DiskState, ok bool) {
 		return s, false
 	}
 	r := p.remembered
-	return DiskState{r.spot, false, r.said.Bar != 0, r.said.Had, r.said.Start}, true
+	return DiskState{r.spot, false, r.said.FenceTerm != 0, r.said.Previous, r.said.Start}, true
 }

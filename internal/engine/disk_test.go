@@ -14,16 +14,16 @@ import (
 func TestLost(t *testing.T) {
 	for _, c := range []struct {
 		name        string
-		past, start wire.Spot
+		past, start wire.LogPosition
 		want        bool
 	}{
-		{"nothing is known", wire.Spot{}, wire.Spot{Term: 2, LastTerm: 2, LastIndex: 5}, false},
-		{"the same", wire.Spot{Term: 2, LastTerm: 2, LastIndex: 5}, wire.Spot{Term: 2, LastTerm: 2, LastIndex: 5}, false},
-		{"an earlier term", wire.Spot{Term: 3, LastTerm: 2, LastIndex: 5}, wire.Spot{Term: 2, LastTerm: 2, LastIndex: 5}, true},
-		{"fewer entries of the term", wire.Spot{Term: 2, LastTerm: 2, LastIndex: 5}, wire.Spot{Term: 2, LastTerm: 2, LastIndex: 4}, true},
-		{"none of the term", wire.Spot{Term: 2, LastTerm: 2, LastIndex: 5}, wire.Spot{Term: 2, LastTerm: 1, LastIndex: 9}, true},
-		{"a new leader has cut the log", wire.Spot{Term: 4, LastTerm: 3, LastIndex: 11}, wire.Spot{Term: 4, LastTerm: 3, LastIndex: 10}, false},
-		{"the same, and it was not heard of", wire.Spot{Term: 3, LastTerm: 3, LastIndex: 11}, wire.Spot{Term: 4, LastTerm: 4, LastIndex: 10}, false},
+		{"nothing is known", wire.LogPosition{}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, false},
+		{"the same", wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, false},
+		{"an earlier term", wire.LogPosition{Term: 3, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, true},
+		{"fewer entries of the term", wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 4}, true},
+		{"none of the term", wire.LogPosition{Term: 2, LastTerm: 2, LastIndex: 5}, wire.LogPosition{Term: 2, LastTerm: 1, LastIndex: 9}, true},
+		{"a new leader has cut the log", wire.LogPosition{Term: 4, LastTerm: 3, LastIndex: 11}, wire.LogPosition{Term: 4, LastTerm: 3, LastIndex: 10}, false},
+		{"the same, and it was not heard of", wire.LogPosition{Term: 3, LastTerm: 3, LastIndex: 11}, wire.LogPosition{Term: 4, LastTerm: 4, LastIndex: 10}, false},
 	} {
 		if got := lost(c.past, c.start); got != c.want {
 			t.Errorf("%s: lost(%v, %v) = %v", c.name, c.past, c.start, got)
@@ -34,7 +34,7 @@ func TestLost(t *testing.T) {
 const electionTimeout = time.Second
 
 // returning starts member 3 of three or more, with the disk that is given. The others are there and say nothing yet.
-func returning(t *testing.T, start wire.Spot, peers ...fabric.MemberID) *played {
+func returning(t *testing.T, start wire.LogPosition, peers ...fabric.MemberID) *played {
 	t.Helper()
 	p := play(t, 3, func(c *Config) {
 		arbitrated(c)
@@ -51,7 +51,7 @@ func returning(t *testing.T, start wire.Spot, peers ...fabric.MemberID) *played 
 }
 
 // says has a peer's row arrive, with nothing but what it remembers.
-func (p *played) says(id fabric.MemberID, version uint64, s wire.Memory) {
+func (p *played) says(id fabric.MemberID, version uint64, s wire.RollbackSection) {
 	p.t.Helper()
 	sections := s.AppendSection(wire.NewRowWriter(id).AppendSection(nil), 0)
 	if _, err := p.Row(p.now(), &fabric.Row{Owner: id, Incarnation: 1, Version: version, Sections: sections}, udp, nil); err != nil {
@@ -60,11 +60,11 @@ func (p *played) says(id fabric.MemberID, version uint64, s wire.Memory) {
 }
 
 // remembers has a peer say how far it is, and how far member 3 was.
-func (p *played) remembers(id fabric.MemberID, own, past wire.Spot) {
+func (p *played) remembers(id fabric.MemberID, own, past wire.LogPosition) {
 	p.t.Helper()
 	r := remembered{past: past}
 	r.judge(p.disk.start, own.Term)
-	p.says(id, 1, wire.Memory{Spot: own, Answers: []wire.Answer{{Member: 3, Incarnation: 1, Past: past, Bar: r.bar}}})
+	p.says(id, 1, wire.RollbackSection{Position: own, Answers: []wire.RollbackAnswer{{Member: 3, Incarnation: 1, Previous: past, FenceTerm: r.bar}}})
 }
 
 func of(kind raftpb.MessageType, from, to, term uint64, change func(m *raftpb.Message)) *raftpb.Message {
@@ -89,16 +89,16 @@ func (p *played) hears(m *raftpb.Message) bool {
 }
 
 var (
-	before = wire.Spot{Term: 5, LastTerm: 5, LastIndex: 139}
-	after  = wire.Spot{Term: 5, LastTerm: 5, LastIndex: 38}
+	before = wire.LogPosition{Term: 5, LastTerm: 5, LastIndex: 139}
+	after  = wire.LogPosition{Term: 5, LastTerm: 5, LastIndex: 38}
 )
 
 // TestAsksFirst: a member promises nothing before the others have answered; then, if nothing is missing, it does what raft wants.
 func TestAsksFirst(t *testing.T) {
 	p := returning(t, before, 1, 2)
 	rows, _ := p.published()
-	var s wire.Memory
-	if ok, err := s.Parse(rows[0].Sections); !ok || err != nil || !s.Asks || s.Spot != before {
+	var s wire.RollbackSection
+	if ok, err := s.Parse(rows[0].Sections); !ok || err != nil || !s.Querying || s.Position != before {
 		t.Errorf("its row says %+v, %v", s, err)
 	}
 	p.remembers(1, before, before)
@@ -147,7 +147,7 @@ func TestAsksInVain(t *testing.T) {
 func TestDiskWentBack(t *testing.T) {
 	p := returning(t, after, 1, 2)
 	p.remembers(1, before, before)
-	p.remembers(2, before, wire.Spot{Term: 5, LastTerm: 5, LastIndex: 100})
+	p.remembers(2, before, wire.LogPosition{Term: 5, LastTerm: 5, LastIndex: 100})
 	out := p.Take()
 	if len(out.Disks) != 1 || out.Disks[0].Kind != DiskWentBack || out.Disks[0].Had != before || out.Disks[0].Has != after {
 		t.Fatalf("it says %+v", out.Disks)
@@ -173,9 +173,9 @@ func TestDiskWentBack(t *testing.T) {
 
 // TestForgottenVote: a term that a member spoke in counts, though it has all entries.
 func TestForgottenVote(t *testing.T) {
-	p := returning(t, wire.Spot{Term: 5, LastTerm: 5, LastIndex: 139}, 1, 2)
+	p := returning(t, wire.LogPosition{Term: 5, LastTerm: 5, LastIndex: 139}, 1, 2)
 	p.remembers(1, before, before)
-	p.remembers(2, wire.Spot{Term: 6, LastTerm: 5, LastIndex: 139}, wire.Spot{Term: 6, LastTerm: 5, LastIndex: 139})
+	p.remembers(2, wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}, wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139})
 	if p.hears(vote(1, 6, 5, 139)) {
 		t.Error("it votes a second time in term 6")
 	}
@@ -218,7 +218,7 @@ func TestVotesBeforeMended(t *testing.T) {
 // again, and would lead without what it forgot. So a vote counts only if this member may ask for it.
 func TestVoteForAnEarlierProcess(t *testing.T) {
 	granted := func(term uint64) *raftpb.Message { return of(raftpb.MsgVoteResp, 2, 3, term, nil) }
-	campaigned := wire.Spot{Term: 6, LastTerm: 5, LastIndex: 139}
+	campaigned := wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}
 	p := returning(t, after, 1, 2)
 	if p.hears(granted(6)) {
 		t.Error("it counts a vote before it knows what it forgot")
@@ -236,7 +236,7 @@ func TestVoteForAnEarlierProcess(t *testing.T) {
 		t.Error("it does not hear that a vote is refused")
 	}
 
-	for name, c := range map[string]struct{ start, others wire.Spot }{"is whole": {before, before}, "has all that the others have": {after, after}} {
+	for name, c := range map[string]struct{ start, others wire.LogPosition }{"is whole": {before, before}, "has all that the others have": {after, after}} {
 		p = returning(t, c.start, 1, 2)
 		p.remembers(1, c.others, before)
 		p.remembers(2, c.others, before)
@@ -264,16 +264,16 @@ func TestVotersUnknown(t *testing.T) {
 func TestUnmendedAgain(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		first wire.Memory // what the first process said last
-		start wire.Spot
+		first wire.RollbackSection // what the first process said last
+		start wire.LogPosition
 		want  uint64
 	}{
-		{"it had said so", wire.Memory{Spot: after, Back: true, Bar: 5, Had: before, Start: after}, wire.Spot{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
-		{"it did not know", wire.Memory{Spot: after, Asks: true, Start: wire.Spot{Term: 4, LastTerm: 4, LastIndex: 38}}, wire.Spot{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
-		{"it was mended", wire.Memory{Spot: after, Back: true, Had: before, Start: after}, wire.Spot{Term: 6, LastTerm: 6, LastIndex: 38}, 0},
+		{"it had said so", wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 5, Previous: before, Start: after}, wire.LogPosition{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
+		{"it did not know", wire.RollbackSection{Position: after, Querying: true, Start: wire.LogPosition{Term: 4, LastTerm: 4, LastIndex: 38}}, wire.LogPosition{Term: 6, LastTerm: 4, LastIndex: 38}, 6},
+		{"it was mended", wire.RollbackSection{Position: after, RolledBack: true, Previous: before, Start: after}, wire.LogPosition{Term: 6, LastTerm: 6, LastIndex: 38}, 0},
 	} {
-		p := returning(t, wire.Spot{Term: 6, LastTerm: 5, LastIndex: 139}, 1, 2)
-		for i, s := range []wire.Memory{{Spot: before}, c.first, {Spot: c.start, Start: c.start, Asks: true}} {
+		p := returning(t, wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}, 1, 2)
+		for i, s := range []wire.RollbackSection{{Position: before}, c.first, {Position: c.start, Start: c.start, Querying: true}} {
 			sections := s.AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
 			if _, err := p.Row(p.now(), &fabric.Row{Owner: 1, Incarnation: uint64(i + 1), Version: 1, Sections: sections}, udp, nil); err != nil {
 				t.Fatal(err)
@@ -289,15 +289,15 @@ func TestUnmendedAgain(t *testing.T) {
 func TestHeartbeats(t *testing.T) {
 	for _, c := range []struct {
 		name         string
-		start        wire.Spot
+		start        wire.LogPosition
 		accepts      uint64
 		commit, want uint64
 	}{
 		{"an old copy", after, 0, 139, 38},
-		{"a tail that was cut", wire.Spot{Term: 5, LastTerm: 4, LastIndex: 12}, 0, 10, 0},
-		{"the same, and the leader knows how far it goes", wire.Spot{Term: 5, LastTerm: 4, LastIndex: 12}, 5, 10, 5},
+		{"a tail that was cut", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 0, 10, 0},
+		{"the same, and the leader knows how far it goes", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 5, 10, 5},
 		{"nothing is missing", before, 0, 139, 139},
-		{"it has accepted more since", wire.Spot{Term: 5, LastTerm: 4, LastIndex: 12}, 20, 20, 20},
+		{"it has accepted more since", wire.LogPosition{Term: 5, LastTerm: 4, LastIndex: 12}, 20, 20, 20},
 	} {
 		p := returning(t, c.start, 1, 2)
 		if c.accepts != 0 {
@@ -318,15 +318,15 @@ func TestHandover(t *testing.T) {
 	}
 	p.send(of(raftpb.MsgApp, 3, 1, 6, func(m *raftpb.Message) { m.Commit = new(uint64(150)) }))
 	p.Take()
-	at := func(index uint64) wire.Spot { return wire.Spot{Term: 6, LastTerm: 6, LastIndex: index} }
-	back := wire.Memory{Spot: after, Back: true, Bar: 6, Had: before, Start: after}
-	p.says(2, 2, wire.Memory{Spot: at(149)})
-	p.says(4, 2, wire.Memory{Spot: at(155), Asks: true})
+	at := func(index uint64) wire.LogPosition { return wire.LogPosition{Term: 6, LastTerm: 6, LastIndex: index} }
+	back := wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 6, Previous: before, Start: after}
+	p.says(2, 2, wire.RollbackSection{Position: at(149)})
+	p.says(4, 2, wire.RollbackSection{Position: at(155), Querying: true})
 	p.says(1, 2, back)
 	if out := p.Take(); len(out.Raft) != 0 || len(out.Disks) != 1 || out.Disks[0].Kind != DiskWentBack || out.Disks[0].Member != 1 {
 		t.Errorf("nobody is there to hand over to, and it says %+v, %+v", out.Disks, out.Raft)
 	}
-	p.says(2, 3, wire.Memory{Spot: at(150)})
+	p.says(2, 3, wire.RollbackSection{Position: at(150)})
 	p.says(1, 3, back)
 	out := p.Take()
 	if len(out.Raft) != 1 || out.Raft[0].GetType() != raftpb.MsgTransferLeader || out.Raft[0].GetFrom() != 2 {
@@ -337,7 +337,7 @@ func TestHandover(t *testing.T) {
 	if out := p.Take(); len(out.Raft) != 0 {
 		t.Errorf("it hands over again: %+v", out.Raft)
 	}
-	p.says(1, 5, wire.Memory{Spot: at(156)})
+	p.says(1, 5, wire.RollbackSection{Position: at(156)})
 	if out := p.Take(); len(out.Disks) != 1 || out.Disks[0].Kind != DiskMended {
 		t.Errorf("member 1 is mended, and it says %+v", out.Disks)
 	}
@@ -352,8 +352,8 @@ func TestStaysLeader(t *testing.T) {
 	p.Take()
 	var events []DiskEvent
 	for v := range uint64(30) {
-		p.says(1, 2+v, wire.Memory{Spot: after, Back: true, Bar: 6, Had: before, Start: after})
-		p.says(2, 2+v, wire.Memory{Spot: wire.Spot{Term: 6, LastTerm: 6, LastIndex: 141}})
+		p.says(1, 2+v, wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 6, Previous: before, Start: after})
+		p.says(2, 2+v, wire.RollbackSection{Position: wire.LogPosition{Term: 6, LastTerm: 6, LastIndex: 141}})
 		p.pass(100 * ms)
 		events = append(events, p.Take().Disks...)
 	}
@@ -390,7 +390,7 @@ func TestStockLeader(t *testing.T) {
 // TestSavedMemory: what a member knows of others survives it.
 func TestSavedMemory(t *testing.T) {
 	p := returning(t, before, 1, 2)
-	p.says(1, 1, wire.Memory{Spot: before})
+	p.says(1, 1, wire.RollbackSection{Position: before})
 	saved := p.Memory()
 	p = play(t, 3, func(c *Config) { c.ElectionTimeout, c.Recover = electionTimeout, true })
 	p.Position(5, 5, 139)
@@ -398,13 +398,13 @@ func TestSavedMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.meet(1)
-	sections := (&wire.Memory{Asks: true, Start: after, Spot: after}).AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
+	sections := (&wire.RollbackSection{Querying: true, Start: after, Position: after}).AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
 	if _, err := p.Row(p.now(), &fabric.Row{Owner: 1, Incarnation: 2, Version: 1, Sections: sections}, udp, nil); err != nil {
 		t.Fatal(err)
 	}
 	rows, _ := p.published()
-	var s wire.Memory
-	if _, err := s.Parse(rows[len(rows)-1].Sections); err != nil || len(s.Answers) != 1 || s.Answers[0].Past != before || s.Answers[0].Incarnation != 2 {
+	var s wire.RollbackSection
+	if _, err := s.Parse(rows[len(rows)-1].Sections); err != nil || len(s.Answers) != 1 || s.Answers[0].Previous != before || s.Answers[0].Incarnation != 2 {
 		t.Errorf("member 1 is told %+v, %v", s.Answers, err)
 	}
 	for i := range saved {
@@ -420,11 +420,11 @@ func TestFirstWords(t *testing.T) {
 		p := returning(t, before, 1, 2)
 		version := uint64(1)
 		if former {
-			p.says(1, version, wire.Memory{Spot: before, Start: before})
+			p.says(1, version, wire.RollbackSection{Position: before, Start: before})
 			p.Met(p.now(), 1, 2, Can{Rows: true, Elections: true, Remembers: true})
 		}
 		p.hears(vote(1, 6, 5, 139))
-		sections := (&wire.Memory{Asks: true, Start: before, Spot: wire.Spot{Term: 6, LastTerm: 5, LastIndex: 139}}).AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
+		sections := (&wire.RollbackSection{Querying: true, Start: before, Position: wire.LogPosition{Term: 6, LastTerm: 5, LastIndex: 139}}).AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
 		if _, err := p.Row(p.now(), &fabric.Row{Owner: 1, Incarnation: 2, Version: 1, Sections: sections}, udp, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -441,7 +441,7 @@ func TestForgottenCampaigns(t *testing.T) {
 		p := returning(t, before, 1, 2)
 		p.remembers(1, before, before)
 		p.remembers(2, before, before)
-		p.says(1, 2, wire.Memory{Spot: after, Back: true, Bar: bar, Had: before, Start: after})
+		p.says(1, 2, wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: bar, Previous: before, Start: after})
 		if got := p.send(of(raftpb.MsgTimeoutNow, 3, 2, 6, nil)).M.GetTerm(); got != want || p.disk.spot.Term != 6 {
 			t.Errorf("bar %d: the successor is told term %d, want %d; the leader is in term %d", bar, got, want, p.disk.spot.Term)
 		}
@@ -457,7 +457,7 @@ func TestForgottenCampaigns(t *testing.T) {
 func TestHandoverKeepsFloor(t *testing.T) {
 	p := returning(t, before, 1, 2)
 	p.Engine.early = &early{timeout: electionTimeout, shown: 6, leads: 6, floor: floor{6, 150}}
-	p.says(1, 2, wire.Memory{Spot: after, Back: true, Bar: 900, Had: before, Start: after})
+	p.says(1, 2, wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 900, Previous: before, Start: after})
 	if p.send(of(raftpb.MsgTimeoutNow, 3, 2, 6, nil)); p.Floor() != 150 {
 		t.Errorf("the floor is %d", p.Floor())
 	}
@@ -465,14 +465,14 @@ func TestHandoverKeepsFloor(t *testing.T) {
 
 // TestSuccessorKeepsCalm: a successor does not hand over again at once, though it had never heard of the member.
 func TestSuccessorKeepsCalm(t *testing.T) {
-	back := wire.Memory{Spot: after, Back: true, Bar: 6, Had: before, Start: after}
+	back := wire.RollbackSection{Position: after, RolledBack: true, FenceTerm: 6, Previous: before, Start: after}
 	old := returning(t, before, 1, 2)
 	old.says(1, 1, back)
 	word := old.send(of(raftpb.MsgTimeoutNow, 3, 2, 5, nil)).M
 	for _, told := range []bool{false, true} {
 		p := returning(t, before, 1, 2)
 		p.remembers(1, before, before)
-		p.remembers(2, wire.Spot{Term: 6, LastTerm: 6, LastIndex: 150}, before)
+		p.remembers(2, wire.LogPosition{Term: 6, LastTerm: 6, LastIndex: 150}, before)
 		if told {
 			p.hears(of(raftpb.MsgTimeoutNow, 2, 3, 5, func(m *raftpb.Message) { m.Context = word.Context }))
 		}

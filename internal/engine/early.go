@@ -26,7 +26,7 @@ type early struct {
 	// leads. Its own may be greater.
 	shown, leads uint64
 	accepted     accepted
-	disk         wire.Disk
+	disk         wire.DiskLog
 	moving       []moving // entries of this leader on their way to the others, the oldest first
 	source       source
 	commit       uint64 // so much is committed, and raft knows it or will soon
@@ -43,7 +43,7 @@ type early struct {
 	questions questions
 	trips     RoundTrips
 
-	says  wire.Early
+	says  wire.EarlyCommitSection
 	ends  []uint64
 	heard []heardAnswer
 }
@@ -95,7 +95,7 @@ type moving struct {
 
 // earlyPeer is what a peer said last.
 type earlyPeer struct {
-	said        wire.Early
+	said        wire.EarlyCommitSection
 	incarnation uint64        // who said it
 	waits       time.Duration // until then one of its clients may be waiting
 }
@@ -132,13 +132,13 @@ func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries 
 	}
 	d := &y.disk
 	if s := snapshot.GetMetadata(); s.GetIndex() != 0 {
-		*d = wire.Disk{Term: s.GetTerm(), First: s.GetIndex(), Index: s.GetIndex(), Change: s.GetIndex()}
+		*d = wire.DiskLog{Term: s.GetTerm(), First: s.GetIndex(), Index: s.GetIndex(), LastConfChange: s.GetIndex()}
 	}
 	if len(entries) == 0 {
 		return
 	}
-	if before := entries[0].GetIndex() - 1; d.Term == 0 || before < d.Change { // what was there before is not known, or was cut
-		d.Change = before
+	if before := entries[0].GetIndex() - 1; d.Term == 0 || before < d.LastConfChange { // what was there before is not known, or was cut
+		d.LastConfChange = before
 	}
 	for _, m := range entries {
 		if m.GetTerm() != d.Term {
@@ -148,7 +148,7 @@ func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries 
 			y.moving = append(y.moving, moving{m.GetIndex(), minMoving + len(m.GetData())})
 		}
 		if d.Index = m.GetIndex(); m.GetType() != raftpb.EntryNormal {
-			d.Change = d.Index
+			d.LastConfChange = d.Index
 		}
 	}
 	if y.leads == d.Term {
@@ -354,7 +354,7 @@ func (e *Engine) commitEarly() {
 		return
 	}
 	told, committable := &l.early.said.Disk, l.early.said.Committable
-	if told.Term != a.term || told.Change > y.applied {
+	if told.Term != a.term || told.LastConfChange > y.applied {
 		return
 	}
 	y.ends = y.ends[:0]
@@ -425,20 +425,20 @@ func (e *Engine) allCommitEarly() bool {
 // sooner or later: what it says of the leader's disk raises the floor.
 func (e *Engine) appendEarly(dst []byte, limit int) []byte {
 	y, s := e.early, &e.early.says
-	s.Waits, s.Asked = e.now.Mono < y.waits, s.Asked[:0]
-	waiting := s.Waits
+	s.ClientWaiting, s.PeerReads = e.now.Mono < y.waits, s.PeerReads[:0]
+	waiting := s.ClientWaiting
 	for _, p := range e.peers {
 		if e.now.Mono < p.early.waits && !p.paused {
 			waiting = true
-			if q := p.early.said.Question; q != 0 {
-				s.Asked = append(s.Asked, wire.Question{Member: p.id, Incarnation: p.early.incarnation, Number: q})
+			if q := p.early.said.ReadSeq; q != 0 {
+				s.PeerReads = append(s.PeerReads, wire.ReadRequest{Member: p.id, Incarnation: p.early.incarnation, Seq: q})
 			}
 		}
 	}
 	if !waiting {
 		return dst
 	}
-	s.Disk, s.Committable, s.Question = wire.Disk{}, 0, y.questions.last
+	s.Disk, s.Committable, s.ReadSeq = wire.DiskLog{}, 0, y.questions.last
 	if y.isCurrent() {
 		if s.Disk = y.disk; e.allCommitEarly() {
 			s.Committable = y.committable()
@@ -461,19 +461,19 @@ func (e *Engine) rowEarly(p *peer, row *fabric.Row) error {
 		return nil
 	}
 	s := &p.early
-	waited, question, incarnation := e.now.Mono < s.waits, s.said.Question, s.incarnation
+	waited, question, incarnation := e.now.Mono < s.waits, s.said.ReadSeq, s.incarnation
 	ok, err := s.said.Parse(row.Sections)
 	if !ok {
 		return err
 	}
-	if s.incarnation = row.Incarnation; s.said.Waits {
+	if s.incarnation = row.Incarnation; s.said.ClientWaiting {
 		s.waits = e.now.Mono + waitsFor
 	}
-	isNew := s.said.Question != 0 && (s.said.Question != question || s.incarnation != incarnation)
+	isNew := s.said.ReadSeq != 0 && (s.said.ReadSeq != question || s.incarnation != incarnation)
 	if isNew {
 		e.rows.promptOn(p.route, p.id)
 	}
-	if s.said.Waits && !waited && e.early.leads == e.early.shown {
+	if s.said.ClientWaiting && !waited && e.early.leads == e.early.shown {
 		e.promptWaiting()
 	}
 	e.commitEarly()

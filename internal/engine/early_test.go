@@ -22,9 +22,9 @@ type earlyClub struct {
 	voters  []fabric.MemberID
 	nodes   map[uint64]*earlyNode
 	wire    []*raftpb.Message
-	says    func(n *earlyNode, s *wire.Early) // alters rows
-	applied map[uint64]string                 // by index, of who applied it first
-	broken  string                            // what was applied otherwise
+	says    func(n *earlyNode, s *wire.EarlyCommitSection) // alters rows
+	applied map[uint64]string                              // by index, of who applied it first
+	broken  string                                         // what was applied otherwise
 }
 
 type earlyNode struct {
@@ -202,7 +202,7 @@ func (c *earlyClub) rows() (moved bool) {
 }
 
 func (c *earlyClub) alter(n *earlyNode, row *fabric.Row) {
-	var s wire.Early
+	var s wire.EarlyCommitSection
 	if said, err := s.Parse(row.Sections); said && err == nil && c.says != nil {
 		others := len(row.Sections) - len(s.AppendSection(nil))
 		c.says(n, &s)
@@ -276,7 +276,7 @@ func TestLeaderOffersEarlyCommitToAllVotersOrNone(t *testing.T) {
 		}
 		l.rows.promptOn(udp, 2)
 		rows, _ := l.published()
-		var s wire.Early
+		var s wire.EarlyCommitSection
 		if _, err := s.Parse(rows[0].Sections); err != nil || (s.Committable != 0) != (tc.want != nil) {
 			t.Errorf("%s: entries up to %d may be committed early: %v", name, s.Committable, err)
 		}
@@ -289,7 +289,7 @@ func TestEarlyFigure8(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := newEarlyClub(t, 5)
 			if planted {
-				c.says = func(_ *earlyNode, s *wire.Early) { s.Disk.First = min(s.Disk.First, 1) }
+				c.says = func(_ *earlyNode, s *wire.EarlyCommitSection) { s.Disk.First = min(s.Disk.First, 1) }
 			}
 			// (a) S1 leads, and its entry x comes to S2 only.
 			s1 := c.lead(1, isVote)
@@ -491,9 +491,9 @@ func TestQuietLeader(t *testing.T) {
 
 // TestEarlyCounts: the leader and two of five have to have an entry, as of one term.
 func TestEarlyCounts(t *testing.T) {
-	good := wire.Disk{Term: 5, First: 2, Index: 12, Change: 10}
+	good := wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 10}
 	for name, c := range map[string]struct {
-		leader   wire.Disk
+		leader   wire.DiskLog
 		accept   uint64 // of 3, in term
 		term     uint64
 		voters   []fabric.MemberID
@@ -504,11 +504,11 @@ func TestEarlyCounts(t *testing.T) {
 	}{
 		"good":                               {leader: good, accept: 9, want: 9},
 		"this member is behind":              {leader: good, accept: 12, voters: []fabric.MemberID{1, 2, 3}, want: 10},
-		"the leader has not written it":      {leader: wire.Disk{Term: 5, First: 2, Index: 8}, accept: 12, want: 8},
+		"the leader has not written it":      {leader: wire.DiskLog{Term: 5, First: 2, Index: 8}, accept: 12, want: 8},
 		"an accept of another term":          {leader: good, accept: 9, term: 4},
-		"entries of another term":            {leader: wire.Disk{Term: 5, First: 10, Index: 12}, accept: 9},
+		"entries of another term":            {leader: wire.DiskLog{Term: 5, First: 10, Index: 12}, accept: 9},
 		"the leader says nothing":            {accept: 9},
-		"a change of members is not applied": {leader: wire.Disk{Term: 5, First: 2, Index: 12, Change: 11}, accept: 9},
+		"a change of members is not applied": {leader: wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 11}, accept: 9},
 		"a joint configuration":              {leader: good, accept: 9, outgoing: []fabric.MemberID{1, 2, 3}},
 		"the leader was removed":             {leader: good, accept: 9, voters: []fabric.MemberID{1, 3}},
 		"raft is in a later term":            {leader: good, accept: 9, vote: true},
@@ -539,7 +539,7 @@ func TestEarlyCounts(t *testing.T) {
 				t.Fatal(err)
 			}
 			row := fabric.Row{Owner: 2, Incarnation: 1, Version: 1}
-			row.Sections = (&wire.Early{Disk: c.leader, Committable: c.leader.Index}).AppendSection(wire.NewRowWriter(2).AppendSection(nil))
+			row.Sections = (&wire.EarlyCommitSection{Disk: c.leader, Committable: c.leader.Index}).AppendSection(wire.NewRowWriter(2).AppendSection(nil))
 			if _, err := p.Row(p.now(), &row, udp, nil); err != nil {
 				t.Fatal(err)
 			}
@@ -555,7 +555,7 @@ func TestEarlyCounts(t *testing.T) {
 }
 
 // early returns what p says next.
-func (p *played) early() (s wire.Early) {
+func (p *played) early() (s wire.EarlyCommitSection) {
 	p.t.Helper()
 	p.promptVoters()
 	rows, _ := p.published()

@@ -79,7 +79,7 @@ func (e *Engine) SetMode(now ordered.Instant, mode election.Mode) {
 // Position takes the term of this member's raft and the id of its last entry, before raft is started.
 func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 	if e.cfg.ElectionTimeout != 0 {
-		spot := wire.Spot{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
+		spot := wire.LogPosition{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
 		e.disk = &disk{began: e.now.Mono, asking: true, spot: spot, start: spot}
 		e.abstain()
 	}

@@ -315,7 +315,7 @@ func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
 	if m.GetType() == raftpb.MsgProp {
 		ticket, header = e.proposals.keep(e, p, m)
 	}
-	seq, err := e.sendAgreed(fabric.ClassAgreed, wire.AppendAgreed(nil, m, header))
+	seq, err := e.sendAgreed(fabric.ClassAgreed, wire.AppendOrdered(nil, m, header))
 	if err != nil {
 		e.proposals.settled(ticket, false) // The caller sends the proposal under a new number.
 		return bypass(notSentReason(err))

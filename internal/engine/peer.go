@@ -178,7 +178,7 @@ func (e *Engine) Restarted(now ordered.Instant, id fabric.MemberID, incarnation 
 	}
 	p.incarnation, p.reader = incarnation, wire.NewRowReader(e.cfg.Self, id)
 	p.audit = auditPeer{}
-	p.remembered.spot, p.remembered.bar = wire.Spot{}, 0 // somebody else may have said that
+	p.remembered.spot, p.remembered.bar = wire.LogPosition{}, 0 // somebody else may have said that
 	if e.arbiter != nil {
 		e.arbiter.Restarted(id)
 	}

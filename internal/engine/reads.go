@@ -178,17 +178,17 @@ func (e *Engine) answerReads() {
 		return
 	}
 	y.heard = y.heard[:0]
-	if y.isCurrent() && y.disk.Change <= y.applied {
+	if y.isCurrent() && y.disk.LastConfChange <= y.applied {
 		y.heard = append(y.heard, heardAnswer{q.last, y.disk.Index})
 	}
 	for _, id := range y.voters {
 		p := e.peer(id)
-		if p == nil || p.early.said.Disk.Term == 0 || p.early.said.Disk.Change > y.applied {
+		if p == nil || p.early.said.Disk.Term == 0 || p.early.said.Disk.LastConfChange > y.applied {
 			continue
 		}
-		for _, a := range p.early.said.Asked {
+		for _, a := range p.early.said.PeerReads {
 			if a.Member == e.cfg.Self && a.Incarnation == e.cfg.Incarnation {
-				y.heard = append(y.heard, heardAnswer{a.Number, p.early.said.Disk.Index})
+				y.heard = append(y.heard, heardAnswer{a.Seq, p.early.said.Disk.Index})
 			}
 		}
 	}

@@ -31,7 +31,7 @@ func asker(t *testing.T) *played {
 }
 
 // answers gives p a row of a peer.
-func (p *played) answers(from fabric.MemberID, version uint64, s wire.Early) ReadIndex {
+func (p *played) answers(from fabric.MemberID, version uint64, s wire.EarlyCommitSection) ReadIndex {
 	p.t.Helper()
 	row := fabric.Row{Owner: from, Incarnation: 1, Version: version}
 	row.Sections = s.AppendSection(wire.NewRowWriter(from).AppendSection(nil))
@@ -53,17 +53,17 @@ func (p *played) read(want uint64) Read {
 // TestQuestions: a read waits for a question that nobody can have answered before it began.
 func TestQuestions(t *testing.T) {
 	p := asker(t)
-	disk := wire.Disk{Term: 5, First: 2, Index: 12}
+	disk := wire.DiskLog{Term: 5, First: 2, Index: 12}
 	p.read(1)
 	p.read(1)
 	if rows, to := p.published(); len(rows) != 1 || len(to[udp]) != 2 {
 		t.Fatalf("%d rows for a question, to %v", len(rows), to)
 	}
-	if r := p.answers(2, 1, wire.Early{Disk: disk, Asked: []wire.Question{{Member: 1, Incarnation: 6, Number: 9}, {Member: 3, Incarnation: 7, Number: 9}}}); r.Question != 0 {
+	if r := p.answers(2, 1, wire.EarlyCommitSection{Disk: disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 6, Seq: 9}, {Member: 3, Incarnation: 7, Seq: 9}}}); r.Question != 0 {
 		t.Errorf("%+v is of another process", r)
 	}
 	p.at += 80 * ms
-	if r := p.answers(2, 2, wire.Early{Disk: disk, Asked: []wire.Question{{Member: 1, Incarnation: 7, Number: 1}}}); r != (ReadIndex{1, 12}) {
+	if r := p.answers(2, 2, wire.EarlyCommitSection{Disk: disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: 1}}}); r != (ReadIndex{1, 12}) {
 		t.Errorf("a majority says %+v", r)
 	}
 	// From now on a round trip is known, and questions keep a distance.
@@ -80,23 +80,23 @@ func TestQuestions(t *testing.T) {
 	}
 	// The answer to a later question is one to those before. Of the majority with the lowest indexes the greatest counts.
 	disk.Index = 30
-	p.answers(3, 1, wire.Early{Disk: disk, Asked: []wire.Question{{Member: 1, Incarnation: 7, Number: 2}}})
+	p.answers(3, 1, wire.EarlyCommitSection{Disk: disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: 2}}})
 	disk.Index = 20
-	if r := p.answers(2, 3, wire.Early{Disk: disk, Asked: []wire.Question{{Member: 1, Incarnation: 7, Number: 3}}}); r != (ReadIndex{3, 20}) {
+	if r := p.answers(2, 3, wire.EarlyCommitSection{Disk: disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: 3}}}); r != (ReadIndex{3, 20}) {
 		t.Errorf("a majority says %+v", r)
 	}
 }
 
 // TestAnswersCount: who has a change of members on disk that the asker does not know may have left it behind.
 func TestAnswersCount(t *testing.T) {
-	good := wire.Disk{Term: 5, First: 2, Index: 12, Change: 10}
+	good := wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 10}
 	for name, c := range map[string]struct {
-		disk   wire.Disk
+		disk   wire.DiskLog
 		before func(p *played)
 		want   uint64
 	}{
 		"good":                       {disk: good, want: 12},
-		"a change that is not known": {disk: wire.Disk{Term: 5, First: 2, Index: 12, Change: 11}},
+		"a change that is not known": {disk: wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 11}},
 		"no log to speak of":         {},
 		"a joint configuration": {disk: good, before: func(p *played) {
 			p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1, 2, 3}, Outgoing: []fabric.MemberID{1, 2, 4}, Applied: 11})
@@ -114,7 +114,7 @@ func TestAnswersCount(t *testing.T) {
 			if c.before != nil {
 				c.before(p)
 			}
-			if r := p.answers(2, 1, wire.Early{Disk: c.disk, Asked: []wire.Question{{Member: 1, Incarnation: 7, Number: 1}}}); r.Index != c.want {
+			if r := p.answers(2, 1, wire.EarlyCommitSection{Disk: c.disk, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: 1}}}); r.Index != c.want {
 				t.Errorf("a majority says %+v, want index %d", r, c.want)
 			}
 		})
@@ -124,13 +124,13 @@ func TestAnswersCount(t *testing.T) {
 // TestAsked: a question is answered at once, in the row to all, for as long as it may matter.
 func TestAsked(t *testing.T) {
 	p := asker(t)
-	p.answers(3, 1, wire.Early{Waits: true, Question: 4})
+	p.answers(3, 1, wire.EarlyCommitSection{ClientWaiting: true, ReadSeq: 4})
 	rows, to := p.published()
-	var s wire.Early
+	var s wire.EarlyCommitSection
 	if len(rows) != 1 || len(to[udp]) != 1 || to[udp][0] != 3 {
 		t.Fatalf("%d rows answer a question, to %v", len(rows), to)
 	}
-	if ok, err := s.Parse(rows[0].Sections); !ok || err != nil || s.Disk.Index != 10 || len(s.Asked) != 1 || s.Asked[0] != (wire.Question{Member: 3, Incarnation: 1, Number: 4}) {
+	if ok, err := s.Parse(rows[0].Sections); !ok || err != nil || s.Disk.Index != 10 || len(s.PeerReads) != 1 || s.PeerReads[0] != (wire.ReadRequest{Member: 3, Incarnation: 1, Seq: 4}) {
 		t.Errorf("the answer is %+v, %v", s, err)
 	}
 	p.pass(waitsFor)
@@ -219,7 +219,7 @@ func TestWhoHearsOfAccepts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := asker(t)
 			p.Configured(p.now(), election.Members{Voters: voters, Applied: 10})
-			p.answers(3, 1, wire.Early{Waits: true})
+			p.answers(3, 1, wire.EarlyCommitSection{ClientWaiting: true})
 			p.published()
 			p.send(message(raftpb.MsgAppResp, 1, 2, 11))
 			if _, to := p.published(); slices.Contains(to[udp], 3) != (len(voters) > 3) {
@@ -244,7 +244,7 @@ func TestLateAnswer(t *testing.T) {
 			answer := func(after time.Duration) {
 				p.published()
 				p.at += after
-				s := wire.Early{Disk: wire.Disk{Term: 5, First: 2, Index: 10}, Asked: []wire.Question{{Member: 1, Incarnation: 7, Number: question}}}
+				s := wire.EarlyCommitSection{Disk: wire.DiskLog{Term: 5, First: 2, Index: 10}, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: question}}}
 				if r := p.answers(2, question, s); r.Question != question {
 					t.Fatalf("question %d is answered with %+v", question, r)
 				}
@@ -260,8 +260,8 @@ func TestLateAnswer(t *testing.T) {
 			p.published()
 			ask()
 			p.pass(maxMajority / questionsAtOnce)
-			if s := p.early(); s.Question != question {
-				t.Errorf("a read waits for question %d, and %d was asked last", question, s.Question)
+			if s := p.early(); s.ReadSeq != question {
+				t.Errorf("a read waits for question %d, and %d was asked last", question, s.ReadSeq)
 			}
 		})
 	}
@@ -271,7 +271,7 @@ func TestLateAnswer(t *testing.T) {
 func TestNextQuestion(t *testing.T) {
 	p := asker(t)
 	answer := func(question uint64) {
-		p.answers(2, question, wire.Early{Disk: wire.Disk{Term: 5, First: 2, Index: 10}, Asked: []wire.Question{{Member: 1, Incarnation: 7, Number: question}}})
+		p.answers(2, question, wire.EarlyCommitSection{Disk: wire.DiskLog{Term: 5, First: 2, Index: 10}, PeerReads: []wire.ReadRequest{{Member: 1, Incarnation: 7, Seq: question}}})
 	}
 	p.read(1)
 	p.published()

@@ -8,18 +8,18 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Agreed is a raft message that was sent with ordered delivery. Its encoding is the length of the
+// OrderedMessage is a raft message that was sent with ordered delivery. Its encoding is the length of the
 // patch as a uvarint, the patch, and the body. The patch of a numbered proposal begins with a
 // ProposalHeader.
-type Agreed struct {
+type OrderedMessage struct {
 	Header PatchHeader
 	// Proposal is zero unless the message is a proposal that the sender may send again.
 	Proposal    ProposalHeader
 	patch, body []byte
 }
 
-// AppendAgreed appends the encoding of m to dst. It includes h only if h.Number is not zero.
-func AppendAgreed(dst []byte, m *raftpb.Message, h ProposalHeader) []byte {
+// AppendOrdered appends the encoding of m to dst. It includes h only if h.Number is not zero.
+func AppendOrdered(dst []byte, m *raftpb.Message, h ProposalHeader) []byte {
 	var patch []byte
 	if h.Number != 0 {
 		patch = h.Append(patch)
@@ -29,9 +29,9 @@ func AppendAgreed(dst []byte, m *raftpb.Message, h ProposalHeader) []byte {
 	return AppendBody(append(dst, patch...), m)
 }
 
-// ParseAgreed decodes and validates the headers of a message that the member from has sent. The
+// ParseOrdered decodes and validates the headers of a message that the member from has sent. The
 // result refers to b. The error is a *RefusedError.
-func ParseAgreed(from fabric.MemberID, b []byte) (a Agreed, err error) {
+func ParseOrdered(from fabric.MemberID, b []byte) (a OrderedMessage, err error) {
 	n, used := binary.Uvarint(b)
 	if used <= 0 || n > uint64(len(b)-used) {
 		return a, Refused(from, RefusedOrder, "ordered message of %d bytes is truncated", len(b))
@@ -51,6 +51,6 @@ func ParseAgreed(from fabric.MemberID, b []byte) (a Agreed, err error) {
 }
 
 // Message decodes the whole message.
-func (a *Agreed) Message(d *Decoder) (*raftpb.Message, error) {
+func (a *OrderedMessage) Message(d *Decoder) (*raftpb.Message, error) {
 	return d.DecodeBody(&a.Header, a.patch, a.body)
 }

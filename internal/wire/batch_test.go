@@ -10,9 +10,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestBatch: equal MsgApps share a frame, each destination has its own patch, and all come out as they went in,
+// TestBatchSharesBodiesAndRoundTrips: equal MsgApps share a frame, each destination has its own patch, and all come out as they went in,
 // also when the batch is used again.
-func TestBatch(t *testing.T) {
+func TestBatchSharesBodiesAndRoundTrips(t *testing.T) {
 	entries := entriesOf(5, 8, "one", "two")
 	app := func(to, commit uint64, entries []*raftpb.Entry) *raftpb.Message {
 		return &raftpb.Message{Type: raftpb.MsgApp.Enum(), From: new(uint64(1)), To: &to, Term: new(uint64(5)), Index: new(uint64(7)), LogTerm: new(uint64(5)), Commit: &commit, Entries: entries}

@@ -86,8 +86,8 @@ func CheckMessage(m *raftpb.Message, peer fabric.MemberID) error {
 			return Refused(peer, RefusedUnsafe, "MsgReadIndex without an entry")
 		}
 	case raftpb.MsgHeartbeatResp:
-		if n := len(m.Context); n != 0 && n < readContext {
-			return Refused(peer, RefusedUnsafe, "MsgHeartbeatResp with a context of %d bytes, raft reads %d", n, readContext)
+		if n := len(m.Context); n != 0 && n < readContextLen {
+			return Refused(peer, RefusedUnsafe, "MsgHeartbeatResp with a context of %d bytes, raft reads %d", n, readContextLen)
 		}
 	}
 	return nil
@@ -126,6 +126,6 @@ func checkConfChange(e *raftpb.Entry) error {
 	return nil
 }
 
-// readContext is the length of a context by which raft confirms reads: a
+// readContextLen is the length of a context by which raft confirms reads: a
 // little-endian counter.
-const readContext = 8
+const readContextLen = 8

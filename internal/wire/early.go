@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Early is what a member says so that others learn of commits early, and have their reads answered
+// EarlyCommitSection is what a member says so that others learn of commits early, and have their reads answered
 // by a majority (internal/engine/early.go). It is in the row while anybody waits for that.
 //
 // Section SectionEarlyCommit, version 1:
@@ -24,55 +24,55 @@ import (
 //	    56   24n  others' questions: member, incarnation, question
 //
 // A disk of zeros says nothing. A later version appends fields after the questions.
-type Early struct {
-	// Waits: a client of this member waits for raft, or did a moment ago.
-	Waits bool
-	Disk  Disk
+type EarlyCommitSection struct {
+	// ClientWaiting: a client of this member waits for raft, or did a moment ago.
+	ClientWaiting bool
+	Disk          DiskLog
 	// Committable, if its owner leads the disk's term: others may count entries up to here as written, to learn early that they
 	// are committed.
 	Committable uint64
-	// Question numbers the newest question of this member; 0: none.
-	Question uint64
-	// Asked are the newest questions of others that this member knew when it built the row.
-	Asked []Question
+	// ReadSeq numbers the newest question of this member; 0: none.
+	ReadSeq uint64
+	// PeerReads are the newest questions of others that this member knew when it built the row.
+	PeerReads []ReadRequest
 }
 
-// Disk describes the log that a member has on disk, if that is a prefix of the log of its term's leader.
-type Disk struct {
+// DiskLog describes the log that a member has on disk, if that is a prefix of the log of its term's leader.
+type DiskLog struct {
 	// Term and Index are of the last entry, First is the first index of that term.
 	Term, First, Index uint64
-	// Change is at or behind the last entry that changes the configuration.
-	Change uint64
+	// LastConfChange is at or behind the last entry that changes the configuration.
+	LastConfChange uint64
 }
 
-// Question is one of a member's process.
-type Question struct {
-	Member              fabric.MemberID
-	Incarnation, Number uint64
+// ReadRequest is one of a member's process.
+type ReadRequest struct {
+	Member           fabric.MemberID
+	Incarnation, Seq uint64
 }
 
 const (
-	earlyVersion  = 1
-	earlyFixedLen = 56
-	questionLen   = 24
-	earlyWaits    = 1
+	earlyVersion       = 1
+	earlyFixedLen      = 56
+	readRequestLen     = 24
+	earlyClientWaiting = 1
 )
 
 // AppendSection appends the section, with its header, to a row's sections.
-func (s *Early) AppendSection(dst []byte) []byte {
+func (s *EarlyCommitSection) AppendSection(dst []byte) []byte {
 	le := binary.LittleEndian
 	flags := uint32(0)
-	if s.Waits {
-		flags = earlyWaits
+	if s.ClientWaiting {
+		flags = earlyClientWaiting
 	}
-	value := make([]byte, 0, earlyFixedLen+4*questionLen)
+	value := make([]byte, 0, earlyFixedLen+4*readRequestLen)
 	value = le.AppendUint32(value, flags)
-	value = le.AppendUint32(value, uint32(len(s.Asked)))
-	for _, v := range [...]uint64{s.Disk.Term, s.Disk.First, s.Disk.Index, s.Disk.Change, s.Committable, s.Question} {
+	value = le.AppendUint32(value, uint32(len(s.PeerReads)))
+	for _, v := range [...]uint64{s.Disk.Term, s.Disk.First, s.Disk.Index, s.Disk.LastConfChange, s.Committable, s.ReadSeq} {
 		value = le.AppendUint64(value, v)
 	}
-	for _, q := range s.Asked {
-		for _, v := range [...]uint64{uint64(q.Member), q.Incarnation, q.Number} {
+	for _, q := range s.PeerReads {
+		for _, v := range [...]uint64{uint64(q.Member), q.Incarnation, q.Seq} {
 			value = le.AppendUint64(value, v)
 		}
 	}
@@ -80,7 +80,7 @@ func (s *Early) AppendSection(dst []byte) []byte {
 }
 
 // Parse reads the section of a row, and reports whether it has one. It uses the memory of s.Asked again.
-func (s *Early) Parse(sections []byte) (ok bool, err error) {
+func (s *EarlyCommitSection) Parse(sections []byte) (ok bool, err error) {
 	section, ok := fabric.FindSection(sections, fabric.SectionEarlyCommit)
 	if !ok {
 		return false, nil
@@ -91,18 +91,18 @@ func (s *Early) Parse(sections []byte) (ok bool, err error) {
 	}
 	le := binary.LittleEndian
 	flags, questions := le.Uint32(b), uint64(le.Uint32(b[4:]))
-	disk := Disk{le.Uint64(b[8:]), le.Uint64(b[16:]), le.Uint64(b[24:]), le.Uint64(b[32:])}
-	end := earlyFixedLen + questions*questionLen
-	if end > uint64(len(b)) || section.Version == earlyVersion && (end != uint64(len(b)) || flags&^earlyWaits != 0) {
+	disk := DiskLog{le.Uint64(b[8:]), le.Uint64(b[16:]), le.Uint64(b[24:]), le.Uint64(b[32:])}
+	end := earlyFixedLen + questions*readRequestLen
+	if end > uint64(len(b)) || section.Version == earlyVersion && (end != uint64(len(b)) || flags&^earlyClientWaiting != 0) {
 		return false, fmt.Errorf("early section of version %d with %d bytes, flags %#x and %d questions", section.Version, len(b), flags, questions)
 	}
 	committable := le.Uint64(b[40:])
-	if disk.First > disk.Index || committable > disk.Index || disk.Term == 0 && disk != (Disk{}) {
+	if disk.First > disk.Index || committable > disk.Index || disk.Term == 0 && disk != (DiskLog{}) {
 		return false, fmt.Errorf("early section with disk %+v, committable up to %d", disk, committable)
 	}
-	s.Waits, s.Disk, s.Committable, s.Question, s.Asked = flags&earlyWaits != 0, disk, committable, le.Uint64(b[48:]), s.Asked[:0]
-	for b = b[earlyFixedLen:end]; len(b) > 0; b = b[questionLen:] {
-		s.Asked = append(s.Asked, Question{fabric.MemberID(le.Uint64(b)), le.Uint64(b[8:]), le.Uint64(b[16:])})
+	s.ClientWaiting, s.Disk, s.Committable, s.ReadSeq, s.PeerReads = flags&earlyClientWaiting != 0, disk, committable, le.Uint64(b[48:]), s.PeerReads[:0]
+	for b = b[earlyFixedLen:end]; len(b) > 0; b = b[readRequestLen:] {
+		s.PeerReads = append(s.PeerReads, ReadRequest{fabric.MemberID(le.Uint64(b)), le.Uint64(b[8:]), le.Uint64(b[16:])})
 	}
 	return true, nil
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestEarlyGolden holds the bytes of the section: they are what members of other versions read.
-func TestEarlyGolden(t *testing.T) {
-	s := Early{Waits: true, Disk: Disk{Term: 2, First: 3, Index: 4, Change: 1}, Committable: 4, Question: 5, Asked: []Question{{0xa1, 6, 7}}}
+// TestEarlyCommitSectionMatchesGoldenBytes holds the bytes of the section: they are what members of other versions read.
+func TestEarlyCommitSectionMatchesGoldenBytes(t *testing.T) {
+	s := EarlyCommitSection{ClientWaiting: true, Disk: DiskLog{Term: 2, First: 3, Index: 4, LastConfChange: 1}, Committable: 4, ReadSeq: 5, PeerReads: []ReadRequest{{0xa1, 6, 7}}}
 	b := func(n ...byte) (all []byte) {
 		for _, v := range n {
 			all = append(all, v, 0, 0, 0, 0, 0, 0, 0)
@@ -22,18 +22,18 @@ func TestEarlyGolden(t *testing.T) {
 	if !bytes.Equal(got, want) {
 		t.Errorf("section is %x, want %x", got, want)
 	}
-	var read Early
+	var read EarlyCommitSection
 	if ok, err := read.Parse(got); !ok || err != nil || !reflect.DeepEqual(read, s) {
 		t.Errorf("reads %+v, %v, %v", read, ok, err)
 	}
 }
 
-func TestEarlyRefuses(t *testing.T) {
-	good := Early{Disk: Disk{Term: 2, First: 3, Index: 4}, Asked: []Question{{1, 1, 1}}}
+func TestEarlyCommitSectionRejectsMalformedInput(t *testing.T) {
+	good := EarlyCommitSection{Disk: DiskLog{Term: 2, First: 3, Index: 4}, PeerReads: []ReadRequest{{1, 1, 1}}}
 	value := good.AppendSection(nil)[fabric.SectionHeaderLen:]
 	parse := func(version uint16, change func(b []byte) []byte) (bool, error) {
 		b := change(bytes.Clone(value))
-		return new(Early).Parse(fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionEarlyCommit, Version: version, Value: b}))
+		return new(EarlyCommitSection).Parse(fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionEarlyCommit, Version: version, Value: b}))
 	}
 	set := func(at int, v byte) func([]byte) []byte {
 		return func(b []byte) []byte { b[at] = v; return b }
@@ -55,19 +55,19 @@ func TestEarlyRefuses(t *testing.T) {
 	if ok, err := parse(earlyVersion+1, more); !ok || err != nil {
 		t.Errorf("a later version is not read: %v", err)
 	}
-	if ok, err := new(Early).Parse(nil); ok || err != nil {
+	if ok, err := new(EarlyCommitSection).Parse(nil); ok || err != nil {
 		t.Errorf("no section: %v, %v", ok, err)
 	}
 }
 
-// FuzzEarly: what is taken has one encoding.
-func FuzzEarly(f *testing.F) {
-	for _, s := range []Early{{}, {Waits: true, Disk: Disk{2, 3, 4, 1}, Question: 5, Asked: []Question{{1, 2, 3}, {4, 5, 6}}}} {
+// FuzzEarlyCommitEncodingIsCanonical: what is taken has one encoding.
+func FuzzEarlyCommitEncodingIsCanonical(f *testing.F) {
+	for _, s := range []EarlyCommitSection{{}, {ClientWaiting: true, Disk: DiskLog{2, 3, 4, 1}, ReadSeq: 5, PeerReads: []ReadRequest{{1, 2, 3}, {4, 5, 6}}}} {
 		f.Add(s.AppendSection(nil)[fabric.SectionHeaderLen:])
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
 		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionEarlyCommit, Version: earlyVersion, Value: value})
-		var s Early
+		var s EarlyCommitSection
 		if ok, err := s.Parse(row); ok != (err == nil) {
 			t.Fatal(ok, err)
 		} else if ok && !bytes.Equal(s.AppendSection(nil), row) {

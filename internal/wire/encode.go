@@ -15,7 +15,7 @@ import (
 // AppendPatch appends the part of m that belongs to its destination alone: at
 // most fabric.MaxPatch bytes.
 func AppendPatch(dst []byte, m *raftpb.Message) []byte {
-	return appendPatch(dst, m, travelsAsProto(m))
+	return appendPatch(dst, m, needsProto(m))
 }
 
 func appendPatch(dst []byte, m *raftpb.Message, asProto bool) []byte {
@@ -163,7 +163,7 @@ func (h *PatchHeader) checkFlags(context, reserved uint16) error {
 // AppendBody appends the part of m that it shares with others (see Batch.Add).
 // What is longer than fabric.MaxBody no port accepts.
 func AppendBody(dst []byte, m *raftpb.Message) []byte {
-	return appendBody(dst, m, travelsAsProto(m))
+	return appendBody(dst, m, needsProto(m))
 }
 
 func appendBody(dst []byte, m *raftpb.Message, asProto bool) []byte {
@@ -184,7 +184,7 @@ func appendEntries(dst []byte, entries []*raftpb.Entry) []byte {
 	for i, e := range entries {
 		before := len(dst)
 		var flags byte
-		if e != nil && entryTravelsAsProto(e) {
+		if e != nil && entryNeedsProto(e) {
 			flags = entryProto
 			dst = appendMarshal(dst, e)
 		} else if e != nil {
@@ -219,7 +219,7 @@ func putEntry(h []byte, e *raftpb.Entry) (flags byte) {
 	return flags
 }
 
-func entryTravelsAsProto(e *raftpb.Entry) bool {
+func entryNeedsProto(e *raftpb.Entry) bool {
 	return e.Type != nil && uint32(*e.Type) > 255 || hasUnknown(e, entryUnknown)
 }
 
@@ -258,11 +258,11 @@ type Batch struct {
 }
 
 const (
-	// joinWithin bounds how many frames are looked at for the same body: raft appends to each
+	// maxShareLookback bounds how many frames are looked at for the same body: raft appends to each
 	// follower in turn.
-	joinWithin = 8
-	// maxKept bounds the bytes that a batch keeps for its next use.
-	maxKept = 1 << 20
+	maxShareLookback = 8
+	// maxRetainedBytes bounds the bytes that a batch keeps for its next use.
+	maxRetainedBytes = 1 << 20
 )
 
 // A Label is what a frame says beside its message; see fabric.Outgoing.
@@ -282,7 +282,7 @@ type Label struct {
 // Add adds a message. A frame with several destinations has the label of the first. ref is what Ref gives back. It
 // returns how many bytes the message takes.
 func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (size int) {
-	start, asProto := len(b.bytes), !l.Shareable && travelsAsProto(m)
+	start, asProto := len(b.bytes), !l.Shareable && needsProto(m)
 	if l.Proposal.Number != 0 || l.Proposal.Returned {
 		b.bytes = l.Proposal.Append(b.bytes)
 	}
@@ -290,7 +290,7 @@ func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (s
 	patch := b.bytes[start:len(b.bytes):len(b.bytes)]
 	shareable := !asProto && m.GetType() == raftpb.MsgApp && len(m.Entries) > 0
 	if shareable {
-		for i := len(b.Out) - 1; i >= max(0, len(b.Out)-joinWithin); i-- {
+		for i := len(b.Out) - 1; i >= max(0, len(b.Out)-maxShareLookback); i-- {
 			if f := &b.Out[i]; b.msgs[i] != nil && sameEntries(b.msgs[i], m) && f.Ticket == l.Ticket && !slices.Contains(f.To, to) {
 				f.To = append(f.To, to)
 				f.Patch = append(f.Patch, patch)
@@ -329,7 +329,7 @@ func (b *Batch) Ref(frame int, to fabric.MemberID) int {
 func (b *Batch) Reset() {
 	clear(b.msgs)
 	b.Out, b.msgs, b.bytes = b.Out[:0], b.msgs[:0], b.bytes[:0]
-	if cap(b.bytes) > maxKept {
+	if cap(b.bytes) > maxRetainedBytes {
 		b.bytes = nil
 	}
 }

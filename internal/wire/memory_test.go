@@ -8,8 +8,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestMemoryGolden holds the bytes of the section: they are what members of other versions read.
-func TestMemoryGolden(t *testing.T) {
+// TestRollbackSectionMatchesGoldenBytes holds the bytes of the section: they are what members of other versions read.
+func TestRollbackSectionMatchesGoldenBytes(t *testing.T) {
 	words := func(n ...byte) (all []byte) {
 		for _, v := range n {
 			all = append(all, v, 0, 0, 0, 0, 0, 0, 0)
@@ -17,37 +17,37 @@ func TestMemoryGolden(t *testing.T) {
 		return all
 	}
 	for _, c := range []struct {
-		s    Memory
+		s    RollbackSection
 		want []byte
 	}{
-		{Memory{Spot: Spot{1, 2, 3}, Epoch: 4}, append([]byte{5, 0, 1, 0, 40, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}, words(1, 2, 3, 4)...)},
-		{Memory{Asks: true, Spot: Spot{1, 2, 3}, Epoch: 4, Start: Spot{5, 6, 7}, Answers: []Answer{{0xa1, 8, Spot{9, 10, 11}, 12}}},
+		{RollbackSection{Position: LogPosition{1, 2, 3}, Epoch: 4}, append([]byte{5, 0, 1, 0, 40, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}, words(1, 2, 3, 4)...)},
+		{RollbackSection{Querying: true, Position: LogPosition{1, 2, 3}, Epoch: 4, Start: LogPosition{5, 6, 7}, Answers: []RollbackAnswer{{0xa1, 8, LogPosition{9, 10, 11}, 12}}},
 			append([]byte{5, 0, 1, 0, 112, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0}, words(1, 2, 3, 4, 5, 6, 7, 0xa1, 8, 9, 10, 11, 12)...)},
-		{Memory{Back: true, Spot: Spot{1, 2, 3}, Epoch: 4, Start: Spot{5, 6, 7}, Had: Spot{8, 9, 10}, Bar: 11},
+		{RollbackSection{RolledBack: true, Position: LogPosition{1, 2, 3}, Epoch: 4, Start: LogPosition{5, 6, 7}, Previous: LogPosition{8, 9, 10}, FenceTerm: 11},
 			append([]byte{5, 0, 1, 0, 96, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0}, words(1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11)...)},
 	} {
 		got := c.s.AppendSection(nil, 0)
 		if !bytes.Equal(got, c.want) || len(got) != c.s.Len()+len(c.s.Answers)*answerLen {
 			t.Errorf("%+v: section is %x, want %x", c.s, got, c.want)
 		}
-		var read Memory
+		var read RollbackSection
 		if ok, err := read.Parse(got); !ok || err != nil || !reflect.DeepEqual(read, c.s) {
 			t.Errorf("reads %+v, %v, %v", read, ok, err)
 		}
 	}
 }
 
-// TestMemoryRoom: a row has as many answers as there is room for, and all of them in turn.
-func TestMemoryRoom(t *testing.T) {
-	s := Memory{Asks: true}
+// TestRollbackSectionRotatesAnswersWhenRowIsFull: a row has as many answers as there is room for, and all of them in turn.
+func TestRollbackSectionRotatesAnswersWhenRowIsFull(t *testing.T) {
+	s := RollbackSection{Querying: true}
 	for i := range 31 {
-		s.Answers = append(s.Answers, Answer{Member: fabric.MemberID(i + 1)})
+		s.Answers = append(s.Answers, RollbackAnswer{Member: fabric.MemberID(i + 1)})
 	}
 	others := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRaft, Value: make([]byte, 500)})
 	seen := map[fabric.MemberID]bool{}
 	for version := range uint64(31) {
 		row := s.AppendSection(bytes.Clone(others), version)
-		var read Memory
+		var read RollbackSection
 		if ok, err := read.Parse(row); !ok || err != nil || len(row) > fabric.MaxRowSections || len(read.Answers) < 8 {
 			t.Fatalf("%d bytes with %d answers: %v", len(row), len(read.Answers), err)
 		}
@@ -60,32 +60,32 @@ func TestMemoryRoom(t *testing.T) {
 	}
 }
 
-func TestMemoryRefuses(t *testing.T) {
-	good := Memory{Asks: true, Answers: []Answer{{Member: 1}}}
+func TestRollbackSectionRejectsMalformedInput(t *testing.T) {
+	good := RollbackSection{Querying: true, Answers: []RollbackAnswer{{Member: 1}}}
 	value := good.AppendSection(nil, 0)[fabric.SectionHeaderLen:]
 	for what, b := range map[string][]byte{
 		"short": value[:39], "without its answer": value[:len(value)-1], "more": append(bytes.Clone(value), 1),
 		"an unknown flag": append([]byte{4}, value[1:]...), "an answer that is not there": append([]byte{1, 0, 0, 0, 2}, value[5:]...),
 	} {
-		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: memoryVersion, Value: b})
-		if ok, err := new(Memory).Parse(row); ok || err == nil {
+		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion, Value: b})
+		if ok, err := new(RollbackSection).Parse(row); ok || err == nil {
 			t.Errorf("%s: taken", what)
 		}
 	}
-	later := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: memoryVersion + 1, Value: append(bytes.Clone(value), 1)})
-	if ok, err := new(Memory).Parse(later); !ok || err != nil {
+	later := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion + 1, Value: append(bytes.Clone(value), 1)})
+	if ok, err := new(RollbackSection).Parse(later); !ok || err != nil {
 		t.Errorf("a later version is not read: %v", err)
 	}
 }
 
-// FuzzMemory: what is taken has one encoding.
-func FuzzMemory(f *testing.F) {
-	for _, s := range []Memory{{}, {Asks: true, Answers: []Answer{{Member: 1}, {Member: 2}}}, {Back: true, Bar: 3}} {
+// FuzzRollbackEncodingIsCanonical: what is taken has one encoding.
+func FuzzRollbackEncodingIsCanonical(f *testing.F) {
+	for _, s := range []RollbackSection{{}, {Querying: true, Answers: []RollbackAnswer{{Member: 1}, {Member: 2}}}, {RolledBack: true, FenceTerm: 3}} {
 		f.Add(s.AppendSection(nil, 0)[fabric.SectionHeaderLen:])
 	}
 	f.Fuzz(func(t *testing.T, value []byte) {
-		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: memoryVersion, Value: value})
-		var s Memory
+		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion, Value: value})
+		var s RollbackSection
 		if ok, err := s.Parse(row); ok != (err == nil) {
 			t.Fatal(ok, err)
 		} else if ok && len(row) <= fabric.MaxRowSections && !bytes.Equal(s.AppendSection(nil, 0), row) {

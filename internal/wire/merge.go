@@ -30,10 +30,10 @@ type Merger struct {
 
 // mergeRun is the newest MsgApp to one follower.
 type mergeRun struct {
-	to   uint64
-	at   int  // in out; -1: nothing may be added to it
-	own  bool // it was made here
-	size int  // bytes of its entries, headers included
+	to    uint64
+	at    int  // in out; -1: nothing may be added to it
+	owned bool // it was made here
+	size  int  // bytes of its entries, headers included
 }
 
 const (
@@ -61,12 +61,12 @@ func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
 		}
 		size := EntriesSize(m)
 		if r.at >= 0 && r.size+size <= maxMergedBytes && continues(g.out[r.at], m) &&
-			!travelsAsProto(m) && (r.own || !travelsAsProto(g.out[r.at])) {
+			!needsProto(m) && (r.owned || !needsProto(g.out[r.at])) {
 			g.extend(r, m)
 			r.size += size
 			continue
 		}
-		r.at, r.own, r.size = len(g.out), false, size
+		r.at, r.owned, r.size = len(g.out), false, size
 		if *m.Index < *m.Commit {
 			r.at = -1
 		}
@@ -105,12 +105,12 @@ func (g *Merger) run(to uint64) *mergeRun {
 // extend has the message of a run say what m says as well.
 func (g *Merger) extend(r *mergeRun, m *raftpb.Message) {
 	a := g.out[r.at]
-	if !r.own {
+	if !r.owned {
 		a = &raftpb.Message{
 			Type: a.Type, To: a.To, From: a.From, Term: a.Term, Index: a.Index, LogTerm: a.LogTerm,
 			Entries: append(make([]*raftpb.Entry, 0, max(mergedEntries, len(a.Entries)+len(m.Entries))), a.Entries...),
 		}
-		g.out[r.at], r.own = a, true
+		g.out[r.at], r.owned = a, true
 	}
 	a.Entries, a.Commit = append(a.Entries, m.Entries...), m.Commit
 }
@@ -142,7 +142,7 @@ func EntriesSize(m *raftpb.Message) int {
 // MaxSize is no less than what m takes as patch and body. shareable: that body may be one of others, too (see Batch.Add).
 func MaxSize(m *raftpb.Message) (size int, shareable bool) {
 	size = EntriesSize(m) + len(m.Context) + fabric.MaxPatch
-	if travelsAsProto(m) {
+	if needsProto(m) {
 		return size + proto.Size(m), false
 	}
 	return size, m.GetType() == raftpb.MsgApp

@@ -23,7 +23,7 @@ func appMsg(to, index, logTerm, commit uint64, terms ...uint64) *raftpb.Message 
 	return m
 }
 
-func TestMerge(t *testing.T) {
+func TestMergeCombinesOnlyConsecutiveAppends(t *testing.T) {
 	first, second, third := appMsg(2, 5, 8, 4, 9), appMsg(2, 6, 9, 5, 9, 9), appMsg(2, 8, 9, 7)
 	beat := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(9))}
 	with := func(m *raftpb.Message, change func(*raftpb.Message)) *raftpb.Message {
@@ -86,7 +86,7 @@ func TestMerge(t *testing.T) {
 }
 
 // Each follower has a run of its own, and what all get is still encoded once.
-func TestMergeForAllFollowers(t *testing.T) {
+func TestMergedAppendsStillShareOneBody(t *testing.T) {
 	var in []*raftpb.Message
 	for i := range uint64(5) {
 		m := appMsg(2, i, 9, i, 9)
@@ -105,7 +105,7 @@ func TestMergeForAllFollowers(t *testing.T) {
 		t.Fatalf("%d messages for four followers", len(got))
 	}
 	for i, m := range got {
-		if m.GetTo() != uint64(i+2) || len(m.Entries) != 5 || i > 0 && !joined(got[0], m) {
+		if m.GetTo() != uint64(i+2) || len(m.Entries) != 5 || i > 0 && !shareFrame(got[0], m) {
 			t.Errorf("to %d: %v", i+2, m)
 		}
 	}
@@ -222,9 +222,9 @@ func mergeWorld(r *rand.Rand) (follower []uint64, batches [][]*raftpb.Message) {
 	return follower, batches
 }
 
-// differs steps two equal followers through the messages, one as they are and one
+// findDivergence steps two equal followers through the messages, one as they are and one
 // merged, and says in which world they end apart.
-func differs(t *testing.T, worlds int, merge func([]*raftpb.Message) []*raftpb.Message) (where string, merged int) {
+func findDivergence(t *testing.T, worlds int, merge func([]*raftpb.Message) []*raftpb.Message) (where string, merged int) {
 	for seed := range worlds {
 		log, batches := mergeWorld(rand.New(rand.NewPCG(uint64(seed), 1)))
 		plain, joined := newFollowerRun(t, log), newFollowerRun(t, log)
@@ -242,9 +242,9 @@ func differs(t *testing.T, worlds int, merge func([]*raftpb.Message) []*raftpb.M
 }
 
 // A real follower ends in the same place, whatever its log is like.
-func TestMergedIsEqual(t *testing.T) {
+func TestMergingDoesNotChangeFollowerState(t *testing.T) {
 	var g Merger
-	where, merged := differs(t, 3000, g.Merge)
+	where, merged := findDivergence(t, 3000, g.Merge)
 	if where != "" {
 		t.Error(where)
 	}
@@ -254,7 +254,7 @@ func TestMergedIsEqual(t *testing.T) {
 }
 
 // The control: what ignores a gap, or forgets the last commit index, is noticed.
-func TestMergedSeesMistakes(t *testing.T) {
+func TestMergeCheckDetectsInjectedBugs(t *testing.T) {
 	for name, wrong := range map[string]func(msgs []*raftpb.Message) []*raftpb.Message{
 		"a gap": func(msgs []*raftpb.Message) []*raftpb.Message {
 			all := proto.CloneOf(msgs[0])
@@ -290,7 +290,7 @@ func TestMergedSeesMistakes(t *testing.T) {
 			return out
 		},
 	} {
-		if where, _ := differs(t, 3000, wrong); where == "" {
+		if where, _ := findDivergence(t, 3000, wrong); where == "" {
 			t.Errorf("%s: not noticed", name)
 		}
 	}

@@ -124,9 +124,9 @@ func badMessage(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{ErrBadMessage}, args...)...)
 }
 
-// travelsAsProto reports whether the patch has no room for m. Entries do not
+// needsProto reports whether the patch has no room for m. Entries do not
 // matter: each of them finds its own form.
-func travelsAsProto(m *raftpb.Message) bool {
+func needsProto(m *raftpb.Message) bool {
 	return m.Snapshot != nil || len(m.Responses) > 0 || len(m.Context) > maxPatchContext ||
 		m.Type == nil || uint32(*m.Type) >= patchTypeInBody || hasUnknown(m, messageUnknown)
 }

@@ -132,9 +132,9 @@ func TestCodecRoundTrip(t *testing.T) {
 	}
 }
 
-// TestCodecPresence goes through every combination of set, zero and absent
+// TestCodecPreservesFieldPresence goes through every combination of set, zero and absent
 // fields of a message.
-func TestCodecPresence(t *testing.T) {
+func TestCodecPreservesFieldPresence(t *testing.T) {
 	var d Decoder
 	for bits := range 1 << 11 {
 		m := &raftpb.Message{Type: raftpb.MsgApp.Enum()}
@@ -164,7 +164,7 @@ func TestCodecPresence(t *testing.T) {
 }
 
 // brokenCodecs are mistakes that a codec can make; roundTrip must see each.
-func TestCodecRoundTripSeesMistakes(t *testing.T) {
+func TestRoundTripCheckDetectsCorruption(t *testing.T) {
 	for name, spoil := range map[string]func(f *fabric.Frame){
 		"presence of Reject lost": func(f *fabric.Frame) { f.Patch[3] &^= byte(patchReject >> 8) },
 		"data swapped": func(f *fabric.Frame) {
@@ -220,7 +220,7 @@ func drawMessage(t *rapid.T) *raftpb.Message {
 	return m
 }
 
-func TestCodecProperty(t *testing.T) {
+func TestRandomMessagesRoundTrip(t *testing.T) {
 	var d Decoder
 	rapid.Check(t, func(t *rapid.T) {
 		m := drawMessage(t)
@@ -231,12 +231,12 @@ func TestCodecProperty(t *testing.T) {
 }
 
 // A batch beyond every chunk size, with data below and above ownData.
-func TestCodecLargeBatches(t *testing.T) {
+func TestLargeEntryBatchesRoundTrip(t *testing.T) {
 	var d Decoder
 	for _, n := range []int{1, entriesPerChunk - 1, entriesPerChunk, entriesPerChunk + 1, 1000} {
 		m := codecSamples()["app-empty"]
 		for i := range n {
-			m.Entries = append(m.Entries, entriesOf(7, uint64(42+i), strings.Repeat("d", i*37%(2*ownData)))...)
+			m.Entries = append(m.Entries, entriesOf(7, uint64(42+i), strings.Repeat("d", i*37%(2*minUnpooledData)))...)
 		}
 		if err := roundTrip(&d, m); err != nil {
 			t.Fatalf("%d entries: %v", n, err)
@@ -274,7 +274,7 @@ func TestCodecMessagesAreIndependent(t *testing.T) {
 	}
 }
 
-func TestCodecNilEntry(t *testing.T) {
+func TestNilEntryDecodesAsEmptyEntry(t *testing.T) {
 	var d Decoder
 	m := &raftpb.Message{Type: raftpb.MsgApp.Enum(), Entries: []*raftpb.Entry{nil, {Index: new(uint64(1))}}}
 	got, err := d.Decode(encodeFrame(m))
@@ -283,15 +283,15 @@ func TestCodecNilEntry(t *testing.T) {
 	}
 }
 
-// joined reports whether a batch makes one frame of two messages.
-func joined(a, b *raftpb.Message) bool {
+// shareFrame reports whether a batch makes one frame of two messages.
+func shareFrame(a, b *raftpb.Message) bool {
 	var batch Batch
 	batch.Add(2, a, new(Label), 0)
 	batch.Add(3, b, new(Label), 1)
 	return len(batch.Out) == 1
 }
 
-func TestSameBody(t *testing.T) {
+func TestBatchSharesBodyOnlyForIdenticalEntries(t *testing.T) {
 	shared := entriesOf(7, 1, "a", "b")
 	app := func(to uint64, entries []*raftpb.Entry) *raftpb.Message {
 		return &raftpb.Message{Type: raftpb.MsgApp.Enum(), To: new(to), Commit: new(to), Context: []byte{byte(to)}, Entries: entries}
@@ -311,7 +311,7 @@ func TestSameBody(t *testing.T) {
 		{"snapshots", snap, snap, false},
 		{"a long context", app(2, shared), &raftpb.Message{Type: raftpb.MsgApp.Enum(), Context: make([]byte, maxPatchContext+1), Entries: shared}, false},
 	} {
-		if got := joined(c.a, c.b); got != c.want {
+		if got := shareFrame(c.a, c.b); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
 		}
 		if c.want && !bytes.Equal(AppendBody(nil, c.a), AppendBody(nil, c.b)) {
@@ -321,12 +321,12 @@ func TestSameBody(t *testing.T) {
 	// Exotic entries do not need the protobuf form of the message.
 	exotic := codecSamples()["unknown-entry"]
 	a, b := app(2, exotic.Entries), app(3, exotic.Entries)
-	if !joined(a, b) || !bytes.Equal(AppendBody(nil, a), AppendBody(nil, b)) {
+	if !shareFrame(a, b) || !bytes.Equal(AppendBody(nil, a), AppendBody(nil, b)) {
 		t.Error("messages with the same exotic entries have different bodies")
 	}
 }
 
-func TestAppendKeepsWhatIsThere(t *testing.T) {
+func TestAppendPreservesBufferPrefix(t *testing.T) {
 	for name, m := range codecSamples() {
 		f := encodeFrame(m)
 		if got := AppendPatch([]byte("xyz"), m); !bytes.Equal(got, append([]byte("xyz"), f.Patch...)) {
@@ -338,9 +338,9 @@ func TestAppendKeepsWhatIsThere(t *testing.T) {
 	}
 }
 
-// TestCodecRefuses holds the rule that there is one encoding, and that lengths
+// TestDecodeRejectsMalformedFrames holds the rule that there is one encoding, and that lengths
 // are checked before they are believed.
-func TestCodecRefuses(t *testing.T) {
+func TestDecodeRejectsMalformedFrames(t *testing.T) {
 	for name, c := range map[string]struct {
 		sample string
 		spoil  func(f *fabric.Frame)
@@ -392,8 +392,8 @@ func TestCodecRefuses(t *testing.T) {
 	}
 }
 
-// TestCodecBoundsNesting: two bytes of protobuf make a message of 200 bytes.
-func TestCodecBoundsNesting(t *testing.T) {
+// TestDecodeLimitsNestedMessages: two bytes of protobuf make a message of 200 bytes.
+func TestDecodeLimitsNestedMessages(t *testing.T) {
 	m := &raftpb.Message{Type: raftpb.MsgStorageAppend.Enum()}
 	for range MaxNested {
 		m.Responses = append(m.Responses, &raftpb.Message{})
@@ -415,8 +415,8 @@ func TestCodecBoundsNesting(t *testing.T) {
 	}
 }
 
-// TestCodecFieldNumbers pins what countNested believes.
-func TestCodecFieldNumbers(t *testing.T) {
+// TestCodecMatchesRaftSchema pins what countNested believes.
+func TestCodecMatchesRaftSchema(t *testing.T) {
 	fields := (*raftpb.Message)(nil).ProtoReflect().Descriptor().Fields()
 	if fields.ByName("entries").Number() != fieldEntries || fields.ByName("responses").Number() != fieldResponses {
 		t.Error("raftpb has other field numbers")
@@ -459,7 +459,7 @@ func TestCodecAllocations(t *testing.T) {
 	}
 }
 
-func TestParsePatchShowsTheHeader(t *testing.T) {
+func TestParsePatchReturnsMessageHeader(t *testing.T) {
 	for name, m := range codecSamples() {
 		var h PatchHeader
 		if err := ParsePatch(AppendPatch(nil, m), &h); err != nil {
@@ -698,12 +698,12 @@ func crashes(t *testing.T, leader bool, m *raftpb.Message) (crashed bool) {
 	return crashed
 }
 
-// TestCodecRetention: an entry that raft keeps must not keep the megabytes
+// TestRetainedEntryDoesNotPinItsBatch: an entry that raft keeps must not keep the megabytes
 // that it came with.
-func TestCodecRetention(t *testing.T) {
+func TestRetainedEntryDoesNotPinItsBatch(t *testing.T) {
 	var kept []*raftpb.Entry
-	const bound = entriesPerChunk*ownData + 3*dataPerChunk
-	for _, size := range []int{16, 256, ownData - 1, ownData, 1 << 20} {
+	const bound = entriesPerChunk*minUnpooledData + 3*dataPerChunk
+	for _, size := range []int{16, 256, minUnpooledData - 1, minUnpooledData, 1 << 20} {
 		f := encodeFrame(benchmarkApp(4<<20/size, size))
 		before := heapInUse()
 		var d Decoder
@@ -730,9 +730,9 @@ func heapInUse() uint64 {
 	return s.HeapAlloc
 }
 
-// TestProposalHeader: the header of a numbered proposal is what bootstrap.FeatureProposals stands for. Another one needs
+// TestProposalHeaderMatchesGoldenBytes: the header of a numbered proposal is what bootstrap.FeatureProposals stands for. Another one needs
 // another feature.
-func TestProposalHeader(t *testing.T) {
+func TestProposalHeaderMatchesGoldenBytes(t *testing.T) {
 	h := ProposalHeader{Receiver: 1, Sender: 2, Number: 3, Until: 4}
 	const want = "81010000000000000002000000000000000300000000000000" + "0400000000000000"
 	if got := hex.EncodeToString(h.Append(nil)); got != want {
@@ -741,7 +741,7 @@ func TestProposalHeader(t *testing.T) {
 }
 
 // Both ways to look for unknown fields agree, and today's raft allows the fast one.
-func TestHasUnknown(t *testing.T) {
+func TestHasUnknownFastPathMatchesSlowPath(t *testing.T) {
 	for m, field := range map[proto.Message]int{new(raftpb.Message): messageUnknown, new(raftpb.Entry): entryUnknown} {
 		if field < 0 {
 			t.Errorf("%T keeps its unknown fields elsewhere now: each message takes the slow way", m)

@@ -95,8 +95,8 @@ func (c *rowCell) note(term, to, value uint64, has bool) bool {
 	return true
 }
 
-// follows is nil if an honest member can move from old to c.
-func (c *rowCell) follows(old *rowCell) error {
+// checkSuccessorOf is nil if an honest member can move from old to c.
+func (c *rowCell) checkSuccessorOf(old *rowCell) error {
 	switch {
 	case c.seq < old.seq, c.term < old.term:
 		return fmt.Errorf("falls from %v to %v", *old, *c)
@@ -127,7 +127,7 @@ func NewRowWriter(self fabric.MemberID) *RowWriter { return &RowWriter{self: sel
 // whether the row carries it now and has changed; otherwise the message has to
 // go as a frame.
 func (w *RowWriter) Note(m *raftpb.Message) bool {
-	if !plain(m) || m.GetTerm() == 0 || m.GetTo() == 0 || m.GetFrom() != uint64(w.self) {
+	if !fitsRow(m) || m.GetTerm() == 0 || m.GetTo() == 0 || m.GetFrom() != uint64(w.self) {
 		return false
 	}
 	switch m.GetType() {
@@ -144,7 +144,7 @@ func (w *RowWriter) Note(m *raftpb.Message) bool {
 		switch len(m.Context) {
 		case 0:
 			return m.Context == nil && w.hb.note(*m.Term, *m.To, 0, false)
-		case readContext:
+		case readContextLen:
 			return w.hb.note(*m.Term, *m.To, binary.LittleEndian.Uint64(m.Context), true)
 		}
 	}
@@ -164,10 +164,10 @@ func (w *RowWriter) Repeats(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgAppResp && w.ack.seq > 0 && m.GetTerm() == w.ack.term && m.GetTo() == w.ack.to && m.GetIndex() <= w.ack.value
 }
 
-// plain reports whether m has no field that a row has no place for.
-func plain(m *raftpb.Message) bool {
+// fitsRow reports whether m has no field that a row has no place for.
+func fitsRow(m *raftpb.Message) bool {
 	return m.LogTerm == nil && m.Commit == nil && m.Vote == nil && m.Reject == nil && m.RejectHint == nil &&
-		len(m.Entries) == 0 && !travelsAsProto(m)
+		len(m.Entries) == 0 && !needsProto(m)
 }
 
 // Empty reports whether nothing was noted yet.
@@ -214,16 +214,16 @@ func parseRowSection(s *fabric.Section) (ack, hb rowCell, err error) {
 	if ack.seq == 0 {
 		ack.has = false
 	}
-	if err := ack.valid(true); err != nil {
+	if err := ack.validate(true); err != nil {
 		return ack, hb, fmt.Errorf("ack %w", err)
 	}
-	if err := hb.valid(false); err != nil {
+	if err := hb.validate(false); err != nil {
 		return ack, hb, fmt.Errorf("heartbeat answer %w", err)
 	}
 	return ack, hb, nil
 }
 
-func (c *rowCell) valid(needsValue bool) error {
+func (c *rowCell) validate(needsValue bool) error {
 	switch {
 	case c.seq == 0 && *c != rowCell{}:
 		return fmt.Errorf("%v has values and no emission", *c)

@@ -59,10 +59,10 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 	if row.Incarnation == r.incarnation {
 		oldAck, oldHB = r.ack, r.hb
 	}
-	if err := ack.follows(&oldAck); err != nil {
+	if err := ack.checkSuccessorOf(&oldAck); err != nil {
 		return dst, Refused(r.owner, RefusedRow, "row %d: ack %w", row.Version, err)
 	}
-	if err := hb.follows(&oldHB); err != nil {
+	if err := hb.checkSuccessorOf(&oldHB); err != nil {
 		return dst, Refused(r.owner, RefusedRow, "row %d: heartbeat answer %w", row.Version, err)
 	}
 	r.incarnation, r.version, r.ack, r.hb = row.Incarnation, row.Version, ack, hb

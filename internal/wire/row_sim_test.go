@@ -189,8 +189,8 @@ func (s *rowSim) deliverRow(r simRow) error {
 
 func (s *rowSim) leaderOf(n *simNode) bool { return n.rn.BasicStatus().RaftState == raft.StateLeader }
 
-// ask starts a linearizable read.
-func (s *rowSim) ask(n *simNode) {
+// startRead starts a linearizable read.
+func (s *rowSim) startRead(n *simNode) {
 	s.asked++
 	ctx := fmt.Sprintf("read %d", s.asked)
 	s.reads[ctx] = s.highest
@@ -232,7 +232,7 @@ func (s *rowSim) chaos() error {
 			n.rn.Tick()
 		}
 	case op < 95:
-		s.ask(n)
+		s.startRead(n)
 	case op < 97:
 		n.rn.ReportUnreachable(uint64(1 + s.choose("unreachable", len(s.nodes))))
 	case op < 99:
@@ -300,8 +300,8 @@ func (s *rowSim) heal() error {
 	}
 	answers := s.answers
 	for range 3 {
-		s.ask(leader)
-		s.ask(s.nodes[leader.id%uint64(len(s.nodes))])
+		s.startRead(leader)
+		s.startRead(s.nodes[leader.id%uint64(len(s.nodes))])
 		if err := s.tick(leader, 2); err != nil {
 			return err
 		}
@@ -322,16 +322,16 @@ func (s *rowSim) elect() (*simNode, error) {
 		if err := s.tick(n, 2); err != nil {
 			return nil, err
 		}
-		if s.leaderOf(n) && !s.behind(n) {
+		if s.leaderOf(n) && !s.hasHigherTerm(n) {
 			return n, nil
 		}
 	}
 	return nil, fmt.Errorf("%w: nobody is elected", errNotLive)
 }
 
-// behind: without CheckQuorum a member of a higher term ignores its leader
+// hasHigherTerm: without CheckQuorum a member of a higher term ignores its leader
 // until it campaigns by itself, which nobody does here.
-func (s *rowSim) behind(leader *simNode) bool {
+func (s *rowSim) hasHigherTerm(leader *simNode) bool {
 	for _, n := range s.nodes {
 		if n.rn.BasicStatus().GetTerm() > leader.rn.BasicStatus().GetTerm() {
 			return true
@@ -390,7 +390,7 @@ func runRowSim(scheme rowScheme, seed uint64, members, steps int) (err error) {
 
 var simSeeds = flag.Uint64("row-seeds", 60, "scenarios of row acks over real raft cores, for each number of members")
 
-func TestRowAcksWithRaft(t *testing.T) {
+func TestRowAcksKeepRaftSafeAndLive(t *testing.T) {
 	for _, members := range []int{3, 5} {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
 			for seed := range *simSeeds {
@@ -402,16 +402,16 @@ func TestRowAcksWithRaft(t *testing.T) {
 	}
 }
 
-// TestRowAcksWithRaftSeesMistakes is the negative control; for the two that
+// TestRowSimulationDetectsInjectedBugs is the negative control; for the two that
 // protocol.md names, also that they fail in the way that it says.
-func TestRowAcksWithRaftSeesMistakes(t *testing.T) {
+func TestRowSimulationDetectsInjectedBugs(t *testing.T) {
 	const trials = 400
 	for _, c := range []struct {
 		scheme  rowScheme
 		members int
 		how     error
 	}{
-		{pairing, 5, errUnsafe}, {borrowing, 5, errUnsafe}, {greedy, 3, errUnsafe}, {changesOnly, 3, errNotLive},
+		{pairing, 5, errUnsafe}, {borrowing, 5, errUnsafe}, {rejectionsAsAccepts, 3, errUnsafe}, {changesOnly, 3, errNotLive},
 	} {
 		var err error
 		for seed := uint64(0); seed < trials && !errors.Is(err, c.how); seed++ {
@@ -431,10 +431,10 @@ var (
 	errNotLive = errors.New("not live")
 )
 
-// TestRowAcksAndCheckQuorum: a leader keeps its place by answers that all look
+// TestRowAcksPreserveCheckQuorum: a leader keeps its place by answers that all look
 // alike, and loses it when the followers' rafts are stuck, however alive their
 // fabrics are.
-func TestRowAcksAndCheckQuorum(t *testing.T) {
+func TestRowAcksPreserveCheckQuorum(t *testing.T) {
 	if led, err := checkQuorumScenario(goodScheme, false); err != nil || !led {
 		t.Errorf("with followers that answer, the leader leads: %v, %v", led, err)
 	}

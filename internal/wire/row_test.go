@@ -107,10 +107,10 @@ func (w *newestWriter) Note(m *raftpb.Message) bool {
 	return ok
 }
 
-// greedyWriter puts rejections into the row.
-type greedyWriter struct{ RowWriter }
+// acceptRejectionsWriter puts rejections into the row.
+type acceptRejectionsWriter struct{ RowWriter }
 
-func (w *greedyWriter) Note(m *raftpb.Message) bool {
+func (w *acceptRejectionsWriter) Note(m *raftpb.Message) bool {
 	if m.GetType() == raftpb.MsgAppResp && m.GetReject() && m.GetIndex() > 0 {
 		m = accept(m.GetFrom(), m.GetTo(), m.GetTerm(), m.GetIndex())
 	}
@@ -127,10 +127,10 @@ func (r *anyChangeReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*ra
 	return r.RowReader.Observe(dst, row)
 }
 
-// everybodyReader takes what is addressed to others.
-type everybodyReader struct{ RowReader }
+// anyAddresseeReader takes what is addressed to others.
+type anyAddresseeReader struct{ RowReader }
 
-func (r *everybodyReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
+func (r *anyAddresseeReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
 	self := r.self
 	if s, ok := fabric.FindSection(row.Sections, fabric.SectionRaft); ok {
 		r.self = fabric.MemberID(binary.LittleEndian.Uint64(s.Value[8:]))
@@ -158,14 +158,14 @@ func brokenReader[T ackReader](name string, wrap func(RowReader) T) rowScheme {
 }
 
 var (
-	pairing     = brokenWriter("newest term with greatest index", func(w RowWriter) *pairingWriter { return &pairingWriter{RowWriter: w} })
-	borrowing   = brokenWriter("newest term with an old index", func(w RowWriter) *borrowingWriter { return &borrowingWriter{w} })
-	changesOnly = brokenWriter("equal acks dropped", func(w RowWriter) *changesOnlyWriter { return &changesOnlyWriter{w} })
-	newest      = brokenWriter("last index instead of the greatest", func(w RowWriter) *newestWriter { return &newestWriter{w} })
-	greedy      = brokenWriter("rejections as accepts", func(w RowWriter) *greedyWriter { return &greedyWriter{w} })
-	anyChange   = brokenReader("any change of the row is news", func(r RowReader) *anyChangeReader { return &anyChangeReader{r} })
-	everybody   = brokenReader("acks of others", func(r RowReader) *everybodyReader { return &everybodyReader{r} })
-	forgetful   = brokenReader("every row is the first", func(r RowReader) *forgetfulReader { return &forgetfulReader{r} })
+	pairing             = brokenWriter("newest term with greatest index", func(w RowWriter) *pairingWriter { return &pairingWriter{RowWriter: w} })
+	borrowing           = brokenWriter("newest term with an old index", func(w RowWriter) *borrowingWriter { return &borrowingWriter{w} })
+	changesOnly         = brokenWriter("equal acks dropped", func(w RowWriter) *changesOnlyWriter { return &changesOnlyWriter{w} })
+	newest              = brokenWriter("last index instead of the greatest", func(w RowWriter) *newestWriter { return &newestWriter{w} })
+	rejectionsAsAccepts = brokenWriter("rejections as accepts", func(w RowWriter) *acceptRejectionsWriter { return &acceptRejectionsWriter{w} })
+	anyChange           = brokenReader("any change of the row is news", func(r RowReader) *anyChangeReader { return &anyChangeReader{r} })
+	anyAddressee        = brokenReader("acks of others", func(r RowReader) *anyAddresseeReader { return &anyAddresseeReader{r} })
+	forgetful           = brokenReader("every row is the first", func(r RowReader) *forgetfulReader { return &forgetfulReader{r} })
 )
 
 // A chooser draws from [0, n); a scenario is a function of what it draws.
@@ -350,8 +350,8 @@ func (m *rowModel) deliver(p publishedRow, to uint64) error {
 		if p.row.Incarnation != last.row.Incarnation {
 			before = rowExpectation{}
 		}
-		want = appendNews(want, p.expect.ack, before.ack, to)
-		want = appendNews(want, p.expect.hb, before.hb, to)
+		want = appendExpected(want, p.expect.ack, before.ack, to)
+		want = appendExpected(want, p.expect.hb, before.hb, to)
 		m.seen[to] = p
 	}
 	if !slices.EqualFunc(got, want, func(a, b *raftpb.Message) bool { return proto.Equal(a, b) }) {
@@ -360,7 +360,7 @@ func (m *rowModel) deliver(p publishedRow, to uint64) error {
 	return nil
 }
 
-func appendNews(dst, now, before []*raftpb.Message, to uint64) []*raftpb.Message {
+func appendExpected(dst, now, before []*raftpb.Message, to uint64) []*raftpb.Message {
 	if m := expected(now, to); m != nil && len(now) > len(before) {
 		dst = append(dst, m)
 	}
@@ -383,7 +383,7 @@ func runRowModel(scheme rowScheme, choose chooser, steps int) error {
 	return nil
 }
 
-func TestRowAcksR1(t *testing.T) {
+func TestRowsYieldOnlyEmittedMessages(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		steps := rapid.IntRange(1, 60).Draw(t, "steps")
 		err := runRowModel(goodScheme, func(what string, n int) int { return rapid.IntRange(0, n-1).Draw(t, what) }, steps)
@@ -398,10 +398,10 @@ func seeded(seed uint64) chooser {
 	return func(_ string, n int) int { return r.IntN(n) }
 }
 
-// TestRowAcksR1SeesMistakes is the model's negative control.
-func TestRowAcksR1SeesMistakes(t *testing.T) {
+// TestRowModelDetectsInjectedBugs is the model's negative control.
+func TestRowModelDetectsInjectedBugs(t *testing.T) {
 	const trials = 2000
-	for _, scheme := range []rowScheme{pairing, borrowing, changesOnly, newest, greedy, anyChange, everybody, forgetful} {
+	for _, scheme := range []rowScheme{pairing, borrowing, changesOnly, newest, rejectionsAsAccepts, anyChange, anyAddressee, forgetful} {
 		found := false
 		for seed := range uint64(trials) {
 			if err := runRowModel(scheme, seeded(seed), 60); err != nil {
@@ -526,8 +526,8 @@ func TestRowReaderObserve(t *testing.T) {
 	}
 }
 
-// TestRowReaderRefuses: what an honest member's row never does.
-func TestRowReaderRefuses(t *testing.T) {
+// TestRowReaderRejectsInvalidTransitions: what an honest member's row never does.
+func TestRowReaderRejectsInvalidTransitions(t *testing.T) {
 	base := RowWriter{self: 3, ack: rowCell{5, 1, 10, 4, true}, hb: rowCell{5, 1, 7, 4, true}}
 	for name, change := range map[string]func(w *RowWriter){
 		"ack seq falls":                   func(w *RowWriter) { w.ack.seq-- },
@@ -632,7 +632,7 @@ func FuzzRowReader(f *testing.F) {
 	})
 }
 
-func TestRowAcksAllocations(t *testing.T) {
+func TestRowAcksDoNotAllocate(t *testing.T) {
 	w, r := NewRowWriter(3), NewRowReader(1, 3)
 	ack, hb := accept(3, 1, 5, 10), beat(3, 1, 5, nil)
 	var msgs []*raftpb.Message

@@ -17,7 +17,7 @@ const (
 	messagesPerChunk = 16       // 4.6 KiB
 	entriesPerChunk  = 32       // 3.5 KiB
 	dataPerChunk     = 16 << 10 // bytes
-	ownData          = 2 << 10
+	minUnpooledData  = 2 << 10
 )
 
 // messageSlab is a message with everything that it points to, but for the
@@ -59,7 +59,7 @@ func (s *slabs) message(entries int) *messageSlab {
 }
 
 func (s *slabs) entry(data int) *entrySlab {
-	if data >= ownData {
+	if data >= minUnpooledData {
 		return new(entrySlab)
 	}
 	if len(s.entries) == 0 {
@@ -73,7 +73,7 @@ func (s *slabs) entry(data int) *entrySlab {
 // copy returns a copy of b that is not nil.
 func (s *slabs) copy(b []byte) []byte {
 	n := len(b)
-	if n >= ownData {
+	if n >= minUnpooledData {
 		return append(make([]byte, 0, n), b...)
 	}
 	if len(s.bytes) < n || s.bytes == nil {
