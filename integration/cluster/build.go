@@ -29,8 +29,8 @@ type Program struct {
 var (
 	// EtcdDV is the product.
 	EtcdDV = Program{Name: "etcd-dv", Package: "github.com/raftdv/dv/cmd/etcd-dv", Hooked: true}
-	// Liar is the product with a liar inside.
-	Liar = Program{Name: "etcd-dv-byzantine", Package: EtcdDV.Package, Hooked: true, Tags: "byzantine"}
+	// Byzantine is the product with a liar inside.
+	Byzantine = Program{Name: "etcd-dv-byzantine", Package: EtcdDV.Package, Hooked: true, Tags: "byzantine"}
 	// Unbound is the product with a planted bug: it retries proposals without binding them to a term.
 	Unbound = Program{Name: "etcd-dv-unbound", Package: EtcdDV.Package, Hooked: true, Tags: "unbound"}
 	// Etcd is stock etcd at the same version.

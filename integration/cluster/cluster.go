@@ -47,7 +47,7 @@ type Cluster struct {
 
 	mu      sync.Mutex
 	members []*Member
-	made    int   // members so far, for their names
+	created int   // members so far, for their names
 	ports   []int // to give back
 	// args and authToken are set by SetArgs and SetAuthToken.
 	args      []string
@@ -116,12 +116,12 @@ func prepare(cfg Config) (_ *Cluster, err error) {
 func (c *Cluster) addMember(state string) (*Member, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	name := fmt.Sprintf("m%d", c.made+1)
+	name := fmt.Sprintf("m%d", c.created+1)
 	dir := filepath.Join(c.dir, name)
 	var place Place
 	if c.cfg.Place != nil {
 		var err error
-		if place, err = c.cfg.Place(c.made, dir); err != nil {
+		if place, err = c.cfg.Place(c.created, dir); err != nil {
 			return nil, fmt.Errorf("place of %s: %w", name, err)
 		}
 	}
@@ -144,7 +144,7 @@ func (c *Cluster) addMember(state string) (*Member, error) {
 			return nil, fmt.Errorf("certificate of %s: %w", name, err)
 		}
 	}
-	c.made++
+	c.created++
 	m := &Member{
 		Name: name, Dir: dir,
 		ClientURL: urls[0], PeerURL: urls[1],
@@ -200,7 +200,7 @@ func (c *Cluster) Leave(ctx context.Context, m *Member) error {
 	if err != nil {
 		return fmt.Errorf("remove %s: %w", m.Name, err)
 	}
-	m.KillObserver()
+	m.KillSidecar()
 	m.Stop()
 	c.forget(m)
 	return nil
@@ -414,7 +414,7 @@ func leads(ctx context.Context, m *Member) bool {
 // again.
 func (c *Cluster) Close() {
 	c.close.Do(func() {
-		_ = c.each(func(m *Member) error { m.KillObserver(); m.Kill(); return nil })
+		_ = c.each(func(m *Member) error { m.KillSidecar(); m.Kill(); return nil })
 		for _, p := range c.ports {
 			releasePort(p)
 		}

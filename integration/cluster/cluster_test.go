@@ -95,7 +95,7 @@ func count(t *testing.T, m *Member) int64 {
 	return resp.Count
 }
 
-func gone(pid int) bool {
+func exited(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return true
@@ -105,7 +105,7 @@ func gone(pid int) bool {
 	return strings.HasPrefix(rest, "Z")
 }
 
-func TestLifeOfACluster(t *testing.T) {
+func TestClusterSurvivesKillRestartAndPause(t *testing.T) {
 	c := newCluster(t, Config{})
 	cli, err := c.Client()
 	if err != nil {
@@ -120,7 +120,7 @@ func TestLifeOfACluster(t *testing.T) {
 	}
 	old := leader.Pid()
 	leader.Kill()
-	if !gone(old) || leader.Pid() != 0 {
+	if !exited(old) || leader.Pid() != 0 {
 		t.Errorf("%s lives on as %d (was %d)", leader.Name, leader.Pid(), old)
 	}
 	if err := leader.Pause(); !errors.Is(err, ErrNotRunning) {
@@ -154,7 +154,7 @@ func TestLifeOfACluster(t *testing.T) {
 	}
 	c.Close()
 	for _, p := range pids {
-		if !gone(p) {
+		if !exited(p) {
 			t.Errorf("process %d outlived Close", p)
 		}
 	}
@@ -163,7 +163,7 @@ func TestLifeOfACluster(t *testing.T) {
 	}
 }
 
-func TestAddAndRemove(t *testing.T) {
+func TestAddAndRemoveMember(t *testing.T) {
 	c := newCluster(t, Config{Size: 1})
 	cli, err := c.Client()
 	if err != nil {
@@ -190,7 +190,7 @@ func TestAddAndRemove(t *testing.T) {
 	put(t, cli, "k2")
 }
 
-func TestTLS(t *testing.T) {
+func TestTLSRequiresClientCertificate(t *testing.T) {
 	c := newCluster(t, Config{Size: 1, TLS: true})
 	m := c.Members()[0]
 	cli, err := c.Client()
@@ -226,7 +226,7 @@ func TestTLS(t *testing.T) {
 }
 
 // One binary after the other on the same data.
-func TestSetBinary(t *testing.T) {
+func TestSetBinaryKeepsData(t *testing.T) {
 	c := newCluster(t, Config{Size: 1})
 	m := c.Members()[0]
 	cli, err := c.Client()
@@ -249,7 +249,7 @@ func TestSetBinary(t *testing.T) {
 	}
 }
 
-func TestFailedStartLeavesNothing(t *testing.T) {
+func TestFailedStartCleansUp(t *testing.T) {
 	dir := t.TempDir()
 	_, err := New(t.Context(), Config{Binary: program(t, Etcd), Dir: dir, Args: []string{"--no-such-flag"}})
 	if err == nil || !strings.Contains(err.Error(), "its process ended") || !strings.Contains(err.Error(), "no-such-flag") {
@@ -261,7 +261,7 @@ func TestFailedStartLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestStartTimeout(t *testing.T) {
+func TestStartTimeoutKillsProcess(t *testing.T) {
 	mute := filepath.Join(t.TempDir(), "mute")
 	if err := os.WriteFile(mute, []byte("#!/bin/sh\necho $$ >&2\nexec sleep 1000\n"), 0o755); err != nil {
 		t.Fatal(err)
@@ -272,12 +272,12 @@ func TestStartTimeout(t *testing.T) {
 	}
 	lines := strings.Fields(err.Error())
 	pid, convErr := strconv.Atoi(lines[len(lines)-1]) // the log's tail
-	if convErr != nil || !gone(pid) {
+	if convErr != nil || !exited(pid) {
 		t.Errorf("process %d outlived the failed start (%v): %v", pid, convErr, err)
 	}
 }
 
-func TestValidate(t *testing.T) {
+func TestConfigReportsAllErrors(t *testing.T) {
 	err := Config{Binary: "/no/such/file", Size: -1, StopTimeout: -1}.Validate()
 	for _, want := range []string{"make build", "Size is -1", "StopTimeout"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -289,7 +289,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-func TestEnvironIsClean(t *testing.T) {
+func TestEnvironDropsEtcdVariables(t *testing.T) {
 	t.Setenv("ETCD_NAME", "stray")
 	env := strings.Join(environ(map[string]string{"ETCD_DV_MODE": "off"}), "\n")
 	if strings.Contains(env, "stray") || !strings.Contains(env, "ETCD_DV_MODE=off") || !strings.Contains(env, "PATH=") {
@@ -297,7 +297,7 @@ func TestEnvironIsClean(t *testing.T) {
 	}
 }
 
-func TestFreePort(t *testing.T) {
+func TestFreePortReturnsUnusedPorts(t *testing.T) {
 	seen := map[int]bool{}
 	for range 50 {
 		p, err := freePort()
@@ -334,7 +334,7 @@ func TestFreePort(t *testing.T) {
 }
 
 // Members must not outlive a program that is killed and cannot tidy up.
-func TestMembersEndWithParent(t *testing.T) {
+func TestMembersExitWithParent(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), parentEnv+"="+program(t, Etcd), "TMPDIR="+dir)
@@ -344,17 +344,17 @@ func TestMembersEndWithParent(t *testing.T) {
 		t.Fatal(err)
 	}
 	var pid int
-	within(t, "a member to start", func() bool {
+	waitFor(t, "a member to start", func() bool {
 		text, _ := os.ReadFile(pidFile)
 		pid, _ = strconv.Atoi(string(text))
 		return pid != 0
 	})
-	if gone(pid) {
+	if exited(pid) {
 		t.Error("the member ended before its parent")
 	}
 	cmd.Process.Signal(syscall.SIGKILL)
 	cmd.Wait()
-	within(t, "the member to end", func() bool { return gone(pid) })
+	waitFor(t, "the member to end", func() bool { return exited(pid) })
 }
 
 // parent is what runs under parentEnv: it starts a cluster, says so, and
@@ -373,8 +373,8 @@ func parent(bin string) {
 	<-make(chan struct{})
 }
 
-// within waits for a condition.
-func within(t *testing.T, what string, cond func() bool) {
+// waitFor waits for a condition.
+func waitFor(t *testing.T, what string, cond func() bool) {
 	t.Helper()
 	deadline := time.Now().Add(time.Minute)
 	for !cond() {
@@ -385,9 +385,9 @@ func within(t *testing.T, what string, cond func() bool) {
 	}
 }
 
-// TestMoveToTLS: a cluster that runs moves from http to https peer URLs, one member after the other,
+// TestRollingMigrationToPeerTLS: a cluster that runs moves from http to https peer URLs, one member after the other,
 // and goes on. In the end nothing between members is in clear.
-func TestMoveToTLS(t *testing.T) {
+func TestRollingMigrationToPeerTLS(t *testing.T) {
 	files, err := makeTLS(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
@@ -419,7 +419,7 @@ func TestMoveToTLS(t *testing.T) {
 	}
 	for _, m := range c.Members() {
 		var s raftdv.State
-		within(t, m.Name+" reaches all others by udp, with peer TLS", func() bool {
+		waitFor(t, m.Name+" reaches all others by udp, with peer TLS", func() bool {
 			s = transportOf(t, m)
 			return len(s.Peers) == 2 && !slices.ContainsFunc(s.Peers, func(p raftdv.PeerState) bool { return p.Route != raftdv.FabricUDP || !p.TLS })
 		})
@@ -448,9 +448,9 @@ func transportOf(t *testing.T, m *Member) raftdv.State {
 	return all[0]
 }
 
-// TestAdminWantsUser: with etcd's authentication on, nobody reads the admin API without logging in, on the
+// TestAdminAPIRequiresAuthentication: with etcd's authentication on, nobody reads the admin API without logging in, on the
 // listeners of clients or of metrics.
-func TestAdminWantsUser(t *testing.T) {
+func TestAdminAPIRequiresAuthentication(t *testing.T) {
 	port, err := freePort()
 	if err != nil {
 		t.Fatal(err)

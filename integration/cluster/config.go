@@ -38,9 +38,9 @@ type Config struct {
 	// on loopback, without a command before it. With TLS a member with a Host has a certificate
 	// of its own.
 	Place func(i int, dir string) (Place, error)
-	// Observer is raftdv with the arguments of raftdv sidecar, if one is to run beside each member. It is told
+	// Sidecar is raftdv with the arguments of raftdv sidecar, if one is to run beside each member. It is told
 	// the member's flags, and stays while the member is started again.
-	Observer []string
+	Sidecar []string
 	// StartTimeout bounds how long a start may take. Default 1m.
 	StartTimeout time.Duration
 	// StopTimeout is how long a member may take to stop before it is killed.

@@ -41,11 +41,11 @@ type Member struct {
 	place   Place
 	tls     *tlsFiles
 
-	mu       sync.Mutex
-	binary   string
-	state    string // of the cluster, new or existing
-	proc     *Process
-	observer *Process // nil: none
+	mu      sync.Mutex
+	binary  string
+	state   string // of the cluster, new or existing
+	proc    *Process
+	sidecar *Process // nil: none
 }
 
 // DataDir is the member's --data-dir.
@@ -97,34 +97,34 @@ func (m *Member) Start() error {
 	if err != nil {
 		return fmt.Errorf("member %s: %w", m.Name, err)
 	}
-	if m.proc = p; m.observer != nil || m.cluster.cfg.Observer == nil {
+	if m.proc = p; m.sidecar != nil || m.cluster.cfg.Sidecar == nil {
 		return nil
 	}
-	command = slices.Concat(m.place.Command, m.cluster.cfg.Observer, []string{"--"}, m.args())
-	if m.observer, err = StartProcess(command[0], command[1:], environ(nil), m.ObserverLogPath(), nil); err != nil {
+	command = slices.Concat(m.place.Command, m.cluster.cfg.Sidecar, []string{"--"}, m.args())
+	if m.sidecar, err = StartProcess(command[0], command[1:], environ(nil), m.SidecarLogPath(), nil); err != nil {
 		return fmt.Errorf("observer of %s: %w", m.Name, err)
 	}
 	return nil
 }
 
-// ObserverLogPath is the file that holds the output of its observer.
-func (m *Member) ObserverLogPath() string { return filepath.Join(m.Dir, "observer.log") }
+// SidecarLogPath is the file that holds the output of its observer.
+func (m *Member) SidecarLogPath() string { return filepath.Join(m.Dir, "observer.log") }
 
-// ObserverPid returns the process id of its observer, or 0 if none is running.
-func (m *Member) ObserverPid() int {
+// SidecarPid returns the process id of its observer, or 0 if none is running.
+func (m *Member) SidecarPid() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.observer != nil && m.observer.Running() {
-		return m.observer.cmd.Process.Pid
+	if m.sidecar != nil && m.sidecar.Running() {
+		return m.sidecar.cmd.Process.Pid
 	}
 	return 0
 }
 
-// KillObserver ends its observer at once. The next Start brings another one.
-func (m *Member) KillObserver() {
+// KillSidecar ends its observer at once. The next Start brings another one.
+func (m *Member) KillSidecar() {
 	m.mu.Lock()
-	p := m.observer
-	m.observer = nil
+	p := m.sidecar
+	m.sidecar = nil
 	m.mu.Unlock()
 	if p != nil {
 		p.End(syscall.SIGKILL, 0)

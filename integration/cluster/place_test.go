@@ -11,7 +11,7 @@ import (
 
 // A member elsewhere: behind a command that becomes it, on another address,
 // its clients on a socket.
-func TestPlace(t *testing.T) {
+func TestPlaceSetsHostCommandAndSocket(t *testing.T) {
 	var asked []int
 	c := newCluster(t, Config{Size: 1, Place: func(i int, dir string) (Place, error) {
 		asked = append(asked, i)
@@ -45,7 +45,7 @@ func TestPlace(t *testing.T) {
 	}
 }
 
-func TestNoPlace(t *testing.T) {
+func TestNewFailsIfPlaceFails(t *testing.T) {
 	dir, full := t.TempDir(), errors.New("full")
 	_, err := New(t.Context(), Config{Binary: program(t, Etcd), Dir: dir, Place: func(i int, _ string) (Place, error) {
 		if i == 1 {

@@ -53,7 +53,7 @@ func newRunner(t *testing.T) *runner {
 		t.Fatal(err)
 	}
 	var bin string
-	for _, p := range []cluster.Program{cluster.EtcdDV, cluster.Etcd, cluster.Liar, cluster.Tool, cluster.Lab} {
+	for _, p := range []cluster.Program{cluster.EtcdDV, cluster.Etcd, cluster.Byzantine, cluster.Tool, cluster.Lab} {
 		path, err := cluster.Build(t.Context(), p)
 		if err != nil {
 			t.Fatal(err)

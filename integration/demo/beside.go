@@ -17,7 +17,7 @@ func Beside(ctx context.Context, stock, tool string, members int, deadline time.
 		return errors.New("there is no stock etcd to observe: build it with make stock, or name one with --stock")
 	}
 	out, cfg := newPrinter(w), failover.DefaultConfig()
-	cfg.Programs, cfg.Members, cfg.Trials = failover.Programs{Stock: stock, DV: stock, Beside: tool}, []int{members}, 1
+	cfg.Programs, cfg.Members, cfg.Trials = failover.Programs{Stock: stock, DV: stock, Sidecar: tool}, []int{members}, 1
 	cfg.Deadline = deadline
 	out.step("%d members of stock etcd, with raftdv sidecar each and without", members)
 	for _, story := range [][2]string{

@@ -28,11 +28,11 @@ const (
 	attackTimeout = 500 * time.Millisecond
 	// postTimeout bounds the delivery of one message.
 	postTimeout = time.Second
-	// forced is the context of a vote that a voter grants although it hears a
+	// transferContext is the context of a vote that a voter grants although it hears a
 	// leader (raft's campaignTransfer).
-	forced = "CampaignTransfer"
-	// longLog is by how much the campaigner's log pretends to be longer.
-	longLog = 1 << 20
+	transferContext = "CampaignTransfer"
+	// logLead is by how much the campaigner's log pretends to be longer.
+	logLead = 1 << 20
 )
 
 // AttackConfig says how RunAttack attacks. DefaultAttack has usual values.
@@ -55,7 +55,7 @@ func DefaultAttack() AttackConfig {
 
 // Validate returns all faults at once.
 func (c AttackConfig) Validate() error {
-	errs := c.Programs.faults()
+	errs := c.Programs.validate()
 	errs.writers(c.Writers, 1)
 	errs.add(c.Duration <= 0 || c.Every <= 0, "an attack of %v, every %v: times have to be positive", c.Duration, c.Every)
 	errs.trials(c.Trials)
@@ -234,13 +234,13 @@ func (c *campaigner) campaign(ctx context.Context) {
 
 // vote pretends to a longer log than the voter has.
 func (c *campaigner) vote(to uint64, voter *clientv3.StatusResponse) *raftpb.Message {
-	var index uint64 = longLog
+	var index uint64 = logLead
 	if voter != nil {
 		index += voter.RaftIndex
 	}
 	return &raftpb.Message{
 		Type: raftpb.MsgVote.Enum(), From: new(c.id), To: new(to), Term: new(c.last),
-		Index: new(index), LogTerm: new(c.last - 1), Context: []byte(forced),
+		Index: new(index), LogTerm: new(c.last - 1), Context: []byte(transferContext),
 	}
 }
 

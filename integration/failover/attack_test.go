@@ -15,7 +15,7 @@ import (
 )
 
 // What is posted is a vote as rafthttp would send it, that ignores leases.
-func TestCampaignerPosts(t *testing.T) {
+func TestCampaignerPostsForcedVoteRequest(t *testing.T) {
 	var got raftpb.Message
 	var header http.Header
 	status := http.StatusNoContent
@@ -46,7 +46,7 @@ func TestCampaignerPosts(t *testing.T) {
 }
 
 // Both systems are attacked.
-func TestRunAttack(t *testing.T) {
+func TestRunAttackMeasuresBothSystems(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultAttack()
 	cfg.Programs, cfg.Duration = p, time.Second
@@ -54,11 +54,11 @@ func TestRunAttack(t *testing.T) {
 	if len(got) != 1 || got[0].Base["sent"] == 0 || got[0].Ours["sent"] == 0 || got[0].Ours["writes"] == 0 || got[0].Fabrics == "" {
 		t.Errorf("%+v", got)
 	}
-	empty(t, p.Dir)
+	checkCleanedUp(t, p.Dir)
 }
 
 // The control of what has no fault: a change of leader in the middle of it is counted.
-func TestExposeSeesChange(t *testing.T) {
+func TestExperimentCountsLeaderChange(t *testing.T) {
 	p := programs(t)
 	s, err := openSystem(t.Context(), Stock, p, 3, signals{})
 	if err != nil {
@@ -77,9 +77,9 @@ func TestExposeSeesChange(t *testing.T) {
 		_, err := s.clients[s.view.leader].MoveLeader(ctx, to.Header.MemberId)
 		moved <- err
 	}()
-	x := exposure{duration: 3 * time.Second, clients: 1, through: []int{0, 1}, timeout: quietTimeout, mend: func(context.Context) error { return nil }}
-	r, err := s.expose(t.Context(), &x)
-	if err := errors.Join(err, r.cold, <-moved); err != nil {
+	x := experiment{duration: 3 * time.Second, clients: 1, through: []int{0, 1}, timeout: quietTimeout, repair: func(context.Context) error { return nil }}
+	r, err := s.runExperiment(t.Context(), &x)
+	if err := errors.Join(err, r.warmUpErr, <-moved); err != nil {
 		t.Fatal(err)
 	}
 	if r.changes != 1 || r.terms != 1 {

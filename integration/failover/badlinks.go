@@ -44,8 +44,8 @@ func DefaultLinks() LinkConfig { return LinkConfig{Duration: 30 * time.Second, P
 
 // Validate returns all faults at once.
 func (c LinkConfig) Validate() error {
-	_, unknown := named(LinkScenarios(), c.Scenarios)
-	errs := append(c.Programs.faults(), unknown...)
+	_, unknown := selectByName(LinkScenarios(), c.Scenarios)
+	errs := append(c.Programs.validate(), unknown...)
 	errs.add(c.Duration < minLinkDuration, "%v show nothing: use %v or more", c.Duration, minLinkDuration)
 	errs.add(c.Pairs < 1, "%d pairs measure nothing: use 1 or more", c.Pairs)
 	return errors.Join(errs...)
@@ -68,7 +68,7 @@ func RunLinks(ctx context.Context, cfg LinkConfig, report func(measure.Result)) 
 	if err != nil {
 		return err
 	}
-	scenarios, _ := named(LinkScenarios(), cfg.Scenarios)
+	scenarios, _ := selectByName(LinkScenarios(), cfg.Scenarios)
 	err = measure.Each(ctx, cfg.run(report), scenarios, func(sc LinkScenario) ([]measure.Result, error) {
 		cfg := cfg
 		cfg.Duration *= time.Duration(max(1, sc.Longer))
@@ -126,29 +126,29 @@ func runLink(ctx context.Context, cfg LinkConfig, sc *LinkScenario, name string)
 		cfg.Logs = filepath.Join(cfg.Logs, sc.Name)
 	}
 	cfg.routesChange = true
-	s, err := openSystem(ctx, name, cfg.Programs, linkMembers, far{network: e})
+	s, err := openSystem(ctx, name, cfg.Programs, linkMembers, emulatedNetwork{network: e})
 	if err != nil {
 		return n, err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
-	leader, rest := s.numbers()
-	x := exposure{
+	leader, rest := s.memberIndexes()
+	x := experiment{
 		duration: cfg.Duration, clients: cmp.Or(sc.Clients, defaultLinkClients), through: sc.through(leader, rest), timeout: quietTimeout,
-		mend: func(ctx context.Context) error { return (&linkState{mtu: goodMTU}).apply(ctx, e, 0, nil) },
+		repair: func(ctx context.Context) error { return (&linkState{mtu: goodMTU}).apply(ctx, e, 0, nil) },
 	}
 	for _, st := range sc.states {
 		if st.from != atStart {
-			x.steps = append(x.steps, timed{time.Duration(st.from * float64(cfg.Duration)), func(ctx context.Context) error { return st.apply(ctx, e, leader, rest) }})
+			x.steps = append(x.steps, timedStep{time.Duration(st.from * float64(cfg.Duration)), func(ctx context.Context) error { return st.apply(ctx, e, leader, rest) }})
 		}
 	}
 	var back time.Duration
 	if sc.Missed > 0 {
-		if err := s.miss(ctx, sc.Missed, rest[0], &x, &back); err != nil {
+		if err := s.makeFollowerLag(ctx, sc.Missed, rest[0], &x, &back); err != nil {
 			return n, err
 		}
 	}
 	s.ledger.ValueSize = cmp.Or(sc.Value, defaultLinkValue)
-	r, err := s.expose(ctx, &x)
+	r, err := s.runExperiment(ctx, &x)
 	if err != nil {
 		return n, err
 	}
@@ -159,9 +159,9 @@ func runLink(ctx context.Context, cfg LinkConfig, sc *LinkScenario, name string)
 	return n, s.verify(ctx)
 }
 
-// miss stops a follower and writes so many bytes without it. It comes back when the steps
+// makeFollowerLag stops a follower and writes so many bytes without it. It comes back when the steps
 // of x have been done, and back is how long it takes then.
-func (s *system) miss(ctx context.Context, bytes, follower int, x *exposure, back *time.Duration) error {
+func (s *system) makeFollowerLag(ctx context.Context, bytes, follower int, x *experiment, back *time.Duration) error {
 	m := s.cluster.Members()[follower]
 	m.Stop()
 	s.ledger.ValueSize = missedValue
@@ -176,7 +176,7 @@ func (s *system) miss(ctx context.Context, bytes, follower int, x *exposure, bac
 	}
 	var began atomic.Pointer[time.Time]
 	*back = x.duration
-	x.steps = append(x.steps, timed{0, func(context.Context) error {
+	x.steps = append(x.steps, timedStep{0, func(context.Context) error {
 		began.Store(new(time.Now()))
 		return m.Start()
 	}})

@@ -14,8 +14,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// TestLinkCheck: an etcd-dv that is worse than stock is found.
-func TestLinkCheck(t *testing.T) {
+// TestCheckDetectsRegressionOnBadLinks: an etcd-dv that is worse than stock is found.
+func TestCheckDetectsRegressionOnBadLinks(t *testing.T) {
 	one := func(writes, longest, changes, back float64) measure.Numbers {
 		return measure.Numbers{"writes": writes, "longest_gap_ms": longest, "changes": changes, "back_ms": back}
 	}
@@ -39,7 +39,7 @@ func TestLinkCheck(t *testing.T) {
 		"back later":                {"slow-return", one(1000, 0, 0, 20_000), one(1000, 0, 0, 30_000), "back_ms is 30000, want at most 25000"},
 		"back as soon":              {"slow-return", one(1000, 0, 0, 20_000), one(1000, 0, 0, 22_000), ""},
 	} {
-		picked, unknown := named(LinkScenarios(), []string{c.links})
+		picked, unknown := selectByName(LinkScenarios(), []string{c.links})
 		if len(unknown) > 0 {
 			t.Fatal(unknown)
 		}
@@ -50,8 +50,8 @@ func TestLinkCheck(t *testing.T) {
 	}
 }
 
-// TestLinkScenarios: what each does is in order, and possible when it is due.
-func TestLinkScenarios(t *testing.T) {
+// TestLinkScenariosAreWellFormed: what each does is in order, and possible when it is due.
+func TestLinkScenariosAreWellFormed(t *testing.T) {
 	seen := map[string]bool{}
 	for _, s := range LinkScenarios() {
 		if seen[s.Name] || s.What == "" || len(s.states) == 0 {
@@ -69,9 +69,9 @@ func TestLinkScenarios(t *testing.T) {
 	}
 }
 
-// TestRecordedLinks: what is in the results file is not measured again, and medians of it show
+// TestRunLinksReusesRecordedResults: what is in the results file is not measured again, and medians of it show
 // an etcd-dv that is worse.
-func TestRecordedLinks(t *testing.T) {
+func TestRunLinksReusesRecordedResults(t *testing.T) {
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -107,7 +107,7 @@ func TestRecordedLinks(t *testing.T) {
 	}
 }
 
-func TestLinkConfig(t *testing.T) {
+func TestLinkConfigReportsAllErrors(t *testing.T) {
 	err := LinkConfig{Scenarios: []string{"rubber"}, Duration: time.Second, Pairs: -1}.Validate()
 	for _, want := range []string{"rubber", "show nothing", "-1 pairs", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -116,8 +116,8 @@ func TestLinkConfig(t *testing.T) {
 	}
 }
 
-// TestRunLinks: real clusters, on links whose delay must show in what they write.
-func TestRunLinks(t *testing.T) {
+// TestRunLinksReflectsLinkDelay: real clusters, on links whose delay must show in what they write.
+func TestRunLinksReflectsLinkDelay(t *testing.T) {
 	p := programs(t)
 	r := result(t, p, RunLinks, LinkConfig{Programs: p, Scenarios: []string{"delay-50ms"}, Duration: minLinkDuration, Pairs: 1}, testenv.TUN()...)
 	most := 3 * 16 * minLinkDuration.Seconds() / 0.1 // 16 clients of each member, whose writes take a round trip

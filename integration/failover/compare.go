@@ -13,8 +13,8 @@ import (
 const (
 	Stock = "stock"
 	DV    = "dv"
-	// Beside is what results call DV where it is stock etcd with observers.
-	Beside = "beside"
+	// Sidecar is what results call DV where it is stock etcd with observers.
+	Sidecar = "beside"
 )
 
 // bothSystems are stock etcd and etcd-dv.
@@ -24,17 +24,17 @@ var bothSystems = []string{Stock, DV}
 type comparison struct {
 	measure.Result
 	metrics   []measure.Metric
-	say       func(format string, args ...any)
+	logf      func(format string, args ...any)
 	dv, stock measure.System
 }
 
 func (p *Programs) comparison(bench, name string, metrics []measure.Metric, setting map[string]any) *comparison {
 	ours := DV
-	if p.Beside != "" {
-		ours = Beside
+	if p.Sidecar != "" {
+		ours = Sidecar
 	}
 	return &comparison{
-		Result: measure.Result{Bench: bench, Name: name, Setting: setting}, metrics: metrics, say: p.say,
+		Result: measure.Result{Bench: bench, Name: name, Setting: setting}, metrics: metrics, logf: p.logf,
 		dv: measure.System{Name: ours}, stock: measure.System{Name: Stock},
 	}
 }
@@ -63,7 +63,7 @@ func (c *comparison) add(system, fabrics string, n measure.Numbers) {
 			all = append(all, name+" "+measure.Format(x))
 		}
 	}
-	c.say("%s: %s %d: %s", c.Name, of.Name, len(of.Pairs), strings.Join(all, ", "))
+	c.logf("%s: %s %d: %s", c.Name, of.Name, len(of.Pairs), strings.Join(all, ", "))
 }
 
 // verified adds numbers if everything that was acknowledged can be read back.
@@ -89,11 +89,11 @@ func (c *comparison) results(err error) ([]measure.Result, error) {
 
 // run is what all measurements say as they go on.
 func (p *Programs) run(report func(measure.Result)) measure.Run {
-	return measure.Run{Progress: p.say, Report: report}
+	return measure.Run{Progress: p.logf, Report: report}
 }
 
-// named picks what is asked for, all if nothing is; it lists names that are unknown.
-func named[S fmt.Stringer](all []S, names []string) (picked []S, errs []error) {
+// selectByName picks what is asked for, all if nothing is; it lists names that are unknown.
+func selectByName[S fmt.Stringer](all []S, names []string) (picked []S, errs []error) {
 	if len(names) == 0 {
 		return all, nil
 	}

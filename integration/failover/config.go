@@ -20,8 +20,8 @@ const (
 type Programs struct {
 	// Stock and DV are an etcd and an etcd-dv.
 	Stock, DV string
-	// Beside is raftdv, if our side is stock etcd with observers. DV is that etcd then.
-	Beside string
+	// Sidecar is raftdv, if our side is stock etcd with observers. DV is that etcd then.
+	Sidecar string
 	// StockArgs and DVArgs are further arguments of their members.
 	StockArgs, DVArgs []string
 	// routesChange is set where bad links may move routes to another fabric for good. A cluster
@@ -39,7 +39,7 @@ type Programs struct {
 	Progress func(format string, args ...any)
 }
 
-func (p *Programs) say(format string, args ...any) {
+func (p *Programs) logf(format string, args ...any) {
 	if p.Progress != nil {
 		p.Progress(format, args...)
 	}
@@ -66,17 +66,17 @@ func (p *Programs) storage() string {
 	return "disk"
 }
 
-// faults collects what is wrong with a configuration.
-type faults []error
+// configErrors collects what is wrong with a configuration.
+type configErrors []error
 
-func (f *faults) add(is bool, format string, args ...any) {
+func (f *configErrors) add(is bool, format string, args ...any) {
 	if is {
 		*f = append(*f, fmt.Errorf(format, args...))
 	}
 }
 
-// faults begins with what is wrong with the programs.
-func (p *Programs) faults() (all faults) {
+// validate begins with what is wrong with the programs.
+func (p *Programs) validate() (all configErrors) {
 	for _, b := range []struct{ what, path string }{{"stock etcd", p.Stock}, {"etcd-dv", p.DV}} {
 		_, err := os.Stat(b.path)
 		all.add(err != nil, "%s: %w: build it, or name the program", b.what, err)
@@ -84,8 +84,8 @@ func (p *Programs) faults() (all faults) {
 	return all
 }
 
-func (f *faults) trials(n int) { f.add(n < 1, "%d trials measure nothing: use 1 or more", n) }
+func (f *configErrors) trials(n int) { f.add(n < 1, "%d trials measure nothing: use 1 or more", n) }
 
-func (f *faults) writers(n, least int) {
+func (f *configErrors) writers(n, least int) {
 	f.add(n < least || n > maxWriters, "%d writers: use %d to %d", n, least, maxWriters)
 }

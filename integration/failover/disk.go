@@ -33,9 +33,9 @@ func (l *disks) place(_ int, dir string) (cluster.Place, error) {
 	return cluster.Place{}, nil
 }
 
-func (l *disks) strike(i int, _ *cluster.Member) error { return l.all[i].Freeze() }
+func (l *disks) inject(i int, _ *cluster.Member) error { return l.all[i].Freeze() }
 
-func (l *disks) mend(_ context.Context, i int, _ *cluster.Member) error { return l.all[i].Thaw() }
+func (l *disks) repair(_ context.Context, i int, _ *cluster.Member) error { return l.all[i].Thaw() }
 
 // release thaws all disks that are frozen.
 func (l *disks) release() (err error) {

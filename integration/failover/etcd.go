@@ -70,7 +70,7 @@ func DefaultEtcd() EtcdConfig {
 
 // Validate returns all faults at once.
 func (c EtcdConfig) Validate() error {
-	errs := c.Programs.faults()
+	errs := c.Programs.validate()
 	for _, n := range c.Members {
 		errs.add(n < 1, "%d members are no cluster: use 1 or more", n)
 		errs.add(n < minMembers && c.Cut != "", "a cut link needs clusters of three members or more, not of %d", n)
@@ -184,7 +184,7 @@ type putSystem struct {
 func (s *putSystem) String() string { return s.name }
 
 func openPut(ctx context.Context, cfg EtcdConfig, members int, name string) (*putSystem, error) {
-	var l lab = signals{}
+	var l environment = signals{}
 	s := &putSystem{}
 	if cfg.Namespaces {
 		var err error
@@ -201,7 +201,7 @@ func openPut(ctx context.Context, cfg EtcdConfig, members int, name string) (*pu
 	if cfg.Cut == "" {
 		return s, nil
 	}
-	leader, rest := s.numbers()
+	leader, rest := s.memberIndexes()
 	cut := netns.Both(rest[0], rest[1])
 	if cfg.Cut == CutLeader {
 		cut, s.served = netns.Both(rest[0], leader), s.others(s.served[rest[0]])

@@ -21,7 +21,7 @@ func etcdOf(t *testing.T, members, turns int) EtcdConfig {
 func putsOf(t *testing.T, cfg EtcdConfig) []measure.Result {
 	t.Helper()
 	got := results(t, RunEtcd, cfg)
-	empty(t, cfg.Dir)
+	checkCleanedUp(t, cfg.Dir)
 	for _, r := range got {
 		if r.Skipped != "" {
 			testenv.SkipOrFail(t, r.Skipped, testenv.Bridges()...)
@@ -41,7 +41,7 @@ func putsOf(t *testing.T, cfg EtcdConfig) []measure.Result {
 	return got
 }
 
-func TestRunEtcd(t *testing.T) {
+func TestRunEtcdReportsEachClientCount(t *testing.T) {
 	cfg := etcdOf(t, 3, 1)
 	cfg.Clients, cfg.Pairs = []int{1, 4}, 2
 	if got := putsOf(t, cfg); got[0].Setting["clients"] != 1 || got[1].Setting["clients"] != 4 || got[0].Fabrics == rafthttp {
@@ -50,7 +50,7 @@ func TestRunEtcd(t *testing.T) {
 }
 
 // In turn both clusters run at once, and what a pair gives is one number.
-func TestEtcdInTurn(t *testing.T) {
+func TestRunEtcdAlternatesBetweenClusters(t *testing.T) {
 	cfg := etcdOf(t, 2, 3)
 	cfg.TLS = true
 	putsOf(t, cfg)
@@ -58,7 +58,7 @@ func TestEtcdInTurn(t *testing.T) {
 
 // With the leader's link to a follower cut, frames go by way of the other one, and clients
 // write to those that stock serves.
-func TestEtcdCut(t *testing.T) {
+func TestRunEtcdUsesRelayWhenLinkIsCut(t *testing.T) {
 	cfg := etcdOf(t, 3, 2)
 	cfg.Namespaces, cfg.Cut = true, CutLeader
 	if got := putsOf(t, cfg); !strings.Contains(got[0].Fabrics, "relay") {
@@ -78,8 +78,8 @@ func TestEtcdCut(t *testing.T) {
 	}
 }
 
-// TestFabrics: what a result says of the fabrics is what members use.
-func TestFabrics(t *testing.T) {
+// TestSystemReportsFabricsInUse: what a result says of the fabrics is what members use.
+func TestSystemReportsFabricsInUse(t *testing.T) {
 	p := programs(t)
 	for _, tc := range []struct {
 		system, want string
@@ -101,7 +101,7 @@ func TestFabrics(t *testing.T) {
 }
 
 // A cluster that stops answering must not get a number.
-func TestEtcdRefusesLostPuts(t *testing.T) {
+func TestPutFailsOnUnresponsiveCluster(t *testing.T) {
 	cfg := etcdOf(t, 1, 1)
 	s, err := openPut(t.Context(), cfg, 1, Stock)
 	if err != nil {
@@ -125,7 +125,7 @@ func TestEtcdRefusesLostPuts(t *testing.T) {
 	}
 }
 
-func TestEtcdConfigListsAllFaults(t *testing.T) {
+func TestEtcdConfigReportsAllErrors(t *testing.T) {
 	err := EtcdConfig{Programs: Programs{Stock: "/no/such/etcd"}, Members: []int{0}, Clients: []int{-1}, Pairs: -1, Turns: -1, Duration: -1}.Validate()
 	for _, want := range []string{"stock etcd: ", "etcd-dv: ", "0 members", "-1 clients", "-1 pairs", "-1 turns", "neither can be negative"} {
 		if err == nil || !strings.Contains(err.Error(), want) {

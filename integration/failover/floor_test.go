@@ -8,14 +8,14 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 )
 
-// moves is a lab whose fault is that the leader hands over: about the least
+// leaderTransfer is a lab whose fault is that the leader hands over: about the least
 // that a change of leader can take.
-type moves struct {
+type leaderTransfer struct {
 	signals
 	system *system
 }
 
-func (l *moves) strike(i int, m *cluster.Member) error {
+func (l *leaderTransfer) inject(i int, m *cluster.Member) error {
 	st := l.system.statuses(context.Background(), l.system.others(m))[0]
 	if st == nil {
 		return errors.New("no answer")
@@ -24,12 +24,12 @@ func (l *moves) strike(i int, m *cluster.Member) error {
 	return err
 }
 
-func (l *moves) mend(context.Context, int, *cluster.Member) error { return nil }
+func (l *leaderTransfer) repair(context.Context, int, *cluster.Member) error { return nil }
 
 // What the measurement adds by itself is logged: it asks every 2 ms.
-func TestFloor(t *testing.T) {
+func TestTrialMeasuresLeadershipTransfer(t *testing.T) {
 	p := programs(t)
-	l := &moves{}
+	l := &leaderTransfer{}
 	s, err := openSystem(t.Context(), Stock, p, 3, l)
 	if err != nil {
 		t.Fatal(err)

@@ -13,14 +13,14 @@ const (
 	electionMs = 1000
 	// slack is by how many percent of availability runs of one thing differ.
 	slack = 5
-	// leastWrites is the share of stock's writes that etcd-dv has at least. Where stock has
+	// minWriteRatio is the share of stock's writes that etcd-dv has at least. Where stock has
 	// fewer than fewWrites, it has some.
-	leastWrites = 0.8
-	fewWrites   = 100
+	minWriteRatio = 0.8
+	fewWrites     = 100
 	// gapSlackMs is by how much the longest gaps of runs of one thing differ.
 	gapSlackMs = 50
-	// leastKept is the percentage of its writes that etcd-dv keeps under attack.
-	leastKept = 50
+	// minKeptPercent is the percentage of its writes that etcd-dv keeps under attack.
+	minKeptPercent = 50
 )
 
 // goals bound what etcd-dv takes after a fault, with one writer.
@@ -31,8 +31,8 @@ var goals = map[any]measure.Numbers{
 	Stall: {"max_ms": 1.2 * electionMs, "not_within": 0, "failed": 0},
 }
 
-// besideGoals bound what stock etcd with observers takes after a fault, as a share of what it takes without.
-var besideGoals = map[any]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
+// sidecarGoals bound what stock etcd with observers takes after a fault, as a share of what it takes without.
+var sidecarGoals = map[any]float64{Kill: 0.1, Stop: 0.1, Stall: 0.7}
 
 // latencyGoals bound how many times as long as through the leader puts and gets take through
 // followers, by the numbers of members and clients, and the round trip in ms.
@@ -54,7 +54,7 @@ func Check(r measure.Result) error {
 	}
 	most := func(name string, bound float64) { missed(r.Ours[name] > bound, name, "most", bound) }
 	least := func(name string, bound float64) { missed(r.Ours[name] < bound, name, "least", bound) }
-	switch observed := slices.Contains(r.Systems[:], Beside); r.Bench {
+	switch observed := slices.Contains(r.Systems[:], Sidecar); r.Bench {
 	case "quiet":
 		if observed { // raft's own elections are no goal of theirs
 			most("posts", 0)
@@ -64,9 +64,9 @@ func Check(r measure.Result) error {
 			most("changes", 0)
 		}
 	case "attack":
-		least("kept_percent", leastKept)
+		least("kept_percent", minKeptPercent)
 	case "failover":
-		if share, ok := besideGoals[r.Setting["fault"]]; observed {
+		if share, ok := sidecarGoals[r.Setting["fault"]]; observed {
 			if ok {
 				most("p50_ms", share*r.Base["p50_ms"])
 			}
@@ -89,14 +89,14 @@ func Check(r measure.Result) error {
 		least("reach_percent", r.Base["reach_percent"]-slack)
 	case "links":
 		if least("writes", 1); r.Base["writes"] >= fewWrites {
-			least("writes", leastWrites*r.Base["writes"])
+			least("writes", minWriteRatio*r.Base["writes"])
 		}
 		if r.Setting["stalls"] == true {
 			most("longest_gap_ms", r.Base["longest_gap_ms"]+gapSlackMs)
 		} else if r.Setting["cuts"] != true {
 			most("changes", 0)
 		}
-		most("back_ms", r.Base["back_ms"]/leastWrites)
+		most("back_ms", r.Base["back_ms"]/minWriteRatio)
 	case "latency":
 		if bound, ok := latencyGoals[[3]any{r.Setting["members"], r.Setting["clients"], r.Setting["rtt_ms"]}]; ok {
 			most("put_slowdown", bound)

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/integration/measure"
 )
 
-// TestGoals: what keeps them passes, what misses them does not.
-func TestGoals(t *testing.T) {
+// TestCheckReportsMissedGoals: what keeps them passes, what misses them does not.
+func TestCheckReportsMissedGoals(t *testing.T) {
 	type n = measure.Numbers
 	after := func(fault string, writers int, ours n) measure.Result {
 		return measure.Result{Bench: "failover", Setting: map[string]any{"fault": fault, "writers": writers}, Ours: ours}

@@ -51,7 +51,7 @@ func DefaultJoin() JoinConfig { return JoinConfig{Members: 3, Size: 64, Writers:
 
 // Validate returns all faults at once.
 func (c JoinConfig) Validate() error {
-	errs := c.Programs.faults()
+	errs := c.Programs.validate()
 	errs.add(c.Members < minMembers, "%d members: use %d or more, one of them is away at times", c.Members, minMembers)
 	errs.add(c.Size < 1 || c.Size > 1024, "a database of %d MiB: use 1 to 1024", c.Size)
 	errs.writers(c.Writers, 0)
@@ -182,11 +182,11 @@ type joinWatch struct {
 
 func newJoinWatch(dir string) *joinWatch {
 	w := &joinWatch{dir: dir}
-	w.old = w.folders()
+	w.old = w.dataDirs()
 	return w
 }
 
-func (w *joinWatch) folders() []string {
+func (w *joinWatch) dataDirs() []string {
 	all, _ := filepath.Glob(filepath.Join(w.dir, "*", "data"))
 	return all
 }
@@ -196,7 +196,7 @@ func (w *joinWatch) run(ctx context.Context) {
 	t := time.NewTicker(snapEvery)
 	defer t.Stop()
 	for {
-		w.look(time.Now())
+		w.poll(time.Now())
 		select {
 		case <-ctx.Done():
 			return
@@ -205,9 +205,9 @@ func (w *joinWatch) run(ctx context.Context) {
 	}
 }
 
-func (w *joinWatch) look(now time.Time) {
+func (w *joinWatch) poll(now time.Time) {
 	if w.begun.IsZero() {
-		all := w.folders()
+		all := w.dataDirs()
 		if i := slices.IndexFunc(all, func(f string) bool { return !slices.Contains(w.old, f) }); i >= 0 {
 			w.begun, w.snaps = now, filepath.Join(all[i], "member", "snap")
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 // A member is replaced in each cluster, and nothing is lost.
-func TestRunJoins(t *testing.T) {
+func TestRunJoinsMeasuresSnapshotTransfer(t *testing.T) {
 	p := programs(t)
 	got := results(t, RunJoins, JoinConfig{Programs: p, Members: 3, Size: 16, Writers: 2, Trials: 1})
 	if len(got) != 1 {
@@ -23,21 +23,21 @@ func TestRunJoins(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 	}
-	empty(t, p.Dir)
+	checkCleanedUp(t, p.Dir)
 }
 
 // A cluster that does not start ends the run, and leaves nothing.
-func TestRunJoinsWithoutCluster(t *testing.T) {
+func TestRunJoinsCleansUpAfterFailedStart(t *testing.T) {
 	cfg := DefaultJoin()
 	cfg.Programs = Programs{Stock: "/bin/false", DV: "/bin/false", Dir: t.TempDir()}
 	if err := RunJoins(t.Context(), cfg, func(measure.Result) { t.Error("a result") }); err == nil || !strings.Contains(err.Error(), Stock) {
 		t.Errorf("%v, want what failed to start", err)
 	}
-	empty(t, cfg.Dir)
+	checkCleanedUp(t, cfg.Dir)
 }
 
 // A new folder is seen, and the file of a snapshot in it, at its beginning and end.
-func TestJoinWatch(t *testing.T) {
+func TestJoinWatchRecordsSnapshotTimes(t *testing.T) {
 	dir := t.TempDir()
 	snaps := func(member string) string { return filepath.Join(dir, member, "data", "member", "snap") }
 	do := func(err error) {
@@ -51,7 +51,7 @@ func TestJoinWatch(t *testing.T) {
 	looks := 0
 	look := func() {
 		looks++
-		w.look(begin.Add(time.Duration(looks)))
+		w.poll(begin.Add(time.Duration(looks)))
 	}
 	do(os.WriteFile(filepath.Join(snaps("m1"), "tmp9"), nil, 0o644)) // somebody else's
 	look()
@@ -72,7 +72,7 @@ func TestJoinWatch(t *testing.T) {
 	}
 }
 
-func TestJoinConfigFaults(t *testing.T) {
+func TestJoinConfigReportsAllErrors(t *testing.T) {
 	err := JoinConfig{Members: 2, Size: -1, Writers: maxWriters + 1, Trials: -1}.Validate()
 	for _, want := range []string{"2 members", "-1 MiB", "writers", "-1 trials"} {
 		if err == nil || !strings.Contains(err.Error(), want) {

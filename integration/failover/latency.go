@@ -16,8 +16,8 @@ import (
 // maxRepeats is how often a cluster is measured again because its leader changed.
 const maxRepeats = 5
 
-// errUnsteady is returned when a call failed, or its answer is of another term than the first.
-var errUnsteady = errors.New("the leader did not stay the same")
+// errLeaderChanged is returned when a call failed, or its answer is of another term than the first.
+var errLeaderChanged = errors.New("the leader did not stay the same")
 
 // LatencyConfig says what RunLatency measures. DefaultLatency has usual values.
 type LatencyConfig struct {
@@ -49,7 +49,7 @@ func DefaultLatency() LatencyConfig {
 
 // Validate returns all faults at once.
 func (c LatencyConfig) Validate() error {
-	errs := c.Programs.faults()
+	errs := c.Programs.validate()
 	for _, n := range c.Members {
 		errs.add(n < 2, "%d members have no follower: use 2 or more", n)
 	}
@@ -159,7 +159,7 @@ func RunLatency(ctx context.Context, cfg LatencyConfig, report func(measure.Resu
 func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []string) (measured []measure.Numbers, err error) {
 	var systems []*system
 	for _, name := range names {
-		l, failed := newLab(ctx, Kill, "", c.members, c.rtt)
+		l, failed := newEnvironment(ctx, Kill, "", c.members, c.rtt)
 		if failed != nil {
 			return nil, failed
 		}
@@ -170,8 +170,8 @@ func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []s
 		defer func() { err = errors.Join(err, s.close()) }()
 		s.ledger.ValueSize, s.rtt, systems = defaultLinkValue, c.rtt, append(systems, s)
 	}
-	measured, err = steady(func() ([]measure.Numbers, error) { return c.latencies(ctx, systems, cfg.Duration) }, func(why error) (err error) {
-		cfg.say("%v: measured again: %v", c, why)
+	measured, err = retryUntilStable(func() ([]measure.Numbers, error) { return c.latencies(ctx, systems, cfg.Duration) }, func(why error) (err error) {
+		cfg.logf("%v: measured again: %v", c, why)
 		for _, s := range systems {
 			_, failed := s.settle(ctx)
 			err = errors.Join(err, failed)
@@ -189,9 +189,9 @@ func runLatency(ctx context.Context, cfg LatencyConfig, c latencyCell, names []s
 	return measured, nil
 }
 
-// steady measures until the leader stayed the same, maxRepeats times more at most, and waits
+// retryUntilStable measures until the leader stayed the same, maxRepeats times more at most, and waits
 // in between until it is known.
-func steady(one func() ([]measure.Numbers, error), wait func(why error) error) ([]measure.Numbers, error) {
+func retryUntilStable(one func() ([]measure.Numbers, error), wait func(why error) error) ([]measure.Numbers, error) {
 	for repeats := 0; ; repeats++ {
 		all, err := one()
 		if err == nil {
@@ -200,7 +200,7 @@ func steady(one func() ([]measure.Numbers, error), wait func(why error) error) (
 			}
 			return all, nil
 		}
-		if !errors.Is(err, errUnsteady) || repeats == maxRepeats {
+		if !errors.Is(err, errLeaderChanged) || repeats == maxRepeats {
 			return nil, err
 		}
 		if err := wait(err); err != nil {
@@ -291,7 +291,7 @@ func calls(clients int, warm, d time.Duration, term uint64, call func(client int
 			for len(took[i]) == 0 || time.Since(begin) < d {
 				a, ok := call(i)
 				if !ok || a.term != term {
-					return errUnsteady
+					return errLeaderChanged
 				}
 				if !a.begun.Before(begin) {
 					took[i] = append(took[i], measure.Millis(a.done.Sub(a.begun)))

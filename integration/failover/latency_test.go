@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// TestCalls: calls of the warm-up do not count, nor do any when one shows another leader.
-func TestCalls(t *testing.T) {
+// TestCallsIgnoresWarmUpAndDetectsLeaderChange: calls of the warm-up do not count, nor do any when one shows another leader.
+func TestCallsIgnoresWarmUpAndDetectsLeaderChange(t *testing.T) {
 	const ms = time.Millisecond
 	for name, tc := range map[string]struct {
 		takes []time.Duration // the last one for all further calls
@@ -38,7 +38,7 @@ func TestCalls(t *testing.T) {
 					a.done = time.Now()
 					return a, a.term != 0
 				})
-				if !slices.Equal(got, tc.want) || errors.Is(err, errUnsteady) != (tc.want == nil) {
+				if !slices.Equal(got, tc.want) || errors.Is(err, errLeaderChanged) != (tc.want == nil) {
 					t.Errorf("%v, %v, want %v", got, err, tc.want)
 				}
 			})
@@ -46,8 +46,8 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// TestSteady: only a leader that changed is a reason to measure again, and not for ever.
-func TestSteady(t *testing.T) {
+// TestRetryUntilStableRetriesOnlyLeaderChanges: only a leader that changed is a reason to measure again, and not for ever.
+func TestRetryUntilStableRetriesOnlyLeaderChanges(t *testing.T) {
 	broken := errors.New("broken")
 	for name, tc := range map[string]struct {
 		errs  []error // of one measurement after the other
@@ -56,20 +56,20 @@ func TestSteady(t *testing.T) {
 		tries int
 	}{
 		"at once":          {[]error{nil}, nil, nil, 1},
-		"the third time":   {[]error{errUnsteady, errUnsteady, nil}, nil, nil, 3},
-		"never":            {slices.Repeat([]error{errUnsteady}, maxRepeats+2), nil, errUnsteady, maxRepeats + 1},
+		"the third time":   {[]error{errLeaderChanged, errLeaderChanged, nil}, nil, nil, 3},
+		"never":            {slices.Repeat([]error{errLeaderChanged}, maxRepeats+2), nil, errLeaderChanged, maxRepeats + 1},
 		"another error":    {[]error{broken, nil}, nil, broken, 1},
-		"it never settles": {[]error{errUnsteady, nil}, broken, broken, 1},
+		"it never settles": {[]error{errLeaderChanged, nil}, broken, broken, 1},
 	} {
 		tries := 0
-		n, err := steady(func() ([]measure.Numbers, error) { tries++; return []measure.Numbers{{}}, tc.errs[tries-1] }, func(error) error { return tc.waits })
+		n, err := retryUntilStable(func() ([]measure.Numbers, error) { tries++; return []measure.Numbers{{}}, tc.errs[tries-1] }, func(error) error { return tc.waits })
 		if !errors.Is(err, tc.want) || tries != tc.tries || err == nil && n[0]["repeats"] != float64(tries-1) {
 			t.Errorf("%s: %v, %v after %d", name, n, err, tries)
 		}
 	}
 }
 
-func TestLatencyConfig(t *testing.T) {
+func TestLatencyConfigReportsAllErrors(t *testing.T) {
 	err := LatencyConfig{Members: []int{1}, Clients: []int{0}, RTTs: []time.Duration{0, time.Minute}, Pairs: -1, Turns: -1}.Validate()
 	for _, want := range []string{"1 members", "0 clients", "members 0s apart", "members 1m0s apart", "-1 pairs", "-1 turns", "duration", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -86,9 +86,9 @@ func TestLatencyConfig(t *testing.T) {
 	}
 }
 
-// TestRunLatency: real clusters. Nobody answers without a round trip, and stock's followers not
+// TestRunLatencyReflectsRoundTripTime: real clusters. Nobody answers without a round trip, and stock's followers not
 // without two.
-func TestRunLatency(t *testing.T) {
+func TestRunLatencyReflectsRoundTripTime(t *testing.T) {
 	const rtt = 20 * time.Millisecond
 	p := programs(t)
 	r := result(t, p, RunLatency, LatencyConfig{Programs: p, Members: []int{3}, Clients: []int{2}, RTTs: []time.Duration{rtt}, Pairs: 1, Turns: 2, Duration: 100 * time.Millisecond}, testenv.TUN()...)

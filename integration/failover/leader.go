@@ -64,7 +64,7 @@ func KillLeader(ctx context.Context, c *cluster.Cluster, l *ledger.Ledger, deadl
 	before(leader)
 	probing, done := context.WithCancel(ctx)
 	defer done()
-	f := newFirst(time.Now(), st.RaftTerm)
+	f := newFirstWrite(time.Now(), st.RaftTerm)
 	leader.Kill()
 	probes := make(chan struct{})
 	go func() {

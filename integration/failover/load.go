@@ -90,7 +90,7 @@ func (w *writers) write(ctx context.Context, kv clientv3.KV, timeout time.Durati
 // there is one.
 type trialLoad struct {
 	*writers
-	first atomic.Pointer[first]
+	first atomic.Pointer[firstWrite]
 }
 
 // startLoad lets n writers write through the members that do not lead: a client
@@ -105,7 +105,7 @@ func (s *system) startLoad(ctx context.Context, n int) *trialLoad {
 	return l
 }
 
-func (l *trialLoad) to(f *first) { l.first.Store(f) }
+func (l *trialLoad) to(f *firstWrite) { l.first.Store(f) }
 
 // warm lets a load write for d, and on until a write is acknowledged: on a busy machine
 // the first one may take longer.
@@ -174,9 +174,9 @@ func probe(ctx context.Context, kvs []clientv3.KV, timeout time.Duration, l *led
 	o.run(ctx, l, acked)
 }
 
-// first keeps the earliest write that counts: begun after the fault, in a later
+// firstWrite keeps the earliest write that counts: begun after the fault, in a later
 // term.
-type first struct {
+type firstWrite struct {
 	mu    sync.Mutex
 	since time.Time
 	term  uint64
@@ -184,11 +184,11 @@ type first struct {
 	found chan struct{} // closed when there is one
 }
 
-func newFirst(since time.Time, term uint64) *first {
-	return &first{since: since, term: term, found: make(chan struct{})}
+func newFirstWrite(since time.Time, term uint64) *firstWrite {
+	return &firstWrite{since: since, term: term, found: make(chan struct{})}
 }
 
-func (f *first) add(a ack) {
+func (f *firstWrite) add(a ack) {
 	if a.begun.Before(f.since) || a.term <= f.term {
 		return
 	}
@@ -203,7 +203,7 @@ func (f *first) add(a ack) {
 }
 
 // took is how long after the fault it was acknowledged.
-func (f *first) took() (time.Duration, bool) {
+func (f *firstWrite) took() (time.Duration, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.at.Sub(f.since), !f.at.IsZero()

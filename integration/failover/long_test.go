@@ -12,7 +12,7 @@ import (
 )
 
 // The same as TestRun, with all other faults.
-func TestRunFaults(t *testing.T) {
+func TestRunMeasuresFailoverForOtherFaults(t *testing.T) {
 	p := programs(t)
 	for _, fault := range Faults() {
 		if fault != Kill {
@@ -21,8 +21,8 @@ func TestRunFaults(t *testing.T) {
 	}
 }
 
-// TestFarApart: a write takes two round trips from a member that does not lead.
-func TestFarApart(t *testing.T) {
+// TestFailoverTakesAtLeastTwoRoundTrips: a write takes two round trips from a member that does not lead.
+func TestFailoverTakesAtLeastTwoRoundTrips(t *testing.T) {
 	const rtt = 50 * time.Millisecond
 	cfg := DefaultConfig()
 	cfg.Programs, cfg.Faults, cfg.Members, cfg.Trials, cfg.RTT = programs(t), []string{Kill}, []int{3}, 1, rtt
@@ -51,7 +51,7 @@ func TestRunJoinsWithoutWriters(t *testing.T) {
 
 // On stock etcd the attack must work, or it shows nothing: the terms rise
 // and hardly anything is written.
-func TestAttackDeposesStock(t *testing.T) {
+func TestAttackDisruptsStockEtcd(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultAttack()
 	cfg.Programs, cfg.Duration = p, 4*time.Second
@@ -63,16 +63,16 @@ func TestAttackDeposesStock(t *testing.T) {
 	if n["terms"] < 10 || n["during_per_s"] > n["before_per_s"]/2 || n["longest_gap_ms"] < 100 || n["sent"] == 0 || n["refused"] == 2*n["sent"] {
 		t.Errorf("%+v", n)
 	}
-	empty(t, p.Dir)
+	checkCleanedUp(t, p.Dir)
 }
 
-func TestRunQuiet(t *testing.T) {
+func TestRunQuietWritesWithAndWithoutThrottle(t *testing.T) {
 	p := programs(t)
 	for _, throttle := range []int{0, 50} {
 		got := results(t, RunQuiet, QuietConfig{Programs: p, Members: 3, Writers: 4, Duration: 2 * time.Second, Throttle: throttle})
 		if len(got) != 1 || got[0].Skipped == "" && (got[0].Base["writes"] == 0 || got[0].Ours["writes"] == 0) {
 			t.Errorf("%+v", got)
 		}
-		empty(t, p.Dir)
+		checkCleanedUp(t, p.Dir)
 	}
 }

@@ -34,7 +34,7 @@ func DefaultMessages() MessagesConfig {
 
 // Validate returns all faults at once.
 func (c MessagesConfig) Validate() error {
-	errs := c.Programs.faults()
+	errs := c.Programs.validate()
 	for _, n := range c.Members {
 		errs.add(n < 2, "%d members send nothing to each other: use 2 or more", n)
 	}

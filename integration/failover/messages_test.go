@@ -9,12 +9,12 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// TestRunMessages: real clusters.
-func TestRunMessages(t *testing.T) {
+// TestRunMessagesCountsPackets: real clusters.
+func TestRunMessagesCountsPackets(t *testing.T) {
 	p := programs(t)
 	cfg := MessagesConfig{Programs: p, Members: []int{3}, Writers: []int{0, 1}, Duration: time.Second, Trials: 1}
 	got := results(t, RunMessages, cfg)
-	empty(t, p.Dir)
+	checkCleanedUp(t, p.Dir)
 	if len(got) > 0 && got[0].Skipped != "" {
 		testenv.SkipOrFail(t, got[0].Skipped, testenv.Bridges()...)
 	}
@@ -38,7 +38,7 @@ func TestRunMessages(t *testing.T) {
 	}
 }
 
-func TestMessagesConfig(t *testing.T) {
+func TestMessagesConfigReportsAllErrors(t *testing.T) {
 	err := MessagesConfig{Members: []int{1}, Writers: []int{-1}, Duration: time.Millisecond, Trials: -1}.Validate()
 	for _, want := range []string{"1 members", "-1 writers", "a count of 1ms", "-1 trials", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -36,8 +36,8 @@ func DefaultPartition() PartitionConfig {
 
 // Validate returns all faults at once.
 func (c PartitionConfig) Validate() error {
-	_, unknown := named(Scenarios(), c.Scenarios)
-	errs := append(c.Programs.faults(), unknown...)
+	_, unknown := selectByName(Scenarios(), c.Scenarios)
+	errs := append(c.Programs.validate(), unknown...)
 	errs.add(c.Duration < 2*lagFirst, "a partition of %v shows nothing: use %v or more", c.Duration, 2*lagFirst)
 	errs.trials(c.Trials)
 	return errors.Join(errs...)
@@ -64,7 +64,7 @@ func RunPartitions(ctx context.Context, cfg PartitionConfig, report func(measure
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	scenarios, _ := named(Scenarios(), cfg.Scenarios)
+	scenarios, _ := selectByName(Scenarios(), cfg.Scenarios)
 	return measure.Each(ctx, cfg.run(report), scenarios, func(sc Scenario) ([]measure.Result, error) {
 		all := cfg.comparison("partition", sc.Name, PartitionMetrics, map[string]any{
 			"scenario": sc.Name, "what": sc.What, "members": sc.Members, "seconds": cfg.Duration.Seconds(),
@@ -84,19 +84,19 @@ func (all *comparison) partition(ctx context.Context, cfg PartitionConfig, sc *S
 		return err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
-	leader, rest := s.numbers()
-	x := exposure{
+	leader, rest := s.memberIndexes()
+	x := experiment{
 		duration: cfg.Duration, clients: 1, through: append(rest, leader), timeout: partitionTimeout,
-		mend: func(context.Context) error { return l.Only(nil) },
+		repair: func(context.Context) error { return l.Only(nil) },
 	}
 	for _, st := range sc.steps(leader, rest, cfg.Duration) {
-		x.steps = append(x.steps, timed{st.at, func(context.Context) error { return l.Only(st.cut) }})
+		x.steps = append(x.steps, timedStep{st.at, func(context.Context) error { return l.Only(st.cut) }})
 	}
 	if cfg.During != nil {
 		x.during = func(ctx context.Context) { cfg.During(ctx, s.name, s.cluster.Members()) }
 	}
-	r, err := s.expose(ctx, &x)
-	if err = errors.Join(err, r.cold); err != nil {
+	r, err := s.runExperiment(ctx, &x)
+	if err = errors.Join(err, r.warmUpErr); err != nil {
 		return err
 	}
 	n := measure.Numbers{

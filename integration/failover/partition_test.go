@@ -31,7 +31,7 @@ func reachable(from, n int, cut []netns.Link) (all []int) {
 	return all
 }
 
-func links1(i, n int, cut []netns.Link) (k int) {
+func countLinks(i, n int, cut []netns.Link) (k int) {
 	for j := range n {
 		if j != i && !slices.Contains(cut, netns.Link{From: i, To: j}) && !slices.Contains(cut, netns.Link{From: j, To: i}) {
 			k++
@@ -40,8 +40,8 @@ func links1(i, n int, cut []netns.Link) (k int) {
 	return k
 }
 
-// TestScenarios: each cuts what it says.
-func TestScenarios(t *testing.T) {
+// TestScenariosCutExpectedLinks: each cuts what it says.
+func TestScenariosCutExpectedLinks(t *testing.T) {
 	type shape struct {
 		steps   int
 		direct  []int // links of each member in the last step
@@ -78,7 +78,7 @@ func TestScenarios(t *testing.T) {
 		var direct []int
 		hub := 0
 		for i := range s.Members {
-			direct = append(direct, links1(i, s.Members, last))
+			direct = append(direct, countLinks(i, s.Members, last))
 			if direct[i] > direct[hub] {
 				hub = i
 			}
@@ -92,8 +92,8 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// TestRunPartitions: real clusters, the cheapest scenario in which relays matter.
-func TestRunPartitions(t *testing.T) {
+// TestRunPartitionsMeasuresAvailability: real clusters, the cheapest scenario in which relays matter.
+func TestRunPartitionsMeasuresAvailability(t *testing.T) {
 	p := programs(t)
 	cfg := DefaultPartition()
 	cfg.Programs, cfg.Scenarios, cfg.Duration, cfg.Trials = p, []string{"chain-of-four"}, 3*time.Second, 1
@@ -103,7 +103,7 @@ func TestRunPartitions(t *testing.T) {
 	}
 }
 
-func TestPartitionConfig(t *testing.T) {
+func TestPartitionConfigReportsAllErrors(t *testing.T) {
 	err := PartitionConfig{Scenarios: []string{"nonsense"}, Duration: time.Second, Trials: -1}.Validate()
 	for _, want := range []string{"nonsense", "shows nothing", "-1 trials", "stock etcd", "etcd-dv"} {
 		if err == nil || !strings.Contains(err.Error(), want) {

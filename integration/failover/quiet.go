@@ -49,7 +49,7 @@ func DefaultQuiet() QuietConfig {
 
 // Validate returns all faults at once.
 func (c QuietConfig) Validate() error {
-	errs := c.Programs.faults()
+	errs := c.Programs.validate()
 	errs.add(c.Members < 1, "%d members are no cluster: use 1 or more", c.Members)
 	errs.writers(c.Writers, 1)
 	errs.add(c.Duration <= 0, "the duration %v has to be positive", c.Duration)
@@ -92,22 +92,22 @@ func (all *comparison) quiet(ctx context.Context, cfg QuietConfig, name string) 
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
 	for i, m := range s.cluster.Members() {
-		if err = limits.apply(i, m.Pid()); err == nil && s.observed {
-			err = limits.apply(i, m.ObserverPid())
+		if err = limits.apply(i, m.Pid()); err == nil && s.hasSidecars {
+			err = limits.apply(i, m.SidecarPid())
 		}
 		if err != nil {
 			return err
 		}
 	}
-	stop, err := neighbours(runtime.NumCPU())
+	stop, err := startCPUHogs(runtime.NumCPU())
 	if err != nil {
 		return err
 	}
 	defer stop()
 	deaf := 0
-	x := exposure{
+	x := experiment{
 		duration: cfg.Duration, clients: 1, timeout: quietTimeout,
-		mend: func(context.Context) error { stop(); return limits.lift() },
+		repair: func(context.Context) error { stop(); return limits.lift() },
 		seen: func(answers []*clientv3.StatusResponse) {
 			if _, ok := maxTerm(answers); !ok {
 				deaf++
@@ -117,14 +117,14 @@ func (all *comparison) quiet(ctx context.Context, cfg QuietConfig, name string) 
 	for i := range cfg.Writers {
 		x.through = append(x.through, i%cfg.Members)
 	}
-	r, err := s.expose(ctx, &x)
-	if err = errors.Join(err, r.cold); err != nil {
+	r, err := s.runExperiment(ctx, &x)
+	if err = errors.Join(err, r.warmUpErr); err != nil {
 		return err
 	}
 	n := measure.Numbers{
 		"changes": float64(r.changes), "terms": float64(r.terms), "writes_per_s": float64(r.writes) / cfg.Duration.Seconds(), "deaf_polls": float64(deaf),
 	}
-	if s.observed {
+	if s.hasSidecars {
 		if n["posts"], err = s.posts(); err != nil {
 			return err
 		}
@@ -132,8 +132,8 @@ func (all *comparison) quiet(ctx context.Context, cfg QuietConfig, name string) 
 	return all.verified(ctx, s, n)
 }
 
-// neighbours starts n processes that burn a processor each. stop may be called again.
-func neighbours(n int) (stop func(), err error) {
+// startCPUHogs starts n processes that burn a processor each. stop may be called again.
+func startCPUHogs(n int) (stop func(), err error) {
 	var all []*guard.Guard
 	stop = func() {
 		for _, g := range all {

@@ -39,10 +39,10 @@ const (
 	phase  = 200 * time.Millisecond
 	// afterwards is how long they go on after the first write.
 	afterwards = 100 * time.Millisecond
-	// faultLasts is how long a fault goes on at least. A leader that is back after
+	// minFaultDuration is how long a fault goes on at least. A leader that is back after
 	// a moment was no failure but a hiccup, and etcd-dv waits longer for its next
 	// one.
-	faultLasts = 2 * time.Second
+	minFaultDuration = 2 * time.Second
 	// block is how many trials a cluster makes. Without Config.Together it is the other
 	// system's turn only then, as ten etcds on a few processors measure each other.
 	block = 5
@@ -78,7 +78,7 @@ func DefaultConfig() Config {
 
 // Validate returns all faults at once.
 func (c Config) Validate() error {
-	errs := c.Programs.faults()
+	errs := c.Programs.validate()
 	for _, f := range c.Faults {
 		errs.add(!slices.Contains(Faults(), f), "fault %q is unknown: use any of %v", f, Faults())
 	}
@@ -183,7 +183,7 @@ func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names [
 	}
 	var systems []*system
 	for _, name := range names {
-		l, failed := newLab(ctx, c.fault, dir, c.members, cfg.RTT)
+		l, failed := newEnvironment(ctx, c.fault, dir, c.members, cfg.RTT)
 		if failed != nil {
 			return failed
 		}
@@ -218,7 +218,7 @@ func (all *comparison) runBlock(ctx context.Context, cfg Config, c cell, names [
 // trial breaks the leaders of systems under load, one after the other, measures, and mends
 // them all at once. They have settled before and after.
 func trial(ctx context.Context, cfg Config, systems []*system, writers int, wait time.Duration) ([]measure.Numbers, error) {
-	loadFor := faultLasts
+	loadFor := minFaultDuration
 	if len(systems) > 1 { // the next one is measured meanwhile
 		loadFor = 0
 	}
@@ -226,7 +226,7 @@ func trial(ctx context.Context, cfg Config, systems []*system, writers int, wait
 	for _, s := range systems {
 		clients := startSequential(ctx, s.kvs(s.others(s.view.leader)), cfg.Deadline, s.ledger)
 		defer clients.finish()
-		o, err := s.strike(ctx, writers, wait, cfg.Bound, loadFor)
+		o, err := s.inject(ctx, writers, wait, cfg.Bound, loadFor)
 		if err != nil {
 			return nil, err
 		}
@@ -234,11 +234,11 @@ func trial(ctx context.Context, cfg Config, systems []*system, writers int, wait
 		o.clients = clients
 		outages = append(outages, o)
 	}
-	pause(ctx, faultLasts-time.Since(outages[len(outages)-1].first.since))
+	pause(ctx, minFaultDuration-time.Since(outages[len(outages)-1].first.since))
 	numbers, errs := make([]measure.Numbers, len(systems)), make([]error, len(systems))
 	var wg sync.WaitGroup
 	for i, s := range systems {
-		wg.Go(func() { numbers[i], errs[i] = s.mend(ctx, outages[i], cfg.Bound) })
+		wg.Go(func() { numbers[i], errs[i] = s.repair(ctx, outages[i], cfg.Bound) })
 	}
 	wg.Wait()
 	return numbers, errors.Join(errs...)
@@ -248,14 +248,14 @@ func trial(ctx context.Context, cfg Config, systems []*system, writers int, wait
 type outage struct {
 	before  view
 	index   int // of the leader among the members
-	first   *first
+	first   *firstWrite
 	writes  float64 // acknowledged around the fault
 	clients *sequentialClients
 }
 
-// strike breaks the leader after writers have written for wait. They go on until the first
+// inject breaks the leader after writers have written for wait. They go on until the first
 // write, or for loadFor after the fault if that is longer.
-func (s *system) strike(ctx context.Context, writers int, wait, bound, loadFor time.Duration) (outage, error) {
+func (s *system) inject(ctx context.Context, writers int, wait, bound, loadFor time.Duration) (outage, error) {
 	o := outage{before: s.view, index: slices.Index(s.cluster.Members(), s.view.leader)}
 	writes := s.ledger.Writes()
 	load := s.startLoad(ctx, writers)
@@ -265,14 +265,14 @@ func (s *system) strike(ctx context.Context, writers int, wait, bound, loadFor t
 	}
 	probing, done := context.WithCancel(ctx)
 	defer done()
-	o.first = newFirst(time.Now(), o.before.term)
+	o.first = newFirstWrite(time.Now(), o.before.term)
 	load.to(o.first)
 	probes := make(chan struct{})
 	go func() {
 		defer close(probes)
 		probe(probing, s.kvs(s.others(o.before.leader)), probeTimeout+tripsOfPut*s.rtt, s.ledger, o.first.add)
 	}()
-	err := s.lab.strike(o.index, o.before.leader)
+	err := s.env.inject(o.index, o.before.leader)
 	if err == nil {
 		await(ctx, o.first.found, bound)
 	}
@@ -284,12 +284,12 @@ func (s *system) strike(ctx context.Context, writers int, wait, bound, loadFor t
 	return o, err
 }
 
-// mend ends an outage, and returns its numbers when the cluster has settled.
-func (s *system) mend(ctx context.Context, o outage, bound time.Duration) (measure.Numbers, error) {
+// repair ends an outage, and returns its numbers when the cluster has settled.
+func (s *system) repair(ctx context.Context, o outage, bound time.Duration) (measure.Numbers, error) {
 	// A leader that came back would complete requests that a lasting fault makes fail.
 	requests := o.clients.finish()
 	answers := s.statuses(ctx, s.others(o.before.leader))
-	if err := errors.Join(s.lab.mend(ctx, o.index, o.before.leader), context.Cause(ctx)); err != nil {
+	if err := errors.Join(s.env.repair(ctx, o.index, o.before.leader), context.Cause(ctx)); err != nil {
 		return nil, err
 	}
 	seen := leaders{o.before.term: 1}
@@ -302,7 +302,7 @@ func (s *system) mend(ctx context.Context, o outage, bound time.Duration) (measu
 	return n, err
 }
 
-func measured(f *first, before uint64, answers []*clientv3.StatusResponse, seen leaders, bound time.Duration) measure.Numbers {
+func measured(f *firstWrite, before uint64, answers []*clientv3.StatusResponse, seen leaders, bound time.Duration) measure.Numbers {
 	n := measure.Numbers{"changes": float64(seen.changes()), "terms": 0, "not_within": 0}
 	took, within := f.took()
 	if !within || took > bound {

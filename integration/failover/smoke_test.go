@@ -18,7 +18,7 @@ import (
 )
 
 // shortDeadline keeps a request that hangs from making a trial longer than its fault lasts anyway.
-const shortDeadline = faultLasts
+const shortDeadline = minFaultDuration
 
 // needsOf is what this machine must have for a fault.
 func needsOf(fault string) []testenv.Requirement {
@@ -44,7 +44,7 @@ func results[C any](t *testing.T, run func(context.Context, C, func(measure.Resu
 func result[C any](t *testing.T, p Programs, run func(context.Context, C, func(measure.Result)) error, cfg C, all ...testenv.Requirement) measure.Result {
 	t.Helper()
 	got := results(t, run, cfg)
-	empty(t, p.Dir)
+	checkCleanedUp(t, p.Dir)
 	if len(got) != 1 {
 		t.Fatalf("%+v", got)
 	}
@@ -70,8 +70,8 @@ func programs(t *testing.T) Programs {
 	return p
 }
 
-// empty fails if a run left something behind.
-func empty(t *testing.T, dir string) {
+// checkCleanedUp fails if a run left something behind.
+func checkCleanedUp(t *testing.T, dir string) {
 	t.Helper()
 	if left, _ := filepath.Glob(filepath.Join(dir, "*")); left != nil {
 		t.Errorf("left behind: %v", left)
@@ -84,9 +84,9 @@ func empty(t *testing.T, dir string) {
 
 // A fault on real processes: it must cost a term, and nothing may be lost. The other faults take
 // longer.
-func TestRun(t *testing.T) { runFault(t, programs(t), Kill, false) }
+func TestRunMeasuresFailoverAfterKill(t *testing.T) { runFault(t, programs(t), Kill, false) }
 
-func TestRunTogether(t *testing.T) { runFault(t, programs(t), Kill, true) }
+func TestRunMeasuresConcurrentClusters(t *testing.T) { runFault(t, programs(t), Kill, true) }
 
 func runFault(t *testing.T, p Programs, fault string, together bool) {
 	p.Dir, p.Progress = t.TempDir(), t.Logf
@@ -121,11 +121,11 @@ func runFault(t *testing.T, p Programs, fault string, together bool) {
 
 // Ctrl-C in the middle of a fault leaves nothing: not even a frozen disk or a
 // member in a namespace.
-func TestInterrupted(t *testing.T) {
+func TestCloseDuringFaultCleansUp(t *testing.T) {
 	p := programs(t)
 	for _, fault := range []string{Cut, Stall} {
 		t.Run(fault, func(t *testing.T) {
-			l, err := newLab(t.Context(), fault, t.TempDir(), 3, 0)
+			l, err := newEnvironment(t.Context(), fault, t.TempDir(), 3, 0)
 			if errors.Is(err, ErrUnavailable) {
 				testenv.SkipOrFail(t, err.Error(), needsOf(fault)...)
 			}
@@ -142,7 +142,7 @@ func TestInterrupted(t *testing.T) {
 				pids = append(pids, m.Pid())
 			}
 			i := slices.Index(s.cluster.Members(), s.view.leader)
-			if err := l.strike(i, s.view.leader); err != nil {
+			if err := l.inject(i, s.view.leader); err != nil {
 				t.Fatal(err)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -158,13 +158,13 @@ func TestInterrupted(t *testing.T) {
 					t.Errorf("member %d lives on", pid)
 				}
 			}
-			empty(t, p.Dir)
+			checkCleanedUp(t, p.Dir)
 		})
 	}
 }
 
 // The control of the read-back: a write that somebody deletes is found missing.
-func TestVerifyFindsWhatIsLost(t *testing.T) {
+func TestVerifyDetectsLostWrite(t *testing.T) {
 	p := programs(t)
 	s, err := openSystem(t.Context(), Stock, p, 3, signals{})
 	if err != nil {
@@ -186,8 +186,8 @@ func TestVerifyFindsWhatIsLost(t *testing.T) {
 	}
 }
 
-// TestKillLeader: with no majority left there must be an error, not a time.
-func TestKillLeader(t *testing.T) {
+// TestKillLeaderFailsWithoutQuorum: with no majority left there must be an error, not a time.
+func TestKillLeaderFailsWithoutQuorum(t *testing.T) {
 	p := programs(t)
 	c, err := cluster.New(t.Context(), cluster.Config{Binary: p.Stock, Size: 2, Dir: p.Dir})
 	if err != nil {

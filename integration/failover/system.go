@@ -41,15 +41,15 @@ type system struct {
 	dir     string
 	logs    string // folder to keep logs in
 	cluster *cluster.Cluster
-	lab     lab
+	env     environment
 	clients map[*cluster.Member]*clientv3.Client
 	ledger  *ledger.Ledger
 	// fabrics that carried messages when the cluster was new; it has settled again when it
 	// uses no others.
-	fabrics  []string
-	view     view
-	observed bool          // its members are stock etcd with observers
-	rtt      time.Duration // how far apart members are
+	fabrics     []string
+	view        view
+	hasSidecars bool          // its members are stock etcd with observers
+	rtt         time.Duration // how far apart members are
 }
 
 // A view is what all members agree on.
@@ -59,8 +59,8 @@ type view struct {
 }
 
 // openSystem starts a cluster of n members in lab, and waits until it has settled.
-func openSystem(ctx context.Context, name string, p Programs, n int, l lab, args ...string) (_ *system, err error) {
-	s := &system{name: name, logs: p.Logs, lab: l, ledger: ledger.New(Prefix), clients: map[*cluster.Member]*clientv3.Client{}}
+func openSystem(ctx context.Context, name string, p Programs, n int, l environment, args ...string) (_ *system, err error) {
+	s := &system{name: name, logs: p.Logs, env: l, ledger: ledger.New(Prefix), clients: map[*cluster.Member]*clientv3.Client{}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.close())
@@ -80,8 +80,8 @@ func openSystem(ctx context.Context, name string, p Programs, n int, l lab, args
 	}
 	if name == DV {
 		cfg.Binary, cfg.Args = p.DV, slices.Concat(args, p.DVArgs)
-		if s.observed = p.Beside != ""; s.observed {
-			cfg.Observer = []string{p.Beside, "sidecar"}
+		if s.hasSidecars = p.Sidecar != ""; s.hasSidecars {
+			cfg.Sidecar = []string{p.Sidecar, "sidecar"}
 		}
 	}
 	if s.cluster, err = cluster.New(ctx, cfg); err != nil {
@@ -106,12 +106,12 @@ func (s *system) close() error {
 		c.Close()
 	}
 	// A process that waits for a disk cannot end.
-	err := s.lab.release()
+	err := s.env.release()
 	if s.cluster != nil {
 		err = errors.Join(err, s.keepLogs())
 		s.cluster.Close()
 	}
-	err = errors.Join(err, s.lab.close())
+	err = errors.Join(err, s.env.close())
 	if s.dir != "" {
 		err = errors.Join(err, os.RemoveAll(s.dir))
 	}
@@ -132,7 +132,7 @@ func (s *system) keepLogs() error {
 		if err != nil {
 			return fmt.Errorf("keep the log of %s: %w", m.Name, err)
 		}
-		observed, _ := os.ReadFile(m.ObserverLogPath()) // most have none
+		observed, _ := os.ReadFile(m.SidecarLogPath()) // most have none
 		if err := os.WriteFile(filepath.Join(dir, m.Name+".log"), append(text, observed...), 0o644); err != nil {
 			return fmt.Errorf("keep the log of %s: %w", m.Name, err)
 		}
@@ -261,7 +261,7 @@ func (s *system) settle(ctx context.Context) (leaders, error) {
 // settleFor, then takes what there is: a better fabric comes after a first one.
 // It does so on both sides if both are etcd-dv: they have to be treated alike.
 func (s *system) firstFabrics(ctx context.Context) {
-	if s.observed || len(s.cluster.Members()) == 1 {
+	if s.hasSidecars || len(s.cluster.Members()) == 1 {
 		return
 	}
 	if s.name != DV {
@@ -309,8 +309,8 @@ func (s *system) fabricNames() string { return strings.Join(s.fabrics, ",") }
 // posts is how often observers have told their members to campaign.
 func (s *system) posts() (n float64, err error) {
 	for _, m := range s.cluster.Members() {
-		log, err := os.ReadFile(m.ObserverLogPath())
-		if err != nil || m.ObserverPid() == 0 {
+		log, err := os.ReadFile(m.SidecarLogPath())
+		if err != nil || m.SidecarPid() == 0 {
 			return 0, fmt.Errorf("the observer of %s has ended: %w", m.Name, errors.Join(err, errors.New(string(log))))
 		}
 		n += float64(strings.Count(string(log), sidecar.LogPosted))

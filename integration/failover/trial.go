@@ -20,14 +20,14 @@ const (
 	// leaderEvery is how often each member is asked who leads, which is the resolution
 	// of TrialResult.TimeToLeader.
 	leaderEvery = 5 * time.Millisecond
-	// askTimeout bounds each of these questions.
-	askTimeout = 500 * time.Millisecond
+	// pollTimeout bounds each of these questions.
+	pollTimeout = 500 * time.Millisecond
 	// openTimeout bounds a write of the load, and maxOpen how many are under way: a
 	// further one does not begin.
 	openTimeout = 2 * time.Second
 	maxOpen     = 256
-	// lookTries is how often the leader is asked for before the fault.
-	lookTries = 50
+	// leaderLookupTries is how often the leader is asked for before the fault.
+	leaderLookupTries = 50
 	// maxRate and maxTrial bound a trial's load and length, maxTrialMembers its cluster.
 	maxRate         = 10_000
 	maxTrial        = 10 * time.Minute
@@ -101,7 +101,7 @@ func TrialFaults() (names []string) {
 
 // Validate returns all faults at once.
 func (c TrialConfig) Validate() error {
-	errs := c.Programs.faults()
+	errs := c.Programs.validate()
 	f, known := trialFaults[c.Fault]
 	errs.add(!known, "fault %q: use any of %v", c.Fault, TrialFaults())
 	errs.add(c.System != Stock && c.System != DV, "system %q: use %s or %s", c.System, Stock, DV)
@@ -130,7 +130,7 @@ func RunTrial(ctx context.Context, cfg TrialConfig) (r TrialResult, err error) {
 		return r, err
 	}
 	t := &realTrial{TrialConfig: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 1))}
-	var l lab = signals{}
+	var l environment = signals{}
 	if trialFaults[cfg.Fault].links {
 		if t.links, err = netns.New(ctx, cfg.Members); err != nil {
 			return r, err
@@ -183,7 +183,7 @@ func (t *realTrial) measure(ctx context.Context) (r TrialResult, err error) {
 		}
 	}
 	written := t.system.ledger.Writes()
-	if err := t.look(ctx); err != nil {
+	if err := t.findLeader(ctx); err != nil {
 		return r, err
 	}
 	w := newWatcher(t.system)
@@ -203,16 +203,16 @@ func (t *realTrial) measure(ctx context.Context) (r TrialResult, err error) {
 	return r, errors.Join(err, <-inflicted)
 }
 
-// look takes who leads now: it may have changed since the cluster settled.
-func (t *realTrial) look(ctx context.Context) error {
+// findLeader takes who leads now: it may have changed since the cluster settled.
+func (t *realTrial) findLeader(ctx context.Context) error {
 	members := t.system.cluster.Members()
-	for range lookTries {
+	for range leaderLookupTries {
 		answers := t.system.statuses(ctx, members)
 		term, _ := maxTerm(answers)
 		for i, st := range answers {
 			if st != nil && st.RaftTerm == term && st.Leader == st.Header.MemberId {
 				t.system.view = view{members[i], term}
-				t.leader, t.rest = t.system.numbers()
+				t.leader, t.rest = t.system.memberIndexes()
 				return nil
 			}
 		}
@@ -234,20 +234,20 @@ type watcher struct {
 	system *system
 	term   uint64 // before the fault
 
-	mu    sync.Mutex
-	seen  leaders
-	first time.Time // somebody knew the leader of a later term
-	last  uint64    // the highest term
-	says  map[*cluster.Member]*clientv3.StatusResponse
+	mu     sync.Mutex
+	seen   leaders
+	first  time.Time // somebody knew the leader of a later term
+	last   uint64    // the highest term
+	latest map[*cluster.Member]*clientv3.StatusResponse
 }
 
 func newWatcher(s *system) *watcher {
-	return &watcher{system: s, term: s.view.term, last: s.view.term, seen: leaders{}, says: map[*cluster.Member]*clientv3.StatusResponse{}}
+	return &watcher{system: s, term: s.view.term, last: s.view.term, seen: leaders{}, latest: map[*cluster.Member]*clientv3.StatusResponse{}}
 }
 
 func (w *watcher) watch(ctx context.Context, m *cluster.Member) {
 	for ctx.Err() == nil {
-		asked, cancel := context.WithTimeout(ctx, askTimeout)
+		asked, cancel := context.WithTimeout(ctx, pollTimeout)
 		st, err := w.system.clients[m].Status(asked, m.ClientURL)
 		cancel()
 		w.note(m, st, err == nil, time.Now())
@@ -258,11 +258,11 @@ func (w *watcher) watch(ctx context.Context, m *cluster.Member) {
 func (w *watcher) note(m *cluster.Member, st *clientv3.StatusResponse, ok bool, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.says, m)
+	delete(w.latest, m)
 	if !ok {
 		return
 	}
-	w.says[m] = st
+	w.latest[m] = st
 	w.last = max(w.last, st.RaftTerm)
 	if st.Leader == 0 || st.RaftTerm <= w.term {
 		return
@@ -281,7 +281,7 @@ func (w *watcher) result(since time.Time) (elections int, terms uint64, took tim
 	if !w.first.IsZero() {
 		took = w.first.Sub(since)
 	}
-	for _, st := range w.says {
+	for _, st := range w.latest {
 		led = led || st.Leader != 0 && st.Leader == st.Header.MemberId
 	}
 	return len(w.seen), w.last - w.term, took, led
@@ -364,7 +364,7 @@ func restartAll(ctx context.Context, t *realTrial) error {
 		all.Go(func() { errs[i] = m.Restart(ctx) })
 	}
 	all.Wait()
-	return ended(ctx, errors.Join(errs...))
+	return ignoreIfCanceled(ctx, errors.Join(errs...))
 }
 
 // restartOneByOne: one member after the other is stopped and started, the leader last.
@@ -376,15 +376,15 @@ func restartOneByOne(ctx context.Context, t *realTrial) error {
 		}
 		members[i].Stop()
 		if err := members[i].Restart(ctx); err != nil {
-			return ended(ctx, err)
+			return ignoreIfCanceled(ctx, err)
 		}
 		pause(ctx, t.Duration/time.Duration(2*(t.Members+1)))
 	}
 	return nil
 }
 
-// ended is nil for an error that the end of a trial caused.
-func ended(ctx context.Context, err error) error {
+// ignoreIfCanceled is nil for an error that the end of a trial caused.
+func ignoreIfCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
 	}

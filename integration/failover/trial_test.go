@@ -18,8 +18,8 @@ func trialOf(p Programs, system, fault string) TrialConfig {
 		WarmUp: time.Second, Duration: 4 * time.Second, Rate: 100, Seed: 1}
 }
 
-// TestRunTrial: real clusters, a crash on loopback and a cut in namespaces.
-func TestRunTrial(t *testing.T) {
+// TestRunTrialObservesElection: real clusters, a crash on loopback and a cut in namespaces.
+func TestRunTrialObservesElection(t *testing.T) {
 	p := programs(t)
 	for _, c := range []struct{ system, fault string }{{Stock, "crash-leader"}, {DV, "simplex-leader"}} {
 		t.Run(c.system+" "+c.fault, func(t *testing.T) {
@@ -30,7 +30,7 @@ func TestRunTrial(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			empty(t, p.Dir)
+			checkCleanedUp(t, p.Dir)
 			t.Logf("%+v", r)
 			if r.Elections < 1 || r.Terms < 1 || r.TimeToLeader <= 0 || r.TimeToLeader > 4*time.Second || r.Unavailable <= 0 || r.Acked == 0 || !r.Led {
 				t.Errorf("%+v", r)
@@ -39,7 +39,7 @@ func TestRunTrial(t *testing.T) {
 	}
 }
 
-func TestTrialValidate(t *testing.T) {
+func TestTrialConfigReportsAllErrors(t *testing.T) {
 	c := trialOf(Programs{Stock: "/no/stock", DV: "/no/dv"}, "neither", "nonsense")
 	c.Members, c.Heartbeat, c.Rate, c.Duration = 10, 1500*time.Microsecond, 0, time.Hour
 	err := c.Validate()
@@ -54,8 +54,8 @@ func TestTrialValidate(t *testing.T) {
 	}
 }
 
-// TestWatcher: leaders of later terms count, each once, and who said so last.
-func TestWatcher(t *testing.T) {
+// TestWatcherCountsEachNewLeaderOnce: leaders of later terms count, each once, and who said so last.
+func TestWatcherCountsEachNewLeaderOnce(t *testing.T) {
 	w := newWatcher(&system{view: view{term: 3}})
 	a, b := &cluster.Member{}, &cluster.Member{}
 	begin := time.Now()

@@ -20,10 +20,10 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-func TestFirst(t *testing.T) {
+func TestFirstWriteKeepsEarliestAckOfNewTerm(t *testing.T) {
 	since := time.Unix(100, 0)
 	at := func(ms int) time.Time { return since.Add(time.Duration(ms) * time.Millisecond) }
-	f := newFirst(since, 7)
+	f := newFirstWrite(since, 7)
 	for _, a := range []ack{
 		{at(-1), at(5), 8}, // begun before the fault
 		{at(1), at(2), 7},  // acknowledged by the old leader
@@ -46,8 +46,8 @@ func TestFirst(t *testing.T) {
 	}
 }
 
-func TestMeasured(t *testing.T) {
-	f := newFirst(time.Unix(100, 0), 3)
+func TestMeasuredCapsFailoverTimeAtBound(t *testing.T) {
+	f := newFirstWrite(time.Unix(100, 0), 3)
 	answers := []*clientv3.StatusResponse{nil, {RaftTerm: 5}}
 	if got := measured(f, 3, answers, leaders{3: 1, 5: 2}, time.Second); got["not_within"] != 1 || got["ms"] != 1000 || got["terms"] != 2 || got["changes"] != 1 {
 		t.Errorf("no write: %+v", got)
@@ -66,7 +66,7 @@ func status(id, leader, term, index, applied uint64) *clientv3.StatusResponse {
 	return &clientv3.StatusResponse{Header: &etcdserverpb.ResponseHeader{MemberId: id}, Leader: leader, RaftTerm: term, RaftIndex: index, RaftAppliedIndex: applied}
 }
 
-func TestAgreed(t *testing.T) {
+func TestAgreedRequiresIdenticalStatuses(t *testing.T) {
 	members := []*cluster.Member{{Name: "a"}, {Name: "b"}}
 	if v, ok := agreed(members, []*clientv3.StatusResponse{status(1, 2, 5, 9, 9), status(2, 2, 5, 9, 9)}); !ok || v.leader != members[1] || v.term != 5 {
 		t.Errorf("%+v, %v", v, ok)
@@ -87,21 +87,21 @@ func TestAgreed(t *testing.T) {
 	}
 }
 
-// taker takes every write.
-type taker struct{ clientv3.KV }
+// acceptingKV takes every write.
+type acceptingKV struct{ clientv3.KV }
 
-func (taker) Put(context.Context, string, string, ...clientv3.OpOption) (*clientv3.PutResponse, error) {
+func (acceptingKV) Put(context.Context, string, string, ...clientv3.OpOption) (*clientv3.PutResponse, error) {
 	return &clientv3.PutResponse{}, nil
 }
 
-// TestWarm: a first write that takes long is waited for, one that never comes is not.
-func TestWarm(t *testing.T) {
+// TestWarmWaitsForFirstWrite: a first write that takes long is waited for, one that never comes is not.
+func TestWarmWaitsForFirstWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &system{ledger: ledger.New(Prefix)}
 		var writer sync.WaitGroup
 		writer.Go(func() {
 			time.Sleep(10 * warmUp)
-			s.ledger.Put(t.Context(), taker{}, newKey(), 1)
+			s.ledger.Put(t.Context(), acceptingKV{}, newKey(), 1)
 		})
 		if err := s.warm(t.Context(), warmUp); err != nil || s.ledger.Writes() != 1 {
 			t.Errorf("%v, with %d writes", err, s.ledger.Writes())
@@ -113,7 +113,7 @@ func TestWarm(t *testing.T) {
 	})
 }
 
-func TestLeaders(t *testing.T) {
+func TestLeadersCountsOnlyTermsWithLeader(t *testing.T) {
 	l := leaders{4: 1}
 	l.note([]*clientv3.StatusResponse{nil, status(1, 0, 5, 0, 0), status(2, 1, 4, 0, 0)})
 	if l.changes() != 0 {
@@ -131,7 +131,7 @@ func TestLeaders(t *testing.T) {
 	}
 }
 
-func TestGaps(t *testing.T) {
+func TestGapsTracksLongestGap(t *testing.T) {
 	at := func(ms int) time.Time { return time.Unix(100, 0).Add(time.Duration(ms) * time.Millisecond) }
 	var g gaps
 	g.note(at(-500))
@@ -147,7 +147,7 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-func TestConfigListsAllFaults(t *testing.T) {
+func TestConfigsReportAllErrors(t *testing.T) {
 	err := Config{Programs: Programs{Stock: "/no/stock", DV: "/no/dv"}, Faults: []string{"flood", Cut}, Members: []int{2}, Writers: []int{0}, Trials: -1, Bound: -1, Together: true}.Validate()
 	for _, want := range []string{"stock etcd: ", "etcd-dv: ", `fault "flood"`, "2 members", "0 writers", "-1 trials", "bound", "run together"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -186,7 +186,7 @@ func TestConfigListsAllFaults(t *testing.T) {
 	}
 }
 
-func TestPlan(t *testing.T) {
+func TestConfigEnumeratesCellsAndEstimatesDuration(t *testing.T) {
 	c := Config{Faults: []string{Kill, Cut}, Members: []int{3, 5}, Writers: []int{1, 16}, Trials: 2}
 	got := c.cells()
 	if len(got) != 8 || got[0] != (cell{Kill, 3, 1}) || got[1] != (cell{Kill, 3, 16}) || got[7] != (cell{Cut, 5, 16}) {
@@ -200,7 +200,7 @@ func TestPlan(t *testing.T) {
 	}
 }
 
-func TestLimits(t *testing.T) {
+func TestLimitsWritesCgroupFiles(t *testing.T) {
 	for name, tc := range map[string]struct {
 		files []string
 		want  map[string]string // file of the group, and what is in it
@@ -239,7 +239,7 @@ func TestLimits(t *testing.T) {
 }
 
 // A member in a real group gets no more than its share.
-func TestLimitHolds(t *testing.T) {
+func TestLimitsMovesProcessIntoCgroup(t *testing.T) {
 	l, err := newLimits(20, 1)
 	if errors.Is(err, ErrUnavailable) {
 		testenv.SkipOrFail(t, err.Error(), testenv.CPULimits()...)
@@ -264,21 +264,21 @@ func inGroup(dir string, pid int) error {
 	return err
 }
 
-func TestNeighboursEnd(t *testing.T) {
-	stop, err := neighbours(2)
+func TestCPUHogsExitWhenStopped(t *testing.T) {
+	stop, err := startCPUHogs(2)
 	if err != nil {
 		t.Fatal(err)
 	}
 	stop() // goleak would see one that was not waited for
 }
 
-func TestKillNeedsNothing(t *testing.T) {
-	if _, err := newLab(t.Context(), Kill, t.TempDir(), 3, 0); err != nil {
+func TestKillFaultNeedsNoPrivileges(t *testing.T) {
+	if _, err := newEnvironment(t.Context(), Kill, t.TempDir(), 3, 0); err != nil {
 		t.Errorf("kill needs nothing: %v", err)
 	}
 }
 
-func TestPauseEnds(t *testing.T) {
+func TestPauseReturnsOnCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	pause(ctx, time.Hour)

@@ -207,7 +207,7 @@ func onLink(t *testing.T, s netns.Shape) *watched {
 
 // lie has the first member lead, and begin an attack.
 func lie(t *testing.T, attack string) *watched {
-	binaries := [3]string{must(cluster.Build(t.Context(), cluster.Liar))(t)}
+	binaries := [3]string{must(cluster.Build(t.Context(), cluster.Byzantine))(t)}
 	w := watch(t, cluster.Config{
 		Env:   map[string]string{byzantine.Env: attack},
 		Place: func(i int, _ string) (cluster.Place, error) { return cluster.Place{Binary: binaries[i]}, nil },

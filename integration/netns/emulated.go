@@ -28,7 +28,7 @@ const (
 type Emulated struct {
 	Hosts
 	ports   []*os.File         // the members' devices
-	numbers map[netip.Addr]int // of members
+	indexes map[netip.Addr]int // of members
 	transit *transit
 	done    chan struct{}
 	wg      sync.WaitGroup
@@ -39,10 +39,10 @@ type Emulated struct {
 
 // NewEmulated makes a network whose links are good; guard.ErrUnavailable if it cannot be had.
 func NewEmulated(ctx context.Context, members int) (*Emulated, error) {
-	if err := need(); err != nil {
+	if err := checkPrerequisites(); err != nil {
 		return nil, err
 	}
-	e := &Emulated{done: make(chan struct{}), numbers: map[netip.Addr]int{}, lines: map[Link]*line{}}
+	e := &Emulated{done: make(chan struct{}), indexes: map[netip.Addr]int{}, lines: map[Link]*line{}}
 	e.transit = newTransit(func(to int, p packet) {
 		_, _ = e.ports[to].Write(p) // a device that is full or gone loses it
 	})
@@ -68,7 +68,7 @@ func (e *Emulated) open(ctx context.Context, members int) error {
 		if err := e.connect(ctx, i); err != nil {
 			return err
 		}
-		e.numbers[netip.MustParseAddr(Host(i))] = i
+		e.indexes[netip.MustParseAddr(Host(i))] = i
 		for j := range i {
 			for _, k := range Both(i, j) {
 				e.lines[k] = &line{rng: rand.New(rand.NewPCG(uint64(k.From), uint64(k.To)))}
@@ -108,13 +108,13 @@ func (h *Hosts) SetMTU(ctx context.Context, mtu int) error {
 }
 
 func (e *Emulated) read(from int) {
-	room := make([]byte, maxPacket)
+	buf := make([]byte, maxPacket)
 	for {
-		n, err := e.ports[from].Read(room)
+		n, err := e.ports[from].Read(buf)
 		if err != nil {
 			return // the file was closed, or its device is gone
 		}
-		if p := packet(room[:n]); p.valid() {
+		if p := packet(buf[:n]); p.valid() {
 			e.forward(from, p, time.Now())
 		}
 	}
@@ -122,7 +122,7 @@ func (e *Emulated) read(from int) {
 
 // forward sends a packet on its way. It does not keep it.
 func (e *Emulated) forward(from int, p packet, now time.Time) {
-	to, ok := e.numbers[p.target()]
+	to, ok := e.indexes[p.target()]
 	if !ok || to == from {
 		return // the kernel speaks to groups as well
 	}

@@ -27,8 +27,8 @@ func emulated(t *testing.T, members int) *Emulated {
 	return e
 }
 
-// TestEmulated: datagrams come, and take as long as they should.
-func TestEmulated(t *testing.T) {
+// TestEmulatedAppliesDelayAndLoss: datagrams come, and take as long as they should.
+func TestEmulatedAppliesDelayAndLoss(t *testing.T) {
 	const delay = 30 * time.Millisecond
 	l := emulated(t, 3)
 	e, number := newEchoes(t, &l.Hosts), byte(0)
@@ -51,9 +51,9 @@ func TestEmulated(t *testing.T) {
 	}
 }
 
-// TestTooBig: a kernel believes what a router tells it of its MTU, and makes its packets
+// TestSenderAdaptsToPathMTU: a kernel believes what a router tells it of its MTU, and makes its packets
 // smaller; without a word they vanish.
-func TestTooBig(t *testing.T) {
+func TestSenderAdaptsToPathMTU(t *testing.T) {
 	l := emulated(t, 2)
 	e, number := newEchoes(t, &l.Hosts), byte(0)
 	answered := func() bool { number++; return e.ask(Link{0, 1}, number, 1300) }
@@ -70,7 +70,7 @@ func TestTooBig(t *testing.T) {
 	}
 }
 
-func TestSetMTU(t *testing.T) {
+func TestSetMTUChangesAllDevices(t *testing.T) {
 	l := emulated(t, 2)
 	if err := l.SetMTU(t.Context(), 576); err != nil {
 		t.Fatal(err)

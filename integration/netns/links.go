@@ -10,8 +10,8 @@ import (
 // A Link is what one member sends to another one, by their numbers.
 type Link struct{ From, To int }
 
-// nobodysMAC is the hardware address of no member.
-const nobodysMAC = "02:00:00:00:ff:ff"
+// unusedMAC is the hardware address of no member.
+const unusedMAC = "02:00:00:00:ff:ff"
 
 func macOf(i int) string { return fmt.Sprintf("02:00:00:00:00:%02x", i+1) }
 
@@ -22,7 +22,7 @@ func (n *Network) set(k Link, cut bool) error {
 	}
 	mac := macOf(k.To)
 	if cut {
-		mac = nobodysMAC
+		mac = unusedMAC
 	}
 	n.cuts[k] = cut
 	return n.batches[k.From].WriteLinef("neigh replace %s lladdr %s dev %s nud permanent", Host(k.To), mac, device)

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestLinks: a link that is cut carries nothing in that direction, and all others do.
-func TestLinks(t *testing.T) {
+// TestOnlyCutsGivenLinks: a link that is cut carries nothing in that direction, and all others do.
+func TestOnlyCutsGivenLinks(t *testing.T) {
 	l := links(t, 3)
 	e, number := newEchoes(t, &l.Hosts), byte(0)
 	for _, c := range []struct {
@@ -29,8 +29,8 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestCut: Cut returns when links are as it says, and not while they are otherwise.
-func TestCut(t *testing.T) {
+// TestCutWaitsUntilLinksMatch: Cut returns when links are as it says, and not while they are otherwise.
+func TestCutWaitsUntilLinksMatch(t *testing.T) {
 	l := links(t, 3)
 	for _, cut := range [][]Link{{{0, 1}}, Around(2, 3), nil} {
 		if err := l.Cut(t.Context(), cut); err != nil {

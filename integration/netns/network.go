@@ -45,13 +45,13 @@ type Network struct {
 	cuts    map[Link]bool
 }
 
-func need() error {
+func checkPrerequisites() error {
 	return guard.RequireRoot("a network namespace for each member", "unshare", "nsenter", "ip")
 }
 
 // New makes a network; guard.ErrUnavailable if it cannot be had.
 func New(ctx context.Context, members int) (*Network, error) {
-	if err := need(); err != nil {
+	if err := checkPrerequisites(); err != nil {
 		return nil, err
 	}
 	n := &Network{cuts: map[Link]bool{}}

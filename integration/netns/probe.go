@@ -86,7 +86,7 @@ func (n *Network) probe() (lost []Link, err error) {
 	}
 	time.Sleep(probeWait)
 	for to, c := range conns {
-		came, err := waiting(c)
+		came, err := drain(c)
 		if err != nil {
 			return nil, err
 		}
@@ -99,8 +99,8 @@ func (n *Network) probe() (lost []Link, err error) {
 	return lost, nil
 }
 
-// waiting takes the datagrams that have arrived, a byte of each.
-func waiting(c *net.UDPConn) (came []byte, err error) {
+// drain takes the datagrams that have arrived, a byte of each.
+func drain(c *net.UDPConn) (came []byte, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
 		return nil, err

@@ -18,8 +18,8 @@ func TestParseTraffic(t *testing.T) {
 	}
 }
 
-// TestTraffic: what members send counts, one by one.
-func TestTraffic(t *testing.T) {
+// TestSentCountsEachPacket: what members send counts, one by one.
+func TestSentCountsEachPacket(t *testing.T) {
 	l := links(t, 2)
 	e := newEchoes(t, &l.Hosts)
 	before, err := l.Sent()

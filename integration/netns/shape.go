@@ -46,12 +46,12 @@ type line struct {
 	since  time.Time // when the shape began to apply
 	free   time.Time // when the line will have sent what waits
 	last   time.Time // when the last packet arrives that keeps its order
-	saved  float64   // datagrams that may pass at once
+	tokens float64   // datagrams that may pass at once
 	filled time.Time
 }
 
 func (l *line) set(s Shape, now time.Time) {
-	l.Shape, l.since, l.free, l.saved, l.filled = s, now, now, 0, now
+	l.Shape, l.since, l.free, l.tokens, l.filled = s, now, now, 0, now
 }
 
 func (l *line) happens(percent float64) bool { return percent > 0 && l.rng.Float64()*100 < percent }
@@ -92,12 +92,12 @@ func (l *line) passesUDP(p packet, now time.Time) bool {
 	if l.UDPRate == 0 {
 		return true
 	}
-	l.saved = min(l.UDPRate*burstTime.Seconds(), l.saved+l.UDPRate*now.Sub(l.filled).Seconds())
+	l.tokens = min(l.UDPRate*burstTime.Seconds(), l.tokens+l.UDPRate*now.Sub(l.filled).Seconds())
 	l.filled = now
-	if l.saved < 1 {
+	if l.tokens < 1 {
 		return false
 	}
-	l.saved--
+	l.tokens--
 	return true
 }
 

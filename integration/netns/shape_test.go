@@ -35,8 +35,8 @@ func sent(s Shape, p packet, n int, every time.Duration) (arrived []time.Duratio
 
 const ms = time.Millisecond
 
-// TestShares: so many of 10,000 packets arrive.
-func TestShares(t *testing.T) {
+// TestShapeDeliversExpectedShareOfPackets: so many of 10,000 packets arrive.
+func TestShapeDeliversExpectedShareOfPackets(t *testing.T) {
 	const n = 10_000
 	for name, c := range map[string]struct {
 		shape Shape
@@ -65,8 +65,8 @@ func TestShares(t *testing.T) {
 	}
 }
 
-// TestTimes: packets of 1000 bytes, one each ms, arrive after such a time.
-func TestTimes(t *testing.T) {
+// TestShapeDelaysPackets: packets of 1000 bytes, one each ms, arrive after such a time.
+func TestShapeDelaysPackets(t *testing.T) {
 	for name, c := range map[string]struct {
 		shape       Shape
 		least, most time.Duration

@@ -11,9 +11,9 @@ import (
 // timerStep is how late a timer may be: the runtime waits for whole milliseconds.
 const timerStep = time.Millisecond
 
-// maxUnderWay bounds the packets that have been sent and have not arrived; more are lost, as
+// maxInFlight bounds the packets that have been sent and have not arrived; more are lost, as
 // in a full queue of a router.
-const maxUnderWay = 1 << 15
+const maxInFlight = 1 << 15
 
 // transit holds packets until they arrive. It may be used by several goroutines.
 type transit struct {
@@ -41,7 +41,7 @@ func newTransit(deliver func(int, packet)) *transit {
 func (t *transit) send(to int, p packet, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.all) == maxUnderWay {
+	if len(t.all) == maxInFlight {
 		return
 	}
 	t.sent++

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// TestTransit: packets arrive when they should, those of one time in the order in which they
+// TestTransitDeliversInArrivalOrder: packets arrive when they should, those of one time in the order in which they
 // were sent, and an earlier one does not wait for a later one.
-func TestTransit(t *testing.T) {
+func TestTransitDeliversInArrivalOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin, done := time.Now(), make(chan struct{})
 		type came struct {
@@ -40,13 +40,13 @@ func TestTransit(t *testing.T) {
 	})
 }
 
-// TestTransitIsBounded: what does not fit any more is lost.
-func TestTransitIsBounded(t *testing.T) {
+// TestTransitDropsPacketsWhenFull: what does not fit any more is lost.
+func TestTransitDropsPacketsWhenFull(t *testing.T) {
 	tr := newTransit(nil)
-	for range maxUnderWay + 10 {
+	for range maxInFlight + 10 {
 		tr.send(0, nil, time.Now().Add(time.Hour))
 	}
-	if len(tr.all) != maxUnderWay {
-		t.Errorf("%d packets are under way, want %d", len(tr.all), maxUnderWay)
+	if len(tr.all) != maxInFlight {
+		t.Errorf("%d packets are under way, want %d", len(tr.all), maxInFlight)
 	}
 }

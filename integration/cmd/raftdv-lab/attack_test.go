@@ -29,7 +29,7 @@ func TestAttackProducesEvidenceThatVerifiesOffline(t *testing.T) {
 		}
 		return b
 	}
-	if inside := []byte("internal/audit/byzantine."); bytes.Contains(built(cluster.EtcdDV), inside) || !bytes.Contains(built(cluster.Liar), inside) {
+	if inside := []byte("internal/audit/byzantine."); bytes.Contains(built(cluster.EtcdDV), inside) || !bytes.Contains(built(cluster.Byzantine), inside) {
 		t.Error("package byzantine must be linked into etcd-dv-byzantine and not into etcd-dv")
 	}
 	built(cluster.Etcd)

@@ -145,7 +145,7 @@ func withSidecarFlag(cmd *cobra.Command, p *failover.Programs, run measurement) 
 	return func(ctx context.Context, report func(measure.Result)) (err error) {
 		if *sidecar {
 			p.DV, p.DVArgs = p.Stock, p.StockArgs
-			if p.Beside, err = siblingBinary("raftdv"); err != nil {
+			if p.Sidecar, err = siblingBinary("raftdv"); err != nil {
 				return err
 			}
 		}

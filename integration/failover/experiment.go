@@ -17,49 +17,51 @@ const slotLen = 100 * time.Millisecond
 
 // An exposure is something that happens to a cluster while clients write through its
 // members.
-type exposure struct {
+type experiment struct {
 	duration time.Duration
 	clients  int   // of each member that has some
 	through  []int // those members, by their numbers
 	timeout  time.Duration
-	steps    []timed
-	mend     func(context.Context) error      // undoes all steps
+	steps    []timedStep
+	repair   func(context.Context) error      // undoes all steps
 	during   func(context.Context)            // is called half-way, if not nil
 	seen     func([]*clientv3.StatusResponse) // is told what members say every watchEvery, if not nil
 }
 
-// timed is done at a time after the begin.
-type timed struct {
+// timedStep is done at a time after the begin.
+type timedStep struct {
 	at time.Duration
 	do func(context.Context) error
 }
 
-// exposed is what came of it.
-type exposed struct {
-	cold           error         // no write was acknowledged before it began
+// experimentResult is what came of it.
+type experimentResult struct {
+	warmUpErr      error         // no write was acknowledged before it began
 	writes, failed uint64        // while it went on
 	longest        time.Duration // without a write
-	all            *spans
-	each           []*spans // of each member that clients use
-	changes        int      // of leader, until all had settled afterwards
+	all            *availability
+	each           []*availability // of each member that clients use
+	changes        int             // of leader, until all had settled afterwards
 	terms          uint64
 }
 
-// spans notes in which parts of a time something happened.
-type spans struct {
+// availability notes in which parts of a time something happened.
+type availability struct {
 	begin time.Time
 	hit   []atomic.Bool
 }
 
-func newSpans(d time.Duration) *spans { return &spans{hit: make([]atomic.Bool, d/slotLen)} }
+func newAvailability(d time.Duration) *availability {
+	return &availability{hit: make([]atomic.Bool, d/slotLen)}
+}
 
-func (s *spans) note(at time.Time) {
+func (s *availability) note(at time.Time) {
 	if i := at.Sub(s.begin) / slotLen; at.After(s.begin) && int(i) < len(s.hit) {
 		s.hit[i].Store(true)
 	}
 }
 
-func (s *spans) percent() float64 {
+func (s *availability) percent() float64 {
 	n := 0
 	for i := range s.hit {
 		if s.hit[i].Load() {
@@ -69,8 +71,8 @@ func (s *spans) percent() float64 {
 	return 100 * float64(n) / float64(len(s.hit))
 }
 
-// numbers are those of the leader and of the other members.
-func (s *system) numbers() (leader int, rest []int) {
+// memberIndexes are those of the leader and of the other members.
+func (s *system) memberIndexes() (leader int, rest []int) {
 	for i, m := range s.cluster.Members() {
 		if m == s.view.leader {
 			leader = i
@@ -81,9 +83,9 @@ func (s *system) numbers() (leader int, rest []int) {
 	return leader, rest
 }
 
-// expose writes while x happens, mends it, and waits until the cluster has settled.
-func (s *system) expose(ctx context.Context, x *exposure) (r exposed, err error) {
-	r.all = newSpans(x.duration)
+// runExperiment writes while x happens, mends it, and waits until the cluster has settled.
+func (s *system) runExperiment(ctx context.Context, x *experiment) (r experimentResult, err error) {
+	r.all = newAvailability(x.duration)
 	var begun atomic.Bool
 	var writes atomic.Uint64
 	var g gaps
@@ -96,7 +98,7 @@ func (s *system) expose(ctx context.Context, x *exposure) (r exposed, err error)
 	defer stop()
 	members := s.cluster.Members()
 	for _, i := range x.through {
-		one := newSpans(x.duration)
+		one := newAvailability(x.duration)
 		r.each = append(r.each, one)
 		loads = append(loads, startWriters(ctx, x.clients, s.kvs(members[i:i+1]), x.timeout, s.ledger, func(a ack) {
 			if begun.Load() {
@@ -107,7 +109,7 @@ func (s *system) expose(ctx context.Context, x *exposure) (r exposed, err error)
 			}
 		}))
 	}
-	r.cold = s.warm(ctx, warmUp)
+	r.warmUpErr = s.warm(ctx, warmUp)
 	begin := time.Now()
 	for _, e := range append(slices.Clone(r.each), r.all) {
 		e.begin = begin
@@ -115,7 +117,7 @@ func (s *system) expose(ctx context.Context, x *exposure) (r exposed, err error)
 	g.start(begin)
 	begun.Store(true)
 	seen := leaders{s.view.term: 1}
-	if err := s.playOut(ctx, x, begin, seen); err != nil {
+	if err := s.runSteps(ctx, x, begin, seen); err != nil {
 		return r, err
 	}
 	r.longest, r.writes = g.end(time.Now()), writes.Load()
@@ -123,7 +125,7 @@ func (s *system) expose(ctx context.Context, x *exposure) (r exposed, err error)
 	for _, w := range loads {
 		r.failed += w.failed.Load()
 	}
-	if err := errors.Join(x.mend(ctx), context.Cause(ctx)); err != nil {
+	if err := errors.Join(x.repair(ctx), context.Cause(ctx)); err != nil {
 		return r, err
 	}
 	stop()
@@ -134,8 +136,8 @@ func (s *system) expose(ctx context.Context, x *exposure) (r exposed, err error)
 	return r, err
 }
 
-// playOut does each step when its time has come, and notes who leads until the end.
-func (s *system) playOut(ctx context.Context, x *exposure, begin time.Time, seen leaders) error {
+// runSteps does each step when its time has come, and notes who leads until the end.
+func (s *system) runSteps(ctx context.Context, x *experiment, begin time.Time, seen leaders) error {
 	watched, cancel := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	defer watch.Wait()

@@ -13,19 +13,19 @@ import (
 var ErrUnavailable = guard.ErrUnavailable
 
 // A lab is what members run in, and can break one of them.
-type lab interface {
+type environment interface {
 	place(i int, dir string) (cluster.Place, error)
-	// strike breaks member i, mend undoes it.
-	strike(i int, m *cluster.Member) error
-	mend(ctx context.Context, i int, m *cluster.Member) error
+	// inject breaks member i, mend undoes it.
+	inject(i int, m *cluster.Member) error
+	repair(ctx context.Context, i int, m *cluster.Member) error
 	// release lets all members end; close removes the rest, after they have ended.
 	release() error
 	close() error
 }
 
-// newLab makes the lab for a fault; ErrUnavailable if it is impossible. rtt is how far apart
+// newEnvironment makes the lab for a fault; ErrUnavailable if it is impossible. rtt is how far apart
 // the members are.
-func newLab(ctx context.Context, fault, dir string, members int, rtt time.Duration) (lab, error) {
+func newEnvironment(ctx context.Context, fault, dir string, members int, rtt time.Duration) (environment, error) {
 	switch {
 	case rtt > 0:
 		n, err := netns.NewEmulated(ctx, members)
@@ -33,7 +33,7 @@ func newLab(ctx context.Context, fault, dir string, members int, rtt time.Durati
 			return nil, err
 		}
 		n.Set(netns.Shape{Delay: rtt / 2})
-		return far{signals{stop: fault == Stop}, n}, nil
+		return emulatedNetwork{signals{stop: fault == Stop}, n}, nil
 	case fault == Cut:
 		n, err := netns.New(ctx, members)
 		return network{Network: n}, err
@@ -48,7 +48,7 @@ type signals struct{ stop bool }
 
 func (signals) place(int, string) (cluster.Place, error) { return cluster.Place{}, nil }
 
-func (l signals) strike(_ int, m *cluster.Member) error {
+func (l signals) inject(_ int, m *cluster.Member) error {
 	if l.stop {
 		return m.Pause()
 	}
@@ -56,7 +56,7 @@ func (l signals) strike(_ int, m *cluster.Member) error {
 	return nil
 }
 
-func (l signals) mend(ctx context.Context, _ int, m *cluster.Member) error {
+func (l signals) repair(ctx context.Context, _ int, m *cluster.Member) error {
 	if l.stop {
 		return m.Resume()
 	}
@@ -72,16 +72,18 @@ type network struct {
 	*netns.Network
 }
 
-func (l network) place(i int, dir string) (cluster.Place, error)   { return l.Place(i, dir) }
-func (l network) strike(i int, _ *cluster.Member) error            { return l.Only(netns.Around(i, l.Size())) }
-func (l network) mend(context.Context, int, *cluster.Member) error { return l.Only(nil) }
-func (l network) close() error                                     { return l.Close() }
+func (l network) place(i int, dir string) (cluster.Place, error)     { return l.Place(i, dir) }
+func (l network) inject(i int, _ *cluster.Member) error              { return l.Only(netns.Around(i, l.Size())) }
+func (l network) repair(context.Context, int, *cluster.Member) error { return l.Only(nil) }
+func (l network) close() error                                       { return l.Close() }
 
-// far is the lab whose members are far apart; its faults are signals.
-type far struct {
+// emulatedNetwork is the lab whose members are far apart; its faults are signals.
+type emulatedNetwork struct {
 	signals
 	network *netns.Emulated
 }
 
-func (f far) place(i int, dir string) (cluster.Place, error) { return f.network.Place(i, dir) }
-func (f far) close() error                                   { return f.network.Close() }
+func (f emulatedNetwork) place(i int, dir string) (cluster.Place, error) {
+	return f.network.Place(i, dir)
+}
+func (f emulatedNetwork) close() error { return f.network.Close() }
