@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-const ownPrefix = "dv-"
+const dvPrefix = "dv-"
 
 // A commandLine is what the arguments hold for us, and the rest for etcd.
 type commandLine struct {
@@ -24,7 +24,7 @@ type commandLine struct {
 	// listenPeerURLs is etcd's flag.
 	listenPeerURLs string
 
-	own []flagArg // --dv-* flags
+	dvFlags []flagArg // --dv-* flags
 }
 
 // parse takes the --dv-* flags out of args and leaves all others, with their
@@ -38,11 +38,11 @@ func parse(args []string) commandLine {
 	flags, rest := split(args[1:], etcdBools())
 	cl.etcdArgs = append(cl.etcdArgs, args[0])
 	for _, f := range flags {
-		if strings.HasPrefix(f.name, ownPrefix) {
-			cl.own = append(cl.own, f)
+		if strings.HasPrefix(f.name, dvPrefix) {
+			cl.dvFlags = append(cl.dvFlags, f)
 			continue
 		}
-		cl.note(f)
+		cl.recordEtcdFlag(f)
 		cl.etcdArgs = append(cl.etcdArgs, f.raw...)
 	}
 	cl.etcdArgs = append(cl.etcdArgs, rest...)
@@ -55,7 +55,7 @@ func (cl commandLine) applyTo(s *etcdhook.Settings) error {
 	fs.SetOutput(io.Discard)
 	s.AddFlags(fs)
 	var errs []error
-	for _, f := range cl.own {
+	for _, f := range cl.dvFlags {
 		errs = append(errs, set(fs, f))
 	}
 	return errors.Join(errs...)
@@ -74,8 +74,8 @@ func set(fs *flag.FlagSet, f flagArg) error {
 	return nil
 }
 
-// note keeps what we need to know of etcd's own flags.
-func (cl *commandLine) note(f flagArg) {
+// recordEtcdFlag keeps what we need to know of etcd's own flags.
+func (cl *commandLine) recordEtcdFlag(f flagArg) {
 	on := !f.hasValue || f.value == "true" || f.value == "1"
 	switch f.name {
 	case "h", "help":

@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-func TestParse(t *testing.T) {
+func TestParseSeparatesDVFlagsFromEtcdArguments(t *testing.T) {
 	for name, tc := range map[string]struct {
 		args string // without the program
 		etcd string // what etcd gets
@@ -33,7 +33,7 @@ func TestParse(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			cl := parse(append([]string{"etcd-dv"}, strings.Fields(tc.args)...))
 			var own []string
-			for _, f := range cl.own {
+			for _, f := range cl.dvFlags {
 				s := f.name
 				if f.hasValue {
 					s += "=" + f.value
@@ -50,7 +50,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestParseNotes(t *testing.T) {
+func TestParseRecordsRelevantEtcdFlags(t *testing.T) {
 	for args, want := range map[string]commandLine{
 		"--version":                 {version: true},
 		"-version":                  {version: true},
@@ -71,13 +71,13 @@ func TestParseNotes(t *testing.T) {
 	}
 }
 
-func TestApplyTo(t *testing.T) {
-	s := etcdhook.Settings{Mode: etcdhook.Off, Liveness: etcdhook.Fabric}
+func TestApplyToSetsFlagsAndReportsAllErrors(t *testing.T) {
+	s := etcdhook.Settings{Mode: etcdhook.ModeOff, Liveness: etcdhook.LivenessFabric}
 	cl := parse([]string{"etcd-dv", "--dv-mode=auto", "--dv-fabrics", "stream,udp"})
 	if err := cl.applyTo(&s); err != nil {
 		t.Fatal(err)
 	}
-	if s.Mode != etcdhook.Auto || !slices.Equal(s.Fabrics, []string{"stream", "udp"}) || s.Liveness != etcdhook.Fabric {
+	if s.Mode != etcdhook.ModeAuto || !slices.Equal(s.Fabrics, []string{"stream", "udp"}) || s.Liveness != etcdhook.LivenessFabric {
 		t.Errorf("got %+v", s)
 	}
 	cl = parse([]string{"etcd-dv", "--dv-mood=x", "--dv-control-timeout=soon", "--dv-mode"})
@@ -91,7 +91,7 @@ func TestApplyTo(t *testing.T) {
 
 // split must know which of etcd's flags stand alone, or it would take the
 // next argument for a value.
-func TestEtcdBools(t *testing.T) {
+func TestEtcdBoolsListsBooleanFlags(t *testing.T) {
 	bools := etcdBools()
 	for name, want := range map[string]bool{
 		"version": true, "pre-vote": true, "client-cert-auth": true, "auto-tls": true,
@@ -109,7 +109,7 @@ func FuzzParse(f *testing.F) {
 		in := strings.Fields(args)
 		cl := parse(append([]string{"etcd-dv"}, in...))
 		out := len(cl.etcdArgs) - 1
-		for _, own := range cl.own {
+		for _, own := range cl.dvFlags {
 			out += len(own.raw)
 		}
 		if out != len(in) {

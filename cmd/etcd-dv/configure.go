@@ -40,7 +40,7 @@ func settings(cl commandLine) (etcdhook.Settings, error) {
 		path = os.Getenv("ETCD_CONFIG_FILE")
 	}
 	if path == "" {
-		err := errors.Join(envErr, shadowed(cl, variables), cl.applyTo(&s))
+		err := errors.Join(envErr, checkConflicts(cl, variables), cl.applyTo(&s))
 		s.SetPeerListener(cmp.Or(cl.listenPeerURLs, os.Getenv("ETCD_LISTEN_PEER_URLS"), embed.DefaultListenPeerURLs))
 		return s, err
 	}
@@ -70,11 +70,11 @@ func takeEnviron() (s etcdhook.Settings, variables []string, err error) {
 	return s, variables, err
 }
 
-// shadowed refuses, as etcd does, a setting that comes from a flag and a
+// checkConflicts refuses, as etcd does, a setting that comes from a flag and a
 // variable.
-func shadowed(cl commandLine, variables []string) error {
+func checkConflicts(cl commandLine, variables []string) error {
 	var errs []error
-	for _, f := range cl.own {
+	for _, f := range cl.dvFlags {
 		if v := etcdhook.FlagToEnv(f.name); slices.Contains(variables, v) {
 			errs = append(errs, fmt.Errorf("--%s and %s are both set: drop one", f.name, v))
 		}
@@ -84,7 +84,7 @@ func shadowed(cl commandLine, variables []string) error {
 
 func warnIgnored(cl commandLine, variables []string, path string) {
 	ignored := slices.Clone(variables)
-	for _, f := range cl.own {
+	for _, f := range cl.dvFlags {
 		ignored = append(ignored, "--"+f.name)
 	}
 	if len(ignored) > 0 {

@@ -18,7 +18,7 @@ func TestSettingsFromFlagsAndEnvironment(t *testing.T) {
 	t.Setenv("ETCD_DV_LIVENESS", "fabric")
 	t.Setenv("ETCD_DV_ADVERTISE_UDP", "")
 	s, err := settings(parse([]string{"etcd-dv", "--dv-mode=off"}))
-	if err != nil || s.Mode != etcdhook.Off || s.Liveness != etcdhook.Fabric {
+	if err != nil || s.Mode != etcdhook.ModeOff || s.Liveness != etcdhook.LivenessFabric {
 		t.Errorf("got %+v, %v", s, err)
 	}
 	for _, name := range []string{"ETCD_DV_LIVENESS", "ETCD_DV_ADVERTISE_UDP"} {
@@ -29,7 +29,7 @@ func TestSettingsFromFlagsAndEnvironment(t *testing.T) {
 }
 
 // One setting from two places: whichever we took would surprise somebody.
-func TestSettingsRefuseBoth(t *testing.T) {
+func TestSettingsRejectFlagAndVariableTogether(t *testing.T) {
 	t.Setenv("ETCD_DV_MODE", "auto")
 	_, err := settings(parse([]string{"etcd-dv", "--dv-mode=off"}))
 	if err == nil || !strings.Contains(err.Error(), "--dv-mode and ETCD_DV_MODE are both set") {
@@ -52,7 +52,7 @@ func TestSettingsFromFile(t *testing.T) {
 			}
 			t.Setenv("ETCD_DV_LIVENESS", "fabric") // ignored with a file, as etcd's own are
 			s, err := settings(parse(append(args, "--dv-fabrics=stream")))
-			if err != nil || s.Mode != etcdhook.Off || s.Liveness != "" || s.Fabrics != nil {
+			if err != nil || s.Mode != etcdhook.ModeOff || s.Liveness != "" || s.Fabrics != nil {
 				t.Errorf("got %+v, %v", s, err)
 			}
 		})
@@ -61,7 +61,7 @@ func TestSettingsFromFile(t *testing.T) {
 
 // The udp fabric binds where the peer listener does, whatever is advertised
 // (NAT, proxies).
-func TestPeerListener(t *testing.T) {
+func TestPeerListenerFollowsEtcdPrecedence(t *testing.T) {
 	with := func(urls string) (s etcdhook.Settings) {
 		s.SetPeerListener(urls)
 		return s
@@ -91,7 +91,7 @@ func TestPeerListener(t *testing.T) {
 	}
 }
 
-func TestSettingsNameTheFile(t *testing.T) {
+func TestConfigFileErrorIncludesPath(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "etcd.yaml")
 	// A file that cannot be read is etcd's to complain of, with its exit status.
 	_, err := settings(parse([]string{"etcd-dv", "--config-file=" + path}))
@@ -107,7 +107,7 @@ func TestSettingsNameTheFile(t *testing.T) {
 	}
 }
 
-func TestIndent(t *testing.T) {
+func TestIndentFormatsJoinedErrorsAsList(t *testing.T) {
 	err := errors.Join(errors.New("a"), fmt.Errorf("b:\nmore of b"), errors.Join(errors.New("c"), errors.New("d")))
 	if got, want := indent(err), "  - a\n  - b:\n    more of b\n  - c\n  - d"; got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)

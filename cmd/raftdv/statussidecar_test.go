@@ -80,7 +80,7 @@ func TestSidecarWithoutMemberReportsNotReady(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	if page, _ := io.ReadAll(resp.Body); !strings.Contains(string(page), "\nraftdv_beside_ready 0\n") {
+	if page, _ := io.ReadAll(resp.Body); !strings.Contains(string(page), "\nraftdv_sidecar_ready 0\n") {
 		t.Errorf("metrics do not report the sidecar as not ready:\n%s", page)
 	}
 }

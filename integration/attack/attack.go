@@ -17,7 +17,7 @@ type Config struct {
 	// Liar, DV and Stock are programs: etcd-dv with the build tag byzantine, and what the honest members run. Without Liar attacks
 	// are only simulated; without Stock that is left out.
 	Liar, DV, Stock string
-	// Hold: the honest members have --dv-exposed=hold.
+	// Hold: the honest members have --dv-exposed=quarantine.
 	Hold bool
 	// Keep is a folder that gets evidence, with what it takes to verify it, in a folder for each attack. Default none.
 	Keep string

@@ -94,7 +94,7 @@ func clusterOf(cfg Config, a *byzantine.Attack, stock bool) cluster.Config {
 	if stock {
 		c.Binary = cfg.Stock
 	} else if cfg.Hold {
-		c.Args = []string{"--dv-exposed=hold"}
+		c.Args = []string{"--dv-exposed=quarantine"}
 	}
 	c.Place = func(i int, _ string) (p cluster.Place, _ error) {
 		if p.Host = fmt.Sprintf("127.0.0.%d", 11+i); i == 0 {

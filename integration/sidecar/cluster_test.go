@@ -107,7 +107,7 @@ func (o *testCluster) sum(name, label string) (n int) {
 		}
 		for _, f := range families {
 			for _, m := range f.Metric {
-				if f.GetName() == "raftdv_beside_"+name && (label == "" || m.Label[0].GetValue() == label) {
+				if f.GetName() == "raftdv_sidecar_"+name && (label == "" || m.Label[0].GetValue() == label) {
 					n += int(m.GetGauge().GetValue() + m.GetCounter().GetValue())
 				}
 			}

@@ -11,7 +11,7 @@ const (
 )
 
 func metric(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc("raftdv_beside_"+name, help, labels, nil)
+	return prometheus.NewDesc("raftdv_sidecar_"+name, help, labels, nil)
 }
 
 var (

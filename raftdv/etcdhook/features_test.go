@@ -13,7 +13,7 @@ func TestFeaturesPageListsEveryFeatureWithItsDefault(t *testing.T) {
 		t.Fatal(err)
 	}
 	// These options tune a feature that another one enables.
-	tuning := []string{"listen-udp", "advertise-udp", priorityName, "beat", "control-timeout"}
+	tuning := []string{"listen-udp", "advertise-udp", priorityName, "heartbeat", "control-timeout"}
 	for _, o := range options {
 		want := "| `--" + o.flag() + "` |"
 		if o.def != "" {

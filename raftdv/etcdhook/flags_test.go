@@ -7,7 +7,7 @@ import (
 )
 
 // The table of docs/operators/flags.md has every flag and its default.
-func TestFlagsPage(t *testing.T) {
+func TestFlagsPageListsEveryFlagWithItsDefault(t *testing.T) {
 	text, err := os.ReadFile("../../docs/operators/flags.md")
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 // quorumReader is a server whose transport answers every read without the leader.
 type quorumReader struct {
 	raftdv.StateMachine
-	replacement
+	extendedTransport
 }
 
 func (q quorumReader) PeerTransport() any { return q }

@@ -40,8 +40,8 @@ const (
 
 // LeaseServer is the part of the patched server that Lessor uses.
 type LeaseServer interface {
-	reader
-	authenticated
+	readServer
+	authServer
 	MemberID() types.ID
 	Config() config.ServerConfig
 	LeaderChangedNotify() <-chan struct{}
@@ -371,9 +371,9 @@ func (l *Lessor) await(ctx context.Context, index uint64) bool {
 }
 
 // transport is nil if the server has etcd's.
-func (l *Lessor) transport() (t replacement) {
+func (l *Lessor) transport() (t extendedTransport) {
 	if l.server != nil {
-		t, _ = l.server.PeerTransport().(replacement)
+		t, _ = l.server.PeerTransport().(extendedTransport)
 	}
 	return t
 }

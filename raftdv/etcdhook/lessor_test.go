@@ -28,9 +28,9 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// lagging is a leader and its transport. It records which index it is asked to wait for.
-type lagging struct {
-	replacement
+// fakeLeader is a leader and its transport. It records which index it is asked to wait for.
+type fakeLeader struct {
+	extendedTransport
 	users          auth.AuthStore
 	floor, applied uint64
 	stuck, deposed bool
@@ -43,43 +43,43 @@ type lagging struct {
 	reads         atomic.Int64  // linearizable reads
 }
 
-func (s *lagging) PeerTransport() any                   { return s }
-func (s *lagging) Floor() uint64                        { return s.floor }
-func (s *lagging) MemberID() types.ID                   { return 1 }
-func (s *lagging) AuthStore() auth.AuthStore            { return s.users }
-func (s *lagging) AppliedIndex() uint64                 { return s.applied }
-func (s *lagging) CanConfirmLeader() bool               { return !s.mixed }
-func (s *lagging) Fence(term uint64)                    { s.fenced = term }
-func (s *lagging) LeaderChangedNotify() <-chan struct{} { return s.changed }
+func (s *fakeLeader) PeerTransport() any                   { return s }
+func (s *fakeLeader) Floor() uint64                        { return s.floor }
+func (s *fakeLeader) MemberID() types.ID                   { return 1 }
+func (s *fakeLeader) AuthStore() auth.AuthStore            { return s.users }
+func (s *fakeLeader) AppliedIndex() uint64                 { return s.applied }
+func (s *fakeLeader) CanConfirmLeader() bool               { return !s.mixed }
+func (s *fakeLeader) Fence(term uint64)                    { s.fenced = term }
+func (s *fakeLeader) LeaderChangedNotify() <-chan struct{} { return s.changed }
 
-func (s *lagging) Config() config.ServerConfig {
+func (s *fakeLeader) Config() config.ServerConfig {
 	return config.ServerConfig{TickMs: 100, ElectionTicks: 10}
 }
 
-func (s *lagging) ConfirmLeader(ctx context.Context, fresh bool) error {
+func (s *fakeLeader) ConfirmLeader(ctx context.Context, fresh bool) error {
 	if s.fresh = fresh; s.mixed {
 		return raftdv.ErrCannotConfirm
 	}
 	return s.reachMajority(ctx)
 }
 
-func (s *lagging) LinearizableReadNotify(ctx context.Context) error {
+func (s *fakeLeader) LinearizableReadNotify(ctx context.Context) error {
 	s.reads.Add(1)
 	return s.reachMajority(ctx)
 }
 
-func (s *lagging) reachMajority(ctx context.Context) error {
+func (s *fakeLeader) reachMajority(ctx context.Context) error {
 	if s.cutOff {
 		<-ctx.Done()
 	}
 	return ctx.Err()
 }
 
-func (s *lagging) AuthInfoFromCtx(context.Context) (*auth.AuthInfo, error) {
+func (s *fakeLeader) AuthInfoFromCtx(context.Context) (*auth.AuthInfo, error) {
 	return &auth.AuthInfo{}, nil
 }
 
-func (s *lagging) Lead() uint64 {
+func (s *fakeLeader) Lead() uint64 {
 	if s.deposed {
 		return 2
 	}
@@ -87,13 +87,13 @@ func (s *lagging) Lead() uint64 {
 }
 
 // lessor is that of s, which has been promoted.
-func (s *lagging) lessor() *Lessor {
+func (s *fakeLeader) lessor() *Lessor {
 	l := new(Lessor)
 	l.Wrap(&lease.FakeLessor{}, s).Promote(time.Second)
 	return l
 }
 
-func (s *lagging) ApplyWait(index uint64) <-chan struct{} {
+func (s *fakeLeader) ApplyWait(index uint64) <-chan struct{} {
 	s.awaited = index
 	done := make(chan struct{})
 	if !s.stuck {
@@ -150,8 +150,8 @@ func timeToLive(t *testing.T, l *Lessor, keys ...[]byte) error {
 	return err
 }
 
-// TestLessorWaits: each answer waits for what could change it, and for no more (C4).
-func TestLessorWaits(t *testing.T) {
+// TestLessorWaitsOnlyForRelevantEntries: each answer waits for what could change it, and for no more (C4).
+func TestLessorWaitsOnlyForRelevantEntries(t *testing.T) {
 	for name, tc := range map[string]struct {
 		log, overwrites    requests // from index 1, and from index 2
 		applied, floor     uint64
@@ -165,7 +165,7 @@ func TestLessorWaits(t *testing.T) {
 		"a successor may commit it": {log: requests{revoke(1)}, renewal: 1, ttl: 1},
 		"overwritten":               {log: requests{grant(2), revoke(1)}, overwrites: requests{put, put}, floor: 3, list: 1, ttl: 3},
 	} {
-		s := &lagging{applied: tc.applied, floor: tc.floor}
+		s := &fakeLeader{applied: tc.applied, floor: tc.floor}
 		l := s.lessor()
 		store(t, l, 1, tc.log)
 		store(t, l, 2, tc.overwrites)
@@ -186,10 +186,10 @@ func TestLessorWaits(t *testing.T) {
 	}
 }
 
-// TestLessorStuck: a leader that does not get to apply a revocation refuses after a second, and goes on renewing other leases.
-func TestLessorStuck(t *testing.T) {
+// TestLessorTimesOutOnUnappliedRevocation: a leader that does not get to apply a revocation refuses after a second, and goes on renewing other leases.
+func TestLessorTimesOutOnUnappliedRevocation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := (&lagging{floor: 1, stuck: true}).lessor()
+		l := (&fakeLeader{floor: 1, stuck: true}).lessor()
 		store(t, l, 1, requests{revoke(1)})
 		begin := time.Now()
 		if _, err := l.Renew(1); !errors.Is(err, lease.ErrNotPrimary) {
@@ -208,10 +208,10 @@ func TestLessorStuck(t *testing.T) {
 	})
 }
 
-// TestLessorNewLeader: the floor says nothing of earlier terms. A deposed leader sends members away, and a new one catches up first.
-func TestLessorNewLeader(t *testing.T) {
+// TestLessorWaitsForPromotionOfNewLeader: the floor says nothing of earlier terms. A deposed leader sends members away, and a new one catches up first.
+func TestLessorWaitsForPromotionOfNewLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &lagging{}
+		s := &fakeLeader{}
 		l := s.lessor()
 		s.deposed = true
 		l.Demote()
@@ -238,7 +238,7 @@ func TestLessorNewLeader(t *testing.T) {
 
 func TestUnconfirmedLeaderAnswersNothingAboutLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &lagging{cutOff: true, changed: make(chan struct{})}
+		s := &fakeLeader{cutOff: true, changed: make(chan struct{})}
 		l, begin := s.lessor(), time.Now()
 		if _, err := l.Renew(1); !errors.Is(err, etcderrors.ErrLeaderChanged) || s.fresh || time.Since(begin) != time.Second {
 			t.Errorf("renewal: %v after %v (fresh: %v), want an error that clients retry after an election timeout", err, time.Since(begin), s.fresh)
@@ -267,7 +267,7 @@ func TestUnconfirmedLeaderAnswersNothingAboutLeases(t *testing.T) {
 
 func TestWithAStockVoterOnlyExpiryWaitsForARead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &lagging{mixed: true, cutOff: true}
+		s := &fakeLeader{mixed: true, cutOff: true}
 		l := s.lessor()
 		if _, err := l.Renew(1); err != nil || s.reads.Load() != 0 || l.Confirms() {
 			t.Errorf("renewal: %v after %d reads, want it left to etcd's own check", err, s.reads.Load())
@@ -282,7 +282,7 @@ func TestWithAStockVoterOnlyExpiryWaitsForARead(t *testing.T) {
 }
 
 // noRows is a leader whose raft reaches a majority while its rows do not.
-type noRows struct{ *lagging }
+type noRows struct{ *fakeLeader }
 
 func (s noRows) PeerTransport() any { return s }
 
@@ -291,10 +291,10 @@ func (noRows) ConfirmLeader(ctx context.Context, _ bool) error {
 	return ctx.Err()
 }
 
-func TestReadReplacesAConfirmationThatDoesNotCome(t *testing.T) {
+func TestLessorFallsBackToReadWhenConfirmationIsSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, begin := new(Lessor), time.Now()
-		l.Wrap(&lease.FakeLessor{}, noRows{&lagging{}})
+		l.Wrap(&lease.FakeLessor{}, noRows{&fakeLeader{}})
 		if _, err := l.Renew(1); err != nil || time.Since(begin) != slowConfirmation {
 			t.Errorf("got %v after %v", err, time.Since(begin))
 		}
@@ -303,8 +303,8 @@ func TestReadReplacesAConfirmationThatDoesNotCome(t *testing.T) {
 
 func TestLeaseIsExtendedWhileItsRenewalWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, inner := new(Lessor), &extended{Lessor: &lease.FakeLessor{}}
-		l.Wrap(inner, &lagging{cutOff: true})
+		l, inner := new(Lessor), &immortalLessor{Lessor: &lease.FakeLessor{}}
+		l.Wrap(inner, &fakeLeader{cutOff: true})
 		if _, err := l.Renew(1); err == nil || inner.renewals.Load() != 1 {
 			t.Errorf("got %v after %d renewals, want an error after one", err, inner.renewals.Load())
 		}
@@ -313,23 +313,23 @@ func TestLeaseIsExtendedWhileItsRenewalWaits(t *testing.T) {
 
 func TestLeaseThatWasExtendedDoesNotExpire(t *testing.T) {
 	l := new(Lessor)
-	l.Wrap(&extended{Lessor: &lease.FakeLessor{}}, &lagging{})
+	l.Wrap(&immortalLessor{Lessor: &lease.FakeLessor{}}, &fakeLeader{})
 	if err := l.MayExpire(t.Context(), 1); !errors.Is(err, errExtended) {
 		t.Errorf("got %v, want %v", err, errExtended)
 	}
 }
 
-// extended is a lessor whose leases never expire.
-type extended struct {
+// immortalLessor is a lessor whose leases never expire.
+type immortalLessor struct {
 	lease.Lessor
 	renewals atomic.Int64
 }
 
-func (*extended) Lookup(id lease.LeaseID) *lease.Lease { return lease.NewLease(id, 10) }
-func (e *extended) Renew(lease.LeaseID) (int64, error) { return e.renewals.Add(1), nil }
+func (*immortalLessor) Lookup(id lease.LeaseID) *lease.Lease { return lease.NewLease(id, 10) }
+func (e *immortalLessor) Renew(lease.LeaseID) (int64, error) { return e.renewals.Add(1), nil }
 
 func TestOnlyLeaseAndConfigurationChangesAreFenced(t *testing.T) {
-	s := &lagging{}
+	s := &fakeLeader{}
 	l := s.lessor()
 	if store(t, l, 1, requests{put}); s.fenced != 0 {
 		t.Error("a put is fenced")
@@ -345,22 +345,22 @@ func TestOnlyLeaseAndConfigurationChangesAreFenced(t *testing.T) {
 	}
 }
 
-// oneKey lets its user read the key "mine".
-type oneKey struct{ auth.AuthStore }
+// oneKeyAuthStore lets its user read the key "mine".
+type oneKeyAuthStore struct{ auth.AuthStore }
 
-func (oneKey) IsAuthEnabled() bool                   { return true }
-func (oneKey) IsAdminPermitted(*auth.AuthInfo) error { return auth.ErrPermissionDenied }
+func (oneKeyAuthStore) IsAuthEnabled() bool                   { return true }
+func (oneKeyAuthStore) IsAdminPermitted(*auth.AuthInfo) error { return auth.ErrPermissionDenied }
 
-func (oneKey) IsRangePermitted(_ *auth.AuthInfo, key, _ []byte) error {
+func (oneKeyAuthStore) IsRangePermitted(_ *auth.AuthInfo, key, _ []byte) error {
 	if string(key) != "mine" {
 		return auth.ErrPermissionDenied
 	}
 	return nil
 }
 
-// TestLessorHidesKeys: a key that was attached while the question waited is checked as well.
-func TestLessorHidesKeys(t *testing.T) {
-	l := (&lagging{users: oneKey{}}).lessor()
+// TestLessorChecksPermissionForReturnedKeys: a key that was attached while the question waited is checked as well.
+func TestLessorChecksPermissionForReturnedKeys(t *testing.T) {
+	l := (&fakeLeader{users: oneKeyAuthStore{}}).lessor()
 	if err := timeToLive(t, l, []byte("mine")); err != nil {
 		t.Error(err)
 	}
@@ -369,8 +369,8 @@ func TestLessorHidesKeys(t *testing.T) {
 	}
 }
 
-func TestLessorForgets(t *testing.T) {
-	s := &lagging{}
+func TestLessorDropsAppliedChanges(t *testing.T) {
+	s := &fakeLeader{}
 	l := s.lessor()
 	for ; s.applied < 100; s.applied++ {
 		store(t, l, s.applied+2, requests{grant(1)})
@@ -380,14 +380,14 @@ func TestLessorForgets(t *testing.T) {
 	}
 }
 
-type onRafthttp struct{ *lagging }
+type onRafthttp struct{ *fakeLeader }
 
 func (onRafthttp) PeerTransport() any { return &rafthttp.Transport{} }
 
-// TestLessorAside: nothing waits in a server without a lessor of ours, or with etcd's transport.
-func TestLessorAside(t *testing.T) {
+// TestLessorIsInactiveWithoutRaftdvTransport: nothing waits in a server without a lessor of ours, or with etcd's transport.
+func TestLessorIsInactiveWithoutRaftdvTransport(t *testing.T) {
 	var bare, stock Lessor
-	stock.Wrap(&lease.FakeLessor{}, onRafthttp{&lagging{floor: 10, stuck: true}})
+	stock.Wrap(&lease.FakeLessor{}, onRafthttp{&fakeLeader{floor: 10, stuck: true}})
 	for _, l := range []*Lessor{&bare, &stock} {
 		store(t, l, 10, requests{revoke(1)})
 		if timeToLive(t, l) != nil || forward(l, leasehttp.LeaseInternalPrefix) != http.StatusNotFound {

@@ -13,8 +13,8 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// clustered is what the server is besides the raft of its transport.
-type clustered interface {
+// clusterServer is what the server is besides the raft of its transport.
+type clusterServer interface {
 	Cluster() api.Cluster
 	AppliedIndex() uint64
 }
@@ -22,28 +22,28 @@ type clustered interface {
 // membersOf returns how to ask the server for its members; self is its own. etcd changes
 // one member at a time: there is never an outgoing half.
 func membersOf(server any, self types.ID) func() raftdv.Members {
-	c, ok := server.(clustered)
+	c, ok := server.(clusterServer)
 	if !ok {
 		return func() (m raftdv.Members) { return m } // nobody votes: elections are raft's own
 	}
-	q := memberQuery{self: self}
+	q := memberCache{self: self}
 	return func() raftdv.Members {
 		applied := c.AppliedIndex() // before the members
 		cluster := c.Cluster()
 		if cluster == nil {
 			return raftdv.Members{}
 		}
-		m := q.ask(cluster)
+		m := q.get(cluster)
 		m.Applied = applied
 		return m
 	}
 }
 
-// knownAs returns how to ask the server by which URLs the others know it: nil if there are no others. A copy that is to be a
+// knownURLs returns how to ask the server by which URLs the others know it: nil if there are no others. A copy that is to be a
 // cluster of its own has nothing to do with the member that it was made of. So it is if forced.
-func knownAs(server any, self types.ID, forced bool) func() types.URLs {
+func knownURLs(server any, self types.ID, forced bool) func() types.URLs {
 	return func() types.URLs {
-		c, ok := server.(clustered)
+		c, ok := server.(clusterServer)
 		if !ok || forced || c.Cluster() == nil || len(c.Cluster().Members()) < 2 {
 			return nil
 		}
@@ -56,33 +56,33 @@ func knownAs(server any, self types.ID, forced bool) func() types.URLs {
 	}
 }
 
-// memberQuery remembers the last answer: the epoch takes some work.
-type memberQuery struct {
+// memberCache remembers the last answer: the epoch takes some work.
+type memberCache struct {
 	self types.ID
 
 	mu   sync.Mutex // guards the fields below
-	last []seat
+	last []memberRole
 	m    raftdv.Members
 }
 
-// seat is a member's place in a configuration.
-type seat struct {
+// memberRole is a member's place in a configuration.
+type memberRole struct {
 	id      types.ID
 	learner bool
 }
 
-func seats(cluster api.Cluster) (s []seat) {
+func memberRoles(cluster api.Cluster) (s []memberRole) {
 	for _, m := range cluster.Members() { // in the order of their ids
-		s = append(s, seat{m.ID, m.IsLearner})
+		s = append(s, memberRole{m.ID, m.IsLearner})
 	}
 	return s
 }
 
-func (q *memberQuery) ask(cluster api.Cluster) raftdv.Members {
+func (q *memberCache) get(cluster api.Cluster) raftdv.Members {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	applied := hasApplied(cluster, q.self)
-	now := seats(cluster)
+	now := memberRoles(cluster)
 	if q.m.Epoch != 0 && slices.Equal(now, q.last) {
 		return q.m
 	}
@@ -94,8 +94,8 @@ func (q *memberQuery) ask(cluster api.Cluster) raftdv.Members {
 			q.m.Voters = append(q.m.Voters, fabric.MemberID(s.id))
 		}
 	}
-	removed, ok := removedFrom(cluster)
-	if ok && applied && slices.Equal(now, seats(cluster)) { // else they changed meanwhile: it is known when asked next
+	removed, ok := countRemoved(cluster)
+	if ok && applied && slices.Equal(now, memberRoles(cluster)) { // else they changed meanwhile: it is known when asked next
 		q.m.Epoch = epochOf(len(q.m.Voters), len(q.m.Learners), removed)
 	}
 	return q.m
@@ -120,9 +120,9 @@ func epochOf(voters, learners, removed int) uint64 {
 // removedKey begins the list of removed members in what a cluster prints.
 const removedKey = "RemovedMemberIDs:["
 
-// removedFrom counts the members that were removed from a cluster, which tells them
+// countRemoved counts the members that were removed from a cluster, which tells them
 // nowhere but in its String.
-func removedFrom(cluster api.Cluster) (n int, ok bool) {
+func countRemoved(cluster api.Cluster) (n int, ok bool) {
 	c, ok := cluster.(fmt.Stringer)
 	if !ok {
 		return 0, false

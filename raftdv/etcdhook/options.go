@@ -22,7 +22,7 @@ const (
 	// EnvPrefix starts the name of every variable that this package reads.
 	EnvPrefix = "ETCD_DV_"
 	// The options that can be on.
-	claimsName      = "claims"
+	auditName       = "audit"
 	electionsName   = "elections"
 	relaysName      = "relays"
 	quorumReadsName = "quorum-reads"
@@ -47,7 +47,7 @@ func (o option) flag() string { return flagPrefix + o.name }
 func (o option) env() string  { return FlagToEnv(o.flag()) }
 
 var options = []option{
-	{"mode", "auto|require|off", string(Auto),
+	{"mode", "auto|require|off", string(ModeAuto),
 		"auto: use the fabrics where a peer has them and rafthttp elsewhere; require: never fall back to rafthttp, but towards a member that does not know this one yet; off: plain rafthttp.",
 		func(s *Settings, v string) error { s.Mode = Mode(v); return nil }},
 	{"fabrics", "list", strings.Join(raftdv.DefaultFabrics(""), ","),
@@ -68,7 +68,7 @@ var options = []option{
 	{"rdma", "settings", "",
 		"RDMA device of the verbs fabric, and how it is used, like device=mlx5_0,gid=3,traffic-class=106 (default: the device with the address of the peer URL).",
 		func(s *Settings, v string) (err error) { s.RDMA, err = verbs.ParseDevice(v); return err }},
-	{"liveness", "peer-url|fabric", string(PeerURL),
+	{"liveness", "peer-url|fabric", string(LivenessPeerURL),
 		"peer-url: use a side fabric only while the advertised peer URL answers; fabric: trust a fabric whose address was given.",
 		func(s *Settings, v string) error { s.Liveness = Liveness(v); return nil }},
 	{electionsName, "off|observe|on", string(defaultElections),
@@ -96,15 +96,15 @@ var options = []option{
 	{"rollback", "detect|recover|off", string(RollbackDetect),
 		"detect: name a member whose data directory was rolled back, which exits if it cannot continue with correct data; recover: also bring it up to date, at the cost of waiting for peers at every start; off: as in etcd.",
 		func(s *Settings, v string) error { s.Rollback = Rollback(v); return nil }},
-	{claimsName, "on|off", string(SwitchOn),
+	{auditName, "on|off", string(SwitchOn),
 		"on: members sign how they vote and what their logs have, and name one that tells others different things; off: this one neither signs nor checks.",
-		func(s *Settings, v string) error { s.Claims = Switch(v); return nil }},
-	{"exposed", "report|hold", string(ExposedReport),
+		func(s *Settings, v string) error { s.Audit = Switch(v); return nil }},
+	{"exposed", "report|quarantine", string(ExposedReport),
 		"report: a member that there is evidence against is named in log, status and metrics; hold: it also neither leads nor votes, while a majority with this setting does without it.",
 		func(s *Settings, v string) error { s.Exposed = Exposed(v); return nil }},
-	{"beat", "duration", defaultBeat.String(),
+	{"heartbeat", "duration", defaultHeartbeat.String(),
 		"Interval between heartbeats of the transport for a second after a suspicion, an election message or an ordered message.",
-		func(s *Settings, v string) error { return setDuration(&s.Beat, v) }},
+		func(s *Settings, v string) error { return setDuration(&s.Heartbeat, v) }},
 	{"control-timeout", "duration", defaultControlTimeout.String(),
 		"Silence of the peer URL after which side fabrics are given up.",
 		func(s *Settings, v string) error { return setDuration(&s.ControlTimeout, v) }},
@@ -267,8 +267,8 @@ func scalar(name string, v any) (string, error) {
 	case bool:
 		switch {
 		case !v:
-			return string(Off), nil
-		case slices.Contains([]string{claimsName, electionsName, relaysName, quorumReadsName, earlyCommitName, retryName}, name):
+			return string(ModeOff), nil
+		case slices.Contains([]string{auditName, electionsName, relaysName, quorumReadsName, earlyCommitName, retryName}, name):
 			return string(SwitchOn), nil
 		}
 	case []any:

@@ -11,18 +11,18 @@ import (
 	"github.com/raftdv/dv/fabric/verbs"
 )
 
-// everything sets every field to something that is not its default.
-var everything = Settings{
-	Mode: Require, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
-	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: Fabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
-	Delivery: "ordered", Relays: SwitchOff, Beat: 5 * time.Millisecond, QuorumReads: SwitchOff, EarlyCommit: SwitchOn, Rollback: RollbackOff,
-	Claims: SwitchOn, Exposed: ExposedHold, Retry: SwitchOff, UDPPriority: 3, SuspectAfter: 200 * time.Millisecond,
+// allSettings sets every field to something that is not its default.
+var allSettings = Settings{
+	Mode: ModeRequire, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
+	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: LivenessFabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
+	Delivery: "ordered", Relays: SwitchOff, Heartbeat: 5 * time.Millisecond, QuorumReads: SwitchOff, EarlyCommit: SwitchOn, Rollback: RollbackOff,
+	Audit: SwitchOn, Exposed: ExposedQuarantine, Retry: SwitchOff, UDPPriority: 3, SuspectAfter: 200 * time.Millisecond,
 }
 
-var everythingByName = map[string]string{
+var allSettingsByName = map[string]string{
 	"mode": "require", "fabrics": "stream, shm, verbs, udp", "listen-udp": "127.0.0.1:1", "advertise-udp": "127.0.0.1:2",
 	"shm-dir": "/run/dv", "rdma": "device=mlx5_0,traffic-class=106,peers=9", "liveness": "fabric", "elections": "observe", "control-timeout": "2s",
-	"delivery": "ordered", "relays": "off", "beat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "claims": "on", "exposed": "hold",
+	"delivery": "ordered", "relays": "off", "heartbeat": "5ms", "quorum-reads": "off", "early-commit": "on", "rollback": "off", "audit": "on", "exposed": "quarantine",
 	"retry": "off", "udp-priority": "3", "suspect-after": "200ms",
 }
 
@@ -30,7 +30,7 @@ var everythingByName = map[string]string{
 // it.
 func TestEveryFieldHasAnOption(t *testing.T) {
 	n := 0
-	for field, v := range reflect.ValueOf(everything).Fields() {
+	for field, v := range reflect.ValueOf(allSettings).Fields() {
 		if !field.IsExported() {
 			continue // comes from etcd's own settings
 		}
@@ -39,24 +39,24 @@ func TestEveryFieldHasAnOption(t *testing.T) {
 			t.Errorf("%s is not set in the tests", field.Name)
 		}
 	}
-	if len(options) != n || len(everythingByName) != n {
-		t.Errorf("%d fields, %d options, %d in the tests", n, len(options), len(everythingByName))
+	if len(options) != n || len(allSettingsByName) != n {
+		t.Errorf("%d fields, %d options, %d in the tests", n, len(options), len(allSettingsByName))
 	}
 }
 
-func TestFlags(t *testing.T) {
+func TestAddFlagsSetsEveryField(t *testing.T) {
 	var s Settings
 	fs := flag.NewFlagSet("", flag.ContinueOnError)
 	s.AddFlags(fs)
 	var args []string
-	for name, v := range everythingByName {
+	for name, v := range allSettingsByName {
 		args = append(args, "--dv-"+name, v)
 	}
 	if err := fs.Parse(args); err != nil {
 		t.Fatal(err)
 	}
-	if !reflect.DeepEqual(s, everything) {
-		t.Errorf("got %+v, want %+v", s, everything)
+	if !reflect.DeepEqual(s, allSettings) {
+		t.Errorf("got %+v, want %+v", s, allSettings)
 	}
 	fs.SetOutput(io.Discard)
 	for _, bad := range []string{"1", "0s", "soon"} {
@@ -68,21 +68,21 @@ func TestFlags(t *testing.T) {
 
 func TestUsageNamesEveryFlag(t *testing.T) {
 	u := Usage()
-	for name := range everythingByName {
+	for name := range allSettingsByName {
 		if !strings.Contains(u, "  --dv-"+name+" '") {
 			t.Errorf("no --dv-%s in:\n%s", name, u)
 		}
 	}
 }
 
-func TestFromEnviron(t *testing.T) {
-	for name, v := range everythingByName {
+func TestFromEnvironReadsEverySetting(t *testing.T) {
+	for name, v := range allSettingsByName {
 		t.Setenv(FlagToEnv("dv-"+name), v)
 	}
 	t.Setenv("ETCD_NAME", "not ours")
 	s, err := FromEnviron()
-	if err != nil || !reflect.DeepEqual(s, everything) {
-		t.Errorf("got %+v, %v, want %+v", s, err, everything)
+	if err != nil || !reflect.DeepEqual(s, allSettings) {
+		t.Errorf("got %+v, %v, want %+v", s, err, allSettings)
 	}
 	t.Setenv("ETCD_DV_MODE", "") // like etcd: empty is unset
 	if s, err = FromEnviron(); err != nil || s.Mode != "" {
@@ -98,7 +98,7 @@ func TestFromEnviron(t *testing.T) {
 	}
 }
 
-func TestFromConfigFile(t *testing.T) {
+func TestFromConfigFileReadsDVSection(t *testing.T) {
 	for name, tc := range map[string]struct {
 		text string
 		want Settings
@@ -125,13 +125,13 @@ dv:
   quorum-reads: off
   early-commit: on
   rollback: off
-  claims: on
-  exposed: hold
-  beat: 5ms
+  audit: on
+  exposed: quarantine
+  heartbeat: 5ms
   control-timeout: 2s
-`, everything},
-		"json":          {`{"name": "m1", "dv": {"mode": "off"}}`, Settings{Mode: Off}},
-		"bare off":      {"dv:\n  mode: off\n", Settings{Mode: Off}},
+`, allSettings},
+		"json":          {`{"name": "m1", "dv": {"mode": "off"}}`, Settings{Mode: ModeOff}},
+		"bare off":      {"dv:\n  mode: off\n", Settings{Mode: ModeOff}},
 		"bare on":       {"dv:\n  elections: on\n", Settings{Elections: ElectionsOn}},
 		"relays on":     {"dv:\n  relays: on\n", Settings{Relays: SwitchOn}},
 		"elections off": {"dv:\n  elections: off\n", Settings{Elections: ElectionsOff}},
@@ -139,7 +139,7 @@ dv:
 		"etcd's own":    {"name: a\nname: b\nno-such-setting: 1\n", Settings{}},
 		"dv deeper":     {"peer-transport-security:\n  dv:\n    mood: x\n", Settings{}},
 		"listener":      {"listen-peer-urls: http://10.0.0.1:2380,http://127.0.0.1:2380\n", Settings{peerListener: "10.0.0.1:2380"}},
-		"other numbers": {"election-timeout: 1000\ndv: {mode: auto}\n", Settings{Mode: Auto}},
+		"other numbers": {"election-timeout: 1000\ndv: {mode: auto}\n", Settings{Mode: ModeAuto}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := FromConfigFile([]byte(tc.text))
@@ -191,7 +191,7 @@ func FuzzFromConfigFile(f *testing.F) {
 
 // Nobody has set what Kubernetes makes of a Service: the error says where it
 // comes from.
-func TestServiceVariables(t *testing.T) {
+func TestKubernetesServiceVariablesAreExplained(t *testing.T) {
 	for name, want := range map[string]bool{
 		"ETCD_DV_PORT": true, "ETCD_DV_SERVICE_HOST": true, "ETCD_DV_SERVICE_PORT_CLIENT": true, "ETCD_DV_PORT_2379_TCP_ADDR": true,
 		"ETCD_DV_PEERS_SERVICE_HOST": true, "ETCD_DV_MODUS": false, "ETCD_DV_PORTAL": false,
@@ -208,8 +208,8 @@ func TestServiceVariables(t *testing.T) {
 
 func TestConfigFileNamesAMisplacedOrUnknownKey(t *testing.T) {
 	for text, want := range map[string]string{
-		"dv-rollback: recover": "write it as rollback in the map dv",
-		"dv: {mend-disks: on}": "dv.mend-disks is unknown",
+		"dv-rollback: recover":  "write it as rollback in the map dv",
+		"dv: {no-such-key: on}": "dv.no-such-key is unknown",
 	} {
 		if _, err := FromConfigFile([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", text, err, want)

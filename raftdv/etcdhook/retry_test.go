@@ -63,7 +63,7 @@ type fakeRPC struct{ grpc.ServerTransportStream }
 
 func (fakeRPC) Method() string { return "/etcdserverpb.Lease/LeaseRevoke" }
 
-func TestWhatTheServerProposesAsLeaderIsNotRetried(t *testing.T) {
+func TestServerInitiatedProposalsAreNotRetried(t *testing.T) {
 	rpc := grpc.NewContextWithServerTransportStream(t.Context(), fakeRPC{})
 	for _, c := range []struct {
 		name      string

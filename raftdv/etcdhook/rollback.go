@@ -25,11 +25,11 @@ const (
 	RollbackOff Rollback = "off"
 )
 
-// suspectFile exists in the member's directory while a restored or diverged database is not verified.
-const suspectFile = "dv-unverified"
+// unverifiedFile exists in the member's directory while a restored or diverged database is not verified.
+const unverifiedFile = "dv-unverified"
 
-// rejoin is the remedy that works for every kind of bad data directory.
-const rejoin = "remove this member with 'etcdctl member remove', move its data directory away, and add it again with 'etcdctl member add'"
+// rejoinAdvice is the remedy that works for every kind of bad data directory.
+const rejoinAdvice = "remove this member with 'etcdctl member remove', move its data directory away, and add it again with 'etcdctl member add'"
 
 // configureRollback sets the fields of t.Config that concern rollbacks.
 func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConfig) {
@@ -43,22 +43,22 @@ func configureRollback(t *raftdv.Transport, mode Rollback, cfg config.ServerConf
 	}
 	c.PeerPositionsFile, c.LogPosition = filepath.Join(cfg.MemberDir(), peersFile), positionOf(t.Raft)
 	c.OnFatal = func(err error) {
-		exit(t, cfg, err.Error()+". To repair it, "+rejoin+
+		exit(t, cfg, err.Error()+". To repair it, "+rejoinAdvice+
 			". If the directory is an older copy of this member's own, you can instead run all members with --dv-rollback=recover")
 	}
 	if server, ok := t.Raft.(Database); ok {
 		c.StateHandler = dbcheck.New(dbcheck.Config{
-			Logger: t.Logger.With(zap.Stringer("local-member-id", t.ID)), Path: raftdv.StatePath, SuspectFile: filepath.Join(cfg.MemberDir(), suspectFile),
+			Logger: t.Logger.With(zap.Stringer("local-member-id", t.ID)), Path: raftdv.StatePath, SuspectFile: filepath.Join(cfg.MemberDir(), unverifiedFile),
 			Strict: mode == RollbackRecover, Alarms: cfg.CorruptCheckTime > 0, Forced: cfg.ForceNewCluster,
 			RolledBack: t.RolledBack, SetUnverified: t.SetUnverified,
 			Diverged: func(evidence string) {
 				exit(t, cfg, "this member's database does not belong to the cluster's log: "+evidence+
-					". It was probably restored from a snapshot, or left over from before a restore. To repair it, "+rejoin+
+					". It was probably restored from a snapshot, or left over from before a restore. To repair it, "+rejoinAdvice+
 					". To restore the whole cluster, stop all members and restore each from the same snapshot")
 			},
 		}, server)
 	}
-	c.KnownURLs = knownAs(t.Raft, t.ID, cfg.ForceNewCluster)
+	c.KnownURLs = knownURLs(t.Raft, t.ID, cfg.ForceNewCluster)
 	c.OnDuplicate = func(url string) {
 		const text = "another process runs as this member, and this one has a copy of its data directory: stop one of them"
 		fields := []zap.Field{zap.String("answers-at", url), zap.Strings("this-one-at", t.URLs.StringSlice())}

@@ -19,25 +19,25 @@ import (
 type Mode string
 
 const (
-	// Auto uses the fabrics towards every peer that has them and rafthttp
+	// ModeAuto uses the fabrics towards every peer that has them and rafthttp
 	// towards the others.
-	Auto Mode = "auto"
-	// Require never falls back to rafthttp.
-	Require Mode = "require"
-	// Off leaves rafthttp as it is.
-	Off Mode = "off"
+	ModeAuto Mode = "auto"
+	// ModeRequire never falls back to rafthttp.
+	ModeRequire Mode = "require"
+	// ModeOff leaves rafthttp as it is.
+	ModeOff Mode = "off"
 )
 
 // A Liveness says what proves that a side fabric may be used.
 type Liveness string
 
 const (
-	// PeerURL: frames use a side fabric only while the advertised peer URL
+	// LivenessPeerURL: frames use a side fabric only while the advertised peer URL
 	// answers, so that whatever cuts the peer URL cuts the member off.
-	PeerURL Liveness = "peer-url"
-	// Fabric: a side fabric whose addresses were given explicitly is its own
+	LivenessPeerURL Liveness = "peer-url"
+	// LivenessFabric: a side fabric whose addresses were given explicitly is its own
 	// proof of life.
-	Fabric Liveness = "fabric"
+	LivenessFabric Liveness = "fabric"
 )
 
 // Elections says whether elections are arbitrated.
@@ -66,14 +66,14 @@ type Exposed string
 const (
 	// ExposedReport: it is named in log, status and metrics.
 	ExposedReport Exposed = "report"
-	// ExposedHold: it is also kept out of elections and order, while a majority does without it.
-	ExposedHold Exposed = "hold"
+	// ExposedQuarantine: it is also kept out of elections and order, while a majority does without it.
+	ExposedQuarantine Exposed = "quarantine"
 )
 
 const (
-	defaultBeat           = 10 * time.Millisecond
-	minBeat               = time.Millisecond
-	maxBeat               = 16 * time.Millisecond
+	defaultHeartbeat      = 10 * time.Millisecond
+	minHeartbeat          = time.Millisecond
+	maxHeartbeat          = 16 * time.Millisecond
 	defaultControlTimeout = time.Second
 	minControlTimeout     = 100 * time.Millisecond
 	maxControlTimeout     = time.Minute
@@ -124,12 +124,12 @@ type Settings struct {
 	EarlyCommit Switch
 	// Rollback says what happens to a member whose data directory was rolled back. Default RollbackDetect.
 	Rollback Rollback
-	// Claims says whether members sign what they do, and name one that lies. Default on.
-	Claims Switch
+	// Audit says whether members sign what they do, and name one that lies. Default on.
+	Audit Switch
 	// Exposed: default ExposedReport.
 	Exposed Exposed
-	// Beat sets raftdv.Config.Heartbeat. The default is 10ms.
-	Beat time.Duration
+	// Heartbeat sets raftdv.Config.Heartbeat. The default is 10ms.
+	Heartbeat time.Duration
 	// ControlTimeout is how long a control stream may be silent before side
 	// fabrics are given up for it. Default 1s.
 	ControlTimeout time.Duration
@@ -155,13 +155,13 @@ func (s *Settings) SetPeerListener(urls string) {
 // WithDefaults returns s with every zero field replaced by its default.
 func (s Settings) WithDefaults() Settings {
 	if s.Mode == "" {
-		s.Mode = Auto
+		s.Mode = ModeAuto
 	}
 	if len(s.Fabrics) == 0 {
 		s.Fabrics = raftdv.DefaultFabrics(s.ShmDir)
 	}
 	if s.Liveness == "" {
-		s.Liveness = PeerURL
+		s.Liveness = LivenessPeerURL
 	}
 	if s.Elections == "" {
 		s.Elections = defaultElections
@@ -184,14 +184,14 @@ func (s Settings) WithDefaults() Settings {
 	if s.Rollback == "" {
 		s.Rollback = RollbackDetect
 	}
-	if s.Claims == "" {
-		s.Claims = SwitchOn
+	if s.Audit == "" {
+		s.Audit = SwitchOn
 	}
 	if s.Exposed == "" {
 		s.Exposed = ExposedReport
 	}
-	if s.Beat == 0 {
-		s.Beat = defaultBeat
+	if s.Heartbeat == 0 {
+		s.Heartbeat = defaultHeartbeat
 	}
 	if s.ControlTimeout == 0 {
 		s.ControlTimeout = defaultControlTimeout
@@ -203,16 +203,16 @@ func (s Settings) WithDefaults() Settings {
 func (s Settings) Validate() error {
 	s = s.WithDefaults()
 	return errors.Join(
-		oneOf("dv-mode", s.Mode, Auto, Require, Off),
+		oneOf("dv-mode", s.Mode, ModeAuto, ModeRequire, ModeOff),
 		validFabrics(s.Fabrics),
 		validAddress("dv-listen-udp", s.ListenUDP, false),
 		validAddress("dv-advertise-udp", s.AdvertiseUDP, true),
-		s.udpUsed(),
+		s.validUDPAddresses(),
 		s.validPriority(),
 		s.validShm(),
 		s.validRDMA(),
-		oneOf("dv-liveness", s.Liveness, PeerURL, Fabric),
-		s.livenessBacked(),
+		oneOf("dv-liveness", s.Liveness, LivenessPeerURL, LivenessFabric),
+		s.validLiveness(),
 		oneOf("dv-elections", s.Elections, ElectionsOff, ElectionsObserve, ElectionsOn),
 		oneOf("dv-delivery", s.Delivery, raftdv.DeliveryDirect.String(), raftdv.DeliveryOrdered.String()),
 		oneOf("dv-relays", s.Relays, SwitchOn, SwitchOff),
@@ -220,11 +220,11 @@ func (s Settings) Validate() error {
 		oneOf("dv-quorum-reads", s.QuorumReads, SwitchOn, SwitchOff),
 		oneOf("dv-early-commit", s.EarlyCommit, SwitchOn, SwitchOff),
 		oneOf("dv-rollback", s.Rollback, RollbackDetect, RollbackRecover, RollbackOff),
-		oneOf("dv-claims", s.Claims, SwitchOn, SwitchOff),
-		oneOf("dv-exposed", s.Exposed, ExposedReport, ExposedHold),
-		s.holdBacked(),
+		oneOf("dv-audit", s.Audit, SwitchOn, SwitchOff),
+		oneOf("dv-exposed", s.Exposed, ExposedReport, ExposedQuarantine),
+		s.validQuarantine(),
 		s.validSuspectAfter(),
-		within("dv-beat", s.Beat, minBeat, maxBeat),
+		within("dv-heartbeat", s.Heartbeat, minHeartbeat, maxHeartbeat),
 		within("dv-control-timeout", s.ControlTimeout, minControlTimeout, maxControlTimeout),
 	)
 }
@@ -236,9 +236,9 @@ func (s Settings) validSuspectAfter() error {
 	return nil
 }
 
-func (s Settings) holdBacked() error {
-	if s.Exposed == ExposedHold && s.Claims == SwitchOff {
-		return errors.New("dv-exposed=hold needs evidence: drop it, or dv-claims=off")
+func (s Settings) validQuarantine() error {
+	if s.Exposed == ExposedQuarantine && s.Audit == SwitchOff {
+		return errors.New("dv-exposed=quarantine needs evidence: drop it, or dv-audit=off")
 	}
 	return nil
 }
@@ -289,7 +289,7 @@ func validAddress(name, addr string, forPeers bool) error {
 	return nil
 }
 
-func (s Settings) udpUsed() error {
+func (s Settings) validUDPAddresses() error {
 	if slices.Contains(s.Fabrics, raftdv.FabricUDP) || s.ListenUDP == "" && s.AdvertiseUDP == "" {
 		return nil
 	}
@@ -329,8 +329,8 @@ func (s Settings) validRDMA() error {
 	return nil
 }
 
-func (s Settings) livenessBacked() error {
-	if s.Liveness != Fabric || s.ListenUDP != "" || s.AdvertiseUDP != "" || s.ShmDir != "" {
+func (s Settings) validLiveness() error {
+	if s.Liveness != LivenessFabric || s.ListenUDP != "" || s.AdvertiseUDP != "" || s.ShmDir != "" {
 		return nil
 	}
 	return errors.New("dv-liveness=fabric holds for addresses that were given only: set dv-listen-udp, dv-advertise-udp or dv-shm-dir, or use peer-url")

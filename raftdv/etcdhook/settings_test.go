@@ -13,7 +13,7 @@ func TestZeroSettingsAreTheDefaults(t *testing.T) {
 		t.Error(err)
 	}
 	got := Settings{}.WithDefaults()
-	if got.Mode != Auto || strings.Join(got.Fabrics, ",") != "udp,stream" || got.Liveness != PeerURL || got.ControlTimeout != time.Second {
+	if got.Mode != ModeAuto || strings.Join(got.Fabrics, ",") != "udp,stream" || got.Liveness != LivenessPeerURL || got.ControlTimeout != time.Second {
 		t.Errorf("defaults: %+v", got)
 	}
 	if got.ListenUDP != "" || got.AdvertiseUDP != "" {
@@ -28,20 +28,20 @@ func TestDefaultsAreNotShared(t *testing.T) {
 	}
 }
 
-func TestValidate(t *testing.T) {
+func TestValidateExplainsEachInvalidSetting(t *testing.T) {
 	for name, tc := range map[string]struct {
 		s    Settings
 		want string // part of the error, "" for none
 	}{
-		"off":                       {Settings{Mode: Off}, ""},
+		"off":                       {Settings{Mode: ModeOff}, ""},
 		"one fabric":                {Settings{Fabrics: []string{"stream"}}, ""},
 		"listen to all":             {Settings{ListenUDP: ":2380"}, ""},
 		"any port":                  {Settings{ListenUDP: "10.0.0.1:0"}, ""},
 		"v6":                        {Settings{ListenUDP: "[::1]:2380", AdvertiseUDP: "[2001:db8::1]:2380"}, ""},
 		"named":                     {Settings{AdvertiseUDP: "etcd-1.example.org:2380"}, ""},
-		"fabric liveness":           {Settings{Liveness: Fabric, AdvertiseUDP: "10.0.0.1:2380"}, ""},
+		"fabric liveness":           {Settings{Liveness: LivenessFabric, AdvertiseUDP: "10.0.0.1:2380"}, ""},
 		"shared memory":             {Settings{ShmDir: "/run/dv"}, ""},
-		"shared memory is trusted":  {Settings{ShmDir: "/run/dv", Liveness: Fabric}, ""},
+		"shared memory is trusted":  {Settings{ShmDir: "/run/dv", Liveness: LivenessFabric}, ""},
 		"shm without directory":     {Settings{Fabrics: []string{"shm"}}, "dv-fabrics lists shm while dv-shm-dir is not set"},
 		"directory without shm":     {Settings{Fabrics: []string{"udp"}, ShmDir: "/run/dv"}, "add shm or drop the directory"},
 		"relative directory":        {Settings{ShmDir: "dv"}, "dv-shm-dir: "},
@@ -61,7 +61,7 @@ func TestValidate(t *testing.T) {
 		"negative priority":         {Settings{UDPPriority: -1}, "out of range"},
 		"priority of no fabric":     {Settings{Fabrics: []string{"stream"}, UDPPriority: 3}, "add udp or drop the priority"},
 		"liveness":                  {Settings{Liveness: "none"}, "use one of peer-url, fabric"},
-		"liveness without address":  {Settings{Liveness: Fabric}, "set dv-listen-udp, dv-advertise-udp or dv-shm-dir"},
+		"liveness without address":  {Settings{Liveness: LivenessFabric}, "set dv-listen-udp, dv-advertise-udp or dv-shm-dir"},
 		"control timeout too short": {Settings{ControlTimeout: time.Millisecond}, "out of range: use 100ms to 1m0s"},
 		"control timeout too long":  {Settings{ControlTimeout: time.Hour}, "out of range"},
 		"negative control timeout":  {Settings{ControlTimeout: -time.Second}, "out of range"},
@@ -78,7 +78,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-func TestValidateListsAllFaults(t *testing.T) {
+func TestValidateReportsAllErrors(t *testing.T) {
 	err := Settings{
 		Mode: "x", Fabrics: []string{"y", "stream"}, ListenUDP: "z", AdvertiseUDP: ":1",
 		Liveness: "w", ControlTimeout: time.Hour, ShmDir: "/x", SuspectAfter: time.Millisecond,
@@ -90,7 +90,7 @@ func TestValidateListsAllFaults(t *testing.T) {
 	}
 }
 
-func TestSetPeerListener(t *testing.T) {
+func TestSetPeerListenerUsesFirstTCPListener(t *testing.T) {
 	for urls, want := range map[string]string{
 		"":                               "",
 		"http://localhost:2380":          "localhost:2380",

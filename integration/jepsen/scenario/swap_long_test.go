@@ -88,7 +88,7 @@ func transportEnv() map[string]string {
 // stock member must never use one, and some route to an older etcd-dv must have used one.
 func checkRoutes(t *testing.T, routes []routeCounts) {
 	t.Helper()
-	if os.Getenv(etcdhook.FlagToEnv("dv-mode")) == string(etcdhook.Off) {
+	if os.Getenv(etcdhook.FlagToEnv("dv-mode")) == string(etcdhook.ModeOff) {
 		t.Log("the transport is disabled, so routes are not checked")
 		return
 	}

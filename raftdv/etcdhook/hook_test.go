@@ -62,11 +62,11 @@ func TestOffDisablesEveryHook(t *testing.T) {
 	if Enabled() {
 		t.Error("the hooks are enabled with ETCD_DV_MODE=off")
 	}
-	for _, mode := range []Mode{Auto, Off} {
+	for _, mode := range []Mode{ModeAuto, ModeOff} {
 		if err := Configure(Settings{Mode: mode}); err != nil {
 			t.Fatal(err)
 		}
-		if on := mode != Off; Enabled() != on || Hook(false, true) != on {
+		if on := mode != ModeOff; Enabled() != on || Hook(false, true) != on {
 			t.Errorf("in mode %s, Enabled returns %v", mode, Enabled())
 		}
 	}
@@ -78,13 +78,13 @@ func TestOffDisablesEveryHook(t *testing.T) {
 
 // Every parameter that the server fills in must reach the transport that runs:
 // both structs spell them alike.
-func TestReplaceKeepsEveryParameter(t *testing.T) {
+func TestNewTransportCopiesEveryRafthttpField(t *testing.T) {
 	stock := &rafthttp.Transport{
 		Logger: zap.NewNop(), DialTimeout: time.Second, DialRetryFrequency: 3, TLSInfo: transport.TLSInfo{CertFile: "c"},
 		ID: 1, URLs: types.MustNewURLs([]string{"http://127.0.0.1:1"}), ClusterID: 2, Raft: noRaft{}, Snapshotter: snap.New(nil, "d"),
 		ServerStats: stats.NewServerStats("n", "1"), LeaderStats: stats.NewLeaderStats(nil, "1"), ErrorC: make(chan error),
 	}
-	got := reflect.ValueOf(replace(Settings{}.WithDefaults(), config.ServerConfig{DataDir: "d"}, stock)).Elem()
+	got := reflect.ValueOf(newTransport(Settings{}.WithDefaults(), config.ServerConfig{DataDir: "d"}, stock)).Elem()
 	from := reflect.ValueOf(stock).Elem()
 	for i := range from.NumField() {
 		f := from.Type().Field(i)
@@ -105,14 +105,14 @@ type noRaft struct{ rafthttp.Raft }
 
 func (noRaft) Position() (term, lastTerm, lastIndex uint64) { return 3, 2, 139 }
 
-// TestPosition: the transport learns how far the log goes on disk, if the server can tell.
-func TestPosition(t *testing.T) {
+// TestNewTransportGetsLogPositionFromServer: the transport learns how far the log goes on disk, if the server can tell.
+func TestNewTransportGetsLogPositionFromServer(t *testing.T) {
 	for _, c := range []struct {
 		server rafthttp.Raft
 		want   [3]uint64
 	}{{noRaft{}, [3]uint64{3, 2, 139}}, {nil, [3]uint64{}}} {
 		var got [3]uint64
-		if f := replace(Settings{}.WithDefaults(), config.ServerConfig{}, &rafthttp.Transport{Raft: c.server}).Config.LogPosition; f != nil {
+		if f := newTransport(Settings{}.WithDefaults(), config.ServerConfig{}, &rafthttp.Transport{Raft: c.server}).Config.LogPosition; f != nil {
 			got[0], got[1], got[2] = f()
 		}
 		if got != c.want {
@@ -121,8 +121,8 @@ func TestPosition(t *testing.T) {
 	}
 }
 
-func TestReplaceKeepsEverySetting(t *testing.T) {
-	got := replace(everything, config.ServerConfig{DataDir: "d", PreVote: true, TickMs: 100, ElectionTicks: 15}, &rafthttp.Transport{}).Config
+func TestNewTransportAppliesEverySetting(t *testing.T) {
+	got := newTransport(allSettings, config.ServerConfig{DataDir: "d", PreVote: true, TickMs: 100, ElectionTicks: 15}, &rafthttp.Transport{}).Config
 	if got.Members == nil {
 		t.Error("nobody tells the members")
 	}
@@ -130,7 +130,7 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 	want := raftdv.Config{
 		SuspectAfter: 200 * time.Millisecond, LogDir: "d/member/wal",
 		Elections: election.Observe, CheckQuorum: true, PreVote: true, ElectionTimeout: 1500 * time.Millisecond,
-		RequireFabric: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: everything.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
+		RequireFabric: true, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ShmDir: "/run/dv", RDMA: allSettings.RDMA, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 		UDPPriority: 3, TrustFabric: true, ControlTimeout: 2 * time.Second, IncarnationFile: "d/member/dv-incarnation",
 		EarlyCommit: true, ConfirmLeader: true, Audit: true, Quarantine: true, EvidenceDir: "d/member/dv-evidence", Rollback: raftdv.RollbackOff,
 		ViewFile: "d/member/dv-view", Delivery: raftdv.DeliveryOrdered, DisableRelays: true, Heartbeat: 5 * time.Millisecond,
@@ -138,7 +138,7 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	if got := replace(Settings{}.WithDefaults(), config.ServerConfig{DataDir: "d"}, &rafthttp.Transport{}).Config; !got.QuorumReads || got.EarlyCommit {
+	if got := newTransport(Settings{}.WithDefaults(), config.ServerConfig{DataDir: "d"}, &rafthttp.Transport{}).Config; !got.QuorumReads || got.EarlyCommit {
 		t.Error("by default, quorum reads must be on and early commit off")
 	} else if got.PeerPositionsFile != "d/member/dv-peers" || got.OnDuplicate == nil {
 		t.Error("rollbacks are not detected by default")
@@ -146,12 +146,12 @@ func TestReplaceKeepsEverySetting(t *testing.T) {
 }
 
 // What Validate lets through must not be refused when the server starts.
-func TestValidSettingsAreValidThere(t *testing.T) {
-	for _, s := range []Settings{{}, everything, {Mode: Require}, {Fabrics: []string{"stream"}}, {ControlTimeout: minControlTimeout}} {
+func TestValidSettingsYieldValidTransportConfig(t *testing.T) {
+	for _, s := range []Settings{{}, allSettings, {Mode: ModeRequire}, {Fabrics: []string{"stream"}}, {ControlTimeout: minControlTimeout}} {
 		if err := s.Validate(); err != nil {
 			t.Fatal(err)
 		}
-		if err := replace(s.WithDefaults(), config.ServerConfig{}, &rafthttp.Transport{}).Config.Validate(); err != nil {
+		if err := newTransport(s.WithDefaults(), config.ServerConfig{}, &rafthttp.Transport{}).Config.Validate(); err != nil {
 			t.Errorf("%+v: %v", s, err)
 		}
 	}
@@ -168,35 +168,35 @@ func TestDebugIsServed(t *testing.T) {
 	}
 }
 
-func TestConfigureRefusesFaultsAndChangesNothing(t *testing.T) {
+func TestConfigureRejectsInvalidSettingsAndChangesNothing(t *testing.T) {
 	reset(t)
-	if err := Configure(Settings{Mode: Off}); err != nil {
+	if err := Configure(Settings{Mode: ModeOff}); err != nil {
 		t.Fatal(err)
 	}
 	if err := Configure(Settings{Mode: "x"}); err == nil {
 		t.Error("a fault was taken")
 	}
-	if s, err := current(); err != nil || s.Mode != Off {
+	if s, err := current(); err != nil || s.Mode != ModeOff {
 		t.Errorf("in force: %+v, %v", s, err)
 	}
 }
 
-func TestEnvironmentHoldsWithoutConfigure(t *testing.T) {
+func TestEnvironmentAppliesWithoutConfigure(t *testing.T) {
 	reset(t)
 	t.Setenv("ETCD_DV_MODE", "off")
-	if s, err := current(); err != nil || s.Mode != Off {
+	if s, err := current(); err != nil || s.Mode != ModeOff {
 		t.Errorf("in force: %+v, %v", s, err)
 	}
-	if err := Configure(Settings{Mode: Auto}); err != nil {
+	if err := Configure(Settings{Mode: ModeAuto}); err != nil {
 		t.Fatal(err)
 	}
-	if s, err := current(); err != nil || s.Mode != Auto {
+	if s, err := current(); err != nil || s.Mode != ModeAuto {
 		t.Errorf("the environment beats Configure: %+v, %v", s, err)
 	}
 }
 
 // The server calls New where it cannot fail: a fault must stop Start.
-func TestFaultsOfTheEnvironmentStopTheServer(t *testing.T) {
+func TestInvalidEnvironmentFailsStart(t *testing.T) {
 	for _, kv := range [][2]string{{"ETCD_DV_MODE", "x"}, {"ETCD_DV_MOOD", "auto"}} {
 		reset(t)
 		t.Run(kv[0], func(t *testing.T) {
@@ -209,7 +209,7 @@ func TestFaultsOfTheEnvironmentStopTheServer(t *testing.T) {
 	}
 }
 
-func TestHooked(t *testing.T) {
+func TestHookedReturnsMarkedVersion(t *testing.T) {
 	reset(t)
 	if v, ok := Hooked(); ok {
 		t.Errorf("hooked by %q before anything was marked", v)
@@ -222,7 +222,7 @@ func TestHooked(t *testing.T) {
 
 // The admin API is on every listener that shows the metrics, over HTTP/2 in
 // clear and under TLS; HTTP/1.1 goes on beside it.
-func TestServeMetrics(t *testing.T) {
+func TestServeMetricsServesGRPCAndHTTP1(t *testing.T) {
 	info, err := transport.SelfCert(zap.NewNop(), t.TempDir(), []string{"127.0.0.1:0"}, 1)
 	if err != nil {
 		t.Fatal(err)
@@ -236,7 +236,7 @@ func TestServeMetrics(t *testing.T) {
 				t.Fatal(err)
 			}
 			mux := http.NewServeMux()
-			HandleDebug(mux, guarded{})
+			HandleDebug(mux, fakeAuthServer{})
 			served := make(chan error, 1)
 			go func() { served <- ServeMetrics(l, mux) }()
 			conn, err := grpc.NewClient("passthrough:///"+l.Addr().String(), grpc.WithTransportCredentials(creds))
@@ -264,7 +264,7 @@ func TestServeMetrics(t *testing.T) {
 	}
 }
 
-func TestHandleServices(t *testing.T) {
+func TestHandleServicesRegistersAdminAPI(t *testing.T) {
 	s := grpc.NewServer()
 	HandleServices(s, nil)
 	if _, ok := s.GetServiceInfo()["raftdv.v1.Admin"]; !ok {
@@ -278,37 +278,37 @@ type (
 	someCluster = api.Cluster
 )
 
-type guarded struct {
+type fakeAuthServer struct {
 	someAuth
 	on  bool
 	who string
 	err error
 }
 
-func (g guarded) AuthStore() auth.AuthStore { return g }
-func (g guarded) IsAuthEnabled() bool       { return g.on }
-func (g guarded) AuthInfoFromCtx(context.Context) (*auth.AuthInfo, error) {
+func (g fakeAuthServer) AuthStore() auth.AuthStore { return g }
+func (g fakeAuthServer) IsAuthEnabled() bool       { return g.on }
+func (g fakeAuthServer) AuthInfoFromCtx(context.Context) (*auth.AuthInfo, error) {
 	if g.who == "" {
 		return nil, g.err
 	}
 	return &auth.AuthInfo{Username: g.who}, g.err
 }
 
-func (g guarded) IsAdminPermitted(i *auth.AuthInfo) error {
+func (g fakeAuthServer) IsAdminPermitted(i *auth.AuthInfo) error {
 	if i.Username != "root" {
 		return auth.ErrPermissionDenied
 	}
 	return nil
 }
 
-func TestOnlyRootMayChange(t *testing.T) {
+func TestAdminWritesRequireRoot(t *testing.T) {
 	for _, c := range []struct {
-		server guarded
+		server fakeAuthServer
 		want   codes.Code
 	}{
-		{guarded{who: "root"}, codes.OK},
-		{guarded{who: "alice"}, codes.PermissionDenied},
-		{guarded{who: "root", err: auth.ErrInvalidAuthToken}, codes.PermissionDenied},
+		{fakeAuthServer{who: "root"}, codes.OK},
+		{fakeAuthServer{who: "alice"}, codes.PermissionDenied},
+		{fakeAuthServer{who: "root", err: auth.ErrInvalidAuthToken}, codes.PermissionDenied},
 	} {
 		if err := permitRoot(c.server)(t.Context()); status.Code(err) != c.want {
 			t.Errorf("%+v: %v, want %v", c.server, err, c.want)
@@ -319,16 +319,16 @@ func TestOnlyRootMayChange(t *testing.T) {
 	}
 }
 
-// TestOnlyUsersMayRead: as for the status that etcd's own maintenance tells.
-func TestOnlyUsersMayRead(t *testing.T) {
+// TestAdminReadsRequireAuthenticatedUser: as for the status that etcd's own maintenance tells.
+func TestAdminReadsRequireAuthenticatedUser(t *testing.T) {
 	for _, c := range []struct {
-		server guarded
+		server fakeAuthServer
 		want   codes.Code
 	}{
-		{guarded{}, codes.OK},
-		{guarded{on: true, who: "alice"}, codes.OK},
-		{guarded{on: true}, codes.Unauthenticated},
-		{guarded{on: true, who: "alice", err: auth.ErrInvalidAuthToken}, codes.Unauthenticated},
+		{fakeAuthServer{}, codes.OK},
+		{fakeAuthServer{on: true, who: "alice"}, codes.OK},
+		{fakeAuthServer{on: true}, codes.Unauthenticated},
+		{fakeAuthServer{on: true, who: "alice", err: auth.ErrInvalidAuthToken}, codes.Unauthenticated},
 	} {
 		user, err := permitUsers(c.server)(t.Context())
 		if status.Code(err) != c.want || err == nil && user != c.server.who {
@@ -337,30 +337,30 @@ func TestOnlyUsersMayRead(t *testing.T) {
 	}
 }
 
-// voting is a server with two voters and a learner.
-type voting struct{ someCluster }
+// fakeCluster is a server with two voters and a learner.
+type fakeCluster struct{ someCluster }
 
-func (v voting) Cluster() api.Cluster { return v }
-func (v voting) AppliedIndex() uint64 { return 9 }
-func (v voting) Member(id types.ID) *membership.Member {
+func (v fakeCluster) Cluster() api.Cluster { return v }
+func (v fakeCluster) AppliedIndex() uint64 { return 9 }
+func (v fakeCluster) Member(id types.ID) *membership.Member {
 	m := &membership.Member{ID: id}
 	if id == 1 {
 		m.ClientURLs = []string{"http://127.0.0.1:2379"}
 	}
 	return m
 }
-func (v voting) Members() []*membership.Member {
+func (v fakeCluster) Members() []*membership.Member {
 	learner := &membership.Member{ID: 3, RaftAttributes: membership.RaftAttributes{IsLearner: true}}
 	return []*membership.Member{{ID: 1}, {ID: 2}, learner}
 }
 
-func TestMembersOf(t *testing.T) {
+func TestMembersOfListsVotersAndLearners(t *testing.T) {
 	want := raftdv.Members{Voters: []fabric.MemberID{1, 2}, Learners: []fabric.MemberID{3}, Applied: 9}
-	if got := membersOf(voting{}, 1)(); !reflect.DeepEqual(got, want) {
+	if got := membersOf(fakeCluster{}, 1)(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	none := membership.NewCluster(zap.NewNop())
-	if n, ok := removedFrom(none); n != 0 || !ok {
+	if n, ok := countRemoved(none); n != 0 || !ok {
 		t.Errorf("of a cluster of nobody %d were removed, %v", n, ok)
 	}
 	if got := membersOf("no server", 1)(); !reflect.DeepEqual(got, raftdv.Members{}) {
@@ -368,18 +368,18 @@ func TestMembersOf(t *testing.T) {
 	}
 }
 
-// printed is a cluster that says of itself what etcd's does.
-type printed struct {
-	voting
+// printedCluster is a cluster that says of itself what etcd's does.
+type printedCluster struct {
+	fakeCluster
 	text string
 }
 
-func (p printed) String() string       { return p.text }
-func (p printed) Cluster() api.Cluster { return p }
+func (p printedCluster) String() string       { return p.text }
+func (p printedCluster) Cluster() api.Cluster { return p }
 
-// TestEpoch: each change of the members makes it rise, and what is not understood is
+// TestEpochIncreasesWithEveryMembershipChange: each change of the members makes it rise, and what is not understood is
 // not known.
-func TestEpoch(t *testing.T) {
+func TestEpochIncreasesWithEveryMembershipChange(t *testing.T) {
 	last := uint64(0)
 	for _, c := range []struct{ voters, learners, removed int }{
 		{1, 0, 0}, {2, 0, 0}, {2, 1, 0}, {3, 0, 0}, {2, 0, 1}, {2, 1, 1}, {2, 0, 2}, {3, 0, 2}, {4, 0, 2}, {3, 0, 3},
@@ -398,54 +398,54 @@ func TestEpoch(t *testing.T) {
 		"{ClusterID:c Members:[] RemovedMemberIDs:[a] Something:[b]}":           0,
 		"{ClusterID:c Members:[]}":                                              0,
 	} {
-		if got := membersOf(printed{text: text}, 1)().Epoch; got != want {
+		if got := membersOf(printedCluster{text: text}, 1)().Epoch; got != want {
 			t.Errorf("%s: epoch %d, want %d", text, got, want)
 		}
 	}
-	if got := membersOf(voting{}, 1)().Epoch; got != 0 {
+	if got := membersOf(fakeCluster{}, 1)().Epoch; got != 0 {
 		t.Errorf("of a cluster that says nothing of itself: %d", got)
 	}
 }
 
-// joined is a server whose cluster is etcd's own.
-type joined struct{ *membership.RaftCluster }
+// realCluster is a server whose cluster is etcd's own.
+type realCluster struct{ *membership.RaftCluster }
 
-func (j joined) Cluster() api.Cluster { return j.RaftCluster }
-func (j joined) AppliedIndex() uint64 { return 0 }
+func (j realCluster) Cluster() api.Cluster { return j.RaftCluster }
+func (j realCluster) AppliedIndex() uint64 { return 0 }
 
-// changing is a server that applies a change of its members whenever it is asked for the applied index.
-type changing struct {
-	voting
+// changingCluster is a server that applies a change of its members whenever it is asked for the applied index.
+type changingCluster struct {
+	fakeCluster
 	applied *uint64
 }
 
-func (c changing) Cluster() api.Cluster { return c }
-func (c changing) AppliedIndex() uint64 { *c.applied++; return *c.applied }
-func (c changing) Members() (all []*membership.Member) {
+func (c changingCluster) Cluster() api.Cluster { return c }
+func (c changingCluster) AppliedIndex() uint64 { *c.applied++; return *c.applied }
+func (c changingCluster) Members() (all []*membership.Member) {
 	for i := range *c.applied {
 		all = append(all, &membership.Member{ID: types.ID(i + 1)})
 	}
 	return all
 }
 
-// TestAppliedBeforeMembers: the members have all changes up to the applied index that is told with them, also when nothing else
+// TestMembersIncludeAllChangesUpToAppliedIndex: the members have all changes up to the applied index that is told with them, also when nothing else
 // is new.
-func TestAppliedBeforeMembers(t *testing.T) {
-	members := membersOf(changing{applied: new(uint64)}, 1)
+func TestMembersIncludeAllChangesUpToAppliedIndex(t *testing.T) {
+	members := membersOf(changingCluster{applied: new(uint64)}, 1)
 	for range 3 {
 		if m := members(); m.Applied == 0 || len(m.Voters) < int(m.Applied) {
 			t.Errorf("%d voters with %d changes", len(m.Voters), m.Applied)
 		}
 	}
-	members = membersOf(voting{}, 1)
+	members = membersOf(fakeCluster{}, 1)
 	if first, again := members(), members(); again.Applied != 9 || first.Applied != 9 {
 		t.Errorf("asked twice: %d, %d", first.Applied, again.Applied)
 	}
 }
 
-// TestEpochOfWhoJoins: a member that joins takes a learner for a voter until it has caught
+// TestJoiningMemberHasNoEpochUntilCaughtUp: a member that joins takes a learner for a voter until it has caught
 // up, and tells no epoch before.
-func TestEpochOfWhoJoins(t *testing.T) {
+func TestJoiningMemberHasNoEpochUntilCaughtUp(t *testing.T) {
 	urls, err := types.NewURLsMap("a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3")
 	if err != nil {
 		t.Fatal(err)
@@ -455,7 +455,7 @@ func TestEpochOfWhoJoins(t *testing.T) {
 		t.Fatal(err)
 	}
 	self := cluster.MemberByName("b").ID
-	members := membersOf(joined{cluster}, self)
+	members := membersOf(realCluster{cluster}, self)
 	if got := members(); len(got.Voters) != 3 || got.Epoch != 0 {
 		t.Errorf("as it starts: %+v", got)
 	}
@@ -465,8 +465,8 @@ func TestEpochOfWhoJoins(t *testing.T) {
 	}
 }
 
-// TestKnownAs: a member that is, or will be, alone has no URLs to look for a copy at.
-func TestKnownAs(t *testing.T) {
+// TestKnownURLsAreEmptyForSingleMember: a member that is, or will be, alone has no URLs to look for a copy at.
+func TestKnownURLsAreEmptyForSingleMember(t *testing.T) {
 	for _, c := range []struct {
 		members string
 		forced  bool
@@ -484,28 +484,28 @@ func TestKnownAs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := knownAs(joined{cluster}, cluster.MemberByName("b").ID, c.forced)(); got.String() != c.want {
+		if got := knownURLs(realCluster{cluster}, cluster.MemberByName("b").ID, c.forced)(); got.String() != c.want {
 			t.Errorf("%s, forced %v: %q, want %q", c.members, c.forced, got, c.want)
 		}
 	}
 }
 
-// reading is a server as the patched one: a leader that has applied everything.
-type reading struct {
+// fakeReadServer is a server as the patched one: a leader that has applied everything.
+type fakeReadServer struct {
 	tr any
 }
 
-func (r reading) PeerTransport() any               { return r.tr }
-func (r reading) Lead() uint64                     { return 1 }
-func (r reading) AppliedIndex() uint64             { return 9 }
-func (r reading) ApplyWait(uint64) <-chan struct{} { return nil }
+func (r fakeReadServer) PeerTransport() any               { return r.tr }
+func (r fakeReadServer) Lead() uint64                     { return 1 }
+func (r fakeReadServer) AppliedIndex() uint64             { return 9 }
+func (r fakeReadServer) ApplyWait(uint64) <-chan struct{} { return nil }
 
-// TestReadAlways: whatever the transport is, a read ends as the server's own way says, and what the patched server calls does nothing
+// TestReadFallsBackToServerRead: whatever the transport is, a read ends as the server's own way says, and what the patched server calls does nothing
 // to a transport that is not ours.
-func TestReadAlways(t *testing.T) {
+func TestReadFallsBackToServerRead(t *testing.T) {
 	stock := &rafthttp.Transport{}
 	own := errors.New("as the server says")
-	for _, server := range []any{"no server", reading{}, reading{stock}, reading{&raftdv.Transport{ID: 1}}} {
+	for _, server := range []any{"no server", fakeReadServer{}, fakeReadServer{stock}, fakeReadServer{&raftdv.Transport{ID: 1}}} {
 		if err := Read(t.Context(), server, func(context.Context) error { return own }); err != own {
 			t.Errorf("%T: %v", server, err)
 		}

@@ -12,9 +12,9 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// corrupt plants a bug for the Jepsen checkers to find: proposals are retried without being bound
+// injectFaults plants a bug for the Jepsen checkers to find: proposals are retried without being bound
 // to a term, so a leader that resumes after a pause has them applied a second time.
-func corrupt(t Transport, _ types.ID) Transport {
+func injectFaults(t Transport, _ types.ID) Transport {
 	if dv, ok := t.(*raftdv.Transport); ok {
 		dv.Raft = unbinding{dv.Raft}
 	}

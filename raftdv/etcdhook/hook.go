@@ -69,7 +69,7 @@ func Configure(s Settings) error {
 	process.Lock()
 	defer process.Unlock()
 	process.configured, process.settings = true, s
-	enabled.Store(new(s.Mode != Off))
+	enabled.Store(new(s.Mode != ModeOff))
 	return nil
 }
 
@@ -83,7 +83,7 @@ func Enabled() bool {
 		return *on
 	}
 	s, _ := current()
-	enabled.CompareAndSwap(nil, new(s.Mode != Off))
+	enabled.CompareAndSwap(nil, new(s.Mode != ModeOff))
 	return *enabled.Load()
 }
 
@@ -116,9 +116,9 @@ func current() (Settings, error) {
 func New(cfg config.ServerConfig, stock *rafthttp.Transport) Transport {
 	s, err := current()
 	if err != nil {
-		return refused{stock, fmt.Errorf("raftdv settings of the environment: %w", err)}
+		return failedTransport{stock, fmt.Errorf("raftdv settings of the environment: %w", err)}
 	}
-	return corrupt(choose(s, cfg, stock), stock.ID)
+	return injectFaults(chooseTransport(s, cfg, stock), stock.ID)
 }
 
 // incarnationFile keeps, in the member's directory, what makes its
@@ -134,10 +134,10 @@ const peersFile = "dv-peers"
 // evidenceDir keeps evidence against members there.
 const evidenceDir = "dv-evidence"
 
-func choose(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) Transport {
+func chooseTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) Transport {
 	s = s.WithDefaults()
-	if s.Mode != Off {
-		return replace(s, cfg, stock)
+	if s.Mode != ModeOff {
+		return newTransport(s, cfg, stock)
 	}
 	if stock.Logger != nil {
 		stock.Logger.Info("raftdv: peer traffic uses rafthttp", zap.String("mode", string(s.Mode)), zap.String("member", cfg.Name))
@@ -145,9 +145,9 @@ func choose(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) Tran
 	return stock
 }
 
-// replace makes the transport that takes stock's place; s has no zero fields
+// newTransport makes the transport that takes stock's place; s has no zero fields
 // but the addresses.
-func replace(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *raftdv.Transport {
+func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *raftdv.Transport {
 	mode, err := raftdv.ParseElectionMode(string(s.Elections))
 	if err != nil {
 		panic("raftdv: " + err.Error()) // settings were validated
@@ -161,13 +161,13 @@ func replace(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *ra
 		ID: stock.ID, URLs: stock.URLs, ClusterID: stock.ClusterID, Raft: stock.Raft, Snapshotter: stock.Snapshotter,
 		ServerStats: stock.ServerStats, LeaderStats: stock.LeaderStats, ErrorC: stock.ErrorC,
 		Config: raftdv.Config{
-			RequireFabric: s.Mode == Require, Fabrics: s.Fabrics, ShmDir: s.ShmDir, RDMA: s.RDMA, ListenUDP: s.ListenUDP, AdvertiseUDP: s.AdvertiseUDP,
-			UDPPriority: s.UDPPriority, PeerListener: s.peerListener, TrustFabric: s.Liveness == Fabric, ControlTimeout: s.ControlTimeout,
+			RequireFabric: s.Mode == ModeRequire, Fabrics: s.Fabrics, ShmDir: s.ShmDir, RDMA: s.RDMA, ListenUDP: s.ListenUDP, AdvertiseUDP: s.AdvertiseUDP,
+			UDPPriority: s.UDPPriority, PeerListener: s.peerListener, TrustFabric: s.Liveness == LivenessFabric, ControlTimeout: s.ControlTimeout,
 			IncarnationFile: filepath.Join(cfg.MemberDir(), incarnationFile),
-			ViewFile:        filepath.Join(cfg.MemberDir(), viewFile), Delivery: delivery, Heartbeat: s.Beat, DisableRelays: s.Relays == SwitchOff,
+			ViewFile:        filepath.Join(cfg.MemberDir(), viewFile), Delivery: delivery, Heartbeat: s.Heartbeat, DisableRelays: s.Relays == SwitchOff,
 			SuspectAfter: s.SuspectAfter, LogDir: cfg.WALDir(),
 			Elections: mode, Members: membersOf(stock.Raft, stock.ID), PreVote: cfg.PreVote, CheckQuorum: true,
-			Audit: s.Claims == SwitchOn, Quarantine: s.Exposed == ExposedHold, EvidenceDir: filepath.Join(cfg.MemberDir(), evidenceDir),
+			Audit: s.Audit == SwitchOn, Quarantine: s.Exposed == ExposedQuarantine, EvidenceDir: filepath.Join(cfg.MemberDir(), evidenceDir),
 			QuorumReads: s.QuorumReads == SwitchOn, EarlyCommit: s.EarlyCommit == SwitchOn, ConfirmLeader: true,
 			ElectionTimeout: time.Duration(cfg.ElectionTicks) * time.Duration(cfg.TickMs) * time.Millisecond,
 		},
@@ -189,8 +189,8 @@ func positionOf(server any) func() (term, lastTerm, lastIndex uint64) {
 	return nil
 }
 
-// replacement is what a raftdv.Transport has beyond Transport.
-type replacement interface {
+// extendedTransport is what a raftdv.Transport has beyond Transport.
+type extendedTransport interface {
 	CatchUp(context.Context)
 	Stored(*raft.Ready)
 	Read(context.Context, raftdv.StateMachine, func(context.Context) error) error
@@ -200,12 +200,12 @@ type replacement interface {
 	Fence(term uint64)
 }
 
-var _ replacement = (*raftdv.Transport)(nil)
+var _ extendedTransport = (*raftdv.Transport)(nil)
 
 // CatchUp is called by the patched server before it hands raft what a client wants done; see
 // raftdv.Transport.CatchUp. tr is what New has returned.
 func CatchUp(ctx context.Context, tr any) {
-	if t, ok := tr.(replacement); ok {
+	if t, ok := tr.(extendedTransport); ok {
 		t.CatchUp(ctx)
 	}
 }
@@ -213,7 +213,7 @@ func CatchUp(ctx context.Context, tr any) {
 // Stored is called by the patched server when what a Ready has for the log is on disk; see raftdv.Transport.Stored. tr is what
 // New has returned.
 func Stored(tr any, rd *raft.Ready) {
-	if t, ok := tr.(replacement); ok {
+	if t, ok := tr.(extendedTransport); ok {
 		t.Stored(rd)
 	}
 	if c := checkerOf(tr); c != nil {
@@ -221,8 +221,8 @@ func Stored(tr any, rd *raft.Ready) {
 	}
 }
 
-// reader is the patched server, as far as reads have to know it.
-type reader interface {
+// readServer is the patched server, as far as reads have to know it.
+type readServer interface {
 	raftdv.StateMachine
 	// PeerTransport is what New has returned.
 	PeerTransport() any
@@ -233,11 +233,11 @@ type reader interface {
 // A health check always asks the leader, as in stock etcd. A quorum read succeeds without one, and would report a member as healthy
 // while no write can commit, which lasts for seconds with a raised election timeout.
 func Read(ctx context.Context, server any, notify func(context.Context) error) error {
-	s, ok := server.(reader)
+	s, ok := server.(readServer)
 	if !ok || isHealthCheck(ctx) {
 		return notify(ctx)
 	}
-	t, ok := s.PeerTransport().(replacement)
+	t, ok := s.PeerTransport().(extendedTransport)
 	if !ok {
 		return notify(ctx)
 	}
@@ -269,8 +269,8 @@ func HandleServices(s *grpc.Server, server any) {
 	admin.Register(s, admin.Authorizer{Read: permitUsers(server), Write: permitRoot(server)})
 }
 
-// authenticated is what the server is besides the raft of its transport.
-type authenticated interface {
+// authServer is what the server is besides the raft of its transport.
+type authServer interface {
 	AuthStore() auth.AuthStore
 	AuthInfoFromCtx(context.Context) (*auth.AuthInfo, error)
 }
@@ -278,7 +278,7 @@ type authenticated interface {
 // permitUsers asks as etcd does for the status of its maintenance; nil for a server that
 // cannot be asked.
 func permitUsers(server any) func(context.Context) (string, error) {
-	a, ok := server.(authenticated)
+	a, ok := server.(authServer)
 	if !ok {
 		return nil
 	}
@@ -300,7 +300,7 @@ func permitUsers(server any) func(context.Context) (string, error) {
 // permitRoot asks as etcd does for its own maintenance; nil for a server that
 // cannot be asked.
 func permitRoot(server any) func(context.Context) error {
-	a, ok := server.(authenticated)
+	a, ok := server.(authServer)
 	if !ok {
 		return nil
 	}
@@ -327,10 +327,10 @@ func ServeMetrics(l net.Listener, h http.Handler) error {
 	return s.Serve(l)
 }
 
-// refused is a transport that does not start.
-type refused struct {
+// failedTransport is a transport that does not start.
+type failedTransport struct {
 	*rafthttp.Transport
 	err error
 }
 
-func (r refused) Start() error { return r.err }
+func (r failedTransport) Start() error { return r.err }

@@ -21,22 +21,22 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/auditor"
 )
 
-// lying is a transport with a liar in front of it, for raftdv-lab attack.
-type lying struct {
+// byzantineTransport is a transport with a liar in front of it, for raftdv-lab attack.
+type byzantineTransport struct {
 	*raftdv.Transport
 	mu   sync.Mutex // guards the field below
 	liar *byzantine.Liar
 }
 
-// corrupt puts the liar in. The program is good for nothing else.
-func corrupt(t Transport, self types.ID) Transport {
+// injectFaults puts the liar in. The program is good for nothing else.
+func injectFaults(t Transport, self types.ID) Transport {
 	attack, err := byzantine.Find(os.Getenv(byzantine.Env))
 	dv, ok := t.(*raftdv.Transport)
 	if err != nil || !ok {
 		fmt.Fprintf(os.Stderr, "this etcd-dv has a liar inside, and is for raftdv-lab attack alone: it needs the transport, and %s: %v\n", byzantine.Env, err)
 		os.Exit(2)
 	}
-	l := &lying{Transport: dv, liar: byzantine.New(attack, fabric.MemberID(self), func(b []byte) []byte {
+	l := &byzantineTransport{Transport: dv, liar: byzantine.New(attack, fabric.MemberID(self), func(b []byte) []byte {
 		return bytes.ReplaceAll(b, []byte(byzantine.True), []byte(byzantine.Fake))
 	})}
 	auditor.Liar = func(s *audit.Signer, other func(fabric.MemberID) *audit.Signer) func(*audit.Input) audit.Output {
@@ -57,13 +57,13 @@ func corrupt(t Transport, self types.ID) Transport {
 	return l
 }
 
-func (l *lying) Send(msgs []*raftpb.Message) {
+func (l *byzantineTransport) Send(msgs []*raftpb.Message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.Transport.Send(l.liar.Send(msgs))
 }
 
-func (l *lying) step(in *audit.Input) audit.Output {
+func (l *byzantineTransport) step(in *audit.Input) audit.Output {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.liar.Step(in)
