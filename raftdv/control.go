@@ -37,7 +37,7 @@ func (h *controlHandler) Met(m bootstrap.Process) {
 		h.forgetImpostor(m.Incarnation)
 	}
 	if m.Answered {
-		h.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Shown(p.member, m.Incarnation) })
+		h.driver.input(func(e *engine.Engine, _ ordered.Instant) { e.Authenticated(p.member, m.Incarnation) })
 		h.snapshots.transfers.Forgotten(p.member, m.Newest, fmt.Errorf("member %s was restarted", p.id))
 	}
 }
@@ -47,7 +47,7 @@ func (h *controlHandler) setProcess(m bootstrap.Process) {
 	p := h.peer
 	was := p.isStock()
 	p.newest.Store(&m)
-	can := engine.Can{
+	can := engine.Features{
 		Rows:        m.Features&bootstrap.FeatureRowAcks != 0,
 		Elections:   m.Features&bootstrap.FeatureElections != 0,
 		Proposals:   m.Features&bootstrap.FeatureProposals != 0,
@@ -55,8 +55,8 @@ func (h *controlHandler) setProcess(m bootstrap.Process) {
 		EarlyCommit: m.Features&bootstrap.FeatureEarlyCommit != 0,
 		Confirms:    m.Features&bootstrap.FeatureConfirmations != 0,
 		Attempts:    m.Features&bootstrap.FeatureAttempts != 0,
-		Remembers:   m.Features&bootstrap.FeatureMemory != 0,
-		Claims:      m.Features&bootstrap.FeatureClaims != 0,
+		Rollback:    m.Features&bootstrap.FeatureMemory != 0,
+		Audit:       m.Features&bootstrap.FeatureClaims != 0,
 		Ordered:     m.Features&bootstrap.FeatureOrdered != 0,
 	}
 	h.driver.input(func(e *engine.Engine, now ordered.Instant) { e.Met(now, p.member, m.Incarnation, can) })

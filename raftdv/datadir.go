@@ -150,7 +150,7 @@ func (sf *stateFiles) readPeerPositions() {
 	if file := sf.cfg.PeerPositionsFile; file != "" {
 		saved, err := os.ReadFile(file)
 		if err == nil {
-			err = sf.driver.engine.Recall(saved)
+			err = sf.driver.engine.RestorePeerPositions(saved)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			sf.lg.Warn("failed to read the saved log positions of peers; only running members can detect rollbacks",
@@ -172,7 +172,7 @@ func (sf *stateFiles) writePeerPositions(b []byte) {
 // flush saves the final log positions of the peers. Stop calls it after all goroutines have exited.
 func (sf *stateFiles) flush() {
 	sf.driver.mu.Lock()
-	b := sf.driver.engine.Memory()
+	b := sf.driver.engine.PeerPositions()
 	sf.driver.mu.Unlock()
 	sf.writePeerPositions(b)
 }

@@ -12,7 +12,7 @@ import (
 // it with driver.mu held, so none of these calls may block.
 func (t *Transport) dispatch(out engine.Output) {
 	replace(t.files.viewState, out.Save)
-	replace(t.files.peerPositions, out.Memory)
+	replace(t.files.peerPositions, out.PeerPositions)
 	t.reads.answer(out.Read)
 	if out.ProbeDisk {
 		signal(t.files.probes)
@@ -35,8 +35,8 @@ func (t *Transport) dispatch(out engine.Output) {
 	for i := range out.Elections {
 		t.elections.handle(&out.Elections[i])
 	}
-	for i := range out.Disks {
-		t.rollbacks.handle(&out.Disks[i])
+	for i := range out.Rollbacks {
+		t.rollbacks.handle(&out.Rollbacks[i])
 	}
 	full := false
 	for i := range out.Order {

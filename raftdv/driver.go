@@ -123,7 +123,7 @@ func (d *driver) run() {
 		signs := d.peers.contacts()
 		d.input(func(m *engine.Engine, now ordered.Instant) {
 			d.alarm.Fired()
-			m.Look(now, signs)
+			m.Observe(now, signs)
 			m.Advance(now)
 		})
 	}

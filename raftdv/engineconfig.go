@@ -29,7 +29,7 @@ func (t *Transport) initEngine() error {
 		Self:            t.self(),
 		Incarnation:     t.incarnation,
 		Rafthttp:        !t.cfg.RequireFabric,
-		Youth:           warmUp,
+		WarmUp:          warmUp,
 		ElectionTimeout: t.cfg.ElectionTimeout,
 		Recover:         t.cfg.Rollback == RollbackRecover,
 		Order: ordered.EndpointConfig{
@@ -52,14 +52,14 @@ func (t *Transport) initEngine() error {
 		})
 	}
 	if t.cfg.skipWarmUp {
-		cfg.Youth = 0
+		cfg.WarmUp = 0
 	}
 	cfg.RaftTimeout = t.cfg.ElectionTimeout
 	cfg.ProposalID = t.cfg.ProposalID
 	cfg.QuorumReads = t.cfg.QuorumReads
 	cfg.EarlyCommit = t.cfg.EarlyCommit
 	cfg.Confirm = t.cfg.ConfirmLeader
-	if cfg.Claims = t.cfg.Audit; cfg.Claims {
+	if cfg.Audit = t.cfg.Audit; cfg.Audit {
 		t.audit = t.newAudit()
 	}
 	if t.cfg.Members != nil {

@@ -148,7 +148,7 @@ func (p *peer) deactivateIfSilent(heard time.Time) {
 }
 
 // contacts returns the times at which the ports last had contact with each peer.
-func (s *peerSet) contacts() (all []engine.Sign) {
+func (s *peerSet) contacts() (all []engine.Activity) {
 	for _, p := range s.all() {
 		all = append(all, p.contact())
 	}
@@ -156,14 +156,14 @@ func (s *peerSet) contacts() (all []engine.Sign) {
 }
 
 // contact returns the times at which the ports last received data and acks from the peer.
-func (p *peer) contact() engine.Sign {
+func (p *peer) contact() engine.Activity {
 	since := func(at time.Time) time.Duration {
 		if at.IsZero() {
 			return 0
 		}
 		return max(at.Sub(p.env.started), 1)
 	}
-	s := engine.Sign{Peer: p.member, Route: int(p.route.Load())}
+	s := engine.Activity{Peer: p.member, Route: int(p.route.Load())}
 	for i, port := range p.ports.list {
 		reporter, ok := port.port.(fabric.ContactReporter)
 		if !ok {
@@ -171,14 +171,14 @@ func (p *peer) contact() engine.Sign {
 		}
 		s.Heard = max(s.Heard, since(reporter.LastHeard(p.member)))
 		if i == s.Route {
-			s.Owes = since(reporter.AckPendingSince(p.member))
+			s.UnackedSince = since(reporter.AckPendingSince(p.member))
 		}
 		if port.name == FabricRelay {
 			continue
 		}
 		acked := since(reporter.LastAck(p.member))
 		if s.Acked = max(s.Acked, acked); i != s.Route {
-			s.AckedElse = max(s.AckedElse, acked)
+			s.AckedElsewhere = max(s.AckedElsewhere, acked)
 		}
 	}
 	return s

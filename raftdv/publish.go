@@ -21,12 +21,12 @@ type rowPublisher struct {
 // returns immediately and leaves the work to that goroutine. The caller may be raft's goroutine, so
 // publish sends only the rows that are due now and hands any further work to runPublisher.
 func (d *driver) publish(now ordered.Instant) {
-	if d.rows.active || !d.engine.News() && d.engine.Rows() == 0 {
+	if d.rows.active || !d.engine.HasBroadcast() && d.engine.Rows() == 0 {
 		return
 	}
 	d.rows.active = true
 	d.publishNow(now)
-	if d.engine.News() || d.engine.Rows() > 0 {
+	if d.engine.HasBroadcast() || d.engine.Rows() > 0 {
 		d.rows.handoff <- struct{}{} // This cannot block, because there is only one publisher.
 	} else {
 		d.rows.active = false
@@ -36,7 +36,7 @@ func (d *driver) publish(now ordered.Instant) {
 // publishInBackground hands a row that is due for all peers to runPublisher, so that raft's
 // goroutine does not wait for ports. The caller must hold mu.
 func (d *driver) publishInBackground() {
-	if d.engine.News() && !d.rows.active {
+	if d.engine.HasBroadcast() && !d.rows.active {
 		d.rows.active = true
 		d.rows.handoff <- struct{}{}
 	}
@@ -44,12 +44,12 @@ func (d *driver) publishInBackground() {
 
 // publishNow sends the rows that are currently due. The caller must hold mu and be the publisher.
 func (d *driver) publishNow(now ordered.Instant) {
-	if d.engine.News() {
+	if d.engine.HasBroadcast() {
 		d.mu.Unlock()
 		signs := d.peers.contacts()
 		d.mu.Lock()
 		now = d.now()
-		d.engine.Look(now, signs)
+		d.engine.Observe(now, signs)
 		d.take()
 	}
 	for i := range d.engine.Rows() {
@@ -77,7 +77,7 @@ func (d *driver) runPublisher() {
 			return
 		}
 		d.mu.Lock()
-		for d.engine.News() || d.engine.Rows() > 0 {
+		for d.engine.HasBroadcast() || d.engine.Rows() > 0 {
 			d.publishNow(d.now())
 		}
 		d.rows.active = false

@@ -113,16 +113,16 @@ type RollbackEvent struct {
 }
 
 // rollbackKinds maps the engine's events to their public names and log levels.
-var rollbackKinds = map[engine.DiskEventKind]struct {
+var rollbackKinds = map[engine.RollbackEventKind]struct {
 	name  string
 	level zapcore.Level
 }{
-	engine.DiskWentBack: {"detected", zapcore.WarnLevel},
-	engine.DiskMended:   {"recovered", zapcore.InfoLevel},
-	engine.DiskHandover: {"leader-transfer", zapcore.InfoLevel},
-	engine.DiskStays:    {"transfer-blocked", zapcore.WarnLevel},
-	engine.DiskWaits:    {"waiting", zapcore.WarnLevel},
-	engine.DiskStock:    {"leader-unsupported", zapcore.WarnLevel},
+	engine.RollbackDetected:    {"detected", zapcore.WarnLevel},
+	engine.RollbackRecovered:   {"recovered", zapcore.InfoLevel},
+	engine.RollbackHandover:    {"leader-transfer", zapcore.InfoLevel},
+	engine.RollbackNoSuccessor: {"transfer-blocked", zapcore.WarnLevel},
+	engine.RollbackWaiting:     {"waiting", zapcore.WarnLevel},
+	engine.RollbackNoHandover:  {"leader-unsupported", zapcore.WarnLevel},
 }
 
 // A rollbackTracker records and reports the rollbacks that the engine detects.
@@ -144,26 +144,26 @@ func (rb *rollbackTracker) setPosition() {
 }
 
 // handle updates a member's RollbackState and schedules a report. The caller must hold driver.mu.
-func (rb *rollbackTracker) handle(v *engine.DiskEvent) {
+func (rb *rollbackTracker) handle(v *engine.RollbackEvent) {
 	r := rb.byMember[v.Member]
 	switch text := rollbackText(v); v.Kind {
-	case engine.DiskWentBack:
-		r = RollbackState{Time: time.Now(), Previous: LogPosition(v.Had), Current: LogPosition(v.Has), Count: r.Count + 1}
-	case engine.DiskMended:
+	case engine.RollbackDetected:
+		r = RollbackState{Time: time.Now(), Previous: LogPosition(v.Previous), Current: LogPosition(v.Current), Count: r.Count + 1}
+	case engine.RollbackRecovered:
 		r.Recovered = true
 		r.BlockedReason = ""
-	case engine.DiskHandover:
+	case engine.RollbackHandover:
 		r.BlockedReason = ""
-	case engine.DiskStays, engine.DiskWaits, engine.DiskStock:
+	case engine.RollbackNoSuccessor, engine.RollbackWaiting, engine.RollbackNoHandover:
 		r.BlockedReason = text
 	}
 	rb.byMember[v.Member] = r
 	rb.notifier.post(func(at time.Time) { rb.report(at, v) })
 }
 
-func (rb *rollbackTracker) report(at time.Time, v *engine.DiskEvent) {
-	if v.Kind == engine.DiskFatal {
-		rb.fatal(&RollbackError{Leader: types.ID(v.Other), Commit: v.Had.LastIndex, LastIndex: v.Has.LastIndex})
+func (rb *rollbackTracker) report(at time.Time, v *engine.RollbackEvent) {
+	if v.Kind == engine.RollbackFatal {
+		rb.fatal(&RollbackError{Leader: types.ID(v.Other), Commit: v.Previous.LastIndex, LastIndex: v.Current.LastIndex})
 		return
 	}
 	kind, text := rollbackKinds[v.Kind], rollbackText(v)
@@ -184,24 +184,24 @@ func (rb *rollbackTracker) fatal(err error) {
 	}
 }
 
-func rollbackText(v *engine.DiskEvent) string {
+func rollbackText(v *engine.RollbackEvent) string {
 	who := fmt.Sprintf("member %s", v.Member)
 	switch v.Kind {
-	case engine.DiskWentBack:
-		return (&RollbackState{Member: v.Member.String(), Previous: LogPosition(v.Had), Current: LogPosition(v.Has)}).String()
-	case engine.DiskMended:
+	case engine.RollbackDetected:
+		return (&RollbackState{Member: v.Member.String(), Previous: LogPosition(v.Previous), Current: LogPosition(v.Current)}).String()
+	case engine.RollbackRecovered:
 		if v.Took == 0 {
 			return who + " had already recovered when this member learned of its rollback"
 		}
 		return fmt.Sprintf("%s recovered %.1f s after its rollback", who, v.Took.Seconds())
-	case engine.DiskHandover:
+	case engine.RollbackHandover:
 		return fmt.Sprintf("transferring leadership to member %s so that %s can catch up", v.Other, who)
-	case engine.DiskStays:
+	case engine.RollbackNoSuccessor:
 		if v.Other == 0 {
 			return fmt.Sprintf("cannot transfer leadership to let %s catch up: no other voter is available", who)
 		}
 		return fmt.Sprintf("cannot transfer leadership to let %s catch up: member %s is %d entries behind", who, v.Other, v.Lacks)
-	case engine.DiskWaits:
+	case engine.RollbackWaiting:
 		var missing []string
 		for _, id := range v.Missing {
 			missing = append(missing, "member "+id.String())

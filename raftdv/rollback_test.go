@@ -41,8 +41,8 @@ func TestRollbackIsDetectedAfterAllMembersRestart(t *testing.T) {
 		g := &nodes[0].dv.driver
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		d, ok := g.engine.Disk(2)
-		return ok && d.Spot.LastIndex == 139
+		d, ok := g.engine.RollbackState(2)
+		return ok && d.Position.LastIndex == 139
 	})
 	stop(nodes)
 
@@ -117,19 +117,19 @@ func TestRollbackEventsUpdateState(t *testing.T) {
 	}
 	rb := &rollbackTracker{notifier: &notifier{wake: newSignal()}, byMember: map[fabric.MemberID]RollbackState{}}
 	for _, c := range []struct {
-		event  engine.DiskEvent
+		event  engine.RollbackEvent
 		text   string
 		mended bool
 		waits  bool
 	}{
-		{engine.DiskEvent{Kind: engine.DiskWentBack, Had: spot(7, 0, 139), Has: spot(7, 6, 38)}, "member 2 was rolled back from index 139 to 38 (term 6)", false, false},
-		{engine.DiskEvent{Kind: engine.DiskWaits, Missing: []fabric.MemberID{3, 4}}, "member 2 will not vote or acknowledge entries until it hears from member 3 and member 4: no other member may know its previous log position", false, true},
-		{engine.DiskEvent{Kind: engine.DiskStock, Other: 1}, "member 2 cannot catch up while member 1 leads, because that member runs stock etcd or has recovery disabled: run etcdctl move-leader there", false, true},
-		{engine.DiskEvent{Kind: engine.DiskStays}, "cannot transfer leadership to let member 2 catch up: no other voter is available", false, true},
-		{engine.DiskEvent{Kind: engine.DiskStays, Other: 3, Lacks: 5000}, "cannot transfer leadership to let member 2 catch up: member 3 is 5000 entries behind", false, true},
-		{engine.DiskEvent{Kind: engine.DiskHandover, Other: 3}, "transferring leadership to member 3 so that member 2 can catch up", false, false},
-		{engine.DiskEvent{Kind: engine.DiskMended, Took: 420 * time.Millisecond}, "member 2 recovered 0.4 s after its rollback", true, false},
-		{engine.DiskEvent{Kind: engine.DiskWentBack, Had: spot(7, 6, 38), Has: spot(6, 6, 38)}, "member 2 was rolled back from term 7 to term 6", false, false},
+		{engine.RollbackEvent{Kind: engine.RollbackDetected, Previous: spot(7, 0, 139), Current: spot(7, 6, 38)}, "member 2 was rolled back from index 139 to 38 (term 6)", false, false},
+		{engine.RollbackEvent{Kind: engine.RollbackWaiting, Missing: []fabric.MemberID{3, 4}}, "member 2 will not vote or acknowledge entries until it hears from member 3 and member 4: no other member may know its previous log position", false, true},
+		{engine.RollbackEvent{Kind: engine.RollbackNoHandover, Other: 1}, "member 2 cannot catch up while member 1 leads, because that member runs stock etcd or has recovery disabled: run etcdctl move-leader there", false, true},
+		{engine.RollbackEvent{Kind: engine.RollbackNoSuccessor}, "cannot transfer leadership to let member 2 catch up: no other voter is available", false, true},
+		{engine.RollbackEvent{Kind: engine.RollbackNoSuccessor, Other: 3, Lacks: 5000}, "cannot transfer leadership to let member 2 catch up: member 3 is 5000 entries behind", false, true},
+		{engine.RollbackEvent{Kind: engine.RollbackHandover, Other: 3}, "transferring leadership to member 3 so that member 2 can catch up", false, false},
+		{engine.RollbackEvent{Kind: engine.RollbackRecovered, Took: 420 * time.Millisecond}, "member 2 recovered 0.4 s after its rollback", true, false},
+		{engine.RollbackEvent{Kind: engine.RollbackDetected, Previous: spot(7, 6, 38), Current: spot(6, 6, 38)}, "member 2 was rolled back from term 7 to term 6", false, false},
 	} {
 		c.event.Member = 2
 		if got := rollbackText(&c.event); got != c.text {

@@ -183,10 +183,10 @@ func (t *Transport) State() State {
 	if t.cfg.QuorumReads || t.cfg.EarlyCommit {
 		r := t.driver.roundTrips()
 		s.Follower = &FollowerState{
-			EarlyCommits:  r.CommitsEarly,
-			LeaderCommits: r.CommitsLate,
-			QuorumReads:   r.ReadsEarly,
-			LeaderReads:   r.ReadsLate,
+			EarlyCommits:  r.EarlyCommits,
+			LeaderCommits: r.LeaderCommits,
+			QuorumReads:   r.QuorumReads,
+			LeaderReads:   r.LeaderReads,
 		}
 	}
 	return s
@@ -252,8 +252,8 @@ func (p *peer) state(links []map[fabric.MemberID]fabric.LinkStats, reach engine.
 	return s
 }
 
-func (d *driver) roundTrips() engine.RoundTrips {
+func (d *driver) roundTrips() engine.ServeCounts {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.engine.RoundTrips()
+	return d.engine.ServeCounts()
 }

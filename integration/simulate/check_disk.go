@@ -47,35 +47,35 @@ func (k *diskCheck) startsAgain(m *member) {
 }
 
 // happened: a member says something of disks.
-func (k *diskCheck) happened(n *node, e *shipped.DiskEvent) {
+func (k *diskCheck) happened(n *node, e *shipped.RollbackEvent) {
 	m := k.c.member(e.Member)
 	b := m.back
 	k.c.trace("%s says of disks: %+v", n.m.id, *e)
 	switch {
-	case e.Kind == shipped.DiskWentBack && m.lost == nil:
-		k.c.fail(checkD1, "%s says that %s had %v and came back with %v, which it did not", n.m.id, e.Member, e.Had, e.Has)
-	case e.Kind == shipped.DiskWentBack:
+	case e.Kind == shipped.RollbackDetected && m.lost == nil:
+		k.c.fail(checkD1, "%s says that %s had %v and came back with %v, which it did not", n.m.id, e.Member, e.Previous, e.Current)
+	case e.Kind == shipped.RollbackDetected:
 		m.named[n.m] = true
 	case b == nil:
-	case e.Kind == shipped.DiskMended && m == n.m:
+	case e.Kind == shipped.RollbackRecovered && m == n.m:
 		took := k.c.net.Now() - b.at
 		k.c.report.Mended++
 		k.c.report.MendTime += took
 		k.c.report.MostMendTime = max(k.c.report.MostMendTime, took)
 		m.back = nil
-	case e.Kind == shipped.DiskHandover:
+	case e.Kind == shipped.RollbackHandover:
 		k.handover(n, e)
 	}
 }
 
 // handover: a leader hands over once in a while, and never to who forgot, or does not know yet.
-func (k *diskCheck) handover(n *node, e *shipped.DiskEvent) {
+func (k *diskCheck) handover(n *node, e *shipped.RollbackEvent) {
 	k.c.report.Handovers++
 	b, now, next := k.c.member(e.Member).back, k.c.net.Now(), k.c.member(e.Other)
 	if next.back != nil {
 		k.c.fail(checkD7, "%s hands over to %s, whose disk went back", n.m.id, next.id)
 	}
-	if s, ok := next.node.eng.Disk(next.id); ok && s.Asks && next.node.m.up < now-spared {
+	if s, ok := next.node.eng.RollbackState(next.id); ok && s.Querying && next.node.m.up < now-spared {
 		k.c.fail(checkD7, "%s hands over to %s, which asks what it forgot", n.m.id, next.id)
 	}
 	if b.handed != 0 && now-b.handed < spared {

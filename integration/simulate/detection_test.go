@@ -18,7 +18,7 @@ const fastFailover = 250 * time.Millisecond
 func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
 	cfg := Config{Seed: 2 * seed, Members: members, Elections: election.On, Relays: true}
 	cfg.hooks.member = func(c *shipped.Config) {
-		c.Youth = 3 * time.Second
+		c.WarmUp = 3 * time.Second
 		c.Elections.SuspectAfter, c.Elections.IdleBeat = shipped.SuspectAfter, 10*shipped.SuspectAfter/3
 		c.Links.Heartbeat, c.Links.IdleHeartbeat = 15*time.Millisecond, 200*time.Millisecond
 	}

@@ -30,23 +30,23 @@ type engine interface {
 	BeginRead(ordered.Instant, bool) shipped.Read
 	BeginViews(ordered.Instant, barrier.Config, []byte) error
 	CaughtUp(ordered.Instant) time.Duration
-	Claims(ordered.Instant, fabric.MemberID, []byte, bool)
+	AuditFrame(ordered.Instant, fabric.MemberID, []byte, bool)
 	Configured(ordered.Instant, election.Members)
 	Confirm(ordered.Instant, time.Duration, bool) shipped.ConfirmResult
 	Deadline() time.Duration
-	Disk(fabric.MemberID) (shipped.DiskState, bool)
+	RollbackState(fabric.MemberID) (shipped.RollbackState, bool)
 	DiskProbed(ordered.Instant)
 	Endpoint() *ordered.Endpoint
 	Fence(ordered.Instant, uint64) time.Duration
 	Gone(ordered.Instant, fabric.MemberID)
-	Handed([]shipped.Frame)
+	MarkSent([]shipped.Frame)
 	Heard(ordered.Instant, fabric.MemberID, fabric.Timestamp, bool)
 	IsNew(fabric.MemberID, *wire.ProposalHeader) bool
 	Link(ordered.Instant, fabric.MemberID, int, bool)
-	Look(ordered.Instant, []shipped.Sign)
+	Observe(ordered.Instant, []shipped.Activity)
 	Lost(ordered.Instant, *shipped.Frame)
-	Met(ordered.Instant, fabric.MemberID, uint64, shipped.Can)
-	News() bool
+	Met(ordered.Instant, fabric.MemberID, uint64, shipped.Features)
+	HasBroadcast() bool
 	Next(ordered.Instant) (shipped.Action, bool)
 	NextRow(ordered.Instant) (fabric.Row, int, []fabric.MemberID, bool)
 	Position(term, lastTerm, lastIndex uint64)
@@ -65,7 +65,7 @@ type engine interface {
 	SetMode(ordered.Instant, election.Mode)
 	SetVoters(ordered.Instant, barrier.Config, bool) error
 	Settled(ordered.Instant, fabric.MemberID, uint64, bool) bool
-	Shown(fabric.MemberID, uint64)
+	Authenticated(fabric.MemberID, uint64)
 	Stepped(*raftpb.Message)
 	Stored(ordered.Instant, *raftpb.Snapshot, []*raftpb.Entry)
 	Take() shipped.Output
@@ -129,7 +129,7 @@ const (
 func (n *node) memberConfig() shipped.Config {
 	c, max := &n.c.cfg, n.sim.Capabilities().MaxFrame
 	cfg := shipped.Config{Self: n.m.id, Incarnation: n.inc, Ports: []shipped.Port{{Stream: true, MaxFrame: max}, {Relay: true, MaxFrame: max}}}
-	cfg.Claims = c.Claims
+	cfg.Audit = c.Claims
 	slow := c.lab == nil && c.Seed%2 == 1
 	if c.Elections != election.Off {
 		cfg.Elections = &election.Config{Self: n.m.id, PreVote: c.preVote(), CheckQuorum: c.checkQuorum(), Hold: electionHold, AttemptTimeout: electionPatience, ProbesDisk: true}
@@ -176,7 +176,7 @@ func (n *node) newEngine() error {
 		return err
 	}
 	if n.m.disk.memory != nil {
-		n.must(e.Recall(n.m.disk.memory))
+		n.must(e.RestorePeerPositions(n.m.disk.memory))
 	}
 	n.newAuditor()
 	n.eng, n.tickets = e, map[uint64]ticket{}
@@ -293,7 +293,7 @@ func (n *node) settle() {
 	n.settling = true
 	for !n.m.dead {
 		n.act()
-		if !n.pump() && !n.eng.News() {
+		if !n.pump() && !n.eng.HasBroadcast() {
 			break
 		}
 	}
@@ -306,8 +306,8 @@ func (n *node) settle() {
 // act does what the engine wants done.
 func (n *node) act() {
 	n.take()
-	if n.eng.News() {
-		n.eng.Look(n.instant(), nil)
+	if n.eng.HasBroadcast() {
+		n.eng.Observe(n.instant(), nil)
 	}
 	n.publish()
 	n.take()
@@ -320,9 +320,9 @@ func (n *node) take() {
 		switch {
 		case a.Frame != nil:
 			n.transmit([]shipped.Frame{*a.Frame})
-		case a.Claims != nil:
-			n.name(a.Port, a.Claims, ticket{of: a.Claims.Ticket})
-			n.refused(n.ports[a.Port].Send([]fabric.Outgoing{*a.Claims}))
+		case a.Audit != nil:
+			n.name(a.Port, a.Audit, ticket{of: a.Audit.Ticket})
+			n.refused(n.ports[a.Port].Send([]fabric.Outgoing{*a.Audit}))
 		default:
 			n.agreed(&a)
 		}
@@ -331,8 +331,8 @@ func (n *node) take() {
 	if out.Save != nil {
 		n.saveVotes(out.Save)
 	}
-	if out.Memory != nil {
-		n.m.disk.memory, n.m.disk.terms, n.m.disk.heard = out.Memory, maps.Clone(n.terms), n.everHeard()
+	if out.PeerPositions != nil {
+		n.m.disk.memory, n.m.disk.terms, n.m.disk.heard = out.PeerPositions, maps.Clone(n.terms), n.everHeard()
 	}
 	if out.ProbeDisk {
 		n.sim.After(n.m.probeTime(), func() {
@@ -346,8 +346,8 @@ func (n *node) take() {
 	for i := range out.Elections {
 		n.c.happened(n, out.Elections[i])
 	}
-	for i := range out.Disks {
-		n.c.checks.disks.happened(n, &out.Disks[i])
+	for i := range out.Rollbacks {
+		n.c.checks.disks.happened(n, &out.Rollbacks[i])
 	}
 	for _, m := range out.Discarded {
 		n.unkept(m)
@@ -400,7 +400,7 @@ func (n *node) rearm() {
 		}
 		n.wakeAt = 0
 		if n.m.clock() >= due {
-			n.eng.Look(n.instant(), nil)
+			n.eng.Observe(n.instant(), nil)
 			n.eng.Advance(n.instant())
 		}
 		n.settle()

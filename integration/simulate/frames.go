@@ -33,8 +33,8 @@ func (n *node) send(msgs []*raftpb.Message) {
 		n.c.checks.sent(n, n.frames[i].M)
 	}
 	n.take()
-	if n.eng.News() {
-		n.eng.Look(n.instant(), nil)
+	if n.eng.HasBroadcast() {
+		n.eng.Observe(n.instant(), nil)
 	}
 	n.publish()
 	n.transmit(n.frames)
@@ -55,7 +55,7 @@ func (n *node) transmit(frames []shipped.Frame) {
 			n.batches[port].Add(f.To, f.M, &wire.Label{Lane: fabric.LaneBulk, Class: fabric.ClassFIFO}, i)
 		case directRoute, relayRoute:
 			n.batches[f.By].Add(f.To, f.M, &f.Label, i)
-		case shipped.ByNothing:
+		case shipped.NoCarrier:
 			n.eng.Lost(n.instant(), f)
 		}
 	}
@@ -76,7 +76,7 @@ func (n *node) transmit(frames []shipped.Frame) {
 			b.Reset()
 		}
 	}
-	n.eng.Handed(frames)
+	n.eng.MarkSent(frames)
 }
 
 // name gives a frame a ticket of its own. On the network it is its sequence, too, by which the checks know it.
@@ -202,7 +202,7 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 			continue
 		}
 		if wire.IsAuditFrame(f) {
-			n.eng.Claims(n.instant(), from, f.Body, direct)
+			n.eng.AuditFrame(n.instant(), from, f.Body, direct)
 			continue
 		}
 		m, h, err := n.decoders[rank].Receive(f, from, n.m.id)
@@ -316,8 +316,8 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	n.meet(peer)
 	if state.Up {
 		rows := n.c.cfg.lab == nil || n.c.cfg.lab.RowAcks
-		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Can{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).isEarly(), EarlyCommit: n.c.member(peer).isEarly(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Remembers: n.c.cfg.Disks > 0, Claims: n.c.cfg.Claims, Ordered: n.c.member(peer).node.ordered})
-		n.eng.Shown(peer, state.Incarnation)
+		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Features{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).isEarly(), EarlyCommit: n.c.member(peer).isEarly(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Rollback: n.c.cfg.Disks > 0, Audit: n.c.cfg.Claims, Ordered: n.c.member(peer).node.ordered})
+		n.eng.Authenticated(peer, state.Incarnation)
 	}
 	n.eng.Link(n.instant(), peer, port, state.Up)
 	n.settle()

@@ -116,11 +116,11 @@ type hasty7 struct {
 
 func (k hasty7) Take() shipped.Output {
 	out := k.engine.Take()
-	for i, e := range out.Disks {
-		if e.Kind == shipped.DiskHandover && k.toWhoForgot {
-			out.Disks[i].Other = e.Member
-		} else if e.Kind == shipped.DiskHandover {
-			out.Disks = append(out.Disks, e)
+	for i, e := range out.Rollbacks {
+		if e.Kind == shipped.RollbackHandover && k.toWhoForgot {
+			out.Rollbacks[i].Other = e.Member
+		} else if e.Kind == shipped.RollbackHandover {
+			out.Rollbacks = append(out.Rollbacks, e)
 		}
 	}
 	return out

@@ -41,14 +41,14 @@ func (a *appends) next(m *raftpb.Message) *raftpb.Message {
 	case begin > a.end || end <= a.end:
 		return nil
 	case begin < a.end:
-		m = behind(m, a.end-begin)
+		m = dropPrefix(m, a.end-begin)
 	}
 	a.end = end
 	return m
 }
 
-// behind is m without its first entries, which the follower will have by then.
-func behind(m *raftpb.Message, entries uint64) *raftpb.Message {
+// dropPrefix is m without its first entries, which the follower will have by then.
+func dropPrefix(m *raftpb.Message, entries uint64) *raftpb.Message {
 	last := m.Entries[entries-1]
 	return &raftpb.Message{
 		Type: m.Type, To: m.To, From: m.From, Term: m.Term, Commit: m.Commit,

@@ -17,13 +17,13 @@ import (
 // slowLink is a queue to a follower, first in, first out, over a link with a rate. The leader's engine
 // decides what gets into it.
 type slowLink struct {
-	*played     // nil: what raft sends goes into the queue as it is
-	rate    int // bytes a millisecond
-	most    int // bytes that the queue takes
-	queue   []waiting
-	queued  int
-	sent    int  // bytes, in all
-	lost    bool // raft is to be told
+	*testEngine     // nil: what raft sends goes into the queue as it is
+	rate        int // bytes a millisecond
+	most        int // bytes that the queue takes
+	queue       []waiting
+	queued      int
+	sent        int  // bytes, in all
+	lost        bool // raft is to be told
 }
 
 type waiting struct {
@@ -34,14 +34,14 @@ type waiting struct {
 
 func (l *slowLink) send(m *raftpb.Message) {
 	f := &Frame{M: m}
-	if l.played != nil {
-		if f = l.played.send(m); f == nil {
+	if l.testEngine != nil {
+		if f = l.testEngine.send(m); f == nil {
 			return
 		}
 	}
 	size := wire.EntriesSize(f.M) + 60
 	if l.queued+size > l.most {
-		if l.played == nil {
+		if l.testEngine == nil {
 			l.lost = true
 		} else {
 			l.Refused(l.now(), f, true)
@@ -53,8 +53,8 @@ func (l *slowLink) send(m *raftpb.Message) {
 
 // pass lets a millisecond pass, and returns what has arrived.
 func (l *slowLink) pass() (arrived []*raftpb.Message) {
-	if l.played != nil {
-		l.played.pass(ms)
+	if l.testEngine != nil {
+		l.testEngine.pass(ms)
 		l.lost = l.lost || len(l.Take().Unreachable) > 0
 	}
 	for b := l.rate; b > 0 && len(l.queue) > 0; {
@@ -186,7 +186,7 @@ func (g *slowGroup) catchUp(reads, limit int) int {
 
 // A follower that is behind gets what it lacks once, whatever raft repeats meanwhile: it is
 // there after little more than the time that the bytes take.
-func TestCatchUp(t *testing.T) {
+func TestFollowerCatchesUpAtLinkSpeed(t *testing.T) {
 	const entry = 10 << 10
 	for _, c := range []struct {
 		name                     string
@@ -199,7 +199,7 @@ func TestCatchUp(t *testing.T) {
 		{"a fast link", 1000, 50, 8, 10},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			link := &slowLink{played: play(t, 1, nil, 3), rate: c.mbit * 125, most: c.queue << 20}
+			link := &slowLink{testEngine: newTestEngine(t, 1, nil, 3), rate: c.mbit * 125, most: c.queue << 20}
 			g := newSlowGroup(t, link, c.behind<<20/entry, entry)
 			least := c.behind << 20 / link.rate
 			took := g.catchUp(c.get, 2*least+3000)
@@ -229,7 +229,7 @@ func appendOf(term, from, to uint64) *raftpb.Message {
 }
 
 // What is sent of a message while entries 10 to 20 of term 3 are under way.
-func TestAppendsUnderWay(t *testing.T) {
+func TestEntriesInFlightAreNotResent(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		do         func(*appends)
@@ -281,22 +281,22 @@ func TestAppendsUnderWay(t *testing.T) {
 	}
 }
 
-// TestLostAppends: what ports say of frames with many entries counts: raft may send them again when one is lost, and when
+// TestEntriesAreResentOnceNoLongerInFlight: what ports say of frames with many entries counts: raft may send them again when one is lost, and when
 // the route changes.
-func TestLostAppends(t *testing.T) {
+func TestEntriesAreResentOnceNoLongerInFlight(t *testing.T) {
 	large := func() *raftpb.Message {
 		m := appendOf(3, 10, 20)
 		m.Entries[0].Data = make([]byte, largeAppend)
 		return m
 	}
-	for name, happens := range map[string]func(e *played, f *Frame){
-		"acknowledged": func(e *played, f *Frame) { e.Settled(e.now(), 2, f.Ticket, false) },
-		"lost":         func(e *played, f *Frame) { e.Settled(e.now(), 2, f.Ticket, true) },
-		"other frames": func(e *played, _ *Frame) { e.Settled(e.now(), 2, 0, true) },
-		"the route":    func(e *played, _ *Frame) { e.Link(e.now(), 2, udp, false) },
-		"refused":      func(e *played, f *Frame) { e.Refused(e.now(), f, false) },
+	for name, happens := range map[string]func(e *testEngine, f *Frame){
+		"acknowledged": func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, false) },
+		"lost":         func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, true) },
+		"other frames": func(e *testEngine, _ *Frame) { e.Settled(e.now(), 2, 0, true) },
+		"the route":    func(e *testEngine, _ *Frame) { e.Link(e.now(), 2, udp, false) },
+		"refused":      func(e *testEngine, f *Frame) { e.Refused(e.now(), f, false) },
 	} {
-		e := play(t, 1, nil, 2)
+		e := newTestEngine(t, 1, nil, 2)
 		f := e.send(large())
 		if again := e.send(large()); f == nil || f.Ticket != appendTicket || again != nil {
 			t.Fatalf("sent %+v, and again %+v", f, again)
@@ -307,9 +307,9 @@ func TestLostAppends(t *testing.T) {
 	}
 }
 
-// TestUnreachable: raft hears of a loss at once, of a burst twice, and of the last loss always.
-func TestUnreachable(t *testing.T) {
-	e := play(t, 1, nil, 2)
+// TestUnreachableReportsAreRateLimited: raft hears of a loss at once, of a burst twice, and of the last loss always.
+func TestUnreachableReportsAreRateLimited(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
 	var told []time.Duration
 	lose := func() {
 		e.Settled(e.now(), 2, 0, true)

@@ -143,11 +143,11 @@ func (e *Engine) Propose(now ordered.Instant, entry *raftpb.Entry, until time.Du
 		return m, dst, true
 	}
 	if e.cfg.EarlyCommit {
-		e.waits()
+		e.markWaiting()
 	}
 	if p := e.peer(a.leader); p != nil {
 		dst = e.dispatch(p, m, dst)
-		e.act()
+		e.takeOrder()
 	}
 	return nil, dst, true
 }
@@ -156,7 +156,7 @@ func (e *Engine) Propose(now ordered.Instant, entry *raftpb.Entry, until time.Du
 // leader that was removed from the cluster: nothing is sent to it, and its term is about to end.
 func (e *Engine) takesAttempts(leader fabric.MemberID) bool {
 	if p := e.peer(leader); p != nil {
-		return p.can.Attempts
+		return p.features.Attempts
 	}
 	return leader == e.cfg.Self || slices.ContainsFunc(e.former, func(f formerPeer) bool { return f.id == leader })
 }
@@ -172,7 +172,7 @@ func attemptMessage(from, to fabric.MemberID, term, serial uint64, entry *raftpb
 // its own, and would panic if it had to forward a proposal with its own term.
 func (e *Engine) receiveAttempt(from fabric.MemberID, m *raftpb.Message) bool {
 	a := e.attempts
-	if a == nil || a.led != m.GetTerm() || len(m.Entries) != 1 || e.isHeld(from) && !e.heldMaySay(m) {
+	if a == nil || a.led != m.GetTerm() || len(m.Entries) != 1 || e.isQuarantined(from) && !e.allowedInQuarantine(m) {
 		return false
 	}
 	a.watch(e.cfg.ProposalID(m.Entries[0]), from, m)
@@ -252,7 +252,7 @@ func (e *Engine) findDropped(rd *raft.Ready) {
 		if m := attemptMessage(w.from, e.cfg.Self, a.led, w.serial, w.entry); w.from == e.cfg.Self {
 			e.attemptDropped(m)
 		} else if p := e.peer(w.from); p != nil {
-			e.giveBack(p, m, wire.ProposalHeader{Sender: p.incarnation})
+			e.returnProposal(p, m, wire.ProposalHeader{Sender: p.incarnation})
 		}
 	}
 }

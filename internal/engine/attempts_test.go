@@ -16,35 +16,35 @@ func entryWithID(id byte, term uint64) *raftpb.Entry {
 	return &raftpb.Entry{Term: &term, Data: []byte{id}}
 }
 
-// playAttempts starts member self of members 1 to 3, whose raft follows member 1 in term 5.
-func playAttempts(t *testing.T, self fabric.MemberID) *played {
+// newAttemptEngine starts member self of members 1 to 3, whose raft follows member 1 in term 5.
+func newAttemptEngine(t *testing.T, self fabric.MemberID) *testEngine {
 	peers := slices.DeleteFunc([]fabric.MemberID{1, 2, 3}, func(id fabric.MemberID) bool { return id == self })
-	p := play(t, self, func(c *Config) {
+	p := newTestEngine(t, self, func(c *Config) {
 		c.ProposalID = func(e *raftpb.Entry) uint64 { return uint64(e.Data[0]) }
 	}, peers...)
 	for _, id := range peers {
-		p.Met(p.now(), id, 1, Can{Proposals: true, Attempts: true})
+		p.Met(p.now(), id, 1, Features{Proposals: true, Attempts: true})
 	}
 	p.follows(1, 5)
 	return p
 }
 
-func (p *played) follows(leader, term uint64) {
+func (p *testEngine) follows(leader, term uint64) {
 	p.Ready(p.now(), &raft.Ready{SoftState: &raft.SoftState{Lead: leader}, HardState: &raftpb.HardState{Term: &term}})
 }
 
-func (p *played) commits(entries ...*raftpb.Entry) {
+func (p *testEngine) commits(entries ...*raftpb.Entry) {
 	p.Ready(p.now(), &raft.Ready{CommittedEntries: entries})
 }
 
-func (p *played) idleReadys(n int) {
+func (p *testEngine) idleReadys(n int) {
 	for range n {
 		p.Ready(p.now(), new(raft.Ready))
 	}
 }
 
 // attempt proposes an entry, and returns the message that goes to the leader, if any.
-func (p *played) attempt(id byte) *raftpb.Message {
+func (p *testEngine) attempt(id byte) *raftpb.Message {
 	p.t.Helper()
 	own, frames, bound := p.Propose(p.now(), entryWithID(id, 0), p.at+7*time.Second, id, nil)
 	if !bound {
@@ -56,7 +56,7 @@ func (p *played) attempt(id byte) *raftpb.Message {
 	return own
 }
 
-func (p *played) expectLost(when string, want ...LostAttempt) {
+func (p *testEngine) expectLost(when string, want ...LostAttempt) {
 	p.t.Helper()
 	if got := p.Take().Lost; !slices.Equal(got, want) {
 		p.t.Errorf("%s: the lost attempts are %v, want %v", when, got, want)
@@ -64,7 +64,7 @@ func (p *played) expectLost(when string, want ...LostAttempt) {
 }
 
 func TestAttemptIsLostOnlyWhenALaterTermCommitsWithoutIt(t *testing.T) {
-	p := playAttempts(t, 2)
+	p := newAttemptEngine(t, 2)
 	if m := p.attempt(1); m.GetTo() != 1 || m.GetTerm() != 5 {
 		t.Fatalf("the attempt is %v, want one for member 1 in term 5", m)
 	}
@@ -79,7 +79,7 @@ func TestAttemptIsLostOnlyWhenALaterTermCommitsWithoutIt(t *testing.T) {
 }
 
 func TestAttemptThatMayBeInASnapshotIsNeverReported(t *testing.T) {
-	p := playAttempts(t, 2)
+	p := newAttemptEngine(t, 2)
 	p.attempt(1)
 	p.follows(3, 6)
 	p.attempt(2)
@@ -89,7 +89,7 @@ func TestAttemptThatMayBeInASnapshotIsNeverReported(t *testing.T) {
 }
 
 func TestAttemptWaitsWhileRaftHasNoLeader(t *testing.T) {
-	p := playAttempts(t, 2)
+	p := newAttemptEngine(t, 2)
 	p.follows(raft.None, 5)
 	if m := p.attempt(1); m != nil {
 		t.Errorf("%v is sent without a leader", m)
@@ -105,7 +105,7 @@ func TestAttemptWaitsWhileRaftHasNoLeader(t *testing.T) {
 }
 
 func TestExpiredAttemptIsForgotten(t *testing.T) {
-	p := playAttempts(t, 2)
+	p := newAttemptEngine(t, 2)
 	p.attempt(1)
 	p.at += 8 * time.Second
 	p.idleReadys(1)
@@ -114,15 +114,15 @@ func TestExpiredAttemptIsForgotten(t *testing.T) {
 }
 
 func TestProposalIsNotBoundForAStockLeader(t *testing.T) {
-	p := playAttempts(t, 2)
-	p.Met(p.now(), 1, 2, Can{})
+	p := newAttemptEngine(t, 2)
+	p.Met(p.now(), 1, 2, Features{})
 	if _, frames, bound := p.Propose(p.now(), entryWithID(1, 0), time.Hour, nil, nil); bound || len(frames) > 0 {
 		t.Errorf("bound is %v, with frames %v", bound, frames)
 	}
 }
 
 func TestAttemptForARemovedLeaderWaitsForItsSuccessor(t *testing.T) {
-	p := playAttempts(t, 2)
+	p := newAttemptEngine(t, 2)
 	p.RemovePeer(p.now(), 1)
 	p.attempt(1)
 	p.commits(entryWithID(0, 6))
@@ -130,7 +130,7 @@ func TestAttemptForARemovedLeaderWaitsForItsSuccessor(t *testing.T) {
 }
 
 func TestRaftGetsOnlyAttemptsOfATermThatItHasLed(t *testing.T) {
-	leader, follower := playAttempts(t, 1), playAttempts(t, 3)
+	leader, follower := newAttemptEngine(t, 1), newAttemptEngine(t, 3)
 	for term, want := range map[uint64]bool{4: false, 5: true, 6: false} {
 		if got := leader.Receive(leader.now(), 2, attemptMessage(2, 1, term, 1, entryWithID(1, 0))); got != want {
 			t.Errorf("the leader of term 5 passes an attempt of term %d: %v, want %v", term, got, want)
@@ -150,26 +150,26 @@ func TestRaftGetsOnlyAttemptsOfATermThatItHasLed(t *testing.T) {
 
 func TestLeaderReportsADropOnlyWhenItIsCertain(t *testing.T) {
 	for name, c := range map[string]struct {
-		then     func(leader *played, m *raftpb.Message)
+		then     func(leader *testEngine, m *raftpb.Message)
 		reported bool
 	}{
-		"two Readys without it": {func(l *played, m *raftpb.Message) { l.Stepped(m); l.idleReadys(2) }, true},
-		"raft has replaced its entry": {func(l *played, m *raftpb.Message) {
+		"two Readys without it": {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.idleReadys(2) }, true},
+		"raft has replaced its entry": {func(l *testEngine, m *raftpb.Message) {
 			m.Entries[0] = new(raftpb.Entry)
 			l.Stepped(m)
 			l.idleReadys(2)
 		}, true},
-		"one Ready without it":   {func(l *played, m *raftpb.Message) { l.Stepped(m); l.idleReadys(1) }, false},
-		"raft has not taken it":  {func(l *played, _ *raftpb.Message) { l.idleReadys(5) }, false},
-		"a later term has begun": {func(l *played, m *raftpb.Message) { l.Stepped(m); l.follows(3, 6); l.idleReadys(5) }, false},
-		"it is stored before Stepped": {func(l *played, m *raftpb.Message) {
+		"one Ready without it":   {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.idleReadys(1) }, false},
+		"raft has not taken it":  {func(l *testEngine, _ *raftpb.Message) { l.idleReadys(5) }, false},
+		"a later term has begun": {func(l *testEngine, m *raftpb.Message) { l.Stepped(m); l.follows(3, 6); l.idleReadys(5) }, false},
+		"it is stored before Stepped": {func(l *testEngine, m *raftpb.Message) {
 			l.Ready(l.now(), &raft.Ready{Entries: m.Entries})
 			l.Stepped(m)
 			l.idleReadys(5)
 		}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			leader, follower := playAttempts(t, 1), playAttempts(t, 2)
+			leader, follower := newAttemptEngine(t, 1), newAttemptEngine(t, 2)
 			var want []LostAttempt
 			if c.reported {
 				want = append(want, LostAttempt{byte(1), RetryDropped})
@@ -182,7 +182,7 @@ func TestLeaderReportsADropOnlyWhenItIsCertain(t *testing.T) {
 			}
 			follower.expectLost("at the follower", want...)
 
-			leader = playAttempts(t, 1)
+			leader = newAttemptEngine(t, 1)
 			c.then(leader, leader.attempt(1))
 			leader.expectLost("at the leader", want...)
 		})
@@ -190,7 +190,7 @@ func TestLeaderReportsADropOnlyWhenItIsCertain(t *testing.T) {
 }
 
 func TestRepeatedReportDoesNotEndALaterAttempt(t *testing.T) {
-	p := playAttempts(t, 2)
+	p := newAttemptEngine(t, 2)
 	first := p.attempt(1)
 	p.Returned(p.now(), 1, first, time.Hour)
 	p.expectLost("after the report", LostAttempt{byte(1), RetryDropped})

@@ -17,16 +17,16 @@ import (
 // auditState is the engine's part in naming liars. It notes what members do, and hands that to a claims.Auditor in batches: hashes and
 // signatures take too long to be made here. It keeps those that the auditor holds out of elections and order.
 type auditState struct {
-	in      audit.Input   // gathered for the next step
-	size    int           // of its facts
-	at      time.Duration // when that is due
-	last    time.Duration // when the last one began
-	running bool          // Audited is owed
-	term    uint64        // the greatest in which this member's raft has spoken
-	leads   uint64        // and has led
-	summary []byte
-	toAllAt time.Duration // when the row last went to everybody
-	held    []fabric.MemberID
+	in          audit.Input   // gathered for the next step
+	size        int           // of its facts
+	at          time.Duration // when that is due
+	last        time.Duration // when the last one began
+	running     bool          // Audited is owed
+	term        uint64        // the greatest in which this member's raft has spoken
+	leads       uint64        // and has led
+	summary     []byte
+	toAllAt     time.Duration // when the row last went to everybody
+	quarantined []fabric.MemberID
 }
 
 // auditPeer is what was noted of a peer.
@@ -48,8 +48,8 @@ const (
 	maxFactBytes   = 256 << 20
 	maxPacketBytes = 8 * audit.MaxMessage
 	auditOverhead  = 256
-	// claimsTicket is that of no agreed frame: nobody cares what becomes of a packet.
-	claimsTicket = orderTicket
+	// auditTicket is that of no agreed frame: nobody cares what becomes of a packet.
+	auditTicket = orderTicket
 )
 
 // note has the auditor know of something.
@@ -106,7 +106,7 @@ func (e *Engine) noteDelivered(events []ordered.Event) {
 
 // noteRow takes a peer's row, after the arbiter.
 func (e *Engine) noteRow(p *peer, row *fabric.Row) {
-	if !p.can.Claims || row.Incarnation != p.incarnation || !p.reader.IsNewest(row) {
+	if !p.features.Audit || row.Incarnation != p.incarnation || !p.reader.IsNewest(row) {
 		return
 	}
 	p.audit.heardAt = e.now.Mono
@@ -125,8 +125,8 @@ func (e *Engine) noteRow(p *peer, row *fabric.Row) {
 	}
 }
 
-// Claims takes the body of a frame for which wire.IsClaims holds, and copies it. direct: it came by no relay.
-func (e *Engine) Claims(now ordered.Instant, from fabric.MemberID, body []byte, direct bool) {
+// AuditFrame takes the body of a frame for which wire.IsClaims holds, and copies it. direct: it came by no relay.
+func (e *Engine) AuditFrame(now ordered.Instant, from fabric.MemberID, body []byte, direct bool) {
 	e.begin(now)
 	if a, p := e.audit, e.peer(from); a != nil && p != nil && len(body) <= audit.MaxMessage && p.audit.queued < maxPacketBytes {
 		p.audit.queued += auditOverhead + len(body)
@@ -151,10 +151,10 @@ func (e *Engine) advanceAudit() {
 		return
 	}
 	in := a.in
-	in.Now, in.Unfit, in.Peers = e.now.Mono, !e.isWhole(), make([]audit.Peer, len(e.peers))
+	in.Now, in.Unfit, in.Peers = e.now.Mono, !e.isTrusted(), make([]audit.Peer, len(e.peers))
 	for i, p := range e.peers {
 		in.Peers[i] = audit.Peer{
-			ID: p.id, Incarnation: p.incarnation, Signs: p.can.Claims, Reached: p.route != None && !p.paused, HeardAt: p.audit.heardAt, Summary: p.audit.summary,
+			ID: p.id, Incarnation: p.incarnation, Signs: p.features.Audit, Reached: p.route != None && !p.paused, HeardAt: p.audit.heardAt, Summary: p.audit.summary,
 		}
 		p.audit.queued = 0
 	}
@@ -168,34 +168,34 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 	a := e.audit
 	a.running, a.at, a.summary = false, min(a.at, out.Next), out.Summary
 	if len(out.Findings) > 0 || e.now.Mono-a.toAllAt >= summaryEvery {
-		e.news = true
+		e.broadcast = true
 	}
 	for _, packet := range out.Packets {
 		// As snapshots they leave datagrams, of which a network may allow few, to raft.
 		if port := e.BulkPort(e.now, packet.Peer, len(packet.Body)+fabric.MaxPatch); port != None {
 			o := wire.AuditFrame(packet.Peer, packet.Body)
-			o.Ticket = claimsTicket
+			o.Ticket = auditTicket
 			o.Stream, o.Timestamp = e.number(o.Class)
-			e.actions = append(e.actions, Action{Claims: &o, Port: port})
+			e.actions = append(e.actions, Action{Audit: &o, Port: port})
 		}
 	}
-	before := a.held
-	a.held = out.Held
-	for _, id := range a.held {
+	before := a.quarantined
+	a.quarantined = out.Held
+	for _, id := range a.quarantined {
 		if !slices.Contains(before, id) {
 			e.Gone(e.now, id)
 		}
 	}
 }
 
-// isHeld reports whether a member is kept out of elections and order. To the arbiter and to views it is dead then: they get no
+// isQuarantined reports whether a member is kept out of elections and order. To the arbiter and to views it is dead then: they get no
 // sign of life of it.
-func (e *Engine) isHeld(id fabric.MemberID) bool {
-	return e.audit != nil && slices.Contains(e.audit.held, id)
+func (e *Engine) isQuarantined(id fabric.MemberID) bool {
+	return e.audit != nil && slices.Contains(e.audit.quarantined, id)
 }
 
-// heldMaySay reports whether raft gets a message of a member that is held. It goes on following, and serving its clients.
-func (e *Engine) heldMaySay(m *raftpb.Message) bool {
+// allowedInQuarantine reports whether raft gets a message of a member that is held. It goes on following, and serving its clients.
+func (e *Engine) allowedInQuarantine(m *raftpb.Message) bool {
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
 		return m.GetTerm() <= e.audit.term

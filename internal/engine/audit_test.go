@@ -9,25 +9,25 @@ import (
 	"github.com/raftdv/dv/internal/audit"
 )
 
-func audited(t *testing.T) *played {
-	p := play(t, 3, func(c *Config) { arbitrated(c); c.Claims = true }, 1, 2)
+func newAuditedEngine(t *testing.T) *testEngine {
+	p := newTestEngine(t, 3, func(c *Config) { arbitrated(c); c.Audit = true }, 1, 2)
 	p.elect(1, 2, 3)
 	p.pass(auditEvery)
 	return p
 }
 
-// TestSlowAuditor: there is one batch at a time, and what waits for the next one is bounded.
-func TestSlowAuditor(t *testing.T) {
-	p := audited(t)
+// TestBacklogOfSlowAuditorIsBounded: there is one batch at a time, and what waits for the next one is bounded.
+func TestBacklogOfSlowAuditorIsBounded(t *testing.T) {
+	p := newAuditedEngine(t)
 	if p.Take().Audit == nil {
 		t.Fatal("the auditor does not run")
 	}
 	entry, packet := []*raftpb.Entry{{Data: make([]byte, 1<<20)}}, make([]byte, audit.MaxMessage)
 	for range 1000 {
 		p.Stored(p.now(), nil, entry)
-		p.Claims(p.now(), 1, packet, true)
+		p.AuditFrame(p.now(), 1, packet, true)
 	}
-	p.Claims(p.now(), 2, packet, true)
+	p.AuditFrame(p.now(), 2, packet, true)
 	if p.pass(100 * ms); p.Take().Audit != nil {
 		t.Fatal("a second batch, before the first is done")
 	}
@@ -38,17 +38,17 @@ func TestSlowAuditor(t *testing.T) {
 	}
 }
 
-// TestHeld: a member that is held follows, and serves its clients. Nothing else of it reaches raft.
-func TestHeld(t *testing.T) {
-	p := audited(t)
-	p.send(of(raftpb.MsgHeartbeat, 3, 1, 5, nil))
+// TestQuarantinedMemberCanOnlyFollow: a member that is held follows, and serves its clients. Nothing else of it reaches raft.
+func TestQuarantinedMemberCanOnlyFollow(t *testing.T) {
+	p := newAuditedEngine(t)
+	p.send(newMessage(raftpb.MsgHeartbeat, 3, 1, 5, nil))
 	p.Audited(p.now(), &audit.Output{Held: []fabric.MemberID{1}})
 	p.pass(100 * ms)
-	change := of(raftpb.MsgProp, 2, 3, 0, func(m *raftpb.Message) { m.Entries = []*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum()}} })
+	change := newMessage(raftpb.MsgProp, 2, 3, 0, func(m *raftpb.Message) { m.Entries = []*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum()}} })
 	for m, want := range map[*raftpb.Message]bool{
-		of(raftpb.MsgAppResp, 1, 3, 5, nil): true, proposal12("put"): true, of(raftpb.MsgReadIndex, 1, 3, 0, nil): true,
-		of(raftpb.MsgAppResp, 1, 3, 6, nil): false, change: false, vote(1, 6, 5, 9): false, of(raftpb.MsgVoteResp, 1, 3, 5, nil): false,
-		of(raftpb.MsgApp, 1, 3, 6, nil): false, of(raftpb.MsgTimeoutNow, 1, 3, 5, nil): false, of(raftpb.MsgTransferLeader, 2, 3, 5, nil): false,
+		newMessage(raftpb.MsgAppResp, 1, 3, 5, nil): true, proposal12("put"): true, newMessage(raftpb.MsgReadIndex, 1, 3, 0, nil): true,
+		newMessage(raftpb.MsgAppResp, 1, 3, 6, nil): false, change: false, vote(1, 6, 5, 9): false, newMessage(raftpb.MsgVoteResp, 1, 3, 5, nil): false,
+		newMessage(raftpb.MsgApp, 1, 3, 6, nil): false, newMessage(raftpb.MsgTimeoutNow, 1, 3, 5, nil): false, newMessage(raftpb.MsgTransferLeader, 2, 3, 5, nil): false,
 	} {
 		if p.Receive(p.now(), 1, m) != want || p.Arbiter().Hears(1) {
 			t.Errorf("%v: want %v; the arbiter hears it: %v", m, want, p.Arbiter().Hears(1))

@@ -116,7 +116,7 @@ func (e *Engine) CanConfirm() bool {
 	for _, p := range e.peers {
 		switch {
 		case !c.votes(p.id):
-		case p.met && !p.can.Confirms:
+		case p.met && !p.features.Confirms:
 			return false
 		case p.route != None:
 			reached++

@@ -14,7 +14,7 @@ import (
 // delivers rows after a delay.
 type confirmNet struct {
 	t       *testing.T
-	members map[fabric.MemberID]*played
+	members map[fabric.MemberID]*testEngine
 	delay   time.Duration
 	cut     map[fabric.MemberID]bool
 	rows    []travellingRow
@@ -28,17 +28,17 @@ type travellingRow struct {
 
 // newConfirmNet returns voters 1 to size, of which the first leads term 5.
 func newConfirmNet(t *testing.T, size int, delay time.Duration) *confirmNet {
-	n := &confirmNet{t: t, members: map[fabric.MemberID]*played{}, delay: delay, cut: map[fabric.MemberID]bool{}}
+	n := &confirmNet{t: t, members: map[fabric.MemberID]*testEngine{}, delay: delay, cut: map[fabric.MemberID]bool{}}
 	var voters []fabric.MemberID
 	for i := range size {
 		voters = append(voters, fabric.MemberID(i+1))
 	}
 	for _, id := range voters {
-		p := play(t, id, func(c *Config) { c.Confirm, c.RaftTimeout = true, time.Second })
+		p := newTestEngine(t, id, func(c *Config) { c.Confirm, c.RaftTimeout = true, time.Second })
 		for _, other := range voters {
 			if other != id {
 				p.meet(other)
-				p.Met(p.now(), other, 1, Can{Rows: true, Confirms: true})
+				p.Met(p.now(), other, 1, Features{Rows: true, Confirms: true})
 			}
 		}
 		p.Configured(p.now(), election.Members{Voters: voters})
@@ -189,7 +189,7 @@ func TestPausedVoterDoesNotLengthenPromises(t *testing.T) {
 	}
 }
 
-func TestConfirmationDependsOnTheVoters(t *testing.T) {
+func TestConfirmResultDependsOnConfiguration(t *testing.T) {
 	three := []fabric.MemberID{1, 2, 3}
 	for name, tc := range map[string]struct {
 		members election.Members
@@ -208,7 +208,7 @@ func TestConfirmationDependsOnTheVoters(t *testing.T) {
 		n.cut[4], n.cut[5] = true, true
 		n.await(1, false)
 		p := n.members[1]
-		p.Met(p.now(), tc.stock, 1, Can{})
+		p.Met(p.now(), tc.stock, 1, Features{})
 		p.Configured(p.now(), tc.members)
 		if got := p.Confirm(p.now(), p.at, false); got != tc.want {
 			t.Errorf("%s: got %d, want %d", name, got, tc.want)

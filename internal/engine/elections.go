@@ -24,7 +24,7 @@ func (e *Engine) takeArbiter() {
 	}
 	e.out.Discarded = append(e.out.Discarded, out.Discard...)
 	for _, m := range out.Release {
-		if e.isHeld(fabric.MemberID(m.GetFrom())) || !e.admits(m) {
+		if e.isQuarantined(fabric.MemberID(m.GetFrom())) || !e.admits(m) {
 			e.out.Discarded = append(e.out.Discarded, m)
 			continue
 		}
@@ -40,7 +40,7 @@ func (e *Engine) takeArbiter() {
 		e.out.Raft = append(e.out.Raft, ToRaft{out.Inject, true})
 	}
 	if out.Publish {
-		e.news = true
+		e.broadcast = true
 	}
 	e.out.ProbeDisk = e.out.ProbeDisk || out.ProbeDisk
 	e.arbiterAt = e.arbiter.Deadline()
@@ -65,7 +65,7 @@ func (e *Engine) SetMembers(now ordered.Instant, m election.Members) error {
 	}
 	err := e.arbiter.SetMembers(e.now.Mono, m)
 	e.takeArbiter()
-	e.judge()
+	e.updateRollback()
 	return err
 }
 
@@ -80,7 +80,7 @@ func (e *Engine) SetMode(now ordered.Instant, mode election.Mode) {
 func (e *Engine) Position(term, lastTerm, lastIndex uint64) {
 	if e.cfg.ElectionTimeout != 0 {
 		spot := wire.LogPosition{Term: term, LastTerm: lastTerm, LastIndex: lastIndex}
-		e.disk = &disk{began: e.now.Mono, asking: true, spot: spot, start: spot}
+		e.rollback = &rollback{began: e.now.Mono, querying: true, position: spot, start: spot}
 		e.abstain()
 	}
 	if e.arbiter != nil {
@@ -102,17 +102,17 @@ func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 		p.audit.heardAt = e.now.Mono
 		e.noteMessage(from, m, &p.audit.leads)
 	}
-	if e.isHeld(from) {
+	if e.isQuarantined(from) {
 		return e.receive(from, m)
 	}
-	if e.disk != nil {
-		e.heardOf(from, m)
+	if e.rollback != nil {
+		e.noteMessageTerm(from, m)
 	}
 	if !e.admits(m) { // an old disk may not know who its peers are
 		e.out.Discarded = append(e.out.Discarded, m)
 		return false
 	}
-	if e.isWhole() {
+	if e.isTrusted() {
 		e.wait.heard(e.now.Mono, m)
 	}
 	return p == nil || e.receive(from, m) // of who is no peer the arbiter hears nothing: raft's owner may refuse it
@@ -120,8 +120,8 @@ func (e *Engine) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Me
 
 func (e *Engine) receive(from fabric.MemberID, m *raftpb.Message) (pass bool) {
 	verdict := election.Pass
-	switch held := e.isHeld(from); {
-	case held && !e.heldMaySay(m):
+	switch held := e.isQuarantined(from); {
+	case held && !e.allowedInQuarantine(m):
 		verdict = election.Discard
 	case !held && e.arbiter != nil:
 		verdict = e.arbiter.Receive(e.now.Mono, m)
@@ -161,15 +161,15 @@ const maxFirstLink = 500 * time.Millisecond
 // at its sockets already: a member that stood still reads that first, and takes what others' clients
 // proposed afterwards. If it does not lead any more raft passes it on to who does.
 const (
-	// stoodStill is how late an input must be for that: with a leader's beat before
+	// stallThreshold is how late an input must be for that: with a leader's beat before
 	// it, that is when others may begin to suspect it.
-	stoodStill = SuspectAfter * 2 / 3
+	stallThreshold = SuspectAfter * 2 / 3
 	// maxCatchUp bounds how long proposals wait; they do for as long as the pause was.
 	maxCatchUp = SuspectAfter
 )
 
 func (e *Engine) notePause() {
-	if late := e.now.Mono - max(e.arbiterAt, 0); e.arbiter != nil && late >= stoodStill {
+	if late := e.now.Mono - max(e.arbiterAt, 0); e.arbiter != nil && late >= stallThreshold {
 		e.wait.caughtUp = e.now.Mono + min(late, maxCatchUp)
 	}
 }
@@ -211,7 +211,7 @@ func (e *Engine) MayPropose() bool {
 	w := &e.wait
 	if !w.known && w.leader != 0 {
 		p := e.peer(w.leader)
-		w.known = p == nil || p.route != None || p.met && !p.can.Proposals
+		w.known = p == nil || p.route != None || p.met && !p.features.Proposals
 	}
 	w.known = w.known || e.now.Mono >= w.until
 	return w.known

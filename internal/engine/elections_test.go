@@ -11,7 +11,7 @@ import (
 )
 
 // What a new process proposes waits until the leader knows its log.
-func TestFirstAppend(t *testing.T) {
+func TestFirstProposalWaitsUntilLeaderKnowsLog(t *testing.T) {
 	msg := func(kind raftpb.MessageType, index uint64, reject bool) *raftpb.Message {
 		m := message(kind, 1, 2, index)
 		m.Reject = new(reject)
@@ -39,7 +39,7 @@ func TestFirstAppend(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, known := range []bool{true, false} { // the leader may be no peer yet
-				e := play(t, 1, arbitrated)
+				e := newTestEngine(t, 1, arbitrated)
 				if known {
 					e.meet(2)
 				}
@@ -59,14 +59,14 @@ func TestFirstAppend(t *testing.T) {
 // TestFirstProposalWaitsForAFabricToTheLeader: a proposal that is posted by rafthttp during the
 // handshake may be refused, and the member would serve no client for seven seconds.
 func TestFirstProposalWaitsForAFabricToTheLeader(t *testing.T) {
-	for name, end := range map[string]func(e *played){
-		"a fabric comes up":   func(e *played) { e.Link(e.now(), 2, stream, true) },
-		"the leader is stock": func(e *played) { e.Met(e.now(), 2, 0, Can{}) },
-		"no fabric comes up":  func(e *played) { e.pass(maxFirstLink); e.Advance(e.now()) },
+	for name, end := range map[string]func(e *testEngine){
+		"a fabric comes up":   func(e *testEngine) { e.Link(e.now(), 2, stream, true) },
+		"the leader is stock": func(e *testEngine) { e.Met(e.now(), 2, 0, Features{}) },
+		"no fabric comes up":  func(e *testEngine) { e.pass(maxFirstLink); e.Advance(e.now()) },
 	} {
-		e := play(t, 1, arbitrated)
+		e := newTestEngine(t, 1, arbitrated)
 		e.AddPeer(e.now(), 2, false)
-		e.Met(e.now(), 2, 1, Can{Proposals: true})
+		e.Met(e.now(), 2, 1, Features{Proposals: true})
 		e.send(message(raftpb.MsgAppResp, 1, 2, 7))
 		if e.MayPropose() {
 			t.Errorf("%s: a proposal passes during the handshake", name)
@@ -78,14 +78,14 @@ func TestFirstProposalWaitsForAFabricToTheLeader(t *testing.T) {
 }
 
 // Who votes alone waits for nobody: there is no leader whose appends it could accept. Neither does who is not told who votes.
-func TestFirstAppendAlone(t *testing.T) {
+func TestSoleVoterProposesImmediately(t *testing.T) {
 	for name, c := range map[string]struct {
 		voters []fabric.MemberID
 		passes bool
 	}{
 		"the only voter": {[]fabric.MemberID{1}, true}, "one of two": {[]fabric.MemberID{1, 2}, false}, "a learner": {[]fabric.MemberID{2}, false}, "not known yet": {nil, false},
 	} {
-		e := play(t, 1, arbitrated)
+		e := newTestEngine(t, 1, arbitrated)
 		if err := e.SetMembers(e.now(), election.Members{Voters: c.voters, Learners: []fabric.MemberID{9}}); err != nil {
 			t.Fatal(err)
 		}
@@ -93,20 +93,20 @@ func TestFirstAppendAlone(t *testing.T) {
 			t.Errorf("%s: it passes: %v, want %v", name, got, c.passes)
 		}
 	}
-	if e := play(t, 1, nil); !e.MayPropose() {
+	if e := newTestEngine(t, 1, nil); !e.MayPropose() {
 		t.Error("nobody says who votes, and it waits")
 	}
 }
 
-// TestStandstill: proposals wait after this process stood still, for as long as it did, at most
+// TestProposalsAreDelayedAfterStall: proposals wait after this process stood still, for as long as it did, at most
 // for maxCatchUp, and not without need.
-func TestStandstill(t *testing.T) {
+func TestProposalsAreDelayedAfterStall(t *testing.T) {
 	for name, c := range map[string]struct{ late, wait time.Duration }{
-		"in time": {-ms, 0}, "a little late": {stoodStill / 2, 0}, "a pause": {stoodStill + 10*ms, stoodStill + 10*ms},
+		"in time": {-ms, 0}, "a little late": {stallThreshold / 2, 0}, "a pause": {stallThreshold + 10*ms, stallThreshold + 10*ms},
 		"a long one": {time.Minute, maxCatchUp},
 	} {
 		for _, peers := range [][]fabric.MemberID{{2, 3}, nil} {
-			e := play(t, 1, arbitrated, peers...)
+			e := newTestEngine(t, 1, arbitrated, peers...)
 			e.elect(1, 2, 3)
 			e.pass(time.Second)
 			e.at = e.Arbiter().Deadline() + c.late

@@ -32,10 +32,10 @@ type Config struct {
 	// Order holds the settings of views and ordered delivery, except for the configuration. They are
 	// used only after BeginViews.
 	Order ordered.EndpointConfig
-	// Youth is the warm-up period after a member's start; it sets election.Config.WarmUp. Members
+	// WarmUp is the warm-up period after a member's start; it sets election.Config.WarmUp. Members
 	// that start together are busy, and have not yet observed the delays that tell how long a
 	// silence is too long.
-	Youth time.Duration
+	WarmUp time.Duration
 	// ElectionTimeout is raft's. With it the engine sees to members whose disk went back (disk.go). Its caller owes Position
 	// and Stored then. 0: it does not.
 	ElectionTimeout time.Duration
@@ -56,8 +56,8 @@ type Config struct {
 	// ProposalID returns the ID of an entry, or 0 if it has none. If it is set, proposals can be bound
 	// to a term and retried (attempts.go), and the caller must call Ready and Stepped.
 	ProposalID func(*raftpb.Entry) uint64
-	// Claims: members sign what they do, and check each other (audit.go). Its caller owes Stored, Configured, Claims and Audited then.
-	Claims bool
+	// Audit: members sign what they do, and check each other (audit.go). Its caller owes Stored, Configured, Claims and Audited then.
+	Audit bool
 	// IdleAfter is how long the short heartbeat is kept after the last sign of trouble or ordered
 	// message, once the warm-up period is over. The default is 1s.
 	IdleAfter time.Duration
@@ -82,7 +82,7 @@ type Engine struct {
 	order     order
 	proposals proposals
 	early     *early      // nil: off
-	disk      *disk       // likewise
+	rollback  *rollback   // likewise
 	audit     *auditState // likewise
 	confirm   *confirmer  // likewise
 	attempts  *attempts   // likewise
@@ -90,9 +90,9 @@ type Engine struct {
 	voters []fabric.MemberID
 	epoch  uint64
 
-	out     Output
-	actions []Action // for ports, oldest first
-	news    bool     // the row is for everybody
+	out       Output
+	actions   []Action // for ports, oldest first
+	broadcast bool     // the row is for everybody
 }
 
 // Output is what is to be done beside calling ports. All of it may be carried out after
@@ -101,15 +101,15 @@ type Output struct {
 	// Save are votes on views, for stable storage; a later one replaces those that are not
 	// written yet. Then Saved is called.
 	Save []byte
-	// Memory is what this member knows of others' earlier processes, for stable storage; a later one replaces it. Nothing is
+	// PeerPositions is what this member knows of others' earlier processes, for stable storage; a later one replaces it. Nothing is
 	// owed when it is written.
-	Memory []byte
+	PeerPositions []byte
 	// ProbeDisk asks the caller to write and sync a file on the disk of raft's log, and then to call DiskProbed.
 	ProbeDisk bool
 	// Audit is for the auditor, which may take its time. Then Audited is called.
 	Audit *audit.Input
-	// Disks are what happened to members whose disks went back.
-	Disks []DiskEvent
+	// Rollbacks are what happened to members whose disks went back.
+	Rollbacks []RollbackEvent
 	// Raft is for raft, in this order; what Receive lets pass comes after it.
 	Raft []ToRaft
 	// Read is what a majority answered for reads; Question 0: nothing. A later one holds for earlier questions as well.
@@ -160,7 +160,7 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 	if cfg.ProposalID != nil {
 		e.attempts = newAttempts()
 	}
-	if cfg.Claims {
+	if cfg.Audit {
 		e.audit = &auditState{at: now.Mono + auditEvery}
 	}
 	var err error
@@ -174,7 +174,7 @@ func New(cfg Config, now ordered.Instant) (*Engine, error) {
 		return e, nil
 	}
 	elections := *cfg.Elections
-	elections.WarmUp = cfg.Youth
+	elections.WarmUp = cfg.WarmUp
 	e.arbiter, err = election.New(elections, now.Mono)
 	return e, err
 }
@@ -184,19 +184,19 @@ func (e *Engine) begin(now ordered.Instant) {
 	now.Mono = max(now.Mono, e.now.Mono)
 	e.now = now
 	e.notePause()
-	if !e.order.grown && !e.isYoung() && e.order.endpoint != nil {
-		e.order.grown = true
+	if !e.order.warmedUp && !e.isWarmingUp() && e.order.endpoint != nil {
+		e.order.warmedUp = true
 		e.order.endpoint.SetIdleAfter(now, e.cfg.IdleAfter)
 	}
 }
 
-func (e *Engine) isYoung() bool { return e.now.Mono < e.cfg.Youth }
+func (e *Engine) isWarmingUp() bool { return e.now.Mono < e.cfg.WarmUp }
 
 // Idle reports whether Take has nothing, as after most inputs.
 func (e *Engine) Idle() bool {
 	o := &e.out
-	return o.Save == nil && o.Memory == nil && o.Audit == nil && !o.ProbeDisk && o.Read.Question == 0 && !o.Confirm &&
-		len(o.Disks)|len(o.Raft)|len(o.Lost)|len(o.Discarded)|len(o.Unreachable)|len(o.Elections)|len(o.Order)|len(o.Faults)|len(o.Routes)|len(o.Links) == 0
+	return o.Save == nil && o.PeerPositions == nil && o.Audit == nil && !o.ProbeDisk && o.Read.Question == 0 && !o.Confirm &&
+		len(o.Rollbacks)|len(o.Raft)|len(o.Lost)|len(o.Discarded)|len(o.Unreachable)|len(o.Elections)|len(o.Order)|len(o.Faults)|len(o.Routes)|len(o.Links) == 0
 }
 
 // Take returns what is to be done since it was called last.
@@ -219,8 +219,8 @@ func (e *Engine) Deadline() time.Duration {
 	if e.early != nil && e.early.questions.nextAt != 0 {
 		due = min(due, e.early.questions.nextAt)
 	}
-	if e.disk != nil {
-		due = min(due, e.dueDisk())
+	if e.rollback != nil {
+		due = min(due, e.rollbackDue())
 	}
 	for _, p := range e.peers {
 		due = min(due, p.due())
@@ -229,16 +229,16 @@ func (e *Engine) Deadline() time.Duration {
 }
 
 // A Sign is what ports know of a peer, on the clock of inputs; 0: never.
-type Sign struct {
+type Activity struct {
 	Peer fabric.MemberID
 	// Heard is when anything came from it last, a part of a frame included.
 	Heard time.Duration
 	// Acked is when it last acknowledged something by a port that is no relay, AckedElse the
 	// same without Route.
-	Acked, AckedElse time.Duration
+	Acked, AckedElsewhere time.Duration
 	// Owes is since when it owes an ack by Route, 0: it does not.
-	Route int
-	Owes  time.Duration
+	Route        int
+	UnackedSince time.Duration
 }
 
 // Advance lets time pass, after Look.
@@ -249,7 +249,7 @@ func (e *Engine) Advance(now ordered.Instant) {
 		e.takeArbiter()
 	}
 	e.advanceLinks()
-	e.act()
+	e.takeOrder()
 	for _, p := range e.peers {
 		e.advancePeer(p)
 	}
@@ -261,34 +261,34 @@ func (e *Engine) Advance(now ordered.Instant) {
 		e.requestPromises()
 	}
 	e.resendProposals()
-	e.advanceDisk()
+	e.advanceRollback()
 	e.advanceAudit()
 }
 
-// News reports whether the row has something for all members. Then Look is called before NextRow: those who hear
+// HasBroadcast reports whether the row has something for all members. Then Look is called before NextRow: those who hear
 // nothing by their route are sent the row by another one as well.
-func (e *Engine) News() bool { return e.news }
+func (e *Engine) HasBroadcast() bool { return e.broadcast }
 
-// Look takes what ports know of peers. It is called before Advance, and when there is News.
-func (e *Engine) Look(now ordered.Instant, signs []Sign) {
+// Observe takes what ports know of peers. It is called before Advance, and when there is News.
+func (e *Engine) Observe(now ordered.Instant, signs []Activity) {
 	e.begin(now)
 	for i := range signs {
-		e.look(&signs[i])
+		e.observe(&signs[i])
 	}
-	if e.news {
-		e.news = false
+	if e.broadcast {
+		e.broadcast = false
 		e.rowToAll()
 	}
 }
 
-// look: what a peer says may be behind a large frame on a slow link,
+// observe: what a peer says may be behind a large frame on a slow link,
 // and is not there until all of that is: it is not silent.
-func (e *Engine) look(s *Sign) {
+func (e *Engine) observe(s *Activity) {
 	p := e.peer(s.Peer)
 	if p == nil {
 		return
 	}
-	if s.Heard != 0 && e.now.Mono-s.Heard < SuspectAfter/2 && !e.isHeld(p.id) { // it counts only when silence would
+	if s.Heard != 0 && e.now.Mono-s.Heard < SuspectAfter/2 && !e.isQuarantined(p.id) { // it counts only when silence would
 		if e.arbiter != nil && e.now.Mono >= e.arbiter.Deadline() {
 			e.arbiter.Receiving(e.now.Mono, p.id)
 		}
@@ -300,10 +300,10 @@ func (e *Engine) look(s *Sign) {
 		}
 	}
 	p.reach.Acked(s.Acked)
-	owes := s.Owes != 0 && s.Route == p.route && p.can.Rows
-	p.owes = owes && e.now.Mono-s.Owes > owesFor
-	if owes && e.now.Mono-s.Owes >= reach.Silence {
-		e.rethink(p, CauseSilence, func(now time.Duration) { p.reach.Owes(now, s.Owes, s.AckedElse) })
+	owes := s.UnackedSince != 0 && s.Route == p.route && p.features.Rows
+	p.ackOverdue = owes && e.now.Mono-s.UnackedSince > ackOverdueAfter
+	if owes && e.now.Mono-s.UnackedSince >= reach.Silence {
+		e.updateRoute(p, CauseSilence, func(now time.Duration) { p.reach.Owes(now, s.UnackedSince, s.AckedElsewhere) })
 	}
 }
 
@@ -311,9 +311,9 @@ func (e *Engine) look(s *Sign) {
 // milliseconds of sixty for an election and the first write.
 const SuspectAfter = 50 * time.Millisecond
 
-// owesFor: a peer that has acknowledged nothing for so long is sent the row by the stream as
+// ackOverdueAfter: a peer that has acknowledged nothing for so long is sent the row by the stream as
 // well. It would take this member for silent soon.
-const owesFor = SuspectAfter / 2
+const ackOverdueAfter = SuspectAfter / 2
 
 // Arbiter is the arbiter, nil if there is none. Only its questions may be asked: inputs go
 // through the engine.
@@ -327,7 +327,7 @@ func (e *Engine) Endpoint() *ordered.Endpoint { return e.order.endpoint }
 // each other input, for as long as that is so.
 func (e *Engine) Pending(now ordered.Instant, id fabric.MemberID) {
 	e.begin(now)
-	if e.isHeld(id) {
+	if e.isQuarantined(id) {
 		return
 	}
 	if e.arbiter != nil {

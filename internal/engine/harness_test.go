@@ -22,15 +22,15 @@ const (
 	relay
 )
 
-// played is a member's engine, whose clock, ports and raft are played by the test.
-type played struct {
+// testEngine is a member's engine, whose clock, ports and raft are played by the test.
+type testEngine struct {
 	*Engine
 	t  *testing.T
 	at time.Duration
 }
 
-// play starts a member that udp and the stream connect to those peers.
-func play(t *testing.T, self fabric.MemberID, change func(*Config), peers ...fabric.MemberID) *played {
+// newTestEngine starts a member that udp and the stream connect to those peers.
+func newTestEngine(t *testing.T, self fabric.MemberID, change func(*Config), peers ...fabric.MemberID) *testEngine {
 	t.Helper()
 	cfg := Config{
 		Self: self, Incarnation: 1, Rafthttp: true,
@@ -43,7 +43,7 @@ func play(t *testing.T, self fabric.MemberID, change func(*Config), peers ...fab
 	if change != nil {
 		change(&cfg)
 	}
-	p := &played{t: t, at: ms}
+	p := &testEngine{t: t, at: ms}
 	var err error
 	if p.Engine, err = New(cfg, p.now()); err != nil {
 		t.Fatal(err)
@@ -55,20 +55,20 @@ func play(t *testing.T, self fabric.MemberID, change func(*Config), peers ...fab
 }
 
 // meet adds a peer that udp and the stream reach.
-func (p *played) meet(id fabric.MemberID) {
+func (p *testEngine) meet(id fabric.MemberID) {
 	p.AddPeer(p.now(), id, false)
-	p.Met(p.now(), id, 1, Can{Rows: true, Elections: true, Proposals: true, Ordered: true})
-	p.Shown(id, 1)
+	p.Met(p.now(), id, 1, Features{Rows: true, Elections: true, Proposals: true, Ordered: true})
+	p.Authenticated(id, 1)
 	p.Link(p.now(), id, stream, true)
 	p.Link(p.now(), id, udp, true)
 }
 
-func (p *played) now() ordered.Instant {
+func (p *testEngine) now() ordered.Instant {
 	return ordered.Instant{Mono: p.at, Clock: fabric.Time{Nanos: int64(p.at), Logical: true}}
 }
 
 // pass lets time pass as a caller does, step by step.
-func (p *played) pass(d time.Duration) {
+func (p *testEngine) pass(d time.Duration) {
 	for end := p.at + d; ; {
 		if due := max(p.Deadline(), p.at); due > end {
 			p.at = end
@@ -82,7 +82,7 @@ func (p *played) pass(d time.Duration) {
 }
 
 // send has raft send a message, and returns what carries it; nil: the peer needs nothing of it.
-func (p *played) send(m *raftpb.Message) *Frame {
+func (p *testEngine) send(m *raftpb.Message) *Frame {
 	p.t.Helper()
 	frames := p.Send(p.now(), []*raftpb.Message{m}, nil)
 	if len(frames) == 0 {
@@ -92,9 +92,9 @@ func (p *played) send(m *raftpb.Message) *Frame {
 }
 
 // published takes all rows that wait, by port.
-func (p *played) published() (rows []fabric.Row, to map[int][]fabric.MemberID) {
-	if to = map[int][]fabric.MemberID{}; p.News() {
-		p.Look(p.now(), nil)
+func (p *testEngine) published() (rows []fabric.Row, to map[int][]fabric.MemberID) {
+	if to = map[int][]fabric.MemberID{}; p.HasBroadcast() {
+		p.Observe(p.now(), nil)
 	}
 	for {
 		row, port, ids, ok := p.NextRow(p.now())
@@ -107,7 +107,7 @@ func (p *played) published() (rows []fabric.Row, to map[int][]fabric.MemberID) {
 }
 
 // resent takes the messages that are to be sent again.
-func (p *played) resent() (frames []Frame) {
+func (p *testEngine) resent() (frames []Frame) {
 	for {
 		a, ok := p.Next(p.now())
 		if !ok {
@@ -120,7 +120,7 @@ func (p *played) resent() (frames []Frame) {
 }
 
 // beginViews has the member take part in views of those voters.
-func (p *played) beginViews(voters ...fabric.MemberID) {
+func (p *testEngine) beginViews(voters ...fabric.MemberID) {
 	p.t.Helper()
 	cfg := barrier.Config{Epoch: 1, Voters: voters}
 	s := p.cfg.Order.Settings.Settings
@@ -139,7 +139,7 @@ func arbitrated(c *Config) {
 	c.Elections = &election.Config{Self: c.Self, SuspectAfter: SuspectAfter, PreVote: true, CheckQuorum: true}
 }
 
-func (p *played) elect(voters ...fabric.MemberID) {
+func (p *testEngine) elect(voters ...fabric.MemberID) {
 	p.t.Helper()
 	if err := p.SetMembers(p.now(), election.Members{Voters: voters}); err != nil {
 		p.t.Fatal(err)
@@ -155,8 +155,8 @@ func proposal12(data string) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Entries: []*raftpb.Entry{{Data: []byte(data)}}}
 }
 
-// TestIdle: whatever an engine puts out, it says that there is something.
-func TestIdle(t *testing.T) {
+// TestEveryOutputFieldMakesIdleFalse: whatever an engine puts out, it says that there is something.
+func TestEveryOutputFieldMakesIdleFalse(t *testing.T) {
 	if !new(Engine).Idle() {
 		t.Error("an engine that has nothing to do is not idle")
 	}

@@ -17,7 +17,7 @@ type incarnations struct {
 // process is one of them, and what it has forwarded.
 type process struct {
 	incarnation uint64
-	proposals   numbers
+	proposals   numberSet
 }
 
 // add is told before anything is taken of a process.
@@ -47,16 +47,16 @@ func (l *incarnations) isNew(incarnation, number uint64) bool {
 	return true
 }
 
-// numbers is a set of numbers that mostly rise. It forgets those that are numbersKept below the
+// numberSet is a set of numbers that mostly rise. It forgets those that are numbersKept below the
 // highest one, and takes them for members: of those nobody knows.
-type numbers struct {
+type numberSet struct {
 	top  uint64
 	bits []uint64
 }
 
 const numbersKept = 1 << 17
 
-func (n *numbers) has(i uint64) bool {
+func (n *numberSet) has(i uint64) bool {
 	switch {
 	case n.bits == nil || i > n.top:
 		return false
@@ -66,7 +66,7 @@ func (n *numbers) has(i uint64) bool {
 	return n.bits[i%numbersKept/64]&(1<<(i%64)) != 0
 }
 
-func (n *numbers) add(i uint64) {
+func (n *numberSet) add(i uint64) {
 	if n.bits == nil {
 		n.bits, n.top = make([]uint64, numbersKept/64), i
 	}

@@ -143,7 +143,7 @@ func (e *Engine) advanceLinks() {
 		t.section = t.own.AppendSection(t.section[:0])
 	}
 	if changed || now >= t.publishedAt+t.own.Heartbeat {
-		t.publishedAt, e.news = now, true
+		t.publishedAt, e.broadcast = now, true
 	}
 	if !t.dirty {
 		return
@@ -158,7 +158,7 @@ func (e *Engine) advanceLinks() {
 
 func (e *Engine) linkHeartbeat() time.Duration {
 	idleAfter := e.cfg.IdleAfter
-	if e.isYoung() {
+	if e.isWarmingUp() {
 		idleAfter = WarmUpIdleAfter
 	}
 	if e.now.Mono-e.links.activeAt < idleAfter {

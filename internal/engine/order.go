@@ -22,15 +22,15 @@ import (
 // so raft stays available without a view. See docs/decisions/0006-order-and-relays.md.
 type order struct {
 	endpoint *ordered.Endpoint // nil: this member takes part in no view
-	grown    bool              // the endpoint knows that this member is not young any more
+	warmedUp bool              // the endpoint knows that this member is not young any more
 	mixed    bool              // some voter takes no part: nothing is sent in agreed order
 	flights  map[uint64]*flight
 	ticket   uint64
 	// Sent counts messages that were sent in agreed order, notSent those that could not be, by reason.
-	sent    uint64
-	notSent map[string]uint64
-	waits   *views // until nothing is asked any more
-	ahead   uint64 // stamps of peers that were too far ahead of this member's clock
+	sent     uint64
+	notSent  map[string]uint64
+	deferred *views // until nothing is asked any more
+	skewed   uint64 // stamps of peers that were too far ahead of this member's clock
 	// unconfirmed holds the ordered proposals that may not have been delivered yet, oldest first.
 	unconfirmed []orderedProposal
 }
@@ -70,8 +70,8 @@ type views struct {
 // BeginViews has this member take part in views from now on, or as soon as it may vote on them. saved are its votes, as they were saved last.
 func (e *Engine) BeginViews(now ordered.Instant, cfg barrier.Config, saved []byte) error {
 	e.begin(now)
-	e.order.waits = &views{cfg, saved}
-	if e.disk != nil && e.disk.asking {
+	e.order.deferred = &views{cfg, saved}
+	if e.rollback != nil && e.rollback.querying {
 		_, err := e.newEndpoint()
 		return err
 	}
@@ -80,8 +80,8 @@ func (e *Engine) BeginViews(now ordered.Instant, cfg barrier.Config, saved []byt
 
 // newEndpoint makes the endpoint of the views that wait. Who came back with less may have forgotten votes on views, too.
 func (e *Engine) newEndpoint() (*ordered.Endpoint, error) {
-	ec, saved := e.cfg.Order, e.order.waits.saved
-	if ec.Settings.Config = e.order.waits.cfg; e.disk != nil && e.disk.forgot {
+	ec, saved := e.cfg.Order, e.order.deferred.saved
+	if ec.Settings.Config = e.order.deferred.cfg; e.rollback != nil && e.rollback.everRolledBack {
 		ec.Settings.NewMember, saved = false, nil
 	}
 	ec.DisableLookahead = true // Raft messages are answered at once, so every member is about to send.
@@ -89,11 +89,11 @@ func (e *Engine) newEndpoint() (*ordered.Endpoint, error) {
 }
 
 func (e *Engine) beginViews() error {
-	if e.order.waits == nil {
+	if e.order.deferred == nil {
 		return nil
 	}
 	o, err := e.newEndpoint()
-	e.order.waits = nil
+	e.order.deferred = nil
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (e *Engine) beginViews() error {
 	for _, p := range e.peers {
 		e.updateOrderLink(p)
 	}
-	e.act()
+	e.takeOrder()
 	return nil
 }
 
@@ -112,7 +112,7 @@ func (e *Engine) beginViews() error {
 // The endpoint is never told that an input came through a relay. A relay is an end-to-end
 // connection, so members do not need to forward ordered frames for each other once it is up.
 func (e *Engine) endpointFor(p *peer) *ordered.Endpoint {
-	if e.order.endpoint == nil || p == nil || !p.can.Ordered || e.isHeld(p.id) {
+	if e.order.endpoint == nil || p == nil || !p.features.Ordered || e.isQuarantined(p.id) {
 		return nil
 	}
 	return e.order.endpoint
@@ -120,11 +120,11 @@ func (e *Engine) endpointFor(p *peer) *ordered.Endpoint {
 
 // updateOrderLink tells the ordering endpoint when p becomes reachable or unreachable.
 func (e *Engine) updateOrderLink(p *peer) {
-	up := p.can.Ordered && (p.reach.Reached(false) || p.reach.Reached(true))
+	up := p.features.Ordered && (p.reach.Reached(false) || p.reach.Reached(true))
 	if o := e.order.endpoint; o != nil && up != p.orderUp {
 		p.orderUp = up
 		o.Link(e.now, p.id, up)
-		e.act()
+		e.takeOrder()
 	}
 }
 
@@ -137,12 +137,12 @@ func (e *Engine) SetVoters(now ordered.Instant, cfg barrier.Config, mixed bool) 
 		return nil
 	}
 	err := o.SetConfig(e.now, cfg)
-	e.act()
+	e.takeOrder()
 	return err
 }
 
-// act takes what the endpoint wants done after an input.
-func (e *Engine) act() {
+// takeOrder takes what the endpoint wants done after an input.
+func (e *Engine) takeOrder() {
 	o := e.order.endpoint
 	if o == nil {
 		return
@@ -160,7 +160,7 @@ func (e *Engine) act() {
 			e.actions = append(e.actions, Action{Order: &a.Sends[i]})
 		}
 		if a.Publish {
-			e.news = true
+			e.broadcast = true
 		}
 		for _, id := range a.PublishTo {
 			if p := e.peer(id); p != nil && !p.paused && !a.Publish {
@@ -234,36 +234,36 @@ func (e *Engine) AgreedFrame(now ordered.Instant, from fabric.MemberID, f *fabri
 	if o := e.endpointFor(e.peer(from)); o != nil {
 		_ = o.Frame(e.now, from, f, true) // Output.Faults reports the error.
 		e.wakeLinks()
-		e.act()
+		e.takeOrder()
 	}
 }
 
-// signEvery bounds how often frames of a peer count as signs of life: rows are, too.
-const signEvery = 2 * time.Millisecond
+// heardEvery bounds how often frames of a peer count as signs of life: rows are, too.
+const heardEvery = 2 * time.Millisecond
 
 // Heard records that frames have arrived from a peer, which is a sign of life. latest is the
 // highest timestamp of the unordered frames among them. direct is false if they came through a relay.
 func (e *Engine) Heard(now ordered.Instant, from fabric.MemberID, latest fabric.Timestamp, direct bool) {
 	e.begin(now)
 	p := e.peer(from)
-	if p == nil || e.isHeld(from) {
+	if p == nil || e.isQuarantined(from) {
 		return
 	}
 	o := e.endpointFor(p)
 	if o != nil && !latest.IsZero() && o.ObserveTimestamp(e.now, latest) != nil {
-		e.order.ahead++
+		e.order.skewed++
 	}
-	if !direct || p.signAt != 0 && e.now.Mono-p.signAt < signEvery {
+	if !direct || p.heardAt != 0 && e.now.Mono-p.heardAt < heardEvery {
 		return
 	}
-	p.signAt = e.now.Mono
+	p.heardAt = e.now.Mono
 	if e.links != nil {
 		e.links.detector.Heard(e.now.Mono, from, true)
 		e.advanceLinks()
 	}
 	if o != nil {
 		if o.Heard(e.now, from); !o.Idle() {
-			e.act()
+			e.takeOrder()
 		}
 	}
 }
@@ -273,7 +273,7 @@ func (e *Engine) Saved(now ordered.Instant) {
 	e.begin(now)
 	if o := e.order.endpoint; o != nil {
 		o.Saved(e.now)
-		e.act()
+		e.takeOrder()
 	}
 }
 
@@ -282,7 +282,7 @@ func (e *Engine) SetFull(now ordered.Instant, full bool) {
 	e.begin(now)
 	if o := e.order.endpoint; o != nil {
 		o.SetFull(e.now, full)
-		e.act()
+		e.takeOrder()
 	}
 }
 
@@ -303,7 +303,7 @@ func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
 		return bypass("mixed")
 	case !member:
 		return bypass("no-view")
-	case !p.can.Ordered || !slices.ContainsFunc(v.Members, func(i barrier.Instance) bool { return i.Member == p.id }):
+	case !p.features.Ordered || !slices.ContainsFunc(v.Members, func(i barrier.Instance) bool { return i.Member == p.id }):
 		return bypass("addressee")
 	case !e.barrier().CanSend():
 		return bypass("view-changes")
@@ -321,7 +321,7 @@ func (e *Engine) sendOrdered(p *peer, m *raftpb.Message) bool {
 		return bypass(notSentReason(err))
 	}
 	if ticket != 0 {
-		e.proposals.handed(ticket)
+		e.proposals.markSent(ticket)
 		o.unconfirmed = append(o.unconfirmed, orderedProposal{ticket: ticket, to: p.id, seq: seq})
 	}
 	o.sent++
@@ -361,5 +361,5 @@ func notSentReason(err error) string {
 // OrderCounts counts what was sent in the agreed order, what could not be, by reason, and the stamps of peers
 // that were too far ahead of this member's clock.
 func (e *Engine) OrderCounts() (sent uint64, notSent map[string]uint64, ahead uint64) {
-	return e.order.sent, e.order.notSent, e.order.ahead
+	return e.order.sent, e.order.notSent, e.order.skewed
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// strangerRow is the row of a member that is in no view, and asks for one.
-func strangerRow(t *testing.T) *fabric.Row {
+// outsiderRow is the row of a member that is in no view, and asks for one.
+func outsiderRow(t *testing.T) *fabric.Row {
 	t.Helper()
 	b, err := barrier.New(barrier.Settings{Self: 2, Incarnation: 1, Config: barrier.Config{Epoch: 1, Voters: []fabric.MemberID{1}}}, nil)
 	if err != nil {
@@ -19,8 +19,8 @@ func strangerRow(t *testing.T) *fabric.Row {
 	return &fabric.Row{Owner: 2, Incarnation: 1, Version: 1, Sections: b.AppendSection(nil)}
 }
 
-// tells reports whether a stranger is told of views.
-func (p *played) tells(row *fabric.Row, port int) (told bool) {
+// sendsView reports whether a stranger is told of views.
+func (p *testEngine) sendsView(row *fabric.Row, port int) (told bool) {
 	p.t.Helper()
 	p.pass(time.Minute) // strangers are told seldom
 	p.resent()
@@ -38,7 +38,7 @@ func (p *played) tells(row *fabric.Row, port int) (told bool) {
 }
 
 // inView waits for a view of this member alone.
-func (p *played) inView() {
+func (p *testEngine) inView() {
 	p.t.Helper()
 	p.beginViews(1)
 	for end := p.at + time.Minute; ; p.pass(10 * ms) {
@@ -54,43 +54,43 @@ func (p *played) inView() {
 	}
 }
 
-// TestRelayBeforeViews: a peer that was reached by relays before this member took part in views is told of them.
-func TestRelayBeforeViews(t *testing.T) {
+// TestPeerRelayedBeforeViewsBeginReceivesView: a peer that was reached by relays before this member took part in views is told of them.
+func TestPeerRelayedBeforeViewsBeginReceivesView(t *testing.T) {
 	for _, reached := range []bool{false, true} {
-		e := play(t, 1, nil)
+		e := newTestEngine(t, 1, nil)
 		e.AddPeer(e.now(), 2, false)
-		e.Met(e.now(), 2, 1, Can{Ordered: true})
+		e.Met(e.now(), 2, 1, Features{Ordered: true})
 		e.Link(e.now(), 2, relay, reached)
 		e.inView()
-		if got := e.tells(strangerRow(t), relay); got != reached {
+		if got := e.sendsView(outsiderRow(t), relay); got != reached {
 			t.Errorf("a relay reaches it: %v, it is told: %v", reached, got)
 		}
 	}
 }
 
-// TestLinksOfTwoPorts: whatever ports say of a peer, and in whichever order, it is reached for as long as one of them
+// TestPeerIsReachableWhileAnyPortIsUp: whatever ports say of a peer, and in whichever order, it is reached for as long as one of them
 // reaches it.
-func TestLinksOfTwoPorts(t *testing.T) {
-	e := play(t, 1, nil)
+func TestPeerIsReachableWhileAnyPortIsUp(t *testing.T) {
+	e := newTestEngine(t, 1, nil)
 	e.AddPeer(e.now(), 2, false)
-	e.Met(e.now(), 2, 1, Can{Ordered: true})
+	e.Met(e.now(), 2, 1, Features{Ordered: true})
 	e.inView()
-	row, up := strangerRow(t), [2]bool{}
+	row, up := outsiderRow(t), [2]bool{}
 	for i := range 64 {
 		port := i >> 1 & 1
 		up[port] = i>>2%3 != 0
 		e.Link(e.now(), 2, port, up[port])
-		if got, want := e.tells(row, stream), up[0] || up[1]; got != want {
+		if got, want := e.sendsView(row, stream), up[0] || up[1]; got != want {
 			t.Errorf("step %d: ports reach it: %v, it is told: %v", i, up, got)
 		}
 	}
 }
 
-// TestLinkOfPeerAddedAgain: a peer that is added again is told of its link, also when nothing has changed while it was
+// TestLinkOfReaddedPeerIsReported: a peer that is added again is told of its link, also when nothing has changed while it was
 // gone; and it is not forgotten that it was heard before, if it is reached under the same URLs.
-func TestLinkOfPeerAddedAgain(t *testing.T) {
+func TestLinkOfReaddedPeerIsReported(t *testing.T) {
 	for _, same := range []bool{true, false} {
-		e := play(t, 1, withLinks, 2)
+		e := newTestEngine(t, 1, withLinks, 2)
 		e.peer(2).reach.Heard(e.at, true, false)
 		e.RemovePeer(e.now(), 2)
 		e.Take()
@@ -105,9 +105,9 @@ func TestLinkOfPeerAddedAgain(t *testing.T) {
 	}
 }
 
-// TestRest: a member that nobody wants anything of is woken seldom.
-func TestRest(t *testing.T) {
-	e := play(t, 1, func(c *Config) { arbitrated(c); withLinks(c) }, 2, 3)
+// TestIdleEngineHasFewDeadlines: a member that nobody wants anything of is woken seldom.
+func TestIdleEngineHasFewDeadlines(t *testing.T) {
+	e := newTestEngine(t, 1, func(c *Config) { arbitrated(c); withLinks(c) }, 2, 3)
 	e.beginViews(1, 2, 3)
 	e.elect(1, 2, 3)
 	e.pass(10 * time.Second)

@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// Can is what a peer's transport knows.
-type Can struct {
+// Features is what a peer's transport knows.
+type Features struct {
 	// Rows: it takes acks of raft from rows. Elections: it reads what rows say of elections.
 	// Proposals: it takes proposals that come again, and hands raft each once.
 	Rows, Elections, Proposals bool
@@ -21,10 +21,10 @@ type Can struct {
 	QuorumReads, EarlyCommit, Confirms bool
 	// Attempts means that the peer accepts proposals that are bound to a term (attempts.go).
 	Attempts bool
-	// Remembers: it says what it knows of others' earlier processes, see disk.go.
-	Remembers bool
-	// Claims: it signs what it does, see audit.go.
-	Claims bool
+	// Rollback: it says what it knows of others' earlier processes, see disk.go.
+	Rollback bool
+	// Audit: it signs what it does, see audit.go.
+	Audit bool
 	// Ordered means that the peer has ordered delivery enabled (order.go).
 	Ordered bool
 }
@@ -41,37 +41,37 @@ const None = reach.None
 // peer is another member.
 type peer struct {
 	id          fabric.MemberID
-	can         Can
+	features    Features
 	incarnation uint64 // newest one that it told; 0: it was never met
 	paused      bool
 
-	reach   reach.Peer
-	next    time.Duration // when reach wants to be asked again; 0: it does not
-	route   int
-	movedAt time.Duration // when route changed last; 0: never
-	rowPort int           // the route, if a row has come by it since
-	owes    bool          // by route it has acked nothing for a while
-	links   peerLinks
-	link    link // as last reported to reach
-	orderUp bool // the ordering endpoint was told that the peer is reachable
+	reach      reach.Peer
+	next       time.Duration // when reach wants to be asked again; 0: it does not
+	route      int
+	movedAt    time.Duration // when route changed last; 0: never
+	rowPort    int           // the route, if a row has come by it since
+	ackOverdue bool          // by route it has acked nothing for a while
+	links      peerLinks
+	link       link // as last reported to reach
+	orderUp    bool // the ordering endpoint was told that the peer is reachable
 
-	reader  *wire.RowReader
-	appends appends
-	shown   *incarnations
-	former  uint64 // the incarnation that was known when it was removed
+	reader        *wire.RowReader
+	appends       appends
+	authenticated *incarnations
+	former        uint64 // the incarnation that was known when it was removed
 	// fullUntil: a port took no proposal for it. Others are not tried before.
 	fullUntil time.Duration
-	signAt    time.Duration // when a frame last counted as a sign of life
+	heardAt   time.Duration // when a frame last counted as a sign of life
 	lost      bool          // raft is to hear that it is unreachable,
-	tellAt    time.Duration // not before
+	reportAt  time.Duration // not before
 	early     earlyPeer
 	audit     auditPeer
 	promise   wire.Confirmation // its latest promise to this member
 
-	met        bool // it is known what it can do
-	absent     bool // nobody answers under its URL
-	answer     *answer
-	remembered *remembered
+	met     bool // it is known what it can do
+	absent  bool // nobody answers under its URL
+	answer  *answer
+	history *peerHistory
 }
 
 // reportEvery bounds how often raft is told that a peer is unreachable: once is enough to make it
@@ -84,20 +84,20 @@ const maxFormer = 64
 // formerPeer is one that was removed. A member that has applied a snapshot removes all its peers and
 // adds them again, while their processes go on.
 type formerPeer struct {
-	id          fabric.MemberID
-	knew        bool // see reach.Peer
-	incarnation uint64
-	shown       *incarnations
-	remembered  *remembered
+	id            fabric.MemberID
+	knew          bool // see reach.Peer
+	incarnation   uint64
+	authenticated *incarnations
+	history       *peerHistory
 }
 
 // AddPeer adds a peer that nothing is known of, or what was known when it was removed. same: it is
 // reached under the same URLs.
 func (e *Engine) AddPeer(now ordered.Instant, id fabric.MemberID, same bool) {
 	e.begin(now)
-	p := &peer{id: id, reach: reach.New(e.cfg.Ports), route: None, rowPort: None, reader: wire.NewRowReader(e.cfg.Self, id), shown: new(incarnations), remembered: new(remembered)}
+	p := &peer{id: id, reach: reach.New(e.cfg.Ports), route: None, rowPort: None, reader: wire.NewRowReader(e.cfg.Self, id), authenticated: new(incarnations), history: new(peerHistory)}
 	if i := slices.IndexFunc(e.former, func(f formerPeer) bool { return f.id == id }); i >= 0 {
-		p.shown, p.former, p.remembered = e.former[i].shown, e.former[i].incarnation, e.former[i].remembered
+		p.authenticated, p.former, p.history = e.former[i].authenticated, e.former[i].incarnation, e.former[i].history
 		if same {
 			p.reach.Know(e.former[i].knew)
 		}
@@ -120,7 +120,7 @@ func (e *Engine) RemovePeer(now ordered.Instant, id fabric.MemberID) {
 	if len(e.former) >= maxFormer {
 		e.former = slices.Delete(e.former, 0, 1)
 	}
-	e.former = append(e.former, formerPeer{id, p.reach.Knew(), max(p.incarnation, p.former), p.shown, p.remembered})
+	e.former = append(e.former, formerPeer{id, p.reach.Knew(), max(p.incarnation, p.former), p.authenticated, p.history})
 	e.rows.forget(id)
 	e.proposals.forget(p)
 	e.linkPeersChanged()
@@ -146,10 +146,10 @@ func (e *Engine) peer(id fabric.MemberID) *peer {
 
 // Met takes what a peer's process said of itself. It is called before the first frame of that
 // process is taken.
-func (e *Engine) Met(now ordered.Instant, id fabric.MemberID, incarnation uint64, can Can) {
+func (e *Engine) Met(now ordered.Instant, id fabric.MemberID, incarnation uint64, can Features) {
 	e.begin(now)
 	if p := e.peer(id); p != nil {
-		p.can, p.met, p.absent = can, true, false
+		p.features, p.met, p.absent = can, true, false
 		if incarnation > p.incarnation {
 			p.audit = auditPeer{}
 			if p.incarnation = incarnation; incarnation != p.former {
@@ -157,15 +157,15 @@ func (e *Engine) Met(now ordered.Instant, id fabric.MemberID, incarnation uint64
 			}
 		}
 		e.updateOrderLink(p)
-		e.judge()
+		e.updateRollback()
 	}
 }
 
-// Shown is told of a process of a peer that has shown itself: it has answered under the peer's URL,
+// Authenticated is told of a process of a peer that has shown itself: it has answered under the peer's URL,
 // by a relay or not. Only of such proposals are taken.
-func (e *Engine) Shown(id fabric.MemberID, incarnation uint64) {
+func (e *Engine) Authenticated(id fabric.MemberID, incarnation uint64) {
 	if p := e.peer(id); p != nil {
-		p.shown.add(incarnation)
+		p.authenticated.add(incarnation)
 	}
 }
 
@@ -178,7 +178,7 @@ func (e *Engine) Restarted(now ordered.Instant, id fabric.MemberID, incarnation 
 	}
 	p.incarnation, p.reader = incarnation, wire.NewRowReader(e.cfg.Self, id)
 	p.audit = auditPeer{}
-	p.remembered.spot, p.remembered.bar = wire.LogPosition{}, 0 // somebody else may have said that
+	p.history.position, p.history.termBound = wire.LogPosition{}, 0 // somebody else may have said that
 	if e.arbiter != nil {
 		e.arbiter.Restarted(id)
 	}
@@ -234,11 +234,11 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 	}
 	relay := e.cfg.Ports[port].Relay
 	was := p.reach.IsUp(port)
-	e.rethink(p, CauseLink, func(now time.Duration) { p.reach.Link(now, port, up) })
+	e.updateRoute(p, CauseLink, func(now time.Duration) { p.reach.Link(now, port, up) })
 	if was == up {
 		return
 	}
-	if up && !relay && e.arbiter != nil && !e.isHeld(id) {
+	if up && !relay && e.arbiter != nil && !e.isQuarantined(id) {
 		e.arbiter.Up(e.now.Mono, id)
 		e.takeArbiter()
 	}
@@ -257,12 +257,12 @@ func (e *Engine) Link(now ordered.Instant, id fabric.MemberID, port int, up bool
 func (e *Engine) Sample(now ordered.Instant, id fabric.MemberID, port int, s Sample) {
 	e.begin(now)
 	if p := e.peer(id); p != nil {
-		e.rethink(p, CauseLosses, func(now time.Duration) { p.reach.Sample(now, port, s) })
+		e.updateRoute(p, CauseLosses, func(now time.Duration) { p.reach.Sample(now, port, s) })
 	}
 }
 
-// rethink gives reach an input and follows it to another route, if it has one.
-func (e *Engine) rethink(p *peer, why Cause, input func(now time.Duration)) {
+// updateRoute gives reach an input and follows it to another route, if it has one.
+func (e *Engine) updateRoute(p *peer, why Cause, input func(now time.Duration)) {
 	apart := p.reach.Apart()
 	input(e.now.Mono + 1) // to reach 0 is never
 	if p.reach.Apart() != apart {
@@ -277,18 +277,18 @@ func (e *Engine) rethink(p *peer, why Cause, input func(now time.Duration)) {
 	p.appends.lost()
 	e.repeatAck(p)
 	if next != None {
-		if e.disk != nil { // one of the two may have started
+		if e.rollback != nil { // one of the two may have started
 			e.rows.promptOn(next, p.id)
 		}
-		e.proposals.moved(p)
+		e.proposals.routeChanged(p)
 		if e.cfg.Ports[next].Relay { // the peer is to hear of this member at once
-			e.news = true
+			e.broadcast = true
 		}
 	}
 }
 
 func (e *Engine) advancePeer(p *peer) {
-	e.rethink(p, CauseApart, func(now time.Duration) { p.next = p.reach.Advance(now) })
+	e.updateRoute(p, CauseApart, func(now time.Duration) { p.next = p.reach.Advance(now) })
 	if p.lost {
 		e.unreachable(p)
 	}
@@ -300,15 +300,15 @@ func (p *peer) due() time.Duration {
 		due = p.next - 1
 	}
 	if p.lost {
-		due = min(due, p.tellAt)
+		due = min(due, p.reportAt)
 	}
 	return due
 }
 
 // unreachable has raft hear of a loss, once for each burst.
 func (e *Engine) unreachable(p *peer) {
-	if p.lost = e.now.Mono < p.tellAt; !p.lost {
-		p.tellAt = e.now.Mono + reportEvery
+	if p.lost = e.now.Mono < p.reportAt; !p.lost {
+		p.reportAt = e.now.Mono + reportEvery
 		e.out.Unreachable = append(e.out.Unreachable, p.id)
 	}
 }

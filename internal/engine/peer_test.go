@@ -2,22 +2,22 @@ package engine
 
 import "testing"
 
-// TestKnownPeerAddedAgain: a peer that was removed and added again while its process goes on counts as
+// TestReaddedPeerStaysKnownUntilItRestarts: a peer that was removed and added again while its process goes on counts as
 // heard before: who loses the link with it takes a relay at once, not after reach.First.
-func TestKnownPeerAddedAgain(t *testing.T) {
-	e := play(t, 1, nil, 2)
+func TestReaddedPeerStaysKnownUntilItRestarts(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
 	e.peer(2).reach.Know(true) // the two heard each other
 	for _, met := range []bool{false, true} {
 		e.RemovePeer(e.now(), 2)
 		e.AddPeer(e.now(), 2, true)
 		if met {
-			e.Met(e.now(), 2, 1, Can{})
+			e.Met(e.now(), 2, 1, Features{})
 		}
 		if !e.peer(2).reach.Knew() {
 			t.Errorf("met again %v: it counts as a process that was never heard", met)
 		}
 	}
-	if e.Met(e.now(), 2, 2, Can{}); e.peer(2).reach.Knew() {
+	if e.Met(e.now(), 2, 2, Features{}); e.peer(2).reach.Knew() {
 		t.Error("the next process counts as heard")
 	}
 }

@@ -21,13 +21,13 @@ import (
 // one that may have the first copy knows whether it does. One that the receiver's raft has no room for comes
 // back, and is sent again likewise.
 const (
-	// proposalAgainFor is for how long after it was forwarded first a proposal is sent again: etcd's
+	// resendFor is for how long after it was forwarded first a proposal is sent again: etcd's
 	// clients wait for 7 s with the default election timeout.
-	proposalAgainFor = 5 * time.Second
-	// proposalAgainEvery is how often it is tried while nothing takes it, and one of all those for a peer that
+	resendFor = 5 * time.Second
+	// resendEvery is how often it is tried while nothing takes it, and one of all those for a peer that
 	// takes no more; proposalsAtOnce is how many there are at a time for a peer.
-	proposalAgainEvery = 20 * time.Millisecond
-	proposalsAtOnce    = 256
+	resendEvery     = 20 * time.Millisecond
+	proposalsAtOnce = 256
 	// maxProposals bounds those under way to all peers; of further ones none is sent again.
 	maxProposals = 4096
 	// maxProposalBytes is the same for the bytes in them.
@@ -36,12 +36,12 @@ const (
 
 // proposal is one that raft forwarded to a peer.
 type proposal struct {
-	p      *peer
-	m      *raftpb.Message
-	number uint64 // among those of this process that may be sent again
-	life   uint64 // the peer's incarnation
-	until  time.Duration
-	after  time.Duration // it is not sent again before
+	p           *peer
+	m           *raftpb.Message
+	number      uint64 // among those of this process that may be sent again
+	incarnation uint64 // the peer's incarnation
+	until       time.Duration
+	after       time.Duration // it is not sent again before
 
 	size   int // counts in bytes; 0: no more
 	copies int // under way
@@ -54,7 +54,7 @@ type proposal struct {
 type proposals struct {
 	last  uint64 // ticket, or number
 	sent  map[uint64]*proposal
-	again []*proposal // to be sent again
+	retry []*proposal // to be sent again
 	next  time.Duration
 	bytes int // of all of them
 }
@@ -66,10 +66,10 @@ func (q *proposals) due() time.Duration { return q.next }
 // keep has m sent again if it is lost, and returns its ticket and what its first copy begins with. The ticket
 // is 0 if it is not kept: then it has no number, and there is one copy of it.
 func (q *proposals) keep(e *Engine, p *peer, m *raftpb.Message) (ticket uint64, first wire.ProposalHeader) {
-	if p.incarnation == 0 || !p.can.Proposals { // a later copy has to name the process
+	if p.incarnation == 0 || !p.features.Proposals { // a later copy has to name the process
 		return 0, first
 	}
-	it := &proposal{p: p, m: m, life: p.incarnation, until: e.now.Mono + proposalAgainFor, size: wire.EntriesSize(m)}
+	it := &proposal{p: p, m: m, incarnation: p.incarnation, until: e.now.Mono + resendFor, size: wire.EntriesSize(m)}
 	if !q.admits(it) {
 		return 0, first
 	}
@@ -79,7 +79,7 @@ func (q *proposals) keep(e *Engine, p *peer, m *raftpb.Message) (ticket uint64, 
 }
 
 func (it *proposal) header(e *Engine) wire.ProposalHeader {
-	return wire.ProposalHeader{Receiver: it.life, Sender: e.cfg.Incarnation, Number: it.number, Until: it.until}
+	return wire.ProposalHeader{Receiver: it.incarnation, Sender: e.cfg.Incarnation, Number: it.number, Until: it.until}
 }
 
 // admits gives a proposal its number, if there is room for another one.
@@ -93,7 +93,7 @@ func (q *proposals) admits(it *proposal) bool {
 	return true
 }
 
-func (q *proposals) isFull() bool { return len(q.sent)+len(q.again) >= maxProposals }
+func (q *proposals) isFull() bool { return len(q.sent)+len(q.retry) >= maxProposals }
 
 // track returns the ticket of another copy.
 func (q *proposals) track(it *proposal) (ticket uint64) {
@@ -119,13 +119,13 @@ func (q *proposals) await(e *Engine, p *peer, m *raftpb.Message) {
 func (e *Engine) Return(now ordered.Instant, to fabric.MemberID, m *raftpb.Message, h wire.ProposalHeader) {
 	e.begin(now)
 	if p := e.peer(to); p != nil {
-		e.giveBack(p, m, h)
+		e.returnProposal(p, m, h)
 	}
 }
 
-// giveBack tells a peer that raft has not appended its proposal. If the frame is lost, the peer's
+// returnProposal tells a peer that raft has not appended its proposal. If the frame is lost, the peer's
 // client waits for its timeout.
-func (e *Engine) giveBack(p *peer, m *raftpb.Message, h wire.ProposalHeader) {
+func (e *Engine) returnProposal(p *peer, m *raftpb.Message, h wire.ProposalHeader) {
 	size, _ := wire.MaxSize(m)
 	f := &Frame{To: p.id, By: e.PortFor(p.id, size), M: m}
 	if f.By == None || p.paused {
@@ -150,10 +150,10 @@ func (e *Engine) Returned(now ordered.Instant, from fabric.MemberID, m *raftpb.M
 		e.attemptDropped(m)
 		return
 	}
-	until = min(until, e.now.Mono+proposalAgainFor) // the peer says it
-	it := &proposal{p: p, m: m, life: p.incarnation, until: until, size: wire.EntriesSize(m)}
+	until = min(until, e.now.Mono+resendFor) // the peer says it
+	it := &proposal{p: p, m: m, incarnation: p.incarnation, until: until, size: wire.EntriesSize(m)}
 	if q.admits(it) {
-		q.queue(it, e.now.Mono+proposalAgainEvery)
+		q.queue(it, e.now.Mono+resendEvery)
 	}
 }
 
@@ -161,7 +161,7 @@ func (e *Engine) Returned(now ordered.Instant, from fabric.MemberID, m *raftpb.M
 func (q *proposals) queue(it *proposal, after time.Duration) {
 	if !it.done && !it.queued {
 		it.queued, it.after = true, after
-		q.again = append(q.again, it)
+		q.retry = append(q.retry, it)
 		q.next = min(q.next, after)
 	}
 }
@@ -174,19 +174,19 @@ func (q *proposals) release(it *proposal) {
 	}
 }
 
-// handed: a port has a copy. Until then no other one is made: where this member is slow to hand it over, the first one
+// markSent: a port has a copy. Until then no other one is made: where this member is slow to hand it over, the first one
 // could come to the successor of the process that took the second.
-func (q *proposals) handed(ticket uint64) {
+func (q *proposals) markSent(ticket uint64) {
 	if it := q.sent[ticket]; it != nil {
 		it.taken = true
 	}
 }
 
-// moved: the route to a peer has changed. What is under way on the former one may take long, and what waits need
+// routeChanged: the route to a peer has changed. What is under way on the former one may take long, and what waits need
 // wait no more.
-func (q *proposals) moved(p *peer) {
+func (q *proposals) routeChanged(p *peer) {
 	p.fullUntil = 0
-	for _, it := range q.again {
+	for _, it := range q.retry {
 		if it.p == p {
 			it.after, q.next = 0, 0
 		}
@@ -200,7 +200,7 @@ func (q *proposals) moved(p *peer) {
 
 // forget: a peer was removed, and nobody waits for what was sent to it.
 func (q *proposals) forget(p *peer) {
-	q.again = slices.DeleteFunc(q.again, func(it *proposal) bool {
+	q.retry = slices.DeleteFunc(q.retry, func(it *proposal) bool {
 		if it.p == p {
 			it.queued = false
 			q.release(it)
@@ -219,7 +219,7 @@ func (q *proposals) forget(p *peer) {
 // refused: no port took a copy.
 func (q *proposals) refused(e *Engine, ticket uint64) {
 	if it := q.sent[ticket]; it != nil {
-		it.p.fullUntil = e.now.Mono + proposalAgainEvery
+		it.p.fullUntil = e.now.Mono + resendEvery
 		q.ended(it, ticket, it.p.fullUntil)
 	}
 }
@@ -247,17 +247,17 @@ func (e *Engine) resendProposals() {
 	if q.next > e.now.Mono {
 		return
 	}
-	again := q.again
-	q.again, q.next = nil, math.MaxInt64
+	again := q.retry
+	q.retry, q.next = nil, math.MaxInt64
 	count := map[*peer]int{}
 	for _, it := range again {
 		it.queued = false
-		switch wanted := it.p.incarnation == it.life && e.now.Mono < it.until; {
+		switch wanted := it.p.incarnation == it.incarnation && e.now.Mono < it.until; {
 		case it.done || !wanted:
 		case it.after > e.now.Mono:
 			q.queue(it, it.after)
 		case count[it.p] == proposalsAtOnce || !e.resend(it):
-			q.queue(it, e.now.Mono+proposalAgainEvery)
+			q.queue(it, e.now.Mono+resendEvery)
 		default:
 			count[it.p]++
 		}
@@ -268,7 +268,7 @@ func (e *Engine) resendProposals() {
 // resend sends a proposal by the route that there is now, if there is one.
 func (e *Engine) resend(it *proposal) bool {
 	q, p := &e.proposals, it.p
-	f := Frame{To: p.id, By: ByNothing, M: it.m}
+	f := Frame{To: p.id, By: NoCarrier, M: it.m}
 	switch {
 	case p.paused, e.now.Mono < p.fullUntil:
 		return false
@@ -294,5 +294,5 @@ func (e *Engine) resend(it *proposal) bool {
 // one that is not known any more, nobody knows.
 func (e *Engine) IsNew(from fabric.MemberID, h *wire.ProposalHeader) bool {
 	p := e.peer(from)
-	return p != nil && (h.Receiver == 0 || h.Receiver == e.cfg.Incarnation) && p.shown.isNew(h.Sender, h.Number)
+	return p != nil && (h.Receiver == 0 || h.Receiver == e.cfg.Incarnation) && p.authenticated.isNew(h.Sender, h.Number)
 }

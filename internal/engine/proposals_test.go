@@ -11,9 +11,9 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// TestProposalsOnce: raft gets a proposal once, whichever copy comes first, and none that another process may
+// TestDuplicateProposalsAreDiscarded: raft gets a proposal once, whichever copy comes first, and none that another process may
 // have had.
-func TestProposalsOnce(t *testing.T) {
+func TestDuplicateProposalsAreDiscarded(t *testing.T) {
 	type copyOf struct {
 		life, number uint64
 		want         bool
@@ -28,7 +28,7 @@ func TestProposalsOnce(t *testing.T) {
 		"a clock that went back":  {{2, 10 * numbersKept, true}, {1, 1, true}, {1, 1, false}, {1, 2, true}},
 		"too many lives":          {{1, 5, true}, {2, 5, true}, {3, 5, true}, {4, 5, true}, {1, 6, true}, {5, 5, true}, {1, 5, false}, {1, 7, false}, {2, 5, false}, {2, 6, true}},
 	} {
-		e := play(t, 1, nil)
+		e := newTestEngine(t, 1, nil)
 		e.AddPeer(e.now(), 2, false)
 		isNew := func(c copyOf) bool { return e.IsNew(2, &wire.ProposalHeader{Sender: c.life, Number: c.number}) }
 		for i, c := range copies {
@@ -36,7 +36,7 @@ func TestProposalsOnce(t *testing.T) {
 				if isNew(c) {
 					t.Errorf("%s: taken of process %d, which has not shown itself", name, c.life)
 				}
-				e.Shown(2, c.life)
+				e.Authenticated(2, c.life)
 			}
 			if i%2 == 1 { // as after a snapshot
 				e.RemovePeer(e.now(), 2)
@@ -49,10 +49,10 @@ func TestProposalsOnce(t *testing.T) {
 	}
 }
 
-// TestHighestNumbers: a proposal has whatever number its sender says, up to the highest that there is.
-func TestHighestNumbers(t *testing.T) {
+// TestNumberSetHandlesMaxUint64: a proposal has whatever number its sender says, up to the highest that there is.
+func TestNumberSetHandlesMaxUint64(t *testing.T) {
 	const last = math.MaxUint64
-	var n numbers
+	var n numberSet
 	for _, i := range []uint64{last - 2*numbersKept, last - 5, last, last - 1} {
 		if n.has(i) {
 			t.Errorf("%#x has come before it came", i)
@@ -69,54 +69,54 @@ func TestHighestNumbers(t *testing.T) {
 
 // keptProposals is what is kept of proposals.
 func (e *Engine) keptProposals() int {
-	return len(e.proposals.sent) + len(e.proposals.again) + e.proposals.bytes
+	return len(e.proposals.sent) + len(e.proposals.retry) + e.proposals.bytes
 }
 
 // propose has raft forward a proposal, which a port takes.
-func (p *played) propose(data string) *Frame {
+func (p *testEngine) propose(data string) *Frame {
 	p.t.Helper()
 	f := p.send(proposal12(data))
 	if f == nil {
 		p.t.Fatal("it goes nowhere")
 	}
-	p.Handed([]Frame{*f})
+	p.MarkSent([]Frame{*f})
 	return f
 }
 
 // again takes the only copy that is sent again, which a port takes.
-func (p *played) again() *Frame {
+func (p *testEngine) again() *Frame {
 	p.t.Helper()
 	frames := p.resent()
 	if len(frames) != 1 {
 		p.t.Fatalf("%d copies, want 1", len(frames))
 	}
-	p.Handed(frames)
+	p.MarkSent(frames)
 	return &frames[0]
 }
 
-// TestLostProposals: a proposal that is lost is sent again at once, and binds a later copy to the process that may have
+// TestLostProposalIsResent: a proposal that is lost is sent again at once, and binds a later copy to the process that may have
 // the first one. Nothing is kept of one that has arrived, or that nobody wants any more.
-func TestLostProposals(t *testing.T) {
-	for name, ends := range map[string]func(e *played, f *Frame){
-		"it arrives": func(e *played, f *Frame) { e.Settled(e.now(), 2, f.Ticket, false) },
-		"another process": func(e *played, f *Frame) {
-			e.Met(e.now(), 2, 2, Can{Proposals: true})
+func TestLostProposalIsResent(t *testing.T) {
+	for name, ends := range map[string]func(e *testEngine, f *Frame){
+		"it arrives": func(e *testEngine, f *Frame) { e.Settled(e.now(), 2, f.Ticket, false) },
+		"another process": func(e *testEngine, f *Frame) {
+			e.Met(e.now(), 2, 2, Features{Proposals: true})
 			e.Settled(e.now(), 2, f.Ticket, true)
 		},
-		"nobody waits": func(e *played, f *Frame) {
-			e.pass(proposalAgainFor)
+		"nobody waits": func(e *testEngine, f *Frame) {
+			e.pass(resendFor)
 			e.Settled(e.now(), 2, f.Ticket, true)
 		},
-		"it is removed": func(e *played, f *Frame) {
+		"it is removed": func(e *testEngine, f *Frame) {
 			e.Settled(e.now(), 2, f.Ticket, true)
 			e.RemovePeer(e.now(), 2)
 		},
-		"it is removed first": func(e *played, f *Frame) {
+		"it is removed first": func(e *testEngine, f *Frame) {
 			e.RemovePeer(e.now(), 2)
 			e.Settled(e.now(), 2, f.Ticket, true)
 		},
 	} {
-		e := play(t, 1, nil, 2)
+		e := newTestEngine(t, 1, nil, 2)
 		first := e.propose("x")
 		e.pass(100 * ms)
 		if more := e.resent(); len(more) > 0 {
@@ -136,36 +136,36 @@ func TestLostProposals(t *testing.T) {
 	}
 }
 
-// TestNoCopiesForAnUnknownProcess: a copy that names none would be taken by any.
-func TestNoCopiesForAnUnknownProcess(t *testing.T) {
-	e := play(t, 1, nil, 2)
+// TestProposalIsNotResentToUnknownIncarnation: a copy that names none would be taken by any.
+func TestProposalIsNotResentToUnknownIncarnation(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
 	if f := e.propose("x"); f.Ticket == 0 || f.Proposal.Number == 0 {
 		t.Error("a proposal for a known process is not kept")
 	}
-	e = play(t, 1, nil)
+	e = newTestEngine(t, 1, nil)
 	e.AddPeer(e.now(), 2, false)
 	e.Link(e.now(), 2, stream, true)
 	if f := e.propose("x"); f.By != stream || f.Ticket != 0 || f.Proposal.Number != 0 {
 		t.Errorf("a proposal for an unknown process is kept: %+v", f)
 	}
-	e = play(t, 1, nil, 2)
-	e.Met(e.now(), 2, 1, Can{Rows: true})
+	e = newTestEngine(t, 1, nil, 2)
+	e.Met(e.now(), 2, 1, Features{Rows: true})
 	if f := e.propose("x"); f.Ticket != 0 || f.Proposal.Number != 0 {
 		t.Errorf("a proposal for a peer that does not know copies is kept: %+v", f)
 	}
 }
 
-// TestOneCopyUntilHandedOver: a change of the route makes no second copy of a proposal whose first one has not
+// TestProposalIsNotResentBeforePortAcceptsIt: a change of the route makes no second copy of a proposal whose first one has not
 // reached a port: it could come to the next process of the peer.
-func TestOneCopyUntilHandedOver(t *testing.T) {
-	e := play(t, 1, nil, 2)
+func TestProposalIsNotResentBeforePortAcceptsIt(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
 	f := e.send(proposal12("x"))
 	e.Link(e.now(), 2, udp, false)
 	e.pass(0)
 	if n := len(e.resent()); n != 0 {
 		t.Errorf("%d copies before the first one is handed over", n)
 	}
-	e.Handed([]Frame{*f})
+	e.MarkSent([]Frame{*f})
 	e.Link(e.now(), 2, udp, true)
 	e.pass(0)
 	if f := e.again(); f.By != udp {
@@ -173,13 +173,13 @@ func TestOneCopyUntilHandedOver(t *testing.T) {
 	}
 }
 
-// TestLaterCopiesFollowTheRoute: no port took the proposal at first, and its next copy hangs on a route that changes.
-func TestLaterCopiesFollowTheRoute(t *testing.T) {
-	e := play(t, 1, func(c *Config) { c.Rafthttp = false }, 2)
+// TestResentProposalUsesCurrentRoute: no port took the proposal at first, and its next copy hangs on a route that changes.
+func TestResentProposalUsesCurrentRoute(t *testing.T) {
+	e := newTestEngine(t, 1, func(c *Config) { c.Rafthttp = false }, 2)
 	e.Link(e.now(), 2, udp, false)
 	e.Link(e.now(), 2, stream, false)
 	f := e.send(proposal12("late"))
-	if f.By != ByNothing {
+	if f.By != NoCarrier {
 		t.Fatalf("it goes by %d", f.By)
 	}
 	e.Lost(e.now(), f)
@@ -200,14 +200,14 @@ func TestLaterCopiesFollowTheRoute(t *testing.T) {
 	}
 }
 
-// TestProposalsByRafthttp: where no port took a proposal rafthttp may have it, once; where one may have, there are numbers
+// TestOnlyUnsentProposalFallsBackToRafthttp: where no port took a proposal rafthttp may have it, once; where one may have, there are numbers
 // to keep, and it may not.
-func TestProposalsByRafthttp(t *testing.T) {
+func TestOnlyUnsentProposalFallsBackToRafthttp(t *testing.T) {
 	for _, taken := range []bool{false, true} {
-		e := play(t, 1, nil, 2)
+		e := newTestEngine(t, 1, nil, 2)
 		f := e.send(proposal12("x"))
 		if taken {
-			e.Handed([]Frame{*f})
+			e.MarkSent([]Frame{*f})
 			e.Settled(e.now(), 2, f.Ticket, true)
 		} else {
 			e.Refused(e.now(), f, false)
@@ -219,15 +219,15 @@ func TestProposalsByRafthttp(t *testing.T) {
 		if taken && len(got) > 0 {
 			t.Errorf("a copy is sent by %d, where there may be another one", got[0].By)
 		}
-		if !taken && (len(got) != 1 || got[0].By != ByNothing || got[0].Proposal.Number != 0) {
+		if !taken && (len(got) != 1 || got[0].By != NoCarrier || got[0].Proposal.Number != 0) {
 			t.Errorf("sent %+v, want one for rafthttp", got)
 		}
 	}
 }
 
-// TestProposalsWaitQuietly: while a peer takes nothing, thousands of proposals for it do not keep this member busy.
-func TestProposalsWaitQuietly(t *testing.T) {
-	e := play(t, 1, nil, 2)
+// TestResendsToFullPeerAreRateLimited: while a peer takes nothing, thousands of proposals for it do not keep this member busy.
+func TestResendsToFullPeerAreRateLimited(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
 	for i := range maxProposals {
 		f := e.send(proposal12(fmt.Sprint(i)))
 		e.Refused(e.now(), f, true)
@@ -255,13 +255,13 @@ func TestProposalsWaitQuietly(t *testing.T) {
 	}
 }
 
-// TestReturnedProposals: one that the peer had no room for is sent again after a pause, as a new one.
-func TestReturnedProposals(t *testing.T) {
-	e := play(t, 1, nil, 2)
+// TestReturnedProposalIsResentAfterDelay: one that the peer had no room for is sent again after a pause, as a new one.
+func TestReturnedProposalIsResentAfterDelay(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
 	f := e.propose("x")
 	e.Settled(e.now(), 2, f.Ticket, false)
 	e.Returned(e.now(), 2, proposal12("x"), math.MaxInt64)
-	e.pass(proposalAgainEvery - ms)
+	e.pass(resendEvery - ms)
 	if n := len(e.resent()); n > 0 {
 		t.Error("there is no pause")
 	}

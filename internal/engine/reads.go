@@ -33,10 +33,10 @@ const (
 	questionsAtOnce = 8
 	// A majority may name an index that never comes, as a new leader may cut the log. So raft is asked as well when two
 	// round trips have passed, within these bounds.
-	minMajority = 2 * time.Millisecond
-	maxMajority = 250 * time.Millisecond
-	// floorAgain is how often a read looks whether the floor that it waits for still counts.
-	floorAgain = 10 * time.Millisecond
+	minQuorumWait = 2 * time.Millisecond
+	maxQuorumWait = 250 * time.Millisecond
+	// floorPollInterval is how often a read looks whether the floor that it waits for still counts.
+	floorPollInterval = 10 * time.Millisecond
 )
 
 // ReadIndex is what a majority answered: reads that wait for this question, or an earlier one, can be answered when the
@@ -88,7 +88,7 @@ func (e *Engine) BeginRead(now ordered.Instant, leads bool) (r Read) {
 	}
 	e.begin(now)
 	if r.Question = e.ask(); r.Question != 0 {
-		r.askAt = e.now.Mono + min(max(2*e.early.questions.roundTrip, minMajority), maxMajority)
+		r.askAt = e.now.Mono + min(max(2*e.early.questions.roundTrip, minQuorumWait), maxQuorumWait)
 	}
 	return r
 }
@@ -101,18 +101,18 @@ func (e *Engine) ReadStep(now ordered.Instant, r *Read, applied uint64) (s ReadS
 		switch {
 		case y == nil || r.leads:
 		case byMajority:
-			y.trips.ReadsEarly++
+			y.counts.QuorumReads++
 		default:
-			y.trips.ReadsLate++
+			y.counts.LeaderReads++
 		}
 		return ReadStep{Done: true}
 	}
-	if r.answered && needs > r.index && y.shown > r.floor.term { // a later leader may have cut the log there, and knows all that counts
+	if r.answered && needs > r.index && y.sentTerm > r.floor.term { // a later leader may have cut the log there, and knows all that counts
 		r.asked, r.answered = false, false
 	}
 	if !r.asked && now.Mono >= r.askAt {
 		r.asked, r.floor = true, floor{}
-		if y != nil && y.floor.term == y.shown {
+		if y != nil && y.floor.term == y.sentTerm {
 			r.floor = y.floor
 		}
 		s.AskRaft = true
@@ -124,7 +124,7 @@ func (e *Engine) ReadStep(now ordered.Instant, r *Read, applied uint64) (s ReadS
 	case !r.asked:
 		s.Until = r.askAt
 	case r.answered && needs > r.index:
-		s.Until = now.Mono + floorAgain
+		s.Until = now.Mono + floorPollInterval
 	}
 	return s
 }
@@ -138,14 +138,14 @@ func (e *Engine) ask() uint64 {
 	}
 	able := 1
 	for _, id := range y.voters {
-		if p := e.peer(id); p != nil && p.can.QuorumReads && !p.paused && p.route != None {
+		if p := e.peer(id); p != nil && p.features.QuorumReads && !p.paused && p.route != None {
 			able++
 		}
 	}
 	if len(y.voters) == 0 || able <= len(y.voters)/2 {
 		return 0
 	}
-	e.waits()
+	e.markWaiting()
 	isOpen := q.last != q.answered
 	switch {
 	case isOpen && !q.carried:
@@ -183,12 +183,12 @@ func (e *Engine) answerReads() {
 	}
 	for _, id := range y.voters {
 		p := e.peer(id)
-		if p == nil || p.early.said.Disk.Term == 0 || p.early.said.Disk.LastConfChange > y.applied {
+		if p == nil || p.early.section.Disk.Term == 0 || p.early.section.Disk.LastConfChange > y.applied {
 			continue
 		}
-		for _, a := range p.early.said.PeerReads {
+		for _, a := range p.early.section.PeerReads {
 			if a.Member == e.cfg.Self && a.Incarnation == e.cfg.Incarnation {
-				y.heard = append(y.heard, heardAnswer{a.Seq, p.early.said.Disk.Index})
+				y.heard = append(y.heard, heardAnswer{a.Seq, p.early.section.Disk.Index})
 			}
 		}
 	}
@@ -205,7 +205,7 @@ func (e *Engine) answerReads() {
 	slices.SortFunc(y.heard, func(a, b heardAnswer) int { return cmp.Compare(a.index, b.index) })
 	q.answered, e.out.Read = question, ReadIndex{question, y.heard[majority-1].index}
 	if q.timed != 0 && question >= q.timed {
-		took := min(e.now.Mono-q.timedAt, maxMajority) // a later answer may have waited for a link that was cut
+		took := min(e.now.Mono-q.timedAt, maxQuorumWait) // a later answer may have waited for a link that was cut
 		if q.timed = 0; q.roundTrip == 0 {
 			q.roundTrip = took
 		}

@@ -92,14 +92,14 @@ const settleTime = time.Second
 func (e *Engine) rowToAll() {
 	r := &e.rows
 	for _, p := range e.peers {
-		if p.paused || !p.can.Elections {
+		if p.paused || !p.features.Elections {
 			continue
 		}
 		r.promptOn(p.route, p.id)
 		switch {
 		case p.route == None || e.cfg.Ports[p.route].Relay || p.reach.Apart(): // so that both see that they are linked, or are again
 			r.promptOn(e.directPort(p), p.id)
-		case p.owes, p.rowPort != p.route && p.movedAt != 0 && e.now.Mono-p.movedAt < settleTime:
+		case p.ackOverdue, p.rowPort != p.route && p.movedAt != 0 && e.now.Mono-p.movedAt < settleTime:
 			r.promptOn(e.stream, p.id)
 		}
 	}
@@ -164,7 +164,7 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	// In the order of their ids.
 	r.sections = r.writer.AppendSection(r.sections[:0])
 	raft := len(r.sections)
-	e.sayMemory()
+	e.buildRollbackSection()
 	limit := fabric.MaxRowSections
 	confirmation := e.confirmation()
 	if confirmation != nil {
@@ -176,20 +176,20 @@ func (e *Engine) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	if e.arbiter != nil {
 		before := len(r.sections)
 		r.sections = e.arbiter.AppendSection(r.sections)
-		if len(r.sections)+e.memoryLen() > limit { // 32 members, whose configuration changes: elections come before views
+		if len(r.sections)+e.rollbackSectionLen() > limit { // 32 members, whose configuration changes: elections come before views
 			r.sections = append(r.sections[:raft], r.sections[before:]...)
 		}
 	}
 	var links []byte
-	if t := e.links; t != nil && len(r.sections)+e.memoryLen()+len(t.section) <= limit {
+	if t := e.links; t != nil && len(r.sections)+e.rollbackSectionLen()+len(t.section) <= limit {
 		links = t.section
 		limit -= len(links)
 	}
 	if e.early != nil {
 		r.sections = e.appendEarly(r.sections, limit)
 	}
-	if e.disk != nil && len(r.sections)+e.disk.says.Len() <= limit {
-		r.sections = e.disk.says.AppendSection(r.sections, r.version)
+	if e.rollback != nil && len(r.sections)+e.rollback.own.Len() <= limit {
+		r.sections = e.rollback.own.AppendSection(r.sections, r.version)
 	}
 	if a := e.audit; a != nil && len(r.sections)+fabric.SectionHeaderLen+len(a.summary) <= limit {
 		r.sections = fabric.AppendSection(r.sections, fabric.Section{ID: fabric.SectionAudit, Version: 1, Value: a.summary})
@@ -225,7 +225,7 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 	if port == p.route {
 		p.rowPort = port
 	}
-	held := e.isHeld(p.id)
+	held := e.isQuarantined(p.id)
 	var refused error
 	if e.links != nil && !held {
 		refused = e.rowLinks(p, row, !e.cfg.Ports[port].Relay)
@@ -233,7 +233,7 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 	if o := e.endpointFor(p); o != nil {
 		_, _ = o.Row(e.now, row, true) // Output.Faults says it
 		if !o.Idle() {
-			e.act()
+			e.takeOrder()
 		}
 	}
 	if e.arbiter != nil && !held {
@@ -257,8 +257,8 @@ func (e *Engine) Row(now ordered.Instant, row *fabric.Row, port int, dst []*raft
 	if e.early != nil && err == nil && !held {
 		err = e.rowEarly(p, row)
 	}
-	if e.disk != nil && err == nil {
-		err = e.rowMemory(p, row)
+	if e.rollback != nil && err == nil {
+		err = e.rowRollback(p, row)
 	}
 	if e.confirm != nil && err == nil {
 		err = e.rowConfirmation(p, row)

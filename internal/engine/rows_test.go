@@ -10,9 +10,9 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// TestRepeats: accepts that say nothing new wait for company, and arrive.
-func TestRepeats(t *testing.T) {
-	a, b := play(t, 1, nil, 2), play(t, 2, nil, 1)
+// TestRepeatedAcksAreCoalesced: accepts that say nothing new wait for company, and arrive.
+func TestRepeatedAcksAreCoalesced(t *testing.T) {
+	a, b := newTestEngine(t, 1, nil, 2), newTestEngine(t, 2, nil, 1)
 	got, last := 0, uint64(0)
 	published := func() (versions int) {
 		rows, _ := a.published()
@@ -61,11 +61,11 @@ func TestRepeats(t *testing.T) {
 
 // Who is told of news, and by which port: all that a port reaches and that know elections; after a change of
 // route by the stream as well, until the peer's row comes by the new one.
-func TestRowToAll(t *testing.T) {
-	e := play(t, 1, nil, 2, 3)
+func TestBroadcastRowUsesRouteAndStream(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2, 3)
 	e.pass(2 * settleTime)
 	prompts := func() map[int][]fabric.MemberID {
-		e.news = true
+		e.broadcast = true
 		_, to := e.published()
 		return to
 	}
@@ -90,16 +90,16 @@ func TestRowToAll(t *testing.T) {
 	is("2 has answered by the stream alone", prompts(), both, second)
 	answer(udp)
 	is("2 has answered by the new route", prompts(), both, nil)
-	e.Met(e.now(), 2, 1, Can{Rows: true})
+	e.Met(e.now(), 2, 1, Features{Rows: true})
 	is("2 knows no elections", prompts(), []fabric.MemberID{3}, nil)
 	e.Pause(3, true)
 	is("3 is cut off", prompts(), nil, nil)
 }
 
-// TestRowsWhileApart: rows that look for an end of a cut go by the port that would be taken then, and by no other:
+// TestRowsProbeOnlyPreferredDirectPortDuringPartition: rows that look for an end of a cut go by the port that would be taken then, and by no other:
 // else a udp that is cut alone is taken for mended, again and again, because the stream beside it works.
-func TestRowsWhileApart(t *testing.T) {
-	e := play(t, 1, nil, 2)
+func TestRowsProbeOnlyPreferredDirectPortDuringPartition(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
 	p := e.peer(2)
 	p.reach.Heard(e.at, false, true)
 	e.advancePeer(p)
@@ -107,7 +107,7 @@ func TestRowsWhileApart(t *testing.T) {
 	if r, _ := e.Reach(2); !r.Apart {
 		t.Fatal("they are not apart")
 	}
-	e.news = true
+	e.broadcast = true
 	if _, to := e.published(); len(to[udp]) == 0 || len(to[stream]) > 0 {
 		t.Errorf("rows go out to %v, though udp is up", to)
 	}
@@ -117,10 +117,10 @@ func TestRowsWhileApart(t *testing.T) {
 	}
 }
 
-// TestLastAcceptIsRepeated: the row that held the newest accept may be lost with the port that it went by. It comes as a
+// TestLastAckIsResentOnceAfterRouteChange: the row that held the newest accept may be lost with the port that it went by. It comes as a
 // message by the next one, once.
-func TestLastAcceptIsRepeated(t *testing.T) {
-	e := play(t, 1, nil, 2, 3)
+func TestLastAckIsResentOnceAfterRouteChange(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2, 3)
 	e.send(message(raftpb.MsgAppResp, 1, 2, 10))
 	e.published()
 	e.Link(e.now(), 3, udp, false)
@@ -137,25 +137,25 @@ func TestLastAcceptIsRepeated(t *testing.T) {
 	}
 }
 
-// TestOwes: who acknowledges nothing gets the row by the stream as well. That is over when the route is another one,
+// TestRowAlsoUsesStreamWhileAckIsOverdue: who acknowledges nothing gets the row by the stream as well. That is over when the route is another one,
 // also one that cannot tell.
-func TestOwes(t *testing.T) {
-	e := play(t, 1, nil, 2)
+func TestRowAlsoUsesStreamWhileAckIsOverdue(t *testing.T) {
+	e := newTestEngine(t, 1, nil, 2)
 	e.pass(2 * settleTime)
-	byStream := func(s Sign) bool {
-		e.news = true
-		e.Look(e.now(), []Sign{s})
+	byStream := func(s Activity) bool {
+		e.broadcast = true
+		e.Observe(e.now(), []Activity{s})
 		_, to := e.published()
 		return len(to[stream]) > 0
 	}
-	owes := Sign{Peer: 2, Route: udp, Owes: e.at - owesFor - ms}
-	if byStream(Sign{Peer: 2, Route: udp, Owes: e.at - owesFor}) {
+	owes := Activity{Peer: 2, Route: udp, UnackedSince: e.at - ackOverdueAfter - ms}
+	if byStream(Activity{Peer: 2, Route: udp, UnackedSince: e.at - ackOverdueAfter}) {
 		t.Error("an ack that is hardly late counts")
 	}
 	if !byStream(owes) {
 		t.Error("who owes an ack for long is not told by the stream")
 	}
-	if byStream(Sign{Peer: 2, Route: udp}) {
+	if byStream(Activity{Peer: 2, Route: udp}) {
 		t.Error("rows go by the stream as well for ever")
 	}
 	byStream(owes)

@@ -12,15 +12,15 @@ import (
 
 // What carries a message that raft has sent, if that is no port.
 const (
-	// ByNothing: it is lost. Where rafthttp may be used it takes what no port does.
-	ByNothing = None
+	// NoCarrier: it is lost. Where rafthttp may be used it takes what no port does.
+	NoCarrier = None
 	// ByRow and ByOrder: the row, or the agreed order, has it.
 	ByRow   = -2
 	ByOrder = -3
 	// ByTransfer: it is a snapshot.
 	ByTransfer = -4
-	// ByNobody: its addressee is no peer.
-	ByNobody = -5
+	// UnknownPeer: its addressee is no peer.
+	UnknownPeer = -5
 )
 
 // A Frame is a message of raft and what carries it.
@@ -41,8 +41,8 @@ type Action struct {
 
 	Frame *Frame
 
-	Claims *fabric.Outgoing
-	Port   int
+	Audit *fabric.Outgoing
+	Port  int
 }
 
 // A Delivery is what a port sends, and to whom.
@@ -64,7 +64,7 @@ func (e *Engine) Next(now ordered.Instant) (a Action, ok bool) {
 			}
 			return a, true
 		}
-		if a.Claims != nil {
+		if a.Audit != nil {
 			return a, true
 		}
 		var lost []fabric.MemberID
@@ -92,8 +92,8 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 	if e.confirm != nil {
 		e.confirm.sent(msgs)
 	}
-	if e.disk != nil { // the arbiter has to know raft's term, whatever others hear
-		msgs = e.mayBeSent(msgs)
+	if e.rollback != nil { // the arbiter has to know raft's term, whatever others hear
+		msgs = e.filterOutgoing(msgs)
 	}
 	if e.audit != nil {
 		e.noteSent(msgs)
@@ -119,11 +119,11 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 		if p := e.peer(to); p != nil {
 			dst = e.dispatch(p, m, dst)
 		} else {
-			dst = append(dst, Frame{To: to, By: ByNobody, M: m})
+			dst = append(dst, Frame{To: to, By: UnknownPeer, M: m})
 		}
 	}
 	e.merge.Release()
-	e.act()
+	e.takeOrder()
 	return dst
 }
 
@@ -131,25 +131,25 @@ func (e *Engine) Send(now ordered.Instant, msgs []*raftpb.Message, dst []Frame) 
 func (e *Engine) dispatch(p *peer, m *raftpb.Message, dst []Frame) []Frame {
 	switch {
 	case p.paused:
-	case e.isHeld(p.id) && m.GetType() == raftpb.MsgTimeoutNow: // nobody would vote for it
+	case e.isQuarantined(p.id) && m.GetType() == raftpb.MsgTimeoutNow: // nobody would vote for it
 	case m.GetType() == raftpb.MsgSnap:
 		dst = append(dst, Frame{To: p.id, By: ByTransfer, M: m})
 	case e.sendOrdered(p, m):
 		dst = append(dst, Frame{To: p.id, By: ByOrder, M: m})
-	case p.can.Rows && len(m.Entries) == 0 && e.rows.take(e.now.Mono, p, m):
+	case p.features.Rows && len(m.Entries) == 0 && e.rows.take(e.now.Mono, p, m):
 		dst = append(dst, Frame{To: p.id, By: ByRow, M: m})
 	default:
 		dst = append(dst, Frame{})
-		if !e.carry(p, m, &dst[len(dst)-1]) {
+		if !e.buildFrame(p, m, &dst[len(dst)-1]) {
 			dst = dst[:len(dst)-1]
 		}
 	}
 	return dst
 }
 
-// carry makes a frame of m. It reports whether the peer needs anything of m.
-func (e *Engine) carry(p *peer, m *raftpb.Message, f *Frame) bool {
-	f.To, f.By = p.id, ByNothing
+// buildFrame makes a frame of m. It reports whether the peer needs anything of m.
+func (e *Engine) buildFrame(p *peer, m *raftpb.Message, f *Frame) bool {
+	f.To, f.By = p.id, NoCarrier
 	size, entries := wire.MaxSize(m)
 	if p.route != None && entries {
 		next := p.appends.next(m)
@@ -183,7 +183,7 @@ func (e *Engine) carry(p *peer, m *raftpb.Message, f *Frame) bool {
 // sendOwn sends a message that is not in what raft hands out now.
 func (e *Engine) sendOwn(p *peer, m *raftpb.Message) {
 	f := new(Frame)
-	e.carry(p, m, f)
+	e.buildFrame(p, m, f)
 	e.actions = append(e.actions, Action{Frame: f})
 }
 
@@ -202,11 +202,11 @@ func (e *Engine) Number(now ordered.Instant, class fabric.Class) (stream uint64,
 	return e.number(class)
 }
 
-// Handed is told that ports were given frames, after Refused.
-func (e *Engine) Handed(frames []Frame) {
+// MarkSent is told that ports were given frames, after Refused.
+func (e *Engine) MarkSent(frames []Frame) {
 	for i := range frames {
 		if f := &frames[i]; f.Proposal.Number != 0 {
-			e.proposals.handed(f.Ticket)
+			e.proposals.markSent(f.Ticket)
 		}
 	}
 }
@@ -281,6 +281,6 @@ func (e *Engine) settleOrder(to fabric.MemberID, ticket uint64, lost bool) {
 	}
 	if lost {
 		e.order.endpoint.Lost(e.now, to, f.send)
-		e.act()
+		e.takeOrder()
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // EarlyCommitSection is what a member says so that others learn of commits early, and have their reads answered
-// by a majority (internal/engine/early.go). It is in the row while anybody waits for that.
+// by a majority (internal/engine/early_commit.go). It is in the row while anybody waits for that.
 //
 // Section SectionEarlyCommit, version 1:
 //

@@ -8,7 +8,7 @@ import (
 )
 
 // RollbackSection is how far a member has come, and what it knows of others' earlier processes: so one is found out whose disk has
-// less than it had (internal/engine/disk.go).
+// less than it had (internal/engine/rollback.go).
 //
 // Section SectionRollback, version 1. A spot takes 24 bytes: its three fields in their order.
 //

@@ -78,7 +78,7 @@ type Confirmations struct{ Immediate, Waited, Failed uint64 }
 type Retries struct{ TermEnded, Dropped uint64 }
 
 // RoundTrips are member.RoundTrips.
-type RoundTrips struct{ CommitsEarly, CommitsLate, ReadsEarly, ReadsLate uint64 }
+type RoundTrips struct{ EarlyCommits, LeaderCommits, QuorumReads, LeaderReads uint64 }
 
 // OrderPeer is one peer: whether it is heard directly, and whether messages to it take a relay.
 type OrderPeer struct {
@@ -122,8 +122,8 @@ func (m *Transport) collectOrder(ch chan<- prometheus.Metric) {
 		by   string
 		n    uint64
 	}{
-		{descTripCommits, "majority", f.RoundTrips.CommitsEarly}, {descTripCommits, "leader", f.RoundTrips.CommitsLate},
-		{descTripReads, "majority", f.RoundTrips.ReadsEarly}, {descTripReads, "leader", f.RoundTrips.ReadsLate},
+		{descTripCommits, "majority", f.RoundTrips.EarlyCommits}, {descTripCommits, "leader", f.RoundTrips.LeaderCommits},
+		{descTripReads, "majority", f.RoundTrips.QuorumReads}, {descTripReads, "leader", f.RoundTrips.LeaderReads},
 		{descConfirmations, "immediate", f.Confirmations.Immediate}, {descConfirmations, "waited", f.Confirmations.Waited}, {descConfirmations, "failed", f.Confirmations.Failed},
 		{descRetries, "term_ended", f.Retries.TermEnded}, {descRetries, "dropped", f.Retries.Dropped},
 	} {

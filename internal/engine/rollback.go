@@ -21,25 +21,25 @@ import (
 // pass as they would without the question, except for the heartbeat that would make raft panic.
 //
 // docs/decisions/0010-disk-rollback.md has the rules, and why each is needed.
-type disk struct {
-	spot wire.LogPosition // how far this member is
+type rollback struct {
+	position wire.LogPosition // how far this member is
 
 	// The question, and what has come of it.
-	began  time.Duration
-	asking bool // it promises nothing
-	start  wire.LogPosition
-	had    wire.LogPosition
-	back   bool // it came back with less than it had, and is not mended
-	forgot bool // it came back with less
+	began          time.Duration
+	querying       bool // it promises nothing
+	start          wire.LogPosition
+	previous       wire.LogPosition
+	rolledBack     bool // it came back with less than it had, and is not mended
+	everRolledBack bool // it came back with less
 	// The others are told until then that it is mended, as they may not have heard yet that anything was wrong.
-	mendedUntil time.Duration
-	// bar is the greatest term that the others knew when they answered. A leader above it was elected since, and counts on
+	announceUntil time.Duration
+	// termBound is the greatest term that the others knew when they answered. A leader above it was elected since, and counts on
 	// nothing that was forgotten.
-	bar     uint64
-	againAt time.Duration // when the row goes out again, while the others are to know of that; 0: they need not
-	waitsAt time.Duration // it is not said before that others are missing
-	askAt   time.Duration // a leader that is no peer is not asked before to hand over
-	stock   uint64        // the term for which it was said that a stock member leads
+	termBound    uint64
+	repeatAt     time.Duration // when the row goes out again, while the others are to know of that; 0: they need not
+	reportWaitAt time.Duration // it is not said before that others are missing
+	transferAt   time.Duration // a leader that is no peer is not asked before to hand over
+	reportedTerm uint64        // the term for which it was said that a stock member leads
 
 	// unverified is true while the program doubts its state machine; see SetUnverified.
 	unverified bool
@@ -55,19 +55,19 @@ type disk struct {
 	led      uint64   // the greatest term that has a leader
 
 	saveAt, savedAt time.Duration // when what is known of others is saved next, 0: it is; and when it was
-	says, heard     wire.RollbackSection
+	own, received   wire.RollbackSection
 }
 
 const (
-	// repeats is how often in an election timeout a row says that its owner asks, or is not mended.
-	repeats = 10
-	// calmTimeouts is how many election timeouts pass between two changes of leader for the sake of one member.
-	calmTimeouts = 10
+	// repeatsPerTimeout is how often in an election timeout a row says that its owner asks, or is not mended.
+	repeatsPerTimeout = 10
+	// cooldownTimeouts is how many election timeouts pass between two changes of leader for the sake of one member.
+	cooldownTimeouts = 10
 )
 
-// isWhole reports whether this member may promise whatever raft does.
-func (e *Engine) isWhole() bool {
-	return e.disk == nil || !e.cfg.Recover || !e.disk.asking && !e.disk.back
+// isTrusted reports whether this member may promise whatever raft does.
+func (e *Engine) isTrusted() bool {
+	return e.rollback == nil || !e.cfg.Recover || !e.rollback.querying && !e.rollback.rolledBack
 }
 
 // SetUnverified records whether the program doubts that its state machine belongs to the cluster's log. While it does, the member
@@ -75,14 +75,14 @@ func (e *Engine) isWhole() bool {
 // another history. It has no effect without Config.Recover.
 func (e *Engine) SetUnverified(now ordered.Instant, unverified bool) {
 	e.begin(now)
-	if d := e.disk; d != nil && e.cfg.Recover && d.unverified != unverified {
-		d.unverified, e.news = unverified, true
+	if d := e.rollback; d != nil && e.cfg.Recover && d.unverified != unverified {
+		d.unverified, e.broadcast = unverified, true
 		e.abstain()
 	}
 }
 
 // RolledBack reports whether this process is known to have started with less than an earlier one had.
-func (e *Engine) RolledBack() bool { return e.disk != nil && e.disk.forgot }
+func (e *Engine) RolledBack() bool { return e.rollback != nil && e.rollback.everRolledBack }
 
 // otherVoters are those that are asked; nil: nobody knows yet who they are.
 func (e *Engine) otherVoters() []fabric.MemberID {
@@ -97,42 +97,42 @@ func (e *Engine) otherVoters() []fabric.MemberID {
 }
 
 // isStock reports whether a peer cannot answer.
-func (p *peer) isStock() bool { return p.met && !p.can.Remembers }
+func (p *peer) isStock() bool { return p.met && !p.features.Rollback }
 
-// hasSaid reports whether nothing more is to be expected of a peer.
-func (p *peer) hasSaid() bool { return p.answer != nil || p.isStock() }
+// hasAnswered reports whether nothing more is to be expected of a peer.
+func (p *peer) hasAnswered() bool { return p.answer != nil || p.isStock() }
 
 // answer is what a peer said of itself when it was asked: the first time counts.
 type answer struct {
-	spot  wire.LogPosition
-	epoch uint64
+	position wire.LogPosition
+	epoch    uint64
 }
 
 // takeAnswer takes what a peer says of this member's earlier processes.
 func (e *Engine) takeAnswer(p *peer, a *wire.RollbackAnswer, own wire.LogPosition, epoch uint64) {
-	d := e.disk
+	d := e.rollback
 	p.answer = &answer{own, epoch}
-	d.bar = max(d.bar, own.Term, a.Previous.Term, a.FenceTerm)
-	if a.FenceTerm != 0 && (d.asking || d.spot.LastTerm <= a.FenceTerm) { // else it is mended already
-		e.wentBack(a.Previous)
+	d.termBound = max(d.termBound, own.Term, a.Previous.Term, a.FenceTerm)
+	if a.FenceTerm != 0 && (d.querying || d.position.LastTerm <= a.FenceTerm) { // else it is mended already
+		e.markRolledBack(a.Previous)
 	}
 }
 
-// wentBack: this member had more than it came back with.
-func (e *Engine) wentBack(had wire.LogPosition) {
-	d := e.disk
-	d.had, d.forgot = newer(d.had, had), true
-	if !d.back {
-		if d.back = true; !d.asking {
-			e.tellBack()
+// markRolledBack: this member had more than it came back with.
+func (e *Engine) markRolledBack(had wire.LogPosition) {
+	d := e.rollback
+	d.previous, d.everRolledBack = newer(d.previous, had), true
+	if !d.rolledBack {
+		if d.rolledBack = true; !d.querying {
+			e.reportOwnRollback()
 		}
 	}
 }
 
-func (e *Engine) tellBack() {
-	d := e.disk
-	e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskWentBack, Member: e.cfg.Self, Had: d.had, Has: d.start})
-	e.news = true
+func (e *Engine) reportOwnRollback() {
+	d := e.rollback
+	e.out.Rollbacks = append(e.out.Rollbacks, RollbackEvent{Kind: RollbackDetected, Member: e.cfg.Self, Previous: d.previous, Current: d.start})
+	e.broadcast = true
 	e.abstain()
 }
 
@@ -142,10 +142,10 @@ func (e *Engine) abstain() {
 		return
 	}
 	why := ""
-	switch d := e.disk; {
-	case d.asking:
+	switch d := e.rollback; {
+	case d.querying:
 		why = "asks"
-	case d.back:
+	case d.rolledBack:
 		why = "disk went back"
 	case d.unverified:
 		why = "database not verified"
@@ -154,53 +154,53 @@ func (e *Engine) abstain() {
 	e.takeArbiter()
 }
 
-// judge ends what is over: the question, and the time in which this member may promise little.
-func (e *Engine) judge() {
-	d := e.disk
+// updateRollback ends what is over: the question, and the time in which this member may promise little.
+func (e *Engine) updateRollback() {
+	d := e.rollback
 	if d == nil {
 		return
 	}
-	if d.asking && (e.now.Mono >= d.began+e.cfg.ElectionTimeout || e.haveSaid()) {
-		if d.asking = false; d.back {
-			e.tellBack()
+	if d.querying && (e.now.Mono >= d.began+e.cfg.ElectionTimeout || e.allAnswered()) {
+		if d.querying = false; d.rolledBack {
+			e.reportOwnRollback()
 		} else {
 			e.abstain()
 		}
 		_ = e.beginViews() // BeginViews has tried
 	}
-	if d.back && !d.asking && e.hasCaughtUp() {
-		d.back, e.news, d.mendedUntil = false, true, e.now.Mono+calmTimeouts*e.cfg.ElectionTimeout
-		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskMended, Member: e.cfg.Self, Took: e.now.Mono - d.began})
+	if d.rolledBack && !d.querying && e.hasCaughtUp() {
+		d.rolledBack, e.broadcast, d.announceUntil = false, true, e.now.Mono+cooldownTimeouts*e.cfg.ElectionTimeout
+		e.out.Rollbacks = append(e.out.Rollbacks, RollbackEvent{Kind: RollbackRecovered, Member: e.cfg.Self, Took: e.now.Mono - d.began})
 		e.abstain()
 	}
 	if d.fatal.term != 0 && !d.fatalReported {
 		// A leader that has answered has seen this member's position, and so names it after it has exited.
-		if p := e.peer(d.fatal.leader); !d.asking || p == nil || p.hasSaid() {
+		if p := e.peer(d.fatal.leader); !d.querying || p == nil || p.hasAnswered() {
 			d.fatalReported = true
 			had := wire.LogPosition{Term: d.fatal.term, LastIndex: d.fatal.index}
-			e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskFatal, Member: e.cfg.Self, Other: d.fatal.leader, Had: had, Has: d.spot})
+			e.out.Rollbacks = append(e.out.Rollbacks, RollbackEvent{Kind: RollbackFatal, Member: e.cfg.Self, Other: d.fatal.leader, Previous: had, Current: d.position})
 		}
 	}
 }
 
 // hasCaughtUp reports whether a rolled-back member has made up for its loss.
 func (e *Engine) hasCaughtUp() bool {
-	d := e.disk
-	if d.spot.LastTerm > d.bar {
+	d := e.rollback
+	if d.position.LastTerm > d.termBound {
 		return true
 	}
 	// Without recovery nobody arranges a new term, so it is enough that the log has grown to what it was.
-	return !e.cfg.Recover && d.start.Before(d.spot) && !d.spot.Before(d.had)
+	return !e.cfg.Recover && d.start.Before(d.position) && !d.position.Before(d.previous)
 }
 
-// dueDisk is when advanceDisk has something to do.
-func (e *Engine) dueDisk() time.Duration {
-	d, due := e.disk, time.Duration(math.MaxInt64)
-	if d.asking {
+// rollbackDue is when advanceDisk has something to do.
+func (e *Engine) rollbackDue() time.Duration {
+	d, due := e.rollback, time.Duration(math.MaxInt64)
+	if d.querying {
 		due = d.began + e.cfg.ElectionTimeout
 	}
-	if d.asking || d.back {
-		due = min(due, d.againAt)
+	if d.querying || d.rolledBack {
+		due = min(due, d.repeatAt)
 	}
 	if d.saveAt != 0 {
 		due = min(due, d.saveAt)
@@ -208,47 +208,47 @@ func (e *Engine) dueDisk() time.Duration {
 	return due
 }
 
-func (e *Engine) advanceDisk() {
-	d := e.disk
+func (e *Engine) advanceRollback() {
+	d := e.rollback
 	if d == nil {
 		return
 	}
-	e.judge()
-	if (d.asking || d.back) && e.now.Mono >= d.againAt {
-		d.againAt, e.news = e.now.Mono+e.cfg.ElectionTimeout/repeats, true
+	e.updateRollback()
+	if (d.querying || d.rolledBack) && e.now.Mono >= d.repeatAt {
+		d.repeatAt, e.broadcast = e.now.Mono+e.cfg.ElectionTimeout/repeatsPerTimeout, true
 	}
 	if d.saveAt != 0 && e.now.Mono >= d.saveAt {
-		d.saveAt, d.savedAt, e.out.Memory = 0, e.now.Mono, e.Memory()
+		d.saveAt, d.savedAt, e.out.PeerPositions = 0, e.now.Mono, e.PeerPositions()
 	}
 }
 
-// haveSaid reports whether nobody has to be waited for.
-func (e *Engine) haveSaid() bool {
+// allAnswered reports whether nobody has to be waited for.
+func (e *Engine) allAnswered() bool {
 	voters := e.otherVoters()
 	return voters != nil && !slices.ContainsFunc(voters, func(id fabric.MemberID) bool {
 		p := e.peer(id)
-		return p == nil || !p.absent && !p.hasSaid()
+		return p == nil || !p.absent && !p.hasAnswered()
 	})
 }
 
-// asks reports whether somebody is there that has not answered.
-func (e *Engine) asks() bool {
-	return e.disk.asking || slices.ContainsFunc(e.peers, func(p *peer) bool { return p.route != None && !p.hasSaid() })
+// isQuerying reports whether somebody is there that has not answered.
+func (e *Engine) isQuerying() bool {
+	return e.rollback.querying || slices.ContainsFunc(e.peers, func(p *peer) bool { return p.route != None && !p.hasAnswered() })
 }
 
 // stored takes what is on disk now.
-func (d *disk) stored(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
+func (d *rollback) stored(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) {
 	if s := snapshot.GetMetadata(); s.GetIndex() != 0 {
-		d.spot.LastTerm, d.spot.LastIndex = s.GetTerm(), s.GetIndex()
+		d.position.LastTerm, d.position.LastIndex = s.GetTerm(), s.GetIndex()
 	}
 	if n := len(entries); n > 0 {
-		d.spot.LastTerm, d.spot.LastIndex = entries[n-1].GetTerm(), entries[n-1].GetIndex()
+		d.position.LastTerm, d.position.LastIndex = entries[n-1].GetTerm(), entries[n-1].GetIndex()
 	}
 }
 
-// mayBeSent takes what raft sends, and returns what of it may be sent.
-func (e *Engine) mayBeSent(msgs []*raftpb.Message) []*raftpb.Message {
-	d := e.disk
+// filterOutgoing takes what raft sends, and returns what of it may be sent.
+func (e *Engine) filterOutgoing(msgs []*raftpb.Message) []*raftpb.Message {
+	d := e.rollback
 	for i, m := range msgs {
 		switch m.GetType() {
 		case raftpb.MsgPreVote, raftpb.MsgPreVoteResp: // of a term that may never be
@@ -266,74 +266,74 @@ func (e *Engine) mayBeSent(msgs []*raftpb.Message) []*raftpb.Message {
 			case !m.GetReject() && (at.term > d.accepted.term || at.term == d.accepted.term && at.index > d.accepted.index):
 				d.accepted = at
 			case m.GetReject() && at.term == d.vouched.term && at.index <= d.vouched.index:
-				e.wentBack(wire.LogPosition{Term: at.term, LastIndex: d.vouched.index})
+				e.markRolledBack(wire.LogPosition{Term: at.term, LastIndex: d.vouched.index})
 			}
 		}
-		d.spot.Term = max(d.spot.Term, m.GetTerm())
+		d.position.Term = max(d.position.Term, m.GetTerm())
 	}
-	if !e.cfg.Recover || e.isWhole() && !d.unverified && e.now.Mono >= d.began+e.cfg.ElectionTimeout {
+	if !e.cfg.Recover || e.isTrusted() && !d.unverified && e.now.Mono >= d.began+e.cfg.ElectionTimeout {
 		return msgs
 	}
-	return slices.DeleteFunc(slices.Clone(msgs), func(m *raftpb.Message) bool { return !e.maySay(m) })
+	return slices.DeleteFunc(slices.Clone(msgs), func(m *raftpb.Message) bool { return !e.maySend(m) })
 }
 
-// maySay reports whether raft's word may go out. A member that is not mended answers only leaders that were elected since it
+// maySend reports whether raft's word may go out. A member that is not mended answers only leaders that were elected since it
 // came back, and are known to be: others would count on what it has forgotten. To them it sends no rejection either, as they
 // know better, and send the same again at once.
-func (e *Engine) maySay(m *raftpb.Message) bool {
-	d, p := e.disk, e.peer(fabric.MemberID(m.GetTo()))
+func (e *Engine) maySend(m *raftpb.Message) bool {
+	d, p := e.rollback, e.peer(fabric.MemberID(m.GetTo()))
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp:
-		if d.back && !d.asking {
-			return p != nil && p.answer != nil && m.GetTerm() > d.bar
+		if d.rolledBack && !d.querying {
+			return p != nil && p.answer != nil && m.GetTerm() > d.termBound
 		}
-		return e.owesNothing(p)
+		return e.mayPromiseTo(p)
 	case raftpb.MsgVote:
 		if d.unverified {
 			return false
 		}
-		if d.back && !d.asking {
+		if d.rolledBack && !d.querying {
 			return e.mayVote(m)
 		}
-		return e.owesNothing(p)
+		return e.mayPromiseTo(p)
 	case raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
-		return !d.asking
+		return !d.querying
 	}
 	return true // a pre-vote promises nothing, and teaches raft the others' term
 }
 
-// owesNothing reports whether a whole member may make promises to a peer: who comes late is heard first, for as long as all are.
-func (e *Engine) owesNothing(p *peer) bool {
-	return !e.disk.asking && (e.now.Mono >= e.disk.began+e.cfg.ElectionTimeout || p != nil && p.hasSaid())
+// mayPromiseTo reports whether a whole member may make promises to a peer: who comes late is heard first, for as long as all are.
+func (e *Engine) mayPromiseTo(p *peer) bool {
+	return !e.rollback.querying && (e.now.Mono >= e.rollback.began+e.cfg.ElectionTimeout || p != nil && p.hasAnswered())
 }
 
 // admits reports whether raft may have a message. It lowers the commit index of a heartbeat to what this member's log is known
 // to share with that leader. That changes nothing where no disk went back: leaders name no more than was accepted.
 func (e *Engine) admits(m *raftpb.Message) bool {
-	d := e.disk
+	d := e.rollback
 	if d == nil {
 		return true
 	}
 	switch m.GetType() {
 	case raftpb.MsgApp, raftpb.MsgSnap:
-		e.hearStock(m)
+		e.observeStockLeader(m)
 		e.noteLeader(m.GetTerm())
 	case raftpb.MsgHeartbeat:
-		e.hearStock(m)
-		e.hearStranger(m)
+		e.observeStockLeader(m)
+		e.observeUnknownLeader(m)
 		e.reportNoHandover(m)
 		e.noteLeader(m.GetTerm())
-		if !e.cfg.Recover && m.GetCommit() > d.spot.LastIndex && m.GetTerm() >= max(d.spot.Term, d.led) {
+		if !e.cfg.Recover && m.GetCommit() > d.position.LastIndex && m.GetTerm() >= max(d.position.Term, d.led) {
 			// A leader commits no more at a follower than the follower has acknowledged, and committed entries are never cut.
 			if d.fatal.term == 0 {
 				d.fatal = accepted{fabric.MemberID(m.GetFrom()), m.GetTerm(), m.GetCommit()}
 			}
-			e.judge()
+			e.updateRollback()
 			return false
 		}
 		shared := uint64(0)
-		if d.spot.LastTerm == m.GetTerm() {
-			shared = d.spot.LastIndex
+		if d.position.LastTerm == m.GetTerm() {
+			shared = d.position.LastIndex
 		}
 		if d.accepted.term == m.GetTerm() {
 			shared = max(shared, d.accepted.index)
@@ -347,27 +347,27 @@ func (e *Engine) admits(m *raftpb.Message) bool {
 	}
 	switch m.GetType() {
 	case raftpb.MsgVote, raftpb.MsgPreVote:
-		return e.mayHearOf(m)
+		return e.admitsVoteRequest(m)
 	case raftpb.MsgVoteResp: // raft campaigns also when its requests stay here, and would count a late vote for an earlier process
-		return m.GetReject() || e.maySay(&raftpb.Message{
-			Type: raftpb.MsgVote.Enum(), From: m.To, To: m.From, Term: m.Term, LogTerm: new(d.spot.LastTerm), Index: new(d.spot.LastIndex),
+		return m.GetReject() || e.maySend(&raftpb.Message{
+			Type: raftpb.MsgVote.Enum(), From: m.To, To: m.From, Term: m.Term, LogTerm: new(d.position.LastTerm), Index: new(d.position.LastIndex),
 		})
 	case raftpb.MsgTimeoutNow:
-		return e.succeeds(m) && e.isWhole() && !d.unverified
+		return e.acceptHandover(m) && e.isTrusted() && !d.unverified
 	}
 	return true
 }
 
-// mayHearOf reports whether raft may hear of a campaign, which it would vote for.
-func (e *Engine) mayHearOf(m *raftpb.Message) bool {
-	d, p := e.disk, e.peer(fabric.MemberID(m.GetFrom()))
+// admitsVoteRequest reports whether raft may hear of a campaign, which it would vote for.
+func (e *Engine) admitsVoteRequest(m *raftpb.Message) bool {
+	d, p := e.rollback, e.peer(fabric.MemberID(m.GetFrom()))
 	switch {
-	case d.asking || !d.back:
-		return e.owesNothing(p)
-	case m.GetTerm() > d.bar:
+	case d.querying || !d.rolledBack:
+		return e.mayPromiseTo(p)
+	case m.GetTerm() > d.termBound:
 		return e.mayVote(m)
 	case m.GetType() == raftpb.MsgPreVote && p != nil: // or it would never come beyond that term
-		e.sendOwn(p, &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), From: m.To, To: m.From, Term: new(d.bar), Reject: new(true)})
+		e.sendOwn(p, &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), From: m.To, To: m.From, Term: new(d.termBound), Reject: new(true)})
 	}
 	return false
 }
@@ -375,8 +375,8 @@ func (e *Engine) mayHearOf(m *raftpb.Message) bool {
 // mayVote reports whether a member that is not mended may vote all the same, or campaign. It may if all others have said what
 // they know, and the candidate has all that they have: else two members would never have a leader again.
 func (e *Engine) mayVote(m *raftpb.Message) bool {
-	d, voters := e.disk, e.otherVoters()
-	if m.GetTerm() <= d.bar || voters == nil {
+	d, voters := e.rollback, e.otherVoters()
+	if m.GetTerm() <= d.termBound || voters == nil {
 		return false
 	}
 	var missing []fabric.MemberID
@@ -389,13 +389,13 @@ func (e *Engine) mayVote(m *raftpb.Message) bool {
 			missing = append(missing, id)
 		case e.epoch != 0 && p.answer.epoch > e.epoch: // without a disk it was told of the members by the others
 			return false
-		case last.Before(p.answer.spot):
+		case last.Before(p.answer.position):
 			return false
 		}
 	}
-	if len(missing) > 0 && e.now.Mono >= max(d.waitsAt, d.began+2*e.cfg.ElectionTimeout) { // others may do without this member
-		d.waitsAt = e.now.Mono + calmTimeouts*e.cfg.ElectionTimeout
-		e.out.Disks = append(e.out.Disks, DiskEvent{Kind: DiskWaits, Member: e.cfg.Self, Missing: missing})
+	if len(missing) > 0 && e.now.Mono >= max(d.reportWaitAt, d.began+2*e.cfg.ElectionTimeout) { // others may do without this member
+		d.reportWaitAt = e.now.Mono + cooldownTimeouts*e.cfg.ElectionTimeout
+		e.out.Rollbacks = append(e.out.Rollbacks, RollbackEvent{Kind: RollbackWaiting, Member: e.cfg.Self, Missing: missing})
 	}
 	return len(missing) == 0
 }

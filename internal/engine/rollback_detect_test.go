@@ -10,39 +10,39 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// detecting is like returning, but without Config.Recover.
-func detecting(t *testing.T, start wire.LogPosition) *played {
+// newDetectingEngine is like returning, but without Config.Recover.
+func newDetectingEngine(t *testing.T, start wire.LogPosition) *testEngine {
 	t.Helper()
-	p := play(t, 3, func(c *Config) {
+	p := newTestEngine(t, 3, func(c *Config) {
 		arbitrated(c)
 		c.ElectionTimeout = electionTimeout
 	})
 	p.Position(start.Term, start.LastTerm, start.LastIndex)
 	for _, id := range []fabric.MemberID{1, 2} {
 		p.meet(id)
-		p.Met(p.now(), id, 1, Can{Rows: true, Elections: true, Remembers: true})
+		p.Met(p.now(), id, 1, Features{Rows: true, Elections: true, Rollback: true})
 	}
 	p.elect(1, 2, 3)
 	p.Take()
 	return p
 }
 
-func (p *played) diskEvents() (kinds []DiskEventKind) {
-	for _, e := range p.Take().Disks {
+func (p *testEngine) rollbackEvents() (kinds []RollbackEventKind) {
+	for _, e := range p.Take().Rollbacks {
 		kinds = append(kinds, e.Kind)
 	}
 	return kinds
 }
 
 func commitUpTo(term, commit uint64) *raftpb.Message {
-	return of(raftpb.MsgHeartbeat, 1, 3, term, func(m *raftpb.Message) { m.Commit = &commit })
+	return newMessage(raftpb.MsgHeartbeat, 1, 3, term, func(m *raftpb.Message) { m.Commit = &commit })
 }
 
 func TestDetectWithholdsNothing(t *testing.T) {
-	p := detecting(t, after)
+	p := newDetectingEngine(t, after)
 	check := func(when string) {
 		t.Helper()
-		if p.send(accept(1, 5, 38)) == nil || p.send(of(raftpb.MsgVote, 3, 1, 6, nil)) == nil || !p.admits(vote(1, 7, 5, 139)) {
+		if p.send(accept(1, 5, 38)) == nil || p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil)) == nil || !p.admits(vote(1, 7, 5, 139)) {
 			t.Errorf("%s, a message was withheld", when)
 		}
 		if why := p.Arbiter().State().Abstains; why != "" && why != "restarted" { // the arbiter's own reason
@@ -52,41 +52,41 @@ func TestDetectWithholdsNothing(t *testing.T) {
 	p.SetUnverified(p.now(), true)
 	check("before any peer has answered")
 
-	p = detecting(t, after)
-	p.remembers(1, before, before)
+	p = newDetectingEngine(t, after)
+	p.receiveAnswer(1, before, before)
 	p.pass(electionTimeout)
-	if got := p.diskEvents(); !slices.Equal(got, []DiskEventKind{DiskWentBack}) || !p.RolledBack() {
+	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackDetected}) || !p.RolledBack() {
 		t.Errorf("got events %v, want the rollback", got)
 	}
 	check("after the rollback was reported")
 	p.Stored(p.now(), nil, []*raftpb.Entry{{Term: new(uint64(5)), Index: new(uint64(139))}})
-	if got := p.diskEvents(); !slices.Equal(got, []DiskEventKind{DiskMended}) {
+	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackRecovered}) {
 		t.Errorf("got events %v after the log has grown to what it was", got)
 	}
 }
 
 func TestDetectStopsOnlyWhereRaftWouldPanic(t *testing.T) {
-	p := detecting(t, after)
-	if !p.hears(commitUpTo(5, 38)) {
+	p := newDetectingEngine(t, after)
+	if !p.delivers(commitUpTo(5, 38)) {
 		t.Error("a heartbeat within the log was withheld")
 	}
-	if p.hears(commitUpTo(4, 139)); len(p.diskEvents()) > 0 {
+	if p.delivers(commitUpTo(4, 139)); len(p.rollbackEvents()) > 0 {
 		t.Error("the member stops for a heartbeat of an old term, which raft ignores")
 	}
-	if p.hears(commitUpTo(5, 139)) || len(p.diskEvents()) > 0 {
+	if p.delivers(commitUpTo(5, 139)) || len(p.rollbackEvents()) > 0 {
 		t.Error("the member must withhold the heartbeat, and stop only when the leader has seen its position")
 	}
-	p.remembers(1, before, before)
-	if out := p.Take(); len(out.Disks) != 1 || out.Disks[0].Kind != DiskFatal || out.Disks[0].Other != 1 || out.Disks[0].Had.LastIndex != 139 {
-		t.Errorf("got %+v, want one DiskFatal", out.Disks)
+	p.receiveAnswer(1, before, before)
+	if out := p.Take(); len(out.Rollbacks) != 1 || out.Rollbacks[0].Kind != RollbackFatal || out.Rollbacks[0].Other != 1 || out.Rollbacks[0].Previous.LastIndex != 139 {
+		t.Errorf("got %+v, want one DiskFatal", out.Rollbacks)
 	}
 }
 
-func TestDetectingLeaderNamesAPeerAndKeepsLeading(t *testing.T) {
-	p := detecting(t, before)
-	p.remembers(1, before, before)
-	p.remembers(2, before, before)
-	p.send(of(raftpb.MsgHeartbeat, 3, 1, 5, nil))
+func TestDetectingLeaderReportsRollbackWithoutHandover(t *testing.T) {
+	p := newDetectingEngine(t, before)
+	p.receiveAnswer(1, before, before)
+	p.receiveAnswer(2, before, before)
+	p.send(newMessage(raftpb.MsgHeartbeat, 3, 1, 5, nil))
 	row := func(version uint64, s wire.RollbackSection) {
 		t.Helper()
 		sections := s.AppendSection(wire.NewRowWriter(1).AppendSection(nil), 0)
@@ -95,25 +95,25 @@ func TestDetectingLeaderNamesAPeerAndKeepsLeading(t *testing.T) {
 		}
 	}
 	row(1, wire.RollbackSection{Querying: true, Position: after, Start: after})
-	if got := p.diskEvents(); !slices.Equal(got, []DiskEventKind{DiskWentBack}) {
+	if got := p.rollbackEvents(); !slices.Equal(got, []RollbackEventKind{RollbackDetected}) {
 		t.Errorf("got events %v for the peer's first row, which may be its last", got)
 	}
 	row(2, wire.RollbackSection{RolledBack: true, Position: after, Start: after, Previous: before, FenceTerm: 5})
-	if out := p.Take(); len(out.Disks)+len(out.Raft) > 0 {
-		t.Errorf("the leader reacts: %+v, %+v", out.Disks, out.Raft)
+	if out := p.Take(); len(out.Rollbacks)+len(out.Raft) > 0 {
+		t.Errorf("the leader reacts: %+v, %+v", out.Rollbacks, out.Raft)
 	}
 }
 
 func TestUnverifiedMemberDoesNotLead(t *testing.T) {
-	p := returning(t, before, 1, 2)
-	p.remembers(1, before, before)
-	p.remembers(2, before, before)
+	p := newRecoveringEngine(t, before, 1, 2)
+	p.receiveAnswer(1, before, before)
+	p.receiveAnswer(2, before, before)
 	p.pass(electionTimeout)
 	for _, unverified := range []bool{true, false} {
 		p.SetUnverified(p.now(), unverified)
 		got := []bool{
-			p.send(of(raftpb.MsgVote, 3, 1, 6, nil)) != nil, p.hears(of(raftpb.MsgVoteResp, 2, 3, 6, nil)),
-			p.admits(of(raftpb.MsgTimeoutNow, 1, 3, 6, nil)), p.Arbiter().State().Abstains == "",
+			p.send(newMessage(raftpb.MsgVote, 3, 1, 6, nil)) != nil, p.delivers(newMessage(raftpb.MsgVoteResp, 2, 3, 6, nil)),
+			p.admits(newMessage(raftpb.MsgTimeoutNow, 1, 3, 6, nil)), p.Arbiter().State().Abstains == "",
 		}
 		if slices.Contains(got, unverified) {
 			t.Errorf("unverified=%v: asks for votes, counts them, accepts a transfer, may be nominated: %v", unverified, got)
@@ -126,14 +126,14 @@ func TestUnverifiedMemberDoesNotLead(t *testing.T) {
 
 // A directory left over from before a restore remembers that all the others had longer logs.
 func TestUnverifiedMemberAccusesNoPeer(t *testing.T) {
-	p := returning(t, before, 1, 2)
-	p.peer(1).remembered.past = before
-	p.peer(1).remembered.incarnation = 1
-	p.says(1, 1, wire.RollbackSection{Querying: true, Position: after, Start: after})
+	p := newRecoveringEngine(t, before, 1, 2)
+	p.peer(1).history.past = before
+	p.peer(1).history.incarnation = 1
+	p.receiveRollbackRow(1, 1, wire.RollbackSection{Querying: true, Position: after, Start: after})
 	for unverified, want := range map[bool]int{true: 0, false: 1} {
 		p.SetUnverified(p.now(), unverified)
-		if p.sayMemory(); len(p.disk.says.Answers) != want {
-			t.Errorf("unverified=%v: got answers %+v", unverified, p.disk.says.Answers)
+		if p.buildRollbackSection(); len(p.rollback.own.Answers) != want {
+			t.Errorf("unverified=%v: got answers %+v", unverified, p.rollback.own.Answers)
 		}
 	}
 }

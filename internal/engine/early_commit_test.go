@@ -16,34 +16,34 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// earlyClub is a cluster of rafts and engines that know of commits early. The test says which messages pass; rows always do.
-type earlyClub struct {
-	t       *testing.T
-	voters  []fabric.MemberID
-	nodes   map[uint64]*earlyNode
-	wire    []*raftpb.Message
-	says    func(n *earlyNode, s *wire.EarlyCommitSection) // alters rows
-	applied map[uint64]string                              // by index, of who applied it first
-	broken  string                                         // what was applied otherwise
+// earlyCluster is a cluster of rafts and engines that know of commits early. The test says which messages pass; rows always do.
+type earlyCluster struct {
+	t            *testing.T
+	voters       []fabric.MemberID
+	nodes        map[uint64]*earlyNode
+	wire         []*raftpb.Message
+	alterSection func(n *earlyNode, s *wire.EarlyCommitSection) // alters rows
+	applied      map[uint64]string                              // by index, of who applied it first
+	divergence   string                                         // what was applied otherwise
 }
 
 type earlyNode struct {
-	*played
-	id      uint64
-	rn      *raft.RawNode
-	disk    *raft.MemoryStorage
-	life    uint64
-	applied uint64
-	leads   bool
-	down    bool
-	reads   []ReadIndex
-	states  []raft.ReadState
-	told    []uint64 // commits that were known early
-	deaf    bool     // it gets no rows
+	*testEngine
+	id           uint64
+	rn           *raft.RawNode
+	disk         *raft.MemoryStorage
+	incarnation  uint64
+	applied      uint64
+	leads        bool
+	down         bool
+	reads        []ReadIndex
+	states       []raft.ReadState
+	earlyCommits []uint64 // commits that were known early
+	dropsRows    bool     // it gets no rows
 }
 
-func newEarlyClub(t *testing.T, size int) *earlyClub {
-	c := &earlyClub{t: t, nodes: map[uint64]*earlyNode{}, applied: map[uint64]string{}}
+func newEarlyCluster(t *testing.T, size int) *earlyCluster {
+	c := &earlyCluster{t: t, nodes: map[uint64]*earlyNode{}, applied: map[uint64]string{}}
 	for id := range uint64(size) {
 		c.voters = append(c.voters, fabric.MemberID(id+1))
 	}
@@ -54,7 +54,7 @@ func newEarlyClub(t *testing.T, size int) *earlyClub {
 }
 
 // start starts a member, again if it was there, and with an empty folder if empty.
-func (c *earlyClub) start(id uint64, empty bool) *earlyNode {
+func (c *earlyCluster) start(id uint64, empty bool) *earlyNode {
 	n := c.nodes[id]
 	if n == nil || empty {
 		disk := raft.NewMemoryStorage()
@@ -70,9 +70,9 @@ func (c *earlyClub) start(id uint64, empty bool) *earlyNode {
 		}
 		life := uint64(0)
 		if n != nil {
-			life = n.life
+			life = n.incarnation
 		}
-		n = &earlyNode{id: id, disk: disk, applied: 1, life: life}
+		n = &earlyNode{id: id, disk: disk, applied: 1, incarnation: life}
 		c.nodes[id] = n
 	}
 	rn, err := raft.NewRawNode(&raft.Config{ID: id, ElectionTick: 10, HeartbeatTick: 1, Storage: n.disk, Applied: n.applied, MaxInflightMsgs: 100,
@@ -80,27 +80,27 @@ func (c *earlyClub) start(id uint64, empty bool) *earlyNode {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	n.life++
+	n.incarnation++
 	n.rn, n.down, n.leads = rn, false, false
-	n.played = play(c.t, fabric.MemberID(id), func(cfg *Config) {
-		cfg.Incarnation, cfg.RaftTimeout, cfg.QuorumReads, cfg.EarlyCommit = n.life, 1000*ms, true, true
+	n.testEngine = newTestEngine(c.t, fabric.MemberID(id), func(cfg *Config) {
+		cfg.Incarnation, cfg.RaftTimeout, cfg.QuorumReads, cfg.EarlyCommit = n.incarnation, 1000*ms, true, true
 	})
 	for _, o := range c.voters {
 		if uint64(o) != id {
 			n.meet(o)
-			n.Met(n.now(), o, 1, Can{Rows: true, Elections: true, Proposals: true, QuorumReads: true, EarlyCommit: true})
+			n.Met(n.now(), o, 1, Features{Rows: true, Elections: true, Proposals: true, QuorumReads: true, EarlyCommit: true})
 		}
 	}
 	n.Configured(n.now(), election.Members{Voters: c.voters, Applied: 1000}) // which nobody changes
-	n.waits()
+	n.markWaiting()
 	return n
 }
 
 // take does what an engine wants done with its raft.
-func (c *earlyClub) take(n *earlyNode) {
+func (c *earlyCluster) take(n *earlyNode) {
 	out := n.Take()
 	for _, m := range out.Raft {
-		n.told = append(n.told, m.GetCommit())
+		n.earlyCommits = append(n.earlyCommits, m.GetCommit())
 		_ = n.rn.Step(m.Message)
 	}
 	if out.Read.Question != 0 {
@@ -112,7 +112,7 @@ func (c *earlyClub) take(n *earlyNode) {
 }
 
 // work lets a member do all that it can do by itself.
-func (c *earlyClub) work(n *earlyNode) {
+func (c *earlyCluster) work(n *earlyNode) {
 	for !n.down && n.rn.HasReady() {
 		rd := n.rn.Ready()
 		if rd.SoftState != nil {
@@ -130,7 +130,7 @@ func (c *earlyClub) work(n *earlyNode) {
 		for _, e := range rd.CommittedEntries {
 			is := fmt.Sprintf("%d/%s", e.GetTerm(), e.GetData())
 			if was, ok := c.applied[e.GetIndex()]; ok && was != is {
-				c.broken = fmt.Sprintf("%d applies %s at %d, where another one applied %s", n.id, is, e.GetIndex(), was)
+				c.divergence = fmt.Sprintf("%d applies %s at %d, where another one applied %s", n.id, is, e.GetIndex(), was)
 			}
 			c.applied[e.GetIndex()], n.applied = is, e.GetIndex()
 		}
@@ -146,7 +146,7 @@ func (c *earlyClub) work(n *earlyNode) {
 }
 
 // run passes the messages that pass wants, and all rows, until nothing moves.
-func (c *earlyClub) run(pass func(m *raftpb.Message) bool) {
+func (c *earlyCluster) run(pass func(m *raftpb.Message) bool) {
 	for range 100 {
 		for _, id := range c.voters {
 			c.work(c.nodes[uint64(id)])
@@ -171,7 +171,7 @@ func (c *earlyClub) run(pass func(m *raftpb.Message) bool) {
 }
 
 // rows gives the rows of all to all.
-func (c *earlyClub) rows() (moved bool) {
+func (c *earlyCluster) rows() (moved bool) {
 	for _, id := range c.voters {
 		from := c.nodes[uint64(id)]
 		if from.down {
@@ -182,7 +182,7 @@ func (c *earlyClub) rows() (moved bool) {
 			c.alter(from, &rows[i])
 			for _, o := range c.voters {
 				to := c.nodes[uint64(o)]
-				if to == from || to.down || to.deaf {
+				if to == from || to.down || to.dropsRows {
 					continue
 				}
 				moved = true
@@ -201,16 +201,16 @@ func (c *earlyClub) rows() (moved bool) {
 	return moved
 }
 
-func (c *earlyClub) alter(n *earlyNode, row *fabric.Row) {
+func (c *earlyCluster) alter(n *earlyNode, row *fabric.Row) {
 	var s wire.EarlyCommitSection
-	if said, err := s.Parse(row.Sections); said && err == nil && c.says != nil {
+	if said, err := s.Parse(row.Sections); said && err == nil && c.alterSection != nil {
 		others := len(row.Sections) - len(s.AppendSection(nil))
-		c.says(n, &s)
+		c.alterSection(n, &s)
 		row.Sections = s.AppendSection(row.Sections[:others])
 	}
 }
 
-func (c *earlyClub) among(ids ...uint64) func(m *raftpb.Message) bool {
+func (c *earlyCluster) among(ids ...uint64) func(m *raftpb.Message) bool {
 	return func(m *raftpb.Message) bool {
 		return slices.Contains(ids, m.GetFrom()) && slices.Contains(ids, m.GetTo())
 	}
@@ -219,7 +219,7 @@ func (c *earlyClub) among(ids ...uint64) func(m *raftpb.Message) bool {
 func all(*raftpb.Message) bool { return true }
 
 // lead has a member lead a new term.
-func (c *earlyClub) lead(id uint64, pass func(m *raftpb.Message) bool) *earlyNode {
+func (c *earlyCluster) lead(id uint64, pass func(m *raftpb.Message) bool) *earlyNode {
 	n := c.nodes[id]
 	for range 5 {
 		if n.leads {
@@ -234,13 +234,13 @@ func (c *earlyClub) lead(id uint64, pass func(m *raftpb.Message) bool) *earlyNod
 	return nil
 }
 
-func (c *earlyClub) put(n *earlyNode, data string) {
+func (c *earlyCluster) put(n *earlyNode, data string) {
 	if err := n.rn.Propose([]byte(data)); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
-func (c *earlyClub) crash(id uint64) {
+func (c *earlyCluster) crash(id uint64) {
 	c.nodes[id].down, c.wire = true, nil
 }
 
@@ -256,18 +256,18 @@ func isVote(m *raftpb.Message) bool {
 
 func TestLeaderOffersEarlyCommitToAllVotersOrNone(t *testing.T) {
 	for name, tc := range map[string]struct {
-		third Can
+		third Features
 		want  []fabric.MemberID
 	}{
-		"all voters have it enabled": {Can{Rows: true, EarlyCommit: true}, []fabric.MemberID{2, 3}},
-		"one voter has it disabled":  {Can{Rows: true, QuorumReads: true}, nil},
-		"one voter runs stock etcd":  {Can{}, nil},
+		"all voters have it enabled": {Features{Rows: true, EarlyCommit: true}, []fabric.MemberID{2, 3}},
+		"one voter has it disabled":  {Features{Rows: true, QuorumReads: true}, nil},
+		"one voter runs stock etcd":  {Features{}, nil},
 	} {
-		c := newEarlyClub(t, 3)
+		c := newEarlyCluster(t, 3)
 		l := c.lead(1, all)
 		c.run(all)
 		l.Met(l.now(), 3, 1, tc.third)
-		l.Engine.early.waits, l.peer(3).early.waits = 0, 0 // Only member 2 has clients.
+		l.Engine.early.waitingUntil, l.peer(3).early.waitingUntil = 0, 0 // Only member 2 has clients.
 		c.put(l, "x")
 		c.work(l)
 		_, to := l.published()
@@ -283,13 +283,13 @@ func TestLeaderOffersEarlyCommitToAllVotersOrNone(t *testing.T) {
 	}
 }
 
-// TestEarlyFigure8 is figure 8 of the Raft paper: a majority has an entry of an earlier term, and it is not committed.
-func TestEarlyFigure8(t *testing.T) {
+// TestEntryOfEarlierTermIsNotCommittedEarly is figure 8 of the Raft paper: a majority has an entry of an earlier term, and it is not committed.
+func TestEntryOfEarlierTermIsNotCommittedEarly(t *testing.T) {
 	for name, planted := range map[string]bool{"honest": false, "entries of earlier terms count": true} {
 		t.Run(name, func(t *testing.T) {
-			c := newEarlyClub(t, 5)
+			c := newEarlyCluster(t, 5)
 			if planted {
-				c.says = func(_ *earlyNode, s *wire.EarlyCommitSection) { s.Disk.First = min(s.Disk.First, 1) }
+				c.alterSection = func(_ *earlyNode, s *wire.EarlyCommitSection) { s.Disk.First = min(s.Disk.First, 1) }
 			}
 			// (a) S1 leads, and its entry x comes to S2 only.
 			s1 := c.lead(1, isVote)
@@ -327,30 +327,30 @@ func TestEarlyFigure8(t *testing.T) {
 			if s5.applied < 3 {
 				t.Errorf("S5 has applied %d", s5.applied)
 			}
-			if broken := c.broken != ""; broken != planted {
-				t.Errorf("broken: %q", c.broken)
+			if broken := c.divergence != ""; broken != planted {
+				t.Errorf("broken: %q", c.divergence)
 			}
 		})
 	}
 }
 
 // ahead returns three members of which 2 has told its client of an entry that the leader does not take for committed.
-func ahead(t *testing.T) (c *earlyClub, l, f *earlyNode, index uint64) {
-	c = newEarlyClub(t, 3)
+func ahead(t *testing.T) (c *earlyCluster, l, f *earlyNode, index uint64) {
+	c = newEarlyCluster(t, 3)
 	l, f = c.lead(1, all), c.nodes[2]
 	c.run(all)
-	l.deaf = true
+	l.dropsRows = true
 	c.put(f, "w")
 	c.run(all)
-	if l.applied >= f.applied || len(f.told) == 0 || l.Floor() < f.applied {
-		t.Fatalf("the leader has applied %d and told %d, the follower applied %d and knew %v early", l.applied, l.Floor(), f.applied, f.told)
+	if l.applied >= f.applied || len(f.earlyCommits) == 0 || l.Floor() < f.applied {
+		t.Fatalf("the leader has applied %d and told %d, the follower applied %d and knew %v early", l.applied, l.Floor(), f.applied, f.earlyCommits)
 	}
 	return c, l, f, f.applied
 }
 
-// TestFloor: a leader is replaced in the very moment in which raft confirms a read, whose index is below that of a write that a
+// TestDeposedLeaderReadRespectsFloor: a leader is replaced in the very moment in which raft confirms a read, whose index is below that of a write that a
 // client knows of.
-func TestFloor(t *testing.T) {
+func TestDeposedLeaderReadRespectsFloor(t *testing.T) {
 	c, l, _, index := ahead(t)
 	r := l.BeginRead(l.now(), true)
 	if s := l.ReadStep(l.now(), &r, l.applied); !s.AskRaft {
@@ -381,7 +381,7 @@ func TestFloor(t *testing.T) {
 	if s := l.ReadStep(l.now(), &r, l.applied); s.Done || !s.AskRaft {
 		t.Errorf("a read is answered with %d applied, and the write at %d was: %+v", l.applied, index, s)
 	}
-	l.deaf = false
+	l.dropsRows = false
 	c.lead(2, all)
 	c.run(all)
 	if r.Raft(l.applied); !l.ReadStep(l.now(), &r, l.applied).Done || l.applied < index {
@@ -389,8 +389,8 @@ func TestFloor(t *testing.T) {
 	}
 }
 
-// TestFloorOfAnswers: what a leader answers to others' reads waits for what it told, and is forgotten in a later term.
-func TestFloorOfAnswers(t *testing.T) {
+// TestReadIndexResponseWaitsForFloor: what a leader answers to others' reads waits for what it told, and is forgotten in a later term.
+func TestReadIndexResponseWaitsForFloor(t *testing.T) {
 	for name, replaced := range map[string]bool{"it is committed": false, "there is a new leader": true} {
 		t.Run(name, func(t *testing.T) {
 			c, l, f, index := ahead(t)
@@ -406,7 +406,7 @@ func TestFloorOfAnswers(t *testing.T) {
 				}
 				return true
 			}
-			l.deaf = false
+			l.dropsRows = false
 			if replaced {
 				c.lead(2, see)
 			} else {
@@ -424,10 +424,10 @@ func TestFloorOfAnswers(t *testing.T) {
 	}
 }
 
-// TestLostDisk: 2 stands still, a write comes to 1 and 3, and 3 loses its disk. 2 and 3 are a majority that does not know of it,
+// TestQuorumReadIgnoresMemberThatLostItsDisk: 2 stands still, a write comes to 1 and 3, and 3 loses its disk. 2 and 3 are a majority that does not know of it,
 // also when 3 has got its older entries again.
-func TestLostDisk(t *testing.T) {
-	c := newEarlyClub(t, 3)
+func TestQuorumReadIgnoresMemberThatLostItsDisk(t *testing.T) {
+	c := newEarlyCluster(t, 3)
 	c.put(c.lead(1, all), "v")
 	c.run(all)
 	c.crash(2)
@@ -467,30 +467,30 @@ func TestLostDisk(t *testing.T) {
 	}
 }
 
-// TestQuietLeader: a leader that is silent is not helped along. When it speaks again, what was left out is made good.
-func TestQuietLeader(t *testing.T) {
-	c := newEarlyClub(t, 3)
+// TestNoEarlyCommitWhileLeaderIsSilent: a leader that is silent is not helped along. When it speaks again, what was left out is made good.
+func TestNoEarlyCommitWhileLeaderIsSilent(t *testing.T) {
+	c := newEarlyCluster(t, 3)
 	l, f := c.lead(1, all), c.nodes[2]
 	c.run(all)
-	l.deaf, f.deaf = true, true
+	l.dropsRows, f.dropsRows = true, true
 	c.put(f, "w")
 	c.run(all)
-	f.told, f.deaf = nil, false
+	f.earlyCommits, f.dropsRows = nil, false
 	f.pass(251 * ms)
 	l.promptVoters()
 	c.run(all)
-	if len(f.told) > 0 {
-		t.Errorf("%v is taken for committed, and the leader was silent for a quarter of the timeout", f.told)
+	if len(f.earlyCommits) > 0 {
+		t.Errorf("%v is taken for committed, and the leader was silent for a quarter of the timeout", f.earlyCommits)
 	}
 	l.rn.Tick()
 	c.run(all)
-	if len(f.told) == 0 {
+	if len(f.earlyCommits) == 0 {
 		t.Error("the leader is heard again, and nothing is known early")
 	}
 }
 
-// TestEarlyCounts: the leader and two of five have to have an entry, as of one term.
-func TestEarlyCounts(t *testing.T) {
+// TestEarlyCommitNeedsMajorityIncludingLeader: the leader and two of five have to have an entry, as of one term.
+func TestEarlyCommitNeedsMajorityIncludingLeader(t *testing.T) {
 	good := wire.DiskLog{Term: 5, First: 2, Index: 12, LastConfChange: 10}
 	for name, c := range map[string]struct {
 		leader   wire.DiskLog
@@ -515,14 +515,14 @@ func TestEarlyCounts(t *testing.T) {
 		"it has no clients itself":           {leader: good, accept: 9, idle: true, want: 9},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := asker(t)
+			p := newFollower(t)
 			if c.voters == nil {
 				c.voters = []fabric.MemberID{1, 2, 3, 4, 5}
 			}
 			p.Configured(p.now(), election.Members{Voters: c.voters, Outgoing: c.outgoing, Applied: 10})
 			p.Receive(p.now(), 2, message(raftpb.MsgHeartbeat, 2, 1, 0))
 			if !c.idle {
-				p.waits()
+				p.markWaiting()
 			}
 			if c.vote {
 				vote := message(raftpb.MsgVoteResp, 1, 3, 0)
@@ -555,7 +555,7 @@ func TestEarlyCounts(t *testing.T) {
 }
 
 // early returns what p says next.
-func (p *played) early() (s wire.EarlyCommitSection) {
+func (p *testEngine) early() (s wire.EarlyCommitSection) {
 	p.t.Helper()
 	p.promptVoters()
 	rows, _ := p.published()
@@ -575,10 +575,10 @@ func entryOf6(index uint64, size int) *raftpb.Entry {
 	return &raftpb.Entry{Term: new(uint64(6)), Index: &index, Data: make([]byte, size)}
 }
 
-// TestNewLeader: some programs write before they send, also as leaders. Then nothing is told before it is known that the floor counts.
-func TestNewLeader(t *testing.T) {
-	p := asker(t)
-	p.waits()
+// TestNewLeaderOffersEarlyCommitOnlyAfterSending: some programs write before they send, also as leaders. Then nothing is told before it is known that the floor counts.
+func TestNewLeaderOffersEarlyCommitOnlyAfterSending(t *testing.T) {
+	p := newFollower(t)
+	p.markWaiting()
 	p.send(inTerm6(raftpb.MsgVote, 0))
 	p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11, 0)})
 	if s := p.early(); s.Disk.Term != 0 || s.Committable != 0 {
@@ -590,22 +590,22 @@ func TestNewLeader(t *testing.T) {
 	}
 }
 
-// TestMovingEntries: a leader notes entries until they are committed, also while no client of another member waits.
-func TestMovingEntries(t *testing.T) {
-	p := asker(t)
+// TestLeaderStopsTrackingCommittedEntries: a leader notes entries until they are committed, also while no client of another member waits.
+func TestLeaderStopsTrackingCommittedEntries(t *testing.T) {
+	p := newFollower(t)
 	for i := range uint64(1000) {
 		p.send(inTerm6(raftpb.MsgApp, 10+i))
 		p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11+i, 100)})
 	}
-	if n := len(p.Engine.early.moving); n != 1 {
+	if n := len(p.Engine.early.inFlight); n != 1 {
 		t.Errorf("%d entries are noted, and all but one are committed", n)
 	}
 }
 
-// TestLargeEntries: what a leader says as of now waits for all that others may commit early. So that must not take long to travel.
-func TestLargeEntries(t *testing.T) {
-	p := asker(t)
-	p.waits()
+// TestLargeEntryIsNotCommittedEarly: what a leader says as of now waits for all that others may commit early. So that must not take long to travel.
+func TestLargeEntryIsNotCommittedEarly(t *testing.T) {
+	p := newFollower(t)
+	p.markWaiting()
 	p.send(inTerm6(raftpb.MsgApp, 0))
 	p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(11, 100), entryOf6(12, 1<<20), entryOf6(13, 100)})
 	if s := p.early(); s.Disk.Index != 13 || s.Committable != 11 || p.Floor() != 11 {
@@ -627,15 +627,15 @@ func TestLargeEntries(t *testing.T) {
 	}
 }
 
-// TestLeaderAlone: a leader whose peers were removed sends nothing that says what is committed. It must not remember every entry.
-func TestLeaderAlone(t *testing.T) {
-	p := asker(t)
+// TestSoleLeaderStopsTrackingAppliedEntries: a leader whose peers were removed sends nothing that says what is committed. It must not remember every entry.
+func TestSoleLeaderStopsTrackingAppliedEntries(t *testing.T) {
+	p := newFollower(t)
 	p.send(inTerm6(raftpb.MsgApp, 0))
 	for index := uint64(11); index < 100; index++ {
 		p.Stored(p.now(), nil, []*raftpb.Entry{entryOf6(index, 100)})
 		p.Configured(p.now(), election.Members{Voters: []fabric.MemberID{1}, Applied: index - 1})
 	}
-	if moving := p.Engine.early.moving; len(moving) != 1 {
+	if moving := p.Engine.early.inFlight; len(moving) != 1 {
 		t.Errorf("one entry is not applied, and %d are taken to be on their way", len(moving))
 	}
 }

@@ -24,44 +24,44 @@ type early struct {
 
 	// What raft has shown by what it sent: the greatest term, pre-votes left out, and the greatest in which it
 	// leads. Its own may be greater.
-	shown, leads uint64
-	accepted     accepted
-	disk         wire.DiskLog
-	moving       []moving // entries of this leader on their way to the others, the oldest first
-	source       source
-	commit       uint64 // so much is committed, and raft knows it or will soon
+	sentTerm, leads uint64
+	accepted        accepted
+	disk            wire.DiskLog
+	inFlight        []inFlightEntry // entries of this leader on their way to the others, the oldest first
+	source          source
+	commit          uint64 // so much is committed, and raft knows it or will soon
 
 	// The voters with all changes up to applied; nil: this member is none, or the configuration is joint.
 	voters  []fabric.MemberID
 	applied uint64
 
-	waits     time.Duration // until then a client of this member may be waiting
-	saidAt    time.Duration // when the others were last told so; 0: never
-	floor     floor
-	asked     []asked           // others' reads that raft has to answer
-	answers   []*raftpb.Message // to them, until the floor is committed
-	questions questions
-	trips     RoundTrips
+	waitingUntil time.Duration // until then a client of this member may be waiting
+	announcedAt  time.Duration // when the others were last told so; 0: never
+	floor        floor
+	remoteReads  []remoteRead      // others' reads that raft has to answer
+	answers      []*raftpb.Message // to them, until the floor is committed
+	questions    questions
+	counts       ServeCounts
 
-	says  wire.EarlyCommitSection
+	own   wire.EarlyCommitSection
 	ends  []uint64
 	heard []heardAnswer
 }
 
-// RoundTrips counts how this member's clients were served: in one round trip, or as raft does it.
-type RoundTrips struct {
-	// CommitsEarly: it found out by itself what is committed. CommitsLate: its leader said so first.
-	CommitsEarly, CommitsLate uint64
-	// ReadsEarly were answered by a majority, ReadsLate by the leader, which is somebody else.
-	ReadsEarly, ReadsLate uint64
+// ServeCounts counts how this member's clients were served: in one round trip, or as raft does it.
+type ServeCounts struct {
+	// EarlyCommits: it found out by itself what is committed. LeaderCommits: its leader said so first.
+	EarlyCommits, LeaderCommits uint64
+	// QuorumReads were answered by a majority, LeaderReads by the leader, which is somebody else.
+	QuorumReads, LeaderReads uint64
 }
 
-// RoundTrips are those since the start.
-func (e *Engine) RoundTrips() RoundTrips {
+// ServeCounts are those since the start.
+func (e *Engine) ServeCounts() ServeCounts {
 	if e.early == nil {
-		return RoundTrips{}
+		return ServeCounts{}
 	}
-	return e.early.trips
+	return e.early.counts
 }
 
 // accepted is how far this member's log is that of a leader.
@@ -80,36 +80,36 @@ type source struct {
 // floor is how far this member has let others commit early as a leader.
 type floor struct{ term, index uint64 }
 
-// asked is a read of another member that raft answers, and the floor when it came.
-type asked struct {
+// remoteRead is a read of another member that raft answers, and the floor when it came.
+type remoteRead struct {
 	by      fabric.MemberID
 	context []byte
 	floor
 }
 
-// moving is an entry that may not be committed yet, and its size.
-type moving struct {
+// inFlightEntry is an entry that may not be committed yet, and its size.
+type inFlightEntry struct {
 	index uint64
 	size  int
 }
 
 // earlyPeer is what a peer said last.
 type earlyPeer struct {
-	said        wire.EarlyCommitSection
-	incarnation uint64        // who said it
-	waits       time.Duration // until then one of its clients may be waiting
+	section      wire.EarlyCommitSection
+	incarnation  uint64        // who said it
+	waitingUntil time.Duration // until then one of its clients may be waiting
 }
 
 const (
-	// waitsFor is for how long after a client's call others take a member for waiting: rows go there at once.
-	waitsFor = time.Second
+	// waitingPeriod is for how long after a client's call others take a member for waiting: rows go there at once.
+	waitingPeriod = time.Second
 	// maxHeldAnswers bounds the answers to others' reads that wait. Who asked asks again.
 	maxHeldAnswers = 1024
-	// maxMoving is how many bytes others may commit early. Whatever a leader says that is as of now waits for these, so
+	// maxEarlyBytes is how many bytes others may commit early. Whatever a leader says that is as of now waits for these, so
 	// they have to travel quickly on narrow links, too.
-	maxMoving = 32 << 10
-	// minMoving is what an entry counts beside its data.
-	minMoving = 64
+	maxEarlyBytes = 32 << 10
+	// entryOverhead is what an entry counts beside its data.
+	entryOverhead = 64
 	// earlyContext marks the heartbeats that tell raft what is committed. raft repeats it in its answer, which
 	// nobody is sent. No leader uses a context of this length.
 	earlyContext = "\x00\x00\x00\x00\x00\x00\x00\x00e"
@@ -122,9 +122,9 @@ func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries 
 	if e.confirm != nil {
 		e.confirm.stored(entries)
 	}
-	if e.disk != nil {
-		e.disk.stored(snapshot, entries)
-		e.judge()
+	if e.rollback != nil {
+		e.rollback.stored(snapshot, entries)
+		e.updateRollback()
 	}
 	y := e.early
 	if y == nil {
@@ -142,10 +142,10 @@ func (e *Engine) Stored(now ordered.Instant, snapshot *raftpb.Snapshot, entries 
 	}
 	for _, m := range entries {
 		if m.GetTerm() != d.Term {
-			d.Term, d.First, y.moving = m.GetTerm(), m.GetIndex(), nil
+			d.Term, d.First, y.inFlight = m.GetTerm(), m.GetIndex(), nil
 		}
 		if e.cfg.EarlyCommit && y.leads == d.Term {
-			y.moving = append(y.moving, moving{m.GetIndex(), minMoving + len(m.GetData())})
+			y.inFlight = append(y.inFlight, inFlightEntry{m.GetIndex(), entryOverhead + len(m.GetData())})
 		}
 		if d.Index = m.GetIndex(); m.GetType() != raftpb.EntryNormal {
 			d.LastConfChange = d.Index
@@ -170,7 +170,7 @@ func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 		return
 	}
 	y.voters, y.applied = y.voters[:0], m.Applied
-	y.arrived(y.applied) // a leader without peers shows no commits
+	y.dropCommitted(y.applied) // a leader without peers shows no commits
 	if len(m.Outgoing) == 0 && slices.Contains(m.Voters, e.cfg.Self) {
 		y.voters = append(y.voters, m.Voters...)
 	}
@@ -181,7 +181,7 @@ func (e *Engine) Configured(now ordered.Instant, m election.Members) {
 // Floor is the index that has to be applied before this member says anything as of now that raft has not confirmed,
 // as how long a lease lasts; 0: any will do.
 func (e *Engine) Floor() uint64 {
-	if y := e.early; y != nil && y.floor.term == y.shown {
+	if y := e.early; y != nil && y.floor.term == y.sentTerm {
 		return y.floor.index
 	}
 	return 0
@@ -193,7 +193,7 @@ func (e *Engine) Floor() uint64 {
 // It also has to be known whether this member leads. A new leader that has written, and sent nothing yet, would tell others of its disk
 // and not raise the floor.
 func (y *early) isCurrent() bool {
-	return y.disk.Term != 0 && y.disk.Term == y.shown && (y.leads == y.shown || y.accepted.term == y.shown)
+	return y.disk.Term != 0 && y.disk.Term == y.sentTerm && (y.leads == y.sentTerm || y.accepted.term == y.sentTerm)
 }
 
 // committable is how far others may commit early.
@@ -202,8 +202,8 @@ func (y *early) committable() uint64 {
 		return 0
 	}
 	end, size := y.disk.Index, 0
-	for _, m := range y.moving {
-		if size += m.size; size > maxMoving {
+	for _, m := range y.inFlight {
+		if size += m.size; size > maxEarlyBytes {
 			end = m.index - 1
 			break
 		}
@@ -214,10 +214,10 @@ func (y *early) committable() uint64 {
 	return end
 }
 
-// arrived forgets the moving entries up to an index that is committed.
-func (y *early) arrived(index uint64) {
-	for len(y.moving) > 0 && y.moving[0].index <= index {
-		y.moving = y.moving[1:]
+// dropCommitted forgets the moving entries up to an index that is committed.
+func (y *early) dropCommitted(index uint64) {
+	for len(y.inFlight) > 0 && y.inFlight[0].index <= index {
+		y.inFlight = y.inFlight[1:]
 	}
 }
 
@@ -233,7 +233,7 @@ func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 		switch m.GetType() {
 		case raftpb.MsgProp:
 			if e.cfg.EarlyCommit {
-				e.waits()
+				e.markWaiting()
 			}
 		case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 			y.leads, y.commit = max(y.leads, term), max(y.commit, m.GetCommit())
@@ -242,9 +242,9 @@ func (e *Engine) sentEarly(msgs []*raftpb.Message) {
 				y.accepted = accepted{fabric.MemberID(m.GetTo()), term, index}
 			}
 		}
-		y.shown = max(y.shown, term)
+		y.sentTerm = max(y.sentTerm, term)
 	}
-	y.arrived(y.commit)
+	y.dropCommitted(y.commit)
 	if y.accepted != before && len(y.voters) > 3 { // with three the leader's word is enough
 		e.promptWaiting()
 	}
@@ -279,7 +279,7 @@ func (y *early) outgoing(m *raftpb.Message) *raftpb.Message {
 // floorOf is the floor when the read came that m answers: what was committed early since need not be in it.
 func (y *early) floorOf(m *raftpb.Message) (index uint64) {
 	index = y.floor.index
-	y.asked = slices.DeleteFunc(y.asked, func(a asked) bool {
+	y.remoteReads = slices.DeleteFunc(y.remoteReads, func(a remoteRead) bool {
 		is := uint64(a.by) == m.GetTo() && bytes.Equal(a.context, readContext(m))
 		if is && a.term == y.floor.term {
 			index = a.index
@@ -301,7 +301,7 @@ func (e *Engine) releaseAnswers() {
 	y := e.early
 	y.answers = slices.DeleteFunc(y.answers, func(m *raftpb.Message) bool {
 		p := e.peer(fabric.MemberID(m.GetTo()))
-		if p == nil || p.paused || y.shown > m.GetTerm() {
+		if p == nil || p.paused || y.sentTerm > m.GetTerm() {
 			return true
 		}
 		if m.GetIndex() > y.commit {
@@ -316,15 +316,15 @@ func (e *Engine) releaseAnswers() {
 func (y *early) toRaft(now time.Duration, m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgReadIndex:
-		if len(y.asked) == maxHeldAnswers {
-			y.asked = slices.Delete(y.asked, 0, maxHeldAnswers/2) // raft has dropped these
+		if len(y.remoteReads) == maxHeldAnswers {
+			y.remoteReads = slices.Delete(y.remoteReads, 0, maxHeldAnswers/2) // raft has dropped these
 		}
-		y.asked = append(y.asked, asked{fabric.MemberID(m.GetFrom()), readContext(m), y.floor})
+		y.remoteReads = append(y.remoteReads, remoteRead{fabric.MemberID(m.GetFrom()), readContext(m), y.floor})
 	case raftpb.MsgApp, raftpb.MsgHeartbeat, raftpb.MsgSnap:
 		if m.GetTerm() >= y.source.term {
 			y.source = source{fabric.MemberID(m.GetFrom()), m.GetTerm(), now}
-			if m.GetCommit() > y.commit && now < y.waits {
-				y.trips.CommitsLate++
+			if m.GetCommit() > y.commit && now < y.waitingUntil {
+				y.counts.LeaderCommits++
 			}
 			y.commit = max(y.commit, m.GetCommit())
 		}
@@ -333,7 +333,7 @@ func (y *early) toRaft(now time.Duration, m *raftpb.Message) {
 
 // hearsLeader reports whether raft was given something just now by the leader of the latest term that it has shown.
 func (y *early) hearsLeader(now time.Duration) bool {
-	return y.source.term >= y.shown && now-y.source.at <= y.timeout/4
+	return y.source.term >= y.sentTerm && now-y.source.at <= y.timeout/4
 }
 
 // commitEarly tells raft what a majority has on disk, if raft does not know it yet.
@@ -353,7 +353,7 @@ func (e *Engine) commitEarly() {
 	if l == nil || l.paused || !slices.Contains(y.voters, l.id) {
 		return
 	}
-	told, committable := &l.early.said.Disk, l.early.said.Committable
+	told, committable := &l.early.section.Disk, l.early.section.Committable
 	if told.Term != a.term || told.LastConfChange > y.applied {
 		return
 	}
@@ -365,7 +365,7 @@ func (e *Engine) commitEarly() {
 			end = a.index
 		case p == l:
 			end = committable
-		case p != nil && !e.isHeld(id):
+		case p != nil && !e.isQuarantined(id):
 			end = p.reader.Accepted(l.id, a.term)
 		}
 		y.ends = append(y.ends, end)
@@ -380,26 +380,26 @@ func (e *Engine) commitEarly() {
 		return
 	}
 	y.commit = index
-	y.trips.CommitsEarly++
+	y.counts.EarlyCommits++
 	e.out.Raft = append(e.out.Raft, ToRaft{m, false})
 }
 
-// waits notes that a client of this member waits, and has the others know.
-func (e *Engine) waits() {
+// markWaiting notes that a client of this member waits, and has the others know.
+func (e *Engine) markWaiting() {
 	y := e.early
 	if len(y.voters) == 0 {
 		return
 	}
-	y.waits = e.now.Mono + waitsFor
-	if y.saidAt == 0 || e.now.Mono-y.saidAt >= waitsFor/2 {
-		y.saidAt = e.now.Mono
+	y.waitingUntil = e.now.Mono + waitingPeriod
+	if y.announcedAt == 0 || e.now.Mono-y.announcedAt >= waitingPeriod/2 {
+		y.announcedAt = e.now.Mono
 		e.promptVoters()
 	}
 }
 
 func (e *Engine) promptVoters() {
 	for _, p := range e.peers {
-		if (p.can.QuorumReads || p.can.EarlyCommit) && !p.paused {
+		if (p.features.QuorumReads || p.features.EarlyCommit) && !p.paused {
 			e.rows.promptOn(p.route, p.id)
 		}
 	}
@@ -407,7 +407,7 @@ func (e *Engine) promptVoters() {
 
 // promptWaiting sends the row to all members if a client of any of them may be waiting for a commit.
 func (e *Engine) promptWaiting() {
-	waits := e.now.Mono < e.early.waits || slices.ContainsFunc(e.peers, func(p *peer) bool { return e.now.Mono < p.early.waits && !p.paused })
+	waits := e.now.Mono < e.early.waitingUntil || slices.ContainsFunc(e.peers, func(p *peer) bool { return e.now.Mono < p.early.waitingUntil && !p.paused })
 	if waits && e.allCommitEarly() {
 		e.promptVoters()
 	}
@@ -417,20 +417,20 @@ func (e *Engine) promptWaiting() {
 // enabled. If only some had, the others would fall a round trip behind them.
 func (e *Engine) allCommitEarly() bool {
 	return e.cfg.EarlyCommit && !slices.ContainsFunc(e.peers, func(p *peer) bool {
-		return p.met && !p.can.EarlyCommit && slices.Contains(e.early.voters, p.id)
+		return p.met && !p.features.EarlyCommit && slices.Contains(e.early.voters, p.id)
 	})
 }
 
 // appendEarly appends this member's section to those of its row, while anybody waits. A port gives the row to all members,
 // sooner or later: what it says of the leader's disk raises the floor.
 func (e *Engine) appendEarly(dst []byte, limit int) []byte {
-	y, s := e.early, &e.early.says
-	s.ClientWaiting, s.PeerReads = e.now.Mono < y.waits, s.PeerReads[:0]
+	y, s := e.early, &e.early.own
+	s.ClientWaiting, s.PeerReads = e.now.Mono < y.waitingUntil, s.PeerReads[:0]
 	waiting := s.ClientWaiting
 	for _, p := range e.peers {
-		if e.now.Mono < p.early.waits && !p.paused {
+		if e.now.Mono < p.early.waitingUntil && !p.paused {
 			waiting = true
-			if q := p.early.said.ReadSeq; q != 0 {
+			if q := p.early.section.ReadSeq; q != 0 {
 				s.PeerReads = append(s.PeerReads, wire.ReadRequest{Member: p.id, Incarnation: p.early.incarnation, Seq: q})
 			}
 		}
@@ -445,7 +445,7 @@ func (e *Engine) appendEarly(dst []byte, limit int) []byte {
 		}
 	}
 	before := len(dst)
-	if dst = s.AppendSection(dst); len(dst)+e.memoryLen() > limit {
+	if dst = s.AppendSection(dst); len(dst)+e.rollbackSectionLen() > limit {
 		return dst[:before]
 	}
 	y.questions.carried = true
@@ -461,19 +461,19 @@ func (e *Engine) rowEarly(p *peer, row *fabric.Row) error {
 		return nil
 	}
 	s := &p.early
-	waited, question, incarnation := e.now.Mono < s.waits, s.said.ReadSeq, s.incarnation
-	ok, err := s.said.Parse(row.Sections)
+	waited, question, incarnation := e.now.Mono < s.waitingUntil, s.section.ReadSeq, s.incarnation
+	ok, err := s.section.Parse(row.Sections)
 	if !ok {
 		return err
 	}
-	if s.incarnation = row.Incarnation; s.said.ClientWaiting {
-		s.waits = e.now.Mono + waitsFor
+	if s.incarnation = row.Incarnation; s.section.ClientWaiting {
+		s.waitingUntil = e.now.Mono + waitingPeriod
 	}
-	isNew := s.said.ReadSeq != 0 && (s.said.ReadSeq != question || s.incarnation != incarnation)
+	isNew := s.section.ReadSeq != 0 && (s.section.ReadSeq != question || s.incarnation != incarnation)
 	if isNew {
 		e.rows.promptOn(p.route, p.id)
 	}
-	if s.said.ClientWaiting && !waited && e.early.leads == e.early.shown {
+	if s.section.ClientWaiting && !waited && e.early.leads == e.early.sentTerm {
 		e.promptWaiting()
 	}
 	e.commitEarly()
