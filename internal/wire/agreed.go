@@ -8,9 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// OrderedMessage is a raft message that was sent with ordered delivery. Its encoding is the length of the
-// patch as a uvarint, the patch, and the body. The patch of a numbered proposal begins with a
-// ProposalHeader.
+// OrderedMessage is a raft message that was sent with ordered delivery. Its encoding is the length
+// of the patch as a uvarint, the patch, and the body. The patch of a numbered proposal begins with
+// a ProposalHeader.
 type OrderedMessage struct {
 	Header PatchHeader
 	// Proposal is zero unless the message is a proposal that the sender may send again.
@@ -29,8 +29,8 @@ func AppendOrdered(dst []byte, m *raftpb.Message, h ProposalHeader) []byte {
 	return AppendBody(append(dst, patch...), m)
 }
 
-// ParseOrdered decodes and validates the headers of a message that the member from has sent. The
-// result refers to b. The error is a *RefusedError.
+// ParseOrdered decodes and validates the headers of a message sent by the member from. The result
+// aliases b. The error is a *RefusedError.
 func ParseOrdered(from fabric.MemberID, b []byte) (a OrderedMessage, err error) {
 	n, used := binary.Uvarint(b)
 	if used <= 0 || n > uint64(len(b)-used) {

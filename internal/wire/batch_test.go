@@ -10,8 +10,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestBatchSharesBodiesAndRoundTrips: equal MsgApps share a frame, each destination has its own patch, and all come out as they went in,
-// also when the batch is used again.
+// MsgApps with the same entries must share a frame, with one patch per destination. Every message
+// must decode to the original, including after the batch is reused.
 func TestBatchSharesBodiesAndRoundTrips(t *testing.T) {
 	entries := entriesOf(5, 8, "one", "two")
 	app := func(to, commit uint64, entries []*raftpb.Entry) *raftpb.Message {
@@ -23,20 +23,20 @@ func TestBatchSharesBodiesAndRoundTrips(t *testing.T) {
 	for range 2 {
 		for i, m := range msgs {
 			ticket := uint64(0)
-			if i == 3 { // it goes to a member that has the same entries already
+			if i == 3 { // This message goes to a member that is already a destination of the shared frame.
 				ticket = 9
 			}
 			b.Add(fabric.MemberID(m.GetTo()), m, &Label{Ticket: ticket}, i)
 		}
 		if len(b.Out) != 4 || len(b.Out[0].To) != 2 {
-			t.Fatalf("%d frames, the first to %v; want 4, to 2 and 3", len(b.Out), b.Out[0].To)
+			t.Fatalf("got %d frames, the first addressed to %v; want 4 frames, the first addressed to 2 and 3", len(b.Out), b.Out[0].To)
 		}
 		var d Decoder
 		for i, o := range b.Out {
 			for k, to := range o.To {
 				want := msgs[b.Ref(i, to)]
 				if got, err := d.Decode(&fabric.Frame{Patch: o.Patch[k], Body: o.Body}); err != nil || !proto.Equal(got, want) {
-					t.Errorf("frame %d to %s: %v, %v; want %v", i, to, got, err, want)
+					t.Errorf("frame %d to %s: Decode() = %v, %v; want %v", i, to, got, err, want)
 				}
 			}
 		}

@@ -20,8 +20,8 @@ func benchmarkApp(entries, size int) *raftpb.Message {
 
 var benchmarkShapes = []struct{ entries, size int }{{1, 256}, {64, 256}, {1, 1 << 20}}
 
-// keep makes the benchmark retain what raft would, so that the collector has
-// its true amount of work.
+// keep retains decoded messages as raft would, so that the garbage collector has a realistic amount
+// of work.
 var keep [1024]*raftpb.Message
 
 func BenchmarkCodec(b *testing.B) {
@@ -44,8 +44,8 @@ func BenchmarkCodec(b *testing.B) {
 				}
 			}
 		})
-		// rafthttp's msgappv2 stream, in the state where it is cheapest: entry by
-		// entry into a buffer that is used again.
+		// This mimics the best case of rafthttp's msgappv2 stream, which marshals each entry into a
+		// reused buffer.
 		b.Run(name+"/op=encode/codec=msgappv2", func(b *testing.B) {
 			b.ReportAllocs()
 			var buf []byte

@@ -11,9 +11,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Receive decodes a frame that came from a peer, and refuses what may not be meant for raft at self. h.Number
-// is 0 where the frame is no proposal that may come again; where h.Returned is set self has sent the message, and the
-// peer's raft had no room for it.
+// Receive decodes a frame from peer and rejects messages that are not safe to pass to the raft node
+// of self.
+//
+// h.Number is zero unless the message is a proposal that may be retried. If h.Returned is set, the
+// message is a proposal from self that the peer returned because its raft node could not accept
+// more proposals.
 func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (m *raftpb.Message, h ProposalHeader, err error) {
 	h, patch, _, err := ParseProposal(f.Patch)
 	if err != nil {
@@ -31,7 +34,7 @@ func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (m *raftp
 		return nil, h, err
 	}
 	if (h.Number != 0 || h.Returned) && p.Type != raftpb.MsgProp {
-		return nil, h, Refused(peer, RefusedUnsafe, "%v with a proposal's number", p.Type)
+		return nil, h, Refused(peer, RefusedUnsafe, "%v must not have a proposal header", p.Type)
 	}
 	if m, err = d.DecodeBody(&p, patch, f.Body); err != nil {
 		return nil, h, err
@@ -39,28 +42,28 @@ func (d *Decoder) Receive(f *fabric.Frame, peer, self fabric.MemberID) (m *raftp
 	return m, h, CheckMessage(m, peer)
 }
 
-// CheckHeader decides whether a message that came over the link of peer may be
-// meant for raft at self. raft itself believes the From of any message, and
-// takes one without a term, or of a local type, for its own. The result is nil
-// or a *RefusedError. It does not allocate for good messages.
+// CheckHeader reports whether a message that arrived on the link from peer may be passed to the
+// raft node of self. It returns nil or a *RefusedError, and does not allocate for valid messages.
+// The check is needed because raft trusts the From field of every message, and treats a message
+// without a term, or of a local type, as locally generated.
 //
-// MsgProp, MsgReadIndex and MsgTransferLeader are forwarded with their original
-// From, which may be any member.
+// MsgProp, MsgReadIndex and MsgTransferLeader keep their original From when they are forwarded, so
+// they may name any member.
 func CheckHeader(h *PatchHeader, peer, self fabric.MemberID) error {
 	forwarded := h.Type == raftpb.MsgProp || h.Type == raftpb.MsgReadIndex || h.Type == raftpb.MsgTransferLeader
 	switch {
 	case h.From == 0, h.From != peer && !forwarded:
-		return Refused(peer, RefusedSender, "%v says it is from %s: is that member's key or certificate used elsewhere?", h.Type, h.From)
+		return Refused(peer, RefusedSender, "%v claims to be from member %s; check whether two members share a key or certificate", h.Type, h.From)
 	case raft.IsLocalMsgTarget(uint64(h.From)):
-		return Refused(peer, RefusedSender, "%v says it is from a storage thread", h.Type)
+		return Refused(peer, RefusedSender, "%v claims to be from a local storage thread", h.Type)
 	case h.To != self:
-		return Refused(peer, RefusedAddressee, "%v is for %s, this is %s", h.Type, h.To, self)
+		return Refused(peer, RefusedAddressee, "%v is addressed to member %s, but this is member %s", h.Type, h.To, self)
 	case h.Type < 0 || raft.IsLocalMsg(h.Type):
-		return Refused(peer, RefusedUnsafe, "%v never leaves a member", h.Type)
-	case h.Type == raftpb.MsgProp: // The engine decides whether raft may see one that is bound to a term.
+		return Refused(peer, RefusedUnsafe, "%v is a local message type and must not be sent by a peer", h.Type)
+	case h.Type == raftpb.MsgProp: // The engine checks the term of a proposal, if it has one.
 	case h.Type == raftpb.MsgReadIndex:
 		if h.Term != 0 {
-			return Refused(peer, RefusedUnsafe, "%v with term %d: raft panics when it forwards one", h.Type, h.Term)
+			return Refused(peer, RefusedUnsafe, "%v has term %d, which would make raft panic when forwarding it", h.Type, h.Term)
 		}
 	case h.Term == 0:
 		return Refused(peer, RefusedUnsafe, "%v without a term", h.Type)
@@ -68,8 +71,8 @@ func CheckHeader(h *PatchHeader, peer, self fabric.MemberID) error {
 	return nil
 }
 
-// CheckMessage is CheckHeader for what it cannot see: it refuses shapes that
-// raft never sends and panics on. m has passed CheckHeader.
+// CheckMessage rejects message contents that raft never sends and that would make it panic. m must
+// already have passed CheckHeader.
 func CheckMessage(m *raftpb.Message, peer fabric.MemberID) error {
 	switch m.GetType() {
 	case raftpb.MsgProp:
@@ -78,7 +81,7 @@ func CheckMessage(m *raftpb.Message, peer fabric.MemberID) error {
 		}
 		for _, e := range m.Entries {
 			if err := checkConfChange(e); err != nil {
-				return Refused(peer, RefusedUnsafe, "MsgProp with a configuration change that raft panics on: %w", err)
+				return Refused(peer, RefusedUnsafe, "MsgProp has an invalid configuration change that would make raft panic: %w", err)
 			}
 		}
 	case raftpb.MsgReadIndex:
@@ -87,23 +90,24 @@ func CheckMessage(m *raftpb.Message, peer fabric.MemberID) error {
 		}
 	case raftpb.MsgHeartbeatResp:
 		if n := len(m.Context); n != 0 && n < readContextLen {
-			return Refused(peer, RefusedUnsafe, "MsgHeartbeatResp with a context of %d bytes, raft reads %d", n, readContextLen)
+			return Refused(peer, RefusedUnsafe, "MsgHeartbeatResp has a context of %d bytes, want 0 or at least %d", n, readContextLen)
 		}
 	}
 	return nil
 }
 
-// maxConfChange bounds a configuration change: decoded it takes many times its bytes.
+// maxConfChange limits the encoded size of a configuration change, because the decoded form takes
+// many times more memory.
 const maxConfChange = 1 << 20
 
-// checkConfChange refuses changes that the leader cannot decode, or that no member could
-// apply once they are in the log.
+// checkConfChange rejects configuration changes that the leader cannot decode, or that no member
+// could apply once they are in the log.
 func checkConfChange(e *raftpb.Entry) error {
 	change, size := new(raftpb.ConfChangeV2), len(e.GetData())
 	switch t := e.GetType(); {
 	case t == raftpb.EntryNormal:
 	case size > maxConfChange:
-		return fmt.Errorf("%v of %d bytes, at most %d", t, size, maxConfChange)
+		return fmt.Errorf("%v of %d bytes exceeds the limit of %d", t, size, maxConfChange)
 	case t == raftpb.EntryConfChange:
 		old := new(raftpb.ConfChange)
 		if err := proto.Unmarshal(e.GetData(), old); err != nil {
@@ -116,16 +120,16 @@ func checkConfChange(e *raftpb.Entry) error {
 		}
 	}
 	if _, known := raftpb.ConfChangeTransition_name[int32(change.GetTransition())]; !known {
-		return fmt.Errorf("transition %d is unknown", change.GetTransition())
+		return fmt.Errorf("unknown transition %d", change.GetTransition())
 	}
 	for _, c := range change.GetChanges() {
 		if _, known := raftpb.ConfChangeType_name[int32(c.GetType())]; !known {
-			return fmt.Errorf("type %d is unknown", c.GetType())
+			return fmt.Errorf("unknown change type %d", c.GetType())
 		}
 	}
 	return nil
 }
 
-// readContextLen is the length of a context by which raft confirms reads: a
-// little-endian counter.
+// readContextLen is the length of the heartbeat context with which raft confirms reads. The context
+// is a little-endian counter.
 const readContextLen = 8

@@ -8,19 +8,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A Confirmation is a leader's request to be confirmed, or a voter's promise in answer to one. A
-// promise repeats the request, possibly with a shorter duration. The protocol is described in
-// docs/decisions/0014-leases.md.
+// A Confirmation is a leader's request to have its leadership confirmed, or a voter's promise in
+// response to such a request. A promise repeats the request, possibly with a shorter duration. The
+// protocol is described in docs/decisions/0014-leases.md.
 //
-// Section SectionConfirmation, version 1:
+// Version 1 of the row section fabric.SectionConfirmation has this layout:
 //
-//	offset  size  field      moves
-//	     0     8  flags      any: 1 request
-//	     8     8  term       rises
-//	    16     8  time       rises while the term stays; nanoseconds
-//	    24     8  duration   any; nanoseconds
+//	offset  size  field     allowed changes
+//	     0     8  flags     any; bit 0 is Request
+//	     8     8  Term      increases
+//	    16     8  Time      increases within a term; nanoseconds
+//	    24     8  Duration  any; nanoseconds
 //
-// A later version appends fields.
+// Later versions may append fields.
 type Confirmation struct {
 	// Request is true in the leader's row and false in a voter's.
 	Request bool

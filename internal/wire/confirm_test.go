@@ -10,13 +10,13 @@ func FuzzConfirmationSurvivesEncoding(f *testing.F) {
 		b := c.AppendSection(nil)
 		var got Confirmation
 		if ok, err := got.Parse(b); !ok || got != c || len(b) != ConfirmationLen {
-			f.Errorf("%+v became %+v in %d bytes: %v", c, got, len(b), err)
+			f.Errorf("%+v decoded as %+v from %d bytes, error %v", c, got, len(b), err)
 		}
 		f.Add(b)
 	}
 	for _, c := range []Confirmation{{true, 0, 1, 1}, {true, 1, -1, 1}, {true, 1, 1, 0}} {
 		if _, err := new(Confirmation).Parse(c.AppendSection(nil)); err == nil {
-			f.Errorf("%+v is accepted", c)
+			f.Errorf("Parse accepted the invalid confirmation %+v", c)
 		}
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -25,7 +25,7 @@ func FuzzConfirmationSurvivesEncoding(f *testing.F) {
 			return
 		}
 		if ok, err := again.Parse(c.AppendSection(nil)); !ok || again != c {
-			t.Errorf("%+v became %+v: %v", c, again, err)
+			t.Errorf("%+v decoded as %+v, error %v", c, again, err)
 		}
 	})
 }

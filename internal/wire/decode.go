@@ -12,14 +12,13 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Decoder makes messages of frames. Messages own their memory: they share none
-// with the frame, and they do not change when the decoder goes on. A decoder is
-// cheap to keep (it holds at most three partly used chunks, 24 KiB) and not for
-// concurrent use: have one for each peer.
+// A Decoder decodes frames into raft messages. A decoded message shares no memory with its frame
+// and remains valid after later calls. A Decoder retains at most three partly used chunks (24 KiB).
+// It is not safe for concurrent use, so callers keep one per peer.
 //
-// All lengths are checked before anything is allocated. The memory of a message
-// is bounded by five times the bytes of its body or, where protobuf is involved,
-// by sixteen times plus 256 KiB (maxNested).
+// All lengths are validated before anything is allocated. A decoded message takes at most five
+// times the size of its body, or sixteen times plus 256 KiB if it contains protobuf (see
+// MaxNested).
 type Decoder struct {
 	slabs slabs
 }
@@ -33,8 +32,8 @@ func (d *Decoder) Decode(f *fabric.Frame) (*raftpb.Message, error) {
 	return d.DecodeBody(&h, f.Patch, f.Body)
 }
 
-// DecodeBody is the second half of Decode, for callers that have looked at the
-// header first: h is what ParsePatch made of patch.
+// DecodeBody completes decoding for a caller that has already inspected the header. h must be the
+// result of calling ParsePatch on patch.
 func (d *Decoder) DecodeBody(h *PatchHeader, patch, body []byte) (*raftpb.Message, error) {
 	if h.IsProto() {
 		return d.decodeProto(patch, body)
@@ -81,7 +80,7 @@ func (d *Decoder) fill(s *messageSlab, h *PatchHeader) {
 	}
 }
 
-// entryLayout is the parsed outline of a body.
+// entryLayout locates the entry headers and the entry data within a body.
 type entryLayout struct {
 	n             int
 	headers, data []byte
@@ -92,12 +91,12 @@ func (l *entryLayout) parse(b []byte) error {
 		return nil
 	}
 	if len(b) < bodyHeader {
-		return badMessage("body of %d bytes", len(b))
+		return badMessage("body of %d bytes is truncated", len(b))
 	}
 	le := binary.LittleEndian
 	n := uint64(le.Uint32(b))
 	if n == 0 || le.Uint32(b[4:]) != 0 || n > uint64(len(b)-bodyHeader)/entryHeader {
-		return badMessage("body of %d bytes says it has %d entries", len(b), n)
+		return badMessage("invalid header in body of %d bytes with entry count %d", len(b), n)
 	}
 	l.n = int(n)
 	l.headers = b[bodyHeader : bodyHeader+l.n*entryHeader]
@@ -105,8 +104,8 @@ func (l *entryLayout) parse(b []byte) error {
 	return l.check()
 }
 
-// check is the reason why taking entries apart cannot fail, but for those in
-// protobuf.
+// check validates the entry headers. If it succeeds, only entries in protobuf form can still fail
+// to decode.
 func (l *entryLayout) check() error {
 	le := binary.LittleEndian
 	total := uint64(0)
@@ -115,19 +114,20 @@ func (l *entryLayout) check() error {
 		total += uint64(n)
 		switch {
 		case flags&^entryKnown != 0 || flags&entryProto != 0 && flags != entryProto || h[2]|h[3] != 0:
-			return badMessage("entry with flags %#x, reserved %#x", flags, h[2:4])
+			return badMessage("entry has invalid flags %#x or reserved bytes %#x", flags, h[2:4])
 		case h[1] != 0 && flags&entryType == 0, n != 0 && flags&(entryData|entryProto) == 0,
 			le.Uint64(h[8:]) != 0 && flags&entryTerm == 0, le.Uint64(h[16:]) != 0 && flags&entryIndex == 0:
-			return badMessage("a field of an entry has a value and is not set")
+			return badMessage("entry field is nonzero but its presence flag is clear")
 		}
 	}
 	if total != uint64(len(l.data)) {
-		return badMessage("entries say %d bytes of data, have %d", total, len(l.data))
+		return badMessage("entry headers declare %d bytes of data, but the body has %d", total, len(l.data))
 	}
 	return nil
 }
 
-// addEntries uses inline for the list of entries if it is large enough.
+// addEntries decodes the entries in l into m.Entries. It uses inline as the backing array if inline
+// is large enough.
 func (d *Decoder) addEntries(m *raftpb.Message, inline []*raftpb.Entry, l *entryLayout) error {
 	if l.n == 0 {
 		return nil
@@ -178,7 +178,7 @@ func (d *Decoder) fillEntry(s *entrySlab, h, data []byte) {
 func (d *Decoder) decodeProto(patch, body []byte) (*raftpb.Message, error) {
 	le := binary.LittleEndian
 	if len(body) < 8 || le.Uint32(body[4:]) != 0 || uint64(le.Uint32(body)) > uint64(len(body)-8) {
-		return nil, badMessage("body of %d bytes in protobuf form", len(body))
+		return nil, badMessage("invalid protobuf length prefix in body of %d bytes", len(body))
 	}
 	text, rest := body[8:8+le.Uint32(body)], body[8+le.Uint32(body):]
 	var l entryLayout
@@ -190,16 +190,17 @@ func (d *Decoder) decodeProto(patch, body []byte) (*raftpb.Message, error) {
 		return nil, err
 	}
 	if len(m.Entries) > 0 || !bytes.Equal(appendPatch(nil, m, true), patch) {
-		return nil, badMessage("patch and protobuf contradict each other")
+		return nil, badMessage("patch does not match the protobuf message in the body")
 	}
 	return m, d.addEntries(m, nil, &l)
 }
 
-// unmarshalMessage decodes what a peer wrote as protobuf, with so many messages in it at most.
-// Nothing else in this package does: without the count, two bytes would make a message of 200.
+// Unmarshal decodes a protobuf message from a peer, and rejects it if it contains more than limit
+// nested messages. Always use Unmarshal for untrusted raft messages, because each nested message
+// can expand 2 bytes of input into 200 bytes of memory.
 func Unmarshal(text []byte, limit int) (*raftpb.Message, error) {
 	if nested, ok := countNested(text, limit); !ok {
-		return nil, badMessage("protobuf holds %d messages or more", nested)
+		return nil, badMessage("too many nested protobuf messages: at least %d", nested)
 	}
 	m := new(raftpb.Message)
 	if err := proto.Unmarshal(text, m); err != nil {
@@ -214,9 +215,9 @@ const (
 	fieldResponses = 14
 )
 
-// countNested counts the messages within a protobuf message, at any depth, but
-// for the snapshot, and reports whether they are at most limit. What is no
-// protobuf is left to the real decoder.
+// countNested counts the entries and responses in an encoded raftpb.Message, at any depth, and
+// reports whether there are at most limit. It stops at malformed input, which proto.Unmarshal
+// rejects later.
 func countNested(b []byte, limit int) (n int, ok bool) {
 	for len(b) > 0 && n <= limit {
 		num, typ, taken := protowire.ConsumeTag(b)

@@ -1,15 +1,20 @@
-// Package wire holds the bytes by which members tell each other of raft: messages as the
-// frames of a fabric, acks as a section of rows, and why something was refused.
+// Package wire defines how raft traffic is encoded in the frames and rows of a fabric, and
+// validates what peers send.
 //
-// A message is a patch for each destination and a body that equal messages share
-// (message.go). Accepts and answers to heartbeats are no messages at all: they are
-// state, of which the newest counts (row.go). MsgApps that continue each other become one
-// ([Merger]).
+// A raft message is encoded as a patch, which is a small header specific to one destination, and a
+// body, which several destinations can share (see message.go). [Merger] combines consecutive
+// MsgApps before they are encoded.
 //
-// Nothing here has a goroutine, a clock or a lock.
+// Successful append responses and heartbeat responses are not sent as messages. They are
+// cumulative, so each member publishes only the latest ones in its row (see [RowWriter] and
+// [RowReader]). The package also defines the row sections for early commit, rollback detection,
+// leadership confirmation and relay selection.
+//
+// The package uses no goroutines, clocks or locks. docs/protocol.md specifies the formats.
 package wire
 
-// VersionMin and VersionMax are the versions of the protocol between members that are spoken here.
+// VersionMin and VersionMax are the oldest and newest versions of the peer protocol that this
+// package supports.
 const (
 	VersionMin = 2
 	VersionMax = 2

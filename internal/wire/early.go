@@ -7,45 +7,50 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// EarlyCommitSection is what a member says so that others learn of commits early, and have their reads answered
-// by a majority (internal/engine/early_commit.go). It is in the row while anybody waits for that.
+// EarlyCommitSection is the row section that lets followers detect commits early and serve quorum
+// reads (see docs/decisions/0009-early-commit.md). A member publishes it while any member has
+// waiting clients.
 //
-// Section SectionEarlyCommit, version 1:
+// Version 1 of fabric.SectionEarlyCommit has this layout:
 //
-//	offset  size  field           moves
-//	     0     4  flags           any: 1 waits
-//	     4     4  questions       any: how many others' questions there are
-//	     8     8  disk: term      rises
-//	    16     8  disk: first     only when disk: term rises
-//	    24     8  disk: index     rises, while disk: term stays
-//	    32     8  disk: change    any
-//	    40     8  committable     rises, while disk: term stays
-//	    48     8  question        rises
-//	    56   24n  others' questions: member, incarnation, question
+//	offset  size  field                allowed changes
+//	     0     4  flags                any; bit 0 is ClientWaiting
+//	     4     4  n, len(PeerReads)    any
+//	     8     8  Disk.Term            increases
+//	    16     8  Disk.First           only when Disk.Term increases
+//	    24     8  Disk.Index           increases within Disk.Term
+//	    32     8  Disk.LastConfChange  any
+//	    40     8  Committable          increases within Disk.Term
+//	    48     8  ReadSeq              increases
+//	    56   24n  PeerReads            any; each is Member, Incarnation, Seq
 //
-// A disk of zeros says nothing. A later version appends fields after the questions.
+// A zero Disk means that the member reports nothing about its log. Later versions may append fields
+// after PeerReads.
 type EarlyCommitSection struct {
-	// ClientWaiting: a client of this member waits for raft, or did a moment ago.
+	// ClientWaiting is true if a client of this member is waiting for raft, or was a moment ago.
 	ClientWaiting bool
 	Disk          DiskLog
-	// Committable, if its owner leads the disk's term: others may count entries up to here as written, to learn early that they
-	// are committed.
+	// Committable is the highest index that followers may commit early. It is meaningful only if
+	// the row's owner is the leader of Disk.Term.
 	Committable uint64
-	// ReadSeq numbers the newest question of this member; 0: none.
+	// ReadSeq is the sequence number of this member's latest quorum read request, or zero if there
+	// is none.
 	ReadSeq uint64
-	// PeerReads are the newest questions of others that this member knew when it built the row.
+	// PeerReads lists the latest read request of each peer that this member had seen when it built
+	// the row.
 	PeerReads []ReadRequest
 }
 
-// DiskLog describes the log that a member has on disk, if that is a prefix of the log of its term's leader.
+// DiskLog describes the log on a member's disk. It is reported only if that log is a prefix of the
+// log of the leader of Term.
 type DiskLog struct {
-	// Term and Index are of the last entry, First is the first index of that term.
+	// Term and Index identify the last entry. First is the first index of that term.
 	Term, First, Index uint64
-	// LastConfChange is at or behind the last entry that changes the configuration.
+	// LastConfChange is an index at or after the last configuration change in the log.
 	LastConfChange uint64
 }
 
-// ReadRequest is one of a member's process.
+// ReadRequest identifies a quorum read request made by one incarnation of a member.
 type ReadRequest struct {
 	Member           fabric.MemberID
 	Incarnation, Seq uint64
@@ -58,7 +63,7 @@ const (
 	earlyClientWaiting = 1
 )
 
-// AppendSection appends the section, with its header, to a row's sections.
+// AppendSection appends the section, including its header, to dst.
 func (s *EarlyCommitSection) AppendSection(dst []byte) []byte {
 	le := binary.LittleEndian
 	flags := uint32(0)
@@ -79,7 +84,8 @@ func (s *EarlyCommitSection) AppendSection(dst []byte) []byte {
 	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionEarlyCommit, Version: earlyVersion, Value: value})
 }
 
-// Parse reads the section of a row, and reports whether it has one. It uses the memory of s.Asked again.
+// Parse decodes the section from the sections of a row, and reports whether it is present and
+// valid. It reuses the backing array of s.PeerReads.
 func (s *EarlyCommitSection) Parse(sections []byte) (ok bool, err error) {
 	section, ok := fabric.FindSection(sections, fabric.SectionEarlyCommit)
 	if !ok {
@@ -87,18 +93,18 @@ func (s *EarlyCommitSection) Parse(sections []byte) (ok bool, err error) {
 	}
 	b := section.Value
 	if section.Version < earlyVersion || len(b) < earlyFixedLen {
-		return false, fmt.Errorf("early section of version %d with %d bytes", section.Version, len(b))
+		return false, fmt.Errorf("invalid early commit section: version %d with %d bytes", section.Version, len(b))
 	}
 	le := binary.LittleEndian
 	flags, questions := le.Uint32(b), uint64(le.Uint32(b[4:]))
 	disk := DiskLog{le.Uint64(b[8:]), le.Uint64(b[16:]), le.Uint64(b[24:]), le.Uint64(b[32:])}
 	end := earlyFixedLen + questions*readRequestLen
 	if end > uint64(len(b)) || section.Version == earlyVersion && (end != uint64(len(b)) || flags&^earlyClientWaiting != 0) {
-		return false, fmt.Errorf("early section of version %d with %d bytes, flags %#x and %d questions", section.Version, len(b), flags, questions)
+		return false, fmt.Errorf("invalid early commit section: version %d with %d bytes, flags %#x and %d read requests", section.Version, len(b), flags, questions)
 	}
 	committable := le.Uint64(b[40:])
 	if disk.First > disk.Index || committable > disk.Index || disk.Term == 0 && disk != (DiskLog{}) {
-		return false, fmt.Errorf("early section with disk %+v, committable up to %d", disk, committable)
+		return false, fmt.Errorf("invalid early commit section: log %+v with committable index %d", disk, committable)
 	}
 	s.ClientWaiting, s.Disk, s.Committable, s.ReadSeq, s.PeerReads = flags&earlyClientWaiting != 0, disk, committable, le.Uint64(b[48:]), s.PeerReads[:0]
 	for b = b[earlyFixedLen:end]; len(b) > 0; b = b[readRequestLen:] {

@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestEarlyCommitSectionMatchesGoldenBytes holds the bytes of the section: they are what members of other versions read.
+// The encoding must not change, because members running other versions read it.
 func TestEarlyCommitSectionMatchesGoldenBytes(t *testing.T) {
 	s := EarlyCommitSection{ClientWaiting: true, Disk: DiskLog{Term: 2, First: 3, Index: 4, LastConfChange: 1}, Committable: 4, ReadSeq: 5, PeerReads: []ReadRequest{{0xa1, 6, 7}}}
 	b := func(n ...byte) (all []byte) {
@@ -24,7 +24,7 @@ func TestEarlyCommitSectionMatchesGoldenBytes(t *testing.T) {
 	}
 	var read EarlyCommitSection
 	if ok, err := read.Parse(got); !ok || err != nil || !reflect.DeepEqual(read, s) {
-		t.Errorf("reads %+v, %v, %v", read, ok, err)
+		t.Errorf("Parse() produced %+v and returned %v, %v; want the original section", read, ok, err)
 	}
 }
 
@@ -42,25 +42,25 @@ func TestEarlyCommitSectionRejectsMalformedInput(t *testing.T) {
 	more := func(b []byte) []byte { return append(b, 1) }
 	for what, change := range map[string]func([]byte) []byte{
 		"short": func(b []byte) []byte { return b[:20] }, "more": more, "an unknown flag": set(0, 2),
-		"a question that is not there": set(4, 2), "first behind last": set(16, 9), "a disk without a term": set(8, 0),
-		"committable behind last": set(40, 9),
+		"count exceeds the read requests present": set(4, 2), "first index above last index": set(16, 9), "log position without a term": set(8, 0),
+		"committable index above last index": set(40, 9),
 	} {
 		if ok, err := parse(earlyVersion, change); ok || err == nil {
-			t.Errorf("%s: taken", what)
+			t.Errorf("%s: Parse accepted the section, want an error", what)
 		}
 	}
 	if ok, err := parse(0, same); ok || err == nil {
-		t.Error("version 0 is taken")
+		t.Error("Parse accepted version 0")
 	}
 	if ok, err := parse(earlyVersion+1, more); !ok || err != nil {
-		t.Errorf("a later version is not read: %v", err)
+		t.Errorf("Parse rejected a later version: %v", err)
 	}
 	if ok, err := new(EarlyCommitSection).Parse(nil); ok || err != nil {
-		t.Errorf("no section: %v, %v", ok, err)
+		t.Errorf("Parse(nil) = %v, %v, want false, nil", ok, err)
 	}
 }
 
-// FuzzEarlyCommitEncodingIsCanonical: what is taken has one encoding.
+// Every section that Parse accepts must re-encode to the same bytes.
 func FuzzEarlyCommitEncodingIsCanonical(f *testing.F) {
 	for _, s := range []EarlyCommitSection{{}, {ClientWaiting: true, Disk: DiskLog{2, 3, 4, 1}, ReadSeq: 5, PeerReads: []ReadRequest{{1, 2, 3}, {4, 5, 6}}}} {
 		f.Add(s.AppendSection(nil)[fabric.SectionHeaderLen:])
@@ -71,7 +71,7 @@ func FuzzEarlyCommitEncodingIsCanonical(f *testing.F) {
 		if ok, err := s.Parse(row); ok != (err == nil) {
 			t.Fatal(ok, err)
 		} else if ok && !bytes.Equal(s.AppendSection(nil), row) {
-			t.Fatalf("%x is encoded as %x", row, s.AppendSection(nil))
+			t.Fatalf("%x was re-encoded as %x", row, s.AppendSection(nil))
 		}
 	})
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// AppendPatch appends the part of m that belongs to its destination alone: at
-// most fabric.MaxPatch bytes.
+// AppendPatch appends the patch of m to dst. The patch holds the fields that are specific to the
+// destination, and takes at most fabric.MaxPatch bytes.
 func AppendPatch(dst []byte, m *raftpb.Message) []byte {
 	return appendPatch(dst, m, needsProto(m))
 }
@@ -21,7 +21,8 @@ func AppendPatch(dst []byte, m *raftpb.Message) []byte {
 func appendPatch(dst []byte, m *raftpb.Message, asProto bool) []byte {
 	le := binary.LittleEndian
 	dst = append(dst, make([]byte, patchFixed)...)
-	fixed := (*[patchFixed]byte)(dst[len(dst)-patchFixed:]) // written in place: a copy would wait for each of the small stores
+	// Write in place, because copying from a temporary would stall on each of the small stores.
+	fixed := (*[patchFixed]byte)(dst[len(dst)-patchFixed:])
 	var flags uint16
 	put := func(at int, v *uint64, flag uint16) {
 		if v != nil {
@@ -77,7 +78,7 @@ func patchTypeOf(m *raftpb.Message) byte {
 
 // PatchHeader is a parsed patch. Fields that are not set are zero.
 type PatchHeader struct {
-	// Type is -1 if only the body tells it.
+	// Type is -1 if the type is stored only in the body.
 	Type       raftpb.MessageType
 	From, To   fabric.MemberID
 	Term       uint64
@@ -87,8 +88,8 @@ type PatchHeader struct {
 	RejectHint uint64
 	Vote       uint64
 	Reject     bool
-	// Context points into the parsed bytes. In the protobuf form it is in the
-	// body instead.
+	// Context aliases the parsed bytes. It is nil in the protobuf form, which stores the context in
+	// the body.
 	Context []byte
 
 	flags uint16
@@ -97,17 +98,17 @@ type PatchHeader struct {
 // IsProto reports whether the body holds the message as protobuf.
 func (h *PatchHeader) IsProto() bool { return h.flags&patchProto != 0 }
 
-// ParsePatch parses a patch, in a few nanoseconds and without allocating, so
-// that a message can be refused before its body is touched.
+// ParsePatch decodes the patch b into h. It takes a few nanoseconds and does not allocate, so
+// callers can reject a message before reading its body.
 func ParsePatch(b []byte, h *PatchHeader) error {
 	if len(b) == 0 {
-		return badMessage("no patch")
+		return badMessage("empty patch")
 	}
 	if b[0] != patchVersion {
-		return fmt.Errorf("%w: %d, this member speaks %d", ErrMessageVersion, b[0], patchVersion)
+		return fmt.Errorf("%w: got %d, want %d", ErrMessageVersion, b[0], patchVersion)
 	}
 	if len(b) < patchFixed {
-		return badMessage("patch of %d bytes", len(b))
+		return badMessage("patch of %d bytes is truncated", len(b))
 	}
 	le := binary.LittleEndian
 	*h = PatchHeader{
@@ -131,7 +132,7 @@ func ParsePatch(b []byte, h *PatchHeader) error {
 		return badMessage("patch of %d bytes ends before Vote", len(b))
 	}
 	if len(rest) != int(le.Uint16(b[4:])) {
-		return badMessage("patch says %d bytes of context, has %d", le.Uint16(b[4:]), len(rest))
+		return badMessage("patch declares %d bytes of context but has %d", le.Uint16(b[4:]), len(rest))
 	}
 	if h.flags&patchContext != 0 {
 		h.Context = slices.Clip(rest)
@@ -147,21 +148,21 @@ func (h *PatchHeader) checkFlags(context, reserved uint16) error {
 	case h.From != 0 && !set(patchFrom), h.To != 0 && !set(patchTo), h.Term != 0 && !set(patchTerm),
 		h.Index != 0 && !set(patchIndex), h.LogTerm != 0 && !set(patchLogTerm), h.Commit != 0 && !set(patchCommit),
 		set(patchRejected) && !set(patchReject):
-		return badMessage("a field of the patch has a value and is not set")
+		return badMessage("patch field is nonzero but its presence flag is clear")
 	case context > maxPatchContext, context > 0 && !set(patchContext), set(patchContext) && set(patchProto):
-		return badMessage("patch with a context of %d bytes and flags %#x", context, h.flags)
+		return badMessage("invalid context length %d for patch flags %#x", context, h.flags)
 	}
 	if h.Type == patchTypeInBody {
 		if !set(patchProto) {
-			return badMessage("no message type")
+			return badMessage("missing message type")
 		}
 		h.Type = -1
 	}
 	return nil
 }
 
-// AppendBody appends the part of m that it shares with others (see Batch.Add).
-// What is longer than fabric.MaxBody no port accepts.
+// AppendBody appends the body of m to dst. Messages with the same entries can share a body (see
+// Batch.Add). Ports reject bodies longer than fabric.MaxBody.
 func AppendBody(dst []byte, m *raftpb.Message) []byte {
 	return appendBody(dst, m, needsProto(m))
 }
@@ -223,7 +224,7 @@ func entryNeedsProto(e *raftpb.Entry) bool {
 	return e.Type != nil && uint32(*e.Type) > 255 || hasUnknown(e, entryUnknown)
 }
 
-// appendProto appends all of m but its entries, with the length in front.
+// appendProto appends m without its entries as length-prefixed protobuf.
 func appendProto(dst []byte, m *raftpb.Message) []byte {
 	rest := raftpb.Message{
 		Type: m.Type, To: m.To, From: m.From, Term: m.Term, LogTerm: m.LogTerm, Index: m.Index, Commit: m.Commit, Vote: m.Vote,
@@ -237,8 +238,8 @@ func appendProto(dst []byte, m *raftpb.Message) []byte {
 	return dst
 }
 
-// appendMarshal panics on what cannot happen: raft's messages have neither
-// required fields nor strings.
+// appendMarshal appends m as protobuf. It panics if marshaling fails, which cannot happen because
+// raft's messages have no required fields and no strings.
 func appendMarshal(dst []byte, m proto.Message) []byte {
 	dst, err := proto.MarshalOptions{Deterministic: true}.MarshalAppend(dst, m)
 	if err != nil {
@@ -247,27 +248,28 @@ func appendMarshal(dst []byte, m proto.Message) []byte {
 	return dst
 }
 
-// Batch makes frames of messages, for one call of a port. Equal MsgApps to several members
-// become one frame. The zero value is ready; it is not safe for concurrent use.
+// A Batch encodes messages into frames for a single call to Port.Send. MsgApps that carry the same
+// entries to several members share one frame. The zero value is ready to use. A Batch is not safe
+// for concurrent use.
 type Batch struct {
-	// Out is what the port is given.
+	// Out holds the frames to pass to the port.
 	Out   []fabric.Outgoing
-	msgs  []*raftpb.Message // that Out[i]'s body was made of, nil where no other message can have it
-	refs  [][]int           // by frame and destination: what Add was told
+	msgs  []*raftpb.Message // the message behind Out[i].Body, or nil if the body cannot be shared
+	refs  [][]int           // the ref arguments of Add, indexed by frame and destination
 	bytes []byte
 }
 
 const (
-	// maxShareLookback bounds how many frames are looked at for the same body: raft appends to each
-	// follower in turn.
+	// maxShareLookback limits how many recent frames Add searches for a shareable body. A short
+	// search is enough because raft sends the same entries to each follower in turn.
 	maxShareLookback = 8
-	// maxRetainedBytes bounds the bytes that a batch keeps for its next use.
+	// maxRetainedBytes limits the size of the buffer that Reset keeps for reuse.
 	maxRetainedBytes = 1 << 20
 )
 
-// A Label is what a frame says beside its message; see fabric.Outgoing.
+// A Label holds the frame metadata for a message. See fabric.Outgoing for the fields.
 type Label struct {
-	// Shareable is what MaxSize says; Add looks where it is false.
+	// Shareable is the second result of MaxSize. If it is false, Add inspects the message itself.
 	Shareable bool
 
 	Class     fabric.Class
@@ -275,12 +277,13 @@ type Label struct {
 	Stream    uint64
 	Timestamp fabric.Timestamp
 	Ticket    uint64
-	// Proposal numbers a proposal that may be sent again; its Number is 0 where there is none.
+	// Proposal identifies a proposal that may be retried. Its Number is zero for other messages.
 	Proposal ProposalHeader
 }
 
-// Add adds a message. A frame with several destinations has the label of the first. ref is what Ref gives back. It
-// returns how many bytes the message takes.
+// Add encodes m for the member to and returns the encoded size in bytes. A frame that is shared by
+// several destinations keeps the label of its first message. The caller can retrieve ref later with
+// Ref.
 func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (size int) {
 	start, asProto := len(b.bytes), !l.Shareable && needsProto(m)
 	if l.Proposal.Number != 0 || l.Proposal.Returned {
@@ -305,7 +308,7 @@ func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (s
 	if n == cap(b.Out) {
 		b.Out = append(b.Out, fabric.Outgoing{})
 	}
-	b.Out = b.Out[:n+1] // with the slices of the one that stood there before
+	b.Out = b.Out[:n+1] // Reuse the slices of the frame that previously occupied this slot.
 	if n == len(b.refs) {
 		b.refs = append(b.refs, nil)
 	}
@@ -320,12 +323,13 @@ func (b *Batch) Add(to fabric.MemberID, m *raftpb.Message, l *Label, ref int) (s
 	return len(patch) + len(f.Body)
 }
 
-// Ref is what Add was told of a message, by its frame and destination.
+// Ref returns the ref that was passed to Add for the given frame index and destination.
 func (b *Batch) Ref(frame int, to fabric.MemberID) int {
 	return b.refs[frame][slices.Index(b.Out[frame].To, to)]
 }
 
-// Reset forgets all messages. The port has copied what it took.
+// Reset empties the batch for reuse. It may be called as soon as Port.Send returns, because the
+// port copies the frames that it accepts.
 func (b *Batch) Reset() {
 	clear(b.msgs)
 	b.Out, b.msgs, b.bytes = b.Out[:0], b.msgs[:0], b.bytes[:0]

@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// FuzzCodec: whatever protobuf can express survives the codec.
+// FuzzCodec checks that every message that protobuf can express survives a round trip.
 func FuzzCodec(f *testing.F) {
 	for _, m := range codecSamples() {
 		b, err := proto.Marshal(m)
@@ -31,7 +31,7 @@ func FuzzCodec(f *testing.F) {
 		err := roundTrip(&d, &m)
 		if nested(&m) > MaxNested {
 			if !errors.Is(err, ErrBadMessage) {
-				t.Fatalf("%d nested messages: %v", nested(&m), err)
+				t.Fatalf("round trip with %d nested messages returned %v, want ErrBadMessage", nested(&m), err)
 			}
 		} else if err != nil {
 			t.Fatal(err)
@@ -47,8 +47,8 @@ func nested(m *raftpb.Message) int {
 	return n
 }
 
-// FuzzDecode: no bytes make the decoder panic or take memory that they did not
-// pay for, and what is accepted has one encoding.
+// FuzzDecode checks that no input makes the decoder panic or allocate disproportionately, and that
+// accepted input is canonical.
 func FuzzDecode(f *testing.F) {
 	for _, m := range codecSamples() {
 		fr := encodeFrame(m)
@@ -61,11 +61,11 @@ func FuzzDecode(f *testing.F) {
 		m, err := d.Decode(&fabric.Frame{Patch: patch, Body: body})
 		runtime.ReadMemStats(&after)
 		if took := after.TotalAlloc - before.TotalAlloc; took > uint64(512<<10+16*(len(patch)+len(body))) {
-			t.Fatalf("%d bytes took %d of memory", len(patch)+len(body), took)
+			t.Fatalf("decoding %d bytes allocated %d bytes", len(patch)+len(body), took)
 		}
 		if err != nil {
 			if !errors.Is(err, ErrBadMessage) && !errors.Is(err, ErrMessageVersion) {
-				t.Fatalf("untyped error: %v", err)
+				t.Fatalf("Decode returned %v, want ErrBadMessage or ErrMessageVersion", err)
 			}
 			return
 		}
@@ -73,8 +73,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// checkReencoding: identical bytes, but for what went through protobuf, which
-// has many encodings: there the message must be equal.
+// checkReencoding checks that m re-encodes to patch and body. Protobuf has no canonical encoding,
+// so parts in protobuf form only have to decode to an equal message.
 func checkReencoding(t *testing.T, m *raftpb.Message, patch, body []byte) {
 	var h PatchHeader
 	if err := ParsePatch(patch, &h); err != nil {
@@ -82,15 +82,15 @@ func checkReencoding(t *testing.T, m *raftpb.Message, patch, body []byte) {
 	}
 	again := encodeFrame(m)
 	if !h.IsProto() && !bytes.Equal(again.Patch, patch) {
-		t.Fatalf("patch %x is encoded as %x", patch, again.Patch)
+		t.Fatalf("patch %x was re-encoded as %x", patch, again.Patch)
 	}
 	if !h.IsProto() && !hasProtoEntries(body) && !bytes.Equal(again.Body, body) {
-		t.Fatalf("body %x is encoded as %x", body, again.Body)
+		t.Fatalf("body %x was re-encoded as %x", body, again.Body)
 	}
 	var d Decoder
 	m2, err := d.Decode(again)
 	if err != nil || !proto.Equal(m, m2) {
-		t.Fatalf("%v becomes %v, %v", m, m2, err)
+		t.Fatalf("round trip of %v returned %v, %v", m, m2, err)
 	}
 }
 

@@ -7,53 +7,61 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// RollbackSection is how far a member has come, and what it knows of others' earlier processes: so one is found out whose disk has
-// less than it had (internal/engine/rollback.go).
+// RollbackSection is the row section with which members detect that a disk was rolled back, for
+// example by restoring a backup. It holds the member's own log position and what the member
+// remembers about earlier incarnations of its peers. See docs/decisions/0010-disk-rollback.md.
 //
-// Section SectionRollback, version 1. A spot takes 24 bytes: its three fields in their order.
+// Version 1 of fabric.SectionRollback has this layout. A LogPosition is encoded as its three fields
+// in order.
 //
-//	offset  size  field           moves
-//	     0     4  flags           any: 1 asks, 2 came back with less, this moment or a while ago
-//	     4     4  answers         any: how many there are
-//	     8    24  spot            term: rises; last entry: any
-//	    32     8  epoch           rises
-//	    40    24  start           only with a flag. Never moves
-//	    64    24  had             only with flag 2
-//	    88     8  bar             only with flag 2. 0: it is mended
-//	       + 48n  answers: member, incarnation, past, bar
+//	offset  size  field            notes
+//	     0     4  flags            bit 0 is Querying, bit 1 is RolledBack
+//	     4     4  n, len(Answers)
+//	     8    24  Position         Term only increases
+//	    32     8  Epoch            only increases
+//	    40    24  Start            present if either flag is set; never changes
+//	    64    24  Previous         present if RolledBack is set
+//	    88     8  FenceTerm        present if RolledBack is set
+//	  next   48n  Answers          each is Member, Incarnation, Previous, FenceTerm
 //
-// A later version appends fields after the answers.
+// Later versions may append fields after the answers.
 type RollbackSection struct {
-	// Querying: the others are to say what they know of this member's earlier processes.
+	// Querying asks the peers to report the log position of this member's earlier incarnations.
 	Querying bool
 	Position LogPosition
-	// Epoch is that of the member's configuration.
+	// Epoch identifies the member's current cluster configuration.
 	Epoch uint64
-	// Start is the spot that the process began with, if it asks, or Back.
+	// Start is the position at which this incarnation started. It is set only if Querying or
+	// RolledBack is true.
 	Start LogPosition
-	// RolledBack: the member had more than it came back with, namely Had. Bar is not 0 until it is mended.
+	// RolledBack is true if the member restarted behind Previous, a position that it had reached
+	// earlier. It stays true for a while after recovery. FenceTerm is nonzero until the member has
+	// recovered, which requires a leader of a higher term.
 	RolledBack bool
 	Previous   LogPosition
 	FenceTerm  uint64
 	Answers    []RollbackAnswer
 }
 
-// LogPosition is how far a member has come: the greatest term in which its raft has spoken, pre-votes left out, and the last entry on
-// its disk.
+// LogPosition describes a member's durable progress. Term is the highest term in which the member
+// has sent a raft message, not counting pre-votes. LastTerm and LastIndex identify the last entry
+// on its disk.
 type LogPosition struct{ Term, LastTerm, LastIndex uint64 }
 
-// RollbackAnswer is what a member knows of another one's earlier processes.
+// RollbackAnswer reports what a member remembers about the earlier incarnations of a peer.
 type RollbackAnswer struct {
 	Member fabric.MemberID
-	// Incarnation is that of the process that asks.
+	// Incarnation is the peer's incarnation that sent the query.
 	Incarnation uint64
-	// Previous is the greatest spot of those before it.
+	// Previous is the highest position reached by the peer's earlier incarnations.
 	Previous LogPosition
-	// FenceTerm is not 0 if that process has less than they had. Then it is the greatest term that the answering member knows.
+	// FenceTerm is zero unless the querying incarnation is behind Previous. In that case it is the
+	// highest term known to the answering member.
 	FenceTerm uint64
 }
 
-// Before reports whether the last entry of s is below that of o, as raft compares logs.
+// Before reports whether the log at s is less up to date than the log at o, by raft's rule for
+// comparing logs.
 func (s LogPosition) Before(o LogPosition) bool {
 	return s.LastTerm < o.LastTerm || s.LastTerm == o.LastTerm && s.LastIndex < o.LastIndex
 }
@@ -78,7 +86,7 @@ func parsePosition(b []byte) LogPosition {
 	return LogPosition{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:])}
 }
 
-// Len is what the section takes in a row, without answers.
+// Len returns the encoded size of the section in bytes, including its header but not the answers.
 func (s *RollbackSection) Len() int {
 	switch {
 	case s.RolledBack:
@@ -89,8 +97,9 @@ func (s *RollbackSection) Len() int {
 	return fabric.SectionHeaderLen + rollbackFixedLen
 }
 
-// AppendSection appends the section, with its header, to a row's sections, and as many answers as there is room for in a row. It
-// begins with another one each time that first is another number.
+// AppendSection appends the section, including its header, to dst. It includes as many answers as
+// fit in the row, starting at index first modulo len(s.Answers). Callers vary first so that every
+// answer is eventually sent.
 func (s *RollbackSection) AppendSection(dst []byte, first uint64) []byte {
 	var room [rollbackMaxLen + 4*answerLen]byte
 	le, flags := binary.LittleEndian, uint32(0)
@@ -118,7 +127,8 @@ func (s *RollbackSection) AppendSection(dst []byte, first uint64) []byte {
 	return fabric.AppendSection(dst, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion, Value: v})
 }
 
-// Parse reads the section of a row, and reports whether it has one. It uses the memory of s.Answers again.
+// Parse decodes the section from the sections of a row, and reports whether it is present and
+// valid. It reuses the backing array of s.Answers.
 func (s *RollbackSection) Parse(sections []byte) (ok bool, err error) {
 	section, ok := fabric.FindSection(sections, fabric.SectionRollback)
 	if !ok {
@@ -126,14 +136,14 @@ func (s *RollbackSection) Parse(sections []byte) (ok bool, err error) {
 	}
 	b, le := section.Value, binary.LittleEndian
 	if section.Version < rollbackVersion || len(b) < rollbackFixedLen {
-		return false, fmt.Errorf("memory section of version %d with %d bytes", section.Version, len(b))
+		return false, fmt.Errorf("invalid rollback section: version %d with %d bytes", section.Version, len(b))
 	}
 	flags, answers := le.Uint32(b), uint64(le.Uint32(b[4:]))
 	*s = RollbackSection{Querying: flags&rollbackQuerying != 0, RolledBack: flags&rollbackDetected != 0, Answers: s.Answers[:0]}
 	begin := uint64(s.Len() - fabric.SectionHeaderLen)
 	end := begin + answers*answerLen
 	if end > uint64(len(b)) || section.Version == rollbackVersion && (end != uint64(len(b)) || flags&^(rollbackQuerying|rollbackDetected) != 0) {
-		return false, fmt.Errorf("memory section of version %d with %d bytes, flags %#x and %d answers", section.Version, len(b), flags, answers)
+		return false, fmt.Errorf("invalid rollback section: version %d with %d bytes, flags %#x and %d answers", section.Version, len(b), flags, answers)
 	}
 	s.Position, s.Epoch = parsePosition(b[8:]), le.Uint64(b[32:])
 	if s.Querying || s.RolledBack {

@@ -8,7 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestRollbackSectionMatchesGoldenBytes holds the bytes of the section: they are what members of other versions read.
+// The encoding must not change, because members running other versions read it.
 func TestRollbackSectionMatchesGoldenBytes(t *testing.T) {
 	words := func(n ...byte) (all []byte) {
 		for _, v := range n {
@@ -32,12 +32,12 @@ func TestRollbackSectionMatchesGoldenBytes(t *testing.T) {
 		}
 		var read RollbackSection
 		if ok, err := read.Parse(got); !ok || err != nil || !reflect.DeepEqual(read, c.s) {
-			t.Errorf("reads %+v, %v, %v", read, ok, err)
+			t.Errorf("Parse() produced %+v and returned %v, %v; want the original section", read, ok, err)
 		}
 	}
 }
 
-// TestRollbackSectionRotatesAnswersWhenRowIsFull: a row has as many answers as there is room for, and all of them in turn.
+// A row must carry as many answers as fit, and successive rows must cover all answers.
 func TestRollbackSectionRotatesAnswersWhenRowIsFull(t *testing.T) {
 	s := RollbackSection{Querying: true}
 	for i := range 31 {
@@ -49,14 +49,14 @@ func TestRollbackSectionRotatesAnswersWhenRowIsFull(t *testing.T) {
 		row := s.AppendSection(bytes.Clone(others), version)
 		var read RollbackSection
 		if ok, err := read.Parse(row); !ok || err != nil || len(row) > fabric.MaxRowSections || len(read.Answers) < 8 {
-			t.Fatalf("%d bytes with %d answers: %v", len(row), len(read.Answers), err)
+			t.Fatalf("got a row of %d bytes with %d answers and error %v, want at least 8 answers within the size limit", len(row), len(read.Answers), err)
 		}
 		for _, a := range read.Answers {
 			seen[a.Member] = true
 		}
 	}
 	if len(seen) != len(s.Answers) {
-		t.Errorf("%d members are answered", len(seen))
+		t.Errorf("only %d members received an answer, want all", len(seen))
 	}
 }
 
@@ -64,21 +64,21 @@ func TestRollbackSectionRejectsMalformedInput(t *testing.T) {
 	good := RollbackSection{Querying: true, Answers: []RollbackAnswer{{Member: 1}}}
 	value := good.AppendSection(nil, 0)[fabric.SectionHeaderLen:]
 	for what, b := range map[string][]byte{
-		"short": value[:39], "without its answer": value[:len(value)-1], "more": append(bytes.Clone(value), 1),
-		"an unknown flag": append([]byte{4}, value[1:]...), "an answer that is not there": append([]byte{1, 0, 0, 0, 2}, value[5:]...),
+		"short": value[:39], "truncated answer": value[:len(value)-1], "more": append(bytes.Clone(value), 1),
+		"an unknown flag": append([]byte{4}, value[1:]...), "count exceeds the answers present": append([]byte{1, 0, 0, 0, 2}, value[5:]...),
 	} {
 		row := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion, Value: b})
 		if ok, err := new(RollbackSection).Parse(row); ok || err == nil {
-			t.Errorf("%s: taken", what)
+			t.Errorf("%s: Parse accepted the section, want an error", what)
 		}
 	}
 	later := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionRollback, Version: rollbackVersion + 1, Value: append(bytes.Clone(value), 1)})
 	if ok, err := new(RollbackSection).Parse(later); !ok || err != nil {
-		t.Errorf("a later version is not read: %v", err)
+		t.Errorf("Parse rejected a later version: %v", err)
 	}
 }
 
-// FuzzRollbackEncodingIsCanonical: what is taken has one encoding.
+// Every section that Parse accepts must re-encode to the same bytes.
 func FuzzRollbackEncodingIsCanonical(f *testing.F) {
 	for _, s := range []RollbackSection{{}, {Querying: true, Answers: []RollbackAnswer{{Member: 1}, {Member: 2}}}, {RolledBack: true, FenceTerm: 3}} {
 		f.Add(s.AppendSection(nil, 0)[fabric.SectionHeaderLen:])
@@ -89,7 +89,7 @@ func FuzzRollbackEncodingIsCanonical(f *testing.F) {
 		if ok, err := s.Parse(row); ok != (err == nil) {
 			t.Fatal(ok, err)
 		} else if ok && len(row) <= fabric.MaxRowSections && !bytes.Equal(s.AppendSection(nil, 0), row) {
-			t.Fatalf("%x is encoded as %x", row, s.AppendSection(nil, 0))
+			t.Fatalf("%x was re-encoded as %x", row, s.AppendSection(nil, 0))
 		}
 	})
 }

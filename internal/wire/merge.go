@@ -9,44 +9,45 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Merger makes one MsgApp of several that continue each other. raft sends one for
-// each proposal, so that a Ready of a leader with many clients holds a dozen for
-// each follower: every one of them is a message for the follower's raft to step
-// through, and an answer of which only the last one counts.
+// A Merger combines consecutive MsgApps to the same follower into one message. Raft sends a MsgApp
+// for each proposal, so one Ready of a busy leader can hold a dozen per follower. The follower
+// would have to step through and acknowledge each of them, although only the last acknowledgment
+// matters.
 //
-// A follower that steps through the merged message is where it would be after the
-// others in their order: the first one's (Index, LogTerm) is what has to match, the
-// entries are the same, the commit index is the last one's, and so is the index of
-// the accept. If the first is rejected, all are. One thing has to be seen to: raft
-// takes nothing of a MsgApp whose Index is below what it has committed, so that a run
-// begins only at or above its commit index. (Should a former leader have told more, the
-// next message is rejected and the leader goes back, as after a loss.)
+// The merged message leaves the follower in the same state as the original sequence. It has the
+// Index and LogTerm of the first message, the entries of all, and the commit index of the last, so
+// it is acknowledged with the same final index. If the first message would be rejected, so would
+// the rest.
 //
-// The zero value is ready. It is not safe for concurrent use.
+// Raft ignores the entries of a MsgApp whose Index is below the follower's commit index. A run of
+// merged messages therefore starts only at a message whose Index is at least its Commit. If the
+// follower learned a higher commit index from an earlier leader, it rejects the next message and
+// the leader retries, as it does after a loss.
+//
+// The zero value is ready to use. A Merger is not safe for concurrent use.
 type Merger struct {
 	out  []*raftpb.Message
 	runs []mergeRun
 }
 
-// mergeRun is the newest MsgApp to one follower.
+// mergeRun tracks the latest MsgApp to one follower.
 type mergeRun struct {
 	to    uint64
-	at    int  // in out; -1: nothing may be added to it
-	owned bool // it was made here
-	size  int  // bytes of its entries, headers included
+	at    int  // index in Merger.out, or -1 if the message cannot be extended
+	owned bool // whether the Merger allocated the message and may modify it
+	size  int  // encoded size of the entries, including their headers
 }
 
 const (
-	// maxMergedBytes bounds the entries of a merged message: it is to be on its way
-	// before the next ones are there.
+	// maxMergedBytes limits the entries of a merged message, so that transmission can begin before
+	// later entries are encoded.
 	maxMergedBytes = 64 << 10
-	// mergedEntries is how many entries a merged message begins with room for.
+	// mergedEntries is the initial capacity of a merged message's entry slice.
 	mergedEntries = 16
 )
 
-// Merge returns the messages to send for msgs, which it leaves as they are. The
-// slice is valid until Merge or Release is called, the messages as long as anybody
-// wants them.
+// Merge returns the messages to send in place of msgs, which it does not modify. The returned slice
+// is valid until the next call to Merge or Release, but the messages in it may be retained.
 func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
 	if !mayRepeat(msgs) {
 		return msgs
@@ -75,7 +76,8 @@ func (g *Merger) Merge(msgs []*raftpb.Message) []*raftpb.Message {
 	return g.out
 }
 
-// mayRepeat reports whether a member may get more than one of the messages. raft sends to its followers in the order of their ids.
+// mayRepeat reports whether msgs may contain more than one message for the same member. The check
+// is cheap because raft sends to its followers in order of ID.
 func mayRepeat(msgs []*raftpb.Message) bool {
 	for i := 1; i < len(msgs); i++ {
 		if msgs[i].GetTo() <= msgs[i-1].GetTo() {
@@ -85,7 +87,7 @@ func mayRepeat(msgs []*raftpb.Message) bool {
 	return false
 }
 
-// Release lets go of the messages of the last call.
+// Release drops the references to the messages returned by the last call to Merge.
 func (g *Merger) Release() {
 	if len(g.out) > 0 {
 		clear(g.out)
@@ -102,7 +104,7 @@ func (g *Merger) run(to uint64) *mergeRun {
 	return &g.runs[i]
 }
 
-// extend has the message of a run say what m says as well.
+// extend adds the entries and commit index of m to the run's message.
 func (g *Merger) extend(r *mergeRun, m *raftpb.Message) {
 	a := g.out[r.at]
 	if !r.owned {
@@ -115,13 +117,14 @@ func (g *Merger) extend(r *mergeRun, m *raftpb.Message) {
 	a.Entries, a.Commit = append(a.Entries, m.Entries...), m.Commit
 }
 
-// mergeable reports whether m has the fields that raft gives a MsgApp, and no others that a patch has room for.
+// mergeable reports whether m has exactly the header fields that raft sets on a MsgApp.
 func mergeable(m *raftpb.Message) bool {
 	return m.Term != nil && m.From != nil && m.Index != nil && m.LogTerm != nil && m.Commit != nil &&
 		m.Vote == nil && m.Reject == nil && m.RejectHint == nil && m.Context == nil
 }
 
-// continues reports whether b says what comes right after a. Both are mergeable.
+// continues reports whether b starts immediately after the last entry of a. Both messages must be
+// mergeable.
 func continues(a, b *raftpb.Message) bool {
 	last, term := *a.Index, *a.LogTerm
 	if n := len(a.Entries); n > 0 {
@@ -130,7 +133,7 @@ func continues(a, b *raftpb.Message) bool {
 	return *b.Index == last && *b.LogTerm == term && *b.Term == *a.Term && *b.From == *a.From && *b.Commit >= *a.Commit
 }
 
-// EntriesSize is what the entries of m take.
+// EntriesSize returns the encoded size of the entries of m in bytes.
 func EntriesSize(m *raftpb.Message) int {
 	n := len(m.Entries) * entryHeader
 	for _, e := range m.Entries {
@@ -139,7 +142,8 @@ func EntriesSize(m *raftpb.Message) int {
 	return n
 }
 
-// MaxSize is no less than what m takes as patch and body. shareable: that body may be one of others, too (see Batch.Add).
+// MaxSize returns an upper bound on the encoded size of m, and reports whether its body can be
+// shared with other messages (see Batch.Add).
 func MaxSize(m *raftpb.Message) (size int, shareable bool) {
 	size = EntriesSize(m) + len(m.Context) + fabric.MaxPatch
 	if needsProto(m) {

@@ -39,22 +39,22 @@ func TestMergeCombinesOnlyConsecutiveAppends(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		in   []*raftpb.Message
-		want []int // how many of in each message stands for
+		want []int // for each output message, the number of input messages merged into it
 	}{
 		{"nothing", nil, nil},
 		{"one", []*raftpb.Message{first}, []int{1}},
-		{"entries, more entries, a commit index", []*raftpb.Message{first, second, third}, []int{3}},
-		{"a commit index, then entries", []*raftpb.Message{third, appMsg(2, 8, 9, 7, 9)}, []int{2}},
-		{"something else between them", []*raftpb.Message{first, beat, second, third}, []int{1, 1, 2}},
-		{"a gap", []*raftpb.Message{first, third}, []int{1, 1}},
-		{"what may be committed there already", []*raftpb.Message{appMsg(2, 5, 8, 6, 9), second}, []int{1, 1}},
-		{"again from the start", []*raftpb.Message{first, first}, []int{1, 1}},
-		{"another term of the log", []*raftpb.Message{first, with(second, func(m *raftpb.Message) { m.LogTerm = new(uint64(8)) })}, []int{1, 1}},
-		{"another term", []*raftpb.Message{first, with(second, func(m *raftpb.Message) { m.Term = new(uint64(10)) })}, []int{1, 1}},
-		{"a commit index that falls", []*raftpb.Message{first, with(second, func(m *raftpb.Message) { m.Commit = new(uint64(3)) })}, []int{1, 1}},
-		{"a field that raft does not set", []*raftpb.Message{first, with(second, func(m *raftpb.Message) { m.Context = []byte{1} })}, []int{1, 1}},
-		{"a field that is missing", []*raftpb.Message{first, with(second, func(m *raftpb.Message) { m.Commit = nil })}, []int{1, 1}},
-		{"too much for one", []*raftpb.Message{large(2, 1), large(2, 2), large(2, 3)}, []int{1, 1, 1}},
+		{"entries followed by a commit update", []*raftpb.Message{first, second, third}, []int{3}},
+		{"commit update followed by entries", []*raftpb.Message{third, appMsg(2, 8, 9, 7, 9)}, []int{2}},
+		{"heartbeat between appends", []*raftpb.Message{first, beat, second, third}, []int{1, 1, 2}},
+		{"gap between appends", []*raftpb.Message{first, third}, []int{1, 1}},
+		{"first index below commit index", []*raftpb.Message{appMsg(2, 5, 8, 6, 9), second}, []int{1, 1}},
+		{"retransmission of the same append", []*raftpb.Message{first, first}, []int{1, 1}},
+		{"different log term", []*raftpb.Message{first, with(second, func(m *raftpb.Message) { m.LogTerm = new(uint64(8)) })}, []int{1, 1}},
+		{"different term", []*raftpb.Message{first, with(second, func(m *raftpb.Message) { m.Term = new(uint64(10)) })}, []int{1, 1}},
+		{"decreasing commit index", []*raftpb.Message{first, with(second, func(m *raftpb.Message) { m.Commit = new(uint64(3)) })}, []int{1, 1}},
+		{"unexpected field", []*raftpb.Message{first, with(second, func(m *raftpb.Message) { m.Context = []byte{1} })}, []int{1, 1}},
+		{"missing field", []*raftpb.Message{first, with(second, func(m *raftpb.Message) { m.Commit = nil })}, []int{1, 1}},
+		{"size limit exceeded", []*raftpb.Message{large(2, 1), large(2, 2), large(2, 3)}, []int{1, 1, 1}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			before := make([]*raftpb.Message, len(c.in))
@@ -64,7 +64,7 @@ func TestMergeCombinesOnlyConsecutiveAppends(t *testing.T) {
 			var g Merger
 			got := g.Merge(c.in)
 			if len(got) != len(c.want) {
-				t.Fatalf("%d messages: %v", len(got), got)
+				t.Fatalf("Merge returned an unexpected number of messages (%d): %v", len(got), got)
 			}
 			for i, at := 0, 0; i < len(got); i++ {
 				part := c.in[at : at+c.want[i]]
@@ -78,14 +78,15 @@ func TestMergeCombinesOnlyConsecutiveAppends(t *testing.T) {
 			}
 			for i, m := range c.in {
 				if !proto.Equal(m, before[i]) {
-					t.Errorf("the caller's message %d has changed to %v", i, m)
+					t.Errorf("Merge modified input message %d to %v", i, m)
 				}
 			}
 		})
 	}
 }
 
-// Each follower has a run of its own, and what all get is still encoded once.
+// Appends are merged separately for each follower, but the merged messages must still share one
+// encoded body.
 func TestMergedAppendsStillShareOneBody(t *testing.T) {
 	var in []*raftpb.Message
 	for i := range uint64(5) {
@@ -102,21 +103,21 @@ func TestMergedAppendsStillShareOneBody(t *testing.T) {
 	var g Merger
 	got := g.Merge(in)
 	if len(got) != 4 {
-		t.Fatalf("%d messages for four followers", len(got))
+		t.Fatalf("Merge returned %d messages, want one for each of the four followers", len(got))
 	}
 	for i, m := range got {
 		if m.GetTo() != uint64(i+2) || len(m.Entries) != 5 || i > 0 && !shareFrame(got[0], m) {
-			t.Errorf("to %d: %v", i+2, m)
+			t.Errorf("message to member %d is %v, want 5 entries in a shareable body", i+2, m)
 		}
 	}
 	kept := got[0]
 	g.Merge(in[:8])
 	if len(kept.Entries) != 5 || kept.GetTo() != 2 {
-		t.Errorf("a message that was kept has changed: %v", kept)
+		t.Errorf("a later call to Merge modified a retained message: %v", kept)
 	}
 }
 
-// followerRun is a real follower with a log, and what it says.
+// followerRun is a real raft follower together with its observed output.
 type followerRun struct {
 	rn      *raft.RawNode
 	storage *raft.MemoryStorage
@@ -145,7 +146,7 @@ func newFollowerRun(t *testing.T, terms []uint64) *followerRun {
 	return f
 }
 
-// step takes messages and writes what comes of them, as etcd does.
+// step passes msgs to the follower and persists the resulting entries, as etcd does.
 func (f *followerRun) step(t *testing.T, msgs []*raftpb.Message) {
 	for _, m := range msgs {
 		if err := f.rn.Step(proto.CloneOf(m)); err != nil {
@@ -178,11 +179,11 @@ func (f *followerRun) String() string {
 	return fmt.Sprintf("commit %d, accepts %d, log %s", f.commit, f.accept, strings.Join(data, " "))
 }
 
-// mergeWorld is a leader's log, a follower's that may have lost its way, and
-// messages as a leader sends them: one after the other, now and then from an earlier
-// index on, to a follower that may lack what comes before.
+// mergeWorld generates a follower's log, which may be short or diverge from the leader's, and
+// batches of MsgApps from the leader. The appends are mostly consecutive but occasionally restart
+// from an earlier index.
 func mergeWorld(r *rand.Rand) (follower []uint64, batches [][]*raftpb.Message) {
-	var leader []uint64 // terms from index 2 on
+	var leader []uint64 // the term of each entry, starting at index 2
 	term := uint64(2)
 	for range 10 + r.IntN(20) {
 		if r.IntN(4) == 0 {
@@ -192,7 +193,7 @@ func mergeWorld(r *rand.Rand) (follower []uint64, batches [][]*raftpb.Message) {
 	}
 	same := r.IntN(len(leader))
 	follower = slices.Clone(leader[:same])
-	for range r.IntN(6) { // of a leader that nobody else followed: its terms are odd
+	for range r.IntN(6) { // Add divergent entries from a deposed leader, marked by odd terms.
 		follower = append(follower, (append([]uint64{1}, leader[:same]...)[same])|1)
 	}
 	at := func(index uint64) uint64 {
@@ -222,8 +223,9 @@ func mergeWorld(r *rand.Rand) (follower []uint64, batches [][]*raftpb.Message) {
 	return follower, batches
 }
 
-// findDivergence steps two equal followers through the messages, one as they are and one
-// merged, and says in which world they end apart.
+// findDivergence feeds two identical followers the original and the merged messages. It describes
+// the first scenario in which their states differ, if any, and counts the messages saved by
+// merging.
 func findDivergence(t *testing.T, worlds int, merge func([]*raftpb.Message) []*raftpb.Message) (where string, merged int) {
 	for seed := range worlds {
 		log, batches := mergeWorld(rand.New(rand.NewPCG(uint64(seed), 1)))
@@ -234,14 +236,14 @@ func findDivergence(t *testing.T, worlds int, merge func([]*raftpb.Message) []*r
 			plain.step(t, msgs)
 			joined.step(t, fewer)
 			if plain.String() != joined.String() {
-				return fmt.Sprintf("world %d, batch %d:\n%v\n%v, merged", seed, i, plain, joined), merged
+				return fmt.Sprintf("followers differ in scenario %d, batch %d:\nunmerged: %v\nmerged:   %v", seed, i, plain, joined), merged
 			}
 		}
 	}
 	return "", merged
 }
 
-// A real follower ends in the same place, whatever its log is like.
+// A real follower must reach the same state with and without merging, whatever its initial log.
 func TestMergingDoesNotChangeFollowerState(t *testing.T) {
 	var g Merger
 	where, merged := findDivergence(t, 3000, g.Merge)
@@ -249,14 +251,14 @@ func TestMergingDoesNotChangeFollowerState(t *testing.T) {
 		t.Error(where)
 	}
 	if merged < 1000 {
-		t.Errorf("only %d messages were merged into others", merged)
+		t.Errorf("only %d messages were merged, want at least 1000", merged)
 	}
 }
 
-// The control: what ignores a gap, or forgets the last commit index, is noticed.
+// This negative control checks that findDivergence detects incorrect ways of merging.
 func TestMergeCheckDetectsInjectedBugs(t *testing.T) {
 	for name, wrong := range map[string]func(msgs []*raftpb.Message) []*raftpb.Message{
-		"a gap": func(msgs []*raftpb.Message) []*raftpb.Message {
+		"merges across a gap": func(msgs []*raftpb.Message) []*raftpb.Message {
 			all := proto.CloneOf(msgs[0])
 			for _, m := range msgs[1:] {
 				all.Entries, all.Commit = append(all.Entries, m.Entries...), m.Commit
@@ -267,7 +269,7 @@ func TestMergeCheckDetectsInjectedBugs(t *testing.T) {
 			}
 			return []*raftpb.Message{all}
 		},
-		"what is committed already": func(msgs []*raftpb.Message) []*raftpb.Message {
+		"merges below the commit index": func(msgs []*raftpb.Message) []*raftpb.Message {
 			var out []*raftpb.Message
 			for i, m := range msgs {
 				if i > 0 && continues(out[len(out)-1], m) {
@@ -280,7 +282,7 @@ func TestMergeCheckDetectsInjectedBugs(t *testing.T) {
 			}
 			return out
 		},
-		"the commit index": func(msgs []*raftpb.Message) []*raftpb.Message {
+		"keeps the first commit index": func(msgs []*raftpb.Message) []*raftpb.Message {
 			var g Merger
 			out := slices.Clone(g.Merge(msgs))
 			for i, m := range out {
@@ -291,7 +293,7 @@ func TestMergeCheckDetectsInjectedBugs(t *testing.T) {
 		},
 	} {
 		if where, _ := findDivergence(t, 3000, wrong); where == "" {
-			t.Errorf("%s: not noticed", name)
+			t.Errorf("injected bug %q was not detected", name)
 		}
 	}
 }

@@ -11,20 +11,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A raft message travels as two parts. The patch holds the fields that differ
-// between destinations, the body what equal messages to several followers
-// share: its entries. Body and patch become those of a fabric frame, so a
-// MsgApp to n followers is encoded once.
+// A raft message is encoded in two parts, which become the patch and the body of a fabric frame.
+// The patch holds the fields that differ between destinations. The body holds the entries, so the
+// entries of a MsgApp are encoded once for all followers.
 //
-// Both are little-endian, and there is one encoding of a message, the protobuf
-// form excepted. A nil field stays nil and an empty one empty: what is decoded
-// is proto.Equal to what was encoded.
+// All integers are little-endian. Except for the protobuf form, each message has exactly one
+// encoding. The encoding distinguishes nil fields from zero or empty ones, so a decoded message is
+// proto.Equal to the original.
 //
 // # Patch, version 1
 //
 //	offset  size  field
-//	     0     1  version: refused if not ours
-//	     1     1  message type; 255: see the body (protobuf form only)
+//	     0     1  version; any other version is rejected
+//	     1     1  message type, or 255 if it is in the body (protobuf form only)
 //	     2     2  flags
 //	     4     2  length of the context
 //	     6     2  reserved (zero)
@@ -35,53 +34,62 @@ import (
 //	    40     8  LogTerm
 //	    48     8  Commit
 //	    56     8  RejectHint, if its flag is set
-//	     –     8  Vote, if its flag is set
-//	     –     n  context
+//	  next     8  Vote, if its flag is set
+//	  next     n  Context
 //
 //	flag bit  meaning
-//	 0 … 5    From, To, Term, Index, LogTerm, Commit are set; unset ones are zero
-//	 6, 7     RejectHint, Vote are present
-//	 8, 9     Reject is set; its value
-//	 10       the context is set
-//	 11       protobuf form
-//	 12 … 15  reserved (zero)
+//	0 to 5    From, To, Term, Index, LogTerm, Commit are set; unset fields are zero
+//	6, 7      RejectHint, Vote are present
+//	8         Reject is set
+//	9         value of Reject
+//	10        Context is set
+//	11        protobuf form
+//	12 to 15  reserved (zero)
 //
-// # Body, version 1 (empty if there are no entries)
+// # Body, version 1
+//
+// The body is empty if there are no entries.
 //
 //	offset  size  field
-//	     0     4  number of entries, at least 1
+//	     0     4  n, the number of entries, at least 1
 //	     4     4  reserved (zero)
-//	     8  24·n  entry headers
-//	     –     –  the entries' data, one after the other
+//	     8   24n  entry headers
+//	  next     -  the data of all entries, concatenated
 //
-//	offset  size  entry header
-//	     0     1  flags: 0 Term, 1 Index, 2 Type, 3 Data are set; unset ones are
-//	              zero; 4: the data is the entry as protobuf, all else is zero
-//	     1     1  type
+// An entry header has this layout:
+//
+//	offset  size  field
+//	     0     1  flags
+//	     1     1  Type
 //	     2     2  reserved (zero)
 //	     4     4  length of the data
 //	     8     8  Term
 //	    16     8  Index
 //
+// Flag bits 0 to 3 indicate that Term, Index, Type and Data are set, and unset fields are zero. Bit
+// 4 indicates that the data is the whole entry as protobuf, in which case the other flags and
+// fields are zero.
+//
 // # Protobuf form
 //
-// What the patch has no room for (a snapshot, responses, unknown fields, a
-// context above maxPatchContext, an unset or large type) makes the whole
-// message but its entries travel as protobuf in the body: length 4, reserved 4
-// (zero), protobuf, then the entries as above if there are any. The patch still
-// shows all of its fields but the context; the decoder refuses a message whose
-// patch says something else than its protobuf.
+// A message uses the protobuf form if the patch cannot represent it, because it has a snapshot,
+// responses, unknown fields, a context longer than maxPatchContext, or a missing or large type. The
+// body then holds a length (4 bytes), 4 reserved zero bytes, the message without its entries as
+// protobuf, and the entries in the format above. The patch still holds all its fields except the
+// context, and the decoder rejects a message whose patch and protobuf differ.
 const (
 	patchVersion = 1
 	patchFixed   = 56
-	// maxPatchContext leaves room in fabric.MaxPatch for what comes later.
+	// maxPatchContext is the longest context stored in a patch. It leaves space within
+	// fabric.MaxPatch for future fields.
 	maxPatchContext = 512
 	patchTypeInBody = 255
 
 	bodyHeader  = 8
 	entryHeader = 24
-	// maxNested bounds the messages within the protobuf form (responses and
-	// their entries), which take far more memory than wire. raft sends none.
+	// MaxNested limits the number of nested messages (responses and their entries) in the protobuf
+	// form, because they take far more space in memory than on the wire. Raft itself sends none to
+	// its peers.
 	MaxNested = 1024
 )
 
@@ -113,25 +121,25 @@ const (
 )
 
 var (
-	// ErrBadMessage: the bytes are no raft message of this format.
+	// ErrBadMessage is returned for input that is not a valid encoding of a raft message.
 	ErrBadMessage = errors.New("malformed raft message")
-	// ErrMessageVersion: the message is of a format that this member does not
-	// speak.
-	ErrMessageVersion = errors.New("raft message of another version")
+	// ErrMessageVersion is returned for a message whose format version is not supported.
+	ErrMessageVersion = errors.New("unsupported raft message version")
 )
 
 func badMessage(format string, args ...any) error {
 	return fmt.Errorf("%w: "+format, append([]any{ErrBadMessage}, args...)...)
 }
 
-// needsProto reports whether the patch has no room for m. Entries do not
-// matter: each of them finds its own form.
+// needsProto reports whether m must be encoded in the protobuf form. It ignores the entries,
+// because the form of each entry is chosen separately.
 func needsProto(m *raftpb.Message) bool {
 	return m.Snapshot != nil || len(m.Responses) > 0 || len(m.Context) > maxPatchContext ||
 		m.Type == nil || uint32(*m.Type) >= patchTypeInBody || hasUnknown(m, messageUnknown)
 }
 
-// Where generated code keeps fields that this version of raft does not know; -1: elsewhere.
+// messageUnknown and entryUnknown are the indexes of the struct field in which the generated code
+// stores unknown protobuf fields, or -1 if there is no such field.
 var messageUnknown, entryUnknown = unknownField[raftpb.Message](), unknownField[raftpb.Entry]()
 
 func unknownField[T any]() int {
@@ -141,7 +149,8 @@ func unknownField[T any]() int {
 	return -1
 }
 
-// hasUnknown is asked of each message and entry, and GetUnknown is slow.
+// hasUnknown reports whether m has unknown protobuf fields. It reads the struct field directly if
+// possible, because it runs for every message and entry and GetUnknown is slow.
 func hasUnknown(m proto.Message, field int) bool {
 	if field < 0 {
 		return len(m.ProtoReflect().GetUnknown()) > 0
@@ -149,7 +158,8 @@ func hasUnknown(m proto.Message, field int) bool {
 	return reflect.ValueOf(m).Elem().Field(field).Len() > 0
 }
 
-// sameEntries compares identities, not contents: raft hands the same entries to all followers.
+// sameEntries reports whether a and b hold the same entry pointers. Comparing pointers is enough
+// because raft passes the same entries to all followers.
 func sameEntries(a, b *raftpb.Message) bool {
 	if len(a.Entries) != len(b.Entries) {
 		return false
@@ -165,13 +175,13 @@ func sameEntries(a, b *raftpb.Message) bool {
 	return true
 }
 
-// maxControlBytes bounds what may be sent ahead of log entries.
+// maxControlBytes is the largest payload allowed on the control lane, which has priority over log
+// entries.
 const maxControlBytes = 4096
 
-// Classify gives the delivery class and the lane of a message. Orders that
-// matter are kept by class fifo; nothing in raft relies on an order between
-// lanes. Forwarded proposals share the lane of log entries, as they are as
-// large, and so does any other message that is too large to go first.
+// Classify returns the delivery class and the lane for m. Messages whose order matters use
+// fabric.ClassFIFO, and raft does not rely on ordering between lanes. Forwarded proposals and other
+// large messages use the same lane as log entries, so that they do not delay control traffic.
 func Classify(m *raftpb.Message) (fabric.Class, fabric.Lane) {
 	switch m.GetType() {
 	case raftpb.MsgApp:
@@ -201,8 +211,9 @@ func smallLane(m *raftpb.Message) fabric.Lane {
 	return fabric.LaneControl
 }
 
-// ShowsTerm reports whether a message's sender is in the term that it names. Pre-votes name one that may never be, and a leader may
-// tell its successor to skip some.
+// ShowsTerm reports whether the term of m is the sender's current term. That is not the case for
+// pre-vote messages, which name a future term, or for MsgTimeoutNow, with which a leader may ask
+// its successor to skip terms.
 func ShowsTerm(m *raftpb.Message) bool {
 	t := m.GetType()
 	return t != raftpb.MsgPreVote && t != raftpb.MsgPreVoteResp && t != raftpb.MsgTimeoutNow

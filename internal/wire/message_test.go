@@ -30,8 +30,8 @@ func entriesOf(term, first uint64, data ...string) []*raftpb.Entry {
 	return list
 }
 
-// codecSamples holds one message of every shape that raft sends, and the
-// shapes that only the protobuf form or the presence bits can carry.
+// codecSamples returns one message of every kind that raft sends, and edge cases that need the
+// protobuf form or the presence flags.
 func codecSamples() map[string]*raftpb.Message {
 	head := func(t raftpb.MessageType) *raftpb.Message {
 		return &raftpb.Message{Type: t.Enum(), From: new(uint64(0x8e9e05c52164694d)), To: new(uint64(0x91bc3c398fb3c146)), Term: new(uint64(7))}
@@ -105,17 +105,17 @@ func encodeFrame(m *raftpb.Message) *fabric.Frame {
 	return &fabric.Frame{Patch: AppendPatch(nil, m), Body: AppendBody(nil, m)}
 }
 
-// roundTrip is the property that the codec exists for.
+// roundTrip returns an error unless m is unchanged by encoding and decoding.
 func roundTrip(d *Decoder, m *raftpb.Message) error {
 	f := encodeFrame(m)
 	if len(f.Patch) > fabric.MaxPatch {
-		return fmt.Errorf("patch of %d bytes", len(f.Patch))
+		return fmt.Errorf("patch of %d bytes exceeds fabric.MaxPatch", len(f.Patch))
 	}
 	got, err := d.Decode(f)
 	if err != nil {
 		return err
 	}
-	clear(f.Patch) // nothing decoded may point into the frame
+	clear(f.Patch) // The decoded message must not alias the frame.
 	clear(f.Body)
 	if !proto.Equal(m, got) {
 		return fmt.Errorf("sent %v, got %v", m, got)
@@ -132,8 +132,7 @@ func TestCodecRoundTrip(t *testing.T) {
 	}
 }
 
-// TestCodecPreservesFieldPresence goes through every combination of set, zero and absent
-// fields of a message.
+// Every combination of nonzero, zero and absent fields must survive a round trip.
 func TestCodecPreservesFieldPresence(t *testing.T) {
 	var d Decoder
 	for bits := range 1 << 11 {
@@ -163,7 +162,7 @@ func TestCodecPreservesFieldPresence(t *testing.T) {
 	}
 }
 
-// brokenCodecs are mistakes that a codec can make; roundTrip must see each.
+// This negative control checks that the round-trip comparison detects typical codec bugs.
 func TestRoundTripCheckDetectsCorruption(t *testing.T) {
 	for name, spoil := range map[string]func(f *fabric.Frame){
 		"presence of Reject lost": func(f *fabric.Frame) { f.Patch[3] &^= byte(patchReject >> 8) },
@@ -171,7 +170,7 @@ func TestRoundTripCheckDetectsCorruption(t *testing.T) {
 			f.Body[len(f.Body)-1], f.Body[len(f.Body)-2] = f.Body[len(f.Body)-2], f.Body[len(f.Body)-1]
 		},
 		"entry without its type": func(f *fabric.Frame) { f.Body[bodyHeader] &^= entryType },
-		"commit of another":      func(f *fabric.Frame) { f.Patch[48]++ },
+		"wrong commit index":     func(f *fabric.Frame) { f.Patch[48]++ },
 	} {
 		m := codecSamples()["app"]
 		m.Reject = new(false)
@@ -179,7 +178,7 @@ func TestRoundTripCheckDetectsCorruption(t *testing.T) {
 		spoil(f)
 		var d Decoder
 		if got, err := d.Decode(f); err == nil && proto.Equal(m, got) {
-			t.Errorf("%s: not noticed", name)
+			t.Errorf("corruption %q was not detected", name)
 		}
 	}
 }
@@ -230,7 +229,7 @@ func TestRandomMessagesRoundTrip(t *testing.T) {
 	})
 }
 
-// A batch beyond every chunk size, with data below and above ownData.
+// The batches cross the chunk boundaries, and have entry sizes below and above minUnpooledData.
 func TestLargeEntryBatchesRoundTrip(t *testing.T) {
 	var d Decoder
 	for _, n := range []int{1, entriesPerChunk - 1, entriesPerChunk, entriesPerChunk + 1, 1000} {
@@ -244,7 +243,7 @@ func TestLargeEntryBatchesRoundTrip(t *testing.T) {
 	}
 }
 
-// Messages must not share memory that one of them can write.
+// Modifying one decoded message must not affect another.
 func TestCodecMessagesAreIndependent(t *testing.T) {
 	var d Decoder
 	var list, want []*raftpb.Message
@@ -258,7 +257,7 @@ func TestCodecMessagesAreIndependent(t *testing.T) {
 		}
 		list, want = append(list, got), append(want, m)
 	}
-	for i, m := range list { // scribble over every other message, and append to all slices
+	for i, m := range list { // Overwrite every other message and append to its slices.
 		if i%2 == 0 {
 			continue
 		}
@@ -269,7 +268,7 @@ func TestCodecMessagesAreIndependent(t *testing.T) {
 	}
 	for i := 0; i < len(list); i += 2 {
 		if !proto.Equal(list[i], want[i]) {
-			t.Fatalf("message %d changed with its neighbours: %v", i, list[i])
+			t.Fatalf("message %d changed when its neighbors were modified: %v", i, list[i])
 		}
 	}
 }
@@ -279,11 +278,11 @@ func TestNilEntryDecodesAsEmptyEntry(t *testing.T) {
 	m := &raftpb.Message{Type: raftpb.MsgApp.Enum(), Entries: []*raftpb.Entry{nil, {Index: new(uint64(1))}}}
 	got, err := d.Decode(encodeFrame(m))
 	if err != nil || len(got.Entries) != 2 || got.Entries[0] == nil || !proto.Equal(got.Entries[0], &raftpb.Entry{}) {
-		t.Fatalf("%v, %v: protobuf makes an empty entry of a nil one, so must we", got, err)
+		t.Fatalf("Decode() = %v, %v; want the nil entry to become an empty entry, as in protobuf", got, err)
 	}
 }
 
-// shareFrame reports whether a batch makes one frame of two messages.
+// shareFrame reports whether a Batch encodes a and b as a single frame.
 func shareFrame(a, b *raftpb.Message) bool {
 	var batch Batch
 	batch.Add(2, a, new(Label), 0)
@@ -302,12 +301,12 @@ func TestBatchSharesBodyOnlyForIdenticalEntries(t *testing.T) {
 		a, b *raftpb.Message
 		want bool
 	}{
-		{"one slice", app(2, shared), app(3, shared), true},
+		{"same slice", app(2, shared), app(3, shared), true},
 		{"another slice of the same entries", app(2, shared), app(3, slices.Clone(shared)), true},
 		{"no entries", app(2, nil), app(3, nil), false},
 		{"a prefix", app(2, shared), app(3, shared[:1]), false},
-		{"equal contents only", app(2, shared), app(3, entriesOf(7, 1, "a", "b")), false},
-		{"one differs", app(2, shared), app(3, []*raftpb.Entry{shared[0], entriesOf(7, 2, "b")[0]}), false},
+		{"equal entries at different addresses", app(2, shared), app(3, entriesOf(7, 1, "a", "b")), false},
+		{"one entry differs", app(2, shared), app(3, []*raftpb.Entry{shared[0], entriesOf(7, 2, "b")[0]}), false},
 		{"snapshots", snap, snap, false},
 		{"a long context", app(2, shared), &raftpb.Message{Type: raftpb.MsgApp.Enum(), Context: make([]byte, maxPatchContext+1), Entries: shared}, false},
 	} {
@@ -318,11 +317,11 @@ func TestBatchSharesBodyOnlyForIdenticalEntries(t *testing.T) {
 			t.Errorf("%s: bodies differ", c.name)
 		}
 	}
-	// Exotic entries do not need the protobuf form of the message.
+	// Entries in protobuf form do not force the whole message into protobuf form.
 	exotic := codecSamples()["unknown-entry"]
 	a, b := app(2, exotic.Entries), app(3, exotic.Entries)
 	if !shareFrame(a, b) || !bytes.Equal(AppendBody(nil, a), AppendBody(nil, b)) {
-		t.Error("messages with the same exotic entries have different bodies")
+		t.Error("messages with the same protobuf-form entries do not share a body")
 	}
 }
 
@@ -330,58 +329,57 @@ func TestAppendPreservesBufferPrefix(t *testing.T) {
 	for name, m := range codecSamples() {
 		f := encodeFrame(m)
 		if got := AppendPatch([]byte("xyz"), m); !bytes.Equal(got, append([]byte("xyz"), f.Patch...)) {
-			t.Errorf("%s: patch depends on what it is appended to", name)
+			t.Errorf("%s: AppendPatch output depends on the existing buffer contents", name)
 		}
 		if got := AppendBody([]byte("xyz"), m); !bytes.Equal(got, append([]byte("xyz"), f.Body...)) {
-			t.Errorf("%s: body depends on what it is appended to", name)
+			t.Errorf("%s: AppendBody output depends on the existing buffer contents", name)
 		}
 	}
 }
 
-// TestDecodeRejectsMalformedFrames holds the rule that there is one encoding, and that lengths
-// are checked before they are believed.
+// The decoder must reject non-canonical encodings and validate every length before using it.
 func TestDecodeRejectsMalformedFrames(t *testing.T) {
 	for name, c := range map[string]struct {
 		sample string
 		spoil  func(f *fabric.Frame)
 		want   error
 	}{
-		"no patch":                  {"app", func(f *fabric.Frame) { f.Patch = nil }, ErrBadMessage},
-		"short patch":               {"app", func(f *fabric.Frame) { f.Patch = f.Patch[:patchFixed-1] }, ErrBadMessage},
-		"next version":              {"app", func(f *fabric.Frame) { f.Patch[0]++ }, ErrMessageVersion},
-		"reserved flag":             {"app", func(f *fabric.Frame) { f.Patch[3] |= 0x80 }, ErrBadMessage},
-		"reserved bytes":            {"app", func(f *fabric.Frame) { f.Patch[6] = 1 }, ErrBadMessage},
-		"unset field with value":    {"app", func(f *fabric.Frame) { f.Patch[2] &^= byte(patchTerm) }, ErrBadMessage},
-		"true reject that is unset": {"app", func(f *fabric.Frame) { f.Patch[3] |= byte(patchRejected >> 8) }, ErrBadMessage},
-		"no type":                   {"app", func(f *fabric.Frame) { f.Patch[1] = 255 }, ErrBadMessage},
-		"bytes after the patch":     {"app", func(f *fabric.Frame) { f.Patch = append(f.Patch, 0) }, ErrBadMessage},
-		"hint cut off":              {"appresp-reject", func(f *fabric.Frame) { f.Patch = f.Patch[:patchFixed+7] }, ErrBadMessage},
-		"vote cut off":              {"all-zero", func(f *fabric.Frame) { f.Patch = f.Patch[:patchFixed+15] }, ErrBadMessage},
-		"context cut off":           {"vote", func(f *fabric.Frame) { f.Patch = f.Patch[:len(f.Patch)-1] }, ErrBadMessage},
-		"context that is unset":     {"vote", func(f *fabric.Frame) { f.Patch[3] &^= byte(patchContext >> 8) }, ErrBadMessage},
-		"long context":              {"full-context", func(f *fabric.Frame) { f.Patch[4]++; f.Patch = append(f.Patch, 0) }, ErrBadMessage},
-		"short body":                {"app", func(f *fabric.Frame) { f.Body = f.Body[:7] }, ErrBadMessage},
-		"body cut off":              {"app", func(f *fabric.Frame) { f.Body = f.Body[:len(f.Body)-1] }, ErrBadMessage},
-		"bytes after the body":      {"app", func(f *fabric.Frame) { f.Body = append(f.Body, 0) }, ErrBadMessage},
-		"no entries but a body":     {"app-empty", func(f *fabric.Frame) { f.Body = make([]byte, 8) }, ErrBadMessage},
-		"too many entries":          {"app", func(f *fabric.Frame) { f.Body[3] = 0xff }, ErrBadMessage},
-		"reserved of the body":      {"app", func(f *fabric.Frame) { f.Body[4] = 1 }, ErrBadMessage},
-		"data too long":             {"app", func(f *fabric.Frame) { f.Body[bodyHeader+7] = 0xff }, ErrBadMessage},
-		"entry with reserved flag":  {"app", func(f *fabric.Frame) { f.Body[bodyHeader] |= 0x20 }, ErrBadMessage},
-		"entry with reserved bytes": {"app", func(f *fabric.Frame) { f.Body[bodyHeader+2] = 1 }, ErrBadMessage},
-		"entry: unset term":         {"app", func(f *fabric.Frame) { f.Body[bodyHeader] &^= entryTerm }, ErrBadMessage},
-		"entry: unset data":         {"app", func(f *fabric.Frame) { f.Body[bodyHeader] &^= entryData }, ErrBadMessage},
-		"entry: no protobuf": {"app", func(f *fabric.Frame) {
+		"no patch":                           {"app", func(f *fabric.Frame) { f.Patch = nil }, ErrBadMessage},
+		"short patch":                        {"app", func(f *fabric.Frame) { f.Patch = f.Patch[:patchFixed-1] }, ErrBadMessage},
+		"next version":                       {"app", func(f *fabric.Frame) { f.Patch[0]++ }, ErrMessageVersion},
+		"reserved flag":                      {"app", func(f *fabric.Frame) { f.Patch[3] |= 0x80 }, ErrBadMessage},
+		"reserved bytes":                     {"app", func(f *fabric.Frame) { f.Patch[6] = 1 }, ErrBadMessage},
+		"unset field with value":             {"app", func(f *fabric.Frame) { f.Patch[2] &^= byte(patchTerm) }, ErrBadMessage},
+		"Reject value without presence flag": {"app", func(f *fabric.Frame) { f.Patch[3] |= byte(patchRejected >> 8) }, ErrBadMessage},
+		"no type":                            {"app", func(f *fabric.Frame) { f.Patch[1] = 255 }, ErrBadMessage},
+		"bytes after the patch":              {"app", func(f *fabric.Frame) { f.Patch = append(f.Patch, 0) }, ErrBadMessage},
+		"truncated RejectHint":               {"appresp-reject", func(f *fabric.Frame) { f.Patch = f.Patch[:patchFixed+7] }, ErrBadMessage},
+		"truncated Vote":                     {"all-zero", func(f *fabric.Frame) { f.Patch = f.Patch[:patchFixed+15] }, ErrBadMessage},
+		"truncated context":                  {"vote", func(f *fabric.Frame) { f.Patch = f.Patch[:len(f.Patch)-1] }, ErrBadMessage},
+		"context without presence flag":      {"vote", func(f *fabric.Frame) { f.Patch[3] &^= byte(patchContext >> 8) }, ErrBadMessage},
+		"long context":                       {"full-context", func(f *fabric.Frame) { f.Patch[4]++; f.Patch = append(f.Patch, 0) }, ErrBadMessage},
+		"short body":                         {"app", func(f *fabric.Frame) { f.Body = f.Body[:7] }, ErrBadMessage},
+		"truncated body":                     {"app", func(f *fabric.Frame) { f.Body = f.Body[:len(f.Body)-1] }, ErrBadMessage},
+		"bytes after the body":               {"app", func(f *fabric.Frame) { f.Body = append(f.Body, 0) }, ErrBadMessage},
+		"no entries but a body":              {"app-empty", func(f *fabric.Frame) { f.Body = make([]byte, 8) }, ErrBadMessage},
+		"too many entries":                   {"app", func(f *fabric.Frame) { f.Body[3] = 0xff }, ErrBadMessage},
+		"body with reserved bytes":           {"app", func(f *fabric.Frame) { f.Body[4] = 1 }, ErrBadMessage},
+		"data too long":                      {"app", func(f *fabric.Frame) { f.Body[bodyHeader+7] = 0xff }, ErrBadMessage},
+		"entry with reserved flag":           {"app", func(f *fabric.Frame) { f.Body[bodyHeader] |= 0x20 }, ErrBadMessage},
+		"entry with reserved bytes":          {"app", func(f *fabric.Frame) { f.Body[bodyHeader+2] = 1 }, ErrBadMessage},
+		"entry: unset term":                  {"app", func(f *fabric.Frame) { f.Body[bodyHeader] &^= entryTerm }, ErrBadMessage},
+		"entry: unset data":                  {"app", func(f *fabric.Frame) { f.Body[bodyHeader] &^= entryData }, ErrBadMessage},
+		"entry: invalid protobuf": {"app", func(f *fabric.Frame) {
 			copy(f.Body[bodyHeader:], append([]byte{entryProto, 0, 0, 0, 5, 0, 0, 0}, make([]byte, 16)...))
 		}, ErrBadMessage},
-		"protobuf cut off":        {"snap", func(f *fabric.Frame) { f.Body = f.Body[:len(f.Body)-1] }, ErrBadMessage},
-		"protobuf without length": {"snap", func(f *fabric.Frame) { f.Body = f.Body[:7] }, ErrBadMessage},
-		"protobuf reserved":       {"snap", func(f *fabric.Frame) { f.Body[5] = 1 }, ErrBadMessage},
-		"no protobuf":             {"snap", func(f *fabric.Frame) { f.Body[8] = 0xff }, ErrBadMessage},
-		"patch names another":     {"snap", func(f *fabric.Frame) { f.Patch[8]++ }, ErrBadMessage},
-		"patch lowers the term":   {"snap", func(f *fabric.Frame) { f.Patch[24]-- }, ErrBadMessage},
-		"patch hides the type":    {"snap", func(f *fabric.Frame) { f.Patch[1] = 255 }, ErrBadMessage},
-		"entries in the protobuf": {"snap", func(f *fabric.Frame) { f.Body = append([]byte{2, 0, 0, 0, 0, 0, 0, 0}, 0x3a, 0) }, ErrBadMessage},
+		"truncated protobuf":           {"snap", func(f *fabric.Frame) { f.Body = f.Body[:len(f.Body)-1] }, ErrBadMessage},
+		"protobuf without length":      {"snap", func(f *fabric.Frame) { f.Body = f.Body[:7] }, ErrBadMessage},
+		"protobuf with reserved bytes": {"snap", func(f *fabric.Frame) { f.Body[5] = 1 }, ErrBadMessage},
+		"invalid protobuf":             {"snap", func(f *fabric.Frame) { f.Body[8] = 0xff }, ErrBadMessage},
+		"patch has a different sender": {"snap", func(f *fabric.Frame) { f.Patch[8]++ }, ErrBadMessage},
+		"patch has a lower term":       {"snap", func(f *fabric.Frame) { f.Patch[24]-- }, ErrBadMessage},
+		"patch omits the type":         {"snap", func(f *fabric.Frame) { f.Patch[1] = 255 }, ErrBadMessage},
+		"entries in the protobuf":      {"snap", func(f *fabric.Frame) { f.Body = append([]byte{2, 0, 0, 0, 0, 0, 0, 0}, 0x3a, 0) }, ErrBadMessage},
 	} {
 		f := encodeFrame(codecSamples()[c.sample])
 		c.spoil(f)
@@ -392,7 +390,7 @@ func TestDecodeRejectsMalformedFrames(t *testing.T) {
 	}
 }
 
-// TestDecodeLimitsNestedMessages: two bytes of protobuf make a message of 200 bytes.
+// Nesting must be limited because 2 bytes of protobuf can decode to a 200-byte message.
 func TestDecodeLimitsNestedMessages(t *testing.T) {
 	m := &raftpb.Message{Type: raftpb.MsgStorageAppend.Enum()}
 	for range MaxNested {
@@ -400,33 +398,33 @@ func TestDecodeLimitsNestedMessages(t *testing.T) {
 	}
 	var d Decoder
 	if err := roundTrip(&d, m); err != nil {
-		t.Fatalf("at the bound: %v", err)
+		t.Fatalf("round trip at the limit failed: %v", err)
 	}
 	m.Responses = append(m.Responses, &raftpb.Message{})
 	if _, err := d.Decode(encodeFrame(m)); !errors.Is(err, ErrBadMessage) {
-		t.Fatalf("above the bound: %v", err)
+		t.Fatalf("Decode above the limit returned %v, want ErrBadMessage", err)
 	}
 	deep := &raftpb.Message{}
 	for range MaxNested {
 		deep = &raftpb.Message{Responses: []*raftpb.Message{{}, deep}}
 	}
 	if _, err := d.Decode(encodeFrame(deep)); !errors.Is(err, ErrBadMessage) {
-		t.Fatalf("nested above the bound: %v", err)
+		t.Fatalf("Decode of deep nesting above the limit returned %v, want ErrBadMessage", err)
 	}
 }
 
-// TestCodecMatchesRaftSchema pins what countNested believes.
+// The codec hard-codes field numbers and the set of fields in raftpb.
 func TestCodecMatchesRaftSchema(t *testing.T) {
 	fields := (*raftpb.Message)(nil).ProtoReflect().Descriptor().Fields()
 	if fields.ByName("entries").Number() != fieldEntries || fields.ByName("responses").Number() != fieldResponses {
-		t.Error("raftpb has other field numbers")
+		t.Error("the field numbers in raftpb no longer match fieldEntries and fieldResponses")
 	}
-	// A field that this codec does not know of would be lost in silence.
+	// The codec would silently drop a field that is added to raftpb.
 	if n := fields.Len(); n != 14 {
-		t.Errorf("raftpb.Message has %d fields, the codec carries 14", n)
+		t.Errorf("raftpb.Message has %d fields, but the codec supports 14", n)
 	}
 	if n := (*raftpb.Entry)(nil).ProtoReflect().Descriptor().Fields().Len(); n != 4 {
-		t.Errorf("raftpb.Entry has %d fields, the codec carries 4", n)
+		t.Errorf("raftpb.Entry has %d fields, but the codec supports 4", n)
 	}
 }
 
@@ -439,15 +437,15 @@ func TestCodecAllocations(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
-	if decode > 1 { // the bound that was asked for is 2
-		t.Errorf("decode: %v allocations", decode)
+	if decode > 1 {
+		t.Errorf("decoding made %v allocations, want at most 1", decode)
 	}
 	patch, body := make([]byte, 0, 1024), make([]byte, 0, 1024)
 	if n := testing.AllocsPerRun(1000, func() {
 		AppendPatch(patch, m)
 		AppendBody(body, m)
 	}); n > 0 {
-		t.Errorf("encode: %v allocations", n)
+		t.Errorf("encoding made %v allocations, want 0", n)
 	}
 	if n := testing.AllocsPerRun(1000, func() {
 		var h PatchHeader
@@ -455,7 +453,7 @@ func TestCodecAllocations(t *testing.T) {
 			t.Fatal("refused")
 		}
 	}); n > 0 {
-		t.Errorf("check of the header: %v allocations", n)
+		t.Errorf("checking the header made %v allocations, want 0", n)
 	}
 }
 
@@ -473,15 +471,15 @@ func TestParsePatchReturnsMessageHeader(t *testing.T) {
 		if h.Type != typ || uint64(h.From) != m.GetFrom() || uint64(h.To) != m.GetTo() || h.Term != m.GetTerm() ||
 			h.Index != m.GetIndex() || h.LogTerm != m.GetLogTerm() || h.Commit != m.GetCommit() ||
 			h.Reject != m.GetReject() || h.RejectHint != m.GetRejectHint() || h.Vote != m.GetVote() {
-			t.Errorf("%s: header %+v of %v", name, h, m)
+			t.Errorf("%s: header %+v does not match message %v", name, h, m)
 		}
 		if !h.IsProto() && !bytes.Equal(h.Context, m.Context) {
-			t.Errorf("%s: context %x", name, h.Context)
+			t.Errorf("%s: header has the wrong context %x", name, h.Context)
 		}
 	}
 }
 
-// TestCodecGolden pins the bytes on the wire.
+// TestCodecGolden detects changes to the wire format.
 func TestCodecGolden(t *testing.T) {
 	var b strings.Builder
 	samples := codecSamples()
@@ -541,19 +539,19 @@ func TestCheckHeader(t *testing.T) {
 		{"an append", h(raftpb.MsgApp, peer, self, 5), ""},
 		{"a forwarded proposal", h(raftpb.MsgProp, third, self, 0), ""},
 		{"a forwarded read", h(raftpb.MsgReadIndex, third, self, 0), ""},
-		{"a read of our own that comes back", h(raftpb.MsgReadIndex, self, self, 0), ""},
+		{"own read forwarded back", h(raftpb.MsgReadIndex, self, self, 0), ""},
 		{"a forwarded transfer", h(raftpb.MsgTransferLeader, third, self, 5), ""},
-		{"a type of later", h(99, peer, self, 5), ""},
-		{"an append of another", h(raftpb.MsgApp, third, self, 5), "sender"},
-		{"a vote of another", h(raftpb.MsgVoteResp, third, self, 5), "sender"},
-		{"an append of ourselves", h(raftpb.MsgApp, self, self, 5), "sender"},
-		{"nobody's proposal", h(raftpb.MsgProp, 0, self, 0), "sender"},
-		{"a proposal of the append thread", h(raftpb.MsgProp, fabric.MemberID(raft.LocalAppendThread), self, 0), "sender"},
-		{"an append for another", h(raftpb.MsgApp, peer, third, 5), "addressee"},
+		{"unknown future type", h(99, peer, self, 5), ""},
+		{"append from a third member", h(raftpb.MsgApp, third, self, 5), "sender"},
+		{"vote from a third member", h(raftpb.MsgVoteResp, third, self, 5), "sender"},
+		{"append from self", h(raftpb.MsgApp, self, self, 5), "sender"},
+		{"proposal without a sender", h(raftpb.MsgProp, 0, self, 0), "sender"},
+		{"proposal from the append thread", h(raftpb.MsgProp, fabric.MemberID(raft.LocalAppendThread), self, 0), "sender"},
+		{"append addressed to a third member", h(raftpb.MsgApp, peer, third, 5), "addressee"},
 		{"a tick", h(raftpb.MsgBeat, peer, self, 5), "unsafe"},
 		{"a campaign", h(raftpb.MsgHup, peer, self, 5), "unsafe"},
-		{"a storage answer", h(raftpb.MsgStorageAppendResp, peer, self, 5), "unsafe"},
-		{"a hidden type", h(-1, peer, self, 5), "unsafe"},
+		{"a storage response", h(raftpb.MsgStorageAppendResp, peer, self, 5), "unsafe"},
+		{"type missing from the patch", h(-1, peer, self, 5), "unsafe"},
 		{"an append without a term", h(raftpb.MsgApp, peer, self, 0), "unsafe"},
 		{"a proposal with a term", h(raftpb.MsgProp, peer, self, 5), ""},
 	} {
@@ -568,7 +566,7 @@ func TestCheckHeader(t *testing.T) {
 	}
 }
 
-// quietLogger keeps raft's panics and drops the rest.
+// quietLogger discards raft's log output but preserves its panics.
 type quietLogger struct{ raft.Logger }
 
 func (quietLogger) Debug(...any)            {}
@@ -584,36 +582,37 @@ func (quietLogger) Panicf(f string, v ...any) {
 	panic(fmt.Sprintf(f, v...))
 }
 
-// TestUnsafeMessagesCrashRaft shows for each shape that the checks refuse as
-// unsafe by content that a real raft panics on it.
+// TestUnsafeMessagesCrashRaft justifies the content checks by showing that each rejected message
+// makes a real raft node panic.
 func TestUnsafeMessagesCrashRaft(t *testing.T) {
 	for name, c := range map[string]struct {
 		leader bool
 		m      *raftpb.Message
 	}{
-		"empty proposal":       {true, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1))}},
-		"empty read":           {true, &raftpb.Message{Type: raftpb.MsgReadIndex.Enum(), From: new(uint64(1)), To: new(uint64(1))}},
-		"short read context":   {true, &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Context: []byte{1, 2, 3}}},
-		"garbled change":       {true, changeMsg(raftpb.EntryConfChange, []byte{0xff})},
-		"garbled joint change": {true, changeMsg(raftpb.EntryConfChangeV2, []byte{0xff})},
-		"change of no type":    {true, changeMsg(raftpb.EntryConfChange, []byte{2 << 3, 99, 3 << 3, 3})},
-		"change of no kind":    {true, changeMsg(raftpb.EntryConfChangeV2, []byte{1 << 3, 99, 2<<3 | 2, 2, 2 << 3, 3})},
+		"empty proposal":         {true, &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1))}},
+		"empty read":             {true, &raftpb.Message{Type: raftpb.MsgReadIndex.Enum(), From: new(uint64(1)), To: new(uint64(1))}},
+		"short read context":     {true, &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Context: []byte{1, 2, 3}}},
+		"malformed ConfChange":   {true, changeMsg(raftpb.EntryConfChange, []byte{0xff})},
+		"malformed ConfChangeV2": {true, changeMsg(raftpb.EntryConfChangeV2, []byte{0xff})},
+		"unknown change type":    {true, changeMsg(raftpb.EntryConfChange, []byte{2 << 3, 99, 3 << 3, 3})},
+		"unknown transition":     {true, changeMsg(raftpb.EntryConfChangeV2, []byte{1 << 3, 99, 2<<3 | 2, 2, 2 << 3, 3})},
 	} {
 		var h PatchHeader
 		if err := ParsePatch(AppendPatch(nil, c.m), &h); err != nil {
 			t.Fatal(err)
 		}
 		if CheckHeader(&h, fabric.MemberID(c.m.GetFrom()), 1) == nil && CheckMessage(c.m, 2) == nil {
-			t.Errorf("%s: not refused", name)
+			t.Errorf("%s: the checks accepted the message", name)
 		}
 		if !crashes(t, c.leader, c.m) {
-			t.Errorf("%s: raft takes it now: drop the check", name)
+			t.Errorf("%s: raft no longer panics, so the check can be removed", name)
 		}
 	}
-	// Only the engine knows whether raft leads the term to which a proposal is bound.
+	// The engine checks proposals that carry a term, because only it knows whether raft is the
+	// leader of that term.
 	bound := &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Entries: entriesOf(0, 0, "x")}
 	if !crashes(t, false, bound) {
-		t.Error("a follower now takes a proposal with its own term: drop the engine's check")
+		t.Error("a follower no longer panics on a proposal with its own term, so the engine's check can be removed")
 	}
 	for name, m := range codecSamples() {
 		if err := CheckMessage(m, 2); err != nil {
@@ -626,7 +625,7 @@ func changeMsg(typ raftpb.EntryType, data []byte) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Entries: []*raftpb.Entry{{Type: typ.Enum(), Data: data}}}
 }
 
-// applyChange does what raft's owner does with a committed entry.
+// applyChange applies e to rn if it is a configuration change, as an application would.
 func applyChange(t *testing.T, rn *raft.RawNode, e *raftpb.Entry) {
 	var change raftpb.ConfChangeI
 	var err error
@@ -682,7 +681,7 @@ func crashes(t *testing.T, leader bool, m *raftpb.Message) (crashed bool) {
 		step(&raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1))})
 		step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Index: new(uint64(2))})
 		if rn.BasicStatus().RaftState != raft.StateLeader {
-			t.Fatal("no leader")
+			t.Fatal("the node did not become leader")
 		}
 		if err := rn.Step(&raftpb.Message{Type: raftpb.MsgReadIndex.Enum(), From: new(uint64(1)), To: new(uint64(1)), Entries: entriesOf(0, 0, "pending")}); err != nil {
 			t.Fatal(err)
@@ -693,13 +692,13 @@ func crashes(t *testing.T, leader bool, m *raftpb.Message) (crashed bool) {
 	defer func() { crashed = recover() != nil }()
 	step(m)
 	step(&raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Index: new(rn.BasicStatus().GetCommit() + 1)})
-	// What is answered later is confirmed by the peer's heartbeat response.
+	// Confirm pending reads with a heartbeat response, because raft may panic only when it answers
+	// them.
 	step(&raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1)), Context: []byte{2, 0, 0, 0, 0, 0, 0, 0}})
 	return crashed
 }
 
-// TestRetainedEntryDoesNotPinItsBatch: an entry that raft keeps must not keep the megabytes
-// that it came with.
+// An entry that raft retains must not keep the rest of a multi-megabyte message alive.
 func TestRetainedEntryDoesNotPinItsBatch(t *testing.T) {
 	var kept []*raftpb.Entry
 	const bound = entriesPerChunk*minUnpooledData + 3*dataPerChunk
@@ -714,7 +713,7 @@ func TestRetainedEntryDoesNotPinItsBatch(t *testing.T) {
 		kept = append(kept, m.Entries[len(m.Entries)/2])
 		m = nil
 		if pinned := int64(heapInUse()) - int64(before) - int64(size); pinned > bound {
-			t.Errorf("one entry of %d bytes keeps %d alive", size, pinned)
+			t.Errorf("one retained entry of %d bytes keeps %d other bytes alive", size, pinned)
 		}
 		runtime.KeepAlive(&d)
 		runtime.KeepAlive(f)
@@ -730,8 +729,8 @@ func heapInUse() uint64 {
 	return s.HeapAlloc
 }
 
-// TestProposalHeaderMatchesGoldenBytes: the header of a numbered proposal is what bootstrap.FeatureProposals stands for. Another one needs
-// another feature.
+// Peers negotiate this header format as bootstrap.FeatureProposals, so changing it requires a new
+// feature bit.
 func TestProposalHeaderMatchesGoldenBytes(t *testing.T) {
 	h := ProposalHeader{Receiver: 1, Sender: 2, Number: 3, Until: 4}
 	const want = "81010000000000000002000000000000000300000000000000" + "0400000000000000"
@@ -740,16 +739,17 @@ func TestProposalHeaderMatchesGoldenBytes(t *testing.T) {
 	}
 }
 
-// Both ways to look for unknown fields agree, and today's raft allows the fast one.
+// Both ways of finding unknown fields must agree, and the current raft version must support the
+// fast path.
 func TestHasUnknownFastPathMatchesSlowPath(t *testing.T) {
 	for m, field := range map[proto.Message]int{new(raftpb.Message): messageUnknown, new(raftpb.Entry): entryUnknown} {
 		if field < 0 {
-			t.Errorf("%T keeps its unknown fields elsewhere now: each message takes the slow way", m)
+			t.Errorf("%T no longer has an unknownFields field, so every message takes the slow path", m)
 		}
 		for _, unknown := range [][]byte{nil, {0xf8, 6, 1}, {}} {
 			m.ProtoReflect().SetUnknown(unknown)
 			if fast, slow, want := hasUnknown(m, field), hasUnknown(m, -1), len(unknown) > 0; fast != want || slow != want {
-				t.Errorf("%T with %x: %v, the slow way %v", m, unknown, fast, slow)
+				t.Errorf("%T with unknown fields %x: fast path returned %v, slow path %v", m, unknown, fast, slow)
 			}
 		}
 	}

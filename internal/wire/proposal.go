@@ -5,36 +5,39 @@ import (
 	"time"
 )
 
-// The patch of a proposal that may be sent again begins with:
+// The patch of a proposal that may be retried begins with the following little-endian header. The
+// message's own patch follows it.
 //
 //	offset  size  field
-//	     0     1  patchProposal; patchReturned: raft had no room for it, and its sender gets it back
-//	     1     8  incarnation of the receiver when it was sent first; 0: this is the first copy
-//	     9     8  incarnation of the sender
-//	    17     8  number of the proposal
-//	    25     8  until when it is of use, since the sender started, in ns: nobody else reads it
-//
-// little-endian; the message's own patch follows.
+//	     0     1  patchProposal, or patchReturned if Returned is set
+//	     1     8  Receiver
+//	     9     8  Sender
+//	    17     8  Number
+//	    25     8  Until, in nanoseconds
 const (
 	patchProposal = 0x81
 	patchReturned = 0x82
 
-	// ProposalHeaderLen is what that takes.
+	// ProposalHeaderLen is the encoded size of a ProposalHeader in bytes.
 	ProposalHeaderLen = 33
 )
 
-// ProposalHeader numbers a forwarded proposal, so that raft gets it once however often it is sent.
+// ProposalHeader identifies a forwarded proposal, so that the receiver passes it to raft only once
+// even if it is sent several times.
 type ProposalHeader struct {
-	// Receiver is the incarnation that may have it, 0 in the first copy; Sender the one
-	// that Number is counted in.
+	// Receiver is zero in the first copy of a proposal. In a retry, it is the receiver's
+	// incarnation at the time of the first copy. Sender is the sender's incarnation, and Number is
+	// a sequence number within that incarnation.
 	Receiver, Sender, Number uint64
-	// Until is when its sender gives it up, since that started.
+	// Until is when the sender stops retrying, measured from the sender's start. Only the sender
+	// interprets it.
 	Until time.Duration
-	// Returned: the receiver's raft had no room for it.
+	// Returned is true if the receiver is sending the proposal back because its raft node could not
+	// accept more proposals.
 	Returned bool
 }
 
-// Append appends the header; the message's patch has to follow.
+// Append appends the header to dst. The caller must append the message's patch after it.
 func (h ProposalHeader) Append(dst []byte) []byte {
 	kind := byte(patchProposal)
 	if h.Returned {
@@ -47,14 +50,14 @@ func (h ProposalHeader) Append(dst []byte) []byte {
 	return dst
 }
 
-// ParseProposal takes the header off a patch, and returns the message's own; has is false where there
-// is none.
+// ParseProposal splits patch into the proposal header and the message's own patch. If there is no
+// proposal header, has is false and rest is patch.
 func ParseProposal(patch []byte) (h ProposalHeader, rest []byte, has bool, err error) {
 	if len(patch) == 0 || patch[0] != patchProposal && patch[0] != patchReturned {
 		return h, patch, false, nil
 	}
 	if len(patch) < ProposalHeaderLen {
-		return h, nil, true, badMessage("patch of %d bytes of a proposal that may be sent again", len(patch))
+		return h, nil, true, badMessage("proposal header of %d bytes is truncated", len(patch))
 	}
 	le := binary.LittleEndian
 	h = ProposalHeader{le.Uint64(patch[1:]), le.Uint64(patch[9:]), le.Uint64(patch[17:]), time.Duration(le.Uint64(patch[25:])), patch[0] == patchReturned}

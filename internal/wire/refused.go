@@ -7,54 +7,55 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// RefusedError says why a message, frame or row of a peer was not used.
+// RefusedError explains why a message, frame or row from a peer was rejected.
 type RefusedError struct {
-	From   fabric.MemberID // the owner of the link
+	From   fabric.MemberID // the peer at the other end of the link
 	Reason RefuseReason
 	Err    error
 }
 
-// Error names the peer and the fault.
+// Error returns the peer, the reason and the underlying error.
 func (e *RefusedError) Error() string {
 	return fmt.Sprintf("from %s: refused (%s): %v", e.From, e.Reason, e.Err)
 }
 
-// Unwrap gives the fault.
+// Unwrap returns the underlying error.
 func (e *RefusedError) Unwrap() error { return e.Err }
 
+// Refused returns a *RefusedError whose underlying error is formatted as by fmt.Errorf.
 func Refused(from fabric.MemberID, reason RefuseReason, format string, args ...any) error {
 	return &RefusedError{From: from, Reason: reason, Err: fmt.Errorf(format, args...)}
 }
 
-// RefuseReason says why something that arrived was not used.
+// RefuseReason classifies why input from a peer was rejected.
 type RefuseReason uint8
 
-// The reasons of a refusal.
+// The reasons for rejecting input. RefuseReasons is their count.
 const (
-	// RefusedMalformed: the bytes do not decode.
+	// RefusedMalformed means that the input could not be decoded.
 	RefusedMalformed RefuseReason = iota
-	// RefusedVersion: they are of another version.
+	// RefusedVersion means that the input has an unsupported version.
 	RefusedVersion
-	// RefusedSender: From is not the owner of the link.
+	// RefusedSender means that the From field does not match the peer that sent the message.
 	RefusedSender
-	// RefusedAddressee: the message is for another member.
+	// RefusedAddressee means that the message is addressed to another member.
 	RefusedAddressee
-	// RefusedUnsafe: raft would panic, or take it for its own.
+	// RefusedUnsafe means that raft would panic on the message or treat it as locally generated.
 	RefusedUnsafe
-	// RefusedRow: a row that contradicts an older one.
+	// RefusedRow means that a row is invalid or contradicts an earlier row.
 	RefusedRow
-	// RefusedBootstrap: a control stream that was not admitted.
+	// RefusedBootstrap means that a control stream was not admitted.
 	RefusedBootstrap
-	// RefusedBusy: the queue towards raft is full.
+	// RefusedBusy means that the queue of messages for raft is full.
 	RefusedBusy
-	// RefusedOrder: a frame or row that breaks the rules of views and of the order.
+	// RefusedOrder means that a frame or row violates the protocol for views and ordered delivery.
 	RefusedOrder
 	RefuseReasons
 )
 
 var refuseNames = [RefuseReasons]string{"malformed", "version", "sender", "addressee", "unsafe", "row", "bootstrap", "busy", "order"}
 
-// String is the reason's label.
+// String returns the reason as it appears in metric labels.
 func (r RefuseReason) String() string {
 	if r < RefuseReasons {
 		return refuseNames[r]
@@ -62,7 +63,8 @@ func (r RefuseReason) String() string {
 	return fmt.Sprintf("reason(%d)", uint8(r))
 }
 
-// RefuseReasonOf finds the reason in an error of this package.
+// RefuseReasonOf classifies an error returned by this package. It returns RefusedMalformed if no
+// other reason applies.
 func RefuseReasonOf(err error) RefuseReason {
 	if r, ok := errors.AsType[*RefusedError](err); ok {
 		return r.Reason

@@ -10,77 +10,78 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Acks travel as state, not as messages (protocol §6.3). A follower's accepts
-// and heartbeat answers are cumulative: their leader takes a maximum. So the
-// follower writes the newest of each into its row, the fabric carries the
-// newest row, and the leader makes one message of each rise of a counter. A
-// thousand accepts between two looks cost one message.
+// Acknowledgments are replicated as state instead of being sent as messages. A follower's accepts
+// (successful MsgAppResps) and heartbeat responses are cumulative, because the leader keeps only
+// their maximum. The follower therefore writes the latest of each into its row, and the leader
+// synthesizes one message whenever a sequence number in the row has increased. A thousand accepts
+// between two reads of the row cost one message.
 //
-// R1: every message made from a row equals one that that member's raft emitted
-// to that addressee.
+// Invariant R1: every message synthesized from a row equals a message that the owner's raft node
+// emitted to that addressee.
 //
-// # Why the fields are bound together
+// # Why the fields are updated together
 //
-// (term, to, index) is always one emission, or the one of the greatest index
-// among those of one (term, to). Pairing the newest term with the greatest
-// index ever would claim entries of a log that a newer leader has overwritten:
-// the leader commits what its follower lacks. Within one term there is one
-// leader, whose log the follower's matches up to index for as long as the term
-// lasts, so the greatest index stays true when raft repeats an older one.
+// The triple (term, addressee, index) always comes from a single message, namely the one with the
+// highest index for that term and addressee. Combining the latest term with the highest index of
+// any term could acknowledge entries that a newer leader has overwritten, and the leader would then
+// commit entries that the follower lacks. Within a term there is one leader, and the follower's log
+// keeps matching the leader's up to the acknowledged index. The highest index therefore stays valid
+// when raft repeats a lower one.
 //
-// A read context (hb) is the leader's counter of reads in this term: having
-// answered c, a member has answered everything below. Saying it again with a
-// later answer that has no context repeats an emission, and raft takes the
-// maximum of what it hears.
+// The context of a heartbeat response is the leader's read counter for the term, and acknowledging
+// one value also acknowledges all lower values. Keeping the context when a later response has none
+// only repeats an earlier message, which is harmless because raft takes the maximum.
 //
-// # Why equal emissions count
+// # Why repeated messages are counted
 //
-// After ReportUnreachable a leader keeps an idle follower in probe until an
-// equal accept repeats, and CheckQuorum lives on heartbeat answers that all look
-// alike. So seq counts emissions, and a rise makes a message whether anything
-// else changed or not. Nothing else in a row does: a member whose raft is stuck
-// and whose fabric lives must not look active.
+// After ReportUnreachable, a leader keeps an idle follower in the probe state until the follower
+// repeats an accept, and CheckQuorum depends on heartbeat responses that are all identical. The seq
+// fields therefore count messages, and an increase yields a message even if no other field has
+// changed. No other change to a row yields a message, so a member whose raft node is stuck does not
+// appear active just because its fabric is running.
 //
-// # Order among rows and frames
+// # Ordering between rows and frames
 //
-// A leader may see an accept before a rejection that was emitted before it, an
-// answer to a heartbeat before the accept that was emitted before it, and so
-// on: rows and frames overtake each other. raft allows for every order and for
-// loss. In particular a late rejection whose index is at or below Match is
-// stale and ignored, one above it sends the leader back to probe at Match+1,
-// which costs a round trip and no safety, as Match never falls. A rejection
-// seen early does the same. Observe hands over the accept first, so that the
-// heartbeat answer does not make the leader send what was just acknowledged.
+// Rows and frames can overtake each other. For example, a leader may see an accept before an
+// earlier rejection, or a heartbeat response before an earlier accept. Raft tolerates any
+// reordering and loss. It ignores a late rejection whose index is at or below Match. A rejection
+// above Match, whether late or early, makes the leader probe again from Match+1, which costs a
+// round trip but is safe because Match never decreases. RowReader.Observe returns the accept first,
+// so that the heartbeat response does not make the leader resend entries that were just
+// acknowledged.
 //
-// # Section SectionRaft, version 1
+// # Layout of fabric.SectionRaft, version 1
 //
-//	offset  size  field           moves
-//	     0     8  ack: term       rises only
-//	     8     8  ack: addressee  changes only when ack: term rises
-//	    16     8  ack: index      rises only, while ack: term stays
-//	    24     8  ack: seq        rises only; 0: there is none, and all is zero
-//	    32     8  hb: term        rises only
-//	    40     8  hb: addressee   changes only when hb: term rises
-//	    48     8  hb: context     rises only, while hb: term stays
-//	    56     8  hb: seq         rises only; 0: there is none, and all is zero
-//	    64     1  flags: bit 0: hb has a context; set once, while hb: term stays
-//	    65     7  reserved (zero)
+// "ack" is the accept and "hb" is the heartbeat response.
 //
-// All of this within one incarnation; a restart begins anew. A later version
-// appends fields, so that this much can always be read.
+//	offset  size  field          allowed changes
+//	     0     8  ack term       increases
+//	     8     8  ack addressee  only when the term increases
+//	    16     8  ack index      increases within a term
+//	    24     8  ack seq        increases; if zero, all ack fields are zero
+//	    32     8  hb term        increases
+//	    40     8  hb addressee   only when the term increases
+//	    48     8  hb context     increases within a term
+//	    56     8  hb seq         increases; if zero, all hb fields are zero
+//	    64     1  flags          bit 0: hb has a context; stays set within a term
+//	    65     7  reserved       zero
+//
+// These rules apply within one incarnation, and a restart resets all fields. Later versions may
+// only append fields.
 const (
 	rowSectionVersion = 1
 	rowSectionLen     = 72
 	rowHasContext     = 1
 )
 
-// rowCell is one line of cumulative state: the maximum of value for (term, to).
+// rowCell holds one cumulative acknowledgment: the highest value emitted for a term and addressee,
+// and the number of messages emitted.
 type rowCell struct {
 	term, to, value, seq uint64
-	has                  bool // value counts
+	has                  bool // whether value is set
 }
 
-// note takes an emission, or reports that it cannot be represented.
+// note records an emitted message. It returns false if the cell cannot represent the message.
 func (c *rowCell) note(term, to, value uint64, has bool) bool {
 	switch {
 	case c.seq == 0 || term > c.term:
@@ -95,44 +96,46 @@ func (c *rowCell) note(term, to, value uint64, has bool) bool {
 	return true
 }
 
-// checkSuccessorOf is nil if an honest member can move from old to c.
+// checkSuccessorOf returns an error if a correct member could not have changed the cell from old to
+// c.
 func (c *rowCell) checkSuccessorOf(old *rowCell) error {
 	switch {
 	case c.seq < old.seq, c.term < old.term:
-		return fmt.Errorf("falls from %v to %v", *old, *c)
+		return fmt.Errorf("regressed from %v to %v", *old, *c)
 	case c.seq == old.seq && *c != *old:
-		return fmt.Errorf("changes from %v to %v without an emission", *old, *c)
+		return fmt.Errorf("changed from %v to %v without a new sequence number", *old, *c)
 	case c.term > old.term:
 		return nil
 	case old.seq != 0 && c.to != old.to:
-		return fmt.Errorf("changes its addressee within term %d from %x to %x", c.term, old.to, c.to)
+		return fmt.Errorf("changed its addressee within term %d from %x to %x", c.term, old.to, c.to)
 	case c.value < old.value, old.has && !c.has:
-		return fmt.Errorf("falls from %v to %v within a term", *old, *c)
+		return fmt.Errorf("regressed from %v to %v within a term", *old, *c)
 	}
 	return nil
 }
 
-// RowWriter keeps the acks of one member's raft. It has neither lock nor clock:
-// the caller serialises Note, AppendSection and the row's version, so that a
-// higher version never shows less.
+// A RowWriter accumulates the acknowledgments emitted by a member's raft node. It is not safe for
+// concurrent use. The caller must serialize Note, AppendSection and the assignment of row versions,
+// so that a higher version never holds older state.
 type RowWriter struct {
 	self    fabric.MemberID
 	ack, hb rowCell
 }
 
-// NewRowWriter returns the writer of a member that begins an incarnation.
+// NewRowWriter returns an empty RowWriter for a new incarnation of the member self.
 func NewRowWriter(self fabric.MemberID) *RowWriter { return &RowWriter{self: self} }
 
-// Note takes a message that raft handed to Send, and nothing else. It reports
-// whether the row carries it now and has changed; otherwise the message has to
-// go as a frame.
+// Note records m in the row if possible, and reports whether it did. If it returns true, the row
+// has changed. Otherwise the caller must send m in a frame. m must be a message that raft passed to
+// the transport.
 func (w *RowWriter) Note(m *raftpb.Message) bool {
 	if !fitsRow(m) || m.GetTerm() == 0 || m.GetTo() == 0 || m.GetFrom() != uint64(w.self) {
 		return false
 	}
 	switch m.GetType() {
 	case raftpb.MsgAppResp:
-		// Without an index it is a sign of life to a leader of an older term.
+		// An accept without an index only informs a stale leader of the newer term, so it is sent
+		// in a frame.
 		if m.GetIndex() == 0 || m.Context != nil {
 			return false
 		}
@@ -151,29 +154,32 @@ func (w *RowWriter) Note(m *raftpb.Message) bool {
 	return false
 }
 
-// RepeatDelay is for how long a row that holds repeats alone may wait for company. Under
-// load that comes within a millisecond, and the timer runs for nothing, once in this time.
+// RepeatDelay is how long a row whose only change is a repeated accept may be delayed, so that it
+// can be combined with the next update. Under load the next update comes within a millisecond, and
+// the timer fires needlessly at most once per RepeatDelay.
 const RepeatDelay = 25 * time.Millisecond
 
-// Repeats reports whether m is an accept that says no more than what the row says
-// already: a follower answers each commit index that has no entries with one, so that
-// half of all accepts are such. It counts, and has to be noted; but raft does not wait
-// for it, unless the leader probes this follower, and then only for RepeatDelay. Call
-// it before Note.
+// Repeats reports whether m is an accept that does not advance the index already in the row. About
+// half of all accepts are repeats, because a follower also responds to every MsgApp that only
+// updates the commit index.
+//
+// A repeat must still be passed to Note, but its publication can be delayed by RepeatDelay, because
+// the leader waits for it only while probing the follower. Call Repeats before Note.
 func (w *RowWriter) Repeats(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgAppResp && w.ack.seq > 0 && m.GetTerm() == w.ack.term && m.GetTo() == w.ack.to && m.GetIndex() <= w.ack.value
 }
 
-// fitsRow reports whether m has no field that a row has no place for.
+// fitsRow reports whether m has only fields that a row can represent.
 func fitsRow(m *raftpb.Message) bool {
 	return m.LogTerm == nil && m.Commit == nil && m.Vote == nil && m.Reject == nil && m.RejectHint == nil &&
 		len(m.Entries) == 0 && !needsProto(m)
 }
 
-// Empty reports whether nothing was noted yet.
+// Empty reports whether no message has been recorded yet.
 func (w *RowWriter) Empty() bool { return w.ack.seq|w.hb.seq == 0 }
 
-// Accept returns the newest accept that was noted, as a message, and how many there were; nil: none.
+// Accept returns the accept stored in the row as a message, and the number of accepts recorded so
+// far. m is nil if there have been none.
 func (w *RowWriter) Accept() (m *raftpb.Message, seq uint64) {
 	c := &w.ack
 	if c.seq == 0 {
@@ -182,7 +188,7 @@ func (w *RowWriter) Accept() (m *raftpb.Message, seq uint64) {
 	return &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), From: new(uint64(w.self)), To: new(c.to), Term: new(c.term), Index: new(c.value)}, c.seq
 }
 
-// AppendSection appends the row section, with its header, to a row's sections.
+// AppendSection appends the section, including its header, to dst.
 func (w *RowWriter) AppendSection(dst []byte) []byte {
 	le := binary.LittleEndian
 	value := make([]byte, 0, rowSectionLen)
@@ -202,12 +208,12 @@ func (w *RowWriter) AppendSection(dst []byte) []byte {
 func parseRowSection(s *fabric.Section) (ack, hb rowCell, err error) {
 	b := s.Value
 	if s.Version < rowSectionVersion || len(b) < rowSectionLen || s.Version == rowSectionVersion && len(b) != rowSectionLen {
-		return ack, hb, fmt.Errorf("section of version %d with %d bytes", s.Version, len(b))
+		return ack, hb, fmt.Errorf("invalid ack section: version %d with %d bytes", s.Version, len(b))
 	}
 	le := binary.LittleEndian
 	flags := le.Uint64(b[64:])
 	if s.Version == rowSectionVersion && flags&^rowHasContext != 0 {
-		return ack, hb, fmt.Errorf("reserved bits %#x", flags)
+		return ack, hb, fmt.Errorf("reserved bits are set in flags %#x", flags)
 	}
 	ack = rowCell{le.Uint64(b), le.Uint64(b[8:]), le.Uint64(b[16:]), le.Uint64(b[24:]), true}
 	hb = rowCell{le.Uint64(b[32:]), le.Uint64(b[40:]), le.Uint64(b[48:]), le.Uint64(b[56:]), flags&rowHasContext != 0}
@@ -218,7 +224,7 @@ func parseRowSection(s *fabric.Section) (ack, hb rowCell, err error) {
 		return ack, hb, fmt.Errorf("ack %w", err)
 	}
 	if err := hb.validate(false); err != nil {
-		return ack, hb, fmt.Errorf("heartbeat answer %w", err)
+		return ack, hb, fmt.Errorf("heartbeat response %w", err)
 	}
 	return ack, hb, nil
 }
@@ -226,9 +232,9 @@ func parseRowSection(s *fabric.Section) (ack, hb rowCell, err error) {
 func (c *rowCell) validate(needsValue bool) error {
 	switch {
 	case c.seq == 0 && *c != rowCell{}:
-		return fmt.Errorf("%v has values and no emission", *c)
+		return fmt.Errorf("state %v has nonzero fields but no sequence number", *c)
 	case c.seq != 0 && (c.term == 0 || c.to == 0), c.seq != 0 && needsValue && c.value == 0, !c.has && c.value != 0:
-		return fmt.Errorf("%v is none that raft emits", *c)
+		return fmt.Errorf("state %v is invalid", *c)
 	}
 	return nil
 }

@@ -8,11 +8,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// RowReader makes messages of one member's row. Keep one for each peer for as
-// long as raft runs, whatever happens to the ports: a fresh reader takes the
-// first row that it sees for news, and an old row is no sign of life. Not for
-// concurrent use; rows of one peer that came through different ports go into
-// the same reader.
+// A RowReader synthesizes raft messages from the rows of one peer. It is not safe for concurrent
+// use.
+//
+// Use the same reader for all rows of a peer, whichever port delivers them, for as long as raft
+// runs. A new reader treats the first row as new, so replacing the reader could make an old row
+// look like recent activity.
 type RowReader struct {
 	self, owner fabric.MemberID
 	incarnation uint64
@@ -21,28 +22,26 @@ type RowReader struct {
 	slabs       slabs
 }
 
-// NewRowReader returns a reader at self for the rows of owner.
+// NewRowReader returns a reader with which the member self reads the rows of owner.
 func NewRowReader(self, owner fabric.MemberID) *RowReader {
 	return &RowReader{self: self, owner: owner}
 }
 
-// Observe takes a row and appends the messages that it makes to dst: at most
-// one MsgAppResp, then at most one MsgHeartbeatResp. Each rise of a seq makes
-// one, if it is addressed to self, with exactly the fields of the row; the
-// message's term is the row's, so that raft drops what is of an older term by
-// itself. Messages own their memory.
+// Observe processes a row and appends the resulting messages to dst: at most one MsgAppResp,
+// followed by at most one MsgHeartbeatResp. A message results if its sequence number has increased
+// and it is addressed to self. It has exactly the fields in the row, including the term, so raft
+// discards it if it is stale. The messages share no memory with the row.
 //
-// Rows whose version is not above that of one seen before make nothing, nor do
-// rows without the section. Refused with a *RefusedError, and forgotten, are
-// rows of an older incarnation, as a member whose incarnations do not rise would
-// otherwise never be heard and nobody would know why, and newer rows with a
-// field that moves where it never moves.
+// Observe ignores rows that are not newer than the last row accepted, and rows without the section.
+// It returns a *RefusedError, and leaves the reader unchanged, if a field changed in a way that the
+// format forbids or if the row is from an older incarnation. The latter is an error so that
+// operators can see why a member whose incarnation did not increase is being ignored.
 func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
 	if row.Owner != r.owner {
-		return dst, Refused(r.owner, RefusedRow, "row of %s", row.Owner)
+		return dst, Refused(r.owner, RefusedRow, "row belongs to member %s", row.Owner)
 	}
 	if row.Incarnation < r.incarnation {
-		return dst, Refused(r.owner, RefusedRow, "row of incarnation %d after one of %d: late, or the member's clock went back", row.Incarnation, r.incarnation)
+		return dst, Refused(r.owner, RefusedRow, "row of incarnation %d arrived after incarnation %d; it was delayed, or the member's clock was set back", row.Incarnation, r.incarnation)
 	}
 	if row.Incarnation == r.incarnation && row.Version <= r.version {
 		return dst, nil
@@ -63,7 +62,7 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 		return dst, Refused(r.owner, RefusedRow, "row %d: ack %w", row.Version, err)
 	}
 	if err := hb.checkSuccessorOf(&oldHB); err != nil {
-		return dst, Refused(r.owner, RefusedRow, "row %d: heartbeat answer %w", row.Version, err)
+		return dst, Refused(r.owner, RefusedRow, "row %d: heartbeat response %w", row.Version, err)
 	}
 	r.incarnation, r.version, r.ack, r.hb = row.Incarnation, row.Version, ack, hb
 	if ack.seq > oldAck.seq && ack.to == uint64(r.self) {
@@ -75,12 +74,13 @@ func (r *RowReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.M
 	return dst, nil
 }
 
-// IsNewest reports whether row is the newest one that was taken.
+// IsNewest reports whether row is the latest row that Observe has accepted.
 func (r *RowReader) IsNewest(row *fabric.Row) bool {
 	return row.Incarnation == r.incarnation && row.Version == r.version
 }
 
-// Accepted is the greatest index that the owner has accepted of a leader in a term; 0: none, or of another one since.
+// Accepted returns the highest index that the owner has acknowledged to leader in term. It returns
+// zero if the owner's latest accept is for another leader or term.
 func (r *RowReader) Accepted(leader fabric.MemberID, term uint64) uint64 {
 	if r.ack.to != uint64(leader) || r.ack.term != term {
 		return 0

@@ -13,21 +13,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// rowSim runs real raft cores whose accepts and heartbeat answers travel by
-// rows alone. Frames are dropped and reordered, rows coalesced, delayed and
-// repeated, members crash and restart. It is deterministic: followers are not
-// ticked (raft's own election timeout is random), the scenario decides who
-// campaigns and when.
+// rowSim runs real raft nodes whose accepts and heartbeat responses are carried only by rows. It
+// drops and reorders frames, coalesces, delays and duplicates rows, and restarts members. To stay
+// deterministic it never ticks followers, because raft randomizes its election timeout. The
+// scenario chooses when each member campaigns.
 type rowSim struct {
 	scheme  rowScheme
 	choose  chooser
 	nodes   []*simNode
 	frames  []*raftpb.Message
 	rows    []simRow
-	decided map[uint64]string // index: term and data
-	highest uint64            // decided by anybody
-	leaders map[uint64]uint64 // term: id
-	reads   map[string]uint64 // context: highest at the time of asking
+	decided map[uint64]string // term and data of each committed index
+	highest uint64            // highest index committed by any member
+	leaders map[uint64]uint64 // leader of each term
+	reads   map[string]uint64 // value of highest when each read started, keyed by read context
 	answers int
 	asked   int
 }
@@ -72,7 +71,7 @@ func must(err error) {
 	}
 }
 
-// start starts a member for the first time or again.
+// start starts or restarts a member.
 func (s *rowSim) start(n *simNode, checkQuorum bool) {
 	var err error
 	n.rn, err = raft.NewRawNode(&raft.Config{ID: n.id, ElectionTick: simElectionTick, HeartbeatTick: 1, Storage: n.storage, Applied: n.applied,
@@ -94,7 +93,7 @@ func (n *simNode) reader(s *rowSim, owner uint64) ackReader {
 	return n.readers[owner]
 }
 
-// settleReady handles what raft has ready, and checks what it decides.
+// settleReady processes all pending Ready values of n and checks their safety.
 func (s *rowSim) settleReady(n *simNode) error {
 	for n.rn.HasReady() {
 		rd := n.rn.Ready()
@@ -110,7 +109,7 @@ func (s *rowSim) settleReady(n *simNode) error {
 		}
 		for _, rs := range rd.ReadStates {
 			if at := s.reads[string(rs.RequestCtx)]; rs.Index < at {
-				return fmt.Errorf("%w: a read at %d sees %d, %d was decided when it was asked", errUnsafe, n.id, rs.Index, at)
+				return fmt.Errorf("%w: read on member %d returned index %d, but %d was committed before it started", errUnsafe, n.id, rs.Index, at)
 			}
 			s.answers++
 		}
@@ -123,20 +122,20 @@ func (s *rowSim) settleReady(n *simNode) error {
 	}
 	if st := n.rn.BasicStatus(); st.RaftState == raft.StateLeader {
 		if other, ok := s.leaders[st.GetTerm()]; ok && other != n.id {
-			return fmt.Errorf("%w: %d and %d lead term %d", errUnsafe, other, n.id, st.GetTerm())
+			return fmt.Errorf("%w: members %d and %d both lead term %d", errUnsafe, other, n.id, st.GetTerm())
 		}
 		s.leaders[st.GetTerm()] = n.id
 	}
 	return nil
 }
 
-// checkDecided holds raft's two promises about an entry: everybody decides the
-// same, and what is decided is on a majority of disks.
+// checkDecided checks that all members commit the same entry at an index, and that a committed
+// entry is stored on a majority.
 func (s *rowSim) checkDecided(n *simNode, e *raftpb.Entry) error {
 	is := fmt.Sprintf("%d:%s", e.GetTerm(), e.GetData())
 	if was, ok := s.decided[e.GetIndex()]; ok {
 		if was != is {
-			return fmt.Errorf("%w: %d decides %q at %d, others %q", errUnsafe, n.id, is, e.GetIndex(), was)
+			return fmt.Errorf("%w: member %d committed %q at index %d, but others committed %q", errUnsafe, n.id, is, e.GetIndex(), was)
 		}
 		return nil
 	}
@@ -149,7 +148,7 @@ func (s *rowSim) checkDecided(n *simNode, e *raftpb.Entry) error {
 		}
 	}
 	if holders <= len(s.nodes)/2 {
-		return fmt.Errorf("%w: %d decides index %d of term %d, which %d of %d members hold", errUnsafe, n.id, e.GetIndex(), e.GetTerm(), holders, len(s.nodes))
+		return fmt.Errorf("%w: member %d committed index %d of term %d, which only %d of %d members store", errUnsafe, n.id, e.GetIndex(), e.GetTerm(), holders, len(s.nodes))
 	}
 	return nil
 }
@@ -168,7 +167,7 @@ func (s *rowSim) deliverFrame(i int) error {
 	m := s.frames[i]
 	s.frames = append(s.frames[:i:i], s.frames[i+1:]...)
 	n := s.nodes[m.GetTo()-1]
-	_ = n.rn.Step(m) // dropped proposals and the like
+	_ = n.rn.Step(m) // Errors such as dropped proposals are expected.
 	return s.settleReady(n)
 }
 
@@ -189,7 +188,7 @@ func (s *rowSim) deliverRow(r simRow) error {
 
 func (s *rowSim) leaderOf(n *simNode) bool { return n.rn.BasicStatus().RaftState == raft.StateLeader }
 
-// startRead starts a linearizable read.
+// startRead starts a linearizable read on n.
 func (s *rowSim) startRead(n *simNode) {
 	s.asked++
 	ctx := fmt.Sprintf("read %d", s.asked)
@@ -197,10 +196,10 @@ func (s *rowSim) startRead(n *simNode) {
 	n.rn.ReadIndex([]byte(ctx))
 }
 
-// simInFlight bounds what the network holds; the oldest gets lost.
+// simInFlight limits the frames and the rows in flight. The oldest are dropped first.
 const simInFlight = 40
 
-// chaos is one random step.
+// chaos performs one random action.
 func (s *rowSim) chaos() error {
 	s.frames = s.frames[max(0, len(s.frames)-simInFlight):]
 	s.rows = s.rows[max(0, len(s.rows)-simInFlight):]
@@ -216,7 +215,7 @@ func (s *rowSim) chaos() error {
 	case op < 66 && len(s.rows) > 0:
 		i := s.choose("row", len(s.rows))
 		r := s.rows[i]
-		if s.choose("repeat", 4) > 0 { // otherwise it will arrive once more, late
+		if s.choose("repeat", 4) > 0 { // Otherwise the row stays in flight and is delivered again later.
 			s.rows = append(s.rows[:i:i], s.rows[i+1:]...)
 		}
 		return s.deliverRow(r)
@@ -243,8 +242,7 @@ func (s *rowSim) chaos() error {
 	return s.settleReady(n)
 }
 
-// flush delivers everything until nothing is left; rows of one member coalesce
-// to the newest.
+// flush publishes every member's row and delivers all traffic, repeating until the cluster is idle.
 func (s *rowSim) flush() error {
 	for range 1000 {
 		before := make([]fabric.Row, len(s.nodes))
@@ -272,21 +270,21 @@ func (s *rowSim) flush() error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: the cluster does not come to rest", errNotLive)
+	return fmt.Errorf("%w: the cluster did not become idle", errNotLive)
 }
 
-// heal lets one leader work undisturbed for some ticks and checks that it gets
-// everywhere where stock raft gets.
+// heal elects a leader, runs it without faults, and checks that replication and reads complete as
+// they would with ordinary messages.
 func (s *rowSim) heal() error {
 	leader, err := s.elect()
 	if err != nil {
 		return err
 	}
-	must(leader.rn.Propose([]byte("after the storm")))
+	must(leader.rn.Propose([]byte("after the faults")))
 	if err := s.tick(leader, 2*simElectionTick); err != nil {
 		return err
 	}
-	if err := s.checkCaughtUp(leader, "after the storm"); err != nil {
+	if err := s.checkCaughtUp(leader, "after the faults"); err != nil {
 		return err
 	}
 	for _, n := range s.nodes {
@@ -307,7 +305,7 @@ func (s *rowSim) heal() error {
 		}
 	}
 	if got := s.answers - answers; got != 6 {
-		return fmt.Errorf("%w: %d of 6 reads are answered", errNotLive, got)
+		return fmt.Errorf("%w: only %d of 6 reads completed", errNotLive, got)
 	}
 	return nil
 }
@@ -326,11 +324,11 @@ func (s *rowSim) elect() (*simNode, error) {
 			return n, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: nobody is elected", errNotLive)
+	return nil, fmt.Errorf("%w: no leader was elected", errNotLive)
 }
 
-// hasHigherTerm: without CheckQuorum a member of a higher term ignores its leader
-// until it campaigns by itself, which nobody does here.
+// hasHigherTerm reports whether any member has a higher term than leader. Without CheckQuorum, such
+// a member ignores the leader until it campaigns, and followers in this simulation never time out.
 func (s *rowSim) hasHigherTerm(leader *simNode) bool {
 	for _, n := range s.nodes {
 		if n.rn.BasicStatus().GetTerm() > leader.rn.BasicStatus().GetTerm() {
@@ -361,18 +359,18 @@ func (s *rowSim) checkCaughtUp(leader *simNode, when string) error {
 	st := leader.rn.Status()
 	for id, p := range st.Progress {
 		if id != leader.id && (p.State != tracker.StateReplicate || p.Match != last) {
-			return fmt.Errorf("%w: %s: %d sees %d as %v", errNotLive, when, leader.id, id, &p)
+			return fmt.Errorf("%w: %s: leader %d has member %d in state %v", errNotLive, when, leader.id, id, &p)
 		}
 	}
 	for _, n := range s.nodes {
 		if n.applied != last {
-			return fmt.Errorf("%w: %s: %d has applied %d of %d", errNotLive, when, n.id, n.applied, last)
+			return fmt.Errorf("%w: %s: member %d has applied %d of %d entries", errNotLive, when, n.id, n.applied, last)
 		}
 	}
 	return nil
 }
 
-// runRowSim is one scenario; a panic of raft is a failure like any other.
+// runRowSim runs one scenario. It reports a panic in raft as a safety violation.
 func runRowSim(scheme rowScheme, seed uint64, members, steps int) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -388,7 +386,7 @@ func runRowSim(scheme rowScheme, seed uint64, members, steps int) (err error) {
 	return s.heal()
 }
 
-var simSeeds = flag.Uint64("row-seeds", 60, "scenarios of row acks over real raft cores, for each number of members")
+var simSeeds = flag.Uint64("row-seeds", 60, "number of row acknowledgment scenarios to run for each cluster size")
 
 func TestRowAcksKeepRaftSafeAndLive(t *testing.T) {
 	for _, members := range []int{3, 5} {
@@ -402,8 +400,8 @@ func TestRowAcksKeepRaftSafeAndLive(t *testing.T) {
 	}
 }
 
-// TestRowSimulationDetectsInjectedBugs is the negative control; for the two that
-// protocol.md names, also that they fail in the way that it says.
+// This negative control checks that each injected bug causes the expected kind of failure, either
+// of safety or of liveness.
 func TestRowSimulationDetectsInjectedBugs(t *testing.T) {
 	const trials = 400
 	for _, c := range []struct {
@@ -418,35 +416,34 @@ func TestRowSimulationDetectsInjectedBugs(t *testing.T) {
 			err = runRowSim(c.scheme, seed, c.members, 1500)
 		}
 		if !errors.Is(err, c.how) {
-			t.Errorf("%s: never %v in %d scenarios", c.scheme.name, c.how, trials)
+			t.Errorf("%s: expected failure %q did not occur in %d scenarios", c.scheme.name, c.how, trials)
 		} else {
 			t.Logf("%s: %v", c.scheme.name, err)
 		}
 	}
 }
 
-// The failures of a scenario, by kind.
+// The kinds of scenario failure.
 var (
 	errUnsafe  = errors.New("unsafe")
-	errNotLive = errors.New("not live")
+	errNotLive = errors.New("liveness violation")
 )
 
-// TestRowAcksPreserveCheckQuorum: a leader keeps its place by answers that all look
-// alike, and loses it when the followers' rafts are stuck, however alive their
-// fabrics are.
+// With CheckQuorum, identical heartbeat responses must keep the leader in office. The leader must
+// step down when the followers' raft nodes are stuck, even though their rows keep changing.
 func TestRowAcksPreserveCheckQuorum(t *testing.T) {
 	if led, err := checkQuorumScenario(goodScheme, false); err != nil || !led {
-		t.Errorf("with followers that answer, the leader leads: %v, %v", led, err)
+		t.Errorf("with responsive followers: still leader = %v, error %v; want true", led, err)
 	}
 	if led, err := checkQuorumScenario(goodScheme, true); err != nil || led {
-		t.Errorf("with followers that are stuck, the leader leads: %v, %v", led, err)
+		t.Errorf("with stuck followers: still leader = %v, error %v; want false", led, err)
 	}
 	// Negative controls.
 	if led, err := checkQuorumScenario(changesOnly, false); err == nil && led {
-		t.Error("without equal answers the leader should have lost its place")
+		t.Error("the leader should have stepped down when the writer dropped identical responses")
 	}
 	if led, err := checkQuorumScenario(anyChange, true); err != nil || !led {
-		t.Errorf("a reader that takes any change for news should have kept the leader up: %v, %v", led, err)
+		t.Errorf("a reader that treats any row change as a response should have kept the leader in office: %v, %v", led, err)
 	}
 }
 
@@ -461,7 +458,7 @@ func checkQuorumScenario(scheme rowScheme, stuck bool) (led bool, err error) {
 		return false, err
 	}
 	if !s.leaderOf(leader) {
-		return false, fmt.Errorf("not elected")
+		return false, fmt.Errorf("member 1 was not elected")
 	}
 	for range 5 * simElectionTick {
 		leader.rn.Tick()
@@ -475,7 +472,7 @@ func checkQuorumScenario(scheme rowScheme, stuck bool) (led bool, err error) {
 			continue
 		}
 		s.frames, s.rows = nil, nil
-		for _, n := range s.nodes[1:] { // other parts of the rows go on changing
+		for _, n := range s.nodes[1:] { // Other sections of the rows keep changing.
 			s.publish(n)
 			n.row.Sections = fabric.AppendSection(n.row.Sections, fabric.Section{ID: fabric.SectionBarrier, Value: readCounter(n.row.Version)})
 			if err := s.deliverRow(simRow{n.row, leader.id}); err != nil {

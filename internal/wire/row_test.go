@@ -31,7 +31,7 @@ func beat(from, to, term uint64, context []byte) *raftpb.Message {
 
 func readCounter(n uint64) []byte { return binary.LittleEndian.AppendUint64(nil, n) }
 
-// ackWriter and ackReader are what the tests exchange for broken ones.
+// ackWriter and ackReader let tests substitute implementations with injected bugs.
 type ackWriter interface {
 	Note(*raftpb.Message) bool
 	AppendSection([]byte) []byte
@@ -41,7 +41,7 @@ type ackReader interface {
 	Observe([]*raftpb.Message, *fabric.Row) ([]*raftpb.Message, error)
 }
 
-// rowScheme is a way to carry acks in rows.
+// rowScheme is a writer and a reader that together carry acknowledgments in rows.
 type rowScheme struct {
 	name   string
 	writer func(self fabric.MemberID) ackWriter
@@ -49,13 +49,13 @@ type rowScheme struct {
 }
 
 var goodScheme = rowScheme{
-	"as written",
+	"correct implementation",
 	func(self fabric.MemberID) ackWriter { return NewRowWriter(self) },
 	func(self, owner fabric.MemberID) ackReader { return NewRowReader(self, owner) },
 }
 
-// pairingWriter says "this term, and the greatest index": it commits what a
-// follower lacks.
+// pairingWriter incorrectly combines the latest term with the highest index of any term, which lets
+// the leader commit entries that the follower lacks.
 type pairingWriter struct {
 	RowWriter
 	greatest uint64
@@ -70,7 +70,8 @@ func (w *pairingWriter) Note(m *raftpb.Message) bool {
 	return ok
 }
 
-// borrowingWriter fills the ack of a newer term from any message of that term.
+// borrowingWriter incorrectly advances the term of the accept whenever any message has a newer
+// term.
 type borrowingWriter struct{ RowWriter }
 
 func (w *borrowingWriter) Note(m *raftpb.Message) bool {
@@ -82,7 +83,7 @@ func (w *borrowingWriter) Note(m *raftpb.Message) bool {
 	return ok
 }
 
-// changesOnlyWriter takes an equal emission for no news.
+// changesOnlyWriter incorrectly ignores a message that equals the previous one.
 type changesOnlyWriter struct{ RowWriter }
 
 func (w *changesOnlyWriter) Note(m *raftpb.Message) bool {
@@ -95,8 +96,7 @@ func (w *changesOnlyWriter) Note(m *raftpb.Message) bool {
 	return ok
 }
 
-// newestWriter keeps the last read context instead of the greatest, and the
-// last index.
+// newestWriter incorrectly keeps the latest index instead of the highest.
 type newestWriter struct{ RowWriter }
 
 func (w *newestWriter) Note(m *raftpb.Message) bool {
@@ -107,7 +107,7 @@ func (w *newestWriter) Note(m *raftpb.Message) bool {
 	return ok
 }
 
-// acceptRejectionsWriter puts rejections into the row.
+// acceptRejectionsWriter incorrectly records rejections as accepts.
 type acceptRejectionsWriter struct{ RowWriter }
 
 func (w *acceptRejectionsWriter) Note(m *raftpb.Message) bool {
@@ -117,7 +117,7 @@ func (w *acceptRejectionsWriter) Note(m *raftpb.Message) bool {
 	return w.RowWriter.Note(m)
 }
 
-// anyChangeReader takes every newer row for news.
+// anyChangeReader incorrectly yields messages for every newer row.
 type anyChangeReader struct{ RowReader }
 
 func (r *anyChangeReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
@@ -127,7 +127,7 @@ func (r *anyChangeReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*ra
 	return r.RowReader.Observe(dst, row)
 }
 
-// anyAddresseeReader takes what is addressed to others.
+// anyAddresseeReader incorrectly yields messages that are addressed to other members.
 type anyAddresseeReader struct{ RowReader }
 
 func (r *anyAddresseeReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
@@ -140,8 +140,8 @@ func (r *anyAddresseeReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]
 	return msgs, err
 }
 
-// forgetfulReader forgets what it saw, as one that is made anew with each
-// connection.
+// forgetfulReader incorrectly resets its state before each row, like a reader that is recreated for
+// each connection.
 type forgetfulReader struct{ RowReader }
 
 func (r *forgetfulReader) Observe(dst []*raftpb.Message, row *fabric.Row) ([]*raftpb.Message, error) {
@@ -163,19 +163,19 @@ var (
 	changesOnly         = brokenWriter("equal acks dropped", func(w RowWriter) *changesOnlyWriter { return &changesOnlyWriter{w} })
 	newest              = brokenWriter("last index instead of the greatest", func(w RowWriter) *newestWriter { return &newestWriter{w} })
 	rejectionsAsAccepts = brokenWriter("rejections as accepts", func(w RowWriter) *acceptRejectionsWriter { return &acceptRejectionsWriter{w} })
-	anyChange           = brokenReader("any change of the row is news", func(r RowReader) *anyChangeReader { return &anyChangeReader{r} })
-	anyAddressee        = brokenReader("acks of others", func(r RowReader) *anyAddresseeReader { return &anyAddresseeReader{r} })
-	forgetful           = brokenReader("every row is the first", func(r RowReader) *forgetfulReader { return &forgetfulReader{r} })
+	anyChange           = brokenReader("messages for any row change", func(r RowReader) *anyChangeReader { return &anyChangeReader{r} })
+	anyAddressee        = brokenReader("acks addressed to other members", func(r RowReader) *anyAddresseeReader { return &anyAddresseeReader{r} })
+	forgetful           = brokenReader("reader reset before each row", func(r RowReader) *forgetfulReader { return &forgetfulReader{r} })
 )
 
-// A chooser draws from [0, n); a scenario is a function of what it draws.
+// A chooser returns a value in [0, n). A scenario is fully determined by these values.
 type chooser func(what string, n int) int
 
-// rowExpectation is the cumulative state after the emissions that the row was
-// given, computed the slow way: from the whole list.
+// rowExpectation is the reference model of a row. It keeps every message that the writer recorded.
 type rowExpectation struct{ ack, hb []*raftpb.Message }
 
-// expected is the one message that news of a list of emissions makes.
+// expected returns the message that a reader at member to should synthesize for list, or nil if
+// there is none.
 func expected(list []*raftpb.Message, to uint64) *raftpb.Message {
 	if len(list) == 0 {
 		return nil
@@ -210,8 +210,8 @@ type publishedRow struct {
 	expect rowExpectation
 }
 
-// rowModel emits whatever raft can emit and more, publishes rows between, and
-// delivers them late, twice, out of order or never.
+// rowModel emits both valid and unusual raft messages, and publishes rows in between. It delivers
+// the rows late, twice, out of order or not at all.
 type rowModel struct {
 	scheme  rowScheme
 	choose  chooser
@@ -279,7 +279,7 @@ func (m *rowModel) emit() {
 	}
 	m.emitted = append(m.emitted, msg)
 	if !m.writer.Note(proto.Clone(msg).(*raftpb.Message)) {
-		return // a frame carries it
+		return // The message would be sent in a frame.
 	}
 	list := &m.current.expect.ack
 	if msg.GetType() == raftpb.MsgHeartbeatResp {
@@ -295,7 +295,9 @@ func (m *rowModel) oddEmission(to, term uint64) *raftpb.Message {
 		a.Commit = new(uint64(1))
 		return a
 	case 1:
-		a.Reject = new(false) // equal to a plain accept for raft, not for R1
+		// Raft treats this like an ordinary accept, but it is not proto.Equal to one, as R1
+		// requires.
+		a.Reject = new(false)
 		return a
 	case 2:
 		a.From = new(uint64(rowOwner + 1))
@@ -319,7 +321,7 @@ func (m *rowModel) oddEmission(to, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: new(uint64(rowOwner)), To: new(to), Term: new(term)}
 }
 
-// publish makes a row; every second time another section has changed too.
+// publish creates a new row version, in which an unrelated section has also changed.
 func (m *rowModel) publish() {
 	m.current.row.Version++
 	sections := fabric.AppendSection(nil, fabric.Section{ID: fabric.SectionBarrier, Value: readCounter(m.current.row.Version)})
@@ -331,12 +333,12 @@ func (m *rowModel) deliver(p publishedRow, to uint64) error {
 	got, err := m.readers[to].Observe(nil, &p.row)
 	if p.row.Incarnation < m.seen[to].row.Incarnation {
 		if err == nil || len(got) > 0 {
-			return fmt.Errorf("row of an older incarnation made %v", got)
+			return fmt.Errorf("row of an older incarnation was not rejected and yielded %v", got)
 		}
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("row of an honest member: %w", err)
+		return fmt.Errorf("valid row was rejected: %w", err)
 	}
 	for _, g := range got {
 		if !slices.ContainsFunc(m.emitted, func(e *raftpb.Message) bool { return proto.Equal(e, g) }) {
@@ -355,7 +357,7 @@ func (m *rowModel) deliver(p publishedRow, to uint64) error {
 		m.seen[to] = p
 	}
 	if !slices.EqualFunc(got, want, func(a, b *raftpb.Message) bool { return proto.Equal(a, b) }) {
-		return fmt.Errorf("row %d.%d at %d after %d.%d made %v, want %v", p.row.Incarnation, p.row.Version, to, last.row.Incarnation, last.row.Version, got, want)
+		return fmt.Errorf("row %d.%d, read by member %d after row %d.%d, yielded %v, want %v", p.row.Incarnation, p.row.Version, to, last.row.Incarnation, last.row.Version, got, want)
 	}
 	return nil
 }
@@ -374,7 +376,7 @@ func runRowModel(scheme rowScheme, choose chooser, steps int) error {
 			return err
 		}
 	}
-	m.publish() // the port resends the newest row until it arrives
+	m.publish() // A port retransmits the latest row until it arrives.
 	for _, id := range rowReaders {
 		if err := m.deliver(m.history[len(m.history)-1], id); err != nil {
 			return err
@@ -398,7 +400,7 @@ func seeded(seed uint64) chooser {
 	return func(_ string, n int) int { return r.IntN(n) }
 }
 
-// TestRowModelDetectsInjectedBugs is the model's negative control.
+// This negative control checks that the model detects each injected bug.
 func TestRowModelDetectsInjectedBugs(t *testing.T) {
 	const trials = 2000
 	for _, scheme := range []rowScheme{pairing, borrowing, changesOnly, newest, rejectionsAsAccepts, anyChange, anyAddressee, forgetful} {
@@ -410,7 +412,7 @@ func TestRowModelDetectsInjectedBugs(t *testing.T) {
 			}
 		}
 		if !found {
-			t.Errorf("%s: not noticed in %d scenarios", scheme.name, trials)
+			t.Errorf("injected bug %q was not detected in %d scenarios", scheme.name, trials)
 		}
 	}
 }
@@ -428,36 +430,36 @@ func TestRowWriterNote(t *testing.T) {
 	}{
 		{"first accept", accept(3, 1, 5, 10), true},
 		{"equal accept", accept(3, 1, 5, 10), true},
-		{"lower index of the term", accept(3, 1, 5, 9), true},
+		{"lower index in the same term", accept(3, 1, 5, 9), true},
 		{"older term", accept(3, 1, 4, 99), false},
 		{"another addressee in the term", accept(3, 2, 5, 11), false},
 		{"newer term with a lower index", accept(3, 2, 6, 1), true},
 		{"index 0", accept(3, 2, 7, 0), false},
 		{"no index", change(accept(3, 2, 7, 1), func(m *raftpb.Message) { m.Index = nil }), false},
 		{"rejection", change(accept(3, 2, 7, 1), func(m *raftpb.Message) { m.Reject = new(true) }), false},
-		{"explicit accept", change(accept(3, 2, 7, 1), func(m *raftpb.Message) { m.Reject = new(false) }), false},
+		{"Reject explicitly false", change(accept(3, 2, 7, 1), func(m *raftpb.Message) { m.Reject = new(false) }), false},
 		{"no term", change(accept(3, 2, 7, 1), func(m *raftpb.Message) { m.Term = nil }), false},
-		{"of another", accept(4, 2, 7, 1), false},
-		{"to nobody", accept(3, 0, 7, 1), false},
+		{"different sender", accept(4, 2, 7, 1), false},
+		{"no addressee", accept(3, 0, 7, 1), false},
 		{"answer", beat(3, 1, 5, nil), true},
-		{"answer with a counter", beat(3, 1, 5, readCounter(7)), true},
-		{"answer with a lower counter", beat(3, 1, 5, readCounter(6)), true},
-		{"answer with an empty context", beat(3, 1, 5, []byte{}), false},
-		{"answer with a short context", beat(3, 1, 5, []byte("short")), false},
-		{"answer with a long context", beat(3, 1, 5, []byte("123456789")), false},
-		{"answer of an older term", beat(3, 1, 4, nil), false},
+		{"heartbeat response with a counter", beat(3, 1, 5, readCounter(7)), true},
+		{"heartbeat response with a lower counter", beat(3, 1, 5, readCounter(6)), true},
+		{"heartbeat response with an empty context", beat(3, 1, 5, []byte{}), false},
+		{"heartbeat response with a short context", beat(3, 1, 5, []byte("short")), false},
+		{"heartbeat response with a long context", beat(3, 1, 5, []byte("123456789")), false},
+		{"heartbeat response of an older term", beat(3, 1, 4, nil), false},
 		{"a vote", &raftpb.Message{Type: raftpb.MsgVoteResp.Enum(), From: new(uint64(3)), To: new(uint64(1)), Term: new(uint64(9))}, false},
 		{"with unknown fields", change(accept(3, 2, 7, 1), func(m *raftpb.Message) { m.ProtoReflect().SetUnknown([]byte{0xf8, 6, 1}) }), false},
 	} {
 		before := *w
 		if got := w.Note(c.m); got != c.want {
-			t.Errorf("%d, %s: %v, want %v", i, c.why, got, c.want)
+			t.Errorf("case %d (%s): Note() = %v, want %v", i, c.why, got, c.want)
 		} else if changed := *w != before; changed != c.want {
-			t.Errorf("%d, %s: row changed: %v", i, c.why, changed)
+			t.Errorf("case %d (%s): row changed = %v, which contradicts the result of Note", i, c.why, changed)
 		}
 	}
 	if w.Empty() {
-		t.Error("the writer is empty")
+		t.Error("Empty() = true after messages were recorded")
 	}
 	if want := (rowCell{6, 2, 1, 4, true}); w.ack != want {
 		t.Errorf("ack %v, want %v", w.ack, want)
@@ -495,7 +497,7 @@ func TestRowReaderObserve(t *testing.T) {
 	check("nothing emitted", rowOf(w, 1, 1), "")
 	w.Note(accept(3, 1, 5, 10))
 	first := rowOf(w, 1, 2)
-	check("first sight of an accept", first, "MsgAppResp 3→1 term 5 index 10 context ")
+	check("first accept", first, "MsgAppResp 3→1 term 5 index 10 context ")
 	check("the same row again", first, "")
 	check("a newer row with the same acks", rowOf(w, 1, 3), "")
 	w.Note(accept(3, 1, 5, 10))
@@ -503,53 +505,54 @@ func TestRowReaderObserve(t *testing.T) {
 	w.Note(accept(3, 1, 5, 11))
 	w.Note(accept(3, 1, 5, 12))
 	w.Note(beat(3, 1, 5, nil))
-	check("many at once", rowOf(w, 1, 5), "MsgAppResp 3→1 term 5 index 12 context ; MsgHeartbeatResp 3→1 term 5 index 0 context ")
+	check("several messages coalesced", rowOf(w, 1, 5), "MsgAppResp 3→1 term 5 index 12 context ; MsgHeartbeatResp 3→1 term 5 index 0 context ")
 	w.Note(beat(3, 1, 5, readCounter(2)))
-	check("a read", rowOf(w, 1, 6), "MsgHeartbeatResp 3→1 term 5 index 0 context 0200000000000000")
+	check("heartbeat response with a context", rowOf(w, 1, 6), "MsgHeartbeatResp 3→1 term 5 index 0 context 0200000000000000")
 	w.Note(beat(3, 1, 5, nil))
-	check("then an answer without", rowOf(w, 1, 7), "MsgHeartbeatResp 3→1 term 5 index 0 context 0200000000000000")
+	check("later response without a context", rowOf(w, 1, 7), "MsgHeartbeatResp 3→1 term 5 index 0 context 0200000000000000")
 	check("an older row", first, "")
 	w.Note(accept(3, 2, 6, 1))
 	w.Note(beat(3, 2, 6, nil))
-	check("acks for another", rowOf(w, 1, 8), "")
+	check("acks addressed to another member", rowOf(w, 1, 8), "")
 	fresh := NewRowReader(1, 3)
 	w = NewRowWriter(3)
 	w.Note(accept(3, 1, 7, 4))
 	restarted := rowOf(w, 2, 1)
 	check("a new incarnation", restarted, "MsgAppResp 3→1 term 7 index 4 context ")
 	w.Note(accept(3, 1, 7, 5))
-	check("late rows of the old one", &fabric.Row{Owner: 3, Incarnation: 1, Version: 99, Sections: rowOf(w, 1, 1).Sections}, "refused")
+	check("late row of the old incarnation", &fabric.Row{Owner: 3, Incarnation: 1, Version: 99, Sections: rowOf(w, 1, 1).Sections}, "refused")
 	check("another member's row", &fabric.Row{Owner: 4, Incarnation: 9, Version: 1, Sections: first.Sections}, "refused")
 	check("no section", &fabric.Row{Owner: 3, Incarnation: 2, Version: 5}, "")
 	if got := observe(t, fresh, restarted); got == "" {
-		t.Error("a reader that starts late loses the newest ack")
+		t.Error("a new reader did not yield the latest ack")
 	}
 }
 
-// TestRowReaderRejectsInvalidTransitions: what an honest member's row never does.
+// The reader must reject changes that a correct member never makes, and still accept a valid row
+// afterwards.
 func TestRowReaderRejectsInvalidTransitions(t *testing.T) {
 	base := RowWriter{self: 3, ack: rowCell{5, 1, 10, 4, true}, hb: rowCell{5, 1, 7, 4, true}}
 	for name, change := range map[string]func(w *RowWriter){
-		"ack seq falls":                   func(w *RowWriter) { w.ack.seq-- },
-		"ack term falls":                  func(w *RowWriter) { w.ack.seq++; w.ack.term-- },
-		"ack index falls":                 func(w *RowWriter) { w.ack.seq++; w.ack.value-- },
-		"ack addressee changes":           func(w *RowWriter) { w.ack.seq++; w.ack.to = 2 },
-		"ack changes without an emission": func(w *RowWriter) { w.ack.value++ },
-		"ack of term 0":                   func(w *RowWriter) { w.ack = rowCell{0, 1, 10, 5, true} },
-		"ack to nobody":                   func(w *RowWriter) { w.ack = rowCell{6, 0, 10, 5, true} },
-		"ack of index 0":                  func(w *RowWriter) { w.ack = rowCell{6, 1, 0, 5, true} },
-		"ack vanishes":                    func(w *RowWriter) { w.ack = rowCell{} },
-		"values without an emission":      func(w *RowWriter) { w.ack.seq = 0 },
-		"hb seq falls":                    func(w *RowWriter) { w.hb.seq-- },
-		"hb context falls":                func(w *RowWriter) { w.hb.seq++; w.hb.value-- },
-		"hb context vanishes":             func(w *RowWriter) { w.hb.seq++; w.hb.value, w.hb.has = 0, false },
-		"hb context that is not there":    func(w *RowWriter) { w.hb = rowCell{6, 1, 7, 5, false} },
-		"hb addressee changes":            func(w *RowWriter) { w.hb.seq++; w.hb.to = 2 },
+		"ack seq decreases":             func(w *RowWriter) { w.ack.seq-- },
+		"ack term decreases":            func(w *RowWriter) { w.ack.seq++; w.ack.term-- },
+		"ack index decreases":           func(w *RowWriter) { w.ack.seq++; w.ack.value-- },
+		"ack addressee changes":         func(w *RowWriter) { w.ack.seq++; w.ack.to = 2 },
+		"ack changes without a new seq": func(w *RowWriter) { w.ack.value++ },
+		"ack of term 0":                 func(w *RowWriter) { w.ack = rowCell{0, 1, 10, 5, true} },
+		"ack without an addressee":      func(w *RowWriter) { w.ack = rowCell{6, 0, 10, 5, true} },
+		"ack of index 0":                func(w *RowWriter) { w.ack = rowCell{6, 1, 0, 5, true} },
+		"ack is cleared":                func(w *RowWriter) { w.ack = rowCell{} },
+		"nonzero fields with seq 0":     func(w *RowWriter) { w.ack.seq = 0 },
+		"hb seq decreases":              func(w *RowWriter) { w.hb.seq-- },
+		"hb context decreases":          func(w *RowWriter) { w.hb.seq++; w.hb.value-- },
+		"hb context is cleared":         func(w *RowWriter) { w.hb.seq++; w.hb.value, w.hb.has = 0, false },
+		"hb context without its flag":   func(w *RowWriter) { w.hb = rowCell{6, 1, 7, 5, false} },
+		"hb addressee changes":          func(w *RowWriter) { w.hb.seq++; w.hb.to = 2 },
 	} {
 		r := NewRowReader(1, 3)
 		start := base
 		if got := observe(t, r, rowOf(&start, 1, 1)); got == "refused" {
-			t.Fatal("the base is refused")
+			t.Fatal("the initial row was rejected")
 		}
 		bad := base
 		change(&bad)
@@ -559,7 +562,7 @@ func TestRowReaderRejectsInvalidTransitions(t *testing.T) {
 		good := base
 		good.Note(accept(3, 1, 5, 11))
 		if got := observe(t, r, rowOf(&good, 1, 2)); !strings.HasPrefix(got, "MsgAppResp") {
-			t.Errorf("%s: the honest row after it makes %q", name, got)
+			t.Errorf("%s: the next valid row yielded %q, want a MsgAppResp", name, got)
 		}
 	}
 }
@@ -570,18 +573,18 @@ func TestRowSectionFormat(t *testing.T) {
 	w.Note(beat(3, 2, 6, readCounter(0)))
 	row := w.AppendSection([]byte("before"))
 	if !bytes.HasPrefix(row, []byte("before")) {
-		t.Fatal("AppendSection does not append")
+		t.Fatal("AppendSection overwrote the existing buffer contents")
 	}
 	golden.Compare(t, "testdata/rowack.golden", hex.Dump(row[len("before"):]))
 
 	s, ok := fabric.FindSection(row[len("before"):], fabric.SectionRaft)
 	if !ok {
-		t.Fatal("no section")
+		t.Fatal("the row has no raft section")
 	}
 	later := fabric.Section{ID: s.ID, Version: 2, Value: append(bytes.Clone(s.Value), 1, 2, 3)}
 	later.Value[64] |= 0x80
 	if ack, hb, err := parseRowSection(&later); err != nil || ack != w.ack || hb != w.hb {
-		t.Errorf("a later version: %v, %v, %v", ack, hb, err)
+		t.Errorf("parsing a later version returned %v, %v, %v; want the original acks", ack, hb, err)
 	}
 	for name, change := range map[string]func(s *fabric.Section){
 		"version 0":     func(s *fabric.Section) { s.Version = 0 },
@@ -593,13 +596,13 @@ func TestRowSectionFormat(t *testing.T) {
 		bad := s
 		change(&bad)
 		if _, _, err := parseRowSection(&bad); err == nil {
-			t.Errorf("%s: accepted", name)
+			t.Errorf("%s: parseRowSection accepted the section", name)
 		}
 	}
 }
 
-// FuzzRowReader: no bytes make the reader panic, and what it makes is what the
-// bytes say.
+// FuzzRowReader checks that no input makes the reader panic, and that it yields only valid
+// acknowledgments.
 func FuzzRowReader(f *testing.F) {
 	w := NewRowWriter(3)
 	w.Note(accept(3, 1, 5, 10))
@@ -613,19 +616,19 @@ func FuzzRowReader(f *testing.F) {
 			msgs, err := r.Observe(nil, &fabric.Row{Owner: 3, Incarnation: 1, Version: uint64(1 + i), Sections: sections})
 			if err != nil {
 				if re, ok := errors.AsType[*RefusedError](err); !ok || re.Reason != RefusedRow || len(msgs) > 0 {
-					t.Fatalf("%v with %v", msgs, err)
+					t.Fatalf("Observe() = %v, %v; want no messages and reason RefusedRow", msgs, err)
 				}
 				continue
 			}
 			if len(msgs) > 2 {
-				t.Fatalf("%d messages of one row", len(msgs))
+				t.Fatalf("one row yielded %d messages, want at most 2", len(msgs))
 			}
 			for _, m := range msgs {
 				if m.GetFrom() != 3 || m.GetTo() != 1 || m.GetTerm() == 0 || CheckMessage(m, 3) != nil {
-					t.Fatalf("made %v", m)
+					t.Fatalf("Observe yielded the invalid message %v", m)
 				}
 				if !NewRowWriter(3).Note(m) {
-					t.Fatalf("made %v, which no row carries", m)
+					t.Fatalf("Observe yielded %v, which RowWriter does not accept", m)
 				}
 			}
 		}
@@ -649,7 +652,7 @@ func TestRowAcksDoNotAllocate(t *testing.T) {
 		}
 	})
 	if n > 0 {
-		t.Errorf("%v allocations for two acks", n)
+		t.Errorf("two acks made %v allocations, want 0", n)
 	}
 }
 
@@ -672,7 +675,7 @@ func BenchmarkRowAcks(b *testing.B) {
 func TestRowWriterRepeats(t *testing.T) {
 	w := NewRowWriter(3)
 	if w.Repeats(accept(3, 1, 5, 10)) {
-		t.Error("the first accept repeats one")
+		t.Error("Repeats() = true for the first accept")
 	}
 	w.Note(accept(3, 1, 5, 10))
 	for _, c := range []struct {
@@ -681,11 +684,11 @@ func TestRowWriterRepeats(t *testing.T) {
 		want bool
 	}{
 		{"equal", accept(3, 1, 5, 10), true},
-		{"of less", accept(3, 1, 5, 9), true},
-		{"of more", accept(3, 1, 5, 11), false},
-		{"of a newer term", accept(3, 1, 6, 10), false},
-		{"to somebody else", accept(3, 2, 5, 10), false},
-		{"no accept", beat(3, 1, 5, nil), false},
+		{"lower index", accept(3, 1, 5, 9), true},
+		{"higher index", accept(3, 1, 5, 11), false},
+		{"newer term", accept(3, 1, 6, 10), false},
+		{"different addressee", accept(3, 2, 5, 10), false},
+		{"heartbeat response", beat(3, 1, 5, nil), false},
 	} {
 		if got := w.Repeats(c.m); got != c.want {
 			t.Errorf("%s: %v", c.why, got)

@@ -2,17 +2,18 @@ package wire
 
 import "go.etcd.io/raft/v3/raftpb"
 
-// raft keeps entries for long (etcd: the last ten thousand) and forgets
-// messages at once, so the two do not share memory. Small things come from
-// chunks: one allocation serves many, and what is kept keeps its whole chunk
-// alive, with all that the chunk points to. Two rules bound that:
+// Raft retains entries for a long time (etcd keeps the last ten thousand) but drops messages
+// immediately, so entries and messages are allocated separately. Small objects are carved from
+// chunks to save allocations. Retaining one object keeps its whole chunk alive, along with
+// everything the chunk points to. Two rules limit that overhead:
 //
-//   - a message with entries is allocated alone, as it points to all of them;
-//   - an entry with ownData bytes or more is allocated alone, as is its data.
+//   - A message with entries is allocated on its own, because it points to all its entries.
+//   - An entry with at least minUnpooledData bytes of data is allocated on its own, and so is its
+//     data.
 //
-// So an entry keeps at most entriesPerChunk·ownData bytes of other entries, and
-// those arrived from the same peer just before or after it: a log keeps and
-// forgets them together.
+// An entry therefore keeps at most entriesPerChunk*minUnpooledData bytes of other entries alive.
+// Those entries arrived from the same peer at about the same time, so the log usually drops them
+// together.
 const (
 	messagesPerChunk = 16       // 4.6 KiB
 	entriesPerChunk  = 32       // 3.5 KiB
@@ -20,8 +21,8 @@ const (
 	minUnpooledData  = 2 << 10
 )
 
-// messageSlab is a message with everything that it points to, but for the
-// entries and what does not fit.
+// messageSlab holds a message and the storage for its pointer fields, except for entries and long
+// contexts.
 type messageSlab struct {
 	m                              raftpb.Message
 	from, to, term, index, logTerm uint64
@@ -38,8 +39,8 @@ type entrySlab struct {
 	typ         raftpb.EntryType
 }
 
-// slabs hands out zeroed memory that belongs to the caller. Not for concurrent
-// use; what it handed out is independent of it.
+// slabs allocates zeroed objects from chunks and never reuses them, so callers own the results. It
+// is not safe for concurrent use.
 type slabs struct {
 	messages []messageSlab
 	entries  []entrySlab
@@ -70,7 +71,7 @@ func (s *slabs) entry(data int) *entrySlab {
 	return e
 }
 
-// copy returns a copy of b that is not nil.
+// copy returns a non-nil copy of b.
 func (s *slabs) copy(b []byte) []byte {
 	n := len(b)
 	if n >= minUnpooledData {
