@@ -10,11 +10,10 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// BenchmarkRun says how fast whole runs go, faults, checks and all: fabric
-// events and raft messages per second of one processor, so that others who use
-// the machine do not matter.
+// BenchmarkRun measures complete runs with faults and checks. It reports network events and raft
+// messages per CPU second, so that other load on the machine does not affect the result.
 func BenchmarkRun(b *testing.B) {
-	defer debug.SetGCPercent(debug.SetGCPercent(200)) // as raftdv-lab sim
+	defer debug.SetGCPercent(debug.SetGCPercent(200)) // same setting as raftdv-lab sim
 	for _, mode := range []election.Mode{election.Off, election.On} {
 		for _, members := range testMembers {
 			b.Run(fmt.Sprintf("elections=%v/members=%d", mode, members), func(b *testing.B) { benchmarkRun(b, mode, members) })
@@ -36,9 +35,9 @@ func benchmarkRun(b *testing.B, mode election.Mode, members int) {
 	b.ReportMetric(s/float64(seed)*1e3, "cpu-ms/seed")
 }
 
-// BenchmarkElection says what an election costs that a closed connection starts,
-// from the crash of the leader to the lead of another: all members' arbiters,
-// rafts, disks and all checks.
+// BenchmarkElection measures an election that is triggered by a closed connection, from the crash
+// of the leader until its replacement. The cost includes all arbiters, raft nodes, disks and
+// checks.
 func BenchmarkElection(b *testing.B) {
 	defer debug.SetGCPercent(debug.SetGCPercent(200))
 	for _, members := range testMembers {

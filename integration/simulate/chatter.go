@@ -8,8 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Members say things in the agreed order, so that there is one: chatterBurst of
-// them, one after chatterEvery on average, then nothing for chatterPause.
+// In ordered mode every member sends synthetic frames to exercise the total order. It sends
+// syntheticBurst frames at a mean interval of syntheticInterval, and then pauses for syntheticPause
+// on average.
 const (
 	chatterEvery = 50 * time.Millisecond
 	chatterBurst = 16
@@ -17,7 +18,7 @@ const (
 	chatterLen   = 16
 )
 
-// chatter is what a node says.
+// A syntheticSender generates the synthetic ordered frames of one node.
 type chatter struct {
 	n   *node
 	rng *rand.Rand
@@ -43,9 +44,9 @@ func (c *chatter) later() {
 	})
 }
 
-// say says something to all, in the agreed order or in the safe one, if there is a view to say it in.
+// send broadcasts one frame with agreed or safe delivery. It does nothing if the node has no view.
 func (c *chatter) say() {
-	if c.n.eng.Endpoint() == nil { // it asks first what it forgot
+	if c.n.eng.Endpoint() == nil { // views have not started yet
 		return
 	}
 	class := fabric.ClassAgreed
@@ -60,5 +61,5 @@ func (c *chatter) say() {
 	}
 }
 
-// isChatter reports whether an ordered frame is synthetic. No encoded raft message begins with 0.
+// isSynthetic reports whether an ordered frame is synthetic. No encoded raft message begins with 0.
 func isChatter(body []byte) bool { return len(body) > 0 && body[0] == 0 }

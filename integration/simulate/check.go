@@ -11,15 +11,15 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// Failure is one thing that a run found wrong.
+// A Failure is a violation that a run detected.
 type Failure struct {
-	// Check names the invariant, or what else was checked.
+	// Check names the invariant or other property that was violated.
 	Check string        `json:"check"`
 	At    time.Duration `json:"at"`
 	What  string        `json:"what"`
 }
 
-// The names of what is checked. Those of raft share a prefix.
+// Names of the checks. The checks of raft's own safety properties share a prefix.
 const (
 	checkLeader   = "raft: one leader per term"
 	checkLog      = "raft: log matching"
@@ -29,11 +29,11 @@ const (
 	checkVotes    = "raft: one vote per term"
 	checkLinear   = "linearizable"
 	checkLive     = "live"
-	// checkElections: an arbiter refuses what an honest member said.
+	// checkElections fails if an arbiter rejects the input from an honest member.
 	checkElections = "elections"
 )
 
-// checks are told what happens, each in a file of its own.
+// checks holds the invariant checkers of a run and forwards events to them.
 type checks struct {
 	c        *cluster
 	ledger   ledger // F1, F2, F3
@@ -51,7 +51,7 @@ type checks struct {
 	confirms confirmCheck     // L1
 	once     onceCheck        // X1
 	disks    diskCheck        // D1 to D7
-	queue    int              // the ports' bound
+	queue    int              // queue limit of the ports, in bytes
 }
 
 func (k *checks) init(c *cluster) {
@@ -80,13 +80,13 @@ func (k *checks) init(c *cluster) {
 	}
 }
 
-// started: a member runs, for the first time or again.
+// started records that a member started or restarted.
 func (k *checks) started(n *node) {
 	k.votes.started(n)
 	k.confirms.started(n)
 }
 
-// role: a member's role changed.
+// role records that a member's raft role changed.
 func (k *checks) role(n *node) {
 	if n.leads {
 		k.leaders.leads(n)
@@ -98,7 +98,7 @@ func (k *checks) role(n *node) {
 	}
 }
 
-// stepped: raft is given a message.
+// stepped records that a message is passed to raft.
 func (k *checks) stepped(n *node, m *raftpb.Message) {
 	k.early.stepped(n, m)
 	k.disks.stepped(n, m)
@@ -111,7 +111,7 @@ func (k *checks) stepped(n *node, m *raftpb.Message) {
 	}
 }
 
-// emitted: raft hands out a message.
+// emitted records that raft produced a message.
 func (k *checks) emitted(n *node, m *raftpb.Message) {
 	k.rows.emitted(m)
 	k.polls.emitted(n, m)
@@ -120,55 +120,55 @@ func (k *checks) emitted(n *node, m *raftpb.Message) {
 	}
 }
 
-// sent: the engine lets a message go out.
+// sent records that the engine released a message for sending.
 func (k *checks) sent(n *node, m *raftpb.Message) {
 	k.votes.sent(n, m)
 	k.disks.sent(n, m)
 }
 
-// published: a row goes out.
+// published records that a member published a row.
 func (k *checks) published(n *node, row *fabric.Row) { k.words.published(n, row) }
 
-// fromRow: a message was made of a row.
+// fromRow records that a raft message was reconstructed from a row.
 func (k *checks) fromRow(n *node, m *raftpb.Message) { k.rows.made(n, m) }
 
-// stored: a write is in raft's log.
+// stored records that a write was appended to raft's log.
 func (k *checks) stored(n *node, w *write) {
 	k.logs.stored(n, w)
 	k.commits.complete(n)
 }
 
-// committed: raft says that entries are, and they are about to be applied.
+// committed records that raft reported entries as committed, before they are applied.
 func (k *checks) committed(n *node, entries []*raftpb.Entry) {
 	k.commits.committed(n, entries)
 	k.confirms.committed(entries)
 }
 
-// applied: a put is in the state machine.
+// applied records that a put was applied to the state machine.
 func (k *checks) applied(n *node, index uint64) { k.commits.applied(n, index) }
 
-// restored: a snapshot replaced the state machine.
+// restored records that a snapshot replaced the state machine.
 func (k *checks) restored(n *node, s *raftpb.Snapshot) {
 	k.commits.restored(n, s)
 }
 
-// answered: a put is about to be answered.
+// answered records that a put is about to be acknowledged to its client.
 func (k *checks) answered(c *call, index uint64) {
 	if !c.over {
 		k.early.acked = max(k.early.acked, index)
 	}
 }
 
-// read: a get is about to be answered.
+// read records that a get is about to return to its client.
 func (k *checks) read(n *node, r *read) { k.early.read(n, r) }
 
-// look is called now and then.
+// look runs the periodic checks.
 func (k *checks) look() {
 	k.ledger.look()
 	k.holds.look(k.c)
 }
 
-// end is called when all has come to rest.
+// end runs the final checks, after the cluster has become idle.
 func (k *checks) end() {
 	k.ledger.end()
 	k.polls.settled(k.polls.last)

@@ -6,21 +6,22 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// commitCheck holds three promises about what is committed: state machine safety
-// (everybody applies the same), durability (a majority of the voters has it on
-// disk when it is committed first), leader completeness (every later leader has
-// it).
+// commitCheck checks three properties of committed entries:
+//
+//   - State machine safety: all members apply the same entries.
+//   - Durability: a majority of the voters has an entry on disk when it is first committed.
+//   - Leader completeness: every later leader has the entry.
 type commitCheck struct {
-	entries []committedEntry // from firstIndex+1 on
-	in      []uint64         // the term of who committed each of them first
-	states  []uint64         // digest of the state machine after each of them; 0: unknown
+	entries []committedEntry // starting at firstIndex+1
+	in      []uint64         // term in which each entry was first committed
+	states  []uint64         // state machine digest after each entry; zero if unknown
 }
 
 type committedEntry struct {
 	term, digest uint64
 }
 
-// promotion is a leader whose log has to be looked at when it is written.
+// A promotion describes a new leader whose log must be checked after its next write.
 type promotion struct {
 	term, known uint64
 }
@@ -35,15 +36,15 @@ func (k *commitCheck) committed(n *node, entries []*raftpb.Entry) {
 			k.entries, k.in, k.states = append(k.entries, is), append(k.in, n.term), append(k.states, 0)
 			k.durable(n, e)
 		case index > k.last():
-			n.c.fail(checkMachine, "%s applies %d, and nobody has applied %d", n.m.id, index, k.last()+1)
+			n.c.fail(checkMachine, "%s applies index %d, but no member has applied index %d", n.m.id, index, k.last()+1)
 			return
 		case k.entries[index-firstIndex-1] != is:
-			n.c.fail(checkMachine, "%s applies another entry at %d (term %d) than others (term %d)", n.m.id, index, is.term, k.entries[index-firstIndex-1].term)
+			n.c.fail(checkMachine, "%s applies a different entry at index %d (term %d) than other members (term %d)", n.m.id, index, is.term, k.entries[index-firstIndex-1].term)
 		}
 	}
 }
 
-// durable: raft counts what is on disk, in either half of a joint configuration.
+// durable checks that a majority has e on disk, in both halves of a joint configuration.
 func (k *commitCheck) durable(n *node, e *raftpb.Entry) {
 	for _, voters := range [][]uint64{n.conf.GetVoters(), n.conf.GetVotersOutgoing()} {
 		holders := 0
@@ -58,10 +59,10 @@ func (k *commitCheck) durable(n *node, e *raftpb.Entry) {
 	}
 }
 
-// applied: equal prefixes make equal states.
+// applied checks that members that applied the same entries have the same state.
 func (k *commitCheck) applied(n *node, index uint64) {
 	if index > k.last() {
-		return // reported already
+		return // already reported by committed
 	}
 	k.compare(n, index)
 }
@@ -78,16 +79,15 @@ func (k *commitCheck) compare(n *node, index uint64) {
 		*was = is
 	}
 	if *was != is {
-		n.c.fail(checkMachine, "the state of %s after index %d is not that of others", n.m.id, index)
+		n.c.fail(checkMachine, "the state of %s after index %d differs from that of other members", n.m.id, index)
 	}
 }
 
-// newLeader notes what a leader must have: everything that was committed when it
-// was elected.
+// newLeader records the entries that were committed when n was elected. Its log must contain them.
 func (k *commitCheck) newLeader(n *node) { n.promoted = &promotion{n.term, k.last()} }
 
-// complete looks at a new leader's log as soon as it is whole. It may have stood still since it was elected: what
-// was committed in a later term meanwhile it need not have.
+// complete checks the log of a new leader after its first write. The leader may have stalled since
+// its election, so entries that were committed in a later term are not required.
 func (k *commitCheck) complete(n *node) {
 	p := n.promoted
 	if p == nil {
@@ -99,7 +99,7 @@ func (k *commitCheck) complete(n *node) {
 	for index := max(first, firstIndex+1); index <= p.known; index++ {
 		e := k.entries[index-firstIndex-1]
 		if term, err := n.log.Term(index); (err != nil || term != e.term) && k.in[index-firstIndex-1] < p.term {
-			n.c.fail(checkComplete, "%s leads term %d and does not have index %d of term %d, which was committed: %d, %v", n.m.id, p.term, index, e.term, term, err)
+			n.c.fail(checkComplete, "%s leads term %d but lacks the committed index %d of term %d: Term() = %d, %v", n.m.id, p.term, index, e.term, term, err)
 			return
 		}
 	}

@@ -13,9 +13,10 @@ const (
 
 	// fencedEvery makes every so many entries fenced, as lease grants and revocations are in etcd.
 	fencedEvery = 4
-	// confirmEvery is how often a member that believes that it leads asks for a confirmation.
+	// confirmEvery is the interval at which a member that considers itself the leader requests a
+	// confirmation.
 	confirmEvery = 10 * time.Millisecond
-	// longestPromise bounds the duration of a promise, on the slowest clock.
+	// longestPromise is the maximum duration of a promise on the slowest clock.
 	longestPromise = 4 * electionTicks * raftTick
 )
 
@@ -24,7 +25,8 @@ const (
 type confirmCheck struct {
 	fenced    uint64 // the latest term of a committed fenced entry
 	confirmed uint64 // the latest term whose leader was confirmed
-	// excusedUntil is when L1's assumptions hold again, after a restart or a drifting clock.
+	// excusedUntil is the time at which the assumptions of L1 hold again after a restart or clock
+	// drift.
 	excusedUntil time.Duration
 }
 
@@ -42,7 +44,7 @@ func (n *node) fence(entries []*raftpb.Entry) (wait time.Duration) {
 	return time.Duration(float64(wait) / n.m.pace())
 }
 
-// confirm asks for a confirmation, as a renewal of a lease would, and checks the answer.
+// confirm requests a confirmation, as a lease renewal would, and checks the result.
 func (n *node) confirm() {
 	n.sim.After(confirmEvery, n.confirm)
 	k, now := &n.c.checks.confirms, n.c.net.Now()
@@ -62,12 +64,12 @@ func (n *node) confirm() {
 	case k.fenced > n.term:
 		n.c.fail(checkL1, "%s is confirmed in term %d, but a fenced entry of term %d is committed", n.m.id, n.term, k.fenced)
 	case k.confirmed > n.term:
-		n.c.fail(checkL1, "%s is confirmed in term %d, after the leader of term %d was", n.m.id, n.term, k.confirmed)
+		n.c.fail(checkL1, "%s is confirmed in term %d, after the leader of term %d was confirmed", n.m.id, n.term, k.confirmed)
 	}
 	k.confirmed = max(k.confirmed, n.term)
 }
 
-// started excuses the promises that an earlier process of the member may have made.
+// started suspends the check until the promises of the member's previous incarnation have expired.
 func (k *confirmCheck) started(n *node) {
 	k.excusedUntil = max(k.excusedUntil, n.c.net.Now()+electionTicks*raftTick)
 }

@@ -17,10 +17,11 @@ const (
 	checkD7 = "D7"
 )
 
-// diskCheck holds what is promised of members whose disks went back.
+// diskCheck checks the invariants for members whose disks were rolled back.
 type diskCheck struct{ c *cluster }
 
-// startsAgain: a member with less than it had has started. All that it reaches name it soon.
+// restarted is called when m has restarted. If its disk was rolled back, every running member must
+// report the rollback soon (D1).
 func (k *diskCheck) startsAgain(m *member) {
 	b, n := m.back, m.node
 	if b == nil {
@@ -32,28 +33,29 @@ func (k *diskCheck) startsAgain(m *member) {
 		if m.node != n || m.dead {
 			return
 		}
-		// A process before this one got an entry of a later leader, which mends it, and ended before its question had reached anybody.
+		// An earlier incarnation recovered by receiving an entry from a later leader, and exited
+		// before its rollback query reached any peer.
 		if len(m.named) == 0 && start.LastTerm > b.had.Term {
-			k.c.trace("%s had %v, and was mended to %v before anybody knew", m.id, b.had, start)
+			k.c.trace("%s had %v and recovered to %v before any peer detected the rollback", m.id, b.had, start)
 			m.back = nil
 			return
 		}
 		for _, o := range k.c.members {
 			if !o.dead && o.paused == 0 && o.up <= k.c.net.Now()-spared/2 && !m.named[o] {
-				k.c.fail(checkD1, "%s came back with less than %v, and %s does not say so", m.id, b.had, o.id)
+				k.c.fail(checkD1, "%s was rolled back from %v, but %s did not report it", m.id, b.had, o.id)
 			}
 		}
 	})
 }
 
-// happened: a member says something of disks.
+// event checks a rollback event that n reported.
 func (k *diskCheck) happened(n *node, e *shipped.RollbackEvent) {
 	m := k.c.member(e.Member)
 	b := m.back
-	k.c.trace("%s says of disks: %+v", n.m.id, *e)
+	k.c.trace("%s reports a rollback event: %+v", n.m.id, *e)
 	switch {
 	case e.Kind == shipped.RollbackDetected && m.lost == nil:
-		k.c.fail(checkD1, "%s says that %s had %v and came back with %v, which it did not", n.m.id, e.Member, e.Previous, e.Current)
+		k.c.fail(checkD1, "%s falsely reports that %s was rolled back from %v to %v", n.m.id, e.Member, e.Previous, e.Current)
 	case e.Kind == shipped.RollbackDetected:
 		m.named[n.m] = true
 	case b == nil:
@@ -68,24 +70,26 @@ func (k *diskCheck) happened(n *node, e *shipped.RollbackEvent) {
 	}
 }
 
-// handover: a leader hands over once in a while, and never to who forgot, or does not know yet.
+// leaderTransfer checks D7: leadership transfers are rate-limited, and never target a member that
+// was rolled back or is still querying its peers.
 func (k *diskCheck) handover(n *node, e *shipped.RollbackEvent) {
 	k.c.report.Handovers++
 	b, now, next := k.c.member(e.Member).back, k.c.net.Now(), k.c.member(e.Other)
 	if next.back != nil {
-		k.c.fail(checkD7, "%s hands over to %s, whose disk went back", n.m.id, next.id)
+		k.c.fail(checkD7, "%s transfers leadership to %s, whose disk was rolled back", n.m.id, next.id)
 	}
 	if s, ok := next.node.eng.RollbackState(next.id); ok && s.Querying && next.node.m.up < now-spared {
-		k.c.fail(checkD7, "%s hands over to %s, which asks what it forgot", n.m.id, next.id)
+		k.c.fail(checkD7, "%s transfers leadership to %s, which is still querying its peers for a rollback", n.m.id, next.id)
 	}
 	if b.handed != 0 && now-b.handed < spared {
-		k.c.fail(checkD7, "for the sake of %s a leader hands over twice within %v", e.Member, now-b.handed)
+		k.c.fail(checkD7, "leadership was transferred twice to recover %s, within %v", e.Member, now-b.handed)
 	}
 	b.handed = now
 }
 
-// sent: a member's word goes out. In terms in which it has forgotten what it said it says nothing, and in later ones it votes only
-// when it has heard all others.
+// sent checks D2 for an outgoing message. A rolled-back member must not vote or acknowledge in a
+// term that it lost, and may vote in later terms only after it has received rows from all other
+// voters.
 func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	b := n.m.back
 	if b == nil {
@@ -94,7 +98,7 @@ func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	votes := m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgVoteResp && !m.GetReject()
 	for _, id := range n.conf.GetVoters() {
 		if _, heard := n.heardOf[fabric.MemberID(id)]; votes && !heard && id != uint64(n.m.id) {
-			k.c.fail(checkD2, "%s had %v, forgot, and votes in term %d without having heard %x", n.m.id, b.had, m.GetTerm(), id)
+			k.c.fail(checkD2, "%s had %v, was rolled back, and votes in term %d without a row from %x", n.m.id, b.had, m.GetTerm(), id)
 		}
 	}
 	if m.GetTerm() > b.had.Term {
@@ -102,11 +106,12 @@ func (k *diskCheck) sent(n *node, m *raftpb.Message) {
 	}
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp, raftpb.MsgVote, raftpb.MsgVoteResp:
-		k.c.fail(checkD2, "%s had %v, forgot, and sends %v in term %d", n.m.id, b.had, m.GetType(), m.GetTerm())
+		k.c.fail(checkD2, "%s had %v, was rolled back, and sends %v in term %d", n.m.id, b.had, m.GetType(), m.GetTerm())
 	}
 }
 
-// stepped: raft is given a message. A heartbeat says that no more is committed than its leader's log and this one share.
+// stepped checks D4 for a message that is passed to raft. The commit index of a heartbeat must not
+// exceed the prefix that the leader's log and the local log have in common.
 func (k *diskCheck) stepped(n *node, m *raftpb.Message) {
 	from := fabric.MemberID(m.GetFrom())
 	if wire.ShowsTerm(m) {
@@ -117,11 +122,11 @@ func (k *diskCheck) stepped(n *node, m *raftpb.Message) {
 		return
 	}
 	if last, err := n.log.LastIndex(); err == nil && m.GetCommit() > last {
-		k.c.fail(checkD4, "%s is told by %s that %d is committed, and has %d entries", n.m.id, l.id, m.GetCommit(), last)
+		k.c.fail(checkD4, "%s receives a heartbeat from %s with commit index %d, but its last index is %d", n.m.id, l.id, m.GetCommit(), last)
 	}
 	here, err := n.log.Term(m.GetCommit())
 	there, err2 := l.node.log.Term(m.GetCommit())
 	if err == nil && err2 == nil && here != there {
-		k.c.fail(checkD4, "%s is told by %s that %d is committed, and has term %d there, not %d", n.m.id, l.id, m.GetCommit(), here, there)
+		k.c.fail(checkD4, "%s receives a heartbeat from %s with commit index %d, but its entry there has term %d, not %d", n.m.id, l.id, m.GetCommit(), here, there)
 	}
 }

@@ -11,48 +11,47 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// E1: under the assumption of docs/research/elections.md rounds ≤ 1 + nominees that
-// failed. Whether an election was inside of it follows from what the nemesis
-// did and from how long frames and syncs took.
+// This file checks E1: under the timing assumption of docs/research/elections.md, an election takes
+// at most one round plus one for each nominee that failed. Whether the assumption held is derived
+// from the injected faults and from the latency of frames and syncs.
 
-// What the arbiters' default AttemptTimeout of 20 ms allows for: 3 frames and 2 syncs.
+// The arbiter's default AttemptTimeout of 20 ms allows for three frames and two syncs of these
+// durations.
 const (
 	slowFrame = 2 * time.Millisecond
 	slowSync  = 7 * time.Millisecond
-	// aftermath is how long a fault that is over is taken to have effects: links
-	// come up, packets are sent again, silences are forgiven.
+	// aftermath is how long a fault is assumed to have effects after it ends, while links
+	// reconnect, packets are retransmitted and suspicions are cleared.
 	aftermath = 2 * time.Second
-	// abandoned is after how long an election without a round, of which nothing
-	// was seen, is none.
+	// abandoned is the idle time after which an election that has had no round is discarded.
 	abandoned = time.Second
 )
 
-// harmless are the faults that the assumption allows, as far as a majority
-// lives.
+// harmless lists the faults that the assumption allows as long as a majority is alive.
 var harmless = []string{"crash", "crash-leader", "power-loss", "transfer", "failover"}
 
-// poll is one election: from its first sign to a leader, and what arrives of it
-// later. It is about the terms from above after up to led.
+// An electionRecord describes one election, from its first event until a leader is elected,
+// including vote requests that arrive later. It covers the terms in (after, led].
 type poll struct {
 	after, led uint64
-	begun      time.Duration // -1: not yet
-	seen       time.Duration // its last sign
+	begun      time.Duration // -1 if not yet begun
+	seen       time.Duration // time of the last event
 	ended      time.Duration
 	rounds     int
-	nominees   []*member // endorsed by somebody, or campaigning
+	nominees   []*member // members that were endorsed or campaigned
 	failed     int
-	outside    string // why the assumption did not hold; "": it did
+	outside    string // why the assumption did not hold; empty if it held
 	reported   bool
 }
 
-// electionCheck is E1.
+// electionCheck checks E1.
 type electionCheck struct {
 	c         *cluster
 	asked     map[ballot]bool
-	now, last *poll          // the one that is on, or will be, and the one before
-	wrong     map[string]int // conditions that break the assumption now
+	now, last *poll          // current or next election, and the previous one
+	wrong     map[string]int // conditions that currently violate the assumption
 	wrongTill time.Duration
-	why       string // of wrongTill
+	why       string // reason for violatedUntil
 }
 
 func (k *electionCheck) init(c *cluster) {
@@ -61,7 +60,7 @@ func (k *electionCheck) init(c *cluster) {
 	k.now = &poll{begun: -1, after: firstTerm}
 }
 
-// breaks breaks the assumption until mends.
+// violate marks the assumption as violated until restore is called with the same reason.
 func (k *electionCheck) breaks(why string) { k.wrong[why]++ }
 
 func (k *electionCheck) mends(why string, aftermath time.Duration) {
@@ -71,7 +70,7 @@ func (k *electionCheck) mends(why string, aftermath time.Duration) {
 	k.unmet(why, k.c.net.Now()+aftermath)
 }
 
-// begins and ends: a fault is on.
+// faultBegins records the start of a fault.
 func (k *electionCheck) begins(kind string) {
 	if !slices.Contains(harmless, kind) {
 		k.breaks(kind)
@@ -84,14 +83,14 @@ func (k *electionCheck) ends(kind string) {
 	}
 }
 
-// unmet: the assumption does not hold until then.
+// violateUntil marks the assumption as violated until the given time.
 func (k *electionCheck) unmet(why string, until time.Duration) {
 	if until > k.wrongTill {
 		k.wrongTill, k.why = until, why
 	}
 }
 
-// sign opens an election, or keeps it open.
+// touch opens an election or keeps the current one open.
 func (k *electionCheck) sign() *poll {
 	p, now := k.now, k.c.net.Now()
 	if p.begun < 0 || p.rounds == 0 && now > p.seen+abandoned {
@@ -107,7 +106,7 @@ func (p *poll) nominee(m *member) {
 	}
 }
 
-// emitted: raft hands out a message.
+// emitted records that raft produced a message.
 func (k *electionCheck) emitted(n *node, m *raftpb.Message) {
 	if isVote(m) && m.GetTerm() > k.now.after {
 		p := k.sign()
@@ -121,8 +120,8 @@ func isVote(m *raftpb.Message) bool {
 	return m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgPreVote
 }
 
-// stepped: raft is given a message. A round counts for the election that its
-// term is of, however late it comes.
+// stepped records that a message is passed to raft. A round is attributed to the election of its
+// term, even if it arrives after that election ended.
 func (k *electionCheck) stepped(m *raftpb.Message) {
 	at := ballot{m.GetFrom(), m.GetTerm()}
 	if m.GetType() != raftpb.MsgVote || k.asked[at] {
@@ -139,7 +138,7 @@ func (k *electionCheck) stepped(m *raftpb.Message) {
 	}
 }
 
-// event: an arbiter says what it does.
+// event records an event of an arbiter.
 func (k *electionCheck) event(e *election.Event) {
 	switch e.Kind {
 	case election.EventStarted:
@@ -155,7 +154,7 @@ func (k *electionCheck) event(e *election.Event) {
 	}
 }
 
-// elected ends an election.
+// elected closes the current election.
 func (k *electionCheck) elected(n *node) {
 	if n.term <= k.now.after {
 		return
@@ -178,8 +177,8 @@ func (k *electionCheck) elected(n *node) {
 	k.judge(p)
 }
 
-// broken is why the assumption did not hold at some time since begun, "" if it
-// did.
+// violation returns why the assumption did not hold at some time since begun, or "" if it held
+// throughout.
 func (k *electionCheck) broken(begun time.Duration) string {
 	switch {
 	case len(k.wrong) == 1:
@@ -202,7 +201,7 @@ func (k *electionCheck) judge(p *poll) {
 	k.c.fail("E1", "the election of term %d, begun at %v, took %d rounds with %d failed nominees", p.led, p.begun, p.rounds, p.failed)
 }
 
-// settled puts an election into the report when nothing more of it can come.
+// settled adds an election to the report once no more of its messages can arrive.
 func (k *electionCheck) settled(p *poll) {
 	if p == nil {
 		return
@@ -217,8 +216,8 @@ func (k *electionCheck) settled(p *poll) {
 	r.OutsideWhy[p.outside]++
 }
 
-// alive looks whether a majority of the voters lives. Called when that may have
-// changed.
+// checkMajority updates the assumption that a majority of the voters is alive. It must be called
+// whenever that may have changed.
 func (k *electionCheck) alive() {
 	const why = "no majority alive"
 	dead := !k.c.majorityLives()
@@ -230,10 +229,10 @@ func (k *electionCheck) alive() {
 	}
 }
 
-// restartTime is what links of a member take to come up.
+// restartTime is how long the links of a restarted member take to come up.
 const restartTime = 20 * time.Millisecond
 
-// majorityLives: of the voters that the newest configuration has.
+// majorityAlive reports whether a majority of the voters in the newest configuration is alive.
 func (c *cluster) majorityLives() bool {
 	var newest *node
 	for _, m := range c.members {

@@ -2,32 +2,30 @@ package simulate
 
 import "time"
 
-// E3: no message to raft is held longer than Hold, as it was in force when the
-// message came: by then raft has it, or it is
-// said to be lost. Time is the member's own; while it is paused, or down, no
-// timer of it fires.
+// This file checks E3: a message for raft is held no longer than the value of Hold at its arrival.
+// By then it must have been passed to raft or reported as discarded. Time is measured on the
+// member's own clock, and its timers do not fire while it is paused or down.
 
-// pace is how many times the configured ones AttemptTimeout and Hold are, as the
-// arbiter told last.
+// timeoutFactor returns the factor by which the arbiter currently scales AttemptTimeout and Hold.
 func (n *node) pace() int64 { return max(1, int64(n.patience/electionPatience)) }
 
-// heldCheck is E3. limit 0: nobody holds anything.
+// heldCheck checks E3. A zero limit disables the check.
 type heldCheck struct{ limit time.Duration }
 
-// overdue: a timer may fire a nanosecond late for each change of the clock's
-// pace.
+// overdue reports whether h has been held for too long. It allows a small margin because a timer
+// may fire a nanosecond late for each change of the clock rate.
 func (k *heldCheck) overdue(n *node, h *keptMessage) bool {
 	return k.limit > 0 && n.m.clock() > max(h.since, n.m.upClock)+time.Duration(h.pace)*k.limit+time.Microsecond
 }
 
-// over: raft has the message now, or never.
+// released checks a held message when it is passed to raft or discarded.
 func (k *heldCheck) over(n *node, h *keptMessage) {
 	if k.overdue(n, h) {
 		n.c.fail("E3", "%s held %v of %x for %v", n.m.id, h.m.GetType(), h.m.GetFrom(), n.m.clock()-h.since)
 	}
 }
 
-// look finds what is held for too long and nobody thinks of.
+// look reports messages that are overdue and still held.
 func (k *heldCheck) look(c *cluster) {
 	for _, m := range c.members {
 		if m.dead || m.paused > 0 {

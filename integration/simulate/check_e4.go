@@ -7,19 +7,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// E4: one endorsement per member and attempt, across restarts: a member that
-// begins anew endorses nobody until the attempts of its last life are over.
+// This file checks E4: a member endorses at most one nominee per attempt, even across restarts. A
+// restarted member endorses nobody until the attempts of its previous incarnation are over.
 
-// Where the endorsement is in the arbiters' section (internal/election/section.go).
+// Offsets of the endorsement in the election section of a row (see internal/election/section.go).
 const (
 	endorsedTerm    = 24
 	endorsedAttempt = 32
 	endorsedNominee = 40
 )
 
-// endorsementCheck reads the rows that members publish.
+// endorsementCheck checks E4 on the rows that members publish.
 type endorsementCheck struct {
-	window time.Duration // in which attempts of a last life may be on
+	window time.Duration // how long attempts of a previous incarnation may remain active
 	words  map[attempt]word
 }
 
@@ -29,7 +29,8 @@ type attempt struct {
 	number uint32
 }
 
-// word is what a member said in an attempt: first when, by its own clock.
+// An endorsement is a member's nominee in one attempt, with the local time of its first
+// publication.
 type word struct {
 	nominee fabric.MemberID
 	inc     uint64
@@ -49,7 +50,7 @@ func (k *endorsementCheck) published(n *node, row *fabric.Row) {
 	at := attempt{n.m, le.Uint64(s.Value[endorsedTerm:]), le.Uint32(s.Value[endorsedAttempt:])}
 	was, said := k.words[at]
 	if said && was.nominee != is.nominee && (was.inc == is.inc || is.at < was.at+k.window) {
-		n.c.fail("E4", "%s endorses %s in attempt %d of term %d, %v after %s", n.m.id, is.nominee, at.number, at.term, is.at-was.at, was.nominee)
+		n.c.fail("E4", "%s endorses %s in attempt %d of term %d, %v after endorsing %s", n.m.id, is.nominee, at.number, at.term, is.at-was.at, was.nominee)
 	}
 	if !said || was.inc != is.inc {
 		n.c.report.Endorsements++

@@ -17,21 +17,22 @@ const (
 	checkQ1 = "Q1"
 )
 
-// earlyCheck holds what members promise that learn of commits early and ask majorities for their reads.
+// earlyCheck checks the invariants of early commit and quorum reads.
 type earlyCheck struct {
-	heard map[*node]time.Duration // when its raft was last given a message of a leader, by the member's clock
-	acked uint64                  // the greatest index of a put that was answered
+	heard map[*node]time.Duration // local time at which raft last received a message from a leader
+	acked uint64                  // highest index of an acknowledged put
 }
 
-// isEarly reports whether a message is one that an engine has made to tell raft of a commit, or raft's answer to it.
+// isEarly reports whether m is a heartbeat that the engine synthesized for an early commit, or
+// raft's response to one.
 func isEarly(m *raftpb.Message) bool { return len(m.Context) == 9 }
 
-// stepped: raft is given a message.
+// stepped checks a message that is passed to raft.
 func (k *earlyCheck) stepped(n *node, m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgHeartbeatResp:
 		if isEarly(m) {
-			n.c.fail(checkC3, "%s leads and gets the answer to what it did not send", n.m.id)
+			n.c.fail(checkC3, "leader %s receives a response to a heartbeat that it did not send", n.m.id)
 		}
 	case raftpb.MsgApp, raftpb.MsgSnap, raftpb.MsgHeartbeat:
 		if !isEarly(m) {
@@ -40,14 +41,15 @@ func (k *earlyCheck) stepped(n *node, m *raftpb.Message) {
 		}
 		n.c.report.Early++
 		if silent := n.m.clock() - k.heard[n]; silent > electionTicks*raftTick/4 {
-			n.c.fail(checkC3, "%s takes the leader %x for alive that was silent for %v", n.m.id, m.GetFrom(), silent)
+			n.c.fail(checkC3, "%s synthesizes a heartbeat from leader %x, which has been silent for %v", n.m.id, m.GetFrom(), silent)
 		}
 		k.committed(n, m)
 	}
 }
 
-// committed: an entry of the leader's term is on the disks of the leader, of this member and of a majority, by a
-// configuration that no entry up to it changes.
+// committed checks C1 and C2 for an early commit. The entry must be from the leader's term and be
+// on the disks of the leader, of n and of a majority, and no unapplied entry up to it may change
+// the configuration.
 func (k *earlyCheck) committed(n *node, m *raftpb.Message) {
 	index, voters, holders := m.GetCommit(), n.conf.GetVoters(), 0
 	holds := func(id uint64) bool { return n.c.member(fabric.MemberID(id)).holds(index, m.GetTerm()) }
@@ -57,19 +59,19 @@ func (k *earlyCheck) committed(n *node, m *raftpb.Message) {
 		}
 	}
 	if !holds(m.GetFrom()) || !holds(uint64(n.m.id)) || holders <= len(voters)/2 || !slices.Contains(voters, uint64(n.m.id)) {
-		n.c.fail(checkC1, "%s takes %d of term %d for committed, which %d of %d voters have on disk", n.m.id, index, m.GetTerm(), holders, len(voters))
+		n.c.fail(checkC1, "%s considers index %d of term %d committed, but only %d of %d voters have it on disk", n.m.id, index, m.GetTerm(), holders, len(voters))
 	}
 	for _, e := range n.m.disk.entries {
 		if e.GetIndex() > n.applied && e.GetIndex() <= index && e.GetType() != raftpb.EntryNormal {
-			n.c.fail(checkC2, "%s takes %d for committed and has not applied the change of members at %d", n.m.id, index, e.GetIndex())
+			n.c.fail(checkC2, "%s considers index %d committed but has not applied the configuration change at index %d", n.m.id, index, e.GetIndex())
 		}
 	}
 }
 
-// read: a get is answered. It shows all puts that were answered before it began.
+// read checks that a get reflects all puts that were acknowledged before it began.
 func (k *earlyCheck) read(n *node, r *read) {
 	if !n.c.cfg.OneRoundTrip {
-		return // linearizability is all that raft promises
+		return // the linearizability check covers plain raft reads
 	}
 	check := checkC4
 	if r.tries == 0 {
@@ -77,6 +79,6 @@ func (k *earlyCheck) read(n *node, r *read) {
 		n.c.report.ByMajority++
 	}
 	if n.applied < r.call.covers {
-		n.c.fail(check, "%s answers a get at index %d, and the put at %d was answered before that began", n.m.id, n.applied, r.call.covers)
+		n.c.fail(check, "%s serves a get at index %d, but the put at index %d was acknowledged before the get began", n.m.id, n.applied, r.call.covers)
 	}
 }

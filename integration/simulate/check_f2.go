@@ -6,18 +6,18 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// F2: every ticket resolves to acked or lost, once, in bounded time; acked
-// implies in the receiver's memory.
+// This file checks F2: every ticket resolves exactly once and in bounded time, as acknowledged or
+// lost. An acknowledged frame is in the receiver's memory.
 
-// resolveSlack is what a ticket may take beyond its time: the port looks when its timer
-// fires, and knows of frames behind a lost one that they have arrived.
+// resolveSlack is how far a ticket may exceed its deadline. A port only notices expiry when its
+// timer fires, and it may know that frames after a lost one have arrived.
 const resolveSlack = time.Second
 
 func (l *ledger) resolved(n *node, r *fabric.Resolution) {
 	p := l.find(r.Ticket, l.c.member(r.To))
 	switch {
 	case p == nil || p.from != n.m || p.fromInc != n.inc:
-		l.c.fail("F2", "%s is told of ticket %d to %s, which it never sent", n.m.id, r.Ticket, r.To)
+		l.c.fail("F2", "%s receives a resolution for ticket %d to %s, which it never sent", n.m.id, r.Ticket, r.To)
 		return
 	case p.fate != open:
 		l.c.fail("F2", "ticket %d of %s to %s resolves twice", r.Ticket, n.m.id, r.To)
@@ -40,14 +40,14 @@ func (l *ledger) resolved(n *node, r *fabric.Resolution) {
 	}
 }
 
-// overdue: a ticket waits as long as its lane moves on. A member that does not run has no
-// timers.
+// overdue reports whether the ticket of p should have resolved. The deadline is extended while the
+// lane makes progress and while the sender is not running.
 func (l *ledger) overdue(p *parcel) bool {
 	moved := l.book(p.from, p.to)[p.lane].moved
 	return l.c.net.Now() > fabric.ExpiryTime(max(p.at, p.from.up), moved, ticketTimeout)+resolveSlack
 }
 
-// running: the incarnation that sent p is alive and not paused.
+// running reports whether the incarnation that sent p is alive and not paused.
 func (p *parcel) running() bool {
 	return !p.from.dead && p.from.paused == 0 && p.from.node.inc == p.fromInc
 }
@@ -68,9 +68,9 @@ func (l *ledger) look() {
 	}
 }
 
-// end looks at what is left when nothing was sent for longer than a ticket
-// takes, but for raft's own heartbeats. Of a sender that began anew the receiver
-// may forget what it has not delivered: there is a new session.
+// end checks the remaining frames after the cluster has sent nothing but raft heartbeats for longer
+// than the ticket timeout. If a sender restarted, its new session allows the receiver to drop
+// undelivered frames.
 func (l *ledger) end() {
 	l.look()
 	for i := range l.parcels {

@@ -1,8 +1,9 @@
 package simulate
 
-// F3: queues and memory are bounded by configuration: per destination and lane
-// what is accepted and not resolved, and what is acked and not delivered (and
-// one frame more, which fills a hole).
+// bounded checks the sender's half of F3, which requires that queues stay within their configured
+// limits. For each destination and lane, the limit applies to unresolved bytes at the sender and to
+// acknowledged but undelivered bytes at the receiver. The receiver may hold one more frame to fill
+// a gap.
 
 func (l *ledger) bounded(p *parcel, b *laneBook) {
 	if limit := l.c.checks.queue; b.openBytes > limit {
@@ -13,6 +14,6 @@ func (l *ledger) bounded(p *parcel, b *laneBook) {
 
 func (l *ledger) held(p *parcel, b *laneBook) {
 	if limit := l.c.checks.queue + maxFrame + frameOverhead; b.ackedBytes > limit {
-		l.c.fail("F3", "%s holds %d bytes of %s in %v that it has not delivered, the bound is %d", p.to.id, b.ackedBytes, p.from.id, p.lane, limit)
+		l.c.fail("F3", "%s holds %d undelivered bytes from %s in lane %v, the bound is %d", p.to.id, b.ackedBytes, p.from.id, p.lane, limit)
 	}
 }

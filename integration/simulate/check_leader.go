@@ -1,6 +1,6 @@
 package simulate
 
-// leaderCheck: at most one member leads a term.
+// leaderCheck checks that each term has at most one leader.
 type leaderCheck struct {
 	of map[uint64]*member
 }

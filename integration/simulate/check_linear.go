@@ -7,11 +7,11 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// porcupineTimeout bounds the search in real time. It is not reached: what is
-// unknown is all that makes it long, and unseen does away with most of that.
+// porcupineTimeout bounds the linearizability search in wall-clock time. Only operations with
+// unknown outcomes make the search slow, and clients.history removes most of them.
 const porcupineTimeout = 30 * time.Second
 
-// registers is the sequential specification: one register a partition.
+// registers is the sequential specification, with one register per partition.
 var registers = porcupine.Model{
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
 		parts := make([][]porcupine.Operation, keys)
@@ -30,7 +30,7 @@ var registers = porcupine.Model{
 	},
 }
 
-// linearizable: the history of the calls is one of registers.
+// linearizable checks that the client history is linearizable.
 func (cs *clients) linearizable() {
 	switch porcupine.CheckOperationsTimeout(registers, cs.history(), porcupineTimeout) {
 	case porcupine.Illegal:
@@ -40,9 +40,9 @@ func (cs *clients) linearizable() {
 	}
 }
 
-// history leaves out what has no bearing: gets without an answer, and puts
-// without one whose value nobody got. Such a put can be linearized at the end if
-// anywhere: no get stands between it and the next put.
+// history returns the operations that can affect the result. It omits gets without a response, and
+// puts without a response whose value was never read. Such a put can always be linearized at the
+// end of the history.
 func (cs *clients) history() (ops []porcupine.Operation) {
 	seen := map[uint64]bool{}
 	for _, c := range cs.calls {

@@ -1,13 +1,14 @@
 package simulate
 
-// live: with nothing wrong any more the cluster works, and every member catches
-// up. How soon is not what this is about: the calm at the end of a run is long.
+// This file checks liveness: after all faults have ended, the cluster serves requests and every
+// member catches up. The fault-free period at the end of a run is long, so this is not a check of
+// recovery time.
 
-// caughtUp: all voters have applied the same; the last puts are long over.
+// caughtUp checks that all running voters have applied the same entries as the leader.
 func (c *cluster) caughtUp() {
 	leader := c.leader()
 	if leader == nil {
-		c.fail(checkLive, "nobody leads at the end")
+		c.fail(checkLive, "no leader at the end of the run")
 		return
 	}
 	for _, m := range c.members {
@@ -15,12 +16,13 @@ func (c *cluster) caughtUp() {
 			continue
 		}
 		if n := m.node; n.applied != leader.node.applied || n.state != leader.node.state {
-			c.fail(checkLive, "%s has applied %d at the end, the leader %s %d", m.id, n.applied, leader.id, leader.node.applied)
+			c.fail(checkLive, "%s has applied index %d at the end of the run, but leader %s has applied %d", m.id, n.applied, leader.id, leader.node.applied)
 		}
 	}
 }
 
-// answered: some put that began after the last fault was over got its answer, and each get that began long after that.
+// answered checks that at least one put succeeded after the last fault ended. With early commit,
+// every get that began well after that time must also have succeeded.
 func (cs *clients) answered() {
 	if cs.healed < 0 {
 		return
@@ -28,7 +30,7 @@ func (cs *clients) answered() {
 	last := cs.c.net.Now() - settle
 	for _, c := range cs.calls {
 		if !c.put && !c.never && c.end == 0 && cs.c.cfg.OneRoundTrip && c.at > last-calm/2 && c.at < last-callTimeout {
-			cs.c.fail(checkLive, "a get of %v was not answered", c.at)
+			cs.c.fail(checkLive, "a get that began at %v received no response", c.at)
 		}
 	}
 	for _, c := range cs.calls[cs.healed:] {
@@ -36,5 +38,5 @@ func (cs *clients) answered() {
 			return
 		}
 	}
-	cs.c.fail(checkLive, "no put was answered after the last fault was over")
+	cs.c.fail(checkLive, "no put succeeded after the last fault ended")
 }

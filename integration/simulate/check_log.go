@@ -1,8 +1,8 @@
 package simulate
 
-// logCheck: two logs that hold an entry of one index and term are equal up to
-// it. It is enough that the entry is the same and the term before it is, by
-// induction.
+// logCheck checks log matching: if two logs contain an entry with the same index and term, they are
+// identical up to that entry. By induction it suffices to compare the entry and the term of its
+// predecessor.
 type logCheck struct {
 	seen map[position]logRecord
 }
@@ -18,7 +18,7 @@ func (l *logCheck) stored(n *node, w *write) {
 	for _, e := range w.entries {
 		before, err := n.log.Term(e.GetIndex() - 1)
 		if err != nil {
-			continue // behind a snapshot
+			continue // compacted into a snapshot
 		}
 		at, is := position{e.GetIndex(), e.GetTerm()}, logRecord{digest(e), before, n.m}
 		if before > e.GetTerm() {

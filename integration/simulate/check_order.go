@@ -11,10 +11,10 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// Views and the agreed order: B1, B2, O1, O2, O3, V1 and V2.
+// Names of the checks for views and ordered delivery.
 
 const (
-	// checkOrder: an endpoint blames a member that is honest.
+	// checkOrder fails if an endpoint reports a fault of an honest member.
 	checkOrder = "order"
 	checkB1    = "B1"
 	checkB2    = "B2"
@@ -25,26 +25,26 @@ const (
 	checkV2    = "V2"
 )
 
-// orderCheck knows what was sent in agreed order, by whom, and what each view is.
+// orderCheck checks ordered delivery against a record of all sent frames and installed views.
 type orderCheck struct {
 	c       *cluster
 	frames  map[agreedKey]agreedRecord
 	views   map[viewNumber]barrier.ViewID
 	between map[[2]barrier.ViewID]betweenRecord
-	// taken is what each life was seen to have received in a view.
+	// taken holds the number of frames that each incarnation has received from each member in a
+	// view.
 	taken map[lifeView][]uint64
-	// floors has all views that somebody was a member of, by their numbers.
+	// floors lists all views that had a member, sorted by view number.
 	floors []floored
 }
 
-// floored is a view's floor, and the greatest barrier that any member has passed in
-// it.
+// A viewFloor is the floor of a view and the highest barrier that any member passed in that view.
 type floored struct {
 	viewNumber
 	floor, passed fabric.Timestamp
 }
 
-// viewNumber is what one view has, and no other.
+// A viewNumber must identify exactly one view (V1).
 type viewNumber struct{ origin, number uint64 }
 
 func (v viewNumber) compare(o viewNumber) int {
@@ -59,7 +59,7 @@ type agreedKey struct {
 
 type agreedRecord struct {
 	class fabric.Class
-	body  []byte // ends with what was said
+	body  []byte // header followed by the payload
 	stamp fabric.Timestamp
 }
 
@@ -68,14 +68,15 @@ type lifeView struct {
 	view barrier.ViewID
 }
 
-// betweenRecord is what the first member delivered between two views.
+// A betweenRecord summarizes the frames delivered between two views, at the first member that made
+// the transition.
 type betweenRecord struct {
 	by     fabric.MemberID
 	digest uint64
 	count  int
 }
 
-// orderRecord is what was seen of one incarnation.
+// An orderRecord is the observed state of one incarnation.
 type orderRecord struct {
 	view      barrier.ViewID
 	members   []barrier.Instance
@@ -92,9 +93,9 @@ func (k *orderCheck) init(c *cluster) {
 	*k = orderCheck{c: c, frames: map[agreedKey]agreedRecord{}, views: map[viewNumber]barrier.ViewID{}, between: map[[2]barrier.ViewID]betweenRecord{}, taken: map[lifeView][]uint64{}}
 }
 
-// stamped: a member sends an agreed frame.
+// sent records an ordered frame that n sends.
 func (k *orderCheck) stamped(n *node, s *ordered.Send) {
-	if len(s.Body) == 0 || s.Body[0] != 0 { // of another member, or no frame of the order
+	if len(s.Body) == 0 || s.Body[0] != 0 { // forwarded for another member, or not an ordered frame
 		return
 	}
 	le, key := binary.LittleEndian, agreedKey{seq: s.Stream} // see ordered/wire.go
@@ -107,7 +108,7 @@ func (k *orderCheck) stamped(n *node, s *ordered.Send) {
 	k.frames[key] = agreedRecord{s.Class, s.Body, s.Timestamp}
 }
 
-// acted: an endpoint has taken an input.
+// acted checks B1 and B2 after an endpoint has processed an input.
 func (k *orderCheck) acted(n *node) {
 	b := n.eng.Endpoint().Barrier()
 	r := &n.seen
@@ -116,7 +117,7 @@ func (k *orderCheck) acted(n *node) {
 		now = h(n, now)
 	}
 	if now.Before(r.barrier) {
-		k.c.fail(checkB1, "%s: barrier falls from %v to %v", b.Self(), r.barrier, now)
+		k.c.fail(checkB1, "%s: barrier decreases from %v to %v", b.Self(), r.barrier, now)
 	}
 	passed := r.barrier
 	r.barrier = now
@@ -125,7 +126,7 @@ func (k *orderCheck) acted(n *node) {
 		k.passes(b.Self(), v, now)
 	}
 	if !member || b.ViewID() != r.view {
-		return // it is told of first
+		return // wait until the view has been reported
 	}
 	moved := r.received == nil
 	if moved {
@@ -137,7 +138,7 @@ func (k *orderCheck) acted(n *node) {
 	for i, life := range v.Members {
 		for seq := r.received[i] + 1; seq <= b.Received(i); seq++ {
 			if s := k.frames[agreedKey{life, r.view, seq}].stamp; !s.IsZero() && !passed.Before(s) {
-				k.c.fail(checkB2, "%s takes %d of %s, stamped %v, after it has passed %v", b.Self(), seq, life, s, passed)
+				k.c.fail(checkB2, "%s accepts frame %d from %s with timestamp %v after its barrier passed %v", b.Self(), seq, life, s, passed)
 			}
 		}
 		if n := b.Received(i); n > r.received[i] {
@@ -149,8 +150,8 @@ func (k *orderCheck) acted(n *node) {
 	}
 }
 
-// passes is B1 for all members of one origin at once, also those that have restarted since: who
-// goes on to a later view begins it above whatever anybody has passed before it.
+// passes checks B1 across all members of one origin, including members that have restarted since.
+// The floor of a view must not be below any barrier that was passed in an earlier view.
 func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.Timestamp) {
 	number := viewNumber{v.Origin, v.Number}
 	at, known := slices.BinarySearchFunc(k.floors, number, func(f floored, v viewNumber) int { return f.compare(v) })
@@ -164,13 +165,13 @@ func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.T
 	for i, f := range k.floors {
 		for _, next := range k.floors[i+1:] {
 			if next.origin == f.origin && next.floor.Before(f.passed) {
-				k.c.fail(checkB1, "%s: view %d begins at %v, in view %d somebody has passed %v", life, next.number, next.floor, f.number, f.passed)
+				k.c.fail(checkB1, "%s: view %d has floor %v, but a member of view %d passed barrier %v", life, next.number, next.floor, f.number, f.passed)
 			}
 		}
 	}
 }
 
-// happened: an endpoint delivers, or installs a view.
+// event checks a delivery or a view installation.
 func (k *orderCheck) happened(n *node, e *ordered.Event) {
 	if h := k.c.cfg.hooks.told; h != nil && !h(n, e) {
 		return
@@ -183,17 +184,17 @@ func (k *orderCheck) happened(n *node, e *ordered.Event) {
 	key := agreedKey{e.From, r.view, e.Seq}
 	f, known := k.frames[key]
 	switch {
-	case !known && len(r.members) == 1 && e.From == r.members[0]: // there was nobody to send it to
+	case !known && len(r.members) == 1 && e.From == r.members[0]: // a view of one member sends nothing
 		k.frames[key] = agreedRecord{e.Class, e.Body, e.Timestamp}
 	case !known:
-		k.c.fail(checkO2, "%s is delivered %v in %v, which nobody sent", n.m.id, key, r.view)
+		k.c.fail(checkO2, "%s delivers %v in %v, which was never sent", n.m.id, key, r.view)
 	case !bytes.HasSuffix(f.body, e.Body):
-		k.c.fail(checkO2, "%s is delivered %v altered", n.m.id, key)
+		k.c.fail(checkO2, "%s delivers an altered copy of %v", n.m.id, key)
 	case r.delivered[key]:
-		k.c.fail(checkO2, "%s is delivered %v twice", n.m.id, key)
+		k.c.fail(checkO2, "%s delivers %v twice", n.m.id, key)
 	}
 	if e.Timestamp.Before(r.last) || e.Timestamp == r.last && e.From.Member <= r.lastBy {
-		k.c.fail(checkB2, "%s is delivered %v of %s, stamped %v, after one stamped %v", n.m.id, e.Seq, e.From, e.Timestamp, r.last)
+		k.c.fail(checkB2, "%s delivers frame %v from %s with timestamp %v after a frame with timestamp %v", n.m.id, e.Seq, e.From, e.Timestamp, r.last)
 	}
 	if e.Class == fabric.ClassSafe && e.Safe {
 		k.safe(n, e)
@@ -208,13 +209,13 @@ func (k *orderCheck) happened(n *node, e *ordered.Event) {
 	k.c.report.Delivered++
 }
 
-// safe: all members of the view have it, as far as was seen.
+// safe checks O3: all members of the view have received a frame that is delivered as safe.
 func (k *orderCheck) safe(n *node, e *ordered.Event) {
 	r := &n.seen
 	of := slices.Index(r.members, e.From)
 	for _, life := range r.members {
 		if got := k.taken[lifeView{life, r.view}]; of < 0 || of >= len(got) || got[of] < e.Seq {
-			k.c.fail(checkO3, "%s is delivered %d of %s as safe in %v, which %s does not have", n.m.id, e.Seq, e.From, r.view, life)
+			k.c.fail(checkO3, "%s delivers frame %d from %s as safe in %v, but %s has not received it", n.m.id, e.Seq, e.From, r.view, life)
 		}
 	}
 }
@@ -224,7 +225,7 @@ func (k *orderCheck) installed(n *node, in *barrier.Installed) {
 	k.c.report.Views++
 	number := viewNumber{id.Origin, id.Number}
 	if was, known := k.views[number]; known && was != id {
-		k.c.fail(checkV1, "%s installs %v, another member %v", n.m.id, id, was)
+		k.c.fail(checkV1, "%s installs %v, but another member installed %v", n.m.id, id, was)
 	}
 	k.views[number] = id
 	r := &n.seen
@@ -234,7 +235,7 @@ func (k *orderCheck) installed(n *node, in *barrier.Installed) {
 		if !known {
 			k.between[key] = betweenRecord{n.m.id, r.digest, r.count}
 		} else if b.digest != r.digest || b.count != r.count {
-			k.c.fail(checkO1, "between %v and %v %s was delivered %d frames (digest %x), %s %d (%x)", key[0], key[1], n.m.id, r.count, r.digest, b.by, b.count, b.digest)
+			k.c.fail(checkO1, "between %v and %v, %s delivered %d frames (digest %x) but %s delivered %d (digest %x)", key[0], key[1], n.m.id, r.count, r.digest, b.by, b.count, b.digest)
 		}
 	}
 	r.view, r.members, r.digest, r.count, r.received = id, in.View.Members, 0, 0, nil
@@ -243,14 +244,14 @@ func (k *orderCheck) installed(n *node, in *barrier.Installed) {
 	}
 }
 
-// settled is V2: in the calm at the end all voters that live are in one view.
+// settled checks V2: at the end of a run, all live voters are in the same view.
 func (k *orderCheck) settled() {
 	leader := k.c.leader()
 	if leader == nil || leader.node.eng.Endpoint() == nil {
-		return // another check's
+		return // the liveness check reports a missing leader
 	}
 	if r := &k.c.report; r.Disks > 0 && (k.c.cfg.Members < 3 || r.Faults["membership"] > 0) {
-		return // one that lost its votes and one that was removed may be a majority
+		return // a rolled-back member and a removed member may form a majority
 	}
 	want, _ := leader.node.eng.Endpoint().Barrier().View()
 	for _, m := range k.c.members {
@@ -259,12 +260,12 @@ func (k *orderCheck) settled() {
 		}
 		n := m.node
 		if n.eng.Endpoint() == nil {
-			k.c.fail(checkV2, "%s has no views at the end", m.id)
+			k.c.fail(checkV2, "%s runs no views at the end of the run", m.id)
 			continue
 		}
 		b := n.eng.Endpoint().Barrier()
 		if v, member := b.View(); !member || !b.CanSend() || v.ID() != want.ID() || k.c.cfg.hooks.told != nil && n.seen.view != want.ID() {
-			k.c.fail(checkV2, "%s is in %v at the end (a member: %v, it can send: %v), the leader %s in %v", m.id, v.ID(), member, b.CanSend(), leader.id, want.ID())
+			k.c.fail(checkV2, "%s ends in %v (member: %v, can send: %v), but leader %s is in %v", m.id, v.ID(), member, b.CanSend(), leader.id, want.ID())
 		}
 	}
 }

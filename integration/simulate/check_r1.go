@@ -6,19 +6,20 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// R1: every message made from a row equals one that that member's raft emitted
-// to that addressee.
+// This file checks R1: every message reconstructed from a row equals a message that the raft node
+// of the row's owner emitted to the same recipient.
 
-// emittedAcks are the answers that rafts emitted, whether a row took them or not.
+// emittedAcks records all acknowledgements that raft emitted, whether or not they were sent in a
+// row.
 type emittedAcks struct {
 	seen map[ackKey]struct{}
 }
 
-// ackKey is all that such an answer says.
+// An ackKey is the complete content of an acknowledgement.
 type ackKey struct {
 	typ                    raftpb.MessageType
 	from, to, term, number uint64
-	has                    bool // a context, which may be 0
+	has                    bool // whether there is a context, which may be zero
 }
 
 func keyOf(m *raftpb.Message) (k ackKey, plain bool) {
@@ -45,6 +46,6 @@ func (r *emittedAcks) made(n *node, m *raftpb.Message) {
 	n.c.report.FromRows++
 	k, plain := keyOf(m)
 	if _, ok := r.seen[k]; !ok || !plain || m.LogTerm != nil || m.Commit != nil || len(m.Entries) > 0 || m.GetTo() != uint64(n.m.id) {
-		n.c.fail("R1", "%s makes of a row what %x never emitted: %v", n.m.id, m.GetFrom(), m)
+		n.c.fail("R1", "%s reconstructs a message from a row that %x never emitted: %v", n.m.id, m.GetFrom(), m)
 	}
 }

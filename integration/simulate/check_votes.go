@@ -6,11 +6,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// voteCheck: a member votes for one candidate in a term and never speaks in a
-// lower term than it has, across restarts.
+// voteCheck checks that a member votes for at most one candidate per term, and never restarts in a
+// term lower than one in which it has sent a message.
 type voteCheck struct {
 	cast   map[ballot]uint64
-	spoken map[*member]uint64 // the highest term of what it said
+	spoken map[*member]uint64 // highest term in which each member sent a message
 }
 
 type ballot struct{ voter, term uint64 }
@@ -19,7 +19,7 @@ func (v *voteCheck) sent(n *node, m *raftpb.Message) {
 	candidate := m.GetTo()
 	switch m.GetType() {
 	case raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgTimeoutNow:
-		return // of a term that may never be
+		return // the term of these messages may never begin
 	case raftpb.MsgVote:
 		candidate = m.GetFrom()
 		n.c.report.VotesAsked++
@@ -39,8 +39,9 @@ func (v *voteCheck) sent(n *node, m *raftpb.Message) {
 	v.spoken[n.m] = max(v.spoken[n.m], at.term)
 }
 
-// neverCampaigned takes back a member's votes for itself after a term, when it has forgotten them and nobody knows of them. Only the
-// process that has ended could have counted them. Its votes for others stay.
+// neverCampaigned removes the votes of m for itself in the terms above after. It is called when a
+// rollback has erased those votes and no peer has seen them, so only the exited process could have
+// counted them. Votes for other members are kept.
 func (v *voteCheck) neverCampaigned(m *member, after uint64) {
 	maps.DeleteFunc(v.cast, func(at ballot, candidate uint64) bool {
 		return at.voter == uint64(m.id) && candidate == at.voter && at.term > after
@@ -49,6 +50,6 @@ func (v *voteCheck) neverCampaigned(m *member, after uint64) {
 
 func (v *voteCheck) started(n *node) {
 	if said := v.spoken[n.m]; n.term < said {
-		n.c.fail(checkVotes, "%s starts again in term %d, it has spoken in %d", n.m.id, n.term, said)
+		n.c.fail(checkVotes, "%s restarts in term %d after sending messages in term %d", n.m.id, n.term, said)
 	}
 }

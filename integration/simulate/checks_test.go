@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// bench is a cluster whose checks a test calls by itself. Its three members have
-// never ticked.
+// idleCluster returns a three-member cluster that has had no election, for tests that call the
+// checkers directly.
 func bench(t *testing.T) (c *cluster, a, b *node) {
 	t.Helper()
 	t.Cleanup(seedEntropy(stream(1, streamRaft)))
@@ -20,11 +20,11 @@ func bench(t *testing.T) (c *cluster, a, b *node) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.net.Advance(10 * time.Millisecond) // links come up
+	c.net.Advance(10 * time.Millisecond) // let the links come up
 	return c, c.members[0].node, c.members[1].node
 }
 
-// sent books a frame from a to b as its port would.
+// sent records a frame from a to b in the ledger, as a's port would.
 func sent(c *cluster, a, b *node, lane fabric.Lane) fabric.Frame {
 	c.streams++
 	o := fabric.Outgoing{To: []fabric.MemberID{b.m.id}, Patch: [][]byte{{1}}, Body: []byte("body"), Lane: lane, Stream: c.streams}
@@ -39,17 +39,17 @@ func resolution(b *node, f fabric.Frame, err error) *fabric.Resolution {
 	return &fabric.Resolution{To: b.m.id, Ticket: f.Stream, Lane: f.Lane, Err: err}
 }
 
-// TestLedgerSeesBreaches: each breach of F1 to F3 is noticed, under its name.
+// Each violation of F1 to F3 must be reported under the name of its invariant.
 func TestLedgerSeesBreaches(t *testing.T) {
 	const lane = fabric.LaneAppend
 	for _, tc := range []struct {
 		name, want string
 		breach     func(c *cluster, l *ledger, a, b *node)
 	}{
-		{"never sent", "F1: 2 gets frame 99 from 1, which was never sent it", func(_ *cluster, l *ledger, _, b *node) {
+		{"never sent", "F1: 2 receives frame 99 from 1, which was never sent to it", func(_ *cluster, l *ledger, _, b *node) {
 			l.delivered(b, 1, &fabric.Frame{Header: fabric.Header{Stream: 99, Link: 1}})
 		}},
-		{"somebody else's", "F1: 2 gets frame 1 from 3, which was never sent it", func(c *cluster, l *ledger, a, b *node) {
+		{"wrong sender", "F1: 2 receives frame 1 from 3, which was never sent to it", func(c *cluster, l *ledger, a, b *node) {
 			f := sent(c, a, b, lane)
 			l.delivered(b, 3, &f)
 		}},
@@ -63,12 +63,12 @@ func TestLedgerSeesBreaches(t *testing.T) {
 			l.delivered(b, 1, &f)
 			l.delivered(b, 1, &f)
 		}},
-		{"out of order", "expects 1 from 1 in append and gets 2", func(c *cluster, l *ledger, a, b *node) {
+		{"out of order", "expects sequence 1 from 1 in lane append but receives 2", func(c *cluster, l *ledger, a, b *node) {
 			sent(c, a, b, lane)
 			f := sent(c, a, b, lane)
 			l.delivered(b, 1, &f)
 		}},
-		{"wrong number", "gets 7, which was sent as 1", func(c *cluster, l *ledger, a, b *node) {
+		{"wrong number", "receives 7, which was sent as 1", func(c *cluster, l *ledger, a, b *node) {
 			f := sent(c, a, b, lane)
 			f.Link = 7
 			l.delivered(b, 1, &f)
@@ -78,30 +78,30 @@ func TestLedgerSeesBreaches(t *testing.T) {
 			f.Body = []byte("bodx")
 			l.delivered(b, 1, &f)
 		}},
-		{"another lane", "altered", func(c *cluster, l *ledger, a, b *node) {
+		{"wrong lane", "altered", func(c *cluster, l *ledger, a, b *node) {
 			f := sent(c, a, b, lane)
 			f.Lane = fabric.LaneBulk
 			l.delivered(b, 1, &f)
 		}},
-		{"another incarnation", "which was for its incarnation 1", func(c *cluster, l *ledger, a, b *node) {
+		{"wrong incarnation", "which was sent to incarnation 1", func(c *cluster, l *ledger, a, b *node) {
 			f := sent(c, a, b, lane)
 			b.inc = 2
 			l.delivered(b, 1, &f)
 		}},
-		{"a gap in the wrong place", "is told that 3+1 are missing", func(c *cluster, l *ledger, a, b *node) {
+		{"a gap in the wrong place", "a gap of 3+1 is reported", func(c *cluster, l *ledger, a, b *node) {
 			f := sent(c, a, b, lane)
 			l.delivered(b, 1, &f)
 			l.gap(b, 1, fabric.Gap{Lane: lane, First: 3, Count: 1})
 		}},
-		{"an empty gap", "is told that 2+0 are missing", func(c *cluster, l *ledger, a, b *node) {
+		{"an empty gap", "a gap of 2+0 is reported", func(c *cluster, l *ledger, a, b *node) {
 			f := sent(c, a, b, lane)
 			l.delivered(b, 1, &f)
 			l.gap(b, 1, fabric.Gap{Lane: lane, First: 2})
 		}},
-		{"unknown ticket", "F2: 1 is told of ticket 99 to 2, which it never sent", func(_ *cluster, l *ledger, a, b *node) {
+		{"unknown ticket", "F2: 1 receives a resolution for ticket 99 to 2, which it never sent", func(_ *cluster, l *ledger, a, b *node) {
 			l.resolved(a, &fabric.Resolution{To: b.m.id, Ticket: 99})
 		}},
-		{"somebody else's ticket", "F2: 2 is told of ticket 1", func(c *cluster, l *ledger, a, b *node) {
+		{"ticket of another member", "F2: 2 receives a resolution for ticket 1", func(c *cluster, l *ledger, a, b *node) {
 			l.resolved(b, resolution(b, sent(c, a, b, lane), nil))
 		}},
 		{"resolved twice", "F2: ticket 1 of 1 to 2 resolves twice", func(c *cluster, l *ledger, a, b *node) {
@@ -115,7 +115,7 @@ func TestLedgerSeesBreaches(t *testing.T) {
 			a.m.up = -10 * time.Second
 			l.resolved(a, resolution(b, f, nil))
 		}},
-		{"resolved late while the lane moves on", "F2: ticket 2 of 1 to 2 resolves 1m2s after it was sent", func(c *cluster, l *ledger, a, b *node) {
+		{"resolved late while the lane makes progress", "F2: ticket 2 of 1 to 2 resolves 1m2s after it was sent", func(c *cluster, l *ledger, a, b *node) {
 			l.resolved(a, resolution(b, sent(c, a, b, lane), nil))
 			f := sent(c, a, b, lane)
 			l.find(f.Stream, b.m).at -= fabric.MaxTimeoutFactor*ticketTimeout + 2*time.Second
@@ -171,11 +171,11 @@ func mustFail(t *testing.T, c *cluster, want string) {
 			return
 		}
 	}
-	t.Errorf("%q is not among %v", want, c.report.Failures)
+	t.Errorf("no failure contains %q; failures: %v", want, c.report.Failures)
 }
 
-// TestLedgerTakesWhatIsAllowed: a loss may arrive all the same, sessions begin
-// anew with an incarnation, a gap may be of either.
+// The ledger must accept a frame that arrives after being reported lost, a new session after a
+// restart, and a gap in either session.
 func TestLedgerTakesWhatIsAllowed(t *testing.T) {
 	const lane = fabric.LaneControl
 	c, a, b := bench(t)
@@ -189,7 +189,7 @@ func TestLedgerTakesWhatIsAllowed(t *testing.T) {
 	l.gap(b, 1, fabric.Gap{Lane: lane, First: 3, Count: 1})
 
 	slow := sent(c, a, b, fabric.LaneBulk)
-	l.resolved(a, resolution(b, sent(c, a, b, fabric.LaneBulk), nil)) // so the lane moves on
+	l.resolved(a, resolution(b, sent(c, a, b, fabric.LaneBulk), nil)) // the lane makes progress
 	l.find(slow.Stream, b.m).at -= 5 * time.Second
 	a.m.up = -time.Hour
 	l.look()
@@ -200,7 +200,7 @@ func TestLedgerTakesWhatIsAllowed(t *testing.T) {
 	c.net.Advance(10 * time.Millisecond)
 	fresh := sent(c, a.m.node, b, lane)
 	if fresh.Link != 1 {
-		t.Errorf("a new incarnation's first frame has number %d", fresh.Link)
+		t.Errorf("first frame of a new incarnation has sequence %d, want 1", fresh.Link)
 	}
 	l.gap(b, 1, fabric.Gap{Lane: lane, First: 1, Count: 1})
 	next := sent(c, a.m.node, b, lane)
@@ -218,7 +218,7 @@ func message(typ raftpb.MessageType, from, to, term uint64) *raftpb.Message {
 	return &raftpb.Message{Type: typ.Enum(), From: new(from), To: new(to), Term: new(term)}
 }
 
-// TestRaftChecksSeeBreaches: the checks of raft and R1 on made-up events.
+// The checks for raft safety, D2 and R1 must report violations in hand-written event sequences.
 func TestRaftChecksSeeBreaches(t *testing.T) {
 	grant := func(to, term uint64) *raftpb.Message { return message(raftpb.MsgVoteResp, 1, to, term) }
 	for _, tc := range []struct {
@@ -234,48 +234,48 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 			c.checks.votes.sent(a, grant(2, 4))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"for itself and another", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, _ *node) {
+		{"vote for itself and for another member", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, _ *node) {
 			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"a vote for another one forgotten", checkVotes + ": 1 votes for 2 and for 3 in term 4", func(c *cluster, a, _ *node) {
+		{"rollback loses a vote for another member", checkVotes + ": 1 votes for 2 and for 3 in term 4", func(c *cluster, a, _ *node) {
 			c.checks.votes.sent(a, grant(2, 4))
 			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"a campaign forgotten that another one has heard of", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
+		{"rollback loses a campaign that a peer has seen", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
 			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
 			c.checks.disks.stepped(b, message(raftpb.MsgVote, 1, 2, 4))
 			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"a campaign forgotten whose term is on a dead member's disk", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
+		{"rollback loses a campaign whose term is on a dead member's disk", checkVotes + ": 1 votes for 1 and for 3", func(c *cluster, a, b *node) {
 			c.checks.votes.sent(a, message(raftpb.MsgVote, 1, 2, 4))
 			b.m.dead, b.m.disk.hard = true, &raftpb.HardState{Term: new(uint64(4))}
 			c.checks.votes.neverCampaigned(a.m, c.knownTerm(a.m))
 			c.checks.votes.sent(a, grant(3, 4))
 		}},
-		{"an answer in a forgotten term that another one has heard of", checkD2 + ": 1 had", func(c *cluster, a, b *node) {
+		{"response in a lost term that a peer has seen", checkD2 + ": 1 had", func(c *cluster, a, b *node) {
 			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
 			c.checks.disks.stepped(b, message(raftpb.MsgVote, 1, 2, 4))
 			c.forgets(a.m, wire.LogPosition{Term: 1})
 			c.checks.disks.sent(a, message(raftpb.MsgAppResp, 1, 2, 4))
 		}},
-		{"an answer in a forgotten term that is on a dead member's disk", checkD2 + ": 1 had", func(c *cluster, a, b *node) {
+		{"response in a lost term that is on a dead member's disk", checkD2 + ": 1 had", func(c *cluster, a, b *node) {
 			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
 			b.m.dead, b.m.disk.hard = true, &raftpb.HardState{Term: new(uint64(4))}
 			c.forgets(a.m, wire.LogPosition{Term: 1})
 			c.checks.disks.sent(a, message(raftpb.MsgAppResp, 1, 3, 4))
 		}},
-		{"a term forgotten", checkVotes + ": 1 starts again in term 1, it has spoken in 9", func(c *cluster, a, _ *node) {
+		{"restart in a lower term", checkVotes + ": 1 restarts in term 1 after sending messages in term 9", func(c *cluster, a, _ *node) {
 			c.checks.votes.sent(a, message(raftpb.MsgApp, 1, 2, 9))
 			c.checks.votes.started(a)
 		}},
-		{"another entry", checkMachine + ": 2 applies another entry at 2", func(c *cluster, a, b *node) {
+		{"different entry applied", checkMachine + ": 2 applies a different entry at index 2", func(c *cluster, a, b *node) {
 			c.checks.commits.entries = []committedEntry{{1, 1}}
 			c.checks.commits.committed(b, entries(1, 2, 2))
 		}},
-		{"one too far", checkMachine + ": 1 applies 3, and nobody has applied 2", func(c *cluster, a, _ *node) {
+		{"index skipped", checkMachine + ": 1 applies index 3, but no member has applied index 2", func(c *cluster, a, _ *node) {
 			c.checks.commits.committed(a, entries(1, 3, 3))
 		}},
 		{"on no disk", checkDurable + ": 1 commits index 2 of term 1, which 0 of 3 voters have on disk", func(c *cluster, a, _ *node) {
@@ -290,19 +290,19 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 			a.conf = &raftpb.ConfState{Voters: []uint64{1}, VotersOutgoing: []uint64{1, 2, 3}}
 			c.checks.commits.committed(a, entries(1, 2, 2))
 		}},
-		{"a leader without what was committed", checkComplete + ": 2 leads term 5 and does not have index 2", func(c *cluster, _, b *node) {
+		{"leader lacks a committed entry", checkComplete + ": 2 leads term 5 but lacks the committed index 2", func(c *cluster, _, b *node) {
 			c.checks.commits.entries, c.checks.commits.in = []committedEntry{{1, 1}}, []uint64{1}
 			b.term = 5
 			c.checks.leaders.leads(b)
 			c.checks.commits.complete(b)
 		}},
-		{"other states", checkMachine + ": the state of 2 after index 2", func(c *cluster, a, b *node) {
+		{"different states", checkMachine + ": the state of 2 after index 2", func(c *cluster, a, b *node) {
 			c.checks.commits.entries, c.checks.commits.states = []committedEntry{{1, 1}}, []uint64{0}
 			a.state.apply(command{1, 1})
 			c.checks.commits.applied(a, 2)
 			c.checks.commits.applied(b, 2)
 		}},
-		{"another state in a snapshot", checkMachine + ": the state of 2 after index 2", func(c *cluster, a, b *node) {
+		{"different state in a snapshot", checkMachine + ": the state of 2 after index 2", func(c *cluster, a, b *node) {
 			c.checks.commits.entries, c.checks.commits.states = []committedEntry{{1, 1}}, []uint64{77}
 			c.checks.commits.restored(b, snapshotAt(2, 1))
 		}},
@@ -314,12 +314,12 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 				c.checks.logs.stored(n, w)
 			}
 		}},
-		{"a term before a lower one", checkLog + ": 1 has term 1 at 3 after term 4", func(c *cluster, a, _ *node) {
+		{"terms decrease in the log", checkLog + ": 1 has term 1 at 3 after term 4", func(c *cluster, a, _ *node) {
 			w := &write{entries: []*raftpb.Entry{entry(2, 4), entry(3, 1)}}
 			a.must(a.log.Append(w.entries))
 			c.checks.logs.stored(a, w)
 		}},
-		{"an ack of nobody", "R1: 1 makes of a row what 2 never emitted", func(c *cluster, a, _ *node) {
+		{"ack that was never emitted", "R1: 1 reconstructs a message from a row that 2 never emitted", func(c *cluster, a, _ *node) {
 			m := message(raftpb.MsgAppResp, 2, 1, 3)
 			m.Index = new(uint64(5))
 			c.checks.rows.emitted(m)
@@ -327,12 +327,12 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 			other.Index = new(uint64(6))
 			c.checks.rows.made(a, other)
 		}},
-		{"an ack for another", "R1: 1 makes of a row", func(c *cluster, a, _ *node) {
+		{"ack for another member", "R1: 1 reconstructs a message from a row", func(c *cluster, a, _ *node) {
 			m := message(raftpb.MsgHeartbeatResp, 2, 3, 3)
 			c.checks.rows.emitted(m)
 			c.checks.rows.made(a, m)
 		}},
-		{"a context of 0 for none", "R1: 1 makes of a row", func(c *cluster, a, _ *node) {
+		{"zero context instead of no context", "R1: 1 reconstructs a message from a row", func(c *cluster, a, _ *node) {
 			m := message(raftpb.MsgHeartbeatResp, 2, 1, 3)
 			c.checks.rows.emitted(m)
 			with := message(raftpb.MsgHeartbeatResp, 2, 1, 3)
@@ -348,8 +348,8 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 	}
 }
 
-// TestRaftChecksTakeWhatIsAllowed: the same vote again, votes of other terms,
-// equal entries, acks in any number.
+// The checks must accept a repeated vote, votes in different terms, equal entries and duplicate
+// acks.
 func TestRaftChecksTakeWhatIsAllowed(t *testing.T) {
 	c, a, b := bench(t)
 	for range 2 {
@@ -383,8 +383,8 @@ func TestRaftChecksTakeWhatIsAllowed(t *testing.T) {
 	}
 }
 
-// TestRounds: a round is a distinct term and candidate that was heard, an
-// election one leader of a new term.
+// A round is a distinct (term, candidate) whose vote request was delivered. An election is counted
+// once per term with a leader.
 func TestRounds(t *testing.T) {
 	c, a, b := bench(t)
 	ask := func(n *node, from, term uint64) {

@@ -16,15 +16,16 @@ import (
 
 const (
 	checkA2 = "A2"
-	// auditTime is how long a step of the auditor takes.
+	// auditTime is the simulated duration of one auditor step.
 	auditTime = 200 * time.Microsecond
-	// attackTime is how long an attack is watched.
+	// attackTime is how long an attack is observed.
 	attackTime = 4 * time.Second
-	// liarID is the member that attacks.
+	// attackerID is the ID of the Byzantine member.
 	liarID = 2
 )
 
-// newAuditor gives a process its key and its auditor. There are no certificates: keys count if they come first hand.
+// newAuditor creates the signing key and the auditor of a process. The simulator has no
+// certificates, so a key is trusted if it is received directly from its owner.
 func (n *node) newAuditor() {
 	if !n.c.cfg.Claims {
 		return
@@ -55,7 +56,7 @@ func otherRegister(put []byte) []byte {
 	return put
 }
 
-// audit runs the auditor beside the engine.
+// audit runs one auditor step asynchronously and passes the result to the engine.
 func (n *node) audit(in *audit.Input) {
 	n.sim.After(auditTime, func() {
 		out := n.auditor(in)
@@ -68,7 +69,7 @@ func (n *node) audit(in *audit.Input) {
 	})
 }
 
-// found checks A2.
+// found checks A2: no honest member is exposed.
 func (n *node) found(f *audit.Finding) {
 	n.c.trace("%s finds: %s: %s", n.m.id, f.Verdict, f.Text)
 	a := n.c.cfg.attack
@@ -79,33 +80,35 @@ func (n *node) found(f *audit.Finding) {
 	if slices.Contains(audit.Suspicions, f.Verdict) {
 		n.c.report.Suspicions[string(f.Verdict)]++
 	} else if !lies {
-		n.c.fail(checkA2, "%s says of an honest member: %s", n.m.id, f.Text)
+		n.c.fail(checkA2, "%s accuses an honest member: %s", n.m.id, f.Text)
 	}
 }
 
-// attackRun is a run with a liar.
+// An attackRun is the state of a run with a Byzantine member.
 type attackRun struct {
 	attack  *byzantine.Attack
-	began   time.Duration // 0: not yet
+	began   time.Duration // zero until the attack begins
 	outcome byzantine.Outcome
 }
 
-// excuses reports whether a check need not hold: once a member lies, raft promises nothing.
+// excuses reports whether a failure of check is ignored. Raft guarantees nothing once the attack
+// has begun, so only A2 must still hold.
 func (a *attackRun) excuses(check string) bool { return a != nil && a.began != 0 && check != checkA2 }
 
-// Attack has the leader of a cluster of three members or more lie while clients write, and returns what the others made of it.
+// Attack simulates a cluster whose leader performs the given attack while clients write, and
+// returns what the honest members detected. The cluster must have at least three members.
 func Attack(attack *byzantine.Attack, members int, seed uint64) (*byzantine.Outcome, error) {
 	return runAttack(attack, Config{Seed: seed, Members: members}, nil)
 }
 
-// runAttack calls then, if that is not nil, when the attack has been watched.
+// runAttack implements Attack. If then is not nil, it is called after the observation period.
 func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byzantine.Outcome, error) {
 	defer seedEntropy(stream(cfg.Seed, streamRaft))()
 	a := &attackRun{attack: attack, outcome: byzantine.Outcome{Honest: cfg.Members - 1}}
 	cfg.Elections, cfg.Relays, cfg.Claims, cfg.attack = election.On, true, true, a
 	c, err := newCluster(cfg)
 	if err != nil || cfg.Members < 3 {
-		return nil, cmp.Or(err, errors.New("simulate: an attack needs 3 members or more"))
+		return nil, cmp.Or(err, errors.New("simulate: an attack requires at least 3 members"))
 	}
 	c.clients.start()
 	c.net.Advance(faultFree)
@@ -113,7 +116,7 @@ func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byza
 	n.rn.TransferLeader(liarID)
 	n.settle()
 	if c.net.Advance(time.Second); !n.leads || c.report.Failed() {
-		return nil, fmt.Errorf("simulate: seed %d: before the attack the liar leads: %v; failures: %v", cfg.Seed, n.leads, c.report.Failures)
+		return nil, fmt.Errorf("simulate: seed %d: cluster is not ready for the attack (attacker is leader: %v, failures: %v)", cfg.Seed, n.leads, c.report.Failures)
 	}
 	a.began = c.net.Now()
 	n.liar.Begin()

@@ -11,7 +11,7 @@ import (
 )
 
 var claimPlants = []plant{
-	{checkA2, "restarts are ignored: a member keeps its key", 3, func(cfg *Config) {
+	{checkA2, "a member reuses its key after a restart", 3, func(cfg *Config) {
 		onDisks(nil)(cfg)
 		cfg.Claims = true
 		cfg.hooks.auditor = func(n *node, c *audit.Config) {
@@ -33,7 +33,7 @@ func attack(t *testing.T, name string, cfg Config, then func(*cluster)) *byzanti
 	return o
 }
 
-// TestAttacks: A1, and A2 beside a liar.
+// Every attack must receive its expected verdict (A1) without an honest member being accused (A2).
 func TestAttacks(t *testing.T) {
 	for i, a := range byzantine.Attacks {
 		for _, members := range testMembers {
@@ -45,7 +45,7 @@ func TestAttacks(t *testing.T) {
 	}
 }
 
-// unsummarized has rows say nothing of claims once the attack is on.
+// withoutAuditSummary removes the audit summary from rows once the attack has begun.
 type unsummarized struct {
 	engine
 	n *node
@@ -62,16 +62,16 @@ func TestAttacksPlanted(t *testing.T) {
 	cfg := Config{Members: 3}
 	cfg.hooks.engine = func(n *node, e engine) engine { return unsummarized{e, n} }
 	if o := attack(t, "two-logs", cfg, nil); o.Is(audit.Exposed) {
-		t.Errorf("members do not compare notes: %v", o)
+		t.Errorf("attacker was exposed although members exchange no audit summaries: %v", o)
 	}
 	cfg = Config{Members: 3}
 	cfg.hooks.auditor = func(_ *node, c *audit.Config) { c.Owns = func(*audit.Key, bool) bool { return true } }
 	if o := attack(t, "frame-up", cfg, nil); o.Framed == 0 || o.Is(audit.Unproven) {
-		t.Errorf("every key is believed: %v", o)
+		t.Errorf("framing attack was not effective although every key is trusted: %v", o)
 	}
 }
 
-// TestNoSuspicionWithoutFaults: who is on call must not learn to ignore them.
+// False suspicions would teach operators to ignore real ones.
 func TestNoSuspicionWithoutFaults(t *testing.T) {
 	for seed := range uint64(4) {
 		r := run(t, Config{Seed: seed, Members: 3, Elections: election.On, Relays: true, Claims: true, OneRoundTrip: true, Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
@@ -81,14 +81,14 @@ func TestNoSuspicionWithoutFaults(t *testing.T) {
 	}
 }
 
-// TestHold: an exposed leader is replaced if a majority holds it, and is not elected again while that majority is there. When
-// the cluster needs it, it counts again.
+// An exposed leader is replaced if a majority quarantines it, and is not reelected while that
+// majority is alive. The quarantine is lifted when the cluster needs the member for a quorum.
 func TestHold(t *testing.T) {
 	works := func(c *cluster, when string) {
 		t.Helper()
 		before := c.report.Acked
 		if c.net.Advance(2 * time.Second); c.report.Acked == before {
-			t.Errorf("%d members, %s: nothing is written", c.size(), when)
+			t.Errorf("%d members, %s: no write was acknowledged", c.size(), when)
 		}
 	}
 	for _, members := range testMembers {
@@ -97,11 +97,11 @@ func TestHold(t *testing.T) {
 		o := attack(t, "two-endorsements", cfg, func(c *cluster) {
 			n, leader := c.member(liarID).node, c.leader()
 			if leader == nil || leader == n.m {
-				t.Fatalf("%d members: the liar was not replaced", members)
+				t.Fatalf("%d members: the attacker was not replaced as leader", members)
 			}
 			if o := leader.node.eng.Endpoint(); o != nil {
 				if v, _ := o.Barrier().View(); len(v.Members) != members-1 {
-					t.Errorf("%d members: the view has %v", members, v.Members)
+					t.Errorf("%d members: view has members %v, want all but the attacker", members, v.Members)
 				}
 			}
 			term, applied := leader.node.term, n.applied
@@ -109,21 +109,21 @@ func TestHold(t *testing.T) {
 			n.must(n.rn.Campaign())
 			c.net.Advance(2 * time.Second)
 			if works(c, "held"); c.leader() != leader || leader.node.term != term || n.applied == applied {
-				t.Errorf("%d members: the liar has disturbed the leader, or does not follow", members)
+				t.Errorf("%d members: the attacker disrupted the leader or stopped applying entries", members)
 			}
 			for range members / 2 {
 				c.leader().kill()
 				c.net.Advance(5 * time.Second)
 			}
-			works(c, "no majority without the liar")
+			works(c, "no majority without the attacker")
 		})
 		if len(o.Found[audit.Held]) != members-1 || len(o.Found[audit.Released]) != members/2 {
-			t.Errorf("%d members: %v", members, o.Found)
+			t.Errorf("%d members: findings = %v, want quarantine by all honest members and release by the survivors", members, o.Found)
 		}
 
 		cfg.hooks.auditor = func(n *node, c *audit.Config) { c.Hold = n.m.id == 1 }
-		if o := attack(t, "two-endorsements", cfg, func(c *cluster) { works(c, "one would hold") }); len(o.Found[audit.Held]) > 0 {
-			t.Errorf("%d members: one of them holds the leader alone", members)
+		if o := attack(t, "two-endorsements", cfg, func(c *cluster) { works(c, "quarantine enabled on one member") }); len(o.Found[audit.Held]) > 0 {
+			t.Errorf("%d members: a single member quarantined the leader", members)
 		}
 	}
 }

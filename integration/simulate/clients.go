@@ -5,43 +5,43 @@ import (
 	"time"
 )
 
-// clients put to and get from registers, each with one call under way, at
-// members drawn at random.
+// clients generates puts and gets on registers. Each client has one call in flight, and sends it to
+// a random member.
 type clients struct {
 	c       *cluster
 	rng     *rand.Rand
 	stopped bool
-	calls   []*call // all of them, in the order in which they began
-	clock   int64   // of the history: each begin and end has its own instant
-	size    int     // bytes of an entry
-	healed  int     // calls before the last fault was over; -1: not yet
+	calls   []*call // all calls, in the order in which they began
+	clock   int64   // logical clock of the history; every begin and end has a unique value
+	size    int     // entry size in bytes
+	healed  int     // number of calls before the last fault ended; -1 until then
 	chasers *rand.Rand
 }
 
-// call is one operation of one client.
+// A call is one operation of one client.
 type call struct {
 	cs         *clients
 	number     uint64 // unique; the value that a put writes
 	key        uint8
 	put        bool
 	client     int
-	begun, end int64 // on clients.clock; end 0: the outcome is unknown
+	begun, end int64 // on clients.clock; end is zero if the outcome is unknown
 	at, took   time.Duration
-	by         *member // who was asked
+	by         *member // member that received the call
 	got        uint64
 	over       bool
-	never      bool   // refused at once: it did not happen
-	covers     uint64 // a get: the greatest index of a put that was answered before
-	chases     bool   // it follows a put of the same client, which does not wait for it
+	never      bool   // rejected immediately, so it had no effect
+	covers     uint64 // for a get, the highest index of a previously acknowledged put
+	chases     bool   // a read-back of the same client's put; the client does not wait for it
 }
 
 const (
 	clientCount = 8
-	// think is the mean time between two calls of a client, callTimeout how long
-	// it waits for an answer.
+	// think is the mean time between two calls of a client. callTimeout is how long a client waits
+	// for a response.
 	think       = 100 * time.Millisecond
 	callTimeout = 1500 * time.Millisecond
-	// putShare of 100 calls are puts.
+	// putShare is the percentage of calls that are puts.
 	putShare = 60
 )
 
@@ -49,7 +49,7 @@ func newClients(c *cluster) *clients {
 	cs := &clients{c: c, rng: stream(c.cfg.Seed, streamClients), size: commandLen, healed: -1, chasers: stream(c.cfg.Seed, streamChasers)}
 	switch cs.rng.IntN(8) { // most entries are small
 	case 0:
-		cs.size = 64 << 10 // fills the queue of a link that does not work
+		cs.size = 64 << 10 // large enough to fill the queue of a broken link
 	case 1, 2:
 		cs.size = 1 << 10
 	}
@@ -108,14 +108,15 @@ func (cs *clients) call(c *call, m *member) {
 	}
 }
 
-// next has the client go on.
+// next schedules the client's next call.
 func (c *call) next() {
 	if !c.chases {
 		c.cs.later(c.client)
 	}
 }
 
-// chase has a client that has put something read it at once, at another member: that is how a stale read shows.
+// readBack immediately reads the register of a completed put from a random member. This makes stale
+// reads likely to be detected.
 func (cs *clients) chase(put *call) {
 	m := cs.c.members[cs.chasers.IntN(len(cs.c.members))]
 	cs.c.net.After(0, func() {
@@ -138,7 +139,7 @@ func (c *call) send(m *member) bool {
 	return m.node.read(c)
 }
 
-// done answers the call. What comes after its timeout nobody hears.
+// done completes the call. A response after the timeout is ignored.
 func (c *call) done(value uint64) {
 	if c.over {
 		return

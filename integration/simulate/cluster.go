@@ -12,59 +12,59 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// cluster is one run.
+// A cluster is the state of one run.
 type cluster struct {
 	cfg     Config
 	net     *sim.Network
-	base    sim.Faults // of all links while nothing is wrong
-	far     bool       // but for their delays, see baseOf
-	members []*member  // in the order of their first start; ids are 1, 2, 3...
+	base    sim.Faults // behavior of all links in the absence of faults
+	far     bool       // whether links have wide-area delays; see baseOf
+	members []*member  // in order of first start; IDs are 1, 2, 3, ...
 	rng     *rand.Rand
 	diskRNG *rand.Rand
 
-	hash     uint64 // of what raft applied
-	streams  uint64 // frames so far
-	relayed  uint64 // likewise, by relays: their tickets are others
+	hash     uint64 // digest of all applied entries
+	streams  uint64 // number of frames sent directly
+	relayed  uint64 // counter for relayed frames, whose tickets use a separate range
 	linkWoes []*linkWoe
-	cut      map[[2]*member]int // cuts that are on, by direction
-	failover *failover          // the newest
-	trial    *labTrial          // nil in the suite
-	ongoing  map[string]int     // faults, by kind
-	// sparedUntil: no fault begins before, as somebody has to be answered.
+	cut      map[[2]*member]int // number of active cuts for each directed link
+	failover *failover          // most recent failover
+	trial    *labTrial          // nil unless started by RunLab
+	ongoing  map[string]int     // number of active faults of each kind
+	// faultsPausedUntil suppresses new faults so that a restarted member can query its peers.
 	sparedUntil time.Duration
 	kernels     *rand.Rand
 	clients     *clients
 	report      Report
-	lostAt      time.Duration // when the leader crashed or stopped; -1: it did not
+	lostAt      time.Duration // when the leader crashed or was paused; -1 if it was not
 	checks      checks
 }
 
-// member is a member across its restarts.
+// A member is the state of a cluster member that outlives restarts.
 type member struct {
 	c      *cluster
 	id     fabric.MemberID
-	rank   int // its place in cluster.members
+	rank   int // index in cluster.members
 	disk   disk
-	node   *node             // of the newest incarnation
-	others []fabric.MemberID // see cluster.others
-	skew   float64           // how much faster its clock runs
-	// clockAt is what its clock showed at clockFrom, when skew changed last.
+	node   *node             // newest incarnation
+	others []fabric.MemberID // buffer for cluster.others
+	skew   float64           // relative rate error of the clock
+	// clockAt is the member's clock reading at simulated time clockFrom, when skew last changed.
 	clockAt, clockFrom time.Duration
-	upClock            time.Duration // up, by its clock
-	joins              bool          // an operator is still adding it
-	gone               bool          // removed from the cluster for good
-	died               time.Duration // when it crashed last
-	up                 time.Duration // when it was last started or resumed
+	upClock            time.Duration // the member's clock reading at up
+	joins              bool          // whether an operator is still adding the member
+	gone               bool          // whether the member was permanently removed
+	died               time.Duration // time of the last crash
+	up                 time.Duration // time of the last start or resume
 	dead               bool
-	// paused counts the faults that have it paused.
+	// paused is the number of active faults that pause the member.
 	paused int
-	copies []disk           // of before, see faults_disk.go
-	lost   []disk           // what it had when its disk went back
-	back   *comeback        // nil: nothing is missing
-	named  map[*member]bool // who has said that it came back with less
+	copies []disk           // earlier states of the disk; see faults_disk.go
+	lost   []disk           // state of the disk before each rollback
+	back   *comeback        // nil unless the member is rolled back
+	named  map[*member]bool // members that have reported the rollback
 }
 
-// firstIndex and firstTerm are of the empty log that all members begin with.
+// firstIndex and firstTerm are the position of the empty log that all members start with.
 const firstIndex, firstTerm = 1, 1
 
 func newCluster(cfg Config) (*cluster, error) {
@@ -103,7 +103,7 @@ func newCluster(cfg Config) (*cluster, error) {
 	return c, nil
 }
 
-// addMember makes the next member, with an empty disk; start starts it.
+// addMember creates the next member with an empty disk. It does not start the member.
 func (c *cluster) addMember() *member {
 	m := &member{c: c, id: fabric.MemberID(len(c.members) + 1), rank: len(c.members), dead: true, named: map[*member]bool{}}
 	m.disk.latency = time.Duration(200+c.rng.IntN(2000)) * time.Microsecond
@@ -111,7 +111,7 @@ func (c *cluster) addMember() *member {
 	return m
 }
 
-// member is the one with an id, or nil.
+// member returns the member with the given ID, or nil.
 func (c *cluster) member(id fabric.MemberID) *member {
 	if id == 0 || id > fabric.MemberID(len(c.members)) {
 		return nil
@@ -119,7 +119,7 @@ func (c *cluster) member(id fabric.MemberID) *member {
 	return c.members[id-1]
 }
 
-// size counts the members, dead or alive, that were not removed.
+// size returns the number of members that have not been removed, including dead ones.
 func (c *cluster) size() (n int) {
 	for _, m := range c.members {
 		if !m.gone {
@@ -129,8 +129,8 @@ func (c *cluster) size() (n int) {
 	return n
 }
 
-// others are all members but one and those that are gone.
-// The list is the member's, until it is asked for again.
+// others returns the IDs of all members except m and removed members. The result is valid until the
+// next call for m.
 func (c *cluster) others(m *member) []fabric.MemberID {
 	m.others = m.others[:0]
 	for _, o := range c.members {
@@ -141,7 +141,7 @@ func (c *cluster) others(m *member) []fabric.MemberID {
 	return m.others
 }
 
-// leader is the member that leads the highest term, or nil.
+// leader returns the live leader with the highest term, or nil.
 func (c *cluster) leader() (leader *member) {
 	term := uint64(0)
 	for _, m := range c.members {
@@ -162,11 +162,11 @@ func (c *cluster) trace(format string, args ...any) {
 	}
 }
 
-// start starts a member for the first time or again.
+// start starts or restarts the member.
 func (m *member) start() {
 	n, err := newNode(m)
 	if err != nil {
-		m.c.fail("raft", "member %s does not start: %v", m.id, err)
+		m.c.fail("raft", "start member %s: %v", m.id, err)
 		return
 	}
 	m.node, m.dead = n, false
@@ -178,10 +178,10 @@ func (m *member) start() {
 	n.begin()
 }
 
-// runs: it was started or resumed.
+// markRunning records that the member was started or resumed.
 func (m *member) runs() { m.up, m.upClock = m.c.net.Now(), m.clock() }
 
-// kill ends a member as a crash does.
+// kill crashes the member.
 func (m *member) kill() {
 	m.c.leaderless(m)
 	if t := m.c.trial; t != nil {
@@ -197,15 +197,15 @@ func (m *member) kill() {
 	m.crash()
 }
 
-// The run ends with a calm stretch in which the cluster has to work, and one
-// without clients in which every ticket has to resolve.
+// A run ends with a fault-free period (calm) in which the cluster must serve requests, followed by
+// a period without clients (settle) in which every ticket must resolve.
 const (
 	calm   = 10 * time.Second
 	settle = ticketTimeout + 2*time.Second
 )
 
-// Run runs a seed to its end. The error is about cfg; what the run finds wrong
-// is in the report.
+// Run simulates one seed. It returns an error only if the cluster cannot be created from cfg.
+// Invariant violations are listed in the report.
 func Run(cfg Config) (*Report, error) {
 	defer seedEntropy(stream(cfg.Seed, streamRaft))()
 	started := time.Now()
@@ -219,7 +219,7 @@ func Run(cfg Config) (*Report, error) {
 	return &c.report, nil
 }
 
-// guarded makes a panic, of raft above all, a failure like any other.
+// guarded calls f and records a panic, typically from raft, as a failure.
 func (c *cluster) guarded(f func()) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -261,7 +261,7 @@ func (c *cluster) finish() {
 	}
 }
 
-// exercised fails a seed that shows too little.
+// exercised fails a run that did too little to be meaningful.
 func (c *cluster) exercised() {
 	r := &c.report
 	if n := r.struck(); n < c.cfg.MinFaults {
@@ -274,17 +274,18 @@ func (c *cluster) exercised() {
 		c.fail("exercised", "no leader was confirmed")
 	}
 	if c.cfg.Claims && c.cfg.Members > 1 && r.Claims == 0 {
-		c.fail("exercised", "nobody sent claims")
+		c.fail("exercised", "no signed statements were sent")
 	}
 	if r.Elections == 0 {
-		c.fail("exercised", "nobody was elected")
+		c.fail("exercised", "no leader was elected")
 	}
-	if c.cfg.OneRoundTrip && c.cfg.Members > 1 && (r.ByMajority == 0 || r.Early == 0 && c.members[0].isEarly()) { // else that one may lead all the time
-		c.fail("exercised", "%d commits were known early, %d reads were answered by a majority", r.Early, r.ByMajority)
+	// otherwise the only member with early commit may always be the leader
+	if c.cfg.OneRoundTrip && c.cfg.Members > 1 && (r.ByMajority == 0 || r.Early == 0 && c.members[0].isEarly()) {
+		c.fail("exercised", "%d early commits and %d quorum reads, want at least one of each", r.Early, r.ByMajority)
 	}
 }
 
-// fail records what is wrong; a few of them say enough.
+// fail records a failure of the named check. Only the first few failures are kept.
 func (c *cluster) fail(check, format string, args ...any) {
 	const enough = 10
 	if c.cfg.attack.excuses(check) {

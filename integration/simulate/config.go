@@ -16,8 +16,8 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// etcd's settings of raft: etcdserver's bootstrap.go of 3.7, and the defaults of
-// its flags --heartbeat-interval and --election-timeout.
+// These raft settings match etcd 3.7: see bootstrap.go in etcdserver, and the defaults of
+// --heartbeat-interval and --election-timeout.
 const (
 	raftTick        = 100 * time.Millisecond
 	electionTicks   = 10
@@ -27,38 +27,40 @@ const (
 )
 
 const (
-	// maxMembers bounds a cluster; members that join later come on top.
+	// maxMembers is the maximum initial cluster size. More members may join during a run.
 	maxMembers = 31
-	// maxLabMembers bounds that of a trial, which nobody joins.
+	// maxLabMembers is the maximum cluster size in a trial, where membership is fixed.
 	maxLabMembers = 101
-	// maxSimulated bounds a run that does not get its proposals through.
+	// maxSimulated limits a run that does not reach Config.Proposals.
 	maxSimulated    = 10 * time.Minute
 	defaultDuration = time.Minute
-	// queueBytes bounds the ports' queues; the largest MsgApp fits twice.
+	// queueBytes is the queue limit of a port. It holds two MsgApps of the maximum size.
 	queueBytes = 2 * maxFrame
 	maxFrame   = maxSizePerMsg + 64<<10
-	// ticketTimeout bounds how long a ticket waits while its lane stands still.
+	// ticketTimeout is how long a ticket may stay unresolved while its lane makes no progress.
 	ticketTimeout = 2 * time.Second
 )
 
 // Config describes one run. The zero value is seed 0 on three members.
 type Config struct {
-	// Seed of everything: network, disks, clients, schedule, raft's timeouts.
+	// Seed determines all randomness: the network, disks, clients, fault schedule and raft's
+	// timeouts.
 	Seed uint64
-	// Members at the beginning. Default 3.
+	// Members is the initial cluster size. The default is 3.
 	Members int
-	// Duration is the least simulated time. Default 60 s.
+	// Duration is the minimum simulated time. The default is 60 seconds.
 	Duration time.Duration
-	// Proposals is the least number that has to be acknowledged; the run goes on
-	// until it is reached, up to ten simulated minutes. Default 1000.
+	// Proposals is the minimum number of acknowledged proposals. The run continues until it is
+	// reached, for at most ten simulated minutes. The default is 1000.
 	Proposals int
-	// MinFaults is the least number of faults that have to strike. Default 5,
-	// or all of Only if there are fewer; negative: none.
+	// MinFaults is the minimum number of faults that must take effect. The default is 5, or 0 if
+	// Only is set. A negative value disables the check.
 	MinFaults int
-	// Only restricts the schedule to the faults with these numbers; nil: all of
-	// them, empty: none.
+	// Only restricts the schedule to the faults with these numbers. Nil selects all faults, and an
+	// empty slice selects none.
 	Only []int
-	// Elections is the mode of the members' arbiters. Default off: stock raft.
+	// Elections is the mode of the members' arbiters. The default is off, which leaves elections to
+	// raft.
 	Elections election.Mode
 	// Relays lets members reach each other through other members where links are cut. The default
 	// is false.
@@ -66,24 +68,24 @@ type Config struct {
 	// Ordered makes members run views and send raft's messages with ordered delivery. The default
 	// is false.
 	Ordered bool
-	// OneRoundTrip: members learn of commits early, and ask majorities for reads. In a quarter of the seeds they are
-	// far from each other. Default false.
+	// EarlyCommit enables early commit and quorum reads. In a quarter of the seeds it also gives
+	// the links wide-area delays. The default is false.
 	OneRoundTrip bool
-	// Leases makes leaders ask for confirmations, and makes some entries fenced, as etcd's leases do.
-	// Default false.
+	// Leases makes leaders request confirmations and marks some entries as fenced, as etcd's leases
+	// do. The default is false.
 	Leases bool
 	// Retries makes members bind puts to a term and retry those that are lost. In a quarter of the
 	// seeds the first member does not take part, like a stock member. Default false.
 	Retries bool
-	// Failovers is how many times beyond the schedule the leader, and nominees
-	// after it, crash within an election, half of them in a calm. Default 0.
+	// Failovers is the number of additional faults that crash the leader and then nominees during
+	// the following election. Half of them occur before any other fault. The default is 0.
 	Failovers int
-	// Disks is how many times beyond the schedule a member comes back with less on its disk than it had. Without it members do
-	// not remember each other's. Default 0.
+	// Rollbacks is the number of additional faults that restart a member with a rolled-back disk.
+	// If it is 0, the default, rollback detection is disabled.
 	Disks int
-	// Claims: members sign what they do, and check each other. Default false.
+	// Audit makes members sign their actions and audit each other. The default is false.
 	Claims bool
-	// Trace is called for what the nemesis does and who leads; see TraceTo. Nil: nobody.
+	// Trace, if not nil, is called for faults, elections and other notable events. See TraceTo.
 	Trace func(at time.Duration, what string)
 
 	lab    *Lab
@@ -91,29 +93,29 @@ type Config struct {
 	hooks  hooks
 }
 
-// hooks is where tests of this package plant bugs; each is nil otherwise.
+// hooks lets the tests of this package inject bugs. It is the zero value outside tests.
 type hooks struct {
 	handler  func(c *cluster, id fabric.MemberID, h fabric.Handler) fabric.Handler
 	port     func(c *cluster, id fabric.MemberID, p fabric.Port) fabric.Port
 	raft     func(*raft.Config)
 	member   func(*shipped.Config)
-	engine   func(n *node, e engine) engine // puts something around what members run
+	engine   func(n *node, e engine) engine // wraps the engine of each node
 	auditor  func(n *node, cfg *audit.Config)
 	persist  func(m *member, w *write)
 	apply    func(m *member, index uint64, cmd *command)
-	hasty    func(m *member) bool // answers leave before they are on disk
-	stale    func(m *member) bool // reads are not confirmed
+	hasty    func(m *member) bool // send responses before the write is durable
+	stale    func(m *member) bool // serve reads without confirmation
 	network  func(*sim.Config)
 	schedule func([]Fault) []Fault
-	told     func(n *node, e *ordered.Event) bool // what the checks are told of the order; false: nothing
+	told     func(n *node, e *ordered.Event) bool // alters an ordering event before it is checked; false hides it
 	barrier  func(n *node, s fabric.Timestamp) fabric.Timestamp
 	direct   func(m *member) bool // a starting member runs without ordered delivery despite Config.Ordered
-	struck   func(c *cluster)     // a trial's fault is about to strike
-	size     int                  // of entries
-	mute     map[string]bool      // checks that would see a bug before the one that is meant
+	struck   func(c *cluster)     // called just before a trial's fault is injected
+	size     int                  // entry size in bytes
+	mute     map[string]bool      // checks to ignore because they would catch the bug first
 }
 
-// Validate lists everything that is wrong with c.
+// Validate returns an error that lists all invalid fields of c.
 func (c *Config) Validate() error {
 	var errs []error
 	check := func(ok bool, format string, args ...any) {
@@ -131,7 +133,7 @@ func (c *Config) Validate() error {
 	check(c.Disks >= 0 && c.Disks <= maxDisks, "Disks is %d, want 0 to %d", c.Disks, maxDisks)
 	check(c.Proposals >= 0, "Proposals is %d, want 0 (default: 1000) or more", c.Proposals)
 	for _, i := range c.Only {
-		check(i >= 0, "Only holds %d, want numbers of faults, from 0", i)
+		check(i >= 0, "Only holds %d, want a non-negative fault number", i)
 	}
 	return errors.Join(errs...)
 }
@@ -149,13 +151,13 @@ func (c Config) withDefaults() Config {
 	if c.MinFaults == 0 {
 		c.MinFaults = 5
 		if c.Only != nil {
-			c.MinFaults = 0 // a shrunk schedule is there to show a failure
+			c.MinFaults = 0 // a shrunk schedule may have any number of faults
 		}
 	}
 	return c
 }
 
-// network draws the fabric of a seed.
+// network returns the randomized network configuration for the seed.
 func (c *cluster) network() sim.Config {
 	if l := c.cfg.lab; l != nil {
 		cfg := l.network(c.cfg.Seed)
@@ -167,7 +169,7 @@ func (c *cluster) network() sim.Config {
 		Seed:     c.cfg.Seed,
 		MaxFrame: maxFrame, QueueBytes: queueBytes, TicketTimeout: ticketTimeout,
 		Faults: sim.Faults{Delay: delay, Jitter: delay / 4},
-		Wire:   c.rng.IntN(4) == 0, // frames and rows by way of their bytes on the wire
+		Wire:   c.rng.IntN(4) == 0, // encode and decode frames and rows
 	}
 	c.base = cfg.Faults
 	if c.cfg.hooks.network != nil {
@@ -176,7 +178,8 @@ func (c *cluster) network() sim.Config {
 	return cfg
 }
 
-// TraceTo is a Config.Trace that writes a line for each call, the simulated time first.
+// TraceTo returns a function for Config.Trace that writes each event to w as one line, starting
+// with the simulated time.
 func TraceTo(w io.Writer) func(at time.Duration, what string) {
 	return func(at time.Duration, what string) { fmt.Fprintf(w, "%14v  %s\n", at, what) }
 }

@@ -30,7 +30,8 @@ func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
 	return r
 }
 
-// findLeader puts the current leader first, and makes its term the one that newTerms counts from.
+// findLeader moves the current leader to the front of r.ordered and resets the baseline of newTerms
+// to its term.
 func (r *stallRun) findLeader() {
 	l := r.mustLead(r.t)
 	r.ordered = append([]*member{l}, slices.DeleteFunc(slices.Clone(r.members), func(m *member) bool { return m == l })...)
@@ -43,7 +44,7 @@ func (r *stallRun) during(d time.Duration, end func()) {
 	end()
 }
 
-// cutLeader cuts the links from the first member, to it, or both.
+// cutLeader cuts the leader's outgoing links, its incoming links, or both.
 func (r *stallRun) cutLeader(from, to bool) (end func()) {
 	var links [][2]*member
 	for _, m := range r.ordered[1:] {
@@ -69,7 +70,7 @@ func (r *stallRun) alterLinks(alter func(*sim.Faults)) (end func()) {
 	}
 }
 
-// setElections switches the arbiters of all members.
+// setElections sets the election mode of all members.
 func (r *stallRun) setElections(mode election.Mode) {
 	for _, m := range r.members {
 		m.node.eng.SetMode(m.node.instant(), mode)
@@ -144,7 +145,7 @@ func TestLostLeaderIsReplacedQuicklyAfterAnyHistory(t *testing.T) {
 	for i, history := range histories {
 		for j, fault := range leaderFaults {
 			if silent := len(leaderFaults) - 1; i > 0 && j < silent && j != i%silent {
-				continue // followers cannot tell the first three apart, so they take turns
+				continue // these faults look alike to followers, so test only one per history
 			}
 			members := 3 + 2*(i%2)
 			t.Run(fmt.Sprintf("%s/%s/members=%d", history.name, fault.name, members), func(t *testing.T) {
@@ -166,7 +167,7 @@ func TestLostLeaderIsReplacedQuicklyAfterAnyHistory(t *testing.T) {
 	}
 }
 
-// A leader may wait long for answers without being deaf.
+// A leader that receives no responses for a while has not necessarily lost its incoming links.
 func TestUnansweredLeaderThatCanReceiveIsKept(t *testing.T) {
 	for name, fault := range map[string]func(*stallRun){
 		"all followers pause": func(r *stallRun) {

@@ -8,8 +8,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestSameSeedSameHash: the same seed gives the same run, to the last event; for
-// other seeds it gives others.
+// The same seed must produce an identical run, and different seeds different runs.
 func TestSameSeedSameHash(t *testing.T) {
 	hashes := map[uint64]uint64{}
 	for _, members := range []int{3, 5} {
@@ -24,14 +23,14 @@ func TestSameSeedSameHash(t *testing.T) {
 			}
 			hashes[a.Hash] = seed
 			if a.Elections == 0 || a.Acked == 0 || a.Rows == 0 {
-				t.Errorf("seed %d says nothing: %+v", seed, a)
+				t.Errorf("seed %d had no elections, writes or rows: %+v", seed, a)
 			}
 		}
 	}
 }
 
-// TestHashSeesDisorder is the negative control: what depends on the order of a
-// map, in one decision of a run, shows in the hash.
+// This is the negative control for determinism: a single decision that depends on map iteration
+// order must change the hash.
 func TestHashSeesDisorder(t *testing.T) {
 	order := map[int]bool{0: true, 1: true, 2: true, 3: true, 4: true, 5: true, 6: true, 7: true}
 	disordered := func() uint64 {
@@ -54,7 +53,7 @@ func TestHashSeesDisorder(t *testing.T) {
 	t.Error("runs that depend on the order of a map have the same hash")
 }
 
-// TestOnlyKeepsTheRest: leaving out faults does not change the others.
+// Omitting faults with Config.Only must not change the remaining faults.
 func TestOnlyKeepsTheRest(t *testing.T) {
 	full := run(t, Config{Seed: 3, Duration: 30 * time.Second, Proposals: 1, MinFaults: -1})
 	part := run(t, Config{Seed: 3, Duration: 30 * time.Second, Proposals: 1, Only: []int{1, 4}})
@@ -63,6 +62,6 @@ func TestOnlyKeepsTheRest(t *testing.T) {
 		t.Errorf("schedule %v, want %v", part.Schedule, want)
 	}
 	if part.Hash == full.Hash {
-		t.Error("fewer faults, and the hash is the same")
+		t.Error("hash did not change when faults were omitted")
 	}
 }

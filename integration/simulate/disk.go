@@ -10,42 +10,41 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// disk is what of a member survives a crash: all writes that were synced and,
-// of those under way, a prefix. Like etcd's log it holds the entries of a write
-// before its hard state.
+// A disk is the part of a member that survives a crash: all synced writes, and a prefix of the
+// write in progress. Like etcd's WAL, it stores the entries of a write before its hard state.
 //
-// Invariant: entries follow the snapshot or overlap it, without a hole.
+// Invariant: entries follow or overlap the snapshot, without a gap.
 type disk struct {
-	memory []byte                               // what the member knows of others' disks
-	terms  map[fabric.MemberID]uint64           // node.terms when memory was written; never changed
-	heard  map[fabric.MemberID]wire.LogPosition // how far others were by then, as far as any process has heard; never changed
+	memory []byte                     // the engine's record of its peers' log positions
+	terms  map[fabric.MemberID]uint64 // node.terms when memory was written; read-only
+	// highest peer positions that any incarnation had seen by then; read-only
+	heard map[fabric.MemberID]wire.LogPosition
 
 	hard     *raftpb.HardState
 	snapshot *raftpb.Snapshot
 	entries  []*raftpb.Entry
-	// unsynced is a hard state that was written and needs no sync: a commit
-	// index alone. A crash may lose it, until something behind it in the log is
-	// on disk: etcd's log is one file that is written in order (wal.Save, and
-	// SaveSnapshot, which syncs).
+	// unsynced is a hard state that was written without a sync because only its commit index
+	// changed. A crash may lose it until a later write is synced, because etcd's WAL is written
+	// sequentially (see wal.Save and wal.SaveSnapshot).
 	unsynced *raftpb.HardState
-	pending  *write // under way
-	// votes on views, whole; pendingVotes are under way.
+	pending  *write // write in progress
+	// votes is the durable view state. pendingVotes is the view state that is being written.
 	votes, pendingVotes []byte
 
-	latency    time.Duration // mean of a sync
-	factor     int           // of faults that are on, added up: multiplies it
-	stallUntil time.Duration // no sync ends before
+	latency    time.Duration // mean duration of a sync
+	factor     int           // latency multiplier, summed over active faults
+	stallUntil time.Duration // no sync completes before this time
 	syncs      int
 }
 
-// write is what one Ready puts on disk.
+// A write is the data that one Ready stores on disk.
 type write struct {
 	hard     *raftpb.HardState
 	snapshot *raftpb.Snapshot
 	entries  []*raftpb.Entry
 }
 
-// syncTime draws how long a write takes that starts now.
+// syncTime returns a random duration for a sync that starts now.
 func (m *member) syncTime() time.Duration {
 	d := &m.disk
 	d.syncs++
@@ -64,21 +63,21 @@ func (m *member) probeTime() time.Duration {
 	return max(0, d.stallUntil-m.c.net.Now()) + d.latency*time.Duration(max(1, d.factor))
 }
 
-// write adds a hard state without a sync; nil: there is none.
+// write stores a hard state without syncing it. It does nothing if h is nil.
 func (d *disk) write(h *raftpb.HardState) {
 	if h != nil {
 		d.unsynced = h
 	}
 }
 
-// flush puts what was written without a sync on disk.
+// flush makes the unsynced hard state durable.
 func (d *disk) flush() {
 	if d.unsynced != nil {
 		d.hard, d.unsynced = d.unsynced, nil
 	}
 }
 
-// settle puts a write on disk for good, and what was written before it.
+// settle makes w and all earlier writes durable.
 func (d *disk) settle(w *write) {
 	d.flush()
 	if w.snapshot != nil {
@@ -91,7 +90,8 @@ func (d *disk) settle(w *write) {
 	}
 }
 
-// after keeps the entries that follow a snapshot; those of another log go.
+// after returns the entries that follow snapshot s, or nil if the log does not contain the
+// snapshot's last entry.
 func after(entries []*raftpb.Entry, s *raftpb.Snapshot) []*raftpb.Entry {
 	at, term := s.GetMetadata().GetIndex(), s.GetMetadata().GetTerm()
 	for i, e := range entries {
@@ -102,7 +102,7 @@ func after(entries []*raftpb.Entry, s *raftpb.Snapshot) []*raftpb.Entry {
 	return nil
 }
 
-// append replaces everything from the first entry on.
+// append appends entries, replacing any existing entries from the first new index onward.
 func (d *disk) append(entries []*raftpb.Entry) {
 	if len(entries) == 0 {
 		return
@@ -114,10 +114,10 @@ func (d *disk) append(entries []*raftpb.Entry) {
 	d.entries = append(d.entries[:keep], entries...)
 }
 
-// compact drops entries up to an index; a snapshot holds them.
+// compact stores snapshot s and drops the entries up to index.
 func (d *disk) compact(s *raftpb.Snapshot, index uint64) {
 	d.snapshot = s
-	d.flush() // writing the snapshot's mark syncs the log
+	d.flush() // recording a snapshot syncs the WAL
 	i := 0
 	for i < len(d.entries) && d.entries[i].GetIndex() <= index {
 		i++
@@ -125,8 +125,8 @@ func (d *disk) compact(s *raftpb.Snapshot, index uint64) {
 	d.entries = d.entries[i:]
 }
 
-// crash decides what of the writes under way is on disk: entries from the first
-// on, and the hard state only if all of them are.
+// crash randomly decides how much of the writes in progress survives. A prefix of the entries is
+// kept, and the hard state only if all entries are kept.
 func (m *member) crash() {
 	d, rng := &m.disk, m.c.diskRNG
 	w := d.pending
@@ -134,7 +134,7 @@ func (m *member) crash() {
 	if d.unsynced != nil && rng.IntN(2) == 0 {
 		d.flush()
 	}
-	if w != nil && w.snapshot == nil { // a snapshot is moved into place at the end
+	if w != nil && w.snapshot == nil { // a snapshot is renamed into place atomically
 		n := rng.IntN(len(w.entries) + 2)
 		if n > len(w.entries) {
 			d.settle(w)
@@ -150,7 +150,7 @@ func (m *member) crash() {
 	d.pendingVotes = nil
 }
 
-// load makes raft's view of the disk.
+// load returns the contents of the disk as raft storage.
 func (d *disk) load() (*raft.MemoryStorage, error) {
 	log := raft.NewMemoryStorage()
 	if d.snapshot != nil {
@@ -172,7 +172,7 @@ func (d *disk) load() (*raft.MemoryStorage, error) {
 	return log, log.Append(fresh)
 }
 
-// holds reports whether an entry is on disk, itself or within a snapshot.
+// holds reports whether an entry is on disk, either in the log or covered by the snapshot.
 func (d *disk) holds(index, term uint64) bool {
 	if index <= d.snapshot.GetMetadata().GetIndex() {
 		return true

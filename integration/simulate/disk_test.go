@@ -31,7 +31,7 @@ func hard(term, commit uint64) *raftpb.HardState {
 	return &raftpb.HardState{Term: new(term), Commit: new(commit)}
 }
 
-// newDisk is the disk of a member with an empty log.
+// newDisk returns a member whose disk holds an empty log.
 func newDisk(t *testing.T, seed uint64) *member {
 	t.Helper()
 	net, err := sim.New(sim.Config{})
@@ -43,7 +43,8 @@ func newDisk(t *testing.T, seed uint64) *member {
 	return m
 }
 
-// logOf reads a disk as raft would after a restart: terms from the snapshot on.
+// logOf loads a disk as raft would after a restart, and returns the terms of the entries after the
+// snapshot.
 func logOf(t *testing.T, d *disk) (first uint64, terms []uint64, hard *raftpb.HardState) {
 	t.Helper()
 	log, err := d.load()
@@ -59,11 +60,11 @@ func logOf(t *testing.T, d *disk) (first uint64, terms []uint64, hard *raftpb.Ha
 		}
 		terms = append(terms, term)
 		if !d.holds(i, term) || d.holds(i, term+1) {
-			t.Errorf("index %d of term %d: holds is wrong", i, term)
+			t.Errorf("holds() is wrong for index %d of term %d", i, term)
 		}
 	}
 	if d.holds(last+1, 1) {
-		t.Errorf("the disk says it holds index %d, the last is %d", last+1, last)
+		t.Errorf("holds(%d) = true, but the last index is %d", last+1, last)
 	}
 	hard, _, err = log.InitialState()
 	if err != nil {
@@ -92,19 +93,19 @@ func TestDiskKeepsWhatWasSynced(t *testing.T) {
 	m.crash()
 	first, terms, h := logOf(t, d)
 	if first != 2 || !same(terms, []uint64{1, 1, 1, 2, 2, 2}) || h.GetTerm() != 2 || h.GetCommit() != 4 {
-		t.Errorf("from %d: %v, %v", first, terms, h)
+		t.Errorf("after the crash: first index %d, terms %v, hard state %v", first, terms, h)
 	}
 	d.compact(snapshotAt(5, 2), 3)
 	if first, terms, _ := logOf(t, d); first != 6 || !same(terms, []uint64{2, 2}) {
-		t.Errorf("behind a snapshot of 5: from %d: %v", first, terms)
+		t.Errorf("after a snapshot at index 5: first index %d, terms %v; want 6, [2 2]", first, terms)
 	}
-	if len(d.entries) != 4 { // 4 to 7
-		t.Errorf("%d entries are kept, want those behind 3", len(d.entries))
+	if len(d.entries) != 4 { // indexes 4 to 7
+		t.Errorf("disk keeps %d entries, want the 4 after index 3", len(d.entries))
 	}
 }
 
-// A received snapshot replaces a log that does not hold its last entry, and
-// leaves what follows it otherwise.
+// A received snapshot replaces the whole log unless the log contains its last entry, in which case
+// later entries are kept.
 func TestDiskTakesSnapshots(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -113,20 +114,20 @@ func TestDiskTakesSnapshots(t *testing.T) {
 		left  []uint64
 	}{
 		{"ahead", snapshotAt(20, 3), 21, nil},
-		{"of the same log", snapshotAt(4, 1), 5, []uint64{1, 1}},
-		{"of another log", snapshotAt(4, 2), 5, nil},
+		{"matching log", snapshotAt(4, 1), 5, []uint64{1, 1}},
+		{"conflicting log", snapshotAt(4, 2), 5, nil},
 	} {
 		m := newDisk(t, 1)
 		m.disk.settle(&write{entries: entries(1, 2, 6), hard: hard(1, 2)})
 		m.disk.settle(&write{snapshot: c.at, hard: hard(3, c.at.GetMetadata().GetIndex())})
 		if first, terms, _ := logOf(t, &m.disk); first != c.first || !same(terms, c.left) {
-			t.Errorf("%s: from %d: %v, want from %d: %v", c.name, first, terms, c.first, c.left)
+			t.Errorf("%s: first index %d, terms %v; want %d, %v", c.name, first, terms, c.first, c.left)
 		}
 	}
 }
 
-// TestCrashLosesASuffix: of a write under way a prefix of the entries is there,
-// the hard state only with all of them; what needs no sync may be lost.
+// A crash keeps a prefix of the entries being written, and keeps the hard state only with all of
+// them. An unsynced hard state may be lost.
 func TestCrashLosesASuffix(t *testing.T) {
 	lengths, hards, lazy := map[int]int{}, 0, 0
 	for seed := range uint64(200) {
@@ -136,7 +137,7 @@ func TestCrashLosesASuffix(t *testing.T) {
 		m.disk.pending = &write{entries: entries(2, 4, 6), hard: hard(2, 4)}
 		m.crash()
 		_, terms, h := logOf(t, &m.disk)
-		n := 0 // entries of the write that are there
+		n := 0 // surviving entries of the pending write
 		for _, term := range terms {
 			if term == 2 {
 				n++
@@ -147,26 +148,26 @@ func TestCrashLosesASuffix(t *testing.T) {
 		}
 		if h.GetTerm() == 2 {
 			if hards++; n != 3 {
-				t.Errorf("seed %d: the hard state is there, the entries are not: %v", seed, terms)
+				t.Errorf("seed %d: hard state survived without all of its entries: %v", seed, terms)
 			}
 		} else if h.GetCommit() == 3 {
 			lazy++
 		}
 		if n > 0 && h.GetCommit() < 3 {
-			t.Errorf("seed %d: entries are there, and the commit index is lost that was written before them", seed)
+			t.Errorf("seed %d: entries survived but the commit index written before them did not", seed)
 		}
 		lengths[n]++
 		if m.disk.pending != nil || m.disk.unsynced != nil {
-			t.Errorf("seed %d: something is still under way", seed)
+			t.Errorf("seed %d: a write is still pending after the crash", seed)
 		}
 	}
 	if len(lengths) != 4 || hards == 0 || hards == 200 || lazy == 0 {
-		t.Errorf("entries there: %v, hard states: %d, of those that need no sync: %d: the crashes are all alike", lengths, hards, lazy)
+		t.Errorf("crash outcomes do not vary enough: surviving entries %v, %d synced and %d unsynced hard states", lengths, hards, lazy)
 	}
 }
 
-// TestCommitIsKept: a commit index that was written without a sync is on disk as
-// soon as anything behind it is, and a Ready without one does not take it back.
+// An unsynced commit index becomes durable with any later synced write, and a Ready without a hard
+// state does not discard it.
 func TestCommitIsKept(t *testing.T) {
 	for name, then := range map[string]func(*disk){
 		"entries":    func(d *disk) { d.settle(&write{entries: entries(1, 5, 5)}) },
@@ -180,14 +181,14 @@ func TestCommitIsKept(t *testing.T) {
 			then(&m.disk)
 			m.crash()
 			if _, _, h := logOf(t, &m.disk); h.GetCommit() != 4 {
-				t.Fatalf("%s behind it: commit %d is on disk, want 4", name, h.GetCommit())
+				t.Fatalf("after writing %s: commit index on disk = %d, want 4", name, h.GetCommit())
 			}
 		}
 	}
 }
 
-// TestPowerLossKeepsConfigurations: with commit indices lost for good, members
-// came back from a power loss with configurations of members that were gone.
+// This is a regression test. When the disk model lost commit indexes permanently, members restarted
+// after a power loss with configurations that included removed members.
 func TestPowerLossKeepsConfigurations(t *testing.T) {
 	r := run(t, Config{Seed: 3898, Elections: election.On, Failovers: 2, Only: []int{1, 6, 7, 14}})
 	if r.Failed() {
@@ -201,7 +202,7 @@ func TestCrashNeverKeepsHalfASnapshot(t *testing.T) {
 		m.disk.pending = &write{snapshot: snapshotAt(9, 2), entries: entries(2, 10, 11), hard: hard(2, 10)}
 		m.crash()
 		if first, terms, h := logOf(t, &m.disk); first != 2 || len(terms) != 0 || h.GetTerm() != 1 {
-			t.Fatalf("from %d: %v, %v", first, terms, h)
+			t.Fatalf("after the crash: first index %d, terms %v, hard state %v; want the original empty log", first, terms, h)
 		}
 	}
 }
@@ -212,7 +213,7 @@ func TestSyncTime(t *testing.T) {
 	for range 1000 {
 		took := m.syncTime()
 		if took < m.disk.latency/2 {
-			t.Fatalf("a sync takes %v, half of the mean is %v", took, m.disk.latency/2)
+			t.Fatalf("syncTime() = %v, want at least %v", took, m.disk.latency/2)
 		}
 		sum += took
 	}
@@ -221,11 +222,11 @@ func TestSyncTime(t *testing.T) {
 	}
 	m.disk.stallUntil = 3 * time.Second
 	if took := m.syncTime(); took < 3*time.Second {
-		t.Errorf("a sync on a disk that hangs for 3 s takes %v", took)
+		t.Errorf("syncTime() = %v during a stall of 3s, want at least 3s", took)
 	}
 	m.disk.stallUntil, m.disk.factor = 0, 50
 	if took := m.syncTime(); took < 25*time.Millisecond {
-		t.Errorf("a sync on a disk that is 50 times slower takes %v", took)
+		t.Errorf("syncTime() = %v with factor 50, want at least 25ms", took)
 	}
 	if m.disk.syncs != 1002 {
 		t.Errorf("%d syncs are counted, want 1002", m.disk.syncs)

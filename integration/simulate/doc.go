@@ -1,25 +1,22 @@
-// Package simulate runs clusters of real raft cores in virtual time: nodes of
-// go.etcd.io/raft with etcd's settings, the codec and the row acks of package
-// raftdv, ports of fabric/sim, disks that lose what was not synced, clients and
-// a nemesis. One goroutine does it all, and one seed decides everything: the
-// same [Config] gives the same [Report], hash included.
+// Package simulate is a deterministic simulator for Raft clusters. It runs go.etcd.io/raft nodes
+// with etcd's settings and the production engine and codec in virtual time, on the network of
+// fabric/sim. Disks, clients and faults are modeled. A run uses one goroutine and derives all
+// randomness from its seed, so the same [Config] produces the same [Report.Hash].
 //
-// [Run] runs one seed and checks it; [Shrink] reduces the schedule of faults of
-// a seed that fails; [Suite] runs many seeds and can be continued.
+// [Run] simulates one seed and checks the invariants. [Shrink] minimizes the fault schedule of a
+// failing seed. [Suite] runs many seeds and can be resumed. [RunLab] runs a single trial for
+// package storm.
 //
 // # Layout
 //
-// cluster.go is the run, node.go one incarnation of a member, send.go and
-// receive.go what passes between raft and the port, disk.go the storage model,
-// clients.go the workload, schedule.go and faults_*.go the nemesis. Each
-// invariant is checked in a file of its own, check_*.go. arbiter.go is the seam
-// for what decides elections.
+// cluster.go implements a run and node.go one incarnation of a member. drive.go and frames.go
+// connect raft, the engine and the ports. disk.go is the storage model and clients.go the workload.
+// schedule.go and faults_*.go inject faults, and check_*.go check the invariants.
 //
-// # The caller's duties
+// # Requirements for callers
 //
-//  1. Nothing else may draw from crypto/rand while a run is under way: raft takes
-//     its election timeouts from there, so the run replaces the source. Runs of
-//     one process wait for each other.
-//  2. What the run calls (an [Arbiter], Config.Trace) must not use a clock,
-//     goroutines or the order of maps.
+//  1. No other code may read from crypto/rand during a run. Raft draws its election timeouts from
+//     there, so a run replaces the global reader. Concurrent runs in one process are serialized.
+//  2. Callbacks such as Config.Trace must not depend on the wall clock, goroutine scheduling or map
+//     iteration order.
 package simulate

@@ -19,7 +19,8 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// engine is shipped.Engine, or a test's that breaks what goes into it or comes out.
+// memberEngine is implemented by *engine.Engine. Tests wrap it to inject bugs into its inputs and
+// outputs.
 type engine interface {
 	Absent(ordered.Instant, fabric.MemberID)
 	Advance(ordered.Instant)
@@ -71,13 +72,13 @@ type engine interface {
 	Take() shipped.Output
 }
 
-// The ports of a node, as the engine names them.
+// Indexes of a node's ports in the engine.
 const (
 	directRoute = iota
 	relayRoute
 )
 
-// driven is what a node keeps to drive its engine.
+// driverState is the state that a node needs to drive its engine.
 type driven struct {
 	eng      engine
 	relays   relayPort
@@ -85,39 +86,39 @@ type driven struct {
 	frames   []shipped.Frame
 	batches  []wire.Batch
 	rowMsgs  []*raftpb.Message
-	rowIn    fabric.Row // that is being taken
+	rowIn    fabric.Row // row being processed
 	decoders []*wire.Decoder
 	tickets  map[uint64]ticket
 	settling bool
-	wakeAt   time.Duration // a timer is set for then, by the member's clock; 0: none is
+	wakeAt   time.Duration // local time of the pending timer; zero if none
 	kept     []keptMessage
 	seen     orderRecord
 	ordered  bool // this process uses ordered delivery
 	chatter  *chatter
 	auditor  func(*audit.Input) audit.Output
-	liar     *byzantine.Liar // nil: it is honest
+	liar     *byzantine.Liar // nil for an honest member
 }
 
-// ticket is what a frame's own ticket stands for: in a run each frame has one of its own, so that
-// the checks know it.
+// A ticket maps the ticket of a frame to the engine's ticket. Every frame in a run has a unique
+// ticket so that the checkers can identify it.
 type ticket struct {
-	of       uint64 // the engine's
+	of       uint64 // the engine's ticket
 	snapshot bool
 }
 
-// keptMessage is a message that raft was not given yet.
+// A heldMessage is a message that the engine has not yet released to raft.
 type keptMessage struct {
 	m     *raftpb.Message
-	since time.Duration // by the member's clock
-	pace  int64         // then: how many times the configured one Hold was
+	since time.Duration // local time of arrival
+	pace  int64         // timeoutFactor at arrival
 }
 
-// The settings of arbiters and views that differ from the defaults: in every other seed suspicion
-// takes four times as long, so that there are fewer rows, and more seeds.
+// Timers for arbiters and views. Odd seeds use the slow values, which produce fewer rows and
+// therefore simulate faster.
 const (
 	electionHold     = 100 * time.Millisecond
 	electionPatience = 20 * time.Millisecond
-	// electionWindow is for how long attempts of a member's last incarnation may be on.
+	// electionWindow is how long the attempts of a member's previous incarnation may remain active.
 	electionWindow = 5 * electionPatience
 	slowSuspicion  = 240 * time.Millisecond
 	slowBeat       = 20 * time.Millisecond
@@ -125,7 +126,7 @@ const (
 	viewIdleBeat   = 100 * time.Millisecond
 )
 
-// memberConfig is what a node's engine is set to.
+// memberConfig returns the configuration of the node's engine.
 func (n *node) memberConfig() shipped.Config {
 	c, max := &n.c.cfg, n.sim.Capabilities().MaxFrame
 	cfg := shipped.Config{Self: n.m.id, Incarnation: n.inc, Ports: []shipped.Port{{Stream: true, MaxFrame: max}, {Relay: true, MaxFrame: max}}}
@@ -159,7 +160,8 @@ func (n *node) memberConfig() shipped.Config {
 	return cfg
 }
 
-// isEarly reports whether a member learns of commits early: in some seeds the first one does not, as a stock member.
+// usesEarlyCommit reports whether the member has early commit enabled. In some seeds the first
+// member does not, like a stock etcd member.
 func (m *member) isEarly() bool {
 	return m.c.cfg.OneRoundTrip && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
 }
@@ -199,17 +201,18 @@ func (n *node) newEngine() error {
 	return nil
 }
 
-// instant is now: no two members' clocks agree.
+// instant returns the member's current time. The clocks of different members are offset from each
+// other.
 func (n *node) instant() ordered.Instant {
 	now := n.m.clock()
 	return ordered.Instant{Mono: now, Clock: fabric.Time{Nanos: int64(now) + int64(n.m.rank)*int64(time.Second), Logical: true}}
 }
 
-// reconfigured tells the engine of the configuration that the member has applied, and has it take part in
-// views once there is one.
+// reconfigured passes the applied raft configuration to the engine. In ordered mode it also starts
+// views once there is a configuration.
 func (n *node) reconfigured() {
 	conf := n.conf
-	if conf == nil && n.c.cfg.Disks > 0 { // who joins asks the others for the members
+	if conf == nil && n.c.cfg.Disks > 0 { // a joining member fetches the member list from its peers
 		for _, o := range n.c.members {
 			if !o.dead && o.node.conf != nil && n.eng.Arbiter() != nil {
 				n.must(n.eng.SetMembers(n.instant(), election.MembersOf(o.node.conf)))
@@ -255,7 +258,7 @@ func (n *node) reconfigured() {
 	}
 }
 
-// configuredEvery is how often the engine hears what is applied.
+// configuredEvery is the interval at which the applied index is reported to the engine.
 const configuredEvery = 250 * time.Millisecond
 
 func (n *node) configured() {
@@ -277,15 +280,15 @@ func memberIDs(ids []uint64) (ms []fabric.MemberID) {
 	return ms
 }
 
-// meet has the engine know of a peer.
+// meet adds a peer to the engine if it is not yet known.
 func (n *node) meet(id fabric.MemberID) {
 	if _, known := n.eng.Reach(id); !known && id != n.m.id {
 		n.eng.AddPeer(n.instant(), id, true)
 	}
 }
 
-// settle does what waited for the end of a call, until nothing is left: what the engine wants done, and raft's
-// loop.
+// settle processes the engine's output and raft's Ready loop until neither has work left. It must
+// be called after every input.
 func (n *node) settle() {
 	if n.settling {
 		return
@@ -303,7 +306,7 @@ func (n *node) settle() {
 	}
 }
 
-// act does what the engine wants done.
+// act processes the engine's pending output and publishes the row.
 func (n *node) act() {
 	n.take()
 	if n.eng.HasBroadcast() {
@@ -313,8 +316,8 @@ func (n *node) act() {
 	n.take()
 }
 
-// take does what the engine says of ports, and then of raft, the disk and the checks, which are to know what was
-// sent when it is delivered.
+// take processes the engine's output. Frames are sent first, so that the checkers have recorded a
+// frame before it is delivered.
 func (n *node) take() {
 	for a, ok := n.eng.Next(n.instant()); ok; a, ok = n.eng.Next(n.instant()) {
 		switch {
@@ -371,7 +374,7 @@ func (n *node) take() {
 		for i := range out.Order {
 			n.c.checks.orders.happened(n, &out.Order[i])
 		}
-		if len(out.Order) > 0 { // a new view may begin with frames that were here before it
+		if len(out.Order) > 0 { // a new view may start with frames that arrived earlier
 			n.c.checks.orders.acted(n)
 		}
 		for i := range out.Order {
@@ -379,14 +382,14 @@ func (n *node) take() {
 		}
 	}
 	for _, f := range out.Faults {
-		n.c.fail(checkOrder, "%s: %s: %v", n.m.id, f.Member, f.Err) // nobody here lies
+		n.c.fail(checkOrder, "%s: %s: %v", n.m.id, f.Member, f.Err) // all members are honest
 	}
 	for _, id := range out.Links {
 		n.relay(id)
 	}
 }
 
-// rearm sets a timer for the engine's deadline.
+// rearm sets a timer for the engine's next deadline.
 func (n *node) rearm() {
 	due := n.eng.Deadline()
 	if due == math.MaxInt64 || n.wakeAt != 0 && n.wakeAt <= due {
@@ -396,7 +399,7 @@ func (n *node) rearm() {
 	wait := time.Duration(float64(due-n.m.clock())/n.m.pace()) + 1
 	n.sim.After(max(1, wait), func() {
 		if n.wakeAt != due {
-			return // an earlier one was set
+			return // superseded by an earlier timer
 		}
 		n.wakeAt = 0
 		if n.m.clock() >= due {
@@ -407,7 +410,7 @@ func (n *node) rearm() {
 	})
 }
 
-// saveVotes writes votes on views; what a crash finds under way is lost or not.
+// saveVotes writes the view state to disk. A crash during the write may or may not lose it.
 func (n *node) saveVotes(b []byte) {
 	d := &n.m.disk
 	d.pendingVotes = b
@@ -418,8 +421,8 @@ func (n *node) saveVotes(b []byte) {
 	})
 }
 
-// outgoing are the messages that etcd sends: of several MsgAppResps of a Ready
-// the last one says it all, and a snapshot is one of the newest state.
+// outgoing filters the messages of a Ready as etcd does. Only the last MsgAppResp is sent, and
+// snapshots are replaced with the newest state.
 func (n *node) outgoing(msgs []*raftpb.Message) []*raftpb.Message {
 	answered := false
 	superseded := func(m *raftpb.Message) bool { return m.GetTo() == raft.None }
@@ -436,11 +439,11 @@ func (n *node) outgoing(msgs []*raftpb.Message) []*raftpb.Message {
 	return slices.DeleteFunc(msgs, superseded)
 }
 
-// freshSnapshot replaces the snapshot, which may be of before its receiver was
-// a member, by one of what is applied.
+// freshSnapshot returns m with a snapshot of the applied state. Raft's own snapshot may predate the
+// receiver's membership.
 func (n *node) freshSnapshot(m *raftpb.Message) *raftpb.Message {
 	term, err := n.log.Term(n.applied)
-	if err != nil { // applied ahead of its own disk
+	if err != nil { // the applied entry is not yet in the local log
 		return m
 	}
 	fresh := raftpb.Message{Type: m.Type, To: m.To, From: m.From, Term: m.Term}

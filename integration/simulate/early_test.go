@@ -10,7 +10,8 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// TestRoundTrips measures how many round trips it takes to write and to read by a follower.
+// The test measures the latency of puts and gets at followers in round trips, with and without
+// early commit.
 func TestRoundTrips(t *testing.T) {
 	const roundTrip = 50 * time.Millisecond
 	for _, want := range []struct {

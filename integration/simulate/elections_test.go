@@ -16,8 +16,8 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// acting is a cluster with arbiters, whose time a test lets run. One at a time:
-// it has the source of raft's randomness until the test ends.
+// clusterWithArbiters returns a cluster with arbiters whose time the test advances. A test can have
+// only one cluster, because it owns rand.Reader until the test ends.
 func acting(t *testing.T, cfg Config) *cluster {
 	cfg.Elections = election.On
 	return clusterOf(t, cfg)
@@ -37,20 +37,19 @@ func (c *cluster) mustLead(t *testing.T) *member {
 	t.Helper()
 	l := c.leader()
 	if l == nil {
-		t.Fatal("nobody leads")
+		t.Fatal("cluster has no leader")
 	}
 	return l
 }
 
-// TestFirstElection: members that know nobody who leads elect one before raft
-// would by itself, in one round that counts as inside of the assumption.
+// A new cluster must elect a leader in one round, before raft's own election timeout.
 func TestFirstElection(t *testing.T) {
 	for _, members := range []int{3, 4, 5, 7} {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
 			c := acting(t, Config{Seed: 2, Members: members})
 			c.net.Advance(300 * time.Millisecond)
 			if l := c.mustLead(t); l.id != 1 {
-				t.Errorf("%s leads, of equal logs the lowest id should", l.id)
+				t.Errorf("leader = %s, want the lowest ID among equal logs", l.id)
 			}
 			p := c.checks.polls.last
 			if p == nil || p.outside != "" || p.rounds != 1 || p.failed != 0 || c.report.Failed() {
@@ -60,9 +59,8 @@ func TestFirstElection(t *testing.T) {
 	}
 }
 
-// TestFailoverIsSoon: a crash that connections tell of is over in some
-// milliseconds, one that they do not in little more than suspect-after; the
-// same without arbiters takes raft's election timeout.
+// Failover takes a few milliseconds if the connection is closed, and little more than SuspectAfter
+// if the leader goes silent. Without arbiters it takes raft's election timeout.
 func TestFailoverIsSoon(t *testing.T) {
 	for _, tc := range []struct {
 		name        string
@@ -91,8 +89,7 @@ func TestFailoverIsSoon(t *testing.T) {
 	}
 }
 
-// TestObserversTouchNothing: with arbiters that observe raft elects as it does
-// without, and neither holds messages nor campaigns for them.
+// Arbiters in observe mode publish endorsements but must not hold messages.
 func TestObserversTouchNothing(t *testing.T) {
 	r := run(t, Config{Seed: 4, Duration: 20 * time.Second, Proposals: 1, MinFaults: -1, Elections: election.Observe})
 	if r.Failed() || r.Held != 0 || r.Endorsements == 0 || r.Elections == 0 {
@@ -100,11 +97,11 @@ func TestObserversTouchNothing(t *testing.T) {
 	}
 	c, _, _ := bench(t)
 	if c.cfg.Elections != election.Off {
-		t.Error("the zero value has arbiters")
+		t.Error("elections are enabled in the zero Config")
 	}
 }
 
-// TestSameSeedSameElections: runs with arbiters repeat themselves too.
+// Runs with arbiters must be deterministic too.
 func TestSameSeedSameElections(t *testing.T) {
 	cfg := Config{Seed: 3, Members: 5, Duration: 15 * time.Second, Proposals: 1, MinFaults: -1, Elections: election.On, Failovers: 2}
 	a, b := run(t, cfg), run(t, cfg)
@@ -113,30 +110,30 @@ func TestSameSeedSameElections(t *testing.T) {
 	}
 	cfg.Elections = election.Off
 	if r := run(t, cfg); r.Hash == a.Hash || r.Endorsements != 0 {
-		t.Errorf("without arbiters %#x and %d endorsements", r.Hash, r.Endorsements)
+		t.Errorf("without arbiters: hash %#x and %d endorsements, want a different hash and none", r.Hash, r.Endorsements)
 	}
 }
 
-// TestFailoversLeaveTheScheduleAlone: they come on top, and each strikes.
+// Failovers are appended to the schedule without changing the regular faults.
 func TestFailoversLeaveTheScheduleAlone(t *testing.T) {
 	c := acting(t, Config{Seed: 5})
 	plain := c.schedule(time.Minute)
 	c.cfg.Failovers = 4
 	more := c.schedule(time.Minute)
 	if !slices.Equal(more[:len(plain)], plain) {
-		t.Errorf("%v became %v", plain, more)
+		t.Errorf("regular schedule %v is not a prefix of %v", plain, more)
 	}
 	for i, f := range more[len(plain):] {
 		if f.Kind != failovers.name || f.Number != mostFaults+i || i%2 == 0 && f.At+f.For > faultFree || i%2 == 1 && f.At < faultFree {
-			t.Errorf("number %d is %v", i, f)
+			t.Errorf("failover %d has the wrong kind, number or time: %v", i, f)
 		}
 	}
 	if slices.Contains(Kinds(), failovers.name) {
-		t.Error("failovers are drawn")
+		t.Error("Kinds() includes failovers")
 	}
 }
 
-// TestMajorityLives: in both halves of a joint configuration.
+// A joint configuration needs a majority in both halves.
 func TestMajorityLives(t *testing.T) {
 	c, a, _ := bench(t)
 	conf := &raftpb.ConfState{Voters: []uint64{1, 2, 3}}
@@ -146,22 +143,22 @@ func TestMajorityLives(t *testing.T) {
 		}
 	}
 	if set(); !c.majorityLives() {
-		t.Error("all live")
+		t.Error("majorityAlive() = false with all members alive")
 	}
 	if a.m.dead = true; !c.majorityLives() {
-		t.Error("two of three live")
+		t.Error("majorityAlive() = false with two of three members alive")
 	}
 	conf.VotersOutgoing = []uint64{1, 2}
 	if c.majorityLives() {
-		t.Error("one of two outgoing voters lives")
+		t.Error("majorityAlive() = true with one of two outgoing voters alive")
 	}
 	conf.VotersOutgoing, c.members[1].dead = nil, true
 	if c.majorityLives() {
-		t.Error("one of three lives")
+		t.Error("majorityAlive() = true with one of three members alive")
 	}
 }
 
-// TestPolls: which elections are inside of E1's assumption, and which are not.
+// The test covers which elections count as inside E1's assumption and which count as outside.
 func TestPolls(t *testing.T) {
 	vote := func(from, term uint64) *raftpb.Message {
 		return &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: &from, Term: &term}
@@ -175,37 +172,37 @@ func TestPolls(t *testing.T) {
 		breaks  bool
 	}{
 		{"one round", func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)) }, 1, 0, "", false},
-		{"asked twice", func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)); k.stepped(vote(1, 2)) }, 1, 0, "", false},
+		{"duplicate vote request", func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)); k.stepped(vote(1, 2)) }, 1, 0, "", false},
 		{"two rounds", func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)); k.stepped(vote(2, 2)) }, 2, 0, "", true},
-		{"of an old term", func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)); k.stepped(vote(2, 1)) }, 1, 0, "", false},
+		{"vote request for an old term", func(_ *cluster, k *electionCheck) { k.stepped(vote(1, 2)); k.stepped(vote(2, 1)) }, 1, 0, "", false},
 		{"a nominee crashed", func(c *cluster, k *electionCheck) {
 			k.event(&election.Event{Kind: election.EventEndorsed, Member: 3, Term: 1})
 			k.stepped(vote(3, 2))
 			c.members[2].dead = true
 			k.stepped(vote(1, 3))
 		}, 2, 1, "", false},
-		{"a candidate is back", func(c *cluster, k *electionCheck) {
+		{"a candidate restarted", func(c *cluster, k *electionCheck) {
 			k.emitted(c.members[1].node, vote(2, 2))
 			c.members[1].died = c.net.Now()
 			k.stepped(vote(2, 2))
 			k.stepped(vote(1, 3))
 		}, 2, 1, "", false},
-		{"a fault is on", func(_ *cluster, k *electionCheck) {
+		{"active fault", func(_ *cluster, k *electionCheck) {
 			k.begins("split")
 			k.stepped(vote(1, 2))
 			k.stepped(vote(2, 2))
 		}, 2, 0, "split", false},
-		{"two faults are on", func(_ *cluster, k *electionCheck) {
+		{"two active faults", func(_ *cluster, k *electionCheck) {
 			k.begins("split")
 			k.begins("loss")
 			k.stepped(vote(1, 2))
 		}, 1, 0, "several faults", false},
-		{"a fault was on", func(_ *cluster, k *electionCheck) {
+		{"recent fault", func(_ *cluster, k *electionCheck) {
 			k.begins("split")
 			k.ends("split")
 			k.stepped(vote(1, 2))
 		}, 1, 0, "split", false},
-		{"a crash is no such fault", func(_ *cluster, k *electionCheck) {
+		{"a crash is allowed", func(_ *cluster, k *electionCheck) {
 			k.begins("crash")
 			k.stepped(vote(1, 2))
 		}, 1, 0, "", false},
@@ -227,7 +224,7 @@ func TestPolls(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			c, a, _ := bench(t)
 			c.cfg.Elections = election.On
-			c.net.Advance(500 * time.Millisecond) // no raft has lost its patience
+			c.net.Advance(500 * time.Millisecond) // stay below raft's election timeout
 			k := &c.checks.polls
 			tc.do(c, k)
 			a.term = 5
@@ -237,17 +234,18 @@ func TestPolls(t *testing.T) {
 			}
 			k.settled(k.last)
 			if in := total(c.report.Inside); in != 1-total(c.report.Outside) || (in == 1) != (tc.outside == "") {
-				t.Errorf("the report says inside %v, outside %v", c.report.Inside, c.report.Outside)
+				t.Errorf("report counts the election wrongly: inside %v, outside %v", c.report.Inside, c.report.Outside)
 			}
 		})
 	}
 }
 
-// TestLateRoundCounts: a vote request that arrives when its election is over.
+// A vote request that arrives after its election has ended still counts as a round of that
+// election.
 func TestLateRoundCounts(t *testing.T) {
 	c, a, _ := bench(t)
 	c.cfg.Elections = election.On
-	c.net.Advance(500 * time.Millisecond) // no raft has lost its patience
+	c.net.Advance(500 * time.Millisecond) // stay below raft's election timeout
 	k := &c.checks.polls
 	for i, candidate := range []uint64{1, 2} {
 		k.stepped(&raftpb.Message{Type: raftpb.MsgVote.Enum(), From: &candidate, Term: new(uint64(3))})
@@ -260,12 +258,12 @@ func TestLateRoundCounts(t *testing.T) {
 	}
 }
 
-// TestEndorsements: what E4 forbids, and what it does not.
+// The test covers which pairs of endorsements violate E4.
 func TestEndorsements(t *testing.T) {
 	for _, tc := range []struct {
 		name            string
-		again           uint64        // the incarnation of the second word
-		after           time.Duration // by the member's clock
+		again           uint64        // incarnation of the second endorsement
+		after           time.Duration // delay of the second endorsement
 		nominee         uint64
 		term            uint64
 		attempt         uint32
@@ -295,14 +293,14 @@ func TestEndorsements(t *testing.T) {
 			c.net.Advance(tc.after)
 			say(tc.again, tc.nominee, tc.term, tc.attempt)
 			if c.report.Failed() != tc.breaks || tc.counted != (c.report.Endorsements == 2) {
-				t.Errorf("%v, %d counted", c.report.Failures, c.report.Endorsements)
+				t.Errorf("failures = %v, endorsements = %d", c.report.Failures, c.report.Endorsements)
 			}
 		})
 	}
 }
 
-// TestHolds: a message is held from when Receive took it until Step or Drop, by
-// the member's own clock, while it runs.
+// Hold time is measured on the member's own clock, from Receive until the message is released, and
+// only while the member runs.
 func TestHolds(t *testing.T) {
 	c, a, _ := bench(t)
 	c.checks.holds.limit = electionHold
@@ -317,13 +315,13 @@ func TestHolds(t *testing.T) {
 	a.unkept(stepped)
 	a.unkept(dropped)
 	if c.checks.look(); c.report.Failed() || len(a.kept) != 0 || c.report.Held != 2 {
-		t.Fatalf("%v, %d kept, %d held", c.report.Failures, len(a.kept), c.report.Held)
+		t.Fatalf("failures = %v, %d still held, %d held in total; want none, 0, 2", c.report.Failures, len(a.kept), c.report.Held)
 	}
 	a.m.setSkew(0.25)
 	quick := hold()
 	c.net.Advance(electionHold)
 	if a.unkept(quick); len(c.report.Failures) != 1 || c.report.Failures[0].Check != "E3" {
-		t.Errorf("a clock that is fast: %v", c.report.Failures)
+		t.Errorf("with a fast clock: failures = %v, want one of E3", c.report.Failures)
 	}
 	a.m.setSkew(0)
 	hold()
@@ -333,15 +331,15 @@ func TestHolds(t *testing.T) {
 	a.m.paused--
 	a.m.runs()
 	if c.checks.holds.look(c); len(c.report.Failures) != 1 {
-		t.Errorf("a member that did not run: %v", c.report.Failures)
+		t.Errorf("after a pause: failures = %v, want no new failure", c.report.Failures)
 	}
 	c.net.Advance(electionHold + time.Millisecond)
 	if c.checks.holds.look(c); len(c.report.Failures) != 2 || !strings.Contains(c.report.Failures[1].What, "so far") {
-		t.Errorf("what nobody thinks of: %v", c.report.Failures)
+		t.Errorf("message never released: failures = %v, want a second failure", c.report.Failures)
 	}
 }
 
-// TestHoldsAreOfTheirTime: what counts is the Hold in force when the message came.
+// The limit for a message is the value of Hold at its arrival.
 func TestHoldsAreOfTheirTime(t *testing.T) {
 	c, a, _ := bench(t)
 	c.checks.holds.limit = electionHold
@@ -358,19 +356,19 @@ func TestHoldsAreOfTheirTime(t *testing.T) {
 	quick := hold()
 	c.net.Advance(2 * electionHold)
 	if a.unkept(slow); c.report.Failed() {
-		t.Errorf("held as long as it might be: %v", c.report.Failures)
+		t.Errorf("message released within its limit: failures = %v, want none", c.report.Failures)
 	}
 	if a.unkept(quick); !c.report.Failed() {
-		t.Error("held longer than Hold was by then, and nobody says so")
+		t.Error("message held beyond its limit was not reported")
 	}
 }
 
-// taker takes every message.
+// holdEverything is an engine that holds every received message.
 type taker struct{ engine }
 
 func (taker) Receive(ordered.Instant, fabric.MemberID, *raftpb.Message) bool { return false }
 
-// TestE2Follows: what breaks raft breaks E2 while arbiters act.
+// A violation of raft safety is also a violation of E2 if arbiters are active.
 func TestE2Follows(t *testing.T) {
 	for _, mode := range []election.Mode{election.Off, election.Observe, election.On} {
 		for _, check := range []string{checkLeader, checkLinear, "F1"} {
@@ -390,27 +388,27 @@ func TestE2Follows(t *testing.T) {
 	}
 }
 
-// TestClock: a member's own clock follows its pace and never jumps.
+// A member's clock follows its rate and never jumps.
 func TestClock(t *testing.T) {
 	c, a, _ := bench(t)
 	was := a.m.clock()
 	if a.m.setSkew(0.5); a.m.clock() != was {
-		t.Errorf("it jumps by %v", a.m.clock()-was)
+		t.Errorf("clock jumped by %v when the skew changed", a.m.clock()-was)
 	}
 	c.net.Advance(time.Second)
 	if d := a.m.clock() - was; d != 1500*time.Millisecond {
-		t.Errorf("a second takes %v", d)
+		t.Errorf("clock advanced by %v in one second, want 1.5s", d)
 	}
 	if a.m.setSkew(-0.9); a.m.clock() != was+1500*time.Millisecond {
-		t.Error("it jumps")
+		t.Error("clock jumped when the skew changed")
 	}
 	c.net.Advance(time.Second)
 	if d := a.m.clock() - was; d != 1750*time.Millisecond {
-		t.Errorf("the slowest pace is a quarter: %v", d)
+		t.Errorf("clock advanced by %v in total, want 1.75s with the minimum rate of 0.25", d)
 	}
 }
 
-// TestWakeAt: by the member's own clock, the newest request, once.
+// The engine must be woken once, at its latest deadline on the member's own clock.
 func TestWakeAt(t *testing.T) {
 	c, a, _ := bench(t)
 	w := &waker{engine: a.eng, n: a}
@@ -423,7 +421,7 @@ func TestWakeAt(t *testing.T) {
 	a.m.setSkew(1)
 	c.net.Advance(149 * time.Millisecond)
 	if len(w.at) != 0 {
-		t.Errorf("woken at %v", w.at)
+		t.Errorf("engine woken early at %v", w.at)
 	}
 	c.net.Advance(2 * time.Second)
 	if len(w.at) != 1 || w.at[0] < base+300*time.Millisecond || w.at[0] > base+300*time.Millisecond+10 {
@@ -431,7 +429,7 @@ func TestWakeAt(t *testing.T) {
 	}
 }
 
-// waker notes when it is woken.
+// waker records the times at which the engine is woken.
 type waker struct {
 	engine
 	n   *node
@@ -443,8 +441,8 @@ func (w *waker) Deadline() time.Duration { return w.due }
 
 func (w *waker) Advance(now ordered.Instant) { w.at, w.due = append(w.at, now.Mono), math.MaxInt64 }
 
-// TestDiscarded: a campaign that the arbiter discards while it holds it is no
-// longer held, and one that it discards at once never was.
+// A message that the arbiter discards, immediately or after holding it, must no longer count as
+// held.
 func TestDiscarded(t *testing.T) {
 	c := acting(t, Config{Seed: 2, Members: 5})
 	c.net.Advance(time.Second)
@@ -452,16 +450,16 @@ func TestDiscarded(t *testing.T) {
 	vote := &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: new(uint64(5)), To: new(uint64(4)), Term: new(n.term + 1), Index: new(uint64(99)), LogTerm: new(n.term)}
 	n.hand(5, vote)
 	if len(n.kept) != 1 {
-		t.Fatalf("a campaign beside a leader that works: %d kept", len(n.kept))
+		t.Fatalf("%d messages held after a vote request under a healthy leader, want 1", len(n.kept))
 	}
 	grant := &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), From: new(uint64(5)), To: new(uint64(4)), Term: new(n.term + 1)}
 	n.hand(5, grant)
 	c.net.Advance(electionHold + time.Millisecond)
 	c.checks.look()
 	if len(n.kept) != 0 || c.report.Failed() {
-		t.Errorf("%d kept, %v", len(n.kept), c.report.Failures)
+		t.Errorf("%d messages still held, failures = %v; want none", len(n.kept), c.report.Failures)
 	}
 	if c.mustLead(t).id != 1 {
-		t.Error("it deposed the leader")
+		t.Error("the vote request deposed the leader")
 	}
 }

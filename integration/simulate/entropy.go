@@ -8,9 +8,9 @@ import (
 	"sync"
 )
 
-// raft draws its election timeouts from crypto/rand and offers no other way. Its
-// Reader is a variable, so that a run can put its own source there.
-var entropyMu sync.Mutex // held by the run whose source is in place
+// Raft draws its election timeouts from crypto/rand and cannot be seeded, so a run replaces
+// rand.Reader with a deterministic source.
+var entropyMu sync.Mutex // held while rand.Reader is replaced
 
 type entropy struct{ rng *mathrand.Rand }
 
@@ -23,7 +23,7 @@ func (e *entropy) Read(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// seedEntropy replaces the source until the function that it returns is called.
+// seedEntropy replaces rand.Reader with rng until restore is called.
 func seedEntropy(rng *mathrand.Rand) (restore func()) {
 	entropyMu.Lock()
 	was := rand.Reader
@@ -34,23 +34,23 @@ func seedEntropy(rng *mathrand.Rand) (restore func()) {
 	}
 }
 
-// The streams of random numbers of a run. Each user has its own, so that more
-// draws of one do not change what another does.
+// Random number streams of a run. Each component has its own stream, so that additional draws in
+// one component do not affect the others.
 const (
 	streamCluster = iota + 1
 	streamRaft
 	streamDisk
 	streamClients
 	streamSchedule
-	streamFault // plus the number of the fault
+	streamFault // plus the fault number
 
 	streamFailovers = 1 << 32
 	streamKernels   = 1<<32 + 1
 	streamChasers   = 1<<32 + 2
 	streamDisks     = 1<<32 + 3
-	streamPairs     = 1 << 33 // plus the lower id times 1<<16, plus the other
-	streamKeys      = 1 << 41 // as streamChatter
-	streamChatter   = 1 << 40 // plus the member's id times 1<<20, plus the incarnation
+	streamPairs     = 1 << 33 // plus lowerID<<16 + higherID
+	streamKeys      = 1 << 41 // plus memberID<<20 + incarnation
+	streamChatter   = 1 << 40 // plus memberID<<20 + incarnation
 )
 
 func stream(seed, which uint64) *mathrand.Rand { return mathrand.New(mathrand.NewPCG(seed, which)) }

@@ -8,8 +8,7 @@ import (
 	"testing"
 )
 
-// TestEntropy: raft's source is the seed's during a run, and the machine's
-// before and after.
+// rand.Reader must be deterministic during a run and be restored afterwards.
 func TestEntropy(t *testing.T) {
 	was := rand.Reader
 	draw := func(seed uint64) (ns []int64) {
@@ -25,14 +24,14 @@ func TestEntropy(t *testing.T) {
 	}
 	a, b, c := draw(1), draw(1), draw(2)
 	if !slices.Equal(a, b) || slices.Equal(a, c) {
-		t.Errorf("%v, %v, of another seed %v", a, b, c)
+		t.Errorf("seed 1 gave %v and %v, seed 2 gave %v; want equal values only for equal seeds", a, b, c)
 	}
 	if rand.Reader != was {
-		t.Error("the source is not what it was")
+		t.Error("rand.Reader was not restored")
 	}
 	e := &entropy{stream(1, 1)}
 	long := make([]byte, 13)
 	if n, err := e.Read(long); n != len(long) || err != nil || bytes.Equal(long[8:], make([]byte, 5)) {
-		t.Errorf("%d bytes: %v, %v", n, long, err)
+		t.Errorf("Read() = %d, buffer %v, error %v; want a full buffer", n, long, err)
 	}
 }

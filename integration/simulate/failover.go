@@ -6,23 +6,23 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// Failovers: the leader crashes, and nominees while they are being elected, as
-// many as leave a majority alive. Half of them come before the schedule begins,
-// so that nothing else is wrong.
+// A failover crashes the leader and then nominees during the following election, as long as a
+// majority stays alive. Half of the failovers occur before the regular schedule begins, so that no
+// other fault interferes.
 
-// maxFailovers bounds Config.Failovers.
+// maxFailovers is the maximum of Config.Failovers.
 const maxFailovers = 16
 
 const (
-	// firstFailover is when the cluster has a leader, beginning with the first;
-	// failoverEvery is for what there is room in the calm at the beginning.
+	// Early failovers start in the calmFailovers interval after firstFailover, by which time the
+	// cluster has a leader. A failover lasts between minDowntime and maxDowntime.
 	firstFailover = 2 * time.Second
 	calmFailovers = 300 * time.Millisecond
 	leastDown     = 20 * time.Millisecond
 	mostDown      = 700 * time.Millisecond
 )
 
-// failovers draws them. Their numbers follow those of the schedule.
+// failovers returns the random failovers of a seed. They are numbered after the regular faults.
 func (c *cluster) failovers(end time.Duration) (faults []Fault) {
 	rng := stream(c.cfg.Seed, streamFailovers)
 	for i := range c.cfg.Failovers {
@@ -36,16 +36,16 @@ func (c *cluster) failovers(end time.Duration) (faults []Fault) {
 	return faults
 }
 
-// failover is one of them that is on.
+// A failover is the state of an active failover fault.
 type failover struct {
 	*strike
-	victims int // that may still crash
+	victims int // number of nominees that may still crash
 	phase   election.EventKind
 	down    []func()
 	over    bool
 }
 
-// phases are the events at which a nominee crashes, or a little later.
+// phases lists the election events that can trigger the crash of a nominee.
 var phases = []election.EventKind{election.EventEndorsed, election.EventNominated, election.EventRound, election.EventElected}
 
 func failoverFault(s *strike) func() {
@@ -64,7 +64,7 @@ func failoverFault(s *strike) func() {
 	}
 }
 
-// crash takes one more member, if that leaves a majority.
+// crash crashes m unless that would leave no majority.
 func (f *failover) crash(m *member) {
 	if f.over || m.dead || m.paused > 0 {
 		return
@@ -81,7 +81,7 @@ func (f *failover) crash(m *member) {
 	f.phase = phases[f.rng.IntN(len(phases))]
 }
 
-// strikesAt crashes a nominee soon after an event of its own.
+// maybeCrashNominee crashes n shortly after e if n is the nominee and e is the chosen phase.
 func (f *failover) strikesAt(n *node, e *election.Event) {
 	if f.over || f.victims == 0 || e.Kind != f.phase || e.Member != n.m.id {
 		return
@@ -94,7 +94,7 @@ func (f *failover) strikesAt(n *node, e *election.Event) {
 	})
 }
 
-// happened: an arbiter says what it does.
+// electionEvent processes an event of n's arbiter.
 func (c *cluster) happened(n *node, e election.Event) {
 	if c.cfg.Trace != nil {
 		c.trace("%s: %v of %s in term %d, attempt %d %s", n.m.id, e.Kind, e.Member, e.Term, e.Attempt, e.Reason)
@@ -111,14 +111,15 @@ func (c *cluster) happened(n *node, e election.Event) {
 	}
 }
 
-// leaderless: m does not work from now on. If it led, somebody else has to.
+// leaderless records that m has stopped running. If m was the leader, this starts the failover
+// timer.
 func (c *cluster) leaderless(m *member) {
 	if c.lostAt < 0 && c.leader() == m {
 		c.lostAt = c.net.Now()
 	}
 }
 
-// led: there is a new leader.
+// led records that a new leader was elected.
 func (c *cluster) led() {
 	if c.lostAt < 0 {
 		return
@@ -130,8 +131,8 @@ func (c *cluster) led() {
 	c.report.MostFailoverTime = max(c.report.MostFailoverTime, took)
 }
 
-// closed: what the kernel of a process that died tells the peers that can be
-// reached. When a machine dies nobody is told.
+// notifyClosed reports a closed connection to all reachable peers, as the kernel does when a
+// process exits. It is not called when the crash of a whole machine is simulated.
 func (m *member) closed() {
 	inc := m.node.inc
 	for _, o := range m.c.members {

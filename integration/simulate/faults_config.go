@@ -8,12 +8,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Changes of the membership. They are faults in that they come in the middle of
-// others.
+// Membership changes are scheduled as faults so that they overlap with other faults.
 
-// membership replaces one voter, the leader as likely as any other, by a new
-// member: by way of a learner that is promoted, or at once by a joint
-// configuration.
+// membership replaces a random voter, possibly the leader, with a new member. It either adds and
+// promotes a learner or uses a joint configuration.
 func membership(s *strike) func() {
 	l := s.c.leader()
 	if l == nil || l.paused > 0 || len(l.node.conf.GetVotersOutgoing()) > 0 || len(s.c.members) > s.c.cfg.Members+mostFaults {
@@ -21,7 +19,7 @@ func membership(s *strike) func() {
 	}
 	voters := l.node.conf.GetVoters()
 	old := s.c.member(fabric.MemberID(voters[s.rng.IntN(len(voters))]))
-	if old.joins { // its operator would add it again, and the two would undo each other's steps
+	if old.joins { // the operator that adds old would conflict with its removal
 		return nil
 	}
 	fresh := s.c.addMember()
@@ -48,8 +46,7 @@ func change(typ raftpb.ConfChangeType, m *member) *raftpb.ConfChangeV2 {
 	return &raftpb.ConfChangeV2{Changes: []*raftpb.ConfChangeSingle{{Type: typ.Enum(), NodeId: new(uint64(m.id))}}}
 }
 
-// replacement proposes its steps until each of them is in effect, as an
-// operator does.
+// A replacement models an operator who proposes each configuration change until it takes effect.
 type replacement struct {
 	*strike
 	old, fresh *member
@@ -57,12 +54,12 @@ type replacement struct {
 	tries      int
 }
 
-// membersChange is what E1's assumption rules out until it is complete.
-const membersChange = "members change"
+// membersChange is the reason why E1's assumption does not hold during a membership change.
+const membersChange = "membership change"
 
 const (
 	proposeEvery = 300 * time.Millisecond
-	// maxTries bounds how long the operator goes on.
+	// maxTries limits the operator's retries.
 	maxTries = 100
 )
 
@@ -82,7 +79,7 @@ func (r *replacement) next() {
 			return
 		}
 		if len(r.steps) > 0 {
-			_ = l.node.rn.ProposeConfChange(r.steps[0]) // refused ones are proposed again
+			_ = l.node.rn.ProposeConfChange(r.steps[0]) // rejected proposals are retried
 			l.node.settle()
 		}
 	}
@@ -91,7 +88,7 @@ func (r *replacement) next() {
 	}
 }
 
-// inEffect reports whether a configuration shows a change.
+// inEffect reports whether conf reflects the change cc.
 func inEffect(cc *raftpb.ConfChangeV2, conf *raftpb.ConfState) bool {
 	for _, s := range cc.Changes {
 		voter, learner := isVoter(conf, s.GetNodeId()), false
@@ -116,7 +113,7 @@ func inEffect(cc *raftpb.ConfChangeV2, conf *raftpb.ConfState) bool {
 	return true
 }
 
-// retire ends a member that was removed.
+// retire permanently stops a member that was removed.
 func (c *cluster) retire(m *member) {
 	if m.gone {
 		return
@@ -126,15 +123,16 @@ func (c *cluster) retire(m *member) {
 	}
 	m.gone = true
 	for _, o := range c.members {
-		// It takes along what it knew of others' disks, and those who joined meanwhile have never heard a member that is down.
+		// The removed member may have been the last to know of o's rollback, because members that
+		// joined while o was down have never seen its position.
 		if o.back != nil && o.dead && !o.gone && c.wasLastWitness(m, o) {
-			c.trace("nobody is left who knows that %s had %v", o.id, o.back.had)
+			c.trace("no remaining member knows that %s had %v", o.id, o.back.had)
 			o.back = nil
 		}
 	}
 }
 
-// reconfigured: a member has applied a configuration.
+// reconfigured records that a member has applied a configuration.
 func (c *cluster) reconfigured(n *node) {
 	c.report.Reconfigs++
 	c.checks.polls.alive()

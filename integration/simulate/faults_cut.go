@@ -2,16 +2,16 @@ package simulate
 
 import "time"
 
-// Faults of the network that cut links, for all or for some of the pairs. The
-// sources of the partial partitions are in docs/research/simulator.md.
+// This file implements network partitions. docs/research/simulator.md cites the sources of the
+// partial partitions.
 
-// cuts are links that are cut now.
+// cuts is the set of links that one fault currently cuts.
 type cuts struct {
 	c  *cluster
 	on [][2]*member
 }
 
-// set cuts exactly the links given, of those that it is about.
+// set restores the links that k has cut and cuts the given links instead.
 func (k *cuts) set(links [][2]*member) {
 	for _, l := range k.on {
 		k.c.net.Restore(l[0].id, l[1].id)
@@ -24,7 +24,8 @@ func (k *cuts) set(links [][2]*member) {
 	}
 }
 
-// between lists the links of all pairs that keep says nothing of, both ways.
+// between returns both directions of the link between each pair of members for which keep returns
+// false.
 func between(ms []*member, keep func(a, b int) bool) (links [][2]*member) {
 	for i := range ms {
 		for j := range i {
@@ -36,7 +37,7 @@ func between(ms []*member, keep func(a, b int) bool) (links [][2]*member) {
 	return links
 }
 
-// cut cuts links until the end.
+// cut cuts links until the returned function is called.
 func (s *strike) cut(links [][2]*member) func() {
 	if len(links) == 0 {
 		return nil
@@ -47,7 +48,7 @@ func (s *strike) cut(links [][2]*member) func() {
 	return func() { k.set(nil) }
 }
 
-// stages cuts the links of each stage for an equal share of the time.
+// stages cuts each set of links in turn, for an equal share of the fault's duration.
 func (s *strike) stages(stages ...[][2]*member) func() {
 	k := &cuts{c: s.c}
 	over := false
@@ -72,7 +73,7 @@ func oneWayCut(s *strike) func() {
 	return s.cut([][2]*member{{ms[0], ms[1]}})
 }
 
-// deafLeader: the leader is heard and hears nobody.
+// deafLeader cuts all links to the leader. The leader can still send.
 func deafLeader(s *strike) func() {
 	ms := s.shuffled()
 	var links [][2]*member
@@ -82,19 +83,18 @@ func deafLeader(s *strike) func() {
 	return s.cut(links)
 }
 
-// chained: the leader and one follower do not reach each other, everybody else
-// reaches both.
+// chained cuts the link between the leader and one follower.
 func chained(s *strike) func() {
 	return s.cut(between(s.shuffled(), func(a, b int) bool { return !(a == 0 && b == 1) }))
 }
 
-// quorumLoss: everybody reaches one member that does not lead, and no other.
+// quorumLoss cuts all links except those of one follower, the hub.
 func quorumLoss(s *strike) func() {
 	return s.cut(between(s.shuffled(), func(a, b int) bool { return a == 1 || b == 1 }))
 }
 
-// constrained: as quorumLoss, the leader reaches nobody at all, and the hub was
-// cut off before, so that its log is behind.
+// constrained first isolates the hub so that its log falls behind. It then behaves like quorumLoss,
+// except that the leader is fully isolated.
 func constrained(s *strike) func() {
 	ms := s.shuffled()
 	behind := between(ms, func(a, b int) bool { return a != 1 && b != 1 })
@@ -102,7 +102,7 @@ func constrained(s *strike) func() {
 	return s.stages(behind, star, star)
 }
 
-// rotatingHub: quorumLoss, and the hub changes.
+// rotatingHub is like quorumLoss, but each member is the hub in turn.
 func rotatingHub(s *strike) func() {
 	ms := s.shuffled()
 	var stages [][][2]*member
@@ -112,8 +112,8 @@ func rotatingHub(s *strike) func() {
 	return s.stages(stages...)
 }
 
-// bridge: two halves, and one member that reaches both (2/2/1 for five). The
-// leader is in a half: as the bridge it would not notice.
+// bridge splits the cluster into two halves and one member that reaches both (2/2/1 for five
+// members). The leader is never the bridge, because it would be unaffected.
 func bridge(s *strike) func() {
 	ms := s.shuffled()
 	at := 1 + s.rng.IntN(len(ms)-1)
@@ -121,14 +121,14 @@ func bridge(s *strike) func() {
 	return s.cut(between(ms, func(a, b int) bool { return a == at || b == at || half(a) == half(b) }))
 }
 
-// split: a partition as one thinks of it.
+// split partitions the cluster into two disconnected groups.
 func split(s *strike) func() {
 	ms := s.shuffled()
 	n := 1 + s.rng.IntN(len(ms)/2)
 	return s.cut(between(ms, func(a, b int) bool { return (a < n) == (b < n) }))
 }
 
-// flapping: a link goes down and up again every 20 to 420 ms.
+// flapping cuts and restores one link of the leader every 20 to 420 ms.
 func flapping(s *strike) func() {
 	ms := s.shuffled()
 	link := [][2]*member{{ms[0], ms[1]}, {ms[1], ms[0]}}

@@ -9,31 +9,34 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// Disks that go back: a member crashes, and starts with what it had earlier, with nothing, or without its last writes. Others know
-// that it had more. What nobody knows nobody can mend, so it only starts when somebody who knows more is within reach, and nothing else begins
-// to go wrong before it has asked.
+// This file implements disk rollbacks: a member crashes and restarts with an old copy of its disk,
+// with an empty disk, or without its last writes. A rollback can only be detected if a peer
+// remembers the lost state. The member therefore restarts only when such a peer is reachable, and
+// no new fault begins until the member has queried its peers.
 
 const (
-	// maxDisks bounds Config.Disks.
+	// maxRollbacks is the maximum of Config.Rollbacks.
 	maxDisks = 16
-	// disksEnd is how long before the end the last of them strikes: a leader that was just replaced stays for ten election timeouts.
+	// rollbackMargin is the minimum time between the last rollback and the end of the schedule.
+	// Recovery may wait ten election timeouts after a leadership transfer.
 	disksEnd = 20 * time.Second
-	// spared is for how long nothing begins after such a member has started.
+	// recoveryGrace is how long new faults are suppressed after a rolled-back member starts.
 	spared = 2 * electionTicks * raftTick
-	// maxCopies bounds what is kept of a disk. When there are too many every second one goes.
+	// maxCopies limits the saved copies of a disk. When it is exceeded, every second copy is
+	// dropped.
 	maxCopies = 128
-	// lastWrites is how many writes a disk loses at most that lies about them.
+	// lastWrites is the maximum number of synced writes that the lost-writes fault discards.
 	lastWrites = 8
 )
 
-// disks come by Config.Disks, not by lot.
+// rollbackKinds are scheduled by Config.Rollbacks and are not part of the regular schedule.
 var disks = []kind{
 	{"old-disk", 2, func(s *strike) func() { return s.forget((*member).anyCopy) }},
 	{"empty-disk", 2, func(s *strike) func() { return s.forget(func(*member, *strike) disk { return disk{} }) }},
 	{"lost-writes", 2, func(s *strike) func() { return s.forget((*member).lateCopy) }},
 }
 
-// accidents draws them. Their numbers follow those of the failovers.
+// rollbacks returns the random rollbacks of a seed. They are numbered after the failovers.
 func (c *cluster) accidents(end time.Duration) (faults []Fault) {
 	rng := stream(c.cfg.Seed, streamDisks)
 	for i := range c.cfg.Disks {
@@ -47,7 +50,7 @@ func (c *cluster) accidents(end time.Duration) (faults []Fault) {
 	return faults
 }
 
-// keep remembers what the disk is like.
+// saveDiskCopy saves the current state of the disk for a later rollback.
 func (m *member) keep() {
 	if m.c.cfg.Disks == 0 {
 		return
@@ -70,7 +73,7 @@ func (m *member) lateCopy(s *strike) disk {
 	return m.copies[max(0, len(m.copies)-1-s.rng.IntN(lastWrites))]
 }
 
-// spot is how far a disk is.
+// position returns the term and last log position on the disk.
 func (d *disk) spot() (s wire.LogPosition) {
 	s.Term = d.hard.GetTerm()
 	s.LastTerm, s.LastIndex = d.snapshot.GetMetadata().GetTerm(), d.snapshot.GetMetadata().GetIndex()
@@ -80,28 +83,31 @@ func (d *disk) spot() (s wire.LogPosition) {
 	return s
 }
 
-// lacks reports whether a disk is not that of a member that was there: its term is lower, or it has less of what the leader of its term wrote.
+// lacks reports whether position is shows a rollback from position was: either its term is lower,
+// or it lacks entries that the leader of the same term wrote.
 func lacks(is, was wire.LogPosition) bool {
 	return is.Term < was.Term || is.Term == was.Term && was.LastTerm == was.Term && is.Before(was)
 }
 
-// comeback is a member whose disk went back, until it is mended.
+// A rollback describes a rolled-back member until it has recovered.
 type comeback struct {
-	had    wire.LogPosition // at the most
-	has    wire.LogPosition // it came back with
+	had    wire.LogPosition // upper bound of the position before the rollback
+	has    wire.LogPosition // position after the rollback
 	at     time.Duration
-	handed time.Duration // when a leader last handed over for its sake, 0: none did
+	handed time.Duration // time of the last leadership transfer for this rollback; zero if none
 }
 
-// forget crashes a member, which starts with another disk.
+// rollBack crashes a member and later restarts it with the disk that choose returns.
 func (s *strike) forget(choose func(*member, *strike) disk) func() {
 	m := s.leaderOrAnyone()
-	awaited := func(o *member) bool { return !o.gone && o.dead && o.back != nil } // by those who know what it forgot
+	// its witnesses must stay alive until it restarts
+	awaited := func(o *member) bool { return !o.gone && o.dead && o.back != nil }
 	if m == nil || m.back != nil || !isVoter(m.node.conf, uint64(m.id)) || slices.ContainsFunc(s.c.members, awaited) {
 		return nil
 	}
 	s.crash(m)
-	if other := s.anyone(); other != nil && s.c.size() > 2 && s.rng.IntN(2) == 0 { // one more may be down
+	// sometimes crash a second member
+	if other := s.anyone(); other != nil && s.c.size() > 2 && s.rng.IntN(2) == 0 {
 		if end := s.crash(other); end != nil {
 			s.c.net.After(s.For+rand64(s.rng, 3*time.Second), end)
 		}
@@ -109,14 +115,16 @@ func (s *strike) forget(choose func(*member, *strike) disk) func() {
 	return func() { s.comeBack(m, choose, 0) }
 }
 
-// comeBack starts m, with another disk if somebody knows better.
+// restartRolledBack restarts m. The disk is rolled back only if a running peer can detect the
+// rollback.
 func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries int) {
 	const again, enough = 100 * time.Millisecond, 100
 	switch {
 	case m.gone || !m.dead:
 		return
 	case m.back != nil && (!s.c.isRemembered(m) || s.c.disturbed()) && tries < 2*enough, s.c.troubled(m) && tries < enough:
-		if m.back != nil && (len(m.named) == 0 || tries >= enough) { // nobody has written down yet that it forgot, or faults leave no gap
+		// no peer has recorded the rollback yet, or faults keep overlapping
+		if m.back != nil && (len(m.named) == 0 || tries >= enough) {
 			s.c.sparedUntil = s.c.net.Now() + spared
 		}
 		s.c.net.After(again, func() { s.comeBack(m, choose, tries+1) })
@@ -135,7 +143,7 @@ func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries i
 	}
 	m.start()
 	s.c.checks.disks.startsAgain(m)
-	if m.back != nil && s.rng.IntN(3) == 0 { // it crashes again, mended or not
+	if m.back != nil && s.rng.IntN(3) == 0 { // crash again, whether or not recovery has finished
 		s.c.net.After(rand64(s.rng, spared/2), func() {
 			if !m.dead && m.paused == 0 {
 				s.c.trace("%s crashes again", m.id)
@@ -146,20 +154,22 @@ func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries i
 	}
 }
 
-// crashable are those that a schedule may crash: who has not been mended only does it again as part of the accident.
+// crashable returns the members of ms that a scheduled fault may crash. A member that has not yet
+// recovered is crashed only by its own rollback fault.
 func crashable(ms []*member) []*member {
 	return slices.DeleteFunc(slices.Clone(ms), func(m *member) bool { return m == nil || m.dead || m.back != nil })
 }
 
-// troubled: something is wrong that keeps a member from being answered, or another one has forgotten something, too: then it may be
-// lost, and so may votes on views.
+// unsafeToRollBack reports whether a fault may prevent peers from responding to m, or another
+// member is rolled back or outside the view. A rollback at such a time could lose data or view
+// votes for good.
 func (c *cluster) troubled(m *member) bool {
 	return c.disturbed() || slices.ContainsFunc(c.members, func(o *member) bool {
 		return o != m && !o.gone && (o.back != nil || (o.lost != nil || !o.dead) && !o.inView())
 	})
 }
 
-// disturbed reports whether a fault is on that may keep a running member from answering.
+// disturbed reports whether an active fault may prevent a running member from responding.
 func (c *cluster) disturbed() bool {
 	for kind, n := range c.ongoing {
 		if n > 0 && kind != "crash" && kind != "crash-leader" {
@@ -169,7 +179,8 @@ func (c *cluster) disturbed() bool {
 	return false
 }
 
-// inView reports whether a view of the newest configuration has a member's process. Before that it may have no vote on the next one.
+// inView reports whether the member's process is in a view of the newest configuration. Until then
+// it may have no vote on the next view.
 func (m *member) inView() bool {
 	if !m.node.ordered {
 		return true
@@ -182,26 +193,27 @@ func (m *member) inView() bool {
 	return in && v.Config.Epoch == 1+m.node.state.confs
 }
 
-// knows reports whether somebody knows that a member had more than this.
+// canDetect reports whether a running peer knows that m was beyond the given position.
 func (c *cluster) knows(m *member, is wire.LogPosition) bool {
 	return slices.ContainsFunc(c.members, func(o *member) bool {
 		return o != m && !o.dead && o.paused == 0 && lacks(is, o.node.heardOf[m.id])
 	})
 }
 
-// forgets tells the checks that a member comes back with less than its disk has now.
+// recordRollback informs the checkers that m restarts at the earlier position has.
 func (c *cluster) forgets(m *member, has wire.LogPosition) {
 	m.back = &comeback{had: m.disk.spot(), has: has, at: c.net.Now()}
-	c.trace("%s had %v and comes back with %v", m.id, m.back.had, has)
+	c.trace("%s is rolled back from %v to %v", m.id, m.back.had, has)
 	if known := max(c.knownTerm(m), has.Term); known < m.back.had.Term {
-		c.trace("nobody knows of its campaigns after term %d", known)
+		c.trace("no peer knows of its campaigns after term %d", known)
 		m.back.had.Term = known
 		c.checks.votes.neverCampaigned(m, known)
 	}
 }
 
-// knownTerm is the greatest term that a member may have been in by all that is left outside of its own disk: the others' terms, and
-// what they have heard of it and not lost in a crash. In later terms it has campaigned alone: a vote is on its giver's disk before it is sent.
+// knownTerm returns the highest term of m for which evidence may remain outside its own disk: the
+// terms of its peers, and the terms of m that they remember. In later terms m campaigned without
+// receiving votes, because a voter persists its vote before sending it.
 func (c *cluster) knownTerm(m *member) uint64 {
 	term := m.disk.spot().LastTerm
 	for _, o := range c.members {
@@ -215,13 +227,13 @@ func (c *cluster) knownTerm(m *member) uint64 {
 	return term
 }
 
-// isRemembered reports whether somebody runs who knows that a member is not mended.
+// isRemembered reports whether a running peer knows that m has not recovered.
 func (c *cluster) isRemembered(m *member) bool {
 	return c.knows(m, m.back.has) || slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.dead && m.named[o] })
 }
 
-// wasLastWitness reports whether a removed member knew that m forgot, and nobody else does. Of a member that is down
-// only that counts which it has written down.
+// wasLastWitness reports whether the removed member was the only one that knew of m's rollback. A
+// member that is down counts only with what it has persisted.
 func (c *cluster) wasLastWitness(removed, m *member) bool {
 	knew := func(o *member) bool {
 		return m.named[o] || lacks(m.back.has, o.disk.heard[m.id]) ||
@@ -230,12 +242,12 @@ func (c *cluster) wasLastWitness(removed, m *member) bool {
 	return knew(removed) && !slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.gone && knew(o) })
 }
 
-// holds reports whether a member has an entry on its disk, or had it there.
+// holds reports whether an entry is on the member's disk or was there before a rollback.
 func (m *member) holds(index, term uint64) bool {
 	return m.disk.holds(index, term) || slices.ContainsFunc(m.lost, func(d disk) bool { return d.holds(index, term) })
 }
 
-// heard notes how far a peer is, as its row says.
+// heard records the log position that a peer reports in its row.
 func (n *node) heard(row *fabric.Row) {
 	if n.c.cfg.Disks == 0 {
 		return
@@ -246,7 +258,8 @@ func (n *node) heard(row *fabric.Row) {
 	}
 }
 
-// everHeard is how far others were, by this process and by what those before it have written down.
+// everHeard returns the highest peer positions that this incarnation has seen or earlier
+// incarnations have persisted.
 func (n *node) everHeard() map[fabric.MemberID]wire.LogPosition {
 	all := maps.Clone(n.heardOf)
 	for id, s := range n.m.disk.heard {

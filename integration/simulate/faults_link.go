@@ -7,15 +7,15 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// Faults of links: packets get lost, late, out of order, doubled, altered.
+// This file implements link faults: packet loss, delay, reordering, duplication and corruption.
 
-// linkWoe is one such fault that is on. Several may be on at a time.
+// A linkFault is an active link fault. Several may be active at once.
 type linkWoe struct {
-	of    *member // all of its links; nil: all links
+	of    *member // member whose links are affected; nil for all links
 	alter func(f *sim.Faults)
 }
 
-// relink sets what all links are like.
+// relink applies the active faults to all links.
 func (c *cluster) relink() {
 	for _, a := range c.members {
 		for _, b := range c.members {
@@ -35,7 +35,8 @@ func (c *cluster) relink() {
 	}
 }
 
-// baseOf is what the link of two members is like while nothing is wrong: in some seeds they are far from each other.
+// baseOf returns the fault-free behavior of the link between a and b. In some seeds each pair has
+// its own wide-area delay.
 func (c *cluster) baseOf(a, b *member) sim.Faults {
 	f := c.base
 	if c.far {
@@ -46,7 +47,7 @@ func (c *cluster) baseOf(a, b *member) sim.Faults {
 	return f
 }
 
-// trouble puts a woe on all links, or on those of one member.
+// degradeLinks applies alter either to all links or to the links of one member.
 func (s *strike) trouble(alter func(f *sim.Faults)) func() {
 	w := &linkWoe{alter: alter}
 	if s.rng.IntN(2) == 0 {
@@ -76,7 +77,7 @@ func delay(s *strike) func() {
 	})
 }
 
-// reorder lets packets of other lanes, and rows, overtake.
+// reorder delays some packets, so that rows and packets of other lanes overtake them.
 func reorder(s *strike) func() {
 	p, by := 0.1+0.4*s.rng.Float64(), time.Millisecond+rand64(s.rng, 200*time.Millisecond)
 	return s.trouble(func(f *sim.Faults) { f.Reorder, f.ReorderBy = p, by })

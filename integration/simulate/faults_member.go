@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Faults of members: they crash, stop, or their handlers do not return.
+// crash crashes a random member.
 
 func crash(s *strike) func()       { return s.crash(s.anyone()) }
 func crashLeader(s *strike) func() { return s.crash(s.leaderOr()) }
@@ -30,7 +30,7 @@ func (s *strike) crash(ms ...*member) func() {
 	}
 }
 
-// powerLoss takes all members at once: what was not synced is gone everywhere.
+// powerLoss crashes all members at once, so unsynced writes may be lost everywhere.
 func powerLoss(s *strike) func() { return s.crash(s.alive()...) }
 
 func pause(s *strike) func()       { return s.pause(s.anyone()) }
@@ -40,7 +40,7 @@ func (s *strike) pause(m *member) func() {
 	if m == nil {
 		return nil
 	}
-	s.c.trace("%s stops", m.id)
+	s.c.trace("%s is paused", m.id)
 	s.c.leaderless(m)
 	m.paused++
 	s.c.net.Pause(m.id)
@@ -55,13 +55,13 @@ func (s *strike) pause(m *member) func() {
 	}
 }
 
-// stuckHandler keeps a member from taking what its port has received.
+// stuckHandler stops a member from consuming what its port has received.
 func stuckHandler(s *strike) func() {
 	m := s.anyone()
 	if m == nil {
 		return nil
 	}
-	s.c.trace("%s takes nothing", m.id)
+	s.c.trace("the handler of %s is blocked", m.id)
 	s.c.net.Stall(m.id)
 	n := m.node
 	return func() {
@@ -71,8 +71,7 @@ func stuckHandler(s *strike) func() {
 	}
 }
 
-// clockSkew makes a member's clock run up to a third faster or slower, its raft
-// ticks included.
+// clockSkew makes a member's clock, including its raft ticks, run up to a third faster or slower.
 func clockSkew(s *strike) func() {
 	m := s.leaderOrAnyone()
 	if m == nil {
@@ -93,7 +92,7 @@ func storageStall(s *strike) func() {
 	if m == nil {
 		return nil
 	}
-	s.c.trace("the disk of %s hangs", m.id)
+	s.c.trace("the disk of %s stalls", m.id)
 	m.disk.stallUntil = max(m.disk.stallUntil, s.At+s.For)
 	return func() {}
 }
@@ -110,7 +109,7 @@ func storageSlow(s *strike) func() {
 	return func() { m.disk.factor -= factor }
 }
 
-// transfer asks the leader to hand over.
+// transfer asks the leader to transfer leadership to a random voter.
 func transfer(s *strike) func() {
 	l := s.c.leader()
 	if l == nil || l.paused > 0 {
@@ -120,7 +119,7 @@ func transfer(s *strike) func() {
 	if to == nil {
 		return nil
 	}
-	s.c.trace("%s shall hand over to %s", l.id, to.id)
+	s.c.trace("%s is asked to transfer leadership to %s", l.id, to.id)
 	l.node.rn.TransferLeader(uint64(to.id))
 	l.node.settle()
 	return func() {}

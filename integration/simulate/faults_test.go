@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// probes are frames of the tests themselves, told by their stream sequence.
+// probeStream is the lowest stream sequence of the probe frames that these tests send.
 const probeStream = 1 << 60
 
 type probed struct {
@@ -27,7 +27,7 @@ func (p probed) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	}
 }
 
-// reachability looks who hears whom in a cluster.
+// reachability uses probe frames to find out which links of a cluster work.
 type reachability struct {
 	c     *cluster
 	heard map[[2]fabric.MemberID]bool
@@ -36,7 +36,7 @@ type reachability struct {
 func newReachability(t *testing.T, members int, seed uint64) *reachability {
 	r := &reachability{heard: map[[2]fabric.MemberID]bool{}}
 	cfg := Config{Seed: seed, Members: members, Only: []int{}}
-	cfg.hooks.mute = map[string]bool{"F1": true} // probes take numbers of links
+	cfg.hooks.mute = map[string]bool{"F1": true} // probes consume link sequence numbers
 	cfg.hooks.handler = func(_ *cluster, id fabric.MemberID, h fabric.Handler) fabric.Handler {
 		return probed{h, func(from fabric.MemberID) { r.heard[[2]fabric.MemberID{from, id}] = true }}
 	}
@@ -48,15 +48,15 @@ func newReachability(t *testing.T, members int, seed uint64) *reachability {
 	r.c.clients.start()
 	r.c.net.Advance(4 * time.Second)
 	if r.c.leader() == nil {
-		t.Fatal("nobody leads after 4 s")
+		t.Fatal("no leader after 4s")
 	}
 	return r
 }
 
-// sees reports who hears whom now.
+// probe returns the directed links that currently deliver frames.
 func (r *reachability) sees() map[[2]fabric.MemberID]bool {
 	clear(r.heard)
-	r.c.streams += 10 // not used by anybody
+	r.c.streams += 10 // skip to an unused sequence
 	for _, a := range r.c.members {
 		for _, b := range r.c.members {
 			if a != b && !a.dead && !b.dead {
@@ -68,8 +68,8 @@ func (r *reachability) sees() map[[2]fabric.MemberID]bool {
 	return r.heard
 }
 
-// degrees are how many others each member reaches in both directions, sorted as
-// counts: degrees[2] members reach two others.
+// degrees returns a histogram: element n is the number of members that reach exactly n others in
+// both directions.
 func degrees(ms []*member, heard map[[2]fabric.MemberID]bool) map[int]int {
 	d := map[int]int{}
 	for _, a := range ms {
@@ -84,17 +84,17 @@ func degrees(ms []*member, heard map[[2]fabric.MemberID]bool) map[int]int {
 	return d
 }
 
-// TestPartitions: each partition of five has the shape that its source describes,
-// and the links come back.
+// Each partition of five members must have the topology that its source describes, and all links
+// must recover afterwards.
 func TestPartitions(t *testing.T) {
 	for _, c := range []struct {
 		kind  string
-		after time.Duration // how long it has been on
-		want  map[int]int   // members, by how many others they reach
+		after time.Duration // time since the fault began
+		want  map[int]int   // expected result of degrees
 	}{
 		{"chained", 0, map[int]int{3: 2, 4: 3}},
 		{"quorum-loss", 0, map[int]int{4: 1, 1: 4}},
-		{"constrained", 100 * time.Millisecond, map[int]int{3: 4, 0: 1}}, // first the hub is cut off
+		{"constrained", 100 * time.Millisecond, map[int]int{3: 4, 0: 1}}, // the hub is isolated first
 		{"constrained", 500 * time.Millisecond, map[int]int{3: 1, 1: 3, 0: 1}},
 		{"rotating-hub", 100 * time.Millisecond, map[int]int{4: 1, 1: 4}},
 		{"bridge", 0, map[int]int{4: 1, 2: 4}},
@@ -104,28 +104,28 @@ func TestPartitions(t *testing.T) {
 			end := r.strike(t, c.kind, 900*time.Millisecond)
 			r.c.net.Advance(c.after)
 			if got := degrees(r.c.members, r.sees()); !maps.Equal(got, c.want) {
-				t.Errorf("members by how many they reach: %v, want %v", got, c.want)
+				t.Errorf("degrees() = %v, want %v", got, c.want)
 			}
 			end()
 			r.c.net.Advance(time.Second)
 			if got := degrees(r.c.members, r.sees()); !maps.Equal(got, map[int]int{4: 5}) {
-				t.Errorf("when it is over: %v, want all to reach all", got)
+				t.Errorf("degrees() = %v after the fault, want a full mesh", got)
 			}
 		})
 	}
 }
 
-// strike lets one fault begin now.
+// inject starts one fault immediately.
 func (r *reachability) strike(t *testing.T, kind string, length time.Duration) (end func()) {
 	t.Helper()
 	f := Fault{Kind: kind, At: r.c.net.Now(), For: length}
 	if end = (&strike{f, r.c, stream(9, 9)}).begin(); end == nil {
-		t.Fatalf("%s does not strike", kind)
+		t.Fatalf("%s found no target", kind)
 	}
 	return end
 }
 
-// TestOneWay: what is cut one way works the other way.
+// A link that is cut in one direction must still work in the other.
 func TestOneWay(t *testing.T) {
 	for kind, want := range map[string]int{"one-way-cut": 1, "deaf-leader": 2} {
 		t.Run(kind, func(t *testing.T) {
@@ -142,10 +142,10 @@ func TestOneWay(t *testing.T) {
 					}
 					missing++
 					if !back {
-						t.Errorf("%s and %s do not reach each other at all", a.id, b.id)
+						t.Errorf("link between %s and %s is cut in both directions", a.id, b.id)
 					}
 					if kind == "deaf-leader" && b != leader {
-						t.Errorf("%s is deaf to %s, the leader is %s", b.id, a.id, leader.id)
+						t.Errorf("%s cannot receive from %s, but the leader is %s", b.id, a.id, leader.id)
 					}
 				}
 			}
@@ -157,7 +157,7 @@ func TestOneWay(t *testing.T) {
 	}
 }
 
-// TestFlapping: the link of the leader to one other goes and comes.
+// The link between the leader and one follower must go down and come up repeatedly.
 func TestFlapping(t *testing.T) {
 	r := newReachability(t, 3, 5)
 	end := r.strike(t, "flapping", 2*time.Second)
@@ -173,15 +173,15 @@ func TestFlapping(t *testing.T) {
 	}
 	end()
 	if changes < 4 || up == 0 || up == 90 {
-		t.Errorf("in 90 looks the link changed %d times and was up %d times", changes, up)
+		t.Errorf("in 90 probes the link changed %d times and was up %d times", changes, up)
 	}
 }
 
-// loneSeed is one in which what may strike anybody strikes the leader, where it
-// shows.
+// singleFaultSeed is a seed in which faults with a random target hit the leader, where their effect
+// is visible.
 const loneSeed = 3
 
-// lone strikes one kind of fault, alone.
+// runSingleFault runs a schedule that contains only one fault.
 func lone(t *testing.T, kind string, members int) *Report {
 	t.Helper()
 	cfg := Config{Seed: loneSeed, Members: members, Duration: 25 * time.Second, Proposals: 1, MinFaults: 1}
@@ -189,8 +189,7 @@ func lone(t *testing.T, kind string, members int) *Report {
 	return run(t, cfg)
 }
 
-// TestEachKindStrikes: every kind of fault strikes, shows, and leaves a cluster
-// that works.
+// Every kind of fault must have a measurable effect, and the cluster must recover from it.
 func TestEachKindStrikes(t *testing.T) {
 	members := 5
 	calm := Config{Seed: loneSeed, Members: members, Duration: 25 * time.Second, Proposals: 1, Only: []int{}}
@@ -205,7 +204,7 @@ func TestEachKindStrikes(t *testing.T) {
 		return p
 	}
 	if r := run(t, cfg); r.Messages != quiet.Messages || r.Acked != quiet.Acked || r.Hash == quiet.Hash {
-		t.Errorf("an event that does nothing changes messages from %d to %d", quiet.Messages, r.Messages)
+		t.Errorf("a no-op event changed the message count from %d to %d", quiet.Messages, r.Messages)
 	}
 	shows := map[string]func(r *Report) bool{
 		"crash":         func(r *Report) bool { return r.Restarts == 1 },
@@ -237,14 +236,14 @@ func TestEachKindStrikes(t *testing.T) {
 			}
 			if !troubled(r) {
 				r.Write(os.Stdout)
-				t.Error("nothing shows")
+				t.Error("the fault had no measurable effect")
 			}
 		})
 	}
 }
 
-// TestSmallClusters: what takes more members than there are does not strike, and
-// what strikes one of one or two leaves a cluster that works.
+// A fault that needs more members than the cluster has must be skipped. Clusters of one or two
+// members must recover from all other faults.
 func TestSmallClusters(t *testing.T) {
 	for _, members := range []int{1, 2} {
 		for _, k := range kinds {
@@ -252,13 +251,14 @@ func TestSmallClusters(t *testing.T) {
 			cfg.hooks.schedule = func([]Fault) []Fault { return []Fault{{0, k.name, 5 * time.Second, 2 * time.Second}} }
 			r := run(t, cfg)
 			if r.Failed() || k.members > members && r.Faults[k.name] > 0 {
-				t.Errorf("%s, %d members: struck %d times: %v", k.name, members, r.Faults[k.name], r.Failures)
+				t.Errorf("%s, %d members: injected %d times, failures: %v", k.name, members, r.Faults[k.name], r.Failures)
 			}
 		}
 	}
 }
 
-// TestFaultsAddUp: two of a kind at the same member end when they end, each.
+// Overlapping faults of the same kind on one member must accumulate, and each must undo only its
+// own effect.
 func TestFaultsAddUp(t *testing.T) {
 	r := newReachability(t, 1, 1)
 	m := r.c.members[0]
@@ -267,22 +267,22 @@ func TestFaultsAddUp(t *testing.T) {
 		ends = append(ends, r.strike(t, "clock-skew", time.Second), r.strike(t, "storage-slow", time.Second))
 	}
 	if m.pace() == 1 || m.pace() < 0.25 || m.disk.factor < 60 {
-		t.Errorf("pace %v, disk %d times slower", m.pace(), m.disk.factor)
+		t.Errorf("during the faults: clock rate %v, disk factor %d", m.pace(), m.disk.factor)
 	}
 	for _, end := range ends {
 		end()
 	}
 	if p := m.pace(); p < 0.999 || p > 1.001 || m.disk.factor != 0 {
-		t.Errorf("in the end: pace %v, disk %d times slower", p, m.disk.factor)
+		t.Errorf("after the faults: clock rate %v, disk factor %d; want 1, 0", p, m.disk.factor)
 	}
 	m.skew = -3
 	if m.pace() != 0.25 {
-		t.Errorf("the slowest pace is %v", m.pace())
+		t.Errorf("minimum clock rate = %v, want 0.25", m.pace())
 	}
 }
 
-// TestScheduleFits: all faults are over when the calm begins, and all kinds are
-// drawn.
+// All faults must end before the final fault-free period, and every kind must be drawn for some
+// seed.
 func TestScheduleFits(t *testing.T) {
 	drawn := map[string]bool{}
 	for seed := range uint64(200) {
@@ -306,6 +306,6 @@ func TestScheduleFits(t *testing.T) {
 	}
 	c := &cluster{cfg: Config{Seed: 1}}
 	if faults := c.schedule(time.Second); len(faults) != 0 {
-		t.Errorf("no room, and %d faults", len(faults))
+		t.Errorf("schedule has %d faults in a run that is too short for any", len(faults))
 	}
 }

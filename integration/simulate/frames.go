@@ -16,7 +16,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// send hands out what raft sends.
+// send passes raft's outgoing messages through the engine to the ports.
 func (n *node) send(msgs []*raftpb.Message) {
 	if n.liar != nil {
 		msgs = n.liar.Send(msgs)
@@ -40,7 +40,7 @@ func (n *node) send(msgs []*raftpb.Message) {
 	n.transmit(n.frames)
 }
 
-// transmit gives ports messages of raft.
+// transmit sends frames on the ports that the engine chose for them.
 func (n *node) transmit(frames []shipped.Frame) {
 	for i := range frames {
 		f := &frames[i]
@@ -79,7 +79,8 @@ func (n *node) transmit(frames []shipped.Frame) {
 	n.eng.MarkSent(frames)
 }
 
-// name gives a frame a ticket of its own. On the network it is its sequence, too, by which the checks know it.
+// assignTicket gives a frame a unique ticket. On direct links the ticket is also the stream
+// sequence, by which the checkers identify the frame.
 func (n *node) name(port int, o *fabric.Outgoing, t ticket) {
 	if port == directRoute {
 		n.c.streams++
@@ -91,8 +92,8 @@ func (n *node) name(port int, o *fabric.Outgoing, t ticket) {
 	n.tickets[o.Ticket] = t
 }
 
-// ticket is that of a frame which was refused, lost or acknowledged at one destination. The engine's are kept: the
-// frame may have other destinations.
+// ticket looks up a frame that was refused, lost or acknowledged at one destination. Entries with
+// an engine ticket are kept because the frame may have other destinations.
 func (n *node) ticket(number uint64) ticket {
 	t := n.tickets[number]
 	if t.of == 0 || t.snapshot {
@@ -101,7 +102,7 @@ func (n *node) ticket(number uint64) ticket {
 	return t
 }
 
-// refused lists what a port did not take.
+// refused returns the frames that a port rejected with err.
 func (n *node) refused(err error) []fabric.Refusal {
 	if err == nil {
 		return nil
@@ -120,7 +121,7 @@ func (n *node) refused(err error) []fabric.Refusal {
 	return refused.Refused
 }
 
-// snapshotEnds tells raft, outside of the call that found it.
+// snapshotEnds asynchronously reports the outcome of a snapshot transfer to raft.
 func (n *node) snapshotEnds(to fabric.MemberID, arrived bool) {
 	status := raft.SnapshotFailure
 	if arrived {
@@ -132,7 +133,7 @@ func (n *node) snapshotEnds(to fabric.MemberID, arrived bool) {
 	})
 }
 
-// publish sends the row to those who wait for it.
+// publish sends the member's row to the peers that need it.
 func (n *node) publish() {
 	for {
 		row, port, to, ok := n.eng.NextRow(n.instant())
@@ -146,8 +147,9 @@ func (n *node) publish() {
 	}
 }
 
-// patchAgreed begins the patch of an agreed frame. It says what a port would carry in the frame's header: here that
-// names the frame for the checks.
+// patchAgreed is the first byte of the patch of an ordered frame. The patch carries fields that
+// normally go in the frame header, because the simulator uses the header to identify frames for the
+// checkers.
 const patchAgreed = 0xa0
 
 func agreedPatch(s *ordered.Send) []byte {
@@ -166,7 +168,7 @@ func agreedFrame(f *fabric.Frame) *fabric.Frame {
 	return own
 }
 
-// agreed sends an agreed frame.
+// agreed sends an ordered frame.
 func (n *node) agreed(a *shipped.Action) {
 	n.c.checks.orders.stamped(n, a.Order)
 	for _, d := range a.Deliveries {
@@ -183,7 +185,7 @@ func (n *node) agreed(a *shipped.Action) {
 
 var _ fabric.Handler = (*node)(nil)
 
-// Deliver hands the messages of frames to raft.
+// Deliver implements [fabric.Handler]. It decodes frames and passes them to the engine and raft.
 func (n *node) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	n.deliver(from, frames, directRoute)
 }
@@ -207,7 +209,7 @@ func (n *node) deliver(from fabric.MemberID, frames []fabric.Frame, port int) {
 		}
 		m, h, err := n.decoders[rank].Receive(f, from, n.m.id)
 		if err != nil {
-			n.c.fail("codec", "%s: %v", n.m.id, err) // no member here lies
+			n.c.fail("codec", "%s: %v", n.m.id, err) // all members are honest
 			return
 		}
 		n.receive(from, m, h)
@@ -256,20 +258,20 @@ func (n *node) deliverOrdered(e *ordered.Event) {
 	})
 }
 
-// hand gives a message to raft, unless the engine keeps it.
+// offer passes a message to raft unless the engine holds it back.
 func (n *node) hand(from fabric.MemberID, m *raftpb.Message) {
 	pass := n.eng.Receive(n.instant(), from, m)
 	if !pass {
 		n.kept = append(n.kept, keptMessage{m, n.m.clock(), n.pace()})
 		n.c.report.Held++
 	}
-	n.take() // what was held goes first
+	n.take() // release previously held messages first
 	if pass {
 		n.step(m)
 	}
 }
 
-// unkept: raft has, or never gets, a message that was held.
+// released records that a held message was passed to raft or discarded.
 func (n *node) unkept(m *raftpb.Message) {
 	if i := slices.IndexFunc(n.kept, func(k keptMessage) bool { return k.m == m }); i >= 0 {
 		n.c.checks.holds.over(n, &n.kept[i])
@@ -277,7 +279,7 @@ func (n *node) unkept(m *raftpb.Message) {
 	}
 }
 
-// Row turns a peer's row into the messages that it stands for.
+// Row implements [fabric.Handler]. It converts a peer's row into raft messages.
 func (n *node) Row(_ fabric.MemberID, row fabric.Row) {
 	n.rowIn = row
 	n.takeRow(&n.rowIn, directRoute)
@@ -288,8 +290,9 @@ func (n *node) takeRow(row *fabric.Row, port int) {
 	n.heard(row)
 	msgs, err := n.eng.Row(n.instant(), row, port, n.rowMsgs[:0])
 	if errors.Is(err, election.ErrRow) {
-		n.c.fail(checkElections, "%s: %v", n.m.id, err) // nobody here lies
-	} else if err != nil && row.Incarnation == n.c.member(row.Owner).node.inc { // else it may be late
+		n.c.fail(checkElections, "%s: %v", n.m.id, err) // all members are honest
+	} else if err != nil && row.Incarnation == n.c.member(row.Owner).node.inc {
+		// a row of an older incarnation may just be late
 		n.c.fail("R1", "%s: %v", n.m.id, err)
 	}
 	n.take()
@@ -302,14 +305,15 @@ func (n *node) takeRow(row *fabric.Row, port int) {
 	n.settle()
 }
 
-// Gap: raft's own retransmission fills it; the sender was told as well.
+// Gap implements [fabric.Handler]. The sender is notified of the loss too, and raft retransmits the
+// missing data.
 func (n *node) Gap(from fabric.MemberID, _ fabric.Gap) {
 	n.c.report.Gaps++
 	n.eng.Heard(n.instant(), from, fabric.Timestamp{}, true)
 	n.settle()
 }
 
-// Link takes a port's word about a peer.
+// Link implements [fabric.Handler]. It reports the state of a direct link to the engine.
 func (n *node) Link(peer fabric.MemberID, state fabric.LinkState) { n.link(peer, directRoute, state) }
 
 func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
@@ -323,7 +327,8 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	n.settle()
 }
 
-// Resolve hears of losses, and how snapshots went.
+// Resolve implements [fabric.Handler]. It reports acknowledged and lost frames to the engine, and
+// snapshot outcomes to raft.
 func (n *node) Resolve(settled []fabric.Resolution) {
 	for _, r := range settled {
 		t := n.ticket(r.Ticket)

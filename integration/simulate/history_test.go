@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// A history in which each letter is a moment: see the cases.
+// A step is one operation of a test history. An end of zero means that the outcome is unknown.
 type step struct {
 	begin, end int64
 	put        bool
-	value      uint64 // of a put its number
+	value      uint64 // value written or read
 	key        uint8
 }
 
@@ -34,18 +34,18 @@ func TestLinearizable(t *testing.T) {
 	}{
 		{"empty", nil, true},
 		{"put, then get", []step{{1, 2, true, 7, 0}, {3, 4, false, 7, 0}}, true},
-		{"get of the time before", []step{{1, 2, true, 7, 0}, {3, 4, false, 0, 0}}, false},
-		{"get beside the put, old", []step{{1, 4, true, 7, 0}, {2, 3, false, 0, 0}}, true},
-		{"get beside the put, new", []step{{1, 4, true, 7, 0}, {2, 3, false, 7, 0}}, true},
-		{"new, then old", []step{{1, 6, true, 7, 0}, {2, 3, false, 7, 0}, {4, 5, false, 0, 0}}, false},
+		{"stale get", []step{{1, 2, true, 7, 0}, {3, 4, false, 0, 0}}, false},
+		{"concurrent get returns old value", []step{{1, 4, true, 7, 0}, {2, 3, false, 0, 0}}, true},
+		{"concurrent get returns new value", []step{{1, 4, true, 7, 0}, {2, 3, false, 7, 0}}, true},
+		{"new value, then old value", []step{{1, 6, true, 7, 0}, {2, 3, false, 7, 0}, {4, 5, false, 0, 0}}, false},
 		{"another register", []step{{1, 2, true, 7, 0}, {3, 4, false, 0, 1}}, true},
-		{"a value of nobody", []step{{1, 2, false, 9, 0}}, false},
-		{"unknown and seen", []step{{1, 0, true, 7, 0}, {8, 9, false, 7, 0}}, true},
-		{"unknown, seen and gone again", []step{{1, 0, true, 7, 0}, {8, 9, false, 7, 0}, {10, 11, false, 0, 0}}, false},
-		{"unknown and never seen", []step{{1, 0, true, 7, 0}, {8, 9, false, 0, 0}}, true},
-		{"unknown, seen before it began", []step{{2, 3, false, 7, 0}, {5, 0, true, 7, 0}}, false},
-		{"a get without an answer", []step{{1, 2, true, 7, 0}, {3, 0, false, 99, 0}}, true},
-		{"overwritten, then back", []step{{1, 2, true, 7, 0}, {3, 4, true, 8, 0}, {5, 6, false, 7, 0}}, false},
+		{"value that was never written", []step{{1, 2, false, 9, 0}}, false},
+		{"timed-out put is read", []step{{1, 0, true, 7, 0}, {8, 9, false, 7, 0}}, true},
+		{"timed-out put is read and then disappears", []step{{1, 0, true, 7, 0}, {8, 9, false, 7, 0}, {10, 11, false, 0, 0}}, false},
+		{"timed-out put is never read", []step{{1, 0, true, 7, 0}, {8, 9, false, 0, 0}}, true},
+		{"timed-out put is read before it began", []step{{2, 3, false, 7, 0}, {5, 0, true, 7, 0}}, false},
+		{"timed-out get", []step{{1, 2, true, 7, 0}, {3, 0, false, 99, 0}}, true},
+		{"overwritten value reappears", []step{{1, 2, true, 7, 0}, {3, 4, true, 8, 0}, {5, 6, false, 7, 0}}, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cs := historyOf(t, c.steps)
@@ -57,8 +57,8 @@ func TestLinearizable(t *testing.T) {
 	}
 }
 
-// TestHistoryLeavesOut what has no bearing, and nothing else: with hundreds of
-// puts of unknown outcome the check is quick.
+// The history must omit irrelevant operations, so that the check stays fast with hundreds of
+// timed-out puts.
 func TestHistoryLeavesOut(t *testing.T) {
 	var steps []step
 	for i := range int64(400) {
@@ -67,18 +67,18 @@ func TestHistoryLeavesOut(t *testing.T) {
 	steps = append(steps, step{500, 501, false, 1200, 0}, step{502, 503, true, 5, 0}, step{504, 505, false, 5, 0})
 	cs := historyOf(t, steps)
 	if n := len(cs.history()); n != 4 {
-		t.Errorf("%d calls are left, want one put that was seen and those with answers", n)
+		t.Errorf("history has %d calls, want the 3 completed calls and the put that was read", n)
 	}
 	started := time.Now()
 	if cs.linearizable(); len(cs.c.report.Failures) > 0 {
 		t.Error(cs.c.report.Failures)
 	}
 	if took := time.Since(started); took > porcupineTimeout/2 {
-		t.Errorf("it took %v", took)
+		t.Errorf("linearizability check took %v", took)
 	}
 }
 
-// TestCallsEndOnce: an answer after the timeout changes nothing.
+// A response after the timeout, or a second response, must be ignored.
 func TestCallsEndOnce(t *testing.T) {
 	c, _, _ := bench(t)
 	call := &call{cs: c.clients, put: true, number: 3}
@@ -99,7 +99,7 @@ func TestCallsEndOnce(t *testing.T) {
 func TestStateRoundTrip(t *testing.T) {
 	var a, b state
 	if a.digest() != b.digest() || a.digest() == 0 {
-		t.Error("equal states, other digests")
+		t.Error("equal states have different digests, or a digest is zero")
 	}
 	for i := range uint64(20) {
 		cmd, err := decodeCommand((&command{100 + i, uint8(i % keys)}).encode(64))
@@ -109,17 +109,17 @@ func TestStateRoundTrip(t *testing.T) {
 		a.apply(cmd)
 	}
 	if a.digest() == b.digest() {
-		t.Error("other states, equal digests")
+		t.Error("different states have equal digests")
 	}
 	if err := b.decode(a.encode()); err != nil || a != b {
 		t.Errorf("%v: %v, want %v", err, b, a)
 	}
 	if b.decode([]byte{1}) == nil {
-		t.Error("a short snapshot is taken")
+		t.Error("decode accepted a truncated snapshot")
 	}
 	for _, bad := range [][]byte{nil, make([]byte, 8), {0, 0, 0, 0, 0, 0, 0, 0, keys}} {
 		if _, err := decodeCommand(bad); err == nil {
-			t.Errorf("%v is taken for a command", bad)
+			t.Errorf("decodeCommand(%v) succeeded, want an error", bad)
 		}
 	}
 }

@@ -12,14 +12,14 @@ import (
 )
 
 var (
-	testSeeds = flag.Int("seeds", 2, "seeds for each number of members")
-	elections = flag.String("elections", "on", "arbiters of the seeds' members: off, observe or on")
-	firstSeed = flag.Uint64("first-seed", 1, "the first of them")
+	testSeeds = flag.Int("seeds", 2, "number of seeds for each cluster size")
+	elections = flag.String("elections", "on", "election mode: off, observe or on")
+	firstSeed = flag.Uint64("first-seed", 1, "first seed")
 )
 
 var testMembers = []int{3, 5, 7}
 
-// run is Run for tests.
+// run calls Run and fails the test on error.
 func run(t testing.TB, cfg Config) *Report {
 	t.Helper()
 	r, err := Run(cfg)
@@ -29,13 +29,13 @@ func run(t testing.TB, cfg Config) *Report {
 	return r
 }
 
-// invariants are what TestInvariants prints a line for: the id, and how the
-// names of its checks begin.
+// invariants lists the IDs that TestInvariants reports on. Each ID is the name of a check or the
+// prefix of several.
 var invariants = []string{"F1", "F2", "F3", "R1", "E1", "E2", "E3", "E4", "B1", "B2", "O1", "O2", "O3", "V1", "V2", "C1", "C2", "C3", "C4", "Q1", "L1", "X1", "D1", "D2", "D4", "D7", "A2", "raft", "linearizable"}
 
 func of(check, id string) bool { return check == id || strings.HasPrefix(check, id+":") }
 
-// evidence is what of the runs had to do with an invariant.
+// evidence describes how often the runs exercised an invariant.
 func (s *Summary) evidence(id string) (what string, ok bool) {
 	var all Report
 	inside, outside := 0, 0
@@ -69,23 +69,23 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 	case "C1", "C2", "C3", "C4":
 		return fmt.Sprintf("%d commits known early", all.Early), true
 	case "D1", "D2", "D4":
-		return fmt.Sprintf("%d disks that went back", all.Disks), true
+		return fmt.Sprintf("%d rollbacks", all.Disks), true
 	case "D7":
-		return fmt.Sprintf("%d handovers", all.Handovers), true
+		return fmt.Sprintf("%d leadership transfers", all.Handovers), true
 	case "L1":
 		return fmt.Sprintf("%d confirmations", all.Confirmations), true
 	case "X1":
 		return fmt.Sprintf("%d retries", all.Retries), true
 	case "Q1":
-		return fmt.Sprintf("%d reads by majority", all.ByMajority), true
+		return fmt.Sprintf("%d quorum reads", all.ByMajority), true
 	case "B2", "O1", "O2", "O3":
 		return fmt.Sprintf("%d deliveries of %d frames", all.Delivered, all.Agreed), true
 	}
 	return "", false
 }
 
-// TestInvariants runs seeds that must keep every invariant, and runs with a
-// planted bug that must not keep theirs. Its last lines sum that up.
+// TestInvariants runs seeds that must satisfy every invariant, and planted bugs that must each
+// violate one. It prints one summary line per invariant.
 func TestInvariants(t *testing.T) {
 	mode, err := election.ParseMode(*elections)
 	if err != nil {
@@ -115,7 +115,7 @@ func TestInvariants(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")
 			planted[id]++
 			if r := p.run(t); r == nil {
-				t.Errorf("not noticed by %q", p.check)
+				t.Errorf("check %q did not catch the planted bug", p.check)
 			} else {
 				caught[id]++
 				t.Logf("%+v", r.Failures[0])
@@ -133,7 +133,7 @@ func TestInvariants(t *testing.T) {
 		if evidence, ok := sum.evidence(id); ok {
 			line += evidence + ", "
 			if seeds > 0 && mode == election.On && strings.HasPrefix(evidence, "0 ") {
-				t.Errorf("%s: %s: it was not exercised", id, evidence)
+				t.Errorf("%s was not exercised: %s", id, evidence)
 			}
 		}
 		switch {

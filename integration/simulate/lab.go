@@ -13,53 +13,56 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// Lab is a trial of an experiment: one fault, on a network and with settings of raft
-// that a seed of the suite does not draw. What members are made of is the same.
+// Lab configures one trial of an experiment: a single fault, with an explicit network model and
+// raft settings. The members run the same code as in Run.
 type Lab struct {
-	// Link is the network, Loss what it loses beside its own losses.
+	// Link is the network model. Loss is a packet loss probability that is added to the model's
+	// own.
 	Link sim.Model
 	Loss float64
-	// Heartbeat is raft's tick, Election its election timeout, a multiple of it.
+	// Heartbeat is raft's tick interval. Election is its election timeout and must be a multiple of
+	// Heartbeat.
 	Heartbeat, Election  time.Duration
 	PreVote, CheckQuorum bool
-	// RowAcks: acks travel in rows. Retransmit: what is lost is sent again.
+	// RowAcks sends acknowledgements in rows. Retransmit enables retransmission of lost packets.
 	RowAcks, Retransmit bool
-	// Fault is one of LabFaults; Crashes bounds the members that it crashes, where it
-	// crashes several.
+	// Fault is one of LabFaults. Crashes limits the number of crashed members for faults that crash
+	// several.
 	Fault   string
 	Crashes int
-	// Skew is how many entries a minority of followers lags when the fault strikes.
+	// Skew is the number of entries by which a minority of followers lags when the fault is
+	// injected.
 	Skew int
-	// WarmUp is the time before that.
+	// WarmUp is the time before the fault is injected.
 	WarmUp time.Duration
-	// Rate of writes that begin in a second, Size of each in bytes.
+	// Rate is the number of writes per second, and Size the size of each write in bytes.
 	Rate, Size int
 }
 
-// LabResult is what a trial measured from the strike of the fault on.
+// A LabResult holds the measurements of a trial, counted from the injection of the fault.
 type LabResult struct {
-	Elections int // that a leader came of
-	// Rounds are the distinct campaigns of the worst election whose request for votes
-	// reached somebody (protocol §6.4), Campaigns those that were begun. One that was on
-	// in the end counts.
+	Elections int // elections that produced a leader
+	// Rounds is the highest number of campaigns in one election whose vote requests were delivered
+	// (protocol §6.4). Campaigns also counts campaigns whose requests were not delivered. Both
+	// include an election that is unfinished at the end of the trial.
 	Rounds, Campaigns int
-	SplitVotes        int // rounds that no leader came of
+	SplitVotes        int // rounds that did not produce a leader
 	Terms             uint64
-	TimeToLeader      time.Duration // -1: there was no election
-	Unavailable       time.Duration // without an acknowledged write, at the longest
+	TimeToLeader      time.Duration // -1 if there was no election
+	Unavailable       time.Duration // longest time without an acknowledged write
 	Acked             int
-	Messages          int    // that rafts sent
-	Bytes             uint64 // on the network: frames, rows, acknowledgements
-	// Led: somebody leads in the end.
+	Messages          int    // messages sent by raft
+	Bytes             uint64 // network bytes of frames, rows and acknowledgements
+	// Led reports whether there is a leader at the end of the trial.
 	Led      bool
 	Failures []Failure
 	Hash     uint64
 }
 
-// lateRetransmit is beyond every timeout.
+// lateRetransmit is longer than every timeout, which disables retransmission.
 const lateRetransmit = time.Hour
 
-// Validate lists what is wrong.
+// Validate returns an error that lists all invalid fields of l.
 func (l *Lab) Validate() error {
 	var errs []error
 	check := func(ok bool, format string, args ...any) {
@@ -75,9 +78,9 @@ func (l *Lab) Validate() error {
 	return errors.Join(errs...)
 }
 
-// RunLab runs a trial. Of cfg it takes Seed, Members, Elections, Relays, Ordered and Trace;
-// Duration is that from the strike on. Clusters of more voters than arbiters and views
-// have room for run without, as members of the transport do.
+// RunLab runs one trial. It uses the fields Seed, Members, Elections, Relays, Ordered and Trace of
+// cfg, and measures cfg.Duration from the injection of the fault. As in the transport, arbiters,
+// relays and views are disabled in clusters that exceed their size limits.
 func RunLab(cfg Config, lab Lab) (*LabResult, error) {
 	if err := lab.Validate(); err != nil {
 		return nil, err
@@ -85,7 +88,7 @@ func RunLab(cfg Config, lab Lab) (*LabResult, error) {
 	timeouts := &zerosFirst{over: lab.Fault != sameTimeouts, then: stream(cfg.Seed, streamRaft)}
 	defer seedEntropy(rand.New(timeouts))()
 	cfg.lab, cfg.MinFaults = &lab, -1
-	if cfg.Members > election.MaxMembers { // as in the transport: elections are raft's own
+	if cfg.Members > election.MaxMembers { // fall back to raft's elections, as the transport does
 		cfg.Elections = election.Off
 	}
 	if cfg.Members > barrier.MaxMembers {
@@ -101,7 +104,7 @@ func RunLab(cfg Config, lab Lab) (*LabResult, error) {
 	return &t.result, nil
 }
 
-// heartbeat and election are raft's timers, ticks how many of the first make the second.
+// heartbeat returns raft's tick interval.
 func (c *Config) heartbeat() time.Duration {
 	if c.lab != nil {
 		return c.lab.Heartbeat
@@ -119,7 +122,7 @@ func (c *Config) ticks() int {
 func (c *Config) preVote() bool     { return c.lab == nil || c.lab.PreVote }
 func (c *Config) checkQuorum() bool { return c.lab == nil || c.lab.CheckQuorum }
 
-// labNetwork is the network of a trial.
+// network returns the network configuration of a trial.
 func (l *Lab) network(seed uint64) sim.Config {
 	cfg := sim.Config{Seed: seed, MaxFrame: maxFrame, QueueBytes: queueBytes, TicketTimeout: ticketTimeout}
 	l.Link.Apply(&cfg)
@@ -130,7 +133,7 @@ func (l *Lab) network(seed uint64) sim.Config {
 	return cfg
 }
 
-// labTrial is a trial that is on.
+// A labTrial is the state of a running trial.
 type labTrial struct {
 	Lab
 	c      *cluster
@@ -138,19 +141,19 @@ type labTrial struct {
 	result LabResult
 
 	struck   bool
-	at       time.Duration // of the strike
-	number   uint64        // of the newest write
-	acked    time.Duration // the last acknowledgement
-	term     uint64        // the highest at the strike, or led since
-	first    uint64        // the highest at the strike
+	at       time.Duration // time at which the fault was injected
+	number   uint64        // number of the newest write
+	acked    time.Duration // time of the last acknowledgement
+	term     uint64        // highest term at injection, or of a later leader
+	first    uint64        // highest term at injection
 	asked    map[ballot]bool
 	begun    map[ballot]bool
-	before   struct{ messages int } // at the strike
-	bytes    uint64                 // of incarnations that ended, and less what there was at the strike
-	victims  int                    // that may still crash
+	before   struct{ messages int } // counters at injection
+	bytes    uint64                 // bytes sent by exited incarnations, minus the total at injection
+	victims  int                    // number of members that may still crash
 	timeouts *zerosFirst
-	doomed   map[*node]bool // that are about to
-	phase    labPhase       // at which they do
+	doomed   map[*node]bool // nodes that are about to crash
+	phase    labPhase       // election phase that triggers a crash
 }
 
 func (t *labTrial) run() {
@@ -165,7 +168,7 @@ func (t *labTrial) run() {
 	t.finish()
 }
 
-// begin has one member campaign at once: a trial is not about the first election.
+// begin makes one member campaign early, because a trial does not measure the first election.
 func (t *labTrial) begin() {
 	n := t.c.members[t.rng.IntN(len(t.c.members))].node
 	t.c.net.After(firstCampaign, func() {
@@ -174,10 +177,10 @@ func (t *labTrial) begin() {
 	})
 }
 
-// firstCampaign is when all members have had time to hear each other.
+// firstCampaign is late enough for all members to have connected.
 const firstCampaign = 50 * time.Millisecond
 
-// advance lets time pass, and looks at what is to hold.
+// advance runs the simulation until end or the first failure, with periodic checks.
 func (t *labTrial) advance(end time.Duration) {
 	const look = 100 * time.Millisecond
 	for now := t.c.net.Now(); now < end && len(t.c.report.Failures) == 0; now = t.c.net.Now() {
@@ -186,8 +189,8 @@ func (t *labTrial) advance(end time.Duration) {
 	}
 }
 
-// load begins writes at random times at random members. There is no limit to how many
-// are under way: clients are many.
+// load starts writes at random times on random members. The load is open-loop, so the number of
+// writes in flight is unlimited.
 func (t *labTrial) load() {
 	mean := float64(time.Second) / float64(t.Rate)
 	t.c.net.After(time.Duration(t.rng.ExpFloat64()*mean), func() {
@@ -208,7 +211,7 @@ func (t *labTrial) write(m *member) {
 	}
 }
 
-// answered: a write was acknowledged.
+// answered records an acknowledged write.
 func (t *labTrial) answered() {
 	now := t.c.net.Now()
 	if t.struck {
@@ -218,8 +221,8 @@ func (t *labTrial) answered() {
 	t.acked = now
 }
 
-// lag cuts a minority of followers off shortly before the strike, has as many entries
-// written as they are to lag, and returns what mends the links.
+// lag isolates a minority of followers shortly before the fault and writes Skew entries. It returns
+// a function that restores the links.
 func (t *labTrial) lag() (mend func()) {
 	k := &cuts{c: t.c}
 	if t.Skew == 0 {
@@ -257,11 +260,11 @@ func (t *labTrial) strike() {
 	f := labFaults[t.Fault]
 	t.victims = max(t.Crashes-1, 0)
 	c.trace("%s", t.Fault)
-	c.checks.polls.breaks(t.Fault) // E1's assumption is for the suite to keep
+	c.checks.polls.breaks(t.Fault) // E1 is checked by Run only
 	f(&strike{Fault{Kind: t.Fault, At: t.at, For: c.cfg.Duration}, c, t.rng}, t)
 }
 
-// sent is what all members have sent, in this life.
+// sent returns the bytes sent by the current incarnations of all live members.
 func (t *labTrial) sent() (n uint64) {
 	for _, m := range t.c.members {
 		if m.dead {
@@ -272,12 +275,12 @@ func (t *labTrial) sent() (n uint64) {
 	return n
 }
 
-// killed: a member's life ends.
+// killed records the bytes that a crashing member has sent.
 func (t *labTrial) killed(m *member) {
 	t.bytes += m.node.sim.WireBytes()
 }
 
-// emitted: raft hands out a message.
+// emitted records that raft produced a message.
 func (t *labTrial) emitted(n *node, m *raftpb.Message) {
 	switch m.GetType() {
 	case raftpb.MsgPreVote:
@@ -290,14 +293,14 @@ func (t *labTrial) emitted(n *node, m *raftpb.Message) {
 	}
 }
 
-// stepped: raft is given a message.
+// stepped records that a message is passed to raft.
 func (t *labTrial) stepped(m *raftpb.Message) {
 	if at := (ballot{m.GetFrom(), m.GetTerm()}); t.struck && m.GetType() == raftpb.MsgVote && at.term > t.term {
 		t.asked[at] = true
 	}
 }
 
-// elected: somebody leads a term.
+// elected records that n became the leader.
 func (t *labTrial) elected(n *node) {
 	if t.struck && n.term > t.term {
 		t.closed(true)
@@ -310,7 +313,7 @@ func (t *labTrial) elected(n *node) {
 	t.reached(n, phaseVictory)
 }
 
-// closed ends an election.
+// closeElection adds the current election to the result.
 func (t *labTrial) closed(led bool) {
 	r := &t.result
 	rounds := len(t.asked)

@@ -11,9 +11,9 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// labPhase is a moment of an election at which a member that takes part in it may
-// crash. Where no arbiter says when it is endorsed or nominated, both are when its raft
-// asks whether it may campaign, or campaigns.
+// A labPhase is a point in an election at which a participant can be crashed. Without an arbiter,
+// the endorsement and nomination phases map to raft's pre-vote, or to its campaign if PreVote is
+// off.
 type labPhase int
 
 const (
@@ -26,12 +26,12 @@ const (
 	labPhases
 )
 
-// soonAfter bounds how long after a phase is reached the member crashes: what it has
-// sent by then is on its way, or not.
+// soonAfter is the maximum delay between reaching a phase and the crash, so the member's messages
+// may or may not have been sent.
 const soonAfter = time.Millisecond
 
-// labFaults are the faults of trials. Each lasts to the end of the trial, if it does not
-// say otherwise.
+// labFaults maps fault names to their implementations. A fault lasts until the end of the trial
+// unless documented otherwise.
 var labFaults = map[string]func(s *strike, t *labTrial){
 	"none":                     func(*strike, *labTrial) {},
 	"crash-leader":             func(s *strike, t *labTrial) { t.crashes(s, labPhase(1+s.rng.IntN(int(labPhases)-1))) },
@@ -55,7 +55,7 @@ var labFaults = map[string]func(s *strike, t *labTrial){
 	"asymmetric-delay":         asymmetricDelay,
 }
 
-// LabFaults names them.
+// LabFaults returns the sorted names of the faults that a trial can inject.
 func LabFaults() (names []string) {
 	for name := range labFaults {
 		names = append(names, name)
@@ -64,17 +64,17 @@ func LabFaults() (names []string) {
 	return names
 }
 
-// crashes crashes the leader, and others at a phase as long as there are victims.
+// crashes crashes the leader, and then up to t.victims members when they reach phase.
 func (t *labTrial) crashes(s *strike, phase labPhase) {
 	t.phase = phase
 	if t.Crashes > 0 {
 		s.crash(s.leaderOr())
 	} else {
-		s.pause(s.leaderOr()) // somebody has to be missed
+		s.pause(s.leaderOr()) // an election still needs the loss of the leader
 	}
 }
 
-// reached: a member is at a phase of an election.
+// reached is called when n reaches an election phase, and may schedule its crash.
 func (t *labTrial) reached(n *node, phase labPhase) {
 	at := t.phase
 	if n.eng.Arbiter() == nil && (at == phaseEndorsement || at == phaseNomination) {
@@ -100,8 +100,8 @@ func (t *labTrial) reached(n *node, phase labPhase) {
 	})
 }
 
-// livesWithout reports whether a majority is left without a member, and without those
-// that are about to crash.
+// majorityWithout reports whether a majority remains alive without n and the nodes that are about
+// to crash.
 func (t *labTrial) livesWithout(n *node) bool {
 	var gone []*member
 	for _, m := range t.c.members {
@@ -117,7 +117,7 @@ func (t *labTrial) livesWithout(n *node) bool {
 	return lives
 }
 
-// arbitrated: an arbiter says what it does.
+// electionEvent maps an arbiter event to an election phase.
 func (t *labTrial) arbitrated(n *node, e *election.Event) {
 	switch {
 	case e.Kind == election.EventSuspected:
@@ -129,7 +129,7 @@ func (t *labTrial) arbitrated(n *node, e *election.Event) {
 	}
 }
 
-// restart starts a member again.
+// restart restarts m if it is dead and has not been removed.
 func (s *strike) restart(m *member) {
 	if m.dead && !m.gone {
 		s.c.report.Restarts++
@@ -137,10 +137,10 @@ func (s *strike) restart(m *member) {
 	}
 }
 
-// togetherAgain is the fault after which all clocks are in step.
+// simultaneousStartName names the fault after which all members tick in phase.
 const togetherAgain = "simultaneous-start"
 
-// simultaneousStart: all stop, and start again at the same moment.
+// simultaneousStart crashes all members and restarts them at the same instant.
 func simultaneousStart(s *strike, _ *labTrial) {
 	all := s.alive()
 	s.crash(all...)
@@ -151,8 +151,8 @@ func simultaneousStart(s *strike, _ *labTrial) {
 	})
 }
 
-// rejoinHigherTerm: a follower is cut off for three election timeouts, then comes back;
-// without PreVote its term has risen meanwhile.
+// rejoinHigherTerm isolates a follower for three election timeouts. Without PreVote, the follower
+// rejoins with a higher term.
 func rejoinHigherTerm(s *strike, t *labTrial) {
 	ms := s.shuffled()
 	away := ms[len(ms)-1]
@@ -161,8 +161,8 @@ func rejoinHigherTerm(s *strike, t *labTrial) {
 	s.c.net.After(min(3*t.Election, s.For/2), func() { k.set(nil) })
 }
 
-// flappingAfterIsolation: the leader is cut off for two election timeouts, then its
-// links come and go.
+// flappingAfterIsolation isolates the leader for two election timeouts and then makes its links
+// flap.
 func flappingAfterIsolation(s *strike, t *labTrial) {
 	ms := s.shuffled()
 	alone := between(ms, func(a, _ int) bool { return a != 0 })
@@ -180,7 +180,7 @@ func flappingAfterIsolation(s *strike, t *labTrial) {
 	s.c.net.After(2*t.Election, func() { flap(false) })
 }
 
-// labRotatingHub: all links are cut but those of one member, every second of another.
+// labRotatingHub cuts all links except those of one member, which changes every second.
 func labRotatingHub(s *strike, _ *labTrial) {
 	ms := s.shuffled()
 	k := &cuts{c: s.c}
@@ -192,18 +192,18 @@ func labRotatingHub(s *strike, _ *labTrial) {
 	turn(min(1, len(ms)-1))
 }
 
-// slowDisk: each write of the leader takes a hundred times as long.
+// slowDisk makes each write of the leader take a hundred times as long.
 func slowDisk(s *strike, _ *labTrial) {
 	if m := s.leaderOr(); m != nil {
 		m.disk.factor += 100
 	}
 }
 
-// sameTimeouts is the fault that finds all rafts with the same timeout and their clocks in
-// step. What they draw from then on is random again.
+// sameTimeouts names the fault in which all raft nodes have the same election timeout and tick in
+// phase. Timeouts drawn after the crash are random again.
 const sameTimeouts = "synchronised-timeouts"
 
-// zerosFirst is a source of zeros, until over is set.
+// zerosFirst is a random source that returns zeros until over is set.
 type zerosFirst struct {
 	over bool
 	then *rand.Rand
@@ -216,8 +216,8 @@ func (z *zerosFirst) Uint64() uint64 {
 	return 0
 }
 
-// termInflation: one member campaigns again and again while it does not lead, as if a
-// leader had asked it to, so that neither PreVote nor CheckQuorum are in its way.
+// termInflation makes one member campaign repeatedly while it is not the leader. It uses
+// MsgTimeoutNow, which bypasses PreVote and CheckQuorum.
 func termInflation(s *strike, t *labTrial) {
 	ms := s.shuffled()
 	m := ms[len(ms)-1]
@@ -233,7 +233,7 @@ func termInflation(s *strike, t *labTrial) {
 	again()
 }
 
-// rollingRestart: one after the other is killed and started again, the leader last.
+// rollingRestart crashes and restarts each member in turn, the leader last.
 func rollingRestart(s *strike, t *labTrial) {
 	ms := s.shuffled()
 	order := append(slices.Clone(ms[1:]), ms[0])
@@ -248,7 +248,8 @@ func rollingRestart(s *strike, t *labTrial) {
 	}
 }
 
-// asymmetricDelay: what the leader sends takes ten times as long, and half a heartbeat.
+// asymmetricDelay multiplies the delay of the leader's outgoing links by ten and adds half a
+// heartbeat interval.
 func asymmetricDelay(s *strike, t *labTrial) {
 	ms := s.shuffled()
 	f := s.c.base

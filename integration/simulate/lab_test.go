@@ -32,8 +32,7 @@ func runLab(t testing.TB, seed uint64, members int, dv bool, lab Lab) *LabResult
 	return r
 }
 
-// TestLabFaults: each fault strikes clusters of both kinds, nothing breaks, and the
-// same seed does the same.
+// Every fault must run deterministically and without violations, with both stock and dv members.
 func TestLabFaults(t *testing.T) {
 	for _, fault := range LabFaults() {
 		for _, dv := range []bool{false, true} {
@@ -61,7 +60,7 @@ func TestLabValidate(t *testing.T) {
 	err := l.Validate()
 	for _, want := range []string{"nonsense", "multiple of Heartbeat", "Loss", "Rate"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in %v", want, err)
+			t.Errorf("error does not contain %q: %v", want, err)
 		}
 	}
 }
@@ -77,7 +76,7 @@ func BenchmarkLab(b *testing.B) {
 	}
 }
 
-// TestLabSkew: a minority of followers lags by so many entries when the fault strikes.
+// A minority of followers must lag by Skew entries when the fault is injected.
 func TestLabSkew(t *testing.T) {
 	for _, skew := range []int{0, 30} {
 		for seed := range uint64(3) {
@@ -113,8 +112,7 @@ func TestLabSkew(t *testing.T) {
 	}
 }
 
-// TestLabPhases: as many members crash as the trial says, one after the other, and
-// never so many that no majority is left.
+// The configured number of members must crash, but never so many that no majority remains.
 func TestLabPhases(t *testing.T) {
 	for _, fault := range []string{"crash-at-suspicion", "crash-at-endorsement", "crash-at-nomination", "crash-at-campaign", "crash-at-victory"} {
 		for members, want := range map[int]int{3: 1, 5: 2, 7: 3} {
@@ -144,8 +142,7 @@ func TestLabPhases(t *testing.T) {
 	}
 }
 
-// TestLabSettings: what a trial varies makes a difference, in the direction in which it
-// should.
+// Each setting of a trial must move the results in the expected direction.
 func TestLabSettings(t *testing.T) {
 	sum := func(fault string, edit func(*Lab)) (total LabResult) {
 		for seed := range uint64(8) {
@@ -165,10 +162,10 @@ func TestLabSettings(t *testing.T) {
 	}
 	plain := sum("crash-leader", func(*Lab) {})
 	if same := sum("synchronised-timeouts", func(*Lab) {}); same.SplitVotes <= plain.SplitVotes {
-		t.Errorf("equal timeouts split %d votes, random ones %d", same.SplitVotes, plain.SplitVotes)
+		t.Errorf("%d split votes with equal timeouts, want more than the %d with random timeouts", same.SplitVotes, plain.SplitVotes)
 	}
 	if fast := sum("crash-leader", func(l *Lab) { l.Heartbeat, l.Election = 10*time.Millisecond, 100*time.Millisecond }); fast.Unavailable >= plain.Unavailable/2 {
-		t.Errorf("timeouts of a tenth: unavailable for %v, else %v", fast.Unavailable, plain.Unavailable)
+		t.Errorf("unavailable for %v with short timeouts, want less than half of %v", fast.Unavailable, plain.Unavailable)
 	}
 	lossy := func(again bool) LabResult {
 		return sum("none", func(l *Lab) { l.Loss, l.Retransmit = 0.3, again })
@@ -177,11 +174,11 @@ func TestLabSettings(t *testing.T) {
 		t.Errorf("with losses: %d writes with retransmission, %d without", with.Acked, without.Acked)
 	}
 	if rare := sum("none", func(l *Lab) { l.Rate = 10 }); rare.Acked >= plain.Acked/2 {
-		t.Errorf("a tenth of the writes: %d acknowledged, else %d", rare.Acked, plain.Acked)
+		t.Errorf("%d writes acknowledged at a low rate, want less than half of %d", rare.Acked, plain.Acked)
 	}
 }
 
-// TestLabMany: clusters of more voters than arbiters have room for.
+// A cluster that is too large for arbiters must fall back to raft's elections.
 func TestLabMany(t *testing.T) {
 	l := labOf(t, "crash-leader")
 	l.Rate, l.WarmUp = 5, 300*time.Millisecond
@@ -190,11 +187,11 @@ func TestLabMany(t *testing.T) {
 		t.Errorf("%+v, %v", r, err)
 	}
 	if _, err := RunLab(Config{Members: 102}, l); err == nil || !strings.Contains(err.Error(), "102") {
-		t.Errorf("102 members: %v", err)
+		t.Errorf("RunLab() with 102 members = %v, want an error", err)
 	}
 }
 
-// TestLabEffects: faults whose name promises something keep it.
+// Each fault must have the effect that its name describes.
 func TestLabEffects(t *testing.T) {
 	total := func(fault string, dv bool, edit func(*Lab)) (sum LabResult) {
 		for seed := range uint64(3) {
@@ -215,26 +212,26 @@ func TestLabEffects(t *testing.T) {
 	keep := func(*Lab) {}
 	calm := total("none", false, keep)
 	if calm.Terms != 0 || calm.Elections != 0 || calm.Acked == 0 {
-		t.Errorf("nothing goes wrong: %+v", calm)
+		t.Errorf("without a fault: got %+v, want writes and no elections", calm)
 	}
 	if r := total("rejoin-higher-term", false, func(l *Lab) {
 		l.PreVote, l.CheckQuorum, l.Heartbeat, l.Election = false, false, 50*time.Millisecond, 500*time.Millisecond
 	}); r.Terms < 3 {
-		t.Errorf("who was cut off comes back without a higher term: %+v", r)
+		t.Errorf("isolated follower rejoined without a higher term: %+v", r)
 	}
 	if r := total("rejoin-higher-term", false, keep); r.Terms != 0 {
-		t.Errorf("with PreVote its term rises: %+v", r)
+		t.Errorf("term rose despite PreVote: %+v", r)
 	}
 	if r := total("term-inflation", false, keep); r.Terms < 3 {
-		t.Errorf("nobody campaigns: %+v", r)
+		t.Errorf("term-inflation caused too few campaigns: %+v", r)
 	}
 	if r := total("simultaneous-start", false, keep); r.Elections < 3 {
-		t.Errorf("nobody started again: %+v", r)
+		t.Errorf("simultaneous-start caused too few elections: %+v", r)
 	}
 	if r := total("asymmetric-delay", false, func(l *Lab) { l.Heartbeat, l.Election = 10*time.Millisecond, 50*time.Millisecond }); r.Acked == 0 || r.Bytes == 0 {
 		t.Errorf("%+v", r)
 	}
-	// Acks of dv travel in rows, and count all the same.
+	// dv sends acks in rows, which must be included in the byte count.
 	if r := total("none", true, keep); r.Bytes < calm.Bytes/2 {
 		t.Errorf("dv has %d bytes on the network, stock %d", r.Bytes, calm.Bytes)
 	}

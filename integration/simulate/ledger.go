@@ -8,19 +8,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// ledger knows every frame that a port accepted, by its stream sequence, which
-// is unique in a run and which ports carry unread. It stands between nodes and
-// ports: what lies below it, decorators included, has to keep F1 to F3.
+// A ledger records every frame that a port accepted, indexed by stream sequence. That sequence is
+// unique within a run, and ports do not interpret it. The ledger sits between the nodes and their
+// ports, so it checks F1 to F3 for the ports and any decorators around them.
 type ledger struct {
 	c *cluster
-	// parcels[start[s]:start[s+1]] are the destinations of stream sequence s.
+	// frames[start[s]:start[s+1]] are the records for stream sequence s, one per destination.
 	parcels []parcel
 	start   []int
-	oldest  int // the first parcel that may be open
+	oldest  int // index of the first record that may be unresolved
 	lanes   [][]*[fabric.Lanes]laneBook
 }
 
-// parcel is one frame for one destination.
+// A sentFrame records one frame for one destination.
 type parcel struct {
 	from, to       *member
 	fromInc, toInc uint64
@@ -42,19 +42,19 @@ const (
 	refused
 )
 
-// laneBook is one lane from one member to another.
+// laneState is the state of one lane from one member to another.
 type laneBook struct {
-	fromInc, toInc uint64 // at the sender
-	accepted       uint64 // frames, so the last link sequence
+	fromInc, toInc uint64 // session as seen by the sender
+	accepted       uint64 // number of accepted frames, which is also the last link sequence
 	openBytes      int
-	ackedBytes     int           // in the receiver's memory for sure and not delivered
-	moved          time.Duration // when a frame was acked last
+	ackedBytes     int           // acknowledged but not yet delivered
+	moved          time.Duration // time of the last acknowledgement
 
-	inFrom, inTo uint64 // at the receiver; inFrom 0: not known yet
+	inFrom, inTo uint64 // session as seen by the receiver; inFrom is zero if unknown
 	expected     uint64
 }
 
-// frameOverhead is what a frame weighs beyond its bytes, by fabric/sim.
+// frameOverhead is the per-frame queue overhead in fabric/sim, in bytes.
 const frameOverhead = 32
 
 func newLedger(c *cluster) ledger { return ledger{c: c, start: []int{0, 0}} }
@@ -72,7 +72,7 @@ func (l *ledger) book(from, to *member) *[fabric.Lanes]laneBook {
 	return row[to.rank]
 }
 
-// find returns the parcel of a frame for a member, or nil.
+// find returns the record of a frame for the given destination, or nil.
 func (l *ledger) find(stream uint64, to *member) *parcel {
 	if stream == 0 || stream+1 >= uint64(len(l.start)) {
 		return nil
@@ -89,7 +89,7 @@ func sum(patch, body []byte) uint32 {
 	return crc32.Update(crc32.Checksum(patch, castagnoli), castagnoli, body)
 }
 
-// watchedPort books what a node sends.
+// A watchedPort records a node's outgoing frames in the ledger.
 type watchedPort struct {
 	fabric.Port
 	n *node
@@ -103,8 +103,7 @@ func (c *cluster) portOf(n *node) fabric.Port {
 	return &watchedPort{p, n}
 }
 
-// Send books the batch before the port has it: its handler may be called from
-// within.
+// Send records the batch before passing it on, because the port may call its handler synchronously.
 func (w *watchedPort) Send(batch []fabric.Outgoing) error {
 	l := &w.n.c.checks.ledger
 	first := len(l.start) - 1
@@ -146,7 +145,7 @@ func (l *ledger) accept(p *parcel) {
 	l.bounded(p, b)
 }
 
-// watchedHandler books what a port has to say to a node.
+// A watchedHandler checks a port's callbacks against the ledger and forwards them to the node.
 type watchedHandler struct{ n *node }
 
 func (c *cluster) handlerOf(n *node) fabric.Handler {
@@ -182,7 +181,7 @@ func (w *watchedHandler) Resolve(settled []fabric.Resolution) {
 	w.n.Resolve(settled)
 }
 
-// Link: a session between two incarnations starts the numbers of frames anew.
+// Link resets the frame numbering when a session between new incarnations begins.
 func (w *watchedHandler) Link(peer fabric.MemberID, s fabric.LinkState) {
 	if s.Up {
 		l, to := &w.n.c.checks.ledger, w.n.c.member(peer)

@@ -2,7 +2,7 @@ package simulate
 
 import "fmt"
 
-// quiet drops what raft logs and keeps its panics.
+// quiet is a raft.Logger that discards messages but still panics on fatal errors.
 type quiet struct{}
 
 func (quiet) Debug(...any)            {}

@@ -13,16 +13,16 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// diskPlants are in runs whose members come back with less than they had.
+// diskPlants break the detection of and recovery from disk rollbacks.
 var diskPlants = []plant{
-	{checkD1, "a row says that its owner had more than it had", 3, remembering(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
-	{checkD1, "who came back with less does not say so", 3, remembering(func(s *wire.RollbackSection) { s.RolledBack, s.Previous, s.FenceTerm = false, wire.LogPosition{}, 0 })},
-	{checkD2, "members say that nothing is missing", 3, remembering(func(s *wire.RollbackSection) {
+	{checkD1, "a row overstates the log position", 3, remembering(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
+	{checkD1, "a rolled-back member does not announce it", 3, remembering(func(s *wire.RollbackSection) { s.RolledBack, s.Previous, s.FenceTerm = false, wire.LogPosition{}, 0 })},
+	{checkD2, "peers deny the rollback", 3, remembering(func(s *wire.RollbackSection) {
 		for i := range s.Answers {
 			s.Answers[i].FenceTerm = 0
 		}
 	}, checkD1)},
-	{checkD2, "leaders are answered that were elected before", 3, remembering(func(s *wire.RollbackSection) {
+	{checkD2, "a rolled-back member responds to leaders of lost terms", 3, remembering(func(s *wire.RollbackSection) {
 		s.Position.Term = 1
 		for i := range s.Answers {
 			if s.Answers[i].Previous.Term = 1; s.Answers[i].FenceTerm != 0 {
@@ -30,10 +30,10 @@ var diskPlants = []plant{
 			}
 		}
 	}, checkD1)},
-	{checkD2, "who forgot votes at once", 3, onDisks(func(_ *node, e engine) engine { return voter{e} })},
-	{checkD4, "heartbeats reach raft as they are", 3, onDisks(func(_ *node, e engine) engine { return trusting{e} })},
-	{checkD7, "a leader hands over to who forgot", 3, onDisks(func(_ *node, e engine) engine { return hasty7{e, true} })},
-	{checkD7, "a leader hands over again and again", 3, onDisks(func(_ *node, e engine) engine { return hasty7{e, false} })},
+	{checkD2, "a rolled-back member votes immediately", 3, onDisks(func(_ *node, e engine) engine { return voter{e} })},
+	{checkD4, "heartbeats reach raft with an unchecked commit index", 3, onDisks(func(_ *node, e engine) engine { return trusting{e} })},
+	{checkD7, "leadership is transferred to the rolled-back member", 3, onDisks(func(_ *node, e engine) engine { return hasty7{e, true} })},
+	{checkD7, "leadership is transferred repeatedly", 3, onDisks(func(_ *node, e engine) engine { return hasty7{e, false} })},
 }
 
 func onDisks(wrap func(n *node, e engine) engine, mute ...string) func(cfg *Config) {
@@ -42,7 +42,7 @@ func onDisks(wrap func(n *node, e engine) engine, mute ...string) func(cfg *Conf
 		for _, check := range mute {
 			cfg.hooks.mute[check] = true
 		}
-		cfg.hooks.schedule = func(faults []Fault) []Fault { // and members that crash, and have all they had
+		cfg.hooks.schedule = func(faults []Fault) []Fault { // add crashes without a rollback
 			for i := range 6 {
 				faults = append(faults, Fault{i, "crash", time.Duration(4+4*i) * time.Second, 100 * time.Millisecond})
 			}
@@ -51,12 +51,12 @@ func onDisks(wrap func(n *node, e engine) engine, mute ...string) func(cfg *Conf
 	}
 }
 
-// remembering alters what members say in their rows of disks.
+// alterRollbackSection plants a bug that modifies the rollback section of outgoing rows.
 func remembering(alter func(s *wire.RollbackSection), mute ...string) func(cfg *Config) {
 	return onDisks(func(_ *node, e engine) engine { return misled{e, alter} }, mute...)
 }
 
-// misled says something else of disks.
+// wrongRollbackSection is an engine that modifies the rollback section of its rows.
 type misled struct {
 	engine
 	alter func(s *wire.RollbackSection)
@@ -66,14 +66,14 @@ func (l misled) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fab
 	row, port, to, ok = altered(l.engine, now)
 	var s wire.RollbackSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
-		others := len(row.Sections) - len(s.AppendSection(nil, 0)) // it is the last one
+		others := len(row.Sections) - len(s.AppendSection(nil, 0)) // this section is the last one
 		l.alter(&s)
 		row.Sections = s.AppendSection(row.Sections[:others], 0)
 	}
 	return row, port, to, ok
 }
 
-// voter takes part in all votes, whatever it has forgotten.
+// alwaysVotes is an engine that takes part in all votes, even after a rollback.
 type voter struct{ engine }
 
 func isVoting(m *raftpb.Message) bool {
@@ -99,7 +99,7 @@ func (v voter) Send(now ordered.Instant, msgs []*raftpb.Message, dst []shipped.F
 	return dst
 }
 
-// trusting believes what heartbeats say.
+// uncheckedHeartbeats is an engine that leaves the commit index of received heartbeats unchanged.
 type trusting struct{ engine }
 
 func (t trusting) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
@@ -108,7 +108,7 @@ func (t trusting) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.M
 	return t.engine.Receive(now, from, m)
 }
 
-// hasty7 hands over as it should not: to the member that waits for it, or twice.
+// wrongTransfer is an engine that transfers leadership either to the rolled-back member or twice.
 type hasty7 struct {
 	engine
 	toWhoForgot bool

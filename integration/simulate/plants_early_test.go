@@ -15,9 +15,9 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// earlyPlants are in runs whose members learn of commits early, and ask majorities for reads.
+// earlyPlants break early commit and quorum reads.
 var earlyPlants = []plant{
-	{checkC1, "a row says more than is on disk", 3, onEarly(saying(func(_ *node, s *wire.EarlyCommitSection) {
+	{checkC1, "a row overstates the durable index", 3, onEarly(saying(func(_ *node, s *wire.EarlyCommitSection) {
 		if s.Disk.Term != 0 {
 			s.Disk.Index++
 		}
@@ -28,30 +28,30 @@ var earlyPlants = []plant{
 	{checkC1, "entries count before they are written", 3, onEarly(func(cfg *Config) {
 		cfg.hooks.persist = func(m *member, w *write) { m.node.eng.Stored(m.node.instant(), w.snapshot, w.entries) }
 	})},
-	{checkC1, "an accept of another term counts", 5, onEarly(func(cfg *Config) {
+	{checkC1, "an ack from another term counts", 5, onEarly(func(cfg *Config) {
 		onEngine(func(_ *node, e engine) engine { return &pairing{engine: e} })(cfg)
 		cfg.hooks.schedule, cfg.hooks.mute = minorities, map[string]bool{"R1": true}
 	})},
-	{checkC2, "a configuration is said to be newer than it is", 3, onEarly(func(cfg *Config) {
+	{checkC2, "the applied index of the configuration is overstated", 3, onEarly(func(cfg *Config) {
 		cfg.hooks.engine = func(_ *node, e engine) engine { return ahead{e} }
 		cfg.hooks.schedule = changes
 	})},
-	{checkC3, "a leader that is silent is taken for alive", 3, onEarly(func(cfg *Config) {
+	{checkC3, "a silent leader is considered alive", 3, onEarly(func(cfg *Config) {
 		cfg.hooks.member = func(c *shipped.Config) { c.RaftTimeout *= 1000 }
 		cfg.hooks.network = func(c *sim.Config) { c.Faults.Delay = 20 * time.Millisecond }
 		cfg.hooks.schedule = silences
 	})},
-	{checkC3, "leaders get answers that they did not ask for", 3, onEarly(onEngine(func(_ *node, e engine) engine { return unmarked{e} }))},
-	{checkC4, "a leader's reads do not wait for what it told", 3, onEarly(onEngine(func(n *node, e engine) engine { return impatient{e, n} }))},
-	{checkC4, "a leader's answers to others do not wait for that", 3, onEarly(func(cfg *Config) {
+	{checkC3, "responses to synthetic heartbeats reach the leader", 3, onEarly(onEngine(func(_ *node, e engine) engine { return unmarked{e} }))},
+	{checkC4, "reads at the leader ignore early commits", 3, onEarly(onEngine(func(n *node, e engine) engine { return impatient{e, n} }))},
+	{checkC4, "ReadIndex responses ignore early commits", 3, onEarly(func(cfg *Config) {
 		cfg.hooks.engine = func(_ *node, e engine) engine { return unheld{e} }
 	})},
-	{checkQ1, "answers from before a question count", 3, onEarly(saying(func(_ *node, s *wire.EarlyCommitSection) {
+	{checkQ1, "responses that predate a quorum read count", 3, onEarly(saying(func(_ *node, s *wire.EarlyCommitSection) {
 		for i := range s.PeerReads {
 			s.PeerReads[i].Seq++
 		}
 	}))},
-	{checkLive, "a majority names an index that never comes, and raft is not asked", 3, onEarly(onEngine(func(_ *node, e engine) engine { return dreamer{e} }))},
+	{checkLive, "a quorum read waits forever without falling back to raft", 3, onEarly(onEngine(func(_ *node, e engine) engine { return dreamer{e} }))},
 }
 
 func onEarly(put func(cfg *Config)) func(cfg *Config) {
@@ -61,7 +61,7 @@ func onEarly(put func(cfg *Config)) func(cfg *Config) {
 	}
 }
 
-// saying alters what members say in their rows.
+// alterEarlySection plants a bug that modifies the early-commit section of outgoing rows.
 func saying(alter func(n *node, s *wire.EarlyCommitSection)) func(cfg *Config) {
 	return onEngine(func(n *node, e engine) engine { return boaster{e, n, alter} })
 }
@@ -76,14 +76,14 @@ func (l boaster) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	row, port, to, ok = l.engine.NextRow(now)
 	var s wire.EarlyCommitSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
-		others := len(row.Sections) - len(s.AppendSection(nil)) // it is the last one
+		others := len(row.Sections) - len(s.AppendSection(nil)) // this section is the last one
 		l.alter(l.n, &s)
 		row.Sections = s.AppendSection(bytes.Clone(row.Sections[:others]))
 	}
 	return row, port, to, ok
 }
 
-// ahead says that more is applied than is.
+// overstatedApplied is an engine that receives too high an applied index.
 type ahead struct{ engine }
 
 func (a ahead) Configured(now ordered.Instant, m election.Members) {
@@ -91,10 +91,11 @@ func (a ahead) Configured(now ordered.Instant, m election.Members) {
 	a.engine.Configured(now, m)
 }
 
-// changes replaces a member.
+// replaceMember returns a schedule with one membership change.
 func changes([]Fault) []Fault { return []Fault{{0, "membership", 4 * time.Second, time.Second}} }
 
-// silences have leaders end while a disk hangs: what is written after that is the first to be known for so long.
+// crashDuringStall returns a schedule that crashes leaders while a disk is stalled. The stalled
+// write then completes long after the leader's last message.
 func silences([]Fault) (faults []Fault) {
 	for i := range 6 {
 		at := time.Duration(4+4*i) * time.Second
@@ -103,7 +104,7 @@ func silences([]Fault) (faults []Fault) {
 	return faults
 }
 
-// unmarked has raft's answer look like one to the leader's own heartbeat.
+// unmarked is an engine whose synthetic heartbeats are indistinguishable from the leader's own.
 type unmarked struct{ engine }
 
 func (u unmarked) Take() shipped.Output {
@@ -116,7 +117,7 @@ func (u unmarked) Take() shipped.Output {
 	return out
 }
 
-// impatient answers reads at the leader when raft has confirmed them.
+// prematureReads is an engine that completes reads at the leader as soon as raft confirms them.
 type impatient struct {
 	engine
 	n *node
@@ -129,7 +130,8 @@ func (i impatient) ReadStep(now ordered.Instant, r *shipped.Read, applied uint64
 	return i.engine.ReadStep(now, r, applied)
 }
 
-// unheld has all reads go by the leader, and its answers to others leave as raft made them.
+// prematureReadIndex is an engine that sends all reads to the leader and forwards its ReadIndex
+// responses without delay.
 type unheld struct{ engine }
 
 func (u unheld) BeginRead(now ordered.Instant, _ bool) shipped.Read {
@@ -150,7 +152,7 @@ func (u unheld) Send(now ordered.Instant, msgs []*raftpb.Message, dst []shipped.
 	return dst
 }
 
-// dreamer has majorities name what nobody has.
+// unreachableReadIndex is an engine whose quorum reads wait for an index that is never reached.
 type dreamer struct{ engine }
 
 func (d dreamer) Take() shipped.Output {

@@ -67,8 +67,8 @@ func (b blind) Ready(now ordered.Instant, rd *raft.Ready) {
 	b.engine.Ready(now, &without)
 }
 
-// TestPutsAtSurvivingMembersOutliveTheLeader expects an answer to every put, unless the member
-// that was asked has crashed. Without retries the same schedule loses some.
+// With retries, every put must succeed across leader changes. Without retries, the same schedule
+// loses some.
 func TestPutsAtSurvivingMembersOutliveTheLeader(t *testing.T) {
 	unanswered := func(retries bool) (n int) {
 		for seed := range uint64(3) {
@@ -93,6 +93,6 @@ func TestPutsAtSurvivingMembersOutliveTheLeader(t *testing.T) {
 		return n
 	}
 	if with, without := unanswered(true), unanswered(false); with != 0 || without == 0 {
-		t.Errorf("%d puts were not answered with retries and %d without, want none and some", with, without)
+		t.Errorf("%d puts timed out with retries and %d without, want none and some", with, without)
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// plant is a bug that a check must see in one of a few seeds.
+// A plant is a planted bug that the named check must catch within plantSeeds seeds.
 type plant struct {
 	check, name string
 	members     int
@@ -29,7 +29,7 @@ type plant struct {
 
 const plantSeeds = 12
 
-// run returns the first report in which the check complains, or nil.
+// run returns the first report in which the check fails, or nil.
 func (p *plant) run(t *testing.T) *Report {
 	for seed := range uint64(plantSeeds) {
 		cfg := Config{Seed: seed + 1, Members: p.members, Duration: 40 * time.Second, Proposals: 1, MinFaults: -1}
@@ -45,22 +45,22 @@ func (p *plant) run(t *testing.T) *Report {
 }
 
 var plants = []plant{
-	{"F1", "two frames change places", 3, onHandler(func(h *badHandler) { h.swap = true })},
-	{"F1", "a frame comes twice", 3, onHandler(func(h *badHandler) { h.twice = true })},
+	{"F1", "two frames are swapped", 3, onHandler(func(h *badHandler) { h.swap = true })},
+	{"F1", "a frame is delivered twice", 3, onHandler(func(h *badHandler) { h.twice = true })},
 	{"F1", "a frame is dropped and no gap reported", 3, onHandler(func(h *badHandler) { h.drop = true })},
 	{"F1", "a frame is altered", 3, onHandler(func(h *badHandler) { h.alter = true })},
 	{"F2", "a ticket never resolves", 3, onHandler(func(h *badHandler) { h.swallow = true })},
 	{"F2", "a ticket resolves twice", 3, onHandler(func(h *badHandler) { h.again = true })},
-	{"F2", "what was lost is called acked", 3, onHandler(func(h *badHandler) { h.lie = true })},
-	{"F3", "without credit the port queues on its own", 3, crowded(func(cfg *Config) {
+	{"F2", "a lost frame is reported as acked", 3, onHandler(func(h *badHandler) { h.lie = true })},
+	{"F3", "the port ignores flow control", 3, crowded(func(cfg *Config) {
 		cfg.hooks.port = func(_ *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port { return hoarder{p} }
 	})},
-	{"R1", "newest term with greatest index", 5, func(cfg *Config) {
+	{"R1", "an ack pairs the newest term with the highest index ever", 5, func(cfg *Config) {
 		onEngine(func(_ *node, e engine) engine { return &pairing{engine: e} })(cfg)
 		cfg.hooks.schedule = minorities
 	}},
-	{"R1", "an ack of one more than was written", 3, onEngine(func(_ *node, e engine) engine { return oneMore{e} })},
-	{checkLeader, "rejected votes are taken for granted", 5, func(cfg *Config) {
+	{"R1", "an ack exceeds the written index by one", 3, onEngine(func(_ *node, e engine) engine { return oneMore{e} })},
+	{checkLeader, "rejected votes count as granted", 5, func(cfg *Config) {
 		onEngine(func(_ *node, e engine) engine { return forger{e} })(cfg)
 		cfg.hooks.schedule = splits
 	}},
@@ -69,54 +69,54 @@ var plants = []plant{
 			w.hard = &raftpb.HardState{Term: new(uint64(firstTerm)), Commit: w.hard.Commit}
 		}
 	}, checkLog, checkDurable)},
-	{checkLog, "an entry changes on its way to the disk", 3, onPersist(func(m *member, w *write) {
+	{checkLog, "an entry is corrupted before it is written", 3, onPersist(func(m *member, w *write) {
 		if m.id == 2 && len(w.entries) > 0 {
 			w.entries = slices.Clone(w.entries)
 			w.entries[0] = proto.CloneOf(w.entries[0])
 			w.entries[0].Data = append([]byte{1}, w.entries[0].Data...)
 		}
 	})},
-	{checkDurable, "answers leave before they are on disk", 3, func(cfg *Config) {
+	{checkDurable, "responses are sent before the write is durable", 3, func(cfg *Config) {
 		cfg.hooks.hasty = func(*member) bool { return true }
 	}},
-	{checkComplete, "the disk says it has what it has not", 3, onPersist(func(_ *member, w *write) {
+	{checkComplete, "the disk drops synced entries", 3, onPersist(func(_ *member, w *write) {
 		w.entries = nil
 		if w.hard != nil {
 			w.hard.Commit = new(uint64(firstIndex))
 		}
 	}, checkDurable, checkVotes, checkLog, checkMachine)},
-	{checkMachine, "one member applies something else", 3, func(cfg *Config) {
+	{checkMachine, "one member applies a different command", 3, func(cfg *Config) {
 		cfg.hooks.apply = func(m *member, index uint64, cmd *command) {
 			if m.id == 3 && index%64 == 0 {
 				cmd.key = (cmd.key + 1) % keys
 			}
 		}
 	}},
-	{checkLinear, "reads are answered from what a member has", 3, func(cfg *Config) {
+	{checkLinear, "reads are served from local state", 3, func(cfg *Config) {
 		cfg.hooks.stale = func(*member) bool { return true }
 	}},
-	{checkLinear, "a put is answered and forgotten by all", 3, func(cfg *Config) {
+	{checkLinear, "an acknowledged put is lost on all members", 3, func(cfg *Config) {
 		cfg.hooks.apply = func(_ *member, index uint64, cmd *command) {
 			if index%128 == 0 {
 				cmd.key = (cmd.key + 1) % keys
 			}
 		}
 	}},
-	{"E1", "two members do not wait for anybody's word", 5, onElections(func(n *node, e engine) engine { return rebel{e, n} })},
-	{"E2", "rejected votes are taken for granted", 5, onElections(func(_ *node, e engine) engine { return forger{e} })},
-	{"E2", "leases for reads beside forced campaigns", 3, func(cfg *Config) {
+	{"E1", "two members campaign without endorsements", 5, onElections(func(n *node, e engine) engine { return rebel{e, n} })},
+	{"E2", "rejected votes count as granted", 5, onElections(func(_ *node, e engine) engine { return forger{e} })},
+	{"E2", "lease-based reads are combined with forced campaigns", 3, func(cfg *Config) {
 		onElections(nil)(cfg)
 		cfg.hooks.raft = func(rc *raft.Config) { rc.ReadOnlyOption = raft.ReadOnlyLeaseBased }
 		cfg.hooks.schedule = minorities
 	}},
-	{"E3", "what was held is never released", 3, onElections(func(_ *node, e engine) engine { return keeper{e} })},
-	{"E3", "an arbiter holds for longer than is said", 3, func(cfg *Config) {
+	{"E3", "held messages are never released", 3, onElections(func(_ *node, e engine) engine { return keeper{e} })},
+	{"E3", "an arbiter holds messages for too long", 3, func(cfg *Config) {
 		onElections(nil)(cfg)
 		cfg.hooks.member = func(c *shipped.Config) { c.Elections.Hold *= 3 }
 	}},
-	{"E4", "a row names another nominee", 3, onElections(func(n *node, e engine) engine { return &turncoat{engine: e, id: n.m.id} })},
-	{checkElections, "a row says that a term falls", 3, onElections(func(_ *node, e engine) engine { return &forgetful{engine: e} })},
-	{checkB1, "a barrier falls", 3, onViews(func(cfg *Config) {
+	{"E4", "a row endorses a second nominee", 3, onElections(func(n *node, e engine) engine { return &turncoat{engine: e, id: n.m.id} })},
+	{checkElections, "the term in a row decreases", 3, onElections(func(_ *node, e engine) engine { return &forgetful{engine: e} })},
+	{checkB1, "a barrier decreases", 3, onViews(func(cfg *Config) {
 		calls := 0
 		cfg.hooks.barrier = func(_ *node, s fabric.Timestamp) fabric.Timestamp {
 			if calls++; calls%100 == 0 {
@@ -140,7 +140,7 @@ var plants = []plant{
 			return n.m.id != 2 || e.View != nil || calls%5 != 0
 		}
 	})},
-	{checkO2, "what was sent is altered", 3, onViews(func(cfg *Config) {
+	{checkO2, "a payload is altered", 3, onViews(func(cfg *Config) {
 		cfg.hooks.told = func(n *node, e *ordered.Event) bool {
 			if n.m.id == 2 && e.View == nil && len(e.Body) > 0 {
 				e.Body = append(slices.Clone(e.Body), 1)
@@ -148,7 +148,7 @@ var plants = []plant{
 			return true
 		}
 	})},
-	{checkO2, "what nobody sent is delivered", 3, onViews(func(cfg *Config) {
+	{checkO2, "a frame is delivered that was never sent", 3, onViews(func(cfg *Config) {
 		cfg.hooks.told = func(_ *node, e *ordered.Event) bool {
 			if e.View == nil {
 				e.Seq += 1000
@@ -156,7 +156,7 @@ var plants = []plant{
 			return true
 		}
 	})},
-	{checkO3, "agreed is called safe", 5, onViews(func(cfg *Config) {
+	{checkO3, "agreed delivery is reported as safe", 5, onViews(func(cfg *Config) {
 		cfg.hooks.told = func(_ *node, e *ordered.Event) bool {
 			if e.View == nil {
 				e.Class, e.Safe = fabric.ClassSafe, true
@@ -164,7 +164,7 @@ var plants = []plant{
 			return true
 		}
 	})},
-	{checkV1, "a member installs another value", 3, onViews(func(cfg *Config) {
+	{checkV1, "a member installs a different view", 3, onViews(func(cfg *Config) {
 		cfg.hooks.told = func(n *node, e *ordered.Event) bool {
 			if n.m.id == 3 && e.View != nil {
 				in, v := *e.View, *e.View.View
@@ -174,25 +174,25 @@ var plants = []plant{
 			return true
 		}
 	})},
-	{checkV2, "a member saves no votes from some time on", 3, onViews(func(cfg *Config) {
+	{checkV2, "a member stops persisting view votes", 3, onViews(func(cfg *Config) {
 		cfg.hooks.engine = func(n *node, e engine) engine { return amnesiac{e, n} }
 	})},
-	{checkLive, "from some time on nothing is sent", 3, func(cfg *Config) {
+	{checkLive, "all members stop sending", 3, func(cfg *Config) {
 		cfg.hooks.port = func(c *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port { return mute{p, c} }
 	}},
 }
 
-// onEngine plants around what members run.
+// onEngine plants a bug by wrapping the engine.
 func onEngine(wrap func(n *node, e engine) engine) func(cfg *Config) {
 	return func(cfg *Config) { cfg.hooks.engine = wrap }
 }
 
-// onElections does so in runs with arbiters, and more elections.
+// onElections wraps the engine in runs with arbiters and extra failovers.
 func onElections(wrap func(n *node, e engine) engine) func(cfg *Config) {
 	return func(cfg *Config) { cfg.Elections, cfg.hooks.engine, cfg.Failovers = election.On, wrap, 6 }
 }
 
-// onViews plants in runs with views.
+// onViews plants a bug in runs with ordered delivery.
 func onViews(put func(cfg *Config)) func(cfg *Config) {
 	return func(cfg *Config) {
 		cfg.Relays, cfg.Ordered, cfg.Elections = true, true, election.On
@@ -200,8 +200,8 @@ func onViews(put func(cfg *Config)) func(cfg *Config) {
 	}
 }
 
-// rebel campaigns when an election starts, if it is one of two, and gives its
-// raft every vote request at once.
+// unendorsedCampaigns is an engine that makes members 1 and 2 campaign as soon as an election
+// starts. It never holds vote requests.
 type rebel struct {
 	engine
 	n *node
@@ -221,7 +221,7 @@ func (r rebel) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Mess
 	return m.GetType() == raftpb.MsgVote || r.engine.Receive(now, from, m)
 }
 
-// keeper keeps what it should release.
+// neverReleases is an engine that never releases held messages.
 type keeper struct{ engine }
 
 func (k keeper) Take() shipped.Output {
@@ -230,7 +230,7 @@ func (k keeper) Take() shipped.Output {
 	return out
 }
 
-// amnesiac saves no votes on views from some time on.
+// unsavedVotes is an engine that makes member 2 stop persisting view votes after 20 seconds.
 type amnesiac struct {
 	engine
 	n *node
@@ -244,14 +244,14 @@ func (a amnesiac) Take() shipped.Output {
 	return out
 }
 
-// altered is the next row, with sections that may be written to.
+// altered returns the engine's next row with a writable copy of its sections.
 func altered(e engine, now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = e.NextRow(now)
 	row.Sections = bytes.Clone(row.Sections)
 	return row, port, to, ok
 }
 
-// turncoat endorses itself in every other row.
+// doubleEndorser is an engine that makes member 3 endorse itself in every other row.
 type turncoat struct {
 	engine
 	id   fabric.MemberID
@@ -268,7 +268,7 @@ func (c *turncoat) NextRow(now ordered.Instant) (row fabric.Row, port int, to []
 	return row, port, to, ok
 }
 
-// forgetful claims the first term, and nobody in it, in every hundredth row.
+// decreasingTerm is an engine that clears the term and leader in every hundredth row.
 type forgetful struct {
 	engine
 	rows int
@@ -297,7 +297,7 @@ func onHandler(set func(h *badHandler)) func(cfg *Config) {
 	}
 }
 
-// onPersist plants in what is written; power is lost often, so that it shows.
+// onPersist plants a bug in the write path, with frequent crashes and power losses to expose it.
 func onPersist(h func(m *member, w *write), mute ...string) func(cfg *Config) {
 	return func(cfg *Config) {
 		cfg.hooks.persist = h
@@ -318,7 +318,7 @@ func onPersist(h func(m *member, w *write), mute ...string) func(cfg *Config) {
 	}
 }
 
-// crowded has large entries, small queues, and members that take nothing.
+// congested configures large entries, small queues and blocked handlers.
 func crowded(more func(cfg *Config)) func(cfg *Config) {
 	return func(cfg *Config) {
 		cfg.hooks.size = 16 << 10
@@ -333,7 +333,7 @@ func crowded(more func(cfg *Config)) func(cfg *Config) {
 	}
 }
 
-// splits leave no leader for long, again and again.
+// splits returns a schedule of repeated leader crashes on a lossy, slow network.
 func splits([]Fault) (faults []Fault) {
 	for i := range 6 {
 		faults = append(faults, Fault{2 * i, "loss", time.Duration(4+4*i) * time.Second, 3500 * time.Millisecond},
@@ -343,7 +343,8 @@ func splits([]Fault) (faults []Fault) {
 	return faults
 }
 
-// minorities lets a leader write to a minority until another is elected.
+// minorities returns a schedule that repeatedly isolates the leader in a minority until it is
+// replaced.
 func minorities([]Fault) (faults []Fault) {
 	for i := range 8 {
 		faults = append(faults, Fault{i, "split", time.Duration(4+4*i) * time.Second, time.Duration(1600+100*i) * time.Millisecond})
@@ -351,7 +352,7 @@ func minorities([]Fault) (faults []Fault) {
 	return faults
 }
 
-// badHandler breaks what a port says to its member, every so often.
+// A badHandler periodically corrupts the callbacks from a port to its member.
 type badHandler struct {
 	fabric.Handler
 	swap, twice, drop, alter, swallow, again, lie bool
@@ -405,7 +406,7 @@ func (h *badHandler) Resolve(settled []fabric.Resolution) {
 	}
 }
 
-// hoarder takes what its port refuses for want of credit.
+// unboundedPort is a port that accepts frames even when it has no flow-control credit.
 type hoarder struct{ fabric.Port }
 
 func (h hoarder) Send(batch []fabric.Outgoing) error {
@@ -421,7 +422,7 @@ func (h hoarder) Send(batch []fabric.Outgoing) error {
 	return se
 }
 
-// mute sends nothing from its 20th second on.
+// mutedPort is a port that refuses all frames after 20 seconds.
 type mute struct {
 	fabric.Port
 	c *cluster
@@ -440,10 +441,11 @@ func (m mute) Send(batch []fabric.Outgoing) error {
 	return se
 }
 
-// Where in a row's sections the ack has its index (see internal/wire/row.go).
+// ackIndex is the offset of the acknowledged index in a row's sections (see internal/wire/row.go).
 const ackIndex = 8 + 16
 
-// pairing says the newest term with the greatest index ever.
+// mismatchedAck is an engine whose acks pair the newest term with the highest index ever
+// acknowledged.
 type pairing struct {
 	engine
 	greatest uint64
@@ -459,7 +461,7 @@ func (w *pairing) NextRow(now ordered.Instant) (row fabric.Row, port int, to []f
 	return row, port, to, ok
 }
 
-// oneMore acks an index that was not written.
+// oneMore is an engine that acknowledges one index more than was written.
 type oneMore struct{ engine }
 
 func (w oneMore) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
@@ -471,7 +473,7 @@ func (w oneMore) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 	return row, port, to, ok
 }
 
-// forger makes grants of rejections.
+// forgedVotes is an engine that turns rejected votes into granted ones.
 type forger struct{ engine }
 
 func (f forger) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {

@@ -10,23 +10,24 @@ import (
 	shipped "github.com/raftdv/dv/internal/engine"
 )
 
-// read is a get that waits for an answer.
+// A read is a pending get.
 type read struct {
 	shipped.Read
 	call    *call
-	tries   uint64        // how often raft was asked anew
-	againAt time.Duration // raft is asked the same again then; 0: it is not
+	tries   uint64        // number of distinct ReadIndex requests
+	againAt time.Duration // when to repeat the ReadIndex request; zero for never
 }
 
-// readAgain is how long etcd waits for a read index until it asks again.
+// readAgain is the interval at which etcd repeats an unanswered ReadIndex request.
 const readAgain = 500 * time.Millisecond
 
-// context names a read and its try to raft.
+// context returns the ReadIndex context that identifies the read and its current attempt.
 func (r *read) context() []byte {
 	return binary.LittleEndian.AppendUint64(nil, r.call.number|(r.tries-1)<<48)
 }
 
-// read begins a linearizable read; false: there is nobody to ask.
+// read starts a linearizable read. It returns false if there is no leader and no quorum read is
+// possible.
 func (n *node) read(call *call) bool {
 	r := &read{Read: n.eng.BeginRead(n.instant(), n.leads), call: call}
 	if n.lead == raft.None && r.Question == 0 {
@@ -49,13 +50,13 @@ func (n *node) readStates(states []raft.ReadState) {
 			r := n.reads[i]
 			r.Raft(rs.Index)
 			r.againAt = 0
-			n.reads = append(slices.Delete(n.reads, i, i+1), r) // answered in this order
+			n.reads = append(slices.Delete(n.reads, i, i+1), r) // complete reads in response order
 		}
 	}
 	n.stepReads()
 }
 
-// majority takes what a majority has answered.
+// majority applies the result of a quorum read to the reads that wait for it.
 func (n *node) majority(answer shipped.ReadIndex) {
 	for _, r := range n.reads {
 		if r.Question != 0 && r.Question <= answer.Question {
@@ -65,7 +66,7 @@ func (n *node) majority(answer shipped.ReadIndex) {
 	n.stepReads()
 }
 
-// stepReads does what reads need next, and answers those that are done.
+// stepReads advances all pending reads and completes those that are ready.
 func (n *node) stepReads() {
 	if len(n.reads) == 0 {
 		return
@@ -103,7 +104,7 @@ func (n *node) stepReads() {
 	}
 }
 
-// wakeReads has stepReads called at a time of the member's clock; 0: not at all.
+// wakeReads schedules stepReads for the given local time. It does nothing if at is zero.
 func (n *node) wakeReads(at time.Duration) {
 	if at == 0 || n.readsAt != 0 && n.readsAt <= at {
 		return

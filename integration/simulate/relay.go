@@ -7,33 +7,33 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Relays are connections that pass other members: streams that keep their order and lose nothing while
-// there is a way, and end when there is none.
+// A relay is modeled as an ordered, lossless stream through other members. It stays up while a path
+// exists and fails when none does.
 
 const (
-	// handshake is how long a connection takes to be there, lookEvery how often its way is looked
-	// at, relayLinger how long it is kept after it is needed no more.
+	// handshake is the time to establish a relay connection. lookEvery is the interval at which its
+	// path is checked. relayLinger is how long an unneeded connection stays open.
 	handshake   = 5 * time.Millisecond
 	lookEvery   = 50 * time.Millisecond
 	relayLinger = 2 * time.Second
 )
 
-// relayed is one end of such a connection.
+// A relayEnd is one end of a relay connection.
 type relayed struct {
 	n, to   *node
 	up      bool
-	sent    []fabric.Resolution // what the peer has not acknowledged
-	arrival time.Duration       // of the last thing sent
-	needed  time.Duration       // when it was last
+	sent    []fabric.Resolution // unacknowledged frames
+	arrival time.Duration       // arrival time of the last frame or row sent
+	needed  time.Duration       // last time at which the connection was needed
 }
 
-// relayPort is a node's port for them.
+// A relayPort is a node's port for relay connections.
 type relayPort struct {
 	n    *node
 	ends map[*node]*relayed
 }
 
-// relay has a connection to a peer opened, if that is wanted.
+// relay opens a relay connection to peer if the engine needs one.
 func (n *node) relay(peer fabric.MemberID) {
 	r, ok := n.eng.Reach(peer)
 	m := n.c.member(peer)
@@ -45,7 +45,7 @@ func (n *node) relay(peer fabric.MemberID) {
 	n.c.net.After(handshake+4*n.c.base.Delay, func() { a.look(b) })
 }
 
-// wanted: an end needs the connection, or did so a moment ago.
+// wanted reports whether this end needs the connection or needed it within relayLinger.
 func (e *relayed) wanted() bool {
 	now := e.n.c.net.Now()
 	if r, _ := e.n.eng.Reach(e.to.m.id); r.Apart {
@@ -54,7 +54,7 @@ func (e *relayed) wanted() bool {
 	return now-e.needed < relayLinger
 }
 
-// look has both ends know whether there is a way, until nobody wants the connection.
+// look periodically updates the link state at both ends, until neither needs the connection.
 func (e *relayed) look(o *relayed) {
 	c := e.n.c
 	lives := e.n.m.node == e.n && !e.n.m.dead && o.n.m.node == o.n && !o.n.m.dead
@@ -86,7 +86,7 @@ func (e *relayed) set(up bool) {
 	e.n.link(e.to.m.id, relayRoute, fabric.LinkState{Up: up, Incarnation: e.to.inc})
 }
 
-// way reports whether what one member sends gets to another by way of others.
+// hasRelayPath reports whether from can reach to through other members.
 func (c *cluster) way(from, to *member) bool {
 	seen, next := map[*member]bool{from: true}, []*member{from}
 	for len(next) > 0 {
@@ -107,7 +107,7 @@ func (c *cluster) way(from, to *member) bool {
 	return false
 }
 
-// pass has something arrive at the other end, after what was sent before it.
+// pass schedules arrive at the other end, after everything that was sent earlier.
 func (e *relayed) pass(arrive func()) {
 	c := e.n.c
 	e.arrival = max(e.arrival, c.net.Now()+2*c.base.Delay)
@@ -139,7 +139,7 @@ func (p *relayPort) Send(batch []fabric.Outgoing) error {
 			e.pass(func() {
 				e.to.deliver(p.n.m.id, []fabric.Frame{f}, relayRoute)
 				p.n.sim.After(2*p.n.c.base.Delay, func() {
-					if e.up && len(e.sent) > 0 { // acks keep the order
+					if e.up && len(e.sent) > 0 { // acknowledgements arrive in order
 						e.sent = e.sent[1:]
 						p.n.Resolve([]fabric.Resolution{r})
 					}

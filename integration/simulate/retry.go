@@ -14,7 +14,7 @@ func (m *member) retries() bool {
 	return m.c.cfg.Retries && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
 }
 
-// proposalID returns the number of the put in an entry, or 0 if it is none.
+// proposalID returns the number of the put in an entry, or 0 if the entry is not a put.
 func proposalID(e *raftpb.Entry) uint64 {
 	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) == 0 {
 		return 0
@@ -43,8 +43,8 @@ func (n *node) attempt(p *proposal) bool {
 	return true
 }
 
-// handAttempt gives raft a peer's attempt. Like the transport, a member that was paused first reads
-// what else has arrived, so raft may have moved to a later term by then.
+// offerAttempt passes a peer's attempt to raft. As in the transport, a member that was paused first
+// processes its other pending input, so raft may have moved to a later term by then.
 func (n *node) handAttempt(from fabric.MemberID, m *raftpb.Message) {
 	wait := n.eng.CaughtUp(n.instant()) - n.m.clock()
 	if wait <= 0 {
@@ -57,8 +57,8 @@ func (n *node) handAttempt(from fabric.MemberID, m *raftpb.Message) {
 	})
 }
 
-// retry makes another attempt until the call's timeout. It does so even if the call was answered,
-// as a program may be slow to cancel its context.
+// retry makes another attempt until the call's timeout. It does so even if the call has completed,
+// because an application may be slow to cancel its context.
 func (n *node) retry(lost shipped.LostAttempt) {
 	p, pause := lost.Tag.(*proposal), shipped.RetryPause
 	switch lost.Reason {
@@ -83,7 +83,7 @@ type onceCheck map[uint64]uint64
 
 func (k onceCheck) applied(n *node, number, index uint64) {
 	if first, ok := k[number]; ok && first != index {
-		n.c.fail(checkX1, "%s applies put %d at index %d, and it was committed at index %d", n.m.id, number, index, first)
+		n.c.fail(checkX1, "%s applies put %d at index %d, but it was already committed at index %d", n.m.id, number, index, first)
 	}
 	k[number] = index
 }

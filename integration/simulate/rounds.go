@@ -6,8 +6,8 @@ import "go.etcd.io/raft/v3/raftpb"
 // was delivered (protocol §6.4); an election ends with a leader of a new term.
 type rounds struct {
 	asked map[ballot]bool
-	term  uint64 // the highest that was led
-	since int    // rounds since then
+	term  uint64 // highest term that had a leader
+	since int    // rounds since that term's election
 }
 
 func (r *rounds) init() { r.asked = map[ballot]bool{} }

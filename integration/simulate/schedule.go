@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// Fault is one thing that goes wrong, with the number by which Config.Only
-// names it. What it strikes is drawn when it does, from randomness of its own:
-// leaving out other faults does not change that.
+// A Fault is one entry in a schedule. Config.Only refers to it by Number. Its targets are chosen
+// when it starts, from its own random stream, so omitting other faults does not change its random
+// choices.
 type Fault struct {
 	Number int
 	Kind   string
@@ -17,28 +17,28 @@ type Fault struct {
 	For    time.Duration
 }
 
-// String is one line of a schedule.
+// String formats the fault as one line of a schedule.
 func (f Fault) String() string {
 	return fmt.Sprintf("%3d  %-16s at %-10v for %v", f.Number, f.Kind, f.At.Round(time.Millisecond), f.For.Round(time.Millisecond))
 }
 
-// kind is one kind of fault. start returns how to end it, or nil if it cannot
-// strike now: there is nobody to strike. It takes a cluster of some members.
+// A kind is a type of fault that requires a cluster of at least the given number of members. start
+// injects the fault and returns a function that ends it, or nil if there is no suitable target.
 type kind struct {
 	name    string
 	members int
 	start   func(s *strike) (end func())
 }
 
-// strike is a fault that strikes.
+// An injection is a fault that is being injected into a cluster.
 type strike struct {
 	Fault
 	c   *cluster
 	rng *rand.Rand
 }
 
-// kinds are all kinds of faults, with the same odds. docs/research/simulator.md has
-// their sources.
+// kinds lists the faults of the regular schedule, which are equally likely.
+// docs/research/simulator.md cites their sources.
 var kinds = []kind{
 	{"crash", 1, crash},
 	{"crash-leader", 1, crashLeader},
@@ -67,10 +67,10 @@ var kinds = []kind{
 	{"transfer", 1, transfer},
 }
 
-// failovers come by Config.Failovers, not by lot.
+// failovers is scheduled by Config.Failovers and is not part of the regular schedule.
 var failovers = kind{"failover", 2, failoverFault}
 
-// Kinds names all kinds of faults that are drawn.
+// Kinds returns the names of the faults in the regular schedule.
 func Kinds() (names []string) {
 	for _, k := range kinds {
 		names = append(names, k.name)
@@ -81,11 +81,11 @@ func Kinds() (names []string) {
 const (
 	leastFaults = 8
 	mostFaults  = 14
-	// faultFree is how long the cluster has in the beginning to elect.
+	// faultFree is the initial period in which the cluster elects its first leader.
 	faultFree = 3 * time.Second
 )
 
-// schedule draws the faults of a seed; all are over by end.
+// schedule returns the random faults of a seed. The regular faults end by the given time.
 func (c *cluster) schedule(end time.Duration) []Fault {
 	rng := stream(c.cfg.Seed, streamSchedule)
 	var faults []Fault
@@ -121,7 +121,7 @@ func only(faults []Fault, numbers []int) (kept []Fault) {
 	return kept
 }
 
-// strike puts a schedule into effect.
+// inject schedules the start and end of each fault.
 func (c *cluster) strike(faults []Fault) {
 	healed := time.Duration(0)
 	for _, f := range faults {
@@ -129,19 +129,19 @@ func (c *cluster) strike(faults []Fault) {
 		s := &strike{f, c, stream(c.cfg.Seed, streamFault+uint64(f.Number))}
 		c.net.At(f.At, func() {
 			if c.net.Now() < c.sparedUntil {
-				c.trace("%s waits for another time", f.Kind)
+				c.trace("%s is skipped during rollback recovery", f.Kind)
 				return
 			}
 			end := s.begin()
 			if end == nil {
-				c.trace("%s finds nobody", f.Kind)
+				c.trace("%s has no suitable target", f.Kind)
 				return
 			}
 			c.report.Faults[f.Kind]++
 			c.ongoing[f.Kind]++
 			c.checks.polls.begins(f.Kind)
 			c.net.At(f.At+f.For, func() {
-				c.trace("%s is over", f.Kind)
+				c.trace("%s ends", f.Kind)
 				c.ongoing[f.Kind]--
 				end()
 				c.checks.polls.ends(f.Kind)
@@ -171,10 +171,10 @@ func kindOf(name string) *kind {
 			}
 		}
 	}
-	panic("simulate: no fault is called " + name)
+	panic("simulate: unknown fault " + name)
 }
 
-// alive are the members that run, in order.
+// alive returns the members that are neither dead nor paused, in order.
 func (s *strike) alive() (ms []*member) {
 	for _, m := range s.c.members {
 		if !m.dead && m.paused == 0 {
@@ -184,7 +184,7 @@ func (s *strike) alive() (ms []*member) {
 	return ms
 }
 
-// anyone draws one that runs, or nil.
+// anyone returns a random running member, or nil.
 func (s *strike) anyone() *member { return s.pick(s.alive()) }
 
 func (s *strike) pick(ms []*member) *member {
@@ -194,7 +194,7 @@ func (s *strike) pick(ms []*member) *member {
 	return ms[s.rng.IntN(len(ms))]
 }
 
-// leaderOr is the leader if there is one, else anybody who runs.
+// leaderOr returns the leader if one is running, and otherwise a random running member.
 func (s *strike) leaderOr() *member {
 	if m := s.c.leader(); m != nil && m.paused == 0 {
 		return m
@@ -202,7 +202,7 @@ func (s *strike) leaderOr() *member {
 	return s.anyone()
 }
 
-// leaderOrAnyone is the leader half of the time.
+// leaderOrAnyone returns the leader half of the time, and otherwise a random running member.
 func (s *strike) leaderOrAnyone() *member {
 	if s.rng.IntN(2) == 0 {
 		return s.leaderOr()
@@ -210,7 +210,7 @@ func (s *strike) leaderOrAnyone() *member {
 	return s.anyone()
 }
 
-// shuffled are the members of the cluster, dead or alive, the leader first.
+// shuffled returns the members, including dead ones, in random order with the leader first.
 func (s *strike) shuffled() []*member {
 	var ms []*member
 	for _, m := range s.c.members {

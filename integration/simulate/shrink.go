@@ -4,14 +4,13 @@ import (
 	"slices"
 )
 
-// maxShrinkRuns bounds how often Shrink runs a seed.
+// maxShrinkRuns limits the number of runs in one call to Shrink.
 const maxShrinkRuns = 200
 
-// Shrink looks for a smaller schedule on which a seed still fails in the check
-// in which it failed: it leaves out halves of the faults, then smaller parts, at
-// last single ones, for as long as that works. The report is that of the
-// smallest schedule found; failed itself if there is none. progress, if not nil,
-// is told how many faults are left after each run.
+// Shrink searches for a smaller fault schedule on which the seed still fails the same check. It
+// removes halves of the schedule, then smaller parts, and finally single faults. It returns the
+// report of the smallest failing schedule, which is failed itself if no fault can be removed. If
+// progress is not nil, it is called after each run with the number of remaining faults.
 func Shrink(cfg Config, failed *Report, progress func(faults int)) (*Report, error) {
 	if !failed.Failed() {
 		return failed, nil
@@ -35,7 +34,8 @@ func Shrink(cfg Config, failed *Report, progress func(faults int)) (*Report, err
 	for part := (len(numbers) + 1) / 2; part > 0 && runs < maxShrinkRuns; {
 		smaller := false
 		for at := 0; at < len(numbers) && runs < maxShrinkRuns; {
-			rest := append(append([]int{}, numbers[:at]...), numbers[min(at+part, len(numbers)):]...) // not nil: that is all
+			// non-nil, because nil selects all faults
+			rest := append(append([]int{}, numbers[:at]...), numbers[min(at+part, len(numbers)):]...)
 			ok, err := try(rest)
 			if err != nil {
 				return nil, err

@@ -10,8 +10,8 @@ import (
 	"github.com/raftdv/dv/internal/election"
 )
 
-// guilty fails a run that has struck all of the faults given: by the only place
-// that sees them all, the counts of the report.
+// failIfInjected returns a port hook that fails the run if all given kinds of faults have been
+// injected.
 func guilty(kinds ...string) func(c *cluster, id fabric.MemberID, p fabric.Port) fabric.Port {
 	return func(c *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port {
 		c.net.At(19*time.Second, func() {
@@ -20,7 +20,7 @@ func guilty(kinds ...string) func(c *cluster, id fabric.MemberID, p fabric.Port)
 					return
 				}
 			}
-			c.fail("planted", "the faults met")
+			c.fail("planted", "all required faults were injected")
 		})
 		return p
 	}
@@ -35,7 +35,7 @@ func planned(names ...string) func([]Fault) []Fault {
 	}
 }
 
-// TestShrink finds the one or two faults that a failure needs, among nine.
+// Shrink must reduce nine faults to exactly those that the failure needs.
 func TestShrink(t *testing.T) {
 	names := []string{"pause", "loss", "crash", "delay", "split", "reorder", "chained", "corrupt", "duplicate"}
 	for _, c := range []struct {
@@ -59,17 +59,17 @@ func TestShrink(t *testing.T) {
 			t.Errorf("needs %v: shrunk to %v, want %v: %v", c.needs, got, c.want, small.Failures)
 		}
 		if runs > 40 {
-			t.Errorf("needs %v: %d runs", c.needs, runs)
+			t.Errorf("needs %v: Shrink took %d runs, want at most 40", c.needs, runs)
 		}
 		again := cfg
 		again.Only = numbersOf(small.Schedule)
 		if r := run(t, again); r.Hash != small.Hash || !r.Failed() {
-			t.Errorf("needs %v: a replay has hash %#x, want %#x, and %v", c.needs, r.Hash, small.Hash, r.Failures)
+			t.Errorf("needs %v: replay has hash %#x, want %#x; failures: %v", c.needs, r.Hash, small.Hash, r.Failures)
 		}
 	}
 }
 
-// What does not fail any more with fewer faults stays as it was.
+// Shrink must return the original report if no fault can be removed or the run did not fail.
 func TestShrinkKeepsWhatNeedsAll(t *testing.T) {
 	names := []string{"pause", "loss", "crash"}
 	cfg := Config{Seed: 5, Duration: 20 * time.Second, Proposals: 1, MinFaults: -1}
@@ -81,7 +81,7 @@ func TestShrinkKeepsWhatNeedsAll(t *testing.T) {
 	}
 	cfg.hooks.port = nil
 	good := run(t, cfg)
-	if r, err := Shrink(cfg, good, func(int) { t.Error("a run that did not fail is run again") }); r != good || err != nil {
+	if r, err := Shrink(cfg, good, func(int) { t.Error("Shrink reran a seed that did not fail") }); r != good || err != nil {
 		t.Errorf("%v, %v", r, err)
 	}
 }
@@ -97,12 +97,12 @@ func TestReplayCommand(t *testing.T) {
 	} {
 		r := Report{Seed: 9, Members: 5, cfg: &Config{Only: c.only, Elections: election.Observe, Failovers: 3, Relays: true}}
 		if got := r.Replay(); got != c.want {
-			t.Errorf("%q, want %q", got, c.want)
+			t.Errorf("Replay() = %q, want %q", got, c.want)
 		}
 		r.Failures = []Failure{{Check: "F1", At: time.Second, What: "wrong"}}
 		var b strings.Builder
 		if r.Write(&b); !strings.Contains(b.String(), "FAILED      F1 at 1s: wrong") || !strings.HasSuffix(b.String(), "replay with: "+c.want+"\n") {
-			t.Errorf("the report of a failure is\n%s", b.String())
+			t.Errorf("report lacks the failure or the replay command:\n%s", b.String())
 		}
 	}
 }

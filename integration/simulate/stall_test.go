@@ -45,7 +45,8 @@ func (r *stallRun) pauseLeader(d time.Duration) {
 	r.net.After(d, (&strike{c: r.cluster}).pause(r.ordered[0]))
 }
 
-// newTerms lets d pass and returns how far the term of any member has risen since the fault.
+// newTerms advances time by d and returns the largest increase of any member's term since the
+// fault.
 func (r *stallRun) newTerms(d time.Duration) (n uint64) {
 	r.net.Advance(d)
 	if r.report.Failed() {
@@ -138,7 +139,7 @@ func TestStalledLeaderIsReplacedByResponsiveMember(t *testing.T) {
 	}
 }
 
-// The followers are idle, so they learn of their disks only from the first campaign.
+// The followers are idle, so they only notice their stalled disks during the first campaign.
 func TestCrashWithStalledDisksCostsOneTerm(t *testing.T) {
 	for _, members := range []int{3, 5} {
 		forStallSeeds(t, "idle", members, func(t *testing.T, cfg Config) {
@@ -154,8 +155,8 @@ func TestCrashWithStalledDisksCostsOneTerm(t *testing.T) {
 	}
 }
 
-// withElectionTimeout gives raft an election timeout of 5 s, and the first members the given
-// values of LeaderTimeout. The others leave it to raft's timers.
+// withElectionTimeout sets raft's election timeout to 5 s, and sets LeaderTimeout on the first
+// members to the given values. The remaining members rely on raft's timers.
 func withElectionTimeout(cfg Config, leaderTimeouts ...time.Duration) Config {
 	const timeout = 5 * time.Second
 	cfg.hooks.raft = func(c *raft.Config) { c.ElectionTick = int(timeout / raftTick) }

@@ -8,11 +8,10 @@ import (
 // keys is the number of registers.
 const keys = 6
 
-// state is the replicated state machine: registers, each with the number of the
-// put that wrote it last.
+// state is the replicated state machine. Each register holds the number of the last put to it.
 type state struct {
 	value [keys]uint64
-	confs uint64 // configurations so far
+	confs uint64 // number of applied configuration changes
 }
 
 func (s *state) encode() []byte {
@@ -34,7 +33,7 @@ func (s *state) decode(b []byte) error {
 	return nil
 }
 
-// command is a put: its number, which is also the value, and the register.
+// A command is a put. Its number is also the value that it writes to register key.
 type command struct {
 	number uint64
 	key    uint8
@@ -42,7 +41,7 @@ type command struct {
 
 const commandLen = 9
 
-// encode pads to size, so that entries have the size of a workload.
+// encode returns the command padded to size bytes.
 func (cmd *command) encode(size int) []byte {
 	b := make([]byte, max(size, commandLen))
 	binary.LittleEndian.PutUint64(b, cmd.number)
@@ -52,12 +51,12 @@ func (cmd *command) encode(size int) []byte {
 
 func decodeCommand(b []byte) (cmd command, err error) {
 	if len(b) < commandLen || b[8] >= keys {
-		return cmd, fmt.Errorf("entry of %d bytes is no command", len(b))
+		return cmd, fmt.Errorf("entry of %d bytes is not a valid command", len(b))
 	}
 	return command{binary.LittleEndian.Uint64(b), b[8]}, nil
 }
 
-// digest is never 0.
+// digest returns a non-zero hash of the registers.
 func (s *state) digest() uint64 {
 	d := uint64(1)
 	for _, v := range s.value {

@@ -12,24 +12,24 @@ import (
 
 // Suite runs many seeds, each on clusters of several sizes.
 type Suite struct {
-	// First is the first seed, Seeds how many there are. Default 1.
+	// First is the first seed. Seeds is the number of seeds, and defaults to 1.
 	First uint64
 	Seeds int
-	// Members are the sizes of the clusters. Default 3.
+	// Members lists the cluster sizes. The default is 3.
 	Members []int
-	// Results is a file to which each report is added, one JSON object a line;
-	// seeds that are in it are not run again. Empty: none.
+	// Results, if not empty, names a file to which each report is appended as one line of JSON.
+	// Runs that are already in the file are skipped.
 	Results string
-	// Version is written into Results; a file of another version is not
-	// continued.
+	// Version is recorded in Results. A file from a different version cannot be resumed.
 	Version string
-	// Config of each run; its Seed and Members are replaced.
+	// Config is the template for each run. Its Seed and Members are overwritten.
 	Config Config
-	// Done is told of each report, old says that it is from Results. Nil: nobody.
+	// Done, if not nil, is called with each report. old is true if the report was read from
+	// Results.
 	Done func(r *Report, old bool)
 }
 
-// Validate lists everything that is wrong with s.
+// Validate returns an error that lists all invalid fields of s.
 func (s *Suite) Validate() error {
 	var errs []error
 	if s.Seeds < 0 {
@@ -51,27 +51,27 @@ type header struct {
 	Relays    bool   `json:"relays,omitempty"`
 	Ordered   bool   `json:"ordered,omitempty"`
 	Disks     int    `json:"disks,omitempty"`
-	// OneRoundTrip, Claims, Leases and Retries are Config's.
+	// These fields mirror those of Config.
 	OneRoundTrip bool `json:"one_round_trip,omitempty"`
 	Claims       bool `json:"claims,omitempty"`
 	Leases       bool `json:"leases,omitempty"`
 	Retries      bool `json:"retries,omitempty"`
 }
 
-// String says what is particular about the runs.
+// String describes the settings of the runs.
 func (h header) String() string {
 	s := fmt.Sprintf("elections %s, %d failovers, relays %v", h.Elections, h.Failovers, h.Relays)
 	if h.Ordered {
 		s += ", ordered delivery"
 	}
 	if h.Disks > 0 {
-		s += fmt.Sprintf(", %d disks", h.Disks)
+		s += fmt.Sprintf(", %d rollbacks", h.Disks)
 	}
 	if h.OneRoundTrip {
-		s += ", one round trip"
+		s += ", early commit"
 	}
 	if h.Claims {
-		s += ", claims"
+		s += ", audit"
 	}
 	if h.Leases {
 		s += ", leases"
@@ -91,8 +91,9 @@ type runKey struct {
 	seed    uint64
 }
 
-// Run runs what is not in the results file yet, all sizes of one seed before
-// the next seed. It ends early when ctx does, with its error.
+// Run performs the runs that are not yet in the results file, finishing all cluster sizes of one
+// seed before the next seed. If ctx is canceled, Run returns the partial summary and the context's
+// error.
 func (s *Suite) Run(ctx context.Context) (*Summary, error) {
 	if err := s.Validate(); err != nil {
 		return nil, err
@@ -133,7 +134,7 @@ func (s *Suite) Run(ctx context.Context) (*Summary, error) {
 	return sum, nil
 }
 
-// open reads the results so far.
+// open opens the results file and returns the reports that it already contains.
 func (s *Suite) open() (*journal.Journal, map[runKey]*Report, error) {
 	if s.Results == "" {
 		return nil, nil, nil
@@ -148,7 +149,7 @@ func (s *Suite) open() (*journal.Journal, map[runKey]*Report, error) {
 
 func readHeader(take func(header) error) func([]byte) error {
 	return func(line []byte) error {
-		h := header{Elections: "off"} // files of before there was anything else do not say
+		h := header{Elections: "off"} // older files omit the field
 		if err := json.Unmarshal(line, &h); err != nil {
 			return err
 		}
@@ -167,8 +168,8 @@ func readReport(take func(*Report)) func([]byte) error {
 	}
 }
 
-// Summarize adds up a file of results and runs nothing; about says what runs they
-// are of.
+// Summarize aggregates a results file without running anything. about describes the version and
+// settings of its runs.
 func Summarize(results string) (sum *Summary, about string, err error) {
 	file, err := os.Open(results)
 	if err != nil {
@@ -188,10 +189,10 @@ func Summarize(results string) (sum *Summary, about string, err error) {
 
 func (s *Suite) checkHeader(h header) error {
 	if h.Version != s.Version {
-		return fmt.Errorf("they are of version %q, this is %q: name another file or delete it", h.Version, s.Version)
+		return fmt.Errorf("the results are from version %q, this is %q: use another file or delete it", h.Version, s.Version)
 	}
 	if want := s.header(); h != want {
-		return fmt.Errorf("they are of runs with %v, this has %v: name another file or delete it", h, want)
+		return fmt.Errorf("the results are from runs with %v, this run has %v: use another file or delete it", h, want)
 	}
 	return nil
 }

@@ -33,20 +33,20 @@ func (s *Suite) mustRun(t *testing.T) (sum *Summary, fresh, old int) {
 	return sum, fresh, old
 }
 
-// TestSuiteGoesOn: what is in the results file is not run again, a line that was
-// cut off is, and the sums are those of one run.
+// A resumed suite must skip completed runs, repeat the run of a truncated line, and produce the
+// same totals.
 func TestSuiteGoesOn(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	whole, fresh, old := smallSuite(file).mustRun(t)
 	if fresh != 6 || old != 0 {
-		t.Fatalf("%d runs, %d from the file", fresh, old)
+		t.Fatalf("%d new runs and %d from the file, want 6 and 0", fresh, old)
 	}
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	lines := strings.SplitAfter(string(text), "\n")
-	if len(lines) != 8 { // a header, six reports, nothing
+	if len(lines) != 8 { // a header, six reports and an empty tail
 		t.Fatalf("%d lines:\n%s", len(lines), text)
 	}
 	cut := strings.Join(lines[:4], "") + lines[4][:len(lines[4])/2]
@@ -75,31 +75,31 @@ func TestSuiteRefuses(t *testing.T) {
 	other := smallSuite(file)
 	other.Version = "v2"
 	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), `version "v1", this is "v2"`) {
-		t.Errorf("another version: %v", err)
+		t.Errorf("Run() with another version = %v, want a version error", err)
 	}
 	if err := os.WriteFile(file, []byte("{}x\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.Run(t.Context()); err == nil || !strings.Contains(err.Error(), file) {
-		t.Errorf("a file of something else: %v", err)
+		t.Errorf("Run() with a malformed file = %v, want an error that names the file", err)
 	}
 	bad := Suite{Seeds: -1, Members: []int{0, 99}, Config: Config{Members: -3, Duration: -1, Proposals: -1, Only: []int{-2}}}
 	_, err := bad.Run(t.Context())
 	if err == nil {
-		t.Fatal("all wrong, and no error")
+		t.Fatal("Run() accepted an invalid suite")
 	}
 	for _, want := range []string{"Seeds is -1", "holds 0", "holds 99", "Members is -3", "Duration is", "Proposals is -1", "Only holds -2"} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in %v", want, err)
+			t.Errorf("error does not contain %q: %v", want, err)
 		}
 	}
 	if _, err := Run(Config{Members: -1}); err == nil {
-		t.Error("Run takes what Validate refuses")
+		t.Error("Run() accepted an invalid Config")
 	}
 }
 
-// TestResultsAreOfOneMode: a file is continued by runs of the same mode only, and
-// files of before there were modes are of stock raft.
+// A results file can only be resumed with the same settings. A header without a mode means that
+// elections are off.
 func TestResultsAreOfOneMode(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	s := smallSuite(file)
@@ -107,29 +107,29 @@ func TestResultsAreOfOneMode(t *testing.T) {
 	s.Config.Elections, s.Config.Failovers = election.On, 1
 	s.mustRun(t)
 	other := smallSuite(file)
-	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "elections on, 1 failovers, relays false, this has elections off, 0 failovers, relays false") {
-		t.Errorf("another mode: %v", err)
+	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "elections on, 1 failovers, relays false, this run has elections off, 0 failovers, relays false") {
+		t.Errorf("Run() with another election mode = %v, want a settings error", err)
 	}
 	other = smallSuite(file)
 	other.Config.Elections, other.Config.Failovers, other.Config.Relays = election.On, 1, true
-	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "relays false, this has elections on, 1 failovers, relays true") {
-		t.Errorf("another mode: %v", err)
+	if _, err := other.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "relays false, this run has elections on, 1 failovers, relays true") {
+		t.Errorf("Run() with relays enabled = %v, want a settings error", err)
 	}
 	if err := os.WriteFile(file, []byte(`{"version":"v1"}`+"\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := smallSuite(file).Run(t.Context()); err != nil {
-		t.Errorf("a file of before: %v", err)
+		t.Errorf("Run() with a header that has no mode = %v, want nil", err)
 	}
 }
 
-// TestSummarize: a file gives the table that its runs give, and stays as it is,
-// a line that is cut off included.
+// Summarize must produce the same table as the original runs, and must not modify the file even if
+// its last line is truncated.
 func TestSummarize(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	s := smallSuite(file)
 	s.Config.Elections, s.Config.Failovers = election.On, 1
-	s.Config.Only = []int{mostFaults} // the failover alone
+	s.Config.Only = []int{mostFaults} // only the failover
 	ran, _, _ := s.mustRun(t)
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -151,7 +151,7 @@ func TestSummarize(t *testing.T) {
 	}
 	for _, line := range []string{"| members | 1 | 3 |\n| --- | --- | --- |\n| seeds | 3 | 3 |\n| failed | 0 | 0 |", "| fault: failover | 0 | 3 |", "0 failed, 1 rounds × "} {
 		if !strings.Contains(got.String(), line) {
-			t.Errorf("%q is not in\n%s", line, got.String())
+			t.Errorf("table does not contain %q:\n%s", line, got.String())
 		}
 	}
 	if after, err := os.ReadFile(file); err != nil || string(after) != string(text) {
@@ -159,7 +159,7 @@ func TestSummarize(t *testing.T) {
 	}
 	for _, wrong := range []string{file + "no", os.Args[0]} {
 		if _, _, err := Summarize(wrong); err == nil {
-			t.Errorf("%s is no file of results", wrong)
+			t.Errorf("Summarize(%s) succeeded, want an error", wrong)
 		}
 	}
 }
@@ -173,11 +173,11 @@ func TestSuiteEndsEarly(t *testing.T) {
 		cancel()
 	}
 	if _, err := s.Run(ctx); err != context.Canceled || n != 1 {
-		t.Errorf("%v after %d runs", err, n)
+		t.Errorf("Run() = %v after %d runs, want context.Canceled after 1", err, n)
 	}
 }
 
-// TestSummary: failures are counted by their check, with the first seed.
+// The summary must count failures by check and name the first failing seed.
 func TestSummary(t *testing.T) {
 	s := newSummary()
 	for seed := range uint64(4) {
@@ -193,7 +193,7 @@ func TestSummary(t *testing.T) {
 		"3 members: 4 seeds, 2 failed", "faults      8: crash 8", "2×0 2×1", "1.00 M fabric events/s, 50 k raft messages/s", "FAILED      linearizable: 2 seeds, the first is 2",
 	} {
 		if !strings.Contains(b.String(), want) {
-			t.Errorf("%q is not in\n%s", want, b.String())
+			t.Errorf("summary does not contain %q:\n%s", want, b.String())
 		}
 	}
 	if s.Failed() != 2 {

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// Summary adds up reports, by the number of members.
+// A Summary aggregates reports by cluster size.
 type Summary struct {
 	sizes map[int]*sizeSummary
 }
 
 type sizeSummary struct {
-	Report         // sums
+	Report         // totals over all seeds
 	seeds, failed  int
-	mostRoundsOf   map[int]int // seeds, by the most rounds of one of their elections
+	mostRoundsOf   map[int]int // number of seeds by their Report.MaxRounds
 	failuresOf     map[string]int
 	firstOfFailure map[string]uint64
 }
@@ -30,7 +30,7 @@ func total(of map[string]int) (n int) {
 	return n
 }
 
-// Failed is the number of runs that found something wrong.
+// Failed returns the number of failed runs.
 func (s *Summary) Failed() (n int) {
 	for _, z := range s.sizes {
 		n += z.failed
@@ -99,7 +99,7 @@ func (s *Summary) add(r *Report) {
 	}
 }
 
-// Write prints the summary for a reader.
+// Write prints the summary in human-readable form.
 func (s *Summary) Write(w io.Writer) {
 	for _, members := range slices.Sorted(maps.Keys(s.sizes)) {
 		z := s.sizes[members]
@@ -119,9 +119,9 @@ func (s *Summary) Write(w io.Writer) {
 		fmt.Fprintf(w, "\n  failovers   %d, %v on average, at most %v; %d endorsements, %d messages held",
 			z.Failovers, mean(z.FailoverTime, z.Failovers), z.MostFailoverTime.Round(time.Millisecond), z.Endorsements, z.Held)
 		if z.Disks > 0 {
-			fmt.Fprintf(w, "\n  disks       %d went back; %d mended, %v on average, at most %v, by %d handovers", z.Disks, z.Mended, mean(z.MendTime, z.Mended), z.MostMendTime.Round(time.Millisecond), z.Handovers)
+			fmt.Fprintf(w, "\n  rollbacks   %d injected; %d recovered, %v on average, at most %v; %d leadership transfers", z.Disks, z.Mended, mean(z.MendTime, z.Mended), z.MostMendTime.Round(time.Millisecond), z.Handovers)
 		}
-		fmt.Fprintf(w, "\n  work        %d puts, %d gets, %d raft messages, %d made of rows; %d restarts, %d snapshots, %d configurations\n",
+		fmt.Fprintf(w, "\n  work        %d puts, %d gets, %d raft messages, %d reconstructed from rows; %d restarts, %d snapshots, %d configurations\n",
 			z.Acked, z.Reads, z.Messages, z.FromRows, z.Restarts, z.Snapshots, z.Reconfigs)
 		if s := z.Wall.Seconds(); s > 0 {
 			fmt.Fprintf(w, "  speed       %.2f M fabric events/s, %.0f k raft messages/s\n", float64(z.Events)/s/1e6, float64(z.Messages)/s/1e3)

@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// Table prints the summary as Markdown, for a document: a column for each number
-// of members.
+// Table prints the summary as a Markdown table with one column per cluster size.
 func (s *Summary) Table(w io.Writer) {
 	sizes := slices.Sorted(maps.Keys(s.sizes))
 	row := func(name string, cell func(z *sizeSummary) string) {
@@ -40,15 +39,15 @@ func (s *Summary) Table(w io.Writer) {
 	row("elections, rounds", func(z *sizeSummary) string { return fmt.Sprintf("%d, %d", z.Elections, z.Rounds) })
 	row("inside E1's assumption", func(z *sizeSummary) string { return cell(z.Inside) })
 	row("outside", func(z *sizeSummary) string { return cell(z.Outside) })
-	row("inside: first sign to leader", func(z *sizeSummary) string { return mean(z.InsideTime, total(z.Inside)).String() })
-	row("leader crashed or stopped: times, mean, most", func(z *sizeSummary) string {
+	row("inside: mean election time", func(z *sizeSummary) string { return mean(z.InsideTime, total(z.Inside)).String() })
+	row("leader crashed or paused: count, mean, max", func(z *sizeSummary) string {
 		return fmt.Sprintf("%d, %v, %v", z.Failovers, mean(z.FailoverTime, z.Failovers), z.MostFailoverTime.Round(time.Millisecond))
 	})
 	row("endorsements, messages held", func(z *sizeSummary) string { return fmt.Sprintf("%d, %d", z.Endorsements, z.Held) })
-	row("processor time", func(z *sizeSummary) string { return z.Wall.Round(time.Second).String() })
+	row("CPU time", func(z *sizeSummary) string { return z.Wall.Round(time.Second).String() })
 }
 
-// kinds are those of the faults that struck.
+// kinds returns the sorted kinds of the faults that took effect.
 func (s *Summary) kinds() []string {
 	all := map[string]bool{}
 	for _, z := range s.sizes {
@@ -59,7 +58,7 @@ func (s *Summary) kinds() []string {
 	return slices.Sorted(maps.Keys(all))
 }
 
-// cell is counts with a line for each.
+// cell formats a map of counters and its total as a table cell.
 func cell(of map[string]int) string {
 	return fmt.Sprintf("%d: %s", total(of), strings.ReplaceAll(counts(of), " ×", " × "))
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/raftdv/dv/internal/wire"
 )
 
-// The checks of disks are given up for a member only when nobody is left who could name it.
+// The rollback checks are waived for a member only if no remaining member can detect its rollback.
 func TestLastWitness(t *testing.T) {
 	const forgot = fabric.MemberID(1)
 	had := map[fabric.MemberID]wire.LogPosition{forgot: {Term: 2}}
@@ -19,13 +19,13 @@ func TestLastWitness(t *testing.T) {
 		removed, other *member
 		want           bool
 	}{
-		"only the removed one heard":             {heard(), unaware(), true},
-		"it wrote that down, and restarted":      {wrote(), unaware(), true},
-		"it knew nothing":                        {unaware(), unaware(), false},
-		"another one heard":                      {heard(), heard(), false},
-		"another one wrote, and restarted":       {heard(), wrote(), false},
-		"another one wrote, and is down":         {heard(), down(wrote()), false},
-		"another one crashed before it wrote it": {heard(), down(heard()), true},
+		"only the removed member saw the position":    {heard(), unaware(), true},
+		"removed member persisted it and restarted":   {wrote(), unaware(), true},
+		"removed member never saw it":                 {unaware(), unaware(), false},
+		"another member saw it":                       {heard(), heard(), false},
+		"another member persisted it and restarted":   {heard(), wrote(), false},
+		"another member persisted it and is down":     {heard(), down(wrote()), false},
+		"another member crashed before persisting it": {heard(), down(heard()), true},
 	} {
 		m := &member{id: forgot, back: &comeback{has: wire.LogPosition{Term: 1}}}
 		tc.removed.dead, tc.removed.gone = true, true
