@@ -36,7 +36,7 @@ func TestAuditReportsLogMismatch(t *testing.T) {
 			sums[f.GetName()] += m.GetCounter().GetValue() + m.GetGauge().GetValue()
 		}
 	}
-	if exposed, shown := sums["raftdv_claims_exposed"]; err != nil || !shown || exposed != 0 || sums["raftdv_claims_suspicions_total"] == 0 {
+	if exposed, shown := sums["raftdv_audit_exposed"]; err != nil || !shown || exposed != 0 || sums["raftdv_audit_suspicions_total"] == 0 {
 		t.Errorf("metrics = %v, %v, want a suspicion and no exposed member", sums, err)
 	}
 }

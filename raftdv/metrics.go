@@ -20,7 +20,7 @@ func (t *Transport) newMetrics() *metrics.Transport {
 		Elections: t.electionMetrics,
 		Order:     t.orderMetrics,
 		Disks:     t.rollbacks.stats,
-		Claims:    t.audit.Status,
+		Audit:     t.audit.Status,
 	})
 	if err != nil {
 		t.lg.Warn("failed to register some metrics", zap.Error(err))
@@ -34,7 +34,7 @@ func (t *Transport) electionMetrics() (f metrics.Elections, ok bool) {
 	}
 	t.driver.mu.Lock()
 	defer t.driver.mu.Unlock()
-	return metrics.Elections{State: t.driver.engine.Arbiter().State(), Wanted: t.membership.wanted, Events: t.elections.record.countedEvents(), Nominees: maps.Clone(t.elections.record.nominees)}, true
+	return metrics.Elections{State: t.driver.engine.Arbiter().State(), Configured: t.membership.wanted, Events: t.elections.record.countedEvents(), Nominees: maps.Clone(t.elections.record.nominees)}, true
 }
 
 func (t *Transport) orderMetrics() metrics.Order {
@@ -43,29 +43,29 @@ func (t *Transport) orderMetrics() metrics.Order {
 	o := s.Order
 	relays := t.local.Tunnels()
 	f := metrics.Order{
-		View:          o.View,
-		Origin:        o.Origin,
-		Members:       len(o.Members),
-		Member:        o.Member,
-		Changing:      o.Changing,
-		Views:         o.Views,
-		Left:          o.Exclusions,
-		Sent:          o.Sent,
-		Delivered:     o.Delivered,
-		Faults:        o.Faults,
-		Ahead:         o.SkewedTimestamps,
-		NotSent:       o.NotSent,
-		RoundTrips:    metrics.RoundTrips(t.driver.roundTrips()),
-		RelaysOpen:    relays.Open,
-		RelaysMade:    relays.Made,
-		RelayBytes:    relays.Bytes,
-		Confirmations: t.confirmer.stats(),
-		Retries:       t.proposer.stats(),
+		View:             o.View,
+		Origin:           o.Origin,
+		Members:          len(o.Members),
+		Member:           o.Member,
+		Changing:         o.Changing,
+		Views:            o.Views,
+		Exclusions:       o.Exclusions,
+		Sent:             o.Sent,
+		Delivered:        o.Delivered,
+		Faults:           o.Faults,
+		SkewedTimestamps: o.SkewedTimestamps,
+		NotSent:          o.NotSent,
+		RoundTrips:       metrics.RoundTrips(t.driver.roundTrips()),
+		RelaysOpen:       relays.Open,
+		RelaysMade:       relays.Made,
+		RelayBytes:       relays.Bytes,
+		Confirmations:    t.confirmer.stats(),
+		Retries:          t.proposer.stats(),
 	}
 	for _, p := range t.peers.all() {
 		f.Peers = append(f.Peers, metrics.OrderPeer{
 			Peer:    p.id.String(),
-			Linked:  t.driver.reach(p).Direct,
+			Direct:  t.driver.reach(p).Direct,
 			Relayed: p.routeName() == FabricRelay,
 		})
 	}

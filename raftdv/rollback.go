@@ -230,7 +230,7 @@ func (rb *rollbackTracker) states() (all []RollbackState) {
 
 func (rb *rollbackTracker) stats() (all []metrics.Disk) {
 	for _, r := range rb.states() {
-		d := metrics.Disk{Member: r.Member, Returns: r.Count, Unmended: r.Count > 0 && !r.Recovered}
+		d := metrics.Disk{Member: r.Member, Rollbacks: r.Count, Unrecovered: r.Count > 0 && !r.Recovered}
 		if r.Previous.LastIndex > r.Current.LastIndex {
 			d.Lost = r.Previous.LastIndex - r.Current.LastIndex
 		}

@@ -118,9 +118,9 @@ func fallbackReason(why error) metrics.FallbackReason {
 	case errors.Is(why, fabric.ErrLinkDown):
 		return metrics.FallbackControlStream
 	case errors.Is(why, errNoDirectLink):
-		return metrics.FallbackApart
+		return metrics.FallbackNoDirectLink
 	case errors.Is(why, errLosses), errors.Is(why, errNoAcks):
-		return metrics.FallbackWorksBadly
+		return metrics.FallbackDegraded
 	case why == nil:
 		return metrics.FallbackRemoved
 	}

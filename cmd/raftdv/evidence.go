@@ -39,7 +39,7 @@ no running cluster.
 
 This command does not check who signed the evidence; use "raftdv evidence verify" for
 that. See docs/operators/audit.md for how to respond to an exposed member. The exit code reports
-only whether everything could be read, so alert on the raftdv_claims_exposed metric.`,
+only whether everything could be read, so alert on the raftdv_audit_exposed metric.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, paths []string) error {
 			if len(paths) == 0 {

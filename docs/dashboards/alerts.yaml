@@ -3,41 +3,41 @@ groups:
   - name: raftdv
     rules:
       - alert: raftdvMemberExposed
-        expr: max without (instance, pod, local) (raftdv_claims_exposed) == 1
+        expr: max without (instance, pod, local) (raftdv_audit_exposed) == 1
         for: 1m
         labels:
           severity: critical
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} has signed two claims that cannot both be true.'
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} has signed two contradictory statements.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmemberexposed
-          summary: There is evidence that a member has lied.
-      - alert: raftdvClaimsMismatch
-        expr: sum without (instance, pod, local, verdict) (increase(raftdv_claims_suspicions_total{verdict="mismatch"}[1h])) > 0
+          summary: There is evidence that a member has equivocated.
+      - alert: raftdvAuditMismatch
+        expr: sum without (instance, pod, local, verdict) (increase(raftdv_audit_suspicions_total{verdict="mismatch"}[1h])) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} has signed other entries or frames than another member got.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvclaimsmismatch
-          summary: The data of members may differ.
-      - alert: raftdvDiskWentBack
-        expr: max without (instance, pod, local) (increase(raftdv_disk_returns_total[1h])) > 0
+          description: 'etcd cluster "{{ $labels.job }}": the entries or frames that member {{ $labels.member }} signed differ from those that another member received.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvauditmismatch
+          summary: Members may have inconsistent data.
+      - alert: raftdvDiskRolledBack
+        expr: max without (instance, pod, local) (increase(raftdv_disk_rollbacks_total[1h])) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} came back with less on its disk than it had.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvdiskwentback
-          summary: A member came back with less on its disk than it had.
-      - alert: raftdvDiskNotMended
-        expr: max without (instance, pod, local) (raftdv_disk_unmended) == 1
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} restarted with less state on disk than it had acknowledged.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvdiskrolledback
+          summary: A member's disk was rolled back.
+      - alert: raftdvDiskNotRecovered
+        expr: max without (instance, pod, local) (raftdv_disk_unrecovered) == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} has not caught up since its disk went back.'
-          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvdisknotmended
-          summary: A member whose disk went back does not catch up.
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.member }} has not caught up since its disk was rolled back.'
+          runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvdisknotrecovered
+          summary: A member has not recovered from a disk rollback.
       - alert: raftdvLinkCut
         expr: raftdv_relay_used == 1
         for: 10m
@@ -46,7 +46,7 @@ groups:
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) reaches member {{ $labels.peer }} only through a relay.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvlinkcut
-          summary: Two members reach each other only through a third one.
+          summary: Two members can communicate only through a relay.
       - alert: raftdvPacketLoss
         expr: |-
           rate(raftdv_retransmissions_total{fabric="udp"}[5m])
@@ -56,27 +56,27 @@ groups:
         labels:
           severity: warning
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) sends {{ $value | humanizePercentage }} of its datagrams to member {{ $labels.peer }} again.'
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) retransmits {{ $value | humanizePercentage }} of its datagrams to member {{ $labels.peer }}.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvpacketloss
-          summary: The network between two members loses packets.
+          summary: The network between two members is losing packets.
       - alert: raftdvMemberDisruptive
         expr: sum without (instance, pod, local, event, reason) (increase(raftdv_election_events_total{event="disruptive"}[1h])) > 0
         for: 1m
         labels:
           severity: warning
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": a member campaigns again and again, and is ignored as a candidate.'
+          description: 'etcd cluster "{{ $labels.job }}": a member repeatedly starts elections, and the other members ignore its campaigns.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmemberdisruptive
-          summary: A member campaigns again and again.
+          summary: A member repeatedly starts elections.
       - alert: raftdvMessagesRefused
         expr: rate(raftdv_refused_total{reason!="busy"}[5m]) > 0
         for: 15m
         labels:
           severity: warning
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) keeps refusing messages in the name of member {{ $labels.peer }} ({{ $labels.reason }}).'
+          description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) keeps rejecting messages that claim to come from member {{ $labels.peer }} ({{ $labels.reason }}).'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvmessagesrefused
-          summary: A member keeps getting messages that no honest member sends.
+          summary: A member keeps receiving invalid messages.
       - alert: raftdvFailoverSlow
         expr: |-
           max without (instance, pod, local) (
@@ -88,7 +88,7 @@ groups:
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": the leader keeps pausing, so members wait up to {{ $value | humanizeDuration }} before they suspect it.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvfailoverslow
-          summary: A leader that hangs would be replaced slowly.
+          summary: Failover would be slow if the leader hung.
       - alert: raftdvUDPBlocked
         expr: raftdv_link_up{fabric="udp"} == 0 and ignoring (fabric) raftdv_route{fabric="stream"} == 1
         for: 30m
@@ -97,13 +97,13 @@ groups:
         annotations:
           description: 'etcd cluster "{{ $labels.job }}": member {{ $labels.local }} ({{ $labels.instance }}) reaches member {{ $labels.peer }} over TCP only.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvudpblocked
-          summary: UDP does not pass between two members.
+          summary: UDP is blocked between two members.
       - alert: raftdvFastElectionsOff
-        expr: count without (instance, pod, local, mode) (raftdv_election_wanted_mode{mode="on"} == 1 and raftdv_election_mode == 0)
+        expr: count without (instance, pod, local, mode) (raftdv_election_configured_mode{mode="on"} == 1 and raftdv_election_mode == 0)
         for: 1h
         labels:
           severity: info
         annotations:
-          description: 'etcd cluster "{{ $labels.job }}": fast elections are wanted and not in force at {{ $value }} of its members.'
+          description: 'etcd cluster "{{ $labels.job }}": fast elections are configured but not in effect on {{ $value }} of its members.'
           runbook_url: https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md#raftdvfastelectionsoff
-          summary: Elections are raft's own, although fast ones are wanted.
+          summary: Fast elections are configured but not in effect.

@@ -25,13 +25,13 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// A fault starts a cluster, and does something to it that makes these alerts pending, and no others. How long they wait is
-// for alerts_test.yaml.
+// Each fault starts a cluster and injects a problem that must make exactly the wanted alerts
+// pending. alerts_test.yaml tests the delay before they fire.
 var faults = map[string]struct {
 	do   func(*testing.T) *watched
 	want []string
 }{
-	"the leader dies and comes back": {do: func(t *testing.T) *watched {
+	"the leader is killed and restarts": {do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
 		w.killLeader()
 		return w
@@ -42,7 +42,7 @@ var faults = map[string]struct {
 		w.until(`sum_over_time((up == bool 0)[1m:1s]) > 3`)
 		return w
 	}},
-	"only TCP and raft's own elections are wanted": {do: func(t *testing.T) *watched {
+	"udp and fast elections are disabled": {do: func(t *testing.T) *watched {
 		return watch(t, cluster.Config{Args: []string{"--dv-fabrics=stream", "--dv-elections=off"}})
 	}},
 	"a member is rolled back to stock etcd": {want: []string{"raftdvFastElectionsOff"}, do: func(t *testing.T) *watched {
@@ -54,7 +54,7 @@ var faults = map[string]struct {
 		w.restart(m)
 		return w
 	}},
-	"a disk is emptied": {want: []string{"raftdvDiskWentBack"}, do: func(t *testing.T) *watched {
+	"a disk is emptied": {want: []string{"raftdvDiskRolledBack"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{Args: []string{"--dv-rollback=recover"}})
 		_, followers := w.roles()
 		followers[0].Kill()
@@ -62,7 +62,7 @@ var faults = map[string]struct {
 		w.restart(followers[0])
 		return w
 	}},
-	"a disk is emptied while another member is down": {want: []string{"raftdvDiskNotMended", "raftdvDiskWentBack"}, do: func(t *testing.T) *watched {
+	"a disk is emptied while another member is down": {want: []string{"raftdvDiskNotRecovered", "raftdvDiskRolledBack"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{Args: []string{"--dv-rollback=recover"}})
 		_, followers := w.roles()
 		followers[0].Kill()
@@ -72,7 +72,7 @@ var faults = map[string]struct {
 		w.must(followers[0].Start())
 		return w
 	}},
-	"members pause again and again": {want: []string{"raftdvFailoverSlow"}, do: func(t *testing.T) *watched {
+	"members pause repeatedly": {want: []string{"raftdvFailoverSlow"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
 		var pauses sync.WaitGroup
 		t.Cleanup(pauses.Wait)
@@ -99,24 +99,24 @@ var faults = map[string]struct {
 		return onLink(t, netns.Shape{UDPCut: true})
 	}},
 	"a leader signs two endorsements": {want: []string{"raftdvMemberExposed"}, do: func(t *testing.T) *watched {
-		return lie(t, "two-endorsements")
+		return startAttack(t, "two-endorsements")
 	}},
-	"a leader sends two logs and signs one": {want: []string{"raftdvClaimsMismatch"}, do: func(t *testing.T) *watched {
-		return lie(t, "two-logs-one-claim")
+	"a leader sends two logs and signs one": {want: []string{"raftdvAuditMismatch"}, do: func(t *testing.T) *watched {
+		return startAttack(t, "two-logs-one-claim")
 	}},
-	"somebody speaks in the name of a member that runs": {want: []string{"raftdvMessagesRefused"}, do: func(t *testing.T) *watched {
+	"a running member is impersonated": {want: []string{"raftdvMessagesRefused"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
 		w.campaigner(w.Members()[0], w.Members()[1])()
 		return w
 	}},
-	"a member campaigns again and again": {want: []string{"raftdvMemberDisruptive"}, do: func(t *testing.T) *watched {
+	"a member campaigns repeatedly": {want: []string{"raftdvMemberDisruptive"}, do: func(t *testing.T) *watched {
 		w := watch(t, cluster.Config{})
 		leader, followers := w.roles()
 		campaign := w.campaigner(followers[0], leader)
 		followers[0].Kill()
 		w.until(`up == 0`)
 		const campaigns = 20
-		for i, tick := 0, time.Tick(lookEvery); i < campaigns; i++ {
+		for i, tick := 0, time.Tick(pollEvery); i < campaigns; i++ {
 			campaign()
 			<-tick
 		}
@@ -124,7 +124,7 @@ var faults = map[string]struct {
 	}},
 }
 
-func TestAlerts(t *testing.T) {
+func TestFaultsTriggerAlerts(t *testing.T) {
 	caused := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(faults)) {
 		f := faults[name]
@@ -140,13 +140,14 @@ func TestAlerts(t *testing.T) {
 	}
 }
 
-// steadyFor is how long the alerts must stay as they are wanted: several scrapes and evaluations.
+// steadyFor is how long the set of pending alerts must remain as wanted. It spans several scrapes
+// and evaluations.
 const steadyFor = 4 * scrapeEvery
 
-// hole is what a label that is not there leaves in a description, or a template that fails.
+// hole matches the traces that a missing label or a failed template leaves in a description.
 var hole = regexp.MustCompile(`  | \.|\(\)|""|<`)
 
-// pending waits until the expressions of just these alerts are true, and stay so.
+// pending waits until exactly the wanted alerts have been pending for steadyFor.
 func (w *watched) pending(want ...string) {
 	w.t.Helper()
 	var descriptions []string
@@ -159,7 +160,7 @@ func (w *watched) pending(want ...string) {
 				return fmt.Errorf("%s is %s: %s", r.Name, r.Health, r.LastError)
 			}
 			if w.restarted && r.Name == "raftdvMessagesRefused" {
-				continue // a few may be, which is why it waits
+				continue // a restart causes a few rejections, which the alert's delay tolerates
 			}
 			for _, a := range r.Alerts {
 				got, descriptions = append(got, r.Name), append(descriptions, a.Annotations["description"])
@@ -169,13 +170,13 @@ func (w *watched) pending(want ...string) {
 			since = time.Now()
 		}
 		if time.Since(since) < steadyFor {
-			return fmt.Errorf("want %v for %v, and these are pending: %q", want, steadyFor, descriptions)
+			return fmt.Errorf("want alerts %v for %v, got %q", want, steadyFor, descriptions)
 		}
 		return nil
 	})
 	for _, text := range descriptions {
 		if w.t.Log(text); hole.MatchString(text) {
-			w.t.Error("the description has a hole")
+			w.t.Error("description has a missing label or a template error")
 		}
 	}
 }
@@ -189,12 +190,12 @@ func (w *watched) rules() []ruleState {
 	var data struct{ Groups []struct{ Rules []ruleState } }
 	w.must(w.get("rules", nil, &data))
 	if len(data.Groups) != 1 || len(data.Groups[0].Rules) != len(alerts) {
-		w.t.Fatalf("Prometheus has other rules: %v", data)
+		w.t.Fatalf("Prometheus loaded unexpected rules: %v", data)
 	}
 	return data.Groups[0].Rules
 }
 
-// onLink spoils the link between the leader and a follower.
+// onLink starts a cluster and applies s to the link between the leader and a follower.
 func onLink(t *testing.T, s netns.Shape) *watched {
 	testenv.Require(t, testenv.TUN()...)
 	network := must(netns.NewEmulated(t.Context(), 3))(t)
@@ -205,8 +206,9 @@ func onLink(t *testing.T, s netns.Shape) *watched {
 	return w
 }
 
-// lie has the first member lead, and begin an attack.
-func lie(t *testing.T, attack string) *watched {
+// startAttack starts a cluster whose first member is Byzantine, makes that member the leader, and
+// triggers the attack.
+func startAttack(t *testing.T, attack string) *watched {
 	binaries := [3]string{must(cluster.Build(t.Context(), cluster.Byzantine))(t)}
 	w := watch(t, cluster.Config{
 		Env:   map[string]string{byzantine.Env: attack},
@@ -222,7 +224,8 @@ func lie(t *testing.T, attack string) *watched {
 	return w
 }
 
-// campaigner returns what asks a member for its vote in another one's name, for the next term each time.
+// campaigner returns a function that sends a forged vote request from one member to another, with a
+// higher term on each call.
 func (w *watched) campaigner(from, to *cluster.Member) func() {
 	t := w.t
 	sender, voter := must(from.Status(t.Context()))(t), must(to.Status(t.Context()))(t)

@@ -1,7 +1,7 @@
-// Grafana writes the Grafana dashboards and the Prometheus alert rules in docs/dashboards.
-// They are defined in panels.go and alerts.go. A test fails if the files say something else.
+// Grafana generates the Grafana dashboards and Prometheus alert rules in docs/dashboards from the
+// definitions in panels.go and alerts.go. A test fails if the files are out of date.
 //
 //	go run -C integration ./grafana
 //
-// With --cluster-label it writes them for a Prometheus in which another label than job tells clusters apart.
+// Use --cluster-label if your Prometheus identifies clusters by a label other than job.
 package main

@@ -30,18 +30,19 @@ func TestFilesAreUpToDate(t *testing.T) {
 	}
 }
 
-func TestOtherSite(t *testing.T) {
+func TestCustomSettingsAreApplied(t *testing.T) {
 	for name, text := range must(site{"k8s_cluster", "https://example.com/book"}.files())(t) {
 		if left := regexp.MustCompile(`\bjob\b|github|CLUSTER|MEMBERS`).Find(text); left != nil || !strings.Contains(string(text), "k8s_cluster") {
-			t.Errorf("%s is not for this site: it says %q", name, left)
+			t.Errorf("%s does not use the custom settings: found %q", name, left)
 		}
 	}
 	if _, err := (site{clusterLabel: `a"b`}).files(); err == nil {
-		t.Error("a label that breaks every query is taken")
+		t.Error("files() accepted an invalid cluster label")
 	}
 }
 
-// anchors returns where the rules' links lead in the run book, and where they could.
+// anchors returns the runbook anchors that the rules link to, and the anchors of the complete
+// runbook sections.
 func anchors(rules, book string) (linked, there []string) {
 	for _, m := range regexp.MustCompile(`runbook_url: \S+/docs/dashboards/runbook\.md#(\S+)`).FindAllStringSubmatch(rules, -1) {
 		linked = append(linked, m[1])
@@ -52,19 +53,19 @@ func anchors(rules, book string) (linked, there []string) {
 	return linked, there
 }
 
-func TestRunBook(t *testing.T) {
+func TestRunbookCoversEveryAlert(t *testing.T) {
 	rules, book := string(must(shipped.rules(alerts))(t)), string(must(os.ReadFile("../../docs/dashboards/runbook.md"))(t))
 	if linked, there := anchors(rules, book); len(linked) != len(alerts) || !slices.Equal(linked, there) {
-		t.Errorf("%d alerts link to %v, and runbook.md says what to do for %v", len(alerts), linked, there)
+		t.Errorf("%d alerts link to %v, but runbook.md has instructions for %v", len(alerts), linked, there)
 	}
 	for _, planted := range []string{"## " + alerts[0].name, "**Do:**"} {
 		if linked, there := anchors(rules, strings.Replace(book, planted, "", 1)); slices.Equal(linked, there) {
-			t.Errorf("a run book without %q passes", planted)
+			t.Errorf("negative control: a runbook without %q passed", planted)
 		}
 	}
 }
 
-// promtool runs alerts_test.yaml on these rules.
+// promtool runs alerts_test.yaml against the given alerts.
 func promtool(t *testing.T, all []alert) error {
 	dir := t.TempDir()
 	for name, text := range map[string][]byte{"alerts.yaml": must(shipped.rules(all))(t), "alerts_test.yaml": must(os.ReadFile("../../docs/dashboards/alerts_test.yaml"))(t)} {
@@ -78,15 +79,16 @@ func promtool(t *testing.T, all []alert) error {
 	return nil
 }
 
-// The rules pass their tests. Those notice each alert that never fires, and each that does not wait.
-func TestRules(t *testing.T) {
+// The rules must pass alerts_test.yaml. As a negative control, that file must fail for every alert
+// that never fires or fires without delay.
+func TestRulesPassPromtoolTests(t *testing.T) {
 	testenv.Require(t, testenv.Programs("promtool")...)
 	if err := promtool(t, alerts); err != nil {
 		t.Fatal(err)
 	}
 	for fault, plant := range map[string]func(*alert){
-		"never fires":   func(a *alert) { a.expr = "nothing" },
-		"does not wait": func(a *alert) { a.lasts = "0m" },
+		"never fires":         func(a *alert) { a.expr = "nothing" },
+		"fires without delay": func(a *alert) { a.lasts = "0m" },
 	} {
 		broken := slices.Clone(alerts)
 		for i := range broken {

@@ -18,10 +18,10 @@ import (
 	"github.com/grafana/grafana-foundation-sdk/go/units"
 )
 
-// A board is a dashboard. Its uid is in people's links, and must stay.
+// A board defines a dashboard. Its uid appears in users' links and must not change.
 type board struct {
 	uid, title, description string
-	// byMember adds a variable that chooses members.
+	// byMember adds a dashboard variable for selecting members.
 	byMember bool
 	rows     []row
 }
@@ -34,13 +34,13 @@ type row struct {
 type panel struct {
 	title, description string
 	kind               kind
-	width              uint32 // of 24
+	width              uint32 // in 24ths of the dashboard's width
 	queries            []query
-	// unit is that of lines and points.
+	// unit is the unit of a lines or points panel.
 	unit string
-	// states are what the values 0, 1, … of a stat or a timeline mean.
+	// states maps the values 0, 1, … of a stat or timeline panel to labels and colors.
 	states []state
-	// alarm is the colour of a stat that is not 0.
+	// alarm is the color of a stat panel whose value is not 0.
 	alarm string
 }
 
@@ -63,7 +63,8 @@ var datasource = common.DataSourceRef{Type: new("prometheus"), Uid: new("${datas
 
 // dashboard returns the JSON that Grafana imports.
 func (s site) dashboard(b board) ([]byte, error) {
-	// The variables have the names of those of etcd's mixin, so that the links pass their values on.
+	// The variables have the same names as in etcd's mixin, so that links between the dashboards
+	// preserve their values.
 	//nolint:staticcheck // Older Grafana versions cannot import the schema that the SDK prefers.
 	d := dashboard.NewDashboardBuilder(b.title).Uid(b.uid).Description(b.description).Tags([]string{tag}).
 		Readonly().Tooltip(dashboard.DashboardCursorSyncCrosshair).Time("now-1h", "now").Refresh("30s").
@@ -88,10 +89,10 @@ func (s site) dashboard(b board) ([]byte, error) {
 		return nil, err
 	}
 	for i := range built.Links {
-		built.Links[i].Placement = nil // the SDK's default hides them in a menu
+		built.Links[i].Placement = nil // the SDK's default hides the links in a menu
 	}
 	text, err := json.MarshalIndent(built, "", "  ")
-	return bytes.ReplaceAll(append(text, '\n'), []byte(`\u003e`), []byte(">")), err // people read the queries
+	return bytes.ReplaceAll(append(text, '\n'), []byte(`\u003e`), []byte(">")), err // keep the queries readable
 }
 
 func links(tag string) *dashboard.DashboardLinkBuilder {
@@ -130,7 +131,7 @@ func (s site) panel(id uint32, p panel) cog.Builder[dashboard.Panel] {
 			ReduceOptions(common.NewReduceDataOptionsBuilder().Calcs([]string{"lastNotNull"})).
 			Thresholds(dashboard.NewThresholdsConfigBuilder().Mode(dashboard.ThresholdsModeAbsolute).Steps(steps))
 	case timeline:
-		// With its default colours, by thresholds, a timeline shows their ranges and not the states.
+		// With the default threshold colors, a timeline would show value ranges instead of states.
 		return statetimeline.NewPanelBuilder().Id(id).Title(p.title).Description(p.description).Span(p.width).Height(7).Datasource(datasource).Targets(targets).
 			Unit(units.NoUnit).Mappings(mappings(p.states)).ColorScheme(dashboard.NewFieldColorBuilder().Mode(dashboard.FieldColorModeIdFixed).FixedColor("gray")).
 			ShowValue(common.VisibilityModeAuto).FillOpacity(70).Legend(legend()).Tooltip(tooltip(common.TooltipDisplayModeSingle))

@@ -31,27 +31,29 @@ import (
 const (
 	// job is the name of the cluster in Prometheus.
 	job = "etcd"
-	// scrapeEvery is also how often rules are evaluated.
+	// scrapeEvery is the interval of both scrapes and rule evaluations.
 	scrapeEvery = 500 * time.Millisecond
-	// patience bounds the wait for a condition, callTimeout a client's call.
-	patience    = time.Minute
+	// waitTimeout limits the wait for a condition, and callTimeout limits a client request.
+	waitTimeout = time.Minute
 	callTimeout = time.Second
-	// lookEvery paces questions, useEvery each client.
-	lookEvery = 100 * time.Millisecond
+	// pollEvery is the polling interval, and useEvery is the interval between a client's requests.
+	pollEvery = 100 * time.Millisecond
 	useEvery  = 20 * time.Millisecond
 )
 
-// watched is a cluster of real processes under load, and a real Prometheus that scrapes it and has alerts.yaml.
+// watched is a cluster of real processes under load, together with a Prometheus server that scrapes
+// the cluster and evaluates alerts.yaml.
 type watched struct {
 	*cluster.Cluster
 	t     *testing.T
-	api   string // of Prometheus
+	api   string // base URL of the Prometheus API
 	began time.Time
-	// restarted: a member was.
+	// restarted is true if the test has restarted a member.
 	restarted bool
 }
 
-// watch returns when every member was scraped, and no alert is pending.
+// watch starts a cluster and Prometheus. It returns when every member has been scraped and no alert
+// is pending.
 func watch(t *testing.T, cfg cluster.Config) *watched {
 	testenv.Require(t, testenv.Programs("prometheus")...)
 	cfg.Binary = must(cluster.Build(t.Context(), cluster.EtcdDV))(t)
@@ -59,7 +61,7 @@ func watch(t *testing.T, cfg cluster.Config) *watched {
 	t.Cleanup(w.Close)
 	var targets []string
 	for _, m := range w.Members() {
-		t.Cleanup(m.Kill) // they would try to hand over
+		t.Cleanup(m.Kill) // a graceful stop would try to transfer leadership
 		targets = append(targets, w.target(m))
 		w.use(m)
 	}
@@ -69,7 +71,8 @@ func watch(t *testing.T, cfg cluster.Config) *watched {
 	return w
 }
 
-// target is an address at which Prometheus finds a member, which may be in a network namespace or want certificates.
+// target returns the address of a proxy through which Prometheus scrapes m. The member itself may
+// be in a network namespace or require client certificates.
 func (w *watched) target(m *cluster.Member) string {
 	proxy := httputil.NewSingleHostReverseProxy(must(url.Parse(m.WebURL()))(w.t))
 	proxy.Transport = must(m.HTTPClient())(w.t).Transport
@@ -79,7 +82,8 @@ func (w *watched) target(m *cluster.Member) string {
 	return s.Listener.Addr().String()
 }
 
-// use writes and reads through a member until the test ends. Calls may fail: there are faults.
+// use writes and reads through m until the test ends. It ignores errors, which the injected faults
+// cause.
 func (w *watched) use(m *cluster.Member) {
 	c := must(m.Client())(w.t)
 	var wg sync.WaitGroup
@@ -87,7 +91,7 @@ func (w *watched) use(m *cluster.Member) {
 	wg.Go(func() {
 		for tick := time.Tick(useEvery); w.t.Context().Err() == nil; <-tick {
 			ctx, cancel := context.WithTimeout(w.t.Context(), callTimeout)
-			c.Put(ctx, m.Name, byzantine.True) // what a liar alters
+			c.Put(ctx, m.Name, byzantine.True) // the value that a Byzantine member alters
 			c.Get(ctx, m.Name)
 			cancel()
 		}
@@ -114,7 +118,7 @@ func (w *watched) startPrometheus(targets []string) {
 		said := must(os.ReadFile(log.Name()))(t)
 		m := listening.FindSubmatch(said)
 		if m == nil {
-			return fmt.Errorf("Prometheus does not listen: %s", said)
+			return fmt.Errorf("Prometheus is not listening yet: %s", said)
 		}
 		w.api = "http://" + string(m[1]) + "/api/v1/"
 		return nil
@@ -123,7 +127,7 @@ func (w *watched) startPrometheus(targets []string) {
 
 // get calls Prometheus's API.
 func (w *watched) get(path string, args url.Values, data any) error {
-	r, err := (&http.Client{Timeout: patience}).Get(w.api + path + "?" + args.Encode())
+	r, err := (&http.Client{Timeout: waitTimeout}).Get(w.api + path + "?" + args.Encode())
 	if err != nil {
 		return err
 	}
@@ -141,7 +145,7 @@ func (w *watched) get(path string, args url.Values, data any) error {
 // eventually calls f until it succeeds.
 func (w *watched) eventually(f func() error) {
 	w.t.Helper()
-	for end, tick := time.Now().Add(patience), time.Tick(lookEvery); ; <-tick {
+	for end, tick := time.Now().Add(waitTimeout), time.Tick(pollEvery); ; <-tick {
 		err := f()
 		if err == nil {
 			return
@@ -152,20 +156,20 @@ func (w *watched) eventually(f func() error) {
 	}
 }
 
-// until waits for a query to return something.
+// until waits until the query returns at least one series.
 func (w *watched) until(expr string) {
 	w.t.Helper()
 	w.eventually(func() error {
 		var data struct{ Result model.Vector }
 		err := w.get("query", url.Values{"query": {expr}}, &data)
 		if err == nil && len(data.Result) == 0 {
-			return errors.New("nothing is " + expr)
+			return errors.New("no result for query " + expr)
 		}
 		return err
 	})
 }
 
-// must fails the test if a step does.
+// must fails the test if err is not nil.
 func (w *watched) must(err error) {
 	w.t.Helper()
 	if err != nil {
@@ -189,9 +193,10 @@ func (w *watched) restart(m *cluster.Member) {
 	w.must(m.Restart(w.t.Context()))
 }
 
-// killLeader returns when Prometheus has seen the election, and the member is back.
+// killLeader kills the leader, waits until Prometheus has recorded the election, and restarts the
+// member.
 func (w *watched) killLeader() {
-	w.until(`min(raftdv_election_mode{mode="on"}) == 1 and min(raftdv_relay_linked) == 1`)
+	w.until(`min(raftdv_election_mode{mode="on"}) == 1 and min(raftdv_relay_direct_link_up) == 1`)
 	leader, _ := w.roles()
 	leader.Kill()
 	w.until(`increase(raftdv_election_rounds_count[1m]) > 0`)

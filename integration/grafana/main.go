@@ -9,20 +9,21 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// site is what differs between those who use the files.
+// site holds the settings that differ between installations.
 type site struct {
 	clusterLabel string
 	runbookURL   string
 }
 
-// shipped is the site of the files in the repository. Its label is that of etcd's mixin.
+// shipped holds the settings of the files in the repository. Its cluster label matches etcd's
+// mixin.
 var shipped = site{clusterLabel: "job", runbookURL: "https://github.com/raftdv/dv/blob/main/docs/dashboards/runbook.md"}
 
 func main() {
 	var s site
-	out := pflag.String("out", "../docs/dashboards", "folder to write to")
-	pflag.StringVar(&s.clusterLabel, "cluster-label", shipped.clusterLabel, "label that tells clusters apart, as clusterLabel in etcd's mixin")
-	pflag.StringVar(&s.runbookURL, "runbook-url", shipped.runbookURL, "where people on call find runbook.md")
+	out := pflag.String("out", "../docs/dashboards", "output directory")
+	pflag.StringVar(&s.clusterLabel, "cluster-label", shipped.clusterLabel, "label that identifies a cluster, like clusterLabel in etcd's mixin")
+	pflag.StringVar(&s.runbookURL, "runbook-url", shipped.runbookURL, "URL of runbook.md, to which the alerts link")
 	pflag.Parse()
 	if err := s.write(*out); err != nil {
 		fmt.Fprintln(os.Stderr, "generate:", err)
@@ -46,10 +47,10 @@ func (s site) write(dir string) error {
 	return nil
 }
 
-// files returns all that is generated, by name.
+// files returns the contents of the generated files, keyed by file name.
 func (s site) files() (map[string][]byte, error) {
 	if !model.LegacyValidation.IsValidLabelName(s.clusterLabel) {
-		return nil, fmt.Errorf("--cluster-label=%q is no name of a label: use letters, digits and _", s.clusterLabel)
+		return nil, fmt.Errorf("invalid --cluster-label=%q: use only letters, digits and _", s.clusterLabel)
 	}
 	rules, err := s.rules(alerts)
 	if err != nil {

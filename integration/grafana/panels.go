@@ -7,15 +7,16 @@ import (
 	"github.com/grafana/grafana-foundation-sdk/go/units"
 )
 
-// In a query CLUSTER selects the cluster that was chosen, and MEMBERS the members that were chosen in it.
-// No query makes up a value where there is no series: a member that is not scraped must not look healthy.
+// boards defines the dashboards. In a query, CLUSTER expands to a matcher for the selected cluster,
+// and MEMBERS to matchers for the selected members. No query substitutes a default for a missing
+// series, because a member that is not scraped must not look healthy.
 var boards = []board{{
 	uid: "raftdv-overview", title: "raftdv / Overview",
-	description: "Is the transport of an etcd cluster well, who leads, and how did elections go?",
+	description: "Transport health, leadership and elections of an etcd cluster.",
 	rows:        []row{now, history, elections, roundTrips},
 }, {
 	uid: "raftdv-links", title: "raftdv / Links", byMember: true,
-	description: "How well does each member reach each other one?",
+	description: "Route, latency, traffic and losses for each pair of members.",
 	rows:        []row{routes, traffic, trouble},
 }}
 
@@ -23,149 +24,152 @@ const pair = "{{local}} → {{peer}}"
 
 var now = row{"Now", []panel{{
 	title: "Fast elections", kind: stat, width: 4, states: []state{{"off", "orange"}, {"on", "green"}},
-	description: "On if all members that run etcd-dv choose a successor together. If it is off, raftdv status names the reason.",
+	description: "On if fast elections are in effect on all members that run etcd-dv. If they are off, raftdv status shows the reason.",
 	queries:     []query{{expr: `min(raftdv_election_mode{CLUSTER, mode="on"})`}},
 }, {
-	title: "Peers not reached", kind: stat, width: 4, alarm: "red",
-	description: "Pairs of a member and a peer that no fabric connects, counted in each direction. The peer is down, cut off, or stock etcd.",
+	title: "Unreachable peers", kind: stat, width: 4, alarm: "red",
+	description: "Member pairs that no fabric connects, counted per direction. The peer is down, is partitioned away, or runs stock etcd.",
 	queries:     []query{{expr: `sum(raftdv_route{CLUSTER, fabric=~"rafthttp|none"})`}},
 }, {
-	title: "Links by relay", kind: stat, width: 4, alarm: "orange",
-	description: "Links that are cut and go through a third member, counted in each direction.",
+	title: "Relayed links", kind: stat, width: 4, alarm: "orange",
+	description: "Broken links whose traffic goes through a third member, counted per direction.",
 	queries:     []query{{expr: `sum(raftdv_relay_used{CLUSTER})`}},
 }, {
 	title: "Suspected members", kind: stat, width: 4, alarm: "orange",
-	description: "Members that at least one other member suspects now.",
+	description: "Members that at least one other member currently suspects to have failed.",
 	queries:     []query{{expr: `sum(max by (peer) (raftdv_election_suspected{CLUSTER}))`}},
 }, {
-	title: "Disks not mended", kind: stat, width: 4, alarm: "red",
-	description: "Members that came back with less on their disk than they had, and have not caught up. They do not vote.",
-	queries:     []query{{expr: `sum(max by (member) (raftdv_disk_unmended{CLUSTER}))`}},
+	title: "Unrecovered rollbacks", kind: stat, width: 4, alarm: "red",
+	description: "Members whose disk was rolled back and that have not caught up. With --dv-rollback=recover they do not vote.",
+	queries:     []query{{expr: `sum(max by (member) (raftdv_disk_unrecovered{CLUSTER}))`}},
 }, {
 	title: "Exposed members", kind: stat, width: 4, alarm: "red",
-	description: "Members against which there is evidence that they have lied.",
-	queries:     []query{{expr: `sum(max by (member) (raftdv_claims_exposed{CLUSTER}))`}},
+	description: "Members against which there is signed evidence of equivocation.",
+	queries:     []query{{expr: `sum(max by (member) (raftdv_audit_exposed{CLUSTER}))`}},
 }}}
 
 var history = row{"Members", []panel{{
-	title: "Who leads", kind: timeline, width: 24, states: []state{{"no leader", "red"}, {"follower", "blue"}, {"leader", "green"}},
-	description: "What each member says of itself, with its address and its id. A gap means that it was not scraped.",
+	title: "Leadership", kind: timeline, width: 24, states: []state{{"no leader", "red"}, {"follower", "blue"}, {"leader", "green"}},
+	description: "The role that each member reports, by address and member ID. A gap means that the member was not scraped.",
 	queries: []query{{
 		`(etcd_server_has_leader{CLUSTER} + etcd_server_is_leader{CLUSTER}) * ignoring (server_id) group_left (server_id) etcd_server_id{CLUSTER}`,
 		"{{instance}} {{server_id}}",
 	}},
 }, {
-	title: "Direct links", kind: timeline, width: 24, states: []state{{"peer missing", "orange"}, {"all linked", "green"}},
-	description: "Whether each member and all of its peers hear each other without a relay. raftdv status names the missing peer.",
-	queries:     []query{{`min without (peer) (raftdv_relay_linked{CLUSTER})`, "{{instance}} {{local}}"}},
+	title: "Direct links", kind: timeline, width: 24, states: []state{{"peer missing", "orange"}, {"all direct", "green"}},
+	description: "Whether each member has a working direct link to all of its peers. raftdv status shows which peer is missing.",
+	queries:     []query{{`min without (peer) (raftdv_relay_direct_link_up{CLUSTER})`, "{{instance}} {{local}}"}},
 }}}
 
 var elections = row{"Elections", []panel{{
 	title: "Time to replace a leader", kind: points, width: 12, unit: units.Seconds,
-	description: "The mean of the members that saw the election. Detection: from the last sign of the leader until a majority suspects it. " +
-		"Election: from then until another one leads. Empty while there was no election.",
+	description: "Mean over the members that observed the election. Detection is the time from the last contact with the leader until a majority suspects it. " +
+		"Election is the time from then until a successor is elected. Empty if there was no election.",
 	queries: []query{{mean("raftdv_election_detection_seconds"), "detection"}, {mean("raftdv_election_duration_seconds"), "election"}},
 }, {
-	title: "Rounds of an election", kind: points, width: 12, unit: units.Short,
-	description: "Campaigns until somebody led. One is normal; each further one means that a nominee failed. Empty while there was no election.",
+	title: "Rounds per election", kind: points, width: 12, unit: units.Short,
+	description: "Number of campaigns until a leader was elected. One is normal, and each additional round means that a nominee failed. Empty if there was no election.",
 	queries:     []query{{mean("raftdv_election_rounds"), "rounds"}},
 }, {
 	title: "Suspicions", width: 12, unit: units.EventsPerSecond,
-	description: "Why members suspect the leader or a candidate. Mostly its connection closed, it was silent, it received nothing (deaf), or its raft loop stalled. false: a member was silent and alive, from load or a bad network.",
+	description: "Why members suspect the leader or a candidate. Usually its connection closed, it was silent, it stopped receiving, or its Raft loop stalled. The series false counts members that were silent but alive, because of load or a bad network.",
 	queries: []query{
 		{`sum by (reason) (rate(raftdv_election_events_total{CLUSTER, event="suspected"}[$__rate_interval]))`, "{{reason}}"},
 		{`sum(rate(raftdv_election_events_total{CLUSTER, event="false-suspicion"}[$__rate_interval]))`, "false"},
 	},
 }, {
-	title: "Silence before a member is suspected", width: 12, unit: units.Seconds,
-	description: "The longest that any member waits for this one. It grows with the pauses that were observed in the last seconds. A busy leader that hangs is noticed after the time shown as leader.",
+	title: "Suspicion threshold", width: 12, unit: units.Seconds,
+	description: "The longest silence that any member tolerates from each peer. The threshold grows with recently observed pauses. The series leader shows how long it takes to detect that a busy leader hangs.",
 	queries: []query{
 		{`max by (peer) (raftdv_election_suspect_after_seconds{CLUSTER})`, "{{peer}}"},
 		{`max(raftdv_election_leader_suspect_after_seconds{CLUSTER})`, "leader"},
 	},
 }}}
 
-var roundTrips = row{"One round trip", []panel{{
-	title: "Commits learned without the leader", width: 12, unit: units.PercentUnit,
-	description: "Share of the commits that a follower with waiting clients learned from a majority, before the leader said so. It is zero without --dv-early-commit=on.",
-	queries:     []query{{early("raftdv_round_trip_commits_total"), "{{local}}"}},
+var roundTrips = row{"Followers", []panel{{
+	title: "Early commits", width: 12, unit: units.PercentUnit,
+	description: "Fraction of commits that a follower with waiting clients learned from a majority before the leader announced them. It is zero without --dv-early-commit=on.",
+	queries:     []query{{early("raftdv_follower_commits_total"), "{{local}}"}},
 }, {
-	title: "Reads answered without the leader", width: 12, unit: units.PercentUnit,
-	description: "Share of a follower's linearizable reads that a majority answered, in one round trip. Empty while no client reads through a follower.",
-	queries:     []query{{early("raftdv_round_trip_reads_total"), "{{local}}"}},
+	title: "Quorum reads", width: 12, unit: units.PercentUnit,
+	description: "Fraction of a follower's linearizable reads that a majority confirmed in one round trip. Empty if no client reads through a follower.",
+	queries:     []query{{early("raftdv_follower_reads_total"), "{{local}}"}},
 }}}
 
-// fabrics are the values of raftdv_route's label.
+// fabrics lists the values of the "fabric" label of raftdv_route.
 var fabrics = []state{{"none", "red"}, {"rafthttp", "purple"}, {"relay", "orange"}, {"stream", "yellow"}, {"udp", "green"}, {"shm", "blue"}, {"verbs", "dark-blue"}}
 
 var routes = row{"Routes", []panel{{
-	title: "Which way each pair takes", kind: timeline, width: 24, states: fabrics,
-	description: "The fabric that messages from a member to a peer take. rafthttp: the peer is stock etcd, or no fabric reaches it.",
+	title: "Route per member pair", kind: timeline, width: 24, states: fabrics,
+	description: "The fabric that carries messages from a member to a peer. rafthttp means that the peer runs stock etcd or that no fabric reaches it.",
 	queries:     []query{{route(), pair}},
 }, {
 	title: "Round-trip time", width: 12, unit: units.Seconds,
-	description: "Smoothed round-trip time of the fabric that is in use.",
+	description: "Smoothed round-trip time of the fabric in use.",
 	queries:     []query{{`raftdv_link_rtt_seconds{MEMBERS} and raftdv_route{MEMBERS} == 1`, pair + " {{fabric}}"}},
 }, {
-	title: "Changes to a worse fabric", width: 12, unit: units.EventsPerSecond,
-	description: "Some are normal when a peer restarts. If they go on, a fabric comes and goes.",
+	title: "Fabric fallbacks", width: 12, unit: units.EventsPerSecond,
+	description: "A few fallbacks are normal when a peer restarts. Continuous fallbacks mean that a fabric is flapping.",
 	queries:     []query{{rate("raftdv_fallbacks_total", "", "reason"), "{{reason}}"}},
 }}}
 
 var traffic = row{"Traffic", []panel{{
 	title: "Bytes sent", width: 12, unit: units.BytesPerSecondSI,
-	description: "On the wire, over all fabrics.",
+	description: "Bytes on the wire, summed over all fabrics.",
 	queries:     []query{{rate("raftdv_wire_bytes_total", `, direction="sent"`, "local, peer"), pair}},
 }, {
 	title: "Raft messages sent", width: 12, unit: units.MessagesPerSecond,
-	description: "By the form in which they travel: as a frame, in the row (acks), in the agreed order, or over rafthttp.",
+	description: "By form of transmission: as a frame, in the row (acknowledgments), with agreed delivery, or over rafthttp.",
 	queries:     []query{{rate("raftdv_messages_total", `, direction="sent"`, "form"), "{{form}}"}},
 }, {
-	title: "Bytes that wait for an ack", width: 12, unit: units.BytesSI,
-	description: "If it grows, the link or the peer is slower than the member sends.",
+	title: "Unacknowledged bytes", width: 12, unit: units.BytesSI,
+	description: "A growing value means that the member sends faster than the link or the peer can handle.",
 	queries:     []query{{`sum by (local, peer) (raftdv_queue_bytes{MEMBERS})`, pair}},
 }, {
-	title: "Datagrams sent again", width: 12, unit: units.PercentUnit,
-	description: "Share of udp's datagrams that had to be sent again. raftdvPacketLoss fires above 2 %. Empty where udp is not used.",
+	title: "Retransmitted datagrams", width: 12, unit: units.PercentUnit,
+	description: "Fraction of udp datagrams that were retransmitted. raftdvPacketLoss fires above 2%. Empty if udp is not used.",
 	queries: []query{{
 		rate("raftdv_retransmissions_total", `, fabric="udp"`, "local, peer") + " / " + rate("raftdv_wire_datagrams_total", `, fabric="udp", direction="sent"`, "local, peer"), pair,
 	}},
 }}}
 
-var trouble = row{"Lost and refused", []panel{{
+var trouble = row{"Losses and rejections", []panel{{
 	title: "Frames dropped", width: 12, unit: units.EventsPerSecond,
-	description: "Frames that a fabric did not take, or lost; raft sends them again. If there are some while nothing restarts, a member or the network is too slow.",
+	description: "Frames that a fabric rejected or lost. Raft retransmits their messages. Drops while no member is restarting mean that a member or the network is too slow.",
 	queries:     []query{{rate("raftdv_dropped_total", "", "reason"), "{{reason}}"}},
 }, {
-	title: "Proposals sent again", width: 12, unit: units.EventsPerSecond,
-	description: "Writes that a follower forwarded once more, as its link to the leader failed. Nothing is lost, but they take longer.",
+	title: "Proposals resent", width: 12, unit: units.EventsPerSecond,
+	description: "Writes that a follower forwarded again because its link to the leader failed. The writes are not lost, but they take longer.",
 	queries:     []query{{rate("raftdv_proposals_resent_total", "", "local"), "{{local}}"}},
 }, {
-	title: "Messages refused", width: 12, unit: units.EventsPerSecond,
-	description: "What came in a peer's name and was not used. busy: raft takes no more proposals. A few others are normal when a member restarts.",
+	title: "Messages rejected", width: 12, unit: units.EventsPerSecond,
+	description: "Rejected messages that claimed to come from a peer. The reason busy means that Raft accepts no more proposals. A few rejections for other reasons are normal when a member restarts.",
 	queries:     []query{{rate("raftdv_refused_total", "", "reason"), "{{reason}}"}},
 }, {
 	title: "Packets discarded", width: 12, unit: units.PacketsPerSecond,
-	description: "Packets with a bad seal, and copies of old ones. A few are normal when a member starts or stood still. If they go on, strangers send them.",
+	description: "Packets that failed authentication or were replayed. A few are normal after a member starts or stalls. A continuous rate means that a host outside the cluster sends them.",
 	queries:     []query{{rate("raftdv_wire_refused_total", "", "local"), "{{local}}"}},
 }}}
 
-// rate is that of a counter at the chosen members.
+// rate returns a query for the rate of a counter on the selected members.
 func rate(counter, matchers, by string) string {
 	return fmt.Sprintf(`sum by (%s) (rate(%s{MEMBERS%s}[$__rate_interval]))`, by, counter, matchers)
 }
 
-// mean is that of a histogram's new observations. Elections are too rare for quantiles.
+// mean returns a query for the mean of a histogram's recent observations. Elections are too rare
+// for quantiles.
 func mean(histogram string) string {
 	return fmt.Sprintf(`sum(rate(%[1]s_sum{CLUSTER}[$__rate_interval])) / (sum(rate(%[1]s_count{CLUSTER}[$__rate_interval])) > 0)`, histogram)
 }
 
-// early is the share of a counter that did without the leader.
+// early returns a query for the fraction of a counter's events that completed through a majority
+// instead of the leader.
 func early(counter string) string {
 	return fmt.Sprintf(`sum by (local) (rate(%[1]s{CLUSTER, by="majority"}[$__rate_interval])) / (sum by (local) (rate(%[1]s{CLUSTER}[$__rate_interval])) > 0)`, counter)
 }
 
-// route is the index in fabrics of the one that is in use: a timeline shows values, not labels.
+// route returns a query for the index in fabrics of the route in use, because a timeline displays
+// values and not labels.
 func route() string {
 	var each []string
 	for i, f := range fabrics {

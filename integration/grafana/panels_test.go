@@ -20,7 +20,7 @@ import (
 	"github.com/raftdv/dv/integration/cluster"
 )
 
-// imported is what Grafana reads of a dashboard's file to ask Prometheus.
+// imported is the part of a dashboard file from which Grafana builds its Prometheus queries.
 type imported struct {
 	Templating struct {
 		List []struct{ Type, Name, Query string }
@@ -37,19 +37,19 @@ type target struct {
 }
 
 var (
-	errEmpty    = errors.New("no series has a number")
+	errEmpty    = errors.New("no series has a numeric value")
 	labelValues = regexp.MustCompile(`^label_values\((.*), (\w+)\)$`)
 	inLegend    = regexp.MustCompile(`{{(\w+)}}`)
 )
 
-// variables are values by name.
+// variables maps the names of dashboard variables to their values.
 type variables map[string]string
 
 func (v variables) fill(expr string) string {
 	return os.Expand(expr, func(name string) string { return v[name] })
 }
 
-// choose gives each variable the first value that Grafana would offer.
+// choose sets each variable to the first value that Grafana would offer.
 func (w *watched) choose(d *imported) variables {
 	vars := variables{"__rate_interval": model.Duration(4 * scrapeEvery).String()}
 	for _, v := range d.Templating.List {
@@ -66,7 +66,8 @@ func (w *watched) choose(d *imported) variables {
 	return vars
 }
 
-// ask sends a panel's query as Grafana does. It has to return a number, and its series need names that differ.
+// ask runs a panel's query as Grafana would. It fails unless the query returns a number and all
+// series have distinct legend names.
 func (w *watched) ask(q target, vars variables) (series int, err error) {
 	start, end := w.began.Format(time.RFC3339Nano), time.Now().Format(time.RFC3339Nano)
 	if q.Instant {
@@ -86,7 +87,7 @@ func (w *watched) ask(q target, vars variables) (series int, err error) {
 			return string(value)
 		})
 		if names[name] {
-			err = fmt.Errorf("two series are called %q", name)
+			err = fmt.Errorf("two series have the legend name %q", name)
 		}
 		names[name] = true
 		if slices.ContainsFunc(s.Values, func(p model.SamplePair) bool { return !math.IsNaN(float64(p.Value)) }) {
@@ -99,8 +100,9 @@ func (w *watched) ask(q target, vars variables) (series int, err error) {
 	return series, err
 }
 
-// Every query of every dashboard shows something of a cluster that has lost its leader once, and nothing of it under another name.
-func TestPanels(t *testing.T) {
+// After one leader failure, every dashboard query must return data for the selected cluster and no
+// data for another cluster.
+func TestPanelQueriesReturnData(t *testing.T) {
 	w := watch(t, cluster.Config{})
 	w.killLeader()
 	for _, b := range boards {
@@ -114,21 +116,21 @@ func TestPanels(t *testing.T) {
 					t.Errorf("%s: %v", q.Expr, err)
 				}
 				if _, err := w.ask(q, variables{"cluster": "other", "member": ".+", "__rate_interval": "1m"}); !errors.Is(err, errEmpty) {
-					t.Errorf("%s shows a cluster that was not chosen: %v", q.Expr, err)
+					t.Errorf("%s returns data of a cluster that is not selected: %v", q.Expr, err)
 				}
 			}
 		}
 	}
 	for planted, q := range map[string]target{
-		"no such metric":     {Expr: `sum(raftdv_rout)`},
-		"no such label":      {Expr: `sum(raftdv_election_events_total{event="insists"})`},
-		"no PromQL":          {Expr: `sum(raftdv_route`},
-		"no number":          {Expr: `sum(raftdv_relay_used) * 0 / 0`},
-		"no label to show":   {Expr: `sum(raftdv_route)`, LegendFormat: "{{peer}}"},
-		"one name for three": {Expr: `raftdv_order_member`, LegendFormat: "{{job}}"},
+		"an unknown metric":      {Expr: `sum(raftdv_rout)`},
+		"an unknown label value": {Expr: `sum(raftdv_election_events_total{event="insists"})`},
+		"a syntax error":         {Expr: `sum(raftdv_route`},
+		"a NaN result":           {Expr: `sum(raftdv_relay_used) * 0 / 0`},
+		"a missing legend label": {Expr: `sum(raftdv_route)`, LegendFormat: "{{peer}}"},
+		"duplicate legend names": {Expr: `raftdv_order_member`, LegendFormat: "{{job}}"},
 	} {
 		if _, err := w.ask(q, nil); err == nil {
-			t.Errorf("a query with %s passes", planted)
+			t.Errorf("negative control: a query with %s passed", planted)
 		}
 	}
 }

@@ -9,16 +9,16 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// An alert is a rule of Prometheus. Its name is a heading in runbook.md.
+// An alert defines a Prometheus alerting rule. Its name must be a heading in runbook.md.
 type alert struct {
 	name, severity string
-	// expr has to be true for as long as lasts says.
+	// The alert fires when expr has been true for the duration lasts.
 	expr, lasts string
-	// description names who is concerned, by the labels of expr.
+	// description identifies the affected members, using the labels of expr.
 	summary, description string
 }
 
-// rules returns a rule file.
+// rules returns a Prometheus rule file for the given alerts.
 func (s site) rules(all []alert) ([]byte, error) {
 	type rule struct {
 		Alert, Expr, For    string

@@ -13,20 +13,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// metricsCollector shows the raftdv series of all transports of a process. A
-// process may run several members (etcd's integration tests do), so every
-// series says whose it is.
+// metricsCollector exports the raftdv metrics of all transports in a process. A process may run
+// several members, as in etcd's integration tests, so the "local" label identifies the member.
 type metricsCollector struct {
 	rtt       *prometheus.HistogramVec
 	elections electionHistograms
 
-	mu         sync.Mutex // guards the list
+	mu         sync.Mutex // guards transports
 	transports []*Transport
 }
 
 const metricsNamespace = "raftdv"
 
-// modulePath finds this module's version in a binary's build information.
+// modulePath identifies this module in a binary's build information.
 const modulePath = "github.com/raftdv/dv"
 
 func describe(name, help string, labels ...string) *prometheus.Desc {
@@ -35,35 +34,35 @@ func describe(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	descBuild = prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "", "build_info"),
-		"Always 1; version of raftdv and the range of wire versions that it speaks.", []string{"version", "revision", "wire_min", "wire_max"}, nil)
+		"Always 1. The labels give the raftdv version and the range of supported wire versions.", []string{"version", "revision", "wire_min", "wire_max"}, nil)
 
-	descRoute     = describe("route", "1 for the fabric that messages to the peer take now, 0 for the others.", "fabric")
-	descWire      = describe("peer_wire_version", "Wire version spoken with the peer, 0 while none was agreed.")
-	descFallbacks = describe("fallbacks_total", "Changes to a worse fabric, and messages that had to take one.", "reason")
-	descMessages  = describe("messages_total", "Raft messages, by the form in which they travelled.", "direction", "form", "type")
-	descRowAcks   = describe("row_acks_total", "Acks put into the row (sent) and messages made of the peer's row (received); fewer are received than sent where rows coalesce.", "direction")
-	descDropped   = describe("dropped_total", "Frames that a fabric did not take, or lost.", "lane", "reason")
-	descRefused   = describe("refused_total", "Messages, rows and connections of the peer that were not used.", "reason")
-	descGapEvents = describe("gaps_total", "Times that frames of the peer were reported as lost on the way here.")
-	descProposals = describe("proposals_resent_total", "Further copies of proposals that were forwarded to the peer, as their way failed or changed; raft gets each proposal once.")
-	descRequests  = describe("http_requests_total", "HTTP requests to the peer, such as forwarded lease renewals: as frames on the route of raft's messages, or directly to its URL.", "form")
+	descRoute     = describe("route", "1 for the fabric that currently carries messages to the peer, 0 for the others.", "fabric")
+	descWire      = describe("peer_wire_version", "Wire version negotiated with the peer, or 0 if there is none yet.")
+	descFallbacks = describe("fallbacks_total", "Number of route changes to a less preferred fabric, and of single messages that had to use such a fabric.", "reason")
+	descMessages  = describe("messages_total", "Number of Raft messages, by the form in which they were transmitted.", "direction", "form", "type")
+	descRowAcks   = describe("row_acks_total", "Number of Raft acknowledgments published in this member's row (sent) or decoded from the peer's row (received). Row updates coalesce, so fewer may be received than sent.", "direction")
+	descDropped   = describe("dropped_total", "Number of frames that a fabric rejected or lost.", "lane", "reason")
+	descRefused   = describe("refused_total", "Number of messages, rows and connections from the peer that were rejected.", "reason")
+	descGapEvents = describe("gaps_total", "Number of times that frames from the peer were reported lost.")
+	descProposals = describe("proposals_resent_total", "Number of forwarded proposals that were resent to the peer because the route failed or changed. The peer discards duplicates.")
+	descRequests  = describe("http_requests_total", "Number of HTTP requests to the peer, such as forwarded lease renewals, sent as frames on the Raft route or directly to the peer URL.", "form")
 
-	descUp        = describe("link_up", "1 if the fabric reaches the peer.", "fabric")
+	descUp        = describe("link_up", "1 if the peer is reachable over the fabric.", "fabric")
 	descLinkRTT   = describe("link_rtt_seconds", "Smoothed round-trip time of the link, measured in band.", "fabric")
-	descBytes     = describe("wire_bytes_total", "Bytes on the wire.", "fabric", "direction")
-	descDatagrams = describe("wire_datagrams_total", "Datagrams on the wire, where there are such.", "fabric", "direction")
-	descResent    = describe("retransmissions_total", "Wire units sent again.", "fabric")
-	descRejected  = describe("wire_refused_total", "Wire units dropped on receipt: bad seal, replay, unknown format.", "fabric")
-	descRows      = describe("rows_total", "Versions of rows.", "fabric", "direction")
+	descBytes     = describe("wire_bytes_total", "Number of bytes on the wire.", "fabric", "direction")
+	descDatagrams = describe("wire_datagrams_total", "Number of datagrams on the wire, for fabrics that use datagrams.", "fabric", "direction")
+	descResent    = describe("retransmissions_total", "Number of retransmitted packets.", "fabric")
+	descRejected  = describe("wire_refused_total", "Number of received packets that were discarded because of failed authentication, replay or an unknown format.", "fabric")
+	descRows      = describe("rows_total", "Number of row updates.", "fabric", "direction")
 
-	descFrames      = describe("frames_total", "Frames sent and delivered.", "fabric", "lane", "direction")
-	descTickets     = describe("tickets_total", "Frames whose fate is known: acked by the peer's fabric, or lost.", "fabric", "lane", "outcome")
-	descNoCredit    = describe("no_credit_total", "Frames that the link refused for want of credit.", "fabric", "lane")
-	descQueueFrames = describe("queue_frames", "Frames taken and not yet acked.", "fabric", "lane")
-	descQueueBytes  = describe("queue_bytes", "Bytes taken and not yet acked.", "fabric", "lane")
-	descCredit      = describe("credit_bytes", "Bytes that may still be sent.", "fabric", "lane")
-	descLaneRTT     = describe("rtt_smoothed_seconds", "Smoothed time from a frame to its ack.", "fabric", "lane")
-	descGapFrames   = describe("gap_frames_total", "Frames that were reported as lost on the way here.", "fabric", "lane")
+	descFrames      = describe("frames_total", "Number of frames sent and delivered.", "fabric", "lane", "direction")
+	descTickets     = describe("tickets_total", "Number of sent frames that were acknowledged by the peer's fabric or lost.", "fabric", "lane", "outcome")
+	descNoCredit    = describe("no_credit_total", "Number of frames that the link rejected for lack of flow-control credit.", "fabric", "lane")
+	descQueueFrames = describe("queue_frames", "Number of frames accepted for sending and not yet acknowledged.", "fabric", "lane")
+	descQueueBytes  = describe("queue_bytes", "Number of bytes accepted for sending and not yet acknowledged.", "fabric", "lane")
+	descCredit      = describe("credit_bytes", "Remaining flow-control credit in bytes.", "fabric", "lane")
+	descLaneRTT     = describe("rtt_smoothed_seconds", "Smoothed time from sending a frame to its acknowledgment.", "fabric", "lane")
+	descGapFrames   = describe("gap_frames_total", "Number of frames from the peer that were reported lost.", "fabric", "lane")
 
 	collectedDescs = []*prometheus.Desc{
 		descBuild, descRoute, descWire, descFallbacks, descMessages, descRowAcks, descDropped, descRefused, descGapEvents, descProposals, descRequests,
@@ -75,8 +74,8 @@ var (
 func newMetricsCollector() *metricsCollector {
 	return &metricsCollector{elections: newElectionHistograms(), rtt: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Namespace: metricsNamespace, Name: "rtt_seconds",
-		Help:    "Time from a frame to its ack by the peer's fabric: the smoothed value, observed once a second.",
-		Buckets: prometheus.ExponentialBuckets(5e-6, 2, 20), // to 2.6 s
+		Help:    "Smoothed time from sending a frame to its acknowledgment by the peer's fabric, sampled once a second.",
+		Buckets: prometheus.ExponentialBuckets(5e-6, 2, 20), // up to 2.6 s
 	}, []string{"local", "peer", "fabric", "lane"})}
 }
 
@@ -86,7 +85,7 @@ func (c *metricsCollector) add(m *Transport) {
 	c.transports = append(c.transports, m)
 }
 
-// remove reports whether m was the last one of its member.
+// remove unregisters m and reports whether no other transport has the same member ID.
 func (c *metricsCollector) remove(m *Transport) (last bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -99,15 +98,15 @@ func (c *metricsCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range collectedDescs {
 		ch <- d
 	}
-	for _, d := range slices.Concat(electionDescs, orderDescs, diskDescs, claimsDescs) {
+	for _, d := range slices.Concat(electionDescs, orderDescs, diskDescs, auditDescs) {
 		ch <- d
 	}
 	c.elections.describe(ch)
 	c.rtt.Describe(ch)
 }
 
-// Collect implements prometheus.Collector. It holds no lock while it asks
-// transports and ports.
+// Collect implements prometheus.Collector. It does not hold c.mu while it queries transports and
+// ports.
 func (c *metricsCollector) Collect(ch chan<- prometheus.Metric) {
 	c.rtt.Collect(ch)
 	c.elections.collect(ch)
@@ -118,14 +117,14 @@ func (c *metricsCollector) Collect(ch chan<- prometheus.Metric) {
 	c.mu.Unlock()
 	seen := map[string]bool{}
 	for _, m := range transports {
-		if seen[m.local] { // one series, one value: two members with one id are a mistake elsewhere
+		if seen[m.local] { // duplicate series would fail the whole scrape
 			continue
 		}
 		seen[m.local] = true
 		m.collectElections(ch)
 		m.collectOrder(ch)
 		m.collectDisks(ch)
-		m.collectClaims(ch)
+		m.collectAudit(ch)
 		for _, p := range m.snapshot() {
 			p.collect(emitter{ch, m.local, p.peer})
 		}
@@ -154,7 +153,7 @@ var buildVersion = sync.OnceValues(func() (version, revision string) {
 	return version, revision
 })
 
-// emitter sends one peer's metrics.
+// An emitter sends the metrics of one peer to a channel.
 type emitter struct {
 	ch          chan<- prometheus.Metric
 	local, peer string
@@ -210,8 +209,8 @@ func (p *Peer) collectRoute(e emitter) {
 	}
 }
 
-// collectMessages leaves out what never happened: most of the combinations
-// never do.
+// collectMessages exports the message counters. It omits zero counters, because most label
+// combinations never occur.
 func (p *Peer) collectMessages(e emitter) {
 	for d := range p.messages {
 		rows := uint64(0)

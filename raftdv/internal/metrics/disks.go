@@ -7,18 +7,18 @@ func describeDisk(name, help string) *prometheus.Desc {
 }
 
 var (
-	descDiskReturns  = describeDisk("returns_total", "Times that the member came back with less on its disk than it had.")
-	descDiskLost     = describeDisk("lost_entries", "How many entries its log was shorter then, the last time.")
-	descDiskUnmended = describeDisk("unmended", "1 while it has not caught up since. With --dv-rollback=recover it neither votes nor helps to commit meanwhile.")
+	descDiskRollbacks   = describeDisk("rollbacks_total", "Number of times that the member restarted with less state on disk than it had acknowledged.")
+	descDiskLost        = describeDisk("lost_entries", "Number of log entries that the member lost in its last rollback.")
+	descDiskUnrecovered = describeDisk("unrecovered", "1 until the member has caught up after a rollback. With --dv-rollback=recover it does not vote or count toward commits in the meantime.")
 
-	diskDescs = []*prometheus.Desc{descDiskReturns, descDiskLost, descDiskUnmended}
+	diskDescs = []*prometheus.Desc{descDiskRollbacks, descDiskLost, descDiskUnrecovered}
 )
 
-// Disk is what is shown of a member's disk, this one's or a peer's.
+// Disk holds the rollback metrics of one member, which may be the local member.
 type Disk struct {
-	Member        string
-	Returns, Lost uint64
-	Unmended      bool
+	Member          string
+	Rollbacks, Lost uint64
+	Unrecovered     bool
 }
 
 func (m *Transport) collectDisks(ch chan<- prometheus.Metric) {
@@ -26,8 +26,8 @@ func (m *Transport) collectDisks(ch chan<- prometheus.Metric) {
 		return
 	}
 	for _, d := range m.disks() {
-		ch <- prometheus.MustNewConstMetric(descDiskReturns, prometheus.CounterValue, float64(d.Returns), m.local, d.Member)
+		ch <- prometheus.MustNewConstMetric(descDiskRollbacks, prometheus.CounterValue, float64(d.Rollbacks), m.local, d.Member)
 		ch <- prometheus.MustNewConstMetric(descDiskLost, prometheus.GaugeValue, float64(d.Lost), m.local, d.Member)
-		ch <- prometheus.MustNewConstMetric(descDiskUnmended, prometheus.GaugeValue, bit(d.Unmended), m.local, d.Member)
+		ch <- prometheus.MustNewConstMetric(descDiskUnrecovered, prometheus.GaugeValue, bit(d.Unrecovered), m.local, d.Member)
 	}
 }

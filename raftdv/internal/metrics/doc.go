@@ -1,9 +1,10 @@
-// Package metrics counts what a transport does, for Prometheus: etcd's own metrics of the peer
-// network, under their names, and those that begin with raftdv_.
+// Package metrics exports a transport's Prometheus metrics: etcd's peer network metrics under their
+// original names, and the metrics with the prefix raftdv_.
 //
-// Counting is an atomic addition; nothing is looked up for a message. Figures that others keep are
-// asked for when somebody scrapes.
+// Counting a message is one atomic addition, without a label lookup. Values that other components
+// maintain are read at scrape time.
 //
-// A counter is shown as 0 before its first event, as rate and increase miss that event otherwise.
-// raftdv_messages_total is the exception: most of its 200 series for each peer would stay 0.
+// Counters are exported as 0 before their first event, because rate and increase would otherwise
+// miss that event. The exception is raftdv_messages_total, most of whose 200 series per peer would
+// always be 0.
 package metrics

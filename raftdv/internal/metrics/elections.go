@@ -14,25 +14,25 @@ func describeElection(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	descElectionMode          = describeElection("mode", "1 for the mode in force of this member's arbiter, 0 for the others.", "mode")
-	descElectionWanted        = describeElection("wanted_mode", "1 for the mode that this member was told to have, 0 for the others.", "mode")
-	descElectionTerm          = describeElection("term", "Highest term that is known.")
-	descElectionOn            = describeElection("running", "1 while a majority suspects the leader and nobody leads yet.")
-	descElectionHeld          = describeElection("held_messages", "Messages that are kept from raft now.")
-	descElectionEvents        = describeElection("events_total", "What the arbiter of this member saw and did, by reason where there is one.", "event", "reason")
-	descElectionNominees      = describeElection("endorsements_total", "Endorsements that this member gave, by nominee.", "nominee")
+	descElectionMode          = describeElection("mode", "1 for the election mode in effect on this member, 0 for the others.", "mode")
+	descElectionConfigured    = describeElection("configured_mode", "1 for the election mode configured on this member, 0 for the others.", "mode")
+	descElectionTerm          = describeElection("term", "Highest known Raft term.")
+	descElectionOn            = describeElection("running", "1 while a majority suspects the leader and no successor has been elected.")
+	descElectionHeld          = describeElection("held_messages", "Number of messages currently withheld from Raft.")
+	descElectionEvents        = describeElection("events_total", "Number of election events on this member, by event and, where there is one, by reason.", "event", "reason")
+	descElectionNominees      = describeElection("endorsements_total", "Number of endorsements that this member issued, by nominee.", "nominee")
 	descElectionSuspected     = describeElection("suspected", "1 while this member suspects the peer.", "peer")
-	descSuspectAfter          = describeElection("suspect_after_seconds", "Silence of the peer after which it is suspected, as adapted to the pauses that were observed.", "peer")
-	descLeaderSuspectAfter    = describeElection("leader_suspect_after_seconds", "Silence after which this member would suspect its leader, if that leader has work to do. 0 unless another member leads.")
+	descSuspectAfter          = describeElection("suspect_after_seconds", "How long the peer may be silent before it is suspected. The threshold adapts to observed pauses.", "peer")
+	descLeaderSuspectAfter    = describeElection("leader_suspect_after_seconds", "How long a busy leader may be silent before this member suspects it. 0 unless another member is the leader.")
 	descMinLeaderSuspectAfter = describeElection("leader_suspect_after_min_seconds", "Value to which leader_suspect_after_seconds returns when no delays are observed.")
 
 	electionDescs = []*prometheus.Desc{
-		descElectionMode, descElectionWanted, descElectionTerm, descElectionOn, descElectionHeld, descElectionEvents, descElectionNominees,
+		descElectionMode, descElectionConfigured, descElectionTerm, descElectionOn, descElectionHeld, descElectionEvents, descElectionNominees,
 		descElectionSuspected, descSuspectAfter, descLeaderSuspectAfter, descMinLeaderSuspectAfter,
 	}
 )
 
-// electionHistograms observe the elections that members saw from start to end.
+// electionHistograms records the elections that a member observed from start to finish.
 type electionHistograms struct{ rounds, took, detection *prometheus.HistogramVec }
 
 func newElectionHistograms() electionHistograms {
@@ -41,11 +41,11 @@ func newElectionHistograms() electionHistograms {
 			Namespace: metricsNamespace, Subsystem: "election", Name: name, Help: help, Buckets: buckets,
 		}, []string{"local"})
 	}
-	times := prometheus.ExponentialBuckets(1e-3, 2, 14) // to 8.2 s
+	times := prometheus.ExponentialBuckets(1e-3, 2, 14) // up to 8.2 s
 	return electionHistograms{
-		histogram("rounds", "Campaigns in an election.", []float64{1, 2, 3, 4, 5, 8, 16}),
-		histogram("duration_seconds", "From the suspicion of a majority to a leader.", times),
-		histogram("detection_seconds", "From the last sign of a leader to the suspicion of a majority.", times),
+		histogram("rounds", "Number of campaigns per election.", []float64{1, 2, 3, 4, 5, 8, 16}),
+		histogram("duration_seconds", "Time from a majority suspecting the leader to the election of a successor.", times),
+		histogram("detection_seconds", "Time from the last contact with the leader to a majority suspecting it.", times),
 	}
 }
 
@@ -65,21 +65,21 @@ func (h electionHistograms) collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// begin starts a member's series at 0.
+// begin creates a member's series with a count of 0.
 func (h electionHistograms) begin(local string) {
 	for _, v := range h.all() {
 		v.WithLabelValues(local)
 	}
 }
 
-// forget ends a member's series.
+// forget deletes a member's series.
 func (h electionHistograms) forget(local string) {
 	for _, v := range h.all() {
 		v.DeleteLabelValues(local)
 	}
 }
 
-// Election observes one that has ended.
+// Election records a completed election.
 func (m *Transport) Election(rounds int, took, detection time.Duration) {
 	h := m.collector.elections
 	h.rounds.WithLabelValues(m.local).Observe(float64(rounds))
@@ -87,16 +87,17 @@ func (m *Transport) Election(rounds int, took, detection time.Duration) {
 	h.detection.WithLabelValues(m.local).Observe(detection.Seconds())
 }
 
-// Elections is what is shown of a member's arbiter.
+// Elections holds the election metrics of a member.
 type Elections struct {
-	State  election.State
-	Wanted election.Mode
-	// Events are counted by kind and reason, Nominees are how often this member endorsed each.
+	State      election.State
+	Configured election.Mode
+	// Events counts events by kind and reason. Nominees counts this member's endorsements by
+	// nominee.
 	Events   []EventCount
 	Nominees map[fabric.MemberID]uint64
 }
 
-// EventCount is how often something happened.
+// EventCount is the number of election events of one kind and reason.
 type EventCount struct {
 	Kind   election.EventKind
 	Reason string
@@ -118,7 +119,7 @@ func (m *Transport) collectElections(ch chan<- prometheus.Metric) {
 	}
 	for _, mode := range electionModes {
 		emit(descElectionMode, prometheus.GaugeValue, bit(mode == f.State.Mode), mode.String())
-		emit(descElectionWanted, prometheus.GaugeValue, bit(mode == f.Wanted), mode.String())
+		emit(descElectionConfigured, prometheus.GaugeValue, bit(mode == f.Configured), mode.String())
 	}
 	emit(descElectionTerm, prometheus.GaugeValue, float64(f.State.Term))
 	emit(descElectionOn, prometheus.GaugeValue, bit(f.State.Electing))

@@ -9,10 +9,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// etcdNetwork is rafthttp's 15 series, under which etcd's dashboards and
-// alerts know peer traffic. rafthttp registers them when it is linked in; the
-// same name, labels and help registered again give its own collectors, so that
-// its traffic and ours add up. As with rafthttp, a removed peer's series stay.
+// etcdNetwork holds rafthttp's 15 metrics, which etcd's dashboards and alerts use for peer traffic.
+// rafthttp registers them at initialization. Registering the same name, labels and help text again
+// returns rafthttp's collectors, so that the traffic of both transports adds up. As in rafthttp,
+// the series of a removed peer are not deleted.
 type etcdNetwork struct {
 	activePeers           *prometheus.GaugeVec
 	disconnectedPeers     *prometheus.CounterVec
@@ -31,8 +31,8 @@ type etcdNetwork struct {
 	rtt                   *prometheus.HistogramVec
 }
 
-// newEtcdNetwork returns the series as reg has them, or registers them. After
-// an error they still count, and reg does not show those that the error names.
+// newEtcdNetwork registers the metrics with reg, or reuses those that are already registered. The
+// result is usable even after an error, but reg does not export the metrics that the error names.
 func newEtcdNetwork(reg prometheus.Registerer) (*etcdNetwork, error) {
 	r := etcdRegistry{reg: reg}
 	snapshotBuckets := prometheus.ExponentialBuckets(0.1, 2, 10)
@@ -86,8 +86,8 @@ func reuse[C prometheus.Collector](r *etcdRegistry, name string, c C) C {
 	return known
 }
 
-// registerOrReuse returns c, or what reg has in its place if that is of the
-// same kind.
+// registerOrReuse registers and returns c. If an equivalent collector of the same type is already
+// registered, registerOrReuse returns that collector instead.
 func registerOrReuse[C prometheus.Collector](reg prometheus.Registerer, c C) (C, error) {
 	err := reg.Register(c)
 	already, ok := errors.AsType[prometheus.AlreadyRegisteredError](err)
@@ -96,12 +96,12 @@ func registerOrReuse[C prometheus.Collector](reg prometheus.Registerer, c C) (C,
 	}
 	known, ok := already.ExistingCollector.(C)
 	if !ok {
-		return c, fmt.Errorf("it is registered as %T, want %T: the versions of etcd and raftdv do not fit", already.ExistingCollector, c)
+		return c, fmt.Errorf("already registered as %T, want %T: the versions of etcd and raftdv are incompatible", already.ExistingCollector, c)
 	}
 	return known, nil
 }
 
-// etcdPeer is one peer's part of the series, looked up once.
+// etcdPeer caches the series of one peer, to avoid label lookups.
 type etcdPeer struct {
 	sentBytes, receivedBytes, sentFailures, recvFailures prometheus.Counter
 	snapshotSend, snapshotSendFails                      prometheus.Counter
@@ -109,7 +109,7 @@ type etcdPeer struct {
 	snapshotSendInflights, snapshotRecvInflights, active prometheus.Gauge
 	snapshotSendSeconds, snapshotRecvSeconds, rtt        prometheus.Observer
 
-	// alone: no rafthttp counts this peer's activity and round trips.
+	// alone is true if rafthttp does not record this peer's activity and round-trip times.
 	alone    bool
 	isActive atomic.Bool
 }
@@ -128,8 +128,8 @@ func (n *etcdNetwork) peer(local, peer string, alone bool) *etcdPeer {
 	}
 }
 
-// setActive counts a peer as active, once, and a change back as a
-// disconnection. It does nothing for a peer that rafthttp counts.
+// setActive updates the gauge of active peers, and counts a change from active to inactive as a
+// disconnection. It does nothing for a peer that rafthttp already counts.
 func (p *etcdPeer) setActive(active bool) {
 	if !p.alone || p.isActive.Swap(active) == active {
 		return

@@ -7,10 +7,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// DropReason says why a message was not sent or did not arrive.
+// DropReason is the reason why a message was not sent or did not arrive.
 type DropReason uint8
 
-// The drop reasons.
+// Values of DropReason.
 const (
 	DropNoCredit DropReason = iota
 	DropLinkDown
@@ -25,10 +25,10 @@ const (
 
 var dropNames = [dropReasons]string{"no_credit", "link_down", "too_large", "timeout", "closed", "unknown_peer", "paused", "other"}
 
-// String is the reason's label.
+// String returns the value of the "reason" label.
 func (r DropReason) String() string { return nameOf(dropNames[:], int(r)) }
 
-// DropReasonOf finds the reason in the error of a refusal or of a ticket.
+// DropReasonOf classifies the error with which a port rejected a frame or reported it lost.
 func DropReasonOf(err error) DropReason {
 	for _, known := range []struct {
 		err    error
@@ -48,16 +48,16 @@ func DropReasonOf(err error) DropReason {
 	return DropOther
 }
 
-// FallbackReason says why a worse fabric was taken.
+// FallbackReason is the reason why a less preferred fabric was used.
 type FallbackReason uint8
 
-// The fallback reasons.
+// Values of FallbackReason.
 const (
 	FallbackTimeout FallbackReason = iota
 	FallbackClosed
 	FallbackControlStream
-	FallbackApart
-	FallbackWorksBadly
+	FallbackNoDirectLink
+	FallbackDegraded
 	FallbackRemoved
 	FallbackConnectionLost
 	FallbackNoSession
@@ -65,7 +65,7 @@ const (
 	fallbackReasons
 )
 
-var fallbackNames = [fallbackReasons]string{"timeout", "closed", "control-stream", "apart", "works-badly", "removed", "connection-lost", "no-session", "too-large"}
+var fallbackNames = [fallbackReasons]string{"timeout", "closed", "control-stream", "no-direct-link", "degraded", "removed", "connection-lost", "no-session", "too-large"}
 
 func nameOf(names []string, i int) string {
 	if i < len(names) {

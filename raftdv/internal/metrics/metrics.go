@@ -19,16 +19,16 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Rafthttp and None name a route that is no fabric.
+// Rafthttp and None are the names of the routes that do not use a fabric.
 const (
 	Rafthttp = "rafthttp"
 	None     = "none"
 )
 
-// Form says how a message travels.
+// Form is the representation in which a Raft message is transmitted.
 type Form uint8
 
-// The forms.
+// Values of Form.
 const (
 	FormRow Form = iota
 	FormFrame
@@ -47,8 +47,7 @@ const (
 
 var directionNames = [directions]string{"sent", "received"}
 
-// messageTypes is the number of raft's message types, and one for those that
-// this version does not know.
+// messageTypes is the number of Raft message types, plus one for unknown types.
 const messageTypes = int(raftpb.MsgForgetLeader) + 2
 
 func typeIndex(t raftpb.MessageType) int {
@@ -65,9 +64,9 @@ func typeName(i int) string {
 	return raftpb.MessageType(i).String()
 }
 
-// Transport is one transport's part of the metrics. Peers' counters are
-// plain atomics that the collector reads when it is asked; nothing is looked up
-// for a message, and a removed peer's series end with it.
+// Transport holds the metrics of one transport. The per-peer counters are plain atomics that the
+// collector reads at scrape time, so counting needs no label lookup, and a peer's series disappear
+// when the peer is removed.
 type Transport struct {
 	id        fabric.MemberID
 	local     string
@@ -78,36 +77,38 @@ type Transport struct {
 	elections func() (Elections, bool)
 	order     func() Order
 	disks     func() []Disk
-	claims    func() (*audit.Status, []string)
-	sampled   atomic.Int64 // when RTTs were observed last, in ns
+	audit     func() (*audit.Status, []string)
+	sampled   atomic.Int64 // time of the last RTT sample, in nanoseconds
 
-	mu    sync.Mutex // guards the map
+	mu    sync.Mutex // guards peers
 	peers map[fabric.MemberID]*Peer
 }
 
-// Config says what a transport shows.
+// Config specifies the sources of a transport's metrics.
 type Config struct {
 	Registry prometheus.Registerer
 	Local    fabric.MemberID
-	// Fabrics are the names of those that a route may have.
+	// Fabrics lists the names of the fabrics that a route may use.
 	Fabrics []string
-	// Links calls visit for each fabric that counts. It is called only while there are peers.
+	// Links calls visit for each fabric that reports statistics. It is called only while there are
+	// peers.
 	Links func(visit func(fabric string, stats fabric.StatsReporter))
-	// Elections, Order, Disks and Claims may be nil: there is nothing to tell. So there is where Elections says false.
+	// Elections, Order, Disks and Audit are optional. The corresponding metrics are omitted if a
+	// function is nil, or if Elections returns false.
 	Elections func() (Elections, bool)
 	Order     func() Order
 	Disks     func() []Disk
-	Claims    func() (_ *audit.Status, members []string)
+	Audit     func() (_ *audit.Status, members []string)
 }
 
-// New takes part in the metrics of a registry. After an error everything
-// counts, and the registry does not show what the error names.
+// New registers a transport's metrics with cfg.Registry. The result is usable even after an error,
+// but the registry does not export the metrics that the error names.
 func New(cfg Config) (*Transport, error) {
 	etcd, err := newEtcdNetwork(cfg.Registry)
 	collector, err2 := registerOrReuse(cfg.Registry, newMetricsCollector())
 	m := &Transport{
 		id: cfg.Local, local: cfg.Local.String(), etcd: etcd, collector: collector, fabrics: cfg.Fabrics, links: cfg.Links, elections: cfg.Elections, order: cfg.Order, disks: cfg.Disks,
-		claims: cfg.Claims, peers: map[fabric.MemberID]*Peer{},
+		audit: cfg.Audit, peers: map[fabric.MemberID]*Peer{},
 	}
 	collector.add(m)
 	if cfg.Elections != nil {
@@ -116,7 +117,7 @@ func New(cfg Config) (*Transport, error) {
 	return m, errors.Join(err, err2)
 }
 
-// Close ends the series of this transport.
+// Close deletes the transport's series.
 func (m *Transport) Close() {
 	if last := m.collector.remove(m); last {
 		m.collector.elections.forget(m.local)
@@ -134,11 +135,11 @@ func (m *Transport) snapshot() []*Peer {
 
 var began = time.Now()
 
-// rttSampleEvery is how often round-trip times enter the histograms.
+// rttSampleEvery is the interval at which round-trip times are added to the histograms.
 const rttSampleEvery = time.Second
 
-// Sample observes the links' round-trip times, at most every rttSampleEvery
-// however often it is called.
+// Sample records the round-trip times of all links. It does nothing if the last sample is more
+// recent than rttSampleEvery.
 func (m *Transport) Sample(now time.Time) {
 	last := m.sampled.Load()
 	if at := int64(now.Sub(began)); last != 0 && at-last < int64(rttSampleEvery) || !m.sampled.CompareAndSwap(last, max(at, 1)) {
@@ -174,7 +175,7 @@ func (m *Transport) visitLinks(visit func(p *Peer, route string, l *fabric.LinkS
 	})
 }
 
-// Peer counts for one peer. All methods may be called concurrently.
+// Peer holds the counters of one peer. It is safe for concurrent use.
 type Peer struct {
 	t    *Transport
 	id   fabric.MemberID
@@ -192,9 +193,9 @@ type Peer struct {
 	fallbacks  [fallbackReasons]atomic.Uint64
 }
 
-// AddPeer begins the series of a peer, anew if there were some. wire tells the
-// wire version that is spoken with it, 0 if none is. alone: no rafthttp counts
-// for this peer.
+// AddPeer creates the series of a peer, replacing any existing ones. The function wire returns the
+// negotiated wire version, or 0 if there is none. The caller sets alone if rafthttp does not record
+// metrics for this peer.
 func (m *Transport) AddPeer(id fabric.MemberID, wire func() int, alone bool) *Peer {
 	p := &Peer{t: m, id: id, peer: id.String(), wire: wire}
 	p.etcd = m.etcd.peer(m.local, p.peer, alone)
@@ -204,7 +205,7 @@ func (m *Transport) AddPeer(id fabric.MemberID, wire func() int, alone bool) *Pe
 	return p
 }
 
-// Close ends the peer's raftdv series.
+// Close deletes the peer's raftdv series.
 func (p *Peer) Close() {
 	p.etcd.setActive(false)
 	p.t.mu.Lock()
@@ -215,40 +216,46 @@ func (p *Peer) Close() {
 	}
 }
 
+// Sent counts a Raft message sent to the peer.
 func (p *Peer) Sent(t raftpb.MessageType, f Form) {
 	p.messages[sending][f][typeIndex(t)].Add(1)
 }
 
+// Received counts a Raft message received from the peer.
 func (p *Peer) Received(t raftpb.MessageType, f Form) {
 	p.messages[receiving][f][typeIndex(t)].Add(1)
 }
 
-func (p *Peer) SentBytes(n int)     { p.etcd.sentBytes.Add(float64(n)) }
+// SentBytes counts n bytes sent to the peer.
+func (p *Peer) SentBytes(n int) { p.etcd.sentBytes.Add(float64(n)) }
+
+// ReceivedBytes counts n bytes received from the peer.
 func (p *Peer) ReceivedBytes(n int) { p.etcd.receivedBytes.Add(float64(n)) }
 
-// Dropped counts a frame that a port refused or lost.
+// Dropped counts a frame that a port rejected or lost.
 func (p *Peer) Dropped(lane fabric.Lane, err error) {
 	p.drops[min(lane, fabric.Lanes-1)][DropReasonOf(err)].Add(1)
 }
 
-// SendFailed counts a message that did not get out. An alert of etcd's
-// (etcdMembersDown) fires on it: real losses only.
+// SendFailed counts a message that could not be sent. Call it only for real losses, because etcd's
+// alert etcdMembersDown fires on this counter.
 func (p *Peer) SendFailed() { p.etcd.sentFailures.Inc() }
 
-// Refused counts what arrived and was not used.
+// Refused counts a rejected message, row or connection.
 func (p *Peer) Refused(r wire.RefuseReason) {
 	p.refusals[min(r, wire.RefuseReasons-1)].Add(1)
 	p.etcd.recvFailures.Inc()
 }
 
-// Gap counts an announcement of lost frames. How many frames is in the link's
-// statistics: here it would be the peer's word.
+// Gap counts one report of lost frames. It ignores the number of frames in the report, which comes
+// from the peer and is not trusted. The link's statistics have that number.
 func (p *Peer) Gap(fabric.Gap) {
 	p.gaps.Add(1)
 	p.etcd.recvFailures.Inc()
 }
 
-// RequestSent counts an HTTP request to the peer, which travels as frames or directly to its URL.
+// RequestSent counts an HTTP request to the peer, sent either as frames or directly to the peer
+// URL.
 func (p *Peer) RequestSent(framed bool) {
 	if framed {
 		p.requests.framed.Add(1)
@@ -257,49 +264,49 @@ func (p *Peer) RequestSent(framed bool) {
 	}
 }
 
-// ProposalResent counts another copy of a forwarded proposal.
+// ProposalResent counts a retransmission of a forwarded proposal.
 func (p *Peer) ProposalResent() { p.resent.Add(1) }
 
-// Route says which fabric messages to the peer take.
+// Route records the fabric that currently carries messages to the peer.
 func (p *Peer) Route(name string) { p.routeInUse.Store(&name) }
 
-// Fallback counts a change to a worse fabric.
+// Fallback counts a change to a less preferred fabric.
 func (p *Peer) Fallback(r FallbackReason) { p.fallbacks[r].Add(1) }
 
-// Active counts the peer among etcd_network_active_peers, where no rafthttp
-// does.
+// Active updates etcd_network_active_peers, unless rafthttp already counts the peer.
 func (p *Peer) Active(on bool) { p.etcd.setActive(on) }
 
-// SnapshotSending counts a snapshot on its way until the returned function is
-// called.
+// SnapshotSending counts an outgoing snapshot as in flight until done is called.
 func (p *Peer) SnapshotSending() (done func()) {
 	p.etcd.snapshotSendInflights.Inc()
 	return p.etcd.snapshotSendInflights.Dec
 }
 
-// SnapshotReceiving is snapshotSending for the other direction.
+// SnapshotReceiving counts an incoming snapshot as in flight until done is called.
 func (p *Peer) SnapshotReceiving() (done func()) {
 	p.etcd.snapshotRecvInflights.Inc()
 	return p.etcd.snapshotRecvInflights.Dec
 }
 
-// SnapshotSent counts a snapshot that arrived, with its bytes.
+// SnapshotSent counts a successfully sent snapshot and its bytes.
 func (p *Peer) SnapshotSent(bytes uint64, took time.Duration) {
 	p.etcd.snapshotSend.Inc()
 	p.etcd.snapshotSendSeconds.Observe(took.Seconds())
 	p.etcd.sentBytes.Add(float64(bytes))
 }
 
+// SnapshotSendFailed counts a snapshot that could not be sent.
 func (p *Peer) SnapshotSendFailed() {
 	p.etcd.snapshotSendFails.Inc()
 	p.etcd.sentFailures.Inc()
 }
 
-// SnapshotReceived counts a snapshot that was saved. Its bytes were counted as
-// they came.
+// SnapshotReceived counts a snapshot that was received and saved. The caller counts its bytes with
+// ReceivedBytes as they arrive.
 func (p *Peer) SnapshotReceived(took time.Duration) {
 	p.etcd.snapshotRecv.Inc()
 	p.etcd.snapshotRecvSeconds.Observe(took.Seconds())
 }
 
+// SnapshotReceiveFailed counts a snapshot that could not be received.
 func (p *Peer) SnapshotReceiveFailed() { p.etcd.snapshotRecvFails.Inc() }

@@ -30,7 +30,7 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// rafthttp registers its series in its init.
+// Importing rafthttp registers its metrics.
 var _ rafthttp.Transporter = (*rafthttp.Transport)(nil)
 
 const etcdSeries = 15
@@ -54,13 +54,13 @@ func (n *etcdNetwork) collectors() []prometheus.Collector {
 	}
 }
 
-// refusing is a Registerer that shows what was registered already.
-type refusing struct {
+// recordingRegisterer records which collectors were new and which were already registered.
+type recordingRegisterer struct {
 	prometheus.Registerer
 	fresh, known []prometheus.Collector
 }
 
-func (r *refusing) Register(c prometheus.Collector) error {
+func (r *recordingRegisterer) Register(c prometheus.Collector) error {
 	err := r.Registerer.Register(c)
 	if already, ok := errors.AsType[prometheus.AlreadyRegisteredError](err); ok {
 		r.known = append(r.known, already.ExistingCollector)
@@ -70,16 +70,16 @@ func (r *refusing) Register(c prometheus.Collector) error {
 	return err
 }
 
-// TestEtcdNetworkContract pins name, help and labels of all series against
-// those that rafthttp has registered, and that they are the very same.
+// TestEtcdNetworkContract checks that the names, help texts and labels match those of rafthttp, and
+// that rafthttp's collectors are reused.
 func TestEtcdNetworkContract(t *testing.T) {
-	reg := &refusing{Registerer: prometheus.DefaultRegisterer}
+	reg := &recordingRegisterer{Registerer: prometheus.DefaultRegisterer}
 	ours, err := newEtcdNetwork(reg)
 	if err != nil {
-		t.Fatalf("the series do not fit those of rafthttp: %v", err)
+		t.Fatalf("metrics do not match those of rafthttp: %v", err)
 	}
 	if len(reg.fresh) > 0 || len(reg.known) != etcdSeries {
-		t.Fatalf("rafthttp has %d of our series, and not %v", len(reg.known), reg.fresh)
+		t.Fatalf("rafthttp registered %d of our metrics; missing: %v", len(reg.known), reg.fresh)
 	}
 	alone, err := newEtcdNetwork(prometheus.NewRegistry())
 	if err != nil {
@@ -90,16 +90,16 @@ func TestEtcdNetworkContract(t *testing.T) {
 			t.Errorf("%v is not rafthttp's collector", descsOf(c))
 		}
 		if got, want := descsOf(alone.collectors()[i]), descsOf(c); !slices.Equal(got, want) {
-			t.Errorf("described as %v, rafthttp's is %v", got, want)
+			t.Errorf("descriptors = %v, want rafthttp's %v", got, want)
 		}
 	}
-	// Every etcd_network_ series that exists is one of ours.
+	// rafthttp must not have any etcd_network_ metric that this package lacks.
 	const peer = "contract"
 	touch(ours.peer(peer, peer, true))
 	touch(alone.peer(peer, peer, true))
 	theirs := familiesOf(t, prometheus.DefaultGatherer, "etcd_network_")
 	if len(theirs) != etcdSeries {
-		t.Errorf("rafthttp has %d series, the contract has %d: %v", len(theirs), etcdSeries, names(theirs))
+		t.Errorf("rafthttp has %d metrics, want %d: %v", len(theirs), etcdSeries, names(theirs))
 	}
 	private := prometheus.NewRegistry()
 	private.MustRegister(alone.collectors()...)
@@ -138,7 +138,7 @@ func names(families []*dto.MetricFamily) (list []string) {
 	return list
 }
 
-// shape is all of a family but its values.
+// shape describes a metric family without its values.
 func shape(f *dto.MetricFamily) string {
 	parts := []string{fmt.Sprintf("%s %v %q", f.GetName(), f.GetType(), f.GetHelp())}
 	for _, l := range f.Metric[0].Label {
@@ -150,22 +150,22 @@ func shape(f *dto.MetricFamily) string {
 	return strings.Join(parts, " ")
 }
 
-// A different help text is what an etcd of another version could bring.
-func TestEtcdNetworkMismatch(t *testing.T) {
+// A different etcd version could register a metric with a different help text.
+func TestMismatchedEtcdMetricsAreReported(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(prometheus.NewCounterVec(prometheus.CounterOpts{Name: "etcd_network_peer_sent_bytes_total", Help: "Another text."}, []string{"To"}))
 	reg.MustRegister(prometheus.NewCounterVec(prometheus.CounterOpts{Name: "etcd_network_active_peers", Help: "The current number of active peer connections."}, []string{"Local", "Remote"}))
 	n, err := newEtcdNetwork(reg)
 	if err == nil || !strings.Contains(err.Error(), "etcd_network_peer_sent_bytes_total") || !strings.Contains(err.Error(), "etcd_network_active_peers") {
-		t.Fatalf("the error does not name what does not fit: %v", err)
+		t.Fatalf("error does not name the mismatched metrics: %v", err)
 	}
-	touch(n.peer("1", "2", true)) // counts nevertheless
+	touch(n.peer("1", "2", true)) // counting must still work
 	if got := len(familiesOf(t, reg, "etcd_network_")); got != etcdSeries-2 {
-		t.Errorf("%d series are shown, want all but the two that do not fit", got)
+		t.Errorf("%d metrics are exported, want all except the two mismatched ones", got)
 	}
 }
 
-// fakeLinks is a port's statistics.
+// fakeLinks reports fixed link statistics.
 type fakeLinks struct {
 	mu    sync.Mutex
 	stats []fabric.LinkStats
@@ -184,7 +184,7 @@ func exampleLinks() *fakeLinks {
 			Peer: 2, Up: true, RTT: 15 * time.Microsecond, BytesSent: 1000, BytesReceived: 2000, DatagramsSent: 100, DatagramsReceived: 200,
 			Retransmissions: 5, Refused: 6, RowsSent: 70, RowsReceived: 80, Lane: [fabric.Lanes]fabric.LaneStats{lane, lane, {}},
 		},
-		{Peer: 77, Up: true}, // not a peer of the transport any more
+		{Peer: 77, Up: true}, // a removed peer
 	}}
 }
 
@@ -199,7 +199,7 @@ func openExample(t *testing.T, reg prometheus.Registerer, local fabric.MemberID)
 	return m, m.AddPeer(2, func() int { return 1 }, true)
 }
 
-// exercise uses everything once.
+// exercise updates every metric at least once.
 func exercise(m *Transport, p *Peer) {
 	p.Sent(raftpb.MsgApp, FormFrame)
 	p.Sent(raftpb.MsgAppResp, FormRow)
@@ -249,8 +249,7 @@ func scrape(t *testing.T, g prometheus.Gatherer) string {
 	return string(text)
 }
 
-// TestMetricsScrape pins the text that a scraper sees.
-func TestMetricsScrape(t *testing.T) {
+func TestScrapeMatchesGoldenFile(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m, p := openExample(t, reg, 1)
 	exercise(m, p)
@@ -276,9 +275,8 @@ func TestMetricsLint(t *testing.T) {
 	}
 }
 
-// Several members in one process, as in etcd's integration tests, and the same
-// peer for both.
-func TestMetricsOfSeveralTransports(t *testing.T) {
+// One process may run several members that share a peer, as in etcd's integration tests.
+func TestTransportsShareRegistry(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m1, p1 := openExample(t, reg, 1)
 	m3, p3 := openExample(t, reg, 3)
@@ -286,46 +284,47 @@ func TestMetricsOfSeveralTransports(t *testing.T) {
 	exercise(m3, p3)
 	for _, local := range []string{"1", "3"} {
 		if text := scrape(t, reg); !strings.Contains(text, fmt.Sprintf(`raftdv_route{fabric="udp",local=%q,peer="2"} 1`, local)) {
-			t.Errorf("no route of member %s in\n%s", local, text)
+			t.Errorf("route of member %s is missing from\n%s", local, text)
 		}
 	}
 	if text := scrape(t, reg); !strings.Contains(text, `etcd_network_peer_sent_failures_total{To="2"} 4`) {
-		t.Error("etcd's series do not add up") // two losses, two failed snapshots
+		t.Error("etcd's send failures are not the sum over both transports") // two losses, two failed snapshots
 	}
 	m1.Close()
 	text := scrape(t, reg)
 	if strings.Contains(text, `local="1"`) || !strings.Contains(text, `local="3"`) {
-		t.Errorf("closing one transport leaves\n%s", text)
+		t.Errorf("after closing member 1, want only the series of member 3, got\n%s", text)
 	}
-	again, err := New(Config{Registry: reg, Local: 3, Links: m3.links}) // a member that restarts beside its old self
+	// a member that restarts before its old transport is closed
+	again, err := New(Config{Registry: reg, Local: 3, Links: m3.links})
 	if err != nil {
 		t.Fatal(err)
 	}
 	again.AddPeer(2, func() int { return 1 }, true)
-	scrape(t, reg) // must not be an error
+	scrape(t, reg) // must not fail on duplicate series
 	m3.Close()
 	if !strings.Contains(scrape(t, reg), `local="3"`) {
-		t.Error("the restarted member is not shown")
+		t.Error("series of the restarted member are missing")
 	}
 	again.Close()
 }
 
-func TestMetricsOfRemovedPeer(t *testing.T) {
+func TestRemovedPeerSeriesAreDeleted(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m, p := openExample(t, reg, 1)
 	exercise(m, p)
 	p.Close()
 	text := scrape(t, reg)
 	if strings.Contains(text, `peer="2"`) {
-		t.Errorf("series of a removed peer:\n%s", text)
+		t.Errorf("series of a removed peer are still exported:\n%s", text)
 	}
 	if !strings.Contains(text, `etcd_network_active_peers{Local="1",Remote="2"} 0`) {
-		t.Error("a removed peer counts as active")
+		t.Error("removed peer is still counted as active")
 	}
 	p2 := m.AddPeer(2, func() int { return 0 }, true)
-	p.Close() // late, of the old one
+	p.Close() // a late Close must not affect the new peer
 	if text := scrape(t, reg); !strings.Contains(text, `raftdv_peer_wire_version{local="1",peer="2"} 0`) || strings.Contains(text, "raftdv_messages_total{") {
-		t.Errorf("a peer that came back does not begin anew:\n%s", text)
+		t.Errorf("counters of a re-added peer were not reset:\n%s", text)
 	}
 	p2.Close()
 }
@@ -340,20 +339,20 @@ func TestActivePeersAreCountedOnce(t *testing.T) {
 		p.setActive(on)
 	}
 	if got := testutil.ToFloat64(n.activePeers); got != 1 {
-		t.Errorf("active: %v", got)
+		t.Errorf("active peers = %v, want 1", got)
 	}
 	if got := testutil.ToFloat64(n.disconnectedPeers); got != 1 {
-		t.Errorf("disconnected: %v", got)
+		t.Errorf("disconnected peers = %v, want 1", got)
 	}
-	beside := n.peer("1", "3", false) // rafthttp counts this one
-	beside.setActive(true)
-	beside.observeRTT(time.Second)
+	shared := n.peer("1", "3", false) // rafthttp counts this peer
+	shared.setActive(true)
+	shared.observeRTT(time.Second)
 	if got := testutil.ToFloat64(n.activePeers.WithLabelValues("1", "3")); got != 0 {
-		t.Errorf("a peer that rafthttp counts is counted twice: %v", got)
+		t.Errorf("active peers = %v, want 0 because rafthttp counts the peer", got)
 	}
 }
 
-func TestRTTIsSampledBySeconds(t *testing.T) {
+func TestRTTIsSampledOncePerSecond(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m, _ := openExample(t, reg, 1)
 	start := began.Add(time.Second)
@@ -365,11 +364,11 @@ func TestRTTIsSampledBySeconds(t *testing.T) {
 	}
 	if text := scrape(t, reg); !strings.Contains(text, `raftdv_rtt_seconds_bucket{fabric="udp",lane="append",local="1",peer="2",le="1e-05"} 0`) ||
 		!strings.Contains(text, `raftdv_rtt_seconds_bucket{fabric="udp",lane="append",local="1",peer="2",le="2e-05"} 3`) {
-		t.Errorf("20 µs are in the wrong bucket:\n%s", text)
+		t.Errorf("20 µs samples are in the wrong bucket:\n%s", text)
 	}
 }
 
-func TestMetricsAreCheapAndConcurrent(t *testing.T) {
+func TestCountersAreAllocationFreeAndConcurrent(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	m, p := openExample(t, reg, 1)
 	if n := testing.AllocsPerRun(1000, func() {
@@ -378,7 +377,7 @@ func TestMetricsAreCheapAndConcurrent(t *testing.T) {
 		p.SentBytes(300)
 		p.ReceivedBytes(300)
 	}); n > 0 {
-		t.Errorf("%v allocations for a message", n)
+		t.Errorf("got %v allocations per message, want 0", n)
 	}
 	var wg sync.WaitGroup
 	for i := range 4 {
@@ -423,27 +422,27 @@ func TestCountersBeginAtZero(t *testing.T) {
 		`raftdv_order_not_sent_total{local="1",reason="no-view"}`,
 	} {
 		if !strings.Contains(text, series+" 0\n") {
-			t.Errorf("%s is not shown before its first event", series)
+			t.Errorf("%s is not exported as 0 before its first event", series)
 		}
 	}
 }
 
-// What a peer can say must not break a counter.
-func TestMetricsOfLyingPeers(t *testing.T) {
+// Values chosen by a peer must not overflow a counter or cause a panic.
+func TestCountersTolerateHostileValues(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	_, p := openExample(t, reg, 1)
 	p.Gap(fabric.Gap{Count: math.MaxUint64})
 	p.Gap(fabric.Gap{Count: 2})
 	p.Refused(200)
-	p.Dropped(200, errors.New("of a kind that nobody knows"))
+	p.Dropped(200, errors.New("unknown error"))
 	p.Received(math.MaxInt32, FormRow)
 	p.Received(math.MinInt32, FormRow)
 	if text := scrape(t, reg); !strings.Contains(text, `etcd_network_peer_received_failures_total{From="2"} 3`) {
-		t.Errorf("receive failures:\n%s", text)
+		t.Errorf("want 3 receive failures, got:\n%s", text)
 	}
 }
 
-func TestReasons(t *testing.T) {
+func TestReasonsAreClassifiedAndNamed(t *testing.T) {
 	for err, want := range map[error]DropReason{
 		fabric.Lost(fabric.ErrTimeout):                DropTimeout,
 		fmt.Errorf("wrapped: %w", fabric.ErrNoCredit): DropNoCredit,
@@ -475,18 +474,18 @@ func TestReasons(t *testing.T) {
 		seen["refuse "+r.String()] = true
 	}
 	if len(seen) != int(dropReasons)+int(wire.RefuseReasons) || seen["drop "] || seen["refuse "] {
-		t.Errorf("names are missing or double: %v", seen)
+		t.Errorf("reason names are empty or duplicated: %v", seen)
 	}
 	if got := wire.RefuseReasons.String(); !strings.HasPrefix(got, "reason(") {
-		t.Errorf("an unknown reason is called %q", got)
+		t.Errorf("name of an unknown reason = %q, want reason(N)", got)
 	}
 	for i := range messageTypes - 1 {
 		if name := typeName(i); !strings.HasPrefix(name, "Msg") {
-			t.Errorf("type %d is called %q", i, name)
+			t.Errorf("typeName(%d) = %q, want the prefix Msg", i, name)
 		}
 	}
 	if _, ok := raftpb.MessageType_name[int32(messageTypes-1)]; ok {
-		t.Error("raft has more types than the metrics")
+		t.Error("raft has message types that messageTypes does not cover")
 	}
 }
 
@@ -504,14 +503,14 @@ func BenchmarkCountMessage(b *testing.B) {
 	}
 }
 
-// A member that ends beside its new self takes no histogram of that away.
-func TestOldSelfLeavesHistograms(t *testing.T) {
+// Closing a member's old transport must not delete the histograms of its new transport.
+func TestClosingOldTransportKeepsHistograms(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	old, _ := openExample(t, reg, 3)
 	again, _ := openExample(t, reg, 3)
 	again.Election(1, 10*time.Millisecond, 0)
 	old.Close()
 	if text := scrape(t, reg); !strings.Contains(text, `raftdv_election_rounds_count{local="3"} 1`) {
-		t.Error("the new self's elections are gone")
+		t.Error("election histogram of the new transport was deleted")
 	}
 }

@@ -14,54 +14,55 @@ func describeRelay(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "relay", name), help, append([]string{"local"}, labels...), nil)
 }
 
-func describeTrips(name, help string) *prometheus.Desc {
-	return prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "round_trip", name), help, []string{"local", "by"}, nil)
+func describeFollower(name, help string) *prometheus.Desc {
+	return prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "follower", name), help, []string{"local", "by"}, nil)
 }
 
 var (
-	descOrderView      = describeOrder("view", "Number of the newest view that is known, 0 before the first.")
-	descOrderOrigin    = describeOrder("view_origin", "Epoch of the configuration in which views began. Where they begin anew it rises, and their numbers start at 1 again.")
-	descOrderMembers   = describeOrder("view_members", "Members of that view.")
-	descOrderMember    = describeOrder("member", "1 while this member belongs to that view.")
-	descOrderChanging  = describeOrder("changing", "1 while this member sends nothing in order: the next view is being made, or its disk is far behind.")
-	descOrderViews     = describeOrder("views_total", "Views that were installed here.")
-	descOrderLeft      = describeOrder("left_total", "Times that this member was left out of a view, and had to begin anew.")
-	descOrderSent      = describeOrder("sent_total", "Agreed frames of this member.")
-	descOrderDelivered = describeOrder("delivered_total", "Agreed frames that were delivered here.")
-	descOrderNotSent   = describeOrder("not_sent_total", "Messages that did not go in the agreed order, by reason.", "reason")
-	descOrderFaults    = describeOrder("faults_total", "Frames and rows of peers that broke the rules of views and of the order.")
-	descOrderAhead     = describeOrder("ahead_total", "Stamps of peers that were too far ahead of this member's clock.")
+	descOrderView       = describeOrder("view", "Number of the latest known view, or 0 before the first view.")
+	descOrderOrigin     = describeOrder("view_origin", "Epoch of the configuration in which the current sequence of views started. When the sequence restarts, the epoch increases and view numbers start at 1 again.")
+	descOrderMembers    = describeOrder("view_members", "Number of members in the latest view.")
+	descOrderMember     = describeOrder("member", "1 while this member belongs to the latest view.")
+	descOrderChanging   = describeOrder("changing", "1 while this member cannot send ordered frames, because a view change is in progress or its disk is far behind.")
+	descOrderViews      = describeOrder("views_total", "Number of views installed on this member.")
+	descOrderExclusions = describeOrder("exclusions_total", "Number of times that this member was excluded from a view and had to rejoin.")
+	descOrderSent       = describeOrder("sent_total", "Number of frames that this member sent with agreed delivery.")
+	descOrderDelivered  = describeOrder("delivered_total", "Number of frames delivered in the agreed order on this member.")
+	descOrderNotSent    = describeOrder("not_sent_total", "Number of messages that could not use agreed delivery, by reason.", "reason")
+	descOrderFaults     = describeOrder("faults_total", "Number of frames and rows from peers that violated the view or ordering protocol.")
+	descOrderSkewed     = describeOrder("skewed_timestamps_total", "Number of timestamps from peers that were too far ahead of this member's clock.")
 
-	descRelayOpen   = describeRelay("connections", "Connections that this member keeps for others now.")
-	descRelayMade   = describeRelay("connections_total", "Connections that this member made for others.")
-	descRelayBytes  = describeRelay("bytes_total", "Bytes passed on by relayed connections that have ended.")
-	descRelayLinked = describeRelay("linked", "1 while this member and the peer hear each other without a relay.", "peer")
-	descRelayUsed   = describeRelay("used", "1 while messages to the peer take a relay.", "peer")
+	descRelayOpen   = describeRelay("connections", "Number of connections that this member currently relays for other members.")
+	descRelayMade   = describeRelay("connections_total", "Number of connections that this member has relayed for other members.")
+	descRelayBytes  = describeRelay("bytes_total", "Number of bytes forwarded on relay connections that have closed.")
+	descRelayDirect = describeRelay("direct_link_up", "1 while the direct link to the peer works in both directions.", "peer")
+	descRelayUsed   = describeRelay("used", "1 while messages to the peer go through a relay.", "peer")
 
-	descTripCommits = describeTrips("commits_total", "Times that this member learned what is committed while its clients waited: by what a majority has on disk, or as the leader said so.")
-	descTripReads   = describeTrips("reads_total", "Linearizable reads at this member while it did not lead, by who answered: a majority, or the leader.")
+	descFollowerCommits = describeFollower("commits_total", "Number of commit index advances while clients of this member were waiting, by source: the acknowledgments of a majority (early commit) or the leader.")
+	descFollowerReads   = describeFollower("reads_total", "Number of linearizable reads on this member as a follower, by source of the read index: a majority (quorum read) or the leader.")
 
 	descConfirmations = prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "leader", "confirmations_total"),
-		"Lease operations that needed a confirmation of leadership, by result: immediate, waited (for a majority to answer) or failed.", []string{"local", "result"}, nil)
+		"Number of lease operations that needed a confirmation of leadership, by result: immediate, waited (for a majority to respond) or failed.", []string{"local", "result"}, nil)
 
 	descRetries = prometheus.NewDesc(prometheus.BuildFQName(metricsNamespace, "proposal", "retries_total"),
-		"Proposals that were lost for certain and were proposed again, by reason: term_ended (the leader changed) or dropped (by the leader's raft).", []string{"local", "reason"}, nil)
+		"Number of proposals that were known to be lost and were retried, by reason: term_ended (the leader changed) or dropped (by Raft on the leader).", []string{"local", "reason"}, nil)
 
 	orderDescs = []*prometheus.Desc{
-		descOrderView, descOrderOrigin, descOrderMembers, descOrderMember, descOrderChanging, descOrderViews, descOrderLeft, descOrderSent, descOrderDelivered,
-		descOrderNotSent, descOrderFaults, descOrderAhead, descRelayOpen, descRelayMade, descRelayBytes, descRelayLinked, descRelayUsed,
-		descTripCommits, descTripReads, descConfirmations, descRetries,
+		descOrderView, descOrderOrigin, descOrderMembers, descOrderMember, descOrderChanging, descOrderViews, descOrderExclusions, descOrderSent, descOrderDelivered,
+		descOrderNotSent, descOrderFaults, descOrderSkewed, descRelayOpen, descRelayMade, descRelayBytes, descRelayDirect, descRelayUsed,
+		descFollowerCommits, descFollowerReads, descConfirmations, descRetries,
 	}
 )
 
-// Order is what is shown of views, of the agreed order, of relays, and of commits and reads in one round trip.
+// Order holds the metrics of views, agreed delivery, relays, early commit, quorum reads, leadership
+// confirmations and proposal retries.
 type Order struct {
 	View, Origin     uint64
 	Members          int
 	Member, Changing bool
-	// Counters since the start; NotSent by reason.
-	Views, Left, Sent, Delivered, Faults, Ahead uint64
-	NotSent                                     map[string]uint64
+	// These counters accumulate from process start. NotSent is keyed by reason.
+	Views, Exclusions, Sent, Delivered, Faults, SkewedTimestamps uint64
+	NotSent                                                      map[string]uint64
 
 	RelaysOpen             int
 	RelaysMade, RelayBytes uint64
@@ -77,13 +78,15 @@ type Confirmations struct{ Immediate, Waited, Failed uint64 }
 // Retries counts the retries of Transport.Propose by their reason.
 type Retries struct{ TermEnded, Dropped uint64 }
 
-// RoundTrips are member.RoundTrips.
+// RoundTrips counts a follower's commits and reads that completed through a majority or
+// through the leader.
 type RoundTrips struct{ EarlyCommits, LeaderCommits, QuorumReads, LeaderReads uint64 }
 
-// OrderPeer is one peer: whether it is heard directly, and whether messages to it take a relay.
+// OrderPeer reports whether the direct link to a peer works, and whether messages to the peer are
+// relayed.
 type OrderPeer struct {
 	Peer            string
-	Linked, Relayed bool
+	Direct, Relayed bool
 }
 
 func (m *Transport) collectOrder(ch chan<- prometheus.Metric) {
@@ -107,8 +110,8 @@ func (m *Transport) collectOrder(ch chan<- prometheus.Metric) {
 		desc *prometheus.Desc
 		n    uint64
 	}{
-		{descOrderViews, f.Views}, {descOrderLeft, f.Left}, {descOrderSent, f.Sent}, {descOrderDelivered, f.Delivered},
-		{descOrderFaults, f.Faults}, {descOrderAhead, f.Ahead}, {descRelayMade, f.RelaysMade}, {descRelayBytes, f.RelayBytes},
+		{descOrderViews, f.Views}, {descOrderExclusions, f.Exclusions}, {descOrderSent, f.Sent}, {descOrderDelivered, f.Delivered},
+		{descOrderFaults, f.Faults}, {descOrderSkewed, f.SkewedTimestamps}, {descRelayMade, f.RelaysMade}, {descRelayBytes, f.RelayBytes},
 	} {
 		emit(c.desc, prometheus.CounterValue, float64(c.n))
 	}
@@ -122,15 +125,15 @@ func (m *Transport) collectOrder(ch chan<- prometheus.Metric) {
 		by   string
 		n    uint64
 	}{
-		{descTripCommits, "majority", f.RoundTrips.EarlyCommits}, {descTripCommits, "leader", f.RoundTrips.LeaderCommits},
-		{descTripReads, "majority", f.RoundTrips.QuorumReads}, {descTripReads, "leader", f.RoundTrips.LeaderReads},
+		{descFollowerCommits, "majority", f.RoundTrips.EarlyCommits}, {descFollowerCommits, "leader", f.RoundTrips.LeaderCommits},
+		{descFollowerReads, "majority", f.RoundTrips.QuorumReads}, {descFollowerReads, "leader", f.RoundTrips.LeaderReads},
 		{descConfirmations, "immediate", f.Confirmations.Immediate}, {descConfirmations, "waited", f.Confirmations.Waited}, {descConfirmations, "failed", f.Confirmations.Failed},
 		{descRetries, "term_ended", f.Retries.TermEnded}, {descRetries, "dropped", f.Retries.Dropped},
 	} {
 		emit(c.desc, prometheus.CounterValue, float64(c.n), c.by)
 	}
 	for _, p := range f.Peers {
-		emit(descRelayLinked, prometheus.GaugeValue, bit(p.Linked), p.Peer)
+		emit(descRelayDirect, prometheus.GaugeValue, bit(p.Direct), p.Peer)
 		emit(descRelayUsed, prometheus.GaugeValue, bit(p.Relayed), p.Peer)
 	}
 }

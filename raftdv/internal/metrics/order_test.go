@@ -9,12 +9,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-func TestOrderMetrics(t *testing.T) {
+func TestOrderMetricsAreExported(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	order := func() Order {
 		return Order{
-			View: 7, Origin: 3, Members: 2, Member: true, Views: 9, Left: 2, Sent: 11, Delivered: 30,
-			NotSent: map[string]uint64{"no-view": 3}, Faults: 4, Ahead: 5, RelaysOpen: 1, RelaysMade: 6, RelayBytes: 100,
+			View: 7, Origin: 3, Members: 2, Member: true, Views: 9, Exclusions: 2, Sent: 11, Delivered: 30,
+			NotSent: map[string]uint64{"no-view": 3}, Faults: 4, SkewedTimestamps: 5, RelaysOpen: 1, RelaysMade: 6, RelayBytes: 100,
 			RoundTrips: RoundTrips{21, 22, 23, 24}, Confirmations: Confirmations{25, 26, 27}, Retries: Retries{28, 29},
 			Peers: []OrderPeer{{"2", true, false}, {"3", false, true}},
 		}
@@ -27,15 +27,15 @@ func TestOrderMetrics(t *testing.T) {
 	text := scrape(t, reg)
 	for _, want := range []string{
 		`raftdv_order_view{local="1"} 7`, `raftdv_order_view_origin{local="1"} 3`, `raftdv_order_view_members{local="1"} 2`, `raftdv_order_member{local="1"} 1`,
-		`raftdv_order_changing{local="1"} 0`, `raftdv_order_views_total{local="1"} 9`, `raftdv_order_left_total{local="1"} 2`,
+		`raftdv_order_changing{local="1"} 0`, `raftdv_order_views_total{local="1"} 9`, `raftdv_order_exclusions_total{local="1"} 2`,
 		`raftdv_order_sent_total{local="1"} 11`, `raftdv_order_delivered_total{local="1"} 30`,
-		`raftdv_order_not_sent_total{local="1",reason="no-view"} 3`, `raftdv_order_faults_total{local="1"} 4`, `raftdv_order_ahead_total{local="1"} 5`,
+		`raftdv_order_not_sent_total{local="1",reason="no-view"} 3`, `raftdv_order_faults_total{local="1"} 4`, `raftdv_order_skewed_timestamps_total{local="1"} 5`,
 		`raftdv_relay_connections{local="1"} 1`, `raftdv_relay_connections_total{local="1"} 6`, `raftdv_relay_bytes_total{local="1"} 100`,
-		`raftdv_relay_linked{local="1",peer="2"} 1`, `raftdv_relay_linked{local="1",peer="3"} 0`, `raftdv_relay_used{local="1",peer="3"} 1`,
+		`raftdv_relay_direct_link_up{local="1",peer="2"} 1`, `raftdv_relay_direct_link_up{local="1",peer="3"} 0`, `raftdv_relay_used{local="1",peer="3"} 1`,
 		`raftdv_leader_confirmations_total{local="1",result="waited"} 26`, `raftdv_leader_confirmations_total{local="1",result="failed"} 27`,
 		`raftdv_proposal_retries_total{local="1",reason="term_ended"} 28`, `raftdv_proposal_retries_total{local="1",reason="dropped"} 29`,
-		`raftdv_round_trip_commits_total{by="majority",local="1"} 21`, `raftdv_round_trip_commits_total{by="leader",local="1"} 22`,
-		`raftdv_round_trip_reads_total{by="majority",local="1"} 23`, `raftdv_round_trip_reads_total{by="leader",local="1"} 24`,
+		`raftdv_follower_commits_total{by="majority",local="1"} 21`, `raftdv_follower_commits_total{by="leader",local="1"} 22`,
+		`raftdv_follower_reads_total{by="majority",local="1"} 23`, `raftdv_follower_reads_total{by="leader",local="1"} 24`,
 	} {
 		if !strings.Contains(text, want+"\n") {
 			t.Errorf("%s is missing", want)
@@ -43,7 +43,7 @@ func TestOrderMetrics(t *testing.T) {
 	}
 }
 
-func TestDiskMetrics(t *testing.T) {
+func TestDiskMetricsAreExported(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	disks := func() []Disk { return []Disk{{Member: "1"}, {"2", 3, 101, true}} }
 	m, err := New(Config{Registry: reg, Local: 1, Links: func(func(string, fabric.StatsReporter)) {}, Disks: disks})
@@ -53,8 +53,8 @@ func TestDiskMetrics(t *testing.T) {
 	defer m.Close()
 	text := scrape(t, reg)
 	for _, want := range []string{
-		`raftdv_disk_returns_total{local="1",member="1"} 0`, `raftdv_disk_returns_total{local="1",member="2"} 3`,
-		`raftdv_disk_lost_entries{local="1",member="2"} 101`, `raftdv_disk_unmended{local="1",member="1"} 0`, `raftdv_disk_unmended{local="1",member="2"} 1`,
+		`raftdv_disk_rollbacks_total{local="1",member="1"} 0`, `raftdv_disk_rollbacks_total{local="1",member="2"} 3`,
+		`raftdv_disk_lost_entries{local="1",member="2"} 101`, `raftdv_disk_unrecovered{local="1",member="1"} 0`, `raftdv_disk_unrecovered{local="1",member="2"} 1`,
 	} {
 		if !strings.Contains(text, want+"\n") {
 			t.Errorf("%s is missing", want)
