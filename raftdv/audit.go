@@ -29,7 +29,7 @@ const (
 	// VerdictExposed means that the member has signed statements that contradict each other.
 	VerdictExposed AuditVerdict = audit.Exposed
 	// VerdictQuarantined means that an exposed member has entered quarantine. See Config.Quarantine.
-	VerdictQuarantined AuditVerdict = audit.Held
+	VerdictQuarantined AuditVerdict = audit.Quarantined
 	// VerdictReleased means that an exposed member has left quarantine.
 	VerdictReleased AuditVerdict = audit.Released
 )
@@ -69,7 +69,7 @@ func auditState(s *auditor.Service) *AuditState {
 	if status == nil {
 		return nil
 	}
-	state := &AuditState{Certified: status.Certified, Quarantine: status.Holds}
+	state := &AuditState{Certified: status.Certified, Quarantine: status.Quarantine}
 	for _, r := range status.Reports {
 		state.Reports = append(state.Reports, AuditReport(r))
 	}
@@ -78,12 +78,12 @@ func auditState(s *auditor.Service) *AuditState {
 
 func (t *Transport) newAudit() *auditor.Service {
 	return auditor.New(auditor.Config{
-		Owner:  audit.Owner{Cluster: uint64(t.ClusterID), Member: t.self(), Incarnation: t.incarnation},
-		URLs:   t.URLs.StringSlice(),
-		TLS:    t.TLSInfo,
-		Dir:    t.cfg.EvidenceDir,
-		Hold:   t.cfg.Quarantine,
-		Logger: t.lg.With(t.idField()),
+		Owner:      audit.Owner{Cluster: uint64(t.ClusterID), Member: t.self(), Incarnation: t.incarnation},
+		URLs:       t.URLs.StringSlice(),
+		TLS:        t.TLSInfo,
+		Dir:        t.cfg.EvidenceDir,
+		Quarantine: t.cfg.Quarantine,
+		Logger:     t.lg.With(t.idField()),
 		Audited: func(out *audit.Output) {
 			t.driver.input(func(m *engine.Engine, now ordered.Instant) { m.Audited(now, out) })
 		},

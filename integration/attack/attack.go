@@ -56,7 +56,7 @@ func Run(ctx context.Context, cfg Config, a *byzantine.Attack) (r Result, err er
 	if r.DV, err = try(ctx, cfg, a, false); err != nil {
 		return r, fmt.Errorf("%s, etcd-dv: %w", a.Name, err)
 	}
-	if cfg.Stock != "" && a.LiesToRaft() {
+	if cfg.Stock != "" && a.AltersRaftMessages() {
 		if r.Stock, err = try(ctx, cfg, a, true); err != nil {
 			return r, fmt.Errorf("%s, stock etcd: %w", a.Name, err)
 		}

@@ -156,7 +156,7 @@ func (t *trial) elect(ctx context.Context) error {
 func (t *trial) write(ctx context.Context) (acked []string) {
 	for i, tick := 0, time.Tick(writeEvery); ctx.Err() == nil; i++ {
 		key := fmt.Sprint(prefix, i)
-		if _, err := t.clients[0].Put(ctx, key, byzantine.True); err == nil {
+		if _, err := t.clients[0].Put(ctx, key, byzantine.Original); err == nil {
 			acked = append(acked, key)
 		}
 		<-tick
@@ -253,7 +253,7 @@ func (t *trial) readBack(ctx context.Context, acked []string) error {
 		}
 		lost := 0
 		for _, kv := range r.Kvs {
-			if string(kv.Value) != byzantine.True && slices.Contains(acked, string(kv.Key)) {
+			if string(kv.Value) != byzantine.Original && slices.Contains(acked, string(kv.Key)) {
 				lost++
 			}
 		}

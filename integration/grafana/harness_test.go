@@ -91,7 +91,7 @@ func (w *watched) use(m *cluster.Member) {
 	wg.Go(func() {
 		for tick := time.Tick(useEvery); w.t.Context().Err() == nil; <-tick {
 			ctx, cancel := context.WithTimeout(w.t.Context(), callTimeout)
-			c.Put(ctx, m.Name, byzantine.True) // the value that a Byzantine member alters
+			c.Put(ctx, m.Name, byzantine.Original) // the value that a Byzantine member alters
 			c.Get(ctx, m.Name)
 			cancel()
 		}

@@ -45,7 +45,7 @@ func (n *node) newAuditor() {
 	n.auditor = audit.New(cfg).Step
 	if a := n.c.cfg.attack; a != nil && n.m.id == liarID {
 		n.liar = byzantine.New(a.attack, liarID, otherRegister)
-		n.liar.Sign(cfg.Signer, newSigner)
+		n.liar.SetSigner(cfg.Signer, newSigner)
 		n.auditor = n.liar.Step
 	}
 }
@@ -129,7 +129,7 @@ func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byza
 }
 
 func (n *node) lie() {
-	n.sim.After(byzantine.Beat, n.lie)
+	n.sim.After(byzantine.SendInterval, n.lie)
 	n.send(nil)
 	n.settle()
 }

@@ -93,7 +93,7 @@ func TestHold(t *testing.T) {
 	}
 	for _, members := range testMembers {
 		cfg := Config{Seed: 2, Members: members, Ordered: members == 3}
-		cfg.hooks.auditor = func(_ *node, c *audit.Config) { c.Hold = true }
+		cfg.hooks.auditor = func(_ *node, c *audit.Config) { c.Quarantine = true }
 		o := attack(t, "two-endorsements", cfg, func(c *cluster) {
 			n, leader := c.member(liarID).node, c.leader()
 			if leader == nil || leader == n.m {
@@ -117,12 +117,12 @@ func TestHold(t *testing.T) {
 			}
 			works(c, "no majority without the attacker")
 		})
-		if len(o.Found[audit.Held]) != members-1 || len(o.Found[audit.Released]) != members/2 {
+		if len(o.Found[audit.Quarantined]) != members-1 || len(o.Found[audit.Released]) != members/2 {
 			t.Errorf("%d members: findings = %v, want quarantine by all honest members and release by the survivors", members, o.Found)
 		}
 
-		cfg.hooks.auditor = func(n *node, c *audit.Config) { c.Hold = n.m.id == 1 }
-		if o := attack(t, "two-endorsements", cfg, func(c *cluster) { works(c, "quarantine enabled on one member") }); len(o.Found[audit.Held]) > 0 {
+		cfg.hooks.auditor = func(n *node, c *audit.Config) { c.Quarantine = n.m.id == 1 }
+		if o := attack(t, "two-endorsements", cfg, func(c *cluster) { works(c, "quarantine enabled on one member") }); len(o.Found[audit.Quarantined]) > 0 {
 			t.Errorf("%d members: a single member quarantined the leader", members)
 		}
 	}

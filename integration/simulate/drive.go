@@ -96,7 +96,7 @@ type driven struct {
 	ordered  bool // this process uses ordered delivery
 	chatter  *chatter
 	auditor  func(*audit.Input) audit.Output
-	liar     *byzantine.Liar // nil for an honest member
+	liar     *byzantine.Member // nil for an honest member
 }
 
 // A ticket maps the ticket of a frame to the engine's ticket. Every frame in a run has a unique

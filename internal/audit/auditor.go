@@ -14,8 +14,8 @@ type Config struct {
 	// Owns reports whether a key is that of the member that it names. firstHand: that member has sent it, without a relay.
 	// Default: firstHand.
 	Owns func(k *Key, firstHand bool) bool
-	// Hold: exposed members are held, see Output.Held. Default: they are only reported.
-	Hold bool
+	// Quarantine: exposed members are held, see Output.Held. Default: they are only reported.
+	Quarantine bool
 	// Evidence is what earlier processes of this member have found.
 	Evidence []*Evidence
 }
@@ -30,8 +30,8 @@ type Input struct {
 	Peers []Peer
 	// Voters are the two halves of raft's configuration; the second one is empty unless it is joint.
 	Voters [2][]fabric.MemberID
-	// Unfit: this member cannot vote now.
-	Unfit bool
+	// CannotVote: this member cannot vote now.
+	CannotVote bool
 }
 
 // A Fact is something that this member did, or saw a peer do, and that takes a claim.
@@ -61,10 +61,10 @@ type Peer struct {
 	ID          fabric.MemberID
 	Incarnation uint64
 	// Signs: it has claims switched on. Reached: some port reaches it.
-	Signs, Reached bool
-	// HeardAt is when its last row or message came. Summary is from its row.
-	HeardAt time.Duration
-	Summary []byte
+	Signs, Reachable bool
+	// LastReceived is when its last row or message came. Summary is from its row.
+	LastReceived time.Duration
+	Summary      []byte
 }
 
 // Output is what comes of a step.
@@ -73,9 +73,9 @@ type Output struct {
 	// Summary is for this member's row, a multiple of 8 bytes.
 	Summary  []byte
 	Findings []Finding
-	// Held are the exposed members that a majority of the voters does without. What they say about elections and order is
+	// Quarantined are the exposed members that a majority of the voters does without. What they say about elections and order is
 	// not to be taken.
-	Held []fabric.MemberID
+	Quarantined []fabric.MemberID
 	// Next is when the next step is due if nothing happens before.
 	Next time.Duration
 }
@@ -94,9 +94,9 @@ type Verdict string
 
 const (
 	// Exposed: there is evidence against the member. Held and Released: it enters and leaves Output.Held.
-	Exposed  Verdict = "exposed"
-	Held     Verdict = "held"
-	Released Verdict = "released"
+	Exposed     Verdict = "exposed"
+	Quarantined Verdict = "quarantined"
+	Released    Verdict = "released"
 
 	// The others are suspicions. Each is reported once a minute at most for one member.
 
@@ -119,10 +119,10 @@ const (
 	// idleStep is the longest time between two steps, busyStep that while something is waited for.
 	idleStep = time.Second
 	busyStep = 100 * time.Millisecond
-	// suspectEvery bounds how often a suspicion is reported.
-	suspectEvery = time.Minute
-	// holdFor is how long a peer's word counts that it holds a member.
-	holdFor = 3 * idleStep / 2
+	// suspicionInterval bounds how often a suspicion is reported.
+	suspicionInterval = time.Minute
+	// quarantineSupportTimeout is how long a peer's word counts that it holds a member.
+	quarantineSupportTimeout = 3 * idleStep / 2
 	// forgetAfter is how long a member is remembered that is no peer any more: who applies a snapshot removes all and adds them again.
 	forgetAfter = 10 * time.Second
 )
@@ -134,31 +134,31 @@ type Auditor struct {
 	voters [2][]fabric.MemberID
 	out    Output
 
-	notary  notary
+	builder statementBuilder
 	self    *member
 	members []*member // self first
-	books   []*book   // the own one first, then the oldest
-	changed *book     // of a peer: it got a statement last
+	keyLogs []*keyLog // the own one first, then the oldest
+	changed *keyLog   // of a peer: it got a statement last
 	// requested is when keys that are not here were asked for, by short hash.
 	requested map[uint64]time.Duration
 
-	term    uint64 // the greatest that has a leader
-	unowned series // entries of a later term
+	term         uint64 // the greatest that has a leader
+	unattributed series // entries of a later term
 }
 
 // member is what is known of a member.
 type member struct {
 	Peer
-	listedAt time.Duration // in Input.Peers
-	said     summary
-	led      uint64 // the last term in which it acted as a leader
-	debts    debts
-	exchange exchange
+	listedAt    time.Duration // in Input.Peers
+	summary     summary
+	led         uint64 // the last term in which it acted as a leader
+	obligations obligations
+	exchange    exchange
 
-	evidence    *Evidence
-	doubted     Hash // the key of the last evidence against it that could not be believed
-	held        bool
-	suspectedAt map[Verdict]time.Duration
+	evidence      *Evidence
+	unverifiedKey Hash // the key of the last evidence against it that could not be believed
+	quarantined   bool
+	suspectedAt   map[Verdict]time.Duration
 }
 
 // New returns the auditor of a process.
@@ -166,7 +166,7 @@ func New(cfg Config) *Auditor {
 	if cfg.Owns == nil {
 		cfg.Owns = func(_ *Key, firstHand bool) bool { return firstHand }
 	}
-	a := &Auditor{cfg: cfg, books: []*book{{key: cfg.Signer.Key, owned: true}}, requested: map[uint64]time.Duration{}}
+	a := &Auditor{cfg: cfg, keyLogs: []*keyLog{{key: cfg.Signer.Key, authenticated: true}}, requested: map[uint64]time.Duration{}}
 	a.self = a.addMember(cfg.Signer.Key.Member)
 	a.self.Signs = true
 	return a
@@ -194,60 +194,60 @@ func (a *Auditor) peers() []*member { return a.members[1:] }
 func (a *Auditor) Step(in *Input) Output {
 	elapsed := in.Now - a.now
 	a.now, a.voters, a.out = in.Now, in.Voters, Output{Next: in.Now + idleStep}
-	a.takePeers(in.Peers)
+	a.updatePeers(in.Peers)
 	for i := range in.Facts {
-		a.takeFact(&in.Facts[i])
+		a.handleFact(&in.Facts[i])
 	}
-	if s := a.notary.sign(a.now, a.cfg.Signer); s != nil {
-		a.books[0].add(s)
+	if s := a.builder.sign(a.now, a.cfg.Signer); s != nil {
+		a.keyLogs[0].add(s)
 		a.send(&Message{Statements: []*Statement{s}}, a.peers()...)
 	}
-	if len(a.notary.unsigned) > 0 {
-		a.stepBy(a.notary.signAt)
+	if len(a.builder.unsigned) > 0 {
+		a.stepBy(a.builder.signAt)
 	}
 	for _, p := range a.peers() {
 		p.exchange.budget = min(p.exchange.budget+elapsed, maxBudget)
 	}
 	for i := range in.Packets {
-		a.takePacket(&in.Packets[i])
+		a.handlePacket(&in.Packets[i])
 	}
-	a.summarize(in.Unfit)
+	a.summarize(in.CannotVote)
 	for _, p := range a.peers() {
 		a.compare(p)
-		a.collect(p)
-		a.hold(p)
+		a.checkObligations(p)
+		a.updateQuarantine(p)
 	}
 	return a.out
 }
 
 func (a *Auditor) stepBy(t time.Duration) { a.out.Next = min(a.out.Next, t) }
 
-func (a *Auditor) takePeers(peers []Peer) {
+func (a *Auditor) updatePeers(peers []Peer) {
 	for _, p := range peers {
 		m := a.member(p.ID)
 		if m == nil {
 			m = a.addMember(p.ID)
 		}
 		if m.Incarnation != 0 && p.Incarnation != m.Incarnation { // nobody signs for a process that has ended
-			m.debts, m.said, m.exchange = debts{}, summary{}, exchange{budget: m.exchange.budget}
+			m.obligations, m.summary, m.exchange = obligations{}, summary{}, exchange{budget: m.exchange.budget}
 		}
-		if p.HeardAt > m.HeardAt {
-			m.debts.heard += min(p.HeardAt-m.HeardAt, idleStep)
-			before := m.said.key()
-			if m.said.parse(p.Summary); before != 0 && m.said.key() != before {
+		if p.LastReceived > m.LastReceived {
+			m.obligations.activeTime += min(p.LastReceived-m.LastReceived, idleStep)
+			before := m.summary.key()
+			if m.summary.parse(p.Summary); before != 0 && m.summary.key() != before {
 				a.suspect(m, TwoProcesses, "has another key without a restart: its disk may have been copied")
 			}
 		}
 		m.Peer, m.listedAt = p, a.now
 	}
 	a.members = slices.DeleteFunc(a.members, func(m *member) bool { return m != a.self && a.now-m.listedAt > forgetAfter })
-	a.books = slices.DeleteFunc(a.books, func(b *book) bool { return a.member(b.key.Member) == nil })
+	a.keyLogs = slices.DeleteFunc(a.keyLogs, func(b *keyLog) bool { return a.member(b.key.Member) == nil })
 }
 
 func (a *Auditor) send(m *Message, to ...*member) {
 	body := m.Bytes()
 	for _, p := range to {
-		if p.Signs && p.Reached {
+		if p.Signs && p.Reachable {
 			a.out.Packets = append(a.out.Packets, Packet{Peer: p.ID, Body: body})
 		}
 	}
@@ -258,7 +258,7 @@ func (a *Auditor) report(m *member, v Verdict, format string, args ...any) {
 }
 
 func (a *Auditor) suspect(m *member, v Verdict, format string, args ...any) {
-	if at, ever := m.suspectedAt[v]; m.evidence == nil && (!ever || a.now-at >= suspectEvery) {
+	if at, ever := m.suspectedAt[v]; m.evidence == nil && (!ever || a.now-at >= suspicionInterval) {
 		m.suspectedAt[v] = a.now
 		a.report(m, v, format, args...)
 	}
@@ -280,23 +280,23 @@ func (a *Auditor) isMajority(f func(*member) bool) bool {
 	return len(a.voters[0]) > 0
 }
 
-// hold decides whether a peer is held: while a majority that is here can do without it, and says so.
-func (a *Auditor) hold(p *member) {
-	if p.evidence == nil || !a.cfg.Hold || p.listedAt != a.now {
+// updateQuarantine decides whether a peer is held: while a majority that is here can do without it, and says so.
+func (a *Auditor) updateQuarantine(p *member) {
+	if p.evidence == nil || !a.cfg.Quarantine || p.listedAt != a.now {
 		return
 	}
 	a.stepBy(a.now + busyStep)
 	held := a.isMajority(func(v *member) bool {
-		return v != nil && v.evidence == nil && v.said.holds && slices.Contains(v.said.exposed, p.ID) &&
-			(v == a.self || v.Reached && a.now-v.HeardAt < holdFor)
+		return v != nil && v.evidence == nil && v.summary.quarantine && slices.Contains(v.summary.exposed, p.ID) &&
+			(v == a.self || v.Reachable && a.now-v.LastReceived < quarantineSupportTimeout)
 	})
 	switch {
-	case held && !p.held:
-		a.report(p, Held, "is held: it neither leads nor votes")
-	case !held && p.held:
+	case held && !p.quarantined:
+		a.report(p, Quarantined, "is held: it neither leads nor votes")
+	case !held && p.quarantined:
 		a.report(p, Released, "is not held any more: there is no majority without it")
 	}
-	if p.held = held; held {
-		a.out.Held = append(a.out.Held, p.ID)
+	if p.quarantined = held; held {
+		a.out.Quarantined = append(a.out.Quarantined, p.ID)
 	}
 }

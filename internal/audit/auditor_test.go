@@ -7,12 +7,12 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestLongCut is A1: one entry differed long ago, when the two did not hear each other.
-func TestLongCut(t *testing.T) {
+// TestEquivocationDuringPartitionIsExposedAfterHealing is A1: one entry differed long ago, when the two did not hear each other.
+func TestEquivocationDuringPartitionIsExposedAfterHealing(t *testing.T) {
 	w := newWorld(2)
-	s, cut := signerOf(w.liar(), 1, nil), true
+	s, cut := signerOf(w.byzantineID(), 1, nil), true
 	w.lost = func(_, _ fabric.MemberID) bool { return cut }
-	var twins [2]notary
+	var twins [2]statementBuilder
 	for index := range uint64(3 * maxStatements) {
 		for i := range twins {
 			entry := Hash{}
@@ -20,35 +20,35 @@ func TestLongCut(t *testing.T) {
 				entry[0] = byte(i)
 			}
 			twins[i].claim(Claim{Kind: Log, Term: 2, First: index, Last: index}, entry)
-			w.tell(i, Message{Key: s.Key, Statements: []*Statement{twins[i].sign(w.now, s)}})
+			w.inject(i, Message{Key: s.Key, Statements: []*Statement{twins[i].sign(w.now, s)}})
 		}
-		w.pass(SignEvery)
+		w.advance(SignInterval)
 	}
 	before := w.count(Exposed)
 	cut = false
-	if w.pass(200 * time.Millisecond); before != 0 || w.count(Exposed) != 2 {
+	if w.advance(200 * time.Millisecond); before != 0 || w.count(Exposed) != 2 {
 		t.Errorf("%d findings during the cut, then %v", before, w.findings)
 	}
 }
 
-// TestLateComer: who was down gets the evidence, and believes it once it knows the key.
-func TestLateComer(t *testing.T) {
+// TestEvidenceIsAcceptedOnceKeyIsAuthenticated: who was down gets the evidence, and believes it once it knows the key.
+func TestEvidenceIsAcceptedOnceKeyIsAuthenticated(t *testing.T) {
 	w := newWorld(2)
-	s := signerOf(w.liar(), 1, nil)
-	w.tell(0, Message{Key: s.Key, Evidence: twoVotes(s)})
-	if w.pass(time.Second); w.count(Exposed) != 1 {
+	s := signerOf(w.byzantineID(), 1, nil)
+	w.inject(0, Message{Key: s.Key, Evidence: twoVotes(s)})
+	if w.advance(time.Second); w.count(Exposed) != 1 {
 		t.Errorf("one of two knows the key: %v", w.findings)
 	}
-	w.tell(1, Message{Key: s.Key})
-	if w.pass(4 * evidenceEvery); w.count(Exposed) != 2 {
+	w.inject(1, Message{Key: s.Key})
+	if w.advance(4 * evidenceInterval); w.count(Exposed) != 2 {
 		t.Errorf("both know the key: %v", w.findings)
 	}
 }
 
-// TestTraffic: a leader signs once in 50 ms, and nothing else is sent. Idle members send nothing.
-func TestTraffic(t *testing.T) {
+// TestOnlyLeaderSendsOneStatementPerInterval: a leader signs once in 50 ms, and nothing else is sent. Idle members send nothing.
+func TestOnlyLeaderSendsOneStatementPerInterval(t *testing.T) {
 	w := newWorld(3)
-	w.pass(time.Second)
+	w.advance(time.Second)
 	w.sent = nil
 	const steps = 4 * maxStatements
 	for step := range uint64(steps) {
@@ -58,15 +58,15 @@ func TestTraffic(t *testing.T) {
 				n.in.Facts = append(n.in.Facts, Fact{Kind: Log, Term: 2, Number: 1 + 10*step + i})
 			}
 		}
-		w.pass(SignEvery)
+		w.advance(SignInterval)
 	}
-	if w.pass(time.Minute); len(w.sent) != 2*steps || len(w.findings) > 0 {
+	if w.advance(time.Minute); len(w.sent) != 2*steps || len(w.findings) > 0 {
 		t.Errorf("%d packets, want %d; findings: %v", len(w.sent), 2*steps, w.findings)
 	}
 }
 
-// TestOwesOnlyWhileHeard: a member that is cut off, or has ended, is not suspected for what it did not sign.
-func TestOwesOnlyWhileHeard(t *testing.T) {
+// TestOnlyActivePeerIsSuspectedOfMissingStatement: a member that is cut off, or has ended, is not suspected for what it did not sign.
+func TestOnlyActivePeerIsSuspectedOfMissingStatement(t *testing.T) {
 	for name, c := range map[string]struct {
 		then func(*world)
 		want int
@@ -77,31 +77,31 @@ func TestOwesOnlyWhileHeard(t *testing.T) {
 	} {
 		w := newWorld(2)
 		w.nodes[0].in.Facts = []Fact{{Kind: Vote, Member: 2, Term: 3, Choice: 1}}
-		w.pass(SignEvery)
+		w.advance(SignInterval)
 		c.then(w)
-		if w.pass(5 * patience); w.count(Missing) != c.want {
+		if w.advance(5 * signingTimeout); w.count(Missing) != c.want {
 			t.Errorf("%s: %v", name, w.findings)
 		}
 	}
 }
 
-// TestFlood: what a peer makes a member verify and keep is bounded, and made-up keys push out no true one.
-func TestFlood(t *testing.T) {
+// TestKeyFloodCausesBoundedWork: what a peer makes a member verify and keep is bounded, and made-up keys push out no true one.
+func TestKeyFloodCausesBoundedWork(t *testing.T) {
 	w := newWorld(2)
-	w.pass(time.Second)
+	w.advance(time.Second)
 	a, verified := w.nodes[0], 0
 	a.cfg.Owns = func(*Key, bool) bool { verified++; return false }
 	for i := range uint64(500) {
-		w.tell(0, Message{Key: signerOf(2, 100+i, nil).Key})
+		w.inject(0, Message{Key: signerOf(2, 100+i, nil).Key})
 	}
-	w.pass(SignEvery)
-	if verified > int(maxBudget/keyCost) || len(a.books) > 2+maxBooks || a.book(short(w.nodes[1].cfg.Signer.Key.id)) == nil {
-		t.Errorf("%d keys verified, %d kept", verified, len(a.books))
+	w.advance(SignInterval)
+	if verified > int(maxBudget/keyCost) || len(a.keyLogs) > 2+maxKeysPerMember || a.keyLog(short(w.nodes[1].cfg.Signer.Key.id)) == nil {
+		t.Errorf("%d keys verified, %d kept", verified, len(a.keyLogs))
 	}
 }
 
-// TestEvasions: what a leader may try so that nobody suspects it.
-func TestEvasions(t *testing.T) {
+// TestLeaderCannotEvadeSuspicion: what a leader may try so that nobody suspects it.
+func TestLeaderCannotEvadeSuspicion(t *testing.T) {
 	own, forged := signerOf(3, 1, nil), signerOf(2, 9, nil)
 	far := own.Sign(1, Claim{Kind: Log, Term: 3, First: 1 << 60, Last: 1 << 60, Before: Hash{1}})
 	for want, m := range map[Verdict]Message{
@@ -109,13 +109,13 @@ func TestEvasions(t *testing.T) {
 		Unelected: {Key: forged.Key, Statements: []*Statement{forged.Sign(1, vote(3, 3))}},
 	} {
 		w := newWorld(2)
-		w.liarSays = (&summary{heads: []head{{key: short(own.Key.id)}}}).bytes()
+		w.byzantineSummary = (&summary{heads: []head{{key: short(own.Key.id)}}}).bytes()
 		n := w.nodes[0]
 		n.in.Facts = []Fact{{Kind: Leads, Member: 2, Term: 2}, {Kind: Leads, Member: 3, Term: 3}}
-		w.tell(0, m)
-		for index := uint64(1); w.now < rangePatience+3*patience; index++ {
+		w.inject(0, m)
+		for index := uint64(1); w.now < rangeTimeout+3*signingTimeout; index++ {
 			n.in.Voters[0], n.in.Facts = []fabric.MemberID{1, 2, 3}, append(n.in.Facts, Fact{Kind: Log, Term: 3, Number: index})
-			w.pass(SignEvery)
+			w.advance(SignInterval)
 		}
 		if w.count(want) == 0 {
 			t.Errorf("want %s: %v", want, w.findings)
@@ -128,8 +128,8 @@ func FuzzAuditor(f *testing.F) {
 	f.Add((&Message{e.Key, []*Statement{e.A, e.B}, e, []uint64{short(e.Key.id)}}).Bytes(), (&summary{true, []head{{1, 2, 3}}, []fabric.MemberID{2}}).bytes())
 	f.Fuzz(func(t *testing.T, packet, summary []byte) {
 		w := newWorld(2)
-		w.nodes[0].in.Packets, w.nodes[1].peer.Summary = []Packet{{w.liar(), true, packet}}, summary
-		if w.pass(4 * SignEvery); w.count(Exposed) > 0 {
+		w.nodes[0].in.Packets, w.nodes[1].peer.Summary = []Packet{{w.byzantineID(), true, packet}}, summary
+		if w.advance(4 * SignInterval); w.count(Exposed) > 0 {
 			t.Error(w.findings)
 		}
 	})

@@ -11,34 +11,34 @@ const (
 	// maxStatements bounds what is kept under one key: those with the greatest numbers. A head covers half of them, so that
 	// one that is a little old can still be compared.
 	maxStatements = 64
-	// maxBooks bounds the keys of one member beside its present one: those that are known to be its own, and likewise the others.
-	maxBooks = 3
+	// maxKeysPerMember bounds the keys of one member beside its present one: those that are known to be its own, and likewise the others.
+	maxKeysPerMember = 3
 )
 
-// book has the newest statements under one key. None contradicts another.
-type book struct {
-	key        *Key
-	owned      bool         // the key is known to be its member's
-	statements []*Statement // by number
+// keyLog has the newest statements under one key. None contradicts another.
+type keyLog struct {
+	key           *Key
+	authenticated bool         // the key is known to be its member's
+	statements    []*Statement // by number
 }
 
 // upTo returns the statements up to a number.
-func (b *book) upTo(number uint64) []*Statement {
+func (b *keyLog) upTo(number uint64) []*Statement {
 	return b.statements[:sort.Search(len(b.statements), func(i int) bool { return b.statements[i].Number > number })]
 }
 
-func (b *book) has(s *Statement) bool {
+func (b *keyLog) has(s *Statement) bool {
 	before := b.upTo(s.Number)
 	return len(before) > 0 && before[len(before)-1].hash == s.hash
 }
 
-func (b *book) add(s *Statement) {
+func (b *keyLog) add(s *Statement) {
 	if b.statements = slices.Insert(b.statements, len(b.upTo(s.Number)), s); len(b.statements) > maxStatements {
 		b.statements = slices.Delete(b.statements, 0, 1)
 	}
 }
 
-func (b *book) last() uint64 {
+func (b *keyLog) last() uint64 {
 	if len(b.statements) == 0 {
 		return 0
 	}
@@ -46,7 +46,7 @@ func (b *book) last() uint64 {
 }
 
 // head sums up the statements up to a number; false: they are not all here any more.
-func (b *book) head(last uint64) (h head, ok bool) {
+func (b *keyLog) head(last uint64) (h head, ok bool) {
 	const covered = maxStatements / 2
 	all, hashes := b.upTo(last), make([]byte, 0, covered*sha256.Size)
 	for _, s := range all[max(0, len(all)-covered):] {
@@ -56,7 +56,7 @@ func (b *book) head(last uint64) (h head, ok bool) {
 }
 
 // claims are those of a kind and a term; b may be nil.
-func (b *book) claims(kind Kind, term uint64) iter.Seq[*Claim] {
+func (b *keyLog) claims(kind Kind, term uint64) iter.Seq[*Claim] {
 	return func(yield func(*Claim) bool) {
 		if b == nil {
 			return
@@ -71,41 +71,41 @@ func (b *book) claims(kind Kind, term uint64) iter.Seq[*Claim] {
 	}
 }
 
-// book finds a key by its short hash; nil: it is not here.
-func (a *Auditor) book(key uint64) *book {
-	if i := slices.IndexFunc(a.books, func(b *book) bool { return short(b.key.id) == key }); i >= 0 {
-		return a.books[i]
+// keyLog finds a key by its short hash; nil: it is not here.
+func (a *Auditor) keyLog(key uint64) *keyLog {
+	if i := slices.IndexFunc(a.keyLogs, func(b *keyLog) bool { return short(b.key.id) == key }); i >= 0 {
+		return a.keyLogs[i]
 	}
 	return nil
 }
 
-// answersFor reports whether a key is known to be the member's, or its row says so. That is enough for a suspicion.
-func (m *member) answersFor(b *book) bool {
-	return b.key.Member == m.ID && (b.owned || short(b.key.id) == m.said.key())
+// isAccountableFor reports whether a key is known to be the member's, or its row says so. That is enough for a suspicion.
+func (m *member) isAccountableFor(b *keyLog) bool {
+	return b.key.Member == m.ID && (b.authenticated || short(b.key.id) == m.summary.key())
 }
 
-// takeKey takes a key that a peer has sent. Keys in this member's name are never kept: it would seem to vouch for them.
-func (a *Auditor) takeKey(from *member, k *Key, direct bool) {
-	b, m := a.book(short(k.id)), a.member(k.Member)
-	if m == nil || m == a.self || k.Cluster != a.cfg.Signer.Key.Cluster || b != nil && (b.owned || b.key.id != k.id) || !from.exchange.pay(keyCost) {
+// handleKey takes a key that a peer has sent. Keys in this member's name are never kept: it would seem to vouch for them.
+func (a *Auditor) handleKey(from *member, k *Key, direct bool) {
+	b, m := a.keyLog(short(k.id)), a.member(k.Member)
+	if m == nil || m == a.self || k.Cluster != a.cfg.Signer.Key.Cluster || b != nil && (b.authenticated || b.key.id != k.id) || !from.exchange.pay(keyCost) {
 		return
 	}
 	if b == nil {
-		b = &book{key: k}
-		a.books = append(a.books, b)
+		b = &keyLog{key: k}
+		a.keyLogs = append(a.keyLogs, b)
 	}
-	b.owned = a.cfg.Owns(k, direct && m == from)
-	like := slices.DeleteFunc(slices.Clone(a.books), func(o *book) bool {
-		return o == b || o.key.Member != k.Member || o.owned != b.owned || short(o.key.id) == m.said.key()
+	b.authenticated = a.cfg.Owns(k, direct && m == from)
+	like := slices.DeleteFunc(slices.Clone(a.keyLogs), func(o *keyLog) bool {
+		return o == b || o.key.Member != k.Member || o.authenticated != b.authenticated || short(o.key.id) == m.summary.key()
 	})
-	if len(like) >= maxBooks {
-		a.books = slices.DeleteFunc(a.books, func(o *book) bool { return o == like[0] })
+	if len(like) >= maxKeysPerMember {
+		a.keyLogs = slices.DeleteFunc(a.keyLogs, func(o *keyLog) bool { return o == like[0] })
 	}
 }
 
-// takeStatement holds a statement against all others of its member.
-func (a *Auditor) takeStatement(from *member, s *Statement) {
-	b := a.book(short(s.KeyID))
+// handleStatement holds a statement against all others of its member.
+func (a *Auditor) handleStatement(from *member, s *Statement) {
+	b := a.keyLog(short(s.KeyID))
 	if b == nil || b.has(s) {
 		return
 	}
@@ -117,7 +117,7 @@ func (a *Auditor) takeStatement(from *member, s *Statement) {
 		a.suspect(from, Unproven, "sent a statement with a wrong signature")
 		return
 	}
-	for _, other := range a.books {
+	for _, other := range a.keyLogs {
 		if other.key.Member != m.ID {
 			continue
 		}
@@ -125,21 +125,21 @@ func (a *Auditor) takeStatement(from *member, s *Statement) {
 			x, y := contradicting(o, s)
 			switch {
 			case other == b && (x != nil || o.Number == s.Number):
-				a.accuse(from, &Evidence{b.key, o, s}, b.owned)
+				a.accuse(from, &Evidence{b.key, o, s}, b.authenticated)
 				return
-			case x == nil || !m.answersFor(b) || !m.answersFor(other):
+			case x == nil || !m.isAccountableFor(b) || !m.isAccountableFor(other):
 			case x.Kind == Vote || x.Kind == Log: // attempts and frames are counted anew in each process
 				a.suspect(m, TwoProcesses, "signed %s, under two keys: its disk forgot, or was copied", contradiction(x, y))
 			}
 		}
 	}
-	if b.add(s); b.owned {
+	if b.add(s); b.authenticated {
 		a.changed = b
 	}
 }
 
-// takeEvidence takes what a peer has found.
-func (a *Auditor) takeEvidence(from *member, e *Evidence) {
+// handleEvidence takes what a peer has found.
+func (a *Auditor) handleEvidence(from *member, e *Evidence) {
 	m := a.member(e.Key.Member)
 	if m == nil || m.evidence != nil || e.Key.Cluster != a.cfg.Signer.Key.Cluster || !from.exchange.pay(keyCost) {
 		return
@@ -148,20 +148,20 @@ func (a *Auditor) takeEvidence(from *member, e *Evidence) {
 		a.suspect(from, Unproven, "sent false evidence: %v", err)
 		return
 	}
-	b := a.book(short(e.Key.id))
-	a.accuse(from, e, b != nil && b.owned && b.key.id == e.Key.id || a.cfg.Owns(e.Key, false))
+	b := a.keyLog(short(e.Key.id))
+	a.accuse(from, e, b != nil && b.authenticated && b.key.id == e.Key.id || a.cfg.Owns(e.Key, false))
 }
 
 // accuse exposes a member, if the key is known to be its own.
 func (a *Auditor) accuse(from *member, e *Evidence, owned bool) {
 	m := a.member(e.Key.Member)
 	if !owned {
-		if short(e.Key.id) == m.said.key() {
-			a.suspect(m, Unproven, "seems to have signed %s, but its key came by a relay or from a new address", e.lie())
-		} else if m.doubted != e.Key.id {
+		if short(e.Key.id) == m.summary.key() {
+			a.suspect(m, Unproven, "seems to have signed %s, but its key came by a relay or from a new address", e.equivocation())
+		} else if m.unverifiedKey != e.Key.id {
 			a.suspect(from, Unproven, "accuses member %s, by a key that is not known here to be that member's", m.ID)
 		}
-		m.doubted = e.Key.id
+		m.unverifiedKey = e.Key.id
 		return
 	}
 	m.evidence = e

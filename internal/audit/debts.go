@@ -8,24 +8,24 @@ import (
 )
 
 const (
-	// patience is for how long a member has to be heard before its claim is overdue. One that has crashed, or is cut off, owes nothing.
-	patience = 2 * time.Second
-	// rangePatience is likewise how long entries that were claimed may take to get here.
-	rangePatience = time.Minute
-	// maxOwed bounds the votes and endorsements of a member that wait for their claims, maxItems its entries, and its frames.
-	maxOwed  = 64
-	maxItems = 4 * maxRange
+	// signingTimeout is for how long a member has to be heard before its claim is overdue. One that has crashed, or is cut off, owes nothing.
+	signingTimeout = 2 * time.Second
+	// rangeTimeout is likewise how long entries that were claimed may take to get here.
+	rangeTimeout = time.Minute
+	// maxPendingClaims bounds the votes and endorsements of a member that wait for their claims, maxItems its entries, and its frames.
+	maxPendingClaims = 64
+	maxItems         = 4 * maxRange
 )
 
-// debts are the claims that a process owes for what this member saw of it.
-type debts struct {
-	heard       time.Duration // for how long it was heard: the clock of all that is here
-	owed        []owed
+// obligations are the claims that a process owes for what this member saw of it.
+type obligations struct {
+	activeTime  time.Duration // for how long it was heard: the clock of all that is here
+	pending     []pendingClaim
 	log, frames series
 }
 
-// owed is a vote or an endorsement. With Leads it stands for the votes of a majority.
-type owed struct {
+// pendingClaim is a vote or an endorsement. With Leads it stands for the votes of a majority.
+type pendingClaim struct {
 	Claim
 	since time.Duration
 }
@@ -34,8 +34,8 @@ type owed struct {
 type series struct {
 	term, first uint64
 	items       []item
-	// whole: this member was there when the term began, so that claims are owed from its first entry on.
-	whole bool
+	// fromStart: this member was there when the term began, so that claims are owed from its first entry on.
+	fromStart bool
 	// behindSince is since when items were older than all claims that are kept; 0: the last one was not.
 	behindSince time.Duration
 }
@@ -69,66 +69,66 @@ func (f *Fact) hash() (sum Hash) {
 	return sum
 }
 
-// takeFact claims what this member did, and notes what a peer owes.
-func (a *Auditor) takeFact(f *Fact) {
+// handleFact claims what this member did, and notes what a peer owes.
+func (a *Auditor) handleFact(f *Fact) {
 	m := a.member(f.Member)
 	if f.Kind == Log {
-		if i := slices.IndexFunc(a.members, func(m *member) bool { return m.debts.log.term == f.Term }); i >= 0 {
+		if i := slices.IndexFunc(a.members, func(m *member) bool { return m.obligations.log.term == f.Term }); i >= 0 {
 			m = a.members[i]
 		} else if f.Term > a.term { // a leader may write before it sends
-			a.unowned.add(f, 0)
+			a.unattributed.add(f, 0)
 		}
 	}
 	c := Claim{Kind: f.Kind, Term: f.Term, First: f.Number, Last: f.Number, Choice: f.Choice}
 	switch {
 	case m == nil:
 	case f.Kind == Leads:
-		a.takeLeader(m, c)
+		a.handleLeader(m, c)
 	case m == a.self:
-		a.notary.claim(c, f.hash())
+		a.builder.claim(c, f.hash())
 	case !m.Signs || m.evidence != nil:
 	case f.Kind == Log:
-		m.debts.log.add(f, m.debts.heard)
+		m.obligations.log.add(f, m.obligations.activeTime)
 	case f.Kind == Frames:
-		m.debts.frames.add(f, m.debts.heard)
+		m.obligations.frames.add(f, m.obligations.activeTime)
 	default:
-		m.debts.owe(c)
+		m.obligations.expect(c)
 	}
 }
 
-func (d *debts) owe(c Claim) {
-	if len(d.owed) < maxOwed && !slices.ContainsFunc(d.owed, func(o owed) bool { return o.Claim == c }) {
-		d.owed = append(d.owed, owed{c, d.heard})
+func (d *obligations) expect(c Claim) {
+	if len(d.pending) < maxPendingClaims && !slices.ContainsFunc(d.pending, func(o pendingClaim) bool { return o.Claim == c }) {
+		d.pending = append(d.pending, pendingClaim{c, d.activeTime})
 	}
 }
 
-// takeLeader: a member acts as a leader. The first one that this process sees may have been elected long ago.
-func (a *Auditor) takeLeader(m *member, c Claim) {
-	if c.Term <= m.debts.log.term {
+// handleLeader: a member acts as a leader. The first one that this process sees may have been elected long ago.
+func (a *Auditor) handleLeader(m *member, c Claim) {
+	if c.Term <= m.obligations.log.term {
 		return
 	}
 	isNew := a.term != 0 && c.Term > m.led
-	if m.debts.log, m.led = (series{term: c.Term, whole: isNew}), c.Term; m != a.self && isNew {
-		m.debts.owe(c)
+	if m.obligations.log, m.led = (series{term: c.Term, fromStart: isNew}), c.Term; m != a.self && isNew {
+		m.obligations.expect(c)
 	}
-	if u := &a.unowned; m == a.self && u.term == c.Term {
+	if u := &a.unattributed; m == a.self && u.term == c.Term {
 		for i, it := range u.items {
-			a.notary.claim(Claim{Kind: Log, Term: u.term, First: u.first + uint64(i), Last: u.first + uint64(i)}, it.hash)
+			a.builder.claim(Claim{Kind: Log, Term: u.term, First: u.first + uint64(i), Last: u.first + uint64(i)}, it.hash)
 		}
 	}
-	if a.term = max(a.term, c.Term); a.unowned.term <= a.term {
-		a.unowned = series{}
+	if a.term = max(a.term, c.Term); a.unattributed.term <= a.term {
+		a.unattributed = series{}
 	}
 }
 
-// collect compares what a peer owes with what it has signed.
-func (a *Auditor) collect(p *member) {
-	d := &p.debts
-	d.owed = slices.DeleteFunc(d.owed, func(o owed) bool {
+// checkObligations compares what a peer owes with what it has signed.
+func (a *Auditor) checkObligations(p *member) {
+	d := &p.obligations
+	d.pending = slices.DeleteFunc(d.pending, func(o pendingClaim) bool {
 		switch {
-		case d.heard-o.since < patience:
-			return a.isPaid(p, &o.Claim)
-		case a.isPaid(p, &o.Claim):
+		case d.activeTime-o.since < signingTimeout:
+			return a.isSigned(p, &o.Claim)
+		case a.isSigned(p, &o.Claim):
 		case o.Kind == Leads:
 			a.suspect(p, Unelected, "leads term %d, and no majority has signed a vote for it", o.Term)
 		default:
@@ -136,21 +136,21 @@ func (a *Auditor) collect(p *member) {
 		}
 		return true
 	})
-	b := a.book(p.said.key())
-	if b != nil && !p.answersFor(b) {
+	b := a.keyLog(p.summary.key())
+	if b != nil && !p.isAccountableFor(b) {
 		b = nil
 	}
-	for a.collectRange(p, b, Log, &d.log) || a.collectRange(p, b, Frames, &d.frames) {
+	for a.checkRange(p, b, Log, &d.log) || a.checkRange(p, b, Frames, &d.frames) {
 	}
 }
 
-func (a *Auditor) isPaid(p *member, c *Claim) bool {
+func (a *Auditor) isSigned(p *member, c *Claim) bool {
 	if c.Kind == Leads {
 		vote := Claim{Kind: Vote, Term: c.Term, Choice: p.ID}
-		return len(a.voters[0]) == 0 || a.isMajority(func(v *member) bool { return v == nil || v == p || !v.Signs || a.isPaid(v, &vote) })
+		return len(a.voters[0]) == 0 || a.isMajority(func(v *member) bool { return v == nil || v == p || !v.Signs || a.isSigned(v, &vote) })
 	}
-	for _, b := range a.books {
-		if !p.answersFor(b) {
+	for _, b := range a.keyLogs {
+		if !p.isAccountableFor(b) {
 			continue
 		}
 		for signed := range b.claims(c.Kind, c.Term) {
@@ -162,8 +162,8 @@ func (a *Auditor) isPaid(p *member, c *Claim) bool {
 	return false
 }
 
-// collectRange settles the first items of a series, and reports whether it could.
-func (a *Auditor) collectRange(p *member, b *book, kind Kind, s *series) bool {
+// checkRange settles the first items of a series, and reports whether it could.
+func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) bool {
 	if len(s.items) == 0 {
 		return false
 	}
@@ -176,25 +176,25 @@ func (a *Auditor) collectRange(p *member, b *book, kind Kind, s *series) bool {
 			next = c
 		}
 	}
-	n, waited := uint64(len(s.items)), p.debts.heard-s.items[0].since
+	n, waited := uint64(len(s.items)), p.obligations.activeTime-s.items[0].since
 	switch {
 	case next == nil || next.First > s.first:
 		if next != nil {
 			n = min(n, next.First-s.first)
 		}
-		if next != nil && !earlier && (!s.whole || next.Before != Hash{}) { // this member catches up, and their claims are not kept any more
-			if s.behindSince = cmp.Or(s.behindSince, p.debts.heard); p.debts.heard-s.behindSince < rangePatience {
+		if next != nil && !earlier && (!s.fromStart || next.Before != Hash{}) { // this member catches up, and their claims are not kept any more
+			if s.behindSince = cmp.Or(s.behindSince, p.obligations.activeTime); p.obligations.activeTime-s.behindSince < rangeTimeout {
 				break
 			}
 		}
-		if waited < patience {
+		if waited < signingTimeout {
 			return false
 		}
 		a.suspect(p, Missing, "has not signed %s", (&Claim{Kind: kind, Term: s.term, First: s.first, Last: s.first + n - 1}).subject())
 	case next.First < s.first: // this member came in the middle of it
 		n = next.Last - s.first + 1
 	case next.Last-next.First >= n:
-		if waited < rangePatience {
+		if waited < rangeTimeout {
 			return false
 		}
 		if kind == Log && s.term == a.term { // else the rest may never come

@@ -34,7 +34,7 @@ func twoVotes(s *Signer) *Evidence {
 	return &Evidence{s.Key, s.Sign(1, vote(5, 1)), s.Sign(2, vote(5, 2))}
 }
 
-func TestRule(t *testing.T) {
+func TestContradictsDetectsOnlyConflictingClaims(t *testing.T) {
 	log := func(term, first, last uint64, before, digest byte) Claim {
 		return Claim{Kind: Log, Term: term, First: first, Last: last, Before: Hash{before}, Digest: Hash{digest}}
 	}
@@ -109,7 +109,7 @@ func verdictOn(file []byte, r *Roster) string {
 	return "not"
 }
 
-func TestVerify(t *testing.T) {
+func TestVerifyAttributesKeyOnlyWithUniqueCertificate(t *testing.T) {
 	const server = x509.ExtKeyUsageServerAuth
 	ca := newAuthority("root", nil)
 	own := ca.issue(newKey(), server, "a.example")
@@ -146,8 +146,8 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// TestEveryBit: whichever is changed, the file proves nothing.
-func TestEveryBit(t *testing.T) {
+// TestAnyBitFlipInvalidatesEvidence: whichever is changed, the file proves nothing.
+func TestAnyBitFlipInvalidatesEvidence(t *testing.T) {
 	ca := newAuthority("root", nil)
 	file, r := twoVotes(signerOf(1, 1, ca.issue(newKey(), x509.ExtKeyUsageServerAuth, "a.example"))).Bytes(), ca.roster()
 	for i := range 8 * len(file) {

@@ -7,21 +7,21 @@ import (
 )
 
 const (
-	// requestEvery bounds how often a peer is asked for statements. It is also how long those may be under way that its row names.
-	requestEvery = 100 * time.Millisecond
-	// keyEvery is how often a key of a third member is asked for: it may be one that is not kept here. maxRequested bounds
+	// requestInterval bounds how often a peer is asked for statements. It is also how long those may be under way that its row names.
+	requestInterval = 100 * time.Millisecond
+	// keyRequestInterval is how often a key of a third member is asked for: it may be one that is not kept here. maxRequested bounds
 	// how many of them are remembered.
-	keyEvery     = 10 * time.Second
-	maxRequested = 1024
-	// evidenceEvery is when a peer is sent evidence again that its row does not show. That doubles up to maxEvidenceEvery.
-	evidenceEvery    = time.Second
-	maxEvidenceEvery = time.Minute
+	keyRequestInterval = 10 * time.Second
+	maxRequested       = 1024
+	// evidenceInterval is when a peer is sent evidence again that its row does not show. That doubles up to maxEvidenceEvery.
+	evidenceInterval    = time.Second
+	maxEvidenceInterval = time.Minute
 
 	// A peer's budget bounds the work that it can cause to some percent of a processor. It grows with time, up to maxBudget.
 	maxBudget     = 2 * time.Second
 	signatureCost = 3 * time.Millisecond
 	keyCost       = 50 * time.Millisecond
-	answerCost    = requestEvery / 4
+	responseCost  = requestInterval / 4
 )
 
 // exchange is how notes are compared with a peer.
@@ -44,7 +44,7 @@ func (x *exchange) pay(cost time.Duration) bool {
 	return true
 }
 
-func (a *Auditor) takePacket(p *Packet) {
+func (a *Auditor) handlePacket(p *Packet) {
 	from := a.member(p.Peer)
 	if from == nil || from == a.self {
 		return
@@ -55,29 +55,29 @@ func (a *Auditor) takePacket(p *Packet) {
 		return
 	}
 	if m.Key != nil {
-		a.takeKey(from, m.Key, p.Direct)
+		a.handleKey(from, m.Key, p.Direct)
 	}
 	for _, s := range m.Statements {
-		a.takeStatement(from, s)
+		a.handleStatement(from, s)
 	}
 	if m.Evidence != nil {
-		a.takeEvidence(from, m.Evidence)
+		a.handleEvidence(from, m.Evidence)
 	}
 	if len(m.Request) > 0 {
-		a.answer(from, a.book(m.Request[0]), m.Request[1:])
+		a.respond(from, a.keyLog(m.Request[0]), m.Request[1:])
 	}
 }
 
-// answer sends a peer what it lacks of a book, the newest first.
-func (a *Auditor) answer(p *member, b *book, has []uint64) {
-	if b == nil || !b.owned || !p.exchange.pay(answerCost) {
+// respond sends a peer what it lacks of a book, the newest first.
+func (a *Auditor) respond(p *member, b *keyLog, has []uint64) {
+	if b == nil || !b.authenticated || !p.exchange.pay(responseCost) {
 		return
 	}
 	var m Message
 	if len(has) == 0 {
 		m.Key = b.key
 	}
-	room := maxAnswer
+	room := maxResponse
 	for _, s := range slices.Backward(b.statements) {
 		if !slices.Contains(has, short(s.hash)) && len(s.encoded) <= room {
 			m.Statements, room = append(m.Statements, s), room-len(s.encoded)
@@ -90,11 +90,11 @@ func (a *Auditor) answer(p *member, b *book, has []uint64) {
 
 // summarize says what the row has: the own key, the one that signed last, and another one each second.
 func (a *Auditor) summarize(unfit bool) {
-	s := &a.self.said
-	*s = summary{a.cfg.Hold && !unfit, s.heads[:0], s.exposed[:0]}
-	shown := [maxHeads]*book{a.books[0], a.changed, a.books[int(a.now/idleStep)%len(a.books)]}
+	s := &a.self.summary
+	*s = summary{a.cfg.Quarantine && !unfit, s.heads[:0], s.exposed[:0]}
+	shown := [maxHeads]*keyLog{a.keyLogs[0], a.changed, a.keyLogs[int(a.now/idleStep)%len(a.keyLogs)]}
 	for i, b := range shown {
-		if slices.Contains(a.books, b) && b.owned && !slices.Contains(shown[:i], b) {
+		if slices.Contains(a.keyLogs, b) && b.authenticated && !slices.Contains(shown[:i], b) {
 			h, _ := b.head(b.last())
 			s.heads = append(s.heads, h)
 		}
@@ -110,10 +110,10 @@ func (a *Auditor) summarize(unfit bool) {
 // compare holds a peer's summary against what is here, and sees to the difference.
 func (a *Auditor) compare(p *member) {
 	x := &p.exchange
-	if a.now >= x.evidenceAt && p.Reached {
-		for _, id := range a.self.said.exposed {
-			if !slices.Contains(p.said.exposed, id) {
-				x.evidenceWait = min(max(2*x.evidenceWait, evidenceEvery), maxEvidenceEvery)
+	if a.now >= x.evidenceAt && p.Reachable {
+		for _, id := range a.self.summary.exposed {
+			if !slices.Contains(p.summary.exposed, id) {
+				x.evidenceWait = min(max(2*x.evidenceWait, evidenceInterval), maxEvidenceInterval)
 				x.evidenceAt = a.now + x.evidenceWait
 				a.send(&Message{Evidence: a.member(id).evidence}, p)
 			}
@@ -125,14 +125,14 @@ func (a *Auditor) compare(p *member) {
 	}
 	if a.now >= x.aheadUntil {
 		for _, h := range x.ahead {
-			if b := a.book(h.key); b != nil && b.differs(h) {
+			if b := a.keyLog(h.key); b != nil && b.differs(h) {
 				a.request(p, h.key, b.statements)
 			}
 		}
 		x.ahead = x.ahead[:0]
 	}
-	if p.HeardAt > x.compared && a.now >= x.requestAt {
-		x.compared = p.HeardAt
+	if p.LastReceived > x.compared && a.now >= x.requestAt {
+		x.compared = p.LastReceived
 		a.compareHeads(p)
 	}
 	if len(x.ahead) > 0 {
@@ -143,31 +143,31 @@ func (a *Auditor) compare(p *member) {
 func (a *Auditor) compareHeads(p *member) {
 	x := &p.exchange
 	waits := len(x.ahead) > 0
-	for i, h := range p.said.heads {
-		switch b := a.book(h.key); {
-		case i == 0 && b == nil, i == 0 && !b.owned && a.now >= x.ownKeyAt:
+	for i, h := range p.summary.heads {
+		switch b := a.keyLog(h.key); {
+		case i == 0 && b == nil, i == 0 && !b.authenticated && a.now >= x.ownKeyAt:
 			if a.request(p, h.key, nil); b != nil {
-				x.ownKeyAt = a.now + keyEvery
+				x.ownKeyAt = a.now + keyRequestInterval
 			}
 		case b == nil:
-			maps.DeleteFunc(a.requested, func(_ uint64, at time.Duration) bool { return a.now-at >= keyEvery })
+			maps.DeleteFunc(a.requested, func(_ uint64, at time.Duration) bool { return a.now-at >= keyRequestInterval })
 			if _, asked := a.requested[h.key]; !asked && len(a.requested) < maxRequested {
 				a.requested[h.key] = a.now
 				a.request(p, h.key, nil)
 			}
-		case b == a.books[0] || a.member(b.key.Member).evidence != nil:
+		case b == a.keyLogs[0] || a.member(b.key.Member).evidence != nil:
 		case h.last <= b.last():
 			if b.differs(h) {
 				a.request(p, h.key, b.statements)
 			}
 		case !waits:
-			x.ahead, x.aheadUntil = append(x.ahead, h), a.now+requestEvery
+			x.ahead, x.aheadUntil = append(x.ahead, h), a.now+requestInterval
 		}
 	}
 }
 
 // differs reports whether a peer with that head holds other statements.
-func (b *book) differs(h head) bool {
+func (b *keyLog) differs(h head) bool {
 	own, ok := b.head(h.last)
 	return ok && own != h
 }
@@ -177,6 +177,6 @@ func (a *Auditor) request(p *member, key uint64, has []*Statement) {
 	for _, s := range has {
 		m.Request = append(m.Request, short(s.hash))
 	}
-	p.exchange.requestAt = a.now + requestEvery
+	p.exchange.requestAt = a.now + requestInterval
 	a.send(&m, p)
 }

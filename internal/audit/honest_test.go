@@ -19,13 +19,13 @@ var worlds = flag.Uint64("worlds", 60, "how many TestHonest runs")
 
 // world is auditors of the members 1, 2, …, and one member more that has none: the test speaks for it.
 type world struct {
-	now      time.Duration
-	nodes    []*node
-	started  uint64
-	lost     func(from, to fabric.MemberID) bool
-	liarSays []byte
-	sent     [][]byte
-	findings []Finding
+	now              time.Duration
+	nodes            []*node
+	started          uint64
+	lost             func(from, to fabric.MemberID) bool
+	byzantineSummary []byte
+	sent             [][]byte
+	findings         []Finding
 }
 
 type node struct {
@@ -45,18 +45,18 @@ func newWorld(n int) *world {
 func (w *world) start(i int) {
 	w.started++
 	id := fabric.MemberID(i + 1)
-	w.nodes[i] = &node{Auditor: New(Config{Signer: signerOf(id, w.started, nil)}), peer: Peer{ID: id, Incarnation: w.started, Signs: true, Reached: true}}
+	w.nodes[i] = &node{Auditor: New(Config{Signer: signerOf(id, w.started, nil)}), peer: Peer{ID: id, Incarnation: w.started, Signs: true, Reachable: true}}
 }
 
-func (w *world) liar() fabric.MemberID { return fabric.MemberID(len(w.nodes) + 1) }
+func (w *world) byzantineID() fabric.MemberID { return fabric.MemberID(len(w.nodes) + 1) }
 
-func (w *world) tell(i int, m Message) {
-	w.nodes[i].in.Packets = append(w.nodes[i].in.Packets, Packet{w.liar(), true, m.Bytes()})
+func (w *world) inject(i int, m Message) {
+	w.nodes[i].in.Packets = append(w.nodes[i].in.Packets, Packet{w.byzantineID(), true, m.Bytes()})
 }
 
-func (w *world) pass(d time.Duration) {
+func (w *world) advance(d time.Duration) {
 	for end := w.now + d; w.now < end; {
-		w.now += SignEvery
+		w.now += SignInterval
 		for _, n := range w.nodes {
 			w.step(n)
 		}
@@ -65,11 +65,11 @@ func (w *world) pass(d time.Duration) {
 
 func (w *world) step(n *node) {
 	in := n.in
-	n.in, in.Now, in.Peers = Input{}, w.now, []Peer{{ID: w.liar(), Incarnation: 1, Signs: true, HeardAt: w.now, Summary: w.liarSays}}
+	n.in, in.Now, in.Peers = Input{}, w.now, []Peer{{ID: w.byzantineID(), Incarnation: 1, Signs: true, LastReceived: w.now, Summary: w.byzantineSummary}}
 	for _, o := range w.nodes {
 		if p := o.peer; o != n {
 			if !w.lost(p.ID, n.peer.ID) {
-				p.HeardAt = w.now
+				p.LastReceived = w.now
 			}
 			in.Peers = append(in.Peers, p)
 		}
@@ -93,9 +93,9 @@ func (w *world) count(v Verdict) (n int) {
 	return n
 }
 
-// TestHonest is A2 at its hardest: members forget all at each start, are copied, and have a raft that says anything. Another
+// TestHonestMemberIsNeverExposed is A2 at its hardest: members forget all at each start, are copied, and have a raft that says anything. Another
 // one sends what it can make of all that was ever sent, also as a relay in others' names.
-func TestHonest(t *testing.T) {
+func TestHonestMemberIsNeverExposed(t *testing.T) {
 	forgot := 0
 	for seed := range *worlds {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -121,7 +121,7 @@ func TestHonest(t *testing.T) {
 				w.nodes[i].in.Facts = append(w.nodes[i].in.Facts, fact)
 			}
 			f.frame()
-			w.pass(SignEvery)
+			w.advance(SignInterval)
 		}
 		if forgot += w.count(TwoProcesses); w.count(Exposed) > 0 {
 			t.Fatalf("world %d: an honest member is exposed: %v", seed, w.findings)
@@ -160,7 +160,7 @@ func (f *framer) frame() {
 	case 1:
 		e = twoVotes(&Signer{key, forger.private})
 	}
-	p := Packet{f.w.liar(), true, (&Message{Key: e.Key, Statements: []*Statement{e.A, e.B}, Evidence: e}).Bytes()}
+	p := Packet{f.w.byzantineID(), true, (&Message{Key: e.Key, Statements: []*Statement{e.A, e.B}, Evidence: e}).Bytes()}
 	if f.rng.IntN(2) == 0 {
 		p.Peer, p.Direct = key.Member, false
 	}
@@ -168,15 +168,15 @@ func (f *framer) frame() {
 	to.Packets = append(to.Packets, p)
 }
 
-// TestPlanted builds this package with one rule broken each time: TestHonest has to notice.
-func TestPlanted(t *testing.T) {
+// TestPlantedBugsExposeHonestMember builds this package with one rule broken each time: TestHonest has to notice.
+func TestPlantedBugsExposeHonestMember(t *testing.T) {
 	for _, c := range []struct{ name, file, right, wrong string }{
-		{"restarts are ignored", "book.go", "case other == b && (x != nil", "case other.owned && (x != nil"},
-		{"a vote of another process counts", "book.go", "case other == b && (x != nil", "case other.owned && x != nil && x.Kind == Vote, other == b && (x != nil"},
-		{"a member signs whatever its raft does", "notary.go", "same && c.First <= newest.Last ||", ""},
-		{"a relay is believed", "book.go", "direct && m == from", "m == from"},
-		{"a key is believed whoever sends it", "book.go", "direct && m == from", "direct"},
-		{"evidence needs no contradiction", "statement.go", `case e.lie() == "":`, "case false:"},
+		{"restarts are ignored", "keylog.go", "case other == b && (x != nil", "case other.authenticated && (x != nil"},
+		{"a vote of another process counts", "keylog.go", "case other == b && (x != nil", "case other.authenticated && x != nil && x.Kind == Vote, other == b && (x != nil"},
+		{"a member signs whatever its raft does", "builder.go", "same && c.First <= newest.Last ||", ""},
+		{"a relay is believed", "keylog.go", "direct && m == from", "m == from"},
+		{"a key is believed whoever sends it", "keylog.go", "direct && m == from", "direct"},
+		{"evidence needs no contradiction", "statement.go", `case e.equivocation() == "":`, "case false:"},
 		{"signatures are not verified", "statement.go", "k.id && ed25519.Verify", "k.id || ed25519.Verify"},
 	} {
 		source, dir := string(must(os.ReadFile(c.file))), t.TempDir()
@@ -186,7 +186,7 @@ func TestPlanted(t *testing.T) {
 		broken, overlay := filepath.Join(dir, c.file), filepath.Join(dir, "overlay.json")
 		must(0, os.WriteFile(broken, []byte(strings.Replace(source, c.right, c.wrong, 1)), 0o600))
 		must(0, os.WriteFile(overlay, must(json.Marshal(map[string]any{"Replace": map[string]string{c.file: broken}})), 0o600))
-		out, _ := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestHonest$").CombinedOutput()
+		out, _ := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestHonestMemberIsNeverExposed$").CombinedOutput()
 		if !strings.Contains(string(out), "an honest member is exposed") {
 			t.Errorf("%s: not noticed:\n%s", c.name, out)
 		}

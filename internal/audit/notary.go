@@ -6,15 +6,15 @@ import (
 )
 
 const (
-	// SignEvery is how often a member signs at most, and how long a claim waits for others to join it.
-	SignEvery = 50 * time.Millisecond
+	// SignInterval is how often a member signs at most, and how long a claim waits for others to join it.
+	SignInterval = 50 * time.Millisecond
 	// maxUnsigned bounds the claims that wait for their signature. Further ones are not made.
 	maxUnsigned = 4 * maxClaims
 )
 
-// notary makes this process's own claims. Those of one kind only move forward, by term and then by number, so no two of
+// statementBuilder makes this process's own claims. Those of one kind only move forward, by term and then by number, so no two of
 // them contradict each other, whatever raft was led to do (A2).
-type notary struct {
+type statementBuilder struct {
 	newest   [Leads]Claim // by kind
 	unsigned []Claim
 	number   uint64 // of the last statement
@@ -22,7 +22,7 @@ type notary struct {
 }
 
 // claim makes a claim about one vote, endorsement, entry or frame. item is the hash of the latter two.
-func (n *notary) claim(c Claim, item Hash) {
+func (n *statementBuilder) claim(c Claim, item Hash) {
 	newest := &n.newest[c.Kind]
 	same := newest.Kind != 0 && c.Term == newest.Term
 	if c.Term < newest.Term || same && c.First <= newest.Last || len(n.unsigned) == maxUnsigned {
@@ -43,11 +43,11 @@ func (n *notary) claim(c Claim, item Hash) {
 }
 
 // sign returns the statement that is due, or nil.
-func (n *notary) sign(now time.Duration, s *Signer) *Statement {
+func (n *statementBuilder) sign(now time.Duration, s *Signer) *Statement {
 	if len(n.unsigned) == 0 || now < n.signAt {
 		return nil
 	}
 	claims := slices.Clone(n.unsigned[:min(len(n.unsigned), maxClaims)])
-	n.unsigned, n.number, n.signAt = slices.Delete(n.unsigned, 0, len(claims)), n.number+1, now+SignEvery
+	n.unsigned, n.number, n.signAt = slices.Delete(n.unsigned, 0, len(claims)), n.number+1, now+SignInterval
 	return s.Sign(n.number, claims...)
 }

@@ -10,13 +10,13 @@ import (
 
 // A Statement is what one signature covers. It is never modified.
 type Statement struct {
-	heading
+	header
 	Claims  []Claim
 	encoded []byte // heading, claims, signature
 	hash    Hash   // of what is signed
 }
 
-type heading struct {
+type header struct {
 	KeyID Hash
 	// Number counts the statements under the key, from 1.
 	Number uint64
@@ -27,7 +27,7 @@ const maxClaims = 16
 
 // Sign makes a statement of up to 16 claims.
 func (s *Signer) Sign(number uint64, claims ...Claim) *Statement {
-	h := heading{s.Key.id, number}
+	h := header{s.Key.id, number}
 	b := appendFixed(appendFixed(nil, &h), claims)
 	return &Statement{h, claims, append(b, ed25519.Sign(s.private, b)...), sha256.Sum256(b)}
 }
@@ -35,7 +35,7 @@ func (s *Signer) Sign(number uint64, claims ...Claim) *Statement {
 func parseStatement(b []byte) (*Statement, error) {
 	r := reader{b: b[:max(0, len(b)-ed25519.SignatureSize)]}
 	s := &Statement{encoded: b, hash: sha256.Sum256(r.b)}
-	for r.fixed(&s.heading); len(r.b) > 0 && len(s.Claims) < maxClaims; {
+	for r.fixed(&s.header); len(r.b) > 0 && len(s.Claims) < maxClaims; {
 		var c Claim
 		if r.fixed(&c); !c.isValid() {
 			r.fail()
@@ -71,8 +71,8 @@ type Evidence struct {
 	A, B *Statement
 }
 
-// lie says what was signed that should not have been; "": nothing.
-func (e *Evidence) lie() string {
+// equivocation says what was signed that should not have been; "": nothing.
+func (e *Evidence) equivocation() string {
 	if a, b := contradicting(e.A, e.B); a != nil {
 		return contradiction(a, b)
 	}
@@ -83,11 +83,13 @@ func (e *Evidence) lie() string {
 }
 
 // String explains it in a sentence.
-func (e *Evidence) String() string { return fmt.Sprintf("member %s signed %s", e.Key.Member, e.lie()) }
+func (e *Evidence) String() string {
+	return fmt.Sprintf("member %s signed %s", e.Key.Member, e.equivocation())
+}
 
 func (e *Evidence) check() error {
 	switch {
-	case e.lie() == "":
+	case e.equivocation() == "":
 		return errors.New("the two statements do not contradict each other")
 	case !e.Key.signed(e.A) || !e.Key.signed(e.B):
 		return errors.New("a statement is not signed by the key")

@@ -6,8 +6,8 @@ import "time"
 type Status struct {
 	// Certified: its key is signed by its peer certificate. Without that evidence against it convinces only its peers.
 	Certified bool `json:"certified"`
-	// Holds: it would hold members that are exposed.
-	Holds bool `json:"holds"`
+	// Quarantine: it would hold members that are exposed.
+	Quarantine bool `json:"quarantine"`
 	// Reports are about present members: at most one for each member and verdict, the oldest first. Held is there while it lasts.
 	Reports []Report `json:"reports,omitempty"`
 }
@@ -29,7 +29,7 @@ func (r *Report) String() string {
 	switch r.Verdict {
 	case Exposed:
 		return "EXPOSED: " + r.Text + ". Stop it, then run: etcdctl member remove " + r.Member
-	case Held:
+	case Quarantined:
 		return r.Text + ". To end that stop it, then run: etcdctl member remove " + r.Member
 	case Released:
 		return r.Text

@@ -31,9 +31,9 @@ const (
 	partEvidence
 	partRequest
 
-	// maxAnswer bounds the statements of a message, and MaxMessage all of it, in bytes.
-	maxAnswer  = 16 << 10
-	MaxMessage = maxKey + maxAnswer + 1<<10
+	// maxResponse bounds the statements of a message, and MaxMessage all of it, in bytes.
+	maxResponse = 16 << 10
+	MaxMessage  = maxKey + maxResponse + 1<<10
 )
 
 // short is enough of a hash to name what both sides may have. Nothing is believed for it.
@@ -92,9 +92,9 @@ func ParseMessage(b []byte) (m Message, err error) {
 //	     8   24h  heads
 //	       +  8e  their ids
 type summary struct {
-	holds   bool
-	heads   []head
-	exposed []fabric.MemberID
+	quarantine bool
+	heads      []head
+	exposed    []fabric.MemberID
 }
 
 // head sums up the newest statements under a key.
@@ -116,7 +116,7 @@ func (s *summary) key() uint64 {
 
 func (s *summary) bytes() []byte {
 	b := make([]byte, 8, 8+24*len(s.heads)+8*len(s.exposed))
-	if b[1], b[2] = byte(len(s.heads)), byte(len(s.exposed)); s.holds {
+	if b[1], b[2] = byte(len(s.heads)), byte(len(s.exposed)); s.quarantine {
 		b[0] = 1
 	}
 	for _, h := range s.heads {

@@ -212,7 +212,7 @@ func (m *model) reportedNotes(now time.Time) (all []note) {
 			add(x, note{key: "disk " + d.Member, Kind: kindRollback, Text: text, From: d.Time.UnixMilli()}, !d.Recovered)
 		}
 		for _, r := range cmp.Or(x.report.state.Audit, &raftdv.AuditState{}).Reports {
-			critical := r.Verdict == audit.Exposed || r.Verdict == audit.Held
+			critical := r.Verdict == audit.Exposed || r.Verdict == audit.Quarantined
 			add(x, note{key: string(r.Verdict) + " " + r.Member, Kind: kindAudit, Text: r.String(), Critical: critical, From: r.Time.UnixMilli()},
 				critical || r.Verdict != audit.Released && now.Sub(r.Time) < auditRepeatInterval)
 		}

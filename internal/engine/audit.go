@@ -56,7 +56,7 @@ const (
 func (e *Engine) note(f audit.Fact) {
 	if a := e.audit; a != nil && a.size < maxFactBytes {
 		a.in.Facts, a.size = append(a.in.Facts, f), a.size+auditOverhead+len(f.Data)
-		a.at = min(a.at, e.now.Mono+audit.SignEvery)
+		a.at = min(a.at, e.now.Mono+audit.SignInterval)
 	}
 }
 
@@ -151,10 +151,10 @@ func (e *Engine) advanceAudit() {
 		return
 	}
 	in := a.in
-	in.Now, in.Unfit, in.Peers = e.now.Mono, !e.isTrusted(), make([]audit.Peer, len(e.peers))
+	in.Now, in.CannotVote, in.Peers = e.now.Mono, !e.isTrusted(), make([]audit.Peer, len(e.peers))
 	for i, p := range e.peers {
 		in.Peers[i] = audit.Peer{
-			ID: p.id, Incarnation: p.incarnation, Signs: p.features.Audit, Reached: p.route != None && !p.paused, HeardAt: p.audit.heardAt, Summary: p.audit.summary,
+			ID: p.id, Incarnation: p.incarnation, Signs: p.features.Audit, Reachable: p.route != None && !p.paused, LastReceived: p.audit.heardAt, Summary: p.audit.summary,
 		}
 		p.audit.queued = 0
 	}
@@ -180,7 +180,7 @@ func (e *Engine) Audited(now ordered.Instant, out *audit.Output) {
 		}
 	}
 	before := a.quarantined
-	a.quarantined = out.Held
+	a.quarantined = out.Quarantined
 	for _, id := range a.quarantined {
 		if !slices.Contains(before, id) {
 			e.Gone(e.now, id)

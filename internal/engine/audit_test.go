@@ -42,7 +42,7 @@ func TestBacklogOfSlowAuditorIsBounded(t *testing.T) {
 func TestQuarantinedMemberCanOnlyFollow(t *testing.T) {
 	p := newAuditedEngine(t)
 	p.send(newMessage(raftpb.MsgHeartbeat, 3, 1, 5, nil))
-	p.Audited(p.now(), &audit.Output{Held: []fabric.MemberID{1}})
+	p.Audited(p.now(), &audit.Output{Quarantined: []fabric.MemberID{1}})
 	p.pass(100 * ms)
 	change := newMessage(raftpb.MsgProp, 2, 3, 0, func(m *raftpb.Message) { m.Entries = []*raftpb.Entry{{Type: raftpb.EntryConfChange.Enum()}} })
 	for m, want := range map[*raftpb.Message]bool{

@@ -25,7 +25,7 @@ import (
 type byzantineTransport struct {
 	*raftdv.Transport
 	mu   sync.Mutex // guards the field below
-	liar *byzantine.Liar
+	liar *byzantine.Member
 }
 
 // injectFaults puts the liar in. The program is good for nothing else.
@@ -37,10 +37,10 @@ func injectFaults(t Transport, self types.ID) Transport {
 		os.Exit(2)
 	}
 	l := &byzantineTransport{Transport: dv, liar: byzantine.New(attack, fabric.MemberID(self), func(b []byte) []byte {
-		return bytes.ReplaceAll(b, []byte(byzantine.True), []byte(byzantine.Fake))
+		return bytes.ReplaceAll(b, []byte(byzantine.Original), []byte(byzantine.Forged))
 	})}
-	auditor.Liar = func(s *audit.Signer, other func(fabric.MemberID) *audit.Signer) func(*audit.Input) audit.Output {
-		l.liar.Sign(s, other)
+	auditor.NewByzantine = func(s *audit.Signer, other func(fabric.MemberID) *audit.Signer) func(*audit.Input) audit.Output {
+		l.liar.SetSigner(s, other)
 		return l.step
 	}
 	begin := make(chan os.Signal, 1)
@@ -50,7 +50,7 @@ func injectFaults(t Transport, self types.ID) Transport {
 		l.mu.Lock()
 		l.liar.Begin()
 		l.mu.Unlock()
-		for beat := time.Tick(byzantine.Beat); ; <-beat {
+		for beat := time.Tick(byzantine.SendInterval); ; <-beat {
 			l.Send(nil)
 		}
 	}()

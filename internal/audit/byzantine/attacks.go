@@ -20,35 +20,35 @@ type Attack struct {
 	Want audit.Verdict `json:"want"`
 
 	// raft replaces what raft sends.
-	raft func(l *Liar, msgs []*raftpb.Message) []*raftpb.Message
+	raft func(l *Member, msgs []*raftpb.Message) []*raftpb.Message
 	// facts replaces what one of the auditors is told; victim says which.
-	facts func(l *Liar, facts []audit.Fact, victim bool) []audit.Fact
-	// say changes a message of an auditor.
-	say     func(l *Liar, m *audit.Message, victim bool)
+	facts func(l *Member, facts []audit.Fact, victim bool) []audit.Fact
+	// message changes a message of an auditor.
+	message func(l *Member, m *audit.Message, victim bool)
 	twoKeys bool
 	delay   time.Duration // of all that auditors send
 }
 
-// LiesToRaft reports whether stock etcd would notice any of it.
-func (a *Attack) LiesToRaft() bool { return a.raft != nil }
+// AltersRaftMessages reports whether stock etcd would notice any of it.
+func (a *Attack) AltersRaftMessages() bool { return a.raft != nil }
 
 // Attacks are all that there are.
 var Attacks = []Attack{
 	{Name: "two-logs", About: "sends one follower other entries, and signs both logs", Want: audit.Exposed, raft: otherEntries, facts: otherLog},
-	{Name: "two-logs-apart", About: "likewise, in statements of different numbers", Want: audit.Exposed, raft: otherEntries, facts: otherLog, say: renumber},
+	{Name: "two-logs-apart", About: "likewise, in statements of different numbers", Want: audit.Exposed, raft: otherEntries, facts: otherLog, message: renumber},
 	{Name: "two-logs-one-claim", About: "likewise, and signs only one log", Want: audit.Mismatch, raft: otherEntries},
-	{Name: "two-logs-no-claim", About: "likewise, and that follower gets no claims", Want: audit.Mismatch, raft: otherEntries, say: notToVictim},
-	{Name: "two-logs-two-keys", About: "likewise, and signs each under its own key", Want: audit.TwoProcesses, raft: otherEntries, facts: otherLog, say: showKey, twoKeys: true},
+	{Name: "two-logs-no-claim", About: "likewise, and that follower gets no claims", Want: audit.Mismatch, raft: otherEntries, message: notToVictim},
+	{Name: "two-logs-two-keys", About: "likewise, and signs each under its own key", Want: audit.TwoProcesses, raft: otherEntries, facts: otherLog, message: showKey, twoKeys: true},
 	{Name: "two-votes", About: "has two followers campaign, and votes for both", Want: audit.Exposed, raft: twoCandidates, facts: oneVoteEach},
-	{Name: "unsigned-vote", About: "likewise, and signs neither vote", Want: audit.Missing, raft: twoCandidates, facts: nothing},
+	{Name: "unsigned-vote", About: "likewise, and signs neither vote", Want: audit.Missing, raft: twoCandidates, facts: dropFacts},
 	{Name: "unelected", About: "leads a new term without asking for votes", Want: audit.Unelected, raft: usurp},
-	{Name: "two-endorsements", About: "signs two endorsements for one attempt", Want: audit.Exposed, facts: twice(audit.Endorsement)},
-	{Name: "two-orders", About: "signs two versions of an agreed frame", Want: audit.Exposed, facts: twice(audit.Frames)},
-	{Name: "silent", About: "signs nothing", Want: audit.Missing, facts: nothing},
+	{Name: "two-endorsements", About: "signs two endorsements for one attempt", Want: audit.Exposed, facts: equivocate(audit.Endorsement)},
+	{Name: "two-orders", About: "signs two versions of an agreed frame", Want: audit.Exposed, facts: equivocate(audit.Frames)},
+	{Name: "silent", About: "signs nothing", Want: audit.Missing, facts: dropFacts},
 	{Name: "late", About: "signs 5 s late", Want: audit.Missing, delay: 5 * time.Second},
-	{Name: "one-sided", About: "keeps true claims from one follower", say: notToVictim},
-	{Name: "replay", About: "sends old statements again, also of others", say: replay},
-	{Name: "frame-up", About: "makes up a key and evidence in another's name", Want: audit.Unproven, say: frameUp},
+	{Name: "one-sided", About: "keeps true claims from one follower", message: notToVictim},
+	{Name: "replay", About: "sends old statements again, also of others", message: replay},
+	{Name: "frame-up", About: "makes up a key and evidence in another's name", Want: audit.Unproven, message: frameUp},
 }
 
 // Find returns the attack with a name.
@@ -62,7 +62,7 @@ func Find(name string) (*Attack, error) {
 	return nil, fmt.Errorf("attack %q is unknown: use one of %s", name, strings.Join(names, ", "))
 }
 
-func otherEntries(l *Liar, msgs []*raftpb.Message) []*raftpb.Message {
+func otherEntries(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
 	for i, m := range msgs {
 		if m.GetType() != raftpb.MsgApp || m.GetTo() != uint64(l.peers[0]) {
 			continue
@@ -75,7 +75,7 @@ func otherEntries(l *Liar, msgs []*raftpb.Message) []*raftpb.Message {
 	return msgs
 }
 
-func otherLog(l *Liar, facts []audit.Fact, victim bool) []audit.Fact {
+func otherLog(l *Member, facts []audit.Fact, victim bool) []audit.Fact {
 	for i := range facts {
 		if f := &facts[i]; victim && f.Kind == audit.Log {
 			f.Data = l.alter(f.Number, f.Data)
@@ -85,7 +85,7 @@ func otherLog(l *Liar, facts []audit.Fact, victim bool) []audit.Fact {
 }
 
 // twoCandidates votes again and again: a candidate may not have been ready for it.
-func twoCandidates(l *Liar, msgs []*raftpb.Message) []*raftpb.Message {
+func twoCandidates(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
 	const votes = 8
 	if l.sends > votes {
 		return msgs
@@ -97,24 +97,24 @@ func twoCandidates(l *Liar, msgs []*raftpb.Message) []*raftpb.Message {
 	return append(msgs, l.forge(raftpb.MsgVoteResp, l.term+1, l.peers[:2])...)
 }
 
-func oneVoteEach(l *Liar, facts []audit.Fact, victim bool) []audit.Fact {
+func oneVoteEach(l *Member, facts []audit.Fact, victim bool) []audit.Fact {
 	return slices.DeleteFunc(facts, func(f audit.Fact) bool {
 		return f.Kind == audit.Vote && f.Term == l.term+1 && (f.Choice == l.peers[0]) != victim
 	})
 }
 
 // usurp sends heartbeats in the place of all that raft has to say.
-func usurp(l *Liar, msgs []*raftpb.Message) []*raftpb.Message {
+func usurp(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
 	if len(msgs) > 0 {
 		return nil
 	}
 	return l.forge(raftpb.MsgHeartbeat, l.term+1, l.peers)
 }
 
-func nothing(*Liar, []audit.Fact, bool) []audit.Fact { return nil }
+func dropFacts(*Member, []audit.Fact, bool) []audit.Fact { return nil }
 
-func twice(kind audit.Kind) func(*Liar, []audit.Fact, bool) []audit.Fact {
-	return func(l *Liar, facts []audit.Fact, victim bool) []audit.Fact {
+func equivocate(kind audit.Kind) func(*Member, []audit.Fact, bool) []audit.Fact {
+	return func(l *Member, facts []audit.Fact, victim bool) []audit.Fact {
 		const unused = 1 << 20
 		f, id := audit.Fact{Kind: kind, Member: l.self, Term: unused, Number: 1}, l.peers[1]
 		if victim {
@@ -128,7 +128,7 @@ func twice(kind audit.Kind) func(*Liar, []audit.Fact, bool) []audit.Fact {
 }
 
 // renumber gives the victim the odd numbers, and the others the even ones.
-func renumber(l *Liar, m *audit.Message, victim bool) {
+func renumber(l *Member, m *audit.Message, victim bool) {
 	for i, s := range m.Statements {
 		number := 2 * s.Number
 		if victim {
@@ -140,21 +140,21 @@ func renumber(l *Liar, m *audit.Message, victim bool) {
 	}
 }
 
-func notToVictim(_ *Liar, m *audit.Message, victim bool) {
+func notToVictim(_ *Member, m *audit.Message, victim bool) {
 	if victim {
 		m.Statements = nil
 	}
 }
 
-func showKey(l *Liar, m *audit.Message, victim bool) {
+func showKey(l *Member, m *audit.Message, victim bool) {
 	if victim {
 		m.Key = l.signers[1].Key
 	}
 }
 
-func replay(l *Liar, m *audit.Message, _ bool) { m.Statements = append(m.Statements, l.old...) }
+func replay(l *Member, m *audit.Message, _ bool) { m.Statements = append(m.Statements, l.old...) }
 
-func frameUp(l *Liar, m *audit.Message, _ bool) {
+func frameUp(l *Member, m *audit.Message, _ bool) {
 	if l.forged == nil {
 		s := l.newSigner(l.peers[0])
 		vote := func(number uint64, id fabric.MemberID) *audit.Statement {

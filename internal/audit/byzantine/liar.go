@@ -11,18 +11,18 @@ import (
 )
 
 const (
-	// Beat is how often Send is called without messages, once the attack has begun.
-	Beat = 20 * time.Millisecond
+	// SendInterval is how often Send is called without messages, once the attack has begun.
+	SendInterval = 20 * time.Millisecond
 	// maxOld bounds the statements that are kept to be sent again.
 	maxOld = 4
 
 	// A real process makes the attack that the variable Env names, from a SIGUSR1 on. Its victim gets Fake where entries have True.
-	Env        = "RAFTDV_ATTACK"
-	True, Fake = "what was written", "what a liar sent"
+	Env              = "RAFTDV_ATTACK"
+	Original, Forged = "what was written", "what a liar sent"
 )
 
 // A Liar is honest until Begin.
-type Liar struct {
+type Member struct {
 	attack *Attack
 	self   fabric.MemberID
 	change func([]byte) []byte
@@ -48,12 +48,12 @@ type delayed struct {
 }
 
 // New returns a liar. change returns other data for an entry, and leaves its argument as it is.
-func New(a *Attack, self fabric.MemberID, change func([]byte) []byte) *Liar {
-	return &Liar{attack: a, self: self, change: change}
+func New(a *Attack, self fabric.MemberID, change func([]byte) []byte) *Member {
+	return &Member{attack: a, self: self, change: change}
 }
 
-// Sign is called before the first Step. newSigner makes another key, in any name, with what this member has.
-func (l *Liar) Sign(s *audit.Signer, newSigner func(fabric.MemberID) *audit.Signer) {
+// SetSigner is called before the first Step. newSigner makes another key, in any name, with what this member has.
+func (l *Member) SetSigner(s *audit.Signer, newSigner func(fabric.MemberID) *audit.Signer) {
 	l.signers, l.newSigner = [2]*audit.Signer{s, s}, newSigner
 	if l.attack.twoKeys {
 		l.signers[1] = newSigner(l.self)
@@ -64,10 +64,10 @@ func (l *Liar) Sign(s *audit.Signer, newSigner func(fabric.MemberID) *audit.Sign
 }
 
 // Begin begins the attack. It does nothing unless the member has led two others or more.
-func (l *Liar) Begin() { l.begun = len(l.peers) >= 2 }
+func (l *Member) Begin() { l.begun = len(l.peers) >= 2 }
 
 // Send returns what is sent in the place of raft's messages.
-func (l *Liar) Send(msgs []*raftpb.Message) []*raftpb.Message {
+func (l *Member) Send(msgs []*raftpb.Message) []*raftpb.Message {
 	if l.begun {
 		if l.attack.raft != nil {
 			msgs = l.attack.raft(l, slices.Clone(msgs))
@@ -87,14 +87,14 @@ func (l *Liar) Send(msgs []*raftpb.Message) []*raftpb.Message {
 	return msgs
 }
 
-func (l *Liar) alter(index uint64, data []byte) []byte {
+func (l *Member) alter(index uint64, data []byte) []byte {
 	if index <= l.index || len(data) == 0 {
 		return data
 	}
 	return l.change(data)
 }
 
-func (l *Liar) forge(kind raftpb.MessageType, term uint64, to []fabric.MemberID) (msgs []*raftpb.Message) {
+func (l *Member) forge(kind raftpb.MessageType, term uint64, to []fabric.MemberID) (msgs []*raftpb.Message) {
 	for _, id := range to {
 		msgs = append(msgs, &raftpb.Message{Type: &kind, From: new(uint64(l.self)), To: new(uint64(id)), Term: &term})
 	}
@@ -102,7 +102,7 @@ func (l *Liar) forge(kind raftpb.MessageType, term uint64, to []fabric.MemberID)
 }
 
 // Step stands for that of an auditor.
-func (l *Liar) Step(in *audit.Input) (out audit.Output) {
+func (l *Member) Step(in *audit.Input) (out audit.Output) {
 	requests := l.requests(in.Packets)
 	for i, a := range slices.Backward(l.auditors[:]) {
 		own, victim := *in, i == 1
@@ -110,10 +110,10 @@ func (l *Liar) Step(in *audit.Input) (out audit.Output) {
 			own.Facts = l.attack.facts(l, slices.Clone(in.Facts), victim)
 		}
 		said := a.Step(&own)
-		out.Summary, out.Next = said.Summary, min(said.Next, in.Now+audit.SignEvery)
+		out.Summary, out.Next = said.Summary, min(said.Next, in.Now+audit.SignInterval)
 		for _, p := range said.Packets {
 			if victim == (l.begun && p.Peer == l.peers[0]) {
-				l.say(in.Now, p, victim)
+				l.enqueue(in.Now, p, victim)
 			}
 		}
 	}
@@ -124,7 +124,7 @@ func (l *Liar) Step(in *audit.Input) (out audit.Output) {
 }
 
 // requests are all that its auditors get to see: a liar does not help to pass on claims or evidence.
-func (l *Liar) requests(packets []audit.Packet) (requests []audit.Packet) {
+func (l *Member) requests(packets []audit.Packet) (requests []audit.Packet) {
 	for _, p := range packets {
 		m, err := audit.ParseMessage(p.Body)
 		if err != nil {
@@ -137,14 +137,14 @@ func (l *Liar) requests(packets []audit.Packet) (requests []audit.Packet) {
 	return requests
 }
 
-func (l *Liar) say(now time.Duration, p audit.Packet, victim bool) {
+func (l *Member) enqueue(now time.Duration, p audit.Packet, victim bool) {
 	m, err := audit.ParseMessage(p.Body)
 	if err != nil || len(m.Request) > 0 {
 		return
 	}
 	if l.begun {
-		if now += l.attack.delay; l.attack.say != nil {
-			l.attack.say(l, &m, victim)
+		if now += l.attack.delay; l.attack.message != nil {
+			l.attack.message(l, &m, victim)
 		}
 	}
 	if p.Body = m.Bytes(); len(p.Body) > 0 {

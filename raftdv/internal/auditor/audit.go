@@ -23,9 +23,9 @@ type Config struct {
 	URLs []string
 	TLS  transport.TLSInfo
 	// Dir keeps evidence, and where members were first seen; "": nothing does.
-	Dir    string
-	Hold   bool
-	Logger *zap.Logger
+	Dir        string
+	Quarantine bool
+	Logger     *zap.Logger
 	// Audited is given the output of each step, and Found then what is to be shown of it.
 	Audited func(*audit.Output)
 	Found   func(audit.Report)
@@ -37,20 +37,20 @@ type Service struct {
 	step   func(*audit.Input) audit.Output
 	inputs chan *audit.Input // holds one
 
-	mu      sync.Mutex // guards the fields below
-	status  audit.Status
-	members map[fabric.MemberID][]string // their peer URLs, without the scheme
-	homes   map[fabric.MemberID][]string // likewise, as they were first seen, also of former members
-	moved   map[fabric.MemberID]bool     // who has had others while this process ran
-	unsaved bool                         // homes has changed
+	mu         sync.Mutex // guards the fields below
+	status     audit.Status
+	members    map[fabric.MemberID][]string // their peer URLs, without the scheme
+	firstAddrs map[fabric.MemberID][]string // likewise, as they were first seen, also of former members
+	moved      map[fabric.MemberID]bool     // who has had others while this process ran
+	unsaved    bool                         // homes has changed
 }
 
 // New makes this process's key, and reads the evidence of earlier ones. What fails is logged, and done without.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, inputs: make(chan *audit.Input, 1), members: map[fabric.MemberID][]string{}, moved: map[fabric.MemberID]bool{}}
-	s.status.Holds, s.homes = cfg.Hold, s.loadHomes()
+	s.status.Quarantine, s.firstAddrs = cfg.Quarantine, s.loadAddresses()
 	s.SetPeer(cfg.Owner.Member, cfg.URLs)
-	s.step = s.newAuditor(audit.Config{Signer: s.newSigner(cfg.Owner.Member), Owns: s.owns, Hold: cfg.Hold, Evidence: s.load()})
+	s.step = s.newAuditor(audit.Config{Signer: s.newSigner(cfg.Owner.Member), Owns: s.owns, Quarantine: cfg.Quarantine, Evidence: s.load()})
 	return s
 }
 
@@ -75,12 +75,12 @@ func (s *Service) newSigner(id fabric.MemberID) (signer *audit.Signer) {
 // Queue takes the engine's Output.Audit, and does not block: there is no other one before Config.Audited.
 func (s *Service) Queue(in *audit.Input) { s.inputs <- in }
 
-// remindEvery is how often the log names a member that is exposed and was not removed.
-const remindEvery = time.Minute
+// reminderInterval is how often the log names a member that is exposed and was not removed.
+const reminderInterval = time.Minute
 
 // Run audits until ctx ends.
 func (s *Service) Run(ctx context.Context) {
-	remind := time.NewTicker(remindEvery)
+	remind := time.NewTicker(reminderInterval)
 	defer remind.Stop()
 	for {
 		select {
@@ -94,7 +94,7 @@ func (s *Service) Run(ctx context.Context) {
 		case in := <-s.inputs:
 			out := s.step(in)
 			s.cfg.Audited(&out)
-			s.saveHomes()
+			s.saveAddresses()
 			for _, f := range out.Findings {
 				s.report(audit.Report{Member: f.Member.String(), Verdict: f.Verdict, Text: f.Text, Time: time.Now(), File: s.save(f.Evidence)})
 			}
@@ -105,7 +105,7 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 func (s *Service) report(r audit.Report) {
-	s.note(&r)
+	s.record(&r)
 	s.log(&r)
 	s.cfg.Found(r)
 }
@@ -121,8 +121,8 @@ func (s *Service) log(r *audit.Report) {
 // maxReports bounds what is remembered; the oldest suspicion goes.
 const maxReports = 256
 
-// note counts a report, and keeps it in the place of the last one of its kind.
-func (s *Service) note(r *audit.Report) {
+// record counts a report, and keeps it in the place of the last one of its kind.
+func (s *Service) record(r *audit.Report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.Count = 1
@@ -130,7 +130,7 @@ func (s *Service) note(r *audit.Report) {
 		if o.Member == r.Member && o.Verdict == r.Verdict {
 			r.Count += o.Count
 		}
-		return o.Member == r.Member && (o.Verdict == r.Verdict || o.Verdict == audit.Held && r.Verdict == audit.Released)
+		return o.Member == r.Member && (o.Verdict == r.Verdict || o.Verdict == audit.Quarantined && r.Verdict == audit.Released)
 	})
 	if r.Verdict != audit.Released {
 		all = append(all, *r)
@@ -151,7 +151,7 @@ func (s *Service) Status() (status *audit.Status, members []string) {
 	for id := range s.members {
 		members = append(members, id.String())
 	}
-	status = &audit.Status{Certified: s.status.Certified, Holds: s.status.Holds}
+	status = &audit.Status{Certified: s.status.Certified, Quarantine: s.status.Quarantine}
 	for _, r := range s.status.Reports {
 		if slices.Contains(members, r.Member) {
 			status.Reports = append(status.Reports, r)

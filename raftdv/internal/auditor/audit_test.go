@@ -25,8 +25,8 @@ func against(s *Service, id fabric.MemberID) *audit.Evidence {
 	return &audit.Evidence{Key: k.Key, A: k.Sign(1, audit.Claim{Kind: audit.Vote, Choice: 1}), B: k.Sign(2, audit.Claim{Kind: audit.Vote, Choice: 3})}
 }
 
-// TestStore: evidence outlives the process, is bounded, and is shown until its member is removed.
-func TestStore(t *testing.T) {
+// TestEvidenceSurvivesRestartAndIsBounded: evidence outlives the process, is bounded, and is shown until its member is removed.
+func TestEvidenceSurvivesRestartAndIsBounded(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "evidence")}
 	s := start(cfg)
 	damaged := ""
@@ -41,7 +41,7 @@ func TestStore(t *testing.T) {
 	if got, _ := s.Status(); len(got.Reports) != 1 || got.Reports[0].File != file || got.Reports[0].Verdict != audit.Exposed {
 		t.Errorf("after a restart: %+v", got)
 	}
-	if out := s.step(&audit.Input{Peers: []audit.Peer{{ID: 2}, {ID: 3, Signs: true, Reached: true}}}); len(out.Packets) != 1 {
+	if out := s.step(&audit.Input{Peers: []audit.Peer{{ID: 2}, {ID: 3, Signs: true, Reachable: true}}}); len(out.Packets) != 1 {
 		t.Errorf("it is not passed on: %+v", out)
 	}
 	s.SetPeer(2, nil)
@@ -50,7 +50,7 @@ func TestStore(t *testing.T) {
 	}
 }
 
-func TestOwns(t *testing.T) {
+func TestOwnsRequiresDirectLinkOrUniqueCertificate(t *testing.T) {
 	info := certificate(t, "192.0.2.2:1", "192.0.2.3:1")
 	for _, c := range []struct {
 		name                  string
@@ -72,10 +72,10 @@ func TestOwns(t *testing.T) {
 	}
 }
 
-// TestTakenURL: who has a member's URL point to itself does not speak for it, not even to a process that starts meanwhile.
-func TestTakenURL(t *testing.T) {
+// TestHijackedPeerURLDoesNotAuthenticateKey: who has a member's URL point to itself does not speak for it, not even to a process that starts meanwhile.
+func TestHijackedPeerURLDoesNotAuthenticateKey(t *testing.T) {
 	s := start(Config{Dir: t.TempDir(), TLS: certificate(t, "192.0.2.3:1")})
-	s.saveHomes()
+	s.saveAddresses()
 	for _, s := range []*Service{s, New(s.cfg)} {
 		for _, u := range []string{"https://192.0.2.3:2380", "https://192.0.2.2:2380"} {
 			if s.SetPeer(2, []string{u}); s.owns(s.newSigner(2).Key, true) {

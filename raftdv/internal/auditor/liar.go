@@ -7,9 +7,9 @@ import (
 	"github.com/raftdv/dv/internal/audit"
 )
 
-// Liar takes the place of the auditor. It is set before a transport starts.
-var Liar func(*audit.Signer, func(fabric.MemberID) *audit.Signer) func(*audit.Input) audit.Output
+// NewByzantine takes the place of the auditor. It is set before a transport starts.
+var NewByzantine func(*audit.Signer, func(fabric.MemberID) *audit.Signer) func(*audit.Input) audit.Output
 
 func (s *Service) newAuditor(cfg audit.Config) func(*audit.Input) audit.Output {
-	return Liar(cfg.Signer, s.newSigner)
+	return NewByzantine(cfg.Signer, s.newSigner)
 }

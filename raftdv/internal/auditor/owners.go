@@ -23,9 +23,9 @@ import (
 // under which its member was first seen, or with a certificate for that.
 
 const (
-	homesFile = "addresses.json"
-	// maxHomes bounds the members that are remembered. Then former ones are forgotten.
-	maxHomes = 256
+	addressesFile = "addresses.json"
+	// maxAddresses bounds the members that are remembered. Then former ones are forgotten.
+	maxAddresses = 256
 )
 
 // SetPeer takes the URLs of a member; none: it was removed.
@@ -42,12 +42,12 @@ func (s *Service) SetPeer(id fabric.MemberID, urls []string) {
 		_, address, _ := strings.Cut(u, ":")
 		s.members[id] = append(s.members[id], address)
 	}
-	if s.homes[id] == nil {
-		if s.homes[id], s.unsaved = s.members[id], true; len(s.homes) > maxHomes {
-			maps.DeleteFunc(s.homes, func(id fabric.MemberID, _ []string) bool { return s.members[id] == nil })
+	if s.firstAddrs[id] == nil {
+		if s.firstAddrs[id], s.unsaved = s.members[id], true; len(s.firstAddrs) > maxAddresses {
+			maps.DeleteFunc(s.firstAddrs, func(id fabric.MemberID, _ []string) bool { return s.members[id] == nil })
 		}
 	}
-	if slices.ContainsFunc(s.members[id], func(a string) bool { return !slices.Contains(s.homes[id], a) }) {
+	if slices.ContainsFunc(s.members[id], func(a string) bool { return !slices.Contains(s.firstAddrs[id], a) }) {
 		s.moved[id] = true
 	}
 }
@@ -55,7 +55,7 @@ func (s *Service) SetPeer(id fabric.MemberID, urls []string) {
 func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 	s.mu.Lock()
 	firstHand = firstHand && !s.moved[k.Member]
-	r := audit.Roster{Cluster: s.cfg.Owner.Cluster, URLs: maps.Clone(s.homes)} // former members may have kept their certificates
+	r := audit.Roster{Cluster: s.cfg.Owner.Cluster, URLs: maps.Clone(s.firstAddrs)} // former members may have kept their certificates
 	for id, now := range s.members {
 		if id != k.Member {
 			r.URLs[id] = slices.Concat(r.URLs[id], now)
@@ -70,10 +70,10 @@ func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 	return err == nil && k.Verify(&r) == nil
 }
 
-func (s *Service) loadHomes() map[fabric.MemberID][]string {
+func (s *Service) loadAddresses() map[fabric.MemberID][]string {
 	var homes map[fabric.MemberID][]string
 	if s.cfg.Dir != "" {
-		b, err := os.ReadFile(filepath.Join(s.cfg.Dir, homesFile))
+		b, err := os.ReadFile(filepath.Join(s.cfg.Dir, addressesFile))
 		if err == nil {
 			err = json.Unmarshal(b, &homes)
 		}
@@ -87,18 +87,18 @@ func (s *Service) loadHomes() map[fabric.MemberID][]string {
 	return homes
 }
 
-func (s *Service) saveHomes() {
+func (s *Service) saveAddresses() {
 	s.mu.Lock()
 	var b []byte
-	if s.unsaved && s.cfg.Dir != "" && len(s.homes) > 1 {
-		b, _ = json.Marshal(s.homes) // numbers and strings
+	if s.unsaved && s.cfg.Dir != "" && len(s.firstAddrs) > 1 {
+		b, _ = json.Marshal(s.firstAddrs) // numbers and strings
 		s.unsaved = false
 	}
 	s.mu.Unlock()
 	if b == nil {
 		return
 	}
-	if err := s.write(homesFile, b); err != nil {
+	if err := s.write(addressesFile, b); err != nil {
 		s.cfg.Logger.Warn("where members were first seen cannot be written", zap.Error(err))
 	}
 }

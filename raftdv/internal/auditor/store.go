@@ -44,7 +44,7 @@ func (s *Service) load() (all []*audit.Evidence) {
 			s.cfg.Logger.Warn("evidence cannot be read, and is ignored: other members may have a copy", zap.String("file", file), zap.Error(err))
 		} else if e.Key.Cluster == s.cfg.Owner.Cluster {
 			all = append(all, e)
-			s.note(&audit.Report{Member: e.Key.Member.String(), Verdict: audit.Exposed, Text: e.String(), Time: info.ModTime(), File: file})
+			s.record(&audit.Report{Member: e.Key.Member.String(), Verdict: audit.Exposed, Text: e.String(), Time: info.ModTime(), File: file})
 		}
 	}
 	return all

@@ -31,7 +31,7 @@ func (m *Transport) collectAudit(ch chan<- prometheus.Metric) {
 			}
 		}
 		ch <- prometheus.MustNewConstMetric(descExposed, prometheus.GaugeValue, bit(counts[audit.Exposed] > 0), m.local, id)
-		ch <- prometheus.MustNewConstMetric(descQuarantined, prometheus.GaugeValue, bit(counts[audit.Held] > 0), m.local, id)
+		ch <- prometheus.MustNewConstMetric(descQuarantined, prometheus.GaugeValue, bit(counts[audit.Quarantined] > 0), m.local, id)
 		for _, v := range audit.Suspicions {
 			ch <- prometheus.MustNewConstMetric(descSuspicions, prometheus.CounterValue, float64(counts[v]), m.local, id, string(v))
 		}
