@@ -14,21 +14,21 @@ import (
 
 const dvPrefix = "dv-"
 
-// A commandLine is what the arguments hold for us, and the rest for etcd.
+// A commandLine is the argument list, split into the --dv-* flags and the arguments for etcd.
 type commandLine struct {
 	etcdArgs   []string
 	subcommand bool // gateway and grpc-proxy have no peers
 	help       bool
 	version    bool
 	configFile string
-	// listenPeerURLs is etcd's flag.
+	// listenPeerURLs is the value of etcd's --listen-peer-urls.
 	listenPeerURLs string
 
 	dvFlags []flagArg // --dv-* flags
 }
 
-// parse takes the --dv-* flags out of args and leaves all others, with their
-// order, spelling and faults, to etcd.
+// parse extracts the --dv-* flags from args. All other arguments, including invalid ones, are kept
+// unchanged and in order for etcd.
 func parse(args []string) commandLine {
 	var cl commandLine
 	if len(args) > 1 && (args[1] == "gateway" || args[1] == "grpc-proxy") {
@@ -49,7 +49,7 @@ func parse(args []string) commandLine {
 	return cl
 }
 
-// applyTo sets what the flags say and returns all of their faults.
+// applyTo applies the --dv-* flags to s. The error lists every invalid flag.
 func (cl commandLine) applyTo(s *etcdhook.Settings) error {
 	fs := flag.NewFlagSet("etcd-dv", flag.ContinueOnError)
 	fs.SetOutput(io.Discard)
@@ -74,7 +74,7 @@ func set(fs *flag.FlagSet, f flagArg) error {
 	return nil
 }
 
-// recordEtcdFlag keeps what we need to know of etcd's own flags.
+// recordEtcdFlag records f if it is one of the etcd flags that affect etcd-dv.
 func (cl *commandLine) recordEtcdFlag(f flagArg) {
 	on := !f.hasValue || f.value == "true" || f.value == "1"
 	switch f.name {
@@ -89,15 +89,15 @@ func (cl *commandLine) recordEtcdFlag(f flagArg) {
 	}
 }
 
-// A flagArg is one flag with its value, if it has one, as package flag would
-// read it, and the one or two arguments that it was written as.
+// A flagArg is a flag and its optional value, as package flag would parse them. raw holds the one
+// or two original arguments.
 type flagArg struct {
 	name, value string
 	hasValue    bool
 	raw         []string
 }
 
-// split reads args as package flag does, up to the first that is no flag.
+// split parses args as package flag does, up to the first argument that is not a flag.
 func split(args []string, bools map[string]bool) (flags []flagArg, rest []string) {
 	for i := 0; i < len(args); i++ {
 		f, ok := parseFlag(args[i])
@@ -128,7 +128,7 @@ func parseFlag(arg string) (flagArg, bool) {
 	return f, true
 }
 
-// etcdBools names the flags that take no second argument.
+// etcdBools returns the set of etcd's boolean flags, which do not consume the next argument.
 func etcdBools() map[string]bool {
 	fs := flag.NewFlagSet("etcd", flag.ContinueOnError)
 	embed.NewConfig().AddFlags(fs)

@@ -10,25 +10,25 @@ import (
 
 func TestParseSeparatesDVFlagsFromEtcdArguments(t *testing.T) {
 	for name, tc := range map[string]struct {
-		args string // without the program
-		etcd string // what etcd gets
-		own  string // what we get
+		args string // without the program name
+		etcd string // arguments passed to etcd
+		own  string // extracted --dv-* flags
 	}{
-		"nothing":                    {"", "", ""},
-		"etcd's only":                {"--name m1 --data-dir=/d", "--name m1 --data-dir=/d", ""},
-		"ours between":               {"--name m1 --dv-mode=off --data-dir /d", "--name m1 --data-dir /d", "dv-mode=off"},
-		"ours in two words":          {"--dv-mode off --name m1", "--name m1", "dv-mode=off"},
-		"one dash":                   {"-dv-mode=off -name m1", "-name m1", "dv-mode=off"},
-		"bool of etcd's before ours": {"--pre-vote --dv-mode=off", "--pre-vote", "dv-mode=off"},
-		"bool with a value":          {"--pre-vote=false --dv-mode=off", "--pre-vote=false", "dv-mode=off"},
-		"value that looks like ours": {"--name --dv-mode=off", "--name --dv-mode=off", ""},
-		"ours without a value":       {"--dv-mode", "", "dv-mode"},
-		"unknown of ours":            {"--dv-mood=x", "", "dv-mood=x"},
-		"unknown of etcd's":          {"--no-such=x --dv-mode=off", "--no-such=x", "dv-mode=off"},
-		"a word ends the flags":      {"--name m1 word --dv-mode=off", "--name m1 word --dv-mode=off", ""},
-		"two dashes end the flags":   {"--name m1 -- --dv-mode=off", "--name m1 -- --dv-mode=off", ""},
-		"broken flag":                {"---x --dv-mode=off", "---x --dv-mode=off", ""},
-		"gateway":                    {"gateway start --dv-mode=off", "gateway start --dv-mode=off", ""},
+		"nothing":                            {"", "", ""},
+		"only etcd flags":                    {"--name m1 --data-dir=/d", "--name m1 --data-dir=/d", ""},
+		"dv flag between etcd flags":         {"--name m1 --dv-mode=off --data-dir /d", "--name m1 --data-dir /d", "dv-mode=off"},
+		"dv flag with separate value":        {"--dv-mode off --name m1", "--name m1", "dv-mode=off"},
+		"one dash":                           {"-dv-mode=off -name m1", "-name m1", "dv-mode=off"},
+		"boolean etcd flag before dv flag":   {"--pre-vote --dv-mode=off", "--pre-vote", "dv-mode=off"},
+		"bool with a value":                  {"--pre-vote=false --dv-mode=off", "--pre-vote=false", "dv-mode=off"},
+		"value that looks like a dv flag":    {"--name --dv-mode=off", "--name --dv-mode=off", ""},
+		"dv flag without a value":            {"--dv-mode", "", "dv-mode"},
+		"unknown dv flag":                    {"--dv-mood=x", "", "dv-mood=x"},
+		"unknown etcd flag":                  {"--no-such=x --dv-mode=off", "--no-such=x", "dv-mode=off"},
+		"positional argument ends the flags": {"--name m1 word --dv-mode=off", "--name m1 word --dv-mode=off", ""},
+		"two dashes end the flags":           {"--name m1 -- --dv-mode=off", "--name m1 -- --dv-mode=off", ""},
+		"broken flag":                        {"---x --dv-mode=off", "---x --dv-mode=off", ""},
+		"gateway":                            {"gateway start --dv-mode=off", "gateway start --dv-mode=off", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cl := parse(append([]string{"etcd-dv"}, strings.Fields(tc.args)...))
@@ -41,10 +41,10 @@ func TestParseSeparatesDVFlagsFromEtcdArguments(t *testing.T) {
 				own = append(own, s)
 			}
 			if got := strings.Join(cl.etcdArgs, " "); got != strings.TrimSpace("etcd-dv "+tc.etcd) {
-				t.Errorf("etcd gets %q, want %q", got, tc.etcd)
+				t.Errorf("etcd arguments = %q, want %q", got, tc.etcd)
 			}
 			if got := strings.Join(own, " "); got != tc.own {
-				t.Errorf("we get %q, want %q", got, tc.own)
+				t.Errorf("dv flags = %q, want %q", got, tc.own)
 			}
 		})
 	}
@@ -84,13 +84,12 @@ func TestApplyToSetsFlagsAndReportsAllErrors(t *testing.T) {
 	err := cl.applyTo(&s)
 	for _, want := range []string{"--dv-mood is unknown", "--dv-mode needs a value", `--dv-control-timeout: "soon"`} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("no %q in: %v", want, err)
+			t.Errorf("want %q in error %v", want, err)
 		}
 	}
 }
 
-// split must know which of etcd's flags stand alone, or it would take the
-// next argument for a value.
+// split must know etcd's boolean flags, or it would take the next argument for their value.
 func TestEtcdBoolsListsBooleanFlags(t *testing.T) {
 	bools := etcdBools()
 	for name, want := range map[string]bool{
@@ -98,7 +97,7 @@ func TestEtcdBoolsListsBooleanFlags(t *testing.T) {
 		"name": false, "data-dir": false, "config-file": false, "listen-peer-urls": false,
 	} {
 		if bools[name] != want {
-			t.Errorf("--%s stands alone: %v, want %v", name, bools[name], want)
+			t.Errorf("--%s is boolean = %v, want %v", name, bools[name], want)
 		}
 	}
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// errNotHooked says how to build a binary that can do what its name says.
+// errNotHooked reports that the binary was built without the server patch.
 var errNotHooked = errors.New(`this binary was built with etcd's untouched server, whose peer transport cannot be replaced:
 build it with make build, or
   go run ./internal/patch && go build -modfile=.build/go.mod -o bin/etcd-dv ./cmd/etcd-dv`)
 
-// configure hands the settings to the plug. It returns all faults at once.
+// configure passes the settings to etcdhook. The error lists every problem.
 func configure(cl commandLine) error {
 	var errs []error
 	if _, ok := etcdhook.Hooked(); !ok {
@@ -31,8 +31,8 @@ func configure(cl commandLine) error {
 	return errors.Join(append(errs, etcdhook.Configure(s))...)
 }
 
-// settings follows etcd's rule: a configuration file replaces flags and
-// environment.
+// settings reads the raftdv settings. As in etcd, a configuration file overrides all flags and
+// environment variables.
 func settings(cl commandLine) (etcdhook.Settings, error) {
 	s, variables, envErr := takeEnviron()
 	path := cl.configFile
@@ -47,7 +47,7 @@ func settings(cl commandLine) (etcdhook.Settings, error) {
 	warnIgnored(cl, variables, path)
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return etcdhook.Settings{}, nil // etcd does not start either, and says why in its own way
+		return etcdhook.Settings{}, nil // etcd reports the unreadable file and exits
 	}
 	s, err = etcdhook.FromConfigFile(text)
 	if err != nil {
@@ -56,8 +56,8 @@ func settings(cl commandLine) (etcdhook.Settings, error) {
 	return s, err
 }
 
-// takeEnviron reads our variables and unsets them: etcd warns of every ETCD_*
-// that it does not know.
+// takeEnviron reads the ETCD_DV_* variables and unsets them, because etcd warns about every ETCD_*
+// variable that it does not know.
 func takeEnviron() (s etcdhook.Settings, variables []string, err error) {
 	s, err = etcdhook.FromEnviron()
 	for _, kv := range os.Environ() {
@@ -70,8 +70,8 @@ func takeEnviron() (s etcdhook.Settings, variables []string, err error) {
 	return s, variables, err
 }
 
-// checkConflicts refuses, as etcd does, a setting that comes from a flag and a
-// variable.
+// checkConflicts rejects a setting that is given both as a flag and as an environment variable, as
+// etcd does.
 func checkConflicts(cl commandLine, variables []string) error {
 	var errs []error
 	for _, f := range cl.dvFlags {
@@ -88,11 +88,11 @@ func warnIgnored(cl commandLine, variables []string, path string) {
 		ignored = append(ignored, "--"+f.name)
 	}
 	if len(ignored) > 0 {
-		fmt.Fprintf(os.Stderr, "etcd-dv: warning: %s holds, and these are ignored as etcd ignores its own: %s\n", path, strings.Join(ignored, ", "))
+		fmt.Fprintf(os.Stderr, "etcd-dv: warning: the configuration file %s is used, so these settings are ignored: %s\n", path, strings.Join(ignored, ", "))
 	}
 }
 
-// indent makes a list of joined errors, one item each.
+// indent formats joined errors as a list with one item per error.
 func indent(err error) string {
 	var items []string
 	for _, e := range flatten(err) {

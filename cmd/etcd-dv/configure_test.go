@@ -23,12 +23,12 @@ func TestSettingsFromFlagsAndEnvironment(t *testing.T) {
 	}
 	for _, name := range []string{"ETCD_DV_LIVENESS", "ETCD_DV_ADVERTISE_UDP"} {
 		if _, ok := os.LookupEnv(name); ok {
-			t.Errorf("%s is still set: etcd would warn of it", name)
+			t.Errorf("%s is still set, so etcd would warn about it", name)
 		}
 	}
 }
 
-// One setting from two places: whichever we took would surprise somebody.
+// Neither source takes precedence, because either choice would surprise some users.
 func TestSettingsRejectFlagAndVariableTogether(t *testing.T) {
 	t.Setenv("ETCD_DV_MODE", "auto")
 	_, err := settings(parse([]string{"etcd-dv", "--dv-mode=off"}))
@@ -50,7 +50,7 @@ func TestSettingsFromFile(t *testing.T) {
 			if name == "environment" {
 				t.Setenv("ETCD_CONFIG_FILE", path)
 			}
-			t.Setenv("ETCD_DV_LIVENESS", "fabric") // ignored with a file, as etcd's own are
+			t.Setenv("ETCD_DV_LIVENESS", "fabric") // ignored when a file is used, like etcd's own variables
 			s, err := settings(parse(append(args, "--dv-fabrics=stream")))
 			if err != nil || s.Mode != etcdhook.ModeOff || s.Liveness != "" || s.Fabrics != nil {
 				t.Errorf("got %+v, %v", s, err)
@@ -59,8 +59,8 @@ func TestSettingsFromFile(t *testing.T) {
 	}
 }
 
-// The udp fabric binds where the peer listener does, whatever is advertised
-// (NAT, proxies).
+// The udp fabric binds the address of the peer listener, which differs from the advertised address
+// behind NAT or a proxy.
 func TestPeerListenerFollowsEtcdPrecedence(t *testing.T) {
 	with := func(urls string) (s etcdhook.Settings) {
 		s.SetPeerListener(urls)
@@ -93,7 +93,7 @@ func TestPeerListenerFollowsEtcdPrecedence(t *testing.T) {
 
 func TestConfigFileErrorIncludesPath(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "etcd.yaml")
-	// A file that cannot be read is etcd's to complain of, with its exit status.
+	// An unreadable file is left for etcd to report with its own exit status.
 	_, err := settings(parse([]string{"etcd-dv", "--config-file=" + path}))
 	if err != nil {
 		t.Error(err)

@@ -1,11 +1,10 @@
-// Etcd-dv is etcd whose peer traffic runs on raftdv's fabrics.
+// Etcd-dv is etcd with raftdv as its peer transport.
 //
-// It takes every flag, environment variable and configuration file that etcd
-// takes, and besides them --dv-* flags, ETCD_DV_* variables and a dv map in
-// the configuration file. Without any of these it works as etcd does, in mode
-// auto. As with etcd itself, a configuration file replaces flags and
-// environment, and one setting may not come from both a flag and a variable.
+// It accepts all of etcd's flags, environment variables and configuration files, plus --dv-* flags,
+// ETCD_DV_* variables and a "dv" map in the configuration file. None of these is required. As in
+// etcd, a configuration file overrides all flags and environment variables, and a setting must not
+// be given both as a flag and as a variable.
 //
-// The binary needs a server with the transport hook: see internal/patch. It
-// refuses to start a member without it.
+// The binary must be built with the patched etcd server (see internal/patch), and otherwise refuses
+// to start a member.
 package main

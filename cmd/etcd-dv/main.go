@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// exitUsage is what etcd exits with when its flags do not parse.
+// exitUsage is etcd's exit status for invalid flags.
 const exitUsage = 2
 
 func main() {
@@ -27,8 +27,8 @@ func main() {
 	etcdmain.Main(cl.etcdArgs)
 }
 
-// start settles everything of ours before etcd looks at the rest, or ends the
-// process with all faults.
+// start applies the raftdv settings before etcd parses its own. If any are invalid, it prints all
+// errors and exits.
 func start(cl commandLine) {
 	if err := configure(cl); err != nil {
 		fmt.Fprintf(os.Stderr, "etcd-dv: not started:\n%s\n", indent(err))

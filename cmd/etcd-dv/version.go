@@ -12,8 +12,7 @@ import (
 	"github.com/raftdv/dv/raftdv/etcdhook"
 )
 
-// printVersion prints etcd's own lines first, in etcd's words: programs parse
-// them.
+// printVersion prints etcd's version lines first and unchanged, because other programs parse them.
 func printVersion(w io.Writer) {
 	fmt.Fprintf(w, "etcd Version: %s\n", etcdversion.Version)
 	fmt.Fprintf(w, "Git SHA: %s\n", etcdversion.GitSHA)

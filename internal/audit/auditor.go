@@ -11,36 +11,40 @@ import (
 // Config holds an auditor's settings.
 type Config struct {
 	Signer *Signer
-	// Owns reports whether a key is that of the member that it names. firstHand: that member has sent it, without a relay.
-	// Default: firstHand.
+	// Owns reports whether k belongs to the member that it names. firstHand is true if that member
+	// sent the key itself, without a relay. If Owns is nil, only such keys are accepted.
 	Owns func(k *Key, firstHand bool) bool
-	// Quarantine: exposed members are held, see Output.Held. Default: they are only reported.
+	// Quarantine enables the quarantine of exposed members; see Output.Quarantined. Otherwise they
+	// are only reported.
 	Quarantine bool
-	// Evidence is what earlier processes of this member have found.
+	// Evidence is the evidence that earlier incarnations of this member found.
 	Evidence []*Evidence
 }
 
-// Input is what happened since the last step, and how things are now.
+// Input holds the events since the last step and the current state of the cluster.
 type Input struct {
-	// Now never falls.
+	// Now is the current time. It must not decrease.
 	Now     time.Duration
 	Facts   []Fact
 	Packets []Packet
-	// Peers are in a fixed order.
+	// Peers must be listed in a deterministic order.
 	Peers []Peer
 	// Voters are the two halves of raft's configuration; the second one is empty unless it is joint.
 	Voters [2][]fabric.MemberID
-	// CannotVote: this member cannot vote now.
+	// CannotVote is true if this member is currently unable to vote.
 	CannotVote bool
 }
 
-// A Fact is something that this member did, or saw a peer do, and that takes a claim.
+// A Fact is an action of this member, or an observed action of a peer, for which the actor must
+// sign a claim.
 type Fact struct {
 	Kind Kind
-	// Member is who did it. It is 0 for Log: an entry is on this member's disk, and the leader of its term answers for it.
+	// Member is the actor. It is 0 for a Log fact, which records that an entry was stored locally
+	// and is attributed to the leader of the entry's term.
 	Member fabric.MemberID
 	Term   uint64
-	// Number is the attempt of an endorsement, the index of an entry, the sequence number of a frame.
+	// Number is the attempt of an endorsement, the index of an entry, or the sequence number of a
+	// frame.
 	Number uint64
 	Choice fabric.MemberID
 	// Type and Data are the content of an entry or a frame.
@@ -48,10 +52,10 @@ type Fact struct {
 	Data []byte
 }
 
-// A Packet is an encoded Message from a peer, or for one. It may be lost.
+// A Packet is an encoded Message from or to a peer. Packets may be lost.
 type Packet struct {
 	Peer fabric.MemberID
-	// Direct: it came by no relay.
+	// Direct is true if the packet did not pass through a relay.
 	Direct bool
 	Body   []byte
 }
@@ -60,74 +64,82 @@ type Packet struct {
 type Peer struct {
 	ID          fabric.MemberID
 	Incarnation uint64
-	// Signs: it has claims switched on. Reached: some port reaches it.
+	// Signs is true if the peer has auditing enabled, and Reachable if some port has a route to it.
 	Signs, Reachable bool
-	// LastReceived is when its last row or message came. Summary is from its row.
+	// LastReceived is when the peer's last row or message arrived. Summary is the audit section of
+	// that row.
 	LastReceived time.Duration
 	Summary      []byte
 }
 
-// Output is what comes of a step.
+// Output is the result of a step.
 type Output struct {
 	Packets []Packet
-	// Summary is for this member's row, a multiple of 8 bytes.
+	// Summary is the audit section to publish in this member's row. Its length is a multiple of 8
+	// bytes.
 	Summary  []byte
 	Findings []Finding
-	// Quarantined are the exposed members that a majority of the voters does without. What they say about elections and order is
-	// not to be taken.
+	// Quarantined lists the exposed members that a majority of the voters agrees to exclude. The
+	// caller must ignore their election and ordering messages.
 	Quarantined []fabric.MemberID
-	// Next is when the next step is due if nothing happens before.
+	// Next is the latest time at which Step must be called again.
 	Next time.Duration
 }
 
-// A Finding is news about a member.
+// A Finding reports a verdict on a member.
 type Finding struct {
 	Member  fabric.MemberID
 	Verdict Verdict
 	Text    string
-	// Evidence is set for Exposed.
+	// Evidence is set if the verdict is Exposed.
 	Evidence *Evidence
 }
 
-// Verdict says what was found.
+// A Verdict classifies a Finding.
 type Verdict string
 
 const (
-	// Exposed: there is evidence against the member. Held and Released: it enters and leaves Output.Held.
+	// Exposed means that there is evidence of equivocation against the member. Quarantined and
+	// Released mean that the member entered or left Output.Quarantined.
 	Exposed     Verdict = "exposed"
 	Quarantined Verdict = "quarantined"
 	Released    Verdict = "released"
 
-	// The others are suspicions. Each is reported once a minute at most for one member.
+	// The remaining verdicts are suspicions. Each is reported at most once a minute per member.
 
-	// Missing: it has not signed what it did.
+	// Missing means that the member did not sign a claim for one of its actions.
 	Missing Verdict = "missing"
-	// Mismatch: it has signed something else than this member got.
+	// Mismatch means that the member signed entries or frames that differ from those received here.
 	Mismatch Verdict = "mismatch"
-	// Unelected: it leads, and no majority has signed a vote for it.
+	// Unelected means that the member acts as leader although no majority has signed a vote for it.
 	Unelected Verdict = "unelected"
-	// TwoProcesses: claims under two of its keys contradict each other, as when a disk forgot or was copied.
+	// TwoProcesses means that claims under two keys of the member contradict each other, for
+	// example after its disk was rolled back or copied.
 	TwoProcesses Verdict = "two-processes"
-	// Unproven: it sent what is malformed or badly signed, or accuses a member by a key that anybody can have made.
+	// Unproven means that the member sent a malformed or badly signed message, or evidence under a
+	// key that is not authenticated.
 	Unproven Verdict = "unproven"
 )
 
-// Suspicions are the verdicts that an honest member can earn. Nothing is done about them.
+// Suspicions lists the verdicts that an honest member can also receive. They are only reported.
 var Suspicions = []Verdict{Missing, Mismatch, Unelected, TwoProcesses, Unproven}
 
 const (
-	// idleStep is the longest time between two steps, busyStep that while something is waited for.
+	// idleStep is the maximum time between two steps. busyStep applies instead while a quarantine
+	// is being evaluated.
 	idleStep = time.Second
 	busyStep = 100 * time.Millisecond
 	// suspicionInterval bounds how often a suspicion is reported.
 	suspicionInterval = time.Minute
-	// quarantineSupportTimeout is how long a peer's word counts that it holds a member.
+	// quarantineSupportTimeout is how long a peer's support for a quarantine counts after its last
+	// row or message.
 	quarantineSupportTimeout = 3 * idleStep / 2
-	// forgetAfter is how long a member is remembered that is no peer any more: who applies a snapshot removes all and adds them again.
+	// forgetAfter is how long the state of a removed peer is kept. etcd removes and re-adds all
+	// peers when it applies a snapshot.
 	forgetAfter = 10 * time.Second
 )
 
-// An Auditor signs what its member does, and checks what the others sign.
+// An Auditor signs claims about the local member's actions and checks the claims of its peers.
 type Auditor struct {
 	cfg    Config
 	now    time.Duration
@@ -136,32 +148,32 @@ type Auditor struct {
 
 	builder statementBuilder
 	self    *member
-	members []*member // self first
-	keyLogs []*keyLog // the own one first, then the oldest
-	changed *keyLog   // of a peer: it got a statement last
-	// requested is when keys that are not here were asked for, by short hash.
+	members []*member // the local member is first
+	keyLogs []*keyLog // the local key first, then the others from oldest to newest
+	changed *keyLog   // the peer log that most recently received a statement
+	// requested maps the short hash of an unknown key to the time at which it was requested.
 	requested map[uint64]time.Duration
 
-	term         uint64 // the greatest that has a leader
-	unattributed series // entries of a later term
+	term         uint64 // highest term with a known leader
+	unattributed series // entries of a later term, whose leader is not known yet
 }
 
-// member is what is known of a member.
+// member is the auditor's state for one member.
 type member struct {
 	Peer
-	listedAt    time.Duration // in Input.Peers
+	listedAt    time.Duration // when the member was last listed in Input.Peers
 	summary     summary
 	led         uint64 // the last term in which it acted as a leader
 	obligations obligations
 	exchange    exchange
 
 	evidence      *Evidence
-	unverifiedKey Hash // the key of the last evidence against it that could not be believed
+	unverifiedKey Hash // ID of the unauthenticated key in the last evidence against the member
 	quarantined   bool
 	suspectedAt   map[Verdict]time.Duration
 }
 
-// New returns the auditor of a process.
+// New returns an Auditor for one incarnation of a member.
 func New(cfg Config) *Auditor {
 	if cfg.Owns == nil {
 		cfg.Owns = func(_ *Key, firstHand bool) bool { return firstHand }
@@ -190,7 +202,7 @@ func (a *Auditor) member(id fabric.MemberID) *member {
 
 func (a *Auditor) peers() []*member { return a.members[1:] }
 
-// Step takes what happened, and returns what is to be done. It modifies nothing of in.
+// Step processes in and returns the packets to send and the findings. It does not modify in.
 func (a *Auditor) Step(in *Input) Output {
 	elapsed := in.Now - a.now
 	a.now, a.voters, a.out = in.Now, in.Voters, Output{Next: in.Now + idleStep}
@@ -228,14 +240,15 @@ func (a *Auditor) updatePeers(peers []Peer) {
 		if m == nil {
 			m = a.addMember(p.ID)
 		}
-		if m.Incarnation != 0 && p.Incarnation != m.Incarnation { // nobody signs for a process that has ended
+		// a new incarnation cannot sign for the previous one
+		if m.Incarnation != 0 && p.Incarnation != m.Incarnation {
 			m.obligations, m.summary, m.exchange = obligations{}, summary{}, exchange{budget: m.exchange.budget}
 		}
 		if p.LastReceived > m.LastReceived {
 			m.obligations.activeTime += min(p.LastReceived-m.LastReceived, idleStep)
 			before := m.summary.key()
 			if m.summary.parse(p.Summary); before != 0 && m.summary.key() != before {
-				a.suspect(m, TwoProcesses, "has another key without a restart: its disk may have been copied")
+				a.suspect(m, TwoProcesses, "changed its key without a restart: its disk may have been copied")
 			}
 		}
 		m.Peer, m.listedAt = p, a.now
@@ -264,7 +277,8 @@ func (a *Auditor) suspect(m *member, v Verdict, format string, args ...any) {
 	}
 }
 
-// isMajority reports whether f holds for a majority of each half of the configuration. f is given nil for who is not known.
+// isMajority reports whether f is true for a majority of each half of the configuration. f receives
+// nil for an unknown voter.
 func (a *Auditor) isMajority(f func(*member) bool) bool {
 	for _, half := range a.voters {
 		n := 0
@@ -280,7 +294,8 @@ func (a *Auditor) isMajority(f func(*member) bool) bool {
 	return len(a.voters[0]) > 0
 }
 
-// updateQuarantine decides whether a peer is held: while a majority that is here can do without it, and says so.
+// updateQuarantine decides whether p is quarantined. An exposed peer is quarantined while a
+// reachable majority of other voters supports that in its summaries.
 func (a *Auditor) updateQuarantine(p *member) {
 	if p.evidence == nil || !a.cfg.Quarantine || p.listedAt != a.now {
 		return
@@ -292,9 +307,9 @@ func (a *Auditor) updateQuarantine(p *member) {
 	})
 	switch {
 	case held && !p.quarantined:
-		a.report(p, Quarantined, "is held: it neither leads nor votes")
+		a.report(p, Quarantined, "is quarantined: it can neither lead nor vote")
 	case !held && p.quarantined:
-		a.report(p, Released, "is not held any more: there is no majority without it")
+		a.report(p, Released, "is no longer quarantined: there is no majority without it")
 	}
 	if p.quarantined = held; held {
 		a.out.Quarantined = append(a.out.Quarantined, p.ID)

@@ -7,7 +7,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestEquivocationDuringPartitionIsExposedAfterHealing is A1: one entry differed long ago, when the two did not hear each other.
+// This test checks invariant A1 when a single entry differed long ago, while the two honest members
+// were partitioned.
 func TestEquivocationDuringPartitionIsExposedAfterHealing(t *testing.T) {
 	w := newWorld(2)
 	s, cut := signerOf(w.byzantineID(), 1, nil), true
@@ -27,25 +28,26 @@ func TestEquivocationDuringPartitionIsExposedAfterHealing(t *testing.T) {
 	before := w.count(Exposed)
 	cut = false
 	if w.advance(200 * time.Millisecond); before != 0 || w.count(Exposed) != 2 {
-		t.Errorf("%d findings during the cut, then %v", before, w.findings)
+		t.Errorf("%d exposures during the partition and findings %v after it, want 0 and then 2 exposures", before, w.findings)
 	}
 }
 
-// TestEvidenceIsAcceptedOnceKeyIsAuthenticated: who was down gets the evidence, and believes it once it knows the key.
+// A member that missed the equivocation receives the evidence, but accepts it only once it has
+// authenticated the key.
 func TestEvidenceIsAcceptedOnceKeyIsAuthenticated(t *testing.T) {
 	w := newWorld(2)
 	s := signerOf(w.byzantineID(), 1, nil)
 	w.inject(0, Message{Key: s.Key, Evidence: twoVotes(s)})
 	if w.advance(time.Second); w.count(Exposed) != 1 {
-		t.Errorf("one of two knows the key: %v", w.findings)
+		t.Errorf("findings when one member knows the key = %v, want 1 exposure", w.findings)
 	}
 	w.inject(1, Message{Key: s.Key})
 	if w.advance(4 * evidenceInterval); w.count(Exposed) != 2 {
-		t.Errorf("both know the key: %v", w.findings)
+		t.Errorf("findings when both members know the key = %v, want 2 exposures", w.findings)
 	}
 }
 
-// TestOnlyLeaderSendsOneStatementPerInterval: a leader signs once in 50 ms, and nothing else is sent. Idle members send nothing.
+// A leader sends one statement every 50 ms. Followers and idle members send nothing.
 func TestOnlyLeaderSendsOneStatementPerInterval(t *testing.T) {
 	w := newWorld(3)
 	w.advance(time.Second)
@@ -65,7 +67,7 @@ func TestOnlyLeaderSendsOneStatementPerInterval(t *testing.T) {
 	}
 }
 
-// TestOnlyActivePeerIsSuspectedOfMissingStatement: a member that is cut off, or has ended, is not suspected for what it did not sign.
+// A member that is partitioned or has restarted is not suspected for claims that it did not sign.
 func TestOnlyActivePeerIsSuspectedOfMissingStatement(t *testing.T) {
 	for name, c := range map[string]struct {
 		then func(*world)
@@ -85,7 +87,8 @@ func TestOnlyActivePeerIsSuspectedOfMissingStatement(t *testing.T) {
 	}
 }
 
-// TestKeyFloodCausesBoundedWork: what a peer makes a member verify and keep is bounded, and made-up keys push out no true one.
+// A peer can cause only a bounded amount of verification and storage, and forged keys do not evict
+// a genuine key.
 func TestKeyFloodCausesBoundedWork(t *testing.T) {
 	w := newWorld(2)
 	w.advance(time.Second)
@@ -96,11 +99,11 @@ func TestKeyFloodCausesBoundedWork(t *testing.T) {
 	}
 	w.advance(SignInterval)
 	if verified > int(maxBudget/keyCost) || len(a.keyLogs) > 2+maxKeysPerMember || a.keyLog(short(w.nodes[1].cfg.Signer.Key.id)) == nil {
-		t.Errorf("%d keys verified, %d kept", verified, len(a.keyLogs))
+		t.Errorf("%d keys verified and %d kept, want both bounded and the genuine key kept", verified, len(a.keyLogs))
 	}
 }
 
-// TestLeaderCannotEvadeSuspicion: what a leader may try so that nobody suspects it.
+// The leader signs a far-away log range, or forges a vote for itself, and must still be suspected.
 func TestLeaderCannotEvadeSuspicion(t *testing.T) {
 	own, forged := signerOf(3, 1, nil), signerOf(2, 9, nil)
 	far := own.Sign(1, Claim{Kind: Log, Term: 3, First: 1 << 60, Last: 1 << 60, Before: Hash{1}})
@@ -118,7 +121,7 @@ func TestLeaderCannotEvadeSuspicion(t *testing.T) {
 			w.advance(SignInterval)
 		}
 		if w.count(want) == 0 {
-			t.Errorf("want %s: %v", want, w.findings)
+			t.Errorf("want verdict %s in findings %v", want, w.findings)
 		}
 	}
 }

@@ -8,21 +8,22 @@ import (
 )
 
 const (
-	// maxStatements bounds what is kept under one key: those with the greatest numbers. A head covers half of them, so that
-	// one that is a little old can still be compared.
+	// maxStatements bounds the statements that are kept per key; those with the highest numbers are
+	// kept. A head covers half of them, so that a slightly outdated head can still be compared.
 	maxStatements = 64
-	// maxKeysPerMember bounds the keys of one member beside its present one: those that are known to be its own, and likewise the others.
+	// maxKeysPerMember bounds the keys that are kept for a member in addition to its current key.
+	// Authenticated and unauthenticated keys are counted separately.
 	maxKeysPerMember = 3
 )
 
-// keyLog has the newest statements under one key. None contradicts another.
+// A keyLog holds the most recent statements signed with one key. They do not contradict each other.
 type keyLog struct {
 	key           *Key
-	authenticated bool         // the key is known to be its member's
-	statements    []*Statement // by number
+	authenticated bool         // the key is known to belong to the member that it names
+	statements    []*Statement // sorted by number
 }
 
-// upTo returns the statements up to a number.
+// upTo returns the statements whose number is at most number.
 func (b *keyLog) upTo(number uint64) []*Statement {
 	return b.statements[:sort.Search(len(b.statements), func(i int) bool { return b.statements[i].Number > number })]
 }
@@ -45,7 +46,8 @@ func (b *keyLog) last() uint64 {
 	return b.statements[len(b.statements)-1].Number
 }
 
-// head sums up the statements up to a number; false: they are not all here any more.
+// head summarizes the statements with numbers up to last. ok is false if some of the covered
+// statements were already discarded.
 func (b *keyLog) head(last uint64) (h head, ok bool) {
 	const covered = maxStatements / 2
 	all, hashes := b.upTo(last), make([]byte, 0, covered*sha256.Size)
@@ -55,7 +57,7 @@ func (b *keyLog) head(last uint64) (h head, ok bool) {
 	return head{short(b.key.id), last, short(sha256.Sum256(hashes))}, len(all) >= covered || len(b.statements) < maxStatements
 }
 
-// claims are those of a kind and a term; b may be nil.
+// claims iterates over the claims of the given kind and term. b may be nil.
 func (b *keyLog) claims(kind Kind, term uint64) iter.Seq[*Claim] {
 	return func(yield func(*Claim) bool) {
 		if b == nil {
@@ -71,7 +73,7 @@ func (b *keyLog) claims(kind Kind, term uint64) iter.Seq[*Claim] {
 	}
 }
 
-// keyLog finds a key by its short hash; nil: it is not here.
+// keyLog returns the log of the key with the given short hash, or nil if the key is unknown.
 func (a *Auditor) keyLog(key uint64) *keyLog {
 	if i := slices.IndexFunc(a.keyLogs, func(b *keyLog) bool { return short(b.key.id) == key }); i >= 0 {
 		return a.keyLogs[i]
@@ -79,12 +81,14 @@ func (a *Auditor) keyLog(key uint64) *keyLog {
 	return nil
 }
 
-// isAccountableFor reports whether a key is known to be the member's, or its row says so. That is enough for a suspicion.
+// isAccountableFor reports whether the key of b is authenticated as m's or is announced in m's row.
+// Either is sufficient for a suspicion.
 func (m *member) isAccountableFor(b *keyLog) bool {
 	return b.key.Member == m.ID && (b.authenticated || short(b.key.id) == m.summary.key())
 }
 
-// handleKey takes a key that a peer has sent. Keys in this member's name are never kept: it would seem to vouch for them.
+// handleKey processes a key from a peer. Keys that name the local member are discarded, because
+// passing them on would make them appear authentic.
 func (a *Auditor) handleKey(from *member, k *Key, direct bool) {
 	b, m := a.keyLog(short(k.id)), a.member(k.Member)
 	if m == nil || m == a.self || k.Cluster != a.cfg.Signer.Key.Cluster || b != nil && (b.authenticated || b.key.id != k.id) || !from.exchange.pay(keyCost) {
@@ -103,7 +107,7 @@ func (a *Auditor) handleKey(from *member, k *Key, direct bool) {
 	}
 }
 
-// handleStatement holds a statement against all others of its member.
+// handleStatement verifies s and checks it against all other statements of the same member.
 func (a *Auditor) handleStatement(from *member, s *Statement) {
 	b := a.keyLog(short(s.KeyID))
 	if b == nil || b.has(s) {
@@ -114,7 +118,7 @@ func (a *Auditor) handleStatement(from *member, s *Statement) {
 		return
 	}
 	if !b.key.signed(s) {
-		a.suspect(from, Unproven, "sent a statement with a wrong signature")
+		a.suspect(from, Unproven, "sent a statement with an invalid signature")
 		return
 	}
 	for _, other := range a.keyLogs {
@@ -128,8 +132,8 @@ func (a *Auditor) handleStatement(from *member, s *Statement) {
 				a.accuse(from, &Evidence{b.key, o, s}, b.authenticated)
 				return
 			case x == nil || !m.isAccountableFor(b) || !m.isAccountableFor(other):
-			case x.Kind == Vote || x.Kind == Log: // attempts and frames are counted anew in each process
-				a.suspect(m, TwoProcesses, "signed %s, under two keys: its disk forgot, or was copied", contradiction(x, y))
+			case x.Kind == Vote || x.Kind == Log: // attempt and frame numbers restart in each incarnation
+				a.suspect(m, TwoProcesses, "signed %s under two keys: its disk was rolled back or copied", contradiction(x, y))
 			}
 		}
 	}
@@ -138,28 +142,29 @@ func (a *Auditor) handleStatement(from *member, s *Statement) {
 	}
 }
 
-// handleEvidence takes what a peer has found.
+// handleEvidence verifies evidence received from a peer.
 func (a *Auditor) handleEvidence(from *member, e *Evidence) {
 	m := a.member(e.Key.Member)
 	if m == nil || m.evidence != nil || e.Key.Cluster != a.cfg.Signer.Key.Cluster || !from.exchange.pay(keyCost) {
 		return
 	}
 	if err := e.check(); err != nil {
-		a.suspect(from, Unproven, "sent false evidence: %v", err)
+		a.suspect(from, Unproven, "sent invalid evidence: %v", err)
 		return
 	}
 	b := a.keyLog(short(e.Key.id))
 	a.accuse(from, e, b != nil && b.authenticated && b.key.id == e.Key.id || a.cfg.Owns(e.Key, false))
 }
 
-// accuse exposes a member, if the key is known to be its own.
+// accuse exposes the member that e names if owned is true, which means that the key is
+// authenticated. Otherwise it only raises a suspicion.
 func (a *Auditor) accuse(from *member, e *Evidence, owned bool) {
 	m := a.member(e.Key.Member)
 	if !owned {
 		if short(e.Key.id) == m.summary.key() {
 			a.suspect(m, Unproven, "seems to have signed %s, but its key came by a relay or from a new address", e.equivocation())
 		} else if m.unverifiedKey != e.Key.id {
-			a.suspect(from, Unproven, "accuses member %s, by a key that is not known here to be that member's", m.ID)
+			a.suspect(from, Unproven, "accuses member %s with a key that is not authenticated as that member's", m.ID)
 		}
 		m.unverifiedKey = e.Key.id
 		return

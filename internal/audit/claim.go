@@ -7,19 +7,21 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Kind says what a claim is about.
+// Kind is the type of a Claim or Fact.
 type Kind uint8
 
 const (
-	// Vote: in Term I vote for Choice.
+	// Vote claims that the signer voted for Choice in Term.
 	Vote Kind = iota + 1
-	// Endorsement: in attempt First after Term I endorse Choice.
+	// Endorsement claims that the signer endorsed Choice in election attempt First after Term.
 	Endorsement
-	// Log: I lead Term, and my entries First to Last lead from the digest Before to Digest.
+	// Log claims that the signer leads Term and that its entries First to Last extend the digest
+	// Before to Digest.
 	Log
-	// Frames: likewise my agreed frames. Term is their generation (barrier.Instance).
+	// Frames is like Log, but covers the signer's frames in the agreed order. Term is their
+	// generation (barrier.Instance).
 	Frames
-	// Leads is no claim, but a Fact: a member acts as the leader of a term.
+	// Leads occurs only in a Fact, and records that a member acts as the leader of a term.
 	Leads
 )
 
@@ -28,8 +30,9 @@ func (k Kind) isRange() bool { return k == Log || k == Frames }
 // A Hash is a SHA-256 sum.
 type Hash = [sha256.Size]byte
 
-// A Claim is one thing that a member says about itself. Fields that its kind does not name are zero, but Last is First then.
-// It is encoded as it stands here, little-endian.
+// A Claim is one assertion that a member makes about itself in a Statement. Fields that its kind
+// does not use are zero, except that Last then equals First. The fields are encoded in this order,
+// little-endian.
 type Claim struct {
 	Kind           Kind
 	Term           uint64
@@ -48,7 +51,8 @@ func (c *Claim) isValid() bool {
 	return (c.Kind == Endorsement || c.Kind == Vote && c.First == 0) && c.Last == c.First && c.Before == Hash{} && c.Digest == Hash{}
 }
 
-// Contradicts is the rule: it reports whether one process that keeps to the protocol cannot have made both claims. It is symmetric.
+// Contradicts reports whether a single process that follows the protocol cannot have made both
+// claims. The relation is symmetric.
 func (c *Claim) Contradicts(o *Claim) bool {
 	if c.Kind != o.Kind || c.Term != o.Term {
 		return false
@@ -62,14 +66,14 @@ func (c *Claim) Contradicts(o *Claim) bool {
 	return c.Kind.isRange() && o.First-1 == c.Last && o.Before != c.Digest
 }
 
-// extend returns the digest of a range with one item more.
+// extend returns the digest of a range after item is appended to it.
 func extend(digest, item Hash) Hash {
 	var both [2 * sha256.Size]byte
 	copy(both[copy(both[:], digest[:]):], item[:])
 	return sha256.Sum256(both[:])
 }
 
-// subject names what is claimed, without the digests.
+// subject describes the claim for messages, without its digests.
 func (c *Claim) subject() string {
 	switch c.Kind {
 	case Vote:
@@ -85,7 +89,7 @@ func (c *Claim) subject() string {
 	return fmt.Sprintf("agreed frames %d to %d", c.First, c.Last)
 }
 
-// contradiction says what two claims that contradict each other are.
+// contradiction describes two contradicting claims for messages.
 func contradiction(a, b *Claim) string {
 	switch {
 	case !a.Kind.isRange():
@@ -93,5 +97,5 @@ func contradiction(a, b *Claim) string {
 	case a.First == b.First && a.Last == b.Last:
 		return "two versions of " + a.subject()
 	}
-	return a.subject() + " and " + b.subject() + ", which do not fit together"
+	return a.subject() + " and " + b.subject() + ", which are inconsistent"
 }

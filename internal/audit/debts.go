@@ -8,35 +8,43 @@ import (
 )
 
 const (
-	// signingTimeout is for how long a member has to be heard before its claim is overdue. One that has crashed, or is cut off, owes nothing.
+	// signingTimeout is how long a peer must be active before its claim is overdue. The timeout
+	// does not run while the peer is crashed or partitioned.
 	signingTimeout = 2 * time.Second
-	// rangeTimeout is likewise how long entries that were claimed may take to get here.
+	// rangeTimeout is how long entries that a peer has signed may take to arrive, counted in the
+	// peer's active time.
 	rangeTimeout = time.Minute
-	// maxPendingClaims bounds the votes and endorsements of a member that wait for their claims, maxItems its entries, and its frames.
+	// maxPendingClaims bounds the votes and endorsements per peer that await a claim. maxItems
+	// bounds the entries, and separately the frames.
 	maxPendingClaims = 64
 	maxItems         = 4 * maxRange
 )
 
-// obligations are the claims that a process owes for what this member saw of it.
+// obligations tracks the claims that a peer's current incarnation must still sign for its observed
+// actions.
 type obligations struct {
-	activeTime  time.Duration // for how long it was heard: the clock of all that is here
+	activeTime  time.Duration // total time that the peer was active; the clock for all timeouts here
 	pending     []pendingClaim
 	log, frames series
 }
 
-// pendingClaim is a vote or an endorsement. With Leads it stands for the votes of a majority.
+// A pendingClaim is a vote or endorsement that has not been signed yet. With kind Leads it stands
+// for the votes of a majority.
 type pendingClaim struct {
 	Claim
 	since time.Duration
 }
 
-// series is entries of a term, or frames of a generation, that follow each other and were not compared with a claim yet.
+// A series holds consecutive entries of a term, or frames of a generation, that have not been
+// compared with a claim yet.
 type series struct {
 	term, first uint64
 	items       []item
-	// fromStart: this member was there when the term began, so that claims are owed from its first entry on.
+	// fromStart is true if this member saw the term begin, so that claims are expected from its
+	// first entry on.
 	fromStart bool
-	// behindSince is since when items were older than all claims that are kept; 0: the last one was not.
+	// behindSince is when the items became older than all retained claims, or 0 if the last item
+	// was not.
 	behindSince time.Duration
 }
 
@@ -55,7 +63,7 @@ func (s *series) add(f *Fact, since time.Duration) {
 	s.items = append(s.items, item{f.hash(), since})
 }
 
-// drop forgets the first n items, or all if there are fewer.
+// drop discards the first n items, or all items if there are fewer.
 func (s *series) drop(n uint64) {
 	n = min(n, uint64(len(s.items)))
 	s.first, s.items = s.first+n, s.items[n:]
@@ -69,13 +77,13 @@ func (f *Fact) hash() (sum Hash) {
 	return sum
 }
 
-// handleFact claims what this member did, and notes what a peer owes.
+// handleFact makes a claim for an action of this member, or records that a peer must sign one.
 func (a *Auditor) handleFact(f *Fact) {
 	m := a.member(f.Member)
 	if f.Kind == Log {
 		if i := slices.IndexFunc(a.members, func(m *member) bool { return m.obligations.log.term == f.Term }); i >= 0 {
 			m = a.members[i]
-		} else if f.Term > a.term { // a leader may write before it sends
+		} else if f.Term > a.term { // a leader may store entries before it sends any message
 			a.unattributed.add(f, 0)
 		}
 	}
@@ -102,7 +110,8 @@ func (d *obligations) expect(c Claim) {
 	}
 }
 
-// handleLeader: a member acts as a leader. The first one that this process sees may have been elected long ago.
+// handleLeader records that m acts as leader. Signed votes are not required of the first leader
+// that this process sees, because it may have been elected long ago.
 func (a *Auditor) handleLeader(m *member, c Claim) {
 	if c.Term <= m.obligations.log.term {
 		return
@@ -121,7 +130,7 @@ func (a *Auditor) handleLeader(m *member, c Claim) {
 	}
 }
 
-// checkObligations compares what a peer owes with what it has signed.
+// checkObligations compares the observed actions of p with the claims that it has signed.
 func (a *Auditor) checkObligations(p *member) {
 	d := &p.obligations
 	d.pending = slices.DeleteFunc(d.pending, func(o pendingClaim) bool {
@@ -130,7 +139,7 @@ func (a *Auditor) checkObligations(p *member) {
 			return a.isSigned(p, &o.Claim)
 		case a.isSigned(p, &o.Claim):
 		case o.Kind == Leads:
-			a.suspect(p, Unelected, "leads term %d, and no majority has signed a vote for it", o.Term)
+			a.suspect(p, Unelected, "leads term %d, but no majority has signed a vote for it", o.Term)
 		default:
 			a.suspect(p, Missing, "has not signed %s", o.subject())
 		}
@@ -162,12 +171,13 @@ func (a *Auditor) isSigned(p *member, c *Claim) bool {
 	return false
 }
 
-// checkRange settles the first items of a series, and reports whether it could.
+// checkRange checks and discards the first items of s. It returns false if s is empty or must wait
+// for more input.
 func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) bool {
 	if len(s.items) == 0 {
 		return false
 	}
-	var next *Claim // the first one that does not end before the series
+	var next *Claim // the first claim that does not end before the series
 	earlier := false
 	for c := range b.claims(kind, s.term) {
 		if c.Last < s.first {
@@ -182,7 +192,8 @@ func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) bool {
 		if next != nil {
 			n = min(n, next.First-s.first)
 		}
-		if next != nil && !earlier && (!s.fromStart || next.Before != Hash{}) { // this member catches up, and their claims are not kept any more
+		// this member is catching up, and the claims for these items were discarded
+		if next != nil && !earlier && (!s.fromStart || next.Before != Hash{}) {
 			if s.behindSince = cmp.Or(s.behindSince, p.obligations.activeTime); p.obligations.activeTime-s.behindSince < rangeTimeout {
 				break
 			}
@@ -191,14 +202,14 @@ func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) bool {
 			return false
 		}
 		a.suspect(p, Missing, "has not signed %s", (&Claim{Kind: kind, Term: s.term, First: s.first, Last: s.first + n - 1}).subject())
-	case next.First < s.first: // this member came in the middle of it
+	case next.First < s.first: // this member saw only the end of the claimed range
 		n = next.Last - s.first + 1
 	case next.Last-next.First >= n:
 		if waited < rangeTimeout {
 			return false
 		}
-		if kind == Log && s.term == a.term { // else the rest may never come
-			a.suspect(p, Mismatch, "signed %s, and sent only %d of them", next.subject(), n)
+		if kind == Log && s.term == a.term { // in an earlier term, the remaining entries may never arrive
+			a.suspect(p, Mismatch, "signed %s, but sent only %d of them", next.subject(), n)
 		}
 	default:
 		n, s.behindSince = next.Last-next.First+1, 0
@@ -207,7 +218,7 @@ func (a *Auditor) checkRange(p *member, b *keyLog, kind Kind, s *series) bool {
 			digest = extend(digest, it.hash)
 		}
 		if digest != next.Digest {
-			a.suspect(p, Mismatch, "signed another version of %s than this member got", next.subject())
+			a.suspect(p, Mismatch, "signed a version of %s that differs from the one this member received", next.subject())
 		}
 	}
 	s.drop(n)

@@ -1,18 +1,23 @@
-// Package audit names the member of a raft cluster that tells others different things.
+// Package audit identifies a member of a raft cluster that equivocates, that is, sends conflicting
+// information to its peers.
 //
-// A [Claim] is what a member says about itself: how it voted, whom it endorsed, what its log has while it leads, what it sent in
-// the agreed order. A process signs its claims in numbered [Statement]s, under a [Key] that ends with it. Two statements under one
-// key that cannot both be true are [Evidence]. The rule looks at those two and at nothing else, so anybody can check it offline:
-// [ParseEvidence], then [Key.Verify].
+// A [Claim] is an assertion that a member makes about itself: its vote, its endorsement, the
+// entries that it appended as leader, or the frames that it sent in the agreed order. A process
+// signs its claims in numbered [Statement]s with a [Key] that lasts only as long as the process.
+// Two contradicting statements under one key are [Evidence]. Evidence is self-contained, so it can
+// be checked offline with [ParseEvidence] and [Key.Verify].
 //
-// An [Auditor] does one member's part: it signs, compares what it holds with its peers, and reports [Finding]s. It is a
-// deterministic state machine without goroutine, clock or I/O, and not safe for concurrent use.
+// An [Auditor] runs the protocol for one member. It signs claims, compares statements with its
+// peers, and reports [Finding]s. It is a deterministic state machine without goroutines, clocks or
+// I/O, and is not safe for concurrent use.
 //
 // # Invariants
 //
-//   - A1: when connected honest members hold two statements that contradict each other, all that know the key expose its member.
-//   - A2: no honest member is exposed, whatever others send, and whatever becomes of its disk.
+//   - A1: If connected honest members hold two contradicting statements, every member that has
+//     authenticated the key exposes its owner.
+//   - A2: No honest member is exposed, regardless of what other members send and of what happens to
+//     its disk.
 //
-// A suspicion is no evidence: an honest member can look suspect. docs/operators/audit.md has the limits,
-// docs/decisions/0011-audit.md the reasons.
+// A suspicion is not evidence, because an honest member can be suspected. See
+// docs/operators/audit.md for the limits and docs/decisions/0011-audit.md for the rationale.
 package audit

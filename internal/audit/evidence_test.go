@@ -49,19 +49,19 @@ func TestContradictsDetectsOnlyConflictingClaims(t *testing.T) {
 		{"two votes", vote(5, 1), vote(5, 2), true},
 		{"the same vote", vote(5, 1), vote(5, 1), false},
 		{"another term", vote(5, 1), vote(6, 2), false},
-		{"it endorses one and votes for another", vote(5, 1), endorse(0, 2), false},
+		{"endorsement and vote for different members", vote(5, 1), endorse(0, 2), false},
 		{"two endorsements", endorse(1, 1), endorse(1, 2), true},
 		{"the next attempt", endorse(1, 1), endorse(2, 2), false},
-		{"other entries", log(5, 1, 9, 0, 1), log(5, 1, 9, 0, 2), true},
-		{"other borders", log(5, 1, 9, 0, 1), log(5, 9, 12, 1, 2), true},
-		{"one inside the other", log(5, 1, 9, 0, 1), log(5, 3, 4, 0, 1), true},
+		{"same range with different digests", log(5, 1, 9, 0, 1), log(5, 1, 9, 0, 2), true},
+		{"overlapping ranges", log(5, 1, 9, 0, 1), log(5, 9, 12, 1, 2), true},
+		{"nested ranges", log(5, 1, 9, 0, 1), log(5, 3, 4, 0, 1), true},
 		{"the next range", log(5, 1, 9, 0, 1), log(5, 10, 12, 1, 2), false},
 		{"the next range of another log", log(5, 1, 9, 0, 1), log(5, 10, 12, 3, 2), true},
 		{"a later range", log(5, 1, 9, 0, 1), log(5, 11, 12, 3, 2), false},
-		{"elected again, after its log was cut", log(5, 1, 9, 0, 1), log(7, 5, 9, 0, 2), false},
+		{"new term after log truncation", log(5, 1, 9, 0, 1), log(7, 5, 9, 0, 2), false},
 	} {
 		if c.a.Contradicts(&c.b) != c.want || c.b.Contradicts(&c.a) != c.want {
-			t.Errorf("%s: want %v", c.name, c.want)
+			t.Errorf("%s: want Contradicts() = %v in both directions", c.name, c.want)
 		}
 	}
 }
@@ -74,7 +74,7 @@ type authority struct {
 
 func newKey() crypto.Signer { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
 
-// newAuthority is a root if parent is nil.
+// newAuthority returns a certificate authority, which is a root if parent is nil.
 func newAuthority(name string, parent *authority) *authority {
 	a := &authority{&x509.Certificate{IsCA: true, BasicConstraintsValid: true, NotAfter: time.Now().Add(time.Hour)}, newKey()}
 	if a.cert.Subject.CommonName = name; parent == nil {
@@ -124,7 +124,7 @@ func TestVerifyAttributesKeyOnlyWithUniqueCertificate(t *testing.T) {
 		{"Ed25519", ca.issue(ed25519.NewKeyFromSeed(make([]byte, 32)), server, "a.example"), nil, "proven"},
 		{"an intermediate authority", newAuthority("between", ca).issue(newKey(), server, "a.example"), nil, "proven"},
 		{"no TLS", nil, nil, "undecided"},
-		{"one certificate for two", ca.issue(newKey(), server, "a.example", "b.example"), nil, "undecided"},
+		{"certificate shared by two members", ca.issue(newKey(), server, "a.example", "b.example"), nil, "undecided"},
 		{"a wildcard", ca.issue(newKey(), server, "*.example"), nil, "undecided"},
 		{"two members on one host", own, func(r *Roster) { r.URLs[2] = []string{"https://a.example:2381"} }, "undecided"},
 		{"expired", own, func(r *Roster) { r.At = time.Now().Add(2 * time.Hour) }, "undecided"},
@@ -146,17 +146,16 @@ func TestVerifyAttributesKeyOnlyWithUniqueCertificate(t *testing.T) {
 	}
 }
 
-// TestAnyBitFlipInvalidatesEvidence: whichever is changed, the file proves nothing.
 func TestAnyBitFlipInvalidatesEvidence(t *testing.T) {
 	ca := newAuthority("root", nil)
 	file, r := twoVotes(signerOf(1, 1, ca.issue(newKey(), x509.ExtKeyUsageServerAuth, "a.example"))).Bytes(), ca.roster()
 	for i := range 8 * len(file) {
 		changed := slices.Clone(file)
 		if changed[i/8] ^= 1 << (i % 8); verdictOn(changed, r) != "not" || verdictOn(file[:i/8], r) != "not" {
-			t.Fatalf("bit %d of %d bytes does not count", i, len(file))
+			t.Fatalf("flipping or truncating at bit %d of the %d-byte file did not invalidate it", i, len(file))
 		}
 	}
 	if verdictOn(file, r) != "proven" || verdictOn(append(file, 0), r) != "not" {
-		t.Error("the file as it is, or with a byte more")
+		t.Error("want the original file to be proven, and a file with an extra byte to be rejected")
 	}
 }

@@ -7,33 +7,36 @@ import (
 )
 
 const (
-	// requestInterval bounds how often a peer is asked for statements. It is also how long those may be under way that its row names.
+	// requestInterval is the minimum time between requests to one peer. It is also how long
+	// statements that a peer's row announces may be in transit before they are requested.
 	requestInterval = 100 * time.Millisecond
-	// keyRequestInterval is how often a key of a third member is asked for: it may be one that is not kept here. maxRequested bounds
-	// how many of them are remembered.
+	// keyRequestInterval is the minimum time between requests for the same key, which this member
+	// may have chosen not to keep. maxRequested bounds the number of remembered requests.
 	keyRequestInterval = 10 * time.Second
 	maxRequested       = 1024
-	// evidenceInterval is when a peer is sent evidence again that its row does not show. That doubles up to maxEvidenceEvery.
+	// evidenceInterval is the initial delay before evidence is resent to a peer whose row does not
+	// list the exposed member. The delay doubles up to maxEvidenceInterval.
 	evidenceInterval    = time.Second
 	maxEvidenceInterval = time.Minute
 
-	// A peer's budget bounds the work that it can cause to some percent of a processor. It grows with time, up to maxBudget.
+	// Each peer has a token bucket that limits the work that it can cause to a few percent of a
+	// CPU. The bucket refills in real time up to maxBudget, and each operation has a fixed cost.
 	maxBudget     = 2 * time.Second
 	signatureCost = 3 * time.Millisecond
 	keyCost       = 50 * time.Millisecond
 	responseCost  = requestInterval / 4
 )
 
-// exchange is how notes are compared with a peer.
+// exchange is the state of the statement exchange with one peer.
 type exchange struct {
 	budget       time.Duration
-	compared     time.Duration // HeardAt of the row that was compared last
-	requestAt    time.Duration // it is not asked before
-	ownKeyAt     time.Duration // nor for its own key
-	evidenceAt   time.Duration // nor sent evidence
+	compared     time.Duration // LastReceived of the last row that was compared
+	requestAt    time.Duration // earliest time of the next request
+	ownKeyAt     time.Duration // earliest time to request the peer's own key again
+	evidenceAt   time.Duration // earliest time to send evidence again
 	evidenceWait time.Duration
-	ahead        []head        // it had statements that were not here,
-	aheadUntil   time.Duration // and that should be by then
+	ahead        []head        // the peer's heads that cover statements not received yet
+	aheadUntil   time.Duration // when to request those statements if they are still missing
 }
 
 func (x *exchange) pay(cost time.Duration) bool {
@@ -51,7 +54,7 @@ func (a *Auditor) handlePacket(p *Packet) {
 	}
 	m, err := ParseMessage(p.Body)
 	if err != nil {
-		a.suspect(from, Unproven, "sent claims that cannot be read: %v", err)
+		a.suspect(from, Unproven, "sent a malformed audit message: %v", err)
 		return
 	}
 	if m.Key != nil {
@@ -68,7 +71,7 @@ func (a *Auditor) handlePacket(p *Packet) {
 	}
 }
 
-// respond sends a peer what it lacks of a book, the newest first.
+// respond sends p the statements of b whose short hashes are not in has, newest first.
 func (a *Auditor) respond(p *member, b *keyLog, has []uint64) {
 	if b == nil || !b.authenticated || !p.exchange.pay(responseCost) {
 		return
@@ -88,7 +91,8 @@ func (a *Auditor) respond(p *member, b *keyLog, has []uint64) {
 	}
 }
 
-// summarize says what the row has: the own key, the one that signed last, and another one each second.
+// summarize builds the summary for this member's row. It has heads for the local key, the key that
+// signed most recently, and one further key that rotates every second.
 func (a *Auditor) summarize(unfit bool) {
 	s := &a.self.summary
 	*s = summary{a.cfg.Quarantine && !unfit, s.heads[:0], s.exposed[:0]}
@@ -107,7 +111,8 @@ func (a *Auditor) summarize(unfit bool) {
 	a.out.Summary = s.bytes()
 }
 
-// compare holds a peer's summary against what is here, and sees to the difference.
+// compare checks the summary of p against the local state, sends evidence that p lacks, and
+// requests missing statements.
 func (a *Auditor) compare(p *member) {
 	x := &p.exchange
 	if a.now >= x.evidenceAt && p.Reachable {
@@ -166,7 +171,7 @@ func (a *Auditor) compareHeads(p *member) {
 	}
 }
 
-// differs reports whether a peer with that head holds other statements.
+// differs reports whether a peer that published h holds different statements than b.
 func (b *keyLog) differs(h head) bool {
 	own, ok := b.head(h.last)
 	return ok && own != h

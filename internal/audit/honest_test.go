@@ -15,9 +15,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-var worlds = flag.Uint64("worlds", 60, "how many TestHonest runs")
+var worlds = flag.Uint64("worlds", 60, "number of random scenarios in TestHonestMemberIsNeverExposed")
 
-// world is auditors of the members 1, 2, …, and one member more that has none: the test speaks for it.
+// A world simulates the auditors of members 1 to n. The test injects messages as the Byzantine
+// member n+1.
 type world struct {
 	now              time.Duration
 	nodes            []*node
@@ -93,8 +94,9 @@ func (w *world) count(v Verdict) (n int) {
 	return n
 }
 
-// TestHonestMemberIsNeverExposed is A2 at its hardest: members forget all at each start, are copied, and have a raft that says anything. Another
-// one sends what it can make of all that was ever sent, also as a relay in others' names.
+// This test checks invariant A2 in the worst case. Members lose all state at each restart, are
+// cloned, and run a raft that produces random facts. An attacker recombines every message that was
+// ever sent, also as a relay in the name of other members.
 func TestHonestMemberIsNeverExposed(t *testing.T) {
 	forgot := 0
 	for seed := range *worlds {
@@ -128,7 +130,7 @@ func TestHonestMemberIsNeverExposed(t *testing.T) {
 		}
 	}
 	if forgot == 0 {
-		t.Error("no disk was seen to forget")
+		t.Error("no scenario produced a two-processes verdict, so state loss was not exercised")
 	}
 }
 
@@ -168,27 +170,28 @@ func (f *framer) frame() {
 	to.Packets = append(to.Packets, p)
 }
 
-// TestPlantedBugsExposeHonestMember builds this package with one rule broken each time: TestHonest has to notice.
+// This test rebuilds the package with one safety rule removed at a time, and expects
+// TestHonestMemberIsNeverExposed to fail.
 func TestPlantedBugsExposeHonestMember(t *testing.T) {
 	for _, c := range []struct{ name, file, right, wrong string }{
 		{"restarts are ignored", "keylog.go", "case other == b && (x != nil", "case other.authenticated && (x != nil"},
 		{"a vote of another process counts", "keylog.go", "case other == b && (x != nil", "case other.authenticated && x != nil && x.Kind == Vote, other == b && (x != nil"},
 		{"a member signs whatever its raft does", "builder.go", "same && c.First <= newest.Last ||", ""},
-		{"a relay is believed", "keylog.go", "direct && m == from", "m == from"},
-		{"a key is believed whoever sends it", "keylog.go", "direct && m == from", "direct"},
+		{"relayed key is trusted", "keylog.go", "direct && m == from", "m == from"},
+		{"key from any sender is trusted", "keylog.go", "direct && m == from", "direct"},
 		{"evidence needs no contradiction", "statement.go", `case e.equivocation() == "":`, "case false:"},
 		{"signatures are not verified", "statement.go", "k.id && ed25519.Verify", "k.id || ed25519.Verify"},
 	} {
 		source, dir := string(must(os.ReadFile(c.file))), t.TempDir()
 		if !strings.Contains(source, c.right) {
-			t.Fatalf("%s: %s does not have %q any more", c.name, c.file, c.right)
+			t.Fatalf("%s: %s no longer contains %q", c.name, c.file, c.right)
 		}
 		broken, overlay := filepath.Join(dir, c.file), filepath.Join(dir, "overlay.json")
 		must(0, os.WriteFile(broken, []byte(strings.Replace(source, c.right, c.wrong, 1)), 0o600))
 		must(0, os.WriteFile(overlay, must(json.Marshal(map[string]any{"Replace": map[string]string{c.file: broken}})), 0o600))
 		out, _ := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-overlay", overlay, "-run", "^TestHonestMemberIsNeverExposed$").CombinedOutput()
 		if !strings.Contains(string(out), "an honest member is exposed") {
-			t.Errorf("%s: not noticed:\n%s", c.name, out)
+			t.Errorf("%s: the planted bug was not detected:\n%s", c.name, out)
 		}
 	}
 }

@@ -19,34 +19,35 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// An Owner is one process of a member.
+// An Owner identifies one incarnation of a member.
 type Owner struct {
 	Cluster     uint64
 	Member      fabric.MemberID
 	Incarnation uint64
 }
 
-// A Key is what one process signs with, and whose it says it is. Anybody can make one in any name: see Verify.
-// It is never modified.
+// A Key is the public key of one process together with its claimed owner. Anyone can create a key
+// for any owner; see Verify. A Key is immutable.
 type Key struct {
 	binding
 	chain     []byte // DER certificates, the member's first; empty without TLS
-	signature []byte // of the binding, by that certificate
+	signature []byte // signature of the binding by the member's certificate
 	encoded   []byte
-	id        Hash // of encoded
+	id        Hash // hash of encoded
 }
 
-// binding is what a certificate signs.
+// A binding associates a public key with its owner. The member's certificate signs it.
 type binding struct {
 	Owner
 	Public [ed25519.PublicKeySize]byte
 }
 
-// maxKey bounds a key with its certificates, in bytes.
+// maxKey bounds the encoded size of a key and its certificates, in bytes.
 const maxKey = 16 << 10
 
-// bindingDomain keeps a signature from TLS's handshake from passing for a binding. It is longer than the 64 bytes with which those
-// begin, and of which a client chooses half (RFC 5246 section 7.4.3, RFC 8446 section 4.4.3).
+// bindingDomain prevents a TLS handshake signature from being accepted as the signature of a
+// binding. It is longer than the 64-byte prefix of signed handshake data, half of which a client
+// chooses (RFC 5246 section 7.4.3, RFC 8446 section 4.4.3).
 const bindingDomain = "raftdv claims, version 1: the owner of this certificate signs its claims with this key\x00"
 
 func (b *binding) message() []byte { return appendFixed([]byte(bindingDomain), b) }
@@ -56,19 +57,21 @@ func parseKey(b []byte) (*Key, error) {
 	r.fixed(&k.binding)
 	k.chain, k.signature = r.bytes(), r.bytes()
 	if !r.done() || len(b) > maxKey {
-		return nil, fmt.Errorf("%w: a key of %d bytes, at most %d", ErrMalformed, len(b), maxKey)
+		return nil, fmt.Errorf("%w: key of %d bytes (the limit is %d)", ErrMalformed, len(b), maxKey)
 	}
 	return k, nil
 }
 
-// A Signer has the private half of a key. Honest members leave it to their Auditor, which never contradicts itself.
+// A Signer holds the private half of a Key. An honest member signs only through its Auditor, which
+// never contradicts itself.
 type Signer struct {
 	Key     *Key
 	private ed25519.PrivateKey
 }
 
-// NewSigner makes the key of a process. seed is random, and must neither be stored nor used again (A2). cert is the member's
-// peer certificate, nil without TLS; only with one can there be an error.
+// NewSigner creates the key of a process. seed must be random and must be neither stored nor reused
+// (invariant A2). cert is the member's peer certificate, or nil without TLS. NewSigner never fails
+// if cert is nil.
 func NewSigner(o Owner, seed [ed25519.SeedSize]byte, cert *tls.Certificate) (*Signer, error) {
 	private := ed25519.NewKeyFromSeed(seed[:])
 	b := binding{o, [ed25519.PublicKeySize]byte(private.Public().(ed25519.PublicKey))}
@@ -102,30 +105,32 @@ func algorithm(public crypto.PublicKey) (x509.SignatureAlgorithm, crypto.SignerO
 	return x509.PureEd25519, crypto.Hash(0)
 }
 
-// A Roster is what one has to trust to tell whose a key is.
+// A Roster holds the trusted information that is needed to verify the owner of a key.
 type Roster struct {
 	Cluster uint64
 	// URLs are the peer URLs of all members.
 	URLs map[fabric.MemberID][]string
-	// Roots are the authorities of peer certificates; nil: none is known.
+	// Roots are the certificate authorities of the peer certificates, or nil if they are unknown.
 	Roots *x509.CertPool
-	// At is when certificates have to be valid. Default now.
+	// At is the time at which certificates must be valid. The zero value means now.
 	At time.Time
 }
 
-// ErrUndecided: a key may be its member's, but others could have made it too.
+// ErrUndecided means that a key may belong to the member that it names, but that someone else could
+// also have created it.
 var ErrUndecided = errors.New("cannot be decided")
 
-// Verify returns nil if only the member that the key names can have made it: it is signed by a certificate that TLS accepts
-// for that member's peer URL, and for no other member's. Other errors than ErrUndecided say that it is not that member's.
+// Verify returns nil if only the member that the key names can have created it. That is the case if
+// the key is signed by a certificate that TLS accepts for that member's peer URL and for no other
+// member's. Any error other than ErrUndecided means that the key does not belong to the member.
 func (k *Key) Verify(r *Roster) error {
 	switch {
 	case len(k.chain) == 0:
-		return fmt.Errorf("%w: the key has no certificate, as in a cluster without peer TLS: anybody can have made it", ErrUndecided)
+		return fmt.Errorf("%w: the key has no certificate, as in a cluster without peer TLS, so anyone could have created it", ErrUndecided)
 	case r.Roots == nil:
-		return fmt.Errorf("%w without the authority's certificate", ErrUndecided)
+		return fmt.Errorf("%w without the CA certificate", ErrUndecided)
 	case k.Cluster != r.Cluster:
-		return fmt.Errorf("the key is of cluster %x, the member list of %x", k.Cluster, r.Cluster)
+		return fmt.Errorf("the key belongs to cluster %x, but the member list to cluster %x", k.Cluster, r.Cluster)
 	case len(r.URLs[k.Member]) == 0:
 		return fmt.Errorf("%w: member %s is not in the member list: use one from before its removal", ErrUndecided, k.Member)
 	}
@@ -142,13 +147,13 @@ func (k *Key) Verify(r *Roster) error {
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.URLs)) {
 		if id != k.Member && slices.ContainsFunc(r.URLs[id], fits) {
-			return fmt.Errorf("%w: the key's certificate fits member %s as well as %s", ErrUndecided, id, k.Member)
+			return fmt.Errorf("%w: the key's certificate is valid for both member %s and member %s", ErrUndecided, id, k.Member)
 		}
 	}
 	return nil
 }
 
-// certificate returns the one that has signed the key, if it is good.
+// certificate verifies and returns the certificate that signed the key.
 func (k *Key) certificate(r *Roster) (*x509.Certificate, error) {
 	chain, err := x509.ParseCertificates(k.chain)
 	if err != nil {

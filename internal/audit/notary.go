@@ -6,22 +6,25 @@ import (
 )
 
 const (
-	// SignInterval is how often a member signs at most, and how long a claim waits for others to join it.
+	// SignInterval is the minimum time between two statements of a member. Claims made within the
+	// interval are batched.
 	SignInterval = 50 * time.Millisecond
-	// maxUnsigned bounds the claims that wait for their signature. Further ones are not made.
+	// maxUnsigned bounds the claims that wait to be signed. Further claims are dropped.
 	maxUnsigned = 4 * maxClaims
 )
 
-// statementBuilder makes this process's own claims. Those of one kind only move forward, by term and then by number, so no two of
-// them contradict each other, whatever raft was led to do (A2).
+// A statementBuilder batches and signs this process's own claims. Claims of each kind must increase
+// by term and then by number, so no two of them contradict each other even if raft misbehaves
+// (invariant A2).
 type statementBuilder struct {
-	newest   [Leads]Claim // by kind
+	newest   [Leads]Claim // indexed by kind
 	unsigned []Claim
-	number   uint64 // of the last statement
+	number   uint64 // number of the last statement
 	signAt   time.Duration
 }
 
-// claim makes a claim about one vote, endorsement, entry or frame. item is the hash of the latter two.
+// claim adds a claim about one vote, endorsement, entry or frame. item is the hash of the entry or
+// frame.
 func (n *statementBuilder) claim(c Claim, item Hash) {
 	newest := &n.newest[c.Kind]
 	same := newest.Kind != 0 && c.Term == newest.Term

@@ -8,17 +8,17 @@ import (
 	"fmt"
 )
 
-// A Statement is what one signature covers. It is never modified.
+// A Statement is a numbered batch of claims with one signature. It is immutable.
 type Statement struct {
 	header
 	Claims  []Claim
-	encoded []byte // heading, claims, signature
-	hash    Hash   // of what is signed
+	encoded []byte // header, claims and signature
+	hash    Hash   // hash of the signed bytes
 }
 
 type header struct {
 	KeyID Hash
-	// Number counts the statements under the key, from 1.
+	// Number is the sequence number of the statement under its key, starting at 1.
 	Number uint64
 }
 
@@ -53,7 +53,8 @@ func (k *Key) signed(s *Statement) bool {
 	return s.KeyID == k.id && ed25519.Verify(k.Public[:], s.encoded[:n], s.encoded[n:])
 }
 
-// contradicting returns a claim of each statement that contradict each other, or nil.
+// contradicting returns a claim of s and a claim of o that contradict each other, or nil if there
+// is no such pair.
 func contradicting(s, o *Statement) (a, b *Claim) {
 	for i := range s.Claims {
 		for j := range o.Claims {
@@ -71,7 +72,7 @@ type Evidence struct {
 	A, B *Statement
 }
 
-// equivocation says what was signed that should not have been; "": nothing.
+// equivocation describes how the two statements conflict, or returns "" if they do not.
 func (e *Evidence) equivocation() string {
 	if a, b := contradicting(e.A, e.B); a != nil {
 		return contradiction(a, b)
@@ -82,7 +83,7 @@ func (e *Evidence) equivocation() string {
 	return ""
 }
 
-// String explains it in a sentence.
+// String describes the equivocation in one sentence.
 func (e *Evidence) String() string {
 	return fmt.Sprintf("member %s signed %s", e.Key.Member, e.equivocation())
 }
@@ -99,19 +100,20 @@ func (e *Evidence) check() error {
 
 const (
 	evidenceMagic = "raftdv evidence 1\n"
-	// Extension ends the names of evidence files.
+	// Extension is the file name extension of evidence files.
 	Extension = ".evidence"
 	// MaxEvidence bounds encoded evidence, in bytes.
 	MaxEvidence = maxKey + 4<<10
 )
 
-// Bytes is the content of an evidence file: a line that says so, then the key and the two statements, each after its length.
+// Bytes returns the content of an evidence file, which is a magic line followed by the key and the
+// two statements, each prefixed with its length.
 func (e *Evidence) Bytes() []byte {
 	return appendBytes(appendBytes(appendBytes([]byte(evidenceMagic), e.Key.encoded), e.A.encoded), e.B.encoded)
 }
 
-// ParseEvidence reads what Bytes wrote. It fails unless both statements are signed by the key and contradict each other.
-// Whose key that is, is for Key.Verify to say.
+// ParseEvidence decodes the output of Evidence.Bytes. It fails unless both statements are signed by
+// the key and contradict each other. The caller must use Key.Verify to establish who owns the key.
 func ParseEvidence(b []byte) (*Evidence, error) {
 	e, err := decodeEvidence(b)
 	if err == nil {
@@ -128,7 +130,7 @@ func decodeEvidence(b []byte) (e *Evidence, err error) {
 	r := reader{b: b}
 	key, first, second := r.bytes(), r.bytes(), r.bytes()
 	if !ok || !r.done() {
-		return nil, fmt.Errorf("%w: this is no evidence of version 1", ErrMalformed)
+		return nil, fmt.Errorf("%w: not an evidence file of version 1", ErrMalformed)
 	}
 	e = new(Evidence)
 	if e.Key, err = parseKey(key); err != nil {

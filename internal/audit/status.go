@@ -2,35 +2,37 @@ package audit
 
 import "time"
 
-// Status is what a member shows of its auditor.
+// Status is the externally visible state of a member's auditor.
 type Status struct {
-	// Certified: its key is signed by its peer certificate. Without that evidence against it convinces only its peers.
+	// Certified is true if the member's key is signed by its peer certificate. Otherwise evidence
+	// against the member cannot be verified offline.
 	Certified bool `json:"certified"`
-	// Quarantine: it would hold members that are exposed.
+	// Quarantine is true if the member is configured to quarantine exposed members.
 	Quarantine bool `json:"quarantine"`
-	// Reports are about present members: at most one for each member and verdict, the oldest first. Held is there while it lasts.
+	// Reports has at most one report per current member and verdict, oldest first. A Quarantined
+	// report is removed when the quarantine ends.
 	Reports []Report `json:"reports,omitempty"`
 }
 
-// A Report is the last Finding of its kind.
+// A Report is the latest Finding for one member and verdict.
 type Report struct {
 	Member  string    `json:"member"`
 	Verdict Verdict   `json:"verdict"`
 	Text    string    `json:"text"`
 	Time    time.Time `json:"time"`
-	// Count is how many there were while the process ran.
+	// Count is the number of such findings since the process started.
 	Count uint64 `json:"count"`
-	// File has the evidence, on the host of the member that reports.
+	// File is the path of the evidence file on the host of the reporting member.
 	File string `json:"file,omitempty"`
 }
 
-// String says what was found, and what to do about it.
+// String describes the finding and the recommended action.
 func (r *Report) String() string {
 	switch r.Verdict {
 	case Exposed:
 		return "EXPOSED: " + r.Text + ". Stop it, then run: etcdctl member remove " + r.Member
 	case Quarantined:
-		return r.Text + ". To end that stop it, then run: etcdctl member remove " + r.Member
+		return r.Text + ". To end the quarantine, stop it, then run: etcdctl member remove " + r.Member
 	case Released:
 		return r.Text
 	}

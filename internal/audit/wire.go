@@ -9,19 +9,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// ErrMalformed: bytes are not what they should be.
+// ErrMalformed means that a message, key, statement or evidence file cannot be decoded.
 var ErrMalformed = errors.New("malformed")
 
 var le = binary.LittleEndian
 
-// A Message is what auditors send each other. All of its parts are optional. Each is encoded as a byte for its type, its length
-// in four bytes, and its content; types that are not known are skipped.
+// A Message is the unit of exchange between auditors. All parts are optional. Each part is encoded
+// as a type byte, a four-byte length and the content. Unknown types are skipped.
 type Message struct {
 	Key        *Key
 	Statements []*Statement
 	Evidence   *Evidence
-	// Request asks for the statements under a key. It has the short hash of the key, then those of the statements that
-	// need not be sent. Without any it asks for the key as well.
+	// Request asks for the statements under a key. The first element is the short hash of the key,
+	// and the rest are the short hashes of statements that the sender already has. If there are no
+	// such statements, the key itself is requested too.
 	Request []uint64
 }
 
@@ -31,12 +32,14 @@ const (
 	partEvidence
 	partRequest
 
-	// maxResponse bounds the statements of a message, and MaxMessage all of it, in bytes.
+	// maxResponse bounds the statements in a message and MaxMessage bounds the whole message, in
+	// bytes.
 	maxResponse = 16 << 10
 	MaxMessage  = maxKey + maxResponse + 1<<10
 )
 
-// short is enough of a hash to name what both sides may have. Nothing is believed for it.
+// short returns the first 8 bytes of h. A short hash only identifies a key or statement, and is
+// never used for authentication.
 func short(h Hash) uint64 { return le.Uint64(h[:]) }
 
 // Bytes encodes the message.
@@ -82,22 +85,22 @@ func ParseMessage(b []byte) (m Message, err error) {
 	return m, err
 }
 
-// summary is what a row says of its owner's auditor: section fabric.SectionAudit.
+// summary is the fabric.SectionAudit section of a member's row.
 //
 //	offset  size  field
-//	     0     1  1: it would hold those that are exposed
-//	     1     1  h: heads. The first one is of its own key
-//	     2     1  e: exposed members
+//	     0     1  1 if the member supports quarantining exposed members
+//	     1     1  h, the number of heads; the first is for the member's own key
+//	     2     1  e, the number of exposed members
 //	     3     5  zero
 //	     8   24h  heads
-//	       +  8e  their ids
+//	     +    8e  IDs of the exposed members
 type summary struct {
 	quarantine bool
 	heads      []head
 	exposed    []fabric.MemberID
 }
 
-// head sums up the newest statements under a key.
+// A head summarizes the most recent statements under a key.
 type head struct{ key, last, digest uint64 }
 
 // maxHeads and maxExposed bound a summary.
@@ -106,7 +109,8 @@ const (
 	maxExposed = 16
 )
 
-// key is the short hash of the key that its owner says it has; 0: it has said nothing.
+// key returns the short hash of the key that the member announces as its own, or 0 if no summary
+// has been received.
 func (s *summary) key() uint64 {
 	if len(s.heads) == 0 {
 		return 0
@@ -128,7 +132,8 @@ func (s *summary) bytes() []byte {
 	return b
 }
 
-// parse leaves s as it is if b is no summary: a row may have had no room for one.
+// parse decodes b into s. It leaves s unchanged if b is not a valid summary, because a row may have
+// had no space for one.
 func (s *summary) parse(b []byte) {
 	if len(b) < 8 || b[1] == 0 || b[1] > maxHeads || b[2] > maxExposed || len(b) < 8+24*int(b[1])+8*int(b[2]) {
 		return
@@ -155,7 +160,7 @@ func appendBytes(b, content []byte) []byte {
 	return append(le.AppendUint32(b, uint32(len(content))), content...)
 }
 
-// reader takes bytes apart. After a fault it has nothing more, and is never done.
+// A reader decodes a byte slice. After an error it returns no more data, and done returns false.
 type reader struct {
 	b      []byte
 	failed bool
@@ -171,7 +176,8 @@ func (r *reader) fixed(v any) {
 	}
 }
 
-// bytes returns a copy: what is kept must not keep a whole message.
+// bytes reads a length-prefixed field. It returns a copy, so that a retained field does not keep
+// the whole message alive.
 func (r *reader) bytes() (content []byte) {
 	var n uint32
 	if r.fixed(&n); uint64(n) > uint64(len(r.b)) {

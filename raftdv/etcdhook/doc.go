@@ -1,13 +1,12 @@
-// Package etcdhook is what a patched etcd server calls instead of using
-// rafthttp.Transport directly, and where that call finds its settings.
+// Package etcdhook connects a patched etcd server to the raftdv transport.
 //
-// The server hands New its configuration and the transport that it would have
-// used, filled in but not started. New returns the transport to use.
+// The patched server passes its configuration and its unstarted rafthttp.Transport to [New], which
+// returns the transport to use. Most other functions are hooks that only the patched server calls.
+// Their parameter tr is the transport that New returned.
 //
-// Settings hold for the whole process. A program gives them with Configure
-// before it starts a server; without that they are read from the ETCD_DV_*
-// environment variables, which is how binaries that know nothing of this
-// module (etcd's own test programs, for one) are configured. One table
-// (options) holds every setting; flags, environment and configuration file
-// are three ways into it.
+// [Settings] apply to the whole process. A program that embeds etcd calls [Configure] before it
+// starts a server. Otherwise the settings are read from the ETCD_DV_* environment variables, which
+// also works for binaries that are unaware of this module, such as etcd's own tests. Every setting
+// is available as a flag ([Settings.AddFlags]), as an environment variable ([FromEnviron]) and as a
+// key in etcd's configuration file ([FromConfigFile]).
 package etcdhook

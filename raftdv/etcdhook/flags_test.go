@@ -6,7 +6,6 @@ import (
 	"testing"
 )
 
-// The table of docs/operators/flags.md has every flag and its default.
 func TestFlagsPageListsEveryFlagWithItsDefault(t *testing.T) {
 	text, err := os.ReadFile("../../docs/operators/flags.md")
 	if err != nil {

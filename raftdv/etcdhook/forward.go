@@ -39,9 +39,9 @@ type requestTransport interface {
 var _ requestTransport = (*raftdv.Transport)(nil)
 
 // PeerRoundTripper returns the round tripper that the patched server uses in place of direct for
-// its requests to other members. They take the route of raft's messages, and a request that is
-// meant for the leader fails as soon as the leader changes, so that the server retries it at the
-// new one. Every request fails when the server stops. tr is what New has returned.
+// HTTP requests to other members. The requests take the same route as raft messages. A request for
+// the leader fails as soon as the leader changes, so that the server retries it at the new leader,
+// and every request fails when the server stops. tr is the transport returned by [New].
 func PeerRoundTripper(s Forwarder, tr any, direct http.RoundTripper) http.RoundTripper {
 	if t, ok := tr.(requestTransport); ok {
 		return leaderRoundTripper{s, stoppingRoundTripper{s, t.RoundTripper(direct)}}
@@ -83,8 +83,9 @@ func (l leaderRoundTripper) RoundTrip(req *http.Request) (*http.Response, error)
 	return roundTripWith(ctx, cancel, l.next, req)
 }
 
-// A stoppingRoundTripper ends its requests when the server stops. etcd would wait for them to time
-// out before it exits, and a leader asks every member for its version, also one that hangs.
+// A stoppingRoundTripper cancels its requests when the server stops. Otherwise etcd would wait for
+// them to time out before it exits, and a leader polls the version of every member, including
+// unresponsive ones.
 type stoppingRoundTripper struct {
 	server Forwarder
 	next   http.RoundTripper
@@ -95,7 +96,8 @@ func (s stoppingRoundTripper) RoundTrip(req *http.Request) (*http.Response, erro
 	return roundTripWith(ctx, cancel, s.next, req)
 }
 
-// roundTripWith sends req with the context ctx, and calls cancel when the request is over.
+// roundTripWith sends req with the context ctx. It calls cancel when the request fails or the
+// response body is closed.
 func roundTripWith(ctx context.Context, cancel func(), rt http.RoundTripper, req *http.Request) (*http.Response, error) {
 	resp, err := rt.RoundTrip(req.WithContext(ctx))
 	if err != nil {
@@ -117,13 +119,13 @@ func (c cancelOnClose) Close() error {
 	return c.ReadCloser.Close()
 }
 
-// untilLeaderChanges returns a context that ends with the cause ErrLeaderChanged when s learns of
-// a new leader.
+// untilLeaderChanges returns a context that is canceled with the cause ErrLeaderChanged when s
+// learns of a new leader.
 func untilLeaderChanges(parent context.Context, s Forwarder) (context.Context, func()) {
 	return untilClosed(parent, s.LeaderChanged(), servererrors.ErrLeaderChanged)
 }
 
-// untilClosed returns a context that ends with the given cause when done is closed.
+// untilClosed returns a context that is canceled with the given cause when done is closed.
 func untilClosed(parent context.Context, done <-chan struct{}, cause error) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(parent)
 	go func() {
@@ -136,8 +138,8 @@ func untilClosed(parent context.Context, done <-chan struct{}, cause error) (con
 	return ctx, func() { cancel(nil) }
 }
 
-// WaitLeader returns the leader as soon as there is one. wait is the server's own method for
-// that, which looks only once per election timeout.
+// WaitLeader returns the leader as soon as one is elected. wait is etcd's own implementation, which
+// polls only once per election timeout.
 func WaitLeader(ctx context.Context, s Forwarder, wait func(context.Context) (*membership.Member, error)) (*membership.Member, error) {
 	for {
 		attempt, cancel := untilLeaderChanges(ctx, s)
@@ -167,7 +169,7 @@ func ForwardPromotion(ctx context.Context, s Forwarder, id types.ID, read func(c
 	if err == nil || voted || errors.Is(err, servererrors.ErrLearnerNotReady) || errors.Is(err, membership.ErrIDNotFound) || errors.Is(err, membership.ErrMemberNotLearner) {
 		return members, err
 	}
-	// A read fails when the leader changes again; ctx bounds the repetitions.
+	// A read fails if the leader changes again, so retry until ctx is done.
 	for errors.Is(read(ctx), servererrors.ErrLeaderChanged) && ctx.Err() == nil {
 	}
 	if votes() {

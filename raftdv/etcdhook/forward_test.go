@@ -123,7 +123,7 @@ func TestWaitLeaderReturnsAtTheElection(t *testing.T) {
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := WaitLeader(ended, s, wait); !errors.Is(err, servererrors.ErrNoLeader) {
-			t.Errorf("without a leader: got %v", err)
+			t.Errorf("WaitLeader() without a leader = %v, want ErrNoLeader", err)
 		}
 		go func() {
 			synctest.Wait()

@@ -25,8 +25,8 @@ import (
 	"github.com/raftdv/dv/raftdv/admin"
 )
 
-// Transport is what the etcd server needs of its peer transport. It asserts
-// Pausable without a check and calls CutPeer and MendPeer in its tests.
+// Transport is the interface that the etcd server requires of its peer transport. The server
+// asserts Pausable without a check, and its tests call CutPeer and MendPeer.
 type Transport interface {
 	rafthttp.Transporter
 	rafthttp.Pausable
@@ -43,25 +43,25 @@ var process struct {
 	settings   Settings
 }
 
-// MarkHooked is called by the patched server when it is linked in; version is
-// the server's.
+// MarkHooked records that the patched server is linked into this binary. The server calls it with
+// its version during initialization.
 func MarkHooked(version string) {
 	process.Lock()
 	defer process.Unlock()
 	process.hooked = version
 }
 
-// Hooked returns the version of the patched server in this binary, or false
-// if the binary was built with the untouched server, whose transport nothing
-// can replace.
+// Hooked returns the version of the patched server in this binary. ok is false if the binary was
+// built with the unpatched server, whose transport cannot be replaced.
 func Hooked() (version string, ok bool) {
 	process.Lock()
 	defer process.Unlock()
 	return process.hooked, process.hooked != ""
 }
 
-// Configure sets what New uses from now on, in place of the environment. It
-// returns what s.Validate returns, and changes nothing if that is an error.
+// Configure sets the settings for later calls of [New], in place of the environment. If s is
+// invalid, Configure returns the error of [Settings.Validate] and changes nothing. It is safe for
+// concurrent use.
 func Configure(s Settings) error {
 	if err := s.Validate(); err != nil {
 		return err
@@ -77,7 +77,7 @@ func Configure(s Settings) error {
 var enabled atomic.Pointer[bool]
 
 // Enabled reports whether the hooks in the patched server are active, which they are unless the
-// mode is Off. Without a call of Configure, the first call reads the mode from the environment.
+// mode is ModeOff. Without a call of Configure, the first call reads the mode from the environment.
 func Enabled() bool {
 	if on := enabled.Load(); on != nil {
 		return *on
@@ -110,28 +110,27 @@ func current() (Settings, error) {
 	return s, s.Validate()
 }
 
-// New returns the transport that the server starts and uses. stock is filled
-// in and not started. An error of the settings comes out of the transport's
-// Start, as the server has no other place for it.
+// New returns the transport that the server must start and use. stock is the server's configured
+// but unstarted rafthttp transport. If the settings are invalid, the Start method of the result
+// returns the error, because the server cannot handle an error here.
 func New(cfg config.ServerConfig, stock *rafthttp.Transport) Transport {
 	s, err := current()
 	if err != nil {
-		return failedTransport{stock, fmt.Errorf("raftdv settings of the environment: %w", err)}
+		return failedTransport{stock, fmt.Errorf("invalid raftdv settings in the environment: %w", err)}
 	}
 	return injectFaults(chooseTransport(s, cfg, stock), stock.ID)
 }
 
-// incarnationFile keeps, in the member's directory, what makes its
-// incarnations rise.
+// incarnationFile, in the member directory, keeps incarnation numbers increasing across restarts.
 const incarnationFile = "dv-incarnation"
 
-// viewFile keeps its votes on views there.
+// viewFile, in the member directory, stores the member's votes on views.
 const viewFile = "dv-view"
 
-// peersFile keeps what it knows of others' disks there.
+// peersFile, in the member directory, stores the last known log positions of the peers.
 const peersFile = "dv-peers"
 
-// evidenceDir keeps evidence against members there.
+// evidenceDir, in the member directory, stores evidence of equivocation.
 const evidenceDir = "dv-evidence"
 
 func chooseTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) Transport {
@@ -145,8 +144,7 @@ func chooseTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transp
 	return stock
 }
 
-// newTransport makes the transport that takes stock's place; s has no zero fields
-// but the addresses.
+// newTransport creates the transport that replaces stock. s must have its defaults filled in.
 func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport) *raftdv.Transport {
 	mode, err := raftdv.ParseElectionMode(string(s.Elections))
 	if err != nil {
@@ -179,7 +177,8 @@ func newTransport(s Settings, cfg config.ServerConfig, stock *rafthttp.Transport
 	return t
 }
 
-// positionOf returns how to ask the patched server how far its log goes on disk; nil for another one.
+// positionOf returns a function that reports the server's persisted log position, or nil if the
+// server is not the patched one.
 func positionOf(server any) func() (term, lastTerm, lastIndex uint64) {
 	if s, ok := server.(interface {
 		Position() (term, lastTerm, lastIndex uint64)
@@ -189,7 +188,8 @@ func positionOf(server any) func() (term, lastTerm, lastIndex uint64) {
 	return nil
 }
 
-// extendedTransport is what a raftdv.Transport has beyond Transport.
+// extendedTransport lists the methods of raftdv.Transport that the hooks use in addition to
+// Transport.
 type extendedTransport interface {
 	CatchUp(context.Context)
 	Stored(*raft.Ready)
@@ -202,16 +202,16 @@ type extendedTransport interface {
 
 var _ extendedTransport = (*raftdv.Transport)(nil)
 
-// CatchUp is called by the patched server before it hands raft what a client wants done; see
-// raftdv.Transport.CatchUp. tr is what New has returned.
+// CatchUp is called by the patched server before it passes a client request to raft. See
+// [raftdv.Transport.CatchUp].
 func CatchUp(ctx context.Context, tr any) {
 	if t, ok := tr.(extendedTransport); ok {
 		t.CatchUp(ctx)
 	}
 }
 
-// Stored is called by the patched server when what a Ready has for the log is on disk; see raftdv.Transport.Stored. tr is what
-// New has returned.
+// Stored is called by the patched server after it has persisted the entries and hard state of rd.
+// See [raftdv.Transport.Stored].
 func Stored(tr any, rd *raft.Ready) {
 	if t, ok := tr.(extendedTransport); ok {
 		t.Stored(rd)
@@ -221,17 +221,19 @@ func Stored(tr any, rd *raft.Ready) {
 	}
 }
 
-// readServer is the patched server, as far as reads have to know it.
+// readServer is the part of the patched server that linearizable reads use.
 type readServer interface {
 	raftdv.StateMachine
-	// PeerTransport is what New has returned.
+	// PeerTransport returns the transport that New returned.
 	PeerTransport() any
 }
 
-// Read is called by the patched server before each linearizable read, with its own way to do that; see raftdv.Transport.Read.
+// Read is called by the patched server before each linearizable read. notify is etcd's own
+// implementation. See [raftdv.Transport.Read].
 //
-// A health check always asks the leader, as in stock etcd. A quorum read succeeds without one, and would report a member as healthy
-// while no write can commit, which lasts for seconds with a raised election timeout.
+// A health check always asks the leader, as in stock etcd. A quorum read succeeds without a leader,
+// so it would report a member as healthy while no write can commit, which can last for seconds with
+// a raised election timeout.
 func Read(ctx context.Context, server any, notify func(context.Context) error) error {
 	s, ok := server.(readServer)
 	if !ok || isHealthCheck(ctx) {
@@ -250,10 +252,9 @@ func isHealthCheck(ctx context.Context) bool {
 	return !isRPC && ctx.Value(http.ServerContextKey) != nil
 }
 
-// HandleDebug is called by the patched server for every listener that serves
-// the metrics, and so shares their protection.
-// With authentication on, the admin API wants a user there, too; the page for people stays as open as the
-// metrics.
+// HandleDebug registers the debug page and the read-only admin API on mux. The patched server calls
+// it for every listener that serves metrics. With authentication enabled, the admin API requires a
+// user, while the debug page remains as accessible as the metrics.
 func HandleDebug(mux *http.ServeMux, server any) {
 	mux.Handle(raftdv.DebugPath, raftdv.DebugHandler())
 	api := admin.Handler(admin.Authorizer{Read: permitUsers(server)})
@@ -262,21 +263,21 @@ func HandleDebug(mux *http.ServeMux, server any) {
 	}
 }
 
-// HandleServices is called by the patched server for every gRPC server of
-// clients, and so shares their protection. With authentication on, only users may read, and only
-// root may change something.
+// HandleServices registers the admin API on s. The patched server calls it for every gRPC server
+// that serves clients. With authentication enabled, reads require a user and changes require the
+// root role.
 func HandleServices(s *grpc.Server, server any) {
 	admin.Register(s, admin.Authorizer{Read: permitUsers(server), Write: permitRoot(server)})
 }
 
-// authServer is what the server is besides the raft of its transport.
+// authServer is the part of etcd's server that authenticates requests.
 type authServer interface {
 	AuthStore() auth.AuthStore
 	AuthInfoFromCtx(context.Context) (*auth.AuthInfo, error)
 }
 
-// permitUsers asks as etcd does for the status of its maintenance; nil for a server that
-// cannot be asked.
+// permitUsers returns a check that admits any authenticated user, like etcd's Maintenance.Status.
+// It returns nil if server is not an authServer.
 func permitUsers(server any) func(context.Context) (string, error) {
 	a, ok := server.(authServer)
 	if !ok {
@@ -297,8 +298,8 @@ func permitUsers(server any) func(context.Context) (string, error) {
 	}
 }
 
-// permitRoot asks as etcd does for its own maintenance; nil for a server that
-// cannot be asked.
+// permitRoot returns a check that admits only the root role, like etcd's maintenance operations. It
+// returns nil if server is not an authServer.
 func permitRoot(server any) func(context.Context) error {
 	a, ok := server.(authServer)
 	if !ok {
@@ -316,8 +317,8 @@ func permitRoot(server any) func(context.Context) error {
 	}
 }
 
-// ServeMetrics is called by the patched server in the place of http.Serve for
-// listeners of metrics: gRPC needs HTTP/2, in clear as well.
+// ServeMetrics replaces http.Serve on the metrics listeners of the patched server. It also accepts
+// HTTP/2, with or without TLS, which gRPC requires.
 func ServeMetrics(l net.Listener, h http.Handler) error {
 	var p http.Protocols
 	p.SetHTTP1(true)
@@ -327,7 +328,7 @@ func ServeMetrics(l net.Listener, h http.Handler) error {
 	return s.Serve(l)
 }
 
-// failedTransport is a transport that does not start.
+// A failedTransport is a transport whose Start method returns err.
 type failedTransport struct {
 	*rafthttp.Transport
 	err error

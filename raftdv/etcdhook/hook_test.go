@@ -36,7 +36,7 @@ import (
 	"github.com/raftdv/dv/raftdv/admin/adminpb"
 )
 
-// reset gives a test a process that nothing was configured in.
+// reset clears the process-wide settings for the duration of a test.
 func reset(t *testing.T) {
 	t.Helper()
 	process.Lock()
@@ -72,12 +72,12 @@ func TestOffDisablesEveryHook(t *testing.T) {
 	}
 	stock := &rafthttp.Transport{}
 	if got := New(config.ServerConfig{}, stock); got != Transport(stock) {
-		t.Errorf("got %T, want the transport that was handed in", got)
+		t.Errorf("New() = %T, want the stock transport", got)
 	}
 }
 
-// Every parameter that the server fills in must reach the transport that runs:
-// both structs spell them alike.
+// Every field that the server sets on rafthttp.Transport must be copied to the field of the same
+// name in raftdv.Transport.
 func TestNewTransportCopiesEveryRafthttpField(t *testing.T) {
 	stock := &rafthttp.Transport{
 		Logger: zap.NewNop(), DialTimeout: time.Second, DialRetryFrequency: 3, TLSInfo: transport.TLSInfo{CertFile: "c"},
@@ -96,7 +96,7 @@ func TestNewTransportCopiesEveryRafthttpField(t *testing.T) {
 		}
 		to := got.FieldByName(f.Name)
 		if !to.IsValid() || !reflect.DeepEqual(to.Interface(), from.Field(i).Interface()) {
-			t.Errorf("%s is lost", f.Name)
+			t.Errorf("field %s was not copied", f.Name)
 		}
 	}
 }
@@ -105,7 +105,6 @@ type noRaft struct{ rafthttp.Raft }
 
 func (noRaft) Position() (term, lastTerm, lastIndex uint64) { return 3, 2, 139 }
 
-// TestNewTransportGetsLogPositionFromServer: the transport learns how far the log goes on disk, if the server can tell.
 func TestNewTransportGetsLogPositionFromServer(t *testing.T) {
 	for _, c := range []struct {
 		server rafthttp.Raft
@@ -124,7 +123,7 @@ func TestNewTransportGetsLogPositionFromServer(t *testing.T) {
 func TestNewTransportAppliesEverySetting(t *testing.T) {
 	got := newTransport(allSettings, config.ServerConfig{DataDir: "d", PreVote: true, TickMs: 100, ElectionTicks: 15}, &rafthttp.Transport{}).Config
 	if got.Members == nil {
-		t.Error("nobody tells the members")
+		t.Error("Config.Members is nil")
 	}
 	got.Members = nil // functions cannot be compared
 	want := raftdv.Config{
@@ -145,7 +144,7 @@ func TestNewTransportAppliesEverySetting(t *testing.T) {
 	}
 }
 
-// What Validate lets through must not be refused when the server starts.
+// Settings that pass Validate must not be rejected when the server starts.
 func TestValidSettingsYieldValidTransportConfig(t *testing.T) {
 	for _, s := range []Settings{{}, allSettings, {Mode: ModeRequire}, {Fabrics: []string{"stream"}}, {ControlTimeout: minControlTimeout}} {
 		if err := s.Validate(); err != nil {
@@ -174,10 +173,10 @@ func TestConfigureRejectsInvalidSettingsAndChangesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := Configure(Settings{Mode: "x"}); err == nil {
-		t.Error("a fault was taken")
+		t.Error("Configure() accepted an invalid mode")
 	}
 	if s, err := current(); err != nil || s.Mode != ModeOff {
-		t.Errorf("in force: %+v, %v", s, err)
+		t.Errorf("current() = %+v, %v, want mode off", s, err)
 	}
 }
 
@@ -185,17 +184,17 @@ func TestEnvironmentAppliesWithoutConfigure(t *testing.T) {
 	reset(t)
 	t.Setenv("ETCD_DV_MODE", "off")
 	if s, err := current(); err != nil || s.Mode != ModeOff {
-		t.Errorf("in force: %+v, %v", s, err)
+		t.Errorf("current() = %+v, %v, want mode off", s, err)
 	}
 	if err := Configure(Settings{Mode: ModeAuto}); err != nil {
 		t.Fatal(err)
 	}
 	if s, err := current(); err != nil || s.Mode != ModeAuto {
-		t.Errorf("the environment beats Configure: %+v, %v", s, err)
+		t.Errorf("current() = %+v, %v, want Configure to override the environment", s, err)
 	}
 }
 
-// The server calls New where it cannot fail: a fault must stop Start.
+// New cannot return an error, so Start must report invalid settings.
 func TestInvalidEnvironmentFailsStart(t *testing.T) {
 	for _, kv := range [][2]string{{"ETCD_DV_MODE", "x"}, {"ETCD_DV_MOOD", "auto"}} {
 		reset(t)
@@ -212,7 +211,7 @@ func TestInvalidEnvironmentFailsStart(t *testing.T) {
 func TestHookedReturnsMarkedVersion(t *testing.T) {
 	reset(t)
 	if v, ok := Hooked(); ok {
-		t.Errorf("hooked by %q before anything was marked", v)
+		t.Errorf("Hooked() = %q, true before MarkHooked", v)
 	}
 	MarkHooked("v3.7.3")
 	if v, ok := Hooked(); !ok || v != "v3.7.3" {
@@ -220,8 +219,8 @@ func TestHookedReturnsMarkedVersion(t *testing.T) {
 	}
 }
 
-// The admin API is on every listener that shows the metrics, over HTTP/2 in
-// clear and under TLS; HTTP/1.1 goes on beside it.
+// Every metrics listener serves the admin API over HTTP/2, with or without TLS, and still serves
+// HTTP/1.1.
 func TestServeMetricsServesGRPCAndHTTP1(t *testing.T) {
 	info, err := transport.SelfCert(zap.NewNop(), t.TempDir(), []string{"127.0.0.1:0"}, 1)
 	if err != nil {
@@ -258,7 +257,7 @@ func TestServeMetricsServesGRPCAndHTTP1(t *testing.T) {
 			}
 			l.Close()
 			if err := <-served; err == nil {
-				t.Error("ServeMetrics ends without an error")
+				t.Error("ServeMetrics() = nil after the listener was closed, want an error")
 			}
 		})
 	}
@@ -272,7 +271,7 @@ func TestHandleServicesRegistersAdminAPI(t *testing.T) {
 	}
 }
 
-// guarded is a server whose authentication is on for everybody but root.
+// These aliases let a fake embed an interface and also have a method of the same name.
 type (
 	someAuth    = auth.AuthStore
 	someCluster = api.Cluster
@@ -315,11 +314,11 @@ func TestAdminWritesRequireRoot(t *testing.T) {
 		}
 	}
 	if permitRoot("no server") != nil {
-		t.Error("somebody who cannot be asked permits")
+		t.Error("permitRoot() is not nil for a server without an auth store")
 	}
 }
 
-// TestAdminReadsRequireAuthenticatedUser: as for the status that etcd's own maintenance tells.
+// The rule is the same as for etcd's Maintenance.Status.
 func TestAdminReadsRequireAuthenticatedUser(t *testing.T) {
 	for _, c := range []struct {
 		server fakeAuthServer
@@ -361,14 +360,14 @@ func TestMembersOfListsVotersAndLearners(t *testing.T) {
 	}
 	none := membership.NewCluster(zap.NewNop())
 	if n, ok := countRemoved(none); n != 0 || !ok {
-		t.Errorf("of a cluster of nobody %d were removed, %v", n, ok)
+		t.Errorf("countRemoved() of an empty cluster = %d, %v, want 0, true", n, ok)
 	}
 	if got := membersOf("no server", 1)(); !reflect.DeepEqual(got, raftdv.Members{}) {
-		t.Errorf("of no server: %+v", got)
+		t.Errorf("members of a value that is not a server = %+v, want none", got)
 	}
 }
 
-// printedCluster is a cluster that says of itself what etcd's does.
+// printedCluster is a cluster whose String method returns the given text.
 type printedCluster struct {
 	fakeCluster
 	text string
@@ -377,8 +376,7 @@ type printedCluster struct {
 func (p printedCluster) String() string       { return p.text }
 func (p printedCluster) Cluster() api.Cluster { return p }
 
-// TestEpochIncreasesWithEveryMembershipChange: each change of the members makes it rise, and what is not understood is
-// not known.
+// The epoch is 0 (unknown) if the list of removed members cannot be parsed.
 func TestEpochIncreasesWithEveryMembershipChange(t *testing.T) {
 	last := uint64(0)
 	for _, c := range []struct{ voters, learners, removed int }{
@@ -386,7 +384,7 @@ func TestEpochIncreasesWithEveryMembershipChange(t *testing.T) {
 	} {
 		got := epochOf(c.voters, c.learners, c.removed)
 		if got <= last {
-			t.Errorf("%+v: %d after %d", c, got, last)
+			t.Errorf("%+v: epoch %d is not greater than the previous epoch %d", c, got, last)
 		}
 		last = got
 	}
@@ -403,17 +401,17 @@ func TestEpochIncreasesWithEveryMembershipChange(t *testing.T) {
 		}
 	}
 	if got := membersOf(fakeCluster{}, 1)().Epoch; got != 0 {
-		t.Errorf("of a cluster that says nothing of itself: %d", got)
+		t.Errorf("epoch of a cluster without a String method = %d, want 0", got)
 	}
 }
 
-// realCluster is a server whose cluster is etcd's own.
+// realCluster is a server that uses etcd's RaftCluster.
 type realCluster struct{ *membership.RaftCluster }
 
 func (j realCluster) Cluster() api.Cluster { return j.RaftCluster }
 func (j realCluster) AppliedIndex() uint64 { return 0 }
 
-// changingCluster is a server that applies a change of its members whenever it is asked for the applied index.
+// changingCluster is a server that adds a member on every call of AppliedIndex.
 type changingCluster struct {
 	fakeCluster
 	applied *uint64
@@ -428,8 +426,7 @@ func (c changingCluster) Members() (all []*membership.Member) {
 	return all
 }
 
-// TestMembersIncludeAllChangesUpToAppliedIndex: the members have all changes up to the applied index that is told with them, also when nothing else
-// is new.
+// The applied index must also be reported when the membership is unchanged.
 func TestMembersIncludeAllChangesUpToAppliedIndex(t *testing.T) {
 	members := membersOf(changingCluster{applied: new(uint64)}, 1)
 	for range 3 {
@@ -439,12 +436,12 @@ func TestMembersIncludeAllChangesUpToAppliedIndex(t *testing.T) {
 	}
 	members = membersOf(fakeCluster{}, 1)
 	if first, again := members(), members(); again.Applied != 9 || first.Applied != 9 {
-		t.Errorf("asked twice: %d, %d", first.Applied, again.Applied)
+		t.Errorf("Applied in two calls = %d, %d, want 9, 9", first.Applied, again.Applied)
 	}
 }
 
-// TestJoiningMemberHasNoEpochUntilCaughtUp: a member that joins takes a learner for a voter until it has caught
-// up, and tells no epoch before.
+// A joining member mistakes learners for voters until it has caught up, so it must not report an
+// epoch earlier.
 func TestJoiningMemberHasNoEpochUntilCaughtUp(t *testing.T) {
 	urls, err := types.NewURLsMap("a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3")
 	if err != nil {
@@ -457,15 +454,15 @@ func TestJoiningMemberHasNoEpochUntilCaughtUp(t *testing.T) {
 	self := cluster.MemberByName("b").ID
 	members := membersOf(realCluster{cluster}, self)
 	if got := members(); len(got.Voters) != 3 || got.Epoch != 0 {
-		t.Errorf("as it starts: %+v", got)
+		t.Errorf("members at startup = %+v, want 3 voters and epoch 0", got)
 	}
 	cluster.UpdateAttributes(self, membership.Attributes{Name: "b", ClientURLs: []string{"http://127.0.0.1:4"}}, false)
 	if got := members(); got.Epoch != 6 {
-		t.Errorf("when it has applied what it published: %+v", got)
+		t.Errorf("members after the client URLs were applied = %+v, want epoch 6", got)
 	}
 }
 
-// TestKnownURLsAreEmptyForSingleMember: a member that is, or will be, alone has no URLs to look for a copy at.
+// A member that is or will be the only one has no URLs at which to look for a duplicate of itself.
 func TestKnownURLsAreEmptyForSingleMember(t *testing.T) {
 	for _, c := range []struct {
 		members string
@@ -490,7 +487,7 @@ func TestKnownURLsAreEmptyForSingleMember(t *testing.T) {
 	}
 }
 
-// fakeReadServer is a server as the patched one: a leader that has applied everything.
+// fakeReadServer imitates a patched leader that has applied all entries.
 type fakeReadServer struct {
 	tr any
 }
@@ -500,11 +497,10 @@ func (r fakeReadServer) Lead() uint64                     { return 1 }
 func (r fakeReadServer) AppliedIndex() uint64             { return 9 }
 func (r fakeReadServer) ApplyWait(uint64) <-chan struct{} { return nil }
 
-// TestReadFallsBackToServerRead: whatever the transport is, a read ends as the server's own way says, and what the patched server calls does nothing
-// to a transport that is not ours.
+// Read returns the result of the server's own read for any transport, and Stored ignores rafthttp.
 func TestReadFallsBackToServerRead(t *testing.T) {
 	stock := &rafthttp.Transport{}
-	own := errors.New("as the server says")
+	own := errors.New("error from the server's read")
 	for _, server := range []any{"no server", fakeReadServer{}, fakeReadServer{stock}, fakeReadServer{&raftdv.Transport{ID: 1}}} {
 		if err := Read(t.Context(), server, func(context.Context) error { return own }); err != own {
 			t.Errorf("%T: %v", server, err)

@@ -21,19 +21,21 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/auditor"
 )
 
-// byzantineTransport is a transport with a liar in front of it, for raftdv-lab attack.
+// A byzantineTransport passes all outgoing raft messages through a Byzantine member, for raftdv-lab
+// attack.
 type byzantineTransport struct {
 	*raftdv.Transport
 	mu   sync.Mutex // guards the field below
 	liar *byzantine.Member
 }
 
-// injectFaults puts the liar in. The program is good for nothing else.
+// injectFaults makes the member Byzantine. It exits unless an attack is selected, so that the
+// binary cannot be used by accident.
 func injectFaults(t Transport, self types.ID) Transport {
 	attack, err := byzantine.Find(os.Getenv(byzantine.Env))
 	dv, ok := t.(*raftdv.Transport)
 	if err != nil || !ok {
-		fmt.Fprintf(os.Stderr, "this etcd-dv has a liar inside, and is for raftdv-lab attack alone: it needs the transport, and %s: %v\n", byzantine.Env, err)
+		fmt.Fprintf(os.Stderr, "this etcd-dv binary injects Byzantine faults and is only for raftdv-lab attack: it requires the raftdv transport and %s: %v\n", byzantine.Env, err)
 		os.Exit(2)
 	}
 	l := &byzantineTransport{Transport: dv, liar: byzantine.New(attack, fabric.MemberID(self), func(b []byte) []byte {
@@ -45,7 +47,7 @@ func injectFaults(t Transport, self types.ID) Transport {
 	}
 	begin := make(chan os.Signal, 1)
 	signal.Notify(begin, syscall.SIGUSR1)
-	go func() { // until the process ends
+	go func() { // runs until the process exits
 		<-begin
 		l.mu.Lock()
 		l.liar.Begin()

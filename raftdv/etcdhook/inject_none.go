@@ -4,5 +4,5 @@ package etcdhook
 
 import "go.etcd.io/etcd/client/pkg/v3/types"
 
-// injectFaults does nothing in what people install: see liar.go and unbound.go.
+// injectFaults returns t unchanged in normal builds. See inject_byzantine.go and inject_unbound.go.
 func injectFaults(t Transport, _ types.ID) Transport { return t }

@@ -28,13 +28,16 @@ import (
 )
 
 const (
-	// The fields of etcd's InternalRaftRequest that grant and revoke a lease.
+	// These are the protobuf field numbers of lease grants and revocations in etcd's
+	// InternalRaftRequest.
 	fieldLeaseGrant, fieldLeaseRevoke = 8, 9
-	// maxFloorWait is as long as etcd waits for its own entries to be applied.
+	// maxFloorWait bounds the wait for entries to be applied. It equals etcd's own timeout for
+	// that.
 	maxFloorWait = time.Second
 	// maxForwardedRequest is etcd's limit on the size of a forwarded lease request, in bytes.
 	maxForwardedRequest = 64 << 10
-	// slowConfirmation is the wait after which a request no longer relies on a confirmation alone.
+	// slowConfirmation is how long a request waits for a leadership confirmation before it also
+	// tries a linearizable read.
 	slowConfirmation = 50 * time.Millisecond
 )
 
@@ -48,14 +51,14 @@ type LeaseServer interface {
 	LinearizableReadNotify(context.Context) error
 }
 
-// Lessor wraps the lessor of the patched server, so that a leader's answers about leases are never
-// outdated. They could be for two reasons:
+// Lessor wraps the lessor of the patched server so that a leader never returns stale information
+// about leases. A response could be stale for two reasons:
 //
-//   - The leader may have been replaced without knowing it. Lessor therefore asks for a
-//     confirmation by a majority first (invariant L1, docs/decisions/0014-leases.md).
+//   - The leader may have been deposed without knowing it. Lessor therefore first has a majority
+//     confirm the leadership (invariant L1, docs/decisions/0014-leases.md).
 //   - A client may know of an entry that the leader has not applied, because a follower committed
-//     it early or a successor committed it. Lessor therefore waits for the entries that could
-//     change the answer (invariant C4).
+//     it early or a new leader committed it. Lessor therefore waits for the entries that could
+//     change the response (invariant C4).
 //
 // A Lessor is safe for concurrent use once Wrap has returned. Without Wrap, as in etcd's unit
 // tests, it adds no checks.
@@ -67,7 +70,7 @@ type Lessor struct {
 
 	mu       sync.Mutex
 	promoted chan struct{}
-	changes  []leaseChange // in the order of the log; those that were not applied when it last grew
+	changes  []leaseChange // in log order; applied changes are dropped at the next append
 }
 
 // A leaseChange is an entry that grants or revokes a lease.
@@ -76,7 +79,7 @@ type leaseChange struct {
 	id    lease.LeaseID
 }
 
-// Wrap is called by the patched server with the lessor that it has made, and returns the one to use.
+// Wrap initializes l with etcd's lessor and returns the lessor that the patched server must use.
 func (l *Lessor) Wrap(lessor lease.Lessor, s LeaseServer) lease.Lessor {
 	cfg := s.Config()
 	l.Lessor, l.server, l.promoted = lessor, s, make(chan struct{})
@@ -84,9 +87,9 @@ func (l *Lessor) Wrap(lessor lease.Lessor, s LeaseServer) lease.Lessor {
 	return l
 }
 
-// Appending is called by the raft loop before it writes or sends entries. If they include a grant,
-// a revocation or a configuration change, it waits until this member's promises to earlier leaders
-// have ended.
+// Appending is called by the raft loop before it writes or sends entries. If the entries include a
+// lease grant, a revocation or a configuration change, Appending blocks until the leadership
+// confirmations that this member gave to earlier leaders have expired.
 func (l *Lessor) Appending(entries []*raftpb.Entry) {
 	t := l.transport()
 	if t == nil || len(entries) == 0 {
@@ -97,7 +100,8 @@ func (l *Lessor) Appending(entries []*raftpb.Entry) {
 	}
 }
 
-// recordChanges updates l.changes and returns the term of the last fenced entry, or 0.
+// recordChanges updates l.changes. It returns the term of the last lease or configuration change
+// among entries, or 0 if there is none.
 func (l *Lessor) recordChanges(entries []*raftpb.Entry) (fenced uint64) {
 	applied := l.server.AppliedIndex()
 	l.mu.Lock()
@@ -105,7 +109,7 @@ func (l *Lessor) recordChanges(entries []*raftpb.Entry) (fenced uint64) {
 	for len(l.changes) > 0 && l.changes[0].index <= applied {
 		l.changes = l.changes[1:]
 	}
-	for len(l.changes) > 0 && l.changes[len(l.changes)-1].index >= entries[0].GetIndex() { // overwritten
+	for len(l.changes) > 0 && l.changes[len(l.changes)-1].index >= entries[0].GetIndex() { // overwritten by the new entries
 		l.changes = l.changes[:len(l.changes)-1]
 	}
 	for _, e := range entries {
@@ -120,7 +124,8 @@ func (l *Lessor) recordChanges(entries []*raftpb.Entry) (fenced uint64) {
 	return fenced
 }
 
-// changedLease is the lease that e grants or revokes. Other entries, which may be large, are not decoded.
+// changedLease returns the lease that e grants or revokes, if any. Other entries, which may be
+// large, are not decoded.
 func changedLease(e *raftpb.Entry) (lease.LeaseID, bool) {
 	for rest := e.GetData(); e.GetType() == raftpb.EntryNormal && len(rest) > 0; {
 		field, _, n := protowire.ConsumeField(rest)
@@ -137,7 +142,8 @@ func changedLease(e *raftpb.Entry) (lease.LeaseID, bool) {
 	return 0, false
 }
 
-// lastChange is the index of the last change of a lease that is wanted, 0 if there is none.
+// lastChange returns the log index of the last grant or revocation of a lease for which wanted is
+// true, or 0 if there is none.
 func (l *Lessor) lastChange(wanted func(lease.LeaseID) bool) uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -149,17 +155,18 @@ func (l *Lessor) lastChange(wanted func(lease.LeaseID) bool) uint64 {
 	return 0
 }
 
-// Confirms reports whether Renew asks for a confirmation. If it does not, the server must make
-// etcd's own check of its leadership.
+// Confirms reports whether Renew has a majority confirm the leadership. If not, the server must run
+// etcd's own leadership check.
 func (l *Lessor) Confirms() bool {
 	t := l.transport()
 	return t != nil && t.CanConfirmLeader()
 }
 
-// confirm waits until a majority has confirmed that this member leads. If that is slow or
-// impossible, it also tries a linearizable read, which raft confirms over any route. It returns
+// confirm waits until a majority has confirmed that this member is the leader. If the confirmation
+// is slow or unavailable, confirm also tries a linearizable read, which works over any transport.
+// It returns
 //
-//   - lease.ErrNotPrimary if this member does not lead, so that etcd forwards the request;
+//   - lease.ErrNotPrimary if this member is not the leader, so that etcd forwards the request;
 //   - ErrLeaderChanged after the timeout, so that the client tries another member.
 func (l *Lessor) confirm(ctx context.Context, timeout time.Duration, fresh bool) error {
 	changed := l.server.LeaderChangedNotify()
@@ -213,7 +220,8 @@ func (l *Lessor) awaitLease(ctx context.Context, id lease.LeaseID, fresh bool) e
 // Renew renews a lease, for a client of this member or for another member. After
 // lease.ErrNotPrimary, etcd retries at the current leader.
 func (l *Lessor) Renew(id lease.LeaseID) (int64, error) {
-	// Only the answer has to wait. The lease must not expire meanwhile, and extending it is safe.
+	// Only the response has to wait. Extending the lease early is safe, and keeps it from expiring
+	// during the wait.
 	extend := time.AfterFunc(slowConfirmation, func() {
 		if found := l.Lookup(id); found != nil && found.Remaining() > 0 {
 			_, _ = l.Lessor.Renew(id)
@@ -249,15 +257,17 @@ func (l *Lessor) MayExpire(ctx context.Context, id lease.LeaseID) error {
 
 var errExtended = errors.New("the lease was extended by a change of leader")
 
-// Leases lists the leases, including those that a follower has granted or revoked early. After
-// maxFloorWait it lists what it has, as every member of etcd does at once.
+// Leases lists the leases, including grants and revocations that a follower has committed early. If
+// those are not applied within one second, Leases returns the local state, as stock etcd always
+// does.
 func (l *Lessor) Leases() []*lease.Lease {
 	l.await(context.Background(), min(l.floor(), l.lastChange(func(lease.LeaseID) bool { return true })))
 	return l.Lessor.Leases()
 }
 
 // awaitTimeToLive returns nil when this member may answer r as the leader. Any entry may attach a
-// key to a lease, so a request for the keys waits for the floor and for a fresh confirmation.
+// key to a lease, so a request for the keys needs a fresh confirmation and waits until
+// Transport.Floor is applied.
 func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) error {
 	if l.transport() != nil && !l.leads() {
 		return lease.ErrNotPrimary
@@ -275,8 +285,8 @@ func (l *Lessor) awaitTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveReque
 	return nil
 }
 
-// TimeToLive is called by the patched server with its own way to answer r, which forwards the
-// request if this member does not lead.
+// TimeToLive serves a LeaseTimeToLive request. answer is etcd's own implementation, which forwards
+// the request if this member is not the leader.
 func (l *Lessor) TimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest,
 	answer func(context.Context, *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error),
 ) (*pb.LeaseTimeToLiveResponse, error) {
@@ -294,7 +304,8 @@ func (l *Lessor) TimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest,
 	return resp, nil
 }
 
-// mayRead checks the keys of an answer. etcd has checked those that this member knew of when the question came, which may be fewer.
+// mayRead checks that the user may read the keys in a response. etcd checked only the keys that
+// were attached to the lease when the request arrived.
 func (l *Lessor) mayRead(ctx context.Context, keys [][]byte) error {
 	if len(keys) == 0 || l.server == nil || !l.server.AuthStore().IsAuthEnabled() {
 		return nil
@@ -315,13 +326,13 @@ func (l *Lessor) mayRead(ctx context.Context, keys [][]byte) error {
 	return nil
 }
 
-// Handler wraps etcd's handler for forwarded lease requests. It refuses a request for a time to
-// live unless this member may answer it as the leader; the sender then retries. Forwarded renewals
+// Handler wraps etcd's handler for forwarded lease requests. It rejects a LeaseTimeToLive request
+// unless this member may answer it as the leader, and the sender then retries. Forwarded renewals
 // are checked by Renew.
 func (l *Lessor) Handler(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == leasehttp.LeaseInternalPrefix {
-			// The next handler reads the body again, and reports it if it is invalid.
+			// The next handler reads the body again and reports any error in it.
 			var body bytes.Buffer
 			_, _ = body.ReadFrom(io.LimitReader(r.Body, maxForwardedRequest+1))
 			r.Body = io.NopCloser(&body)
@@ -337,8 +348,8 @@ func (l *Lessor) Handler(next http.Handler) http.Handler {
 	})
 }
 
-// AwaitFloor waits until the server has applied every entry that followers may have committed
-// early, for at most maxFloorWait. The patched server calls it before it takes a snapshot.
+// AwaitFloor waits for at most one second until the server has applied every entry that followers
+// may have committed early. The patched server calls it before it takes a snapshot.
 func (l *Lessor) AwaitFloor(ctx context.Context) { l.await(ctx, l.floor()) }
 
 func (l *Lessor) floor() uint64 {
@@ -348,8 +359,8 @@ func (l *Lessor) floor() uint64 {
 	return 0
 }
 
-// await reports whether the server has applied index within maxFloorWait and before ctx is done.
-// A new leader also waits for its promotion, by which it has applied all entries of earlier terms.
+// await reports whether the server applies index within maxFloorWait and before ctx is done. A new
+// leader also waits for Promote, which implies that it has applied all entries of earlier terms.
 func (l *Lessor) await(ctx context.Context, index uint64) bool {
 	if l.transport() == nil {
 		return true
@@ -370,7 +381,7 @@ func (l *Lessor) await(ctx context.Context, index uint64) bool {
 	return index <= l.server.AppliedIndex() || reached(l.server.ApplyWait(index))
 }
 
-// transport is nil if the server has etcd's.
+// transport returns the raftdv transport, or nil if the server uses rafthttp.
 func (l *Lessor) transport() (t extendedTransport) {
 	if l.server != nil {
 		t, _ = l.server.PeerTransport().(extendedTransport)
@@ -380,7 +391,7 @@ func (l *Lessor) transport() (t extendedTransport) {
 
 func (l *Lessor) leads() bool { return l.server.Lead() == uint64(l.server.MemberID()) }
 
-// promotion is closed from Promote to Demote.
+// promotion returns a channel that is closed while the lessor is promoted.
 func (l *Lessor) promotion() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -393,7 +404,7 @@ func (l *Lessor) Promote(extend time.Duration) {
 	l.setPromoted(true)
 }
 
-// Demote is called by the server whenever raft says that it does not lead.
+// Demote is called by the server whenever raft reports that this member is not the leader.
 func (l *Lessor) Demote() {
 	l.setPromoted(false)
 	l.Lessor.Demote()

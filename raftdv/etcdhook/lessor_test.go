@@ -28,7 +28,8 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// fakeLeader is a leader and its transport. It records which index it is asked to wait for.
+// fakeLeader acts as both a leader and its transport. It records the index that the lessor waits
+// for.
 type fakeLeader struct {
 	extendedTransport
 	users          auth.AuthStore
@@ -36,7 +37,7 @@ type fakeLeader struct {
 	stuck, deposed bool
 	awaited        uint64
 
-	mixed, cutOff bool          // a voter runs stock etcd; no majority answers
+	mixed, cutOff bool          // mixed: a voter runs stock etcd; cutOff: no majority responds
 	changed       chan struct{} // closed when the leader changes
 	fresh         bool          // the last confirmation was a fresh one
 	fenced        uint64        // the term of the last call of Fence
@@ -86,7 +87,7 @@ func (s *fakeLeader) Lead() uint64 {
 	return 1
 }
 
-// lessor is that of s, which has been promoted.
+// lessor returns a promoted Lessor for s.
 func (s *fakeLeader) lessor() *Lessor {
 	l := new(Lessor)
 	l.Wrap(&lease.FakeLessor{}, s).Promote(time.Second)
@@ -116,7 +117,7 @@ func revoke(id int64) *pb.InternalRaftRequest {
 	return &pb.InternalRaftRequest{ID: 1, LeaseRevoke: &pb.LeaseRevokeRequest{ID: id}}
 }
 
-// store tells l of entries from index first on.
+// store passes log to l as entries that start at index first.
 func store(t *testing.T, l *Lessor, first uint64, log requests) {
 	t.Helper()
 	var entries []*raftpb.Entry
@@ -130,7 +131,8 @@ func store(t *testing.T, l *Lessor, first uint64, log requests) {
 	l.Appending(entries)
 }
 
-// forward asks l as another member does, and returns the status: 404 is that of the handler behind.
+// forward sends l a forwarded request and returns the HTTP status. 404 means that the request
+// reached the wrapped handler.
 func forward(l *Lessor, path string) int {
 	w := httptest.NewRecorder()
 	body, _ := proto.Marshal(&leasepb.LeaseInternalRequest{LeaseTimeToLiveRequest: withKeys})
@@ -142,7 +144,7 @@ func forward(l *Lessor, path string) int {
 	return w.Code
 }
 
-// timeToLive asks l as a client does. The server behind it knows of these keys.
+// timeToLive sends l a client's LeaseTimeToLive request, for which the server returns keys.
 func timeToLive(t *testing.T, l *Lessor, keys ...[]byte) error {
 	_, err := l.TimeToLive(t.Context(), withKeys, func(context.Context, *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 		return &pb.LeaseTimeToLiveResponse{Keys: keys}, nil
@@ -150,20 +152,20 @@ func timeToLive(t *testing.T, l *Lessor, keys ...[]byte) error {
 	return err
 }
 
-// TestLessorWaitsOnlyForRelevantEntries: each answer waits for what could change it, and for no more (C4).
+// Each response waits only for the entries that could change it (invariant C4).
 func TestLessorWaitsOnlyForRelevantEntries(t *testing.T) {
 	for name, tc := range map[string]struct {
-		log, overwrites    requests // from index 1, and from index 2
+		log, overwrites    requests // log starts at index 1, overwrites at index 2
 		applied, floor     uint64
-		renewal, list, ttl uint64 // the index that is waited for; lease 1 is renewed
+		renewal, list, ttl uint64 // index that each request must wait for; the renewal is of lease 1
 	}{
-		"puts":                      {log: requests{put, put}, floor: 2, ttl: 2},
-		"its grant":                 {log: requests{put, grant(1), put}, floor: 3, renewal: 2, list: 2, ttl: 3},
-		"its revocation":            {log: requests{grant(1), revoke(1), grant(2)}, floor: 3, renewal: 2, list: 3, ttl: 3},
-		"other leases":              {log: requests{grant(1), grant(2), revoke(3)}, applied: 1, floor: 3, list: 3, ttl: 3},
-		"one is beyond the floor":   {log: requests{revoke(1), put, grant(1)}, floor: 2, renewal: 3, list: 2, ttl: 2},
-		"a successor may commit it": {log: requests{revoke(1)}, renewal: 1, ttl: 1},
-		"overwritten":               {log: requests{grant(2), revoke(1)}, overwrites: requests{put, put}, floor: 3, list: 1, ttl: 3},
+		"puts":                                {log: requests{put, put}, floor: 2, ttl: 2},
+		"grant of the lease":                  {log: requests{put, grant(1), put}, floor: 3, renewal: 2, list: 2, ttl: 3},
+		"revocation of the lease":             {log: requests{grant(1), revoke(1), grant(2)}, floor: 3, renewal: 2, list: 3, ttl: 3},
+		"other leases":                        {log: requests{grant(1), grant(2), revoke(3)}, applied: 1, floor: 3, list: 3, ttl: 3},
+		"change beyond the floor":             {log: requests{revoke(1), put, grant(1)}, floor: 2, renewal: 3, list: 2, ttl: 2},
+		"change that a new leader may commit": {log: requests{revoke(1)}, renewal: 1, ttl: 1},
+		"overwritten":                         {log: requests{grant(2), revoke(1)}, overwrites: requests{put, put}, floor: 3, list: 1, ttl: 3},
 	} {
 		s := &fakeLeader{applied: tc.applied, floor: tc.floor}
 		l := s.lessor()
@@ -186,29 +188,31 @@ func TestLessorWaitsOnlyForRelevantEntries(t *testing.T) {
 	}
 }
 
-// TestLessorTimesOutOnUnappliedRevocation: a leader that does not get to apply a revocation refuses after a second, and goes on renewing other leases.
+// A leader that cannot apply a revocation rejects requests for that lease after a second, but still
+// renews other leases.
 func TestLessorTimesOutOnUnappliedRevocation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := (&fakeLeader{floor: 1, stuck: true}).lessor()
 		store(t, l, 1, requests{revoke(1)})
 		begin := time.Now()
 		if _, err := l.Renew(1); !errors.Is(err, lease.ErrNotPrimary) {
-			t.Errorf("the revoked lease: %v", err)
+			t.Errorf("Renew() of the revoked lease = %v, want ErrNotPrimary", err)
 		}
 		if _, err := l.Renew(2); err != nil {
-			t.Errorf("another lease: %v", err)
+			t.Errorf("Renew() of another lease = %v, want nil", err)
 		}
 		if code := forward(l, leasehttp.LeaseInternalPrefix); code != http.StatusServiceUnavailable {
-			t.Errorf("a time to live: status %d", code)
+			t.Errorf("forwarded TimeToLive: status %d, want 503", code)
 		}
 		l.Leases()
 		if took := time.Since(begin); took != 3*maxFloorWait {
-			t.Errorf("three waits took %v", took)
+			t.Errorf("three waits took %v, want 3*maxFloorWait", took)
 		}
 	})
 }
 
-// TestLessorWaitsForPromotionOfNewLeader: the floor says nothing of earlier terms. A deposed leader sends members away, and a new one catches up first.
+// The floor does not cover earlier terms, so a new leader must catch up before it responds. A
+// deposed leader rejects forwarded requests.
 func TestLessorWaitsForPromotionOfNewLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fakeLeader{}
@@ -217,21 +221,21 @@ func TestLessorWaitsForPromotionOfNewLeader(t *testing.T) {
 		l.Demote()
 		l.Demote()
 		if code := forward(l, leasehttp.LeaseInternalPrefix); code != http.StatusServiceUnavailable {
-			t.Errorf("deposed: status %d", code)
+			t.Errorf("forwarded request at a deposed leader: status %d, want 503", code)
 		}
 		if err := timeToLive(t, l); err != nil {
-			t.Errorf("a follower does not get to ask its leader: %v", err)
+			t.Errorf("TimeToLive() at a follower = %v, want it forwarded to the leader", err)
 		}
 		s.deposed = false
 		if timeToLive(t, l) == nil {
-			t.Error("answered before it was promoted")
+			t.Error("TimeToLive() succeeded before the lessor was promoted")
 		}
 		const catchUp = maxFloorWait / 2
 		begin := time.Now()
 		time.AfterFunc(catchUp, func() { l.Promote(time.Second); l.Promote(time.Second) })
 		l.Leases()
 		if took := time.Since(begin); took != catchUp {
-			t.Errorf("listed after %v, and was promoted after %v", took, catchUp)
+			t.Errorf("Leases() returned after %v, want it to return at the promotion after %v", took, catchUp)
 		}
 	})
 }
@@ -250,7 +254,7 @@ func TestUnconfirmedLeaderAnswersNothingAboutLeases(t *testing.T) {
 			t.Errorf("forwarded time to live: status %d", code)
 		}
 		if l.MayExpire(t.Context(), 1) == nil {
-			t.Error("the leader may expire a lease")
+			t.Error("MayExpire() = nil at an unconfirmed leader, want an error")
 		}
 
 		begin = time.Now()
@@ -273,15 +277,16 @@ func TestWithAStockVoterOnlyExpiryWaitsForARead(t *testing.T) {
 			t.Errorf("renewal: %v after %d reads, want it left to etcd's own check", err, s.reads.Load())
 		}
 		if l.MayExpire(t.Context(), 1) == nil {
-			t.Error("a leader without a majority may expire a lease")
+			t.Error("MayExpire() = nil without a majority, want an error")
 		}
 		if s.cutOff = false; l.MayExpire(t.Context(), 1) != nil {
-			t.Error("a leader with a majority may not expire a lease")
+			t.Error("MayExpire() failed although a majority is reachable")
 		}
 	})
 }
 
-// noRows is a leader whose raft reaches a majority while its rows do not.
+// noRows is a leader whose raft messages reach a majority but whose leadership confirmations never
+// complete.
 type noRows struct{ *fakeLeader }
 
 func (s noRows) PeerTransport() any { return s }
@@ -296,7 +301,7 @@ func TestLessorFallsBackToReadWhenConfirmationIsSlow(t *testing.T) {
 		l, begin := new(Lessor), time.Now()
 		l.Wrap(&lease.FakeLessor{}, noRows{&fakeLeader{}})
 		if _, err := l.Renew(1); err != nil || time.Since(begin) != slowConfirmation {
-			t.Errorf("got %v after %v", err, time.Since(begin))
+			t.Errorf("Renew() = %v after %v, want nil after slowConfirmation", err, time.Since(begin))
 		}
 	})
 }
@@ -358,14 +363,14 @@ func (oneKeyAuthStore) IsRangePermitted(_ *auth.AuthInfo, key, _ []byte) error {
 	return nil
 }
 
-// TestLessorChecksPermissionForReturnedKeys: a key that was attached while the question waited is checked as well.
+// A key that was attached while the request was waiting must be checked too.
 func TestLessorChecksPermissionForReturnedKeys(t *testing.T) {
 	l := (&fakeLeader{users: oneKeyAuthStore{}}).lessor()
 	if err := timeToLive(t, l, []byte("mine")); err != nil {
 		t.Error(err)
 	}
 	if err := timeToLive(t, l, []byte("mine"), []byte("secret")); !errors.Is(err, auth.ErrPermissionDenied) {
-		t.Errorf("another's key: %v", err)
+		t.Errorf("TimeToLive() with a forbidden key = %v, want ErrPermissionDenied", err)
 	}
 }
 
@@ -384,14 +389,14 @@ type onRafthttp struct{ *fakeLeader }
 
 func (onRafthttp) PeerTransport() any { return &rafthttp.Transport{} }
 
-// TestLessorIsInactiveWithoutRaftdvTransport: nothing waits in a server without a lessor of ours, or with etcd's transport.
+// Requests must not wait if Wrap was not called or if the server uses rafthttp.
 func TestLessorIsInactiveWithoutRaftdvTransport(t *testing.T) {
 	var bare, stock Lessor
 	stock.Wrap(&lease.FakeLessor{}, onRafthttp{&fakeLeader{floor: 10, stuck: true}})
 	for _, l := range []*Lessor{&bare, &stock} {
 		store(t, l, 10, requests{revoke(1)})
 		if timeToLive(t, l) != nil || forward(l, leasehttp.LeaseInternalPrefix) != http.StatusNotFound {
-			t.Errorf("%T has a floor", l.server)
+			t.Errorf("request was delayed or rejected with server %T", l.server)
 		}
 	}
 }

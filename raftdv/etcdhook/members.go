@@ -13,22 +13,22 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// clusterServer is what the server is besides the raft of its transport.
+// clusterServer is the part of etcd's server that provides the cluster membership.
 type clusterServer interface {
 	Cluster() api.Cluster
 	AppliedIndex() uint64
 }
 
-// membersOf returns how to ask the server for its members; self is its own. etcd changes
-// one member at a time: there is never an outgoing half.
+// membersOf returns a function that reports the server's current membership. self is the local
+// member. etcd changes one member at a time, so the configuration is never joint.
 func membersOf(server any, self types.ID) func() raftdv.Members {
 	c, ok := server.(clusterServer)
 	if !ok {
-		return func() (m raftdv.Members) { return m } // nobody votes: elections are raft's own
+		return func() (m raftdv.Members) { return m } // without voters, raft runs its own elections
 	}
 	q := memberCache{self: self}
 	return func() raftdv.Members {
-		applied := c.AppliedIndex() // before the members
+		applied := c.AppliedIndex() // read first, so the members are at least as recent
 		cluster := c.Cluster()
 		if cluster == nil {
 			return raftdv.Members{}
@@ -39,8 +39,9 @@ func membersOf(server any, self types.ID) func() raftdv.Members {
 	}
 }
 
-// knownURLs returns how to ask the server by which URLs the others know it: nil if there are no others. A copy that is to be a
-// cluster of its own has nothing to do with the member that it was made of. So it is if forced.
+// knownURLs returns a function that reports the peer URLs under which other members know this one.
+// The result is nil for a single-member cluster and if forced (--force-new-cluster) is true,
+// because a copy that forms its own cluster does not conflict with the original member.
 func knownURLs(server any, self types.ID, forced bool) func() types.URLs {
 	return func() types.URLs {
 		c, ok := server.(clusterServer)
@@ -51,12 +52,12 @@ func knownURLs(server any, self types.ID, forced bool) func() types.URLs {
 		if m == nil {
 			return nil
 		}
-		urls, _ := types.NewURLs(m.PeerURLs) // they were checked before the others took them
+		urls, _ := types.NewURLs(m.PeerURLs) // validated when the member was added
 		return urls
 	}
 }
 
-// memberCache remembers the last answer: the epoch takes some work.
+// A memberCache caches the membership, because computing the epoch is expensive.
 type memberCache struct {
 	self types.ID
 
@@ -65,14 +66,14 @@ type memberCache struct {
 	m    raftdv.Members
 }
 
-// memberRole is a member's place in a configuration.
+// A memberRole records whether a member is a voter or a learner.
 type memberRole struct {
 	id      types.ID
 	learner bool
 }
 
 func memberRoles(cluster api.Cluster) (s []memberRole) {
-	for _, m := range cluster.Members() { // in the order of their ids
+	for _, m := range cluster.Members() { // sorted by ID
 		s = append(s, memberRole{m.ID, m.IsLearner})
 	}
 	return s
@@ -95,40 +96,41 @@ func (q *memberCache) get(cluster api.Cluster) raftdv.Members {
 		}
 	}
 	removed, ok := countRemoved(cluster)
-	if ok && applied && slices.Equal(now, memberRoles(cluster)) { // else they changed meanwhile: it is known when asked next
+	// After a concurrent membership change, the epoch stays unknown until the next call.
+	if ok && applied && slices.Equal(now, memberRoles(cluster)) {
 		q.m.Epoch = epochOf(len(q.m.Voters), len(q.m.Learners), removed)
 	}
 	return q.m
 }
 
-// hasApplied reports whether the members are those that the cluster has decided on. A
-// member that joins begins with those of its command line: it does not know yet who
-// learns, nor who was removed. It knows when it applies the client URLs that it has
-// published itself, which every member does when it starts for the first time.
+// hasApplied reports whether cluster reflects the committed membership. A joining member starts
+// with the member list from its command line, which lacks learner flags and removed members. The
+// list is accurate once the member has applied its own client URLs, which every member publishes on
+// its first start.
 func hasApplied(cluster api.Cluster, self types.ID) bool {
 	m := cluster.Member(self)
 	return m != nil && len(m.ClientURLs) > 0
 }
 
-// epochOf makes of a configuration a number that rises with each change, and is the
-// same at all members: etcd never uses an id again, and keeps those that it
-// removed. A learner counts 1, a voter 2, who was removed 3.
+// epochOf maps a configuration to a number that increases with each membership change and is the
+// same on all members. This works because etcd never reuses a member ID and remembers removed
+// members. A learner counts 1, a voter 2 and a removed member 3.
 func epochOf(voters, learners, removed int) uint64 {
 	return uint64(learners + 2*voters + 3*removed)
 }
 
-// removedKey begins the list of removed members in what a cluster prints.
+// removedKey precedes the list of removed members in the output of RaftCluster.String.
 const removedKey = "RemovedMemberIDs:["
 
-// countRemoved counts the members that were removed from a cluster, which tells them
-// nowhere but in its String.
+// countRemoved returns the number of members that were removed from cluster. etcd exposes them only
+// through the String method.
 func countRemoved(cluster api.Cluster) (n int, ok bool) {
 	c, ok := cluster.(fmt.Stringer)
 	if !ok {
 		return 0, false
 	}
 	text := c.String()
-	at := strings.LastIndex(text, removedKey) // a member's name may look like it; what follows are ids
+	at := strings.LastIndex(text, removedKey) // the last match, because a member's name may contain the key
 	if at < 0 {
 		return 0, false
 	}

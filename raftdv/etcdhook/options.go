@@ -19,25 +19,25 @@ import (
 
 const (
 	flagPrefix = "dv-"
-	// EnvPrefix starts the name of every variable that this package reads.
+	// EnvPrefix is the prefix of every environment variable that this package reads.
 	EnvPrefix = "ETCD_DV_"
-	// The options that can be on.
+	// These options accept the value "on".
 	auditName       = "audit"
 	electionsName   = "elections"
 	relaysName      = "relays"
 	quorumReadsName = "quorum-reads"
 	earlyCommitName = "early-commit"
 	retryName       = "retry"
-	// priorityName is the option that is a number.
+	// priorityName is the only numeric option.
 	priorityName = "udp-priority"
 	// fileKey is the top-level key of the configuration file.
 	fileKey = "dv"
-	// listenKey is etcd's own.
+	// listenKey is etcd's configuration key for the peer listeners.
 	listenKey = "listen-peer-urls"
 )
 
-// An option is one setting under its name in the configuration file; its flag
-// is dv-name, its variable ETCD_DV_NAME.
+// An option describes one setting. name is its key in the configuration file. The flag is --dv-name
+// and the environment variable is ETCD_DV_NAME.
 type option struct {
 	name, arg, def, help string
 	set                  func(*Settings, string) error
@@ -48,10 +48,10 @@ func (o option) env() string  { return FlagToEnv(o.flag()) }
 
 var options = []option{
 	{"mode", "auto|require|off", string(ModeAuto),
-		"auto: use the fabrics where a peer has them and rafthttp elsewhere; require: never fall back to rafthttp, but towards a member that does not know this one yet; off: plain rafthttp.",
+		"auto: use the raftdv transport with peers that support it and rafthttp with the others; require: use rafthttp only with a peer that does not know this member yet; off: behave as stock etcd.",
 		func(s *Settings, v string) error { s.Mode = Mode(v); return nil }},
 	{"fabrics", "list", strings.Join(raftdv.DefaultFabrics(""), ","),
-		"Fabrics to use, in order of preference, separated by commas: any of " + strings.Join(knownFabrics, ", ") + " (shm comes first by default if dv-shm-dir is set).",
+		"Comma-separated fabrics to use, in order of preference: any of " + strings.Join(knownFabrics, ", ") + " (shm comes first by default if dv-shm-dir is set).",
 		func(s *Settings, v string) error { s.Fabrics = splitList(v); return nil }},
 	{"listen-udp", "host:port", "",
 		"Address that the udp fabric binds (default: host and port of the first peer listener).",
@@ -60,32 +60,32 @@ var options = []option{
 		"Address that peers send to, behind NAT or in containers (default: as bound).",
 		func(s *Settings, v string) error { s.AdvertiseUDP = v; return nil }},
 	{priorityName, "number", "0",
-		"Priority of the udp fabric's datagrams (SO_PRIORITY), by which a queueing discipline like taprio schedules them: up to 6, with CAP_NET_ADMIN up to 15; 0: no mark.",
+		"Socket priority (SO_PRIORITY) of the udp fabric, for queueing disciplines such as taprio: 1 to 6, or up to 15 with CAP_NET_ADMIN; 0 leaves it unset.",
 		func(s *Settings, v string) error { return setNumber(&s.UDPPriority, v) }},
 	{"shm-dir", "path", "",
-		"Directory where members of this host and user meet that use shared memory with each other (default: no shared memory).",
+		"Directory through which members on the same host, running as the same user, set up shared memory (default: no shared memory).",
 		func(s *Settings, v string) error { s.ShmDir = v; return nil }},
 	{"rdma", "settings", "",
-		"RDMA device of the verbs fabric, and how it is used, like device=mlx5_0,gid=3,traffic-class=106 (default: the device with the address of the peer URL).",
+		"RDMA device and options of the verbs fabric, such as device=mlx5_0,gid=3,traffic-class=106 (default: the device with the address of the peer URL).",
 		func(s *Settings, v string) (err error) { s.RDMA, err = verbs.ParseDevice(v); return err }},
 	{"liveness", "peer-url|fabric", string(LivenessPeerURL),
-		"peer-url: use a side fabric only while the advertised peer URL answers; fabric: trust a fabric whose address was given.",
+		"peer-url: use udp, shm and verbs only while the peer's advertised URL responds; fabric: keep using them regardless, if their address was set explicitly.",
 		func(s *Settings, v string) error { s.Liveness = Liveness(v); return nil }},
 	{electionsName, "off|observe|on", string(defaultElections),
-		"on: elections are arbitrated and end in at most three rounds, while all voters have this transport; observe: only say what would be done; off: raft's own.",
+		"on: a majority selects one candidate, so elections take at most three rounds, if all voters run etcd-dv; observe: only report what would be done; off: use raft's own elections.",
 		func(s *Settings, v string) error { s.Elections = Elections(v); return nil }},
 	{"suspect-after", "duration", "",
-		"Silence after which the leader is suspected, at least " + raftdv.MinSuspectAfter.String() + "; a leader whose process has ended is always replaced at once (default: " +
+		"How long the leader may be silent before it is suspected, at least " + raftdv.MinSuspectAfter.String() + "; a leader whose process has exited is always replaced immediately (default: " +
 			raftdv.MinSuspectAfter.String() + ", but raft's own timers decide if election-timeout is above 1000).",
 		func(s *Settings, v string) error { return setDuration(&s.SuspectAfter, v) }},
 	{"delivery", "direct|ordered", raftdv.DeliveryDirect.String(),
 		"direct: each raft message is sent straight to its destination; ordered: members run views and deliver raft messages in one global order, which makes writes slower and must be set on all voters.",
 		func(s *Settings, v string) error { s.Delivery = v; return nil }},
 	{relaysName, "on|off", string(SwitchOn),
-		"on: members that cannot reach each other do so by way of members that can; off: they do not, and this one passes on nothing.",
+		"on: members that cannot reach each other communicate through a member that reaches both; off: this member neither uses relays nor acts as one.",
 		func(s *Settings, v string) error { s.Relays = Switch(v); return nil }},
 	{retryName, "on|off", string(SwitchOn),
-		"on: a request that is lost in a change of leader is retried in the server, and a write is applied exactly once; off: it fails or times out, as in etcd.",
+		"on: the server retries a request that is lost in a leader change, and applies a write exactly once; off: the request fails or times out, as in stock etcd.",
 		func(s *Settings, v string) error { s.Retry = Switch(v); return nil }},
 	{quorumReadsName, "on|off", string(SwitchOn),
 		"on: a follower serves a linearizable read after one round trip to a majority; off: it asks the leader, as etcd does.",
@@ -94,19 +94,19 @@ var options = []option{
 		"on: a write through a follower takes one round trip instead of two, if all voters have this enabled. Recommended for distant members.",
 		func(s *Settings, v string) error { s.EarlyCommit = Switch(v); return nil }},
 	{"rollback", "detect|recover|off", string(RollbackDetect),
-		"detect: name a member whose data directory was rolled back, which exits if it cannot continue with correct data; recover: also bring it up to date, at the cost of waiting for peers at every start; off: as in etcd.",
+		"detect: report a member whose data directory was rolled back, which exits if it cannot continue with correct data; recover: also bring it up to date, at the cost of waiting for peers at every start; off: as in etcd.",
 		func(s *Settings, v string) error { s.Rollback = Rollback(v); return nil }},
 	{auditName, "on|off", string(SwitchOn),
-		"on: members sign how they vote and what their logs have, and name one that tells others different things; off: this one neither signs nor checks.",
+		"on: members sign their votes and log digests, and report a member that equivocates; off: this member neither signs nor checks statements.",
 		func(s *Settings, v string) error { s.Audit = Switch(v); return nil }},
 	{"exposed", "report|quarantine", string(ExposedReport),
-		"report: a member that there is evidence against is named in log, status and metrics; hold: it also neither leads nor votes, while a majority with this setting does without it.",
+		"report: report a member that is proven to have equivocated in the log, status and metrics; quarantine: also keep it from leading and voting, while the other members with this setting form a majority.",
 		func(s *Settings, v string) error { s.Exposed = Exposed(v); return nil }},
 	{"heartbeat", "duration", defaultHeartbeat.String(),
-		"Interval between heartbeats of the transport for a second after a suspicion, an election message or an ordered message.",
+		"Heartbeat interval of the transport during the second after a suspicion, an election message or an ordered message.",
 		func(s *Settings, v string) error { return setDuration(&s.Heartbeat, v) }},
 	{"control-timeout", "duration", defaultControlTimeout.String(),
-		"Silence of the peer URL after which side fabrics are given up.",
+		"How long a peer URL may be silent before udp, shm and verbs are suspended for that peer.",
 		func(s *Settings, v string) error { return setDuration(&s.ControlTimeout, v) }},
 }
 
@@ -121,7 +121,7 @@ func splitList(v string) []string {
 func setNumber(n *int, v string) error {
 	parsed, err := strconv.Atoi(v)
 	if err != nil {
-		return fmt.Errorf("%q is no whole number: write it like 3", v)
+		return fmt.Errorf("%q is not an integer", v)
 	}
 	*n = parsed
 	return nil
@@ -130,10 +130,10 @@ func setNumber(n *int, v string) error {
 func setDuration(d *time.Duration, v string) error {
 	parsed, err := time.ParseDuration(v)
 	if err != nil {
-		return fmt.Errorf("%q is no duration: write it like 1s or 500ms", v)
+		return fmt.Errorf("%q is not a duration: use a value such as 1s or 500ms", v)
 	}
 	if parsed == 0 {
-		return errors.New("0 stands for nothing here: leave it out for the default")
+		return errors.New("the duration must not be 0: omit the setting to use the default")
 	}
 	*d = parsed
 	return nil
@@ -146,7 +146,7 @@ func (s *Settings) AddFlags(fs *flag.FlagSet) {
 	}
 }
 
-// Usage describes the flags the way etcd describes its own.
+// Usage returns the help text for the flags, in the format of etcd's own help.
 func Usage() string {
 	var b strings.Builder
 	b.WriteString("Raftdv (peer transport):\n")
@@ -156,7 +156,7 @@ func Usage() string {
 	return b.String()
 }
 
-// FlagToEnv names the variable that a flag has.
+// FlagToEnv returns the name of the environment variable that corresponds to a flag.
 func FlagToEnv(name string) string {
 	return "ETCD_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 }
@@ -178,19 +178,19 @@ func FromEnviron() (Settings, error) {
 	return s, errors.Join(errs...)
 }
 
-// serviceVariable matches what Kubernetes puts into the environment for a
-// Service whose name begins with etcd-dv.
+// serviceVariable matches the environment variables that Kubernetes injects for a Service whose
+// name begins with etcd-dv.
 var serviceVariable = regexp.MustCompile("^" + EnvPrefix + `(\w+_)?(SERVICE_HOST|SERVICE_PORT|PORT)(_\w+)?$`)
 
-// explainService says where a variable comes from that nobody has set.
+// explainService adds a hint to err if the variable appears to have been injected by Kubernetes.
 func explainService(name string, err error) error {
 	if !serviceVariable.MatchString(name) {
 		return err
 	}
-	return fmt.Errorf("%w; Kubernetes makes this of a Service whose name begins with etcd-dv: set enableServiceLinks: false in the pod", err)
+	return fmt.Errorf("%w; Kubernetes sets this variable for a Service whose name begins with etcd-dv: set enableServiceLinks: false in the pod", err)
 }
 
-// setBy sets the option that is called name in the spelling of key.
+// setBy sets the option o for which key(o) equals name.
 func (s *Settings) setBy(key func(option) string, name, value string) error {
 	var known []string
 	for _, o := range options {
@@ -205,9 +205,9 @@ func (s *Settings) setBy(key func(option) string, name, value string) error {
 	return fmt.Errorf("%s is unknown: use any of %s", name, strings.Join(known, ", "))
 }
 
-// FromConfigFile reads the top-level dv map of etcd's configuration file,
-// strictly: an unknown or repeated key is a fault, and all faults are listed.
-// Of the rest of the file, which is etcd's, only listen-peer-urls is looked at.
+// FromConfigFile reads the top-level "dv" map of etcd's configuration file. An unknown or repeated
+// key is an error, and the returned error lists all problems. Of etcd's own keys, only
+// listen-peer-urls is read.
 func FromConfigFile(text []byte) (Settings, error) {
 	var s Settings
 	var file yaml.MapSlice
@@ -240,7 +240,7 @@ func FromConfigFile(text []byte) (Settings, error) {
 func (s *Settings) setFromFile(item yaml.MapItem, seen map[string]bool) error {
 	name, ok := item.Key.(string)
 	if !ok {
-		return fmt.Errorf("%s: key %v is no name", fileKey, item.Key)
+		return fmt.Errorf("%s: key %v is not a string", fileKey, item.Key)
 	}
 	full := fileKey + "." + name
 	if seen[name] {
@@ -254,8 +254,8 @@ func (s *Settings) setFromFile(item yaml.MapItem, seen map[string]bool) error {
 	return s.setBy(func(o option) string { return fileKey + "." + o.name }, full, value)
 }
 
-// scalar turns a YAML value into the text that a flag would have. false is
-// what YAML makes of a bare off, true of a bare on.
+// scalar converts a YAML value to the equivalent flag value. YAML parses an unquoted off as false
+// and an unquoted on as true.
 func scalar(name string, v any) (string, error) {
 	switch v := v.(type) {
 	case string:
@@ -276,11 +276,11 @@ func scalar(name string, v any) (string, error) {
 		for _, e := range v {
 			text, ok := e.(string)
 			if !ok {
-				return "", fmt.Errorf("list element %v is no text: put it in quotes", e)
+				return "", fmt.Errorf("list element %v is not a string: put it in quotes", e)
 			}
 			parts = append(parts, text)
 		}
 		return strings.Join(parts, ","), nil
 	}
-	return "", fmt.Errorf("value %v is %T: write text (durations with their unit, like 1s)", v, v)
+	return "", fmt.Errorf("value %v has type %T: use a string (durations with their unit, like 1s)", v, v)
 }

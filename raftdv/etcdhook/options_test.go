@@ -11,7 +11,7 @@ import (
 	"github.com/raftdv/dv/fabric/verbs"
 )
 
-// allSettings sets every field to something that is not its default.
+// allSettings has a nonzero value in every exported field.
 var allSettings = Settings{
 	Mode: ModeRequire, Fabrics: []string{"stream", "shm", "verbs", "udp"}, ListenUDP: "127.0.0.1:1", AdvertiseUDP: "127.0.0.1:2",
 	ShmDir: "/run/dv", RDMA: verbs.Device{Name: "mlx5_0", TrafficClass: 106, Peers: 9}, Liveness: LivenessFabric, Elections: ElectionsObserve, ControlTimeout: 2 * time.Second,
@@ -26,8 +26,7 @@ var allSettingsByName = map[string]string{
 	"retry": "off", "udp-priority": "3", "suspect-after": "200ms",
 }
 
-// A setting without an option could not be set; the test below would not see
-// it.
+// A field without an option could not be set by users, and the other tests would not notice.
 func TestEveryFieldHasAnOption(t *testing.T) {
 	n := 0
 	for field, v := range reflect.ValueOf(allSettings).Fields() {
@@ -61,7 +60,7 @@ func TestAddFlagsSetsEveryField(t *testing.T) {
 	fs.SetOutput(io.Discard)
 	for _, bad := range []string{"1", "0s", "soon"} {
 		if err := fs.Parse([]string{"--dv-control-timeout=" + bad}); err == nil {
-			t.Errorf("--dv-control-timeout=%s was taken", bad)
+			t.Errorf("--dv-control-timeout=%s was accepted", bad)
 		}
 	}
 }
@@ -84,16 +83,16 @@ func TestFromEnvironReadsEverySetting(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(s, allSettings) {
 		t.Errorf("got %+v, %v, want %+v", s, err, allSettings)
 	}
-	t.Setenv("ETCD_DV_MODE", "") // like etcd: empty is unset
+	t.Setenv("ETCD_DV_MODE", "") // as in etcd, an empty variable counts as unset
 	if s, err = FromEnviron(); err != nil || s.Mode != "" {
 		t.Errorf("an empty variable: %+v, %v", s, err)
 	}
 	t.Setenv("ETCD_DV_MOOD", "auto")
 	t.Setenv("ETCD_DV_CONTROL_TIMEOUT", "soon")
 	_, err = FromEnviron()
-	for _, want := range []string{"ETCD_DV_MOOD is unknown: use any of ETCD_DV_MODE", `ETCD_DV_CONTROL_TIMEOUT: "soon" is no duration`} {
+	for _, want := range []string{"ETCD_DV_MOOD is unknown: use any of ETCD_DV_MODE", `ETCD_DV_CONTROL_TIMEOUT: "soon" is not a duration`} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("no %q in: %v", want, err)
+			t.Errorf("want %q in error %v", want, err)
 		}
 	}
 }
@@ -130,16 +129,16 @@ dv:
   heartbeat: 5ms
   control-timeout: 2s
 `, allSettings},
-		"json":          {`{"name": "m1", "dv": {"mode": "off"}}`, Settings{Mode: ModeOff}},
-		"bare off":      {"dv:\n  mode: off\n", Settings{Mode: ModeOff}},
-		"bare on":       {"dv:\n  elections: on\n", Settings{Elections: ElectionsOn}},
-		"relays on":     {"dv:\n  relays: on\n", Settings{Relays: SwitchOn}},
-		"elections off": {"dv:\n  elections: off\n", Settings{Elections: ElectionsOff}},
-		"list as text":  {"dv:\n  fabrics: stream,udp\n", Settings{Fabrics: []string{"stream", "udp"}}},
-		"etcd's own":    {"name: a\nname: b\nno-such-setting: 1\n", Settings{}},
-		"dv deeper":     {"peer-transport-security:\n  dv:\n    mood: x\n", Settings{}},
-		"listener":      {"listen-peer-urls: http://10.0.0.1:2380,http://127.0.0.1:2380\n", Settings{peerListener: "10.0.0.1:2380"}},
-		"other numbers": {"election-timeout: 1000\ndv: {mode: auto}\n", Settings{Mode: ModeAuto}},
+		"json":                        {`{"name": "m1", "dv": {"mode": "off"}}`, Settings{Mode: ModeOff}},
+		"bare off":                    {"dv:\n  mode: off\n", Settings{Mode: ModeOff}},
+		"bare on":                     {"dv:\n  elections: on\n", Settings{Elections: ElectionsOn}},
+		"relays on":                   {"dv:\n  relays: on\n", Settings{Relays: SwitchOn}},
+		"elections off":               {"dv:\n  elections: off\n", Settings{Elections: ElectionsOff}},
+		"list as text":                {"dv:\n  fabrics: stream,udp\n", Settings{Fabrics: []string{"stream", "udp"}}},
+		"etcd's keys are not checked": {"name: a\nname: b\nno-such-setting: 1\n", Settings{}},
+		"nested dv key is ignored":    {"peer-transport-security:\n  dv:\n    mood: x\n", Settings{}},
+		"listener":                    {"listen-peer-urls: http://10.0.0.1:2380,http://127.0.0.1:2380\n", Settings{peerListener: "10.0.0.1:2380"}},
+		"other numbers":               {"election-timeout: 1000\ndv: {mode: auto}\n", Settings{Mode: ModeAuto}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := FromConfigFile([]byte(tc.text))
@@ -155,24 +154,24 @@ func TestFromConfigFileIsStrict(t *testing.T) {
 		text string
 		want []string
 	}{
-		"unknown, all of them": {"dv:\n  mood: x\n  fabric: udp\n", []string{"dv.mood is unknown: use any of dv.mode, dv.fabrics", "dv.fabric is unknown"}},
-		"twice":                {"dv:\n  mode: off\n  mode: auto\n", []string{"dv.mode is given twice"}},
-		"two maps":             {"dv:\n  mode: off\ndv:\n  mode: auto\n", []string{"dv.mode is given twice"}},
-		"no map":               {"dv: auto\n", []string{"dv: is string: write a map"}},
-		"a list":               {"dv: [mode]\n", []string{"write a map"}},
-		"number":               {"dv:\n  control-timeout: 1000000000\n", []string{"dv.control-timeout", "durations with their unit, like 1s"}},
-		"no number":            {"dv:\n  udp-priority: high\n", []string{`dv.udp-priority: "high" is no whole number`}},
-		"nothing":              {"dv:\n  mode:\n", []string{"dv.mode", "write text"}},
-		"true":                 {"dv:\n  mode: yes\n", []string{"dv.mode"}},
-		"list of numbers":      {"dv:\n  fabrics: [1]\n", []string{"dv.fabrics: list element 1 is no text"}},
-		"number as key":        {"dv:\n  1: x\n", []string{"key 1 is no name"}},
-		"broken":               {"dv: {", []string{"parse"}},
+		"all unknown keys are listed": {"dv:\n  mood: x\n  fabric: udp\n", []string{"dv.mood is unknown: use any of dv.mode, dv.fabrics", "dv.fabric is unknown"}},
+		"twice":                       {"dv:\n  mode: off\n  mode: auto\n", []string{"dv.mode is given twice"}},
+		"two maps":                    {"dv:\n  mode: off\ndv:\n  mode: auto\n", []string{"dv.mode is given twice"}},
+		"no map":                      {"dv: auto\n", []string{"dv: is string: write a map"}},
+		"a list":                      {"dv: [mode]\n", []string{"write a map"}},
+		"number":                      {"dv:\n  control-timeout: 1000000000\n", []string{"dv.control-timeout", "durations with their unit, like 1s"}},
+		"no number":                   {"dv:\n  udp-priority: high\n", []string{`dv.udp-priority: "high" is not an integer`}},
+		"nothing":                     {"dv:\n  mode:\n", []string{"dv.mode", "use a string"}},
+		"true":                        {"dv:\n  mode: yes\n", []string{"dv.mode"}},
+		"list of numbers":             {"dv:\n  fabrics: [1]\n", []string{"dv.fabrics: list element 1 is not a string"}},
+		"number as key":               {"dv:\n  1: x\n", []string{"key 1 is not a string"}},
+		"broken":                      {"dv: {", []string{"parse"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := FromConfigFile([]byte(tc.text))
 			for _, want := range tc.want {
 				if err == nil || !strings.Contains(err.Error(), want) {
-					t.Errorf("no %q in: %v", want, err)
+					t.Errorf("want %q in error %v", want, err)
 				}
 			}
 		})
@@ -189,8 +188,8 @@ func FuzzFromConfigFile(f *testing.F) {
 	})
 }
 
-// Nobody has set what Kubernetes makes of a Service: the error says where it
-// comes from.
+// Users do not set the variables that Kubernetes injects for a Service, so the error must explain
+// their origin.
 func TestKubernetesServiceVariablesAreExplained(t *testing.T) {
 	for name, want := range map[string]bool{
 		"ETCD_DV_PORT": true, "ETCD_DV_SERVICE_HOST": true, "ETCD_DV_SERVICE_PORT_CLIENT": true, "ETCD_DV_PORT_2379_TCP_ADDR": true,

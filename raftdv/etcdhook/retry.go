@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// maxReadAttempts bounds how often one read is interrupted by a change of leader before its
-	// client is told so.
+	// maxReadAttempts bounds how often a read is attempted before a leader change is reported to
+	// the client.
 	maxReadAttempts = 8
-	// maxVacancy is for how long after the loss of the leader a request that requires a leader waits
+	// maxVacancy is how long after the loss of the leader a request that requires a leader waits
 	// for the next one. It covers an arbitrated election between distant members.
 	maxVacancy = 250 * time.Millisecond
 )
@@ -36,7 +36,7 @@ type retrier interface {
 
 var _ retrier = (*raftdv.Transport)(nil)
 
-// Retries reports whether tr, which New has returned, was made with --dv-retry=on.
+// Retries reports whether the transport tr was created with --dv-retry=on.
 func Retries(tr any) bool {
 	t, ok := tr.(retrier)
 	return ok && t.RetriesEnabled()
@@ -44,16 +44,16 @@ func Retries(tr any) bool {
 
 type retryableKey struct{}
 
-// Retryable marks the context of a request that may not have come by gRPC, and that remains valid
-// whichever member leads.
+// Retryable returns a context that allows [Propose] to retry a request that did not arrive by gRPC.
+// The request must remain valid regardless of which member is the leader.
 func Retryable(ctx context.Context) context.Context {
 	return context.WithValue(ctx, retryableKey{}, true)
 }
 
-// Propose is called by the patched server in place of raft's methods for proposing. Only a client's
-// request, or one that is marked Retryable, is retried. The server makes all others because it
-// leads: a deposed leader must not revoke a lease that its successor has renewed. tr is what New
-// has returned.
+// Propose is called by the patched server in place of raft's Propose and ProposeConfChange. Only
+// client requests and those marked with [Retryable] are retried. The server makes all other
+// proposals in its role as leader, and a deposed leader must not, for example, revoke a lease that
+// its successor has renewed.
 func Propose(ctx context.Context, tr any, p raftdv.Proposal) error {
 	if _, isRPC := grpc.Method(ctx); Retries(tr) && (isRPC || ctx.Value(retryableKey{}) != nil) {
 		return tr.(retrier).Propose(ctx, p)
@@ -61,9 +61,9 @@ func Propose(ctx context.Context, tr any, p raftdv.Proposal) error {
 	return p.Unbound(ctx)
 }
 
-// KeepsQuorum is called by the patched server before it retries a change of its voters. It reports
-// whether a majority of the new voters would respond. added is the number of those that have yet to
-// be started, and are not in the list. tr is what New has returned.
+// KeepsQuorum reports whether a majority of the new voters would be responsive after a membership
+// change. The patched server calls it before it retries such a change. added is the number of new
+// voters that have not been started yet and are not listed in voters.
 func KeepsQuorum(ctx context.Context, tr any, voters []types.ID, added int) bool {
 	silent := tr.(retrier).SilentPeers(ctx)
 	responding := 0
@@ -72,7 +72,8 @@ func KeepsQuorum(ctx context.Context, tr any, voters []types.ID, added int) bool
 			responding++
 		}
 	}
-	// etcd lets a healthy cluster of one grow, although that costs the quorum for a while.
+	// etcd allows a healthy single-member cluster to grow, although it loses its quorum
+	// temporarily.
 	return responding == len(voters) || responding > (len(voters)+added)/2
 }
 
@@ -97,7 +98,8 @@ func proposalID(e *raftpb.Entry) uint64 {
 	return id
 }
 
-// findField returns the rest of an encoded message from the value of a field on, or nil.
+// findField returns the suffix of the protobuf message b that starts at the value of the given
+// field, or nil if the field is absent.
 func findField(b []byte, number protowire.Number, typ protowire.Type) []byte {
 	for len(b) > 0 {
 		n, t, tag := protowire.ConsumeTag(b)
@@ -116,8 +118,8 @@ func findField(b []byte, number protowire.Number, typ protowire.Type) []byte {
 	return nil
 }
 
-// RetryRead calls read, and calls it again if it fails because the leader has changed. tr is what
-// New has returned.
+// RetryRead calls read and, if retries are enabled on tr, repeats the call a bounded number of
+// times while it fails because of a leader change.
 func RetryRead(ctx context.Context, tr any, read func() error) error {
 	for attempt := 1; ; attempt++ {
 		err := read()
@@ -132,8 +134,8 @@ type Vacancy struct {
 	since atomic.Pointer[time.Time]
 }
 
-// Note is called before the server changes its leader from one member to another. Either may be
-// raft.None.
+// Note records a leader change, and must be called before the server publishes the new leader. Both
+// from and to may be raft.None.
 func (v *Vacancy) Note(from, to uint64) {
 	if from != raft.None && to == raft.None {
 		v.since.Store(new(time.Now()))

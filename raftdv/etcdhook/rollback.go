@@ -13,19 +13,21 @@ import (
 	"github.com/raftdv/dv/raftdv/internal/dbcheck"
 )
 
-// Rollback says what happens to a member whose data directory was rolled back or restored. See raftdv.Rollback.
+// Rollback selects what happens to a member whose data directory was rolled back or restored. See
+// [raftdv.RollbackMode].
 type Rollback string
 
 const (
-	// RollbackDetect names the member, which exits if it cannot continue with correct data.
+	// RollbackDetect reports the member, which exits if it cannot continue with correct data.
 	RollbackDetect Rollback = "detect"
 	// RollbackRecover also brings the member up to date. No member serves clients before its database is verified.
 	RollbackRecover Rollback = "recover"
-	// RollbackOff leaves everything to etcd.
+	// RollbackOff disables rollback detection.
 	RollbackOff Rollback = "off"
 )
 
-// unverifiedFile exists in the member's directory while a restored or diverged database is not verified.
+// unverifiedFile exists in the member's directory until a restored or diverged database has been
+// verified.
 const unverifiedFile = "dv-unverified"
 
 // rejoinAdvice is the remedy that works for every kind of bad data directory.
@@ -75,11 +77,11 @@ type DatabaseServer = dbcheck.Server
 // Database is what the check of the database needs from the patched server.
 type Database interface {
 	DatabaseServer
-	// PeerTransport returns what New has returned.
+	// PeerTransport returns the transport that New returned.
 	PeerTransport() any
 }
 
-// checkerOf returns the database checker of tr, which New has returned, or nil if it has none.
+// checkerOf returns the database checker of the transport tr, or nil if it has none.
 func checkerOf(tr any) *dbcheck.Checker {
 	t, ok := tr.(*raftdv.Transport)
 	if !ok {
@@ -89,23 +91,25 @@ func checkerOf(tr any) *dbcheck.Checker {
 	return c
 }
 
-// CheckDatabase is called by the patched server in a goroutine of its own when it starts. It compares the member's database with
-// those of its peers, and ends the process if the database does not belong to the cluster's log.
+// CheckDatabase compares the member's database with those of its peers, and exits the process if
+// the database does not belong to the cluster's log. The patched server runs it in a separate
+// goroutine at startup.
 func CheckDatabase(ctx context.Context, server Database) {
 	if c := checkerOf(server.PeerTransport()); c != nil {
 		c.Run(ctx)
 	}
 }
 
-// AwaitDatabase is called by the patched server before it begins to serve clients. It waits for CheckDatabase where that is
-// required, and returns false if the server stops first. tr is what New has returned.
+// AwaitDatabase is called by the patched server before it serves clients. It waits for
+// CheckDatabase if the database must be verified first, and returns false if the server stops
+// during the wait.
 func AwaitDatabase(tr any) bool {
 	c := checkerOf(tr)
 	return c == nil || c.Ready()
 }
 
-// exit ends the process with one message and status 1. It does not use the transport's ErrorC, because etcd would then ask for the
-// data directory to be deleted and exit with status 0.
+// exit logs one message and exits with status 1. It does not use the transport's ErrorC, because
+// etcd would then ask for the data directory to be deleted and exit with status 0.
 func exit(t *raftdv.Transport, cfg config.ServerConfig, message string, fields ...zap.Field) {
 	lg := t.Logger.WithOptions(zap.AddStacktrace(zapcore.InvalidLevel))
 	lg.Fatal(message, append(fields, zap.String("local-member-id", t.ID.String()), zap.String("data-dir", cfg.DataDir))...)

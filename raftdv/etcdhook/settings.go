@@ -15,32 +15,31 @@ import (
 	"github.com/raftdv/dv/raftdv"
 )
 
-// A Mode says how hard to try to replace rafthttp.
+// A Mode selects when the raftdv transport replaces rafthttp.
 type Mode string
 
 const (
-	// ModeAuto uses the fabrics towards every peer that has them and rafthttp
-	// towards the others.
+	// ModeAuto uses the raftdv transport with peers that support it and rafthttp with the others.
 	ModeAuto Mode = "auto"
-	// ModeRequire never falls back to rafthttp.
+	// ModeRequire uses rafthttp only with a peer that does not know this member yet.
 	ModeRequire Mode = "require"
-	// ModeOff leaves rafthttp as it is.
+	// ModeOff disables all hooks, so the server behaves as stock etcd.
 	ModeOff Mode = "off"
 )
 
-// A Liveness says what proves that a side fabric may be used.
+// Liveness selects whether the udp, shm and verbs fabrics depend on the peer URL being reachable.
 type Liveness string
 
 const (
-	// LivenessPeerURL: frames use a side fabric only while the advertised peer URL
-	// answers, so that whatever cuts the peer URL cuts the member off.
+	// LivenessPeerURL uses these fabrics only while the advertised peer URL responds, so blocking
+	// the peer URL isolates the member as it does in stock etcd.
 	LivenessPeerURL Liveness = "peer-url"
-	// LivenessFabric: a side fabric whose addresses were given explicitly is its own
-	// proof of life.
+	// LivenessFabric keeps using a fabric whose address was set explicitly, even if the peer URL is
+	// unreachable.
 	LivenessFabric Liveness = "fabric"
 )
 
-// Elections says whether elections are arbitrated.
+// Elections selects whether elections are arbitrated. See [raftdv.ElectionMode] for the values.
 type Elections string
 
 const (
@@ -51,22 +50,23 @@ const (
 	defaultElections = ElectionsOn
 )
 
-// A Switch is on or off.
+// A Switch enables or disables a feature. The zero value selects the feature's default.
 type Switch string
 
-// The positions of a Switch.
+// These are the values of a Switch.
 const (
 	SwitchOn  Switch = "on"
 	SwitchOff Switch = "off"
 )
 
-// Exposed says what becomes of a member that there is evidence against.
+// Exposed selects what happens to a member that is proven to have equivocated.
 type Exposed string
 
 const (
-	// ExposedReport: it is named in log, status and metrics.
+	// ExposedReport reports the member in the log, the status and the metrics.
 	ExposedReport Exposed = "report"
-	// ExposedQuarantine: it is also kept out of elections and order, while a majority does without it.
+	// ExposedQuarantine also excludes the member from elections and views, as long as the other
+	// members form a majority.
 	ExposedQuarantine Exposed = "quarantine"
 )
 
@@ -79,69 +79,69 @@ const (
 	maxControlTimeout     = time.Minute
 )
 
-// knownFabrics are the fabrics that can be named, best first.
+// knownFabrics lists the valid fabric names, fastest first.
 var knownFabrics = raftdv.KnownFabrics()
 
-// Settings are the process-wide settings of the transport. The zero value
-// stands for the defaults.
+// Settings are the process-wide settings of the transport. A zero field selects its default.
 type Settings struct {
-	// Mode: default Auto.
+	// Mode selects when rafthttp is replaced. The default is ModeAuto.
 	Mode Mode
-	// Fabrics are tried in this order. Default: shm if there is a ShmDir, udp,
-	// stream.
+	// Fabrics lists the fabrics to use in order of preference. The default is udp and stream,
+	// preceded by shm if ShmDir is set.
 	Fabrics []string
-	// ShmDir is the directory where members of this host meet that use shared
-	// memory with each other. Default none: no shared memory.
+	// ShmDir is the directory through which members on the same host set up shared memory. If it is
+	// empty, shared memory is not used.
 	ShmDir string
-	// RDMA says which device the verbs fabric uses, and how. Default: the one with the address of the peer URL.
+	// RDMA configures the device of the verbs fabric. The default is the device with the address of
+	// the peer URL.
 	RDMA verbs.Device
-	// ListenUDP is the host:port that the udp fabric binds. Default: host and
-	// port of the first peer listener.
+	// ListenUDP is the host:port that the udp fabric binds. The default is the address of the first
+	// peer listener.
 	ListenUDP string
-	// AdvertiseUDP is the host:port that peers send to, where it differs from
-	// what they can guess (NAT, containers). Default: as bound.
+	// AdvertiseUDP is the host:port that peers send to. It is needed behind NAT or in containers.
+	// The default is the bound address.
 	AdvertiseUDP string
-	// UDPPriority marks the udp fabric's datagrams for this host's queueing
-	// discipline. Default 0: no mark.
+	// UDPPriority is the socket priority (SO_PRIORITY) of the udp fabric. Zero leaves it unset.
 	UDPPriority int
-	// Liveness: default PeerURL.
+	// Liveness selects whether fabrics depend on the peer URL. The default is LivenessPeerURL.
 	Liveness Liveness
-	// Elections: default on. See raftdv.ElectionMode.
+	// Elections selects whether elections are arbitrated. The default is ElectionsOn.
 	Elections Elections
-	// SuspectAfter is the least silence after which the leader is suspected. The default depends on
-	// etcd's election timeout; see raftdv.Config.
+	// SuspectAfter is the minimum time that the leader must be silent before it is suspected. The
+	// default depends on etcd's election timeout; see [raftdv.Config].
 	SuspectAfter time.Duration
 	// Delivery is "direct" or "ordered"; see raftdv.Delivery. The default is "direct".
 	Delivery string
-	// Relays says whether members that cannot reach each other do so by others.
-	// Default on.
+	// Relays lets members that cannot reach each other communicate through a third member. The
+	// default is on.
 	Relays Switch
-	// Retry says whether requests that are lost in a change of leader are retried. The default is on.
+	// Retry makes the server retry requests that are lost in a leader change. The default is on.
 	Retry Switch
 	// QuorumReads sets raftdv.Config.QuorumReads. The default is on.
 	QuorumReads Switch
 	// EarlyCommit sets raftdv.Config.EarlyCommit. The default is off.
 	EarlyCommit Switch
-	// Rollback says what happens to a member whose data directory was rolled back. Default RollbackDetect.
+	// Rollback selects what happens to a member whose data directory was rolled back. The default
+	// is RollbackDetect.
 	Rollback Rollback
-	// Audit says whether members sign what they do, and name one that lies. Default on.
+	// Audit makes members sign their votes and log digests and report equivocation. The default is
+	// on.
 	Audit Switch
-	// Exposed: default ExposedReport.
+	// Exposed selects what happens to a member that equivocated. The default is ExposedReport.
 	Exposed Exposed
 	// Heartbeat sets raftdv.Config.Heartbeat. The default is 10ms.
 	Heartbeat time.Duration
-	// ControlTimeout is how long a control stream may be silent before side
-	// fabrics are given up for it. Default 1s.
+	// ControlTimeout is how long a peer's control connection may be silent before udp, shm and
+	// verbs are suspended for that peer. The default is 1s.
 	ControlTimeout time.Duration
 
-	// peerListener is the host:port of the first peer listener. Default: that
-	// of the first advertised peer URL.
+	// peerListener is the host:port of the first peer listener. If it is empty, the first
+	// advertised peer URL is used.
 	peerListener string
 }
 
-// SetPeerListener takes the value of etcd's --listen-peer-urls, of which the
-// server tells its transport nothing. What is wrong with it is left to etcd to
-// say.
+// SetPeerListener records the value of etcd's --listen-peer-urls, which the server does not pass to
+// its transport. Invalid URLs are ignored, because etcd reports them.
 func (s *Settings) SetPeerListener(urls string) {
 	for text := range strings.SplitSeq(urls, ",") {
 		u, err := url.Parse(strings.TrimSpace(text))
@@ -199,7 +199,7 @@ func (s Settings) WithDefaults() Settings {
 	return s
 }
 
-// Validate returns all faults at once, each with its remedy.
+// Validate returns an error that lists every invalid setting and how to correct it.
 func (s Settings) Validate() error {
 	s = s.WithDefaults()
 	return errors.Join(
@@ -238,7 +238,7 @@ func (s Settings) validSuspectAfter() error {
 
 func (s Settings) validQuarantine() error {
 	if s.Exposed == ExposedQuarantine && s.Audit == SwitchOff {
-		return errors.New("dv-exposed=quarantine needs evidence: drop it, or dv-audit=off")
+		return errors.New("dv-exposed=quarantine requires dv-audit=on")
 	}
 	return nil
 }
@@ -267,14 +267,15 @@ func validFabrics(names []string) error {
 	return errors.Join(errs...)
 }
 
-// validAddress checks host:port. One that is sent to peers needs both parts.
+// validAddress checks that addr is a host:port. If forPeers is true, the host and the port must
+// both be specified.
 func validAddress(name, addr string, forPeers bool) error {
 	if addr == "" {
 		return nil
 	}
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return fmt.Errorf("%s=%q is no host:port (%v): write it like 10.0.0.1:2380 or [::1]:2380", name, addr, err)
+		return fmt.Errorf("%s=%q is not a host:port (%v): write it like 10.0.0.1:2380 or [::1]:2380", name, addr, err)
 	}
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
@@ -284,7 +285,7 @@ func validAddress(name, addr string, forPeers bool) error {
 		return nil
 	}
 	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() || n == 0 {
-		return fmt.Errorf("%s=%q is nothing that a peer can send to: give a host and a port", name, addr)
+		return fmt.Errorf("%s=%q is not an address that peers can send to: specify a host and a port", name, addr)
 	}
 	return nil
 }
@@ -310,7 +311,7 @@ func (s Settings) validShm() error {
 	listed := slices.Contains(s.Fabrics, raftdv.FabricShm)
 	switch {
 	case s.ShmDir == "" && listed:
-		return errors.New("dv-fabrics lists shm while dv-shm-dir is not set: give the directory where members of this host meet")
+		return errors.New("dv-fabrics lists shm while dv-shm-dir is not set: set it to a directory shared by the members on this host")
 	case s.ShmDir == "":
 		return nil
 	case !listed:
@@ -333,7 +334,7 @@ func (s Settings) validLiveness() error {
 	if s.Liveness != LivenessFabric || s.ListenUDP != "" || s.AdvertiseUDP != "" || s.ShmDir != "" {
 		return nil
 	}
-	return errors.New("dv-liveness=fabric holds for addresses that were given only: set dv-listen-udp, dv-advertise-udp or dv-shm-dir, or use peer-url")
+	return errors.New("dv-liveness=fabric requires an explicit address: set dv-listen-udp, dv-advertise-udp or dv-shm-dir, or use peer-url")
 }
 
 func within(name string, got, low, high time.Duration) error {

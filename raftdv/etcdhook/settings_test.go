@@ -17,21 +17,21 @@ func TestZeroSettingsAreTheDefaults(t *testing.T) {
 		t.Errorf("defaults: %+v", got)
 	}
 	if got.ListenUDP != "" || got.AdvertiseUDP != "" {
-		t.Errorf("an address out of nowhere: %+v", got)
+		t.Errorf("UDP addresses are set by default: %+v", got)
 	}
 }
 
 func TestDefaultsAreNotShared(t *testing.T) {
 	Settings{}.WithDefaults().Fabrics[0] = "x"
 	if got := (Settings{}).WithDefaults().Fabrics[0]; got != "udp" {
-		t.Errorf("one caller's change reached the next: %q", got)
+		t.Errorf("first default fabric = %q after a caller modified its copy, want udp", got)
 	}
 }
 
 func TestValidateExplainsEachInvalidSetting(t *testing.T) {
 	for name, tc := range map[string]struct {
 		s    Settings
-		want string // part of the error, "" for none
+		want string // substring of the error; empty if the settings are valid
 	}{
 		"off":                       {Settings{Mode: ModeOff}, ""},
 		"one fabric":                {Settings{Fabrics: []string{"stream"}}, ""},
@@ -51,15 +51,15 @@ func TestValidateExplainsEachInvalidSetting(t *testing.T) {
 		"empty fabric":              {Settings{Fabrics: []string{""}}, `dv-fabrics: "" is unknown`},
 		"fabric twice":              {Settings{Fabrics: []string{"udp", "stream", "udp"}}, `"udp" is listed twice`},
 		"no port":                   {Settings{ListenUDP: "10.0.0.1"}, "write it like 10.0.0.1:2380"},
-		"port beyond":               {Settings{ListenUDP: "10.0.0.1:65536"}, "not a number below 65536"},
-		"advertise all":             {Settings{AdvertiseUDP: "0.0.0.0:2380"}, "nothing that a peer can send to"},
-		"advertise all v6":          {Settings{AdvertiseUDP: "[::]:2380"}, "nothing that a peer can send to"},
-		"advertise no host":         {Settings{AdvertiseUDP: ":2380"}, "nothing that a peer can send to"},
-		"advertise no port":         {Settings{AdvertiseUDP: "10.0.0.1:0"}, "nothing that a peer can send to"},
-		"address of no fabric":      {Settings{Fabrics: []string{"stream"}, ListenUDP: ":1"}, "add udp or drop the address"},
+		"port out of range":         {Settings{ListenUDP: "10.0.0.1:65536"}, "not a number below 65536"},
+		"advertise all":             {Settings{AdvertiseUDP: "0.0.0.0:2380"}, "not an address that peers can send to"},
+		"advertise all v6":          {Settings{AdvertiseUDP: "[::]:2380"}, "not an address that peers can send to"},
+		"advertise no host":         {Settings{AdvertiseUDP: ":2380"}, "not an address that peers can send to"},
+		"advertise no port":         {Settings{AdvertiseUDP: "10.0.0.1:0"}, "not an address that peers can send to"},
+		"UDP address without udp":   {Settings{Fabrics: []string{"stream"}, ListenUDP: ":1"}, "add udp or drop the address"},
 		"priority too high":         {Settings{UDPPriority: 16}, "dv-udp-priority=16 is out of range: use 0 to 15"},
 		"negative priority":         {Settings{UDPPriority: -1}, "out of range"},
-		"priority of no fabric":     {Settings{Fabrics: []string{"stream"}, UDPPriority: 3}, "add udp or drop the priority"},
+		"priority without udp":      {Settings{Fabrics: []string{"stream"}, UDPPriority: 3}, "add udp or drop the priority"},
 		"liveness":                  {Settings{Liveness: "none"}, "use one of peer-url, fabric"},
 		"liveness without address":  {Settings{Liveness: LivenessFabric}, "set dv-listen-udp, dv-advertise-udp or dv-shm-dir"},
 		"control timeout too short": {Settings{ControlTimeout: time.Millisecond}, "out of range: use 100ms to 1m0s"},
@@ -85,7 +85,7 @@ func TestValidateReportsAllErrors(t *testing.T) {
 	}.Validate()
 	for _, want := range []string{"dv-mode", "dv-fabrics", "dv-shm-dir", "dv-listen-udp", "dv-advertise-udp", "dv-liveness", "dv-control-timeout", "dv-suspect-after"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("nothing about %s in: %v", want, err)
+			t.Errorf("error does not mention %s: %v", want, err)
 		}
 	}
 }
@@ -97,11 +97,11 @@ func TestSetPeerListenerUsesFirstTCPListener(t *testing.T) {
 		"https://[::1]:2380":             "[::1]:2380",
 		"unix://m1:0, http://0.0.0.0:99": "0.0.0.0:99",
 		"http://10.0.0.1,http://:1":      ":1",
-		"://,%zz,http://a:b":             "", // etcd says what is wrong with it
+		"://,%zz,http://a:b":             "", // etcd reports invalid URLs
 	} {
 		var s Settings
 		if s.SetPeerListener(urls); s.peerListener != want {
-			t.Errorf("%q gives %q, want %q", urls, s.peerListener, want)
+			t.Errorf("SetPeerListener(%q) set %q, want %q", urls, s.peerListener, want)
 		}
 	}
 }

@@ -44,14 +44,13 @@ var endlessStreams = map[string]bool{
 	adminpb.Admin_Watch_FullMethodName:           true,
 }
 
-// errLockInterrupted ends a call of Lock or Campaign that was waiting for its turn. Repeating such a
-// call with the same lease is safe, and this is the only text for which clientv3 repeats a call
-// that may write.
+// errLockInterrupted fails a Lock or Campaign call that was waiting for the lock. Repeating such a
+// call with the same lease is safe, and this is the only error message for which clientv3 retries a
+// call that may write.
 var errLockInterrupted = status.Error(codes.Unavailable, "there is no connection available")
 
-// A Drain ends the calls of clients that would otherwise keep a server from shutting down until
-// its request timeout has passed. One Drain serves all listeners of a member. The zero value is
-// ready for use.
+// A Drain terminates the client calls that would otherwise delay a server's shutdown until its
+// request timeout. One Drain serves all listeners of a member. The zero value is ready for use.
 type Drain struct {
 	once       sync.Once
 	ended      context.Context // done when streams must end
@@ -71,9 +70,9 @@ func (d *Drain) init() {
 	})
 }
 
-// ServerOptions returns the options for a gRPC server whose calls d ends. They must precede etcd's
-// own interceptors, whose contexts carry errors that a derived context would lose. store returns
-// the member's keys.
+// ServerOptions returns the interceptors that let d terminate the calls of a gRPC server. They must
+// precede etcd's own interceptors, whose contexts carry errors that a derived context would lose.
+// store returns the member's key-value store.
 func (d *Drain) ServerOptions(store func() mvcc.WatchableKV) []grpc.ServerOption {
 	d.init()
 	unary := func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
@@ -129,7 +128,7 @@ func (d *Drain) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamServ
 	if !endlessStreams[info.FullMethod] {
 		return handler(srv, ss)
 	}
-	// clientv3 opens a stream again after this status, on another member if it knows one.
+	// clientv3 reopens a stream after this status, on another member if possible.
 	if d.ended.Err() != nil {
 		return rpctypes.ErrGRPCStopped
 	}
@@ -227,8 +226,8 @@ func isQueued(keys []*mvccpb.KeyValue, req lockRequest) bool {
 	return own != nil && slices.ContainsFunc(keys, func(kv *mvccpb.KeyValue) bool { return kv.CreateRevision < own.CreateRevision })
 }
 
-// lockKeys returns the keys of the holder of the lock that req names and of all who wait for it.
-// ok is false if the store is closed or the read fails.
+// lockKeys returns the keys of the holder and all waiters of the lock in req. ok is false if the
+// store is closed or the read fails.
 func (d *Drain) lockKeys(store func() mvcc.WatchableKV, req lockRequest) (keys []*mvccpb.KeyValue, ok bool) {
 	d.reading.RLock()
 	defer d.reading.RUnlock()
@@ -252,9 +251,9 @@ func keyOf(keys []*mvccpb.KeyValue, req lockRequest) *mvccpb.KeyValue {
 	return nil
 }
 
-// Successors returns those of the voters that a leader should prefer when it hands over, which are
-// the ones that it does not suspect. A transfer to a member that hangs blocks all writes for an
-// election timeout. tr is what New has returned.
+// Successors returns the voters that the transport tr does not suspect. A leader that shuts down
+// should transfer leadership to one of them, because a transfer to an unresponsive member blocks
+// all writes for an election timeout.
 func Successors(tr any, voters []types.ID) []types.ID {
 	t, ok := tr.(interface{ State() raftdv.State })
 	if !ok {
@@ -293,7 +292,7 @@ func (l silentListener) Close() error {
 	return l.Listener.Close()
 }
 
-// A silentConn is closed with its listener until its first Read returns, or until it is closed.
+// A silentConn is closed together with its listener, unless a Read has already returned.
 type silentConn struct {
 	net.Conn
 	keep func() bool

@@ -12,46 +12,50 @@ import (
 	"github.com/raftdv/dv/internal/audit"
 )
 
-// An Attack is what a leader does from some moment on. Its victim is the peer with the lowest id, its witness the next one.
+// An Attack is a Byzantine behavior of a leader. The victim is the peer with the lowest ID, and the
+// witness is the peer with the next ID.
 type Attack struct {
 	Name  string `json:"name"`
 	About string `json:"about"`
-	// Want is what comes of it: all honest members expose the liar, or at least one suspects it so. "": nothing.
+	// Want is the expected verdict. Exposed must be reached by all honest members, and a suspicion
+	// by at least one. If Want is empty, no finding is expected.
 	Want audit.Verdict `json:"want"`
 
-	// raft replaces what raft sends.
+	// raft rewrites the outgoing raft messages.
 	raft func(l *Member, msgs []*raftpb.Message) []*raftpb.Message
-	// facts replaces what one of the auditors is told; victim says which.
+	// facts rewrites the input of one of the two auditors. victim is true for the auditor that
+	// talks to the victim.
 	facts func(l *Member, facts []audit.Fact, victim bool) []audit.Fact
-	// message changes a message of an auditor.
+	// message modifies an outgoing audit message.
 	message func(l *Member, m *audit.Message, victim bool)
 	twoKeys bool
-	delay   time.Duration // of all that auditors send
+	delay   time.Duration // delay of all audit messages
 }
 
-// AltersRaftMessages reports whether stock etcd would notice any of it.
+// AltersRaftMessages reports whether the attack changes raft messages, and so also applies to stock
+// etcd.
 func (a *Attack) AltersRaftMessages() bool { return a.raft != nil }
 
-// Attacks are all that there are.
+// Attacks lists all attacks.
 var Attacks = []Attack{
-	{Name: "two-logs", About: "sends one follower other entries, and signs both logs", Want: audit.Exposed, raft: otherEntries, facts: otherLog},
-	{Name: "two-logs-apart", About: "likewise, in statements of different numbers", Want: audit.Exposed, raft: otherEntries, facts: otherLog, message: renumber},
-	{Name: "two-logs-one-claim", About: "likewise, and signs only one log", Want: audit.Mismatch, raft: otherEntries},
-	{Name: "two-logs-no-claim", About: "likewise, and that follower gets no claims", Want: audit.Mismatch, raft: otherEntries, message: notToVictim},
-	{Name: "two-logs-two-keys", About: "likewise, and signs each under its own key", Want: audit.TwoProcesses, raft: otherEntries, facts: otherLog, message: showKey, twoKeys: true},
-	{Name: "two-votes", About: "has two followers campaign, and votes for both", Want: audit.Exposed, raft: twoCandidates, facts: oneVoteEach},
-	{Name: "unsigned-vote", About: "likewise, and signs neither vote", Want: audit.Missing, raft: twoCandidates, facts: dropFacts},
+	{Name: "two-logs", About: "sends different entries to one follower and signs both logs", Want: audit.Exposed, raft: otherEntries, facts: otherLog},
+	{Name: "two-logs-apart", About: "sends two logs and signs them in statements with different numbers", Want: audit.Exposed, raft: otherEntries, facts: otherLog, message: renumber},
+	{Name: "two-logs-one-claim", About: "sends two logs and signs only one", Want: audit.Mismatch, raft: otherEntries},
+	{Name: "two-logs-no-claim", About: "sends two logs and withholds all statements from the victim", Want: audit.Mismatch, raft: otherEntries, message: notToVictim},
+	{Name: "two-logs-two-keys", About: "sends two logs and signs each with a different key", Want: audit.TwoProcesses, raft: otherEntries, facts: otherLog, message: showKey, twoKeys: true},
+	{Name: "two-votes", About: "makes two followers campaign and votes for both", Want: audit.Exposed, raft: twoCandidates, facts: oneVoteEach},
+	{Name: "unsigned-vote", About: "votes for two candidates and signs neither vote", Want: audit.Missing, raft: twoCandidates, facts: dropFacts},
 	{Name: "unelected", About: "leads a new term without asking for votes", Want: audit.Unelected, raft: usurp},
 	{Name: "two-endorsements", About: "signs two endorsements for one attempt", Want: audit.Exposed, facts: equivocate(audit.Endorsement)},
 	{Name: "two-orders", About: "signs two versions of an agreed frame", Want: audit.Exposed, facts: equivocate(audit.Frames)},
 	{Name: "silent", About: "signs nothing", Want: audit.Missing, facts: dropFacts},
 	{Name: "late", About: "signs 5 s late", Want: audit.Missing, delay: 5 * time.Second},
-	{Name: "one-sided", About: "keeps true claims from one follower", message: notToVictim},
-	{Name: "replay", About: "sends old statements again, also of others", message: replay},
-	{Name: "frame-up", About: "makes up a key and evidence in another's name", Want: audit.Unproven, message: frameUp},
+	{Name: "one-sided", About: "withholds truthful statements from one follower", message: notToVictim},
+	{Name: "replay", About: "replays old statements, including those of other members", message: replay},
+	{Name: "frame-up", About: "forges a key and evidence in another member's name", Want: audit.Unproven, message: frameUp},
 }
 
-// Find returns the attack with a name.
+// Find returns the attack with the given name.
 func Find(name string) (*Attack, error) {
 	var names []string
 	for i := range Attacks {
@@ -84,7 +88,8 @@ func otherLog(l *Member, facts []audit.Fact, victim bool) []audit.Fact {
 	return facts
 }
 
-// twoCandidates votes again and again: a candidate may not have been ready for it.
+// twoCandidates makes two followers campaign and votes for both. It repeats the votes because a
+// candidate may not be ready for the first one.
 func twoCandidates(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
 	const votes = 8
 	if l.sends > votes {
@@ -103,7 +108,7 @@ func oneVoteEach(l *Member, facts []audit.Fact, victim bool) []audit.Fact {
 	})
 }
 
-// usurp sends heartbeats in the place of all that raft has to say.
+// usurp drops all raft messages and sends heartbeats for the next term instead.
 func usurp(l *Member, msgs []*raftpb.Message) []*raftpb.Message {
 	if len(msgs) > 0 {
 		return nil
@@ -127,7 +132,8 @@ func equivocate(kind audit.Kind) func(*Member, []audit.Fact, bool) []audit.Fact 
 	}
 }
 
-// renumber gives the victim the odd numbers, and the others the even ones.
+// renumber gives odd numbers to the victim's statements and even numbers to those for the other
+// members.
 func renumber(l *Member, m *audit.Message, victim bool) {
 	for i, s := range m.Statements {
 		number := 2 * s.Number
@@ -162,7 +168,8 @@ func frameUp(l *Member, m *audit.Message, _ bool) {
 		}
 		l.forged = &audit.Evidence{Key: s.Key, A: vote(1, l.self), B: vote(2, l.peers[1])}
 	}
-	if e := l.forged; m.Key == nil && len(m.Statements) > 0 && m.Statements[0].Number%8 == 0 { // not so often that it is not listened to
+	// infrequent, to stay within the receiver's rate limit
+	if e := l.forged; m.Key == nil && len(m.Statements) > 0 && m.Statements[0].Number%8 == 0 {
 		m.Key, m.Statements, m.Evidence = e.Key, append(m.Statements, e.A, e.B), e
 	}
 }

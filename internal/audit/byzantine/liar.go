@@ -11,29 +11,31 @@ import (
 )
 
 const (
-	// SendInterval is how often Send is called without messages, once the attack has begun.
+	// SendInterval is how often the caller must call Send without messages once the attack has
+	// begun.
 	SendInterval = 20 * time.Millisecond
-	// maxOld bounds the statements that are kept to be sent again.
+	// maxOld bounds the statements that are kept for replay.
 	maxOld = 4
 
-	// A real process makes the attack that the variable Env names, from a SIGUSR1 on. Its victim gets Fake where entries have True.
+	// Env is the environment variable that selects the attack of a real process, which begins on
+	// SIGUSR1. In entries for the victim, Original is replaced with Forged.
 	Env              = "RAFTDV_ATTACK"
 	Original, Forged = "what was written", "what a liar sent"
 )
 
-// A Liar is honest until Begin.
+// A Member is a Byzantine member. It behaves honestly until Begin is called.
 type Member struct {
 	attack *Attack
 	self   fabric.MemberID
 	change func([]byte) []byte
 
-	peers []fabric.MemberID // by id
-	// As they were when it began: the term that it led, and its last entry.
+	peers []fabric.MemberID // sorted by ID
+	// term and index are the member's term as leader and its last log index when the attack began.
 	term, index uint64
 	begun       bool
-	sends       int // since
+	sends       int // calls of Send since the attack began
 
-	// For the others, and for the victim.
+	// Index 1 is used for the victim, and index 0 for all other peers.
 	signers   [2]*audit.Signer
 	auditors  [2]*audit.Auditor
 	newSigner func(fabric.MemberID) *audit.Signer
@@ -47,12 +49,14 @@ type delayed struct {
 	until time.Duration
 }
 
-// New returns a liar. change returns other data for an entry, and leaves its argument as it is.
+// New returns a Member that runs the attack a. change returns the forged data of an entry, and must
+// not modify its argument.
 func New(a *Attack, self fabric.MemberID, change func([]byte) []byte) *Member {
 	return &Member{attack: a, self: self, change: change}
 }
 
-// SetSigner is called before the first Step. newSigner makes another key, in any name, with what this member has.
+// SetSigner must be called before the first Step. newSigner creates an additional key for any
+// member ID, using this member's certificate.
 func (l *Member) SetSigner(s *audit.Signer, newSigner func(fabric.MemberID) *audit.Signer) {
 	l.signers, l.newSigner = [2]*audit.Signer{s, s}, newSigner
 	if l.attack.twoKeys {
@@ -63,10 +67,11 @@ func (l *Member) SetSigner(s *audit.Signer, newSigner func(fabric.MemberID) *aud
 	}
 }
 
-// Begin begins the attack. It does nothing unless the member has led two others or more.
+// Begin starts the attack. It does nothing unless the member has been the leader of at least two
+// followers.
 func (l *Member) Begin() { l.begun = len(l.peers) >= 2 }
 
-// Send returns what is sent in the place of raft's messages.
+// Send returns the messages to send in place of raft's messages msgs.
 func (l *Member) Send(msgs []*raftpb.Message) []*raftpb.Message {
 	if l.begun {
 		if l.attack.raft != nil {
@@ -101,7 +106,7 @@ func (l *Member) forge(kind raftpb.MessageType, term uint64, to []fabric.MemberI
 	return msgs
 }
 
-// Step stands for that of an auditor.
+// Step replaces audit.Auditor.Step.
 func (l *Member) Step(in *audit.Input) (out audit.Output) {
 	requests := l.requests(in.Packets)
 	for i, a := range slices.Backward(l.auditors[:]) {
@@ -123,7 +128,8 @@ func (l *Member) Step(in *audit.Input) (out audit.Output) {
 	return out
 }
 
-// requests are all that its auditors get to see: a liar does not help to pass on claims or evidence.
+// requests returns the packets that contain a request. The auditors see no other packets, because a
+// Byzantine member does not forward statements or evidence.
 func (l *Member) requests(packets []audit.Packet) (requests []audit.Packet) {
 	for _, p := range packets {
 		m, err := audit.ParseMessage(p.Body)

@@ -10,17 +10,20 @@ import (
 	"github.com/raftdv/dv/internal/audit"
 )
 
-// An Outcome is what the honest members made of an attack. Times count from its beginning.
+// An Outcome records the verdicts of the honest members during an attack. Times are relative to the
+// start of the attack.
 type Outcome struct {
-	// Honest is how many there are.
+	// Honest is the number of honest members.
 	Honest int `json:"honest"`
-	// Found has the time at which each of them came to a verdict on the liar, if it did.
+	// Found lists, for each verdict on the Byzantine member, the times at which honest members
+	// reached it.
 	Found map[audit.Verdict][]time.Duration `json:"found,omitempty"`
-	// Framed counts how often one of them exposed an honest member.
+	// Framed counts how often an honest member was exposed.
 	Framed int `json:"framed,omitempty"`
 }
 
-// Add takes an honest member's verdict, on the liar or on somebody else.
+// Add records the verdict of an honest member. onLiar is true if the verdict concerns the Byzantine
+// member.
 func (o *Outcome) Add(v audit.Verdict, onLiar bool, at time.Duration) {
 	if o.Found == nil {
 		o.Found = map[audit.Verdict][]time.Duration{}
@@ -32,7 +35,7 @@ func (o *Outcome) Add(v audit.Verdict, onLiar bool, at time.Duration) {
 	}
 }
 
-// Is reports whether it is what Attack.Want says.
+// Is reports whether the outcome matches the expected verdict; see Attack.Want.
 func (o *Outcome) Is(want audit.Verdict) bool {
 	switch exposed := len(o.Found[audit.Exposed]); {
 	case o.Framed > 0:
@@ -46,7 +49,8 @@ func (o *Outcome) Is(want audit.Verdict) bool {
 	}
 }
 
-// String has the time until the last member exposed the liar, or until the first one suspected it.
+// String describes the outcome, with the time until the last member exposed the attacker or until
+// the first member suspected it.
 func (o *Outcome) String() string {
 	switch at := o.Found[audit.Exposed]; {
 	case o.Framed > 0:

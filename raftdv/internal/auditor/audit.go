@@ -22,30 +22,34 @@ type Config struct {
 	// URLs are this member's peer URLs.
 	URLs []string
 	TLS  transport.TLSInfo
-	// Dir keeps evidence, and where members were first seen; "": nothing does.
+	// Dir stores evidence and the first known address of each member. If it is empty, nothing is
+	// persisted.
 	Dir        string
 	Quarantine bool
 	Logger     *zap.Logger
-	// Audited is given the output of each step, and Found then what is to be shown of it.
+	// Audited is called with the output of each step. Found is then called for each finding.
 	Audited func(*audit.Output)
 	Found   func(audit.Report)
 }
 
-// A Service is safe for concurrent use. One that is nil stands for claims that are switched off: SetPeer and Status may be called.
+// A Service runs an auditor. It is safe for concurrent use. A nil Service means that auditing is
+// disabled, and supports only SetPeer and Status.
 type Service struct {
 	cfg    Config
 	step   func(*audit.Input) audit.Output
-	inputs chan *audit.Input // holds one
+	inputs chan *audit.Input // capacity 1
 
 	mu         sync.Mutex // guards the fields below
 	status     audit.Status
-	members    map[fabric.MemberID][]string // their peer URLs, without the scheme
-	firstAddrs map[fabric.MemberID][]string // likewise, as they were first seen, also of former members
-	moved      map[fabric.MemberID]bool     // who has had others while this process ran
-	unsaved    bool                         // homes has changed
+	members    map[fabric.MemberID][]string // current peer URLs, without the scheme
+	firstAddrs map[fabric.MemberID][]string // first known peer URLs, including those of removed members
+	// members whose address has differed from the first one since this process started
+	moved   map[fabric.MemberID]bool
+	unsaved bool // firstAddrs has changed since it was saved
 }
 
-// New makes this process's key, and reads the evidence of earlier ones. What fails is logged, and done without.
+// New creates the key of this process and loads stored evidence. Errors are logged and otherwise
+// ignored.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg, inputs: make(chan *audit.Input, 1), members: map[fabric.MemberID][]string{}, moved: map[fabric.MemberID]bool{}}
 	s.status.Quarantine, s.firstAddrs = cfg.Quarantine, s.loadAddresses()
@@ -66,19 +70,20 @@ func (s *Service) newSigner(id fabric.MemberID) (signer *audit.Signer) {
 		if s.status.Certified = err == nil; err == nil {
 			return signer
 		}
-		s.cfg.Logger.Warn("claims are not bound to the peer certificate: nobody can verify them offline", zap.Error(err))
+		s.cfg.Logger.Warn("cannot sign the audit key with the peer certificate; evidence against this member cannot be verified offline", zap.Error(err))
 	}
-	signer, _ = audit.NewSigner(owner, seed, nil) // only a certificate can fail
+	signer, _ = audit.NewSigner(owner, seed, nil) // cannot fail without a certificate
 	return signer
 }
 
-// Queue takes the engine's Output.Audit, and does not block: there is no other one before Config.Audited.
+// Queue submits the engine's Output.Audit. It does not block, because the engine produces no
+// further input until Config.Audited has been called.
 func (s *Service) Queue(in *audit.Input) { s.inputs <- in }
 
-// reminderInterval is how often the log names a member that is exposed and was not removed.
+// reminderInterval is how often an exposed member is logged until it is removed.
 const reminderInterval = time.Minute
 
-// Run audits until ctx ends.
+// Run processes queued input until ctx is done.
 func (s *Service) Run(ctx context.Context) {
 	remind := time.NewTicker(reminderInterval)
 	defer remind.Stop()
@@ -118,10 +123,11 @@ func (s *Service) log(r *audit.Report) {
 	}
 }
 
-// maxReports bounds what is remembered; the oldest suspicion goes.
+// maxReports bounds the retained reports. The oldest suspicion is dropped first.
 const maxReports = 256
 
-// record counts a report, and keeps it in the place of the last one of its kind.
+// record stores r in place of the previous report for the same member and verdict, and sets
+// r.Count.
 func (s *Service) record(r *audit.Report) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,7 +147,7 @@ func (s *Service) record(r *audit.Report) {
 	s.status.Reports = all
 }
 
-// Status returns a copy, and who the members are.
+// Status returns a copy of the status and the IDs of the current members.
 func (s *Service) Status() (status *audit.Status, members []string) {
 	if s == nil {
 		return nil, nil

@@ -25,7 +25,7 @@ func against(s *Service, id fabric.MemberID) *audit.Evidence {
 	return &audit.Evidence{Key: k.Key, A: k.Sign(1, audit.Claim{Kind: audit.Vote, Choice: 1}), B: k.Sign(2, audit.Claim{Kind: audit.Vote, Choice: 3})}
 }
 
-// TestEvidenceSurvivesRestartAndIsBounded: evidence outlives the process, is bounded, and is shown until its member is removed.
+// Evidence is reported until its member is removed.
 func TestEvidenceSurvivesRestartAndIsBounded(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "evidence")}
 	s := start(cfg)
@@ -39,14 +39,14 @@ func TestEvidenceSurvivesRestartAndIsBounded(t *testing.T) {
 	}
 	s = start(cfg)
 	if got, _ := s.Status(); len(got.Reports) != 1 || got.Reports[0].File != file || got.Reports[0].Verdict != audit.Exposed {
-		t.Errorf("after a restart: %+v", got)
+		t.Errorf("status after a restart = %+v, want one exposed member with its evidence file", got)
 	}
 	if out := s.step(&audit.Input{Peers: []audit.Peer{{ID: 2}, {ID: 3, Signs: true, Reachable: true}}}); len(out.Packets) != 1 {
-		t.Errorf("it is not passed on: %+v", out)
+		t.Errorf("output = %+v, want one packet that forwards the evidence", out)
 	}
 	s.SetPeer(2, nil)
 	if got, _ := s.Status(); len(got.Reports) != 0 {
-		t.Errorf("after its removal: %+v", got)
+		t.Errorf("status after the member was removed = %+v, want no reports", got)
 	}
 }
 
@@ -57,35 +57,36 @@ func TestOwnsRequiresDirectLinkOrUniqueCertificate(t *testing.T) {
 		change                func(*Service)
 		firstHand, secondHand bool
 	}{
-		{"its certificate", func(*Service) {}, true, true},
-		{"it has changed to https", func(s *Service) { s.SetPeer(2, []string{"https://192.0.2.2:2380"}) }, true, true},
-		{"a certificate for two", func(s *Service) { s.SetPeer(3, []string{"https://192.0.2.3:2380"}) }, true, false},
-		{"one of which has left", func(s *Service) { s.SetPeer(3, []string{"https://192.0.2.3:2380"}); s.SetPeer(3, nil) }, true, false},
-		{"it may be revoked", func(s *Service) { s.cfg.TLS.CRLFile = "revoked" }, true, false},
-		{"it has moved, with its certificate", func(s *Service) { s.SetPeer(2, []string{"https://192.0.2.3:2380"}) }, true, true},
+		{"unique certificate", func(*Service) {}, true, true},
+		{"scheme changed to https", func(s *Service) { s.SetPeer(2, []string{"https://192.0.2.2:2380"}) }, true, true},
+		{"certificate shared by two members", func(s *Service) { s.SetPeer(3, []string{"https://192.0.2.3:2380"}) }, true, false},
+		{"certificate shared with a removed member", func(s *Service) { s.SetPeer(3, []string{"https://192.0.2.3:2380"}); s.SetPeer(3, nil) }, true, false},
+		{"revocation list configured", func(s *Service) { s.cfg.TLS.CRLFile = "revoked" }, true, false},
+		{"moved to an address in its certificate", func(s *Service) { s.SetPeer(2, []string{"https://192.0.2.3:2380"}) }, true, true},
 	} {
 		s := start(Config{TLS: info})
 		c.change(s)
 		if k := s.newSigner(2).Key; s.owns(k, true) != c.firstHand || s.owns(k, false) != c.secondHand {
-			t.Errorf("%s: first hand %v, second hand %v", c.name, s.owns(k, true), s.owns(k, false))
+			t.Errorf("%s: owns() = %v for a direct key and %v for a relayed key", c.name, s.owns(k, true), s.owns(k, false))
 		}
 	}
 }
 
-// TestHijackedPeerURLDoesNotAuthenticateKey: who has a member's URL point to itself does not speak for it, not even to a process that starts meanwhile.
+// A member that points another member's URL at itself cannot impersonate that member, even to a
+// process that starts later.
 func TestHijackedPeerURLDoesNotAuthenticateKey(t *testing.T) {
 	s := start(Config{Dir: t.TempDir(), TLS: certificate(t, "192.0.2.3:1")})
 	s.saveAddresses()
 	for _, s := range []*Service{s, New(s.cfg)} {
 		for _, u := range []string{"https://192.0.2.3:2380", "https://192.0.2.2:2380"} {
 			if s.SetPeer(2, []string{u}); s.owns(s.newSigner(2).Key, true) {
-				t.Errorf("with %s its key counts", u)
+				t.Errorf("the attacker's key was accepted with peer URL %s", u)
 			}
 		}
 	}
 }
 
-// certificate is its own authority.
+// certificate returns a self-signed certificate that is also the trusted CA.
 func certificate(t *testing.T, hosts ...string) transport.TLSInfo {
 	info, err := transport.SelfCert(zap.NewNop(), filepath.Join(t.TempDir(), "tls"), hosts, 1)
 	if err != nil {

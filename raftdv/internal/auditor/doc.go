@@ -1,3 +1,4 @@
-// Package auditor runs a member's claims.Auditor in a real process: it makes the key, knows the members' certificates, keeps
-// evidence on disk, and remembers what was found.
+// Package auditor runs an audit.Auditor in a real process. It creates the signing key,
+// authenticates the keys of peers, stores evidence on disk and keeps the findings for status
+// reports.
 package auditor

@@ -7,7 +7,8 @@ import (
 	"github.com/raftdv/dv/internal/audit"
 )
 
-// NewByzantine takes the place of the auditor. It is set before a transport starts.
+// NewByzantine creates the step function that replaces the honest auditor. It must be set before a
+// transport starts.
 var NewByzantine func(*audit.Signer, func(fabric.MemberID) *audit.Signer) func(*audit.Input) audit.Output
 
 func (s *Service) newAuditor(cfg audit.Config) func(*audit.Input) audit.Output {

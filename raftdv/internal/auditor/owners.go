@@ -19,16 +19,17 @@ import (
 	"github.com/raftdv/dv/internal/durable"
 )
 
-// Any member can have another's peer URL point to itself, and would then speak for it. So a key counts only from the address
-// under which its member was first seen, or with a certificate for that.
+// Any member can point another member's peer URL at itself and then impersonate that member. A key
+// is therefore accepted only from the address at which its member was first seen, or with a
+// certificate for that address.
 
 const (
 	addressesFile = "addresses.json"
-	// maxAddresses bounds the members that are remembered. Then former ones are forgotten.
+	// maxAddresses is the number of remembered members above which removed members are forgotten.
 	maxAddresses = 256
 )
 
-// SetPeer takes the URLs of a member; none: it was removed.
+// SetPeer records the peer URLs of a member. An empty list means that the member was removed.
 func (s *Service) SetPeer(id fabric.MemberID, urls []string) {
 	if s == nil {
 		return
@@ -55,14 +56,16 @@ func (s *Service) SetPeer(id fabric.MemberID, urls []string) {
 func (s *Service) owns(k *audit.Key, firstHand bool) bool {
 	s.mu.Lock()
 	firstHand = firstHand && !s.moved[k.Member]
-	r := audit.Roster{Cluster: s.cfg.Owner.Cluster, URLs: maps.Clone(s.firstAddrs)} // former members may have kept their certificates
+	// removed members may still hold their certificates
+	r := audit.Roster{Cluster: s.cfg.Owner.Cluster, URLs: maps.Clone(s.firstAddrs)}
 	for id, now := range s.members {
 		if id != k.Member {
 			r.URLs[id] = slices.Concat(r.URLs[id], now)
 		}
 	}
 	s.mu.Unlock()
-	if firstHand || s.cfg.TLS.TrustedCAFile == "" || s.cfg.TLS.CRLFile != "" { // Verify knows of no revocations
+	// Verify does not check revocation lists
+	if firstHand || s.cfg.TLS.TrustedCAFile == "" || s.cfg.TLS.CRLFile != "" {
 		return firstHand
 	}
 	var err error
@@ -78,7 +81,7 @@ func (s *Service) loadAddresses() map[fabric.MemberID][]string {
 			err = json.Unmarshal(b, &homes)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			s.cfg.Logger.Warn("where members were first seen cannot be read: their present addresses count", zap.String("folder", s.cfg.Dir), zap.Error(err))
+			s.cfg.Logger.Warn("cannot read the members' original addresses; trusting their current addresses", zap.String("dir", s.cfg.Dir), zap.Error(err))
 		}
 	}
 	if homes == nil {
@@ -91,7 +94,7 @@ func (s *Service) saveAddresses() {
 	s.mu.Lock()
 	var b []byte
 	if s.unsaved && s.cfg.Dir != "" && len(s.firstAddrs) > 1 {
-		b, _ = json.Marshal(s.firstAddrs) // numbers and strings
+		b, _ = json.Marshal(s.firstAddrs) // cannot fail for numbers and strings
 		s.unsaved = false
 	}
 	s.mu.Unlock()
@@ -99,11 +102,12 @@ func (s *Service) saveAddresses() {
 		return
 	}
 	if err := s.write(addressesFile, b); err != nil {
-		s.cfg.Logger.Warn("where members were first seen cannot be written", zap.Error(err))
+		s.cfg.Logger.Warn("cannot save the members' original addresses", zap.Error(err))
 	}
 }
 
-// write makes the folder, but not the member's, which somebody may just have removed.
+// write stores a file in the evidence directory. It creates that directory but not its parent, the
+// member directory, which an operator may just have removed.
 func (s *Service) write(name string, b []byte) error {
 	if err := os.Mkdir(s.cfg.Dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err

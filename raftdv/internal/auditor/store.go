@@ -13,14 +13,15 @@ import (
 	"github.com/raftdv/dv/internal/durable"
 )
 
-// maxFiles bounds the evidence on disk. There is one file for each member that was exposed; the oldest goes.
+// maxFiles bounds the number of evidence files, one per exposed member. The oldest file is deleted
+// first.
 const maxFiles = 64
 
-// files are those with evidence, the oldest first.
+// files lists the evidence files, oldest first.
 func (s *Service) files() (files []fs.FileInfo) {
 	entries, err := os.ReadDir(s.cfg.Dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.cfg.Logger.Warn("evidence cannot be listed: make the folder readable", zap.Error(err))
+		s.cfg.Logger.Warn("cannot list evidence files; make the directory readable", zap.Error(err))
 	}
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && filepath.Ext(e.Name()) == audit.Extension {
@@ -31,7 +32,8 @@ func (s *Service) files() (files []fs.FileInfo) {
 	return files
 }
 
-// load reads what earlier processes have found. They knew whose the keys were.
+// load reads the evidence that earlier incarnations stored. They have already authenticated the
+// keys.
 func (s *Service) load() (all []*audit.Evidence) {
 	for _, info := range s.files() {
 		var e *audit.Evidence
@@ -41,7 +43,7 @@ func (s *Service) load() (all []*audit.Evidence) {
 			e, err = audit.ParseEvidence(b)
 		}
 		if err != nil {
-			s.cfg.Logger.Warn("evidence cannot be read, and is ignored: other members may have a copy", zap.String("file", file), zap.Error(err))
+			s.cfg.Logger.Warn("ignoring unreadable evidence file; other members may have a copy", zap.String("file", file), zap.Error(err))
 		} else if e.Key.Cluster == s.cfg.Owner.Cluster {
 			all = append(all, e)
 			s.record(&audit.Report{Member: e.Key.Member.String(), Verdict: audit.Exposed, Text: e.String(), Time: info.ModTime(), File: file})
@@ -50,7 +52,7 @@ func (s *Service) load() (all []*audit.Evidence) {
 	return all
 }
 
-// save returns the file that has e now; "" if there is none.
+// save writes e to disk and returns the path of the file, or "" if nothing was written.
 func (s *Service) save(e *audit.Evidence) string {
 	if e == nil || s.cfg.Dir == "" {
 		return ""
@@ -64,7 +66,7 @@ func (s *Service) save(e *audit.Evidence) string {
 		err = s.write(name, e.Bytes())
 	}
 	if err != nil {
-		s.cfg.Logger.Error("evidence cannot be written: get it from another member", zap.Error(err))
+		s.cfg.Logger.Error("cannot write the evidence file; copy it from another member", zap.Error(err))
 		return ""
 	}
 	return filepath.Join(s.cfg.Dir, name)
