@@ -23,13 +23,13 @@ func BenchmarkRun(b *testing.B) {
 
 func benchmarkRun(b *testing.B, mode election.Mode, members int) {
 	var events, messages int
-	seed, used := uint64(0), processorTime()
+	seed, used := uint64(0), cpuTime()
 	for b.Loop() {
 		seed++
 		r := run(b, Config{Seed: seed, Members: members, Elections: mode})
 		events, messages = events+int(r.Events), messages+r.Messages
 	}
-	s := (processorTime() - used).Seconds()
+	s := (cpuTime() - used).Seconds()
 	b.ReportMetric(float64(events)/s/1e6, "Mevents/cpu-s")
 	b.ReportMetric(float64(messages)/s/1e3, "kmessages/cpu-s")
 	b.ReportMetric(s/float64(seed)*1e3, "cpu-ms/seed")
@@ -55,13 +55,13 @@ func benchmarkElection(b *testing.B, members int) {
 	var virtual, used time.Duration
 	for b.Loop() {
 		l, term := c.leader(), c.checks.rounds.term
-		from, before := c.net.Now(), processorTime()
+		from, before := c.net.Now(), cpuTime()
 		l.kill()
-		l.closed()
+		l.notifyClosed()
 		for c.checks.rounds.term == term {
 			c.net.Step()
 		}
-		virtual, used = virtual+c.net.Now()-from, used+processorTime()-before
+		virtual, used = virtual+c.net.Now()-from, used+cpuTime()-before
 		b.StopTimer()
 		l.start()
 		c.net.Advance(500 * time.Millisecond)
@@ -74,7 +74,7 @@ func benchmarkElection(b *testing.B, members int) {
 	b.ReportMetric(used.Seconds()*1e3/float64(b.N), "cpu-ms/op")
 }
 
-func processorTime() time.Duration {
+func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		panic(err)

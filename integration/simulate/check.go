@@ -14,9 +14,9 @@ import (
 // A Failure is a violation that a run detected.
 type Failure struct {
 	// Check names the invariant or other property that was violated.
-	Check string        `json:"check"`
-	At    time.Duration `json:"at"`
-	What  string        `json:"what"`
+	Check   string        `json:"check"`
+	At      time.Duration `json:"at"`
+	Message string        `json:"message"`
 }
 
 // Names of the checks. The checks of raft's own safety properties share a prefix.
@@ -35,23 +35,23 @@ const (
 
 // checks holds the invariant checkers of a run and forwards events to them.
 type checks struct {
-	c        *cluster
-	ledger   ledger // F1, F2, F3
-	rows     emittedAcks
-	leaders  leaderCheck
-	logs     logCheck
-	commits  commitCheck
-	votes    voteCheck
-	rounds   rounds
-	polls    electionCheck    // E1
-	holds    heldCheck        // E3
-	words    endorsementCheck // E4
-	orders   orderCheck       // B1 to V2
-	early    earlyCheck       // C1 to Q1
-	confirms confirmCheck     // L1
-	once     onceCheck        // X1
-	disks    diskCheck        // D1 to D7
-	queue    int              // queue limit of the ports, in bytes
+	c            *cluster
+	ledger       ledger // F1, F2, F3
+	rows         emittedAcks
+	leaders      leaderCheck
+	logs         logCheck
+	commits      commitCheck
+	votes        voteCheck
+	rounds       rounds
+	elections    electionCheck    // E1
+	holds        heldCheck        // E3
+	endorsements endorsementCheck // E4
+	orders       orderCheck       // B1 to V2
+	early        earlyCheck       // C1 to Q1
+	confirms     confirmCheck     // L1
+	once         onceCheck        // X1
+	disks        diskCheck        // D1 to D7
+	queue        int              // queue limit of the ports, in bytes
 }
 
 func (k *checks) init(c *cluster) {
@@ -69,14 +69,14 @@ func (k *checks) init(c *cluster) {
 	k.votes.cast = map[ballot]uint64{}
 	k.votes.spoken = map[*member]uint64{}
 	k.rounds.init()
-	k.polls.init(c)
-	k.words.words = map[attempt]word{}
+	k.elections.init(c)
+	k.endorsements.seen = map[attempt]endorsement{}
 	k.orders.init(c)
 	k.disks.c = c
 	k.once = onceCheck{}
 	k.early.heard = map[*node]time.Duration{}
 	if c.cfg.Elections != election.Off {
-		k.holds.limit, k.words.window = electionHold, electionWindow
+		k.holds.limit, k.endorsements.window = electionHold, electionWindow
 	}
 }
 
@@ -91,7 +91,7 @@ func (k *checks) role(n *node) {
 	if n.leads {
 		k.leaders.leads(n)
 		k.rounds.elected(n)
-		k.polls.elected(n)
+		k.elections.elected(n)
 		if t := k.c.trial; t != nil {
 			t.elected(n)
 		}
@@ -104,7 +104,7 @@ func (k *checks) stepped(n *node, m *raftpb.Message) {
 	k.disks.stepped(n, m)
 	if m.GetType() == raftpb.MsgVote {
 		k.rounds.stepped(n, m)
-		k.polls.stepped(m)
+		k.elections.stepped(m)
 		if t := k.c.trial; t != nil {
 			t.stepped(m)
 		}
@@ -114,7 +114,7 @@ func (k *checks) stepped(n *node, m *raftpb.Message) {
 // emitted records that raft produced a message.
 func (k *checks) emitted(n *node, m *raftpb.Message) {
 	k.rows.emitted(m)
-	k.polls.emitted(n, m)
+	k.elections.emitted(n, m)
 	if t := k.c.trial; t != nil {
 		t.emitted(n, m)
 	}
@@ -127,7 +127,7 @@ func (k *checks) sent(n *node, m *raftpb.Message) {
 }
 
 // published records that a member published a row.
-func (k *checks) published(n *node, row *fabric.Row) { k.words.published(n, row) }
+func (k *checks) published(n *node, row *fabric.Row) { k.endorsements.published(n, row) }
 
 // fromRow records that a raft message was reconstructed from a row.
 func (k *checks) fromRow(n *node, m *raftpb.Message) { k.rows.made(n, m) }
@@ -171,7 +171,7 @@ func (k *checks) look() {
 // end runs the final checks, after the cluster has become idle.
 func (k *checks) end() {
 	k.ledger.end()
-	k.polls.settled(k.polls.last)
+	k.elections.settled(k.elections.last)
 	k.c.clients.linearizable()
 	k.c.clients.answered()
 	k.c.caughtUp()

@@ -5,7 +5,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 )
 
 const (
@@ -55,7 +55,7 @@ func (n *node) confirm() {
 		return
 	}
 	defer n.settle()
-	if n.eng.Confirm(n.instant(), n.m.clock(), false) != shipped.Confirmed {
+	if n.eng.Confirm(n.instant(), n.m.clock(), false) != engine.Confirmed {
 		return
 	}
 	n.c.report.Confirmations++

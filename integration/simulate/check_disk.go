@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/wire"
 )
 
@@ -22,91 +22,91 @@ type diskCheck struct{ c *cluster }
 
 // restarted is called when m has restarted. If its disk was rolled back, every running member must
 // report the rollback soon (D1).
-func (k *diskCheck) startsAgain(m *member) {
-	b, n := m.back, m.node
+func (k *diskCheck) restarted(m *member) {
+	b, n := m.rollback, m.node
 	if b == nil {
 		return
 	}
-	clear(m.named)
-	start := m.disk.spot()
-	k.c.net.After(spared-time.Millisecond, func() {
+	clear(m.reportedBy)
+	start := m.disk.position()
+	k.c.net.After(recoveryGrace-time.Millisecond, func() {
 		if m.node != n || m.dead {
 			return
 		}
 		// An earlier incarnation recovered by receiving an entry from a later leader, and exited
 		// before its rollback query reached any peer.
-		if len(m.named) == 0 && start.LastTerm > b.had.Term {
-			k.c.trace("%s had %v and recovered to %v before any peer detected the rollback", m.id, b.had, start)
-			m.back = nil
+		if len(m.reportedBy) == 0 && start.LastTerm > b.previous.Term {
+			k.c.trace("%s had %v and recovered to %v before any peer detected the rollback", m.id, b.previous, start)
+			m.rollback = nil
 			return
 		}
 		for _, o := range k.c.members {
-			if !o.dead && o.paused == 0 && o.up <= k.c.net.Now()-spared/2 && !m.named[o] {
-				k.c.fail(checkD1, "%s was rolled back from %v, but %s did not report it", m.id, b.had, o.id)
+			if !o.dead && o.paused == 0 && o.up <= k.c.net.Now()-recoveryGrace/2 && !m.reportedBy[o] {
+				k.c.fail(checkD1, "%s was rolled back from %v, but %s did not report it", m.id, b.previous, o.id)
 			}
 		}
 	})
 }
 
 // event checks a rollback event that n reported.
-func (k *diskCheck) happened(n *node, e *shipped.RollbackEvent) {
+func (k *diskCheck) event(n *node, e *engine.RollbackEvent) {
 	m := k.c.member(e.Member)
-	b := m.back
+	b := m.rollback
 	k.c.trace("%s reports a rollback event: %+v", n.m.id, *e)
 	switch {
-	case e.Kind == shipped.RollbackDetected && m.lost == nil:
+	case e.Kind == engine.RollbackDetected && m.lost == nil:
 		k.c.fail(checkD1, "%s falsely reports that %s was rolled back from %v to %v", n.m.id, e.Member, e.Previous, e.Current)
-	case e.Kind == shipped.RollbackDetected:
-		m.named[n.m] = true
+	case e.Kind == engine.RollbackDetected:
+		m.reportedBy[n.m] = true
 	case b == nil:
-	case e.Kind == shipped.RollbackRecovered && m == n.m:
+	case e.Kind == engine.RollbackRecovered && m == n.m:
 		took := k.c.net.Now() - b.at
-		k.c.report.Mended++
-		k.c.report.MendTime += took
-		k.c.report.MostMendTime = max(k.c.report.MostMendTime, took)
-		m.back = nil
-	case e.Kind == shipped.RollbackHandover:
-		k.handover(n, e)
+		k.c.report.Recovered++
+		k.c.report.RecoveryTime += took
+		k.c.report.MaxRecoveryTime = max(k.c.report.MaxRecoveryTime, took)
+		m.rollback = nil
+	case e.Kind == engine.RollbackHandover:
+		k.leaderTransfer(n, e)
 	}
 }
 
 // leaderTransfer checks D7: leadership transfers are rate-limited, and never target a member that
 // was rolled back or is still querying its peers.
-func (k *diskCheck) handover(n *node, e *shipped.RollbackEvent) {
-	k.c.report.Handovers++
-	b, now, next := k.c.member(e.Member).back, k.c.net.Now(), k.c.member(e.Other)
-	if next.back != nil {
+func (k *diskCheck) leaderTransfer(n *node, e *engine.RollbackEvent) {
+	k.c.report.LeaderTransfers++
+	b, now, next := k.c.member(e.Member).rollback, k.c.net.Now(), k.c.member(e.Other)
+	if next.rollback != nil {
 		k.c.fail(checkD7, "%s transfers leadership to %s, whose disk was rolled back", n.m.id, next.id)
 	}
-	if s, ok := next.node.eng.RollbackState(next.id); ok && s.Querying && next.node.m.up < now-spared {
+	if s, ok := next.node.eng.RollbackState(next.id); ok && s.Querying && next.node.m.up < now-recoveryGrace {
 		k.c.fail(checkD7, "%s transfers leadership to %s, which is still querying its peers for a rollback", n.m.id, next.id)
 	}
-	if b.handed != 0 && now-b.handed < spared {
-		k.c.fail(checkD7, "leadership was transferred twice to recover %s, within %v", e.Member, now-b.handed)
+	if b.transferredAt != 0 && now-b.transferredAt < recoveryGrace {
+		k.c.fail(checkD7, "leadership was transferred twice to recover %s, within %v", e.Member, now-b.transferredAt)
 	}
-	b.handed = now
+	b.transferredAt = now
 }
 
 // sent checks D2 for an outgoing message. A rolled-back member must not vote or acknowledge in a
 // term that it lost, and may vote in later terms only after it has received rows from all other
 // voters.
 func (k *diskCheck) sent(n *node, m *raftpb.Message) {
-	b := n.m.back
+	b := n.m.rollback
 	if b == nil {
 		return
 	}
 	votes := m.GetType() == raftpb.MsgVote || m.GetType() == raftpb.MsgVoteResp && !m.GetReject()
 	for _, id := range n.conf.GetVoters() {
 		if _, heard := n.heardOf[fabric.MemberID(id)]; votes && !heard && id != uint64(n.m.id) {
-			k.c.fail(checkD2, "%s had %v, was rolled back, and votes in term %d without a row from %x", n.m.id, b.had, m.GetTerm(), id)
+			k.c.fail(checkD2, "%s had %v, was rolled back, and votes in term %d without a row from %x", n.m.id, b.previous, m.GetTerm(), id)
 		}
 	}
-	if m.GetTerm() > b.had.Term {
+	if m.GetTerm() > b.previous.Term {
 		return
 	}
 	switch m.GetType() {
 	case raftpb.MsgAppResp, raftpb.MsgHeartbeatResp, raftpb.MsgVote, raftpb.MsgVoteResp:
-		k.c.fail(checkD2, "%s had %v, was rolled back, and sends %v in term %d", n.m.id, b.had, m.GetType(), m.GetTerm())
+		k.c.fail(checkD2, "%s had %v, was rolled back, and sends %v in term %d", n.m.id, b.previous, m.GetType(), m.GetTerm())
 	}
 }
 

@@ -32,7 +32,7 @@ var harmless = []string{"crash", "crash-leader", "power-loss", "transfer", "fail
 
 // An electionRecord describes one election, from its first event until a leader is elected,
 // including vote requests that arrive later. It covers the terms in (after, led].
-type poll struct {
+type electionRecord struct {
 	after, led uint64
 	begun      time.Duration // -1 if not yet begun
 	seen       time.Duration // time of the last event
@@ -46,52 +46,52 @@ type poll struct {
 
 // electionCheck checks E1.
 type electionCheck struct {
-	c         *cluster
-	asked     map[ballot]bool
-	now, last *poll          // current or next election, and the previous one
-	wrong     map[string]int // conditions that currently violate the assumption
-	wrongTill time.Duration
-	why       string // reason for violatedUntil
+	c             *cluster
+	asked         map[ballot]bool
+	now, last     *electionRecord // current or next election, and the previous one
+	violations    map[string]int  // conditions that currently violate the assumption
+	violatedUntil time.Duration
+	why           string // reason for violatedUntil
 }
 
 func (k *electionCheck) init(c *cluster) {
 	k.c = c
-	k.asked, k.wrong = map[ballot]bool{}, map[string]int{}
-	k.now = &poll{begun: -1, after: firstTerm}
+	k.asked, k.violations = map[ballot]bool{}, map[string]int{}
+	k.now = &electionRecord{begun: -1, after: firstTerm}
 }
 
 // violate marks the assumption as violated until restore is called with the same reason.
-func (k *electionCheck) breaks(why string) { k.wrong[why]++ }
+func (k *electionCheck) violate(why string) { k.violations[why]++ }
 
-func (k *electionCheck) mends(why string, aftermath time.Duration) {
-	if k.wrong[why]--; k.wrong[why] == 0 {
-		delete(k.wrong, why)
+func (k *electionCheck) restore(why string, aftermath time.Duration) {
+	if k.violations[why]--; k.violations[why] == 0 {
+		delete(k.violations, why)
 	}
-	k.unmet(why, k.c.net.Now()+aftermath)
+	k.violateUntil(why, k.c.net.Now()+aftermath)
 }
 
 // faultBegins records the start of a fault.
-func (k *electionCheck) begins(kind string) {
+func (k *electionCheck) faultBegins(kind string) {
 	if !slices.Contains(harmless, kind) {
-		k.breaks(kind)
+		k.violate(kind)
 	}
 }
 
-func (k *electionCheck) ends(kind string) {
+func (k *electionCheck) faultEnds(kind string) {
 	if !slices.Contains(harmless, kind) {
-		k.mends(kind, aftermath)
+		k.restore(kind, aftermath)
 	}
 }
 
 // violateUntil marks the assumption as violated until the given time.
-func (k *electionCheck) unmet(why string, until time.Duration) {
-	if until > k.wrongTill {
-		k.wrongTill, k.why = until, why
+func (k *electionCheck) violateUntil(why string, until time.Duration) {
+	if until > k.violatedUntil {
+		k.violatedUntil, k.why = until, why
 	}
 }
 
 // touch opens an election or keeps the current one open.
-func (k *electionCheck) sign() *poll {
+func (k *electionCheck) touch() *electionRecord {
 	p, now := k.now, k.c.net.Now()
 	if p.begun < 0 || p.rounds == 0 && now > p.seen+abandoned {
 		p.begun, p.nominees = now, nil
@@ -100,7 +100,7 @@ func (k *electionCheck) sign() *poll {
 	return p
 }
 
-func (p *poll) nominee(m *member) {
+func (p *electionRecord) nominee(m *member) {
 	if m != nil && !slices.Contains(p.nominees, m) {
 		p.nominees = append(p.nominees, m)
 	}
@@ -109,7 +109,7 @@ func (p *poll) nominee(m *member) {
 // emitted records that raft produced a message.
 func (k *electionCheck) emitted(n *node, m *raftpb.Message) {
 	if isVote(m) && m.GetTerm() > k.now.after {
-		p := k.sign()
+		p := k.touch()
 		if m.GetType() == raftpb.MsgVote {
 			p.nominee(n.m)
 		}
@@ -130,7 +130,7 @@ func (k *electionCheck) stepped(m *raftpb.Message) {
 	k.asked[at] = true
 	switch {
 	case at.term > k.now.after:
-		p := k.sign()
+		p := k.touch()
 		p.rounds++
 	case k.last != nil && at.term > k.last.after:
 		k.last.rounds++
@@ -142,14 +142,14 @@ func (k *electionCheck) stepped(m *raftpb.Message) {
 func (k *electionCheck) event(e *election.Event) {
 	switch e.Kind {
 	case election.EventStarted:
-		k.sign()
+		k.touch()
 	case election.EventEndorsed:
 		if e.Term >= k.now.after {
-			k.sign().nominee(k.c.member(e.Member))
+			k.touch().nominee(k.c.member(e.Member))
 		}
 	case election.EventAbstained:
 		if e.Reason == "majority unknown" {
-			k.unmet("positions unknown", k.c.net.Now())
+			k.violateUntil("positions unknown", k.c.net.Now())
 		}
 	}
 }
@@ -169,31 +169,31 @@ func (k *electionCheck) elected(n *node) {
 			p.failed++
 		}
 	}
-	if p.outside = k.broken(p.begun); p.outside == "" && p.failed > 2 {
+	if p.outside = k.violation(p.begun); p.outside == "" && p.failed > 2 {
 		p.outside = "three nominees failed"
 	}
 	k.settled(k.last)
-	k.last, k.now = p, &poll{begun: -1, after: n.term}
+	k.last, k.now = p, &electionRecord{begun: -1, after: n.term}
 	k.judge(p)
 }
 
 // violation returns why the assumption did not hold at some time since begun, or "" if it held
 // throughout.
-func (k *electionCheck) broken(begun time.Duration) string {
+func (k *electionCheck) violation(begun time.Duration) string {
 	switch {
-	case len(k.wrong) == 1:
-		for why := range k.wrong {
+	case len(k.violations) == 1:
+		for why := range k.violations {
 			return why
 		}
-	case len(k.wrong) > 1:
+	case len(k.violations) > 1:
 		return "several faults"
-	case k.wrongTill >= begun && k.wrongTill > 0:
+	case k.violatedUntil >= begun && k.violatedUntil > 0:
 		return k.why
 	}
 	return ""
 }
 
-func (k *electionCheck) judge(p *poll) {
+func (k *electionCheck) judge(p *electionRecord) {
 	if k.c.cfg.Elections != election.On || p.outside != "" || p.rounds <= 1+p.failed || p.reported {
 		return
 	}
@@ -202,7 +202,7 @@ func (k *electionCheck) judge(p *poll) {
 }
 
 // settled adds an election to the report once no more of its messages can arrive.
-func (k *electionCheck) settled(p *poll) {
+func (k *electionCheck) settled(p *electionRecord) {
 	if p == nil {
 		return
 	}
@@ -218,14 +218,14 @@ func (k *electionCheck) settled(p *poll) {
 
 // checkMajority updates the assumption that a majority of the voters is alive. It must be called
 // whenever that may have changed.
-func (k *electionCheck) alive() {
+func (k *electionCheck) checkMajority() {
 	const why = "no majority alive"
-	dead := !k.c.majorityLives()
+	dead := !k.c.majorityAlive()
 	switch {
-	case dead && k.wrong[why] == 0:
-		k.breaks(why)
-	case !dead && k.wrong[why] > 0:
-		k.mends(why, restartTime)
+	case dead && k.violations[why] == 0:
+		k.violate(why)
+	case !dead && k.violations[why] > 0:
+		k.restore(why, restartTime)
 	}
 }
 
@@ -233,7 +233,7 @@ func (k *electionCheck) alive() {
 const restartTime = 20 * time.Millisecond
 
 // majorityAlive reports whether a majority of the voters in the newest configuration is alive.
-func (c *cluster) majorityLives() bool {
+func (c *cluster) majorityAlive() bool {
 	var newest *node
 	for _, m := range c.members {
 		if n := m.node; n != nil && (newest == nil || n.applied > newest.applied) {

@@ -20,7 +20,7 @@ const (
 // endorsementCheck checks E4 on the rows that members publish.
 type endorsementCheck struct {
 	window time.Duration // how long attempts of a previous incarnation may remain active
-	words  map[attempt]word
+	seen   map[attempt]endorsement
 }
 
 type attempt struct {
@@ -31,7 +31,7 @@ type attempt struct {
 
 // An endorsement is a member's nominee in one attempt, with the local time of its first
 // publication.
-type word struct {
+type endorsement struct {
 	nominee fabric.MemberID
 	inc     uint64
 	at      time.Duration
@@ -43,17 +43,17 @@ func (k *endorsementCheck) published(n *node, row *fabric.Row) {
 		return
 	}
 	le := binary.LittleEndian
-	is := word{fabric.MemberID(le.Uint64(s.Value[endorsedNominee:])), n.inc, n.m.clock()}
+	is := endorsement{fabric.MemberID(le.Uint64(s.Value[endorsedNominee:])), n.inc, n.m.clock()}
 	if is.nominee == 0 {
 		return
 	}
 	at := attempt{n.m, le.Uint64(s.Value[endorsedTerm:]), le.Uint32(s.Value[endorsedAttempt:])}
-	was, said := k.words[at]
+	was, said := k.seen[at]
 	if said && was.nominee != is.nominee && (was.inc == is.inc || is.at < was.at+k.window) {
 		n.c.fail("E4", "%s endorses %s in attempt %d of term %d, %v after endorsing %s", n.m.id, is.nominee, at.number, at.term, is.at-was.at, was.nominee)
 	}
 	if !said || was.inc != is.inc {
 		n.c.report.Endorsements++
-		k.words[at] = is
+		k.seen[at] = is
 	}
 }

@@ -39,7 +39,7 @@ func (k *earlyCheck) stepped(n *node, m *raftpb.Message) {
 			k.heard[n] = n.m.clock()
 			return
 		}
-		n.c.report.Early++
+		n.c.report.EarlyCommits++
 		if silent := n.m.clock() - k.heard[n]; silent > electionTicks*raftTick/4 {
 			n.c.fail(checkC3, "%s synthesizes a heartbeat from leader %x, which has been silent for %v", n.m.id, m.GetFrom(), silent)
 		}
@@ -70,15 +70,15 @@ func (k *earlyCheck) committed(n *node, m *raftpb.Message) {
 
 // read checks that a get reflects all puts that were acknowledged before it began.
 func (k *earlyCheck) read(n *node, r *read) {
-	if !n.c.cfg.OneRoundTrip {
+	if !n.c.cfg.EarlyCommit {
 		return // the linearizability check covers plain raft reads
 	}
 	check := checkC4
 	if r.tries == 0 {
 		check = checkQ1
-		n.c.report.ByMajority++
+		n.c.report.QuorumReads++
 	}
-	if n.applied < r.call.covers {
-		n.c.fail(check, "%s serves a get at index %d, but the put at index %d was acknowledged before the get began", n.m.id, n.applied, r.call.covers)
+	if n.applied < r.call.minIndex {
+		n.c.fail(check, "%s serves a get at index %d, but the put at index %d was acknowledged before the get began", n.m.id, n.applied, r.call.minIndex)
 	}
 }

@@ -22,7 +22,7 @@ func (l *ledger) delivered(n *node, from fabric.MemberID, f *fabric.Frame) {
 	case p.lane != f.Lane || p.digest != sum(f.Patch, f.Body):
 		l.c.fail("F1", "%s receives an altered copy of frame %d from %s", n.m.id, f.Stream, from)
 	}
-	b := &l.book(p.from, n.m)[p.lane]
+	b := &l.lanesOf(p.from, n.m)[p.lane]
 	l.session(b, n, p.fromInc, f.Link)
 	if p.fromInc < b.inFrom {
 		l.c.fail("F1", "%s receives frame %d from incarnation %d of %s after a frame from incarnation %d", n.m.id, f.Stream, p.fromInc, from, b.inFrom)
@@ -31,7 +31,7 @@ func (l *ledger) delivered(n *node, from fabric.MemberID, f *fabric.Frame) {
 		l.c.fail("F1", "%s expects sequence %d from %s in lane %v but receives %d, which was sent as %d", n.m.id, b.expected, from, p.lane, f.Link, p.seq)
 	}
 	if l.c.net.Now()-p.at > slowFrame && p.lane != fabric.LaneBulk {
-		l.c.checks.polls.unmet("slow frame", l.c.net.Now())
+		l.c.checks.elections.violateUntil("slow frame", l.c.net.Now())
 	}
 	b.expected = f.Link + 1
 	p.delivered = true
@@ -43,7 +43,7 @@ func (l *ledger) delivered(n *node, from fabric.MemberID, f *fabric.Frame) {
 // session starts a new session if either side has a new incarnation. A gap does not identify its
 // incarnation, so if the frame after a gap belongs to another incarnation, that frame starts the
 // session.
-func (l *ledger) session(b *laneBook, n *node, fromInc, link uint64) {
+func (l *ledger) session(b *laneState, n *node, fromInc, link uint64) {
 	switch {
 	case b.inTo != n.inc || b.inFrom != 0 && fromInc > b.inFrom || b.inFrom == 0 && link == 1:
 		b.inFrom, b.inTo, b.expected = fromInc, n.inc, 1
@@ -53,7 +53,7 @@ func (l *ledger) session(b *laneBook, n *node, fromInc, link uint64) {
 }
 
 func (l *ledger) gap(n *node, from fabric.MemberID, gap fabric.Gap) {
-	b := &l.book(l.c.member(from), n.m)[gap.Lane]
+	b := &l.lanesOf(l.c.member(from), n.m)[gap.Lane]
 	if gap.First == 1 && b.expected != 1 || b.inTo != n.inc { // the next frame identifies the incarnation
 		b.inFrom, b.inTo, b.expected = 0, n.inc, 1
 	}

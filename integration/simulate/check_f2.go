@@ -25,7 +25,7 @@ func (l *ledger) resolved(n *node, r *fabric.Resolution) {
 	case l.overdue(p):
 		l.c.fail("F2", "ticket %d of %s to %s resolves %v after it was sent", r.Ticket, n.m.id, r.To, l.c.net.Now()-p.at)
 	}
-	b := &l.book(p.from, p.to)[p.lane]
+	b := &l.lanesOf(p.from, p.to)[p.lane]
 	p.fate = lost
 	if b.fromInc == p.fromInc && b.toInc == p.toInc {
 		b.openBytes -= int(p.weight)
@@ -42,22 +42,22 @@ func (l *ledger) resolved(n *node, r *fabric.Resolution) {
 
 // overdue reports whether the ticket of p should have resolved. The deadline is extended while the
 // lane makes progress and while the sender is not running.
-func (l *ledger) overdue(p *parcel) bool {
-	moved := l.book(p.from, p.to)[p.lane].moved
+func (l *ledger) overdue(p *sentFrame) bool {
+	moved := l.lanesOf(p.from, p.to)[p.lane].moved
 	return l.c.net.Now() > fabric.ExpiryTime(max(p.at, p.from.up), moved, ticketTimeout)+resolveSlack
 }
 
 // running reports whether the incarnation that sent p is alive and not paused.
-func (p *parcel) running() bool {
+func (p *sentFrame) running() bool {
 	return !p.from.dead && p.from.paused == 0 && p.from.node.inc == p.fromInc
 }
 
 func (l *ledger) look() {
-	for l.oldest < len(l.parcels) && l.parcels[l.oldest].fate != open {
+	for l.oldest < len(l.frames) && l.frames[l.oldest].fate != open {
 		l.oldest++
 	}
-	for i := l.oldest; i < len(l.parcels); i++ {
-		p := &l.parcels[i]
+	for i := l.oldest; i < len(l.frames); i++ {
+		p := &l.frames[i]
 		if l.c.net.Now()-p.at < ticketTimeout {
 			return
 		}
@@ -73,8 +73,8 @@ func (l *ledger) look() {
 // undelivered frames.
 func (l *ledger) end() {
 	l.look()
-	for i := range l.parcels {
-		p := &l.parcels[i]
+	for i := range l.frames {
+		p := &l.frames[i]
 		there := !p.to.dead && p.to.node.inc == p.toInc && p.to.paused == 0 && p.from.node.inc == p.fromInc
 		if p.fate == acked && !p.delivered && there {
 			l.c.fail("F2", "a frame from %s to %s, sent at %v, was acked and never delivered", p.from.id, p.to.id, p.at)

@@ -5,14 +5,14 @@ package simulate
 // acknowledged but undelivered bytes at the receiver. The receiver may hold one more frame to fill
 // a gap.
 
-func (l *ledger) bounded(p *parcel, b *laneBook) {
+func (l *ledger) bounded(p *sentFrame, b *laneState) {
 	if limit := l.c.checks.queue; b.openBytes > limit {
 		l.c.fail("F3", "%s has %d bytes in flight to %s in %v, the bound is %d", p.from.id, b.openBytes, p.to.id, p.lane, limit)
 	}
-	l.c.report.MostQueued = max(l.c.report.MostQueued, b.openBytes)
+	l.c.report.MaxQueued = max(l.c.report.MaxQueued, b.openBytes)
 }
 
-func (l *ledger) held(p *parcel, b *laneBook) {
+func (l *ledger) held(p *sentFrame, b *laneState) {
 	if limit := l.c.checks.queue + maxFrame + frameOverhead; b.ackedBytes > limit {
 		l.c.fail("F3", "%s holds %d undelivered bytes from %s in lane %v, the bound is %d", p.to.id, b.ackedBytes, p.from.id, p.lane, limit)
 	}

@@ -12,7 +12,7 @@ func (c *cluster) caughtUp() {
 		return
 	}
 	for _, m := range c.members {
-		if m.gone || m.dead || m.paused > 0 || !isVoter(leader.node.conf, uint64(m.id)) {
+		if m.removed || m.dead || m.paused > 0 || !isVoter(leader.node.conf, uint64(m.id)) {
 			continue
 		}
 		if n := m.node; n.applied != leader.node.applied || n.state != leader.node.state {
@@ -29,7 +29,7 @@ func (cs *clients) answered() {
 	}
 	last := cs.c.net.Now() - settle
 	for _, c := range cs.calls {
-		if !c.put && !c.never && c.end == 0 && cs.c.cfg.OneRoundTrip && c.at > last-calm/2 && c.at < last-callTimeout {
+		if !c.put && !c.rejected && c.end == 0 && cs.c.cfg.EarlyCommit && c.at > last-calm/2 && c.at < last-callTimeout {
 			cs.c.fail(checkLive, "a get that began at %v received no response", c.at)
 		}
 	}

@@ -33,13 +33,13 @@ type orderCheck struct {
 	between map[[2]barrier.ViewID]betweenRecord
 	// taken holds the number of frames that each incarnation has received from each member in a
 	// view.
-	taken map[lifeView][]uint64
+	taken map[incarnationView][]uint64
 	// floors lists all views that had a member, sorted by view number.
-	floors []floored
+	floors []viewFloor
 }
 
 // A viewFloor is the floor of a view and the highest barrier that any member passed in that view.
-type floored struct {
+type viewFloor struct {
 	viewNumber
 	floor, passed fabric.Timestamp
 }
@@ -58,12 +58,12 @@ type agreedKey struct {
 }
 
 type agreedRecord struct {
-	class fabric.Class
-	body  []byte // header followed by the payload
-	stamp fabric.Timestamp
+	class     fabric.Class
+	body      []byte // header followed by the payload
+	timestamp fabric.Timestamp
 }
 
-type lifeView struct {
+type incarnationView struct {
 	life barrier.Instance
 	view barrier.ViewID
 }
@@ -90,11 +90,11 @@ type orderRecord struct {
 }
 
 func (k *orderCheck) init(c *cluster) {
-	*k = orderCheck{c: c, frames: map[agreedKey]agreedRecord{}, views: map[viewNumber]barrier.ViewID{}, between: map[[2]barrier.ViewID]betweenRecord{}, taken: map[lifeView][]uint64{}}
+	*k = orderCheck{c: c, frames: map[agreedKey]agreedRecord{}, views: map[viewNumber]barrier.ViewID{}, between: map[[2]barrier.ViewID]betweenRecord{}, taken: map[incarnationView][]uint64{}}
 }
 
 // sent records an ordered frame that n sends.
-func (k *orderCheck) stamped(n *node, s *ordered.Send) {
+func (k *orderCheck) sent(n *node, s *ordered.Send) {
 	if len(s.Body) == 0 || s.Body[0] != 0 { // forwarded for another member, or not an ordered frame
 		return
 	}
@@ -137,7 +137,7 @@ func (k *orderCheck) acted(n *node) {
 	}
 	for i, life := range v.Members {
 		for seq := r.received[i] + 1; seq <= b.Received(i); seq++ {
-			if s := k.frames[agreedKey{life, r.view, seq}].stamp; !s.IsZero() && !passed.Before(s) {
+			if s := k.frames[agreedKey{life, r.view, seq}].timestamp; !s.IsZero() && !passed.Before(s) {
 				k.c.fail(checkB2, "%s accepts frame %d from %s with timestamp %v after its barrier passed %v", b.Self(), seq, life, s, passed)
 			}
 		}
@@ -146,7 +146,7 @@ func (k *orderCheck) acted(n *node) {
 		}
 	}
 	if moved {
-		k.taken[lifeView{b.Self(), r.view}] = slices.Clone(r.received)
+		k.taken[incarnationView{b.Self(), r.view}] = slices.Clone(r.received)
 	}
 }
 
@@ -154,12 +154,12 @@ func (k *orderCheck) acted(n *node) {
 // The floor of a view must not be below any barrier that was passed in an earlier view.
 func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.Timestamp) {
 	number := viewNumber{v.Origin, v.Number}
-	at, known := slices.BinarySearchFunc(k.floors, number, func(f floored, v viewNumber) int { return f.compare(v) })
+	at, known := slices.BinarySearchFunc(k.floors, number, func(f viewFloor, v viewNumber) int { return f.compare(v) })
 	if known && !k.floors[at].passed.Before(now) {
 		return
 	}
 	if !known {
-		k.floors = slices.Insert(k.floors, at, floored{viewNumber: number, floor: v.Floor})
+		k.floors = slices.Insert(k.floors, at, viewFloor{viewNumber: number, floor: v.Floor})
 	}
 	k.floors[at].passed = now
 	for i, f := range k.floors {
@@ -172,8 +172,8 @@ func (k *orderCheck) passes(life barrier.Instance, v *barrier.View, now fabric.T
 }
 
 // event checks a delivery or a view installation.
-func (k *orderCheck) happened(n *node, e *ordered.Event) {
-	if h := k.c.cfg.hooks.told; h != nil && !h(n, e) {
+func (k *orderCheck) event(n *node, e *ordered.Event) {
+	if h := k.c.cfg.hooks.orderEvent; h != nil && !h(n, e) {
 		return
 	}
 	if e.View != nil {
@@ -214,7 +214,7 @@ func (k *orderCheck) safe(n *node, e *ordered.Event) {
 	r := &n.seen
 	of := slices.Index(r.members, e.From)
 	for _, life := range r.members {
-		if got := k.taken[lifeView{life, r.view}]; of < 0 || of >= len(got) || got[of] < e.Seq {
+		if got := k.taken[incarnationView{life, r.view}]; of < 0 || of >= len(got) || got[of] < e.Seq {
 			k.c.fail(checkO3, "%s delivers frame %d from %s as safe in %v, but %s has not received it", n.m.id, e.Seq, e.From, r.view, life)
 		}
 	}
@@ -250,12 +250,12 @@ func (k *orderCheck) settled() {
 	if leader == nil || leader.node.eng.Endpoint() == nil {
 		return // the liveness check reports a missing leader
 	}
-	if r := &k.c.report; r.Disks > 0 && (k.c.cfg.Members < 3 || r.Faults["membership"] > 0) {
+	if r := &k.c.report; r.Rollbacks > 0 && (k.c.cfg.Members < 3 || r.Faults["membership"] > 0) {
 		return // a rolled-back member and a removed member may form a majority
 	}
 	want, _ := leader.node.eng.Endpoint().Barrier().View()
 	for _, m := range k.c.members {
-		if m.gone || m.dead || m.paused > 0 || !isVoter(leader.node.conf, uint64(m.id)) {
+		if m.removed || m.dead || m.paused > 0 || !isVoter(leader.node.conf, uint64(m.id)) {
 			continue
 		}
 		n := m.node
@@ -264,7 +264,7 @@ func (k *orderCheck) settled() {
 			continue
 		}
 		b := n.eng.Endpoint().Barrier()
-		if v, member := b.View(); !member || !b.CanSend() || v.ID() != want.ID() || k.c.cfg.hooks.told != nil && n.seen.view != want.ID() {
+		if v, member := b.View(); !member || !b.CanSend() || v.ID() != want.ID() || k.c.cfg.hooks.orderEvent != nil && n.seen.view != want.ID() {
 			k.c.fail(checkV2, "%s ends in %v (member: %v, can send: %v), but leader %s is in %v", m.id, v.ID(), member, b.CanSend(), leader.id, want.ID())
 		}
 	}

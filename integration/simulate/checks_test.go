@@ -13,7 +13,7 @@ import (
 
 // idleCluster returns a three-member cluster that has had no election, for tests that call the
 // checkers directly.
-func bench(t *testing.T) (c *cluster, a, b *node) {
+func idleCluster(t *testing.T) (c *cluster, a, b *node) {
 	t.Helper()
 	t.Cleanup(seedEntropy(stream(1, streamRaft)))
 	c, err := newCluster(Config{Seed: 1})
@@ -40,7 +40,7 @@ func resolution(b *node, f fabric.Frame, err error) *fabric.Resolution {
 }
 
 // Each violation of F1 to F3 must be reported under the name of its invariant.
-func TestLedgerSeesBreaches(t *testing.T) {
+func TestLedgerReportsViolations(t *testing.T) {
 	const lane = fabric.LaneAppend
 	for _, tc := range []struct {
 		name, want string
@@ -152,10 +152,10 @@ func TestLedgerSeesBreaches(t *testing.T) {
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			c, a, b := bench(t)
-			c.streams, c.checks.ledger.start, c.checks.ledger.parcels = 0, []int{0, 0}, nil
-			for i := range c.checks.ledger.book(a.m, b.m) {
-				book := &c.checks.ledger.book(a.m, b.m)[i]
+			c, a, b := idleCluster(t)
+			c.streams, c.checks.ledger.start, c.checks.ledger.frames = 0, []int{0, 0}, nil
+			for i := range c.checks.ledger.lanesOf(a.m, b.m) {
+				book := &c.checks.ledger.lanesOf(a.m, b.m)[i]
 				book.accepted, book.moved = 0, -time.Hour
 			}
 			tc.breach(c, &c.checks.ledger, a, b)
@@ -167,7 +167,7 @@ func TestLedgerSeesBreaches(t *testing.T) {
 func mustFail(t *testing.T, c *cluster, want string) {
 	t.Helper()
 	for _, f := range c.report.Failures {
-		if strings.Contains(f.Check+": "+f.What, want) {
+		if strings.Contains(f.Check+": "+f.Message, want) {
 			return
 		}
 	}
@@ -176,9 +176,9 @@ func mustFail(t *testing.T, c *cluster, want string) {
 
 // The ledger must accept a frame that arrives after being reported lost, a new session after a
 // restart, and a gap in either session.
-func TestLedgerTakesWhatIsAllowed(t *testing.T) {
+func TestLedgerAcceptsValidBehavior(t *testing.T) {
 	const lane = fabric.LaneControl
-	c, a, b := bench(t)
+	c, a, b := idleCluster(t)
 	l := &c.checks.ledger
 	first, second, third := sent(c, a, b, lane), sent(c, a, b, lane), sent(c, a, b, lane)
 	l.delivered(b, 1, &first)
@@ -219,7 +219,7 @@ func message(typ raftpb.MessageType, from, to, term uint64) *raftpb.Message {
 }
 
 // The checks for raft safety, D2 and R1 must report violations in hand-written event sequences.
-func TestRaftChecksSeeBreaches(t *testing.T) {
+func TestRaftChecksReportViolations(t *testing.T) {
 	grant := func(to, term uint64) *raftpb.Message { return message(raftpb.MsgVoteResp, 1, to, term) }
 	for _, tc := range []struct {
 		name, want string
@@ -258,13 +258,13 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 		{"response in a lost term that a peer has seen", checkD2 + ": 1 had", func(c *cluster, a, b *node) {
 			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
 			c.checks.disks.stepped(b, message(raftpb.MsgVote, 1, 2, 4))
-			c.forgets(a.m, wire.LogPosition{Term: 1})
+			c.recordRollback(a.m, wire.LogPosition{Term: 1})
 			c.checks.disks.sent(a, message(raftpb.MsgAppResp, 1, 2, 4))
 		}},
 		{"response in a lost term that is on a dead member's disk", checkD2 + ": 1 had", func(c *cluster, a, b *node) {
 			a.m.disk.hard = &raftpb.HardState{Term: new(uint64(6))}
 			b.m.dead, b.m.disk.hard = true, &raftpb.HardState{Term: new(uint64(4))}
-			c.forgets(a.m, wire.LogPosition{Term: 1})
+			c.recordRollback(a.m, wire.LogPosition{Term: 1})
 			c.checks.disks.sent(a, message(raftpb.MsgAppResp, 1, 3, 4))
 		}},
 		{"restart in a lower term", checkVotes + ": 1 restarts in term 1 after sending messages in term 9", func(c *cluster, a, _ *node) {
@@ -341,7 +341,7 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			c, a, b := bench(t)
+			c, a, b := idleCluster(t)
 			tc.breach(c, a, b)
 			mustFail(t, c, tc.want)
 		})
@@ -350,8 +350,8 @@ func TestRaftChecksSeeBreaches(t *testing.T) {
 
 // The checks must accept a repeated vote, votes in different terms, equal entries and duplicate
 // acks.
-func TestRaftChecksTakeWhatIsAllowed(t *testing.T) {
-	c, a, b := bench(t)
+func TestRaftChecksAcceptValidBehavior(t *testing.T) {
+	c, a, b := idleCluster(t)
 	for range 2 {
 		c.checks.votes.sent(a, message(raftpb.MsgVoteResp, 1, 2, 4))
 	}
@@ -385,8 +385,8 @@ func TestRaftChecksTakeWhatIsAllowed(t *testing.T) {
 
 // A round is a distinct (term, candidate) whose vote request was delivered. An election is counted
 // once per term with a leader.
-func TestRounds(t *testing.T) {
-	c, a, b := bench(t)
+func TestRoundsAndElectionsAreCounted(t *testing.T) {
+	c, a, b := idleCluster(t)
 	ask := func(n *node, from, term uint64) {
 		c.checks.stepped(n, message(raftpb.MsgVote, from, uint64(n.m.id), term))
 	}
@@ -401,7 +401,7 @@ func TestRounds(t *testing.T) {
 	ask(b, 3, 4)
 	c.members[2].node.term, c.members[2].node.leads = 4, true
 	c.checks.role(c.members[2].node)
-	if r := c.report; r.Rounds != 4 || r.Elections != 2 || r.MostRounds != 3 {
-		t.Errorf("%d rounds, %d elections, at most %d rounds each, want 4, 2 and 3", r.Rounds, r.Elections, r.MostRounds)
+	if r := c.report; r.Rounds != 4 || r.Elections != 2 || r.MaxRounds != 3 {
+		t.Errorf("%d rounds, %d elections, at most %d rounds each, want 4, 2 and 3", r.Rounds, r.Elections, r.MaxRounds)
 	}
 }

@@ -8,14 +8,14 @@ import (
 // clients generates puts and gets on registers. Each client has one call in flight, and sends it to
 // a random member.
 type clients struct {
-	c       *cluster
-	rng     *rand.Rand
-	stopped bool
-	calls   []*call // all calls, in the order in which they began
-	clock   int64   // logical clock of the history; every begin and end has a unique value
-	size    int     // entry size in bytes
-	healed  int     // number of calls before the last fault ended; -1 until then
-	chasers *rand.Rand
+	c           *cluster
+	rng         *rand.Rand
+	stopped     bool
+	calls       []*call // all calls, in the order in which they began
+	clock       int64   // logical clock of the history; every begin and end has a unique value
+	size        int     // entry size in bytes
+	healed      int     // number of calls before the last fault ended; -1 until then
+	readBackRNG *rand.Rand
 }
 
 // A call is one operation of one client.
@@ -30,9 +30,9 @@ type call struct {
 	by         *member // member that received the call
 	got        uint64
 	over       bool
-	never      bool   // rejected immediately, so it had no effect
-	covers     uint64 // for a get, the highest index of a previously acknowledged put
-	chases     bool   // a read-back of the same client's put; the client does not wait for it
+	rejected   bool   // rejected immediately, so it had no effect
+	minIndex   uint64 // for a get, the highest index of a previously acknowledged put
+	isReadBack bool   // a read-back of the same client's put; the client does not wait for it
 }
 
 const (
@@ -46,7 +46,7 @@ const (
 )
 
 func newClients(c *cluster) *clients {
-	cs := &clients{c: c, rng: stream(c.cfg.Seed, streamClients), size: commandLen, healed: -1, chasers: stream(c.cfg.Seed, streamChasers)}
+	cs := &clients{c: c, rng: stream(c.cfg.Seed, streamClients), size: commandLen, healed: -1, readBackRNG: stream(c.cfg.Seed, streamReadBacks)}
 	switch cs.rng.IntN(8) { // most entries are small
 	case 0:
 		cs.size = 64 << 10 // large enough to fill the queue of a broken link
@@ -90,9 +90,9 @@ func (cs *clients) begin(client int) {
 
 func (cs *clients) call(c *call, m *member) {
 	cs.calls = append(cs.calls, c)
-	c.covers = cs.c.checks.early.acked
+	c.minIndex = cs.c.checks.early.acked
 	if !c.send(m) {
-		c.never = true
+		c.rejected = true
 		c.over = true
 		c.next()
 		return
@@ -110,17 +110,17 @@ func (cs *clients) call(c *call, m *member) {
 
 // next schedules the client's next call.
 func (c *call) next() {
-	if !c.chases {
+	if !c.isReadBack {
 		c.cs.later(c.client)
 	}
 }
 
 // readBack immediately reads the register of a completed put from a random member. This makes stale
 // reads likely to be detected.
-func (cs *clients) chase(put *call) {
-	m := cs.c.members[cs.chasers.IntN(len(cs.c.members))]
+func (cs *clients) readBack(put *call) {
+	m := cs.c.members[cs.readBackRNG.IntN(len(cs.c.members))]
 	cs.c.net.After(0, func() {
-		cs.call(&call{cs: cs, number: uint64(len(cs.calls) + 1), key: put.key, client: put.client, begun: cs.tick(), at: cs.c.net.Now(), chases: true}, m)
+		cs.call(&call{cs: cs, number: uint64(len(cs.calls) + 1), key: put.key, client: put.client, begun: cs.tick(), at: cs.c.net.Now(), isReadBack: true}, m)
 	})
 }
 
@@ -155,8 +155,8 @@ func (c *call) done(value uint64) {
 		t.answered()
 		return
 	}
-	if c.put && c.cs.c.cfg.OneRoundTrip && c.cs.chasers.IntN(2) == 0 {
-		c.cs.chase(c)
+	if c.put && c.cs.c.cfg.EarlyCommit && c.cs.readBackRNG.IntN(2) == 0 {
+		c.cs.readBack(c)
 	}
 	c.next()
 }

@@ -14,29 +14,29 @@ import (
 
 // A cluster is the state of one run.
 type cluster struct {
-	cfg     Config
-	net     *sim.Network
-	base    sim.Faults // behavior of all links in the absence of faults
-	far     bool       // whether links have wide-area delays; see baseOf
-	members []*member  // in order of first start; IDs are 1, 2, 3, ...
-	rng     *rand.Rand
-	diskRNG *rand.Rand
+	cfg      Config
+	net      *sim.Network
+	base     sim.Faults // behavior of all links in the absence of faults
+	wideArea bool       // whether links have wide-area delays; see baseOf
+	members  []*member  // in order of first start; IDs are 1, 2, 3, ...
+	rng      *rand.Rand
+	diskRNG  *rand.Rand
 
-	hash     uint64 // digest of all applied entries
-	streams  uint64 // number of frames sent directly
-	relayed  uint64 // counter for relayed frames, whose tickets use a separate range
-	linkWoes []*linkWoe
-	cut      map[[2]*member]int // number of active cuts for each directed link
-	failover *failover          // most recent failover
-	trial    *labTrial          // nil unless started by RunLab
-	ongoing  map[string]int     // number of active faults of each kind
+	hash       uint64 // digest of all applied entries
+	streams    uint64 // number of frames sent directly
+	relayed    uint64 // counter for relayed frames, whose tickets use a separate range
+	linkFaults []*linkFault
+	cut        map[[2]*member]int // number of active cuts for each directed link
+	failover   *failover          // most recent failover
+	trial      *labTrial          // nil unless started by RunLab
+	ongoing    map[string]int     // number of active faults of each kind
 	// faultsPausedUntil suppresses new faults so that a restarted member can query its peers.
-	sparedUntil time.Duration
-	kernels     *rand.Rand
-	clients     *clients
-	report      Report
-	lostAt      time.Duration // when the leader crashed or was paused; -1 if it was not
-	checks      checks
+	faultsPausedUntil time.Duration
+	kernelRNG         *rand.Rand
+	clients           *clients
+	report            Report
+	lostAt            time.Duration // when the leader crashed or was paused; -1 if it was not
+	checks            checks
 }
 
 // A member is the state of a cluster member that outlives restarts.
@@ -51,17 +51,17 @@ type member struct {
 	// clockAt is the member's clock reading at simulated time clockFrom, when skew last changed.
 	clockAt, clockFrom time.Duration
 	upClock            time.Duration // the member's clock reading at up
-	joins              bool          // whether an operator is still adding the member
-	gone               bool          // whether the member was permanently removed
+	joining            bool          // whether an operator is still adding the member
+	removed            bool          // whether the member was permanently removed
 	died               time.Duration // time of the last crash
 	up                 time.Duration // time of the last start or resume
 	dead               bool
 	// paused is the number of active faults that pause the member.
-	paused int
-	copies []disk           // earlier states of the disk; see faults_disk.go
-	lost   []disk           // state of the disk before each rollback
-	back   *comeback        // nil unless the member is rolled back
-	named  map[*member]bool // members that have reported the rollback
+	paused     int
+	copies     []disk           // earlier states of the disk; see faults_disk.go
+	lost       []disk           // state of the disk before each rollback
+	rollback   *rollback        // nil unless the member is rolled back
+	reportedBy map[*member]bool // members that have reported the rollback
 }
 
 // firstIndex and firstTerm are the position of the empty log that all members start with.
@@ -73,7 +73,7 @@ func newCluster(cfg Config) (*cluster, error) {
 	}
 	c := &cluster{
 		cfg: cfg.withDefaults(), lostAt: -1, relayed: 1 << 63,
-		cut: map[[2]*member]int{}, ongoing: map[string]int{}, kernels: stream(cfg.Seed, streamKernels), rng: stream(cfg.Seed, streamCluster), diskRNG: stream(cfg.Seed, streamDisk),
+		cut: map[[2]*member]int{}, ongoing: map[string]int{}, kernelRNG: stream(cfg.Seed, streamKernels), rng: stream(cfg.Seed, streamCluster), diskRNG: stream(cfg.Seed, streamDisk),
 	}
 	c.report = newReport(&c.cfg)
 	var err error
@@ -96,7 +96,7 @@ func newCluster(cfg Config) (*cluster, error) {
 	for _, m := range c.members {
 		m.start()
 	}
-	if c.far = c.cfg.OneRoundTrip && cfg.Seed%4 == 0; c.far {
+	if c.wideArea = c.cfg.EarlyCommit && cfg.Seed%4 == 0; c.wideArea {
 		c.relink()
 	}
 	c.clients = newClients(c)
@@ -105,7 +105,7 @@ func newCluster(cfg Config) (*cluster, error) {
 
 // addMember creates the next member with an empty disk. It does not start the member.
 func (c *cluster) addMember() *member {
-	m := &member{c: c, id: fabric.MemberID(len(c.members) + 1), rank: len(c.members), dead: true, named: map[*member]bool{}}
+	m := &member{c: c, id: fabric.MemberID(len(c.members) + 1), rank: len(c.members), dead: true, reportedBy: map[*member]bool{}}
 	m.disk.latency = time.Duration(200+c.rng.IntN(2000)) * time.Microsecond
 	c.members = append(c.members, m)
 	return m
@@ -122,7 +122,7 @@ func (c *cluster) member(id fabric.MemberID) *member {
 // size returns the number of members that have not been removed, including dead ones.
 func (c *cluster) size() (n int) {
 	for _, m := range c.members {
-		if !m.gone {
+		if !m.removed {
 			n++
 		}
 	}
@@ -134,7 +134,7 @@ func (c *cluster) size() (n int) {
 func (c *cluster) others(m *member) []fabric.MemberID {
 	m.others = m.others[:0]
 	for _, o := range c.members {
-		if o != m && !o.gone {
+		if o != m && !o.removed {
 			m.others = append(m.others, o.id)
 		}
 	}
@@ -170,8 +170,8 @@ func (m *member) start() {
 		return
 	}
 	m.node, m.dead = n, false
-	m.runs()
-	m.c.checks.polls.alive()
+	m.markRunning()
+	m.c.checks.elections.checkMajority()
 	if m.paused > 0 {
 		m.c.net.Pause(m.id)
 	}
@@ -179,7 +179,7 @@ func (m *member) start() {
 }
 
 // markRunning records that the member was started or resumed.
-func (m *member) runs() { m.up, m.upClock = m.c.net.Now(), m.clock() }
+func (m *member) markRunning() { m.up, m.upClock = m.c.net.Now(), m.clock() }
 
 // kill crashes the member.
 func (m *member) kill() {
@@ -189,10 +189,10 @@ func (m *member) kill() {
 	}
 	m.c.net.Kill(m.id)
 	m.dead, m.died = true, m.c.net.Now()
-	m.c.checks.polls.alive()
+	m.c.checks.elections.checkMajority()
 	m.node.leads = false
-	if m.c.kernels.IntN(2) == 0 {
-		m.closed()
+	if m.c.kernelRNG.IntN(2) == 0 {
+		m.notifyClosed()
 	}
 	m.crash()
 }
@@ -232,7 +232,7 @@ func (c *cluster) guarded(f func()) {
 func (c *cluster) run() {
 	end := c.cfg.Duration
 	schedule := c.schedule(end - calm)
-	c.strike(schedule)
+	c.inject(schedule)
 	c.clients.start()
 	for c.net.Now() < end || c.report.Acked < c.cfg.Proposals && c.net.Now() < maxSimulated {
 		c.net.Advance(100 * time.Millisecond)
@@ -256,7 +256,7 @@ func (c *cluster) finish() {
 	for _, m := range c.members {
 		r.Syncs += m.disk.syncs
 		for _, peer := range m.node.sim.Stats(nil) {
-			r.Again += int(peer.Retransmissions)
+			r.Retransmissions += int(peer.Retransmissions)
 		}
 	}
 }
@@ -264,7 +264,7 @@ func (c *cluster) finish() {
 // exercised fails a run that did too little to be meaningful.
 func (c *cluster) exercised() {
 	r := &c.report
-	if n := r.struck(); n < c.cfg.MinFaults {
+	if n := r.faultsInjected(); n < c.cfg.MinFaults {
 		c.fail("exercised", "%d faults struck, want %d", n, c.cfg.MinFaults)
 	}
 	if r.Acked < c.cfg.Proposals {
@@ -273,15 +273,15 @@ func (c *cluster) exercised() {
 	if c.cfg.Leases && r.Confirmations == 0 {
 		c.fail("exercised", "no leader was confirmed")
 	}
-	if c.cfg.Claims && c.cfg.Members > 1 && r.Claims == 0 {
+	if c.cfg.Audit && c.cfg.Members > 1 && r.AuditPackets == 0 {
 		c.fail("exercised", "no signed statements were sent")
 	}
 	if r.Elections == 0 {
 		c.fail("exercised", "no leader was elected")
 	}
 	// otherwise the only member with early commit may always be the leader
-	if c.cfg.OneRoundTrip && c.cfg.Members > 1 && (r.ByMajority == 0 || r.Early == 0 && c.members[0].isEarly()) {
-		c.fail("exercised", "%d early commits and %d quorum reads, want at least one of each", r.Early, r.ByMajority)
+	if c.cfg.EarlyCommit && c.cfg.Members > 1 && (r.QuorumReads == 0 || r.EarlyCommits == 0 && c.members[0].usesEarlyCommit()) {
+		c.fail("exercised", "%d early commits and %d quorum reads, want at least one of each", r.EarlyCommits, r.QuorumReads)
 	}
 }
 
@@ -293,7 +293,7 @@ func (c *cluster) fail(check, format string, args ...any) {
 	}
 	if len(c.report.Failures) < enough && !c.cfg.hooks.mute[check] {
 		what := fmt.Sprintf(format, args...)
-		c.report.Failures = append(c.report.Failures, Failure{Check: check, At: c.net.Now(), What: what})
+		c.report.Failures = append(c.report.Failures, Failure{Check: check, At: c.net.Now(), Message: what})
 		c.failedE2(check, what)
 	}
 }

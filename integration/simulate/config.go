@@ -12,7 +12,7 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/audit"
 	"github.com/raftdv/dv/internal/election"
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 )
 
@@ -70,7 +70,7 @@ type Config struct {
 	Ordered bool
 	// EarlyCommit enables early commit and quorum reads. In a quarter of the seeds it also gives
 	// the links wide-area delays. The default is false.
-	OneRoundTrip bool
+	EarlyCommit bool
 	// Leases makes leaders request confirmations and marks some entries as fenced, as etcd's leases
 	// do. The default is false.
 	Leases bool
@@ -82,9 +82,9 @@ type Config struct {
 	Failovers int
 	// Rollbacks is the number of additional faults that restart a member with a rolled-back disk.
 	// If it is 0, the default, rollback detection is disabled.
-	Disks int
+	Rollbacks int
 	// Audit makes members sign their actions and audit each other. The default is false.
-	Claims bool
+	Audit bool
 	// Trace, if not nil, is called for faults, elections and other notable events. See TraceTo.
 	Trace func(at time.Duration, what string)
 
@@ -95,24 +95,24 @@ type Config struct {
 
 // hooks lets the tests of this package inject bugs. It is the zero value outside tests.
 type hooks struct {
-	handler  func(c *cluster, id fabric.MemberID, h fabric.Handler) fabric.Handler
-	port     func(c *cluster, id fabric.MemberID, p fabric.Port) fabric.Port
-	raft     func(*raft.Config)
-	member   func(*shipped.Config)
-	engine   func(n *node, e engine) engine // wraps the engine of each node
-	auditor  func(n *node, cfg *audit.Config)
-	persist  func(m *member, w *write)
-	apply    func(m *member, index uint64, cmd *command)
-	hasty    func(m *member) bool // send responses before the write is durable
-	stale    func(m *member) bool // serve reads without confirmation
-	network  func(*sim.Config)
-	schedule func([]Fault) []Fault
-	told     func(n *node, e *ordered.Event) bool // alters an ordering event before it is checked; false hides it
-	barrier  func(n *node, s fabric.Timestamp) fabric.Timestamp
-	direct   func(m *member) bool // a starting member runs without ordered delivery despite Config.Ordered
-	struck   func(c *cluster)     // called just before a trial's fault is injected
-	size     int                  // entry size in bytes
-	mute     map[string]bool      // checks to ignore because they would catch the bug first
+	handler        func(c *cluster, id fabric.MemberID, h fabric.Handler) fabric.Handler
+	port           func(c *cluster, id fabric.MemberID, p fabric.Port) fabric.Port
+	raft           func(*raft.Config)
+	member         func(*engine.Config)
+	engine         func(n *node, e memberEngine) memberEngine // wraps the engine of each node
+	auditor        func(n *node, cfg *audit.Config)
+	persist        func(m *member, w *write)
+	apply          func(m *member, index uint64, cmd *command)
+	sendBeforeSync func(m *member) bool // send responses before the write is durable
+	staleReads     func(m *member) bool // serve reads without confirmation
+	network        func(*sim.Config)
+	schedule       func([]Fault) []Fault
+	orderEvent     func(n *node, e *ordered.Event) bool // alters an ordering event before it is checked; false hides it
+	barrier        func(n *node, s fabric.Timestamp) fabric.Timestamp
+	direct         func(m *member) bool // a starting member runs without ordered delivery despite Config.Ordered
+	beforeFault    func(c *cluster)     // called just before a trial's fault is injected
+	size           int                  // entry size in bytes
+	mute           map[string]bool      // checks to ignore because they would catch the bug first
 }
 
 // Validate returns an error that lists all invalid fields of c.
@@ -130,7 +130,7 @@ func (c *Config) Validate() error {
 	check(c.Members >= 0 && c.Members <= most, "Members is %d, want 0 (default: 3) to %d", c.Members, most)
 	check(c.Duration >= 0 && c.Duration <= maxSimulated, "Duration is %v, want 0 (default: 60s) to %v", c.Duration, maxSimulated)
 	check(c.Failovers >= 0 && c.Failovers <= maxFailovers, "Failovers is %d, want 0 to %d", c.Failovers, maxFailovers)
-	check(c.Disks >= 0 && c.Disks <= maxDisks, "Disks is %d, want 0 to %d", c.Disks, maxDisks)
+	check(c.Rollbacks >= 0 && c.Rollbacks <= maxRollbacks, "Rollbacks is %d, want 0 to %d", c.Rollbacks, maxRollbacks)
 	check(c.Proposals >= 0, "Proposals is %d, want 0 (default: 1000) or more", c.Proposals)
 	for _, i := range c.Only {
 		check(i >= 0, "Only holds %d, want a non-negative fault number", i)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/election"
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 )
 
 // fastFailover is how soon a lost leader must be replaced, whatever happened before.
@@ -17,9 +17,9 @@ const fastFailover = 250 * time.Millisecond
 // newDetectionRun starts a cluster under load whose members have the timers of etcd-dv.
 func newDetectionRun(t *testing.T, seed uint64, members int) *stallRun {
 	cfg := Config{Seed: 2 * seed, Members: members, Elections: election.On, Relays: true}
-	cfg.hooks.member = func(c *shipped.Config) {
+	cfg.hooks.member = func(c *engine.Config) {
 		c.WarmUp = 3 * time.Second
-		c.Elections.SuspectAfter, c.Elections.IdleBeat = shipped.SuspectAfter, 10*shipped.SuspectAfter/3
+		c.Elections.SuspectAfter, c.Elections.IdleBeat = engine.SuspectAfter, 10*engine.SuspectAfter/3
 		c.Links.Heartbeat, c.Links.IdleHeartbeat = 15*time.Millisecond, 200*time.Millisecond
 	}
 	c := clusterOf(t, cfg)
@@ -58,14 +58,14 @@ func (r *stallRun) cutLeader(from, to bool) (end func()) {
 	return r.faults().cut(links)
 }
 
-func (r *stallRun) faults() *strike { return &strike{c: r.cluster} }
+func (r *stallRun) faults() *injection { return &injection{c: r.cluster} }
 
 // alterLinks changes all links until end is called.
 func (r *stallRun) alterLinks(alter func(*sim.Faults)) (end func()) {
-	r.linkWoes = []*linkWoe{{alter: alter}}
+	r.linkFaults = []*linkFault{{alter: alter}}
 	r.relink()
 	return func() {
-		r.linkWoes = nil
+		r.linkFaults = nil
 		r.relink()
 	}
 }

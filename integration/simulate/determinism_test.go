@@ -13,7 +13,7 @@ func TestSameSeedSameHash(t *testing.T) {
 	hashes := map[uint64]uint64{}
 	for _, members := range []int{3, 5} {
 		for seed := uint64(1); seed <= 4; seed++ {
-			cfg := Config{Seed: seed, Members: members, Duration: 25 * time.Second, Proposals: 100, MinFaults: -1, OneRoundTrip: seed%2 == 0}
+			cfg := Config{Seed: seed, Members: members, Duration: 25 * time.Second, Proposals: 100, MinFaults: -1, EarlyCommit: seed%2 == 0}
 			a, b := run(t, cfg), run(t, cfg)
 			if a.Hash != b.Hash || a.Events != b.Events || a.Acked != b.Acked || a.Simulated != b.Simulated {
 				t.Errorf("seed %d, %d members: hash %#x after %d events, then %#x after %d", seed, members, a.Hash, a.Events, b.Hash, b.Events)
@@ -31,7 +31,7 @@ func TestSameSeedSameHash(t *testing.T) {
 
 // This is the negative control for determinism: a single decision that depends on map iteration
 // order must change the hash.
-func TestHashSeesDisorder(t *testing.T) {
+func TestHashDetectsNondeterminism(t *testing.T) {
 	order := map[int]bool{0: true, 1: true, 2: true, 3: true, 4: true, 5: true, 6: true, 7: true}
 	disordered := func() uint64 {
 		cfg := Config{Seed: 1, Duration: 5 * time.Second, Proposals: 1, MinFaults: -1, Only: []int{}}
@@ -54,7 +54,7 @@ func TestHashSeesDisorder(t *testing.T) {
 }
 
 // Omitting faults with Config.Only must not change the remaining faults.
-func TestOnlyKeepsTheRest(t *testing.T) {
+func TestOnlyLeavesRemainingFaultsUnchanged(t *testing.T) {
 	full := run(t, Config{Seed: 3, Duration: 30 * time.Second, Proposals: 1, MinFaults: -1})
 	part := run(t, Config{Seed: 3, Duration: 30 * time.Second, Proposals: 1, Only: []int{1, 4}})
 	want := []Fault{full.Schedule[1], full.Schedule[4]}

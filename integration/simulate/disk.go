@@ -52,7 +52,7 @@ func (m *member) syncTime() time.Duration {
 	took *= time.Duration(max(1, d.factor))
 	took = max(took, d.stallUntil-m.c.net.Now()+took)
 	if took > slowSync {
-		m.c.checks.polls.unmet("slow sync", m.c.net.Now()+took)
+		m.c.checks.elections.violateUntil("slow sync", m.c.net.Now()+took)
 	}
 	return took
 }

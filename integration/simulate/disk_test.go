@@ -85,7 +85,7 @@ func same(a, b []uint64) bool {
 	return true
 }
 
-func TestDiskKeepsWhatWasSynced(t *testing.T) {
+func TestDiskKeepsSyncedWrites(t *testing.T) {
 	m := newDisk(t, 1)
 	d := &m.disk
 	d.settle(&write{entries: entries(1, 2, 6), hard: hard(1, 3)})
@@ -106,7 +106,7 @@ func TestDiskKeepsWhatWasSynced(t *testing.T) {
 
 // A received snapshot replaces the whole log unless the log contains its last entry, in which case
 // later entries are kept.
-func TestDiskTakesSnapshots(t *testing.T) {
+func TestSnapshotReplacesConflictingLog(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		at    *raftpb.Snapshot
@@ -128,7 +128,7 @@ func TestDiskTakesSnapshots(t *testing.T) {
 
 // A crash keeps a prefix of the entries being written, and keeps the hard state only with all of
 // them. An unsynced hard state may be lost.
-func TestCrashLosesASuffix(t *testing.T) {
+func TestCrashLosesSuffixOfPendingWrite(t *testing.T) {
 	lengths, hards, lazy := map[int]int{}, 0, 0
 	for seed := range uint64(200) {
 		m := newDisk(t, seed)
@@ -168,7 +168,7 @@ func TestCrashLosesASuffix(t *testing.T) {
 
 // An unsynced commit index becomes durable with any later synced write, and a Ready without a hard
 // state does not discard it.
-func TestCommitIsKept(t *testing.T) {
+func TestUnsyncedCommitBecomesDurableWithNextSync(t *testing.T) {
 	for name, then := range map[string]func(*disk){
 		"entries":    func(d *disk) { d.settle(&write{entries: entries(1, 5, 5)}) },
 		"a snapshot": func(d *disk) { d.compact(snapshotAt(3, 1), 2) },
@@ -207,7 +207,7 @@ func TestCrashNeverKeepsHalfASnapshot(t *testing.T) {
 	}
 }
 
-func TestSyncTime(t *testing.T) {
+func TestSyncTimeReflectsDiskFaults(t *testing.T) {
 	m := newDisk(t, 1)
 	sum := time.Duration(0)
 	for range 1000 {

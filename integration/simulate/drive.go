@@ -14,53 +14,53 @@ import (
 	"github.com/raftdv/dv/internal/audit"
 	"github.com/raftdv/dv/internal/audit/byzantine"
 	"github.com/raftdv/dv/internal/election"
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
 // memberEngine is implemented by *engine.Engine. Tests wrap it to inject bugs into its inputs and
 // outputs.
-type engine interface {
+type memberEngine interface {
 	Absent(ordered.Instant, fabric.MemberID)
 	Advance(ordered.Instant)
 	AddPeer(ordered.Instant, fabric.MemberID, bool)
 	AgreedFrame(ordered.Instant, fabric.MemberID, *fabric.Frame)
 	Arbiter() *election.Arbiter
 	Audited(ordered.Instant, *audit.Output)
-	BeginRead(ordered.Instant, bool) shipped.Read
+	BeginRead(ordered.Instant, bool) engine.Read
 	BeginViews(ordered.Instant, barrier.Config, []byte) error
 	CaughtUp(ordered.Instant) time.Duration
 	AuditFrame(ordered.Instant, fabric.MemberID, []byte, bool)
 	Configured(ordered.Instant, election.Members)
-	Confirm(ordered.Instant, time.Duration, bool) shipped.ConfirmResult
+	Confirm(ordered.Instant, time.Duration, bool) engine.ConfirmResult
 	Deadline() time.Duration
-	RollbackState(fabric.MemberID) (shipped.RollbackState, bool)
+	RollbackState(fabric.MemberID) (engine.RollbackState, bool)
 	DiskProbed(ordered.Instant)
 	Endpoint() *ordered.Endpoint
 	Fence(ordered.Instant, uint64) time.Duration
 	Gone(ordered.Instant, fabric.MemberID)
-	MarkSent([]shipped.Frame)
+	MarkSent([]engine.Frame)
 	Heard(ordered.Instant, fabric.MemberID, fabric.Timestamp, bool)
 	IsNew(fabric.MemberID, *wire.ProposalHeader) bool
 	Link(ordered.Instant, fabric.MemberID, int, bool)
-	Observe(ordered.Instant, []shipped.Activity)
-	Lost(ordered.Instant, *shipped.Frame)
-	Met(ordered.Instant, fabric.MemberID, uint64, shipped.Features)
+	Observe(ordered.Instant, []engine.Activity)
+	Lost(ordered.Instant, *engine.Frame)
+	Met(ordered.Instant, fabric.MemberID, uint64, engine.Features)
 	HasBroadcast() bool
-	Next(ordered.Instant) (shipped.Action, bool)
+	Next(ordered.Instant) (engine.Action, bool)
 	NextRow(ordered.Instant) (fabric.Row, int, []fabric.MemberID, bool)
 	Position(term, lastTerm, lastIndex uint64)
-	Propose(ordered.Instant, *raftpb.Entry, time.Duration, any, []shipped.Frame) (*raftpb.Message, []shipped.Frame, bool)
-	Reach(fabric.MemberID) (shipped.Reach, bool)
-	ReadStep(ordered.Instant, *shipped.Read, uint64) shipped.ReadStep
+	Propose(ordered.Instant, *raftpb.Entry, time.Duration, any, []engine.Frame) (*raftpb.Message, []engine.Frame, bool)
+	Reach(fabric.MemberID) (engine.Reach, bool)
+	ReadStep(ordered.Instant, *engine.Read, uint64) engine.ReadStep
 	Ready(ordered.Instant, *raft.Ready)
 	Receive(ordered.Instant, fabric.MemberID, *raftpb.Message) bool
-	Refused(ordered.Instant, *shipped.Frame, bool) bool
+	Refused(ordered.Instant, *engine.Frame, bool) bool
 	Returned(ordered.Instant, fabric.MemberID, *raftpb.Message, time.Duration)
 	Row(ordered.Instant, *fabric.Row, int, []*raftpb.Message) ([]*raftpb.Message, error)
 	Saved(ordered.Instant)
-	Send(ordered.Instant, []*raftpb.Message, []shipped.Frame) []shipped.Frame
+	Send(ordered.Instant, []*raftpb.Message, []engine.Frame) []engine.Frame
 	SendAgreed(ordered.Instant, fabric.Class, []byte) error
 	SetMembers(ordered.Instant, election.Members) error
 	SetMode(ordered.Instant, election.Mode)
@@ -69,7 +69,7 @@ type engine interface {
 	Authenticated(fabric.MemberID, uint64)
 	Stepped(*raftpb.Message)
 	Stored(ordered.Instant, *raftpb.Snapshot, []*raftpb.Entry)
-	Take() shipped.Output
+	Take() engine.Output
 }
 
 // Indexes of a node's ports in the engine.
@@ -79,24 +79,24 @@ const (
 )
 
 // driverState is the state that a node needs to drive its engine.
-type driven struct {
-	eng      engine
-	relays   relayPort
-	ports    []fabric.Port
-	frames   []shipped.Frame
-	batches  []wire.Batch
-	rowMsgs  []*raftpb.Message
-	rowIn    fabric.Row // row being processed
-	decoders []*wire.Decoder
-	tickets  map[uint64]ticket
-	settling bool
-	wakeAt   time.Duration // local time of the pending timer; zero if none
-	kept     []keptMessage
-	seen     orderRecord
-	ordered  bool // this process uses ordered delivery
-	chatter  *chatter
-	auditor  func(*audit.Input) audit.Output
-	liar     *byzantine.Member // nil for an honest member
+type driverState struct {
+	eng       memberEngine
+	relays    relayPort
+	ports     []fabric.Port
+	frames    []engine.Frame
+	batches   []wire.Batch
+	rowMsgs   []*raftpb.Message
+	rowIn     fabric.Row // row being processed
+	decoders  []*wire.Decoder
+	tickets   map[uint64]ticket
+	settling  bool
+	wakeAt    time.Duration // local time of the pending timer; zero if none
+	held      []heldMessage
+	seen      orderRecord
+	ordered   bool // this process uses ordered delivery
+	synthetic *syntheticSender
+	auditor   func(*audit.Input) audit.Output
+	attacker  *byzantine.Member // nil for an honest member
 }
 
 // A ticket maps the ticket of a frame to the engine's ticket. Every frame in a run has a unique
@@ -107,19 +107,19 @@ type ticket struct {
 }
 
 // A heldMessage is a message that the engine has not yet released to raft.
-type keptMessage struct {
-	m     *raftpb.Message
-	since time.Duration // local time of arrival
-	pace  int64         // timeoutFactor at arrival
+type heldMessage struct {
+	m             *raftpb.Message
+	since         time.Duration // local time of arrival
+	timeoutFactor int64         // timeoutFactor at arrival
 }
 
 // Timers for arbiters and views. Odd seeds use the slow values, which produce fewer rows and
 // therefore simulate faster.
 const (
-	electionHold     = 100 * time.Millisecond
-	electionPatience = 20 * time.Millisecond
+	electionHold           = 100 * time.Millisecond
+	electionAttemptTimeout = 20 * time.Millisecond
 	// electionWindow is how long the attempts of a member's previous incarnation may remain active.
-	electionWindow = 5 * electionPatience
+	electionWindow = 5 * electionAttemptTimeout
 	slowSuspicion  = 240 * time.Millisecond
 	slowBeat       = 20 * time.Millisecond
 	viewBeat       = 10 * time.Millisecond
@@ -127,22 +127,22 @@ const (
 )
 
 // memberConfig returns the configuration of the node's engine.
-func (n *node) memberConfig() shipped.Config {
+func (n *node) memberConfig() engine.Config {
 	c, max := &n.c.cfg, n.sim.Capabilities().MaxFrame
-	cfg := shipped.Config{Self: n.m.id, Incarnation: n.inc, Ports: []shipped.Port{{Stream: true, MaxFrame: max}, {Relay: true, MaxFrame: max}}}
-	cfg.Audit = c.Claims
+	cfg := engine.Config{Self: n.m.id, Incarnation: n.inc, Ports: []engine.Port{{Stream: true, MaxFrame: max}, {Relay: true, MaxFrame: max}}}
+	cfg.Audit = c.Audit
 	slow := c.lab == nil && c.Seed%2 == 1
 	if c.Elections != election.Off {
-		cfg.Elections = &election.Config{Self: n.m.id, PreVote: c.preVote(), CheckQuorum: c.checkQuorum(), Hold: electionHold, AttemptTimeout: electionPatience, ProbesDisk: true}
+		cfg.Elections = &election.Config{Self: n.m.id, PreVote: c.preVote(), CheckQuorum: c.checkQuorum(), Hold: electionHold, AttemptTimeout: electionAttemptTimeout, ProbesDisk: true}
 		if slow {
 			cfg.Elections.SuspectAfter, cfg.Elections.Beat = slowSuspicion, slowBeat
 		}
 	}
-	if c.Disks > 0 {
+	if c.Rollbacks > 0 {
 		cfg.ElectionTimeout, cfg.Recover = electionTicks*raftTick, true
 	}
 	cfg.RaftTimeout, cfg.Confirm = electionTicks*raftTick, c.Leases
-	cfg.QuorumReads, cfg.EarlyCommit = n.m.isEarly(), n.m.isEarly()
+	cfg.QuorumReads, cfg.EarlyCommit = n.m.usesEarlyCommit(), n.m.usesEarlyCommit()
 	if n.m.retries() {
 		cfg.ProposalID = proposalID
 	}
@@ -151,7 +151,7 @@ func (n *node) memberConfig() shipped.Config {
 		suspect = slowSuspicion
 	}
 	if c.Relays {
-		cfg.Links = &shipped.LinkConfig{SuspectAfter: suspect, Heartbeat: viewBeat, IdleHeartbeat: viewIdleBeat}
+		cfg.Links = &engine.LinkConfig{SuspectAfter: suspect, Heartbeat: viewBeat, IdleHeartbeat: viewIdleBeat}
 	}
 	cfg.Order = ordered.EndpointConfig{
 		Settings: ordered.Settings{Settings: barrier.Settings{Self: n.m.id, Incarnation: n.inc, ExternalConfig: true, NewMember: n.m.disk.votes == nil}},
@@ -162,8 +162,8 @@ func (n *node) memberConfig() shipped.Config {
 
 // usesEarlyCommit reports whether the member has early commit enabled. In some seeds the first
 // member does not, like a stock etcd member.
-func (m *member) isEarly() bool {
-	return m.c.cfg.OneRoundTrip && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
+func (m *member) usesEarlyCommit() bool {
+	return m.c.cfg.EarlyCommit && (m.rank > 0 || m.c.cfg.Seed/4%4 != 3)
 }
 
 func (n *node) newEngine() error {
@@ -173,7 +173,7 @@ func (n *node) newEngine() error {
 	if h := n.c.cfg.hooks.member; h != nil {
 		h(&cfg)
 	}
-	e, err := shipped.New(cfg, n.instant())
+	e, err := engine.New(cfg, n.instant())
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func (n *node) newEngine() error {
 	if h := n.c.cfg.hooks.engine; h != nil {
 		n.eng = h(n, e)
 	}
-	n.relays = relayPort{n: n, ends: map[*node]*relayed{}}
+	n.relays = relayPort{n: n, ends: map[*node]*relayEnd{}}
 	n.ports, n.batches = []fabric.Port{n.port, &n.relays}, make([]wire.Batch, 2)
 	for _, id := range n.c.others(n.m) {
 		n.eng.AddPeer(n.instant(), id, true)
@@ -212,7 +212,7 @@ func (n *node) instant() ordered.Instant {
 // views once there is a configuration.
 func (n *node) reconfigured() {
 	conf := n.conf
-	if conf == nil && n.c.cfg.Disks > 0 { // a joining member fetches the member list from its peers
+	if conf == nil && n.c.cfg.Rollbacks > 0 { // a joining member fetches the member list from its peers
 		for _, o := range n.c.members {
 			if !o.dead && o.node.conf != nil && n.eng.Arbiter() != nil {
 				n.must(n.eng.SetMembers(n.instant(), election.MembersOf(o.node.conf)))
@@ -253,8 +253,8 @@ func (n *node) reconfigured() {
 		n.c.fail(checkOrder, "%s: %v", n.m.id, err)
 		return
 	}
-	if n.chatter == nil {
-		n.seen, n.chatter = orderRecord{}, newChatter(n)
+	if n.synthetic == nil {
+		n.seen, n.synthetic = orderRecord{}, newSyntheticSender(n)
 	}
 }
 
@@ -322,9 +322,9 @@ func (n *node) take() {
 	for a, ok := n.eng.Next(n.instant()); ok; a, ok = n.eng.Next(n.instant()) {
 		switch {
 		case a.Frame != nil:
-			n.transmit([]shipped.Frame{*a.Frame})
+			n.transmit([]engine.Frame{*a.Frame})
 		case a.Audit != nil:
-			n.name(a.Port, a.Audit, ticket{of: a.Audit.Ticket})
+			n.assignTicket(a.Port, a.Audit, ticket{of: a.Audit.Ticket})
 			n.refused(n.ports[a.Port].Send([]fabric.Outgoing{*a.Audit}))
 		default:
 			n.agreed(&a)
@@ -347,16 +347,16 @@ func (n *node) take() {
 		n.audit(out.Audit)
 	}
 	for i := range out.Elections {
-		n.c.happened(n, out.Elections[i])
+		n.c.electionEvent(n, out.Elections[i])
 	}
 	for i := range out.Rollbacks {
-		n.c.checks.disks.happened(n, &out.Rollbacks[i])
+		n.c.checks.disks.event(n, &out.Rollbacks[i])
 	}
 	for _, m := range out.Discarded {
-		n.unkept(m)
+		n.released(m)
 	}
 	for _, m := range out.Raft {
-		n.unkept(m.Message)
+		n.released(m.Message)
 		n.step(m.Message)
 	}
 	for _, lost := range out.Lost {
@@ -372,7 +372,7 @@ func (n *node) take() {
 	if n.eng.Endpoint() != nil {
 		n.c.checks.orders.acted(n)
 		for i := range out.Order {
-			n.c.checks.orders.happened(n, &out.Order[i])
+			n.c.checks.orders.event(n, &out.Order[i])
 		}
 		if len(out.Order) > 0 { // a new view may start with frames that arrived earlier
 			n.c.checks.orders.acted(n)

@@ -18,7 +18,7 @@ import (
 
 // clusterWithArbiters returns a cluster with arbiters whose time the test advances. A test can have
 // only one cluster, because it owns rand.Reader until the test ends.
-func acting(t *testing.T, cfg Config) *cluster {
+func clusterWithArbiters(t *testing.T, cfg Config) *cluster {
 	cfg.Elections = election.On
 	return clusterOf(t, cfg)
 }
@@ -43,15 +43,15 @@ func (c *cluster) mustLead(t *testing.T) *member {
 }
 
 // A new cluster must elect a leader in one round, before raft's own election timeout.
-func TestFirstElection(t *testing.T) {
+func TestFirstElectionTakesOneRound(t *testing.T) {
 	for _, members := range []int{3, 4, 5, 7} {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
-			c := acting(t, Config{Seed: 2, Members: members})
+			c := clusterWithArbiters(t, Config{Seed: 2, Members: members})
 			c.net.Advance(300 * time.Millisecond)
 			if l := c.mustLead(t); l.id != 1 {
 				t.Errorf("leader = %s, want the lowest ID among equal logs", l.id)
 			}
-			p := c.checks.polls.last
+			p := c.checks.elections.last
 			if p == nil || p.outside != "" || p.rounds != 1 || p.failed != 0 || c.report.Failed() {
 				t.Errorf("%+v, %v", p, c.report.Failures)
 			}
@@ -61,7 +61,7 @@ func TestFirstElection(t *testing.T) {
 
 // Failover takes a few milliseconds if the connection is closed, and little more than SuspectAfter
 // if the leader goes silent. Without arbiters it takes raft's election timeout.
-func TestFailoverIsSoon(t *testing.T) {
+func TestArbitersFailOverQuickly(t *testing.T) {
 	for _, tc := range []struct {
 		name        string
 		mode        election.Mode
@@ -78,10 +78,10 @@ func TestFailoverIsSoon(t *testing.T) {
 			was := c.mustLead(t)
 			was.kill()
 			if tc.told {
-				was.closed()
+				was.notifyClosed()
 			}
 			c.net.Advance(10 * time.Second)
-			took := c.report.MostFailoverTime
+			took := c.report.MaxFailoverTime
 			if l := c.leader(); l == nil || l == was || c.report.Failovers != 1 || took < tc.least || took > tc.most {
 				t.Errorf("%d failovers, %v, want one within %v to %v", c.report.Failovers, took, tc.least, tc.most)
 			}
@@ -90,12 +90,12 @@ func TestFailoverIsSoon(t *testing.T) {
 }
 
 // Arbiters in observe mode publish endorsements but must not hold messages.
-func TestObserversTouchNothing(t *testing.T) {
+func TestObserveModeHoldsNoMessages(t *testing.T) {
 	r := run(t, Config{Seed: 4, Duration: 20 * time.Second, Proposals: 1, MinFaults: -1, Elections: election.Observe})
 	if r.Failed() || r.Held != 0 || r.Endorsements == 0 || r.Elections == 0 {
 		t.Errorf("%d held, %d endorsements, %d elections: %v", r.Held, r.Endorsements, r.Elections, r.Failures)
 	}
-	c, _, _ := bench(t)
+	c, _, _ := idleCluster(t)
 	if c.cfg.Elections != election.Off {
 		t.Error("elections are enabled in the zero Config")
 	}
@@ -115,8 +115,8 @@ func TestSameSeedSameElections(t *testing.T) {
 }
 
 // Failovers are appended to the schedule without changing the regular faults.
-func TestFailoversLeaveTheScheduleAlone(t *testing.T) {
-	c := acting(t, Config{Seed: 5})
+func TestFailoversDoNotChangeRegularSchedule(t *testing.T) {
+	c := clusterWithArbiters(t, Config{Seed: 5})
 	plain := c.schedule(time.Minute)
 	c.cfg.Failovers = 4
 	more := c.schedule(time.Minute)
@@ -124,7 +124,7 @@ func TestFailoversLeaveTheScheduleAlone(t *testing.T) {
 		t.Errorf("regular schedule %v is not a prefix of %v", plain, more)
 	}
 	for i, f := range more[len(plain):] {
-		if f.Kind != failovers.name || f.Number != mostFaults+i || i%2 == 0 && f.At+f.For > faultFree || i%2 == 1 && f.At < faultFree {
+		if f.Kind != failovers.name || f.Number != maxScheduledFaults+i || i%2 == 0 && f.At+f.For > faultFree || i%2 == 1 && f.At < faultFree {
 			t.Errorf("failover %d has the wrong kind, number or time: %v", i, f)
 		}
 	}
@@ -134,32 +134,32 @@ func TestFailoversLeaveTheScheduleAlone(t *testing.T) {
 }
 
 // A joint configuration needs a majority in both halves.
-func TestMajorityLives(t *testing.T) {
-	c, a, _ := bench(t)
+func TestMajorityAliveHandlesJointConfiguration(t *testing.T) {
+	c, a, _ := idleCluster(t)
 	conf := &raftpb.ConfState{Voters: []uint64{1, 2, 3}}
 	set := func() {
 		for _, m := range c.members {
 			m.node.conf = conf
 		}
 	}
-	if set(); !c.majorityLives() {
+	if set(); !c.majorityAlive() {
 		t.Error("majorityAlive() = false with all members alive")
 	}
-	if a.m.dead = true; !c.majorityLives() {
+	if a.m.dead = true; !c.majorityAlive() {
 		t.Error("majorityAlive() = false with two of three members alive")
 	}
 	conf.VotersOutgoing = []uint64{1, 2}
-	if c.majorityLives() {
+	if c.majorityAlive() {
 		t.Error("majorityAlive() = true with one of two outgoing voters alive")
 	}
 	conf.VotersOutgoing, c.members[1].dead = nil, true
-	if c.majorityLives() {
+	if c.majorityAlive() {
 		t.Error("majorityAlive() = true with one of three members alive")
 	}
 }
 
 // The test covers which elections count as inside E1's assumption and which count as outside.
-func TestPolls(t *testing.T) {
+func TestElectionCheckClassifiesElections(t *testing.T) {
 	vote := func(from, term uint64) *raftpb.Message {
 		return &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: &from, Term: &term}
 	}
@@ -188,32 +188,32 @@ func TestPolls(t *testing.T) {
 			k.stepped(vote(1, 3))
 		}, 2, 1, "", false},
 		{"active fault", func(_ *cluster, k *electionCheck) {
-			k.begins("split")
+			k.faultBegins("split")
 			k.stepped(vote(1, 2))
 			k.stepped(vote(2, 2))
 		}, 2, 0, "split", false},
 		{"two active faults", func(_ *cluster, k *electionCheck) {
-			k.begins("split")
-			k.begins("loss")
+			k.faultBegins("split")
+			k.faultBegins("loss")
 			k.stepped(vote(1, 2))
 		}, 1, 0, "several faults", false},
 		{"recent fault", func(_ *cluster, k *electionCheck) {
-			k.begins("split")
-			k.ends("split")
+			k.faultBegins("split")
+			k.faultEnds("split")
 			k.stepped(vote(1, 2))
 		}, 1, 0, "split", false},
 		{"a crash is allowed", func(_ *cluster, k *electionCheck) {
-			k.begins("crash")
+			k.faultBegins("crash")
 			k.stepped(vote(1, 2))
 		}, 1, 0, "", false},
 		{"no majority", func(c *cluster, k *electionCheck) {
 			c.members[1].dead, c.members[2].dead = true, true
-			k.alive()
+			k.checkMajority()
 			k.stepped(vote(1, 2))
 		}, 1, 0, "no majority alive", false},
 		{"a slow frame", func(c *cluster, k *electionCheck) {
 			k.stepped(vote(1, 2))
-			k.unmet("slow frame", c.net.Now())
+			k.violateUntil("slow frame", c.net.Now())
 		}, 1, 0, "slow frame", false},
 		{"positions unknown", func(_ *cluster, k *electionCheck) {
 			k.event(&election.Event{Kind: election.EventStarted})
@@ -222,10 +222,10 @@ func TestPolls(t *testing.T) {
 		}, 1, 0, "positions unknown", false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			c, a, _ := bench(t)
+			c, a, _ := idleCluster(t)
 			c.cfg.Elections = election.On
 			c.net.Advance(500 * time.Millisecond) // stay below raft's election timeout
-			k := &c.checks.polls
+			k := &c.checks.elections
 			tc.do(c, k)
 			a.term = 5
 			k.elected(a)
@@ -242,11 +242,11 @@ func TestPolls(t *testing.T) {
 
 // A vote request that arrives after its election has ended still counts as a round of that
 // election.
-func TestLateRoundCounts(t *testing.T) {
-	c, a, _ := bench(t)
+func TestLateVoteRequestCountsAsRound(t *testing.T) {
+	c, a, _ := idleCluster(t)
 	c.cfg.Elections = election.On
 	c.net.Advance(500 * time.Millisecond) // stay below raft's election timeout
-	k := &c.checks.polls
+	k := &c.checks.elections
 	for i, candidate := range []uint64{1, 2} {
 		k.stepped(&raftpb.Message{Type: raftpb.MsgVote.Enum(), From: &candidate, Term: new(uint64(3))})
 		if a.term = 3; i == 0 {
@@ -259,7 +259,7 @@ func TestLateRoundCounts(t *testing.T) {
 }
 
 // The test covers which pairs of endorsements violate E4.
-func TestEndorsements(t *testing.T) {
+func TestEndorsementCheckReportsSecondNominee(t *testing.T) {
 	for _, tc := range []struct {
 		name            string
 		again           uint64        // incarnation of the second endorsement
@@ -278,8 +278,8 @@ func TestEndorsements(t *testing.T) {
 		{"nobody", 1, 0, 0, 2, 1, false, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			c, a, _ := bench(t)
-			k := &c.checks.words
+			c, a, _ := idleCluster(t)
+			k := &c.checks.endorsements
 			k.window = electionWindow
 			say := func(inc, nominee, term uint64, attempt uint32) {
 				v := make([]byte, endorsedNominee+8)
@@ -301,26 +301,26 @@ func TestEndorsements(t *testing.T) {
 
 // Hold time is measured on the member's own clock, from Receive until the message is released, and
 // only while the member runs.
-func TestHolds(t *testing.T) {
-	c, a, _ := bench(t)
+func TestHeldCheckReportsOverdueMessages(t *testing.T) {
+	c, a, _ := idleCluster(t)
 	c.checks.holds.limit = electionHold
-	a.eng = taker{a.eng}
+	a.eng = holdEverything{a.eng}
 	hold := func() *raftpb.Message {
 		m := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1))}
-		a.hand(2, m)
+		a.offer(2, m)
 		return m
 	}
 	stepped, dropped := hold(), hold()
 	c.net.Advance(electionHold)
-	a.unkept(stepped)
-	a.unkept(dropped)
-	if c.checks.look(); c.report.Failed() || len(a.kept) != 0 || c.report.Held != 2 {
-		t.Fatalf("failures = %v, %d still held, %d held in total; want none, 0, 2", c.report.Failures, len(a.kept), c.report.Held)
+	a.released(stepped)
+	a.released(dropped)
+	if c.checks.look(); c.report.Failed() || len(a.held) != 0 || c.report.Held != 2 {
+		t.Fatalf("failures = %v, %d still held, %d held in total; want none, 0, 2", c.report.Failures, len(a.held), c.report.Held)
 	}
 	a.m.setSkew(0.25)
 	quick := hold()
 	c.net.Advance(electionHold)
-	if a.unkept(quick); len(c.report.Failures) != 1 || c.report.Failures[0].Check != "E3" {
+	if a.released(quick); len(c.report.Failures) != 1 || c.report.Failures[0].Check != "E3" {
 		t.Errorf("with a fast clock: failures = %v, want one of E3", c.report.Failures)
 	}
 	a.m.setSkew(0)
@@ -329,51 +329,51 @@ func TestHolds(t *testing.T) {
 	c.net.Advance(time.Second)
 	c.checks.holds.look(c)
 	a.m.paused--
-	a.m.runs()
+	a.m.markRunning()
 	if c.checks.holds.look(c); len(c.report.Failures) != 1 {
 		t.Errorf("after a pause: failures = %v, want no new failure", c.report.Failures)
 	}
 	c.net.Advance(electionHold + time.Millisecond)
-	if c.checks.holds.look(c); len(c.report.Failures) != 2 || !strings.Contains(c.report.Failures[1].What, "so far") {
+	if c.checks.holds.look(c); len(c.report.Failures) != 2 || !strings.Contains(c.report.Failures[1].Message, "so far") {
 		t.Errorf("message never released: failures = %v, want a second failure", c.report.Failures)
 	}
 }
 
 // The limit for a message is the value of Hold at its arrival.
-func TestHoldsAreOfTheirTime(t *testing.T) {
-	c, a, _ := bench(t)
+func TestHeldCheckUsesLimitAtArrival(t *testing.T) {
+	c, a, _ := idleCluster(t)
 	c.checks.holds.limit = electionHold
-	a.eng = taker{a.eng}
+	a.eng = holdEverything{a.eng}
 	hold := func() *raftpb.Message {
 		m := &raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(uint64(1))}
-		a.hand(2, m)
+		a.offer(2, m)
 		return m
 	}
-	c.happened(a, election.Event{Kind: election.EventAttemptTimeout, Took: 4 * electionPatience})
+	c.electionEvent(a, election.Event{Kind: election.EventAttemptTimeout, Took: 4 * electionAttemptTimeout})
 	slow := hold()
-	c.happened(a, election.Event{Kind: election.EventAttemptTimeout, Took: electionPatience})
+	c.electionEvent(a, election.Event{Kind: election.EventAttemptTimeout, Took: electionAttemptTimeout})
 	c.net.Advance(2 * electionHold)
 	quick := hold()
 	c.net.Advance(2 * electionHold)
-	if a.unkept(slow); c.report.Failed() {
+	if a.released(slow); c.report.Failed() {
 		t.Errorf("message released within its limit: failures = %v, want none", c.report.Failures)
 	}
-	if a.unkept(quick); !c.report.Failed() {
+	if a.released(quick); !c.report.Failed() {
 		t.Error("message held beyond its limit was not reported")
 	}
 }
 
 // holdEverything is an engine that holds every received message.
-type taker struct{ engine }
+type holdEverything struct{ memberEngine }
 
-func (taker) Receive(ordered.Instant, fabric.MemberID, *raftpb.Message) bool { return false }
+func (holdEverything) Receive(ordered.Instant, fabric.MemberID, *raftpb.Message) bool { return false }
 
 // A violation of raft safety is also a violation of E2 if arbiters are active.
-func TestE2Follows(t *testing.T) {
+func TestRaftViolationAlsoViolatesE2(t *testing.T) {
 	for _, mode := range []election.Mode{election.Off, election.Observe, election.On} {
 		for _, check := range []string{checkLeader, checkLinear, "F1"} {
 			t.Run(fmt.Sprint(mode, " ", check), func(t *testing.T) {
-				c, _, _ := bench(t)
+				c, _, _ := idleCluster(t)
 				c.cfg.Elections = mode
 				c.fail(check, "wrong")
 				want := 1
@@ -389,8 +389,8 @@ func TestE2Follows(t *testing.T) {
 }
 
 // A member's clock follows its rate and never jumps.
-func TestClock(t *testing.T) {
-	c, a, _ := bench(t)
+func TestMemberClockFollowsSkew(t *testing.T) {
+	c, a, _ := idleCluster(t)
 	was := a.m.clock()
 	if a.m.setSkew(0.5); a.m.clock() != was {
 		t.Errorf("clock jumped by %v when the skew changed", a.m.clock()-was)
@@ -409,9 +409,9 @@ func TestClock(t *testing.T) {
 }
 
 // The engine must be woken once, at its latest deadline on the member's own clock.
-func TestWakeAt(t *testing.T) {
-	c, a, _ := bench(t)
-	w := &waker{engine: a.eng, n: a}
+func TestEngineIsWokenAtDeadline(t *testing.T) {
+	c, a, _ := idleCluster(t)
+	w := &waker{memberEngine: a.eng, n: a}
 	a.eng = w
 	base := a.m.clock()
 	for _, due := range []time.Duration{time.Second, 200 * time.Millisecond, 300 * time.Millisecond} {
@@ -431,7 +431,7 @@ func TestWakeAt(t *testing.T) {
 
 // waker records the times at which the engine is woken.
 type waker struct {
-	engine
+	memberEngine
 	n   *node
 	due time.Duration
 	at  []time.Duration
@@ -443,21 +443,21 @@ func (w *waker) Advance(now ordered.Instant) { w.at, w.due = append(w.at, now.Mo
 
 // A message that the arbiter discards, immediately or after holding it, must no longer count as
 // held.
-func TestDiscarded(t *testing.T) {
-	c := acting(t, Config{Seed: 2, Members: 5})
+func TestDiscardedMessageIsNoLongerHeld(t *testing.T) {
+	c := clusterWithArbiters(t, Config{Seed: 2, Members: 5})
 	c.net.Advance(time.Second)
 	n := c.members[3].node
 	vote := &raftpb.Message{Type: raftpb.MsgVote.Enum(), From: new(uint64(5)), To: new(uint64(4)), Term: new(n.term + 1), Index: new(uint64(99)), LogTerm: new(n.term)}
-	n.hand(5, vote)
-	if len(n.kept) != 1 {
-		t.Fatalf("%d messages held after a vote request under a healthy leader, want 1", len(n.kept))
+	n.offer(5, vote)
+	if len(n.held) != 1 {
+		t.Fatalf("%d messages held after a vote request under a healthy leader, want 1", len(n.held))
 	}
 	grant := &raftpb.Message{Type: raftpb.MsgPreVoteResp.Enum(), From: new(uint64(5)), To: new(uint64(4)), Term: new(n.term + 1)}
-	n.hand(5, grant)
+	n.offer(5, grant)
 	c.net.Advance(electionHold + time.Millisecond)
 	c.checks.look()
-	if len(n.kept) != 0 || c.report.Failed() {
-		t.Errorf("%d messages still held, failures = %v; want none", len(n.kept), c.report.Failures)
+	if len(n.held) != 0 || c.report.Failed() {
+		t.Errorf("%d messages still held, failures = %v; want none", len(n.held), c.report.Failures)
 	}
 	if c.mustLead(t).id != 1 {
 		t.Error("the vote request deposed the leader")

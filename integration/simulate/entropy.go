@@ -46,11 +46,11 @@ const (
 
 	streamFailovers = 1 << 32
 	streamKernels   = 1<<32 + 1
-	streamChasers   = 1<<32 + 2
-	streamDisks     = 1<<32 + 3
+	streamReadBacks = 1<<32 + 2
+	streamRollbacks = 1<<32 + 3
 	streamPairs     = 1 << 33 // plus lowerID<<16 + higherID
 	streamKeys      = 1 << 41 // plus memberID<<20 + incarnation
-	streamChatter   = 1 << 40 // plus memberID<<20 + incarnation
+	streamSynthetic = 1 << 40 // plus memberID<<20 + incarnation
 )
 
 func stream(seed, which uint64) *mathrand.Rand { return mathrand.New(mathrand.NewPCG(seed, which)) }

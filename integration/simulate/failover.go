@@ -18,19 +18,19 @@ const (
 	// cluster has a leader. A failover lasts between minDowntime and maxDowntime.
 	firstFailover = 2 * time.Second
 	calmFailovers = 300 * time.Millisecond
-	leastDown     = 20 * time.Millisecond
-	mostDown      = 700 * time.Millisecond
+	minDowntime   = 20 * time.Millisecond
+	maxDowntime   = 700 * time.Millisecond
 )
 
 // failovers returns the random failovers of a seed. They are numbered after the regular faults.
 func (c *cluster) failovers(end time.Duration) (faults []Fault) {
 	rng := stream(c.cfg.Seed, streamFailovers)
 	for i := range c.cfg.Failovers {
-		f := Fault{Number: mostFaults + i, Kind: "failover", At: firstFailover + rand64(rng, calmFailovers)}
-		if i%2 == 1 && end > faultFree+mostDown {
-			f.At = faultFree + rand64(rng, end-faultFree-mostDown)
+		f := Fault{Number: maxScheduledFaults + i, Kind: "failover", At: firstFailover + rand64(rng, calmFailovers)}
+		if i%2 == 1 && end > faultFree+maxDowntime {
+			f.At = faultFree + rand64(rng, end-faultFree-maxDowntime)
 		}
-		f.For = leastDown + rand64(rng, mostDown-leastDown)
+		f.For = minDowntime + rand64(rng, maxDowntime-minDowntime)
 		faults = append(faults, f)
 	}
 	return faults
@@ -38,7 +38,7 @@ func (c *cluster) failovers(end time.Duration) (faults []Fault) {
 
 // A failover is the state of an active failover fault.
 type failover struct {
-	*strike
+	*injection
 	victims int // number of nominees that may still crash
 	phase   election.EventKind
 	down    []func()
@@ -48,12 +48,12 @@ type failover struct {
 // phases lists the election events that can trigger the crash of a nominee.
 var phases = []election.EventKind{election.EventEndorsed, election.EventNominated, election.EventRound, election.EventElected}
 
-func failoverFault(s *strike) func() {
+func failoverFault(s *injection) func() {
 	l := s.leaderOr()
-	if l == nil || !s.c.majorityLives() {
+	if l == nil || !s.c.majorityAlive() {
 		return nil
 	}
-	f := &failover{strike: s, victims: s.rng.IntN(1 + (s.c.cfg.Members-1)/2)}
+	f := &failover{injection: s, victims: s.rng.IntN(1 + (s.c.cfg.Members-1)/2)}
 	s.c.failover = f
 	f.crash(l)
 	return func() {
@@ -70,19 +70,19 @@ func (f *failover) crash(m *member) {
 		return
 	}
 	m.dead = true
-	lives := f.c.majorityLives()
+	lives := f.c.majorityAlive()
 	m.dead = false
 	if !lives {
 		return
 	}
-	if ends := f.strike.crash(m); ends != nil {
+	if ends := f.injection.crash(m); ends != nil {
 		f.down = append(f.down, ends)
 	}
 	f.phase = phases[f.rng.IntN(len(phases))]
 }
 
 // maybeCrashNominee crashes n shortly after e if n is the nominee and e is the chosen phase.
-func (f *failover) strikesAt(n *node, e *election.Event) {
+func (f *failover) maybeCrashNominee(n *node, e *election.Event) {
 	if f.over || f.victims == 0 || e.Kind != f.phase || e.Member != n.m.id {
 		return
 	}
@@ -95,19 +95,19 @@ func (f *failover) strikesAt(n *node, e *election.Event) {
 }
 
 // electionEvent processes an event of n's arbiter.
-func (c *cluster) happened(n *node, e election.Event) {
+func (c *cluster) electionEvent(n *node, e election.Event) {
 	if c.cfg.Trace != nil {
 		c.trace("%s: %v of %s in term %d, attempt %d %s", n.m.id, e.Kind, e.Member, e.Term, e.Attempt, e.Reason)
 	}
-	c.checks.polls.event(&e)
+	c.checks.elections.event(&e)
 	if c.trial != nil {
-		c.trial.arbitrated(n, &e)
+		c.trial.electionEvent(n, &e)
 	}
 	if e.Kind == election.EventAttemptTimeout {
-		n.patience = e.Took
+		n.attemptTimeout = e.Took
 	}
 	if c.failover != nil {
-		c.failover.strikesAt(n, &e)
+		c.failover.maybeCrashNominee(n, &e)
 	}
 }
 
@@ -128,12 +128,12 @@ func (c *cluster) led() {
 	c.lostAt = -1
 	c.report.Failovers++
 	c.report.FailoverTime += took
-	c.report.MostFailoverTime = max(c.report.MostFailoverTime, took)
+	c.report.MaxFailoverTime = max(c.report.MaxFailoverTime, took)
 }
 
 // notifyClosed reports a closed connection to all reachable peers, as the kernel does when a
 // process exits. It is not called when the crash of a whole machine is simulated.
-func (m *member) closed() {
+func (m *member) notifyClosed() {
 	inc := m.node.inc
 	for _, o := range m.c.members {
 		n := o.node

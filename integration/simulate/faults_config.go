@@ -12,22 +12,22 @@ import (
 
 // membership replaces a random voter, possibly the leader, with a new member. It either adds and
 // promotes a learner or uses a joint configuration.
-func membership(s *strike) func() {
+func membership(s *injection) func() {
 	l := s.c.leader()
-	if l == nil || l.paused > 0 || len(l.node.conf.GetVotersOutgoing()) > 0 || len(s.c.members) > s.c.cfg.Members+mostFaults {
+	if l == nil || l.paused > 0 || len(l.node.conf.GetVotersOutgoing()) > 0 || len(s.c.members) > s.c.cfg.Members+maxScheduledFaults {
 		return nil
 	}
 	voters := l.node.conf.GetVoters()
 	old := s.c.member(fabric.MemberID(voters[s.rng.IntN(len(voters))]))
-	if old.joins { // the operator that adds old would conflict with its removal
+	if old.joining { // the operator that adds old would conflict with its removal
 		return nil
 	}
 	fresh := s.c.addMember()
-	fresh.joins = true
+	fresh.joining = true
 	fresh.start()
 	s.c.relink()
 	s.c.trace("%s replaces %s", fresh.id, old.id)
-	r := &replacement{strike: s, old: old, fresh: fresh}
+	r := &replacement{injection: s, old: old, fresh: fresh}
 	if s.rng.IntN(2) == 0 {
 		r.steps = []*raftpb.ConfChangeV2{
 			change(raftpb.ConfChangeAddLearnerNode, fresh), change(raftpb.ConfChangeAddNode, fresh), change(raftpb.ConfChangeRemoveNode, old)}
@@ -36,7 +36,7 @@ func membership(s *strike) func() {
 		both.Changes = append(both.Changes, change(raftpb.ConfChangeRemoveNode, old).Changes...)
 		r.steps = []*raftpb.ConfChangeV2{both}
 	}
-	s.c.checks.polls.breaks(membersChange)
+	s.c.checks.elections.violate(membersChange)
 	s.c.ongoing[membersChange]++
 	r.next()
 	return func() {}
@@ -48,7 +48,7 @@ func change(typ raftpb.ConfChangeType, m *member) *raftpb.ConfChangeV2 {
 
 // A replacement models an operator who proposes each configuration change until it takes effect.
 type replacement struct {
-	*strike
+	*injection
 	old, fresh *member
 	steps      []*raftpb.ConfChangeV2
 	tries      int
@@ -70,11 +70,11 @@ func (r *replacement) next() {
 			r.steps = r.steps[1:]
 		}
 		if len(r.steps) == 0 && len(conf.GetVotersOutgoing()) == 0 {
-			r.fresh.joins = false
+			r.fresh.joining = false
 			r.c.net.After(time.Second, func() {
 				r.c.retire(r.old)
 				r.c.ongoing[membersChange]--
-				r.c.checks.polls.mends(membersChange, aftermath)
+				r.c.checks.elections.restore(membersChange, aftermath)
 			})
 			return
 		}
@@ -115,19 +115,19 @@ func inEffect(cc *raftpb.ConfChangeV2, conf *raftpb.ConfState) bool {
 
 // retire permanently stops a member that was removed.
 func (c *cluster) retire(m *member) {
-	if m.gone {
+	if m.removed {
 		return
 	}
 	if !m.dead {
 		m.kill()
 	}
-	m.gone = true
+	m.removed = true
 	for _, o := range c.members {
 		// The removed member may have been the last to know of o's rollback, because members that
 		// joined while o was down have never seen its position.
-		if o.back != nil && o.dead && !o.gone && c.wasLastWitness(m, o) {
-			c.trace("no remaining member knows that %s had %v", o.id, o.back.had)
-			o.back = nil
+		if o.rollback != nil && o.dead && !o.removed && c.wasLastWitness(m, o) {
+			c.trace("no remaining member knows that %s had %v", o.id, o.rollback.previous)
+			o.rollback = nil
 		}
 	}
 }
@@ -135,6 +135,6 @@ func (c *cluster) retire(m *member) {
 // reconfigured records that a member has applied a configuration.
 func (c *cluster) reconfigured(n *node) {
 	c.report.Reconfigs++
-	c.checks.polls.alive()
+	c.checks.elections.checkMajority()
 	c.trace("%s: voters %v %v, learners %v", n.m.id, n.conf.GetVoters(), n.conf.GetVotersOutgoing(), n.conf.GetLearners())
 }

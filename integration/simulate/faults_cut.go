@@ -38,7 +38,7 @@ func between(ms []*member, keep func(a, b int) bool) (links [][2]*member) {
 }
 
 // cut cuts links until the returned function is called.
-func (s *strike) cut(links [][2]*member) func() {
+func (s *injection) cut(links [][2]*member) func() {
 	if len(links) == 0 {
 		return nil
 	}
@@ -49,7 +49,7 @@ func (s *strike) cut(links [][2]*member) func() {
 }
 
 // stages cuts each set of links in turn, for an equal share of the fault's duration.
-func (s *strike) stages(stages ...[][2]*member) func() {
+func (s *injection) stages(stages ...[][2]*member) func() {
 	k := &cuts{c: s.c}
 	over := false
 	for i, links := range stages {
@@ -65,7 +65,7 @@ func (s *strike) stages(stages ...[][2]*member) func() {
 	}
 }
 
-func oneWayCut(s *strike) func() {
+func oneWayCut(s *injection) func() {
 	ms := s.shuffled()
 	if s.rng.IntN(2) == 0 {
 		ms[0], ms[1] = ms[1], ms[0]
@@ -74,7 +74,7 @@ func oneWayCut(s *strike) func() {
 }
 
 // deafLeader cuts all links to the leader. The leader can still send.
-func deafLeader(s *strike) func() {
+func deafLeader(s *injection) func() {
 	ms := s.shuffled()
 	var links [][2]*member
 	for _, m := range ms[1:] {
@@ -84,18 +84,18 @@ func deafLeader(s *strike) func() {
 }
 
 // chained cuts the link between the leader and one follower.
-func chained(s *strike) func() {
+func chained(s *injection) func() {
 	return s.cut(between(s.shuffled(), func(a, b int) bool { return !(a == 0 && b == 1) }))
 }
 
 // quorumLoss cuts all links except those of one follower, the hub.
-func quorumLoss(s *strike) func() {
+func quorumLoss(s *injection) func() {
 	return s.cut(between(s.shuffled(), func(a, b int) bool { return a == 1 || b == 1 }))
 }
 
 // constrained first isolates the hub so that its log falls behind. It then behaves like quorumLoss,
 // except that the leader is fully isolated.
-func constrained(s *strike) func() {
+func constrained(s *injection) func() {
 	ms := s.shuffled()
 	behind := between(ms, func(a, b int) bool { return a != 1 && b != 1 })
 	star := between(ms, func(a, b int) bool { return a != 0 && (a == 1 || b == 1) })
@@ -103,7 +103,7 @@ func constrained(s *strike) func() {
 }
 
 // rotatingHub is like quorumLoss, but each member is the hub in turn.
-func rotatingHub(s *strike) func() {
+func rotatingHub(s *injection) func() {
 	ms := s.shuffled()
 	var stages [][][2]*member
 	for hub := range ms {
@@ -114,7 +114,7 @@ func rotatingHub(s *strike) func() {
 
 // bridge splits the cluster into two halves and one member that reaches both (2/2/1 for five
 // members). The leader is never the bridge, because it would be unaffected.
-func bridge(s *strike) func() {
+func bridge(s *injection) func() {
 	ms := s.shuffled()
 	at := 1 + s.rng.IntN(len(ms)-1)
 	half := func(i int) bool { return (i+len(ms)-at)%len(ms) <= len(ms)/2 }
@@ -122,14 +122,14 @@ func bridge(s *strike) func() {
 }
 
 // split partitions the cluster into two disconnected groups.
-func split(s *strike) func() {
+func split(s *injection) func() {
 	ms := s.shuffled()
 	n := 1 + s.rng.IntN(len(ms)/2)
 	return s.cut(between(ms, func(a, b int) bool { return (a < n) == (b < n) }))
 }
 
 // flapping cuts and restores one link of the leader every 20 to 420 ms.
-func flapping(s *strike) func() {
+func flapping(s *injection) func() {
 	ms := s.shuffled()
 	link := [][2]*member{{ms[0], ms[1]}, {ms[1], ms[0]}}
 	var stages [][][2]*member

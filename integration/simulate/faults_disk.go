@@ -16,12 +16,12 @@ import (
 
 const (
 	// maxRollbacks is the maximum of Config.Rollbacks.
-	maxDisks = 16
+	maxRollbacks = 16
 	// rollbackMargin is the minimum time between the last rollback and the end of the schedule.
 	// Recovery may wait ten election timeouts after a leadership transfer.
-	disksEnd = 20 * time.Second
+	rollbackMargin = 20 * time.Second
 	// recoveryGrace is how long new faults are suppressed after a rolled-back member starts.
-	spared = 2 * electionTicks * raftTick
+	recoveryGrace = 2 * electionTicks * raftTick
 	// maxCopies limits the saved copies of a disk. When it is exceeded, every second copy is
 	// dropped.
 	maxCopies = 128
@@ -30,19 +30,19 @@ const (
 )
 
 // rollbackKinds are scheduled by Config.Rollbacks and are not part of the regular schedule.
-var disks = []kind{
-	{"old-disk", 2, func(s *strike) func() { return s.forget((*member).anyCopy) }},
-	{"empty-disk", 2, func(s *strike) func() { return s.forget(func(*member, *strike) disk { return disk{} }) }},
-	{"lost-writes", 2, func(s *strike) func() { return s.forget((*member).lateCopy) }},
+var rollbackKinds = []kind{
+	{"old-disk", 2, func(s *injection) func() { return s.rollBack((*member).anyCopy) }},
+	{"empty-disk", 2, func(s *injection) func() { return s.rollBack(func(*member, *injection) disk { return disk{} }) }},
+	{"lost-writes", 2, func(s *injection) func() { return s.rollBack((*member).lateCopy) }},
 }
 
 // rollbacks returns the random rollbacks of a seed. They are numbered after the failovers.
-func (c *cluster) accidents(end time.Duration) (faults []Fault) {
-	rng := stream(c.cfg.Seed, streamDisks)
-	for i := range c.cfg.Disks {
-		f := Fault{Number: mostFaults + maxFailovers + i, Kind: disks[rng.IntN(len(disks))].name, At: faultFree}
-		if end > faultFree+disksEnd {
-			f.At += rand64(rng, end-faultFree-disksEnd)
+func (c *cluster) rollbacks(end time.Duration) (faults []Fault) {
+	rng := stream(c.cfg.Seed, streamRollbacks)
+	for i := range c.cfg.Rollbacks {
+		f := Fault{Number: maxScheduledFaults + maxFailovers + i, Kind: rollbackKinds[rng.IntN(len(rollbackKinds))].name, At: faultFree}
+		if end > faultFree+rollbackMargin {
+			f.At += rand64(rng, end-faultFree-rollbackMargin)
 		}
 		f.For = rand64(rng, 2*time.Second) + 1
 		faults = append(faults, f)
@@ -51,8 +51,8 @@ func (c *cluster) accidents(end time.Duration) (faults []Fault) {
 }
 
 // saveDiskCopy saves the current state of the disk for a later rollback.
-func (m *member) keep() {
-	if m.c.cfg.Disks == 0 {
+func (m *member) saveDiskCopy() {
+	if m.c.cfg.Rollbacks == 0 {
 		return
 	}
 	if m.copies = append(m.copies, m.disk.copy()); len(m.copies) > maxCopies {
@@ -67,14 +67,14 @@ func (d *disk) copy() disk {
 	return disk{hard: d.hard, snapshot: d.snapshot, entries: slices.Clone(d.entries), votes: d.votes, memory: d.memory, terms: d.terms, heard: d.heard}
 }
 
-func (m *member) anyCopy(s *strike) disk { return m.copies[s.rng.IntN(len(m.copies))] }
+func (m *member) anyCopy(s *injection) disk { return m.copies[s.rng.IntN(len(m.copies))] }
 
-func (m *member) lateCopy(s *strike) disk {
+func (m *member) lateCopy(s *injection) disk {
 	return m.copies[max(0, len(m.copies)-1-s.rng.IntN(lastWrites))]
 }
 
 // position returns the term and last log position on the disk.
-func (d *disk) spot() (s wire.LogPosition) {
+func (d *disk) position() (s wire.LogPosition) {
 	s.Term = d.hard.GetTerm()
 	s.LastTerm, s.LastIndex = d.snapshot.GetMetadata().GetTerm(), d.snapshot.GetMetadata().GetIndex()
 	if n := len(d.entries); n > 0 && d.entries[n-1].GetIndex() > s.LastIndex {
@@ -90,19 +90,19 @@ func lacks(is, was wire.LogPosition) bool {
 }
 
 // A rollback describes a rolled-back member until it has recovered.
-type comeback struct {
-	had    wire.LogPosition // upper bound of the position before the rollback
-	has    wire.LogPosition // position after the rollback
-	at     time.Duration
-	handed time.Duration // time of the last leadership transfer for this rollback; zero if none
+type rollback struct {
+	previous      wire.LogPosition // upper bound of the position before the rollback
+	current       wire.LogPosition // position after the rollback
+	at            time.Duration
+	transferredAt time.Duration // time of the last leadership transfer for this rollback; zero if none
 }
 
 // rollBack crashes a member and later restarts it with the disk that choose returns.
-func (s *strike) forget(choose func(*member, *strike) disk) func() {
+func (s *injection) rollBack(choose func(*member, *injection) disk) func() {
 	m := s.leaderOrAnyone()
 	// its witnesses must stay alive until it restarts
-	awaited := func(o *member) bool { return !o.gone && o.dead && o.back != nil }
-	if m == nil || m.back != nil || !isVoter(m.node.conf, uint64(m.id)) || slices.ContainsFunc(s.c.members, awaited) {
+	awaited := func(o *member) bool { return !o.removed && o.dead && o.rollback != nil }
+	if m == nil || m.rollback != nil || !isVoter(m.node.conf, uint64(m.id)) || slices.ContainsFunc(s.c.members, awaited) {
 		return nil
 	}
 	s.crash(m)
@@ -112,43 +112,43 @@ func (s *strike) forget(choose func(*member, *strike) disk) func() {
 			s.c.net.After(s.For+rand64(s.rng, 3*time.Second), end)
 		}
 	}
-	return func() { s.comeBack(m, choose, 0) }
+	return func() { s.restartRolledBack(m, choose, 0) }
 }
 
 // restartRolledBack restarts m. The disk is rolled back only if a running peer can detect the
 // rollback.
-func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries int) {
+func (s *injection) restartRolledBack(m *member, choose func(*member, *injection) disk, tries int) {
 	const again, enough = 100 * time.Millisecond, 100
 	switch {
-	case m.gone || !m.dead:
+	case m.removed || !m.dead:
 		return
-	case m.back != nil && (!s.c.isRemembered(m) || s.c.disturbed()) && tries < 2*enough, s.c.troubled(m) && tries < enough:
+	case m.rollback != nil && (!s.c.isRemembered(m) || s.c.disturbed()) && tries < 2*enough, s.c.unsafeToRollBack(m) && tries < enough:
 		// no peer has recorded the rollback yet, or faults keep overlapping
-		if m.back != nil && (len(m.named) == 0 || tries >= enough) {
-			s.c.sparedUntil = s.c.net.Now() + spared
+		if m.rollback != nil && (len(m.reportedBy) == 0 || tries >= enough) {
+			s.c.faultsPausedUntil = s.c.net.Now() + recoveryGrace
 		}
-		s.c.net.After(again, func() { s.comeBack(m, choose, tries+1) })
+		s.c.net.After(again, func() { s.restartRolledBack(m, choose, tries+1) })
 		return
 	}
 	s.c.report.Restarts++
-	s.c.sparedUntil = s.c.net.Now() + spared
-	if d := choose(m, s); m.back == nil && tries < enough && s.c.knows(m, d.spot()) {
-		s.c.forgets(m, d.spot())
+	s.c.faultsPausedUntil = s.c.net.Now() + recoveryGrace
+	if d := choose(m, s); m.rollback == nil && tries < enough && s.c.canDetect(m, d.position()) {
+		s.c.recordRollback(m, d.position())
 		m.lost = append(m.lost, m.disk.copy())
 		m.disk.hard, m.disk.snapshot, m.disk.entries, m.disk.votes = d.hard, d.snapshot, slices.Clone(d.entries), d.votes
 		m.disk.memory, m.disk.terms, m.disk.heard = d.memory, d.terms, d.heard
 		m.copies = append(m.copies[:0], m.disk.copy())
-		s.c.checks.votes.spoken[m] = d.spot().Term
-		s.c.report.Disks++
+		s.c.checks.votes.spoken[m] = d.position().Term
+		s.c.report.Rollbacks++
 	}
 	m.start()
-	s.c.checks.disks.startsAgain(m)
-	if m.back != nil && s.rng.IntN(3) == 0 { // crash again, whether or not recovery has finished
-		s.c.net.After(rand64(s.rng, spared/2), func() {
+	s.c.checks.disks.restarted(m)
+	if m.rollback != nil && s.rng.IntN(3) == 0 { // crash again, whether or not recovery has finished
+		s.c.net.After(rand64(s.rng, recoveryGrace/2), func() {
 			if !m.dead && m.paused == 0 {
 				s.c.trace("%s crashes again", m.id)
 				m.kill()
-				s.c.net.After(rand64(s.rng, spared/2), func() { s.comeBack(m, choose, 0) })
+				s.c.net.After(rand64(s.rng, recoveryGrace/2), func() { s.restartRolledBack(m, choose, 0) })
 			}
 		})
 	}
@@ -157,15 +157,15 @@ func (s *strike) comeBack(m *member, choose func(*member, *strike) disk, tries i
 // crashable returns the members of ms that a scheduled fault may crash. A member that has not yet
 // recovered is crashed only by its own rollback fault.
 func crashable(ms []*member) []*member {
-	return slices.DeleteFunc(slices.Clone(ms), func(m *member) bool { return m == nil || m.dead || m.back != nil })
+	return slices.DeleteFunc(slices.Clone(ms), func(m *member) bool { return m == nil || m.dead || m.rollback != nil })
 }
 
 // unsafeToRollBack reports whether a fault may prevent peers from responding to m, or another
 // member is rolled back or outside the view. A rollback at such a time could lose data or view
 // votes for good.
-func (c *cluster) troubled(m *member) bool {
+func (c *cluster) unsafeToRollBack(m *member) bool {
 	return c.disturbed() || slices.ContainsFunc(c.members, func(o *member) bool {
-		return o != m && !o.gone && (o.back != nil || (o.lost != nil || !o.dead) && !o.inView())
+		return o != m && !o.removed && (o.rollback != nil || (o.lost != nil || !o.dead) && !o.inView())
 	})
 }
 
@@ -194,19 +194,19 @@ func (m *member) inView() bool {
 }
 
 // canDetect reports whether a running peer knows that m was beyond the given position.
-func (c *cluster) knows(m *member, is wire.LogPosition) bool {
+func (c *cluster) canDetect(m *member, is wire.LogPosition) bool {
 	return slices.ContainsFunc(c.members, func(o *member) bool {
 		return o != m && !o.dead && o.paused == 0 && lacks(is, o.node.heardOf[m.id])
 	})
 }
 
 // recordRollback informs the checkers that m restarts at the earlier position has.
-func (c *cluster) forgets(m *member, has wire.LogPosition) {
-	m.back = &comeback{had: m.disk.spot(), has: has, at: c.net.Now()}
-	c.trace("%s is rolled back from %v to %v", m.id, m.back.had, has)
-	if known := max(c.knownTerm(m), has.Term); known < m.back.had.Term {
+func (c *cluster) recordRollback(m *member, has wire.LogPosition) {
+	m.rollback = &rollback{previous: m.disk.position(), current: has, at: c.net.Now()}
+	c.trace("%s is rolled back from %v to %v", m.id, m.rollback.previous, has)
+	if known := max(c.knownTerm(m), has.Term); known < m.rollback.previous.Term {
 		c.trace("no peer knows of its campaigns after term %d", known)
-		m.back.had.Term = known
+		m.rollback.previous.Term = known
 		c.checks.votes.neverCampaigned(m, known)
 	}
 }
@@ -215,12 +215,12 @@ func (c *cluster) forgets(m *member, has wire.LogPosition) {
 // terms of its peers, and the terms of m that they remember. In later terms m campaigned without
 // receiving votes, because a voter persists its vote before sending it.
 func (c *cluster) knownTerm(m *member) uint64 {
-	term := m.disk.spot().LastTerm
+	term := m.disk.position().LastTerm
 	for _, o := range c.members {
 		if o == m {
 			continue
 		}
-		if term = max(term, o.disk.spot().Term, o.disk.terms[m.id]); !o.dead {
+		if term = max(term, o.disk.position().Term, o.disk.terms[m.id]); !o.dead {
 			term = max(term, o.node.terms[m.id])
 		}
 	}
@@ -229,17 +229,17 @@ func (c *cluster) knownTerm(m *member) uint64 {
 
 // isRemembered reports whether a running peer knows that m has not recovered.
 func (c *cluster) isRemembered(m *member) bool {
-	return c.knows(m, m.back.has) || slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.dead && m.named[o] })
+	return c.canDetect(m, m.rollback.current) || slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.dead && m.reportedBy[o] })
 }
 
 // wasLastWitness reports whether the removed member was the only one that knew of m's rollback. A
 // member that is down counts only with what it has persisted.
 func (c *cluster) wasLastWitness(removed, m *member) bool {
 	knew := func(o *member) bool {
-		return m.named[o] || lacks(m.back.has, o.disk.heard[m.id]) ||
-			(o == removed || !o.dead) && o.node != nil && lacks(m.back.has, o.node.heardOf[m.id])
+		return m.reportedBy[o] || lacks(m.rollback.current, o.disk.heard[m.id]) ||
+			(o == removed || !o.dead) && o.node != nil && lacks(m.rollback.current, o.node.heardOf[m.id])
 	}
-	return knew(removed) && !slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.gone && knew(o) })
+	return knew(removed) && !slices.ContainsFunc(c.members, func(o *member) bool { return o != m && !o.removed && knew(o) })
 }
 
 // holds reports whether an entry is on the member's disk or was there before a rollback.
@@ -249,7 +249,7 @@ func (m *member) holds(index, term uint64) bool {
 
 // heard records the log position that a peer reports in its row.
 func (n *node) heard(row *fabric.Row) {
-	if n.c.cfg.Disks == 0 {
+	if n.c.cfg.Rollbacks == 0 {
 		return
 	}
 	var s wire.RollbackSection

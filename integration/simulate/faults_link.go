@@ -10,7 +10,7 @@ import (
 // This file implements link faults: packet loss, delay, reordering, duplication and corruption.
 
 // A linkFault is an active link fault. Several may be active at once.
-type linkWoe struct {
+type linkFault struct {
 	of    *member // member whose links are affected; nil for all links
 	alter func(f *sim.Faults)
 }
@@ -23,7 +23,7 @@ func (c *cluster) relink() {
 				continue
 			}
 			f := c.baseOf(a, b)
-			for _, w := range c.linkWoes {
+			for _, w := range c.linkFaults {
 				if w.of == nil || w.of == a || w.of == b {
 					w.alter(&f)
 				}
@@ -39,7 +39,7 @@ func (c *cluster) relink() {
 // its own wide-area delay.
 func (c *cluster) baseOf(a, b *member) sim.Faults {
 	f := c.base
-	if c.far {
+	if c.wideArea {
 		rng := stream(c.cfg.Seed, streamPairs+uint64(min(a.id, b.id))<<16+uint64(max(a.id, b.id)))
 		f.Delay = 5*time.Millisecond + rand64(rng, 55*time.Millisecond)
 		f.Jitter = f.Delay / 16
@@ -48,47 +48,47 @@ func (c *cluster) baseOf(a, b *member) sim.Faults {
 }
 
 // degradeLinks applies alter either to all links or to the links of one member.
-func (s *strike) trouble(alter func(f *sim.Faults)) func() {
-	w := &linkWoe{alter: alter}
+func (s *injection) degradeLinks(alter func(f *sim.Faults)) func() {
+	w := &linkFault{alter: alter}
 	if s.rng.IntN(2) == 0 {
 		if w.of = s.leaderOr(); w.of == nil {
 			return nil
 		}
 	}
 	s.c.trace("%s begins", s.Kind)
-	s.c.linkWoes = append(s.c.linkWoes, w)
+	s.c.linkFaults = append(s.c.linkFaults, w)
 	s.c.relink()
 	return func() {
-		s.c.linkWoes = slices.DeleteFunc(s.c.linkWoes, func(o *linkWoe) bool { return o == w })
+		s.c.linkFaults = slices.DeleteFunc(s.c.linkFaults, func(o *linkFault) bool { return o == w })
 		s.c.relink()
 	}
 }
 
-func loss(s *strike) func() {
+func loss(s *injection) func() {
 	p := 0.05 + 0.5*s.rng.Float64()
-	return s.trouble(func(f *sim.Faults) { f.Loss = max(f.Loss, p) })
+	return s.degradeLinks(func(f *sim.Faults) { f.Loss = max(f.Loss, p) })
 }
 
-func delay(s *strike) func() {
+func delay(s *injection) func() {
 	d := 5*time.Millisecond + rand64(s.rng, 300*time.Millisecond)
-	return s.trouble(func(f *sim.Faults) {
+	return s.degradeLinks(func(f *sim.Faults) {
 		f.Delay += d
 		f.Jitter += d / 4
 	})
 }
 
 // reorder delays some packets, so that rows and packets of other lanes overtake them.
-func reorder(s *strike) func() {
+func reorder(s *injection) func() {
 	p, by := 0.1+0.4*s.rng.Float64(), time.Millisecond+rand64(s.rng, 200*time.Millisecond)
-	return s.trouble(func(f *sim.Faults) { f.Reorder, f.ReorderBy = p, by })
+	return s.degradeLinks(func(f *sim.Faults) { f.Reorder, f.ReorderBy = p, by })
 }
 
-func duplicate(s *strike) func() {
+func duplicate(s *injection) func() {
 	p := 0.1 + 0.4*s.rng.Float64()
-	return s.trouble(func(f *sim.Faults) { f.Duplicate = p })
+	return s.degradeLinks(func(f *sim.Faults) { f.Duplicate = p })
 }
 
-func corrupt(s *strike) func() {
+func corrupt(s *injection) func() {
 	p := 0.02 + 0.2*s.rng.Float64()
-	return s.trouble(func(f *sim.Faults) { f.Corrupt = p })
+	return s.degradeLinks(func(f *sim.Faults) { f.Corrupt = p })
 }

@@ -7,10 +7,10 @@ import (
 
 // crash crashes a random member.
 
-func crash(s *strike) func()       { return s.crash(s.anyone()) }
-func crashLeader(s *strike) func() { return s.crash(s.leaderOr()) }
+func crash(s *injection) func()       { return s.crash(s.anyone()) }
+func crashLeader(s *injection) func() { return s.crash(s.leaderOr()) }
 
-func (s *strike) crash(ms ...*member) func() {
+func (s *injection) crash(ms ...*member) func() {
 	var down []*member
 	for _, m := range crashable(ms) {
 		s.c.trace("%s crashes", m.id)
@@ -22,7 +22,7 @@ func (s *strike) crash(ms ...*member) func() {
 	}
 	return func() {
 		for _, m := range down {
-			if m.dead && !m.gone {
+			if m.dead && !m.removed {
 				s.c.report.Restarts++
 				m.start()
 			}
@@ -31,12 +31,12 @@ func (s *strike) crash(ms ...*member) func() {
 }
 
 // powerLoss crashes all members at once, so unsynced writes may be lost everywhere.
-func powerLoss(s *strike) func() { return s.crash(s.alive()...) }
+func powerLoss(s *injection) func() { return s.crash(s.alive()...) }
 
-func pause(s *strike) func()       { return s.pause(s.anyone()) }
-func pauseLeader(s *strike) func() { return s.pause(s.leaderOr()) }
+func pause(s *injection) func()       { return s.pause(s.anyone()) }
+func pauseLeader(s *injection) func() { return s.pause(s.leaderOr()) }
 
-func (s *strike) pause(m *member) func() {
+func (s *injection) pause(m *member) func() {
 	if m == nil {
 		return nil
 	}
@@ -45,8 +45,8 @@ func (s *strike) pause(m *member) func() {
 	m.paused++
 	s.c.net.Pause(m.id)
 	return func() {
-		if m.paused--; m.paused == 0 && !m.gone {
-			m.runs()
+		if m.paused--; m.paused == 0 && !m.removed {
+			m.markRunning()
 			s.c.net.Resume(m.id)
 			if s.c.leader() == m {
 				s.c.lostAt = -1
@@ -56,7 +56,7 @@ func (s *strike) pause(m *member) func() {
 }
 
 // stuckHandler stops a member from consuming what its port has received.
-func stuckHandler(s *strike) func() {
+func stuckHandler(s *injection) func() {
 	m := s.anyone()
 	if m == nil {
 		return nil
@@ -72,7 +72,7 @@ func stuckHandler(s *strike) func() {
 }
 
 // clockSkew makes a member's clock, including its raft ticks, run up to a third faster or slower.
-func clockSkew(s *strike) func() {
+func clockSkew(s *injection) func() {
 	m := s.leaderOrAnyone()
 	if m == nil {
 		return nil
@@ -87,7 +87,7 @@ func clockSkew(s *strike) func() {
 	}
 }
 
-func storageStall(s *strike) func() {
+func storageStall(s *injection) func() {
 	m := s.leaderOrAnyone()
 	if m == nil {
 		return nil
@@ -98,7 +98,7 @@ func storageStall(s *strike) func() {
 }
 
 // storageSlow makes each sync of a member take 20 to 100 times longer.
-func storageSlow(s *strike) func() {
+func storageSlow(s *injection) func() {
 	m := s.anyone()
 	if m == nil {
 		return nil
@@ -110,7 +110,7 @@ func storageSlow(s *strike) func() {
 }
 
 // transfer asks the leader to transfer leadership to a random voter.
-func transfer(s *strike) func() {
+func transfer(s *injection) func() {
 	l := s.c.leader()
 	if l == nil || l.paused > 0 {
 		return nil

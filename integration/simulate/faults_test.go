@@ -54,7 +54,7 @@ func newReachability(t *testing.T, members int, seed uint64) *reachability {
 }
 
 // probe returns the directed links that currently deliver frames.
-func (r *reachability) sees() map[[2]fabric.MemberID]bool {
+func (r *reachability) probe() map[[2]fabric.MemberID]bool {
 	clear(r.heard)
 	r.c.streams += 10 // skip to an unused sequence
 	for _, a := range r.c.members {
@@ -86,7 +86,7 @@ func degrees(ms []*member, heard map[[2]fabric.MemberID]bool) map[int]int {
 
 // Each partition of five members must have the topology that its source describes, and all links
 // must recover afterwards.
-func TestPartitions(t *testing.T) {
+func TestPartitionsHaveExpectedTopology(t *testing.T) {
 	for _, c := range []struct {
 		kind  string
 		after time.Duration // time since the fault began
@@ -101,14 +101,14 @@ func TestPartitions(t *testing.T) {
 	} {
 		t.Run(c.kind, func(t *testing.T) {
 			r := newReachability(t, 5, 3)
-			end := r.strike(t, c.kind, 900*time.Millisecond)
+			end := r.inject(t, c.kind, 900*time.Millisecond)
 			r.c.net.Advance(c.after)
-			if got := degrees(r.c.members, r.sees()); !maps.Equal(got, c.want) {
+			if got := degrees(r.c.members, r.probe()); !maps.Equal(got, c.want) {
 				t.Errorf("degrees() = %v, want %v", got, c.want)
 			}
 			end()
 			r.c.net.Advance(time.Second)
-			if got := degrees(r.c.members, r.sees()); !maps.Equal(got, map[int]int{4: 5}) {
+			if got := degrees(r.c.members, r.probe()); !maps.Equal(got, map[int]int{4: 5}) {
 				t.Errorf("degrees() = %v after the fault, want a full mesh", got)
 			}
 		})
@@ -116,23 +116,23 @@ func TestPartitions(t *testing.T) {
 }
 
 // inject starts one fault immediately.
-func (r *reachability) strike(t *testing.T, kind string, length time.Duration) (end func()) {
+func (r *reachability) inject(t *testing.T, kind string, length time.Duration) (end func()) {
 	t.Helper()
 	f := Fault{Kind: kind, At: r.c.net.Now(), For: length}
-	if end = (&strike{f, r.c, stream(9, 9)}).begin(); end == nil {
+	if end = (&injection{f, r.c, stream(9, 9)}).begin(); end == nil {
 		t.Fatalf("%s found no target", kind)
 	}
 	return end
 }
 
 // A link that is cut in one direction must still work in the other.
-func TestOneWay(t *testing.T) {
+func TestOneWayCutKeepsReverseDirection(t *testing.T) {
 	for kind, want := range map[string]int{"one-way-cut": 1, "deaf-leader": 2} {
 		t.Run(kind, func(t *testing.T) {
 			r := newReachability(t, 3, 4)
 			leader := r.c.leader()
-			end := r.strike(t, kind, time.Second)
-			heard := r.sees()
+			end := r.inject(t, kind, time.Second)
+			heard := r.probe()
 			missing := 0
 			for _, a := range r.c.members {
 				for _, b := range r.c.members {
@@ -158,12 +158,12 @@ func TestOneWay(t *testing.T) {
 }
 
 // The link between the leader and one follower must go down and come up repeatedly.
-func TestFlapping(t *testing.T) {
+func TestFlappingTogglesLink(t *testing.T) {
 	r := newReachability(t, 3, 5)
-	end := r.strike(t, "flapping", 2*time.Second)
+	end := r.inject(t, "flapping", 2*time.Second)
 	up, changes, was := 0, 0, -1
 	for range 90 {
-		n := len(r.sees())
+		n := len(r.probe())
 		if n != was {
 			changes++
 		}
@@ -179,20 +179,20 @@ func TestFlapping(t *testing.T) {
 
 // singleFaultSeed is a seed in which faults with a random target hit the leader, where their effect
 // is visible.
-const loneSeed = 3
+const singleFaultSeed = 3
 
 // runSingleFault runs a schedule that contains only one fault.
-func lone(t *testing.T, kind string, members int) *Report {
+func runSingleFault(t *testing.T, kind string, members int) *Report {
 	t.Helper()
-	cfg := Config{Seed: loneSeed, Members: members, Duration: 25 * time.Second, Proposals: 1, MinFaults: 1}
+	cfg := Config{Seed: singleFaultSeed, Members: members, Duration: 25 * time.Second, Proposals: 1, MinFaults: 1}
 	cfg.hooks.schedule = func([]Fault) []Fault { return []Fault{{0, kind, 5 * time.Second, 4 * time.Second}} }
 	return run(t, cfg)
 }
 
 // Every kind of fault must have a measurable effect, and the cluster must recover from it.
-func TestEachKindStrikes(t *testing.T) {
+func TestEveryFaultKindHasAnEffect(t *testing.T) {
 	members := 5
-	calm := Config{Seed: loneSeed, Members: members, Duration: 25 * time.Second, Proposals: 1, Only: []int{}}
+	calm := Config{Seed: singleFaultSeed, Members: members, Duration: 25 * time.Second, Proposals: 1, Only: []int{}}
 	quiet := run(t, calm)
 	if quiet.Failed() || quiet.Elections != 1 || quiet.Lost+quiet.Refused+quiet.Restarts > 20 {
 		t.Fatalf("without faults: %+v", quiet)
@@ -223,13 +223,13 @@ func TestEachKindStrikes(t *testing.T) {
 	}
 	for _, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {
-			r := lone(t, k.name, members)
+			r := runSingleFault(t, k.name, members)
 			if r.Failed() || r.Faults[k.name] != 1 {
 				r.Write(os.Stdout)
 				t.Fatal(r.Failures)
 			}
 			troubled := func(r *Report) bool {
-				return r.Again+r.Lost+r.Refused+r.Gaps+r.Unknown > quiet.Again+quiet.Lost+quiet.Refused+quiet.Gaps+quiet.Unknown || r.Acked < quiet.Acked
+				return r.Retransmissions+r.Lost+r.Refused+r.Gaps+r.Unknown > quiet.Retransmissions+quiet.Lost+quiet.Refused+quiet.Gaps+quiet.Unknown || r.Acked < quiet.Acked
 			}
 			if show := shows[k.name]; show != nil {
 				troubled = show
@@ -244,7 +244,7 @@ func TestEachKindStrikes(t *testing.T) {
 
 // A fault that needs more members than the cluster has must be skipped. Clusters of one or two
 // members must recover from all other faults.
-func TestSmallClusters(t *testing.T) {
+func TestSmallClustersSurviveEveryFault(t *testing.T) {
 	for _, members := range []int{1, 2} {
 		for _, k := range kinds {
 			cfg := Config{Seed: 2, Members: members, Duration: 25 * time.Second, Proposals: 1, MinFaults: -1}
@@ -259,12 +259,12 @@ func TestSmallClusters(t *testing.T) {
 
 // Overlapping faults of the same kind on one member must accumulate, and each must undo only its
 // own effect.
-func TestFaultsAddUp(t *testing.T) {
+func TestOverlappingFaultsAccumulate(t *testing.T) {
 	r := newReachability(t, 1, 1)
 	m := r.c.members[0]
 	var ends []func()
 	for range 3 {
-		ends = append(ends, r.strike(t, "clock-skew", time.Second), r.strike(t, "storage-slow", time.Second))
+		ends = append(ends, r.inject(t, "clock-skew", time.Second), r.inject(t, "storage-slow", time.Second))
 	}
 	if m.pace() == 1 || m.pace() < 0.25 || m.disk.factor < 60 {
 		t.Errorf("during the faults: clock rate %v, disk factor %d", m.pace(), m.disk.factor)
@@ -283,13 +283,13 @@ func TestFaultsAddUp(t *testing.T) {
 
 // All faults must end before the final fault-free period, and every kind must be drawn for some
 // seed.
-func TestScheduleFits(t *testing.T) {
+func TestScheduleEndsInTimeAndCoversAllKinds(t *testing.T) {
 	drawn := map[string]bool{}
 	for seed := range uint64(200) {
 		c := &cluster{cfg: Config{Seed: seed}}
 		end := 50 * time.Second
 		faults := c.schedule(end)
-		if len(faults) < leastFaults || len(faults) > mostFaults {
+		if len(faults) < minScheduledFaults || len(faults) > maxScheduledFaults {
 			t.Fatalf("seed %d: %d faults", seed, len(faults))
 		}
 		for i, f := range faults {

@@ -11,15 +11,15 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
 // send passes raft's outgoing messages through the engine to the ports.
 func (n *node) send(msgs []*raftpb.Message) {
-	if n.liar != nil {
-		msgs = n.liar.Send(msgs)
+	if n.attacker != nil {
+		msgs = n.attacker.Send(msgs)
 	}
 	if len(msgs) == 0 {
 		return
@@ -41,13 +41,13 @@ func (n *node) send(msgs []*raftpb.Message) {
 }
 
 // transmit sends frames on the ports that the engine chose for them.
-func (n *node) transmit(frames []shipped.Frame) {
+func (n *node) transmit(frames []engine.Frame) {
 	for i := range frames {
 		f := &frames[i]
 		switch f.By {
-		case shipped.ByRow:
+		case engine.ByRow:
 			n.c.report.RowMessages++
-		case shipped.ByTransfer:
+		case engine.ByTransfer:
 			port := relayRoute
 			if r, _ := n.eng.Reach(f.To); r.Up[directRoute] {
 				port = directRoute
@@ -55,7 +55,7 @@ func (n *node) transmit(frames []shipped.Frame) {
 			n.batches[port].Add(f.To, f.M, &wire.Label{Lane: fabric.LaneBulk, Class: fabric.ClassFIFO}, i)
 		case directRoute, relayRoute:
 			n.batches[f.By].Add(f.To, f.M, &f.Label, i)
-		case shipped.NoCarrier:
+		case engine.NoCarrier:
 			n.eng.Lost(n.instant(), f)
 		}
 	}
@@ -63,7 +63,7 @@ func (n *node) transmit(frames []shipped.Frame) {
 		if b := &n.batches[port]; len(b.Out) > 0 {
 			for i := range b.Out {
 				o := &b.Out[i]
-				n.name(port, o, ticket{of: o.Ticket, snapshot: frames[b.Ref(i, o.To[0])].By == shipped.ByTransfer})
+				n.assignTicket(port, o, ticket{of: o.Ticket, snapshot: frames[b.Ref(i, o.To[0])].By == engine.ByTransfer})
 			}
 			err := n.ports[port].Send(b.Out)
 			for _, r := range n.refused(err) {
@@ -81,7 +81,7 @@ func (n *node) transmit(frames []shipped.Frame) {
 
 // assignTicket gives a frame a unique ticket. On direct links the ticket is also the stream
 // sequence, by which the checkers identify the frame.
-func (n *node) name(port int, o *fabric.Outgoing, t ticket) {
+func (n *node) assignTicket(port int, o *fabric.Outgoing, t ticket) {
 	if port == directRoute {
 		n.c.streams++
 		o.Stream, o.Ticket = n.c.streams, n.c.streams
@@ -169,11 +169,11 @@ func agreedFrame(f *fabric.Frame) *fabric.Frame {
 }
 
 // agreed sends an ordered frame.
-func (n *node) agreed(a *shipped.Action) {
-	n.c.checks.orders.stamped(n, a.Order)
+func (n *node) agreed(a *engine.Action) {
+	n.c.checks.orders.sent(n, a.Order)
 	for _, d := range a.Deliveries {
 		o := fabric.Outgoing{To: d.To, Body: a.Order.Body, Lane: fabric.LaneControl, Class: fabric.ClassUnordered}
-		n.name(d.Port, &o, ticket{of: a.Ticket})
+		n.assignTicket(d.Port, &o, ticket{of: a.Ticket})
 		for range d.To {
 			o.Patch = append(o.Patch, agreedPatch(a.Order))
 		}
@@ -224,10 +224,10 @@ func (n *node) receive(from fabric.MemberID, m *raftpb.Message, h wire.ProposalH
 	case h.Returned:
 		n.eng.Returned(n.instant(), from, m, h.Until)
 	case h.Number != 0 && !n.eng.IsNew(from, &h):
-	case shipped.IsAttempt(m):
-		n.handAttempt(from, m)
+	case engine.IsAttempt(m):
+		n.offerAttempt(from, m)
 	default:
-		n.hand(from, m)
+		n.offer(from, m)
 	}
 }
 
@@ -235,7 +235,7 @@ func (n *node) receive(from fabric.MemberID, m *raftpb.Message, h wire.ProposalH
 // addressed to this member and no third member has forwarded it. As in the transport, this happens
 // after the current input.
 func (n *node) deliverOrdered(e *ordered.Event) {
-	if e.View != nil || e.Relayed || isChatter(e.Body) {
+	if e.View != nil || e.Relayed || isSynthetic(e.Body) {
 		return
 	}
 	from := e.From.Member
@@ -259,10 +259,10 @@ func (n *node) deliverOrdered(e *ordered.Event) {
 }
 
 // offer passes a message to raft unless the engine holds it back.
-func (n *node) hand(from fabric.MemberID, m *raftpb.Message) {
+func (n *node) offer(from fabric.MemberID, m *raftpb.Message) {
 	pass := n.eng.Receive(n.instant(), from, m)
 	if !pass {
-		n.kept = append(n.kept, keptMessage{m, n.m.clock(), n.pace()})
+		n.held = append(n.held, heldMessage{m, n.m.clock(), n.timeoutFactor()})
 		n.c.report.Held++
 	}
 	n.take() // release previously held messages first
@@ -272,10 +272,10 @@ func (n *node) hand(from fabric.MemberID, m *raftpb.Message) {
 }
 
 // released records that a held message was passed to raft or discarded.
-func (n *node) unkept(m *raftpb.Message) {
-	if i := slices.IndexFunc(n.kept, func(k keptMessage) bool { return k.m == m }); i >= 0 {
-		n.c.checks.holds.over(n, &n.kept[i])
-		n.kept = slices.Delete(n.kept, i, i+1)
+func (n *node) released(m *raftpb.Message) {
+	if i := slices.IndexFunc(n.held, func(k heldMessage) bool { return k.m == m }); i >= 0 {
+		n.c.checks.holds.released(n, &n.held[i])
+		n.held = slices.Delete(n.held, i, i+1)
 	}
 }
 
@@ -320,7 +320,7 @@ func (n *node) link(peer fabric.MemberID, port int, state fabric.LinkState) {
 	n.meet(peer)
 	if state.Up {
 		rows := n.c.cfg.lab == nil || n.c.cfg.lab.RowAcks
-		n.eng.Met(n.instant(), peer, state.Incarnation, shipped.Features{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).isEarly(), EarlyCommit: n.c.member(peer).isEarly(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Rollback: n.c.cfg.Disks > 0, Audit: n.c.cfg.Claims, Ordered: n.c.member(peer).node.ordered})
+		n.eng.Met(n.instant(), peer, state.Incarnation, engine.Features{Rows: rows, Elections: true, Proposals: true, QuorumReads: n.c.member(peer).usesEarlyCommit(), EarlyCommit: n.c.member(peer).usesEarlyCommit(), Confirms: n.c.cfg.Leases, Attempts: n.c.member(peer).retries(), Rollback: n.c.cfg.Rollbacks > 0, Audit: n.c.cfg.Audit, Ordered: n.c.member(peer).node.ordered})
 		n.eng.Authenticated(peer, state.Incarnation)
 	}
 	n.eng.Link(n.instant(), peer, port, state.Up)

@@ -14,7 +14,7 @@ type step struct {
 }
 
 func historyOf(t *testing.T, steps []step) *clients {
-	c, _, _ := bench(t)
+	c, _, _ := idleCluster(t)
 	cs := c.clients
 	for i, s := range steps {
 		call := &call{cs: cs, number: s.value, key: s.key, put: s.put, client: i, begun: s.begin, end: s.end, got: s.value}
@@ -26,7 +26,7 @@ func historyOf(t *testing.T, steps []step) *clients {
 	return cs
 }
 
-func TestLinearizable(t *testing.T) {
+func TestLinearizabilityCheckClassifiesHistories(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		steps []step
@@ -59,7 +59,7 @@ func TestLinearizable(t *testing.T) {
 
 // The history must omit irrelevant operations, so that the check stays fast with hundreds of
 // timed-out puts.
-func TestHistoryLeavesOut(t *testing.T) {
+func TestHistoryOmitsIrrelevantCalls(t *testing.T) {
 	var steps []step
 	for i := range int64(400) {
 		steps = append(steps, step{1 + i, 0, true, uint64(1000 + i), 0})
@@ -79,8 +79,8 @@ func TestHistoryLeavesOut(t *testing.T) {
 }
 
 // A response after the timeout, or a second response, must be ignored.
-func TestCallsEndOnce(t *testing.T) {
-	c, _, _ := bench(t)
+func TestCallCompletesOnlyOnce(t *testing.T) {
+	c, _, _ := idleCluster(t)
 	call := &call{cs: c.clients, put: true, number: 3}
 	call.over = true
 	call.done(0)

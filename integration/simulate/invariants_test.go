@@ -41,17 +41,17 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 	inside, outside := 0, 0
 	for _, z := range s.sizes {
 		inside, outside = inside+total(z.Inside), outside+total(z.Outside)
-		all.Early += z.Early
-		all.ByMajority += z.ByMajority
+		all.EarlyCommits += z.EarlyCommits
+		all.QuorumReads += z.QuorumReads
 		all.Confirmations += z.Confirmations
 		all.Retries += z.Retries + z.DropRetries
-		all.Disks += z.Disks
-		all.Handovers += z.Handovers
+		all.Rollbacks += z.Rollbacks
+		all.LeaderTransfers += z.LeaderTransfers
 		all.Elections += z.Elections
 		all.Held += z.Held
 		all.Endorsements += z.Endorsements
 		all.Views += z.Views
-		all.Agreed += z.Agreed
+		all.SyntheticFrames += z.SyntheticFrames
 		all.Delivered += z.Delivered
 		all.Relayed += z.Relayed
 	}
@@ -67,19 +67,19 @@ func (s *Summary) evidence(id string) (what string, ok bool) {
 	case "B1", "V1", "V2":
 		return fmt.Sprintf("%d views installed", all.Views), true
 	case "C1", "C2", "C3", "C4":
-		return fmt.Sprintf("%d commits known early", all.Early), true
+		return fmt.Sprintf("%d commits known early", all.EarlyCommits), true
 	case "D1", "D2", "D4":
-		return fmt.Sprintf("%d rollbacks", all.Disks), true
+		return fmt.Sprintf("%d rollbacks", all.Rollbacks), true
 	case "D7":
-		return fmt.Sprintf("%d leadership transfers", all.Handovers), true
+		return fmt.Sprintf("%d leadership transfers", all.LeaderTransfers), true
 	case "L1":
 		return fmt.Sprintf("%d confirmations", all.Confirmations), true
 	case "X1":
 		return fmt.Sprintf("%d retries", all.Retries), true
 	case "Q1":
-		return fmt.Sprintf("%d quorum reads", all.ByMajority), true
+		return fmt.Sprintf("%d quorum reads", all.QuorumReads), true
 	case "B2", "O1", "O2", "O3":
-		return fmt.Sprintf("%d deliveries of %d frames", all.Delivered, all.Agreed), true
+		return fmt.Sprintf("%d deliveries of %d frames", all.Delivered, all.SyntheticFrames), true
 	}
 	return "", false
 }
@@ -96,7 +96,7 @@ func TestInvariants(t *testing.T) {
 	t.Run("seeds", func(t *testing.T) {
 		for _, members := range testMembers {
 			for i := range *testSeeds {
-				r := run(t, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Relays: true, Ordered: members <= 5 && (i+members/2)%2 == 0, Disks: 2 * (i % 2), OneRoundTrip: i%2 == 0, Leases: i%2 == 0, Retries: true, Claims: true})
+				r := run(t, Config{Seed: *firstSeed + uint64(i), Members: members, Elections: mode, Failovers: 2, Relays: true, Ordered: members <= 5 && (i+members/2)%2 == 0, Rollbacks: 2 * (i % 2), EarlyCommit: i%2 == 0, Leases: i%2 == 0, Retries: true, Audit: true})
 				seeds++
 				sum.add(r)
 				if r.Failed() {
@@ -110,7 +110,7 @@ func TestInvariants(t *testing.T) {
 		}
 	})
 	caught, planted := map[string]int{}, map[string]int{}
-	for _, p := range slices.Concat(plants, earlyPlants, confirmPlants, retryPlants, diskPlants, claimPlants) {
+	for _, p := range slices.Concat(plants, earlyPlants, confirmPlants, retryPlants, diskPlants, auditPlants) {
 		t.Run("planted/"+p.check+"/"+p.name, func(t *testing.T) {
 			id, _, _ := strings.Cut(p.check, ":")
 			planted[id]++

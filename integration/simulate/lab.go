@@ -53,10 +53,10 @@ type LabResult struct {
 	Acked             int
 	Messages          int    // messages sent by raft
 	Bytes             uint64 // network bytes of frames, rows and acknowledgements
-	// Led reports whether there is a leader at the end of the trial.
-	Led      bool
-	Failures []Failure
-	Hash     uint64
+	// HasLeader reports whether there is a leader at the end of the trial.
+	HasLeader bool
+	Failures  []Failure
+	Hash      uint64
 }
 
 // lateRetransmit is longer than every timeout, which disables retransmission.
@@ -140,7 +140,7 @@ type labTrial struct {
 	rng    *rand.Rand
 	result LabResult
 
-	struck   bool
+	injected bool
 	at       time.Duration // time at which the fault was injected
 	number   uint64        // number of the newest write
 	acked    time.Duration // time of the last acknowledgement
@@ -163,7 +163,7 @@ func (t *labTrial) run() {
 	lag := t.lag()
 	t.advance(t.WarmUp)
 	lag()
-	t.strike()
+	t.inject()
 	t.advance(t.at + c.cfg.Duration)
 	t.finish()
 }
@@ -207,14 +207,14 @@ func (t *labTrial) write(m *member) {
 	call := &call{cs: t.c.clients, number: t.number, key: uint8(t.rng.IntN(keys)), put: true, begun: t.c.clients.tick(), at: t.c.net.Now()}
 	t.c.clients.calls = append(t.c.clients.calls, call)
 	if !m.node.propose(call, (&command{call.number, call.key}).encode(t.Size)) {
-		call.over, call.never = true, true
+		call.over, call.rejected = true, true
 	}
 }
 
 // answered records an acknowledged write.
 func (t *labTrial) answered() {
 	now := t.c.net.Now()
-	if t.struck {
+	if t.injected {
 		t.result.Acked++
 		t.result.Unavailable = max(t.result.Unavailable, now-t.acked)
 	}
@@ -229,7 +229,7 @@ func (t *labTrial) lag() (mend func()) {
 		return func() {}
 	}
 	t.c.net.At(t.WarmUp*3/4, func() {
-		s := &strike{c: t.c, rng: t.rng}
+		s := &injection{c: t.c, rng: t.rng}
 		ms := s.shuffled()
 		leader := t.c.leader()
 		if leader == nil {
@@ -244,9 +244,9 @@ func (t *labTrial) lag() (mend func()) {
 	return func() { k.set(nil) }
 }
 
-func (t *labTrial) strike() {
+func (t *labTrial) inject() {
 	c := t.c
-	t.struck, t.at, t.acked, t.timeouts.over = true, c.net.Now(), c.net.Now(), true
+	t.injected, t.at, t.acked, t.timeouts.over = true, c.net.Now(), c.net.Now(), true
 	for _, m := range c.members {
 		t.term = max(t.term, m.node.term)
 	}
@@ -254,14 +254,14 @@ func (t *labTrial) strike() {
 	t.before.messages = c.report.Messages
 	t.bytes -= t.sent()
 	t.result.TimeToLeader = -1
-	if h := c.cfg.hooks.struck; h != nil {
+	if h := c.cfg.hooks.beforeFault; h != nil {
 		h(c)
 	}
 	f := labFaults[t.Fault]
 	t.victims = max(t.Crashes-1, 0)
 	c.trace("%s", t.Fault)
-	c.checks.polls.breaks(t.Fault) // E1 is checked by Run only
-	f(&strike{Fault{Kind: t.Fault, At: t.at, For: c.cfg.Duration}, c, t.rng}, t)
+	c.checks.elections.violate(t.Fault) // E1 is checked by Run only
+	f(&injection{Fault{Kind: t.Fault, At: t.at, For: c.cfg.Duration}, c, t.rng}, t)
 }
 
 // sent returns the bytes sent by the current incarnations of all live members.
@@ -286,7 +286,7 @@ func (t *labTrial) emitted(n *node, m *raftpb.Message) {
 	case raftpb.MsgPreVote:
 		t.reached(n, phaseSuspicion)
 	case raftpb.MsgVote:
-		if at := (ballot{m.GetFrom(), m.GetTerm()}); t.struck && at.term > t.term && !t.begun[at] {
+		if at := (ballot{m.GetFrom(), m.GetTerm()}); t.injected && at.term > t.term && !t.begun[at] {
 			t.begun[at] = true
 		}
 		t.reached(n, phaseCampaign)
@@ -295,15 +295,15 @@ func (t *labTrial) emitted(n *node, m *raftpb.Message) {
 
 // stepped records that a message is passed to raft.
 func (t *labTrial) stepped(m *raftpb.Message) {
-	if at := (ballot{m.GetFrom(), m.GetTerm()}); t.struck && m.GetType() == raftpb.MsgVote && at.term > t.term {
+	if at := (ballot{m.GetFrom(), m.GetTerm()}); t.injected && m.GetType() == raftpb.MsgVote && at.term > t.term {
 		t.asked[at] = true
 	}
 }
 
 // elected records that n became the leader.
 func (t *labTrial) elected(n *node) {
-	if t.struck && n.term > t.term {
-		t.closed(true)
+	if t.injected && n.term > t.term {
+		t.closeElection(true)
 		t.term = n.term
 		t.result.Elections++
 		if t.result.TimeToLeader < 0 {
@@ -314,7 +314,7 @@ func (t *labTrial) elected(n *node) {
 }
 
 // closeElection adds the current election to the result.
-func (t *labTrial) closed(led bool) {
+func (t *labTrial) closeElection(led bool) {
 	r := &t.result
 	rounds := len(t.asked)
 	r.Rounds, r.Campaigns = max(r.Rounds, rounds), max(r.Campaigns, len(t.begun))
@@ -328,7 +328,7 @@ func (t *labTrial) closed(led bool) {
 
 func (t *labTrial) finish() {
 	c, r := t.c, &t.result
-	t.closed(false)
+	t.closeElection(false)
 	r.Unavailable = max(r.Unavailable, c.net.Now()-t.acked)
 	last := t.first
 	for _, m := range c.members {
@@ -337,7 +337,7 @@ func (t *labTrial) finish() {
 	r.Terms = last - t.first
 	r.Messages = c.report.Messages - t.before.messages
 	r.Bytes = t.bytes + t.sent()
-	r.Led = c.leader() != nil
+	r.HasLeader = c.leader() != nil
 	c.finish()
 	r.Hash, r.Failures = c.report.Hash, c.report.Failures
 }

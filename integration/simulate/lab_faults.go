@@ -32,24 +32,24 @@ const soonAfter = time.Millisecond
 
 // labFaults maps fault names to their implementations. A fault lasts until the end of the trial
 // unless documented otherwise.
-var labFaults = map[string]func(s *strike, t *labTrial){
-	"none":                     func(*strike, *labTrial) {},
-	"crash-leader":             func(s *strike, t *labTrial) { t.crashes(s, labPhase(1+s.rng.IntN(int(labPhases)-1))) },
-	"crash-at-suspicion":       func(s *strike, t *labTrial) { t.crashes(s, phaseSuspicion) },
-	"crash-at-endorsement":     func(s *strike, t *labTrial) { t.crashes(s, phaseEndorsement) },
-	"crash-at-nomination":      func(s *strike, t *labTrial) { t.crashes(s, phaseNomination) },
-	"crash-at-campaign":        func(s *strike, t *labTrial) { t.crashes(s, phaseCampaign) },
-	"crash-at-victory":         func(s *strike, t *labTrial) { t.crashes(s, phaseVictory) },
-	togetherAgain:              simultaneousStart,
+var labFaults = map[string]func(s *injection, t *labTrial){
+	"none":                     func(*injection, *labTrial) {},
+	"crash-leader":             func(s *injection, t *labTrial) { t.crashes(s, labPhase(1+s.rng.IntN(int(labPhases)-1))) },
+	"crash-at-suspicion":       func(s *injection, t *labTrial) { t.crashes(s, phaseSuspicion) },
+	"crash-at-endorsement":     func(s *injection, t *labTrial) { t.crashes(s, phaseEndorsement) },
+	"crash-at-nomination":      func(s *injection, t *labTrial) { t.crashes(s, phaseNomination) },
+	"crash-at-campaign":        func(s *injection, t *labTrial) { t.crashes(s, phaseCampaign) },
+	"crash-at-victory":         func(s *injection, t *labTrial) { t.crashes(s, phaseVictory) },
+	simultaneousStartName:      simultaneousStart,
 	"rejoin-higher-term":       rejoinHigherTerm,
 	"flapping-after-isolation": flappingAfterIsolation,
-	"simplex-leader":           func(s *strike, _ *labTrial) { deafLeader(s) },
-	"quorum-loss":              func(s *strike, _ *labTrial) { quorumLoss(s) },
-	"constrained":              func(s *strike, _ *labTrial) { constrained(s) },
-	"chained":                  func(s *strike, _ *labTrial) { chained(s) },
+	"simplex-leader":           func(s *injection, _ *labTrial) { deafLeader(s) },
+	"quorum-loss":              func(s *injection, _ *labTrial) { quorumLoss(s) },
+	"constrained":              func(s *injection, _ *labTrial) { constrained(s) },
+	"chained":                  func(s *injection, _ *labTrial) { chained(s) },
 	"rotating-hub":             labRotatingHub,
 	"slow-disk":                slowDisk,
-	sameTimeouts:               func(s *strike, _ *labTrial) { s.crash(s.leaderOr()) },
+	sameTimeouts:               func(s *injection, _ *labTrial) { s.crash(s.leaderOr()) },
 	"term-inflation":           termInflation,
 	"rolling-restart":          rollingRestart,
 	"asymmetric-delay":         asymmetricDelay,
@@ -65,7 +65,7 @@ func LabFaults() (names []string) {
 }
 
 // crashes crashes the leader, and then up to t.victims members when they reach phase.
-func (t *labTrial) crashes(s *strike, phase labPhase) {
+func (t *labTrial) crashes(s *injection, phase labPhase) {
 	t.phase = phase
 	if t.Crashes > 0 {
 		s.crash(s.leaderOr())
@@ -83,10 +83,10 @@ func (t *labTrial) reached(n *node, phase labPhase) {
 			at = phaseCampaign
 		}
 	}
-	if !t.struck || t.victims == 0 || phase != at || n.m.dead {
+	if !t.injected || t.victims == 0 || phase != at || n.m.dead {
 		return
 	}
-	if t.doomed[n] || !t.livesWithout(n) {
+	if t.doomed[n] || !t.majorityWithout(n) {
 		return
 	}
 	t.victims--
@@ -102,7 +102,7 @@ func (t *labTrial) reached(n *node, phase labPhase) {
 
 // majorityWithout reports whether a majority remains alive without n and the nodes that are about
 // to crash.
-func (t *labTrial) livesWithout(n *node) bool {
+func (t *labTrial) majorityWithout(n *node) bool {
 	var gone []*member
 	for _, m := range t.c.members {
 		if !m.dead && (m.node == n || t.doomed[m.node]) {
@@ -110,7 +110,7 @@ func (t *labTrial) livesWithout(n *node) bool {
 			m.dead = true
 		}
 	}
-	lives := t.c.majorityLives()
+	lives := t.c.majorityAlive()
 	for _, m := range gone {
 		m.dead = false
 	}
@@ -118,7 +118,7 @@ func (t *labTrial) livesWithout(n *node) bool {
 }
 
 // electionEvent maps an arbiter event to an election phase.
-func (t *labTrial) arbitrated(n *node, e *election.Event) {
+func (t *labTrial) electionEvent(n *node, e *election.Event) {
 	switch {
 	case e.Kind == election.EventSuspected:
 		t.reached(n, phaseSuspicion)
@@ -130,18 +130,18 @@ func (t *labTrial) arbitrated(n *node, e *election.Event) {
 }
 
 // restart restarts m if it is dead and has not been removed.
-func (s *strike) restart(m *member) {
-	if m.dead && !m.gone {
+func (s *injection) restart(m *member) {
+	if m.dead && !m.removed {
 		s.c.report.Restarts++
 		m.start()
 	}
 }
 
 // simultaneousStartName names the fault after which all members tick in phase.
-const togetherAgain = "simultaneous-start"
+const simultaneousStartName = "simultaneous-start"
 
 // simultaneousStart crashes all members and restarts them at the same instant.
-func simultaneousStart(s *strike, _ *labTrial) {
+func simultaneousStart(s *injection, _ *labTrial) {
 	all := s.alive()
 	s.crash(all...)
 	s.c.net.After(s.c.cfg.heartbeat(), func() {
@@ -153,7 +153,7 @@ func simultaneousStart(s *strike, _ *labTrial) {
 
 // rejoinHigherTerm isolates a follower for three election timeouts. Without PreVote, the follower
 // rejoins with a higher term.
-func rejoinHigherTerm(s *strike, t *labTrial) {
+func rejoinHigherTerm(s *injection, t *labTrial) {
 	ms := s.shuffled()
 	away := ms[len(ms)-1]
 	k := &cuts{c: s.c}
@@ -163,7 +163,7 @@ func rejoinHigherTerm(s *strike, t *labTrial) {
 
 // flappingAfterIsolation isolates the leader for two election timeouts and then makes its links
 // flap.
-func flappingAfterIsolation(s *strike, t *labTrial) {
+func flappingAfterIsolation(s *injection, t *labTrial) {
 	ms := s.shuffled()
 	alone := between(ms, func(a, _ int) bool { return a != 0 })
 	k := &cuts{c: s.c}
@@ -181,7 +181,7 @@ func flappingAfterIsolation(s *strike, t *labTrial) {
 }
 
 // labRotatingHub cuts all links except those of one member, which changes every second.
-func labRotatingHub(s *strike, _ *labTrial) {
+func labRotatingHub(s *injection, _ *labTrial) {
 	ms := s.shuffled()
 	k := &cuts{c: s.c}
 	var turn func(hub int)
@@ -193,7 +193,7 @@ func labRotatingHub(s *strike, _ *labTrial) {
 }
 
 // slowDisk makes each write of the leader take a hundred times as long.
-func slowDisk(s *strike, _ *labTrial) {
+func slowDisk(s *injection, _ *labTrial) {
 	if m := s.leaderOr(); m != nil {
 		m.disk.factor += 100
 	}
@@ -218,7 +218,7 @@ func (z *zerosFirst) Uint64() uint64 {
 
 // termInflation makes one member campaign repeatedly while it is not the leader. It uses
 // MsgTimeoutNow, which bypasses PreVote and CheckQuorum.
-func termInflation(s *strike, t *labTrial) {
+func termInflation(s *injection, t *labTrial) {
 	ms := s.shuffled()
 	m := ms[len(ms)-1]
 	var again func()
@@ -234,7 +234,7 @@ func termInflation(s *strike, t *labTrial) {
 }
 
 // rollingRestart crashes and restarts each member in turn, the leader last.
-func rollingRestart(s *strike, t *labTrial) {
+func rollingRestart(s *injection, t *labTrial) {
 	ms := s.shuffled()
 	order := append(slices.Clone(ms[1:]), ms[0])
 	every := s.For / time.Duration(len(order)+1)
@@ -250,7 +250,7 @@ func rollingRestart(s *strike, t *labTrial) {
 
 // asymmetricDelay multiplies the delay of the leader's outgoing links by ten and adds half a
 // heartbeat interval.
-func asymmetricDelay(s *strike, t *labTrial) {
+func asymmetricDelay(s *injection, t *labTrial) {
 	ms := s.shuffled()
 	f := s.c.base
 	f.Delay, f.Jitter = 10*f.Delay+t.Heartbeat/2, 10*f.Jitter

@@ -33,7 +33,7 @@ func runLab(t testing.TB, seed uint64, members int, dv bool, lab Lab) *LabResult
 }
 
 // Every fault must run deterministically and without violations, with both stock and dv members.
-func TestLabFaults(t *testing.T) {
+func TestLabFaultsAreSafeAndDeterministic(t *testing.T) {
 	for _, fault := range LabFaults() {
 		for _, dv := range []bool{false, true} {
 			for seed := uint64(1); seed <= 2; seed++ {
@@ -54,7 +54,7 @@ func TestLabFaults(t *testing.T) {
 	}
 }
 
-func TestLabValidate(t *testing.T) {
+func TestLabValidateListsAllErrors(t *testing.T) {
 	l := labOf(t, "nonsense")
 	l.Election, l.Loss, l.Rate = 150*time.Millisecond, 2, 0
 	err := l.Validate()
@@ -77,13 +77,13 @@ func BenchmarkLab(b *testing.B) {
 }
 
 // A minority of followers must lag by Skew entries when the fault is injected.
-func TestLabSkew(t *testing.T) {
+func TestLabSkewMakesMinorityLag(t *testing.T) {
 	for _, skew := range []int{0, 30} {
 		for seed := range uint64(3) {
 			l := labOf(t, "crash-leader")
 			l.Skew = skew
 			lag := make([]int, 5)
-			cfg := Config{Seed: seed, Members: 5, Duration: time.Second, hooks: hooks{struck: func(c *cluster) {
+			cfg := Config{Seed: seed, Members: 5, Duration: time.Second, hooks: hooks{beforeFault: func(c *cluster) {
 				most := uint64(0)
 				for i, m := range c.members {
 					last := uint64(0)
@@ -113,7 +113,7 @@ func TestLabSkew(t *testing.T) {
 }
 
 // The configured number of members must crash, but never so many that no majority remains.
-func TestLabPhases(t *testing.T) {
+func TestLabCrashesLeaveMajority(t *testing.T) {
 	for _, fault := range []string{"crash-at-suspicion", "crash-at-endorsement", "crash-at-nomination", "crash-at-campaign", "crash-at-victory"} {
 		for members, want := range map[int]int{3: 1, 5: 2, 7: 3} {
 			for _, dv := range []bool{false, true} {
@@ -131,7 +131,7 @@ func TestLabPhases(t *testing.T) {
 					l.RowAcks = false
 				}
 				r, err := RunLab(cfg, l)
-				if err != nil || len(r.Failures) > 0 || !r.Led {
+				if err != nil || len(r.Failures) > 0 || !r.HasLeader {
 					t.Fatalf("%s, %d members, dv %v: %+v, %v", fault, members, dv, r, err)
 				}
 				if len(crashed) != want {
@@ -143,7 +143,7 @@ func TestLabPhases(t *testing.T) {
 }
 
 // Each setting of a trial must move the results in the expected direction.
-func TestLabSettings(t *testing.T) {
+func TestLabSettingsAffectResults(t *testing.T) {
 	sum := func(fault string, edit func(*Lab)) (total LabResult) {
 		for seed := range uint64(8) {
 			l := labOf(t, fault)
@@ -179,11 +179,11 @@ func TestLabSettings(t *testing.T) {
 }
 
 // A cluster that is too large for arbiters must fall back to raft's elections.
-func TestLabMany(t *testing.T) {
+func TestLabRunsLargeClusters(t *testing.T) {
 	l := labOf(t, "crash-leader")
 	l.Rate, l.WarmUp = 5, 300*time.Millisecond
 	r, err := RunLab(Config{Seed: 1, Members: 35, Duration: 3 * time.Second, Elections: election.On, Relays: true}, l)
-	if err != nil || len(r.Failures) > 0 || !r.Led || r.Elections != 1 {
+	if err != nil || len(r.Failures) > 0 || !r.HasLeader || r.Elections != 1 {
 		t.Errorf("%+v, %v", r, err)
 	}
 	if _, err := RunLab(Config{Members: 102}, l); err == nil || !strings.Contains(err.Error(), "102") {
@@ -192,7 +192,7 @@ func TestLabMany(t *testing.T) {
 }
 
 // Each fault must have the effect that its name describes.
-func TestLabEffects(t *testing.T) {
+func TestLabFaultsHaveExpectedEffects(t *testing.T) {
 	total := func(fault string, dv bool, edit func(*Lab)) (sum LabResult) {
 		for seed := range uint64(3) {
 			l := labOf(t, fault)

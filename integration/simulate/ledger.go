@@ -14,14 +14,14 @@ import (
 type ledger struct {
 	c *cluster
 	// frames[start[s]:start[s+1]] are the records for stream sequence s, one per destination.
-	parcels []parcel
-	start   []int
-	oldest  int // index of the first record that may be unresolved
-	lanes   [][]*[fabric.Lanes]laneBook
+	frames []sentFrame
+	start  []int
+	oldest int // index of the first record that may be unresolved
+	lanes  [][]*[fabric.Lanes]laneState
 }
 
 // A sentFrame records one frame for one destination.
-type parcel struct {
+type sentFrame struct {
 	from, to       *member
 	fromInc, toInc uint64
 	seq            uint64 // link sequence
@@ -43,7 +43,7 @@ const (
 )
 
 // laneState is the state of one lane from one member to another.
-type laneBook struct {
+type laneState struct {
 	fromInc, toInc uint64 // session as seen by the sender
 	accepted       uint64 // number of accepted frames, which is also the last link sequence
 	openBytes      int
@@ -59,26 +59,26 @@ const frameOverhead = 32
 
 func newLedger(c *cluster) ledger { return ledger{c: c, start: []int{0, 0}} }
 
-func (l *ledger) book(from, to *member) *[fabric.Lanes]laneBook {
+func (l *ledger) lanesOf(from, to *member) *[fabric.Lanes]laneState {
 	n := max(from.rank, to.rank)
 	for len(l.lanes) <= n {
 		l.lanes = append(l.lanes, nil)
 	}
 	row := l.lanes[from.rank]
 	for len(row) <= n {
-		row = append(row, new([fabric.Lanes]laneBook))
+		row = append(row, new([fabric.Lanes]laneState))
 	}
 	l.lanes[from.rank] = row
 	return row[to.rank]
 }
 
 // find returns the record of a frame for the given destination, or nil.
-func (l *ledger) find(stream uint64, to *member) *parcel {
+func (l *ledger) find(stream uint64, to *member) *sentFrame {
 	if stream == 0 || stream+1 >= uint64(len(l.start)) {
 		return nil
 	}
 	for i := l.start[stream]; i < l.start[stream+1]; i++ {
-		if p := &l.parcels[i]; p.to == to {
+		if p := &l.frames[i]; p.to == to {
 			return p
 		}
 	}
@@ -118,8 +118,8 @@ func (w *watchedPort) Send(batch []fabric.Outgoing) error {
 			}
 		}
 	}
-	for i := l.start[first]; i < len(l.parcels); i++ {
-		if p := &l.parcels[i]; p.fate != refused {
+	for i := l.start[first]; i < len(l.frames); i++ {
+		if p := &l.frames[i]; p.fate != refused {
 			l.accept(p)
 		}
 	}
@@ -128,17 +128,17 @@ func (w *watchedPort) Send(batch []fabric.Outgoing) error {
 
 func (l *ledger) enter(n *node, o *fabric.Outgoing) {
 	for i, to := range o.To {
-		b := &l.book(n.m, l.c.member(to))[o.Lane]
-		l.parcels = append(l.parcels, parcel{
+		b := &l.lanesOf(n.m, l.c.member(to))[o.Lane]
+		l.frames = append(l.frames, sentFrame{
 			from: n.m, to: l.c.member(to), fromInc: n.inc, toInc: b.toInc, at: l.c.net.Now(), lane: o.Lane,
 			digest: sum(o.Patch[i], o.Body), weight: int32(len(o.Patch[i]) + len(o.Body) + frameOverhead),
 		})
 	}
-	l.start = append(l.start, len(l.parcels))
+	l.start = append(l.start, len(l.frames))
 }
 
-func (l *ledger) accept(p *parcel) {
-	b := &l.book(p.from, p.to)[p.lane]
+func (l *ledger) accept(p *sentFrame) {
+	b := &l.lanesOf(p.from, p.to)[p.lane]
 	b.accepted++
 	p.seq = b.accepted
 	b.openBytes += int(p.weight)
@@ -185,8 +185,8 @@ func (w *watchedHandler) Resolve(settled []fabric.Resolution) {
 func (w *watchedHandler) Link(peer fabric.MemberID, s fabric.LinkState) {
 	if s.Up {
 		l, to := &w.n.c.checks.ledger, w.n.c.member(peer)
-		for i := range l.book(w.n.m, to) {
-			if b := &l.book(w.n.m, to)[i]; b.fromInc != w.n.inc || b.toInc != s.Incarnation {
+		for i := range l.lanesOf(w.n.m, to) {
+			if b := &l.lanesOf(w.n.m, to)[i]; b.fromInc != w.n.inc || b.toInc != s.Incarnation {
 				b.fromInc, b.toInc, b.accepted, b.openBytes, b.ackedBytes = w.n.inc, s.Incarnation, 0, 0, 0
 			}
 		}

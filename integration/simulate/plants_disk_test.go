@@ -8,21 +8,21 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
 // diskPlants break the detection of and recovery from disk rollbacks.
 var diskPlants = []plant{
-	{checkD1, "a row overstates the log position", 3, remembering(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
-	{checkD1, "a rolled-back member does not announce it", 3, remembering(func(s *wire.RollbackSection) { s.RolledBack, s.Previous, s.FenceTerm = false, wire.LogPosition{}, 0 })},
-	{checkD2, "peers deny the rollback", 3, remembering(func(s *wire.RollbackSection) {
+	{checkD1, "a row overstates the log position", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.Position.LastIndex += 1000 })},
+	{checkD1, "a rolled-back member does not announce it", 3, alterRollbackSection(func(s *wire.RollbackSection) { s.RolledBack, s.Previous, s.FenceTerm = false, wire.LogPosition{}, 0 })},
+	{checkD2, "peers deny the rollback", 3, alterRollbackSection(func(s *wire.RollbackSection) {
 		for i := range s.Answers {
 			s.Answers[i].FenceTerm = 0
 		}
 	}, checkD1)},
-	{checkD2, "a rolled-back member responds to leaders of lost terms", 3, remembering(func(s *wire.RollbackSection) {
+	{checkD2, "a rolled-back member responds to leaders of lost terms", 3, alterRollbackSection(func(s *wire.RollbackSection) {
 		s.Position.Term = 1
 		for i := range s.Answers {
 			if s.Answers[i].Previous.Term = 1; s.Answers[i].FenceTerm != 0 {
@@ -30,15 +30,15 @@ var diskPlants = []plant{
 			}
 		}
 	}, checkD1)},
-	{checkD2, "a rolled-back member votes immediately", 3, onDisks(func(_ *node, e engine) engine { return voter{e} })},
-	{checkD4, "heartbeats reach raft with an unchecked commit index", 3, onDisks(func(_ *node, e engine) engine { return trusting{e} })},
-	{checkD7, "leadership is transferred to the rolled-back member", 3, onDisks(func(_ *node, e engine) engine { return hasty7{e, true} })},
-	{checkD7, "leadership is transferred repeatedly", 3, onDisks(func(_ *node, e engine) engine { return hasty7{e, false} })},
+	{checkD2, "a rolled-back member votes immediately", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return alwaysVotes{e} })},
+	{checkD4, "heartbeats reach raft with an unchecked commit index", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return uncheckedHeartbeats{e} })},
+	{checkD7, "leadership is transferred to the rolled-back member", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongTransfer{e, true} })},
+	{checkD7, "leadership is transferred repeatedly", 3, onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongTransfer{e, false} })},
 }
 
-func onDisks(wrap func(n *node, e engine) engine, mute ...string) func(cfg *Config) {
+func onRollbacks(wrap func(n *node, e memberEngine) memberEngine, mute ...string) func(cfg *Config) {
 	return func(cfg *Config) {
-		cfg.Disks, cfg.Elections, cfg.hooks.engine, cfg.hooks.mute = 4, election.On, wrap, map[string]bool{}
+		cfg.Rollbacks, cfg.Elections, cfg.hooks.engine, cfg.hooks.mute = 4, election.On, wrap, map[string]bool{}
 		for _, check := range mute {
 			cfg.hooks.mute[check] = true
 		}
@@ -46,24 +46,24 @@ func onDisks(wrap func(n *node, e engine) engine, mute ...string) func(cfg *Conf
 			for i := range 6 {
 				faults = append(faults, Fault{i, "crash", time.Duration(4+4*i) * time.Second, 100 * time.Millisecond})
 			}
-			return slices.DeleteFunc(faults, func(f Fault) bool { return f.Number < mostFaults && f.Kind != "crash" })
+			return slices.DeleteFunc(faults, func(f Fault) bool { return f.Number < maxScheduledFaults && f.Kind != "crash" })
 		}
 	}
 }
 
 // alterRollbackSection plants a bug that modifies the rollback section of outgoing rows.
-func remembering(alter func(s *wire.RollbackSection), mute ...string) func(cfg *Config) {
-	return onDisks(func(_ *node, e engine) engine { return misled{e, alter} }, mute...)
+func alterRollbackSection(alter func(s *wire.RollbackSection), mute ...string) func(cfg *Config) {
+	return onRollbacks(func(_ *node, e memberEngine) memberEngine { return wrongRollbackSection{e, alter} }, mute...)
 }
 
 // wrongRollbackSection is an engine that modifies the rollback section of its rows.
-type misled struct {
-	engine
+type wrongRollbackSection struct {
+	memberEngine
 	alter func(s *wire.RollbackSection)
 }
 
-func (l misled) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
-	row, port, to, ok = altered(l.engine, now)
+func (l wrongRollbackSection) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+	row, port, to, ok = altered(l.memberEngine, now)
 	var s wire.RollbackSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
 		others := len(row.Sections) - len(s.AppendSection(nil, 0)) // this section is the last one
@@ -74,7 +74,7 @@ func (l misled) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fab
 }
 
 // alwaysVotes is an engine that takes part in all votes, even after a rollback.
-type voter struct{ engine }
+type alwaysVotes struct{ memberEngine }
 
 func isVoting(m *raftpb.Message) bool {
 	switch m.GetType() {
@@ -84,15 +84,15 @@ func isVoting(m *raftpb.Message) bool {
 	return false
 }
 
-func (v voter) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
-	return isVoting(m) || v.engine.Receive(now, from, m)
+func (v alwaysVotes) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+	return isVoting(m) || v.memberEngine.Receive(now, from, m)
 }
 
-func (v voter) Send(now ordered.Instant, msgs []*raftpb.Message, dst []shipped.Frame) []shipped.Frame {
+func (v alwaysVotes) Send(now ordered.Instant, msgs []*raftpb.Message, dst []engine.Frame) []engine.Frame {
 	votes := slices.DeleteFunc(slices.Clone(msgs), func(m *raftpb.Message) bool { return !isVoting(m) })
-	dst = slices.DeleteFunc(v.engine.Send(now, msgs, dst), func(f shipped.Frame) bool { return isVoting(f.M) })
+	dst = slices.DeleteFunc(v.memberEngine.Send(now, msgs, dst), func(f engine.Frame) bool { return isVoting(f.M) })
 	for _, m := range votes {
-		f := shipped.Frame{To: fabric.MemberID(m.GetTo()), By: directRoute, M: m}
+		f := engine.Frame{To: fabric.MemberID(m.GetTo()), By: directRoute, M: m}
 		f.Class, f.Lane = wire.Classify(m)
 		dst = append(dst, f)
 	}
@@ -100,26 +100,26 @@ func (v voter) Send(now ordered.Instant, msgs []*raftpb.Message, dst []shipped.F
 }
 
 // uncheckedHeartbeats is an engine that leaves the commit index of received heartbeats unchanged.
-type trusting struct{ engine }
+type uncheckedHeartbeats struct{ memberEngine }
 
-func (t trusting) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+func (t uncheckedHeartbeats) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
 	said := m.Commit
 	defer func() { m.Commit = said }()
-	return t.engine.Receive(now, from, m)
+	return t.memberEngine.Receive(now, from, m)
 }
 
 // wrongTransfer is an engine that transfers leadership either to the rolled-back member or twice.
-type hasty7 struct {
-	engine
-	toWhoForgot bool
+type wrongTransfer struct {
+	memberEngine
+	toRolledBack bool
 }
 
-func (k hasty7) Take() shipped.Output {
-	out := k.engine.Take()
+func (k wrongTransfer) Take() engine.Output {
+	out := k.memberEngine.Take()
 	for i, e := range out.Rollbacks {
-		if e.Kind == shipped.RollbackHandover && k.toWhoForgot {
+		if e.Kind == engine.RollbackHandover && k.toRolledBack {
 			out.Rollbacks[i].Other = e.Member
-		} else if e.Kind == shipped.RollbackHandover {
+		} else if e.Kind == engine.RollbackHandover {
 			out.Rollbacks = append(out.Rollbacks, e)
 		}
 	}

@@ -10,14 +10,14 @@ import (
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/fabric/sim"
 	"github.com/raftdv/dv/internal/election"
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/internal/wire"
 	"github.com/raftdv/dv/ordered"
 )
 
 // earlyPlants break early commit and quorum reads.
 var earlyPlants = []plant{
-	{checkC1, "a row overstates the durable index", 3, onEarly(saying(func(_ *node, s *wire.EarlyCommitSection) {
+	{checkC1, "a row overstates the durable index", 3, onEarly(alterEarlySection(func(_ *node, s *wire.EarlyCommitSection) {
 		if s.Disk.Term != 0 {
 			s.Disk.Index++
 		}
@@ -29,51 +29,51 @@ var earlyPlants = []plant{
 		cfg.hooks.persist = func(m *member, w *write) { m.node.eng.Stored(m.node.instant(), w.snapshot, w.entries) }
 	})},
 	{checkC1, "an ack from another term counts", 5, onEarly(func(cfg *Config) {
-		onEngine(func(_ *node, e engine) engine { return &pairing{engine: e} })(cfg)
+		onEngine(func(_ *node, e memberEngine) memberEngine { return &mismatchedAck{memberEngine: e} })(cfg)
 		cfg.hooks.schedule, cfg.hooks.mute = minorities, map[string]bool{"R1": true}
 	})},
 	{checkC2, "the applied index of the configuration is overstated", 3, onEarly(func(cfg *Config) {
-		cfg.hooks.engine = func(_ *node, e engine) engine { return ahead{e} }
-		cfg.hooks.schedule = changes
+		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return overstatedApplied{e} }
+		cfg.hooks.schedule = replaceMember
 	})},
 	{checkC3, "a silent leader is considered alive", 3, onEarly(func(cfg *Config) {
-		cfg.hooks.member = func(c *shipped.Config) { c.RaftTimeout *= 1000 }
+		cfg.hooks.member = func(c *engine.Config) { c.RaftTimeout *= 1000 }
 		cfg.hooks.network = func(c *sim.Config) { c.Faults.Delay = 20 * time.Millisecond }
-		cfg.hooks.schedule = silences
+		cfg.hooks.schedule = crashDuringStall
 	})},
-	{checkC3, "responses to synthetic heartbeats reach the leader", 3, onEarly(onEngine(func(_ *node, e engine) engine { return unmarked{e} }))},
-	{checkC4, "reads at the leader ignore early commits", 3, onEarly(onEngine(func(n *node, e engine) engine { return impatient{e, n} }))},
+	{checkC3, "responses to synthetic heartbeats reach the leader", 3, onEarly(onEngine(func(_ *node, e memberEngine) memberEngine { return unmarked{e} }))},
+	{checkC4, "reads at the leader ignore early commits", 3, onEarly(onEngine(func(n *node, e memberEngine) memberEngine { return prematureReads{e, n} }))},
 	{checkC4, "ReadIndex responses ignore early commits", 3, onEarly(func(cfg *Config) {
-		cfg.hooks.engine = func(_ *node, e engine) engine { return unheld{e} }
+		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return prematureReadIndex{e} }
 	})},
-	{checkQ1, "responses that predate a quorum read count", 3, onEarly(saying(func(_ *node, s *wire.EarlyCommitSection) {
+	{checkQ1, "responses that predate a quorum read count", 3, onEarly(alterEarlySection(func(_ *node, s *wire.EarlyCommitSection) {
 		for i := range s.PeerReads {
 			s.PeerReads[i].Seq++
 		}
 	}))},
-	{checkLive, "a quorum read waits forever without falling back to raft", 3, onEarly(onEngine(func(_ *node, e engine) engine { return dreamer{e} }))},
+	{checkLive, "a quorum read waits forever without falling back to raft", 3, onEarly(onEngine(func(_ *node, e memberEngine) memberEngine { return unreachableReadIndex{e} }))},
 }
 
 func onEarly(put func(cfg *Config)) func(cfg *Config) {
 	return func(cfg *Config) {
-		cfg.OneRoundTrip = true
+		cfg.EarlyCommit = true
 		put(cfg)
 	}
 }
 
 // alterEarlySection plants a bug that modifies the early-commit section of outgoing rows.
-func saying(alter func(n *node, s *wire.EarlyCommitSection)) func(cfg *Config) {
-	return onEngine(func(n *node, e engine) engine { return boaster{e, n, alter} })
+func alterEarlySection(alter func(n *node, s *wire.EarlyCommitSection)) func(cfg *Config) {
+	return onEngine(func(n *node, e memberEngine) memberEngine { return wrongEarlySection{e, n, alter} })
 }
 
-type boaster struct {
-	engine
+type wrongEarlySection struct {
+	memberEngine
 	n     *node
 	alter func(n *node, s *wire.EarlyCommitSection)
 }
 
-func (l boaster) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
-	row, port, to, ok = l.engine.NextRow(now)
+func (l wrongEarlySection) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+	row, port, to, ok = l.memberEngine.NextRow(now)
 	var s wire.EarlyCommitSection
 	if said, err := s.Parse(row.Sections); said && err == nil {
 		others := len(row.Sections) - len(s.AppendSection(nil)) // this section is the last one
@@ -84,19 +84,19 @@ func (l boaster) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 }
 
 // overstatedApplied is an engine that receives too high an applied index.
-type ahead struct{ engine }
+type overstatedApplied struct{ memberEngine }
 
-func (a ahead) Configured(now ordered.Instant, m election.Members) {
+func (a overstatedApplied) Configured(now ordered.Instant, m election.Members) {
 	m.Applied += 1000
-	a.engine.Configured(now, m)
+	a.memberEngine.Configured(now, m)
 }
 
 // replaceMember returns a schedule with one membership change.
-func changes([]Fault) []Fault { return []Fault{{0, "membership", 4 * time.Second, time.Second}} }
+func replaceMember([]Fault) []Fault { return []Fault{{0, "membership", 4 * time.Second, time.Second}} }
 
 // crashDuringStall returns a schedule that crashes leaders while a disk is stalled. The stalled
 // write then completes long after the leader's last message.
-func silences([]Fault) (faults []Fault) {
+func crashDuringStall([]Fault) (faults []Fault) {
 	for i := range 6 {
 		at := time.Duration(4+4*i) * time.Second
 		faults = append(faults, Fault{2 * i, "storage-stall", at, time.Second}, Fault{2*i + 1, "crash-leader", at + 100*time.Millisecond, 3 * time.Second})
@@ -105,10 +105,10 @@ func silences([]Fault) (faults []Fault) {
 }
 
 // unmarked is an engine whose synthetic heartbeats are indistinguishable from the leader's own.
-type unmarked struct{ engine }
+type unmarked struct{ memberEngine }
 
-func (u unmarked) Take() shipped.Output {
-	out := u.engine.Take()
+func (u unmarked) Take() engine.Output {
+	out := u.memberEngine.Take()
 	for _, m := range out.Raft {
 		if isEarly(m.Message) {
 			m.Context = []byte("otherwise")
@@ -118,34 +118,34 @@ func (u unmarked) Take() shipped.Output {
 }
 
 // prematureReads is an engine that completes reads at the leader as soon as raft confirms them.
-type impatient struct {
-	engine
+type prematureReads struct {
+	memberEngine
 	n *node
 }
 
-func (i impatient) ReadStep(now ordered.Instant, r *shipped.Read, applied uint64) shipped.ReadStep {
+func (i prematureReads) ReadStep(now ordered.Instant, r *engine.Read, applied uint64) engine.ReadStep {
 	if i.n.leads {
 		applied = math.MaxUint64
 	}
-	return i.engine.ReadStep(now, r, applied)
+	return i.memberEngine.ReadStep(now, r, applied)
 }
 
 // prematureReadIndex is an engine that sends all reads to the leader and forwards its ReadIndex
 // responses without delay.
-type unheld struct{ engine }
+type prematureReadIndex struct{ memberEngine }
 
-func (u unheld) BeginRead(now ordered.Instant, _ bool) shipped.Read {
-	return u.engine.BeginRead(now, true)
+func (u prematureReadIndex) BeginRead(now ordered.Instant, _ bool) engine.Read {
+	return u.memberEngine.BeginRead(now, true)
 }
 
-func (u unheld) Send(now ordered.Instant, msgs []*raftpb.Message, dst []shipped.Frame) []shipped.Frame {
+func (u prematureReadIndex) Send(now ordered.Instant, msgs []*raftpb.Message, dst []engine.Frame) []engine.Frame {
 	was := map[*raftpb.Message]*uint64{}
 	for _, m := range msgs {
 		if m.GetType() == raftpb.MsgReadIndexResp {
 			was[m], m.Index = m.Index, new(uint64(math.MaxUint64))
 		}
 	}
-	dst = u.engine.Send(now, msgs, dst)
+	dst = u.memberEngine.Send(now, msgs, dst)
 	for m, index := range was {
 		m.Index = index
 	}
@@ -153,16 +153,16 @@ func (u unheld) Send(now ordered.Instant, msgs []*raftpb.Message, dst []shipped.
 }
 
 // unreachableReadIndex is an engine whose quorum reads wait for an index that is never reached.
-type dreamer struct{ engine }
+type unreachableReadIndex struct{ memberEngine }
 
-func (d dreamer) Take() shipped.Output {
-	out := d.engine.Take()
+func (d unreachableReadIndex) Take() engine.Output {
+	out := d.memberEngine.Take()
 	out.Read.Index += 1 << 40
 	return out
 }
 
-func (d dreamer) ReadStep(now ordered.Instant, r *shipped.Read, applied uint64) shipped.ReadStep {
-	s := d.engine.ReadStep(now, r, applied)
+func (d unreachableReadIndex) ReadStep(now ordered.Instant, r *engine.Read, applied uint64) engine.ReadStep {
+	s := d.memberEngine.ReadStep(now, r, applied)
 	s.AskRaft = s.AskRaft && r.Question == 0
 	return s
 }

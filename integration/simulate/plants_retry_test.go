@@ -9,15 +9,15 @@ import (
 
 	"github.com/raftdv/dv/fabric"
 	"github.com/raftdv/dv/internal/election"
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 	"github.com/raftdv/dv/ordered"
 )
 
 // retryPlants break the retry of proposals.
 var retryPlants = []plant{
-	{checkX1, "attempts are not bound to a term", 3, onRetries(func(e engine) engine { return unbound{e} })},
-	{checkX1, "the proposer overlooks committed attempts", 3, onRetries(func(e engine) engine { return overlooking{e} })},
-	{checkX1, "the leader overlooks appended attempts", 3, onRetries(func(e engine) engine { return blind{e} })},
+	{checkX1, "attempts are not bound to a term", 3, onRetries(func(e memberEngine) memberEngine { return unbound{e} })},
+	{checkX1, "the proposer overlooks committed attempts", 3, onRetries(func(e memberEngine) memberEngine { return ignoresCommitted{e} })},
+	{checkX1, "the leader overlooks appended attempts", 3, onRetries(func(e memberEngine) memberEngine { return ignoresAppended{e} })},
 }
 
 // repeated returns a schedule in which the given faults take turns, four seconds apart.
@@ -30,41 +30,41 @@ func repeated(length time.Duration, names ...string) func([]Fault) []Fault {
 	}
 }
 
-func onRetries(wrap func(engine) engine) func(cfg *Config) {
+func onRetries(wrap func(memberEngine) memberEngine) func(cfg *Config) {
 	return func(cfg *Config) {
 		cfg.Retries, cfg.Elections = true, election.On
-		cfg.hooks.engine = func(_ *node, e engine) engine { return wrap(e) }
+		cfg.hooks.engine = func(_ *node, e memberEngine) memberEngine { return wrap(e) }
 		cfg.hooks.schedule = repeated(time.Second, "pause-leader", "split")
 	}
 }
 
 // unbound removes the term from an attempt before raft sees it.
-type unbound struct{ engine }
+type unbound struct{ memberEngine }
 
 func (u unbound) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
-	if shipped.IsAttempt(m) {
+	if engine.IsAttempt(m) {
 		m.Term = nil
 	}
-	return u.engine.Receive(now, from, m)
+	return u.memberEngine.Receive(now, from, m)
 }
 
-type overlooking struct{ engine }
+type ignoresCommitted struct{ memberEngine }
 
-func (f overlooking) Ready(now ordered.Instant, rd *raft.Ready) {
+func (f ignoresCommitted) Ready(now ordered.Instant, rd *raft.Ready) {
 	without := *rd
 	without.CommittedEntries = nil
 	for _, e := range rd.CommittedEntries {
 		without.CommittedEntries = append(without.CommittedEntries, &raftpb.Entry{Term: e.Term, Index: e.Index})
 	}
-	f.engine.Ready(now, &without)
+	f.memberEngine.Ready(now, &without)
 }
 
-type blind struct{ engine }
+type ignoresAppended struct{ memberEngine }
 
-func (b blind) Ready(now ordered.Instant, rd *raft.Ready) {
+func (b ignoresAppended) Ready(now ordered.Instant, rd *raft.Ready) {
 	without := *rd
 	without.Entries = nil
-	b.engine.Ready(now, &without)
+	b.memberEngine.Ready(now, &without)
 }
 
 // With retries, every put must succeed across leader changes. Without retries, the same schedule
@@ -85,7 +85,7 @@ func TestPutsAtSurvivingMembersOutliveTheLeader(t *testing.T) {
 				t.Fatal(c.report.Failures)
 			}
 			for _, call := range c.clients.calls {
-				if call.put && !call.never && call.end == 0 && call.at > faultFree {
+				if call.put && !call.rejected && call.end == 0 && call.at > faultFree {
 					n++
 				}
 			}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -51,17 +51,17 @@ var plants = []plant{
 	{"F1", "a frame is altered", 3, onHandler(func(h *badHandler) { h.alter = true })},
 	{"F2", "a ticket never resolves", 3, onHandler(func(h *badHandler) { h.swallow = true })},
 	{"F2", "a ticket resolves twice", 3, onHandler(func(h *badHandler) { h.again = true })},
-	{"F2", "a lost frame is reported as acked", 3, onHandler(func(h *badHandler) { h.lie = true })},
-	{"F3", "the port ignores flow control", 3, crowded(func(cfg *Config) {
-		cfg.hooks.port = func(_ *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port { return hoarder{p} }
+	{"F2", "a lost frame is reported as acked", 3, onHandler(func(h *badHandler) { h.falseAck = true })},
+	{"F3", "the port ignores flow control", 3, congested(func(cfg *Config) {
+		cfg.hooks.port = func(_ *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port { return unboundedPort{p} }
 	})},
 	{"R1", "an ack pairs the newest term with the highest index ever", 5, func(cfg *Config) {
-		onEngine(func(_ *node, e engine) engine { return &pairing{engine: e} })(cfg)
+		onEngine(func(_ *node, e memberEngine) memberEngine { return &mismatchedAck{memberEngine: e} })(cfg)
 		cfg.hooks.schedule = minorities
 	}},
-	{"R1", "an ack exceeds the written index by one", 3, onEngine(func(_ *node, e engine) engine { return oneMore{e} })},
+	{"R1", "an ack exceeds the written index by one", 3, onEngine(func(_ *node, e memberEngine) memberEngine { return oneMore{e} })},
 	{checkLeader, "rejected votes count as granted", 5, func(cfg *Config) {
-		onEngine(func(_ *node, e engine) engine { return forger{e} })(cfg)
+		onEngine(func(_ *node, e memberEngine) memberEngine { return forgedVotes{e} })(cfg)
 		cfg.hooks.schedule = splits
 	}},
 	{checkVotes, "term and vote are not written", 3, onPersist(func(_ *member, w *write) {
@@ -77,7 +77,7 @@ var plants = []plant{
 		}
 	})},
 	{checkDurable, "responses are sent before the write is durable", 3, func(cfg *Config) {
-		cfg.hooks.hasty = func(*member) bool { return true }
+		cfg.hooks.sendBeforeSync = func(*member) bool { return true }
 	}},
 	{checkComplete, "the disk drops synced entries", 3, onPersist(func(_ *member, w *write) {
 		w.entries = nil
@@ -93,7 +93,7 @@ var plants = []plant{
 		}
 	}},
 	{checkLinear, "reads are served from local state", 3, func(cfg *Config) {
-		cfg.hooks.stale = func(*member) bool { return true }
+		cfg.hooks.staleReads = func(*member) bool { return true }
 	}},
 	{checkLinear, "an acknowledged put is lost on all members", 3, func(cfg *Config) {
 		cfg.hooks.apply = func(_ *member, index uint64, cmd *command) {
@@ -102,20 +102,20 @@ var plants = []plant{
 			}
 		}
 	}},
-	{"E1", "two members campaign without endorsements", 5, onElections(func(n *node, e engine) engine { return rebel{e, n} })},
-	{"E2", "rejected votes count as granted", 5, onElections(func(_ *node, e engine) engine { return forger{e} })},
+	{"E1", "two members campaign without endorsements", 5, onElections(func(n *node, e memberEngine) memberEngine { return unendorsedCampaigns{e, n} })},
+	{"E2", "rejected votes count as granted", 5, onElections(func(_ *node, e memberEngine) memberEngine { return forgedVotes{e} })},
 	{"E2", "lease-based reads are combined with forced campaigns", 3, func(cfg *Config) {
 		onElections(nil)(cfg)
 		cfg.hooks.raft = func(rc *raft.Config) { rc.ReadOnlyOption = raft.ReadOnlyLeaseBased }
 		cfg.hooks.schedule = minorities
 	}},
-	{"E3", "held messages are never released", 3, onElections(func(_ *node, e engine) engine { return keeper{e} })},
+	{"E3", "held messages are never released", 3, onElections(func(_ *node, e memberEngine) memberEngine { return neverReleases{e} })},
 	{"E3", "an arbiter holds messages for too long", 3, func(cfg *Config) {
 		onElections(nil)(cfg)
-		cfg.hooks.member = func(c *shipped.Config) { c.Elections.Hold *= 3 }
+		cfg.hooks.member = func(c *engine.Config) { c.Elections.Hold *= 3 }
 	}},
-	{"E4", "a row endorses a second nominee", 3, onElections(func(n *node, e engine) engine { return &turncoat{engine: e, id: n.m.id} })},
-	{checkElections, "the term in a row decreases", 3, onElections(func(_ *node, e engine) engine { return &forgetful{engine: e} })},
+	{"E4", "a row endorses a second nominee", 3, onElections(func(n *node, e memberEngine) memberEngine { return &doubleEndorser{memberEngine: e, id: n.m.id} })},
+	{checkElections, "the term in a row decreases", 3, onElections(func(_ *node, e memberEngine) memberEngine { return &decreasingTerm{memberEngine: e} })},
 	{checkB1, "a barrier decreases", 3, onViews(func(cfg *Config) {
 		calls := 0
 		cfg.hooks.barrier = func(_ *node, s fabric.Timestamp) fabric.Timestamp {
@@ -133,7 +133,7 @@ var plants = []plant{
 	})},
 	{checkO1, "a delivery is missing", 3, onViews(func(cfg *Config) {
 		calls := 0
-		cfg.hooks.told = func(n *node, e *ordered.Event) bool {
+		cfg.hooks.orderEvent = func(n *node, e *ordered.Event) bool {
 			if n.m.id == 2 && e.View == nil {
 				calls++
 			}
@@ -141,7 +141,7 @@ var plants = []plant{
 		}
 	})},
 	{checkO2, "a payload is altered", 3, onViews(func(cfg *Config) {
-		cfg.hooks.told = func(n *node, e *ordered.Event) bool {
+		cfg.hooks.orderEvent = func(n *node, e *ordered.Event) bool {
 			if n.m.id == 2 && e.View == nil && len(e.Body) > 0 {
 				e.Body = append(slices.Clone(e.Body), 1)
 			}
@@ -149,7 +149,7 @@ var plants = []plant{
 		}
 	})},
 	{checkO2, "a frame is delivered that was never sent", 3, onViews(func(cfg *Config) {
-		cfg.hooks.told = func(_ *node, e *ordered.Event) bool {
+		cfg.hooks.orderEvent = func(_ *node, e *ordered.Event) bool {
 			if e.View == nil {
 				e.Seq += 1000
 			}
@@ -157,7 +157,7 @@ var plants = []plant{
 		}
 	})},
 	{checkO3, "agreed delivery is reported as safe", 5, onViews(func(cfg *Config) {
-		cfg.hooks.told = func(_ *node, e *ordered.Event) bool {
+		cfg.hooks.orderEvent = func(_ *node, e *ordered.Event) bool {
 			if e.View == nil {
 				e.Class, e.Safe = fabric.ClassSafe, true
 			}
@@ -165,7 +165,7 @@ var plants = []plant{
 		}
 	})},
 	{checkV1, "a member installs a different view", 3, onViews(func(cfg *Config) {
-		cfg.hooks.told = func(n *node, e *ordered.Event) bool {
+		cfg.hooks.orderEvent = func(n *node, e *ordered.Event) bool {
 			if n.m.id == 3 && e.View != nil {
 				in, v := *e.View, *e.View.View
 				v.Floor.Logical++
@@ -175,20 +175,20 @@ var plants = []plant{
 		}
 	})},
 	{checkV2, "a member stops persisting view votes", 3, onViews(func(cfg *Config) {
-		cfg.hooks.engine = func(n *node, e engine) engine { return amnesiac{e, n} }
+		cfg.hooks.engine = func(n *node, e memberEngine) memberEngine { return unsavedVotes{e, n} }
 	})},
 	{checkLive, "all members stop sending", 3, func(cfg *Config) {
-		cfg.hooks.port = func(c *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port { return mute{p, c} }
+		cfg.hooks.port = func(c *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port { return mutedPort{p, c} }
 	}},
 }
 
 // onEngine plants a bug by wrapping the engine.
-func onEngine(wrap func(n *node, e engine) engine) func(cfg *Config) {
+func onEngine(wrap func(n *node, e memberEngine) memberEngine) func(cfg *Config) {
 	return func(cfg *Config) { cfg.hooks.engine = wrap }
 }
 
 // onElections wraps the engine in runs with arbiters and extra failovers.
-func onElections(wrap func(n *node, e engine) engine) func(cfg *Config) {
+func onElections(wrap func(n *node, e memberEngine) memberEngine) func(cfg *Config) {
 	return func(cfg *Config) { cfg.Elections, cfg.hooks.engine, cfg.Failovers = election.On, wrap, 6 }
 }
 
@@ -202,42 +202,42 @@ func onViews(put func(cfg *Config)) func(cfg *Config) {
 
 // unendorsedCampaigns is an engine that makes members 1 and 2 campaign as soon as an election
 // starts. It never holds vote requests.
-type rebel struct {
-	engine
+type unendorsedCampaigns struct {
+	memberEngine
 	n *node
 }
 
-func (r rebel) Take() shipped.Output {
-	out := r.engine.Take()
+func (r unendorsedCampaigns) Take() engine.Output {
+	out := r.memberEngine.Take()
 	for _, e := range out.Elections {
 		if id := uint64(r.n.m.id); e.Kind == election.EventStarted && id <= 2 {
-			out.Raft = append(out.Raft, shipped.ToRaft{Message: &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &id, To: &id, Term: new(r.n.term)}, Campaign: true})
+			out.Raft = append(out.Raft, engine.ToRaft{Message: &raftpb.Message{Type: raftpb.MsgTimeoutNow.Enum(), From: &id, To: &id, Term: new(r.n.term)}, Campaign: true})
 		}
 	}
 	return out
 }
 
-func (r rebel) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
-	return m.GetType() == raftpb.MsgVote || r.engine.Receive(now, from, m)
+func (r unendorsedCampaigns) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+	return m.GetType() == raftpb.MsgVote || r.memberEngine.Receive(now, from, m)
 }
 
 // neverReleases is an engine that never releases held messages.
-type keeper struct{ engine }
+type neverReleases struct{ memberEngine }
 
-func (k keeper) Take() shipped.Output {
-	out := k.engine.Take()
-	out.Raft = slices.DeleteFunc(out.Raft, func(m shipped.ToRaft) bool { return !m.Campaign })
+func (k neverReleases) Take() engine.Output {
+	out := k.memberEngine.Take()
+	out.Raft = slices.DeleteFunc(out.Raft, func(m engine.ToRaft) bool { return !m.Campaign })
 	return out
 }
 
 // unsavedVotes is an engine that makes member 2 stop persisting view votes after 20 seconds.
-type amnesiac struct {
-	engine
+type unsavedVotes struct {
+	memberEngine
 	n *node
 }
 
-func (a amnesiac) Take() shipped.Output {
-	out := a.engine.Take()
+func (a unsavedVotes) Take() engine.Output {
+	out := a.memberEngine.Take()
 	if a.n.m.id == 2 && a.n.c.net.Now() > 20*time.Second {
 		out.Save = nil
 	}
@@ -245,21 +245,21 @@ func (a amnesiac) Take() shipped.Output {
 }
 
 // altered returns the engine's next row with a writable copy of its sections.
-func altered(e engine, now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+func altered(e memberEngine, now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
 	row, port, to, ok = e.NextRow(now)
 	row.Sections = bytes.Clone(row.Sections)
 	return row, port, to, ok
 }
 
 // doubleEndorser is an engine that makes member 3 endorse itself in every other row.
-type turncoat struct {
-	engine
+type doubleEndorser struct {
+	memberEngine
 	id   fabric.MemberID
 	rows int
 }
 
-func (c *turncoat) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
-	row, port, to, ok = altered(c.engine, now)
+func (c *doubleEndorser) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+	row, port, to, ok = altered(c.memberEngine, now)
 	if s, found := fabric.FindSection(row.Sections, fabric.SectionElection); found && c.id == 3 {
 		if c.rows++; c.rows%2 == 0 && binary.LittleEndian.Uint64(s.Value[endorsedNominee:]) != 0 {
 			binary.LittleEndian.PutUint64(s.Value[endorsedNominee:], uint64(c.id))
@@ -269,13 +269,13 @@ func (c *turncoat) NextRow(now ordered.Instant) (row fabric.Row, port int, to []
 }
 
 // decreasingTerm is an engine that clears the term and leader in every hundredth row.
-type forgetful struct {
-	engine
+type decreasingTerm struct {
+	memberEngine
 	rows int
 }
 
-func (f *forgetful) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
-	row, port, to, ok = altered(f.engine, now)
+func (f *decreasingTerm) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+	row, port, to, ok = altered(f.memberEngine, now)
 	if s, found := fabric.FindSection(row.Sections, fabric.SectionElection); found {
 		if f.rows++; f.rows%100 == 0 {
 			clear(s.Value[:20])
@@ -319,7 +319,7 @@ func onPersist(h func(m *member, w *write), mute ...string) func(cfg *Config) {
 }
 
 // congested configures large entries, small queues and blocked handlers.
-func crowded(more func(cfg *Config)) func(cfg *Config) {
+func congested(more func(cfg *Config)) func(cfg *Config) {
 	return func(cfg *Config) {
 		cfg.hooks.size = 16 << 10
 		cfg.hooks.network = func(n *sim.Config) { n.MaxFrame, n.QueueBytes = 64<<10, 96<<10 }
@@ -355,7 +355,7 @@ func minorities([]Fault) (faults []Fault) {
 // A badHandler periodically corrupts the callbacks from a port to its member.
 type badHandler struct {
 	fabric.Handler
-	swap, twice, drop, alter, swallow, again, lie bool
+	swap, twice, drop, alter, swallow, again, falseAck bool
 
 	calls int
 	held  *fabric.Frame
@@ -399,7 +399,7 @@ func (h *badHandler) Resolve(settled []fabric.Resolution) {
 			continue
 		case h.again && h.calls%badEvery == 0:
 			h.Handler.Resolve([]fabric.Resolution{r})
-		case h.lie:
+		case h.falseAck:
 			r.Err = nil
 		}
 		h.Handler.Resolve([]fabric.Resolution{r})
@@ -407,9 +407,9 @@ func (h *badHandler) Resolve(settled []fabric.Resolution) {
 }
 
 // unboundedPort is a port that accepts frames even when it has no flow-control credit.
-type hoarder struct{ fabric.Port }
+type unboundedPort struct{ fabric.Port }
 
-func (h hoarder) Send(batch []fabric.Outgoing) error {
+func (h unboundedPort) Send(batch []fabric.Outgoing) error {
 	err := h.Port.Send(batch)
 	se, ok := errors.AsType[*fabric.SendError](err)
 	if !ok {
@@ -423,12 +423,12 @@ func (h hoarder) Send(batch []fabric.Outgoing) error {
 }
 
 // mutedPort is a port that refuses all frames after 20 seconds.
-type mute struct {
+type mutedPort struct {
 	fabric.Port
 	c *cluster
 }
 
-func (m mute) Send(batch []fabric.Outgoing) error {
+func (m mutedPort) Send(batch []fabric.Outgoing) error {
 	if m.c.net.Now() < 20*time.Second {
 		return m.Port.Send(batch)
 	}
@@ -446,13 +446,13 @@ const ackIndex = 8 + 16
 
 // mismatchedAck is an engine whose acks pair the newest term with the highest index ever
 // acknowledged.
-type pairing struct {
-	engine
+type mismatchedAck struct {
+	memberEngine
 	greatest uint64
 }
 
-func (w *pairing) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
-	if row, port, to, ok = altered(w.engine, now); ok {
+func (w *mismatchedAck) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
+	if row, port, to, ok = altered(w.memberEngine, now); ok {
 		index := row.Sections[ackIndex:]
 		if w.greatest = max(w.greatest, binary.LittleEndian.Uint64(index)); binary.LittleEndian.Uint64(index) != 0 {
 			binary.LittleEndian.PutUint64(index, w.greatest)
@@ -462,10 +462,10 @@ func (w *pairing) NextRow(now ordered.Instant) (row fabric.Row, port int, to []f
 }
 
 // oneMore is an engine that acknowledges one index more than was written.
-type oneMore struct{ engine }
+type oneMore struct{ memberEngine }
 
 func (w oneMore) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fabric.MemberID, ok bool) {
-	if row, port, to, ok = altered(w.engine, now); ok {
+	if row, port, to, ok = altered(w.memberEngine, now); ok {
 		if index := binary.LittleEndian.Uint64(row.Sections[ackIndex:]); index > 100 {
 			binary.LittleEndian.PutUint64(row.Sections[ackIndex:], index+1)
 		}
@@ -474,11 +474,11 @@ func (w oneMore) NextRow(now ordered.Instant) (row fabric.Row, port int, to []fa
 }
 
 // forgedVotes is an engine that turns rejected votes into granted ones.
-type forger struct{ engine }
+type forgedVotes struct{ memberEngine }
 
-func (f forger) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
+func (f forgedVotes) Receive(now ordered.Instant, from fabric.MemberID, m *raftpb.Message) bool {
 	if t := m.GetType(); t == raftpb.MsgVoteResp || t == raftpb.MsgPreVoteResp {
 		m.Reject = nil
 	}
-	return f.engine.Receive(now, from, m)
+	return f.memberEngine.Receive(now, from, m)
 }

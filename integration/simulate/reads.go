@@ -7,12 +7,12 @@ import (
 
 	"go.etcd.io/raft/v3"
 
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 )
 
 // A read is a pending get.
 type read struct {
-	shipped.Read
+	engine.Read
 	call    *call
 	tries   uint64        // number of distinct ReadIndex requests
 	againAt time.Duration // when to repeat the ReadIndex request; zero for never
@@ -33,7 +33,7 @@ func (n *node) read(call *call) bool {
 	if n.lead == raft.None && r.Question == 0 {
 		return false
 	}
-	if h := n.c.cfg.hooks.stale; h != nil && h(n.m) {
+	if h := n.c.cfg.hooks.staleReads; h != nil && h(n.m) {
 		call.done(n.state.value[call.key])
 		return true
 	}
@@ -57,7 +57,7 @@ func (n *node) readStates(states []raft.ReadState) {
 }
 
 // majority applies the result of a quorum read to the reads that wait for it.
-func (n *node) majority(answer shipped.ReadIndex) {
+func (n *node) majority(answer engine.ReadIndex) {
 	for _, r := range n.reads {
 		if r.Question != 0 && r.Question <= answer.Question {
 			r.Majority(answer.Index)
@@ -86,7 +86,7 @@ func (n *node) stepReads() {
 		}
 		if s.AskRaft || r.againAt != 0 && now.Mono >= r.againAt {
 			n.rn.ReadIndex(r.context())
-			if n.c.cfg.OneRoundTrip {
+			if n.c.cfg.EarlyCommit {
 				r.againAt = now.Mono + readAgain
 			}
 		}

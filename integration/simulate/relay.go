@@ -19,7 +19,7 @@ const (
 )
 
 // A relayEnd is one end of a relay connection.
-type relayed struct {
+type relayEnd struct {
 	n, to   *node
 	up      bool
 	sent    []fabric.Resolution // unacknowledged frames
@@ -30,7 +30,7 @@ type relayed struct {
 // A relayPort is a node's port for relay connections.
 type relayPort struct {
 	n    *node
-	ends map[*node]*relayed
+	ends map[*node]*relayEnd
 }
 
 // relay opens a relay connection to peer if the engine needs one.
@@ -40,13 +40,13 @@ func (n *node) relay(peer fabric.MemberID) {
 	if !ok || !r.Apart || m == nil || m.dead || n.relays.ends[m.node] != nil {
 		return
 	}
-	a, b := &relayed{n: n, to: m.node}, &relayed{n: m.node, to: n}
+	a, b := &relayEnd{n: n, to: m.node}, &relayEnd{n: m.node, to: n}
 	n.relays.ends[b.n], b.n.relays.ends[a.n] = a, b
 	n.c.net.After(handshake+4*n.c.base.Delay, func() { a.look(b) })
 }
 
 // wanted reports whether this end needs the connection or needed it within relayLinger.
-func (e *relayed) wanted() bool {
+func (e *relayEnd) wanted() bool {
 	now := e.n.c.net.Now()
 	if r, _ := e.n.eng.Reach(e.to.m.id); r.Apart {
 		e.needed = now
@@ -55,11 +55,11 @@ func (e *relayed) wanted() bool {
 }
 
 // look periodically updates the link state at both ends, until neither needs the connection.
-func (e *relayed) look(o *relayed) {
+func (e *relayEnd) look(o *relayEnd) {
 	c := e.n.c
 	lives := e.n.m.node == e.n && !e.n.m.dead && o.n.m.node == o.n && !o.n.m.dead
 	here, there := e.wanted(), o.wanted()
-	up := lives && (here || there) && c.way(e.n.m, o.n.m) && c.way(o.n.m, e.n.m)
+	up := lives && (here || there) && c.hasRelayPath(e.n.m, o.n.m) && c.hasRelayPath(o.n.m, e.n.m)
 	e.set(up)
 	o.set(up)
 	if lives && (here || there) {
@@ -70,7 +70,7 @@ func (e *relayed) look(o *relayed) {
 	delete(o.n.relays.ends, e.n)
 }
 
-func (e *relayed) set(up bool) {
+func (e *relayEnd) set(up bool) {
 	if e.up == up || e.n.m.dead || e.n.m.node != e.n {
 		return
 	}
@@ -87,7 +87,7 @@ func (e *relayed) set(up bool) {
 }
 
 // hasRelayPath reports whether from can reach to through other members.
-func (c *cluster) way(from, to *member) bool {
+func (c *cluster) hasRelayPath(from, to *member) bool {
 	seen, next := map[*member]bool{from: true}, []*member{from}
 	for len(next) > 0 {
 		m := next[0]
@@ -108,7 +108,7 @@ func (c *cluster) way(from, to *member) bool {
 }
 
 // pass schedules arrive at the other end, after everything that was sent earlier.
-func (e *relayed) pass(arrive func()) {
+func (e *relayEnd) pass(arrive func()) {
 	c := e.n.c
 	e.arrival = max(e.arrival, c.net.Now()+2*c.base.Delay)
 	e.to.sim.After(e.arrival-c.net.Now(), func() {

@@ -4,7 +4,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/raftdv/dv/fabric"
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 )
 
 const checkX1 = "X1"
@@ -45,26 +45,26 @@ func (n *node) attempt(p *proposal) bool {
 
 // offerAttempt passes a peer's attempt to raft. As in the transport, a member that was paused first
 // processes its other pending input, so raft may have moved to a later term by then.
-func (n *node) handAttempt(from fabric.MemberID, m *raftpb.Message) {
+func (n *node) offerAttempt(from fabric.MemberID, m *raftpb.Message) {
 	wait := n.eng.CaughtUp(n.instant()) - n.m.clock()
 	if wait <= 0 {
-		n.hand(from, m)
+		n.offer(from, m)
 		return
 	}
 	n.sim.After(wait, func() {
-		n.hand(from, m)
+		n.offer(from, m)
 		n.settle()
 	})
 }
 
 // retry makes another attempt until the call's timeout. It does so even if the call has completed,
 // because an application may be slow to cancel its context.
-func (n *node) retry(lost shipped.LostAttempt) {
-	p, pause := lost.Tag.(*proposal), shipped.RetryPause
+func (n *node) retry(lost engine.LostAttempt) {
+	p, pause := lost.Tag.(*proposal), engine.RetryPause
 	switch lost.Reason {
-	case shipped.RetryDropped:
+	case engine.RetryDropped:
 		n.c.report.DropRetries++
-	case shipped.RetryTermEnded:
+	case engine.RetryTermEnded:
 		n.c.report.Retries++
 		fallthrough
 	default:

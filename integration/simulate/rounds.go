@@ -29,7 +29,7 @@ func (r *rounds) elected(n *node) {
 	r.term = n.term
 	rep := &n.c.report
 	rep.Elections++
-	rep.MostRounds = max(rep.MostRounds, r.since)
+	rep.MaxRounds = max(rep.MaxRounds, r.since)
 	r.since = 0
 	n.c.led()
 	n.c.trace("%s leads term %d", n.m.id, n.term)

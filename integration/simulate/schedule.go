@@ -27,11 +27,11 @@ func (f Fault) String() string {
 type kind struct {
 	name    string
 	members int
-	start   func(s *strike) (end func())
+	start   func(s *injection) (end func())
 }
 
 // An injection is a fault that is being injected into a cluster.
-type strike struct {
+type injection struct {
 	Fault
 	c   *cluster
 	rng *rand.Rand
@@ -79,8 +79,8 @@ func Kinds() (names []string) {
 }
 
 const (
-	leastFaults = 8
-	mostFaults  = 14
+	minScheduledFaults = 8
+	maxScheduledFaults = 14
 	// faultFree is the initial period in which the cluster elects its first leader.
 	faultFree = 3 * time.Second
 )
@@ -90,14 +90,14 @@ func (c *cluster) schedule(end time.Duration) []Fault {
 	rng := stream(c.cfg.Seed, streamSchedule)
 	var faults []Fault
 	if span := end - faultFree; span > 0 {
-		for i := range leastFaults + rng.IntN(mostFaults-leastFaults+1) {
+		for i := range minScheduledFaults + rng.IntN(maxScheduledFaults-minScheduledFaults+1) {
 			f := Fault{Number: i, Kind: kinds[rng.IntN(len(kinds))].name, At: faultFree + rand64(rng, span)}
 			f.For = min(300*time.Millisecond+rand64(rng, 6*time.Second), end-f.At)
 			faults = append(faults, f)
 		}
 	}
 	faults = append(faults, c.failovers(end)...)
-	faults = append(faults, c.accidents(end)...)
+	faults = append(faults, c.rollbacks(end)...)
 	if h := c.cfg.hooks.schedule; h != nil {
 		faults = h(faults)
 	}
@@ -122,13 +122,13 @@ func only(faults []Fault, numbers []int) (kept []Fault) {
 }
 
 // inject schedules the start and end of each fault.
-func (c *cluster) strike(faults []Fault) {
+func (c *cluster) inject(faults []Fault) {
 	healed := time.Duration(0)
 	for _, f := range faults {
 		healed = max(healed, f.At+f.For)
-		s := &strike{f, c, stream(c.cfg.Seed, streamFault+uint64(f.Number))}
+		s := &injection{f, c, stream(c.cfg.Seed, streamFault+uint64(f.Number))}
 		c.net.At(f.At, func() {
-			if c.net.Now() < c.sparedUntil {
+			if c.net.Now() < c.faultsPausedUntil {
 				c.trace("%s is skipped during rollback recovery", f.Kind)
 				return
 			}
@@ -139,12 +139,12 @@ func (c *cluster) strike(faults []Fault) {
 			}
 			c.report.Faults[f.Kind]++
 			c.ongoing[f.Kind]++
-			c.checks.polls.begins(f.Kind)
+			c.checks.elections.faultBegins(f.Kind)
 			c.net.At(f.At+f.For, func() {
 				c.trace("%s ends", f.Kind)
 				c.ongoing[f.Kind]--
 				end()
-				c.checks.polls.ends(f.Kind)
+				c.checks.elections.faultEnds(f.Kind)
 			})
 		})
 	}
@@ -152,7 +152,7 @@ func (c *cluster) strike(faults []Fault) {
 }
 
 // begin starts the fault if the cluster is large enough.
-func (s *strike) begin() (end func()) {
+func (s *injection) begin() (end func()) {
 	k := kindOf(s.Kind)
 	if s.c.size() < k.members {
 		return nil
@@ -164,7 +164,7 @@ func kindOf(name string) *kind {
 	if name == failovers.name {
 		return &failovers
 	}
-	for _, of := range [][]kind{kinds, disks} {
+	for _, of := range [][]kind{kinds, rollbackKinds} {
 		for i := range of {
 			if of[i].name == name {
 				return &of[i]
@@ -175,7 +175,7 @@ func kindOf(name string) *kind {
 }
 
 // alive returns the members that are neither dead nor paused, in order.
-func (s *strike) alive() (ms []*member) {
+func (s *injection) alive() (ms []*member) {
 	for _, m := range s.c.members {
 		if !m.dead && m.paused == 0 {
 			ms = append(ms, m)
@@ -185,9 +185,9 @@ func (s *strike) alive() (ms []*member) {
 }
 
 // anyone returns a random running member, or nil.
-func (s *strike) anyone() *member { return s.pick(s.alive()) }
+func (s *injection) anyone() *member { return s.pick(s.alive()) }
 
-func (s *strike) pick(ms []*member) *member {
+func (s *injection) pick(ms []*member) *member {
 	if len(ms) == 0 {
 		return nil
 	}
@@ -195,7 +195,7 @@ func (s *strike) pick(ms []*member) *member {
 }
 
 // leaderOr returns the leader if one is running, and otherwise a random running member.
-func (s *strike) leaderOr() *member {
+func (s *injection) leaderOr() *member {
 	if m := s.c.leader(); m != nil && m.paused == 0 {
 		return m
 	}
@@ -203,7 +203,7 @@ func (s *strike) leaderOr() *member {
 }
 
 // leaderOrAnyone returns the leader half of the time, and otherwise a random running member.
-func (s *strike) leaderOrAnyone() *member {
+func (s *injection) leaderOrAnyone() *member {
 	if s.rng.IntN(2) == 0 {
 		return s.leaderOr()
 	}
@@ -211,10 +211,10 @@ func (s *strike) leaderOrAnyone() *member {
 }
 
 // shuffled returns the members, including dead ones, in random order with the leader first.
-func (s *strike) shuffled() []*member {
+func (s *injection) shuffled() []*member {
 	var ms []*member
 	for _, m := range s.c.members {
-		if !m.gone {
+		if !m.removed {
 			ms = append(ms, m)
 		}
 	}

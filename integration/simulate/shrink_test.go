@@ -12,7 +12,7 @@ import (
 
 // failIfInjected returns a port hook that fails the run if all given kinds of faults have been
 // injected.
-func guilty(kinds ...string) func(c *cluster, id fabric.MemberID, p fabric.Port) fabric.Port {
+func failIfInjected(kinds ...string) func(c *cluster, id fabric.MemberID, p fabric.Port) fabric.Port {
 	return func(c *cluster, _ fabric.MemberID, p fabric.Port) fabric.Port {
 		c.net.At(19*time.Second, func() {
 			for _, k := range kinds {
@@ -36,7 +36,7 @@ func planned(names ...string) func([]Fault) []Fault {
 }
 
 // Shrink must reduce nine faults to exactly those that the failure needs.
-func TestShrink(t *testing.T) {
+func TestShrinkFindsMinimalSchedule(t *testing.T) {
 	names := []string{"pause", "loss", "crash", "delay", "split", "reorder", "chained", "corrupt", "duplicate"}
 	for _, c := range []struct {
 		needs []string
@@ -45,7 +45,7 @@ func TestShrink(t *testing.T) {
 		{nil, []int{}}, {[]string{"split"}, []int{4}}, {[]string{"loss", "duplicate"}, []int{1, 8}}, {[]string{"pause", "crash", "chained"}, []int{0, 2, 6}},
 	} {
 		cfg := Config{Seed: 5, Duration: 20 * time.Second, Proposals: 1, MinFaults: -1}
-		cfg.hooks.schedule, cfg.hooks.port = planned(names...), guilty(c.needs...)
+		cfg.hooks.schedule, cfg.hooks.port = planned(names...), failIfInjected(c.needs...)
 		failed := run(t, cfg)
 		if !failed.Failed() || len(failed.Schedule) != len(names) {
 			t.Fatalf("needs %v: %+v", c.needs, failed)
@@ -70,10 +70,10 @@ func TestShrink(t *testing.T) {
 }
 
 // Shrink must return the original report if no fault can be removed or the run did not fail.
-func TestShrinkKeepsWhatNeedsAll(t *testing.T) {
+func TestShrinkKeepsMinimalSchedule(t *testing.T) {
 	names := []string{"pause", "loss", "crash"}
 	cfg := Config{Seed: 5, Duration: 20 * time.Second, Proposals: 1, MinFaults: -1}
-	cfg.hooks.schedule, cfg.hooks.port = planned(names...), guilty(names...)
+	cfg.hooks.schedule, cfg.hooks.port = planned(names...), failIfInjected(names...)
 	failed := run(t, cfg)
 	small, err := Shrink(cfg, failed, nil)
 	if err != nil || small != failed {
@@ -99,7 +99,7 @@ func TestReplayCommand(t *testing.T) {
 		if got := r.Replay(); got != c.want {
 			t.Errorf("Replay() = %q, want %q", got, c.want)
 		}
-		r.Failures = []Failure{{Check: "F1", At: time.Second, What: "wrong"}}
+		r.Failures = []Failure{{Check: "F1", At: time.Second, Message: "wrong"}}
 		var b strings.Builder
 		if r.Write(&b); !strings.Contains(b.String(), "FAILED      F1 at 1s: wrong") || !strings.HasSuffix(b.String(), "replay with: "+c.want+"\n") {
 			t.Errorf("report lacks the failure or the replay command:\n%s", b.String())

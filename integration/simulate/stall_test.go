@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"github.com/raftdv/dv/internal/election"
-	shipped "github.com/raftdv/dv/internal/engine"
+	"github.com/raftdv/dv/internal/engine"
 )
 
 // stallSeeds is how many seeds each scenario of this file runs with.
@@ -42,7 +42,7 @@ func (r *stallRun) freeze(i int, from, until time.Duration) {
 
 // pauseLeader stops the leader's process for d.
 func (r *stallRun) pauseLeader(d time.Duration) {
-	r.net.After(d, (&strike{c: r.cluster}).pause(r.ordered[0]))
+	r.net.After(d, (&injection{c: r.cluster}).pause(r.ordered[0]))
 }
 
 // newTerms advances time by d and returns the largest increase of any member's term since the
@@ -94,7 +94,7 @@ func TestStalledMajorityKeepsItsLeader(t *testing.T) {
 			followers(700*ms, thaw-600*ms)(r)
 			r.net.After(1500*ms, func() {
 				for _, m := range r.ordered[1:] {
-					r.net.After(300*ms, (&strike{c: r.cluster}).pause(m))
+					r.net.After(300*ms, (&injection{c: r.cluster}).pause(m))
 				}
 			})
 		}},
@@ -160,7 +160,7 @@ func TestCrashWithStalledDisksCostsOneTerm(t *testing.T) {
 func withElectionTimeout(cfg Config, leaderTimeouts ...time.Duration) Config {
 	const timeout = 5 * time.Second
 	cfg.hooks.raft = func(c *raft.Config) { c.ElectionTick = int(timeout / raftTick) }
-	cfg.hooks.member = func(c *shipped.Config) {
+	cfg.hooks.member = func(c *engine.Config) {
 		e := c.Elections
 		e.StallAfter, e.Backoff, e.LeaderTimeout = timeout, timeout, timeout
 		if i := int(c.Self) - 1; i < len(leaderTimeouts) {
@@ -181,7 +181,7 @@ func TestLeaderTimeoutDelaysOnlySilenceAndStalls(t *testing.T) {
 	}{
 		{"pause", nil, pause, 4800 * ms, 10200 * ms},
 		{"stall", nil, func(r *stallRun) { r.freeze(0, 0, time.Minute) }, 4800 * ms, 10500 * ms},
-		{"crash", nil, func(r *stallRun) { r.ordered[0].kill(); r.ordered[0].closed() }, 0, 50 * ms},
+		{"crash", nil, func(r *stallRun) { r.ordered[0].kill(); r.ordered[0].notifyClosed() }, 0, 50 * ms},
 		{"pause with explicit timeouts", []time.Duration{300 * ms, 300 * ms, 300 * ms}, pause, 250 * ms, 400 * ms},
 		{"pause with different timeouts", []time.Duration{0, 0, 2000 * ms}, pause, 1900 * ms, 2100 * ms},
 		{"pause with one patient follower", []time.Duration{0, 0}, pause, 4800 * ms, 10200 * ms},

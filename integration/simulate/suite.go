@@ -50,12 +50,12 @@ type header struct {
 	Failovers int    `json:"failovers"`
 	Relays    bool   `json:"relays,omitempty"`
 	Ordered   bool   `json:"ordered,omitempty"`
-	Disks     int    `json:"disks,omitempty"`
+	Rollbacks int    `json:"rollbacks,omitempty"`
 	// These fields mirror those of Config.
-	OneRoundTrip bool `json:"one_round_trip,omitempty"`
-	Claims       bool `json:"claims,omitempty"`
-	Leases       bool `json:"leases,omitempty"`
-	Retries      bool `json:"retries,omitempty"`
+	EarlyCommit bool `json:"early_commit,omitempty"`
+	Audit       bool `json:"audit,omitempty"`
+	Leases      bool `json:"leases,omitempty"`
+	Retries     bool `json:"retries,omitempty"`
 }
 
 // String describes the settings of the runs.
@@ -64,13 +64,13 @@ func (h header) String() string {
 	if h.Ordered {
 		s += ", ordered delivery"
 	}
-	if h.Disks > 0 {
-		s += fmt.Sprintf(", %d rollbacks", h.Disks)
+	if h.Rollbacks > 0 {
+		s += fmt.Sprintf(", %d rollbacks", h.Rollbacks)
 	}
-	if h.OneRoundTrip {
+	if h.EarlyCommit {
 		s += ", early commit"
 	}
-	if h.Claims {
+	if h.Audit {
 		s += ", audit"
 	}
 	if h.Leases {
@@ -83,7 +83,7 @@ func (h header) String() string {
 }
 
 func (s *Suite) header() header {
-	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Relays, s.Config.Ordered, s.Config.Disks, s.Config.OneRoundTrip, s.Config.Claims, s.Config.Leases, s.Config.Retries}
+	return header{s.Version, s.Config.Elections.String(), s.Config.Failovers, s.Config.Relays, s.Config.Ordered, s.Config.Rollbacks, s.Config.EarlyCommit, s.Config.Audit, s.Config.Leases, s.Config.Retries}
 }
 
 type runKey struct {

@@ -35,7 +35,7 @@ func (s *Suite) mustRun(t *testing.T) (sum *Summary, fresh, old int) {
 
 // A resumed suite must skip completed runs, repeat the run of a truncated line, and produce the
 // same totals.
-func TestSuiteGoesOn(t *testing.T) {
+func TestSuiteResumesFromResultsFile(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	whole, fresh, old := smallSuite(file).mustRun(t)
 	if fresh != 6 || old != 0 {
@@ -67,7 +67,7 @@ func TestSuiteGoesOn(t *testing.T) {
 	}
 }
 
-func TestSuiteRefuses(t *testing.T) {
+func TestSuiteRejectsInvalidInput(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	s := smallSuite(file)
 	s.Seeds = 1
@@ -100,7 +100,7 @@ func TestSuiteRefuses(t *testing.T) {
 
 // A results file can only be resumed with the same settings. A header without a mode means that
 // elections are off.
-func TestResultsAreOfOneMode(t *testing.T) {
+func TestSuiteRejectsResultsWithOtherSettings(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	s := smallSuite(file)
 	s.Seeds, s.Members = 1, []int{3}
@@ -125,11 +125,11 @@ func TestResultsAreOfOneMode(t *testing.T) {
 
 // Summarize must produce the same table as the original runs, and must not modify the file even if
 // its last line is truncated.
-func TestSummarize(t *testing.T) {
+func TestSummarizeMatchesOriginalRuns(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "results")
 	s := smallSuite(file)
 	s.Config.Elections, s.Config.Failovers = election.On, 1
-	s.Config.Only = []int{mostFaults} // only the failover
+	s.Config.Only = []int{maxScheduledFaults} // only the failover
 	ran, _, _ := s.mustRun(t)
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -164,7 +164,7 @@ func TestSummarize(t *testing.T) {
 	}
 }
 
-func TestSuiteEndsEarly(t *testing.T) {
+func TestSuiteStopsWhenCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	s := smallSuite("")
 	n := 0
@@ -178,10 +178,10 @@ func TestSuiteEndsEarly(t *testing.T) {
 }
 
 // The summary must count failures by check and name the first failing seed.
-func TestSummary(t *testing.T) {
+func TestSummaryCountsFailuresByCheck(t *testing.T) {
 	s := newSummary()
 	for seed := range uint64(4) {
-		r := &Report{Seed: seed, Members: 3, Wall: time.Second, Events: 1e6, Messages: 5e4, MostRounds: int(seed % 2), Faults: map[string]int{"crash": 2}}
+		r := &Report{Seed: seed, Members: 3, Wall: time.Second, Events: 1e6, Messages: 5e4, MaxRounds: int(seed % 2), Faults: map[string]int{"crash": 2}}
 		if seed >= 2 {
 			r.Failures = []Failure{{Check: checkLinear}}
 		}

@@ -14,11 +14,11 @@ type Summary struct {
 }
 
 type sizeSummary struct {
-	Report         // totals over all seeds
-	seeds, failed  int
-	mostRoundsOf   map[int]int // number of seeds by their Report.MaxRounds
-	failuresOf     map[string]int
-	firstOfFailure map[string]uint64
+	Report           // totals over all seeds
+	seeds, failed    int
+	seedsByMaxRounds map[int]int // number of seeds by their Report.MaxRounds
+	failuresOf       map[string]int
+	firstOfFailure   map[string]uint64
 }
 
 func newSummary() *Summary { return &Summary{sizes: map[int]*sizeSummary{}} }
@@ -41,7 +41,7 @@ func (s *Summary) Failed() (n int) {
 func (s *Summary) add(r *Report) {
 	z := s.sizes[r.Members]
 	if z == nil {
-		z = &sizeSummary{mostRoundsOf: map[int]int{}, failuresOf: map[string]int{}, firstOfFailure: map[string]uint64{}}
+		z = &sizeSummary{seedsByMaxRounds: map[int]int{}, failuresOf: map[string]int{}, firstOfFailure: map[string]uint64{}}
 		z.Faults, z.Inside, z.Outside, z.OutsideWhy = map[string]int{}, map[string]int{}, map[string]int{}, map[string]int{}
 		z.Members = r.Members
 		s.sizes[r.Members] = z
@@ -61,21 +61,21 @@ func (s *Summary) add(r *Report) {
 	z.InsideTime += r.InsideTime
 	z.Failovers += r.Failovers
 	z.FailoverTime += r.FailoverTime
-	z.MostFailoverTime = max(z.MostFailoverTime, r.MostFailoverTime)
+	z.MaxFailoverTime = max(z.MaxFailoverTime, r.MaxFailoverTime)
 	z.Held += r.Held
 	z.Endorsements += r.Endorsements
-	z.Disks += r.Disks
-	z.Mended += r.Mended
-	z.MendTime += r.MendTime
-	z.MostMendTime = max(z.MostMendTime, r.MostMendTime)
-	z.Handovers += r.Handovers
-	z.Early += r.Early
-	z.ByMajority += r.ByMajority
+	z.Rollbacks += r.Rollbacks
+	z.Recovered += r.Recovered
+	z.RecoveryTime += r.RecoveryTime
+	z.MaxRecoveryTime = max(z.MaxRecoveryTime, r.MaxRecoveryTime)
+	z.LeaderTransfers += r.LeaderTransfers
+	z.EarlyCommits += r.EarlyCommits
+	z.QuorumReads += r.QuorumReads
 	z.Confirmations += r.Confirmations
 	z.Retries += r.Retries
 	z.DropRetries += r.DropRetries
 	z.Views += r.Views
-	z.Agreed += r.Agreed
+	z.SyntheticFrames += r.SyntheticFrames
 	z.OrderedMessages += r.OrderedMessages
 	z.Delivered += r.Delivered
 	z.Relayed += r.Relayed
@@ -88,7 +88,7 @@ func (s *Summary) add(r *Report) {
 	z.Snapshots += r.Snapshots
 	z.Reconfigs += r.Reconfigs
 	z.Restarts += r.Restarts
-	z.mostRoundsOf[r.MostRounds]++
+	z.seedsByMaxRounds[r.MaxRounds]++
 	if !r.Failed() {
 		return
 	}
@@ -104,7 +104,7 @@ func (s *Summary) Write(w io.Writer) {
 	for _, members := range slices.Sorted(maps.Keys(s.sizes)) {
 		z := s.sizes[members]
 		fmt.Fprintf(w, "%d members: %d seeds, %d failed; %v simulated in %v\n", members, z.seeds, z.failed, z.Simulated.Round(time.Second), z.Wall.Round(time.Millisecond))
-		fmt.Fprintf(w, "  faults      %d:", z.struck())
+		fmt.Fprintf(w, "  faults      %d:", z.faultsInjected())
 		for i, kind := range slices.Sorted(maps.Keys(z.Faults)) {
 			if i > 0 {
 				fmt.Fprint(w, ",")
@@ -112,14 +112,14 @@ func (s *Summary) Write(w io.Writer) {
 			fmt.Fprintf(w, " %s %d", kind, z.Faults[kind])
 		}
 		fmt.Fprintf(w, "\n  elections   %d in %d rounds; seeds by their longest election:", z.Elections, z.Rounds)
-		for _, n := range slices.Sorted(maps.Keys(z.mostRoundsOf)) {
-			fmt.Fprintf(w, " %d×%d", z.mostRoundsOf[n], n)
+		for _, n := range slices.Sorted(maps.Keys(z.seedsByMaxRounds)) {
+			fmt.Fprintf(w, " %d×%d", z.seedsByMaxRounds[n], n)
 		}
 		fmt.Fprintf(w, "\n  inside E1's assumption: %s (%v on average); outside: %s (%s)", counts(z.Inside), mean(z.InsideTime, total(z.Inside)), counts(z.Outside), counts(z.OutsideWhy))
 		fmt.Fprintf(w, "\n  failovers   %d, %v on average, at most %v; %d endorsements, %d messages held",
-			z.Failovers, mean(z.FailoverTime, z.Failovers), z.MostFailoverTime.Round(time.Millisecond), z.Endorsements, z.Held)
-		if z.Disks > 0 {
-			fmt.Fprintf(w, "\n  rollbacks   %d injected; %d recovered, %v on average, at most %v; %d leadership transfers", z.Disks, z.Mended, mean(z.MendTime, z.Mended), z.MostMendTime.Round(time.Millisecond), z.Handovers)
+			z.Failovers, mean(z.FailoverTime, z.Failovers), z.MaxFailoverTime.Round(time.Millisecond), z.Endorsements, z.Held)
+		if z.Rollbacks > 0 {
+			fmt.Fprintf(w, "\n  rollbacks   %d injected; %d recovered, %v on average, at most %v; %d leadership transfers", z.Rollbacks, z.Recovered, mean(z.RecoveryTime, z.Recovered), z.MaxRecoveryTime.Round(time.Millisecond), z.LeaderTransfers)
 		}
 		fmt.Fprintf(w, "\n  work        %d puts, %d gets, %d raft messages, %d reconstructed from rows; %d restarts, %d snapshots, %d configurations\n",
 			z.Acked, z.Reads, z.Messages, z.FromRows, z.Restarts, z.Snapshots, z.Reconfigs)

@@ -41,7 +41,7 @@ func (s *Summary) Table(w io.Writer) {
 	row("outside", func(z *sizeSummary) string { return cell(z.Outside) })
 	row("inside: mean election time", func(z *sizeSummary) string { return mean(z.InsideTime, total(z.Inside)).String() })
 	row("leader crashed or paused: count, mean, max", func(z *sizeSummary) string {
-		return fmt.Sprintf("%d, %v, %v", z.Failovers, mean(z.FailoverTime, z.Failovers), z.MostFailoverTime.Round(time.Millisecond))
+		return fmt.Sprintf("%d, %v, %v", z.Failovers, mean(z.FailoverTime, z.Failovers), z.MaxFailoverTime.Round(time.Millisecond))
 	})
 	row("endorsements, messages held", func(z *sizeSummary) string { return fmt.Sprintf("%d, %d", z.Endorsements, z.Held) })
 	row("CPU time", func(z *sizeSummary) string { return z.Wall.Round(time.Second).String() })

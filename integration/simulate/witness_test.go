@@ -8,7 +8,7 @@ import (
 )
 
 // The rollback checks are waived for a member only if no remaining member can detect its rollback.
-func TestLastWitness(t *testing.T) {
+func TestWasLastWitnessConsidersPersistedState(t *testing.T) {
 	const forgot = fabric.MemberID(1)
 	had := map[fabric.MemberID]wire.LogPosition{forgot: {Term: 2}}
 	unaware := func() *member { return &member{node: &node{}} }
@@ -27,8 +27,8 @@ func TestLastWitness(t *testing.T) {
 		"another member persisted it and is down":     {heard(), down(wrote()), false},
 		"another member crashed before persisting it": {heard(), down(heard()), true},
 	} {
-		m := &member{id: forgot, back: &comeback{has: wire.LogPosition{Term: 1}}}
-		tc.removed.dead, tc.removed.gone = true, true
+		m := &member{id: forgot, rollback: &rollback{current: wire.LogPosition{Term: 1}}}
+		tc.removed.dead, tc.removed.removed = true, true
 		c := &cluster{members: []*member{m, tc.removed, tc.other}}
 		if got := c.wasLastWitness(tc.removed, m); got != tc.want {
 			t.Errorf("%s: %v", name, got)

@@ -70,8 +70,8 @@ func (s *Spec) result(trial uint64, r *simulate.LabResult) Result {
 	failed := 0.0
 	switch {
 	case len(r.Failures) > 0:
-		res.Failure, failed = r.Failures[0].Check+": "+r.Failures[0].What, 1
-	case !r.Led:
+		res.Failure, failed = r.Failures[0].Check+": "+r.Failures[0].Message, 1
+	case !r.HasLeader:
 		res.Failure, failed = "nobody leads in the end", 1
 	}
 	ms := func(d time.Duration) float64 {

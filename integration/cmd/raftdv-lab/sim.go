@@ -115,7 +115,7 @@ func (o *simOptions) run(cmd *cobra.Command) error {
 	}
 	suite := simulate.Suite{
 		First: o.seed, Seeds: o.seeds, Members: o.members, Results: o.results, Version: version.Version(),
-		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Relays: o.relays, Ordered: o.ordered, Disks: o.rollbacks, OneRoundTrip: o.early, Leases: o.leases, Retries: o.retries, Claims: o.audit},
+		Config: simulate.Config{Duration: o.duration, Only: only, Elections: mode, Failovers: o.failover, Relays: o.relays, Ordered: o.ordered, Rollbacks: o.rollbacks, EarlyCommit: o.early, Leases: o.leases, Retries: o.retries, Audit: o.audit},
 	}
 	if o.trace {
 		suite.Config.Trace = simulate.TraceTo(out)
@@ -173,7 +173,7 @@ func (o *simOptions) shrinkRun(cmd *cobra.Command, cfg simulate.Config, failed *
 	for _, f := range small.Schedule {
 		fmt.Fprintln(out, f)
 	}
-	fmt.Fprintf(out, "%v: %s\nreplay with: %s\n", small.Failures[0].Check, small.Failures[0].What, small.Replay())
+	fmt.Fprintf(out, "%v: %s\nreplay with: %s\n", small.Failures[0].Check, small.Failures[0].Message, small.Replay())
 }
 
 // parseOnly parses the --only flag. It returns nil to select all faults.

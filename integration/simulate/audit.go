@@ -21,13 +21,13 @@ const (
 	// attackTime is how long an attack is observed.
 	attackTime = 4 * time.Second
 	// attackerID is the ID of the Byzantine member.
-	liarID = 2
+	attackerID = 2
 )
 
 // newAuditor creates the signing key and the auditor of a process. The simulator has no
 // certificates, so a key is trusted if it is received directly from its owner.
 func (n *node) newAuditor() {
-	if !n.c.cfg.Claims {
+	if !n.c.cfg.Audit {
 		return
 	}
 	random := entropy{stream(n.c.cfg.Seed, streamKeys+uint64(n.m.id)<<20+n.inc)}
@@ -43,10 +43,10 @@ func (n *node) newAuditor() {
 		h(n, &cfg)
 	}
 	n.auditor = audit.New(cfg).Step
-	if a := n.c.cfg.attack; a != nil && n.m.id == liarID {
-		n.liar = byzantine.New(a.attack, liarID, otherRegister)
-		n.liar.SetSigner(cfg.Signer, newSigner)
-		n.auditor = n.liar.Step
+	if a := n.c.cfg.attack; a != nil && n.m.id == attackerID {
+		n.attacker = byzantine.New(a.attack, attackerID, otherRegister)
+		n.attacker.SetSigner(cfg.Signer, newSigner)
+		n.auditor = n.attacker.Step
 	}
 }
 
@@ -60,7 +60,7 @@ func otherRegister(put []byte) []byte {
 func (n *node) audit(in *audit.Input) {
 	n.sim.After(auditTime, func() {
 		out := n.auditor(in)
-		n.c.report.Claims += len(out.Packets)
+		n.c.report.AuditPackets += len(out.Packets)
 		for i := range out.Findings {
 			n.found(&out.Findings[i])
 		}
@@ -73,7 +73,7 @@ func (n *node) audit(in *audit.Input) {
 func (n *node) found(f *audit.Finding) {
 	n.c.trace("%s finds: %s: %s", n.m.id, f.Verdict, f.Text)
 	a := n.c.cfg.attack
-	lies := a != nil && a.began != 0 && f.Member == liarID
+	lies := a != nil && a.began != 0 && f.Member == attackerID
 	if a != nil {
 		a.outcome.Add(f.Verdict, lies, n.c.net.Now()-a.began)
 	}
@@ -105,22 +105,22 @@ func Attack(attack *byzantine.Attack, members int, seed uint64) (*byzantine.Outc
 func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byzantine.Outcome, error) {
 	defer seedEntropy(stream(cfg.Seed, streamRaft))()
 	a := &attackRun{attack: attack, outcome: byzantine.Outcome{Honest: cfg.Members - 1}}
-	cfg.Elections, cfg.Relays, cfg.Claims, cfg.attack = election.On, true, true, a
+	cfg.Elections, cfg.Relays, cfg.Audit, cfg.attack = election.On, true, true, a
 	c, err := newCluster(cfg)
 	if err != nil || cfg.Members < 3 {
 		return nil, cmp.Or(err, errors.New("simulate: an attack requires at least 3 members"))
 	}
 	c.clients.start()
 	c.net.Advance(faultFree)
-	n := c.member(liarID).node
-	n.rn.TransferLeader(liarID)
+	n := c.member(attackerID).node
+	n.rn.TransferLeader(attackerID)
 	n.settle()
 	if c.net.Advance(time.Second); !n.leads || c.report.Failed() {
 		return nil, fmt.Errorf("simulate: seed %d: cluster is not ready for the attack (attacker is leader: %v, failures: %v)", cfg.Seed, n.leads, c.report.Failures)
 	}
 	a.began = c.net.Now()
-	n.liar.Begin()
-	n.lie()
+	n.attacker.Begin()
+	n.runAttacker()
 	c.guarded(func() { c.net.Advance(attackTime) })
 	if then != nil {
 		then(c)
@@ -128,8 +128,8 @@ func runAttack(attack *byzantine.Attack, cfg Config, then func(*cluster)) (*byza
 	return &a.outcome, nil
 }
 
-func (n *node) lie() {
-	n.sim.After(byzantine.SendInterval, n.lie)
+func (n *node) runAttacker() {
+	n.sim.After(byzantine.SendInterval, n.runAttacker)
 	n.send(nil)
 	n.settle()
 }

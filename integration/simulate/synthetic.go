@@ -12,40 +12,40 @@ import (
 // syntheticBurst frames at a mean interval of syntheticInterval, and then pauses for syntheticPause
 // on average.
 const (
-	chatterEvery = 50 * time.Millisecond
-	chatterBurst = 16
-	chatterPause = 5 * time.Second
-	chatterLen   = 16
+	syntheticInterval = 50 * time.Millisecond
+	syntheticBurst    = 16
+	syntheticPause    = 5 * time.Second
+	syntheticLen      = 16
 )
 
 // A syntheticSender generates the synthetic ordered frames of one node.
-type chatter struct {
-	n   *node
-	rng *rand.Rand
-	no  int
+type syntheticSender struct {
+	n     *node
+	rng   *rand.Rand
+	count int
 }
 
-func newChatter(n *node) *chatter {
-	c := &chatter{n: n, rng: stream(n.c.cfg.Seed, streamChatter+uint64(n.m.id)<<20+n.inc)}
+func newSyntheticSender(n *node) *syntheticSender {
+	c := &syntheticSender{n: n, rng: stream(n.c.cfg.Seed, streamSynthetic+uint64(n.m.id)<<20+n.inc)}
 	if n.c.cfg.lab == nil {
 		c.later()
 	}
 	return c
 }
 
-func (c *chatter) later() {
-	mean := chatterEvery
-	if c.no++; c.no%chatterBurst == 0 {
-		mean = chatterPause
+func (c *syntheticSender) later() {
+	mean := syntheticInterval
+	if c.count++; c.count%syntheticBurst == 0 {
+		mean = syntheticPause
 	}
 	c.n.sim.After(time.Duration(c.rng.ExpFloat64()*float64(mean)), func() {
 		c.later()
-		c.say()
+		c.send()
 	})
 }
 
 // send broadcasts one frame with agreed or safe delivery. It does nothing if the node has no view.
-func (c *chatter) say() {
+func (c *syntheticSender) send() {
 	if c.n.eng.Endpoint() == nil { // views have not started yet
 		return
 	}
@@ -54,12 +54,12 @@ func (c *chatter) say() {
 		class = fabric.ClassSafe
 	}
 	body := binary.LittleEndian.AppendUint64([]byte{0}, c.rng.Uint64())
-	if err := c.n.eng.SendAgreed(c.n.instant(), class, append(body, make([]byte, chatterLen-len(body))...)); err == nil {
-		c.n.c.report.Agreed++
+	if err := c.n.eng.SendAgreed(c.n.instant(), class, append(body, make([]byte, syntheticLen-len(body))...)); err == nil {
+		c.n.c.report.SyntheticFrames++
 		c.n.eng.Advance(c.n.instant())
 		c.n.settle()
 	}
 }
 
 // isSynthetic reports whether an ordered frame is synthetic. No encoded raft message begins with 0.
-func isChatter(body []byte) bool { return len(body) > 0 && body[0] == 0 }
+func isSynthetic(body []byte) bool { return len(body) > 0 && body[0] == 0 }

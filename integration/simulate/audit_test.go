@@ -10,10 +10,10 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-var claimPlants = []plant{
+var auditPlants = []plant{
 	{checkA2, "a member reuses its key after a restart", 3, func(cfg *Config) {
-		onDisks(nil)(cfg)
-		cfg.Claims = true
+		onRollbacks(nil)(cfg)
+		cfg.Audit = true
 		cfg.hooks.auditor = func(n *node, c *audit.Config) {
 			c.Signer, _ = audit.NewSigner(audit.Owner{Member: n.m.id}, [32]byte{byte(n.m.id)}, nil)
 		}
@@ -46,21 +46,21 @@ func TestAttacks(t *testing.T) {
 }
 
 // withoutAuditSummary removes the audit summary from rows once the attack has begun.
-type unsummarized struct {
-	engine
+type withoutAuditSummary struct {
+	memberEngine
 	n *node
 }
 
-func (u unsummarized) Audited(now ordered.Instant, out *audit.Output) {
+func (u withoutAuditSummary) Audited(now ordered.Instant, out *audit.Output) {
 	if u.n.c.cfg.attack.began != 0 {
 		out.Summary = nil
 	}
-	u.engine.Audited(now, out)
+	u.memberEngine.Audited(now, out)
 }
 
 func TestAttacksPlanted(t *testing.T) {
 	cfg := Config{Members: 3}
-	cfg.hooks.engine = func(n *node, e engine) engine { return unsummarized{e, n} }
+	cfg.hooks.engine = func(n *node, e memberEngine) memberEngine { return withoutAuditSummary{e, n} }
 	if o := attack(t, "two-logs", cfg, nil); o.Is(audit.Exposed) {
 		t.Errorf("attacker was exposed although members exchange no audit summaries: %v", o)
 	}
@@ -74,7 +74,7 @@ func TestAttacksPlanted(t *testing.T) {
 // False suspicions would teach operators to ignore real ones.
 func TestNoSuspicionWithoutFaults(t *testing.T) {
 	for seed := range uint64(4) {
-		r := run(t, Config{Seed: seed, Members: 3, Elections: election.On, Relays: true, Claims: true, OneRoundTrip: true, Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
+		r := run(t, Config{Seed: seed, Members: 3, Elections: election.On, Relays: true, Audit: true, EarlyCommit: true, Only: []int{}, Duration: 20 * time.Second, Proposals: 1})
 		if r.Failed() || len(r.Suspicions) > 0 {
 			t.Errorf("%s: %v, %v", r.Replay(), r.Failures, r.Suspicions)
 		}
@@ -83,7 +83,7 @@ func TestNoSuspicionWithoutFaults(t *testing.T) {
 
 // An exposed leader is replaced if a majority quarantines it, and is not reelected while that
 // majority is alive. The quarantine is lifted when the cluster needs the member for a quorum.
-func TestHold(t *testing.T) {
+func TestExposedLeaderIsQuarantinedByMajority(t *testing.T) {
 	works := func(c *cluster, when string) {
 		t.Helper()
 		before := c.report.Acked
@@ -95,7 +95,7 @@ func TestHold(t *testing.T) {
 		cfg := Config{Seed: 2, Members: members, Ordered: members == 3}
 		cfg.hooks.auditor = func(_ *node, c *audit.Config) { c.Quarantine = true }
 		o := attack(t, "two-endorsements", cfg, func(c *cluster) {
-			n, leader := c.member(liarID).node, c.leader()
+			n, leader := c.member(attackerID).node, c.leader()
 			if leader == nil || leader == n.m {
 				t.Fatalf("%d members: the attacker was not replaced as leader", members)
 			}
@@ -105,7 +105,7 @@ func TestHold(t *testing.T) {
 				}
 			}
 			term, applied := leader.node.term, n.applied
-			leader.node.rn.TransferLeader(liarID)
+			leader.node.rn.TransferLeader(attackerID)
 			n.must(n.rn.Campaign())
 			c.net.Advance(2 * time.Second)
 			if works(c, "held"); c.leader() != leader || leader.node.term != term || n.applied == applied {
