@@ -13,23 +13,25 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// oneWay is the network's delay in these tests.
+// oneWay is the one-way network delay in these tests.
 const oneWay = time.Millisecond
 
-// timed is a cluster that knows how long messages take.
+// timed is a cluster that measures delivery latency.
 type timed struct {
 	*cluster
 	r      *rand.Rand
 	number uint64
 	sentAt map[string]time.Duration
-	lastAt [10]time.Duration // by member: when it sent last
-	// The longest times until a message was delivered: by its sender, by others that have sent since, and by the rest.
+	lastAt [10]time.Duration // time of the last send, indexed by member ID
+	// Maximum delivery latency at the sender, at members that have sent a message since, and at all
+	// other members.
 	own, senders, others time.Duration
 	deliveries           int
 	waited               map[fabric.MemberID]int
 }
 
-// newTimed is a settled cluster whose clocks are up to apart from each other, in any order.
+// newTimed returns a cluster in its first view. The members' clocks are spread over the interval
+// apart, in random order.
 func newTimed(t *testing.T, n int, seed uint64, apart time.Duration, cfg EndpointConfig) *timed {
 	t.Helper()
 	c := &timed{cluster: newCluster(t, n, sim.Config{Seed: seed, Faults: sim.Faults{Delay: oneWay}}, cfg), r: rand.New(rand.NewPCG(seed, 7))}
@@ -37,7 +39,7 @@ func newTimed(t *testing.T, n int, seed uint64, apart time.Duration, cfg Endpoin
 		c.net.SetClock(fabric.MemberID(i+1), startTime+apart*time.Duration(k)/time.Duration(n-1), 0)
 	}
 	if !c.until(2*time.Second, c.allInView) {
-		t.Fatalf("there is no view: %v", c.err)
+		t.Fatalf("no view formed: %v", c.err)
 	}
 	c.begin()
 	c.onEvent = func(m *member, e Event) {
@@ -59,12 +61,14 @@ func newTimed(t *testing.T, n int, seed uint64, apart time.Duration, cfg Endpoin
 	return c
 }
 
-// begin forgets what was sent so far.
+// begin resets the measurements.
 func (c *timed) begin() {
 	c.sentAt, c.waited, c.own, c.senders, c.others, c.deliveries = map[string]time.Duration{}, map[fabric.MemberID]int{}, 0, 0, 0, 0
 }
 
-// sendFor has the first members send, with pauses of up to so long. What is refused is tried again, and counts from the first try.
+// sendFor sends messages for the given length of time from randomly chosen members among the first
+// senders, with random gaps of up to pause. A rejected send is retried, and its latency counts from
+// the first attempt.
 func (c *timed) sendFor(length, pause time.Duration, senders int) {
 	for end := c.net.Now() + length; c.net.Now() < end; c.net.Advance(time.Duration(c.r.Int64N(int64(pause)))) {
 		m := c.members[c.r.IntN(senders)]
@@ -75,9 +79,11 @@ func (c *timed) sendFor(length, pause time.Duration, senders int) {
 	c.net.Advance(10 * oneWay)
 }
 
-// TestLookaheadDeliversAfterOneNetworkDelay: after a second with one sender the others deliver after one network delay, however often it sends. With several
-// senders, or without promises ahead, it takes two at most. So it does at the sender. Who sends while a message is on its way may have to
-// deliver its own one first, and waits for a majority to take that: less than one delay more.
+// After one second with a single sender, the other members deliver after one network delay, at any
+// send rate. With several senders or without lookahead, delivery takes at most two delays, as it
+// always does at the sender. A member that sends while another message is in flight may have to
+// deliver its own message first. That requires a majority to receive it, which adds less than one
+// delay.
 func TestLookaheadDeliversAfterOneNetworkDelay(t *testing.T) {
 	for _, n := range []int{3, 5, 9} {
 		for _, v := range []struct {
@@ -89,8 +95,8 @@ func TestLookaheadDeliversAfterOneNetworkDelay(t *testing.T) {
 		}{
 			{"one sender", 1, 50 * time.Millisecond, false, 1},
 			{"two senders", 2, 50 * time.Millisecond, false, 2},
-			{"all send", n, 50 * time.Millisecond, false, 2},
-			{"no promises ahead", 1, 0, true, 2},
+			{"all members send", n, 50 * time.Millisecond, false, 2},
+			{"no lookahead", 1, 0, true, 2},
 		} {
 			t.Run(fmt.Sprintf("%d members, %s", n, v.name), func(t *testing.T) {
 				var longest time.Duration
@@ -100,23 +106,24 @@ func TestLookaheadDeliversAfterOneNetworkDelay(t *testing.T) {
 					c.begin()
 					c.sendFor(max(500*time.Millisecond, 5*pause), pause, v.senders)
 					if c.err != nil || c.deliveries != (n-1)*len(c.sentAt) || c.own > 2*oneWay || c.senders > 3*oneWay {
-						t.Errorf("pauses of up to %v: %d deliveries of %d messages, by the sender after %v, by other senders after %v; %v", pause, c.deliveries, len(c.sentAt), c.own, c.senders, c.err)
+						t.Errorf("gaps up to %v: %d deliveries of %d messages; max latency %v at the sender, %v at other senders; error: %v", pause, c.deliveries, len(c.sentAt), c.own, c.senders, c.err)
 					}
 					if v.delays == 1 && c.waited[0] != c.deliveries {
-						t.Errorf("pauses of up to %v: messages are said to have waited: %v", pause, c.waited)
+						t.Errorf("gaps up to %v: WaitedFor counts = %v, want no waiting", pause, c.waited)
 					}
 					longest = max(longest, c.others)
 				}
-				t.Logf("the others deliver after %v at most; one delay is %v", longest, oneWay)
+				t.Logf("max latency at the other members is %v with a one-way delay of %v", longest, oneWay)
 				if longest != v.delays*oneWay {
-					t.Errorf("want %v", v.delays*oneWay)
+					t.Errorf("want a max latency of %v", v.delays*oneWay)
 				}
 			})
 		}
 	}
 }
 
-// TestSlowClockCostsRoundTripAndIsReported: a clock that is further behind than promises reach costs a round trip, and its member is named.
+// A clock that lags by more than the lookahead costs a round trip, and Event.WaitedFor identifies
+// its member.
 func TestSlowClockCostsRoundTripAndIsReported(t *testing.T) {
 	c := newTimed(t, 3, 1, 0, EndpointConfig{})
 	c.net.SetClock(3, startTime-time.Minute, 0)
@@ -124,18 +131,19 @@ func TestSlowClockCostsRoundTripAndIsReported(t *testing.T) {
 	c.begin()
 	c.sendFor(time.Second, 20*time.Millisecond, 1)
 	if c.err != nil || c.others != 2*oneWay || c.waited[3] != len(c.sentAt) || c.waited[0] != len(c.sentAt) {
-		t.Errorf("%d messages took up to %v, and waited for %v; %v", len(c.sentAt), c.others, c.waited, c.err)
+		t.Errorf("%d messages: max latency %v, WaitedFor counts %v, error %v; want one round trip spent waiting for member 3", len(c.sentAt), c.others, c.waited, c.err)
 	}
 }
 
-// TestLookaheadDoesNotAccumulate: promises reach beyond clocks, and not beyond each other, whoever sends and however often views change.
+// Lookahead is relative to the clock and not to other promises, so it does not grow with changing
+// senders or repeated view changes.
 func TestLookaheadDoesNotAccumulate(t *testing.T) {
 	c := newTimed(t, 3, 1, 0, EndpointConfig{})
 	for range 10 {
 		c.sendFor(200*time.Millisecond, 20*time.Millisecond, 3)
 		c.restart(startTime, 3)
 		if !c.until(2*time.Second, c.allInView) {
-			t.Fatalf("there is no view: %v", c.err)
+			t.Fatalf("no view formed: %v", c.err)
 		}
 	}
 	most := lookaheadHeartbeats * EndpointConfig{}.withDefaults().IdleHeartbeat
@@ -144,7 +152,8 @@ func TestLookaheadDoesNotAccumulate(t *testing.T) {
 	}
 }
 
-// TestLookaheadShortensPauseWhenIdleMemberFails: its promise outlasts the time until it is suspected. So messages wait for the change of view only.
+// The promise of an idle member outlasts the time needed to suspect it, so messages wait only for
+// the view change.
 func TestLookaheadShortensPauseWhenIdleMemberFails(t *testing.T) {
 	longest := func(off bool) time.Duration {
 		c := newTimed(t, 3, 1, 0, EndpointConfig{DisableLookahead: off})
@@ -154,18 +163,19 @@ func TestLookaheadShortensPauseWhenIdleMemberFails(t *testing.T) {
 		c.net.Cut(3, 2)
 		c.sendFor(time.Second, 4*time.Millisecond, 1)
 		if v := c.members[0].core.view; c.err != nil || len(v.Members) != 2 {
-			t.Fatalf("it is not left out: %v, %v", v.Members, c.err)
+			t.Fatalf("member 3 was not excluded: members %v, error %v", v.Members, c.err)
 		}
 		return max(c.others, c.own)
 	}
 	with, without := longest(false), longest(true)
-	t.Logf("messages wait for up to %v, without promises ahead for %v", with, without)
+	t.Logf("max latency is %v with lookahead and %v without", with, without)
 	if 2*with > without {
-		t.Error("want half of that at most")
+		t.Error("lookahead did not halve the max latency")
 	}
 }
 
-// TestWaitDeliveredWaitsForBarrierAndReceive: the barrier waits for the order, for Receive, and for the view that says that something was missed.
+// WaitDelivered waits until the barrier has passed the timestamp and Receive has returned the
+// events. It fails if a view shows that messages were missed.
 func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 	var q eventQueue
 	q.init(10)
@@ -181,7 +191,7 @@ func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 			err = waits
 		}
 		if !errors.Is(err, want) {
-			t.Errorf("%s, %d: %v, want %v", when, time, err, want)
+			t.Errorf("%s: hasPassed(%d) = %v, want %v", when, time, err, want)
 		}
 	}
 	receive := func() {
@@ -192,14 +202,14 @@ func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 	want("without a view", 1, waits)
 	q.add([]Event{join(10), {Class: fabric.ClassFIFO}, {Class: fabric.ClassAgreed, Timestamp: at(20)}})
 	q.pass(at(30))
-	want("before it joined", 10, ErrMissed)
-	want("the view is not received", 15, waits)
+	want("timestamp before joining", 10, ErrMissed)
+	want("view not yet received", 15, waits)
 	receive()
-	want("the view is received", 15, nil)
-	want("the message is not received", 20, waits)
+	want("view received", 15, nil)
+	want("message not yet received", 20, waits)
 	receive()
 	receive()
-	want("all is received", 30, nil)
+	want("all events received", 30, nil)
 	want("beyond the barrier", 31, waits)
 
 	done := make(chan error)
@@ -207,23 +217,24 @@ func TestWaitDeliveredWaitsForBarrierAndReceive(t *testing.T) {
 	q.add([]Event{join(50)})
 	q.pass(at(50))
 	if err := <-done; !errors.Is(err, ErrMissed) {
-		t.Errorf("left out meanwhile: %v", err)
+		t.Errorf("waitPassed() after rejoining = %v, want ErrMissed", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := q.waitPassed(ctx, at(60)); !errors.Is(err, context.Canceled) {
-		t.Errorf("the context has ended: %v", err)
+		t.Errorf("waitPassed() with a canceled context = %v, want context.Canceled", err)
 	}
 	q.close()
 	want("closed", 60, ErrClosed)
 }
 
-// TestGroupWaitDeliveredReturnsAfterReceive: on each fabric the barrier passes a message's stamp once that is received, and an instant without any message.
-// Where nobody promises ahead, the state counts the wait.
+// On every fabric, WaitDelivered returns for a message's timestamp once the message has been
+// received, and also returns for a time at which no message was sent. Without lookahead,
+// GroupState.Waited counts the wait.
 func TestGroupWaitDeliveredReturnsAfterReceive(t *testing.T) {
 	for _, name := range fabrics() {
 		t.Run(name, func(t *testing.T) {
-			p := newTestGroups(t, name, 2) // neither can be left out
+			p := newTestGroups(t, name, 2) // with two members, neither can be excluded
 			p.tune = func(c *GroupConfig) { c.Endpoint.DisableLookahead = true }
 			gs, ctx := p.openAll(), deadlineContext(t)
 			waitForView(t, gs[1], 2)
@@ -239,10 +250,10 @@ func TestGroupWaitDeliveredReturnsAfterReceive(t *testing.T) {
 				}
 			}
 			if waited := gs[0].State().Waited; e.WaitedFor != 2 || waited[1] != 0 {
-				t.Errorf("it waited for %v; the state says %v", e.WaitedFor, waited)
+				t.Errorf("WaitedFor = %v and Waited = %v, want only member 2", e.WaitedFor, waited)
 			}
 			if again, _ := gs[1].events.hasPassed(e.Timestamp); again == nil {
-				t.Error("it has passed at a member that has not received it")
+				t.Error("hasPassed() succeeded before the member received the message")
 			}
 			go func() {
 				for err := error(nil); err == nil; _, err = gs[1].Receive(ctx) {
@@ -250,10 +261,10 @@ func TestGroupWaitDeliveredReturnsAfterReceive(t *testing.T) {
 			}()
 			soon := time.Now().Add(50 * time.Millisecond)
 			if err := errors.Join(gs[1].WaitDelivered(ctx, e.Timestamp), gs[1].WaitDelivered(ctx, fabric.Timestamp{Time: soon.UnixNano()})); err != nil || time.Until(soon) > time.Millisecond {
-				t.Errorf("%v before the instant: %v", time.Until(soon), err)
+				t.Errorf("WaitDelivered() returned %v before the requested time, error: %v", time.Until(soon), err)
 			}
 			if gs[0].Close(); gs[0].State().Waited[2] != 1 {
-				t.Errorf("the state says %v", gs[0].State().Waited)
+				t.Errorf("Waited = %v, want 1 for member 2", gs[0].State().Waited)
 			}
 		})
 	}

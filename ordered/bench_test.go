@@ -13,7 +13,8 @@ import (
 	"github.com/raftdv/dv/internal/testenv"
 )
 
-// echo answers every frame of member 1, and tells it of answers.
+// echo is a handler that replies to every frame from member 1, and signals the arrival of any other
+// frame.
 type echo struct {
 	port  fabric.Port
 	came  chan struct{}
@@ -66,8 +67,8 @@ func pinger(b *testing.B, name string) func() time.Duration {
 	}
 }
 
-// BenchmarkLatency measures how long an agreed and a safe message take until their sender delivers
-// them, and a round trip of the same ports, one of each in turn.
+// BenchmarkLatency measures the time until a sender delivers its own agreed and safe messages. It
+// interleaves these measurements with plain round trips on the same fabric.
 func BenchmarkLatency(b *testing.B) {
 	for _, name := range fabrics() {
 		for _, n := range []int{3, 5} {
@@ -118,8 +119,8 @@ func BenchmarkLatency(b *testing.B) {
 	}
 }
 
-// BenchmarkThroughput has all members send agreed messages of 256 bytes as fast as they can, and
-// counts what each of them delivers.
+// BenchmarkThroughput measures the delivery rate per member while all members send 256-byte agreed
+// messages as fast as they can.
 func BenchmarkThroughput(b *testing.B) {
 	for _, name := range fabrics() {
 		b.Run(name+"/3", func(b *testing.B) {
@@ -167,9 +168,9 @@ func BenchmarkThroughput(b *testing.B) {
 	}
 }
 
-// BenchmarkGrowth measures latency by the size of the group, in virtual time, on models of fabrics
-// (docs/research/link-models.md). One member sends, a message at a time; the last member to deliver counts.
-// The round trip is that of the same model's frames.
+// BenchmarkGrowth measures latency by group size in virtual time, using the link models of
+// docs/research/link-models.md. One message is sent at a time, and its latency ends when the last
+// member delivers it. The baseline is a plain round trip in the same model.
 func BenchmarkGrowth(b *testing.B) {
 	for _, name := range []string{"ethernet", "ib-rc", "data-vortex", "wan"} {
 		model, err := sim.ModelByName(name)
@@ -184,7 +185,7 @@ func BenchmarkGrowth(b *testing.B) {
 				for b.Loop() {
 					c := newCluster(b, n, cfg, EndpointConfig{})
 					if !c.until(5*time.Second, c.allInView) || c.err != nil {
-						b.Fatalf("no view: %v", c.err)
+						b.Fatalf("no view formed: %v", c.err)
 					}
 					for i, class := range []fabric.Class{fabric.ClassAgreed, fabric.ClassSafe} {
 						times := c.latencies(b, class, 200)
@@ -204,7 +205,7 @@ func BenchmarkGrowth(b *testing.B) {
 	}
 }
 
-// latencies are those of messages that the members send in turns, sorted.
+// latencies sends n messages from the members in turn and returns the sorted delivery latencies.
 func (c *cluster) latencies(b *testing.B, class fabric.Class, n int) (times []time.Duration) {
 	got, last := 0, time.Duration(0)
 	c.onEvent = func(_ *member, e Event) {
@@ -227,7 +228,7 @@ func (c *cluster) latencies(b *testing.B, class fabric.Class, n int) (times []ti
 	return times
 }
 
-// roundTrip is the median of a small frame's there and back.
+// roundTrip returns the median round-trip time of a small frame.
 func roundTrip(b *testing.B, cfg sim.Config) time.Duration {
 	net, err := sim.New(cfg)
 	if err != nil {
@@ -257,7 +258,7 @@ func roundTrip(b *testing.B, cfg sim.Config) time.Duration {
 	return times[len(times)/2]
 }
 
-// BenchmarkIdle measures how much of a core an idle member takes.
+// BenchmarkIdle measures the CPU usage of an idle member.
 func BenchmarkIdle(b *testing.B) {
 	for _, name := range fabrics() {
 		for _, n := range []int{3, 7} {
@@ -266,7 +267,7 @@ func BenchmarkIdle(b *testing.B) {
 				for _, g := range p.openAll() {
 					waitForView(b, g, n)
 				}
-				time.Sleep(2 * time.Second) // until they beat seldom
+				time.Sleep(2 * time.Second) // let the members switch to the idle heartbeat
 				b.ResetTimer()
 				const length = 5 * time.Second
 				before := testenv.CPUTime()

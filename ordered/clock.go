@@ -9,37 +9,42 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// A stamp that is too far ahead of this member's clock is refused, so that one bad clock does not
-// set all others off.
+// The endpoint rejects timestamps that are too far ahead of the local clock, so that one faulty
+// clock cannot advance the logical clocks of all members.
 //
-// What a port says of its clock's error is not used: kernels report 0 where they know nothing.
+// The check ignores the clock error that the port reports, because kernels report 0 when the error
+// is unknown.
 //
-// This member's own clock may be the wrong one. Or the group's
-// time is ahead of all clocks, because those were wrong once and have been set since. A member that
-// was there at that time has it on its disk (barrier.Core.PriorLease). Others go by what most of
-// the members have reached.
+// The local clock may itself be the wrong one. The group's logical time can also be ahead of all
+// clocks, if the clocks were once wrong and have since been corrected. A member that was running
+// then has that time on its disk (barrier.Core.PriorReservation). Other members adopt the time that
+// most voters have reached.
 
 // clock converts Instant.Mono to the fabric's time.
 type clock struct {
-	offset   int64         // largest difference seen between the fabric's clock and Mono; or as the other members have it
-	followAt time.Duration // until then it is not set to theirs again
+	// largest observed difference between the fabric's clock and Mono, or the offset adopted from
+	// other members
+	offset   int64
+	followAt time.Duration // earliest time at which the other members' time may be adopted again
 }
 
-// followEvery is how often at most a member takes the others' time for its own. Without a pause one clock that runs
-// away would take all others with it, step by step. With it, that clock is soon too far ahead for all of them.
+// followEvery is the minimum interval between adoptions of the other members' time. Without this
+// limit, a runaway clock could drag all members along in small steps. With it, that clock soon
+// exceeds MaxClockSkew for all of them.
 const followEvery = 5 * time.Second
 
 func (c *clock) read(now *Instant) { c.offset = max(c.offset, now.Clock.Nanos-int64(now.Mono)) }
 
-// ErrClockSkew: a stamp is further ahead than this member's clock allows.
-var ErrClockSkew = errors.New("ordered: stamp is ahead of this member's clock")
+// ErrClockSkew is returned for a timestamp that is more than MaxClockSkew ahead of the local clock.
+var ErrClockSkew = errors.New("ordered: timestamp is ahead of the local clock")
 
-// checkSkew refuses stamps that are more than MaxAhead beyond this member's time.
+// checkSkew returns an error if s is more than MaxClockSkew ahead of the local member's time.
 func (e *Endpoint) checkSkew(what string, s fabric.Timestamp) error {
 	limit, now := e.cfg.MaxClockSkew, max(int64(e.now.Mono)+e.clock.offset, e.core.barrier.PriorReservation())
 	isAhead := func() bool { return s.Time > now && (s.Time-now > int64(limit) || s.Time-now < 0) }
 	if isAhead() && e.now.Mono >= e.clock.followAt {
-		// A smaller difference could come from one bad clock that led the others there.
+		// Adopt only a large difference. A smaller one could stem from a single faulty clock whose
+		// timestamps the other members accepted.
 		if others := e.majorityTime(); others > now && others-now > int64(limit) {
 			e.clock, now = clock{others - int64(e.now.Mono), e.now.Mono + followEvery}, others
 		}
@@ -47,22 +52,23 @@ func (e *Endpoint) checkSkew(what string, s fabric.Timestamp) error {
 	if !isAhead() {
 		return nil
 	}
-	off := time.Duration(s.Time - e.now.Clock.Nanos) // how far one of the clocks is off
-	return fmt.Errorf("%w: %s by %v, at most %v: that member's clock is ahead, set it and start its process again; "+
-		"or this member's is behind, as it is when most others are refused for this: set it", ErrClockSkew, what, off, limit)
+	off := time.Duration(s.Time - e.now.Clock.Nanos) // error of either the local or the remote clock
+	return fmt.Errorf("%w: %s is ahead by %v, limit %v; if the peer's clock is fast, correct it and restart the peer; "+
+		"if most peers are rejected, correct the local clock", ErrClockSkew, what, off, limit)
 }
 
-// majorityTime is a time that so many of the other voters have reached that no majority is possible
-// without one of them, as their rows say. So no single member can make it up, unless there is only
-// one other. It covers the voters that decide the next view: those of the view's configuration and
-// those of the newest one.
+// majorityTime returns a time that, according to their rows, so many other voters have reached that
+// every majority includes at least one of them. A single member therefore cannot forge it, unless
+// it is the only other voter. The result covers all voters that decide the next view, which are
+// those of the view's configuration and those of the newest configuration.
 func (e *Endpoint) majorityTime() int64 {
 	b := e.core.barrier
 	v, _ := b.View()
 	return max(e.medianTime(b.Voters()), e.medianTime(v.Config.Voters), e.medianTime(v.Config.Outgoing))
 }
 
-// medianTime is the time that more than half of those voters have reached, this member aside.
+// medianTime returns the latest time that more than half of the given voters have reached, not
+// counting the local member.
 func (e *Endpoint) medianTime(voters []fabric.MemberID) int64 {
 	var times []int64
 	for _, id := range voters {

@@ -11,8 +11,8 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// TestNewMemberJoinsAfterClocksWereSetBack: all members' clocks were ahead, and have been set, as in TestAllSetBack. A
-// member that comes without a disk afterwards can still join.
+// All clocks were ahead and have been corrected, as in TestClusterRecoversAfterAllClocksAreSetBack.
+// A member that starts afterwards with an empty disk must still be able to join.
 func TestNewMemberJoinsAfterClocksWereSetBack(t *testing.T) {
 	for _, ahead := range []time.Duration{0, 30 * time.Minute, 48 * time.Hour} {
 		c := lan(t)
@@ -22,18 +22,17 @@ func TestNewMemberJoinsAfterClocksWereSetBack(t *testing.T) {
 		c.pass(time.Second)
 		c.restart(0, 1, 2, 3)
 		if !c.recovers(time.Minute) {
-			t.Fatalf("%v: there is no view", ahead)
+			t.Fatalf("clocks were %v ahead: no view formed", ahead)
 		}
 		c.wipe = func(id fabric.MemberID) bool { return id == 3 }
 		c.restart(0, 3)
 		if !c.recovers(20 * time.Second) {
-			t.Errorf("clocks were %v ahead: a member without a disk is not taken: %v\n%s", ahead, c.err, c.dump())
+			t.Errorf("clocks were %v ahead: the member with an empty disk did not join: %v\n%s", ahead, c.err, c.dump())
 		}
 	}
 }
 
-// TestNewMemberJoinsGroupWhoseClocksAreAhead: a member with a right clock joins a group whose clocks are all ahead, and
-// stays in it.
+// A member with a correct clock joins a group whose clocks are all ahead, and stays in the view.
 func TestNewMemberJoinsGroupWhoseClocksAreAhead(t *testing.T) {
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 	c := newCluster(t, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{MaxClockSkew: 2 * barrier.ReservationLength})
@@ -42,15 +41,15 @@ func TestNewMemberJoinsGroupWhoseClocksAreAhead(t *testing.T) {
 	c.wipe = func(id fabric.MemberID) bool { return id == 3 }
 	c.restart(0, 3)
 	if !c.recovers(20 * time.Second) {
-		t.Fatalf("it is not taken: %v\n%s", c.err, c.dump())
+		t.Fatalf("the new member did not join: %v\n%s", c.err, c.dump())
 	}
 	id := c.members[0].core.viewID
 	if c.pass(5 * time.Minute); !c.allInView() || c.members[0].core.viewID != id {
-		t.Errorf("it did not stay: %s", c.dump())
+		t.Errorf("the view did not remain stable: %s", c.dump())
 	}
 }
 
-// TestNewMemberDoesNotTrustSingleFastClock: a member that joins believes no single member about the time.
+// A joining member does not adopt the time of a single peer.
 func TestNewMemberDoesNotTrustSingleFastClock(t *testing.T) {
 	c := lan(t)
 	c.pass(time.Second)
@@ -61,20 +60,20 @@ func TestNewMemberDoesNotTrustSingleFastClock(t *testing.T) {
 	c.pass(5 * time.Second)
 	for _, m := range c.members[1:] {
 		if _, member := m.core.barrier.View(); !member || len(m.core.view.Members) != 2 {
-			t.Errorf("member %v: there is no view without the one that is ahead: %s", m.id, c.dump())
+			t.Errorf("member %v is not in a view that excludes the member with the fast clock: %s", m.id, c.dump())
 		}
 		if by := time.Duration(m.core.barrier.Barrier().Time) - c.net.Now(); by > time.Hour {
-			t.Errorf("member %v is %v ahead", m.id, by)
+			t.Errorf("the barrier of member %v is %v ahead, want at most 1h", m.id, by)
 		}
 	}
 	if c.restart(0, 1); !c.recovers(time.Minute) {
-		t.Error("its clock is set, and it is refused still")
+		t.Error("member 1 did not rejoin after its clock was corrected")
 	}
 }
 
-// TestClockMajorityCoversOldConfiguration: the clocks of half of the voters are ahead when a fifth one joins. The view
-// has four members and no majority without one of them, so they are believed, although they are few
-// among five.
+// Two of four voters have fast clocks when a fifth voter is added. Every majority of the old
+// configuration includes one of the two, so their time must be adopted even though they are a
+// minority of the new configuration.
 func TestClockMajorityCoversOldConfiguration(t *testing.T) {
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 	c := newCluster(t, 5, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
@@ -83,7 +82,7 @@ func TestClockMajorityCoversOldConfiguration(t *testing.T) {
 	c.configure([]int{0, 1, 2, 3})
 	c.pass(time.Second)
 	if v := c.members[0].core.view; len(v.Members) != 4 {
-		t.Fatalf("no view of four: %v", v.Members)
+		t.Fatalf("view members = %v, want 4 members", v.Members)
 	}
 	for _, id := range []fabric.MemberID{1, 3} {
 		c.net.SetClock(id, 3*time.Hour, 0)
@@ -93,15 +92,15 @@ func TestClockMajorityCoversOldConfiguration(t *testing.T) {
 	c.pass(time.Second)
 	c.restart(0, 1, 3)
 	if !c.recovers(time.Minute) {
-		t.Errorf("their clocks are set, and there is no view: %s", c.dump())
+		t.Errorf("no view formed after the clocks were corrected: %s", c.dump())
 	}
 }
 
-// TestReceivedViewWithFutureFloorIsRejected: one bad stamp must not set all clocks off, nor must the floor of a view that a
-// member sends, whatever the frame's own stamp is.
+// A received view whose floor is far in the future must not advance the logical clocks, whatever
+// the timestamp of the frame that carries it.
 func TestReceivedViewWithFutureFloorIsRejected(t *testing.T) {
 	const far = 1000 * time.Hour
-	for name, stamped := range map[string]time.Duration{"as its floor": far, "as it should be": 0} {
+	for name, stamped := range map[string]time.Duration{"timestamp equals the floor": far, "current timestamp": 0} {
 		c := lan(t)
 		c.pass(time.Second)
 		m := c.members[0]
@@ -111,23 +110,23 @@ func TestReceivedViewWithFutureFloorIsRejected(t *testing.T) {
 		f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasTimestamp, Timestamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(stamped)}},
 			Body: barrier.AppendView([]byte{flagView}, &v)}
 		if err := m.driver.endpoint.Frame(now, 3, &f, true); !errors.Is(err, ErrClockSkew) && !errors.Is(err, ErrMalformed) {
-			t.Errorf("a view that is stamped %s: %v", name, err)
+			t.Errorf("%s: Frame() = %v, want ErrClockSkew or ErrMalformed", name, err)
 		}
 		m.act()
 		if !c.recovers(time.Minute) || m.core.view.Floor.Time > int64(time.Hour) {
-			t.Errorf("a view that is stamped %s: %s", name, c.dump())
+			t.Errorf("%s: the cluster did not recover, or adopted the floor: %s", name, c.dump())
 		}
 	}
 }
 
-// floorRaisingPort is the port of a member that proposes views with a floor that is far ahead.
+// floorRaisingPort rewrites published rows so that proposed views have a floor far in the future.
 type floorRaisingPort struct {
 	fabric.Port
 	proposed *int
 }
 
 func (r floorRaisingPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
-	const fixed, flags, flagCut, flagValue = 128, 20, 4, 8 // see barrier's section
+	const fixed, flags, flagCut, flagValue = 128, 20, 4, 8 // offsets and flags of the barrier's row section
 	s, _ := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	s.Value = append([]byte{}, s.Value...)
 	at, is := fixed, binary.LittleEndian.Uint32(s.Value[flags:])
@@ -150,13 +149,13 @@ func (r floorRaisingPort) Publish(row fabric.Row, prompt []fabric.MemberID) erro
 	return r.Port.Publish(row, prompt)
 }
 
-// TestProposedViewWithFutureFloorIsRejected: the same for the floor of a view that a member proposes.
+// A proposed view whose floor is far in the future must not advance the logical clocks.
 func TestProposedViewWithFutureFloorIsRejected(t *testing.T) {
 	c := lan(t)
 	c.pass(time.Second)
 	proposed := 0
 	c.members[0].driver.port = floorRaisingPort{c.members[0].driver.port, &proposed}
-	c.restart(0, 2) // there has to be another view
+	c.restart(0, 2) // force a view change
 	c.pass(2 * time.Second)
 	for _, m := range c.members[1:] {
 		if ahead := time.Duration(m.core.view.Floor.Time) - c.net.Now(); ahead > time.Hour {
@@ -164,15 +163,15 @@ func TestProposedViewWithFutureFloorIsRejected(t *testing.T) {
 		}
 	}
 	if proposed == 0 {
-		t.Error("it proposed nothing")
+		t.Error("the Byzantine member never proposed a view")
 	}
 	if c.restart(0, 1); !c.recovers(time.Minute) {
-		t.Errorf("it is honest again: %s", c.dump())
+		t.Errorf("no view formed after member 1 restarted as an honest member: %s", c.dump())
 	}
 }
 
-// TestRunawayClockDoesNotDragOthersAlong: one member's clock goes ahead in steps, each less than MaxAhead, or runs
-// too fast. It must not take the others with it.
+// One clock runs too fast, or jumps forward in steps that are each smaller than MaxClockSkew. The
+// other members must not follow it indefinitely.
 func TestRunawayClockDoesNotDragOthersAlong(t *testing.T) {
 	for name, set := range map[string]func(c *cluster, step int){
 		"in steps": func(c *cluster, step int) { c.net.SetClock(1, time.Duration(step)*50*time.Minute, 0) },
@@ -188,28 +187,29 @@ func TestRunawayClockDoesNotDragOthersAlong(t *testing.T) {
 		}
 		for _, m := range c.members[1:] {
 			if by := time.Duration(m.core.barrier.Barrier().Time) - c.net.Now(); by > 4*time.Hour {
-				t.Errorf("%s: member %v, whose clock is right, is %v ahead, as member 1 is", name, m.id, by)
+				t.Errorf("%s: member %v has a correct clock, but followed member 1 and is %v ahead", name, m.id, by)
 			}
 		}
 	}
 }
 
-// TestMemberRejoinsAfterClockJumpAndRestart: member 3 is cut off, and its clock is hours ahead for a moment. The clock is set
-// and the process started again, as the error says. The others, which went on without it, restart
-// one after the other. Then member 3 joins again, and there is a view when another member dies.
+// Member 3 is partitioned and its clock briefly jumps hours ahead. As the error message advises,
+// the clock is corrected and the process is restarted. The other members continue without it and
+// restart one at a time. Member 3 must then rejoin, and a view must form even if another member has
+// crashed.
 func TestMemberRejoinsAfterClockJumpAndRestart(t *testing.T) {
 	for name, v := range map[string]struct {
 		restart []fabric.MemberID
 		dead    fabric.MemberID
 	}{
-		"nobody else restarts":      {},
-		"1 and 2 restart":           {restart: []fabric.MemberID{1, 2}},
-		"2 restarts, and 1 is dead": {[]fabric.MemberID{2}, 1},
+		"no other restarts":        {},
+		"1 and 2 restart":          {restart: []fabric.MemberID{1, 2}},
+		"2 restarts and 1 crashes": {[]fabric.MemberID{2}, 1},
 	} {
 		medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 		c := newCluster(expectedFailure{t}, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
 		if !c.recovers(2 * time.Second) {
-			t.Fatal("no view")
+			t.Fatal("no view formed")
 		}
 		c.pass(time.Second)
 		for _, id := range []fabric.MemberID{1, 2} {
@@ -238,7 +238,7 @@ func TestMemberRejoinsAfterClockJumpAndRestart(t *testing.T) {
 				continue
 			}
 			if _, member := m.core.barrier.View(); !member || len(m.core.view.Members) < 2 || v.dead == 0 && len(m.core.view.Members) < 3 {
-				t.Errorf("%s: two minutes later member %v, member of a view: %v, %v of %v; its process before promised up to %v",
+				t.Errorf("%s: member %v did not recover within two minutes: in view %v, view %v with members %v, prior reservation %v",
 					name, m.id, member, m.core.viewID, m.core.view.Members, time.Duration(m.core.barrier.PriorReservation()))
 			}
 		}

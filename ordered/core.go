@@ -12,19 +12,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Settings of a Core. Those of the barrier have no defaults; for the others zero stands for the
-// default.
+// Settings configures the ordering protocol. The embedded barrier.Settings have no defaults. In the
+// other fields, zero selects the default.
 type Settings struct {
 	barrier.Settings
-	// Window is how many frames of this member may be on their way: sent, and not known to be at
-	// all members. Default 1024, at most MaxWindow. WindowBytes bounds the sum of their bodies,
-	// though a single larger one is allowed. Default 16 MiB, at most MaxWindowBytes. The settings
-	// of members may differ.
+	// Window limits the number of the local member's frames that are in flight, meaning sent but
+	// not known to have reached all members. The default is 1024 and the maximum is MaxWindow.
+	// WindowBytes limits the total size of their bodies, although a single larger frame is allowed.
+	// The default is 16 MiB and the maximum is MaxWindowBytes. Members may use different values.
 	Window      int
 	WindowBytes int
 }
 
-// The largest windows. They bound what a member keeps of another one's frames.
+// Upper limits for Settings.Window and Settings.WindowBytes. They also bound how much of another
+// member's frames a member retains.
 const (
 	MaxWindow      = 1 << 14
 	MaxWindowBytes = 64 << 20
@@ -40,69 +41,72 @@ func (s Settings) withDefaults() Settings {
 	return s
 }
 
-// validate checks the windows; the barrier checks the rest.
+// validate checks the window sizes. Package barrier validates the other settings.
 func (s Settings) validate() error {
 	if s.Window < 1 || s.Window > MaxWindow || s.WindowBytes < 1 || s.WindowBytes > MaxWindowBytes {
-		return fmt.Errorf("%w: Window %d, WindowBytes %d: want positive numbers, at most %d and %d, as others keep no more", ErrSettings, s.Window, s.WindowBytes, MaxWindow, MaxWindowBytes)
+		return fmt.Errorf("%w: Window %d, WindowBytes %d: want positive values of at most %d and %d", ErrSettings, s.Window, s.WindowBytes, MaxWindow, MaxWindowBytes)
 	}
 	return nil
 }
 
-// Errors of Send. It also fails with barrier.ErrNoMember and barrier.ErrWedged: try again when the
-// next view is installed.
+// Errors returned by Send and by validation. Send can also fail with barrier.ErrNotMember or
+// barrier.ErrWedged, in which case the caller should retry after the next view is installed.
 var (
-	// ErrWindowFull: too much is on its way. Try again when frames have been delivered.
-	ErrWindowFull = errors.New("ordered: the window is full")
-	// ErrClass: the class is neither agreed nor safe.
-	ErrClass = errors.New("ordered: neither agreed nor safe")
-	// ErrSettings: invalid settings.
-	ErrSettings = errors.New("ordered: bad settings")
+	// ErrWindowFull is returned if too many frames are in flight or waiting to be received. Retry
+	// after frames have been delivered.
+	ErrWindowFull = errors.New("ordered: window is full")
+	// ErrClass is returned if the method does not support the requested delivery class.
+	ErrClass = errors.New("ordered: unsupported delivery class")
+	// ErrSettings is wrapped by all configuration errors.
+	ErrSettings = errors.New("ordered: invalid settings")
 )
 
-// coreOutput is what is to be done, in the order of the fields.
+// coreOutput lists the actions that the caller must perform, in the order of the fields.
 type coreOutput struct {
-	// Save and Publish are as in barrier.Output.
+	// Save and Publish have the same meaning as in barrier.Output.
 	Save []byte
-	// Events are deliveries and views, in order.
+	// Events lists delivered messages and installed views, in order.
 	Events  []Event
 	Sends   []Send
 	Publish bool
-	// PublishTo lists the members whose frames were taken. They wait for the row, also if Publish is not set.
+	// PublishTo lists the members whose frames were admitted. They must be sent the row even if
+	// Publish is false.
 	PublishTo []fabric.MemberID
-	// Faults name the members whose frames were dropped because they broke the rules.
+	// Faults lists the members whose frames were dropped for violating the protocol.
 	Faults []Fault
 }
 
-// Fault says how a member broke the rules.
+// A Fault describes a protocol violation by a member.
 type Fault struct {
 	Member fabric.MemberID
 	Err    error
 }
 
-// Event is a delivery, or a view if View is set.
+// An Event is a delivered message or, if View is not nil, a view change.
 type Event struct {
-	// Fields of a delivery. Seq is the number that Core.Send returned to the sender, and that
-	// Ticket.ID has.
+	// From, Class, Seq and Timestamp describe a delivered message. Seq is the sequence number that
+	// Endpoint.Send and Ticket.ID returned to the sender.
 	From      barrier.Instance
 	Class     fabric.Class
 	Seq       uint64
 	Timestamp fabric.Timestamp
 	// Body must not be modified.
 	Body []byte
-	// Safe: all members of the view are known to have the frame. It is false for a safe frame that
-	// is delivered because its view ends: members that the next view leaves out may lack it.
+	// Safe reports whether all members of the view are known to have the message. It is false for a
+	// safe message that is delivered during a view change, because excluded members may lack it.
 	Safe bool
-	// Relayed: another member than From sent it here, and could have made it up.
+	// Relayed reports that another member forwarded the message, so From is not authenticated.
 	Relayed bool
-	// WaitedFor is the member whose promise was furthest from Stamp when the frame came, 0 if all had promised that much.
+	// WaitedFor is the member whose promise was furthest behind Timestamp when the message arrived.
+	// It is 0 if all promises already covered the timestamp.
 	WaitedFor fabric.MemberID
 
-	// View is set for a view. If this instance did not stay from the view before to this one,
-	// deliveries in between are lost to it, and nothing says which.
+	// View is set for a view change. Unless View.Stayed is true, the local instance may have missed
+	// an unknown number of messages before this view.
 	View *barrier.Installed
 }
 
-// Send is a frame for some members. Do not modify what it contains.
+// A Send is a frame to be transmitted to the listed members. The caller must not modify its slices.
 type Send struct {
 	To        []fabric.MemberID
 	Class     fabric.Class
@@ -111,41 +115,42 @@ type Send struct {
 	Body      []byte
 }
 
-// core is one member's state machine. It is not safe for concurrent use.
+// core is the ordering state machine of one member. It has no timers and is not safe for concurrent
+// use.
 type core struct {
 	barrier       *barrier.Core
 	settings      Settings
 	view          *barrier.View
 	viewID        barrier.ViewID
-	rank          int               // this instance's index in view.Members, -1 if it is no member
-	otherMembers  []fabric.MemberID // of the view, if this instance is one
-	streams       []stream          // by rank
-	parked        []parkedQueue     // frames of the next view, or that cannot be taken now
-	full          bool              // see SetFull
-	safePublished fabric.Timestamp  // up to here others have been told that all safe frames are here
+	rank          int               // index of the local instance in view.Members, or -1 if it is not a member
+	otherMembers  []fabric.MemberID // empty unless the local instance belongs to the view
+	streams       []stream          // indexed by rank
+	parked        []parkedQueue     // frames of the next view, and frames that cannot be admitted yet
+	full          bool              // see setFull
+	safePublished fabric.Timestamp  // receipt of all safe frames up to this timestamp has been published
 	output        coreOutput
-	// repairedUpTo is the last frame of the i-th member that was sent to the j-th one for a cut, at
-	// index i × members + j.
+	// repairedUpTo[i*len(streams)+j] is the sequence number of the last frame of member i that was
+	// sent to member j to complete a cut.
 	repairedUpTo []uint64
 }
 
-// stream is what is kept of one member's frames of the view.
+// A stream holds the retained frames that one member sent in the current view.
 type stream struct {
-	messages  []message // in order; those that all members have are dropped
-	delivered int       // how many of messages
-	bytes     int       // of messages
+	messages  []message // in sequence order; dropped once delivered and known to have reached all members
+	delivered int       // number of messages that have been delivered
+	bytes     int       // total size of the message bodies
 }
 
 func (n *stream) add(m message) {
 	n.messages, n.bytes = append(n.messages, m), n.bytes+len(m.body)
 }
 
-// isFull reports whether another message would exceed so many frames or bytes.
+// isFull reports whether adding body would exceed the given frame or byte limit.
 func (n *stream) isFull(frames, bytes int, body []byte) bool {
 	return len(n.messages) >= frames || n.bytes > 0 && n.bytes+len(body) > bytes
 }
 
-// newCore returns the core of a process that has just started; see barrier.New.
+// newCore returns the core for a newly started process. See barrier.New for the meaning of saved.
 func newCore(s Settings, saved []byte) (*core, error) {
 	s = s.withDefaults()
 	if err := s.validate(); err != nil {
@@ -161,31 +166,32 @@ func newCore(s Settings, saved []byte) (*core, error) {
 	return c, nil
 }
 
-// take returns what is to be done since the last call.
+// take returns the output that has accumulated since the last call.
 func (c *core) take() coreOutput {
 	o := c.output
 	c.output = coreOutput{}
 	return o
 }
 
-// isIdle reports whether Take would return nothing.
+// isIdle reports whether take would return no output.
 func (c *core) isIdle() bool {
 	d := &c.output
 	return d.Save == nil && !d.Publish && len(d.Events)+len(d.Sends)+len(d.PublishTo)+len(d.Faults) == 0
 }
 
-// send numbers, stamps and sends a frame to all members of the view, this one included. now is the
-// fabric's clock. The body is copied. Numbers count the frames of this instance.
+// send assigns a sequence number and a timestamp to a copy of body, and sends it to all members of
+// the view, including the local one. now is the time on the fabric's clock. Sequence numbers count
+// the frames of the local instance.
 func (c *core) send(now int64, class fabric.Class, body []byte) (seq uint64, err error) {
 	if class != fabric.ClassAgreed && class != fabric.ClassSafe {
 		return 0, fmt.Errorf("%w: %v", ErrClass, class)
 	}
 	if c.full {
-		return 0, fmt.Errorf("%w: this member has not received what was delivered to it", ErrWindowFull)
+		return 0, fmt.Errorf("%w: the application has not received the pending events", ErrWindowFull)
 	}
 	if c.rank >= 0 {
 		if own := &c.streams[c.rank]; own.isFull(c.settings.Window, c.settings.WindowBytes, body) {
-			return 0, fmt.Errorf("%w: %d frames, %d bytes are not known to be at all %d members", ErrWindowFull, len(own.messages), own.bytes, len(c.view.Members))
+			return 0, fmt.Errorf("%w: %d frames (%d bytes) are not yet acknowledged by all %d members", ErrWindowFull, len(own.messages), own.bytes, len(c.view.Members))
 		}
 	}
 	seq, stamp, err := c.barrier.AssignTimestamp(now)
@@ -206,13 +212,13 @@ func (c *core) emit(to []fabric.MemberID, m *message) {
 	c.output.Sends = append(c.output.Sends, Send{To: to, Class: m.class, Stream: m.seq, Timestamp: m.timestamp, Body: appendMessage(nil, m, c.barrier.Self().Member)})
 }
 
-// sendView sends the view to a member that is behind; see barrier.Core.Behind.
+// sendView sends the current view to a member that has an older one. See barrier.Core.Behind.
 func (c *core) sendView(to fabric.MemberID) {
 	c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: fabric.ClassAgreed, Timestamp: c.view.Floor, Body: barrier.AppendView([]byte{flagView}, c.view)})
 }
 
-// frame takes an agreed or safe frame from a peer. It keeps the frame's body. The origin of a
-// forwarded frame is not authenticated; see the package documentation.
+// frame processes an agreed or safe frame from a peer, and retains the frame's body. The origin of
+// a forwarded frame is not authenticated; see the package documentation.
 func (c *core) frame(from fabric.MemberID, f *fabric.Frame) error {
 	if v, err := parseView(from, f); err != nil || v != nil {
 		if err == nil {
@@ -234,23 +240,25 @@ func (c *core) frame(from fabric.MemberID, f *fabric.Frame) error {
 	return nil
 }
 
-// forwardTo passes a frame on at the request of a peer. The addressee would blame this member for
-// a malformed frame, so that is refused here, where its sender is known.
+// forwardTo forwards a frame at a peer's request. It rejects malformed frames here, where their
+// sender is known, because the destination would blame the local member for them.
 func (c *core) forwardTo(from, to fabric.MemberID, f *fabric.Frame) error {
 	if _, err := parseMessage(from, f); err != nil {
 		return err
 	}
-	if f.Timestamp.IsZero() { // a port would send it without a stamp
-		return fmt.Errorf("%w: %v asks to forward a frame with a zero stamp", ErrMalformed, from)
+	if f.Timestamp.IsZero() { // a port would omit a zero timestamp from the frame
+		return fmt.Errorf("%w: %v requested forwarding of a frame with a zero timestamp", ErrMalformed, from)
 	}
-	if to != from && slices.Contains(c.barrier.Peers(), to) { // the sender may know a newer configuration
+	// an unknown destination is not a violation, because the sender may have a newer configuration
+	if to != from && slices.Contains(c.barrier.Peers(), to) {
 		c.output.Sends = append(c.output.Sends, Send{To: []fabric.MemberID{to}, Class: f.Class, Stream: f.Stream, Timestamp: f.Timestamp, Body: f.Body})
 	}
 	return nil
 }
 
-// setFull says whether there is no room for further deliveries. Then no frame is taken or sent, so
-// that memory stays bounded (F3). The others wait, and leave this member out if it lasts.
+// setFull records whether the application's event queue is full. While it is, no frames are
+// admitted or sent, which keeps memory bounded (F3). The other members wait, and exclude the local
+// member if the condition persists.
 func (c *core) setFull(full bool) {
 	if c.full != full {
 		c.full = full
@@ -258,62 +266,62 @@ func (c *core) setFull(full bool) {
 	}
 }
 
-// row takes a peer's row; see barrier.Core.Row.
+// row processes a peer's row. See barrier.Core.Row.
 func (c *core) row(from fabric.MemberID, incarnation uint64, raw *fabric.Section) error {
 	err := c.barrier.Row(from, incarnation, raw)
 	c.advance()
 	return err
 }
 
-// learn takes a view that a peer says was decided.
+// learn processes a view that a peer reports as decided.
 func (c *core) learn(v *barrier.View) error {
 	err := c.barrier.Learn(v)
 	c.advance()
 	return err
 }
 
-// saved says that the last Output.Save is on stable storage.
+// saved records that the last coreOutput.Save has reached stable storage.
 func (c *core) saved() {
 	c.barrier.Saved()
 	c.advance()
 }
 
-// setConfig says which configuration this member has applied.
+// setConfig records the configuration that the local member has applied.
 func (c *core) setConfig(cfg barrier.Config) error {
 	err := c.barrier.SetConfig(cfg)
 	c.advance()
 	return err
 }
 
-// setSuspects says whom this member suspects.
+// setSuspects records the members that the local member suspects.
 func (c *core) setSuspects(ids []fabric.MemberID) {
 	c.barrier.SetSuspects(ids)
 	c.advance()
 }
 
-// setHears says whom this member hears directly.
+// setHears records the members from which the local member receives traffic directly.
 func (c *core) setHears(ids []fabric.MemberID) {
 	c.barrier.SetHears(ids)
 	c.advance()
 }
 
-// propose starts a ballot for the next view if there is a reason to.
+// propose starts a ballot if a view change is needed, and reports whether it did.
 func (c *core) propose() bool {
 	ok := c.barrier.Propose()
 	c.advance()
 	return ok
 }
 
-// promise renews this member's promise; see barrier.Core.Promise.
+// promise renews the local member's promise. See barrier.Core.Promise.
 func (c *core) promise(now int64, ahead time.Duration) {
 	c.barrier.Promise(now, ahead)
 	c.advance()
 }
 
-// needs reports whether a frame that did not reach a member may still be of use to it.
+// needs reports whether a member still needs a frame that failed to reach it.
 func (c *core) needs(to fabric.MemberID, s *Send) bool {
 	if len(s.Body) > 0 && s.Body[0] == flagView {
-		return false // the view is sent again while the member's row is behind
+		return false // the view is retransmitted anyway while the member's row shows an older one
 	}
 	f := fabric.Frame{Header: fabric.Header{Class: s.Class, Stream: s.Stream, Timestamp: s.Timestamp, Has: fabric.HasTimestamp}, Body: s.Body}
 	m, err := parseMessage(c.barrier.Self().Member, &f)
@@ -322,7 +330,8 @@ func (c *core) needs(to fabric.MemberID, s *Send) bool {
 	return err == nil && member && known && m.view == c.viewID && i != c.rank && c.barrier.Lacks(i, origin, m.seq)
 }
 
-// lost says that a send did not reach a member. It is sent again if the member needs it.
+// lost records that a frame did not reach a member, and retransmits the frame if the member still
+// needs it.
 func (c *core) lost(to fabric.MemberID, s *Send) {
 	if c.needs(to, s) {
 		again := *s
@@ -331,11 +340,13 @@ func (c *core) lost(to fabric.MemberID, s *Send) {
 	}
 }
 
-// resend sends frames again that a member should have by now: its port has acked some of them, and
-// they were dropped all the same, for example because the member's clock was behind. They are
-// frames of the origin-th member of the view, which is this one or one whose frames this one forwards.
-// At most most are sent, as they may still be on their way. upTo is the number of the last one, 0
-// if none was sent.
+// resend retransmits frames that a member should have received by now. Such frames were
+// acknowledged by the member's port and then dropped, for example because its clock was behind.
+// origin is the rank of their sender, which must be the local member or a member whose frames it
+// forwards.
+//
+// resend sends no more than most frames, because the rest may still be in flight. It returns the
+// sequence number of the last frame sent, or 0 if none was sent.
 func (c *core) resend(to fabric.MemberID, origin, most int) (upTo uint64) {
 	i, member := c.memberRank(to)
 	if !member || i == c.rank || c.barrier.Wedged() || origin != c.rank && !slices.Contains(c.barrier.Forwards(), barrier.Forward{Origin: c.view.Members[origin].Member, To: to}) {
@@ -350,7 +361,8 @@ func (c *core) resend(to fabric.MemberID, origin, most int) (upTo uint64) {
 	return upTo
 }
 
-// repair sends a member once more what this one has to send it for a cut.
+// repair retransmits the frames that the local member must supply to the given member to complete a
+// cut.
 func (c *core) repair(to fabric.MemberID) {
 	if i, member := c.memberRank(to); member {
 		for origin := range c.streams {
@@ -360,8 +372,8 @@ func (c *core) repair(to fabric.MemberID) {
 	}
 }
 
-// repairVia sends the same through a third member. That one need not be in the view; then it has no
-// frames, and forwards none on its own.
+// repairVia is like repair, but routes the frames through the member via. That member need not
+// belong to the view, in which case it holds no frames and forwards them only on request.
 func (c *core) repairVia(via, to fabric.MemberID) {
 	for _, r := range c.barrier.Repairs() {
 		for k := range c.streams[r.Origin].messages {

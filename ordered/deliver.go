@@ -8,8 +8,9 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// advance does everything that an input made possible: it passes on what the barrier wants,
-// installs views, offers parked frames, delivers, and sends missing frames.
+// advance makes all progress that the last input enabled. It collects the barrier's output,
+// installs views, offers parked frames to the barrier, delivers messages, and sends frames that
+// other members lack.
 func (c *core) advance() {
 	for {
 		o := c.barrier.Take()
@@ -29,7 +30,7 @@ func (c *core) advance() {
 	c.sendRepairs()
 }
 
-// less is the order of delivery within a view.
+// less reports whether a is delivered before b within a view.
 func less(a, b *message) bool {
 	if a.timestamp != b.timestamp {
 		return a.timestamp.Before(b.timestamp)
@@ -37,8 +38,8 @@ func less(a, b *message) bool {
 	return a.from.Member < b.from.Member
 }
 
-// nextDeliverable returns the stream with the earliest frame that is not delivered, nil if there is
-// none. With cuts it ignores frames beyond them.
+// nextDeliverable returns the stream with the earliest undelivered frame, or nil if there is none.
+// If cuts is not nil, frames beyond the cuts are ignored.
 func (c *core) nextDeliverable(cuts []uint64) (best *stream) {
 	for i := range c.streams {
 		s := &c.streams[i]
@@ -52,8 +53,9 @@ func (c *core) nextDeliverable(cuts []uint64) (best *stream) {
 	return best
 }
 
-// deliver delivers frames up to the barrier. It stops at a safe frame until all members have that,
-// and at an own one until a majority has: promises may be older than the frame, and say nothing of who got it.
+// deliver delivers frames up to the barrier. It stops at a safe frame until all members have
+// received it. It also stops at a local frame until a majority has received it, because promises
+// may predate the frame and so do not prove receipt.
 func (c *core) deliver() {
 	if c.rank < 0 {
 		return
@@ -69,7 +71,8 @@ func (c *core) deliver() {
 			return
 		}
 		if m.class == fabric.ClassSafe && c.safePublished.Before(m.timestamp) {
-			c.safePublished, c.output.Publish = upTo, true // others wait to read that it is here
+			// the other members are waiting for this acknowledgement
+			c.safePublished, c.output.Publish = upTo, true
 		}
 		if m.class == fabric.ClassSafe && safe.Before(m.timestamp) || s == &c.streams[c.rank] && !c.barrier.AtMajority(m.seq) {
 			return
@@ -78,8 +81,9 @@ func (c *core) deliver() {
 	}
 }
 
-// deliveredUpTo is the stamp up to which all frames of the view are delivered; none up to there follows, in whatever view.
-// It is zero while this instance is no member.
+// deliveredUpTo returns the timestamp up to which all frames of the view have been delivered. No
+// frame at or before it will be delivered later, in any view. The result is zero while the local
+// instance is not a member.
 func (c *core) deliveredUpTo() fabric.Timestamp {
 	if c.rank < 0 {
 		return fabric.Timestamp{}
@@ -93,7 +97,7 @@ func (c *core) deliveredUpTo() fabric.Timestamp {
 	return upTo
 }
 
-// timestampBefore is the latest stamp that is before s.
+// timestampBefore returns the latest timestamp that precedes s.
 func timestampBefore(s fabric.Timestamp) fabric.Timestamp {
 	if s.Logical == 0 {
 		return fabric.Timestamp{Time: s.Time - 1, Logical: math.MaxUint32}
@@ -107,8 +111,8 @@ func (c *core) deliverNext(s *stream, safe bool) {
 	c.output.Events = append(c.output.Events, Event{From: m.from, Class: m.class, Seq: m.seq, Timestamp: m.timestamp, Body: m.body, Safe: safe, Relayed: m.relayed, WaitedFor: m.waitsFor})
 }
 
-// install ends the view and starts the next one. A member that stays first delivers everything that
-// belongs to the old view.
+// install ends the current view and starts the next. A member that continues into the new view
+// first delivers all remaining frames of the old one.
 func (c *core) install(in *barrier.Installed) {
 	if in.Stayed {
 		for s := c.nextDeliverable(in.View.Cuts); s != nil; s = c.nextDeliverable(in.View.Cuts) {
@@ -129,7 +133,7 @@ func (c *core) install(in *barrier.Installed) {
 		}
 	}
 	c.parked = slices.DeleteFunc(c.parked, func(q parkedQueue) bool { return !c.expects(q.from, q.view) })
-	if isEvent { // without any view a new configuration is no event
+	if isEvent { // a configuration change before the first view is not reported
 		c.output.Events = append(c.output.Events, Event{View: in})
 	}
 }
@@ -139,7 +143,7 @@ func (c *core) rankOf(m barrier.Instance) (int, bool) {
 	return i, i >= 0
 }
 
-// dropStable drops delivered frames that all members have.
+// dropStable discards delivered frames that all members have received.
 func (c *core) dropStable() {
 	if c.rank < 0 {
 		return
@@ -158,7 +162,8 @@ func (c *core) dropStable() {
 	}
 }
 
-// sendRepairs sends the frames that this member has to send to others; see barrier.Core.Repairs.
+// sendRepairs sends the frames that the local member must supply to other members. See
+// barrier.Core.Repairs.
 func (c *core) sendRepairs() {
 	for _, r := range c.barrier.Repairs() {
 		to, _ := c.memberRank(r.To)

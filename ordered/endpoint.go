@@ -9,73 +9,77 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Instant is the time of an input, on two clocks: the member's monotonic clock for timeouts, and
-// the fabric's clock for stamps.
+// An Instant is the time of an input on two clocks. Mono is the member's monotonic clock and is
+// used for timeouts. Clock is the fabric's clock and is used for timestamps.
 type Instant struct {
 	Mono  time.Duration
 	Clock fabric.Time
 }
 
-// Endpoint is a Core and everything that depends on time: whom to suspect, who proposes views and
-// when, how often to publish the row, what to send again. It is a deterministic state machine:
-// every input comes with its time.
+// An Endpoint runs the ordering protocol for one member, without performing I/O. It orders frames,
+// detects failures, proposes views, and schedules heartbeats and retransmissions. It is a
+// deterministic state machine that receives the current time with every input.
 //
-// # What the caller has to do
+// # Duties of the caller
 //
-//  1. Serialise all calls. Their Mono must not fall.
-//  2. Call Take after each input, or after several, and at Deadline. Act on the result in the order
-//     of its fields.
-//  3. Write each Save to stable storage, one after the other, and then call Saved.
-//  4. If Publish is set, publish the row with AppendSection's section to all peers at once; otherwise
-//     to those in Answer. Its version is one higher than before.
-//  5. Give Sends to the port in their order, on one lane. Call Lost for each destination that the
-//     port refuses, or whose ticket is lost.
+//  1. Serialize all calls. Instant.Mono must not decrease between them.
+//  2. Call Take after each input or batch of inputs, and at Deadline. Perform the resulting actions
+//     in the order of their fields.
+//  3. Write each Save to stable storage, one at a time, and then call Saved.
+//  4. If Publish is set, immediately publish a row with the section from AppendSection to all
+//     peers. Otherwise publish it to the members in PublishTo. Increment the row's version each
+//     time.
+//  5. Pass Sends to the port in order, on a single lane. Call Lost for each destination for which
+//     the port rejects the frame or reports it lost.
 type Endpoint struct {
 	cfg           EndpointConfig
 	core          *core
 	detector      *barrier.Detector
-	peersRevision uint64 // of the barrier's peers that detector and peers know
+	peersRevision uint64 // revision of the barrier's peer list that detector and peers reflect
 	now           Instant
 	clock         clock
 	deadline      time.Duration
 
-	peers           []*peer
-	up              map[fabric.MemberID]bool // as the port says; also of non-members, which may become members
-	relayed         map[fabric.MemberID]bool // likewise, through relays
+	peers []*peer
+	// links that the port reports as up, including links to non-members, which may join later
+	up              map[fabric.MemberID]bool
+	relayed         map[fabric.MemberID]bool // peers that are reachable through relays, including non-members
 	proposer        proposer
 	suspects        []fabric.MemberID
 	hears           []fabric.MemberID
 	random          *rand.Rand
-	activeAt        time.Duration // when something last happened that calls for the short beat
-	heartbeat       time.Duration // in force
+	activeAt        time.Duration // time of the last activity that requires the fast heartbeat
+	heartbeat       time.Duration // current heartbeat interval
 	publishedAt     time.Duration
 	promisedAt      time.Duration // when the promise was last renewed
-	sendsUntil      time.Duration // a Beat after the last own frame
+	sendsUntil      time.Duration // one Heartbeat after the last local frame was sent
 	faults          []Fault
 	stallsCheckedAt time.Duration
-	retryAt         time.Duration // 0: nothing waits
-	detectorChanges uint64        // detector.Changes when suspects were last computed
-	revision        uint64        // likewise, the barrier's Revision
+	retryAt         time.Duration // time of the next retransmission, or 0 if none is pending
+	detectorChanges uint64        // value of detector.Changes when suspects was last computed
+	revision        uint64        // the barrier's Revision when suspects was last computed
 
-	lastSection []byte // the row's section as last appended
+	lastSection []byte // the section that AppendSection last returned
 
-	notifyAgainAt map[fabric.MemberID]time.Duration // when a non-member may be sent the view again
-	suspectsDueAt time.Duration                     // when suspects are computed at the latest
+	// earliest time at which each non-member may be sent the view again
+	notifyAgainAt map[fabric.MemberID]time.Duration
+	suspectsDueAt time.Duration // latest time at which suspects must be recomputed
 }
 
-// Actions is what is to be done, in the order of the fields.
+// Actions lists the work that the caller must perform, in the order of the fields.
 type Actions struct {
 	Save    []byte
 	Events  []Event
 	Sends   []Send
 	Publish bool
-	// PublishTo lists the members that wait for the row, as their frames were taken.
+	// PublishTo lists the members that are waiting for the row because their frames were admitted.
 	PublishTo []fabric.MemberID
-	// Faults name members that broke the rules, and are suspected for it.
+	// Faults lists protocol violations. The offending members are suspected.
 	Faults []Fault
 }
 
-// NewEndpoint returns the endpoint of a process that has just started; see barrier.New for saved.
+// NewEndpoint returns the endpoint for a newly started process. See barrier.New for the meaning of
+// saved.
 func NewEndpoint(cfg EndpointConfig, saved []byte, now Instant) (*Endpoint, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -104,7 +108,7 @@ func NewEndpoint(cfg EndpointConfig, saved []byte, now Instant) (*Endpoint, erro
 // go through the Endpoint.
 func (e *Endpoint) Barrier() *barrier.Core { return e.core.barrier }
 
-// updatePeers follows the barrier's list of peers.
+// updatePeers synchronizes the peers and the failure detector with the barrier's peer list.
 func (e *Endpoint) updatePeers() {
 	b := e.core.barrier
 	if b.PeersRevision() == e.peersRevision {
@@ -138,7 +142,9 @@ func (e *Endpoint) setNow(now Instant) {
 	e.core.barrier.SetNow(now.Clock.Nanos)
 }
 
-// Send sends an agreed or safe frame to all members of the view; see Core.Send.
+// Send sends a copy of body as an agreed or safe frame to all members of the view, including the
+// local one, and returns the frame's sequence number. It fails with ErrClass, ErrWindowFull,
+// barrier.ErrNotMember or barrier.ErrWedged.
 func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint64, err error) {
 	e.setNow(now)
 	seq, err = e.core.send(now.Clock.Nanos, class, body)
@@ -148,8 +154,9 @@ func (e *Endpoint) Send(now Instant, class fabric.Class, body []byte) (seq uint6
 	return seq, err
 }
 
-// Frame takes an agreed or safe frame from a peer. direct: it came by no relay. An error means that
-// it broke the rules; the peer is suspected for that, unless it has only forwarded a well-formed frame.
+// Frame processes an agreed or safe frame from a peer, and retains its body. direct reports whether
+// the frame arrived without a relay. Frame returns an error if the frame violates the protocol. The
+// peer is then suspected, unless it merely forwarded a well-formed frame.
 func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, direct bool) error {
 	e.setNow(now)
 	e.detector.Heard(now.Mono, from, direct)
@@ -164,8 +171,8 @@ func (e *Endpoint) Frame(now Instant, from fabric.MemberID, f *fabric.Frame, dir
 	return err
 }
 
-// Row takes a peer's row. direct: it came from the peer itself, not through a relay. newer: it is
-// newer than all before. Rows of non-members are ignored.
+// Row processes a peer's row and reports whether it is newer than all earlier rows of that peer.
+// direct reports whether the row arrived without a relay. Rows of non-members are ignored.
 func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, err error) {
 	e.setNow(now)
 	e.updatePeers()
@@ -176,9 +183,9 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 	}
 	if row.Incarnation < p.incarnation {
 		if !direct || p.directVersion > 0 {
-			return false, nil // late
+			return false, nil // delayed row of an earlier incarnation
 		}
-		e.Restarted(p.id) // only relayed rows named the higher incarnation
+		e.Restarted(p.id) // the higher incarnation appeared only in relayed rows, which can be forged
 	}
 	if row.Incarnation > p.incarnation {
 		p.directVersion = 0
@@ -188,7 +195,7 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 		p.directVersion = row.Version
 	}
 	if row.Incarnation == p.incarnation && row.Version <= p.version {
-		if newerDirect { // a relay was faster with this version or a later one
+		if newerDirect { // a relay already delivered this version or a later one
 			e.detector.Heard(now.Mono, row.Owner, true)
 		}
 		return false, nil
@@ -203,7 +210,7 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 	if err == nil {
 		p.latestTime = latest.Time
 		if err = e.checkSkew("a row", latest); err != nil {
-			e.notifyNonMember(row) // its time may stem from a view that has ended, which it should know
+			e.notifyNonMember(row) // the peer's time may stem from an obsolete view, so send it the current one
 		}
 	}
 	if err == nil {
@@ -214,14 +221,14 @@ func (e *Endpoint) Row(now Instant, row *fabric.Row, direct bool) (newer bool, e
 	return true, err
 }
 
-// reportFault says that a peer broke the rules in a way that only the caller sees. It returns err.
+// reportFault records a protocol violation that the caller detected, and returns err.
 func (e *Endpoint) reportFault(now Instant, id fabric.MemberID, err error) error {
 	e.setNow(now)
 	e.blame(id, err)
 	return err
 }
 
-// Link says whether a port reaches a peer.
+// Link records whether the port's link to a peer is up.
 func (e *Endpoint) Link(now Instant, peer fabric.MemberID, up bool) {
 	e.setNow(now)
 	setMember(e.up, peer, up)
@@ -233,7 +240,8 @@ func (e *Endpoint) Link(now Instant, peer fabric.MemberID, up bool) {
 	}
 }
 
-// Relay says whether a peer can be reached through others. That is no sign of life.
+// Relay records whether a peer is reachable through other members. This does not count as evidence
+// that the peer is alive.
 func (e *Endpoint) Relay(now Instant, peer fabric.MemberID, up bool) {
 	e.setNow(now)
 	setMember(e.relayed, peer, up)
@@ -244,8 +252,8 @@ func (e *Endpoint) Relay(now Instant, peer fabric.MemberID, up bool) {
 
 func (e *Endpoint) canReach(id fabric.MemberID) bool { return e.up[id] || e.relayed[id] }
 
-// Lost says that a send did not reach a destination: the port refused it, or its ticket was lost.
-// It is sent again as long as that is of use.
+// Lost records that the port rejected a frame or reported it lost. The frame is retransmitted for
+// as long as the destination needs it.
 func (e *Endpoint) Lost(now Instant, to fabric.MemberID, s Send) {
 	e.setNow(now)
 	if p := e.peer(to); p != nil {
@@ -257,20 +265,21 @@ func (e *Endpoint) Lost(now Instant, to fabric.MemberID, s Send) {
 	}
 }
 
-// Heard says that a frame of another class arrived, which is a sign of life.
+// Heard records the arrival of a FIFO or unordered frame, which shows that its sender is alive.
 func (e *Endpoint) Heard(now Instant, from fabric.MemberID) {
 	e.setNow(now)
 	e.detector.Heard(now.Mono, from, true)
 }
 
-// UnorderedTimestamps returns stamps for n frames of other classes; see barrier.Core.StampUnordered.
+// UnorderedTimestamps allocates timestamps for n FIFO or unordered frames. See
+// barrier.Core.UnorderedTimestamps.
 func (e *Endpoint) UnorderedTimestamps(now Instant, n int) fabric.Timestamp {
 	e.setNow(now)
 	return e.core.barrier.UnorderedTimestamps(now.Clock.Nanos, n)
 }
 
-// ObserveTimestamp takes the stamp of a peer's frame of another class. It returns an error, and changes
-// nothing, if the stamp is too far ahead.
+// ObserveTimestamp advances the logical clock to the timestamp of a peer's FIFO or unordered frame.
+// If the timestamp is too far ahead, it is ignored and the error wraps ErrClockSkew.
 func (e *Endpoint) ObserveTimestamp(now Instant, s fabric.Timestamp) error {
 	e.setNow(now)
 	err := e.checkSkew("a frame", s)
@@ -280,25 +289,28 @@ func (e *Endpoint) ObserveTimestamp(now Instant, s fabric.Timestamp) error {
 	return err
 }
 
-// Published says that the row has just been published for another reason.
+// Published records that the caller has just published the row on its own initiative, which
+// postpones the next heartbeat.
 func (e *Endpoint) Published(now Instant) {
 	e.setNow(now)
 	e.publishedAt = e.now.Mono
 }
 
-// Pending says that something of a peer waits here to be processed, so the peer is not silent.
+// Pending records that input from a peer is queued locally, so that the peer is not considered
+// silent.
 func (e *Endpoint) Pending(now Instant, from fabric.MemberID) {
 	e.setNow(now)
 	e.detector.Pending(now.Mono, from)
 }
 
-// Saved says that the last Actions.Save is on stable storage.
+// Saved records that the last Actions.Save has reached stable storage.
 func (e *Endpoint) Saved(now Instant) {
 	e.setNow(now)
 	e.core.saved()
 }
 
-// SetConfig says which configuration this member has applied; see barrier.Core.SetConfig.
+// SetConfig records the configuration that the local member has applied. See
+// barrier.Core.SetConfig.
 func (e *Endpoint) SetConfig(now Instant, cfg barrier.Config) error {
 	e.setNow(now)
 	return e.core.setConfig(cfg)
@@ -310,17 +322,19 @@ func (e *Endpoint) SetIdleAfter(now Instant, d time.Duration) {
 	e.cfg.IdleAfter = d
 }
 
-// SetFull says whether there is no room for further deliveries; see Core.SetFull.
+// SetFull records whether the application's event queue is full. While it is, the endpoint admits
+// no frames and Send fails with ErrWindowFull. The other members wait, and exclude the local member
+// after StallAfter.
 func (e *Endpoint) SetFull(now Instant, full bool) {
 	e.setNow(now)
 	e.core.setFull(full)
 	e.suspectsDueAt = now.Mono
 }
 
-// Deadline is when Take has to be called at the latest.
+// Deadline returns the monotonic time by which Take must be called.
 func (e *Endpoint) Deadline() time.Duration { return e.deadline }
 
-// Take lets time pass until now, and returns what is to be done since the last call.
+// Take advances time to now and returns the actions that have accumulated since the last call.
 func (e *Endpoint) Take(now Instant) Actions {
 	e.setNow(now)
 	e.updatePeers()
@@ -339,7 +353,8 @@ func (e *Endpoint) Take(now Instant) Actions {
 	}
 	a := Actions{Save: o.Save, Events: o.Events, Sends: o.Sends, Publish: o.Publish || now.Mono >= e.publishedAt+e.heartbeat, PublishTo: o.PublishTo, Faults: e.faults}
 	for _, id := range a.PublishTo {
-		a.Publish = a.Publish || !e.core.barrier.Hears(id, e.cfg.Self) // others have to forward it
+		// without a direct link to id, other members must forward the row
+		a.Publish = a.Publish || !e.core.barrier.Hears(id, e.cfg.Self)
 	}
 	e.faults = nil
 	if a.Publish {
@@ -347,12 +362,12 @@ func (e *Endpoint) Take(now Instant) Actions {
 	}
 	e.schedule()
 	if len(o.Faults) > 0 {
-		e.deadline = now.Mono // to publish that their senders are suspected
+		e.deadline = now.Mono // run again immediately to publish the new suspicions
 	}
 	return a
 }
 
-// updateSuspects tells the core whom this member suspects and hears, when that changes.
+// updateSuspects passes changes in the failure detector's state to the core.
 func (e *Endpoint) updateSuspects() {
 	b := e.core.barrier
 	if e.detector.Changes() == e.detectorChanges && b.Revision() == e.revision && e.now.Mono < e.suspectsDueAt {
@@ -361,7 +376,8 @@ func (e *Endpoint) updateSuspects() {
 	e.detectorChanges, e.revision, e.suspectsDueAt = e.detector.Changes(), b.Revision(), e.now.Mono+e.cfg.Heartbeat
 	suspects := e.detector.Suspects(b.Hears)
 	if _, member := b.View(); e.core.full && !member || b.DiskStalled() {
-		suspects = []fabric.MemberID{e.cfg.Self} // it should not be in a view while it can take or promise nothing
+		// a member that cannot admit frames or make promises must stay out of the view
+		suspects = []fabric.MemberID{e.cfg.Self}
 	}
 	if !e.isIsolated(suspects) {
 		for _, p := range e.peers {
@@ -381,12 +397,13 @@ func (e *Endpoint) updateSuspects() {
 	}
 }
 
-// isIsolated reports whether this member hears no majority; see barrier.Detector.Suspects.
+// isIsolated reports whether the local member has lost contact with a majority. See
+// barrier.Detector.Suspects.
 func (e *Endpoint) isIsolated(suspects []fabric.MemberID) bool {
 	return slices.Contains(suspects, e.cfg.Self)
 }
 
-// resend sends again what did not arrive, to peers that can be reached.
+// resend retransmits lost frames to the peers that are reachable.
 func (e *Endpoint) resend() {
 	if e.retryAt == 0 || e.now.Mono < e.retryAt {
 		return
@@ -405,8 +422,8 @@ func (e *Endpoint) resend() {
 	}
 }
 
-// sendViews sends the view to members that have been behind for longer than rows need to tell it.
-// Members take turns: the first one of the view starts.
+// sendViews sends the current view to members that have lagged behind for longer than rows take to
+// announce it. The senders wait in proportion to their rank, so that they take turns.
 func (e *Endpoint) sendViews() {
 	v, member := e.core.barrier.View()
 	rank := slices.IndexFunc(v.Members, func(m barrier.Instance) bool { return m.Member == e.cfg.Self })
@@ -426,7 +443,7 @@ func (e *Endpoint) sendViews() {
 	}
 }
 
-// updateHeartbeat decides how often the row is published, and renews the promise when it is due.
+// updateHeartbeat selects the heartbeat interval, and renews the promise when it is due.
 func (e *Endpoint) updateHeartbeat() {
 	beat := e.cfg.IdleHeartbeat
 	if e.now.Mono-e.activeAt < e.cfg.IdleAfter {
@@ -435,10 +452,11 @@ func (e *Endpoint) updateHeartbeat() {
 	if beat != e.heartbeat {
 		e.heartbeat = beat
 		e.core.barrier.SetHeartbeat(beat)
-		e.publishedAt = e.now.Mono - beat // publish now: others have to know the new beat before they miss one
+		// publish now, so that peers learn the new interval before they miss a heartbeat
+		e.publishedAt = e.now.Mono - beat
 	}
 	since := e.publishedAt
-	if !e.cfg.DisableLookahead { // they run out, however often the row goes out for other reasons
+	if !e.cfg.DisableLookahead { // lookahead must be renewed even if the row is often published for other reasons
 		since = min(since, e.promisedAt)
 	}
 	if e.now.Mono >= since+e.heartbeat {
@@ -447,12 +465,13 @@ func (e *Endpoint) updateHeartbeat() {
 	}
 }
 
-// lookaheadHeartbeats is how far promises reach: one IdleBeat until the next is made, the rest for
-// the network and for clocks that differ.
+// lookaheadHeartbeats is the lookahead in units of IdleHeartbeat. One interval lasts until the next
+// renewal, and the rest covers network delay and clock skew.
 const lookaheadHeartbeats = 3
 
-// lookahead is how far beyond its clock this member promises. Who is likely to send next promises nothing ahead: its
-// frame would be stamped as late as all others have promised, and wait for their answers.
+// lookahead returns how far beyond its clock the local member promises. It returns 0 if the member
+// is likely to send next. Otherwise its next frame would be timestamped as late as the other
+// members' promises, and would have to wait for their responses.
 func (e *Endpoint) lookahead() time.Duration {
 	if e.cfg.DisableLookahead || e.now.Mono < e.sendsUntil || e.core.barrier.SentLast() {
 		return 0
@@ -460,7 +479,7 @@ func (e *Endpoint) lookahead() time.Duration {
 	return lookaheadHeartbeats * e.cfg.IdleHeartbeat
 }
 
-// schedule computes Deadline.
+// schedule updates the deadline.
 func (e *Endpoint) schedule() {
 	at := min(e.publishedAt+e.heartbeat, e.detector.Deadline())
 	if e.retryAt != 0 {
@@ -474,7 +493,8 @@ func (e *Endpoint) schedule() {
 			at = min(at, p.stall.suspectedUntil)
 		}
 	}
-	if look := e.stallsCheckedAt + e.stallCheckEvery(); look < at && e.core.barrier.AnyBlocks() { // otherwise there is nothing to check
+	// stall checks are needed only while some peer is blocking progress
+	if look := e.stallsCheckedAt + e.stallCheckEvery(); look < at && e.core.barrier.AnyBlocks() {
 		at = look
 	}
 	e.deadline = max(at, e.now.Mono+time.Microsecond)

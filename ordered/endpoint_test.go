@@ -12,17 +12,17 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// settled is a cluster in its first view.
+// settled returns a cluster that has installed its first view.
 func settled(t *testing.T, n int, cfg EndpointConfig) *cluster {
 	c := newCluster(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, cfg)
 	if !c.until(2*time.Second, c.allInView) || c.err != nil {
-		t.Fatalf("no view: %v", c.err)
+		t.Fatalf("no view formed: %v", c.err)
 	}
 	return c
 }
 
-// TestTimestampBeyondMaxClockSkewIsRejected: a stamp beyond MaxAhead is refused before it has any effect, as one
-// bad stamp must not set all clocks off. Its sender is suspected. What the port says of its clock makes no difference.
+// A timestamp beyond MaxClockSkew is rejected before it has any effect, and its sender is
+// suspected. The clock quality that the port reports makes no difference.
 func TestTimestampBeyondMaxClockSkewIsRejected(t *testing.T) {
 	for _, logical := range []bool{true, false} {
 		c := settled(t, 3, EndpointConfig{})
@@ -34,25 +34,24 @@ func TestTimestampBeyondMaxClockSkewIsRejected(t *testing.T) {
 		l := message{from: e.core.view.Members[1], view: e.core.viewID, seq: 1, class: fabric.ClassAgreed, timestamp: fabric.Timestamp{Time: now.Clock.Nanos + int64(most) + 1}}
 		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.timestamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 2)}
 		if err := e.Frame(now, 2, &f, true); !errors.Is(err, ErrClockSkew) {
-			t.Errorf("logical %v: %v", logical, err)
+			t.Errorf("logical=%v: Frame() = %v, want ErrClockSkew", logical, err)
 		}
 		a := e.Take(now)
 		if len(a.Faults) != 1 || a.Faults[0].Member != 2 || !slices.Equal(e.suspects, []fabric.MemberID{2}) {
-			t.Errorf("logical %v: faults %v, suspects %v", logical, a.Faults, e.suspects)
+			t.Errorf("logical=%v: faults %v, suspects %v, want only member 2", logical, a.Faults, e.suspects)
 		}
 		if b := e.core.barrier.Barrier(); b.Time > now.Clock.Nanos+int64(time.Second) {
-			t.Errorf("logical %v: the barrier is %v ahead", logical, time.Duration(b.Time-now.Clock.Nanos))
+			t.Errorf("logical=%v: the barrier is %v ahead of the clock", logical, time.Duration(b.Time-now.Clock.Nanos))
 		}
 		l.timestamp.Time--
 		f.Timestamp, f.Body = l.timestamp, appendMessage(nil, &l, 2)
 		if err := e.Frame(now, 2, &f, true); err != nil {
-			t.Errorf("logical %v: just not ahead: %v", logical, err)
+			t.Errorf("logical=%v: Frame() exactly at the limit = %v, want nil", logical, err)
 		}
 	}
 }
 
-// TestProposersTakeTurns: of several voters that want a new view the first proposes it, and if it
-// cannot, the next one.
+// When several voters want a view change, only the first live voter proposes it.
 func TestProposersTakeTurns(t *testing.T) {
 	for _, first := range []int{0, 1} {
 		c := settled(t, 5, EndpointConfig{})
@@ -70,18 +69,18 @@ func TestProposersTakeTurns(t *testing.T) {
 			return true
 		})
 		if !ok {
-			t.Fatalf("no view without the dead: %s", c.dump())
+			t.Fatalf("the crashed members were not excluded: %s", c.dump())
 		}
 		for i, m := range rest {
 			if tries := m.driver.endpoint.proposer.proposals; (tries > 0) != (i == 0) {
-				t.Errorf("first %d: member %v proposed %d times", first+1, m.id, tries)
+				t.Errorf("only member %d should propose, but member %v proposed %d times", first+1, m.id, tries)
 			}
 		}
 	}
 }
 
-// TestNewVoterWaitsWithoutSpinning: a voter that hears of its role before the others cannot propose yet. It
-// waits until they know, without more work than before.
+// A member that learns of its promotion to voter before the other members cannot propose yet. It
+// must wait for them without busy-looping.
 func TestNewVoterWaitsWithoutSpinning(t *testing.T) {
 	const joinWait = 100 * time.Millisecond
 	c := settled(t, 4, EndpointConfig{JoinWait: joinWait})
@@ -89,7 +88,7 @@ func TestNewVoterWaitsWithoutSpinning(t *testing.T) {
 	c.configure([]int{1, 2, 3})
 	early := c.members[0]
 	if !c.until(2*time.Second, func() bool { return len(early.core.view.Members) == 3 }) {
-		t.Fatalf("it is not left out: %s", c.dump())
+		t.Fatalf("member 1 was not removed from the view: %s", c.dump())
 	}
 	events := func() uint64 {
 		was := c.net.Events()
@@ -103,15 +102,16 @@ func TestNewVoterWaitsWithoutSpinning(t *testing.T) {
 	early.act()
 	c.net.Advance(2 * joinWait)
 	if n := events(); n > 2*usual {
-		t.Errorf("%d events in %v, %d before it was told", n, joinWait, usual)
+		t.Errorf("%d simulator events in %v, want at most twice the %d before the promotion", n, joinWait, usual)
 	}
 	c.configure([]int{0, 1, 2, 3})
 	if !c.until(2*time.Second, c.allInView) {
-		t.Errorf("it does not join: %s", c.dump())
+		t.Errorf("the new voter did not join: %s", c.dump())
 	}
 }
 
-// TestIdleMemberPublishesLessOften: an idle member publishes its row rarely, and often again as soon as something is sent.
+// An idle member publishes its row at the idle heartbeat, and returns to the fast heartbeat as soon
+// as a message is sent.
 func TestIdleMemberPublishesLessOften(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	published := func(length time.Duration) uint64 {
@@ -135,14 +135,14 @@ func TestIdleMemberPublishesLessOften(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := published(500 * time.Millisecond); n < 12 || n > 20 {
-		t.Errorf("%d rows in half a second after a message when it idles after 0.1 s, want 14", n)
+		t.Errorf("%d rows in half a second after a message with IdleAfter=100ms, want 14", n)
 	}
 	if n := c.members[2].core.barrier.Self(); n.Generation != 1 || c.err != nil {
 		t.Errorf("%v, %v", n, c.err)
 	}
 }
 
-// TestInputFromNonMembersIsIgnored: rows and links of members of no configuration change nothing.
+// Rows and link events from members outside every configuration have no effect.
 func TestInputFromNonMembersIsIgnored(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	e := c.members[0].driver.endpoint
@@ -160,7 +160,7 @@ func TestInputFromNonMembersIsIgnored(t *testing.T) {
 	}
 }
 
-// TestFormerMembersAreForgotten: members come and go, and what is kept of former ones is bounded.
+// The state retained for former members stays bounded as members are replaced.
 func TestFormerMembersAreForgotten(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	m := c.members[0]
@@ -189,16 +189,16 @@ func TestFormerMembersAreForgotten(t *testing.T) {
 		e.Link(now, 1000+id, false)
 	}
 	if n := len(m.driver.rowForwards); n == 0 || n > 2*len(e.peers) {
-		t.Errorf("rows are kept for %d pairs of members", n)
+		t.Errorf("row forwarding state is retained for %d pairs of members, want at least 1 and at most twice the number of peers", n)
 	}
 	if n := len(e.up) + len(e.relayed) + len(e.notifyAgainAt); n > 2*len(e.peers) {
-		t.Errorf("%d links are up, %d by others, %d strangers were told", len(e.up), len(e.relayed), len(e.notifyAgainAt))
+		t.Errorf("too much state is retained: %d direct links, %d relayed links, %d notified non-members", len(e.up), len(e.relayed), len(e.notifyAgainAt))
 	}
 }
 
-// TestForgedIncarnationDoesNotSilenceMember: a member forwards a row with the highest possible incarnation of
-// another one. That one is heard all the same, also after it has restarted with a lower one that a
-// port reported.
+// A member forwards a forged row that gives another member the highest possible incarnation. The
+// victim's own rows must still be accepted. They must also be accepted after the port reports a
+// restart with a lower incarnation.
 func TestForgedIncarnationDoesNotSilenceMember(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{})
 	e, now := c.members[0].driver.endpoint, c.members[0].now()
@@ -208,24 +208,24 @@ func TestForgedIncarnationDoesNotSilenceMember(t *testing.T) {
 	hears := func(what string, r *fabric.Row, direct, want bool) {
 		t.Helper()
 		if newer, _ := e.Row(now, r, direct); newer != want {
-			t.Errorf("%s: it counts: %v", what, newer)
+			t.Errorf("%s: Row() returned newer = %v, want the opposite", what, newer)
 		}
 	}
 	real := c.members[1].port.Incarnation()
-	hears("what another one says", row(math.MaxUint64, 1), false, true)
-	hears("its own word", row(real, 1000), true, true)
-	hears("its next row", row(real, 1001), true, true)
+	hears("forged relayed row", row(math.MaxUint64, 1), false, true)
+	hears("direct row", row(real, 1000), true, true)
+	hears("next direct row", row(real, 1001), true, true)
 	if !e.core.barrier.KnowsView(2) {
-		t.Error("its row is not that of the member of the view")
+		t.Error("KnowsView(2) = false after member 2 sent its own row")
 	}
-	hears("the highest, its own word", row(math.MaxUint64, 1), true, true)
-	hears("a late row", row(real, 1002), true, false)
+	hears("direct row with the highest incarnation", row(math.MaxUint64, 1), true, true)
+	hears("row of an earlier incarnation", row(real, 1002), true, false)
 	e.Restarted(2)
-	hears("another process", row(real+1, 1), true, true)
+	hears("row after Restarted", row(real+1, 1), true, true)
 }
 
-// TestRemovedMembersAreSentTheView: two members were left out while nobody reached them. One of them takes no
-// frames; the other still learns of the view.
+// Two members are removed while they are unreachable. One of them keeps dropping all frames, which
+// must not prevent the other from learning the new view.
 func TestRemovedMembersAreSentTheView(t *testing.T) {
 	c := settled(t, 5, EndpointConfig{})
 	c.cutAllBut([][2]int{{1, 2}, {2, 3}, {3, 1}})
@@ -244,17 +244,17 @@ func TestRemovedMembersAreSentTheView(t *testing.T) {
 		return true
 	}
 	if !c.until(5*time.Second, left) {
-		t.Fatalf("they are still in: %s", c.dump())
+		t.Fatalf("members 4 and 5 were not removed: %s", c.dump())
 	}
 	c.drop = func(_, to fabric.MemberID, _ *fabric.Frame) bool { return to == 4 }
 	c.net.Heal()
 	if !c.until(10*time.Second, func() bool { return c.members[4].core.viewID == c.members[0].core.viewID }) {
-		t.Errorf("it is not told: %s", c.dump())
+		t.Errorf("member 5 did not learn the new view: %s", c.dump())
 	}
 }
 
-// TestRemovedVoterRemainsPeerUntilViewChanges: a member that is no voter in the newest configuration is heard, and
-// its rows are valid, until a view with that configuration is in force.
+// A voter that the newest configuration removes remains a peer, and its rows remain valid, until a
+// view with that configuration is installed.
 func TestRemovedVoterRemainsPeerUntilViewChanges(t *testing.T) {
 	c := settled(t, 4, EndpointConfig{})
 	m := c.members[0]
@@ -266,19 +266,18 @@ func TestRemovedVoterRemainsPeerUntilViewChanges(t *testing.T) {
 	version := e.peer(4).version
 	row := fabric.Row{Owner: 4, Incarnation: c.members[3].port.Incarnation(), Version: version}
 	if e.Take(m.now()); e.peer(4) == nil || e.peer(4).version != version {
-		t.Fatal("the member that leaves is forgotten before it has left")
+		t.Fatal("member 4 was dropped from the peers before the view changed")
 	}
 	if newer, _ := e.Row(m.now(), &row, false); newer {
-		t.Error("an old row of it is new")
+		t.Error("an old row of member 4 was treated as new")
 	}
 	c.configure([]int{0, 1, 2})
 	if !c.until(time.Second, func() bool { return len(m.core.view.Members) == 3 && e.peer(4) == nil }) {
-		t.Errorf("it has not left: %s", c.dump())
+		t.Errorf("member 4 was not removed: %s", c.dump())
 	}
 }
 
-// TestSuspectedMemberCannotRejoin: a member that a majority suspects does not join, whatever it thinks of
-// itself.
+// A member that a majority suspects cannot rejoin, even if it considers itself healthy.
 func TestSuspectedMemberCannotRejoin(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{StallAfter: 4 * time.Second})
 	for _, m := range c.members[:2] {
@@ -287,15 +286,15 @@ func TestSuspectedMemberCannotRejoin(t *testing.T) {
 	}
 	c.net.Advance(3 * time.Second)
 	if v := c.members[0].core.view; v.Number != 2 || len(v.Members) != 2 {
-		t.Errorf("view %d has %d members, want the second one to have two", v.Number, len(v.Members))
+		t.Errorf("view %d has %d members, want view 2 with 2 members", v.Number, len(v.Members))
 	}
 	if !c.until(3*time.Second, c.allInView) {
-		t.Errorf("it does not come back: %s", c.dump())
+		t.Errorf("member 3 did not rejoin after the suspicion expired: %s", c.dump())
 	}
 }
 
-// TestViewsRestartAfterQuorumIsRemoved: when all others are removed and gone, the member that is left has a view alone,
-// if the configuration is decided elsewhere. The next members join it.
+// With ExternalConfig, the last remaining member forms a view on its own after all others have been
+// removed and are unresponsive. New members can then join it.
 func TestViewsRestartAfterQuorumIsRemoved(t *testing.T) {
 	for _, follow := range []bool{true, false} {
 		cfg := EndpointConfig{}
@@ -310,7 +309,7 @@ func TestViewsRestartAfterQuorumIsRemoved(t *testing.T) {
 		}
 		m.act()
 		if c.until(5*time.Second, func() bool { return m.core.rank >= 0 && len(m.core.view.Members) == 1 }) != follow {
-			t.Fatalf("follow %v: %s", follow, c.dump())
+			t.Fatalf("ExternalConfig=%v: want a single-member view only with ExternalConfig: %s", follow, c.dump())
 		}
 		for id := range fabric.MemberID(2) {
 			c.net.Resume(2 + id)
@@ -318,12 +317,12 @@ func TestViewsRestartAfterQuorumIsRemoved(t *testing.T) {
 		c.epoch = 2
 		c.configure([]int{0, 1, 2})
 		if !c.until(5*time.Second, c.allInView) {
-			t.Errorf("follow %v: they do not join: %s", follow, c.dump())
+			t.Errorf("ExternalConfig=%v: members 2 and 3 did not rejoin: %s", follow, c.dump())
 		}
 	}
 }
 
-// TestExcludeAfterDelaysViewChange: the view without a dead member comes that much later.
+// The view that excludes a crashed member is installed exactly ExcludeAfter later.
 func TestExcludeAfterDelaysViewChange(t *testing.T) {
 	took := func(after time.Duration) time.Duration {
 		c := settled(t, 3, EndpointConfig{ExcludeAfter: after})
@@ -331,12 +330,12 @@ func TestExcludeAfterDelaysViewChange(t *testing.T) {
 		begin := c.net.Now()
 		c.net.Kill(3)
 		if !c.until(time.Second, func() bool { return len(c.members[0].core.view.Members) == 2 }) {
-			t.Fatalf("it is not left out: %v", c.err)
+			t.Fatalf("member 3 was not excluded: %v", c.err)
 		}
 		return c.net.Now() - begin
 	}
 	const after = 30 * time.Millisecond
 	if by := took(after) - took(0); by != after {
-		t.Errorf("it comes %v later, want %v", by, after)
+		t.Errorf("the view change was delayed by %v, want %v", by, after)
 	}
 }

@@ -8,19 +8,19 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// eventQueue holds the events that wait for Receive.
+// eventQueue holds events until Receive returns them.
 type eventQueue struct {
 	mu      sync.Mutex
 	list    []Event
 	limit   int
-	wasFull bool // add said so; take has to say when there is room again
+	wasFull bool // add reported a full queue, so take must report when the queue has drained
 	closed  bool
-	arrived chan struct{} // signals that the list is not empty, or that the queue ended; holds one
-	notFull chan struct{} // signals that the list is below limit; holds one
+	arrived chan struct{} // signals that the list is not empty or the queue is closed; capacity 1
+	notFull chan struct{} // signals that the list is below the limit; capacity 1
 
-	// Messages stamped after joined, and up to passed, have been added.
+	// All messages with a timestamp in (joined, passed] have been added.
 	joined, passed fabric.Timestamp
-	changed        chan struct{} // closed when that or the list changes; nil: nobody waits
+	changed        chan struct{} // closed when passed or the list changes; nil if there are no waiters
 }
 
 func (q *eventQueue) init(most int) {
@@ -34,7 +34,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// add adds events. full: no more shall come for now.
+// add appends events and reports whether the caller should stop producing more.
 func (q *eventQueue) add(es []Event) (full bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -51,8 +51,8 @@ func (q *eventQueue) add(es []Event) (full bool) {
 	return q.wasFull
 }
 
-// take returns the first event, and waits for it. low: there is room again after add had reported
-// full.
+// take removes and returns the first event, blocking until there is one. low reports that the queue
+// has drained to half its limit after add reported it full.
 func (q *eventQueue) take(ctx context.Context) (e Event, low bool, err error) {
 	for {
 		q.mu.Lock()
@@ -75,7 +75,7 @@ func (q *eventQueue) take(ctx context.Context) (e Event, low bool, err error) {
 		ended := q.closed
 		q.mu.Unlock()
 		if ended {
-			signal(q.arrived) // for the next caller
+			signal(q.arrived) // wake the next caller
 			return e, false, ErrClosed
 		}
 		select {
@@ -86,7 +86,7 @@ func (q *eventQueue) take(ctx context.Context) (e Event, low bool, err error) {
 	}
 }
 
-// pass says that all messages up to a stamp have been added.
+// pass records that all messages up to the given timestamp have been added.
 func (q *eventQueue) pass(upTo fabric.Timestamp) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -96,7 +96,7 @@ func (q *eventQueue) pass(upTo fabric.Timestamp) {
 	}
 }
 
-// notifyChanged wakes those in waitPassed. mu is held.
+// notifyChanged wakes the callers of waitPassed. The caller must hold mu.
 func (q *eventQueue) notifyChanged() {
 	if q.changed != nil {
 		close(q.changed)
@@ -104,7 +104,7 @@ func (q *eventQueue) notifyChanged() {
 	}
 }
 
-// waitPassed is Group.Passed.
+// waitPassed implements Group.WaitDelivered.
 func (q *eventQueue) waitPassed(ctx context.Context, t fabric.Timestamp) error {
 	for {
 		moved, err := q.hasPassed(t)
@@ -119,13 +119,14 @@ func (q *eventQueue) waitPassed(ctx context.Context, t fabric.Timestamp) error {
 	}
 }
 
-// hasPassed returns the answer of waitPassed, or a channel that says when to ask again.
+// hasPassed returns the result of waitPassed if it is known. Otherwise it returns a channel that is
+// closed when the caller should check again.
 func (q *eventQueue) hasPassed(t fabric.Timestamp) (again <-chan struct{}, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case !q.joined.IsZero() && !q.joined.Before(t):
-		return nil, fmt.Errorf("%w: it joined at %v, and was asked for %v", ErrMissed, q.joined, t)
+		return nil, fmt.Errorf("%w: joined at %v, requested %v", ErrMissed, q.joined, t)
 	case !q.passed.Before(t) && !q.hasEventUpTo(t):
 		return nil, nil
 	case q.closed:
@@ -136,7 +137,8 @@ func (q *eventQueue) hasPassed(t fabric.Timestamp) (again <-chan struct{}, err e
 	return q.changed, nil
 }
 
-// hasEventUpTo reports whether the list has a message up to t, or a view that begins before it. mu is held.
+// hasEventUpTo reports whether the list contains a message at or before t, or a view that begins
+// before t. The caller must hold mu.
 func (q *eventQueue) hasEventUpTo(t fabric.Timestamp) bool {
 	for i := range q.list {
 		switch e := &q.list[i]; {
@@ -149,21 +151,22 @@ func (q *eventQueue) hasEventUpTo(t fabric.Timestamp) bool {
 	return false
 }
 
-// isFull reports whether there is no room beyond so many events that are already coming.
+// isFull reports whether the queue will be full once the given number of additional events has been
+// added.
 func (q *eventQueue) isFull(coming int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.list)+coming >= q.limit && !q.closed
 }
 
-// wait waits until there is room, or the queue has ended.
+// wait blocks until the queue is below its limit or closed.
 func (q *eventQueue) wait() {
 	for {
 		q.mu.Lock()
 		ok := len(q.list) < q.limit || q.closed
 		q.mu.Unlock()
 		if ok {
-			signal(q.notFull) // for the next one that waits
+			signal(q.notFull) // wake the next waiter
 			return
 		}
 		<-q.notFull

@@ -17,16 +17,16 @@ func TestForwardedGarbageBlamesNoHonestMember(t *testing.T) {
 		blamed   []fabric.MemberID
 	}{
 		"malformed":                     {true, func(now, _ int64) int64 { return now }, 3, []fabric.MemberID{1}},
-		"zero stamp":                    {false, func(_, _ int64) int64 { return 0 }, 3, []fabric.MemberID{1}},
-		"stamp below the promise":       {false, func(_, _ int64) int64 { return -1 }, 3, nil},
+		"zero timestamp":                {false, func(_, _ int64) int64 { return 0 }, 3, []fabric.MemberID{1}},
+		"timestamp below the promise":   {false, func(_, _ int64) int64 { return -1 }, 3, nil},
 		"ahead of the receiver's clock": {false, func(now, maxAhead int64) int64 { return now + maxAhead/2 }, 3, nil},
-		"unknown addressee":             {false, func(now, _ int64) int64 { return now }, 9, nil},
+		"unknown destination":           {false, func(now, _ int64) int64 { return now }, 9, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := settled(t, 4, EndpointConfig{})
 			forwarder, receiver := c.members[1].driver.endpoint, c.members[2].driver.endpoint
 			now := c.members[1].now()
-			receiver.cfg.MaxClockSkew /= 4 // as if its clock were behind
+			receiver.cfg.MaxClockSkew /= 4 // simulate a receiver whose clock is behind
 			m := message{from: forwarder.core.view.Members[3], view: forwarder.core.viewID}
 			body := appendMessage(binary.LittleEndian.AppendUint64([]byte{flagForwardTo}, uint64(tc.to)), &m, 0)
 			if tc.truncate {
@@ -61,6 +61,6 @@ func TestMemberThatForwardsAMalformedFrameIsBlamed(t *testing.T) {
 	f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: fabric.HasTimestamp}, Body: []byte{flagForwarded, 1}}
 	_ = e.Frame(now, 2, &f, true)
 	if faults := e.Take(now).Faults; len(faults) != 1 || faults[0].Member != 2 {
-		t.Errorf("got the faults %v, want one of member 2", faults)
+		t.Errorf("faults = %v, want one fault of member 2", faults)
 	}
 }

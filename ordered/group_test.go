@@ -25,10 +25,10 @@ import (
 	"github.com/raftdv/dv/fabric/udp"
 )
 
-// testTimeout bounds what a test waits for on the wall clock.
+// testTimeout bounds every wall-clock wait in these tests.
 const testTimeout = 30 * time.Second
 
-// testGroups is the groups of processes in one test.
+// testGroups opens and connects the members of a group on a real fabric.
 type testGroups struct {
 	tb     testing.TB
 	voters []fabric.MemberID
@@ -43,7 +43,7 @@ type testGroups struct {
 }
 
 func newTestGroups(tb testing.TB, fabricName string, n int) *testGroups {
-	dir, err := os.MkdirTemp("", "dv") // short: the path of a socket is
+	dir, err := os.MkdirTemp("", "dv") // keep the path short enough for a Unix socket
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func (p *testGroups) attach(id fabric.MemberID) func(fabric.Handler, uint64) (fa
 	}
 }
 
-// connect connects one port to another.
+// connect connects the port of member a to member b.
 func (p *testGroups) connect(a, b fabric.MemberID) {
 	key := func(from, to fabric.MemberID) []byte {
 		s := sha256.Sum256(fmt.Append(nil, from, to, p.inc[from], p.inc[to]))
@@ -111,7 +111,7 @@ func (p *testGroups) connect(a, b fabric.MemberID) {
 		})
 	}
 	if err != nil && !errors.Is(err, fabric.ErrClosed) {
-		p.tb.Errorf("%v meets %v: %v", a, b, err)
+		p.tb.Errorf("connect %v to %v: %v", a, b, err)
 	}
 }
 
@@ -137,7 +137,7 @@ func (p *testGroups) openAll() (gs []*Group) {
 	return gs
 }
 
-// fabrics are those that this machine has.
+// fabrics returns the fabrics that this platform supports.
 func fabrics() []string {
 	if runtime.GOOS == "linux" {
 		return []string{"mesh", "udp", "shm"}
@@ -151,7 +151,7 @@ func deadlineContext(t testing.TB) context.Context {
 	return ctx
 }
 
-// waitForView waits until a group's view has that many members.
+// waitForView waits until g belongs to a stable view with n members.
 func waitForView(t testing.TB, g *Group, n int) {
 	t.Helper()
 	ctx := deadlineContext(t)
@@ -163,18 +163,18 @@ func waitForView(t testing.TB, g *Group, n int) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			t.Fatalf("%v is not in a view of %d: %+v", g.Self(), n, g.State())
+			t.Fatalf("member %v is not in a view with %d members: %+v", g.Self(), n, g.State())
 		}
 	}
 }
 
-// messages receives until n messages came.
+// messages receives and returns the next n messages, skipping view changes.
 func messages(t testing.TB, g *Group, n int) (list []string) {
 	t.Helper()
 	for ctx := deadlineContext(t); len(list) < n; {
 		e, err := g.Receive(ctx)
 		if err != nil {
-			t.Fatalf("%v: after %d messages: %v; %+v", g.Self(), len(list), err, g.State())
+			t.Fatalf("member %v: Receive() after %d messages: %v; state %+v", g.Self(), len(list), err, g.State())
 		}
 		if e.View == nil {
 			list = append(list, fmt.Sprintf("%v %v %s", e.From.Member, e.Class, e.Body))
@@ -183,14 +183,14 @@ func messages(t testing.TB, g *Group, n int) (list []string) {
 	return list
 }
 
-// waiting is how many events wait for Receive.
+// waiting returns the number of events queued for Receive.
 func (q *eventQueue) waiting() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.list)
 }
 
-// TestGroupDeliversInSameOrderEverywhere: on each fabric, all members send at once, and deliver the same.
+// On every fabric, all members send concurrently and deliver the same sequence.
 func TestGroupDeliversInSameOrderEverywhere(t *testing.T) {
 	for _, name := range fabrics() {
 		t.Run(name, func(t *testing.T) {
@@ -206,7 +206,8 @@ func TestGroupDeliversInSameOrderEverywhere(t *testing.T) {
 					ctx := deadlineContext(t)
 					for k := range each {
 						ticket, err := g.Send(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
-						for errors.Is(err, ErrWindowFull) || errors.Is(err, barrier.ErrWedged) { // a member that is run late is taken for dead
+						// on a loaded machine, a false suspicion can start a view change
+						for errors.Is(err, ErrWindowFull) || errors.Is(err, barrier.ErrWedged) {
 							runtime.Gosched()
 							ticket, err = g.Send(fabric.ClassAgreed+fabric.Class(k%2), fmt.Append(nil, k))
 						}
@@ -219,7 +220,7 @@ func TestGroupDeliversInSameOrderEverywhere(t *testing.T) {
 								t.Errorf("%v: message %d: %v", g.Self(), k, err)
 							}
 							if k%2 == 1 && !ticket.Safe() {
-								t.Errorf("%v: message %d is settled and not safe", g.Self(), k)
+								t.Errorf("%v: Safe() = false for completed safe message %d", g.Self(), k)
 							}
 						}
 					}
@@ -232,15 +233,15 @@ func TestGroupDeliversInSameOrderEverywhere(t *testing.T) {
 			wg.Wait()
 			for i := range lists {
 				if !slices.Equal(lists[i], lists[0]) {
-					t.Errorf("member %d delivers in another order than the first", i+1)
+					t.Errorf("member %d delivered in a different order than member 1", i+1)
 				}
 			}
 		})
 	}
 }
 
-// TestGroupSurvivesMemberRestart: the others go on without a dead member. It comes back as another instance,
-// and knows what it kept.
+// The group continues without a stopped member. The member then restarts from its saved state and
+// rejoins as a new instance.
 func TestGroupSurvivesMemberRestart(t *testing.T) {
 	for _, name := range fabrics() {
 		t.Run(name, func(t *testing.T) {
@@ -255,7 +256,7 @@ func TestGroupSurvivesMemberRestart(t *testing.T) {
 				t.Error(err)
 			}
 			if _, err := gs[2].Send(fabric.ClassAgreed, nil); !errors.Is(err, ErrClosed) {
-				t.Errorf("Send after Close: %v", err)
+				t.Errorf("Send() after Close = %v, want ErrClosed", err)
 			}
 			waitForView(t, gs[0], 2)
 			ticket, err := gs[0].Send(fabric.ClassSafe, []byte("without 3"))
@@ -263,14 +264,14 @@ func TestGroupSurvivesMemberRestart(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := ticket.Wait(ctx); err != nil || !ticket.Safe() {
-				t.Errorf("safe: %v, %v", ticket.Safe(), err)
+				t.Errorf("Safe() = %v, Wait() = %v, want true, nil", ticket.Safe(), err)
 			}
 			gs[2] = p.open(3)
 			for _, g := range gs {
 				waitForView(t, g, 3)
 			}
 			if now := gs[2].State().Self; now.Incarnation <= was.Incarnation {
-				t.Errorf("incarnation %d after %d", now.Incarnation, was.Incarnation)
+				t.Errorf("incarnation after restart = %d, want more than %d", now.Incarnation, was.Incarnation)
 			}
 			if ticket, err = gs[2].Send(fabric.ClassAgreed, []byte("back")); err != nil {
 				t.Fatal(err)
@@ -280,14 +281,13 @@ func TestGroupSurvivesMemberRestart(t *testing.T) {
 			}
 			for i, want := range [][]string{{"1 safe without 3", "3 agreed back"}, {"1 safe without 3", "3 agreed back"}, {"3 agreed back"}} {
 				if got := messages(t, gs[i], len(want)); !slices.Equal(got, want) {
-					t.Errorf("member %d delivers %q, want %q", i+1, got, want)
+					t.Errorf("member %d delivered %q, want %q", i+1, got, want)
 				}
 			}
 		})
 	}
 }
 
-// TestGroupSendToDeliversFIFOAndUnordered: fifo and unordered messages.
 func TestGroupSendToDeliversFIFOAndUnordered(t *testing.T) {
 	p := newTestGroups(t, "mesh", 3)
 	gs := p.openAll()
@@ -303,12 +303,12 @@ func TestGroupSendToDeliversFIFOAndUnordered(t *testing.T) {
 		}
 	}
 	if err := last.Wait(ctx); err != nil || last.Safe() {
-		t.Errorf("%v, safe %v", err, last.Safe())
+		t.Errorf("Wait() = %v, Safe() = %v, want nil, false", err, last.Safe())
 	}
 	for _, g := range gs[1:] {
 		for k, m := range messages(t, g, 100) {
 			if want := fmt.Sprintf("1 fifo %d", k); m != want {
-				t.Fatalf("%v: %q, want %q", g.Self(), m, want)
+				t.Fatalf("member %v received %q, want %q", g.Self(), m, want)
 			}
 		}
 	}
@@ -318,14 +318,14 @@ func TestGroupSendToDeliversFIFOAndUnordered(t *testing.T) {
 	}
 	var lost *LostError
 	if err := ticket.Wait(ctx); !errors.As(err, &lost) || lost.To != 9 || !errors.Is(err, fabric.ErrUnknownPeer) {
-		t.Errorf("to a stranger: %v", err)
+		t.Errorf("Wait() for an unknown destination = %v, want a LostError for member 9", err)
 	}
 	if got := messages(t, gs[1], 1); got[0] != "1 unordered x" {
 		t.Errorf("%q", got)
 	}
 	for _, to := range [][]fabric.MemberID{nil, {2, 2}, {0}} {
 		if _, err := gs[0].SendTo(to, fabric.ClassFIFO, nil); !errors.Is(err, ErrDestination) {
-			t.Errorf("to %v: %v", to, err)
+			t.Errorf("SendTo(%v) = %v, want ErrDestination", to, err)
 		}
 	}
 	for what, err := range map[string]error{
@@ -333,11 +333,11 @@ func TestGroupSendToDeliversFIFOAndUnordered(t *testing.T) {
 		"fifo":   second(gs[0].Send(fabric.ClassFIFO, nil)),
 	} {
 		if !errors.Is(err, ErrClass) {
-			t.Errorf("%s the wrong way: %v", what, err)
+			t.Errorf("sending class %s with the wrong method = %v, want ErrClass", what, err)
 		}
 	}
 	if _, err := gs[0].Send(fabric.ClassAgreed, make([]byte, 1<<30)); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("1 GiB: %v", err)
+		t.Errorf("Send(1 GiB) = %v, want ErrTooLarge", err)
 	}
 }
 
@@ -348,8 +348,8 @@ const (
 	smallWindow    = 16
 )
 
-// startBusyGroup is a group of three. The first member sends without end, and the first two receive, until
-// the test ends.
+// startBusyGroup starts a group of three. Until the test ends, member 1 sends continuously and
+// members 1 and 2 receive.
 func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until func(func(context.Context))) {
 	p := newTestGroups(t, "mesh", 3)
 	p.tune = func(c *GroupConfig) {
@@ -376,44 +376,44 @@ func startBusyGroup(t *testing.T, stallAfter time.Duration) (gs []*Group, until 
 		until(func(ctx context.Context) { _, _ = g.Receive(ctx) })
 	}
 	until(func(context.Context) {
-		if _, err := gs[0].Send(fabric.ClassAgreed, []byte("on and on")); err != nil {
+		if _, err := gs[0].Send(fabric.ClassAgreed, []byte("background load")); err != nil {
 			runtime.Gosched()
 		}
 	})
 	return gs, until
 }
 
-// TestGroupExcludesSlowReaderUntilItCatchesUp: a member that does not receive is left out, keeps a bounded number of
-// messages, and joins again when it receives.
+// A member that does not call Receive is excluded and queues a bounded number of messages. It
+// rejoins once it receives again.
 func TestGroupExcludesSlowReaderUntilItCatchesUp(t *testing.T) {
 	gs, until := startBusyGroup(t, 200*time.Millisecond)
 	waitForView(t, gs[0], 2)
 	n := gs[2].events.waiting()
 	if n < smallMaxEvents || n > smallMaxEvents+4*smallWindow {
-		t.Errorf("%d events wait at the member that takes none, want about %d", n, smallMaxEvents)
+		t.Errorf("the slow member has %d queued events, want about %d", n, smallMaxEvents)
 	}
 	until(func(ctx context.Context) { _, _ = gs[2].Receive(ctx) })
 	waitForView(t, gs[0], 3)
 	if s := gs[2].State(); s.Exclusions == 0 {
-		t.Errorf("it did not begin anew: %+v", s)
+		t.Errorf("the slow member did not count an exclusion: %+v", s)
 	}
 }
 
-// TestGroupKeepsMemberOutThatNeverReceives: a member that never receives is left out, and stays out.
+// A member that never calls Receive is excluded and is not readmitted.
 func TestGroupKeepsMemberOutThatNeverReceives(t *testing.T) {
 	gs, _ := startBusyGroup(t, 100*time.Millisecond)
 	waitForView(t, gs[0], 2)
 	was := gs[0].State().Views
-	<-time.After(2 * time.Second) // 20 suspicions, were it let in after each
+	<-time.After(2 * time.Second) // long enough for 20 suspicions if the member were readmitted after each
 	if now := gs[0].State().Views; now > was+2 {
-		t.Errorf("%d views while it takes nothing", now-was)
+		t.Errorf("%d view changes while the member was not receiving, want at most 2", now-was)
 	}
 	if n := gs[2].events.waiting(); n > smallMaxEvents+6*smallWindow {
-		t.Errorf("%d events wait at it", n)
+		t.Errorf("the excluded member has %d queued events, which exceeds the bound", n)
 	}
 }
 
-// TestGroupBoundsQueueOfSendOnlyMember: a member that only sends keeps no more than its bound either.
+// The event queue is bounded even on a member that sends but never receives.
 func TestGroupBoundsQueueOfSendOnlyMember(t *testing.T) {
 	for _, n := range []int{1, 3} {
 		p := newTestGroups(t, "mesh", n)
@@ -443,18 +443,18 @@ func TestGroupBoundsQueueOfSendOnlyMember(t *testing.T) {
 			}
 		}
 		if !errors.Is(err, ErrWindowFull) {
-			t.Errorf("n=%d: %v, want the window full", n, err)
+			t.Errorf("n=%d: Send() = %v, want ErrWindowFull", n, err)
 		}
 		if k := gs[0].events.waiting(); k > most+window {
-			t.Errorf("n=%d: %d events wait", n, k)
+			t.Errorf("n=%d: %d events are queued, which exceeds the bound", n, k)
 		}
 		cancel()
 		wg.Wait()
 	}
 }
 
-// TestGroupFormsAfterRestartBeforeFirstView: members that stopped before they were in any view are not taken for members
-// that lost their disks.
+// Members that stopped before their first view must not be mistaken for members that lost their
+// disks.
 func TestGroupFormsAfterRestartBeforeFirstView(t *testing.T) {
 	p := newTestGroups(t, "mesh", 3)
 	for _, id := range p.voters {
@@ -462,17 +462,17 @@ func TestGroupFormsAfterRestartBeforeFirstView(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	for _, g := range p.openAll() { // not new any more
+	for _, g := range p.openAll() { // NewMember is now false
 		defer waitForView(t, g, 3)
 	}
 }
 
-// scriptedPort is a port whose peers are played by the test. As real ports do, Close waits until no
-// call of the handler is under way.
+// scriptedPort is a port whose input is supplied by the test. As on real ports, Close waits for
+// handler calls in progress.
 type scriptedPort struct {
 	handler fabric.Handler
 	calls   sync.WaitGroup
-	hook    atomic.Pointer[func()] // is called once, by whoever asks for the time next
+	hook    atomic.Pointer[func()] // run once, by the next call to Now
 }
 
 func (p *scriptedPort) Send([]fabric.Outgoing) error                { return nil }
@@ -500,13 +500,13 @@ func (p *scriptedPort) deliver(from fabric.MemberID, n int) (done <-chan struct{
 	return c
 }
 
-// TestGroupCloseDoesNotDeadlockWithDeliver: the group is closed while a peer's frame waits for room, its
-// caller processes those before it, and more are queued.
+// The group is closed while a Deliver call that is blocked on the full event queue is processing
+// earlier frames, and more frames are queued.
 func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
 	p := &scriptedPort{}
 	g, err := Open(GroupConfig{
 		Self: 1, Voters: []fabric.MemberID{1, 2, 3}, Dir: t.TempDir(), NewMember: true, MaxEvents: 2,
-		Endpoint: EndpointConfig{ // no timer comes in between
+		Endpoint: EndpointConfig{ // prevent timers from firing during the test
 			Detector: barrier.DetectorConfig{SuspectAfter: time.Hour, MaxSuspectAfter: 10 * time.Hour}, Heartbeat: 10 * time.Minute, StallAfter: time.Hour,
 		},
 		Attach: func(h fabric.Handler, _ uint64) (fabric.Port, error) {
@@ -526,7 +526,7 @@ func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
 	p.hook.Store(&hook)
 	p.deliver(2, 2)
 	<-working
-	if _, err := g.Receive(t.Context()); err != nil { // there is room for one more
+	if _, err := g.Receive(t.Context()); err != nil { // frees one slot in the queue
 		t.Fatal(err)
 	}
 	<-p.deliver(3, 1)
@@ -540,11 +540,11 @@ func TestGroupCloseDoesNotDeadlockWithDeliver(t *testing.T) {
 			t.Error(err)
 		}
 	case <-deadlineContext(t).Done():
-		t.Fatal("Close does not return")
+		t.Fatal("Close() did not return")
 	}
 }
 
-// TestGroupStateCountsExclusions: a member that was in no view is not counted as having left one.
+// Exclusions counts only views that the member had belonged to and then left.
 func TestGroupStateCountsExclusions(t *testing.T) {
 	out, joins, stays := Event{View: &barrier.Installed{}}, Event{View: &barrier.Installed{Member: true}}, Event{View: &barrier.Installed{Member: true, Stayed: true}}
 	var s GroupState
@@ -556,11 +556,11 @@ func TestGroupStateCountsExclusions(t *testing.T) {
 		{[]Event{joins, {}, stays}, 0},
 		{[]Event{out}, 1},
 		{[]Event{out, joins}, 1},
-		{[]Event{joins}, 2}, // it missed a view
+		{[]Event{joins}, 2}, // the member missed a view
 		{[]Event{out, joins, out}, 4},
 	} {
 		if s.count(c.events); s.Exclusions != c.left {
-			t.Errorf("%d: left %d times, want %d", i, s.Exclusions, c.left)
+			t.Errorf("step %d: Exclusions = %d, want %d", i, s.Exclusions, c.left)
 		}
 	}
 	if s.Views != 11 || s.Delivered != 1 {
@@ -568,7 +568,6 @@ func TestGroupStateCountsExclusions(t *testing.T) {
 	}
 }
 
-// TestGroupRemovesAndReaddsVoter: a voter is removed, and comes back.
 func TestGroupRemovesAndReaddsVoter(t *testing.T) {
 	p := newTestGroups(t, "mesh", 4)
 	gs := p.openAll()
@@ -592,7 +591,7 @@ func TestGroupRemovesAndReaddsVoter(t *testing.T) {
 		waitForView(t, g, 4)
 	}
 	if err := gs[0].SetConfig(barrier.Config{Epoch: 9}); !errors.Is(err, barrier.ErrConfig) {
-		t.Errorf("nobody votes: %v", err)
+		t.Errorf("SetConfig() without voters = %v, want ErrConfig", err)
 	}
 }
 
@@ -600,7 +599,7 @@ func TestGroupReportsInvalidConfigAndState(t *testing.T) {
 	err := GroupConfig{MaxEvents: -1, Endpoint: EndpointConfig{Heartbeat: time.Second, ProposeStagger: -1}}.Validate()
 	for _, want := range []string{"Self", "Voters", "Dir", "Attach", "MaxEvents", "Heartbeat", "ProposeStagger"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q is not in: %v", want, err)
+			t.Errorf("Validate() does not mention %q: %v", want, err)
 		}
 	}
 	dir := t.TempDir()
@@ -608,7 +607,7 @@ func TestGroupReportsInvalidConfigAndState(t *testing.T) {
 		return nil, errors.New("no fabric here")
 	}}
 	if _, err := Open(cfg); err == nil || !strings.Contains(err.Error(), "no fabric here") {
-		t.Errorf("no port: %v", err)
+		t.Errorf("Open() = %v, want the error from Attach", err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, viewFile), []byte("damaged"), 0o600); err != nil {
 		t.Fatal(err)
@@ -616,11 +615,11 @@ func TestGroupReportsInvalidConfigAndState(t *testing.T) {
 	p := newTestGroups(t, "mesh", 1)
 	cfg.Attach = p.attach(1)
 	if _, err := Open(cfg); !errors.Is(err, barrier.ErrState) {
-		t.Errorf("a damaged file: %v", err)
+		t.Errorf("Open() with a corrupt state file = %v, want ErrState", err)
 	}
 }
 
-// stateQueryingHandler is a logger's handler that looks at the group first.
+// stateQueryingHandler is a log handler that calls Group.State and counts warnings.
 type stateQueryingHandler struct {
 	slog.Handler
 	group  atomic.Pointer[Group]
@@ -639,7 +638,7 @@ func (a *stateQueryingHandler) Handle(_ context.Context, r slog.Record) error {
 	return nil
 }
 
-// TestGroupLoggerMayCallState: a logger may ask the group that logs for its state.
+// Calling State from the group's own logger must not deadlock.
 func TestGroupLoggerMayCallState(t *testing.T) {
 	p := newTestGroups(t, "mesh", 2)
 	logs := &stateQueryingHandler{Handler: slog.DiscardHandler}
@@ -657,13 +656,13 @@ func TestGroupLoggerMayCallState(t *testing.T) {
 	if err := p.ports[2].Send([]fabric.Outgoing{wrong}); err != nil {
 		t.Fatal(err)
 	}
-	for logs.faults.Load() == 0 { // the test's own timeout ends it
+	for logs.faults.Load() == 0 { // bounded by the timeout of go test
 		time.Sleep(time.Millisecond)
 	}
 	gs[0].State()
 }
 
-// TestGroupTicketIDMatchesEvent: a sender recognises its own frames when they are delivered.
+// A sender can identify its own messages by comparing Ticket.ID with the delivered event.
 func TestGroupTicketIDMatchesEvent(t *testing.T) {
 	p := newTestGroups(t, "mesh", 1)
 	g := p.openAll()[0]
@@ -677,7 +676,7 @@ func TestGroupTicketIDMatchesEvent(t *testing.T) {
 		for ; err == nil && e.View != nil; e, err = g.Receive(t.Context()) {
 		}
 		if from, seq := ticket.ID(); err != nil || from != e.From || seq != e.Seq || seq == 0 {
-			t.Errorf("frame %v %d is delivered as %v %d: %v", from, seq, e.From, e.Seq, err)
+			t.Errorf("Ticket.ID() = %v, %d, but the event has %v, %d; error: %v", from, seq, e.From, e.Seq, err)
 		}
 	}
 }
@@ -694,8 +693,8 @@ func (s slowToClose) Close() error {
 	return s.Port.Close()
 }
 
-// TestGroupSecondCloseWaitsForFirst: while one caller closes the group, a second call of Close returns only when
-// nobody writes to the folder any more.
+// A second call to Close must not return while the first is in progress, because the directory may
+// still be written.
 func TestGroupSecondCloseWaitsForFirst(t *testing.T) {
 	p := newTestGroups(t, "udp", 1)
 	s := slowToClose{closing: make(chan struct{}), let: make(chan struct{})}
@@ -714,15 +713,15 @@ func TestGroupSecondCloseWaitsForFirst(t *testing.T) {
 	go func() { second <- g.Close() }()
 	select {
 	case <-second:
-		t.Error("the second call returns while the first one is at it")
+		t.Error("the second Close() returned before the first one finished")
 	case <-time.After(50 * time.Millisecond):
 	}
 	close(s.let)
 	<-first
 }
 
-// TestGroupSettlesTicketsAcrossRestarts: members that are closed and opened again with the same folders, alone and all
-// at once, go on. Tickets are always settled.
+// The group keeps working when members are closed and reopened with the same directories, one at a
+// time or all at once. Every ticket completes.
 func TestGroupSettlesTicketsAcrossRestarts(t *testing.T) {
 	p := newTestGroups(t, "udp", 3)
 	gs := p.openAll()

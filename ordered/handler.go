@@ -6,10 +6,10 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// handler is what the port calls.
+// handler implements fabric.Handler by queuing the port's callbacks as inputs to the group.
 type handler struct{ g *Group }
 
-// Deliver implements fabric.Handler. It waits while there is no room.
+// Deliver implements fabric.Handler. It blocks while the queues are full.
 func (h handler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	l := &h.g.loop
 	l.mu.Lock()
@@ -25,15 +25,16 @@ func (h handler) Deliver(from fabric.MemberID, frames []fabric.Frame) {
 	l.mu.Unlock()
 }
 
-// waitNotFull waits until there is room for another fifo or unordered frame. mu is held.
+// waitNotFull blocks until the event queue can accept another FIFO or unordered frame. The caller
+// must hold mu.
 func (l *loop) waitNotFull(from fabric.MemberID) {
 	for h := &l.g.events; h.isFull(l.unordered) && !l.stopped; {
-		if l.workIfFree(); l.stopped { // it stopped meanwhile: nobody would wake this caller
+		if l.workIfFree(); l.stopped { // if the loop stopped meanwhile, nothing would wake this goroutine
 			return
 		}
 		l.blocked[from]++
 		if l.unordered > 0 {
-			l.progress.Wait() // until they have become events
+			l.progress.Wait() // wait for the queued frames to reach the event queue
 		} else {
 			l.mu.Unlock()
 			h.wait()
@@ -45,8 +46,8 @@ func (l *loop) waitNotFull(from fabric.MemberID) {
 	}
 }
 
-// Gap implements fabric.Handler. There is nothing to do: the sender knows from its ticket what is
-// missing.
+// Gap implements fabric.Handler. It does nothing, because the sender learns of losses from its
+// tickets.
 func (h handler) Gap(fabric.MemberID, fabric.Gap) {}
 
 // Row implements fabric.Handler.

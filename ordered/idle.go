@@ -6,14 +6,14 @@ import (
 	"github.com/raftdv/dv/barrier"
 )
 
-// Rows are published for many reasons, in a raft cluster thousands of times a second. Nearly always
-// only the clock has moved since the last one. Then the same section is published again, byte by
-// byte, and receivers that know it have nothing to do.
+// Rows are published for many reasons, in a raft cluster thousands of times per second. Usually
+// only the clock has advanced since the previous row. In that case the identical section is
+// published again, so that receivers can skip it after a byte comparison.
 
-// repeatSectionFor is for how long a section may be repeated while only the clock moves.
+// repeatSectionFor is how long a section may be reused while only the clock advances.
 const repeatSectionFor = 25 * time.Millisecond
 
-// AppendSection appends the row's section; see barrier.Core.AppendSection.
+// AppendSection appends the local member's row section to dst. See barrier.Core.AppendSection.
 func (e *Endpoint) AppendSection(dst []byte) []byte {
 	begin := len(dst)
 	dst = e.core.barrier.AppendSection(dst)
@@ -25,8 +25,8 @@ func (e *Endpoint) AppendSection(dst []byte) []byte {
 	return dst
 }
 
-// Idle reports whether the last input brought nothing new, so that Take can wait until Deadline or
-// the next input.
+// Idle reports whether the last input changed nothing, so that the call to Take can be deferred
+// until Deadline or the next input.
 func (e *Endpoint) Idle() bool {
 	return e.now.Mono < min(e.deadline, e.suspectsDueAt) && e.detector.Deadline() >= e.deadline && e.detector.Changes() == e.detectorChanges && e.core.barrier.Revision() == e.revision &&
 		len(e.faults) == 0 && e.core.isIdle()

@@ -9,8 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// TestSectionIsReusedWhileOnlyClockAdvances: while only the clock moves the same section is published again for a
-// while, and receivers that know it have nothing to do.
+// While only the clock advances, the same section is published for a limited time, and receivers
+// that already have it stay idle.
 func TestSectionIsReusedWhileOnlyClockAdvances(t *testing.T) {
 	c := settled(t, 3, EndpointConfig{DisableLookahead: true})
 	c.pass(3 * time.Second)
@@ -33,23 +33,23 @@ func TestSectionIsReusedWhileOnlyClockAdvances(t *testing.T) {
 	stamp(time.Millisecond)
 	again := a.AppendSection(nil)
 	if !bytes.Equal(again, was) {
-		t.Error("a section says something new a stamp later")
+		t.Error("the section changed although only the clock advanced")
 	}
 	if exact := a.Barrier().AppendSection(nil); bytes.Equal(exact, was) {
-		t.Error("the stamp changed nothing, and this test shows nothing")
+		t.Error("test is ineffective: allocating a timestamp did not change the barrier's section")
 	}
 	newer, err := b.Row(b.now, row(version+1, again), true)
 	if !newer || err != nil || !b.Idle() {
-		t.Errorf("a row that repeats a section: newer %v, %v, rests %v", newer, err, b.Idle())
+		t.Errorf("repeated section: Row() = %v, %v and Idle() = %v, want true, nil and true", newer, err, b.Idle())
 	}
 
 	stamp(repeatSectionFor)
 	late := a.AppendSection(nil)
 	if bytes.Equal(late, was) {
-		t.Errorf("a section is repeated after %v", repeatSectionFor)
+		t.Errorf("the section is still reused after %v", repeatSectionFor)
 	}
 	if raw, _ := fabric.FindSection(late, fabric.SectionBarrier); b.Barrier().HasRow(1, a.cfg.Incarnation, &raw) {
-		t.Error("who never saw a section knows it")
+		t.Error("HasRow() = true for a section that was never received")
 	}
 
 	if _, err := a.Send(now, fabric.ClassAgreed, []byte("x")); err != nil {
@@ -57,21 +57,21 @@ func TestSectionIsReusedWhileOnlyClockAdvances(t *testing.T) {
 	}
 	sent := a.AppendSection(nil)
 	if barrier.EqualExceptClock(sent, late, time.Hour) || bytes.Equal(sent, late) {
-		t.Error("an agreed frame is sent, and the section does not say so")
+		t.Error("the section did not change after an agreed frame was sent")
 	}
 	if a.Idle() {
-		t.Error("an endpoint rests that has a frame to send")
+		t.Error("Idle() = true with a frame waiting to be sent")
 	}
 	if _, err := b.Row(b.now, row(version+2, sent), true); err != nil {
 		t.Fatal(err)
 	}
 	if b.Idle() && !b.Barrier().HasRow(1, a.cfg.Incarnation, barrierSection(sent)) {
-		t.Error("a section with news was not read")
+		t.Error("the receiver ignored a changed section")
 	}
 }
 
-// TestIdleMemberIsNotMistakenForStalledDisk: a member that has stamped and promised nothing for long, and then takes
-// part in a view change, does not count as having a slow disk.
+// A member that has issued no timestamps or promises for a long time must not report a stalled disk
+// when it then takes part in a view change.
 func TestIdleMemberIsNotMistakenForStalledDisk(t *testing.T) {
 	c := lan(t)
 	c.pass(3 * time.Second)
@@ -87,16 +87,16 @@ func TestIdleMemberIsNotMistakenForStalledDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	saves := false
-	for range 20 { // it is its turn to propose, if not at once
+	for range 20 { // wait for the member's turn to propose
 		a := e.Take(now)
 		saves = saves || a.Save != nil
 		if e.Barrier().DiskStalled() {
-			t.Fatal("a disk that has had no time yet counts as late")
+			t.Fatal("DiskStalled() = true before the write had time to complete")
 		}
 		now.Mono, now.Clock.Nanos = now.Mono+time.Millisecond, now.Clock.Nanos+int64(time.Millisecond)
 	}
 	if !saves {
-		t.Error("nothing was to be saved: this test shows nothing")
+		t.Error("test is ineffective: no state was saved")
 	}
 }
 

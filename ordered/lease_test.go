@@ -9,9 +9,11 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// Leases (package barrier) must not keep members out for long, or stop groups.
+// These tests check that timestamp reservations (see package barrier) neither stall a group nor
+// keep a member out of it for long.
 
-// lan is a settled cluster whose clocks are its members' own.
+// lan returns a cluster of three members with unsynchronized clocks that has installed its first
+// view.
 func lan(t *testing.T) *cluster {
 	t.Helper()
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
@@ -22,7 +24,8 @@ func lan(t *testing.T) *cluster {
 	return c
 }
 
-// pass lets time pass, members that are refused as faulty included.
+// pass advances time by d and discards any errors that the checkers record meanwhile, such as
+// rejected frames.
 func (c *cluster) pass(d time.Duration) {
 	for end := c.net.Now() + d; c.net.Now() < end; c.net.Advance(time.Millisecond) {
 		c.err = nil
@@ -38,7 +41,7 @@ func (c *cluster) recovers(most time.Duration) bool {
 	return false
 }
 
-// restart starts members again, each with its clock set to what it is ahead.
+// restart restarts the given members with their clocks set ahead by the given amount.
 func (c *cluster) restart(ahead time.Duration, ids ...fabric.MemberID) {
 	for _, id := range ids {
 		c.net.Kill(id)
@@ -49,12 +52,13 @@ func (c *cluster) restart(ahead time.Duration, ids ...fabric.MemberID) {
 	}
 }
 
-// TestMemberWithStalledDiskIsExcluded: a member that cannot save is left out, and stays out. The others go on.
+// A member that cannot write to its disk is excluded and stays out, while the other members
+// continue.
 func TestMemberWithStalledDiskIsExcluded(t *testing.T) {
 	for _, every := range []time.Duration{50 * time.Millisecond, 500 * time.Millisecond} {
 		c := lan(t)
 		c.pass(time.Second)
-		c.members[2].writing = true // and never ends
+		c.members[2].writing = true // simulate a write that never completes
 		last, stood := c.net.Now(), time.Duration(0)
 		c.onEvent = func(m *member, e Event) {
 			if m.id == 1 && e.View == nil {
@@ -69,13 +73,13 @@ func TestMemberWithStalledDiskIsExcluded(t *testing.T) {
 			c.net.Advance(every)
 		}
 		if stood += c.net.Now() - last; stood > 5*time.Second || c.err != nil {
-			t.Errorf("a message every %v: nothing was delivered for %v of 5m; %v", every, stood, c.err)
+			t.Errorf("one message every %v: delivery stalled for %v out of 5m; error: %v", every, stood, c.err)
 		}
 	}
 }
 
-// TestMemberRejoinsAfterClockIsCorrected: a member whose clock was wrong joins again when the clock is set and it has
-// restarted, whoever else has.
+// A member with a wrong clock rejoins after the clock is corrected and the member restarts, whether
+// or not other members restart too.
 func TestMemberRejoinsAfterClockIsCorrected(t *testing.T) {
 	for name, others := range map[string][]fabric.MemberID{"alone": {3}, "all": {1, 2, 3}} {
 		c := lan(t)
@@ -83,7 +87,7 @@ func TestMemberRejoinsAfterClockIsCorrected(t *testing.T) {
 		c.pass(300 * time.Millisecond)
 		c.restart(0, others...)
 		if !c.recovers(time.Minute) {
-			t.Errorf("%s restarted: it is refused still", name)
+			t.Errorf("restart %s: member 3 did not rejoin", name)
 		}
 	}
 	c := lan(t)
@@ -99,11 +103,11 @@ func TestMemberRejoinsAfterClockIsCorrected(t *testing.T) {
 	c.net.SetClock(3, 0, 0)
 	c.join(2)
 	if !c.recovers(time.Minute) {
-		t.Error("it was alone with its clock: it is refused still")
+		t.Error("member 3 did not rejoin after running alone with a wrong clock")
 	}
 }
 
-// TestClusterRecoversAfterAllClocksAreSetBack: a group whose clocks were all ahead goes on when they are set.
+// A group whose clocks were all ahead continues after they are corrected.
 func TestClusterRecoversAfterAllClocksAreSetBack(t *testing.T) {
 	c := lan(t)
 	for id := range fabric.MemberID(3) {
@@ -112,12 +116,12 @@ func TestClusterRecoversAfterAllClocksAreSetBack(t *testing.T) {
 	c.pass(time.Second)
 	c.restart(0, 1, 2, 3)
 	if !c.recovers(time.Minute) {
-		t.Error("there is no view")
+		t.Error("no view formed")
 	}
 }
 
-// TestRestartWithSynchronizedClocksExcludesNobody: stamps run ahead of the clocks after a restart. That keeps nobody out, however
-// small a port says that its clock's error is.
+// Timestamps run ahead of the clocks after a restart. That must not exclude any member, however
+// small the clock error that the port reports.
 func TestRestartWithSynchronizedClocksExcludesNobody(t *testing.T) {
 	for seed := range uint64(40) {
 		c := newCluster(t, 3, sim.Config{Seed: seed, Faults: sim.Faults{Delay: 10 * time.Microsecond, ClockError: 50 * time.Microsecond}}, EndpointConfig{})
@@ -133,16 +137,16 @@ func TestRestartWithSynchronizedClocksExcludesNobody(t *testing.T) {
 				c.join(int(id - 1))
 			}
 			if !c.until(2*time.Second, c.allInView) {
-				t.Errorf("seed %d, %v restarted: %v", seed, who, c.err)
+				t.Errorf("seed %d: no view formed after restarting %v: %v", seed, who, c.err)
 			}
 		}
 	}
 }
 
-// TestMemberWithSlowClockAdoptsGroupTime: a member whose clock is far behind adopts the others' time. It stays, and its
-// disk has no more to do than theirs.
+// A member whose clock is far behind adopts the other members' time. It stays in the view, and does
+// not write to its disk more often than they do.
 func TestMemberWithSlowClockAdoptsGroupTime(t *testing.T) {
-	const noon = 12 * time.Hour // at 0 it would be behind what it promised
+	const noon = 12 * time.Hour // start late enough that the clock can be set back by hours
 	c := lan(t)
 	for _, m := range c.members {
 		c.net.SetClock(m.id, noon, 0)
@@ -162,17 +166,16 @@ func TestMemberWithSlowClockAdoptsGroupTime(t *testing.T) {
 			}
 		}
 		if !c.until(100*time.Millisecond, func() bool { return len(c.members[2].inView) == 3*int(k+1) }) {
-			t.Fatalf("message %d is not delivered: %v: %s", k, c.err, c.dump())
+			t.Fatalf("message %d was not delivered: %v: %s", k, c.err, c.dump())
 		}
 		c.net.Advance(100 * time.Millisecond)
 	}
 	if c.err != nil || !c.allInView() || c.members[0].core.viewID != id || saves[2] > saves[0]+5 {
-		t.Errorf("%v, %d saves: %s", c.err, saves, c.dump())
+		t.Errorf("want a stable view and similar write counts; got error %v, writes per member %d: %s", c.err, saves, c.dump())
 	}
 }
 
-// TestMemberStaysInViewWhenClockJumpsForward: a member of a view stays in it when its clock is set forward, even by more than
-// its lease.
+// A member stays in the view when its clock jumps forward, even beyond its timestamp reservation.
 func TestMemberStaysInViewWhenClockJumpsForward(t *testing.T) {
 	c := lan(t)
 	id, number := c.members[0].core.viewID, uint64(0)
@@ -181,23 +184,24 @@ func TestMemberStaysInViewWhenClockJumpsForward(t *testing.T) {
 		for _, m := range c.members {
 			number++
 			if !c.until(time.Second, func() bool { return m.send(fabric.ClassAgreed, number) == nil }) {
-				t.Fatalf("%v ahead: %v cannot send", ahead, m.id)
+				t.Fatalf("clock %v ahead: member %v cannot send", ahead, m.id)
 			}
 		}
 		if !c.until(time.Second, func() bool { return len(c.members[0].inView) == int(number) }) || c.members[0].core.viewID != id {
-			t.Fatalf("%v ahead: %v: %s", ahead, c.err, c.dump())
+			t.Fatalf("clock %v ahead: delivery stalled or the view changed: %v: %s", ahead, c.err, c.dump())
 		}
 	}
 }
 
-// TestRandomRestartsWithSynchronizedClocksRecover: the same with any members, at any time.
+// This test extends TestRestartWithSynchronizedClocksExcludesNobody to random members and random
+// restart times.
 func TestRandomRestartsWithSynchronizedClocksRecover(t *testing.T) {
 	for _, n := range []int{3, 4, 5} {
 		for seed := range uint64(25) {
 			r := rand.New(rand.NewPCG(seed, uint64(n)))
 			c := newCluster(t, n, sim.Config{Seed: seed + 1, Faults: sim.Faults{Delay: 200 * time.Microsecond, ClockError: time.Duration(r.IntN(20)) * time.Millisecond}}, EndpointConfig{})
 			if !c.until(5*time.Second, c.allInView) {
-				t.Fatal("no view", c.err)
+				t.Fatal("no view formed:", c.err)
 			}
 			number := uint64(0)
 			for range 25 {

@@ -26,7 +26,7 @@ const (
 	inputRequest
 )
 
-// input is one thing that happened. It owns its bytes.
+// An input is a queued event for the endpoint. It owns the byte slices that it refers to.
 type input struct {
 	kind    int
 	from    fabric.MemberID
@@ -38,7 +38,7 @@ type input struct {
 	request *request
 }
 
-// request is something that a user asked for. err is written before done is closed.
+// A request is a call from the application. err is written before done is closed.
 type request struct {
 	to     []fabric.MemberID
 	class  fabric.Class
@@ -49,35 +49,36 @@ type request struct {
 	err    error
 }
 
-// maxInputs bounds the queue. Further callers wait, users and the port's handler alike.
+// maxInputs bounds the input queue. At the limit, both the application and the port's callbacks
+// block.
 const maxInputs = 1 << 14
 
-// maxBatches bounds how many batches a caller processes for others. After that the group's own
-// goroutine goes on.
+// maxBatches bounds the number of batches that a caller processes before it passes the work to the
+// background goroutine.
 const maxBatches = 2
 
-// loop is the queue of inputs, and decides who processes it. Whoever adds an input processes the
-// queue, unless somebody already does.
+// loop holds the input queue and decides which goroutine processes it. The goroutine that adds an
+// input processes the queue, unless another goroutine is already doing so.
 type loop struct {
 	g *Group
 
-	mu           sync.Mutex // guards what follows
+	mu           sync.Mutex // guards the fields below
 	queue        []input
 	spare        []input
-	running      bool // somebody processes the queue
+	running      bool // a goroutine is processing the queue
 	stopped      bool
-	progress     *sync.Cond              // running has ended, or the queue is shorter
+	progress     *sync.Cond              // broadcast when running is cleared or the queue shrinks
 	stateChanged chan struct{}           // closed and replaced whenever the group's state changes
-	blocked      map[fabric.MemberID]int // peers whose Deliver waits for room
-	unordered    int                     // fifo and unordered frames that are queued or being processed
-	handover     chan struct{}           // passes the work on to background; holds one
+	blocked      map[fabric.MemberID]int // peers whose Deliver call is blocked on a full event queue
+	unordered    int                     // number of FIFO and unordered frames that are queued or being processed
+	handover     chan struct{}           // passes the work to the background goroutine; capacity 1
 
 	timer   *time.Timer
 	timerAt time.Duration
 }
 
 func (l *loop) init(g *Group) {
-	l.g, l.running = g, true // nobody processes the queue until begin
+	l.g, l.running = g, true // block processing until begin is called
 	l.progress = sync.NewCond(&l.mu)
 	l.stateChanged, l.handover = make(chan struct{}), make(chan struct{}, 1)
 	l.blocked = map[fabric.MemberID]int{}
@@ -85,7 +86,7 @@ func (l *loop) init(g *Group) {
 	l.timer.Stop()
 }
 
-// begin processes what arrived while the group was made.
+// begin processes the inputs that arrived while the group was being opened.
 func (l *loop) begin() {
 	l.mu.Lock()
 	l.queue = append(l.queue, input{kind: inputTick})
@@ -93,7 +94,7 @@ func (l *loop) begin() {
 	l.mu.Unlock()
 }
 
-// input queues something, and processes the queue unless somebody already does.
+// input queues an input and processes the queue, unless another goroutine is already doing so.
 func (l *loop) input(in input) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -101,7 +102,7 @@ func (l *loop) input(in input) {
 	l.workIfFree()
 }
 
-// add queues an input, and waits for room. mu is held.
+// add queues an input, blocking while the queue is full. The caller must hold mu.
 func (l *loop) add(in input) {
 	for len(l.queue) >= maxInputs && l.running && !l.stopped {
 		l.progress.Wait()
@@ -111,7 +112,8 @@ func (l *loop) add(in input) {
 	}
 }
 
-// workIfFree processes the queue unless somebody already does. mu is held.
+// workIfFree processes the queue, unless another goroutine is already doing so. The caller must
+// hold mu.
 func (l *loop) workIfFree() {
 	if !l.running {
 		l.running = true
@@ -119,12 +121,13 @@ func (l *loop) workIfFree() {
 	}
 }
 
-// work processes the queue, at most so many batches (below 0: no limit). It is called with mu held
-// and running set. It either clears running or hands the work over to background.
+// work processes up to the given number of batches, or all of them if batches is negative. The
+// caller must hold mu and have set running. work either clears running or passes the remaining work
+// to the background goroutine.
 func (l *loop) work(batches int) {
 	for ; len(l.queue) > 0 && !l.stopped; batches-- {
 		if batches == 0 {
-			l.handover <- struct{}{} // never blocks: only one goroutine is running
+			l.handover <- struct{}{} // never blocks, because only one goroutine processes the queue at a time
 			return
 		}
 		batch := l.queue
@@ -145,14 +148,14 @@ func (l *loop) work(batches int) {
 	l.progress.Broadcast()
 }
 
-// background goes on with work that a caller hands over.
+// background finishes the work that callers pass to it, until the group is closed.
 func (l *loop) background() {
 	for {
 		select {
 		case <-l.handover:
 		case <-l.g.stop:
 			select {
-			case <-l.handover: // stop came after the handover
+			case <-l.handover: // a handover was still pending when the group closed
 			default:
 				return
 			}
@@ -163,7 +166,7 @@ func (l *loop) background() {
 	}
 }
 
-// do queues a request, and returns its result.
+// do queues a request and waits for its result.
 func (l *loop) do(r *request) error {
 	r.done = make(chan struct{})
 	l.mu.Lock()
@@ -177,7 +180,7 @@ func (l *loop) do(r *request) error {
 	case <-r.done:
 		return r.err
 	case <-l.g.stop:
-		l.waitIdle() // the request may be under way
+		l.waitIdle() // the request may be in progress
 		select {
 		case <-r.done:
 			return r.err
@@ -212,7 +215,7 @@ func (l *loop) stop() bool {
 	return !ended
 }
 
-// waitIdle waits until nobody processes the queue.
+// waitIdle blocks until no goroutine is processing the queue.
 func (l *loop) waitIdle() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -221,8 +224,9 @@ func (l *loop) waitIdle() {
 	}
 }
 
-// run gives the endpoint a batch of inputs, and does what it wants. waiting are the peers whose
-// Deliver waits for room. It returns how many of the inputs were fifo or unordered frames.
+// run passes a batch of inputs to the endpoint and performs the resulting actions. waiting lists
+// the peers whose Deliver call is blocked. run returns the number of FIFO and unordered frames in
+// the batch.
 func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 	e, now := g.endpoint, g.now()
 	for _, id := range waiting {
@@ -237,7 +241,7 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 			}
 			g.frame(now, in)
 		case inputRow:
-			_ = g.driver.row(now, &in.row) // the fault is in Actions.Faults
+			_ = g.driver.row(now, &in.row) // errors are reported in Actions.Faults
 		case inputLink:
 			e.Link(now, in.from, in.up)
 		case inputSettled:
@@ -264,7 +268,7 @@ func (g *Group) run(batch []input, waiting []fabric.MemberID) (unordered int) {
 	return unordered
 }
 
-// setTimer has the queue processed again at a given time.
+// setTimer schedules a tick for the given monotonic time.
 func (l *loop) setTimer(at, now time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -274,10 +278,10 @@ func (l *loop) setTimer(at, now time.Duration) {
 	}
 }
 
-// act does what the endpoint wants.
+// act performs the endpoint's actions.
 func (g *Group) act(now Instant, a *Actions) {
 	if a.Save != nil {
-		select { // replace an older one that still waits
+		select { // replace an older state that has not been written yet
 		case <-g.saves:
 		default:
 		}
@@ -295,7 +299,7 @@ func (g *Group) act(now Instant, a *Actions) {
 	g.updateState(a)
 }
 
-// settleTickets settles the tickets that an event decides.
+// settleTickets completes the tickets whose outcome the event determines.
 func (g *Group) settleTickets(e *Event) {
 	self := g.endpoint.core.barrier.Self()
 	switch {
@@ -315,7 +319,7 @@ func (g *Group) settleTickets(e *Event) {
 	}
 }
 
-// updateState updates GroupState, and logs changes. a may be nil.
+// updateState updates the GroupState and logs changes. a may be nil.
 func (g *Group) updateState(a *Actions) {
 	b := g.endpoint.core.barrier
 	v, member := b.View()
@@ -334,7 +338,7 @@ func (g *Group) updateState(a *Actions) {
 	g.stateMu.Unlock()
 	if a != nil {
 		for _, f := range a.Faults {
-			g.log.Warn("a member broke the rules and is suspected for it", "member", f.Member, "error", f.Err)
+			g.log.Warn("suspecting member after protocol violation", "member", f.Member, "error", f.Err)
 		}
 	}
 	if changed {
@@ -343,7 +347,7 @@ func (g *Group) updateState(a *Actions) {
 	}
 }
 
-// count counts events. s.Member is still that of the time before them.
+// count updates the counters. s.Member must still have its value from before the events.
 func (s *GroupState) count(events []Event) {
 	for i := range events {
 		in := events[i].View
@@ -365,7 +369,7 @@ func (s *GroupState) count(events []Event) {
 	}
 }
 
-// handle carries out a user's request.
+// handle executes a request from the application.
 func (g *Group) handle(now Instant, r *request) error {
 	switch {
 	case r.config != nil:
@@ -405,7 +409,7 @@ func (t *Ticket) lost(to fabric.MemberID, err error) {
 	t.outstanding--
 }
 
-// finish settles the ticket of a fifo or unordered frame once all destinations are.
+// finish completes the ticket of a FIFO or unordered frame once every destination has a result.
 func (g *Group) finish(ticket uint64) {
 	if t := g.directTickets[ticket]; t.outstanding <= 0 {
 		delete(g.directTickets, ticket)
@@ -413,18 +417,18 @@ func (g *Group) finish(ticket uint64) {
 	}
 }
 
-// frame takes a frame. Fifo and unordered ones are events at once.
+// frame processes a received frame. FIFO and unordered frames become events immediately.
 func (g *Group) frame(now Instant, in *input) {
 	f := &in.frame
 	if f.Class >= fabric.ClassAgreed {
-		_ = g.driver.frame(now, in.from, f) // the fault is in Actions.Faults
+		_ = g.driver.frame(now, in.from, f) // errors are reported in Actions.Faults
 		return
 	}
 	g.endpoint.Heard(now, in.from)
 	g.events.add([]Event{{From: barrier.Instance{Member: in.from}, Class: f.Class, Seq: f.Stream, Body: f.Body}})
 }
 
-// resolved takes the result of a frame at one destination.
+// resolved processes the outcome of a frame for one destination.
 func (g *Group) resolved(now Instant, r *fabric.Resolution) {
 	t := g.directTickets[r.Ticket]
 	if t == nil {
@@ -439,7 +443,7 @@ func (g *Group) resolved(now Instant, r *fabric.Resolution) {
 	g.finish(r.Ticket)
 }
 
-// writeVotes writes the member's votes to disk, one state after the other.
+// writeVotes writes the view state to disk, one version at a time, and retries failed writes.
 func (g *Group) writeVotes() {
 	for {
 		var b []byte
@@ -468,7 +472,7 @@ func (g *Group) votesWritten(now Instant, err error) {
 	g.state.SaveError = err
 	g.stateMu.Unlock()
 	if err != nil {
-		g.log.Error("this member's votes cannot be written: it takes no part in changes of the view, and is left out", "error", err, "again in", saveRetry)
+		g.log.Error("failed to write view state; the member cannot vote and will be excluded", "error", err, "retry_in", saveRetry)
 		return
 	}
 	g.endpoint.Saved(now)

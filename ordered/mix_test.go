@@ -12,32 +12,34 @@ import (
 )
 
 const (
-	// startTime is what right clocks show at first, so that others can be hours behind.
+	// startTime is the initial value of correct clocks. It leaves space for wrong clocks to be
+	// hours behind.
 	startTime = 12 * time.Hour
-	// messagesPerFault is how many messages are sent for each fault.
+	// messagesPerFault is the average number of messages sent between two fault events.
 	messagesPerFault = 60
-	// recoveryTime is how long members may take to be in one view after a mix: the longest
-	// suspicion, and some ballots.
+	// recoveryTime bounds the time to form a common view after the faults end. It covers the
+	// longest suspicion and a few ballots.
 	recoveryTime = 45 * time.Second
 )
 
-// mix has the faults that TestStorms lacks: frames that are dropped after their ack, members that
-// are full, and clocks that are not synchronised and jump. A fault lasts until something else
-// happens to the same members.
+// mix is a cluster that injects the faults that TestStorms lacks: frames dropped after their
+// acknowledgement, full event queues, and unsynchronized clocks that jump. A fault lasts until a
+// later event undoes it.
 type mix struct {
 	*cluster
 	r            *rand.Rand
-	drops        int // one frame in so many is dropped; 0: none
+	drops        int // one in this many frames is dropped, or none if 0
 	dropped      int
-	memberFaults []faults // by member
-	reliable     int      // the first ones keep their disks, and have clocks that are never wrong by hours
+	memberFaults []faults // indexed by member ID - 1
+	reliable     int      // members up to this ID never lose their disks, and their clocks are never wrong by hours
 	cuts         [][2]fabric.MemberID
 }
 
-// faults is what is wrong with a member.
+// faults records the active faults of a member.
 type faults struct{ dead, ahead bool }
 
-// mixEvent is what happens in a mix: a fault of one member, or a repair of all.
+// mixEvent lists the possible events. Each injects a fault into one member or repairs a fault on
+// all members.
 var mixEvent = []func(*mix, *member){
 	(*mix).setDropRate, (*mix).jump, (*mix).changeVoters,
 	(*mix).fill, (*mix).empty,
@@ -63,12 +65,12 @@ func newMix(t testing.TB, n int, seed uint64) *mix {
 		c.net.SetClock(m.id, startTime, 0)
 	}
 	switch r.IntN(3) {
-	case 0: // nobody has to start again in the end, for its clock
+	case 0: // no member needs a final restart to correct its clock
 		x.reliable = n
 	case 1:
-		// Members that lost their disks do not vote, and the others do not believe one whose clock
-		// was hours ahead. The rest is a majority of each configuration. Of two members both are
-		// needed.
+		// Members that lost their disks do not vote, and members whose clocks were hours ahead are
+		// rejected. The remaining members must be a majority of every configuration, which is
+		// impossible in a group of two.
 		if n > 2 {
 			x.reliable = n - max(1, (n-2)/2)
 			c.wipe = func(id fabric.MemberID) bool { return int(id) > x.reliable && r.IntN(3) == 0 }
@@ -77,10 +79,10 @@ func newMix(t testing.TB, n int, seed uint64) *mix {
 	return x
 }
 
-// run has the faults happen, and ends them.
+// run injects faults for the given length of time and then repairs all of them.
 func (x *mix) run(length time.Duration) {
 	if !x.until(10*time.Second, x.allInView) {
-		x.fail(errV2, "there is no first view: %s", x.dump())
+		x.fail(errV2, "no initial view formed: %s", x.dump())
 	}
 	number := uint64(0)
 	for end := x.net.Now() + length; x.net.Now() < end && x.err == nil; {
@@ -95,7 +97,7 @@ func (x *mix) run(length time.Duration) {
 	}
 	x.drops = 0
 	for _, m := range x.members {
-		if x.of(m).ahead { // as ErrAhead says: set it, and start its process again
+		if x.of(m).ahead { // follow the advice of ErrClockSkew: correct the clock and restart the process
 			x.kill(m)
 		}
 		x.net.SetClock(m.id, startTime, 0)
@@ -108,10 +110,10 @@ func (x *mix) any() *member { return x.members[x.r.IntN(len(x.members))] }
 
 func (x *mix) of(m *member) *faults { return &x.memberFaults[m.id-1] }
 
-// setDropRate has ports ack frames that nobody takes, or ends that.
+// setDropRate chooses how often frames are dropped after their acknowledgement, which may be never.
 func (x *mix) setDropRate(*member) { x.drops = x.r.IntN(3) * 30 }
 
-// fill stops a member's program from receiving.
+// fill simulates an application that stops receiving events.
 func (x *mix) fill(m *member) { x.setFull(m, true) }
 
 func (x *mix) empty(*member) {
@@ -132,7 +134,7 @@ func (x *mix) kill(m *member) {
 	x.of(m).dead = true
 }
 
-// revive starts a dead member again, with or without setting its clock.
+// revive restarts all crashed members, and corrects each of their clocks with probability 1/2.
 func (x *mix) revive(*member) {
 	for i, p := range x.memberFaults {
 		if !p.dead {
@@ -169,7 +171,8 @@ func (x *mix) healLinks(*member) {
 	x.cuts = nil
 }
 
-// jump sets a clock wrong, for a moment or for good: by less than MaxAhead, or by hours.
+// jump makes a clock wrong, temporarily or permanently, either by less than MaxClockSkew or by
+// hours.
 func (x *mix) jump(m *member) {
 	if x.of(m).dead {
 		return
@@ -184,14 +187,14 @@ func (x *mix) jump(m *member) {
 	}
 }
 
-// changeVoters changes the voters.
+// changeVoters occasionally applies a random configuration.
 func (x *mix) changeVoters(*member) {
 	if n := len(x.members); n > 3 && x.r.IntN(3) == 0 {
 		x.configure(x.r.Perm(n)[:n-x.r.IntN(2)])
 	}
 }
 
-// TestMixes is like TestStorms, with the same flags, for a mix.
+// TestMixes is like TestStorms and uses the same flags, but injects the faults of mix.
 func TestMixes(t *testing.T) {
 	for _, n := range []int{2, 3, 4, 5, 7} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -208,23 +211,23 @@ func TestMixes(t *testing.T) {
 			}
 			t.Logf("%+v", sum)
 			if sum.delivered == 0 || sum.views < *storms*n || sum.dropped == 0 {
-				t.Errorf("the mix did not do anything: %+v", sum)
+				t.Errorf("test is ineffective: too few deliveries, view changes or drops: %+v", sum)
 			}
 		})
 	}
 }
 
-// TestMixedFaultRegressionSeedsPass keeps mixes that found a fault.
+// TestMixedFaultRegressionSeedsPass replays seeds that once exposed a bug.
 func TestMixedFaultRegressionSeedsPass(t *testing.T) {
 	for _, v := range []struct {
 		what    string
 		members int
 		seed    uint64
 	}{
-		{"a frame for the cut goes by way of its own sender", 3, 25},
-		{"one of two members has to follow the other's time twice", 2, 194},
-		{"so has one of five", 5, 259},
-		{"a member believes a wrong clock, as its own was once further ahead", 4, 175},
+		{"a frame for the cut is routed through its original sender", 3, 25},
+		{"one of two members must adopt the other's time twice", 2, 194},
+		{"one of five members must adopt the others' time twice", 5, 259},
+		{"a member accepts a wrong clock because its own was once further ahead", 4, 175},
 	} {
 		x := newMix(t, v.members, v.seed)
 		x.run(30 * time.Second)
@@ -234,11 +237,12 @@ func TestMixedFaultRegressionSeedsPass(t *testing.T) {
 	}
 }
 
-// TestMixedFaultsDetectMissingRetransmission: a bug that shows only when frames are dropped after their ack is found.
+// This negative control plants a bug that appears only when frames are dropped after their
+// acknowledgement.
 func TestMixedFaultsDetectMissingRetransmission(t *testing.T) {
 	for seed := uint64(1); seed < 30; seed++ {
 		x := newMix(expectedFailure{t}, 2, seed)
-		x.tamperActions = func(m *member, _ *Actions) { // nothing is sent again that was acked
+		x.tamperActions = func(m *member, _ *Actions) { // never retransmit an acknowledged frame
 			for _, p := range m.driver.endpoint.peers {
 				p.stall.repairedAt = x.net.Now() + time.Hour
 				for k := range p.stall.lags {
@@ -252,8 +256,8 @@ func TestMixedFaultsDetectMissingRetransmission(t *testing.T) {
 			return
 		}
 		if x.err != nil {
-			t.Fatalf("seed %d is caught as %v, want %v or %v", seed, x.err, errV2, errLoss)
+			t.Fatalf("seed %d failed with %v, want %v or %v", seed, x.err, errV2, errLoss)
 		}
 	}
-	t.Error("not caught")
+	t.Error("the planted bug was not detected")
 }

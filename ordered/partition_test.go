@@ -13,7 +13,7 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// partition lists the links that are left.
+// A partition describes a topology by the links that remain up.
 type partition struct {
 	name string
 	n    int
@@ -21,17 +21,17 @@ type partition struct {
 }
 
 var partitions = []partition{
-	{"one link of three", 3, [][2]int{{1, 2}, {2, 3}}},
+	{"three members with one link down", 3, [][2]int{{1, 2}, {2, 3}}},
 	{"chain of four", 4, [][2]int{{1, 2}, {2, 3}, {3, 4}}},
 	{"ring of five", 5, [][2]int{{1, 2}, {2, 3}, {3, 4}, {4, 5}, {5, 1}}},
-	{"constrained: the hub alone reaches anybody", 5, [][2]int{{3, 1}, {3, 2}, {3, 4}, {3, 5}}},
+	{"constrained: star with a single hub", 5, [][2]int{{3, 1}, {3, 2}, {3, 4}, {3, 5}}},
 	{"bridge", 5, [][2]int{{1, 2}, {2, 3}, {3, 4}, {3, 5}, {4, 5}, {1, 3}}},
 	{"chain of seven", 7, [][2]int{{1, 2}, {2, 3}, {3, 4}, {4, 5}, {5, 6}, {6, 7}}},
 }
 
-// tolerates cuts the links of a cluster in one view. It returns an error if any member is left out,
-// or does not deliver what all others do. told: ports soon call links down; otherwise members have
-// only silence to go by.
+// tolerates applies the partition to a cluster with a stable view. It returns an error if a member
+// is excluded or fails to deliver a message. If told is true, ports quickly report the cut links as
+// down. Otherwise members must infer the failures from silence.
 func (p *partition) tolerates(t *testing.T, told bool, plant func(*cluster)) error {
 	timeout := map[bool]time.Duration{false: 500 * time.Millisecond, true: 5 * time.Millisecond}[told]
 	c := newCluster(expectedFailure{t}, p.n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond, Jitter: 50 * time.Microsecond}, LinkTimeout: timeout}, EndpointConfig{})
@@ -39,11 +39,11 @@ func (p *partition) tolerates(t *testing.T, told bool, plant func(*cluster)) err
 		plant(c)
 	}
 	if !c.until(2*time.Second, c.allInView) {
-		t.Fatalf("no view: %v", c.err)
+		t.Fatalf("no view formed: %v", c.err)
 	}
 	was := c.members[0].core.viewID
 	c.cutAllBut(p.left)
-	for k := range uint64(40) { // while it happens, too
+	for k := range uint64(40) { // keep sending while the members adapt
 		for _, m := range c.members {
 			if err := m.send(fabric.ClassAgreed+fabric.Class(k%2), k); err != nil && !errors.Is(err, ErrWindowFull) {
 				return fmt.Errorf("%v: %w", m.id, err)
@@ -53,26 +53,26 @@ func (p *partition) tolerates(t *testing.T, told bool, plant func(*cluster)) err
 	}
 	c.checkRecovery(5 * time.Second)
 	if now := c.members[0].core.viewID; c.err == nil && now != was {
-		return fmt.Errorf("view %v became %v", was, now)
+		return fmt.Errorf("view changed from %v to %v", was, now)
 	}
 	return c.err
 }
 
-// TestPartialPartitionExcludesNobody: links are cut in both directions. While the links that are left connect
-// all members, nobody is left out, and messages are delivered everywhere, as before.
+// Links are cut in both directions. As long as the remaining links connect all members, no member
+// is excluded and every member delivers every message.
 func TestPartialPartitionExcludesNobody(t *testing.T) {
 	for _, p := range partitions {
 		t.Run(p.name, func(t *testing.T) {
 			for _, told := range []bool{false, true} {
 				if err := p.tolerates(t, told, nil); err != nil {
-					t.Errorf("links called down %v: %v", told, err)
+					t.Errorf("fast link-down reports=%v: %v", told, err)
 				}
 			}
 		})
 	}
 }
 
-// TestPartitionCheckDetectsBrokenRelaying: the check fails when relaying does not work.
+// This negative control shows that the partition check fails if relaying is broken.
 func TestPartitionCheckDetectsBrokenRelaying(t *testing.T) {
 	dropping := func(flag byte) func(*cluster) {
 		return func(c *cluster) {
@@ -80,18 +80,18 @@ func TestPartitionCheckDetectsBrokenRelaying(t *testing.T) {
 		}
 	}
 	for name, plant := range map[string]func(*cluster){
-		"rows are not passed on":   dropping(flagRow),
-		"frames are not passed on": dropping(flagForwarded),
+		"rows are not forwarded":   dropping(flagRow),
+		"frames are not forwarded": dropping(flagForwarded),
 	} {
 		for _, p := range partitions {
 			if err := p.tolerates(t, false, plant); err == nil {
-				t.Errorf("%s, %s: nothing is wrong", name, p.name)
+				t.Errorf("%s, %s: the planted bug was not detected", name, p.name)
 			}
 		}
 	}
 }
 
-// cutAllBut cuts all links but those, both ways.
+// cutAllBut cuts all links in both directions, except for the listed ones.
 func (c *cluster) cutAllBut(left [][2]int) {
 	for a := range c.members {
 		for b := range c.members {
@@ -102,45 +102,45 @@ func (c *cluster) cutAllBut(left [][2]int) {
 	}
 }
 
-// checkViewUnchanged lets time pass and has all members send. It reports what is not delivered by all, or a
-// change of the view.
+// checkViewUnchanged advances time and then sends from all members. It returns an error if a
+// message is not delivered everywhere or if the view changed.
 func (c *cluster) checkViewUnchanged(length time.Duration) error {
 	was := c.members[0].core.viewID
 	c.net.Advance(length)
 	c.checkRecovery(5 * time.Second)
 	if now := c.members[0].core.viewID; c.err == nil && now != was {
-		return fmt.Errorf("view %v became %v", was, now)
+		return fmt.Errorf("view changed from %v to %v", was, now)
 	}
 	return c.err
 }
 
-// TestForwardingAdaptsToSecondLinkFailure: the rows that say that a link is gone reach everybody, although the route that
-// older rows show is gone with it.
+// Rows that announce a link failure must reach all members, even though the failure breaks the
+// route computed from older rows.
 func TestForwardingAdaptsToSecondLinkFailure(t *testing.T) {
 	for _, timeout := range []time.Duration{5 * time.Millisecond, 500 * time.Millisecond} {
 		c := newCluster(t, 4, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}, LinkTimeout: timeout}, EndpointConfig{})
 		if !c.until(2*time.Second, c.allInView) {
-			t.Fatalf("no view: %v", c.err)
+			t.Fatalf("no view formed: %v", c.err)
 		}
 		c.cutAllBut([][2]int{{1, 2}, {2, 3}, {3, 4}, {4, 1}})
 		if err := c.checkViewUnchanged(time.Second); err != nil {
-			t.Errorf("links called down after %v: ring: %v", timeout, err)
+			t.Errorf("link timeout %v: ring: %v", timeout, err)
 		}
 		c.net.Cut(1, 2)
 		c.net.Cut(2, 1)
 		if err := c.checkViewUnchanged(time.Second); err != nil {
-			t.Errorf("links called down after %v: one more: %v", timeout, err)
+			t.Errorf("link timeout %v: ring with another link cut: %v", timeout, err)
 		}
 	}
 }
 
-// TestTopologyChangeIsFloodedOverAllLinks: where links are missing, a row that changes the forwarding trees goes along
-// all links that are left, not only along the tree.
+// In a partially connected group, a row that changes the forwarding trees is flooded over all
+// remaining links, and not only along the tree.
 func TestTopologyChangeIsFloodedOverAllLinks(t *testing.T) {
 	c := settled(t, 4, EndpointConfig{})
 	c.cutAllBut([][2]int{{1, 2}, {2, 3}, {3, 4}, {4, 1}})
 	c.net.Advance(time.Second)
-	var by [5]int // that brought the first member's rows to the third
+	var by [5]int // rows of member 1 that reached member 3, indexed by forwarder
 	c.drop = func(from, to fabric.MemberID, f *fabric.Frame) bool {
 		if row, err := parseForwardedRow(from, f); err == nil && row != nil && row.Owner == 1 && to == 3 {
 			by[from]++
@@ -149,34 +149,33 @@ func TestTopologyChangeIsFloodedOverAllLinks(t *testing.T) {
 	}
 	c.net.Advance(time.Second)
 	if by[2] == 0 || by[4] != 0 {
-		t.Fatalf("by member: %v rows, want all by 2", by)
+		t.Fatalf("rows per forwarder = %v, want all from member 2", by)
 	}
 	first := c.members[0]
 	first.driver.endpoint.suspectForStall(first.driver.endpoint.peer(3))
 	first.act()
 	c.net.Advance(5 * time.Millisecond)
 	if by[4] == 0 {
-		t.Errorf("by member: %v rows, want the last one by 4, too", by)
+		t.Errorf("rows per forwarder = %v, want the last row from member 4 as well", by)
 	}
 }
 
-// TestOneWayLinkIsBypassed: nobody uses a link that works in one direction only.
+// A link that works in only one direction is not used.
 func TestOneWayLinkIsBypassed(t *testing.T) {
 	for _, timeout := range []time.Duration{5 * time.Millisecond, 500 * time.Millisecond} {
 		c := newCluster(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}, LinkTimeout: timeout}, EndpointConfig{})
 		if !c.until(2*time.Second, c.allInView) {
-			t.Fatalf("no view: %v", c.err)
+			t.Fatalf("no view formed: %v", c.err)
 		}
 		c.net.Cut(3, 1)
 		if err := c.checkViewUnchanged(3 * time.Second); err != nil {
-			t.Errorf("link called down after %v: %v", timeout, err)
+			t.Errorf("link timeout %v: %v", timeout, err)
 		}
 	}
 }
 
-// TestDeliveryRecoversFromRandomLinkFailures: one link after the other is cut or comes back, while links connect all members;
-// now and then a member dies. In the end all that are alive are in one view, and deliver what they
-// send.
+// Random links fail and recover while the group stays connected, and sometimes a member crashes.
+// Eventually all live members must share a view and deliver each other's messages.
 func TestDeliveryRecoversFromRandomLinkFailures(t *testing.T) {
 	for seed := range uint64(*cuts) {
 		r := rand.New(rand.NewPCG(seed, 7))
@@ -186,14 +185,14 @@ func TestDeliveryRecoversFromRandomLinkFailures(t *testing.T) {
 	}
 }
 
-var cuts = flag.Int("cuts", 10, "seeds of TestRandomCuts")
+var cuts = flag.Int("cuts", 10, "number of seeds in TestDeliveryRecoversFromRandomLinkFailures")
 
 func randomCuts(t *testing.T, r *rand.Rand, seed uint64) error {
 	n := 4 + r.IntN(4)
 	timeout := []time.Duration{5 * time.Millisecond, 500 * time.Millisecond}[r.IntN(2)]
 	c := newCluster(expectedFailure{t}, n, sim.Config{Seed: seed, Faults: sim.Faults{Delay: 200 * time.Microsecond, Jitter: 50 * time.Microsecond}, LinkTimeout: timeout}, EndpointConfig{})
 	if !c.until(2*time.Second, c.allInView) {
-		return fmt.Errorf("no view: %w", c.err)
+		return fmt.Errorf("no view formed: %w", c.err)
 	}
 	cut, dead := map[[2]int]bool{}, -1
 	for range 3 * n {
@@ -222,14 +221,14 @@ func randomCuts(t *testing.T, r *rand.Rand, seed uint64) error {
 		}
 		c.net.Advance(time.Duration(r.IntN(400)) * time.Millisecond)
 	}
-	if dead >= 0 { // the others
+	if dead >= 0 { // check only the surviving members
 		c.members = slices.Delete(slices.Clone(c.members), dead, dead+1)
 	}
 	c.checkRecovery(10 * time.Second)
 	return c.err
 }
 
-// connected reports whether all but one reach each other.
+// connected reports whether all members other than dead can reach each other.
 func connected(n, dead int, cut map[[2]int]bool) bool {
 	start := 0
 	if dead == 0 {
@@ -253,8 +252,7 @@ func connected(n, dead int, cut map[[2]int]bool) bool {
 	return len(reached) == want
 }
 
-// TestUnreachableVoterLearnsOfItsRemoval: a voter that is removed while nobody reaches it learns that when somebody
-// does.
+// A voter that is removed while it is unreachable learns of its removal once the network heals.
 func TestUnreachableVoterLearnsOfItsRemoval(t *testing.T) {
 	c := settled(t, 4, EndpointConfig{})
 	for id := range fabric.MemberID(3) {
@@ -264,19 +262,19 @@ func TestUnreachableVoterLearnsOfItsRemoval(t *testing.T) {
 	c.epoch = 1
 	c.configure([]int{0, 1, 2})
 	if !c.until(2*time.Second, func() bool { return len(c.members[0].core.view.Members) == 3 }) {
-		t.Fatalf("it is not left out: %s", c.dump())
+		t.Fatalf("member 4 was not removed: %s", c.dump())
 	}
 	c.net.Heal()
 	if !c.until(2*time.Second, func() bool { return c.members[3].core.rank < 0 && c.members[3].core.view.Number > 1 }) {
-		t.Errorf("it does not learn it: %s", c.dump())
+		t.Errorf("member 4 did not learn of its removal: %s", c.dump())
 	}
 }
 
-// TestMajorityContinuesInCompletePartition: in a complete partition the majority goes on.
+// In a complete partition, only the majority side installs a new view.
 func TestMajorityContinuesInCompletePartition(t *testing.T) {
 	c := newCluster(t, 5, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
 	if !c.until(2*time.Second, c.allInView) {
-		t.Fatalf("no view: %v", c.err)
+		t.Fatalf("no view formed: %v", c.err)
 	}
 	c.cutAllBut([][2]int{{1, 2}, {2, 3}, {4, 5}})
 	three := func() bool {
@@ -292,7 +290,7 @@ func TestMajorityContinuesInCompletePartition(t *testing.T) {
 	}
 	for _, m := range c.members[3:] {
 		if m.core.view.Number != 1 {
-			t.Errorf("%v is in %v, without a majority", m.id, m.core.viewID)
+			t.Errorf("member %v installed %v without a majority", m.id, m.core.viewID)
 		}
 	}
 }

@@ -8,22 +8,23 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// peer is what an endpoint knows of another member, besides what core and detector know.
+// peer holds the endpoint's state for another member, apart from the state in the core and the
+// failure detector.
 type peer struct {
 	id            fabric.MemberID
-	incarnation   uint64 // of its newest row
+	incarnation   uint64 // incarnation in the peer's newest row
 	version       uint64
-	directVersion uint64 // of the newest row that came by no relay
-	latestTime    int64  // latest time in its newest row, also if that was refused
+	directVersion uint64 // version of the newest row that arrived without a relay
+	latestTime    int64  // latest timestamp in the newest row, even if that row was rejected
 	stall         stallState
-	behindSince   time.Duration // when its row was first seen to show an older view
+	behindSince   time.Duration // when the peer's row first showed an older view
 	isBehind      bool
-	unsent        []Send // frames that did not reach it
+	unsent        []Send // frames waiting for retransmission to the peer
 }
 
-// notifyNonMember sends the view to the owner of a row that is no member any more, if its row shows
-// an older view: it may have been unreachable when it was removed. Each one is told at most once in
-// an IdleBeat.
+// notifyNonMember sends the current view to the owner of row if the row shows an older view. The
+// owner may have been unreachable when it was removed. Each owner is notified at most once per
+// IdleHeartbeat.
 func (e *Endpoint) notifyNonMember(row *fabric.Row) {
 	raw, ok := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	if view, known := barrier.SectionView(&raw); ok && known && e.core.viewID.Replaces(view) && e.canReach(row.Owner) && e.now.Mono >= e.notifyAgainAt[row.Owner] {
@@ -33,8 +34,8 @@ func (e *Endpoint) notifyNonMember(row *fabric.Row) {
 	}
 }
 
-// setMember adds a peer to a set or removes it. Removed peers leave nothing behind, as members come
-// and go.
+// setMember adds a peer to a set or removes it. It deletes the key, so that the set does not grow
+// as members are replaced.
 func setMember(set map[fabric.MemberID]bool, peer fabric.MemberID, in bool) {
 	if in {
 		set[peer] = true
@@ -43,8 +44,8 @@ func setMember(set map[fabric.MemberID]bool, peer fabric.MemberID, in bool) {
 	}
 }
 
-// Restarted says that a peer's next row is of another process, even if its incarnation is lower:
-// the one known so far was wrong.
+// Restarted discards the recorded incarnation of a peer, so that its next row is accepted even if
+// the incarnation is lower. Call it when the recorded incarnation turns out to be wrong.
 func (e *Endpoint) Restarted(id fabric.MemberID) {
 	if p := e.peer(id); p != nil {
 		p.incarnation, p.version, p.directVersion = 0, 0, 0

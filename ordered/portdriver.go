@@ -6,24 +6,25 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// portDriver connects an endpoint to a port: it numbers rows and tickets, and knows which frame a
-// ticket was for. It is not safe for concurrent use. Groups use it on real ports, tests on
-// simulated ones.
+// A portDriver connects an endpoint to a port. It assigns row versions and ticket numbers, and maps
+// tickets back to frames. Groups use it with real ports and tests use it with simulated ones. It is
+// not safe for concurrent use.
 type portDriver struct {
 	endpoint    *Endpoint
 	port        fabric.Port
 	self        fabric.MemberID
 	incarnation uint64
-	version     uint64                  // of the row
-	ticket      uint64                  // last one that was given
-	pending     map[uint64]*pendingSend // by ticket
+	version     uint64                  // last published row version
+	ticket      uint64                  // last assigned ticket number
+	pending     map[uint64]*pendingSend // keyed by ticket
 	sections    []byte
 	batch       []fabric.Outgoing
 	publishTo   []fabric.MemberID
-	rowForwards []*rowForward // at most one for each pair of peers; those of former peers stay until the next one is made
+	// at most one per pair of peers; entries for former peers are pruned when a new entry is added
+	rowForwards []*rowForward
 }
 
-// pendingSend is a frame whose fate is not known at all destinations.
+// A pendingSend is a frame whose outcome is not yet known for all destinations.
 type pendingSend struct {
 	send        Send
 	outstanding int
@@ -33,7 +34,7 @@ func newPortDriver(e *Endpoint, p fabric.Port) *portDriver {
 	return &portDriver{endpoint: e, port: p, self: e.cfg.Self, incarnation: e.cfg.Incarnation, pending: map[uint64]*pendingSend{}}
 }
 
-// transmit sends and publishes what the endpoint wants.
+// transmit sends the frames in a, and publishes the row if a requires it.
 func (s *portDriver) transmit(now Instant, a *Actions) {
 	s.batch = s.batch[:0]
 	for i := range a.Sends {
@@ -50,13 +51,14 @@ func (s *portDriver) transmit(now Instant, a *Actions) {
 	if a.Publish || len(a.PublishTo) > 0 {
 		s.version++
 		s.sections = s.endpoint.AppendSection(s.sections[:0])
-		s.publishTo = append(s.publishTo[:0], a.PublishTo...) // members that wait for the row come first
+		s.publishTo = append(s.publishTo[:0], a.PublishTo...) // members that are waiting for the row come first
 		for _, p := range s.endpoint.peers {
 			if a.Publish && !slices.Contains(a.PublishTo, p.id) {
 				s.publishTo = append(s.publishTo, p.id)
 			}
 		}
-		// Only a closed port refuses it, and the next beat comes anyway.
+		// Publish fails only on a closed port, and the next heartbeat publishes the row again
+		// anyway.
 		_ = s.port.Publish(fabric.Row{Owner: s.self, Incarnation: s.incarnation, Version: s.version, Sections: s.sections}, s.publishTo)
 	}
 }
@@ -71,12 +73,13 @@ func (s *portDriver) refused(now Instant, err error) {
 	}
 }
 
-// row takes a peer's row, and forwards it to members that do not hear that peer.
+// row processes a peer's row and forwards it to members that have no direct link to that peer.
 func (s *portDriver) row(now Instant, row *fabric.Row) error {
 	return s.takeRow(now, row.Owner, row, true)
 }
 
-// takeRow takes a row that came from a peer: direct if it is the peer's own, otherwise forwarded.
+// takeRow processes a row received from a peer. direct is true for the peer's own row and false for
+// a forwarded row.
 func (s *portDriver) takeRow(now Instant, from fabric.MemberID, row *fabric.Row, direct bool) error {
 	b := s.endpoint.core.barrier
 	was := b.Revision()
@@ -87,7 +90,7 @@ func (s *portDriver) takeRow(now Instant, from fabric.MemberID, row *fabric.Row,
 	return err
 }
 
-// frame takes an agreed or safe frame, or a forwarded row.
+// frame processes an agreed or safe frame, which may contain a forwarded row.
 func (s *portDriver) frame(now Instant, from fabric.MemberID, f *fabric.Frame) error {
 	row, err := parseForwardedRow(from, f)
 	if err != nil || row == nil {
@@ -100,7 +103,7 @@ func (s *portDriver) frame(now Instant, from fabric.MemberID, f *fabric.Frame) e
 	return s.takeRow(now, from, row, false)
 }
 
-// settle takes the result of a ticket at one destination.
+// settle processes the outcome of a ticket for one destination.
 func (s *portDriver) settle(now Instant, to fabric.MemberID, ticket uint64, lost bool) {
 	f := s.pending[ticket]
 	if f == nil {

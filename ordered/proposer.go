@@ -8,29 +8,29 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// proposer decides when this member proposes a new view. Voters take turns in the order of their
-// ids, each one ProposeStagger after the one before. If a ballot makes no progress they start
-// again, after longer and longer pauses: concurrent ballots disturb each other, and one of them has
-// to be left alone for as long as it needs (V2).
+// proposer decides when the local member proposes a new view. Voters take turns in ID order,
+// ProposeStagger apart. If a ballot makes no progress, they retry with exponential backoff.
+// Concurrent ballots preempt each other, so eventually one must run undisturbed for long enough to
+// finish (V2).
 type proposer struct {
-	wanted      bool              // the view should change
-	view        barrier.ViewID    // which one
-	excluded    []fabric.MemberID // whom the next one leaves out
-	wantedSince time.Duration     // when this change was first wanted
-	revision    uint64            // of the barrier, at the last check
-	progress    uint64            // of the ballots, at the last check
+	wanted      bool              // a view change is needed
+	view        barrier.ViewID    // the view to be replaced
+	excluded    []fabric.MemberID // members to exclude from the next view
+	wantedSince time.Duration     // when the change first became necessary
+	revision    uint64            // the barrier's Revision at the last check
+	progress    uint64            // the barrier's Progress at the last check
 	progressAt  time.Duration     // when a ballot last made progress
-	attempts    int               // ballots of this member in this view, at most maxBackoff
-	jitter      float64           // 0 to 1: how much of another BallotTimeout this attempt waits
-	dueAt       time.Duration     // when this member proposes, 0: not now
+	attempts    int               // ballots started locally in this view, capped at maxBackoff
+	jitter      float64           // random fraction of the timeout that is added for this attempt, in [0, 1)
+	dueAt       time.Duration     // time of the next proposal, or 0 if none is scheduled
 
 	proposals uint64 // number of ballots started
 }
 
-// maxBackoff bounds how often BallotTimeout is doubled.
+// maxBackoff is the maximum number of times that BallotTimeout is doubled.
 const maxBackoff = 5
 
-// propose starts a ballot when it is this member's turn.
+// propose starts a ballot if it is the local member's turn.
 func (e *Endpoint) propose() {
 	p, b, now := &e.proposer, e.core.barrier, e.now.Mono
 	if s := b.Revision(); s == p.revision && (p.dueAt == 0 || now < p.dueAt) {
@@ -59,7 +59,7 @@ func (e *Endpoint) propose() {
 		return
 	}
 	if !e.core.propose() {
-		p.dueAt = 0 // this voter may not vote in the view yet; Revision tells when it can
+		p.dueAt = 0 // the member may not vote in this view yet; Revision changes when it may
 		return
 	}
 	p.proposals++
@@ -68,7 +68,7 @@ func (e *Endpoint) propose() {
 	p.dueAt = e.proposeAt(exclude)
 }
 
-// proposeAt is when this member is to propose.
+// proposeAt returns the time at which the local member should propose.
 func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
 	p, b := &e.proposer, e.core.barrier
 	owner, running := b.Ballot()
@@ -81,14 +81,15 @@ func (e *Endpoint) proposeAt(exclude []fabric.MemberID) time.Duration {
 	case !running:
 		return p.wantedSince + turn
 	case p.wantedSince > p.progressAt && (owner == e.cfg.Self || slices.Contains(exclude, owner)):
-		// The ballot cannot finish: it waits for a member that is gone, or that one leads it.
+		// The ballot cannot finish, because it is waiting for a failed member or is led by one.
 		return p.wantedSince + turn
 	}
 	patience := e.cfg.BallotTimeout << p.attempts
 	return p.progressAt + patience + turn + time.Duration(p.jitter*float64(patience))
 }
 
-// proposerRank is this member's place among the voters that stay.
+// proposerRank returns the local member's position among the voters that are neither excluded nor
+// suspected.
 func (e *Endpoint) proposerRank(exclude []fabric.MemberID) (n int) {
 	for _, id := range e.core.barrier.Voters() {
 		if id < e.cfg.Self && !slices.Contains(exclude, id) && !slices.Contains(e.suspects, id) {
@@ -98,8 +99,8 @@ func (e *Endpoint) proposerRank(exclude []fabric.MemberID) (n int) {
 	return n
 }
 
-// voterMissing reports whether a voter that nobody suspects has not shown that it knows the view:
-// it is starting, or behind.
+// voterMissing reports whether an unsuspected voter has not yet published the current view, because
+// it is still starting or is lagging.
 func (e *Endpoint) voterMissing(exclude []fabric.MemberID) bool {
 	return slices.ContainsFunc(e.core.barrier.Voters(), func(id fabric.MemberID) bool {
 		return !slices.Contains(exclude, id) && !slices.Contains(e.suspects, id) && !e.core.barrier.KnowsView(id)

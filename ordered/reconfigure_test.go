@@ -13,20 +13,20 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-var changings = flag.Int("changings", 3, "seeds of each size in TestChangingMembers")
+var changings = flag.Int("changings", 3, "number of seeds per group size in TestViewsConvergeAfterRandomReconfigurations")
 
-// reconfiguringCluster is a cluster whose configuration is decided elsewhere. Two members hear each other only
-// if each is in the newest configuration that the other one has applied.
+// reconfiguringCluster is a cluster whose configuration is decided externally. Two members are
+// connected only if each appears in the latest configuration that the other has applied.
 type reconfiguringCluster struct {
 	*cluster
 	r         *rand.Rand
 	configs   []barrier.Config
-	applied   []int // by member; -1: it never started
-	first     []int // what it started with
-	viewsSent int   // views that were sent
+	applied   []int // index into configs for each member, or -1 if the member never started
+	first     []int // index of the configuration with which each member started
+	viewsSent int   // number of frames that carried a view
 	barriers  map[*member]fabric.Timestamp
 	cuts      map[[2]int]bool
-	abandoned int // views that were given up
+	abandoned int // number of times that a member abandoned its view
 }
 
 func ids(c *barrier.Config) []fabric.MemberID {
@@ -44,7 +44,8 @@ func newReconfiguringCluster(t testing.TB, n int, seed uint64, follow bool) *rec
 	c := &reconfiguringCluster{cluster: newClusterOf(t, n, cfg, ecfg), r: r, applied: slices.Repeat([]int{-1}, n), first: make([]int, n), barriers: map[*member]fabric.Timestamp{}, cuts: map[[2]int]bool{}}
 	c.config = func(id fabric.MemberID) barrier.Config {
 		i := id - 1
-		if back := c.applied[i] - c.first[i]; back > 0 && c.r.IntN(3) == 0 { // it applies again what came after its snapshot
+		// after a restart, the member replays the changes since its snapshot
+		if back := c.applied[i] - c.first[i]; back > 0 && c.r.IntN(3) == 0 {
 			c.applied[i] -= c.r.IntN(back + 1)
 		}
 		return c.configs[c.applied[i]]
@@ -57,7 +58,7 @@ func newReconfiguringCluster(t testing.TB, n int, seed uint64, follow bool) *rec
 		}
 		now := m.core.barrier.Barrier()
 		if now.Before(c.barriers[m]) {
-			c.fail(errB2, "%v: the barrier falls from %v to %v", m.core.barrier.Self(), c.barriers[m], now)
+			c.fail(errB2, "%v: the barrier moved back from %v to %v", m.core.barrier.Self(), c.barriers[m], now)
 		}
 		c.barriers[m] = now
 	}
@@ -99,7 +100,8 @@ func (c *reconfiguringCluster) connect() {
 	}
 }
 
-// apply has a member apply the next configuration. A removed member may never hear of it.
+// apply makes a member apply its next configuration. A removed member may never learn of its
+// removal.
 func (c *reconfiguringCluster) apply(i int) {
 	if c.applied[i] < 0 || c.applied[i] == len(c.configs)-1 {
 		return
@@ -117,7 +119,7 @@ func (c *reconfiguringCluster) apply(i int) {
 	c.connect()
 }
 
-// change decides on another configuration, if a majority has applied the last one.
+// change commits a random new configuration, provided that a majority has applied the previous one.
 func (c *reconfiguringCluster) change() {
 	last := c.configs[len(c.configs)-1]
 	n := 0
@@ -133,7 +135,7 @@ func (c *reconfiguringCluster) change() {
 	id := fabric.MemberID(1 + c.r.IntN(len(c.members)))
 	in := func(l []fabric.MemberID) int { return slices.Index(l, id) }
 	switch k, l := in(next.Voters), in(next.Learners); {
-	case last.Outgoing != nil: // the end of a joint one
+	case last.Outgoing != nil: // leave the joint configuration
 	case k >= 0 && len(next.Voters) == 1:
 		return
 	case k >= 0:
@@ -157,7 +159,7 @@ func (c *reconfiguringCluster) change() {
 	}
 }
 
-// converged reports whether all voters are in one view, and the learners know it.
+// converged reports whether all voters belong to the same view and all learners know that view.
 func (c *reconfiguringCluster) converged() bool {
 	last := c.configs[len(c.configs)-1]
 	want := c.members[last.Voters[0]-1].core
@@ -220,12 +222,12 @@ func (c *reconfiguringCluster) checkConvergence() {
 		}
 		return c.net.Now()-since > settleTime
 	}) {
-		c.fail(errV2, "views do not settle in %+v; applied %v: %s", last, c.applied, c.state())
+		c.fail(errV2, "views did not converge in configuration %+v; applied %v: %s", last, c.applied, c.state())
 		return
 	}
 	was := c.viewsSent
 	if c.net.Advance(time.Second); c.viewsSent != was {
-		c.fail(errV2, "%d views are told though all know them, in %+v; applied %v: %s", c.viewsSent-was, last, c.applied, c.state())
+		c.fail(errV2, "%d views were sent after convergence in configuration %+v; applied %v: %s", c.viewsSent-was, last, c.applied, c.state())
 	}
 }
 
@@ -233,14 +235,14 @@ func (c *reconfiguringCluster) state() (s string) {
 	for i, m := range c.members {
 		if c.applied[i] >= 0 && m.driver != nil {
 			e := m.driver.endpoint
-			s += fmt.Sprintf("\n%v: %v, member %v, wedged %v, config %+v, suspects %v, peers %v, turns %+v", m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(), m.core.barrier.Config(), e.suspects, m.core.barrier.Peers(), e.proposer)
+			s += fmt.Sprintf("\n%v: %v, member %v, wedged %v, config %+v, suspects %v, peers %v, proposer %+v", m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(), m.core.barrier.Config(), e.suspects, m.core.barrier.Peers(), e.proposer)
 		}
 	}
 	return s
 }
 
-// TestViewsConvergeAfterRandomReconfigurations: members come, learn, vote, leave, and come back. Removed ones run on, and
-// are not heard. The remaining ones are soon in one view, and then no view is sent any more.
+// Members are added, promoted, removed and added again. Removed members keep running but are
+// disconnected. The remaining members must converge on one view and then stop sending views.
 func TestViewsConvergeAfterRandomReconfigurations(t *testing.T) {
 	left, configs := 0, 0
 	for _, n := range []int{3, 5, 7} {
@@ -253,10 +255,11 @@ func TestViewsConvergeAfterRandomReconfigurations(t *testing.T) {
 			left, configs = left+c.abandoned, configs+len(c.configs)
 		}
 	}
-	t.Logf("%d configurations; views were given up %d times", configs, left)
+	t.Logf("%d configurations; views were abandoned %d times", configs, left)
 }
 
-// TestReconfigurationStallsWithoutExternalConfig: if views could not restart, such groups would stay without one.
+// This negative control shows that some reconfigurations leave the group without a view unless
+// ExternalConfig lets views restart.
 func TestReconfigurationStallsWithoutExternalConfig(t *testing.T) {
 	for seed := range uint64(60) {
 		c := newReconfiguringCluster(expectedFailure{t}, 5, seed, false)
@@ -266,5 +269,5 @@ func TestReconfigurationStallsWithoutExternalConfig(t *testing.T) {
 			return
 		}
 	}
-	t.Errorf("not caught as %v", errV2)
+	t.Errorf("no seed failed with %v", errV2)
 }

@@ -8,21 +8,21 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// rowForward forwards the rows of one member to another one that does not hear it. It sends only
-// the newest row, and only when the one before has arrived or is lost. (Frames are forwarded by the
-// core, like those that a cut needs.)
+// A rowForward forwards the rows of one member to another member that has no direct link to it.
+// Only the newest row is sent, and only after the previous one has arrived or been lost. Frames are
+// forwarded by the core instead.
 //
-// Receivers believe a forwarded row as far as they believe the member that forwards it, since ports
-// authenticate only hops. See docs/decisions/0005-groups.md.
+// Ports authenticate only the last hop, so a forwarded row is only as trustworthy as its forwarder.
+// See docs/decisions/0005-groups.md.
 type rowForward struct {
 	origin, to fabric.MemberID
-	body       []byte // of the newest row
+	body       []byte // encoding of the newest row
 	fresh      bool   // body has not been sent
-	ticket     uint64 // of the row under way, 0: none
+	ticket     uint64 // ticket of the row in flight, or 0
 }
 
-// forwardRow takes a row that is newer than all before it. With all it goes to every peer that can
-// be reached, except the one it came from; see barrier.Core.PartlyCut.
+// forwardRow forwards a new row along the forwarding tree. If all is true, the row is also flooded
+// to every reachable peer except the one it came from. See barrier.Core.PartlyCut.
 func (s *portDriver) forwardRow(from fabric.MemberID, row *fabric.Row, all bool) {
 	forwards := s.endpoint.core.barrier.Forwards()
 	for _, p := range s.endpoint.peers {
@@ -58,7 +58,8 @@ func (s *portDriver) sendNext(r *rowForward) {
 	}
 }
 
-// rowSettled reports whether a ticket was that of a forwarded row.
+// rowSettled reports whether ticket belongs to a forwarded row, and if so sends the next pending
+// row.
 func (s *portDriver) rowSettled(ticket uint64) bool {
 	for _, r := range s.rowForwards {
 		if r.ticket == ticket {
@@ -70,8 +71,7 @@ func (s *portDriver) rowSettled(ticket uint64) bool {
 	return false
 }
 
-// parseForwardedRow reads the row in a frame that forwards one; nil if the frame is of another
-// kind.
+// parseForwardedRow decodes the forwarded row in f. It returns nil if f is another kind of frame.
 func parseForwardedRow(from fabric.MemberID, f *fabric.Frame) (*fabric.Row, error) {
 	if f.Class != fabric.ClassAgreed || len(f.Body) == 0 || f.Body[0] != flagRow {
 		return nil, nil

@@ -9,7 +9,7 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// waiting is the number of frames that wait to be given to ports again.
+// waiting returns the number of frames queued for retransmission on all members.
 func (c *cluster) waiting() (frames int) {
 	for _, m := range c.members {
 		if m.driver == nil {
@@ -22,9 +22,9 @@ func (c *cluster) waiting() (frames int) {
 	return frames
 }
 
-// TestStalledViewChangeUsesBoundedMemory: member 3 dies, and only member 1 has its last frames. Member 2, which
-// needs them for the cut, dies before it gets them. Member 1 waits for a majority, and its memory
-// stays bounded.
+// Member 3 crashes, and only member 1 has its last frames. Member 2 needs them for the cut, but
+// becomes unreachable before it receives them. The memory of member 1 must stay bounded while it
+// waits for a majority.
 func TestStalledViewChangeUsesBoundedMemory(t *testing.T) {
 	c := lan(t)
 	c.pass(time.Second)
@@ -47,18 +47,18 @@ func TestStalledViewChangeUsesBoundedMemory(t *testing.T) {
 		c.pass(time.Minute)
 	}
 	if f := c.waiting(); f > 2*frames {
-		t.Errorf("%d copies of %d frames wait for member 2", f, frames)
+		t.Errorf("%d copies of %d frames are queued for member 2", f, frames)
 	}
 }
 
-// bridged returns five members of which 4 and 5 are dead, and 1 and 3 reach each other only through
-// 2.
+// bridged returns a cluster of five in which members 4 and 5 have crashed, and members 1 and 3 can
+// communicate only through member 2.
 func bridged(t *testing.T) *cluster {
 	t.Helper()
 	medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 	c := newCluster(t, 5, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
 	if !c.recovers(5 * time.Second) {
-		t.Fatal("no view")
+		t.Fatal("no view formed")
 	}
 	c.net.Kill(4)
 	c.net.Kill(5)
@@ -68,15 +68,15 @@ func bridged(t *testing.T) *cluster {
 	return c
 }
 
-// TestDroppedRelayedFrameIsRetransmitted: of five members two are dead, and 1 and 3 reach each other only through 2. One
-// frame of 1 that 2 forwards is acked by 3's port, and dropped. Nobody can be left out: three are
-// needed.
+// In a bridged cluster, a frame of member 1 that member 2 forwards is acknowledged by member 3's
+// port and then dropped. It must be retransmitted, because all three live members are needed for a
+// majority.
 func TestDroppedRelayedFrameIsRetransmitted(t *testing.T) {
 	c := bridged(t)
 	number, dropped := uint64(0), 0
 	c.exchange(3*time.Second, &number, 0, 1, 2)
 	if n := c.exchange(2*time.Second, &number, 0, 1, 2); n[0] == 0 || n[2] == 0 {
-		t.Fatalf("nothing is delivered: %v, %s", n, "before")
+		t.Fatalf("no messages delivered: %v (%s the drop)", n, "before")
 	}
 	c.drop = func(from, to fabric.MemberID, f *fabric.Frame) bool {
 		if from != 2 || to != 3 || f.Body[0] != flagForwarded || dropped > 0 {
@@ -88,11 +88,12 @@ func TestDroppedRelayedFrameIsRetransmitted(t *testing.T) {
 	c.exchange(20*time.Second, &number, 0, 1, 2)
 	n := c.exchange(10*time.Second, &number, 0, 1, 2)
 	if dropped != 1 || n[0] < 750 || n[1] < 750 || n[2] < 750 {
-		t.Errorf("%d dropped; after 20 s members 1, 2 and 3 deliver %d messages in 10 s, of 1500", dropped, n[:3])
+		t.Errorf("%d frames dropped; 20s later, members 1 to 3 delivered %d of 1500 messages in 10s", dropped, n[:3])
 	}
 }
 
-// bulk has a member send something that is not checked.
+// bulk sends a message of the given size from a member without registering it with the checkers,
+// and reports whether the send succeeded.
 func (c *cluster) bulk(i, size int) bool {
 	m := c.members[i]
 	m.ready()
@@ -101,17 +102,17 @@ func (c *cluster) bulk(i, size int) bool {
 	return err == nil
 }
 
-// TestRetransmissionsStopAfterLossEnds: links that are half used lose many packets for three seconds, and then none.
-// Resent frames must not keep the links full from then on.
+// Links at 50% utilization suffer heavy loss for three seconds. Retransmissions must not keep the
+// links saturated after the loss ends.
 func TestRetransmissionsStopAfterLossEnds(t *testing.T) {
 	const rate, size, delay = 1e6, 16 << 10, 100 * time.Millisecond
-	const every = 2 * size * time.Second / (rate / 2) // to two members, over one wire
+	const every = 2 * size * time.Second / (rate / 2) // each message goes to two members over one shared link
 	medium := sim.Medium{Name: "slow", Rate: rate, HeaderBytes: 60}
 	for seed := range uint64(3) {
 		good := sim.Faults{Delay: delay, Jitter: delay / 10}
 		c := newCluster(t, 3, sim.Config{Seed: seed + 1, Medium: medium, Faults: good}, EndpointConfig{})
 		if !c.until(5*time.Second, c.allInView) {
-			t.Fatal("no view")
+			t.Fatal("no view formed")
 		}
 		c.unchecked = true
 		sent := 0
@@ -147,7 +148,7 @@ func TestRetransmissionsStopAfterLossEnds(t *testing.T) {
 		lossy(0.2)
 		run(3 * time.Second)
 		lossy(0)
-		run(10 * time.Second) // to catch up
+		run(10 * time.Second) // let the members catch up
 		for range 4 {
 			was, had := sent, took()
 			run(5 * time.Second)
@@ -159,9 +160,9 @@ func TestRetransmissionsStopAfterLossEnds(t *testing.T) {
 	}
 }
 
-// TestMemberThatNeverCompletesCutIsExcluded: one of five dies. Another one votes, but never takes the frames that it
-// lacks for the cut, as with a clock that is behind. The other three are a majority, and go on
-// without both.
+// One of five members crashes. A second member votes but never admits the frames that it needs for
+// the cut, as if its clock were behind. The other three form a majority and must continue without
+// both.
 func TestMemberThatNeverCompletesCutIsExcluded(t *testing.T) {
 	for _, stall := range []time.Duration{time.Second, 15 * time.Second} {
 		medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
@@ -175,21 +176,21 @@ func TestMemberThatNeverCompletesCutIsExcluded(t *testing.T) {
 		c.pass(20 * stall)
 		number := uint64(1)
 		if n := c.exchange(stall, &number, 0, 2, 3); n[0] == 0 || n[2] == 0 || n[3] == 0 {
-			t.Errorf("StallAfter %v: after twenty of it the members deliver %d messages: %s", stall, n, c.dump())
+			t.Errorf("StallAfter %v: after 20 times that long, the members delivered %d messages: %s", stall, n, c.dump())
 		}
 	}
 }
 
-// TestViewChangeCompletesAfterOnlyRelayRestarts: of five members two are dead, and 1 and 3 reach each other only through 2,
-// which restarts. Its next process is no member of the view, and 3 lacks a frame of 1 for the cut.
-// The others cannot leave anybody out: that takes three.
+// In a bridged cluster, the relay (member 2) restarts. Its new incarnation does not belong to the
+// view, and member 3 needs a frame of member 1 for the cut. No member can be excluded, because a
+// majority requires all three.
 func TestViewChangeCompletesAfterOnlyRelayRestarts(t *testing.T) {
 	for _, down := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 100 * time.Millisecond, time.Second} {
 		c := bridged(t)
 		c.pass(time.Second)
 		number := uint64(0)
 		if n := c.exchange(time.Second, &number, 0, 1, 2); n[0] == 0 || n[2] == 0 {
-			t.Fatalf("before: %v", n)
+			t.Fatalf("deliveries before the restart = %v, want some on members 1 and 3", n)
 		}
 		c.net.Kill(2)
 		_ = c.members[0].send(fabric.ClassAgreed, 1<<40)
@@ -197,13 +198,13 @@ func TestViewChangeCompletesAfterOnlyRelayRestarts(t *testing.T) {
 		c.join(1)
 		c.pass(2 * time.Minute)
 		if n := c.exchange(10*time.Second, &number, 0, 1, 2); n[0] == 0 || n[1] == 0 || n[2] == 0 {
-			t.Errorf("down for %v: two minutes after 2 came back the members deliver %v messages in 10 s: %s", down, n, c.dump())
+			t.Errorf("down for %v: two minutes after member 2 restarted, the members delivered %v messages in 10s: %s", down, n, c.dump())
 		}
 	}
 }
 
-// TestNestedForwardRequestIsRejected: a request to forward contains a frame, not another request. Otherwise one
-// frame could cause many.
+// A forwarding request must contain a frame and not another request. Otherwise one frame could be
+// amplified into many.
 func TestNestedForwardRequestIsRejected(t *testing.T) {
 	wrap := func(body []byte) []byte {
 		return append(binary.LittleEndian.AppendUint64([]byte{flagForwardTo}, 3), body...)
@@ -214,12 +215,12 @@ func TestNestedForwardRequestIsRejected(t *testing.T) {
 		has  fabric.Sections
 		to   fabric.MemberID
 	}{
-		"forwarded": {once, fabric.HasTimestamp, 3}, "no stamp": {once, 0, 0}, "wrapped twice": {wrap(once), fabric.HasTimestamp, 0},
+		"forwarded": {once, fabric.HasTimestamp, 3}, "no timestamp": {once, 0, 0}, "wrapped twice": {wrap(once), fabric.HasTimestamp, 0},
 		"a view": {wrap([]byte{flagView}), fabric.HasTimestamp, 0}, "empty": {wrap(nil), fabric.HasTimestamp, 0}, "short": {once[:5], fabric.HasTimestamp, 0},
 	} {
 		f := fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed, Has: c.has}, Body: c.body}
 		if to, _ := parseForwardTo(&f); to != c.to {
-			t.Errorf("%s: passed on to %v, want %v", name, to, c.to)
+			t.Errorf("%s: destination = %v, want %v", name, to, c.to)
 		}
 	}
 }

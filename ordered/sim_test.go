@@ -14,12 +14,13 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// settleTime is how long all members have to be in one view to count as settled.
+// settleTime is how long all members must stay in the same view for the view to count as stable.
 const settleTime = 2 * time.Second
 
-var errV2 = errors.New("V2: with all members well, views do not settle")
+var errV2 = errors.New("V2: views did not converge although all members are healthy")
 
-// cluster is a set of endpoints on a simulated fabric, in virtual time, each with a disk.
+// cluster runs a set of endpoints on a simulated fabric in virtual time. Each member has a
+// simulated disk.
 type cluster struct {
 	*world
 	net        *sim.Network
@@ -28,17 +29,17 @@ type cluster struct {
 	counts     struct{ views, delivered, refused, kills, lost, configs, ahead int }
 	epoch      uint64
 	recoveries uint64
-	wipe       func(fabric.MemberID) bool // the disk is lost
-	clocksJump bool                       // of clocks: who is refused for them broke no rule
-	// Bugs to plant.
+	wipe       func(fabric.MemberID) bool // reports whether a restarting member loses its disk
+	clocksJump bool                       // ErrClockSkew is expected and does not fail the test
+	// Hooks for planting bugs and observing the members.
 	tamperActions func(*member, *Actions)
-	ignoreLosses  bool // lost frames
+	ignoreLosses  bool // do not report lost frames to the endpoint
 	drop          func(from, to fabric.MemberID, f *fabric.Frame) bool
 	onEvent       func(*member, Event)
-	config        func(fabric.MemberID) barrier.Config // nil: all are voters
+	config        func(fabric.MemberID) barrier.Config // if nil, all members are voters
 }
 
-// member is a process, and what outlives it.
+// member is one simulated process and its disk, which survives restarts.
 type member struct {
 	*node
 	c       *cluster
@@ -46,7 +47,7 @@ type member struct {
 	port    *sim.Port
 	driver  *portDriver
 	armed   time.Duration
-	wiped   bool // it lost its disk
+	wiped   bool // the member lost its disk
 	writing bool
 	queue   [][]byte
 	acting  bool
@@ -62,7 +63,7 @@ func newCluster(t testing.TB, n int, cfg sim.Config, ecfg EndpointConfig) *clust
 	return c
 }
 
-// newClusterOf is a cluster of which nobody has started yet.
+// newClusterOf returns a cluster in which no member has started yet.
 func newClusterOf(t testing.TB, n int, cfg sim.Config, ecfg EndpointConfig) *cluster {
 	c := &cluster{world: newWorldOf(n), cfg: ecfg}
 	c.window = ecfg.withDefaults().Window
@@ -92,7 +93,7 @@ func (c *cluster) join(i int) {
 	m.attach(p)
 }
 
-// newProcess makes the next process of a member. It has no port yet.
+// newProcess creates the next incarnation of a member, without a port.
 func (c *cluster) newProcess(i int) *member {
 	was := c.members[i]
 	m := &member{c: c, id: was.id}
@@ -128,7 +129,7 @@ func (m *member) attach(p *sim.Port) {
 	m.act()
 }
 
-// ready attaches a member that the network itself started again.
+// ready attaches a member that the simulator has restarted to its port.
 func (m *member) ready() {
 	if m.driver == nil {
 		m.attach(m.c.net.Port(m.id))
@@ -175,7 +176,7 @@ func (m *member) act() {
 	})
 }
 
-// recordRejection records why a member refused what another one sent.
+// recordRejection fails the run if a member rejected a frame or row for an unexpected reason.
 func (c *cluster) recordRejection(err error) {
 	switch {
 	case err == nil:
@@ -186,7 +187,7 @@ func (c *cluster) recordRejection(err error) {
 	}
 }
 
-// write puts what is to be saved on the disk, which takes a while.
+// write starts the next queued disk write, which takes one millisecond.
 func (m *member) write() {
 	if m.writing || len(m.queue) == 0 {
 		return
@@ -250,7 +251,7 @@ func (m *member) send(class fabric.Class, number uint64) error {
 	return err
 }
 
-// allInView reports whether all members are in one view.
+// allInView reports whether all members belong to the same view.
 func (c *cluster) allInView() bool {
 	for _, m := range c.members {
 		if m.driver == nil || m.core.barrier.Wedged() || m.core.rank < 0 || len(m.core.view.Members) != len(c.members) || m.core.viewID != c.members[0].core.viewID {
@@ -260,7 +261,8 @@ func (c *cluster) allInView() bool {
 	return true
 }
 
-// until runs until f holds; false: it did not within the time.
+// until advances time until f returns true, for no longer than most. It reports whether f returned
+// true.
 func (c *cluster) until(most time.Duration, f func() bool) bool {
 	for end := c.net.Now() + most; c.net.Now() < end && c.err == nil; c.net.Advance(time.Millisecond) {
 		if f() {
@@ -270,38 +272,39 @@ func (c *cluster) until(most time.Duration, f func() bool) bool {
 	return f()
 }
 
-// TestFirstViewContainsAllMembers: members that start together are in one view soon, and the first
-// one has all of them.
+// Members that start together quickly form a first view that contains all of them.
 func TestFirstViewContainsAllMembers(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 5, 7} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			c := newCluster(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 100 * time.Microsecond}}, EndpointConfig{})
 			if !c.until(time.Second, c.allInView) || c.err != nil {
-				t.Fatalf("not in one view after a second: %v", c.err)
+				t.Fatalf("no common view after one second: %v", c.err)
 			}
 			if v := c.members[0].core.view; v.Number != 1 {
-				t.Errorf("it took %d views", v.Number)
+				t.Errorf("view number = %d, want 1", v.Number)
 			}
 		})
 	}
 }
 
-// storm causes all faults of networks, machines and clocks for a while, and then none any more.
+// storm injects network, machine and clock faults for the given length of time and then repairs all
+// of them.
 func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 	number := uint64(0)
 	c.epoch = 1
-	senders := r.Perm(len(c.members)) // at times there is only one, and the others promise ahead
+	// sometimes there is a single sender, so that the other members use lookahead
+	senders := r.Perm(len(c.members))
 	for _, m := range c.members {
 		c.net.SetClock(m.id, startTime, 0)
 	}
-	if n := len(c.members); n > 2 { // of two members, both are needed
+	if n := len(c.members); n > 2 { // a group of two needs the votes of both members
 		c.wipe = func(id fabric.MemberID) bool { return int(id) == n && r.IntN(3) == 0 }
 	}
 	for end := c.net.Now() + length; c.net.Now() < end && c.err == nil; {
 		if n := len(c.members); r.IntN(2000) == 0 && n > 3 {
 			c.configure(r.Perm(n)[:n-r.IntN(2)])
 		}
-		if r.IntN(500) == 0 { // a clock jumps, by less than promises reach or by more, and drifts
+		if r.IntN(500) == 0 { // make a clock drift and jump, by less or more than the lookahead
 			by := time.Duration((r.Float64() - 0.5) * float64(100*time.Millisecond<<r.IntN(6)))
 			c.net.SetClock(fabric.MemberID(1+r.IntN(len(c.members))), startTime+by, (r.Float64()-0.5)/100)
 		}
@@ -319,7 +322,7 @@ func (c *cluster) storm(r *rand.Rand, length time.Duration) {
 	c.clear(r)
 }
 
-// clear ends a storm: all members run, and reach each other.
+// clear ends a storm by restarting all crashed members and restoring all links.
 func (c *cluster) clear(r *rand.Rand) {
 	for _, id := range c.net.Heal() {
 		c.join(int(id - 1))
@@ -330,7 +333,7 @@ func (c *cluster) clear(r *rand.Rand) {
 	}
 }
 
-// configure tells all members that run who the voters are.
+// configure applies a configuration with the given voters on all running members.
 func (c *cluster) configure(who []int) {
 	c.epoch++
 	c.counts.configs++
@@ -348,8 +351,8 @@ func (c *cluster) configure(who []int) {
 	}
 }
 
-// checkRecovery checks that all members are soon in one view, and that all deliver what they send in one
-// order.
+// checkRecovery checks that all members converge on one view in time, and then deliver each other's
+// messages in the same order.
 func (c *cluster) checkRecovery(most time.Duration) {
 	since, id := c.net.Now(), barrier.ViewID{}
 	settled := func() bool {
@@ -359,7 +362,7 @@ func (c *cluster) checkRecovery(most time.Duration) {
 		return c.net.Now()-since > settleTime
 	}
 	if !c.until(most, settled) {
-		c.fail(errV2, "views do not settle within %v: %s", most, c.dump())
+		c.fail(errV2, "no stable view within %v: %s", most, c.dump())
 		return
 	}
 	marks := make([]int, len(c.members))
@@ -389,7 +392,7 @@ func (c *cluster) checkRecovery(most time.Duration) {
 		return true
 	}
 	if !c.until(time.Second, all) || c.members[0].core.viewID != id {
-		c.fail(errLoss, "what was sent at the end is not delivered in %v: %s", id, c.dump())
+		c.fail(errLoss, "messages sent after recovery were not delivered in %v: %s", id, c.dump())
 	}
 }
 
@@ -397,20 +400,20 @@ func (c *cluster) dump() string {
 	var b strings.Builder
 	for _, m := range c.members {
 		e := m.driver.endpoint
-		fmt.Fprintf(&b, "\n%v: %v, member %v, wedged %v, suspects %v, turns %+v, %d in the view", m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(), e.suspects, e.proposer, len(m.inView))
+		fmt.Fprintf(&b, "\n%v: %v, member %v, wedged %v, suspects %v, proposer %+v, %d delivered in this view", m.core.barrier.Self(), m.core.viewID, m.core.rank >= 0, m.core.barrier.Wedged(), e.suspects, e.proposer, len(m.inView))
 	}
 	return b.String()
 }
 
-// TestDeliveryLatencyIsBoundedInRoundTrips: while all are alive, and take turns, everybody delivers an agreed message after one round
-// trip, and a safe one after one and a half. In virtual time hosts cost nothing, so only the rounds
-// of the protocol remain.
+// When all members are healthy and send in turn, every member delivers an agreed message within one
+// round trip and a safe message within one and a half. Processing takes no virtual time, so the
+// test measures only protocol rounds.
 func TestDeliveryLatencyIsBoundedInRoundTrips(t *testing.T) {
 	const delay = time.Millisecond
 	for _, n := range []int{2, 3, 5, 9, 16} {
 		c := newCluster(t, n, sim.Config{Seed: 1, Faults: sim.Faults{Delay: delay}}, EndpointConfig{})
 		if !c.until(2*time.Second, c.allInView) || c.err != nil {
-			t.Fatalf("n=%d: no view: %v", n, c.err)
+			t.Fatalf("n=%d: no view formed: %v", n, c.err)
 		}
 		var sent, worst time.Duration
 		got := 0
@@ -420,17 +423,17 @@ func TestDeliveryLatencyIsBoundedInRoundTrips(t *testing.T) {
 			}
 		}
 		for _, class := range []fabric.Class{fabric.ClassAgreed, fabric.ClassSafe} {
-			for k := range 20 { // in different phases of the beats
+			for k := range 20 { // vary the phase relative to the heartbeats
 				c.net.Advance(7 * time.Millisecond)
 				sent, worst, got = c.net.Now(), 0, 0
 				if err := c.members[k%n].send(class, uint64(class)<<32|uint64(k)); err != nil {
 					t.Fatal(err)
 				}
 				if !c.until(time.Second, func() bool { return got == n }) {
-					t.Fatalf("n=%d: %v message %d is delivered by %d", n, class, k, got)
+					t.Fatalf("n=%d: %v message %d was delivered by only %d members", n, class, k, got)
 				}
 				if most := map[fabric.Class]time.Duration{fabric.ClassAgreed: 2 * delay, fabric.ClassSafe: 3 * delay}[class]; worst > most {
-					t.Errorf("n=%d: the last member delivers %v message %d after %v, want %v", n, class, k, worst, most)
+					t.Errorf("n=%d: the last member delivered %v message %d after %v, want at most %v", n, class, k, worst, most)
 				}
 			}
 		}

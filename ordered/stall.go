@@ -7,53 +7,53 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// stallState says whether a peer that is heard does its part. One that keeps the others waiting, or
-// breaks the rules, is suspected for a while.
+// stallState tracks whether a responsive peer is making progress. A peer that blocks the other
+// members or violates the protocol is suspected temporarily.
 type stallState struct {
 	progress       uint64        // barrier.Core.PeerProgress at the last check
-	progressAt     time.Duration // when it last made progress, or nobody waited for it
+	progressAt     time.Duration // last time at which the peer made progress or was not blocking anyone
 	suspectedUntil time.Duration
-	suspicions     int           // recent ones; each doubles the time of the next
+	suspicions     int           // number of recent suspicions, each of which doubles the duration of the next
 	suspicionAt    time.Duration // when suspicions was last changed
 	view           barrier.ViewID
-	lags           []lag         // by rank in view
-	missing        uint64        // number of frames of a cut that it lacks
-	missingSince   time.Duration // since when it has lacked that many, over all ballots
-	repairedAt     time.Duration // when frames of a cut were last sent again
+	lags           []lag         // indexed by the sender's rank in view
+	missing        uint64        // number of frames that the peer lacks to complete a cut
+	missingSince   time.Duration // when missing last changed, regardless of new ballots
+	repairedAt     time.Duration // when frames of a cut were last retransmitted
 }
 
-// lag says since when a peer has received the same number of frames of one member, and lacks the
-// next.
+// A lag records how long a peer has been missing the next frame of one sender.
 type lag struct {
 	received uint64
 	since    time.Duration
-	resentAt time.Duration // when frames were last sent again
-	resent   int           // how many
-	upTo     uint64        // number of the last of them
+	resentAt time.Duration // time of the last retransmission
+	resent   int           // frame limit of the last retransmission
+	upTo     uint64        // sequence number of the last retransmitted frame
 }
 
 const (
-	// maxStallDoublings bounds how often the time of a suspicion is doubled.
+	// maxStallDoublings is the maximum number of times that the duration of a suspicion is doubled.
 	maxStallDoublings = 5
-	// forgiveStallsAfter is the number of StallAfters without a suspicion after which a doubling is
-	// undone.
+	// forgiveStallsAfter is the time without a suspicion, in units of StallAfter, after which one
+	// doubling is undone.
 	forgiveStallsAfter = 64
-	// maxLagStalls is for how many StallAfters a member may lack one frame while it receives
-	// others. A port may have to send that frame several times, with growing pauses.
+	// maxLagStalls is how long, in units of StallAfter, a member may lack one frame while it
+	// receives others. A port may need several retransmissions with backoff to deliver that frame.
 	maxLagStalls = 4
-	// stallChecks is the number of checks in a StallAfter.
+	// stallChecks is the number of checks per StallAfter.
 	stallChecks = 8
 )
 
 func (e *Endpoint) stallCheckEvery() time.Duration { return e.cfg.StallAfter / stallChecks }
 
-// checkStalls suspects members that others have waited for too long.
+// checkStalls suspects the peers that have blocked progress for too long.
 func (e *Endpoint) checkStalls() {
 	now := e.now.Mono
 	if now < e.stallsCheckedAt+e.stallCheckEvery() {
 		return
 	}
-	late := now > e.stallsCheckedAt+e.cfg.StallAfter/2 // this loop stood still, so nobody is to blame
+	// the local process was paused, so the peers are not at fault
+	late := now > e.stallsCheckedAt+e.cfg.StallAfter/2
 	e.stallsCheckedAt = now
 	for _, p := range e.peers {
 		s := &p.stall
@@ -78,9 +78,9 @@ func (e *Endpoint) checkStalls() {
 	}
 }
 
-// lacksCutFor is for how long a peer has lacked the same frames of a cut. Votes are no progress
-// here: where StallAfter is long, further ballots come before it is over, and the peer votes on
-// each of them.
+// lacksCutFor returns how long a peer has lacked the same frames of a cut. Votes do not count as
+// progress here. With a long StallAfter, new ballots start before it elapses, and a stalled peer
+// would vote in each of them.
 func (e *Endpoint) lacksCutFor(p *peer, late bool) time.Duration {
 	s, b := &p.stall, e.core.barrier
 	missing, known := b.MissingFromCut(p.id)
@@ -93,27 +93,31 @@ func (e *Endpoint) lacksCutFor(p *peer, late bool) time.Duration {
 	return e.now.Mono - s.missingSince
 }
 
-// lacksFrame reports whether a peer has lacked the same frame for too long, whatever else it
-// receives: without that frame it can deliver nothing more of the frame's sender. Until then the
-// sender sends the frame again. No port does that, since the frame was acked before it was dropped.
+// lacksFrame reports whether a peer has lacked the same frame for too long, regardless of what else
+// it receives. Without that frame the peer cannot deliver later frames of the same sender. Until
+// the limit is reached, lacksFrame retransmits the frame. The port will not do so, because the
+// frame was acknowledged before it was dropped.
 func (e *Endpoint) lacksFrame(p *peer, late bool) (any bool) {
 	s, now := &p.stall, e.now.Mono
 	if s.view != e.core.viewID {
 		s.view, s.lags, late = e.core.viewID, make([]lag, len(e.core.streams)), true
 	}
-	idle := now-s.progressAt >= e.cfg.StallAfter/2 // otherwise it would be suspected before it gets anything
+	// retransmit early, or the peer would be suspected before it receives anything
+	idle := now-s.progressAt >= e.cfg.StallAfter/2
 	for k := range s.lags {
 		got, lags := e.core.barrier.Lags(p.id, k)
 		l := &s.lags[k]
-		if s.suspectedUntil > now { // already suspected; if there can be no view without it, it still needs the frame
+		// already suspected, but it still needs the frame if no view can form without it
+		if s.suspectedUntil > now {
 			l.since = now
 		}
 		switch {
-		case late || !lags || got > l.upTo && got != l.received: // it has received what was sent again, and more: the rest arrives by itself
+		case late || !lags || got > l.upTo && got != l.received:
+			// the peer has caught up beyond the retransmitted frames, so the rest is arriving normally
 			*l = lag{received: got, since: now, resentAt: now}
 		case got != l.received:
 			l.received, l.since = got, now
-			if got == l.upTo && e.canResend(p) { // it has received only what was sent again
+			if got == l.upTo && e.canResend(p) { // the peer has received only the retransmitted frames
 				l.resentAt, l.resent = now, 2*l.resent
 				l.upTo = e.core.resend(p.id, k, l.resent)
 			}
@@ -127,11 +131,11 @@ func (e *Endpoint) lacksFrame(p *peer, late bool) (any bool) {
 	return any
 }
 
-// canResend reports whether it is of use to send a peer something again. While the peer cannot be
-// reached, or its port has no room, that would only add to what waits here.
+// canResend reports whether a retransmission to the peer is worthwhile. While the peer is
+// unreachable or the port is congested, it would only grow the local backlog.
 func (e *Endpoint) canResend(p *peer) bool { return len(p.unsent) == 0 && e.canReach(p.id) }
 
-// suspectForStall suspects a peer for a while.
+// suspectForStall suspects a peer for StallAfter, doubled for each recent suspicion.
 func (e *Endpoint) suspectForStall(p *peer) {
 	p.stall.suspectedUntil = e.now.Mono + e.cfg.StallAfter<<p.stall.suspicions
 	p.stall.suspicions, p.stall.suspicionAt = min(p.stall.suspicions+1, maxStallDoublings), e.now.Mono
@@ -139,10 +143,11 @@ func (e *Endpoint) suspectForStall(p *peer) {
 	e.suspectsDueAt = e.now.Mono
 }
 
-// maxFaults bounds the faults that wait for Take.
+// maxFaults bounds the number of faults queued for Take.
 const maxFaults = 64
 
-// blame suspects a member whose frame or row broke the rules.
+// blame records a protocol violation and suspects the offending member. It does nothing if err is
+// nil.
 func (e *Endpoint) blame(id fabric.MemberID, err error) {
 	if err == nil {
 		return

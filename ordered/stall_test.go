@@ -9,7 +9,8 @@ import (
 	"github.com/raftdv/dv/fabric/sim"
 )
 
-// exchange has members send for a while, and returns how many messages each delivers meanwhile.
+// exchange sends from the given members for the duration d, and returns the number of events that
+// each member delivers in that time.
 func (c *cluster) exchange(d time.Duration, number *uint64, who ...int) (delivered []int) {
 	for _, m := range c.members {
 		delivered = append(delivered, -len(m.log))
@@ -17,7 +18,7 @@ func (c *cluster) exchange(d time.Duration, number *uint64, who ...int) (deliver
 	for end := c.net.Now() + d; c.net.Now() < end; c.pass(20 * time.Millisecond) {
 		for _, i := range who {
 			*number++
-			_ = c.members[i].send(fabric.ClassAgreed, *number) // it may be no member for a while
+			_ = c.members[i].send(fabric.ClassAgreed, *number) // the sender may be temporarily excluded
 		}
 	}
 	for i, m := range c.members {
@@ -26,9 +27,8 @@ func (c *cluster) exchange(d time.Duration, number *uint64, who ...int) (deliver
 	return delivered
 }
 
-// TestMemberRecoversFromFrameDroppedAfterAck: a member that drops a frame which its port has acked can deliver nothing more
-// of that sender, although it receives everything that others send. It is left out, and joins
-// again.
+// A member that drops a frame after its port has acknowledged it cannot deliver later frames of
+// that sender, even though it still receives all traffic. It must recover and resume delivery.
 func TestMemberRecoversFromFrameDroppedAfterAck(t *testing.T) {
 	const noon = 12 * time.Hour
 	dropped := 0
@@ -42,7 +42,7 @@ func TestMemberRecoversFromFrameDroppedAfterAck(t *testing.T) {
 				return true
 			}
 		},
-		"its clock is behind for a moment": func(c *cluster, number *uint64) {
+		"the receiver's clock is briefly behind": func(c *cluster, number *uint64) {
 			c.net.SetClock(3, noon-2*time.Hour, 0)
 			c.exchange(200*time.Millisecond, number, 0)
 			c.net.SetClock(3, noon, 0)
@@ -56,15 +56,16 @@ func TestMemberRecoversFromFrameDroppedAfterAck(t *testing.T) {
 		number := uint64(0)
 		lose(c, &number)
 		if n := c.exchange(30*time.Second, &number, 0, 1, 2); n[2] < n[0]/2 {
-			t.Errorf("%s: member 3 delivers %d messages, the others %d: %s", name, n[2], n[0], c.dump())
+			t.Errorf("%s: member 3 delivered %d messages, want at least half of member 1's %d: %s", name, n[2], n[0], c.dump())
 		}
 	}
 	if dropped != 1 {
-		t.Errorf("%d frames were dropped", dropped)
+		t.Errorf("%d frames were dropped, want 1", dropped)
 	}
 }
 
-// TestBusyMemberIsNotSuspected: members that always lack some frames, because more arrive, are not suspected.
+// Under continuous traffic, members always lack the newest frames. They must not be suspected for
+// that.
 func TestBusyMemberIsNotSuspected(t *testing.T) {
 	c := newCluster(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 20 * time.Millisecond}}, EndpointConfig{})
 	if !c.until(5*time.Second, c.allInView) {
@@ -82,11 +83,12 @@ func TestBusyMemberIsNotSuspected(t *testing.T) {
 	}
 }
 
-// underreportingPort is the port of a member whose row says that it received none of its own frames.
+// underreportingPort rewrites the rows of member 3 to report that it has received none of its own
+// frames.
 type underreportingPort struct{ fabric.Port }
 
 func (d underreportingPort) Publish(row fabric.Row, prompt []fabric.MemberID) error {
-	const fixed = 128 // see barrier's section
+	const fixed = 128 // size of the fixed part of the barrier's row section
 	s, _ := fabric.FindSection(row.Sections, fabric.SectionBarrier)
 	v, rest := append([]byte{}, s.Value[:fixed]...), s.Value[fixed:]
 	count, n := binary.Uvarint(rest)
@@ -103,7 +105,8 @@ func (d underreportingPort) Publish(row fabric.Row, prompt []fabric.MemberID) er
 	return d.Port.Publish(row, prompt)
 }
 
-// TestMemberThatUnderreportsReceivedFramesIsExcluded: such a member does not make the others keep everything that it ever sends (F3).
+// A member that underreports the frames it has received must not force the other members to retain
+// all of its frames (F3).
 func TestMemberThatUnderreportsReceivedFramesIsExcluded(t *testing.T) {
 	c := newCluster(t, 3, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{})
 	if !c.until(2*time.Second, c.allInView) {
@@ -117,11 +120,11 @@ func TestMemberThatUnderreportsReceivedFramesIsExcluded(t *testing.T) {
 		c.pass(4 * time.Millisecond)
 	}
 	if c.members[0].core.viewID == id {
-		t.Errorf("it is not left out: %d frames are kept: %s", len(c.members[0].core.streams[2].messages), c.dump())
+		t.Errorf("member 3 was not excluded, and %d of its frames are retained: %s", len(c.members[0].core.streams[2].messages), c.dump())
 	}
 }
 
-// TestRetainedFramesPerMemberAreBounded: what is kept of one member is bounded, whatever its rows say.
+// The number of frames retained for one sender is bounded, regardless of the sender's rows.
 func TestRetainedFramesPerMemberAreBounded(t *testing.T) {
 	w := newWorld(3)
 	w.settle()
@@ -134,11 +137,11 @@ func TestRetainedFramesPerMemberAreBounded(t *testing.T) {
 		c.take()
 	}
 	if n := len(c.streams[2].messages); n != MaxWindow || err == nil {
-		t.Errorf("%d frames of one member are kept, want %d; %v", n, MaxWindow, err)
+		t.Errorf("%d frames of one member are retained, want %d and an error; error: %v", n, MaxWindow, err)
 	}
 }
 
-// TestBareMajorityRecoversFromDroppedFrame: as TestLostAfterAck, with just a majority left.
+// This test is like TestMemberRecoversFromFrameDroppedAfterAck, but only a bare majority is alive.
 func TestBareMajorityRecoversFromDroppedFrame(t *testing.T) {
 	c := lan(t)
 	c.pass(time.Second)
@@ -146,7 +149,7 @@ func TestBareMajorityRecoversFromDroppedFrame(t *testing.T) {
 	c.pass(2 * time.Second)
 	number, dropped := uint64(0), 0
 	if n := c.exchange(time.Second, &number, 0, 2); n[2] == 0 {
-		t.Fatal("there is no view of the two")
+		t.Fatal("the two surviving members delivered nothing")
 	}
 	c.drop = func(from, to fabric.MemberID, f *fabric.Frame) bool {
 		if from != 1 || to != 3 || dropped > 0 || f.Body[0] != 0 {
@@ -158,12 +161,12 @@ func TestBareMajorityRecoversFromDroppedFrame(t *testing.T) {
 	c.exchange(time.Second, &number, 0, 2)
 	c.exchange(time.Minute, &number, 0, 2)
 	if n := c.exchange(10*time.Second, &number, 0, 2); n[0] == 0 || n[2] == 0 {
-		t.Errorf("after a minute members 1 and 3 deliver %d and %d messages in 10 s: %s", n[0], n[2], c.dump())
+		t.Errorf("one minute later, members 1 and 3 delivered %d and %d messages in 10s: %s", n[0], n[2], c.dump())
 	}
 }
 
-// TestDroppedFrameIsRetransmittedWhenWindowsAreFull: as TestLostAfterAck, with two members whose windows are full, so that the one
-// that lacks the frame receives nothing else meanwhile.
+// This test is like TestMemberRecoversFromFrameDroppedAfterAck, but with two members whose windows
+// are full, so that the member that lacks the frame receives nothing else either.
 func TestDroppedFrameIsRetransmittedWhenWindowsAreFull(t *testing.T) {
 	c := newCluster(t, 2, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{Settings: Settings{Window: 4}})
 	if !c.until(2*time.Second, c.allInView) {
@@ -179,13 +182,13 @@ func TestDroppedFrameIsRetransmittedWhenWindowsAreFull(t *testing.T) {
 	}
 	c.exchange(10*time.Second, &number, 0, 1)
 	if n := c.exchange(time.Second, &number, 0, 1); dropped != 1 || n[0] == 0 || n[1] == 0 {
-		t.Errorf("%d dropped; after 10 s they deliver %d and %d messages in a second: %s", dropped, n[0], n[1], c.dump())
+		t.Errorf("%d frames dropped; 10s later, the members delivered %d and %d messages in 1s: %s", dropped, n[0], n[1], c.dump())
 	}
 }
 
-// TestSuspectedMemberStillGetsRetransmissions: everything that 1 sends to 2 is dropped for a while, so 2 is suspected
-// for longer and longer. There is no view without it: it gets what it lacks as soon as it can
-// receive again.
+// All frames from member 1 to member 2 are dropped for a while, so member 2 is suspected for
+// increasingly long periods. No view can form without it, so it must get the missing frames as soon
+// as the drops end.
 func TestSuspectedMemberStillGetsRetransmissions(t *testing.T) {
 	c := newCluster(t, 2, sim.Config{Seed: 1, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{Settings: Settings{Window: 4}})
 	if !c.until(2*time.Second, c.allInView) {
@@ -198,15 +201,15 @@ func TestSuspectedMemberStillGetsRetransmissions(t *testing.T) {
 	on = false
 	c.exchange(2*time.Second, &number, 0, 1)
 	if n := c.exchange(time.Second, &number, 0, 1); n[0] == 0 || n[1] == 0 {
-		t.Errorf("2 s later they deliver %d and %d messages in a second: %s", n[0], n[1], c.dump())
+		t.Errorf("2s after the drops ended, the members delivered %d and %d messages in 1s: %s", n[0], n[1], c.dump())
 	}
 }
 
-// TestDroppedCutRepairIsRetransmitted: member 3 dies, and only member 1 has its last frame. What 1 sends to 2 for the
-// cut is acked and dropped. Both are needed for a view. With a long StallAfter further ballots come
-// meanwhile.
+// Member 3 crashes, and only member 1 has its last frame. The copy that member 1 sends to member 2
+// for the cut is acknowledged and then dropped. Both members are needed for a view. With a long
+// StallAfter, new ballots start before the retransmission is due.
 func TestDroppedCutRepairIsRetransmitted(t *testing.T) {
-	for _, stall := range []time.Duration{0, time.Second, 5 * time.Second, 15 * time.Second, 30 * time.Second} { // 0: the default
+	for _, stall := range []time.Duration{0, time.Second, 5 * time.Second, 15 * time.Second, 30 * time.Second} { // 0 selects the default
 		medium := sim.Medium{Name: "lan", Rate: 1e9, Unsynchronised: true}
 		c := newCluster(t, 3, sim.Config{Seed: 1, Medium: medium, Faults: sim.Faults{Delay: 200 * time.Microsecond}}, EndpointConfig{StallAfter: stall})
 		if !c.until(2*time.Second, c.allInView) {
@@ -232,13 +235,13 @@ func TestDroppedCutRepairIsRetransmitted(t *testing.T) {
 		c.pass(wait)
 		number := uint64(1)
 		if n := c.exchange(10*time.Second, &number, 0, 1); dropped != 1 || n[0] == 0 || n[1] == 0 {
-			t.Errorf("StallAfter %v: %d dropped; after %v members 1 and 2 deliver %d and %d messages in 10 s: %s", stall, dropped, wait, n[0], n[1], c.dump())
+			t.Errorf("StallAfter %v: %d frames dropped; %v later, members 1 and 2 delivered %d and %d messages in 10s: %s", stall, dropped, wait, n[0], n[1], c.dump())
 		}
 	}
 }
 
-// TestHighLatencyLossyLinksExcludeNobody: members far from each other now and then lose a packet, and the one that
-// replaces it. What others send arrives meanwhile, so nobody is stuck or left out.
+// On high-latency links, a packet and its retransmission are occasionally both lost. Frames from
+// other senders keep arriving meanwhile, so no member may be considered stalled.
 func TestHighLatencyLossyLinksExcludeNobody(t *testing.T) {
 	for _, delay := range []time.Duration{50 * time.Millisecond, 100 * time.Millisecond, 150 * time.Millisecond} {
 		c := newCluster(t, 3, sim.Config{Seed: 7, Faults: sim.Faults{Delay: delay, Jitter: delay / 10, Loss: 0.02}}, EndpointConfig{})
@@ -254,7 +257,7 @@ func TestHighLatencyLossyLinksExcludeNobody(t *testing.T) {
 			}
 		}
 		if now := c.members[0].core.viewID; c.err != nil || now != id {
-			t.Errorf("%v apart: after a minute the view is %v, it was %v: %v", delay, now, id, c.err)
+			t.Errorf("delay %v: view after one minute = %v, want %v; error: %v", delay, now, id, c.err)
 		}
 	}
 }

@@ -13,12 +13,13 @@ import (
 )
 
 var (
-	storms    = flag.Int("storms", 1, "seeds of each size in TestStorms")
-	stormSeed = flag.Uint64("storm", 1, "first seed of TestStorms")
+	storms    = flag.Int("storms", 1, "number of seeds per group size in TestStorms and TestMixes")
+	stormSeed = flag.Uint64("storm", 1, "first seed of the randomized tests")
 )
 
-// TestStorms: no fault breaks an invariant, and everything works when the faults are over. `-storms
-// 1000 -storm 1`; a failure names its seed.
+// TestStorms checks that random faults violate no invariant, and that the group recovers when they
+// end. Use -storms to set the number of seeds and -storm to set the first one. A failure reports
+// its seed.
 func TestStorms(t *testing.T) {
 	for _, n := range []int{2, 3, 4, 5, 7} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -36,7 +37,7 @@ func TestStorms(t *testing.T) {
 			}
 			t.Logf("%+v", sum)
 			if sum.delivered == 0 || sum.views < *storms*n {
-				t.Errorf("the storm did not do anything: %+v", sum)
+				t.Errorf("test is ineffective: too few deliveries or view changes: %+v", sum)
 			}
 		})
 	}
@@ -56,18 +57,18 @@ func stormOf(seed uint64, r *rand.Rand) sim.Config {
 	return sim.Config{Seed: seed, Faults: f, TicketTimeout: time.Duration(1+r.IntN(2)*50) * 50 * time.Millisecond}
 }
 
-// TestStormsDetectPlantedBugs: each planted bug breaks the expected check in one of a few storms.
+// Each planted bug must trigger the expected checker within a few seeds.
 func TestStormsDetectPlantedBugs(t *testing.T) {
 	lossy := func(c *sim.Config) { c.TicketTimeout, c.Faults.Loss = 5*time.Millisecond, 0.5 }
 	for _, b := range []struct {
 		name  string
-		how   []error // none: nothing is planted
+		how   []error // acceptable failures; empty if no bug is planted
 		plant func(*cluster)
 		cfg   EndpointConfig
 		net   func(*sim.Config)
 	}{
-		{name: "none, with many losses", net: lossy},
-		{name: "a ballot that stands still is left alone", how: []error{errV2}, cfg: EndpointConfig{BallotTimeout: time.Hour}},
+		{name: "no bug, heavy loss", net: lossy},
+		{name: "stalled ballots never time out", how: []error{errV2}, cfg: EndpointConfig{BallotTimeout: time.Hour}},
 		{name: "a sender does not wait for a majority", how: []error{errO4}, plant: func(c *cluster) {
 			c.tamperActions = func(m *member, a *Actions) {
 				k := m.core
@@ -77,16 +78,16 @@ func TestStormsDetectPlantedBugs(t *testing.T) {
 				a.Events, k.output.Events = append(a.Events, k.output.Events...), nil
 			}
 		}},
-		{name: "lost frames stay lost", how: []error{errV2, errLoss}, plant: func(c *cluster) { c.ignoreLosses = true }, net: lossy},
-		{name: "who is behind is not told the view", how: []error{errV2}, plant: func(c *cluster) {
+		{name: "lost frames are not retransmitted", how: []error{errV2, errLoss}, plant: func(c *cluster) { c.ignoreLosses = true }, net: lossy},
+		{name: "lagging members are not sent the view", how: []error{errV2}, plant: func(c *cluster) {
 			c.tamperActions = func(_ *member, a *Actions) {
 				a.Sends = slices.DeleteFunc(a.Sends, func(s Send) bool { return s.Body[0] == flagView })
 			}
 		}},
-		{name: "rows are published for news alone", how: []error{errV2}, plant: func(c *cluster) {
+		{name: "row publications are suppressed", how: []error{errV2}, plant: func(c *cluster) {
 			c.tamperActions = func(m *member, a *Actions) { a.Publish = a.Publish && m.driver.version%2 == 0 }
 		}, cfg: EndpointConfig{Heartbeat: 19 * time.Millisecond, IdleHeartbeat: 330 * time.Millisecond}},
-		{name: "nobody who keeps others waiting is left out", how: []error{errV2, errLoss}, plant: func(c *cluster) {
+		{name: "stalled members are not excluded", how: []error{errV2, errLoss}, plant: func(c *cluster) {
 			c.tamperActions = func(m *member, a *Actions) {
 				if m.id == 1 && c.net.Now() > 5*time.Second {
 					m.driver.endpoint.core.full = true
@@ -112,22 +113,23 @@ func TestStormsDetectPlantedBugs(t *testing.T) {
 					return
 				}
 				if c.err != nil {
-					t.Fatalf("seed %d is caught as %v, want %v", seed, c.err, b.how)
+					t.Fatalf("seed %d failed with %v, want %v", seed, c.err, b.how)
 				}
 			}
 			if len(b.how) > 0 {
-				t.Errorf("not caught as %v", b.how)
+				t.Errorf("no seed failed with %v", b.how)
 			}
 		})
 	}
 }
 
-// expectedFailure is a test whose failures are wanted.
+// expectedFailure wraps a test whose simulation is expected to fail, so that the simulator does not
+// log its seed.
 type expectedFailure struct{ *testing.T }
 
 func (expectedFailure) Failed() bool { return false }
 
-// TestSimulationIsDeterministic: two runs of one seed are the same, event for event.
+// Two runs with the same seed must produce identical event traces.
 func TestSimulationIsDeterministic(t *testing.T) {
 	run := func() (uint64, uint64) {
 		r := rand.New(rand.NewPCG(5, 5))
@@ -138,6 +140,6 @@ func TestSimulationIsDeterministic(t *testing.T) {
 	}
 	h1, n1 := run()
 	if h2, n2 := run(); h1 != h2 || n1 != n2 {
-		t.Errorf("hash %x after %d events, then %x after %d", h1, n1, h2, n2)
+		t.Errorf("first run has hash %x after %d events, second run has %x after %d", h1, n1, h2, n2)
 	}
 }

@@ -9,21 +9,21 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// The body of an agreed or safe frame begins with the following, little-endian. Numbers without a
-// size are uvarints.
+// The body of an agreed or safe frame begins with the following header. Sizes are in bytes,
+// integers are little-endian, and fields without a size are uvarints.
 //
-//	flags (1): 1: forwarded by a member for another one
+//	flags (1): 1 if the frame was forwarded on behalf of another member, otherwise 0
 //	view: origin, number, hash (8)
-//	sender: its id (8) if forwarded; incarnation (8), generation
+//	sender: ID (8, only if forwarded), incarnation (8), generation
 //
-// Other values of the first byte mark frames of their own kinds:
+// Other values of the first byte identify control frames:
 //
-//	2: a view follows, as package barrier encodes it
-//	4: a row of another member follows, as package fabric encodes it
-//	8: the id (8) of a member follows, to which the rest is to be sent; that is the body of a forwarded frame
+//	2: a view follows, encoded by package barrier
+//	4: another member's row follows, encoded by package fabric
+//	8: a forwarding request; the destination's ID (8) and the body of a forwarded frame follow
 //
-// Stream number and stamp of the frame are its original sender's. The port knows who sent a frame
-// that was not forwarded.
+// A forwarded frame keeps the stream number and timestamp of its original sender. The sender of any
+// other frame is identified by the port.
 const (
 	flagForwarded = 1
 	flagView      = 2
@@ -31,10 +31,10 @@ const (
 	flagForwardTo = 8
 )
 
-// ErrMalformed: the body was not written by this package.
+// ErrMalformed is returned for a frame that cannot be decoded.
 var ErrMalformed = errors.New("ordered: malformed frame")
 
-// message is an agreed or safe frame.
+// A message is a decoded agreed or safe frame.
 type message struct {
 	from      barrier.Instance
 	view      barrier.ViewID
@@ -42,12 +42,14 @@ type message struct {
 	timestamp fabric.Timestamp
 	class     fabric.Class
 	body      []byte
-	// relayed: another member forwarded it, and could have made it up. Its own sender may be the last step of that; see Core.RepairVia.
+	// relayed reports that the message was forwarded and could be forged. The last hop may be its
+	// original sender; see core.repairVia.
 	relayed  bool
 	waitsFor fabric.MemberID // see Event.WaitedFor
 }
 
-// appendMessage appends the frame body of m, as self sends it.
+// appendMessage appends the frame body of m to dst. The frame is marked as forwarded unless self is
+// its sender.
 func appendMessage(dst []byte, m *message, self fabric.MemberID) []byte {
 	le, flags := binary.LittleEndian, byte(0)
 	if m.from.Member != self {
@@ -63,23 +65,24 @@ func appendMessage(dst []byte, m *message, self fabric.MemberID) []byte {
 	return append(dst, m.body...)
 }
 
-// parseView reads the view in a frame that contains one; nil if the frame is of another kind.
+// parseView decodes the view in f. It returns nil if f is another kind of frame.
 func parseView(from fabric.MemberID, f *fabric.Frame) (*barrier.View, error) {
 	if f.Class != fabric.ClassAgreed || len(f.Body) == 0 || f.Body[0] != flagView {
 		return nil, nil
 	}
 	v, err := barrier.ParseView(f.Body[1:])
 	if err != nil {
-		return nil, fmt.Errorf("%w: a view from %v: %w", ErrMalformed, from, err)
+		return nil, fmt.Errorf("%w: view from %v: %w", ErrMalformed, from, err)
 	}
-	if v.Floor != f.Timestamp { // the stamp was compared with the clock
-		return nil, fmt.Errorf("%w: a view from %v whose floor is %v, stamped %v", ErrMalformed, from, v.Floor, f.Timestamp)
+	if v.Floor != f.Timestamp { // only the frame's timestamp was checked for clock skew
+		return nil, fmt.Errorf("%w: view from %v has floor %v, but the frame's timestamp is %v", ErrMalformed, from, v.Floor, f.Timestamp)
 	}
 	return v, nil
 }
 
-// parseForwardTo reads where a frame is to be forwarded to, and its body there; 0: nowhere. Only a
-// forwarded frame can be forwarded so, not another request to forward.
+// parseForwardTo decodes a forwarding request into its destination and the body to forward. It
+// returns 0 if f is not a valid request. The body must be a forwarded frame, so requests cannot be
+// nested.
 func parseForwardTo(f *fabric.Frame) (to fabric.MemberID, body []byte) {
 	if len(f.Body) <= 1+8 || f.Body[0] != flagForwardTo || f.Body[1+8] != flagForwarded || f.Has&fabric.HasTimestamp == 0 {
 		return 0, nil
@@ -87,14 +90,14 @@ func parseForwardTo(f *fabric.Frame) (to fabric.MemberID, body []byte) {
 	return fabric.MemberID(binary.LittleEndian.Uint64(f.Body[1:])), f.Body[1+8:]
 }
 
-// isForwarded reports whether f is a well-formed frame that a peer has forwarded. That is all
-// that a forwarder can check: the other rules depend on the receiver's clock and state.
+// isForwarded reports whether f is a well-formed forwarded frame. A forwarder can check nothing
+// more, because the other rules depend on the receiver's clock and state.
 func isForwarded(from fabric.MemberID, f *fabric.Frame) bool {
 	m, err := parseMessage(from, f)
 	return err == nil && m.relayed
 }
 
-// parseMessage reads a frame that came from a peer. The message's body points into the frame's.
+// parseMessage decodes a frame received from a peer. The message's body aliases the frame's.
 func parseMessage(from fabric.MemberID, f *fabric.Frame) (m message, err error) {
 	b := f.Body
 	bad := func() (message, error) {

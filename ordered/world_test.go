@@ -14,48 +14,48 @@ import (
 	"github.com/raftdv/dv/fabric"
 )
 
-// Faults that the checks find, by invariant.
+// Invariant violations that the checkers report.
 var (
-	errO1   = errors.New("O1: two members delivered other frames in a view that both stayed in")
-	errO2   = errors.New("O2: delivered what was not sent, or twice")
-	errO3   = errors.New("O3: safe, and not at every member of the view")
-	errO4   = errors.New("O4: delivered by its sender, and not by a majority that stayed")
+	errO1   = errors.New("O1: two members that continued into the next view delivered different frames")
+	errO2   = errors.New("O2: a frame was delivered twice or was never sent")
+	errO3   = errors.New("O3: a safe frame was delivered before all members had it")
+	errO4   = errors.New("O4: a frame was delivered by its sender but not by the surviving majority")
 	errB2   = errors.New("B2: delivered out of order")
-	errF3   = errors.New("F3: more is kept than the window allows")
-	errLoss = errors.New("a frame of a member that stayed is not delivered everywhere")
+	errF3   = errors.New("F3: retained frames exceed the window")
+	errLoss = errors.New("a frame of a surviving member was not delivered everywhere")
 )
 
 const window = 4
 
-var worlds = flag.Int("worlds", 150, "random worlds of each size in TestWorlds")
+var worlds = flag.Int("worlds", 150, "number of seeds per group size in TestRandomSchedulesPreserveInvariants")
 
-// node is a process with its driver, disk and what it delivered.
+// node is a simulated process with its core, its disk and its delivery history.
 type node struct {
 	core    *core
 	disk    []byte
 	pending []byte
-	log     []Event // of this life, from the view on in which it began
+	log     []Event // events since the view in which the current instance joined
 	inView  []Event
-	view    *barrier.View    // of inView
-	passed  fabric.Timestamp // the most that Core.Passed has said
+	view    *barrier.View    // the view in which inView was delivered
+	passed  fabric.Timestamp // highest value that deliveredUpTo has returned
 }
 
-// world is a set of members on a network that keeps the order of frames of a pair. It loses some,
-// and then tells the sender.
+// world is a set of cores on a network that is FIFO for each pair of members. The network may lose
+// frames, and then notifies the sender.
 type world struct {
 	nodes        []*node
-	links        [][]Send // by from × n + to
-	rows         []string // what was read last, likewise
+	links        [][]Send // indexed by from*n + to
+	rows         []string // last row read over each link, indexed like links
 	incarnations uint64
-	sent         map[string]barrier.Instance // by body
+	sent         map[string]barrier.Instance // sender of each message body
 	ends         map[[2]barrier.ViewID][]string
-	own          map[barrier.ViewID][]string // what senders have delivered of their own
-	kept         map[barrier.ViewID][]string // all that a view delivered, if a majority of its voters stayed
+	own          map[barrier.ViewID][]string // messages that their own senders have delivered
+	kept         map[barrier.ViewID][]string // messages delivered in each view that a majority of its voters survived
 	has          map[barrier.Instance]map[string]bool
 	tamper       func(*node, *coreOutput)
 	window       int
 	err          error
-	unchecked    bool // nothing is checked, and bodies are not kept
+	unchecked    bool // disables the checkers, so that bodies are not retained
 }
 
 func (w *world) fail(kind error, format string, args ...any) {
@@ -72,7 +72,7 @@ func newWorld(n int) *world {
 	return w
 }
 
-// newWorldOf is a world in which nobody has started yet.
+// newWorldOf returns a world in which no member has started yet.
 func newWorldOf(n int) *world {
 	w := &world{window: window, links: make([][]Send, n*n), rows: make([]string, n*n), sent: map[string]barrier.Instance{},
 		own: map[barrier.ViewID][]string{}, kept: map[barrier.ViewID][]string{},
@@ -115,7 +115,7 @@ func (w *world) act(i int) {
 	for k, e := range o.Events {
 		w.event(n, e)
 		if e.Class == fabric.ClassSafe && !e.Safe && !slices.ContainsFunc(o.Events[k:], func(e Event) bool { return e.View != nil }) {
-			w.fail(errO3, "%q is delivered at %v before it is safe", e.Body, n.core.barrier.Self())
+			w.fail(errO3, "%q was delivered at %v before it was safe", e.Body, n.core.barrier.Self())
 		}
 	}
 	for _, s := range o.Sends {
@@ -126,7 +126,7 @@ func (w *world) act(i int) {
 	w.watch(n)
 }
 
-// watch checks that a member keeps to its window, and records what it has.
+// watch checks that a member respects its window, and records the frames that it has received.
 func (w *world) watch(n *node) {
 	if w.unchecked {
 		return
@@ -135,11 +135,11 @@ func (w *world) watch(n *node) {
 		n.passed = passed
 	}
 	if k := n.core.rank; k >= 0 && len(n.core.streams[k].messages) > w.window {
-		w.fail(errF3, "%v keeps %d frames", n.core.barrier.Self(), len(n.core.streams[k].messages))
+		w.fail(errF3, "%v retains %d frames", n.core.barrier.Self(), len(n.core.streams[k].messages))
 	}
 	for k := range n.core.streams {
 		for _, l := range slices.Backward(n.core.streams[k].messages) {
-			if w.has[n.core.barrier.Self()][string(l.body)] { // and all before it
+			if w.has[n.core.barrier.Self()][string(l.body)] { // all earlier frames are already recorded too
 				break
 			}
 			w.mark(n.core.barrier.Self(), string(l.body))
@@ -176,18 +176,18 @@ func (w *world) event(n *node, e Event) {
 	}
 	body := string(e.Body)
 	if w.sent[body] != e.From || slices.ContainsFunc(n.inView, func(o Event) bool { return string(o.Body) == body }) {
-		w.fail(errO2, "%q of %v at %v", body, e.From, n.core.barrier.Self())
+		w.fail(errO2, "message %q from %v at %v", body, e.From, n.core.barrier.Self())
 	}
 	if !n.passed.Before(e.Timestamp) {
-		w.fail(errB2, "%q is stamped %v, and %v has passed %v", body, e.Timestamp, n.core.barrier.Self(), n.passed)
+		w.fail(errB2, "%q has timestamp %v, but %v had reported delivery up to %v", body, e.Timestamp, n.core.barrier.Self(), n.passed)
 	}
 	if k := len(n.inView); k > 0 {
 		a, b := message{timestamp: n.inView[k-1].Timestamp, from: n.inView[k-1].From}, message{timestamp: e.Timestamp, from: e.From}
 		if !less(&a, &b) {
-			w.fail(errB2, "%q after %q at %v", body, n.inView[k-1].Body, n.core.barrier.Self())
+			w.fail(errB2, "%q was delivered after %q at %v", body, n.inView[k-1].Body, n.core.barrier.Self())
 		}
 	}
-	for _, m := range n.view.Members { // the instance that delivers it may have ended by now
+	for _, m := range n.view.Members { // look up the instance in the view, because it may have ended by now
 		if m.Member == n.core.barrier.Self().Member {
 			w.mark(m, body)
 		}
@@ -195,7 +195,7 @@ func (w *world) event(n *node, e Event) {
 	if e.Safe {
 		for _, m := range n.view.Members {
 			if !w.has[m][body] {
-				w.fail(errO3, "%q is safe at %v, and not at %v", body, n.core.barrier.Self(), m)
+				w.fail(errO3, "%q is marked safe at %v, but %v has not received it", body, n.core.barrier.Self(), m)
 			}
 		}
 	}
@@ -207,7 +207,7 @@ func (w *world) event(n *node, e Event) {
 	n.inView = append(n.inView, e)
 }
 
-// majorityStays reports whether a majority of a view's voters are members of the next one, too.
+// majorityStays reports whether a majority of v's voters also belong to the next view.
 func majorityStays(v, next *barrier.View) bool {
 	stay := 0
 	for _, m := range v.Members {
@@ -218,7 +218,7 @@ func majorityStays(v, next *barrier.View) bool {
 	return 2*stay > len(v.Config.Voters) && len(v.Config.Outgoing) == 0
 }
 
-// checkOwn checks O4, of what senders have delivered of their own in a view.
+// checkOwn checks O4 for messages that their own senders delivered in the given view.
 func (w *world) checkOwn(id barrier.ViewID, bodies ...string) {
 	for _, body := range bodies {
 		if kept := w.kept[id]; kept != nil && !slices.Contains(kept, body) {
@@ -238,7 +238,7 @@ func (w *world) end(key [2]barrier.ViewID, n *node) {
 	w.ends[key] = told
 }
 
-// The actions; each reports whether it was possible.
+// The following methods are the steps of a schedule. Each reports whether the step was possible.
 
 func (w *world) send(i int, class fabric.Class, number uint64) error {
 	body := name(w.nodes[i].core.barrier.Self(), number)
@@ -328,7 +328,7 @@ func (w *world) stepAll() (any bool) {
 	return any
 }
 
-// settle lets everything arrive, until all are members of one view.
+// settle delivers all traffic and proposes views until all members belong to the same view.
 func (w *world) settle() {
 	for turn := range 30 * len(w.nodes) {
 		for k := 0; k < 500 && w.err == nil && w.stepAll(); k++ {
@@ -343,7 +343,7 @@ func (w *world) settle() {
 		w.nodes[turn%len(w.nodes)].core.propose()
 		w.act(turn % len(w.nodes))
 	}
-	w.fail(errLoss, "views do not settle")
+	w.fail(errLoss, "views did not converge")
 }
 
 func (w *world) walk(r *rand.Rand, steps int) (refused int) {
@@ -384,7 +384,8 @@ func (w *world) walk(r *rand.Rand, steps int) (refused int) {
 	return refused
 }
 
-// checkDelivery checks that all members deliver everything that is sent now, in one order.
+// checkDelivery sends new messages from all members and checks that every member delivers them in
+// the same order.
 func (w *world) checkDelivery(t *testing.T) {
 	for _, n := range w.nodes {
 		n.core.setSuspects(nil)
@@ -420,7 +421,7 @@ func (w *world) checkDelivery(t *testing.T) {
 			all = told
 		}
 		if len(told) != 3*window*len(w.nodes) || !slices.Equal(told, all) {
-			w.fail(errLoss, "%v delivered %d of %d frames: %q\nanother one %q", n.core.barrier.Self(), len(told), 3*window*len(w.nodes), told, all)
+			w.fail(errLoss, "%v delivered %d of %d frames: %q\nmember 1 delivered %q", n.core.barrier.Self(), len(told), 3*window*len(w.nodes), told, all)
 		}
 	}
 	if w.err != nil {
@@ -428,7 +429,7 @@ func (w *world) checkDelivery(t *testing.T) {
 	}
 }
 
-// TestRandomSchedulesPreserveInvariants: the invariants hold whatever happens, and afterwards everything works.
+// The invariants must hold under random schedules, and the group must recover afterwards.
 func TestRandomSchedulesPreserveInvariants(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 5} {
 		delivered, views, refused := 0, 0, 0
@@ -447,20 +448,20 @@ func TestRandomSchedulesPreserveInvariants(t *testing.T) {
 			}
 		}
 		if n > 1 && (delivered == 0 || views == 0 || refused == 0) {
-			t.Errorf("%d members: nothing was tried", n)
+			t.Errorf("%d members: test is ineffective: no deliveries, view changes or full windows", n)
 		}
-		t.Logf("%d members: %d views ended with %d frames; %d sends were refused by the window", n, views, delivered, refused)
+		t.Logf("%d members: %d completed views with %d frames; %d sends hit a full window", n, views, delivered, refused)
 	}
 }
 
-// TestCheckersDetectPlantedBugs: every check can fail.
+// Each checker must detect a planted bug.
 func TestCheckersDetectPlantedBugs(t *testing.T) {
 	for _, b := range []struct {
 		name   string
 		how    error
 		tamper func(*node, *coreOutput)
 	}{
-		{"delivers in another order", errB2, func(_ *node, o *coreOutput) {
+		{"delivers out of order", errB2, func(_ *node, o *coreOutput) {
 			if n := len(o.Events); n > 1 && o.Events[n-1].View == nil && o.Events[n-2].View == nil {
 				o.Events[n-1], o.Events[n-2] = o.Events[n-2], o.Events[n-1]
 			}
@@ -470,22 +471,22 @@ func TestCheckersDetectPlantedBugs(t *testing.T) {
 				o.Events = append(o.Events, o.Events[n-1])
 			}
 		}},
-		{"leaves out the last one of a view", errO1, func(n *node, o *coreOutput) {
+		{"skips the last message of a view", errO1, func(n *node, o *coreOutput) {
 			if len(o.Events) > 1 && o.Events[1].View != nil && o.Events[0].View == nil && n.core.barrier.Self().Member == 1 {
 				o.Events = o.Events[1:]
 			}
 		}},
-		{"calls everything safe", errO3, func(_ *node, o *coreOutput) {
+		{"marks every message safe", errO3, func(_ *node, o *coreOutput) {
 			for i := range o.Events {
 				o.Events[i].Safe = true
 			}
 		}},
-		{"does not wait until it is safe", errO3, func(_ *node, o *coreOutput) {
+		{"delivers safe messages early", errO3, func(_ *node, o *coreOutput) {
 			for i := range o.Events {
 				o.Events[i].Safe = false
 			}
 		}},
-		{"has no window", errF3, func(n *node, _ *coreOutput) { n.core.settings.Window = 100 }},
+		{"ignores the window", errF3, func(n *node, _ *coreOutput) { n.core.settings.Window = 100 }},
 	} {
 		t.Run(b.name, func(t *testing.T) {
 			for seed := range uint64(500) {
@@ -498,7 +499,7 @@ func TestCheckersDetectPlantedBugs(t *testing.T) {
 					return
 				}
 			}
-			t.Errorf("not caught as %v", b.how)
+			t.Errorf("no seed failed with %v", b.how)
 		})
 	}
 }
@@ -506,32 +507,32 @@ func TestCheckersDetectPlantedBugs(t *testing.T) {
 func TestSendReturnsDocumentedErrors(t *testing.T) {
 	w := newWorld(3)
 	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrNotMember) {
-		t.Errorf("before the first view: %v", err)
+		t.Errorf("send() before the first view = %v, want ErrNotMember", err)
 	}
 	w.settle()
 	if _, err := w.nodes[0].core.send(0, fabric.ClassFIFO, nil); !errors.Is(err, ErrClass) {
-		t.Errorf("class fifo: %v", err)
+		t.Errorf("send(ClassFIFO) = %v, want ErrClass", err)
 	}
 	w.nodes[0].core.settings.WindowBytes = 10
 	w.sent["\x00\x00\x00\x00\x00\x00"] = w.nodes[0].core.barrier.Self()
 	w.sent[string(make([]byte, 100))] = w.nodes[0].core.barrier.Self()
 	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, make([]byte, 100)); err != nil {
-		t.Errorf("a frame larger than the window, alone: %v", err)
+		t.Errorf("send() of a single frame larger than the window = %v, want nil", err)
 	}
 	w.act(0)
 	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, ErrWindowFull) {
-		t.Errorf("behind it: %v", err)
+		t.Errorf("send() after an oversized frame = %v, want ErrWindowFull", err)
 	}
 	for range 20 {
 		for w.stepAll() {
 		}
 		if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, make([]byte, 6)); err != nil {
-			t.Fatalf("when all have what was sent: %v", err)
+			t.Fatalf("send() after all frames were acknowledged = %v, want nil", err)
 		}
 		w.act(0)
 	}
 	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, make([]byte, 6)); !errors.Is(err, ErrWindowFull) {
-		t.Errorf("12 bytes in a window of 10: %v", err)
+		t.Errorf("send() of 12 bytes into a 10-byte window = %v, want ErrWindowFull", err)
 	}
 	w.nodes[1].core.setSuspects([]fabric.MemberID{3})
 	w.nodes[0].core.setSuspects([]fabric.MemberID{3})
@@ -540,15 +541,15 @@ func TestSendReturnsDocumentedErrors(t *testing.T) {
 		w.row(0, 1)
 	}
 	if !w.nodes[0].core.propose() {
-		t.Fatal("no ballot")
+		t.Fatal("propose() did not start a ballot")
 	}
 	w.nodes[0].core.settings.WindowBytes = 1 << 20
 	if _, err := w.nodes[0].core.send(0, fabric.ClassAgreed, nil); !errors.Is(err, barrier.ErrWedged) {
-		t.Errorf("while the view changes: %v", err)
+		t.Errorf("send() during a view change = %v, want ErrWedged", err)
 	}
 	for _, s := range []Settings{{}, {Settings: barrier.Settings{Self: 1}}} {
 		if _, err := newCore(s, nil); err == nil {
-			t.Errorf("%+v is taken", s)
+			t.Errorf("newCore(%+v) succeeded, want an error", s)
 		}
 	}
 	for _, s := range []Settings{{Window: -1}, {Window: MaxWindow + 1}, {WindowBytes: -1}, {WindowBytes: MaxWindowBytes + 1}} {
@@ -558,7 +559,7 @@ func TestSendReturnsDocumentedErrors(t *testing.T) {
 	}
 }
 
-// saveAndPublish has others read a member's newest row.
+// saveAndPublish completes a member's disk writes and delivers its newest row to the given members.
 func (w *world) saveAndPublish(from int, to ...int) {
 	for w.saved(from) {
 	}
@@ -567,9 +568,9 @@ func (w *world) saveAndPublish(from int, to ...int) {
 	}
 }
 
-// TestFramesBeyondCutAreNotDelivered: a member took frames for a ballot that was not the last, and the next view's
-// cut leaves them out. They are not delivered. TestOlderValue in package barrier draws the
-// schedule.
+// A member admits frames for a ballot that is later superseded, and the cut of the decided view
+// omits them. Those frames must not be delivered. TestOlderValue in package barrier has a diagram
+// of the schedule.
 func TestFramesBeyondCutAreNotDelivered(t *testing.T) {
 	const a, b, c = 0, 1, 2
 	w := newWorld(3)
@@ -596,16 +597,16 @@ func TestFramesBeyondCutAreNotDelivered(t *testing.T) {
 	w.saveAndPublish(b, a)
 	propose := func(i int) {
 		if !w.nodes[i].core.propose() {
-			t.Fatalf("%d proposes nothing", i)
+			t.Fatalf("node %d did not start a ballot", i)
 		}
 		w.act(i)
 	}
-	propose(a) // without C
+	propose(a) // excludes C
 	w.saveAndPublish(a, b)
 	w.saveAndPublish(b, a)
 	suspect(a, b, c)
 	w.saveAndPublish(c, b)
-	propose(b) // without A
+	propose(b) // excludes A
 	w.saveAndPublish(b, c)
 	w.pass(c, b, false)
 	w.saveAndPublish(c, b, a)
@@ -618,19 +619,19 @@ func TestFramesBeyondCutAreNotDelivered(t *testing.T) {
 	for _, i := range []int{a, b} {
 		n := w.nodes[i]
 		if n.core.view.Number != 2 || n.core.rank < 0 {
-			t.Fatalf("%v is in %v", n.core.barrier.Self(), n.core.viewID)
+			t.Fatalf("%v is in %v, want it to be a member of view 2", n.core.barrier.Self(), n.core.viewID)
 		}
 		for _, e := range n.log {
 			if e.View == nil && e.From.Member == c+1 {
-				t.Errorf("%v delivered %q", n.core.barrier.Self(), e.Body)
+				t.Errorf("%v delivered %q, which is beyond the cut", n.core.barrier.Self(), e.Body)
 			}
 		}
 	}
 	w.checkDelivery(t)
 }
 
-// TestOnlyOneMemberRetransmitsMissingFrame: of several members that have what another one lacks, one sends it: the first
-// that the other one hears.
+// If several members have a frame that another member lacks, only the first one with a direct link
+// to that member sends it.
 func TestOnlyOneMemberRetransmitsMissingFrame(t *testing.T) {
 	for want, hears := range [][]fabric.MemberID{{1, 2}, {2}} {
 		w := newWorld(4)
@@ -640,7 +641,7 @@ func TestOnlyOneMemberRetransmitsMissingFrame(t *testing.T) {
 		}
 		w.pass(3, 0, false)
 		w.pass(3, 1, false)
-		w.links[3*4+2] = nil // 4 dies, and its frame for 3 with it
+		w.links[3*4+2] = nil // member 4 crashes, and its frame for member 3 is lost
 		for i := range 3 {
 			w.nodes[i].core.setHears([]fabric.MemberID{1, 2, 3})
 			w.nodes[i].core.setSuspects([]fabric.MemberID{4})
@@ -663,27 +664,27 @@ func TestOnlyOneMemberRetransmitsMissingFrame(t *testing.T) {
 			}
 		}
 		if n := w.nodes[2].core; sent[want] != 1 || sent[1-want] != 0 || n.view.Number != 2 || len(n.view.Members) != 3 || w.err != nil {
-			t.Errorf("it hears %v: %v frames were forwarded by 1 and 2; %v, %v", hears, sent, n.viewID, w.err)
+			t.Errorf("member 3 has links to %v: members 1 and 2 forwarded %v frames, want one in total from the first linked member; view %v, error %v", hears, sent, n.viewID, w.err)
 		}
 	}
 }
 
-// TestViolationInParkedFrameIsReported: faults are also reported of a frame that had to wait until it could be
-// taken.
+// A protocol violation is reported even if the frame was parked before the barrier examined it.
 func TestViolationInParkedFrameIsReported(t *testing.T) {
 	w := newWorld(3)
 	w.settle()
 	c := w.nodes[0].core
-	if err := c.park(2, message{from: c.view.Members[1], view: c.viewID, seq: 1, class: fabric.ClassAgreed}); err != nil { // not above the floor
+	// the zero timestamp is not above the view's floor
+	if err := c.park(2, message{from: c.view.Members[1], view: c.viewID, seq: 1, class: fabric.ClassAgreed}); err != nil {
 		t.Fatal(err)
 	}
 	c.setSuspects(nil)
 	if o := c.take(); len(o.Faults) != 1 || o.Faults[0].Member != 2 || !errors.Is(o.Faults[0].Err, barrier.ErrTimestamp) || len(c.parked) != 0 {
-		t.Errorf("%v, %d frames wait", o.Faults, len(c.parked))
+		t.Errorf("faults = %v with %d parked queues, want ErrTimestamp from member 2 and no queues", o.Faults, len(c.parked))
 	}
 }
 
-// TestDuplicatesDoNotCountTowardParkingLimit: repetitions of frames that have arrived do not count against what may wait.
+// Duplicates of frames that have already arrived do not count toward the limit on parked frames.
 func TestDuplicatesDoNotCountTowardParkingLimit(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
@@ -694,21 +695,21 @@ func TestDuplicatesDoNotCountTowardParkingLimit(t *testing.T) {
 	}
 	c.advance()
 	again := l
-	for l.seq = 3; l.seq < 3+MaxWindow; l.seq++ { // 2 is missing
+	for l.seq = 3; l.seq < 3+MaxWindow; l.seq++ { // frame 2 is missing
 		l.timestamp.Time++
 		if err := c.park(1, l); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := c.park(1, again); err != nil {
-		t.Errorf("a frame that is here is refused: %v", err)
+		t.Errorf("park() of a duplicate = %v, want nil", err)
 	}
 	if err := c.park(1, l); !errors.Is(err, ErrWindowFull) {
-		t.Errorf("more than any window waits: %v", err)
+		t.Errorf("park() beyond MaxWindow = %v, want ErrWindowFull", err)
 	}
 }
 
-// TestMembersMayUseDifferentWindows: a member keeps what others may send, whatever its own window is.
+// A member accepts as many frames as a peer's window allows, regardless of its own window.
 func TestMembersMayUseDifferentWindows(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
@@ -721,17 +722,17 @@ func TestMembersMayUseDifferentWindows(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for w.pass(0, 1, false) { // panics if one is refused
+	for w.pass(0, 1, false) { // panics if a frame is rejected
 	}
 	w.nodes[1].core.setFull(false)
 	w.act(1)
 	w.settle()
 	if n := len(w.nodes[1].inView); n != w.window || w.err != nil {
-		t.Errorf("%d of %d frames are delivered; %v", n, w.window, w.err)
+		t.Errorf("%d of %d frames were delivered; error: %v", n, w.window, w.err)
 	}
 }
 
-// TestParkedBytesAreBounded: what waits is also bounded by its bytes, as its sender's window is.
+// Like the sender's window, parked frames are bounded by size as well as by count.
 func TestParkedBytesAreBounded(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
@@ -740,46 +741,45 @@ func TestParkedBytesAreBounded(t *testing.T) {
 		size int
 		want error
 	}{{MaxWindowBytes + 1, nil}, {0, nil}, {1, ErrWindowFull}} {
-		l := message{from: c.view.Members[0], view: c.viewID, seq: uint64(2 + i), class: fabric.ClassAgreed, body: make([]byte, f.size)} // 1 is missing
+		l := message{from: c.view.Members[0], view: c.viewID, seq: uint64(2 + i), class: fabric.ClassAgreed, body: make([]byte, f.size)} // frame 1 is missing
 		if err := c.park(1, l); !errors.Is(err, f.want) {
-			t.Errorf("frame %d, of %d bytes: %v, want %v", l.seq, f.size, err, f.want)
+			t.Errorf("park() of frame %d with %d bytes = %v, want %v", l.seq, f.size, err, f.want)
 		}
 	}
 }
 
-// TestForgedInstancesCannotExhaustParkedQueues: whatever a member says that others sent, it uses up no room that honest
-// members need. What it says of itself uses one place.
+// Frames with forged origins must not use up the parked queues that honest members need. A member's
+// own frames use at most one queue, however many incarnations they claim.
 func TestForgedInstancesCannotExhaustParkedQueues(t *testing.T) {
 	w := newWorld(3)
 	w.settle()
 	c := w.nodes[0].core
-	c.setFull(true) // nothing is taken
+	c.setFull(true) // no frames are admitted
 	next := barrier.ViewID{Origin: c.viewID.Origin, Number: c.viewID.Number + 1, Hash: 1}
 	for k := range uint64(2 * maxQueues) {
 		for _, v := range []barrier.ViewID{c.viewID, next, {Number: next.Number + 1 + k}, {Number: math.MaxUint64}} {
 			l := message{from: barrier.Instance{Member: fabric.MemberID(4 + k), Incarnation: 1, Generation: 1}, view: v, seq: 1, class: fabric.ClassAgreed}
 			if err := c.park(3, l); err != nil || len(c.parked) > 0 {
-				t.Fatalf("%v in %v: %d queues, %v", l.from, v, len(c.parked), err)
+				t.Fatalf("forged frame of %v in %v: %d queues, error %v; want it to be ignored", l.from, v, len(c.parked), err)
 			}
 		}
 	}
 	for k := range uint64(2 * maxQueues) {
 		l := message{from: barrier.Instance{Member: 3, Incarnation: 1 + k, Generation: 1}, view: next, seq: 1, class: fabric.ClassAgreed}
 		if err := c.park(3, l); (err == nil) != (k == 0) || err != nil && !errors.Is(err, barrier.ErrView) || len(c.parked) != 1 {
-			t.Fatalf("life %d of one member: %d queues, %v", k+1, len(c.parked), err)
+			t.Fatalf("incarnation %d of one member: %d queues, error %v; want 1 queue", k+1, len(c.parked), err)
 		}
 	}
 	if err := c.park(2, message{from: c.view.Members[1], view: next, seq: 1, class: fabric.ClassAgreed}); err != nil || len(c.parked) != 2 {
-		t.Errorf("an honest frame: %d queues, %v", len(c.parked), err)
+		t.Errorf("honest frame: %d queues, error %v; want 2 queues and no error", len(c.parked), err)
 	}
 	w.crash(2)
 	if w.settle(); c.viewID.Number < next.Number || !c.full || len(c.parked) > 0 || w.err != nil {
-		t.Errorf("in %v %d queues are left; %v", c.viewID, len(c.parked), w.err)
+		t.Errorf("in %v, %d queues remain, want 0; error: %v", c.viewID, len(c.parked), w.err)
 	}
 }
 
-// TestRestartedMemberParksFramesOfNextView: a member that restarts keeps frames of the view after the one that it
-// knows.
+// A restarted member parks frames of the view that follows its saved view.
 func TestRestartedMemberParksFramesOfNextView(t *testing.T) {
 	w := newWorld(2)
 	w.settle()
@@ -787,29 +787,29 @@ func TestRestartedMemberParksFramesOfNextView(t *testing.T) {
 	c := w.nodes[1].core
 	l := message{from: w.nodes[0].core.barrier.Self(), view: barrier.ViewID{Origin: c.barrier.ViewID().Origin, Number: c.barrier.ViewID().Number + 1}, seq: 1, class: fabric.ClassAgreed}
 	if err := c.park(1, l); err != nil || len(c.parked) != 1 {
-		t.Errorf("%d queues, %v", len(c.parked), err)
+		t.Errorf("%d queues, error %v; want 1 queue and no error", len(c.parked), err)
 	}
 }
 
-// TestMessageEncodingRoundTrips: what is written is read back; anything else is refused.
+// Encoded messages decode to the original, and truncated or mislabeled frames are rejected.
 func TestMessageEncodingRoundTrips(t *testing.T) {
-	for _, from := range []fabric.MemberID{7, 8} { // its own, forwarded
+	for _, from := range []fabric.MemberID{7, 8} { // sent directly by 7, and forwarded by 7 for 8
 		l := message{barrier.Instance{Member: from, Incarnation: 9, Generation: 300}, barrier.ViewID{Origin: 300, Number: 500, Hash: 6}, 4, fabric.Timestamp{Time: 3, Logical: 1}, fabric.ClassSafe, []byte("body"), from == 8, 0}
 		f := fabric.Frame{Header: fabric.Header{Class: l.class, Stream: l.seq, Timestamp: l.timestamp, Has: fabric.HasTimestamp}, Body: appendMessage(nil, &l, 7)}
 		got, err := parseMessage(7, &f)
 		if err != nil || string(got.body) != "body" || got.from != l.from || got.view != l.view || got.seq != l.seq || got.timestamp != l.timestamp || got.class != l.class || got.relayed != l.relayed {
-			t.Errorf("%+v, %v, want %+v", got, err, l)
+			t.Errorf("parseMessage() = %+v, %v, want %+v", got, err, l)
 		}
 		whole := f.Body
 		for n := range len(whole) - len("body") {
 			f.Body = whole[:n]
 			if _, err := parseMessage(7, &f); !errors.Is(err, ErrMalformed) {
-				t.Errorf("%d bytes: %v", n, err)
+				t.Errorf("parseMessage() of the first %d bytes = %v, want ErrMalformed", n, err)
 			}
 		}
 		f.Body = whole
 		for what, h := range map[string]fabric.Header{
-			"class fifo": {Class: fabric.ClassFIFO, Has: fabric.HasTimestamp}, "no stamp": {Class: fabric.ClassAgreed},
+			"class fifo": {Class: fabric.ClassFIFO, Has: fabric.HasTimestamp}, "no timestamp": {Class: fabric.ClassAgreed},
 		} {
 			g := fabric.Frame{Header: h, Body: whole}
 			if _, err := parseMessage(7, &g); !errors.Is(err, ErrMalformed) {
@@ -818,7 +818,7 @@ func TestMessageEncodingRoundTrips(t *testing.T) {
 		}
 		if from == 8 {
 			if got, err := parseMessage(8, &f); err != nil || !got.relayed {
-				t.Errorf("forwarded by way of its origin: %+v, %v", got, err)
+				t.Errorf("parseMessage() of a frame forwarded by its origin = %+v, %v, want a relayed message", got, err)
 			}
 		}
 	}
@@ -839,7 +839,7 @@ func FuzzWire(f *testing.F) {
 			self = l.from.Member + 1
 		}
 		if out := appendMessage(nil, &l, self); string(out) != string(b) {
-			t.Errorf("%x is read as %+v, which is %x", b, l, out)
+			t.Errorf("%x decodes to %+v, which encodes to %x", b, l, out)
 		}
 	})
 }

@@ -31,11 +31,11 @@ func main() {
 
 func run(args []string) error {
 	flags := flag.NewFlagSet("table", flag.ContinueOnError)
-	id := flags.Int("id", 0, "this member: 1 for the first of the peers")
-	peers := flags.String("peers", "", "addresses of all members, in the order of their ids")
-	listen := flags.String("listen", "127.0.0.1:8001", "address for clients")
-	dir := flags.String("dir", "", "directory of this member's own")
-	isNew := flags.Bool("new", false, "this member never ran before")
+	id := flags.Int("id", 0, "ID of this member: its position in --peers, starting at 1")
+	peers := flags.String("peers", "", "comma-separated addresses of all members, in ID order")
+	listen := flags.String("listen", "127.0.0.1:8001", "address on which to serve HTTP clients")
+	dir := flags.String("dir", "", "state directory of this member; must not be shared")
+	isNew := flags.Bool("new", false, "set only when this member starts for the first time")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func run(args []string) error {
 	return m.close()
 }
 
-// member is a table, its group, and what clients call.
+// member serves a table over HTTP.
 type member struct {
 	*table
 	done chan error
@@ -100,11 +100,12 @@ func (m *member) close() error {
 const (
 	writeTimeout = 10 * time.Second
 	maxValue     = 1 << 20
-	// snapshotTimeout bounds the wait for an instant.
+	// snapshotTimeout bounds how long a request waits for the time of its snapshot.
 	snapshotTimeout = time.Minute
 )
 
-// ServeHTTP writes on PUT and reads on GET; the path is the key. GET /?at=SECONDS is a snapshot, at a Unix time.
+// ServeHTTP writes a value on PUT and reads it on GET, using the path as the key. GET /?at=SECONDS
+// returns a snapshot of the table at the given Unix time.
 func (m *member) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key := strings.TrimPrefix(r.URL.Path, "/")
 	switch {
@@ -134,14 +135,14 @@ func (m *member) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprintln(w, value)
 		}
 	default:
-		http.Error(w, "PUT or GET", http.StatusMethodNotAllowed)
+		http.Error(w, "method must be PUT or GET", http.StatusMethodNotAllowed)
 	}
 }
 
 func (m *member) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 	seconds, err := strconv.ParseUint(r.URL.Query().Get("at"), 10, 32)
 	if err != nil {
-		http.Error(w, "at: want seconds since 1970, as date +%s prints them", http.StatusBadRequest)
+		http.Error(w, "parameter at must be a Unix time in seconds, as printed by date +%s", http.StatusBadRequest)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), snapshotTimeout)
@@ -151,5 +152,5 @@ func (m *member) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	_ = json.NewEncoder(w).Encode(cells) // the client has gone
+	_ = json.NewEncoder(w).Encode(cells) // an error means that the client has disconnected
 }

@@ -15,48 +15,48 @@ import (
 	"github.com/raftdv/dv/ordered"
 )
 
-// message is what members send each other, in the order of all.
+// A message is either a write or a state transfer. All members deliver messages in the same order.
 type message struct {
-	// A write.
+	// Key and Value are set for a write.
 	Key, Value string `json:",omitempty"`
-	// The table as it was when the view with this number began, for the members
-	// that are new in it.
+	// View and Table are set for a state transfer to joining members. Table is the content at the
+	// start of the view with the number View.
 	View  uint64            `json:",omitempty"`
 	Table map[string]string `json:",omitempty"`
 }
 
-// table is one member's copy.
+// table is one member's replica.
 type table struct {
 	group *ordered.Group
 
 	mu            sync.Mutex
-	complete      bool // the copy has all that was written
+	complete      bool // the replica has all data, so it needs no state transfer
 	cells         map[string]string
-	viewNumber    uint64    // of the view
-	transferredIn uint64    // lives that are members since that view have the table
-	buffered      []message // what was written in the view, while the copy is not whole
+	viewNumber    uint64    // number of the current view
+	transferredIn uint64    // instances that joined in or before this view have the table
+	buffered      []message // writes delivered in this view while waiting for the state transfer
 
-	latest    fabric.Timestamp   // of what was applied
-	snapshots []*snapshot        // that wait for their instant
-	interrupt context.CancelFunc // ends run's Receive
+	latest    fabric.Timestamp   // timestamp of the last applied message
+	snapshots []*snapshot        // pending snapshot requests
+	interrupt context.CancelFunc // cancels the Receive call in run
 }
 
-// snapshot is the table at an instant: with all writes that are stamped up to it, and no others.
+// A snapshot is a request for the table with exactly the writes whose timestamp is at or before at.
 type snapshot struct {
 	at     fabric.Timestamp
-	passed bool                   // Receive has returned all of those writes
-	cells  chan map[string]string // holds one; nil: the copy was not whole
+	passed bool                   // Receive has returned all writes that belong in the snapshot
+	cells  chan map[string]string // receives the result, or nil if the replica was incomplete; capacity 1
 }
 
 func newTable(g *ordered.Group) *table {
 	return &table{group: g, cells: map[string]string{}, interrupt: func() {}}
 }
 
-// errNotReady: the copy is not whole yet.
-var errNotReady = errors.New("this member has not got the table yet: ask another one, or again")
+// errNotReady is returned while the replica is waiting for a state transfer.
+var errNotReady = errors.New("state transfer has not completed; retry or use another member")
 
-// put writes; when it returns without an error, every member that stays in the
-// group has the write, or will have it before what follows.
+// put writes a value. If put succeeds, every member that stays in the group applies the write
+// before any later message.
 func (t *table) put(ctx context.Context, key, value string) error {
 	b, err := json.Marshal(message{Key: key, Value: value})
 	if err != nil {
@@ -71,7 +71,7 @@ func (t *table) put(ctx context.Context, key, value string) error {
 			if err := t.group.WaitReady(ctx); err != nil {
 				return err
 			}
-		default: // the window is full, say: the caller may try again
+		default: // for example, the window is full and the caller may retry
 			return err
 		}
 	}
@@ -87,11 +87,11 @@ func (t *table) get(key string) (value string, ok bool, err error) {
 	return value, ok, nil
 }
 
-// errPast: the table keeps no history.
-var errPast = errors.New("later writes are in the table already: name an instant that is a second or more away")
+// errPast is returned for a snapshot of the past, because the table keeps no history.
+var errPast = errors.New("later writes have already been applied; request a time at least one second in the future")
 
-// snapshot returns the table at an instant that is to come. All members that are asked for the same one return the same table,
-// and send no message for it.
+// snapshot waits for a future time and returns the table as of that time. All members return the
+// same table for the same time, without exchanging additional messages.
 func (t *table) snapshot(ctx context.Context, at time.Time) (map[string]string, error) {
 	s := &snapshot{at: fabric.Timestamp{Time: at.UnixNano()}, cells: make(chan map[string]string, 1)}
 	t.mu.Lock()
@@ -102,11 +102,11 @@ func (t *table) snapshot(ctx context.Context, at time.Time) (map[string]string, 
 	t.snapshots = append(t.snapshots, s)
 	t.mu.Unlock()
 
-	// A later write has it taken, too. But there may be none.
+	// A later write would also complete the snapshot, but there may never be one.
 	err := t.group.WaitDelivered(ctx, s.at)
 	t.mu.Lock()
 	s.passed = true
-	t.interrupt() // run takes it, when it has applied what it received last
+	t.interrupt() // run takes the snapshot after it has applied the last received event
 	t.mu.Unlock()
 	if err != nil {
 		return nil, err
@@ -137,7 +137,7 @@ func (t *table) takeSnapshots(due func(*snapshot) bool) {
 	})
 }
 
-// receive returns the next event, or context.Canceled when a snapshot is to be taken.
+// receive returns the next event, or context.Canceled when a snapshot is due.
 func (t *table) receive() (ordered.Event, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -148,7 +148,7 @@ func (t *table) receive() (ordered.Event, error) {
 	return t.group.Receive(ctx)
 }
 
-// run applies what the group delivers, until it is closed.
+// run applies the group's events until the group is closed.
 func (t *table) run() error {
 	for {
 		e, err := t.receive()
@@ -167,8 +167,8 @@ func (t *table) run() error {
 	}
 }
 
-// applyView begins a view. Whoever stays has the same table as all others that stay; who
-// is new gets it from the member that has been there for longest.
+// applyView handles a view change. All members that continue from the previous view have the same
+// table. The longest-standing member sends it to the members that have joined.
 func (t *table) applyView(in *barrier.Installed) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -181,7 +181,7 @@ func (t *table) applyView(in *barrier.Installed) error {
 		return nil
 	}
 	oldest := slices.Min(v.Since)
-	if oldest == v.Number { // all are new: there is no table yet
+	if oldest == v.Number { // all members are new, so the table starts empty
 		t.complete, t.transferredIn = true, v.Number
 		return nil
 	}
@@ -194,15 +194,15 @@ func (t *table) applyView(in *barrier.Installed) error {
 		return err
 	}
 	if _, err := t.group.Send(fabric.ClassAgreed, b); err != nil && !errors.Is(err, barrier.ErrWedged) && !errors.Is(err, barrier.ErrNotMember) {
-		return fmt.Errorf("send the table to those that are new: %w", err)
+		return fmt.Errorf("send state transfer: %w", err)
 	}
-	return nil // if the view changes again, the next one's donor does it
+	return nil // if the view changes again, the donor of the next view sends the table
 }
 
 func (t *table) applyMessage(stamp fabric.Timestamp, body []byte) error {
 	var m message
 	if err := json.Unmarshal(body, &m); err != nil {
-		return fmt.Errorf("a message that this program did not write: %w", err)
+		return fmt.Errorf("decode message: %w", err)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -215,7 +215,7 @@ func (t *table) applyMessage(stamp fabric.Timestamp, body []byte) error {
 		t.cells[m.Key] = m.Value
 	case m.View == 0:
 		t.buffered = append(t.buffered, m)
-	case m.View != t.viewNumber: // of an older view's beginning: it is sent again
+	case m.View != t.viewNumber: // state transfer for an earlier view; a new one will follow
 	default:
 		t.transferredIn = m.View
 		if t.complete {

@@ -52,7 +52,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(testTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", testTimeout, what)
+			t.Fatalf("timed out after %v waiting until %s", testTimeout, what)
 		}
 	}
 }
@@ -63,8 +63,8 @@ func (m *member) copy() (map[string]string, bool) {
 	return maps.Clone(m.cells), m.complete
 }
 
-// TestRestartedMembersRecoverAllWrites: while writes go on, members end and come back; in the end
-// all have the same table, with every write that was acknowledged.
+// Members restart during a stream of writes. Eventually all members must have the same table,
+// including every acknowledged write.
 func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 	dir, at := t.TempDir(), addresses(t, 3)
 	var members [3]*member
@@ -84,7 +84,7 @@ func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 	var count atomic.Int64
 	var wg sync.WaitGroup
 	stop := make(chan struct{})
-	wg.Go(func() { // by the first member, which stays
+	wg.Go(func() { // write through member 1, which is never restarted
 		for k := 0; ; k++ {
 			select {
 			case <-stop:
@@ -93,7 +93,7 @@ func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 			}
 			key, value := fmt.Sprint("key ", k%100), fmt.Sprint(k)
 			err := members[0].put(ctx, key, value)
-			for errors.Is(err, ordered.ErrUncertain) { // a slow machine: it was left out for a moment
+			for errors.Is(err, ordered.ErrUncertain) { // on a slow machine, the member may be excluded briefly
 				err = members[0].put(ctx, key, value)
 			}
 			if err != nil {
@@ -107,7 +107,7 @@ func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 	for round := range 4 {
 		i := 1 + round%2
 		whole := func() bool { _, ok := members[i].copy(); return ok }
-		eventually(t, "it has the table", whole)
+		eventually(t, "the member has the table", whole)
 		if err := members[i].close(); err != nil {
 			t.Error(err)
 		}
@@ -116,7 +116,7 @@ func TestRestartedMembersRecoverAllWrites(t *testing.T) {
 	for i, m := range members {
 		eventually(t, fmt.Sprintf("member %d has the table", i+1), func() bool { _, ok := m.copy(); return ok })
 	}
-	eventually(t, "200 writes", func() bool { return count.Load() >= 200 || t.Failed() })
+	eventually(t, "200 writes have completed", func() bool { return count.Load() >= 200 || t.Failed() })
 	close(stop)
 	wg.Wait()
 	for i, m := range members {
@@ -150,27 +150,27 @@ func TestHTTPPutAndGet(t *testing.T) {
 		return resp.StatusCode, strings.TrimSpace(string(b))
 	}
 	if code, text := call(http.MethodPut, "/colour", "blue"); code != http.StatusNoContent {
-		t.Fatalf("PUT: %d %s", code, text)
+		t.Fatalf("PUT returned %d %s, want 204", code, text)
 	}
-	eventually(t, "the write is there", func() bool {
+	eventually(t, "the write is visible", func() bool {
 		code, text := call(http.MethodGet, "/colour", "")
 		return code == http.StatusOK && text == "blue"
 	})
 	if code, _ := call(http.MethodGet, "/size", ""); code != http.StatusNotFound {
-		t.Errorf("GET of what was not written: %d", code)
+		t.Errorf("GET of a missing key returned %d, want 404", code)
 	}
 	if code, _ := call(http.MethodPost, "/colour", ""); code != http.StatusMethodNotAllowed {
-		t.Errorf("POST: %d", code)
+		t.Errorf("POST returned %d, want 405", code)
 	}
 	for _, args := range [][]string{{"--id", "4", "--peers", "a,b"}, {"--id", "1", "--peers", "127.0.0.1:1", "--listen", "127.0.0.1:0"}, {"--what"}} {
 		if err := run(args); err == nil {
-			t.Errorf("%q is taken", args)
+			t.Errorf("run(%q) succeeded, want an error", args)
 		}
 	}
 }
 
-// TestSnapshotsOfSameInstantAreEqual: while all write, the snapshots of one instant are equal at all members, and those of two instants differ. Without
-// writes there are snapshots, too.
+// During concurrent writes, snapshots of the same instant are equal on all members, and snapshots
+// of different instants differ. Snapshots also complete when there are no writes.
 func TestSnapshotsOfSameInstantAreEqual(t *testing.T) {
 	dir, at := t.TempDir(), addresses(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -185,7 +185,7 @@ func TestSnapshotsOfSameInstantAreEqual(t *testing.T) {
 	defer writers.Wait()
 	defer stop()
 	for i, m := range members {
-		eventually(t, "it has the table", func() bool { _, ok := m.copy(); return ok })
+		eventually(t, "the member has the table", func() bool { _, ok := m.copy(); return ok })
 		writers.Go(func() {
 			for k := 0; writing.Err() == nil; k++ {
 				_ = m.put(writing, fmt.Sprint(i), fmt.Sprint(k))
@@ -193,7 +193,9 @@ func TestSnapshotsOfSameInstantAreEqual(t *testing.T) {
 		})
 	}
 	snapshot := func() map[string]string {
-		for ctx.Err() == nil { // on a slow machine a member may be asked too late, or be left out for a moment
+		// retry, because on a slow machine a request may be too late or a member may be excluded
+		// briefly
+		for ctx.Err() == nil {
 			instant := time.Now().Add(time.Second)
 			var cells [3]map[string]string
 			var errs [3]error
@@ -210,7 +212,7 @@ func TestSnapshotsOfSameInstantAreEqual(t *testing.T) {
 			}
 			return cells[0]
 		}
-		t.Fatal("there is no snapshot")
+		t.Fatal("timed out waiting for a snapshot")
 		return nil
 	}
 	if first := snapshot(); maps.Equal(first, snapshot()) {
@@ -220,12 +222,12 @@ func TestSnapshotsOfSameInstantAreEqual(t *testing.T) {
 	writers.Wait()
 	snapshot()
 	if _, err := members[0].snapshot(ctx, time.Now().Add(-time.Minute)); !errors.Is(err, errPast) {
-		t.Errorf("a minute ago: %v", err)
+		t.Errorf("snapshot() of a minute ago = %v, want errPast", err)
 	}
 }
 
-// Group.Passed can return after Receive has returned the last write before the instant but before
-// the table has applied that write.
+// Group.WaitDelivered can return after Receive has returned the last write before the instant but
+// before the table has applied that write.
 func TestSnapshotIncludesWriteThatIsReceivedButNotYetApplied(t *testing.T) {
 	tab := newTable(nil)
 	tab.complete = true
