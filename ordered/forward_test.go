@@ -2,7 +2,9 @@ package ordered
 
 import (
 	"encoding/binary"
+	"errors"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/raftdv/dv/fabric"
@@ -62,5 +64,15 @@ func TestMemberThatForwardsAMalformedFrameIsBlamed(t *testing.T) {
 	_ = e.Frame(now, 2, &f, true)
 	if faults := e.Take(now).Faults; len(faults) != 1 || faults[0].Member != 2 {
 		t.Errorf("faults = %v, want one fault of member 2", faults)
+	}
+}
+
+func TestInvalidForwardedRowIsRejectedWithReason(t *testing.T) {
+	own := fabric.AppendRow([]byte{flagRow}, &fabric.Row{Owner: 2, Incarnation: 1, Version: 1})
+	for want, body := range map[string][]byte{"forwarded its own row": own, "row forwarded by 2": own[:2]} {
+		_, err := parseForwardedRow(2, &fabric.Frame{Header: fabric.Header{Class: fabric.ClassAgreed}, Body: body})
+		if !errors.Is(err, ErrMalformed) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "%!") {
+			t.Errorf("parseForwardedRow() = %v, want ErrMalformed with %q", err, want)
+		}
 	}
 }

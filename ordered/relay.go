@@ -77,8 +77,11 @@ func parseForwardedRow(from fabric.MemberID, f *fabric.Frame) (*fabric.Row, erro
 		return nil, nil
 	}
 	row, err := fabric.ParseRow(f.Body[1:])
-	if err != nil || row.Owner == from {
-		return nil, fmt.Errorf("%w: a row of %v forwarded by %v: %w", ErrMalformed, row.Owner, from, err)
+	if err != nil {
+		return nil, fmt.Errorf("%w: row forwarded by %v: %w", ErrMalformed, from, err)
+	}
+	if row.Owner == from {
+		return nil, fmt.Errorf("%w: member %v forwarded its own row", ErrMalformed, from)
 	}
 	return &row, nil
 }
