@@ -569,7 +569,7 @@ func (w *world) saveAndPublish(from int, to ...int) {
 }
 
 // A member admits frames for a ballot that is later superseded, and the cut of the decided view
-// omits them. Those frames must not be delivered. TestOlderValue in package barrier has a diagram
+// omits them. Those frames must not be delivered. olderValue in package barrier has a diagram
 // of the schedule.
 func TestFramesBeyondCutAreNotDelivered(t *testing.T) {
 	const a, b, c = 0, 1, 2

@@ -1,0 +1,101 @@
+package ordered_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"net"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/raftdv/dv/barrier"
+	"github.com/raftdv/dv/fabric"
+	"github.com/raftdv/dv/fabric/mesh"
+	"github.com/raftdv/dv/ordered"
+)
+
+// This example runs a group of two members in one process, connected over loopback TCP. A real
+// deployment runs each member on its own machine, and needs three members to tolerate a failure.
+func Example() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	dir, err := os.MkdirTemp("", "ordered")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+
+	voters := []fabric.MemberID{1, 2}
+	listeners := map[fabric.MemberID]net.Listener{}
+	addresses := map[fabric.MemberID]string{}
+	for _, id := range voters {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			log.Fatal(err)
+		}
+		listeners[id], addresses[id] = l, l.Addr().String()
+	}
+
+	var groups []*ordered.Group
+	for _, id := range voters {
+		g, err := ordered.Open(ordered.GroupConfig{
+			Self:      id,
+			Voters:    voters,
+			Dir:       filepath.Join(dir, fmt.Sprint(id)),
+			NewMember: true, // only on the first start
+			Attach: func(h fabric.Handler, incarnation uint64) (fabric.Port, error) {
+				return mesh.New(mesh.Config{Self: id, Incarnation: incarnation, Listener: listeners[id], Peers: addresses}, h)
+			},
+		})
+		if err != nil {
+			log.Fatal(err)
+		}
+		defer g.Close()
+		groups = append(groups, g)
+	}
+
+	// Each member sends one message, and waits until its position in the order is final.
+	for _, g := range groups {
+		if err := send(ctx, g, fmt.Appendf(nil, "hello from %v", g.Self())); err != nil {
+			log.Fatal(err)
+		}
+	}
+
+	// All members, including the sender, receive the messages in the same order.
+	for _, g := range groups {
+		for received := 0; received < len(voters); {
+			event, err := g.Receive(ctx)
+			if err != nil {
+				log.Fatal(err)
+			}
+			if event.View == nil {
+				fmt.Printf("member %v received %q\n", g.Self(), event.Body)
+				received++
+			}
+		}
+	}
+
+	// Output:
+	// member 1 received "hello from 1"
+	// member 1 received "hello from 2"
+	// member 2 received "hello from 1"
+	// member 2 received "hello from 2"
+}
+
+// send sends an agreed message and waits for its local delivery. It retries during view changes.
+func send(ctx context.Context, g *ordered.Group, body []byte) error {
+	for {
+		if err := g.WaitReady(ctx); err != nil {
+			return err
+		}
+		ticket, err := g.Send(fabric.ClassAgreed, body)
+		if err == nil {
+			return ticket.Wait(ctx)
+		}
+		if !errors.Is(err, barrier.ErrWedged) && !errors.Is(err, barrier.ErrNotMember) {
+			return err
+		}
+	}
+}
