@@ -12,8 +12,9 @@
 // An Endpoint is the protocol without I/O, for callers that supply their own event loop. It is a
 // deterministic state machine that receives the current time with every input.
 //
-// See docs/examples/table for a complete application, docs/decisions/0005-groups.md for the design,
-// and docs/research/time-triggered.md for lookahead, which reduces latency to half a round trip.
+// See docs/library/ordered.md for a guide, docs/examples/table for a complete application,
+// docs/decisions/0005-groups.md for the design, and docs/research/time-triggered.md for lookahead,
+// which reduces latency to half a round trip.
 //
 // # Forwarded frames are not authenticated
 //
